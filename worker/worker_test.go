@@ -364,32 +364,37 @@ func TestHelpersJoinWhileThereIsWorkAndLeaveWhenThereIsNone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, stop := context.WithCancel(t.Context())
 		var mu sync.Mutex
-		left, running, most, idleCalls := 100, 0, 0, 0
+		start := time.Now()
+		left, running, most := 100, 0, 0
+		var done time.Duration    // when the last piece of work ended
+		var looks []time.Duration // when the step found nothing
 		step := func(context.Context) (int, error) {
 			mu.Lock()
-			running++
-			most = max(most, running)
-			found := min(left, 1)
-			left -= found
-			mu.Unlock()
-			time.Sleep(time.Duration(found) * time.Second)
-			mu.Lock()
 			defer mu.Unlock()
-			if running--; found == 0 {
-				if idleCalls++; idleCalls == 20 {
+			if left == 0 {
+				if looks = append(looks, since(start)); len(looks) == 50 {
 					stop()
 				}
+				return 0, nil
 			}
-			return found, nil
+			left, running = left-1, running+1
+			most = max(most, running)
+			mu.Unlock()
+			time.Sleep(time.Second)
+			mu.Lock()
+			running, done = running-1, since(start)
+			return 1, nil
 		}
-		start := time.Now()
 		worker.Run(ctx, quiet(), worker.Loop{Step: step, Most: 5})
-		if most != 5 || left != 0 {
-			t.Errorf("got %d at once and %d left, want 5 and 0", most, left)
+		// 1, 2 and 4 in the first seconds, and up to 5 in each of 19 more.
+		if want := 22 * time.Second; most != 5 || left != 0 || done != want {
+			t.Errorf("got %d at once and %d left after %v, want 5 and 0 after %v", most, left, done, want)
 		}
-		// 1, 2 and 4 in the first seconds, 5 in each of 19 more, and 20 looks that find nothing.
-		if got, want := since(start).Round(time.Second), 23*time.Second; got != want {
-			t.Errorf("got %v, want %v", got, want)
+		// Who gets the last pieces is the scheduler's choice, so only later looks are judged: they are one loop's.
+		for i := 30; i < len(looks); i++ {
+			if got, want := looks[i]-looks[i-1], 100*time.Millisecond; got < want {
+				t.Errorf("look %d: got %v after the one before, want %v at least", i, got, want)
+			}
 		}
 	})
 }
