@@ -2,6 +2,7 @@ package ledger
 
 import (
 	"context"
+	"fmt"
 	"time"
 
 	"github.com/retryproof/retryproof/store"
@@ -28,6 +29,22 @@ func (f *Feed) Read(ctx context.Context, limit int) ([]*Change, error) {
 	f.after = list[len(list)-1].key()
 	f.read = append(f.read, list...)
 	return list, nil
+}
+
+// ChangesTable is the table that a Feed reads.
+const ChangesTable = "ledger_changes"
+
+// Take reads a row of ChangesTable that came another way, such as through the database's log, with its columns as
+// texts. Confirm removes it with what Read has given.
+func (f *Feed) Take(row map[string]string) (*Change, error) {
+	c := &Change{Posting: Posting{Account: row["account"], Currency: row["currency"], Ref: row["ref"]}}
+	var at int64
+	if _, err := fmt.Sscan(row["seq"]+" "+row["amount"]+" "+row["at"], &c.seq, &c.Amount, &at); err != nil {
+		return nil, fmt.Errorf("ledger: the row is no change: %w", err)
+	}
+	c.At = time.UnixMicro(at).UTC()
+	f.read = append(f.read, c)
+	return c, nil
 }
 
 func (c *Change) key() []store.Value {

@@ -55,7 +55,7 @@ type Change struct {
 
 // changes are those that no reader has confirmed. They wait in a table of their own, and a reader begins
 // with what is there: a position in the journal could pass by what is committed late.
-var changes = store.NewTable("ledger_changes", func(c *Change, to *store.Columns) {
+var changes = store.NewTable(ChangesTable, func(c *Change, to *store.Columns) {
 	store.Int(to, "seq", &c.seq)
 	store.Text(to, "ref", &c.Ref)
 	store.Text(to, "account", &c.Account)

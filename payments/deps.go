@@ -17,6 +17,7 @@ import (
 	"github.com/retryproof/retryproof/queue"
 	"github.com/retryproof/retryproof/resolve"
 	"github.com/retryproof/retryproof/store"
+	"github.com/retryproof/retryproof/stream"
 )
 
 // PSP is the card processor. Errors are *retryproof.Error: NotDone only when the
@@ -88,6 +89,9 @@ type Deps struct {
 	// another key is declined. It may forget, and be away: window/valkey is made for it. Any other database needs
 	// window.Tables. Defaults to none: both payments stand, and a person is told.
 	Window store.DB
+	// Movements is what the merchants' totals are computed from. It must confirm to a ledger.Feed what a checkpoint has:
+	// the recount leaves out totals for which something waits there. Defaults to reading that feed.
+	Movements stream.Source[Movement]
 	// Clock is the time. Defaults to clock.System().
 	Clock clock.Clock
 	// Rand makes tokens and jitter. Defaults to entropy.System().

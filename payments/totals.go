@@ -135,7 +135,11 @@ func (s ledgerSource) Confirm(ctx context.Context, _ stream.Position) error {
 
 func (s *System) composeTotals() (err error) {
 	db := s.deps.Store.Totals
-	s.totals, err = stream.New(db, ledgerSource{ledger.NewFeed(db)}, TotalsProgram(s.config.TimeZone), stream.Config{
+	source := s.deps.Movements
+	if source == nil {
+		source = ledgerSource{ledger.NewFeed(db)}
+	}
+	s.totals, err = stream.New(db, source, TotalsProgram(s.config.TimeZone), stream.Config{
 		Job: TotalsJob, Alone: s.config.Alone, Clock: s.deps.Clock, Rand: s.deps.Rand,
 		Observe: func(what, id string) {
 			s.deps.Metrics.Add("retryproof_totals_events_total", 1, "result", what)
