@@ -73,41 +73,14 @@ func (w *World) claimed(c outbox.ClaimParams, got []outbox.Row) {
 	}
 }
 
-// next is when the first event may be claimed. One waits for those of its group before
-// it.
-func (r rows) next() (time.Time, bool) {
-	first, some := time.Time{}, false
-	for i, o := range r {
-		behind := slices.ContainsFunc(r[:i], func(before outRow) bool { return before.group == o.group })
-		if !behind && (!some || o.free.Before(first)) {
-			first, some = o.free, true
-		}
-	}
-	return first, some
-}
-
 // overdue is when a notification that nobody has tried is due.
 const overdue = 5 * time.Minute
 
-// notices are the notifications that are not sent yet, in the order in which they were
-// stored.
-type notices []notice
-
+// notice is a notification that is not sent yet.
 type notice struct {
 	key notify.Key
 	// due is when the notifier may claim it, by the clocks.
 	due time.Time
-}
-
-// next is when the first notification may be claimed.
-func (all notices) next() (time.Time, bool) {
-	first, some := time.Time{}, false
-	for _, n := range all {
-		if !some || n.due.Before(first) {
-			first, some = n.due, true
-		}
-	}
-	return first, some
 }
 
 // intended: messages were applied that are to be announced.
@@ -136,14 +109,11 @@ func (w *World) announced(k notify.Key) {
 // guarded: a guard is now as given; a final one needs nobody.
 func (a *auditor) guarded(f *facts, g *effect.Guard) {
 	f.state = g.State
-	i := slices.Index(a.unfinished, f)
 	if g.State.Final() {
-		if i >= 0 {
-			a.unfinished = slices.Delete(a.unfinished, i, i+1)
-		}
+		a.unfinished = remove(a.unfinished, f)
 		return
 	}
-	if i < 0 {
+	if !slices.Contains(a.unfinished, f) {
 		a.unfinished = append(a.unfinished, f)
 	}
 	f.due = g.Until.Add(a.w.margin)
@@ -158,20 +128,6 @@ func (a *auditor) released(id string) {
 	a.unfinished = slices.DeleteFunc(a.unfinished, func(f *facts) bool { return f.id == id })
 }
 
-// nextQuestion is when the first payment or refund may be asked about.
-func (a *auditor) nextQuestion() (time.Time, bool) {
-	first, some := time.Time{}, false
-	for _, f := range a.unfinished {
-		if a.w.options.Config.ResolveUnknownOnly && f.state != effect.Unknown {
-			continue
-		}
-		if !some || f.due.Before(first) {
-			first, some = f.due, true
-		}
-	}
-	return first, some
-}
-
 // anyUnknown reports that a person would find something in the list of what is UNKNOWN.
 func (a *auditor) anyUnknown() bool {
 	return slices.ContainsFunc(a.unfinished, func(f *facts) bool { return f.state == effect.Unknown })
@@ -182,17 +138,30 @@ func (a *auditor) anyUnknown() bool {
 func (w *World) due(n *Node) (time.Duration, bool) {
 	var when time.Time
 	var some bool
+	earliest := func(t time.Time) {
+		if !some || t.Before(when) {
+			when, some = t, true
+		}
+	}
 	switch n.Role {
 	case "relay":
-		when, some = w.rows.next()
-	case "resolver":
-		when, some = w.audit.nextQuestion()
-	case "notifier":
-		when, some = w.notices.next()
-	case "totals":
-		if w.now < w.countUntil {
-			return w.now, true
+		for i, o := range w.rows { // an event waits for those of its group before it
+			if !slices.ContainsFunc(w.rows[:i], func(before outRow) bool { return before.group == o.group }) {
+				earliest(o.free)
+			}
 		}
+	case "resolver":
+		for _, f := range w.audit.unfinished {
+			if f.state == effect.Unknown || !w.options.Config.ResolveUnknownOnly {
+				earliest(f.due)
+			}
+		}
+	case "notifier":
+		for _, o := range w.notices {
+			earliest(o.due)
+		}
+	case "totals":
+		return w.now, w.now < w.countUntil
 	case "worker":
 		if when, some = w.places[n.region].queue.NextDue(); some {
 			return when.Sub(Epoch), true // by the queue's clock, which is right
@@ -241,28 +210,27 @@ func (w *World) rest(n *Node, p *Process, pause time.Duration) {
 	}
 	for at := w.look(n); at > w.now; at = w.look(n) {
 		n.resting = w.current
-		_ = w.wait(nil, at+n.lag-w.now)
+		w.sleep(at + n.lag - w.now)
 		n.resting = nil
 		p.resumeAfterPause()
 	}
 }
 
+// Step is what the loop of the node's present life does, once; nil for the API.
+func (n *Node) Step() func(context.Context) (int, error) {
+	s := n.System
+	return map[string]func(context.Context) (int, error){
+		"relay":    func(ctx context.Context) (int, error) { return s.RelayOnce(ctx, 0) },
+		"worker":   s.WorkOnce,
+		"resolver": s.ResolveOnce,
+		"notifier": s.NotifyOnce,
+		"totals":   s.TotalsOnce,
+	}[n.Role]
+}
+
 // startLoop runs the node's step again and again, with rests between.
 func (w *World) startLoop(n *Node) {
-	step := n.System.WorkOnce
-	switch n.Role {
-	case "api":
-		return
-	case "relay":
-		step = func(ctx context.Context) (int, error) { return n.System.RelayOnce(ctx, 0) }
-	case "resolver":
-		step = n.System.ResolveOnce
-	case "notifier":
-		step = n.System.NotifyOnce
-	case "totals":
-		step = n.System.TotalsOnce
-	}
-	p := n.p
+	step, p := n.Step(), n.p
 	w.Go(p, w.upTo(50*time.Millisecond), func() {
 		const shortest, afterError, longest = 50 * time.Millisecond, time.Second, 2 * time.Minute
 		pause := shortest

@@ -14,10 +14,13 @@ import (
 func (a *auditor) answered(m Message, r Reply, seen time.Duration) {
 	switch {
 	case m.Method == http.MethodGet:
-	case m.Path == "/payments":
+	case m.Path == "/payments" && says(r, retryproof.CodeVoid):
+		a.w.counts.VoidMet++
+		a.contradicts(m, string(derivedID(m.Token, m.Key)), "VOID", seen)
+	case m.Path == "/payments" && isOutcome(r.Status):
 		a.answeredPayment(m, r, seen)
 	case m.Path == "/payments/resolve" && (r.Status == http.StatusOK || r.Status == http.StatusAccepted):
-		a.answeredQuestion(m, r, seen)
+		a.answeredPayment(m, r, seen)
 	case strings.HasSuffix(m.Path, "/refunds"), strings.HasSuffix(m.Path, "/cancel"):
 		a.answeredRefund(m, r, seen)
 	}
@@ -28,37 +31,25 @@ func isOutcome(status int) bool {
 	return status == http.StatusCreated || status == http.StatusAccepted || status == http.StatusPaymentRequired
 }
 
+// answeredPayment: somebody who pays, or asks what became of a key, was told of a payment.
 func (a *auditor) answeredPayment(m Message, r Reply, seen time.Duration) {
-	if says(r, retryproof.CodeVoid) {
-		a.w.counts.VoidMet++
-		a.contradicts(m, string(derivedID(m.Token, m.Key)), "VOID", seen)
-	}
-	if !isOutcome(r.Status) {
-		return
-	}
-	asked := a.askedFor(m)
 	p, ok := readPayment(r.Body)
 	if !ok {
 		a.harm(HarmContradictory, "%s was answered %d with a body that is no payment", m.Label, r.Status)
 		return
 	}
 	a.othersAnswer(m, p)
-	if p.Amount != asked.Amount {
+	if asked := a.askedFor(m); m.Path == "/payments" && p.Amount != asked.Amount {
 		a.harm(HarmWrongAmount, "order %s of %d was answered with %d", asked.OrderID, asked.Amount, p.Amount)
 	}
 	a.contradicts(m, p.ID, p.State, seen)
 }
 
 // askedFor reads what a request asks for.
-func (a *auditor) askedFor(m Message) *paymentText {
-	asked := a.asked[string(m.Body)]
-	if asked == nil {
-		read, ok := readPayment(m.Body)
-		asked = &read
-		a.asked[string(m.Body)] = asked
-		if len(m.Body) > 0 && !ok {
-			a.harm(HarmContradictory, "%s asked with a body that nobody can read", m.Label)
-		}
+func (a *auditor) askedFor(m Message) paymentText {
+	asked, ok := readPayment(m.Body)
+	if len(m.Body) > 0 && !ok {
+		a.harm(HarmContradictory, "%s asked with a body that nobody can read", m.Label)
 	}
 	return asked
 }
@@ -80,7 +71,7 @@ func (a *auditor) callerOf(id string) (string, bool) {
 	if f != nil && f.caller != "" {
 		return f.caller, true
 	}
-	p, err := a.w.stores.Ledger.Payment(background, idOf(id), payments.Anybody)
+	p, err := a.w.stores.Ledger.Payment(background, retryproof.ID(id), payments.Anybody)
 	if err != nil {
 		return "", false
 	}
@@ -88,17 +79,6 @@ func (a *auditor) callerOf(id string) (string, bool) {
 		f.caller = p.Caller
 	}
 	return p.Caller, true
-}
-
-// answeredQuestion: somebody was told what became of a key.
-func (a *auditor) answeredQuestion(m Message, r Reply, seen time.Duration) {
-	p, ok := readPayment(r.Body)
-	if !ok {
-		a.harm(HarmContradictory, "%s was answered %d with a body that is no payment", m.Label, r.Status)
-		return
-	}
-	a.othersAnswer(m, p)
-	a.contradicts(m, p.ID, p.State, seen)
 }
 
 // answeredRefund: somebody was told of a refund. What has succeeded was made.

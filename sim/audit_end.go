@@ -2,17 +2,17 @@ package sim
 
 import (
 	"slices"
+	"time"
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/effect"
 	"github.com/retryproof/retryproof/notify"
 	"github.com/retryproof/retryproof/payments"
-	"github.com/retryproof/retryproof/resolve"
 )
 
 // settled reports whether nothing is left to do.
 func (w *World) settled() bool {
-	if w.audit.waiting() {
+	if w.audit.anyOpen() || w.audit.waiting() {
 		return false
 	}
 	a, err := w.stores.Ledger.Audit(background)
@@ -52,17 +52,16 @@ func (a *auditor) unproved(all []*facts) int64 {
 type row struct {
 	state   effect.State
 	amount  int64
-	created int64 // microseconds since the beginning
-	due     resolve.Store
+	created time.Time
 }
 
 func (a *auditor) row(f *facts) (row, error) {
 	s := a.w.stores
 	if f.of == "" {
-		p, err := s.Ledger.Payment(background, idOf(f.id), payments.Anybody)
-		return row{p.State, p.Amount, p.CreatedAt.Sub(Epoch).Microseconds(), s.Due}, err
+		p, err := s.Ledger.Payment(background, retryproof.ID(f.id), payments.Anybody)
+		return row{p.State, p.Amount, p.CreatedAt}, err
 	}
-	all, err := s.Ledger.Refunds(background, idOf(f.of))
+	all, err := s.Ledger.Refunds(background, retryproof.ID(f.of))
 	if err != nil {
 		return row{}, err
 	}
@@ -70,7 +69,7 @@ func (a *auditor) row(f *facts) (row, error) {
 	if at < 0 {
 		return row{}, retryproof.Refused(retryproof.CodeNotFound, "there is no such refund", nil)
 	}
-	return row{all[at].State, all[at].Amount, all[at].CreatedAt.Sub(Epoch).Microseconds(), s.DueRefunds}, nil
+	return row{all[at].State, all[at].Amount, all[at].CreatedAt}, nil
 }
 
 // unprovable reports that nobody can ever prove what became of something UNKNOWN that
@@ -85,8 +84,8 @@ func (a *auditor) unprovable(f *facts) bool {
 		return false
 	}
 	c := a.w.options.Config
-	age := a.w.now.Microseconds() - r.created
-	forgotten := c.PSPWindow > 0 && age > (c.PSPWindow-c.PSPWindowMargin-2*a.w.chaos.Skew).Microseconds()
+	age := a.w.outside.clockNow().Sub(r.created)
+	forgotten := c.PSPWindow > 0 && age > c.PSPWindow-c.PSPWindowMargin-2*a.w.chaos.Skew
 	return f.saved500 || forgotten
 }
 
@@ -96,7 +95,7 @@ func (a *auditor) kept(f *facts, kind effect.EvidenceKind) bool {
 	if f.of != "" {
 		due = a.w.stores.DueRefunds
 	}
-	all, err := due.Evidence(background, idOf(f.id))
+	all, err := due.Evidence(background, retryproof.ID(f.id))
 	return err == nil && slices.ContainsFunc(all, func(e effect.Evidence) bool { return e.Kind == kind })
 }
 
@@ -185,4 +184,19 @@ func (a *auditor) endSucceeded(f *facts, amount int64) {
 			a.harm(HarmStuck, "the notification of %s is still PENDING", f.id)
 		}
 	}
+}
+
+// anyOpen reports that something is left to do, as far as single rows show it, so that
+// the whole ledger need not be audited: on SQLite that was half of all the time.
+func (a *auditor) anyOpen() bool {
+	return !a.blind && (slices.ContainsFunc(a.payments, a.open) || slices.ContainsFunc(a.refunds, a.open))
+}
+
+// open reports that a row is not final and need not stay so.
+func (a *auditor) open(f *facts) bool {
+	if f.settledAs != "" {
+		return false
+	}
+	r, err := a.row(f)
+	return err == nil && !r.state.Final() && (a.w.operated || !a.unprovable(f) || !a.alerted(f))
 }

@@ -32,6 +32,8 @@ const (
 	HarmUnbalancedBook = "unbalanced"
 	HarmSinkWrong      = "sink-wrong"
 	HarmNoEvidence     = "no-evidence"
+	// HarmToldNothingRan: somebody was told that nothing ran, sent nothing more, and it ran.
+	HarmToldNothingRan = "told-nothing-ran"
 )
 
 // Violation is a harm that was seen.
@@ -86,7 +88,6 @@ type facts struct {
 	settledAt time.Duration
 	// forgotten: the settlement was lost with a Region. Its event may be on its way.
 	forgotten bool
-	events    int
 	// state is the ledger's, due when a resolver may ask.
 	state effect.State
 	due   time.Time
@@ -121,8 +122,6 @@ type auditor struct {
 	// how many refunds.
 	counted, countedRefunds int
 	told                    map[string]*said
-	// asked is what bodies ask for, by the body: tries repeat it.
-	asked map[string]*paymentText
 	// late is the last payment whose event a process received when its push had
 	// been marked as sent before.
 	late map[*Process]*facts
@@ -136,7 +135,7 @@ type auditor struct {
 
 func newAuditor(w *World) *auditor {
 	a := &auditor{w: w, byID: map[string]*facts{}, byName: map[string]*Intent{}, byOrder: map[string]*Intent{}, orders: map[string][]string{},
-		told: map[string]*said{}, asked: map[string]*paymentText{}, late: map[*Process]*facts{}, sends: map[string]*sends{}}
+		told: map[string]*said{}, late: map[*Process]*facts{}, sends: map[string]*sends{}}
 	for _, t := range w.options.Twins {
 		a.blind = a.blind || slices.Contains(Rules(), t.Rule)
 	}
@@ -146,7 +145,7 @@ func newAuditor(w *World) *auditor {
 func (a *auditor) harm(rule, format string, args ...any) {
 	if a.violation == nil {
 		a.violation = &Violation{Seed: a.w.options.Seed, Rule: rule, What: fmt.Sprintf(format, args...), AtSeconds: a.w.now.Seconds()}
-		a.w.trace.add(a.w.now, "auditor", rule, "harm", a.violation.What)
+		a.w.note("auditor", rule, "harm", a.violation.What)
 	}
 }
 
@@ -232,7 +231,7 @@ func (a *auditor) attribute(f *facts) {
 	if len(f.charges) == f.attributed {
 		return
 	}
-	p, err := a.w.stores.Ledger.Payment(background, idOf(f.id), payments.Anybody)
+	p, err := a.w.stores.Ledger.Payment(background, retryproof.ID(f.id), payments.Anybody)
 	if err != nil {
 		return
 	}
@@ -283,7 +282,6 @@ func (a *auditor) settled(f *facts, s effect.TransitionParams, out effect.Transi
 	}
 	switch {
 	case out.Moved && s.To.Final():
-		f.events += len(s.Events)
 		f.byOther = s.Complete == nil
 		a.becomes(f, s.To)
 	case out.Moved && f.settledAs != "" && !a.blind:
@@ -320,11 +318,8 @@ func (a *auditor) sent(m queue.Message) {
 	}
 }
 
-// applied: a worker's transaction was committed.
-func (a *auditor) applied(in inbox.Apply, first bool) {
-	if !first {
-		return
-	}
+// applied: a worker's transaction was committed, for the first time.
+func (a *auditor) applied(in inbox.Apply) {
 	for _, p := range in.Postings {
 		if strings.HasPrefix(p.Account, "merchant:") {
 			a.credited(a.about(in.Key.EventID), p.Amount)
@@ -413,5 +408,3 @@ func (a *auditor) announcedRefund(order string) *facts {
 	}
 	return found
 }
-
-func idOf(id string) retryproof.ID { return retryproof.ID(id) }

@@ -1,9 +1,9 @@
 package sim
 
 import (
+	"fmt"
 	"net/http"
 	"net/netip"
-	"strconv"
 	"time"
 
 	"github.com/retryproof/retryproof/deadline"
@@ -18,8 +18,8 @@ const balancerAddress = "10.0.0.1:443"
 
 var trustedNetworks = []netip.Prefix{netip.MustParsePrefix("10.0.0.0/8")}
 
-// arrivals is how a node reads stamps.
-func (w *World) arrivals(p *Process) (func(*http.Request) time.Time, error) {
+// Arrivals reads when the balancer saw a request, by a process's clock.
+func (w *World) Arrivals(p *Process) (func(*http.Request) time.Time, error) {
 	a, err := deadline.New(deadline.Config{
 		TrustedProxies: trustedNetworks, Headers: []deadline.Header{{Name: deadline.HeaderRequestStart}}, Clock: p.Clock(),
 		Observe: func(o deadline.Observation) {
@@ -35,17 +35,12 @@ func (w *World) arrivals(p *Process) (func(*http.Request) time.Time, error) {
 	return a.Arrived, nil
 }
 
-func stampOf(at time.Time) string {
-	text := strconv.AppendInt(append(make([]byte, 0, 32), "t="...), at.UnixMicro(), 10)
-	point := len(text) - 6
-	return string(text[:point]) + "." + string(text[point:])
-}
+func stampOf(at time.Time) string { return fmt.Sprintf("t=%d.%06d", at.Unix(), at.Nanosecond()/1000) }
 
 // stamp sets what the balancer adds to a message that it hands on.
 func (w *World) stamp(m *Message) {
 	now := w.balancer.clockNow()
-	m.stamp[0] = stampOf(now)
-	m.remote, m.stamps = balancerAddress, m.stamp[:]
+	m.remote, m.stamps = balancerAddress, []string{stampOf(now)}
 	if w.chance(w.chaos.Stamp) {
 		w.stampOddly(m, now)
 	}
@@ -63,7 +58,7 @@ func (w *World) stampOddly(m *Message, now time.Time) {
 		func() { m.stamps = []string{stampOf(now.Add(by)), m.stamps[0]} },
 	}
 	kinds[w.pick(len(kinds))]()
-	w.trace.add(w.now, "lb", "stamp", "odd", m.Label)
+	w.note("lb", "stamp", "odd", m.Label)
 }
 
 // queued is how long a request waits behind the balancer.
@@ -73,6 +68,6 @@ func (w *World) queued(label string) time.Duration {
 	}
 	w.counts.Queued++
 	wait := w.extent(w.chaos.MaxQueue)
-	w.trace.add(w.now, "lb", "queue", wait.String(), label)
+	w.note("lb", "queue", wait.String(), label)
 	return wait
 }

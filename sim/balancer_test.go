@@ -15,11 +15,10 @@ func boot(t *testing.T, o Options) (*World, *Node) {
 	}
 	t.Cleanup(w.Close)
 	w.Calm()
-	n, err := w.Boot("api", "api-1", false)
-	if err != nil {
+	if err := w.Boot(0, false, "api-1"); err != nil {
 		t.Fatal(err)
 	}
-	return w, n
+	return w, w.Node("api-1")
 }
 
 // send delivers one message and returns the answer.

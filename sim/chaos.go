@@ -68,104 +68,51 @@ func swarm(r *rand.Rand) Chaos {
 	return c
 }
 
-// Counts are what a batch of runs met; a batch that never met one of them has
-// proved less than it says.
-type Counts struct {
-	Crashes     int `json:"crashes"`
-	Pauses      int `json:"pauses"`
-	Takeovers   int `json:"takeovers"`
-	Fenced      int `json:"fenced_writes"`
-	LostCommits int `json:"lost_commits"`
-	Refusals    int `json:"refusals"`
-	Redelivered int `json:"redeliveries"`
-	Replays     int `json:"replays"`
-	Resolved    int `json:"resolved"`
-	Webhooks    int `json:"webhooks"`
-	Copies      int `json:"copies"`
-	LostReplies int `json:"lost_replies"`
-	Repeats     int `json:"inbox_repeats"`
-	Declines    int `json:"declines"`
-	// Unprovable payments and refunds stayed UNKNOWN, since the processor keeps a 500
-	// for their key and holds nothing; a person was told of each.
-	Unprovable int `json:"unprovable"`
-	// Queued requests waited behind the balancer; TooLate ones were refused for it.
-	Queued  int `json:"queued"`
-	TooLate int `json:"too_late"`
-	// StampsIgnored were missing, unreadable, in the future or not the balancer's.
-	StampsIgnored int `json:"stamps_ignored"`
-	// Questions are what buyers asked about their keys, Voids the keys that a question
-	// voided, VoidMet the requests that met such a key.
-	Questions int `json:"questions"`
-	Voids     int `json:"voids"`
-	VoidMet   int `json:"void_met"`
-	// Refunds were made by the processor, RefundsResolved settled by the resolver,
-	// RefundsRefused more than what was left.
-	Refunds         int `json:"refunds"`
-	RefundsResolved int `json:"refunds_resolved"`
-	RefundsRefused  int `json:"refunds_refused"`
-	// Verdicts were given by an operator, VerdictsMoved came too late to change
-	// anything.
-	Verdicts      int `json:"verdicts"`
-	VerdictsMoved int `json:"verdicts_moved"`
-	// LateNotices are notifications that were left to the loop of those that are due.
-	LateNotices int `json:"late_notices"`
-	// LogRepeats are batches that a log dropped by their sequence numbers.
-	LogRepeats int `json:"log_repeats"`
-	// RegionsFailed are home Regions that failed.
-	RegionsFailed int `json:"regions_failed"`
+// The world's faults are decisions, numbered in the order in which they are asked
+// for. Each is decided by a hash of the seed and its number, not by a stream, so
+// that one can be taken back without changing any other: that is how a failing
+// run is made shorter.
+
+// splitmix64 is one round of Vigna's SplitMix64.
+func splitmix64(x uint64) uint64 {
+	x += 0x9e3779b97f4a7c15
+	x = (x ^ x>>30) * 0xbf58476d1ce4e5b9
+	x = (x ^ x>>27) * 0x94d049bb133111eb
+	return x ^ x>>31
 }
 
-// Add adds another run's counts.
-func (c *Counts) Add(o Counts) {
-	c.Crashes += o.Crashes
-	c.Pauses += o.Pauses
-	c.Takeovers += o.Takeovers
-	c.Fenced += o.Fenced
-	c.LostCommits += o.LostCommits
-	c.Refusals += o.Refusals
-	c.Redelivered += o.Redelivered
-	c.Replays += o.Replays
-	c.Resolved += o.Resolved
-	c.Webhooks += o.Webhooks
-	c.Copies += o.Copies
-	c.LostReplies += o.LostReplies
-	c.Repeats += o.Repeats
-	c.Declines += o.Declines
-	c.Unprovable += o.Unprovable
-	c.Queued += o.Queued
-	c.TooLate += o.TooLate
-	c.StampsIgnored += o.StampsIgnored
-	c.Questions += o.Questions
-	c.Voids += o.Voids
-	c.VoidMet += o.VoidMet
-	c.Refunds += o.Refunds
-	c.RefundsResolved += o.RefundsResolved
-	c.RefundsRefused += o.RefundsRefused
-	c.Verdicts += o.Verdicts
-	c.VerdictsMoved += o.VerdictsMoved
-	c.LateNotices += o.LateNotices
-	c.LogRepeats += o.LogRepeats
-	c.RegionsFailed += o.RegionsFailed
-}
-
-// Missing names what a batch never met although it should have: faults that no run
-// had prove nothing.
-func (c Counts) Missing() []string {
-	var out []string
-	for _, x := range []struct {
-		name string
-		n    int
-	}{
-		{"crashes", c.Crashes}, {"takeovers", c.Takeovers}, {"fenced writes", c.Fenced}, {"lost commits", c.LostCommits},
-		{"redeliveries", c.Redelivered}, {"replays", c.Replays}, {"pauses", c.Pauses}, {"resolved", c.Resolved}, {"inbox repeats", c.Repeats},
-		{"queued requests", c.Queued}, {"requests too late", c.TooLate}, {"stamps ignored", c.StampsIgnored}, {"questions", c.Questions}, {"voids", c.Voids},
-		{"void keys met", c.VoidMet}, {"refunds", c.Refunds}, {"refunds resolved", c.RefundsResolved}, {"refunds refused", c.RefundsRefused},
-		{"verdicts", c.Verdicts}, {"verdicts too late", c.VerdictsMoved}, {"late notices", c.LateNotices}, {"log repeats", c.LogRepeats},
-		{"failed Regions", c.RegionsFailed},
-	} {
-		if x.n == 0 {
-			out = append(out, x.name)
-		}
+// chance decides whether something goes wrong, with the given probability.
+func (w *World) chance(p float64) bool {
+	if !w.faulty || p <= 0 {
+		return false
 	}
-	return out
+	w.decisions++
+	n := w.decisions
+	if float64(splitmix64(w.options.Seed^splitmix64(n))>>11)/(1<<53) >= p {
+		return false
+	}
+	if w.options.Suppress[n] {
+		return false
+	}
+	w.hits = append(w.hits, n)
+	return true
+}
+
+// extent draws how long the fault that was just decided lasts, up to d.
+func (w *World) extent(d time.Duration) time.Duration {
+	return time.Duration(splitmix64(w.options.Seed+w.decisions*0x632be59bd9b4e019) % uint64(d+1))
+}
+
+// pick draws one of n for the fault that was just decided.
+func (w *World) pick(n int) int {
+	return int(splitmix64(w.options.Seed^w.decisions*0x9fb21c651e98df25) % uint64(n))
+}
+
+// copied decides whether the network delivers something twice.
+func (w *World) copied() bool {
+	twice := w.chance(w.chaos.Copy)
+	if twice {
+		w.counts.Copies++
+	}
+	return twice
 }

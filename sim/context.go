@@ -3,7 +3,6 @@ package sim
 import (
 	"context"
 	"errors"
-	"slices"
 	"time"
 
 	"github.com/retryproof/retryproof/clock"
@@ -23,7 +22,6 @@ type simContext struct {
 	timer   *timer
 	s       *Scheduler
 	waiting []waiter
-	room    [2]waiter // for waiting
 	over    bool
 	why     error
 	// standard is what standard children attach to, made when the first one asks.
@@ -39,22 +37,13 @@ type waiter struct {
 
 type contextKey struct{}
 
-// simOf returns the nearest simulator context, nil when there is none.
-func simOf(ctx context.Context) *simContext {
-	c, _ := ctx.Value(contextKey{}).(*simContext)
-	return c
-}
-
 // Value finds the context itself.
 func (c *simContext) Value(key any) any {
 	if key == (contextKey{}) {
 		return c
 	}
-	if c.isOver() { // context.Cause asks this way, and must not find a parent's
+	if c.isOver() || c.standard != nil { // context.Cause asks this way, and must not find a parent's
 		return c.std().Value(key)
-	}
-	if c.standard != nil {
-		return c.standard.Value(key)
 	}
 	return c.Context.Value(key)
 }
@@ -106,8 +95,7 @@ func (c *simContext) isOver() bool {
 // arm lets the context end by itself at its deadline.
 func (c *simContext) arm() {
 	if c.timer == nil && !c.over {
-		c.timer = c.s.at(c.at, nil, nil)
-		c.timer.context = c
+		c.timer = c.s.at(c.at, nil, func() { c.end(context.DeadlineExceeded) })
 	}
 }
 
@@ -121,11 +109,7 @@ func (c *simContext) armUntil(wake time.Duration) {
 }
 
 // leave cancels a waiter's notification.
-func (c *simContext) leave(w waiter) {
-	if i := slices.Index(c.waiting, w); i >= 0 {
-		c.waiting = slices.Delete(c.waiting, i, i+1)
-	}
-}
+func (c *simContext) leave(w waiter) { c.waiting = remove(c.waiting, w) }
 
 func (c *simContext) end(cause error) {
 	if c.over {
@@ -136,7 +120,6 @@ func (c *simContext) end(cause error) {
 	}
 	c.over, c.why = true, cause
 	c.s.drop(c.timer)
-	c.timer = nil
 	if c.above != nil {
 		c.above.leave(waiter{child: c})
 	}
@@ -154,30 +137,8 @@ func (c *simContext) end(cause error) {
 	}
 }
 
-// endable reports whether the context may end: none does behind
-// context.WithoutCancel, which hides deadlines, and every one of ours has one.
-func endable(ctx context.Context) bool {
-	_, bounded := ctx.Deadline()
-	return bounded
-}
-
-// newContext returns a child that ends after d of virtual time.
-func (s *Scheduler) newContext(parent context.Context, d time.Duration, deadline time.Time) (*simContext, context.CancelFunc) {
-	c := &simContext{Context: parent, s: s, deadline: deadline, at: s.now + d}
-	c.waiting = c.room[:0]
-	if endable(parent) && parent.Err() == nil {
-		if above := simOf(parent); above != nil {
-			c.above = above
-			above.waiting = append(above.waiting, waiter{child: c})
-		}
-	}
-	return c, func() { c.end(context.Canceled) }
-}
-
 // processClock is the clock.Clock that a process is handed.
 type processClock struct{ p *Process }
-
-var _ clock.Clock = processClock{}
 
 // Clock is the process's clock.
 func (p *Process) Clock() clock.Clock { return processClock{p} }
@@ -198,12 +159,14 @@ func (c processClock) Sleep(ctx context.Context, d time.Duration) error {
 	return err
 }
 
-// waitable is the context to wait on: none when the given one cannot end.
+// waitable is the nearest context of the simulator, nil when there is none or when it
+// cannot end this one: context.WithoutCancel hides deadlines, and every one of ours has one.
 func waitable(ctx context.Context) *simContext {
-	if !endable(ctx) {
+	if _, bounded := ctx.Deadline(); !bounded {
 		return nil
 	}
-	return simOf(ctx)
+	c, _ := ctx.Value(contextKey{}).(*simContext)
+	return c
 }
 
 func (c processClock) WithTimeout(ctx context.Context, d time.Duration) (context.Context, context.CancelFunc) {
@@ -211,6 +174,11 @@ func (c processClock) WithTimeout(ctx context.Context, d time.Duration) (context
 	if above, ok := ctx.Deadline(); ok && above.Before(deadline) {
 		deadline = above
 	}
-	sc, cancel := c.p.scheduler.newContext(ctx, max(c.real(d), 0), deadline)
-	return sc, cancel
+	s := c.p.scheduler
+	child := &simContext{Context: ctx, s: s, deadline: deadline, at: s.now + max(c.real(d), 0)}
+	if above := waitable(ctx); above != nil && ctx.Err() == nil {
+		child.above = above
+		above.waiting = append(above.waiting, waiter{child: child})
+	}
+	return child, func() { child.end(context.Canceled) }
 }

@@ -10,7 +10,7 @@ import (
 func TestAVirtualDeadlineEndsStandardChildrenAtItsTime(t *testing.T) {
 	t.Parallel()
 	s := NewScheduler(1)
-	p := NewProcess(s, "p", 0, 0)
+	p := s.NewProcess("p")
 	type name struct{}
 	var woken time.Duration
 	s.Go(p, 0, func() {
@@ -31,7 +31,7 @@ func TestAVirtualDeadlineEndsStandardChildrenAtItsTime(t *testing.T) {
 		}
 	})
 	s.Run(3 * time.Hour)
-	s.Close([]*Process{p})
+	s.Close()
 	if woken != time.Hour {
 		t.Errorf("woken at %v, want 1h", woken)
 	}
@@ -40,7 +40,7 @@ func TestAVirtualDeadlineEndsStandardChildrenAtItsTime(t *testing.T) {
 func TestAContextEndsWithItsParentUnlessItIsCutOff(t *testing.T) {
 	t.Parallel()
 	s := NewScheduler(1)
-	p := NewProcess(s, "p", 0, 0)
+	p := s.NewProcess("p")
 	standard, stopStandard := context.WithCancelCause(background)
 	reason := errors.New("reason")
 	type name struct{}
@@ -72,5 +72,5 @@ func TestAContextEndsWithItsParentUnlessItIsCutOff(t *testing.T) {
 		}
 	})
 	s.Run(time.Hour)
-	s.Close([]*Process{p})
+	s.Close()
 }

@@ -15,7 +15,23 @@ type coroutine struct {
 	job   *task
 }
 
-func newCoroutine() *coroutine {
+// idle are the coroutines of all worlds that have no job, maxIdle at most.
+var idle struct {
+	sync.Mutex
+	free []*coroutine
+}
+
+const maxIdle = 2048
+
+// idleCoroutine returns one that has no job, a new one if need be.
+func idleCoroutine() *coroutine {
+	idle.Lock()
+	defer idle.Unlock()
+	if n := len(idle.free); n > 0 {
+		c := idle.free[n-1]
+		idle.free = idle.free[:n-1]
+		return c
+	}
 	c := &coroutine{}
 	c.next, c.stop = iter.Pull(func(yield func(struct{}) bool) {
 		c.yield = yield
@@ -33,7 +49,7 @@ func (c *coroutine) work() {
 	defer func() {
 		c.job = nil
 		t.ended = true
-		t.process.left(t)
+		t.process.tasks = remove(t.process.tasks, t)
 		if r := recover(); r != nil {
 			if _, ok := r.(killed); !ok {
 				panic(r)
@@ -43,56 +59,13 @@ func (c *coroutine) work() {
 	t.run()
 }
 
-// pool keeps coroutines that have no job. A world owns one pool at a time.
-type pool struct{ free []*coroutine }
-
-// maxIdle bounds what a pool keeps; the rest is stopped.
-const maxIdle = 256
-
-func (p *pool) get() *coroutine {
-	if n := len(p.free); n > 0 {
-		c := p.free[n-1]
-		p.free = p.free[:n-1]
-		return c
-	}
-	return newCoroutine()
-}
-
-func (p *pool) put(c *coroutine) {
-	if len(p.free) < maxIdle {
-		p.free = append(p.free, c)
-		return
-	}
-	c.stop()
-}
-
-// pools hands the pools of worlds that are over to new ones.
-type pools struct {
-	mu   sync.Mutex
-	free []*pool
-}
-
-var idle pools
-
-func (p *pools) get() *pool {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if n := len(p.free); n > 0 {
-		got := p.free[n-1]
-		p.free = p.free[:n-1]
-		return got
-	}
-	return &pool{}
-}
-
-func (p *pools) put(done *pool) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if len(p.free) < 8 {
-		p.free = append(p.free, done)
-		return
-	}
-	for _, c := range done.free {
+// retire keeps a coroutine whose job has ended for another one.
+func (c *coroutine) retire() {
+	idle.Lock()
+	defer idle.Unlock()
+	if len(idle.free) < maxIdle {
+		idle.free = append(idle.free, c)
+	} else {
 		c.stop()
 	}
 }

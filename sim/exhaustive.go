@@ -42,9 +42,7 @@ type Exhaustion struct {
 	// Runs is how many runs were made: each call times each fault.
 	Runs       int
 	Violations []Violation
-	// Repeat are the plans of the violations.
-	Repeat []Plan
-	Counts Counts
+	Counts     Counts
 }
 
 // exhaustiveFaults are tried at every call of every process, regionFaults where there are two Regions.
@@ -58,31 +56,31 @@ var (
 // lost, or the call is refused. Then it lets the home Region fail at every call of the main line.
 func Exhaust(seed uint64, twins []Twin, stop func(Exhaustion) bool) (Exhaustion, error) {
 	var e Exhaustion
+	// over notes a run's harm, with what led to it, and asks whether to stop.
+	over := func(r Result, cause string) bool {
+		if v := r.Violation; v != nil {
+			v.What += " (" + cause + ")"
+			e.Violations = append(e.Violations, *v)
+		}
+		return stop != nil && stop(e)
+	}
 	for i, line := range []struct {
 		name   string
-		plan   func() Plan
+		plan   Plan
 		faults []string
 	}{
-		{"the main line", func() Plan { return MainLine(seed, false) }, exhaustiveFaults},
-		{"the main line with a gray failure", func() Plan { return MainLine(seed, true) }, exhaustiveFaults},
-		{"the side line", func() Plan { return SideLine(seed, false) }, exhaustiveFaults},
-		{"the side line with gray failures", func() Plan { return SideLine(seed, true) }, exhaustiveFaults},
-		{"the main line in two Regions", func() Plan { return RegionLine(seed, false) }, regionFaults},
-		{"the main line in two Regions with a gray failure", func() Plan { return RegionLine(seed, true) }, regionFaults},
+		{"the main line", MainLine(seed, false), exhaustiveFaults},
+		{"the main line with a gray failure", MainLine(seed, true), exhaustiveFaults},
+		{"the side line", SideLine(seed, false), exhaustiveFaults},
+		{"the side line with gray failures", SideLine(seed, true), exhaustiveFaults},
+		{"the main line in two Regions", RegionLine(seed, false), regionFaults},
+		{"the main line in two Regions with a gray failure", RegionLine(seed, true), regionFaults},
 	} {
-		plan := line.plan()
+		plan := line.plan
 		plan.Twins = twins
 		base, err := Run(plan)
-		if err != nil {
+		if err != nil || over(base, line.name+", without a fault") {
 			return e, err
-		}
-		if base.Violation != nil { // without any fault
-			v := *base.Violation
-			v.What += " (" + line.name + ", without a fault)"
-			e.Violations, e.Repeat = append(e.Violations, v), append(e.Repeat, plan)
-			if stop != nil && stop(e) {
-				return e, nil
-			}
 		}
 		e.Calls[i] = base.Calls
 		if plan.Regions != nil {
@@ -90,20 +88,14 @@ func Exhaust(seed uint64, twins []Twin, stop func(Exhaustion) bool) (Exhaustion,
 		}
 		for n := 1; n <= e.Calls[i]; n++ {
 			for _, do := range line.faults {
-				plan := line.plan()
-				plan.Twins, plan.Inject = twins, []Injection{{Call: n, Do: do}}
+				plan.Inject = Injection{Call: n, Do: do}
 				r, err := Run(plan)
 				if err != nil {
 					return e, err
 				}
 				e.Runs++
 				e.Counts.Add(r.Counts)
-				if r.Violation != nil {
-					v := *r.Violation
-					v.What = fmt.Sprintf("%s (%s, %s at call %d)", v.What, line.name, do, n)
-					e.Violations, e.Repeat = append(e.Violations, v), append(e.Repeat, plan)
-				}
-				if stop != nil && stop(e) {
+				if over(r, fmt.Sprintf("%s, %s at call %d", line.name, do, n)) {
 					return e, nil
 				}
 			}

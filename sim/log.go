@@ -88,12 +88,11 @@ func (p *logProducer) Send(ctx context.Context, m queue.Message) error {
 		}
 		return err
 	}
-	if w.chance(w.chaos.Copy) {
-		w.counts.Copies++
+	if w.copied() {
 		w.After(w.extent(2*time.Second), func() {
 			_ = reach()
 			w.readLog()
-			w.trace.add(w.now, p.x.p.Name, "log append", "copy", m.ID)
+			w.note(p.x.p.Name, "log append", "copy", m.ID)
 		})
 	}
 	if p.transactionalID != "" {
@@ -112,10 +111,10 @@ func (p *logProducer) Send(ctx context.Context, m queue.Message) error {
 func (p *logProducer) insist(ctx context.Context, op, about string, do func() error) error {
 	var err error
 	for range 3 {
-		_, err = call(p.x, ctx, "queue", op, about, func() (struct{}, error) {
+		err = p.x.do(ctx, "queue", op, about, func() error {
 			err := do()
 			p.x.w.readLog()
-			return struct{}{}, err
+			return err
 		})
 		if err == nil || ctx.Err() != nil {
 			break

@@ -24,8 +24,7 @@ const quietAfter = 3 * time.Minute
 
 func (w *World) startOperator() {
 	w.operated = true
-	p := NewProcess(w.Scheduler, "operator", 0, 0)
-	w.processes = append(w.processes, p)
+	p := w.NewProcess("operator")
 	w.Go(p, w.upTo(10*time.Second), func() {
 		for {
 			if w.audit.anyUnknown() || w.rand.IntN(8) == 0 { // somebody tells them
@@ -35,7 +34,7 @@ func (w *World) startOperator() {
 			if w.healed {
 				pause = 30 * time.Second
 			}
-			_ = w.wait(nil, pause)
+			w.sleep(pause)
 		}
 	})
 }
@@ -69,9 +68,7 @@ func (w *World) decideOpen(p *Process) {
 			continue
 		}
 		body, err := json.Marshal(v)
-		if err != nil {
-			panic(err) // strings
-		}
+		must(err) // strings
 		r, ok := w.Exchange(p, Message{Label: "operator verdict", Path: path + "/verdict", Token: operatorToken, Body: body}, 10*time.Second)
 		if ok && r.Status == http.StatusConflict {
 			w.counts.VerdictsMoved++

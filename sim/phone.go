@@ -1,7 +1,7 @@
 package sim
 
 import (
-	"encoding/json"
+	"cmp"
 	"fmt"
 	"slices"
 	"time"
@@ -27,8 +27,6 @@ type Intent struct {
 	// Renewed counts the keys that were left behind; Left are those that are void.
 	Renewed int
 	Left    []string
-	// GaveUp says that the buyer stopped asking.
-	GaveUp bool
 }
 
 // Buyer pays one order after another and repeats what has no definite answer.
@@ -60,23 +58,11 @@ type Buyer struct {
 	Question func(b *Buyer, i *Intent, key string) Message
 	// KeyOf makes the key of a try; the rule is the intent's own key every time.
 	KeyOf func(i *Intent, try int) string
-	// BodyOf makes the body of a try.
-	BodyOf func(i *Intent, try int) []byte
 }
 
 // body is the request of an intent.
 func body(i *Intent, amount int64) []byte {
-	b, err := json.Marshal(struct {
-		Amount   int64  `json:"amount"`
-		Currency string `json:"currency"`
-		Merchant string `json:"merchant_id"`
-		Order    string `json:"order_id"`
-		Method   string `json:"payment_method"`
-	}{amount, "USD", i.Merchant, i.Order, "pm_1"})
-	if err != nil {
-		panic(err) // strings and an integer
-	}
-	return b
+	return fmt.Appendf(nil, `{"amount":%d,"currency":"USD","merchant_id":%q,"order_id":%q,"payment_method":"pm_1"}`, amount, i.Merchant, i.Order)
 }
 
 // amount is what the buyer asks for in a try.
@@ -92,7 +78,7 @@ func (i *Intent) amount(try int) int64 {
 func (b *Buyer) run(w *World, p *Process, done func()) {
 	for k, i := range b.Intents {
 		if k > 0 && k == len(b.Intents)-1 && w.options.Totals.LateOrders {
-			_ = w.wait(nil, lateOrder)
+			w.sleep(lateOrder)
 		}
 		b.pay(w, p, i)
 		if i.Done == "FAILED" && b.PaysAgain {
@@ -103,15 +89,12 @@ func (b *Buyer) run(w *World, p *Process, done func()) {
 	}
 	open := func(i *Intent) bool { return i.Done == "" || b.ComesBack }
 	if b.LateReturn > 0 && slices.ContainsFunc(b.Intents, open) {
-		_ = w.wait(nil, b.LateReturn)
+		w.sleep(b.LateReturn)
 		for _, i := range b.Intents {
 			if open(i) {
 				b.comeBack(w, p, i)
 			}
 		}
-	}
-	for _, i := range b.Intents {
-		i.GaveUp = i.Done == ""
 	}
 	done()
 }
@@ -121,7 +104,7 @@ func (b *Buyer) run(w *World, p *Process, done func()) {
 func (b *Buyer) comeBack(w *World, p *Process, i *Intent) {
 	if b.ComesBack {
 		for _, key := range i.Left {
-			m := Message{Label: i.Name, Path: "/payments", Token: b.Name, Key: key, Body: b.BodyOf(i, b.Patience)}
+			m := Message{Label: i.Name, Path: "/payments", Token: b.Name, Key: key, Body: body(i, i.amount(b.Patience))}
 			_, _ = w.Exchange(p, m, b.Timeout)
 		}
 	}
@@ -142,15 +125,15 @@ func (b *Buyer) pay(w *World, p *Process, i *Intent) {
 	renewed := i.Renewed
 	for try, left := 0, b.Patience; i.Done == "" && left > 0; try, left = try+1, left-1 {
 		if try > 0 {
-			_ = w.wait(nil, w.upTo(b.Pause)+100*time.Millisecond)
+			w.sleep(w.upTo(b.Pause) + 100*time.Millisecond)
 		}
 		sent := w.now
 		b.try(w, p, i, try)
 		switch {
 		case i.Done != "" || i.Renewed > renewed:
 		case b.Trusts:
-			_ = w.wait(nil, sent+trustAfter-w.now)
-			b.look(w, p, i, try)
+			w.sleep(sent + trustAfter - w.now)
+			b.believe(w, p, i, lookAtKey(b, i, b.KeyOf(i, try)))
 		case b.AsksBetween && w.rand.IntN(2) == 0, b.Asks && left == 1:
 			b.ask(w, p, i, try)
 		}
@@ -161,7 +144,7 @@ func (b *Buyer) pay(w *World, p *Process, i *Intent) {
 }
 
 func (b *Buyer) try(w *World, p *Process, i *Intent, try int) {
-	m := Message{Label: i.Name, Path: "/payments", Token: b.Name, Key: b.KeyOf(i, try), Body: b.BodyOf(i, try)}
+	m := Message{Label: i.Name, Path: "/payments", Token: b.Name, Key: b.KeyOf(i, try), Body: body(i, i.amount(try))}
 	r, ok := w.Exchange(p, m, b.Timeout)
 	if !ok || i.Done != "" {
 		return
@@ -172,8 +155,8 @@ func (b *Buyer) try(w *World, p *Process, i *Intent, try int) {
 	}
 	switch r.Status {
 	case 201:
-		i.Done = "SUCCEEDED"
-		i.PaymentID = paymentIn(r)
+		text, _ := readPayment(r.Body) // the auditor reads it too, and says so
+		i.Done, i.PaymentID = "SUCCEEDED", text.ID
 	case 402:
 		i.Done = "FAILED"
 	case 409:
@@ -202,14 +185,10 @@ func (i *Intent) renew() {
 
 // newBuyer returns a buyer with n intents.
 func newBuyer(w *World, name string, n int, h Habits) *Buyer {
-	b := &Buyer{Name: name, Timeout: 10 * time.Second, Patience: 4 + w.rand.IntN(8), Question: resolveKey,
-		KeyOf:  func(i *Intent, _ int) string { return i.Key },
-		BodyOf: func(i *Intent, try int) []byte { return body(i, i.amount(try)) }}
+	b := &Buyer{Name: name, Timeout: 10 * time.Second, Pause: cmp.Or(h.Pause, 2*time.Second), Patience: 4 + w.rand.IntN(8), Question: resolveKey,
+		KeyOf: func(i *Intent, _ int) string { return i.Key }}
 	if w.rand.Float64() < h.Late {
 		b.LateReturn = 70 * time.Minute // after the key record has expired
-	}
-	if b.Pause = h.Pause; b.Pause == 0 {
-		b.Pause = 2 * time.Second
 	}
 	b.ComesBack, b.PaysAgain = w.rand.Float64() < h.ComeBack, w.rand.Float64() < h.PayAgain
 	if w.rand.Float64() < h.Hurry {

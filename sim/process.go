@@ -2,7 +2,6 @@ package sim
 
 import (
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/retryproof/retryproof/clock"
@@ -16,11 +15,9 @@ type Process struct {
 	scheduler *Scheduler
 	tasks     []*task
 	dead      bool
-	// offset and drift are how wrong its clock is.
+	// Its clock reads the true time plus offset, and runs fast by drift (1e-5 is 10 ppm).
 	offset time.Duration
 	drift  float64
-	// mortal processes may be killed and paused by faults.
-	mortal bool
 	// region is where it runs; alone says that it serves everybody there.
 	region int
 	alone  bool
@@ -28,23 +25,15 @@ type Process struct {
 	pausedUntil time.Duration
 }
 
-// NewProcess starts a life. Its clock reads the true time plus offset, and runs
-// fast by drift (1e-5 is 10 ppm).
-func NewProcess(s *Scheduler, name string, offset time.Duration, drift float64) *Process {
-	return &Process{Name: name, scheduler: s, offset: offset, drift: drift, mortal: strings.ContainsAny(name[:1], "anrtw")}
+// NewProcess starts a life, with a clock that is right.
+func (s *Scheduler) NewProcess(name string) *Process {
+	p := &Process{Name: name, scheduler: s}
+	s.processes = append(slices.DeleteFunc(s.processes, (*Process).Dead), p)
+	return p
 }
 
 // Dead reports whether the process was killed.
 func (p *Process) Dead() bool { return p.dead }
-
-// left forgets a task that ended.
-func (p *Process) left(t *task) {
-	if i := slices.Index(p.tasks, t); i >= 0 {
-		p.tasks[i] = p.tasks[len(p.tasks)-1]
-		p.tasks[len(p.tasks)-1] = nil
-		p.tasks = p.tasks[:len(p.tasks)-1]
-	}
-}
 
 // Kill ends the process now: every task unwinds at the call at which it waits. When
 // the current task belongs to the process it unwinds at once.
@@ -62,7 +51,6 @@ func (p *Process) Kill() {
 		t.wake = nil
 		if t.on == nil { // it had not begun
 			t.ended = true
-			p.left(t)
 			continue
 		}
 		s.resume(t) // it finds itself dead
@@ -105,11 +93,5 @@ func (p *Process) clockNow() time.Time {
 		panic(killed{})
 	}
 	n := p.scheduler.now
-	n += time.Duration(float64(n)*p.drift) + p.offset
-	if below := n % clock.Precision; below < 0 {
-		n -= below + clock.Precision
-	} else {
-		n -= below
-	}
-	return Epoch.Add(n)
+	return Epoch.Add(n + time.Duration(float64(n)*p.drift) + p.offset).Truncate(clock.Precision)
 }

@@ -9,9 +9,6 @@ import (
 	"github.com/retryproof/retryproof"
 )
 
-// HarmToldNothingRan: somebody was told that nothing ran, sent nothing more, and it ran.
-const HarmToldNothingRan = "told-nothing-ran"
-
 // sends are the requests for one effect, as far as a promise about it depends on them.
 type sends struct {
 	// under are the processes that serve one now. What a dead one has begun is nobody's
@@ -26,7 +23,7 @@ type sends struct {
 }
 
 // requested names the effect that a request asks for; "" when it asks for none.
-func requested(m *Message) string {
+func requested(m Message) string {
 	id, _, _ := strings.Cut(strings.TrimPrefix(m.Path, "/payments/"), "/")
 	switch {
 	case m.Method != "":
@@ -43,8 +40,7 @@ func requested(m *Message) string {
 
 // arrived: a process begins to serve a request. Whatever was said before, somebody asks
 // for the effect now.
-func (a *auditor) arrived(p *Process, m *Message) {
-	id := requested(m)
+func (a *auditor) arrived(p *Process, id string) {
 	if id == "" {
 		return
 	}
@@ -57,23 +53,19 @@ func (a *auditor) arrived(p *Process, m *Message) {
 	s.under = append(slices.DeleteFunc(s.under, (*Process).Dead), p)
 }
 
-// served: a request that had arrived at the given time has its answer. That nothing ran is
+// served: a request for an effect has its answer. That nothing ran is
 // a promise when nobody else is asking: it holds for what was sent before, too.
-func (a *auditor) served(p *Process, m *Message, arrived time.Duration, rec *recorder) {
-	id := requested(m)
+func (a *auditor) served(p *Process, id string, r Reply) {
 	if id == "" {
 		return
 	}
 	s := a.sends[id]
-	s.under = slices.DeleteFunc(s.under, (*Process).Dead)
-	if i := slices.Index(s.under, p); i >= 0 {
-		s.under = slices.Delete(s.under, i, i+1)
-	}
-	if !saysNothingRan(rec.body) || len(s.under) > 0 {
+	s.under = remove(slices.DeleteFunc(s.under, (*Process).Dead), p)
+	if !saysNothingRan(r.Body) || len(s.under) > 0 {
 		return
 	}
 	s.promised = s.ranAt == 0 && !s.forgotten
-	if s.ranAt > 0 && s.ranAt < arrived && !s.forgotten {
+	if s.ranAt > 0 && s.ranAt < r.Began && !s.forgotten {
 		a.harm(HarmToldNothingRan, "%s had run, and its buyer was told that nothing ran", id)
 	}
 }

@@ -32,11 +32,6 @@ func (b *Buyer) ask(w *World, p *Process, i *Intent, try int) {
 	b.believe(w, p, i, b.Question(b, i, b.KeyOf(i, try)))
 }
 
-// look asks a ledger that only looks.
-func (b *Buyer) look(w *World, p *Process, i *Intent, try int) {
-	b.believe(w, p, i, lookAtKey(b, i, b.KeyOf(i, try)))
-}
-
 func (b *Buyer) believe(w *World, p *Process, i *Intent, question Message) {
 	r, ok := w.Exchange(p, question, b.Timeout)
 	switch {
@@ -52,11 +47,6 @@ func (b *Buyer) believe(w *World, p *Process, i *Intent, question Message) {
 			i.Done, i.PaymentID = text.State, text.ID
 		}
 	}
-}
-
-func paymentIn(r Reply) string {
-	text, _ := readPayment(r.Body) // the auditor reads it too, and says so
-	return text.ID
 }
 
 // says reports a 409 with a code.

@@ -20,27 +20,21 @@ const (
 	RefundTooMuch
 )
 
-// wish is one refund that a buyer wants.
-type wish struct {
-	path, key string
-	body      []byte
-}
-
 // wishes are the refunds of a payment.
-func (b *Buyer) wishes(i *Intent) []wish {
-	part := func(n int, amount int64) wish {
-		return wish{path: "/payments/" + i.PaymentID + "/refunds", key: fmt.Sprintf("%s-back-%d", i.Key, n), body: fmt.Appendf(nil, `{"amount":%d}`, amount)}
+func (b *Buyer) wishes(i *Intent) []Message {
+	part := func(n int, amount int64) Message {
+		return Message{Path: "/payments/" + i.PaymentID + "/refunds", Key: fmt.Sprintf("%s-back-%d", i.Key, n), Body: fmt.Appendf(nil, `{"amount":%d}`, amount)}
 	}
 	amount := i.Amount
 	switch b.Refunds {
 	case RefundAll:
-		return []wish{{path: "/payments/" + i.PaymentID + "/cancel"}}
+		return []Message{{Path: "/payments/" + i.PaymentID + "/cancel"}}
 	case RefundPart:
-		return []wish{part(0, amount/3)}
+		return []Message{part(0, amount/3)}
 	case RefundParts:
-		return []wish{part(0, amount/4), part(1, amount/4)}
+		return []Message{part(0, amount/4), part(1, amount/4)}
 	case RefundTooMuch:
-		return []wish{part(0, amount*2/3), part(1, amount*2/3)}
+		return []Message{part(0, amount*2/3), part(1, amount*2/3)}
 	}
 	return nil
 }
@@ -65,12 +59,13 @@ func (b *Buyer) refund(w *World, p *Process, i *Intent) {
 }
 
 // want repeats one refund until there is a definite answer or patience ends.
-func (b *Buyer) want(w *World, p *Process, i *Intent, x wish) {
+func (b *Buyer) want(w *World, p *Process, i *Intent, x Message) {
+	x.Label, x.Token = i.Name+" refund", b.Name
 	for try := range b.Patience {
 		if try > 0 {
-			_ = w.wait(nil, w.upTo(b.Pause)+100*time.Millisecond)
+			w.sleep(w.upTo(b.Pause) + 100*time.Millisecond)
 		}
-		r, ok := w.Exchange(p, Message{Label: i.Name + " refund", Path: x.path, Token: b.Name, Key: x.key, Body: x.body}, b.Timeout)
+		r, ok := w.Exchange(p, x, b.Timeout)
 		switch {
 		case !ok:
 		case r.Status == 422:

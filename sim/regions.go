@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/effect"
 	"github.com/retryproof/retryproof/entropy"
 	"github.com/retryproof/retryproof/payments"
@@ -44,15 +45,12 @@ type place struct {
 
 // found makes the places, and the ledger.
 func (w *World) found(o Options) error {
-	if o.Regions == nil {
-		stores := payments.Stores{}
-		if o.Stores != nil {
-			stores = *o.Stores
-		} else {
-			stores = payments.In(memory.NewFrom(SameLedger{}))
-		}
-		w.places = []*place{{stores: stores}}
-	} else {
+	switch {
+	case o.Regions == nil && o.Stores != nil:
+		w.places = []*place{{stores: *o.Stores}}
+	case o.Regions == nil:
+		w.places = []*place{{stores: payments.In(memory.NewFrom(SameLedger{}))}}
+	default:
 		w.copies = copies.New(2, o.Regions.Lag, func() time.Duration { return w.now }, func() entropy.Source { return SameLedger{} })
 		for i := range 2 {
 			c := w.copies.Copy(i)
@@ -85,24 +83,6 @@ func (w *World) Copies() *copies.Database { return w.copies }
 // HomeFailed reports whether the first Region has failed.
 func (w *World) HomeFailed() bool { return w.homeFailed }
 
-// inRegion2 names a node of the second Region.
-func inRegion2(name string) string { return name + " R2" }
-
-// bootRegion2 boots nodes of every role in the second Region. Resolver and notifier are not needed
-// there while the first stands.
-func (w *World) bootRegion2(roles ...string) error {
-	for _, role := range roles {
-		name := role
-		if role == "worker" {
-			name = "w"
-		}
-		if _, err := w.BootIn(1, role, inRegion2(name), true); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
 // FailHome ends the first Region: its processes die, what its copy has not sent is lost, and nobody
 // reaches its queue. The second one is promoted by itself when its nodes have loops.
 func (w *World) FailHome() {
@@ -111,7 +91,7 @@ func (w *World) FailHome() {
 		return
 	}
 	w.counts.RegionsFailed++
-	w.trace.add(w.now, "R1", "region", "fails", "")
+	w.note("R1", "region", "fails", "")
 	home.copy.Fail()
 	home.failed, w.homeFailed, w.stores = true, true, w.places[1].stores
 	w.audit.forget(w.now - r.Lag)
@@ -133,30 +113,21 @@ func (w *World) FailHome() {
 
 // promote lets the processes of the second Region write to its own copy.
 func (w *World) promote() {
-	var loops []string
-	for _, n := range w.nodes {
-		if n.region == 1 && n.loops {
-			n.p.Kill()
-			loops = append(loops, n.Role)
-		}
-	}
-	if len(loops) == 0 {
+	if !w.Node("api R2").loops {
 		return // a story boots its nodes itself
 	}
-	w.trace.add(w.now, "R2", "region", "promoted", "")
-	if err := w.bootRegion2(append(loops, "resolver", "notifier", "totals")...); err != nil {
-		panic(err) // the same configuration worked before
+	w.note("R2", "region", "promoted", "")
+	for _, n := range w.nodes {
+		if n.region == 1 {
+			w.Reboot(n)
+		}
 	}
+	must(w.Boot(1, true, "resolver R2", "notifier R2", "totals R2")) // not needed there while the first stood
 	w.watchCredits()
-	w.After(w.options.Regions.Away, w.returnQueue)
-}
-
-// returnQueue brings the failed Region's queue back: a worker there writes to the new home.
-func (w *World) returnQueue() {
-	w.places[0].failed = false
-	if _, err := w.BootIn(0, "worker", "w back", true); err != nil {
-		panic(err)
-	}
+	w.After(w.options.Regions.Away, func() { // the failed Region's queue is back: a worker there writes to the new home
+		w.places[0].failed = false
+		must(w.Boot(0, true, "w back"))
+	})
 }
 
 // watchCredits lets an operator replay events after a failover, as long as credits are missing: a worker's
@@ -164,7 +135,7 @@ func (w *World) returnQueue() {
 func (w *World) watchCredits() {
 	w.After(time.Minute, func() {
 		w.watchCredits()
-		n := w.Node(inRegion2("resolver"))
+		n := w.Node("resolver R2")
 		missing := func(f *facts) bool { return f.settledAs == effect.Succeeded && f.credits == 0 }
 		if slices.ContainsFunc(w.audit.payments, missing) && !n.p.dead {
 			w.Go(n.p, 0, func() { _, _ = n.System.Replay(background, Epoch.Add(-time.Minute), n.p.clockNow().Add(time.Minute)) }) // what fails is missing the next time
@@ -198,7 +169,7 @@ func (a *auditor) forget(after time.Duration) {
 		}
 	}
 	for id, s := range a.sends { // order: each by itself
-		_, err := a.w.stores.Ledger.Payment(background, idOf(id), payments.Anybody)
+		_, err := a.w.stores.Ledger.Payment(background, retryproof.ID(id), payments.Anybody)
 		s.promised, s.forgotten = false, err != nil
 	}
 }

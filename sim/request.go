@@ -2,13 +2,40 @@ package sim
 
 import (
 	"bytes"
+	"cmp"
+	"encoding/json"
 	"fmt"
+	"maps"
 	"net/http"
-	"net/url"
-	"strings"
+	"time"
 
 	"github.com/retryproof/retryproof/deadline"
 )
+
+// Message is an HTTP request on its way to the API.
+type Message struct {
+	// Label names it in the trace: "A1".
+	Label string
+	// Path is the path with its query; Method defaults to POST.
+	Method, Path string
+	Token, Key   string
+	Header       http.Header
+	Body         []byte
+	// Queued is how long it waits between the balancer's stamp and the node.
+	Queued time.Duration
+	// stamps and remote are the balancer's.
+	stamps []string
+	remote string
+}
+
+// Reply is an answer of the API.
+type Reply struct {
+	Status int
+	Header http.Header
+	Body   []byte
+	// At is when the server had written it, Began when it saw the request.
+	At, Began time.Duration
+}
 
 // recorder is the server's end of one exchange.
 type recorder struct {
@@ -31,88 +58,40 @@ func (r *recorder) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// served is a request as the server reads it, in one piece.
-type served struct {
-	request    http.Request
-	url        url.URL
-	body       content
-	header     http.Header
-	token, key [1]string
-}
-
-// content is a request's body.
-type content struct{ bytes.Reader }
-
-// Close implements io.Closer.
-func (*content) Close() error { return nil }
-
-var jsonType = []string{"application/json"}
-
-// request builds what the server reads. Its context never ends.
-func (m Message) request() (*http.Request, error) {
-	x := &served{header: make(http.Header, 4+len(m.Header))}
-	return &x.request, x.fill(&m)
-}
-
-func (x *served) fill(m *Message) error {
-	if plainPath(m.Path) {
-		x.url = url.URL{Path: m.Path}
-	} else {
-		u, err := url.ParseRequestURI(m.Path)
-		if err != nil {
-			return fmt.Errorf("sim: %q: %w", m.Path, err)
-		}
-		x.url = *u
+// answerBy lets a handler answer the message. The request's context never ends.
+func (m Message) answerBy(h http.Handler) (Reply, error) {
+	r, err := http.NewRequestWithContext(background, cmp.Or(m.Method, http.MethodPost), m.Path, bytes.NewReader(m.Body))
+	if err != nil {
+		return Reply{}, fmt.Errorf("sim: %w", err)
 	}
-	method := m.Method
-	if method == "" {
-		method = http.MethodPost
-	}
-	clear(x.header)
-	for name, values := range m.Header { // order: copied into a map
-		x.header[name] = values
-	}
+	r.Host, r.RemoteAddr, r.RequestURI = "api", m.remote, m.Path
+	maps.Copy(r.Header, m.Header.Clone())
+	r.Header.Set("Content-Type", "application/json")
 	if m.Token != "" {
-		x.token[0] = "Bearer " + m.Token
-		x.header["Authorization"] = x.token[:]
+		r.Header.Set("Authorization", "Bearer "+m.Token)
 	}
 	if m.Key != "" {
-		x.key[0] = m.Key
-		x.header["Idempotency-Key"] = x.key[:]
+		r.Header.Set("Idempotency-Key", m.Key)
 	}
-	if m.stamps != nil {
-		if earlier := m.Header[deadline.HeaderRequestStart]; earlier != nil { // a router's
-			m.stamps = append(earlier[:len(earlier):len(earlier)], m.stamps...)
-		}
-		x.header[deadline.HeaderRequestStart] = m.stamps
-	}
-	x.header["Content-Type"] = jsonType
-	x.body.Reset(m.Body)
-	x.request = http.Request{Method: method, URL: &x.url, Header: x.header, Host: "api", RemoteAddr: m.remote, Proto: "HTTP/1.1",
-		ProtoMajor: 1, ProtoMinor: 1, Body: &x.body, ContentLength: int64(len(m.Body)), RequestURI: m.Path}
-	return nil
-}
-
-// plainPath reports a path that a URL holds as it is.
-func plainPath(path string) bool {
-	return strings.HasPrefix(path, "/") && !strings.HasPrefix(path, "//") && strings.Trim(path, "/abcdefghijklmnopqrstuvwxyz") == ""
-}
-
-// answer lets a handler answer the message. Nothing of a request is used after its
-// answer, so that the next one takes its place; one whose process dies is left.
-func (w *World) answer(h http.Handler, m *Message) *recorder {
-	var x *served
-	if n := len(w.served); n > 0 {
-		x, w.served = w.served[n-1], w.served[:n-1]
-	} else {
-		x = &served{header: make(http.Header, 5)}
-	}
-	if err := x.fill(m); err != nil {
-		panic(err)
+	for _, stamp := range m.stamps { // behind a router's
+		r.Header.Add(deadline.HeaderRequestStart, stamp)
 	}
 	rec := &recorder{header: http.Header{}}
-	h.ServeHTTP(rec, &x.request)
-	rec.WriteHeader(http.StatusOK)
-	w.served = append(w.served, x)
-	return rec
+	h.ServeHTTP(rec, r)
+	return Reply{Status: cmp.Or(rec.status, http.StatusOK), Header: rec.header, Body: rec.body}, nil
+}
+
+// paymentText is what requests and answers say of a payment, and of a refund.
+type paymentText struct {
+	ID, State string
+	OrderID   string `json:"order_id"`
+	PaymentID string `json:"payment_id"`
+	Amount    int64
+}
+
+// readPayment reads a text about a payment or a refund; false when it is no object with
+// these members.
+func readPayment(text []byte) (p paymentText, ok bool) {
+	err := json.Unmarshal(text, &p)
+	return p, err == nil
 }

@@ -33,7 +33,7 @@ func (w *World) route(n *Node, d payments.Deps) (http.Handler, error) {
 		Caller: func(r *http.Request) (string, error) {
 			caller, ok := d.Authenticate(bearer(r.Header))
 			if !ok {
-				return "", errNobody
+				return "", errors.New("sim: nobody asks")
 			}
 			return caller, nil
 		},
@@ -43,8 +43,6 @@ func (w *World) route(n *Node, d payments.Deps) (http.Handler, error) {
 	}
 	return r.Handler(n.System.Handler()), nil
 }
-
-var errNobody = errors.New("sim: nobody asks")
 
 func bearer(h http.Header) string { return strings.TrimPrefix(h.Get("Authorization"), "Bearer ") }
 

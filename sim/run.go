@@ -1,7 +1,9 @@
 package sim
 
 import (
+	"fmt"
 	"math/rand/v2"
+	"slices"
 	"time"
 )
 
@@ -102,7 +104,7 @@ func Run(p Plan) (Result, error) {
 	deadline := w.now + p.HealFor
 	for w.audit.violation == nil && w.now < deadline {
 		w.Run(w.now + slice)
-		if *left == 0 && !w.audit.anyOpen() && w.settled() {
+		if *left == 0 && w.settled() {
 			if wrong, _, _ := w.wrongTotal(); wrong == "" {
 				break
 			}
@@ -130,40 +132,22 @@ func Run(p Plan) (Result, error) {
 }
 
 func (w *World) bootAll(p Plan) error {
-	boot := func(role, prefix string, n int) error {
-		for i := range n {
-			if _, err := w.Boot(role, nodeName(prefix, i), true); err != nil {
-				return err
-			}
-		}
-		return nil
-	}
-	if err := boot("api", "api", p.APIs); err != nil {
-		return err
-	}
-	if err := boot("resolver", "resolver", 1); err != nil {
-		return err
-	}
-	if err := boot("notifier", "notifier", 1); err != nil {
-		return err
-	}
-	if err := boot("totals", "totals", 1); err != nil {
-		return err
-	}
-	if err := boot("relay", "relay", p.Relays); err != nil {
-		return err
-	}
-	if err := boot("worker", "w", p.Workers); err != nil || p.Regions == nil {
+	names := slices.Concat(numbered("api", p.APIs), []string{"resolver-1", "notifier-1", "totals-1"}, numbered("relay", p.Relays), numbered("w", p.Workers))
+	if err := w.Boot(0, true, names...); err != nil || p.Regions == nil {
 		return err
 	}
 	if p.Regions.FailsAt > 0 {
 		w.After(p.Regions.FailsAt, w.FailHome)
 	}
-	return w.bootRegion2("api", "relay", "worker")
+	return w.Boot(1, true, "api R2", "relay R2", "w R2")
 }
 
-func nodeName(prefix string, i int) string {
-	return prefix + "-" + string(rune('1'+i))
+// numbered names n nodes: "api-1", "api-2".
+func numbered(prefix string, n int) (names []string) {
+	for i := range n {
+		names = append(names, fmt.Sprintf("%s-%d", prefix, i+1))
+	}
+	return names
 }
 
 // sendBuyers lets the buyers begin; the counter is how many are not done.
@@ -182,8 +166,7 @@ func (w *World) sendBuyers(p Plan) *int {
 				t.Phone(b)
 			}
 		}
-		phone := NewProcess(w.Scheduler, "phone-"+b.Name, 0, 0)
-		w.processes = append(w.processes, phone)
+		phone := w.NewProcess("phone-" + b.Name)
 		w.Go(phone, w.upTo(3*time.Second), func() { b.run(w, phone, func() { left-- }) })
 	}
 	return &left

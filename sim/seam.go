@@ -17,7 +17,7 @@ type seam struct {
 	p *Process
 }
 
-// Injection is one fault at one call, for the exhaustive mode and for stories.
+// Injection is one fault at one call, for the exhaustive mode.
 type Injection struct {
 	// Call is the number of the seam call, from 1, counted over the whole run.
 	Call int
@@ -50,30 +50,18 @@ type fate struct {
 }
 
 // fate draws what happens to the next call. kind is "store", "queue", "push", …;
-// only stores know conflicts and late commits.
-func (w *World) fate(p *Process, kind string) fate {
+// only stores know conflicts and late commits. do is what a script wants of it, if anything.
+func (w *World) fate(kind, do string) fate {
 	w.calls++
-	var f fate
-	for _, in := range w.options.Inject {
-		if in.Call == w.calls {
-			switch in.Do {
-			case "crash-before":
-				f.crashBefore = true
-			case "crash-after":
-				f.crashAfter = true
-			case "lose":
-				f.lose = true
-			case "refuse":
-				f.refuse = true
-			case "fail-region":
-				w.FailHome()
-			}
-		}
+	if in := w.options.Inject; in.Call == w.calls {
+		do = in.Do
 	}
+	if do == "fail-region" {
+		w.FailHome()
+	}
+	f := fate{crashBefore: do == "crash-before", crashAfter: do == "crash-after", lose: do == "lose", refuse: do == "refuse"}
 	c := &w.chaos
 	switch {
-	case !w.faulty:
-		return f
 	case w.chance(c.Refuse):
 		f.refuse = true
 	case w.chance(c.Lose):
@@ -86,14 +74,12 @@ func (w *World) fate(p *Process, kind string) fate {
 	if w.chance(c.Slow) {
 		f.slow = w.extent(c.MaxSlow)
 	}
-	if p.mortal {
-		if w.chance(c.Crash) {
-			f.crashBefore = w.pick(2) == 0
-			f.crashAfter = !f.crashBefore
-		}
-		if w.chance(c.Pause) {
-			f.pause = w.extent(c.MaxPause)
-		}
+	if w.chance(c.Crash) {
+		f.crashBefore = w.pick(2) == 0
+		f.crashAfter = !f.crashBefore
+	}
+	if w.chance(c.Pause) {
+		f.pause = w.extent(c.MaxPause)
 	}
 	return f
 }
@@ -102,62 +88,70 @@ func (w *World) upTo(d time.Duration) time.Duration {
 	return time.Duration(w.rand.Int64N(int64(d) + 1))
 }
 
-// call runs one call of a process through the seam. do must not park.
-func call[T any](x *seam, ctx context.Context, kind, op, about string, do func() (T, error)) (T, error) {
-	return reach(x, ctx, kind, op, about, do, struct{}{}, func(do func() (T, error), _ struct{}) (T, error) { return do() })
+// enter begins a call: the process may stand still or die before it.
+func (x *seam) enter(kind, op, about string) fate {
+	x.p.resumeAfterPause()
+	f := x.w.fate(kind, x.scripted(op))
+	if f.crashBefore {
+		x.w.crash(x.p, op, about)
+	}
+	return f
 }
 
-// reach is call with what do needs beside it: a do that captures nothing costs no
-// memory, and calls are what most of a world is made of.
-func reach[S, A, T any](x *seam, ctx context.Context, kind, op, about string, in S, arg A, do func(S, A) (T, error)) (T, error) {
+// pause lets the process stand still for d.
+func (x *seam) pause(d time.Duration) {
+	x.w.counts.Pauses++
+	x.w.note(x.p.Name, "pause", d.String(), "")
+	x.p.Pause(d)
+}
+
+// do is call for what has no result.
+func (x *seam) do(ctx context.Context, kind, op, about string, do func() error) error {
+	_, err := call(x, ctx, kind, op, about, func() (struct{}, error) { return struct{}{}, do() })
+	return err
+}
+
+// call runs one call of a process through the seam. do must not park while faults are on:
+// a late effect has no task.
+func call[T any](x *seam, ctx context.Context, kind, op, about string, do func() (T, error)) (T, error) {
 	w, p := x.w, x.p
 	var zero T
-	if p.dead {
-		panic(killed{})
-	}
-	p.resumeAfterPause()
-	f := w.fate(p, kind)
-	if f.crashBefore {
-		w.crash(p, op, about)
-	}
+	f := x.enter(kind, op, about)
 	if err := w.travel(ctx, kind, f.slow); err != nil {
-		w.trace.add(w.now, p.Name, op, "cut off", about)
+		w.note(p.Name, op, "cut off", about)
 		return zero, errors.Join(noAnswer(op), err)
 	}
 	locked := kind == "store" && w.locked[about] > 0 && writes(op)
 	switch {
 	case f.refuse:
 		w.counts.Refusals++
-		w.trace.add(w.now, p.Name, op, "refused", about)
+		w.note(p.Name, op, "refused", about)
 		return zero, refused(op)
 	case f.conflict, locked:
-		w.trace.add(w.now, p.Name, op, "conflict", about)
+		w.note(p.Name, op, "conflict", about)
 		return zero, conflict(op)
 	case f.late > 0:
 		w.counts.LostCommits++
-		w.trace.add(w.now, p.Name, op, "no answer", about)
+		w.note(p.Name, op, "no answer", about)
 		if f.locks && writes(op) {
 			w.locked[about]++
 		}
-		in, arg := in, arg // apart, so that only a late call keeps them
 		w.After(f.late, func() {
 			if f.locks && writes(op) {
 				w.locked[about]--
 			}
-			_, err := do(in, arg)
-			w.trace.add(w.now, p.Name, op, "late "+how(err), about)
+			_, err := do()
+			w.note(p.Name, op, "late "+how(err), about)
 		})
 		return zero, noAnswer(op)
 	}
-	v, err := do(in, arg)
-	w.trace.add(w.now, p.Name, op, how(err), about)
+	v, err := do()
+	w.note(p.Name, op, how(err), about)
 	if f.crashAfter {
 		w.crash(p, op, about)
 	}
 	if f.pause > 0 {
-		w.counts.Pauses++
-		w.trace.add(w.now, p.Name, "pause", f.pause.String(), "")
-		p.Pause(f.pause)
+		x.pause(f.pause)
 	}
 	if f.lose {
 		if kind == "store" {
@@ -165,7 +159,7 @@ func reach[S, A, T any](x *seam, ctx context.Context, kind, op, about string, in
 		} else {
 			w.counts.LostReplies++
 		}
-		w.trace.add(w.now, p.Name, op, "answer lost", about)
+		w.note(p.Name, op, "answer lost", about)
 		v, err = zero, noAnswer(op)
 	}
 	p.resumeAfterPause()
@@ -188,19 +182,26 @@ func how(err error) string {
 // away, so that others may come between any two; in a story calls to the stores
 // take no time.
 func (w *World) travel(ctx context.Context, kind string, slow time.Duration) error {
-	d := w.options.Latency[kind] + slow
-	if w.options.Jitter > 0 {
-		d += w.upTo(w.options.Jitter)
-	} else if d == 0 {
+	d := w.latency(kind) + slow
+	if d == 0 && w.options.Jitter == 0 {
 		return nil
 	}
 	return w.wait(waitable(ctx), d)
 }
 
+// latency draws how long one way to a kind of seam takes.
+func (w *World) latency(kind string) time.Duration {
+	d := w.options.Latency[kind]
+	if w.options.Jitter > 0 {
+		d += w.upTo(w.options.Jitter)
+	}
+	return d
+}
+
 // crash kills the process at this call and has it started again later.
 func (w *World) crash(p *Process, op, about string) {
 	w.counts.Crashes++
-	w.trace.add(w.now, p.Name, op, "crash", about)
+	w.note(p.Name, op, "crash", about)
 	w.restart(p)
 	p.Kill()
 }

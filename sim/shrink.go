@@ -2,6 +2,7 @@ package sim
 
 import (
 	"cmp"
+	"maps"
 	"slices"
 	"time"
 )
@@ -63,9 +64,7 @@ func Shrink(p Plan, failed Result, maxRuns int) Shrunk {
 // with is a copy of the set with more in it.
 func with(set map[uint64]bool, more []uint64) map[uint64]bool {
 	out := make(map[uint64]bool, len(set)+len(more))
-	for n := range set { // order: copied into a set
-		out[n] = true
-	}
+	maps.Copy(out, set)
 	for _, n := range more {
 		out[n] = true
 	}

@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net/http"
@@ -74,9 +75,7 @@ func exploreOne(seed uint64, s Subject) (*Violation, error) {
 		return nil, err
 	}
 	defer w.Close()
-	if s.Intents == 0 {
-		s.Intents = 5
-	}
+	s.Intents = cmp.Or(s.Intents, 5)
 	l := &lives{w: w, subject: s, store: effect.In(memory.New()), left: s.Intents}
 	w.faulty = true
 	l.revive()
@@ -109,31 +108,28 @@ func exploreOne(seed uint64, s Subject) (*Violation, error) {
 
 // revive starts a new life where the old one is over.
 func (l *lives) revive() {
-	for i := range l.process {
+	for i, name := range numbered("api", len(l.process)) {
 		if l.process[i] != nil && !l.process[i].dead {
 			continue
 		}
-		p := NewProcess(l.w.Scheduler, nodeName("api", i), 0, 0)
+		p := l.w.NewProcess(name)
 		x := &seam{l.w, p}
-		h, err := l.subject.Handler(Env{Store: effects{x: x, in: l.store}, Clock: p.Clock(), Rand: random{l.w},
+		h, err := l.subject.Handler(Env{Store: effectSeam{x: x, in: l.store}, Clock: p.Clock(), Rand: l.w.rand,
 			Outside: func(ctx context.Context, name string, do func() error) error {
-				_, err := call(x, ctx, "outside", name, "", func() (struct{}, error) { return struct{}{}, do() })
-				return err
+				return x.do(ctx, "outside", name, "", do)
 			}})
 		if err != nil {
 			l.failed = err
 			return
 		}
 		l.process[i], l.handler[i] = p, h
-		l.w.processes = append(l.w.processes, p)
 	}
 }
 
 // send lets one intent be sent until it has a definite answer.
 func (l *lives) send(n int) {
 	w := l.w
-	phone := NewProcess(w.Scheduler, "phone", 0, 0)
-	w.processes = append(w.processes, phone)
+	phone := w.NewProcess("phone")
 	w.Go(phone, w.upTo(2*time.Second), func() {
 		for {
 			m := l.subject.Request(n)
@@ -146,7 +142,7 @@ func (l *lives) send(n int) {
 				l.left--
 				return
 			}
-			_ = w.wait(nil, w.upTo(time.Second)+50*time.Millisecond)
+			w.sleep(w.upTo(time.Second) + 50*time.Millisecond)
 		}
 	})
 }
@@ -163,19 +159,16 @@ func (l *lives) exchange(phone *Process, m Message) int {
 			return
 		}
 		w.Go(p, after, func() {
-			r, err := m.request()
+			r, err := m.answerBy(h)
 			if err != nil {
 				l.failed = err
 				return
 			}
-			rec := &recorder{header: http.Header{}}
-			h.ServeHTTP(rec, r)
-			rec.WriteHeader(http.StatusOK)
 			if err := l.subject.Check(l.done); err != nil && l.failed == nil {
 				l.failed = err
 			}
 			if !copied && !w.chance(w.chaos.Lose) {
-				w.After(20*time.Millisecond, func() { status = rec.status; answer.resolve() })
+				w.After(20*time.Millisecond, func() { status = r.Status; answer.resolve() })
 			}
 		})
 	}
@@ -183,8 +176,6 @@ func (l *lives) exchange(phone *Process, m Message) int {
 	if w.chance(w.chaos.Copy) {
 		deliver(w.extent(3*time.Second), true)
 	}
-	if !answer.await(background, phone, 10*time.Second) {
-		return 0
-	}
+	answer.await(background, phone, 10*time.Second)
 	return status
 }

@@ -49,20 +49,17 @@ func (t totalsSeam) ID() retryproof.LedgerID { return t.db.ID() }
 // Update is store.DB's. The seam's kind is another than the stores', since a decision that lands late would
 // read what the job has in memory by then.
 func (t totalsSeam) Update(ctx context.Context, op store.Op) error {
-	_, err := reach(t.x, ctx, "totals", "totals write", "", t, op, func(t totalsSeam, op store.Op) (struct{}, error) {
-		return struct{}{}, t.db.Update(background, op)
-	})
-	return err
+	return t.x.do(ctx, "totals", "totals write", "", func() error { return t.db.Update(background, op) })
 }
 
 // Read is store.DB's.
 func (t totalsSeam) Read(ctx context.Context, keys ...store.Key) ([]store.Row, error) {
-	return reach(t.x, ctx, "totals", "totals read", "", t, keys, func(t totalsSeam, keys []store.Key) ([]store.Row, error) { return t.db.Read(background, keys...) })
+	return call(t.x, ctx, "totals", "totals read", "", func() ([]store.Row, error) { return t.db.Read(background, keys...) })
 }
 
 // List is store.DB's.
 func (t totalsSeam) List(ctx context.Context, l store.List) ([]store.Row, error) {
-	return reach(t.x, ctx, "totals", "totals list", "", t, l, func(t totalsSeam, l store.List) ([]store.Row, error) {
+	return call(t.x, ctx, "totals", "totals list", "", func() ([]store.Row, error) {
 		rows, err := t.db.List(background, l)
 		if err == nil && l.Table.Name == changesTable {
 			rows = t.x.w.giveAgain(l, rows, t.began)
@@ -104,7 +101,7 @@ func (w *World) totalsOf(x *seam, below store.DB) store.DB {
 	return totalsSeam{x, below, new(bool)}
 }
 
-// counted: there are postings that the totals lack, until now and some time for a checkpoint.
+// uncounted: there are postings that the totals lack, until now and some time for a checkpoint.
 func (w *World) uncounted() {
 	w.countUntil = w.now + 30*time.Second
 	w.stir("totals")
@@ -119,11 +116,7 @@ const lateOrder = 3 * time.Hour
 func (w *World) restartTotals(left *int) {
 	*left++
 	w.After(lateOrder+30*time.Minute, func() {
-		n := w.Node("totals-1")
-		n.p.Kill()
-		if _, err := w.Boot(n.Role, n.Name, true); err != nil {
-			panic(err) // the same configuration worked before
-		}
+		w.Reboot(w.Node("totals-1"))
 		w.After(20*time.Minute, func() { *left-- })
 	})
 }

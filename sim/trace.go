@@ -1,8 +1,8 @@
 package sim
 
 import (
+	"encoding/binary"
 	"fmt"
-	"strings"
 	"time"
 )
 
@@ -26,8 +26,7 @@ func (e Event) String() string {
 type Trace struct {
 	hash uint64
 	n    int
-	// Keep keeps the events, for people.
-	Keep   bool
+	// Events are kept with Options.KeepTrace.
 	Events []Event
 }
 
@@ -47,8 +46,7 @@ func (t *Trace) word(w uint64) {
 func (t *Trace) mix(s string) {
 	t.word(uint64(len(s)))
 	for ; len(s) >= 8; s = s[8:] {
-		t.word(uint64(s[0]) | uint64(s[1])<<8 | uint64(s[2])<<16 | uint64(s[3])<<24 |
-			uint64(s[4])<<32 | uint64(s[5])<<40 | uint64(s[6])<<48 | uint64(s[7])<<56)
+		t.word(binary.LittleEndian.Uint64([]byte(s[:8])))
 	}
 	var rest uint64
 	for i := range len(s) {
@@ -57,19 +55,18 @@ func (t *Trace) mix(s string) {
 	t.word(rest)
 }
 
-func (t *Trace) add(at time.Duration, where, what, how, about string) {
-	if t.hash == 0 {
-		t.hash = fnvOffset
-	}
+// note adds an event to the trace, now.
+func (w *World) note(where, what, how, about string) {
+	t := &w.trace
 	t.n++
-	t.word(uint64(at))
+	t.word(uint64(w.now))
 	t.mix(where)
 	t.mix(what)
 	about = inside(about)
 	t.mix(how)
 	t.mix(about)
-	if t.Keep {
-		t.Events = append(t.Events, Event{N: t.n, At: at, Where: where, What: what, How: how, About: about})
+	if w.options.KeepTrace {
+		t.Events = append(t.Events, Event{N: t.n, At: w.now, Where: where, What: what, How: how, About: about})
 	}
 }
 
@@ -78,16 +75,6 @@ func (t *Trace) Hash() string { return fmt.Sprintf("%016x", t.hash) }
 
 // Len is how many events there were.
 func (t *Trace) Len() int { return t.n }
-
-// String is the whole trace, a line per event.
-func (t *Trace) String() string {
-	var b strings.Builder
-	for _, e := range t.Events {
-		b.WriteString(e.String())
-		b.WriteByte('\n')
-	}
-	return b.String()
-}
 
 // Hash is a running hash over the hashes of several runs.
 type Hash struct{ t Trace }

@@ -166,9 +166,7 @@ func (b bytesForBytes) processing(ctx context.Context, scope retryproof.Scope, i
 	p := seen.Guard.Row.(payments.Payment)
 	body, err := json.Marshal(map[string]any{"id": p.ID, "state": "PROCESSING", "amount": p.Amount, "currency": p.Currency,
 		"order_id": p.OrderID, "merchant_id": p.MerchantID, "payment_method": p.Method})
-	if err != nil {
-		panic(err) // strings and an integer
-	}
+	must(err) // strings and an integer
 	return &effect.Response{Status: http.StatusAccepted, Body: body, Header: map[string][]string{"Content-Type": {"application/json"}}}
 }
 

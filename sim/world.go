@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"net/http"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/retryproof/retryproof/payments"
@@ -34,8 +35,8 @@ type Options struct {
 	Restless time.Duration
 	// Chaos is what goes wrong while faults are on. Defaults to nothing.
 	Chaos Chaos
-	// Inject are single faults at numbered calls. Defaults to none.
-	Inject []Injection
+	// Inject is a fault at a numbered call. Defaults to none.
+	Inject Injection
 	// Suppress takes decisions back, by their numbers: see Shrink. Defaults to none.
 	Suppress map[uint64]bool
 	// Stores are the databases. Defaults to a new store in memory.
@@ -59,8 +60,6 @@ type Options struct {
 	Twins []Twin
 	// KeepTrace keeps every event, for people. Defaults to false: only the hash.
 	KeepTrace bool
-	// Authenticate maps tokens to callers. Defaults to the token being the caller.
-	Authenticate func(token string) (string, bool)
 }
 
 // World is everything: the processes of the system, and what lies outside.
@@ -94,7 +93,6 @@ type World struct {
 	// load balancer, whose clock may be off.
 	processor, outside, balancer *Process
 	nodes                        []*Node
-	processes                    []*Process
 	pumping                      bool
 	// given are the changes that the totals' job was given, naive its database when a twin stands before it;
 	// countUntil is until when it may have something to do.
@@ -104,14 +102,14 @@ type World struct {
 	// rows is what is in the outbox; margin is the system's.
 	rows rows
 	// notices are the notifications that are not sent yet.
-	notices notices
+	notices []notice
 	margin  time.Duration
 	// locked counts the late transactions that hold an effect's record.
 	locked map[string]int
 	// losing are the numbers of replies of the processor that a story loses.
 	losing map[string]int
-	// served are requests to use again.
-	served []*served
+	// script are the faults of a story that did not happen yet.
+	script []ScriptedFault
 	// healed says that restarts come at once and clocks are right.
 	healed   bool
 	healedAt time.Duration
@@ -121,14 +119,14 @@ type World struct {
 
 // Node is one role of the system and its present life.
 type Node struct {
-	// Role is "api", "resolver", "relay", "worker" or "notifier".
+	// Role is "api", "resolver", "relay", "worker", "notifier" or "totals".
 	Role   string
 	Name   string
 	region int
 	p      *Process
 	System *payments.System
-	// handler serves the API.
-	handler http.Handler
+	// Handler serves the API; a story may put something in front of it.
+	Handler http.Handler
 	// resting is its loop's task while it rests: not before notBefore, until restless
 	// at the latest, and lag after something is due.
 	resting                  *task
@@ -144,13 +142,12 @@ func (n *Node) Process() *Process { return n.p }
 // NewWorld makes a world without nodes.
 func NewWorld(o Options) (*World, error) {
 	w := &World{Scheduler: NewScheduler(o.Seed), options: o, chaos: o.Chaos, losing: map[string]int{}, locked: map[string]int{}, margin: cmp.Or(o.Config.Margin, time.Second)}
-	w.trace.Keep = o.KeepTrace
+	w.trace.hash = fnvOffset
 	w.audit = newAuditor(w)
-	w.outside = NewProcess(w.Scheduler, "outside", 0, 0)
-	w.processor = NewProcess(w.Scheduler, "psp", 0, 0)
-	w.balancer = NewProcess(w.Scheduler, "lb", 0, 0)
+	w.outside = w.NewProcess("outside")
+	w.processor = w.NewProcess("psp")
+	w.balancer = w.NewProcess("lb")
 	w.skew(w.balancer)
-	w.processes = append(w.processes, w.outside, w.processor, w.balancer)
 	if o.Log != nil {
 		w.log, o.Queue = topic.New(logPartitions, logTimeout), unfiltered(o.Queue)
 	}
@@ -172,49 +169,65 @@ type SameLedger struct{}
 // Uint64 implements entropy.Source.
 func (SameLedger) Uint64() uint64 { return 1 }
 
-// random is the world's randomness as an entropy.Source.
-type random struct{ w *World }
-
-func (r random) Uint64() uint64 { return r.w.rand.Uint64() }
-
 var silent = slog.New(slog.DiscardHandler)
 
-// Boot starts a node, or its next life. With loops, its role's loop runs by itself.
-func (w *World) Boot(role, name string, loops bool) (*Node, error) {
-	return w.BootIn(0, role, name, loops)
+// deps is what a process is handed: the world, through its seam. A token is its caller's name.
+func (w *World) deps(p *Process) payments.Deps {
+	x := &seam{w, p}
+	return payments.Deps{
+		Store: x.stores(w.stores), Queue: w.queueOf(x), PSP: pspSeam{x, emulator.Direct{Core: w.core}}, Push: pushSeam{x, w.phones},
+		Authenticate: func(token string) (string, bool) { return token, token != "" }, Operator: operatorOf,
+		Clock: scriptedClock{p.Clock(), x}, Rand: w.rand, Log: silent, Metrics: &metrics{w},
+	}
 }
 
-// BootIn is Boot for a new node in a Region, counted from 0.
-func (w *World) BootIn(region int, role, name string, loops bool) (*Node, error) {
-	i := slices.IndexFunc(w.nodes, func(n *Node) bool { return n.Name == name })
-	if i < 0 {
-		w.nodes = append(w.nodes, &Node{Role: role, Name: name, region: region, loops: loops})
-		i = len(w.nodes) - 1
+// Boot starts new nodes in a Region, counted from 0. A name begins with its node's role,
+// or with "w" for a worker: "api-1", "w2". With loops, their roles' loops run by themselves.
+func (w *World) Boot(region int, loops bool, names ...string) error {
+	for _, name := range names {
+		n := &Node{Role: "worker", Name: name, region: region, loops: loops}
+		for _, role := range []string{"api", "resolver", "relay", "notifier", "totals"} {
+			if strings.HasPrefix(name, role) {
+				n.Role = role
+			}
+		}
+		w.nodes = append(w.nodes, n)
+		if err := w.live(n); err != nil {
+			return fmt.Errorf("sim: %s: %w", name, err)
+		}
 	}
-	n := w.nodes[i]
-	n.p, n.resting = NewProcess(w.Scheduler, name, 0, 0), nil
+	return nil
+}
+
+// Reboot ends a node's life, if it still has one, and starts the next.
+func (w *World) Reboot(n *Node) {
+	n.p.Kill()
+	must(w.live(n)) // the same configuration worked before
+}
+
+// must panics at what can only be a mistake of the simulator's own.
+func must(err error) {
+	if err != nil {
+		panic(err)
+	}
+}
+
+// live starts a life of the node.
+func (w *World) live(n *Node) error {
+	n.p, n.resting = w.NewProcess(n.Name), nil
 	n.p.region = n.region
 	n.lives++
 	w.skew(n.p)
-	w.processes = append(slices.DeleteFunc(w.processes, (*Process).Dead), n.p)
-	x := &seam{w, n.p}
-	authenticate := w.options.Authenticate
-	if authenticate == nil {
-		authenticate = func(token string) (string, bool) { return token, token != "" }
-	}
-	deps := payments.Deps{
-		Store: x.stores(w.stores), Queue: w.queueOf(x), PSP: pspSeam{x, emulator.Direct{Core: w.core}}, Push: pushSeam{x, w.phones},
-		Authenticate: authenticate, Operator: operatorOf, Clock: n.p.Clock(), Rand: random{w}, Log: silent, Metrics: &metrics{w},
-	}
+	deps := w.deps(n.p)
 	var err error
-	if role == "api" {
-		if deps.Arrived, err = w.arrivals(n.p); err != nil {
-			return nil, fmt.Errorf("sim: %s: %w", name, err)
+	if n.Role == "api" {
+		if deps.Arrived, err = w.Arrivals(n.p); err != nil {
+			return err
 		}
 	}
 	config := w.options.Config
-	if role == "totals" {
-		deps.Store.Totals = w.totalsOf(x, deps.Store.Totals)
+	if n.Role == "totals" {
+		deps.Store.Totals = w.totalsOf(&seam{w, n.p}, deps.Store.Totals)
 		w.uncounted()
 		if w.options.Totals.Zones {
 			zone := zones[n.lives%2]
@@ -231,19 +244,19 @@ func (w *World) BootIn(region int, role, name string, loops bool) (*Node, error)
 		}
 	}
 	if n.System, err = payments.New(deps, config); err != nil {
-		return nil, fmt.Errorf("sim: %s: %w", name, err)
+		return err
 	}
-	n.handler = n.System.Handler()
-	if r := w.options.Regions; r != nil && r.Route && role == "api" && !n.p.alone {
-		if n.handler, err = w.route(n, deps); err != nil {
-			return nil, fmt.Errorf("sim: %s: %w", name, err)
+	n.Handler = n.System.Handler()
+	if r := w.options.Regions; r != nil && r.Route && n.Role == "api" && !n.p.alone {
+		if n.Handler, err = w.route(n, deps); err != nil {
+			return err
 		}
 	}
-	w.trace.add(w.now, name, "boot", "ok", "")
-	if n.loops {
+	w.note(n.Name, "boot", "ok", "")
+	if n.loops && n.Role != "api" {
 		w.startLoop(n)
 	}
-	return n, nil
+	return nil
 }
 
 // skew sets a process's clock wrong, as far as the chaos goes.
@@ -272,11 +285,8 @@ func (w *World) restart(p *Process) {
 		delay += w.options.Totals.Away
 	}
 	w.After(delay, func() {
-		if w.places[n.region].failed || !n.p.dead {
-			return
-		}
-		if _, err := w.Boot(n.Role, n.Name, n.loops); err != nil {
-			panic(err) // the same configuration worked before
+		if !w.places[n.region].failed && n.p.dead {
+			w.Reboot(n)
 		}
 	})
 }
@@ -291,52 +301,8 @@ func (w *World) Node(name string) *Node {
 	return nil
 }
 
-// Close ends every task; the world is over.
-func (w *World) Close() { w.Scheduler.Close(w.processes) }
-
 // Trace returns what happened.
 func (w *World) Trace() *Trace { return &w.trace }
 
 // Counts returns what the world met.
 func (w *World) Counts() Counts { return w.counts }
-
-// metrics counts what the production code reports.
-type metrics struct{ w *World }
-
-func (m *metrics) Add(name string, _ float64, labels ...string) {
-	c := &m.w.counts
-	if len(labels) < 2 {
-		return
-	}
-	switch name + " " + labels[1] {
-	case "retryproof_effects_total takeover":
-		c.Takeovers++
-	case "retryproof_effects_total fenced":
-		c.Fenced++
-	case "retryproof_effects_total replay":
-		c.Replays++
-	case "retryproof_resolver_total settled":
-		c.Resolved++
-	case "retryproof_webhooks_total moves":
-		c.Webhooks++
-	case "retryproof_inbox_messages_total repeat":
-		c.Repeats++
-	case "retryproof_effects_total too_late":
-		c.TooLate++
-	case "retryproof_effects_total voided":
-		c.Voids++
-	case "retryproof_refund_resolver_total settled":
-		c.RefundsResolved++
-	case "retryproof_verdicts_total SUCCEEDED", "retryproof_verdicts_total FAILED", "retryproof_verdicts_total VOID":
-		c.Verdicts++
-	}
-}
-
-// loseReply reports whether a story loses this reply of the processor.
-func (w *World) loseReply(op string) bool {
-	if w.losing[op] > 0 {
-		w.losing[op]--
-		return true
-	}
-	return false
-}

@@ -40,7 +40,7 @@ func logBranches() []scenario {
 		needs: mainNeeds,
 		world: func(Params) setting { return setting{log: &sim.Log{}} },
 		steps: func(p Params) []step {
-			return logSteps(p, sim.ScriptedFault{Node: "relay", Op: "queue send", Do: "crash-after"})
+			return logSteps(p, sim.ScriptedFault{Node: "relay", Op: "log append", Do: "crash-after"})
 		},
 		expect: func(p Params, r *Result, c *checks) { expectLog(p, r, c, "session", false) },
 	}, {
@@ -48,7 +48,7 @@ func logBranches() []scenario {
 		moral: "The transaction covers the log. The outbox row that is sent again lies outside of it; the inbox credits once.",
 		needs: mainNeeds, world: transactional,
 		steps: func(p Params) []step {
-			return logSteps(p, sim.ScriptedFault{Node: "relay", Op: "queue send", Skip: 1, Do: "crash-after"})
+			return logSteps(p, sim.ScriptedFault{Node: "relay", Op: "log commit", Do: "crash-after"})
 		},
 		expect: func(p Params, r *Result, c *checks) { expectLog(p, r, c, transactionalID, false) },
 	}, {
@@ -56,7 +56,7 @@ func logBranches() []scenario {
 		moral: "The next session aborts what was left open. Only readers of what is committed are spared the repeat.",
 		needs: mainNeeds, world: transactional,
 		steps: func(p Params) []step {
-			return logSteps(p, sim.ScriptedFault{Node: "relay", Op: "queue send", Skip: 1, Do: "crash-before"})
+			return logSteps(p, sim.ScriptedFault{Node: "relay", Op: "log commit", Do: "crash-before"})
 		},
 		expect: func(p Params, r *Result, c *checks) { expectLog(p, r, c, transactionalID, true) },
 	}}

@@ -20,6 +20,8 @@ import (
 // region2 ends the names of what is in the second Region.
 const region2 = " R2"
 
+var nodesOfRegion2 = []string{"api R2", "resolver R2", "relay R2", "w R2"}
+
 // writes is the Region, counted from 0, to whose copy of the ledger the running process writes.
 func (st *stage) writes() int {
 	if st.w.HomeFailed() || st.setting.everywhere && strings.HasSuffix(st.w.Running(), region2) {
@@ -53,10 +55,8 @@ func (st *stage) openRegion2() error {
 	if st.setting.regions == nil {
 		return nil
 	}
-	for _, n := range []struct{ role, name string }{{"api", "api"}, {"resolver", "resolver"}, {"relay", "relay"}, {"worker", "w"}} {
-		if _, err := st.w.BootIn(1, n.role, n.name+region2, false); err != nil {
-			return err
-		}
+	if err := st.w.Boot(1, false, nodesOfRegion2...); err != nil {
+		return err
 	}
 	st.w.Run(0)
 	return st.w.Copies().Sync(background)
@@ -67,11 +67,8 @@ func (st *stage) openRegion2() error {
 func (st *stage) failHome() {
 	st.say("ledger", "failure", "fail", "the Region fails: what R2's copy does not have yet is lost")
 	st.w.FailHome()
-	for _, name := range []string{"api", "resolver", "relay", "w"} {
-		n := st.w.Node(name + region2)
-		n.Process().Kill()
-		_, err := st.w.Boot(n.Role, n.Name, false)
-		st.note(err)
+	for _, name := range nodesOfRegion2 {
+		st.w.Reboot(st.w.Node(name))
 	}
 }
 

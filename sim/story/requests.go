@@ -76,30 +76,26 @@ func (st *stage) send(s step, n *sim.Node) {
 			st.say(n.Name, s.tag, "wait", s.tag+" waits in the queue until "+Seconds(st.w.Now()+s.queued).String())
 		})
 	}
-	answered := func(r sim.Reply, err error) {
+	st.w.Deliver(n, travel, m, func(r sim.Reply, err error) {
 		if err != nil {
 			st.say("network", s.tag, "refused", n.Name+" is down: "+s.tag+" is refused")
 			return
 		}
 		st.answered(s, n.Name, m, r)
-	}
-	if st.setting.sheds {
-		st.w.DeliverThrough(n, travel, m, st.gate(n), answered)
-		return
-	}
-	st.w.Deliver(n, travel, m, answered)
+	})
 }
 
-// gate refuses what waited too long since the balancer saw it.
-func (st *stage) gate(n *sim.Node) func(http.Handler) http.Handler {
+// gate lets a node refuse what waited too long since the balancer saw it.
+func (st *stage) gate(n *sim.Node) error {
 	arrived, err := st.w.Arrivals(n.Process())
-	st.note(err)
-	g, err := deadline.NewGate(deadline.GateConfig{MaxWait: st.p.ShedAfter, Arrived: arrived, Clock: n.Process().Clock()})
 	if err != nil {
-		st.note(err)
-		return func(next http.Handler) http.Handler { return next }
+		return err
 	}
-	return g.Handler
+	g, err := deadline.NewGate(deadline.GateConfig{MaxWait: st.p.ShedAfter, Arrived: arrived, Clock: n.Process().Clock()})
+	if err == nil {
+		n.Handler = g.Handler(n.Handler)
+	}
+	return err
 }
 
 func trimCopy(tag string) string { return string(bytes.TrimSuffix([]byte(tag), []byte("′"))) }

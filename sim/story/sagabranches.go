@@ -47,7 +47,7 @@ func lostReply(st *stage) {
 
 func crashed(st *stage) {
 	f := newFlight(st)
-	st.script.At(sim.ScriptedFault{Node: "api-1", Op: "psp charge", Do: "crash-after"})
+	st.w.Script(sim.ScriptedFault{Node: "api-1", Op: "psp charge", Do: "crash-after"})
 	st.moment(0, func() { f.book("A1", "api-1") })
 	st.moment(st.p.ResumeAt, func() {
 		p, r, _ := f.runner("api-2", "resume")

@@ -61,7 +61,6 @@ func (l loggedSagas) Save(ctx context.Context, s saga.Save) (bool, error) {
 func (f *flight) runner(name, tag string) (*sim.Process, *saga.Runner, payments.Deps) {
 	st := f.st
 	p, d := st.w.Enter(name)
-	d = st.script.Deps(st.w, p, d)
 	c := saga.Config{CallTimeout: st.p.Deadline, WriteTimeout: recordTakes, Lease: st.p.Deadline + recordTakes, Margin: st.p.Margin,
 		MinBackoff: time.Millisecond, Clock: d.Clock, Rand: d.Rand, Observe: func(o saga.Observation) { f.saw(tag, o) }}
 	r, err := saga.New(loggedSagas{saga.In(st.store), st, p}, c, f.definition(d, tag))

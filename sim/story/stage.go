@@ -3,6 +3,7 @@ package story
 import (
 	"cmp"
 	"context"
+	"errors"
 	"math"
 	"slices"
 	"strings"
@@ -51,7 +52,6 @@ type stage struct {
 	s       scenario
 	setting setting
 	w       *sim.World
-	script  *sim.Script
 	store   *memory.Store
 	names   *names
 	lines   []line
@@ -90,7 +90,7 @@ type stage struct {
 
 // play runs the scenario.
 func (s scenario) play(p Params) (Result, error) {
-	st := &stage{p: p, s: s, script: &sim.Script{}, store: memory.NewFrom(sim.SameLedger{}), names: &names{}, tags: map[string]string{}, tasks: map[any]string{}, owners: map[string]string{},
+	st := &stage{p: p, s: s, store: memory.NewFrom(sim.SameLedger{}), names: &names{}, tags: map[string]string{}, tasks: map[any]string{}, owners: map[string]string{},
 		from: map[string]string{}, moves: map[retryproof.ID][]Move{}, snaps: map[string]*Snapshot{}, hooks: []Webhook{}, sends: []Send{}, heard: "nothing",
 		claimed: map[retryproof.Key]bool{}, near: map[string]*near{}}
 	if s.world != nil {
@@ -134,7 +134,6 @@ func (st *stage) build() error {
 	c.RelayLease = p.RelayLease
 	stores := payments.In(st.store)
 	twins := append([]sim.Twin{{Rule: "notes", Stores: st.recorded, Deps: st.noting}}, st.setting.twins...)
-	twins = append(twins, sim.Twin{Rule: "script", Deps: st.script.Deps})
 	w, err := sim.NewWorld(sim.Options{Seed: uint64(p.Seed), Config: c, Queue: q, Log: st.setting.log, KeyMemory: p.KeyMemory, Stores: &stores, Regions: st.setting.regions, NoWebhooks: st.setting.regions != nil, KeepTrace: true,
 		Latency: map[string]time.Duration{"net": p.Network, "psp": p.PSPLatency}, Twins: twins})
 	if err != nil {
@@ -148,10 +147,11 @@ func (st *stage) build() error {
 	if st.s.program != nil {
 		return nil
 	}
-	for _, n := range []struct{ role, name string }{{"api", "api-1"}, {"api", "api-2"}, {"resolver", "resolver"}, {"relay", "relay"}, {"worker", "w1"}, {"worker", "w2"}} {
-		if _, err := w.Boot(n.role, n.name, false); err != nil {
-			return err
-		}
+	if err := w.Boot(0, false, "api-1", "api-2", "resolver", "relay", "w1", "w2"); err != nil {
+		return err
+	}
+	if st.setting.sheds {
+		st.note(errors.Join(st.gate(w.Node("api-1")), st.gate(w.Node("api-2"))))
 	}
 	api := w.Node("api-1")
 	w.Go(api.Process(), 0, func() { st.note(api.System.OpenMerchant(background, merchant, currency, p.Opening)) })
@@ -215,23 +215,15 @@ func (st *stage) begin(s step) error {
 		return nil
 	}
 	n := st.w.Node(s.who)
-	sends := s.sends()
-	for _, f := range st.script.Left() {
-		if f.Node == s.who && !sends {
-			st.script.Drop(s.who) // what an earlier step did not meet
-		}
-	}
-	for _, f := range s.faults {
-		st.script.At(f)
-	}
-	if sends {
+	if s.sends() {
+		st.w.Script(s.faults...)
 		st.send(s, n)
 		return nil
 	}
+	st.w.Unscript(s.who) // what an earlier step did not meet
+	st.w.Script(s.faults...)
 	if n.Process().Dead() {
-		if _, err := st.w.Boot(n.Role, n.Name, false); err != nil {
-			return err
-		}
+		st.w.Reboot(n)
 		what := "starts again"
 		if st.setting.log != nil {
 			what += ": its producer has a new session"
@@ -239,16 +231,12 @@ func (st *stage) begin(s step) error {
 		st.say(n.Name, s.tag, "boot", what)
 	}
 	st.tags[n.Name] = s.tag
-	limit, once := 1, n.System.WorkOnce
+	limit, once := 1, n.Step()
 	switch s.do {
 	case doDrain:
 		limit = 20
-	case doResolve:
-		once = n.System.ResolveOnce
 	case doReconcile:
 		once = func(ctx context.Context) (int, error) { return st.reconcile(ctx, n) }
-	case doRelay:
-		once = func(ctx context.Context) (int, error) { return n.System.RelayOnce(ctx, 0) }
 	}
 	st.w.Go(n.Process(), 0, func() {
 		total, said := 0, len(st.lines)
