@@ -8,7 +8,6 @@ import (
 
 	"github.com/retryproof/retryproof/notify"
 	devices "github.com/retryproof/retryproof/notify/delivery"
-	"github.com/retryproof/retryproof/payments"
 	"github.com/retryproof/retryproof/push"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/memory"
@@ -22,22 +21,21 @@ func (d device) Send(ctx context.Context, n push.Notification) (push.Receipt, er
 }
 
 // byDevice sends through notify/delivery, which keeps its records in a database of each world.
-func byDevice(policy devices.Policy) func(*World, *Process, payments.Deps) payments.Deps {
+func byDevice(policy devices.Policy) func(*Life) {
 	var mu sync.Mutex
 	records := map[*World]store.DB{}
-	return func(w *World, _ *Process, d payments.Deps) payments.Deps {
+	return func(l *Life) {
 		mu.Lock()
 		defer mu.Unlock()
-		if records[w] == nil {
-			records[w] = memory.NewFrom(SameLedger{})
+		if records[l.w] == nil {
+			records[l.w] = memory.NewFrom(SameLedger{})
 		}
-		sender, err := devices.New(devices.Config{DB: records[w], Clock: d.Clock,
-			Channels: map[string]devices.Channel{"phone": {Provider: device{d.Push}, Policy: policy, KnowsPeople: true}}})
+		sender, err := devices.New(devices.Config{DB: records[l.w], Clock: l.Clock,
+			Channels: map[string]devices.Channel{"phone": {Provider: device{l.Push}, Policy: policy, KnowsPeople: true}}})
 		if err != nil {
 			panic(err)
 		}
-		d.Push = sender
-		return d
+		l.Push = sender
 	}
 }
 
@@ -54,16 +52,16 @@ func TestAProviderWithoutItsRuleIsFoundOut(t *testing.T) {
 	for _, c := range []struct {
 		name   string
 		policy devices.Policy
-		naive  func(payments.Deps) payments.Deps
+		naive  func(*Life)
 		want   []string
 	}{
-		{"no tag", devices.AtLeastOnce, func(d payments.Deps) payments.Deps { d.Push = stacking{d.Push}; return d }, []string{HarmStacked}},
-		{"at most once", devices.AtMostOnce, func(d payments.Deps) payments.Deps { return d }, []string{HarmMissingNotice}},
+		{"no tag", devices.AtLeastOnce, func(l *Life) { l.Push = stacking{l.Push} }, []string{HarmStacked}},
+		{"at most once", devices.AtMostOnce, func(*Life) {}, []string{HarmMissingNotice}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
 			through := byDevice(c.policy)
-			seed, v := firstHarm(t, Twin{Deps: func(w *World, p *Process, d payments.Deps) payments.Deps { return through(w, p, c.naive(d)) }}, 1000)
+			seed, v := firstHarm(t, Twin{Deps: func(l *Life) { c.naive(l); through(l) }}, 1000)
 			if v == nil || !slices.Contains(c.want, v.Rule) {
 				t.Errorf("got seed %d: %v, want one of %v", seed, v, c.want)
 			}

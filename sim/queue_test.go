@@ -48,7 +48,10 @@ func TestRandomWorldsHaveEveryKindOfQueue(t *testing.T) {
 // nothing else.
 func TestAWorkerThatTrustsAQueueIsSafeWhereTheQueueForgetsNothing(t *testing.T) {
 	t.Parallel()
-	twin := outlivedWindow()
+	twin, err := TwinOf("dedup-window")
+	if err != nil {
+		t.Fatal(err)
+	}
 	twin.World = onQueue(func(f *queue.Features) { f.DedupWindow = 1000 * time.Hour })
 	if seed, v := firstHarm(t, twin, 300); v != nil {
 		t.Errorf("seed %d: %v", seed, v)

@@ -65,7 +65,7 @@ func (w *World) found(o Options) error {
 	for _, at := range w.places {
 		for _, t := range o.Twins {
 			if t.Stores != nil {
-				at.stores = t.Stores(at.stores)
+				t.Stores(&at.stores)
 			}
 		}
 		var err error
@@ -204,4 +204,10 @@ func (p *Plan) twoRegions(lag time.Duration) {
 	h.Late, h.ComeBack = 1, 1
 	h.Edit, h.Ask, h.AskFirst, h.Believe, h.Refund, h.Trust = 0, 0, 0, 0, 0, false
 	p.KeyMemory, p.Config.PSPWindow, p.Config.PSPWindowMargin = 0, 0, 0
+}
+
+// failingHome is a world in which the home Region fails, and its queue comes back.
+func failingHome(p *Plan) {
+	p.twoRegions(3 * time.Second)
+	p.Regions.FailsAt = p.FaultsFor / 3
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/json"
 	"net/http"
-	"time"
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/effect"
@@ -12,16 +11,6 @@ import (
 	"github.com/retryproof/retryproof/payments"
 	"github.com/retryproof/retryproof/psp"
 )
-
-// rowAfterwards is without intent-first.
-func rowAfterwards() Twin {
-	return Twin{Rule: "intent-first", Instead: "the payment's row is written after the processor has answered", Harms: []string{HarmLostEffect, HarmVoidedRan, HarmStuck},
-		World: func(p *Plan) { p.Chaos.Crash = max(p.Chaos.Crash, 0.02) },
-		Stores: func(below payments.Stores) payments.Stores {
-			d := newPlainStore(below)
-			return d.stores(&lateRows{plainStore: d, begun: map[string]effect.BeginParams{}})
-		}}
-}
 
 // lateRows keeps the rows of running attempts where the attempts are: in memory.
 type lateRows struct {
@@ -70,48 +59,14 @@ func (l *lateRows) Transition(ctx context.Context, s effect.TransitionParams) (e
 	return l.plainStore.Transition(ctx, s)
 }
 
-// noOwnerCheck is without owner-check.
-func noOwnerCheck() Twin {
-	return Twin{Rule: "owner-check", Instead: "an attempt completes with UPDATE … WHERE id, whoever owns the record by then", Harms: []string{HarmContradictory},
-		Stores: relaxed(anyOwnerCompletes)}
-}
-
-func anyOwnerCompletes(d *plainStore) {
+// anyOwnerCompletes has no fence.
+func anyOwnerCompletes(stores *payments.Stores) {
+	d := plain(stores)
 	d.mayComplete = func(*effect.KeyRecord, effect.Completion) bool { return true }
 	d.maySettle = func(g *effect.Guard, s effect.TransitionParams) bool { return s.Complete != nil || s.Moves(g) }
 }
 
-// leaseIsALock is without lease-margin. Alone it harms nobody, since the owner
-// check fences the slower owner; whoever believes in leases has no owner check.
-func leaseIsALock() Twin {
-	return Twin{Rule: "lease-margin", Instead: "a lease is a lock: taken over at its end by any clock, and trusted without a fence", Harms: []string{HarmContradictory},
-		World:  func(p *Plan) { p.Chaos.Skew = max(p.Chaos.Skew, 3*time.Second) },
-		Config: func(c payments.Config) payments.Config { c.Margin = 1; return c },
-		Stores: relaxed(anyOwnerCompletes)}
-}
-
-// unconditionalMoves is without transitions.
-func unconditionalMoves() Twin {
-	return Twin{Rule: "transitions", Instead: "the webhook and the resolver write the state they know, whatever is there", Harms: []string{HarmContradictory},
-		World: (*Plan).hearWebhooksOnly,
-		Stores: relaxed(func(d *plainStore) {
-			d.maySettle = func(g *effect.Guard, s effect.TransitionParams) bool { return s.Complete == nil || s.Moves(g) }
-		})}
-}
-
-// blindTakeover is without takeover-reads-guard.
-func blindTakeover() Twin {
-	return Twin{Rule: "takeover-reads-guard", Instead: "a takeover believes the key record and writes the payment's row anew", Harms: []string{HarmContradictory, HarmDoubleCharge, HarmVoidedRan},
-		World: func(p *Plan) {
-			p.forgetKeys(100 * time.Second)
-			p.Chaos.Crash, p.Habits.Late = max(p.Chaos.Crash, 0.02), 1
-		},
-		Stores: func(below payments.Stores) payments.Stores {
-			d := newPlainStore(below)
-			return d.stores(blindly{d})
-		}}
-}
-
+// blindly does not look at the row of a key that is somebody else's.
 type blindly struct{ *plainStore }
 
 func (b blindly) Begin(ctx context.Context, in effect.BeginParams) (effect.Seen, error) {
@@ -131,32 +86,7 @@ func (b blindly) TakeOver(ctx context.Context, a effect.TakeOverParams) (effect.
 	return b.seen(a.Scope, a.GuardID, a.Now), nil
 }
 
-// absenceIsProof is without release-mark.
-func absenceIsProof() Twin {
-	return Twin{Rule: "release-mark", Instead: "a key that is given back is deleted: what is not there is taken for never sent", Harms: []string{HarmToldNothingRan},
-		World: func(p *Plan) {
-			p.Chaos.Late, p.Chaos.MaxLate, p.Chaos.Refuse = 0.25, 30*time.Second, 0.25
-			p.Habits.Believe, p.Habits.Trust, p.Config.ResolveUnknownOnly = 1, false, false
-		},
-		Stores: relaxed(func(d *plainStore) {
-			d.fence = func(r effect.ReleaseParams) {
-				r.Until = time.Time{}
-				d.released(r)
-			}
-		})}
-}
-
-// lostCommitIsFailure is without commit-readback.
-func lostCommitIsFailure() Twin {
-	return Twin{Rule: "commit-readback", Instead: "a COMMIT without an answer is taken for a rollback, and the failure is recorded",
-		Harms: []string{HarmLostEffect, HarmDoubleCharge, HarmContradictory},
-		World: func(p *Plan) { p.Chaos.Late = max(p.Chaos.Late, 0.05) },
-		Deps: func(_ *World, _ *Process, d payments.Deps) payments.Deps {
-			d.Store.Effects = rolledBack{d.Store.Effects}
-			return d
-		}}
-}
-
+// rolledBack records a failure when the commit of a success has no answer.
 type rolledBack struct{ effect.Store }
 
 func (r rolledBack) Transition(ctx context.Context, s effect.TransitionParams) (effect.TransitionResult, error) {
@@ -176,16 +106,6 @@ func (r rolledBack) Transition(ctx context.Context, s effect.TransitionParams) (
 	return r.Store.Transition(ctx, s)
 }
 
-// keyPerCall is without derived-psp-key.
-func keyPerCall() Twin {
-	return Twin{Rule: "derived-psp-key", Instead: "every call to the processor has a fresh key", Harms: []string{HarmDoubleCharge, HarmLostEffect},
-		Deps: func(_ *World, _ *Process, d payments.Deps) payments.Deps {
-			fresh := d.Rand
-			d.PSP = keyOfCharge{d.PSP, func(psp.ChargeRequest) string { return entropy.Token(fresh) }}
-			return d
-		}}
-}
-
 // keyOfCharge names the charges of a process in its own way.
 type keyOfCharge struct {
 	payments.PSP
@@ -197,16 +117,7 @@ func (k keyOfCharge) Charge(ctx context.Context, r psp.ChargeRequest) (psp.Charg
 	return k.PSP.Charge(ctx, r)
 }
 
-// timeoutIsFailure is without unknown.
-func timeoutIsFailure() Twin {
-	return Twin{Rule: "unknown", Instead: "a call to the processor that times out is stored as FAILED", Harms: []string{HarmLostEffect, HarmDoubleCharge},
-		World: func(p *Plan) { p.Habits.PayAgain = 1 },
-		Deps: func(_ *World, _ *Process, d payments.Deps) payments.Deps {
-			d.PSP = timedOut{d.PSP}
-			return d
-		}}
-}
-
+// timedOut takes a charge without an answer for a declined one.
 type timedOut struct{ payments.PSP }
 
 func (t timedOut) Charge(ctx context.Context, r psp.ChargeRequest) (psp.Charge, error) {
@@ -217,29 +128,7 @@ func (t timedOut) Charge(ctx context.Context, r psp.ChargeRequest) (psp.Charge, 
 	return c, err
 }
 
-// lateOriginal is without deadline.
-func lateOriginal() Twin {
-	return Twin{Rule: "deadline", Instead: "a request has arrived when its handler sees it, however long it waited in front of it", Harms: []string{HarmDoubleCharge, HarmLostEffect},
-		World: func(p *Plan) {
-			p.trust()
-			p.Chaos.Queue, p.Chaos.MaxQueue = max(p.Chaos.Queue, 0.2), 20*time.Second
-		},
-		Deps: func(_ *World, _ *Process, d payments.Deps) payments.Deps {
-			d.Arrived = nil
-			return d
-		}}
-}
-
-// refundKeyPerCall is without refund-key.
-func refundKeyPerCall() Twin {
-	return Twin{Rule: "refund-key", Instead: "every call of a refund to the processor has a fresh key", Harms: []string{HarmWrongAmount},
-		World: func(p *Plan) { p.Habits.Refund, p.Config.ResolveUnknownOnly = 1, false },
-		Deps: func(_ *World, _ *Process, d payments.Deps) payments.Deps {
-			d.PSP = freshRefunds{d.PSP, d.Rand}
-			return d
-		}}
-}
-
+// freshRefunds gives every call of a refund a key of its own.
 type freshRefunds struct {
 	payments.PSP
 	fresh entropy.Source
@@ -248,18 +137,4 @@ type freshRefunds struct {
 func (f freshRefunds) Refund(ctx context.Context, r psp.RefundRequest) (psp.Refund, error) {
 	r.Key = entropy.Token(f.fresh)
 	return f.PSP.Refund(ctx, r)
-}
-
-// endlessKeyMemory is without psp-window. The repeat may also be declined, so that a
-// payment is FAILED that was charged before.
-func endlessKeyMemory() Twin {
-	return Twin{Rule: "psp-window", Instead: "a charge or a refund is repeated under its key however old the key is", Harms: []string{HarmDoubleCharge, HarmWrongAmount, HarmLostEffect},
-		World: func(p *Plan) {
-			p.forgetKeys(100 * time.Second)
-			p.Silence = Silence{From: time.Second, For: 3 * time.Minute}
-		},
-		Config: func(c payments.Config) payments.Config {
-			c.PSPWindow, c.PSPWindowMargin = 10*365*24*time.Hour, time.Hour
-			return c
-		}}
 }

@@ -10,20 +10,11 @@ import (
 	"github.com/retryproof/retryproof/entropy"
 	"github.com/retryproof/retryproof/inbox"
 	"github.com/retryproof/retryproof/notify"
-	"github.com/retryproof/retryproof/payments"
 	"github.com/retryproof/retryproof/push"
 	"github.com/retryproof/retryproof/queue"
 )
 
-// publishBeside is without outbox-in-tx.
-func publishBeside() Twin {
-	return Twin{Rule: "outbox-in-tx", Instead: "the event is sent to the queue after the transaction, by whoever committed it", Harms: []string{HarmLostEvent, HarmLostEffect},
-		Deps: func(_ *World, _ *Process, d payments.Deps) payments.Deps {
-			d.Store.Effects = publishing{d.Store.Effects, d.Queue}
-			return d
-		}}
-}
-
+// publishing sends a settlement's events after it, instead of storing them.
 type publishing struct {
 	effect.Store
 	queue queue.Queue
@@ -42,20 +33,6 @@ func (p publishing) Transition(ctx context.Context, s effect.TransitionParams) (
 	return out, err
 }
 
-// idPerSend is without stored-event-id. The consumer knows a message by its id, as
-// before; only that id now says which send it was.
-func idPerSend() Twin {
-	return Twin{Rule: "stored-event-id", Instead: "the relay makes an id for every send, and the inbox keys on it", Harms: []string{HarmDoubleCredit},
-		Deps: func(_ *World, _ *Process, d payments.Deps) payments.Deps {
-			d.Queue = namedBySend{d.Queue, d.Rand}
-			return marksMessages(d, func(m *queue.Delivery) string {
-				message := m.ID
-				m.ID = message[:strings.LastIndexByte(message, ':')] // what the body is about
-				return message
-			})
-		}}
-}
-
 // namedBySend gives every send an id of its own.
 type namedBySend struct {
 	queue.Queue
@@ -69,16 +46,25 @@ func (n namedBySend) Send(ctx context.Context, m queue.Message) error {
 
 // marksMessages lets the inbox mark messages by a name that they have in the queue,
 // instead of the event's id.
-func marksMessages(d payments.Deps, name func(*queue.Delivery) string) payments.Deps {
-	r := &receiving{Queue: d.Queue, name: name}
-	d.Queue = r
-	d.Store.Inbox = byMessage{d.Store.Inbox, func(a inbox.Apply) string {
+func marksMessages(l *Life, name func(*queue.Delivery) string) {
+	r := &receiving{Queue: l.Queue, name: name}
+	l.Queue = r
+	l.Store.Inbox = byMessage{l.Store.Inbox, func(a inbox.Apply) string {
 		if strings.Contains(r.message, a.Key.EventID) {
 			return r.message
 		}
 		return a.Key.EventID // no message brings it
 	}}
-	return d
+}
+
+// ownID names a message by an id with a random end, and leaves it the id of what its body
+// is about.
+func ownID(m *queue.Delivery) string {
+	message := m.ID
+	if subject, _, random := strings.Cut(message, ":SUCCEEDED:"); random {
+		m.ID = subject + ":SUCCEEDED"
+	}
+	return message
 }
 
 // receiving notes which message a worker has: it handles one at a time.
@@ -106,28 +92,15 @@ func (b byMessage) Apply(ctx context.Context, a inbox.Apply) (bool, error) {
 	if len(a.Postings) == 0 { // the webhooks' inbox
 		return b.Store.Apply(ctx, a)
 	}
-	return b.Store.Apply(ctx, named(a, b.name(a)))
-}
-
-// named is an effect under another message id, with its entry.
-func named(a inbox.Apply, message string) inbox.Apply {
-	a.Key.EventID = message
+	a.Key.EventID = b.name(a)
 	a.Postings = slices.Clone(a.Postings)
 	for i := range a.Postings {
-		a.Postings[i].Ref = message
+		a.Postings[i].Ref = a.Key.EventID
 	}
-	return a
+	return b.Store.Apply(ctx, a)
 }
 
-// deleteWhenSendReturns is without ack-before-delete.
-func deleteWhenSendReturns() Twin {
-	return Twin{Rule: "ack-before-delete", Instead: "the outbox row is deleted when the send returns, whatever it returned", Harms: []string{HarmLostEvent},
-		Deps: func(_ *World, _ *Process, d payments.Deps) payments.Deps {
-			d.Queue = fireAndForget{d.Queue}
-			return d
-		}}
-}
-
+// fireAndForget takes every send for a success.
 type fireAndForget struct{ queue.Queue }
 
 func (f fireAndForget) Send(ctx context.Context, m queue.Message) error {
@@ -135,25 +108,7 @@ func (f fireAndForget) Send(ctx context.Context, m queue.Message) error {
 	return nil
 }
 
-// noInbox is without inbox.
-func noInbox() Twin {
-	return Twin{Rule: "inbox", Instead: "every delivery of an event credits the merchant", Harms: []string{HarmDoubleCredit},
-		Deps: func(_ *World, _ *Process, d payments.Deps) payments.Deps {
-			fresh := d.Rand
-			d.Store.Inbox = byMessage{d.Store.Inbox, func(a inbox.Apply) string { return a.Key.EventID + ":" + entropy.Token(fresh) }}
-			return d
-		}}
-}
-
-// markedApart is without inbox-in-tx.
-func markedApart() Twin {
-	return Twin{Rule: "inbox-in-tx", Instead: "the message is marked as seen in a transaction of its own, before the credit", Harms: []string{HarmLostEffect, HarmMissingNotice},
-		Deps: func(_ *World, _ *Process, d payments.Deps) payments.Deps {
-			d.Store.Inbox = apart{d.Store.Inbox}
-			return d
-		}}
-}
-
+// apart marks a message, and applies it in a second transaction.
 type apart struct{ inbox.Store }
 
 func (s apart) Apply(ctx context.Context, a inbox.Apply) (bool, error) {
@@ -166,16 +121,6 @@ func (s apart) Apply(ctx context.Context, a inbox.Apply) (bool, error) {
 	}
 	a.Key.Consumer += "-effect"
 	return s.Store.Apply(ctx, a)
-}
-
-// onlyAcknowledged is without finish-unfinished.
-func onlyAcknowledged() Twin {
-	return Twin{Rule: "finish-unfinished", Instead: "a message that was seen before is deleted and nothing else, and nobody looks for notifications that are due", Harms: []string{HarmMissingNotice},
-		Deps: func(_ *World, _ *Process, d payments.Deps) payments.Deps {
-			s := &sawBefore{Store: d.Store.Inbox, repeats: map[string]bool{}}
-			d.Store.Inbox, d.Store.Notify = s, unfinished{d.Store.Notify, s}
-			return d
-		}}
 }
 
 // sawBefore remembers which messages of this worker were repeats.
@@ -192,6 +137,7 @@ func (s *sawBefore) Apply(ctx context.Context, a inbox.Apply) (bool, error) {
 	return first, err
 }
 
+// unfinished finishes no notification of a repeat, and none that is due.
 type unfinished struct {
 	notify.Store
 	s *sawBefore
@@ -208,15 +154,7 @@ func (unfinished) Claim(context.Context, notify.ClaimParams) ([]notify.Record, e
 	return nil, nil
 }
 
-// pushEveryDelivery is without intent-record.
-func pushEveryDelivery() Twin {
-	return Twin{Rule: "intent-record", Instead: "every delivery of an event pushes; nobody remembers that it was sent", Harms: []string{HarmStacked},
-		Deps: func(_ *World, _ *Process, d payments.Deps) payments.Deps {
-			d.Store.Notify = forgetful{d.Store.Notify}
-			return d
-		}}
-}
-
+// forgetful shows every notification as not sent yet.
 type forgetful struct{ notify.Store }
 
 func (f forgetful) Get(ctx context.Context, k notify.Key) (*notify.Record, error) {
@@ -227,18 +165,26 @@ func (f forgetful) Get(ctx context.Context, k notify.Key) (*notify.Record, error
 	return in, err
 }
 
-// noReplaceID is without replace-id.
-func noReplaceID() Twin {
-	return Twin{Rule: "replace-id", Instead: "a push has no replace id", Harms: []string{HarmStacked},
-		Deps: func(_ *World, _ *Process, d payments.Deps) payments.Deps {
-			d.Push = stacking{d.Push}
-			return d
-		}}
-}
-
+// stacking pushes without a replace id.
 type stacking struct{ notify.Sender }
 
 func (s stacking) Send(ctx context.Context, n push.Notification) error {
 	n.ReplaceID = ""
 	return s.Sender.Send(ctx, n)
+}
+
+// randomEvents gives the id of every event a random end.
+type randomEvents struct {
+	effect.Store
+	rand entropy.Source
+}
+
+func (r randomEvents) Transition(ctx context.Context, s effect.TransitionParams) (effect.TransitionResult, error) {
+	events := s.Events
+	s.Events = nil
+	for _, e := range events {
+		e.ID += ":" + entropy.Token(r.rand)
+		s.Events = append(s.Events, e)
+	}
+	return r.Store.Transition(ctx, s)
 }

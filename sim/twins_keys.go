@@ -3,43 +3,13 @@ package sim
 import (
 	"context"
 	"encoding/json"
-	"fmt"
 	"net/http"
 	"time"
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/effect"
 	"github.com/retryproof/retryproof/payments"
-	"github.com/retryproof/retryproof/psp"
 )
-
-// keyPerAttempt is without key-before-send.
-func keyPerAttempt() Twin {
-	return Twin{Rule: "key-before-send", Instead: "the client makes a key for every attempt", Harms: []string{HarmDoubleCharge},
-		Phone: func(b *Buyer) {
-			b.KeyOf = func(i *Intent, try int) string { return fmt.Sprintf("%s-try-%d", i.Key, try) }
-		}}
-}
-
-// keyAlone is without scope-caller. The payment's id still names the caller: only
-// the key record is shared.
-func keyAlone() Twin {
-	return Twin{Rule: "scope-caller", Instead: "key records are found by the key alone, whoever sends it", Harms: []string{HarmCrossCaller},
-		World: func(p *Plan) { p.SameKeys, p.Habits.SameOrders, p.Buyers = true, true, max(p.Buyers, 2) },
-		Stores: relaxed(func(d *plainStore) {
-			d.claimKey = func(s retryproof.Scope) retryproof.Scope { return retryproof.Scope{Key: s.Key} }
-		})}
-}
-
-// noFingerprint is without fingerprint.
-func noFingerprint() Twin {
-	return Twin{Rule: "fingerprint", Instead: "a key that is known is replayed, whatever the request now says", Harms: []string{HarmWrongAmount},
-		World: (*Plan).edit,
-		Stores: func(below payments.Stores) payments.Stores {
-			below.Effects = meaningless{below.Effects}
-			return below
-		}}
-}
 
 // meaningless shows every record as if it had the asker's meaning.
 type meaningless struct{ effect.Store }
@@ -62,21 +32,6 @@ func sameMeaning(seen effect.Seen, f retryproof.Fingerprint) effect.Seen {
 		seen.Guard.Fingerprint = f
 	}
 	return seen
-}
-
-// noGuard is without guard: the key record knows the payment for as long as it is
-// kept, and nothing else does.
-func noGuard() Twin {
-	return Twin{Rule: "guard", Instead: "payments have random ids and no unique key; only the key record, which expires, knows the payment",
-		Harms: []string{HarmDoubleCharge, HarmContradictory, HarmLostEffect},
-		Stores: func(below payments.Stores) payments.Stores {
-			d := newPlainStore(below)
-			return d.stores(&randomIDs{plainStore: d, drawn: map[string]retryproof.ID{}})
-		},
-		Deps: func(_ *World, _ *Process, d payments.Deps) payments.Deps {
-			d.PSP = keyOfCharge{d.PSP, func(r psp.ChargeRequest) string { return r.Reference + ":charge" }}
-			return d
-		}}
 }
 
 // randomIDs names a payment when its key record is written. An attempt remembers
@@ -127,25 +82,7 @@ func (r *randomIDs) Get(ctx context.Context, l effect.GetParams) (effect.Seen, e
 	return r.plainStore.Get(ctx, l)
 }
 
-// onlyLooks is without void.
-func onlyLooks() Twin {
-	return Twin{Rule: "void", Instead: "the question what became of a key only looks: nothing found is 404, and nothing is written", Harms: []string{HarmDoubleCharge, HarmLostEffect},
-		World: func(p *Plan) {
-			p.Habits.Ask, p.Habits.Hurry = 1, 1
-			p.Chaos.Queue, p.Chaos.MaxQueue = max(p.Chaos.Queue, 0.3), 6*time.Second
-		},
-		Phone: func(b *Buyer) { b.Question = lookAtKey }}
-}
-
-// storedPointer is without pointer.
-func storedPointer() Twin {
-	return Twin{Rule: "pointer", Instead: "a 202 is stored and replayed byte for byte, like any answer", Harms: []string{HarmContradictory},
-		Stores: func(below payments.Stores) payments.Stores {
-			below.Effects = bytesForBytes{below.Effects}
-			return below
-		}}
-}
-
+// bytesForBytes stores a 202 as it was sent.
 type bytesForBytes struct{ effect.Store }
 
 func (b bytesForBytes) Transition(ctx context.Context, s effect.TransitionParams) (effect.TransitionResult, error) {
@@ -168,16 +105,6 @@ func (b bytesForBytes) processing(ctx context.Context, scope retryproof.Scope, i
 		"order_id": p.OrderID, "merchant_id": p.MerchantID, "payment_method": p.Method})
 	must(err) // strings and an integer
 	return &effect.Response{Status: http.StatusAccepted, Body: body, Header: map[string][]string{"Content-Type": {"application/json"}}}
-}
-
-// laggingReads is without primary-reads.
-func laggingReads() Twin {
-	return Twin{Rule: "primary-reads", Instead: "records are looked up on a replica that lags up to 3 s; only what is not there is written to the primary",
-		Harms: []string{HarmContradictory},
-		Stores: func(below payments.Stores) payments.Stores {
-			below.Effects = &replica{Store: below.Effects, was: map[retryproof.Scope][]snapshot{}}
-			return below
-		}}
 }
 
 // replicaLag is how far the replica is behind.

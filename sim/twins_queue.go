@@ -5,20 +5,18 @@ import (
 	"encoding/json"
 	"fmt"
 	"strings"
-	"time"
 
-	"github.com/retryproof/retryproof/payments"
 	"github.com/retryproof/retryproof/queue"
 	queuememory "github.com/retryproof/retryproof/queue/memory"
 )
 
-// What teams take a queue's dedup for. The first three of them have a worker that knows a
+// What teams take a queue's dedup for. Three of the twins have a worker that knows a
 // message when it is delivered again, and leave it to the queue that an event is one
 // message. On a queue that never forgets an id, that worker harms nobody.
 
 // trustsTheQueue is such a worker: its inbox marks a message by when the queue took it.
-func trustsTheQueue(_ *World, _ *Process, d payments.Deps) payments.Deps {
-	return marksMessages(d, func(m *queue.Delivery) string { return fmt.Sprintf("%s:%d", m.ID, m.SentAt.UnixMicro()) })
+func trustsTheQueue(l *Life) {
+	marksMessages(l, func(m *queue.Delivery) string { return fmt.Sprintf("%s:%d", m.ID, m.SentAt.UnixMicro()) })
 }
 
 // onQueue lets the world have an SQS FIFO queue that differs in something.
@@ -30,28 +28,7 @@ func onQueue(change func(*queue.Features)) func(*Plan) {
 	}
 }
 
-// outlivedSession is without dedup-session.
-func outlivedSession() Twin {
-	return Twin{Rule: "dedup-session", Instead: "an idempotent producer writes each event once: the inbox marks records of the log, not events", Harms: []string{HarmDoubleCredit},
-		World: func(p *Plan) { p.Log = &Log{} }, Deps: trustsTheQueue}
-}
-
-// outlivedWindow is without dedup-window.
-func outlivedWindow() Twin {
-	return Twin{Rule: "dedup-window", Instead: "the queue drops repeats for 10 s, and a relay's lease lasts 15 s; the inbox marks messages, not events", Harms: []string{HarmDoubleCredit},
-		World: onQueue(func(f *queue.Features) { f.DedupWindow = 10 * time.Second }), Deps: trustsTheQueue}
-}
-
-// changedGroup is without dedup-group.
-func changedGroup() Twin {
-	return Twin{Rule: "dedup-group", Instead: "each start of a relay sends in groups of its own, and the queue compares ids within a group; the inbox marks messages, not events", Harms: []string{HarmDoubleCredit},
-		World: onQueue(func(f *queue.Features) { f.DedupScope = queue.DedupPerGroup }),
-		Deps: func(w *World, p *Process, d payments.Deps) payments.Deps {
-			d.Queue = regrouped{d.Queue, fmt.Sprintf(" by %s since %v", p.Name, w.now)}
-			return trustsTheQueue(w, p, d)
-		}}
-}
-
+// regrouped sends in groups of its own.
 type regrouped struct {
 	queue.Queue
 	by string
@@ -62,17 +39,7 @@ func (r regrouped) Send(ctx context.Context, m queue.Message) error {
 	return r.Queue.Send(ctx, m)
 }
 
-// comparedBodies is without dedup-id. SQS compares the body of a message and not its
-// attributes; here they travel behind the type.
-func comparedBodies() Twin {
-	return Twin{Rule: "dedup-id", Instead: "the queue compares bodies, and a body says who pays whom how much; the ids are in its attributes", Harms: []string{HarmLostEffect},
-		World: func(p *Plan) { p.Queue, p.Log = queuememory.Config{ContentBasedDedup: true}, nil },
-		Deps: func(_ *World, _ *Process, d payments.Deps) payments.Deps {
-			d.Queue = plainBodies{d.Queue}
-			return d
-		}}
-}
-
+// plainBodies keeps the ids out of the bodies of messages.
 type plainBodies struct{ queue.Queue }
 
 func (b plainBodies) Send(ctx context.Context, m queue.Message) error {

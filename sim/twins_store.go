@@ -16,7 +16,7 @@ import (
 )
 
 // plainStore is claims and payments in two maps, with each rule that a twin takes
-// away in one function. With all of them as newPlainStore sets them it is a right
+// away in one function. With all of them as plain sets them it is a right
 // driver of effect.Store, which the control runs of the tests show; the journal,
 // the outbox, the inbox and the intents stay with the store below. It is as atomic
 // as a transaction, since it never parks.
@@ -34,44 +34,22 @@ type plainStore struct {
 	// mayComplete is the WHERE of a completion, maySettle that of a settlement.
 	mayComplete func(*effect.KeyRecord, effect.Completion) bool
 	maySettle   func(*effect.Guard, effect.TransitionParams) bool
-	// fence is what a release does to the claim.
-	fence func(effect.ReleaseParams)
+	// unmarked lets a release delete the claim.
+	unmarked bool
 }
 
-func newPlainStore(below payments.Stores) *plainStore {
-	d := &plainStore{below: below, claims: map[retryproof.Scope]*effect.KeyRecord{}, guards: map[retryproof.ID]*effect.Guard{}, evidence: map[retryproof.ID][]effect.Evidence{},
+// plain puts a plain store with all rules into the databases.
+func plain(s *payments.Stores) *plainStore {
+	d := &plainStore{below: *s, claims: map[retryproof.Scope]*effect.KeyRecord{}, guards: map[retryproof.ID]*effect.Guard{}, evidence: map[retryproof.ID][]effect.Evidence{},
 		claimKey:    func(s retryproof.Scope) retryproof.Scope { return s },
 		mayComplete: mayComplete, maySettle: func(g *effect.Guard, s effect.TransitionParams) bool { return s.Moves(g) }}
-	d.fence = d.released
+	s.Effects, s.Due, s.Ledger = d, d, plainLedger{s.Ledger, d}
 	return d
 }
 
 // mayComplete is the rule: the owner's, and nothing final is replaced.
 func mayComplete(c *effect.KeyRecord, done effect.Completion) bool {
 	return c.Owner == done.Owner && (c.State == effect.InProgress || c.State == effect.Complete && c.Response == nil)
-}
-
-// stores are the databases with the plain store in them; effects is the store
-// itself, or a twin around it.
-func (d *plainStore) stores(effects effect.Store) payments.Stores {
-	out := d.below
-	out.Effects, out.Due, out.Ledger = effects, d, plainLedger{d.below.Ledger, d}
-	return out
-}
-
-// plainStores puts a plain store with all rules into the databases.
-func plainStores(below payments.Stores) payments.Stores {
-	d := newPlainStore(below)
-	return d.stores(d)
-}
-
-// relaxed puts a plain store into the databases that a twin has changed.
-func relaxed(change func(*plainStore)) func(payments.Stores) payments.Stores {
-	return func(below payments.Stores) payments.Stores {
-		d := newPlainStore(below)
-		change(d)
-		return d.stores(d)
-	}
 }
 
 func (d *plainStore) live(s retryproof.Scope, now time.Time) *effect.KeyRecord {
@@ -251,10 +229,10 @@ func (d *plainStore) Release(_ context.Context, r effect.ReleaseParams) (bool, e
 		delete(d.guards, r.GuardID)
 		g = nil
 	}
-	if g != nil {
+	if g != nil || d.unmarked {
 		r.Until = time.Time{}
 	}
-	d.fence(r)
+	d.released(r)
 	return g == nil, nil
 }
 

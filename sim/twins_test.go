@@ -4,6 +4,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/retryproof/retryproof/payments"
 )
 
 func TestWithoutARuleItsHarmIsFound(t *testing.T) {
@@ -52,6 +54,7 @@ func runWith(t *testing.T, seed uint64, twin Twin) Result {
 // that it takes a rule from, harms nobody while the rule holds.
 func TestTheWorldOfATwinDoesNoHarmWhileTheRuleHolds(t *testing.T) {
 	t.Parallel()
+	plainStores := func(s *payments.Stores) { plain(s) }
 	controls := []Twin{{Instead: "plain store", Stores: plainStores}}
 	for _, twin := range Twins() {
 		if twin.World == nil {

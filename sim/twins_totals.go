@@ -70,8 +70,8 @@ func column(t *store.Schema, name string) int {
 	return slices.IndexFunc(t.Columns, func(c store.Column) bool { return c.Name == name })
 }
 
-// with is the row with another number in a column.
-func (s *sink) with(r store.Row, at int, n int64) store.Row {
+// withNumber is the row with another number in a column.
+func withNumber(r store.Row, at int, n int64) store.Row {
 	r = slices.Clone(r)
 	r[at] = store.N(n)
 	return r
@@ -92,96 +92,78 @@ func crashing(t Totals) func(*Plan) {
 	}
 }
 
-// noFlush is without full-flush.
-func noFlush() Twin {
-	return Twin{Rule: "full-flush", Instead: "a job that starts again only writes what it reads again", Harms: []string{HarmSinkWrong}, World: crashing(Totals{Zones: true}),
-		Totals: func(db *memory.Store, _ func() time.Time) store.DB {
-			return &sink{Store: db, shown: func(l store.List, rows []store.Row) []store.Row {
-				if l.Index == "tags" {
-					return nil
-				}
-				return rows
-			}}
-		}}
-}
-
-// taggedByCompletion is without barrier-tag. The notice of a completed checkpoint comes with the next one.
-func taggedByCompletion() Twin {
-	return Twin{Rule: "barrier-tag", Instead: "results are tagged with the last checkpoint that is known to be complete", Harms: []string{HarmSinkWrong}, World: crashing(Totals{Zones: true}),
-		Totals: func(db *memory.Store, _ func() time.Time) store.DB {
-			var last, complete int64
-			return &sink{Store: db, written: func(w *store.Write) {
-				at := column(w.Key.Table, "tag")
-				switch {
-				case at < 0 || w.Row == nil:
-				case w.Key.Table.Name != checkpointTable:
-					w.Row = slices.Clone(w.Row)
-					w.Row[at] = store.N(min(w.Row[at].Int, complete))
-				case w.Row[at].Int != last:
-					last, complete = w.Row[at].Int, last
-				}
-			}}
-		}}
-}
-
-// seenOutside is without checkpointed-dedup.
-func seenOutside() Twin {
-	return Twin{Rule: "checkpointed-dedup", Instead: "a cache remembers which changes were read, and a job that starts again does not set it back", Harms: []string{HarmSinkWrong}, World: crashing(Totals{}),
-		Totals: func(db *memory.Store, _ func() time.Time) store.DB {
-			seen := map[store.Key]bool{}
-			return &sink{Store: db, shown: func(l store.List, rows []store.Row) []store.Row {
-				if l.Table.Name != changesTable {
-					return rows
-				}
-				return slices.DeleteFunc(rows, func(r store.Row) bool {
-					k := l.Table.Of(r)
-					known := seen[k]
-					seen[k] = true
-					return known
-				})
-			}}
-		}}
-}
-
 // lateOrders is a world in which the ids of the first payments are forgotten.
 func lateOrders(p *Plan) {
 	p.Totals, p.Stores, p.Regions = Totals{Older: true, LateOrders: true}, nil, nil
 	p.IntentsEach = max(p.IntentsEach, 2)
 }
 
-// noFloor is without watermark-floor.
-func noFloor() Twin {
-	return Twin{Rule: "watermark-floor", Instead: "the watermark is not saved, and begins at nothing when the job starts again", Harms: []string{HarmSinkWrong}, World: lateOrders,
-		Totals: func(db *memory.Store, _ func() time.Time) store.DB {
-			s := &sink{Store: db}
-			s.read = func(t *store.Schema, r store.Row) store.Row {
-				if t.Name != checkpointTable {
-					return r
-				}
-				return s.with(r, column(t, "watermark"), 0)
-			}
-			return s
-		}}
-}
-
 // IDLife is how long ids live where the time of the machine counts.
 const IDLife = 2 * time.Hour
 
+// noFlush is without full-flush.
+func noFlush(db *memory.Store, _ func() time.Time) store.DB {
+	return &sink{Store: db, shown: func(l store.List, rows []store.Row) []store.Row {
+		if l.Index == "tags" {
+			return nil
+		}
+		return rows
+	}}
+}
+
+// taggedByCompletion is without barrier-tag. The notice of a completed checkpoint comes with the next one.
+func taggedByCompletion(db *memory.Store, _ func() time.Time) store.DB {
+	var last, complete int64
+	return &sink{Store: db, written: func(w *store.Write) {
+		at := column(w.Key.Table, "tag")
+		switch {
+		case at < 0 || w.Row == nil:
+		case w.Key.Table.Name != checkpointTable:
+			w.Row = withNumber(w.Row, at, min(w.Row[at].Int, complete))
+		case w.Row[at].Int != last:
+			last, complete = w.Row[at].Int, last
+		}
+	}}
+}
+
+// seenOutside is without checkpointed-dedup.
+func seenOutside(db *memory.Store, _ func() time.Time) store.DB {
+	seen := map[store.Key]bool{}
+	return &sink{Store: db, shown: func(l store.List, rows []store.Row) []store.Row {
+		if l.Table.Name != changesTable {
+			return rows
+		}
+		return slices.DeleteFunc(rows, func(r store.Row) bool {
+			k := l.Table.Of(r)
+			known := seen[k]
+			seen[k] = true
+			return known
+		})
+	}}
+}
+
+// noFloor is without watermark-floor.
+func noFloor(db *memory.Store, _ func() time.Time) store.DB {
+	return &sink{Store: db, read: func(t *store.Schema, r store.Row) store.Row {
+		if t.Name != checkpointTable {
+			return r
+		}
+		return withNumber(r, column(t, "watermark"), 0)
+	}}
+}
+
 // expiredByClock is without event-time-expiry.
-func expiredByClock() Twin {
-	return Twin{Rule: "event-time-expiry", Instead: "an id is forgotten 2 h after it was written, by the clock", Harms: []string{HarmSinkWrong}, World: crashing(Totals{Older: true, Away: 3 * time.Hour}),
-		Totals: func(db *memory.Store, now func() time.Time) store.DB {
-			wrote := map[store.Key]time.Time{}
-			return &sink{Store: db,
-				written: func(w *store.Write) {
-					if w.Key.Table.Name == idTable {
-						wrote[w.Key] = now()
-					}
-				},
-				shown: func(l store.List, rows []store.Row) []store.Row {
-					return slices.DeleteFunc(rows, func(r store.Row) bool {
-						return l.Table.Name == idTable && now().Sub(wrote[l.Table.Of(r)]) > IDLife
-					})
-				}}
+func expiredByClock(db *memory.Store, now func() time.Time) store.DB {
+	wrote := map[store.Key]time.Time{}
+	return &sink{Store: db,
+		written: func(w *store.Write) {
+			if w.Key.Table.Name == idTable {
+				wrote[w.Key] = now()
+			}
+		},
+		shown: func(l store.List, rows []store.Row) []store.Row {
+			return slices.DeleteFunc(rows, func(r store.Row) bool {
+				return l.Table.Name == idTable && now().Sub(wrote[l.Table.Of(r)]) > IDLife
+			})
 		}}
 }

@@ -218,6 +218,7 @@ func (w *World) live(n *Node) error {
 	n.p.region = n.region
 	n.lives++
 	w.skew(n.p)
+	x := &seam{w, n.p}
 	deps := w.deps(n.p)
 	var err error
 	if n.Role == "api" {
@@ -227,7 +228,7 @@ func (w *World) live(n *Node) error {
 	}
 	config := w.options.Config
 	if n.Role == "totals" {
-		deps.Store.Totals = w.totalsOf(&seam{w, n.p}, deps.Store.Totals)
+		deps.Store.Totals = w.totalsOf(x, deps.Store.Totals)
 		w.uncounted()
 		if w.options.Totals.Zones {
 			zone := zones[n.lives%2]
@@ -237,10 +238,10 @@ func (w *World) live(n *Node) error {
 	config.BuyerRefunds = 365 * 24 * time.Hour // the buyers of the worlds take payments back alone
 	for _, t := range w.options.Twins {
 		if t.Deps != nil {
-			deps = t.Deps(w, n.p, deps)
+			t.Deps(&Life{&deps, x})
 		}
 		if t.Config != nil {
-			config = t.Config(config)
+			t.Config(&config)
 		}
 	}
 	if n.System, err = payments.New(deps, config); err != nil {

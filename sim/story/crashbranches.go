@@ -73,7 +73,7 @@ func deadOwners() []scenario {
 		needs: func(p Params) []need {
 			return append(retryNeeds(p), need{p.CopyAt > p.Network && p.CopyAt < p.Network+p.Deadline, "network < copy_at < network + deadline"})
 		},
-		world: func(Params) setting { return setting{split: true, crashBetween: true} },
+		world: func(Params) setting { return setting{halfway: func(st *stage) { st.w.KillRunning("record guard") }} },
 		steps: func(p Params) []step {
 			return crashSteps(p, step{}, step{at: p.CopyAt, do: doCopy, who: "api-2", tag: "A1′", amount: p.Amount},
 				step{at: p.CopyAt, do: doSnap, tag: "crashed", shown: p.CopyAt}, comesBack(p))

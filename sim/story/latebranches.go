@@ -50,7 +50,8 @@ func tooLate(p Params) bool { return p.QueuedUntil > p.Network+p.Deadline }
 func lateBranches() []scenario {
 	void := func(p Params) []step { return lateSteps(p, doVoid) }
 	unstamped := func(Params) setting { return setting{twoKeys: true, unstamped: true} }
-	race := func(Params) setting { return setting{twoKeys: true, unstamped: true, split: true, slowRow: true} }
+	slowRow := func(st *stage) { st.note(st.w.Node("api-1").Process().Clock().Sleep(background, st.p.RowAfter)) }
+	race := func(Params) setting { return setting{twoKeys: true, unstamped: true, halfway: slowRow} }
 	return []scenario{{
 		group: "Side traces", id: "D-deadline", title: "An original that waited too long is refused",
 		moral: "The deadline counts from the load balancer's stamp: A1 leaves the queue too old to begin, and the second tap is the only payment.",

@@ -15,20 +15,15 @@ import (
 // noting notes what a process does at the queue and at the push provider. The
 // truth is what the queue and the provider count: a process that dies in the call
 // cannot tell.
-func (st *stage) noting(_ *sim.World, p *sim.Process, d payments.Deps) payments.Deps {
-	d.Queue = notedQueue{d.Queue, st, p}
-	d.Push = notedPush{d.Push, st, p}
-	d.Metrics = notedAlerts{d.Metrics, st, p}
-	if d.Lister == nil {
-		d.Lister = emulator.Direct{Core: st.w.Core()}
-	}
+func (st *stage) noting(l *sim.Life) {
+	p := l.Process()
+	l.Queue = notedQueue{l.Queue, st, p}
+	l.Push = notedPush{l.Push, st, p}
+	l.Metrics = notedAlerts{l.Metrics, st, p}
+	l.Lister = emulator.Direct{Core: st.w.Core()}
 	if st.setting.unstamped {
-		d.Arrived = nil
+		l.Arrived = nil
 	}
-	if st.setting.slowRow && p.Name == "api-1" {
-		d.Store.Effects = slowRow{d.Store.Effects, st, d.Clock}
-	}
-	return d
 }
 
 // notedAlerts notes when a person is told.

@@ -70,7 +70,7 @@ func noticeBranches() []scenario {
 		group: "Queue, log and notification branches", id: "N-none", title: "A worker without a notification record and without a replace id",
 		moral: "Every delivery stacks another notification.",
 		needs: mainNeeds,
-		world: func(Params) setting { return setting{twins: []sim.Twin{unrecorded(false)}} },
+		world: func(Params) setting { return setting{twins: []sim.Twin{unrecorded(), without("replace-id")}} },
 		steps: pushes,
 		expect: func(p Params, r *Result, c *checks) {
 			expectPushes(p, r, c, func(deliveries int64) int64 { return deliveries })
@@ -79,7 +79,7 @@ func noticeBranches() []scenario {
 		group: "Queue, log and notification branches", id: "N-replace", title: "A replace id, and still no notification record",
 		moral: "The screen shows one notification, and the phone rang every time.",
 		needs: mainNeeds,
-		world: func(Params) setting { return setting{twins: []sim.Twin{unrecorded(true)}} },
+		world: func(Params) setting { return setting{twins: []sim.Twin{unrecorded()}} },
 		steps: pushes,
 		expect: func(p Params, r *Result, c *checks) {
 			expectPushes(p, r, c, func(deliveries int64) int64 { return min(deliveries, 1) })
@@ -88,7 +88,7 @@ func noticeBranches() []scenario {
 		group: "Queue, log and notification branches", id: "R", title: "A repeat that is only acknowledged",
 		moral: "The merchant was credited and the buyer is never told: the retry took done for notified.",
 		needs: mainNeeds,
-		world: func(Params) setting { return setting{twins: []sim.Twin{onlyAcknowledges()}} },
+		world: func(Params) setting { return setting{twins: []sim.Twin{without("finish-unfinished")}} },
 		steps: early,
 		expect: func(p Params, r *Result, c *checks) {
 			expectTold(p, r, c, false)

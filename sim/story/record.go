@@ -16,22 +16,21 @@ import (
 	"github.com/retryproof/retryproof/sim"
 )
 
-// recorded are the stores of the branch, below every seam, so that what is noted
+// record notes what the stores of a Region do, below every seam, so that what is noted
 // here was committed, whether or not the caller lived to see it.
-func (st *stage) recorded(stores payments.Stores) payments.Stores {
-	if st.setting.split {
-		var keys effect.Keys = effect.In(st.store)
-		if st.setting.keysDown {
-			keys = deadKeys{}
-		}
-		stores.Effects = effect.Split(keys, &mortalGuards{Guards: payments.Charges(st.store), st: st, armed: st.setting.crashBetween})
+func (st *stage) record(stores *payments.Stores) {
+	st.copies = append(st.copies, *stores)
+	switch {
+	case st.setting.keysDown:
+		stores.Effects = effect.Split(deadKeys{}, payments.Charges(st.store))
+	case st.setting.halfway != nil:
+		stores.Effects = effect.Split(effect.In(st.store), halfwayGuards{payments.Charges(st.store), st})
 	}
 	stores.Effects = recordedEffects{stores.Effects, st}
 	stores.Refunds = recordedRefunds{stores.Refunds, st}
 	stores.Outbox = recordedOutbox{stores.Outbox, st}
 	stores.Inbox = recordedInbox{stores.Inbox, st}
 	stores.Notify = recordedNotify{stores.Notify, st}
-	return stores
 }
 
 // tag is the step that the running task belongs to: a request that stood still
@@ -91,7 +90,9 @@ func (e recordedEffects) Begin(ctx context.Context, b effect.BeginParams) (effec
 		st.sawVoid(tag, b, seen)
 		return seen, nil
 	}
-	st.sawClaim(tag, b, seen)
+	if st.halfway != b.Owner {
+		st.sawClaim(tag, b, seen)
+	}
 	st.sawRow(tag, b, seen)
 	return seen, nil
 }
@@ -198,7 +199,7 @@ func (e recordedEffects) TakeOver(ctx context.Context, a effect.TakeOverParams) 
 
 func (e recordedEffects) Transition(ctx context.Context, s effect.TransitionParams) (effect.TransitionResult, error) {
 	st := e.st
-	before, _ := payments.In(st.db()).Ledger.Payment(background, s.ID, payments.Anybody)
+	before, _ := st.stores().Ledger.Payment(background, s.ID, payments.Anybody)
 	out, err := e.Store.Transition(ctx, s)
 	if err != nil {
 		return out, err
@@ -353,21 +354,18 @@ func (deadKeys) LookKey(context.Context, effect.GetParams) (*effect.KeyRecord, e
 	return nil, errKeysDown
 }
 
-// mortalGuards kills the first process that claimed a key and comes to record its
-// row: between two databases there is such a moment.
-type mortalGuards struct {
+// halfwayGuards lets something happen to A1 when it has claimed its key and comes to record
+// its row: between two databases there is such a moment.
+type halfwayGuards struct {
 	effect.Guards
-	st    *stage
-	armed bool
+	st *stage
 }
 
-func (g *mortalGuards) RecordGuard(ctx context.Context, b effect.BeginParams) (*effect.Guard, error) {
-	if g.armed {
-		g.armed = false
-		c, err := effect.In(g.st.store).LookKey(background, effect.GetParams{Scope: b.Scope, GuardID: b.GuardID, Now: b.Now})
-		g.st.note(err)
-		g.st.sawClaim(g.st.tag(), b, effect.Seen{Key: c})
-		g.st.w.KillRunning("record guard")
+func (g halfwayGuards) RecordGuard(ctx context.Context, b effect.BeginParams) (*effect.Guard, error) {
+	if st := g.st; st.tag() == "A1" {
+		st.halfway = b.Owner
+		st.sawClaim("A1", b, effect.Seen{Key: st.claimOfK1()})
+		st.setting.halfway(st)
 	}
 	return g.Guards.RecordGuard(ctx, b)
 }

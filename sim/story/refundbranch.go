@@ -106,7 +106,7 @@ func (st *stage) refundRows() []Refund {
 
 func (st *stage) refundState(id retryproof.ID) string {
 	for _, paid := range st.ids {
-		list, err := payments.In(st.db()).Ledger.Refunds(background, paid)
+		list, err := st.stores().Ledger.Refunds(background, paid)
 		st.note(err)
 		for _, r := range list {
 			if r.ID == id {

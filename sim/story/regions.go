@@ -30,13 +30,8 @@ func (st *stage) writes() int {
 	return 0
 }
 
-// db is the database in which the running process finds the ledger.
-func (st *stage) db() store.DB {
-	if st.setting.regions == nil {
-		return st.store
-	}
-	return st.w.Copies().Copy(st.writes())
-}
+// stores are the databases of the running process, read without a note or a fault.
+func (st *stage) stores() payments.Stores { return st.copies[st.writes()] }
 
 // placed gives the databases and the queue of the second Region columns of their own.
 func (st *stage) placed(where string) string {
@@ -86,7 +81,7 @@ func (st *stage) correct() {
 func (st *stage) copiesHold() {
 	st.moment(st.w.Now()+st.p.Lag, func() {})
 	for i, name := range []string{"R1", "R2"} {
-		b, err := payments.In(st.w.Copies().Copy(i)).Ledger.Balance(background, payments.MerchantAccount(merchant), currency)
+		b, err := st.copies[i].Ledger.Balance(background, payments.MerchantAccount(merchant), currency)
 		if err == nil {
 			st.ends = append(st.ends, End{"m1 in " + name, amount(b)})
 		}
@@ -130,13 +125,4 @@ func offer(node, tag string) func(*stage) {
 		st.say(node, tag, "offer", "the reminder is "+says[fresh]+" to the cache of "+place+", its record "+says[written]+" to the log")
 		st.ends = append(st.ends, End{tag, says[fresh] + " to the cache, " + says[written] + " to the log"})
 	}
-}
-
-// without is the twin of a rule of the explorer.
-func without(rule string) sim.Twin {
-	t, err := sim.TwinOf(rule)
-	if err != nil {
-		panic(err) // the rules are fixed
-	}
-	return t
 }

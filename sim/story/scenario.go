@@ -47,15 +47,16 @@ type setting struct {
 	config payments.Config
 	// perGroup lets the queue compare dedup ids within a group only.
 	perGroup bool
-	// split puts the keys into a database of their own; keysDown makes it
-	// unreachable; crashBetween kills the first owner between claim and row.
-	split, keysDown, crashBetween bool
-	twins                         []sim.Twin
+	// Both put the keys into a database of their own: keysDown makes it unreachable, halfway
+	// happens to A1 between its claim and its row.
+	keysDown bool
+	halfway  func(*stage)
+	twins    []sim.Twin
 	// twoKeys says that the phone may give K1 up and make K2.
 	twoKeys bool
 	// unstamped lets requests arrive when a server sees them; sheds puts a gate in
-	// front of the servers; slowRow lets time pass between claim and row on api-1.
-	unstamped, sheds, slowRow bool
+	// front of the servers.
+	unstamped, sheds bool
 	// devices numbers the phone's requests.
 	devices bool
 	// regions puts a second Region beside the first; everywhere lets both write to their own copies.

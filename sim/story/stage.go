@@ -53,6 +53,7 @@ type stage struct {
 	setting setting
 	w       *sim.World
 	store   *memory.Store
+	copies  []payments.Stores // by Region
 	names   *names
 	lines   []line
 	// tags say which step a process is in, by its name.
@@ -75,6 +76,8 @@ type stage struct {
 	claimed map[retryproof.Key]bool // keys that had a record before
 	refunds []retryproof.ID         // in the order of their rows
 	ends    []End
+	// halfway is the owner whose claim was told before its row was written.
+	halfway string
 	// spoiled: the next card is declined.
 	spoiled bool
 	// declined counts what the processor declined.
@@ -133,7 +136,8 @@ func (st *stage) build() error {
 	c.Deadline, c.Margin, c.ResponseTTL, c.PSPWindow = p.Deadline, p.Margin, p.KeyWindow, p.KeyMemory
 	c.RelayLease = p.RelayLease
 	stores := payments.In(st.store)
-	twins := append([]sim.Twin{{Rule: "notes", Stores: st.recorded, Deps: st.noting}}, st.setting.twins...)
+	// Notes are taken of what a twin's stores do, and of what gets through a twin to the world.
+	twins := slices.Concat([]sim.Twin{{Deps: st.noting}}, st.setting.twins, []sim.Twin{{Stores: st.record}})
 	w, err := sim.NewWorld(sim.Options{Seed: uint64(p.Seed), Config: c, Queue: q, Log: st.setting.log, KeyMemory: p.KeyMemory, Stores: &stores, Regions: st.setting.regions, NoWebhooks: st.setting.regions != nil, KeepTrace: true,
 		Latency: map[string]time.Duration{"net": p.Network, "psp": p.PSPLatency}, Twins: twins})
 	if err != nil {
@@ -264,7 +268,7 @@ func (st *stage) snapshot(shown time.Duration) *Snapshot {
 		out.ChargedTotal += c.Amount
 		out.PSPRequests += c.Requests
 	}
-	stores := payments.In(st.db())
+	stores := st.stores()
 	var states []string
 	for _, id := range st.ids {
 		p, err := stores.Ledger.Payment(background, id, payments.Anybody)
@@ -283,13 +287,20 @@ func (st *stage) snapshot(shown time.Duration) *Snapshot {
 	return out
 }
 
+// claimOfK1 is K1's record now, nil when there is none.
+func (st *stage) claimOfK1() *effect.KeyRecord {
+	seen, err := st.stores().Effects.Get(background, effect.GetParams{Scope: scopeK1, GuardID: retryproof.Of("pay", scopeK1), Now: sim.Epoch.Add(st.w.Now())})
+	st.note(err)
+	return seen.Key
+}
+
 // keyRecord reads K1's record as a reader would, now.
 func (st *stage) keyRecord() KeyRecord {
 	if st.setting.keysDown {
 		return KeyRecord{State: "unreachable"}
 	}
-	c, err := effect.In(st.db()).LookKey(background, effect.GetParams{Scope: scopeK1, GuardID: retryproof.Of("pay", scopeK1), Now: sim.Epoch.Add(st.w.Now())})
-	if err != nil || c == nil {
+	c := st.claimOfK1()
+	if c == nil {
 		return KeyRecord{State: "absent"}
 	}
 	if c.State == effect.ClaimVoid {
@@ -308,7 +319,7 @@ func (st *stage) keyRecord() KeyRecord {
 }
 
 func (st *stage) balances() map[string]int64 {
-	b, err := payments.In(st.db()).Ledger.Balance(background, payments.MerchantAccount(merchant), currency)
+	b, err := st.stores().Ledger.Balance(background, payments.MerchantAccount(merchant), currency)
 	st.note(err)
 	return map[string]int64{merchant: b}
 }
@@ -349,7 +360,7 @@ func (st *stage) result() (Result, error) {
 		r.ChargedTotal += c.Amount
 	}
 	for _, id := range st.ids {
-		p, err := payments.In(st.db()).Ledger.Payment(background, id, payments.Anybody)
+		p, err := st.stores().Ledger.Payment(background, id, payments.Anybody)
 		if err != nil {
 			return r, err
 		}

@@ -31,7 +31,7 @@ func storeBranches() []scenario {
 		group: "Side traces", id: "key-store-down", title: "The key store cannot be reached",
 		moral:   "The ledger row alone decides, and there are never two charges.",
 		needs:   mainNeeds,
-		world:   func(Params) setting { return setting{split: true, keysDown: true} },
+		world:   func(Params) setting { return setting{keysDown: true} },
 		steps:   mainSteps,
 		numbers: nil,
 		expect: func(p Params, r *Result, c *checks) {
@@ -46,7 +46,7 @@ func storeBranches() []scenario {
 		group: "Side traces", id: "X", title: "No durable guard, and payment ids at random",
 		moral:  "The key record forgot the key, so the same payment looks new, has a new id and a new key at the processor, and is charged again.",
 		needs:  mainNeeds,
-		world:  func(p Params) setting { return setting{twins: []sim.Twin{forgetful()}} },
+		world:  func(p Params) setting { return setting{twins: []sim.Twin{without("guard")}} },
 		steps:  mainSteps,
 		expect: expectForgetful,
 	}, {
