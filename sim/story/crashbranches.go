@@ -62,13 +62,11 @@ func pauses(p Params, op string, nth int) step {
 	return step{held: true, faults: []sim.ScriptedFault{{Node: "api-1", Op: op, Nth: nth, Do: "pause-before", For: p.WakeAt - p.Network}}}
 }
 
-func crashBranches() []scenario { return append(deadOwners(), lateOwners()...) }
-
 // deadOwners are servers that die in the middle of a payment.
 func deadOwners() []scenario {
 	sendDies := step{faults: []sim.ScriptedFault{{Node: "api-1", Op: "psp charge", Do: "crash-after"}}}
 	return []scenario{{
-		group: "Side traces", id: "3a", title: "A server dies between the claim and the row",
+		id: "3a", title: "A server dies between the claim and the row",
 		moral: "Nothing had run: whoever comes after the lease and its margin takes over and charges for the first time.",
 		needs: func(p Params) []need {
 			return append(retryNeeds(p), need{p.CopyAt > p.Network && p.CopyAt < p.Network+p.Deadline, "network < copy_at < network + deadline"})
@@ -88,7 +86,7 @@ func deadOwners() []scenario {
 				{At: Seconds(p.ClientTimeout + p.Network), To: "PENDING", By: "A2"}, {At: Seconds(takenOver(p)), To: "SUCCEEDED", By: "A2"}}))
 		},
 	}, {
-		group: "Side traces", id: "3b", title: "A server dies after its call, and the resolver asks about UNKNOWN only",
+		id: "3b", title: "A server dies after its call, and the resolver asks about UNKNOWN only",
 		moral: "The row waits, PENDING, until the phone comes back; its retry repeats the call with the same key.",
 		needs: sweepNeeds,
 		world: func(Params) setting { return setting{config: payments.Config{ResolveUnknownOnly: true}} },
@@ -102,7 +100,7 @@ func deadOwners() []scenario {
 			expectMoves(p, r, c.given, takenOver(p), "A2")
 		},
 	}, {
-		group: "Side traces", id: "3b-sweep", title: "A server dies after its call, and the resolver sweeps PENDING too",
+		id: "3b-sweep", title: "A server dies after its call, and the resolver sweeps PENDING too",
 		moral: "The payment is settled although the phone never comes back.",
 		needs: sweepNeeds,
 		steps: func(p Params) []step {
@@ -121,7 +119,7 @@ func deadOwners() []scenario {
 // lateOwners are servers that stand still for longer than their lease.
 func lateOwners() []scenario {
 	return []scenario{{
-		group: "Side traces", id: "3c", title: "A server stands still after the row and wakes after the takeover",
+		id: "3c", title: "A server stands still after the row and wakes after the takeover",
 		moral: "Its completion fails, since the owner has changed, and it answers what the record says.",
 		needs: wakeNeeds,
 		steps: func(p Params) []step {
@@ -130,7 +128,7 @@ func lateOwners() []scenario {
 		},
 		expect: func(p Params, r *Result, c *checks) { expectWake(p, r, c, 1) },
 	}, {
-		group: "Side traces", id: "3c-called", title: "The same, and the late server still calls the processor",
+		id: "3c-called", title: "The same, and the late server still calls the processor",
 		moral:  "The processor knows the derived key and replays its answer: still one charge.",
 		needs:  wakeNeeds,
 		steps:  func(p Params) []step { return crashSteps(p, pauses(p, "psp charge", 1), comesBack(p), woken(p)) },

@@ -27,15 +27,14 @@ type server struct {
 type naive struct {
 	st      *stage
 	servers []server
-	// ordered says that there is an order; told is what the buyer heard last.
+	// ordered says that there is an order.
 	ordered bool
-	told    string
 	// records is how many records the exactly-once log holds.
 	records int
 }
 
 func newNaive(st *stage) *naive {
-	n := &naive{st: st, told: "nothing"}
+	n := &naive{st: st}
 	for _, name := range []string{"api-1", "api-2"} {
 		p, d := st.w.Enter(name)
 		n.servers = append(n.servers, server{name, p, d})
@@ -81,25 +80,11 @@ func (n *naive) tap(tag string, s server, wait time.Duration, handle func(server
 			a.Code = "timeout"
 		}
 		if wait > 0 {
-			a.At = Seconds(st.w.Now())
+			a.At = st.now()
 		}
 		a.Lost = a.Status == 504 || st.w.Now()+st.p.Network > sent+st.p.ClientTimeout
-		st.answers = append(st.answers, a)
-		what := "answers " + tag + ": " + a.told()
-		if a.Lost {
-			what += "; nobody listens"
-		} else {
-			n.told = a.told()
-		}
-		st.say(s.name, tag, "answer", what)
+		st.tell(s.name, step{}, a, "")
 	})
-}
-
-// at runs something at a moment of the story.
-func (n *naive) at(t time.Duration, run func()) {
-	n.st.until(t)
-	n.st.w.After(t-n.st.w.Now(), run)
-	n.st.until(t)
 }
 
 // finish plays what is still under way.
@@ -111,22 +96,16 @@ func (n *naive) finish() {
 // outlives its retry.
 func opening(st *stage) {
 	n, p := newNaive(st), st.p
-	pay := func(s server) error {
-		if err := n.charge(s, ""); err != nil {
-			return err
-		}
-		n.ordered = true
-		return nil
-	}
+	pay := func(s server) error { return n.order(n.charge(s, "")) }
 	wait := p.QueuedUntil - p.Network + p.HandOver
-	n.at(0, func() {
+	st.moment(0, func() {
 		st.w.After(p.Network, func() {
 			st.say("api-1", "A1", "wait", "A1 waits in the queue until "+Seconds(p.QueuedUntil).String())
 		})
 		n.tap("A1", n.servers[0], wait, pay)
 	})
-	n.at(p.ClientTimeout, func() {
-		if n.told != "nothing" {
+	st.moment(p.ClientTimeout, func() {
+		if st.heard != "nothing" {
 			return // the phone heard the answer in time
 		}
 		ask := Answer{Request: "ask", At: Seconds(p.ClientTimeout), Status: 404, Code: "not-found"}
@@ -154,21 +133,11 @@ func openingNeeds(p Params) []need {
 
 func openingBranches() []scenario {
 	return []scenario{{
-		group: "Side traces", id: "naive", title: "No keys, and an original that outlives its retry",
+		id: "naive", title: "No keys, and an original that outlives its retry",
 		moral:   "Every part did something reasonable, something repeated the request, and nothing could tell that it was the same payment.",
 		needs:   openingNeeds,
 		program: opening,
 		expect:  expectOpening,
-	}}
-}
-
-func designBranches() []scenario {
-	return []scenario{{
-		group: "Six ways", id: "six-ways", title: "The same lost reply under six designs, and a saga with keys",
-		moral:   "Only a name that the retry repeats, at every hop down to the processor, keeps it one charge.",
-		needs:   func(p Params) []need { return append(openingNeeds(p), mainNeeds(p)...) },
-		program: sixWays,
-		expect:  expectSixWays,
 	}}
 }
 

@@ -36,10 +36,9 @@ func (st *stage) count() (int64, error) {
 }
 
 // reinstall forgets everything that the app kept.
-func (st *stage) reinstall(s step) error {
+func (st *stage) reinstall() {
 	st.counter, st.heard = st.numbers("payments", 0), "nothing"
-	st.say("phone", s.tag, "forget", "the app is installed again: its journal, the key K1 and its counter are gone")
-	return nil
+	st.say("phone", "reinstall", "forget", "the app is installed again: its journal, the key K1 and its counter are gone")
 }
 
 // learns is what the app does with the answer about its last action.
@@ -48,14 +47,14 @@ func (st *stage) learns(a Answer, body reply) {
 		return
 	}
 	action := fmt.Sprintf("%d: %s", body.Action, st.names.show(body.Payment.ID))
-	st.ends = append(st.ends, End{"the device's last action", action})
+	st.end("the device's last action", action)
 	if st.counter == nil {
 		return // a phone that never counted
 	}
 	st.note(st.counter.Restore(background, body.Counter))
 	n, err := st.count()
 	st.note(err)
-	st.ends = append(st.ends, End{"the device's next number", fmt.Sprint(n)})
+	st.end("the device's next number", fmt.Sprint(n))
 	st.say("phone", a.Request, "learn", fmt.Sprintf("knows again: action %s, %s; it counts on with %d and does not let the buyer pay twice", action, a.BodyState, n))
 }
 
@@ -93,9 +92,9 @@ func likes(st *stage) {
 	m, err := sequence.In(st.store).Get(background, sequence.CounterID{Stream: "likes", Caller: buyer, Device: device}, post)
 	st.note(err)
 	if m != nil {
-		st.ends = append(st.ends, End{post + ", with versions", string(m.Value)})
+		st.end(post+", with versions", string(m.Value))
 	}
-	st.ends = append(st.ends, End{post + ", without", twin[post]})
+	st.end(post+", without", twin[post])
 }
 
 // react sends one action to the server, which applies it with and without its version.
@@ -112,18 +111,13 @@ func (st *stage) react(p *sim.Process, d payments.Deps, twin lastWriter, tag, wh
 		st.say("post", tag, "version", fmt.Sprintf("with versions: %s, stands at %d, %s", r.Verdict, r.Mark.Version, r.Mark.Value))
 		st.say("twin", tag, "write", "without: written, "+value)
 		a := Answer{Request: tag, At: Seconds(sent), Status: http.StatusOK, Code: r.Verdict.String(), BodyState: string(r.Mark.Value), Lost: lost}
-		st.answers = append(st.answers, a)
-		text := "answers " + tag + ": " + a.told()
-		if lost {
-			text += "; the answer is lost"
-		}
-		st.say("api-1", tag, "answer", text)
+		st.tell("api-1", step{lost: lost}, a, "")
 	})
 }
 
 func deviceBranches() []scenario {
 	return []scenario{{
-		group: "Side traces", id: "V", title: "A like that is resent last",
+		id: "V", title: "A like that is resent last",
 		moral: "Each copy alone is harmless; the old one comes last. The device's counter tells the server which is newer.",
 		needs: func(p Params) []need {
 			return []need{
@@ -133,7 +127,7 @@ func deviceBranches() []scenario {
 		},
 		program: likes, expect: expectLikes,
 	}, {
-		group: "Side traces", id: "reinstall", title: "The app loses its journal",
+		id: "reinstall", title: "The app loses its journal",
 		moral: "The key is gone with the journal. The server keeps each device's last accepted action, and the app asks for it before it lets the buyer act.",
 		needs: func(p Params) []need {
 			return []need{
@@ -147,7 +141,7 @@ func deviceBranches() []scenario {
 		steps: func(p Params) []step {
 			return append([]step{
 				{at: 0, do: doTap, who: "api-1", tag: "A1", amount: p.Amount, lost: true},
-				{at: p.ReinstallAt, do: doForget, tag: "reinstall"},
+				{at: p.ReinstallAt, do: doRun, run: (*stage).reinstall},
 				{at: p.ReinstallAt, do: doLast, who: "api-2", tag: "last?"},
 			}, quietTail(p, p.Network+2*p.PSPLatency)...)
 		},
@@ -164,8 +158,8 @@ func expectLikes(p Params, r *Result, c *checks) {
 	}
 	var sent []string
 	for _, l := range r.lines {
-		if l.op == "tap" {
-			sent = append(sent, l.what)
+		if l.Op == "tap" {
+			sent = append(sent, l.What)
 		}
 	}
 	want := []string{fmt.Sprintf("sends LIKE(%d) about %s", n, post), fmt.Sprintf("sends UNLIKE(%d) about %s", n+1, post), fmt.Sprintf("sends LIKE(%d) about %s", n, post)}

@@ -65,15 +65,15 @@ func playFormula2(st *stage) {
 	}
 }
 
-// guardsOf are the two guards of formula 1.
-func guardsOf(p Params) []struct {
+// guard is what remembers a key in a branch, and for how long.
+type guard struct {
 	id, approach string
 	memory       time.Duration
-} {
-	return []struct {
-		id, approach string
-		memory       time.Duration
-	}{{"main", "the durable row is the guard", deadline.Forever}, {"X", "the key record is the guard", p.KeyWindow}}
+}
+
+// guardsOf are the two guards of formula 1.
+func guardsOf(p Params) []guard {
+	return []guard{{"main", "the durable row is the guard", deadline.Forever}, {"X", "the key record is the guard", p.KeyWindow}}
 }
 
 // formula1 asks the formula itself up to which horizon it holds, and writes it down.
@@ -104,26 +104,16 @@ func playFormula1(st *stage) {
 
 func formulaBranches() []scenario {
 	return []scenario{{
-		group: "Side traces", id: "formula-2", title: "Deadline and waiting stay below the client's timeout",
+		id: "formula-2", title: "Deadline and waiting stay below the client's timeout",
 		moral:   "server deadline + longest wait before the stamp < client timeout. Where it holds, A1 has begun or never will when its phone gives up.",
 		needs:   stampNeeds,
 		program: playFormula2, expect: expectFormula2,
 	}, {
-		group: "Side traces", id: "formula-1", title: "The guard remembers at least as long as retries come",
+		id: "formula-1", title: "The guard remembers at least as long as retries come",
 		moral:   "How long the guard remembers a key ≥ the retry horizon. A window fails a buyer who comes back; the row does not.",
 		needs:   mainNeeds,
 		program: playFormula1, expect: expectFormula1,
 	}}
-}
-
-// way returns a row, an empty one when there is none.
-func (r *Result) way(approach string) Way {
-	for _, w := range r.Ways {
-		if w.Approach == approach {
-			return w
-		}
-	}
-	return Way{}
 }
 
 // promise is what a formula promises: where it holds there is one charge, else as

@@ -87,7 +87,7 @@ func TestEveryExpectationCanFail(t *testing.T) {
 func TestEveryParameterThatIsPlayedChangesSomething(t *testing.T) {
 	t.Parallel()
 	later := []string{"crash_at", "margin", "key_memory", "seed"} // they change what is refused or left open
-	for _, f := range fields {
+	for _, f := range new(Params).fields() {
 		if slices.Contains(later, f.name) {
 			continue
 		}

@@ -53,27 +53,27 @@ func lateBranches() []scenario {
 	slowRow := func(st *stage) { st.note(st.w.Node("api-1").Process().Clock().Sleep(background, st.p.RowAfter)) }
 	race := func(Params) setting { return setting{twoKeys: true, unstamped: true, halfway: slowRow} }
 	return []scenario{{
-		group: "Side traces", id: "D-deadline", title: "An original that waited too long is refused",
+		id: "D-deadline", title: "An original that waited too long is refused",
 		moral: "The deadline counts from the load balancer's stamp: A1 leaves the queue too old to begin, and the second tap is the only payment.",
 		needs: stampNeeds,
 		world: func(Params) setting { return setting{twoKeys: true} },
 		steps: func(p Params) []step { return lateSteps(p, doLook) }, expect: expectDeadline,
 	}, {
-		group: "Side traces", id: "D-void", title: "“Did it happen?” voids the key",
+		id: "D-void", title: "“Did it happen?” voids the key",
 		moral: "No deadline here; the question itself makes sure that what has not happened never will.",
 		needs: lateNeeds, world: unstamped, steps: void, expect: expectVoid,
 	}, {
-		group: "Side traces", id: "D-void-late", title: "A voided key stays void after its record has gone",
+		id: "D-void-late", title: "A voided key stays void after its record has gone",
 		moral:    "The key store has forgotten the key; the VOID row under the unique key has not.",
 		defaults: func(p *Params) { p.QueuedUntil = 3700 * time.Second },
 		needs:    lateNeeds, world: unstamped, steps: void, expect: expectVoid,
 	}, {
-		group: "Side traces", id: "D-race", title: "The question races the original, and the original is first",
+		id: "D-race", title: "The question races the original, and the original is first",
 		moral:    "Whoever takes the unique row first wins. The original has it: the question is told to wait, and the phone keeps its key.",
 		defaults: func(p *Params) { p.QueuedUntil = 9950 * time.Millisecond },
 		needs:    raceNeeds, world: race, steps: raceSteps, expect: expectRace,
 	}, {
-		group: "Side traces", id: "D-race-void", title: "The question races the original, and the question is first",
+		id: "D-race-void", title: "The question races the original, and the question is first",
 		moral:    "The original has claimed its key and not yet its row. The question takes the row: the original is refused although it holds the claim.",
 		defaults: func(p *Params) { p.QueuedUntil, p.AskAt = 9950*time.Millisecond, 9960*time.Millisecond },
 		needs:    raceNeeds, world: race, steps: raceSteps, expect: expectRace,
@@ -118,17 +118,6 @@ func expectDeadline(p Params, r *Result, c *checks) {
 	c.given("A1, from the queue", r.answer("A1"), want)
 	c.given("what the phone hears when it asks", r.answer("ask"), "404 not-found at "+Seconds(p.ClientTimeout).String())
 	expectOriginal(p, r, c, !late)
-}
-
-func stateList(list []Payment) string {
-	text := ""
-	for i, p := range list {
-		if i > 0 {
-			text += ", "
-		}
-		text += p.ID + " " + p.State
-	}
-	return text
 }
 
 func expectVoid(p Params, r *Result, c *checks) {

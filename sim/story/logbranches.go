@@ -35,7 +35,7 @@ func logBranches() []scenario {
 		}}}
 	}
 	return []scenario{{
-		group: "Queue, log and notification branches", id: "K-idempotent", title: "An idempotent producer restarts",
+		id: "K-idempotent", title: "An idempotent producer restarts",
 		moral: "The log drops what a producer repeats within its session. The restarted relay has a new one; the inbox credits once.",
 		needs: mainNeeds,
 		world: func(Params) setting { return setting{log: &sim.Log{}} },
@@ -44,7 +44,7 @@ func logBranches() []scenario {
 		},
 		expect: func(p Params, r *Result, c *checks) { expectLog(p, r, c, "session", false) },
 	}, {
-		group: "Queue, log and notification branches", id: "K-txn-committed", title: "A transactional producer dies after its commit",
+		id: "K-txn-committed", title: "A transactional producer dies after its commit",
 		moral: "The transaction covers the log. The outbox row that is sent again lies outside of it; the inbox credits once.",
 		needs: mainNeeds, world: transactional,
 		steps: func(p Params) []step {
@@ -52,7 +52,7 @@ func logBranches() []scenario {
 		},
 		expect: func(p Params, r *Result, c *checks) { expectLog(p, r, c, transactionalID, false) },
 	}, {
-		group: "Queue, log and notification branches", id: "K-txn-open", title: "A transactional producer dies before its commit",
+		id: "K-txn-open", title: "A transactional producer dies before its commit",
 		moral: "The next session aborts what was left open. Only readers of what is committed are spared the repeat.",
 		needs: mainNeeds, world: transactional,
 		steps: func(p Params) []step {
@@ -77,7 +77,7 @@ func (st *stage) readLog() {
 			}
 			seen = append(seen, fmt.Sprintf("%s (%s)", st.names.show(r.ID), by))
 		}
-		st.ends = append(st.ends, End{levels[level] + " sees", strings.Join(seen, ", ")})
+		st.end(levels[level]+" sees", strings.Join(seen, ", "))
 	}
 }
 

@@ -1,7 +1,6 @@
 package story
 
 import (
-	"context"
 	"fmt"
 	"slices"
 	"strings"
@@ -84,7 +83,8 @@ func mailSteps(st *stage) {
 		}
 	}
 	st.until(st.w.Now() + time.Second)
-	st.ends = append(st.ends, End{"condition on the folder's item", b.twin.where()}, End{"condition on the locator", b.located()})
+	st.end("condition on the folder's item", b.twin.where())
+	st.end("condition on the locator", b.located())
 }
 
 // mailTimes are the moments of the branch in their order.
@@ -125,11 +125,12 @@ func (b *mailbox) parse(p *sim.Process, c clock.Clock, n int) {
 		}
 		st.say("mailbox", tag, "locator", "locator M#"+mail+": "+r.Verdict.String()+"; the mail is "+b.located())
 		st.say("twin", tag, "put", what+"; the mail is in "+b.twin.where())
-		st.ends = append(st.ends, End{tag + ", locator", r.Verdict.String()}, End{tag + ", twin", b.twin.where()})
+		st.end(tag+", locator", r.Verdict.String())
+		st.end(tag+", twin", b.twin.where())
 		if n < parses {
 			st.w.KillRunning("before the job is deleted")
 		}
-		deleted, err := b.queue.Ack(context.WithoutCancel(background), got[0])
+		deleted, err := b.queue.Ack(background, got[0])
 		st.note(err)
 		if deleted {
 			st.say("queue", tag, "finish", "the job is deleted")
@@ -172,7 +173,7 @@ func (b *mailbox) delete() {
 
 func mailBranches() []scenario {
 	return []scenario{{
-		group: "Side traces", id: "M", title: "A message that is parsed again after it was moved, and after it was deleted",
+		id: "M", title: "A message that is parsed again after it was moved, and after it was deleted",
 		moral: "Both writes are “put if absent”. One condition stands on an item that the move took away; the other on a locator that never moves and becomes a tombstone.",
 		needs: func(p Params) []need {
 			t := parseTimes(p)
@@ -210,7 +211,6 @@ func expectMail(p Params, r *Result, c *checks) {
 		c.given(tag+", condition on the locator M#m9", r.end(tag+", locator"), verdict)
 		c.given(tag+", condition on the folder's item: the mail is in", r.end(tag+", twin"), twin.where())
 	}
-	located := "deleted"
 	if last < p.MoveAt {
 		twin = folders{archive: true}
 	}
@@ -218,5 +218,5 @@ func expectMail(p Params, r *Result, c *checks) {
 		twin = folders{}
 	}
 	c.given("at the end, condition on the folder's item", r.end("condition on the folder's item"), twin.where())
-	c.given("at the end, condition on the locator", r.end("condition on the locator"), located)
+	c.given("at the end, condition on the locator", r.end("condition on the locator"), "deleted")
 }

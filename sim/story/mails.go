@@ -94,14 +94,14 @@ func emails(st *stage) {
 				})
 			}
 			st.until(st.w.Now() + time.Second)
-			st.ends = append(st.ends, End{row.name + ", the first was " + first + ": mails", fmt.Sprint(box.mails)})
+			st.end(row.name+", the first was "+first+": mails", fmt.Sprint(box.mails))
 		}
 	}
 }
 
 func emailBranches() []scenario {
 	return []scenario{{
-		group: "Queue, log and notification branches", id: "email", title: "A mail whose provider timed out",
+		id: "email", title: "A mail whose provider timed out",
 		moral:   "Nothing replaces a second mail. The record stops repeats of what is known; for the one try that nobody knows of, the kind of message decides between two mails and none.",
 		program: emails,
 		expect: func(_ Params, r *Result, c *checks) {

@@ -97,18 +97,19 @@ func untied(p Params, sent time.Duration, what string) need {
 
 func mainBranches() []scenario {
 	return []scenario{{
-		group: "Main line", id: "main", title: "One payment, retried at every hop",
+		id: "main", title: "One payment, retried at every hop",
 		moral:   "The answer is lost at almost every hop, and still there is one charge, one credit and one notification.",
 		needs:   mainNeeds,
 		steps:   mainSteps,
 		numbers: mainNumbers,
 		expect: func(p Params, r *Result, c *checks) {
-			expectGray(p, r, c, predict(p, byID))
-			expectKeys(p, r, c, predict(p, byID))
-			expectTail(p, r, c, predict(p, byID))
-			hook := map[bool]string{true: "late", false: "moves"}[predict(p, byID).settledBy == "resolver"]
+			q := predict(p, byID)
+			expectGray(p, r, c, q)
+			expectKeys(p, r, c, q)
+			expectTail(p, r, c, q)
+			hook := map[bool]string{true: "late", false: "moves"}[q.settledBy == "resolver"]
 			c.given("the webhook", fmt.Sprint(r.Webhooks), fmt.Sprint([]Webhook{{Seconds(p.WebhookAt), hook}}))
-			expectLate(p, r, c, predict(p, byID))
+			expectLate(p, r, c, q)
 		},
 	}}
 }
@@ -138,26 +139,6 @@ func expectGray(p Params, r *Result, c *checks, q predicted) {
 	}
 	c.given("pay_7 is derived from the scope", r.id("pay_7"), retryproof.Of("pay", scopeK1))
 	c.chosen("the auditor's verdict", r.Harm, "none")
-}
-
-func requests(r *Result) int {
-	n := 0
-	for _, charge := range r.Charges {
-		n += charge.Requests
-	}
-	return n
-}
-
-// moveList writes moves as "PENDING at 0.02 by A1, …".
-func moveList(moves []Move) string {
-	text := ""
-	for i, m := range moves {
-		if i > 0 {
-			text += ", "
-		}
-		text += fmt.Sprintf("%s at %s by %s", m.To, m.At, m.By)
-	}
-	return text
 }
 
 // moveWant is how the payment must move: pending, unknown at the deadline, settled.
@@ -209,20 +190,6 @@ func expectEnd(p Params, r *Result, c *checks) {
 	c.given("credits", creditList(r.Credits), fmt.Sprintf("%s to m1 for ev_7", amount(p.Amount)))
 	c.given("m1 at the end", r.Balances[merchant], p.Opening+p.Amount)
 	c.given("notifications on the screen", r.Notifications.Shown, 1)
-}
-
-func creditList(list []Credit) string {
-	text := ""
-	for i, credit := range list {
-		if i > 0 {
-			text += ", "
-		}
-		text += fmt.Sprintf("%s to %s for %s", amount(credit.Amount), credit.Merchant, credit.Event)
-	}
-	if text == "" {
-		return "none"
-	}
-	return text
 }
 
 // waiting is how many outbox rows there must be: from the settlement to the third

@@ -2,36 +2,26 @@ package story
 
 import (
 	"fmt"
+	"slices"
 	"strings"
-
-	"github.com/retryproof/retryproof/psp/emulator"
 )
 
 // names gives derived ids the names of the story, in the order in which they
 // appear: pay_7, then pay_9 for a second payment.
 type names struct {
-	ledger  string // what begins every name that leaves the ledger; the story leaves it out
-	known   []Name
-	hidden  []Name // other ids of the same things
-	charges int
-	events  int // with ids of their own
-	refunds int
+	ledger   string // what begins every name that leaves the ledger; the story leaves it out
+	known    []Name
+	payments int
+	charges  int
+	events   int // with ids of their own
+	refunds  int
 	// second says that there are two keys.
 	second       bool
 	fingerprints []string
 }
 
-var paymentNames = []string{"pay_7", "pay_9", "pay_11", "pay_13"}
-
 func (n *names) find(id string) string {
-	for _, list := range [][]Name{n.known, n.hidden} {
-		for _, k := range list {
-			if k.ID == id {
-				return k.Name
-			}
-		}
-	}
-	return ""
+	return first(n.known, func(k Name) bool { return k.ID == id }).Name
 }
 
 // payment names a payment and its event.
@@ -39,16 +29,8 @@ func (n *names) payment(id string) string {
 	if name := n.find(id); name != "" {
 		return name
 	}
-	count := 0
-	for _, k := range n.known {
-		if strings.HasPrefix(k.Name, "pay_") && !strings.Contains(k.Name, ":") {
-			count++
-		}
-	}
-	name := fmt.Sprintf("pay_%d", 7+2*count)
-	if count < len(paymentNames) {
-		name = paymentNames[count]
-	}
+	name := fmt.Sprintf("pay_%d", 7+2*n.payments)
+	n.payments++
 	event := "ev_" + strings.TrimPrefix(name, "pay_")
 	n.known = append(n.known, Name{event, id + ":SUCCEEDED"}, Name{name, id})
 	return name
@@ -63,27 +45,16 @@ func (n *names) event(id string) {
 	}
 }
 
-// charge names a charge and its PaymentIntent.
-func (n *names) charge(c emulator.ChargeRecord) string {
-	if name := n.find(c.ID); name != "" {
-		return name
-	}
-	n.charges++
-	name := fmt.Sprintf("ch_%d", n.charges)
-	n.known = append(n.known, Name{name, c.ID})
-	n.hidden = append(n.hidden, Name{name, c.Intent})
-	return name
-}
+// charge and refund name what the processor has made: ch_1, re_1.
+func (n *names) charge(id string) string { return n.numbered("ch", &n.charges, id) }
+func (n *names) refund(id string) string { return n.numbered("re", &n.refunds, id) }
 
-// refund names a refund of the processor.
-func (n *names) refund(id string) string {
-	if name := n.find(id); name != "" {
-		return name
+func (n *names) numbered(prefix string, count *int, id string) string {
+	if n.find(id) == "" {
+		*count++
+		n.other(fmt.Sprintf("%s_%d", prefix, *count), id)
 	}
-	n.refunds++
-	name := fmt.Sprintf("re_%d", n.refunds)
-	n.known = append(n.known, Name{name, id})
-	return name
+	return n.find(id)
 }
 
 // other names something else that has a derived id.
@@ -91,13 +62,10 @@ func (n *names) other(name, id string) { n.known = append(n.known, Name{name, id
 
 // fingerprint names a request's meaning: H1, H2.
 func (n *names) fingerprint(f string) string {
-	for i, known := range n.fingerprints {
-		if known == f {
-			return fmt.Sprintf("H%d", i+1)
-		}
+	if !slices.Contains(n.fingerprints, f) {
+		n.fingerprints = append(n.fingerprints, f)
 	}
-	n.fingerprints = append(n.fingerprints, f)
-	return fmt.Sprintf("H%d", len(n.fingerprints))
+	return fmt.Sprintf("H%d", 1+slices.Index(n.fingerprints, f))
 }
 
 // show replaces derived ids in a text by the story's names.

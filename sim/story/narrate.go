@@ -9,15 +9,26 @@ import (
 	"github.com/retryproof/retryproof/sim"
 )
 
-// line is one line of the timeline.
-type line struct {
-	at    time.Duration
-	place int // in the trace, to order lines of one moment
-	n     int // number in the story; 0 before numbering
-	where string
-	tag   string
-	op    string
-	what  string
+// Line is one line of the timeline. An event may join several.
+type Line struct {
+	// N is the number of the line's event.
+	N     int     `json:"n"`
+	At    Seconds `json:"at"`
+	Where string  `json:"where"`
+	// Tag names the step that the line belongs to: a request, "relay 1"; empty when
+	// nobody's.
+	Tag string `json:"tag"`
+	// Op is the kind of the line: "tap", "claim", "charge", "lost", "answer".
+	Op   string `json:"op"`
+	What string `json:"what"`
+	// place is that in the trace, to order lines of one moment.
+	place int
+}
+
+// Timeline returns the columns of the timeline, from the tap to the screen, and
+// its lines in their order. Both are empty when the branch plays several designs.
+func (r *Result) Timeline() (actors []string, lines []Line) {
+	return append([]string{}, r.lanes...), append([]Line{}, r.lines...)
 }
 
 // lanes are the columns of the timeline, from the tap to the screen.
@@ -28,24 +39,18 @@ var lanes = []string{"phone", "network", "api-1", "api-2", "keys", "ledger", "PS
 func (st *stage) say(where, tag, op, what string) { st.sayAt(st.w.Trace().Len(), where, tag, op, what) }
 
 func (st *stage) sayAt(place int, where, tag, op, what string) {
-	st.lines = append(st.lines, line{at: st.w.Now(), place: 2*place + 1, where: st.placed(where), tag: tag, op: op, what: what})
+	st.lines = append(st.lines, Line{At: st.now(), place: 2*place + 1, Where: st.placed(where), Tag: tag, Op: op, What: what})
 }
 
 // narrate orders the lines, adds what only the trace knows, and numbers them.
 func (st *stage) narrate(r *Result) {
 	st.collect()
-	slices.SortStableFunc(st.lines, func(a, b line) int { return cmp.Or(cmp.Compare(a.at, b.at), cmp.Compare(a.place, b.place)) })
-	if len(st.s.numbers) > 0 {
-		st.number()
-	} else {
-		for i := range st.lines {
-			st.lines[i].n = i + 1
-		}
-	}
+	slices.SortStableFunc(st.lines, func(a, b Line) int { return cmp.Or(cmp.Compare(a.At, b.At), cmp.Compare(a.place, b.place)) })
+	st.number()
 	r.lines = st.lines
 	r.Events = st.events()
 	for _, lane := range lanes {
-		if slices.ContainsFunc(st.lines, func(l line) bool { return l.where == lane }) {
+		if slices.ContainsFunc(st.lines, func(l Line) bool { return l.Where == lane }) {
 			r.lanes = append(r.lanes, lane)
 		}
 	}
@@ -64,39 +69,39 @@ func (st *stage) collect() {
 }
 
 // fromTrace makes a line of a seam event, when the recorder cannot know it.
-func (st *stage) fromTrace(e sim.Event) (line, bool) {
-	l := line{at: e.At, place: 2 * e.N, where: e.Where, tag: st.tagOf(e.Where)}
+func (st *stage) fromTrace(e sim.Event) (Line, bool) {
+	l := Line{At: Seconds(e.At), place: 2 * e.N, Where: e.Where, Tag: st.tagOf(e.Where)}
 	switch {
 	case e.What == "boot" && e.At > 0 && strings.HasPrefix(e.Where, "api"):
-		l.op, l.what = "boot", "starts again"
+		l.Op, l.What = "boot", "starts again"
 	case e.How == "crash":
-		l.op, l.what = "crash", "dies"
+		l.Op, l.What = "crash", "dies"
 	case e.What == "pause" && st.setting.twoKeys:
-		return line{}, false // A1 is handed over
+		return Line{}, false // A1 is handed over
 	case e.What == "pause":
-		l.op, l.what = "pause", "stands still for "+e.How
+		l.Op, l.What = "pause", "stands still for "+e.How
 	case e.Where == "psp" && e.What == "psp charge" && e.How == "ok":
-		l.where = "PSP"
-		l.op, l.what = st.charged(e.At)
+		l.Where = "PSP"
+		l.Op, l.What = st.charged(e.At)
 	case e.Where == "psp" && e.What == "psp refund" && e.How == "ok":
-		l.where = "PSP"
-		l.op, l.what = st.refunded(e.At)
+		l.Where = "PSP"
+		l.Op, l.What = st.refunded(e.At)
 	case e.Where == "psp" && e.How == "answer lost":
-		l.where, l.op, l.at, l.what = "network", "lost", e.At+st.p.PSPLatency, "the PSP's reply, due now, is lost"
+		l.Where, l.Op, l.At, l.What = "network", "lost", Seconds(e.At+st.p.PSPLatency), "the PSP's reply, due now, is lost"
 	case e.How == "gave up" && e.What == "psp find refunds":
-		l.op, l.what = "silence", "a search for the refund by our reference has no answer either"
+		l.Op, l.What = "silence", "a search for the refund by our reference has no answer either"
 	case e.How == "gave up" && e.What == "psp refund":
-		l.op, l.what = "silence", "the PSP does not answer in time"
+		l.Op, l.What = "silence", "the PSP does not answer in time"
 	case e.What == "psp charge" && e.How == "gave up":
-		l.op, l.what = "deadline", "the deadline comes before the PSP's reply"
+		l.Op, l.What = "deadline", "the deadline comes before the PSP's reply"
 	case e.What == "log append" && e.How == "ok":
-		l.where, l.op, l.what = "log", "append", "appends "+st.names.show(e.About)
+		l.Where, l.Op, l.What = "log", "append", "appends "+st.names.show(e.About)
 	case e.What == "log commit" && e.How == "ok":
-		l.where, l.op, l.what = "log", "commit", "commits "+st.names.show(e.About)
+		l.Where, l.Op, l.What = "log", "commit", "commits "+st.names.show(e.About)
 	case e.What == "http webhook" && e.How == "arrives":
-		l.where, l.tag, l.op, l.what = "webhook", "webhook", "arrive", "evt_1 arrives at "+e.Where
+		l.Where, l.Tag, l.Op, l.What = "webhook", "webhook", "arrive", "evt_1 arrives at "+e.Where
 	default:
-		return line{}, false
+		return Line{}, false
 	}
 	return l, true
 }
@@ -123,17 +128,20 @@ func (st *stage) charged(at time.Duration) (op, what string) {
 }
 
 // number gives lines the numbers of the story's events. A line that no rule
-// selects belongs to the event before it.
+// selects belongs to the event before it; without rules each line is an event.
 func (st *stage) number() {
 	current := 1
 	for i, l := range st.lines {
+		if st.s.numbers == nil {
+			current = i + 1
+		}
 		for _, rule := range st.s.numbers {
-			if (rule.tag == "" || rule.tag == l.tag) && (rule.ops == nil || slices.Contains(rule.ops, l.op)) {
+			if (rule.tag == "" || rule.tag == l.Tag) && (rule.ops == nil || slices.Contains(rule.ops, l.Op)) {
 				current = rule.n
 				break
 			}
 		}
-		st.lines[i].n = current
+		st.lines[i].N = current
 	}
 }
 
@@ -141,11 +149,11 @@ func (st *stage) number() {
 func (st *stage) events() []Event {
 	out := []Event{}
 	for _, l := range st.lines {
-		i := slices.IndexFunc(out, func(e Event) bool { return e.N == l.n })
+		i := slices.IndexFunc(out, func(e Event) bool { return e.N == l.N })
 		if i < 0 {
-			e := Event{N: l.n, At: Seconds(l.at), Where: l.where, What: l.text(l.where)}
+			e := Event{N: l.N, At: l.At, Where: l.Where, What: l.text(l.Where)}
 			for _, rule := range st.s.numbers {
-				if rule.n == l.n && rule.where != "" {
+				if rule.n == l.N && rule.where != "" {
 					e.Where, e.What = rule.where, l.text(rule.where)
 				}
 			}
@@ -159,9 +167,9 @@ func (st *stage) events() []Event {
 }
 
 // text is the line, with its place when that is not the event's.
-func (l line) text(where string) string {
-	if l.where == where || strings.HasPrefix(l.what, l.where) {
-		return l.what
+func (l Line) text(where string) string {
+	if l.Where == where || strings.HasPrefix(l.What, l.Where) {
+		return l.What
 	}
-	return l.where + ": " + l.what
+	return l.Where + ": " + l.What
 }

@@ -53,7 +53,7 @@ func (q notedQueue) Send(ctx context.Context, m queue.Message) error {
 		after := st.queue()
 		id, group := st.names.show(m.ID), st.names.show(m.Group)
 		if after.Sends > before.Sends {
-			st.sends = append(st.sends, Send{At: Seconds(st.w.Now()), Event: id, Group: group, New: after.Stored > before.Stored})
+			st.sends = append(st.sends, Send{At: st.now(), Event: id, Group: group, New: after.Stored > before.Stored})
 		}
 		switch {
 		case st.setting.log != nil:

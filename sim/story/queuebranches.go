@@ -23,7 +23,7 @@ func hopSteps(p Params, fault sim.ScriptedFault) []step {
 func queueBranches() []scenario {
 	steps := func(p Params) []step { return hopSteps(p, workerDiesAfter) }
 	return []scenario{{
-		group: "Queue, log and notification branches", id: "content-dedup", title: "The queue compares bodies, and the body counts attempts",
+		id: "content-dedup", title: "The queue compares bodies, and the body counts attempts",
 		moral: "Every repeat looks new to the queue; the inbox still credits once.",
 		needs: mainNeeds,
 		world: func(Params) setting {
@@ -32,7 +32,7 @@ func queueBranches() []scenario {
 		steps:  steps,
 		expect: func(p Params, r *Result, c *checks) { expectRepeats(p, r, c, never) },
 	}, {
-		group: "Queue, log and notification branches", id: "group-change", title: "A repeat comes in another message group",
+		id: "group-change", title: "A repeat comes in another message group",
 		moral: "The queue compares within a group only, so a repeat that changes its group is not recognised; the inbox still credits once.",
 		needs: mainNeeds,
 		world: func(Params) setting {
@@ -67,7 +67,7 @@ func noticeBranches() []scenario {
 		return hopSteps(p, sim.ScriptedFault{Node: "w1", Op: "push send", Do: "crash-before"})
 	}
 	return []scenario{{
-		group: "Queue, log and notification branches", id: "N-none", title: "A worker without a notification record and without a replace id",
+		id: "N-none", title: "A worker without a notification record and without a replace id",
 		moral: "Every delivery stacks another notification.",
 		needs: mainNeeds,
 		world: func(Params) setting { return setting{twins: []sim.Twin{unrecorded(), without("replace-id")}} },
@@ -76,7 +76,7 @@ func noticeBranches() []scenario {
 			expectPushes(p, r, c, func(deliveries int64) int64 { return deliveries })
 		},
 	}, {
-		group: "Queue, log and notification branches", id: "N-replace", title: "A replace id, and still no notification record",
+		id: "N-replace", title: "A replace id, and still no notification record",
 		moral: "The screen shows one notification, and the phone rang every time.",
 		needs: mainNeeds,
 		world: func(Params) setting { return setting{twins: []sim.Twin{unrecorded()}} },
@@ -85,7 +85,7 @@ func noticeBranches() []scenario {
 			expectPushes(p, r, c, func(deliveries int64) int64 { return min(deliveries, 1) })
 		},
 	}, {
-		group: "Queue, log and notification branches", id: "R", title: "A repeat that is only acknowledged",
+		id: "R", title: "A repeat that is only acknowledged",
 		moral: "The merchant was credited and the buyer is never told: the retry took done for notified.",
 		needs: mainNeeds,
 		world: func(Params) setting { return setting{twins: []sim.Twin{without("finish-unfinished")}} },
@@ -94,7 +94,7 @@ func noticeBranches() []scenario {
 			expectTold(p, r, c, false)
 		},
 	}, {
-		group: "Queue, log and notification branches", id: "R-rule", title: "A repeat that finishes what is unfinished",
+		id: "R-rule", title: "A repeat that finishes what is unfinished",
 		moral: "The same crash, and the redelivery sends the notification.",
 		needs: mainNeeds,
 		steps: early,

@@ -11,13 +11,15 @@ import (
 // times anywhere in the first minute.
 func drawn(r *rand.Rand) []string {
 	var set []string
+	d := Defaults()
+	fields := d.fields()
 	for range 1 + r.IntN(3) {
-		f, d := fields[r.IntN(len(fields))], Defaults()
+		f := fields[r.IntN(len(fields))]
 		if f.seconds == nil {
 			set = append(set, fmt.Sprintf("%s=%d", f.name, r.IntN(9000)+1))
 			continue
 		}
-		v := Seconds(*f.seconds(&d)).float() * []float64{0, 0.1, 0.5, 0.9, 1.1, 1.5, 2, 3.3, 10}[r.IntN(9)]
+		v := Seconds(*f.seconds).float() * []float64{0, 0.1, 0.5, 0.9, 1.1, 1.5, 2, 3.3, 10}[r.IntN(9)]
 		if r.IntN(3) == 0 {
 			v = float64(r.IntN(5000)) / 100
 		}

@@ -111,7 +111,7 @@ func (st *stage) sawVoid(tag string, b effect.BeginParams, seen effect.Seen) {
 		return
 	}
 	st.ids = append(st.ids, g.ID)
-	st.moves[g.ID] = append(st.moves[g.ID], Move{At: Seconds(st.w.Now()), To: string(g.State), By: tag})
+	st.moves[g.ID] = append(st.moves[g.ID], Move{At: st.now(), To: string(g.State), By: tag})
 	st.say("ledger", tag, "void", fmt.Sprintf("%s VOID under unique (%s, %s): it never ran and never will", name, b.Scope.Caller, keyName(b.Scope.Key)))
 	scope := "payments:" + b.Scope.Caller + ":" + keyName(b.Scope.Key)
 	switch {
@@ -161,7 +161,7 @@ func (st *stage) sawRow(tag string, b effect.BeginParams, seen effect.Seen) {
 	name := st.names.payment(string(g.ID))
 	if g.Owner == b.Owner && g.State == effect.Pending && !slices.Contains(st.ids, g.ID) {
 		st.ids = append(st.ids, g.ID)
-		st.moves[g.ID] = append(st.moves[g.ID], Move{At: Seconds(st.w.Now()), To: string(g.State), By: tag})
+		st.moves[g.ID] = append(st.moves[g.ID], Move{At: st.now(), To: string(g.State), By: tag})
 		st.say("ledger", tag, "row", name+" PENDING, before any call")
 		return
 	}
@@ -188,7 +188,7 @@ func (e recordedEffects) TakeOver(ctx context.Context, a effect.TakeOverParams) 
 	what := tag + " takes over: the lease and its margin are over; "
 	if !slices.Contains(st.ids, seen.Guard.ID) {
 		st.ids = append(st.ids, seen.Guard.ID)
-		st.moves[seen.Guard.ID] = append(st.moves[seen.Guard.ID], Move{At: Seconds(st.w.Now()), To: string(seen.Guard.State), By: tag})
+		st.moves[seen.Guard.ID] = append(st.moves[seen.Guard.ID], Move{At: st.now(), To: string(seen.Guard.State), By: tag})
 		what += "no row yet: " + name + " PENDING"
 	} else {
 		what += name + " is " + string(seen.Guard.State)
@@ -210,14 +210,14 @@ func (e recordedEffects) Transition(ctx context.Context, s effect.TransitionPara
 		if out.Repeat {
 			result = "dropped"
 		}
-		st.hooks = append(st.hooks, Webhook{Seconds(st.w.Now()), result})
+		st.hooks = append(st.hooks, Webhook{st.now(), result})
 	}
 	if p, ok := out.Guard.Row.(payments.Payment); ok && out.Moved && s.To.Final() {
 		st.changes = append(st.changes, change{ID: name + " " + string(s.To), Merchant: p.MerchantID, Amount: p.Amount, Succeeded: s.To == effect.Succeeded, At: st.w.Now()})
 	}
 	switch {
 	case out.Moved:
-		st.moves[s.ID] = append(st.moves[s.ID], Move{At: Seconds(st.w.Now()), From: string(before.State), To: string(s.To), By: tag})
+		st.moves[s.ID] = append(st.moves[s.ID], Move{At: st.now(), From: string(before.State), To: string(s.To), By: tag})
 		what := fmt.Sprintf("%s %s → %s", name, before.State, s.To)
 		for _, event := range s.Events {
 			st.names.event(event.ID)
@@ -298,7 +298,7 @@ func (i recordedInbox) Apply(ctx context.Context, a inbox.Apply) (bool, error) {
 		what := "one transaction: inbox row " + event
 		for _, p := range a.Postings {
 			if to, ok := strings.CutPrefix(p.Account, payments.MerchantAccount("")); ok {
-				st.credits = append(st.credits, Credit{Merchant: to, Amount: p.Amount, Event: event, At: Seconds(st.w.Now())})
+				st.credits = append(st.credits, Credit{Merchant: to, Amount: p.Amount, Event: event, At: st.now()})
 				do := "credit %s to"
 				if p.Amount < 0 {
 					do = "debit %s from"

@@ -3,6 +3,7 @@ package story
 import (
 	"context"
 	"fmt"
+	"math"
 	"slices"
 	"time"
 
@@ -35,7 +36,7 @@ func (e recordedRefunds) Begin(ctx context.Context, b effect.BeginParams) (effec
 	seen, err := e.Store.Begin(ctx, b)
 	if g := seen.Guard; err == nil && g != nil && g.Owner == b.Owner && !slices.Contains(st.refunds, g.ID) {
 		st.refunds = append(st.refunds, g.ID)
-		st.moves[g.ID] = append(st.moves[g.ID], Move{At: Seconds(st.w.Now()), To: string(g.State), By: tag})
+		st.moves[g.ID] = append(st.moves[g.ID], Move{At: st.now(), To: string(g.State), By: tag})
 		st.say("ledger", tag, "row", st.names.show(string(g.ID))+" PENDING, before any call")
 	}
 	return seen, err
@@ -66,7 +67,7 @@ func (e recordedRefunds) Transition(ctx context.Context, s effect.TransitionPara
 		st.say("ledger", st.tag(), "unknown", name+" stays "+string(s.To))
 		return out, nil
 	}
-	st.moves[s.ID] = append(st.moves[s.ID], Move{At: Seconds(st.w.Now()), From: last.To, To: string(s.To), By: tag})
+	st.moves[s.ID] = append(st.moves[s.ID], Move{At: st.now(), From: last.To, To: string(s.To), By: tag})
 	what := fmt.Sprintf("%s %s → %s", name, last.To, s.To)
 	for _, event := range s.Events {
 		what += ", journal entries, outbox row " + st.names.show(event.ID)
@@ -122,8 +123,8 @@ func (st *stage) refundState(id retryproof.ID) string {
 func (st *stage) reconcile(ctx context.Context, n *sim.Node) (int, error) {
 	st.say(n.Name, st.tags[n.Name], "reconcile", "compares the ledger with the PSP's list of charges and refunds")
 	got, err := n.System.Reconcile(ctx, "reconciliation", sim.Epoch, sim.Epoch.Add(st.w.Now()), reconcile.Config{Settle: true})
-	st.ends = append(st.ends, End{"unknown refunds that the reconciliation settled", fmt.Sprint(got.Refunds.Settled)},
-		End{"unknown payments that the reconciliation settled", fmt.Sprint(got.Payments.Settled)})
+	st.end("unknown refunds that the reconciliation settled", fmt.Sprint(got.Refunds.Settled))
+	st.end("unknown payments that the reconciliation settled", fmt.Sprint(got.Payments.Settled))
 	return got.Refunds.Settled + got.Payments.Settled, err
 }
 
@@ -140,7 +141,10 @@ func looks(p Params) []time.Duration {
 func refundSteps(p Params) []step {
 	steps := []step{{at: 0, do: doTap, who: "api-1", tag: "A1", amount: p.Amount}}
 	steps = append(steps, quietTail(p, p.Network+2*p.PSPLatency)...)
-	steps = append(steps, step{at: p.CancelAt, do: doSilence, tag: "psp refund"}, step{at: p.CancelAt, do: doSilence, tag: "psp find refunds"},
+	silence := func(op string) step {
+		return step{at: p.CancelAt, do: doRun, run: func(st *stage) { st.w.LoseReplies(op, math.MaxInt32) }}
+	}
+	steps = append(steps, silence("psp refund"), silence("psp find refunds"),
 		step{at: p.CancelAt, do: doCancel, who: "api-1", tag: "C1"})
 	for i, t := range looks(p) {
 		steps = append(steps, step{at: t, do: doResolve, who: "resolver", tag: fmt.Sprintf("look %d", i+1)})
@@ -169,7 +173,7 @@ func refundNeeds(p Params) []need {
 
 func refundBranches() []scenario {
 	return []scenario{{
-		group: "Side traces", id: "refund", title: "A refund whose call times out",
+		id: "refund", title: "A refund whose call times out",
 		moral: "The money went back and nobody heard it: the refund is UNKNOWN, asked about under one key, told to a person, and settled by evidence only.",
 		needs: refundNeeds,
 		world: func(p Params) setting { return setting{config: payments.Config{AlertAfter: int(p.RetryBudget)}} },

@@ -17,9 +17,6 @@ func twoRegions(twins ...sim.Twin) func(Params) setting {
 	return func(p Params) setting { return setting{regions: &sim.Regions{Lag: p.Lag}, twins: twins} }
 }
 
-// questionLease is how long the resolver's lease of a payment lasts.
-const questionLease = questionTakes
-
 // failNeeds let R1 fail when its relay has sent the event, and R2 take over when R1's leases are over.
 func failNeeds(p Params) []need {
 	settled := predict(p, byID).settledAt
@@ -28,7 +25,7 @@ func failNeeds(p Params) []need {
 		need{settled < p.RelayAt && p.RelayAt < p.FailAt && p.FailAt < p.WorkAt, "settled < relay_at < fail_at < work_at"},
 		need{p.FailAt != settled+p.Lag && p.FailAt != p.RelayAt+p.Lag && p.FailAt != p.ResolveAt+p.Lag, "fail_at ≠ a commit + lag: what is due at one moment has no order"},
 		need{p.FailAt-p.Lag > p.Network+p.Deadline, "network + deadline + lag < fail_at: R2 knows that the payment is UNKNOWN"},
-		need{p.TakeoverAt > p.ResolveAt+questionLease+p.Margin && p.TakeoverAt > p.FailAt, "resolve_at + 15 + margin < takeover_at: the leases of R1 are over"},
+		need{p.TakeoverAt > p.ResolveAt+questionTakes+p.Margin && p.TakeoverAt > p.FailAt, "resolve_at + 15 + margin < takeover_at: the leases of R1 are over"},
 		need{p.BackAt > p.TakeoverAt+2*p.PSPLatency+2*shortly, "takeover_at + 2·psp_latency + 0.90 < back_at"},
 		need{p.RetryAt > p.BackAt, "back_at < retry_at"})
 }
@@ -48,34 +45,19 @@ func failSteps(p Params) []step {
 	}...)
 }
 
-// failed is what must come of a failure, computed from the parameters.
-type failed struct {
-	// settled and deleted: R2's copy knows the settlement, and that the outbox row is deleted.
-	settled, deleted bool
-	over             time.Duration
-}
-
-func predictFailure(p Params) failed {
-	return failed{settled: predict(p, byID).settledAt+p.Lag < p.FailAt, deleted: p.RelayAt+p.Lag < p.FailAt, over: p.TakeoverAt + 2*p.PSPLatency}
-}
-
-func regionBranches() []scenario {
-	return append(append(failedRegions(), claimedTwice()...), emptyWindows()...)
-}
-
 func failedRegions() []scenario {
 	return []scenario{{
-		group: "Region branches", id: "F", title: "A Region fails during replication",
+		id: "F", title: "A Region fails during replication",
 		moral: "R2 never saw R1's last second. It derives the same key and the same event id, so the processor and the inbox know the repeats.",
 		needs: failNeeds, steps: failSteps, world: twoRegions(),
 		expect: func(p Params, r *Result, c *checks) { expectFailure(p, r, c, 1, 1) },
 	}, {
-		group: "Region branches", id: "F-attempt-key", title: "The Region's name in the processor's key",
+		id: "F-attempt-key", title: "The Region's name in the processor's key",
 		moral: "The processor never saw R2's key and charges again.",
 		needs: failNeeds, steps: failSteps, world: twoRegions(without("region-free-key")),
 		expect: func(p Params, r *Result, c *checks) { expectFailure(p, r, c, 2, 1) },
 	}, {
-		group: "Region branches", id: "F-random-event", title: "A random event id per Region",
+		id: "F-random-event", title: "A random event id per Region",
 		moral: "What R1 had sent matches nothing in R2's inbox, and the merchant is credited twice.",
 		needs: failNeeds, steps: failSteps, world: twoRegions(without("derived-event-id")),
 		expect: func(p Params, r *Result, c *checks) { expectFailure(p, r, c, 1, 2) },
@@ -85,24 +67,22 @@ func failedRegions() []scenario {
 // expectFailure checks what R2 makes of the payment: charges and credits are how many there are when it
 // does not know the settlement.
 func expectFailure(p Params, r *Result, c *checks, charges, credits int) {
-	f := predictFailure(p)
+	// Does R2's copy know the settlement, and that the outbox row is deleted?
+	settled, deleted := predict(p, byID).settledAt+p.Lag < p.FailAt, p.RelayAt+p.Lag < p.FailAt
 	asked := []int{3 - charges + 1, 1}
-	if f.settled {
+	if settled {
 		charges, credits, asked = 1, 1, []int{2}
 	}
 	want := []Charge{{ID: "ch_1", Key: "pay_7:charge", At: Seconds(p.Network + p.PSPLatency), Amount: p.Amount}, {ID: "ch_2", Key: "pay_7:R2:1", At: Seconds(p.TakeoverAt + p.PSPLatency), Amount: p.Amount}}[:charges]
 	c.given("charges", chargeList(r.Charges), chargeList(want))
 	c.given("charged in total", r.ChargedTotal, p.Amount*int64(charges))
-	var requests []int
-	for _, charge := range r.Charges {
-		requests = append(requests, charge.Requests)
-	}
+	requests := each(r.Charges, func(c Charge) int { return c.Requests })
 	c.given("requests with each key", fmt.Sprint(requests), fmt.Sprint(asked[:charges]))
 	c.given("credits", len(r.Credits), credits)
 	c.given("m1 at the end", r.Balances[merchant], p.Opening+p.Amount*int64(credits))
 	leftover := []time.Duration{p.BackAt}
-	if !f.deleted {
-		leftover = append([]time.Duration{f.over + 2*shortly}, leftover...)
+	if !deleted {
+		leftover = append([]time.Duration{p.TakeoverAt + 2*p.PSPLatency + 2*shortly}, leftover...)
 	}
 	c.given("deliveries: R2's own, and what R1 had left", moments(r.moments("receive")), moments(leftover))
 	c.chosen("notifications shown, alerts", fmt.Sprint(r.Notifications), fmt.Sprint(Notifications{1, 1}))
@@ -142,7 +122,7 @@ func claimSteps(p Params) []step {
 
 func claimedTwice() []scenario {
 	return []scenario{{
-		group: "Region branches", id: "F2", title: "Two Regions claim one key",
+		id: "F2", title: "Two Regions claim one key",
 		moral: "Each Region asks its own copy, so both run. The processor alone knows the repeat; of two writes of m1's balance the later one stays.",
 		needs: claimNeeds, steps: claimSteps,
 		world: func(p Params) setting {
@@ -150,7 +130,7 @@ func claimedTwice() []scenario {
 		},
 		expect: func(p Params, r *Result, c *checks) { expectClaims(p, r, c, p.CopyAt < p.Network+p.Lag) },
 	}, {
-		group: "Region branches", id: "F2-home", title: "One home Region per caller",
+		id: "F2-home", title: "One home Region per caller",
 		moral: "R2 brings the request to u1's home, where A1 is in progress.",
 		needs: claimNeeds, steps: claimSteps,
 		world: func(p Params) setting { return setting{regions: &sim.Regions{Lag: p.Lag, Route: true}} },
@@ -159,7 +139,7 @@ func claimedTwice() []scenario {
 			c.chosen("R2 asks R1 at", moments(r.momentsOf("from api R2", "claim")), moments([]time.Duration{p.CopyAt + p.Network}))
 		},
 	}, {
-		group: "Region branches", id: "F2-strong", title: "A claim store that is consistent across Regions",
+		id: "F2-strong", title: "A claim store that is consistent across Regions",
 		moral: "Both Regions ask one key store before anything else, and the second claim is refused.",
 		needs: claimNeeds, steps: claimSteps,
 		world: func(p Params) setting {
@@ -171,7 +151,7 @@ func claimedTwice() []scenario {
 			c.chosen("K1's record is in", r.end("K1's record is in"), "the shared key store")
 		},
 	}, {
-		group: "Region branches", id: "F2-single-writer", title: "One Region writes the ledger",
+		id: "F2-single-writer", title: "One Region writes the ledger",
 		moral: "R2's API claims in R1's ledger, and finds A1 there.",
 		needs: claimNeeds, steps: claimSteps, world: twoRegions(),
 		expect: func(p Params, r *Result, c *checks) {
@@ -227,7 +207,7 @@ func windowSteps(p Params) []step {
 
 func emptyWindows() []scenario {
 	return []scenario{{
-		group: "Region branches", id: "windows", title: "Dedup windows end at the Region's border",
+		id: "windows", title: "Dedup windows end at the Region's border",
 		moral:    "R2's queue, cache and log begin with an empty memory, and take the repeats for new. The inbox came with the ledger.",
 		defaults: func(p *Params) { p.FailAt = 20 * time.Second },
 		needs:    windowNeeds, steps: windowSteps, world: twoRegions(),

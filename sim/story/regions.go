@@ -83,16 +83,16 @@ func (st *stage) copiesHold() {
 	for i, name := range []string{"R1", "R2"} {
 		b, err := st.copies[i].Ledger.Balance(background, payments.MerchantAccount(merchant), currency)
 		if err == nil {
-			st.ends = append(st.ends, End{"m1 in " + name, amount(b)})
+			st.end("m1 in "+name, amount(b))
 		}
 	}
 	if shared := st.setting.regions.Keys; shared != nil {
 		k, err := shared.LookKey(background, effect.GetParams{Scope: scopeK1, GuardID: retryproof.Of("pay", scopeK1), Now: sim.Epoch.Add(st.w.Now())})
 		if err == nil && k != nil {
-			st.ends = append(st.ends, End{"K1's record is in", "the shared key store"})
+			st.end("K1's record is in", "the shared key store")
 		}
 	} else if k := st.keyRecord(); k.State != "absent" {
-		st.ends = append(st.ends, End{"K1's record is in", "the ledger's database"})
+		st.end("K1's record is in", "the ledger's database")
 	}
 }
 
@@ -123,6 +123,6 @@ func offer(node, tag string) func(*stage) {
 		st.note(err)
 		says := map[bool]string{true: "new", false: "known"}
 		st.say(node, tag, "offer", "the reminder is "+says[fresh]+" to the cache of "+place+", its record "+says[written]+" to the log")
-		st.ends = append(st.ends, End{tag, says[fresh] + " to the cache, " + says[written] + " to the log"})
+		st.end(tag, says[fresh]+" to the cache, "+says[written]+" to the log")
 	}
 }

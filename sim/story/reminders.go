@@ -64,8 +64,8 @@ func reminders(st *stage) {
 		st.until(st.w.Now() + time.Second)
 		ofPerson.Request, ofPerson.Limit = "whoever asks who is in", 1
 		st.w.Go(p, 0, func() {
-			st.ends = append(st.ends, End{name + ": reminders sent", fmt.Sprint(sent)},
-				End{name + ": counted against the cap", fmt.Sprint(len(caps.Enter(background, ofPerson)))})
+			st.end(name+": reminders sent", fmt.Sprint(sent))
+			st.end(name+": counted against the cap", fmt.Sprint(len(caps.Enter(background, ofPerson))))
 		})
 		st.until(st.w.Now())
 	}
@@ -73,7 +73,7 @@ func reminders(st *stage) {
 
 func reminderBranches() []scenario {
 	return []scenario{{
-		group: "Queue, log and notification branches", id: "window", title: "Two reminders in one window",
+		id: "window", title: "Two reminders in one window",
 		moral: "They are two requests, and one reminder to the person. Its key in a cache says so for a while; without the cache both are sent.",
 		needs: func(p Params) []need {
 			return []need{{p.RemindAgainAt > 0 && p.RemindWindow > 0 && p.RemindAgainAt != p.RemindWindow, "0 < remind_again_at ≠ remind_window > 0"},

@@ -1,13 +1,13 @@
 package story
 
 import (
-	"bytes"
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"net/http"
 	"slices"
 	"strconv"
-	"time"
+	"strings"
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/deadline"
@@ -23,9 +23,7 @@ func (s step) sends() bool {
 
 // message is the request of a step, and what the phone says when it sends it.
 func (st *stage) message(s step) (sim.Message, string) {
-	if s.key == "" {
-		s.key = keyK1
-	}
+	s.key = cmp.Or(s.key, keyK1)
 	id := retryproof.Of("pay", scopeOf(s.key))
 	m := sim.Message{Label: s.tag, Path: "/payments", Token: buyer, Queued: s.queued}
 	switch s.do {
@@ -64,7 +62,7 @@ func (st *stage) send(s step, n *sim.Node) {
 	switch s.do {
 	case doCopy:
 		travel = 0
-		st.say("network", s.tag, "copy", "delivers a copy of "+trimCopy(s.tag)+" to "+n.Name)
+		st.say("network", s.tag, "copy", "delivers a copy of "+strings.TrimSuffix(s.tag, "′")+" to "+n.Name)
 	case doLook, doVoid, doLast:
 		travel = 0
 		st.say("phone", s.tag, "tap", what)
@@ -98,14 +96,8 @@ func (st *stage) gate(n *sim.Node) error {
 	return err
 }
 
-func trimCopy(tag string) string { return string(bytes.TrimSuffix([]byte(tag), []byte("′"))) }
-
 func orderBody(amount int64) []byte {
-	b, err := json.Marshal(map[string]any{"order_id": order, "amount": amount, "currency": currency, "payment_method": method, "merchant_id": merchant})
-	if err != nil {
-		panic(err) // strings and an integer
-	}
-	return b
+	return fmt.Appendf(nil, `{"amount":%d,"currency":%q,"merchant_id":%q,"order_id":%q,"payment_method":%q}`, amount, currency, merchant, order, method)
 }
 
 func amountOf(body []byte) int64 {
@@ -141,14 +133,21 @@ func (st *stage) answered(s step, where string, m sim.Message, r sim.Reply) {
 	if r.Status/100 != 2 && retryproof.Code(body.Code) != retryproof.CodeVoid {
 		a.From = ""
 	}
-	st.answers = append(st.answers, a)
-	what := "answers " + s.tag + ": " + a.told()
+	why := ""
 	switch {
 	case a.From != "":
-		what += ", from the " + a.From
+		why = ", from the " + a.From
 	case a.Status == 409 || a.Status == 422:
-		what += ", nothing runs"
+		why = ", nothing runs"
 	}
+	st.tell(where, s, a, why)
+	st.goesOn(s, a, body)
+}
+
+// tell notes the answer to a step's request, and what the phone hears of it.
+func (st *stage) tell(where string, s step, a Answer, why string) {
+	st.answers = append(st.answers, a)
+	what := "answers " + a.Request + ": " + a.told() + why
 	switch {
 	case s.lost:
 		what += "; the answer is lost"
@@ -157,8 +156,7 @@ func (st *stage) answered(s step, where string, m sim.Message, r sim.Reply) {
 	case s.do != doCopy:
 		st.heard = a.told()
 	}
-	st.say(where, s.tag, "answer", what)
-	st.goesOn(s, a, body)
+	st.say(where, a.Request, "answer", what)
 }
 
 // goesOn is what the phone does with the answer to a question.
@@ -178,12 +176,5 @@ func (st *stage) goesOn(s step, a Answer, body reply) {
 	}
 	then := *next
 	then.at = max(then.at, st.w.Now())
-	st.w.After(then.at-st.w.Now(), func() { st.note(st.begin(then)) })
-}
-
-// moment runs something at a moment of the story.
-func (st *stage) moment(t time.Duration, run func()) {
-	st.until(t)
-	st.w.After(t-st.w.Now(), run)
-	st.until(t)
+	st.w.After(then.at-st.w.Now(), func() { st.begin(then) })
 }

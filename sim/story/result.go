@@ -3,6 +3,7 @@ package story
 import (
 	"fmt"
 	"strconv"
+	"strings"
 	"time"
 )
 
@@ -26,16 +27,11 @@ func (s *Seconds) UnmarshalJSON(b []byte) error {
 // String writes it as people read it: 7,200.28.
 func (s Seconds) String() string {
 	text := strconv.FormatFloat(s.float(), 'f', -1, 64)
-	if f := strconv.FormatFloat(s.float(), 'f', 2, 64); len(f) > len(text) || f == text {
+	if f := strconv.FormatFloat(s.float(), 'f', 2, 64); len(f) > len(text) {
 		text = f
 	}
-	whole, rest := text, ""
-	for i := range text {
-		if text[i] == '.' {
-			whole, rest = text[:i], text[i:]
-		}
-	}
-	return thousands(whole) + rest
+	whole, rest, _ := strings.Cut(text, ".")
+	return thousands(whole) + "." + rest
 }
 
 // thousands groups the digits of a whole number.
@@ -94,7 +90,7 @@ type Result struct {
 	// Hash names the run; a seed has one.
 	Hash string `json:"hash"`
 
-	lines  []line
+	lines  []Line
 	lanes  []string
 	params Params
 }
@@ -296,28 +292,6 @@ type Check struct {
 	OK    bool   `json:"ok"`
 }
 
-// checks collects expectations.
-type checks []Check
-
-func (c *checks) add(given bool, what string, got, want any) {
-	g, w := fmt.Sprint(got), fmt.Sprint(want)
-	*c = append(*c, Check{What: what, Given: given, Got: g, Want: w, OK: g == w})
-}
-
-// given adds a value that the reference gives, chosen one that was chosen.
-func (c *checks) given(what string, got, want any)  { c.add(true, what, got, want) }
-func (c *checks) chosen(what string, got, want any) { c.add(false, what, got, want) }
-
-// answer returns the answer to a request, a zero one when there was none.
-func (r *Result) answer(request string) Answer {
-	for _, a := range r.Answers {
-		if a.Request == request {
-			return a
-		}
-	}
-	return Answer{}
-}
-
 // told writes an answer without its time.
 func (a Answer) told() string {
 	if a.Status == 0 {
@@ -336,93 +310,5 @@ func (a Answer) told() string {
 // String is the answer with its time.
 func (a Answer) String() string { return a.told() + " at " + a.At.String() }
 
-// moments lists when the lines of a kind happened.
-func (r *Result) moments(op string) []time.Duration {
-	var out []time.Duration
-	for _, l := range r.lines {
-		if l.op == op {
-			out = append(out, l.at)
-		}
-	}
-	return out
-}
-
-// moments writes times, separated by blanks.
-func moments(list []time.Duration) string {
-	text := "never"
-	for i, at := range list {
-		if i == 0 {
-			text = "at"
-		}
-		text += " " + Seconds(at).String()
-	}
-	return text
-}
-
-// momentsOf lists when the lines of a kind happened in a step.
-func (r *Result) momentsOf(tag, op string) []time.Duration {
-	var out []time.Duration
-	for _, l := range r.lines {
-		if l.op == op && l.tag == tag {
-			out = append(out, l.at)
-		}
-	}
-	return out
-}
-
-// end returns what stands at the end of something, "nothing" when that is not told.
-func (r *Result) end(of string) string {
-	for _, e := range r.Ends {
-		if e.Of == of {
-			return e.Is
-		}
-	}
-	return "nothing"
-}
-
-// id returns the derived id behind a name.
-func (r *Result) id(name string) string {
-	for _, n := range r.IDs {
-		if n.Name == name {
-			return n.ID
-		}
-	}
-	return "none"
-}
-
-// payment returns a payment by its display name, a zero one when there is none.
-func (r *Result) payment(id string) Payment {
-	for _, p := range r.Payments {
-		if p.ID == id {
-			return p
-		}
-	}
-	return Payment{}
-}
-
-// snapshot returns a snapshot, an empty one when it was not taken.
-func (r *Result) snapshot(name string) Snapshot {
-	if s := r.Snapshots[name]; s != nil {
-		return *s
-	}
-	return Snapshot{Balances: map[string]int64{}}
-}
-
-// chargeList writes charges as "ch_1 pay_7:charge 3000 at 0.28".
-func chargeList(list []Charge) string {
-	text := ""
-	for i, c := range list {
-		if i > 0 {
-			text += ", "
-		}
-		key := c.Key
-		if key == "" {
-			key = "without a key"
-		}
-		text += fmt.Sprintf("%s (%s) %s at %s", c.ID, key, amount(c.Amount), c.At)
-	}
-	if text == "" {
-		return "none"
-	}
-	return text
-}
+// String is the delivery as text.
+func (w Webhook) String() string { return w.Result + " at " + w.At.String() }

@@ -50,7 +50,7 @@ func crashed(st *stage) {
 	st.w.Script(sim.ScriptedFault{Node: "api-1", Op: "psp charge", Do: "crash-after"})
 	st.moment(0, func() { f.book("A1", "api-1") })
 	st.moment(st.p.ResumeAt, func() {
-		p, r, _ := f.runner("api-2", "resume")
+		p, r := f.runner("api-2", "resume")
 		st.w.Go(p, 0, func() {
 			st.say("api-2", "resume", "resume", "looks for sagas that nobody advances")
 			n, err := r.RunOnce(background)
@@ -79,7 +79,7 @@ func lateOriginal(st *stage) {
 
 func sagaBranches() []scenario {
 	return []scenario{{
-		group: "Sagas", id: "saga", title: "A seat and a charge, and the card is declined",
+		id: "saga", title: "A seat and a charge, and the card is declined",
 		moral: "Each step commits on its own. A definite refusal turns the saga, and what was begun is undone under keys of its own.",
 		needs: sagaNeeds, program: declined,
 		expect: func(p Params, r *Result, c *checks) {
@@ -88,7 +88,7 @@ func sagaBranches() []scenario {
 				"book_7:seat DONE, book_7:charge REFUSED, book_7:cancel:refund DONE, book_7:cancel:release DONE")
 		},
 	}, {
-		group: "Sagas", id: "saga-refund", title: "A seat and a charge, and then the flight is cancelled",
+		id: "saga-refund", title: "A seat and a charge, and then the flight is cancelled",
 		moral: "The charge stands and is given back under its own key; others could see it meanwhile, which is what a saga gives up.",
 		needs: sagaNeeds, program: refused,
 		expect: func(p Params, r *Result, c *checks) {
@@ -101,7 +101,7 @@ func sagaBranches() []scenario {
 			c.chosen("the auditor's verdict", r.Harm, "none")
 		},
 	}, {
-		group: "Sagas", id: "saga-lost", title: "A seat and a charge, and the processor's reply is lost",
+		id: "saga-lost", title: "A seat and a charge, and the processor's reply is lost",
 		moral: "The step is UNKNOWN, not failed. The retry finds the same saga, which asks again with the same key.",
 		needs: sagaNeeds, program: lostReply,
 		expect: func(p Params, r *Result, c *checks) {
@@ -111,7 +111,7 @@ func sagaBranches() []scenario {
 			expectFlight(p, r, c, "COMPLETED", "SOLD", []time.Duration{at}, 2, bookedLog)
 		},
 	}, {
-		group: "Sagas", id: "saga-crash", title: "A seat and a charge, and the server dies in the middle",
+		id: "saga-crash", title: "A seat and a charge, and the server dies in the middle",
 		moral: "The log says what may have been called. Another server goes on from it alone, with the same keys.",
 		needs: func(p Params) []need {
 			leaves, _ := booked(p)
@@ -124,7 +124,7 @@ func sagaBranches() []scenario {
 			expectFlight(p, r, c, "COMPLETED", "SOLD", []time.Duration{at}, 2, bookedLog)
 		},
 	}, {
-		group: "Sagas", id: "saga-late", title: "A call for the seat arrives after it was cancelled",
+		id: "saga-late", title: "A call for the seat arrives after it was cancelled",
 		moral: "The compensation found nothing to undo and left a mark. The late original meets it and holds nothing.",
 		needs: func(p Params) []need {
 			over := p.Network + p.Deadline + p.Network // the call's time is over, and the release has arrived

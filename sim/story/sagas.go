@@ -1,6 +1,7 @@
 package story
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"strings"
@@ -30,12 +31,11 @@ type flight struct {
 	stuck bool
 	// gone says that the airline sells no ticket for the seat.
 	gone bool
-	told string
 }
 
 func newFlight(st *stage) *flight {
 	st.names.other("book_7", string(bookingID))
-	return &flight{st: st, seat: "FREE", marks: saga.In(st.store), told: "nothing"}
+	return &flight{st: st, seat: "FREE", marks: saga.In(st.store)}
 }
 
 // loggedSagas is the log as a process reaches it.
@@ -58,14 +58,14 @@ func (l loggedSagas) Save(ctx context.Context, s saga.Save) (bool, error) {
 }
 
 // runner is a process that advances bookings.
-func (f *flight) runner(name, tag string) (*sim.Process, *saga.Runner, payments.Deps) {
+func (f *flight) runner(name, tag string) (*sim.Process, *saga.Runner) {
 	st := f.st
 	p, d := st.w.Enter(name)
 	c := saga.Config{CallTimeout: st.p.Deadline, WriteTimeout: recordTakes, Lease: st.p.Deadline + recordTakes, Margin: st.p.Margin,
 		MinBackoff: time.Millisecond, Clock: d.Clock, Rand: d.Rand, Observe: func(o saga.Observation) { f.saw(tag, o) }}
 	r, err := saga.New(loggedSagas{saga.In(st.store), st, p}, c, f.definition(d, tag))
 	st.note(err)
-	return p, r, d
+	return p, r
 }
 
 // saw notes what the runner saw.
@@ -150,7 +150,7 @@ func (f *flight) hold(ctx context.Context, d payments.Deps, tag string, airline 
 				what = "refused, " + string(retryproof.CodeOf(err))
 				f.st.say("airline", "late", "mark", "the mark says CANCELLED: "+what+", seat 12A stays "+f.seat)
 			}
-			f.st.ends = append(f.st.ends, End{"the late original", what})
+			f.st.end("the late original", what)
 		})
 		return nil, d.Clock.Sleep(ctx, 24*time.Hour*365) // until the call's time is over
 	}
@@ -194,7 +194,7 @@ func (f *flight) refund(ctx context.Context, d payments.Deps, c saga.Call) ([]by
 func (f *flight) book(tag, server string) {
 	st, sent := f.st, f.st.w.Now()
 	st.say("phone", tag, "tap", fmt.Sprintf("sends %s: seat 12A, %s, key K1", tag, dollars(st.p.Amount)))
-	p, r, _ := f.runner(server, tag)
+	p, r := f.runner(server, tag)
 	st.w.Go(p, st.p.Network, func() {
 		st.say(server, tag, "start", "the saga book_7, named after K1")
 		rec, err := r.Start(background, saga.Start{ID: bookingID, Name: "booking", Input: []byte("12A")})
@@ -203,19 +203,9 @@ func (f *flight) book(tag, server string) {
 		}
 		st.note(err)
 		a := Answer{Request: tag, At: Seconds(sent), BodyState: string(rec.State)}
-		a.Status = map[saga.State]int{saga.Completed: 201, saga.Compensated: 409}[rec.State]
-		if a.Status == 0 {
-			a.Status = 202
-		}
+		a.Status = cmp.Or(map[saga.State]int{saga.Completed: 201, saga.Compensated: 409}[rec.State], 202)
 		a.Lost = st.w.Now()+st.p.Network > sent+st.p.ClientTimeout
-		what := "answers " + tag + ": " + a.told()
-		if a.Lost {
-			what += "; nobody listens"
-		} else {
-			f.told = a.told()
-		}
-		st.answers = append(st.answers, a)
-		st.say(server, tag, "answer", what)
+		st.tell(server, step{}, a, "")
 	})
 }
 
@@ -235,7 +225,9 @@ func (f *flight) ended() {
 		back = append(back, fmt.Sprintf("%s (%s) %s at %s", f.st.names.refund(r.ID), f.st.names.show(r.Key), amount(r.Amount), at(r.At)))
 	}
 	if len(back) > 0 {
-		f.st.ends = append(f.st.ends, End{"given back", strings.Join(back, ", ")})
+		f.st.end("given back", strings.Join(back, ", "))
 	}
-	f.st.ends = append(f.st.ends, End{"the saga", state}, End{"seat 12A", f.seat}, End{"the saga's log", strings.Join(log, ", ")})
+	f.st.end("the saga", state)
+	f.st.end("seat 12A", f.seat)
+	f.st.end("the saga's log", strings.Join(log, ", "))
 }

@@ -76,8 +76,6 @@ const (
 	doVoid      = "void"      // the phone asks what became of its key, or has it voided
 	doLast      = "last"      // the phone asks for the device's last action
 	doCancel    = "cancel"    // the phone cancels the payment
-	doForget    = "forget"    // the phone's app is installed again
-	doSilence   = "silence"   // the processor's replies to an operation are lost from now on
 	doReconcile = "reconcile" // the ledger is compared with the processor's list
 	doResolve   = "resolve"   // the resolver looks once
 	doRelay     = "relay"     // the relay publishes one batch
@@ -126,16 +124,21 @@ type number struct {
 // scenarios are all branches, in the order of the story.
 func scenarios() []scenario {
 	var all []scenario
-	for _, list := range [][]scenario{mainBranches(), openingBranches(), crashBranches(), storeBranches(), queueBranches(), logBranches(), noticeBranches(), reminderBranches(), emailBranches(), designBranches(), lateBranches(), formulaBranches(), deviceBranches(), mailBranches(), refundBranches(), sagaBranches(), regionBranches(), streamBranches()} {
-		all = append(all, list...)
+	group := func(heading string, lists ...[]scenario) {
+		for _, s := range slices.Concat(lists...) {
+			s.group = heading
+			all = append(all, s)
+		}
 	}
-	slices.SortStableFunc(all, func(a, b scenario) int {
-		return slices.Index(groups, a.group) - slices.Index(groups, b.group)
-	})
+	group("Main line", mainBranches())
+	group("Side traces", openingBranches(), deadOwners(), lateOwners(), storeBranches(), lateBranches(), formulaBranches(), deviceBranches(), mailBranches(), refundBranches())
+	group("Queue, log and notification branches", queueBranches(), logBranches(), noticeBranches(), reminderBranches(), emailBranches())
+	group("Stream branches", streamBranches())
+	group("Region branches", failedRegions(), claimedTwice(), emptyWindows())
+	group("Six ways", designBranches())
+	group("Sagas", sagaBranches())
 	return all
 }
-
-var groups = []string{"Main line", "Side traces", "Queue, log and notification branches", "Stream branches", "Region branches", "Six ways", "Sagas"}
 
 // Branch is one line of the list.
 type Branch struct {
@@ -148,11 +151,7 @@ type Branch struct {
 
 // List lists every branch of the story.
 func List() []Branch {
-	var out []Branch
-	for _, s := range scenarios() {
-		out = append(out, Branch{ID: s.id, Group: s.group, Title: s.title})
-	}
-	return out
+	return each(scenarios(), func(s scenario) Branch { return Branch{ID: s.id, Group: s.group, Title: s.title} })
 }
 
 // Run plays one branch with the given "name=value" settings. The error is a
@@ -179,11 +178,8 @@ func Run(id string, set ...string) (Result, error) {
 // that has no meaning with these settings is left out, and the second result says
 // why.
 func RunAll(set ...string) ([]Result, []Branch, error) {
-	p := Defaults()
-	for _, assignment := range set {
-		if err := p.set(assignment); err != nil {
-			return nil, nil, err
-		}
+	if err := new(Params).set(set...); err != nil {
+		return nil, nil, err
 	}
 	var out []Result
 	var left []Branch
@@ -222,10 +218,8 @@ func (s scenario) params(set []string) (Params, error) {
 	if s.defaults != nil {
 		s.defaults(&p)
 	}
-	for _, assignment := range set {
-		if err := p.set(assignment); err != nil {
-			return p, err
-		}
+	if err := p.set(set...); err != nil {
+		return p, err
 	}
 	needs := commonNeeds(p)
 	if s.needs != nil {

@@ -3,6 +3,7 @@ package story
 import (
 	"context"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/retryproof/retryproof"
@@ -59,16 +60,10 @@ func lockAround(n *naive) func(server) error {
 // processor, which can only charge.
 func twoPhases(n *naive) func(server) error {
 	transactions := 0
-	prepared := map[int]bool{}
 	return func(s server) error {
 		transactions++
-		id := transactions
-		prepared[id] = true // the ledger votes yes
-		if err := n.charge(s, fmt.Sprintf("tx-%d-%s", id, entropy.Token(s.d.Rand)[:8])); err != nil {
-			delete(prepared, id) // no vote from the processor: abort
-			return err
-		}
-		return n.order(nil)
+		// The ledger votes yes. No answer of the processor is no vote: abort.
+		return n.order(n.charge(s, fmt.Sprintf("tx-%d-%s", transactions, entropy.Token(s.d.Rand)[:8])))
 	}
 }
 
@@ -142,16 +137,10 @@ func (n *naive) publish(sequence int) {
 func sixWays(st *stage) {
 	for _, w := range waysOf() {
 		s := scenario{id: "six-ways " + w.approach, program: func(sub *stage) { w.play(sub, st) }}
-		if _, err := s.play(st.p); err != nil {
-			st.note(err)
-		}
-	}
-	s, err := find("main")
-	if err != nil {
+		_, err := s.play(st.p)
 		st.note(err)
-		return
 	}
-	r, err := s.play(st.p)
+	r, err := mainBranches()[0].play(st.p)
 	st.note(err)
 	last := r.answer("A3")
 	st.ways = append(st.ways, Way{Approach: "this design", Charges: r.Charges, ChargedTotal: r.ChargedTotal, Told: last.told(),
@@ -164,16 +153,16 @@ func (w way) play(st, parent *stage) {
 	n, p := newNaive(st), st.p
 	st.w.LoseReplies("psp charge", 1)
 	handle := w.handle(n)
-	n.at(0, func() { n.tap("A1", n.servers[0], 0, handle) })
-	n.at(p.ClientTimeout, func() {
+	st.moment(0, func() { n.tap("A1", n.servers[0], 0, handle) })
+	st.moment(p.ClientTimeout, func() {
 		if w.noRetry {
-			n.told = "it failed"
+			st.heard = "it failed"
 			return
 		}
 		n.tap("A2", n.servers[1], 0, handle)
 	})
 	n.finish()
-	row := Way{Approach: w.approach, Charges: st.charges(), Told: n.told, Order: n.ordered, Why: w.why, Records: n.records}
+	row := Way{Approach: w.approach, Charges: st.charges(), Told: st.heard, Order: n.ordered, Why: w.why, Records: n.records}
 	for i, c := range row.Charges {
 		row.Charges[i].Key = plainKey(c.Key)
 		row.ChargedTotal += c.Amount
@@ -183,10 +172,8 @@ func (w way) play(st, parent *stage) {
 
 // plainKey keeps the word of a random key.
 func plainKey(key string) string {
-	for i := range key {
-		if key[i] == '-' {
-			return key[:i] + " (random)"
-		}
+	if word, _, random := strings.Cut(key, "-"); random {
+		return word + " (random)"
 	}
 	return key
 }
@@ -194,11 +181,8 @@ func plainKey(key string) string {
 // expectSixWays computes every row.
 func expectSixWays(p Params, r *Result, c *checks) {
 	first := Seconds(p.Network + p.PSPLatency)
-	for i, w := range waysOf() {
-		row := Way{}
-		if i < len(r.Ways) {
-			row = r.Ways[i]
-		}
+	for _, w := range waysOf() {
+		row := r.way(w.approach)
 		want, at, told := p.Amount, first.String(), "it failed"
 		if w.keyed {
 			told = "201 SUCCEEDED"
@@ -214,22 +198,18 @@ func expectSixWays(p Params, r *Result, c *checks) {
 			c.chosen(w.approach+": records in the log", row.Records, w.records)
 		}
 	}
-	row := Way{}
-	if len(r.Ways) > len(waysOf()) {
-		row = r.Ways[len(waysOf())]
-	}
+	row := r.way("this design")
 	c.given("this design: charged", dollars(row.ChargedTotal), dollars(p.Amount))
 	c.chosen("this design: charged at", times(row.Charges), first)
 	c.chosen("this design: an order", row.Order, true)
 }
 
-func times(list []Charge) string {
-	text := ""
-	for i, c := range list {
-		if i > 0 {
-			text += " "
-		}
-		text += c.At.String()
-	}
-	return text
+func designBranches() []scenario {
+	return []scenario{{
+		id: "six-ways", title: "The same lost reply under six designs, and a saga with keys",
+		moral:   "Only a name that the retry repeats, at every hop down to the processor, keeps it one charge.",
+		needs:   func(p Params) []need { return append(openingNeeds(p), mainNeeds(p)...) },
+		program: sixWays,
+		expect:  expectSixWays,
+	}}
 }

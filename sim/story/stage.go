@@ -4,9 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"math"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/retryproof/retryproof"
@@ -55,7 +53,7 @@ type stage struct {
 	store   *memory.Store
 	copies  []payments.Stores // by Region
 	names   *names
-	lines   []line
+	lines   []Line
 	// tags say which step a process is in, by its name.
 	tags    map[string]string
 	tasks   map[any]string    // and which a task belongs to
@@ -88,14 +86,14 @@ type stage struct {
 	counter *sequence.Counter
 	// collected is how much of the trace has become lines.
 	collected int
-	trouble   []error
+	trouble   error
 }
 
 // play runs the scenario.
 func (s scenario) play(p Params) (Result, error) {
 	st := &stage{p: p, s: s, store: memory.NewFrom(sim.SameLedger{}), names: &names{}, tags: map[string]string{}, tasks: map[any]string{}, owners: map[string]string{},
-		from: map[string]string{}, moves: map[retryproof.ID][]Move{}, snaps: map[string]*Snapshot{}, hooks: []Webhook{}, sends: []Send{}, heard: "nothing",
-		claimed: map[retryproof.Key]bool{}, near: map[string]*near{}}
+		from: map[string]string{}, moves: map[retryproof.ID][]Move{}, answers: []Answer{}, credits: []Credit{},
+		snaps: map[string]*Snapshot{}, hooks: []Webhook{}, sends: []Send{}, heard: "nothing", claimed: map[retryproof.Key]bool{}, near: map[string]*near{}}
 	if s.world != nil {
 		st.setting = s.world(p)
 	}
@@ -121,10 +119,8 @@ func (s scenario) play(p Params) (Result, error) {
 	if st.setting.regions != nil {
 		st.copiesHold()
 	}
-	if len(st.trouble) > 0 {
-		return Result{}, st.trouble[0]
-	}
-	return st.result()
+	r := st.result()
+	return r, st.trouble
 }
 
 // build makes the world and boots its processes.
@@ -176,26 +172,30 @@ func (st *stage) webhooks() error {
 	return st.w.Core().AddFaults(faults...)
 }
 
-// note keeps an error that would make the story meaningless.
-func (st *stage) note(err error) {
-	if err != nil {
-		st.trouble = append(st.trouble, err)
-	}
-}
+// note keeps the first error that makes the story meaningless.
+func (st *stage) note(err error) { st.trouble = cmp.Or(st.trouble, err) }
 
 // perform plays the steps in the order of their times.
 func (st *stage) perform(steps []step) {
-	slices.SortStableFunc(steps, func(a, b step) int { return int(a.at - b.at) })
-	end := time.Duration(0)
+	slices.SortStableFunc(steps, func(a, b step) int { return cmp.Compare(a.at, b.at) })
 	for _, s := range steps {
-		st.until(s.at)
-		st.w.After(s.at-st.w.Now(), func() { st.note(st.begin(s)) })
-		st.until(s.at)
-		end = s.at
+		st.moment(s.at, func() { st.begin(s) })
 	}
 	// What the last step began ends before the processor's next webhook.
-	st.until(end + 4*st.p.PSPLatency + 4*st.p.Network + time.Second)
+	st.until(steps[len(steps)-1].at + 4*st.p.PSPLatency + 4*st.p.Network + time.Second)
 }
+
+// moment runs something at a moment of the story.
+func (st *stage) moment(t time.Duration, run func()) {
+	st.until(t)
+	st.w.After(t-st.w.Now(), run)
+	st.until(t)
+}
+
+func (st *stage) now() Seconds { return Seconds(st.w.Now()) }
+
+// end writes down what stands at the end of something.
+func (st *stage) end(of, is string) { st.ends = append(st.ends, End{of, is}) }
 
 // until plays everything that is due up to a time.
 func (st *stage) until(t time.Duration) {
@@ -204,25 +204,20 @@ func (st *stage) until(t time.Duration) {
 }
 
 // begin starts one step.
-func (st *stage) begin(s step) error {
+func (st *stage) begin(s step) {
 	switch s.do {
 	case doSnap:
 		st.snaps[s.tag] = st.snapshot(s.shown)
-		return nil
-	case doSilence:
-		st.w.LoseReplies(s.tag, math.MaxInt32)
-		return nil
-	case doForget:
-		return st.reinstall(s)
+		return
 	case doRun:
 		s.run(st)
-		return nil
+		return
 	}
 	n := st.w.Node(s.who)
 	if s.sends() {
 		st.w.Script(s.faults...)
 		st.send(s, n)
-		return nil
+		return
 	}
 	st.w.Unscript(s.who) // what an earlier step did not meet
 	st.w.Script(s.faults...)
@@ -255,28 +250,20 @@ func (st *stage) begin(s step) error {
 			st.say(n.Name, s.tag, "nothing", "finds nothing to do")
 		}
 	})
-	return nil
 }
 
 // snapshot writes down what everybody holds now.
 func (st *stage) snapshot(shown time.Duration) *Snapshot {
 	out := &Snapshot{At: Seconds(shown), Ledger: "no row", Credits: len(st.credits), Balances: st.balances(), Queue: st.queue(),
 		Notifications: st.notifications(), PhoneKnows: st.heard, Intent: "none", KeyRecord: st.keyRecord()}
-	charges := st.charges()
-	out.Charges, out.PSPRequests = len(charges), 0
-	for _, c := range charges {
+	for _, c := range st.charges() {
+		out.Charges++
 		out.ChargedTotal += c.Amount
 		out.PSPRequests += c.Requests
 	}
 	stores := st.stores()
-	var states []string
-	for _, id := range st.ids {
-		p, err := stores.Ledger.Payment(background, id, payments.Anybody)
-		st.note(err)
-		states = append(states, string(p.State))
-	}
-	if len(states) > 0 {
-		out.Ledger = strings.Join(states, ", ")
+	if len(st.ids) > 0 {
+		out.Ledger = listOf(st.payments(), func(p Payment) string { return p.State })
 		if i, err := stores.Notify.Get(background, notify.Key{EventID: st.ids[0].Sub("SUCCEEDED"), Channel: "push"}); err == nil && i != nil {
 			out.Intent = string(i.State)
 		}
@@ -308,10 +295,10 @@ func (st *stage) keyRecord() KeyRecord {
 	}
 	k := KeyRecord{State: string(c.State), Owner: st.owners[c.Owner]}
 	if c.State == effect.InProgress {
-		k.Until = Seconds(c.Until.Sub(sim.Epoch))
+		k.Until = at(c.Until)
 		return k
 	}
-	k.ExpiresAt, k.Holds = Seconds(c.ExpiresAt.Sub(sim.Epoch)), "pointer"
+	k.ExpiresAt, k.Holds = at(c.ExpiresAt), "pointer"
 	if c.Response != nil {
 		k.Holds = "final answer"
 	}
@@ -338,51 +325,45 @@ func (st *stage) queue() Queue {
 func (st *stage) charges() []Charge {
 	out := []Charge{}
 	for _, c := range st.w.Core().Charges() {
-		out = append(out, Charge{ID: st.names.charge(c), Key: st.names.show(c.Key), At: Seconds(c.At.Sub(sim.Epoch)), Amount: c.Amount, Requests: c.Requests})
+		out = append(out, Charge{ID: st.names.charge(c.ID), Key: st.names.show(c.Key), At: at(c.At), Amount: c.Amount, Requests: c.Requests})
 	}
 	return out
 }
 
 // result gathers what came out.
-func (st *stage) result() (Result, error) {
+func (st *stage) result() Result {
+	if st.best != nil {
+		r := *st.best
+		r.ID, r.Title, r.Moral, r.Ways, r.lines, r.Events, r.Snapshots = st.s.id, st.s.title, st.s.moral, st.ways, nil, []Event{}, map[string]*Snapshot{}
+		return r
+	}
 	r := Result{ID: st.s.id, Title: st.s.title, Moral: st.s.moral, Charges: st.charges(), Credits: st.credits, Balances: st.balances(),
 		Notifications: st.notifications(), Answers: st.answers, Queue: st.queue(), Snapshots: st.snaps, params: st.p,
-		Hash: st.w.Trace().Hash(), Payments: []Payment{}, Screen: []Shown{}, Fenced: st.w.Counts().Fenced, Webhooks: st.hooks, Sends: st.sends,
-		Refunds: st.refundRows(), Ends: st.ends}
-	if r.Credits == nil {
-		r.Credits = []Credit{}
-	}
-	if r.Answers == nil {
-		r.Answers = []Answer{}
-	}
+		Hash: st.w.Trace().Hash(), Payments: st.payments(), Screen: []Shown{}, Fenced: st.w.Counts().Fenced, Webhooks: st.hooks, Sends: st.sends,
+		Refunds: st.refundRows(), Ends: st.ends, Harm: "none"}
 	slices.SortStableFunc(r.Answers, func(a, b Answer) int { return cmp.Compare(a.At, b.At) })
 	for _, c := range r.Charges {
 		r.ChargedTotal += c.Amount
 	}
-	for _, id := range st.ids {
-		p, err := st.stores().Ledger.Payment(background, id, payments.Anybody)
-		if err != nil {
-			return r, err
-		}
-		r.Payments = append(r.Payments, Payment{ID: st.names.show(string(id)), State: string(p.State), Moves: st.moves[id]})
-	}
-	r.Harm = "none"
 	if h := st.w.Harm(); h != nil {
 		r.Harm = h.Rule
 	}
 	for _, n := range st.w.Phones().Screen(buyer) {
 		r.Screen = append(r.Screen, Shown{ReplaceID: st.names.show(n.ReplaceID), Body: n.Body})
 	}
-	if st.best != nil {
-		r = *st.best
-		r.ID, r.Title, r.Moral, r.Ways, r.lines, r.Events, r.Snapshots = st.s.id, st.s.title, st.s.moral, st.ways, nil, []Event{}, map[string]*Snapshot{}
-		r.params = st.p
-		return r, nil
-	}
 	if n := len(st.totals); n > 0 {
 		r.Sink = st.totals[n-1].sink
 	}
 	st.narrate(&r)
 	r.IDs = st.names.list()
-	return r, nil
+	return r
+}
+
+// payments reads the rows of the ledger.
+func (st *stage) payments() []Payment {
+	return each(st.ids, func(id retryproof.ID) Payment {
+		p, err := st.stores().Ledger.Payment(background, id, payments.Anybody)
+		st.note(err)
+		return Payment{ID: st.names.show(string(id)), State: string(p.State), Moves: st.moves[id]}
+	})
 }

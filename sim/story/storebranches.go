@@ -2,7 +2,6 @@ package story
 
 import (
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/retryproof/retryproof/sim"
@@ -13,7 +12,7 @@ const shortly = 450 * time.Millisecond
 
 func storeBranches() []scenario {
 	return []scenario{{
-		group: "Side traces", id: "3d", title: "The key comes back with another amount, and with the same meaning in other words",
+		id: "3d", title: "The key comes back with another amount, and with the same meaning in other words",
 		moral: "Another meaning is refused and nothing runs; another order of the fields is the same request.",
 		needs: func(p Params) []need {
 			return append(mainNeeds(p), untied(p, p.ClientTimeout+shortly, "client_timeout + 0.45"))
@@ -28,12 +27,11 @@ func storeBranches() []scenario {
 		},
 		expect: expectOther,
 	}, {
-		group: "Side traces", id: "key-store-down", title: "The key store cannot be reached",
-		moral:   "The ledger row alone decides, and there are never two charges.",
-		needs:   mainNeeds,
-		world:   func(Params) setting { return setting{keysDown: true} },
-		steps:   mainSteps,
-		numbers: nil,
+		id: "key-store-down", title: "The key store cannot be reached",
+		moral: "The ledger row alone decides, and there are never two charges.",
+		needs: mainNeeds,
+		world: func(Params) setting { return setting{keysDown: true} },
+		steps: mainSteps,
 		expect: func(p Params, r *Result, c *checks) {
 			q := predict(p, byID)
 			expectGray(p, r, c, q)
@@ -43,14 +41,14 @@ func storeBranches() []scenario {
 			c.chosen("P6: the key record", r.snapshot("P6").KeyRecord, "unreachable")
 		},
 	}, {
-		group: "Side traces", id: "X", title: "No durable guard, and payment ids at random",
+		id: "X", title: "No durable guard, and payment ids at random",
 		moral:  "The key record forgot the key, so the same payment looks new, has a new id and a new key at the processor, and is charged again.",
 		needs:  mainNeeds,
 		world:  func(p Params) setting { return setting{twins: []sim.Twin{without("guard")}} },
 		steps:  mainSteps,
 		expect: expectForgetful,
 	}, {
-		group: "Side traces", id: "W", title: "The processor's webhook is faster than the resolver",
+		id: "W", title: "The processor's webhook is faster than the resolver",
 		moral:    "Whoever comes first makes the move; the other finds it made. The pointer shows the final state without being rewritten.",
 		defaults: func(p *Params) { p.WebhookAt = 10_500 * time.Millisecond },
 		needs: func(p Params) []need {
@@ -129,16 +127,4 @@ func expectWebhookFirst(p Params, r *Result, c *checks) {
 	}
 	expectTail(p, r, c, q)
 	expectLate(p, r, c, q)
-}
-
-// String is the delivery as text.
-func (w Webhook) String() string { return w.Result + " at " + w.At.String() }
-
-// sortCharges orders charges by time and names them in that order.
-func sortCharges(list []Charge) []Charge {
-	slices.SortStableFunc(list, func(a, b Charge) int { return int(a.At - b.At) })
-	for i := range list {
-		list[i].ID = fmt.Sprintf("ch_%d", i+1)
-	}
-	return list
 }

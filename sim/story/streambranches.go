@@ -90,7 +90,7 @@ func copySteps(p Params) []step {
 			waiting, err := t.job.Recounts(background, 10)
 			t.st.note(err)
 			if t.rule == "" {
-				t.st.ends = append(t.st.ends, End{"in the saved state, waiting for a recount", fmt.Sprint(len(waiting))})
+				t.st.end("in the saved state, waiting for a recount", fmt.Sprint(len(waiting)))
 			}
 		}))
 }
@@ -106,7 +106,7 @@ func isLate(p Params) bool {
 }
 
 func streamScenario(id, title, moral string, world setting, needs func(Params) []need, steps func(Params) []step, expect func(Params, *Result, *checks)) scenario {
-	return scenario{group: "Stream branches", id: id, title: title, moral: moral, needs: needs, steps: steps, expect: expect,
+	return scenario{id: id, title: title, moral: moral, needs: needs, steps: steps, expect: expect,
 		world: func(Params) setting { return world }}
 }
 

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"io"
+	"maps"
 	"slices"
 	"strings"
 	"unicode/utf8"
@@ -60,18 +61,18 @@ func (r *Result) timeline(w *writer) {
 	last := 0
 	for _, l := range r.lines {
 		n := ""
-		if l.n != last {
-			n, last = fmt.Sprint(l.n), l.n
+		if l.N != last {
+			n, last = fmt.Sprint(l.N), l.N
 		}
 		var b strings.Builder
 		for _, lane := range r.lanes {
-			if lane == l.where {
+			if lane == l.Where {
 				b.WriteString("● ")
 			} else {
 				b.WriteString("│ ")
 			}
 		}
-		w.line("  %2s %9s  %s %-9s %s", n, Seconds(l.at), b.String(), l.where, l.what)
+		w.line("  %2s %9s  %s %-9s %s", n, l.At, b.String(), l.Where, l.What)
 	}
 }
 
@@ -80,11 +81,7 @@ func (r *Result) snapshots(w *writer) {
 	if len(r.Snapshots) == 0 {
 		return
 	}
-	var names []string
-	for name := range r.Snapshots { // order: sorted below
-		names = append(names, name)
-	}
-	slices.SortFunc(names, func(a, b string) int {
+	names := slices.SortedFunc(maps.Keys(r.Snapshots), func(a, b string) int {
 		return cmp.Or(cmp.Compare(r.Snapshots[a].At, r.Snapshots[b].At), cmp.Compare(a, b))
 	})
 	rows := []struct {
@@ -110,21 +107,16 @@ func (r *Result) snapshots(w *writer) {
 	w.line("")
 	text := fmt.Sprintf("  %-15s", "Snapshots")
 	for _, name := range names {
-		text += " " + pad(name, 16)
+		text += fmt.Sprintf(" %-16s", name)
 	}
 	w.line("%s", text)
 	for _, row := range rows {
 		text := fmt.Sprintf("  %-15s", row.name)
 		for _, name := range names {
-			text += " " + pad(row.of(r.Snapshots[name]), 16)
+			text += fmt.Sprintf(" %-16s", row.of(r.Snapshots[name]))
 		}
 		w.line("%s", text)
 	}
-}
-
-// pad counts letters, not bytes.
-func pad(text string, width int) string {
-	return text + strings.Repeat(" ", max(0, width-utf8.RuneCountInString(text)))
 }
 
 func (r *Result) replies(w *writer) {
@@ -145,7 +137,7 @@ func (r *Result) replies(w *writer) {
 		if a.Lost {
 			text += " (lost)"
 		}
-		w.line("    %s %9s  %s", pad(a.Request, width), a.At, text)
+		w.line("    %-*s %9s  %s", width, a.Request, a.At, text)
 	}
 }
 
@@ -201,10 +193,9 @@ func (r *Result) ways(w *writer) {
 
 // changed lists the parameters that differ from the main line's.
 func (p Params) changed() string {
-	d := Defaults()
 	var out []string
-	for _, f := range fields {
-		if got, was := f.show(&p), f.show(&d); got != was {
+	for _, f := range p.fields() {
+		if got := f.show(); got != f.initial {
 			out = append(out, f.name+" = "+got)
 		}
 	}
@@ -225,7 +216,7 @@ func Summary(out io.Writer, results []Result) {
 		if len(r.Payments) == 0 && r.Balances[merchant] == 0 {
 			m1 = "–" // no merchant has a part in it
 		}
-		w.line("%-16s %s %-7d %-9s %s %-7d %-7d %s", r.ID, pad(mark, 4), len(r.Charges), dollars(r.ChargedTotal), pad(m1, 8), r.Notifications.Shown, r.Notifications.Alerts, r.Title)
+		w.line("%-16s %-4s %-7d %-9s %-8s %-7d %-7d %s", r.ID, mark, len(r.Charges), dollars(r.ChargedTotal), m1, r.Notifications.Shown, r.Notifications.Alerts, r.Title)
 		for _, c := range r.Checks {
 			all++
 			if c.Given {

@@ -1,6 +1,7 @@
 package story
 
 import (
+	"cmp"
 	"errors"
 	"slices"
 	"testing"
@@ -26,7 +27,7 @@ func TestTheTimelineTellsWhatTheEventsTell(t *testing.T) {
 			t.Errorf("no line belongs to event %d", e.N)
 		}
 	}
-	if !slices.IsSortedFunc(lines, func(a, b Line) int { return int(a.At - b.At) }) {
+	if !slices.IsSortedFunc(lines, func(a, b Line) int { return cmp.Compare(a.At, b.At) }) {
 		t.Error("the lines are not in the order of time")
 	}
 }

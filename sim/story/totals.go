@@ -117,7 +117,7 @@ func (t *totals) look(tag string) {
 	if t.rule != "" {
 		tag += ", without " + t.rule
 	}
-	t.st.ends = append(t.st.ends, End{tag, now})
+	t.st.end(tag, now)
 }
 
 // shown is the sink as readers see it. One that commits with the checkpoints shows what they have.
