@@ -311,3 +311,10 @@ func BenchmarkTheWholeStory(b *testing.B) {
 		}
 	}
 }
+
+func TestASnapshotHasTheKeyRecordOfASecondPayment(t *testing.T) {
+	t.Parallel()
+	if got := play(t, "X").Snapshots["P6"].KeyRecord; got.State != "COMPLETE" || got.Owner != "A3" {
+		t.Errorf("got %+v, want the record that A3 has completed", got)
+	}
+}

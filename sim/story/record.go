@@ -199,12 +199,12 @@ func (e recordedEffects) TakeOver(ctx context.Context, a effect.TakeOverParams) 
 
 func (e recordedEffects) Transition(ctx context.Context, s effect.TransitionParams) (effect.TransitionResult, error) {
 	st := e.st
-	before, _ := st.stores().Ledger.Payment(background, s.ID, payments.Anybody)
+	before := st.look(s.ID).Guard // without the rule "guard" its id is not the one that is asked for
 	out, err := e.Store.Transition(ctx, s)
 	if err != nil {
 		return out, err
 	}
-	tag, name := st.by(s.By), st.names.payment(string(s.ID))
+	tag, name := st.by(s.By), st.names.payment(string(before.ID))
 	if s.Inbox != nil {
 		result := map[bool]string{true: "moves", false: "late"}[out.Moved]
 		if out.Repeat {
@@ -217,7 +217,7 @@ func (e recordedEffects) Transition(ctx context.Context, s effect.TransitionPara
 	}
 	switch {
 	case out.Moved:
-		st.moves[s.ID] = append(st.moves[s.ID], Move{At: st.now(), From: string(before.State), To: string(s.To), By: tag})
+		st.moves[before.ID] = append(st.moves[before.ID], Move{At: st.now(), From: string(before.State), To: string(s.To), By: tag})
 		what := fmt.Sprintf("%s %s → %s", name, before.State, s.To)
 		for _, event := range s.Events {
 			st.names.event(event.ID)
@@ -364,7 +364,7 @@ type halfwayGuards struct {
 func (g halfwayGuards) RecordGuard(ctx context.Context, b effect.BeginParams) (*effect.Guard, error) {
 	if st := g.st; st.tag() == "A1" {
 		st.halfway = b.Owner
-		st.sawClaim("A1", b, effect.Seen{Key: st.claimOfK1()})
+		st.sawClaim("A1", b, effect.Seen{Key: st.look(b.GuardID).Key})
 		st.setting.halfway(st)
 	}
 	return g.Guards.RecordGuard(ctx, b)

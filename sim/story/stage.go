@@ -274,11 +274,11 @@ func (st *stage) snapshot(shown time.Duration) *Snapshot {
 	return out
 }
 
-// claimOfK1 is K1's record now, nil when there is none.
-func (st *stage) claimOfK1() *effect.KeyRecord {
-	seen, err := st.stores().Effects.Get(background, effect.GetParams{Scope: scopeK1, GuardID: retryproof.Of("pay", scopeK1), Now: sim.Epoch.Add(st.w.Now())})
+// look reads K1's record and a payment's guard, now.
+func (st *stage) look(id retryproof.ID) effect.Seen {
+	seen, err := st.stores().Effects.Get(background, effect.GetParams{Scope: scopeK1, GuardID: id, Now: sim.Epoch.Add(st.w.Now())})
 	st.note(err)
-	return seen.Key
+	return seen
 }
 
 // keyRecord reads K1's record as a reader would, now.
@@ -286,7 +286,7 @@ func (st *stage) keyRecord() KeyRecord {
 	if st.setting.keysDown {
 		return KeyRecord{State: "unreachable"}
 	}
-	c := st.claimOfK1()
+	c := st.look(retryproof.Of("pay", scopeK1)).Key
 	if c == nil {
 		return KeyRecord{State: "absent"}
 	}
