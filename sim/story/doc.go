@@ -5,7 +5,7 @@
 // A scenario is data: who does what and when, which fault meets which call, which
 // constant has another value. No outcome is written down in it. What
 // must come out is computed from the scenario's parameters, beside the scenario,
-// and compared with what came out.
+// and compared with what came out. The scenarios are in the files branch_*.go.
 //
 // What another design would do is played by twins: small wrappers around one
 // dependency, and small programs that share the processor and the network and
