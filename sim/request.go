@@ -16,7 +16,7 @@ import (
 type Message struct {
 	// Label names it in the trace: "A1".
 	Label string
-	// Path is the path with its query; Method defaults to POST.
+	// Path is the path with its query; Method defaults to POST, the Content-Type to JSON.
 	Method, Path string
 	Token, Key   string
 	Header       http.Header
@@ -66,7 +66,7 @@ func (m Message) answerBy(h http.Handler) (Reply, error) {
 	}
 	r.Host, r.RemoteAddr, r.RequestURI = "api", m.remote, m.Path
 	maps.Copy(r.Header, m.Header.Clone())
-	r.Header.Set("Content-Type", "application/json")
+	r.Header.Set("Content-Type", cmp.Or(r.Header.Get("Content-Type"), "application/json"))
 	if m.Token != "" {
 		r.Header.Set("Authorization", "Bearer "+m.Token)
 	}

@@ -74,3 +74,22 @@ func TestAKeyedHandlerWhoseOutsideCallHasNoKeyMustNotBeRunAgain(t *testing.T) {
 		t.Errorf("never run again: got %v, %v, want nothing paid twice", v, err)
 	}
 }
+
+func TestASubjectsRequestKeepsItsContentType(t *testing.T) {
+	t.Parallel()
+	got := ""
+	v, err := sim.ExploreHandler(1, 1, func() sim.Subject {
+		return sim.Subject{
+			Handler: func(sim.Env) (http.Handler, error) {
+				return http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { got = r.FormValue("item") }), nil
+			},
+			Request: func(int) sim.Message {
+				return sim.Message{Path: "/orders", Header: http.Header{"Content-Type": {"application/x-www-form-urlencoded"}}, Body: []byte("item=tea")}
+			},
+			Check: func([]int) error { return nil },
+		}
+	})
+	if v != nil || err != nil || got != "tea" {
+		t.Errorf("got %q, %v, %v, want tea", got, v, err)
+	}
+}

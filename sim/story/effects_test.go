@@ -318,3 +318,12 @@ func TestASnapshotHasTheKeyRecordOfASecondPayment(t *testing.T) {
 		t.Errorf("got %+v, want the record that A3 has completed", got)
 	}
 }
+
+func TestASnapshotHasTheSendsUpToItsTime(t *testing.T) {
+	t.Parallel()
+	for name, s := range play(t, "main").Snapshots {
+		if got, want := int64(len(s.Sends)), s.Queue.Sends; got != want {
+			t.Errorf("%s: got %d sends, want %d", name, got, want)
+		}
+	}
+}

@@ -255,7 +255,7 @@ func (st *stage) begin(s step) {
 // snapshot writes down what everybody holds now.
 func (st *stage) snapshot(shown time.Duration) *Snapshot {
 	out := &Snapshot{At: Seconds(shown), Ledger: "no row", Credits: len(st.credits), Balances: st.balances(), Queue: st.queue(),
-		Notifications: st.notifications(), PhoneKnows: st.heard, Intent: "none", KeyRecord: st.keyRecord()}
+		Notifications: st.notifications(), PhoneKnows: st.heard, Intent: "none", KeyRecord: st.keyRecord(), Sends: slices.Clone(st.sends)}
 	for _, c := range st.charges() {
 		out.Charges++
 		out.ChargedTotal += c.Amount
