@@ -1,6 +1,9 @@
 package check
 
-import "time"
+import (
+	"cmp"
+	"time"
+)
 
 // Config is what is known of a path. Zero means not stated: the default, where a
 // field names one. Durations are strings in the JSON form: "20ms", "5s", "24h", "30d",
@@ -154,33 +157,33 @@ type Cache struct {
 // withDefaults returns a copy that shares nothing with c.
 func (c Config) withDefaults() Config {
 	s := &c.Server
-	orElse(&s.Stamp, "accept")
-	orElse(&s.Deadline, 5*time.Second)
-	orElse(&s.Lease, s.Deadline)
-	orElse(&s.Margin, time.Second)
-	orElse(&s.ResponseTTL, 24*time.Hour)
-	orElse(&s.Guard, "durable")
+	s.Stamp = cmp.Or(s.Stamp, "accept")
+	s.Deadline = cmp.Or(s.Deadline, 5*time.Second)
+	s.Lease = cmp.Or(s.Lease, s.Deadline)
+	s.Margin = cmp.Or(s.Margin, time.Second)
+	s.ResponseTTL = cmp.Or(s.ResponseTTL, 24*time.Hour)
+	s.Guard = cmp.Or(s.Guard, "durable")
 	if p := own(&c.PSP); p != nil {
-		orElse(&p.CutOff, "timeout")
-		orElse(&p.KeyWindow, 24*time.Hour)
-		orElse(&p.WindowMargin, time.Hour)
+		p.CutOff = cmp.Or(p.CutOff, "timeout")
+		p.KeyWindow = cmp.Or(p.KeyWindow, 24*time.Hour)
+		p.WindowMargin = cmp.Or(p.WindowMargin, time.Hour)
 	}
 	if r := own(&c.Resolver); r != nil {
-		orElse(&r.Lease, 15*time.Second)
-		orElse(&r.Rate, 5)
+		r.Lease = cmp.Or(r.Lease, 15*time.Second)
+		r.Rate = cmp.Or(r.Rate, 5)
 	}
 	if r := own(&c.Relay); r != nil {
-		orElse(&r.Lease, 15*time.Second)
-		orElse(&r.SendTimeout, min(5*time.Second, r.Lease/3))
+		r.Lease = cmp.Or(r.Lease, 15*time.Second)
+		r.SendTimeout = cmp.Or(r.SendTimeout, min(5*time.Second, r.Lease/3))
 	}
 	if q := own(&c.Queue); q != nil {
-		orElse(&q.Visibility, 30*time.Second)
+		q.Visibility = cmp.Or(q.Visibility, 30*time.Second)
 	}
 	if i := own(&c.Inbox); i != nil {
-		orElse(&i.Retention, 30*24*time.Hour)
+		i.Retention = cmp.Or(i.Retention, 30*24*time.Hour)
 	}
 	if k := own(&c.Cache); k != nil {
-		orElse(&k.Holds, "dedup")
+		k.Holds = cmp.Or(k.Holds, "dedup")
 	}
 	return c
 }
@@ -188,15 +191,7 @@ func (c Config) withDefaults() Config {
 // own replaces what the pointer points to by a copy.
 func own[T any](p **T) *T {
 	if *p != nil {
-		copied := **p
-		*p = &copied
+		*p = new(**p)
 	}
 	return *p
-}
-
-func orElse[T comparable](v *T, to T) {
-	var zero T
-	if *v == zero {
-		*v = to
-	}
 }

@@ -241,9 +241,9 @@ func parseDuration(text string) (time.Duration, error) {
 
 // fieldOf finds the field of a member.
 func fieldOf(in reflect.Value, name string) (field reflect.Value, enum string, ok bool) {
-	for i := range in.NumField() {
-		if f := in.Type().Field(i); f.Tag.Get("json") == name {
-			return in.Field(i), f.Tag.Get("enum"), true
+	for f, v := range in.Fields() {
+		if f.Tag.Get("json") == name {
+			return v, f.Tag.Get("enum"), true
 		}
 	}
 	return reflect.Value{}, "", false
@@ -251,8 +251,8 @@ func fieldOf(in reflect.Value, name string) (field reflect.Value, enum string, o
 
 func names(t reflect.Type) []string {
 	var out []string
-	for i := range t.NumField() {
-		out = append(out, t.Field(i).Tag.Get("json"))
+	for f := range t.Fields() {
+		out = append(out, f.Tag.Get("json"))
 	}
 	return out
 }
@@ -265,14 +265,13 @@ func suggestion(path, name string, in reflect.Type) string {
 	if distance(name, nearest) <= 1+len(nearest)/4 {
 		return "did you mean " + strings.TrimPrefix(path+"."+nearest, ".") + "?"
 	}
-	root := reflect.TypeFor[Config]()
-	for i := range root.NumField() {
-		section := root.Field(i).Type
+	for hop := range reflect.TypeFor[Config]().Fields() {
+		section := hop.Type
 		if section.Kind() == reflect.Pointer {
 			section = section.Elem()
 		}
 		if slices.Contains(names(section), name) {
-			return "did you mean " + root.Field(i).Tag.Get("json") + "." + name + "?"
+			return "did you mean " + hop.Tag.Get("json") + "." + name + "?"
 		}
 	}
 	return "allowed here: " + strings.Join(here, ", ")
@@ -285,35 +284,4 @@ func distance(a, b string) int {
 		return 9
 	}
 	return spelling.Distance(a, b)
-}
-
-// wrong is a value that no setting can have.
-type wrong struct{ formula, numbers string }
-
-// invalid finds the values of a Config made in Go that Parse would not have let through.
-func invalid(c Config) []wrong {
-	var out []wrong
-	root := reflect.ValueOf(c)
-	for i := range root.NumField() {
-		section := root.Field(i)
-		if section.Kind() == reflect.Pointer {
-			if section.IsNil() {
-				continue
-			}
-			section = section.Elem()
-		}
-		for j := range section.NumField() {
-			f, v := section.Type().Field(j), section.Field(j)
-			member := root.Type().Field(i).Tag.Get("json") + "." + f.Tag.Get("json")
-			switch {
-			case v.Kind() == reflect.String && v.String() != "" && !slices.Contains(strings.Split(f.Tag.Get("enum"), ","), v.String()):
-				out = append(out, wrong{member + " is one of " + f.Tag.Get("enum"), strconv.Quote(v.String())})
-			case v.Type() == durationType && v.Int() < 0:
-				out = append(out, wrong{member + " > 0", time.Duration(v.Int()).String()})
-			case v.Kind() == reflect.Float64 && !(v.Float() >= 0 && v.Float() <= math.MaxFloat64):
-				out = append(out, wrong{member + " > 0", decimal(v.Float())})
-			}
-		}
-	}
-	return out
 }

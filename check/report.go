@@ -3,6 +3,8 @@ package check
 import (
 	"errors"
 	"fmt"
+	"math"
+	"reflect"
 	"slices"
 	"strconv"
 	"strings"
@@ -114,22 +116,18 @@ func (c Config) Validate() error {
 // reports when there are any.
 func (c Config) Report() Report {
 	b := &builder{report: Report{Findings: []Finding{}, Held: []Result{}, NotDescribed: []string{}}}
-	for _, m := range invalid(c) {
-		b.find(Refuse, CodeInvalid, m.formula, m.numbers, "it is no setting")
+	for hop, section := range reflect.ValueOf(c).Fields() {
+		if section = reflect.Indirect(section); section.IsValid() {
+			b.invalid(hop.Tag.Get("json"), section)
+		} else {
+			b.report.NotDescribed = append(b.report.NotDescribed, hop.Tag.Get("json"))
+		}
 	}
 	if len(b.report.Findings) > 0 {
+		b.report.NotDescribed = []string{}
 		return b.report
 	}
 	b.c = c.withDefaults()
-	for _, hop := range []struct {
-		name string
-		left bool
-	}{{"psp", c.PSP == nil}, {"resolver", c.Resolver == nil}, {"relay", c.Relay == nil}, {"queue", c.Queue == nil},
-		{"worker", c.Worker == nil}, {"inbox", c.Inbox == nil}, {"dedup_cache", c.Cache == nil}} {
-		if hop.left {
-			b.report.NotDescribed = append(b.report.NotDescribed, hop.name)
-		}
-	}
 	b.memory()
 	b.arrival()
 	b.server()
@@ -147,6 +145,22 @@ type builder struct {
 
 func (b *builder) find(s Severity, code, formula, numbers, harm string) {
 	b.report.Findings = append(b.report.Findings, Finding{s, Result{code, formula, numbers}, harm, Page(code)})
+}
+
+// invalid finds the values of a hop made in Go that Parse would not have let through.
+func (b *builder) invalid(hop string, section reflect.Value) {
+	const harm = "it is no setting"
+	for f, v := range section.Fields() {
+		member, enum := hop+"."+f.Tag.Get("json"), f.Tag.Get("enum")
+		switch {
+		case v.Kind() == reflect.String && v.String() != "" && !slices.Contains(strings.Split(enum, ","), v.String()):
+			b.find(Refuse, CodeInvalid, member+" is one of "+enum, strconv.Quote(v.String()), harm)
+		case v.Type() == durationType && v.Int() < 0:
+			b.find(Refuse, CodeInvalid, member+" > 0", time.Duration(v.Int()).String(), harm)
+		case v.Kind() == reflect.Float64 && !(v.Float() >= 0 && v.Float() <= math.MaxFloat64):
+			b.find(Refuse, CodeInvalid, member+" > 0", decimal(v.Float()), harm)
+		}
+	}
 }
 
 // term is one setting in a formula.
@@ -227,7 +241,7 @@ func (f formula) holds() bool {
 func (b *builder) judge(f formula) {
 	words := f.left.words() + " " + f.op + " " + f.right.words()
 	var missing []string
-	for _, t := range append(append(side{}, f.left...), f.right...) {
+	for _, t := range slices.Concat(f.left, f.right) {
 		if t.value == 0 {
 			missing = append(missing, t.member)
 		}
