@@ -1,8 +1,7 @@
 package main
 
 import (
-	"errors"
-	"fmt"
+	"context"
 	"net/http"
 	"net/netip"
 	"strings"
@@ -11,30 +10,29 @@ import (
 	"github.com/retryproof/retryproof/deadline"
 )
 
-// proxyFlags say whose arrival stamps count.
-type proxyFlags struct {
+// arrivalFlags say whose arrival stamps count.
+type arrivalFlags struct {
 	TrustedProxies []string      `name:"trusted-proxies" help:"Addresses of the proxies whose arrival stamps count, such as 10.0.0.0/8. Without them a request arrives when it is accepted." placeholder:"CIDR"`
 	StampHeader    string        `name:"stamp-header" help:"The header in which they stamp: X-Request-Start (nginx: t=$${msec}), X-Amzn-Trace-Id (AWS), or another with such a value." placeholder:"NAME"`
 	MaxWait        time.Duration `name:"max-wait" help:"How long a request may have waited since its stamp before it is refused, in ms, s, m, h or d; 0 leaves it to --deadline." default:"0"`
 }
 
-// arrivals reads the stamps and counts what was seen of them; nil without proxies.
-func (f proxyFlags) arrivals(margin time.Duration, metrics *promMetrics) (*deadline.Arrivals, error) {
+// openArrivals reads the stamps, if there are proxies.
+func (s *site) openArrivals(context.Context) error {
+	f := s.flags
 	if len(f.TrustedProxies) == 0 && f.StampHeader == "" {
 		if f.MaxWait != 0 {
-			return nil, misuse{errors.New("--max-wait needs --trusted-proxies and --stamp-header: without stamps nobody knows how long a request waited")}
+			return misusef("--max-wait needs --trusted-proxies and --stamp-header: without stamps nobody knows how long a request waited")
 		}
-		return nil, nil
+		return nil
 	}
-	c := deadline.Config{Margin: margin, Observe: func(o deadline.Observation) {
-		metrics.Add("retryproof_arrivals_total", 1, "result", o.What)
-	}}
+	c := deadline.Config{Margin: f.Margin, Observe: s.countArrival}
 	for _, text := range f.TrustedProxies {
 		prefix, err := netip.ParsePrefix(text)
 		if err != nil {
 			addr, addrErr := netip.ParseAddr(text)
 			if addrErr != nil {
-				return nil, misuse{fmt.Errorf("--trusted-proxies %q is neither an address nor a network like 10.0.0.0/8", text)}
+				return misusef("--trusted-proxies %q is neither an address nor a network like 10.0.0.0/8", text)
 			}
 			prefix = netip.PrefixFrom(addr, addr.BitLen())
 		}
@@ -47,32 +45,27 @@ func (f proxyFlags) arrivals(margin time.Duration, metrics *promMetrics) (*deadl
 	}
 	a, err := deadline.New(c)
 	if err != nil {
-		return nil, misuse{inFlags(err)}
+		return misuse(inFlags(err))
 	}
-	return a, nil
+	s.arrivals, s.deps.Arrived = a, a.Arrived
+	return nil
 }
 
-// arrived is for payments.Deps; nil leaves the moment to the API.
-func arrived(a *deadline.Arrivals) func(*http.Request) time.Time {
-	if a == nil {
-		return nil
-	}
-	return a.Arrived
+func (s *site) countArrival(o deadline.Observation) {
+	s.metrics.Add("retryproof_arrivals_total", 1, "result", o.What)
 }
 
 // shed puts the stamps' reader, and a gate for what waited too long, before the API.
-func (f proxyFlags) shed(a *deadline.Arrivals, metrics *promMetrics, next http.Handler) (http.Handler, error) {
-	if a == nil {
+func (s *site) shed(next http.Handler) (http.Handler, error) {
+	if s.arrivals == nil {
 		return next, nil
 	}
-	if f.MaxWait > 0 {
-		g, err := deadline.NewGate(deadline.GateConfig{MaxWait: f.MaxWait, Arrived: a.Arrived, Observe: func(o deadline.Observation) {
-			metrics.Add("retryproof_arrivals_total", 1, "result", o.What)
-		}})
+	if s.flags.MaxWait > 0 {
+		g, err := deadline.NewGate(deadline.GateConfig{MaxWait: s.flags.MaxWait, Arrived: s.arrivals.Arrived, Observe: s.countArrival})
 		if err != nil {
-			return nil, misuse{inFlags(err)}
+			return nil, misuse(inFlags(err))
 		}
 		next = g.Handler(next)
 	}
-	return a.Handler(next), nil
+	return s.arrivals.Handler(next), nil
 }

@@ -2,8 +2,6 @@ package main
 
 import (
 	"context"
-	"encoding/json"
-	"errors"
 	"fmt"
 	"strings"
 
@@ -13,8 +11,8 @@ import (
 
 // auditCommand counts what must agree in a store.
 type auditCommand struct {
-	Store  string `type:"address" env:"RETRYPROOF_STORE" help:"postgres://…, dynamodb://REGION/TABLE or sqlite:PATH, or file:PATH of a file with the URL." required:"" placeholder:"URL"`
-	Format string `help:"text or json." enum:"text,json" default:"text"`
+	Store string `type:"address" env:"RETRYPROOF_STORE" help:"postgres://…, dynamodb://REGION/TABLE or sqlite:PATH, or file:PATH of a file with the URL." required:"" placeholder:"URL"`
+	formatFlag
 }
 
 // auditReport is the audit as it is printed.
@@ -57,23 +55,23 @@ type auditReport struct {
 // flight explains.
 func (c *auditCommand) Run(ctx context.Context, out output) error {
 	if c.Store == "memory" {
-		return misuse{errors.New("--store memory ends with its process: nothing to audit")}
+		return misusef("--store memory ends with its process: nothing to audit")
 	}
 	if err := checkSQLiteFile(c.Store); err != nil {
 		return err
 	}
-	store, err := openStore(ctx, c.Store, "", false, payments.Tables())
+	store, err := openStore(ctx, c.Store, payments.Tables(), refuseLacking)
 	if err != nil {
 		return err
 	}
-	defer func() { _ = store.close() }()
-	a, err := store.Ledger.Audit(ctx)
+	defer func() { _ = store.Close() }()
+	a, err := payments.In(store.DB).Ledger.Audit(ctx)
 	if err != nil {
 		return fmt.Errorf("audit: %w", err)
 	}
 	r := report(a)
 	if c.Format == "json" {
-		err = json.NewEncoder(out.stdout).Encode(r)
+		err = out.JSON(r)
 	} else {
 		r.print(out)
 	}
@@ -127,21 +125,17 @@ func (r auditReport) print(out output) {
 	for _, row := range rows {
 		fmt.Fprintf(out.stdout, "%-34s %12d\n", row.name, row.value)
 	}
-	for _, o := range []struct {
-		name  string
-		value int64
-	}{{"credit", r.Outstanding.Credits}, {"debit", r.Outstanding.Debits}} {
-		if o.value > 0 {
-			fmt.Fprintln(out.stdout, r.outstanding(o.name, o.value))
-		}
-	}
+	fmt.Fprint(out.stdout, r.outstanding("credit", r.Outstanding.Credits), r.outstanding("debit", r.Outstanding.Debits))
 	for _, d := range r.Disagreements {
 		fmt.Fprintln(out.stdout, "DISAGREES:", d)
 	}
 }
 
-// outstanding says where the event of a missing credit or debit may be.
+// outstanding is the line that says where the event of a missing credit or debit may be.
 func (r auditReport) outstanding(name string, n int64) string {
+	if n == 0 {
+		return ""
+	}
 	places := ""
 	if r.OutboxWaiting > 0 {
 		places = "waiting here, "
@@ -153,7 +147,7 @@ func (r auditReport) outstanding(name string, n int64) string {
 		places += "parked by a worker, "
 	}
 	if n == 1 {
-		return fmt.Sprintf("1 %s outstanding: its event is %sin the queue, or was lost", name, places)
+		return fmt.Sprintf("1 %s outstanding: its event is %sin the queue, or was lost\n", name, places)
 	}
-	return fmt.Sprintf("%d %ss outstanding: their events are %sin the queue, or were lost", n, name, places)
+	return fmt.Sprintf("%d %ss outstanding: their events are %sin the queue, or were lost\n", n, name, places)
 }

@@ -3,16 +3,13 @@ package main
 import (
 	"cmp"
 	"context"
-	"encoding/json"
-	"errors"
 	"fmt"
 	"log/slog"
 	"os"
 	"path/filepath"
-	"slices"
-	"sync"
 	"time"
 
+	"github.com/retryproof/retryproof/effect"
 	"github.com/retryproof/retryproof/payments"
 )
 
@@ -24,21 +21,16 @@ type benchCommand struct {
 	Queue    string        `type:"address" help:"An empty queue for relay and workers, as for serve. In memory by default." placeholder:"URL"`
 	Clients  int           `help:"How many callers at a time." default:"64"`
 	Duration time.Duration `help:"How long each measurement takes." default:"10s"`
-	Format   string        `help:"text or json." enum:"text,json" default:"text"`
+	formatFlag
 }
 
 // benchResult is one measurement.
 type benchResult struct {
-	What      string  `json:"what"`
-	Store     string  `json:"store"`
-	Clients   int     `json:"clients"`
-	Done      int     `json:"done"`
-	PerSecond float64 `json:"per_second"`
-	P50ms     float64 `json:"p50_ms"`
-	P99ms     float64 `json:"p99_ms"`
-	// CPU is the CPU time of one, in µs: this process's, and the database server's where it runs
-	// on this machine.
-	CPU float64 `json:"cpu_us"`
+	What    string `json:"what"`
+	Store   string `json:"store"`
+	Clients int    `json:"clients"`
+	Done    int    `json:"done"`
+	speed
 	// RawPerSecond are one-row INSERTs of the same database and clients, each committed
 	// alone; 0 in memory.
 	RawPerSecond float64 `json:"raw_commits_per_second"`
@@ -51,40 +43,46 @@ type benchResult struct {
 // Run measures and prints one line.
 func (c *benchCommand) Run(ctx context.Context, out output) error {
 	if c.Clients < 1 || c.Duration <= 0 {
-		return misuse{errors.New("--clients and --duration must be positive")}
+		return misusef("--clients and --duration must be positive")
 	}
-	if c.What == "sim" {
+	tables, path := payments.Tables(), c.system
+	switch c.What {
+	case "sim":
 		return c.sim(ctx, out)
-	}
-	if c.What == "stream" {
-		return c.stream(ctx, out)
-	}
-	if c.What == "proxy" {
-		return c.proxy(ctx, out)
+	case "stream":
+		c.Store, path = cmp.Or(c.Store, "memory"), c.stream
+	case "proxy":
+		tables, path = effect.Tables(), c.proxy
 	}
 	dir, err := os.MkdirTemp("", "retryproof-bench-")
 	if err != nil {
 		return err
 	}
 	defer func() { _ = os.RemoveAll(dir) }()
-	store, err := openStore(ctx, c.Store, filepath.Join(dir, "bench.db"), true, payments.Tables())
+	c.Store = cmp.Or(c.Store, "sqlite:"+filepath.Join(dir, "bench.db"))
+	store, err := openStore(ctx, c.Store, tables, migrateLacking)
 	if err != nil {
 		return err
 	}
-	defer func() { _ = store.close() }()
+	defer func() { _ = store.Close() }()
+	return path(ctx, out, store)
+}
+
+// system measures a path of the payment system.
+func (c *benchCommand) system(ctx context.Context, out output, store openedStore) (err error) {
 	another := store // what stands for a second process has a memory of its own
-	if store.kind == "postgres" {
-		if another, err = openStore(ctx, c.Store, "", false, payments.Tables()); err != nil {
+	if store.Kind == "postgres" {
+		if another, err = openStore(ctx, c.Store, payments.Tables(), refuseLacking); err != nil {
 			return err
 		}
-		defer func() { _ = another.close() }()
+		defer func() { _ = another.Close() }()
 	}
 	var q openedQueue
 	if c.Queue != "" {
-		if q, err = openQueue(ctx, c.Queue, "retryproof-bench", filepath.Join(dir, "queue"), slog.New(slog.DiscardHandler)); err != nil {
+		if q, err = openQueue(ctx, c.Queue, "retryproof-bench", "", slog.New(slog.DiscardHandler)); err != nil {
 			return err
 		}
-		defer func() { _ = q.close() }()
+		defer func() { _ = q.Close() }()
 	}
 	rig, err := newBenchRig(store, another, q.Queue)
 	if err != nil {
@@ -95,14 +93,14 @@ func (c *benchCommand) Run(ctx context.Context, out output) error {
 		return err
 	}
 	progress := func(what string) {
-		fmt.Fprintf(out.stderr, "measuring %s on %s with %d clients for %v …\n", what, store.kind, c.Clients, c.Duration)
+		fmt.Fprintf(out.stderr, "measuring %s on %s with %d clients for %v …\n", what, store.Kind, c.Clients, c.Duration)
 	}
-	cpu := openCPUClock(ctx, store.kind, c.Store)
-	table, err := openRaw(ctx, store.kind, cmp.Or(c.Store, filepath.Join(dir, "bench.db")), c.Clients)
+	cpu := openCPUClock(ctx, c.Store)
+	table, err := openRaw(ctx, store.Kind, c.Store, c.Clients)
 	if err != nil {
-		return err
+		return storeError(err)
 	}
-	raw := measurement{} // nothing in memory
+	var raw speed // nothing in memory
 	if table != nil {
 		// Closed at the end: the CPU time of server processes that end meanwhile moves.
 		defer func() { _ = table.close(context.WithoutCancel(ctx)) }()
@@ -116,17 +114,14 @@ func (c *benchCommand) Run(ctx context.Context, out output) error {
 	if err != nil {
 		return err
 	}
-	return c.print(out, store.kind, raw, run)
+	return c.print(out, store.Kind, raw, run)
 }
 
-func (c *benchCommand) print(out output, kind string, raw, run measurement) error {
-	r := benchResult{What: c.What, Store: kind, Clients: c.Clients, Done: run.units, PerSecond: run.rate(), P50ms: run.percentile(50),
-		P99ms: run.percentile(99), RawPerSecond: raw.rate(), CPU: run.cpuOfOne(), RawCPU: raw.cpuOfOne()}
-	if r.RawPerSecond > 0 {
-		r.Ratio, r.CPURatio = r.PerSecond/r.RawPerSecond, r.CPU/r.RawCPU
-	}
+func (c *benchCommand) print(out output, kind string, raw, run speed) error {
+	r := benchResult{What: c.What, Store: kind, Clients: c.Clients, Done: run.done, speed: run,
+		RawPerSecond: raw.PerSecond, RawCPU: raw.CPU, Ratio: ratio(run.PerSecond, raw.PerSecond), CPURatio: ratio(run.CPU, raw.CPU)}
 	if c.Format == "json" {
-		return json.NewEncoder(out.stdout).Encode(r)
+		return out.JSON(r)
 	}
 	beside := "nothing is committed"
 	if r.RawPerSecond > 0 {
@@ -135,82 +130,4 @@ func (c *benchCommand) print(out output, kind string, raw, run measurement) erro
 	_, err := fmt.Fprintf(out.stdout, "%s on %s, %d clients: %.0f/s, %.0f µs of CPU each (p50 %.2f ms, p99 %.2f ms); %s\n",
 		r.What, r.Store, r.Clients, r.PerSecond, r.CPU, r.P50ms, r.P99ms, beside)
 	return err
-}
-
-// measurement is how long each operation took.
-type measurement struct {
-	took  []time.Duration // sorted
-	units int
-	total time.Duration
-	cpu   time.Duration
-}
-
-// cpuOfOne is in µs.
-func (m measurement) cpuOfOne() float64 {
-	return float64(m.cpu) / float64(time.Microsecond) / float64(max(m.units, 1))
-}
-
-func (m measurement) rate() float64 {
-	if m.total == 0 {
-		return 0
-	}
-	return float64(m.units) / m.total.Seconds()
-}
-
-// operation does some work and returns how many units it did; errRanDry ends a
-// measurement early, without failing it.
-type operation func(ctx context.Context, client, n int) (int, error)
-
-var errRanDry = errors.New("bench: nothing is left to do")
-
-// one makes an operation of a function that does one unit.
-func one(f func(ctx context.Context, client, n int) error) operation {
-	return func(ctx context.Context, client, n int) (int, error) { return 1, f(ctx, client, n) }
-}
-
-func (m measurement) percentile(p int) float64 {
-	if len(m.took) == 0 {
-		return 0
-	}
-	return float64(m.took[min(len(m.took)*p/100, len(m.took)-1)]) / float64(time.Millisecond)
-}
-
-// measure calls op from many clients for a while. Every call gets a number of its
-// own. It ends at the first error.
-func measure(ctx context.Context, cpu cpuClock, clients int, d time.Duration, op operation) (measurement, error) {
-	var (
-		mu    sync.Mutex
-		all   measurement
-		fails []error
-		wait  sync.WaitGroup
-	)
-	began, used := time.Now(), cpu.now()
-	for client := range clients {
-		wait.Go(func() {
-			var took []time.Duration
-			var failed error
-			units := 0
-			for n := 0; time.Since(began) < d && ctx.Err() == nil && failed == nil; n++ {
-				start := time.Now()
-				var did int
-				did, failed = op(ctx, client, n)
-				units += did
-				took = append(took, time.Since(start))
-			}
-			mu.Lock()
-			defer mu.Unlock()
-			all.took = append(all.took, took...)
-			all.units += units
-			if failed != nil && !errors.Is(failed, errRanDry) {
-				fails = append(fails, failed)
-			}
-		})
-	}
-	wait.Wait()
-	all.total, all.cpu = time.Since(began), cpu.now()-used
-	slices.Sort(all.took)
-	if len(fails) > 0 {
-		return all, fails[0]
-	}
-	return all, ctx.Err()
 }

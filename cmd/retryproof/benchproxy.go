@@ -3,18 +3,14 @@ package main
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"fmt"
 	"io"
 	"log/slog"
 	"net"
 	"net/http"
-	"os"
-	"path/filepath"
 	"strings"
 	"time"
 
-	"github.com/retryproof/retryproof/effect"
 	"github.com/retryproof/retryproof/entropy"
 )
 
@@ -22,31 +18,14 @@ import (
 // proxy's other routes, which is a plain httputil.ReverseProxy. CPU is that of the client, the
 // proxy and the service together.
 type benchProxyResult struct {
-	Store   string                `json:"store"`
-	Clients int                   `json:"clients"`
-	Keyed   benchProxyMeasurement `json:"keyed"`
-	Plain   benchProxyMeasurement `json:"plain"`
-}
-
-type benchProxyMeasurement struct {
-	PerSecond float64 `json:"per_second"`
-	P50ms     float64 `json:"p50_ms"`
-	P99ms     float64 `json:"p99_ms"`
-	CPU       float64 `json:"cpu_us"`
+	Store   string `json:"store"`
+	Clients int    `json:"clients"`
+	Keyed   speed  `json:"keyed"`
+	Plain   speed  `json:"plain"`
 }
 
 // proxy measures both, one after the other.
-func (c *benchCommand) proxy(ctx context.Context, out output) error {
-	dir, err := os.MkdirTemp("", "retryproof-bench-")
-	if err != nil {
-		return err
-	}
-	defer func() { _ = os.RemoveAll(dir) }()
-	store, err := openStore(ctx, c.Store, filepath.Join(dir, "bench.db"), true, effect.Tables())
-	if err != nil {
-		return err
-	}
-	defer func() { _ = store.close() }()
+func (c *benchCommand) proxy(ctx context.Context, out output, store openedStore) error {
 	service, stopService, err := serveHere(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		_, _ = io.Copy(io.Discard, r.Body)
 		w.WriteHeader(http.StatusCreated)
@@ -57,7 +36,7 @@ func (c *benchCommand) proxy(ctx context.Context, out output) error {
 	}
 	defer stopService()
 	handler, err := (&proxyRunCommand{Upstream: service, Route: []string{"POST /keyed"}, Caller: []string{"Authorization"},
-		KeyHeader: "Idempotency-Key", Deadline: 30 * time.Second, Margin: time.Second, AnswerTTL: time.Hour}).handler(store.db, slog.Default())
+		KeyHeader: "Idempotency-Key", Deadline: 30 * time.Second, Margin: time.Second, AnswerTTL: time.Hour}).Handler(store.DB, slog.Default())
 	if err != nil {
 		return err
 	}
@@ -68,23 +47,22 @@ func (c *benchCommand) proxy(ctx context.Context, out output) error {
 	defer stopFront()
 	client := &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: c.Clients}}
 	run := entropy.Token(entropy.System())
-	result, cpu := benchProxyResult{Store: store.kind, Clients: c.Clients}, openCPUClock(ctx, store.kind, c.Store)
-	for _, m := range []struct {
-		path string
-		to   *benchProxyMeasurement
-	}{{"/plain", &result.Plain}, {"/keyed", &result.Keyed}} {
-		got, err := measure(ctx, cpu, c.Clients, c.Duration, one(func(ctx context.Context, who, n int) error {
-			return postOnce(ctx, client, front+m.path, fmt.Sprintf("%s-%d-%d", run, who, n))
+	result, cpu := benchProxyResult{Store: store.Kind, Clients: c.Clients}, openCPUClock(ctx, c.Store)
+	through := func(path string) (speed, error) {
+		return measure(ctx, cpu, c.Clients, c.Duration, one(func(ctx context.Context, who, n int) error {
+			return postOnce(ctx, client, front+path, fmt.Sprintf("%s-%d-%d", run, who, n))
 		}))
-		if err != nil {
-			return err
-		}
-		*m.to = benchProxyMeasurement{got.rate(), got.percentile(50), got.percentile(99), got.cpuOfOne()}
+	}
+	if result.Plain, err = through("/plain"); err != nil {
+		return err
+	}
+	if result.Keyed, err = through("/keyed"); err != nil {
+		return err
 	}
 	if c.Format == "json" {
-		return json.NewEncoder(out.stdout).Encode(result)
+		return out.JSON(result)
 	}
-	show := func(m benchProxyMeasurement) string {
+	show := func(m speed) string {
 		return fmt.Sprintf("%.0f/s, p50 %.2f ms, p99 %.2f ms, %.0f µs of CPU each", m.PerSecond, m.P50ms, m.P99ms, m.CPU)
 	}
 	_, err = fmt.Fprintf(out.stdout, "proxy on %s, %d clients: with keys %s; without %s\n", result.Store, c.Clients, show(result.Keyed), show(result.Plain))

@@ -4,7 +4,6 @@ import (
 	"context"
 	"database/sql"
 	"errors"
-	"fmt"
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
@@ -39,17 +38,17 @@ func openRaw(ctx context.Context, kind, place string, clients int) (*rawTable, e
 func openRawPostgres(ctx context.Context, url string, clients int) (*rawTable, error) {
 	config, err := pgxpool.ParseConfig(url)
 	if err != nil {
-		return nil, storeError(err)
+		return nil, err
 	}
 	config.MaxConns, config.MinConns = int32(clients), int32(clients) // clients is far below 2³¹
 	pool, err := pgxpool.NewWithConfig(ctx, config)
 	if err != nil {
-		return nil, storeError(err)
+		return nil, err
 	}
 	for _, statement := range []string{dropRaw, createRaw} {
 		if _, err := pool.Exec(ctx, statement); err != nil {
 			pool.Close()
-			return nil, storeError(err)
+			return nil, err
 		}
 	}
 	return &rawTable{
@@ -70,17 +69,17 @@ func openRawPostgres(ctx context.Context, url string, clients int) (*rawTable, e
 func openRawSQLite(ctx context.Context, path string) (*rawTable, error) {
 	db, err := sql.Open("sqlite", sqlite.Config{Path: path}.DSN())
 	if err != nil {
-		return nil, fmt.Errorf("--store: %w", err)
+		return nil, err
 	}
 	db.SetMaxOpenConns(1)
 	for _, statement := range []string{dropRaw, "CREATE TABLE retryproof_bench (id INTEGER PRIMARY KEY, v TEXT NOT NULL) STRICT"} {
 		if _, err := db.ExecContext(ctx, statement); err != nil {
-			return nil, errors.Join(fmt.Errorf("--store: %w", err), db.Close())
+			return nil, errors.Join(err, db.Close())
 		}
 	}
 	insert, err := db.PrepareContext(ctx, "INSERT INTO retryproof_bench (v) VALUES (?)")
 	if err != nil {
-		return nil, errors.Join(fmt.Errorf("--store: %w", err), db.Close())
+		return nil, errors.Join(err, db.Close())
 	}
 	return &rawTable{
 		insert: one(func(ctx context.Context, _, _ int) error {

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"net/http"
 	"time"
@@ -45,17 +46,17 @@ func newBenchRig(store, another openedStore, q queue.Queue) (_ *benchRig, err er
 		}
 	}
 	system, err := payments.New(payments.Deps{
-		Store: store.Stores, Queue: q, PSP: instantPSP{}, Push: silentPush{},
+		Store: payments.In(store.DB), Queue: q, PSP: instantPSP{}, Push: silentPush{},
 		Authenticate: func(string) (string, bool) { return "u1", true },
 	}, payments.Config{})
 	if err != nil {
 		return nil, err
 	}
-	b := &benchRig{stores: store.Stores, system: system, queue: sink, run: entropy.Token(entropy.System())}
-	if b.engine, err = effect.New(effect.In(store.db), effect.Config{}); err != nil {
+	b := &benchRig{stores: payments.In(store.DB), system: system, queue: sink, run: entropy.Token(entropy.System())}
+	if b.engine, err = effect.New(effect.In(store.DB), effect.Config{}); err != nil {
 		return nil, err
 	}
-	b.another, err = effect.New(effect.In(another.db), effect.Config{})
+	b.another, err = effect.New(effect.In(another.DB), effect.Config{})
 	return b, err
 }
 
@@ -63,14 +64,14 @@ func newBenchRig(store, another openedStore, q queue.Queue) (_ *benchRig, err er
 func (b *benchRig) operation(ctx context.Context, what string, clients int, fill time.Duration) (operation, error) {
 	switch what {
 	case "payments":
-		return one(func(_ context.Context, client, n int) error { return b.pay(client, n) }), nil
+		return one(b.pay), nil
 	case "replays":
 		for client := range clients {
-			if err := b.pay(client, 0); err != nil {
+			if err := b.pay(ctx, client, 0); err != nil {
 				return nil, err
 			}
 		}
-		return one(func(_ context.Context, client, _ int) error { return b.pay(client, 0) }), nil
+		return one(func(ctx context.Context, client, _ int) error { return b.pay(ctx, client, 0) }), nil
 	case "effects":
 		return one(func(ctx context.Context, client, n int) error { return b.effect(ctx, b.engine, client, n) }), nil
 	case "repeats":
@@ -79,14 +80,18 @@ func (b *benchRig) operation(ctx context.Context, what string, clients int, fill
 		return one(b.apply), nil
 	case "notes":
 		return one(b.note), nil
-	case "workers":
-		return b.prepareWorkers(ctx, fill)
 	}
-	return b.prepareRelay(ctx, clients, fill)
+	if _, err := measure(ctx, cpuClock{}, 64, fill, one(b.pay)); err != nil {
+		return nil, fmt.Errorf("bench: filling the outbox: %w", err)
+	}
+	if what == "workers" {
+		return b.prepareWorkers(ctx)
+	}
+	return b.prepareRelay(ctx, clients)
 }
 
 // pay sends one payment through the whole API.
-func (b *benchRig) pay(client, n int) error {
+func (b *benchRig) pay(_ context.Context, client, n int) error {
 	body, err := json.Marshal(map[string]any{"order_id": fmt.Sprintf("%s-%d-%d", b.run, client, n), "amount": 3000, "currency": "USD", "payment_method": "pm_1", "merchant_id": fmt.Sprintf("m%d", client)})
 	if err != nil {
 		return err
@@ -152,46 +157,31 @@ func (b *benchRig) repeats(ctx context.Context, client, n int) error {
 func (b *benchRig) apply(ctx context.Context, client, n int) error {
 	id := fmt.Sprintf("pay_%s_%d_%d:SUCCEEDED", b.run, client, n)
 	now := clock.System().Now()
-	first, err := b.stores.Inbox.Apply(ctx, inbox.Apply{
+	return b.applyFresh(ctx, inbox.Apply{
 		Key: retryproof.InboxKey{Consumer: "bench", Source: "bench", EventID: id}, Now: now,
 		Postings: []ledger.Posting{
 			{Account: "payments:transit", Currency: "USD", Amount: -3000, Ref: id},
 			{Account: payments.MerchantAccount(fmt.Sprintf("m%d", client)), Currency: "USD", Amount: 3000, Ref: id}},
 		Notifications: []notify.Record{{Key: notify.Key{EventID: id, Channel: "push"}, ReplaceID: id, To: "u1", Title: "t", Body: "b", State: notify.Pending, CreatedAt: now}},
 	})
-	if err == nil && !first {
-		err = fmt.Errorf("bench: a fresh event was a repeat")
-	}
-	return err
 }
 
 // note is what a worker commits for an event that only needs its id noted.
 func (b *benchRig) note(ctx context.Context, client, n int) error {
-	first, err := b.stores.Inbox.Apply(ctx, inbox.Apply{Now: clock.System().Now(),
+	return b.applyFresh(ctx, inbox.Apply{Now: clock.System().Now(),
 		Key: retryproof.InboxKey{Consumer: "bench", Source: "notes", EventID: fmt.Sprintf("%s-%d-%d", b.run, client, n)}})
+}
+
+func (b *benchRig) applyFresh(ctx context.Context, a inbox.Apply) error {
+	first, err := b.stores.Inbox.Apply(ctx, a)
 	if err == nil && !first {
-		err = fmt.Errorf("bench: a fresh event was a repeat")
+		err = errors.New("bench: a fresh event was a repeat")
 	}
 	return err
 }
 
-// fillOutbox pays for a while.
-func (b *benchRig) fillOutbox(ctx context.Context, d time.Duration) error {
-	filled, err := measure(ctx, cpuClock{}, 64, d, one(func(_ context.Context, client, n int) error { return b.pay(client, n) }))
-	if err == nil && filled.units == 0 {
-		err = errRanDry
-	}
-	if err != nil {
-		return fmt.Errorf("bench: filling the outbox: %w", err)
-	}
-	return nil
-}
-
 // prepareWorkers fills the queue; the clients are then workers.
-func (b *benchRig) prepareWorkers(ctx context.Context, fill time.Duration) (operation, error) {
-	if err := b.fillOutbox(ctx, fill); err != nil {
-		return nil, err
-	}
+func (b *benchRig) prepareWorkers(ctx context.Context) (operation, error) {
 	for {
 		if n, err := b.system.RelayOnce(ctx, 0); err != nil || n == 0 {
 			return untilDry(func(int) (int, error) { return b.system.WorkOnce(ctx) }), err
@@ -210,12 +200,9 @@ func untilDry(step func(client int) (int, error)) operation {
 	}
 }
 
-// prepareRelay fills the outbox for a while; the clients are then relays that empty it, batch by
+// prepareRelay makes the clients relays that empty the outbox, batch by
 // batch, into the queue, or into none.
-func (b *benchRig) prepareRelay(ctx context.Context, clients int, fill time.Duration) (operation, error) {
-	if err := b.fillOutbox(ctx, fill); err != nil {
-		return nil, err
-	}
+func (b *benchRig) prepareRelay(ctx context.Context, clients int) (operation, error) {
 	relays := make([]*outbox.Relay, clients)
 	for i := range relays {
 		var err error
@@ -226,24 +213,11 @@ func (b *benchRig) prepareRelay(ctx context.Context, clients int, fill time.Dura
 	return untilDry(func(client int) (int, error) { return relays[client].RunOnce(ctx) }), nil
 }
 
-type instantPSP struct{}
+// instantPSP charges at once. Nothing that is measured asks anything else of it.
+type instantPSP struct{ payments.PSP }
 
 func (instantPSP) Charge(_ context.Context, r psp.ChargeRequest) (psp.Charge, error) {
 	return psp.Charge{ID: "ch_" + r.Key, Reference: r.Reference, Amount: r.Amount, Currency: r.Currency, State: psp.Succeeded}, nil
-}
-
-func (instantPSP) Retrieve(context.Context, string) (psp.Charge, error) { return psp.Charge{}, nil }
-
-func (instantPSP) Find(context.Context, string) ([]psp.Charge, error) { return nil, nil }
-
-func (instantPSP) Refund(_ context.Context, r psp.RefundRequest) (psp.Refund, error) {
-	return psp.Refund{ID: "re_" + r.Key, Reference: r.Reference, Payment: r.Payment, ChargeID: r.ChargeID, Amount: r.Amount, Currency: r.Currency, State: psp.Succeeded}, nil
-}
-
-func (instantPSP) FindRefunds(context.Context, string, string) ([]psp.Refund, error) { return nil, nil }
-
-func (instantPSP) Webhook([]byte, http.Header, time.Time) (psp.WebhookEvent, error) {
-	return psp.WebhookEvent{}, nil
 }
 
 type silentPush struct{}

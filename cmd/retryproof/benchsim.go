@@ -1,8 +1,8 @@
 package main
 
 import (
+	"cmp"
 	"context"
-	"encoding/json"
 	"fmt"
 	"runtime"
 	"runtime/debug"
@@ -30,24 +30,20 @@ type simResult struct {
 
 // sim explores on one core for a while.
 func (c *benchCommand) sim(ctx context.Context, out output) error {
-	store := c.Store
-	if store == "" {
-		store = "memory"
-	}
-	stores, err := openSimStores(ctx, store)
+	store := cmp.Or(c.Store, "memory")
+	w, err := openWorlds(ctx, store)
 	if err != nil {
 		return err
 	}
-	defer func() { _ = stores.close() }()
+	defer w.Close()
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
 	defer debug.SetGCPercent(debug.SetGCPercent(400))
 	r := simResult{Store: redacted(store), SwitchesPerSecond: sim.MeasureSwitches(500_000)}
 	var calls int
 	var steps uint64
-	e := exploreCommand{}
 	began := time.Now()
 	for seed := uint64(1); time.Since(began) < c.Duration && ctx.Err() == nil; seed++ {
-		one, err := e.one(seed, nil, stores)
+		one, err := w.Run(ctx, seed, nil)
 		if err != nil {
 			return err
 		}
@@ -63,12 +59,9 @@ func (c *benchCommand) sim(ctx context.Context, out output) error {
 	payments := float64(max(r.Payments, 1))
 	r.PerSecond, r.Calls, r.Steps = float64(r.Payments)/took, float64(calls)/payments, float64(steps)/payments
 	r.Ratio = float64(steps) / took / r.SwitchesPerSecond
-	runtime.GC()
-	var m runtime.MemStats
-	runtime.ReadMemStats(&m)
-	r.HeapMiB = float64(m.HeapAlloc) / (1 << 20)
+	r.HeapMiB = heap() / (1 << 20)
 	if c.Format == "json" {
-		return json.NewEncoder(out.stdout).Encode(r)
+		return out.JSON(r)
 	}
 	_, err = fmt.Fprintf(out.stdout, "sim on %s, one core: %.0f payments/s in %d worlds (%.0f calls and %.0f switches each); bare switches: %.1f M/s; ratio %.2f; %.0f MiB alive afterwards\n",
 		r.Store, r.PerSecond, r.Seeds, r.Calls, r.Steps, r.SwitchesPerSecond/1e6, r.Ratio, r.HeapMiB)

@@ -1,9 +1,7 @@
 package main
 
 import (
-	"cmp"
 	"context"
-	"encoding/json"
 	"fmt"
 	"runtime"
 	"strconv"
@@ -70,28 +68,23 @@ func totalsJob(db store.DB, source *flood, name string, horizon, checkpoints tim
 }
 
 // stream measures the job behind the merchants' totals.
-func (c *benchCommand) stream(ctx context.Context, out output) error {
+func (c *benchCommand) stream(ctx context.Context, out output, opened openedStore) error {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
-	opened, err := openStore(ctx, cmp.Or(c.Store, "memory"), "", true, payments.Tables())
-	if err != nil {
-		return err
-	}
-	defer func() { _ = opened.close() }()
-	r := streamResult{Store: opened.kind}
-	fmt.Fprintf(out.stderr, "measuring events on %s for %v, after a million ids …\n", opened.kind, c.Duration)
-	if err := c.streamSpeed(ctx, opened.db, &r); err != nil {
+	r := streamResult{Store: opened.Kind}
+	fmt.Fprintf(out.stderr, "measuring events on %s for %v, after a million ids …\n", opened.Kind, c.Duration)
+	if err := c.streamSpeed(ctx, opened.DB, &r); err != nil {
 		return err
 	}
 	for _, n := range []struct{ ever, since int }{{20_000, 100}, {200_000, 100}, {20_000, 1000}, {200_000, 1000}, {20_000, 10_000}, {200_000, 10_000}} {
 		fmt.Fprintf(out.stderr, "measuring a restore: %d results, %d of them written since the checkpoint …\n", n.ever, n.since)
-		ms, err := restoreTime(ctx, opened.db, n.ever, n.since)
+		ms, err := restoreTime(ctx, opened.DB, n.ever, n.since)
 		if err != nil {
 			return err
 		}
 		r.Restores = append(r.Restores, restoreResult{n.ever, n.since, ms})
 	}
 	if c.Format == "json" {
-		return json.NewEncoder(out.stdout).Encode(r)
+		return out.JSON(r)
 	}
 	fmt.Fprintf(out.stdout, "totals on %s, one core: %.0f events in a second of CPU time, with %d open ids of %.0f bytes each; a start with them takes %.0f ms\n",
 		r.Store, r.PerSecond, r.OpenIDs, r.BytesOfID, r.LoadMS)
@@ -125,7 +118,7 @@ func (c *benchCommand) streamSpeed(ctx context.Context, db store.DB, r *streamRe
 	if err := run(func() bool { return time.Since(began) >= c.Duration }); err != nil {
 		return err
 	}
-	r.PerSecond = float64(source.n-from) / (cpuClock{}.now() - used).Seconds()
+	r.PerSecond = ratio(float64(source.n-from), (cpuClock{}.now() - used).Seconds())
 	if err := job.Close(ctx); err != nil {
 		return err
 	}
@@ -136,13 +129,6 @@ func (c *benchCommand) streamSpeed(ctx context.Context, db store.DB, r *streamRe
 	source.limit = source.n
 	r.LoadMS, err = startTime(ctx, db, source, "speed", 2*time.Hour)
 	return err
-}
-
-func heap() float64 {
-	var m runtime.MemStats
-	runtime.GC()
-	runtime.ReadMemStats(&m)
-	return float64(m.HeapAlloc)
 }
 
 // restoreTime is how long a start takes when some results were written since the checkpoint.

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -19,26 +18,24 @@ type checkCommand struct {
 
 // checkConfigCommand checks the settings of a path.
 type checkConfigCommand struct {
-	File   string `arg:"" name:"FILE" help:"A JSON file, or - for standard input; examples/check/payments.json shows every member."`
-	Format string `help:"text or json." enum:"text,json" default:"text"`
+	File string `arg:"" name:"FILE" help:"A JSON file, or - for standard input; examples/check/payments.json shows every member."`
+	formatFlag
 }
 
 // Run prints what fails and what holds; refused settings end it with an error.
 func (c *checkConfigCommand) Run(out output) error {
 	file, err := c.read(os.Stdin)
 	if err != nil {
-		return misuse{err}
+		return misusef("%w (check config takes a JSON file, or - for standard input)", err)
 	}
 	config, err := check.Parse(file)
 	if err != nil {
-		return misuse{fmt.Errorf("%s: %w", c.File, withoutPackage(err))}
+		return misusef("%s: %s", c.File, strings.ReplaceAll(err.Error(), "check: ", ""))
 	}
 	report := config.Report()
 	refused := report.Refused()
 	if c.Format == "json" {
-		encoder := json.NewEncoder(out.stdout)
-		encoder.SetEscapeHTML(false)
-		err = encoder.Encode(struct {
+		err = out.JSON(struct {
 			File string `json:"file"`
 			OK   bool   `json:"ok"`
 			check.Report
@@ -57,21 +54,16 @@ func (c *checkConfigCommand) Run(out output) error {
 }
 
 // read reads one byte more than check.Parse takes, so that it can say so.
-func (c *checkConfigCommand) read(stdin io.Reader) ([]byte, error) {
-	from := stdin
+func (c *checkConfigCommand) read(from io.Reader) ([]byte, error) {
 	if c.File != "-" {
 		f, err := os.Open(c.File)
 		if err != nil {
-			return nil, fmt.Errorf("%w (check config takes a JSON file, or - for standard input)", err)
+			return nil, err
 		}
 		defer func() { _ = f.Close() }() // it was only read
 		from = f
 	}
-	file, err := io.ReadAll(io.LimitReader(from, check.MaxFile+1))
-	if err != nil {
-		return nil, fmt.Errorf("%w (check config takes a JSON file, or - for standard input)", err)
-	}
-	return file, nil
+	return io.ReadAll(io.LimitReader(from, check.MaxFile+1))
 }
 
 func printReport(w io.Writer, file string, r check.Report) {

@@ -2,11 +2,9 @@ package main
 
 import (
 	"context"
-	"encoding/json"
 	"encoding/xml"
 	"errors"
 	"fmt"
-	"net"
 	"net/url"
 	"slices"
 	"strings"
@@ -52,7 +50,7 @@ func (c *checkURLCommand) mine(raw string) error {
 	if err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https" {
 		return fmt.Errorf("%q is not an http or https URL", redacted(raw))
 	}
-	if ip := net.ParseIP(u.Hostname()); c.DryRun || u.Hostname() == "localhost" || ip != nil && ip.IsLoopback() {
+	if c.DryRun || loopback(u.Hostname()) {
 		return nil
 	}
 	if origin := u.Scheme + "://" + u.Host; strings.TrimSuffix(c.IOwnThis, "/") != origin {
@@ -84,7 +82,7 @@ func (c *checkURLCommand) Run(ctx context.Context, out output) error {
 	}
 	for _, code := range c.Only {
 		if !slices.ContainsFunc(experiments, func(e experiment) bool { return e.Code == code }) {
-			return misuse{fmt.Errorf("--only %s: there is no such experiment (--list shows them)", code)}
+			return misusef("--only %s: there is no such experiment (--list shows them)", code)
 		}
 	}
 	r, err := c.read()
@@ -92,11 +90,11 @@ func (c *checkURLCommand) Run(ctx context.Context, out output) error {
 		err = c.mine(r.URL)
 	}
 	if err != nil {
-		return misuse{err}
+		return misuse(err)
 	}
 	p, err := newProber(r, c, out)
 	if err != nil {
-		return misuse{err}
+		return misuse(err)
 	}
 	if err := p.baseline(ctx); err != nil {
 		return fmt.Errorf("check url: %w (%d requests were sent)", err, p.sent.Load())
@@ -132,9 +130,7 @@ func (c *checkURLCommand) Run(ctx context.Context, out output) error {
 func (c *checkURLCommand) print(out output, p *prober, results []urlResult) error {
 	switch c.Format {
 	case "json":
-		e := json.NewEncoder(out.stdout)
-		e.SetEscapeHTML(false)
-		return e.Encode(map[string]any{"url": p.URL, "requests": p.sent.Load(), "counted_by": p.countedBy(), "results": results})
+		return out.JSON(map[string]any{"url": p.URL, "requests": p.sent.Load(), "counted_by": p.countedBy(), "results": results})
 	case "junit":
 		return printJUnit(out, results)
 	}

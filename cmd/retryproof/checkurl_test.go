@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"encoding/json"
 	"encoding/xml"
 	"fmt"
@@ -305,5 +306,31 @@ func TestRecipesThatShip(t *testing.T) {
 	want := map[string]string{"key-missing": "warn", "key-quoted": "warn", "key-doubled": "warn"} // Stripe's keys are optional, and texts of any form
 	if got := results(t, "--recipe", "stripe", api+"/v1/payment_intents", "-H", "Authorization: Bearer "+pspemulator.DefaultAPIKey); !maps.Equal(got, want) {
 		t.Errorf("stripe: got %v, want %v", got, want)
+	}
+}
+
+// Ids of 64 bits that follow each other are one and the same as floating-point numbers.
+func TestCheckURLTellsLargeIdsApart(t *testing.T) {
+	t.Parallel()
+	shop := shopServer(t, &keyedShop{orders: 1 << 60, answers: map[string]int{}, bodies: map[string]string{}})
+	if got := results(t, shop, "-d", `{"n":1}`, "--only", "same-key"); len(got) > 0 {
+		t.Errorf("findings: got %v, want none", got)
+	}
+}
+
+func TestCheckURLEndsItsOutageAfterCtrlC(t *testing.T) {
+	t.Parallel()
+	ctx, ctrlC := context.WithCancel(t.Context())
+	defer ctrlC()
+	down := filepath.Join(t.TempDir(), "down")
+	shop := shopServer(t, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		if _, err := os.Stat(down); err == nil {
+			ctrlC()
+		}
+		_, _ = io.WriteString(w, `{"id":1}`)
+	}))
+	run(ctx, []string{"check", "url", shop, "--only", "server-error", "--outage", "touch '" + down + "'", "--repair", "rm '" + down + "'"}, io.Discard, io.Discard)
+	if _, err := os.Stat(down); err == nil || ctx.Err() == nil {
+		t.Errorf("got %v and %v, want an interruption, and the outage ended", ctx.Err(), err)
 	}
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"net"
 	"net/http"
-	"strings"
 	"sync"
 	"time"
 )
@@ -33,7 +32,8 @@ type guests struct {
 type guest struct {
 	host  string
 	order int
-	known bool
+	// stranger: it is open, and has shown no token.
+	stranger bool
 }
 
 type guestKey struct{}
@@ -47,7 +47,7 @@ func (g *guests) welcome(ctx context.Context, c net.Conn) context.Context {
 	defer g.mu.Unlock()
 	g.seen++
 	g.strangers++
-	one := &guest{host: host, order: g.seen}
+	one := &guest{host: host, order: g.seen, stranger: true}
 	g.open[c] = one
 	if g.strangers > g.most/strangersShare || len(g.open) > g.most {
 		g.sendAway()
@@ -59,14 +59,14 @@ func (g *guests) welcome(ctx context.Context, c net.Conn) context.Context {
 func (g *guests) sendAway() {
 	from := map[string]int{}
 	for _, one := range g.open {
-		if !one.known {
+		if one.stranger {
 			from[one.host]++
 		}
 	}
 	var out net.Conn
 	var worst *guest
 	for c, one := range g.open {
-		if !one.known && (out == nil || from[one.host] > from[worst.host] || from[one.host] == from[worst.host] && one.order < worst.order) {
+		if one.stranger && (out == nil || from[one.host] > from[worst.host] || from[one.host] == from[worst.host] && one.order < worst.order) {
 			out, worst = c, one
 		}
 	}
@@ -75,7 +75,8 @@ func (g *guests) sendAway() {
 }
 
 func (g *guests) forget(c net.Conn) {
-	if one := g.open[c]; one != nil && !one.known {
+	if one := g.open[c]; one != nil && one.stranger {
+		one.stranger = false
 		g.strangers--
 	}
 	delete(g.open, c)
@@ -94,24 +95,19 @@ func (g *guests) changed(c net.Conn, state http.ConnState) {
 func (g *guests) met(one *guest) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if !one.known {
-		one.known = true
+	if one.stranger {
+		one.stranger = false
 		g.strangers--
 	}
 }
 
 // recognise gives those who show a token the time that their requests need.
-func (g *guests) recognise(tokens *tokens, buyers, operators time.Duration, next http.Handler) http.Handler {
+func (g *guests) recognise(tokens *tokens, buyers, others time.Duration, next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		_, token, _ := strings.Cut(r.Header.Get("Authorization"), " ")
-		token = strings.TrimSpace(token)
-		_, known := tokens.as(buyer)(token)
-		patience := buyers
-		for _, role := range []role{merchant, operator} {
-			if !known {
-				_, known = tokens.as(role)(token)
-				patience = operators
-			}
+		of, known := tokens.bearer(r)
+		patience := others
+		if of.role == buyer {
+			patience = buyers
 		}
 		if one, ok := r.Context().Value(guestKey{}).(*guest); ok && known {
 			g.met(one)

@@ -69,3 +69,18 @@ func TestABuyerPaysWhileOthersHoldConnections(t *testing.T) {
 	}
 	s.stop()
 }
+
+// case 83: a connection that is sent away while its token is read makes room for one stranger, not for two.
+func TestWhoWasSentAwayIsNotCountedOffAgain(t *testing.T) {
+	t.Parallel()
+	g := newGuests(8) // 2 strangers
+	first, _ := g.welcome(t.Context(), &caller{from: "10.0.0.1"}).Value(guestKey{}).(*guest)
+	for range 2 {
+		g.welcome(t.Context(), &caller{from: "10.0.0.1"})
+	}
+	g.met(first)
+	g.welcome(t.Context(), &caller{from: "10.0.0.1"})
+	if got := len(g.open); got != 2 {
+		t.Errorf("strangers: got %d, want 2", got)
+	}
+}

@@ -12,6 +12,8 @@ import (
 	"sync"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+
 	"github.com/retryproof/retryproof/check"
 	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/idempotency"
@@ -113,16 +115,15 @@ func came(got heard) string {
 }
 
 func atOnce(ctx context.Context, p *prober, s shot) (string, error) {
-	var all sync.WaitGroup
-	errs := make([]error, 20)
-	for i := range errs {
-		all.Go(func() { _, errs[i] = p.send(ctx, s) })
+	var all errgroup.Group
+	for range 20 {
+		all.Go(func() error {
+			_, err := p.send(ctx, s)
+			return err
+		})
 	}
-	all.Wait()
-	for _, err := range errs {
-		if err != nil {
-			return "", err
-		}
+	if err := all.Wait(); err != nil {
+		return "", err
 	}
 	got, err := p.settle(ctx, s)
 	return came(got), err
@@ -266,7 +267,7 @@ func serverError(ctx context.Context, p *prober, s shot) (string, error) {
 		return "", err
 	}
 	got, err := p.send(ctx, s)
-	if err := errors.Join(err, p.shell(ctx, "--repair", p.Repair)); err != nil {
+	if err := errors.Join(err, p.shell(context.WithoutCancel(ctx), "--repair", p.Repair)); err != nil { // also after Ctrl-C
 		return "", err
 	}
 	if got.status > 0 && got.status < 500 && !p.c.DryRun {

@@ -1,14 +1,18 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"runtime/debug"
+	"slices"
 	"strings"
-	"sync"
+	"sync/atomic"
 	"time"
+
+	"golang.org/x/sync/errgroup"
 
 	"github.com/retryproof/retryproof/sim"
 )
@@ -22,8 +26,8 @@ type exploreCommand struct {
 	Without    []string `help:"Replace a rule by its naive twin; may be given more than once." placeholder:"RULE"`
 	Exhaustive bool     `help:"Instead of random worlds: one fault at every single call of the main line, and its Region failing at each; takes neither --seeds nor --twice, and the memory store only."`
 	Twice      bool     `help:"Run every seed twice and compare the traces."`
-	Workers    int      `help:"How many worlds at a time; SQL stores take one." default:"2"`
-	Format     string   `help:"text or json." enum:"text,json" default:"text"`
+	Workers    int      `help:"How many worlds at a time; PostgreSQL takes one." default:"2"`
+	formatFlag
 }
 
 // exploreReport is what --format json prints.
@@ -43,28 +47,23 @@ type exploreReport struct {
 // Run explores and prints; a violation is exit code 1.
 func (c *exploreCommand) Run(ctx context.Context, out output) error {
 	if err := c.check(); err != nil {
-		return misuse{err}
+		return misuse(err)
 	}
 	var twins []sim.Twin
 	for _, rule := range c.Without {
 		t, err := sim.TwinOf(rule)
 		if err != nil {
-			return misuse{err}
+			return misuse(err)
 		}
 		twins = append(twins, t)
 	}
-	stores, err := openSimStores(ctx, c.Store)
-	if err != nil {
-		return err
-	}
-	defer func() { _ = stores.close() }()
 	// Worlds are short-lived garbage; collecting it less often is a fifth faster.
 	defer debug.SetGCPercent(debug.SetGCPercent(400))
 	if c.Exhaustive {
 		return c.exhaust(ctx, out, twins)
 	}
 	began := time.Now()
-	results, err := c.explore(ctx, out, twins, stores)
+	results, err := c.explore(ctx, out, twins)
 	if err != nil {
 		return err
 	}
@@ -83,8 +82,8 @@ func (c *exploreCommand) Help() string {
 // check refuses flags that would silently mean something else.
 func (c *exploreCommand) check() error {
 	switch {
-	case c.worlds() < 1:
-		return fmt.Errorf("--seeds %d must be 1 or more", c.worlds())
+	case c.seeds() < 1:
+		return fmt.Errorf("--seeds %d must be 1 or more", c.seeds())
 	case c.Workers < 1:
 		return fmt.Errorf("--workers %d must be 1 or more", c.Workers)
 	case c.Exhaustive && c.Seeds != nil:
@@ -97,8 +96,8 @@ func (c *exploreCommand) check() error {
 	return nil
 }
 
-// worlds is how many random worlds there are.
-func (c *exploreCommand) worlds() int {
+// seeds is how many random worlds there are.
+func (c *exploreCommand) seeds() int {
 	if c.Seeds == nil {
 		return 1000
 	}
@@ -115,75 +114,57 @@ func (c *exploreCommand) verdict(tried string) string {
 
 // explore runs the seeds, several at a time, and returns the results in the order
 // of the seeds. It ends at the first violation, unless told to go on.
-func (c *exploreCommand) explore(ctx context.Context, out output, twins []sim.Twin, stores *simStores) ([]sim.Result, error) {
-	workers := c.Workers
-	if !stores.parallel {
+func (c *exploreCommand) explore(ctx context.Context, out output, twins []sim.Twin) ([]sim.Result, error) {
+	workers := min(c.Workers, c.seeds())
+	if isPostgres(c.Store) {
 		workers = 1
 	}
-	var (
-		mu      sync.Mutex
-		next    int
-		worlds  = c.worlds()
-		last    = worlds
-		results = make([]sim.Result, worlds)
-		failed  error
-		wait    sync.WaitGroup
-		told    = time.Now()
-	)
-	take := func() (int, bool) {
-		mu.Lock()
-		defer mu.Unlock()
-		if next >= last || failed != nil || ctx.Err() != nil {
-			return 0, false
-		}
-		if time.Since(told) > 5*time.Second {
-			told = time.Now()
-			fmt.Fprintf(out.stderr, "… %d of %d seeds\n", next, worlds)
-		}
-		next++
-		return next - 1, true
-	}
+	results := make([]sim.Result, c.seeds())
+	progress := time.Tick(5 * time.Second)
+	var next atomic.Int64
+	var found atomic.Bool
+	all, running := errgroup.WithContext(ctx)
 	for range workers {
-		wait.Go(func() {
-			for i, ok := take(); ok; i, ok = take() {
-				r, err := c.one(c.From+uint64(i), twins, stores)
-				mu.Lock()
-				results[i] = r
-				if err != nil && failed == nil {
-					failed = err
-				}
-				if r.Violation != nil && !c.KeepGoing {
-					last = min(last, i+1)
-				}
-				mu.Unlock()
+		all.Go(func() error {
+			w, err := openWorlds(ctx, c.Store)
+			if err != nil {
+				return err
 			}
+			defer w.Close()
+			for running.Err() == nil && !found.Load() { // a seed that was taken is run, so that there is no gap
+				i := int(next.Add(1)) - 1
+				if i >= len(results) {
+					break
+				}
+				if results[i], err = c.one(ctx, w, c.From+uint64(i), twins); err != nil {
+					return err
+				}
+				if results[i].Violation != nil && !c.KeepGoing {
+					found.Store(true)
+				}
+				select {
+				case <-progress:
+					fmt.Fprintf(out.stderr, "… %d of %d seeds\n", i, len(results))
+				default:
+				}
+			}
+			return ctx.Err()
 		})
 	}
-	wait.Wait()
-	if failed == nil {
-		failed = ctx.Err()
+	err := all.Wait()
+	if found.Load() {
+		results = results[:1+slices.IndexFunc(results, func(r sim.Result) bool { return r.Violation != nil })]
 	}
-	return results[:last], failed
+	return results, err
 }
 
 // one runs one seed, twice when asked to.
-func (c *exploreCommand) one(seed uint64, twins []sim.Twin, stores *simStores) (sim.Result, error) {
-	run := func() (sim.Result, error) {
-		p := sim.PlanOf(seed)
-		p.Twins = twins
-		s, done, err := stores.fresh()
-		if err != nil {
-			return sim.Result{}, err
-		}
-		defer done()
-		p.Stores = s
-		return sim.Run(p)
-	}
-	r, err := run()
+func (c *exploreCommand) one(ctx context.Context, w worlds, seed uint64, twins []sim.Twin) (sim.Result, error) {
+	r, err := w.Run(ctx, seed, twins)
 	if err != nil || !c.Twice {
 		return r, err
 	}
-	again, err := run()
+	again, err := w.Run(ctx, seed, twins)
 	if err == nil && again.Hash != r.Hash {
 		err = fmt.Errorf("seed %d gave two traces: %s and %s", seed, r.Hash, again.Hash)
 	}
@@ -191,10 +172,7 @@ func (c *exploreCommand) one(seed uint64, twins []sim.Twin, stores *simStores) (
 }
 
 func (c *exploreCommand) report(results []sim.Result, took time.Duration) exploreReport {
-	r := exploreReport{Seeds: len(results), Seconds: took.Seconds(), Store: redacted(c.Store), Violations: []sim.Violation{}, Without: c.Without}
-	if r.Without == nil {
-		r.Without = []string{}
-	}
+	r := exploreReport{Seeds: len(results), Seconds: took.Seconds(), Store: redacted(c.Store), Violations: []sim.Violation{}, Without: append([]string{}, c.Without...)}
 	hash := sim.NewHash()
 	for _, one := range results {
 		r.Steps += one.Steps
@@ -211,7 +189,7 @@ func (c *exploreCommand) report(results []sim.Result, took time.Duration) explor
 
 func (c *exploreCommand) print(out output, r exploreReport) error {
 	if c.Format == "json" {
-		return json.NewEncoder(out.stdout).Encode(r)
+		return out.JSON(r)
 	}
 	rate := float64(r.Payments) / max(r.Seconds, 1e-9)
 	fmt.Fprintf(out.stdout, "%d seeds on %s: %d payments, %d steps in %.1f s (%.0f payments/s), trace %s\n", r.Seeds, r.Store, r.Payments, r.Steps, r.Seconds, rate, r.Hash)
@@ -235,16 +213,10 @@ func (c *exploreCommand) judge(out output, results []sim.Result, twins []sim.Twi
 		return nil
 	}
 	for _, one := range results {
-		if one.Violation == nil {
-			continue
-		}
-		if c.Format == "text" {
+		if one.Violation != nil && c.Format == "text" {
 			if err := c.explain(out, one, twins); err != nil {
 				return err
 			}
-		}
-		if !c.KeepGoing {
-			break
 		}
 	}
 	first := r.Violations[0]
@@ -301,16 +273,13 @@ func (c *exploreCommand) explain(out output, r sim.Result, twins []sim.Twin) err
 func (c *exploreCommand) exhaust(ctx context.Context, out output, twins []sim.Twin) error {
 	began := time.Now()
 	e, err := sim.Exhaust(c.From, twins, func(e sim.Exhaustion) bool { return ctx.Err() != nil || len(e.Violations) > 0 && !c.KeepGoing })
-	if err != nil {
+	if err := cmp.Or(err, ctx.Err()); err != nil {
 		return err
-	}
-	if ctx.Err() != nil {
-		return ctx.Err()
 	}
 	r := exploreReport{Seeds: e.Runs, Payments: e.Runs, Violations: append([]sim.Violation{}, e.Violations...), Counts: e.Counts,
 		Seconds: time.Since(began).Seconds(), Store: "memory", Without: append([]string{}, c.Without...)}
 	if c.Format == "json" {
-		err = json.NewEncoder(out.stdout).Encode(r)
+		err = out.JSON(r)
 	} else {
 		fmt.Fprintf(out.stdout, "main line of %d calls, %d with the processor's reply lost, side line with a question and a refund of %d and %d; a crash before, a crash after, a lost answer and a refusal at each; main line in two Regions, %d and %d, the home failing at each: %d runs in %.1f s\n",
 			e.Calls[0], e.Calls[1], e.Calls[2], e.Calls[3], e.Calls[4], e.Calls[5], e.Runs, r.Seconds)

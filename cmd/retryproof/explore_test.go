@@ -103,3 +103,16 @@ func TestNothingFoundIsSaid(t *testing.T) {
 		}
 	}
 }
+
+func TestExploreDeletesNobodysKeys(t *testing.T) {
+	t.Parallel()
+	database := freshDatabase(t)
+	proxy, _ := startProxy(t, shopServer(t, &plainShop{}), "--route", "POST /orders", "--store", database)
+	_, first, _ := order(t, proxy, "k1", "tea")
+	if code, _, stderr := runHere(t, "explore", "--seeds", "1", "--store", database); code != exitMisuse || !strings.Contains(stderr, "empty database") {
+		t.Errorf("got %d, %q, want a refusal", code, stderr)
+	}
+	if _, again, _ := order(t, proxy, "k1", "tea"); again != first {
+		t.Errorf("the repeat: got %s, want %s", again, first)
+	}
+}

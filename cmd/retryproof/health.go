@@ -15,12 +15,13 @@ type healthCommand struct {
 
 // Run fails unless the server could record a payment now.
 func (c *healthCommand) Run(ctx context.Context, out output) error {
-	if err := checkWebURL("api", c.API); err != nil {
+	api, err := webURL("api", c.API)
+	if err != nil {
 		return err
 	}
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
-	request, err := http.NewRequestWithContext(ctx, http.MethodGet, c.API+"/readyz", nil)
+	request, err := http.NewRequestWithContext(ctx, http.MethodGet, api.JoinPath("readyz").String(), nil)
 	if err != nil {
 		return err
 	}

@@ -24,7 +24,7 @@ func TestHealthFailsUnlessAPaymentCouldBeRecorded(t *testing.T) {
 			w.WriteHeader(c.status)
 		}))
 		var text strings.Builder
-		exit := run(t.Context(), []string{"health", "--api", server.URL}, &text, &text)
+		exit := run(t.Context(), []string{"health", "--api", server.URL + "/"}, &text, &text)
 		server.Close()
 		if exit != c.exit || !strings.Contains(text.String(), c.says) {
 			t.Errorf("got %d, %q, want %d and %q", exit, text.String(), c.exit, c.says)

@@ -29,6 +29,7 @@ import (
 	"syscall"
 
 	"github.com/alecthomas/kong"
+	_ "golang.org/x/crypto/x509roots/fallback" // certificate authorities, where the machine has none: an image of one file
 
 	"github.com/retryproof/retryproof/internal/clip"
 )
@@ -64,11 +65,6 @@ func main() {
 	os.Exit(run(ctx, os.Args[1:], os.Stdout, os.Stderr))
 }
 
-// misuse is an error in what the user typed; it ends with exit code 2.
-type misuse struct{ error }
-
-func (m misuse) Unwrap() error { return m.error }
-
 // helpShown ends the parser after --help.
 type helpShown struct{ code int }
 
@@ -84,8 +80,7 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) (code int
 		}
 	}()
 	keepPrivate()
-	var cli commandLine
-	parser, err := kong.New(&cli, kong.Name("retryproof"), kong.Description("Tapped twice, charged once."),
+	parser, err := kong.New(&commandLine{}, kong.Name("retryproof"), kong.Description("Tapped twice, charged once."),
 		kong.Writers(stdout, stderr), kong.Exit(func(code int) { panic(helpShown{code}) }),
 		kong.ConfigureHelp(kong.HelpOptions{Compact: true}), durations, addresses, kong.Vars{"version": versionText(debug.ReadBuildInfo())})
 	if err != nil {
@@ -98,34 +93,23 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) (code int
 	}
 	parsed, err := parser.Parse(joinNegatives(withoutCurl(args)))
 	if err != nil {
-		fmt.Fprintf(stderr, "retryproof: %s (retryproof --help lists the commands, retryproof COMMAND --help its flags)\n", plainly(oneLine(err)))
+		fmt.Fprintf(stderr, "retryproof: %s (retryproof --help lists the commands, retryproof COMMAND --help its flags)\n", noValue.ReplaceAllString(oneLine(err), "it needs a value"))
 		return exitMisuse
 	}
 	parsed.BindTo(ctx, (*context.Context)(nil))
 	parsed.Bind(output{stdout: stdout, stderr: stderr})
-	err = parsed.Run()
-	var m misuse
-	switch {
-	case err == nil:
+	if err = parsed.Run(); err == nil {
 		return exitOK
-	case errors.As(err, &m):
-		fmt.Fprintln(stderr, "retryproof:", oneLine(err))
-		return exitMisuse
 	}
 	fmt.Fprintln(stderr, "retryproof:", oneLine(err))
+	if errors.As(err, new(misuseError)) {
+		return exitMisuse
+	}
 	return exitFailure
 }
 
 // noValue is what the parser says of a flag at the end of the line.
 var noValue = regexp.MustCompile(`expected \S+ value but got "EOL"[^;]*`)
-
-// plainly says in plain words what the parser says in those of its own.
-func plainly(text string) string { return noValue.ReplaceAllString(text, "it needs a value") }
-
-// output is where a command writes.
-type output struct {
-	stdout, stderr io.Writer
-}
 
 // oneLine keeps an error, which may quote others, on one line.
 func oneLine(err error) string { return clip.Line(strings.ReplaceAll(err.Error(), "\n", "; ")) }

@@ -179,3 +179,14 @@ func TestBenchMeasuresEveryPath(t *testing.T) {
 		t.Errorf("json: got %d, %q, %q", code, stdout, stderr)
 	}
 }
+
+// A run may be too short for the clock of CPU time to tick.
+func TestTheShortestBenchHasAResult(t *testing.T) {
+	t.Parallel()
+	for _, what := range []string{"notes", "proxy", "sim"} {
+		code, stdout, stderr := runHere(t, "bench", what, "--clients", "1", "--duration", "1ns", "--format", "json")
+		if code != exitOK || !strings.Contains(stdout, `"per_second":`) {
+			t.Errorf("%s: got %d, %q, %q", what, code, stdout, stderr)
+		}
+	}
+}

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"log/slog"
 	"net"
 	"net/http"
 	"sync"
@@ -16,10 +17,15 @@ type inside struct {
 	close  func()
 }
 
-func newInside() *inside {
+// insideURL is where an embedded company is for its own client.
+const insideURL = "http://localhost"
+
+// serveInside serves an embedded company to the client that it returns, and to nobody else.
+func (s *site) serveInside(h http.Handler) *http.Client {
 	l := &inside{calls: make(chan net.Conn), closed: make(chan struct{})}
 	l.close = sync.OnceFunc(func() { close(l.closed) })
-	return l
+	s.serveUntilClosed(l, &http.Server{Handler: h, ReadHeaderTimeout: 5 * time.Second, ErrorLog: slog.NewLogLogger(s.log.Handler(), slog.LevelDebug)})
+	return l.client()
 }
 
 // Accept implements net.Listener.

@@ -43,16 +43,11 @@ func (m *promMetrics) counter(name string, labels []string) *prometheus.CounterV
 	defer m.mu.Unlock()
 	c, ok := m.counters[name]
 	if !ok {
-		c = prometheus.NewCounterVec(prometheus.CounterOpts{Name: name, Help: helpOf(name)}, labels)
+		c = prometheus.NewCounterVec(prometheus.CounterOpts{Name: name, Help: metricHelp[name]}, labels)
 		m.registry.MustRegister(c)
 		m.counters[name] = c
 	}
 	return c
-}
-
-// gauge registers a value that is read when somebody looks.
-func (m *promMetrics) gauge(name string, read func() float64) {
-	m.registry.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: helpOf(name)}, read))
 }
 
 func (m *promMetrics) handler() http.Handler {
@@ -89,11 +84,4 @@ var metricHelp = map[string]string{
 	"retryproof_valkey_errors_total":             "Calls that the server of --keys or --window did not answer, or refused; payments go on without it.",
 	"retryproof_verdicts_total":                  "What persons decided, by state.",
 	"retryproof_webhooks_total":                  "What webhooks did: moves, late, repeats dropped, refused, unreadable.",
-}
-
-func helpOf(name string) string {
-	if help, ok := metricHelp[name]; ok {
-		return help
-	}
-	return name
 }

@@ -57,16 +57,16 @@ func (c *migrateCommand) Run(ctx context.Context, out output) (err error) {
 
 func (c *migrateCommand) open(ctx context.Context) (migratable, error) {
 	if c.Store == "memory" || c.Action == "sql" && strings.HasPrefix(c.Store, "dynamodb:") {
-		return nil, misuse{fmt.Errorf("--store %s: there is nothing for migrate %s", c.Store, c.Action)}
+		return nil, misusef("--store %s: there is nothing for migrate %s", c.Store, c.Action)
 	}
 	if c.Action != "up" || c.Store == "sqlite:" || c.Store == "sqlite://" { // only up makes a database
 		if err := checkSQLiteFile(c.Store); err != nil {
 			return nil, err
 		}
 	}
-	s, err := openTables(ctx, c.Store, "", false, true, payments.Tables())
+	s, err := openStore(ctx, c.Store, payments.Tables(), leaveLacking)
 	if err != nil {
 		return nil, err
 	}
-	return s.db.(migratable), nil
+	return s.DB.(migratable), nil
 }

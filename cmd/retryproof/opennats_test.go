@@ -26,11 +26,11 @@ func TestServerWhoseSyncCannotBeSeenIsWarnedOf(t *testing.T) {
 	url := testservice.NATS(t)
 	stream := fmt.Sprintf("warned-%d", time.Now().UnixNano())
 	var log bytes.Buffer
-	q, err := openNATS(t.Context(), url, stream, "", slog.New(slog.NewTextHandler(&log, nil)))
+	q, err := openQueue(t.Context(), url, stream, "", slog.New(slog.NewTextHandler(&log, nil)))
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { _ = q.close() })
+	t.Cleanup(func() { _ = q.Close() })
 	if got := strings.Count(log.String(), "sync_interval: always"); got != 1 {
 		t.Errorf("got %d warnings, want 1, in: %s", got, log.String())
 	}
@@ -39,11 +39,11 @@ func TestServerWhoseSyncCannotBeSeenIsWarnedOf(t *testing.T) {
 func TestTheQueueAndTheOldestEventAreMeasured(t *testing.T) {
 	t.Parallel()
 	now := time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)
-	q, err := openNATS(t.Context(), "", "EVENTS", t.TempDir(), slog.New(slog.DiscardHandler))
+	q, err := openQueue(t.Context(), "", "EVENTS", t.TempDir(), slog.New(slog.DiscardHandler))
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { _ = q.close() })
+	t.Cleanup(func() { _ = q.Close() })
 	if err := q.Send(t.Context(), queue.Message{ID: "e", Group: "m", Body: make([]byte, 1000)}); err != nil {
 		t.Fatal(err)
 	}
@@ -55,7 +55,7 @@ func TestTheQueueAndTheOldestEventAreMeasured(t *testing.T) {
 	}
 	m := newPromMetrics()
 	watchQueue(m, q)
-	watchOutbox(m, outbox.In(s), clocktest.New(now))
+	watchLedger(m, s, clocktest.New(now))
 	page := httptest.NewRecorder()
 	m.handler().ServeHTTP(page, httptest.NewRequest("GET", "/metrics", nil))
 	for _, want := range []string{"\nretryproof_queue_messages 1\n", "\nretryproof_queue_bytes 11", "\nretryproof_outbox_oldest_event_age_seconds 90\n", "\nretryproof_outbox_waiting 1\n"} {

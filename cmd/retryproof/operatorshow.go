@@ -2,45 +2,32 @@ package main
 
 import (
 	"context"
-	"encoding/json"
-	"errors"
 	"fmt"
 	"io"
 	"net/http"
-	"net/url"
-	"text/tabwriter"
 	"time"
 
 	"github.com/retryproof/retryproof/internal/clip"
 	"github.com/retryproof/retryproof/psp"
 )
 
-// errNoPayment is for an empty argument, which would ask for another address.
-var errNoPayment = misuse{errors.New("PAYMENT is empty: give the payment's id (operator list shows what is open)")}
-
 // operatorShowCommand shows one payment.
 type operatorShowCommand struct {
-	ID     string `arg:"" name:"PAYMENT" help:"The payment's id."`
-	Format string `help:"text or json." enum:"text,json" default:"text"`
+	paymentArg
+	formatFlag
 }
 
 // Run prints the payment.
-func (s *operatorShowCommand) Run(ctx context.Context, c *commandLine, out output) error {
-	if s.ID == "" {
-		return errNoPayment
-	}
-	text, err := c.Operator.call(ctx, http.MethodGet, "/operator/payments/"+url.PathEscape(s.ID), nil)
+func (s *operatorShowCommand) Run(ctx context.Context, c *operatorCommand, out output) error {
+	var p shownPayment
+	text, err := c.ask(ctx, http.MethodGet, s.path(""), nil, &p)
 	if err != nil {
 		return err
 	}
 	if s.Format == "json" {
 		return indented(out, text)
 	}
-	var p shownPayment
-	if err := json.Unmarshal(text, &p); err != nil {
-		return fmt.Errorf("operator: the answer cannot be read: %w", err)
-	}
-	money, err := c.Operator.money(ctx)
+	money, err := c.money(ctx)
 	if err != nil {
 		return err
 	}
@@ -76,14 +63,14 @@ type shownEvidence struct {
 
 // print writes the payment, its evidence and its refunds with theirs as tables.
 func (p shownPayment) print(w io.Writer, money psp.Currencies) error {
-	t := tabwriter.NewWriter(w, 0, 4, 2, ' ', 0)
+	t := newTable(w)
 	for _, row := range [][2]string{
 		{"payment", p.ID}, {"state", p.State}, {"amount", money.Show(p.Amount, p.Currency)}, {"refunded", money.Show(p.Refunded, p.Currency)},
 		{"order", p.OrderID}, {"merchant", p.MerchantID}, {"caller", p.Caller}, {"charge at the processor", p.ChargeID}, {"declined", p.DeclineCode},
 		{"created", p.CreatedAt.Format(time.RFC3339)}, {"updated", p.UpdatedAt.Format(time.RFC3339)},
 	} {
 		if row[1] != "" {
-			fmt.Fprintln(t, clip.Row(row[0], row[1]))
+			t.Row(row[0], row[1])
 		}
 	}
 	if err := t.Flush(); err != nil {
@@ -113,10 +100,10 @@ func printEvidence(w io.Writer, title string, list []shownEvidence) error {
 		_, err := fmt.Fprintf(w, "%s: none\n", title)
 		return err
 	}
-	t := tabwriter.NewWriter(w, 0, 4, 2, ' ', 0)
-	fmt.Fprintln(t, clip.Row(title, "kind", "name", "by", "seen"))
+	t := newTable(w)
+	t.Row(title, "kind", "name", "by", "seen")
 	for _, e := range list {
-		fmt.Fprintln(t, clip.Row(e.At.Format(time.RFC3339), e.Kind, e.Name, e.By, e.Seen))
+		t.Row(e.At.Format(time.RFC3339), e.Kind, e.Name, e.By, e.Seen)
 	}
 	return t.Flush()
 }

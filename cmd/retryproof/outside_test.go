@@ -11,11 +11,14 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/psp"
+	pspemulator "github.com/retryproof/retryproof/psp/emulator"
 	"github.com/retryproof/retryproof/psp/stripe"
+	pushemulator "github.com/retryproof/retryproof/push/emulator"
 )
 
 // Environment variables belong to the process: this test starts itself again with them.
@@ -74,7 +77,7 @@ func TestAnotherKeyIsNotLetInAtTheProcessor(t *testing.T) {
 func TestWhileACompanyReadsItsFileNothingIsDone(t *testing.T) {
 	t.Parallel()
 	read := make(chan error)
-	c, stop := wake(t.Context(), func(ctx context.Context) (string, error) {
+	c := wake(t.Context(), func(ctx context.Context) (string, error) {
 		select {
 		case err := <-read:
 			return "hello", err
@@ -92,7 +95,9 @@ func TestWhileACompanyReadsItsFileNothingIsDone(t *testing.T) {
 		h.ServeHTTP(w, httptest.NewRequest(http.MethodGet, "/", nil))
 		return w
 	}
-	if err := c.wait(time.After(0)); err != nil {
+	over, cancel := context.WithCancel(t.Context())
+	cancel()
+	if err := c.wait(over); err != nil {
 		t.Errorf("got %v, want to go on without it", err)
 	}
 	ours, theirs := serving(stillReading), serving(stillReadingStripe)
@@ -103,23 +108,23 @@ func TestWhileACompanyReadsItsFileNothingIsDone(t *testing.T) {
 		t.Errorf("got %d %s, want Stripe's 429", got.Code, got.Body)
 	}
 	read <- nil
-	if err := c.wait(nil); err != nil {
+	if err := c.wait(t.Context()); err != nil {
 		t.Error(err)
 	}
 	if got := ask(ours); got.Code != http.StatusOK || got.Body.String() != "hello" {
 		t.Errorf("got %d %s, want it awake", got.Code, got.Body)
 	}
-	if err := stop(); err != nil {
+	if err := c.stop(); err != nil {
 		t.Error(err)
 	}
-	broken, stop := wake(t.Context(), func(context.Context) (string, error) { return "", errors.New("a broken record") })
-	if err := broken.wait(nil); err == nil {
+	broken := wake(t.Context(), func(context.Context) (string, error) { return "", errors.New("a broken record") })
+	if err := broken.wait(t.Context()); err == nil {
 		t.Error("a broken file: got no error")
 	}
-	if _, ok := broken.awake(); ok {
+	if broken.awake() {
 		t.Error("a broken file: it is awake")
 	}
-	if err := stop(); err != nil {
+	if err := broken.stop(); err != nil {
 		t.Error(err)
 	}
 }
@@ -138,4 +143,15 @@ func TestASleepingProcessorLeavesTheKeyFree(t *testing.T) {
 	if got := retryproof.OutcomeOf(err); err == nil || got != retryproof.NotDone {
 		t.Errorf("got %v (%v), want NotDone", got, err)
 	}
+}
+
+func TestTwoSlowCompaniesDelayTheStartNoMoreThanOne(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		s := &site{outside: outside{core: &company[*pspemulator.Core]{}, phones: &company[*pushemulator.Emulator]{}}} // never ready
+		began := time.Now()
+		if err := s.awaitOutside(t.Context()); err != nil || time.Since(began) != wakeUp {
+			t.Errorf("got %v after %v, want to go on after %v", err, time.Since(began), wakeUp)
+		}
+	})
 }

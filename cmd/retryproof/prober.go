@@ -26,6 +26,9 @@ import (
 	"github.com/retryproof/retryproof/idempotency"
 )
 
+// maxAnswer is how much of an answer is read, in bytes.
+const maxAnswer = 1 << 20
+
 // prober sends requests and counts effects.
 type prober struct {
 	recipe
@@ -113,6 +116,8 @@ func (p *prober) send(ctx context.Context, s shot) (heard, error) {
 	p.sign(r, s.caller)
 	r.Header[http.CanonicalHeaderKey(p.KeyHeader)] = s.keys
 	if p.c.DryRun {
+		p.mu.Lock()
+		defer p.mu.Unlock()
 		fmt.Fprintf(p.out.stdout, "%s %s %s: %q %s\n", p.Method, p.URL, p.KeyHeader, s.keys, s.body)
 		return heard{status: http.StatusCreated}, nil
 	}
@@ -125,7 +130,7 @@ func (p *prober) send(ctx context.Context, s shot) (heard, error) {
 	}
 	defer func() { _ = answer.Body.Close() }()
 	got := heard{status: answer.StatusCode, header: answer.Header}
-	if got.body, err = io.ReadAll(io.LimitReader(answer.Body, maxFound)); err != nil {
+	if got.body, err = io.ReadAll(io.LimitReader(answer.Body, maxAnswer)); err != nil {
 		return heard{cause: err}, ctx.Err()
 	}
 	if !got.done() {
@@ -135,7 +140,9 @@ func (p *prober) send(ctx context.Context, s shot) (heard, error) {
 	defer p.mu.Unlock()
 	p.done[s.intent] = true
 	var value any
-	if json.Unmarshal(got.body, &value) == nil {
+	d := json.NewDecoder(bytes.NewReader(got.body))
+	d.UseNumber() // an id may have more digits than a float64
+	if d.Decode(&value) == nil {
 		if nodes := p.id.Select(value); len(nodes) > 0 {
 			got.id = fmt.Sprint(nodes[0])
 			p.ids[got.id] = true

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"net"
 	"net/http"
 	"net/http/httputil"
 	"net/url"
@@ -29,10 +28,6 @@ type proxyStore struct {
 	Store string `type:"address" env:"RETRYPROOF_STORE" help:"Keys and answers: postgres://…, dynamodb://REGION/TABLE, sqlite:PATH or memory, or file:PATH of a file with the URL. All instances share it." placeholder:"URL" default:"sqlite:retryproof-proxy.db"`
 }
 
-func (p proxyStore) open(ctx context.Context, migrate bool) (openedStore, error) {
-	return openStore(ctx, p.Store, "", migrate, effect.Tables())
-}
-
 // proxyRunCommand is the proxy itself.
 type proxyRunCommand struct {
 	Upstream string   `help:"The service, such as http://127.0.0.1:3000." required:"" placeholder:"URL"`
@@ -49,30 +44,29 @@ type proxyRunCommand struct {
 
 // Run forwards until ctx ends, then lets requests finish.
 func (c *proxyRunCommand) Run(ctx context.Context, out output) error {
-	if err := checkWebURL("upstream", c.Upstream); err != nil {
+	if _, err := webURL("upstream", c.Upstream); err != nil {
 		return err
 	}
 	log := slog.New(slog.NewTextHandler(out.stderr, nil))
-	stores, err := c.open(ctx, true)
+	stores, err := openStore(ctx, c.Store, effect.Tables(), migrateLacking)
 	if err != nil {
 		return err
 	}
-	defer func() { _ = stores.close() }()
-	if stores.kind == "memory" {
+	defer func() { _ = stores.Close() }()
+	if stores.Kind == "memory" {
 		log.Warn("--store memory forgets its keys when the process ends: a repeat then runs again")
 	}
-	handler, err := c.handler(stores.db, log)
+	handler, err := c.Handler(stores.DB, log)
 	if err != nil {
-		return misuse{inFlags(err)}
+		return misuse(inFlags(err))
 	}
-	listener, err := net.Listen("tcp", c.Listen)
+	listener, err := listen("listen", c.Listen)
 	if err != nil {
-		return fmt.Errorf("--listen %s: %w (is another one running? choose another port)", c.Listen, err)
+		return err
 	}
-	loops, stop := context.WithCancel(context.WithoutCancel(ctx))
-	pruned := background(loops, worker.Config{Log: log}, []worker.Loop{
-		{Name: "clean-up", Idle: time.Minute, Step: store.Pruner{DB: stores.db, Tables: effect.Tables(), Clock: clock.System()}.RunOnce}})
-	defer func() { stop(); <-pruned }()
+	prune := store.Pruner{DB: stores.DB, Tables: effect.Tables(), Clock: clock.System()}
+	stop := background(ctx, worker.Config{Log: log}, worker.Loop{Name: "clean-up", Idle: time.Minute, Step: prune.RunOnce})
+	defer stop()
 	// No limits on bodies and answers: uploads and streams may take as long as they like.
 	server := &http.Server{Handler: handler, ReadHeaderTimeout: 10 * time.Second, IdleTimeout: 2 * time.Minute,
 		ErrorLog: slog.NewLogLogger(log.Handler(), slog.LevelWarn)}
@@ -89,8 +83,8 @@ func (c *proxyRunCommand) Run(ctx context.Context, out output) error {
 	return <-drained
 }
 
-// handler forwards everything, and the routes once per key.
-func (c *proxyRunCommand) handler(db store.DB, log *slog.Logger) (http.Handler, error) {
+// Handler forwards everything, and the routes once per key.
+func (c *proxyRunCommand) Handler(db store.DB, log *slog.Logger) (http.Handler, error) {
 	upstream, err := url.Parse(c.Upstream)
 	if err != nil {
 		return nil, err

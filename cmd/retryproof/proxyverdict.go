@@ -4,13 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"text/tabwriter"
 	"time"
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/effect"
-	"github.com/retryproof/retryproof/internal/clip"
 	"github.com/retryproof/retryproof/resolve"
 )
 
@@ -24,28 +22,28 @@ const maxUnknown = 1000
 
 // Run lists requests whose outcome nobody knows.
 func (c *proxyUnknownCommand) Run(ctx context.Context, out output) error {
-	stores, err := c.open(ctx, false)
+	stores, err := openStore(ctx, c.Store, effect.Tables(), refuseLacking)
 	if err != nil {
 		return err
 	}
-	defer func() { _ = stores.close() }()
-	engine, err := effect.New(effect.In(stores.db), effect.Config{})
+	defer func() { _ = stores.Close() }()
+	engine, err := effect.New(effect.In(stores.DB), effect.Config{})
 	if err != nil {
 		return err
 	}
-	due, err := resolve.In(stores.db).Due(ctx, resolve.Due{Now: clock.System().Now(), Margin: engine.Config().Margin, Limit: maxUnknown})
+	due, err := resolve.In(stores.DB).Due(ctx, resolve.Due{Now: clock.System().Now(), Margin: engine.Config().Margin, Limit: maxUnknown})
 	if err != nil {
 		return err
 	}
-	t := tabwriter.NewWriter(out.stdout, 0, 4, 2, ' ', 0)
-	fmt.Fprintln(t, clip.Row("id", "request", "key at the service", "since"))
+	t := newTable(out.stdout)
+	t.Row("id", "request", "key at the service", "since")
 	for _, g := range due {
 		if g.State == effect.Pending { // its proxy was killed, and no repeat came
 			if _, mine, err := engine.Lease(ctx, g, "list", time.Millisecond); err != nil || !mine {
 				continue
 			}
 		}
-		fmt.Fprintln(t, clip.Row(string(g.ID), g.Scope.Endpoint, g.Key(), g.CreatedAt.Format(time.RFC3339)))
+		t.Row(string(g.ID), g.Scope.Endpoint, g.Key(), g.CreatedAt.Format(time.RFC3339))
 	}
 	return t.Flush()
 }
@@ -61,12 +59,12 @@ type proxyVerdictCommand struct {
 
 // Run applies the verdict.
 func (c *proxyVerdictCommand) Run(ctx context.Context, out output) error {
-	stores, err := c.open(ctx, false)
+	stores, err := openStore(ctx, c.Store, effect.Tables(), refuseLacking)
 	if err != nil {
 		return err
 	}
-	defer func() { _ = stores.close() }()
-	engine, err := effect.New(effect.In(stores.db), effect.Config{})
+	defer func() { _ = stores.Close() }()
+	engine, err := effect.New(effect.In(stores.DB), effect.Config{})
 	if err != nil {
 		return err
 	}
@@ -74,7 +72,7 @@ func (c *proxyVerdictCommand) Run(ctx context.Context, out output) error {
 		return effect.Finish{}, errors.New("nobody is asked")
 	}
 	// Without a status, repeats get the state.
-	resolver, err := resolve.New(engine, resolve.In(stores.db), nobody, func(effect.Guard) effect.Response { return effect.Response{} }, resolve.Config{})
+	resolver, err := resolve.New(engine, resolve.In(stores.DB), nobody, func(effect.Guard) effect.Response { return effect.Response{} }, resolve.Config{})
 	if err != nil {
 		return err
 	}

@@ -2,10 +2,8 @@ package main
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"log/slog"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -22,7 +20,6 @@ import (
 	"github.com/retryproof/retryproof/push/gateway"
 	"github.com/retryproof/retryproof/push/smtp"
 	"github.com/retryproof/retryproof/push/webpush"
-	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/sqlite"
 )
 
@@ -49,7 +46,8 @@ var pushProviders = map[string]func(o *outside, s *secrets) (delivery.Channel, e
 	},
 	"gateway": func(_ *outside, s *secrets) (delivery.Channel, error) {
 		c := &gateway.Client{URL: s.need("GATEWAY_URL"), Token: s.get("GATEWAY_TOKEN")}
-		return delivery.Channel{Provider: c, Policy: delivery.LookUp, KnowsPeople: true}, checkWebURL("push gateway: GATEWAY_URL", c.URL)
+		_, err := webURL("push gateway: GATEWAY_URL", c.URL)
+		return delivery.Channel{Provider: c, Policy: delivery.LookUp, KnowsPeople: true}, err
 	},
 }
 
@@ -86,7 +84,7 @@ func checkPush(names []string) error {
 		if pushProviders[name] != nil || name == emulated {
 			continue
 		}
-		if err := checkWebURL("push", name); err != nil {
+		if _, err := webURL("push", name); err != nil {
 			errs = append(errs, fmt.Errorf("%w, and none of apns, fcm, webpush, smtp, gateway and emulator", err))
 		}
 	}
@@ -95,48 +93,41 @@ func checkPush(names []string) error {
 
 // openPush opens the push providers. One that knows people by their names is asked directly;
 // with others each person's devices are looked up.
-func (o *outside) openPush(ctx context.Context, c *serveCommand, db store.DB, log *slog.Logger) error {
-	names := c.Push
+func (s *site) openPush(ctx context.Context) error {
+	names := s.flags.Push
 	if len(names) == 0 {
 		names = []string{emulated}
 	}
 	channels := map[string]delivery.Channel{}
 	for _, name := range names {
 		if open := pushProviders[name]; open != nil {
-			s := &secrets{}
-			channel, err := open(o, s)
-			if len(s.errs) > 0 {
-				err = errors.Join(s.errs...)
+			env := &secrets{}
+			channel, err := open(&s.outside, env)
+			if len(env.errs) > 0 {
+				err = errors.Join(env.errs...)
 			}
 			if err != nil {
-				return misuse{fmt.Errorf("--push %s: %w", name, err)}
+				return misusef("--push %s: %w", name, err)
 			}
 			channels[name] = channel
 			continue
 		}
-		o.push = &pushemulator.Client{BaseURL: name}
+		s.deps.Push = &pushemulator.Client{BaseURL: name}
 		if name == emulated {
-			if err := o.openPhones(ctx, filepath.Join(c.Data, "push.db"), log); err != nil {
+			if err := s.emulatePhones(ctx); err != nil {
 				return err
 			}
 		}
-		channels[name] = delivery.Channel{Provider: people{o.push}, KnowsPeople: true}
+		channels[name] = delivery.Channel{Provider: people{s.deps.Push}, KnowsPeople: true}
 	}
-	if len(names) == 1 && o.push != nil {
+	if len(names) == 1 && s.deps.Push != nil {
 		return nil
 	}
-	sender, err := delivery.New(delivery.Config{DB: db, Channels: channels, Observe: func(s delivery.Send) {
-		log.Info("notification", "provider", s.Provider, "device", s.Device, "state", s.State, "message", s.MessageID, "replaces", s.Replaces, "reason", s.Reason)
+	sender, err := delivery.New(delivery.Config{DB: s.ledger.DB, Channels: channels, Observe: func(d delivery.Send) {
+		s.log.Info("notification", "provider", d.Provider, "device", d.Device, "state", d.State, "message", d.MessageID, "replaces", d.Replaces, "reason", d.Reason)
 	}})
-	o.push = sender
+	s.deps.Push = sender
 	return err
-}
-
-// servePushKey tells the phone page the key that browsers subscribe with, empty without webpush.
-func (o *outside) servePushKey(w http.ResponseWriter, _ *http.Request) {
-	w.Header().Set("Content-Type", "application/json")
-	w.Header().Set("Cache-Control", "no-store")
-	_ = json.NewEncoder(w).Encode(map[string]string{"key": o.webPushKey})
 }
 
 // people is a provider that is reached like one that knows devices.
@@ -146,32 +137,25 @@ func (p people) Send(ctx context.Context, n push.Notification) (push.Receipt, er
 	return push.Receipt{Replaces: n.ReplaceID}, p.Sender.Send(ctx, n)
 }
 
-// openPhones starts the embedded push provider and talks to it over HTTP.
-func (o *outside) openPhones(ctx context.Context, path string, log *slog.Logger) error {
-	journal, err := sqlite.OpenJournal(ctx, path)
+// emulatePhones starts the embedded push provider and talks to it over HTTP.
+func (s *site) emulatePhones(ctx context.Context) error {
+	journal, err := sqlite.OpenJournal(ctx, filepath.Join(s.flags.Data, "push.db"))
 	if err != nil {
 		return fmt.Errorf("the push provider's file: %w", err)
 	}
-	o.closers = append(o.closers, journal.Close)
-	phones, stop := wake(ctx, func(ctx context.Context) (*pushemulator.Emulator, error) {
+	s.outside.phones = wake(ctx, func(ctx context.Context) (*pushemulator.Emulator, error) {
 		phones, err := pushemulator.New(ctx, pushemulator.Config{Clock: clock.System(), Journal: journal})
 		if err != nil {
 			return nil, fmt.Errorf("the push provider's file: %w", err)
 		}
 		return phones, nil
 	})
-	o.phones = phones
-	o.closers = append(o.closers, stop)
-	o.push = &pushemulator.Client{BaseURL: insideURL, HTTP: o.serve(o.pushAPI(), log)}
+	s.closers = append(s.closers, journal.Close, s.outside.phones.stop)
+	s.deps.Push = &pushemulator.Client{BaseURL: insideURL, HTTP: s.serveInside(s.outside.pushAPI())}
 	return nil
 }
 
 // pushAPI is the push provider over HTTP.
 func (o *outside) pushAPI() http.Handler {
 	return o.phones.handler((*pushemulator.Emulator).Handler, stillReading)
-}
-
-// screens is one phone's screen over HTTP.
-func (o *outside) screens() http.Handler {
-	return o.phones.handler((*pushemulator.Emulator).ScreenHandler, stillReading)
 }

@@ -5,9 +5,8 @@ import (
 	"maps"
 	"net/http"
 	"slices"
-	"strings"
+	"time"
 
-	"github.com/retryproof/retryproof/deadline"
 	"github.com/retryproof/retryproof/region"
 )
 
@@ -20,29 +19,25 @@ type regionFlags struct {
 }
 
 // router brings buyers' requests to their home Regions.
-func (f regionFlags) router(arrivals *deadline.Arrivals, tokens *tokens) (*region.Router, error) {
+func (f regionFlags) router(arrived func(*http.Request) time.Time, tokens *tokens) (*region.Router, error) {
 	if f.Region == "" && (f.Home != "" || len(f.Regions) > 0) || f.Home != "" && len(f.Regions) == 0 {
-		return nil, misuse{errors.New("--regions and --home belong together with --region, which says which of them this server is in")}
+		return nil, misusef("--regions and --home belong together with --region, which says which of them this server is in")
 	}
 	homes := region.Homes{Regions: slices.Sorted(maps.Keys(f.Regions))}
 	if f.Home != "" {
 		homes.Regions = []string{f.Home}
 	}
 	how := map[string]region.Elsewhere{"redirect": region.Redirect, "refuse": region.Refuse}
-	router, err := region.New(region.Config{Here: f.Region, Regions: f.Regions, Homes: homes, Elsewhere: how[f.Elsewhere], Arrived: arrived(arrivals),
+	router, err := region.New(region.Config{Here: f.Region, Regions: f.Regions, Homes: homes, Elsewhere: how[f.Elsewhere], Arrived: arrived,
 		Caller: func(r *http.Request) (string, error) {
-			_, token, _ := strings.Cut(r.Header.Get("Authorization"), " ")
-			caller, known := tokens.as(buyer)(strings.TrimSpace(token))
-			if !known && f.Home != "" { // the one ledger has the merchants' money too
-				caller, known = tokens.as(merchant)(strings.TrimSpace(token))
-			}
-			if !known {
+			of, known := tokens.bearer(r)
+			if !known || of.role == operator || of.role == merchant && f.Home == "" { // the one ledger of --home has the merchants' money too
 				return "", errors.New("the API says so itself")
 			}
-			return caller, nil
+			return of.name, nil
 		}})
 	if err != nil {
-		return nil, misuse{err}
+		return nil, misuse(err)
 	}
 	return router, nil
 }

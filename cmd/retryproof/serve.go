@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
-	"net/http"
 	"net/url"
 	"os"
 	"os/signal"
@@ -16,12 +15,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/retryproof/retryproof/clock"
-	"github.com/retryproof/retryproof/entropy"
 	"github.com/retryproof/retryproof/payments"
-	"github.com/retryproof/retryproof/psp"
-	"github.com/retryproof/retryproof/queue/nats"
-	"github.com/retryproof/retryproof/worker"
 )
 
 // serveCommand runs the system.
@@ -41,7 +35,7 @@ type serveCommand struct {
 	Operators    string        `help:"JSON file of operators' bearer tokens and their names, as --tokens. The demo knows one, demo-operator." placeholder:"FILE"`
 	BuyerRefunds time.Duration `name:"buyer-refunds" help:"For how long a buyer can take a payment back without the merchant, in ms, s, m, h or d. Never by default; 24h in the demo." placeholder:"TIME"`
 	totalsFlags
-	proxyFlags
+	arrivalFlags
 	regionFlags
 	Deadline       time.Duration `help:"How long a request may work, in ms, s, m, h or d." default:"5s"`
 	Margin         time.Duration `help:"Clock margin of takeovers, in ms, s, m, h or d." default:"1s"`
@@ -60,25 +54,6 @@ const maxLoops = 1000
 // answers in time, and every payment would be refused.
 const minWork = 100 * time.Millisecond
 
-// demoOpening is what the demo merchants start with, in cents.
-var demoOpening = []struct {
-	merchant string
-	balance  int64
-}{{"m1", 12_000}, {"m2", 0}}
-
-// openMerchants gives the demo's merchants something to begin with.
-func openMerchants(ctx context.Context, system *payments.System, demo bool) error {
-	if !demo {
-		return nil
-	}
-	for _, m := range demoOpening {
-		if err := system.OpenMerchant(ctx, m.merchant, "USD", m.balance); err != nil {
-			return fmt.Errorf("opening balances: %w", err)
-		}
-	}
-	return nil
-}
-
 // Run serves until ctx ends, then drains.
 func (c *serveCommand) Run(ctx context.Context, out output) error {
 	tokens, err := openTokens(c.Tokens, c.Merchants, c.Operators)
@@ -86,7 +61,7 @@ func (c *serveCommand) Run(ctx context.Context, out output) error {
 		return err
 	}
 	if err := errors.Join(tokens.checkListen("listen", c.Listen), tokens.checkListen("admin-listen", cmp.Or(c.AdminListen, "localhost:0")), c.check()); err != nil {
-		return misuse{err}
+		return misuse(err)
 	}
 	if !tokens.demo {
 		signal.Ignore(syscall.SIGHUP) // what others mean by it happens by itself: the tokens are read again
@@ -104,22 +79,22 @@ func (c *serveCommand) Run(ctx context.Context, out output) error {
 		return err
 	}
 	defer func() { _ = unlock() }()
-	listener, err := net.Listen("tcp", c.Listen)
+	listener, err := listen("listen", c.Listen)
 	if err != nil {
-		return fmt.Errorf("--listen %s: %w (is another one running? choose another port)", c.Listen, err)
-	}
-	site, err := c.compose(ctx, log, tokens, "http://"+listener.Addr().String())
-	if err != nil {
-		_ = listener.Close()
 		return err
 	}
-	defer site.close(log)
-	if err := site.listenApart(c.AdminListen); err != nil {
-		_ = listener.Close()
+	defer func() { _ = listener.Close() }()
+	s := &site{flags: c, log: log, tokens: tokens, metrics: newPromMetrics()}
+	defer s.close()
+	if err := s.compose(ctx, "http://"+listener.Addr().String()); err != nil {
+		return err
+	}
+	handler, err := s.routes()
+	if err != nil {
 		return err
 	}
 	fmt.Fprintf(out.stdout, "retryproof is ready: http://%s  (data in %s; Ctrl-C stops it)\n", listener.Addr(), c.Data)
-	return site.run(ctx, log, listener)
+	return s.run(ctx, listener, handler)
 }
 
 // check refuses flags that would silently mean something else.
@@ -158,7 +133,7 @@ func (c *serveCommand) check() error {
 	if c.Store == "memory" && c.Queue != "memory" {
 		errs = append(errs, errors.New("--store memory forgets its payments when the process ends, and a durable --queue remembers their events and would drop those of the next ones: give --queue memory too, or a durable store"))
 	}
-	if err := (nats.Config{Stream: c.Stream, Subject: "retryproof." + c.Stream}).Validate(); err != nil && c.Stream != "" {
+	if err := natsConfig(c.Stream, nil).Validate(); err != nil && c.Stream != "" {
 		errs = append(errs, fmt.Errorf("--stream %q: %w", c.Stream, err))
 	}
 	for _, raw := range []string{c.Store, c.Queue} {
@@ -183,7 +158,8 @@ func (c *serveCommand) checkOutside() error {
 		case o.value == "" && c.Tokens != "":
 			errs = append(errs, fmt.Errorf("--tokens names real buyers, and without --%s %s: give --%s %s, or --%s %s to have it so", o.flag, o.fake, o.flag, o.real, o.flag, emulated))
 		case o.flag == "psp" && o.value != "" && o.value != emulated:
-			errs = append(errs, checkWebURL(o.flag, o.value))
+			_, err := webURL(o.flag, o.value)
+			errs = append(errs, err)
 		}
 	}
 	errs = append(errs, checkPush(c.Push))
@@ -193,175 +169,15 @@ func (c *serveCommand) checkOutside() error {
 	return errors.Join(errs...)
 }
 
-// site is everything that one serve process runs.
-type site struct {
-	handler http.Handler
-	// admin is served at an address of its own, if it has one.
-	admin   http.Handler
-	guests  *guests
-	loops   []worker.Loop
-	system  *payments.System
-	outside *outside
-	closers []func() error
-}
-
-// run serves and loops until ctx ends; then requests finish first, loops after
-// them, so that what a request left is picked up as long as possible. What the outside
-// sends by itself ends before that, while somebody still listens.
-func (s *site) run(ctx context.Context, log *slog.Logger, listener net.Listener) error {
-	loops, stopLoops := context.WithCancel(context.WithoutCancel(ctx))
-	defer stopLoops()
-	loopsDone := background(loops, worker.Config{Log: log}, s.loops)
-	outside, stopOutside := context.WithCancel(ctx)
-	defer stopOutside()
-	outsideDone := background(outside, worker.Config{Log: log, Grace: time.Second}, s.outside.loops)
-	server := &http.Server{
-		Handler: s.handler, ReadHeaderTimeout: 5 * time.Second, ReadTimeout: strangersSend, WriteTimeout: strangersTake, IdleTimeout: 2 * time.Minute,
-		ConnContext: s.guests.welcome, ConnState: s.guests.changed,
-		MaxHeaderBytes: 32 << 10, ErrorLog: slog.NewLogLogger(log.Handler(), slog.LevelWarn),
-	}
-	served, failed := make(chan error, 1), make(chan error, 1)
-	go func() { served <- server.Serve(listener) }()
-	go func() {
-		if err := s.outside.failed(); err != nil {
-			failed <- err
+// warnOpen tells of what anybody on the network could read.
+func (c *serveCommand) warnOpen(log *slog.Logger) {
+	for flag, address := range map[string]string{"listen": c.Listen, "admin-listen": c.AdminListen} {
+		if host, _, err := net.SplitHostPort(address); err != nil || loopback(host) {
+			continue
 		}
-	}()
-	var err, broken error
-	select {
-	case err = <-served:
-	case broken = <-failed:
-	case <-ctx.Done():
-	}
-	stopOutside()
-	<-outsideDone
-	if err == nil {
-		log.Info("stopping: requests and loops finish first")
-		drain, cancel := context.WithTimeout(context.WithoutCancel(ctx), 15*time.Second)
-		err = server.Shutdown(drain)
-		cancel()
-	}
-	stopLoops()
-	<-loopsDone
-	flush, cancel := context.WithTimeout(context.WithoutCancel(ctx), 2*time.Second)
-	defer cancel()
-	_ = s.system.Flush(flush)
-	if errors.Is(err, http.ErrServerClosed) {
-		err = nil
-	}
-	return errors.Join(broken, err)
-}
-
-// background runs loops; the channel is closed when they have ended after ctx.
-func background(ctx context.Context, config worker.Config, loops []worker.Loop) <-chan struct{} {
-	done := make(chan struct{})
-	config.Clock, config.Rand = clock.System(), entropy.System()
-	go func() {
-		defer close(done)
-		worker.Run(ctx, config, loops...)
-	}()
-	return done
-}
-
-// close closes what was opened, last first.
-func (s *site) close(log *slog.Logger) {
-	for i := len(s.closers) - 1; i >= 0; i-- {
-		if err := s.closers[i](); err != nil {
-			log.Warn("a part did not close cleanly", "error", err)
+		log.Warn("tokens and payments cross the network in plain text: put a proxy with TLS in front of --"+flag, "address", address)
+		if flag == "listen" && c.AdminListen == "" {
+			log.Warn("whoever reaches --listen can read /metrics and try tokens at /ops: give --admin-listen", "address", address)
 		}
 	}
-}
-
-// openQueue opens the queue of the ledger's events.
-func (c *serveCommand) openQueue(ctx context.Context, stores openedStore, log *slog.Logger) (openedQueue, error) {
-	stream, err := c.streamOf(ctx, stores.Identity)
-	if err != nil {
-		return openedQueue{}, err
-	}
-	return openQueue(ctx, c.Queue, stream, filepath.Join(c.Data, "queue"), log)
-}
-
-// settings are the flags as the system takes them.
-func (c *serveCommand) settings(storeKind string, emulated, demo bool) (payments.Config, error) {
-	config := payments.Config{Deadline: c.Deadline, Margin: c.Margin, ResponseTTL: c.ResponseTTL, Workers: c.Workers, Relays: c.Relays,
-		HopsAskPSP: emulated, BuyerRefunds: c.BuyerRefunds}
-	if demo {
-		config.Merchants, config.BuyerRefunds = []string{"m1", "m2"}, cmp.Or(c.BuyerRefunds, 24*time.Hour)
-	}
-	err := c.fit(&config, storeKind)
-	return config, err
-}
-
-// compose opens the parts and joins them. What was opened before an error is
-// closed again.
-func (c *serveCommand) compose(ctx context.Context, log *slog.Logger, tokens *tokens, address string) (s *site, err error) {
-	s = &site{}
-	defer func() {
-		if err != nil {
-			s.close(log)
-		}
-	}()
-	metrics := newPromMetrics()
-	stores, err := openStore(ctx, c.Store, filepath.Join(c.Data, "ledger.db"), true, payments.Tables())
-	if err != nil {
-		return s, err
-	}
-	s.closers = append(s.closers, stores.close)
-	window, err := c.openCaches(ctx, s, &stores, metrics, log)
-	if err != nil {
-		return s, err
-	}
-	q, err := c.openQueue(ctx, stores, log)
-	if err != nil {
-		return s, err
-	}
-	s.closers = append(s.closers, q.close)
-	outside, err := openOutside(ctx, c, stores, log, address)
-	if err != nil {
-		return s, err
-	}
-	s.closers = append(s.closers, outside.close)
-	s.outside = outside
-	arrivals, err := c.arrivals(c.Margin, metrics)
-	if err != nil {
-		return s, err
-	}
-	traces, err := openTraces(ctx, log)
-	if err != nil {
-		return s, err
-	}
-	deps := payments.Deps{
-		Store: stores.Stores, Queue: q, PSP: outside.psp, Push: outside.push, Authenticate: tokens.as(buyer), Merchant: tokens.as(merchant), Log: log, Metrics: metrics,
-		Operator: tokens.as(operator), Lister: outside.lister, Arrived: arrived(arrivals), Window: window, Currencies: psp.StripeCurrencies(), // every --psp speaks Stripe's API
-	}
-	if traces != nil {
-		deps.Tracer = traces
-		s.closers = append(s.closers, traces.close)
-	}
-	config, err := c.settings(stores.kind, outside.core != nil, tokens.demo)
-	if err != nil {
-		return s, err
-	}
-	if s.system, err = payments.New(deps, config); err != nil {
-		return s, misuse{inFlags(err)}
-	}
-	if err := openMerchants(ctx, s.system, tokens.demo); err != nil {
-		return s, err
-	}
-	watch(metrics, stores, q, clock.System())
-	s.loops = append(s.system.Loops(), worker.Loop{Name: "tokens", Step: tokens.readAgain(log), Idle: 2 * time.Second})
-	regions, err := c.router(arrivals, tokens)
-	if err != nil {
-		return s, err
-	}
-	api, err := measured(metrics, traces, s.system.Handler())
-	if err != nil {
-		return s, err
-	}
-	public, admin := c.mount(api, outside, metrics, tokens, regions)
-	s.admin = admin
-	s.handler, err = c.shed(arrivals, metrics, public)
-	s.guests = newGuests(roomFor(c.MaxConnections, log))
-	s.handler = s.guests.recognise(tokens, c.Deadline+time.Minute, 10*time.Minute, s.handler)
-	return s, err
 }

@@ -3,87 +3,69 @@ package main
 import (
 	"context"
 	"errors"
-	"fmt"
-	"strings"
-	"sync"
+	"io"
+	"time"
 
 	"github.com/retryproof/retryproof/payments"
+	"github.com/retryproof/retryproof/sim"
 	"github.com/retryproof/retryproof/store"
+	"github.com/retryproof/retryproof/store/postgres"
 	"github.com/retryproof/retryproof/store/sqlite"
 )
 
-// simStores gives every world an empty store.
-type simStores struct {
-	// fresh returns an empty store, nil for the simulator's own in memory, and what
-	// to call when its world is over.
-	fresh func() (*payments.Stores, func(), error)
-	close func() error
-	// parallel says that worlds may run beside each other.
-	parallel bool
+// worlds runs one world after another, each on an empty store.
+type worlds struct {
+	// db is emptied between two worlds: opening one, with its tables and its statements, takes as long as a small
+	// world. It is nil for the simulator's own in memory.
+	db interface {
+		store.DB
+		io.Closer
+	}
 }
 
-// openSimStores opens the store that explore's --store names. In a simulation a
+// openWorlds opens the store that explore's --store names. In a simulation a
 // driver must not wait: a held lock is a conflict.
-func openSimStores(ctx context.Context, url string) (*simStores, error) {
-	nothing := func() error { return nil }
+func openWorlds(ctx context.Context, url string) (w worlds, err error) {
 	switch {
 	case url == "memory":
-		return &simStores{fresh: func() (*payments.Stores, func(), error) { return nil, func() {}, nil }, close: nothing, parallel: true}, nil
+		return w, nil
 	case url == "sqlite":
-		p := &sqlitePool{}
-		return &simStores{close: p.close, parallel: true, fresh: func() (*payments.Stores, func(), error) {
-			s, err := p.get(ctx)
-			if err != nil {
-				return nil, nil, err
-			}
-			stores := payments.In(s)
-			return &stores, func() { p.put(s) }, nil
-		}}, nil
-	case strings.HasPrefix(url, "postgres://") || strings.HasPrefix(url, "postgresql://"):
-		return openSimPostgres(ctx, url)
+		w.db, err = sqlite.Open(ctx, sqlite.Config{Path: ":memory:", Tables: payments.Tables(), Migrate: true, BusyTimeout: -1, Readers: 1})
+	case isPostgres(url):
+		w.db, err = postgres.Open(ctx, postgres.Config{URL: url, Tables: payments.Tables(), Migrate: true, LockTimeout: time.Millisecond, MaxGroup: 1})
+	default:
+		return w, misusef("--store %q: explore takes memory, sqlite or postgres://…", redacted(url))
 	}
-	return nil, misuse{fmt.Errorf("--store %q: explore takes memory, sqlite or postgres://…", redacted(url))}
+	if err != nil {
+		return w, storeError(err)
+	}
+	for _, t := range payments.Tables() { // a proxy, or a service with keys, has some of them and no payment
+		there, err := w.db.List(ctx, store.List{Table: t, Limit: 1})
+		if len(there) > 0 {
+			err = misusef("--store must be an empty database: explore deletes everything in it between two worlds")
+		}
+		if err != nil {
+			return w, errors.Join(err, w.db.Close())
+		}
+	}
+	return w, nil
 }
 
-// sqlitePool keeps databases in memory for the next worlds: opening one, with its
-// tables and its statements, takes as long as a small world.
-type sqlitePool struct {
-	mu   sync.Mutex
-	free []*sqlite.Store
+// Run runs the world of a seed, and leaves the store empty.
+func (w worlds) Run(ctx context.Context, seed uint64, twins []sim.Twin) (sim.Result, error) {
+	p := sim.PlanOf(seed)
+	p.Twins = twins
+	if w.db == nil {
+		return sim.Run(p)
+	}
+	p.Stores = new(payments.In(w.db))
+	r, err := sim.Run(p)
+	return r, errors.Join(err, store.Empty(context.WithoutCancel(ctx), w.db, payments.Tables()))
 }
 
-// get returns an empty database.
-func (p *sqlitePool) get(ctx context.Context) (*sqlite.Store, error) {
-	p.mu.Lock()
-	var s *sqlite.Store
-	if n := len(p.free); n > 0 {
-		s, p.free = p.free[n-1], p.free[:n-1]
+// Close closes the store.
+func (w worlds) Close() {
+	if w.db != nil {
+		_ = w.db.Close() // nothing is in it
 	}
-	p.mu.Unlock()
-	if s == nil {
-		return sqlite.Open(ctx, sqlite.Config{Path: ":memory:", Tables: payments.Tables(), Migrate: true, BusyTimeout: -1, Readers: 1})
-	}
-	if err := store.Empty(ctx, s, payments.Tables()); err != nil {
-		return nil, errors.Join(err, s.Close())
-	}
-	return s, nil
 }
-
-func (p *sqlitePool) put(s *sqlite.Store) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.free = append(p.free, s)
-}
-
-func (p *sqlitePool) close() error {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	var errs []error
-	for _, s := range p.free {
-		errs = append(errs, s.Close())
-	}
-	p.free = nil
-	return errors.Join(errs...)
-}
-
-var errNotEmpty = errors.New("--store must be an empty database: explore deletes everything in it between two worlds")

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"encoding/json"
 	"errors"
 	"fmt"
 	"strings"
@@ -18,13 +17,13 @@ type storyCommand struct {
 
 // storyListCommand lists what there is.
 type storyListCommand struct {
-	Format string `help:"text or json." enum:"text,json" default:"text"`
+	formatFlag
 }
 
 // Run prints the branches and the parameters.
 func (c *storyListCommand) Run(out output) error {
 	if c.Format == "json" {
-		return json.NewEncoder(out.stdout).Encode(map[string]any{"branches": story.List(), "parameters": story.Parameters()})
+		return out.JSON(map[string]any{"branches": story.List(), "parameters": story.Parameters()})
 	}
 	group := ""
 	for _, b := range story.List() {
@@ -46,19 +45,19 @@ type storyRunCommand struct {
 	Branch string   `arg:"" name:"ID" help:"A branch's id, or all; story list shows them."`
 	Set    []string `help:"Change a constant of the story; may be repeated." placeholder:"NAME=VALUE" sep:"none"`
 	Brief  bool     `help:"Print the table only, a line per branch."`
-	Format string   `help:"text or json." enum:"text,json" default:"text"`
+	formatFlag
 }
 
 // Run plays and prints. JSON is one object per branch, a line each.
 func (c *storyRunCommand) Run(out output) error {
 	if c.Brief && c.Format == "json" {
-		return misuse{errors.New("--brief is for --format text: in JSON a branch is one line already")}
+		return misusef("--brief is for --format text: in JSON a branch is one line already")
 	}
 	results, left, err := c.play()
 	var wrong *story.MisuseError
 	switch {
 	case errors.As(err, &wrong):
-		return misuse{c.suggest(wrong)}
+		return misuse(c.suggest(wrong))
 	case err != nil:
 		return err
 	}
@@ -71,14 +70,12 @@ func (c *storyRunCommand) Run(out output) error {
 // print fails when an expectation did.
 func (c *storyRunCommand) print(out output, results []story.Result) error {
 	var err error
-	encoder := json.NewEncoder(out.stdout)
-	encoder.SetEscapeHTML(false)
 	var failed []string
 	for i := range results {
 		r := &results[i]
 		switch {
 		case c.Format == "json":
-			err = errors.Join(err, encoder.Encode(r))
+			err = errors.Join(err, out.JSON(r))
 		case !c.Brief:
 			r.Text(out.stdout)
 		}
@@ -121,5 +118,5 @@ func (c *storyRunCommand) suggest(wrong *story.MisuseError) error {
 	if !unknown || nearest == "" || !strings.HasPrefix(before, "there is no branch ") {
 		return wrong
 	}
-	return reworded{fmt.Sprintf("%s; did you mean %s? There are: %s", before, nearest, list), wrong}
+	return fmt.Errorf("%s; did you mean %s? There are: %s", before, nearest, list)
 }

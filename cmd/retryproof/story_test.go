@@ -102,8 +102,8 @@ func TestAFailedExpectationIsAFailureAndNoMisuse(t *testing.T) {
 		}
 		r.Checks[0].OK, r.Checks[0].Want = false, "something else"
 		var out bytes.Buffer
-		err = (&storyRunCommand{Branch: "main", Format: format}).print(output{stdout: &out, stderr: &out}, []story.Result{r})
-		var wrong misuse
+		err = (&storyRunCommand{Branch: "main", formatFlag: formatFlag{Format: format}}).print(output{stdout: &out, stderr: &out}, []story.Result{r})
+		var wrong misuseError
 		if err == nil || errors.As(err, &wrong) || !strings.Contains(err.Error(), "expected something else") {
 			t.Errorf("%s: got %v, want a failure that names the expectation", format, err)
 		}

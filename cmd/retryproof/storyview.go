@@ -1,7 +1,6 @@
 package main
 
 import (
-	"encoding/json"
 	"errors"
 	"net/http"
 	"net/url"
@@ -12,7 +11,6 @@ import (
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/idempotency"
 	"github.com/retryproof/retryproof/sim/story"
-	"github.com/retryproof/retryproof/web"
 )
 
 const (
@@ -61,7 +59,7 @@ type storyProblem struct {
 
 // listStory answers GET /story/branches: what can be chosen.
 func listStory(w http.ResponseWriter, _ *http.Request) {
-	sendStory(w, http.StatusOK, "application/json", map[string]any{"branches": storyBranches(), "parameters": story.Parameters()})
+	sendJSON(w, http.StatusOK, map[string]any{"branches": storyBranches(), "parameters": story.Parameters()})
 }
 
 // run answers GET /story/run?id=main&amount=4200: it plays one branch.
@@ -78,13 +76,11 @@ func (v *storyView) run(w http.ResponseWriter, r *http.Request) {
 		refuseStory(w, http.StatusBadRequest, problem)
 		return
 	}
-	wait := time.NewTimer(v.patience)
-	defer wait.Stop()
 	select {
 	case v.turn <- struct{}{}:
 		defer func() { <-v.turn }()
-	case <-wait.C:
-		idempotency.ProblemOf(retryproof.Refused(retryproof.CodeTooMany, "another run of the story takes long; nothing ran", nil)).Write(w)
+	case <-time.After(v.patience):
+		refuse(w, retryproof.CodeTooMany, "another run of the story takes long; nothing ran")
 		return
 	case <-r.Context().Done():
 		return // nobody waits for an answer
@@ -98,7 +94,7 @@ func (v *storyView) run(w http.ResponseWriter, r *http.Request) {
 		refuseStory(w, http.StatusInternalServerError, err.Error())
 	default:
 		actors, lines := result.Timeline()
-		sendStory(w, http.StatusOK, "application/json", storyRun{&result, actors, lines})
+		sendJSON(w, http.StatusOK, storyRun{&result, actors, lines})
 	}
 }
 
@@ -159,16 +155,5 @@ func refuseStory(w http.ResponseWriter, status int, detail string) {
 	for _, parameter := range story.Parameters() {
 		p.Parameters = append(p.Parameters, parameter.Name)
 	}
-	sendStory(w, status, idempotency.ProblemType, p)
-}
-
-func sendStory(w http.ResponseWriter, status int, kind string, v any) {
-	h := w.Header()
-	h.Set("Content-Type", kind)
-	h.Set("Content-Security-Policy", web.Policy)
-	h.Set("X-Content-Type-Options", "nosniff")
-	h.Set("Cross-Origin-Resource-Policy", "same-origin")
-	h.Set("Cache-Control", "no-store")
-	w.WriteHeader(status)
-	_ = json.NewEncoder(w).Encode(v) // a reader that left is no error
+	sendJSON(w, status, p)
 }

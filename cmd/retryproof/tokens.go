@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
+	"net/http"
 	"os"
 	"strconv"
 	"strings"
@@ -67,7 +68,7 @@ func demoTokens() *tokens {
 func openTokens(buyers, merchants, operators string) (*tokens, error) {
 	if buyers == "" {
 		if merchants != "" || operators != "" {
-			return nil, misuse{errors.New("--merchants and --operators come with --tokens: without it the demo's tokens hold, which are public")}
+			return nil, misusef("--merchants and --operators come with --tokens: without it the demo's tokens hold, which are public")
 		}
 		return demoTokens(), nil
 	}
@@ -98,15 +99,15 @@ func (t *tokens) load() error {
 	for _, f := range t.files {
 		text, err := os.ReadFile(f.path)
 		if err != nil {
-			return misuse{fmt.Errorf("--%s: %w", f.flag, err)}
+			return misusef("--%s: %w", f.flag, err)
 		}
 		list, err := parseTokens(text, f.role, f.names)
 		if err != nil {
-			return misuse{fmt.Errorf("--%s %s: %w", f.flag, f.path, err)}
+			return misusef("--%s %s: %w", f.flag, f.path, err)
 		}
 		for digest, of := range list {
 			if other, twice := all[digest]; twice {
-				return misuse{fmt.Errorf("--%s %s: the token of %q is also that of %q in another file: each token has one role", f.flag, f.path, of.name, other.name)}
+				return misusef("--%s %s: the token of %q is also that of %q in another file: each token has one role", f.flag, f.path, of.name, other.name)
 			}
 			all[digest] = of
 		}
@@ -181,24 +182,25 @@ func (t *tokens) as(r role) func(token string) (string, bool) {
 	}
 }
 
+// bearer looks up whose token a request shows.
+func (t *tokens) bearer(r *http.Request) (holder, bool) {
+	scheme, token, _ := strings.Cut(r.Header.Get("Authorization"), " ")
+	of, known := (*t.now.Load())[sha256.Sum256([]byte(strings.TrimSpace(token)))]
+	return of, known && strings.EqualFold(scheme, "Bearer")
+}
+
 // checkListen refuses to serve the demo buyers, whose tokens are public, to
 // anybody but this machine.
 func (t *tokens) checkListen(flag, address string) error {
 	host, port, err := net.SplitHostPort(address)
 	if err != nil {
-		return misuse{fmt.Errorf("--%s %q is not host:port", flag, address)}
+		return misusef("--%s %q is not host:port", flag, address)
 	}
 	if n, err := strconv.Atoi(port); err != nil || n < 0 || n > 65535 {
-		return misuse{fmt.Errorf("--%s %q: a port is 0 to 65535", flag, address)}
+		return misusef("--%s %q: a port is 0 to 65535", flag, address)
 	}
 	if t.demo && !loopback(host) {
-		return misuse{fmt.Errorf("--%s %s is not loopback, and the demo's tokens are public: give --tokens FILE, or listen on 127.0.0.1", flag, address)}
+		return misusef("--%s %s is not loopback, and the demo's tokens are public: give --tokens FILE, or listen on 127.0.0.1", flag, address)
 	}
 	return nil
-}
-
-// loopback reports whether a host is this machine.
-func loopback(host string) bool {
-	ip := net.ParseIP(strings.Trim(host, "[]"))
-	return host == "localhost" || ip != nil && ip.IsLoopback()
 }

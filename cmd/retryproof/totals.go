@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -8,12 +9,6 @@ import (
 	"slices"
 	"time"
 	_ "time/tzdata" // a small image has no time zones
-
-	"github.com/retryproof/retryproof/clock"
-	"github.com/retryproof/retryproof/ledger"
-	"github.com/retryproof/retryproof/payments"
-	"github.com/retryproof/retryproof/store"
-	"github.com/retryproof/retryproof/stream"
 )
 
 // totalsFlags are about merchants' daily totals.
@@ -36,46 +31,14 @@ func readZones(names map[string]string) (func(merchant string) *time.Location, e
 		}
 		zones[merchant] = zone
 	}
-	return func(merchant string) *time.Location {
-		if zone, ok := zones[merchant]; ok {
-			return zone
-		}
-		return zones[everybodyElse]
-	}, errors.Join(errs...)
+	return func(merchant string) *time.Location { return cmp.Or(zones[merchant], zones[everybodyElse]) }, errors.Join(errs...)
 }
 
-// fit says who adds up the merchants' totals, and how often the loops look into this kind of store.
-func (c *serveCommand) fit(config *payments.Config, kind string) (err error) {
-	if config.TimeZone, err = readZones(c.TimeZones); err != nil {
-		return misuse{err}
+// openTotals says who adds up the merchants' totals, and from what.
+func (s *site) openTotals(context.Context) (err error) {
+	if s.config.TimeZone, err = readZones(s.flags.TimeZones); err != nil {
+		return misuse(err)
 	}
-	config.TotalsElsewhere = c.Totals == "elsewhere"
-	config.Alone = c.Store == "" || kind == "memory" // the folder is locked
-	if kind == "dynamodb" {                          // each look is billed
-		config.RelayEvery, config.TotalsEvery = 250*time.Millisecond, 2*time.Second
-	}
+	s.config.TotalsElsewhere = s.flags.Totals == "elsewhere"
 	return nil
-}
-
-// watchTotals shows how far the totals are behind the ledger.
-func watchTotals(m *promMetrics, db store.DB, times clock.Clock) {
-	age := func(read func(context.Context) (time.Time, error)) func() float64 {
-		return func() float64 {
-			ctx, cancel := context.WithTimeout(context.Background(), time.Second)
-			defer cancel()
-			at, err := read(ctx)
-			switch {
-			case err != nil:
-				return -1
-			case at.IsZero():
-				return 0
-			}
-			return max(0, times.Now().Sub(at).Seconds())
-		}
-	}
-	m.gauge("retryproof_totals_lag_seconds", age(ledger.NewFeed(db).Waiting))
-	m.gauge("retryproof_totals_checkpoint_age_seconds", age(func(ctx context.Context) (time.Time, error) {
-		last, err := stream.Last(ctx, db, payments.TotalsJob)
-		return last.SavedAt, err
-	}))
 }

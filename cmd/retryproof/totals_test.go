@@ -32,14 +32,14 @@ func TestTotalsAreRightAfterCrashesOnDynamoDB(t *testing.T) { //nolint:parallelt
 // countInLives lets one job after another count the events, each for a few steps only.
 func countInLives(t *testing.T, url string, events, steps int) {
 	t.Helper()
-	opened, err := openStore(t.Context(), url, "", true, payments.Tables())
+	opened, err := openStore(t.Context(), url, payments.Tables(), migrateLacking)
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer func() { _ = opened.close() }()
+	defer func() { _ = opened.Close() }()
 	count := func() (n int) {
 		program := payments.TotalsProgram(func(string) *time.Location { return time.UTC })
-		err := program.Tables.Each(t.Context(), opened.db, "test", nil, nil, func(r payments.Total) bool {
+		err := program.Tables.Each(t.Context(), opened.DB, "test", nil, nil, func(r payments.Total) bool {
 			n += int(r.Count)
 			return r.Total == 3000*r.Count
 		})
@@ -50,7 +50,7 @@ func countInLives(t *testing.T, url string, events, steps int) {
 	}
 	source := &flood{merchants: 150, limit: events, start: time.Now().Add(-time.Hour), apart: time.Millisecond}
 	for life := 0; life < 100 && count() != events; life++ {
-		job, err := totalsJob(opened.db, source, "test", 2*time.Hour, 100*time.Millisecond)
+		job, err := totalsJob(opened.DB, source, "test", 2*time.Hour, 100*time.Millisecond)
 		if err != nil {
 			t.Fatal(err)
 		}

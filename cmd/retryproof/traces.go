@@ -1,9 +1,9 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
-	"log/slog"
 	"net/http"
 	"os"
 	"strings"
@@ -29,21 +29,24 @@ type traces struct {
 	context  propagation.TraceContext
 }
 
-// openTraces returns nil when nobody has asked for traces.
-func openTraces(ctx context.Context, log *slog.Logger) (*traces, error) {
+// openTraces does nothing when nobody has asked for traces.
+func (s *site) openTraces(ctx context.Context) error {
 	if os.Getenv("OTEL_EXPORTER_OTLP_ENDPOINT") == "" && os.Getenv("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT") == "" {
-		return nil, nil
+		return nil
 	}
 	if os.Getenv("OTEL_SERVICE_NAME") == "" {
 		_ = os.Setenv("OTEL_SERVICE_NAME", "retryproof") // the SDK reads it there
 	}
 	exporter, err := otlptracehttp.New(ctx)
 	if err != nil {
-		return nil, misuse{err}
+		return misuse(err)
 	}
-	otel.SetErrorHandler(otel.ErrorHandlerFunc(func(err error) { log.Warn("telemetry", "error", err) }))
+	otel.SetErrorHandler(otel.ErrorHandlerFunc(func(err error) { s.log.Warn("telemetry", "error", err) }))
 	provider := sdk.NewTracerProvider(sdk.WithBatcher(exporter))
-	return &traces{provider: provider, tracer: provider.Tracer("retryproof")}, nil
+	s.traces = &traces{provider: provider, tracer: provider.Tracer("retryproof")}
+	s.deps.Tracer = s.traces
+	s.closers = append(s.closers, s.traces.close)
+	return nil
 }
 
 // close sends what is left.
@@ -92,12 +95,7 @@ func measured(m *promMetrics, t *traces, next http.Handler) (http.Handler, error
 		metric.WithView(metric.NewView(metric.Instrument{Name: "http.server.request.duration"}, metric.Stream{AttributeFilter: kept})),
 		metric.WithView(metric.NewView(metric.Instrument{Name: "http.server.*.body.size"}, metric.Stream{Aggregation: metric.AggregationDrop{}})))
 	options := []otelhttp.Option{otelhttp.WithMeterProvider(provider), otelhttp.WithPropagators(propagation.TraceContext{}),
-		otelhttp.WithSpanNameFormatter(func(operation string, r *http.Request) string {
-			if r.Pattern != "" {
-				return r.Pattern
-			}
-			return operation
-		})}
+		otelhttp.WithSpanNameFormatter(func(operation string, r *http.Request) string { return cmp.Or(r.Pattern, operation) })}
 	if t != nil {
 		options = append(options, otelhttp.WithTracerProvider(t.provider))
 	}

@@ -16,17 +16,15 @@ type audit struct {
 	Payments struct {
 		Pending, Unknown, Succeeded, Failed int64
 	} `json:"payments"`
-	Credits         int64 `json:"credits"`
-	CreditSum       int64 `json:"credit_sum"`
-	Unbalanced      int64 `json:"unbalanced_entries"`
-	WrongBalance    int64 `json:"wrong_balances"`
-	OutboxWaiting   int64 `json:"outbox_waiting"`
-	OutboxParked    int64 `json:"outbox_parked"`
-	IntentsPending  int64 `json:"notifications_pending"`
-	IntentsSent     int64 `json:"notifications_sent"`
-	IntentsRefused  int64 `json:"notifications_refused"`
-	ClaimsInFlight  int64 `json:"claims_in_progress"`
-	SucceededAmount int64 `json:"succeeded_sum"`
+	Credits        int64 `json:"credits"`
+	CreditSum      int64 `json:"credit_sum"`
+	Unbalanced     int64 `json:"unbalanced_entries"`
+	WrongBalance   int64 `json:"wrong_balances"`
+	OutboxWaiting  int64 `json:"outbox_waiting"`
+	OutboxParked   int64 `json:"outbox_parked"`
+	IntentsPending int64 `json:"notifications_pending"`
+	IntentsSent    int64 `json:"notifications_sent"`
+	IntentsRefused int64 `json:"notifications_refused"`
 }
 
 // outsideCounts are the charges and notifications where they really are.

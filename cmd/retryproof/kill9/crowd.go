@@ -12,6 +12,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+
 	"github.com/retryproof/retryproof/idempotency"
 )
 
@@ -39,12 +41,10 @@ type crowd struct {
 	client  *http.Client
 	nearest *nearest
 	leave   atomic.Bool
-	done    chan struct{}
-	count   atomic.Int64
+	paying  errgroup.Group
 
-	mu      sync.Mutex
-	bought  []bought
-	failure error
+	mu     sync.Mutex
+	bought []bought
 }
 
 func newCrowd(o options) (*crowd, error) {
@@ -56,59 +56,48 @@ func newCrowd(o options) (*crowd, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &crowd{options: o, client: &http.Client{Transport: transport}, nearest: near, done: make(chan struct{})}, nil
+	return &crowd{options: o, client: &http.Client{Transport: transport}, nearest: near}, nil
 }
 
-func (c *crowd) answered() int64 { return c.count.Load() }
+func (c *crowd) answered() int {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return len(c.bought)
+}
 
 // start lets the buyers pay until finish is called.
 func (c *crowd) start(ctx context.Context) {
-	var buyers sync.WaitGroup
 	for i := range c.buyers {
-		buyers.Add(1)
-		go func() {
-			defer buyers.Done()
+		c.paying.Go(func() error {
 			orders := rand.New(rand.NewPCG(c.seed, uint64(i)+2))
 			for n := 0; !c.leave.Load() && ctx.Err() == nil; n++ {
 				o := order{id: fmt.Sprintf("%d-%d-%d", c.seed, i, n), caller: i%2 + 1, merchant: merchants[orders.IntN(len(merchants))], amount: orders.Int64N(9000) + 100}
 				b, err := c.pay(ctx, o)
 				if err != nil {
-					c.fail(err)
-					return
+					return err
 				}
 				c.note(b)
 				_ = pause(ctx, time.Duration(orders.Int64N(2*int64(c.think)+1)))
 			}
-		}()
+			return ctx.Err()
+		})
 	}
-	go func() { buyers.Wait(); close(c.done) }()
 }
 
 // finish lets every buyer end the payment that it is at.
-func (c *crowd) finish(ctx context.Context, patience time.Duration) error {
+func (c *crowd) finish(patience time.Duration) error {
 	c.leave.Store(true)
+	done := make(chan error, 1)
+	go func() { done <- c.paying.Wait() }()
 	select {
-	case <-c.done:
-	case <-ctx.Done():
-		return ctx.Err()
+	case err := <-done:
+		return err
 	case <-time.After(patience):
 		return fmt.Errorf("some buyers have no definite answer after %v", patience)
-	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return c.failure
-}
-
-func (c *crowd) fail(err error) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.failure == nil {
-		c.failure = err
 	}
 }
 
 func (c *crowd) note(b bought) {
-	c.count.Add(1)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.bought = append(c.bought, b)

@@ -22,6 +22,8 @@ import (
 	"os/signal"
 	"strings"
 	"time"
+
+	"github.com/retryproof/retryproof/clock"
 )
 
 // options say what to kill, how often, and after how long.
@@ -120,7 +122,7 @@ func run(ctx context.Context, o options) error {
 	if err := pause(ctx, o.maxLife); err != nil {
 		return err
 	}
-	if err := crowd.finish(ctx, o.heal); err != nil {
+	if err := crowd.finish(o.heal); err != nil {
 		return err
 	}
 	if regions {
@@ -131,11 +133,4 @@ func run(ctx context.Context, o options) error {
 	return settle(ctx, o, crowd)
 }
 
-func pause(ctx context.Context, d time.Duration) error {
-	select {
-	case <-time.After(d):
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	}
-}
+var pause = clock.System().Sleep

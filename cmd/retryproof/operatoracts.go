@@ -1,0 +1,70 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net/http"
+	"net/url"
+	"strings"
+
+	"github.com/retryproof/retryproof/internal/clip"
+)
+
+// operatorAskCommand has the processor asked again.
+type operatorAskCommand struct {
+	paymentArg
+	Refund string `help:"Ask about this refund of the payment instead." placeholder:"ID"`
+}
+
+// Run makes the question due.
+func (a *operatorAskCommand) Run(ctx context.Context, c *operatorCommand, out output) error {
+	_, err := c.call(ctx, http.MethodPost, a.path(a.Refund)+"/ask", nil)
+	if err == nil {
+		fmt.Fprintln(out.stdout, "the processor is being asked; see operator show", clip.Line(a.ID))
+	}
+	return err
+}
+
+// operatorVerdictCommand decides.
+type operatorVerdictCommand struct {
+	paymentArg
+	Refund    string `help:"Decide this refund of the payment instead." placeholder:"ID"`
+	State     string `help:"SUCCEEDED, FAILED, or VOID when it never ran and never will." required:"" enum:"SUCCEEDED,FAILED,VOID"`
+	Reference string `help:"The processor's id of the charge or refund (Stripe: pi_… or re_…); needed for SUCCEEDED." placeholder:"ID"`
+	Reason    string `help:"Why: what was seen, where. It is kept as evidence with your name." required:""`
+}
+
+// Run applies the verdict and prints what the payment is then.
+func (v *operatorVerdictCommand) Run(ctx context.Context, c *operatorCommand, out output) error {
+	if strings.TrimSpace(v.Reason) == "" {
+		return misusef("--reason is empty: say what was seen, and where; it is kept as evidence")
+	}
+	if v.State == "SUCCEEDED" && v.Reference == "" {
+		return misusef("--state SUCCEEDED needs --reference, the processor's id of the charge or refund")
+	}
+	text, err := c.call(ctx, http.MethodPost, v.path(v.Refund)+"/verdict", map[string]string{"state": v.State, "reference": v.Reference, "reason": v.Reason})
+	if err != nil {
+		return err
+	}
+	return indented(out, text)
+}
+
+// operatorRedriveCommand puts back what was parked.
+type operatorRedriveCommand struct {
+	Hop string `arg:"" name:"HOP" help:"Where it was parked: outbox, inbox, processor or conflict." enum:"outbox,inbox,processor,conflict"`
+	ID  string `arg:"" name:"ID" help:"The event's id, as operator parked shows it."`
+}
+
+// Run puts it back.
+func (r *operatorRedriveCommand) Run(ctx context.Context, c *operatorCommand, out output) error {
+	if r.ID == "" {
+		return misusef("ID is empty: give the event's id (operator parked shows what is parked)")
+	}
+	_, err := c.call(ctx, http.MethodPost, "/operator/parked/"+r.Hop+"/"+url.PathEscape(r.ID)+"/redrive", nil)
+	if err == nil {
+		done := map[string]string{"inbox": "applied:", "outbox": "put back, a relay sends it:"}[r.Hop]
+		fmt.Fprintln(out.stdout, cmp.Or(done, "off the list, with your name:"), clip.Line(r.ID))
+	}
+	return err
+}
