@@ -240,18 +240,22 @@ func TestKill9CheckURLRestartsAServer(t *testing.T) {
 			t.Parallel()
 			dir, address := t.TempDir(), freeAddress(t)
 			pid := filepath.Join(dir, "pid")
-			kill := fmt.Sprintf("[ ! -f '%s' ] || kill -9 $(cat '%s')", pid, pid)
-			start := fmt.Sprintf("cd '%s' && { %s=1 '%s' --listen %s >/dev/null 2>&1 & echo $! >'%s'; }", dir, asCommand, strings.Join(append([]string{binary}, c.server...), "' '"), address, pid)
-			if err := exec.CommandContext(t.Context(), "sh", "-c", start).Run(); err != nil {
-				t.Fatal(err)
-			}
-			t.Cleanup(func() { _ = exec.Command("sh", "-c", kill).Run() })
+			var lives sync.WaitGroup
+			t.Cleanup(lives.Wait)
+			lives.Go(func() { // each begins when the one before has given up its port and its folder
+				for t.Context().Err() == nil {
+					life := exec.CommandContext(t.Context(), "sh", slices.Concat([]string{"-c", `echo $$ >pid; exec "$0" "$@"`, binary}, c.server, []string{"--listen", address})...)
+					life.Dir, life.Env = dir, append(os.Environ(), asCommand+"=1")
+					_ = life.Run()
+				}
+			})
+			kill := fmt.Sprintf("p=$(cat '%s'); kill -9 $p; while kill -0 $p 2>/dev/null; do sleep 0.01; done", pid)
 			for up := false; !up; _ = clock.System().Sleep(t.Context(), 20*time.Millisecond) {
 				if c, err := net.Dial("tcp", address); err == nil {
 					up = c.Close() == nil
 				}
 			}
-			if got := results(t, append(c.check, "http://"+address+c.path, "--restart", kill+"; "+start, "--only", "server-killed")...); !maps.Equal(got, c.want) {
+			if got := results(t, append(c.check, "http://"+address+c.path, "--restart", kill, "--only", "server-killed")...); !maps.Equal(got, c.want) {
 				t.Errorf("findings: got %v, want %v", got, c.want)
 			}
 		})

@@ -1,12 +1,14 @@
 package main
 
 import (
+	"fmt"
 	"net"
 	"net/url"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	"github.com/retryproof/retryproof/clock"
@@ -21,18 +23,18 @@ func writeFile(t *testing.T, path, text string) {
 	}
 }
 
-// kill9 builds the programs and kills the server a few times while buyers pay.
+// kill9 kills the server a few times while buyers pay.
 func kill9(t *testing.T, args ...string) {
 	t.Helper()
 	dir := t.TempDir()
-	for name, folder := range map[string]string{"retryproof": ".", "kill9": "./kill9"} {
-		if text, err := exec.CommandContext(t.Context(), "go", "build", "-o", filepath.Join(dir, name), folder).CombinedOutput(); err != nil {
-			t.Fatalf("go build %s: %v\n%s", folder, err, text)
-		}
+	if text, err := exec.CommandContext(t.Context(), "go", "build", "-o", dir, "./kill9").CombinedOutput(); err != nil {
+		t.Fatalf("go build: %v\n%s", err, text)
 	}
-	args = append([]string{"--binary", filepath.Join(dir, "retryproof"), "--listen", freeAddress(t), "--data", filepath.Join(dir, "data"),
+	args = append([]string{"--binary", os.Args[0], "--listen", freeAddress(t), "--data", filepath.Join(dir, "data"),
 		"--kills", "3", "--buyers", "10", "--max-life", "1500ms"}, args...)
-	text, err := exec.CommandContext(t.Context(), filepath.Join(dir, "kill9"), args...).CombinedOutput()
+	killer := exec.CommandContext(t.Context(), filepath.Join(dir, "kill9"), args...)
+	killer.Env = append(os.Environ(), asCommand+"=1")
+	text, err := killer.CombinedOutput()
 	t.Logf("%s", text)
 	if err != nil {
 		t.Errorf("kill9: %v", err)
@@ -42,15 +44,23 @@ func kill9(t *testing.T, args ...string) {
 	}
 }
 
-// freeAddress is one that nobody listens on, a moment ago.
+// portsTried counts, so that no two tests get one port.
+var portsTried atomic.Int64
+
+// freeAddress is one that nobody listens on. Its port is below those that the system hands out: one of those may become
+// another test's before the server listens, or between two of its lives.
 func freeAddress(t *testing.T) string {
 	t.Helper()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
+	for range 1000 {
+		address := fmt.Sprint("127.0.0.1:", 10_000+(int64(os.Getpid())*101+portsTried.Add(1))%10_000)
+		c, err := net.Dial("tcp", address)
+		if err != nil {
+			return address
+		}
+		_ = c.Close()
 	}
-	defer func() { _ = l.Close() }()
-	return l.Addr().String()
+	t.Fatal("no port is free")
+	return ""
 }
 
 func TestKill9LosesAndDoublesNothing(t *testing.T) {

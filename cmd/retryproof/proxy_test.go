@@ -30,6 +30,7 @@ func TestMain(m *testing.M) {
 	if os.Getenv(asCommand) != "" {
 		main()
 	}
+	http.DefaultClient.Transport = &http.Transport{} // each httptest.Server that ends closes connections of the default one
 	os.Exit(m.Run())
 }
 
@@ -84,7 +85,6 @@ func shopServer(t *testing.T, s http.Handler) string {
 	t.Helper()
 	server := httptest.NewServer(s)
 	t.Cleanup(server.Close)
-	server.Config.ErrorLog = nil
 	return server.URL
 }
 
@@ -301,6 +301,14 @@ func TestKilledProxiesMakeEveryOrderOnceOnPostgres(t *testing.T) {
 	killProxies(t, freshDatabase(t))
 }
 
+// onWrite is called when something is written.
+type onWrite func()
+
+func (f onWrite) Write(b []byte) (int, error) {
+	f()
+	return len(b), nil
+}
+
 func killProxies(t *testing.T, store string) {
 	t.Helper()
 	s := &plainShop{}
@@ -321,15 +329,17 @@ func killProxies(t *testing.T, store string) {
 	for i, listen := range instances {
 		kills.Go(func() {
 			for ctx.Err() == nil {
-				life, cancel := context.WithTimeout(ctx, 300*time.Millisecond+rand.N(700*time.Millisecond))
+				life, cancel := context.WithCancel(ctx)
 				c := exec.CommandContext(life, os.Args[0], "proxy", "--listen", listen, "--upstream", upstream, "--store", store,
-					"--route", "POST /orders => GET /orders?key={key} $.orders[0]", "--deadline", "500ms", "--margin", "100ms")
+					"--route", "POST /orders => GET /orders?key={key} $.orders[0]", "--deadline", "500ms", "--margin", "1s")
 				c.Env = append(os.Environ(), asCommand+"=1")
 				var errs bytes.Buffer
 				c.Stderr = &errs
+				c.Stdout = onWrite(func() { time.AfterFunc(300*time.Millisecond+rand.N(700*time.Millisecond), cancel) }) // from its ready line on
 				if _ = c.Run(); life.Err() == nil {
 					t.Errorf("a proxy ended by itself: %s", errs.String())
 					cancel()
+					stop()
 					return
 				}
 				cancel()

@@ -8,7 +8,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
-	"net"
 	"net/http"
 	"path/filepath"
 	"regexp"
@@ -57,6 +56,7 @@ func serve(t *testing.T, data string, args ...string) *served {
 	s := &served{t: t, ctrlC: cancel, ended: make(chan int, 1), stderr: &lockedText{}}
 	go func() {
 		s.ended <- run(ctx, append([]string{"serve", "--listen", "127.0.0.1:0", "--data", data}, args...), in, s.stderr)
+		close(s.ended)
 		_ = in.Close()
 	}()
 	lines := bufio.NewReader(stdout)
@@ -71,7 +71,10 @@ func serve(t *testing.T, data string, args ...string) *served {
 		t.Fatalf("ready line: got %q", s.ready)
 	}
 	s.url = m[1]
-	t.Cleanup(cancel)
+	t.Cleanup(func() { // before its folder is removed
+		cancel()
+		<-s.ended
+	})
 	return s
 }
 
@@ -256,6 +259,10 @@ func TestThePhonePageCanCutTheProcessorsReply(t *testing.T) {
 	if got := s.do(http.MethodPost, "/phone/faults", "", "", on); got.body != on {
 		t.Errorf("got %s, want %s", got.body, on)
 	}
+	// Or the webhook may settle the payment before its request is answered.
+	if got := s.do(http.MethodPost, "/outside/psp/_emulator/faults", "", "", `[{"operation":"charge","do":"webhook_late","by":"5s"}]`); got.status != http.StatusOK {
+		t.Fatalf("faults: got %+v", got)
+	}
 	first := s.pay("key-1", 3000)
 	if first.status != http.StatusAccepted || !strings.Contains(first.body, `"state":"PROCESSING"`) {
 		t.Errorf("got %+v, want 202 PROCESSING", first)
@@ -271,16 +278,13 @@ func TestThePhonePageCanCutTheProcessorsReply(t *testing.T) {
 		t.Errorf("got %+v, want the final 201", got)
 	}
 	s.wantCharges(1)
-	metrics := s.get("/metrics").body
 	for _, name := range []string{
 		`retryproof_effects_total{result="first"} 1`, `retryproof_effects_total{result="unknown"} 1`, `retryproof_outbox_events_total{result="sent"} 1`,
 		`retryproof_inbox_messages_total{result="applied"} 1`, "retryproof_outbox_waiting 0", "retryproof_outbox_parked 0", "retryproof_webhooks_total", "go_goroutines",
 	} {
-		if !strings.Contains(metrics, name) {
-			t.Errorf("%s is not in /metrics", name)
-		}
+		s.eventually("/metrics", name) // each hop counts after its commit
 	}
-	if strings.Contains(metrics, "key-1") {
+	if strings.Contains(s.get("/metrics").body, "key-1") {
 		t.Error("a key is in /metrics")
 	}
 	s.stop()
@@ -319,12 +323,7 @@ func TestAPortThatIsTakenIsAClearError(t *testing.T) {
 // case 95: what operators and their tools need is not at the address of the buyers when it has one of its own.
 func TestTheOperatorsHaveAnAddressOfTheirOwn(t *testing.T) {
 	t.Parallel()
-	free, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	admin := free.Addr().String()
-	_ = free.Close()
+	admin := freeAddress(t)
 	s := serve(t, t.TempDir(), "--store", "memory", "--queue", "memory", "--admin-listen", admin)
 	public, apart := s.url, "http://"+admin
 	for path, want := range map[string][2]int{

@@ -111,6 +111,12 @@ func (s watched) Confirm(ctx context.Context, at stream.Position) error {
 // live starts a job that reads n times, and ends without a word.
 func (w *world) live(source *postgres.Source, n int, crashes bool) error {
 	w.Helper()
+	return w.liveUntil(source, crashes, func() bool { n--; return n == 0 })
+}
+
+// liveUntil reads until done, for a minute at most: how much one read brings depends on the machine.
+func (w *world) liveUntil(source *postgres.Source, crashes bool, done func() bool) error {
+	w.Helper()
 	if crashes {
 		w.Cleanup(source.Close) // until then it hangs, with the slot
 	} else {
@@ -121,7 +127,7 @@ func (w *world) live(source *postgres.Source, n int, crashes bool) error {
 	if err != nil {
 		w.Fatal(err)
 	}
-	for range n {
+	for range 600 {
 		if _, err := job.RunOnce(w.Context()); err != nil {
 			return err
 		}
@@ -129,6 +135,9 @@ func (w *world) live(source *postgres.Source, n int, crashes bool) error {
 		err := w.conn.QueryRow(w.Context(), "SELECT coalesce(confirmed_flush_lsn > nullif($1, '')::pg_lsn, false) FROM pg_replication_slots WHERE slot_name = $2", string(w.saved), w.config.Slot).Scan(&passed)
 		if err != nil || passed {
 			w.Fatalf("the slot is confirmed beyond the checkpoint at %s, or gone: %v", w.saved, err)
+		}
+		if done() {
+			break
 		}
 	}
 	return nil
@@ -196,7 +205,7 @@ func TestTheWatermarkMovesWhileNothingIsSold(t *testing.T) {
 	if err := w.conn.QueryRow(t.Context(), "SELECT clock_timestamp()").Scan(&began); err != nil {
 		t.Fatal(err)
 	}
-	if err := w.live(w.source(), 5, false); err != nil {
+	if err := w.liveUntil(w.source(), false, func() bool { return w.saved != "" }); err != nil {
 		t.Fatal(err)
 	}
 	last, err := stream.Last(t.Context(), w.db, "main")
@@ -214,7 +223,7 @@ func TestRowsOfAChangedTableWaitAndOthersCount(t *testing.T) {
 	w.exec("INSERT INTO $t VALUES (1, 'a'); UPDATE $t SET name = 'b'; DELETE FROM $t")
 	w.exec("ALTER TABLE $t RENAME name TO label; INSERT INTO $t VALUES (2, 'a')")
 	w.exec("ALTER TABLE $t RENAME label TO name; ALTER TABLE $t ADD more int; INSERT INTO $t VALUES (3, 'a', 1)")
-	if err := w.live(w.source(), 4, false); err != nil {
+	if err := w.liveUntil(w.source(), false, func() bool { return w.count("a") >= 2 }); err != nil {
 		t.Fatal(err)
 	}
 	w.want("a", 2)
@@ -229,7 +238,7 @@ func TestALostSlotIsAnErrorUntilItIsRenewed(t *testing.T) {
 	t.Parallel()
 	url, _ := testservice.PostgresPair(t)
 	w := newWorld(t, url)
-	if err := w.live(w.source(), 3, false); err != nil {
+	if err := w.liveUntil(w.source(), false, func() bool { return w.saved != "" }); err != nil {
 		t.Fatal(err)
 	}
 	slot, err := w.config.Look(t.Context())
@@ -258,7 +267,7 @@ func TestALostSlotIsAnErrorUntilItIsRenewed(t *testing.T) {
 	}
 	w.exec("INSERT INTO $t VALUES (2, 'kept')")
 	for range 2 {
-		if err := w.live(source, 3, false); err != nil {
+		if err := w.liveUntil(source, false, func() bool { return w.count("kept") > 0 }); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -313,7 +322,7 @@ func TestTheTotalsOfMerchantsComeFromThePostingsAlone(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	for n := 0; n < 50 && got != "{m1 2026-12-22 USD 25 5}"; n++ {
+	for n := 0; n < 600 && got != "{m1 2026-12-22 USD 25 5}"; n++ {
 		if _, err := job.RunOnce(t.Context()); err != nil {
 			t.Fatal(err)
 		}
