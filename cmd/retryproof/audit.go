@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/retryproof/retryproof/cmd/retryproof/internal/cli"
+	"github.com/retryproof/retryproof/cmd/retryproof/internal/open"
 	"github.com/retryproof/retryproof/effect"
 	"github.com/retryproof/retryproof/payments"
 )
@@ -12,7 +14,7 @@ import (
 // auditCommand counts what must agree in a store.
 type auditCommand struct {
 	Store string `type:"address" env:"RETRYPROOF_STORE" help:"postgres://…, dynamodb://REGION/TABLE or sqlite:PATH, or file:PATH of a file with the URL." required:"" placeholder:"URL"`
-	formatFlag
+	cli.FormatFlag
 }
 
 // auditReport is the audit as it is printed.
@@ -53,14 +55,14 @@ type auditReport struct {
 
 // Run prints the counts; it fails when they disagree in a way that no work in
 // flight explains.
-func (c *auditCommand) Run(ctx context.Context, out output) error {
+func (c *auditCommand) Run(ctx context.Context, out cli.Output) error {
 	if c.Store == "memory" {
-		return misusef("--store memory ends with its process: nothing to audit")
+		return cli.Misusef("--store memory ends with its process: nothing to audit")
 	}
-	if err := checkSQLiteFile(c.Store); err != nil {
+	if err := open.CheckSQLiteFile(c.Store); err != nil {
 		return err
 	}
-	store, err := openStore(ctx, c.Store, payments.Tables(), refuseLacking)
+	store, err := open.Store(ctx, c.Store, payments.Tables(), open.RefuseLacking)
 	if err != nil {
 		return err
 	}
@@ -108,7 +110,7 @@ func report(a payments.Audit) auditReport {
 	return r
 }
 
-func (r auditReport) print(out output) {
+func (r auditReport) print(out cli.Output) {
 	rows := []struct {
 		name  string
 		value int64
@@ -123,11 +125,11 @@ func (r auditReport) print(out output) {
 		{"claims in progress", r.ClaimsInProgress},
 	}
 	for _, row := range rows {
-		fmt.Fprintf(out.stdout, "%-34s %12d\n", row.name, row.value)
+		fmt.Fprintf(out.Stdout, "%-34s %12d\n", row.name, row.value)
 	}
-	fmt.Fprint(out.stdout, r.outstanding("credit", r.Outstanding.Credits), r.outstanding("debit", r.Outstanding.Debits))
+	fmt.Fprint(out.Stdout, r.outstanding("credit", r.Outstanding.Credits), r.outstanding("debit", r.Outstanding.Debits))
 	for _, d := range r.Disagreements {
-		fmt.Fprintln(out.stdout, "DISAGREES:", d)
+		fmt.Fprintln(out.Stdout, "DISAGREES:", d)
 	}
 }
 

@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/retryproof/retryproof/cmd/retryproof/internal/cli"
 	"github.com/retryproof/retryproof/effect"
 	"github.com/retryproof/retryproof/payments"
 )
@@ -18,7 +19,7 @@ func TestMissingCreditsAndDebitsAreSaid(t *testing.T) {
 	} {
 		r := report(a)
 		var got bytes.Buffer
-		r.print(output{stdout: &got})
+		r.print(cli.Output{Stdout: &got})
 		if !strings.HasSuffix(got.String(), want) || len(r.Disagreements) != 0 || r.Outstanding.Credits+2*r.Outstanding.Debits == 0 {
 			t.Errorf("got %s and %+v, want %q and no disagreement", got.String(), r.Outstanding, want)
 		}

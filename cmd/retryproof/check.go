@@ -8,29 +8,31 @@ import (
 	"strings"
 
 	"github.com/retryproof/retryproof/check"
+	"github.com/retryproof/retryproof/cmd/retryproof/internal/checkurl"
+	"github.com/retryproof/retryproof/cmd/retryproof/internal/cli"
 )
 
 // checkCommand checks settings, and running servers.
 type checkCommand struct {
 	Config checkConfigCommand `cmd:"" help:"Check the settings of a whole path against each other: the two formulas, leases, windows, memories. Exit 1 when one is refused."`
-	URL    checkURLCommand    `cmd:"" name:"url" help:"Send a request twice, at once, cut off, changed … and count what happens. Exit 1 when it can happen twice."`
+	URL    checkurl.Command   `cmd:"" name:"url" help:"Send a request twice, at once, cut off, changed … and count what happens. Exit 1 when it can happen twice."`
 }
 
 // checkConfigCommand checks the settings of a path.
 type checkConfigCommand struct {
 	File string `arg:"" name:"FILE" help:"A JSON file, or - for standard input; examples/check/payments.json shows every member."`
-	formatFlag
+	cli.FormatFlag
 }
 
 // Run prints what fails and what holds; refused settings end it with an error.
-func (c *checkConfigCommand) Run(out output) error {
+func (c *checkConfigCommand) Run(out cli.Output) error {
 	file, err := c.read(os.Stdin)
 	if err != nil {
-		return misusef("%w (check config takes a JSON file, or - for standard input)", err)
+		return cli.Misusef("%w (check config takes a JSON file, or - for standard input)", err)
 	}
 	config, err := check.Parse(file)
 	if err != nil {
-		return misusef("%s: %s", c.File, strings.ReplaceAll(err.Error(), "check: ", ""))
+		return cli.Misusef("%s: %s", c.File, strings.ReplaceAll(err.Error(), "check: ", ""))
 	}
 	report := config.Report()
 	refused := report.Refused()
@@ -41,7 +43,7 @@ func (c *checkConfigCommand) Run(out output) error {
 			check.Report
 		}{c.File, len(refused) == 0, report})
 	} else {
-		printReport(out.stdout, c.File, report)
+		printReport(out.Stdout, c.File, report)
 	}
 	if len(refused) == 0 {
 		return err

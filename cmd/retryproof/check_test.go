@@ -120,9 +120,7 @@ func TestEveryFindingHasItsSection(t *testing.T) {
 		return found
 	}
 	codes := read("../../check/report.go", `Code\w+ += "([a-z0-9-]+)"`)
-	for _, e := range experiments {
-		codes = append(codes, e.Code)
-	}
+	codes = append(codes, experiments(t)...)
 	slices.Sort(codes)
 	if got, want := read("../../docs/findings.md", "(?m)^## ([a-z0-9-]+)$"), slices.Compact(codes); !slices.Equal(got, want) {
 		t.Errorf("sections: got %q, want %q", got, want)

@@ -22,6 +22,7 @@ import (
 
 	"github.com/retryproof/retryproof/check"
 	"github.com/retryproof/retryproof/clock"
+	"github.com/retryproof/retryproof/cmd/retryproof/internal/clitest"
 	pspemulator "github.com/retryproof/retryproof/psp/emulator"
 )
 
@@ -147,7 +148,7 @@ func TestCheckURLFindsEachMistake(t *testing.T) {
 
 func TestCheckURLFindsNothingOnServe(t *testing.T) {
 	t.Parallel()
-	s := serve(t, t.TempDir())
+	s := startServe(t, t.TempDir())
 	if got := results(t, s.url+"/payments", "--recipe", "retryproof"); len(got) > 0 {
 		t.Errorf("findings: got %v, want none", got)
 	}
@@ -183,7 +184,7 @@ func TestCheckURLIsSafeAndSaysWhatItSent(t *testing.T) {
 		}))
 	}
 	mistaken := filepath.Join(t.TempDir(), "recipe.yaml")
-	writeFile(t, mistaken, "url: http://127.0.0.1:1/\nbodey: tea\n")
+	clitest.WriteFile(t, mistaken, "url: http://127.0.0.1:1/\nbodey: tea\n")
 	for _, c := range []struct {
 		args []string
 		code int
@@ -337,4 +338,14 @@ func TestCheckURLEndsItsOutageAfterCtrlC(t *testing.T) {
 	if _, err := os.Stat(down); err == nil || ctx.Err() == nil {
 		t.Errorf("got %v and %v, want an interruption, and the outage ended", ctx.Err(), err)
 	}
+}
+
+// experiments are the codes that --list shows.
+func experiments(t *testing.T) (codes []string) {
+	t.Helper()
+	_, list, _ := runHere(t, "check", "url", "--list")
+	for line := range strings.Lines(list) {
+		codes = append(codes, strings.Fields(line)[0])
+	}
+	return codes
 }

@@ -5,14 +5,17 @@ import (
 	"encoding/json"
 	"strings"
 	"testing"
+
+	"github.com/retryproof/retryproof/cmd/retryproof/internal/clitest"
+	"github.com/retryproof/retryproof/cmd/retryproof/internal/explore"
 )
 
 // exploreJSON runs explore and returns its report and exit code.
-func exploreJSON(t *testing.T, args ...string) (exploreReport, int) {
+func exploreJSON(t *testing.T, args ...string) (explore.Report, int) {
 	t.Helper()
 	var stdout, stderr bytes.Buffer
 	code := run(t.Context(), append([]string{"explore", "--format", "json"}, args...), &stdout, &stderr)
-	var r exploreReport
+	var r explore.Report
 	if err := json.Unmarshal(stdout.Bytes(), &r); err != nil {
 		t.Fatalf("exit %d: %v\n%s%s", code, err, stdout.Bytes(), stderr.Bytes())
 	}
@@ -34,7 +37,7 @@ func TestOneSeedIsOneTraceOnEveryStore(t *testing.T) {
 	})
 	t.Run("store=postgres", func(t *testing.T) {
 		t.Parallel()
-		got, code := exploreJSON(t, "--seeds", "20", "--store", freshDatabase(t))
+		got, code := exploreJSON(t, "--seeds", "20", "--store", clitest.FreshDatabase(t))
 		if code != exitOK || got.Hash != want.Hash {
 			t.Errorf("got exit %d and trace %s, want the trace of memory, %s", code, got.Hash, want.Hash)
 		}
@@ -106,7 +109,7 @@ func TestNothingFoundIsSaid(t *testing.T) {
 
 func TestExploreDeletesNobodysKeys(t *testing.T) {
 	t.Parallel()
-	database := freshDatabase(t)
+	database := clitest.FreshDatabase(t)
 	proxy, _ := startProxy(t, shopServer(t, &plainShop{}), "--route", "POST /orders", "--store", database)
 	_, first, _ := order(t, proxy, "k1", "tea")
 	if code, _, stderr := runHere(t, "explore", "--seeds", "1", "--store", database); code != exitMisuse || !strings.Contains(stderr, "empty database") {

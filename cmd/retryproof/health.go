@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"net/http"
 	"time"
+
+	"github.com/retryproof/retryproof/cmd/retryproof/internal/cli"
 )
 
 // healthCommand is for supervisors that run a program, as containers do: an image without a
@@ -14,8 +16,8 @@ type healthCommand struct {
 }
 
 // Run fails unless the server could record a payment now.
-func (c *healthCommand) Run(ctx context.Context, out output) error {
-	api, err := webURL("api", c.API)
+func (c *healthCommand) Run(ctx context.Context, out cli.Output) error {
+	api, err := cli.WebURL("api", c.API)
 	if err != nil {
 		return err
 	}
@@ -33,6 +35,6 @@ func (c *healthCommand) Run(ctx context.Context, out output) error {
 	if answer.StatusCode != http.StatusOK {
 		return fmt.Errorf("health: %s/readyz answered %s: no payment can be recorded", c.API, answer.Status)
 	}
-	_, err = fmt.Fprintln(out.stdout, "ready")
+	_, err = fmt.Fprintln(out.Stdout, "ready")
 	return err
 }

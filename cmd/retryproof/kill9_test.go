@@ -3,7 +3,6 @@ package main
 import (
 	"fmt"
 	"net"
-	"net/url"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -11,17 +10,9 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"github.com/retryproof/retryproof/clock"
-	"github.com/retryproof/retryproof/entropy"
+	"github.com/retryproof/retryproof/cmd/retryproof/internal/clitest"
 	"github.com/retryproof/retryproof/internal/testservice"
 )
-
-func writeFile(t *testing.T, path, text string) {
-	t.Helper()
-	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
-		t.Fatal(err)
-	}
-}
 
 // kill9 kills the server a few times while buyers pay.
 func kill9(t *testing.T, args ...string) {
@@ -71,12 +62,12 @@ func TestKill9LosesAndDoublesNothing(t *testing.T) {
 // TestKill9LosesAndDoublesNothingOnServers uses PostgreSQL and a NATS server.
 func TestKill9LosesAndDoublesNothingOnServers(t *testing.T) {
 	t.Parallel()
-	kill9(t, "--store", freshDatabase(t), "--queue", testservice.NATS(t))
+	kill9(t, "--store", clitest.FreshDatabase(t), "--queue", testservice.NATS(t))
 }
 
 func TestKill9LosesAndDoublesNothingOnKafka(t *testing.T) {
 	t.Parallel()
-	kill9(t, "--store", freshDatabase(t), "--queue", testservice.Kafka(t))
+	kill9(t, "--store", clitest.FreshDatabase(t), "--queue", testservice.Kafka(t))
 }
 
 // TestKill9LosesAndDoublesNothingWithKeysInValkey has the keys and the window of orders on another server.
@@ -84,26 +75,4 @@ func TestKill9LosesAndDoublesNothingWithKeysInValkey(t *testing.T) {
 	t.Parallel()
 	url := testservice.Valkey(t)
 	kill9(t, "--", "--keys", url, "--window", url)
-}
-
-// freshDatabase makes a database for this test, and drops it afterwards.
-func freshDatabase(t testing.TB) string {
-	t.Helper()
-	server, err := url.Parse(testservice.Postgres(t))
-	if err != nil {
-		t.Fatal(err)
-	}
-	name := "kill9_" + entropy.Token(entropy.System())[:8] + clock.System().Now().Format("_20060102")
-	admin := server.String()
-	sql := func(statement string) {
-		t.Helper()
-		text, err := exec.Command("psql", admin, "-v", "ON_ERROR_STOP=1", "-qc", statement).CombinedOutput()
-		if err != nil {
-			t.Fatalf("psql: %v: %s", err, text)
-		}
-	}
-	sql("CREATE DATABASE " + name)
-	t.Cleanup(func() { sql("DROP DATABASE " + name + " WITH (FORCE)") })
-	server.Path = "/" + name
-	return server.String()
 }

@@ -13,6 +13,8 @@
 //	retryproof health     ask a running server whether it could take a payment
 //	retryproof version    say which build this is
 //
+// A small command is the file of its name here, a larger one the package of its name in internal.
+//
 // Exit codes: 0 success, 1 failure, 2 misuse.
 package main
 
@@ -31,6 +33,13 @@ import (
 	"github.com/alecthomas/kong"
 	_ "golang.org/x/crypto/x509roots/fallback" // certificate authorities, where the machine has none: an image of one file
 
+	"github.com/retryproof/retryproof/cmd/retryproof/internal/bench"
+	"github.com/retryproof/retryproof/cmd/retryproof/internal/checkurl"
+	"github.com/retryproof/retryproof/cmd/retryproof/internal/cli"
+	"github.com/retryproof/retryproof/cmd/retryproof/internal/explore"
+	"github.com/retryproof/retryproof/cmd/retryproof/internal/operator"
+	"github.com/retryproof/retryproof/cmd/retryproof/internal/proxy"
+	"github.com/retryproof/retryproof/cmd/retryproof/internal/serve"
 	"github.com/retryproof/retryproof/internal/clip"
 )
 
@@ -43,17 +52,17 @@ const (
 
 // commandLine is the whole command line.
 type commandLine struct {
-	Serve    serveCommand    `cmd:"" help:"Run the whole path: phone page, payment API, ledger, processor, resolver, relay, queue, worker, push. Without flags everything is embedded."`
-	Migrate  migrateCommand  `cmd:"" help:"Create (up), remove (down) or show (status) the tables of a store."`
-	Bench    benchCommand    `cmd:"" help:"Measure the system on this machine."`
-	Audit    auditCommand    `cmd:"" help:"Count what must agree in a store: charges, credits, notifications, sums."`
-	Explore  exploreCommand  `cmd:"" help:"Simulate random faults in virtual time and check the guarantees."`
-	Story    storyCommand    `cmd:"" help:"Play the story of one payment, and what other designs would do, in virtual time."`
-	Operator operatorCommand `cmd:"" help:"Look at what has no outcome, decide it, reconcile with the processor."`
-	Check    checkCommand    `cmd:"" help:"Check a path's settings, or whether an API can be charged twice."`
-	Proxy    proxyCommand    `cmd:"" help:"Put idempotency keys in front of a service that has none."`
-	Health   healthCommand   `cmd:"" help:"Ask a running server whether it could take a payment, as a health check."`
-	Version  versionCommand  `cmd:"" help:"Say which build this is: version, revision, Go."`
+	Serve    serve.Command    `cmd:"" help:"Run the whole path: phone page, payment API, ledger, processor, resolver, relay, queue, worker, push. Without flags everything is embedded."`
+	Migrate  migrateCommand   `cmd:"" help:"Create (up), remove (down) or show (status) the tables of a store."`
+	Bench    bench.Command    `cmd:"" help:"Measure the system on this machine."`
+	Audit    auditCommand     `cmd:"" help:"Count what must agree in a store: charges, credits, notifications, sums."`
+	Explore  explore.Command  `cmd:"" help:"Simulate random faults in virtual time and check the guarantees."`
+	Story    storyCommand     `cmd:"" help:"Play the story of one payment, and what other designs would do, in virtual time."`
+	Operator operator.Command `cmd:"" help:"Look at what has no outcome, decide it, reconcile with the processor."`
+	Check    checkCommand     `cmd:"" help:"Check a path's settings, or whether an API can be charged twice."`
+	Proxy    proxy.Command    `cmd:"" help:"Put idempotency keys in front of a service that has none."`
+	Health   healthCommand    `cmd:"" help:"Ask a running server whether it could take a payment, as a health check."`
+	Version  versionCommand   `cmd:"" help:"Say which build this is: version, revision, Go."`
 
 	ShowVersion kong.VersionFlag `name:"version" help:"Say which build this is."`
 }
@@ -91,18 +100,18 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) (code int
 		fmt.Fprintln(stderr, "retryproof: give a command, such as serve (retryproof --help lists the commands, retryproof COMMAND --help its flags)")
 		return exitMisuse
 	}
-	parsed, err := parser.Parse(joinNegatives(withoutCurl(args)))
+	parsed, err := parser.Parse(joinNegatives(checkurl.WithoutCurl(args)))
 	if err != nil {
 		fmt.Fprintf(stderr, "retryproof: %s (retryproof --help lists the commands, retryproof COMMAND --help its flags)\n", noValue.ReplaceAllString(oneLine(err), "it needs a value"))
 		return exitMisuse
 	}
 	parsed.BindTo(ctx, (*context.Context)(nil))
-	parsed.Bind(output{stdout: stdout, stderr: stderr})
+	parsed.Bind(cli.Output{Stdout: stdout, Stderr: stderr})
 	if err = parsed.Run(); err == nil {
 		return exitOK
 	}
 	fmt.Fprintln(stderr, "retryproof:", oneLine(err))
-	if errors.As(err, new(misuseError)) {
+	if errors.As(err, new(cli.MisuseError)) {
 		return exitMisuse
 	}
 	return exitFailure

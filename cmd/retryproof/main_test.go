@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"os"
 	"path/filepath"
+	"reflect"
 	"runtime"
 	"runtime/debug"
 	"strings"
@@ -188,5 +189,14 @@ func TestTheShortestBenchHasAResult(t *testing.T) {
 		if code != exitOK || !strings.Contains(stdout, `"per_second":`) {
 			t.Errorf("%s: got %d, %q, %q", what, code, stdout, stderr)
 		}
+	}
+}
+
+func TestANegativeNumberIsTheFlagsValue(t *testing.T) {
+	t.Parallel()
+	got := joinNegatives([]string{"explore", "--seeds", "-5", "--from=1", "-6", "--", "-7", "--twice", "-h", "x", "-8"})
+	want := []string{"explore", "--seeds=-5", "--from=1", "-6", "--", "-7", "--twice", "-h", "x", "-8"}
+	if !reflect.DeepEqual(got, want) {
+		t.Errorf("got %q, want %q", got, want)
 	}
 }

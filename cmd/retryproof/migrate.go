@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/retryproof/retryproof/cmd/retryproof/internal/cli"
+	"github.com/retryproof/retryproof/cmd/retryproof/internal/open"
 	"github.com/retryproof/retryproof/payments"
 	"github.com/retryproof/retryproof/store/sqlite"
 )
@@ -25,7 +27,7 @@ type migratable interface {
 }
 
 // Run migrates and prints one line for each table, column and index, or the SQL of those that are missing.
-func (c *migrateCommand) Run(ctx context.Context, out output) (err error) {
+func (c *migrateCommand) Run(ctx context.Context, out cli.Output) (err error) {
 	s, err := c.open(ctx)
 	if err != nil {
 		return err
@@ -38,18 +40,18 @@ func (c *migrateCommand) Run(ctx context.Context, out output) (err error) {
 		err = s.Drop(ctx)
 	}
 	if err != nil {
-		return storeError(err)
+		return open.StoreError(err)
 	}
 	steps, err := s.Tables(ctx)
 	for _, step := range steps {
 		switch {
 		case c.Action == "sql" && !step.Applied:
-			fmt.Fprintf(out.stdout, "%s;\n", step.SQL)
+			fmt.Fprintf(out.Stdout, "%s;\n", step.SQL)
 		case c.Action == "sql":
 		case step.Applied:
-			fmt.Fprintf(out.stdout, "applied  %s\n", step.What)
+			fmt.Fprintf(out.Stdout, "applied  %s\n", step.What)
 		default:
-			fmt.Fprintf(out.stdout, "missing  %s\n", step.What)
+			fmt.Fprintf(out.Stdout, "missing  %s\n", step.What)
 		}
 	}
 	return err
@@ -57,14 +59,14 @@ func (c *migrateCommand) Run(ctx context.Context, out output) (err error) {
 
 func (c *migrateCommand) open(ctx context.Context) (migratable, error) {
 	if c.Store == "memory" || c.Action == "sql" && strings.HasPrefix(c.Store, "dynamodb:") {
-		return nil, misusef("--store %s: there is nothing for migrate %s", c.Store, c.Action)
+		return nil, cli.Misusef("--store %s: there is nothing for migrate %s", c.Store, c.Action)
 	}
 	if c.Action != "up" || c.Store == "sqlite:" || c.Store == "sqlite://" { // only up makes a database
-		if err := checkSQLiteFile(c.Store); err != nil {
+		if err := open.CheckSQLiteFile(c.Store); err != nil {
 			return nil, err
 		}
 	}
-	s, err := openStore(ctx, c.Store, payments.Tables(), leaveLacking)
+	s, err := open.Store(ctx, c.Store, payments.Tables(), open.LeaveLacking)
 	if err != nil {
 		return nil, err
 	}

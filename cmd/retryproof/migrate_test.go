@@ -7,12 +7,14 @@ import (
 	"os/exec"
 	"strings"
 	"testing"
+
+	"github.com/retryproof/retryproof/cmd/retryproof/internal/clitest"
 )
 
 // The SQL that a reviewer reads is all that a database needs, and the rights of the guide are all that serve needs.
 func TestAnAdministratorMakesTheTablesAndServeNeedsNoRightToIt(t *testing.T) {
 	t.Parallel()
-	place := freshDatabase(t)
+	place := clitest.FreshDatabase(t)
 	psql := func(statements string) {
 		t.Helper()
 		command := exec.Command("psql", place, "-v", "ON_ERROR_STOP=1", "-q1")
@@ -47,7 +49,7 @@ func TestAnAdministratorMakesTheTablesAndServeNeedsNoRightToIt(t *testing.T) {
 	psql("CREATE ROLE " + role + " LOGIN PASSWORD 'app';" + strings.ReplaceAll(grants, " TO app;", " TO "+role+";"))
 	t.Cleanup(func() { psql("DROP OWNED BY " + role + "; DROP ROLE " + role) })
 	as.User = url.UserPassword(role, "app")
-	s := serve(t, t.TempDir(), "--store", as.String())
+	s := startServe(t, t.TempDir(), "--store", as.String())
 	if got := s.pay("k1", 3000); got.status != http.StatusCreated {
 		t.Errorf("got %d %s, want 201", got.status, got.body)
 	}

@@ -2,13 +2,22 @@ package main
 
 import (
 	"bytes"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
 	"time"
+	"unicode"
 
-	"github.com/retryproof/retryproof/psp"
-	"github.com/retryproof/retryproof/reconcile"
+	"github.com/retryproof/retryproof/cmd/retryproof/internal/operator"
+	"github.com/retryproof/retryproof/inbox"
+	"github.com/retryproof/retryproof/payments"
+	"github.com/retryproof/retryproof/queue"
+	"github.com/retryproof/retryproof/store/sqlite"
 )
 
 // operate runs an operator's command with the demo's token.
@@ -21,8 +30,8 @@ func (s *served) operate(args ...string) (code int, stdout, stderr string) {
 
 // An operator lists, shows, decides and reconciles from the command line.
 func TestAnOperatorWorksFromTheCommandLine(t *testing.T) {
-	t.Setenv(operatorToken, "demo-operator")
-	s := serve(t, t.TempDir())
+	t.Setenv(operator.TokenVariable, "demo-operator")
+	s := startServe(t, t.TempDir())
 	if code, out, _ := s.operate("list"); code != exitOK || out != "nothing is open\n" {
 		t.Errorf("list: got %d, %q", code, out)
 	}
@@ -68,11 +77,11 @@ func TestAnOperatorWorksFromTheCommandLine(t *testing.T) {
 	if code, out, _ := s.operate("show", id, "--format", "json"); code != exitOK || !strings.Contains(out, `"state": "VOID"`) {
 		t.Errorf("show as JSON: got %d, %q", code, out)
 	}
-	t.Setenv(operatorToken, "demo-nobody")
-	if code, _, err := s.operate("show", id); code != exitFailure || !strings.Contains(err, operatorToken) || strings.Contains(err, "demo-nobody") {
+	t.Setenv(operator.TokenVariable, "demo-nobody")
+	if code, _, err := s.operate("show", id); code != exitFailure || !strings.Contains(err, operator.TokenVariable) || strings.Contains(err, "demo-nobody") {
 		t.Errorf("a wrong token: got %d, %q", code, err)
 	}
-	t.Setenv(operatorToken, "demo-operator")
+	t.Setenv(operator.TokenVariable, "demo-operator")
 	if code, out, err := s.operate("reconcile", "--from", "2026-01-01T00:00:00Z", "--to", "2026-01-31T00:00:00Z"); code != exitOK || !strings.Contains(out, "0 differences") {
 		t.Errorf("reconcile: got %d, %q, %q", code, out, err)
 	}
@@ -80,7 +89,7 @@ func TestAnOperatorWorksFromTheCommandLine(t *testing.T) {
 }
 
 func TestAnOperatorsTokenStaysOnThisMachineOrInTLS(t *testing.T) {
-	t.Setenv(operatorToken, "demo-operator")
+	t.Setenv(operator.TokenVariable, "demo-operator")
 	for _, c := range []struct{ api, want string }{
 		{"http://example.com", "plain text"}, {"ftp://127.0.0.1", "http or https"}, {"", "http or https"},
 	} {
@@ -89,16 +98,16 @@ func TestAnOperatorsTokenStaysOnThisMachineOrInTLS(t *testing.T) {
 			t.Errorf("%q: got %d, %q, want %q", c.api, code, err.String(), c.want)
 		}
 	}
-	t.Setenv(operatorToken, "")
+	t.Setenv(operator.TokenVariable, "")
 	var out, err bytes.Buffer
-	if code := run(t.Context(), []string{"operator", "list"}, &out, &err); code != exitMisuse || !strings.Contains(err.String(), operatorToken) {
+	if code := run(t.Context(), []string{"operator", "list"}, &out, &err); code != exitMisuse || !strings.Contains(err.String(), operator.TokenVariable) {
 		t.Errorf("without a token: got %d, %q", code, err.String())
 	}
 }
 
 // What is refused here is not sent: nothing listens at the address.
 func TestOperatorsMisuseNamesTheFlag(t *testing.T) {
-	t.Setenv(operatorToken, "demo-operator")
+	t.Setenv(operator.TokenVariable, "demo-operator")
 	reconcile := []string{"reconcile", "--from", "2026-01-02T00:00:00Z", "--to"}
 	for _, c := range []struct {
 		args []string
@@ -120,32 +129,112 @@ func TestOperatorsMisuseNamesTheFlag(t *testing.T) {
 	}
 }
 
-// case 60: amounts are written as the processor counts them.
-func TestAPaymentIsShownAsATable(t *testing.T) {
-	t.Parallel()
-	at := time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)
-	p := shownPayment{ID: "pay_1", State: "SUCCEEDED", Caller: "u1", Currency: "ISK", Amount: 3000, Refunded: 1000, ChargeID: "ch_1", CreatedAt: at, UpdatedAt: at,
-		Evidence: []shownEvidence{{At: at, Kind: "asked", Name: "psp", By: "resolver", Seen: "a charge\nof 3000"}},
-		Refunds:  []shownRefund{{ID: "ref_1", State: "FAILED", Currency: "ISK", Amount: 1000, RefundID: "re_1", FailureCode: "card_gone"}}}
-	var got bytes.Buffer
-	if err := p.print(&got, psp.StripeCurrencies()); err != nil {
+// foul is a text as a buyer may send it: it clears a terminal and turns words around.
+const foul = "42\u009b2J\u202e\x1b[31m\tx\n"
+
+// case 90: whatever a server says, in any field and any answer, moves no cursor.
+func TestWhatOthersWroteReachesTheTerminalWithoutControls(t *testing.T) {
+	t.Setenv(operator.TokenVariable, "demo-operator")
+	text, err := json.Marshal(foul)
+	if err != nil {
 		t.Fatal(err)
 	}
-	for _, want := range []string{"ISK 30.00", "ISK 10.00", "ch_1", "a charge of 3000", "refund ref_1: FAILED, ISK 10.00, re_1 at the processor, card_gone\n", "its evidence: none\n"} {
-		if !strings.Contains(got.String(), want) {
-			t.Errorf("got %q, want %q in it", got.String(), want)
+	status := http.StatusOK
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		w.WriteHeader(status)
+		evidence := fmt.Sprintf(`[{"kind":%[1]s,"name":%[1]s,"by":%[1]s,"seen":%[1]s}]`, text)
+		difference := fmt.Sprintf(`{"differences":[{"kind":%[1]s,"what":%[1]s,"error":%[1]s,"there":{"reference":%[1]s,"state":%[1]s,"currency":%[1]s}}]}`, text)
+		if strings.HasSuffix(r.URL.Path, "/reconciliations") {
+			fmt.Fprintf(w, `{"payments":%[2]s,"refunds":%[2]s,"code":%[1]s,"detail":%[1]s}`, text, difference)
+			return
+		}
+		fmt.Fprintf(w, `{"unknown":[{"kind":%[1]s,"id":%[1]s,"state":%[1]s,"currency":%[1]s}],"parked":[{"hop":%[1]s,"id":%[1]s,"group":%[1]s,"reason":%[1]s}],`+
+			`"id":%[1]s,"state":%[1]s,"caller":%[1]s,"order_id":%[1]s,"merchant_id":%[1]s,"charge_id":%[1]s,"decline_code":%[1]s,"currency":%[1]s,"evidence":%[2]s,`+
+			`"refunds":[{"id":%[1]s,"state":%[1]s,"refund_id":%[1]s,"failure_code":%[1]s,"evidence":%[2]s}],"code":%[1]s,"detail":%[1]s}`, text, evidence)
+	}))
+	t.Cleanup(server.Close)
+	for _, status = range []int{http.StatusOK, http.StatusConflict} {
+		for _, args := range [][]string{
+			{"list"}, {"list", "--format", "json"}, {"show", "pay_1"}, {"show", "pay_1", "--format", "json"}, {"parked"}, {"parked", "--format", "json"},
+			{"reconcile", "--day", "2026-01-01"}, {"reconcile", "--day", "2026-01-01", "--format", "json"},
+			{"verdict", "pay_1", "--state", "VOID", "--reason", "x"}, {"redrive", "inbox", "ev\u202e"},
+		} {
+			_, out, errs := runHere(t, append([]string{"operator", "--api", server.URL}, args...)...)
+			shown := out + errs
+			if !strings.Contains(shown, "42") && args[0] != "redrive" || strings.ContainsFunc(shown, func(r rune) bool { return r != '\n' && unicode.In(r, unicode.Cc, unicode.Cf) }) {
+				t.Errorf("%v, status %d: got %q", args, status, shown)
+			}
 		}
 	}
 }
 
-func TestOneRecordIsNoPlural(t *testing.T) {
-	t.Parallel()
-	at := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
-	var got bytes.Buffer
-	if err := writeReconciled(&got, "payments", reconcile.Report{From: at, To: at.AddDate(0, 0, 1), Here: 1, There: 21, Settled: 1}); err != nil {
+// case 91: the token goes to the address of --api and to no other.
+func TestTheOperatorsTokenFollowsNoRedirect(t *testing.T) {
+	t.Setenv(operator.TokenVariable, "demo-operator")
+	other := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+		t.Errorf("somebody else got %s %s with %q", r.Method, r.URL, r.Header.Get("Authorization"))
+	}))
+	t.Cleanup(other.Close)
+	for _, status := range []int{301, 302, 303, 307, 308} {
+		server := httptest.NewServer(http.RedirectHandler(other.URL+"/operator/unknown", status))
+		t.Cleanup(server.Close)
+		if code, out, errs := runHere(t, "operator", "--api", server.URL, "list"); code != exitFailure || out != "" || !strings.Contains(errs, "points to "+other.URL) {
+			t.Errorf("%d: got %d, %q, %q", status, code, out, errs)
+		}
+	}
+}
+
+func TestAnOperatorSeesWhatWasSetAsideAndPutsItBack(t *testing.T) {
+	t.Setenv(operator.TokenVariable, "demo-operator")
+	dir := t.TempDir()
+	store, err := sqlite.Open(t.Context(), sqlite.Config{Path: filepath.Join(dir, "ledger.db"), Tables: payments.Tables(), Migrate: true})
+	if err != nil {
 		t.Fatal(err)
 	}
-	if want := "payments, 2026-01-01T00:00:00Z to 2026-01-02T00:00:00Z: 1 record here, 21 there, 0 differences, 1 unknown closed\n"; got.String() != want {
-		t.Errorf("got %q, want %q", got.String(), want)
+	body := `{"payment_id":"pay_old","caller":"u1","order_id":"41","merchant_id":"m2","amount":700,"currency":"USD"}`
+	for id, text := range map[string]string{"pay_old:SUCCEEDED": body, "pay_bad:SUCCEEDED": `{"payment_id":`} { // order: each is parked alone
+		_, err := inbox.In(store).Park(t.Context(), inbox.Parked{Consumer: "merchant-credit", Attempts: 20, Reason: "a fault\nof an old version",
+			SentAt: time.Unix(1, 0), ParkedAt: time.Unix(2, 0), Message: queue.Message{ID: id, Group: "m2", Type: "payment.succeeded", Body: []byte(text)}})
+		if err != nil {
+			t.Fatal(err)
+		}
 	}
+	if err := store.Close(); err != nil {
+		t.Fatal(err)
+	}
+	s := startServe(t, dir)
+	if code, out, _ := s.operate("parked"); code != exitOK || !strings.Contains(out, "pay_old:SUCCEEDED") || !strings.Contains(out, "a fault of an old version") || strings.Count(out, "\n") != 3 {
+		t.Errorf("parked: got %d, %q", code, out)
+	}
+	if code, out, _ := s.operate("parked", "--format", "json"); code != exitOK || !strings.Contains(out, `"hop":"inbox"`) {
+		t.Errorf("parked as JSON: got %d, %q", code, out)
+	}
+	if r := s.get("/metrics"); !strings.Contains(r.body, "retryproof_inbox_parked 2") {
+		t.Errorf("metrics: got %s, want 2 parked", r.body)
+	}
+	if code, out, err := s.operate("redrive", "inbox", "pay_old:SUCCEEDED"); code != exitOK || out != "applied: pay_old:SUCCEEDED\n" {
+		t.Errorf("redrive: got %d, %q, %q", code, out, err)
+	}
+	if r := s.get("/merchants/m2/balance"); !strings.Contains(r.body, `"balance":700`) {
+		t.Errorf("m2: got %s, want 700", r.body)
+	}
+	for _, c := range []struct {
+		args []string
+		code int
+		says string
+	}{
+		{[]string{"inbox", "pay_old:SUCCEEDED"}, exitFailure, "not-found"},
+		{[]string{"outbox", "pay_old:SUCCEEDED"}, exitFailure, "not-found"},
+		{[]string{"inbox", "pay_bad:SUCCEEDED"}, exitFailure, "not its JSON"},
+		{[]string{"moon", "pay_bad:SUCCEEDED"}, exitMisuse, "outbox"},
+		{[]string{"inbox", ""}, exitMisuse, "operator parked"},
+	} {
+		if code, _, err := s.operate(append([]string{"redrive"}, c.args...)...); code != c.code || !strings.Contains(err, c.says) {
+			t.Errorf("redrive %v: got %d, %q, want %d and %q", c.args, code, err, c.code, c.says)
+		}
+	}
+	if code, out, _ := s.operate("parked"); code != exitOK || !strings.Contains(out, "pay_bad:SUCCEEDED") || strings.Count(out, "\n") != 2 {
+		t.Errorf("parked afterwards: got %d, %q", code, out)
+	}
+	s.stop()
 }

@@ -21,6 +21,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof/clock"
+	"github.com/retryproof/retryproof/cmd/retryproof/internal/clitest"
 )
 
 // asCommand makes the test binary the command itself, so that tests can kill it.
@@ -298,7 +299,7 @@ func TestKilledProxiesMakeEveryOrderOnce(t *testing.T) {
 
 func TestKilledProxiesMakeEveryOrderOnceOnPostgres(t *testing.T) {
 	t.Parallel()
-	killProxies(t, freshDatabase(t))
+	killProxies(t, clitest.FreshDatabase(t))
 }
 
 // onWrite is called when something is written.

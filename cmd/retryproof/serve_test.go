@@ -8,6 +8,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"net"
 	"net/http"
 	"path/filepath"
 	"regexp"
@@ -16,6 +17,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/retryproof/retryproof/cmd/retryproof/internal/clitest"
 	"github.com/retryproof/retryproof/internal/testservice"
 )
 
@@ -48,8 +50,8 @@ func (l *lockedText) String() string {
 
 var readyLine = regexp.MustCompile(`^retryproof is ready: (http://127\.0\.0\.1:\d+) .*Ctrl-C`)
 
-// serve starts a server on a free port and waits for its ready line.
-func serve(t *testing.T, data string, args ...string) *served {
+// startServe starts a server on a free port and waits for its ready line.
+func startServe(t *testing.T, data string, args ...string) *served {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
 	stdout, in := io.Pipe()
@@ -167,7 +169,7 @@ func (s *served) wantCharges(want int) {
 func TestServePrintsTheAddressAndStopsOnCtrlC(t *testing.T) {
 	t.Parallel()
 	data := t.TempDir()
-	s := serve(t, data, "--store", "memory", "--queue", "memory")
+	s := startServe(t, data, "--store", "memory", "--queue", "memory")
 	if !strings.Contains(s.ready, data) {
 		t.Errorf("the ready line does not say where the data are: %q", s.ready)
 	}
@@ -199,7 +201,7 @@ func TestARestartOnDynamoDBAndSQSKeepsEverything(t *testing.T) { //nolint:parall
 
 func restartKeepsEverything(t *testing.T, data, store string, args ...string) {
 	t.Helper()
-	s := serve(t, data, args...)
+	s := startServe(t, data, args...)
 	first := s.pay("key-1", 3000)
 	if first.status != http.StatusCreated || first.replayed {
 		t.Fatalf("got %+v, want a fresh 201", first)
@@ -228,7 +230,7 @@ func restartKeepsEverything(t *testing.T, data, store string, args ...string) {
 		t.Errorf("audit: got %d, %s", code, stdout)
 	}
 
-	s = serve(t, data, args...)
+	s = startServe(t, data, args...)
 	if again := s.pay("key-1", 3000); again != (reply{http.StatusCreated, true, first.body}) {
 		t.Errorf("after the restart: got %+v, want %s", again, first.body)
 	}
@@ -248,7 +250,7 @@ func restartKeepsEverything(t *testing.T, data, store string, args ...string) {
 
 func TestThePhonePageCanCutTheProcessorsReply(t *testing.T) {
 	t.Parallel()
-	s := serve(t, t.TempDir(), "--store", "memory", "--queue", "memory")
+	s := startServe(t, t.TempDir(), "--store", "memory", "--queue", "memory")
 	const off, on = `{"lose_psp_reply":false,"slow":false}` + "\n", `{"lose_psp_reply":true,"slow":false}` + "\n"
 	if got := s.get("/phone/faults"); got.body != off {
 		t.Errorf("got %s, want %s", got.body, off)
@@ -293,8 +295,8 @@ func TestThePhonePageCanCutTheProcessorsReply(t *testing.T) {
 func TestOwnTokensHideTheDemonstration(t *testing.T) {
 	t.Parallel()
 	tokens := filepath.Join(t.TempDir(), "tokens.json")
-	writeFile(t, tokens, `{"0123456789abcdef":"ann"}`)
-	s := serve(t, t.TempDir(), "--store", "memory", "--queue", "memory", "--tokens", tokens, "--psp", "emulator", "--push", "emulator")
+	clitest.WriteFile(t, tokens, `{"0123456789abcdef":"ann"}`)
+	s := startServe(t, t.TempDir(), "--store", "memory", "--queue", "memory", "--tokens", tokens, "--psp", "emulator", "--push", "emulator")
 	if got := s.pay("key-1", 3000); got.status != http.StatusUnauthorized {
 		t.Errorf("a demo token: got %d, want 401", got.status)
 	}
@@ -312,7 +314,7 @@ func TestOwnTokensHideTheDemonstration(t *testing.T) {
 
 func TestAPortThatIsTakenIsAClearError(t *testing.T) {
 	t.Parallel()
-	s := serve(t, t.TempDir(), "--store", "memory", "--queue", "memory")
+	s := startServe(t, t.TempDir(), "--store", "memory", "--queue", "memory")
 	code, _, stderr := runHere(t, "serve", "--listen", strings.TrimPrefix(s.url, "http://"), "--data", t.TempDir())
 	if code != exitFailure || !strings.Contains(stderr, "another port") {
 		t.Errorf("got %d, %q, want 1 and a hint", code, stderr)
@@ -324,7 +326,7 @@ func TestAPortThatIsTakenIsAClearError(t *testing.T) {
 func TestTheOperatorsHaveAnAddressOfTheirOwn(t *testing.T) {
 	t.Parallel()
 	admin := freeAddress(t)
-	s := serve(t, t.TempDir(), "--store", "memory", "--queue", "memory", "--admin-listen", admin)
+	s := startServe(t, t.TempDir(), "--store", "memory", "--queue", "memory", "--admin-listen", admin)
 	public, apart := s.url, "http://"+admin
 	for path, want := range map[string][2]int{
 		"/metrics": {404, 200}, "/ops": {404, 200}, "/operator/status": {404, 200}, "/healthz": {200, 200}, "/readyz": {200, 200}, "/payments/pay_x": {404, 404}, "/": {200, 404},
@@ -335,6 +337,24 @@ func TestTheOperatorsHaveAnAddressOfTheirOwn(t *testing.T) {
 				t.Errorf("%s%s: got %d, want %d", []string{"public", "apart"}[i], path, got.status, want[i])
 			}
 		}
+	}
+	s.stop()
+}
+
+// case 83: whoever holds all connections that a stranger can have keeps nobody from paying.
+func TestABuyerPaysWhileOthersHoldConnections(t *testing.T) {
+	t.Parallel()
+	s := startServe(t, t.TempDir(), "--store", "memory", "--queue", "memory", "--max-connections", "16")
+	for range 40 {
+		c, err := net.Dial("tcp", strings.TrimPrefix(s.url, "http://"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { _ = c.Close() })
+		_, _ = io.WriteString(c, "GET / HTTP/1.1\r\n") // it may be closed by now
+	}
+	if got := s.pay("key-1", 3000); got.status != http.StatusCreated {
+		t.Errorf("got %+v, want 201", got)
 	}
 	s.stop()
 }

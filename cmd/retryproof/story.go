@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/retryproof/retryproof/cmd/retryproof/internal/cli"
 	"github.com/retryproof/retryproof/internal/spelling"
 	"github.com/retryproof/retryproof/sim/story"
 )
@@ -17,11 +18,11 @@ type storyCommand struct {
 
 // storyListCommand lists what there is.
 type storyListCommand struct {
-	formatFlag
+	cli.FormatFlag
 }
 
 // Run prints the branches and the parameters.
-func (c *storyListCommand) Run(out output) error {
+func (c *storyListCommand) Run(out cli.Output) error {
 	if c.Format == "json" {
 		return out.JSON(map[string]any{"branches": story.List(), "parameters": story.Parameters()})
 	}
@@ -29,13 +30,13 @@ func (c *storyListCommand) Run(out output) error {
 	for _, b := range story.List() {
 		if b.Group != group {
 			group = b.Group
-			fmt.Fprintf(out.stdout, "%s\n", group)
+			fmt.Fprintf(out.Stdout, "%s\n", group)
 		}
-		fmt.Fprintf(out.stdout, "  %-17s %s\n", b.ID, b.Title)
+		fmt.Fprintf(out.Stdout, "  %-17s %s\n", b.ID, b.Title)
 	}
-	fmt.Fprintln(out.stdout, "Parameters, for --set name=value; times in seconds or with ms, s, min, h")
+	fmt.Fprintln(out.Stdout, "Parameters, for --set name=value; times in seconds or with ms, s, min, h")
 	for _, p := range story.Parameters() {
-		fmt.Fprintf(out.stdout, "  %-17s %-8s %-12s %s\n", p.Name, p.Default, p.Unit, p.About)
+		fmt.Fprintf(out.Stdout, "  %-17s %-8s %-12s %s\n", p.Name, p.Default, p.Unit, p.About)
 	}
 	return nil
 }
@@ -45,30 +46,30 @@ type storyRunCommand struct {
 	Branch string   `arg:"" name:"ID" help:"A branch's id, or all; story list shows them."`
 	Set    []string `help:"Change a constant of the story; may be repeated." placeholder:"NAME=VALUE" sep:"none"`
 	Brief  bool     `help:"Print the table only, a line per branch."`
-	formatFlag
+	cli.FormatFlag
 }
 
 // Run plays and prints. JSON is one object per branch, a line each.
-func (c *storyRunCommand) Run(out output) error {
+func (c *storyRunCommand) Run(out cli.Output) error {
 	if c.Brief && c.Format == "json" {
-		return misusef("--brief is for --format text: in JSON a branch is one line already")
+		return cli.Misusef("--brief is for --format text: in JSON a branch is one line already")
 	}
 	results, left, err := c.play()
 	var wrong *story.MisuseError
 	switch {
 	case errors.As(err, &wrong):
-		return misuse(c.suggest(wrong))
+		return cli.Misuse(c.suggest(wrong))
 	case err != nil:
 		return err
 	}
 	for _, b := range left {
-		fmt.Fprintln(out.stderr, "retryproof: not played:", b.Why)
+		fmt.Fprintln(out.Stderr, "retryproof: not played:", b.Why)
 	}
 	return c.print(out, results)
 }
 
 // print fails when an expectation did.
-func (c *storyRunCommand) print(out output, results []story.Result) error {
+func (c *storyRunCommand) print(out cli.Output, results []story.Result) error {
 	var err error
 	var failed []string
 	for i := range results {
@@ -77,7 +78,7 @@ func (c *storyRunCommand) print(out output, results []story.Result) error {
 		case c.Format == "json":
 			err = errors.Join(err, out.JSON(r))
 		case !c.Brief:
-			r.Text(out.stdout)
+			r.Text(out.Stdout)
 		}
 		for _, check := range r.Checks {
 			if !check.OK {
@@ -86,10 +87,10 @@ func (c *storyRunCommand) print(out output, results []story.Result) error {
 		}
 	}
 	if (c.Branch == "all" || c.Brief) && c.Format == "text" {
-		story.Summary(out.stdout, results)
-		fmt.Fprintln(out.stdout, "✓ means that the branch came out as predicted, harm included: it does not say that the design is safe.")
+		story.Summary(out.Stdout, results)
+		fmt.Fprintln(out.Stdout, "✓ means that the branch came out as predicted, harm included: it does not say that the design is safe.")
 		if !c.Brief {
-			fmt.Fprintln(out.stdout, "--brief prints this table only.")
+			fmt.Fprintln(out.Stdout, "--brief prints this table only.")
 		}
 	}
 	if len(failed) > 0 {

@@ -4,9 +4,12 @@ import (
 	"bytes"
 	"encoding/json"
 	"errors"
+	"io"
+	"net/http"
 	"strings"
 	"testing"
 
+	"github.com/retryproof/retryproof/cmd/retryproof/internal/cli"
 	"github.com/retryproof/retryproof/sim/story"
 )
 
@@ -102,8 +105,8 @@ func TestAFailedExpectationIsAFailureAndNoMisuse(t *testing.T) {
 		}
 		r.Checks[0].OK, r.Checks[0].Want = false, "something else"
 		var out bytes.Buffer
-		err = (&storyRunCommand{Branch: "main", formatFlag: formatFlag{Format: format}}).print(output{stdout: &out, stderr: &out}, []story.Result{r})
-		var wrong misuseError
+		err = (&storyRunCommand{Branch: "main", FormatFlag: cli.FormatFlag{Format: format}}).print(cli.Output{Stdout: &out, Stderr: &out}, []story.Result{r})
+		var wrong cli.MisuseError
 		if err == nil || errors.As(err, &wrong) || !strings.Contains(err.Error(), "expected something else") {
 			t.Errorf("%s: got %v, want a failure that names the expectation", format, err)
 		}
@@ -116,4 +119,50 @@ func TestABranchWithoutMeaningIsLeftOutOfAll(t *testing.T) {
 	if code != exitOK || !strings.Contains(stderr, "not played: branch 3a") || strings.Contains(stdout, "\n3a ") {
 		t.Errorf("got %d, %q", code, stderr)
 	}
+}
+
+func TestTheStoryIsServedBesideThePhone(t *testing.T) {
+	t.Parallel()
+	s := startServe(t, t.TempDir(), "--store", "memory", "--queue", "memory")
+	for path, want := range map[string]string{
+		"/story":                    "text/html; charset=utf-8",
+		"/story/branches":           "application/json",
+		"/story/run?id=3d&seed=2":   "application/json",
+		"/story/run?id=no-such-one": "application/problem+json",
+	} {
+		r, err := http.NewRequestWithContext(t.Context(), http.MethodGet, s.url+path, nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		answer, err := http.DefaultClient.Do(r)
+		if err != nil {
+			t.Fatal(err)
+		}
+		body, err := io.ReadAll(answer.Body)
+		if _ = answer.Body.Close(); err != nil {
+			t.Fatal(err)
+		}
+		if got := answer.Header.Get("Content-Type"); got != want {
+			t.Errorf("%s: got %s, want %s", path, got, want)
+		}
+		if path != "/story/branches" {
+			continue
+		}
+		var list struct {
+			Branches []struct {
+				ID       string
+				Defaults map[string]string
+			}
+			Parameters []struct{ Name, Default string }
+		}
+		if err := json.Unmarshal(body, &list); err != nil || len(list.Parameters) < 20 {
+			t.Errorf("%s: got %v and %d parameters", path, err, len(list.Parameters))
+		}
+		for _, b := range list.Branches {
+			if b.ID == "W" && b.Defaults["webhook_at"] != "10.5" || b.ID == "main" && len(b.Defaults) > 0 {
+				t.Errorf("defaults of %s: got %v", b.ID, b.Defaults)
+			}
+		}
+	}
+	s.stop()
 }

@@ -16,6 +16,7 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/clock/clocktest"
+	"github.com/retryproof/retryproof/cmd/retryproof/internal/clitest"
 	"github.com/retryproof/retryproof/effect"
 	"github.com/retryproof/retryproof/idempotency"
 	"github.com/retryproof/retryproof/inbox"
@@ -49,7 +50,7 @@ func everyStore(f *testing.F) map[string]store.DB {
 	if os.Getenv(testservice.EnvPostgres) == "" {
 		return all
 	}
-	p, err := postgres.Open(f.Context(), postgres.Config{URL: freshDatabase(f), Tables: payments.Tables(), Migrate: true, MaxConns: 4})
+	p, err := postgres.Open(f.Context(), postgres.Config{URL: clitest.FreshDatabase(f), Tables: payments.Tables(), Migrate: true, MaxConns: 4})
 	if err != nil {
 		f.Fatal(err)
 	}

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof/clock/clocktest"
+	"github.com/retryproof/retryproof/cmd/retryproof/internal/clitest"
 	"github.com/retryproof/retryproof/entropy"
 	"github.com/retryproof/retryproof/payments"
 	pspemulator "github.com/retryproof/retryproof/psp/emulator"
@@ -146,7 +147,7 @@ func onEveryStore(t *testing.T, f func(t *testing.T, ledger func(r entropy.Sourc
 			return payments.In(s), s.Close, nil
 		},
 		"postgres": func(t *testing.T, r entropy.Source) (payments.Stores, func() error, error) {
-			s, err := postgres.Open(t.Context(), postgres.Config{URL: freshDatabase(t), Tables: payments.Tables(), Migrate: true, Rand: r})
+			s, err := postgres.Open(t.Context(), postgres.Config{URL: clitest.FreshDatabase(t), Tables: payments.Tables(), Migrate: true, Rand: r})
 			if err != nil {
 				return payments.Stores{}, nil, err
 			}

@@ -4,14 +4,16 @@ import (
 	"fmt"
 	"runtime"
 	"runtime/debug"
+
+	"github.com/retryproof/retryproof/cmd/retryproof/internal/cli"
 )
 
 // versionCommand says which build this is.
 type versionCommand struct{}
 
 // Run prints the build.
-func (*versionCommand) Run(out output) error {
-	_, err := fmt.Fprintln(out.stdout, versionText(debug.ReadBuildInfo()))
+func (*versionCommand) Run(out cli.Output) error {
+	_, err := fmt.Fprintln(out.Stdout, versionText(debug.ReadBuildInfo()))
 	return err
 }
 

@@ -1,0 +1,81 @@
+package main
+
+import (
+	"net"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/retryproof/retryproof/internal/testservice"
+)
+
+// TestCheckURLOnServersOfOthers runs check url on what others have written, with their settings. What
+// it finds there is what the guide says.
+func TestCheckURLOnServersOfOthers(t *testing.T) {
+	t.Parallel()
+	guide, err := os.ReadFile("../../docs/guides/check-url.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, c := range []struct {
+		name, tool string
+		args       []string
+	}{
+		{"fiber", "go", []string{"--key-header", "X-Idempotency-Key"}},
+		{"express", "npm", nil},
+		{"nest", "npm", nil},
+		{"fastapi", "python3", nil},
+		{"django", "python3", nil},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			t.Parallel()
+			testservice.Tool(t, c.tool)
+			row := regexp.MustCompile(`(?m)^.*/foreign/` + c.name + `\).*$`).FindString(string(guide))
+			down := filepath.Join(t.TempDir(), "down")
+			url := foreign(t, c.name, down)
+			found := results(t, append(c.args, url, "-H", "Authorization: Bearer ann", "--other-caller", "Authorization: Bearer bob",
+				"-d", `{"item":"{unique}","quantity":1}`, "--count", "/orders", "--select", "$.orders[*]",
+				"--outage", "touch "+down, "--repair", "rm "+down)...)
+			for _, code := range experiments(t) {
+				if got, want := found[code] != "", strings.Contains(row, "`"+code+"`"); got != want {
+					t.Errorf("%s: found %v, the guide says %v", code, got, want)
+				}
+			}
+		})
+	}
+}
+
+// foreign starts one of the shops of testdata/foreign, which has an outage while a file exists.
+func foreign(t *testing.T, name, down string) string {
+	t.Helper()
+	address := freeAddress(t)
+	_, port, _ := net.SplitHostPort(address)
+	said := &lockedText{}
+	server := exec.CommandContext(t.Context(), "../../scripts/foreign.sh", name, port, down)
+	server.Stdout, server.Stderr, server.WaitDelay = said, said, time.Second
+	if err := server.Start(); err != nil {
+		t.Fatal(err)
+	}
+	ended := make(chan error, 1)
+	go func() { ended <- server.Wait() }()
+	t.Cleanup(func() {
+		_ = server.Process.Kill()
+		<-ended
+	})
+	for {
+		if c, err := net.Dial("tcp", address); err == nil {
+			_ = c.Close()
+			return "http://" + address + "/orders"
+		}
+		select {
+		case err := <-ended:
+			ended <- err
+			testservice.Missing(t, name, said.String())
+		case <-time.After(50 * time.Millisecond):
+		}
+	}
+}

@@ -1,0 +1,161 @@
+package bench
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"runtime"
+	"slices"
+	"strconv"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"golang.org/x/sync/errgroup"
+
+	"github.com/retryproof/retryproof/cmd/retryproof/internal/open"
+)
+
+// operation does some work and returns how many units it did; errRanDry ends a
+// measurement early, without failing it.
+type operation func(ctx context.Context, client, n int) (int, error)
+
+var errRanDry = errors.New("bench: nothing is left to do")
+
+// one makes an operation of a function that does one unit.
+func one(f func(ctx context.Context, client, n int) error) operation {
+	return func(ctx context.Context, client, n int) (int, error) { return 1, f(ctx, client, n) }
+}
+
+// speed is what was measured of an operation.
+type speed struct {
+	PerSecond float64 `json:"per_second"`
+	P50ms     float64 `json:"p50_ms"`
+	P99ms     float64 `json:"p99_ms"`
+	// CPU is the CPU time of one, in µs: this process's, and the database server's where it runs
+	// on this machine.
+	CPU float64 `json:"cpu_us"`
+
+	done int
+}
+
+// measure calls op from many clients for a while, and once at least. Every call gets a number of its
+// own. It ends at the first error.
+func measure(ctx context.Context, cpu cpuClock, clients int, d time.Duration, op operation) (speed, error) {
+	times := make([][]time.Duration, clients)
+	var done atomic.Int64
+	all, ctx := errgroup.WithContext(ctx)
+	used, began := cpu.now(), time.Now()
+	for client := range clients {
+		all.Go(func() error {
+			for n := 0; n == 0 || time.Since(began) < d; n++ {
+				start := time.Now()
+				did, err := op(ctx, client, n)
+				times[client] = append(times[client], time.Since(start))
+				done.Add(int64(did))
+				if errors.Is(err, errRanDry) {
+					break
+				}
+				if err := cmp.Or(err, ctx.Err()); err != nil {
+					return err
+				}
+			}
+			return nil
+		})
+	}
+	err := all.Wait()
+	total, used, units := time.Since(began), cpu.now()-used, float64(done.Load())
+	took := slices.Concat(times...)
+	slices.Sort(took)
+	percentile := func(p int) float64 { return float64(took[len(took)*p/100]) / float64(time.Millisecond) }
+	return speed{ratio(units, total.Seconds()), percentile(50), percentile(99), ratio(float64(used.Microseconds()), units), int(units)}, err
+}
+
+// ratio is 0 where b could not be measured, such as CPU time without /proc: JSON has no infinity.
+func ratio(a, b float64) float64 {
+	if b == 0 {
+		return 0
+	}
+	return a / b
+}
+
+// heap is how many bytes are alive.
+func heap() float64 {
+	var m runtime.MemStats
+	runtime.GC()
+	runtime.ReadMemStats(&m)
+	return float64(m.HeapAlloc)
+}
+
+// cpuClock tells how much CPU time this process has used, and the PostgreSQL server where it runs
+// on this machine: a busy machine distorts throughput, and this hardly.
+type cpuClock struct {
+	// server is the id of the server's first process, 0 for none.
+	server int
+}
+
+func openCPUClock(ctx context.Context, url string) cpuClock {
+	if !open.IsPostgres(url) {
+		return cpuClock{}
+	}
+	conn, err := pgx.Connect(ctx, url)
+	if err != nil {
+		return cpuClock{}
+	}
+	defer conn.Close(ctx) //nolint:errcheck // only asked
+	var dir string
+	if err := conn.QueryRow(ctx, "SHOW data_directory").Scan(&dir); err != nil {
+		return cpuClock{}
+	}
+	text, err := os.ReadFile(filepath.Join(dir, "postmaster.pid")) //nolint:gosec // where the server says
+	if err != nil {
+		return cpuClock{} // another machine's, or not ours to read
+	}
+	line, _, _ := strings.Cut(string(text), "\n")
+	pid, _ := strconv.Atoi(strings.TrimSpace(line))
+	return cpuClock{pid}
+}
+
+// now is the CPU time used so far. Without a server that can be seen it is this process's alone.
+func (c cpuClock) now() time.Duration {
+	total := processTime("self", -1)
+	if c.server == 0 {
+		return total
+	}
+	total += processTime(strconv.Itoa(c.server), -1)
+	all, _ := filepath.Glob("/proc/[0-9]*")
+	for _, p := range all {
+		total += processTime(filepath.Base(p), c.server)
+	}
+	return total
+}
+
+// clockTick is the unit of /proc on every Linux that Go runs on.
+const clockTick = 10 * time.Millisecond
+
+// processTime is what a process has used, if it is a child of parent; -1 is any, and counts the
+// children that have ended, too.
+func processTime(pid string, parent int) time.Duration {
+	text, err := os.ReadFile("/proc/" + pid + "/stat")
+	if err != nil {
+		return 0
+	}
+	_, rest, _ := strings.Cut(string(text), ") ") // the name before may hold anything
+	var state string
+	var of int
+	var skip, user, system, userEnded, systemEnded int64
+	if _, err := fmt.Sscan(rest, &state, &of, &skip, &skip, &skip, &skip, &skip, &skip, &skip, &skip, &skip, &user, &system, &userEnded, &systemEnded); err != nil {
+		return 0
+	}
+	switch parent {
+	case -1:
+		return time.Duration(user+system+userEnded+systemEnded) * clockTick
+	case of:
+		return time.Duration(user+system) * clockTick
+	}
+	return 0
+}

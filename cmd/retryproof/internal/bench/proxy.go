@@ -1,0 +1,102 @@
+package bench
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"log/slog"
+	"net"
+	"net/http"
+	"strings"
+	"time"
+
+	"github.com/retryproof/retryproof/cmd/retryproof/internal/cli"
+	"github.com/retryproof/retryproof/cmd/retryproof/internal/open"
+	"github.com/retryproof/retryproof/cmd/retryproof/internal/proxy"
+	"github.com/retryproof/retryproof/entropy"
+)
+
+// proxyResult compares one request through a protected route with one through the same
+// proxy's other routes, which is a plain httputil.ReverseProxy. CPU is that of the client, the
+// proxy and the service together.
+type proxyResult struct {
+	Store   string `json:"store"`
+	Clients int    `json:"clients"`
+	Keyed   speed  `json:"keyed"`
+	Plain   speed  `json:"plain"`
+}
+
+// proxy measures both, one after the other.
+func (c *Command) proxy(ctx context.Context, out cli.Output, store open.OpenedStore) error {
+	service, stopService, err := serveHere(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		_, _ = io.Copy(io.Discard, r.Body)
+		w.WriteHeader(http.StatusCreated)
+		_, _ = io.WriteString(w, `{"id":1}`)
+	}))
+	if err != nil {
+		return err
+	}
+	defer stopService()
+	handler, err := (&proxy.RunCommand{Upstream: service, Route: []string{"POST /keyed"}, Caller: []string{"Authorization"},
+		KeyHeader: "Idempotency-Key", Deadline: 30 * time.Second, Margin: time.Second, AnswerTTL: time.Hour}).Handler(store.DB, slog.Default())
+	if err != nil {
+		return err
+	}
+	front, stopFront, err := serveHere(handler)
+	if err != nil {
+		return err
+	}
+	defer stopFront()
+	client := &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: c.Clients}}
+	run := entropy.Token(entropy.System())
+	result, cpu := proxyResult{Store: store.Kind, Clients: c.Clients}, openCPUClock(ctx, c.Store)
+	through := func(path string) (speed, error) {
+		return measure(ctx, cpu, c.Clients, c.Duration, one(func(ctx context.Context, who, n int) error {
+			return postOnce(ctx, client, front+path, fmt.Sprintf("%s-%d-%d", run, who, n))
+		}))
+	}
+	if result.Plain, err = through("/plain"); err != nil {
+		return err
+	}
+	if result.Keyed, err = through("/keyed"); err != nil {
+		return err
+	}
+	if c.Format == "json" {
+		return out.JSON(result)
+	}
+	show := func(m speed) string {
+		return fmt.Sprintf("%.0f/s, p50 %.2f ms, p99 %.2f ms, %.0f µs of CPU each", m.PerSecond, m.P50ms, m.P99ms, m.CPU)
+	}
+	_, err = fmt.Fprintf(out.Stdout, "proxy on %s, %d clients: with keys %s; without %s\n", result.Store, c.Clients, show(result.Keyed), show(result.Plain))
+	return err
+}
+
+// serveHere serves on a free port of this machine.
+func serveHere(handler http.Handler) (address string, stop func(), err error) {
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		return "", nil, err
+	}
+	server := &http.Server{Handler: handler, ReadHeaderTimeout: time.Minute}
+	go func() { _ = server.Serve(listener) }()
+	return "http://" + listener.Addr().String(), func() { _ = server.Close() }, nil
+}
+
+// postOnce sends a small request with a key.
+func postOnce(ctx context.Context, client *http.Client, url, key string) error {
+	r, err := http.NewRequestWithContext(ctx, http.MethodPost, url, strings.NewReader(`{"item":"tea"}`))
+	if err != nil {
+		return err
+	}
+	r.Header.Set("Idempotency-Key", key)
+	answer, err := client.Do(r)
+	if err != nil {
+		return err
+	}
+	_, err = io.Copy(io.Discard, answer.Body)
+	if answer.StatusCode != http.StatusCreated {
+		err = fmt.Errorf("bench: a request was answered %s", answer.Status)
+	}
+	return cmp.Or(err, answer.Body.Close())
+}

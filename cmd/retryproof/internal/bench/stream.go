@@ -1,0 +1,185 @@
+package bench
+
+import (
+	"context"
+	"fmt"
+	"runtime"
+	"strconv"
+	"time"
+
+	"github.com/retryproof/retryproof/cmd/retryproof/internal/cli"
+	"github.com/retryproof/retryproof/cmd/retryproof/internal/open"
+	"github.com/retryproof/retryproof/ledger"
+	"github.com/retryproof/retryproof/payments"
+	"github.com/retryproof/retryproof/store"
+	"github.com/retryproof/retryproof/stream"
+)
+
+// streamResult is what bench stream has measured.
+type streamResult struct {
+	Store string `json:"store"`
+	// PerSecond are events in a second of CPU time, each with an id of its own, with checkpoints.
+	PerSecond float64 `json:"events_per_cpu_second"`
+	OpenIDs   int     `json:"open_ids"`
+	BytesOfID float64 `json:"bytes_per_id"`
+	// LoadMS is a start with these ids.
+	LoadMS   float64         `json:"start_with_ids_ms"`
+	Restores []restoreResult `json:"restores"`
+}
+
+// restoreResult is a start after a crash.
+type restoreResult struct {
+	// Ever are the results that there are, Since those that were written after the checkpoint.
+	Ever  int     `json:"results"`
+	Since int     `json:"written_since_checkpoint"`
+	MS    float64 `json:"ms"`
+}
+
+// flood gives payments of many merchants without end, or up to a limit.
+type flood struct {
+	n, limit, merchants int
+	start               time.Time
+	// apart is the time between two events.
+	apart time.Duration
+}
+
+func (f *flood) Seek(_ context.Context, at stream.Position) error {
+	f.n, _ = strconv.Atoi(string(at))
+	return nil
+}
+
+func (f *flood) Read(_ context.Context, limit int) ([]stream.Event[payments.Movement], stream.Position, error) {
+	if f.limit > 0 {
+		limit = max(0, min(limit, f.limit-f.n))
+	}
+	out := make([]stream.Event[payments.Movement], limit)
+	for i := range out {
+		at, ref := f.start.Add(time.Duration(f.n)*f.apart), "pay_"+strconv.Itoa(f.n)+":SUCCEEDED"
+		account := payments.MerchantAccount(strconv.Itoa(f.n % f.merchants))
+		out[i] = stream.Event[payments.Movement]{ID: ref, At: at, Data: payments.Movement{Posting: ledger.Posting{Account: account, Currency: "USD", Amount: 3000, Ref: ref}, At: at}}
+		f.n++
+	}
+	return out, stream.Position(strconv.Itoa(f.n)), nil
+}
+
+func (*flood) Confirm(context.Context, stream.Position) error { return nil }
+
+func totalsJob(db store.DB, source *flood, name string, horizon, checkpoints time.Duration) (*stream.Job[payments.Total, payments.Movement], error) {
+	return stream.New(db, source, payments.TotalsProgram(func(string) *time.Location { return time.UTC }),
+		stream.Config{Job: name, Horizon: horizon, Alone: true, Batch: 4000, CheckpointEvery: checkpoints, Lease: 2 * checkpoints})
+}
+
+// stream measures the job behind the merchants' totals.
+func (c *Command) stream(ctx context.Context, out cli.Output, opened open.OpenedStore) error {
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
+	r := streamResult{Store: opened.Kind}
+	fmt.Fprintf(out.Stderr, "measuring events on %s for %v, after a million ids …\n", opened.Kind, c.Duration)
+	if err := c.streamSpeed(ctx, opened.DB, &r); err != nil {
+		return err
+	}
+	for _, n := range []struct{ ever, since int }{{20_000, 100}, {200_000, 100}, {20_000, 1000}, {200_000, 1000}, {20_000, 10_000}, {200_000, 10_000}} {
+		fmt.Fprintf(out.Stderr, "measuring a restore: %d results, %d of them written since the checkpoint …\n", n.ever, n.since)
+		ms, err := restoreTime(ctx, opened.DB, n.ever, n.since)
+		if err != nil {
+			return err
+		}
+		r.Restores = append(r.Restores, restoreResult{n.ever, n.since, ms})
+	}
+	if c.Format == "json" {
+		return out.JSON(r)
+	}
+	fmt.Fprintf(out.Stdout, "totals on %s, one core: %.0f events in a second of CPU time, with %d open ids of %.0f bytes each; a start with them takes %.0f ms\n",
+		r.Store, r.PerSecond, r.OpenIDs, r.BytesOfID, r.LoadMS)
+	for _, m := range r.Restores {
+		fmt.Fprintf(out.Stdout, "restore: %7d results ever, %6d since the checkpoint: %6.1f ms\n", m.Ever, m.Since, m.MS)
+	}
+	return nil
+}
+
+// openIDs is how many events happen within the horizon.
+const openIDs = 1_000_000
+
+func (c *Command) streamSpeed(ctx context.Context, db store.DB, r *streamResult) error {
+	source := &flood{merchants: 1000, start: time.Now().AddDate(0, -2, 0), apart: 2 * time.Hour / openIDs}
+	job, err := totalsJob(db, source, "speed", 2*time.Hour, 2*time.Second)
+	if err != nil {
+		return err
+	}
+	run := func(until func() bool) error {
+		for !until() {
+			if _, err := job.RunOnce(ctx); err != nil {
+				return err
+			}
+		}
+		return ctx.Err()
+	}
+	if err := run(func() bool { return source.n > openIDs*5/4 }); err != nil {
+		return err
+	}
+	began, used, from := time.Now(), cpuClock{}.now(), source.n
+	if err := run(func() bool { return time.Since(began) >= c.Duration }); err != nil {
+		return err
+	}
+	r.PerSecond = ratio(float64(source.n-from), (cpuClock{}.now() - used).Seconds())
+	if err := job.Close(ctx); err != nil {
+		return err
+	}
+	r.OpenIDs = job.Remembered()
+	with := heap()
+	runtime.KeepAlive(job)
+	r.BytesOfID = (with - heap()) / float64(r.OpenIDs)
+	source.limit = source.n
+	r.LoadMS, err = startTime(ctx, db, source, "speed", 2*time.Hour)
+	return err
+}
+
+// restoreTime is how long a start takes when some results were written since the checkpoint.
+func restoreTime(ctx context.Context, db store.DB, ever, since int) (float64, error) {
+	name, horizon := fmt.Sprintf("restore-%d-%d", ever, since), time.Second // few ids, which have a figure of their own
+	// All on one day, so that those since the checkpoint change results that it has.
+	source := &flood{merchants: ever, limit: ever, start: time.Now().AddDate(0, -1, 0).Truncate(24 * time.Hour), apart: 100 * time.Millisecond}
+	job, err := totalsJob(db, source, name, horizon, time.Hour)
+	if err != nil {
+		return 0, err
+	}
+	for source.n < source.limit {
+		if _, err := job.RunOnce(ctx); err != nil {
+			return 0, err
+		}
+		if err := job.Save(ctx); err != nil {
+			return 0, err
+		}
+	}
+	if err := job.Close(ctx); err != nil {
+		return 0, err
+	}
+	source.limit += since
+	for source.n < source.limit {
+		if _, err := job.RunOnce(ctx); err != nil {
+			return 0, err
+		}
+	}
+	time.Sleep(time.Second) // so that the last results are due
+	if _, err := job.RunOnce(ctx); err != nil {
+		return 0, err
+	}
+	source.limit = 1 // nothing is read again
+	return startTime(ctx, db, source, name, horizon)
+}
+
+// startTime is the shortest of several starts from the same checkpoint, since others use the machine too.
+func startTime(ctx context.Context, db store.DB, source *flood, name string, horizon time.Duration) (float64, error) {
+	best := time.Hour
+	for range 10 {
+		job, err := totalsJob(db, source, name, horizon, time.Hour)
+		if err != nil {
+			return 0, err
+		}
+		began := time.Now()
+		if _, err := job.RunOnce(ctx); err != nil {
+			return 0, err
+		}
+		best = min(best, time.Since(began))
+	}
+	return float64(best) / float64(time.Millisecond), nil
+}

@@ -1,0 +1,69 @@
+package bench
+
+import (
+	"testing"
+	"time"
+
+	"github.com/retryproof/retryproof/cmd/retryproof/internal/clitest"
+	"github.com/retryproof/retryproof/cmd/retryproof/internal/open"
+	"github.com/retryproof/retryproof/entropy"
+	"github.com/retryproof/retryproof/internal/testservice"
+	"github.com/retryproof/retryproof/payments"
+)
+
+func TestTotalsAreRightAfterCrashes(t *testing.T) {
+	t.Parallel()
+	for name, url := range map[string]func(testing.TB) string{
+		"sqlite":   func(t testing.TB) string { return "sqlite:" + t.TempDir() + "/totals.db" },
+		"postgres": clitest.FreshDatabase,
+	} {
+		t.Run("store="+name, func(t *testing.T) {
+			t.Parallel()
+			countInLives(t, url(t), 3000, 1)
+		})
+	}
+}
+
+// TestTotalsAreRightAfterCrashesOnDynamoDB has less room in a transaction than the job first tries.
+func TestTotalsAreRightAfterCrashesOnDynamoDB(t *testing.T) { //nolint:paralleltest // it sets the environment
+	t.Setenv("AWS_ACCESS_KEY_ID", "test")
+	t.Setenv("AWS_SECRET_ACCESS_KEY", "test")
+	countInLives(t, "dynamodb://eu-central-1/totals_"+entropy.Token(entropy.System())[:8]+"?partitions=1&endpoint="+testservice.DynamoDB(t), 100, 20)
+}
+
+// countInLives lets one job after another count the events, each for a few steps only.
+func countInLives(t *testing.T, url string, events, steps int) {
+	t.Helper()
+	opened, err := open.Store(t.Context(), url, payments.Tables(), open.MigrateLacking)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _ = opened.Close() }()
+	count := func() (n int) {
+		program := payments.TotalsProgram(func(string) *time.Location { return time.UTC })
+		err := program.Tables.Each(t.Context(), opened.DB, "test", nil, nil, func(r payments.Total) bool {
+			n += int(r.Count)
+			return r.Total == 3000*r.Count
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		return n
+	}
+	source := &flood{merchants: 150, limit: events, start: time.Now().Add(-time.Hour), apart: time.Millisecond}
+	for life := 0; life < 100 && count() != events; life++ {
+		job, err := totalsJob(opened.DB, source, "test", 2*time.Hour, 100*time.Millisecond)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for range life%10 + steps {
+			_, err = job.RunOnce(t.Context()) // what is too much for one transaction is tried again in parts
+		}
+		if life == 99 {
+			t.Logf("the last error: %v", err)
+		}
+	}
+	if got := count(); got != events {
+		t.Errorf("got %d events in the totals, want %d", got, events)
+	}
+}

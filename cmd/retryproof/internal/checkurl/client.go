@@ -1,0 +1,316 @@
+package checkurl
+
+import (
+	"bytes"
+	"context"
+	"crypto/tls"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptrace"
+	"net/url"
+	"os"
+	"os/exec"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/google/uuid"
+	"github.com/theory/jsonpath"
+
+	"github.com/retryproof/retryproof/clock"
+	"github.com/retryproof/retryproof/cmd/retryproof/internal/cli"
+	"github.com/retryproof/retryproof/idempotency"
+)
+
+// maxAnswer is how much of an answer is read, in bytes.
+const maxAnswer = 1 << 20
+
+// prober sends requests and counts effects.
+type prober struct {
+	recipe
+	c        *Command
+	out      cli.Output
+	client   http.Client
+	selected *jsonpath.Path
+	id       *jsonpath.Path
+	sent     atomic.Int64
+	usual    time.Duration // a plain request takes
+	mu       sync.Mutex
+	ids      map[string]bool // in successful answers
+	done     map[string]bool // intents that were answered as done
+}
+
+// shot is one request: what the recipe says, under a key.
+type shot struct {
+	intent string   // what the customer wants; the same in repeats
+	keys   []string // values of the header
+	body   string
+	caller map[string]string
+}
+
+// heard is an answer that was read. Status 0 is none.
+type heard struct {
+	status int
+	header http.Header
+	body   []byte
+	id     string
+	// cause is why there is no answer.
+	cause error
+}
+
+func (r heard) done() bool { return r.status >= 200 && r.status < 300 }
+
+// same reports that two answers speak of one effect.
+func (r heard) same(as heard) bool {
+	if r.id != "" && as.id != "" {
+		return r.id == as.id
+	}
+	return bytes.Equal(r.body, as.body)
+}
+
+func newProber(r recipe, c *Command, out cli.Output) (*prober, error) {
+	p := &prober{recipe: r, c: c, out: out, ids: map[string]bool{}, done: map[string]bool{}}
+	p.client = http.Client{Timeout: time.Minute, Transport: &http.Transport{DisableKeepAlives: true, // a reused connection may repeat a request by itself
+		TLSClientConfig: &tls.Config{InsecureSkipVerify: c.Insecure}}, //nolint:gosec // as the user has told curl
+		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}
+	var err error
+	if list, ok := strings.CutSuffix(r.Select, ".length()"); ok { // as other dialects say it
+		r.Select = list + "[*]"
+	}
+	if p.selected, err = jsonpath.Parse(r.Select); err != nil {
+		return nil, fmt.Errorf("--select: %w", err)
+	}
+	if p.id, err = jsonpath.Parse(r.ID); err != nil {
+		return nil, fmt.Errorf("--id: %w", err)
+	}
+	return p, nil
+}
+
+// shot makes a new request under a new key.
+func (p *prober) shot() shot {
+	unique := uuid.NewString() // what servers that look at a key's form ask for
+	return shot{intent: unique, keys: []string{unique}, body: strings.ReplaceAll(p.Body, "{unique}", unique)}
+}
+
+// send sends one request and reads the answer. An error ends everything; an answer that did not
+// come is one with status 0.
+func (p *prober) send(ctx context.Context, s shot) (heard, error) {
+	if n := p.sent.Add(1); n > int64(p.c.MaxRequests) {
+		p.sent.Add(-1)
+		return heard{}, fmt.Errorf("--max-requests %d is reached", p.c.MaxRequests)
+	}
+	r, err := http.NewRequestWithContext(ctx, p.Method, p.URL, strings.NewReader(s.body))
+	if err != nil {
+		return heard{}, err
+	}
+	switch {
+	case json.Valid([]byte(p.Body)):
+		r.Header.Set("Content-Type", "application/json")
+	case p.Body != "":
+		r.Header.Set("Content-Type", "application/x-www-form-urlencoded") // as curl does
+	}
+	p.sign(r, s.caller)
+	r.Header[http.CanonicalHeaderKey(p.KeyHeader)] = s.keys
+	if p.c.DryRun {
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		fmt.Fprintf(p.out.Stdout, "%s %s %s: %q %s\n", p.Method, p.URL, p.KeyHeader, s.keys, s.body)
+		return heard{status: http.StatusCreated}, nil
+	}
+	answer, err := p.client.Do(r)
+	if late := new(url.Error); errors.As(err, &late) && late.Timeout() && ctx.Err() == nil {
+		return heard{}, fmt.Errorf("no answer within %v", p.client.Timeout)
+	}
+	if err != nil {
+		return heard{cause: err}, ctx.Err()
+	}
+	defer func() { _ = answer.Body.Close() }()
+	got := heard{status: answer.StatusCode, header: answer.Header}
+	if got.body, err = io.ReadAll(io.LimitReader(answer.Body, maxAnswer)); err != nil {
+		return heard{cause: err}, ctx.Err()
+	}
+	if !got.done() {
+		return got, nil
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.done[s.intent] = true
+	var value any
+	d := json.NewDecoder(bytes.NewReader(got.body))
+	d.UseNumber() // an id may have more digits than a float64
+	if d.Decode(&value) == nil {
+		if nodes := p.id.Select(value); len(nodes) > 0 {
+			got.id = fmt.Sprint(nodes[0])
+			p.ids[got.id] = true
+		}
+	}
+	return got, nil
+}
+
+// sign sets the recipe's headers, and then another caller's.
+func (p *prober) sign(r *http.Request, caller map[string]string) {
+	for _, headers := range []map[string]string{p.Headers, caller} {
+		for name, value := range headers { // order: each sets its own
+			r.Header.Set(name, value)
+		}
+	}
+}
+
+// leave sends a request and hangs up when it is written.
+func (p *prober) leave(ctx context.Context, s shot) error {
+	gone, cancel := context.WithCancel(ctx)
+	defer cancel()
+	gone = httptrace.WithClientTrace(gone, &httptrace.ClientTrace{WroteRequest: func(httptrace.WroteRequestInfo) { cancel() }})
+	if _, err := p.send(gone, s); err != nil && !errors.Is(err, context.Canceled) {
+		return err
+	}
+	return ctx.Err()
+}
+
+// tries is how often a client asks again before it gives up.
+const tries = 12
+
+// settle sends a request again, as a client does, until the answer is definite. An error says that
+// no experiment can go on.
+func (p *prober) settle(ctx context.Context, s shot) (got heard, err error) {
+	for try := range tries {
+		if got, err = p.send(ctx, s); err != nil {
+			return got, err
+		}
+		least := 200 * time.Millisecond
+		switch got.status {
+		case 0, http.StatusBadGateway, http.StatusServiceUnavailable: // it may be starting
+			least = min(least<<try, 2*time.Second)
+			if try == 0 && got.cause != nil && len(p.done) == 0 {
+				fmt.Fprintf(p.out.Stderr, "waiting for the server: %v\n", got.cause)
+			}
+		case http.StatusAccepted, http.StatusConflict, http.StatusTooEarly, http.StatusTooManyRequests, http.StatusInternalServerError, http.StatusGatewayTimeout:
+		case http.StatusUnauthorized:
+			if p.usual > 0 && s.caller == nil {
+				return got, errors.New("the answer is 401 all at once: has the login expired?")
+			}
+			return got, nil
+		default:
+			return got, nil
+		}
+		pause, _ := idempotency.ParseRetryAfter(got.header.Get("Retry-After"), clock.System().Now())
+		if err := clock.System().Sleep(ctx, min(max(pause, least), 10*time.Second)); err != nil {
+			return got, err
+		}
+	}
+	switch got.status {
+	case 0:
+		err = fmt.Errorf("the server does not answer: %w", got.cause)
+	case http.StatusTooManyRequests:
+		err = errors.New("the server limits requests (429): raise its limit for this run")
+	}
+	return got, err
+}
+
+// shell runs a command of the user's.
+func (p *prober) shell(ctx context.Context, flag, command string) error {
+	if p.c.DryRun {
+		fmt.Fprintf(p.out.Stdout, "%s: %s\n", flag, command)
+		return nil
+	}
+	// A server that it starts keeps its output: into a pipe, that would be waited for.
+	c := exec.CommandContext(ctx, "sh", "-c", command) //nolint:gosec // the user's own command
+	c.Stdout, c.Stderr = os.Stderr, os.Stderr
+	if err := c.Run(); err != nil {
+		return fmt.Errorf("%s: %w", flag, err)
+	}
+	return nil
+}
+
+func (p *prober) countedBy() string {
+	switch {
+	case p.CountBy != "":
+		return "a command"
+	case p.Count != "":
+		return p.Count
+	}
+	return "the ids in the answers, which misses what is never answered: give --count for more"
+}
+
+// effects counts what there is.
+func (p *prober) effects(ctx context.Context) (int, error) {
+	switch {
+	case p.c.DryRun:
+		return 0, nil
+	case p.CountBy != "":
+		text, err := exec.CommandContext(ctx, "sh", "-c", p.CountBy).Output() //nolint:gosec // the user's own command
+		if err != nil {
+			return 0, fmt.Errorf("--count-command: %w", err)
+		}
+		return strconv.Atoi(strings.TrimSpace(string(text)))
+	case p.Count == "":
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		return len(p.ids), nil
+	}
+	base, err := url.Parse(p.URL)
+	if err != nil {
+		return 0, err
+	}
+	at, err := base.Parse(strings.TrimPrefix(p.Count, "GET "))
+	if err != nil {
+		return 0, fmt.Errorf("--count: %w", err)
+	}
+	r, err := http.NewRequestWithContext(ctx, http.MethodGet, at.String(), nil)
+	if err != nil {
+		return 0, err
+	}
+	if at.Host == base.Host {
+		p.sign(r, nil)
+	}
+	answer, err := p.client.Do(r)
+	if err != nil {
+		return 0, err
+	}
+	defer func() { _ = answer.Body.Close() }()
+	var value any
+	if err := json.NewDecoder(answer.Body).Decode(&value); err != nil || answer.StatusCode != http.StatusOK {
+		return 0, fmt.Errorf("--count %s was answered %s, and not with JSON that can be counted", p.Count, answer.Status)
+	}
+	nodes := p.selected.Select(value)
+	if len(nodes) == 1 && p.selected.Query().Singular() != nil {
+		switch v := nodes[0].(type) {
+		case float64:
+			return int(v), nil
+		case []any:
+			return len(v), nil
+		}
+	}
+	return len(nodes), nil
+}
+
+// baseline makes sure that one request works and is counted as one.
+func (p *prober) baseline(ctx context.Context) error {
+	before, err := p.effects(ctx)
+	if err != nil {
+		return err
+	}
+	began := clock.System().Now()
+	got, err := p.settle(ctx, p.shot())
+	if err != nil {
+		return err
+	}
+	p.usual = max(clock.System().Now().Sub(began), time.Millisecond)
+	after, err := p.effects(ctx)
+	switch {
+	case err != nil:
+		return err
+	case !got.done() && got.header.Get("Location") != "":
+		return fmt.Errorf("a plain request was answered %d and sent to %s: give that URL, or credentials with -H", got.status, got.header.Get("Location"))
+	case !got.done():
+		return fmt.Errorf("a plain request was answered %d: %.200q", got.status, got.body)
+	case after != before+1 && !p.c.DryRun:
+		return fmt.Errorf("one plain request was counted as %d effects by %s: mend --count and --select, or --id (the answer was %.200q)", after-before, p.countedBy(), got.body)
+	}
+	return nil
+}

@@ -1,0 +1,115 @@
+// Package open opens the store or the queue that a URL names. A new driver is added here.
+package open
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"os"
+	"strings"
+
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/retryproof/retryproof/cmd/retryproof/internal/cli"
+	"github.com/retryproof/retryproof/store"
+	"github.com/retryproof/retryproof/store/dynamodb"
+	"github.com/retryproof/retryproof/store/memory"
+	"github.com/retryproof/retryproof/store/postgres"
+	"github.com/retryproof/retryproof/store/sqlite"
+)
+
+// OpenedStore is a store and how to close it.
+type OpenedStore struct {
+	DB    store.DB
+	Close func() error
+	// Kind is "sqlite", "postgres", "dynamodb" or "memory".
+	Kind string
+}
+
+// Lacking says what becomes of a store that lacks tables.
+type Lacking int
+
+const (
+	// RefuseLacking makes it an error.
+	RefuseLacking Lacking = iota
+	// MigrateLacking makes the tables.
+	MigrateLacking
+	// LeaveLacking opens it as it is.
+	LeaveLacking
+)
+
+// IsPostgres reports whether the URL names a PostgreSQL database.
+func IsPostgres(url string) bool {
+	return strings.HasPrefix(url, "postgres://") || strings.HasPrefix(url, "postgresql://")
+}
+
+// Store opens the store that the URL names, with the tables.
+func Store(ctx context.Context, url string, tables []*store.Schema, how Lacking) (OpenedStore, error) {
+	migrate, unchecked := how == MigrateLacking, how == LeaveLacking
+	var db interface {
+		store.DB
+		io.Closer
+	}
+	var err error
+	kind, _, _ := strings.Cut(url, ":")
+	switch {
+	case url == "memory":
+		return OpenedStore{memory.New(), func() error { return nil }, kind}, nil
+	case IsPostgres(url):
+		kind = "postgres"
+		db, err = postgres.Open(ctx, postgres.Config{URL: url, Tables: tables, Migrate: migrate, Unchecked: unchecked})
+	case strings.HasPrefix(url, "dynamodb://"):
+		db, err = dynamodb.Open(ctx, dynamodb.Config{URL: url, Tables: tables, Migrate: migrate, Unchecked: unchecked})
+	case strings.HasPrefix(url, "sqlite:"):
+		db, err = sqlite.Open(ctx, sqlite.Config{Path: url, Tables: tables, Migrate: migrate, Unchecked: unchecked})
+	default:
+		return OpenedStore{}, cli.Misusef("--store %q: a store is postgres://…, dynamodb://REGION/TABLE, sqlite:PATH or memory", cli.Redacted(url))
+	}
+	if err != nil {
+		return OpenedStore{}, StoreError(err)
+	}
+	return OpenedStore{db, db.Close, kind}, nil
+}
+
+// CheckSQLiteFile refuses a database that opening would make. Other URLs pass.
+func CheckSQLiteFile(store string) error {
+	path, ok := strings.CutPrefix(store, "sqlite:")
+	if !ok {
+		return nil
+	}
+	if _, err := os.Stat(strings.TrimPrefix(path, "//")); err != nil {
+		if errors.Is(err, os.ErrNotExist) {
+			err = errors.New("there is no such file")
+		}
+		return cli.Misusef("--store %s: %w", store, err)
+	}
+	return nil
+}
+
+// StoreError says which flag is meant, and why PostgreSQL could not be reached in one
+// line: the driver repeats it for every address and every way to encrypt.
+func StoreError(err error) error {
+	var connect *pgconn.ConnectError
+	if !errors.As(err, &connect) {
+		return fmt.Errorf("--store: %w", err)
+	}
+	where := fmt.Sprintf("%s:%d", connect.Config.Host, connect.Config.Port)
+	var why string
+	var refusal *pgconn.PgError
+	var dial *net.OpError
+	switch {
+	case errors.As(err, &refusal):
+		why = "refuses the connection: " + refusal.Message
+	case errors.As(err, &dial):
+		if dial.Addr != nil {
+			where = dial.Addr.String()
+		}
+		why = "cannot be reached: " + strings.TrimPrefix(dial.Err.Error(), "connect: ")
+	default:
+		first, _, _ := strings.Cut(connect.Unwrap().Error(), "\n")
+		why = "cannot be reached: " + first
+	}
+	return fmt.Errorf("--store: PostgreSQL at %s %s (user %s, database %s)", where, why, connect.Config.User, connect.Config.Database)
+}

@@ -1,0 +1,145 @@
+package operator
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/url"
+	"strings"
+	"time"
+
+	"github.com/retryproof/retryproof/cmd/retryproof/internal/cli"
+)
+
+// listCommand lists what is open.
+type listCommand struct {
+	cli.FormatFlag
+}
+
+// Run lists payments and refunds without an outcome.
+func (l *listCommand) Run(ctx context.Context, c *Command, out cli.Output) error {
+	var list struct {
+		Unknown []struct {
+			ID, Kind, State, Currency string
+			PaymentID                 string `json:"payment_id"`
+			Amount                    int64
+			Tries                     int
+			CreatedAt                 time.Time  `json:"created_at"`
+			NextAt                    *time.Time `json:"next_at"`
+		}
+		Limit int
+	}
+	text, err := c.ask(ctx, http.MethodGet, "/operator/unknown", nil, &list)
+	if err != nil || l.Format == "json" {
+		return errors.Join(err, writeJSON(out, text))
+	}
+	if len(list.Unknown) == 0 {
+		fmt.Fprintln(out.Stdout, "nothing is open")
+		return nil
+	}
+	money, err := c.money(ctx)
+	if err != nil {
+		return err
+	}
+	t := cli.NewTable(out.Stdout)
+	t.Row("kind", "id", "state", "amount", "tries", "since", "asked again")
+	for _, u := range list.Unknown {
+		again := "–"
+		if u.NextAt != nil {
+			again = u.NextAt.Format(time.RFC3339)
+		}
+		t.Row(u.Kind, u.ID, u.State, money.Show(u.Amount, u.Currency), u.Tries, u.CreatedAt.Format(time.RFC3339), again)
+	}
+	if len(list.Unknown) >= list.Limit {
+		fmt.Fprintf(t, "… and perhaps more: the list ends at %d of each kind\n", list.Limit)
+	}
+	return t.Flush()
+}
+
+// parkedCommand lists what was parked.
+type parkedCommand struct {
+	cli.FormatFlag
+}
+
+// Run lists events and messages that were parked.
+func (p *parkedCommand) Run(ctx context.Context, c *Command, out cli.Output) error {
+	var list struct {
+		Parked []struct {
+			Hop, ID, Group, Reason string
+			Attempts               int
+			ParkedAt               time.Time `json:"parked_at"`
+		}
+		Limit int
+	}
+	text, err := c.ask(ctx, http.MethodGet, "/operator/parked", nil, &list)
+	if err != nil || p.Format == "json" {
+		return errors.Join(err, writeJSON(out, text))
+	}
+	if len(list.Parked) == 0 {
+		fmt.Fprintln(out.Stdout, "nothing is parked")
+		return nil
+	}
+	t := cli.NewTable(out.Stdout)
+	t.Row("hop", "id", "group", "tries", "since", "reason")
+	for _, m := range list.Parked {
+		t.Row(m.Hop, m.ID, m.Group, m.Attempts, m.ParkedAt.Format(time.RFC3339), strings.Join(strings.Fields(m.Reason), " "))
+	}
+	if len(list.Parked) >= list.Limit {
+		fmt.Fprintf(t, "… and perhaps more: the list ends at %d of each hop\n", list.Limit)
+	}
+	return t.Flush()
+}
+
+// findCommand finds payments.
+type findCommand struct {
+	Name string `arg:"" name:"NAME" help:"A payment's id, order, MERCHANT/ORDER, key or buyer, or the id of a refund or of the processor's charge."`
+	cli.FormatFlag
+}
+
+// Run prints the payments that have the name.
+func (f *findCommand) Run(ctx context.Context, c *Command, out cli.Output) error {
+	var list struct {
+		Found []struct {
+			ID, State, Currency, Caller, By string
+			OrderID                         string `json:"order_id"`
+			MerchantID                      string `json:"merchant_id"`
+			Amount                          int64
+			CreatedAt                       time.Time `json:"created_at"`
+		}
+		Limit int
+	}
+	text, err := c.ask(ctx, http.MethodGet, "/operator/payments?q="+url.QueryEscape(f.Name), nil, &list)
+	if err != nil || f.Format == "json" {
+		return errors.Join(err, writeJSON(out, text))
+	}
+	if len(list.Found) == 0 {
+		fmt.Fprintln(out.Stdout, "no payment has this name")
+		return nil
+	}
+	money, err := c.money(ctx)
+	if err != nil {
+		return err
+	}
+	t := cli.NewTable(out.Stdout)
+	t.Row("payment", "state", "amount", "merchant", "order", "buyer", "since", "found by")
+	for _, p := range list.Found {
+		t.Row(p.ID, p.State, money.Show(p.Amount, p.Currency), p.MerchantID, p.OrderID, p.Caller, p.CreatedAt.Format(time.RFC3339), p.By)
+	}
+	if len(list.Found) >= list.Limit {
+		fmt.Fprintf(t, "… and perhaps more: the list ends at %d of each kind of name\n", list.Limit)
+	}
+	return t.Flush()
+}
+
+// statusCommand says how long everything waits.
+type statusCommand struct{}
+
+// Run prints the server's answer.
+func (*statusCommand) Run(ctx context.Context, c *Command, out cli.Output) error {
+	text, err := c.call(ctx, http.MethodGet, "/operator/status", nil)
+	if err != nil {
+		return err
+	}
+	return indented(out, text)
+}

@@ -1,0 +1,41 @@
+package operator
+
+import (
+	"bytes"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/retryproof/retryproof/psp"
+	"github.com/retryproof/retryproof/reconcile"
+)
+
+// case 60: amounts are written as the processor counts them.
+func TestAPaymentIsShownAsATable(t *testing.T) {
+	t.Parallel()
+	at := time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)
+	p := shownPayment{ID: "pay_1", State: "SUCCEEDED", Caller: "u1", Currency: "ISK", Amount: 3000, Refunded: 1000, ChargeID: "ch_1", CreatedAt: at, UpdatedAt: at,
+		Evidence: []shownEvidence{{At: at, Kind: "asked", Name: "psp", By: "resolver", Seen: "a charge\nof 3000"}},
+		Refunds:  []shownRefund{{ID: "ref_1", State: "FAILED", Currency: "ISK", Amount: 1000, RefundID: "re_1", FailureCode: "card_gone"}}}
+	var got bytes.Buffer
+	if err := p.print(&got, psp.StripeCurrencies()); err != nil {
+		t.Fatal(err)
+	}
+	for _, want := range []string{"ISK 30.00", "ISK 10.00", "ch_1", "a charge of 3000", "refund ref_1: FAILED, ISK 10.00, re_1 at the processor, card_gone\n", "its evidence: none\n"} {
+		if !strings.Contains(got.String(), want) {
+			t.Errorf("got %q, want %q in it", got.String(), want)
+		}
+	}
+}
+
+func TestOneRecordIsNoPlural(t *testing.T) {
+	t.Parallel()
+	at := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
+	var got bytes.Buffer
+	if err := writeReconciled(&got, "payments", reconcile.Report{From: at, To: at.AddDate(0, 0, 1), Here: 1, There: 21, Settled: 1}); err != nil {
+		t.Fatal(err)
+	}
+	if want := "payments, 2026-01-01T00:00:00Z to 2026-01-02T00:00:00Z: 1 record here, 21 there, 0 differences, 1 unknown closed\n"; got.String() != want {
+		t.Errorf("got %q, want %q", got.String(), want)
+	}
+}

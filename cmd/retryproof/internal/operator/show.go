@@ -1,0 +1,110 @@
+package operator
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"net/http"
+	"time"
+
+	"github.com/retryproof/retryproof/cmd/retryproof/internal/cli"
+	"github.com/retryproof/retryproof/internal/clip"
+	"github.com/retryproof/retryproof/psp"
+)
+
+// showCommand shows one payment.
+type showCommand struct {
+	paymentArg
+	cli.FormatFlag
+}
+
+// Run prints the payment.
+func (s *showCommand) Run(ctx context.Context, c *Command, out cli.Output) error {
+	var p shownPayment
+	text, err := c.ask(ctx, http.MethodGet, s.path(""), nil, &p)
+	if err != nil {
+		return err
+	}
+	if s.Format == "json" {
+		return indented(out, text)
+	}
+	money, err := c.money(ctx)
+	if err != nil {
+		return err
+	}
+	return p.print(out.Stdout, money)
+}
+
+// shownPayment is what the operator's API says of a payment.
+type shownPayment struct {
+	ID, State, Caller, Currency string
+	OrderID                     string `json:"order_id"`
+	MerchantID                  string `json:"merchant_id"`
+	ChargeID                    string `json:"charge_id"`
+	DeclineCode                 string `json:"decline_code"`
+	Amount, Refunded            int64
+	CreatedAt                   time.Time `json:"created_at"`
+	UpdatedAt                   time.Time `json:"updated_at"`
+	Evidence                    []shownEvidence
+	Refunds                     []shownRefund
+}
+
+type shownRefund struct {
+	ID, State, Currency string
+	RefundID            string `json:"refund_id"`
+	FailureCode         string `json:"failure_code"`
+	Amount              int64
+	Evidence            []shownEvidence
+}
+
+type shownEvidence struct {
+	At                   time.Time
+	Kind, Name, By, Seen string
+}
+
+// print writes the payment, its evidence and its refunds with theirs as tables.
+func (p shownPayment) print(w io.Writer, money psp.Currencies) error {
+	t := cli.NewTable(w)
+	for _, row := range [][2]string{
+		{"payment", p.ID}, {"state", p.State}, {"amount", money.Show(p.Amount, p.Currency)}, {"refunded", money.Show(p.Refunded, p.Currency)},
+		{"order", p.OrderID}, {"merchant", p.MerchantID}, {"caller", p.Caller}, {"charge at the processor", p.ChargeID}, {"declined", p.DeclineCode},
+		{"created", p.CreatedAt.Format(time.RFC3339)}, {"updated", p.UpdatedAt.Format(time.RFC3339)},
+	} {
+		if row[1] != "" {
+			t.Row(row[0], row[1])
+		}
+	}
+	if err := t.Flush(); err != nil {
+		return err
+	}
+	if err := printEvidence(w, "evidence", p.Evidence); err != nil {
+		return err
+	}
+	for _, f := range p.Refunds {
+		line := fmt.Sprintf("refund %s: %s, %s", f.ID, f.State, money.Show(f.Amount, f.Currency))
+		if f.RefundID != "" {
+			line += ", " + f.RefundID + " at the processor"
+		}
+		if f.FailureCode != "" {
+			line += ", " + f.FailureCode
+		}
+		fmt.Fprintf(w, "\n%s\n", clip.Line(line))
+		if err := printEvidence(w, "its evidence", f.Evidence); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func printEvidence(w io.Writer, title string, list []shownEvidence) error {
+	if len(list) == 0 {
+		_, err := fmt.Fprintf(w, "%s: none\n", title)
+		return err
+	}
+	t := cli.NewTable(w)
+	t.Row(title, "kind", "name", "by", "seen")
+	for _, e := range list {
+		t.Row(e.At.Format(time.RFC3339), e.Kind, e.Name, e.By, e.Seen)
+	}
+	return t.Flush()
+}

@@ -1,0 +1,123 @@
+package proxy
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/url"
+	"strings"
+
+	"github.com/theory/jsonpath"
+
+	"github.com/retryproof/retryproof/effect"
+)
+
+// route is what --route says.
+type route struct {
+	pattern  string
+	rerun    bool
+	question *question
+}
+
+// question finds out what became of a request whose answer was lost.
+type question struct {
+	target string // with {key}
+	find   *jsonpath.Path
+}
+
+// parseRoute reads "POST /orders => GET /orders?key={key} $.orders[0]".
+func parseRoute(text string) (route, error) {
+	pattern, lost, _ := strings.Cut(text, "=>")
+	r := route{pattern: strings.TrimSpace(pattern)}
+	if method, path, ok := strings.Cut(r.pattern, " "); !ok || method != strings.ToUpper(method) || !strings.HasPrefix(path, "/") {
+		return r, fmt.Errorf("--route %q: a route is a method and a path, such as 'POST /orders'", text)
+	}
+	switch lost = strings.TrimSpace(lost); {
+	case lost == "":
+		return r, nil
+	case lost == "rerun":
+		r.rerun = true
+		return r, nil
+	}
+	target, find, _ := strings.Cut(strings.TrimPrefix(lost, "GET "), " ")
+	r.question = &question{target: target}
+	if !strings.HasPrefix(lost, "GET /") || !strings.Contains(target, "{key}") {
+		return r, fmt.Errorf("--route %q: after => comes rerun, or a question with {key}, such as 'GET /orders?key={key}'", text)
+	}
+	if find = strings.TrimSpace(find); find != "" {
+		var err error
+		if r.question.find, err = jsonpath.Parse(find); err != nil {
+			return r, fmt.Errorf("--route %q: %w", text, err)
+		}
+	}
+	return r, nil
+}
+
+// maxFound bounds the answer to a question, in bytes.
+const maxFound = 1 << 20
+
+// ask asks the service, as the caller, what it has under the effect's key: nil is nothing. An error
+// says that this is not known.
+func (k *forwarder) ask(first *http.Request, q *question, a *effect.Attempt) ([]byte, error) {
+	address := strings.TrimSuffix(k.upstream.String(), "/") + strings.ReplaceAll(q.target, "{key}", url.QueryEscape(a.Key()))
+	r, err := http.NewRequestWithContext(first.Context(), http.MethodGet, address, nil)
+	if err != nil {
+		return nil, err
+	}
+	for _, name := range append([]string{"Authorization", "Cookie"}, k.callers...) {
+		if values := first.Header.Values(name); len(values) > 0 {
+			r.Header[http.CanonicalHeaderKey(name)] = values
+		}
+	}
+	r.Header.Set("Accept", "application/json")
+	answer, err := k.transport.RoundTrip(r)
+	if err != nil {
+		return nil, err
+	}
+	defer func() { _ = answer.Body.Close() }()
+	body, err := io.ReadAll(io.LimitReader(answer.Body, maxFound))
+	switch {
+	case err != nil:
+		return nil, err
+	case answer.StatusCode == http.StatusNotFound:
+		return nil, nil
+	case answer.StatusCode != http.StatusOK:
+		return nil, fmt.Errorf("%s was answered %s", q.target, answer.Status)
+	}
+	return q.found(body)
+}
+
+// found is the part of an answer that shows that the request was done, nil when it shows that it was not.
+func (q *question) found(body []byte) ([]byte, error) {
+	var value any
+	d := json.NewDecoder(bytes.NewReader(body))
+	d.UseNumber()
+	if err := d.Decode(&value); err != nil {
+		return nil, fmt.Errorf("%s was not answered with JSON: %w", q.target, err)
+	}
+	if q.find != nil {
+		nodes := q.find.Select(value)
+		if len(nodes) == 0 || nodes[0] == nil {
+			return nil, nil
+		}
+		return json.Marshal(nodes[0])
+	}
+	switch v := value.(type) {
+	case nil:
+		return nil, nil
+	case []any:
+		if len(v) == 0 {
+			return nil, nil
+		}
+	case map[string]any:
+		for _, member := range v { // order: any of them
+			if list, ok := member.([]any); ok && len(list) == 0 {
+				return nil, errors.New(q.target + " was answered with an object that has an empty list: say in --route where to look, such as $.orders[0]")
+			}
+		}
+	}
+	return json.Marshal(value)
+}

@@ -1,0 +1,158 @@
+package serve
+
+import (
+	"encoding/json"
+	"errors"
+	"io"
+	"net/http"
+	"net/url"
+	"time"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/cmd/retryproof/internal/cli"
+	"github.com/retryproof/retryproof/idempotency"
+	pspemulator "github.com/retryproof/retryproof/psp/emulator"
+	pushemulator "github.com/retryproof/retryproof/push/emulator"
+	"github.com/retryproof/retryproof/region"
+	"github.com/retryproof/retryproof/web"
+)
+
+// demoOpening is what the demo merchants start with, in cents.
+var demoOpening = map[string]int64{"m1": 12_000, "m2": 0}
+
+// mountDemo adds the demo's switches and what lies outside. Stripe's own
+// clients take an address without a path, so the processor is at the root too.
+func (s *site) mountDemo(mux *http.ServeMux, regions *region.Router) {
+	o := &s.outside
+	mux.HandleFunc("GET /story/branches", listStory)
+	mux.HandleFunc("GET /story/run", newStoryView().run)
+	mux.HandleFunc("GET /phone/push-key", func(w http.ResponseWriter, _ *http.Request) { // what browsers subscribe with
+		sendJSON(w, http.StatusOK, map[string]string{"key": o.webPushKey})
+	})
+	if o.phones != nil {
+		screens := o.phones.handler((*pushemulator.Emulator).ScreenHandler, stillReading)
+		mux.Handle("GET /phone/screen", regions.Handler(s.tokens.ownScreen(screens)))
+		mux.Handle("/outside/push/", http.StripPrefix("/outside/push", o.pushAPI()))
+	}
+	if o.core != nil {
+		faults := o.core.handler(s.serveFaults, stillReading)
+		mux.Handle("GET /phone/faults", faults)
+		mux.Handle("POST /phone/faults", faults)
+		mux.Handle("/outside/psp/", http.StripPrefix("/outside/psp", o.pspControl))
+		mux.Handle("/v1/", o.pspAPI)
+	}
+}
+
+// onlyThisMachine refuses requests that a page from elsewhere made this machine's
+// browser send: the demo's tokens are public and its faults can be set.
+func onlyThisMachine(next http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if !cli.Loopback((&url.URL{Host: r.Host}).Hostname()) || isCrossSite(r) {
+			cli.Refuse(w, retryproof.CodeForbidden, "the demo answers to this machine's own pages only")
+			return
+		}
+		next.ServeHTTP(w, r)
+	})
+}
+
+// isCrossSite reports that a browser says that another site's page sent the request. To
+// follow a link that is there is no harm.
+func isCrossSite(r *http.Request) bool {
+	if site := r.Header.Get("Sec-Fetch-Site"); site != "" && site != "same-origin" && site != "none" {
+		reads := r.Method == http.MethodGet || r.Method == http.MethodHead
+		return !reads || r.Header.Get("Sec-Fetch-Mode") != "navigate"
+	}
+	origin := r.Header.Get("Origin")
+	if origin == "" {
+		return false
+	}
+	u, err := url.Parse(origin)
+	return err != nil || u.Host != r.Host
+}
+
+// ownScreen lets a caller see their own phone, the one that the query names, and
+// nobody else's.
+func (t *tokens) ownScreen(next http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		of, known := t.bearer(r)
+		switch to := r.URL.Query().Get("to"); {
+		case !known || of.role != buyer:
+			w.Header().Set("WWW-Authenticate", "Bearer")
+			cli.Refuse(w, retryproof.CodeUnauthorized, "a valid bearer token is required")
+		case to != of.name && to != "": // the handler explains an empty one
+			cli.Refuse(w, retryproof.CodeForbidden, "this is somebody else's phone")
+		default:
+			next.ServeHTTP(w, r)
+		}
+	})
+}
+
+// phoneFaults are the switches of the phone page that concern the processor.
+type phoneFaults struct {
+	// LosePSPReply cuts the connection after every charge.
+	LosePSPReply bool `json:"lose_psp_reply"`
+	// Slow makes every charge take longer than the server's deadline.
+	Slow bool `json:"slow"`
+}
+
+// serveFaults reads or sets the switches.
+func (s *site) serveFaults(core *pspemulator.Core) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.Method == http.MethodPost {
+			var f phoneFaults
+			body := json.NewDecoder(http.MaxBytesReader(w, r.Body, 1<<10))
+			body.DisallowUnknownFields()
+			err := body.Decode(&f)
+			if _, more := body.Token(); err != nil || !errors.Is(more, io.EOF) {
+				cli.Refuse(w, retryproof.CodeInvalid, "the switches are lose_psp_reply and slow, true or false")
+				return
+			}
+			if err := setFaults(core, f, s.flags.Deadline); err != nil {
+				cli.Refuse(w, retryproof.CodeInvalid, err.Error())
+				return
+			}
+		}
+		sendJSON(w, http.StatusOK, faultsOf(core))
+	})
+}
+
+// setFaults replaces the processor's script.
+func setFaults(core *pspemulator.Core, f phoneFaults, deadline time.Duration) error {
+	core.ClearFaults()
+	var faults []pspemulator.Fault
+	if f.LosePSPReply {
+		faults = append(faults, pspemulator.Fault{Operation: "charge", Do: pspemulator.LoseReply, Always: true})
+	}
+	if f.Slow {
+		faults = append(faults, pspemulator.Fault{Operation: "charge", Do: pspemulator.Delay, By: deadline + time.Second, Always: true, When: "after"})
+	}
+	return core.AddFaults(faults...)
+}
+
+func faultsOf(core *pspemulator.Core) phoneFaults {
+	var f phoneFaults
+	for _, fault := range core.Faults() {
+		switch fault.Do {
+		case pspemulator.LoseReply:
+			f.LosePSPReply = true
+		case pspemulator.Delay:
+			f.Slow = true
+		}
+	}
+	return f
+}
+
+// sendJSON answers a page of the demo; a refusal is a problem document.
+func sendJSON(w http.ResponseWriter, status int, v any) {
+	h := w.Header()
+	h.Set("Content-Type", "application/json")
+	if status != http.StatusOK {
+		h.Set("Content-Type", idempotency.ProblemType)
+	}
+	h.Set("Content-Security-Policy", web.Policy)
+	h.Set("X-Content-Type-Options", "nosniff")
+	h.Set("Cross-Origin-Resource-Policy", "same-origin")
+	h.Set("Cache-Control", "no-store")
+	w.WriteHeader(status)
+	_ = json.NewEncoder(w).Encode(v) // a reader that left is no error
+}

@@ -1,0 +1,57 @@
+package serve
+
+import (
+	"context"
+	"math"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/retryproof/retryproof/clock"
+	"github.com/retryproof/retryproof/cmd/retryproof/internal/open"
+	"github.com/retryproof/retryproof/ledger"
+	"github.com/retryproof/retryproof/outbox"
+	"github.com/retryproof/retryproof/payments"
+	"github.com/retryproof/retryproof/store"
+	"github.com/retryproof/retryproof/stream"
+)
+
+// gauge registers a value that is read when somebody looks.
+func gauge[T any](m *promMetrics, name string, read func(context.Context) (T, error), value func(T) float64) {
+	m.registry.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: metricHelp[name]}, func() float64 {
+		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
+		defer cancel()
+		got, err := read(ctx)
+		if err != nil {
+			return math.NaN() // nobody knows
+		}
+		return value(got)
+	}))
+}
+
+// watchLedger shows what waits in the ledger's database, and for how long.
+func watchLedger(m *promMetrics, db store.DB, times clock.Clock) {
+	age := func(at time.Time) float64 {
+		if at.IsZero() {
+			return 0
+		}
+		return max(0, times.Now().Sub(at).Seconds())
+	}
+	stores := payments.In(db)
+	gauge(m, "retryproof_outbox_waiting", stores.Outbox.Stats, func(s outbox.Stats) float64 { return float64(s.Waiting) })
+	gauge(m, "retryproof_outbox_parked", stores.Outbox.Stats, func(s outbox.Stats) float64 { return float64(s.Parked) })
+	gauge(m, "retryproof_outbox_oldest_event_age_seconds", stores.Outbox.Stats, func(s outbox.Stats) float64 { return age(s.OldestAt) })
+	parked := func(ctx context.Context) (int64, error) { return stores.ParkedMessages.CountParked(ctx, "") }
+	gauge(m, "retryproof_inbox_parked", parked, func(n int64) float64 { return float64(n) })
+	gauge(m, "retryproof_totals_lag_seconds", ledger.NewFeed(db).Waiting, age)
+	checkpoint := func(ctx context.Context) (stream.Checkpoint, error) { return stream.Last(ctx, db, payments.TotalsJob) }
+	gauge(m, "retryproof_totals_checkpoint_age_seconds", checkpoint, func(c stream.Checkpoint) float64 { return age(c.SavedAt) })
+}
+
+// watchQueue shows what the queue holds, if it says so.
+func watchQueue(m *promMetrics, q open.OpenedQueue) {
+	if q.Stored != nil {
+		gauge(m, "retryproof_queue_messages", q.Stored, func(s open.QueueSize) float64 { return float64(s.Messages) })
+		gauge(m, "retryproof_queue_bytes", q.Stored, func(s open.QueueSize) float64 { return float64(s.Bytes) })
+	}
+}

@@ -1,0 +1,63 @@
+package serve
+
+import (
+	"context"
+	"log/slog"
+	"net"
+	"net/http"
+	"sync"
+	"time"
+)
+
+// inside is a listener that only this process can reach. The embedded companies are
+// called over HTTP, as real ones are, and no port is open to others for it.
+type inside struct {
+	calls  chan net.Conn
+	closed chan struct{}
+	close  func()
+}
+
+// insideURL is where an embedded company is for its own client.
+const insideURL = "http://localhost"
+
+// serveInside serves an embedded company to the client that it returns, and to nobody else.
+func (s *site) serveInside(h http.Handler) *http.Client {
+	l := &inside{calls: make(chan net.Conn), closed: make(chan struct{})}
+	l.close = sync.OnceFunc(func() { close(l.closed) })
+	s.serveUntilClosed(l, &http.Server{Handler: h, ReadHeaderTimeout: 5 * time.Second, ErrorLog: slog.NewLogLogger(s.log.Handler(), slog.LevelDebug)})
+	return l.client()
+}
+
+// Accept implements net.Listener.
+func (l *inside) Accept() (net.Conn, error) {
+	select {
+	case c := <-l.calls:
+		return c, nil
+	case <-l.closed:
+		return nil, net.ErrClosed
+	}
+}
+
+// Close implements net.Listener.
+func (l *inside) Close() error {
+	l.close()
+	return nil
+}
+
+// Addr implements net.Listener.
+func (l *inside) Addr() net.Addr { return &net.UnixAddr{Name: "inside", Net: "inside"} }
+
+// client calls whoever serves the listener, whatever the host of its URLs.
+func (l *inside) client() *http.Client {
+	return &http.Client{Timeout: time.Minute, Transport: &http.Transport{MaxIdleConnsPerHost: 64, DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
+		here, there := net.Pipe()
+		select {
+		case l.calls <- there:
+			return here, nil
+		case <-ctx.Done():
+			return nil, &net.OpError{Op: "dial", Net: "inside", Err: context.Cause(ctx)}
+		case <-l.closed:
+			return nil, &net.OpError{Op: "dial", Net: "inside", Err: net.ErrClosed}
+		}
+	}}}
+}

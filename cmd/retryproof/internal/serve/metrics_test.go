@@ -1,0 +1,77 @@
+package serve
+
+import (
+	"maps"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/retryproof/retryproof/internal/testservice"
+)
+
+func TestEveryMetricSaysWhatItCounts(t *testing.T) {
+	t.Parallel()
+	named := regexp.MustCompile(`"(retryproof_[a-z_]+)"`)
+	used := map[string]bool{}
+	for _, pattern := range []string{"*.go", "../../../../payments/*.go"} {
+		files, err := filepath.Glob(pattern)
+		if err != nil || len(files) == 0 {
+			t.Fatalf("%s: got %d files, %v", pattern, len(files), err)
+		}
+		for _, file := range files {
+			if strings.HasSuffix(file, "_test.go") || file == "metrics.go" {
+				continue
+			}
+			text, err := os.ReadFile(file)
+			if err != nil {
+				t.Fatal(err)
+			}
+			for _, m := range named.FindAllStringSubmatch(string(text), -1) {
+				used[m[1]] = true
+			}
+		}
+	}
+	got, want := slices.Sorted(maps.Keys(metricHelp)), slices.Sorted(maps.Keys(used))
+	if !slices.Equal(got, want) {
+		t.Errorf("metrics with a help text:\n%v\nmetrics in use:\n%v", got, want)
+	}
+}
+
+// The rules fire for what they are there for and for nothing else, and each has its page.
+func TestTheAlertRulesHoldWhatTheirTestsSay(t *testing.T) {
+	t.Parallel()
+	test := exec.CommandContext(t.Context(), testservice.Tool(t, "promtool"), "test", "rules", "alerts_test.yml")
+	test.Dir = "../../../../deploy/monitoring"
+	if out, err := test.CombinedOutput(); err != nil {
+		t.Errorf("promtool: %v\n%s", err, out)
+	}
+}
+
+func TestAlertsAndTheDashboardNameMetricsAndPagesThatExist(t *testing.T) {
+	t.Parallel()
+	for _, file := range []string{"alerts.yml", "dashboard.json"} {
+		text, err := os.ReadFile(filepath.Join("../../../../deploy/monitoring", file))
+		if err != nil {
+			t.Fatal(err)
+		}
+		names := regexp.MustCompile(`retryproof_[a-z_]+`).FindAllString(string(text), -1)
+		for _, name := range names {
+			if _, ok := metricHelp[name]; !ok {
+				t.Errorf("%s: there is no metric %s", file, name)
+			}
+		}
+		pages := regexp.MustCompile(`docs/runbooks/\w+\.md`).FindAllString(string(text), -1)
+		if alerts := strings.Count(string(text), "- alert:"); len(names) == 0 || len(pages) != alerts {
+			t.Errorf("%s: got %d metrics, %d alerts and %d pages", file, len(names), alerts, len(pages))
+		}
+		for _, page := range pages {
+			if _, err := os.Stat("../../../../" + page); err != nil {
+				t.Error(err)
+			}
+		}
+	}
+}

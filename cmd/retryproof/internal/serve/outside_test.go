@@ -1,0 +1,100 @@
+package serve
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"net/http"
+	"net/http/httptest"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/psp"
+	pspemulator "github.com/retryproof/retryproof/psp/emulator"
+	"github.com/retryproof/retryproof/psp/stripe"
+	pushemulator "github.com/retryproof/retryproof/push/emulator"
+)
+
+func TestWhileACompanyReadsItsFileNothingIsDone(t *testing.T) {
+	t.Parallel()
+	read := make(chan error)
+	c := wake(t.Context(), func(ctx context.Context) (string, error) {
+		select {
+		case err := <-read:
+			return "hello", err
+		case <-ctx.Done():
+			return "", ctx.Err()
+		}
+	})
+	serving := func(asleep http.HandlerFunc) http.Handler {
+		return c.handler(func(text string) http.Handler {
+			return http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write([]byte(text)) })
+		}, asleep)
+	}
+	ask := func(h http.Handler) *httptest.ResponseRecorder {
+		w := httptest.NewRecorder()
+		h.ServeHTTP(w, httptest.NewRequest(http.MethodGet, "/", nil))
+		return w
+	}
+	over, cancel := context.WithCancel(t.Context())
+	cancel()
+	if err := c.wait(over); err != nil {
+		t.Errorf("got %v, want to go on without it", err)
+	}
+	ours, theirs := serving(stillReading), serving(stillReadingStripe)
+	if got := ask(ours); got.Code != http.StatusServiceUnavailable || got.Header().Get("Retry-After") == "" {
+		t.Errorf("got %d %v, want 503 with Retry-After", got.Code, got.Header())
+	}
+	if got := ask(theirs); got.Code != http.StatusTooManyRequests || !json.Valid(got.Body.Bytes()) {
+		t.Errorf("got %d %s, want Stripe's 429", got.Code, got.Body)
+	}
+	read <- nil
+	if err := c.wait(t.Context()); err != nil {
+		t.Error(err)
+	}
+	if got := ask(ours); got.Code != http.StatusOK || got.Body.String() != "hello" {
+		t.Errorf("got %d %s, want it awake", got.Code, got.Body)
+	}
+	if err := c.stop(); err != nil {
+		t.Error(err)
+	}
+	broken := wake(t.Context(), func(context.Context) (string, error) { return "", errors.New("a broken record") })
+	if err := broken.wait(t.Context()); err == nil {
+		t.Error("a broken file: got no error")
+	}
+	if broken.awake() {
+		t.Error("a broken file: it is awake")
+	}
+	if err := broken.stop(); err != nil {
+		t.Error(err)
+	}
+}
+
+// A processor whose file takes long is asleep, and its 429 means that nothing was done:
+// the payment is refused, and its key is free.
+func TestASleepingProcessorLeavesTheKeyFree(t *testing.T) {
+	t.Parallel()
+	s := httptest.NewServer(http.HandlerFunc(stillReadingStripe))
+	t.Cleanup(s.Close)
+	client, err := stripe.New(stripe.Config{BaseURL: s.URL, APIKey: "sk_test_1"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, err = client.Charge(t.Context(), psp.ChargeRequest{Key: "k", Reference: "r", Amount: 5, Currency: "USD", Method: "pm_1"})
+	if got := retryproof.OutcomeOf(err); err == nil || got != retryproof.NotDone {
+		t.Errorf("got %v (%v), want NotDone", got, err)
+	}
+}
+
+func TestTwoSlowCompaniesDelayTheStartNoMoreThanOne(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		s := &site{outside: outside{core: &company[*pspemulator.Core]{}, phones: &company[*pushemulator.Emulator]{}}} // never ready
+		began := time.Now()
+		if err := s.awaitOutside(t.Context()); err != nil || time.Since(began) != wakeUp {
+			t.Errorf("got %v after %v, want to go on after %v", err, time.Since(began), wakeUp)
+		}
+	})
+}

@@ -1,0 +1,162 @@
+package serve
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/retryproof/retryproof/clock"
+	"github.com/retryproof/retryproof/cmd/retryproof/internal/cli"
+	"github.com/retryproof/retryproof/notify"
+	"github.com/retryproof/retryproof/notify/delivery"
+	"github.com/retryproof/retryproof/push"
+	"github.com/retryproof/retryproof/push/apns"
+	pushemulator "github.com/retryproof/retryproof/push/emulator"
+	"github.com/retryproof/retryproof/push/fcm"
+	"github.com/retryproof/retryproof/push/gateway"
+	"github.com/retryproof/retryproof/push/smtp"
+	"github.com/retryproof/retryproof/push/webpush"
+	"github.com/retryproof/retryproof/store/sqlite"
+)
+
+// pushProviders are the words that --push takes beside emulator and a URL. What serve sends
+// are receipts: rather two mails than none.
+var pushProviders = map[string]func(o *outside, s *secrets) (delivery.Channel, error){
+	"apns": func(_ *outside, s *secrets) (delivery.Channel, error) {
+		c, err := apns.New(apns.Config{Key: []byte(s.need("APNS_KEY")), KeyID: s.need("APNS_KEY_ID"), TeamID: s.need("APNS_TEAM_ID"), Topic: s.need("APNS_TOPIC"), URL: s.get("APNS_URL")})
+		return delivery.Channel{Provider: c}, err
+	},
+	"fcm": func(_ *outside, s *secrets) (delivery.Channel, error) {
+		c, err := fcm.New(fcm.Config{Credentials: []byte(s.need("FCM_CREDENTIALS")), URL: s.get("FCM_URL")})
+		return delivery.Channel{Provider: c}, err
+	},
+	"webpush": func(o *outside, s *secrets) (delivery.Channel, error) {
+		o.webPushKey = s.need("VAPID_PUBLIC_KEY")
+		c, err := webpush.New(webpush.Config{PublicKey: o.webPushKey, PrivateKey: s.need("VAPID_PRIVATE_KEY"), Contact: s.need("VAPID_CONTACT"),
+			Hosts: append(strings.Fields(strings.ReplaceAll(s.get("WEBPUSH_HOSTS"), ",", " ")), webpush.Browsers...)})
+		return delivery.Channel{Provider: c}, err
+	},
+	"smtp": func(_ *outside, s *secrets) (delivery.Channel, error) {
+		c, err := smtp.New(smtp.Config{URL: s.need("SMTP_URL"), From: s.need("SMTP_FROM")})
+		return delivery.Channel{Provider: c, Policy: delivery.AtLeastOnce, KnowsPeople: true}, err
+	},
+	"gateway": func(_ *outside, s *secrets) (delivery.Channel, error) {
+		c := &gateway.Client{URL: s.need("GATEWAY_URL"), Token: s.get("GATEWAY_TOKEN")}
+		_, err := cli.WebURL("push gateway: GATEWAY_URL", c.URL)
+		return delivery.Channel{Provider: c, Policy: delivery.LookUp, KnowsPeople: true}, err
+	},
+}
+
+// secrets reads settings from the environment: NAME, or the file that NAME_FILE names.
+type secrets struct{ errs []error }
+
+func (s *secrets) get(name string) string {
+	path := os.Getenv(name + "_FILE")
+	if path == "" {
+		return os.Getenv(name)
+	}
+	text, err := os.ReadFile(path)
+	if err != nil {
+		s.errs = append(s.errs, fmt.Errorf("%s_FILE: %w", name, err))
+	}
+	return strings.TrimSpace(string(text))
+}
+
+func (s *secrets) need(name string) string {
+	value := s.get(name)
+	if value == "" {
+		s.errs = append(s.errs, fmt.Errorf("%s or %s_FILE is missing in the environment", name, name))
+	}
+	return value
+}
+
+// checkPush refuses what --push does not know, and what is named twice.
+func checkPush(names []string) error {
+	var errs []error
+	for i, name := range names {
+		if slices.Contains(names[:i], name) {
+			errs = append(errs, fmt.Errorf("--push names %s twice", name))
+		}
+		if pushProviders[name] != nil || name == emulated {
+			continue
+		}
+		if _, err := cli.WebURL("push", name); err != nil {
+			errs = append(errs, fmt.Errorf("%w, and none of apns, fcm, webpush, smtp, gateway and emulator", err))
+		}
+	}
+	return errors.Join(errs...)
+}
+
+// openPush opens the push providers. One that knows people by their names is asked directly;
+// with others each person's devices are looked up.
+func (s *site) openPush(ctx context.Context) error {
+	names := s.flags.Push
+	if len(names) == 0 {
+		names = []string{emulated}
+	}
+	channels := map[string]delivery.Channel{}
+	for _, name := range names {
+		if open := pushProviders[name]; open != nil {
+			env := &secrets{}
+			channel, err := open(&s.outside, env)
+			if len(env.errs) > 0 {
+				err = errors.Join(env.errs...)
+			}
+			if err != nil {
+				return cli.Misusef("--push %s: %w", name, err)
+			}
+			channels[name] = channel
+			continue
+		}
+		s.deps.Push = &pushemulator.Client{BaseURL: name}
+		if name == emulated {
+			if err := s.emulatePhones(ctx); err != nil {
+				return err
+			}
+		}
+		channels[name] = delivery.Channel{Provider: people{s.deps.Push}, KnowsPeople: true}
+	}
+	if len(names) == 1 && s.deps.Push != nil {
+		return nil
+	}
+	sender, err := delivery.New(delivery.Config{DB: s.ledger.DB, Channels: channels, Observe: func(d delivery.Send) {
+		s.log.Info("notification", "provider", d.Provider, "device", d.Device, "state", d.State, "message", d.MessageID, "replaces", d.Replaces, "reason", d.Reason)
+	}})
+	s.deps.Push = sender
+	return err
+}
+
+// people is a provider that is reached like one that knows devices.
+type people struct{ notify.Sender }
+
+func (p people) Send(ctx context.Context, n push.Notification) (push.Receipt, error) {
+	return push.Receipt{Replaces: n.ReplaceID}, p.Sender.Send(ctx, n)
+}
+
+// emulatePhones starts the embedded push provider and talks to it over HTTP.
+func (s *site) emulatePhones(ctx context.Context) error {
+	journal, err := sqlite.OpenJournal(ctx, filepath.Join(s.flags.Data, "push.db"))
+	if err != nil {
+		return fmt.Errorf("the push provider's file: %w", err)
+	}
+	s.outside.phones = wake(ctx, func(ctx context.Context) (*pushemulator.Emulator, error) {
+		phones, err := pushemulator.New(ctx, pushemulator.Config{Clock: clock.System(), Journal: journal})
+		if err != nil {
+			return nil, fmt.Errorf("the push provider's file: %w", err)
+		}
+		return phones, nil
+	})
+	s.closers = append(s.closers, journal.Close, s.outside.phones.stop)
+	s.deps.Push = &pushemulator.Client{BaseURL: insideURL, HTTP: s.serveInside(s.outside.pushAPI())}
+	return nil
+}
+
+// pushAPI is the push provider over HTTP.
+func (o *outside) pushAPI() http.Handler {
+	return o.phones.handler((*pushemulator.Emulator).Handler, stillReading)
+}

@@ -1,0 +1,159 @@
+package serve
+
+import (
+	"net/http"
+	"path"
+	"strings"
+	"time"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/cmd/retryproof/internal/cli"
+	"github.com/retryproof/retryproof/idempotency"
+	"github.com/retryproof/retryproof/region"
+	"github.com/retryproof/retryproof/web"
+)
+
+// routes returns what is served at --listen, and begins to serve at --admin-listen.
+func (s *site) routes() (http.Handler, error) {
+	regions, err := s.flags.router(s.deps.Arrived, s.tokens)
+	if err != nil {
+		return nil, err
+	}
+	api, err := measured(s.metrics, s.traces, s.system.Handler())
+	if err != nil {
+		return nil, err
+	}
+	if s.flags.AdminListen != "" {
+		listener, err := cli.Listen("admin-listen", s.flags.AdminListen)
+		if err != nil {
+			return nil, err
+		}
+		s.serveUntilClosed(listener, &http.Server{Handler: s.guarded(s.admin(api)),
+			ReadHeaderTimeout: 5 * time.Second, ReadTimeout: 30 * time.Second, IdleTimeout: 2 * time.Minute, MaxHeaderBytes: 32 << 10})
+	}
+	return s.shed(s.guarded(s.public(api, regions)))
+}
+
+// guarded puts before a handler what holds at every address.
+func (s *site) guarded(h http.Handler) http.Handler {
+	if s.tokens.demo { // loopback only, checked at start
+		return onlyThisMachine(onlyCleanPaths(h))
+	}
+	return onlyCleanPaths(h)
+}
+
+// admin is what operators and their tools need, when it has an address of its own. Health is at both.
+func (s *site) admin(api http.Handler) http.Handler {
+	mux := http.NewServeMux()
+	for _, pattern := range []string{"/operator/", "/currencies", "/healthz", "/readyz"} {
+		mux.Handle(pattern, api)
+	}
+	mux.Handle("GET /metrics", s.metrics.handler())
+	mux.Handle("/", inProblems(web.Handler(web.Config{ConsoleOnly: true})))
+	return mux
+}
+
+// public joins the API, the pages and, with the demo buyers, what lies outside. What buyers ask goes to their home Region.
+func (s *site) public(api http.Handler, regions *region.Router) http.Handler {
+	mux, rest := http.NewServeMux(), http.NewServeMux()
+	for _, pattern := range []string{"/payments", "/payments/", "/merchants/", "/webhooks/", "/devices/", "/currencies", "/openapi.yaml", "/healthz", "/readyz"} {
+		mux.Handle(pattern, regions.Handler(api))
+	}
+	pages := web.Handler(web.Config{ConsoleOnly: !s.tokens.demo})
+	switch {
+	case s.flags.AdminListen == "":
+		mux.Handle("/operator/", api)
+		rest.Handle("GET /metrics", s.metrics.handler())
+	case s.tokens.demo:
+		mux.Handle("/ops", inProblems(http.NotFoundHandler()))
+	default:
+		pages = http.NotFoundHandler()
+	}
+	mux.Handle("/", inProblems(either(rest, pages)))
+	if s.tokens.demo {
+		s.mountDemo(rest, regions)
+	} else if s.outside.named {
+		rest.Handle("/v1/", s.outside.pspAPI)
+		rest.Handle("/outside/psp/v1/", http.StripPrefix("/outside/psp", s.outside.pspAPI))
+	}
+	return mux
+}
+
+// onlyCleanPaths refuses a path that the multiplexer would redirect to another one: a
+// redirect is no answer that a program of this API knows.
+func onlyCleanPaths(next http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if p := r.URL.Path; p != "/" && (!strings.HasPrefix(p, "/") || path.Clean(p) != strings.TrimSuffix(p, "/")) {
+			cli.Refuse(w, retryproof.CodeNotFound, "there is no such endpoint")
+			return
+		}
+		next.ServeHTTP(w, r)
+	})
+}
+
+// either serves paths that the multiplexer has, with whatever method, and leaves the
+// others to the pages.
+func either(mux *http.ServeMux, pages http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		has := false
+		for _, method := range []string{http.MethodGet, http.MethodPost, http.MethodDelete} {
+			_, pattern := mux.Handler(&http.Request{Method: method, URL: r.URL, Host: r.Host})
+			has = has || pattern != ""
+		}
+		if has {
+			mux.ServeHTTP(w, r)
+			return
+		}
+		pages.ServeHTTP(w, r)
+	})
+}
+
+// inProblems makes problem documents of what a multiplexer, or the pages' handler,
+// says in plain text: no such path, no such method, and a redirect to another path.
+func inProblems(next http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		next.ServeHTTP(&plainRefusals{ResponseWriter: w}, r)
+	})
+}
+
+// plainRefusals replaces refusals. What else is answered passes.
+type plainRefusals struct {
+	http.ResponseWriter
+	begun, replaced bool
+}
+
+// Unwrap is for http.ResponseController.
+func (p *plainRefusals) Unwrap() http.ResponseWriter { return p.ResponseWriter }
+
+// WriteHeader implements http.ResponseWriter.
+func (p *plainRefusals) WriteHeader(status int) {
+	if p.begun || status < 200 {
+		p.ResponseWriter.WriteHeader(status)
+		return
+	}
+	p.begun = true
+	h := p.Header()
+	plain := strings.HasPrefix(h.Get("Content-Type"), "text/plain")
+	switch {
+	case status == http.StatusNotFound && plain || status < 400 && h.Get("Location") != "":
+		p.replaced = true
+		h.Del("Location")
+		cli.Refuse(p.ResponseWriter, retryproof.CodeNotFound, "there is no such endpoint")
+	case status == http.StatusMethodNotAllowed && plain:
+		p.replaced = true
+		code := retryproof.Code("method-not-allowed")
+		idempotency.Problem{Type: idempotency.ProblemBase + string(code), Title: "The endpoint does not take this method", Status: status, Code: code,
+			Detail: "use " + strings.ReplaceAll(h.Get("Allow"), ", ", " or ")}.Write(p.ResponseWriter)
+	default:
+		p.ResponseWriter.WriteHeader(status)
+	}
+}
+
+// Write implements http.ResponseWriter. The plain text of a replaced refusal is dropped.
+func (p *plainRefusals) Write(b []byte) (int, error) {
+	if p.replaced {
+		return len(b), nil
+	}
+	p.begun = true
+	return p.ResponseWriter.Write(b)
+}

@@ -1,0 +1,214 @@
+package serve
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"net"
+	"net/http"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/redis/go-redis/v9/logging"
+
+	"github.com/retryproof/retryproof/clock"
+	"github.com/retryproof/retryproof/cmd/retryproof/internal/cli"
+	"github.com/retryproof/retryproof/cmd/retryproof/internal/open"
+	"github.com/retryproof/retryproof/deadline"
+	"github.com/retryproof/retryproof/effect"
+	"github.com/retryproof/retryproof/payments"
+	"github.com/retryproof/retryproof/psp"
+	"github.com/retryproof/retryproof/store"
+	"github.com/retryproof/retryproof/store/etcd"
+	"github.com/retryproof/retryproof/window/valkey"
+	"github.com/retryproof/retryproof/worker"
+)
+
+// site is everything that one serve process runs.
+type site struct {
+	flags   *Command
+	log     *slog.Logger
+	tokens  *tokens
+	metrics *promMetrics
+	// traces and arrivals are nil unless they are asked for.
+	traces   *traces
+	arrivals *deadline.Arrivals
+	ledger   open.OpenedStore
+	outside  outside
+	// deps and config are filled in by the parts as they open; the system is made of them.
+	deps    payments.Deps
+	config  payments.Config
+	system  *payments.System
+	loops   []worker.Loop
+	closers []func() error
+}
+
+// compose opens the parts and joins them. address is where the embedded processor sends its webhooks.
+func (s *site) compose(ctx context.Context, address string) (err error) {
+	c := s.flags
+	s.outside.webhooks = address + "/webhooks/psp"
+	s.deps = payments.Deps{Authenticate: s.tokens.as(buyer), Merchant: s.tokens.as(merchant), Operator: s.tokens.as(operator), Log: s.log, Metrics: s.metrics,
+		Currencies: psp.StripeCurrencies()} // every --psp speaks Stripe's API
+	s.config = payments.Config{Deadline: c.Deadline, Margin: c.Margin, ResponseTTL: c.ResponseTTL, Workers: c.Workers, Relays: c.Relays, BuyerRefunds: c.BuyerRefunds}
+	if s.tokens.demo {
+		s.config.Merchants, s.config.BuyerRefunds = slices.Sorted(maps.Keys(demoOpening)), cmp.Or(c.BuyerRefunds, 24*time.Hour)
+	}
+	for _, part := range []func(context.Context) error{
+		s.openLedger, s.openWindow, s.openKeys, s.openQueue, s.openPush, s.openProcessor, s.awaitOutside, s.openArrivals, s.openTraces, s.openTotals,
+	} {
+		if err := part(ctx); err != nil {
+			return err
+		}
+	}
+	if s.system, err = payments.New(s.deps, s.config); err != nil {
+		return cli.Misuse(cli.InFlags(err))
+	}
+	for _, m := range s.config.Merchants {
+		if err := s.system.OpenMerchant(ctx, m, "USD", demoOpening[m]); err != nil {
+			return fmt.Errorf("opening balances: %w", err)
+		}
+	}
+	s.loops = append(s.loops, s.system.Loops()...)
+	s.loops = append(s.loops, worker.Loop{Name: "tokens", Step: s.tokens.readAgain(s.log), Idle: 2 * time.Second})
+	return nil
+}
+
+// openLedger opens --store.
+func (s *site) openLedger(ctx context.Context) (err error) {
+	url := cmp.Or(s.flags.Store, "sqlite:"+filepath.Join(s.flags.Data, "ledger.db"))
+	if s.ledger, err = open.Store(ctx, url, payments.Tables(), open.MigrateLacking); err != nil {
+		return err
+	}
+	s.closers = append(s.closers, s.ledger.Close)
+	s.deps.Store = payments.In(s.ledger.DB)
+	s.config.Alone = s.flags.Store == "" || s.ledger.Kind == "memory" // the folder is locked
+	if s.ledger.Kind == "dynamodb" {
+		s.config.RelayEvery, s.config.TotalsEvery = 250*time.Millisecond, 2*time.Second // each look is billed
+	}
+	watchLedger(s.metrics, s.ledger.DB, clock.System())
+	return nil
+}
+
+// openQueue opens --queue. Ledgers that share a server must not take each other's messages.
+func (s *site) openQueue(ctx context.Context) error {
+	stream := cmp.Or(s.flags.Stream, "RETRYPROOF_"+string(s.ledger.DB.ID()))
+	q, err := open.Queue(ctx, s.flags.Queue, stream, filepath.Join(s.flags.Data, "queue"), s.log)
+	if err != nil {
+		return err
+	}
+	s.closers = append(s.closers, q.Close)
+	s.deps.Queue = q
+	watchQueue(s.metrics, q)
+	return nil
+}
+
+// openWindow opens --window.
+func (s *site) openWindow(ctx context.Context) (err error) {
+	if s.flags.Window != "" {
+		s.deps.Window, err = s.openValkey(ctx, "window", s.flags.Window)
+	}
+	return err
+}
+
+// openKeys opens --keys, for payments and refunds. Of keys in Valkey the ledger decides; those in etcd do themselves.
+func (s *site) openKeys(ctx context.Context) error {
+	if s.flags.Keys == "" {
+		return nil
+	}
+	dial, join := s.openValkey, effect.Split
+	if strings.HasPrefix(s.flags.Keys, "etcd") {
+		dial, join = s.openEtcd, effect.Strong
+	}
+	db, err := dial(ctx, "keys", s.flags.Keys)
+	if err != nil {
+		return err
+	}
+	s.deps.Store.Effects = join(effect.In(db), payments.Charges(s.ledger.DB))
+	s.deps.Store.Refunds = join(effect.In(db), payments.RefundRecords(s.ledger.DB))
+	return nil
+}
+
+// prefix keeps apart ledgers that share a server.
+func (s *site) prefix() string { return "retryproof:" + string(s.ledger.DB.ID()) + ":" }
+
+func (s *site) openEtcd(ctx context.Context, flag, url string) (store.DB, error) {
+	db, err := etcd.Open(etcd.Config{URL: url, Prefix: s.prefix()})
+	if err != nil {
+		return nil, cli.Misusef("--%s %q: %w", flag, cli.Redacted(url), err)
+	}
+	s.closers = append(s.closers, db.Close)
+	if _, err := effect.In(db).LookKey(ctx, effect.GetParams{}); err != nil {
+		s.log.Warn("--"+flag+" names a cluster that does not answer; nobody can pay until a majority of it does", "error", err)
+	}
+	return db, nil
+}
+
+// openValkey opens a server for one ledger. Payments go on without it, so one that is away is a warning.
+func (s *site) openValkey(ctx context.Context, flag, url string) (store.DB, error) {
+	logging.Disable() // the client has a line for each connection that fails
+	db, err := valkey.Open(valkey.Config{URL: url, Prefix: s.prefix(),
+		Observe: func(error) { s.metrics.Add("retryproof_valkey_errors_total", 1, "flag", flag) }})
+	if err != nil {
+		return nil, cli.Misusef("--%s %q: %w", flag, cli.Redacted(url), err)
+	}
+	s.closers = append(s.closers, db.Close)
+	if err := db.CheckMemory(ctx); err != nil {
+		s.log.Warn("--"+flag+" names a server that may forget more than it should; payments go on without it", "error", err)
+	}
+	return db, nil
+}
+
+// run serves and loops until ctx ends; then requests finish first, loops after
+// them, so that what a request left is picked up as long as possible. What the outside
+// sends by itself ends before that, while somebody still listens.
+func (s *site) run(ctx context.Context, listener net.Listener, handler http.Handler) (err error) {
+	stopLoops := cli.Background(ctx, worker.Config{Log: s.log}, s.loops...)
+	stopOutside := cli.Background(ctx, worker.Config{Log: s.log, Grace: time.Second}, s.outside.loops...)
+	guests := newGuests(roomFor(s.flags.MaxConnections, s.log))
+	server := &http.Server{
+		Handler: guests.recognise(s.tokens, s.flags.Deadline+time.Minute, 10*time.Minute, handler), ConnContext: guests.welcome, ConnState: guests.changed,
+		ReadHeaderTimeout: 5 * time.Second, ReadTimeout: strangersSend, WriteTimeout: strangersTake, IdleTimeout: 2 * time.Minute,
+		MaxHeaderBytes: 32 << 10, ErrorLog: slog.NewLogLogger(s.log.Handler(), slog.LevelWarn),
+	}
+	failed := make(chan error, 2)
+	go func() { failed <- server.Serve(listener) }()
+	go func() {
+		if err := s.outside.wait(ctx); err != nil {
+			failed <- err
+		}
+	}()
+	select {
+	case err = <-failed:
+	case <-ctx.Done():
+	}
+	stopOutside()
+	s.log.Info("stopping: requests and loops finish first")
+	drain, cancel := context.WithTimeout(context.WithoutCancel(ctx), 15*time.Second)
+	defer cancel()
+	err = errors.Join(err, server.Shutdown(drain))
+	stopLoops()
+	flush, cancel := context.WithTimeout(context.WithoutCancel(ctx), 2*time.Second)
+	defer cancel()
+	_ = s.system.Flush(flush)
+	return err
+}
+
+// serveUntilClosed serves until the site is closed: also while the buyers' server drains.
+func (s *site) serveUntilClosed(listener net.Listener, server *http.Server) {
+	go func() { _ = server.Serve(listener) }()
+	s.closers = append(s.closers, server.Close)
+}
+
+// close closes what was opened, last first.
+func (s *site) close() {
+	for _, closer := range slices.Backward(s.closers) {
+		if err := closer(); err != nil {
+			s.log.Warn("a part did not close cleanly", "error", err)
+		}
+	}
+}

@@ -1,0 +1,88 @@
+package serve
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"log/slog"
+	"net/http/httptest"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/clock/clocktest"
+	"github.com/retryproof/retryproof/cmd/retryproof/internal/open"
+	"github.com/retryproof/retryproof/internal/testservice"
+	"github.com/retryproof/retryproof/outbox"
+	"github.com/retryproof/retryproof/queue"
+	"github.com/retryproof/retryproof/store"
+	"github.com/retryproof/retryproof/store/memory"
+)
+
+func TestServerOfKeysThatIsAwayIsAWarningAndAWrongURLAnError(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct{ url, err, log string }{
+		{"valkey://u:secret@127.0.0.1:1", "", "--keys names a server that may forget"},
+		{"etcd://u:secret@127.0.0.1:1", "", "--keys names a cluster that does not answer"},
+		{"http://u:secret@h", `--keys "…@h": valkey: the URL cannot be read`, ""},
+	} {
+		var log bytes.Buffer
+		s := &site{flags: &Command{Keys: c.url}, ledger: open.OpenedStore{DB: memory.New()}, metrics: newPromMetrics(), log: slog.New(slog.NewTextHandler(&log, nil))}
+		err := s.openKeys(t.Context())
+		said := log.String()
+		if err != nil {
+			said += err.Error()
+		}
+		if (err != nil) != (c.err != "") || !strings.Contains(said, c.err+c.log) || strings.Contains(said, "secret") {
+			t.Errorf("%s: got error %v and log %s, want %q and %q", c.url, err, log.String(), c.err, c.log)
+		}
+		s.close()
+	}
+}
+
+// A server with JetStream's defaults loses acknowledged messages in a power failure,
+// and does not tell: who starts the program is told.
+func TestServerWhoseSyncCannotBeSeenIsWarnedOf(t *testing.T) {
+	t.Parallel()
+	url := testservice.NATS(t)
+	stream := fmt.Sprintf("warned-%d", time.Now().UnixNano())
+	var log bytes.Buffer
+	q, err := open.Queue(t.Context(), url, stream, "", slog.New(slog.NewTextHandler(&log, nil)))
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = q.Close() })
+	if got := strings.Count(log.String(), "sync_interval: always"); got != 1 {
+		t.Errorf("got %d warnings, want 1, in: %s", got, log.String())
+	}
+}
+
+func TestTheQueueAndTheOldestEventAreMeasured(t *testing.T) {
+	t.Parallel()
+	now := time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)
+	q, err := open.Queue(t.Context(), "", "EVENTS", t.TempDir(), slog.New(slog.DiscardHandler))
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = q.Close() })
+	if err := q.Send(t.Context(), queue.Message{ID: "e", Group: "m", Body: make([]byte, 1000)}); err != nil {
+		t.Fatal(err)
+	}
+	s := memory.New()
+	if err := s.Transact(context.Background(), "", func(tx store.DB) error {
+		return outbox.In(tx).Publish(t.Context(), retryproof.Event{ID: "e", Group: "m", At: now.Add(-90 * time.Second)})
+	}); err != nil {
+		t.Fatal(err)
+	}
+	m := newPromMetrics()
+	watchQueue(m, q)
+	watchLedger(m, s, clocktest.New(now))
+	page := httptest.NewRecorder()
+	m.handler().ServeHTTP(page, httptest.NewRequest("GET", "/metrics", nil))
+	for _, want := range []string{"\nretryproof_queue_messages 1\n", "\nretryproof_queue_bytes 11", "\nretryproof_outbox_oldest_event_age_seconds 90\n", "\nretryproof_outbox_waiting 1\n"} {
+		if !strings.Contains(page.Body.String(), want) {
+			t.Errorf("got no line %q in:\n%s", want, page.Body)
+		}
+	}
+}

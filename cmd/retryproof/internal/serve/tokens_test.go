@@ -1,0 +1,147 @@
+package serve
+
+import (
+	"crypto/sha256"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+	"unicode/utf8"
+
+	"github.com/retryproof/retryproof/cmd/retryproof/internal/clitest"
+)
+
+func TestATokenFileMeansWhatItSays(t *testing.T) {
+	t.Parallel()
+	const token = "0123456789abcdef"
+	for what, c := range map[string]struct{ text, hint string }{
+		"a token twice":         {`{"` + token + `":"u1","` + token + `":"u2"}`, "each token once"},
+		"twice, once escaped":   {`{"` + token + `":"u1","\u00300123456789abcde":"u3","\u0030123456789abcdef":"u2"}`, "each token once"},
+		"a blank behind":        {`{"` + token + ` ":"u1"}`, "token 1 has a blank"},
+		"a blank inside":        {`{"01234567 89abcdef":"u1"}`, "token 1 has a blank"},
+		"not ASCII":             {`{"0123456789abcdeé":"u1"}`, "visible ASCII"},
+		"a short one":           {`{"` + token + `":"u1","hunter2":"u2"}`, "token 2 is shorter"},
+		"no name":               {`{"` + token + `":""}`, "a caller of 1 to 128 bytes"},
+		"a name with a NUL":     {`{"` + token + `":"bad\u0000caller"}`, "control characters"},
+		"a name with a newline": {`{"` + token + `":"bad\ncaller"}`, "control characters"},
+		"a long name":           {`{"` + token + `":"` + strings.Repeat("u", 129) + `"}`, "1 to 128 bytes"},
+		"a name that is bytes":  {`{"` + token + `":"` + "\xff" + `"}`, "not a JSON object"},
+		"a number":              {`{"` + token + `":7}`, "member 1 has no text"},
+		"a list":                {`["` + token + `"]`, "not a JSON object"},
+		"two objects":           {`{"` + token + `":"u1"} {}`, "not a JSON object"},
+		"nothing":               {`{}`, "lists no token"},
+	} {
+		_, err := parseTokens([]byte(c.text), buyer, "caller")
+		if err == nil || !strings.Contains(err.Error(), c.hint) || strings.Contains(err.Error(), "0123") || strings.Contains(err.Error(), "hunter2") {
+			t.Errorf("%s: got %v, want %q and no token", what, err, c.hint)
+		}
+	}
+	list, err := parseTokens([]byte(`{"`+token+`":"`+strings.Repeat("ü", 64)+`","`+token+`2":"u 2"}`), buyer, "caller")
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got := list[sha256.Sum256([]byte(token+"2"))]; got != (holder{buyer, "u 2"}) {
+		t.Errorf("got %+v, want u 2", got)
+	}
+}
+
+func FuzzATokenFileIsReadOrRefused(f *testing.F) {
+	f.Add([]byte(`{"0123456789abcdef":"ann","0123456789abcdeg":"bob"}`))
+	f.Add([]byte(`{"0123456789abcdef":"a\u0000"}`))
+	f.Add([]byte("{\"0123456789abcdef \":\"\xff\"}"))
+	f.Fuzz(func(t *testing.T, text []byte) {
+		list, err := parseTokens(text, buyer, "caller")
+		if err != nil {
+			return
+		}
+		for _, of := range list {
+			if of.name == "" || len(of.name) > 128 || !utf8.ValidString(of.name) || strings.Contains(of.name, "\x00") {
+				t.Errorf("got %+v", of)
+			}
+		}
+	})
+}
+
+// case 87: a token that is withdrawn, and one that is new, count without a restart; what cannot be read changes nothing.
+func TestTokensAreReadAgainWhileTheServerRuns(t *testing.T) {
+	t.Parallel()
+	folder := t.TempDir()
+	buyers, operators := filepath.Join(folder, "buyers.json"), filepath.Join(folder, "operators.json")
+	clitest.WriteFile(t, buyers, `{"token-of-ann-0001":"ann"}`)
+	clitest.WriteFile(t, operators, `{"token-of-olga-001":"olga"}`)
+	known, err := openTokens(buyers, "", operators)
+	if err != nil {
+		t.Fatal(err)
+	}
+	log := &strings.Builder{}
+	again := known.readAgain(slog.New(slog.NewTextHandler(log, nil)))
+	is := func(role role, token, want string) {
+		t.Helper()
+		if _, err := again(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		if name, ok := known.as(role)(token); name != want && ok || ok != (want != "") {
+			t.Errorf("%s: got %q, %v, want %q", token, name, ok, want)
+		}
+	}
+	is(buyer, "token-of-ann-0001", "ann")
+	is(operator, "token-of-ann-0001", "")
+	is(operator, "token-of-olga-001", "olga")
+	clitest.WriteFile(t, buyers, `{"token-of-ben-00002":"ben"}`)
+	is(buyer, "token-of-ann-0001", "")
+	is(buyer, "token-of-ben-00002", "ben")
+	clitest.WriteFile(t, buyers, `{"token-of-ben-00002":`)
+	is(buyer, "token-of-ben-00002", "ben")
+	clitest.WriteFile(t, operators, `{"token-of-ben-00002":"ben", "x":"y"}`)
+	is(operator, "token-of-ben-00002", "")
+	if got := log.String(); strings.Count(got, "cannot be read") != 2 || strings.Contains(got, "token-of") {
+		t.Errorf("got %s, want two complaints without a token", got)
+	}
+}
+
+// Whoever mends a file's owner or mode changes neither its size nor its time; a withdrawn token must go all the same.
+func TestTokensThatCouldNotBeReadAreTriedAgain(t *testing.T) {
+	t.Parallel()
+	path, at := filepath.Join(t.TempDir(), "buyers.json"), time.Date(2026, 3, 4, 5, 6, 7, 0, time.UTC)
+	clitest.WriteFile(t, path, `{"token-of-ann-0001":"ann"}`)
+	known, err := openTokens(path, "", "")
+	if err != nil {
+		t.Fatal(err)
+	}
+	log := &strings.Builder{}
+	again := known.readAgain(slog.New(slog.NewTextHandler(log, nil)))
+	for _, text := range []string{`{"token-of-ben-00002":"ben"?`, `{"token-of-ben-00002":"ben"}`} {
+		clitest.WriteFile(t, path, text)
+		if err := os.Chtimes(path, at, at); err != nil {
+			t.Fatal(err)
+		}
+		for range 3 {
+			if _, err := again(t.Context()); err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
+	if _, ok := known.as(buyer)("token-of-ann-0001"); ok {
+		t.Error("the withdrawn token still counts")
+	}
+	if got := strings.Count(log.String(), "cannot be read"); got != 1 {
+		t.Errorf("got %d complaints, want 1", got)
+	}
+}
+
+// A token that two files give two roles would make a buyer an operator, or not, by the order of the search.
+func TestATokenHasOneRole(t *testing.T) {
+	t.Parallel()
+	folder := t.TempDir()
+	one, two := filepath.Join(folder, "one.json"), filepath.Join(folder, "two.json")
+	clitest.WriteFile(t, one, `{"0123456789abcdef":"ann"}`)
+	clitest.WriteFile(t, two, `{"0123456789abcdef":"olga"}`)
+	if _, err := openTokens(one, "", two); err == nil || !strings.Contains(err.Error(), `the token of "olga" is also that of "ann"`) {
+		t.Errorf("got %v, want a refusal", err)
+	}
+	if _, err := openTokens("", "", two); err == nil || !strings.Contains(err.Error(), "come with --tokens") {
+		t.Errorf("operators without buyers: got %v, want a refusal", err)
+	}
+}

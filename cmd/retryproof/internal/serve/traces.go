@@ -1,0 +1,105 @@
+package serve
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"net/http"
+	"os"
+	"strings"
+	"time"
+
+	"go.opentelemetry.io/contrib/instrumentation/net/http/otelhttp"
+	"go.opentelemetry.io/otel"
+	"go.opentelemetry.io/otel/attribute"
+	"go.opentelemetry.io/otel/codes"
+	"go.opentelemetry.io/otel/exporters/otlp/otlptrace/otlptracehttp"
+	otelprometheus "go.opentelemetry.io/otel/exporters/prometheus"
+	"go.opentelemetry.io/otel/propagation"
+	"go.opentelemetry.io/otel/sdk/metric"
+	sdk "go.opentelemetry.io/otel/sdk/trace"
+	"go.opentelemetry.io/otel/trace"
+
+	"github.com/retryproof/retryproof/cmd/retryproof/internal/cli"
+)
+
+// traces are payments.Tracer on OpenTelemetry. Where spans go, how many and under which service name is set by its standard
+// environment variables, OTEL_EXPORTER_OTLP_ENDPOINT first; without that one there are none.
+type traces struct {
+	provider *sdk.TracerProvider
+	tracer   trace.Tracer
+	context  propagation.TraceContext
+}
+
+// openTraces does nothing when nobody has asked for traces.
+func (s *site) openTraces(ctx context.Context) error {
+	if os.Getenv("OTEL_EXPORTER_OTLP_ENDPOINT") == "" && os.Getenv("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT") == "" {
+		return nil
+	}
+	if os.Getenv("OTEL_SERVICE_NAME") == "" {
+		_ = os.Setenv("OTEL_SERVICE_NAME", "retryproof") // the SDK reads it there
+	}
+	exporter, err := otlptracehttp.New(ctx)
+	if err != nil {
+		return cli.Misuse(err)
+	}
+	otel.SetErrorHandler(otel.ErrorHandlerFunc(func(err error) { s.log.Warn("telemetry", "error", err) }))
+	provider := sdk.NewTracerProvider(sdk.WithBatcher(exporter))
+	s.traces = &traces{provider: provider, tracer: provider.Tracer("retryproof")}
+	s.deps.Tracer = s.traces
+	s.closers = append(s.closers, s.traces.close)
+	return nil
+}
+
+// close sends what is left.
+func (t *traces) close() error {
+	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second)
+	defer cancel()
+	return t.provider.Shutdown(ctx)
+}
+
+// Start implements payments.Tracer.
+func (t *traces) Start(ctx context.Context, name, parent string) (context.Context, func(error)) {
+	if !trace.SpanContextFromContext(ctx).IsValid() && parent != "" {
+		ctx = t.context.Extract(ctx, propagation.MapCarrier{"traceparent": parent})
+	}
+	kind := trace.SpanKindClient
+	if before, _, _ := strings.Cut(name, " "); before == "send" {
+		kind = trace.SpanKindProducer
+	} else if before == "process" {
+		kind = trace.SpanKindConsumer
+	}
+	ctx, span := t.tracer.Start(ctx, name, trace.WithSpanKind(kind))
+	return ctx, func(err error) {
+		if err != nil {
+			span.SetStatus(codes.Error, err.Error())
+		}
+		span.End()
+	}
+}
+
+// Parent implements payments.Tracer.
+func (t *traces) Parent(ctx context.Context) string {
+	carrier := propagation.MapCarrier{}
+	t.context.Inject(ctx, carrier)
+	return carrier["traceparent"]
+}
+
+// measured counts and times the requests of a handler, by route and status, and begins their spans.
+func measured(m *promMetrics, t *traces, next http.Handler) (http.Handler, error) {
+	exporter, err := otelprometheus.New(otelprometheus.WithRegisterer(m.registry), otelprometheus.WithoutScopeInfo(), otelprometheus.WithoutTargetInfo())
+	if err != nil {
+		return nil, errors.Join(errors.New("metrics of requests"), err)
+	}
+	// Other attributes, such as the host, are the client's to choose: each would be a series.
+	kept := attribute.NewAllowKeysFilter("http.request.method", "http.route", "http.response.status_code")
+	provider := metric.NewMeterProvider(metric.WithReader(exporter),
+		metric.WithView(metric.NewView(metric.Instrument{Name: "http.server.request.duration"}, metric.Stream{AttributeFilter: kept})),
+		metric.WithView(metric.NewView(metric.Instrument{Name: "http.server.*.body.size"}, metric.Stream{Aggregation: metric.AggregationDrop{}})))
+	options := []otelhttp.Option{otelhttp.WithMeterProvider(provider), otelhttp.WithPropagators(propagation.TraceContext{}),
+		otelhttp.WithSpanNameFormatter(func(operation string, r *http.Request) string { return cmp.Or(r.Pattern, operation) })}
+	if t != nil {
+		options = append(options, otelhttp.WithTracerProvider(t.provider))
+	}
+	return otelhttp.NewHandler(next, "request", options...), nil
+}

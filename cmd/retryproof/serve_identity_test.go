@@ -1,0 +1,71 @@
+package main
+
+import (
+	"net/http"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+// refusedStart is a start of serve that must be refused.
+func refusedStart(t *testing.T, hint string, args ...string) {
+	t.Helper()
+	code, stdout, stderr := runHere(t, append([]string{"serve", "--listen", "127.0.0.1:0"}, args...)...)
+	if code != exitMisuse || stdout != "" || !strings.Contains(stderr, hint) {
+		t.Errorf("got %d, %q, %q, want 2 and %q", code, stdout, stderr, hint)
+	}
+}
+
+func remove(t *testing.T, paths ...string) {
+	t.Helper()
+	for _, p := range paths {
+		found, err := filepath.Glob(p)
+		if err != nil || len(found) == 0 {
+			t.Fatalf("%s: got %v %v, want something to remove", p, found, err)
+		}
+		for _, f := range found {
+			if err := os.RemoveAll(f); err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
+}
+
+func TestAProcessorThatLostItsFileIsRefused(t *testing.T) {
+	t.Parallel()
+	data := t.TempDir()
+	s := startServe(t, data)
+	if got := s.pay("key-1", 3000); got.status != http.StatusCreated {
+		t.Fatalf("got %+v, want 201", got)
+	}
+	s.stop()
+	remove(t, filepath.Join(data, "psp.db*"))
+	for range 2 { // the first try makes a new file, which is as wrong
+		refusedStart(t, "psp.db was lost", "--data", data)
+	}
+}
+
+// case 58: the processor and the queue remember the first ledger, whose names the second
+// would have if they were unique in a ledger only.
+func TestALedgerThatWasStartedOverChargesAndCreditsAnew(t *testing.T) {
+	t.Parallel()
+	data := t.TempDir()
+	for life := range 2 {
+		s := startServe(t, data)
+		if got := s.pay("key-1", 3000); got.status != http.StatusCreated {
+			t.Fatalf("life %d: got %+v, want 201", life, got)
+		}
+		s.eventually("/merchants/m1/balance", `"balance":15000`)
+		s.wantCharges(life + 1)
+		s.stop()
+		remove(t, filepath.Join(data, "ledger.db*"))
+	}
+}
+
+func TestAForgetfulStoreNeedsAForgetfulQueue(t *testing.T) {
+	t.Parallel()
+	refusedStart(t, "give --queue memory too", "--data", t.TempDir(), "--store", "memory")
+	refusedStart(t, "give --queue memory too", "--data", t.TempDir(), "--store", "memory", "--queue", "nats://127.0.0.1:1")
+	refusedStart(t, "give --store memory too", "--data", t.TempDir(), "--queue", "memory")
+}

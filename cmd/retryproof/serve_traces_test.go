@@ -1,0 +1,87 @@
+package main
+
+import (
+	"bytes"
+	"compress/gzip"
+	"io"
+	"maps"
+	"net/http"
+	"net/http/httptest"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+
+	collector "go.opentelemetry.io/proto/otlp/collector/trace/v1"
+	"google.golang.org/protobuf/proto"
+)
+
+// spans is a collector of traces: the names of the spans of each trace.
+type spans struct {
+	mu sync.Mutex
+	of map[string][]string
+}
+
+func (s *spans) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	body, _ := io.ReadAll(r.Body)
+	if r.Header.Get("Content-Encoding") == "gzip" {
+		if z, err := gzip.NewReader(bytes.NewReader(body)); err == nil {
+			body, _ = io.ReadAll(z)
+		}
+	}
+	var got collector.ExportTraceServiceRequest
+	if err := proto.Unmarshal(body, &got); err != nil {
+		w.WriteHeader(http.StatusBadRequest)
+		return
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, resource := range got.GetResourceSpans() {
+		for _, scope := range resource.GetScopeSpans() {
+			for _, span := range scope.GetSpans() {
+				id := string(span.GetTraceId())
+				s.of[id] = append(s.of[id], span.GetName())
+			}
+		}
+	}
+	w.Header().Set("Content-Type", "application/x-protobuf")
+}
+
+// One tap is one trace, from the phone's header to the notification, although the server stops while nobody knows
+// whether the card was charged, and another life of it goes on.
+func TestOneTapIsOneTraceAcrossARestart(t *testing.T) {
+	seen := &spans{of: map[string][]string{}}
+	collector := httptest.NewServer(seen)
+	defer collector.Close()
+	t.Setenv("OTEL_EXPORTER_OTLP_ENDPOINT", collector.URL)
+	t.Setenv("OTEL_BSP_SCHEDULE_DELAY", "50")
+	data := t.TempDir()
+	s := startServe(t, data)
+	if got := s.do(http.MethodPost, "/outside/psp/_emulator/faults", "", "", `[{"operation":"charge","do":"lose_reply"},{"operation":"search","do":"lose_reply","always":true}]`); got.status != http.StatusOK {
+		t.Fatalf("faults: got %+v", got)
+	}
+	r, err := http.NewRequestWithContext(t.Context(), http.MethodPost, s.url+"/payments", strings.NewReader(`{"order_id":"42","amount":3000,"currency":"USD","payment_method":"pm_1","merchant_id":"m1"}`))
+	if err != nil {
+		t.Fatal(err)
+	}
+	r.Header.Set("Authorization", "Bearer demo-u1")
+	r.Header.Set("Idempotency-Key", "tap-1")
+	r.Header.Set("Traceparent", "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01")
+	answer, err := http.DefaultClient.Do(r)
+	if err != nil {
+		t.Fatal(err)
+	}
+	_ = answer.Body.Close()
+	s.stop()
+	s = startServe(t, data) // the faults ended with the life before
+	s.eventually("/phone/screen?to=u1", `"shown":1`)
+	s.stop() // which sends the last spans
+	seen.mu.Lock()
+	defer seen.mu.Unlock()
+	got := seen.of["\x0a\xf7\x65\x19\x16\xcd\x43\xdd\x84\x48\xeb\x21\x1c\x80\x31\x9c"]
+	for _, want := range []string{"POST /payments", "processor payment", "send payment.succeeded", "process payment.succeeded", "push"} {
+		if !slices.Contains(got, want) {
+			t.Errorf("the tap's trace has %q, want %q in it; all: %v", got, want, slices.Collect(maps.Values(seen.of)))
+		}
+	}
+}
