@@ -12,6 +12,7 @@ package idempotency
 // effect.Config.Rerun decides about; one after the end leaves the answer to repeats.
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"net/http"
@@ -410,8 +411,8 @@ func (x *keyed) replayFinal(d effect.Decision) {
 		a = *d.Response
 	case d.Guard != nil:
 		a = x.m.config.rendered(*d.Guard)
-	default: // recorded without HTTP, and the record keeps no row
-		a = x.m.config.rendered(effect.Guard{ID: x.ask.GuardID, Scope: x.ask.Scope, State: effect.Succeeded})
+	default: // recorded without HTTP, and the guard was not read
+		a = x.m.config.rendered(effect.Guard{ID: x.ask.GuardID, Scope: x.ask.Scope, State: cmp.Or(d.State, effect.Succeeded)})
 	}
 	h := x.w.Header()
 	a, readable := forClient(x.r.Header, a, x.m.config.MaxResponse)

@@ -241,3 +241,19 @@ func TestValueReachesTheHandler(t *testing.T) {
 		t.Errorf("outside a keyed request: got %v", got)
 	}
 }
+
+func TestFailureThatWasRecordedWithoutAnAnswerIsRepeatedAsAFailure(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, idempotency.Config{}, func(rw http.ResponseWriter, r *http.Request) {
+		if _, err := effect.FromContext(r.Context()).Finish(r.Context(), effect.Finish{State: effect.Failed}); err != nil {
+			t.Error(err)
+		}
+		rw.WriteHeader(http.StatusPaymentRequired)
+	})
+	wantAnswer(t, w.send(ask{key: "K1"}), http.StatusPaymentRequired, "")
+	repeat := w.send(ask{key: "K1"})
+	if got := bodyOf(t, repeat); repeat.StatusCode != http.StatusUnprocessableEntity || !strings.Contains(got, "FAILED") {
+		t.Errorf("got %d %s, want 422 FAILED", repeat.StatusCode, got)
+	}
+	w.wantRuns(1)
+}
