@@ -73,7 +73,7 @@ func tooLarge(limit int64) error {
 
 // forHandler is the request with its body put back.
 func (x *keyed) forHandler(ctx context.Context) *http.Request {
-	r := x.r.WithContext(ctx)
+	r := x.withScope(ctx)
 	r.Body, r.ContentLength, r.TransferEncoding = http.NoBody, int64(len(x.body)), nil
 	if len(x.body) > 0 {
 		r.Body = io.NopCloser(bytes.NewReader(x.body))

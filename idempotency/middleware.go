@@ -107,7 +107,7 @@ func (x *keyed) read() error {
 		return err
 	}
 	x.ask.Scope = retryproof.Scope{Endpoint: c.Endpoint(x.r), Caller: caller, Key: key}
-	meaning, err := c.Read(x.r.WithContext(context.WithValue(x.r.Context(), scopeKey{}, x.ask.Scope)), x.body)
+	meaning, err := c.Read(x.withScope(x.r.Context()), x.body)
 	if err != nil {
 		return badRequest(err)
 	}
@@ -122,12 +122,14 @@ func (x *keyed) read() error {
 
 type scopeKey struct{}
 
+// withScope is the request under ctx, for ScopeFrom.
+func (x *keyed) withScope(ctx context.Context) *http.Request {
+	return x.r.WithContext(context.WithValue(ctx, scopeKey{}, x.ask.Scope))
+}
+
 // ScopeFrom is the scope of the request that Config.Read or a handler is given: its endpoint, its
 // caller and its key.
 func ScopeFrom(ctx context.Context) retryproof.Scope {
-	if x := exchangeFrom(ctx); x != nil {
-		return x.scope
-	}
 	s, _ := ctx.Value(scopeKey{}).(retryproof.Scope)
 	return s
 }

@@ -257,3 +257,17 @@ func TestFailureThatWasRecordedWithoutAnAnswerIsRepeatedAsAFailure(t *testing.T)
 	}
 	w.wantRuns(1)
 }
+
+func TestRequestInsideAnotherIsReadWithItsOwnScope(t *testing.T) {
+	t.Parallel()
+	var got retryproof.Scope
+	inner := newWorld(t, idempotency.Config{Read: func(r *http.Request, body []byte) (idempotency.Meaning, error) {
+		got = idempotency.ScopeFrom(r.Context())
+		return idempotency.ReadBody()(r, body)
+	}}, ok("paid"))
+	batch := newWorld(t, idempotency.Config{}, func(_ http.ResponseWriter, r *http.Request) { inner.send(ask{key: "K2", ctx: r.Context()}) })
+	batch.send(ask{url: "/batch", key: "K1"})
+	if want := scopeOf("POST /payments", "u1", "K2"); got != want {
+		t.Errorf("got %v, want %v", got, want)
+	}
+}
