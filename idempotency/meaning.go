@@ -71,11 +71,16 @@ func readBodies(limit int64, ignore []string) func(r *http.Request, body []byte)
 		if err != nil {
 			return Meaning{}, err
 		}
-		if query := spelledQuery(r.URL.RawQuery); query != "" {
-			fields = append(fields, digestField("query", []byte(query)))
-		}
-		return Meaning{Fingerprint: retryproof.FingerprintOf(fields...), ReadAs: readAs}, nil
+		return Meaning{Fingerprint: retryproof.FingerprintOf(withQuery(fields, r.URL)...), ReadAs: readAs}, nil
 	}
+}
+
+// withQuery adds the query of a URL that has one to the fields of a meaning.
+func withQuery(fields []retryproof.Field, u *url.URL) []retryproof.Field {
+	if query := spelledQuery(u.RawQuery); query != "" {
+		return append(fields, digestField("query", []byte(query)))
+	}
+	return fields
 }
 
 // contentOf is what a body says, read in every way that it allows. The error is about what is

@@ -209,6 +209,7 @@ func (c *call) timeFor(pause time.Duration) bool {
 // business.
 func (t *Transport) fingerprint(r *http.Request, body replayBody) (retryproof.Fingerprint, error) {
 	fields := []retryproof.Field{retryproof.Text("server", strings.ToLower(r.URL.Scheme+"://"+r.URL.Host)), retryproof.Text("endpoint", DefaultEndpoint(r))}
+	fields = withQuery(fields, r.URL)
 	if body.streamed {
 		digest, err := body.digest()
 		return retryproof.FingerprintOf(append(fields, retryproof.Text("digest", digest))...), err

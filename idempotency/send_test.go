@@ -238,3 +238,18 @@ func TestARedirectDoesNotCarryAnOldKeyIntoANewEntry(t *testing.T) {
 		t.Errorf("got %v after %d sends, want it refused", err, len(s.script.keys))
 	}
 }
+
+func TestAnotherQueryUnderOneIntentIsRefused(t *testing.T) {
+	t.Parallel()
+	s := newSender(t, idempotency.ClientConfig{MaxTries: 1}, broken, broken, broken)
+	ctx := idempotency.WithIntent(t.Context(), "i")
+	for _, c := range []struct {
+		query string
+		want  retryproof.Code
+	}{{"to=ann&amount=1", retryproof.CodeUnknown}, {"amount=1&to=ann", retryproof.CodeUnknown}, {"to=bob&amount=1", retryproof.CodeKeyReused}} {
+		_, err := s.transport.RoundTrip(httptest.NewRequestWithContext(ctx, http.MethodPost, "https://api.example.com/pay?"+c.query, nil))
+		if got := retryproof.CodeOf(err); got != c.want {
+			t.Errorf("%s: got %q, want %q", c.query, got, c.want)
+		}
+	}
+}
