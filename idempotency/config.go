@@ -191,5 +191,5 @@ func (c Config) Validate() error {
 	if slices.Contains(c.NotRecorded, "") {
 		errs = append(errs, errors.New("idempotency: NotRecorded has an empty name"))
 	}
-	return errors.Join(append(errs, checkMethods(c.Methods))...)
+	return errors.Join(append(errs, checkMethods(c.Methods), c.Relay.Validate())...)
 }

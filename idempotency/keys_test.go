@@ -15,6 +15,7 @@ import (
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/effect"
 	"github.com/retryproof/retryproof/idempotency"
+	"github.com/retryproof/retryproof/outbox"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/memory"
 )
@@ -214,5 +215,13 @@ func TestOfManyCopiesOneRuns(t *testing.T) {
 	all.Wait()
 	if got, want := o.events(), 1; got != want {
 		t.Errorf("events: got %d, want %d", got, want)
+	}
+}
+
+func TestWrongRelayIsRefusedBeforeAnythingRuns(t *testing.T) {
+	t.Parallel()
+	_, err := idempotency.New(memory.New(), idempotency.Config{Caller: bearer, Relay: outbox.Config{Lease: time.Second}})
+	if want := "Lease > SendTimeout"; err == nil || !strings.Contains(err.Error(), want) {
+		t.Errorf("got %v, want %q", err, want)
 	}
 }
