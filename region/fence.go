@@ -135,12 +135,12 @@ func (f Fence) Leave(ctx context.Context, caller, to string) error {
 // Enter begins the caller's time in this Region. It may be repeated. The error is NotDone with CodeConflict
 // as long as the old home's Leave, or what that one wrote before it, has not come: try again.
 func (f Fence) Enter(ctx context.Context, caller string) error {
-	p, err := places.Find(ctx, f.DB, store.S(caller))
+	seen, err := places.Find(ctx, f.DB, store.S(caller))
 	if err != nil {
 		return err
 	}
-	if p != nil && f.Arrived != nil && p.next == f.Here {
-		if all, err := f.Arrived(ctx, p.home); err != nil || !all {
+	if seen != nil && f.Arrived != nil && seen.next == f.Here {
+		if all, err := f.Arrived(ctx, seen.home); err != nil || !all {
 			return store.Conflict(err)
 		}
 	}
@@ -149,7 +149,7 @@ func (f Fence) Enter(ctx context.Context, caller string) error {
 		switch {
 		case p != nil && p.home == f.Here && p.next == "":
 			return nil
-		case p == nil || p.next != f.Here:
+		case p == nil || p.next != f.Here, seen == nil || *p != *seen: // Arrived was asked about what was seen
 			return retryproof.Refused(retryproof.CodeConflict, "the caller's old home has not let go, or its word has not come yet", nil)
 		}
 		p.home, p.next = f.Here, ""

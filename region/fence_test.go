@@ -190,3 +190,28 @@ func TestTransactionOfAServiceIsFencedToo(t *testing.T) {
 		}
 	}
 }
+
+// afterRead lets something happen behind each read outside a decision.
+type afterRead struct {
+	store.DB
+	then func()
+}
+
+func (db afterRead) Read(ctx context.Context, keys ...store.Key) ([]store.Row, error) {
+	defer db.then()
+	return db.DB.Read(ctx, keys...)
+}
+
+func TestLeaveThatComesDuringEnterDoesNotSkipTheWaitForTheRest(t *testing.T) {
+	t.Parallel()
+	db, homes := memory.New(), Homes{Regions: []string{"R1"}}
+	leave := func() {
+		if err := (Fence{DB: db, Here: "R1", Homes: homes}).Leave(t.Context(), "ann", "R2"); err != nil {
+			t.Error(err)
+		}
+	}
+	next := Fence{DB: afterRead{db, leave}, Here: "R2", Homes: homes, Arrived: func(context.Context, string) (bool, error) { return false, nil }}
+	if err := next.Enter(t.Context(), "ann"); retryproof.CodeOf(err) != retryproof.CodeConflict {
+		t.Errorf("got %v, want %q", err, retryproof.CodeConflict)
+	}
+}
