@@ -1,12 +1,14 @@
 package idempotency
 
 import (
-	"bytes"
 	"cmp"
+	"encoding/json"
+	"errors"
 	"fmt"
 	"slices"
 	"strconv"
 	"strings"
+	"unicode/utf16"
 	"unicode/utf8"
 
 	"github.com/retryproof/retryproof"
@@ -36,7 +38,7 @@ const maxJSONDepth = 128
 // outermost object, "/a/b" (RFC 6901) one further inside, through objects only.
 // They are still checked.
 func CanonicalJSON(text []byte, ignore ...string) ([]byte, error) {
-	c := canonicalizer{in: text, src: string(text), out: make([]byte, 0, len(text))}
+	c := canonicalizer{in: text}
 	if err := c.whole(ignoring(ignore)); err != nil {
 		return nil, err
 	}
@@ -53,38 +55,39 @@ type Member struct {
 
 // Text decodes a value that is a string; false for one that is not.
 func (m Member) Text() (string, bool) {
-	c := canonicalizer{in: m.Value}
-	if c.peek() != '"' {
+	if !json.Valid(m.Value) || m.Value[0] != '"' {
 		return "", false
 	}
+	c := canonicalizer{src: string(m.Value)}
 	s, err := c.text()
-	return string(s), err == nil && c.at == len(c.in)
+	return s, err == nil && c.at == len(c.src)
 }
 
 // ObjectMembers returns the members of a JSON object, in the order in which they
 // were sent. It refuses what [CanonicalJSON] refuses, and any text that is no object.
 func ObjectMembers(text []byte) ([]Member, error) {
-	c := canonicalizer{in: text, src: string(text), out: make([]byte, 0, len(text)), keep: true, kept: make([]Member, 0, 8)}
+	c := canonicalizer{in: text, kept: make([]Member, 0, 8)}
 	if err := c.whole(nil); err != nil {
 		return nil, err
 	}
-	if len(c.out) == 0 || c.out[0] != '{' {
+	if c.out[0] != '{' {
 		return nil, retryproof.Refused(retryproof.CodeInvalid, "the body must be a JSON object", nil)
 	}
 	return c.kept, nil
 }
 
+// canonicalizer walks a text whose syntax encoding/json has accepted. Decoding is not left to that
+// package: it takes the last of two members with one name, and makes one character of all broken ones.
 type canonicalizer struct {
 	in  []byte
-	src string // in, for the parts of it that are kept; empty when none are
+	src string // in, for the parts of it that are kept
 	at  int
 	out []byte
 	// members are those of the objects that are being read, the outermost one's first.
 	members []member
 	// spare is where an object is written whose members are put in order.
 	spare []byte
-	// keep says to gather the outermost object's members in kept.
-	keep bool
+	// kept gathers the outermost object's members, unless it is nil.
 	kept []Member
 }
 
@@ -142,15 +145,15 @@ func (g *ignored) member(name string) *ignored {
 
 // whole reads the one value that the text is.
 func (c *canonicalizer) whole(skip *ignored) error {
-	c.space()
-	if err := c.value(0, skip); err != nil {
-		return err
+	if !json.Valid(c.in) {
+		err := json.Unmarshal(c.in, new(json.RawMessage)) // says where and why
+		if syntax, ok := errors.AsType[*json.SyntaxError](err); ok {
+			c.at = int(syntax.Offset)
+		}
+		return c.bad("%v", err)
 	}
-	c.space()
-	if c.at < len(c.in) {
-		return c.bad("something follows the JSON value")
-	}
-	return nil
+	c.src, c.out = string(c.in), make([]byte, 0, len(c.in))
+	return c.value(0, skip)
 }
 
 func (c *canonicalizer) bad(format string, args ...any) error {
@@ -160,125 +163,102 @@ func (c *canonicalizer) bad(format string, args ...any) error {
 	}
 }
 
-func (c *canonicalizer) space() {
-	for c.at < len(c.in) {
-		switch c.in[c.at] {
-		case ' ', '\t', '\r', '\n':
-			c.at++
-		default:
-			return
-		}
+// next goes on to the next value, name or closing bracket, and returns its first byte.
+func (c *canonicalizer) next() byte {
+	for b := c.src[c.at]; b <= ' ' || b == ',' || b == ':'; b = c.src[c.at] {
+		c.at++
 	}
+	return c.src[c.at]
 }
 
-func (c *canonicalizer) peek() byte {
-	if c.at < len(c.in) {
-		return c.in[c.at]
+// span reads on for as long as the bytes are of a set.
+func (c *canonicalizer) span(set string) string {
+	from := c.at
+	for c.at < len(c.src) && strings.IndexByte(set, c.src[c.at]) >= 0 {
+		c.at++
 	}
-	return 0
+	return c.src[from:c.at]
 }
 
 func (c *canonicalizer) value(depth int, skip *ignored) error {
 	if depth > maxJSONDepth {
 		return c.bad("more than %d levels", maxJSONDepth)
 	}
-	switch b := c.peek(); {
-	case b == '{':
+	switch c.next() {
+	case '{':
 		return c.object(depth, skip)
-	case b == '[':
+	case '[':
 		return c.array(depth)
-	case b == '"':
+	case '"':
 		s, err := c.text()
 		c.out = appendText(c.out, s)
 		return err
-	case b == '-' || b >= '0' && b <= '9':
-		return c.number()
+	case 't', 'f', 'n':
+		c.out = append(c.out, c.span("true"+"false"+"null")...)
+		return nil
 	}
-	for _, word := range []string{"true", "false", "null"} {
-		if bytes.HasPrefix(c.in[c.at:], []byte(word)) {
-			c.at += len(word)
-			c.out = append(c.out, word...)
-			return nil
-		}
+	return c.number()
+}
+
+// bracket copies the one that stands next.
+func (c *canonicalizer) bracket() {
+	c.out = append(c.out, c.src[c.at])
+	c.at++
+}
+
+// comma divides what follows from what was written since start.
+func (c *canonicalizer) comma(start int) {
+	if len(c.out) > start {
+		c.out = append(c.out, ',')
 	}
-	if c.at >= len(c.in) {
-		return c.bad("it ends where a value is expected")
-	}
-	return c.bad("a value cannot start here")
 }
 
 func (c *canonicalizer) array(depth int) error {
-	c.at++
-	c.out = append(c.out, '[')
-	c.space()
-	for first := true; c.peek() != ']' || !first; first = false {
-		if !first {
-			c.out = append(c.out, ',')
-		}
-		c.space()
+	c.bracket()
+	for start := len(c.out); c.next() != ']'; {
+		c.comma(start)
 		// Ignored members are reached through objects only.
 		if err := c.value(depth+1, nil); err != nil {
 			return err
 		}
-		c.space()
-		if c.peek() == ']' {
-			break
-		}
-		if c.peek() != ',' {
-			return c.bad("an array needs ',' or ']' here")
-		}
-		c.at++
 	}
-	c.at++
-	c.out = append(c.out, ']')
+	c.bracket()
 	return nil
 }
 
 func (c *canonicalizer) object(depth int, skip *ignored) error {
-	c.at++
-	c.out = append(c.out, '{')
+	c.bracket()
 	start, first := len(c.out), len(c.members)
-	c.space()
-	for c.peek() != '}' || len(c.members) > first {
+	for c.next() != '}' {
 		if err := c.member(depth, skip, start); err != nil {
 			return err
 		}
-		c.space()
-		if c.peek() == '}' {
-			break
-		}
-		if c.peek() != ',' {
-			return c.bad("an object needs ',' or '}' here")
-		}
-		c.at++
 	}
-	c.at++
 	if err := c.sort(start, c.members[first:]); err != nil {
 		return err
 	}
 	c.members = c.members[:first]
-	c.out = append(c.out, '}')
+	c.bracket()
 	return nil
 }
 
 // member reads one member and writes it, unless it is ignored.
 func (c *canonicalizer) member(depth int, skip *ignored, start int) error {
-	name, err := c.memberName()
+	name, err := c.text()
 	if err != nil {
 		return err
 	}
 	before := len(c.out)
-	if before > start {
-		c.out = append(c.out, ',')
-	}
+	c.comma(start)
 	m := member{name: name, folded: folded(name), from: len(c.out)}
 	c.out = append(appendText(c.out, name), ':')
 	skip = skip.member(name)
+	c.next()
 	value := c.at
 	if err := c.value(depth+1, skip); err != nil {
 		return err
 	}
-	if c.keep && depth == 0 {
+	if c.kept != nil && depth == 0 {
 		c.kept = append(c.kept, Member{name, c.in[value:c.at:c.at]})
 	}
 	if m.ignored = skip != nil && skip.all; m.ignored {
@@ -287,30 +267,6 @@ func (c *canonicalizer) member(depth int, skip *ignored, start int) error {
 	m.to = len(c.out)
 	c.members = append(c.members, m)
 	return nil
-}
-
-// memberName reads a member's name and what is between it and the value.
-func (c *canonicalizer) memberName() (string, error) {
-	c.space()
-	if c.peek() != '"' {
-		return "", c.bad("a member name in quotes is expected")
-	}
-	from := c.at + 1
-	text, err := c.text()
-	if err != nil {
-		return "", err
-	}
-	name := c.src[from : c.at-1]
-	if len(name) != len(text) { // an escape is longer than what it says
-		name = string(text)
-	}
-	c.space()
-	if c.peek() != ':' {
-		return "", c.bad("':' is expected after a member name")
-	}
-	c.at++
-	c.space()
-	return name, nil
 }
 
 // sort puts the members that were written from start on in order, and refuses a
@@ -324,7 +280,7 @@ func (c *canonicalizer) sort(start int, members []member) error {
 		slices.SortFunc(members, byName)
 	}
 	if name, twice := repeated(members); twice {
-		return c.bad("the member name %s occurs twice in one object", strconv.QuoteToASCII(clip(name)))
+		return c.bad("the member name %+.64q occurs twice in one object", name)
 	}
 	if inOrder {
 		return nil
@@ -332,13 +288,10 @@ func (c *canonicalizer) sort(start int, members []member) error {
 	c.spare = append(c.spare[:0], c.out[start:]...)
 	c.out = c.out[:start]
 	for _, m := range members {
-		if m.ignored {
-			continue
+		if !m.ignored {
+			c.comma(start)
+			c.out = append(c.out, c.spare[m.from-start:m.to-start]...)
 		}
-		if len(c.out) > start {
-			c.out = append(c.out, ',')
-		}
-		c.out = append(c.out, c.spare[m.from-start:m.to-start]...)
 	}
 	return nil
 }
@@ -372,10 +325,87 @@ func folded(name string) string {
 	return lower
 }
 
-// clip keeps a long name out of an error message.
-func clip(s string) string {
-	if len(s) > 64 {
-		return s[:64] + "…"
+// maxExponent bounds the exponent of a number, so that two exponents can be
+// added without overflow.
+const maxExponent = 1_000_000_000
+
+// number reads a number and writes its exact value as digits and exponent:
+// "3e3" for 3000, 3000.0 and 3e3.
+func (c *canonicalizer) number() error {
+	sign := c.span("-")
+	whole, fraction, _ := strings.Cut(c.span("0123456789."), ".")
+	c.span("eE")
+	exponent, err := strconv.Atoi(cmp.Or(c.span("+-0123456789"), "0"))
+	if err != nil || exponent > maxExponent || exponent < -maxExponent {
+		return c.bad("the exponent of a number is beyond ±%d", maxExponent)
 	}
-	return s
+	digits := strings.TrimLeft(whole+fraction, "0")
+	exponent -= len(fraction)
+	short := strings.TrimRight(digits, "0")
+	exponent += len(digits) - len(short)
+	if short == "" {
+		c.out = append(c.out, '0')
+		return nil
+	}
+	c.out = append(c.out, sign...)
+	c.out = append(c.out, short...)
+	if exponent != 0 {
+		c.out = append(c.out, 'e')
+		c.out = strconv.AppendInt(c.out, int64(exponent), 10)
+	}
+	return nil
+}
+
+// text reads a string, from its opening quote.
+func (c *canonicalizer) text() (string, error) {
+	c.at++
+	var decoded []byte // up to the last escape; most have none
+	for {
+		plain := c.src[c.at:]
+		plain = plain[:strings.IndexAny(plain, `"\`)]
+		if !utf8.ValidString(plain) {
+			return "", c.bad("a string is not UTF-8")
+		}
+		if c.at += len(plain); c.src[c.at] == '"' {
+			c.at++
+			return string(decoded) + plain, nil
+		}
+		r := c.escape()
+		if utf16.IsSurrogate(r) { // a pair is one code point
+			if r = utf16.DecodeRune(r, c.escape()); r == utf8.RuneError {
+				return "", c.bad("a string has a lone surrogate")
+			}
+		}
+		decoded = utf8.AppendRune(append(decoded, plain...), r)
+	}
+}
+
+// escape reads one escape; 0 where there is none.
+func (c *canonicalizer) escape() rune {
+	if c.src[c.at] != '\\' {
+		return 0
+	}
+	c.at += len(`\n`)
+	if i := strings.IndexByte(`"\/bfnrt`, c.src[c.at-1]); i >= 0 {
+		return rune("\"\\/\b\f\n\r\t"[i])
+	}
+	n, _ := strconv.ParseUint(c.src[c.at:c.at+4], 16, 16) // \u and four digits
+	c.at += 4
+	return rune(n)
+}
+
+// appendText writes a string with the fewest escapes that JSON allows.
+func appendText(out []byte, s string) []byte {
+	out = append(out, '"')
+	for i := range len(s) {
+		switch b := s[i]; {
+		case b == '"' || b == '\\':
+			out = append(out, '\\', b)
+		case b < 0x20:
+			out = append(out, '\\', 'u', '0', '0', "0123456789abcdef"[b>>4], "0123456789abcdef"[b&15])
+		default:
+			out = append(out, b)
+		}
+	}
+	return append(out, '"')
 }
