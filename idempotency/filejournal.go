@@ -49,72 +49,58 @@ var _ Journal = (*FileJournal)(nil)
 func OpenFileJournal(dir string) (*FileJournal, error) {
 	j := &FileJournal{dir: dir}
 	if info, err := os.Stat(dir); err == nil && info.IsDir() {
-		return j, syncDir(dir)
+		return j, journalError(durable.SyncDir(dir))
 	}
 	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return nil, fmt.Errorf("idempotency: journal: %w", err)
+		return nil, journalError(err)
 	}
-	return j, syncDir(filepath.Dir(filepath.Clean(dir))) // the directory itself must survive a power cut
+	return j, journalError(durable.SyncDir(filepath.Dir(filepath.Clean(dir)))) // the directory itself must survive a power cut
+}
+
+// journalError says where an error comes from; nil stays nil.
+func journalError(err error) error {
+	if err == nil {
+		return nil
+	}
+	return fmt.Errorf("idempotency: journal: %w", err)
 }
 
 // Open implements Journal.
 func (j *FileJournal) Open(ctx context.Context, e Entry) (Entry, bool, error) {
-	var out Entry
-	made := false
-	err := j.locked(ctx, e.Intent, func() error {
-		have, err := j.stored(e.Intent)
-		if err != nil {
-			return err
-		}
-		if have.Attempt > 0 && have.State != EntryLetGo {
-			out = have
-			return syncDir(j.dir) // whoever wrote it may have died before this
-		}
-		e.Attempt, e.Revision = have.Attempt+1, 1
-		out, made = e, true
-		return j.write(e)
-	})
-	if err != nil {
-		return Entry{}, false, err
-	}
-	return out, made, nil
+	return j.change(ctx, e.Intent, e.opened)
 }
 
 // Save implements Journal.
 func (j *FileJournal) Save(ctx context.Context, e Entry) (Entry, bool, error) {
-	var out Entry
-	saved := false
-	err := j.locked(ctx, e.Intent, func() error {
-		have, err := j.stored(e.Intent)
-		if err != nil || !replaces(e, have) {
-			out = have
+	return j.change(ctx, e.Intent, e.saved)
+}
+
+// change makes durable what next says of an intent's entry.
+func (j *FileJournal) change(ctx context.Context, intent string, next func(Entry) (Entry, bool)) (e Entry, changed bool, err error) {
+	err = j.locked(ctx, fileName(intent), func() error {
+		have, err := readEntry(j.path(intent))
+		if err != nil {
 			return err
 		}
-		e.Revision++
-		out, saved = e, true
-		if leaves(e) {
-			return j.remove(j.path(e.Intent))
+		switch e, changed = next(have); {
+		case !changed:
+			return durable.SyncDir(j.dir) // whoever wrote it may have died before this
+		case leaves(e):
+			return j.remove(j.path(intent))
 		}
 		return j.write(e)
 	})
 	if err != nil {
-		return Entry{}, false, err
+		return Entry{}, false, journalError(err)
 	}
-	return out, saved, nil
+	return e, changed, nil
 }
 
 // Pending implements Journal. A file that cannot be read is an error that names
 // it, after the entries that could be: an unreadable intent is not a finished one.
 func (j *FileJournal) Pending(ctx context.Context) ([]Entry, error) {
 	found, err := j.all(ctx)
-	var open []Entry
-	for _, e := range found {
-		if e.State == EntryOpen {
-			open = append(open, e)
-		}
-	}
-	sortEntries(open)
-	return open, err
+	return pending(found), journalError(err)
 }
 
 // Prune implements Journal. It also removes what crashes left half written.
@@ -125,8 +111,8 @@ func (j *FileJournal) Prune(ctx context.Context, before time.Time) (int, error) 
 		if !forgettable(e, before) {
 			continue
 		}
-		lockedErr := j.locked(ctx, e.Intent, func() error {
-			now, err := j.stored(e.Intent)
+		lockedErr := j.locked(ctx, fileName(e.Intent), func() error {
+			now, err := readEntry(j.path(e.Intent))
 			if err != nil || now.Attempt == 0 || !forgettable(now, before) { // used again since
 				return err
 			}
@@ -134,31 +120,25 @@ func (j *FileJournal) Prune(ctx context.Context, before time.Time) (int, error) 
 			return j.remove(j.path(e.Intent))
 		})
 		if lockedErr != nil {
-			return n, errors.Join(err, lockedErr)
+			return n, journalError(errors.Join(err, lockedErr))
 		}
 	}
-	return n, errors.Join(err, j.removeTemps(ctx, before))
+	return n, journalError(errors.Join(err, j.removeTemps(ctx, before)))
 }
 
 // removeTemps removes what was being written when a process died. Whoever writes now
 // holds the lock of its file.
 func (j *FileJournal) removeTemps(ctx context.Context, before time.Time) error {
 	names, err := filepath.Glob(filepath.Join(j.dir, "*"+tempSuffix))
-	if err != nil {
-		return fmt.Errorf("idempotency: journal: %w", err)
-	}
-	for _, name := range names {
-		err := j.lockedFile(ctx, strings.TrimSuffix(filepath.Base(name), tempSuffix), func() error {
-			if info, err := os.Stat(name); err == nil && info.ModTime().Before(before) {
-				return j.remove(name)
+	for i := 0; i < len(names) && err == nil; i++ {
+		err = j.locked(ctx, strings.TrimSuffix(filepath.Base(names[i]), tempSuffix), func() error {
+			if info, err := os.Stat(names[i]); err == nil && info.ModTime().Before(before) {
+				return j.remove(names[i])
 			}
 			return nil // young, or gone meanwhile
 		})
-		if err != nil {
-			return err
-		}
 	}
-	return nil
+	return err
 }
 
 const (
@@ -176,13 +156,8 @@ func (j *FileJournal) path(intent string) string {
 	return filepath.Join(j.dir, fileName(intent)+entrySuffix)
 }
 
-// locked does work while nobody else, in this process or another, changes the
-// intent's entry.
-func (j *FileJournal) locked(ctx context.Context, intent string, work func() error) error {
-	return j.lockedFile(ctx, fileName(intent), work)
-}
-
-func (j *FileJournal) lockedFile(ctx context.Context, name string, work func() error) error {
+// locked does work while nobody else, in this process or another, changes the files of a name.
+func (j *FileJournal) locked(ctx context.Context, name string, work func() error) error {
 	n := 0
 	if name != "" {
 		n = int(name[len(name)-1]) % lockFiles
@@ -193,11 +168,11 @@ func (j *FileJournal) lockedFile(ctx context.Context, name string, work func() e
 	defer j.mu[n].Unlock()
 	f, err := os.OpenFile(filepath.Join(j.dir, strconv.Itoa(n)+lockSuffix), os.O_CREATE|os.O_RDWR, 0o600)
 	if err != nil {
-		return fmt.Errorf("idempotency: journal: the lock: %w", err)
+		return fmt.Errorf("the lock: %w", err)
 	}
 	defer func() { _ = f.Close() }() // that unlocks, or the process's end does
 	if err := waitFor(ctx, func() (bool, error) { return tryLock(f) }); err != nil {
-		return fmt.Errorf("idempotency: journal: the lock: %w", err)
+		return fmt.Errorf("the lock: %w", err)
 	}
 	return work()
 }
@@ -218,23 +193,11 @@ func waitFor(ctx context.Context, try func() (bool, error)) error {
 	}
 }
 
-// stored reads an intent's entry; Attempt is 0 when there is none.
-func (j *FileJournal) stored(intent string) (Entry, error) {
-	e, err := read(j.path(intent))
-	switch {
-	case errors.Is(err, fs.ErrNotExist):
-		return Entry{}, nil
-	case err != nil:
-		return Entry{}, err
-	}
-	return e, nil
-}
-
 // all reads every entry.
 func (j *FileJournal) all(ctx context.Context) ([]Entry, error) {
 	files, err := os.ReadDir(j.dir)
 	if err != nil {
-		return nil, fmt.Errorf("idempotency: journal: %w", err)
+		return nil, err
 	}
 	var out []Entry
 	var errs []error
@@ -245,83 +208,57 @@ func (j *FileJournal) all(ctx context.Context) ([]Entry, error) {
 		if !strings.HasSuffix(f.Name(), entrySuffix) {
 			continue
 		}
-		e, err := read(filepath.Join(j.dir, f.Name()))
-		switch {
-		case errors.Is(err, fs.ErrNotExist): // finished meanwhile
-		case err != nil:
+		if e, err := readEntry(filepath.Join(j.dir, f.Name())); err != nil {
 			errs = append(errs, err)
-		default:
+		} else if e.Attempt > 0 { // else finished meanwhile
 			out = append(out, e)
 		}
 	}
 	return out, errors.Join(errs...)
 }
 
-// read reads the entry of a file. Nothing of a damaged one is shown: it may hold a key.
-func read(path string) (Entry, error) {
+// readEntry reads the entry of a file, the zero Entry when there is none.
+// Nothing of a damaged one is shown: it may hold a key.
+func readEntry(path string) (Entry, error) {
 	text, err := os.ReadFile(path) //nolint:gosec // a digest's name in the journal's own directory
-	if err != nil {
-		return Entry{}, fmt.Errorf("idempotency: journal: %w", err)
+	if errors.Is(err, fs.ErrNotExist) {
+		return Entry{}, nil
 	}
-	var written entryJSON
-	err = json.Unmarshal(text, &written)
-	e := written.entry()
+	if err != nil {
+		return Entry{}, err
+	}
+	var e Entry
+	err = json.Unmarshal(text, (*plainEntry)(&e))
 	switch {
 	case err != nil || !e.valid():
-		return Entry{}, fmt.Errorf("idempotency: journal: %s is damaged; it may name a request that was sent: look it up before you remove the file", path)
+		return Entry{}, fmt.Errorf("%s is damaged; it may name a request that was sent: look it up before you remove the file", path)
 	case fileName(e.Intent)+entrySuffix != filepath.Base(path):
-		return Entry{}, fmt.Errorf("idempotency: journal: %s holds another intent than its name says", path)
+		return Entry{}, fmt.Errorf("%s holds another intent than its name says", path)
 	}
 	return e, nil
 }
 
-// write makes the entry the one that stands, durably.
+// write makes the entry the one that stands, durably. The file beside its place has one name, which
+// only the holder of the intent's lock uses: what a crash left there is written over.
 func (j *FileJournal) write(e Entry) error {
-	temp, err := j.temp(e)
+	temp := filepath.Join(j.dir, fileName(e.Intent)+tempSuffix)
+	f, err := os.OpenFile(temp, os.O_CREATE|os.O_TRUNC|os.O_WRONLY, 0o600) //nolint:gosec // a digest's name, as above
 	if err != nil {
 		return err
 	}
-	if err := os.Rename(temp, j.path(e.Intent)); err != nil {
+	if err = errors.Join(json.NewEncoder(f).Encode(plainEntry(e)), f.Sync(), f.Close()); err == nil {
+		err = os.Rename(temp, j.path(e.Intent))
+	}
+	if err != nil {
 		_ = os.Remove(temp)
-		return fmt.Errorf("idempotency: journal: %w", err)
+		return err
 	}
-	return syncDir(j.dir)
-}
-
-// temp writes the entry to a flushed file beside its place. It has one name, which only
-// the holder of the intent's lock uses: what a crash left there is written over.
-func (j *FileJournal) temp(e Entry) (string, error) {
-	text, err := json.Marshal(e.withKey(string(e.Key)))
-	if err != nil {
-		return "", fmt.Errorf("idempotency: journal: %w", err)
-	}
-	name := filepath.Join(j.dir, fileName(e.Intent)+tempSuffix)
-	f, err := os.OpenFile(name, os.O_CREATE|os.O_TRUNC|os.O_WRONLY, 0o600) //nolint:gosec // a digest's name, as above
-	if err != nil {
-		return "", fmt.Errorf("idempotency: journal: %w", err)
-	}
-	_, err = f.Write(text)
-	if err == nil {
-		err = f.Sync()
-	}
-	if err = errors.Join(err, f.Close()); err != nil {
-		_ = os.Remove(name)
-		return "", fmt.Errorf("idempotency: journal: %w", err)
-	}
-	return name, nil
+	return durable.SyncDir(j.dir)
 }
 
 func (j *FileJournal) remove(path string) error {
 	if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("idempotency: journal: %w", err)
+		return err
 	}
-	return syncDir(j.dir)
-}
-
-// syncDir makes the names in a folder durable.
-func syncDir(dir string) error {
-	if err := durable.SyncDir(dir); err != nil {
-		return fmt.Errorf("idempotency: journal: %w", err)
-	}
-	return nil
+	return durable.SyncDir(j.dir)
 }

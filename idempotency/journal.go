@@ -1,9 +1,11 @@
 package idempotency
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -32,62 +34,43 @@ const (
 type Entry struct {
 	// Intent is the application's name of it; for a key that belongs to one call
 	// it is "key:" and a digest.
-	Intent string
+	Intent string `json:"intent"`
 	// Attempt counts the keys that the intent has had, from 1.
-	Attempt int
+	Attempt int `json:"attempt"`
 	// Key is what every send carries.
-	Key retryproof.Key
+	Key retryproof.Key `json:"key"`
 	// Fingerprint is the meaning of the request.
-	Fingerprint retryproof.Fingerprint
+	Fingerprint retryproof.Fingerprint `json:"fingerprint"`
 	// Method and URL say where it was sent, for people and for resuming; the URL
 	// is without query and user, which may hold secrets.
-	Method string
-	URL    string
-	State  EntryState
+	Method string     `json:"method"`
+	URL    string     `json:"url"`
+	State  EntryState `json:"state"`
 	// Doubtful counts the calls that have sent it, or are about to, and have not
 	// been told that they ran nothing. At 0 the request may still be corrected under
 	// the same key, and a refusal lets the key go.
-	Doubtful int
+	Doubtful int `json:"doubtful"`
 	// Revision counts the changes of this entry, from 1; Save compares it.
-	Revision int
+	Revision int `json:"revision"`
 	// CreatedAt is when the key was made, UpdatedAt the last change.
-	CreatedAt time.Time
-	UpdatedAt time.Time
+	CreatedAt time.Time `json:"created_at"`
+	UpdatedAt time.Time `json:"updated_at"`
 }
+
+// plainEntry is an entry without its methods. Its JSON has the key itself, as a FileJournal needs it.
+type plainEntry Entry
 
 // Format prints as %+v for every verb, so that none prints the key.
 func (e Entry) Format(s fmt.State, _ rune) {
-	type plain Entry
-	_, _ = fmt.Fprintf(s, "%+v", plain(e))
-}
-
-// entryJSON is the JSON of an entry: with a digest of the key for people, with the key
-// itself in a FileJournal's file.
-type entryJSON struct {
-	Intent      string                 `json:"intent"`
-	Attempt     int                    `json:"attempt"`
-	Key         string                 `json:"key"`
-	Fingerprint retryproof.Fingerprint `json:"fingerprint"`
-	Method      string                 `json:"method"`
-	URL         string                 `json:"url"`
-	State       EntryState             `json:"state"`
-	Doubtful    int                    `json:"doubtful"`
-	Revision    int                    `json:"revision"`
-	CreatedAt   time.Time              `json:"created_at"`
-	UpdatedAt   time.Time              `json:"updated_at"`
-}
-
-func (e Entry) withKey(key string) entryJSON {
-	return entryJSON{e.Intent, e.Attempt, key, e.Fingerprint, e.Method, e.URL, e.State, e.Doubtful, e.Revision, e.CreatedAt, e.UpdatedAt}
-}
-
-func (j entryJSON) entry() Entry {
-	return Entry{j.Intent, j.Attempt, retryproof.Key(j.Key), j.Fingerprint, j.Method, j.URL, j.State, j.Doubtful, j.Revision, j.CreatedAt, j.UpdatedAt}
+	_, _ = fmt.Fprintf(s, "%+v", plainEntry(e))
 }
 
 // MarshalJSON writes the entry for logs: the key is replaced by what Key.String
 // returns. An entry that must be kept is kept by its fields.
-func (e Entry) MarshalJSON() ([]byte, error) { return json.Marshal(e.withKey(e.Key.String())) }
+func (e Entry) MarshalJSON() ([]byte, error) {
+	e.Key = retryproof.Key(e.Key.String())
+	return json.Marshal(plainEntry(e))
+}
 
 // UnmarshalJSON refuses, since the JSON of an entry does not hold its key.
 func (e *Entry) UnmarshalJSON([]byte) error {
@@ -138,41 +121,46 @@ var _ Journal = (*MemoryJournal)(nil)
 
 // Open implements Journal.
 func (m *MemoryJournal) Open(_ context.Context, e Entry) (Entry, bool, error) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	have, ok := m.entries[e.Intent]
-	if ok && have.State != EntryLetGo {
-		return have, false, nil
-	}
-	e.Attempt, e.Revision = have.Attempt+1, 1
-	if m.entries == nil {
-		m.entries = map[string]Entry{}
-	}
-	m.entries[e.Intent] = e
-	return e, true, nil
+	return m.change(e.Intent, e.opened)
 }
 
 // Save implements Journal.
 func (m *MemoryJournal) Save(_ context.Context, e Entry) (Entry, bool, error) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	have := m.entries[e.Intent]
-	if !replaces(e, have) {
-		return have, false, nil
-	}
-	e.Revision++
-	if leaves(e) {
-		delete(m.entries, e.Intent)
-	} else {
-		m.entries[e.Intent] = e
-	}
-	return e, true, nil
+	return m.change(e.Intent, e.saved)
 }
 
-// replaces reports whether Save may put e in the place of have.
-func replaces(e, have Entry) bool {
-	return have.Attempt > 0 && have.Key == e.Key && have.Attempt == e.Attempt && have.Revision == e.Revision &&
-		(have.State != EntryDone || e.State == EntryDone)
+func (m *MemoryJournal) change(intent string, next func(Entry) (Entry, bool)) (Entry, bool, error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.entries == nil {
+		m.entries = map[string]Entry{}
+	}
+	e, changed := next(m.entries[intent])
+	if changed && leaves(e) {
+		delete(m.entries, intent)
+	} else if changed {
+		m.entries[intent] = e
+	}
+	return e, changed, nil
+}
+
+// opened is what Journal.Open of e makes of the entry that is there, the zero Entry for none.
+func (e Entry) opened(have Entry) (stands Entry, changed bool) {
+	if have.Attempt > 0 && have.State != EntryLetGo {
+		return have, false
+	}
+	e.Attempt, e.Revision = have.Attempt+1, 1
+	return e, true
+}
+
+// saved is the same for Journal.Save.
+func (e Entry) saved(have Entry) (stands Entry, changed bool) {
+	same := have.Attempt > 0 && have.Key == e.Key && have.Attempt == e.Attempt && have.Revision == e.Revision
+	if !same || have.State == EntryDone && e.State != EntryDone {
+		return have, false
+	}
+	e.Revision++
+	return e, true
 }
 
 // leaves reports a finished entry that need not be remembered: its name holds the
@@ -183,14 +171,14 @@ func leaves(e Entry) bool { return e.State != EntryOpen && callEntry(e.Intent) }
 func (m *MemoryJournal) Pending(context.Context) ([]Entry, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	var open []Entry
-	for _, e := range m.entries { // order: sorted below
-		if e.State == EntryOpen {
-			open = append(open, e)
-		}
-	}
-	sortEntries(open)
-	return open, nil
+	return pending(slices.Collect(maps.Values(m.entries))), nil // order: pending sorts
+}
+
+// pending keeps the entries that Journal.Pending lists, in its order.
+func pending(all []Entry) []Entry {
+	open := slices.DeleteFunc(all, func(e Entry) bool { return e.State != EntryOpen })
+	slices.SortFunc(open, func(a, b Entry) int { return cmp.Or(a.CreatedAt.Compare(b.CreatedAt), cmp.Compare(a.Intent, b.Intent)) })
+	return open
 }
 
 // Prune implements Journal.
@@ -198,25 +186,12 @@ func (m *MemoryJournal) Prune(_ context.Context, before time.Time) (int, error) 
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	n := len(m.entries)
-	for name, e := range m.entries { // order: each entry by itself
-		if forgettable(e, before) {
-			delete(m.entries, name)
-		}
-	}
+	maps.DeleteFunc(m.entries, func(_ string, e Entry) bool { return forgettable(e, before) })
 	return n - len(m.entries), nil
 }
 
 func forgettable(e Entry, before time.Time) bool {
 	return e.State != EntryOpen && e.UpdatedAt.Before(before)
-}
-
-func sortEntries(entries []Entry) {
-	slices.SortFunc(entries, func(a, b Entry) int {
-		if c := a.CreatedAt.Compare(b.CreatedAt); c != 0 {
-			return c
-		}
-		return strings.Compare(a.Intent, b.Intent)
-	})
 }
 
 // callPrefix begins the intent names that the transport makes itself.
