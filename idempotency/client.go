@@ -86,13 +86,9 @@ func (c ClientConfig) withDefaults() ClientConfig {
 func (c ClientConfig) Validate() error {
 	c = c.withDefaults()
 	var errs []error
-	for _, d := range []struct {
-		name  string
-		value time.Duration
-	}{{"TryTimeout", c.TryTimeout}, {"Backoff", c.Backoff}, {"MaxBackoff", c.MaxBackoff}, {"MaxRetryAfter", c.MaxRetryAfter}} {
-		if d.value < 0 {
-			errs = append(errs, fmt.Errorf("idempotency: %s is %v, must not be negative", d.name, d.value))
-		}
+	if min(c.TryTimeout, c.Backoff, c.MaxBackoff, c.MaxRetryAfter) < 0 {
+		errs = append(errs, fmt.Errorf("idempotency: TryTimeout %v, Backoff %v, MaxBackoff %v and MaxRetryAfter %v must not be negative",
+			c.TryTimeout, c.Backoff, c.MaxBackoff, c.MaxRetryAfter))
 	}
 	if c.MaxTries < 1 {
 		errs = append(errs, fmt.Errorf("idempotency: MaxTries is %d, must be at least 1", c.MaxTries))
@@ -216,7 +212,7 @@ func (t *Transport) RoundTrip(r *http.Request) (*http.Response, error) {
 	if err != nil {
 		return nil, err
 	}
-	call := &call{transport: t, request: r, body: body, entry: entry}
+	call := &call{Transport: t, request: r, body: body, entry: entry}
 	return call.send()
 }
 

@@ -41,7 +41,7 @@ func (t *Transport) atHome(r *http.Request) (*http.Response, error) {
 			return resp, nil //nolint:nilerr // the first answer stands
 		}
 	}
-	closeBody(resp)
+	_ = resp.Body.Close()
 	return t.config.Base.RoundTrip(there)
 }
 

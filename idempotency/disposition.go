@@ -3,7 +3,6 @@ package idempotency
 import (
 	"bytes"
 	"encoding/json"
-	"io"
 	"net/http"
 
 	"github.com/retryproof/retryproof"
@@ -62,19 +61,23 @@ const headerStripeReplayed = "Idempotent-Replayed"
 //
 // Sent again at once are 202, a state that is not final, broken JSON, 408, 425, 429, 5xx
 // but 511, "in-progress", and a 409 without a code that has a Retry-After.
-func DefaultDisposition(resp *http.Response, p Problem) Disposition { return fateOf(resp, p, false) }
+func DefaultDisposition(resp *http.Response, p Problem) Disposition {
+	return dispositionOf(resp, p, false)
+}
 
 // StrictDisposition is DefaultDisposition for servers whose every final answer says that it is one:
 // an unmarked 2xx is done only when its state is SUCCEEDED, and otherwise sent for
 // again. It keeps the key through a captive portal's page. A server without
 // marks and states would be asked in vain.
-func StrictDisposition(resp *http.Response, p Problem) Disposition { return fateOf(resp, p, true) }
+func StrictDisposition(resp *http.Response, p Problem) Disposition {
+	return dispositionOf(resp, p, true)
+}
 
-func fateOf(resp *http.Response, p Problem, strict bool) Disposition {
-	status, marked := resp.StatusCode, stored(resp)
+func dispositionOf(resp *http.Response, p Problem, strict bool) Disposition {
+	status, final := resp.StatusCode, marked(resp.Header)
 	switch {
 	case status == http.StatusConflict:
-		return conflictFate(resp, p)
+		return conflictDisposition(resp, p)
 	case status == http.StatusUnprocessableEntity && p.closesKey():
 		return DispositionDeclined
 	case status == http.StatusNetworkAuthenticationRequired:
@@ -82,10 +85,10 @@ func fateOf(resp *http.Response, p Problem, strict bool) Disposition {
 	case status == http.StatusAccepted, status >= 500, status < 200:
 		return DispositionAgain
 	case status < 300:
-		return successFate(resp, strict)
-	case marked && status < 400:
+		return successDisposition(resp, strict)
+	case final && status < 400:
 		return DispositionDone
-	case marked:
+	case final:
 		return DispositionDeclined
 	case status < 400: // the other place is another request; a login page is none of ours
 		return DispositionKept
@@ -101,11 +104,11 @@ func fateOf(resp *http.Response, p Problem, strict bool) Disposition {
 	return DispositionRefused
 }
 
-func conflictFate(resp *http.Response, p Problem) Disposition {
+func conflictDisposition(resp *http.Response, p Problem) Disposition {
 	switch {
 	case p.Code == retryproof.CodeInProgress:
 		return DispositionAgain
-	case p.Code == retryproof.CodeVoid, stored(resp):
+	case p.Code == retryproof.CodeVoid, marked(resp.Header):
 		return DispositionDeclined
 	case p.Code == "" && resp.Header.Get("Retry-After") != "":
 		return DispositionAgain
@@ -113,15 +116,15 @@ func conflictFate(resp *http.Response, p Problem) Disposition {
 	return DispositionKept
 }
 
-// successFate judges a 2xx. Whoever stands between may answer 200: a hotel's page, a
+// successDisposition judges a 2xx. Whoever stands between may answer 200: a hotel's page, a
 // gateway that has only accepted.
-func successFate(resp *http.Response, strict bool) Disposition {
+func successDisposition(resp *http.Response, strict bool) Disposition {
 	state, readable := bodyState(resp)
 	switch effect.State(state) {
 	case effect.Failed, effect.Void, "DECLINED":
 		return DispositionDeclined
 	}
-	if stored(resp) {
+	if marked(resp.Header) {
 		return DispositionDone
 	}
 	switch media := mediaType(resp.Header); {
@@ -142,9 +145,7 @@ func successFate(resp *http.Response, strict bool) Disposition {
 	return DispositionDone
 }
 
-// stored reports that the server has the answer on record as final.
-func stored(resp *http.Response) bool { return marked(resp.Header) }
-
+// marked reports that the server has the answer on record as final.
 func marked(h http.Header) bool {
 	return h.Get(HeaderReplayed) == "true" || h.Get(HeaderExpires) != "" || h.Get(headerStripeReplayed) == "true"
 }
@@ -156,9 +157,7 @@ func bodyState(resp *http.Response) (state string, readable bool) {
 	if resp.Body == nil || resp.Body == http.NoBody || coded != "" && coded != "identity" || !isJSON(mediaType(resp.Header)) {
 		return "", true
 	}
-	head, err := io.ReadAll(io.LimitReader(resp.Body, maxHeldBytes))
-	rest := resp.Body
-	resp.Body = &splicedBody{Reader: io.MultiReader(bytes.NewReader(head), errorReader{err}, rest), Closer: rest}
+	head, err := peek(resp, maxHeldBytes)
 	text := bytes.TrimPrefix(head, []byte("\ufeff"))
 	if err != nil || len(head) < maxHeldBytes && len(text) > 0 && !json.Valid(text) {
 		return "", false

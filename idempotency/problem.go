@@ -1,10 +1,8 @@
 package idempotency
 
 import (
-	"bytes"
 	"encoding/json"
 	"errors"
-	"io"
 	"mime"
 	"net/http"
 	"strconv"
@@ -19,9 +17,6 @@ const ProblemBase = "https://retryproof.dev/problems/"
 
 // ProblemType is the media type of a problem document (RFC 9457).
 const ProblemType = "application/problem+json"
-
-// maxProblemBytes is the most that a client reads of a problem document.
-const maxProblemBytes = 64 << 10
 
 // Problem is a problem document (RFC 9457) with some members of our own.
 type Problem struct {
@@ -55,41 +50,31 @@ func (p Problem) closesKey() bool {
 
 // problemKind is what each code looks like over HTTP.
 type problemKind struct {
-	code   retryproof.Code
 	status int
 	title  string
 }
 
-var problemKinds = []problemKind{
-	{retryproof.CodeKeyMissing, 400, "An Idempotency-Key header is required"},
-	{retryproof.CodeKeyMalformed, 400, "The Idempotency-Key header is malformed"},
-	{retryproof.CodeInvalid, 400, "The request is not valid"},
-	{retryproof.CodeUnauthorized, 401, "The caller is not known"},
-	{retryproof.CodeForbidden, 403, "The caller may not do this"},
-	{retryproof.CodeNotFound, 404, "Not found"},
-	{retryproof.CodeInProgress, 409, "The first request with this key is still in progress"},
-	{retryproof.CodeVoid, 409, "The key was voided: it never ran and never will"},
-	{retryproof.CodeTooLarge, 413, "The request body is too large"},
-	{retryproof.CodeKeyReused, 422, "The key was used for a different request"},
-	{retryproof.CodeExceeds, 422, "The amount exceeds what can be refunded"},
-	{retryproof.CodeMoved, 409, "The current state does not allow this; nothing was changed"},
-	{retryproof.CodeOtherRegion, 409, "The caller is at home in another Region"},
-	{retryproof.CodeTooMany, 429, "Too many requests"},
-	{retryproof.CodeTooLate, 503, "The request arrived too long ago"},
-	{retryproof.CodeUnavailable, 503, "Temporarily unavailable"},
-	{retryproof.CodeConflict, 503, "The records are locked"},
-	{retryproof.CodeReadOnly, 503, "The records are read-only"},
-	{retryproof.CodePermanent, 500, "The request cannot be served"},
-	{retryproof.CodeUnknown, 503, "It is not known whether the request took effect"},
-}
-
-func kindOf(code retryproof.Code) problemKind {
-	for _, k := range problemKinds {
-		if k.code == code {
-			return k
-		}
-	}
-	return kindOf(retryproof.CodeUnknown)
+var problemKinds = map[retryproof.Code]problemKind{
+	retryproof.CodeKeyMissing:   {400, "An Idempotency-Key header is required"},
+	retryproof.CodeKeyMalformed: {400, "The Idempotency-Key header is malformed"},
+	retryproof.CodeInvalid:      {400, "The request is not valid"},
+	retryproof.CodeUnauthorized: {401, "The caller is not known"},
+	retryproof.CodeForbidden:    {403, "The caller may not do this"},
+	retryproof.CodeNotFound:     {404, "Not found"},
+	retryproof.CodeInProgress:   {409, "The first request with this key is still in progress"},
+	retryproof.CodeVoid:         {409, "The key was voided: it never ran and never will"},
+	retryproof.CodeTooLarge:     {413, "The request body is too large"},
+	retryproof.CodeKeyReused:    {422, "The key was used for a different request"},
+	retryproof.CodeExceeds:      {422, "The amount exceeds what can be refunded"},
+	retryproof.CodeMoved:        {409, "The current state does not allow this; nothing was changed"},
+	retryproof.CodeOtherRegion:  {409, "The caller is at home in another Region"},
+	retryproof.CodeTooMany:      {429, "Too many requests"},
+	retryproof.CodeTooLate:      {503, "The request arrived too long ago"},
+	retryproof.CodeUnavailable:  {503, "Temporarily unavailable"},
+	retryproof.CodeConflict:     {503, "The records are locked"},
+	retryproof.CodeReadOnly:     {503, "The records are read-only"},
+	retryproof.CodePermanent:    {500, "The request cannot be served"},
+	retryproof.CodeUnknown:      {503, "It is not known whether the request took effect"},
 }
 
 // ProblemOf describes an error. An *retryproof.Error gives its code, its words
@@ -102,15 +87,15 @@ func ProblemOf(err error) Problem {
 		e = &retryproof.Error{Code: retryproof.CodeUnknown}
 	}
 	code := e.Code
-	if code == "" {
+	if _, known := problemKinds[code]; !known {
 		code = retryproof.CodeUnknown
 	}
-	k := kindOf(code)
-	p := Problem{Type: ProblemBase + string(k.code), Title: k.title, Status: k.status, Code: k.code, Detail: e.Message}
+	k := problemKinds[code]
+	p := Problem{Type: ProblemBase + string(code), Title: k.title, Status: k.status, Code: code, Detail: e.Message}
 	if e.Hint != "" {
 		p.Detail += " (" + e.Hint + ")"
 	}
-	if e.RetryAfter > 0 || k.status == http.StatusServiceUnavailable || k.status == http.StatusTooManyRequests || k.code == retryproof.CodeInProgress {
+	if e.RetryAfter > 0 || k.status == http.StatusServiceUnavailable || k.status == http.StatusTooManyRequests || code == retryproof.CodeInProgress {
 		p.RetryAfter = retryAfterSeconds(e.RetryAfter)
 	}
 	return p
@@ -119,10 +104,7 @@ func ProblemOf(err error) Problem {
 // Write answers with the problem. It never marks the answer as a stored one, and
 // forbids caches to keep it.
 func (p Problem) Write(w http.ResponseWriter) {
-	body, err := json.Marshal(p)
-	if err != nil { // strings and numbers only: cannot happen
-		body = []byte(`{}`)
-	}
+	body, _ := json.Marshal(p) // strings and numbers only: it cannot fail
 	h := w.Header()
 	h.Set("Content-Type", ProblemType)
 	h.Set("Content-Length", strconv.Itoa(len(body)))
@@ -152,9 +134,7 @@ func ReadProblem(resp *http.Response) (Problem, bool) {
 	if !isProblem(resp.Header) || resp.Body == nil {
 		return Problem{}, false
 	}
-	head, err := io.ReadAll(io.LimitReader(resp.Body, maxProblemBytes))
-	rest := resp.Body
-	resp.Body = &splicedBody{Reader: io.MultiReader(bytes.NewReader(head), errorReader{err}, rest), Closer: rest}
+	head, err := peek(resp, maxHeldBytes)
 	if err != nil {
 		return Problem{}, false
 	}
@@ -164,19 +144,4 @@ func ReadProblem(resp *http.Response) (Problem, bool) {
 func isProblem(h http.Header) bool {
 	media, _, err := mime.ParseMediaType(h.Get("Content-Type"))
 	return err == nil && media == ProblemType
-}
-
-type splicedBody struct {
-	io.Reader
-	io.Closer
-}
-
-// errorReader gives err once more to the reader who comes after us.
-type errorReader struct{ err error }
-
-func (e errorReader) Read([]byte) (int, error) {
-	if e.err == nil {
-		return 0, io.EOF
-	}
-	return 0, e.err
 }

@@ -70,11 +70,11 @@ func (t *Transport) Resolve(ctx context.Context, intent string, question *http.R
 		}
 	}
 	// proven: the answer is about the key. unclear: a question takes no doubt away.
-	c := &call{transport: t, request: question, body: body, entry: entry, proven: true, unclear: true}
+	c := &call{Transport: t, request: question, body: body, entry: entry, proven: true, unclear: true}
 	for try := 1; ; try++ {
 		got, err := c.ask()
-		pause, again := c.pause(try, got.Disposition, got.RetryAfter, nil)
-		if again && (got.Status != http.StatusAccepted || !t.config.ReturnAccepted) {
+		pause, again := c.pause(try, got.Disposition, got.RetryAfter, got.Status)
+		if again {
 			if err = t.config.Clock.Sleep(ctx, pause); err == nil {
 				continue
 			}
@@ -120,17 +120,17 @@ func (c *call) ask() (Resolution, error) {
 		return Resolution{Disposition: DispositionAgain}, err
 	}
 	body, err := io.ReadAll(io.LimitReader(resp.Body, maxHeldBytes+1))
-	closeBody(resp)
+	_ = resp.Body.Close()
 	if err != nil {
 		return Resolution{Disposition: DispositionAgain}, err
 	}
-	wait, _ := ParseRetryAfter(resp.Header.Get("Retry-After"), c.transport.config.Clock.Now())
+	wait, _ := ParseRetryAfter(resp.Header.Get("Retry-After"), c.config.Clock.Now())
 	got := Resolution{Status: resp.StatusCode, RetryAfter: wait, Body: body[:min(len(body), maxHeldBytes)]}
 	var code retryproof.Code
 	if len(body) <= maxHeldBytes {
 		got.State, code = stateAndCode(resp.Header.Get("Content-Type"), body)
 	}
-	got.Disposition = resolveFate(got.Status, got.State, code)
+	got.Disposition = resolveDisposition(got.Status, got.State, code)
 	return got, nil
 }
 
@@ -157,8 +157,8 @@ func stateAndCode(contentType string, body []byte) (state string, code retryproo
 	return state, code
 }
 
-// resolveFate is what an answer to the question means for the key.
-func resolveFate(status int, state string, code retryproof.Code) Disposition {
+// resolveDisposition is what an answer to the question means for the key.
+func resolveDisposition(status int, state string, code retryproof.Code) Disposition {
 	switch {
 	case status == http.StatusConflict && code == retryproof.CodeVoid:
 		return DispositionDeclined

@@ -9,8 +9,8 @@ package idempotency
 // A crash leaves the entry that was journaled before the first send, counted as doubtful.
 
 import (
-	"bytes"
 	"cmp"
+	"context"
 	"errors"
 	"io"
 	"net/http"
@@ -31,9 +31,9 @@ const maxHeldBytes = 64 << 10
 
 // call is one RoundTrip with all its sends.
 type call struct {
-	transport *Transport
-	request   *http.Request
-	body      replayBody
+	*Transport
+	request *http.Request
+	body    replayBody
 	// entry is as the journal has it with this call counted as doubtful.
 	entry Entry
 	// unclear: some send of this call may have been done.
@@ -55,35 +55,36 @@ func (c *call) send() (*http.Response, error) {
 			return nil, c.unsent(err)
 		}
 		resp, err := c.once(body, c.unclear || c.entry.Doubtful > 1)
-		fate, wait := DispositionAgain, time.Duration(0)
+		d, wait, status := DispositionAgain, time.Duration(0), 0
 		if err == nil {
-			fate, wait = c.judge(resp)
+			d, wait = c.judge(resp)
+			status = resp.StatusCode
 		} else {
 			c.unclear = true
 		}
-		pause, again := c.pause(try, fate, wait, resp)
+		pause, again := c.pause(try, d, wait, status)
 		if !again {
-			return c.end(fate, resp, err)
+			return c.end(d, resp, err)
 		}
 		c.discard(resp)
-		if err := c.transport.config.Clock.Sleep(c.request.Context(), pause); err != nil {
+		if err := c.config.Clock.Sleep(c.request.Context(), pause); err != nil {
 			return c.end(DispositionAgain, nil, err)
 		}
 	}
 }
 
 // pause is how long to wait before the next send, and false when the call ends
-// with the answer that it has: at a fate other than again, after the last try, or
+// with the answer that it has: at a disposition other than again, after the last try, or
 // when the wait would outlast the call, since that answer says more than "too
 // late" would.
-func (c *call) pause(try int, fate Disposition, wait time.Duration, resp *http.Response) (time.Duration, bool) {
-	t := c.transport
-	if fate != DispositionAgain || try >= t.config.MaxTries || wait > t.config.MaxRetryAfter || c.returned(resp) {
+func (c *call) pause(try int, d Disposition, wait time.Duration, status int) (time.Duration, bool) {
+	wanted := status == http.StatusAccepted && c.config.ReturnAccepted
+	if d != DispositionAgain || try >= c.config.MaxTries || wait > c.config.MaxRetryAfter || wanted {
 		return 0, false
 	}
-	pause := backoff.Doubling{Min: t.config.Backoff, Max: t.config.MaxBackoff}.Drawn(try, t.config.Rand)
+	pause := backoff.Doubling{Min: c.config.Backoff, Max: c.config.MaxBackoff}.Drawn(try, c.config.Rand)
 	if wait > 0 { // with some jitter: the others were told the same
-		pause = max(pause, wait+time.Duration(entropy.Fraction(t.config.Rand)*float64(t.config.Backoff)))
+		pause = max(pause, wait+time.Duration(entropy.Fraction(c.config.Rand)*float64(c.config.Backoff)))
 	}
 	return pause, c.timeFor(pause)
 }
@@ -97,20 +98,20 @@ func (c *call) discard(resp *http.Response) {
 	if _, err := io.CopyN(io.Discard, resp.Body, maxHeldBytes); !errors.Is(err, io.EOF) && !c.whole {
 		c.unclear = true
 	}
-	closeBody(resp)
+	_ = resp.Body.Close()
 }
 
 // end notes what the last answer means, now or when its body has come to its end,
 // and hands it to the caller. What the journal could not note is told at the body's
 // end, so that the answer is not lost with it.
-func (c *call) end(fate Disposition, resp *http.Response, err error) (*http.Response, error) {
+func (c *call) end(d Disposition, resp *http.Response, err error) (*http.Response, error) {
 	switch {
 	case resp == nil:
-		return nil, cmp.Or(c.note(fate), c.lost(err))
+		return nil, cmp.Or(c.note(d), c.lost(err))
 	case !c.whole:
-		resp.Body = &endingBody{ReadCloser: resp.Body, ended: func() error { return c.note(c.atEnd(fate, resp)) }}
+		resp.Body = &endingBody{ReadCloser: resp.Body, ended: func() error { return c.note(c.atEnd(d, resp)) }}
 	default:
-		if noteErr := c.note(fate); noteErr != nil {
+		if noteErr := c.note(d); noteErr != nil {
 			resp.Body = &endingBody{ReadCloser: resp.Body, over: true, err: noteErr}
 		}
 	}
@@ -129,16 +130,10 @@ func (c *call) unsent(err error) error {
 	return retryproof.Refused(retryproof.CodeInvalid, "the request's body could not be read; nothing was sent", err)
 }
 
-// returned reports a 202 that the caller wants to see.
-func (c *call) returned(resp *http.Response) bool {
-	return resp != nil && resp.StatusCode == http.StatusAccepted && c.transport.config.ReturnAccepted
-}
-
 // once sends one copy, with a body of its own; the caller's request is not changed. When
 // an earlier send may still be at work, the server is asked to wait for it.
 func (c *call) once(body io.ReadCloser, repeat bool) (*http.Response, error) {
-	t := c.transport
-	ctx, cancel := t.config.Clock.WithTimeout(c.request.Context(), t.config.TryTimeout)
+	ctx, cancel := c.config.Clock.WithTimeout(c.request.Context(), c.config.TryTimeout)
 	r := c.request.Clone(ctx)
 	if len(r.Header.Values(HeaderKey)) == 0 {
 		if r.Header == nil {
@@ -147,13 +142,13 @@ func (c *call) once(body io.ReadCloser, repeat bool) (*http.Response, error) {
 		r.Header.Set(HeaderKey, c.entry.Key.Header())
 	}
 	if end, _ := ctx.Deadline(); repeat {
-		preferWait(r.Header, end.Sub(t.config.Clock.Now())/2) // the other half is for the way and the answer
+		preferWait(r.Header, end.Sub(c.config.Clock.Now())/2) // the other half is for the way and the answer
 	}
 	r.Body, r.GetBody = body, c.body.reader
 	if !c.body.streamed {
 		r.ContentLength, r.TransferEncoding = int64(len(c.body.bytes)), nil
 	}
-	resp, err := t.atHome(r)
+	resp, err := c.atHome(r)
 	if err != nil {
 		cancel()
 		return nil, err
@@ -168,7 +163,7 @@ func (c *call) once(body io.ReadCloser, repeat bool) (*http.Response, error) {
 		return resp, nil
 	}
 	if c.whole, err = hold(resp); err != nil {
-		closeBody(resp)
+		_ = resp.Body.Close()
 		return nil, err
 	}
 	return resp, nil
@@ -176,20 +171,16 @@ func (c *call) once(body io.ReadCloser, repeat bool) (*http.Response, error) {
 
 // judge reads what the answer means and how long the server asks to wait.
 func (c *call) judge(resp *http.Response) (Disposition, time.Duration) {
-	t := c.transport
 	c.problem, _ = ReadProblem(resp)
-	fate := t.config.Disposition(resp, c.problem)
-	c.unclear = c.unclear || doubtful(fate, resp.StatusCode)
-	c.proven = stored(resp) || c.problem.closesKey()
-	wait, _ := ParseRetryAfter(resp.Header.Get("Retry-After"), t.config.Clock.Now())
-	return fate, wait
+	d := c.config.Disposition(resp, c.problem)
+	c.unclear = c.unclear || doubtful(d, resp.StatusCode)
+	c.proven = marked(resp.Header) || c.problem.closesKey()
+	wait, _ := ParseRetryAfter(resp.Header.Get("Retry-After"), c.config.Clock.Now())
+	return d, wait
 }
 
-// lost says that nobody knows, and that the key is kept; nil stays nil.
+// lost says that nobody knows, and that the key is kept.
 func (c *call) lost(err error) error {
-	if err == nil {
-		return nil
-	}
 	return &retryproof.Error{Outcome: retryproof.Unknown, Code: retryproof.CodeUnknown,
 		Message: "there is no definite answer; the key is kept", Hint: "send the same intent again", Err: err}
 }
@@ -200,7 +191,7 @@ func (c *call) timeFor(pause time.Duration) bool {
 		return false
 	}
 	end, ok := c.request.Context().Deadline()
-	return !ok || !clock.TooLate(end, c.transport.config.Clock.Now().Add(pause))
+	return !ok || !clock.TooLate(end, c.config.Clock.Now().Add(pause))
 }
 
 // fingerprint is the meaning of the request: where it goes and what the body says, see
@@ -224,72 +215,106 @@ func shownURL(u *url.URL) string {
 	return shown.String()
 }
 
-// replayBody is a request body that can be sent any number of times: from memory,
-// or through the request's own GetBody when it is large.
-type replayBody struct {
-	bytes    []byte
-	streamed bool
-	get      func() (io.ReadCloser, error)
-}
-
-func (b replayBody) reader() (io.ReadCloser, error) {
+// doubtful reports an answer after which the send may have been done, or may yet
+// be. A 5xx always is: whoever wrote it may not know what became of the request
+// behind it, whatever its code says.
+func doubtful(d Disposition, status int) bool {
 	switch {
-	case b.streamed:
-		return b.get()
-	case len(b.bytes) == 0:
-		return http.NoBody, nil
+	case d == DispositionDone || d == DispositionDeclined:
+		return false
+	case status >= 500:
+		return true
+	case d == DispositionRefused:
+		return false
 	}
-	return io.NopCloser(bytes.NewReader(b.bytes)), nil
+	switch status {
+	case http.StatusTooEarly, http.StatusTooManyRequests, // stopped in front of the handler
+		http.StatusUnauthorized, http.StatusForbidden, http.StatusProxyAuthRequired, http.StatusMisdirectedRequest,
+		http.StatusTemporaryRedirect, http.StatusPermanentRedirect:
+		return false
+	}
+	return true
 }
 
-// digest hashes the body without holding it in memory.
-func (b replayBody) digest() (string, error) {
-	r, err := b.get()
-	if err != nil {
-		return "", err
-	}
-	defer func() { _ = r.Close() }()
-	return hashReader(r)
-}
-
-// bodyOf takes the request's body over and closes it.
-func (t *Transport) bodyOf(r *http.Request) (replayBody, error) {
-	if len(r.Trailer) > 0 {
-		closeRequest(r)
-		return replayBody{}, retryproof.Refused(retryproof.CodeInvalid, "a request with trailers could not be sent twice alike; nothing was sent", nil)
-	}
-	if r.Body == nil || r.Body == http.NoBody {
-		return replayBody{}, nil
-	}
-	limit := t.config.MaxBody
-	if r.GetBody != nil && r.ContentLength > limit {
-		return replayBody{streamed: true, get: r.GetBody}, r.Body.Close()
-	}
-	text, err := io.ReadAll(io.LimitReader(r.Body, limit+1))
-	if err = errors.Join(err, r.Body.Close()); err != nil {
-		return replayBody{}, retryproof.Refused(retryproof.CodeInvalid, "the request's body could not be read; nothing was sent", err)
-	}
-	if n := int64(len(text)); r.ContentLength > 0 && n != r.ContentLength && (n <= limit || r.ContentLength <= limit) {
-		return replayBody{}, retryproof.Refused(retryproof.CodeInvalid, "the request's body is not as long as its Content-Length says; nothing was sent", nil)
-	}
-	if int64(len(text)) <= limit {
-		return replayBody{bytes: text}, nil
-	}
-	if r.GetBody != nil {
-		return replayBody{streamed: true, get: r.GetBody}, nil
-	}
-	return replayBody{}, retryproof.Refused(retryproof.CodeTooLarge,
-		"the request's body is larger than MaxBody and has no GetBody, so it could not be sent twice; nothing was sent", nil)
-}
-
-func closeRequest(r *http.Request) {
-	if r.Body != nil {
-		_ = r.Body.Close()
+// note writes to the journal what the last answer changes. Another call of the same
+// intent may have ended meanwhile: then it is judged again on what stands. The
+// journal's write goes on when the caller's context has ended, for as long as a send
+// may take; a definite answer must not be lost.
+func (c *call) note(d Disposition) error {
+	ctx, cancel := c.config.Clock.WithTimeout(context.WithoutCancel(c.request.Context()), c.config.TryTimeout)
+	defer cancel()
+	for stands := c.entry; ; {
+		next := c.after(stands, d)
+		if next == stands {
+			return nil
+		}
+		next.UpdatedAt = c.config.Clock.Now()
+		got, saved, err := c.config.Journal.Save(ctx, next)
+		switch {
+		case err != nil:
+			return c.noteError(d, err)
+		case saved, got.Key != stands.Key, got.Attempt != stands.Attempt: // forgotten, or another key's turn
+			return nil
+		case got.Revision == stands.Revision:
+			return c.noteError(d, errors.New("the journal changed nothing and gave no reason"))
+		}
+		stands = got
 	}
 }
 
-func closeBody(resp *http.Response) {
-	if resp != nil {
-		_ = resp.Body.Close()
+// after is the entry that stands as this call's answer leaves it. Done is never
+// left. A refusal speaks of its own send, so it lets the key go only while no other
+// is in doubt. A decline speaks of the key when it has the server's mark that it is
+// on record; without, it may be some proxy's ("your quota is used up", 402), and counts
+// like a refusal.
+func (c *call) after(e Entry, d Disposition) Entry {
+	switch {
+	case e.State == EntryDone:
+		return e
+	case d == DispositionDone:
+		e.State, e.Doubtful = EntryDone, 0
+		return e
+	case e.State != EntryOpen:
+		return e
+	case d == DispositionDeclined && c.proven:
+		e.State, e.Doubtful = EntryLetGo, 0
+		return e
 	}
+	if !c.unclear {
+		e.Doubtful = max(e.Doubtful-1, 0)
+	}
+	if (d == DispositionRefused || d == DispositionDeclined) && e.Doubtful == 0 {
+		e.State = EntryLetGo
+	}
+	return e
+}
+
+// noteError tells what the answer was although the journal does not know it: the
+// entry stays open, and sending the intent again asks the server.
+func (c *call) noteError(d Disposition, err error) error {
+	out := &retryproof.Error{Outcome: retryproof.Unknown, Code: retryproof.CodeUnavailable, Err: err,
+		Message: "the journal could not note the answer", Hint: "send the same intent again"}
+	switch alone := !c.unclear && c.entry.Doubtful <= 1; {
+	case d == DispositionDone:
+		out.Outcome = retryproof.Done
+	case d == DispositionDeclined && c.proven, (d == DispositionDeclined || d == DispositionRefused) && alone:
+		out.Outcome = retryproof.NotDone
+	}
+	return out
+}
+
+// atEnd is the disposition of an answer whose body has ended. A streamed one may say only in
+// its trailer that it is on record: when its header left, nobody knew.
+func (c *call) atEnd(d Disposition, resp *http.Response) Disposition {
+	if c.proven || !marked(resp.Trailer) {
+		return d
+	}
+	c.proven = true
+	if d == DispositionDone || d == DispositionDeclined { // the body was looked into
+		return d
+	}
+	told := *resp
+	told.Header, told.Body = resp.Header.Clone(), http.NoBody
+	told.Header.Set(HeaderReplayed, "true")
+	return c.config.Disposition(&told, c.problem)
 }
