@@ -7,14 +7,9 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"slices"
 
 	"github.com/retryproof/retryproof"
 )
-
-// firstRead is how much memory a body gets before a byte of it has come: what the
-// client announces costs it nothing.
-const firstRead = 16 << 10
 
 // readBody reads at most limit bytes, counted as they come (case 9). A body that an
 // outer handler has read already is refused, since requests that differ in it would
@@ -42,26 +37,14 @@ func readAll(r *http.Request, limit int64) ([]byte, error) {
 	if r.Body == nil || r.Body == http.NoBody {
 		return nil, nil
 	}
-	size := int64(512)
-	if r.ContentLength > 0 {
-		size = min(r.ContentLength+1, firstRead) // the one finds the end
-	}
-	body, err := make([]byte, 0, size), error(nil)
-	for err == nil && int64(len(body)) <= limit {
-		if len(body) == cap(body) {
-			body = slices.Grow(body, len(body))
-		}
-		var n int
-		n, err = r.Body.Read(body[len(body):cap(body)])
-		body = body[:len(body)+n]
-	}
-	var outer *http.MaxBytesError
+	body, err := io.ReadAll(http.MaxBytesReader(nil, r.Body, limit))
+	var over *http.MaxBytesError
 	switch {
-	case errors.As(err, &outer): // an outer handler's, and the smaller one
-		return nil, tooLarge(outer.Limit)
-	case max(int64(len(body)), r.ContentLength) > limit:
+	case errors.As(err, &over): // ours, or an outer handler's smaller one
+		return nil, tooLarge(over.Limit)
+	case r.ContentLength > limit:
 		return nil, tooLarge(limit)
-	case !errors.Is(err, io.EOF):
+	case err != nil:
 		return nil, retryproof.Refused(retryproof.CodeInvalid, "the body could not be read to its end; this request did not run", err)
 	}
 	return body, nil

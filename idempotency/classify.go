@@ -1,9 +1,10 @@
 package idempotency
 
 import (
+	"cmp"
 	"context"
 	"net/http"
-	"sync"
+	"sync/atomic"
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/effect"
@@ -99,10 +100,9 @@ type exchange struct {
 	outer  *exchange // of a keyed request around this one
 	same   *exchange // the one of the same effect, when this is no run of its own
 
-	mu   sync.Mutex // a handler that nobody waits for any more may still speak
-	said bool
-	end  Ending
-	over bool
+	// A handler that nobody waits for any more may still speak.
+	said atomic.Pointer[Ending]
+	over atomic.Bool
 }
 
 type exchangeKey struct{}
@@ -116,26 +116,11 @@ func exchangeFrom(ctx context.Context) *exchange {
 // on: its claim is our own, and asking for it again would be "in progress" forever.
 func running(ctx context.Context, e *effect.Engine, s retryproof.Scope) *exchange {
 	for x := exchangeFrom(ctx); x != nil; x = x.outer {
-		if x.engine == e && x.scope == s && !x.isOver() {
+		if x.engine == e && x.scope == s && !x.over.Load() {
 			return x
 		}
 	}
 	return nil
-}
-
-func (x *exchange) isOver() bool {
-	x.mu.Lock()
-	defer x.mu.Unlock()
-	return x.over
-}
-
-// finish ends the exchange and returns the handler's word, if it gave one. What it
-// says later does not count.
-func (x *exchange) finish() (Ending, bool) {
-	x.mu.Lock()
-	defer x.mu.Unlock()
-	x.over = true
-	return x.end, x.said
 }
 
 // ValueFrom returns what Config.Read left in Meaning.Value, nil outside a keyed
@@ -173,21 +158,18 @@ func say(ctx context.Context, end Ending) bool {
 	if x == nil {
 		return false
 	}
-	if x.same != nil {
-		x = x.same
-	}
-	x.mu.Lock()
-	defer x.mu.Unlock()
-	if !x.over {
-		x.said, x.end = true, end
-	}
+	cmp.Or(x.same, x).said.Store(&end)
 	return true
 }
 
-// ending is what the run means: the handler's word, or the rule.
+// ending is what the run means: the handler's word, or the rule. It is asked once, when the
+// handler has returned.
 func (c Config) ending(x *exchange, a *effect.Attempt, given effect.Response) Ending {
-	end, said := x.finish()
-	if !said {
+	x.over.Store(true)
+	var end Ending
+	if said := x.said.Load(); said != nil {
+		end = *said
+	} else {
 		end = c.Classify(given, a.HasSideEffect())
 		if end == EndFailed && a.Within() && !a.HasSideEffect() {
 			end = EndNotDone // if its transaction has committed after all, nothing is freed

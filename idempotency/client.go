@@ -178,7 +178,7 @@ func intentFrom(ctx context.Context) string {
 
 // keyed reports whether the request gets a key.
 func (t *Transport) keyed(r *http.Request) bool {
-	if keyedMethod(t.config.Methods, r.Method) {
+	if containsFold(t.config.Methods, r.Method) {
 		return true
 	}
 	switch strings.ToUpper(r.Method) {

@@ -1,14 +1,12 @@
 package idempotency
 
 import (
-	"bufio"
 	"bytes"
 	"compress/flate"
 	"compress/gzip"
 	"compress/zlib"
 	"errors"
 	"io"
-	"maps"
 	"net/http"
 	"slices"
 	"strconv"
@@ -21,14 +19,9 @@ import (
 // applied, in lower case and without "identity" (RFC 9110 §8.4).
 func codings(h http.Header) []string {
 	var out []string
-	for name, lines := range h { // order: one name, whose lines are in order
-		if http.CanonicalHeaderKey(name) != "Content-Encoding" {
-			continue
-		}
-		for coding := range strings.SplitSeq(strings.ToLower(strings.Join(lines, ",")), ",") {
-			if coding = trimOWS(coding); coding != "" && coding != "identity" {
-				out = append(out, strings.TrimPrefix(coding, "x-")) // x-gzip, x-compress
-			}
+	for _, coding := range fieldsOf(h, "Content-Encoding") {
+		if coding = strings.ToLower(coding); coding != "identity" {
+			out = append(out, strings.TrimPrefix(coding, "x-")) // x-gzip, x-compress
 		}
 	}
 	return out
@@ -85,10 +78,7 @@ func forClient(request http.Header, a effect.Response, limit int) (effect.Respon
 // strong validator becomes weak, digests of the packed one go, and caches are told what it
 // depends on.
 func unpackedHeader(packed http.Header) http.Header {
-	h := packed.Clone()
-	maps.DeleteFunc(h, func(name string, _ []string) bool {
-		return slices.Contains(packedHeaders, http.CanonicalHeaderKey(name))
-	})
+	h := without(packed, "Content-Digest", "Content-Encoding", "Content-Md5", "Digest", "Repr-Digest")
 	if tag := h.Get("Etag"); tag != "" && !strings.HasPrefix(tag, "W/") {
 		h.Set("Etag", "W/"+tag)
 	}
@@ -97,9 +87,6 @@ func unpackedHeader(packed http.Header) http.Header {
 	}
 	return h
 }
-
-// packedHeaders speak of the bytes as they were packed.
-var packedHeaders = []string{"Content-Digest", "Content-Encoding", "Content-Md5", "Digest", "Repr-Digest"}
 
 // errNotUnpacked: the standard library does not know the coding, or there is too much in it.
 var errNotUnpacked = errors.New("idempotency: the body cannot be unpacked")
@@ -113,7 +100,7 @@ func unpack(body []byte, coding string, limit int64) (plain []byte, err error) {
 	case "gzip":
 		from, err = gzip.NewReader(bytes.NewReader(body))
 	case "deflate":
-		from, err = inflate(bytes.NewReader(body))
+		from, err = inflate(body)
 	default:
 		err = errNotUnpacked
 	}
@@ -128,9 +115,9 @@ func unpack(body []byte, coding string, limit int64) (plain []byte, err error) {
 
 // inflate reads "deflate", which is the zlib format; some send it without its frame
 // (RFC 9110 §8.4.1.2).
-func inflate(packed io.Reader) (io.Reader, error) {
-	in := bufio.NewReader(packed)
-	if head, err := in.Peek(2); err == nil && head[0]&0x0f == 8 && (int(head[0])<<8|int(head[1]))%31 == 0 {
+func inflate(packed []byte) (io.Reader, error) {
+	in := bytes.NewReader(packed)
+	if len(packed) >= 2 && packed[0]&0x0f == 8 && (int(packed[0])<<8|int(packed[1]))%31 == 0 {
 		return zlib.NewReader(in)
 	}
 	return flate.NewReader(in), nil

@@ -106,8 +106,6 @@ type Config struct {
 	// Location is the URL at which the state of the effect can be asked, for 202
 	// answers. Defaults to none.
 	Location func(effect.Guard) string
-	// PollAfter is the Retry-After of a 202. Defaults to 1 s.
-	PollAfter time.Duration
 	// Classify says what a handler's answer means when the handler has not said so
 	// itself with Done, Failed, NotDone or Unknown. It gets the answer with all of
 	// its headers, and without its body when that was too large to keep; it must not
@@ -158,7 +156,6 @@ func (c Config) withDefaults() Config {
 	}
 	c.MaxResponse = cmp.Or(c.MaxResponse, 1<<20)
 	c.MaxResult = cmp.Or(c.MaxResult, effect.MaxResultBytes)
-	c.PollAfter = cmp.Or(c.PollAfter, time.Second)
 	if c.Render == nil {
 		c.Render = renderGuard
 	}
@@ -184,9 +181,6 @@ func (c Config) Validate() error {
 	}
 	if c.MaxResult > effect.MaxResultBytes {
 		errs = append(errs, fmt.Errorf("idempotency: MaxResult ≤ effect.MaxResultBytes fails: %d > %d", c.MaxResult, effect.MaxResultBytes))
-	}
-	if c.PollAfter < 0 {
-		errs = append(errs, fmt.Errorf("idempotency: PollAfter is %v, must not be negative", c.PollAfter))
 	}
 	if slices.Contains(c.NotRecorded, "") {
 		errs = append(errs, errors.New("idempotency: NotRecorded has an empty name"))

@@ -46,24 +46,16 @@
 //
 // # What a handler's answer means
 //
-//	2xx but 202, 304                done: final
-//	300 to 303                      the same when the attempt has begun; otherwise unknown, since it may be a login page
-//	402 404 409 410 412 416 422 423 424 451   definitely not done: final too; unknown instead
-//	                                with a Retry-After, or when it is a problem "in-progress"
-//	307 308 400 401 403 405 406 411 413 414 415 417 421 425 426 428 429 431
-//	                                nothing was done, ask differently: the key is free again;
-//	                                unknown instead when the attempt has begun
-//	anything else, a panic, Goexit  unknown: a pointer
-//
-// Config.Classify has the rule status by status. An attempt has begun when the
-// handler has asked for a derived key or called Begin on effect.FromContext(ctx), or
+// [Config].Classify has the rule, status by status; a panic and runtime.Goexit leave the
+// outcome unknown. An attempt has begun when the
+// handler has asked for a derived key or called MarkSideEffect on effect.FromContext(ctx), or
 // when it took over from an owner that vanished. A handler that knows better says so
 // with Done, Failed, NotDone or Unknown: Done when its success is a 202 or a
 // redirect, NotDone when it sends its caller to a login page. One that settles in
 // its own transaction calls Finish on the attempt itself; the middleware then serves
 // what was settled.
 //
-// A gateway, such as httputil.ReverseProxy, calls Begin before it forwards. When the
+// A gateway, such as httputil.ReverseProxy, calls MarkSideEffect before it forwards. When the
 // service behind it takes the same keys, effect.RerunAlways lets a repeat of what is
 // unknown ask that service again.
 //

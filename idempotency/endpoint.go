@@ -87,10 +87,10 @@ func spelledQuery(raw string) string {
 	return strings.Join(pairs, "&")
 }
 
-// keyedMethod reports whether a request's method is one of those that need a key. Some
-// clients send "patch", which HTTP tells from PATCH and many handlers do not.
-func keyedMethod(methods []string, method string) bool {
-	return slices.ContainsFunc(methods, func(m string) bool { return strings.EqualFold(m, method) })
+// containsFold finds a method or a header's name however it is spelled. Some clients send "patch",
+// which HTTP tells from PATCH and many handlers do not.
+func containsFold(names []string, name string) bool {
+	return slices.ContainsFunc(names, func(n string) bool { return strings.EqualFold(n, name) })
 }
 
 func withDefaultMethods(methods []string) []string {

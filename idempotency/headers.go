@@ -1,6 +1,7 @@
 package idempotency
 
 import (
+	"maps"
 	"net/http"
 	"slices"
 	"strings"
@@ -65,15 +66,10 @@ func (s headerNames) has(name string) bool {
 // spelled: net/http sends h["set-cookie"] as it is. A name without values is kept,
 // since it keeps a header away.
 func (m *Middleware) recordable(h http.Header) map[string][]string {
-	var hops []string            // hardly ever there
-	for name, lines := range h { // order: builds a set
-		if http.CanonicalHeaderKey(name) == "Connection" {
-			hops = append(hops, fields(lines)...)
-		}
-	}
+	hops := fieldsOf(h, "Connection")
 	out := make(map[string][]string, len(h))
 	for name, values := range h { // order: each name by itself
-		if m.private.has(name) || slices.ContainsFunc(hops, func(hop string) bool { return strings.EqualFold(hop, name) }) {
+		if m.private.has(name) || containsFold(hops, name) {
 			continue
 		}
 		if http.CanonicalHeaderKey(name) == "Vary" {
@@ -96,6 +92,24 @@ func fields(lines []string) []string {
 			}
 		}
 	}
+	return out
+}
+
+// fieldsOf are the fields of a header, however its name is spelled.
+func fieldsOf(h http.Header, name string) (out []string) {
+	for spelled, lines := range h { // order: one name, whose lines are in order
+		if strings.EqualFold(spelled, name) {
+			out = append(out, fields(lines)...)
+		}
+	}
+	return out
+}
+
+// without is a copy of a header that lacks some names, however they are spelled.
+func without(h http.Header, names ...string) http.Header {
+	out := http.Header{}
+	maps.Copy(out, h.Clone())
+	maps.DeleteFunc(out, func(name string, _ []string) bool { return containsFold(names, name) })
 	return out
 }
 

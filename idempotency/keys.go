@@ -41,9 +41,7 @@ func New[T any](db store.Transactor[T], c Config) (*Keys[T], error) {
 	if db == nil {
 		return nil, errors.New("idempotency: the store is nil")
 	}
-	if c.Effect.ResponseTTL == 0 {
-		c.Effect.ResponseTTL = 30 * 24 * time.Hour
-	}
+	c.Effect.ResponseTTL = cmp.Or(c.Effect.ResponseTTL, 30*24*time.Hour)
 	engine, err := effect.New(effect.In(db), c.Effect)
 	if err != nil {
 		return nil, errors.Join(err, c.Validate())
@@ -69,7 +67,7 @@ func (k *Keys[T]) Tx(handle func(w http.ResponseWriter, r *http.Request, tx T) e
 			r = r.Clone(r.Context())
 			r.Header.Set(HeaderKey, entropy.Token(k.engine.Config().Rand))
 		}
-		x := &keyed{m: k.Middleware, w: w, r: r}
+		x := &keyed{Middleware: k.Middleware, w: w, r: r}
 		if err := x.read(); err != nil {
 			x.refuse(err)
 			return
@@ -199,11 +197,11 @@ var errRolledBack error = &retryproof.Error{Outcome: retryproof.NotDone, Message
 
 // transact runs the request with records that are part of the transaction. An error rolls back.
 func (x *keyed) transact(ctx context.Context, records effect.Store, handle func(http.ResponseWriter, *http.Request) error) error {
-	engine, err := effect.New(records, x.m.engine.Config())
+	engine, err := effect.New(records, x.engine.Config())
 	if err != nil {
 		return err
 	}
-	x.m = &Middleware{engine: engine, config: x.m.config, private: x.m.private}
+	x.Middleware = &Middleware{engine: engine, config: x.config, private: x.private}
 	d, a, err := engine.Begin(ctx, x.ask)
 	switch {
 	case err != nil:
@@ -222,13 +220,13 @@ func (x *keyed) transact(ctx context.Context, records effect.Store, handle func(
 
 // endTransactional keeps the answer of a handler of Tx, if it is to stay.
 func (x *keyed) endTransactional(ctx context.Context, a *effect.Attempt, state *exchange, rec *recorder) {
-	how := x.m.config.ending(state, a, rec.given())
+	how := x.config.ending(state, a, rec.given())
 	if how == EndUnknown && rec.status == http.StatusAccepted {
 		how = EndSucceeded // what was accepted is in the database
 	}
 	switch {
 	case x.failed != nil && rec.status >= http.StatusBadRequest:
-		x.m.config.Log.Info("a handler has answered with an error and was rolled back", "effect", x.ask.GuardID, "status", rec.status, "error", x.failed)
+		x.config.Log.Info("a handler has answered with an error and was rolled back", "effect", x.ask.GuardID, "status", rec.status, "error", x.failed)
 		rec.send()
 	case x.failed != nil:
 		x.undo(x.failed, rec)
@@ -242,7 +240,7 @@ func (x *keyed) endTransactional(ctx context.Context, a *effect.Attempt, state *
 // undo answers for a handler that has failed, or whose transaction cannot take its answer: a
 // statement that failed has spoiled it. All is rolled back.
 func (x *keyed) undo(cause error, rec *recorder) {
-	x.m.config.Log.Error("a handler has failed", "method", x.r.Method, "path", x.r.URL.Path, "effect", x.ask.GuardID, "error", cause)
+	x.config.Log.Error("a handler has failed", "method", x.r.Method, "path", x.r.URL.Path, "effect", x.ask.GuardID, "error", cause)
 	rec.withdraw()
 	x.refuse(errNothingDone)
 }

@@ -12,7 +12,6 @@ package idempotency
 // effect.Config.Rerun decides about; one after the end leaves the answer to repeats.
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"net/http"
@@ -46,17 +45,17 @@ func NewMiddleware(engine *effect.Engine, c Config) (*Middleware, error) {
 // Handler wraps a handler: a whole router, or one route of it.
 func (m *Middleware) Handler(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if !keyedMethod(m.config.Methods, r.Method) || m.config.Optional && len(r.Header.Values(HeaderKey)) == 0 {
+		if !containsFold(m.config.Methods, r.Method) || m.config.Optional && len(r.Header.Values(HeaderKey)) == 0 {
 			next.ServeHTTP(w, r)
 			return
 		}
-		x := &keyed{m: m, w: w, r: r, next: next}
+		x := &keyed{Middleware: m, w: w, r: r, next: next}
 		if err := x.read(); err != nil {
 			x.refuse(err)
 			return
 		}
 		if same := running(r.Context(), m.engine, x.ask.Scope); same != nil { // wrapped twice: it is claimed already
-			inner := &exchange{value: x.value, scope: x.ask.Scope, outer: exchangeFrom(r.Context()), same: same}
+			inner := &exchange{value: x.meaning.Value, scope: x.ask.Scope, outer: exchangeFrom(r.Context()), same: same}
 			next.ServeHTTP(w, x.forHandler(context.WithValue(r.Context(), exchangeKey{}, inner)))
 			return
 		}
@@ -66,28 +65,26 @@ func (m *Middleware) Handler(next http.Handler) http.Handler {
 
 // keyed is one request with a key.
 type keyed struct {
-	m    *Middleware
+	*Middleware
 	w    http.ResponseWriter
 	r    *http.Request
 	next http.Handler
 
 	// owner says that this request ran the effect: its own answer is no replay, also
 	// when somebody else, a webhook perhaps, recorded the outcome first.
-	owner bool
-	asked time.Time // when the record was asked last
-	ask   effect.Request
-	body  []byte
-	value any
+	owner   bool
+	asked   time.Time // when the record was asked last
+	ask     effect.Request
+	body    []byte
+	meaning Meaning
 	// failed is the error of a handler of Keys.Tx.
 	failed error
-	// readAs is Meaning.ReadAs.
-	readAs func(retryproof.Fingerprint) string
 }
 
 // read learns everything about the request before anything is written: the caller
 // first, since one without rights must not learn whether a key exists (case 10).
 func (x *keyed) read() error {
-	c := x.m.config
+	c := x.config
 	caller, err := x.caller(x.r)
 	if err != nil {
 		return err
@@ -96,7 +93,7 @@ func (x *keyed) read() error {
 	if err != nil {
 		return err
 	}
-	now := x.m.engine.Config().Clock.Now()
+	now := x.engine.Config().Clock.Now()
 	if c.Arrived != nil {
 		x.ask.Arrived = c.Arrived(x.r)
 	}
@@ -107,12 +104,11 @@ func (x *keyed) read() error {
 		return err
 	}
 	x.ask.Scope = retryproof.Scope{Endpoint: c.Endpoint(x.r), Caller: caller, Key: key}
-	meaning, err := c.Read(x.withScope(x.r.Context()), x.body)
+	x.meaning, err = c.Read(x.withScope(x.r.Context()), x.body)
 	if err != nil {
-		return badRequest(err)
+		return asRefusal(err, retryproof.CodeInvalid, "the request could not be understood")
 	}
-	x.ask.Fingerprint, x.ask.GuardID, x.ask.Row, x.value = meaning.Fingerprint, meaning.GuardID, meaning.Row, meaning.Value
-	x.readAs = meaning.ReadAs
+	x.ask.Fingerprint, x.ask.GuardID, x.ask.Row = x.meaning.Fingerprint, x.meaning.GuardID, x.meaning.Row
 	if x.ask.GuardID == "" {
 		x.ask.GuardID = retryproof.Of("effect", x.ask.Scope)
 	}
@@ -135,7 +131,7 @@ func ScopeFrom(ctx context.Context) retryproof.Scope {
 }
 
 func (x *keyed) caller(r *http.Request) (string, error) {
-	caller, err := x.m.config.Caller(r)
+	caller, err := x.config.Caller(r)
 	if err == nil && caller == "" {
 		err = errors.New("the caller is empty")
 	}
@@ -145,23 +141,17 @@ func (x *keyed) caller(r *http.Request) (string, error) {
 	return caller, nil
 }
 
-// callerError makes any error of Caller a refusal. Only what says so is something
-// else than 401.
+// callerError makes any error of Caller a refusal.
 func callerError(err error) error {
-	var e *retryproof.Error
-	if errors.As(err, &e) && e.Code != "" && e.Code != retryproof.CodeUnknown {
-		return err
-	}
-	return retryproof.Refused(retryproof.CodeUnauthorized, "the caller could not be authenticated", err)
+	return asRefusal(err, retryproof.CodeUnauthorized, "the caller could not be authenticated")
 }
 
-// badRequest makes any error of Read a refusal.
-func badRequest(err error) error {
-	var e *retryproof.Error
-	if errors.As(err, &e) && e.Code != "" && e.Code != retryproof.CodeUnknown {
+// asRefusal gives a code to an error of the application's that has none of its own.
+func asRefusal(err error, code retryproof.Code, message string) error {
+	if own := retryproof.CodeOf(err); own != "" && own != retryproof.CodeUnknown {
 		return err
 	}
-	return retryproof.Refused(retryproof.CodeInvalid, "the request could not be understood", err)
+	return retryproof.Refused(code, message, err)
 }
 
 // serve begins the effect and runs it, or answers from the record.
@@ -185,11 +175,11 @@ func (x *keyed) serve() {
 // between the claim and the run leaves no owner that never runs. Waiting ends
 // with the client.
 func (x *keyed) begin() (effect.Decision, *effect.Attempt, error) {
-	config := x.m.engine.Config()
+	config := x.engine.Config()
 	ctx, cancel := config.Clock.WithTimeout(context.WithoutCancel(x.r.Context()), config.WriteTimeout)
 	defer cancel()
 	x.asked = config.Clock.Now()
-	d, attempt, err := x.m.engine.Begin(ctx, x.ask)
+	d, attempt, err := x.engine.Begin(ctx, x.ask)
 	if err != nil || d.Verdict != effect.Busy {
 		return d, attempt, err
 	}
@@ -201,7 +191,7 @@ func (x *keyed) begin() (effect.Decision, *effect.Attempt, error) {
 	again := x.ask
 	again.Wait = wait
 	x.asked = config.Clock.Now()
-	later, attempt, err := x.m.engine.Begin(x.r.Context(), again)
+	later, attempt, err := x.engine.Begin(x.r.Context(), again)
 	if refused := x.callerStays(); refused != nil {
 		return effect.Decision{}, nil, errors.Join(refused, giveUp(ctx, attempt))
 	}
@@ -239,15 +229,15 @@ func giveUp(ctx context.Context, a *effect.Attempt) error {
 // run calls the handler as the effect's owner and ends the attempt, whatever way
 // the handler leaves.
 func (x *keyed) run(a *effect.Attempt) {
-	state := &exchange{value: x.value, engine: x.m.engine, scope: x.ask.Scope, outer: exchangeFrom(x.r.Context())}
-	rec := newRecorder(x.w, x.m.config.MaxResponse)
+	state := &exchange{value: x.meaning.Value, engine: x.engine, scope: x.ask.Scope, outer: exchangeFrom(x.r.Context())}
+	rec := newRecorder(x.w, x.config.MaxResponse)
 	rec.head = x.r.Method == http.MethodHead
 	ctx, cancel := a.Context(context.WithValue(x.r.Context(), exchangeKey{}, state))
 	defer cancel()
 	returned := false
 	defer func() {
 		rec.leave()
-		state.finish()
+		state.over.Store(true)
 		if _, ended := a.Ended(); !returned && !ended {
 			// A panic or runtime.Goexit, of the handler or of Classify: it goes on, and
 			// cuts the connection.
@@ -272,7 +262,7 @@ func (x *keyed) end(ctx context.Context, a *effect.Attempt, state *exchange, rec
 		x.endTransactional(ctx, a, state, rec)
 		return
 	}
-	switch how := x.m.config.ending(state, a, rec.given()); how {
+	switch how := x.config.ending(state, a, rec.given()); how {
 	case EndSucceeded, EndFailed:
 		x.endFinal(ctx, a, x.final(how, rec.answer()), rec)
 	case EndNotDone:
@@ -285,7 +275,7 @@ func (x *keyed) end(ctx context.Context, a *effect.Attempt, state *exchange, rec
 // endFinal records the handler's answer as the last word, and sends it when it is what
 // repeats will hear.
 func (x *keyed) endFinal(ctx context.Context, a *effect.Attempt, f effect.Finish, rec *recorder) {
-	until := x.answerEnd(x.m.engine.Config().Clock.Now())
+	until := x.answerEnd(x.engine.Config().Clock.Now())
 	d, err := a.Finish(ctx, f)
 	switch {
 	case err != nil && x.ask.Transactional:
@@ -331,11 +321,11 @@ func (x *keyed) final(how Ending, answer effect.Response) effect.Finish {
 	if how == EndFailed {
 		state = effect.Failed
 	}
-	answer.Header = x.m.recordable(answer.Header)
+	answer.Header = x.recordable(answer.Header)
 	if answer.BodyDropped {
 		answer = withoutBody(answer, id, state)
 	}
-	return effect.Finish{State: state, Response: answer, Result: x.m.config.keep(answer, id, state)}
+	return effect.Finish{State: state, Response: answer, Result: x.config.keep(answer, id, state)}
 }
 
 // leavesOpen reports a status that tells the client no more than that it is not
@@ -381,117 +371,3 @@ func (x *keyed) answerSettled(d effect.Decision, rec *recorder) {
 		x.replay(d)
 	}
 }
-
-// replay answers without running anything.
-func (x *keyed) replay(d effect.Decision) {
-	c := x.m.config
-	if (d.Verdict == effect.Replay || d.Verdict == effect.NotFinal) && c.Authorize != nil {
-		if err := c.Authorize(x.r, d); err != nil {
-			x.refuse(callerError(err))
-			return
-		}
-	}
-	switch d.Verdict {
-	case effect.Replay:
-		x.replayFinal(d)
-	case effect.NotFinal:
-		x.pointer(d.Guard)
-	case effect.Busy:
-		x.refuse(&retryproof.Error{Outcome: retryproof.Unknown, Code: retryproof.CodeInProgress, RetryAfter: d.RetryAfter,
-			Message: "the first request with this key is still running", Hint: "send it again with the same key"})
-	case effect.Mismatch:
-		x.reused(d)
-	default:
-		x.refuse(retryproof.Refused(retryproof.CodeVoid, "this key was voided; send a new intent with a new key", nil))
-	}
-}
-
-func (x *keyed) replayFinal(d effect.Decision) {
-	var a effect.Response
-	switch {
-	case d.Response != nil && d.Response.Status != 0:
-		a = *d.Response
-	case d.Guard != nil:
-		a = x.m.config.rendered(*d.Guard)
-	default: // recorded without HTTP, and the guard was not read
-		a = x.m.config.rendered(effect.Guard{ID: x.ask.GuardID, Scope: x.ask.Scope, State: cmp.Or(d.State, effect.Succeeded)})
-	}
-	h := x.w.Header()
-	a, readable := forClient(x.r.Header, a, x.m.config.MaxResponse)
-	if !readable {
-		a.Body, a.BodyDropped = nil, true // kept, and not for this client
-	}
-	if a.BodyDropped && bodyAllowed(a.Status) {
-		if len(a.Body) == 0 {
-			a = withoutBody(a, x.ask.GuardID, stateOf(d))
-		}
-		h.Set(HeaderBody, "not-kept")
-	}
-	if !x.owner {
-		h.Set(HeaderReplayed, "true")
-	}
-	switch {
-	case d.Key != nil && !d.Key.ExpiresAt.IsZero():
-		setExpires(h, d.Key.ExpiresAt)
-	case d.Key != nil && d.CompleteKey, x.owner: // the claim has just been filled
-		setExpires(h, x.answerEnd(x.asked))
-	}
-	x.write(a)
-}
-
-// stateOf is the effect's state as far as the decision has it.
-func stateOf(d effect.Decision) effect.State {
-	if d.Guard == nil {
-		return ""
-	}
-	return d.Guard.State
-}
-
-// pointer answers with the state of an effect that is not final yet.
-func (x *keyed) pointer(found *effect.Guard) {
-	g := effect.Guard{ID: x.ask.GuardID, Scope: x.ask.Scope, State: effect.Unknown}
-	if found != nil {
-		g = *found
-	}
-	a := x.m.config.rendered(g)
-	h := x.w.Header()
-	h.Set("Cache-Control", "no-store")
-	h.Set("Retry-After", strconv.Itoa(retryAfterSeconds(x.m.config.PollAfter)))
-	if x.m.config.Location != nil {
-		if at := x.m.config.Location(g); at != "" {
-			h.Set("Location", at)
-		}
-	}
-	x.write(a)
-}
-
-// refuse answers with a problem document. Nothing is stored.
-func (x *keyed) refuse(err error) { x.tell(ProblemOf(err)) }
-
-// tell answers with a problem.
-func (x *keyed) tell(p Problem) {
-	x.fit()
-	if p.Status == http.StatusUnauthorized && x.m.config.Challenge != "" {
-		x.w.Header().Set("WWW-Authenticate", x.m.config.Challenge)
-	}
-	if p.Code == retryproof.CodeInProgress || p.Code == retryproof.CodeUnknown {
-		p.Effect = x.ask.GuardID
-	}
-	p.Write(x.w)
-}
-
-// answerEnd is when an answer that is recorded at a moment, or after it, expires at
-// the earliest.
-func (x *keyed) answerEnd(at time.Time) time.Time { return at.Add(x.m.engine.Config().ResponseTTL) }
-
-// expires says how long the answer is kept. One whose header has left says so in a
-// trailer: when it left, nobody knew whether there would be a record.
-func (x *keyed) expires(rec *recorder, at time.Time) {
-	if rec.sent {
-		x.w.Header().Set(http.TrailerPrefix+HeaderExpires, httpDate(at))
-		return
-	}
-	setExpires(rec.decided, at)
-}
-
-func setExpires(h http.Header, at time.Time) { h.Set(HeaderExpires, httpDate(at)) }

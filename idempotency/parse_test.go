@@ -99,8 +99,8 @@ func (errReader) Read([]byte) (int, error) { return 0, io.ErrUnexpectedEOF }
 
 func TestConfigSaysEverythingThatIsWrong(t *testing.T) {
 	t.Parallel()
-	err := idempotency.Config{MaxBody: -1, MaxResponse: -1, MaxResult: 1 << 20, PollAfter: -1}.Validate()
-	for _, want := range []string{"Caller", "MaxBody", "MaxResponse", "MaxResult ≤", "PollAfter"} {
+	err := idempotency.Config{MaxBody: -1, MaxResponse: -1, MaxResult: 1 << 20}.Validate()
+	for _, want := range []string{"Caller", "MaxBody", "MaxResponse", "MaxResult ≤"} {
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s is not named in %v", want, err)
 		}

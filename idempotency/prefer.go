@@ -19,14 +19,10 @@ func PreferWait(values []string) (time.Duration, bool) {
 	for _, v := range values {
 		for _, pref := range splitQuoted(v, ',') {
 			// Parameters after ';' do not change what "wait" means.
-			name, val, ok := strings.Cut(splitQuoted(pref, ';')[0], "=")
-			if !strings.EqualFold(trimOWS(name), "wait") {
-				continue
+			name, val, _ := strings.Cut(splitQuoted(pref, ';')[0], "=")
+			if strings.EqualFold(trimOWS(name), "wait") {
+				return deltaSeconds(strings.Trim(trimOWS(val), `"`))
 			}
-			if !ok {
-				return 0, false
-			}
-			return deltaSeconds(strings.Trim(trimOWS(val), `"`))
 		}
 	}
 	return 0, false
@@ -62,13 +58,8 @@ func retryAfterSeconds(d time.Duration) int {
 }
 
 func deltaSeconds(s string) (time.Duration, bool) {
-	if s == "" || len(s) > 20 {
+	if s == "" || len(s) > 20 || strings.Trim(s, "0123456789") != "" {
 		return 0, false
-	}
-	for i := range len(s) {
-		if s[i] < '0' || s[i] > '9' {
-			return 0, false
-		}
 	}
 	n, err := strconv.ParseUint(s, 10, 64)
 	if err != nil || n > maxDelta {

@@ -86,9 +86,7 @@ func (r *recorder) Write(p []byte) (int, error) {
 // record keeps p unless the body is too large; then the header and what was held
 // go to the client, and nothing is kept.
 func (r *recorder) record(p []byte) error {
-	if r.status == 0 {
-		r.WriteHeader(http.StatusOK)
-	}
+	r.WriteHeader(http.StatusOK)
 	if !bodyAllowed(r.status) {
 		return http.ErrBodyNotAllowed
 	}
@@ -160,21 +158,10 @@ func (r *recorder) trailers() {
 		return
 	}
 	for name, values := range r.header { // order: each name by itself
-		if strings.HasPrefix(name, http.TrailerPrefix) || declaredTrailer(r.decided, http.CanonicalHeaderKey(name)) {
+		if strings.HasPrefix(name, http.TrailerPrefix) || containsFold(fields(r.decided["Trailer"]), name) {
 			r.w.Header()[name] = values
 		}
 	}
-}
-
-func declaredTrailer(h http.Header, name string) bool {
-	for _, line := range h.Values("Trailer") {
-		for field := range strings.SplitSeq(line, ",") {
-			if http.CanonicalHeaderKey(trimOWS(field)) == name {
-				return true
-			}
-		}
-	}
-	return false
 }
 
 // show makes the connection's header the handler's: what it removed goes, what it

@@ -52,9 +52,7 @@ func (r *recorder) FlushError() error {
 	if _, says := reach[interface{ FlushError() error }](r.w); !flushes && !says {
 		return fmt.Errorf("idempotency: the writer of an outer handler cannot flush: %w", http.ErrNotSupported)
 	}
-	if r.status == 0 {
-		r.WriteHeader(http.StatusOK)
-	}
+	r.WriteHeader(http.StatusOK)
 	r.sniff(nil)
 	r.send()
 	if r.clientErr != nil { //nolint:nilerr // the client is gone; the handler goes on
