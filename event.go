@@ -45,16 +45,13 @@ func (e Event) Check() error {
 // take each other's messages for their own, and a record without a time, which the next
 // clean-up would take for the oldest, NotDone with [CodeInvalid]. Stores call it.
 func (k InboxKey) Check(notedAt time.Time) error {
-	missing := ""
 	switch {
 	case k.EventID == "":
-		missing = "the inbox key has no event id"
+		return Refused(CodeInvalid, "the inbox key has no event id", nil)
 	case k.Consumer == "":
-		missing = "the inbox key has no consumer"
+		return Refused(CodeInvalid, "the inbox key has no consumer", nil)
 	case notedAt.IsZero():
-		missing = "a message is noted without a time"
-	default:
-		return CheckIDs("a part of the inbox key", k.EventID, k.Source, k.Consumer)
+		return Refused(CodeInvalid, "a message is noted without a time", nil)
 	}
-	return &Error{Outcome: NotDone, Code: CodeInvalid, Message: missing}
+	return CheckIDs("a part of the inbox key", k.EventID, k.Source, k.Consumer)
 }

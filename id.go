@@ -41,9 +41,7 @@ func appendPart(text []byte, part string) []byte {
 // another lower-case word becomes the id's prefix.
 func Derive(kind string, parts ...string) ID {
 	sum := digest(kind, parts...)
-	name := make([]byte, 0, 64)
-	name = append(append(name, kind...), '_')
-	return ID(append(name, sum[:]...))
+	return ID(kind + "_" + string(sum[:]))
 }
 
 // Of names the effect that a scope asks for: one scope, one effect.

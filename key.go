@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"log/slog"
+	"regexp"
 	"strconv"
 	"strings"
 )
@@ -59,12 +60,10 @@ func ParseKey(s string) (Key, error) {
 	if len(s) > MaxKeyBytes {
 		return "", keyError(CodeKeyMalformed, "the idempotency key is longer than 255 bytes", "send a UUID or a hash")
 	}
-	for i := range len(s) {
-		if s[i] <= 0x20 || s[i] >= 0x7f {
-			return "", keyError(CodeKeyMalformed, "the idempotency key has a blank, a control byte or a byte outside ASCII", "use letters, digits, '-' and '_'")
-		}
+	if strings.ContainsFunc(s, func(r rune) bool { return r <= 0x20 || r >= 0x7f }) {
+		return "", keyError(CodeKeyMalformed, "the idempotency key has a blank, a control byte or a byte outside ASCII", "use letters, digits, '-' and '_'")
 	}
-	if looksLikeEmail(s) {
+	if strings.Contains(s, "@") && emailAddress.MatchString(s) {
 		return "", keyError(CodeKeyMalformed, "the idempotency key contains what looks like an e-mail address", "keys are kept in tables and support tools: use a random id")
 	}
 	return Key(s), nil
@@ -87,11 +86,10 @@ func KeyFromHeader(values []string) (Key, error) {
 	}
 	v := strings.Trim(values[0], " \t")
 	if strings.HasPrefix(v, `"`) {
-		unquoted, ok := unquote(v)
-		if !ok {
+		if !quotedString.MatchString(v) {
 			return "", keyError(CodeKeyMalformed, "the quoted Idempotency-Key is not a Structured Fields string", `send "key" or key, without parameters`)
 		}
-		v = unquoted
+		v = unescape.Replace(v[1 : len(v)-1])
 	} else if strings.Contains(v, ",") {
 		return "", keyError(CodeKeyMalformed, "the Idempotency-Key is a list", "send exactly one key, and one with a comma in quotes")
 	}
@@ -107,60 +105,15 @@ func (k Key) Header() string {
 	return string(k)
 }
 
-// unquote decodes an RFC 8941 string and reports whether s is exactly one.
-func unquote(s string) (string, bool) {
-	if len(s) < 2 || s[0] != '"' || s[len(s)-1] != '"' {
-		return "", false
-	}
-	var b strings.Builder
-	inner := s[1 : len(s)-1]
-	for i := 0; i < len(inner); i++ {
-		switch inner[i] {
-		case '"':
-			return "", false
-		case '\\':
-			i++
-			if i == len(inner) || (inner[i] != '"' && inner[i] != '\\') {
-				return "", false
-			}
-		}
-		b.WriteByte(inner[i])
-	}
-	return b.String(), true
-}
+// quotedString is exactly one string of RFC 8941, and unescape decodes what is between its quotes.
+var (
+	quotedString = regexp.MustCompile(`^"(?:[^"\\]|\\["\\])*"$`)
+	unescape     = strings.NewReplacer(`\"`, `"`, `\\`, `\`)
+)
 
-// looksLikeEmail reports something@domain.tld anywhere in s. It is a guard against
-// an obvious mistake, not a validator of addresses: what follows the '@' must be a
-// label, a dot and two letters, so that "order@42" and "v@1.2" pass.
-func looksLikeEmail(s string) bool {
-	for i := 1; i < len(s); i++ {
-		if s[i] == '@' && s[i-1] != '@' && startsWithDomain(s[i+1:]) {
-			return true
-		}
-	}
-	return false
-}
-
-func startsWithDomain(s string) bool {
-	for label, i := 0, 0; i < len(s); i++ {
-		switch {
-		case s[i] != '.':
-			if !letter(s[i]) && (s[i] < '0' || s[i] > '9') && s[i] != '-' && s[i] != '_' {
-				return false
-			}
-			label++
-		case label == 0:
-			return false
-		case i+2 < len(s) && letter(s[i+1]) && letter(s[i+2]):
-			return true
-		default:
-			label = 0
-		}
-	}
-	return false
-}
-
-func letter(c byte) bool { return c|0x20 >= 'a' && c|0x20 <= 'z' }
+// emailAddress finds something@domain.tld. It is a guard against an obvious mistake, not a
+// validator of addresses: "order@42" and "v@1.2" pass.
+var emailAddress = regexp.MustCompile(`[^@]@(?:[\w-]+\.)+[A-Za-z]{2}`)
 
 func keyError(code Code, message, hint string) error {
 	return &Error{Outcome: NotDone, Code: code, Message: message, Hint: hint}
