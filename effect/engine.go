@@ -8,6 +8,7 @@ import (
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/entropy"
+	"github.com/retryproof/retryproof/internal/backoff"
 )
 
 // Engine runs effects once. It keeps nothing in memory: any number of engines in
@@ -331,28 +332,7 @@ func (a *Attempt) owns(c *KeyRecord) bool {
 // retry asks again after a conflict or a lost answer: every store method may be
 // repeated with the same arguments.
 func (e *Engine) retry(ctx context.Context, r Request, ask func() error) error {
-	var err error
-	for try := range e.config.Retries + 1 {
-		if try > 0 {
-			if e.config.Clock.Sleep(ctx, backoff(try, e.config.Rand)) != nil {
-				return err
-			}
-		}
-		if err = ask(); err == nil {
-			return nil
-		}
-		if retryproof.OutcomeOf(err) == retryproof.Unknown {
-			e.saw(ObservedLostCommit, r)
-		} else if retryproof.CodeOf(err) != retryproof.CodeConflict {
-			return err
-		}
-	}
-	return err
-}
-
-// backoff doubles from 2 ms, with full jitter.
-func backoff(try int, r entropy.Source) time.Duration {
-	return time.Duration(entropy.Fraction(r)*float64(2*time.Millisecond<<min(try, 6))) + time.Millisecond
+	return backoff.Retry(ctx, e.config.Clock, e.config.Rand, e.config.Retries, ask, func() { e.saw(ObservedLostCommit, r) })
 }
 
 func (e *Engine) saw(what string, r Request) {

@@ -39,14 +39,11 @@ type Config struct {
 	// and again each time that they have doubled. A crash may repeat it and never
 	// loses it: that it was told is recorded after it returned. Defaults to nothing.
 	Alert func(ctx context.Context, a Alarm)
-	// Retries is how often a store is asked again after a conflict or a lost answer.
-	// Defaults to 4.
-	Retries int
 	// Clock is the time. Defaults to clock.System().
 	Clock clock.Clock
 	// Rand makes tokens and jitter. Defaults to entropy.System().
 	Rand entropy.Source
-	// Observe is told what happens; see the Saw constants. Defaults to nothing.
+	// Observe is told what happens; see the Observed… constants. Defaults to nothing.
 	Observe func(Observation)
 }
 
@@ -120,7 +117,6 @@ func (c Config) withDefaults() Config {
 	if c.Alert == nil {
 		c.Alert = func(context.Context, Alarm) {}
 	}
-	c.Retries = cmp.Or(c.Retries, 4)
 	c.Clock = cmp.Or(c.Clock, clock.System())
 	c.Rand = cmp.Or(c.Rand, entropy.System())
 	if c.Observe == nil {
@@ -133,8 +129,8 @@ func (c Config) withDefaults() Config {
 func (c Config) Validate() error {
 	c = c.withDefaults()
 	var errs []error
-	if c.Batch < 0 || c.AlertAfter < 0 || c.Retries < 0 {
-		errs = append(errs, fmt.Errorf("saga: Batch %d, AlertAfter %d and Retries %d must not be negative", c.Batch, c.AlertAfter, c.Retries))
+	if c.Batch < 0 || c.AlertAfter < 0 {
+		errs = append(errs, fmt.Errorf("saga: Batch %d and AlertAfter %d must not be negative", c.Batch, c.AlertAfter))
 	}
 	if c.CallTimeout < 0 || c.WriteTimeout < 0 || c.Lease < c.CallTimeout+c.WriteTimeout {
 		errs = append(errs, fmt.Errorf("saga: 0 ≤ CallTimeout, 0 ≤ WriteTimeout and CallTimeout + WriteTimeout ≤ Lease fails: %v + %v, %v", c.CallTimeout, c.WriteTimeout, c.Lease))

@@ -46,11 +46,11 @@ func TestDefinitionIsRefusedWithAllThatIsWrong(t *testing.T) {
 func TestRunnerIsRefusedWithAllThatIsWrong(t *testing.T) {
 	t.Parallel()
 	d := saga.Definition{Name: "order", Steps: []saga.Step{{Name: "seat", Action: done}}}
-	_, err := saga.New(saga.In(memory.New()), saga.Config{Lease: 1, MaxBackoff: 1, Margin: -1, Retries: -1}, d, d, saga.Definition{})
+	_, err := saga.New(saga.In(memory.New()), saga.Config{Lease: 1, MaxBackoff: 1, Margin: -1, AlertAfter: -1}, d, d, saga.Definition{})
 	if err == nil {
 		t.Fatal("got no error, want one")
 	}
-	for _, want := range []string{"CallTimeout + WriteTimeout ≤ Lease fails", "MinBackoff ≤ MaxBackoff fails", "Margin", "Retries -1",
+	for _, want := range []string{"CallTimeout + WriteTimeout ≤ Lease fails", "MinBackoff ≤ MaxBackoff fails", "Margin", "AlertAfter -1",
 		`two definitions have the name "order"`, "it has no steps"} {
 		if !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, want it to say %q", err, want)

@@ -4,12 +4,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/entropy"
+	"github.com/retryproof/retryproof/internal/backoff"
 	"github.com/retryproof/retryproof/internal/clip"
 )
 
@@ -28,15 +30,15 @@ type Runner struct {
 // New returns a runner for some kinds of saga. It refuses definitions that are not
 // valid or share a name, and says all that is wrong at once. Every process that
 // shares the store may know other kinds: a runner leases only its own.
-func New(store Store, config Config, definitions ...Definition) (*Runner, error) {
+func New(records Store, config Config, definitions ...Definition) (*Runner, error) {
 	errs := []error{config.Validate()}
-	r := &Runner{store: store, config: config.withDefaults(), definitions: map[string]Definition{}}
+	r := &Runner{store: records, config: config.withDefaults(), definitions: map[string]Definition{}}
 	for _, d := range definitions {
 		errs = append(errs, d.Validate())
 		if _, there := r.definitions[d.Name]; there {
 			errs = append(errs, fmt.Errorf("saga: two definitions have the name %q", d.Name))
 		}
-		d.Steps = append([]Step(nil), d.Steps...)
+		d.Steps = slices.Clone(d.Steps)
 		r.definitions[d.Name] = d
 		r.names = append(r.names, d.Name)
 	}
@@ -252,24 +254,11 @@ func (r *Runner) landed(ctx context.Context, s Save) (bool, error) {
 
 // retry asks again after conflicts and lost answers, and reports whether one was lost.
 func (r *Runner) retry(ctx context.Context, ask func() error) (lost bool, err error) {
-	for try := range r.config.Retries + 1 {
-		if try > 0 {
-			wait := time.Millisecond + time.Duration(entropy.Fraction(r.config.Rand)*float64(2*time.Millisecond<<min(try, 6)))
-			if r.config.Clock.Sleep(ctx, wait) != nil {
-				return lost, err
-			}
-		}
-		if err = ask(); err == nil {
-			return lost, nil
-		}
-		switch {
-		case retryproof.OutcomeOf(err) == retryproof.Unknown:
-			lost = true
-			r.config.Observe(Observation{What: ObservedLostCommit})
-		case retryproof.CodeOf(err) != retryproof.CodeConflict:
-			return lost, err
-		}
-	}
+	const retries = 4
+	err = backoff.Retry(ctx, r.config.Clock, r.config.Rand, retries, ask, func() {
+		lost = true
+		r.config.Observe(Observation{What: ObservedLostCommit})
+	})
 	return lost, err
 }
 
