@@ -75,13 +75,13 @@ func (a *Attempt) Outside() error {
 		Hint: "a handler that makes one belongs under Keys.Handler, not under Keys.Tx"}
 }
 
-// ClearSideEffect takes back Begin and Key: no outside call of this attempt was taken, for
+// ClearSideEffect takes back MarkSideEffect and Key: no outside call of this attempt was taken, for
 // certain, as when there was no connection or the other side refused before it looked.
-// An error of run that says NotDone then frees the key. A later Begin or Key counts
+// An error of run that says NotDone then frees the key. A later MarkSideEffect or Key counts
 // again.
 func (a *Attempt) ClearSideEffect() { a.begun.Store(false) }
 
-// HasSideEffect reports whether something outside may have happened: Key or Begin was
+// HasSideEffect reports whether something outside may have happened: Key or MarkSideEffect was
 // called and not taken back, or an earlier owner vanished.
 func (a *Attempt) HasSideEffect() bool { return a.begun.Load() || a.tookOver }
 
@@ -198,9 +198,9 @@ func (a *Attempt) Release(ctx context.Context) (bool, error) {
 // end settles, and answers from the record when another owner was faster, or this one
 // itself, by a transaction of its own.
 func (a *Attempt) end(ctx context.Context, s TransitionParams) (Decision, error) {
-	out, err := a.engine.settle(ctx, a.request, s)
+	out, err := a.engine.transition(ctx, a.request, s)
 	if err != nil {
-		return Decision{}, notRecorded(err)
+		return Decision{}, err
 	}
 	d := Decision{Guard: out.Guard}
 	switch g := out.Guard; {
@@ -238,11 +238,7 @@ func (a *Attempt) fromRecord(ctx context.Context) (Decision, error) {
 	ctx, cancel := e.writeContext(ctx)
 	defer cancel()
 	var seen Seen
-	err := e.retry(ctx, a.request, func() (err error) {
-		seen, err = e.store.Get(ctx, GetParams{Scope: a.request.Scope, GuardID: a.request.GuardID, Now: e.config.Clock.Now()})
-		return err
-	})
-	if err != nil {
+	if err := e.look(ctx, a, &seen); err != nil {
 		return Decision{}, notRecorded(err)
 	}
 	d := Next(seen, a.owner, a.request.Fingerprint, e.config.Clock.Now(), e.policy)
@@ -266,29 +262,23 @@ func (e *Engine) Transition(ctx context.Context, s TransitionParams) (Transition
 	if s.Complete != nil {
 		r.Scope = s.Complete.Scope
 	}
-	out, err := e.settle(ctx, r, s)
-	if err != nil {
-		return TransitionResult{}, notRecorded(err)
-	}
-	return out, nil
+	return e.transition(ctx, r, s)
 }
 
-func (e *Engine) settle(ctx context.Context, r Request, s TransitionParams) (TransitionResult, error) {
+func (e *Engine) transition(ctx context.Context, r Request, s TransitionParams) (TransitionResult, error) {
 	ctx, cancel := e.writeContext(ctx)
 	defer cancel()
 	var out TransitionResult
 	lost := false
 	err := e.retry(ctx, r, func() (err error) {
 		out, err = e.store.Transition(ctx, s)
-		lost = lost || err != nil && retryproof.OutcomeOf(err) == retryproof.Unknown
+		lost = lost || retryproof.OutcomeOf(err) == retryproof.Unknown
 		return err
 	})
 	if err != nil {
-		return TransitionResult{}, err
+		return TransitionResult{}, notRecorded(err)
 	}
-	if lost && !out.Moved && out.Guard != nil && out.Guard.ChangedBy == s.By && out.Guard.State == s.To {
-		out.Moved = true
-	}
+	out.Moved = out.Moved || lost && s.landed(out.Guard)
 	return out, nil
 }
 

@@ -191,15 +191,17 @@ func TestALostCommitIsReportedWithItsEffect(t *testing.T) {
 	}
 }
 
+var verdicts = []effect.Verdict{effect.Run, effect.Replay, effect.NotFinal, effect.Busy, effect.Mismatch, effect.Voided, effect.Takeover, effect.Abandon, effect.Broken}
+
 func TestEveryVerdictSaysWhatItMeans(t *testing.T) {
 	t.Parallel()
 	names := map[string]bool{}
-	for v := effect.Verdict(0); v <= effect.Broken; v++ {
-		names[v.String()] = true
+	for _, v := range append([]effect.Verdict{""}, verdicts...) {
+		names[string(v)] = true
 		d := effect.Decision{Verdict: v, RetryAfter: 3 * time.Second}
-		want := map[effect.Verdict]string{0: "unknown unknown 1s", effect.NotFinal: "unknown unknown 1s", effect.Busy: "in-progress unknown 3s",
+		want := map[effect.Verdict]string{"": "unknown unknown 1s", effect.NotFinal: "unknown unknown 1s", effect.Busy: "in-progress unknown 3s",
 			effect.Mismatch: "key-reused not done 0s", effect.Voided: "void not done 0s"}[v]
-		if v >= effect.Takeover {
+		if v == effect.Takeover || v == effect.Abandon || v == effect.Broken {
 			want = "unknown unknown 1s"
 		}
 		got := ""
@@ -211,7 +213,7 @@ func TestEveryVerdictSaysWhatItMeans(t *testing.T) {
 			t.Errorf("%v: got %q, want %q", v, got, want)
 		}
 	}
-	if len(names) != int(effect.Broken)+1 {
+	if len(names) != len(verdicts)+1 {
 		t.Errorf("got names %v, want one for each", names)
 	}
 }

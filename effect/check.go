@@ -3,10 +3,11 @@ package effect
 import (
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/ledger"
+	"github.com/retryproof/retryproof/store"
 )
 
 // The checks refuse what can never be written, or found again, NotDone with CodeInvalid.
-// Stores call them before anything else, so that all of them refuse alike.
+// Records call them before anything else.
 
 // Check refuses a Begin without an id, an owner or a whole scope, and names that no store
 // can keep.
@@ -15,7 +16,7 @@ func (b BeginParams) Check() error {
 		return err
 	}
 	if b.GuardID == "" || b.Owner == "" {
-		return invalid("the guard id or the owner is empty")
+		return store.Invalid("the guard id or the owner is empty")
 	}
 	return checkNames(b.GuardID, b.Row, b.Owner, string(b.Fingerprint))
 }
@@ -24,9 +25,9 @@ func (b BeginParams) Check() error {
 func (a TakeOverParams) Check() error {
 	switch {
 	case a.GuardID == "" || a.Owner == "":
-		return invalid("the guard id or the owner is empty")
+		return store.Invalid("the guard id or the owner is empty")
 	case a.To != Pending && a.To != Unknown:
-		return invalid("an adopted guard is PENDING or UNKNOWN")
+		return store.Invalid("an adopted guard is PENDING or UNKNOWN")
 	case !a.GuardOnly || a.Insert:
 		if err := a.Scope.Valid(); err != nil {
 			return err
@@ -40,11 +41,11 @@ func (a TakeOverParams) Check() error {
 func (s TransitionParams) Check() error {
 	switch {
 	case s.ID == "":
-		return invalid("the guard id is empty")
+		return store.Invalid("the guard id is empty")
 	case s.Fenced && s.By == "":
-		return invalid("a fenced settlement needs its owner's token")
+		return store.Invalid("a fenced settlement needs its owner's token")
 	case len(s.Result) > MaxResultBytes:
-		return invalid("the result is longer than 8 KiB")
+		return store.Invalid("the result is longer than 8 KiB")
 	}
 	if err := checkNames(s.ID, s.Row, s.By); err != nil {
 		return err
@@ -82,5 +83,3 @@ func checkNames(id retryproof.ID, row any, texts ...string) error {
 	}
 	return retryproof.CheckText("an owner or a fingerprint", texts...)
 }
-
-func invalid(message string) error { return retryproof.Refused(retryproof.CodeInvalid, message, nil) }

@@ -40,14 +40,14 @@ func mine(c *KeyRecord, owner string) bool {
 	return c != nil && c.State == InProgress && c.Owner == owner
 }
 
-// begin is what an adoption stands for when there is nothing to adopt.
+// begin is what a takeover stands for when there is nothing to adopt.
 func (a TakeOverParams) begin() BeginParams {
 	return BeginParams{Scope: a.Scope, GuardID: a.GuardID, Fingerprint: a.Fingerprint, Owner: a.Owner, Now: a.Now, Until: a.Until, Keep: a.Keep, Row: a.Row}
 }
 
-// adoptClaim is the claim's part of an adoption. When it is allowed, next is the claim to write,
+// takeOverClaim is the claim's part of a takeover. When it is allowed, next is the claim to write,
 // nil when it is the adopter's already.
-func adoptClaim(c *KeyRecord, a TakeOverParams) (next *KeyRecord, allowed bool) {
+func takeOverClaim(c *KeyRecord, a TakeOverParams) (next *KeyRecord, allowed bool) {
 	if c == nil || c.State == Released && c.Owner == a.ClaimFrom {
 		n := newClaim(a.begin())
 		return &n, true
@@ -61,8 +61,8 @@ func adoptClaim(c *KeyRecord, a TakeOverParams) (next *KeyRecord, allowed bool) 
 	return &n, true
 }
 
-// adoptGuard is the guard's part of an adoption, as adoptClaim.
-func adoptGuard(g Guard, a TakeOverParams) (next *Guard, allowed bool) {
+// takeOverGuard is the guard's part of a takeover, as takeOverClaim.
+func takeOverGuard(g Guard, a TakeOverParams) (next *Guard, allowed bool) {
 	if g.State != Pending && g.State != Unknown {
 		return nil, false
 	}
@@ -80,8 +80,8 @@ func adoptGuard(g Guard, a TakeOverParams) (next *Guard, allowed bool) {
 	return &g, true
 }
 
-// settle makes the move.
-func (g *Guard) settle(s TransitionParams) {
+// move makes the transition.
+func (g *Guard) move(s TransitionParams) {
 	g.State, g.Owner, g.Until, g.ChangedBy = s.To, "", time.Time{}, s.By
 	g.UpdatedAt, g.NextAt = micro(s.Now), time.Time{}
 	if s.To == Unknown {

@@ -24,9 +24,6 @@ type Config struct {
 	ResponseTTL time.Duration
 	// MaxWait bounds Request.Wait. Defaults to 30 s.
 	MaxWait time.Duration
-	// PollEvery is the shortest pause after which a waiting repeat looks again; it grows
-	// with the time that the owner has worked. Defaults to 50 ms.
-	PollEvery time.Duration
 	// WriteTimeout bounds each write of the store that must not be given up with
 	// the caller's context: settlements and completions. Defaults to 5 s.
 	WriteTimeout time.Duration
@@ -79,7 +76,6 @@ func (c Config) withDefaults() Config {
 	c.Margin = cmp.Or(c.Margin, time.Second)
 	c.ResponseTTL = cmp.Or(c.ResponseTTL, 24*time.Hour)
 	c.MaxWait = cmp.Or(c.MaxWait, 30*time.Second)
-	c.PollEvery = cmp.Or(c.PollEvery, 50*time.Millisecond)
 	c.WriteTimeout = cmp.Or(c.WriteTimeout, 5*time.Second)
 	c.Retries = cmp.Or(c.Retries, 4)
 	c.Clock = cmp.Or(c.Clock, clock.System())
@@ -102,7 +98,6 @@ func (c Config) Validate() error {
 	positive("Deadline", c.Deadline)
 	positive("Margin", c.Margin)
 	positive("MaxWait", c.MaxWait)
-	positive("PollEvery", c.PollEvery)
 	positive("WriteTimeout", c.WriteTimeout)
 	if c.Retries < 0 {
 		errs = append(errs, fmt.Errorf("effect: Retries is %d, must not be negative", c.Retries))

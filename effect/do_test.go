@@ -84,7 +84,7 @@ func TestWhatWasNotDoneMayBeSentAgainWithTheSameKey(t *testing.T) {
 		return succeeded("paid"), nil
 	}
 	for range 2 {
-		if d, err := e.Do(context.Background(), request(), run); !errors.Is(err, refusal) || d.Verdict != 0 || retryproof.OutcomeOf(err) != retryproof.NotDone {
+		if d, err := e.Do(context.Background(), request(), run); !errors.Is(err, refusal) || d.Verdict != "" || retryproof.OutcomeOf(err) != retryproof.NotDone {
 			t.Errorf("got %v, %v, want the refusal", d.Verdict, err)
 		}
 		l.wantGuard("")
@@ -149,7 +149,7 @@ func TestAnUnknownThatCannotBeRecordedIsStillUnknown(t *testing.T) {
 	d, err := l.engine(effect.RerunNever).Do(context.Background(), request(), func(context.Context, *effect.Attempt) (effect.Finish, error) {
 		return effect.Finish{}, broken
 	})
-	if retryproof.OutcomeOf(err) != retryproof.Unknown || !errors.Is(err, broken) || !errors.Is(err, errAway) || d.Verdict != 0 {
+	if retryproof.OutcomeOf(err) != retryproof.Unknown || !errors.Is(err, broken) || !errors.Is(err, errAway) || d.Verdict != "" {
 		t.Errorf("got %v, %v, want unknown with both causes", d.Verdict, err)
 	}
 	l.wantGuard(effect.Pending)

@@ -81,11 +81,11 @@ func (e *Engine) Begin(ctx context.Context, r Request) (Decision, *Attempt, erro
 	if r.Arrived.IsZero() {
 		r.Arrived = now
 	}
-	if r.GuardID == "" {
-		r.GuardID = retryproof.Of("effect", r.Scope)
-	}
-	if err := checkRequest(r); err != nil {
+	if err := r.name(); err != nil {
 		return Decision{}, nil, err
+	}
+	if r.Fingerprint.Version() == 0 {
+		return Decision{}, nil, retryproof.Refused(retryproof.CodeInvalid, "the request has no fingerprint", nil)
 	}
 	a := &Attempt{engine: e, request: r, owner: entropy.Token(e.config.Rand), until: r.Arrived.Add(e.config.Deadline)}
 	var seen Seen
@@ -106,7 +106,7 @@ func (e *Engine) claim(ctx context.Context, a *Attempt, seen *Seen) error {
 		}
 		*seen, err = e.store.Begin(ctx, BeginParams{Scope: r.Scope, GuardID: r.GuardID, Fingerprint: r.Fingerprint,
 			Owner: a.owner, Now: now, Until: a.until, Keep: e.config.ResponseTTL, Row: r.Row})
-		a.doubt = a.doubt || err != nil && retryproof.OutcomeOf(err) == retryproof.Unknown
+		a.doubt = a.doubt || retryproof.OutcomeOf(err) == retryproof.Unknown
 		return err
 	})
 }
@@ -164,15 +164,17 @@ func (e *Engine) tooLate(r Request, known retryproof.Outcome) error {
 	return &retryproof.Error{Outcome: known, Code: retryproof.CodeTooLate, Message: "the request waited longer than its deadline", Hint: hint}
 }
 
-func checkRequest(r Request) error {
-	if err := r.Scope.Valid(); err != nil {
-		return err
+// name gives the effect its default id, and refuses a scope that is not valid.
+func (r *Request) name() error {
+	if r.GuardID == "" {
+		r.GuardID = retryproof.Of("effect", r.Scope)
 	}
-	if r.Fingerprint.Version() == 0 {
-		return retryproof.Refused(retryproof.CodeInvalid, "the request has no fingerprint", nil)
-	}
-	return nil
+	return r.Scope.Valid()
 }
+
+// shortestPoll is the least pause after which a waiting repeat looks again; it grows with the time
+// that the owner has worked.
+const shortestPoll = 50 * time.Millisecond
 
 // decide follows the machine until the request has an answer or may run. Each
 // takeover that loses its race reads what the winner wrote; the bound only stops
@@ -205,7 +207,9 @@ func (e *Engine) decide(ctx context.Context, a *Attempt, seen Seen) (Decision, *
 			step++
 			err = e.abandon(ctx, a, d, &seen)
 		case d.Verdict == Busy && now.Before(waitUntil):
-			err = e.lookAgain(ctx, a, min(max(d.RetryAfter/8, e.config.PollEvery), waitUntil.Sub(now)), &seen)
+			if err = e.config.Clock.Sleep(ctx, min(max(d.RetryAfter/8, shortestPoll), waitUntil.Sub(now))); err == nil {
+				err = e.look(ctx, a, &seen)
+			}
 		case d.Verdict == Broken && seen.Key == nil: // the record is gone meanwhile
 			step++
 			err = e.claim(ctx, a, &seen)
@@ -224,11 +228,11 @@ func (e *Engine) decide(ctx context.Context, a *Attempt, seen Seen) (Decision, *
 // answer says what the record says. A claim that this request wrote for nothing,
 // in place of one that had expired, must not stand in the way of others.
 func (e *Engine) answer(ctx context.Context, a *Attempt, d Decision) (Decision, *Attempt, error) {
-	if (d.Verdict == Mismatch || d.Verdict == Voided) && a.owns(d.Key) {
+	if (d.Verdict == Mismatch || d.Verdict == Voided) && mine(d.Key, a.owner) {
 		e.undo(ctx, a)
 	}
 	e.tidyClaim(ctx, a, d)
-	e.saw(sawVerdict(d.Verdict), a.request)
+	e.saw(observedAs[d.Verdict], a.request)
 	return d, nil, nil
 }
 
@@ -259,7 +263,7 @@ func (e *Engine) takeOver(ctx context.Context, a *Attempt, d Decision, seen *See
 	err := e.retry(ctx, a.request, func() (err error) {
 		ask.Now = e.config.Clock.Now()
 		*seen, err = e.store.TakeOver(ctx, ask)
-		a.doubt = a.doubt || err != nil && retryproof.OutcomeOf(err) == retryproof.Unknown
+		a.doubt = a.doubt || retryproof.OutcomeOf(err) == retryproof.Unknown
 		return err
 	})
 	a.adopted = err == nil && seen.Guard != nil && seen.Guard.Owner == a.owner
@@ -285,11 +289,8 @@ func (e *Engine) abandon(ctx context.Context, a *Attempt, d Decision, seen *Seen
 	return err
 }
 
-// lookAgain reads the record after a pause.
-func (e *Engine) lookAgain(ctx context.Context, a *Attempt, pause time.Duration, seen *Seen) error {
-	if err := e.config.Clock.Sleep(ctx, pause); err != nil {
-		return err
-	}
+// look reads the record.
+func (e *Engine) look(ctx context.Context, a *Attempt, seen *Seen) error {
 	return e.retry(ctx, a.request, func() (err error) {
 		*seen, err = e.store.Get(ctx, GetParams{Scope: a.request.Scope, GuardID: a.request.GuardID, Now: e.config.Clock.Now()})
 		return err
@@ -305,14 +306,10 @@ func (e *Engine) tidyClaim(ctx context.Context, a *Attempt, d Decision) {
 	if !d.CompleteKey || d.Key == nil {
 		return
 	}
-	switch d.Verdict {
-	case Busy:
-		if a.owns(d.Key) {
-			e.undo(ctx, a)
-		}
-		return
-	case Replay, NotFinal:
-	default:
+	if d.Verdict == Busy && mine(d.Key, a.owner) {
+		e.undo(ctx, a)
+	}
+	if d.Verdict != Replay && d.Verdict != NotFinal {
 		return
 	}
 	done := Completion{Scope: a.request.Scope, Owner: d.Key.Owner, ExpiresAt: e.config.Clock.Now().Add(e.config.ResponseTTL)}
@@ -322,11 +319,6 @@ func (e *Engine) tidyClaim(ctx context.Context, a *Attempt, d Decision) {
 		done.Response = &answer
 	}
 	_, _ = e.store.Complete(ctx, done)
-}
-
-// owns reports whether a claim is this attempt's own.
-func (a *Attempt) owns(c *KeyRecord) bool {
-	return c != nil && c.State == InProgress && c.Owner == a.owner
 }
 
 // retry asks again after a conflict or a lost answer: every store method may be
@@ -339,19 +331,8 @@ func (e *Engine) saw(what string, r Request) {
 	e.config.Observe(Observation{What: what, GuardID: string(r.GuardID), Endpoint: r.Scope.Endpoint})
 }
 
-func sawVerdict(v Verdict) string {
-	switch v {
-	case Replay:
-		return ObservedReplay
-	case NotFinal:
-		return ObservedNotFinal
-	case Busy:
-		return ObservedBusy
-	case Mismatch:
-		return ObservedMismatch
-	}
-	return ObservedVoid
-}
+// observedAs is how the verdicts are counted that answer a request.
+var observedAs = map[Verdict]string{Replay: ObservedReplay, NotFinal: ObservedNotFinal, Busy: ObservedBusy, Mismatch: ObservedMismatch, Voided: ObservedVoid}
 
 // unavailable says that nothing is known of the effect: this request ran nothing, an
 // earlier one may have. What is wrong with the request itself stays what it is.

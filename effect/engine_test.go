@@ -126,7 +126,7 @@ func TestAStoreThatNeverAgreesWithItselfIsUnavailable(t *testing.T) {
 		"nothing at all":        {},
 	} {
 		d, a, err := l.engineOn(&stub{seen: seen}, effect.RerunPending).Begin(context.Background(), request())
-		if retryproof.CodeOf(err) != retryproof.CodeUnavailable || retryproof.OutcomeOf(err) != retryproof.Unknown || a != nil || d.Verdict != 0 {
+		if retryproof.CodeOf(err) != retryproof.CodeUnavailable || retryproof.OutcomeOf(err) != retryproof.Unknown || a != nil || d.Verdict != "" {
 			t.Errorf("%s: got %v, %v, want unavailable and unknown", name, d.Verdict, err)
 		}
 	}
@@ -365,9 +365,9 @@ func TestConfigIsCheckedWithAllItsProblems(t *testing.T) {
 	if err := (effect.Config{}).Validate(); err != nil {
 		t.Errorf("the zero value: got %v, want nil", err)
 	}
-	bad := effect.Config{Deadline: -1, Margin: -1, MaxWait: -1, PollEvery: -1, WriteTimeout: -1, Retries: -1, Rerun: 9, ResponseTTL: -time.Hour}
+	bad := effect.Config{Deadline: -1, Margin: -1, MaxWait: -1, WriteTimeout: -1, Retries: -1, Rerun: 9, ResponseTTL: -time.Hour}
 	err := bad.Validate()
-	for _, want := range []string{"Deadline is", "Margin is", "MaxWait is", "PollEvery is", "WriteTimeout is", "Retries is", "Rerun is", "ResponseTTL ≥ Deadline + Margin fails"} {
+	for _, want := range []string{"Deadline is", "Margin is", "MaxWait is", "WriteTimeout is", "Retries is", "Rerun is", "ResponseTTL ≥ Deadline + Margin fails"} {
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, want %q in it", err, want)
 		}

@@ -88,7 +88,7 @@ func (l *lab) begin(e *effect.Engine, r effect.Request, want effect.Verdict) (ef
 		l.t.Fatalf("Begin: %v", err)
 	}
 	if d.Verdict != want || (a != nil) != (want == effect.Run) {
-		l.t.Fatalf("Begin: got verdict %d and attempt %v, want %d", d.Verdict, a, want)
+		l.t.Fatalf("Begin: got verdict %v and attempt %v, want %v", d.Verdict, a, want)
 	}
 	return d, a
 }
@@ -98,7 +98,7 @@ func (l *lab) finish(a *effect.Attempt, body string, want effect.Verdict) effect
 	l.t.Helper()
 	d, err := a.Finish(context.Background(), succeeded(body))
 	if err != nil || d.Verdict != want {
-		l.t.Fatalf("Finish: got verdict %d, error %v, want %d", d.Verdict, err, want)
+		l.t.Fatalf("Finish: got verdict %v, error %v, want %v", d.Verdict, err, want)
 	}
 	return d
 }

@@ -8,55 +8,30 @@ import (
 )
 
 // Verdict is what a request must be told, or do.
-type Verdict int
+type Verdict string
 
 const (
 	// Run: the caller owns the effect and may run it.
-	Run Verdict = iota + 1
+	Run Verdict = "run"
 	// Replay: the effect is final; Decision.Response or Decision.Guard has it.
-	Replay
+	Replay Verdict = "replay"
 	// NotFinal: it is not final and nobody must run it; render the guard.
-	NotFinal
+	NotFinal Verdict = "pointer"
 	// Busy: another owner's lease is alive; ask again after RetryAfter.
-	Busy
+	Busy Verdict = "busy"
 	// Mismatch: the key was used for another request; this one did not run.
-	Mismatch
+	Mismatch Verdict = "mismatch"
 	// Voided: the key was voided; it never ran and never will.
-	Voided
+	Voided Verdict = "voided"
 	// Takeover: the owner's lease is stale, or the key was released; adopt, then decide
 	// again.
-	Takeover
+	Takeover Verdict = "takeover"
 	// Abandon: a stale owner left PENDING and nobody may run again: make it
 	// UNKNOWN, then answer with the pointer.
-	Abandon
+	Abandon Verdict = "abandon"
 	// Broken: the claim points to a guard that is not there.
-	Broken
+	Broken Verdict = "broken"
 )
-
-// String names the verdict, as in "takeover".
-func (v Verdict) String() string {
-	switch v {
-	case Run:
-		return "run"
-	case Replay:
-		return "replay"
-	case NotFinal:
-		return "pointer"
-	case Busy:
-		return "busy"
-	case Mismatch:
-		return "mismatch"
-	case Voided:
-		return "voided"
-	case Takeover:
-		return "takeover"
-	case Abandon:
-		return "abandon"
-	case Broken:
-		return "broken"
-	}
-	return "no verdict"
-}
 
 // Rerun says when an effect may be run again after its owner vanished.
 type Rerun int

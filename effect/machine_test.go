@@ -93,7 +93,7 @@ var rules = []struct {
 	holds func(c *effect.KeyRecord, g *effect.Guard, p effect.Policy, d effect.Decision) bool
 }{
 	{"there is a verdict", func(_ *effect.KeyRecord, _ *effect.Guard, _ effect.Policy, d effect.Decision) bool {
-		return d.Verdict >= effect.Run && d.Verdict <= effect.Broken
+		return slices.Contains(verdicts, d.Verdict)
 	}},
 	{"void wins, and only void is void", func(c *effect.KeyRecord, g *effect.Guard, _ effect.Policy, d effect.Decision) bool {
 		return (d.Verdict == effect.Voided) == isVoid(c, g)
@@ -190,7 +190,7 @@ func TestTheMachineKeepsItsRulesInEveryState(t *testing.T) {
 				d := effect.Next(effect.Seen{Key: c.claim, Guard: g.guard}, me, h1, now, policy)
 				for _, r := range rules {
 					if !r.holds(c.claim, g.guard, policy, d) {
-						t.Errorf("%s, %s, rerun %d: %q fails: verdict %d, retry after %v, complete %t", c.name, g.name, rerun, r.name, d.Verdict, d.RetryAfter, d.CompleteKey)
+						t.Errorf("%s, %s, rerun %d: %q fails: verdict %s, retry after %v, complete %t", c.name, g.name, rerun, r.name, d.Verdict, d.RetryAfter, d.CompleteKey)
 					}
 				}
 				if !reflect.DeepEqual(claimBefore, c.claim) || !reflect.DeepEqual(guardBefore, g.guard) {
@@ -257,7 +257,7 @@ func TestTheStorysRowsOfTheMachine(t *testing.T) {
 	} {
 		d := effect.Next(c.seen, me, c.want, now, effect.Policy{Rerun: c.rerun, Margin: margin, Deadline: 5 * time.Second})
 		if d.Verdict != c.then || d.RetryAfter != c.after || d.CompleteKey != c.done {
-			t.Errorf("%s: got verdict %d after %v, complete %t, want %d after %v, complete %t", c.name, d.Verdict, d.RetryAfter, d.CompleteKey, c.then, c.after, c.done)
+			t.Errorf("%s: got verdict %s after %v, complete %t, want %s after %v, complete %t", c.name, d.Verdict, d.RetryAfter, d.CompleteKey, c.then, c.after, c.done)
 		}
 	}
 }

@@ -187,9 +187,6 @@ func (p *pair) write(after *guardRow) error {
 	before := p.getGuard()
 	p.guard = after
 	p.kind.guards.Put(p.tx, after)
-	if p.kind.rules.Changed == nil {
-		return nil
-	}
 	return p.kind.rules.Changed(p.tx, before.out(), after.out())
 }
 
@@ -243,11 +240,11 @@ func (r Records) TakeOver(ctx context.Context, a TakeOverParams) (Seen, error) {
 				return Seen{}, err
 			}
 			var allowed bool
-			if claim, allowed = adoptClaim(c, a); !allowed {
+			if claim, allowed = takeOverClaim(c, a); !allowed {
 				return p.seen(a.Fingerprint)
 			}
 		}
-		allowed, err := p.adopt(a)
+		allowed, err := p.takeOver(a)
 		if err == nil && allowed && claim != nil {
 			err = p.put(*claim, a.Keep)
 		}
@@ -258,8 +255,8 @@ func (r Records) TakeOver(ctx context.Context, a TakeOverParams) (Seen, error) {
 	}, claimKey(name), r.guardKey(a.GuardID))
 }
 
-// adopt is the guard's part of an adoption.
-func (p *pair) adopt(a TakeOverParams) (allowed bool, err error) {
+// takeOver is the guard's part of a takeover.
+func (p *pair) takeOver(a TakeOverParams) (allowed bool, err error) {
 	g := p.getGuard()
 	if g == nil {
 		if !a.Insert {
@@ -267,7 +264,7 @@ func (p *pair) adopt(a TakeOverParams) (allowed bool, err error) {
 		}
 		return true, p.record(a.begin())
 	}
-	next, allowed := adoptGuard(g.guard, a)
+	next, allowed := takeOverGuard(g.guard, a)
 	if next == nil {
 		return allowed, nil
 	}
@@ -286,10 +283,10 @@ func (r Records) Transition(ctx context.Context, s TransitionParams) (Transition
 		name = string(s.Complete.Scope.ID())
 		reads = append(reads, claimKey(name))
 	}
-	return store.Ask(ctx, r.db, s.Now, func(tx *store.Tx) (TransitionResult, error) { return r.settle(tx, s, name) }, reads...)
+	return store.Ask(ctx, r.db, s.Now, func(tx *store.Tx) (TransitionResult, error) { return r.transition(tx, s, name) }, reads...)
 }
 
-func (r Records) settle(tx *store.Tx, s TransitionParams, name string) (out TransitionResult, err error) {
+func (r Records) transition(tx *store.Tx, s TransitionParams, name string) (out TransitionResult, err error) {
 	p := r.pair(tx, retryproof.Scope{}, "", s.ID, s.Now)
 	g := p.getGuard()
 	out.Guard = g.out()
@@ -314,7 +311,7 @@ func (r Records) settle(tx *store.Tx, s TransitionParams, name string) (out Tran
 		return out, nil
 	}
 	next.keep(p, s.Evidence)
-	next.guard.settle(s)
+	next.guard.move(s)
 	if err := p.write(&next); err != nil {
 		return out, err
 	}
@@ -394,9 +391,6 @@ func (p *pair) release(l ReleaseParams) (bool, error) {
 		}
 	}
 	p.rowKnown = false
-	if p.kind.rules.Changed == nil {
-		return true, nil
-	}
 	return true, p.kind.rules.Changed(p.tx, g.out(), nil)
 }
 
@@ -424,5 +418,5 @@ func (r Records) Get(ctx context.Context, l GetParams) (Seen, error) {
 		return Seen{}, err
 	}
 	c, err := claims.Decode(r.db.ID(), got[0]).live(micro(l.Now))
-	return Seen{Key: c, Guard: r.kind.guard(r.db.ID(), got[1])}, err
+	return Seen{Key: c, Guard: r.kind.guards.Decode(r.db.ID(), got[1]).out()}, err
 }

@@ -23,10 +23,7 @@ import (
 // CodeUnknown when the store never said whether the key was voided. In each case ask
 // again with the same key.
 func (e *Engine) Resolve(ctx context.Context, r Request) (Decision, error) {
-	if r.GuardID == "" {
-		r.GuardID = retryproof.Of("effect", r.Scope)
-	}
-	if err := r.Scope.Valid(); err != nil {
+	if err := r.name(); err != nil {
 		return Decision{}, err
 	}
 	owner := entropy.Token(e.config.Rand)

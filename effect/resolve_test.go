@@ -18,7 +18,7 @@ func (l *lab) resolve(e *effect.Engine, want effect.Verdict) effect.Decision {
 	l.t.Helper()
 	d, err := e.Resolve(context.Background(), effect.Request{Scope: scope})
 	if err != nil || d.Verdict != want {
-		l.t.Fatalf("Resolve: got verdict %d, error %v, want %d", d.Verdict, err, want)
+		l.t.Fatalf("Resolve: got verdict %v, error %v, want %v", d.Verdict, err, want)
 	}
 	return d
 }
@@ -51,7 +51,7 @@ func TestAKeyThatNobodyUsedIsVoidedForEver(t *testing.T) {
 		l.at(at)
 		d, err := e.Do(context.Background(), request(), late)
 		if err != nil || d.Verdict != effect.Voided {
-			t.Errorf("at %v s: got verdict %d, %v, want voided", at, d.Verdict, err)
+			t.Errorf("at %v s: got verdict %v, %v, want voided", at, d.Verdict, err)
 		}
 		if got := l.saw(effect.ObservedVoid); got != i+1 {
 			t.Errorf("at %v s: saw %d refusals, want %d", at, got, i+1)
@@ -265,7 +265,7 @@ func TestOriginalAndAskerAtOnceAgree(t *testing.T) {
 			runs := begun.Verdict == effect.Run && asked.Verdict == effect.Busy
 			voided := begun.Verdict == effect.Voided && asked.Verdict == effect.Voided
 			if !runs && !voided {
-				t.Errorf("%s: the original got verdict %d and the asker %d", name, begun.Verdict, asked.Verdict)
+				t.Errorf("%s: the original got verdict %v and the asker %v", name, begun.Verdict, asked.Verdict)
 			}
 		}
 	}

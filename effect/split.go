@@ -35,10 +35,15 @@ func (s split) Begin(ctx context.Context, b BeginParams) (Seen, error) {
 	if retryproof.CodeOf(keyErr) == retryproof.CodeConflict {
 		return Seen{}, keyErr // the key store is there and busy: ask it again
 	}
-	if keyErr != nil {
-		claim = nil
+	return s.record(ctx, b, orNone(claim, keyErr))
+}
+
+// orNone takes a key store that does not answer for one without the claim: the guard decides.
+func orNone(claim *KeyRecord, err error) *KeyRecord {
+	if err != nil {
+		return nil
 	}
-	return s.record(ctx, b, claim)
+	return claim
 }
 
 // record records the guard of a claim, which is nil without a key store, unless it is another's.
@@ -64,17 +69,9 @@ func (s split) void(ctx context.Context, b BeginParams) (Seen, error) {
 		return Seen{}, err
 	}
 	if guard == nil || guard.State != Void {
-		claim, keyErr := s.keys.LookKey(ctx, GetParams{Scope: b.Scope, GuardID: b.GuardID, Now: b.Now})
-		if keyErr != nil {
-			claim = nil
-		}
-		return Seen{Key: claim, Guard: guard}, nil
+		return Seen{Key: orNone(s.keys.LookKey(ctx, GetParams{Scope: b.Scope, GuardID: b.GuardID, Now: b.Now})), Guard: guard}, nil
 	}
-	claim, keyErr := s.keys.ClaimKey(ctx, b)
-	if keyErr != nil {
-		claim = nil
-	}
-	return Seen{Key: claim, Guard: guard}, nil
+	return Seen{Key: orNone(s.keys.ClaimKey(ctx, b)), Guard: guard}, nil
 }
 
 // withGuard reads the guard unless the claim has the final answer already.
@@ -114,10 +111,7 @@ func (s split) TakeOver(ctx context.Context, a TakeOverParams) (Seen, error) {
 	if err == nil && !a.Insert && guard != nil && guard.Owner == a.Owner {
 		claim, err = s.keys.TakeOverKey(ctx, a)
 	}
-	if err != nil {
-		claim = nil // the guard decides
-	}
-	return Seen{Key: claim, Guard: guard}, nil
+	return Seen{Key: orNone(claim, err), Guard: guard}, nil
 }
 
 func (s split) Transition(ctx context.Context, set TransitionParams) (TransitionResult, error) {
@@ -127,8 +121,7 @@ func (s split) Transition(ctx context.Context, set TransitionParams) (Transition
 	if err != nil || done == nil {
 		return out, err
 	}
-	landed := out.Moved || out.Guard != nil && out.Guard.ChangedBy == set.By && out.Guard.State == set.To
-	if landed {
+	if out.Moved || set.landed(out.Guard) {
 		// A claim that cannot be completed goes stale; the guard answers.
 		out.Completed, _ = s.keys.CompleteKey(ctx, *done)
 	}
@@ -154,9 +147,5 @@ func (s split) Release(ctx context.Context, r ReleaseParams) (bool, error) {
 }
 
 func (s split) Get(ctx context.Context, l GetParams) (Seen, error) {
-	claim, err := s.keys.LookKey(ctx, l)
-	if err != nil {
-		claim = nil
-	}
-	return s.withGuard(ctx, claim, l)
+	return s.withGuard(ctx, orNone(s.keys.LookKey(ctx, l)), l)
 }

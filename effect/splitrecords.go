@@ -35,7 +35,7 @@ func (r Records) TakeOverKey(ctx context.Context, a TakeOverParams) (*KeyRecord,
 		if err != nil {
 			return nil, err
 		}
-		next, _ := adoptClaim(c, a)
+		next, _ := takeOverClaim(c, a)
 		if next == nil {
 			return c, nil
 		}
@@ -90,7 +90,7 @@ func (r Records) TakeOverGuard(ctx context.Context, a TakeOverParams) (*Guard, e
 	name := string(a.Scope.ID())
 	return store.Ask(ctx, r.db, a.Now, func(tx *store.Tx) (*Guard, error) {
 		p := r.pair(tx, a.Scope, name, a.GuardID, a.Now)
-		_, err := p.adopt(a)
+		_, err := p.takeOver(a)
 		return p.guard.out(), err
 	}, r.guardKey(a.GuardID))
 }
@@ -111,8 +111,5 @@ func (r Records) ReleaseGuard(ctx context.Context, l ReleaseParams) (bool, error
 // LookGuard implements Guards.
 func (r Records) LookGuard(ctx context.Context, l GetParams) (*Guard, error) {
 	row, err := r.kind.guards.Find(ctx, r.db, store.S(l.GuardID))
-	if err != nil || row == nil {
-		return nil, err
-	}
-	return &row.guard, nil
+	return row.out(), err
 }

@@ -39,9 +39,9 @@ type Store interface {
 	//     is absent or expired at b.Now. A claim that is there is left.
 	// The guard's unique row decides between the two.
 	Begin(ctx context.Context, b BeginParams) (Seen, error)
-	// TakeOver takes an effect over from an owner whose lease is stale; see TakeOver.
+	// TakeOver takes an effect over from an owner whose lease is stale; see TakeOverParams.
 	TakeOver(ctx context.Context, a TakeOverParams) (Seen, error)
-	// Transition moves the guard and writes what goes with the move; see Transition.
+	// Transition moves the guard and writes what goes with the move; see TransitionParams.
 	Transition(ctx context.Context, s TransitionParams) (TransitionResult, error)
 	// Complete stores a final answer or a pointer in the claim alone; see
 	// Completion. It reports whether the claim was changed, or already held it.
@@ -127,7 +127,7 @@ type TakeOverParams struct {
 // TransitionParams moves the guard: a compare-and-set on its state and, when Fenced, on its
 // owner. Only when the guard moved are Row, Postings and Events written, in the
 // same transaction. A guard that moved belongs to nobody: Owner "" and Until zero.
-// Claim is tried in that transaction too when the guard moved; when the claim's
+// Complete is tried in that transaction too when the guard moved; when the claim's
 // own condition fails, the rest stands.
 type TransitionParams struct {
 	ID retryproof.ID
@@ -165,13 +165,17 @@ type TransitionParams struct {
 	Note *Evidence
 }
 
-// Moves reports whether the settlement may move the guard as it is. Every store asks it,
-// or asks the same in its own words.
+// Moves reports whether the settlement may move the guard as it is.
 func (s *TransitionParams) Moves(g *Guard) bool {
 	if !slices.Contains(s.From, g.State) || !CanMove(g.State, s.To) {
 		return false
 	}
 	return !s.Fenced || g.Owner == s.By || g.RanBy == s.By && g.State == Unknown && s.To.Final()
+}
+
+// landed reports that the guard's last move was this one, perhaps by a call whose answer was lost.
+func (s *TransitionParams) landed(g *Guard) bool {
+	return g != nil && g.ChangedBy == s.By && g.State == s.To
 }
 
 // TransitionResult is the result of Store.Transition.
@@ -199,7 +203,7 @@ type Completion struct {
 	ExpiresAt time.Time
 }
 
-// Format prints as %+v for every verb; see Claim.Format.
+// Format prints as %+v for every verb; see KeyRecord.Format.
 func (c Completion) Format(s fmt.State, _ rune) {
 	type plain Completion
 	_, _ = fmt.Fprintf(s, "%+v", plain(c))
@@ -247,7 +251,7 @@ type Guards interface {
 	RecordGuard(ctx context.Context, b BeginParams) (*Guard, error)
 	// TakeOverGuard is the guard part of Store.TakeOver.
 	TakeOverGuard(ctx context.Context, a TakeOverParams) (*Guard, error)
-	// TransitionGuard is Store.Transition without its Claim.
+	// TransitionGuard is Store.Transition without its Complete.
 	TransitionGuard(ctx context.Context, s TransitionParams) (TransitionResult, error)
 	// ReleaseGuard is the guard part of Store.Release.
 	ReleaseGuard(ctx context.Context, r ReleaseParams) (bool, error)

@@ -75,7 +75,7 @@ type Rules struct {
 	// Fixed maps the fields of the business row, Guard.Row, that never change to columns of the
 	// guard's own row, and Changing the others. Defaults to none.
 	Fixed, Changing func(g *Guard, c *store.Columns)
-	// Merge takes what an operation brings, Begin.Row or TransitionParams.Row, into g.Row, or refuses it. A
+	// Merge takes what an operation brings, BeginParams.Row or TransitionParams.Row, into g.Row, or refuses it. A
 	// voided guard brings nil. Defaults to refusing everything but nil.
 	Merge func(g *Guard, row any) error
 	// Changed joins the decision that inserts a guard (before is nil), moves it, or releases it
@@ -90,6 +90,9 @@ var Generic = NewKind("guards", Rules{})
 
 // NewKind declares a kind of effects with a table of its own.
 func NewKind(table string, rules Rules) *Kind {
+	if rules.Changed == nil {
+		rules.Changed = func(*store.Tx, *Guard, *Guard) error { return nil }
+	}
 	columns := func(r *guardRow, c *store.Columns) {
 		g := &r.guard
 		store.Text(c, "id", &g.ID)
@@ -126,20 +129,9 @@ func NewKind(table string, rules Rules) *Kind {
 // Table is what a driver must know of the guards' table.
 func (k *Kind) Table() *store.Schema { return k.guards.Schema }
 
-// guard reads a guard from its row; nil for an absent one.
-func (k *Kind) guard(id retryproof.LedgerID, r store.Row) *Guard {
-	if v := k.guards.Decode(id, r); v != nil {
-		return &v.guard
-	}
-	return nil
-}
-
 // Get is a guard in a decision; nil when it is absent.
 func (k *Kind) Get(tx *store.Tx, id retryproof.ID) *Guard {
-	if v := k.guards.Get(tx, store.S(id)); v != nil {
-		return &v.guard
-	}
-	return nil
+	return k.guards.Get(tx, store.S(id)).out()
 }
 
 // Update changes the business row of a guard in the decision of another effect. It reports
@@ -218,9 +210,6 @@ func encodeAnswer(a *Response) ([]byte, error) {
 
 // decodeAnswer reads encodeAnswer's form.
 func decodeAnswer(b []byte) (*Response, error) {
-	if b == nil {
-		return nil, nil
-	}
 	var stored storedAnswer
 	if err := json.Unmarshal(b, &stored); err != nil {
 		return nil, fmt.Errorf("a stored answer is broken: %w", err)

@@ -121,7 +121,7 @@ func TestWhetherTheCallersTransactionCommittedIsReadBack(t *testing.T) {
 	}{
 		"committed, the answer lost":        {true, false, broken, effect.Replay, retryproof.Done, effect.Succeeded},
 		"committed, then a refusal":         {true, false, refused, effect.Replay, retryproof.Done, effect.Succeeded},
-		"rolled back, and run says so":      {false, false, refused, 0, retryproof.NotDone, ""},
+		"rolled back, and run says so":      {false, false, refused, "", retryproof.NotDone, ""},
 		"rolled back after a call":          {false, true, refused, effect.NotFinal, retryproof.Unknown, effect.Unknown},
 		"rolled back, nobody knows":         {false, false, broken, effect.NotFinal, retryproof.Unknown, effect.Unknown},
 		"rolled back, and run says nothing": {false, false, nil, effect.NotFinal, retryproof.Done, effect.Unknown},
@@ -160,7 +160,7 @@ func TestAStoreThatIsAwayAfterTheCallersCommitIsUnknown(t *testing.T) {
 		return effect.Finish{}, l.write(ctx, a, "letter 1")
 	}
 	l.store.failBefore("Settle", errAway)
-	if d, err := e.Do(context.Background(), request(), run); d.Verdict != 0 || retryproof.OutcomeOf(err) != retryproof.Unknown || !errors.Is(err, errAway) {
+	if d, err := e.Do(context.Background(), request(), run); d.Verdict != "" || retryproof.OutcomeOf(err) != retryproof.Unknown || !errors.Is(err, errAway) {
 		t.Errorf("got %v, %v, want unknown", d.Verdict, err)
 	}
 	if d, err := e.Do(context.Background(), request(), run); err != nil || d.Verdict != effect.Replay || l.letters() != 1 {

@@ -362,9 +362,9 @@ func (x *keyed) answerSettled(d effect.Decision, rec *recorder) {
 		rec.withdraw()
 		setExpires(x.w.Header(), until)
 		x.write(*d.Response)
-	case d.Verdict == 0 && rec.silent:
+	case d.Verdict == "" && rec.silent:
 		x.refuse(retryproof.Refused(retryproof.CodeUnavailable, "the request was given up; nothing ran", nil))
-	case fresh, d.Verdict == 0, d.Verdict == effect.NotFinal && !rec.silent && leavesOpen(rec.status):
+	case fresh, d.Verdict == "", d.Verdict == effect.NotFinal && !rec.silent && leavesOpen(rec.status):
 		rec.send()
 	default:
 		rec.withdraw()

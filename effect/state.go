@@ -42,9 +42,9 @@ func CanMove(from, to State) bool {
 type ClaimState string
 
 const (
-	// InProgress: an owner works on it until Claim.Until.
+	// InProgress: an owner works on it until KeyRecord.Until.
 	InProgress ClaimState = "IN_PROGRESS"
-	// Complete: the owner is done. With an Response it is final; without one it
+	// Complete: the owner is done. With a Response it is final; without one it
 	// is a pointer, rendered from the guard whenever it is read.
 	Complete ClaimState = "COMPLETE"
 	// ClaimVoid: the key was voided; it never can run.
@@ -139,7 +139,7 @@ type Guard struct {
 // holds the guard derives the same: an attempt, the next one, a resolver.
 func (g Guard) Key(parts ...string) string { return g.Ledger.Name(g.ID.Sub(parts...)) }
 
-// Format prints as %+v for every verb; see Claim.Format.
+// Format prints as %+v for every verb; see KeyRecord.Format.
 func (g Guard) Format(s fmt.State, _ rune) {
 	type plain Guard
 	_, _ = fmt.Fprintf(s, "%+v", plain(g))
