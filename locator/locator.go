@@ -20,35 +20,16 @@ package locator
 
 import (
 	"bytes"
-	"context"
 	"errors"
 	"time"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/store"
 )
 
 // MaxValueBytes is the most that Put.Value holds: a locator lives long, so it stays
 // small.
 const MaxValueBytes = 8 << 10
-
-// Store keeps locators. Each method is one transaction, closed. Errors are as in
-// effect.Store; a condition that does not hold is a verdict. Every method may be
-// repeated with the same arguments and then changes nothing more.
-type Store interface {
-	// Put creates the item at p.Place if its name was never used: Created, Exists,
-	// Gone or Mismatch.
-	Put(ctx context.Context, p Put) (Result, error)
-	// Move moves the item from m.From to m.To: Moved, There, Elsewhere, Gone or
-	// Absent.
-	Move(ctx context.Context, m Move) (Result, error)
-	// Delete makes the locator a tombstone, wherever the item is: Deleted, Gone or
-	// Absent.
-	Delete(ctx context.Context, d Delete) (Result, error)
-	// Get is the locator, nil when there is none.
-	Get(ctx context.Context, n Name) (*Record, error)
-	// List are the items at a place, ordered by id, byte by byte.
-	List(ctx context.Context, l List) ([]Record, error)
-}
 
 // Name is what an item is called forever: kind "mail", owner "u1", id "m9". The id
 // comes from what made the item, such as the message's own id, so that whoever makes
@@ -124,39 +105,29 @@ type List struct {
 }
 
 // Verdict is what became of a request.
-type Verdict int
+type Verdict string
 
 const (
 	// Created: this call created the item.
-	Created Verdict = iota + 1
+	Created Verdict = "created"
 	// Exists: a Put found the item, where Record.Place says, and changed nothing.
-	Exists
+	Exists Verdict = "exists"
 	// Moved: this call moved it.
-	Moved
+	Moved Verdict = "moved"
 	// There: a Move found it at its goal and changed nothing.
-	There
+	There Verdict = "there"
 	// Elsewhere: a Move found it at a third place, or at another revision, and
 	// changed nothing.
-	Elsewhere
+	Elsewhere Verdict = "elsewhere"
 	// Deleted: this call deleted it.
-	Deleted
+	Deleted Verdict = "deleted"
 	// Gone: there is a tombstone. Nothing changed.
-	Gone
+	Gone Verdict = "gone"
 	// Absent: the name was never used. Nothing changed.
-	Absent
+	Absent Verdict = "absent"
 	// Mismatch: a Put found another item of this name. Nothing changed.
-	Mismatch
+	Mismatch Verdict = "mismatch"
 )
-
-var verdicts = []string{"none", "created", "exists", "moved", "there", "elsewhere", "deleted", "gone", "absent", "mismatch"}
-
-// String returns the verdict in lower case.
-func (v Verdict) String() string {
-	if v < 0 || int(v) >= len(verdicts) {
-		return verdicts[0]
-	}
-	return verdicts[v]
-}
 
 // Result is what stands afterwards.
 type Result struct {
@@ -200,7 +171,7 @@ func (m Move) Next(have *Record) Result {
 	return Result{Moved, &r}
 }
 
-// Next decides about a Delete that Check accepted.
+// Next decides about a Delete.
 func (d Delete) Next(have *Record) Result {
 	switch {
 	case have == nil:
@@ -214,16 +185,16 @@ func (d Delete) Next(have *Record) Result {
 }
 
 // Check fills what has a default and refuses what can never be written, NotDone with
-// CodeInvalid. Drivers call it before anything else.
+// CodeInvalid. Records call it before anything else.
 func (p Put) Check() (Put, error) {
 	if err := p.Name.Valid(); err != nil {
 		return Put{}, err
 	}
 	switch {
 	case p.Place == "":
-		return Put{}, invalid("the item has no place")
+		return Put{}, store.Invalid("the item has no place")
 	case len(p.Value) > MaxValueBytes:
-		return Put{}, invalid("the value is longer than 8 KiB")
+		return Put{}, store.Invalid("the value is longer than 8 KiB")
 	}
 	if err := errors.Join(retryproof.CheckIDs("the place", p.Place), retryproof.CheckText("the fingerprint", string(p.Fingerprint))); err != nil {
 		return Put{}, err
@@ -232,7 +203,7 @@ func (p Put) Check() (Put, error) {
 		p.Fingerprint = retryproof.FingerprintOf(retryproof.Text("value", string(p.Value)))
 	}
 	if p.Fingerprint.Version() == 0 {
-		return Put{}, invalid("the item's fingerprint is broken")
+		return Put{}, store.Invalid("the item's fingerprint is broken")
 	}
 	return p, nil
 }
@@ -244,31 +215,24 @@ func (m Move) Check() error {
 	}
 	switch {
 	case m.From == "" || m.To == "":
-		return invalid("the move lacks a place")
+		return store.Invalid("the move lacks a place")
 	case m.From == m.To:
-		return invalid("From and To are equal")
+		return store.Invalid("From and To are equal")
 	case m.Revision < 0:
-		return invalid("a revision is 1 or more")
+		return store.Invalid("a revision is 1 or more")
 	}
 	return retryproof.CheckIDs("a place", m.From, m.To)
 }
-
-// Check refuses what can never be written, NotDone with CodeInvalid.
-func (d Delete) Check() error { return d.Name.Valid() }
 
 // Valid reports the first thing that is missing from the name, or too long in it.
 func (n Name) Valid() error {
 	switch "" {
 	case n.Kind:
-		return invalid("the name has no kind")
+		return store.Invalid("the name has no kind")
 	case n.Owner:
-		return invalid("the name has no owner")
+		return store.Invalid("the name has no owner")
 	case n.ID:
-		return invalid("the name has no id")
+		return store.Invalid("the name has no id")
 	}
 	return retryproof.CheckIDs("a part of the name", n.Kind, n.Owner, n.ID)
-}
-
-func invalid(message string) error {
-	return retryproof.Refused(retryproof.CodeInvalid, message, nil)
 }

@@ -100,7 +100,7 @@ func TestWhatCannotBeIsRefused(t *testing.T) {
 		"a move to where it is": locator.Move{Name: m9, From: "Inbox", To: "Inbox"}.Check(),
 		"a move from nowhere":   locator.Move{Name: m9, To: "Inbox"}.Check(),
 		"revision -1":           locator.Move{Name: m9, From: "Inbox", To: "Archive", Revision: -1}.Check(),
-		"a deletion of nothing": locator.Delete{Name: locator.Name{Kind: "mail", Owner: "u1"}}.Check(),
+		"a deletion of nothing": locator.Delete{Name: locator.Name{Kind: "mail", Owner: "u1"}}.Valid(),
 	} {
 		if retryproof.CodeOf(err) != retryproof.CodeInvalid || retryproof.OutcomeOf(err) != retryproof.NotDone {
 			t.Errorf("%s: got error %v, want one that is invalid and NotDone", what, err)

@@ -29,15 +29,15 @@ func (n Name) at() []store.Value {
 	return []store.Value{store.S(n.Kind), store.S(n.Owner), store.S(n.ID)}
 }
 
-// Records are the Store of locators in a database, or in a transaction of yours.
+// Records keep locators in a database, or in a transaction of yours. Each method is one transaction.
+// Errors are as in effect.Store; a condition that does not hold is a verdict. Every method may be
+// repeated with the same arguments and then changes nothing more.
 type Records struct{ db store.DB }
-
-var _ Store = Records{}
 
 // In gives the locators of a database, or of a transaction of yours.
 func In(db store.DB) Records { return Records{db} }
 
-// Put implements Store.
+// Put creates the item at p.Place if its name was never used: Created, Exists, Gone or Mismatch.
 func (r Records) Put(ctx context.Context, p Put) (Result, error) {
 	p, err := p.Check()
 	if err != nil {
@@ -46,7 +46,7 @@ func (r Records) Put(ctx context.Context, p Put) (Result, error) {
 	return r.change(ctx, p.Name, p.Now, p.Next)
 }
 
-// Move implements Store.
+// Move moves the item from m.From to m.To: Moved, There, Elsewhere, Gone or Absent.
 func (r Records) Move(ctx context.Context, m Move) (Result, error) {
 	if err := m.Check(); err != nil {
 		return Result{}, err
@@ -54,9 +54,9 @@ func (r Records) Move(ctx context.Context, m Move) (Result, error) {
 	return r.change(ctx, m.Name, m.Now, m.Next)
 }
 
-// Delete implements Store.
+// Delete makes the locator a tombstone, wherever the item is: Deleted, Gone or Absent.
 func (r Records) Delete(ctx context.Context, d Delete) (Result, error) {
-	if err := d.Check(); err != nil {
+	if err := d.Valid(); err != nil {
 		return Result{}, err
 	}
 	return r.change(ctx, d.Name, d.Now, d.Next)
@@ -72,12 +72,12 @@ func (r Records) change(ctx context.Context, n Name, now time.Time, next func(*R
 	}, locators.At(n.at()...))
 }
 
-// Get implements Store.
+// Get is the locator, nil when there is none.
 func (r Records) Get(ctx context.Context, n Name) (*Record, error) {
 	return locators.Find(ctx, r.db, n.at()...)
 }
 
-// List implements Store.
+// List lists the items at a place, ordered by id, byte by byte.
 func (r Records) List(ctx context.Context, l List) ([]Record, error) {
 	if l.Place == "" { // that of tombstones
 		return nil, nil

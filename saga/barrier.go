@@ -7,6 +7,7 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/clock"
+	"github.com/retryproof/retryproof/store"
 )
 
 // BarrierState is what a participant knows of one action.
@@ -55,11 +56,11 @@ type BarrierMove struct {
 func (m Barrier) Check() error {
 	switch {
 	case m.Key == "":
-		return invalid("the barrier has no key")
+		return store.Invalid("the barrier has no key")
 	case len(m.Result) > MaxResultBytes:
-		return invalid("the result is larger than saga.MaxResultBytes")
+		return store.Invalid("the result is larger than saga.MaxResultBytes")
 	case m.State != BarrierStarted && m.State != BarrierDone && m.State != BarrierCancelled:
-		return invalid("this is no state of a barrier")
+		return store.Invalid("this is no state of a barrier")
 	}
 	return retryproof.CheckIDs("the barrier's key", m.Key)
 }
@@ -67,15 +68,10 @@ func (m Barrier) Check() error {
 // Check returns why no store can take it, as NotDone.
 func (m BarrierMove) Check() error {
 	allowed := m.From == BarrierStarted && (m.To == BarrierDone || m.To == BarrierCancelled) || m.From == BarrierDone && m.To == BarrierCancelled
-	switch {
-	case m.Key == "":
-		return invalid("the barrier has no key")
-	case len(m.Result) > MaxResultBytes:
-		return invalid("the result is larger than saga.MaxResultBytes")
-	case !allowed:
-		return invalid("this transition of a barrier is not allowed")
+	if !allowed {
+		return store.Invalid("this transition of a barrier is not allowed")
 	}
-	return retryproof.CheckIDs("the barrier's key", m.Key)
+	return Barrier{Key: m.Key, State: m.To, Result: m.Result}.Check()
 }
 
 // Participant keeps the contract of [Step.Cancel] for an action whose callee has no

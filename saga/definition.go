@@ -1,6 +1,7 @@
 package saga
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -62,12 +63,8 @@ type Call struct {
 // compensated, returned. It is false when that is not DONE, or the result was too
 // large to keep.
 func (c Call) Result(step string) ([]byte, bool) {
-	for _, e := range c.log {
-		if e.Step == step && !e.Cancel {
-			return slices.Clone(e.Result), e.State == Done && !e.ResultDropped
-		}
-	}
-	return nil, false
+	e, _ := Record{Log: c.log}.Entry(step, false)
+	return slices.Clone(e.Result), e.State == Done && !e.ResultDropped
 }
 
 // Step is one action with its compensation.
@@ -100,12 +97,7 @@ func (s Step) ActionKey(id retryproof.ID) string { return id.Sub(s.Name) }
 // action's.
 func (s Step) CancelKey(id retryproof.ID) string { return id.Sub(cancelPart, s.cancelName()) }
 
-func (s Step) cancelName() string {
-	if s.CancelName == "" {
-		return s.Name
-	}
-	return s.CancelName
-}
+func (s Step) cancelName() string { return cmp.Or(s.CancelName, s.Name) }
 
 // Definition is a kind of saga: what to do, in order. While sagas of it are
 // running, steps may be added behind the last one, but none may be renamed, moved

@@ -81,17 +81,9 @@ func TestNext(t *testing.T) {
 	}
 }
 
-func TestStatesMoveForwardOnly(t *testing.T) {
+func TestOnlyTheTwoEndsAreFinal(t *testing.T) {
 	t.Parallel()
-	allowed := map[[2]saga.State]bool{
-		{saga.Running, saga.Running}: true, {saga.Running, saga.Compensating}: true, {saga.Running, saga.Completed}: true,
-		{saga.Compensating, saga.Compensating}: true, {saga.Compensating, saga.Compensated}: true,
-	}
-	all := []saga.State{saga.Running, saga.Compensating, saga.Completed, saga.Compensated}
-	for _, from := range all {
-		for _, to := range all {
-			check(t, string(from+" to "+to), saga.CanMove(from, to), allowed[[2]saga.State{from, to}])
-		}
+	for _, from := range []saga.State{saga.Running, saga.Compensating, saga.Completed, saga.Compensated} {
 		check(t, string(from)+" is final", from.Final(), from == saga.Completed || from == saga.Compensated)
 	}
 }

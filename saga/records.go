@@ -1,6 +1,7 @@
 package saga
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"time"
@@ -74,7 +75,7 @@ func (r *sagaRow) record() (*Record, error) {
 	return &r.Record, err
 }
 
-// Records are the Store of sagas, and the Marks of a participant, in a database or in a
+// Records are the Store of sagas, and the Barriers of a participant, in a database or in a
 // transaction of yours.
 type Records struct{ db store.DB }
 
@@ -197,10 +198,7 @@ func (r Records) List(ctx context.Context, q Query) ([]Record, error) {
 		}
 		return len(out) < q.Limit
 	})
-	if err == nil {
-		err = broken
-	}
-	return out, err
+	return out, cmp.Or(err, broken)
 }
 
 // Mark implements Barriers.

@@ -13,6 +13,7 @@ import (
 	"github.com/retryproof/retryproof/entropy"
 	"github.com/retryproof/retryproof/internal/backoff"
 	"github.com/retryproof/retryproof/internal/clip"
+	"github.com/retryproof/retryproof/store"
 )
 
 // maxKeyBytes is the longest key that a call may carry: Stripe's limit for an
@@ -62,7 +63,7 @@ func New(records Store, config Config, definitions ...Definition) (*Runner, erro
 func (r *Runner) Start(ctx context.Context, s Start) (Record, error) {
 	d, known := r.definitions[s.Name]
 	if !known {
-		return Record{}, invalid(fmt.Sprintf("the runner has no definition %q", s.Name))
+		return Record{}, store.Invalid(fmt.Sprintf("the runner has no definition %q", s.Name))
 	}
 	if s.Fingerprint == "" {
 		s.Fingerprint = retryproof.FingerprintOf(retryproof.Text("input", string(s.Input)))
@@ -74,11 +75,11 @@ func (r *Runner) Start(ctx context.Context, s Start) (Record, error) {
 		return Record{}, err
 	}
 	if strings.Contains(string(s.ID), ":") {
-		return Record{}, invalid("a saga's id has no ':', which divides the parts of a key")
+		return Record{}, store.Invalid("a saga's id has no ':', which divides the parts of a key")
 	}
 	for _, step := range d.Steps {
 		if room := maxKeyBytes - retryproof.LedgerBytes; len(step.ActionKey(s.ID)) > room || step.Cancel != nil && len(step.CancelKey(s.ID)) > room {
-			return Record{}, invalid(fmt.Sprintf("the id is so long that the key of step %q has more than %d bytes", step.Name, maxKeyBytes))
+			return Record{}, store.Invalid(fmt.Sprintf("the id is so long that the key of step %q has more than %d bytes", step.Name, maxKeyBytes))
 		}
 	}
 	var rec Record

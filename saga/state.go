@@ -25,18 +25,6 @@ const (
 // its steps wrote as not final: it may be undone.
 func (s State) Final() bool { return s == Completed || s == Compensated }
 
-// CanMove reports whether a record may be saved with the state to. A saga stays in
-// its state while its log grows.
-func CanMove(from, to State) bool {
-	switch from {
-	case Running:
-		return to == Running || to == Compensating || to == Completed
-	case Compensating:
-		return to == Compensating || to == Compensated
-	}
-	return false
-}
-
 // EntryState is what is known of one call.
 type EntryState string
 
@@ -127,20 +115,14 @@ func (r Record) index(step string, cancel bool) int {
 
 // Clone returns a copy that shares nothing with r.
 func (r Record) Clone() Record {
-	r.Input, r.Log = slices.Clone(r.Input), CloneLog(r.Log)
+	r.Input, r.Log = slices.Clone(r.Input), slices.Clone(r.Log)
+	for i := range r.Log {
+		r.Log[i].Result = slices.Clone(r.Log[i].Result)
+	}
 	return r
 }
 
-// CloneLog returns a copy that shares nothing with log.
-func CloneLog(log []Entry) []Entry {
-	out := slices.Clone(log)
-	for i := range out {
-		out[i].Result = slices.Clone(out[i].Result)
-	}
-	return out
-}
-
-// EncodeLog is the form in which drivers keep a log: JSON, the same bytes for the
+// EncodeLog is the form in which a log is kept: JSON, the same bytes for the
 // same log.
 func EncodeLog(log []Entry) ([]byte, error) {
 	if log == nil {

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/store"
 )
 
 // Store keeps sagas. Each method is one transaction.
@@ -95,10 +96,10 @@ type Query struct {
 // Check returns why no store can take it, as NotDone.
 func (s Start) Check() error {
 	if s.ID == "" || s.Name == "" || s.Fingerprint == "" {
-		return invalid("a saga needs an id, a name and a fingerprint")
+		return store.Invalid("a saga needs an id, a name and a fingerprint")
 	}
 	if len(s.Input) > MaxInputBytes {
-		return invalid("the input is larger than saga.MaxInputBytes")
+		return store.Invalid("the input is larger than saga.MaxInputBytes")
 	}
 	return errors.Join(retryproof.CheckIDs("the id or the name of a saga", string(s.ID), s.Name), retryproof.CheckText("the fingerprint", string(s.Fingerprint)))
 }
@@ -106,10 +107,10 @@ func (s Start) Check() error {
 // Check returns why no store can take it, as NotDone.
 func (l Lease) Check() error {
 	if l.Owner == "" {
-		return invalid("a lease needs an owner")
+		return store.Invalid("a lease needs an owner")
 	}
 	if l.Until.Before(l.Now) {
-		return invalid("the lease would end before it begins")
+		return store.Invalid("the lease would end before it begins")
 	}
 	return retryproof.CheckText("the owner", l.Owner)
 }
@@ -117,12 +118,12 @@ func (l Lease) Check() error {
 // Check returns why no store can take it, as NotDone.
 func (s Save) Check() error {
 	if s.ID == "" || s.Owner == "" {
-		return invalid("a record of progress needs the saga's id and its owner")
+		return store.Invalid("a record of progress needs the saga's id and its owner")
 	}
 	switch s.State {
 	case Running, Compensating, Completed, Compensated:
 	default:
-		return invalid("this is no state of a saga")
+		return store.Invalid("this is no state of a saga")
 	}
 	for _, e := range s.Log {
 		if err := retryproof.CheckText("a text of the log", e.Step, e.Key, string(e.Code), e.Message); err != nil {
@@ -131,5 +132,3 @@ func (s Save) Check() error {
 	}
 	return retryproof.CheckText("the owner or the reason", s.Owner, s.Reason)
 }
-
-func invalid(message string) error { return retryproof.Refused(retryproof.CodeInvalid, message, nil) }

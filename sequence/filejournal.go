@@ -1,12 +1,14 @@
 package sequence
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -28,10 +30,10 @@ var _ Journal = (*FileJournal)(nil)
 // OpenFileJournal opens the journal in a directory and makes the directory when it is
 // absent.
 func OpenFileJournal(dir string) (*FileJournal, error) {
-	if err := os.MkdirAll(dir, 0o700); err != nil {
+	if err := cmp.Or(os.MkdirAll(dir, 0o700), durable.SyncDir(filepath.Dir(filepath.Clean(dir)))); err != nil {
 		return nil, fmt.Errorf("sequence: journal: %w", err)
 	}
-	return &FileJournal{dir}, syncDir(filepath.Dir(filepath.Clean(dir)))
+	return &FileJournal{dir}, nil
 }
 
 // Load implements Journal.
@@ -40,14 +42,7 @@ func (j *FileJournal) Load(ctx context.Context, l CounterID) (int64, error) {
 		return 0, context.Cause(ctx)
 	}
 	taken, err := j.taken(l)
-	if err != nil {
-		return 0, err
-	}
-	var highest int64
-	for _, n := range taken {
-		highest = max(highest, n)
-	}
-	return highest, nil
+	return slices.Max(append(taken, 0)), err
 }
 
 // Advance implements Journal.
@@ -63,10 +58,8 @@ func (j *FileJournal) Advance(ctx context.Context, l CounterID, from, to int64) 
 	if err != nil {
 		return false, err
 	}
-	for _, n := range taken {
-		if n > to { // others went on meanwhile, and may have had this number
-			return false, nil
-		}
+	if slices.Max(append(taken, 0)) > to { // others went on meanwhile, and may have had this number
+		return false, nil
 	}
 	for _, n := range taken {
 		if n < to { // what stays is removed next time
@@ -85,7 +78,7 @@ func (j *FileJournal) create(path string) (bool, error) {
 	if err != nil {
 		return false, fmt.Errorf("sequence: journal: %w", err)
 	}
-	if err := errors.Join(f.Sync(), f.Close(), syncDir(j.dir)); err != nil {
+	if err := errors.Join(f.Sync(), f.Close(), durable.SyncDir(j.dir)); err != nil {
 		return false, fmt.Errorf("sequence: journal: %w", err)
 	}
 	return true, nil
@@ -113,12 +106,4 @@ func (j *FileJournal) path(l CounterID, n int64) string {
 
 func prefix(l CounterID) string {
 	return string(retryproof.Derive("line", l.Stream, l.Caller, l.Device)) + "-"
-}
-
-// syncDir makes the names in a folder durable.
-func syncDir(dir string) error {
-	if err := durable.SyncDir(dir); err != nil {
-		return fmt.Errorf("sequence: journal: %w", err)
-	}
-	return nil
 }

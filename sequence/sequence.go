@@ -32,6 +32,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/store"
 )
 
 // MaxValueBytes is the most that Write.Value holds: a mark lives forever, so it
@@ -108,34 +109,19 @@ type Mark struct {
 }
 
 // Verdict is what became of a write.
-type Verdict int
+type Verdict string
 
 const (
 	// Applied: this call wrote it.
-	Applied Verdict = iota + 1
+	Applied Verdict = "applied"
 	// Repeat: it is the last write, and was there. Its outcome is Result.Mark.
-	Repeat
+	Repeat Verdict = "repeat"
 	// Stale: a later write was applied, and nothing changed. Result.Mark is that one.
-	Stale
+	Stale Verdict = "stale"
 	// Mismatch: the version is that of the last write, and that one meant something
 	// else. Nothing changed. The device counts wrongly: see [Counter].Restore.
-	Mismatch
+	Mismatch Verdict = "mismatch"
 )
-
-// String returns the verdict in lower case.
-func (v Verdict) String() string {
-	switch v {
-	case Applied:
-		return "applied"
-	case Repeat:
-		return "repeat"
-	case Stale:
-		return "stale"
-	case Mismatch:
-		return "mismatch"
-	}
-	return "none"
-}
 
 // Result is what stands after Apply.
 type Result struct {
@@ -145,7 +131,7 @@ type Result struct {
 }
 
 // Next decides about a write that [Check] accepted, from the subject's mark, nil when
-// there is none. Drivers that write on a condition call it for the verdict.
+// there is none.
 func Next(have *Mark, w Write) Result {
 	switch {
 	case have == nil || have.Version < w.Version:
@@ -167,18 +153,18 @@ func (w Write) mark() Mark {
 }
 
 // Check fills what has a default and refuses what can never be written, NotDone with
-// CodeInvalid. Drivers call it before anything else.
+// CodeInvalid. Apply calls it before anything else.
 func Check(w Write) (Write, error) {
 	if err := w.CounterID.Valid(); err != nil {
 		return Write{}, err
 	}
 	switch {
 	case w.Version < 1:
-		return Write{}, invalid("a version is 1 or more: it comes from a counter")
+		return Write{}, store.Invalid("a version is 1 or more: it comes from a counter")
 	case w.Action == "":
-		return Write{}, invalid("the write has no action")
+		return Write{}, store.Invalid("the write has no action")
 	case len(w.Value) > MaxValueBytes:
-		return Write{}, invalid("the value is longer than 8 KiB")
+		return Write{}, store.Invalid("the value is longer than 8 KiB")
 	}
 	if err := errors.Join(retryproof.CheckIDs("the subject or the action", w.Subject, w.Action), retryproof.CheckText("the fingerprint", string(w.Fingerprint))); err != nil {
 		return Write{}, err
@@ -187,7 +173,7 @@ func Check(w Write) (Write, error) {
 		w.Fingerprint = retryproof.FingerprintOf(retryproof.Text("value", string(w.Value)))
 	}
 	if w.Fingerprint.Version() == 0 {
-		return Write{}, invalid("the write's fingerprint is broken")
+		return Write{}, store.Invalid("the write's fingerprint is broken")
 	}
 	return w, nil
 }
@@ -196,15 +182,11 @@ func Check(w Write) (Write, error) {
 func (l CounterID) Valid() error {
 	switch "" {
 	case l.Stream:
-		return invalid("the line has no stream")
+		return store.Invalid("the line has no stream")
 	case l.Caller:
-		return invalid("the line has no caller")
+		return store.Invalid("the line has no caller")
 	case l.Device:
-		return invalid("the line has no device")
+		return store.Invalid("the line has no device")
 	}
 	return retryproof.CheckIDs("a part of the line", l.Stream, l.Caller, l.Device)
-}
-
-func invalid(message string) error {
-	return retryproof.Refused(retryproof.CodeInvalid, message, nil)
 }
