@@ -199,9 +199,10 @@ func (a *Arrivals) judge(r *http.Request) time.Time {
 func (a *Arrivals) earliest(header http.Header) (stamp time.Time, in string, junk bool) {
 	for _, h := range a.config.Headers {
 		for _, line := range header.Values(h.Name) {
-			for _, at := range h.read(line) {
-				switch {
-				case at.IsZero():
+			values, parse := h.values(line)
+			for _, value := range values {
+				switch at, err := parse(value); {
+				case err != nil || at.IsZero():
 					junk = true
 					a.config.Observe(Observation{What: ObservedJunk, Header: h.Name})
 				case in == "" || at.Before(stamp):
@@ -213,25 +214,15 @@ func (a *Arrivals) earliest(header http.Header) (stamp time.Time, in string, jun
 	return stamp, in, junk
 }
 
-// read returns the moments in one line; the zero time is junk.
-func (h Header) read(line string) []time.Time {
-	parse, members := h.Parse, []string{line}
+// values are the stamps in one line, and how each is read.
+func (h Header) values(line string) ([]string, func(string) (time.Time, error)) {
 	switch {
-	case parse != nil:
+	case h.Parse != nil:
+		return []string{line}, h.Parse
 	case h.Name == HeaderTraceID: // split, a client's Root with a comma in it would lose the Self before it
-		parse = ParseTraceID
-	default:
-		parse, members = ParseRequestStart, strings.Split(line, ",")
+		return []string{line}, ParseTraceID
 	}
-	out := make([]time.Time, 0, len(members))
-	for _, member := range members {
-		at, err := parse(member)
-		if err != nil {
-			at = time.Time{}
-		}
-		out = append(out, at)
-	}
-	return out
+	return strings.Split(line, ","), ParseRequestStart
 }
 
 // trusts judges the other end of the connection.

@@ -45,37 +45,21 @@ const (
 // Source: Elastic Load Balancing, "Request tracing for your Application Load
 // Balancer".
 func ParseTraceID(value string) (time.Time, error) {
-	var self, root traceField
+	var earliest time.Time
+	counts := "Root"
 	for field := range strings.SplitSeq(value, ";") {
 		name, id, _ := strings.Cut(strings.Trim(field, " \t"), "=")
-		switch name {
-		case "Self":
-			self.add(id)
-		case "Root":
-			root.add(id)
+		if name == "Self" && counts == "Root" {
+			counts, earliest = name, time.Time{}
+		}
+		if at, ok := traceTime(id); ok && name == counts && (earliest.IsZero() || at.Before(earliest)) {
+			earliest = at
 		}
 	}
-	switch {
-	case self.seen && self.good:
-		return self.at, nil
-	case !self.seen && root.seen && root.good:
-		return root.at, nil
+	if earliest.IsZero() {
+		return time.Time{}, errTraceID
 	}
-	return time.Time{}, errTraceID
-}
-
-// traceField is what one value says of one of its fields.
-type traceField struct {
-	seen, good bool
-	at         time.Time
-}
-
-func (f *traceField) add(id string) {
-	f.seen = true
-	at, ok := traceTime(id)
-	if ok && (!f.good || at.Before(f.at)) {
-		f.good, f.at = true, at
-	}
+	return earliest, nil
 }
 
 // traceTime reads 1-67891233-abcdef….

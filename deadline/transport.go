@@ -40,9 +40,7 @@ type Transport struct {
 // CodeTooLate; sent and not answered in time is Unknown, whatever Base says. Other
 // errors and answers are Base's.
 func (t *Transport) RoundTrip(r *http.Request) (*http.Response, error) {
-	base, c, need := t.Base, t.Clock, t.Need
-	base = cmp.Or(base, http.DefaultTransport)
-	c = cmp.Or(c, clock.System())
+	base, c, need := cmp.Or(t.Base, http.DefaultTransport), cmp.Or(t.Clock, clock.System()), t.Need
 	if need <= 0 {
 		need = time.Millisecond
 	}

@@ -36,12 +36,14 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"runtime/debug"
 	"sync/atomic"
 	"time"
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/internal/backoff"
+	"github.com/retryproof/retryproof/internal/clip"
 	"github.com/retryproof/retryproof/queue"
 )
 
@@ -52,10 +54,10 @@ type Source interface {
 	Features() queue.Features
 	// Receive returns up to limit due messages, none when nothing is due.
 	Receive(ctx context.Context, limit int) ([]queue.Delivery, error)
-	// Finish deletes the message; false when the delivery had ended before: nothing
+	// Ack deletes the message; false when the delivery had ended before: nothing
 	// changed, and the message may come again.
 	Ack(ctx context.Context, d queue.Delivery) (bool, error)
-	// Retry makes it due again after delay.
+	// Nack makes it due again after delay.
 	Nack(ctx context.Context, d queue.Delivery, delay time.Duration) error
 	// Extend starts the visibility timeout anew; false when the delivery had ended.
 	Extend(ctx context.Context, d queue.Delivery) (bool, error)
@@ -174,36 +176,22 @@ func (c Config) Validate() error {
 }
 
 func (c Config) withDefaults() Config {
-	if c.Batch == 0 {
-		c.Batch = 1
-	}
-	if c.MinBackoff == 0 {
-		c.MinBackoff = time.Second
-	}
-	if c.MaxBackoff == 0 {
-		c.MaxBackoff = max(time.Minute, c.MinBackoff)
-	}
-	if c.MaxAttempts == 0 {
-		c.MaxAttempts = 20
-	}
-	if c.ParkAfter == 0 {
-		c.ParkAfter = 24 * time.Hour
-	}
+	c.Batch = cmp.Or(c.Batch, 1)
+	c.MinBackoff = cmp.Or(c.MinBackoff, time.Second)
+	c.MaxBackoff = cmp.Or(c.MaxBackoff, max(time.Minute, c.MinBackoff))
+	c.MaxAttempts = cmp.Or(c.MaxAttempts, 20)
+	c.ParkAfter = cmp.Or(c.ParkAfter, 24*time.Hour)
 	if c.After == nil {
 		c.After = func(context.Context, queue.Delivery) error { return nil }
 	}
 	if c.Around == nil {
 		c.Around = func(ctx context.Context, _ queue.Delivery) (context.Context, func(error)) { return ctx, func(error) {} }
 	}
-	if c.Clock == nil {
-		c.Clock = clock.System()
-	}
+	c.Clock = cmp.Or(c.Clock, clock.System())
 	if c.Observe == nil {
 		c.Observe = func(string, queue.Delivery) {}
 	}
-	if c.Log == nil {
-		c.Log = slog.Default()
-	}
+	c.Log = cmp.Or(c.Log, slog.Default())
 	return c
 }
 
@@ -372,6 +360,14 @@ func (c *Consumer) apply(ctx context.Context, d queue.Delivery) (err error) {
 		c.saw(ObservedRepeat, d)
 	}
 	return c.config.After(ctx, named(d))
+}
+
+// panicked logs a panic with its stack, and makes it an error that says where it was.
+// What it did before is unknown.
+func (c *Consumer) panicked(d queue.Delivery, value any) error {
+	text := clip.Panic(value)
+	c.config.Log.Error("a message's handler or follow-up panicked", "message", d.ID, "attempt", d.Attempt, "panic", text, "stack", string(debug.Stack()))
+	return &retryproof.Error{Code: retryproof.CodeUnknown, Message: "the handler or follow-up panicked: " + text}
 }
 
 // named is a delivery whose names every store can keep; the queue and the record of what

@@ -37,7 +37,7 @@ func digest(k ParkedKey) string {
 	return string(retryproof.FingerprintOf(retryproof.Text("consumer", k.Consumer), retryproof.Text("id", k.ID)))
 }
 
-var aside = store.NewTable("inbox_parked", func(p *parkedRow, c *store.Columns) {
+var parked = store.NewTable("inbox_parked", func(p *parkedRow, c *store.Columns) {
 	store.Text(c, "digest", &p.digest)
 	c.Key()
 	store.Raw(c, "consumer", &p.Consumer)
@@ -53,7 +53,7 @@ var aside = store.NewTable("inbox_parked", func(p *parkedRow, c *store.Columns) 
 }, store.Index{Name: "parked", By: []string{"parked_at"}})
 
 // Tables are those of the inbox.
-func Tables() []*store.Schema { return []*store.Schema{messages.Schema, aside.Schema} }
+func Tables() []*store.Schema { return []*store.Schema{messages.Schema, parked.Schema} }
 
 func at(k retryproof.InboxKey) []store.Value {
 	return []store.Value{store.S(k.Consumer), store.S(k.Source), store.S(k.EventID)}
@@ -114,17 +114,17 @@ func (r Records) Park(ctx context.Context, p Parked) (bool, error) {
 	}
 	id := digest(p.Key())
 	return store.Ask(ctx, r.db, p.ParkedAt, func(tx *store.Tx) (bool, error) {
-		if aside.GetFresh(tx, store.S(id)) != nil {
+		if parked.GetFresh(tx, store.S(id)) != nil {
 			return false, nil
 		}
-		aside.Put(tx, &parkedRow{id, p})
+		parked.Put(tx, &parkedRow{id, p})
 		return true, nil
 	})
 }
 
 // Parked implements ParkedStore.
 func (r Records) Parked(ctx context.Context, k ParkedKey) (*Parked, error) {
-	row, err := aside.Find(ctx, r.db, store.S(digest(k)))
+	row, err := parked.Find(ctx, r.db, store.S(digest(k)))
 	if err != nil || row == nil {
 		return nil, err
 	}
@@ -141,7 +141,7 @@ func (r Records) ListParked(ctx context.Context, l ListParked) ([]Parked, error)
 		q.After = []store.Value{store.N(l.After.ParkedAt.UnixMicro()), store.S(digest(l.After.Key()))}
 	}
 	var out []Parked
-	err := aside.Each(ctx, r.db, q, func(p *parkedRow) bool {
+	err := parked.Each(ctx, r.db, q, func(p *parkedRow) bool {
 		if l.Consumer == "" || l.Consumer == p.Consumer {
 			out = append(out, p.Parked)
 		}
@@ -153,10 +153,10 @@ func (r Records) ListParked(ctx context.Context, l ListParked) ([]Parked, error)
 // CountParked implements ParkedStore.
 func (r Records) CountParked(ctx context.Context, consumer string) (n int64, err error) {
 	if consumer == "" {
-		n, _, err = aside.Count(ctx, r.db, "parked_at")
+		n, _, err = parked.Count(ctx, r.db, "parked_at")
 		return n, err
 	}
-	err = aside.Each(ctx, r.db, store.List{}, func(p *parkedRow) bool {
+	err = parked.Each(ctx, r.db, store.List{}, func(p *parkedRow) bool {
 		if p.Consumer == consumer {
 			n++
 		}
@@ -169,10 +169,10 @@ func (r Records) CountParked(ctx context.Context, consumer string) (n int64, err
 func (r Records) Unpark(ctx context.Context, k ParkedKey) (bool, error) {
 	id := store.S(digest(k))
 	return store.Ask(ctx, r.db, time.Time{}, func(tx *store.Tx) (bool, error) {
-		if aside.Get(tx, id) == nil {
+		if parked.Get(tx, id) == nil {
 			return false, nil
 		}
-		aside.Delete(tx, id)
+		parked.Delete(tx, id)
 		return true, nil
-	}, aside.At(id))
+	}, parked.At(id))
 }

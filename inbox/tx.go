@@ -32,8 +32,7 @@ func NewTxConsumer[T any](source Source, db store.Transactor[T], handle TxHandle
 	}
 	c.write = func(ctx context.Context, d queue.Delivery) (first bool, err error) {
 		key, now := retryproof.InboxKey{Consumer: c.config.Consumer, EventID: d.ID}, c.config.Clock.Now()
-		name := string(retryproof.FingerprintOf(retryproof.Text("consumer", key.Consumer), retryproof.Text("id", key.EventID)))
-		err = db.Transact(ctx, name, func(tx T) error {
+		err = db.Transact(ctx, digest(ParkedKey{key.Consumer, key.EventID}), func(tx T) error {
 			if first, err = In(db.Within(tx)).Once(ctx, key, now); err != nil || !first {
 				return err
 			}

@@ -250,9 +250,7 @@ func (r Records) Finish(ctx context.Context, f FinishParams) ([]Row, error) {
 
 // of is what became of some rows of the batch.
 func (f FinishParams) of(rows []Row) FinishParams {
-	other := func(row Row) bool {
-		return !slices.ContainsFunc(rows, func(r Row) bool { return r.ID == row.ID && r.Seq == row.Seq })
-	}
+	other := func(row Row) bool { return !slices.ContainsFunc(rows, row.same) }
 	failed := func(d Failure) bool { return other(d.Row) }
 	f.Batch, f.Sent = rows, slices.DeleteFunc(slices.Clone(f.Sent), other)
 	f.Failed, f.Parked = slices.DeleteFunc(slices.Clone(f.Failed), failed), slices.DeleteFunc(slices.Clone(f.Parked), failed)

@@ -286,18 +286,15 @@ func (r *Relay) finish(ctx context.Context, f FinishParams) (int, error) {
 		return 0, fmt.Errorf("outbox: write down what was sent: %w", err)
 	}
 	done := 0
-	gone := func(row Row) bool {
-		return slices.ContainsFunc(lost, func(l Row) bool { return l.ID == row.ID && l.Seq == row.Seq })
-	}
 	for _, row := range f.Sent {
-		if gone(row) { // another relay's by now
+		if slices.ContainsFunc(lost, row.same) { // another relay's by now
 			r.config.Observe(ObservedFenced, row.Event)
 			continue
 		}
 		done++
 	}
 	for _, d := range f.Parked {
-		if !gone(d.Row) {
+		if !slices.ContainsFunc(lost, d.same) {
 			delete(r.turnedAway, d.ID)
 			r.config.Observe(ObservedParked, d.Event)
 			done++

@@ -21,6 +21,9 @@ type Row struct {
 	Attempts int
 }
 
+// same reports whether two are one stored row.
+func (r Row) same(other Row) bool { return r.ID == other.ID && r.Seq == other.Seq }
+
 // Store keeps the outbox: events that the effects' own transactions have stored with Publish,
 // each until the queue has it. No position is kept: a row is there until it is deleted, so that
 // one whose transaction commits late is not skipped, before or after a dump and restore.

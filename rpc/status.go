@@ -1,6 +1,7 @@
 package rpc
 
 import (
+	"cmp"
 	"net/http"
 	"time"
 
@@ -96,9 +97,5 @@ func (x *exchange) refusal() Reply {
 	case http.StatusAccepted:
 		return refusal(unavailable, string(retryproof.CodeUnknown), "it is not known yet whether the call took effect; send it again with the same key", wait)
 	}
-	message := p.Detail
-	if message == "" {
-		message = p.Title
-	}
-	return refusal(code, string(p.Code), message, wait)
+	return refusal(code, string(p.Code), cmp.Or(p.Detail, p.Title), wait)
 }

@@ -50,7 +50,7 @@ type DB struct {
 	client  *redis.Client
 	prefix  string
 	observe func(error)
-	rest    rest
+	breaker breaker
 }
 
 var _ store.DB = (*DB)(nil)
@@ -85,11 +85,11 @@ func (db *DB) Close() error { return db.client.Close() }
 
 // call asks the server, unless it is left alone. What it refuses it has not done.
 func (db *DB) call(ask func() error) error {
-	err := db.rest.begin()
+	err := db.breaker.begin()
 	known := err != nil
 	if !known {
 		err = ask()
-		known = db.rest.end(err)
+		known = db.breaker.end(err)
 	}
 	if err == nil {
 		return nil
