@@ -176,9 +176,8 @@ func TestHomeRegionThatGoesAwayWithARequestMayHaveRunIt(t *testing.T) {
 
 func TestHomeRegionThatIsAwayRunsNothing(t *testing.T) {
 	t.Parallel()
-	gone := httptest.NewServer(http.NotFoundHandler())
-	gone.Close()
-	router, err := region.New(region.Config{Here: "R2", Homes: atR1, Regions: map[string]string{"R1": gone.URL, "R2": "https://r2.example"},
+	const gone = "http://127.0.0.1:1" // the port of a server that was closed may be the next test's
+	router, err := region.New(region.Config{Here: "R2", Homes: atR1, Regions: map[string]string{"R1": gone, "R2": "https://r2.example"},
 		Caller: func(*http.Request) (string, error) { return "ann", nil }})
 	if err != nil {
 		t.Fatal(err)

@@ -126,15 +126,17 @@ func TestServerThatHangsIsLeftAloneAndFoundAgain(t *testing.T) {
 		}
 	}})
 	enter := func() {
-		window.Window{DB: db, Timeout: time.Second}.Enter(t.Context(), window.Entry{Key: "k", Request: "r"})
+		window.Window{DB: db, Timeout: time.Minute}.Enter(t.Context(), window.Entry{Key: "k", Request: "r"})
 	}
-	s.do(t, "CLIENT", "PAUSE", "3000", "ALL")
+	s.do(t, "CLIENT", "PAUSE", "600000", "WRITE")
+	began := time.Now()
 	for range 20 {
 		enter()
 	}
-	if waited > 6 || spared < 14 {
-		t.Errorf("got %d requests that waited and %d that did not, want 5 and 15", waited, spared)
+	if most := 5 + int(time.Since(began)/time.Second); waited > most || waited+spared != 20 { // one a second finds out
+		t.Errorf("got %d requests that waited and %d that did not, want at most %d of 20 to wait", waited, spared, most)
 	}
+	s.do(t, "CLIENT", "UNPAUSE")
 	s.until(t, func() bool {
 		waited, spared = 0, 0
 		enter()
