@@ -14,6 +14,7 @@ replace (
 	github.com/retryproof/retryproof/store/etcd => ../../store/etcd
 	github.com/retryproof/retryproof/store/postgres => ../../store/postgres
 	github.com/retryproof/retryproof/store/sqlite => ../../store/sqlite
+	github.com/retryproof/retryproof/stream/postgres => ../../stream/postgres
 	github.com/retryproof/retryproof/window/valkey => ../../window/valkey
 )
 
@@ -35,6 +36,7 @@ require (
 	github.com/retryproof/retryproof/store/etcd v0.0.0-00010101000000-000000000000
 	github.com/retryproof/retryproof/store/postgres v0.0.0-00010101000000-000000000000
 	github.com/retryproof/retryproof/store/sqlite v0.0.0-00010101000000-000000000000
+	github.com/retryproof/retryproof/stream/postgres v0.0.0-00010101000000-000000000000
 	github.com/retryproof/retryproof/window/valkey v0.0.0-00010101000000-000000000000
 	github.com/theory/jsonpath v0.13.1
 	go.opentelemetry.io/contrib/instrumentation/net/http/otelhttp v0.72.0
@@ -69,6 +71,8 @@ require (
 	github.com/googleapis/gax-go/v2 v2.27.1 // indirect
 	github.com/gorilla/mux v1.8.0 // indirect
 	github.com/grpc-ecosystem/grpc-gateway/v2 v2.30.0 // indirect
+	github.com/jackc/pgio v1.0.0 // indirect
+	github.com/jackc/pglogrepl v0.0.0-20251213150135-2e8d0df862c1 // indirect
 	github.com/prometheus/otlptranslator v1.0.0 // indirect
 	github.com/santhosh-tekuri/jsonschema/v6 v6.0.3 // indirect
 	github.com/sideshow/apns2 v0.25.0 // indirect
@@ -145,7 +149,7 @@ require (
 	github.com/twmb/franz-go/plugin/kslog v1.0.0 // indirect
 	go.uber.org/atomic v1.12.0 // indirect
 	golang.org/x/crypto v0.61.0 // indirect
-	golang.org/x/sync v0.25.0 // indirect
+	golang.org/x/sync v0.25.0
 	golang.org/x/sys v0.51.0 // indirect
 	golang.org/x/text v0.45.0 // indirect
 	golang.org/x/time v0.16.0 // indirect

@@ -69,13 +69,7 @@ func ExampleSource() {
 	defer stop()
 	worker.Run(ctx, worker.Config{},
 		worker.Loop{Name: "totals", Step: job.RunOnce, Idle: 100 * time.Millisecond},
-		worker.Loop{Name: "slot", Idle: time.Minute, Step: func(ctx context.Context) (int, error) {
-			slot, err := config.Look(ctx)
-			if warning := slot.Warning(); err == nil && warning != "" {
-				slog.Warn(warning)
-			}
-			return 0, err
-		}})
+		worker.Loop{Name: "slot", Idle: time.Minute, Step: config.Watch(slog.Default())})
 	if err := job.Close(context.WithoutCancel(ctx)); err != nil { // another process may go on at once
 		log.Print(err)
 	}

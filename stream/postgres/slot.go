@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"regexp"
 
 	"github.com/jackc/pglogrepl"
@@ -81,20 +82,77 @@ func (s Slot) Warning() string {
 
 // Look asks the server for the slot, on a connection of its own. A slot fills the disk when nobody reads it, so ask from
 // a process that does not depend on the job.
-func (c Config) Look(ctx context.Context) (Slot, error) {
+func (c Config) Look(ctx context.Context) (s Slot, err error) {
+	err = c.connected(ctx, func(conn *pgx.Conn) error {
+		s, err = c.withDefaults().look(ctx, conn)
+		return err
+	})
+	return s, err
+}
+
+// Watch returns a step for a loop beside the job: it logs the slot's Warning, if there is one.
+func (c Config) Watch(log *slog.Logger) func(context.Context) (int, error) {
+	return func(ctx context.Context) (int, error) {
+		slot, err := c.Look(ctx)
+		if warning := slot.Warning(); err == nil && warning != "" {
+			log.Warn(warning, "slot", c.withDefaults().Slot)
+		}
+		return 0, err
+	}
+}
+
+// Prepare makes what the server lacks for reading the inserts into a table: the publication, for which the role must own
+// the table, and the slot. Several processes may call it at once.
+func (c Config) Prepare(ctx context.Context, schema, table string) error {
+	c = c.withDefaults()
+	return c.connected(ctx, func(conn *pgx.Conn) error {
+		if _, err := conn.Exec(ctx, "SELECT pg_advisory_lock(hashtext($1))", c.Publication); err != nil { // it ends with the connection
+			return unavailable("the database does not answer", err)
+		}
+		if err := c.publish(ctx, conn, schema, table); err != nil {
+			return err
+		}
+		slot, err := c.look(ctx, conn)
+		if err == nil && slot.Status == "" {
+			_, err = c.create(ctx, conn)
+		}
+		return err
+	})
+}
+
+func (c Config) publish(ctx context.Context, conn *pgx.Conn, schema, table string) error {
+	var there, hasTable bool
+	err := conn.QueryRow(ctx, `SELECT EXISTS (SELECT FROM pg_publication WHERE pubname = $1),
+		EXISTS (SELECT FROM pg_publication_tables WHERE pubname = $1 AND schemaname = $2 AND tablename = $3)`, c.Publication, schema, table).Scan(&there, &hasTable)
+	statement := "CREATE PUBLICATION %s FOR TABLE %s WITH (publish = 'insert')"
+	if there {
+		statement = "ALTER PUBLICATION %s ADD TABLE %s"
+	}
+	statement = fmt.Sprintf(statement, pgx.Identifier{c.Publication}.Sanitize(), pgx.Identifier{schema, table}.Sanitize())
+	if err == nil && !hasTable {
+		_, err = conn.Exec(ctx, statement)
+	}
+	if err != nil {
+		return unavailable("the table is not published; its owner can: "+statement, err)
+	}
+	return nil
+}
+
+// connected calls f with a connection of its own.
+func (c Config) connected(ctx context.Context, f func(*pgx.Conn) error) error {
 	conn, err := pgx.Connect(ctx, c.URL)
 	if err != nil {
-		return Slot{}, unavailable("the database does not answer", err)
+		return unavailable("the database does not answer", err)
 	}
 	defer conn.Close(context.WithoutCancel(ctx)) //nolint:errcheck // it has answered
-	return c.withDefaults().look(ctx, conn)
+	return f(conn)
 }
 
 func (c Config) look(ctx context.Context, conn *pgx.Conn) (s Slot, err error) {
 	var confirmed, end int64
 	err = conn.QueryRow(ctx, `SELECT coalesce(wal_status, ''), coalesce(active, false), coalesce(safe_wal_size, -1),
 			coalesce(here - restart_lsn, 0)::bigint, coalesce(confirmed_flush_lsn - '0/0', 0)::bigint, (here - '0/0')::bigint
-		FROM pg_current_wal_insert_lsn() here LEFT JOIN pg_replication_slots ON slot_name = $1`, c.Slot).
+		FROM pg_current_wal_insert_lsn() here LEFT JOIN pg_replication_slots ON slot_name = $1`, pgx.QueryExecModeExec, c.Slot).
 		Scan(&s.Status, &s.Active, &s.Left, &s.Held, &confirmed, &end)
 	s.confirmed, s.end = pglogrepl.LSN(confirmed), pglogrepl.LSN(end) //nolint:gosec // the server's own numbers
 	if err != nil {

@@ -5,7 +5,7 @@
 // back; the server keeps its log from the job's last checkpoint on; where it did not, that is an error and no gap.
 //
 // Does not promise: changed and deleted rows, which are passed over; nor a bound for the server's disk, where its log is
-// kept while the job stands still (see [Config.Look]).
+// kept while the job stands still (see [Config.Watch]).
 //
 // Crash points: what was read behind the last checkpoint is given again, with the same ids.
 package postgres
@@ -154,20 +154,17 @@ func (s *Source) slot(ctx context.Context) (Slot, error) {
 // and before the call is not given any more: recount it.
 func (s *Source) Renew(ctx context.Context) error {
 	s.Close()
-	conn, err := pgx.Connect(ctx, s.config.URL)
-	if err != nil {
-		return unavailable("the database does not answer", err)
-	}
-	defer conn.Close(context.WithoutCancel(ctx)) //nolint:errcheck // it has answered
-	if err := s.config.free(ctx, conn); err != nil {
+	return s.config.connected(ctx, func(conn *pgx.Conn) error {
+		if err := s.config.free(ctx, conn); err != nil {
+			return err
+		}
+		if _, err := conn.Exec(ctx, "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE slot_name = $1", s.config.Slot); err != nil {
+			return unavailable("the replication slot cannot be dropped", err)
+		}
+		slot, err := s.config.create(ctx, conn)
+		s.renewed = slot.confirmed
 		return err
-	}
-	if _, err := conn.Exec(ctx, "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE slot_name = $1", s.config.Slot); err != nil {
-		return unavailable("the replication slot cannot be dropped", err)
-	}
-	slot, err := s.config.create(ctx, conn)
-	s.renewed = slot.confirmed
-	return err
+	})
 }
 
 // Read implements [stream.Source]. After an error that is not NotDone only Seek helps.

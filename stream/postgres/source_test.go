@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"strings"
 	"testing"
 	"time"
@@ -255,8 +256,9 @@ func TestALostSlotIsAnErrorUntilItIsRenewed(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if !strings.Contains(slot.Warning(), "has lost events") {
-		t.Errorf("got %+v and %q, want a lost slot", slot, slot.Warning())
+	var log strings.Builder
+	if _, err := w.config.Watch(slog.New(slog.NewTextHandler(&log, nil)))(t.Context()); err != nil || !strings.Contains(log.String(), "has lost events") {
+		t.Errorf("got %+v, %v and %q, want a lost slot", slot, err, &log)
 	}
 	source := w.source()
 	if err := w.live(source, 1, false); retryproof.CodeOf(err) != retryproof.CodePermanent {
@@ -351,4 +353,24 @@ func TestWhatCannotWorkIsSaidAtOnce(t *testing.T) {
 	if err := w.source().Seek(t.Context(), ""); err == nil || !strings.Contains(err.Error(), "CREATE PUBLICATION") {
 		t.Errorf("got %v, want how to make the publication", err)
 	}
+}
+
+func TestSeveralProcessesPrepareAtOnce(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, testservice.Postgres(t))
+	for _, lacking := range []string{"DROP PUBLICATION $t", "ALTER PUBLICATION $t DROP TABLE $t"} {
+		w.exec(lacking)
+		errs := make(chan error)
+		for range 3 {
+			go func() { errs <- w.config.Prepare(t.Context(), "public", w.config.Slot) }()
+		}
+		if err := errors.Join(<-errs, <-errs, <-errs); err != nil {
+			t.Fatal(err)
+		}
+		w.exec("INSERT INTO $t VALUES (1, 'a')")
+	}
+	if err := w.liveUntil(w.source(), false, func() bool { return w.count("a") >= 2 }); err != nil {
+		t.Fatal(err)
+	}
+	w.want("a", 2)
 }

@@ -29,15 +29,19 @@ func FreshDatabase(t testing.TB) string {
 	}
 	name := "kill9_" + entropy.Token(entropy.System())[:8] + clock.System().Now().Format("_20060102")
 	admin := server.String()
-	sql := func(statement string) {
-		t.Helper()
-		text, err := exec.Command("psql", admin, "-v", "ON_ERROR_STOP=1", "-qc", statement).CombinedOutput()
-		if err != nil {
-			t.Fatalf("psql: %v: %s", err, text)
-		}
-	}
-	sql("CREATE DATABASE " + name)
-	t.Cleanup(func() { sql("DROP DATABASE " + name + " WITH (FORCE)") })
+	SQL(t, admin, "CREATE DATABASE "+name)
+	t.Cleanup(func() {
+		SQL(t, admin, "SELECT pg_terminate_backend(active_pid, 60000) FROM pg_replication_slots WHERE database = '"+name+"'")
+		SQL(t, admin, "DROP DATABASE "+name+" WITH (FORCE)")
+	})
 	server.Path = "/" + name
 	return server.String()
+}
+
+// SQL runs a statement in a PostgreSQL database.
+func SQL(t testing.TB, database, statement string) {
+	t.Helper()
+	if text, err := exec.Command("psql", database, "-v", "ON_ERROR_STOP=1", "-qc", statement).CombinedOutput(); err != nil {
+		t.Fatalf("psql: %v: %s", err, text)
+	}
 }

@@ -79,6 +79,7 @@ var metricHelp = map[string]string{
 	"retryproof_totals_differences_total":        "Daily totals that were not what the ledger has, and were corrected where serve computes them.",
 	"retryproof_totals_events_total":             "Postings that did not simply count: repeat, and, left to the recount, late, reused and parked.",
 	"retryproof_totals_lag_seconds":              "Age of the oldest posting that no checkpoint of the totals has; 0 when there is none.",
+	"retryproof_totals_slot_bytes":               "How much of its log PostgreSQL keeps for --totals decoding.",
 	"retryproof_unauthorized_total":              "Requests without a token that is known, or with one of another role.",
 	"retryproof_unknown_alerts_total":            "Payments and refunds that stay UNKNOWN; a person must look.",
 	"retryproof_valkey_errors_total":             "Calls that the server of --keys or --window did not answer, or refused; payments go on without it.",

@@ -131,6 +131,9 @@ func (c *Command) check() error {
 	if c.MaxConnections < 2*strangersShare {
 		errs = append(errs, fmt.Errorf("--max-connections %d must be %d or more", c.MaxConnections, 2*strangersShare))
 	}
+	if c.Totals == "decoding" && !open.IsPostgres(c.Store) {
+		errs = append(errs, errors.New("--totals decoding reads PostgreSQL's log: give --store postgres://…"))
+	}
 	if c.Queue == "memory" && c.Store != "memory" {
 		errs = append(errs, errors.New("--queue memory forgets its messages when the process ends, and a durable --store would have deleted their events: give --store memory too, or a durable queue"))
 	}
@@ -140,9 +143,9 @@ func (c *Command) check() error {
 	if err := open.NATSConfig(c.Stream, nil).Validate(); err != nil && c.Stream != "" {
 		errs = append(errs, fmt.Errorf("--stream %q: %w", c.Stream, err))
 	}
-	for _, raw := range []string{c.Store, c.Queue} {
+	for _, raw := range []string{c.Store, c.Queue, c.DecodingURL} {
 		if _, err := url.Parse(raw); err != nil {
-			errs = append(errs, errors.New("a URL among --store and --queue cannot be read: is a special character of a password not percent-encoded?"))
+			errs = append(errs, errors.New("a URL among --store, --queue and --decoding-url cannot be read: is a special character of a password not percent-encoded?"))
 		}
 	}
 	return errors.Join(append(errs, c.checkOutside())...)

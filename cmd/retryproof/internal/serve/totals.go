@@ -15,8 +15,9 @@ import (
 
 // totalsFlags are about merchants' daily totals.
 type totalsFlags struct {
-	Totals    string            `help:"Who adds up merchants' daily totals: serve, or elsewhere, such as the job for Apache Flink." enum:"serve,elsewhere" default:"serve"`
-	TimeZones map[string]string `name:"time-zones" help:"Time zones in which merchants' days begin; * is all others. UTC by default." placeholder:"m1=Europe/Berlin;*=UTC"`
+	Totals      string            `help:"Who adds up merchants' daily totals: serve; decoding, which is serve too, from PostgreSQL's log (it needs wal_level = logical and a role with REPLICATION); or elsewhere, such as the job for Apache Flink." enum:"serve,decoding,elsewhere" default:"serve"`
+	DecodingURL string            `name:"decoding-url" type:"address" env:"RETRYPROOF_DECODING_URL" help:"The database of --store for --totals decoding, as another role or past a pooler: postgres://…, or file:PATH of a file with the URL. As --store by default." placeholder:"URL"`
+	TimeZones   map[string]string `name:"time-zones" help:"Time zones in which merchants' days begin; * is all others. UTC by default." placeholder:"m1=Europe/Berlin;*=UTC"`
 }
 
 // everybodyElse stands for the merchants that --time-zones does not name.
@@ -37,10 +38,16 @@ func readZones(names map[string]string) (func(merchant string) *time.Location, e
 }
 
 // openTotals says who adds up the merchants' totals, and from what.
-func (s *site) openTotals(context.Context) (err error) {
+func (s *site) openTotals(ctx context.Context) (err error) {
 	if s.config.TimeZone, err = readZones(s.flags.TimeZones); err != nil {
 		return cli.Misuse(err)
 	}
 	s.config.TotalsElsewhere = s.flags.Totals == "elsewhere"
+	if s.flags.Totals == "decoding" {
+		return s.openDecoding(ctx)
+	}
+	if s.ledger.Kind == "postgres" {
+		s.warnOfLeftSlot(ctx)
+	}
 	return nil
 }

@@ -1,0 +1,100 @@
+package main
+
+import (
+	"fmt"
+	"net/url"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/retryproof/retryproof/cmd/retryproof/internal/clitest"
+	"github.com/retryproof/retryproof/cmd/retryproof/internal/open"
+	"github.com/retryproof/retryproof/ledger"
+	"github.com/retryproof/retryproof/payments"
+	"github.com/retryproof/retryproof/store"
+)
+
+// The lives are longer than the lease of the one before, or they would end before they have the job.
+func TestKill9LosesAndDoublesNoTotalsFromTheLog(t *testing.T) {
+	t.Parallel()
+	kill9(t, "--store", clitest.FreshDatabase(t), "--min-life", "7s", "--max-life", "10s", "--think", "500ms", "--", "--totals", "decoding")
+}
+
+func TestDecodingIsSwitchedOnLosesItsSlotAndIsSwitchedOff(t *testing.T) {
+	t.Parallel()
+	data, database := t.TempDir(), clitest.FreshDatabase(t)
+	db, err := open.Store(t.Context(), database, payments.Tables(), open.MigrateLacking)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _ = db.Close() }()
+	posted, at := 0, time.Now()
+	post := func() {
+		posted++
+		ref := fmt.Sprint("pay_", posted)
+		list := []ledger.Posting{{Account: "transit", Currency: "USD", Amount: -5, Ref: ref}, {Account: payments.MerchantAccount("m2"), Currency: "USD", Amount: 5, Ref: ref}}
+		if err := db.DB.Update(t.Context(), store.Op{Decide: func(tx *store.Tx) error { return ledger.Post(tx, list, at) }}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for _, life := range []struct {
+		totals   string
+		slotLost bool
+		warning  string
+	}{
+		{"serve", false, ""},
+		{"decoding", false, ""},
+		{"decoding", false, ""},
+		{"decoding", true, "is made anew"},
+		{"serve", false, "pg_drop_replication_slot('retryproof_led_"},
+		{"decoding", false, ""},
+	} {
+		post() // while nobody counts
+		if life.slotLost {
+			clitest.SQL(t, database, "SELECT pg_terminate_backend(active_pid, 60000), pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE database = current_database()")
+		}
+		s := startServe(t, data, "--store", database, "--totals", life.totals)
+		counted := func() { s.eventually("/merchants/m2/totals", fmt.Sprintf(`"total":%d,"count":%d}`, 5*posted, posted)) }
+		counted()
+		post()
+		counted()
+		s.eventually("/metrics", "\nretryproof_totals_lag_seconds 0\n")
+		if life.totals == "decoding" {
+			s.eventually("/metrics", "\nretryproof_totals_slot_bytes ")
+		}
+		counted()
+		s.stop()
+		if got := s.stderr.String(); !strings.Contains(got, life.warning) || life.warning == "" && strings.Contains(got, "slot") {
+			t.Errorf("%+v: got the log %s", life, got)
+		}
+	}
+}
+
+func TestDecodingSaysAtTheStartWhatItNeeds(t *testing.T) {
+	t.Parallel()
+	refusedStart(t, "give --store postgres://", "--data", t.TempDir(), "--totals", "decoding")
+	database := clitest.FreshDatabase(t)
+	reader, err := url.Parse(database)
+	if err != nil {
+		t.Fatal(err)
+	}
+	role := strings.TrimPrefix(reader.Path, "/")
+	reader.User = url.UserPassword(role, "hunter2")
+	clitest.SQL(t, database, "CREATE ROLE "+role+" LOGIN PASSWORD 'hunter2'")
+	t.Cleanup(func() { clitest.SQL(t, database, "DROP ROLE "+role) })
+	data, flags := t.TempDir(), []string{"--store", database, "--totals", "decoding", "--decoding-url", reader.String()}
+	for _, c := range []struct{ hint, mend string }{
+		{"CREATE PUBLICATION", "CREATE PUBLICATION retryproof FOR TABLE retryproof.ledger_changes WITH (publish = 'insert')"},
+		{"a role with REPLICATION", "ALTER ROLE " + role + " REPLICATION"},
+	} {
+		code, _, stderr := runHere(t, append([]string{"serve", "--listen", "127.0.0.1:0", "--data", data}, flags...)...)
+		if code != exitFailure || !strings.Contains(stderr, c.hint) || strings.Contains(stderr, "hunter2") {
+			t.Errorf("got %d, %q, want 1 and %q", code, stderr, c.hint)
+		}
+		clitest.SQL(t, database, c.mend)
+	}
+	s := startServe(t, data, flags...)
+	s.pay("key-1", 3000)
+	s.eventually("/merchants/m1/totals", `"total":3000`)
+	s.stop()
+}
