@@ -55,7 +55,12 @@ func ask[T any](s pspSeam, ctx context.Context, op, about string, do func() (T, 
 	if f.crashAfter {
 		w.crash(p, op, about)
 	}
-	if !reply.await(ctx, p, pspPatience) {
+	answered := reply.await(ctx, p, pspPatience)
+	if f.pause > 0 {
+		s.x.pause(f.pause)
+		p.resumeAfterPause()
+	}
+	if !answered {
 		w.note(p.Name, op, "gave up", about)
 		return *new(T), noAnswer(op)
 	}
