@@ -108,7 +108,7 @@ func (t *Optimistic) List(ctx context.Context, l List) ([]Row, error) {
 			out = append(out, row)
 		}
 	}
-	slices.SortFunc(out, func(a, b Row) int { return ComparePart(a, pick(b, order), order) })
+	slices.SortFunc(out, By(order))
 	return out[:min(len(out), l.Limit)], nil
 }
 
@@ -116,24 +116,6 @@ func (t *Optimistic) List(ctx context.Context, l List) ([]Row, error) {
 func (l List) has(row Row, order []int) bool {
 	indexed := l.Index == "" || row[order[0]].Kind != Null
 	return indexed && ComparePart(row, l.Prefix, order) == 0 && (l.After == nil || ComparePart(row, l.After, order) > 0)
-}
-
-// ComparePart orders a row and a position, which has values of the first columns of the order.
-func ComparePart(row Row, part []Value, order []int) int {
-	for i, v := range part {
-		if c := Compare(row[order[i]], v); c != 0 {
-			return c
-		}
-	}
-	return 0
-}
-
-func pick(row Row, columns []int) []Value {
-	out := make([]Value, len(columns))
-	for i, c := range columns {
-		out[i] = row[c]
-	}
-	return out
 }
 
 // part is one Update of the transaction.
@@ -163,7 +145,7 @@ func (p part) Read(ctx context.Context, keys []Key) ([]Row, error) {
 			out[i] = row
 		}
 		if more := p.t.sums[k]; more != nil {
-			out[i], _ = add(k.Table, out[i], more)
+			out[i], _ = Sum(k.Table, out[i], more)
 		}
 	}
 	return out, nil
@@ -186,7 +168,7 @@ func (p part) Write(ctx context.Context, writes []Write) error {
 		if _, dropped := p.t.rows[w.Key]; dropped {
 			return Invalid("a sum is dropped and added to in one transaction")
 		}
-		sum, ok := add(w.Key.Table, p.t.sums[w.Key], w.Row)
+		sum, ok := Sum(w.Key.Table, p.t.sums[w.Key], w.Row)
 		if !ok {
 			return Overflow()
 		}
@@ -205,11 +187,3 @@ func (p part) Write(ctx context.Context, writes []Write) error {
 
 // Abort implements Session.
 func (part) Abort(context.Context) {}
-
-// add is Sum with what may be absent.
-func add(t *Schema, there, more Row) (Row, bool) {
-	if there == nil {
-		return more, true
-	}
-	return Sum(t, there, more)
-}

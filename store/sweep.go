@@ -42,19 +42,19 @@ func sweep(ctx context.Context, db DB, now time.Time, keys []Key, change func(*T
 	if len(keys) == 0 {
 		return nil, nil
 	}
+	var decided []Key // not the result: a decision may still run when its caller has stopped waiting
 	err := db.Update(ctx, Op{Now: now, Reads: keys, Wait: ShortWait, Decide: func(tx *Tx) error {
-		changed = slices.DeleteFunc(slices.Clone(keys), func(k Key) bool { return !change(tx, k) })
+		decided = slices.DeleteFunc(slices.Clone(keys), func(k Key) bool { return !change(tx, k) })
 		return nil
 	}})
 	switch {
 	case err == nil:
-		return changed, nil
+		return decided, nil
 	case retryproof.CodeOf(err) != retryproof.CodeConflict:
 		return nil, err
 	case len(keys) == 1:
 		return nil, nil
 	}
-	changed = nil
 	for i := range keys {
 		one, err := sweep(ctx, db, now, keys[i:i+1], change)
 		if changed = append(changed, one...); err != nil {
@@ -69,10 +69,10 @@ func Empty(ctx context.Context, db DB, tables []*Schema) error {
 	for _, t := range tables {
 		for {
 			rows, err := db.List(ctx, List{Table: t, Limit: 500})
-			if err != nil || len(rows) == 0 {
-				if err != nil {
-					return err
-				}
+			if err != nil {
+				return err
+			}
+			if len(rows) == 0 {
 				break
 			}
 			err = InParts(rows, func(part []Row) error {

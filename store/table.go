@@ -1,6 +1,7 @@
 package store
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -62,11 +63,7 @@ func (s *Schema) Order(index string) []int {
 }
 
 // Of is the key of a row.
-func (s *Schema) Of(r Row) Key {
-	k := Key{Table: s}
-	copy(k.At[:], r[:s.Key])
-	return k
-}
+func (s *Schema) Of(r Row) Key { return s.At(r[:s.Key]...) }
 
 // At is the key with these values, one for each column of the primary key.
 func (s *Schema) At(values ...Value) Key {
@@ -315,9 +312,7 @@ func (t *Table[T]) Rows(ctx context.Context, db DB, l List) ([]*T, error) {
 // left. l.Limit is the size of a page. What changes meanwhile may be seen or not.
 func (t *Table[T]) Each(ctx context.Context, db DB, l List, f func(*T) bool) error {
 	l.Table = t.Schema
-	if l.Limit == 0 {
-		l.Limit = 500
-	}
+	l.Limit = cmp.Or(l.Limit, 500)
 	order := t.Order(l.Index)
 	for {
 		rows, err := l.rows(ctx, db)
@@ -332,24 +327,12 @@ func (t *Table[T]) Each(ctx context.Context, db DB, l List, f func(*T) bool) err
 		if len(rows) < l.Limit {
 			return nil
 		}
-		l.After = make([]Value, len(order))
-		for i, c := range order {
-			l.After[i] = rows[len(rows)-1][c]
-		}
+		l.After = rows[len(rows)-1].Pick(order)
 	}
-}
-
-// Counter is a DB that can count better than by reading every row.
-type Counter interface {
-	// Count counts the rows of a table and gives the least value of a column, leaving out NULL.
-	Count(ctx context.Context, t *Schema, column string) (n int64, least Value, err error)
 }
 
 // Count counts rows and gives the least value of a column, NULL when there is none.
 func (t *Table[T]) Count(ctx context.Context, db DB, column string) (n int64, least Value, err error) {
-	if c, ok := db.(Counter); ok {
-		return c.Count(ctx, t.Schema, column)
-	}
 	at := slices.IndexFunc(t.Columns, func(c Column) bool { return c.Name == column })
 	err = t.Each(ctx, db, List{}, func(v *T) bool {
 		n++

@@ -1,6 +1,7 @@
 package store
 
 import (
+	"cmp"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -124,16 +125,22 @@ func (tx *Tx) cell(k Key) *cell {
 	return c
 }
 
-// found notes what the database has.
-func (tx *Tx) found(k Key, row Row) *cell {
-	if row != nil && k.Table.Versioned() {
-		tx.newest = max(tx.newest, k.Table.version(row))
-	}
+// at gives the cell of a key, whether its row is known or not.
+func (tx *Tx) at(k Key) *cell {
 	c := tx.cells[k]
 	if c == nil {
 		c = &cell{key: k}
 		tx.cells[k] = c
 	}
+	return c
+}
+
+// found notes what the database has.
+func (tx *Tx) found(k Key, row Row) *cell {
+	if row != nil && k.Table.Versioned() {
+		tx.newest = max(tx.newest, k.Table.version(row))
+	}
+	c := tx.at(k)
 	c.known, c.assumed, c.was, c.now = true, false, row, row
 	return c
 }
@@ -180,23 +187,19 @@ func (tx *Tx) drop(k Key) {
 }
 
 func (tx *Tx) add(k Key, row Row) {
-	c := tx.cells[k]
-	if c == nil {
-		c = &cell{key: k}
-		tx.cells[k] = c
+	c := tx.change(tx.at(k))
+	sum, ok := Sum(k.Table, c.add, row)
+	if !ok {
+		tx.refuse(Overflow())
 	}
-	if tx.change(c); c.add != nil {
-		sum, ok := Sum(k.Table, c.add, row)
-		if !ok {
-			tx.refuse(Overflow())
-		}
-		row = sum
-	}
-	c.add = row
+	c.add = sum
 }
 
-// Sum adds two rows of a table of sums. It reports false when a number needs more than 64 bits.
+// Sum adds two rows of a table of sums; a may be absent. It reports false when a number needs more than 64 bits.
 func Sum(t *Schema, a, b Row) (Row, bool) {
+	if a == nil {
+		return b, true
+	}
 	sum := slices.Clone(a)
 	for i := t.Key; i < len(sum); i++ {
 		x, y := a[i].Int, b[i].Int
@@ -208,11 +211,7 @@ func Sum(t *Schema, a, b Row) (Row, bool) {
 	return sum, true
 }
 
-func (tx *Tx) refuse(err error) {
-	if tx.refused == nil {
-		tx.refused = err
-	}
-}
+func (tx *Tx) refuse(err error) { tx.refused = cmp.Or(tx.refused, err) }
 
 func (tx *Tx) change(c *cell) *cell {
 	tx.undo = append(tx.undo, saved{c, c.state})
@@ -273,6 +272,20 @@ type Write struct {
 	Add bool
 	// Old is the row as it was read; nil when it was absent, or when nobody has looked.
 	Old Row
+}
+
+// Onto is what the write makes of the row that is there, absent as nil. Errors are ErrRaced and Overflow.
+func (w Write) Onto(there Row) (Row, error) {
+	if w.Insert && there != nil {
+		return nil, ErrRaced
+	}
+	if !w.Add {
+		return w.Row, nil
+	}
+	if sum, ok := Sum(w.Key.Table, there, w.Row); ok {
+		return sum, nil
+	}
+	return nil, Overflow()
 }
 
 // Was is the version that the row has; 0 when it has none, or nobody has looked.

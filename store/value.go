@@ -46,6 +46,37 @@ func Compare(a, b Value) int {
 // over.
 type Row []Value
 
+// Pick gives the values of some columns: with those of an order, the row's position there.
+func (r Row) Pick(columns []int) []Value {
+	out := make([]Value, len(columns))
+	for i, c := range columns {
+		out[i] = r[c]
+	}
+	return out
+}
+
+// By orders rows by some columns, such as those of Schema.Order.
+func By(order []int) func(a, b Row) int {
+	return func(a, b Row) int {
+		for _, i := range order {
+			if c := Compare(a[i], b[i]); c != 0 {
+				return c
+			}
+		}
+		return 0
+	}
+}
+
+// ComparePart orders a row and a position, which has values of the first columns of the order.
+func ComparePart(row Row, part []Value, order []int) int {
+	for i, v := range part {
+		if c := Compare(row[order[i]], v); c != 0 {
+			return c
+		}
+	}
+	return 0
+}
+
 // MaxKey is how many columns a primary key has at most.
 const MaxKey = 4
 

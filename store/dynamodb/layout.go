@@ -95,11 +95,7 @@ func (d *database) entries(t *store.Schema, row store.Row) (out []place) {
 
 // indexed is the sort key of a row in an index, if it is in it.
 func indexed(t *store.Schema, index string, row store.Row) (string, bool) {
-	order := t.Order(index)
-	at := make([]store.Value, len(order))
-	for i, column := range order {
-		at[i] = row[column]
-	}
+	at := row.Pick(t.Order(index))
 	return encode(at), at[0].Kind != store.Null
 }
 
@@ -175,11 +171,7 @@ func rowOf(t *store.Schema, parts ...item) (sum store.Row) {
 				}
 			}
 		}
-		if sum == nil {
-			sum = row
-		} else {
-			sum, _ = store.Sum(t, sum, row) // fits: see share
-		}
+		sum, _ = store.Sum(t, sum, row) // fits: see share
 	}
 	return sum
 }

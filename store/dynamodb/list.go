@@ -139,10 +139,7 @@ func (c *cursor) fill(ctx context.Context) error {
 
 func (c *cursor) read(ctx context.Context, p *part) error {
 	for len(p.items) == 0 && !p.done {
-		from := c.from
-		if from == "" {
-			from = "\x00" // no key is empty
-		}
+		from := cmp.Or(c.from, "\x00") // no key is empty
 		err := c.d.patiently(ctx, c.d.config.ConflictTimeout, func(bool) error {
 			got, err := c.d.client.Query(ctx, &dynamodb.QueryInput{TableName: &c.d.config.Table, ConsistentRead: aws.Bool(true), Limit: &c.page,
 				ExclusiveStartKey: p.after, KeyConditionExpression: aws.String(partitionKey + " = :p AND " + sortKey + " BETWEEN :from AND :to"),

@@ -63,11 +63,7 @@ func Open(ctx context.Context, config Config) (*Store, error) {
 	}
 	// One try must not take all the time of an operation.
 	client := awshttp.NewBuildableClient().WithTimeout(5 * time.Second)
-	options := []func(*awsconfig.LoadOptions) error{awsconfig.WithHTTPClient(client)}
-	if to.Region != "" {
-		options = append(options, awsconfig.WithRegion(to.Region))
-	}
-	from, err := awsconfig.LoadDefaultConfig(ctx, options...)
+	from, err := awsconfig.LoadDefaultConfig(ctx, awsconfig.WithHTTPClient(client), awsconfig.WithRegion(to.Region))
 	if err != nil {
 		return nil, store.Unavailable(fmt.Errorf("the AWS configuration: %w", err))
 	}
@@ -86,7 +82,7 @@ func New(ctx context.Context, client *dynamodb.Client, config Config) (*Store, e
 	d := &database{client: client, retryer: repeats(), config: config.withDefaults()}
 	d.Start(d.config.Clock.Now())
 	s := &Store{db: d, Group: group.New(d, group.Config{Lanes: d.config.Lanes, Max: d.config.MaxGroup, On: &d.Instance, Guesser: d})}
-	err := s.prepare(ctx)
+	err := s.checkTables(ctx)
 	if err == nil && !config.Unchecked {
 		err = store.NameDatabase(ctx, d, &d.Instance, d.config.Rand)
 	}
@@ -134,10 +130,7 @@ type session struct {
 // Read implements store.Session. What was read before is read again, so that the decision sees one
 // moment, also when it writes nothing.
 func (s *session) Read(ctx context.Context, keys []store.Key) ([]store.Row, error) {
-	var all []place
-	for p := range s.seen { // order: all are read at once
-		all = append(all, p)
-	}
+	all := slices.Collect(maps.Keys(s.seen))
 	for _, k := range keys {
 		for _, p := range s.d.places(k) {
 			if _, known := s.tables[p]; !known {

@@ -1,6 +1,7 @@
 package dynamodb
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -23,13 +24,7 @@ var keys = []types.KeySchemaElement{
 // Step is something that the database needs.
 type Step = sqltable.Step
 
-// layout is what the DynamoDB table says of itself, in an item of its own.
-type layout struct {
-	partitions int
-	// indexes are those that all rows are in.
-	indexes []string
-}
-
+// layoutAt is the item in which the DynamoDB table says how it is partitioned, and which indexes have all rows.
 var layoutAt = place{"retryproof", "layout"}
 
 func indexName(t *store.Schema, ix store.Index) string { return t.Name + "." + ix.Name }
@@ -38,13 +33,13 @@ func indexName(t *store.Schema, ix store.Index) string { return t.Name + "." + i
 func (s *Store) Tables(ctx context.Context) ([]Step, error) {
 	there, err := s.db.exists(ctx)
 	out := []Step{{What: "DynamoDB table " + s.db.config.Table, Applied: there}}
-	has := layout{}
+	var has []string
 	if there && err == nil {
 		has, err = s.db.layout(ctx)
 	}
 	for _, t := range s.db.config.Tables {
 		for _, ix := range t.Indexes {
-			out = append(out, Step{What: "index " + indexName(t, ix), Applied: slices.Contains(has.indexes, indexName(t, ix))})
+			out = append(out, Step{What: "index " + indexName(t, ix), Applied: slices.Contains(has, indexName(t, ix))})
 		}
 	}
 	return out, err
@@ -66,19 +61,16 @@ func (s *Store) Drop(ctx context.Context) error {
 	return notDone(dynamodb.NewTableNotExistsWaiter(d.client).Wait(ctx, &dynamodb.DescribeTableInput{TableName: &d.config.Table}, time.Minute))
 }
 
-// prepare checks what is there, and makes what is missing where it may.
-func (s *Store) prepare(ctx context.Context) error {
+// checkTables checks what is there, and makes what is missing where it may.
+func (s *Store) checkTables(ctx context.Context) error {
 	switch {
 	case s.db.config.Migrate:
-		return s.db.migrate(ctx)
+		return s.Migrate(ctx)
 	case s.db.config.Unchecked:
 		return nil
 	}
 	steps, err := s.Tables(ctx)
-	if err != nil {
-		return err
-	}
-	return sqltable.Missing(steps, "set Migrate: true, or make the table and run: retryproof migrate up")
+	return cmp.Or(err, sqltable.Missing(steps, "set Migrate: true, or make the table and run: retryproof migrate up"))
 }
 
 // exists reports whether the DynamoDB table is there, and refuses one with other keys.
@@ -112,7 +104,7 @@ func (d *database) migrate(ctx context.Context) error {
 	}
 	for _, t := range d.config.Tables {
 		for _, ix := range t.Indexes {
-			if name := indexName(t, ix); !slices.Contains(has.indexes, name) {
+			if name := indexName(t, ix); !slices.Contains(has, name) {
 				if err := d.fillIndex(ctx, t, ix); err != nil {
 					return fmt.Errorf("fill the index %s: %w", name, err)
 				}
@@ -142,7 +134,7 @@ func (d *database) create(ctx context.Context) error {
 }
 
 // layout reads how rows are laid out. The first program decides: rows are found by it.
-func (d *database) layout(ctx context.Context) (out layout, err error) {
+func (d *database) layout(ctx context.Context) (indexes []string, err error) {
 	says, err := d.get(ctx, 0, []place{layoutAt})
 	if err == nil && len(says[0]) == 0 {
 		if err = d.layOut(ctx); err == nil {
@@ -150,19 +142,18 @@ func (d *database) layout(ctx context.Context) (out layout, err error) {
 		}
 	}
 	if err != nil {
-		return out, err
+		return nil, err
 	}
 	if n, ok := says[0]["partitions"].(*types.AttributeValueMemberN); ok {
-		out.partitions, _ = strconv.Atoi(n.Value)
+		d.partitions, _ = strconv.Atoi(n.Value)
 	}
 	if set, ok := says[0]["indexes"].(*types.AttributeValueMemberSS); ok {
-		out.indexes = set.Value
+		indexes = set.Value
 	}
-	if out.partitions < 1 {
-		return out, store.Invalid("the DynamoDB table " + d.config.Table + " does not say how it is partitioned")
+	if d.partitions < 1 {
+		return nil, store.Invalid("the DynamoDB table " + d.config.Table + " does not say how it is partitioned")
 	}
-	d.partitions = out.partitions
-	return out, nil
+	return indexes, nil
 }
 
 // layOut is for an empty table: all indexes have all rows.

@@ -2,6 +2,7 @@ package dynamodb
 
 import (
 	"context"
+	"maps"
 	"slices"
 	"sync"
 
@@ -44,11 +45,7 @@ func (s *Store) Transact(ctx context.Context, _ string, f func(tx *Tx) error) er
 	}
 	return store.Transact(s.db, &s.db.Instance, run, func(read map[store.Key]store.Row, writes []store.Write) error {
 		session := s.db.session(0)
-		if len(read) > 0 {
-			keys := make([]store.Key, 0, len(read))
-			for k := range read { // order: all are read at once
-				keys = append(keys, k)
-			}
+		if keys := slices.Collect(maps.Keys(read)); len(keys) > 0 {
 			rows, err := session.Read(ctx, keys)
 			if err != nil {
 				return err

@@ -1,6 +1,7 @@
 package dynamodb
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"math"
@@ -140,11 +141,7 @@ func (tx *transaction) remove(p place, condition *string, e expression) {
 		ConditionExpression: condition, ExpressionAttributeNames: e.names, ExpressionAttributeValues: e.values}})
 }
 
-func (tx *transaction) refuse(err error) {
-	if tx.err == nil {
-		tx.err = err
-	}
-}
+func (tx *transaction) refuse(err error) { tx.err = cmp.Or(tx.err, err) }
 
 // write adds what a write does to its row and to the indexes.
 func (tx *transaction) write(w store.Write) {
@@ -239,14 +236,10 @@ func (tx *transaction) spread(w store.Write) {
 	for i, p := range all {
 		parts[i] = tx.seen[p]
 	}
-	total := w.Row
-	if there := rowOf(t, parts...); there != nil {
-		sum, ok := store.Sum(t, there, w.Row)
-		if !ok {
-			tx.refuse(store.Overflow())
-			return
-		}
-		total = sum
+	total, err := w.Onto(rowOf(t, parts...))
+	if err != nil {
+		tx.refuse(err)
+		return
 	}
 	for i, p := range all {
 		part := slices.Clone(total)
@@ -262,11 +255,7 @@ func (tx *transaction) spread(w store.Write) {
 
 // check adds the conditions of what was read and is not written.
 func (tx *transaction) check() {
-	places := make([]place, 0, len(tx.seen))
-	for p := range tx.seen { // order: sorted below
-		places = append(places, p)
-	}
-	slices.SortFunc(places, func(a, b place) int { return strings.Compare(a.partition+a.sort, b.partition+b.sort) })
+	places := slices.SortedFunc(maps.Keys(tx.seen), func(a, b place) int { return strings.Compare(a.partition+a.sort, b.partition+b.sort) })
 	for _, p := range places {
 		e := expression{}
 		condition := e.unchanged(tx.tables[p], tx.seen[p])

@@ -12,13 +12,13 @@ import (
 // Update is store.DB's.
 func (c *cluster) Update(ctx context.Context, op store.Op) error {
 	return store.Run(ctx, &c.Instance, op, func(context.Context) (store.Session, error) {
-		return &session{cluster: c, found: map[store.Key]string{}}, nil
+		return c.session(), nil
 	})
 }
 
 // Read is store.DB's.
 func (c *cluster) Read(ctx context.Context, keys ...store.Key) ([]store.Row, error) {
-	return store.ReadSorted(keys, func(keys []store.Key) ([]store.Row, error) { return (&session{cluster: c}).Read(ctx, keys) })
+	return store.ReadSorted(keys, func(keys []store.Key) ([]store.Row, error) { return c.session().Read(ctx, keys) })
 }
 
 // List refuses: rows have no order here.
@@ -28,7 +28,7 @@ func (c *cluster) List(context.Context, store.List) ([]store.Row, error) {
 
 // Guess is store.Guesser's. It saves the round trip of a read, which is a claim's half between Regions.
 func (c *cluster) Guess(ctx context.Context, writes []store.Write) error {
-	s := &session{cluster: c, found: map[store.Key]string{}}
+	s := c.session()
 	for _, w := range writes {
 		s.found[w.Key] = w.Key.Table.Text(w.Old)
 	}
@@ -40,6 +40,8 @@ type session struct {
 	*cluster
 	found map[store.Key]string
 }
+
+func (c *cluster) session() *session { return &session{c, map[store.Key]string{}} }
 
 func (s *session) Read(ctx context.Context, keys []store.Key) ([]store.Row, error) {
 	ask := make([]clientv3.Op, len(keys))
@@ -63,9 +65,7 @@ func (s *session) Read(ctx context.Context, keys []store.Key) ([]store.Row, erro
 		if rows[i], err = k.Table.Parse(text); err != nil {
 			return nil, err
 		}
-		if s.found != nil {
-			s.found[k] = text
-		}
+		s.found[k] = text
 	}
 	return rows, nil
 }

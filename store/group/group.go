@@ -133,11 +133,7 @@ func (g *Group) run(ws []*waiter) {
 		err = errAlone
 	}
 	for i, w := range ws {
-		if err == nil {
-			w.done <- b.Err(i)
-		} else {
-			w.done <- err
-		}
+		w.done <- cmp.Or(err, b.Err(i))
 	}
 }
 

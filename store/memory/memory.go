@@ -88,15 +88,7 @@ func before(row store.Row, l store.List, order []int) bool {
 func (d *Store) list(t *store.Schema, name string) *index[store.Row] {
 	x := d.lists[listed{t, name}]
 	if x == nil {
-		order := t.Order(name)
-		x = &index[store.Row]{compare: func(a, b store.Row) int {
-			for _, i := range order {
-				if c := store.Compare(a[i], b[i]); c != 0 {
-					return c
-				}
-			}
-			return 0
-		}}
+		x = &index[store.Row]{compare: store.By(t.Order(name))}
 		d.lists[listed{t, name}] = x
 	}
 	return x
@@ -141,20 +133,11 @@ func (s session) Read(_ context.Context, keys []store.Key) ([]store.Row, error) 
 	return out, nil
 }
 
-func (s session) Write(_ context.Context, writes []store.Write) error {
+func (s session) Write(_ context.Context, writes []store.Write) (err error) {
 	rows := make([]store.Row, len(writes))
 	for i, w := range writes {
-		old := s.d.rows[w.Key]
-		rows[i] = w.Row
-		switch {
-		case w.Insert && old != nil:
-			return store.ErrRaced
-		case w.Add && old != nil:
-			sum, ok := store.Sum(w.Key.Table, old, w.Row)
-			if !ok {
-				return store.Overflow()
-			}
-			rows[i] = sum
+		if rows[i], err = w.Onto(s.d.rows[w.Key]); err != nil {
+			return err
 		}
 	}
 	for i, w := range writes {

@@ -1,6 +1,7 @@
 package postgres
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
 	"errors"
@@ -108,8 +109,6 @@ func notDone(err error) error {
 		return store.ErrRaced
 	case state == "22P02":
 		return errReplica
-	case errors.Is(err, errNoTx):
-		code, message = retryproof.CodeInvalid, "there is no transaction"
 	case state == "25006":
 		code, message = retryproof.CodeReadOnly, "the database is read-only"
 	case state == "25P02":
@@ -134,14 +133,7 @@ func notDone(err error) error {
 // The server's own ERROR means that it rolled back; without an answer, or with one
 // that says that the connection ended, nobody knows.
 func classifyCommitError(err error) error {
-	if err == nil {
-		return nil
-	}
-	var known *retryproof.Error
-	if errors.As(err, &known) {
-		return known
-	}
-	if pgconn.SafeToRetry(err) || rolledBack(err) {
+	if _, known := errors.AsType[*retryproof.Error](err); err == nil || known || pgconn.SafeToRetry(err) || rolledBack(err) {
 		return notDone(err)
 	}
 	return &retryproof.Error{Outcome: retryproof.Unknown, Code: retryproof.CodeUnknown,
@@ -165,9 +157,6 @@ func rolledBack(err error) bool {
 	if !errors.As(err, &e) {
 		return false
 	}
-	severity := e.SeverityUnlocalized
-	if severity == "" {
-		severity = e.Severity
-	}
+	severity := cmp.Or(e.SeverityUnlocalized, e.Severity)
 	return severity == "ERROR" && !strings.HasPrefix(e.Code, "08") && !strings.HasPrefix(e.Code, "57P") && e.Code != "40003"
 }

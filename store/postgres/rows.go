@@ -8,7 +8,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"sync"
 
 	"github.com/jackc/pgx/v5"
 
@@ -18,12 +17,8 @@ import (
 
 var types = map[store.Kind]string{store.Integer: "bigint", store.String: "text", store.Blob: "bytea"}
 
-// tables has the statements of each table.
-type tables struct{ by sync.Map }
-
 // statements of a table.
 type statements struct {
-	table *store.Schema
 	// many take an array for each column, one takes a value for each: a row alone costs the server
 	// half as much so.
 	many, one forms
@@ -37,13 +32,13 @@ type forms struct {
 }
 
 func (d *database) statements(t *store.Schema) *statements {
-	if s, ok := d.tables.by.Load(t); ok {
+	if s, ok := d.tables.Load(t); ok {
 		return s.(*statements)
 	}
-	s := &statements{table: t}
+	s := &statements{}
 	s.many = newForms(d.Name(t), t, func(columns []store.Column) string { return "unnest(" + arguments(columns, "[]") + ")" })
 	s.one = newForms(d.Name(t), t, func(columns []store.Column) string { return "(VALUES (" + arguments(columns, "") + "))" })
-	d.tables.by.Store(t, s)
+	d.tables.Store(t, s)
 	return s
 }
 
@@ -124,26 +119,10 @@ func (s *statements) queue(b *pgx.Batch, list []store.Row, columns []store.Colum
 	switch len(list) {
 	case 0:
 	case 1:
-		args := make([]any, len(list[0]), len(list[0])+len(more))
-		for i, v := range list[0] {
-			args[i] = single(v)
-		}
-		b.Queue(form(s.one), append(args, more...)...)
+		b.Queue(form(s.one), append(sqltable.Args(list[0]), more...)...)
 	default:
 		b.Queue(form(s.many), append(arrays(columns, list), more...)...)
 	}
-}
-
-func single(v store.Value) any {
-	switch v.Kind {
-	case store.Integer:
-		return v.Int
-	case store.String:
-		return v.Text
-	case store.Blob:
-		return []byte(v.Text)
-	}
-	return nil
 }
 
 // arrays turns rows into an array for each column.
@@ -181,11 +160,12 @@ func arrays(columns []store.Column, list []store.Row) []any {
 // sender is a connection or somebody's transaction.
 type sender interface {
 	SendBatch(ctx context.Context, b *pgx.Batch) pgx.BatchResults
+	Query(ctx context.Context, sql string, args ...any) (pgx.Rows, error)
 }
 
-// read sends b, which has so many statements already, and a SELECT for each table of the keys.
-func (d *database) read(ctx context.Context, to sender, b *pgx.Batch, before int, keys []store.Key, lock bool) ([]store.Row, error) {
-	var schemas []*store.Schema
+// read sends b, and behind what it has a SELECT for each table of the keys.
+func (d *database) read(ctx context.Context, to sender, b *pgx.Batch, keys []store.Key, lock bool) ([]store.Row, error) {
+	out := make([]store.Row, len(keys))
 	for i, end := 0, 0; i < len(keys); i = end {
 		t := keys[i].Table
 		var list []store.Row
@@ -198,51 +178,30 @@ func (d *database) read(ctx context.Context, to sender, b *pgx.Batch, before int
 			}
 			return f.look
 		})
-		schemas = append(schemas, t)
-	}
-	results := to.SendBatch(ctx, b)
-	for range before {
-		if _, err := results.Exec(); err != nil {
-			_ = results.Close()
-			return nil, err
-		}
-	}
-	out := make([]store.Row, len(keys))
-	for _, t := range schemas {
-		got, err := results.Query()
-		if err != nil {
-			_ = results.Close()
-			return nil, err
-		}
-		for got.Next() {
-			row := decode(t, got)
-			if i, found := slices.BinarySearchFunc(keys, t.Of(row), store.CompareKeys); found {
-				out[i] = row
+		b.QueuedQueries[b.Len()-1].Query(func(got pgx.Rows) error {
+			for got.Next() {
+				row := decode(t, got)
+				if i, found := slices.BinarySearchFunc(keys, t.Of(row), store.CompareKeys); found {
+					out[i] = row
+				}
 			}
-		}
+			return got.Err()
+		})
 	}
-	return out, results.Close()
+	return out, notDone(to.SendBatch(ctx, b).Close())
 }
 
-type querier interface {
-	Query(ctx context.Context, sql string, args ...any) (pgx.Rows, error)
-}
-
-func (d *database) list(ctx context.Context, q querier, l store.List) ([]store.Row, error) {
+func (d *database) list(ctx context.Context, q sender, l store.List) ([]store.Row, error) {
 	statement, values := d.Dialect.List(l)
-	args := make([]any, len(values))
-	for i, v := range values {
-		args[i] = single(v)
-	}
-	got, err := q.Query(ctx, statement, args...)
+	got, err := q.Query(ctx, statement, sqltable.Args(values)...)
 	if err != nil {
-		return nil, err
+		return nil, notDone(err)
 	}
 	var out []store.Row
 	for got.Next() {
 		out = append(out, decode(l.Table, got))
 	}
-	return out, got.Err()
+	return out, notDone(got.Err())
 }
 
 // decode reads the current row; what was not prepared comes as text.

@@ -13,10 +13,11 @@
 package postgres
 
 import (
+	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"maps"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -42,8 +43,7 @@ type database struct {
 	pool        *pgxpool.Pool
 	yours       *pgxpool.Pool // for Transact; nil without one
 	config      Config
-	store.Instance
-	tables tables
+	tables      sync.Map // of *statements by *store.Schema
 	// unsure is above 0 while a standby may lack what was committed: see certain.
 	unsure atomic.Int64
 	// timeline is the newest that was met: see refuseReplaced.
@@ -107,7 +107,8 @@ func open(ctx context.Context, parsed *pgxpool.Config, yours *pgxpool.Pool, conf
 	if d.pool, err = pgxpool.NewWithConfig(ctx, parsed); err != nil {
 		return nil, withServerMessage(notDone(err))
 	}
-	err = d.checkTables(ctx)
+	s := &Store{db: d, Group: group.New(d, group.Config{Lanes: config.Lanes, Max: config.MaxGroup, On: &d.Instance, Guesser: d})}
+	err = s.checkTables(ctx)
 	if err == nil && len(config.Tables) > 0 && !config.Unchecked {
 		err = store.NameDatabase(ctx, d, &d.Instance, config.Rand)
 	}
@@ -115,7 +116,7 @@ func open(ctx context.Context, parsed *pgxpool.Config, yours *pgxpool.Pool, conf
 		d.pool.Close()
 		return nil, err
 	}
-	return &Store{db: d, Group: group.New(d, group.Config{Lanes: config.Lanes, Max: config.MaxGroup, On: &d.Instance, Guesser: d})}, nil
+	return s, nil
 }
 
 // planning keeps the plans of our statements right on empty tables and large ones alike: each row
@@ -150,10 +151,7 @@ func (s *Store) Close() error {
 
 // Update is store.DB's.
 func (d *database) Update(ctx context.Context, op store.Op) error {
-	wait := op.Wait
-	if wait == 0 {
-		wait = d.config.LockTimeout
-	}
+	wait := cmp.Or(op.Wait, d.config.LockTimeout)
 	return store.Run(ctx, &d.Instance, op, func(ctx context.Context) (store.Session, error) { return d.begin(ctx, wait) })
 }
 
@@ -193,7 +191,6 @@ type session struct {
 	d    *database
 	conn *pgxpool.Conn
 	open []string // what the next trip begins with
-	used bool
 	// guessed: the rows were not read, so that updates check their versions.
 	guessed bool
 }
@@ -203,35 +200,28 @@ func (s *session) batch() *pgx.Batch {
 	for _, statement := range s.open {
 		b.Queue(statement)
 	}
+	s.open = nil
 	return b
 }
 
 // Read implements store.Session.
 func (s *session) Read(ctx context.Context, keys []store.Key) ([]store.Row, error) {
-	b, opening := s.batch(), len(s.open)
-	s.open, s.used = nil, true
-	got, err := s.d.read(ctx, s.conn, b, opening, keys, true)
-	return got, notDone(err)
+	return s.d.read(ctx, s.conn, s.batch(), keys, true)
 }
 
 // Write implements store.Session.
 func (s *session) Write(ctx context.Context, writes []store.Write) error {
 	b := s.batch()
-	s.used = true
 	s.d.queue(b, writes, s.guessed)
 	b.Queue("COMMIT")
 	err := s.d.confirmed(s.conn.Conn(), classifyCommitError(s.conn.SendBatch(ctx, b).Close()))
-	if err != nil {
-		s.Abort(ctx)
-		return err
-	}
-	s.conn.Release()
-	return nil
+	s.Abort(ctx) // rolls back only what is still open
+	return err
 }
 
 // Abort implements store.Session. Unlike COMMIT it waits for no disk.
 func (s *session) Abort(ctx context.Context) {
-	if pg := s.conn.Conn().PgConn(); s.used && !pg.IsClosed() && pg.TxStatus() != 'I' {
+	if pg := s.conn.Conn().PgConn(); !pg.IsClosed() && pg.TxStatus() != 'I' {
 		_, _ = pg.Exec(context.WithoutCancel(ctx), "ROLLBACK").ReadAll()
 	}
 	s.conn.Release()
@@ -255,13 +245,11 @@ func (d *database) Read(ctx context.Context, keys ...store.Key) ([]store.Row, er
 			return nil, err
 		}
 		defer conn.Release()
-		b, opening := &pgx.Batch{}, 0
+		b := &pgx.Batch{}
 		if d.config.Pooled {
 			b.Queue(primaryOnly)
-			opening++
 		}
-		got, err := d.read(ctx, conn, b, opening, keys, false)
-		return got, notDone(err)
+		return d.read(ctx, conn, b, keys, false)
 	})
 }
 
@@ -277,8 +265,5 @@ func (d *database) List(ctx context.Context, l store.List) ([]store.Row, error) 
 			return nil, notDone(err)
 		}
 	}
-	out, err := d.list(ctx, conn, l)
-	return out, notDone(err)
+	return d.list(ctx, conn, l)
 }
-
-var errNoTx = errors.New("there is no transaction")

@@ -1,8 +1,8 @@
 package postgres
 
 import (
+	"cmp"
 	"context"
-	"strings"
 
 	"github.com/jackc/pgx/v5"
 
@@ -30,34 +30,40 @@ func (s *Store) Tables(ctx context.Context) (out []Step, err error) {
 
 // Migrate makes what the database lacks of Config.Tables, all of it or nothing. Programs that start
 // at the same time may all call it.
-func (s *Store) Migrate(ctx context.Context) error { return s.db.migrate(ctx) }
+func (s *Store) Migrate(ctx context.Context) error {
+	// With nothing to do, a role needs no right to create anything.
+	if steps, err := s.Tables(ctx); err != nil || sqltable.Script(steps) == "" {
+		return err
+	}
+	return s.db.inTx(ctx, func(tx pgx.Tx) error {
+		if _, err := tx.Exec(ctx, "SELECT pg_advisory_xact_lock($1)", migrationLock); err != nil {
+			return err
+		}
+		steps, err := s.db.steps(ctx, tx)
+		if err == nil {
+			_, err = tx.Exec(ctx, sqltable.Script(steps))
+		}
+		return err
+	})
+}
 
 // Drop removes the tables of Config.Tables, with what is in them.
 func (s *Store) Drop(ctx context.Context) error {
 	return s.db.inTx(ctx, func(tx pgx.Tx) error {
-		for _, t := range s.db.config.Tables {
-			if _, err := tx.Exec(ctx, "DROP TABLE IF EXISTS "+s.db.Name(t)); err != nil {
-				return err
-			}
-		}
-		return nil
+		_, err := tx.Exec(ctx, s.db.Drop(s.db.config.Tables))
+		return err
 	})
 }
 
-func (d *database) checkTables(ctx context.Context) error {
+func (s *Store) checkTables(ctx context.Context) error {
 	switch {
-	case d.config.Migrate && len(d.config.Tables) > 0:
-		return d.migrate(ctx)
-	case d.config.Unchecked:
+	case s.db.config.Migrate:
+		return s.Migrate(ctx)
+	case s.db.config.Unchecked:
 		return nil
 	}
-	return d.inTx(ctx, func(tx pgx.Tx) error {
-		steps, err := d.steps(ctx, tx)
-		if err != nil {
-			return err
-		}
-		return sqltable.Missing(steps, "set Migrate: true, as a role that may create tables; serve needs: retryproof migrate --store URL up")
-	})
+	steps, err := s.Tables(ctx)
+	return cmp.Or(err, sqltable.Missing(steps, "set Migrate: true, as a role that may create tables; serve needs: retryproof migrate --store URL up"))
 }
 
 // inTx runs statements that may wait for others' locks: for an autovacuum, say.
@@ -75,44 +81,13 @@ func (d *database) inTx(ctx context.Context, f func(tx pgx.Tx) error) error {
 // It ends with its transaction, also behind a pooler.
 const migrationLock int64 = 0x7265747279707266
 
-// migrate looks first: with nothing to do, a role needs no right to create anything.
-func (d *database) migrate(ctx context.Context) error {
-	missing := false
-	err := d.inTx(ctx, func(tx pgx.Tx) error {
-		steps, err := d.steps(ctx, tx)
-		missing = sqltable.Missing(steps, "") != nil
-		return err
-	})
-	if err != nil || !missing {
-		return err
-	}
-	return d.inTx(ctx, func(tx pgx.Tx) error {
-		if _, err := tx.Exec(ctx, "SELECT pg_advisory_xact_lock($1)", migrationLock); err != nil {
-			return err
-		}
-		steps, err := d.steps(ctx, tx)
-		if err != nil {
-			return err
-		}
-		for _, s := range steps {
-			if s.Applied {
-				continue
-			}
-			if _, err := tx.Exec(ctx, s.SQL); err != nil {
-				return err
-			}
-		}
-		return nil
-	})
-}
-
 // steps compares the declared tables with those that are there.
 func (d *database) steps(ctx context.Context, tx pgx.Tx) ([]Step, error) {
 	has := sqltable.Found{Columns: map[string][]string{}}
 	rows, err := tx.Query(ctx, `SELECT coalesce(c.relkind::text, ''), coalesce(c.relname::text, ''), coalesce(a.attname::text, '') FROM pg_namespace n
 		LEFT JOIN pg_class c ON c.relnamespace = n.oid AND c.relkind IN ('r', 'i')
 		LEFT JOIN pg_attribute a ON a.attrelid = c.oid AND a.attnum > 0 AND NOT a.attisdropped AND c.relkind = 'r'
-		WHERE n.nspname = $1 ORDER BY c.relname, a.attnum`, strings.ToLower(d.config.Schema))
+		WHERE n.nspname = $1 ORDER BY c.relname, a.attnum`, d.config.Schema)
 	if err != nil {
 		return nil, err
 	}

@@ -96,7 +96,7 @@ type SQL struct {
 func (s *Store) SQL(yours *sql.DB) SQL { return SQL{s, yours, new(atomic.Bool)} }
 
 // Within is [Store.Within] for a transaction of database/sql.
-func (s SQL) Within(tx *sql.Tx) store.DB { return withinSQL{s.db, tx} }
+func (s SQL) Within(tx *sql.Tx) store.DB { return s.db.Within(tx) }
 
 // Transact is [Store.Transact] for database/sql.
 func (s SQL) Transact(ctx context.Context, name string, f func(tx *sql.Tx) error) error {
@@ -132,21 +132,19 @@ func (w within) ID() retryproof.LedgerID { return w.d.ID() }
 
 func (w within) Update(ctx context.Context, op store.Op) error {
 	if w.tx == nil {
-		return notDone(errNoTx)
+		return sqltable.ErrNoTx
 	}
 	return store.Run(ctx, &w.d.Instance, op, func(context.Context) (store.Session, error) { return &saved{within: w}, nil })
 }
 
 func (w within) Read(ctx context.Context, keys ...store.Key) ([]store.Row, error) {
 	return store.ReadSorted(keys, func(keys []store.Key) ([]store.Row, error) {
-		got, err := w.d.read(ctx, w.tx, &pgx.Batch{}, 0, keys, false)
-		return got, notDone(err)
+		return w.d.read(ctx, w.tx, &pgx.Batch{}, keys, false)
 	})
 }
 
 func (w within) List(ctx context.Context, l store.List) ([]store.Row, error) {
-	out, err := w.d.list(ctx, w.tx, l)
-	return out, notDone(err)
+	return w.d.list(ctx, w.tx, l)
 }
 
 // saved is one operation under a savepoint, which its first trip opens and its last releases.
@@ -155,24 +153,21 @@ type saved struct {
 	open bool
 }
 
-func (s *saved) batch() (b *pgx.Batch, opening int) {
-	b = &pgx.Batch{}
-	if s.open {
-		return b, 0
+func (s *saved) batch() *pgx.Batch {
+	b := &pgx.Batch{}
+	if !s.open {
+		s.open = true
+		b.Queue("SAVEPOINT retryproof")
 	}
-	s.open = true
-	b.Queue("SAVEPOINT retryproof")
-	return b, 1
+	return b
 }
 
 func (s *saved) Read(ctx context.Context, keys []store.Key) ([]store.Row, error) {
-	b, opening := s.batch()
-	got, err := s.d.read(ctx, s.tx, b, opening, keys, true)
-	return got, notDone(err)
+	return s.d.read(ctx, s.tx, s.batch(), keys, true)
 }
 
 func (s *saved) Write(ctx context.Context, writes []store.Write) error {
-	b, _ := s.batch()
+	b := s.batch()
 	s.d.queue(b, writes, false)
 	b.Queue("RELEASE SAVEPOINT retryproof")
 	err := s.tx.SendBatch(ctx, b).Close()
@@ -186,30 +181,4 @@ func (s *saved) Abort(ctx context.Context) {
 	if s.open {
 		_, _ = s.tx.Exec(context.WithoutCancel(ctx), "ROLLBACK TO SAVEPOINT retryproof; RELEASE SAVEPOINT retryproof")
 	}
-}
-
-type withinSQL struct {
-	d  *database
-	tx *sql.Tx
-}
-
-func (w withinSQL) ID() retryproof.LedgerID { return w.d.ID() }
-
-func (w withinSQL) Update(ctx context.Context, op store.Op) error {
-	if w.tx == nil {
-		return notDone(errNoTx)
-	}
-	return store.Run(ctx, &w.d.Instance, op, func(ctx context.Context) (store.Session, error) {
-		s := sqltable.Session{DB: &w.d.DB, Q: w.tx, Commit: "RELEASE SAVEPOINT retryproof",
-			Revert: []string{"ROLLBACK TO SAVEPOINT retryproof", "RELEASE SAVEPOINT retryproof"}}
-		return s, notDone(s.Exec(ctx, "SAVEPOINT retryproof"))
-	})
-}
-
-func (w withinSQL) Read(ctx context.Context, keys ...store.Key) ([]store.Row, error) {
-	return store.ReadSorted(keys, func(keys []store.Key) ([]store.Row, error) { return w.d.DB.Read(ctx, w.tx, keys, false) })
-}
-
-func (w withinSQL) List(ctx context.Context, l store.List) ([]store.Row, error) {
-	return w.d.Rows(ctx, w.tx, l)
 }

@@ -36,9 +36,6 @@ type Config struct {
 	BusyTimeout time.Duration
 	// Readers is how many connections read beside the writer. Defaults to 4.
 	Readers int
-	// MaxGroup is how many callers' writes share one commit at most. Defaults to
-	// 128.
-	MaxGroup int
 	// Rand makes the id of a new database. Defaults to entropy.System().
 	Rand entropy.Source
 }
@@ -51,14 +48,8 @@ func (c Config) withDefaults() Config {
 	for _, scheme := range []string{"sqlite://", "sqlite:", "file:"} {
 		c.Path = strings.TrimPrefix(c.Path, scheme)
 	}
-	switch {
-	case c.BusyTimeout == 0:
-		c.BusyTimeout = 5 * time.Second
-	case c.BusyTimeout < 0:
-		c.BusyTimeout = 0
-	}
+	c.BusyTimeout = max(cmp.Or(c.BusyTimeout, 5*time.Second), 0)
 	c.Readers = cmp.Or(c.Readers, 4)
-	c.MaxGroup = cmp.Or(c.MaxGroup, 128)
 	c.Prefix = cmp.Or(c.Prefix, "retryproof_")
 	return c
 }
@@ -72,9 +63,6 @@ func (c Config) Validate() error {
 	if c.Readers < 0 {
 		errs = append(errs, fmt.Errorf("sqlite: Readers is %d, must not be negative", c.Readers))
 	}
-	if c.MaxGroup < 0 {
-		errs = append(errs, fmt.Errorf("sqlite: MaxGroup is %d, must not be negative", c.MaxGroup))
-	}
 	return errors.Join(errs...)
 }
 
@@ -84,21 +72,10 @@ func (c Config) inMemory() bool { return c.Path == ":memory:" }
 // the same settings: write-ahead log, a full sync on commit, and transactions that
 // take the write lock when they begin, so that they cannot fail on it later. Use it
 // for transactions of your own and [Store.Within].
-func (c Config) DSN() string {
-	c = c.withDefaults()
-	return c.dsn("_txlock=immediate")
-}
+func (c Config) DSN() string { return c.withDefaults().dsn("_txlock=immediate") }
 
-func (c Config) dsn(extra ...string) string {
-	pragmas := []string{
-		fmt.Sprintf("busy_timeout(%d)", c.BusyTimeout.Milliseconds()),
-		"foreign_keys(1)",
-		"journal_mode(WAL)",
-		"synchronous(FULL)",
-	}
-	for _, p := range pragmas {
-		extra = append(extra, "_pragma="+p)
-	}
+func (c Config) dsn(option string) string {
+	const pragmas = "_pragma=foreign_keys(1)&_pragma=journal_mode(WAL)&_pragma=synchronous(FULL)"
 	path := (&url.URL{Path: c.Path}).EscapedPath()
-	return "file:" + path + "?" + strings.Join(extra, "&")
+	return fmt.Sprintf("file:%s?%s&_pragma=busy_timeout(%d)&%s", path, option, c.BusyTimeout.Milliseconds(), pragmas)
 }

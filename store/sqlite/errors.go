@@ -22,11 +22,8 @@ func (f failedSQL) Unwrap() error { return f.cause }
 
 // notDone classifies an error before any COMMIT was tried: nothing was written.
 func notDone(err error) error {
-	if err == nil {
-		return nil
-	}
 	var known *retryproof.Error
-	if errors.As(err, &known) || errors.Is(err, store.ErrRaced) {
+	if err == nil || errors.As(err, &known) || errors.Is(err, store.ErrRaced) {
 		return err
 	}
 	if isTaken(err) {

@@ -1,6 +1,7 @@
 package sqlite
 
 import (
+	"cmp"
 	"context"
 	"time"
 
@@ -52,10 +53,7 @@ func (j *Journal) Replay(ctx context.Context, f func(record []byte) error) error
 		stop = f(e.record)
 		return stop == nil
 	})
-	if err != nil {
-		return err
-	}
-	return stop
+	return cmp.Or(err, stop)
 }
 
 // Close waits for the running commit and closes the file.

@@ -13,7 +13,6 @@
 package sqlite
 
 import (
-	"cmp"
 	"context"
 	"database/sql"
 	"errors"
@@ -37,8 +36,7 @@ type Store struct {
 // database is the file. One connection writes.
 type database struct {
 	sqltable.DB
-	config Config
-	store.Instance
+	config   Config
 	writerDB *sql.DB
 	readerDB *sql.DB // nil in memory
 	writer   *sql.Conn
@@ -56,12 +54,12 @@ func Open(ctx context.Context, config Config) (*Store, error) {
 	}
 	d := &database{config: config.withDefaults(), lead: make(chan struct{}, 1)}
 	d.Dialect, d.Error, d.Committed = dialect(d.config.Prefix), notDone, notCommitted
-	s := &Store{Group: group.New(d, group.Config{Max: d.config.MaxGroup, On: &d.Instance, Guesser: d}), db: d}
+	s := &Store{Group: group.New(d, group.Config{Max: 128, On: &d.Instance, Guesser: d}), db: d}
 	d.lead <- struct{}{}
 	if err := d.connect(ctx); err != nil {
 		return nil, errors.Join(notDone(err), s.Close())
 	}
-	err := d.checkTables(ctx)
+	err := s.checkTables(ctx)
 	if err == nil && len(d.config.Tables) > 0 && !d.config.Unchecked {
 		err = store.NameDatabase(ctx, d, &d.Instance, d.config.Rand)
 	}
@@ -111,9 +109,10 @@ func (s *Store) Close() error {
 		errs = append(errs, d.readerDB.Close())
 	}
 	if d.writer != nil {
-		_ = d.withWriterLock(context.Background(), func() {
+		_ = d.withWriterLock(context.Background(), func() error {
 			_, _ = d.writer.ExecContext(context.Background(), "PRAGMA wal_checkpoint(TRUNCATE)")
 			errs = append(errs, d.writer.Close())
+			return nil
 		})
 	}
 	if d.writerDB != nil {
@@ -132,7 +131,7 @@ var errHeld = &retryproof.Error{Outcome: retryproof.NotDone, Code: retryproof.Co
 // withWriterLock runs f while nobody else uses the writing connection, even when f panics. A transaction of
 // the program's own may hold it, and may wait for one of those who wait for it: so nobody waits
 // for longer than for another process.
-func (d *database) withWriterLock(ctx context.Context, f func()) error {
+func (d *database) withWriterLock(ctx context.Context, f func() error) error {
 	if err := d.yours.refuse(); err != nil {
 		return err
 	}
@@ -144,8 +143,7 @@ func (d *database) withWriterLock(ctx context.Context, f func()) error {
 		return errHeld
 	}
 	defer func() { d.lead <- struct{}{} }()
-	f()
-	return nil
+	return f()
 }
 
 // begin asks for the write lock, again and again while another process holds it and ctx lives.
@@ -159,43 +157,34 @@ func (d *database) begin(ctx context.Context, begin func() error) error {
 }
 
 // Update is store.DB's.
-func (d *database) Update(ctx context.Context, op store.Op) (err error) {
-	stopped := d.withWriterLock(ctx, func() {
-		err = store.Run(ctx, &d.Instance, op, func(ctx context.Context) (store.Session, error) {
-			s := d.session()
-			return s, d.begin(ctx, func() error { return s.Exec(ctx, "BEGIN IMMEDIATE") })
-		})
+func (d *database) Update(ctx context.Context, op store.Op) error {
+	return d.withWriterLock(ctx, func() error {
+		return store.Run(ctx, &d.Instance, op, func(ctx context.Context) (store.Session, error) { return d.session(ctx) })
 	})
-	if stopped != nil {
-		return stopped
-	}
-	return err
 }
 
 // Guess implements store.Guesser: what this process has written lately is not read again.
-func (d *database) Guess(ctx context.Context, writes []store.Write) (err error) {
-	stopped := d.withWriterLock(ctx, func() {
-		s := d.session()
-		s.Guessed = true
-		if err = d.begin(ctx, func() error { return s.Exec(ctx, "BEGIN IMMEDIATE") }); err == nil {
-			err = s.Write(ctx, writes)
+func (d *database) Guess(ctx context.Context, writes []store.Write) error {
+	return d.withWriterLock(ctx, func() error {
+		s, err := d.session(ctx)
+		if err != nil {
+			return err
 		}
+		s.Guessed = true
+		return s.Write(ctx, writes)
 	})
-	return cmp.Or(stopped, err)
 }
 
-func (d *database) session() sqltable.Session {
-	return sqltable.Session{DB: &d.DB, Q: d.on, Commit: "COMMIT", Revert: []string{"ROLLBACK"}}
+// session begins a transaction. The caller has the writer.
+func (d *database) session(ctx context.Context) (sqltable.Session, error) {
+	s := sqltable.Session{DB: &d.DB, Q: d.on, Commit: "COMMIT", Revert: []string{"ROLLBACK"}}
+	return s, d.begin(ctx, func() error { return s.Exec(ctx, "BEGIN IMMEDIATE") })
 }
 
 // read runs f on a connection that reads the last commit, as it is at one moment.
 func (d *database) read(ctx context.Context, f func(q sqltable.Query) error) error {
 	if d.reader == nil {
-		var err error
-		if stopped := d.withWriterLock(ctx, func() { err = f(d.on) }); stopped != nil {
-			return stopped
-		}
-		return notDone(err)
+		return notDone(d.withWriterLock(ctx, func() error { return f(d.on) }))
 	}
 	return notDone(f(d.reader))
 }
@@ -242,15 +231,11 @@ func (d *database) List(ctx context.Context, l store.List) (out []store.Row, err
 // writes meanwhile, whatever the name. A call of the store by f is refused, NotDone with
 // CodeInvalid: it would wait for itself. An error of f is returned as it is, and nothing was
 // written; one of COMMIT says what is known.
-func (s *Store) Transact(ctx context.Context, _ string, f func(tx *sql.Tx) error) (err error) {
-	stopped := s.db.withWriterLock(ctx, func() {
+func (s *Store) Transact(ctx context.Context, _ string, f func(tx *sql.Tx) error) error {
+	return s.db.withWriterLock(ctx, func() error {
 		defer s.db.yours.enter()()
-		err = s.db.transact(ctx, f)
+		return s.db.transact(ctx, f)
 	})
-	if stopped != nil {
-		return stopped
-	}
-	return err
 }
 
 func (d *database) transact(ctx context.Context, f func(tx *sql.Tx) error) error {
@@ -276,42 +261,4 @@ func (d *database) transact(ctx context.Context, f func(tx *sql.Tx) error) error
 // Within gives the store inside your transaction, from [Store.Transact] or from
 // sql.Open("sqlite", [Config.DSN]) on the same file: what is written commits, or rolls back, with
 // your own rows. It never commits and never leaves the transaction unusable.
-func (s *Store) Within(tx *sql.Tx) store.DB { return within{s.db, tx} }
-
-type within struct {
-	d  *database
-	tx *sql.Tx
-}
-
-func (w within) ID() retryproof.LedgerID { return w.d.ID() }
-
-func (w within) check() error {
-	if w.tx == nil {
-		return store.Invalid("there is no transaction")
-	}
-	return nil
-}
-
-func (w within) Update(ctx context.Context, op store.Op) error {
-	if err := w.check(); err != nil {
-		return err
-	}
-	return store.Run(ctx, &w.d.Instance, op, func(ctx context.Context) (store.Session, error) {
-		s := sqltable.Session{DB: &w.d.DB, Q: w.tx, Commit: "RELEASE retryproof", Revert: []string{"ROLLBACK TO retryproof", "RELEASE retryproof"}}
-		return s, notDone(s.Exec(ctx, "SAVEPOINT retryproof"))
-	})
-}
-
-func (w within) Read(ctx context.Context, keys ...store.Key) ([]store.Row, error) {
-	if err := w.check(); err != nil {
-		return nil, err
-	}
-	return store.ReadSorted(keys, func(keys []store.Key) ([]store.Row, error) { return w.d.DB.Read(ctx, w.tx, keys, false) })
-}
-
-func (w within) List(ctx context.Context, l store.List) ([]store.Row, error) {
-	if err := w.check(); err != nil {
-		return nil, err
-	}
-	return w.d.Rows(ctx, w.tx, l)
-}
+func (s *Store) Within(tx *sql.Tx) store.DB { return s.db.Within(tx) }

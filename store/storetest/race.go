@@ -32,7 +32,7 @@ func writeSkew(w *world) {
 // takes inserts a row where none is expected, and reports whether there was one.
 func takes(ctx context.Context, db store.DB, kind string, size int64) (there bool, err error) {
 	return store.Ask(ctx, db, at(1), func(tx *store.Tx) (bool, error) {
-		if things.GetFresh(tx, store.S(kind), store.N(int64(0))) != nil {
+		if things.GetFresh(tx, store.S(kind), store.N(0)) != nil {
 			return true, nil
 		}
 		things.Put(tx, &thing{kind: kind, size: size})
@@ -50,7 +50,7 @@ func expectedAbsent(w *world) {
 	}
 	check(w, "the row that was there", w.thing("there", 0).size, 1)
 	err := w.update(w.DB, store.Op{Now: at(1), Decide: func(tx *store.Tx) error { // what is not inserted must be looked for
-		if things.GetFresh(tx, store.S("there"), store.N(int64(0))) == nil {
+		if things.GetFresh(tx, store.S("there"), store.N(0)) == nil {
 			return errMine
 		}
 		return nil
@@ -66,9 +66,7 @@ func otherProcess(w *world) {
 		if err := w.update(all[i%len(all)], op(func(tx *store.Tx) { grow(tx, "hot") })); err != nil {
 			w.Fatal(err)
 		}
-		check(w, "as the other sees it", things.Decode("", must(w, func(ctx context.Context) ([]store.Row, error) {
-			return all[(i+1)%len(all)].Read(ctx, things.At(store.S("hot"), store.N(int64(0))))
-		})[0]).size, int64(i+1))
+		check(w, "as the other sees it", things.Decode("", w.read(all[(i+1)%len(all)], key("hot"))[0]).size, int64(i+1))
 	}
 }
 
@@ -110,7 +108,7 @@ func oneMoment(w *world) {
 				}
 				continue
 			}
-			got, err := db.Read(ctx, things.At(store.S("x"), store.N(int64(0))), things.At(store.S("y"), store.N(int64(0))))
+			got, err := db.Read(ctx, key("x"), key("y"))
 			if err != nil || things.Decode("", got[0]).size != things.Decode("", got[1]).size {
 				return err == nil, err
 			}

@@ -1,6 +1,7 @@
 package storetest
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -41,12 +42,8 @@ func keysByBytes(w *world) {
 
 func inOrder(w *world) {
 	w.does(puts(&thing{kind: "a"}, &thing{kind: "b"}, &thing{kind: "c"}))
-	keys := make([]store.Key, 0, 5)
-	for _, kind := range []string{"c", "a", "none", "b", "a"} {
-		keys = append(keys, things.At(store.S(kind), store.N(int64(0))))
-	}
 	got := ""
-	for _, row := range must(w, func(ctx context.Context) ([]store.Row, error) { return w.Read(ctx, keys...) }) {
+	for _, row := range w.read(w.DB, key("c"), key("a"), key("none"), key("b"), key("a")) {
 		if t := things.Decode("", row); t == nil {
 			got += "-"
 		} else {
@@ -62,7 +59,7 @@ func deleted(w *world) {
 	add := op(func(tx *store.Tx) { counts.Add(tx, &count{"n", 5}) })
 	w.does(add)
 	w.does(op(func(tx *store.Tx) {
-		things.Delete(tx, store.S("a"), store.N(int64(0)))
+		things.Delete(tx, store.S("a"), store.N(0))
 		counts.Drop(tx, store.S("n"))
 	}))
 	check(w, "the deleted row", describe(w.thing("a", 0)), "nothing")
@@ -127,7 +124,7 @@ func overflow(w *world) {
 const mostRows = 1500
 
 func manyRows(w *world) {
-	n := int64(w.traits.MaxRows)
+	n := int64(cmp.Or(w.traits.MaxRows, mostRows))
 	if n < mostRows {
 		err := w.Update(w.Context(), op(func(tx *store.Tx) {
 			for i := range int64(mostRows) {
@@ -156,7 +153,7 @@ func manyRows(w *world) {
 		things.Put(tx, t)
 	})
 	got := int64(0)
-	for _, row := range must(w, func(ctx context.Context) ([]store.Row, error) { return w.Read(ctx, keys...) }) {
+	for _, row := range w.read(w.DB, keys...) {
 		got += things.Decode("", row).size
 	}
 	check(w, "the sum of all", got, n*(n-1)/2)

@@ -151,20 +151,13 @@ func (w *world) keeps(t *store.Table[store.Row], rows []store.Row) {
 		return true, err
 	})
 	for i, row := range rows {
-		got := must(w, func(ctx context.Context) ([]store.Row, error) { return w.Read(ctx, t.Of(row)) })[0]
+		got := w.read(w.DB, t.Of(row))[0]
 		check(w, fmt.Sprintf("row %d of %s is as it was written", i, t.Name), same(got, row), true)
 	}
 	for _, index := range append([]store.Index{{}}, t.Indexes...) {
 		order := t.Order(index.Name)
 		want := slices.DeleteFunc(slices.Clone(rows), func(r store.Row) bool { return r[order[0]].Kind == store.Null })
-		slices.SortFunc(want, func(a, b store.Row) int {
-			for _, i := range order {
-				if c := store.Compare(a[i], b[i]); c != 0 {
-					return c
-				}
-			}
-			return 0
-		})
+		slices.SortFunc(want, store.By(order))
 		got := must(w, func(ctx context.Context) ([]store.Row, error) {
 			return w.List(ctx, store.List{Table: t.Schema, Index: index.Name, Limit: 9})
 		})

@@ -27,7 +27,6 @@ func transactionRace(w *world) {
 }
 
 func within(w *world) {
-	key := things.At(store.S("own"), store.N(int64(0)))
 	for _, end := range []error{errMine, nil} {
 		err := w.commits(func(ctx context.Context, tx store.DB) error {
 			err := tx.Update(ctx, op(func(tx *store.Tx) {
@@ -38,12 +37,12 @@ func within(w *world) {
 				return err
 			}
 			if end == nil { // a driver may make others wait, or refuse them
-				if outside, err := w.Read(ctx, key); err == nil && outside[0] != nil {
+				if outside, err := w.Read(ctx, key("own")); err == nil && outside[0] != nil {
 					w.Error("somebody else sees a row that is not committed")
 				}
 			}
 			refused := tx.Update(ctx, store.Op{Now: at(1), Decide: func(tx *store.Tx) error { grow(tx, "own"); return errMine }})
-			got, err := tx.Read(ctx, key)
+			got, err := tx.Read(ctx, key("own"))
 			if err == nil && (!errors.Is(refused, errMine) || things.Decode("", got[0]).size != 1 || w.order(tx, store.List{Limit: 9, Index: "due"}) != "own0") {
 				w.Errorf("in the transaction: got %s, want its own row", describe(things.Decode("", got[0])))
 			}
@@ -118,16 +117,16 @@ func withinRefused(w *world) {
 // wait for the transaction's end, which would wait for it.
 func withinCalls(w *world) {
 	w.does(puts(&thing{kind: "hot"}, &thing{kind: "other"}))
-	ctx, cancel := context.WithTimeout(w.Context(), 5*time.Second)
-	defer cancel()
 	grown := map[string]int64{}
-	err := w.commits(func(_ context.Context, tx store.DB) error {
+	err := w.commits(func(ctx context.Context, tx store.DB) error {
 		if err := tx.Update(ctx, op(func(tx *store.Tx) { grow(tx, "hot") })); err != nil || len(grown) > 0 {
 			return err // the second time: a call below was faster than this transaction
 		}
 		for _, kind := range []string{"other", "hot"} {
 			o := op(func(tx *store.Tx) { grow(tx, kind) })
 			o.Wait = store.ShortWait
+			ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
+			defer cancel()
 			if err := w.Update(ctx, o); err == nil {
 				grown[kind]++
 			} else {

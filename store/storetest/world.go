@@ -91,10 +91,10 @@ func ask[T any](w *world, f func(ctx context.Context) (T, error)) (T, error) {
 	for try := 0; ; try++ {
 		got, err := f(w.Context())
 		held := err != nil && retryproof.OutcomeOf(err) == retryproof.NotDone && retryproof.CodeOf(err) == retryproof.CodeConflict
-		if !held || try >= w.traits.Tries {
+		if !held || try >= 500 {
 			return got, err
 		}
-		if err := clock.System().Sleep(w.Context(), min(w.traits.Pause, time.Duration(try+1)*100*time.Microsecond)); err != nil {
+		if err := clock.System().Sleep(w.Context(), min(5*time.Millisecond, time.Duration(try+1)*100*time.Microsecond)); err != nil {
 			return got, err
 		}
 	}
@@ -177,16 +177,22 @@ func countTrue(all []bool) (n int) {
 	return n
 }
 
+// key is that of the first thing of a kind.
+func key(kind string) store.Key { return things.At(store.S(kind), store.N(0)) }
+
+func (w *world) read(db store.DB, keys ...store.Key) []store.Row {
+	w.Helper()
+	return must(w, func(ctx context.Context) ([]store.Row, error) { return db.Read(ctx, keys...) })
+}
+
 func (w *world) thing(kind string, number int64) *thing {
 	w.Helper()
-	return things.Decode("", must(w, func(ctx context.Context) ([]store.Row, error) {
-		return w.Read(ctx, things.At(store.S(kind), store.N(number)))
-	})[0])
+	return things.Decode("", w.read(w.DB, things.At(store.S(kind), store.N(number)))[0])
 }
 
 func (w *world) sum(name string) int64 {
 	w.Helper()
-	c := counts.Decode("", must(w, func(ctx context.Context) ([]store.Row, error) { return w.Read(ctx, counts.At(store.S(name))) })[0])
+	c := counts.Decode("", w.read(w.DB, counts.At(store.S(name)))[0])
 	if c == nil {
 		return 0
 	}

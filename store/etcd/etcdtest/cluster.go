@@ -21,7 +21,6 @@ import (
 // Cluster is a number of members on this machine.
 type Cluster struct {
 	Members []*Member
-	log     *os.File
 }
 
 // Member is one etcd process.
@@ -47,22 +46,23 @@ type Config struct {
 	Heartbeat time.Duration
 }
 
-// Start starts a cluster in a folder and waits until it has a leader.
-func Start(ctx context.Context, dir string, c Config) (*Cluster, error) {
+// Run starts a cluster for one test and waits until it has a leader.
+func Run(t testing.TB, c Config) *Cluster {
+	t.Helper()
+	dir := t.TempDir()
 	if c.Way == nil {
 		c.Way = func(address string) string { return address }
 	}
 	beat := max(c.Heartbeat, 100*time.Millisecond).Milliseconds()
 	log, err := os.Create(filepath.Join(dir, "etcd.log"))
 	if err != nil {
-		return nil, err
+		t.Fatal(err)
 	}
-	cluster := &Cluster{log: log}
+	t.Cleanup(func() { _ = log.Close() })
+	cluster := &Cluster{}
+	t.Cleanup(cluster.Stop)
 	count := max(c.Members, 1)
-	addresses, err := freeAddresses(2 * count)
-	if err != nil {
-		return nil, err
-	}
+	addresses := freeAddresses(t, 2*count)
 	var peers []string
 	for i := range count {
 		peers = append(peers, fmt.Sprintf("m%d=http://%s", i, c.Way(addresses[count+i])))
@@ -78,31 +78,16 @@ func Start(ctx context.Context, dir string, c Config) (*Cluster, error) {
 			"--heartbeat-interval", fmt.Sprint(beat), "--election-timeout", fmt.Sprint(10 * beat)}})
 	}
 	for _, m := range cluster.Members {
-		if err = m.Start(); err != nil {
-			break
+		if err := m.Start(); err != nil {
+			t.Fatal(err)
 		}
 	}
-	if err == nil {
-		_, err = cluster.Leader(ctx)
-	}
-	if err != nil {
-		said, _ := os.ReadFile(log.Name())
-		cluster.Stop()
-		return nil, fmt.Errorf("etcd did not start: %w: %s", err, said)
-	}
-	return cluster, nil
-}
-
-// Run starts a cluster for one test.
-func Run(t testing.TB, c Config) *Cluster {
-	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	cluster, err := Start(ctx, t.TempDir(), c)
-	if err != nil {
-		t.Fatal(err)
+	if _, err := cluster.Leader(ctx); err != nil {
+		said, _ := os.ReadFile(log.Name())
+		t.Fatalf("etcd did not start: %v: %s", err, said)
 	}
-	t.Cleanup(cluster.Stop)
 	return cluster
 }
 
@@ -148,7 +133,6 @@ func (c *Cluster) Stop() {
 	for _, m := range c.Members {
 		m.Kill()
 	}
-	_ = c.log.Close()
 }
 
 // Start starts a member on the data that it has.
@@ -174,15 +158,14 @@ func (m *Member) Freeze() error { return m.process.Process.Signal(syscall.SIGSTO
 func (m *Member) Thaw() error { return m.process.Process.Signal(syscall.SIGCONT) }
 
 // freeAddresses are on this machine; nobody listened there a moment ago.
-func freeAddresses(n int) ([]string, error) {
-	var all []string
+func freeAddresses(t testing.TB, n int) (all []string) {
 	for range n {
 		l, err := net.Listen("tcp", "127.0.0.1:0")
 		if err != nil {
-			return nil, err
+			t.Fatal(err)
 		}
 		defer func() { _ = l.Close() }()
 		all = append(all, l.Addr().String())
 	}
-	return all, nil
+	return all
 }

@@ -20,6 +20,7 @@ type Query interface {
 // DB runs a driver's statements over database/sql, a row at a time.
 type DB struct {
 	Dialect
+	store.Instance
 	// Error classifies an error of a statement: nothing was written. Committed does that for the
 	// statement that ends a session.
 	Error, Committed func(error) error
@@ -119,7 +120,6 @@ func (d *DB) Rows(ctx context.Context, q Query, l store.List) ([]store.Row, erro
 
 // statements of a table.
 type statements struct {
-	table                             *store.Schema
 	read, insert, update, remove, add string
 	check                             string // update, if the version is that of one more argument
 }
@@ -140,7 +140,7 @@ func (d *DB) table(t *store.Schema) *statements {
 		}
 		return strings.Join(same, " AND ")
 	}
-	s := &statements{table: t, remove: "DELETE FROM " + name + " WHERE " + equal(0),
+	s := &statements{remove: "DELETE FROM " + name + " WHERE " + equal(0),
 		insert: fmt.Sprintf("INSERT INTO %s AS t (%s) VALUES (%s)", name, strings.Join(names, ", "), strings.Join(marks, ", ")),
 		read:   fmt.Sprintf("SELECT %s FROM %s WHERE %s", strings.Join(names, ", "), name, equal(0))}
 	var set, sums []string
@@ -160,17 +160,18 @@ func (d *DB) of(w store.Write) (string, []any) {
 	s := d.table(w.Key.Table)
 	switch key := w.Key.Values(); {
 	case w.Row == nil:
-		return s.remove, anyOf(key)
+		return s.remove, Args(key)
 	case w.Add:
-		return s.add, anyOf(w.Row)
+		return s.add, Args(w.Row)
 	case w.Insert:
-		return s.insert, anyOf(w.Row)
+		return s.insert, Args(w.Row)
 	default:
-		return s.update, append(anyOf(w.Row[s.table.Fixed:]), anyOf(key)...)
+		return s.update, append(Args(w.Row[w.Key.Table.Fixed:]), Args(key)...)
 	}
 }
 
-func anyOf(values []store.Value) []any {
+// Args are values as the arguments of a statement.
+func Args(values []store.Value) []any {
 	out := make([]any, len(values))
 	for i, v := range values {
 		switch v.Kind {
@@ -186,7 +187,7 @@ func anyOf(values []store.Value) []any {
 }
 
 func (d *DB) scan(ctx context.Context, q Query, t *store.Schema, statement string, args []store.Value) ([]store.Row, error) {
-	rows, err := q.QueryContext(ctx, statement, anyOf(args)...)
+	rows, err := q.QueryContext(ctx, statement, Args(args)...)
 	if err != nil {
 		return nil, d.Error(err)
 	}
@@ -213,10 +214,43 @@ func (d *DB) scan(ctx context.Context, q Query, t *store.Schema, statement strin
 		}
 		out = append(out, row)
 	}
-	if err := rows.Err(); err != nil {
-		return nil, d.Error(err)
+	return out, d.Error(rows.Err())
+}
+
+// ErrNoTx is the error of a store inside a transaction that is nil.
+var ErrNoTx = store.Invalid("there is no transaction")
+
+// Within gives the rows inside somebody's transaction. Each operation runs under a savepoint.
+func (d *DB) Within(tx *sql.Tx) store.DB { return within{d, tx} }
+
+type within struct {
+	*DB
+	tx *sql.Tx
+}
+
+func (w within) Update(ctx context.Context, op store.Op) error {
+	if w.tx == nil {
+		return ErrNoTx
 	}
-	return out, nil
+	const release = "RELEASE SAVEPOINT retryproof"
+	return store.Run(ctx, &w.Instance, op, func(ctx context.Context) (store.Session, error) {
+		s := Session{DB: w.DB, Q: w.tx, Commit: release, Revert: []string{"ROLLBACK TO SAVEPOINT retryproof", release}}
+		return s, w.Error(s.Exec(ctx, "SAVEPOINT retryproof"))
+	})
+}
+
+func (w within) Read(ctx context.Context, keys ...store.Key) ([]store.Row, error) {
+	if w.tx == nil {
+		return nil, ErrNoTx
+	}
+	return store.ReadSorted(keys, func(keys []store.Key) ([]store.Row, error) { return w.DB.Read(ctx, w.tx, keys, false) })
+}
+
+func (w within) List(ctx context.Context, l store.List) ([]store.Row, error) {
+	if w.tx == nil {
+		return nil, ErrNoTx
+	}
+	return w.Rows(ctx, w.tx, l)
 }
 
 // Preparer is a *sql.Conn or *sql.DB.

@@ -108,6 +108,24 @@ func (d Dialect) Steps(tables []*store.Schema, has Found) []Step {
 	return out
 }
 
+// Script is the statements that make what the database lacks.
+func Script(steps []Step) (script string) {
+	for _, s := range steps {
+		if !s.Applied {
+			script += s.SQL + ";\n"
+		}
+	}
+	return script
+}
+
+// Drop is the statements that remove tables.
+func (d Dialect) Drop(tables []*store.Schema) (script string) {
+	for _, t := range tables {
+		script += "DROP TABLE IF EXISTS " + d.Name(t) + ";\n"
+	}
+	return script
+}
+
 // Missing is the error of a database that lacks something; nil when it has all.
 func Missing(steps []Step, hint string) error {
 	for _, s := range steps {

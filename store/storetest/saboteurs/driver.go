@@ -167,22 +167,13 @@ func get(d *driver, keys []store.Key) []store.Row {
 }
 
 func write(next state, w store.Write) error {
-	old := next[w.Key]
-	switch {
-	case w.Row == nil:
+	row, err := w.Onto(next[w.Key])
+	if row != nil {
+		next[w.Key] = row
+	} else if err == nil {
 		delete(next, w.Key)
-		return nil
-	case w.Insert && old != nil:
-		return store.ErrRaced
-	case w.Add && old != nil:
-		sum, ok := store.Sum(w.Key.Table, old, w.Row)
-		if !ok {
-			return store.Overflow()
-		}
-		w.Row = sum
 	}
-	next[w.Key] = w.Row
-	return nil
+	return err
 }
 
 func commit(_ context.Context, d *driver, next state, err error) error {
@@ -208,21 +199,14 @@ func list(s state, l store.List) []store.Row { return listBy(store.Compare, fals
 func listBy(compare func(a, b store.Value) int, nulls bool) func(state, store.List) []store.Row {
 	return func(s state, l store.List) []store.Row {
 		order := l.Table.Order(l.Index)
-		part := func(r store.Row, n int) []store.Value {
-			out := make([]store.Value, n)
-			for i := range out {
-				out[i] = r[order[i]]
-			}
-			return out
-		}
 		var out []store.Row
 		for k, r := range s {
-			if k.Table == l.Table && (nulls || r[order[0]].Kind != store.Null) && slices.Equal(part(r, len(l.Prefix)), l.Prefix) &&
-				(l.After == nil || slices.CompareFunc(part(r, len(l.After)), l.After, compare) > 0) {
+			if k.Table == l.Table && (nulls || r[order[0]].Kind != store.Null) && slices.Equal(r.Pick(order[:len(l.Prefix)]), l.Prefix) &&
+				(l.After == nil || slices.CompareFunc(r.Pick(order[:len(l.After)]), l.After, compare) > 0) {
 				out = append(out, r)
 			}
 		}
-		slices.SortFunc(out, func(a, b store.Row) int { return slices.CompareFunc(part(a, len(order)), part(b, len(order)), compare) })
+		slices.SortFunc(out, func(a, b store.Row) int { return slices.CompareFunc(a.Pick(order), b.Pick(order), compare) })
 		return out[:min(len(out), l.Limit)]
 	}
 }

@@ -66,10 +66,7 @@ func (s *Schema) Parse(text string) (Row, error) {
 
 // jsonOf is the JSON of what always has one.
 func jsonOf(v any) string {
-	b, err := json.Marshal(v)
-	if err != nil {
-		panic("store: no JSON: " + err.Error())
-	}
+	b, _ := json.Marshal(v) // texts, numbers and bytes
 	return string(b)
 }
 
