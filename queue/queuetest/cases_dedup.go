@@ -48,18 +48,7 @@ func windowIsNotExtended(r *run) {
 	r.needs(r.f.DedupWindow > 0, "DedupWindow")
 	r.needs(!r.f.DedupExtends && !r.f.DedupEndsAtAck, "a window of fixed length")
 	r.needs(r.canWait(window), "a window that a test can wait for")
-	// A slow machine in real time may miss the end of the window. Then nothing was
-	// shown and the case starts over.
-	for try := range 5 {
-		if r.windowOnce(fmt.Sprintf("x%d", try), window) {
-			return
-		}
-	}
-	r.Fatal("the machine is too slow to send inside the window")
-}
-
-func (r *run) windowOnce(id string, window time.Duration) bool {
-	r.Helper()
+	const id = "m1"
 	m := message(id, "g")
 	first := r.elapsed()
 	r.send(m)
@@ -71,8 +60,8 @@ func (r *run) windowOnce(id string, window time.Duration) bool {
 		r.quietUntil(first + at)
 		r.send(m)
 		if r.elapsed()-first >= window {
-			r.drainAny()
-			return false
+			r.startOver("the repeat came after the window")
+			r.Fatal("the machine is too slow to send inside the window")
 		}
 		r.quietWithin(first + window)
 	}
@@ -87,7 +76,7 @@ func (r *run) windowOnce(id string, window time.Duration) bool {
 				r.Errorf("after the window: got %q, attempt %d, sent at %v, want %q as a new message sent after %v", d.ID, d.Attempt, d.SentAt, id, sentAt)
 			}
 			r.ack(ds[0])
-			return true
+			return
 		}
 		now := r.elapsed()
 		if now-accepted > window+window/1000+r.tr.Patience {
@@ -121,17 +110,6 @@ func (r *run) quietWithin(until time.Duration) {
 	r.Helper()
 	if ds := r.receive(10); len(ds) > 0 && r.asked < until {
 		r.Fatalf("delivered at %v: got %q, want the repeat dropped", r.elapsed(), ds[0].ID)
-	}
-}
-
-// drainAny acks what is left over from an attempt that proved nothing.
-func (r *run) drainAny() {
-	until := r.elapsed() + r.tr.Settle
-	for r.elapsed() <= until {
-		for _, d := range r.receive(10) {
-			r.ack(d)
-		}
-		r.pass(clock.Precision)
 	}
 }
 

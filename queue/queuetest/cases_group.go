@@ -54,7 +54,7 @@ func oneOfAGroupAtATime(r *run) {
 	r.needs(r.f.Order == queue.OneAtATime, "OneAtATime")
 	r.send(message("m1", "g"), message("m2", "g"), message("m3", "g"))
 	for _, id := range []string{"m1", "m2", "m3"} {
-		ds := r.receiveAny(10)
+		ds := r.receiveWithin(r.tr.Patience)
 		if len(ds) != 1 || ds[0].ID != id {
 			r.Fatalf("got %q, want %q alone", ids(ds), id)
 		}
@@ -71,21 +71,6 @@ func oneOfAGroupAtATime(r *run) {
 		r.ack(ds[0])
 	}
 	r.quiet()
-}
-
-// receiveAny returns the first deliveries that come.
-func (r *run) receiveAny(limit int) []queue.Delivery {
-	r.Helper()
-	until := r.elapsed() + r.tr.Patience
-	for {
-		if ds := r.receive(limit); len(ds) > 0 {
-			return ds
-		}
-		if r.elapsed() >= until {
-			r.Fatal("got no delivery, want one")
-		}
-		r.pass(until - r.elapsed())
-	}
 }
 
 func otherGroupsGoOn(r *run) {
@@ -128,31 +113,13 @@ func (r *run) othersGoOn() int {
 	if r.tr.SharedLanes {
 		want = n / 2
 	}
-	got := 0
-	until := r.elapsed() + r.tr.Patience
-	for {
-		ds := r.receive(10)
-		for _, d := range ds {
-			if d.Group == "blocked" {
-				r.Fatalf("got %q of the blocked group, want other groups only", d.ID)
-			}
-			r.ack(d)
-		}
-		got += len(ds)
-		now := r.elapsed()
-		switch {
-		case len(ds) > 0 && got >= want:
-			until = now + r.tr.Settle
-		case len(ds) > 0:
-			until = now + r.tr.Patience
-		case now >= until && got < want:
-			r.Fatalf("while a group is blocked: got %d messages of %d other groups, want at least %d", got, n, want)
-		case now >= until:
-			return n - got
-		default:
-			r.pass(until - now)
+	got := r.drainBetween(want, n)
+	for _, d := range got {
+		if d.Group == "blocked" {
+			r.Fatalf("got %q of the blocked group, want other groups only", d.ID)
 		}
 	}
+	return n - len(got)
 }
 
 // crowd checks what many receivers see together.

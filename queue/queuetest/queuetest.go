@@ -13,6 +13,7 @@
 package queuetest
 
 import (
+	"cmp"
 	"testing"
 	"time"
 
@@ -69,13 +70,6 @@ type Traits struct {
 	SharedLanes bool
 }
 
-func (tr Traits) withDefaults() Traits {
-	if tr.Short == 0 {
-		tr.Short = time.Second
-	}
-	return tr
-}
-
 // Case is one promise of package queue.
 type Case struct {
 	// Name states the promise.
@@ -83,10 +77,25 @@ type Case struct {
 	run  func(r *run)
 }
 
-// Run judges the driver with a new queue for each case.
+// Run judges the driver with a new queue. Where the machine was too slow for the short times of a case, nothing was
+// shown: it starts over with times twice as long, three times at most.
 func (c Case) Run(t testing.TB, tr Traits, open Open) {
 	t.Helper()
-	c.run(&run{TB: t, tr: tr.withDefaults(), openDriver: open})
+	tr.Short = cmp.Or(tr.Short, time.Second)
+	for left := 3; !c.finishes(&run{TB: t, tr: tr, openDriver: open, last: left == 0}); left-- {
+		tr.Short, tr.Slack = 2*tr.Short, 2*tr.Slack
+	}
+}
+
+// finishes runs the case, and reports false when it has to start over.
+func (c Case) finishes(r *run) bool {
+	defer func() {
+		if p := recover(); p != nil && p != (tooSlow{}) {
+			panic(p)
+		}
+	}()
+	c.run(r)
+	return true
 }
 
 // Cases returns all cases.

@@ -22,10 +22,47 @@ type run struct {
 	began   time.Time
 	virtual time.Duration
 	asked   time.Duration // when the last Receive began
+
+	short  bool          // the case must keep up with a window
+	looked time.Duration // when it last asked for the time
+	stall  time.Duration // the longest between two such looks
+	last   bool          // it cannot start over again
 }
 
-// open opens the driver with windows that no case outlasts.
-func (r *run) open() { r.openWith(Windows{DedupWindow: 5 * time.Minute, Visibility: 30 * time.Second}) }
+// tooSlow ends a case that starts over.
+type tooSlow struct{}
+
+// startOver ends the case without a verdict, unless this is its last try.
+func (r *run) startOver(why string) {
+	if !r.last {
+		r.Logf("starting over, since one step took %v: %s", r.stall, why)
+		panic(tooSlow{})
+	}
+}
+
+// Errorf blames the driver, unless the case may have missed a window itself.
+func (r *run) Errorf(format string, args ...any) {
+	r.Helper()
+	if r.short {
+		r.elapsed() // ends the step that has failed
+		if r.stall > r.tr.Short/8 {
+			r.startOver(fmt.Sprintf(format, args...))
+		}
+	}
+	r.TB.Errorf(format, args...)
+}
+
+// Fatalf is Errorf that ends the case.
+func (r *run) Fatalf(format string, args ...any) {
+	r.Helper()
+	r.Errorf(format, args...)
+	r.FailNow()
+}
+
+// long are windows that no case outlasts.
+var long = Windows{DedupWindow: 5 * time.Minute, Visibility: 30 * time.Second}
+
+func (r *run) open() { r.openWith(long) }
 
 // openShort opens the driver with a visibility timeout that a case can wait for.
 func (r *run) openShort() {
@@ -37,6 +74,7 @@ func (r *run) openWith(w Windows) {
 	r.d = r.openDriver(r.TB, w)
 	r.q = r.d.Queue
 	r.f = r.q.Features()
+	r.short = w != long
 	r.began = clock.System().Now()
 }
 
@@ -45,7 +83,9 @@ func (r *run) elapsed() time.Duration {
 	if r.d.Advance != nil {
 		return r.virtual
 	}
-	return clock.System().Now().Sub(r.began)
+	now := clock.System().Now().Sub(r.began)
+	r.stall, r.looked = max(r.stall, now-r.looked), now
+	return now
 }
 
 // pass lets up to d go by: all of it in virtual time, a moment in real time,
@@ -116,7 +156,7 @@ func (r *run) next(id string) queue.Delivery {
 // given id, at the moment due and not earlier.
 func (r *run) nextAt(due time.Duration, id string) queue.Delivery {
 	r.Helper()
-	due = max(due, 0)
+	until := max(due, r.elapsed()) + r.tr.Patience + r.tr.Slack
 	for {
 		if ds := r.receive(1); len(ds) > 0 {
 			if ds[0].ID != id {
@@ -128,7 +168,7 @@ func (r *run) nextAt(due time.Duration, id string) queue.Delivery {
 			return ds[0]
 		}
 		now := r.elapsed()
-		if now > due+r.tr.Patience+r.tr.Slack || (r.d.Advance != nil && now >= due) {
+		if now > until || (r.d.Advance != nil && now >= due) {
 			r.Fatalf("not delivered: got nothing up to %v, want %q at %v", now, id, due)
 		}
 		r.pass(r.step(due))
@@ -170,34 +210,37 @@ func (r *run) quiet() {
 // comes for a while. It returns what came, in order.
 func (r *run) drain(want int) []queue.Delivery {
 	r.Helper()
-	var out []queue.Delivery
-	until := r.elapsed() + r.tr.Patience
-	if want == 0 {
-		until = r.elapsed() + r.tr.Settle
-	}
+	return r.drainBetween(want, want)
+}
+
+// drainBetween is drain for at least and at most so many.
+func (r *run) drainBetween(least, most int) (out []queue.Delivery) {
+	r.Helper()
 	for {
-		ds := r.receive(10)
+		wait := r.tr.Settle
+		if len(out) < least {
+			wait = r.tr.Patience
+		}
+		ds := r.receiveWithin(wait)
 		for _, d := range ds {
 			r.ack(d)
 		}
 		out = append(out, ds...)
-		now := r.elapsed()
-		switch {
-		case len(ds) > 0:
-			// A message that keeps coming would come forever.
-			if len(out) > want {
-				r.Fatalf("got %d deliveries %q, want %d", len(out), ids(out), want)
-			}
-			until = now + r.tr.Patience
-			if len(out) == want {
-				until = now + r.tr.Settle
-			}
-		case now >= until && len(out) < want:
-			r.Fatalf("got %d deliveries %q, want %d", len(out), ids(out), want)
-		case now >= until:
+		if len(out) > most || len(ds) == 0 && len(out) < least {
+			r.Fatalf("got %d deliveries %q, want %d to %d", len(out), ids(out), least, most)
+		}
+		if len(ds) == 0 {
 			return out
-		default:
-			r.pass(until - now)
+		}
+	}
+}
+
+// receiveWithin returns the first deliveries that come, none when the wait is over.
+func (r *run) receiveWithin(wait time.Duration) []queue.Delivery {
+	r.Helper()
+	for until := r.elapsed() + wait; ; r.pass(until - r.elapsed()) {
+		if ds := r.receive(10); len(ds) > 0 || r.elapsed() >= until {
+			return ds
 		}
 	}
 }

@@ -7,6 +7,9 @@ package saboteurs
 
 import (
 	"context"
+	"errors"
+	"slices"
+	"sync"
 	"testing"
 	"time"
 
@@ -26,157 +29,123 @@ type Saboteur struct {
 	Open queuetest.Open
 }
 
-// Honest opens queue/memory as it is, with a restart that keeps everything.
-func Honest(t testing.TB, w queuetest.Windows) queuetest.Driver {
-	t.Helper()
-	return open(t, memory.Config{Features: asked(w)}, func(q queue.Queue) queue.Queue { return q })
+// All returns the saboteurs.
+func All() []Saboteur {
+	return slices.Concat(aboutRepeats, aboutGroups, aboutReceipts, aboutMessages, aboutRestarts, boasters)
 }
+
+// Honest opens queue/memory as it is, with a restart that keeps everything.
+var Honest = fault{}.open
 
 // HonestWith is Honest with other features.
-func HonestWith(change func(*queue.Features)) queuetest.Open {
-	return func(t testing.TB, w queuetest.Windows) queuetest.Driver {
-		t.Helper()
-		f := asked(w)
-		change(f)
-		return open(t, memory.Config{Features: f}, func(q queue.Queue) queue.Queue { return q })
-	}
-}
-
-// asked are the features of the honest driver with the windows of a case.
-func asked(w queuetest.Windows) *queue.Features {
-	f := memory.SQSFIFO()
-	f.DedupWindow, f.Visibility, f.MaxMessageBytes = w.DedupWindow, w.Visibility, largest
-	return &f
-}
+func HonestWith(change func(*queue.Features)) queuetest.Open { return fault{declares: change}.open }
 
 // largest is the largest body that the honest driver takes.
 const largest = 128 << 10
 
-// open opens queue/memory with the configuration, inside a wrapper.
-func open(t testing.TB, cfg memory.Config, wrap func(queue.Queue) queue.Queue) queuetest.Driver {
-	t.Helper()
-	clk := clocktest.New(time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC))
-	inner, err := memory.New(clk, cfg)
-	if err != nil {
-		t.Fatal(err)
-	}
-	q := wrap(inner)
-	return queuetest.Driver{Queue: q, Advance: clk.Advance, Reopen: func(testing.TB) queue.Queue { return q }}
+// fault is what a driver does otherwise than the honest one, which has none of this.
+type fault struct {
+	// declares changes the features that it says it has, and does those that it has beyond that.
+	declares, does func(*queue.Features)
+	// byContent compares bodies instead of ids.
+	byContent bool
+	// These take the place of its methods.
+	send    func(ctx context.Context, q *state, m queue.Message) error
+	receive func(ctx context.Context, q *state, limit int) ([]queue.Delivery, error)
+	ack     func(ctx context.Context, q *state, d queue.Delivery) (bool, error)
+	nack    func(ctx context.Context, q *state, d queue.Delivery, delay time.Duration) error
+	// deliver sees each delivery on its way out, and may change it.
+	deliver func(q *state, d *queue.Delivery)
+	// forgets says that a restart empties the queue; then state.backup is sent again.
+	forgets bool
 }
 
-// boasts is a saboteur that declares declared, and does what weaker leaves of it.
-func boasts(name, caughtBy string, declared, weaker func(*queue.Features)) Saboteur {
-	return Saboteur{name, caughtBy, func(t testing.TB, w queuetest.Windows) queuetest.Driver {
-		says, does := asked(w), asked(w)
-		declared(says)
-		declared(does)
-		weaker(does)
-		return open(t, memory.Config{Features: does}, func(q queue.Queue) queue.Queue { return &hooks{Queue: q, features: says} })
-	}}
-}
-
-// configured is a saboteur that declares what the honest driver does, and does less, or
-// something else.
-func configured(name, caughtBy string, change func(*queue.Features)) Saboteur {
-	return boasts(name, caughtBy, func(*queue.Features) {}, change)
-}
-
-// wrapped is a saboteur that changes calls on their way.
-func wrapped(name, caughtBy string, wrap func(queue.Queue) queue.Queue) Saboteur {
-	return Saboteur{name, caughtBy, func(t testing.TB, w queuetest.Windows) queuetest.Driver {
-		return open(t, memory.Config{Features: asked(w)}, wrap)
-	}}
-}
-
-// hooks is a queue whose methods can be replaced one by one.
-type hooks struct {
+// state is the honest queue, and what a fault remembers beside it.
+type state struct {
 	queue.Queue
-	features *queue.Features
-	send     func(ctx context.Context, m queue.Message) error
-	receive  func(ctx context.Context, limit int) ([]queue.Delivery, error)
-	ack      func(ctx context.Context, d queue.Delivery) (bool, error)
-	nack     func(ctx context.Context, d queue.Delivery, delay time.Duration) error
+	count    map[string]int
+	sent     map[string]queue.Message
+	receipts map[string]string
+	backup   []queue.Message
 }
 
-func (h *hooks) Features() queue.Features {
-	if h.features != nil {
-		return *h.features
+func (f fault) open(t testing.TB, w queuetest.Windows) queuetest.Driver {
+	says := memory.SQSFIFO()
+	says.DedupWindow, says.Visibility, says.MaxMessageBytes = w.DedupWindow, w.Visibility, largest
+	if f.declares != nil {
+		f.declares(&says)
 	}
-	return h.Queue.Features()
-}
-
-func (h *hooks) Send(ctx context.Context, m queue.Message) error {
-	if h.send != nil {
-		return h.send(ctx, m)
+	does := says
+	if f.does != nil {
+		f.does(&does)
 	}
-	return h.Queue.Send(ctx, m)
-}
-
-func (h *hooks) Receive(ctx context.Context, limit int) ([]queue.Delivery, error) {
-	if h.receive != nil {
-		return h.receive(ctx, limit)
-	}
-	return h.Queue.Receive(ctx, limit)
-}
-
-func (h *hooks) Ack(ctx context.Context, d queue.Delivery) (bool, error) {
-	if h.ack != nil {
-		return h.ack(ctx, d)
-	}
-	return h.Queue.Ack(ctx, d)
-}
-
-func (h *hooks) Nack(ctx context.Context, d queue.Delivery, delay time.Duration) error {
-	if h.nack != nil {
-		return h.nack(ctx, d, delay)
-	}
-	return h.Queue.Nack(ctx, d, delay)
-}
-
-// onSend replaces what is sent.
-func onSend(change func(*queue.Message)) func(queue.Queue) queue.Queue {
-	return func(q queue.Queue) queue.Queue {
-		return &hooks{Queue: q, send: func(ctx context.Context, m queue.Message) error {
-			change(&m)
-			return q.Send(ctx, m)
-		}}
-	}
-}
-
-// onReceive replaces what is delivered.
-func onReceive(change func(*queue.Delivery)) func(queue.Queue) queue.Queue {
-	return func(q queue.Queue) queue.Queue {
-		return &hooks{Queue: q, receive: func(ctx context.Context, limit int) ([]queue.Delivery, error) {
-			ds, err := q.Receive(ctx, limit)
-			for i := range ds {
-				change(&ds[i])
-			}
-			return ds, err
-		}}
-	}
-}
-
-// renamed sends under another id or group than it shows to receivers: rename
-// returns what the queue below sees, and deliveries carry the names as sent.
-func renamed(q queue.Queue, rename func(queue.Message) queue.Message) *hooks {
-	type names struct{ id, group string }
-	var shown lockedMap[string, names]
-	h := &hooks{Queue: q}
-	h.send = func(ctx context.Context, m queue.Message) error {
-		inner := m
-		if m.ID != "" && m.Group != "" { // the honest driver refuses the rest
-			inner = rename(m)
-			shown.putIfAbsent(inner.ID+"\x00in\x00"+inner.Group, names{m.ID, m.Group})
+	clk := clocktest.New(time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC))
+	q := &state{count: map[string]int{}, sent: map[string]queue.Message{}, receipts: map[string]string{}}
+	d := &driver{state: q, fault: f, features: says}
+	start := func(t testing.TB) queue.Queue {
+		var err error
+		if q.Queue == nil || f.forgets {
+			q.Queue, err = memory.New(clk, memory.Config{Features: &does, ContentBasedDedup: f.byContent})
 		}
-		return q.Send(ctx, inner)
+		for _, m := range q.backup {
+			err = errors.Join(err, q.Send(t.Context(), m))
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		return d
 	}
-	h.receive = func(ctx context.Context, limit int) ([]queue.Delivery, error) {
-		ds, err := q.Receive(ctx, limit)
+	return queuetest.Driver{Queue: start(t), Advance: clk.Advance, Reopen: start}
+}
+
+// driver is a queue with a fault, which runs for one caller at a time.
+type driver struct {
+	*state
+	fault
+	features queue.Features
+	mu       sync.Mutex
+}
+
+func (q *driver) Features() queue.Features { return q.features }
+
+func (q *driver) Send(ctx context.Context, m queue.Message) error {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if q.send != nil {
+		return q.send(ctx, q.state, m)
+	}
+	return q.Queue.Send(ctx, m)
+}
+
+func (q *driver) Receive(ctx context.Context, limit int) ([]queue.Delivery, error) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if q.receive != nil {
+		return q.receive(ctx, q.state, limit)
+	}
+	ds, err := q.Queue.Receive(ctx, limit)
+	if q.deliver != nil {
 		for i := range ds {
-			n, _ := shown.get(ds[i].ID + "\x00in\x00" + ds[i].Group)
-			ds[i].ID, ds[i].Group = n.id, n.group
+			q.deliver(q.state, &ds[i])
 		}
-		return ds, err
 	}
-	return h
+	return ds, err
+}
+
+func (q *driver) Ack(ctx context.Context, d queue.Delivery) (bool, error) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if q.ack != nil {
+		return q.ack(ctx, q.state, d)
+	}
+	return q.Queue.Ack(ctx, d)
+}
+
+func (q *driver) Nack(ctx context.Context, d queue.Delivery, delay time.Duration) error {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if q.nack != nil {
+		return q.nack(ctx, q.state, d, delay)
+	}
+	return q.Queue.Nack(ctx, d, delay)
 }

@@ -11,7 +11,7 @@ import (
 
 func TestSuiteRejectsEverySaboteur(t *testing.T) {
 	t.Parallel()
-	for _, s := range append(saboteurs.All(), saboteurs.Forgetful()...) {
+	for _, s := range saboteurs.All() {
 		t.Run(s.Name, func(t *testing.T) {
 			t.Parallel()
 			failures := queuetest.Judge(t, queuetest.Traits{}, s.Open)
@@ -58,7 +58,7 @@ func TestSuiteAcceptsADriverThatDeclaresLess(t *testing.T) {
 
 func TestEverySaboteurIsCaughtByACaseThatExists(t *testing.T) {
 	t.Parallel()
-	for _, s := range append(saboteurs.All(), saboteurs.Forgetful()...) {
+	for _, s := range saboteurs.All() {
 		if !slices.ContainsFunc(queuetest.Cases(), func(c queuetest.Case) bool { return c.Name == s.CaughtBy }) {
 			t.Errorf("%q: got the case %q, want one of the suite's", s.Name, s.CaughtBy)
 		}
