@@ -11,6 +11,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/retryproof/retryproof/clock"
+	"github.com/retryproof/retryproof/queue/internal/broker"
 )
 
 // position is where the group's work on a partition is to stand.
@@ -51,7 +54,7 @@ func (q *Queue) commit(ctx context.Context, positions ...position) (failed map[i
 	case <-c.done:
 		return c.failed, nil
 	case <-ctx.Done():
-		return nil, unknown("the group's coordinator did not confirm the position", context.Cause(ctx))
+		return nil, broker.Unknown("the group's coordinator did not confirm the position", context.Cause(ctx))
 	}
 }
 
@@ -65,14 +68,8 @@ func (q *Queue) sendCommit(c *commit) {
 	q.mu.Unlock()
 	ctx, cancel := context.WithTimeout(context.Background(), answerTimeout)
 	defer cancel()
-	for {
-		moving := q.request(ctx, c)
-		if !moving {
-			return
-		}
-		select { // the group is being divided anew, which takes a moment
-		case <-time.After(20 * time.Millisecond):
-		case <-ctx.Done():
+	for q.request(ctx, c) { // the group is being divided anew, which takes a moment
+		if clock.System().Sleep(ctx, 20*time.Millisecond) != nil {
 			return
 		}
 	}

@@ -42,9 +42,9 @@ package kafka
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"log/slog"
+	"slices"
 	"sync"
 	"time"
 
@@ -52,8 +52,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/plugin/kslog"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/queue"
+	"github.com/retryproof/retryproof/queue/internal/broker"
 )
 
 var _ queue.Queue = (*Queue)(nil)
@@ -108,27 +108,17 @@ func (c Config) withDefaults() Config {
 // Validate returns all that is wrong with the configuration.
 func (c Config) Validate() error {
 	c = c.withDefaults()
-	var errs []error
-	bad := func(format string, args ...any) { errs = append(errs, fmt.Errorf(format, args...)) }
-	if !validTopic(c.Topic) {
-		bad("Topic must be 1 to 249 letters, digits, dots, dashes and underscores, is %q", c.Topic)
-	}
-	if c.Partitions < 0 || c.Partitions > 10_000 {
-		bad("0 <= Partitions <= 10000 must hold, Partitions is %d", c.Partitions)
-	}
-	if c.Replicas < 0 || c.Replicas > 100 {
-		bad("0 <= Replicas <= 100 must hold, Replicas is %d", c.Replicas)
-	}
-	if c.InboxRetention < minRetention {
-		bad("InboxRetention >= %v must hold, InboxRetention is %v: a topic has to keep messages for so long", minRetention, c.InboxRetention)
-	}
-	if c.Visibility < 100*time.Millisecond || c.Visibility > 30*time.Minute {
-		bad("100ms <= Visibility <= 30m must hold, Visibility is %v", c.Visibility)
-	}
-	if c.MaxWait < time.Millisecond || c.MaxWait > c.Visibility/2 {
-		bad("1ms <= MaxWait <= Visibility/2 must hold, MaxWait is %v, Visibility is %v", c.MaxWait, c.Visibility)
-	}
-	return errors.Join(errs...)
+	var p broker.Problems
+	p.Check(validTopic(c.Topic), "Topic must be 1 to 249 letters, digits, dots, dashes and underscores, is %q", c.Topic)
+	p.Check(c.Partitions >= 0 && c.Partitions <= 10_000, "0 <= Partitions <= 10000 must hold, Partitions is %d", c.Partitions)
+	p.Check(c.Replicas >= 0 && c.Replicas <= 100, "0 <= Replicas <= 100 must hold, Replicas is %d", c.Replicas)
+	p.Check(c.InboxRetention >= minRetention,
+		"InboxRetention >= %v must hold, InboxRetention is %v: a topic has to keep messages for so long", minRetention, c.InboxRetention)
+	p.Check(c.Visibility >= 100*time.Millisecond && c.Visibility <= 30*time.Minute,
+		"100ms <= Visibility <= 30m must hold, Visibility is %v", c.Visibility)
+	p.Check(c.MaxWait >= time.Millisecond && c.MaxWait <= c.Visibility/2,
+		"1ms <= MaxWait <= Visibility/2 must hold, MaxWait is %v, Visibility is %v", c.MaxWait, c.Visibility)
+	return p.Err()
 }
 
 // Queue is a queue on one topic. Its methods may be called at the same time. Use [Open]
@@ -178,9 +168,7 @@ func Open(ctx context.Context, url string, cfg Config, options ...kgo.Opt) (*Que
 	if err != nil {
 		return nil, fmt.Errorf("queue/kafka: %w", err)
 	}
-	if topic != "" {
-		cfg.Topic = topic
-	}
+	cfg.Topic = cmp.Or(topic, cfg.Topic)
 	if err := cfg.Validate(); err != nil {
 		return nil, fmt.Errorf("queue/kafka: %w", err)
 	}
@@ -188,11 +176,7 @@ func Open(ctx context.Context, url string, cfg Config, options ...kgo.Opt) (*Que
 		cfg: cfg.withDefaults(), sending: map[string]*sending{}, lanes: newLanes(time.Now()), wake: make(chan struct{}),
 		largest: maxBatch, // until the topic has said
 	}
-	q.options = append(append([]kgo.Opt{
-		kgo.ClientID("retryproof"),
-		kgo.WithLogger(kslog.New(q.cfg.Log)),
-		kgo.MetadataMinAge(250 * time.Millisecond), // a new leader is found while callers wait
-	}, connect...), options...)
+	q.options = slices.Concat([]kgo.Opt{kgo.WithLogger(kslog.New(q.cfg.Log))}, connect, options)
 	q.client, err = kgo.NewClient(append([]kgo.Opt{
 		kgo.DefaultProduceTopic(q.cfg.Topic),
 		kgo.ProducerLinger(0), // senders wait for their answers
@@ -207,7 +191,7 @@ func Open(ctx context.Context, url string, cfg Config, options ...kgo.Opt) (*Que
 		return nil, fmt.Errorf("queue/kafka: %w", err)
 	}
 	q.admin = kadm.NewClient(q.client)
-	ctx, cancel := bounded(ctx, openTimeout)
+	ctx, cancel := broker.Bounded(ctx, openTimeout)
 	defer cancel()
 	if err := q.findTopic(ctx); err != nil {
 		q.client.Close()
@@ -238,20 +222,4 @@ func (q *Queue) Close() error {
 func (q *Queue) broadcast() {
 	close(q.wake)
 	q.wake = make(chan struct{})
-}
-
-// bounded gives a context without a deadline one.
-func bounded(ctx context.Context, d time.Duration) (context.Context, context.CancelFunc) {
-	if _, ok := ctx.Deadline(); ok {
-		return context.WithCancel(ctx)
-	}
-	return context.WithTimeout(ctx, d)
-}
-
-func unavailable(message string, err error) error {
-	return retryproof.Refused(retryproof.CodeUnavailable, message, err)
-}
-
-func unknown(message string, err error) error {
-	return &retryproof.Error{Outcome: retryproof.Unknown, Code: retryproof.CodeUnknown, Message: message, Err: err}
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/queue"
+	"github.com/retryproof/retryproof/queue/internal/broker"
 )
 
 // session is how long a process may be silent before the group gives its partitions to
@@ -32,7 +33,7 @@ func (q *Queue) join() error {
 	defer q.mu.Unlock()
 	switch {
 	case q.closed:
-		return unavailable("the queue is closed", nil)
+		return broker.Unavailable("the queue is closed", nil)
 	case q.consumer != nil:
 		return nil
 	}
@@ -55,7 +56,7 @@ func (q *Queue) join() error {
 		kgo.MaxDecompressBatchBytes(maxBatch),
 	}, q.options...)...)
 	if err != nil {
-		return unavailable("no consumer", err)
+		return broker.Unavailable("no consumer", err)
 	}
 	q.consumer = consumer
 	go q.fetch(consumer)
@@ -75,7 +76,7 @@ func (q *Queue) assigned(_ context.Context, consumer *kgo.Client, given map[stri
 // counted reads how often the first message of each new partition was delivered, and tells
 // when that message is gone.
 func (q *Queue) counted(ctx context.Context, _ *kgo.Client, answer *kmsg.OffsetFetchResponse) error {
-	ctx, cancel := bounded(ctx, answerTimeout)
+	ctx, cancel := broker.Bounded(ctx, answerTimeout)
 	defer cancel()
 	starts, _ := q.admin.ListStartOffsets(ctx, q.cfg.Topic) // without them nothing is told
 	q.mu.Lock()
@@ -112,9 +113,7 @@ func (q *Queue) fetch(consumer *kgo.Client) {
 		if fetches.IsClientClosed() {
 			return
 		}
-		if pause := q.fetched(consumer, fetches); len(pause) > 0 {
-			consumer.PauseFetchPartitions(map[string][]int32{q.cfg.Topic: pause})
-		}
+		q.fetched(consumer, fetches)
 		consumer.AllowRebalance() // from here a partition may go, and what is left of it here
 		if errors.Is(fetches.Err(), kerr.UnknownTopicID) {
 			q.cfg.Log.Error("the topic was deleted: the messages that it held and that were not acked are lost", "topic", q.cfg.Topic)
@@ -124,13 +123,14 @@ func (q *Queue) fetch(consumer *kgo.Client) {
 	}
 }
 
-// fetched keeps what came, and returns the partitions that have enough.
-func (q *Queue) fetched(consumer *kgo.Client, fetches kgo.Fetches) (pause []int32) {
+// fetched keeps what came, and pauses the partitions that have enough: under the lock, or an Ack could resume
+// one first, and it would stay paused.
+func (q *Queue) fetched(consumer *kgo.Client, fetches kgo.Fetches) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	fetches.EachPartition(func(p kgo.FetchTopicPartition) {
 		if q.lanes.add(p.Partition, p.Records) {
-			pause = append(pause, p.Partition)
+			consumer.PauseFetchPartitions(map[string][]int32{q.cfg.Topic: {p.Partition}})
 		}
 	})
 	fetches.EachError(func(topic string, partition int32, err error) {
@@ -144,7 +144,6 @@ func (q *Queue) fetched(consumer *kgo.Client, fetches kgo.Fetches) (pause []int3
 		consumer.SetOffsets(map[string]map[int32]kgo.EpochOffset{topic: {partition: {Epoch: large.Epoch, Offset: large.NextOffset}}})
 	})
 	q.broadcast()
-	return pause
 }
 
 // Receive implements [queue.Queue]. It returns at most one message of each partition.
@@ -170,22 +169,19 @@ func (q *Queue) Receive(ctx context.Context, limit int) ([]queue.Delivery, error
 		case len(taken) > 0:
 			return q.handOut(ctx, taken)
 		case problem != nil:
-			return nil, unavailable("messages could not be fetched", problem)
+			return nil, broker.Unavailable("messages could not be fetched", problem)
 		case closed || !now.Before(until):
 			return nil, nil
 		}
 		if !held || next.After(until) {
 			next = until
 		}
-		timer := time.NewTimer(next.Sub(now))
 		select {
 		case <-wake:
-		case <-timer.C:
+		case <-time.After(next.Sub(now)):
 		case <-ctx.Done():
-			timer.Stop()
 			return nil, nil
 		}
-		timer.Stop()
 	}
 }
 
@@ -201,7 +197,7 @@ func (q *Queue) handOut(ctx context.Context, taken []handout) ([]queue.Delivery,
 	var failed map[int32]error
 	var err error
 	if len(counts) > 0 {
-		ctx, cancel := bounded(ctx, answerTimeout)
+		ctx, cancel := broker.Bounded(ctx, answerTimeout)
 		defer cancel()
 		failed, err = q.commit(ctx, counts...)
 	}
@@ -223,7 +219,7 @@ func (q *Queue) handOut(ctx context.Context, taken []handout) ([]queue.Delivery,
 	if len(out) > 0 || problem == nil || ctx.Err() != nil {
 		return out, nil
 	}
-	return nil, unavailable("the group's coordinator does not count deliveries", problem)
+	return nil, broker.Unavailable("the group's coordinator does not count deliveries", problem)
 }
 
 func (q *Queue) delivery(h handout) queue.Delivery {
@@ -266,12 +262,10 @@ func (q *Queue) Ack(ctx context.Context, d queue.Delivery) (bool, error) {
 	l.settling = true
 	r := l.waiting[0]
 	q.mu.Unlock()
-	ctx, cancel := bounded(ctx, answerTimeout)
+	ctx, cancel := broker.Bounded(ctx, answerTimeout)
 	defer cancel()
 	failed, err := q.commit(ctx, position{lane: l, offset: r.Offset + 1, epoch: r.LeaderEpoch})
-	if err == nil {
-		err = failed[partition]
-	}
+	err = cmp.Or(err, failed[partition])
 	q.mu.Lock()
 	l.settling = false
 	resume := err == nil && l.acked()
@@ -284,7 +278,7 @@ func (q *Queue) Ack(ctx context.Context, d queue.Delivery) (bool, error) {
 	case errors.Is(err, errLost):
 		return false, nil
 	case err != nil:
-		return false, unknown("the group's coordinator did not confirm the position", err)
+		return false, broker.Unknown("the group's coordinator did not confirm the position", err)
 	}
 	return true, nil
 }

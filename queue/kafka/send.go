@@ -2,6 +2,7 @@ package kafka
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -10,8 +11,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/queue"
+	"github.com/retryproof/retryproof/queue/internal/broker"
 )
 
 // The headers of a record.
@@ -34,19 +35,13 @@ type sending struct {
 // nobody knows by then, the client goes on trying, and a Send with the same ID waits for
 // that instead of writing another record.
 func (q *Queue) Send(ctx context.Context, m queue.Message) error {
-	switch size := len(m.ID) + len(m.Group) + len(m.Type) + len(m.Trace) + len(m.Body) + aroundBody; {
-	case m.ID == "":
-		return retryproof.Refused(retryproof.CodePermanent, "the message has no id", nil)
-	case m.Group == "":
-		return retryproof.Refused(retryproof.CodePermanent, "the message has no group", nil)
-	case size > q.largest:
-		return retryproof.Refused(retryproof.CodePermanent,
-			fmt.Sprintf("the message has %d bytes with what is around it, the topic takes %d", size, q.largest), nil)
+	if err := broker.Sendable(ctx, m); err != nil {
+		return err
 	}
-	if ctx.Err() != nil {
-		return unavailable("the message was not sent: its context had ended", context.Cause(ctx))
+	if size := len(m.ID) + len(m.Group) + len(m.Type) + len(m.Trace) + len(m.Body) + aroundBody; size > q.largest {
+		return broker.Permanent(fmt.Sprintf("the message has %d bytes with what is around it, the topic takes %d", size, q.largest), nil)
 	}
-	ctx, cancel := bounded(ctx, answerTimeout)
+	ctx, cancel := broker.Bounded(ctx, answerTimeout)
 	defer cancel()
 	s, err := q.begin(ctx, m)
 	if err != nil {
@@ -59,7 +54,7 @@ func (q *Queue) Send(ctx context.Context, m queue.Message) error {
 		}
 		return sendError(s.err)
 	case <-ctx.Done():
-		return unknown("no broker has confirmed the message", context.Cause(ctx))
+		return broker.Unknown("no broker has confirmed the message", context.Cause(ctx))
 	}
 }
 
@@ -69,7 +64,7 @@ func (q *Queue) begin(ctx context.Context, m queue.Message) (*sending, error) {
 	s, found := q.sending[m.ID]
 	if q.closed {
 		q.mu.Unlock()
-		return nil, unavailable("the queue is closed", nil)
+		return nil, broker.Unavailable("the queue is closed", nil)
 	}
 	if !found {
 		s = &sending{done: make(chan struct{})}
@@ -114,15 +109,15 @@ func sendError(err error) error {
 		return nil
 	case errors.Is(err, context.Canceled), errors.Is(err, context.DeadlineExceeded),
 		errors.Is(err, kgo.ErrRecordTimeout), errors.Is(err, kgo.ErrRecordRetries), errors.Is(err, kgo.ErrMaxBuffered):
-		return unavailable("no broker could be asked to take the message", err)
+		return broker.Unavailable("no broker could be asked to take the message", err)
 	case errors.Is(err, kerr.UnknownTopicOrPartition), errors.Is(err, kerr.UnknownTopicID):
-		return unavailable("the topic was deleted", err)
+		return broker.Unavailable("the topic was deleted", err)
 	case errors.Is(err, kerr.MessageTooLarge):
 		// Its size was checked, so the topic takes less by now, or another message of the
 		// same batch is meant.
-		return unavailable("the topic takes smaller batches than when it was opened", err)
+		return broker.Unavailable("the topic takes smaller batches than when it was opened", err)
 	}
-	return unknown("the message was not stored for certain", err)
+	return broker.Unknown("the message was not stored for certain", err)
 }
 
 // read turns a record into a message; ours is false for one of somebody else.
@@ -144,8 +139,6 @@ func read(r *kgo.Record) (m queue.Message, ours bool) {
 	place := fmt.Sprintf("%s:%d", r.Topic, r.Partition)
 	// A topic that is made again counts from 0, so the time is in it too.
 	m.ID = fmt.Sprintf("foreign:%s:%d:%d", place, r.Offset, r.Timestamp.UnixMilli())
-	if m.Group == "" {
-		m.Group = "foreign:" + place
-	}
+	m.Group = cmp.Or(m.Group, "foreign:"+place)
 	return m, false
 }

@@ -15,6 +15,7 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/queue"
+	"github.com/retryproof/retryproof/queue/internal/broker"
 	"github.com/retryproof/retryproof/stream"
 )
 
@@ -63,8 +64,6 @@ func NewSource[E any](url string, decode func(queue.Message) stream.Event[E], op
 		return nil, fmt.Errorf("queue/kafka: %w", err)
 	}
 	return &Source[E]{topic: topic, decode: decode, options: append(append([]kgo.Opt{
-		kgo.ClientID("retryproof"),
-		kgo.MetadataMinAge(250 * time.Millisecond),
 		kgo.FetchIsolationLevel(kgo.ReadCommitted()),
 		kgo.KeepControlRecords(), // they count as read
 		kgo.ConsumeResetOffset(kgo.NoResetOffset()),
@@ -90,7 +89,7 @@ func (s *Source[E]) Seek(ctx context.Context, at stream.Position) (err error) {
 		return err
 	}
 	if s.admin, err = kgo.NewClient(s.options...); err != nil {
-		return unavailable("no client", err)
+		return broker.Unavailable("no client", err)
 	}
 	return s.look(ctx)
 }
@@ -123,16 +122,13 @@ func (s *Source[E]) position() stream.Position {
 
 // look begins with the partitions that are not read yet.
 func (s *Source[E]) look(ctx context.Context) error {
-	ctx, cancel := bounded(ctx, answerTimeout)
+	ctx, cancel := broker.Bounded(ctx, answerTimeout)
 	defer cancel()
 	admin := kadm.NewClient(s.admin)
 	starts, err := admin.ListStartOffsets(ctx, s.topic)
-	if err == nil {
-		err = starts.Error()
-	}
 	ends, endErr := admin.ListCommittedOffsets(ctx, s.topic)
-	if err := errors.Join(err, endErr, ends.Error()); err != nil {
-		return unavailable("the partitions of the topic cannot be listed", err)
+	if err := errors.Join(err, starts.Error(), endErr, ends.Error()); err != nil {
+		return broker.Unavailable("the partitions of the topic cannot be listed", err)
 	}
 	begin := map[int32]kgo.Offset{}
 	for n, start := range starts[s.topic] {
@@ -142,7 +138,7 @@ func (s *Source[E]) look(ctx context.Context) error {
 			s.parts[n] = p
 		}
 		if p.next < start.Offset {
-			return retryproof.Refused(retryproof.CodePermanent, fmt.Sprintf("partition %d of the topic begins at %d by now, and %d was not read: recount, and begin anew", n, start.Offset, p.next), nil)
+			return broker.Permanent(fmt.Sprintf("partition %d of the topic begins at %d by now, and %d was not read: recount, and begin anew", n, start.Offset, p.next), nil)
 		}
 		if !p.isRead {
 			begin[n], p.isRead = kgo.NewOffset().At(p.next), true
@@ -156,7 +152,7 @@ func (s *Source[E]) look(ctx context.Context) error {
 		return nil
 	}
 	if s.client, err = kgo.NewClient(append([]kgo.Opt{kgo.ConsumePartitions(more)}, s.options...)...); err != nil {
-		return unavailable("no consumer", err)
+		return broker.Unavailable("no consumer", err)
 	}
 	return nil
 }
@@ -237,7 +233,7 @@ func (s *Source[E]) fetch(ctx context.Context, limit int) error {
 		}
 	})
 	if err := errors.Join(errs...); err != nil {
-		return unavailable("the topic cannot be read", err)
+		return broker.Unavailable("the topic cannot be read", err)
 	}
 	return nil
 }

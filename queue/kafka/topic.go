@@ -11,6 +11,9 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/retryproof/retryproof/clock"
+	"github.com/retryproof/retryproof/queue/internal/broker"
 )
 
 // minRetention is how long a topic has to keep messages. One that cannot be applied is
@@ -65,12 +68,8 @@ func (q *Queue) await(ctx context.Context, created bool) (t kadm.TopicDetail, se
 	for {
 		t, settings, err = q.describe(ctx)
 		_, unreachable := errors.AsType[*net.OpError](err)
-		if !unreachable && !(created && errors.Is(err, kerr.UnknownTopicOrPartition)) {
-			return t, settings, err
-		}
-		select {
-		case <-time.After(50 * time.Millisecond):
-		case <-ctx.Done():
+		soon := unreachable || created && errors.Is(err, kerr.UnknownTopicOrPartition)
+		if !soon || clock.System().Sleep(ctx, 50*time.Millisecond) != nil {
 			return t, settings, err
 		}
 	}
@@ -136,22 +135,17 @@ func number(settings map[string]string, key string) int64 {
 
 // verify returns everything in a topic that would break a promise.
 func (c Config) verify(t kadm.TopicDetail, settings map[string]string) error {
-	var errs []error
-	check := func(ok bool, format string, args ...any) {
-		if !ok {
-			errs = append(errs, fmt.Errorf(format, args...))
-		}
-	}
+	var p broker.Problems
 	replicas := t.Partitions.NumReplicas()
 	kept, inSync := number(settings, retentionMillis), number(settings, minInSync)
-	check(replicas >= c.Replicas, "it has %d replicas, Replicas is %d", replicas, c.Replicas)
-	check(inSync <= int64(replicas), "%s is %d, and it has %d replicas: nothing could be sent", minInSync, inSync, replicas)
-	check(number(settings, maxMessageBytes) >= 10_000, "%s is %s, want 10000 or more: the names of a message may take 3000", maxMessageBytes, settings[maxMessageBytes])
-	check(settings[cleanupPolicy] == "delete", "%s is %q: all but the last message of a group would be dropped; want delete", cleanupPolicy, settings[cleanupPolicy])
-	check(number(settings, retentionBytes) == -1, "%s is %s: unacked messages would be dropped; want -1", retentionBytes, settings[retentionBytes])
-	check(kept == -1 || kept >= minRetention.Milliseconds(), "%s is %v: messages that wait would be dropped; want %v or more", retentionMillis, time.Duration(kept)*time.Millisecond, minRetention)
-	check(kept != -1 && kept <= c.InboxRetention.Milliseconds(), "%s is %s ms: it must not keep messages for longer than their receivers remember them, InboxRetention, which is %v (%d ms)", retentionMillis, settings[retentionMillis], c.InboxRetention, c.InboxRetention.Milliseconds())
-	return errors.Join(errs...)
+	p.Check(replicas >= c.Replicas, "it has %d replicas, Replicas is %d", replicas, c.Replicas)
+	p.Check(inSync <= int64(replicas), "%s is %d, and it has %d replicas: nothing could be sent", minInSync, inSync, replicas)
+	p.Check(number(settings, maxMessageBytes) >= 10_000, "%s is %s, want 10000 or more: the names of a message may take 3000", maxMessageBytes, settings[maxMessageBytes])
+	p.Check(settings[cleanupPolicy] == "delete", "%s is %q: all but the last message of a group would be dropped; want delete", cleanupPolicy, settings[cleanupPolicy])
+	p.Check(number(settings, retentionBytes) == -1, "%s is %s: unacked messages would be dropped; want -1", retentionBytes, settings[retentionBytes])
+	p.Check(kept == -1 || kept >= minRetention.Milliseconds(), "%s is %v: messages that wait would be dropped; want %v or more", retentionMillis, time.Duration(kept)*time.Millisecond, minRetention)
+	p.Check(kept != -1 && kept <= c.InboxRetention.Milliseconds(), "%s is %s ms: it must not keep messages for longer than their receivers remember them, InboxRetention, which is %v (%d ms)", retentionMillis, settings[retentionMillis], c.InboxRetention, c.InboxRetention.Milliseconds())
+	return p.Err()
 }
 
 // Stats is what the topic holds.
@@ -166,11 +160,11 @@ type Stats struct {
 
 // Stats asks the brokers what the topic holds. An error is NotDone.
 func (q *Queue) Stats(ctx context.Context) (Stats, error) {
-	ctx, cancel := bounded(ctx, answerTimeout)
+	ctx, cancel := broker.Bounded(ctx, answerTimeout)
 	defer cancel()
 	groups, err := q.admin.Lag(ctx, q.cfg.Group)
 	if err = errors.Join(err, groups.Error()); err != nil {
-		return Stats{}, unavailable("the brokers did not say how far the group is", err)
+		return Stats{}, broker.Unavailable("the brokers did not say how far the group is", err)
 	}
 	lag := groups[q.cfg.Group].Lag
 	var partitions kadm.TopicsSet
@@ -178,11 +172,11 @@ func (q *Queue) Stats(ctx context.Context) (Stats, error) {
 		partitions.Add(q.cfg.Topic, p)
 	}
 	if len(partitions) == 0 { // nobody has received yet, and no partitions would mean all
-		return Stats{}, unavailable("the group has no partitions yet", nil)
+		return Stats{}, broker.Unavailable("the group has no partitions yet", nil)
 	}
 	dirs, err := q.admin.DescribeAllLogDirs(ctx, partitions)
 	if err != nil {
-		return Stats{}, unavailable("the brokers did not say how large the topic is", err)
+		return Stats{}, broker.Unavailable("the brokers did not say how large the topic is", err)
 	}
 	out := Stats{Messages: uint64(lag.TotalByTopic()[q.cfg.Topic].Lag)}
 	dirs.Each(func(d kadm.DescribedLogDir) { out.Bytes += uint64(max(d.Size(), 0)) })

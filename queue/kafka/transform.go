@@ -11,6 +11,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/plugin/kslog"
+
+	"github.com/retryproof/retryproof/queue/internal/broker"
 )
 
 // Transform turns a record into the records that follow from it, none when nothing does.
@@ -50,17 +52,12 @@ func (c TransformerConfig) withDefaults() TransformerConfig {
 // Validate returns all that is wrong with the configuration.
 func (c TransformerConfig) Validate() error {
 	c = c.withDefaults()
-	var errs []error
-	if c.Group == "" || c.TransactionalID == "" {
-		errs = append(errs, errors.New("Group and TransactionalID must be given"))
-	}
-	if c.Batch < 1 {
-		errs = append(errs, fmt.Errorf("Batch >= 1 must hold, Batch is %d", c.Batch))
-	}
-	if c.Timeout < time.Second || c.MaxWait < time.Millisecond {
-		errs = append(errs, fmt.Errorf("Timeout >= 1s and MaxWait >= 1ms must hold, they are %v and %v", c.Timeout, c.MaxWait))
-	}
-	return errors.Join(errs...)
+	var p broker.Problems
+	p.Check(c.Group != "" && c.TransactionalID != "", "Group and TransactionalID must be given")
+	p.Check(c.Batch >= 1, "Batch >= 1 must hold, Batch is %d", c.Batch)
+	p.Check(c.Timeout >= time.Second && c.MaxWait >= time.Millisecond,
+		"Timeout >= 1s and MaxWait >= 1ms must hold, they are %v and %v", c.Timeout, c.MaxWait)
+	return p.Err()
 }
 
 // Transformer reads one topic and writes others. What it writes and how far it has read are
@@ -90,9 +87,7 @@ func NewTransformer(url string, cfg TransformerConfig, transform Transform, opti
 	}
 	cfg = cfg.withDefaults()
 	return &Transformer{cfg: cfg, transform: transform, options: append(append([]kgo.Opt{
-		kgo.ClientID("retryproof"),
 		kgo.WithLogger(kslog.New(cfg.Log)),
-		kgo.MetadataMinAge(250 * time.Millisecond),
 		kgo.ConsumeTopics(topic),
 		kgo.ConsumerGroup(cfg.Group),
 		kgo.SessionTimeout(session),

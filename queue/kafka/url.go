@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net/url"
 	"strings"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/sasl"
@@ -12,7 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/sasl/scram"
 )
 
-// parseURL reads the address of a topic; see [Open].
+// parseURL reads the address of a topic, and gives the options that every client has; see [Open].
 func parseURL(raw string) (topic string, options []kgo.Opt, err error) {
 	u, err := url.Parse(raw)
 	if err != nil {
@@ -21,7 +22,11 @@ func parseURL(raw string) (topic string, options []kgo.Opt, err error) {
 	if u.Scheme != "kafka" && u.Scheme != "kafka+ssl" || u.Host == "" {
 		return "", nil, errors.New("the URL is not kafka://HOST:PORT/TOPIC or kafka+ssl://HOST:PORT/TOPIC")
 	}
-	options = []kgo.Opt{kgo.SeedBrokers(strings.Split(u.Host, ",")...)}
+	options = []kgo.Opt{
+		kgo.SeedBrokers(strings.Split(u.Host, ",")...),
+		kgo.ClientID("retryproof"),
+		kgo.MetadataMinAge(250 * time.Millisecond), // a new leader is found while callers wait
+	}
 	if u.Scheme == "kafka+ssl" {
 		options = append(options, kgo.DialTLS())
 	}

@@ -15,17 +15,17 @@ package memory
 
 import (
 	"bytes"
+	"container/heap"
 	"context"
 	"crypto/sha256"
-	"errors"
 	"fmt"
 	"strconv"
 	"sync"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/queue"
+	"github.com/retryproof/retryproof/queue/internal/broker"
 )
 
 var _ queue.Queue = (*Queue)(nil)
@@ -63,26 +63,15 @@ func (c Config) features() queue.Features {
 // Validate returns all that is wrong with the configuration.
 func (c Config) Validate() error {
 	f := c.features()
-	var errs []error
-	if f.DedupWindow < 0 {
-		errs = append(errs, fmt.Errorf("DedupWindow must be >= 0, is %v", f.DedupWindow))
-	}
-	if f.DedupScope < queue.DedupPerProducer || f.DedupScope > queue.DedupPerQueue {
-		errs = append(errs, fmt.Errorf("DedupScope must be one of package queue, is %d", f.DedupScope))
-	}
-	if f.Order < queue.Unordered || f.Order > queue.OneAtATime {
-		errs = append(errs, fmt.Errorf("Order must be one of package queue, is %d", f.Order))
-	}
-	if f.MaxNackDelay < 0 {
-		errs = append(errs, fmt.Errorf("MaxNackDelay must be >= 0, is %v", f.MaxNackDelay))
-	}
-	if f.Visibility <= 0 {
-		errs = append(errs, fmt.Errorf("Visibility must be > 0, is %v: there is no connection whose end could give back a delivery", f.Visibility))
-	}
-	if f.MaxMessageBytes < 0 {
-		errs = append(errs, fmt.Errorf("MaxMessageBytes must be >= 0, is %d", f.MaxMessageBytes))
-	}
-	return errors.Join(errs...)
+	var p broker.Problems
+	p.Check(f.DedupWindow >= 0, "DedupWindow must be >= 0, is %v", f.DedupWindow)
+	p.Check(f.DedupScope >= queue.DedupPerProducer && f.DedupScope <= queue.DedupPerQueue,
+		"DedupScope must be one of package queue, is %d", f.DedupScope)
+	p.Check(f.Order >= queue.Unordered && f.Order <= queue.OneAtATime, "Order must be one of package queue, is %d", f.Order)
+	p.Check(f.MaxNackDelay >= 0, "MaxNackDelay must be >= 0, is %v", f.MaxNackDelay)
+	p.Check(f.Visibility > 0, "Visibility must be > 0, is %v: there is no connection whose end could give back a delivery", f.Visibility)
+	p.Check(f.MaxMessageBytes >= 0, "MaxMessageBytes must be >= 0, is %d", f.MaxMessageBytes)
+	return p.Err()
 }
 
 // Stats is what a queue holds and has seen.
@@ -117,9 +106,10 @@ type Queue struct {
 	now      time.Time // the latest time seen: a clock that steps back does not undo an expiry
 	ids      window
 	groups   map[string]*group
-	ready    ring[*group]      // groups whose head is due, in the order in which they became so
+	ready    line[*group]      // groups whose head is due, in the order in which they became so
 	blocked  timers            // groups whose head is in flight or delayed, soonest first
-	receipts map[uint64]*group // the current deliveries
+	receipts map[string]*group // the current deliveries
+	turns    uint64            // how often a group was blocked
 	stats    Stats
 }
 
@@ -135,7 +125,7 @@ func New(clk clock.Clock, cfg Config) (*Queue, error) {
 		content:  cfg.ContentBasedDedup,
 		ids:      window{until: map[dedupKey]time.Time{}},
 		groups:   map[string]*group{},
-		receipts: map[uint64]*group{},
+		receipts: map[string]*group{},
 	}, nil
 }
 
@@ -144,17 +134,17 @@ func (q *Queue) Features() queue.Features { return q.f }
 
 // Send implements [queue.Queue]. It copies the body.
 func (q *Queue) Send(ctx context.Context, m queue.Message) error {
-	if ctx.Err() != nil {
-		return retryproof.Refused(retryproof.CodeUnavailable, "the message was not sent: its context had ended", context.Cause(ctx))
-	}
-	if err := q.acceptable(m); err != nil {
+	if err := broker.Sendable(ctx, m); err != nil {
 		return err
+	}
+	if most := q.f.MaxMessageBytes; most > 0 && len(m.Body) > most {
+		return broker.Permanent(fmt.Sprintf("the body has %d bytes, the queue takes %d", len(m.Body), most), nil)
 	}
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.advance()
 	key := q.dedupKey(m)
-	repeat := q.ids.has(key)
+	_, repeat := q.ids.until[key]
 	if q.f.DedupWindow > 0 && (!repeat || q.f.DedupExtends) {
 		q.ids.note(key, q.now.Add(q.f.DedupWindow))
 	}
@@ -165,7 +155,7 @@ func (q *Queue) Send(ctx context.Context, m queue.Message) error {
 	m.Body = bytes.Clone(m.Body)
 	g := q.lane(m.Group)
 	g.waiting.push(&message{Message: m, sentAt: q.now})
-	if g.waiting.len() == 1 {
+	if len(g.waiting) == 1 {
 		q.ready.push(g)
 	}
 	q.stats.Sent++
@@ -180,24 +170,10 @@ func (q *Queue) lane(name string) *group {
 	}
 	g := q.groups[name]
 	if g == nil {
-		g = &group{name: name, at: -1}
+		g = &group{name: name}
 		q.groups[name] = g
 	}
 	return g
-}
-
-// acceptable refuses what can never be taken.
-func (q *Queue) acceptable(m queue.Message) error {
-	switch {
-	case m.ID == "":
-		return retryproof.Refused(retryproof.CodePermanent, "the message has no id", nil)
-	case m.Group == "":
-		return retryproof.Refused(retryproof.CodePermanent, "the message has no group", nil)
-	case q.f.MaxMessageBytes > 0 && len(m.Body) > q.f.MaxMessageBytes:
-		return retryproof.Refused(retryproof.CodePermanent,
-			fmt.Sprintf("the body has %d bytes, the queue takes %d", len(m.Body), q.f.MaxMessageBytes), nil)
-	}
-	return nil
 }
 
 func (q *Queue) dedupKey(m queue.Message) dedupKey {
@@ -221,7 +197,7 @@ func (q *Queue) Receive(ctx context.Context, limit int) ([]queue.Delivery, error
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.advance()
-	n := min(limit, q.ready.len())
+	n := min(limit, len(q.ready))
 	if n <= 0 {
 		return nil, nil
 	}
@@ -233,13 +209,13 @@ func (q *Queue) Receive(ctx context.Context, limit int) ([]queue.Delivery, error
 }
 
 func (q *Queue) deliver(g *group) queue.Delivery {
-	m := g.waiting.front()
+	m := g.waiting[0]
 	m.attempt++
 	q.stats.Delivered++
-	g.receipt = uint64(q.stats.Delivered)
+	g.receipt = strconv.FormatInt(q.stats.Delivered, 10)
 	q.receipts[g.receipt] = g
 	q.block(g, q.now.Add(q.f.Visibility))
-	d := queue.Delivery{Message: m.Message, Receipt: strconv.FormatUint(g.receipt, 10), Attempt: m.attempt, SentAt: m.sentAt}
+	d := queue.Delivery{Message: m.Message, Receipt: g.receipt, Attempt: m.attempt, SentAt: m.sentAt}
 	d.Body = bytes.Clone(m.Body)
 	return d
 }
@@ -250,7 +226,7 @@ func (q *Queue) Ack(_ context.Context, d queue.Delivery) (bool, error) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.advance()
-	g := q.current(d.Receipt)
+	g := q.receipts[d.Receipt]
 	if g == nil {
 		return false, nil
 	}
@@ -259,7 +235,7 @@ func (q *Queue) Ack(_ context.Context, d queue.Delivery) (bool, error) {
 		delete(q.ids.until, q.dedupKey(m.Message))
 	}
 	q.stats.Acked++
-	if g.waiting.len() > 0 {
+	if len(g.waiting) > 0 {
 		q.ready.push(g)
 	} else {
 		delete(q.groups, g.name)
@@ -273,7 +249,7 @@ func (q *Queue) Nack(_ context.Context, d queue.Delivery, delay time.Duration) e
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.advance()
-	g := q.current(d.Receipt)
+	g := q.receipts[d.Receipt]
 	if g == nil {
 		return nil
 	}
@@ -291,11 +267,11 @@ func (q *Queue) Extend(_ context.Context, d queue.Delivery) (bool, error) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.advance()
-	g := q.current(d.Receipt)
+	g := q.receipts[d.Receipt]
 	if g == nil || !q.f.ExtendsVisibility {
 		return false, nil
 	}
-	q.blocked.remove(g)
+	heap.Remove(&q.blocked, g.at)
 	q.block(g, q.now.Add(q.f.Visibility))
 	return true, nil
 }
@@ -308,7 +284,7 @@ func (q *Queue) Stats() Stats {
 	s := q.stats
 	s.Depth = int(s.Sent - s.Acked)
 	s.InFlight = len(q.receipts)
-	s.Delayed = len(q.blocked.heap) - s.InFlight
+	s.Delayed = len(q.blocked) - s.InFlight
 	s.Remembered = len(q.ids.until)
 	return s
 }
@@ -321,10 +297,10 @@ func (q *Queue) NextDue() (time.Time, bool) {
 	defer q.mu.Unlock()
 	q.advance()
 	switch {
-	case q.ready.len() > 0:
+	case len(q.ready) > 0:
 		return q.now, true
-	case len(q.blocked.heap) > 0:
-		return q.blocked.heap[0].until, true
+	case len(q.blocked) > 0:
+		return q.blocked[0].until, true
 	}
 	return time.Time{}, false
 }
@@ -336,36 +312,21 @@ func (q *Queue) advance() {
 		q.now = now
 	}
 	q.ids.forget(q.now)
-	for len(q.blocked.heap) > 0 && !q.blocked.heap[0].until.After(q.now) {
-		g := q.blocked.heap[0]
+	for len(q.blocked) > 0 && !q.blocked[0].until.After(q.now) {
+		g := q.blocked[0]
 		q.release(g)
 		q.ready.push(g)
 	}
 }
 
-// current returns the group whose delivery the receipt names, nil when the
-// receipt is stale.
-func (q *Queue) current(receipt string) *group {
-	n, err := strconv.ParseUint(receipt, 10, 64)
-	if err != nil {
-		return nil
-	}
-	return q.receipts[n]
-}
-
 func (q *Queue) block(g *group, until time.Time) {
-	q.stamp(g, until)
-	q.blocked.add(g)
-}
-
-// stamp orders groups with one deadline by the order in which they were blocked.
-func (q *Queue) stamp(g *group, until time.Time) {
-	q.blocked.last++
-	g.until, g.turn = until, q.blocked.last
+	q.turns++
+	g.until, g.turn = until, q.turns
+	heap.Push(&q.blocked, g)
 }
 
 func (q *Queue) release(g *group) {
-	q.blocked.remove(g)
+	heap.Remove(&q.blocked, g.at)
 	delete(q.receipts, g.receipt)
-	g.receipt = 0
+	g.receipt = ""
 }

@@ -39,9 +39,9 @@ package nats
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"log/slog"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -49,8 +49,8 @@ import (
 	natsgo "github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/queue"
+	"github.com/retryproof/retryproof/queue/internal/broker"
 )
 
 var _ queue.Queue = (*Queue)(nil)
@@ -103,33 +103,17 @@ func (c Config) withDefaults() Config {
 // Validate returns all that is wrong with the configuration.
 func (c Config) Validate() error {
 	c = c.withDefaults()
-	var errs []error
-	bad := func(format string, args ...any) { errs = append(errs, fmt.Errorf(format, args...)) }
-	if strings.ContainsAny(c.Stream, " .*>/\\\t\r\n") {
-		bad("Stream must be a name without blanks, dots, slashes and wildcards, is %q", c.Stream)
-	}
-	for token := range strings.SplitSeq(c.Subject, ".") {
-		if token == "" || strings.ContainsAny(token, " *>\t\r\n") || strings.HasPrefix(c.Subject, "$") {
-			bad("Subject must be non-empty tokens between dots, without wildcards, blanks and a leading $, is %q", c.Subject)
-			break
-		}
-	}
-	if c.Partitions < 1 || c.Partitions > 1024 {
-		bad("1 <= Partitions <= 1024 must hold, Partitions is %d", c.Partitions)
-	}
-	if c.DedupWindow < 100*time.Millisecond {
-		bad("DedupWindow >= 100ms must hold, DedupWindow is %v", c.DedupWindow)
-	}
-	if c.Visibility < 100*time.Millisecond {
-		bad("Visibility >= 100ms must hold, Visibility is %v", c.Visibility)
-	}
-	if c.MaxWait < time.Millisecond || c.MaxWait > c.Visibility/2 {
-		bad("1ms <= MaxWait <= Visibility/2 must hold, MaxWait is %v, Visibility is %v", c.MaxWait, c.Visibility)
-	}
-	if c.Replicas < 1 || c.Replicas > 5 {
-		bad("1 <= Replicas <= 5 must hold, Replicas is %d", c.Replicas)
-	}
-	return errors.Join(errs...)
+	var p broker.Problems
+	p.Check(!strings.ContainsAny(c.Stream, " .*>/\\\t\r\n"), "Stream must be a name without blanks, dots, slashes and wildcards, is %q", c.Stream)
+	p.Check(!slices.Contains(strings.Split(c.Subject, "."), "") && !strings.ContainsAny(c.Subject, " *>\t\r\n") && !strings.HasPrefix(c.Subject, "$"),
+		"Subject must be non-empty tokens between dots, without wildcards, blanks and a leading $, is %q", c.Subject)
+	p.Check(c.Partitions >= 1 && c.Partitions <= 1024, "1 <= Partitions <= 1024 must hold, Partitions is %d", c.Partitions)
+	p.Check(c.DedupWindow >= 100*time.Millisecond, "DedupWindow >= 100ms must hold, DedupWindow is %v", c.DedupWindow)
+	p.Check(c.Visibility >= 100*time.Millisecond, "Visibility >= 100ms must hold, Visibility is %v", c.Visibility)
+	p.Check(c.MaxWait >= time.Millisecond && c.MaxWait <= c.Visibility/2,
+		"1ms <= MaxWait <= Visibility/2 must hold, MaxWait is %v, Visibility is %v", c.MaxWait, c.Visibility)
+	p.Check(c.Replicas >= 1 && c.Replicas <= 5, "1 <= Replicas <= 5 must hold, Replicas is %d", c.Replicas)
+	return p.Err()
 }
 
 // The most that a message's names take in its headers, encoded, is kept free below the
@@ -185,7 +169,7 @@ func Dial(ctx context.Context, url string, cfg Config, options ...natsgo.Option)
 	}, options...)
 	nc, err := natsgo.Connect(url, all...)
 	if err != nil {
-		return nil, retryproof.Refused(retryproof.CodeUnavailable, "queue/nats: no connection", err)
+		return nil, broker.Unavailable("queue/nats: no connection", err)
 	}
 	q, err := Open(ctx, nc, cfg)
 	if err != nil {
@@ -218,7 +202,7 @@ func Open(ctx context.Context, nc *natsgo.Conn, cfg Config) (*Queue, error) {
 	if err != nil {
 		return nil, fmt.Errorf("queue/nats: %w", err)
 	}
-	ctx, cancel := bounded(ctx, 2*answerTimeout)
+	ctx, cancel := broker.Bounded(ctx, 2*answerTimeout)
 	defer cancel()
 	if err := q.openAll(ctx); err != nil {
 		return nil, fmt.Errorf("queue/nats: %w", err)
@@ -243,28 +227,23 @@ func (q *Queue) Close() error {
 	if already {
 		return nil
 	}
-	var errs []error
 	for _, a := range spare {
 		q.giveBack(a)
 	}
 	if q.owned == nil {
-		if len(spare) > 0 {
-			errs = append(errs, q.nc.FlushTimeout(answerTimeout))
+		if len(spare) == 0 {
+			return nil
 		}
-		return errors.Join(errs...)
+		return q.nc.FlushTimeout(answerTimeout)
 	}
-	if err := q.nc.Drain(); err != nil { // for example while it reconnects
-		q.nc.Close()
-		return errors.Join(errs...)
+	defer q.nc.Close()
+	if q.nc.Drain() == nil { // it cannot while it reconnects
+		select {
+		case <-q.owned:
+		case <-time.After(2 * answerTimeout):
+		}
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), 2*answerTimeout)
-	defer cancel()
-	select {
-	case <-q.owned:
-	case <-ctx.Done():
-		q.nc.Close()
-	}
-	return errors.Join(errs...)
+	return nil
 }
 
 // ready refuses work that could not be started: nothing has been done then.
@@ -273,10 +252,10 @@ func (q *Queue) ready() error {
 	closed := q.closed
 	q.mu.Unlock()
 	if closed {
-		return retryproof.Refused(retryproof.CodeUnavailable, "the queue is closed", nil)
+		return broker.Unavailable("the queue is closed", nil)
 	}
 	if s := q.nc.Status(); s != natsgo.CONNECTED {
-		return retryproof.Refused(retryproof.CodeUnavailable, "no connection to the NATS server: "+s.String(), nil)
+		return broker.Unavailable("no connection to the NATS server: "+s.String(), nil)
 	}
 	return nil
 }
@@ -285,12 +264,4 @@ func (q *Queue) ready() error {
 func (q *Queue) broadcast() {
 	close(q.wake)
 	q.wake = make(chan struct{})
-}
-
-// bounded gives a context without a deadline one.
-func bounded(ctx context.Context, d time.Duration) (context.Context, context.CancelFunc) {
-	if _, ok := ctx.Deadline(); ok {
-		return context.WithCancel(ctx)
-	}
-	return context.WithTimeout(ctx, d)
 }

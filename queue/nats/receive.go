@@ -2,7 +2,6 @@ package nats
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"strconv"
 	"strings"
@@ -11,9 +10,9 @@ import (
 	natsgo "github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/queue"
+	"github.com/retryproof/retryproof/queue/internal/broker"
 )
 
 // lane is what this process knows of one partition. The server knows better:
@@ -89,7 +88,7 @@ func (q *Queue) pullError(out []queue.Delivery, err error) error {
 	if err == nil || len(out) > 0 {
 		return nil
 	}
-	return retryproof.Refused(retryproof.CodeUnavailable, "the server did not hand out messages", err)
+	return broker.Unavailable("the server did not hand out messages", err)
 }
 
 // keep stores what arrived beyond what was asked for and wakes those who wait.
@@ -165,20 +164,10 @@ func (q *Queue) newPull(limit int) (*pull, error) {
 	return p, err
 }
 
-// pullRequest is the body of a JetStream pull request.
-type pullRequest struct {
-	Batch   int           `json:"batch"`
-	Expires time.Duration `json:"expires,omitempty"`
-	NoWait  bool          `json:"no_wait,omitempty"`
-}
-
-func (q *Queue) ask(p *pull, lane int, r pullRequest) {
-	body, err := json.Marshal(r)
-	if err == nil {
-		subject := q.apiPrefix() + "CONSUMER.MSG.NEXT." + q.cfg.Stream + "." + q.cfg.consumerName(lane)
-		err = q.nc.PublishRequest(subject, p.inbox+"."+strconv.Itoa(lane), body)
-	}
-	if err != nil {
+// ask sends a JetStream pull request.
+func (q *Queue) ask(p *pull, lane int, request string) {
+	subject := q.apiPrefix() + "CONSUMER.MSG.NEXT." + q.cfg.Stream + "." + q.cfg.consumerName(lane)
+	if err := q.nc.PublishRequest(subject, p.inbox+"."+strconv.Itoa(lane), []byte(request)); err != nil {
 		p.err = err
 		return
 	}
@@ -201,8 +190,6 @@ const patience = 10 * time.Millisecond
 // be returned.
 func (q *Queue) askNow(ctx context.Context, p *pull) {
 	todo := q.lanesToAsk()
-	timer := time.NewTimer(patience)
-	defer timer.Stop()
 	for p.err == nil && ctx.Err() == nil {
 		now, waiting := time.Now(), 0
 		for _, at := range p.open {
@@ -212,7 +199,7 @@ func (q *Queue) askNow(ctx context.Context, p *pull) {
 		}
 		for len(todo) > 0 && len(p.got)+waiting < p.limit && p.err == nil {
 			if q.claim(p, todo[0]) {
-				q.ask(p, todo[0], pullRequest{Batch: 1, NoWait: true})
+				q.ask(p, todo[0], `{"batch":1,"no_wait":true}`)
 				waiting++
 			}
 			todo = todo[1:]
@@ -220,11 +207,10 @@ func (q *Queue) askNow(ctx context.Context, p *pull) {
 		if waiting == 0 || len(p.got) >= p.limit {
 			return
 		}
-		timer.Reset(patience)
 		select {
 		case m := <-p.answers:
 			q.take(p, m)
-		case <-timer.C:
+		case <-time.After(patience):
 		case <-ctx.Done():
 		}
 	}
@@ -268,7 +254,7 @@ func (q *Queue) lanesToAsk() []int {
 func (q *Queue) askAndWait(ctx context.Context, p *pull) {
 	for i := range q.lanes {
 		if _, asked := p.open[i]; !asked {
-			q.ask(p, i, pullRequest{Batch: 1, Expires: q.cfg.MaxWait})
+			q.ask(p, i, fmt.Sprintf(`{"batch":1,"expires":%d}`, q.cfg.MaxWait))
 		}
 	}
 	timer := time.NewTimer(q.cfg.MaxWait)
@@ -310,13 +296,8 @@ func (q *Queue) endPull(p *pull) {
 	if len(p.open) > 0 && p.sub.Drain() == nil {
 		_ = q.nc.FlushTimeout(withdrawTimeout) // else the visibility timeout gives them back
 	}
-	for {
-		select {
-		case m := <-p.answers:
-			q.take(p, m)
-		default:
-			return
-		}
+	for len(p.answers) > 0 {
+		q.take(p, <-p.answers)
 	}
 }
 

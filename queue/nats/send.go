@@ -8,8 +8,8 @@ import (
 	natsgo "github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/queue"
+	"github.com/retryproof/retryproof/queue/internal/broker"
 )
 
 // The headers of a message. Values are encoded by headerValue.
@@ -20,14 +20,8 @@ const (
 
 // Send implements [queue.Queue]. A context without a deadline is given 5 seconds.
 func (q *Queue) Send(ctx context.Context, m queue.Message) error {
-	switch {
-	case m.ID == "":
-		return retryproof.Refused(retryproof.CodePermanent, "the message has no id", nil)
-	case m.Group == "":
-		return retryproof.Refused(retryproof.CodePermanent, "the message has no group", nil)
-	}
-	if ctx.Err() != nil {
-		return retryproof.Refused(retryproof.CodeUnavailable, "the message was not sent: its context had ended", context.Cause(ctx))
+	if err := broker.Sendable(ctx, m); err != nil {
+		return err
 	}
 	if err := q.ready(); err != nil {
 		return err
@@ -41,13 +35,12 @@ func (q *Queue) Send(ctx context.Context, m queue.Message) error {
 	if m.Trace != "" {
 		msg.Header.Set(queue.HeaderTrace, headerValue(m.Trace))
 	}
-	ctx, cancel := bounded(ctx, answerTimeout)
+	ctx, cancel := broker.Bounded(ctx, answerTimeout)
 	defer cancel()
 	// One attempt: what to do after a failure is the sender's to say.
 	_, err := q.js.PublishMsg(ctx, msg, jetstream.WithRetryAttempts(0))
 	if most := q.stream.CachedInfo().Config.MaxBytes; streamIsFull(err) && most > 0 && int64(msg.Size()+storedAround) > most {
-		return retryproof.Refused(retryproof.CodePermanent,
-			fmt.Sprintf("the body has %d bytes and its headers %d, the whole stream holds %d", len(m.Body), msg.Size()-len(m.Body), most), err)
+		return broker.Permanent(fmt.Sprintf("the body has %d bytes and its headers %d, the whole stream holds %d", len(m.Body), msg.Size()-len(m.Body), most), err)
 	}
 	if streamIsGone(err) {
 		q.restore(ctx) // for the next try
@@ -74,17 +67,16 @@ func sendError(err error, bytes int, most int64) error {
 	case err == nil:
 		return nil
 	case errors.Is(err, natsgo.ErrMaxPayload):
-		return retryproof.Refused(retryproof.CodePermanent,
-			fmt.Sprintf("the body has %d bytes, the server takes %d with headers", bytes, most), err)
+		return broker.Permanent(fmt.Sprintf("the body has %d bytes, the server takes %d with headers", bytes, most), err)
 	case errors.Is(err, jetstream.ErrNoStreamResponse), errors.Is(err, natsgo.ErrNoResponders):
-		return retryproof.Refused(retryproof.CodeUnavailable, "no server holds the stream", err)
+		return broker.Unavailable("no server holds the stream", err)
 	case errors.Is(err, natsgo.ErrReconnectBufExceeded), errors.Is(err, natsgo.ErrConnectionDraining):
 		// Both come before the first byte is written.
-		return retryproof.Refused(retryproof.CodeUnavailable, "no connection to the NATS server", err)
+		return broker.Unavailable("no connection to the NATS server", err)
 	case errors.As(err, &api):
 		return apiError(api, err)
 	}
-	return unknown("the server did not answer", err)
+	return broker.Unknown("the server did not answer", err)
 }
 
 // Error codes of the JetStream API for which the client has no name.
@@ -100,16 +92,16 @@ const (
 // have written, unless it is one that the server did not begin: the stream is full.
 func apiError(api *jetstream.APIError, err error) error {
 	if streamIsFull(api) {
-		return retryproof.Refused(retryproof.CodeUnavailable, "the stream is full", err)
+		return broker.Unavailable("the stream is full", err)
 	}
 	switch api.ErrorCode {
 	case jetstream.JSErrCodeStreamMessageExceedsMaximum, codeHeaderTooLarge:
-		return retryproof.Refused(retryproof.CodePermanent, "the message is larger than the stream takes", err)
+		return broker.Permanent("the message is larger than the stream takes", err)
 	case codeInsufficientResources, codeStreamNotMatch,
 		jetstream.JSErrCodeStreamNotFound, jetstream.JSErrCodeJetStreamNotEnabled, jetstream.JSErrCodeJetStreamNotEnabledForAccount:
-		return retryproof.Refused(retryproof.CodeUnavailable, "the server did not take the message", err)
+		return broker.Unavailable("the server did not take the message", err)
 	}
-	return unknown("the server did not store the message for certain", err)
+	return broker.Unknown("the server did not store the message for certain", err)
 }
 
 // streamIsFull reads the text, the one thing that tells a full stream from a failed
@@ -118,12 +110,4 @@ func streamIsFull(err error) bool {
 	var api *jetstream.APIError
 	return errors.As(err, &api) && api.ErrorCode == codeStoreFailed &&
 		(api.Description == "maximum bytes exceeded" || api.Description == "maximum messages exceeded")
-}
-
-func unavailable(message string, err error) error {
-	return retryproof.Refused(retryproof.CodeUnavailable, message, err)
-}
-
-func unknown(message string, err error) error {
-	return &retryproof.Error{Outcome: retryproof.Unknown, Code: retryproof.CodeUnknown, Message: message, Err: err}
 }

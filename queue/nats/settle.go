@@ -2,7 +2,6 @@ package nats
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"strconv"
@@ -13,6 +12,7 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/queue"
+	"github.com/retryproof/retryproof/queue/internal/broker"
 )
 
 // receipt names one delivery: its lane, its number among the lane's deliveries
@@ -56,13 +56,7 @@ func (q *Queue) Nack(ctx context.Context, d queue.Delivery, delay time.Duration)
 	delay = min(max(delay, 0), maxNackDelay)
 	body := []byte("-NAK")
 	if delay > 0 {
-		arg, err := json.Marshal(struct {
-			Delay time.Duration `json:"delay"`
-		}{delay})
-		if err != nil {
-			return err
-		}
-		body = append(append(body, ' '), arg...)
+		body = fmt.Appendf(body, ` {"delay":%d}`, delay)
 	}
 	_, err := q.settle(ctx, d, body, delay)
 	return err
@@ -86,7 +80,7 @@ func (q *Queue) settle(ctx context.Context, d queue.Delivery, word []byte, delay
 	if err := q.ready(); err != nil {
 		return false, err
 	}
-	ctx, cancel := bounded(ctx, answerTimeout)
+	ctx, cancel := broker.Bounded(ctx, answerTimeout)
 	defer cancel()
 	current, err := q.current(ctx, r)
 	if err != nil || !current {
@@ -95,9 +89,9 @@ func (q *Queue) settle(ctx context.Context, d queue.Delivery, word []byte, delay
 	asked := time.Now()
 	if _, err := q.nc.RequestWithContext(ctx, r.ack, word); err != nil {
 		if errors.Is(err, natsgo.ErrNoResponders) || errors.Is(err, natsgo.ErrReconnectBufExceeded) {
-			return false, retryproof.Refused(retryproof.CodeUnavailable, "no server took the acknowledgement", err)
+			return false, broker.Unavailable("no server took the acknowledgement", err)
 		}
-		return false, unknown("the server did not confirm the acknowledgement", err)
+		return false, broker.Unknown("the server did not confirm the acknowledgement", err)
 	}
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -134,7 +128,7 @@ func (q *Queue) current(ctx context.Context, r receipt) (bool, error) {
 	}
 	info, err := l.consumer.Info(ctx)
 	if err != nil {
-		return false, retryproof.Refused(retryproof.CodeUnavailable, "the server did not say whether the receipt is current", err)
+		return false, broker.Unavailable("the server did not say whether the receipt is current", err)
 	}
 	return info.Delivered.Consumer == r.number && info.NumAckPending > 0, nil
 }

@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/retryproof/retryproof/queue/internal/broker"
 )
 
 // streamConfig is the stream as this driver needs it. The server computes the
@@ -51,32 +53,27 @@ func (q *Queue) findStream(ctx context.Context) (s jetstream.Stream, made bool, 
 
 // verifyStream returns everything in got that would break a promise.
 func verifyStream(got, want jetstream.StreamConfig) error {
-	var errs []error
-	check := func(ok bool, format string, args ...any) {
-		if !ok {
-			errs = append(errs, fmt.Errorf(format, args...))
-		}
-	}
-	check(got.Storage == jetstream.FileStorage, "storage is %v: a restart would lose acknowledged messages; want file", got.Storage)
-	check(got.PersistMode == jetstream.DefaultPersistMode, "persist_mode is asynchronous: an acknowledged message may not be on disk; want default")
-	check(!got.NoAck, "no_ack is set: a send would never be acknowledged; want it unset")
-	check(got.Retention == jetstream.LimitsPolicy, "retention is %v: ids of acked messages would be forgotten at a restart; want limits", got.Retention)
-	check(got.Duplicates >= want.Duplicates, "duplicate_window >= DedupWindow must hold, duplicate_window is %v, DedupWindow is %v", got.Duplicates, want.Duplicates)
-	check(got.MaxAge == 0, "max_age is %v: unacked messages would be dropped; want 0", got.MaxAge)
-	check(got.MaxMsgsPerSubject <= 0, "max_msgs_per_subject is %d: unacked messages would be dropped; want no limit", got.MaxMsgsPerSubject)
+	var p broker.Problems
+	p.Check(got.Storage == jetstream.FileStorage, "storage is %v: a restart would lose acknowledged messages; want file", got.Storage)
+	p.Check(got.PersistMode == jetstream.DefaultPersistMode, "persist_mode is asynchronous: an acknowledged message may not be on disk; want default")
+	p.Check(!got.NoAck, "no_ack is set: a send would never be acknowledged; want it unset")
+	p.Check(got.Retention == jetstream.LimitsPolicy, "retention is %v: ids of acked messages would be forgotten at a restart; want limits", got.Retention)
+	p.Check(got.Duplicates >= want.Duplicates, "duplicate_window >= DedupWindow must hold, duplicate_window is %v, DedupWindow is %v", got.Duplicates, want.Duplicates)
+	p.Check(got.MaxAge == 0, "max_age is %v: unacked messages would be dropped; want 0", got.MaxAge)
+	p.Check(got.MaxMsgsPerSubject <= 0, "max_msgs_per_subject is %d: unacked messages would be dropped; want no limit", got.MaxMsgsPerSubject)
 	limited := got.MaxMsgs > 0 || got.MaxBytes > 0
-	check(!limited || got.Discard == jetstream.DiscardNew, "max_msgs or max_bytes is set and discard is old: unacked messages would be dropped; want discard new")
-	check(got.Replicas >= want.Replicas, "num_replicas >= Replicas must hold, num_replicas is %d, Replicas is %d", got.Replicas, want.Replicas)
-	check(!got.Sealed && !got.DenyPurge, "sealed or deny_purge is set: acked messages could never be removed; want both unset")
-	check(got.Mirror == nil && len(got.Sources) == 0, "the stream copies from others; want no mirror and no sources")
-	check(len(got.Subjects) == 1 && got.Subjects[0] == want.Subjects[0], "subjects are %q, want %q", got.Subjects, want.Subjects)
+	p.Check(!limited || got.Discard == jetstream.DiscardNew, "max_msgs or max_bytes is set and discard is old: unacked messages would be dropped; want discard new")
+	p.Check(got.Replicas >= want.Replicas, "num_replicas >= Replicas must hold, num_replicas is %d, Replicas is %d", got.Replicas, want.Replicas)
+	p.Check(!got.Sealed && !got.DenyPurge, "sealed or deny_purge is set: acked messages could never be removed; want both unset")
+	p.Check(got.Mirror == nil && len(got.Sources) == 0, "the stream copies from others; want no mirror and no sources")
+	p.Check(len(got.Subjects) == 1 && got.Subjects[0] == want.Subjects[0], "subjects are %q, want %q", got.Subjects, want.Subjects)
 	gotTransform := "none"
 	if t := got.SubjectTransform; t != nil {
 		gotTransform = t.Source + " -> " + t.Destination
 	}
 	wantTransform := want.SubjectTransform.Source + " -> " + want.SubjectTransform.Destination
-	check(gotTransform == wantTransform, "subject_transform is %q, want %q: the number of partitions cannot change while the stream holds messages; drain it and delete it, or use the old number", gotTransform, wantTransform)
-	return errors.Join(errs...)
+	p.Check(gotTransform == wantTransform, "subject_transform is %q, want %q: the number of partitions cannot change while the stream holds messages; drain it and delete it, or use the old number", gotTransform, wantTransform)
+	return p.Err()
 }
 
 func (c Config) consumerName(lane int) string { return "lane-" + strconv.Itoa(lane) }
@@ -172,21 +169,16 @@ func (q *Queue) restore(ctx context.Context) {
 
 // verifyConsumer returns everything in got that would break a promise.
 func verifyConsumer(got, want jetstream.ConsumerConfig) error {
-	var errs []error
-	check := func(ok bool, format string, args ...any) {
-		if !ok {
-			errs = append(errs, fmt.Errorf(format, args...))
-		}
-	}
-	check(got.FilterSubject == want.FilterSubject, "filter_subject is %q, want %q", got.FilterSubject, want.FilterSubject)
-	check(got.DeliverPolicy == want.DeliverPolicy, "deliver_policy is %v: stored messages would be skipped; want all", got.DeliverPolicy)
-	check(got.AckPolicy == want.AckPolicy, "ack_policy is %v, want explicit", got.AckPolicy)
-	check(got.AckWait == want.AckWait, "ack_wait is %v, Visibility is %v: they must be equal; change one", got.AckWait, want.AckWait)
-	check(got.MaxAckPending == 1, "max_ack_pending is %d: a group would not be in order; want 1", got.MaxAckPending)
-	check(got.MaxDeliver <= 0, "max_deliver is %d: messages would be given up; want no limit", got.MaxDeliver)
-	check(len(got.BackOff) == 0, "backoff is set and would replace the visibility timeout; want none")
-	check(got.InactiveThreshold == 0, "inactive_threshold is %v: an idle consumer would be deleted and its place lost; want 0", got.InactiveThreshold)
-	check(!got.HeadersOnly, "headers_only is set: bodies would be lost; want it unset")
-	check(!got.MemoryStorage, "mem_storage is set: a restart would deliver acked messages again; want it unset")
-	return errors.Join(errs...)
+	var p broker.Problems
+	p.Check(got.FilterSubject == want.FilterSubject, "filter_subject is %q, want %q", got.FilterSubject, want.FilterSubject)
+	p.Check(got.DeliverPolicy == want.DeliverPolicy, "deliver_policy is %v: stored messages would be skipped; want all", got.DeliverPolicy)
+	p.Check(got.AckPolicy == want.AckPolicy, "ack_policy is %v, want explicit", got.AckPolicy)
+	p.Check(got.AckWait == want.AckWait, "ack_wait is %v, Visibility is %v: they must be equal; change one", got.AckWait, want.AckWait)
+	p.Check(got.MaxAckPending == 1, "max_ack_pending is %d: a group would not be in order; want 1", got.MaxAckPending)
+	p.Check(got.MaxDeliver <= 0, "max_deliver is %d: messages would be given up; want no limit", got.MaxDeliver)
+	p.Check(len(got.BackOff) == 0, "backoff is set and would replace the visibility timeout; want none")
+	p.Check(got.InactiveThreshold == 0, "inactive_threshold is %v: an idle consumer would be deleted and its place lost; want 0", got.InactiveThreshold)
+	p.Check(!got.HeadersOnly, "headers_only is set: bodies would be lost; want it unset")
+	p.Check(!got.MemoryStorage, "mem_storage is set: a restart would deliver acked messages again; want it unset")
+	return p.Err()
 }

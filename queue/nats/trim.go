@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/retryproof/retryproof/queue/internal/broker"
 )
 
 // trimmer removes acked messages whose dedup window has passed. The stream
@@ -164,11 +166,11 @@ func (q *Queue) Stats(ctx context.Context) (Stats, error) {
 	if err := q.ready(); err != nil {
 		return Stats{}, err
 	}
-	ctx, cancel := bounded(ctx, answerTimeout)
+	ctx, cancel := broker.Bounded(ctx, answerTimeout)
 	defer cancel()
 	info, err := q.stream.Info(ctx)
 	if err != nil {
-		return Stats{}, unavailable("the server did not say what the stream holds", err)
+		return Stats{}, broker.Unavailable("the server did not say what the stream holds", err)
 	}
 	return Stats{Messages: info.State.Msgs, Bytes: info.State.Bytes}, nil
 }

@@ -41,8 +41,8 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/queue"
+	"github.com/retryproof/retryproof/queue/internal/broker"
 )
 
 var _ queue.Queue = (*Queue)(nil)
@@ -85,20 +85,12 @@ func (c Config) withDefaults() Config {
 // Validate returns all that is wrong with the configuration.
 func (c Config) Validate() error {
 	c = c.withDefaults()
-	var errs []error
-	if len(c.Queue) > 255 {
-		errs = append(errs, fmt.Errorf("Queue must have at most 255 bytes, has %d", len(c.Queue)))
-	}
-	if c.Prefetch < 1 || c.Prefetch > 65535 {
-		errs = append(errs, fmt.Errorf("1 <= Prefetch <= 65535 must hold, Prefetch is %d", c.Prefetch))
-	}
-	if c.MaxWait < time.Millisecond {
-		errs = append(errs, fmt.Errorf("MaxWait >= 1ms must hold, MaxWait is %v", c.MaxWait))
-	}
-	if c.MaxMessageBytes < 1 {
-		errs = append(errs, fmt.Errorf("MaxMessageBytes must be > 0, is %d", c.MaxMessageBytes))
-	}
-	return errors.Join(errs...)
+	var p broker.Problems
+	p.Check(len(c.Queue) <= 255, "Queue must have at most 255 bytes, has %d", len(c.Queue))
+	p.Check(c.Prefetch >= 1 && c.Prefetch <= 65535, "1 <= Prefetch <= 65535 must hold, Prefetch is %d", c.Prefetch)
+	p.Check(c.MaxWait >= time.Millisecond, "MaxWait >= 1ms must hold, MaxWait is %v", c.MaxWait)
+	p.Check(c.MaxMessageBytes >= 1, "MaxMessageBytes must be > 0, is %d", c.MaxMessageBytes)
+	return p.Err()
 }
 
 // Queue is one quorum queue. Its methods may be called at the same time. Use [Dial] to make
@@ -171,7 +163,7 @@ func within[T any](ctx context.Context, get func() (T, error), late func(T)) (T,
 			}
 		}()
 		var none T
-		return none, unavailable("the RabbitMQ server did not answer in time", context.Cause(ctx))
+		return none, broker.Unavailable("the RabbitMQ server did not answer in time", context.Cause(ctx))
 	}
 }
 
@@ -192,17 +184,17 @@ func (q *Queue) open(l *link) (*amqp.Channel, error) {
 	closed := q.closed
 	q.mu.Unlock()
 	if closed {
-		return nil, unavailable("the queue is closed", nil)
+		return nil, broker.Unavailable("the queue is closed", nil)
 	}
 	ch, err := l.channel()
 	if err != nil {
 		conn, err := amqp.DialConfig(q.url, amqp.Config{Dial: amqp.DefaultDial(answerTimeout), Properties: amqp.Table{"connection_name": "retryproof"}})
 		if err != nil {
-			return nil, unavailable("no connection to the RabbitMQ server", withoutURL(err))
+			return nil, broker.Unavailable("no connection to the RabbitMQ server", withoutURL(err))
 		}
 		l.conn, l.full, l.blocked = conn, false, conn.NotifyBlocked(make(chan amqp.Blocking, 16))
 		if ch, err = l.channel(); err != nil {
-			return nil, unavailable("no channel to the RabbitMQ server", err)
+			return nil, broker.Unavailable("no channel to the RabbitMQ server", err)
 		}
 	}
 	args := amqp.Table{amqp.QueueTypeArg: amqp.QueueTypeQuorum}
@@ -211,7 +203,7 @@ func (q *Queue) open(l *link) (*amqp.Channel, error) {
 	}
 	if _, err := ch.QueueDeclare(q.cfg.Queue, true, false, false, false, args); err != nil {
 		_ = ch.Close()
-		return nil, unavailable("queue "+q.cfg.Queue+" cannot be used", err)
+		return nil, broker.Unavailable("queue "+q.cfg.Queue+" cannot be used", err)
 	}
 	return ch, nil
 }
@@ -262,12 +254,4 @@ func (l *link) close() {
 	if l.conn != nil {
 		_ = l.conn.CloseDeadline(time.Now().Add(answerTimeout))
 	}
-}
-
-func unavailable(message string, err error) error {
-	return retryproof.Refused(retryproof.CodeUnavailable, message, err)
-}
-
-func unknown(message string, err error) error {
-	return &retryproof.Error{Outcome: retryproof.Unknown, Code: retryproof.CodeUnknown, Message: message, Err: err}
 }

@@ -10,6 +10,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/retryproof/retryproof/queue"
+	"github.com/retryproof/retryproof/queue/internal/broker"
 )
 
 // receiver is a channel on which messages arrive. Its deliveries end with it.
@@ -79,7 +80,7 @@ func (q *Queue) newReceiver() (*receiver, error) {
 	}
 	if err != nil {
 		_ = ch.Close()
-		return nil, unavailable("the RabbitMQ server does not hand out messages", err)
+		return nil, broker.Unavailable("the RabbitMQ server does not hand out messages", err)
 	}
 	return r, nil
 }
@@ -119,14 +120,12 @@ func (q *Queue) Receive(ctx context.Context, limit int) ([]queue.Delivery, error
 	if err != nil {
 		return nil, err
 	}
-	timer := time.NewTimer(q.cfg.MaxWait)
-	defer timer.Stop()
 	var out []queue.Delivery
 	select {
 	case d := <-r.deliveries:
 		out = q.handOut(r, d, out)
 	case <-r.closed: //nolint:errcheck // why does not matter
-	case <-timer.C:
+	case <-time.After(q.cfg.MaxWait):
 	case <-ctx.Done():
 	}
 	for before := 0; before < len(out) && len(out) < limit; { // what else is there, without waiting
@@ -255,7 +254,7 @@ func ended(err error) error {
 	case err == nil:
 		return nil
 	case errors.Is(err, amqp.ErrClosed):
-		return unavailable("the connection has ended, and the message comes again", err)
+		return broker.Unavailable("the connection has ended, and the message comes again", err)
 	}
-	return unknown("the connection may have ended before the acknowledgement was sent", err)
+	return broker.Unknown("the connection may have ended before the acknowledgement was sent", err)
 }

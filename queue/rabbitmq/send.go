@@ -1,6 +1,7 @@
 package rabbitmq
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -8,8 +9,8 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/queue"
+	"github.com/retryproof/retryproof/queue/internal/broker"
 )
 
 // The headers of a message. AMQP's own properties for an id and a type end at 255 bytes.
@@ -25,20 +26,14 @@ const maxNames = 64 << 10
 
 // Send implements [queue.Queue]. A context without a deadline is given 5 seconds.
 func (q *Queue) Send(ctx context.Context, m queue.Message) error {
-	if err := q.acceptable(m); err != nil {
+	if err := cmp.Or(q.fits(m), broker.Sendable(ctx, m)); err != nil {
 		return err
 	}
-	if ctx.Err() != nil {
-		return unavailable("the message was not sent: its context had ended", context.Cause(ctx))
-	}
 	if q.out.takesNothing() {
-		return unavailable("the RabbitMQ server is short of memory or disk and takes no messages", nil)
+		return broker.Unavailable("the RabbitMQ server is short of memory or disk and takes no messages", nil)
 	}
-	if _, ok := ctx.Deadline(); !ok {
-		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, answerTimeout)
-		defer cancel()
-	}
+	ctx, cancel := broker.Bounded(ctx, answerTimeout)
+	defer cancel()
 	p, err := within(ctx, q.publisher, q.keep)
 	if err != nil {
 		return err
@@ -60,18 +55,14 @@ func (q *Queue) Send(ctx context.Context, m queue.Message) error {
 	return nil
 }
 
-// acceptable refuses what can never be taken.
-func (q *Queue) acceptable(m queue.Message) error {
+// fits refuses what is too large.
+func (q *Queue) fits(m queue.Message) error {
 	names := len(m.ID) + len(m.Group) + len(m.Type) + len(m.Trace)
 	switch {
-	case m.ID == "":
-		return retryproof.Refused(retryproof.CodePermanent, "the message has no id", nil)
-	case m.Group == "":
-		return retryproof.Refused(retryproof.CodePermanent, "the message has no group", nil)
 	case names > maxNames:
-		return retryproof.Refused(retryproof.CodePermanent, fmt.Sprintf("the message's names have %d bytes, the queue takes %d", names, maxNames), nil)
+		return broker.Permanent(fmt.Sprintf("the message's names have %d bytes, the queue takes %d", names, maxNames), nil)
 	case len(m.Body) > q.cfg.MaxMessageBytes:
-		return retryproof.Refused(retryproof.CodePermanent, fmt.Sprintf("the body has %d bytes, the queue takes %d", len(m.Body), q.cfg.MaxMessageBytes), nil)
+		return broker.Permanent(fmt.Sprintf("the body has %d bytes, the queue takes %d", len(m.Body), q.cfg.MaxMessageBytes), nil)
 	}
 	return nil
 }
@@ -102,7 +93,7 @@ func (q *Queue) publisher() (*publisher, error) {
 	}
 	p := &publisher{ch, ch.NotifyReturn(make(chan amqp.Return, 1)), ch.NotifyClose(make(chan *amqp.Error, 1))}
 	if err := ch.Confirm(false); err != nil {
-		return nil, unavailable("the RabbitMQ server does not confirm", err)
+		return nil, broker.Unavailable("the RabbitMQ server does not confirm", err)
 	}
 	return p, nil
 }
@@ -122,19 +113,19 @@ var errNoRoute = errors.New("the server knows no such queue")
 func (p *publisher) publish(ctx context.Context, to string, m amqp.Publishing) error {
 	answer, err := p.ch.PublishWithDeferredConfirm("", to, true, false, m)
 	if errors.Is(err, amqp.ErrClosed) { // before the first byte
-		return unavailable("no connection to the RabbitMQ server", err)
+		return broker.Unavailable("no connection to the RabbitMQ server", err)
 	}
 	if err != nil {
-		return unknown("the message may not have been sent as a whole", err)
+		return broker.Unknown("the message may not have been sent as a whole", err)
 	}
 	taken, err := answer.WaitContext(ctx)
 	if err != nil {
-		return unknown("the RabbitMQ server did not confirm in time", err)
+		return broker.Unknown("the RabbitMQ server did not confirm in time", err)
 	}
 	select {
 	case _, ok := <-p.returned: // comes before the confirmation; closed with the channel
 		if ok {
-			return unavailable("the message was returned", errNoRoute)
+			return broker.Unavailable("the message was returned", errNoRoute)
 		}
 	default:
 	}
@@ -144,10 +135,10 @@ func (p *publisher) publish(ctx context.Context, to string, m amqp.Publishing) e
 	select {
 	case closed := <-p.closed:
 		if closed != nil && closed.Code == amqp.PreconditionFailed {
-			return retryproof.Refused(retryproof.CodePermanent, "the RabbitMQ server refused the message", closed)
+			return broker.Permanent("the RabbitMQ server refused the message", closed)
 		}
-		return unknown("the connection ended before the RabbitMQ server confirmed", closed)
+		return broker.Unknown("the connection ended before the RabbitMQ server confirmed", closed)
 	default:
-		return unknown("the RabbitMQ server did not store the message for certain", nil)
+		return broker.Unknown("the RabbitMQ server did not store the message for certain", nil)
 	}
 }

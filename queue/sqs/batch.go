@@ -5,7 +5,7 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/queue/internal/broker"
 )
 
 // batcher lets callers that wait at the same time share requests of up to ten entries, which is what SQS
@@ -58,7 +58,7 @@ func (b *batcher[T]) ask(ctx context.Context, what T) error {
 }
 
 func stopped(ctx context.Context) error {
-	return retryproof.Refused(retryproof.CodeUnavailable, "SQS was not asked: the caller had stopped waiting", context.Cause(ctx))
+	return broker.Unavailable("SQS was not asked: the caller had stopped waiting", context.Cause(ctx))
 }
 
 // start sends what waits while there are lanes. The caller holds the lock.

@@ -17,6 +17,7 @@ import (
 	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/entropy"
 	"github.com/retryproof/retryproof/queue"
+	"github.com/retryproof/retryproof/queue/internal/broker"
 )
 
 // Config of a [Queue]. The zero value works for [New].
@@ -53,10 +54,7 @@ const (
 )
 
 func (c Config) withDefaults() Config {
-	c.Queue = cmp.Or(c.Queue, "retryproof")
-	if !strings.HasSuffix(c.Queue, ".fifo") {
-		c.Queue += ".fifo"
-	}
+	c.Queue = strings.TrimSuffix(cmp.Or(c.Queue, "retryproof"), ".fifo") + ".fifo"
 	c.Visibility = cmp.Or(c.Visibility, 30*time.Second)
 	c.MaxWait = cmp.Or(c.MaxWait, time.Second)
 	c.MaxWait = max(c.MaxWait, 0)
@@ -71,17 +69,12 @@ var queueName = regexp.MustCompile(`^[a-zA-Z0-9_-]{1,75}\.fifo$`)
 // Validate returns all that is wrong with the configuration.
 func (c Config) Validate() error {
 	c = c.withDefaults()
-	var errs []error
-	if !queueName.MatchString(c.Queue) {
-		errs = append(errs, fmt.Errorf("queue/sqs: Queue %q must have up to 75 letters, digits, _ and -, and .fifo", c.Queue))
-	}
-	if c.Visibility < time.Second || c.Visibility > maxDelay || c.Visibility%time.Second != 0 {
-		errs = append(errs, fmt.Errorf("queue/sqs: Visibility must be whole seconds, from 1 s to 12 h, is %v", c.Visibility))
-	}
-	if c.MaxWait > 20*time.Second || c.MaxWait%time.Second != 0 {
-		errs = append(errs, fmt.Errorf("queue/sqs: MaxWait must be whole seconds, up to 20 s, is %v", c.MaxWait))
-	}
-	return errors.Join(errs...)
+	var p broker.Problems
+	p.Check(queueName.MatchString(c.Queue), "queue/sqs: Queue %q must have up to 75 letters, digits, _ and -, and .fifo", c.Queue)
+	p.Check(c.Visibility >= time.Second && c.Visibility <= maxDelay && c.Visibility%time.Second == 0,
+		"queue/sqs: Visibility must be whole seconds, from 1 s to 12 h, is %v", c.Visibility)
+	p.Check(c.MaxWait <= 20*time.Second && c.MaxWait%time.Second == 0, "queue/sqs: MaxWait must be whole seconds, up to 20 s, is %v", c.MaxWait)
+	return p.Err()
 }
 
 // find finds or makes the queue, and checks what it is set to.
@@ -95,15 +88,15 @@ func (q *Queue) find(ctx context.Context) error {
 		made, err := q.client.CreateQueue(ctx, &sqs.CreateQueueInput{QueueName: &q.config.Queue, Attributes: map[string]string{
 			"FifoQueue": "true", "MessageRetentionPeriod": strconv.Itoa(int((14 * 24 * time.Hour).Seconds()))}})
 		if err != nil {
-			return retryproof.Refused(retryproof.CodeUnavailable, "the queue "+q.config.Queue+" could not be made", err)
+			return broker.Unavailable("the queue "+q.config.Queue+" could not be made", err)
 		}
 		q.url = *made.QueueUrl
 	default:
-		return retryproof.Refused(retryproof.CodeUnavailable, "the queue "+q.config.Queue+" could not be found", err)
+		return broker.Unavailable("the queue "+q.config.Queue+" could not be found", err)
 	}
 	has, err := q.client.GetQueueAttributes(ctx, &sqs.GetQueueAttributesInput{QueueUrl: &q.url, AttributeNames: []types.QueueAttributeName{types.QueueAttributeNameAll}})
 	if err != nil {
-		return retryproof.Refused(retryproof.CodeUnavailable, "the settings of the queue "+q.config.Queue+" could not be read", err)
+		return broker.Unavailable("the settings of the queue "+q.config.Queue+" could not be read", err)
 	}
 	if err := q.config.verify(has.Attributes); err != nil {
 		return retryproof.Refused(retryproof.CodeInvalid, "the queue "+q.config.Queue+" would lose or repeat messages", err)

@@ -1,6 +1,8 @@
 package sqs
 
 import (
+	"bytes"
+	"cmp"
 	"crypto/sha256"
 	"encoding/base64"
 	"encoding/hex"
@@ -40,14 +42,10 @@ func name(s string) (string, bool) {
 
 // isText reports whether SQS takes a body as it is.
 func isText(body []byte) bool {
-	for i := 0; i < len(body); {
-		r, n := utf8.DecodeRune(body[i:])
-		if r == utf8.RuneError && n == 1 || r < 0x20 && r != '\t' && r != '\n' && r != '\r' || r == 0xfffe || r == 0xffff {
-			return false
-		}
-		i += n
+	refused := func(r rune) bool {
+		return r < 0x20 && r != '\t' && r != '\n' && r != '\r' || r == 0xfffe || r == 0xffff
 	}
-	return len(body) > 0
+	return len(body) > 0 && utf8.Valid(body) && !bytes.ContainsFunc(body, refused)
 }
 
 // sent is a message as SQS and SNS take it.
@@ -73,9 +71,7 @@ func encode(m queue.Message) sent {
 	}
 	if !isText(m.Body) {
 		out.attributes[attributeEncoded] = "base64"
-		if out.body = base64.StdEncoding.EncodeToString(m.Body); out.body == "" {
-			out.body = "=" // an empty one is refused
-		}
+		out.body = cmp.Or(base64.StdEncoding.EncodeToString(m.Body), "=") // an empty one is refused
 	}
 	return out
 }

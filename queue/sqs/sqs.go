@@ -21,9 +21,11 @@
 package sqs
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"net"
 	"slices"
 	"strconv"
@@ -41,6 +43,7 @@ import (
 	"github.com/retryproof/retryproof/entropy"
 	"github.com/retryproof/retryproof/internal/awsurl"
 	"github.com/retryproof/retryproof/queue"
+	"github.com/retryproof/retryproof/queue/internal/broker"
 )
 
 var _ queue.Queue = (*Queue)(nil)
@@ -71,17 +74,12 @@ func Open(ctx context.Context, config Config) (*Queue, error) {
 	if err != nil {
 		return nil, retryproof.Refused(retryproof.CodeInvalid, "queue/sqs: "+err.Error(), nil)
 	}
-	if to.Name != "" {
-		config.Queue = to.Name
-	}
+	config.Queue = cmp.Or(to.Name, config.Queue)
 	// A Receive waits for up to 20 s by itself.
-	options := []func(*awsconfig.LoadOptions) error{awsconfig.WithHTTPClient(awshttp.NewBuildableClient().WithTimeout(30 * time.Second))}
-	if to.Region != "" {
-		options = append(options, awsconfig.WithRegion(to.Region))
-	}
-	from, err := awsconfig.LoadDefaultConfig(ctx, options...)
+	client := awshttp.NewBuildableClient().WithTimeout(30 * time.Second)
+	from, err := awsconfig.LoadDefaultConfig(ctx, awsconfig.WithHTTPClient(client), awsconfig.WithRegion(to.Region))
 	if err != nil {
-		return nil, retryproof.Refused(retryproof.CodeUnavailable, "queue/sqs: the AWS configuration", err)
+		return nil, broker.Unavailable("queue/sqs: the AWS configuration", err)
 	}
 	return New(ctx, sqs.NewFromConfig(from, func(o *sqs.Options) {
 		if to.Endpoint != "" {
@@ -112,18 +110,14 @@ func (q *Queue) Features() queue.Features { return q.features }
 
 // Send implements [queue.Queue].
 func (q *Queue) Send(ctx context.Context, m queue.Message) error {
-	if m.ID == "" || m.Group == "" {
-		return permanent("the message has no ID or no Group")
+	if err := broker.Sendable(ctx, m); err != nil {
+		return err
 	}
 	s := encode(m)
 	if s.size() > q.largest {
-		return permanent(fmt.Sprintf("the message has %d bytes, and the queue takes %d", s.size(), q.largest))
+		return broker.Permanent(fmt.Sprintf("the message has %d bytes, and the queue takes %d", s.size(), q.largest), nil)
 	}
 	return q.sends.ask(ctx, s)
-}
-
-func permanent(message string) error {
-	return retryproof.Refused(retryproof.CodePermanent, message, nil)
 }
 
 func (q *Queue) send(ctx context.Context, all []sent) []error {
@@ -164,9 +158,9 @@ func verdicts(n int, successful []string, failed []types.BatchResultErrorEntry) 
 		cause := fmt.Errorf("%s: %s", aws.ToString(f.Code), aws.ToString(f.Message))
 		switch {
 		case slices.Contains([]string{"InvalidMessageContents", "InvalidParameterValue", "InvalidAttributeValue", "ReceiptHandleIsInvalid"}, aws.ToString(f.Code)):
-			*at(aws.ToString(f.Id)) = retryproof.Refused(retryproof.CodePermanent, "SQS does not take the entry", cause)
+			*at(aws.ToString(f.Id)) = broker.Permanent("SQS does not take the entry", cause)
 		case f.SenderFault:
-			*at(aws.ToString(f.Id)) = retryproof.Refused(retryproof.CodeUnavailable, "SQS refuses the entry now", cause)
+			*at(aws.ToString(f.Id)) = broker.Unavailable("SQS refuses the entry now", cause)
 		default:
 			*at(aws.ToString(f.Id)) = unanswered(cause)
 		}
@@ -185,7 +179,7 @@ func sendError(err error) error {
 	var dial *net.OpError
 	refused := errors.As(err, &answer) && answer.HTTPStatusCode() >= 400 && answer.HTTPStatusCode() < 500
 	if refused || errors.As(err, &dial) && dial.Op == "dial" {
-		return retryproof.Refused(retryproof.CodeUnavailable, "SQS did not take the request", err)
+		return broker.Unavailable("SQS did not take the request", err)
 	}
 	return unanswered(err)
 }
@@ -207,16 +201,12 @@ func (q *Queue) Receive(ctx context.Context, limit int) ([]queue.Delivery, error
 		return nil, nil
 	}
 	if err != nil {
-		return nil, retryproof.Refused(retryproof.CodeUnavailable, "SQS did not hand out messages", err)
+		return nil, broker.Unavailable("SQS did not hand out messages", err)
 	}
 	out := make([]queue.Delivery, len(got.Messages))
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	for receipt, until := range q.held { // order: each is looked at alone
-		if until.Before(now) {
-			delete(q.held, receipt)
-		}
-	}
+	maps.DeleteFunc(q.held, func(_ string, until time.Time) bool { return until.Before(now) })
 	for i, m := range got.Messages {
 		out[i] = decode(m)
 		q.held[out[i].Receipt] = now.Add(q.config.Visibility)

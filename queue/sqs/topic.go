@@ -12,6 +12,7 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/queue"
+	"github.com/retryproof/retryproof/queue/internal/broker"
 )
 
 // maxPublished is the most that SNS takes: docs.aws.amazon.com/general/latest/gr/sns.html.
@@ -29,7 +30,7 @@ type Topic struct {
 func OpenTopic(ctx context.Context, client *sns.Client, arn string) (*Topic, error) {
 	has, err := client.GetTopicAttributes(ctx, &sns.GetTopicAttributesInput{TopicArn: &arn})
 	if err != nil {
-		return nil, retryproof.Refused(retryproof.CodeUnavailable, "the settings of the topic "+arn+" could not be read", err)
+		return nil, broker.Unavailable("the settings of the topic "+arn+" could not be read", err)
 	}
 	if has.Attributes["FifoTopic"] != "true" {
 		return nil, retryproof.Refused(retryproof.CodeInvalid, "the topic "+arn+" is no FIFO topic: it would repeat and reorder", nil)
@@ -39,12 +40,12 @@ func OpenTopic(ctx context.Context, client *sns.Client, arn string) (*Topic, err
 
 // Send publishes a message, as [queue.Queue] says it.
 func (t *Topic) Send(ctx context.Context, m queue.Message) error {
-	if m.ID == "" || m.Group == "" {
-		return permanent("the message has no ID or no Group")
+	if err := broker.Sendable(ctx, m); err != nil {
+		return err
 	}
 	s := encode(m)
 	if s.size() > maxPublished {
-		return permanent(fmt.Sprintf("the message has %d bytes, and SNS takes %d", s.size(), maxPublished))
+		return broker.Permanent(fmt.Sprintf("the message has %d bytes, and SNS takes %d", s.size(), maxPublished), nil)
 	}
 	attributes := map[string]types.MessageAttributeValue{}
 	for name, value := range s.attributes { // order: a map has none
@@ -58,7 +59,7 @@ func (t *Topic) Send(ctx context.Context, m queue.Message) error {
 	case err == nil:
 		return nil
 	case errors.As(err, &invalid) && errors.As(err, &answer) && answer.HTTPStatusCode() == 400:
-		return retryproof.Refused(retryproof.CodePermanent, "SNS does not take the message", err)
+		return broker.Permanent("SNS does not take the message", err)
 	}
 	return sendError(err)
 }

@@ -28,6 +28,7 @@ import (
 	"github.com/nats-io/nats-server/v2/server"
 	natsgo "github.com/nats-io/nats.go"
 
+	"github.com/retryproof/retryproof/queue/internal/broker"
 	"github.com/retryproof/retryproof/queue/nats"
 )
 
@@ -59,28 +60,15 @@ type Config struct {
 
 // Validate returns all that is wrong with the configuration.
 func (c Config) Validate() error {
-	var errs []error
-	if c.Dir == "" {
-		errs = append(errs, errors.New("Dir must be set"))
-	}
-	if c.Listen != "" {
-		if _, _, err := net.SplitHostPort(c.Listen); err != nil {
-			errs = append(errs, fmt.Errorf("Listen must be host:port: %w", err))
-		}
-	}
-	if c.Listen != "" && c.Token == "" {
-		errs = append(errs, errors.New("Token must be set with Listen: without it anybody who reaches the port could read and send messages"))
-	}
-	if c.SyncInterval < 0 {
-		errs = append(errs, fmt.Errorf("SyncInterval must be >= 0, is %v", c.SyncInterval))
-	}
-	if c.MaxStoreBytes < 0 {
-		errs = append(errs, fmt.Errorf("MaxStoreBytes must be >= 0, is %d", c.MaxStoreBytes))
-	}
-	if c.StartTimeout < 0 {
-		errs = append(errs, fmt.Errorf("StartTimeout must be >= 0, is %v", c.StartTimeout))
-	}
-	return errors.Join(errs...)
+	var p broker.Problems
+	p.Check(c.Dir != "", "Dir must be set")
+	_, _, err := net.SplitHostPort(c.Listen)
+	p.Check(c.Listen == "" || err == nil, "Listen must be host:port: %w", err)
+	p.Check(c.Listen == "" || c.Token != "", "Token must be set with Listen: without it anybody who reaches the port could read and send messages")
+	p.Check(c.SyncInterval >= 0, "SyncInterval must be >= 0, is %v", c.SyncInterval)
+	p.Check(c.MaxStoreBytes >= 0, "MaxStoreBytes must be >= 0, is %d", c.MaxStoreBytes)
+	p.Check(c.StartTimeout >= 0, "StartTimeout must be >= 0, is %v", c.StartTimeout)
+	return p.Err()
 }
 
 // Server is a running server. Use [Start] to make one and Close to end it.
@@ -126,15 +114,12 @@ func start(cfg Config) (*server.Server, error) {
 		NoLog:             cfg.Log == nil,
 	}
 	if cfg.Listen != "" {
-		host, port, err := net.SplitHostPort(cfg.Listen)
+		host, port, _ := net.SplitHostPort(cfg.Listen) // see Validate
+		n, err := strconv.Atoi(port)
 		if err != nil {
-			return nil, err
-		}
-		if o.Port, err = strconv.Atoi(port); err != nil {
 			return nil, fmt.Errorf("Listen must end in a port number: %w", err)
 		}
-		o.Port = cmp.Or(o.Port, server.RANDOM_PORT)
-		o.Host = host
+		o.Host, o.Port = host, cmp.Or(n, server.RANDOM_PORT)
 	}
 	srv, err := server.NewServer(o)
 	if err != nil {
@@ -144,8 +129,7 @@ func start(cfg Config) (*server.Server, error) {
 		srv.SetLoggerV2(logger{cfg.Log}, false, false, false)
 	}
 	srv.Start()
-	timeout := cfg.StartTimeout
-	timeout = cmp.Or(timeout, 30*time.Second)
+	timeout := cmp.Or(cfg.StartTimeout, 30*time.Second)
 	if !srv.ReadyForConnections(timeout) || !srv.JetStreamEnabled() {
 		srv.Shutdown()
 		srv.WaitForShutdown()
