@@ -246,9 +246,9 @@ func (j *Job[R, E]) unpark(ctx context.Context, now time.Time) error {
 	return err
 }
 
-// write sets the results that have changed, when it is time.
-func (j *Job[R, E]) write(ctx context.Context, now time.Time, due bool) error {
-	if !due || len(j.unwritten) == 0 {
+// write sets the results that have changed.
+func (j *Job[R, E]) write(ctx context.Context, now time.Time) error {
+	if len(j.unwritten) == 0 {
 		return nil
 	}
 	rows := make([]R, len(j.unwritten))
@@ -298,7 +298,7 @@ func (j *Job[R, E]) save(ctx context.Context, now time.Time) error {
 		}
 		return j.confirm(ctx)
 	}
-	if err := j.write(ctx, now, true); err != nil {
+	if err := j.write(ctx, now); err != nil {
 		return err
 	}
 	tag, err := j.results.Barrier(ctx, j.last.tag.barrier()+1, now)
@@ -378,7 +378,7 @@ func (j *Job[R, E]) saved(next checkpoint, added []*chunk) {
 		k.ids = nil
 		j.chunks = append(j.chunks, k)
 	}
-	j.confirmed = j.confirmed && next.tag == j.last.tag
+	j.confirmed = false
 	j.last, j.events = next, 0
 	j.unsaved, j.parked, j.unparked = j.unsaved[:0], nil, nil
 	j.seen.added, j.seen.newest = j.seen.added[:0], 0

@@ -1,6 +1,7 @@
 package stream
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -91,28 +92,15 @@ const (
 )
 
 func (c Config) withDefaults() Config {
-	set := func(d *time.Duration, to time.Duration) {
-		if *d == 0 {
-			*d = to
-		}
-	}
-	set(&c.Horizon, 2*time.Hour)
-	set(&c.Ahead, time.Minute)
-	set(&c.WriteEvery, 500*time.Millisecond)
-	set(&c.CheckpointEvery, 2*time.Second)
-	set(&c.Lease, 6*time.Second)
-	if c.Job == "" {
-		c.Job = "main"
-	}
-	if c.Batch == 0 {
-		c.Batch = 1000
-	}
-	if c.Clock == nil {
-		c.Clock = clock.System()
-	}
-	if c.Rand == nil {
-		c.Rand = entropy.System()
-	}
+	c.Job = cmp.Or(c.Job, "main")
+	c.Horizon = cmp.Or(c.Horizon, 2*time.Hour)
+	c.Ahead = cmp.Or(c.Ahead, time.Minute)
+	c.Batch = cmp.Or(c.Batch, 1000)
+	c.WriteEvery = cmp.Or(c.WriteEvery, 500*time.Millisecond)
+	c.CheckpointEvery = cmp.Or(c.CheckpointEvery, 2*time.Second)
+	c.Lease = cmp.Or(c.Lease, 6*time.Second)
+	c.Clock = cmp.Or(c.Clock, clock.System())
+	c.Rand = cmp.Or(c.Rand, entropy.System())
 	if c.Observe == nil {
 		c.Observe = func(string, string) {}
 	}
@@ -197,9 +185,9 @@ func (j *Job[R, E]) RunOnce(ctx context.Context) (int, error) {
 		}
 	}
 	n, err := j.read(ctx, now)
-	if err == nil {
-		now = j.config.Clock.Now()
-		err = j.write(ctx, now, now.Sub(j.writtenAt) >= j.config.WriteEvery)
+	now = j.config.Clock.Now()
+	if err == nil && now.Sub(j.writtenAt) >= j.config.WriteEvery {
+		err = j.write(ctx, now)
 	}
 	if err == nil && (now.Sub(j.last.savedAt) >= j.config.CheckpointEvery || j.most > 0 && j.events >= j.most) {
 		err = j.save(ctx, now)
@@ -286,8 +274,8 @@ func (j *Job[R, E]) count(ctx context.Context, now time.Time, events []Event[E],
 // recognise remembers an event that comes for the first time, and in time: "". Otherwise it says what it is.
 func (j *Job[R, E]) recognise(e *Event[E], late time.Time) string {
 	id, print := digestOf(e.ID), j.program.Print(e.Data)
-	switch known, same := j.seen.find(id, print); {
-	case known && same:
+	switch was, known := j.seen.marks[id]; {
+	case known && was.print == print:
 		return ObservedRepeat
 	case known:
 		return ObservedReused

@@ -131,34 +131,24 @@ func (w *Results[R]) Write(ctx context.Context, rows []R, now time.Time) error {
 // atOnce bounds the rows of one transaction, which others may wait for.
 const atOnce = 500
 
-func (w *Results[R]) change(ctx context.Context, set, removed []R, now time.Time) error {
-	type change struct {
-		row     R
-		removed bool
-	}
-	var all []change
-	for _, r := range set {
-		all = append(all, change{r, false})
-	}
-	for _, r := range removed {
-		all = append(all, change{r, true})
-	}
+// change sets rows, and deletes those of them that are gone.
+func (w *Results[R]) change(ctx context.Context, rows []R, gone map[R]bool, now time.Time) error {
 	t := w.tables.results
-	for part := range slices.Chunk(all, atOnce) {
-		err := store.InParts(part, func(part []change) error {
+	for part := range slices.Chunk(rows, atOnce) {
+		err := store.InParts(part, func(part []R) error {
 			reads := []store.Key{jobs.At(store.S(w.job))}
-			for _, c := range part {
-				reads = append(reads, t.At(w.tables.key(w.job, c.row)...))
+			for _, r := range part {
+				reads = append(reads, t.At(w.tables.key(w.job, r)...))
 			}
 			return w.db.Update(ctx, store.Op{Now: now, Reads: reads, Decide: func(tx *store.Tx) error {
 				if _, err := w.own(tx); err != nil {
 					return err
 				}
-				for _, c := range part {
-					if c.removed {
-						t.Delete(tx, w.tables.key(w.job, c.row)...)
+				for _, r := range part {
+					if gone[r] {
+						t.Delete(tx, w.tables.key(w.job, r)...)
 					} else {
-						t.Put(tx, &result[R]{w.job, c.row, w.tag})
+						t.Put(tx, &result[R]{w.job, r, w.tag})
 					}
 				}
 				return nil
@@ -214,12 +204,15 @@ func (w *Results[R]) Restore(ctx context.Context, checkpoint Tag, state State[R]
 				return n, err
 			}
 			n += len(keys)
-			has := make(map[R]bool, len(held))
-			for _, r := range held {
-				has[w.tables.empty(r)] = true
+			gone := map[R]bool{}
+			for _, key := range keys {
+				gone[key] = true
 			}
-			gone := slices.DeleteFunc(keys, func(key R) bool { return has[key] })
-			if err := w.change(ctx, held, gone, now); err != nil {
+			for _, r := range held {
+				delete(gone, w.tables.empty(r))
+			}
+			keys = slices.DeleteFunc(keys, func(key R) bool { return !gone[key] })
+			if err := w.change(ctx, slices.Concat(held, keys), gone, now); err != nil {
 				return n, err
 			}
 		}

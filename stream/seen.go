@@ -35,12 +35,6 @@ const recordSize = len(digest{}) + 4 + 4
 
 func newSeen() seen { return seen{marks: map[digest]mark{}} }
 
-// find reports whether the id was counted, and whether it was for the same.
-func (s *seen) find(id digest, print uint32) (known, same bool) {
-	m, known := s.marks[id]
-	return known, m.print == print
-}
-
 func (s *seen) add(id digest, at time.Time, print uint32) {
 	m := mark{secondsOf(at), print}
 	s.marks[id] = m

@@ -5,6 +5,7 @@ package clocktest
 import (
 	"context"
 	"errors"
+	"slices"
 	"sync"
 	"time"
 
@@ -41,19 +42,12 @@ func (c *Clock) Now() time.Time {
 
 // Advance moves the time by d, ending every deadline on the way, earliest first.
 func (c *Clock) Advance(d time.Duration) {
-	_ = c.advance(context.Background(), d)
+	_ = c.Sleep(context.Background(), d)
 }
 
 // Sleep moves the time by d, or up to the moment at which ctx ends; then it
 // returns context.Cause(ctx).
 func (c *Clock) Sleep(ctx context.Context, d time.Duration) error {
-	if ctx.Err() != nil {
-		return context.Cause(ctx)
-	}
-	return c.advance(ctx, d)
-}
-
-func (c *Clock) advance(ctx context.Context, d time.Duration) error {
 	target := c.Now().Add(d)
 	for ctx.Err() == nil {
 		t := c.step(target)
@@ -91,12 +85,7 @@ func (c *Clock) step(target time.Time) *timer {
 }
 
 func (c *Clock) drop(t *timer) {
-	for i, have := range c.timers {
-		if have == t {
-			c.timers = append(c.timers[:i], c.timers[i+1:]...)
-			return
-		}
-	}
+	c.timers = slices.DeleteFunc(c.timers, func(have *timer) bool { return have == t })
 }
 
 // WithTimeout ends the context when the virtual time has moved by d.

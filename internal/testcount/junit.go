@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"encoding/xml"
 	"fmt"
 	"io"
@@ -44,11 +45,8 @@ func readJUnit(folder string, out io.Writer) ([]Result, error) {
 		var class []Result
 		for _, c := range s.Cases {
 			r := Result{Package: s.Name, Test: c.Name, Outcome: Passed}
-			switch failed := c.Failure; {
-			case failed != nil || c.Error != nil:
-				if failed == nil {
-					failed = c.Error
-				}
+			switch failed := cmp.Or(c.Failure, c.Error); {
+			case failed != nil:
 				r.Outcome = Failed
 				fmt.Fprintf(out, "not ok %s %s\n     %s\n", s.Name, c.Name, strings.TrimSpace(failed.Text))
 			case c.Skipped != nil:

@@ -3,6 +3,7 @@ package main
 import (
 	"fmt"
 	"io"
+	"maps"
 	"slices"
 	"text/tabwriter"
 )
@@ -13,20 +14,16 @@ type counts struct{ passed, failed, skipped int }
 func count(results []Result) counts {
 	var c counts
 	for _, r := range results {
-		c.add(r)
+		switch r.Outcome {
+		case Passed:
+			c.passed++
+		case Failed:
+			c.failed++
+		case Skipped:
+			c.skipped++
+		}
 	}
 	return c
-}
-
-func (c *counts) add(r Result) {
-	switch r.Outcome {
-	case Passed:
-		c.passed++
-	case Failed:
-		c.failed++
-	case Skipped:
-		c.skipped++
-	}
 }
 
 // String returns the counts in a form that test reports are known by.
@@ -45,9 +42,9 @@ func report(out io.Writer, modules []Module, broken []string, ci bool) bool {
 		all = append(all, m.Results...)
 	}
 	fmt.Fprintln(table, "\ndriver\tran\tpassed\tfailed\tskipped")
-	names, perDriver := countDrivers(all)
+	names, perDriver := byDriver(all)
 	for _, name := range names {
-		printRow(table, name, perDriver[name])
+		printRow(table, name, count(perDriver[name]))
 	}
 	_ = table.Flush() // a failed write to standard output has nowhere to go
 
@@ -81,20 +78,14 @@ func printRow(out io.Writer, name string, c counts) {
 	fmt.Fprintf(out, "%s\t%d\t%d\t%d\t%d\n", name, c.passed+c.failed, c.passed, c.failed, c.skipped)
 }
 
-// countDrivers counts per driver, known drivers first.
-func countDrivers(all []Result) ([]string, map[string]counts) {
-	per := map[string]counts{}
-	var others []string
+// byDriver gives the results of each driver, and their names, known drivers first.
+func byDriver(all []Result) ([]string, map[string][]Result) {
+	per := map[string][]Result{}
 	for _, r := range all {
 		for _, d := range r.drivers() {
-			if !slices.Contains(knownDrivers, d) && !slices.Contains(others, d) {
-				others = append(others, d)
-			}
-			c := per[d]
-			c.add(r)
-			per[d] = c
+			per[d] = append(per[d], r)
 		}
 	}
-	slices.Sort(others)
-	return append(slices.Clone(knownDrivers), others...), per
+	others := slices.DeleteFunc(slices.Sorted(maps.Keys(per)), func(d string) bool { return slices.Contains(knownDrivers, d) })
+	return slices.Concat(knownDrivers, others), per
 }

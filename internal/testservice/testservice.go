@@ -117,35 +117,32 @@ func Chromium(t testing.TB) string {
 func Tool(t testing.TB, name string) string {
 	t.Helper()
 	path, err := exec.LookPath(name)
-	if err == nil {
-		return path
+	if err != nil {
+		end(t, "%s is missing: apt-get install %[1]s", name)
 	}
-	const how = "%s is missing: apt-get install %s"
-	if os.Getenv("CI") != "" {
-		t.Fatalf(how, name, name)
-	}
-	t.Skipf(how, name, name)
-	return ""
+	return path
 }
 
 // Missing ends a test whose program could not be installed: why is what the installation said.
 func Missing(t testing.TB, what, why string) {
 	t.Helper()
-	if os.Getenv("CI") != "" {
-		t.Fatalf("%s could not be installed: %s", what, why)
-	}
-	t.Skipf("%s could not be installed: %s", what, why)
+	end(t, "%s could not be installed: %s", what, why)
 }
 
 func need(t testing.TB, env, what string) string {
 	t.Helper()
-	if v := os.Getenv(env); v != "" {
-		return v
+	value := os.Getenv(env)
+	if value == "" {
+		end(t, "%s is missing: run scripts/services.sh run -- go test ./..., or set %s", what, env)
 	}
-	const how = "%s is missing: run scripts/services.sh run -- go test ./..., or set %s"
+	return value
+}
+
+// end skips the test, or fails it in CI.
+func end(t testing.TB, format string, args ...any) {
+	t.Helper()
 	if os.Getenv("CI") != "" {
-		t.Fatalf(how, what, env)
+		t.Fatalf(format, args...)
 	}
-	t.Skipf(how, what, env)
-	return ""
+	t.Skipf(format, args...)
 }

@@ -3,7 +3,7 @@
 //
 //	go test ./internal/tidy
 //
-// A rule is one function from the repository to its problems. It needs three
+// A rule is one function that reports problems of the repository. It needs three
 // things: a line in [Rules], a tree under testdata that breaks it and keeps it,
 // and, if a file needs an exemption, a line in exemptions with the reason.
 //

@@ -9,8 +9,7 @@ import (
 
 // findLocalImports reports imports of this repository's packages in production
 // code for which why returns a reason.
-func (r *Repo) findLocalImports(why func(from, to string) string) []Problem {
-	var out []Problem
+func (r *Repo) findLocalImports(why func(from, to string) string) {
 	for _, f := range r.goFiles(production) {
 		for _, spec := range f.Go.Imports {
 			to, ok := localDir(importPath(spec))
@@ -18,11 +17,10 @@ func (r *Repo) findLocalImports(why func(from, to string) string) []Problem {
 				continue
 			}
 			if reason := why(f.Dir, to); reason != "" {
-				out = append(out, r.at(f, spec.Pos(), "%s imports %s: %s", shown(f.Dir), shown(to), reason))
+				r.reportAt(f, spec.Pos(), "%s imports %s: %s", shown(f.Dir), shown(to), reason)
 			}
 		}
 	}
-	return out
 }
 
 func importPath(spec *ast.ImportSpec) string { return strings.Trim(spec.Path.Value, "`\"") }
@@ -36,8 +34,8 @@ func shown(dir string) string {
 
 // findUpwardImports reports imports against the direction cmd, payments,
 // concepts, root and clock.
-func findUpwardImports(r *Repo) []Problem {
-	return r.findLocalImports(func(from, to string) string {
+func findUpwardImports(r *Repo) {
+	r.findLocalImports(func(from, to string) string {
 		var above []string
 		switch {
 		case from == "" || from == "clock":
@@ -65,8 +63,8 @@ func findUpwardImports(r *Repo) []Problem {
 
 // findDriverImports reports drivers that import other drivers, and databases that know what
 // their rows mean.
-func findDriverImports(r *Repo) []Problem {
-	return r.findLocalImports(func(from, to string) string {
+func findDriverImports(r *Repo) {
+	r.findLocalImports(func(from, to string) string {
 		if inTree(from, []string{"store"}) && !suite(from) && inTree(to, concepts) {
 			return "a database knows tables and rows, and no concept"
 		}
@@ -78,8 +76,8 @@ func findDriverImports(r *Repo) []Problem {
 }
 
 // findSimImports reports production code that knows the simulator.
-func findSimImports(r *Repo) []Problem {
-	return r.findLocalImports(func(from, to string) string {
+func findSimImports(r *Repo) {
+	r.findLocalImports(func(from, to string) string {
 		if inTree(to, []string{"sim"}) && !inTree(from, []string{"cmd", "sim"}) {
 			return "production code knows nothing of the simulator"
 		}
@@ -88,18 +86,16 @@ func findSimImports(r *Repo) []Problem {
 }
 
 // findTestImports reports production code that imports testing or a suite.
-func findTestImports(r *Repo) []Problem {
-	var out []Problem
+func findTestImports(r *Repo) {
 	for _, f := range r.goFiles(production) {
 		for _, spec := range f.Go.Imports {
 			p := importPath(spec)
 			dir, local := localDir(p)
 			if p == "testing" || strings.HasPrefix(p, "testing/") || strings.HasPrefix(p, "net/http/httptest") || local && suite(dir) {
-				out = append(out, r.at(f, spec.Pos(), "%s is for tests", p))
+				r.reportAt(f, spec.Pos(), "%s is for tests", p)
 			}
 		}
 	}
-	return out
 }
 
 var (
@@ -109,23 +105,13 @@ var (
 )
 
 // findRootRequirements reports requirements of the root module.
-func findRootRequirements(r *Repo) []Problem {
-	f := r.file("go.mod")
-	if f == nil {
-		return nil
-	}
-	var out []Problem
-	for i, line := range f.Lines {
-		if requireLine.MatchString(line) {
-			out = append(out, Problem{File: f.Path, Line: i + 1, What: "put what needs another module into a module of its own"})
-		}
-	}
-	return out
+func findRootRequirements(r *Repo) {
+	r.findLines(func(f *File) bool { return f.Path == "go.mod" }, requireLine, "put what needs another module into a module of its own")
 }
 
 // findModulePaths reports modules whose path is not the root's plus their folder
 // and modules that go.work does not list.
-func findModulePaths(r *Repo) []Problem {
+func findModulePaths(r *Repo) {
 	listed := map[string]bool{}
 	work := r.file("go.work")
 	if work != nil {
@@ -135,20 +121,15 @@ func findModulePaths(r *Repo) []Problem {
 			}
 		}
 	}
-	var out []Problem
-	for _, f := range r.Files {
-		if path.Base(f.Path) != "go.mod" {
-			continue
-		}
+	for _, f := range r.files(func(f *File) bool { return path.Base(f.Path) == "go.mod" }) {
 		want := path.Join(rootModule, f.Dir)
 		for i, line := range f.Lines {
 			if m := moduleLine.FindStringSubmatch(line); m != nil && m[1] != want {
-				out = append(out, Problem{File: f.Path, Line: i + 1, What: "the module's path should be " + want})
+				r.report(f, i+1, "the module's path should be %s", want)
 			}
 		}
 		if work != nil && !listed[path.Join(".", f.Dir)] {
-			out = append(out, Problem{File: f.Path, Line: 1, What: "go.work does not list this module"})
+			r.report(f, 1, "go.work does not list this module")
 		}
 	}
-	return out
 }

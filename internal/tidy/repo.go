@@ -53,6 +53,7 @@ type Repo struct {
 	Files []*File // in the order of their paths
 
 	broken []Problem // Go files that do not parse
+	found  []Problem // by the rule that runs
 	types  *typeChecker
 }
 
@@ -124,15 +125,14 @@ func (r *Repo) read(p string, d fs.DirEntry) error {
 	return nil
 }
 
+// files returns the text files that keep accepts.
+func (r *Repo) files(keep func(*File) bool) []*File {
+	return slices.DeleteFunc(slices.Clone(r.Files), func(f *File) bool { return !keep(f) })
+}
+
 // goFiles returns the Go files that parsed and that keep accepts.
 func (r *Repo) goFiles(keep func(*File) bool) []*File {
-	var out []*File
-	for _, f := range r.Files {
-		if f.Go != nil && keep(f) {
-			out = append(out, f)
-		}
-	}
-	return out
+	return r.files(func(f *File) bool { return f.Go != nil && keep(f) })
 }
 
 // file returns the text file with the given path, nil if there is none.
@@ -146,20 +146,22 @@ func (r *Repo) file(p string) *File {
 
 func (r *Repo) line(pos token.Pos) int { return r.Fset.PositionFor(pos, false).Line }
 
-// at makes a problem at a place in a Go file; Check fills in the rule's name.
-func (r *Repo) at(f *File, pos token.Pos, format string, args ...any) Problem {
-	return Problem{File: f.Path, Line: r.line(pos), What: fmt.Sprintf(format, args...)}
+// report notes a problem in a line; Check fills in the rule's name.
+func (r *Repo) report(f *File, line int, format string, args ...any) {
+	r.found = append(r.found, Problem{File: f.Path, Line: line, What: fmt.Sprintf(format, args...)})
+}
+
+// reportAt is report for a place in a Go file.
+func (r *Repo) reportAt(f *File, pos token.Pos, format string, args ...any) {
+	r.report(f, r.line(pos), format, args...)
 }
 
 // inspect calls visit for every node of every file that keep accepts.
 func (r *Repo) inspect(keep func(*File) bool, visit func(*File, ast.Node)) {
 	for _, f := range r.goFiles(keep) {
-		ast.Inspect(f.Go, func(n ast.Node) bool {
-			if n != nil {
-				visit(f, n)
-			}
-			return true
-		})
+		for n := range ast.Preorder(f.Go) {
+			visit(f, n)
+		}
 	}
 }
 
@@ -167,7 +169,7 @@ func (r *Repo) inspect(keep func(*File) bool, visit func(*File, ast.Node)) {
 func imports(f *ast.File) map[string]string {
 	out := map[string]string{}
 	for _, spec := range f.Imports {
-		p := strings.Trim(spec.Path.Value, "`\"")
+		p := importPath(spec)
 		if spec.Name != nil {
 			out[spec.Name.Name] = p
 			continue

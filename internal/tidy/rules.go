@@ -11,8 +11,8 @@ type Rule struct {
 	Name string
 	// Why is the rule in one sentence.
 	Why string
-	// Find returns the places that break the rule.
-	Find func(*Repo) []Problem
+	// Find reports the places that break the rule.
+	Find func(*Repo)
 }
 
 // Rules are all rules of the repository.
@@ -56,7 +56,9 @@ func check(r *Repo, rules []Rule, exempt []exemption) []Problem {
 	var out []Problem
 	used := make([]bool, len(exempt))
 	for _, rule := range rules {
-		for _, p := range rule.Find(r) {
+		r.found = nil
+		rule.Find(r)
+		for _, p := range r.found {
 			p.Rule = rule.Name
 			i := slices.IndexFunc(exempt, func(e exemption) bool {
 				return e.rule == p.Rule && e.file == p.File

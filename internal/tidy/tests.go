@@ -3,60 +3,42 @@ package tidy
 import (
 	"go/ast"
 	"go/token"
+	"go/types"
 	"path"
 	"regexp"
-	"strconv"
 	"strings"
 )
+
+var skipCall = regexp.MustCompile(`^\w+\.Skip(f|Now)?$`)
 
 var skipReason = regexp.MustCompile(`services\.sh|RETRYPROOF_TEST_|apt-get`)
 
 // findSilentSkips reports tests that skip without saying how to get what they
 // need. Missing services are the business of the package skipPlace.
-func findSilentSkips(r *Repo) []Problem {
-	var out []Problem
-	for _, f := range r.goFiles(func(f *File) bool { return f.Dir != skipPlace }) {
-		if imports(f.Go)["testing"] == "" {
-			continue
+func findSilentSkips(r *Repo) {
+	r.inspect(func(f *File) bool { return f.Dir != skipPlace && imports(f.Go)["testing"] != "" }, func(f *File, n ast.Node) {
+		call, ok := n.(*ast.CallExpr)
+		if ok && skipCall.MatchString(types.ExprString(call.Fun)) && !skipReason.MatchString(literals(call)) {
+			r.reportAt(f, call.Pos(), "use %s, or say how to get what is missing", skipPlace)
 		}
-		ast.Inspect(f.Go, func(n ast.Node) bool {
-			call, ok := n.(*ast.CallExpr)
-			if !ok {
-				return true
-			}
-			sel, ok := call.Fun.(*ast.SelectorExpr)
-			if !ok || !strings.HasPrefix(sel.Sel.Name, "Skip") {
-				return true
-			}
-			switch sel.Sel.Name {
-			case "Skip", "Skipf", "SkipNow":
-				if _, plain := sel.X.(*ast.Ident); plain && !skipReason.MatchString(literals(call)) {
-					out = append(out, r.at(f, call.Pos(), "use %s, or say how to get what is missing", skipPlace))
-				}
-			}
-			return true
-		})
-	}
-	return out
+	})
 }
 
 // literals joins the string literals inside an expression.
 func literals(n ast.Node) string {
 	var b strings.Builder
-	ast.Inspect(n, func(n ast.Node) bool {
+	for n := range ast.Preorder(n) {
 		if lit, ok := n.(*ast.BasicLit); ok && lit.Kind == token.STRING {
 			b.WriteString(lit.Value)
 		}
-		return true
-	})
+	}
 	return b.String()
 }
 
 // findSleeps reports time.Sleep, time.Tick and a wait for time.After in tests and
 // suites, except inside a call of testing/synctest, where they are on a fake clock.
 // A case of a select may wait for time.After: it bounds a wait for something else.
-func findSleeps(r *Repo) []Problem {
-	var out []Problem
+func findSleeps(r *Repo) {
 	for _, f := range r.goFiles(func(f *File) bool { return f.Test || suite(f.Dir) }) {
 		names := imports(f.Go)
 		bounds := map[ast.Node]bool{} // receives of a select
@@ -75,12 +57,11 @@ func findSleeps(r *Repo) []Problem {
 				}
 			}
 			if what := sleep(n, names); what != "" && !bounds[n] {
-				out = append(out, r.at(f, n.Pos(), "%s: use a fake clock or testing/synctest", what))
+				r.reportAt(f, n.Pos(), "%s: use a fake clock or testing/synctest", what)
 			}
 			return true
 		})
 	}
-	return out
 }
 
 // sleep names what makes a test wait for the machine's clock, or "".
@@ -108,43 +89,36 @@ var (
 
 // findUntestedCases reports rows "| N | built |" of docs/CASES.md that no test
 // names in a comment "// case N", and such comments that name no row.
-func findUntestedCases(r *Repo) []Problem {
+func findUntestedCases(r *Repo) {
 	table := r.file(casesFile)
 	if table == nil {
-		return nil
+		return
 	}
-	rows := map[int]bool{}
+	rows, tested := map[string]bool{}, map[string]bool{}
 	for _, line := range table.Lines {
 		if m := caseRow.FindStringSubmatch(line); m != nil {
-			n, _ := strconv.Atoi(m[1])
-			rows[n] = true
+			rows[m[1]] = true
 		}
 	}
-	var out []Problem
-	tested := map[int]bool{}
-	for _, f := range r.Files {
-		if !testSource(f) {
-			continue
-		}
+	for _, f := range r.files(testSource) {
 		for i, line := range f.Lines {
-			for _, n := range caseNumbers(line) {
+			m := caseComment.FindStringSubmatch(line) // "case 3", or "cases 3, 4 and 5"
+			if m == nil {
+				continue
+			}
+			for _, n := range number.FindAllString(m[1], -1) {
 				tested[n] = true
 				if !rows[n] {
-					out = append(out, Problem{File: f.Path, Line: i + 1, What: "case " + strconv.Itoa(n) + " is not a row of " + casesFile})
+					r.report(f, i+1, "case %s is not a row of %s", n, casesFile)
 				}
 			}
 		}
 	}
 	for i, line := range table.Lines {
-		m := caseRow.FindStringSubmatch(line)
-		if m == nil || m[2] != "built" {
-			continue
-		}
-		if n, _ := strconv.Atoi(m[1]); !tested[n] {
-			out = append(out, Problem{File: casesFile, Line: i + 1, What: "no test has the comment \"// case " + m[1] + "\""})
+		if m := caseRow.FindStringSubmatch(line); m != nil && m[2] == "built" && !tested[m[1]] {
+			r.report(table, i+1, `no test has the comment "// case %s"`, m[1])
 		}
 	}
-	return out
 }
 
 // testSource reports whether a file holds tests, in Go or in JavaScript.
@@ -156,20 +130,4 @@ func testSource(f *File) bool {
 		return strings.Contains(path.Base(f.Path), ".test.")
 	}
 	return false
-}
-
-// caseNumbers returns the numbers in a comment like "// case 3" or "// cases 3,
-// 4 and 5" on the line.
-func caseNumbers(line string) []int {
-	m := caseComment.FindStringSubmatch(line)
-	if m == nil {
-		return nil
-	}
-	var out []int
-	for _, digits := range number.FindAllString(m[1], -1) {
-		if n, err := strconv.Atoi(digits); err == nil {
-			out = append(out, n)
-		}
-	}
-	return out
 }

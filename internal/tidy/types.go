@@ -30,9 +30,6 @@ func newTypeChecker(r *Repo) *typeChecker {
 
 // Import implements types.Importer and fails on import cycles only.
 func (c *typeChecker) Import(p string) (*types.Package, error) {
-	if p == "unsafe" {
-		return types.Unsafe, nil
-	}
 	if dir, ok := localDir(p); ok && len(c.sources(dir)) > 0 {
 		pkg, seen := c.packages[dir]
 		if seen && pkg == nil {
@@ -57,7 +54,7 @@ func (c *typeChecker) Import(p string) (*types.Package, error) {
 
 // infoOf returns what is known about the expressions of the package in dir.
 func (c *typeChecker) infoOf(dir string) *types.Info {
-	info := &types.Info{Types: map[ast.Expr]types.TypeAndValue{}, Uses: map[*ast.Ident]types.Object{}, Defs: map[*ast.Ident]types.Object{}}
+	info := &types.Info{Types: map[ast.Expr]types.TypeAndValue{}}
 	c.check(dir, info)
 	return info
 }
