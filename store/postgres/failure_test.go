@@ -334,3 +334,26 @@ func TestTheUsualEndOfATransactionDoesWhatItSays(t *testing.T) {
 		}
 	}
 }
+
+// A read waits at its second table while somebody deletes the rows of both.
+func TestRowsOfTwoTablesAreOfOneMoment(t *testing.T) {
+	t.Parallel()
+	place := testservice.Postgres(t)
+	schema := schemaFor(t, place)
+	records, b := effect.In(open(t, postgres.Config{URL: place, Schema: schema, Pooled: true})), beginning("K1", "a") // its reads wait for locks
+	if _, err := records.Begin(t.Context(), b); err != nil {
+		t.Fatal(err)
+	}
+	other, keys := administer(t, place), schema+".idempotency_keys"
+	other.do("BEGIN", "LOCK "+keys, "DELETE FROM "+keys, "DELETE FROM "+schema+".guards")
+	var reader sync.WaitGroup
+	defer reader.Wait()
+	reader.Go(func() {
+		got, err := records.Get(t.Context(), effect.GetParams{Scope: b.Scope, GuardID: b.GuardID, Now: noon})
+		if err != nil || (got.Key == nil) != (got.Guard == nil) {
+			t.Errorf("got %+v, %v, want both rows or neither", got, err)
+		}
+	})
+	other.until("EXISTS (SELECT FROM pg_locks WHERE relation = '" + keys + "'::regclass AND NOT granted)")
+	other.do("COMMIT")
+}

@@ -163,8 +163,8 @@ type sender interface {
 	Query(ctx context.Context, sql string, args ...any) (pgx.Rows, error)
 }
 
-// read sends b, and behind what it has a SELECT for each table of the keys.
-func (d *database) read(ctx context.Context, to sender, b *pgx.Batch, keys []store.Key, lock bool) ([]store.Row, error) {
+// read sends b, and behind what it has a SELECT for each table of the keys, and then the statements of last.
+func (d *database) read(ctx context.Context, to sender, b *pgx.Batch, keys []store.Key, lock bool, last ...string) ([]store.Row, error) {
 	out := make([]store.Row, len(keys))
 	for i, end := 0, 0; i < len(keys); i = end {
 		t := keys[i].Table
@@ -187,6 +187,9 @@ func (d *database) read(ctx context.Context, to sender, b *pgx.Batch, keys []sto
 			}
 			return got.Err()
 		})
+	}
+	for _, statement := range last {
+		b.Queue(statement)
 	}
 	return out, notDone(to.SendBatch(ctx, b).Close())
 }

@@ -245,11 +245,15 @@ func (d *database) Read(ctx context.Context, keys ...store.Key) ([]store.Row, er
 			return nil, err
 		}
 		defer conn.Release()
-		b := &pgx.Batch{}
+		b, last := &pgx.Batch{}, []string(nil)
+		if keys[0].Table != keys[len(keys)-1].Table { // each has its statement, which would see a moment of its own
+			b.Queue("BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY")
+			last = []string{"COMMIT"}
+		}
 		if d.config.Pooled {
 			b.Queue(primaryOnly)
 		}
-		return d.read(ctx, conn, b, keys, false)
+		return d.read(ctx, conn, b, keys, false, last...)
 	})
 }
 
