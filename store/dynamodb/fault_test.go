@@ -7,6 +7,7 @@ import (
 	"math"
 	"net/http"
 	"net/http/httptest"
+	"regexp"
 	"strings"
 	"sync"
 	"testing"
@@ -361,5 +362,24 @@ func TestRowThatMovesInAnIndexIsListedOnce(t *testing.T) {
 	}
 	if got != "ba" || err != nil {
 		t.Errorf("got %q and error %v, want ba", got, err)
+	}
+}
+
+// DynamoDB refuses a request with a value that none of its expressions uses.
+func TestASumNamesOnlyTheValuesThatItUses(t *testing.T) {
+	t.Parallel()
+	x, s := faulty(t, dynamodb.Config{})
+	for _, n := range []int64{5, -5} {
+		x.next(write, func(w http.ResponseWriter, ask func([]byte) []byte, body []byte) {
+			for _, m := range regexp.MustCompile(`"(:\d)":`).FindAllSubmatch(body, -1) {
+				if !bytes.Contains(body, append([]byte(" "), m[1]...)) {
+					t.Errorf("adding %d: got %s, want %s used", n, body, m[1])
+				}
+			}
+			_, _ = w.Write(ask(body))
+		})
+		if err := add(t, s, n); err != nil {
+			t.Error(err)
+		}
 	}
 }

@@ -209,11 +209,11 @@ func (tx *transaction) add(w store.Write, busy bool) {
 			return
 		}
 		sum = append(sum, e.name(c.Name)+" "+e.value(number(v.Int)))
-		limit := "<= " + e.value(number(high-max(v.Int, 0)))
+		relation, limit := "<=", high-v.Int
 		if v.Int < 0 {
-			limit = ">= " + e.value(number(low-v.Int))
+			relation, limit = ">=", low-v.Int
 		}
-		conditions = append(conditions, fmt.Sprintf("(attribute_not_exists(%s) OR %[1]s %s)", e.name(c.Name), limit))
+		conditions = append(conditions, fmt.Sprintf("(attribute_not_exists(%s) OR %[1]s %s %s)", e.name(c.Name), relation, e.value(number(limit))))
 	}
 	if was, known := tx.seen[all[n]]; known {
 		conditions = append(conditions, e.unchanged(t, was))
