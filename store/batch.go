@@ -35,7 +35,7 @@ func (b *Batch) decide(tx *Tx) error {
 	if more != nil {
 		panic(more)
 	}
-	b.tx = tx
+	b.tx, tx.refused = tx, nil // the last one's refusal is not the batch's
 	return nil
 }
 

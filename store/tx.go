@@ -145,6 +145,10 @@ func (tx *Tx) found(k Key, row Row) *cell {
 	return c
 }
 
+// ErrRemade refuses a row that takes the place of one which the same commit removes: a write cannot say
+// that the columns which never change are others now. In a commit of its own the row is welcome.
+var ErrRemade = Invalid("a row is removed and made anew in one commit")
+
 func (tx *Tx) put(k Key, row Row) {
 	if tx.refuses(k, row) {
 		return
@@ -153,8 +157,12 @@ func (tx *Tx) put(k Key, row Row) {
 	if row == nil && c.now == nil {
 		return
 	}
-	if row != nil && c.was != nil {
-		copy(row, c.was[:k.Table.Fixed])
+	if fixed := k.Table.Fixed; row != nil && c.was != nil {
+		if c.now == nil && (len(c.was) == 0 || !slices.Equal(row[:fixed], c.was[:fixed])) {
+			tx.refuse(ErrRemade)
+		} else {
+			copy(row, c.was[:fixed])
+		}
 	}
 	tx.change(c).now = row
 }
@@ -180,14 +188,18 @@ func (tx *Tx) refuses(k Key, row Row) bool {
 }
 
 func (tx *Tx) drop(k Key) {
-	if tx.cells[k] == nil {
-		tx.cells[k] = &cell{key: k, state: state{known: true, was: Row{}}}
+	c := tx.change(tx.at(k)) // first, so that what follows is undone with the decision
+	if !c.known {
+		c.known, c.was = true, Row{}
 	}
-	tx.change(tx.cells[k]).now = nil
+	c.now, c.add = nil, nil
 }
 
 func (tx *Tx) add(k Key, row Row) {
 	c := tx.change(tx.at(k))
+	if c.was != nil && c.now == nil {
+		tx.refuse(ErrRemade)
+	}
 	sum, ok := Sum(k.Table, c.add, row)
 	if !ok {
 		tx.refuse(Overflow())

@@ -74,7 +74,7 @@ func (g *Group) Update(ctx context.Context, op store.Op) error {
 	case err := <-w.done:
 		var p store.Panicked
 		switch {
-		case errors.Is(err, errAlone):
+		case errors.Is(err, errAlone), errors.Is(err, store.ErrRemade):
 			return g.DB.Update(ctx, op)
 		case errors.As(err, &p):
 			panic(p.Value)

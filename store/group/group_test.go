@@ -182,3 +182,43 @@ func TestGroupThatWroteNothingGoesOneByOne(t *testing.T) {
 		r.want(5, "2s: not done", "3s: not done", "3s: not done")
 	})
 }
+
+// Who removes a row and who comes for the same row are served as they would be one after the other.
+func TestRemovedRowLeavesNothingToOthersOfItsCommit(t *testing.T) {
+	t.Parallel()
+	fixed := store.NewTable("fixed", func(v *visit, c *store.Columns) {
+		store.Text(c, "name", &v.name)
+		c.Key()
+		store.Int(c, "n", &v.n)
+	})
+	put := func(n int) func(*store.Tx) { return func(tx *store.Tx) { fixed.Put(tx, &visit{"a", n}) } }
+	drop := func(tx *store.Tx) { fixed.Drop(tx, store.S("a")) }
+	for name, c := range map[string]struct {
+		first, second func(*store.Tx)
+		want          visit
+	}{
+		"deleted and made anew": {func(tx *store.Tx) { fixed.Delete(tx, store.S("a")) }, put(2), visit{"a", 2}},
+		"dropped and made anew": {drop, put(2), visit{"a", 2}},
+		"read and dropped": {func(tx *store.Tx) {
+			if v := fixed.Get(tx, store.S("a")); v != nil {
+				fixed.Put(tx, &visit{"copy", v.n})
+			}
+		}, drop, visit{"copy", 1}},
+	} {
+		in(t, group.Config{}, func(r *room) {
+			var callers sync.WaitGroup
+			for _, decide := range []func(*store.Tx){put(1), c.first, c.second} {
+				callers.Go(func() {
+					if err := r.group.Update(r.Context(), store.Op{Decide: func(tx *store.Tx) error { decide(tx); return nil }}); err != nil {
+						r.Errorf("%s: got %v, want no error", name, err)
+					}
+				})
+				synctest.Wait()
+			}
+			callers.Wait()
+			if got, err := fixed.Find(r.Context(), r.group, store.S(c.want.name)); got == nil || *got != c.want {
+				r.Errorf("%s: got %v, %v, want %v", name, got, err, c.want)
+			}
+		})
+	}
+}
