@@ -155,16 +155,31 @@ func (j *Job[R, E]) start(ctx context.Context, now time.Time) (bool, error) {
 // keep keeps the lease, also while a start or a recount takes longer than it: otherwise two processes would take over from
 // each other, and neither would get anywhere.
 func (j *Job[R, E]) keep(ctx context.Context) error {
-	now, next := j.config.Clock.Now(), j.last
-	if next.leasedTo.Sub(now) > j.config.Lease/2 {
+	now := j.config.Clock.Now()
+	if j.last.leasedTo.Sub(now) > j.config.Lease/2 {
 		return nil
 	}
-	next.leasedTo = now.Add(j.config.Lease)
-	err := j.commit(ctx, next, nil, now)
+	return j.lease(ctx, now.Add(j.config.Lease), now)
+}
+
+// lease sets the end of the lease, and nothing else: what was counted since belongs to the next checkpoint.
+func (j *Job[R, E]) lease(ctx context.Context, to, now time.Time) error {
+	next := j.last
+	next.leasedTo = to
+	err := j.db.Update(ctx, store.Op{Now: now, Reads: []store.Key{checkpoints.At(store.S(next.job))}, Decide: next.put})
 	if err == nil {
 		j.last = next
 	}
 	return err
+}
+
+// put writes the checkpoint's own row, if its run still holds the job.
+func (p checkpoint) put(tx *store.Tx) error {
+	if there := checkpoints.Get(tx, store.S(p.job)); there == nil || there.generation != p.generation {
+		return errReplaced
+	}
+	checkpoints.Put(tx, &p)
+	return nil
 }
 
 // isHeld reports whether another process has the lease. One that was not renewed for as long as it lasts is over, also when
@@ -195,11 +210,7 @@ func (j *Job[R, E]) Get(ctx context.Context, keys []R) ([]R, error) {
 		return nil, err
 	}
 	t := j.program.Tables
-	at := make([]store.Key, len(keys))
-	for i, k := range keys {
-		at[i] = t.state.At(t.key(j.config.Job, k)...)
-	}
-	found, err := j.db.Read(ctx, at...)
+	found, err := t.read(ctx, j.db, t.state.Schema, j.config.Job, keys)
 	var out []R
 	for _, r := range found {
 		if r != nil {
@@ -283,9 +294,7 @@ func (j *Job[R, E]) Close(ctx context.Context) error {
 	j.running = false
 	err := j.save(ctx, j.config.Clock.Now())
 	if err == nil {
-		next := j.last
-		next.leasedTo = time.Time{}
-		err = j.commit(ctx, next, nil, next.savedAt)
+		err = j.lease(ctx, time.Time{}, j.last.savedAt)
 	}
 	return err
 }
@@ -346,10 +355,9 @@ func (j *Job[R, E]) commit(ctx context.Context, next checkpoint, added []*chunk,
 		reads = append(reads, parked.At(store.S(p.job), store.S(p.digest)))
 	}
 	return j.db.Update(ctx, store.Op{Now: now, Reads: reads, Decide: func(tx *store.Tx) error {
-		if p := checkpoints.Get(tx, store.S(j.config.Job)); p == nil || p.generation != next.generation {
-			return errReplaced
+		if err := next.put(tx); err != nil {
+			return err
 		}
-		checkpoints.Put(tx, &next)
 		for _, c := range j.unsaved {
 			t.state.Put(tx, &c.saved)
 		}

@@ -328,11 +328,11 @@ func (j *Job[R, E]) load(ctx context.Context, cells []*cell[R]) error {
 		return nil
 	}
 	t := j.program.Tables
-	keys := make([]store.Key, len(cells))
+	keys := make([]R, len(cells))
 	for i, c := range cells {
-		keys[i] = t.state.At(t.key(c.job, c.row)...)
+		keys[i] = c.row
 	}
-	found, err := j.db.Read(ctx, keys...)
+	found, err := t.read(ctx, j.db, t.state.Schema, j.config.Job, keys)
 	if err != nil {
 		j.running = false
 		return err

@@ -76,11 +76,7 @@ func (t *Tables[R]) Each(ctx context.Context, db store.DB, job string, prefix, a
 // Get reads results of a job as others see them, in the order of the keys, which are rows with nothing computed. For
 // one that is not there it gives the key.
 func (t *Tables[R]) Get(ctx context.Context, db store.DB, job string, keys []R) ([]R, error) {
-	at := make([]store.Key, len(keys))
-	for i, k := range keys {
-		at[i] = t.results.At(t.key(job, k)...)
-	}
-	found, err := db.Read(ctx, at...)
+	found, err := t.read(ctx, db, t.results.Schema, job, keys)
 	if err != nil {
 		return nil, err
 	}
@@ -91,4 +87,18 @@ func (t *Tables[R]) Get(ctx context.Context, db store.DB, job string, keys []R) 
 		}
 	}
 	return out, nil
+}
+
+// read gives the rows of one of the two tables, in as many parts as the database needs.
+func (t *Tables[R]) read(ctx context.Context, db store.DB, from *store.Schema, job string, keys []R) (out []store.Row, err error) {
+	at := make([]store.Key, len(keys))
+	for i, k := range keys {
+		at[i] = from.At(t.key(job, k)...)
+	}
+	err = store.InParts(at, func(part []store.Key) error {
+		found, err := db.Read(ctx, part...)
+		out = append(out, found...)
+		return err
+	})
+	return out, err
 }
