@@ -60,6 +60,9 @@ type wire struct {
 	mu    sync.Mutex
 	conns []net.Conn
 	state state
+	// lost ends when something that the server said did not arrive.
+	lost context.Context
+	lose context.CancelFunc
 }
 
 type state int
@@ -81,6 +84,7 @@ func newWire(t testing.TB, to string) (string, *wire) {
 		t.Fatal(err)
 	}
 	w := &wire{}
+	w.lost, w.lose = context.WithCancel(t.Context())
 	t.Cleanup(func() { _ = l.Close(); w.cut(whole) })
 	server := target.Host
 	go func() {
@@ -117,6 +121,9 @@ type answers struct {
 
 func (a answers) Write(b []byte) (int, error) {
 	if a.w.is(deaf) {
+		if b[0] != 8 { // the frame of a heartbeat
+			a.w.lose()
+		}
 		return len(b), nil
 	}
 	return a.to.Write(b)
@@ -151,7 +158,7 @@ func TestAConnectionThatIsLostBeforeTheConfirmationIsUnknown(t *testing.T) {
 	q := dial(t, url, c)
 	m := queue.Message{ID: "m1", Group: "g"}
 	w.set(deaf)
-	time.AfterFunc(300*time.Millisecond, func() { w.cut(whole) })
+	context.AfterFunc(w.lost, func() { w.cut(whole) })
 	wantError(t, q.Send(t.Context(), m), retryproof.Unknown, retryproof.CodeUnknown, "before the RabbitMQ server confirmed")
 	send(t, q, "m1") // on a new connection
 	for range 2 {    // the server had the first: there is no dedup window
@@ -169,9 +176,7 @@ func TestAServerThatDoesNotConfirmInTimeIsUnknownAndItsLateAnswerIsNobodys(t *te
 	url, w := newWire(t, direct)
 	q := dial(t, url, c)
 	w.set(deaf)
-	ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
-	defer cancel()
-	wantError(t, q.Send(ctx, queue.Message{ID: "m1", Group: "g"}), retryproof.Unknown, retryproof.CodeUnknown, "in time")
+	wantError(t, q.Send(w.lost, queue.Message{ID: "m1", Group: "g"}), retryproof.Unknown, retryproof.CodeUnknown, "in time")
 	w.cut(whole)
 	send(t, q, "m2")
 	ack(t, q, next(t, q))

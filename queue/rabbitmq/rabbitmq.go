@@ -37,6 +37,7 @@ import (
 	"log/slog"
 	"net/url"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
@@ -171,9 +172,8 @@ func within[T any](ctx context.Context, get func() (T, error), late func(T)) (T,
 type link struct {
 	mu   sync.Mutex
 	conn *amqp.Connection
-	// blocked is told when the server takes no messages, and when it does again.
-	blocked chan amqp.Blocking
-	full    bool
+	// full: the server is short of memory or disk. It is read without mu, which is held while connecting.
+	full atomic.Bool
 }
 
 // open returns a new channel of the link's connection, with the queue there.
@@ -192,7 +192,8 @@ func (q *Queue) open(l *link) (*amqp.Channel, error) {
 		if err != nil {
 			return nil, broker.Unavailable("no connection to the RabbitMQ server", withoutURL(err))
 		}
-		l.conn, l.full, l.blocked = conn, false, conn.NotifyBlocked(make(chan amqp.Blocking, 16))
+		l.conn = conn
+		go l.watch(conn.NotifyBlocked(make(chan amqp.Blocking, 1)))
 		if ch, err = l.channel(); err != nil {
 			return nil, broker.Unavailable("no channel to the RabbitMQ server", err)
 		}
@@ -230,21 +231,12 @@ func withoutURL(err error) error {
 	return err
 }
 
-// takesNothing reports that the server is short of memory or disk.
-func (l *link) takesNothing() bool {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	for {
-		select {
-		case b, ok := <-l.blocked:
-			if !ok { // with the connection
-				return false
-			}
-			l.full = b.Active
-		default:
-			return l.full
-		}
+// watch keeps full true to what the server says, until the connection ends.
+func (l *link) watch(blocked chan amqp.Blocking) {
+	for b := range blocked {
+		l.full.Store(b.Active)
 	}
+	l.full.Store(false)
 }
 
 // close says good-bye; a server that does not hear it sees the connection end.

@@ -1,9 +1,14 @@
 package rabbitmq
 
 import (
+	"context"
+	"errors"
 	"testing"
+	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/retryproof/retryproof/queue"
 )
 
 func FuzzReceiptHasOneSpelling(f *testing.F) {
@@ -36,5 +41,17 @@ func TestAttemptIsOneMoreThanTheServersLargestCount(t *testing.T) {
 		if got := attempt(tt.headers); got != tt.want {
 			t.Errorf("%v: got %d, want %d", tt.headers, got, tt.want)
 		}
+	}
+}
+
+func TestASenderDoesNotWaitBeyondItsContextForAnotherThatConnects(t *testing.T) {
+	t.Parallel()
+	q := &Queue{cfg: Config{}.withDefaults(), closed: true}
+	q.out.mu.Lock() // as who connects to a silent server does
+	defer q.out.mu.Unlock()
+	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
+	defer cancel()
+	if err := q.Send(ctx, queue.Message{ID: "m1", Group: "g"}); !errors.Is(err, context.DeadlineExceeded) {
+		t.Errorf("got %v, want the end of its context", err)
 	}
 }

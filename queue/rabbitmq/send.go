@@ -29,7 +29,7 @@ func (q *Queue) Send(ctx context.Context, m queue.Message) error {
 	if err := cmp.Or(q.fits(m), broker.Sendable(ctx, m)); err != nil {
 		return err
 	}
-	if q.out.takesNothing() {
+	if q.out.full.Load() {
 		return broker.Unavailable("the RabbitMQ server is short of memory or disk and takes no messages", nil)
 	}
 	ctx, cancel := broker.Bounded(ctx, answerTimeout)
@@ -137,7 +137,7 @@ func (p *publisher) publish(ctx context.Context, to string, m amqp.Publishing) e
 		if closed != nil && closed.Code == amqp.PreconditionFailed {
 			return broker.Permanent("the RabbitMQ server refused the message", closed)
 		}
-		return broker.Unknown("the connection ended before the RabbitMQ server confirmed", closed)
+		return broker.Unknown("the connection ended before the RabbitMQ server confirmed", cmp.Or(closed, amqp.ErrClosed))
 	default:
 		return broker.Unknown("the RabbitMQ server did not store the message for certain", nil)
 	}
