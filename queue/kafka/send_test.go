@@ -58,7 +58,7 @@ func TestAnUnknownMessageThatIsSentAgainIsStoredOnce(t *testing.T) {
 			t.Errorf("got %v, want %v", got, retryproof.Unknown)
 		}
 	}
-	fault.Remove()
+	time.AfterFunc(time.Second, func() { fault.Remove() }) // not before the Send: once the first is through, another is a new message
 	send(t, q, message("m1", "g"))
 	if got, want := stored(t, url, cfg.Topic, kgo.ReadCommitted()), []string{"m1"}; !slices.Equal(got, want) {
 		t.Errorf("the topic has %q, want %q", got, want)

@@ -96,7 +96,7 @@ func (r *run) pass(d time.Duration) {
 		r.d.Advance(d)
 		return
 	}
-	_ = clock.System().Sleep(context.Background(), min(d, 2*time.Millisecond))
+	_ = clock.System().Sleep(context.Background(), 2*time.Millisecond)
 }
 
 // message builds a message whose body is derived from its id.

@@ -1,10 +1,15 @@
 package saboteurs_test
 
 import (
+	"context"
 	"slices"
 	"testing"
+	"testing/synctest"
+	"time"
 
+	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/queue"
+	"github.com/retryproof/retryproof/queue/memory"
 	"github.com/retryproof/retryproof/queue/queuetest"
 	"github.com/retryproof/retryproof/queue/queuetest/saboteurs"
 )
@@ -63,4 +68,38 @@ func TestEverySaboteurIsCaughtByACaseThatExists(t *testing.T) {
 			t.Errorf("%q: got the case %q, want one of the suite's", s.Name, s.CaughtBy)
 		}
 	}
+}
+
+// stalling is a queue on a machine that stands still for two seconds before an Extend.
+type stalling struct{ queue.Queue }
+
+func (s stalling) Extend(ctx context.Context, d queue.Delivery) (bool, error) {
+	_ = clock.System().Sleep(ctx, 2*time.Second)
+	return s.Queue.Extend(ctx, d)
+}
+
+func TestASlowMachineFailsNoRightDriverAndExcusesNoWrongOne(t *testing.T) {
+	t.Parallel()
+	for extends, want := range map[bool]int{true: 0, false: 1} {
+		synctest.Test(t, func(t *testing.T) {
+			got := queuetest.Judge(t, queuetest.Traits{Slack: 10 * time.Millisecond, Patience: 5 * time.Second}, func(t testing.TB, w queuetest.Windows) queuetest.Driver {
+				f := memory.SQSFIFO()
+				f.DedupWindow, f.Visibility, f.ExtendsVisibility = w.DedupWindow, w.Visibility, extends
+				q, err := memory.New(clock.System(), memory.Config{Features: &f})
+				if err != nil {
+					t.Fatal(err)
+				}
+				return queuetest.Driver{Queue: stalling{q}}
+			})
+			if len(got) != want {
+				t.Errorf("extends %v: got the failures %v, want %d", extends, got, want)
+			}
+		})
+	}
+}
+
+func (s stalling) Features() queue.Features {
+	f := s.Queue.Features()
+	f.ExtendsVisibility = true
+	return f
 }
