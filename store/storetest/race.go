@@ -100,8 +100,8 @@ func sumRace(w *world) {
 func oneMoment(w *world) {
 	w.does(puts(&thing{kind: "x"}, &thing{kind: "y"}))
 	torn := together(w, 12, func(ctx context.Context, i int, db Database) (bool, error) {
-		for range 10 {
-			if i < 4 {
+		for round := range 10 {
+			if (i+round)%3 == 0 { // each does both: writers of their own could be done before the first read
 				err := db.Update(ctx, op(func(tx *store.Tx) { grow(tx, "x"); grow(tx, "y") }))
 				if err != nil && retryproof.CodeOf(err) != retryproof.CodeConflict {
 					return false, err
@@ -153,6 +153,8 @@ func company(w *world) {
 		check(w, fmt.Sprint("the verdict of ", i), v, want)
 		check(w, fmt.Sprint("the row of ", i), w.thing("company", int64(i)) != nil, !refused)
 	}
+	w.invalid("one more", w.update(w.DB, fills(1))) // the refused one may have been the last above
+	w.does(puts(&thing{kind: "after"}))
 }
 
 func endedContext(w *world) {

@@ -8,11 +8,12 @@ package saboteurs
 import (
 	"context"
 	"maps"
-	"runtime"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/entropy"
 	"github.com/retryproof/retryproof/store"
 )
@@ -130,7 +131,7 @@ func (s *session) Read(_ context.Context, keys []store.Key) ([]store.Row, error)
 	for i, k := range keys {
 		s.rests[k], out[i] = true, s.d.recall(k, s.base[k])
 	}
-	runtime.Gosched() // a network would let others in here too
+	trip()
 	return out, nil
 }
 
@@ -157,6 +158,9 @@ func (s *session) Write(ctx context.Context, writes []store.Write) error {
 }
 
 func (s *session) Abort(context.Context) {}
+
+// trip lets others in, as a network would. Yielding alone may not, on a busy machine.
+func trip() { _ = clock.System().Sleep(context.Background(), 100*time.Microsecond) }
 
 func get(d *driver, keys []store.Key) []store.Row {
 	s, out := d.present(), make([]store.Row, len(keys))

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"runtime"
 	"slices"
 	"strings"
 	"sync"
@@ -212,7 +211,7 @@ var readFaults = []fault{
 			d.get = func(d *driver, keys []store.Key) (out []store.Row) {
 				for _, k := range keys {
 					out = append(out, get(d, []store.Key{k})...)
-					runtime.Gosched()
+					trip()
 				}
 				return out
 			}
