@@ -43,7 +43,7 @@ func newRegionCopy(t *testing.T, here string) regionCopy {
 		t.Fatal(err)
 	}
 	t.Cleanup(pool.Close)
-	db, err := postgres.New(t.Context(), pool, postgres.Config{Schema: "fenced", Tables: append(effect.Tables(), region.Tables()...), Migrate: true})
+	db, err := postgres.New(t.Context(), pool, postgres.Config{Schema: "fenced", LockTimeout: time.Second, Tables: append(effect.Tables(), region.Tables()...), Migrate: true})
 	if err != nil {
 		t.Fatal(err)
 	}
