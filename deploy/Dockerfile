@@ -4,9 +4,8 @@
 #
 # It runs with a read-only root (--read-only): all that it writes is in /data.
 FROM scratch
-ARG BINARY
-COPY --chmod=0555 ${BINARY} /retryproof
-COPY --chown=65532:65532 --chmod=0700 deploy/root /
+COPY retryproof /
+COPY --chown=65532:65532 root /
 USER 65532:65532
 WORKDIR /data
 VOLUME /data

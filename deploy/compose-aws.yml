@@ -20,14 +20,13 @@ services:
 
   retryproof:
     image: retryproof
-    command: [serve, --listen=0.0.0.0:8080, --data=/data, --tokens=/tokens.json, --psp=emulator, --push=emulator]
+    command: [serve, --listen=0.0.0.0:8080, --data=/data, --tokens=/tokens/buyers.json, --operators=/tokens/operators.json, --psp=emulator, --push=emulator]
     environment:
       AWS_ACCESS_KEY_ID: test
       AWS_SECRET_ACCESS_KEY: test
       RETRYPROOF_STORE: dynamodb://eu-central-1/payments?endpoint=http://dynamodb:8000&partitions=1
       RETRYPROOF_QUEUE: sqs://eu-central-1/events?endpoint=http://sqs:9324
-    configs: [{source: tokens, target: /tokens.json}]
-    volumes: ["outside:/data"]
+    volumes: ["outside:/data", "./tokens:/tokens:ro,z"]
     ports: ["127.0.0.1:8080:8080"]
     read_only: true
     restart: on-failure
@@ -35,8 +34,6 @@ services:
 
 configs:
   awslocal: {file: ../scripts/awslocal.py}
-  tokens:
-    content: '{"ann-has-this-token": "ann"}'
 
 volumes:
   outside:

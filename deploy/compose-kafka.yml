@@ -36,22 +36,17 @@ services:
 
   retryproof:
     image: retryproof
-    command: [serve, --listen=0.0.0.0:8080, --data=/data, --tokens=/tokens.json, --psp=emulator, --push=emulator]
+    command: [serve, --listen=0.0.0.0:8080, --data=/data, --tokens=/tokens/buyers.json, --operators=/tokens/operators.json, --psp=emulator, --push=emulator]
     environment:
       RETRYPROOF_STORE: postgres://retryproof:retryproof@postgres/retryproof
       RETRYPROOF_QUEUE: kafka://kafka:9092/payments
-    configs: [{source: tokens, target: /tokens.json}]
-    volumes: ["outside:/data"]
+    volumes: ["outside:/data", "./tokens:/tokens:ro,z"]
     ports: ["127.0.0.1:8080:8080"]
     read_only: true
     restart: on-failure
     depends_on:
       postgres: {condition: service_healthy}
       kafka: {condition: service_started}
-
-configs:
-  tokens:
-    content: '{"ann-has-this-token": "ann"}'
 
 volumes:
   ledger:

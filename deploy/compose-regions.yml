@@ -13,10 +13,9 @@
 services:
   processor:
     image: retryproof
-    command: [serve, --listen=0.0.0.0:8080, --data=/data, --tokens=/tokens.json, --psp=emulator, --push=emulator]
+    command: [serve, --listen=0.0.0.0:8080, --data=/data, --tokens=/tokens/buyers.json, --operators=/tokens/operators.json, --psp=emulator, --push=emulator]
     environment: &keys {STRIPE_API_KEY: sk_test_regions, STRIPE_WEBHOOK_SECRET: whsec_regions}
-    configs: &tokens [{source: tokens, target: /tokens.json}]
-    volumes: ["processor:/data"]
+    volumes: ["processor:/data", "./tokens:/tokens:ro,z"]
     read_only: true
 
   r1-postgres:
@@ -42,12 +41,11 @@ services:
 
   r1: &region
     image: retryproof
-    command: [serve, --listen=0.0.0.0:8080, --data=/data, --tokens=/tokens.json, "--psp=http://processor:8080", --push=emulator]
+    command: [serve, --listen=0.0.0.0:8080, --data=/data, --tokens=/tokens/buyers.json, --operators=/tokens/operators.json, "--psp=http://processor:8080", --push=emulator]
     environment:
       <<: *keys
       RETRYPROOF_STORE: postgres://retryproof:retryproof@r1-postgres,r2-postgres/retryproof
-    configs: *tokens
-    volumes: ["r1:/data"]
+    volumes: ["r1:/data", "./tokens:/tokens:ro,z"]
     ports: ["127.0.0.1:8081:8080"]
     read_only: true
     restart: on-failure
@@ -55,11 +53,10 @@ services:
 
   r2:
     <<: *region
-    volumes: ["r2:/data"]
+    volumes: ["r2:/data", "./tokens:/tokens:ro,z"]
     ports: ["127.0.0.1:8082:8080"]
 
 configs:
-  tokens: {content: '{"ann-has-this-token": "ann"}'}
   replication:
     content: |
       echo 'host replication all all scram-sha-256' >>"$$PGDATA/pg_hba.conf"

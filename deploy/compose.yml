@@ -4,7 +4,7 @@
 #   curl -i http://127.0.0.1:8080/payments -H 'Authorization: Bearer ann-has-this-token' -H 'Idempotency-Key: tap-1' \
 #     -d '{"order_id":"42","amount":3000,"currency":"USD","payment_method":"pm_1","merchant_id":"m1"}'
 #
-# Operators sign in at http://127.0.0.1:8080/ops with olga-has-this-token. No real card is charged.
+# Operators sign in at http://127.0.0.1:8080/ops with olga-has-this-token; the tokens are in deploy/tokens. No real card is charged.
 services:
   postgres:
     image: postgres:17
@@ -20,12 +20,11 @@ services:
 
   retryproof:
     image: retryproof
-    command: [serve, --listen=0.0.0.0:8080, --data=/data, --tokens=/tokens.json, --operators=/operators.json, --psp=emulator, --push=emulator]
+    command: [serve, --listen=0.0.0.0:8080, --data=/data, --tokens=/tokens/buyers.json, --operators=/tokens/operators.json, --psp=emulator, --push=emulator]
     environment:
       RETRYPROOF_STORE: postgres://retryproof:retryproof@postgres/retryproof
       RETRYPROOF_QUEUE: nats://nats:4222
-    configs: [{source: tokens, target: /tokens.json}, {source: operators, target: /operators.json}]
-    volumes: ["outside:/data"]
+    volumes: ["outside:/data", "./tokens:/tokens:ro,z"]
     ports: ["127.0.0.1:8080:8080"]
     read_only: true
     restart: on-failure
@@ -34,8 +33,6 @@ services:
       nats: {condition: service_started}
 
 configs:
-  tokens: {content: '{"ann-has-this-token": "ann"}'}
-  operators: {content: '{"olga-has-this-token": "olga"}'}
   nats: {content: 'jetstream {store_dir: "/data", sync_interval: always}'}
 
 volumes:

@@ -20,7 +20,8 @@ spec:
       labels: {app: retryproof}
       annotations: {prometheus.io/scrape: "true", prometheus.io/port: "9090"}
     spec:
-      terminationGracePeriodSeconds: 30 # 15 s for requests under way, then the loops
+      terminationGracePeriodSeconds: 40 # 5 s of preStop, 15 s for requests under way, then the loops
+      automountServiceAccountToken: false
       securityContext: {runAsNonRoot: true, runAsUser: 65532, fsGroup: 65532, seccompProfile: {type: RuntimeDefault}}
       containers:
         - name: retryproof
@@ -29,7 +30,7 @@ spec:
             - serve
             - --listen=0.0.0.0:8080
             - --admin-listen=0.0.0.0:9090
-            - --data=/data
+            - --data=/data/retryproof # a folder of its own: an emptyDir is open to all
             - --tokens=/secrets/tokens.json
             - --operators=/secrets/operators.json
             - --store=file:/secrets/store
@@ -40,6 +41,10 @@ spec:
             - {name: STRIPE_API_KEY, valueFrom: {secretKeyRef: {name: retryproof, key: STRIPE_API_KEY}}}
             - {name: STRIPE_WEBHOOK_SECRET, valueFrom: {secretKeyRef: {name: retryproof, key: STRIPE_WEBHOOK_SECRET}}}
           ports: [{name: http, containerPort: 8080}, {name: admin, containerPort: 9090}]
+          # The Service goes on sending requests for a moment after a pod was told to stop. Needs Kubernetes 1.30.
+          lifecycle: {preStop: {sleep: {seconds: 5}}}
+          # A new version makes what its tables lack before it answers, which can take minutes.
+          startupProbe: {httpGet: {path: /healthz, port: http}, periodSeconds: 2, failureThreshold: 300}
           # Alive is not ready: restarting a process does not bring back its database.
           livenessProbe: {httpGet: {path: /healthz, port: http}, periodSeconds: 10, timeoutSeconds: 3}
           readinessProbe: {httpGet: {path: /readyz, port: http}, periodSeconds: 5, timeoutSeconds: 3}

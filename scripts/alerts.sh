@@ -1,13 +1,14 @@
 #!/usr/bin/env bash
 # Causes each alert of deploy/monitoring/alerts.yml in a running system, waits until Prometheus fires it, does what its
-# runbook says and waits until it ends. At the end nothing may be lost or doubled. About two minutes.
+# runbook says and waits until it ends. At the end nothing may be lost or doubled, and every panel of
+# the dashboard must have had something to show. About two minutes.
 #
 #   scripts/services.sh run --only nats -- scripts/alerts.sh
 #
-# It needs Prometheus (Debian: apt-get install prometheus), sqlite3 and curl. Times in the rules are shortened.
+# It needs Prometheus (Debian: apt-get install prometheus), sqlite3, jq and curl. Times in the rules are shortened.
 set -euo pipefail
 cd "$(dirname "$0")/.."
-for tool in prometheus promtool sqlite3 curl; do command -v "$tool" >/dev/null || { echo "alerts: $tool is missing" >&2; exit 1; }; done
+for tool in prometheus promtool sqlite3 jq curl; do command -v "$tool" >/dev/null || { echo "alerts: $tool is missing" >&2; exit 1; }; done
 : "${RETRYPROOF_TEST_NATS:?run it under scripts/services.sh run --only nats}"
 dir=$(mktemp -d); pids=()
 trap 'kill "${pids[@]}" 2>/dev/null || true; wait; rm -rf "$dir"' EXIT
@@ -54,10 +55,20 @@ alert() {
   done
   echo "$name: it never $want" >&2; curl -sS "$url/metrics" | grep ^retryproof >&2; exit 1
 }
+# drawn TYPE: each query of the dashboard's panels of this type has had a number.
+drawn() {
+  jq -r --arg type "$1" '.panels[] | select(.type == $type) | .targets[].expr | gsub("\\$job"; "retryproof") | gsub("\\$__rate_interval"; "15s")' deploy/monitoring/dashboard.json |
+    while read -r query; do
+      curl -sS "http://127.0.0.1:$port/api/v1/query" --data-urlencode "query=max_over_time((($query) >= 0)[1h:1s])" | jq -e '.data.result | length > 0' >/dev/null ||
+        { echo "the dashboard shows nothing for $query" >&2; exit 1; }
+    done
+}
 
 sleep 5 # a first look, so that there is something to rise from
 pay same; alert fires RetryproofConflict pay same
 alert fires RetryproofParked true
+sleep 7; drawn stat # before anything has failed: that is a 0, not a gap
+fault psp '[{"operation":"refund","do":"lose_reply"}]'
 operator parked | awk '$1 == "conflict" { print $2 }' | while read -r twice; do
   curl -sS -o /dev/null -X POST "$url/payments/$twice/cancel" -H 'Authorization: Bearer demo-operator'
   operator redrive conflict "$twice" >/dev/null
@@ -86,4 +97,5 @@ for ((i = 0; ; i++)); do # what the queue still holds comes within a minute
   ((i < 90)) || { cat "$dir/audit" >&2; exit 1; }
   sleep 1
 done
-echo "every alert was caused and ended, and each payment has its one credit"
+drawn timeseries
+echo "every alert was caused and ended, every panel drawn, and each payment has its one credit"

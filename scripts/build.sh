@@ -38,4 +38,10 @@ else
   }
   build=(podman build --format docker) # the other format has no health check
 fi
-"${build[@]}" --file deploy/Dockerfile --build-arg "BINARY=dist/retryproof-${here/\//-}" --tag "$image" .
+# The modes are set here: COPY --chmod needs BuildKit, which not every engine has.
+context=$(mktemp -d)
+trap 'rm -rf "$context"' EXIT
+install -m 0555 "dist/retryproof-${here/\//-}" "$context/retryproof"
+install -d -m 0700 "$context/root/data"
+cp deploy/Dockerfile "$context"
+"${build[@]}" --quiet --tag "$image" "$context"
