@@ -68,7 +68,7 @@ sleep 5 # a first look, so that there is something to rise from
 pay same; alert fires RetryproofConflict pay same
 alert fires RetryproofParked true
 sleep 7; drawn stat # before anything has failed: that is a 0, not a gap
-fault psp '[{"operation":"refund","do":"lose_reply"}]'
+fault psp '[{"operation":"refund","do":"lose_request"}]' # so that the resolver of refunds has something to show
 operator parked | awk '$1 == "conflict" { print $2 }' | while read -r twice; do
   curl -sS -o /dev/null -X POST "$url/payments/$twice/cancel" -H 'Authorization: Bearer demo-operator'
   operator redrive conflict "$twice" >/dev/null

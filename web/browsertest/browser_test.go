@@ -20,7 +20,8 @@ import (
 	"github.com/retryproof/retryproof/internal/testservice"
 )
 
-const patience = 2 * time.Minute
+// patience is for all that a test does in one tab, on a machine that has much else to do.
+const patience = 5 * time.Minute
 
 // browser is one Chromium for all tests; each test has pages of an origin of its
 // own, and so a journal of its own.

@@ -15,11 +15,17 @@ import (
 func warnReadable(log *slog.Logger, paths ...string) {
 	for _, path := range paths {
 		info, err := os.Stat(path)
-		if path == "" || err != nil || info.Mode().Perm()&0o077 == 0 {
+		if path == "" || err != nil || private(info.Mode(), int(info.Sys().(*syscall.Stat_t).Uid) == os.Geteuid()) {
 			continue
 		}
 		log.Warn("others on this machine can read or change what should be yours alone: chmod go= "+path, "mode", fmt.Sprintf("%04o", info.Mode().Perm()))
 	}
+}
+
+// private reports that a mode lets nobody else in. Another's file may be read by its group: that is how
+// root and Kubernetes hand one to a service, which could not read it otherwise.
+func private(mode os.FileMode, own bool) bool {
+	return mode&0o077 == 0 || !own && mode&0o027 == 0
 }
 
 // ownFiles is how many files and connections serve needs beside those of its guests.
