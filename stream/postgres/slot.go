@@ -106,18 +106,32 @@ func (c Config) Watch(log *slog.Logger) func(context.Context) (int, error) {
 func (c Config) Prepare(ctx context.Context, schema, table string) error {
 	c = c.withDefaults()
 	return c.connected(ctx, func(conn *pgx.Conn) error {
-		if _, err := conn.Exec(ctx, "SELECT pg_advisory_lock(hashtext($1))", c.Publication); err != nil { // it ends with the connection
-			return unavailable("the database does not answer", err)
-		}
-		if err := c.publish(ctx, conn, schema, table); err != nil {
+		if err := c.alone(ctx, conn, func() error { return c.publish(ctx, conn, schema, table) }); err != nil {
 			return err
 		}
-		slot, err := c.look(ctx, conn)
-		if err == nil && slot.Status == "" {
-			_, err = c.create(ctx, conn)
-		}
-		return err
+		return c.alone(ctx, conn, func() error { // a transaction that has written cannot make a slot
+			slot, err := c.look(ctx, conn)
+			if err == nil && slot.Status == "" {
+				_, err = c.create(ctx, conn)
+			}
+			return err
+		})
 	})
+}
+
+// alone runs f in a transaction of conn, for one process at a time. A session's lock would stay for good where the URL is
+// a pooler's by mistake (case 20).
+func (c Config) alone(ctx context.Context, conn *pgx.Conn, f func() error) error {
+	err := pgx.BeginTxFunc(ctx, conn, pgx.TxOptions{IsoLevel: pgx.ReadCommitted}, func(tx pgx.Tx) error {
+		if _, err := tx.Exec(ctx, "SELECT pg_advisory_xact_lock(hashtext($1))", c.Publication); err != nil {
+			return err
+		}
+		return f()
+	})
+	if err != nil && retryproof.CodeOf(err) == "" {
+		return unavailable("the database does not answer", err)
+	}
+	return err
 }
 
 func (c Config) publish(ctx context.Context, conn *pgx.Conn, schema, table string) error {

@@ -374,3 +374,18 @@ func TestSeveralProcessesPrepareAtOnce(t *testing.T) {
 	}
 	w.want("a", 2)
 }
+
+// A pooler keeps the server's session when its client has gone, and with it a session's lock (case 20).
+func TestPrepareLeavesNoLockBehindAPooler(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, testservice.Postgres(t))
+	pooled := w.config
+	pooled.URL = testservice.PgBouncer(t) + "&default_query_exec_mode=exec" // its sessions keep prepared statements too
+	if err := pooled.Prepare(t.Context(), "public", pooled.Slot); err != nil {
+		t.Fatal(err)
+	}
+	var free bool
+	if err := w.conn.QueryRow(t.Context(), "SELECT pg_try_advisory_xact_lock(hashtext($1))", pooled.Publication).Scan(&free); err != nil || !free {
+		t.Errorf("got free %v, %v, want the lock free for the next process", free, err)
+	}
+}
