@@ -136,7 +136,9 @@ func (c *Command) print(out cli.Output, p *prober, results []result) error {
 	case "junit":
 		return printJUnit(out, results)
 	}
+	found := map[check.Severity]int{}
 	for _, r := range results {
+		found[r.Severity]++
 		switch {
 		case r.Skipped != "":
 			fmt.Fprintf(out.Stdout, "%-8s %s: %s\n", "not done", r.Code, r.Skipped)
@@ -148,6 +150,7 @@ func (c *Command) print(out cli.Output, p *prober, results []result) error {
 		}
 	}
 	fmt.Fprintf(out.Stdout, "%s: %d requests; effects counted by %s\n", p.URL, p.sent.Load(), p.countedBy())
+	fmt.Fprintf(out.Stdout, "findings: %d that must be mended, %d that should be\n", found[check.Refuse], found[check.Warn])
 	return nil
 }
 

@@ -46,11 +46,11 @@ const (
 )
 
 var experiments = []experiment{
-	{"same-key", "a request, and again with the same key", paidTwice, claimed, draft + "#section-2.6", check.Refuse, sameKey},
-	{"at-once", "twenty of one request at the same time", paidTwice, claimed + "; to look first and insert later is a race", draft + "#section-2.6", check.Refuse, atOnce},
-	{"lost-answer", "a request whose client hangs up, and again with the same key", paidTwice, claimed + "; do not stop or forget when the client goes", stripeDoc, check.Refuse, lostAnswer},
+	{"same-key", "a request, and twice again with the same key", paidTwice, claimed, draft + "#section-2.6", check.Refuse, sameKey},
+	{"at-once", "twenty of one request at the same time, and one more after them", paidTwice, claimed + "; to look first and insert later is a race", draft + "#section-2.6", check.Refuse, atOnce},
+	{"lost-answer", "a request whose client hangs up, and three times again with the same key", paidTwice, claimed + "; do not stop or forget when the client goes", stripeDoc, check.Refuse, lostAnswer},
 	{"other-body", "another request under a used key", "the customer is told that something was done that was not", "keep a digest of the request with the key, and answer 422 when it differs", draft + "#section-2.7", check.Refuse, otherBody},
-	{"reordered", "the same JSON with its members in another order", "a retry of an updated app is refused, or pays again", "compare what the body says, not its bytes", "https://www.rfc-editor.org/rfc/rfc8259#section-4", check.Warn, reordered},
+	{"reordered", "the same JSON with its members in another order", "a retry of an updated app is refused, or pays again", "know a repeat by its key, and compare what its body says, not the bytes", "https://www.rfc-editor.org/rfc/rfc8259#section-4", check.Warn, reordered},
 	{"other-caller", "the key of one caller, sent by another", "one customer sees the order of another, and gets none", "make the key unique together with the caller, not alone", draft, check.Refuse, otherCaller},
 	{"corrected", "a broken request, then the right one with the same key", "a corrected order never gets through", "keep no key for a request that was refused before anything was done", stripeDoc, check.Warn, corrected},
 	{"server-error", "a request during an --outage, and again with the same key after it", "the order never gets through; with a new key the customer may pay twice", "roll back and free the key, or find out what happened; an error of the server is no answer to keep", draft + "#section-2.6", check.Warn, serverError},
@@ -86,7 +86,7 @@ func (p *prober) try(ctx context.Context, e experiment) (result, error) {
 	after, err := p.effects(ctx)
 	made, done := after-before, len(p.done)
 	if made > max(done, 1) || made < done {
-		r.Severity, r.Came = check.Refuse, strings.TrimPrefix(fmt.Sprintf("%s; answered as done: %d, effects: %d", r.Came, done, made), "; ")
+		r.Severity, r.Came = check.Refuse, strings.TrimPrefix(fmt.Sprintf("%s; effects: %d, where there should be %d", r.Came, made, done), "; ")
 	}
 	switch {
 	case made < done:
