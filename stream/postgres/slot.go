@@ -10,6 +10,7 @@ import (
 
 	"github.com/jackc/pglogrepl"
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/retryproof/retryproof"
 )
@@ -36,7 +37,7 @@ var plainName = regexp.MustCompile(`^[a-z0-9_]{1,63}$`)
 // Validate returns everything that is wrong with the configuration at once.
 func (c Config) Validate() error {
 	c = c.withDefaults()
-	_, err := pgx.ParseConfig(c.URL)
+	_, err := c.parseURL()
 	errs := []error{err}
 	for _, name := range []string{c.Publication, c.Slot} {
 		if !plainName.MatchString(name) {
@@ -44,6 +45,15 @@ func (c Config) Validate() error {
 		}
 	}
 	return errors.Join(errs...)
+}
+
+// parseURL takes the URL of a pool too, whose settings the server would refuse.
+func (c Config) parseURL() (*pgx.ConnConfig, error) {
+	pool, err := pgxpool.ParseConfig(c.URL)
+	if err != nil { // it may quote the password
+		return nil, errors.New("stream/postgres: the database URL cannot be parsed")
+	}
+	return pool.ConnConfig, nil
 }
 
 // Slot is what the server says of a replication slot.
@@ -154,7 +164,11 @@ func (c Config) publish(ctx context.Context, conn *pgx.Conn, schema, table strin
 
 // connected calls f with a connection of its own.
 func (c Config) connected(ctx context.Context, f func(*pgx.Conn) error) error {
-	conn, err := pgx.Connect(ctx, c.URL)
+	config, err := c.parseURL()
+	if err != nil {
+		return err
+	}
+	conn, err := pgx.ConnectConfig(ctx, config)
 	if err != nil {
 		return unavailable("the database does not answer", err)
 	}

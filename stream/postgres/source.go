@@ -91,7 +91,7 @@ func (s *Source) Seek(ctx context.Context, at stream.Position) (err error) {
 	if s.next, err = parse(at); err != nil {
 		return err
 	}
-	config, err := pgx.ParseConfig(s.config.URL)
+	config, err := s.config.parseURL()
 	if err == nil {
 		s.queries, err = pgx.ConnectConfig(ctx, config)
 	}

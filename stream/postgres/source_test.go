@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"net/url"
 	"strings"
 	"testing"
 	"time"
@@ -387,5 +388,36 @@ func TestPrepareLeavesNoLockBehindAPooler(t *testing.T) {
 	var free bool
 	if err := w.conn.QueryRow(t.Context(), "SELECT pg_try_advisory_xact_lock(hashtext($1))", pooled.Publication).Scan(&free); err != nil || !free {
 		t.Errorf("got free %v, %v, want the lock free for the next process", free, err)
+	}
+}
+
+func TestTheURLOfAPoolWillDo(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, testservice.Postgres(t))
+	u, err := url.Parse(w.config.URL)
+	if err != nil {
+		t.Fatal(err)
+	}
+	settings := u.Query()
+	settings.Set("pool_max_conns", "4")
+	u.RawQuery = settings.Encode()
+	w.config.URL = u.String()
+	source, err := postgres.NewSource(w.config)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer source.Close()
+	_, err = w.config.Look(t.Context())
+	if err := errors.Join(err, source.Seek(t.Context(), "")); err != nil {
+		t.Errorf("got %v, want no error", err)
+	}
+}
+
+func TestAWrongURLIsRefusedWithoutItsPassword(t *testing.T) {
+	t.Parallel()
+	for _, wrong := range []string{"postgres://u@db/d?password=hunter2&sslmode=no", "postgre://u:hunter2@db/d", "host=db password = hunter2 sslmode=no"} {
+		if err := (postgres.Config{URL: wrong}).Validate(); err == nil || strings.Contains(err.Error(), "hunter2") {
+			t.Errorf("%s: got %v, want an error without the password", wrong, err)
+		}
 	}
 }
