@@ -73,6 +73,7 @@ func TestMisuseIsOneLineWithAHint(t *testing.T) {
 		{[]string{"migrate", "up", "--store", "memory"}, "nothing for migrate up"},
 		{serve("--store", "mysql://u:hunter2@db/x"), "sqlite:PATH"},
 		{serve("--queue", "redis://u:hunter2@mq"), "nats://"},
+		{serve("--queue", "kafka"), "nats://"},
 		{serve("--psp", "stripe"), "http"},
 		{serve("--psp", "ftp://x"), `--psp "ftp://x" is not an http or https URL`},
 		{serve("--push", "nonsense"), `--push "nonsense" is not an http or https URL`},

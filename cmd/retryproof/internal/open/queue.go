@@ -32,7 +32,7 @@ type QueueSize struct{ Messages, Bytes uint64 }
 // Queue opens the queue that the URL names; an empty one starts the embedded server in dir. Its topic, subjects or
 // queue are named after stream, so that two ledgers never share one.
 func Queue(ctx context.Context, url, stream, dir string, log *slog.Logger) (q OpenedQueue, err error) {
-	switch scheme, _, _ := strings.Cut(url, "://"); {
+	switch scheme := strings.SplitAfter(url, "://")[0]; {
 	case url == "":
 		if q, err = embeddedNATS(ctx, stream, dir, log); err != nil {
 			return q, fmt.Errorf("the embedded queue: %w", err)
@@ -41,15 +41,15 @@ func Queue(ctx context.Context, url, stream, dir string, log *slog.Logger) (q Op
 		log.Warn("--queue memory forgets unsent messages when the process ends")
 		q.Close = func() error { return nil }
 		q.Queue, err = queuememory.New(clock.System(), queuememory.Config{})
-	case scheme == "nats" || scheme == "tls":
+	case scheme == "nats://" || scheme == "tls://":
 		q, err = dialNATS(ctx, url, stream, log)
-	case scheme == "kafka" || scheme == "kafka+ssl":
+	case scheme == "kafka://" || scheme == "kafka+ssl://":
 		q, err = dialKafka(ctx, url, stream, log)
-	case scheme == "amqp" || scheme == "amqps":
+	case scheme == "amqp://" || scheme == "amqps://":
 		var r *rabbitmq.Queue
 		r, err = rabbitmq.Dial(url, rabbitmq.Config{Queue: stream, Log: log})
 		q = OpenedQueue{Queue: r, Close: func() error { r.Close(); return nil }}
-	case scheme == "sqs":
+	case scheme == "sqs://":
 		var s *sqs.Queue
 		s, err = sqs.Open(ctx, sqs.Config{URL: url, Queue: stream})
 		q = OpenedQueue{Queue: s, Close: func() error { return s.Close() }}
