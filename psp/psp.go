@@ -3,7 +3,11 @@
 // that it needs; psp/stripe satisfies it for Stripe and for psp/emulator alike.
 package psp
 
-import "time"
+import (
+	"time"
+
+	"github.com/retryproof/retryproof"
+)
 
 // State is what became of a charge or of a refund.
 type State string
@@ -70,4 +74,35 @@ type WebhookEvent struct {
 	// made it by hand.
 	Refund Refund
 	At     time.Time
+}
+
+// MaxPage is the largest page of a listing, as at Stripe.
+const MaxPage = 100
+
+// Window turns a half-open interval of time into whole seconds, since a PSP's times
+// have no more: what was created at a whole second c lies in [from, to) exactly when
+// first <= c and c < end. Windows that meet therefore share nothing and miss
+// nothing. Times before 1970 are 1970.
+func Window(from, to time.Time) (first, end int64) {
+	return ceilSecond(from), ceilSecond(to)
+}
+
+func ceilSecond(t time.Time) int64 {
+	s := t.Unix()
+	if t.Nanosecond() > 0 {
+		s++
+	}
+	return max(0, s)
+}
+
+// PageSize checks the size of a page: 0 is MaxPage, more than MaxPage is MaxPage, and
+// a negative one is invalid.
+func PageSize(limit int) (int, error) {
+	switch {
+	case limit < 0:
+		return 0, &retryproof.Error{Code: retryproof.CodeInvalid, Message: "the limit is negative"}
+	case limit == 0:
+		return MaxPage, nil
+	}
+	return min(limit, MaxPage), nil
 }

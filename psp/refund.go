@@ -17,9 +17,6 @@ const (
 	MaxReference = 500
 )
 
-// MaxPage is the largest page of a listing, as at Stripe.
-const MaxPage = 100
-
 // RefundRequest asks for money of one charge to be given back. A repeat carries
 // identical fields.
 type RefundRequest struct {
@@ -102,32 +99,4 @@ func RefusedRefund(r RefundRequest, why string) Refund {
 // RefusedCharge is RefusedRefund for a charge.
 func RefusedCharge(r ChargeRequest, why string) Charge {
 	return Charge{Reference: r.Reference, Amount: r.Amount, Currency: r.Currency, State: Declined, DeclineCode: why, Replayed: true}
-}
-
-// Window turns a half-open interval of time into whole seconds, since a PSP's times
-// have no more: what was created at a whole second c lies in [from, to) exactly when
-// first <= c and c < end. Windows that meet therefore share nothing and miss
-// nothing. Times before 1970 are 1970.
-func Window(from, to time.Time) (first, end int64) {
-	return ceilSecond(from), ceilSecond(to)
-}
-
-func ceilSecond(t time.Time) int64 {
-	s := t.Unix()
-	if t.Nanosecond() > 0 {
-		s++
-	}
-	return max(0, s)
-}
-
-// PageSize checks the size of a page: 0 is MaxPage, more than MaxPage is MaxPage, and
-// a negative one is invalid.
-func PageSize(limit int) (int, error) {
-	switch {
-	case limit < 0:
-		return 0, &retryproof.Error{Code: retryproof.CodeInvalid, Message: "the limit is negative"}
-	case limit == 0:
-		return MaxPage, nil
-	}
-	return min(limit, MaxPage), nil
 }

@@ -3,21 +3,30 @@ package emulator
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"log/slog"
 	"sync"
 	"time"
 
 	"github.com/retryproof/retryproof/clock"
+	"github.com/retryproof/retryproof/internal/backoff"
 )
 
 // Defaults of [Config].
 const (
 	DefaultWebhookSecret = "whsec_emulator"
 	DefaultKeyMemory     = 24 * time.Hour
-	DefaultAPIVersion    = "2026-03-25.dahlia"
 )
+
+// How webhooks are sent.
+const (
+	apiVersion     = "2026-03-25.dahlia" // the version that they name
+	webhookTimeout = 10 * time.Second    // bounds one delivery
+	webhookBatch   = 100                 // how many one RunOnce tries
+)
+
+// webhookWaits are those after failed deliveries.
+var webhookWaits = backoff.Doubling{Min: time.Second, Max: time.Minute}
 
 // Config says how the company behaves. The zero value works.
 type Config struct {
@@ -34,47 +43,20 @@ type Config struct {
 	// SearchLag is how old a PaymentIntent must be before search shows it.
 	// Defaults to 0.
 	SearchLag time.Duration
-	// WebhookTimeout bounds one delivery. Defaults to 10 s.
-	WebhookTimeout time.Duration
-	// WebhookBackoff is the wait after the first failed delivery; it doubles with
-	// each further failure. Defaults to 1 s.
-	WebhookBackoff time.Duration
-	// WebhookMaxBackoff is the longest wait between deliveries. Defaults to 1 min.
-	WebhookMaxBackoff time.Duration
-	// WebhookBatch is how many webhooks one RunOnce tries. Defaults to 100.
-	WebhookBatch int
-	// APIVersion is the version that webhooks name. Defaults to DefaultAPIVersion.
-	APIVersion string
 }
 
 // Validate returns everything that is wrong with the configuration.
 func (c Config) Validate() error {
-	var errs []error
-	for _, d := range []struct {
-		name  string
-		value time.Duration
-	}{
-		{"KeyMemory", c.KeyMemory}, {"SearchLag", c.SearchLag}, {"WebhookTimeout", c.WebhookTimeout},
-		{"WebhookBackoff", c.WebhookBackoff}, {"WebhookMaxBackoff", c.WebhookMaxBackoff},
-	} {
-		if d.value < 0 {
-			errs = append(errs, fmt.Errorf("emulator: %s is %s: it must not be negative", d.name, d.value))
-		}
+	if c.KeyMemory < 0 || c.SearchLag < 0 {
+		return fmt.Errorf("emulator: KeyMemory %s and SearchLag %s must not be negative", c.KeyMemory, c.SearchLag)
 	}
-	d := c.withDefaults()
-	if d.WebhookBackoff > d.WebhookMaxBackoff {
-		errs = append(errs, fmt.Errorf("emulator: WebhookBackoff <= WebhookMaxBackoff fails: %s > %s", d.WebhookBackoff, d.WebhookMaxBackoff))
-	}
-	if c.WebhookBatch < 0 {
-		errs = append(errs, fmt.Errorf("emulator: WebhookBatch is %d: it must not be negative", c.WebhookBatch))
-	}
-	return errors.Join(errs...)
+	return nil
 }
 
 // String keeps the webhook secret out of logs.
 func (c Config) String() string {
 	d := c.withDefaults()
-	return fmt.Sprintf("emulator.Config{KeyMemory: %s, SearchLag: %s, APIVersion: %s}", d.KeyMemory, d.SearchLag, d.APIVersion)
+	return fmt.Sprintf("emulator.Config{KeyMemory: %s, SearchLag: %s}", d.KeyMemory, d.SearchLag)
 }
 
 // GoString keeps the webhook secret out of %#v.
@@ -86,21 +68,7 @@ func (c Config) LogValue() slog.Value { return slog.StringValue(c.String()) }
 func (c Config) withDefaults() Config {
 	c.Clock = cmp.Or(c.Clock, clock.System())
 	c.WebhookSecret = cmp.Or(c.WebhookSecret, DefaultWebhookSecret)
-	c.APIVersion = cmp.Or(c.APIVersion, DefaultAPIVersion)
-	c.WebhookBatch = cmp.Or(c.WebhookBatch, 100)
-	for _, d := range []struct {
-		value *time.Duration
-		byDef time.Duration
-	}{
-		{&c.KeyMemory, DefaultKeyMemory},
-		{&c.WebhookTimeout, 10 * time.Second},
-		{&c.WebhookBackoff, time.Second},
-		{&c.WebhookMaxBackoff, max(time.Minute, c.WebhookBackoff)},
-	} {
-		if *d.value == 0 {
-			*d.value = d.byDef
-		}
-	}
+	c.KeyMemory = cmp.Or(c.KeyMemory, DefaultKeyMemory)
 	return c
 }
 
@@ -108,9 +76,8 @@ func (c Config) withDefaults() Config {
 // The lock guards the maps only: it is never held across the journal, the clock
 // or a delivery, so that a simulator may suspend a call in any of them.
 type Core struct {
-	cfg    Config
-	clock  clock.Clock
-	signer *signer
+	cfg   Config
+	clock clock.Clock
 
 	mu       sync.Mutex
 	account  string
@@ -145,7 +112,6 @@ type keyMemory struct {
 	Life   int
 	Status int
 	Body   []byte
-	said   any // what Body says
 }
 
 type keyCount struct{ requests, replays int }
@@ -164,7 +130,7 @@ func New(ctx context.Context, cfg Config) (*Core, error) {
 	}
 	cfg = cfg.withDefaults()
 	c := &Core{
-		cfg: cfg, clock: cfg.Clock, signer: newSigner(cfg.WebhookSecret),
+		cfg: cfg, clock: cfg.Clock,
 		keys: map[string]*keyMemory{}, intents: map[string]*intent{}, refunds: map[string]*refund{},
 		events: map[string]*event{}, methods: map[string]string{},
 		executing: map[string]fingerprint{}, busy: map[string]bool{}, counts: map[string]*keyCount{},

@@ -432,9 +432,9 @@ func TestRefundsNeverExceedTheCharge(t *testing.T) {
 
 func TestConfigRefusesWhatCannotWorkAndHidesItsSecret(t *testing.T) {
 	t.Parallel()
-	bad := emulator.Config{KeyMemory: -1, WebhookBatch: -1, WebhookBackoff: time.Hour, WebhookMaxBackoff: time.Second}
+	bad := emulator.Config{KeyMemory: -1, SearchLag: -1}
 	err := bad.Validate()
-	for _, want := range []string{"KeyMemory", "WebhookBatch", "WebhookBackoff <= WebhookMaxBackoff"} {
+	for _, want := range []string{"KeyMemory", "SearchLag"} {
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, want a word about %s", err, want)
 		}

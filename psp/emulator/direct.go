@@ -1,11 +1,7 @@
 package emulator
 
 import (
-	"cmp"
 	"context"
-	"crypto/hmac"
-	"crypto/sha256"
-	"encoding/hex"
 	"encoding/json"
 	"errors"
 	"net/http"
@@ -27,9 +23,6 @@ const CodeNoAnswer retryproof.Code = "no-answer"
 // referenceKey is the metadata name of psp.ChargeRequest.Reference.
 const referenceKey = "payment_id"
 
-// webhookTolerance is how far a signature's time may be from now.
-const webhookTolerance = 5 * time.Minute
-
 // Direct calls the company without a network, in psp's nouns, with the answers and
 // the errors that the Stripe adapter gives for the same events; it is what a
 // simulator hands to the payments system. It retries nothing.
@@ -41,54 +34,22 @@ type Direct struct {
 // Charge creates and confirms a PaymentIntent in one request. A decline is a
 // Charge with State Declined. See the Stripe adapter for the errors.
 func (d Direct) Charge(ctx context.Context, r psp.ChargeRequest) (psp.Charge, error) {
-	resp, err := d.Core.do(ctx, Request{Method: http.MethodPost, Path: "/v1/payment_intents", Key: r.Key, typed: chargeForm(r)})
-	if err != nil {
-		return psp.Charge{}, noAnswer(err)
-	}
-	if i, ok := resp.said.(*intentJSON); ok {
-		return i.brief().charge(resp.Replayed), nil
-	}
-	if resp.Status == http.StatusOK { // of an earlier life of this process, only the bytes are left
-		i, err := decode[briefIntent](resp.Body)
-		if err != nil {
-			return psp.Charge{}, err
-		}
-		return i.charge(resp.Replayed), nil
-	}
-	e, err := errorIn(resp)
-	if err != nil {
+	a, err := d.ask(ctx, Request{Method: http.MethodPost, Path: "/v1/payment_intents", Key: r.Key, Form: url.Values{
+		"amount": {strconv.FormatInt(r.Amount, 10)}, "currency": {strings.ToLower(r.Currency)}, "payment_method": {r.Method},
+		"confirm": {"true"}, "error_on_requires_action": {"true"}, "metadata[" + referenceKey + "]": {r.Reference},
+		"automatic_payment_methods[enabled]": {"true"}, "automatic_payment_methods[allow_redirects]": {"never"},
+	}})
+	switch {
+	case err != nil:
 		return psp.Charge{}, err
+	case a.status == http.StatusOK:
+		return a.charge(a.replayed), nil
+	case a.status == http.StatusPaymentRequired && a.Error.Type == "card_error" && a.Error.PaymentIntent != nil:
+		return a.Error.PaymentIntent.charge(a.replayed), nil
+	case a.savedRefusal() != "":
+		return psp.RefusedCharge(r, a.savedRefusal()), nil
 	}
-	if resp.Status == http.StatusPaymentRequired && e.Type == "card_error" && e.PaymentIntent != nil {
-		return e.PaymentIntent.brief().charge(resp.Replayed), nil
-	}
-	if why := savedRefusal(resp, e); why != "" {
-		return psp.RefusedCharge(r, why), nil
-	}
-	return psp.Charge{}, refusal(resp, e)
-}
-
-// errorIn reads the error of an answer that is not 200.
-func errorIn(resp Response) (*errorJSON, error) {
-	if f, ok := resp.said.(*failure); ok {
-		return &f.errorJSON, nil
-	}
-	e, err := decode[struct {
-		Error errorJSON `json:"error"`
-	}](resp.Body)
-	if err != nil {
-		return nil, err
-	}
-	return &e.Error, nil
-}
-
-// savedRefusal is why the first request of a key was refused, when the answer is from the
-// memory of the key; empty for any other answer.
-func savedRefusal(resp Response, e *errorJSON) string {
-	if !resp.Replayed || resp.Status != http.StatusBadRequest || e.Type != "invalid_request_error" {
-		return ""
-	}
-	return cmp.Or(e.Code, "invalid_request")
+	return psp.Charge{}, a.refusal()
 }
 
 // Find returns every PaymentIntent of a reference, newest first. None is no proof
@@ -97,17 +58,7 @@ func (d Direct) Find(ctx context.Context, reference string) ([]psp.Charge, error
 	form := url.Values{"query": {"metadata['" + referenceKey + "']:" + QuoteSearch(reference)}, "limit": {"100"}}
 	var out []psp.Charge
 	for {
-		resp, err := d.Core.Do(ctx, Request{Method: http.MethodGet, Path: "/v1/payment_intents/search", Form: form})
-		if err != nil {
-			return nil, noAnswer(err)
-		}
-		if resp.Status != http.StatusOK {
-			return nil, lookupRefused(resp)
-		}
-		page, err := decode[struct {
-			Data     []briefIntent `json:"data"`
-			NextPage *string       `json:"next_page"`
-		}](resp.Body)
+		page, err := d.get(ctx, "/v1/payment_intents/search", form)
 		if err != nil {
 			return nil, err
 		}
@@ -123,29 +74,19 @@ func (d Direct) Find(ctx context.Context, reference string) ([]psp.Charge, error
 
 // Retrieve returns the PaymentIntent with the given id.
 func (d Direct) Retrieve(ctx context.Context, id string) (psp.Charge, error) {
-	resp, err := d.Core.Do(ctx, Request{Method: http.MethodGet, Path: "/v1/payment_intents/" + url.PathEscape(id)})
-	if err != nil {
-		return psp.Charge{}, noAnswer(err)
-	}
-	if resp.Status != http.StatusOK {
-		return psp.Charge{}, lookupRefused(resp)
-	}
-	i, err := decode[briefIntent](resp.Body)
+	a, err := d.get(ctx, "/v1/payment_intents/"+url.PathEscape(id), nil)
 	if err != nil {
 		return psp.Charge{}, err
 	}
-	return i.charge(false), nil
+	return a.charge(false), nil
 }
 
 // Webhook verifies a webhook's signature at the given time, within five minutes,
 // and reads it. An event that is about neither a charge of ours nor a refund has an
 // empty Charge and an empty Refund: answer 2xx and forget it.
 func (d Direct) Webhook(payload []byte, header http.Header, now time.Time) (psp.WebhookEvent, error) {
-	if err := d.Core.signer.verify(payload, header.Get(SignatureHeader), now); err != nil {
+	if err := verify(d.Core.cfg.WebhookSecret, payload, header.Get(SignatureHeader), now); err != nil {
 		return psp.WebhookEvent{}, retryproof.Refused(retryproof.CodeUnauthorized, "invalid webhook signature", err)
-	}
-	if e := d.Core.pending(payload); e != nil {
-		return *e, nil
 	}
 	var e struct {
 		ID       string `json:"id"`
@@ -187,122 +128,116 @@ var (
 	refundEvents = []string{"refund.created", "refund.updated", "refund.failed", "charge.refund.updated"}
 )
 
-// verify checks a signature header: one t, one or more v1, of which one fits.
-func (s *signer) verify(payload []byte, header string, now time.Time) error {
-	t, times := "", 0
-	for part := range strings.SplitSeq(header, ",") {
-		if value, ok := strings.CutPrefix(part, "t="); ok {
-			t, times = value, times+1
-		}
+// permanentRefusals are the codes after which the same refund can never be made: for
+// the charge as it is, no other key and no later try helps.
+var permanentRefusals = []string{
+	"amount_too_large", "charge_already_refunded", "charge_disputed", "charge_not_refundable", "refund_disputed_payment",
+}
+
+// Refund gives money of one charge back. See the Stripe adapter for the errors.
+func (d Direct) Refund(ctx context.Context, r psp.RefundRequest) (psp.Refund, error) {
+	if err := r.Validate(); err != nil {
+		return psp.Refund{}, err
 	}
-	if times > 1 {
-		return errors.New("the signature has two times")
+	a, err := d.ask(ctx, Request{Method: http.MethodPost, Path: "/v1/refunds", Key: r.Key, Form: url.Values{
+		"payment_intent": {r.ChargeID}, "amount": {strconv.FormatInt(r.Amount, 10)},
+		"metadata[" + refundKey + "]": {r.Reference}, "metadata[" + referenceKey + "]": {r.Payment},
+	}})
+	switch {
+	case err != nil:
+		return psp.Refund{}, err
+	case a.status == http.StatusOK:
+		return a.refund(a.replayed), nil
+	case a.savedRefusal() != "":
+		return psp.RefusedRefund(r, a.savedRefusal()), nil
 	}
-	seconds, err := strconv.ParseInt(t, 10, 64)
+	out := a.refusal()
+	if out.Code == retryproof.CodeInvalid && slices.Contains(permanentRefusals, a.Error.Code) {
+		out.Code, out.Hint = retryproof.CodePermanent, "an earlier request may have been the refund: look it up by its reference"
+	}
+	return psp.Refund{}, out
+}
+
+// RetrieveRefund returns the refund with the given id, as it is now.
+func (d Direct) RetrieveRefund(ctx context.Context, id string) (psp.Refund, error) {
+	if id == "" {
+		return psp.Refund{}, &retryproof.Error{Code: retryproof.CodeInvalid, Message: "the refund's id is empty"}
+	}
+	a, err := d.get(ctx, "/v1/refunds/"+url.PathEscape(id), nil)
 	if err != nil {
-		return errors.New("the signature has no time")
+		return psp.Refund{}, err
 	}
-	if age := now.Sub(time.Unix(seconds, 0)); age > webhookTolerance || age < -webhookTolerance {
-		return errors.New("the signature's time is too far from now")
+	return a.refund(false), nil
+}
+
+// FindRefunds returns every refund of the charge that carries our reference, newest
+// first. A listing does not lag; still, none is no proof while a request may be on
+// its way.
+func (d Direct) FindRefunds(ctx context.Context, reference, chargeID string) ([]psp.Refund, error) {
+	if reference == "" || chargeID == "" {
+		return nil, &retryproof.Error{Code: retryproof.CodeInvalid, Message: "the reference or the charge's id is empty"}
 	}
-	want := s.mac(t, payload)
-	for part := range strings.SplitSeq(header, ",") {
-		value, ok := strings.CutPrefix(part, "v1=")
-		var sum [sha256.Size]byte
-		if !ok || len(value) != hex.EncodedLen(len(sum)) {
-			continue
+	form := url.Values{"payment_intent": {chargeID}}
+	var out []psp.Refund
+	for after := ""; ; {
+		page, next, err := d.list(ctx, "/v1/refunds", form, after, psp.MaxPage)
+		if err != nil {
+			return nil, err
 		}
-		if _, err := hex.Decode(sum[:], []byte(value)); err == nil && hmac.Equal(sum[:], want[:]) {
-			return nil
+		for _, o := range page {
+			if r := o.refund(false); r.Reference == reference {
+				out = append(out, r)
+			}
 		}
+		if next == "" {
+			return out, nil
+		}
+		after = next
 	}
-	return errors.New("no signature fits")
 }
 
-// briefIntent is what a charge needs of a PaymentIntent.
-type briefIntent struct {
-	ID               string            `json:"id"`
-	Amount           int64             `json:"amount"`
-	Created          int64             `json:"created"`
-	Currency         string            `json:"currency"`
-	LastPaymentError *briefError       `json:"last_payment_error"`
-	Metadata         map[string]string `json:"metadata"`
-	Status           string            `json:"status"`
+// List returns a page of the charges that were created in [from, to), newest first,
+// and the cursor of the next page, "" when there is none.
+func (d Direct) List(ctx context.Context, from, to time.Time, after string, limit int) ([]psp.Charge, string, error) {
+	return window(ctx, d, "/v1/payment_intents", from, to, after, limit, briefObject.charge)
 }
 
-type briefError struct {
-	DeclineCode string `json:"decline_code"`
+// ListRefunds is List for refunds: also those that somebody made by hand.
+func (d Direct) ListRefunds(ctx context.Context, from, to time.Time, after string, limit int) ([]psp.Refund, string, error) {
+	return window(ctx, d, "/v1/refunds", from, to, after, limit, briefObject.refund)
 }
 
-func (i *intentJSON) brief() *briefIntent {
-	b := &briefIntent{ID: i.ID, Amount: i.Amount, Created: i.Created, Currency: i.Currency, Metadata: i.Metadata, Status: i.Status}
-	if i.LastPaymentError != nil {
-		b.LastPaymentError = &briefError{i.LastPaymentError.DeclineCode}
+// window lists one page of what was created in [from, to).
+func window[T any](ctx context.Context, d Direct, path string, from, to time.Time, after string, limit int, read func(briefObject, bool) T) ([]T, string, error) {
+	size, err := psp.PageSize(limit)
+	if err != nil {
+		return nil, "", err
 	}
-	return b
+	first, end := psp.Window(from, to)
+	if first >= end {
+		return nil, "", nil
+	}
+	form := url.Values{"created[gte]": {strconv.FormatInt(first, 10)}, "created[lt]": {strconv.FormatInt(end, 10)}}
+	page, next, err := d.list(ctx, path, form, after, size)
+	var out []T
+	for _, o := range page {
+		out = append(out, read(o, false))
+	}
+	return out, next, err
 }
 
-func (i *briefIntent) charge(replayed bool) psp.Charge {
-	c := psp.Charge{
-		ID: i.ID, Reference: i.Metadata[referenceKey], Amount: i.Amount, Currency: strings.ToUpper(i.Currency),
-		State: psp.Processing, Created: time.Unix(i.Created, 0).UTC(), Replayed: replayed,
+// list reads one page and returns the cursor of the next.
+func (d Direct) list(ctx context.Context, path string, form url.Values, after string, size int) ([]briefObject, string, error) {
+	form.Set("limit", strconv.Itoa(size))
+	if after != "" {
+		form.Set("starting_after", after)
 	}
-	switch {
-	case i.Status == statusSucceeded:
-		c.State = psp.Succeeded
-	case i.Status == statusNeedsMethod && i.LastPaymentError != nil:
-		c.State, c.DeclineCode = psp.Declined, i.LastPaymentError.DeclineCode
+	page, err := d.get(ctx, path, form)
+	if err != nil {
+		return nil, "", err
 	}
-	return c
-}
-
-func noAnswer(err error) error {
-	return &retryproof.Error{Code: CodeNoAnswer, Message: "the PSP did not answer", Hint: "repeat with the same key", Err: err}
-}
-
-// refusal classifies an answered error of a charge or of a refund.
-func refusal(resp Response, e *errorJSON) *retryproof.Error {
-	out := &retryproof.Error{
-		Outcome: retryproof.NotDone, Code: retryproof.CodeInvalid,
-		Message: "the PSP answered " + strconv.Itoa(resp.Status) + " " + e.Type + " " + e.Code,
+	if !page.HasMore || len(page.Data) == 0 {
+		return page.Data, "", nil
 	}
-	switch {
-	case e.Type == "idempotency_error" && resp.Status == http.StatusConflict:
-		out.Outcome, out.Code, out.RetryAfter = retryproof.Unknown, retryproof.CodeInProgress, time.Second
-	case e.Type == "idempotency_error":
-		out.Outcome, out.Code = retryproof.Unknown, retryproof.CodeKeyReused
-	case resp.Status == http.StatusNotFound:
-		out.Code = retryproof.CodeNotFound
-	case resp.Status == http.StatusTooManyRequests && e.Code == "lock_timeout":
-		out.Outcome, out.Code, out.RetryAfter = retryproof.Unknown, retryproof.CodeConflict, time.Second
-	case resp.Status == http.StatusTooManyRequests:
-		out.Code, out.RetryAfter = retryproof.CodeTooMany, time.Second
-	case resp.Status >= 500:
-		out.Outcome, out.Code = retryproof.Unknown, retryproof.CodeUnknown
-		out.Hint = "the key keeps this answer: look it up by its reference"
-	}
-	return out
-}
-
-// lookupRefused classifies a failed lookup: it says nothing about any charge, so
-// its outcome is always Unknown.
-func lookupRefused(resp Response) error {
-	out := &retryproof.Error{Code: retryproof.CodeInvalid, Message: "the PSP answered " + strconv.Itoa(resp.Status) + " to a lookup"}
-	switch {
-	case resp.Status == http.StatusNotFound:
-		out.Code = retryproof.CodeNotFound
-	case resp.Status == http.StatusTooManyRequests:
-		out.Code, out.RetryAfter = retryproof.CodeTooMany, time.Second
-	case resp.Status >= 500:
-		out.Code = retryproof.CodeUnknown
-	}
-	return out
-}
-
-func decode[T any](b []byte) (*T, error) {
-	v := new(T)
-	if err := json.Unmarshal(b, v); err != nil {
-		return nil, &retryproof.Error{Code: retryproof.CodeUnknown, Message: "the PSP's answer cannot be read", Err: err}
-	}
-	return v, nil
+	return page.Data, page.Data[len(page.Data)-1].ID, nil
 }

@@ -2,6 +2,7 @@ package emulator
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -164,10 +165,7 @@ func (c *Core) ClearFaults() {
 // The caller holds the lock.
 func (c *Core) take(op Operation, do Action, when When) *Fault {
 	for i, f := range c.faults {
-		at := f.When
-		if at == "" {
-			at = BeforeEffect
-		}
+		at := cmp.Or(f.When, BeforeEffect)
 		if f.Operation != op || f.Do != do || (when != "" && at != when) {
 			continue
 		}

@@ -94,10 +94,10 @@ func FuzzVerifySignature(f *testing.F) {
 	f.Add("t=1700000000,v1=00", []byte("x"))
 	f.Add(Sign("wrong", []byte("x"), now), []byte("x"))
 	f.Fuzz(func(t *testing.T, header string, payload []byte) {
-		if newSigner("the secret").verify(payload, header, now) == nil {
+		if verify("the secret", payload, header, now) == nil {
 			t.Errorf("%q was taken", header)
 		}
-		if err := newSigner("the secret").verify(payload, Sign("the secret", payload, now), now); err != nil {
+		if err := verify("the secret", payload, Sign("the secret", payload, now), now); err != nil {
 			t.Errorf("a good signature: %v", err)
 		}
 	})

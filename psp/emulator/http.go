@@ -51,9 +51,9 @@ func NewHandler(core *Core, cfg HandlerConfig) *Handler {
 	h.mux.HandleFunc("GET /_emulator/faults", h.showFaults)
 	h.mux.HandleFunc("POST /_emulator/faults", h.addFaults)
 	h.mux.HandleFunc("DELETE /_emulator/faults", h.clearFaults)
-	h.mux.HandleFunc("GET /_emulator/charges", h.showCharges)
-	h.mux.HandleFunc("GET /_emulator/refunds", h.showRefunds)
-	h.mux.HandleFunc("GET /_emulator/webhooks", h.showWebhooks)
+	h.mux.HandleFunc("GET /_emulator/charges", show("charges", core.Charges))
+	h.mux.HandleFunc("GET /_emulator/refunds", show("refunds", core.Refunds))
+	h.mux.HandleFunc("GET /_emulator/webhooks", show("webhooks", core.Webhooks))
 	h.mux.HandleFunc("POST /_emulator/methods", h.setMethod)
 	return h
 }
@@ -183,18 +183,6 @@ func (h *Handler) clearFaults(w http.ResponseWriter, r *http.Request) {
 	h.showFaults(w, r)
 }
 
-func (h *Handler) showCharges(w http.ResponseWriter, _ *http.Request) {
-	answer(w, http.StatusOK, encode(map[string]any{"charges": h.core.Charges()}))
-}
-
-func (h *Handler) showRefunds(w http.ResponseWriter, _ *http.Request) {
-	answer(w, http.StatusOK, encode(map[string]any{"refunds": h.core.Refunds()}))
-}
-
-func (h *Handler) showWebhooks(w http.ResponseWriter, _ *http.Request) {
-	answer(w, http.StatusOK, encode(map[string]any{"webhooks": h.core.Webhooks()}))
-}
-
 func (h *Handler) setMethod(w http.ResponseWriter, r *http.Request) {
 	var in struct {
 		Method      string `json:"method"`
@@ -217,4 +205,11 @@ func (h *Handler) setMethod(w http.ResponseWriter, r *http.Request) {
 func refuse(w http.ResponseWriter, err error) {
 	f := invalid("", "", err.Error())
 	answer(w, f.status, f.body())
+}
+
+// show serves one of the company's books.
+func show[T any](name string, book func() []T) http.HandlerFunc {
+	return func(w http.ResponseWriter, _ *http.Request) {
+		answer(w, http.StatusOK, encode(map[string]any{name: book()}))
+	}
 }

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/retryproof/retryproof/psp/emulator"
 )
@@ -186,7 +187,7 @@ func TestAWebhookGoesOverHTTPUntilTheReceiverSaysYes(t *testing.T) {
 		if want := status == 204; (n == 1) != want || (err == nil) != want {
 			t.Errorf("%d: got %d %v", status, n, err)
 		}
-		w.clock.advance(w.cfg.WebhookMaxBackoff + 60e9)
+		w.clock.advance(time.Minute)
 	}
 	if calls != 4 {
 		t.Errorf("calls: got %d, want 4", calls)

@@ -77,9 +77,10 @@ type writeRecord struct {
 	Intent      *intent     `json:"intent,omitempty"`
 	Refund      *refund     `json:"refund,omitempty"`
 	Events      []event     `json:"events,omitempty"`
-
-	said any // what Body says; commit encodes it for the journal
 }
+
+// refuse makes a failure the answer that is saved.
+func (w *writeRecord) refuse(f *failure) { w.Status, w.Body = f.status, f.body() }
 
 // webhookRecord notes that a webhook was received.
 type webhookRecord struct {
@@ -97,19 +98,10 @@ type methodRecord struct {
 func (c *Core) commit(ctx context.Context, r record) error {
 	r.Version = recordVersion
 	if c.cfg.Journal != nil {
-		if w := r.Write; w != nil && w.Body == nil && w.said != nil {
-			w.Body = encode(w.said)
-		}
-		b, err := json.Marshal(r)
-		if err != nil {
-			return fmt.Errorf("emulator: encode the record: %w", err)
-		}
-		if err := c.cfg.Journal.Append(ctx, b); err != nil {
+		if err := c.cfg.Journal.Append(ctx, encode(r)); err != nil {
 			return fmt.Errorf("emulator: append to the journal: %w", err)
 		}
 	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
 	c.apply(r)
 	return nil
 }
@@ -122,14 +114,14 @@ func (c *Core) rebuild(b []byte) error {
 	if r.Version != recordVersion || (r.Write == nil && r.Webhook == nil && r.Method == nil && r.Account == nil) {
 		return fmt.Errorf("emulator: a journal record has version %d or an unknown kind; this program reads version %d", r.Version, recordVersion)
 	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
 	c.apply(r)
 	return nil
 }
 
 // apply copies a record into the state. Applying it twice is applying it once.
 func (c *Core) apply(r record) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
 	if w := r.Write; w != nil {
 		c.applyWrite(w)
 	}
@@ -138,7 +130,7 @@ func (c *Core) apply(r record) {
 			e.delivered, e.attempts = w.Delivered, 0
 			e.next = r.At.Add(e.Gap)
 			if e.delivered >= e.Times {
-				e.Payload, e.said = nil, nil // the journal has it
+				e.Payload = nil // the journal has it
 			}
 		}
 	}
@@ -154,7 +146,7 @@ func (c *Core) applyWrite(w *writeRecord) {
 	if w.Key != "" {
 		c.forgetAnswers(w.FirstUse)
 		c.fresh = append(c.fresh, freshKey{w.Key, w.FirstUse})
-		c.keys[w.Key] = &keyMemory{FirstUse: w.FirstUse, Fingerprint: w.Fingerprint, Life: w.Life, Status: w.Status, Body: w.Body, said: w.said}
+		c.keys[w.Key] = &keyMemory{FirstUse: w.FirstUse, Fingerprint: w.Fingerprint, Life: w.Life, Status: w.Status, Body: w.Body}
 	}
 	if w.Intent != nil {
 		isNew, ref := c.intents[w.Intent.ID] == nil, w.Intent.Metadata[referenceKey]

@@ -14,7 +14,7 @@ func hardest() []lineartest.Case {
 			_, _ = parseForm(in, createParams...)
 		}
 	}
-	verify := func(text string) { _ = newSigner("the secret").verify(nil, text, time.Unix(1_700_000_000, 0)) }
+	verify := func(text string) { _ = verify("the secret", nil, text, time.Unix(1_700_000_000, 0)) }
 	return []lineartest.Case{
 		{Name: "metadata", Parse: form, Input: lineartest.Count("", "metadata[%d]=1&", "")},
 		{Name: "list", Parse: form, Input: lineartest.Repeat("", "expand[]=latest_charge&", "")},

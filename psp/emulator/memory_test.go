@@ -46,7 +46,7 @@ func TestTheAnswersOfForgottenKeysTakeNoMemory(t *testing.T) {
 	}
 	kept := func() (n int) {
 		for _, k := range core.keys { // order: a count
-			if k.Body != nil || k.said != nil {
+			if k.Body != nil {
 				n++
 			}
 		}

@@ -194,14 +194,7 @@ type failure struct {
 	errorJSON
 }
 
-func (f *failure) body() []byte { return encode(f) }
-
-// MarshalJSON is the body of an answer.
-func (f *failure) MarshalJSON() ([]byte, error) {
-	return json.Marshal(struct {
-		Error *errorJSON `json:"error"`
-	}{&f.errorJSON})
-}
+func (f *failure) body() []byte { return encode(map[string]errorJSON{"error": f.errorJSON}) }
 
 func invalid(code, param, message string) *failure {
 	return &failure{400, errorJSON{Type: "invalid_request_error", Code: code, Param: param, Message: message}}

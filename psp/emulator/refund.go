@@ -89,7 +89,7 @@ func (r *refund) render(now time.Time) *refundJSON {
 
 // parseRefund also finds the PaymentIntent, by its id or by its charge's.
 func parseRefund(c *Core, k *call) (*form, *failure) {
-	f, fail := k.parse(refundParams)
+	f, fail := parseForm(k.Form, refundParams...)
 	if fail != nil {
 		return nil, fail
 	}
@@ -119,10 +119,10 @@ func parseRefund(c *Core, k *call) (*form, *failure) {
 
 // executeRefund gives money back, as far as some is left. What is refused here is
 // saved for the key, like what is done.
-func executeRefund(c *Core, k *call, w *writeRecord, now time.Time) ([]string, *failure) {
+func executeRefund(c *Core, k *call, w *writeRecord, now time.Time) *failure {
 	i, fail := c.own(k)
 	if fail != nil {
-		return nil, fail
+		return fail
 	}
 	left := i.Amount - i.refunded(now)
 	amount, _ := k.form.amount() // parseRefund has checked it
@@ -145,8 +145,8 @@ func executeRefund(c *Core, k *call, w *writeRecord, now time.Time) ([]string, *
 		}
 	}
 	if refused != nil {
-		w.Status, w.said = refused.status, refused
-		return nil, nil
+		w.refuse(refused)
+		return nil
 	}
 	i.Refunded += amount
 	seq := c.nextSeq()
@@ -159,8 +159,9 @@ func executeRefund(c *Core, k *call, w *writeRecord, now time.Time) ([]string, *
 		i.Returns = append(slices.Clone(i.Returns), returned{r.SettlesAt, amount})
 	}
 	w.Intent, w.Refund = i, r
-	w.Status, w.said = 200, r.render(now)
-	return c.announceRefund(k, w, now), nil
+	w.Status, w.Body = 200, encode(r.render(now))
+	c.announceRefund(k, w, now)
+	return nil
 }
 
 // foretell lets a fault decide what becomes of a refund. The caller holds the lock.
@@ -187,16 +188,16 @@ func (c *Core) foretell(k *call, r *refund) {
 
 // announceRefund adds the webhooks: the refund's first, so that a fault that meets
 // one webhook meets the one that names the refund.
-func (c *Core) announceRefund(k *call, w *writeRecord, now time.Time) []string {
-	early := c.announce(k, w, "refund.created", w.Refund.render(now), now)
+func (c *Core) announceRefund(k *call, w *writeRecord, now time.Time) {
+	c.announce(k, w, "refund.created", w.Refund.render(now), now)
 	if at := w.Refund.SettlesAt; !at.IsZero() {
 		kind := "refund.updated"
 		if w.Refund.Last == statusFailed {
 			kind = "refund.failed"
 		}
-		early = append(early, c.announce(k, w, kind, w.Refund.render(at), at)...)
+		c.announce(k, w, kind, w.Refund.render(at), at)
 	}
-	return append(early, c.announce(k, w, "charge.refunded", w.Intent.renderCharge(now), now)...)
+	c.announce(k, w, "charge.refunded", w.Intent.renderCharge(now), now)
 }
 
 func readRefund(c *Core, k *call, now time.Time) ([]byte, *failure) {
@@ -228,12 +229,5 @@ func listRefunds(c *Core, k *call, now time.Time) ([]byte, *failure) {
 			found = append(found, n)
 		}
 	}
-	numberOf := func(id string) (int64, bool) {
-		r := c.refunds[id]
-		if r == nil {
-			return 0, false
-		}
-		return r.Seq, true
-	}
-	return page(k, found, "refund", numberOf, func(id string) any { return c.refunds[id].render(now) })
+	return page(k, found, "refund", c.refundOrder, func(id string) any { return c.refunds[id].render(now) })
 }

@@ -10,15 +10,13 @@ import (
 )
 
 // route is one endpoint. parse judges the parameters alone; read answers; execute
-// fills the record and names the webhooks that are due before the answer. All are
-// called under the lock.
+// fills the record. An endpoint has one of these two. All are called under the lock.
 type route struct {
 	operation Operation
-	write     bool
 	id        string
 	parse     func(*Core, *call) (*form, *failure)
 	read      func(*Core, *call, time.Time) ([]byte, *failure)
-	execute   func(*Core, *call, *writeRecord, time.Time) ([]string, *failure)
+	execute   func(*Core, *call, *writeRecord, time.Time) *failure
 }
 
 var (
@@ -40,23 +38,15 @@ var routes = []struct {
 	method, path string
 	route        route
 }{
-	{http.MethodPost, "payment_intents", route{operation: OperationCharge, write: true, parse: parseCreate, execute: executeCreate}},
+	{http.MethodPost, "payment_intents", route{operation: OperationCharge, parse: parseCreate, execute: executeCreate}},
 	{http.MethodGet, "payment_intents", route{operation: OperationRetrieve, parse: parseOnly(listParams), read: listIntents}},
 	{http.MethodGet, "payment_intents/search", route{operation: OperationSearch, parse: parseOnly(searchParams), read: searchIntents}},
 	{http.MethodGet, "payment_intents/*", route{operation: OperationRetrieve, parse: parseOnly([]string{"expand"}), read: readIntent}},
-	{http.MethodPost, "payment_intents/*/confirm", route{operation: OperationCharge, write: true, parse: parseConfirm, execute: executeConfirm}},
-	{http.MethodPost, "refunds", route{operation: OperationRefund, write: true, parse: parseRefund, execute: executeRefund}},
+	{http.MethodPost, "payment_intents/*/confirm", route{operation: OperationCharge, parse: parseConfirm, execute: executeConfirm}},
+	{http.MethodPost, "refunds", route{operation: OperationRefund, parse: parseRefund, execute: executeRefund}},
 	{http.MethodGet, "refunds", route{operation: OperationRetrieve, parse: parseOnly(refundListParams), read: listRefunds}},
 	{http.MethodGet, "refunds/*", route{operation: OperationRetrieve, parse: parseOnly(nil), read: readRefund}},
 }
-
-// patterns are the segments of the routes' paths.
-var patterns = func() (all [][]string) {
-	for _, r := range routes {
-		all = append(all, strings.Split(r.path, "/"))
-	}
-	return all
-}()
 
 func findRoute(r Request) (route, *failure) {
 	path, ok := strings.CutPrefix(r.Path, "/v1/")
@@ -64,8 +54,8 @@ func findRoute(r Request) (route, *failure) {
 	if !ok || slices.Contains(segments, "") {
 		return route{}, unknownRoute(r)
 	}
-	for i, known := range routes {
-		pattern := patterns[i]
+	for _, known := range routes {
+		pattern := strings.Split(known.path, "/")
 		if known.method != r.Method || len(pattern) != len(segments) {
 			continue
 		}
@@ -128,19 +118,12 @@ func listIntents(c *Core, k *call, now time.Time) ([]byte, *failure) {
 			found = append(found, n)
 		}
 	}
-	numberOf := func(id string) (int64, bool) {
-		i := c.intents[id]
-		if i == nil {
-			return 0, false
-		}
-		return i.Seq, true
-	}
-	return page(k, found, "payment_intent", numberOf, func(id string) any { return c.intents[id].render(now, k.form.wantsCharge()) })
+	return page(k, found, "payment_intent", c.intentOrder, func(id string) any { return c.intents[id].render(now, k.form.wantsCharge()) })
 }
 
 // page renders one page of a listing, newest first. found is oldest first. A cursor is
-// any object that there is, numberOf its place, also one that the filters leave out.
-func page(k *call, found []numbered, kind string, numberOf func(id string) (int64, bool), render func(id string) any) ([]byte, *failure) {
+// any of all objects, also one that the filters leave out.
+func page(k *call, found []numbered, kind string, all []numbered, render func(id string) any) ([]byte, *failure) {
 	limit, fail := k.form.limit()
 	if fail != nil {
 		return nil, fail
@@ -152,14 +135,15 @@ func page(k *call, found []numbered, kind string, numberOf func(id string) (int6
 	}
 	more := false
 	if cursor := after + before; cursor != "" {
-		seq, ok := numberOf(cursor)
-		if !ok {
+		at := slices.IndexFunc(all, func(n numbered) bool { return n.id == cursor })
+		if at < 0 {
 			param := "starting_after"
 			if before != "" {
 				param = "ending_before"
 			}
 			return nil, missing(kind, cursor, param)
 		}
+		seq := all[at].seq
 		newer := slices.IndexFunc(found, func(n numbered) bool { return n.seq <= seq }) // how many there are
 		if newer < 0 {
 			newer = len(found)

@@ -9,17 +9,14 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"hash"
 	"io"
 	"net/http"
 	"slices"
 	"strconv"
-	"sync"
+	"strings"
 	"time"
 
 	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/internal/backoff"
-	"github.com/retryproof/retryproof/psp"
 )
 
 // SignatureHeader is the header that carries a webhook's signature.
@@ -67,42 +64,47 @@ func (d HTTPDeliverer) Deliver(ctx context.Context, payload []byte, signature st
 
 // Sign returns the value of [SignatureHeader] for a payload sent at the given time.
 func Sign(secret string, payload []byte, at time.Time) string {
-	return newSigner(secret).sign(payload, at)
-}
-
-// signer signs with one secret, again and again.
-type signer struct{ free sync.Pool }
-
-// macer computes codes, one at a time.
-type macer struct {
-	hash.Hash
-	head []byte
-}
-
-func newSigner(secret string) *signer {
-	return &signer{sync.Pool{New: func() any { return &macer{Hash: hmac.New(sha256.New, []byte(secret))} }}}
-}
-
-// sign is the header of a payload.
-func (s *signer) sign(payload []byte, at time.Time) string {
 	t := strconv.FormatInt(at.Unix(), 10)
-	sum := s.mac(t, payload)
-	header := make([]byte, 0, 96)
-	header = append(append(append(header, "t="...), t...), ",v1="...)
-	return string(hex.AppendEncode(header, sum[:]))
+	return "t=" + t + ",v1=" + hex.EncodeToString(mac(secret, t, payload))
 }
 
 // mac is the code of a payload that is sent at a time.
-func (s *signer) mac(t string, payload []byte) (sum [sha256.Size]byte) {
-	m := s.free.Get().(*macer)
-	defer s.free.Put(m)
-	m.Reset()
-	m.head = append(append(m.head[:0], t...), '.')
-	m.Write(m.head)
+func mac(secret, t string, payload []byte) []byte {
+	m := hmac.New(sha256.New, []byte(secret))
+	m.Write([]byte(t + "."))
 	m.Write(payload)
-	m.head = m.Sum(m.head[:0])
-	copy(sum[:], m.head)
-	return sum
+	return m.Sum(nil)
+}
+
+// webhookTolerance is how far a signature's time may be from now.
+const webhookTolerance = 5 * time.Minute
+
+// verify checks a signature header: one t, one or more v1, of which one fits.
+func verify(secret string, payload []byte, header string, now time.Time) error {
+	t, times := "", 0
+	for part := range strings.SplitSeq(header, ",") {
+		if value, ok := strings.CutPrefix(part, "t="); ok {
+			t, times = value, times+1
+		}
+	}
+	if times > 1 {
+		return errors.New("the signature has two times")
+	}
+	seconds, err := strconv.ParseInt(t, 10, 64)
+	if err != nil {
+		return errors.New("the signature has no time")
+	}
+	if age := now.Sub(time.Unix(seconds, 0)); age > webhookTolerance || age < -webhookTolerance {
+		return errors.New("the signature's time is too far from now")
+	}
+	want := mac(secret, t, payload)
+	for part := range strings.SplitSeq(header, ",") {
+		value, ok := strings.CutPrefix(part, "v1=")
+		if sum, err := hex.DecodeString(value); ok && err == nil && hmac.Equal(sum, want) {
+			return nil
+		}
+	}
+	return errors.New("no signature fits")
 }
 
 // event is a webhook that is owed. The first group is in the record.
@@ -114,8 +116,6 @@ type event struct {
 	Times   int             `json:"times"` // 1, or 2 for WebhookTwice, or 0 for WebhookNever
 	Gap     time.Duration   `json:"gap,omitempty"`
 	Payload json.RawMessage `json:"payload"`
-
-	said *psp.WebhookEvent // what Payload says, for a receiver in this process; may be nil
 
 	next      time.Time
 	delivered int
@@ -141,22 +141,20 @@ type eventJSON struct {
 	Type string `json:"type"`
 }
 
-// announce adds a webhook to the record. It returns the event's id when a fault
-// wants it delivered before the answer. The caller holds the lock.
-func (c *Core) announce(k *call, w *writeRecord, kind string, object any, due time.Time) []string {
+// announce adds a webhook to the record. The caller holds the lock.
+func (c *Core) announce(k *call, w *writeRecord, kind string, object any, due time.Time) {
 	e := event{Seq: c.nextSeq(), Type: kind, Due: due, Times: 1}
 	// The intent's attempts and refunds move with every announcement, so that a
 	// repeat of a request whose record failed names the same event.
 	e.ID = string(retryproof.Derive("evt", kind, w.Intent.ID, strconv.Itoa(w.Intent.Attempts), strconv.FormatInt(w.Intent.Refunded, 10)))
-	j := eventJSON{ID: e.ID, Object: "event", APIVersion: c.cfg.APIVersion, Created: due.Unix(), PendingWebhooks: 1, Type: kind}
+	j := eventJSON{ID: e.ID, Object: "event", APIVersion: apiVersion, Created: due.Unix(), PendingWebhooks: 1, Type: kind}
 	j.Data.Object = object
 	j.Request.ID, j.Request.IdempotencyKey = k.id, optional(k.Key)
-	e.Payload, e.said = j.text(), heard(j)
+	e.Payload = encode(j)
 
 	op := k.route.operation
-	var early []string
 	if now := c.clock.Now(); !due.After(now) && c.take(op, WebhookEarly, "") != nil {
-		early = append(early, e.ID)
+		k.early = append(k.early, e.ID)
 	}
 	if f := c.take(op, WebhookLate, ""); f != nil {
 		e.Due = due.Add(f.By)
@@ -165,10 +163,9 @@ func (c *Core) announce(k *call, w *writeRecord, kind string, object any, due ti
 		e.Times, e.Gap = 2, f.By
 	}
 	if c.take(op, WebhookNever, "") != nil {
-		e.Times, early = 0, nil
+		e.Times = 0
 	}
 	w.Events = append(w.Events, e)
-	return early
 }
 
 // RunOnce delivers the webhooks that are due, oldest first, each once. n is how
@@ -213,7 +210,7 @@ func (c *Core) due() []string {
 	}
 	slices.SortStableFunc(found, func(a, b *event) int { return a.next.Compare(b.next) })
 	var ids []string
-	for _, e := range found[:min(len(found), c.cfg.WebhookBatch)] {
+	for _, e := range found[:min(len(found), webhookBatch)] {
 		ids = append(ids, e.ID)
 	}
 	return ids
@@ -263,9 +260,9 @@ func (c *Core) deliver(ctx context.Context, id string) (bool, error) {
 }
 
 func (c *Core) send(ctx context.Context, payload []byte) error {
-	ctx, cancel := c.clock.WithTimeout(ctx, c.cfg.WebhookTimeout)
+	ctx, cancel := c.clock.WithTimeout(ctx, webhookTimeout)
 	defer cancel()
-	return c.cfg.Deliverer.Deliver(ctx, payload, c.signer.sign(payload, c.clock.Now()))
+	return c.cfg.Deliverer.Deliver(ctx, payload, Sign(c.cfg.WebhookSecret, payload, c.clock.Now()))
 }
 
 // sent ends an attempt; a failed one is due again after the backoff.
@@ -278,6 +275,6 @@ func (c *Core) sent(id string, err error) {
 	if err != nil {
 		e.lastError = err.Error()
 		e.attempts++
-		e.next = now.Add(backoff.Doubling{Min: c.cfg.WebhookBackoff, Max: c.cfg.WebhookMaxBackoff}.After(e.attempts))
+		e.next = now.Add(webhookWaits.After(e.attempts))
 	}
 }

@@ -27,9 +27,6 @@ const (
 	idleConnections = 64
 )
 
-// maxReference is the longest metadata value that Stripe keeps, in characters.
-const maxReference = 500
-
 // referenceKey is the metadata name of psp.ChargeRequest.Reference.
 const referenceKey = "payment_id"
 
@@ -129,11 +126,11 @@ func New(cfg Config) (*Client, error) {
 	// answer is there, and gives up on one that does not start with /v1.
 	host := &url.URL{Scheme: base.Scheme, Host: base.Host}
 	backends := stripesdk.NewBackendsWithConfig(&stripesdk.BackendConfig{
-		EnableTelemetry:   stripesdk.Bool(false),
+		EnableTelemetry:   new(false),
 		HTTPClient:        onceClient(cfg.HTTPClient, prefixOf(base)),
 		LeveledLogger:     &stripesdk.LeveledLogger{Level: stripesdk.LevelNull},
 		MaxNetworkRetries: stripesdk.Int64(0),
-		URL:               stripesdk.String(host.String()),
+		URL:               new(host.String()),
 	})
 	return &Client{
 		api:    stripesdk.NewClient(cfg.APIKey, stripesdk.WithBackends(backends)),
@@ -205,13 +202,13 @@ func (c *Client) Charge(ctx context.Context, r psp.ChargeRequest) (psp.Charge, e
 	}
 	p := &stripesdk.PaymentIntentCreateParams{
 		Amount:                stripesdk.Int64(r.Amount),
-		Currency:              stripesdk.String(strings.ToLower(r.Currency)),
-		PaymentMethod:         stripesdk.String(r.Method),
-		Confirm:               stripesdk.Bool(true),
-		ErrorOnRequiresAction: stripesdk.Bool(true),
+		Currency:              new(strings.ToLower(r.Currency)),
+		PaymentMethod:         new(r.Method),
+		Confirm:               new(true),
+		ErrorOnRequiresAction: new(true),
 		Metadata:              map[string]string{referenceKey: r.Reference},
 		AutomaticPaymentMethods: &stripesdk.PaymentIntentCreateAutomaticPaymentMethodsParams{
-			Enabled: stripesdk.Bool(true), AllowRedirects: stripesdk.String("never"),
+			Enabled: new(true), AllowRedirects: new("never"),
 		},
 	}
 	p.SetIdempotencyKey(r.Key)
@@ -238,11 +235,11 @@ func check(ctx context.Context, r psp.ChargeRequest) error {
 	}
 	var problem string
 	switch {
-	case r.Key == "" || len(r.Key) > 255 || r.Key != strings.TrimSpace(r.Key):
+	case r.Key == "" || len(r.Key) > psp.MaxKey || r.Key != strings.TrimSpace(r.Key):
 		problem = "the key must have 1 to 255 bytes and no blanks around it"
 	case strings.ContainsFunc(r.Key, func(c rune) bool { return c < ' ' || c >= 0x7f }):
 		problem = "the key must be visible ASCII"
-	case r.Reference == "" || len([]rune(r.Reference)) > maxReference:
+	case r.Reference == "" || len([]rune(r.Reference)) > psp.MaxReference:
 		problem = "the reference must have 1 to 500 characters"
 	case r.Method == "":
 		problem = "the payment method is empty"

@@ -47,17 +47,11 @@ func declineOf(err error, r psp.ChargeRequest) (psp.Charge, bool) {
 }
 
 // declineCode is the issuer's reason, or Stripe's code when there is none.
-func declineCode(e *stripesdk.Error) string {
-	if e.DeclineCode != "" {
-		return string(e.DeclineCode)
-	}
-	return string(e.Code)
-}
+func declineCode(e *stripesdk.Error) string { return cmp.Or(string(e.DeclineCode), string(e.Code)) }
 
 // classify says what an error of a charge or of a refund tells about it.
 func classify(ctx context.Context, err error) *retryproof.Error {
-	var e *stripesdk.Error
-	if errors.As(err, &e) {
+	if e, ok := errors.AsType[*stripesdk.Error](err); ok {
 		return answered(e)
 	}
 	out := &retryproof.Error{
@@ -75,8 +69,7 @@ func classify(ctx context.Context, err error) *retryproof.Error {
 
 // neverSent reports that no connection came to be, so that no byte was sent.
 func neverSent(err error) bool {
-	var dns *net.DNSError
-	if errors.As(err, &dns) {
+	if _, ok := errors.AsType[*net.DNSError](err); ok {
 		return true
 	}
 	var op *net.OpError
@@ -86,12 +79,10 @@ func neverSent(err error) bool {
 // safe keeps what a transport says and drops the rest: a URL holds what was searched
 // for, and the library's words about an unreadable answer quote the answer.
 func safe(err error) error {
-	var u *url.Error
-	if errors.As(err, &u) {
+	if u, ok := errors.AsType[*url.Error](err); ok {
 		return u.Err
 	}
-	var n net.Error
-	if errors.As(err, &n) || errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
+	if _, ok := errors.AsType[net.Error](err); ok || errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
 		return err
 	}
 	return errors.New("the answer could not be read")

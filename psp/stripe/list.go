@@ -53,7 +53,7 @@ func listing(ctx context.Context, from, to time.Time, after string, limit int) (
 	}
 	params.Limit = stripesdk.Int64(int64(size))
 	if after != "" {
-		params.StartingAfter = stripesdk.String(after)
+		params.StartingAfter = new(after)
 	}
 	// The library leaves a bound of 0 out, which is the same.
 	return params, &stripesdk.RangeQueryParams{GreaterThanOrEqual: first, LesserThan: end}, nil

@@ -43,7 +43,7 @@ func (c *Client) Refund(ctx context.Context, r psp.RefundRequest) (psp.Refund, e
 		return psp.Refund{}, err
 	}
 	p := &stripesdk.RefundCreateParams{
-		PaymentIntent: stripesdk.String(r.ChargeID),
+		PaymentIntent: new(r.ChargeID),
 		Amount:        stripesdk.Int64(r.Amount),
 		Metadata:      map[string]string{refundKey: r.Reference, referenceKey: r.Payment},
 	}
@@ -61,8 +61,7 @@ func (c *Client) Refund(ctx context.Context, r psp.RefundRequest) (psp.Refund, e
 // classifyRefund says what an error of a refund tells about it.
 func classifyRefund(ctx context.Context, err error) *retryproof.Error {
 	out := classify(ctx, err)
-	var e *stripesdk.Error
-	if errors.As(err, &e) && out.Code == retryproof.CodeInvalid && e.HTTPStatusCode == http.StatusBadRequest &&
+	if e, ok := errors.AsType[*stripesdk.Error](err); ok && out.Code == retryproof.CodeInvalid && e.HTTPStatusCode == http.StatusBadRequest &&
 		(slices.Contains(permanentRefusals, e.Code) || e.Param == "amount") {
 		out.Code, out.Hint = retryproof.CodePermanent, "an earlier request may have been the refund: look it up by its reference"
 	}
@@ -95,7 +94,7 @@ func (c *Client) FindRefunds(ctx context.Context, reference, chargeID string) ([
 	if reference == "" {
 		return nil, &retryproof.Error{Code: retryproof.CodeInvalid, Message: "the reference is empty"}
 	}
-	p := &stripesdk.RefundListParams{PaymentIntent: stripesdk.String(chargeID)}
+	p := &stripesdk.RefundListParams{PaymentIntent: new(chargeID)}
 	p.Limit = stripesdk.Int64(psp.MaxPage)
 	var out []psp.Refund
 	for refund, err := range c.api.V1Refunds.List(ctx, p).All(ctx) {

@@ -37,7 +37,11 @@ const signatureHeader = "Stripe-Signature"
 // Errors are NotDone: unauthorized when the signature does not hold, invalid when
 // what was signed is no event.
 func (c *Client) Webhook(payload []byte, header http.Header, now time.Time) (psp.WebhookEvent, error) {
-	if err := c.verify(payload, header, now); err != nil {
+	if err := c.VerifyHeader(header, now); err != nil {
+		return psp.WebhookEvent{}, err
+	}
+	// The library checks the digest; the time was ours to check, since the library asks the machine's clock.
+	if err := stripesdk.ValidatePayload(payload, header.Get(signatureHeader), c.secret, stripesdk.WithIgnoreTolerance()); err != nil {
 		return psp.WebhookEvent{}, unsigned(err)
 	}
 	var e struct { // no more than every kind of event has
@@ -107,44 +111,28 @@ func createdAt(raw json.RawMessage) time.Time {
 // a refund.
 func Ignored(e psp.WebhookEvent) bool { return e.Charge.State == "" && e.Refund.State == "" }
 
-// verify checks the signature at the given time. The library checks the digest; the
-// time is ours to check, since the library asks the machine's clock.
-func (c *Client) verify(payload []byte, header http.Header, now time.Time) error {
-	if err := c.verifyHeader(header, now); err != nil {
-		return err
-	}
-	return stripesdk.ValidatePayload(payload, header.Get(signatureHeader), c.secret, stripesdk.WithIgnoreTolerance())
-}
-
 // VerifyHeader judges what there is of a webhook before its body is read. The error is
 // that of Webhook, for a signature that is missing, cannot be read, or is not of now.
 func (c *Client) VerifyHeader(header http.Header, now time.Time) error {
-	if err := c.verifyHeader(header, now); err != nil {
+	if c.secret == "" {
+		return unsigned(errors.New("there is no WebhookSecret in the configuration"))
+	}
+	values := header.Values(signatureHeader)
+	if len(values) != 1 {
+		return unsigned(errors.New("there must be one Stripe-Signature header"))
+	}
+	at, err := signedAt(values[0])
+	if err != nil {
 		return unsigned(err)
+	}
+	if age := now.Sub(at); age > c.tolerance || age < -c.tolerance {
+		return unsigned(errors.New("the signature's time is too far from now"))
 	}
 	return nil
 }
 
 func unsigned(err error) error {
 	return retryproof.Refused(retryproof.CodeUnauthorized, "invalid webhook signature", err)
-}
-
-func (c *Client) verifyHeader(header http.Header, now time.Time) error {
-	if c.secret == "" {
-		return errors.New("there is no WebhookSecret in the configuration")
-	}
-	values := header.Values(signatureHeader)
-	if len(values) != 1 {
-		return errors.New("there must be one Stripe-Signature header")
-	}
-	at, err := signedAt(values[0])
-	if err != nil {
-		return err
-	}
-	if age := now.Sub(at); age > c.tolerance || age < -c.tolerance {
-		return errors.New("the signature's time is too far from now")
-	}
-	return nil
 }
 
 // signedAt reads the one time of a signature header.

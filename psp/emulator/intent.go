@@ -1,6 +1,7 @@
 package emulator
 
 import (
+	"cmp"
 	"strconv"
 	"time"
 
@@ -8,7 +9,7 @@ import (
 )
 
 func parseCreate(c *Core, k *call) (*form, *failure) {
-	f, fail := k.parse(createParams)
+	f, fail := parseForm(k.Form, createParams...)
 	if fail != nil {
 		return nil, fail
 	}
@@ -56,7 +57,7 @@ func (c *Core) own(k *call) (*intent, *failure) {
 	return &i, nil
 }
 
-func executeCreate(c *Core, k *call, w *writeRecord, now time.Time) ([]string, *failure) {
+func executeCreate(c *Core, k *call, w *writeRecord, now time.Time) *failure {
 	amount, currency, _ := k.form.price() // parseCreate has checked these
 	confirm, _ := k.form.flag("confirm")
 	seq := c.nextSeq()
@@ -71,15 +72,16 @@ func executeCreate(c *Core, k *call, w *writeRecord, now time.Time) ([]string, *
 	w.Intent = i
 	if !confirm {
 		w.Status, w.Body = 200, encode(i.render(now, k.form.wantsCharge()))
-		return nil, nil
+		return nil
 	}
-	return c.confirm(k, w, now), nil
+	c.confirm(k, w, now)
+	return nil
 }
 
-func executeConfirm(c *Core, k *call, w *writeRecord, now time.Time) ([]string, *failure) {
+func executeConfirm(c *Core, k *call, w *writeRecord, now time.Time) *failure {
 	i, fail := c.own(k)
 	if fail != nil {
-		return nil, fail
+		return fail
 	}
 	if m := k.form.values["payment_method"]; m != "" {
 		i.Method = m
@@ -87,50 +89,43 @@ func executeConfirm(c *Core, k *call, w *writeRecord, now time.Time) ([]string, 
 	if i.Status != statusNeedsMethod && i.Status != statusNeedsConfirm {
 		f := invalid("payment_intent_unexpected_state", "", "A PaymentIntent with the status "+i.status(now)+" cannot be confirmed.")
 		f.PaymentIntent = i.render(now, false)
-		w.Status, w.Body = f.status, f.body()
-		return nil, nil
+		w.refuse(f)
+		return nil
 	}
 	if i.Method == "" || (i.Refused != nil && k.form.values["payment_method"] == "") {
 		f := invalid("payment_intent_unexpected_state", "payment_method", "The PaymentIntent has no payment method: give one.")
 		f.PaymentIntent = i.render(now, false)
-		w.Status, w.Body = f.status, f.body()
-		return nil, nil
+		w.refuse(f)
+		return nil
 	}
 	w.Intent = i
-	return c.confirm(k, w, now), nil
+	c.confirm(k, w, now)
+	return nil
 }
 
 // confirm asks the issuer and writes down the answer. w.Intent is ours to change.
-func (c *Core) confirm(k *call, w *writeRecord, now time.Time) []string {
+func (c *Core) confirm(k *call, w *writeRecord, now time.Time) {
 	i := w.Intent
 	i.Attempts++
 	_, reason := c.methodAnswer(i.Method)
 	if fault := c.take(k.route.operation, Decline, ""); fault != nil {
-		reason = fault.DeclineCode
-		if reason == "" {
-			reason = defaultDecline
-		}
+		reason = cmp.Or(fault.DeclineCode, defaultDecline)
 	}
 	if reason != "" {
 		i.Status, i.Refused = statusNeedsMethod, declineOf(i.Method, reason)
 		f := &failure{402, *i.Refused.render()}
 		f.PaymentIntent = i.render(now, false)
-		w.Status, w.said = f.status, f
-		return c.announce(k, w, "payment_intent.payment_failed", f.PaymentIntent, now)
+		w.refuse(f)
+		c.announce(k, w, "payment_intent.payment_failed", f.PaymentIntent, now)
+		return
 	}
 	i.Status, i.Refused = statusSucceeded, nil
 	i.ChargeID = string(retryproof.Derive("ch", i.ID, strconv.Itoa(i.Attempts)))
 	i.ChargeKey, i.ChargedAt = k.Key, now
-	var early []string
 	if fault := c.take(k.route.operation, Processing, ""); fault != nil {
 		i.ChargedAt = now.Add(fault.By)
-		early = c.announce(k, w, "payment_intent.processing", i.render(now, false), now)
+		c.announce(k, w, "payment_intent.processing", i.render(now, false), now)
 	}
-	answered := i.render(now, k.form.wantsCharge())
-	w.Status, w.said = 200, answered
-	announced := answered
-	if k.form.wantsCharge() || !i.ChargedAt.Equal(now) {
-		announced = i.render(i.ChargedAt, false)
-	}
-	return append(early, c.announce(k, w, "payment_intent.succeeded", announced, i.ChargedAt)...)
+	w.Status, w.Body = 200, encode(i.render(now, k.form.wantsCharge()))
+	c.announce(k, w, "payment_intent.succeeded", i.render(i.ChargedAt, false), i.ChargedAt)
 }
