@@ -1,19 +1,15 @@
 package payments
 
-// How a card is charged, and what settles a payment.
+// How a card is charged.
 
 import (
 	"context"
-	"fmt"
 	"net/http"
 	"time"
 
 	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/effect"
 	"github.com/retryproof/retryproof/idempotency"
-	"github.com/retryproof/retryproof/ledger"
 	"github.com/retryproof/retryproof/psp"
-	"github.com/retryproof/retryproof/resolve"
 )
 
 // The accounts of the journal. A payment moves its amount from the PSP to
@@ -36,99 +32,75 @@ const EventSucceeded = "payment.succeeded"
 
 // composeCharges makes what charges cards.
 func (s *System) composeCharges() error {
-	s.charges = movement{what: "payment", part: "charge", evidence: s.deps.Store.Due, call: s.chargeCard, lookUp: s.findCharges, latest: s.chargeNow, unwanted: s.paidBefore,
-		refused: Outcome{DeclineCode: "invalid_request"}, merge: mergePayment, render: renderGuard}
+	s.charges = movement{direction: charging{s}, what: "payment", part: "charge", from: accountPSP, to: accountTransit, event: EventSucceeded,
+		evidence: s.deps.Store.Due, unwanted: s.paidBefore, refused: "invalid_request", merge: mergePayment, render: renderPayment,
+		outcome: func(ref, code string) any { return Outcome{ChargeID: ref, DeclineCode: code} }}
 	return s.compose(&s.charges, s.deps.Store.Effects, idempotency.Config{Caller: s.caller, Read: s.readOrder, Ended: paymentEnded,
 		Endpoint: func(*http.Request) string { return endpointPayments }}, s.sawEffect, s.sawResolver)
 }
 
-func (s *System) chargeCard(ctx context.Context, key string, g effect.Guard) (resolve.Finding, error) {
-	p, err := paymentIn(g)
+// endpointPayments is the endpoint part of a payment's scope.
+const endpointPayments = "payments"
+
+// readOrder turns a request into its meaning before anything is claimed.
+func (s *System) readOrder(r *http.Request, body []byte) (idempotency.Meaning, error) {
+	if r.URL.RawQuery != "" {
+		// A parameter that changed on a retry would make it another payment.
+		return idempotency.Meaning{}, invalid("POST /payments takes no query parameters")
+	}
+	order, err := ParseOrder(body, s.config.Merchants, s.deps.Currencies)
 	if err != nil {
-		return resolve.Finding{}, err
+		return idempotency.Meaning{}, err
 	}
-	s.saw(p.ID, hopPSP, "calls")
-	c, err := s.deps.PSP.Charge(ctx, psp.ChargeRequest{Key: key, Reference: p.Key(), Amount: p.Amount, Currency: p.Currency, Method: p.Method})
+	device, err := readDevice(r.Header)
 	if err != nil {
-		return resolve.Finding{}, err
+		return idempotency.Meaning{}, err
 	}
-	return s.finding(p, c), nil
+	scope := idempotency.ScopeFrom(r.Context())
+	id := retryproof.Of("pay", scope)
+	p := order.payment(id, scope.Caller)
+	p.Trace = s.deps.Tracer.Parent(r.Context())
+	// Before the claim: a payment without its mark could be charged by a sweep and then
+	// not be the device's last action. A mark without its payment says nothing.
+	if err := s.accept(r.Context(), device, scope, p); err != nil {
+		return idempotency.Meaning{}, err
+	}
+	return idempotency.Meaning{Fingerprint: order.Fingerprint(), GuardID: id, Row: p}, nil
 }
 
-func (s *System) chargeNow(ctx context.Context, g effect.Guard, f resolve.Finding) (resolve.Finding, error) {
-	p, err := paymentIn(g)
-	if err != nil {
-		return f, err
-	}
-	c, err := s.deps.PSP.Retrieve(ctx, f.Ref)
-	if err != nil {
-		return resolve.Finding{}, err
-	}
-	return s.finding(p, c), nil
+// charging is the direction of payments.
+type charging struct{ *System }
+
+func (s charging) call(ctx context.Context, key string, t transfer) (record, error) {
+	s.saw(t.id, hopPSP, "calls")
+	c, err := s.deps.PSP.Charge(ctx, psp.ChargeRequest{Key: key, Reference: t.key(), Amount: t.amount, Currency: t.currency, Method: t.payment.Method})
+	return chargeRecord(c), err
 }
 
-func (s *System) findCharges(ctx context.Context, g effect.Guard) ([]resolve.Finding, error) {
-	p, err := paymentIn(g)
-	if err != nil {
-		return nil, err
-	}
-	found, err := s.deps.PSP.Find(ctx, p.Key())
-	return each(found, func(c psp.Charge) resolve.Finding { return s.finding(p, c) }), err
+func (s charging) find(ctx context.Context, t transfer) ([]record, error) {
+	found, err := s.deps.PSP.Find(ctx, t.key())
+	return each(found, chargeRecord), err
 }
 
-func paymentIn(g effect.Guard) (Payment, error) {
-	p, ok := g.Row.(Payment)
-	if !ok {
-		return Payment{}, fmt.Errorf("payments: guard %s has no payment", g.ID)
-	}
-	return p, nil
+func (s charging) latest(ctx context.Context, _ transfer, r record) (record, error) {
+	c, err := s.deps.PSP.Retrieve(ctx, r.ref)
+	return chargeRecord(c), err
 }
 
-// finding turns what the PSP says of a charge into what it means for the payment. It
-// is the only place that decides what evidence is, for the first attempt, the
-// resolver and the webhook alike.
-func (s *System) finding(p Payment, c psp.Charge) resolve.Finding {
-	f := resolve.Finding{Ref: c.ID, State: effect.Unknown}
-	switch {
-	case c.Reference != p.Key():
-		f.Differs = fmt.Sprintf("it is about %q, not about this payment", c.Reference)
-		return f
-	case c.Amount != p.Amount || c.Currency != p.Currency:
-		f.Differs = fmt.Sprintf("it is %s, the payment is %s", s.deps.Currencies.Show(c.Amount, c.Currency), s.deps.Currencies.Show(p.Amount, p.Currency))
-	}
-	switch c.State {
-	case psp.Succeeded:
-		f.State, f.Finish = effect.Succeeded, s.succeeded(p, Outcome{ChargeID: c.ID})
-	case psp.Declined:
-		f.State, f.Finish = effect.Failed, failed(Outcome{ChargeID: c.ID, DeclineCode: c.DeclineCode})
-	}
-	return f
+func (s charging) theirs(ctx context.Context, from, to time.Time, after string) ([]record, string, error) {
+	page, next, err := s.deps.Lister.List(ctx, from, to, after, 0)
+	return each(page, chargeRecord), next, err
 }
 
-// succeeded and failed are final outcomes, without the answer: only the attempt gives
-// one.
-func (s *System) succeeded(p Payment, o Outcome) effect.Finish {
-	now := s.deps.Clock.Now()
-	return effect.Finish{
-		State: effect.Succeeded, Row: o,
-		Postings: []ledger.Posting{
-			{Account: accountPSP, Currency: p.Currency, Amount: -p.Amount, Ref: string(p.ID)},
-			{Account: accountTransit, Currency: p.Currency, Amount: p.Amount, Ref: string(p.ID)},
-		},
-		Events: []retryproof.Event{{ID: p.ID.Sub("SUCCEEDED"), Type: EventSucceeded, Group: p.MerchantID, Body: jsonOf(succeededEvent{p.ID, p.Caller, p.OrderID, p.MerchantID, p.Amount, p.Currency, now}), At: now, Trace: p.Trace}},
+func (s charging) ours(ctx context.Context, from, to time.Time, after transfer) ([]transfer, error) {
+	page, err := s.deps.Store.Ledger.Payments(ctx, Query{From: from, To: to, After: Payment{ID: after.id, CreatedAt: after.createdAt}, Limit: pageOfRecords})
+	return each(page, Payment.transfer), err
+}
+
+func (s charging) get(ctx context.Context, id retryproof.ID) (transfer, bool, error) {
+	p, err := s.deps.Store.Ledger.Payment(ctx, id, Anybody)
+	if retryproof.CodeOf(err) == retryproof.CodeNotFound {
+		return transfer{}, false, nil
 	}
+	return p.transfer(), err == nil, err
 }
-
-// succeededEvent is the body of the event that announces a payment.
-type succeededEvent struct {
-	PaymentID  retryproof.ID `json:"payment_id"`
-	Caller     string        `json:"caller"`
-	OrderID    string        `json:"order_id"`
-	MerchantID string        `json:"merchant_id"`
-	Amount     int64         `json:"amount"`
-	Currency   string        `json:"currency"`
-	// At is when it succeeded: its day in the merchant's totals, however late it is credited.
-	At time.Time `json:"at"`
-}
-
-func failed(o Outcome) effect.Finish { return effect.Finish{State: effect.Failed, Row: o} }

@@ -83,8 +83,7 @@ func (s *System) untold(ctx context.Context, h report, note *effect.Evidence, ag
 // alert tells a person that a payment or a refund stays UNKNOWN, or that the
 // processor contradicts it.
 func (s *System) alert(ctx context.Context, g effect.Guard, cause error) {
-	var c *resolve.Conflict
-	if errors.As(cause, &c) {
+	if c, ok := errors.AsType[*resolve.Conflict](cause); ok {
 		s.contradicted(string(g.ID), c.Seen)
 		s.openCase(ctx, string(g.ID), c.Seen)
 	}

@@ -1,6 +1,7 @@
 package payments
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -119,21 +120,11 @@ func (d Deps) withDefaults() Deps {
 	if d.Lister != nil {
 		d.Lister = heardList{d.Lister}
 	}
-	if d.Clock == nil {
-		d.Clock = clock.System()
-	}
-	if d.Rand == nil {
-		d.Rand = entropy.System()
-	}
-	if d.Log == nil {
-		d.Log = slog.Default()
-	}
-	if d.Metrics == nil {
-		d.Metrics = noMetrics{}
-	}
-	if d.Tracer == nil {
-		d.Tracer = noTracer{}
-	}
+	d.Clock = cmp.Or(d.Clock, clock.System())
+	d.Rand = cmp.Or(d.Rand, entropy.System())
+	d.Log = cmp.Or(d.Log, slog.Default())
+	d.Metrics = cmp.Or[Metrics](d.Metrics, noMetrics{})
+	d.Tracer = cmp.Or[Tracer](d.Tracer, noTracer{})
 	return d
 }
 
@@ -233,41 +224,26 @@ type Config struct {
 }
 
 func (c Config) withDefaults() Config {
-	set := func(d *time.Duration, to time.Duration) {
-		if *d == 0 {
-			*d = to
-		}
-	}
-	set(&c.Deadline, 5*time.Second)
-	set(&c.Margin, time.Second)
-	set(&c.ResponseTTL, 24*time.Hour)
-	set(&c.PSPWindow, 24*time.Hour)
-	set(&c.PSPWindowMargin, time.Hour)
-	set(&c.OrderWindow, 10*time.Minute)
-	set(&c.RelayLease, 15*time.Second)
-	set(&c.RelayEvery, 20*time.Millisecond)
-	set(&c.TotalsEvery, 250*time.Millisecond)
+	c.Deadline = cmp.Or(c.Deadline, 5*time.Second)
+	c.Margin = cmp.Or(c.Margin, time.Second)
+	c.ResponseTTL = cmp.Or(c.ResponseTTL, 24*time.Hour)
+	c.PSPWindow = cmp.Or(c.PSPWindow, 24*time.Hour)
+	c.PSPWindowMargin = cmp.Or(c.PSPWindowMargin, time.Hour)
+	c.OrderWindow = cmp.Or(c.OrderWindow, 10*time.Minute)
+	c.RelayLease = cmp.Or(c.RelayLease, 15*time.Second)
+	c.RelayEvery = cmp.Or(c.RelayEvery, 20*time.Millisecond)
+	c.TotalsEvery = cmp.Or(c.TotalsEvery, 250*time.Millisecond)
 	if c.TimeZone == nil {
 		c.TimeZone = func(string) *time.Location { return time.UTC }
 	}
-	set(&c.ResolveEvery, 500*time.Millisecond)
-	set(&c.InboxRetention, 30*24*time.Hour)
-	set(&c.HistoryRetention, 90*24*time.Hour)
-	if c.MaxBody == 0 {
-		c.MaxBody = 64 << 10
-	}
-	if c.Relays == 0 {
-		c.Relays = 2
-	}
-	if c.Workers == 0 {
-		c.Workers = 16
-	}
-	if c.ResolveRate == 0 {
-		c.ResolveRate = 5
-	}
-	if c.AlertAfter == 0 {
-		c.AlertAfter = 10
-	}
+	c.ResolveEvery = cmp.Or(c.ResolveEvery, 500*time.Millisecond)
+	c.InboxRetention = cmp.Or(c.InboxRetention, 30*24*time.Hour)
+	c.HistoryRetention = cmp.Or(c.HistoryRetention, 90*24*time.Hour)
+	c.MaxBody = cmp.Or(c.MaxBody, 64<<10)
+	c.Relays = cmp.Or(c.Relays, 2)
+	c.Workers = cmp.Or(c.Workers, 16)
+	c.ResolveRate = cmp.Or(c.ResolveRate, 5)
+	c.AlertAfter = cmp.Or(c.AlertAfter, 10)
 	return c
 }
 

@@ -2,7 +2,6 @@ package payments
 
 import (
 	"context"
-	"encoding/json"
 	"net/http"
 	"strconv"
 	"time"
@@ -94,13 +93,9 @@ func (s *System) accept(ctx context.Context, d deviceAction, scope retryproof.Sc
 	if seen.Guard != nil || seen.Key != nil && seen.Key.State != effect.Released {
 		return nil // a repeat, or a key used for something else: its number was kept when it was first used
 	}
-	value, err := json.Marshal(acceptedAction{p.ID})
-	if err != nil {
-		panic("payments: an action of one string cannot be encoded: " + err.Error())
-	}
 	got, err := s.deps.Store.Sequences.Apply(ctx, sequence.Write{
 		CounterID: sequence.CounterID{Stream: streamPayments, Caller: p.Caller, Device: d.device},
-		Subject:   strconv.FormatInt(d.number, 10), Version: d.number, Action: string(p.ID), Value: value, Now: s.deps.Clock.Now(),
+		Subject:   strconv.FormatInt(d.number, 10), Version: d.number, Action: string(p.ID), Value: jsonOf(acceptedAction{p.ID}), Now: s.deps.Clock.Now(),
 	})
 	switch {
 	case err != nil:
@@ -123,22 +118,22 @@ type lastActionBody struct {
 	Payment    *paymentBody `json:"payment"`
 }
 
-// lastAction answers "what was my last action?" for one device of the caller.
-func (s *System) lastAction(w http.ResponseWriter, r *http.Request) {
-	caller, err := s.caller(r)
-	device := r.PathValue("device")
-	if err == nil && !isDevice(device) {
+// ownDevice authenticates a buyer, and reads the device of the path.
+func (s *System) ownDevice(r *http.Request) (caller, device string, err error) {
+	device = r.PathValue("device")
+	if caller, err = s.caller(r); err == nil && !isDevice(device) {
 		err = invalid("a device's id is 1 to 64 visible ASCII characters without a comma")
 	}
-	var body lastActionBody
-	if err == nil {
-		body, err = s.lastOf(r.Context(), sequence.CounterID{Stream: streamPayments, Caller: caller, Device: device})
-	}
+	return caller, device, err
+}
+
+// lastAction answers "what was my last action?" for one device of the caller.
+func (s *System) lastAction(r *http.Request) (any, error) {
+	caller, device, err := s.ownDevice(r)
 	if err != nil {
-		writeError(w, err)
-		return
+		return nil, err
 	}
-	writeJSON(w, body)
+	return s.lastOf(r.Context(), sequence.CounterID{Stream: streamPayments, Caller: caller, Device: device})
 }
 
 // lastOf walks from the line's highest number down to the first whose payment is there,
@@ -167,7 +162,7 @@ func (s *System) lastOf(ctx context.Context, line sequence.CounterID) (lastActio
 		case len(marks) == actionsPage:
 			after = marks[actionsPage-1]
 		case body.Counter == 0:
-			return body, retryproof.Refused(retryproof.CodeNotFound, "nothing of this device was accepted", nil)
+			return body, notFound("nothing of this device was accepted")
 		default:
 			return body, nil
 		}

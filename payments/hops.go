@@ -3,6 +3,7 @@ package payments
 import (
 	"context"
 	"fmt"
+	"net/http"
 	"slices"
 	"strings"
 	"sync"
@@ -10,8 +11,10 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/effect"
+	"github.com/retryproof/retryproof/inbox"
 	"github.com/retryproof/retryproof/notify"
 	"github.com/retryproof/retryproof/notify/delivery"
+	"github.com/retryproof/retryproof/outbox"
 	"github.com/retryproof/retryproof/psp"
 	"github.com/retryproof/retryproof/queue"
 )
@@ -63,9 +66,6 @@ func (s *System) flushSightings(ctx context.Context) (int, error) {
 	entries := t.entries
 	t.entries = nil
 	t.mu.Unlock()
-	if len(entries) == 0 {
-		return 0, nil
-	}
 	const batch = 500
 	for part := range slices.Chunk(entries, batch) {
 		if err := s.deps.Store.Hops.AddHopCounts(ctx, part); err != nil {
@@ -228,4 +228,97 @@ func guardOf(f queue.Features) (guard, memory string) {
 		guard += ", one at a time per merchant"
 	}
 	return guard, memory
+}
+
+// What the parts report is counted, and noted for the table.
+
+func (s *System) sawEffect(o effect.Observation) {
+	s.deps.Metrics.Add("retryproof_effects_total", 1, "result", o.What)
+	id := retryproof.ID(o.GuardID)
+	switch o.What {
+	case effect.ObservedFirst:
+		s.saw(id, hopAPI, "first requests")
+	case effect.ObservedReplay, effect.ObservedNotFinal, effect.ObservedBusy:
+		s.saw(id, hopAPI, "repeats answered")
+	case effect.ObservedMismatch:
+		s.saw(id, hopAPI, "mismatches refused")
+	case effect.ObservedTakeover:
+		s.saw(id, hopAPI, "takeovers")
+	case effect.ObservedFenced:
+		s.saw(id, hopLedger, "late writes refused")
+	case effect.ObservedUnknown:
+		s.saw(id, hopPSP, "no definite answer")
+	}
+}
+
+func (s *System) sawRefund(o effect.Observation) {
+	s.deps.Metrics.Add("retryproof_refunds_total", 1, "result", o.What)
+}
+
+func (s *System) sawResolver(what string, g effect.Guard) {
+	s.deps.Metrics.Add("retryproof_resolver_total", 1, "result", what)
+	s.saw(g.ID, hopResolver, what)
+}
+
+func (s *System) sawRefundResolver(what string, g effect.Guard) {
+	s.deps.Metrics.Add("retryproof_refund_resolver_total", 1, "result", what)
+	if r, ok := g.Row.(Refund); ok {
+		s.saw(r.PaymentID, hopResolver, "refund "+what)
+	}
+}
+
+func (s *System) sawRelay(what string, e retryproof.Event) {
+	s.deps.Metrics.Add("retryproof_outbox_events_total", 1, "result", what)
+	switch what {
+	case outbox.ObservedSent:
+		s.saw(paymentOf(e.ID), hopRelay, "sends")
+	case outbox.ObservedFailed:
+		s.saw(paymentOf(e.ID), hopRelay, "failed sends")
+	case outbox.ObservedParked:
+		s.setAside(hopRelay, e.ID)
+	}
+}
+
+// sawDelivery tells the hop table what the consumer did with a delivery.
+func (s *System) sawDelivery(what string, d queue.Delivery) {
+	s.deps.Metrics.Add("retryproof_inbox_messages_total", 1, "result", what)
+	if what == inbox.ObservedLate {
+		return // this delivery was counted
+	}
+	s.delivered.Store(&delivered{s.deps.Clock.Now(), d.SentAt})
+	id := paymentOf(d.ID)
+	s.saw(id, hopQueue, "deliveries")
+	switch what {
+	case inbox.ObservedApplied:
+		s.saw(id, hopWorker, "credits")
+	case inbox.ObservedRepeat:
+		s.saw(id, hopWorker, "repeats dropped")
+	case inbox.ObservedParked:
+		s.setAside(hopWorker, d.ID)
+	}
+}
+
+func (s *System) sawIntent(what string, i notify.Record) {
+	s.deps.Metrics.Add("retryproof_notifications_total", 1, "result", what)
+	id := paymentOf(i.EventID)
+	switch what {
+	case "sent":
+		s.saw(id, hopPush, "sends")
+	case "skipped":
+		s.saw(id, hopPush, "repeats dropped")
+	case "failed":
+		s.saw(id, hopPush, "failed sends")
+	case "refused":
+		s.saw(id, hopPush, "refused")
+		s.deps.Log.Warn("a notification is not sent any more; the reason is with its intent", "event", i.EventID)
+	}
+}
+
+func (s *System) showHops(r *http.Request) (any, error) {
+	p, _, err := s.own(r)
+	if err != nil {
+		return nil, err
+	}
+	table, err := s.hops(r.Context(), p)
+	return map[string]any{"payment_id": p.ID, "state": publicState(p.State), "hops": table}, err
 }

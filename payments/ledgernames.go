@@ -14,8 +14,8 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/effect"
 	"github.com/retryproof/retryproof/inbox"
-	"github.com/retryproof/retryproof/psp"
 	"github.com/retryproof/retryproof/queue"
 )
 
@@ -58,37 +58,19 @@ func (m ownMessages) Receive(ctx context.Context, limit int) ([]queue.Delivery, 
 // ours. It speaks of others than the message, so that it is not parked here for a day.
 var errElsewhere = retryproof.Refused(retryproof.CodeUnavailable, "the message is another ledger's: its own workers take it", nil)
 
-// record is a charge or a refund that the processor holds.
-type record struct {
-	// reference is our name of it: an id of this ledger.
-	reference retryproof.ID
-	ref       string
-	amount    int64
-	currency  string
-	moved     bool
-}
-
-func chargeRecord(id retryproof.ID, c psp.Charge) record {
-	return record{id, c.ID, c.Amount, c.Currency, c.State == psp.Succeeded}
-}
-
-func refundRecord(id retryproof.ID, r psp.Refund) record {
-	return record{id, r.ID, r.Amount, r.Currency, r.State == psp.Succeeded}
-}
-
 // lost tells a person, once, of money that the processor has moved for this ledger and
 // that the ledger does not know, and keeps that among what is parked. A crash before
 // they are told leaves it there, and in the gauge of what is parked.
-func (s *System) lost(ctx context.Context, r record, source string) error {
-	if !r.moved {
+func (s *System) lost(ctx context.Context, id retryproof.ID, r record, source string) error {
+	if r.state != effect.Succeeded {
 		return nil
 	}
 	reason := fmt.Sprintf("%s shows %s, %d %s, made for this ledger, which does not know it: was the database restored from a backup, or copied?",
 		source, r.ref, r.amount, r.currency)
-	first, err := s.deps.Store.ParkedMessages.Park(ctx, inbox.Parked{Consumer: consumerLost, Message: queue.Message{ID: string(r.reference), Type: r.ref},
+	first, err := s.deps.Store.ParkedMessages.Park(ctx, inbox.Parked{Consumer: consumerLost, Message: queue.Message{ID: string(id), Type: r.ref},
 		Reason: reason, ParkedAt: s.deps.Clock.Now()})
 	if err == nil && first {
-		s.contradicted(string(r.reference), reason)
+		s.contradicted(string(id), reason)
 	}
 	return err
 }
@@ -116,7 +98,7 @@ func (s *System) CompareOnce(ctx context.Context) (int, error) {
 		}
 		_, err = s.deps.Store.Ledger.Payment(ctx, retryproof.ID(id), Anybody) // recorded before its charge
 		if retryproof.CodeOf(err) == retryproof.CodeNotFound {
-			err = s.lost(ctx, chargeRecord(retryproof.ID(id), c), "the processor's list")
+			err = s.lost(ctx, retryproof.ID(id), chargeRecord(c), "the processor's list")
 		}
 	}
 	return 0, err // there is nothing more to do at once

@@ -27,6 +27,8 @@ import (
 
 // movement is one way of moving money: charges, or refunds.
 type movement struct {
+	direction
+	s *System
 	// what names one, "payment" or "refund"; part is that of its key at the processor.
 	what, part string
 	engine     *effect.Engine
@@ -35,29 +37,37 @@ type movement struct {
 	// handler runs keyed requests once.
 	handler http.Handler
 
-	// call asks the processor under a key, lookUp for what it has done, and latest for what has
-	// become of a finding that was not final.
-	call   func(ctx context.Context, key string, g effect.Guard) (resolve.Finding, error)
-	lookUp func(ctx context.Context, g effect.Guard) ([]resolve.Finding, error)
-	latest func(ctx context.Context, g effect.Guard, f resolve.Finding) (resolve.Finding, error)
-	// unwanted gives the outcome of an effect that is not to begin, nil for one that is. Defaults to
+	// A success is posted from one account to another, and announced by an event of this type.
+	from, to, event string
+	// unwanted gives the code with which an effect fails that is not to begin, "" for one that is. Defaults to
 	// beginning all.
-	unwanted func(ctx context.Context, g effect.Guard) any
-	// refused is the outcome when the processor refuses the request as such.
-	refused any
+	unwanted func(ctx context.Context, g effect.Guard) string
+	// refused is the code of the failure when the processor refuses the request as such.
+	refused string
+	// outcome is what a settlement writes to the row: the processor's name, and why it failed.
+	outcome func(ref, code string) any
 	// merge takes an outcome into the guard's row, from which render makes the answer.
 	merge  func(g *effect.Guard, outcome any) error
 	render func(effect.Guard) effect.Response
 }
 
+// direction is how the processor and the ledger are asked about charges, or about refunds.
+type direction interface {
+	// call asks the processor to move the money, under a key.
+	call(ctx context.Context, key string, t transfer) (record, error)
+	// find asks it for what it has done, and latest for what has become of a record that was not final.
+	find(ctx context.Context, t transfer) ([]record, error)
+	latest(ctx context.Context, t transfer, r record) (record, error)
+	// theirs and ours list a page of what was made in [from, to).
+	theirs(ctx context.Context, from, to time.Time, after string) (page []record, next string, err error)
+	ours(ctx context.Context, from, to time.Time, after transfer) ([]transfer, error)
+	// get reads one of ours.
+	get(ctx context.Context, id retryproof.ID) (t transfer, found bool, err error)
+}
+
 // compose makes the parts of a movement.
 func (s *System) compose(m *movement, records effect.Store, keyed idempotency.Config, seen func(effect.Observation), asked func(string, effect.Guard)) error {
-	call := m.call
-	m.call = func(ctx context.Context, key string, g effect.Guard) (f resolve.Finding, err error) {
-		ctx, end := s.deps.Tracer.Start(ctx, "processor "+m.what, traceOf(g))
-		defer func() { end(err) }()
-		return call(ctx, key, g)
-	}
+	m.s = s
 	engine := s.config.engine()
 	engine.Clock, engine.Rand, engine.Observe = s.deps.Clock, s.deps.Rand, seen
 	var err error
@@ -103,19 +113,21 @@ func (s *System) move(ctx context.Context, m *movement, a *effect.Attempt) (effe
 	defer cancel()
 	g := a.Guard()
 	if m.unwanted != nil && !a.TookOver() { // an earlier owner may have begun it
-		if outcome := m.unwanted(callCtx, g); outcome != nil {
-			return a.Finish(ctx, m.answered(g, effect.Finish{State: effect.Failed, Row: outcome}))
+		if code := m.unwanted(callCtx, g); code != "" {
+			return a.Finish(ctx, m.answered(g, effect.Finish{State: effect.Failed, Row: m.outcome("", code)}))
 		}
 	}
 	if !s.mayCall(a) {
 		return a.Unknown(ctx)
 	}
-	found, err := m.call(callCtx, a.Key(m.part), g)
+	t, r, err := m.send(callCtx, a.Key(m.part), g)
 	switch {
-	case err == nil && found.Differs == "" && found.State.Final():
-		return s.conclude(ctx, a, report{id: g.ID, source: "the answer to an attempt", about: m, finding: found})
+	case err == nil:
+		if found := m.finding(t, r); found.Differs == "" && found.State.Final() {
+			return s.conclude(ctx, a, report{id: g.ID, source: "the answer to an attempt", about: m, finding: found})
+		}
 	case !a.TookOver() && refusedForGood(err):
-		return a.Finish(ctx, m.answered(g, effect.Finish{State: effect.Failed, Row: m.refused}))
+		return a.Finish(ctx, m.answered(g, effect.Finish{State: effect.Failed, Row: m.outcome("", m.refused)}))
 	case !a.TookOver() && retryproof.OutcomeOf(err) == retryproof.NotDone:
 		return effect.Decision{}, notSent(ctx, err)
 	}
@@ -144,8 +156,7 @@ func refusedForGood(err error) bool {
 func notSent(ctx context.Context, cause error) error {
 	idempotency.NotDone(ctx)
 	wait := time.Second
-	var e *retryproof.Error
-	if errors.As(cause, &e) && e.RetryAfter > 0 {
+	if e, ok := errors.AsType[*retryproof.Error](cause); ok && e.RetryAfter > 0 {
 		wait = e.RetryAfter
 	}
 	return &retryproof.Error{Outcome: retryproof.NotDone, Code: retryproof.CodeUnavailable, RetryAfter: wait, Err: cause,
@@ -161,18 +172,37 @@ func (m *movement) answered(g effect.Guard, f effect.Finish) effect.Finish {
 	return f
 }
 
+// send makes the call, as a part of the effect's trace.
+func (m *movement) send(ctx context.Context, key string, g effect.Guard) (t transfer, r record, err error) {
+	t = transferIn(g)
+	ctx, end := m.s.deps.Tracer.Start(ctx, "processor "+m.what, t.trace)
+	defer func() { end(err) }()
+	if t, err = m.s.withPayment(ctx, t); err == nil {
+		r, err = m.call(ctx, key, t)
+	}
+	return t, r, err
+}
+
 // Repeat implements resolve.Remote: the same call again.
 func (m *movement) Repeat(ctx context.Context, g effect.Guard) (resolve.Finding, error) {
-	f, err := m.call(ctx, g.Key(m.part), g)
-	if err != nil || f.State.Final() {
-		return f, err
+	t, r, err := m.send(ctx, g.Key(m.part), g)
+	if err == nil && !r.state.Final() {
+		r, err = m.latest(ctx, t, r) // the key keeps saying "processing", whatever happened since
 	}
-	return m.latest(ctx, g, f) // the key keeps saying "processing", whatever happened since
+	if err != nil {
+		return resolve.Finding{}, err
+	}
+	return m.finding(t, r), nil
 }
 
 // LookUp implements resolve.Remote.
 func (m *movement) LookUp(ctx context.Context, g effect.Guard) ([]resolve.Finding, error) {
-	return m.lookUp(ctx, g)
+	t, err := m.s.withPayment(ctx, transferIn(g))
+	if err != nil {
+		return nil, err
+	}
+	found, err := m.find(ctx, t)
+	return each(found, func(r record) resolve.Finding { return m.finding(t, r) }), err
 }
 
 // report is what the processor says about an effect of ours, in a message or in an answer.
@@ -182,11 +212,6 @@ type report struct {
 	source  string
 	about   *movement
 	finding resolve.Finding
-	// state is the effect's when it was read, ref what it is known by at the processor.
-	state effect.State
-	ref   string
-	// absent is what the processor holds of an effect of this ledger that is not here.
-	absent *record
 }
 
 // conclude settles an attempt by a definite answer: it is evidence, even when it comes so
@@ -219,15 +244,4 @@ func (s *System) conclude(ctx context.Context, a *effect.Attempt, r report) (eff
 		}
 	}
 	return d, nil // PENDING: its new owner asks with the same key
-}
-
-// refIn is the processor's name of what a guard is about.
-func refIn(g effect.Guard) string {
-	switch row := g.Row.(type) {
-	case Payment:
-		return row.ChargeID
-	case Refund:
-		return row.RefundID
-	}
-	return ""
 }

@@ -1,7 +1,6 @@
 package payments
 
 import (
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -12,7 +11,6 @@ import (
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/effect"
 	"github.com/retryproof/retryproof/idempotency"
-	"github.com/retryproof/retryproof/reconcile"
 	"github.com/retryproof/retryproof/resolve"
 )
 
@@ -42,6 +40,8 @@ type operatorPayment struct {
 	Refunds   []operatorRefund `json:"refunds"`
 	// Hops is the way of the payment, where it is shown alone.
 	Hops []Hop `json:"hops,omitempty"`
+
+	row Payment
 }
 
 type operatorRefund struct {
@@ -53,14 +53,15 @@ type operatorRefund struct {
 	Evidence  []evidenceBody `json:"evidence"`
 }
 
-// forOperator reads everything about one payment.
-func (s *System) forOperator(r *http.Request, id retryproof.ID) (operatorPayment, error) {
+// allAbout reads everything about the payment of the path.
+func (s *System) allAbout(r *http.Request) (operatorPayment, error) {
+	id := retryproof.ID(r.PathValue("id"))
 	p, err := s.deps.Store.Ledger.Payment(r.Context(), id, Anybody)
 	if err != nil {
 		return operatorPayment{}, err
 	}
 	out := operatorPayment{paymentBody: bodyOf(p), State: p.State, Caller: p.Caller, ChargeID: p.ChargeID, Refunded: p.Refunded,
-		CreatedAt: p.CreatedAt, UpdatedAt: p.UpdatedAt, Refunds: []operatorRefund{}}
+		CreatedAt: p.CreatedAt, UpdatedAt: p.UpdatedAt, Refunds: []operatorRefund{}, row: p}
 	if out.Evidence, err = evidenceOf(r, s.deps.Store.Due, id); err != nil {
 		return operatorPayment{}, err
 	}
@@ -87,24 +88,12 @@ func evidenceOf(r *http.Request, store resolve.Store, id retryproof.ID) ([]evide
 	return out, err
 }
 
-func (s *System) showToOperator(w http.ResponseWriter, r *http.Request) {
-	_, err := s.operator(r)
-	var p operatorPayment
+func (s *System) showToOperator(r *http.Request, _ string) (any, error) {
+	p, err := s.allAbout(r)
 	if err == nil {
-		p, err = s.forOperator(r, retryproof.ID(r.PathValue("id")))
+		p.Hops, err = s.hops(r.Context(), p.row)
 	}
-	var row Payment
-	if err == nil {
-		row, err = s.deps.Store.Ledger.Payment(r.Context(), p.ID, Anybody)
-	}
-	if err == nil {
-		p.Hops, err = s.hops(r.Context(), row)
-	}
-	if err != nil {
-		writeError(w, err)
-		return
-	}
-	writeJSON(w, p)
+	return p, err
 }
 
 // maxUnknown bounds the list of what is open.
@@ -114,11 +103,7 @@ const maxUnknown = 200
 const farFuture = 100 * 365 * 24 * time.Hour
 
 // listUnknown lists what has no outcome yet, the longest untouched first.
-func (s *System) listUnknown(w http.ResponseWriter, r *http.Request) {
-	if _, err := s.operator(r); err != nil {
-		writeError(w, err)
-		return
-	}
+func (s *System) listUnknown(r *http.Request, _ string) (any, error) {
 	type open struct {
 		ID        retryproof.ID `json:"id"`
 		PaymentID retryproof.ID `json:"payment_id"`
@@ -128,33 +113,21 @@ func (s *System) listUnknown(w http.ResponseWriter, r *http.Request) {
 		Currency  string        `json:"currency"`
 		Tries     int           `json:"tries"`
 		CreatedAt time.Time     `json:"created_at"`
-		NextAt    *time.Time    `json:"next_at,omitempty"`
+		NextAt    time.Time     `json:"next_at,omitzero"`
 	}
 	list := []open{}
-	for _, of := range []struct {
-		kind  string
-		store resolve.Store
-	}{{"payment", s.deps.Store.Due}, {"refund", s.deps.Store.DueRefunds}} {
-		due, err := of.store.Due(r.Context(), resolve.Due{Now: s.deps.Clock.Now().Add(farFuture), Limit: maxUnknown})
+	for _, m := range []*movement{&s.charges, &s.refunds} {
+		due, err := m.evidence.Due(r.Context(), resolve.Due{Now: s.deps.Clock.Now().Add(farFuture), Limit: maxUnknown})
 		if err != nil {
-			writeError(w, err)
-			return
+			return nil, err
 		}
 		for _, g := range due {
-			o := open{ID: g.ID, PaymentID: g.ID, Kind: of.kind, State: g.State, Tries: g.Tries, CreatedAt: g.CreatedAt}
-			switch row := g.Row.(type) {
-			case Payment:
-				o.Amount, o.Currency = row.Amount, row.Currency
-			case Refund:
-				o.PaymentID, o.Amount, o.Currency = row.PaymentID, row.Amount, row.Currency
-			}
-			if !g.NextAt.IsZero() {
-				o.NextAt = &g.NextAt
-			}
-			list = append(list, o)
+			t := transferIn(g)
+			list = append(list, open{ID: g.ID, PaymentID: t.paymentID, Kind: m.what, State: g.State, Amount: t.amount, Currency: t.currency,
+				Tries: g.Tries, CreatedAt: g.CreatedAt, NextAt: g.NextAt})
 		}
 	}
-	writeJSON(w, map[string]any{"unknown": list, "limit": maxUnknown})
+	return map[string]any{"unknown": list, "limit": maxUnknown}, nil
 }
 
 // verdictBody is what a person decides.
@@ -170,8 +143,8 @@ type verdictBody struct {
 // maxVerdictBody bounds the body of an operator's request, in bytes.
 const maxVerdictBody = 16 << 10
 
-func readVerdict(w http.ResponseWriter, r *http.Request) (verdictBody, error) {
-	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxVerdictBody))
+func readVerdict(r *http.Request) (verdictBody, error) {
+	body, err := io.ReadAll(http.MaxBytesReader(nil, r.Body, maxVerdictBody))
 	if err != nil {
 		return verdictBody{}, retryproof.Refused(retryproof.CodeTooLarge, fmt.Sprintf("a verdict is at most %d bytes, sent whole", maxVerdictBody), nil)
 	}
@@ -210,51 +183,13 @@ func parseVerdict(body []byte) (verdictBody, error) {
 	refuse(v.State == effect.Void && v.Reference != "", "what never ran has no reference at the processor")
 	refuse(len(v.Reference) > MaxFieldBytes || strings.ContainsFunc(v.Reference, func(c rune) bool { return c < ' ' || c > '~' }),
 		fmt.Sprintf("the reference is up to %d visible ASCII characters", MaxFieldBytes))
-	var rest *retryproof.Error
-	if errors.As(resolve.Verdict{ID: "-", By: "-", Finish: effect.Finish{State: v.State}, Reason: v.Reason}.Check(), &rest) {
+	if rest, ok := errors.AsType[*retryproof.Error](resolve.Verdict{ID: "-", By: "-", Finish: effect.Finish{State: v.State}, Reason: v.Reason}.Check()); ok {
 		refuse(true, rest.Message)
 	}
 	if len(problems) > 0 {
 		return v, invalid(`a verdict is {"state": "SUCCEEDED|FAILED|VOID", "reference": "…", "reason": "…"}: ` + strings.Join(problems, "; "))
 	}
 	return v, nil
-}
-
-// decidePayment applies an operator's verdict about a payment.
-func (s *System) decidePayment(w http.ResponseWriter, r *http.Request) {
-	id := retryproof.ID(r.PathValue("id"))
-	s.decide(w, r, s.charges.resolver, id, func(v verdictBody) (effect.Finish, error) {
-		p, err := s.deps.Store.Ledger.Payment(r.Context(), id, Anybody)
-		if err == nil && p.neverBegan() {
-			err = movedBy(p.State, p.ChargeID)
-		}
-		switch v.State {
-		case effect.Succeeded:
-			return s.succeeded(p, Outcome{ChargeID: v.Reference}), err
-		case effect.Failed:
-			return failed(Outcome{ChargeID: v.Reference, DeclineCode: "operator"}), err
-		}
-		return effect.Finish{State: v.State}, err
-	})
-}
-
-// decideRefund applies an operator's verdict about a refund.
-func (s *System) decideRefund(w http.ResponseWriter, r *http.Request) {
-	id := retryproof.ID(r.PathValue("refund"))
-	s.decide(w, r, s.refunds.resolver, id, func(v verdictBody) (effect.Finish, error) {
-		p, err := s.deps.Store.Ledger.Payment(r.Context(), retryproof.ID(r.PathValue("id")), Anybody)
-		if err != nil {
-			return effect.Finish{}, err
-		}
-		f, err := s.refundByID(r.Context(), p.ID, id)
-		switch v.State {
-		case effect.Succeeded:
-			return s.refundSucceeded(f, p, RefundOutcome{RefundID: v.Reference}), err
-		case effect.Failed:
-			return refundFailed(RefundOutcome{RefundID: v.Reference, FailureCode: "operator"}), err
-		}
-		return effect.Finish{State: v.State}, err
-	})
 }
 
 // movedBy refuses a verdict on what is final by now.
@@ -267,74 +202,88 @@ func movedBy(state effect.State, ref string) error {
 
 // decide reads a verdict, applies it, and shows what the payment is then. A verdict on
 // a row that moved meanwhile changes nothing: 409 says what it is now.
-func (s *System) decide(w http.ResponseWriter, r *http.Request, by *resolve.Resolver, id retryproof.ID, finish func(verdictBody) (effect.Finish, error)) {
-	name, err := s.operator(r)
-	var v verdictBody
-	if err == nil {
-		v, err = readVerdict(w, r)
-	}
-	var f effect.Finish
-	if err == nil {
-		f, err = finish(v)
-	}
-	var g effect.Guard
-	if err == nil {
-		g, err = by.Decide(r.Context(), resolve.Verdict{ID: id, Finish: f, By: asOperator + name, Reason: v.Reason})
-	}
-	if ref := refIn(g); err == nil && v.Reference != "" && ref != v.Reference {
-		err = movedBy(g.State, ref) // their earlier verdict, and not this one
-	}
-	var p operatorPayment
-	if err == nil {
-		s.deps.Metrics.Add("retryproof_verdicts_total", 1, "state", string(v.State))
-		s.deps.Log.Info("a person gave a verdict", "id", id, "state", v.State, "by", name)
-		p, err = s.forOperator(r, retryproof.ID(r.PathValue("id")))
-	}
+func (s *System) decide(r *http.Request, name string) (any, error) {
+	v, err := readVerdict(r)
 	if err != nil {
-		writeError(w, err)
-		return
+		return nil, err
 	}
-	writeJSON(w, p)
-}
-
-// maxPeriod bounds a reconciliation over HTTP.
-const maxPeriod = 31 * 24 * time.Hour
-
-// periodBody says what to reconcile.
-type periodBody struct {
-	From time.Time `json:"from"`
-	To   time.Time `json:"to"`
-	// Settle closes what is unknown here and definite at the processor.
-	Settle bool `json:"settle"`
-}
-
-func readPeriod(w http.ResponseWriter, r *http.Request) (body periodBody, err error) {
-	d := json.NewDecoder(http.MaxBytesReader(w, r.Body, 16<<10))
-	d.DisallowUnknownFields()
-	if d.Decode(&body) != nil || d.More() || !body.From.Before(body.To) || body.To.Sub(body.From) > maxPeriod {
-		err = invalid(`a period is {"from": "2026-03-01T00:00:00Z", "to": "2026-03-02T00:00:00Z", "settle": false}, of at most 31 days`)
-	}
-	return body, err
-}
-
-// reconcileForOperator compares a period with the processor's records. Unknowns that
-// could not be closed are in the report, each with its error: it is answered with 200.
-func (s *System) reconcileForOperator(w http.ResponseWriter, r *http.Request) {
-	name, err := s.operator(r)
-	var body periodBody
-	if err == nil {
-		body, err = readPeriod(w, r)
-	}
-	var out Reconciliation
-	if err == nil {
-		out, err = s.Reconcile(r.Context(), asOperator+name, body.From, body.To, reconcile.Config{Settle: body.Settle})
-	}
+	m, t, err := s.readTransfer(r.Context(), retryproof.ID(r.PathValue("id")), retryproof.ID(r.PathValue("refund")))
 	if err != nil {
-		writeError(w, err)
-		return
+		return nil, err
 	}
-	s.deps.Log.Info("a period was reconciled", "by", name, "from", body.From, "to", body.To,
-		"differences", len(out.Payments.Differences)+len(out.Refunds.Differences), "settled", out.Payments.Settled+out.Refunds.Settled,
-		"failed", out.Payments.Failed+out.Refunds.Failed)
-	writeJSON(w, out)
+	if t.payment.neverBegan() {
+		return nil, movedBy(t.state, t.ref)
+	}
+	g, err := m.resolver.Decide(r.Context(), resolve.Verdict{ID: t.id, Finish: m.finish(t, v.State, v.Reference, "operator"), By: asOperator + name, Reason: v.Reason})
+	if err != nil {
+		return nil, err
+	}
+	if ref := refIn(g); v.Reference != "" && ref != v.Reference {
+		return nil, movedBy(g.State, ref) // their earlier verdict, and not this one
+	}
+	s.deps.Metrics.Add("retryproof_verdicts_total", 1, "state", string(v.State))
+	s.deps.Log.Info("a person gave a verdict", "id", t.id, "state", v.State, "by", name)
+	return s.allAbout(r)
+}
+
+// askAgain lets the resolver ask the processor next about an UNKNOWN payment or refund.
+func (s *System) askAgain(r *http.Request, name string) (any, error) {
+	m, t, err := s.readTransfer(r.Context(), retryproof.ID(r.PathValue("id")), retryproof.ID(r.PathValue("refund")))
+	if err != nil {
+		return nil, err
+	}
+	if _, err := m.resolver.AskSoon(r.Context(), t.id, asOperator+name); err != nil {
+		return nil, err
+	}
+	s.deps.Log.Info("a person wants the processor to be asked again", "id", t.id, "by", name)
+	return s.allAbout(r)
+}
+
+// acted keeps who did what about a payment or a refund, beside it where it is here, and in the log.
+func (s *System) acted(r *http.Request, name string, id retryproof.ID, did string) {
+	now, by, about := s.deps.Clock.Now(), asOperator+name, &s.charges
+	if strings.HasPrefix(string(id), "ref_") || strings.HasSuffix(string(id), ":"+keyOfCancel) {
+		about = &s.refunds
+	}
+	_, err := about.engine.Transition(r.Context(), effect.TransitionParams{ID: id, To: effect.Succeeded, By: by, Now: now, Note: resolve.ActNote(by, did, now)}) // no From: it moves nothing
+	s.deps.Log.Info("a person acted", "by", name, "id", id, "did", did, "error", err)
+}
+
+// delivered is the last message that a worker of this process was done with.
+type delivered struct{ at, sentAt time.Time }
+
+// statusBody says how long everything waits.
+type statusBody struct {
+	// Operator is who asks.
+	Operator string `json:"operator"`
+	// Now is the server's time.
+	Now    time.Time    `json:"now"`
+	Outbox outboxStatus `json:"outbox"`
+	Queue  *queueStatus `json:"queue,omitempty"`
+}
+
+type outboxStatus struct {
+	Waiting int64 `json:"waiting"`
+	Parked  int64 `json:"parked"`
+	// OldestSeconds is how long the oldest event waits, 0 when none does.
+	OldestSeconds float64 `json:"oldest_seconds"`
+}
+
+// queueStatus is about the last message that a worker of this process was done with.
+type queueStatus struct {
+	LastAt time.Time `json:"last_at"`
+	// DelaySeconds is how long after the queue had it that was.
+	DelaySeconds float64 `json:"delay_seconds"`
+}
+
+func (s *System) showStatus(r *http.Request, name string) (any, error) {
+	waits, err := s.deps.Store.Outbox.Stats(r.Context())
+	out := statusBody{Operator: name, Now: s.deps.Clock.Now(), Outbox: outboxStatus{Waiting: waits.Waiting, Parked: waits.Parked}}
+	if !waits.OldestAt.IsZero() {
+		out.Outbox.OldestSeconds = max(0, out.Now.Sub(waits.OldestAt).Seconds())
+	}
+	if last := s.delivered.Load(); last != nil {
+		out.Queue = &queueStatus{last.at, max(0, last.at.Sub(last.sentAt).Seconds())}
+	}
+	return out, err
 }

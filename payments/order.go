@@ -89,10 +89,6 @@ func isSegment(name string) bool {
 	return name != "." && name != ".." && !strings.ContainsAny(name, `/\%`)
 }
 
-func invalid(message string) error {
-	return retryproof.Refused(retryproof.CodeInvalid, message, nil)
-}
-
 // payment is the row that is recorded before the card is charged.
 func (o Order) payment(id retryproof.ID, caller string) Payment {
 	return Payment{ID: id, Caller: caller, OrderID: o.OrderID, MerchantID: o.MerchantID, Amount: o.Amount,
@@ -111,11 +107,19 @@ func ParseOrder(body []byte, merchants []string, currencies psp.Currencies) (Ord
 		return Order{}, err
 	}
 	var o Order
-	if err := readTexts(members, textField{"order_id", &o.OrderID}, textField{"merchant_id", &o.MerchantID},
-		textField{"currency", &o.Currency}, textField{"payment_method", &o.Method}); err != nil {
-		return Order{}, err
+	for _, f := range []struct {
+		name string
+		to   *string
+	}{{"order_id", &o.OrderID}, {"merchant_id", &o.MerchantID}, {"currency", &o.Currency}, {"payment_method", &o.Method}} {
+		m, ok := memberNamed(members, f.name)
+		if !ok {
+			return Order{}, invalid(f.name + " is missing")
+		}
+		if *f.to, ok = m.Text(); !ok {
+			return Order{}, invalid(f.name + " must be a string")
+		}
 	}
-	if o.Amount, err = readAmount(members); err != nil {
+	if o.Amount, err = readAmount(members, "amount is missing"); err != nil {
 		return Order{}, err
 	}
 	return o, o.check(merchants, currencies)
@@ -130,42 +134,19 @@ func memberNamed(members []idempotency.Member, name string) (idempotency.Member,
 	return idempotency.Member{}, false
 }
 
-func parseAmount(literal string) (int64, error) {
-	for i := range len(literal) {
-		if literal[i] < '0' || literal[i] > '9' {
-			return 0, invalid("amount must be an integer in the currency's smallest unit, written with digits only")
-		}
+// readAmount reads the member "amount"; missing is what to say when there is none.
+func readAmount(members []idempotency.Member, missing string) (int64, error) {
+	m, ok := memberNamed(members, "amount")
+	if !ok {
+		return 0, invalid(missing)
+	}
+	literal := string(m.Value)
+	if strings.Trim(literal, "0123456789") != "" {
+		return 0, invalid("amount must be an integer in the currency's smallest unit, written with digits only")
 	}
 	n, err := strconv.ParseInt(literal, 10, 64)
 	if err != nil {
 		return 0, invalid("amount is too large")
 	}
 	return n, nil
-}
-
-// textField is a member that must be there and be a string.
-type textField struct {
-	name string
-	to   *string
-}
-
-func readTexts(members []idempotency.Member, fields ...textField) error {
-	for _, f := range fields {
-		m, ok := memberNamed(members, f.name)
-		if !ok {
-			return invalid(f.name + " is missing")
-		}
-		if *f.to, ok = m.Text(); !ok {
-			return invalid(f.name + " must be a string")
-		}
-	}
-	return nil
-}
-
-func readAmount(members []idempotency.Member) (int64, error) {
-	m, ok := memberNamed(members, "amount")
-	if !ok {
-		return 0, invalid("amount is missing")
-	}
-	return parseAmount(string(m.Value))
 }

@@ -1,6 +1,7 @@
 package payments
 
 import (
+	"context"
 	"net/http"
 	"slices"
 	"strings"
@@ -51,88 +52,63 @@ type parkedBody struct {
 const maxParked = 200
 
 // listParked lists what was parked, the oldest first.
-func (s *System) listParked(w http.ResponseWriter, r *http.Request) {
+func (s *System) listParked(r *http.Request, _ string) (any, error) {
 	list := []parkedBody{}
-	_, err := s.operator(r)
-	var events []outbox.Parked
-	if err == nil {
-		events, err = s.deps.Store.Outbox.ListParked(r.Context(), outbox.ListParked{Limit: maxParked})
+	events, err := s.deps.Store.Outbox.ListParked(r.Context(), outbox.ListParked{Limit: maxParked})
+	if err != nil {
+		return nil, err
 	}
 	for _, e := range events {
 		list = append(list, parkedBody{Hop: parkedOutbox, ID: e.ID, Group: e.Group, Type: e.Type, Bytes: len(e.Body), Attempts: e.Attempts,
 			Reason: e.Reason, ParkedAt: e.ParkedAt})
 	}
 	for _, of := range []struct{ hop, consumer string }{{parkedInbox, consumerCredit}, {parkedProcessor, consumerLost}, {parkedConflict, consumerConflicts}} {
-		var messages []inbox.Parked
-		if err == nil {
-			messages, err = s.deps.Store.ParkedMessages.ListParked(r.Context(), inbox.ListParked{Consumer: of.consumer, Limit: maxParked})
+		messages, err := s.deps.Store.ParkedMessages.ListParked(r.Context(), inbox.ListParked{Consumer: of.consumer, Limit: maxParked})
+		if err != nil {
+			return nil, err
 		}
 		for _, m := range messages {
 			list = append(list, parkedBody{Hop: of.hop, ID: retryproof.EscapeID(m.ID), Group: retryproof.EscapeID(m.Group), Type: retryproof.EscapeID(m.Type),
 				Bytes: len(m.Body), Attempts: m.Attempts, Reason: m.Reason, ParkedAt: m.ParkedAt})
 		}
 	}
-	if err != nil {
-		writeError(w, err)
-		return
-	}
 	slices.SortStableFunc(list, func(a, b parkedBody) int { return a.ParkedAt.Compare(b.ParkedAt) })
-	writeJSON(w, map[string]any{"parked": list, "limit": maxParked})
+	return map[string]any{"parked": list, "limit": maxParked}, nil
 }
 
 // redrive puts back what was parked: a relay sends an event again, a message is
 // applied at once, and what a person was to look at is taken off the list: whoever meets it
 // again tells again. It is safe to repeat; what is not parked, or no longer, is 404.
-func (s *System) redrive(w http.ResponseWriter, r *http.Request) {
-	name, err := s.operator(r)
+func (s *System) redrive(r *http.Request, name string) (any, error) {
 	hop, id := r.PathValue("hop"), r.PathValue("id")
-	if err == nil {
-		switch hop {
-		case parkedOutbox:
-			err = s.redriveEvent(r, id)
-		case parkedInbox:
-			err = s.redriveMessage(r, id)
-		case parkedProcessor:
-			err = s.closeCase(r, consumerLost, id)
-		case parkedConflict:
-			err = s.closeCase(r, consumerConflicts, id)
-		default:
-			err = retryproof.Refused(retryproof.CodeNotFound, `something is parked at "outbox", "inbox", "processor" or "conflict"`, nil)
-		}
-	}
+	was, err := s.unpark(r.Context(), hop, id)
 	if err != nil {
-		writeError(w, err)
-		return
+		return nil, err
+	}
+	if !was {
+		return nil, notFound("nothing of this id was parked")
 	}
 	s.deps.Metrics.Add("retryproof_redrives_total", 1, "hop", hop)
 	s.acted(r, name, retryproof.ID(strings.TrimSuffix(id, ":SUCCEEDED")), "put back what was parked, or took it off the list: "+hop)
-	writeJSON(w, map[string]string{"hop": hop, "id": id, "status": "put back"})
+	return map[string]string{"hop": hop, "id": id, "status": "put back"}, nil
 }
 
-// closeCase takes off the list what a person has looked at.
-func (s *System) closeCase(r *http.Request, consumer, id string) error {
-	was, err := s.deps.Store.ParkedMessages.Unpark(r.Context(), inbox.ParkedKey{Consumer: consumer, ID: id})
-	if err == nil && !was {
-		err = retryproof.Refused(retryproof.CodeNotFound, "nothing of this id was parked", nil)
+// unpark does that at one hop, and reports whether it was parked there.
+func (s *System) unpark(ctx context.Context, hop, id string) (bool, error) {
+	switch hop {
+	case parkedOutbox:
+		return s.deps.Store.Outbox.Redrive(ctx, outbox.Redrive{EventID: id, Now: s.deps.Clock.Now()})
+	case parkedInbox:
+		original, _ := retryproof.UnescapeID(id)
+		err := s.consumer.Redrive(ctx, original)
+		if retryproof.CodeOf(err) == retryproof.CodeInvalid { // about the message, and not about the request
+			err = retryproof.Refused(retryproof.CodeInvalid, "the message still cannot be applied and stays parked: "+err.Error(), err)
+		}
+		return err == nil, err
+	case parkedProcessor:
+		return s.deps.Store.ParkedMessages.Unpark(ctx, inbox.ParkedKey{Consumer: consumerLost, ID: id})
+	case parkedConflict:
+		return s.deps.Store.ParkedMessages.Unpark(ctx, inbox.ParkedKey{Consumer: consumerConflicts, ID: id})
 	}
-	return err
-}
-
-// redriveMessage says, when the message still cannot be applied, that this is about the
-// message and not about the request.
-func (s *System) redriveMessage(r *http.Request, id string) error {
-	original, _ := retryproof.UnescapeID(id)
-	err := s.consumer.Redrive(r.Context(), original)
-	if retryproof.CodeOf(err) == retryproof.CodeInvalid {
-		err = retryproof.Refused(retryproof.CodeInvalid, "the message still cannot be applied and stays parked: "+err.Error(), err)
-	}
-	return err
-}
-
-func (s *System) redriveEvent(r *http.Request, id string) error {
-	was, err := s.deps.Store.Outbox.Redrive(r.Context(), outbox.Redrive{EventID: id, Now: s.deps.Clock.Now()})
-	if err == nil && !was {
-		err = retryproof.Refused(retryproof.CodeNotFound, "no event of this id was parked", nil)
-	}
-	return err
+	return false, notFound(`something is parked at "outbox", "inbox", "processor" or "conflict"`)
 }

@@ -21,7 +21,7 @@ type readiness struct {
 }
 
 // ready reports whether a payment could be recorded now.
-func (s *System) ready(w http.ResponseWriter, r *http.Request) {
+func (s *System) ready(r *http.Request) (any, error) {
 	now := s.deps.Clock.Now()
 	last := &s.readiness
 	last.mu.Lock()
@@ -39,8 +39,11 @@ func (s *System) ready(w http.ResponseWriter, r *http.Request) {
 		last.mu.Unlock()
 	}
 	if err != nil {
-		writeError(w, retryproof.Refused(retryproof.CodeUnavailable, "the ledger cannot be written", err))
-		return
+		return nil, retryproof.Refused(retryproof.CodeUnavailable, "the ledger cannot be written", err)
 	}
-	writeJSON(w, map[string]string{"status": "ready"})
+	return map[string]string{"status": "ready"}, nil
+}
+
+func (s *System) healthy(_ *http.Request) (any, error) {
+	return map[string]string{"status": "ok"}, nil
 }

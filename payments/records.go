@@ -1,6 +1,7 @@
 package payments
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"maps"
@@ -120,11 +121,7 @@ func reserve(tx *store.Tx, before, after *effect.Guard) error {
 	if more == 0 {
 		return nil
 	}
-	g := after
-	if g == nil {
-		g = before
-	}
-	refund := g.Row.(Refund)
+	refund := cmp.Or(after, before).Row.(Refund)
 	var exceeds error
 	there := paymentEffects.Update(tx, refund.PaymentID, func(of *effect.Guard) {
 		p := of.Row.(Payment)
@@ -146,11 +143,8 @@ var errExceeds = &retryproof.Error{Outcome: retryproof.NotDone, Code: retryproof
 
 // Tables are all that the payments system keeps.
 func Tables() []*store.Schema {
-	out := []*store.Schema{paymentEffects.Table(), refundEffects.Table(), hopCounts.Schema}
-	for _, of := range [][]*store.Schema{effect.Tables(), ledger.Tables(), outbox.Tables(), inbox.Tables(), notify.Tables(), delivery.Tables(), sequence.Tables(), totals.Schemas(), {recounts.Schema}} {
-		out = append(out, of...)
-	}
-	return out
+	return slices.Concat([]*store.Schema{paymentEffects.Table(), refundEffects.Table(), hopCounts.Schema, recounts.Schema},
+		effect.Tables(), ledger.Tables(), outbox.Tables(), inbox.Tables(), notify.Tables(), delivery.Tables(), sequence.Tables(), totals.Schemas())
 }
 
 // In keeps everything in one database.

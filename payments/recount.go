@@ -195,27 +195,21 @@ func (s *System) changing(ctx context.Context) (map[Total]bool, error) {
 }
 
 // showTotalsJob answers GET /operator/totals.
-func (s *System) showTotalsJob(w http.ResponseWriter, r *http.Request) {
-	if _, err := s.operator(r); err != nil {
-		writeError(w, err)
-		return
-	}
+func (s *System) showTotalsJob(r *http.Request, _ string) (any, error) {
 	db := s.deps.Store.Totals
 	saved, err := stream.Last(r.Context(), db, TotalsJob)
 	if err != nil {
-		writeError(w, err)
-		return
+		return nil, err
 	}
 	last, err := recounts.Find(r.Context(), db, store.S(s.recounter()))
 	if err != nil {
-		writeError(w, err)
-		return
+		return nil, err
 	}
 	body := map[string]any{"checkpoint_at": timeOrNil(saved.SavedAt), "newest_posting_at": timeOrNil(saved.Watermark), "last_recount": nil}
 	if last != nil {
 		body["last_recount"] = map[string]any{"day": last.day, "finished_at": last.at, "compared": last.compared, "differences": last.wrong}
 	}
-	writeJSON(w, body)
+	return body, nil
 }
 
 func timeOrNil(t time.Time) any {

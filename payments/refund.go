@@ -2,7 +2,6 @@ package payments
 
 import (
 	"context"
-	"fmt"
 	"net/http"
 	"slices"
 	"strings"
@@ -11,9 +10,7 @@ import (
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/effect"
 	"github.com/retryproof/retryproof/idempotency"
-	"github.com/retryproof/retryproof/ledger"
 	"github.com/retryproof/retryproof/psp"
-	"github.com/retryproof/retryproof/resolve"
 )
 
 // EventRefunded is the type of the event that announces a settled refund.
@@ -29,8 +26,9 @@ const keyOfCancel = "cancel"
 // UNKNOWN like a payment, and settled by evidence only. A refund that definitely
 // failed gives its amount back.
 func (s *System) composeRefunds() error {
-	s.refunds = movement{what: "refund", part: "refund", evidence: s.deps.Store.DueRefunds, call: s.refundCharge, lookUp: s.findRefunds, latest: s.refundNow,
-		refused: RefundOutcome{FailureCode: "refused"}, merge: mergeRefund, render: renderRefundGuard}
+	s.refunds = movement{direction: refunding{s}, what: "refund", part: "refund", from: accountRefunds, to: accountPSP, event: EventRefunded,
+		evidence: s.deps.Store.DueRefunds, refused: "refused", merge: mergeRefund, render: renderRefund,
+		outcome: func(ref, code string) any { return RefundOutcome{RefundID: ref, FailureCode: code} }}
 	return s.compose(&s.refunds, s.deps.Store.Refunds, idempotency.Config{Read: s.readRefund, Ended: refundEnded, Endpoint: refundEndpoint, Caller: s.refunder},
 		s.sawRefund, s.sawRefundResolver)
 }
@@ -93,11 +91,7 @@ func parseRefund(body []byte, currencies psp.Currencies, currency string) (int64
 	if err != nil {
 		return 0, err
 	}
-	m, ok := memberNamed(members, "amount")
-	if !ok {
-		return 0, invalid("amount is missing: say how much to refund, in the payment's unit")
-	}
-	amount, err := parseAmount(string(m.Value))
+	amount, err := readAmount(members, "amount is missing: say how much to refund, in the payment's unit")
 	if err == nil {
 		err = currencies.CheckRefund(amount, currency)
 	}
@@ -114,140 +108,6 @@ func (s *System) cancel(w http.ResponseWriter, r *http.Request) {
 	s.refunds.handler.ServeHTTP(w, r)
 }
 
-func (s *System) refundCharge(ctx context.Context, key string, g effect.Guard) (resolve.Finding, error) {
-	r, p, err := s.refundIn(ctx, g)
-	if err != nil {
-		return resolve.Finding{}, err
-	}
-	s.saw(p.ID, hopPSP, "refund calls")
-	got, err := s.deps.PSP.Refund(ctx, psp.RefundRequest{Key: key, Reference: r.Key(), ChargeID: p.ChargeID, Payment: p.Key(), Amount: r.Amount, Currency: r.Currency})
-	if err != nil {
-		return resolve.Finding{}, err
-	}
-	return s.refundFinding(r, p, got), nil
-}
-
-func (s *System) refundNow(ctx context.Context, g effect.Guard, f resolve.Finding) (resolve.Finding, error) {
-	found, err := s.findRefunds(ctx, g)
-	if i := slices.IndexFunc(found, func(now resolve.Finding) bool { return now.Ref == f.Ref }); i >= 0 {
-		f = found[i]
-	}
-	return f, err
-}
-
-func (s *System) findRefunds(ctx context.Context, g effect.Guard) ([]resolve.Finding, error) {
-	r, p, err := s.refundIn(ctx, g)
-	if err != nil {
-		return nil, err
-	}
-	found, err := s.deps.PSP.FindRefunds(ctx, r.Key(), p.ChargeID)
-	return each(found, func(got psp.Refund) resolve.Finding { return s.refundFinding(r, p, got) }), err
-}
-
-func (s *System) refundIn(ctx context.Context, g effect.Guard) (Refund, Payment, error) {
-	r, ok := g.Row.(Refund)
-	if !ok {
-		return Refund{}, Payment{}, fmt.Errorf("payments: guard %s has no refund", g.ID)
-	}
-	p, err := s.deps.Store.Ledger.Payment(ctx, r.PaymentID, Anybody)
-	return r, p, err
-}
-
-// refundFinding is what the PSP's record of a refund means for ours.
-func (s *System) refundFinding(r Refund, p Payment, got psp.Refund) resolve.Finding {
-	f := resolve.Finding{Ref: got.ID, State: effect.Unknown}
-	switch {
-	case got.Reference != r.Key():
-		f.Differs = fmt.Sprintf("it is about %q, not about this refund", got.Reference)
-	case got.Amount != r.Amount || got.Currency != r.Currency:
-		f.Differs = fmt.Sprintf("it is %s, the refund is %s", s.deps.Currencies.Show(got.Amount, got.Currency), s.deps.Currencies.Show(r.Amount, r.Currency))
-	}
-	switch got.State {
-	case psp.Succeeded:
-		f.State, f.Finish = effect.Succeeded, s.refundSucceeded(r, p, RefundOutcome{RefundID: got.ID})
-	case psp.Failed:
-		f.State, f.Finish = effect.Failed, refundFailed(RefundOutcome{RefundID: got.ID, FailureCode: got.FailureCode})
-	}
-	return f
-}
-
-// refundedEvent is the event's body.
-type refundedEvent struct {
-	RefundID   retryproof.ID `json:"refund_id"`
-	PaymentID  retryproof.ID `json:"payment_id"`
-	Caller     string        `json:"caller"`
-	OrderID    string        `json:"order_id"`
-	MerchantID string        `json:"merchant_id"`
-	Amount     int64         `json:"amount"`
-	Currency   string        `json:"currency"`
-	At         time.Time     `json:"at"`
-}
-
-func (s *System) refundSucceeded(r Refund, p Payment, o RefundOutcome) effect.Finish {
-	now := s.deps.Clock.Now()
-	body := jsonOf(refundedEvent{RefundID: r.ID, PaymentID: r.PaymentID, Caller: p.Caller, OrderID: p.OrderID, MerchantID: p.MerchantID, Amount: r.Amount, Currency: r.Currency, At: now})
-	return effect.Finish{
-		State: effect.Succeeded, Row: o,
-		Postings: []ledger.Posting{
-			{Account: accountRefunds, Currency: r.Currency, Amount: -r.Amount, Ref: string(r.ID)},
-			{Account: accountPSP, Currency: r.Currency, Amount: r.Amount, Ref: string(r.ID)},
-		},
-		Events: []retryproof.Event{{ID: r.ID.Sub("SUCCEEDED"), Type: EventRefunded, Group: p.MerchantID, Body: body, At: now, Trace: r.Trace}},
-	}
-}
-
-func refundFailed(o RefundOutcome) effect.Finish {
-	return effect.Finish{State: effect.Failed, Row: o}
-}
-
-// refundBody is the answer about one refund; amount and currency are left out of one
-// whose key was voided before they came with it.
-type refundBody struct {
-	ID          retryproof.ID `json:"id"`
-	PaymentID   retryproof.ID `json:"payment_id"`
-	State       string        `json:"state"`
-	Amount      int64         `json:"amount,omitempty"`
-	Currency    string        `json:"currency,omitempty"`
-	FailureCode string        `json:"failure_code,omitempty"`
-}
-
-func bodyOfRefund(r Refund) refundBody {
-	return refundBody{ID: r.ID, PaymentID: r.PaymentID, State: publicState(r.State), Amount: r.Amount, Currency: r.Currency, FailureCode: r.FailureCode}
-}
-
-// renderRefund makes the answer of a refund: 201 when the money is on its way back,
-// 402 when it definitely is not, 202 with a Location while nobody knows.
-func renderRefund(r Refund) effect.Response {
-	return movementAnswer(r.State, bodyOfRefund(r), "/payments/"+string(r.PaymentID)+"/refunds")
-}
-
-func renderRefundGuard(g effect.Guard) effect.Response {
-	r, ok := g.Row.(Refund)
-	if !ok {
-		r = Refund{ID: g.ID}
-	}
-	r.State = g.State
-	return renderRefund(r)
-}
-
-func (s *System) showRefunds(w http.ResponseWriter, r *http.Request) {
-	p, _, err := s.own(r)
-	if err != nil {
-		writeError(w, err)
-		return
-	}
-	all, err := s.deps.Store.Ledger.Refunds(r.Context(), p.ID)
-	if err != nil {
-		writeError(w, err)
-		return
-	}
-	shown := make([]refundBody, len(all))
-	for i, one := range all {
-		shown[i] = bodyOfRefund(one)
-	}
-	writeJSON(w, map[string]any{"payment_id": p.ID, "refunded": p.Refunded, "refunds": shown})
-}
-
 // refundByID finds a refund of a payment.
 func (s *System) refundByID(ctx context.Context, paymentID, id retryproof.ID) (Refund, error) {
 	all, err := s.deps.Store.Ledger.Refunds(ctx, paymentID)
@@ -259,16 +119,47 @@ func (s *System) refundByID(ctx context.Context, paymentID, id retryproof.ID) (R
 			return r, nil
 		}
 	}
-	return Refund{}, retryproof.Refused(retryproof.CodeNotFound, "there is no such refund", nil)
+	return Refund{}, notFound("there is no such refund")
 }
 
-func (s *System) sawRefund(o effect.Observation) {
-	s.deps.Metrics.Add("retryproof_refunds_total", 1, "result", o.What)
+// refunding is the direction of refunds.
+type refunding struct{ *System }
+
+func (s refunding) call(ctx context.Context, key string, t transfer) (record, error) {
+	p := t.payment
+	s.saw(p.ID, hopPSP, "refund calls")
+	r, err := s.deps.PSP.Refund(ctx, psp.RefundRequest{Key: key, Reference: t.key(), ChargeID: p.ChargeID, Payment: p.Key(), Amount: t.amount, Currency: t.currency})
+	return refundRecord(r), err
 }
 
-func (s *System) sawRefundResolver(what string, g effect.Guard) {
-	s.deps.Metrics.Add("retryproof_refund_resolver_total", 1, "result", what)
-	if r, ok := g.Row.(Refund); ok {
-		s.saw(r.PaymentID, hopResolver, "refund "+what)
+func (s refunding) find(ctx context.Context, t transfer) ([]record, error) {
+	found, err := s.deps.PSP.FindRefunds(ctx, t.key(), t.payment.ChargeID)
+	return each(found, refundRecord), err
+}
+
+func (s refunding) latest(ctx context.Context, t transfer, r record) (record, error) {
+	found, err := s.find(ctx, t)
+	if i := slices.IndexFunc(found, func(now record) bool { return now.ref == r.ref }); i >= 0 {
+		r = found[i]
 	}
+	return r, err
+}
+
+func (s refunding) theirs(ctx context.Context, from, to time.Time, after string) ([]record, string, error) {
+	page, next, err := s.deps.Lister.ListRefunds(ctx, from, to, after, 0)
+	return each(page, refundRecord), next, err
+}
+
+func (s refunding) ours(ctx context.Context, from, to time.Time, after transfer) ([]transfer, error) {
+	page, err := s.deps.Store.RefundList.RefundsBetween(ctx, from, to, Refund{ID: after.id, CreatedAt: after.createdAt}, pageOfRecords)
+	return each(page, Refund.transfer), err
+}
+
+func (s refunding) get(ctx context.Context, id retryproof.ID) (transfer, bool, error) {
+	// A settlement of no state moves nothing and shows what is there.
+	out, err := s.refunds.engine.Transition(ctx, effect.TransitionParams{ID: id, To: effect.Unknown, By: byReconciliation, Now: s.deps.Clock.Now()})
+	if err != nil || out.Guard == nil {
+		return transfer{}, false, err
+	}
+	return transferIn(*out.Guard), true, nil
 }

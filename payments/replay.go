@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof/effect"
-	"github.com/retryproof/retryproof/inbox"
 	"github.com/retryproof/retryproof/notify"
 	"github.com/retryproof/retryproof/queue"
 )
@@ -60,81 +59,64 @@ func (s *System) Replay(ctx context.Context, from, to time.Time) (Replayed, erro
 	if oldest := s.deps.Clock.Now().Add(-s.config.HistoryRetention); !from.After(oldest) {
 		return out, invalid("events are known to have been applied since " + oldest.UTC().Format(time.RFC3339) + ": begin later")
 	}
-	for after := (Payment{}); ; {
-		page, err := s.deps.Store.Ledger.Payments(ctx, Query{From: from, To: to, After: after, Limit: pageOfRecords})
-		for _, p := range page {
-			if err == nil && p.State == effect.Succeeded {
-				err = s.replay(ctx, &out, s.succeeded(p, Outcome{}), p.UpdatedAt)
+	for _, m := range []*movement{&s.charges, &s.refunds} {
+		for after, more := (transfer{}), true; more; {
+			page, err := m.ours(ctx, from, to, after)
+			for _, t := range page {
+				if err == nil && t.state == effect.Succeeded {
+					err = s.replay(ctx, &out, m, t)
+				}
+				after = t
 			}
-			after = p
-		}
-		if err != nil {
-			return out, err
-		}
-		if len(page) < pageOfRecords {
-			break
+			if err != nil {
+				return out, err
+			}
+			more = len(page) == pageOfRecords
 		}
 	}
-	for after := (Refund{}); ; {
-		page, err := s.deps.Store.RefundList.RefundsBetween(ctx, from, to, after, pageOfRecords)
-		for _, r := range page {
-			var p Payment
-			if err == nil && r.State == effect.Succeeded {
-				p, err = s.deps.Store.Ledger.Payment(ctx, r.PaymentID, Anybody)
-			}
-			if err == nil && r.State == effect.Succeeded {
-				err = s.replay(ctx, &out, s.refundSucceeded(r, p, RefundOutcome{}), r.UpdatedAt)
-			}
-			after = r
-		}
-		if err != nil || len(page) < pageOfRecords {
-			return out, err
-		}
-	}
+	return out, nil
 }
 
-// replay does for one outcome what its events would have done. Each brings a notification, so that one whose
-// notification is recorded was applied. changed is when it was settled, or a refund since.
-func (s *System) replay(ctx context.Context, out *Replayed, f effect.Finish, changed time.Time) error {
-	for _, e := range f.Events {
-		out.Events++
-		told, err := s.deps.Store.Notify.Get(ctx, notify.Key{EventID: e.ID, Channel: channelPush})
-		if err == nil && told == nil {
-			var a inbox.Apply
-			if a, err = s.apply(ctx, queue.Delivery{Message: queue.Message{ID: e.ID, Group: e.Group, Type: e.Type, Body: e.Body}}); err != nil {
-				return err
-			}
-			a.At = changed
-			var first bool
-			if first, err = s.deps.Store.Inbox.Apply(ctx, a); first {
-				out.Applied++
-			}
-		}
-		if err == nil && (told == nil || told.State == notify.Pending) {
-			err = s.notifier.Finish(ctx, e.ID)
-		}
+// replay does for one success what its event would have done. Each brings a notification, so that one whose
+// notification is recorded was applied.
+func (s *System) replay(ctx context.Context, out *Replayed, m *movement, t transfer) error {
+	t, err := s.withPayment(ctx, t)
+	if err != nil {
+		return err
+	}
+	e := m.announce(t)
+	out.Events++
+	told, err := s.deps.Store.Notify.Get(ctx, notify.Key{EventID: e.ID, Channel: channelPush})
+	if err != nil || told != nil && told.State != notify.Pending {
+		return err
+	}
+	if told == nil {
+		a, err := s.apply(ctx, queue.Delivery{Message: queue.Message{ID: e.ID, Group: e.Group, Type: e.Type, Body: e.Body}})
 		if err != nil {
 			return err
 		}
+		a.At = t.updatedAt // when it was settled, or a refund since
+		first, err := s.deps.Store.Inbox.Apply(ctx, a)
+		if err != nil {
+			return err
+		}
+		if first {
+			out.Applied++
+		}
 	}
-	return nil
+	return s.notifier.Finish(ctx, e.ID)
 }
 
 // replayForOperator replays a period.
-func (s *System) replayForOperator(w http.ResponseWriter, r *http.Request) {
-	name, err := s.operator(r)
-	var period periodBody
-	if err == nil {
-		period, err = readPeriod(w, r)
-	}
-	var out Replayed
-	if err == nil {
-		out, err = s.Replay(r.Context(), period.From, period.To)
-	}
+func (s *System) replayForOperator(r *http.Request, name string) (any, error) {
+	period, err := readPeriod(r)
 	if err != nil {
-		writeError(w, err)
-		return
+		return nil, err
+	}
+	out, err := s.Replay(r.Context(), period.From, period.To)
+	if err != nil {
+		return nil, err
 	}
 	s.deps.Log.Info("a period's events were replayed", "by", name, "from", period.From, "to", period.To, "events", out.Events, "applied", out.Applied)
-	writeJSON(w, out)
+	return out, nil
 }

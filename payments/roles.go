@@ -4,7 +4,6 @@ import (
 	"context"
 	"net/http"
 	"strings"
-	"sync/atomic"
 	"time"
 
 	"github.com/retryproof/retryproof"
@@ -66,13 +65,18 @@ func (s *System) caller(r *http.Request) (string, error) {
 	return p.buyer, err
 }
 
-// operator authenticates an operator.
-func (s *System) operator(r *http.Request) (string, error) {
-	p, err := s.person(r)
-	if err == nil && p.operator == "" {
-		err = s.unauthorized(r, "an operator's bearer token is required")
+// forOperators lets operators in, and gives the endpoint their name.
+func (s *System) forOperators(e func(r *http.Request, name string) (any, error)) endpoint {
+	return func(r *http.Request) (any, error) {
+		p, err := s.person(r)
+		if err != nil {
+			return nil, err
+		}
+		if p.operator == "" {
+			return nil, s.unauthorized(r, "an operator's bearer token is required")
+		}
+		return e(r, p.operator)
 	}
-	return p.operator, err
 }
 
 // forMerchant lets in the merchant whose money it is about, and operators.
@@ -82,7 +86,7 @@ func (s *System) forMerchant(r *http.Request, merchant string) error {
 		err = retryproof.Refused(retryproof.CodeForbidden, "this is for the merchant, and for operators", nil)
 	}
 	if err == nil && (checkMerchant(merchant, s.config.Merchants) != nil || !retryproof.IsText(merchant)) {
-		err = retryproof.Refused(retryproof.CodeNotFound, "there is no such merchant", nil)
+		err = notFound("there is no such merchant")
 	}
 	return err
 }
@@ -95,7 +99,7 @@ func (s *System) own(r *http.Request) (Payment, person, error) {
 	}
 	p, err := s.deps.Store.Ledger.Payment(r.Context(), retryproof.ID(r.PathValue("id")), who.buyer) // without a buyer it is Anybody's
 	if err == nil && who.merchant != "" && p.MerchantID != who.merchant {
-		return Payment{}, who, retryproof.Refused(retryproof.CodeNotFound, "there is no such payment", nil)
+		return Payment{}, who, notFound("there is no such payment")
 	}
 	return p, who, err
 }
@@ -112,17 +116,14 @@ func (s *System) mayRefund(ctx context.Context, who person, p Payment, id retryp
 	return retryproof.Refused(retryproof.CodeForbidden, "the payment cannot be taken back by its buyer, or not any more: ask the merchant", nil)
 }
 
-// refusals bounds the lines in the log about who was not let in.
-type refusals struct{ last atomic.Int64 }
-
-// refusalEvery is the least time between two of them.
+// refusalEvery is the least time between two lines in the log about who was not let in.
 const refusalEvery = 10 * time.Second
 
 // unauthorized refuses who has shown no token that is known here, and counts them.
 func (s *System) unauthorized(r *http.Request, why string) error {
 	s.deps.Metrics.Add("retryproof_unauthorized_total", 1)
-	now, last := s.deps.Clock.Now().UnixNano(), s.refusals.last.Load()
-	if now-last >= int64(refusalEvery) && s.refusals.last.CompareAndSwap(last, now) {
+	now, last := s.deps.Clock.Now().UnixNano(), s.refusedAt.Load()
+	if now-last >= int64(refusalEvery) && s.refusedAt.CompareAndSwap(last, now) {
 		s.deps.Log.Warn("somebody was not let in; others may have been refused since the last such line", "from", r.RemoteAddr, "method", r.Method, "pattern", r.Pattern)
 	}
 	return retryproof.Refused(retryproof.CodeUnauthorized, why, nil)

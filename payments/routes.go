@@ -1,6 +1,7 @@
 package payments
 
 import (
+	"encoding/json"
 	"net/http"
 	"strings"
 
@@ -11,43 +12,43 @@ import (
 // routes are all patterns of the API.
 func (s *System) routes() http.Handler {
 	m := http.NewServeMux()
-	for pattern, serve := range map[string]http.HandlerFunc{ // order: the mux has its own
-		"POST /payments":                      s.charges.handler.ServeHTTP,
-		"POST /webhooks/psp":                  s.webhook,
-		"POST /payments/resolve":              s.resolve,
-		"POST /payments/{id}/refunds":         s.refunds.handler.ServeHTTP,
-		"POST /payments/{id}/cancel":          s.cancel,
-		"POST /payments/{id}/refunds/resolve": s.resolveRefund,
-		"GET /payments/{id}/refunds":          s.showRefunds,
-		"GET /payments/{id}":                  s.show,
-		"GET /payments/{id}/hops":             s.showHops,
-		"GET /devices/{device}/last-action":   s.lastAction,
-		"PUT /devices/{device}/address":       s.registerDevice,
-		"DELETE /devices/{device}/address":    s.forgetDevice,
-		"GET /merchants/{id}/balance":         s.balance,
-		"GET /merchants/{id}/totals":          s.showTotals,
-		"GET /currencies":                     s.showCurrencies,
-		"GET /openapi.yaml":                   s.describe,
-		"GET /healthz":                        s.healthy,
-		"GET /readyz":                         s.ready,
+	for pattern, serve := range map[string]http.Handler{ // order: the mux has its own
+		"POST /payments":                      s.charges.handler,
+		"POST /webhooks/psp":                  endpoint(s.webhook),
+		"POST /payments/resolve":              endpoint(s.resolve),
+		"POST /payments/{id}/refunds":         s.refunds.handler,
+		"POST /payments/{id}/cancel":          http.HandlerFunc(s.cancel),
+		"POST /payments/{id}/refunds/resolve": endpoint(s.resolveRefund),
+		"GET /payments/{id}/refunds":          endpoint(s.showRefunds),
+		"GET /payments/{id}":                  endpoint(s.show),
+		"GET /payments/{id}/hops":             endpoint(s.showHops),
+		"GET /devices/{device}/last-action":   endpoint(s.lastAction),
+		"PUT /devices/{device}/address":       endpoint(s.registerDevice),
+		"DELETE /devices/{device}/address":    endpoint(s.forgetDevice),
+		"GET /merchants/{id}/balance":         endpoint(s.balance),
+		"GET /merchants/{id}/totals":          endpoint(s.showTotals),
+		"GET /currencies":                     endpoint(s.showCurrencies),
+		"GET /openapi.yaml":                   http.HandlerFunc(s.describe),
+		"GET /healthz":                        endpoint(s.healthy),
+		"GET /readyz":                         endpoint(s.ready),
 
-		"GET /operator/unknown":                                 s.listUnknown,
-		"GET /operator/status":                                  s.showStatus,
-		"GET /operator/payments":                                s.searchPayments,
-		"GET /operator/payments/{id}":                           s.showToOperator,
-		"POST /operator/payments/{id}/ask":                      s.askAgain,
-		"POST /operator/payments/{id}/refunds/{refund}/ask":     s.askAgain,
-		"POST /operator/payments/{id}/verdict":                  s.decidePayment,
-		"POST /operator/payments/{id}/refunds/{refund}/verdict": s.decideRefund,
-		"POST /operator/reconciliations":                        s.reconcileForOperator,
-		"POST /operator/replays":                                s.replayForOperator,
-		"GET /operator/totals":                                  s.showTotalsJob,
-		"GET /operator/parked":                                  s.listParked,
-		"POST /operator/parked/{hop}/{id}/redrive":              s.redrive,
-		anything: func(w http.ResponseWriter, r *http.Request) { nowhere(m, w, r) },
+		"GET /operator/unknown":                                 s.forOperators(s.listUnknown),
+		"GET /operator/status":                                  s.forOperators(s.showStatus),
+		"GET /operator/payments":                                s.forOperators(s.searchPayments),
+		"GET /operator/payments/{id}":                           s.forOperators(s.showToOperator),
+		"POST /operator/payments/{id}/ask":                      s.forOperators(s.askAgain),
+		"POST /operator/payments/{id}/refunds/{refund}/ask":     s.forOperators(s.askAgain),
+		"POST /operator/payments/{id}/verdict":                  s.forOperators(s.decide),
+		"POST /operator/payments/{id}/refunds/{refund}/verdict": s.forOperators(s.decide),
+		"POST /operator/reconciliations":                        s.forOperators(s.reconcileForOperator),
+		"POST /operator/replays":                                s.forOperators(s.replayForOperator),
+		"GET /operator/totals":                                  s.forOperators(s.showTotalsJob),
+		"GET /operator/parked":                                  s.forOperators(s.listParked),
+		"POST /operator/parked/{hop}/{id}/redrive":              s.forOperators(s.redrive),
 	} {
-		m.HandleFunc(pattern, serve)
+		m.Handle(pattern, serve)
 	}
+	m.HandleFunc(anything, func(w http.ResponseWriter, r *http.Request) { nowhere(m, w, r) })
 	return m
 }
 
@@ -59,7 +60,7 @@ func nowhere(m *http.ServeMux, w http.ResponseWriter, r *http.Request) {
 			allow = append(allow, method)
 		}
 	}
-	p := idempotency.ProblemOf(retryproof.Refused(retryproof.CodeNotFound, "there is no such endpoint", nil))
+	p := idempotency.ProblemOf(notFound("there is no such endpoint"))
 	if len(allow) > 0 {
 		w.Header().Set("Allow", strings.Join(allow, ", "))
 		p.Status, p.Code, p.Title = http.StatusMethodNotAllowed, "method-not-allowed", "The endpoint does not take this method"
@@ -71,6 +72,46 @@ func nowhere(m *http.ServeMux, w http.ResponseWriter, r *http.Request) {
 // anything is the pattern of nowhere.
 const anything = "/"
 
-func (s *System) healthy(w http.ResponseWriter, _ *http.Request) {
-	writeJSON(w, map[string]string{"status": "ok"})
+// endpoint gives the body of an answer with 200, which is written as JSON, or an error, which is written as a problem.
+type endpoint func(*http.Request) (any, error)
+
+// noContent is the answer 204.
+type noContent struct{}
+
+// notFinal is the answer 202 with a Location: nobody knows yet.
+type notFinal struct {
+	location string
+	body     any
+}
+
+func (e endpoint) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	body, err := e(r)
+	if err != nil {
+		if retryproof.CodeOf(err) == "" {
+			err = retryproof.Refused(retryproof.CodeUnavailable, "the records cannot be reached", err)
+		}
+		idempotency.ProblemOf(err).Write(w)
+		return
+	}
+	h, status := w.Header(), http.StatusOK
+	switch answer := body.(type) {
+	case noContent:
+		w.WriteHeader(http.StatusNoContent)
+		return
+	case notFinal:
+		h.Set("Location", answer.location)
+		h.Set("Retry-After", "1")
+		body, status = answer.body, http.StatusAccepted
+	}
+	h["Content-Type"], h["Cache-Control"] = jsonType, noStore
+	w.WriteHeader(status)
+	_ = json.NewEncoder(w).Encode(body) // the client is gone: nobody to tell
+}
+
+func invalid(message string) error {
+	return retryproof.Refused(retryproof.CodeInvalid, message, nil)
+}
+
+func notFound(message string) error {
+	return retryproof.Refused(retryproof.CodeNotFound, message, nil)
 }

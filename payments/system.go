@@ -8,10 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/effect"
 	"github.com/retryproof/retryproof/inbox"
-	"github.com/retryproof/retryproof/ledger"
 	"github.com/retryproof/retryproof/notify"
 	"github.com/retryproof/retryproof/outbox"
 	"github.com/retryproof/retryproof/queue"
@@ -32,11 +29,12 @@ type System struct {
 	refunds   movement
 	readiness readiness
 	sightings sightings
-	refusals  refusals
 	delivered atomic.Pointer[delivered]
 	totals    *stream.Job[Total, Movement]
 	// recountedAt is when TotalsOnce last looked for days to recount.
 	recountedAt time.Time
+	// refusedAt is when it was last logged that somebody was not let in, in nanoseconds since 1970.
+	refusedAt atomic.Int64
 	// largeMessages counts webhooks that are being read and are not small.
 	largeMessages atomic.Int32
 	// replayed is up to where ReplayOnce has looked, in microseconds since 1970.
@@ -139,45 +137,5 @@ func (s *System) OpenMerchant(ctx context.Context, merchantID, currency string, 
 	if balance == 0 {
 		return nil
 	}
-	ref := refOpening + merchantID
-	return s.deps.Store.Ledger.Post(ctx, []ledger.Posting{
-		{Account: accountOpening, Currency: currency, Amount: -balance, Ref: ref},
-		{Account: MerchantAccount(merchantID), Currency: currency, Amount: balance, Ref: ref},
-	}, s.deps.Clock.Now())
-}
-
-func (s *System) sawEffect(o effect.Observation) {
-	s.deps.Metrics.Add("retryproof_effects_total", 1, "result", o.What)
-	id := retryproof.ID(o.GuardID)
-	switch o.What {
-	case effect.ObservedFirst:
-		s.saw(id, hopAPI, "first requests")
-	case effect.ObservedReplay, effect.ObservedNotFinal, effect.ObservedBusy:
-		s.saw(id, hopAPI, "repeats answered")
-	case effect.ObservedMismatch:
-		s.saw(id, hopAPI, "mismatches refused")
-	case effect.ObservedTakeover:
-		s.saw(id, hopAPI, "takeovers")
-	case effect.ObservedFenced:
-		s.saw(id, hopLedger, "late writes refused")
-	case effect.ObservedUnknown:
-		s.saw(id, hopPSP, "no definite answer")
-	}
-}
-
-func (s *System) sawRelay(what string, e retryproof.Event) {
-	s.deps.Metrics.Add("retryproof_outbox_events_total", 1, "result", what)
-	switch what {
-	case outbox.ObservedSent:
-		s.saw(paymentOf(e.ID), hopRelay, "sends")
-	case outbox.ObservedFailed:
-		s.saw(paymentOf(e.ID), hopRelay, "failed sends")
-	case outbox.ObservedParked:
-		s.setAside(hopRelay, e.ID)
-	}
-}
-
-func (s *System) sawResolver(what string, g effect.Guard) {
-	s.deps.Metrics.Add("retryproof_resolver_total", 1, "result", what)
-	s.saw(g.ID, hopResolver, what)
+	return s.deps.Store.Ledger.Post(ctx, entry(refOpening+merchantID, accountOpening, MerchantAccount(merchantID), balance, currency), s.deps.Clock.Now())
 }

@@ -178,18 +178,16 @@ func (s *System) passOver(ctx context.Context) (int, error) {
 const maxDays = 366
 
 // showTotals answers GET /merchants/{id}/totals.
-func (s *System) showTotals(w http.ResponseWriter, r *http.Request) {
+func (s *System) showTotals(r *http.Request) (any, error) {
 	merchant := r.PathValue("id")
 	if err := s.forMerchant(r, merchant); err != nil {
-		writeError(w, err)
-		return
+		return nil, err
 	}
 	zone := s.config.TimeZone(merchant)
 	today := s.deps.Clock.Now().In(zone)
 	from, to, err := readDays(r, today)
 	if err != nil {
-		writeError(w, err)
-		return
+		return nil, err
 	}
 	list := []Total{}
 	before := from.AddDate(0, 0, -1).Format(time.DateOnly)
@@ -201,11 +199,7 @@ func (s *System) showTotals(w http.ResponseWriter, r *http.Request) {
 		list = append(list, t)
 		return true
 	})
-	if err != nil {
-		writeError(w, err)
-		return
-	}
-	writeJSON(w, map[string]any{"merchant_id": merchant, "time_zone": zone.String(), "today": today.Format(time.DateOnly), "totals": list})
+	return map[string]any{"merchant_id": merchant, "time_zone": zone.String(), "today": today.Format(time.DateOnly), "totals": list}, err
 }
 
 // readDays reads from and to, both included: by default the last 30 days.

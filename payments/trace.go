@@ -5,7 +5,6 @@ import (
 	"context"
 
 	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/effect"
 	"github.com/retryproof/retryproof/notify"
 	"github.com/retryproof/retryproof/push"
 	"github.com/retryproof/retryproof/queue"
@@ -28,17 +27,6 @@ func (noTracer) Start(ctx context.Context, _, _ string) (context.Context, func(e
 	return ctx, func(error) {}
 }
 func (noTracer) Parent(context.Context) string { return "" }
-
-// traceOf is what a payment or a refund is followed by.
-func traceOf(g effect.Guard) string {
-	switch row := g.Row.(type) {
-	case Payment:
-		return row.Trace
-	case Refund:
-		return row.Trace
-	}
-	return ""
-}
 
 func (s *System) aroundMessage(ctx context.Context, d queue.Delivery) (context.Context, func(error)) {
 	return s.deps.Tracer.Start(ctx, "process "+d.Type, d.Trace)

@@ -4,8 +4,10 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"errors"
+	"io"
 	"net/http"
-	"sync"
+	"time"
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/effect"
@@ -17,48 +19,27 @@ import (
 // webhook takes the PSP's word about a payment or a refund: recorded once per event
 // id, and applied as an allowed move. Every delivery of a message that is ours ends
 // 2xx, or the PSP would send it for days.
-func (s *System) webhook(w http.ResponseWriter, r *http.Request) {
-	body := messages.Get().(*bytes.Buffer)
-	defer giveBack(body)
-	if err := s.readMessage(w, r, body); err != nil {
-		writeError(w, err)
-		return
+func (s *System) webhook(r *http.Request) (any, error) {
+	body, err := s.readMessage(r)
+	if err != nil {
+		return nil, err
 	}
-	e, err := s.deps.PSP.Webhook(body.Bytes(), r.Header, s.deps.Clock.Now())
+	e, err := s.deps.PSP.Webhook(body, r.Header, s.deps.Clock.Now())
 	if err == nil && e.ID == "" {
-		err = retryproof.Refused(retryproof.CodeInvalid, "the event has no id", nil)
+		err = invalid("the event has no id")
 	}
 	if err != nil {
-		writeError(w, s.refusedWebhook(err))
-		return
+		return nil, s.refusedWebhook(err)
 	}
-	if e.Foreign { // not even evidence: its reference may be ours by accident or by intent
-		s.answerWebhook(w, hookForeign)
-		return
-	}
-	hook, ours, err := s.readWebhook(r.Context(), e)
+	what, err := s.takeWebhook(r.Context(), e)
 	if err != nil {
-		writeError(w, err)
-		return
+		return nil, err
 	}
-	if !ours { // genuine, and about another ledger's, or nobody's
-		s.deps.Metrics.Add("retryproof_webhooks_total", 1, "result", hookElsewhere)
-		w.WriteHeader(http.StatusNoContent)
-		return
-	}
-	what, err := s.applyWebhook(r.Context(), e, hook)
-	if err != nil {
-		writeError(w, err)
-		return
-	}
-	s.saw(hook.id, hopWebhook, what)
-	s.answerWebhook(w, what)
-}
-
-// answerWebhook acknowledges a message, counts it and says what became of it.
-func (s *System) answerWebhook(w http.ResponseWriter, what string) {
 	s.deps.Metrics.Add("retryproof_webhooks_total", 1, "result", what)
-	writeJSON(w, map[string]string{"result": what})
+	if what == hookElsewhere {
+		return noContent{}, nil
+	}
+	return map[string]string{"result": what}, nil
 }
 
 // refusedWebhook says why a message is not taken. One that the processor has signed and
@@ -74,51 +55,39 @@ func (s *System) refusedWebhook(err error) error {
 	return retryproof.Refused(retryproof.CodeInvalid, "the message is signed by the processor and cannot be read", nil)
 }
 
-// messages are buffers for the bodies of webhooks.
-var messages = sync.Pool{New: func() any { return new(bytes.Buffer) }}
-
-// giveBack lets the next webhook use a buffer, unless it has grown large.
-func giveBack(b *bytes.Buffer) {
-	if b.Cap() <= 64<<10 {
-		b.Reset()
-		messages.Put(b)
+// takeWebhook finds what a genuine message is about, and says what became of it.
+func (s *System) takeWebhook(ctx context.Context, e psp.WebhookEvent) (what string, err error) {
+	if e.Foreign { // not even evidence: its reference may be ours by accident or by intent
+		return hookForeign, nil
 	}
-}
-
-// readWebhook finds what the message is about.
-func (s *System) readWebhook(ctx context.Context, e psp.WebhookEvent) (report, bool, error) {
 	ledger, name, named := retryproof.CutLedger(cmp.Or(e.Charge.Reference, e.Refund.Reference))
 	if !named {
-		return report{}, false, nil
+		return hookElsewhere, nil
 	}
-	h := report{id: retryproof.ID(name), source: "a webhook", about: &s.charges}
-	paymentID, absent := h.id, chargeRecord(h.id, e.Charge)
-	isRefund := e.Charge.Reference == ""
-	if isRefund {
+	const source = "a webhook"
+	id := retryproof.ID(name)
+	said, paymentID, refundID := chargeRecord(e.Charge), id, retryproof.ID("")
+	if e.Charge.Reference == "" {
 		_, of, _ := retryproof.CutLedger(e.Refund.Payment)
-		paymentID, absent = retryproof.ID(of), refundRecord(h.id, e.Refund)
-		h.about = &s.refunds
+		said, paymentID, refundID = refundRecord(e.Refund), retryproof.ID(of), id
 	}
-	p, err := s.deps.Store.Ledger.Payment(ctx, paymentID, Anybody)
-	var r Refund
-	if isRefund && err == nil {
-		r, err = s.refundByID(ctx, p.ID, h.id)
-	}
-	here := p.Ledger
-	if retryproof.CodeOf(err) == retryproof.CodeNotFound {
-		h.absent = &absent
+	m, t, err := s.readTransfer(ctx, paymentID, refundID)
+	here, absent := t.ledger, retryproof.CodeOf(err) == retryproof.CodeNotFound || err == nil && t.id != id
+	if absent {
 		here, err = s.deps.Store.Identity.LedgerID(ctx)
 	}
 	switch {
 	case err != nil || here != ledger:
-		return report{}, false, err
-	case h.absent != nil:
-	case isRefund:
-		h.finding, h.state, h.ref = s.refundFinding(r, p, e.Refund), r.State, r.RefundID
+		return hookElsewhere, err
+	case absent: // nothing is noted: when it comes back, a repeat of the message settles it
+		what, err = hookOfNothing, s.lost(ctx, id, said, source)
 	default:
-		h.finding, h.state, h.ref = s.finding(p, e.Charge), p.State, p.ChargeID
+		what, err = s.applyWebhook(ctx, e.ID, t, report{id: id, source: source, about: m, finding: m.finding(t, said)})
 	}
-	return h, true, nil
+	if err == nil {
+		s.saw(id, hopWebhook, what)
+	}
+	return what, err
 }
 
 // What became of a webhook.
@@ -135,13 +104,10 @@ const (
 
 // applyWebhook records the event and moves what it is about, in one transaction. It says
 // what became of the webhook.
-func (s *System) applyWebhook(ctx context.Context, e psp.WebhookEvent, h report) (string, error) {
-	if h.absent != nil { // nothing is noted: when it comes back, a repeat of the message settles it
-		return hookOfNothing, s.lost(ctx, *h.absent, h.source)
-	}
-	key := retryproof.InboxKey{Consumer: consumerWebhook, Source: sourcePSP, EventID: e.ID}
-	now, by := s.deps.Clock.Now(), "webhook-"+e.ID
-	if name, says := h.finding.Against(h.state, h.ref); says != "" {
+func (s *System) applyWebhook(ctx context.Context, eventID string, t transfer, h report) (string, error) {
+	key := retryproof.InboxKey{Consumer: consumerWebhook, Source: sourcePSP, EventID: eventID}
+	now, by := s.deps.Clock.Now(), "webhook-"+eventID
+	if name, says := h.finding.Against(t.state, t.ref); says != "" {
 		out, err := s.contradict(ctx, h, by, name, says, &key)
 		if out.Repeat {
 			return hookRepeat, err
@@ -178,4 +144,46 @@ func (s *System) applyWebhook(ctx context.Context, e psp.WebhookEvent, h report)
 		}
 	}
 	return hookLate, nil
+}
+
+// HeaderVerifier is a PSP that can tell from the headers alone that a message cannot be
+// its own: then nothing more of it is read.
+type HeaderVerifier interface {
+	// VerifyHeader is an error, as Webhook's, when no payload could have this signature
+	// at this time.
+	VerifyHeader(header http.Header, now time.Time) error
+}
+
+// What messages may take before their signatures are judged: anybody can send them. The
+// PSP's are much smaller than smallMessage; those that are not take turns.
+const (
+	maxMessage   = 1 << 20
+	smallMessage = 32 << 10
+	largeAtOnce  = 16
+)
+
+// readMessage reads a message that is not judged yet.
+func (s *System) readMessage(r *http.Request) ([]byte, error) {
+	if v, ok := s.deps.PSP.(HeaderVerifier); ok {
+		if err := v.VerifyHeader(r.Header, s.deps.Clock.Now()); err != nil {
+			return nil, s.refusedWebhook(err)
+		}
+	}
+	body, rest := new(bytes.Buffer), http.MaxBytesReader(nil, r.Body, maxMessage)
+	_, err := io.CopyN(body, rest, smallMessage)
+	if err == nil {
+		defer s.largeMessages.Add(-1)
+		if s.largeMessages.Add(1) > largeAtOnce {
+			return nil, &retryproof.Error{Outcome: retryproof.NotDone, Code: retryproof.CodeUnavailable, RetryAfter: time.Second,
+				Message: "too many large messages at once"}
+		}
+		_, err = body.ReadFrom(rest)
+	}
+	if tooLarge := (*http.MaxBytesError)(nil); errors.As(err, &tooLarge) {
+		return nil, retryproof.Refused(retryproof.CodeTooLarge, "the message is larger than 1 MiB", nil)
+	}
+	if err != nil && !errors.Is(err, io.EOF) {
+		return nil, retryproof.Refused(retryproof.CodeInvalid, "the message was cut off", nil)
+	}
+	return body.Bytes(), nil
 }

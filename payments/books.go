@@ -26,7 +26,7 @@ func (b books) Payment(ctx context.Context, id retryproof.ID, caller string) (Pa
 		return Payment{}, err
 	}
 	if g == nil || caller != Anybody && g.Scope.Caller != caller {
-		return Payment{}, retryproof.Refused(retryproof.CodeNotFound, "there is no such payment", nil)
+		return Payment{}, notFound("there is no such payment")
 	}
 	return g.Row.(Payment), nil
 }

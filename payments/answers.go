@@ -7,37 +7,7 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/effect"
-	"github.com/retryproof/retryproof/idempotency"
 )
-
-// endpointPayments is the endpoint part of a payment's scope.
-const endpointPayments = "payments"
-
-// readOrder turns a request into its meaning before anything is claimed.
-func (s *System) readOrder(r *http.Request, body []byte) (idempotency.Meaning, error) {
-	if r.URL.RawQuery != "" {
-		// A parameter that changed on a retry would make it another payment.
-		return idempotency.Meaning{}, invalid("POST /payments takes no query parameters")
-	}
-	order, err := ParseOrder(body, s.config.Merchants, s.deps.Currencies)
-	if err != nil {
-		return idempotency.Meaning{}, err
-	}
-	device, err := readDevice(r.Header)
-	if err != nil {
-		return idempotency.Meaning{}, err
-	}
-	scope := idempotency.ScopeFrom(r.Context())
-	id := retryproof.Of("pay", scope)
-	p := order.payment(id, scope.Caller)
-	p.Trace = s.deps.Tracer.Parent(r.Context())
-	// Before the claim: a payment without its mark could be charged by a sweep and then
-	// not be the device's last action. A mark without its payment says nothing.
-	if err := s.accept(r.Context(), device, scope, p); err != nil {
-		return idempotency.Meaning{}, err
-	}
-	return idempotency.Meaning{Fingerprint: order.Fingerprint(), GuardID: id, Row: p}, nil
-}
 
 // publicState is what callers see: what is not final is PROCESSING.
 func publicState(state effect.State) string {
@@ -70,7 +40,9 @@ var jsonType, noStore = []string{"application/json"}, []string{"no-store"}
 
 // renderPayment makes the answer of a payment from its row: 201 when the card was
 // charged, 402 when it was declined, 202 with a Location while nobody knows.
-func renderPayment(p Payment) effect.Response {
+func renderPayment(g effect.Guard) effect.Response {
+	p, _ := g.Row.(Payment)
+	p.ID, p.State = g.ID, g.State
 	return movementAnswer(p.State, bodyOf(p), "/payments/"+string(p.ID))
 }
 
@@ -85,16 +57,6 @@ func movementAnswer(state effect.State, body any, location string) effect.Respon
 		a.Status = http.StatusPaymentRequired
 	}
 	return a
-}
-
-// renderGuard makes the answer of a payment's guard.
-func renderGuard(g effect.Guard) effect.Response {
-	p, ok := g.Row.(Payment)
-	if !ok {
-		p = Payment{ID: g.ID}
-	}
-	p.State = g.State
-	return renderPayment(p)
 }
 
 // paymentEnded and refundEnded say what became of the first request with a key.
@@ -112,13 +74,9 @@ func refundEnded(g effect.Guard) string {
 	return "the first refund was made"
 }
 
-func (s *System) show(w http.ResponseWriter, r *http.Request) {
+func (s *System) show(r *http.Request) (any, error) {
 	p, _, err := s.own(r)
-	if err != nil {
-		writeError(w, err)
-		return
-	}
-	writeJSON(w, shownPayment{bodyOf(p), p.Refunded})
+	return shownPayment{bodyOf(p), p.Refunded}, err
 }
 
 // shownPayment is a payment as it is now. What a key was answered never changes, so
@@ -128,55 +86,21 @@ type shownPayment struct {
 	Refunded int64 `json:"refunded,omitempty"`
 }
 
-func (s *System) showHops(w http.ResponseWriter, r *http.Request) {
-	p, _, err := s.own(r)
-	if err != nil {
-		writeError(w, err)
-		return
-	}
-	table, err := s.hops(r.Context(), p)
-	if err != nil {
-		writeError(w, err)
-		return
-	}
-	writeJSON(w, map[string]any{"payment_id": p.ID, "state": publicState(p.State), "hops": table})
-}
-
-func (s *System) balance(w http.ResponseWriter, r *http.Request) {
-	merchant, currency := r.PathValue("id"), r.URL.Query().Get("currency")
+func (s *System) balance(r *http.Request) (any, error) {
+	merchant, currency := r.PathValue("id"), cmp.Or(r.URL.Query().Get("currency"), "USD")
 	if err := s.forMerchant(r, merchant); err != nil {
-		writeError(w, err)
-		return
-	}
-	if currency == "" {
-		currency = "USD"
+		return nil, err
 	}
 	if _, taken := s.deps.Currencies[currency]; !taken {
-		writeError(w, s.deps.Currencies.CheckCharge(0, currency))
-		return
+		return nil, s.deps.Currencies.CheckCharge(0, currency)
 	}
 	balance, err := s.deps.Store.Ledger.Balance(r.Context(), MerchantAccount(merchant), currency)
-	if err != nil {
-		writeError(w, err)
-		return
-	}
-	writeJSON(w, map[string]any{"merchant_id": merchant, "currency": currency, "balance": balance})
+	return map[string]any{"merchant_id": merchant, "currency": currency, "balance": balance}, err
 }
 
 // showCurrencies says how amounts are counted, to whoever shows or reads one.
-func (s *System) showCurrencies(w http.ResponseWriter, _ *http.Request) {
-	writeJSON(w, map[string]any{"currencies": s.deps.Currencies})
-}
-
-func writeError(w http.ResponseWriter, err error) {
-	if retryproof.CodeOf(err) == "" {
-		err = retryproof.Refused(retryproof.CodeUnavailable, "the records cannot be reached", err)
-	}
-	idempotency.ProblemOf(err).Write(w)
-}
-
-func setJSON(h http.Header) {
-	h["Content-Type"], h["Cache-Control"] = jsonType, noStore
+func (s *System) showCurrencies(_ *http.Request) (any, error) {
+	return map[string]any{"currencies": s.deps.Currencies}, nil
 }
 
 // jsonOf is the JSON of a value that always has one.
@@ -188,7 +112,34 @@ func jsonOf(v any) []byte {
 	return b
 }
 
-func writeJSON(w http.ResponseWriter, v any) {
-	setJSON(w.Header())
-	_ = json.NewEncoder(w).Encode(v) // the client is gone: nobody to tell
+// refundBody is the answer about one refund; amount and currency are left out of one
+// whose key was voided before they came with it.
+type refundBody struct {
+	ID          retryproof.ID `json:"id"`
+	PaymentID   retryproof.ID `json:"payment_id"`
+	State       string        `json:"state"`
+	Amount      int64         `json:"amount,omitempty"`
+	Currency    string        `json:"currency,omitempty"`
+	FailureCode string        `json:"failure_code,omitempty"`
+}
+
+func bodyOfRefund(r Refund) refundBody {
+	return refundBody{ID: r.ID, PaymentID: r.PaymentID, State: publicState(r.State), Amount: r.Amount, Currency: r.Currency, FailureCode: r.FailureCode}
+}
+
+// renderRefund makes the answer of a refund: 201 when the money is on its way back,
+// 402 when it definitely is not, 202 with a Location while nobody knows.
+func renderRefund(g effect.Guard) effect.Response {
+	r, _ := g.Row.(Refund)
+	r.ID, r.State = g.ID, g.State
+	return movementAnswer(r.State, bodyOfRefund(r), "/payments/"+string(r.PaymentID)+"/refunds")
+}
+
+func (s *System) showRefunds(r *http.Request) (any, error) {
+	p, _, err := s.own(r)
+	if err != nil {
+		return nil, err
+	}
+	all, err := s.deps.Store.Ledger.Refunds(r.Context(), p.ID)
+	return map[string]any{"payment_id": p.ID, "refunded": p.Refunded, "refunds": each(all, bodyOfRefund)}, err
 }
