@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/store"
 )
 
 // Posting is one line of a journal entry: Amount is added to Account. A credit of
@@ -38,30 +39,26 @@ func Check(postings []Posting) error {
 	sums := make(map[total]int64, len(postings))
 	for i, p := range postings {
 		if p.Account == "" || p.Currency == "" || p.Ref == "" || p.Amount == 0 {
-			return invalid(fmt.Sprintf("posting %d lacks an account, a currency, a ref or an amount", i))
+			return store.Invalid(fmt.Sprintf("posting %d lacks an account, a currency, a ref or an amount", i))
 		}
 		if err := retryproof.CheckIDs("an account, a currency or a ref of the postings", p.Account, p.Currency, p.Ref); err != nil {
 			return err
 		}
 		if seen[line{p.Ref, p.Account}] {
-			return invalid(fmt.Sprintf("posting %d repeats the ref and the account of another", i))
+			return store.Invalid(fmt.Sprintf("posting %d repeats the ref and the account of another", i))
 		}
 		seen[line{p.Ref, p.Account}] = true
 		before := sums[total{p.Ref, p.Currency}]
 		sum := before + p.Amount
 		if (sum > before) != (p.Amount > 0) {
-			return invalid("the postings overflow")
+			return store.Invalid("the postings overflow")
 		}
 		sums[total{p.Ref, p.Currency}] = sum
 	}
 	for _, p := range postings {
 		if sum := sums[total{p.Ref, p.Currency}]; sum != 0 {
-			return invalid(fmt.Sprintf("the postings of one ref in %s sum to %d, not to 0", p.Currency, sum))
+			return store.Invalid(fmt.Sprintf("the postings of one ref in %s sum to %d, not to 0", p.Currency, sum))
 		}
 	}
 	return nil
-}
-
-func invalid(message string) error {
-	return &retryproof.Error{Outcome: retryproof.NotDone, Code: retryproof.CodeInvalid, Message: message}
 }

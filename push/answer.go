@@ -1,6 +1,7 @@
 package push
 
 import (
+	"cmp"
 	"errors"
 	"net"
 	"net/http"
@@ -15,13 +16,11 @@ import (
 // made carried nothing; after that nobody knows. It leaves out the URL, which can hold
 // the address of a phone.
 func NoAnswer(err error) error {
-	var u *url.Error
-	if errors.As(err, &u) {
+	if u, ok := errors.AsType[*url.Error](err); ok {
 		err = u.Err
 	}
 	var op *net.OpError
-	var dns *net.DNSError
-	if errors.As(err, &dns) || errors.As(err, &op) && op.Op == "dial" {
+	if _, ok := errors.AsType[*net.DNSError](err); ok || errors.As(err, &op) && op.Op == "dial" {
 		return retryproof.Refused(retryproof.CodeUnavailable, "the push provider cannot be reached", err)
 	}
 	return &retryproof.Error{Outcome: retryproof.Unknown, Code: retryproof.CodeUnknown, Message: "the push provider did not answer", Err: err}
@@ -60,4 +59,12 @@ func Gone(status int, said string) *retryproof.Error { return gone(Answered(stat
 func gone(e *retryproof.Error) *retryproof.Error {
 	e.Outcome, e.Code, e.Err = retryproof.NotDone, retryproof.CodePermanent, ErrGone
 	return e
+}
+
+// WithoutRedirects is a copy of a client, or a new one for nil, that follows no redirect: a notification
+// and its credentials go to the provider and to nobody else.
+func WithoutRedirects(c *http.Client) *http.Client {
+	own := *cmp.Or(c, &http.Client{})
+	own.CheckRedirect = func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
+	return &own
 }

@@ -1,10 +1,12 @@
 package reconcile
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"text/tabwriter"
 	"time"
 
@@ -65,12 +67,7 @@ type Report struct {
 
 // Open reports whether a person has something to look at.
 func (r Report) Open() bool {
-	for _, d := range r.Differences {
-		if !d.Settled {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(r.Differences, func(d Difference) bool { return !d.Settled })
 }
 
 // Run compares the entries of [from, to). One of theirs that lies in the period and
@@ -88,18 +85,12 @@ func Run(ctx context.Context, ours Ledger, theirs Remote, from, to time.Time, co
 	if !from.Before(to) {
 		return r, errors.New("reconcile: the period ends before it begins")
 	}
-	slack, late := config.Slack, config.Late
-	if slack == 0 {
-		slack = time.Hour
-	}
-	if late == 0 {
-		late = time.Minute
-	}
-	here, err := all(ctx, ours.List, from, to, func(e Entry) string { return e.Reference })
+	slack, late := cmp.Or(config.Slack, time.Hour), cmp.Or(config.Late, time.Minute)
+	here, err := all(ctx, ours, from, to, func(e Entry) string { return e.Reference })
 	if err != nil {
 		return r, fmt.Errorf("reconcile: our records: %w", err)
 	}
-	there, err := all(ctx, theirs.List, from.Add(-slack), to.Add(slack), func(e Entry) string { return e.Ref })
+	there, err := all(ctx, theirs, from.Add(-slack), to.Add(slack), func(e Entry) string { return e.Ref })
 	if err != nil {
 		return r, fmt.Errorf("reconcile: their records: %w", err)
 	}
@@ -159,11 +150,11 @@ func (r *Report) settle(ctx context.Context, ours Ledger) {
 
 // all reads every page. A page that shifts while it is listed shows an entry twice:
 // name tells by which name of its side one is known, and what was listed last counts.
-func all(ctx context.Context, list func(context.Context, time.Time, time.Time, string) ([]Entry, string, error), from, to time.Time, name func(Entry) string) ([]Entry, error) {
+func all(ctx context.Context, side Remote, from, to time.Time, name func(Entry) string) ([]Entry, error) {
 	var out []Entry
 	place := map[[2]string]int{} // (reference, name) → where it is in out
 	for after := ""; ; {
-		page, next, err := list(ctx, from, to, after)
+		page, next, err := side.List(ctx, from, to, after)
 		if err != nil {
 			return nil, err
 		}

@@ -2,7 +2,6 @@ package resolve
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"strings"
 	"time"
@@ -34,10 +33,10 @@ const (
 
 // Check returns everything that is wrong with the verdict at once.
 func (v Verdict) Check() error {
-	var errs []error
+	var problems []string
 	refuse := func(is bool, message string) {
 		if is {
-			errs = append(errs, errors.New(message))
+			problems = append(problems, message)
 		}
 	}
 	refuse(v.ID == "", "the verdict names no effect")
@@ -47,12 +46,11 @@ func (v Verdict) Check() error {
 	refuse(v.Reason == "" || len(v.Reason) > MaxReason, fmt.Sprintf("a verdict needs a reason of 1 to %d bytes", MaxReason))
 	refuse(!isText(v.By) || !isText(v.Reason), "the name and the reason must be text without control characters")
 	refuse(v.Finish.State != effect.Succeeded && len(v.Finish.Events)+len(v.Finish.Postings) > 0, "only a SUCCEEDED verdict has events and postings")
-	if len(errs) == 0 {
+	if len(problems) == 0 {
 		return nil
 	}
 	// In the message, since a problem document shows no cause.
-	all := errors.Join(errs...)
-	return retryproof.Refused(retryproof.CodeInvalid, "the verdict is refused: "+strings.ReplaceAll(all.Error(), "\n", "; "), nil)
+	return retryproof.Refused(retryproof.CodeInvalid, "the verdict is refused: "+strings.Join(problems, "; "), nil)
 }
 
 func isText(s string) bool {
@@ -88,22 +86,25 @@ func (r *Resolver) Decide(ctx context.Context, v Verdict) (effect.Guard, error) 
 	if err != nil {
 		return effect.Guard{}, err
 	}
-	switch g := out.Guard; {
-	case g == nil:
-		return effect.Guard{}, retryproof.Refused(retryproof.CodeNotFound, "there is no such effect", nil)
-	case !out.Moved && (g.State != f.State || g.ChangedBy != by):
-		return *g, retryproof.Refused(retryproof.CodeMoved, fmt.Sprintf("it is %s by now, not UNKNOWN; nothing was changed", g.State), nil)
-	default:
-		if out.Moved {
-			r.config.Observe(ObservedDecided, *g)
-		}
-		if g.State == effect.Void { // the guard answers; there is nothing to render
-			return *g, nil
-		}
+	g := out.Guard
+	if out.Moved {
+		r.config.Observe(ObservedDecided, *g)
+	} else if g == nil || g.State != f.State || g.ChangedBy != by {
+		return notUnknown(g)
+	}
+	if g.State != effect.Void { // there the guard answers; there is nothing to render
 		// Failing is harmless: the claim is a pointer, and repeats are rendered.
 		_, _ = r.engine.Rewrite(ctx, *g, r.render(*g))
-		return *g, nil
 	}
+	return *g, nil
+}
+
+// notUnknown says why nothing has moved.
+func notUnknown(g *effect.Guard) (effect.Guard, error) {
+	if g == nil {
+		return effect.Guard{}, retryproof.Refused(retryproof.CodeNotFound, "there is no such effect", nil)
+	}
+	return *g, retryproof.Refused(retryproof.CodeMoved, fmt.Sprintf("it is %s by now, not UNKNOWN; nothing was changed", g.State), nil)
 }
 
 // AskSoon makes an UNKNOWN effect due, so that the next step of a resolver asks about it, and keeps who
@@ -119,10 +120,8 @@ func (r *Resolver) AskSoon(ctx context.Context, id retryproof.ID, by string) (ef
 	switch {
 	case err != nil:
 		return effect.Guard{}, err
-	case out.Guard == nil:
-		return effect.Guard{}, retryproof.Refused(retryproof.CodeNotFound, "there is no such effect", nil)
 	case !out.Moved:
-		return *out.Guard, retryproof.Refused(retryproof.CodeMoved, fmt.Sprintf("it is %s by now, not UNKNOWN; nothing was changed", out.Guard.State), nil)
+		return notUnknown(out.Guard)
 	}
 	return *out.Guard, nil
 }

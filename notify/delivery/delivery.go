@@ -144,7 +144,12 @@ func (s *Sender) Forget(ctx context.Context, person, device string) error {
 
 // Sends tells what became of a message, by device.
 func (s *Sender) Sends(ctx context.Context, message string) ([]Send, error) {
-	return sendsOf(ctx, s.DB, message)
+	rows, err := sends.Rows(ctx, s.DB, store.List{Prefix: []store.Value{store.S(message)}, Limit: 2 * maxDevices})
+	out := make([]Send, len(rows))
+	for i, r := range rows {
+		out[i] = *r
+	}
+	return out, err
 }
 
 // Send implements notify.Sender: nil when a device has the message and none needs another try.
@@ -158,7 +163,7 @@ func (s *Sender) Send(ctx context.Context, n push.Notification) error {
 			to = append(to, Device{Person: n.To, ID: name, Provider: name, Address: n.To})
 		}
 	}
-	before, err := sendsOf(ctx, s.DB, n.ID)
+	before, err := s.Sends(ctx, n.ID)
 	if err != nil {
 		return retryproof.Refused(retryproof.CodeUnavailable, "what was sent cannot be read", err)
 	}
@@ -167,12 +172,7 @@ func (s *Sender) Send(ctx context.Context, n push.Notification) error {
 		known[b.Device] = b
 		reached = reached || b.State == Sent
 	}
-	var left []Device
-	for _, d := range to {
-		if !s.over(known[d.ID], d) {
-			left = append(left, d)
-		}
-	}
+	left := slices.DeleteFunc(to, func(d Device) bool { return s.over(known[d.ID], d) })
 	now := s.Clock.Now()
 	until, turn := now.Add(s.Timeout), 0
 	if time.Duration(len(left))*patience > s.Timeout { // those that do not answer are not always first

@@ -15,7 +15,7 @@ type Device struct {
 	// ID is the installation's own name, the same for as long as the app is there. A new
 	// address of it replaces the old one.
 	ID string
-	// Provider is a name in Config.Providers.
+	// Provider is a name in Config.Channels.
 	Provider string
 	// Address is what the provider calls it: a token, a subscription, a mail address. Whoever
 	// has it can send to the device, so it never reaches a log.
@@ -148,15 +148,6 @@ func devicesOf(ctx context.Context, db store.DB, person string) ([]Device, error
 	out := make([]Device, len(rows))
 	for i, r := range rows {
 		out[i] = r.Device
-	}
-	return out, err
-}
-
-func sendsOf(ctx context.Context, db store.DB, message string) ([]Send, error) {
-	rows, err := sends.Rows(ctx, db, store.List{Prefix: []store.Value{store.S(message)}, Limit: 2 * maxDevices})
-	out := make([]Send, len(rows))
-	for i, r := range rows {
-		out[i] = *r
 	}
 	return out, err
 }

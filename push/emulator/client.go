@@ -2,6 +2,7 @@ package emulator
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -39,13 +40,13 @@ func (c *Client) Send(ctx context.Context, n push.Notification) error {
 	if ctx.Err() != nil {
 		return retryproof.Refused(retryproof.CodeUnavailable, "the context had ended before the send", context.Cause(ctx))
 	}
-	timed, cancel := c.clock().WithTimeout(ctx, c.timeout())
+	timed, cancel := cmp.Or(c.Clock, clock.System()).WithTimeout(ctx, cmp.Or(c.Timeout, 5*time.Second))
 	defer cancel()
 	request, err := c.request(timed, n)
 	if err != nil {
 		return retryproof.Refused(retryproof.CodeUnavailable, "the push provider's address is invalid", err)
 	}
-	response, err := c.sender().Do(request)
+	response, err := push.WithoutRedirects(c.HTTP).Do(request)
 	if err != nil {
 		return push.NoAnswer(err)
 	}
@@ -92,27 +93,4 @@ func answerError(response *http.Response) error {
 		out.Outcome, out.Code = retryproof.NotDone, problem.Code
 	}
 	return out
-}
-
-func (c *Client) sender() *http.Client {
-	own := http.Client{}
-	if c.HTTP != nil {
-		own = *c.HTTP
-	}
-	own.CheckRedirect = func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
-	return &own
-}
-
-func (c *Client) clock() clock.Clock {
-	if c.Clock == nil {
-		return clock.System()
-	}
-	return c.Clock
-}
-
-func (c *Client) timeout() time.Duration {
-	if c.Timeout <= 0 {
-		return 5 * time.Second
-	}
-	return c.Timeout
 }

@@ -56,13 +56,13 @@ type Config struct {
 // Shown is one notification as it shows on a screen.
 type Shown struct {
 	// ReplaceID is empty for a notification that stacks.
-	ReplaceID string
-	Title     string
-	Body      string
+	ReplaceID string `json:"replace_id"`
+	Title     string `json:"title"`
+	Body      string `json:"body"`
 	// At is when the text that shows arrived.
-	At time.Time
+	At time.Time `json:"at"`
 	// Alerts is how often the phone made a sound for it, replacements included.
-	Alerts int64
+	Alerts int64 `json:"alerts"`
 }
 
 // Totals counts over all phones.

@@ -27,19 +27,11 @@ type sendRequest struct {
 	Body      string `json:"body"`
 }
 
-type shownJSON struct {
-	Title     string    `json:"title"`
-	Body      string    `json:"body"`
-	ReplaceID string    `json:"replace_id"`
-	At        time.Time `json:"at"`
-	Alerts    int64     `json:"alerts"`
-}
-
 type screenJSON struct {
-	To            string      `json:"to"`
-	Shown         int         `json:"shown"`
-	Alerts        int64       `json:"alerts"`
-	Notifications []shownJSON `json:"notifications"` // newest first, at most screenLimit
+	To            string  `json:"to"`
+	Shown         int     `json:"shown"`
+	Alerts        int64   `json:"alerts"`
+	Notifications []Shown `json:"notifications"` // newest first, at most screenLimit
 }
 
 type faultJSON struct {
@@ -117,18 +109,11 @@ func (e *Emulator) serveScreen(w http.ResponseWriter, to string) {
 		return
 	}
 	shown := e.Screen(to)
-	out := screenJSON{To: to, Shown: len(shown), Notifications: []shownJSON{}}
-	for i, s := range shown {
+	out := screenJSON{To: to, Shown: len(shown), Notifications: shown[:min(len(shown), screenLimit)]}
+	for _, s := range shown {
 		out.Alerts += s.Alerts
-		if i < screenLimit {
-			out.Notifications = append(out.Notifications, shownFields(s))
-		}
 	}
 	writeJSON(w, http.StatusOK, out)
-}
-
-func shownFields(s Shown) shownJSON {
-	return shownJSON{Title: s.Title, Body: s.Body, ReplaceID: s.ReplaceID, At: s.At, Alerts: s.Alerts}
 }
 
 func (e *Emulator) serveAddFault(w http.ResponseWriter, r *http.Request) {
@@ -163,21 +148,14 @@ func readJSON(w http.ResponseWriter, r *http.Request, into any) bool {
 	d.DisallowUnknownFields()
 	err := d.Decode(into)
 	if err == nil {
-		if _, next := d.Token(); !errors.Is(next, io.EOF) {
-			err = errors.New("there is something after the JSON object")
-			var tooLarge *http.MaxBytesError
-			if errors.As(next, &tooLarge) {
-				err = next
-			}
+		if _, err = d.Token(); errors.Is(err, io.EOF) {
+			return true
 		}
+		err = errors.Join(errors.New("there is something after the JSON object"), err)
 	}
-	var tooLarge *http.MaxBytesError
-	switch {
-	case err == nil:
-		return true
-	case errors.As(err, &tooLarge):
+	if _, tooLarge := errors.AsType[*http.MaxBytesError](err); tooLarge {
 		writeProblem(w, http.StatusRequestEntityTooLarge, retryproof.CodeTooLarge, "the body is longer than 16 KiB")
-	default:
+	} else {
 		writeProblem(w, http.StatusBadRequest, retryproof.CodeInvalid, err.Error())
 	}
 	return false
@@ -218,10 +196,6 @@ func writeProblem(w http.ResponseWriter, status int, code retryproof.Code, detai
 
 func writeJSON(w http.ResponseWriter, status int, v any) {
 	w.Header().Set("Content-Type", "application/json")
-	writeBody(w, status, v)
-}
-
-func writeBody(w http.ResponseWriter, status int, v any) {
 	w.Header().Set("Cache-Control", "no-store")
 	w.Header().Set("X-Content-Type-Options", "nosniff")
 	w.WriteHeader(status)

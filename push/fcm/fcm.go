@@ -115,8 +115,7 @@ func messageOf(n push.Notification, replaces string) *fcmapi.SendMessageRequest 
 // sort sorts what went wrong by Google's error codes
 // (firebase.google.com/docs/reference/fcm/rest/v1/ErrorCode).
 func (c *Client) sort(err error, service *fcmapi.Service) error {
-	var refused *oauth2.RetrieveError
-	if errors.As(err, &refused) { // the message was never sent
+	if refused, ok := errors.AsType[*oauth2.RetrieveError](err); ok { // the message was never sent
 		return retryproof.Refused(retryproof.CodeUnauthorized, "Google gives the service account no access token: "+refused.ErrorCode, nil)
 	}
 	var e *googleapi.Error

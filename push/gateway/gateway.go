@@ -76,12 +76,7 @@ func (c *Client) ask(ctx context.Context, method, address, id string, body []byt
 	if c.Token != "" {
 		request.Header.Set("Authorization", "Bearer "+c.Token)
 	}
-	client := http.Client{}
-	if c.HTTP != nil {
-		client = *c.HTTP
-	}
-	client.CheckRedirect = func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
-	answer, err := client.Do(request)
+	answer, err := push.WithoutRedirects(c.HTTP).Do(request)
 	if err != nil {
 		return push.Receipt{}, 0, nil, push.NoAnswer(err)
 	}

@@ -243,8 +243,7 @@ func refusals(t *testing.T, s *Server, d Driver, n push.Notification) {
 		if got := retryproof.OutcomeOf(err); err == nil || got != r.Outcome || retryproof.CodeOf(err) != r.Code || errors.Is(err, push.ErrGone) != r.Gone {
 			t.Errorf("%d %s: got %v (%v, %s), want %v, %s, gone %v", r.Status, r.Body, err, got, retryproof.CodeOf(err), r.Outcome, r.Code, r.Gone)
 		}
-		var e *retryproof.Error
-		if errors.As(err, &e) && e.RetryAfter != r.RetryAfter {
+		if e, ok := errors.AsType[*retryproof.Error](err); ok && e.RetryAfter != r.RetryAfter {
 			t.Errorf("%d %s: got a wait of %v, want %v", r.Status, r.Body, e.RetryAfter, r.RetryAfter)
 		}
 	}

@@ -54,7 +54,6 @@ type Config struct {
 // Client sends notifications to browsers. Safe for concurrent use.
 type Client struct {
 	config Config
-	http   http.Client
 }
 
 // New returns a client, or everything that is missing.
@@ -73,12 +72,8 @@ func New(c Config) (*Client, error) {
 			errs = append(errs, fmt.Errorf("webpush: Hosts are like push.example.com, push.example.com:8443 or .push.example.com, not %q", host))
 		}
 	}
-	out := &Client{config: c}
-	if c.HTTP != nil {
-		out.http = *c.HTTP
-	}
-	out.http.CheckRedirect = func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
-	return out, errors.Join(errs...)
+	c.HTTP = push.WithoutRedirects(c.HTTP)
+	return &Client{c}, errors.Join(errs...)
 }
 
 // Check refuses what is no subscription with a push service that we send to, NotDone with
@@ -121,7 +116,7 @@ func (c *Client) Send(ctx context.Context, n push.Notification) (push.Receipt, e
 		return push.Receipt{}, err
 	}
 	// The library's errors before the request are about the subscription's keys.
-	sent := &once{client: &c.http}
+	sent := &once{client: c.config.HTTP}
 	answer, err := webpushlib.SendNotificationWithContext(ctx, message, to, &webpushlib.Options{
 		HTTPClient: sent, Subscriber: c.config.Contact, VAPIDPublicKey: c.config.PublicKey, VAPIDPrivateKey: c.config.PrivateKey,
 		Topic: replaces, TTL: int(keep / time.Second), Urgency: webpushlib.UrgencyHigh,
