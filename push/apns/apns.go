@@ -4,6 +4,7 @@
 package apns
 
 import (
+	"cmp"
 	"context"
 	"encoding/hex"
 	"errors"
@@ -61,9 +62,7 @@ func New(c Config) (*Client, error) {
 		return nil, errors.Join(errs...)
 	}
 	client := apns2.NewTokenClient(&token.Token{AuthKey: key, KeyID: c.KeyID, TeamID: c.TeamID})
-	if c.URL != "" {
-		client.Host = c.URL
-	}
+	client.Host = cmp.Or(c.URL, apns2.HostProduction) // the library's own default is the sandbox
 	if c.HTTP != nil {
 		client.HTTPClient = c.HTTP
 	}

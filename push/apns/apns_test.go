@@ -91,3 +91,25 @@ func TestATokenIsNeverAnotherPath(t *testing.T) {
 		}
 	}
 }
+
+// unsent notes where a request would have gone.
+type unsent struct{ host string }
+
+func (u *unsent) RoundTrip(r *http.Request) (*http.Response, error) {
+	u.host = r.URL.Host
+	return nil, errors.New("not sent")
+}
+
+// The sandbox calls the tokens of released apps bad, and their devices would be forgotten.
+func TestWithoutAURLItSendsToProduction(t *testing.T) {
+	t.Parallel()
+	got := &unsent{}
+	c, err := apns.New(apns.Config{Key: pushtest.AppleKey(t), KeyID: "ABC123DEFG", TeamID: "DEF123GHIJ", Topic: pushtest.App, HTTP: &http.Client{Transport: got}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, _ = c.Send(t.Context(), push.Notification{To: pushtest.IPhone, Title: "Paid"})
+	if want := "api.push.apple.com"; got.host != want {
+		t.Errorf("got %q, want %q", got.host, want)
+	}
+}
