@@ -204,8 +204,8 @@ type Config struct {
 	// HopsAskPSP lets the hop table count the charges at the PSP instead of in the
 	// ledger. It costs one search per look. Defaults to false.
 	HopsAskPSP bool
-	// TimeZone is that of a merchant, in which the days of its totals begin. When it changes, days that were compared with
-	// the ledger stay as they are: payments of the hours in between can be in the totals of two days, or of none. Defaults to UTC.
+	// TimeZone is that of a merchant, in which the days of its totals begin. When its name changes, the next daily comparison
+	// counts all days anew in it, one a minute; until it has reached today, a payment can be in the totals of two days, or of none. Defaults to UTC.
 	TimeZone func(merchantID string) *time.Location
 	// TotalsEvery is the pause between two looks for postings that the totals lack. Defaults to 250 ms.
 	TotalsEvery time.Duration

@@ -143,7 +143,7 @@ var errExceeds = &retryproof.Error{Outcome: retryproof.NotDone, Code: retryproof
 
 // Tables are all that the payments system keeps.
 func Tables() []*store.Schema {
-	return slices.Concat([]*store.Schema{paymentEffects.Table(), refundEffects.Table(), hopCounts.Schema, recounts.Schema},
+	return slices.Concat([]*store.Schema{paymentEffects.Table(), refundEffects.Table(), hopCounts.Schema, recounts.Schema, zones.Schema},
 		effect.Tables(), ledger.Tables(), outbox.Tables(), inbox.Tables(), notify.Tables(), delivery.Tables(), sequence.Tables(), totals.Schemas())
 }
 

@@ -75,17 +75,28 @@ func (s *System) recountDue(ctx context.Context) error {
 		d, _ := time.Parse(time.DateOnly, last.day)
 		day = d.AddDate(0, 0, 1).Format(time.DateOnly)
 	}
+	waiting, err := s.totals.Recounts(ctx, 100)
+	if err != nil || day > ended && len(waiting) == 0 {
+		return err
+	}
+	if moved, err := s.followZones(ctx); err != nil || moved {
+		return err
+	}
 	if day <= ended {
 		compared, wrong, err := s.RecountTotals(ctx, day)
 		if err != nil {
 			return err
 		}
-		r := &recount{s.recounter(), day, now, compared, len(wrong)}
-		if err := s.deps.Store.Totals.Update(ctx, store.Op{Now: now, Decide: func(tx *store.Tx) error { recounts.Put(tx, r); return nil }}); err != nil {
+		err = s.deps.Store.Totals.Update(ctx, store.Op{Now: now, Decide: func(tx *store.Tx) error {
+			if has := recounts.Get(tx, store.S(s.recounter())); has == nil || last != nil && has.day == last.day { // else another process has set it back
+				recounts.Put(tx, &recount{s.recounter(), day, now, compared, len(wrong)})
+			}
+			return nil
+		}})
+		if err != nil {
 			return err
 		}
 	}
-	waiting, err := s.totals.Recounts(ctx, 100)
 	days := map[string]bool{}
 	for _, t := range waiting {
 		if !days[t.Day] && err == nil {
@@ -94,6 +105,62 @@ func (s *System) recountDue(ctx context.Context) error {
 		}
 	}
 	return err
+}
+
+// countedIn is the time zone in which a merchant's days were compared.
+type countedIn struct{ merchant, zone string }
+
+var zones = store.NewTable("totals_zones", func(z *countedIn, c *store.Columns) {
+	store.Text(c, "merchant", &z.merchant)
+	c.Key()
+	c.Changes()
+	store.Text(c, "zone", &z.zone)
+})
+
+// followZones notes each merchant's time zone before days are compared in it, and reports whether one has changed.
+func (s *System) followZones(ctx context.Context) (moved bool, err error) {
+	if s.config.TotalsElsewhere { // nothing would be corrected
+		return false, nil
+	}
+	db, known := s.deps.Store.Totals, map[string]string{}
+	if err := zones.Each(ctx, db, store.List{}, func(z *countedIn) bool { known[z.merchant] = z.zone; return true }); err != nil {
+		return false, err
+	}
+	var failed error
+	err = ledger.EachBalance(ctx, db, func(p ledger.Posting) {
+		merchant := strings.TrimPrefix(p.Account, accountMerchant)
+		was, noted := known[merchant]
+		if zone := s.config.TimeZone(merchant).String(); failed == nil && (!noted || zone != was) {
+			known[merchant], moved = zone, moved || noted
+			failed = s.noteZone(ctx, countedIn{merchant, zone}, noted)
+		}
+		if failed == nil {
+			failed = s.totals.Save(ctx) // keeps the job's lease
+		}
+	})
+	return moved, errors.Join(err, failed)
+}
+
+// noteZone keeps a merchant's zone. Days of two zones overlap or leave a gap, so a change sets the comparison back,
+// in the same transaction, to before the merchant's first day: all their days are counted anew.
+func (s *System) noteZone(ctx context.Context, z countedIn, changed bool) error {
+	db, back := s.deps.Store.Totals, ""
+	err := totals.Each(ctx, db, TotalsJob, []store.Value{store.S(z.merchant)}, nil, func(first Total) bool {
+		day, _ := time.Parse(time.DateOnly, first.Day)
+		back = day.AddDate(0, 0, -3).Format(time.DateOnly) // a posting moves by two days at most
+		return false
+	})
+	if err != nil {
+		return err
+	}
+	return db.Update(ctx, store.Op{Now: s.deps.Clock.Now(), Decide: func(tx *store.Tx) error {
+		if last := recounts.Get(tx, store.S(TotalsJob)); changed && back != "" && last != nil && back < last.day {
+			last.day = back
+			recounts.Put(tx, last)
+		}
+		zones.Put(tx, &z)
+		return nil
+	}})
 }
 
 // RecountTotals compares the totals of a day with the ledger's postings, and returns how many there are and those

@@ -196,7 +196,9 @@ func (s *System) showTotals(r *http.Request) (any, error) {
 		if t.Day > to.Format(time.DateOnly) {
 			return false
 		}
-		list = append(list, t)
+		if t.Count > 0 { // a change of the time zone can leave a day empty
+			list = append(list, t)
+		}
 		return true
 	})
 	return map[string]any{"merchant_id": merchant, "time_zone": zone.String(), "today": today.Format(time.DateOnly), "totals": list}, err

@@ -207,3 +207,31 @@ func TestAMessageOfALogCountsAsThePostingThatItLeadsTo(t *testing.T) {
 		}
 	}
 }
+
+// One payment a day at an hour that is of another day in the new zone; the first days were compared before the change.
+func TestAfterAChangeOfTheTimeZoneEveryPaymentIsInOneDay(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct{ hour, offset, firstDay int }{{23, 2, 6}, {1, -2, 4}} {
+		w := newWorld(t)
+		pass := func(hours int) {
+			for range hours {
+				w.count()
+				w.clock.Advance(time.Hour)
+			}
+		}
+		w.clock.Advance(time.Date(2027, 1, 5, c.hour, 0, 0, 0, time.UTC).Sub(w.clock.Now()))
+		var rows []string
+		for i := range 4 {
+			w.moved(fmt.Sprint("pay_", i), 100, w.clock.Now())
+			rows = append(rows, fmt.Sprintf(`{"day":"2027-01-%02d","currency":"USD","total":100,"count":1}`, c.firstDay+i))
+			pass(24)
+		}
+		zone := time.FixedZone("new", c.offset*3600)
+		w.config.TimeZone = func(string) *time.Location { return zone }
+		for range 12 { // and restarts while the days are counted anew
+			w.system = w.process(w.deps)
+			pass(6)
+		}
+		w.wantTotals("", fmt.Sprintf(`{"merchant_id":"m1","time_zone":"new","today":%q,"totals":[%s]}`, w.clock.Now().In(zone).Format(time.DateOnly), strings.Join(rows, ",")))
+	}
+}
