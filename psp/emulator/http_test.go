@@ -35,7 +35,7 @@ func send(t *testing.T, method, url, body string, header ...string) (int, string
 	for i := 0; i < len(header); i += 2 {
 		req.Header.Set(header[i], header[i+1])
 	}
-	resp, err := http.DefaultClient.Do(req)
+	resp, err := ownClient.Do(req)
 	if err != nil {
 		return 0, err.Error()
 	}
@@ -179,7 +179,7 @@ func TestAWebhookGoesOverHTTPUntilTheReceiverSaysYes(t *testing.T) {
 		rw.WriteHeader(status)
 	}))
 	t.Cleanup(receiver.Close)
-	w.cfg.Deliverer = emulator.HTTPDeliverer{URL: receiver.URL}
+	w.cfg.Deliverer = emulator.HTTPDeliverer{URL: receiver.URL, Client: receiver.Client()}
 	w.restart()
 	w.do(charge("k"))
 	for _, status = range []int{500, 302, 404, 204} {
@@ -220,3 +220,6 @@ func TestFiftyAtOnceWithOneKeyChargeOnce(t *testing.T) {
 		t.Errorf("got %+v and %d times 200, want one charge and replays for the rest", got, paid)
 	}
 }
+
+// ownClient does not use the default transport, whose connections every test server closes when it ends.
+var ownClient = &http.Client{Transport: &http.Transport{DisableKeepAlives: true}}

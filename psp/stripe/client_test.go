@@ -242,14 +242,11 @@ func TestOtherParametersAndAKeyInUseAreUnknown(t *testing.T) {
 
 func TestNotDoneIsSaidOnlyWhenNothingWasSent(t *testing.T) {
 	t.Parallel()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	closed := "http://" + l.Addr().String()
-	_ = l.Close()
-	for what, address := range map[string]string{"refused": closed, "no such host": "http://psp.invalid"} {
-		c, err := stripe.New(stripe.Config{BaseURL: address, APIKey: apiKey})
+	noHost := &http.Client{Transport: &http.Transport{DialContext: func(context.Context, string, string) (net.Conn, error) {
+		return nil, &net.DNSError{Err: "no such host", IsNotFound: true}
+	}}}
+	for what, client := range map[string]*http.Client{"refused": nil, "no such host": noHost} {
+		c, err := stripe.New(stripe.Config{BaseURL: "http://127.0.0.1:1", APIKey: apiKey, HTTPClient: client}) // a port that no test is given
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -261,7 +258,7 @@ func TestNotDoneIsSaidOnlyWhenNothingWasSent(t *testing.T) {
 	w := newWorld(t)
 	dead, cancel := context.WithCancelCause(context.Background())
 	cancel(errors.New("shutting down"))
-	_, err = w.adapter().Charge(dead, request("k"))
+	_, err := w.adapter().Charge(dead, request("k"))
 	wantError(t, "dead context", err, retryproof.NotDone, retryproof.CodeTooLate)
 	for what, change := range map[string]func(*psp.ChargeRequest){
 		"no key":       func(r *psp.ChargeRequest) { r.Key = "" },

@@ -32,7 +32,7 @@ func call(t *testing.T, method, url, body string) (int, string, http.Header) {
 	if body != "" {
 		r.Header.Set("Content-Type", "application/json")
 	}
-	response, err := http.DefaultClient.Do(r)
+	response, err := ownClient.Do(r)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -98,7 +98,7 @@ func TestNoContentTypeIsNeeded(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	response, err := http.DefaultClient.Do(r)
+	response, err := ownClient.Do(r)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -174,7 +174,7 @@ func TestClientSaysWhatItKnows(t *testing.T) {
 	t.Parallel()
 	e := open(t, emulator.Config{})
 	s := serve(t, e)
-	client := &emulator.Client{BaseURL: s.URL + "/"}
+	client := &emulator.Client{BaseURL: s.URL + "/", HTTP: s.Client()}
 	script := func(kind emulator.FaultKind) func() {
 		return func() {
 			if err := e.AddFault(emulator.Fault{Kind: kind}); err != nil {
@@ -204,7 +204,7 @@ func TestClientSaysWhatItKnows(t *testing.T) {
 			}
 		}
 	}
-	s.Close()
+	client.BaseURL = "http://127.0.0.1:1" // a port that no test is given
 	if err := client.Send(t.Context(), note("pay_7", "x")); retryproof.OutcomeOf(err) != retryproof.NotDone {
 		t.Errorf("nobody listens: %v, want NotDone", err)
 	}
@@ -240,7 +240,7 @@ func TestClientClassifiesAnswers(t *testing.T) {
 			w.WriteHeader(c.status)
 			_, _ = io.WriteString(w, c.body)
 		}))
-		err := (&emulator.Client{BaseURL: s.URL}).Send(t.Context(), note("pay_7", "x"))
+		err := (&emulator.Client{BaseURL: s.URL, HTTP: s.Client()}).Send(t.Context(), note("pay_7", "x"))
 		s.Close()
 		if got := retryproof.OutcomeOf(err); got != c.want || retryproof.CodeOf(err) != c.code {
 			t.Errorf("%d %s: %v %s, want %v %s", c.status, c.body, got, retryproof.CodeOf(err), c.want, c.code)
@@ -263,7 +263,7 @@ func TestASendThatEndsAfterItLeftIsUnknown(t *testing.T) {
 	}))
 	t.Cleanup(s.Close)
 	t.Cleanup(func() { close(release) })
-	client := &emulator.Client{BaseURL: s.URL}
+	client := &emulator.Client{BaseURL: s.URL, HTTP: s.Client()}
 	if err := client.Send(ctx, note("pay_7", "x")); err == nil || retryproof.OutcomeOf(err) != retryproof.Unknown {
 		t.Errorf("left during the send: %v, want Unknown", err)
 	}
@@ -288,3 +288,6 @@ func FuzzHandler(f *testing.F) {
 		}
 	})
 }
+
+// ownClient does not use the default transport, whose connections every test server closes when it ends.
+var ownClient = &http.Client{Transport: &http.Transport{DisableKeepAlives: true}}

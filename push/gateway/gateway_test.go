@@ -83,7 +83,7 @@ func (s *service) does(next string, blind bool) {
 }
 
 func (s *service) client() *gateway.Client {
-	return &gateway.Client{URL: s.URL + "/messages", Token: "s3cret"}
+	return &gateway.Client{URL: s.URL + "/messages", Token: "s3cret", HTTP: s.Client()}
 }
 
 var note = push.Notification{ID: "led_1:pay_7:SUCCEEDED", To: "ann", Title: "Receipt"}

@@ -5,6 +5,7 @@ package pushtest
 import (
 	"context"
 	"errors"
+	"net"
 	"net/http"
 	"net/http/httptest"
 	"strings"
@@ -230,7 +231,13 @@ func hangs(t *testing.T, s *Server, d Driver, n push.Notification) {
 }
 
 func notThere(t *testing.T, s *Server, d Driver, n push.Notification) {
-	s.Close()
+	// The server stays: the port of one that is closed may be given to another test's.
+	s.Client().Transport.(*http.Transport).DialContext = func(ctx context.Context, network, address string) (net.Conn, error) {
+		if address == s.Listener.Addr().String() {
+			address = "127.0.0.1:1"
+		}
+		return new(net.Dialer).DialContext(ctx, network, address)
+	}
 	if _, err := d.Send(t.Context(), n); retryproof.OutcomeOf(err) != retryproof.NotDone || errors.Is(err, push.ErrGone) || retryproof.CodeOf(err) != retryproof.CodeUnavailable {
 		t.Errorf("got %v, want that nothing was sent, for now", err)
 	}
