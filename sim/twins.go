@@ -146,7 +146,7 @@ var twins = []Twin{
 		}},
 	{Rule: "commit-readback", Instead: "a COMMIT without an answer is taken for a rollback, and the failure is recorded",
 		Harms: []string{HarmLostEffect, HarmDoubleCharge, HarmContradictory},
-		World: func(p *Plan) { p.Chaos.Late = max(p.Chaos.Late, 0.05) },
+		World: func(p *Plan) { p.Chaos.Late, p.Habits.Trust = max(p.Chaos.Late, 0.05), false }, // trust needs a world without late commits
 		Deps:  func(l *Life) { l.Store.Effects = rolledBack{l.Store.Effects} }},
 	{Rule: "release-mark", Instead: "a key that is given back is deleted: what is not there is taken for never sent", Harms: []string{HarmToldNothingRan},
 		World: func(p *Plan) {
