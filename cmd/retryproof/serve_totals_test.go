@@ -98,3 +98,21 @@ func TestDecodingSaysAtTheStartWhatItNeeds(t *testing.T) {
 	s.eventually("/merchants/m1/totals", `"total":3000`)
 	s.stop()
 }
+
+func TestDecodingLeavesTheLogAndTheSlotOfAnotherDatabaseAlone(t *testing.T) {
+	t.Parallel()
+	data, ours, other := t.TempDir(), clitest.FreshDatabase(t), clitest.FreshDatabase(t)
+	db, err := open.Store(t.Context(), ours, payments.Tables(), open.MigrateLacking)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _ = db.Close() }()
+	// As if ours were a copy of the other.
+	clitest.SQL(t, other, "SELECT pg_create_logical_replication_slot('retryproof_"+string(db.DB.ID())+"', 'pgoutput')")
+	for log, want := range map[string]string{other: "give both the same database", ours: "belongs to the database"} {
+		code, _, stderr := runHere(t, "serve", "--listen", "127.0.0.1:0", "--data", data, "--store", ours, "--totals", "decoding", "--decoding-url", log)
+		if code != exitFailure || !strings.Contains(stderr, want) {
+			t.Errorf("got %d, %q, want 1 and %q", code, stderr, want)
+		}
+	}
+}

@@ -100,6 +100,14 @@ func (c Config) Look(ctx context.Context) (s Slot, err error) {
 	return s, err
 }
 
+// Database names the database that URL leads to, the same by whichever address, pooler or role.
+func (c Config) Database(ctx context.Context) (name string, err error) {
+	err = c.connected(ctx, func(conn *pgx.Conn) error {
+		return conn.QueryRow(ctx, "SELECT current_database() || ' of cluster ' || system_identifier FROM pg_control_system()", pgx.QueryExecModeExec).Scan(&name)
+	})
+	return name, err
+}
+
 // Watch returns a step for a loop beside the job: it logs the slot's Warning, if there is one.
 func (c Config) Watch(log *slog.Logger) func(context.Context) (int, error) {
 	return func(ctx context.Context) (int, error) {
@@ -178,13 +186,18 @@ func (c Config) connected(ctx context.Context, f func(*pgx.Conn) error) error {
 
 func (c Config) look(ctx context.Context, conn *pgx.Conn) (s Slot, err error) {
 	var confirmed, end int64
+	var other string
 	err = conn.QueryRow(ctx, `SELECT coalesce(wal_status, ''), coalesce(active, false), coalesce(safe_wal_size, -1),
-			coalesce(here - restart_lsn, 0)::bigint, coalesce(confirmed_flush_lsn - '0/0', 0)::bigint, (here - '0/0')::bigint
+			coalesce(here - restart_lsn, 0)::bigint, coalesce(confirmed_flush_lsn - '0/0', 0)::bigint, (here - '0/0')::bigint,
+			coalesce(nullif(database, current_database()), '')
 		FROM pg_current_wal_insert_lsn() here LEFT JOIN pg_replication_slots ON slot_name = $1`, pgx.QueryExecModeExec, c.Slot).
-		Scan(&s.Status, &s.Active, &s.Left, &s.Held, &confirmed, &end)
-	s.confirmed, s.end = pglogrepl.LSN(confirmed), pglogrepl.LSN(end) //nolint:gosec // the server's own numbers
+		Scan(&s.Status, &s.Active, &s.Left, &s.Held, &confirmed, &end, &other)
+	s.confirmed, s.end = pglogrepl.LSN(confirmed), pglogrepl.LSN(end)
 	if err != nil {
 		return Slot{}, unavailable("the replication slot cannot be looked at", err)
+	}
+	if other != "" { // names of slots are those of a whole server: to go on would end its reader's connection
+		return Slot{}, unavailable("the replication slot "+c.Slot+" belongs to the database "+other+" of this server", nil)
 	}
 	return s, nil
 }

@@ -195,7 +195,7 @@ func TestEachCommittedRowCountsOnceWhateverCrashes(t *testing.T) {
 	}
 	w.want("kept", want)
 	w.want("rolled back", 0)
-	if len(w.observed) == 0 || strings.Trim(strings.Join(w.observed, ""), stream.ObservedRepeat) != "" {
+	if len(w.observed) == 0 || strings.ReplaceAll(strings.Join(w.observed, ""), stream.ObservedRepeat, "") != "" {
 		t.Errorf("got %q, want repeats only, and some", w.observed)
 	}
 }

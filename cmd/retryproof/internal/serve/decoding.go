@@ -25,6 +25,9 @@ func (s *site) slot() pglog.Config {
 func (s *site) openDecoding(ctx context.Context) error {
 	slot := s.slot()
 	source, err := pglog.NewSource(slot)
+	if err == nil && slot.URL != s.flags.Store {
+		err = sameDatabase(ctx, slot, pglog.Config{URL: s.flags.Store})
+	}
 	if err == nil {
 		err = slot.Prepare(ctx, ledgerSchema, ledger.ChangesTable)
 	}
@@ -36,6 +39,16 @@ func (s *site) openDecoding(ctx context.Context) error {
 	s.loops = append(s.loops, worker.Loop{Name: "replication slot", Step: slot.Watch(s.log), Idle: time.Minute})
 	gauge(s.metrics, "retryproof_totals_slot_bytes", slot.Look, func(s pglog.Slot) float64 { return float64(s.Held) })
 	return nil
+}
+
+// sameDatabase refuses the log of another ledger, whose postings would be counted here.
+func sameDatabase(ctx context.Context, slot, store pglog.Config) error {
+	got, err := slot.Database(ctx)
+	want, storeErr := store.Database(ctx)
+	if err := cmp.Or(err, storeErr); err != nil || got == want {
+		return err
+	}
+	return fmt.Errorf("--decoding-url leads to %s and --store to %s: give both the same database", got, want)
 }
 
 // warnOfLeftSlot tells who has given up decoding of what is left of it.
