@@ -95,6 +95,10 @@ linters:
       # Acts of a story: what one of them does not need, another does.
       - path: sim/story/
         linters: [unparam]
+      # They are quoted in the docs. The quickstart listens on loopback and prints a number; the processor's address is a flag.
+      - path: examples/(quickstart/main|orders/cards)\.go
+        linters: [gosec]
+        text: G114|G704|G705
       # Their files are named by whoever runs them.
       - path: (cmd|internal)/
         linters: [gosec]

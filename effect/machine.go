@@ -113,7 +113,7 @@ func (d Decision) Err() error {
 // was already read as absent. A claim with another meaning than its guard was
 // left by a reused key after the first claim had expired; it says nothing. Nor does one
 // that was released, but that the key is free.
-func Next(seen Seen, me string, want retryproof.Fingerprint, now time.Time, p Policy) Decision {
+func Next(seen Seen, me string, want retryproof.Fingerprint, now time.Time, p Policy) Decision { //nolint:gocyclo // one table of cases, read from top to bottom
 	d := Decision{Guard: seen.Guard, Key: seen.Key}
 	c, g := seen.Key, seen.Guard
 	if c != nil && c.State == Released {

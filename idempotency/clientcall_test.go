@@ -215,8 +215,7 @@ func TestAPendingCallIsNotResumedWithAnotherKeyOrBody(t *testing.T) {
 // another one by then, it must not be sent under that entry.
 func TestARedirectDoesNotCarryAnOldKeyIntoANewEntry(t *testing.T) {
 	t.Parallel()
-	var s *sender
-	s = newSender(t, idempotency.ClientConfig{MaxTries: 1}, func(r *http.Request) (*http.Response, error) {
+	s := newSender(t, idempotency.ClientConfig{MaxTries: 1}, func(r *http.Request) (*http.Response, error) {
 		resp, err := status(307, "Location", "/there")(r)
 		r.Header.Set(idempotency.HeaderKey, "K1")
 		return resp, err

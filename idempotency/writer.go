@@ -55,8 +55,8 @@ func (r *recorder) FlushError() error {
 	r.WriteHeader(http.StatusOK)
 	r.sniff(nil)
 	r.send()
-	if r.clientErr != nil { //nolint:nilerr // the client is gone; the handler goes on
-		return nil
+	if r.clientErr != nil {
+		return nil //nolint:nilerr // the client is gone; the handler goes on
 	}
 	err := http.NewResponseController(r.w).Flush()
 	if errors.Is(err, http.ErrNotSupported) { // further out: the client is still there

@@ -169,7 +169,7 @@ func TestAPanicIsAFailureThatWaitsAndIsSetAside(t *testing.T) {
 			explodes := func(at string, d queue.Delivery) {
 				if at == where && d.ID == "ev_1" {
 					var none map[string]int
-					none[d.ID]++ //nolint:govet // the bug
+					none[d.ID]++ //nolint:govet,staticcheck // the bug
 				}
 			}
 			f.store.apply = func(id string) { explodes("store", queue.Delivery{Message: queue.Message{ID: id}}) }

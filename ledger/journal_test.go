@@ -138,9 +138,8 @@ func TestFeedGivesWhatIsCommittedLate(t *testing.T) {
 		t.Fatal(err)
 	}
 	for range 2 { // whatever was not confirmed comes again
-		if feed.Restart(); err == nil {
-			read("slow", "fast")
-		}
+		feed.Restart()
+		read("slow", "fast")
 	}
 	if err := feed.Confirm(t.Context()); err != nil {
 		t.Fatal(err)

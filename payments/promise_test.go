@@ -38,7 +38,7 @@ func (s *slowCommits) land() {
 func wantNotKnown(t *testing.T, got answer) {
 	t.Helper()
 	want(t, got, http.StatusServiceUnavailable, retryproof.CodeUnknown)
-	if strings.Contains(string(got.body), "nothing ran") || got.header.Get("Retry-After") == "" {
+	if strings.Contains(got.body, "nothing ran") || got.header.Get("Retry-After") == "" {
 		t.Errorf("got %s, want that it is not known yet, and when to come again", got.body)
 	}
 }

@@ -26,7 +26,7 @@ func TestAVirtualDeadlineEndsStandardChildrenAtItsTime(t *testing.T) {
 		if !errors.Is(err, context.DeadlineExceeded) || !errors.Is(context.Cause(child), context.DeadlineExceeded) || child.Err() == nil {
 			t.Errorf("got %v, the child's cause %v, want the deadline", err, context.Cause(child))
 		}
-		if ctx.Err() != context.DeadlineExceeded || context.Cause(ctx) != context.DeadlineExceeded {
+		if ctx.Err() != context.DeadlineExceeded || context.Cause(ctx) != context.DeadlineExceeded { //nolint:errorlint // exactly
 			t.Errorf("got %v, cause %v, want the deadline", ctx.Err(), context.Cause(ctx))
 		}
 	})
@@ -58,7 +58,7 @@ func TestAContextEndsWithItsParentUnlessItIsCutOff(t *testing.T) {
 		if child.Err() != context.Canceled || context.Cause(child) != context.Canceled { //nolint:errorlint // exactly
 			t.Errorf("the child: got %v, want the parent's end", child.Err())
 		}
-		if parent.Err() != context.Canceled || cut.Err() != nil || context.Cause(cut) != nil { //nolint:errorlint // exactly
+		if parent.Err() != context.Canceled || cut.Err() != nil || context.Cause(cut) != nil {
 			t.Errorf("got %v and %v behind WithoutCancel", parent.Err(), cut.Err())
 		}
 		if err := clock.Sleep(cut, time.Minute); err != nil {

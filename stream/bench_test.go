@@ -2,7 +2,6 @@ package stream_test
 
 import (
 	"context"
-	"fmt"
 	"strconv"
 	"testing"
 	"time"
@@ -28,7 +27,7 @@ func (e *endless) Read(_ context.Context, limit int) ([]event, stream.Position, 
 
 func BenchmarkEvents(b *testing.B) {
 	p := program
-	p.Print = func(s sale) uint32 { return uint32(s.Amount) } //nolint:gosec // a number of this test
+	p.Print = func(s sale) uint32 { return uint32(s.Amount) }
 	job, err := stream.New(memory.New(), &endless{}, p, stream.Config{Alone: true})
 	if err != nil {
 		b.Fatal(err)
@@ -40,5 +39,5 @@ func BenchmarkEvents(b *testing.B) {
 		}
 		n += did
 	}
-	b.ReportMetric(float64(job.Remembered()), fmt.Sprint("ids"))
+	b.ReportMetric(float64(job.Remembered()), "ids")
 }

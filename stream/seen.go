@@ -70,4 +70,4 @@ func (s *seen) forget(watermark time.Time, horizon time.Duration) bool {
 	return true
 }
 
-func secondsOf(at time.Time) uint32 { return uint32(max(0, at.Unix())) } //nolint:gosec // until 2106
+func secondsOf(at time.Time) uint32 { return uint32(max(0, at.Unix())) }

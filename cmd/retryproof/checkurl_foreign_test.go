@@ -64,7 +64,7 @@ func foreign(t *testing.T, name, down string) string {
 	go func() { ended <- server.Wait() }()
 	t.Cleanup(func() {
 		_ = server.Process.Kill()
-		<-ended
+		<-ended //nolint:errcheck // it says that it was killed
 	})
 	for {
 		if c, err := net.Dial("tcp", address); err == nil {

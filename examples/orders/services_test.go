@@ -55,10 +55,9 @@ var databases atomic.Int64
 
 func newDatabase(t *testing.T, service string) database {
 	t.Helper()
-	driver, source, address := "sqlite", "", filepath.Join(t.TempDir(), "orders.db")
-	if service == "sqlite" {
-		source = sqlite.Config{Path: address}.DSN()
-	} else {
+	driver, address := "sqlite", filepath.Join(t.TempDir(), "orders.db")
+	source := sqlite.Config{Path: address}.DSN()
+	if service != "sqlite" {
 		driver, address = "pgx", postgresDatabase(t)
 		source = address
 	}

@@ -39,7 +39,7 @@ func readJUnit(folder string, out io.Writer) ([]Result, error) {
 			return nil, err
 		}
 		var s suite
-		if err := xml.Unmarshal(data, &s); err != nil {
+		if err := xml.Unmarshal(data, &s); err != nil { //nolint:gosec // reports of our own tests
 			return nil, fmt.Errorf("%s: %w", file, err)
 		}
 		var class []Result

@@ -47,8 +47,8 @@ type arrival struct {
 // may return messages, first those that are known to hold more, then the others
 // in turn. When nothing is due it waits for up to MaxWait for the first message.
 func (q *Queue) Receive(ctx context.Context, limit int) ([]queue.Delivery, error) {
-	if limit <= 0 || ctx.Err() != nil { //nolint:nilerr // an ended context is no error: see queue.Queue
-		return nil, nil
+	if limit <= 0 || ctx.Err() != nil {
+		return nil, nil //nolint:nilerr // an ended context is no error: see queue.Queue
 	}
 	if err := q.ready(); err != nil {
 		return nil, err
@@ -70,9 +70,9 @@ func (q *Queue) Receive(ctx context.Context, limit int) ([]queue.Delivery, error
 	if p.gone {
 		q.restore(ctx)
 	}
-	if ctx.Err() != nil { //nolint:nilerr // the same
+	if ctx.Err() != nil {
 		q.keep(p.got)
-		return out, nil
+		return out, nil //nolint:nilerr // an ended context is no error: see queue.Queue
 	}
 	n := min(len(p.got), limit-len(out))
 	q.keep(p.got[n:])

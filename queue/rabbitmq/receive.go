@@ -111,11 +111,11 @@ func (q *Queue) consume(r *receiver) error {
 // first message.
 func (q *Queue) Receive(ctx context.Context, limit int) ([]queue.Delivery, error) {
 	if limit <= 0 || ctx.Err() != nil {
-		return nil, nil
+		return nil, nil //nolint:nilerr // an ended context is no error: see queue.Queue
 	}
 	r, err := within(ctx, q.receiver, func(*receiver) {}) // a late one is the next call's
 	if ctx.Err() != nil {
-		return nil, nil
+		return nil, nil //nolint:nilerr // an ended context is no error: see queue.Queue
 	}
 	if err != nil {
 		return nil, err

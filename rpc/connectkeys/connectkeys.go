@@ -80,7 +80,7 @@ func (i *interceptor[T]) WrapStreamingHandler(next connect.StreamingHandlerFunc)
 type kept struct{ proto.Message }
 
 func statusOf(err error) *spb.Status {
-	s := &spb.Status{Code: int32(connect.CodeOf(err)), Message: err.Error()} //nolint:gosec // at most 16
+	s := &spb.Status{Code: int32(connect.CodeOf(err)), Message: err.Error()}
 	var e *connect.Error
 	if errors.As(err, &e) {
 		s.Message = e.Message()
@@ -92,7 +92,7 @@ func statusOf(err error) *spb.Status {
 }
 
 func errorOf(r rpc.Reply) error {
-	e := connect.NewError(connect.Code(r.Status.GetCode()), errors.New(r.Status.GetMessage())) //nolint:gosec // at most 16
+	e := connect.NewError(connect.Code(r.Status.GetCode()), errors.New(r.Status.GetMessage()))
 	for _, packed := range r.Status.GetDetails() {
 		if d, err := connect.NewErrorDetail(packed); err == nil {
 			e.AddDetail(d)

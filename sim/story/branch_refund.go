@@ -195,7 +195,7 @@ func expectRefund(p Params, r *Result, c *checks) {
 		{At: Seconds(arrived + p.Deadline), To: "UNKNOWN", By: "C1"}, {At: Seconds(p.ReconcileAt), To: "SUCCEEDED", By: "reconciliation"}}))
 	c.given("the refund's name and its key at the PSP", refund.ID+", "+refund.Key, "pay_7:cancel, pay_7:cancel:refund")
 	c.given("requests with that key: the call and its repeats", refund.Requests, 1+len(asked))
-	c.given("refunds that the PSP made", fmt.Sprintf("%s %s at %s", refund.PSPID, amount(refund.Amount), Seconds(refund.At)), fmt.Sprintf("re_1 %s at %s", amount(p.Amount), Seconds(arrived+p.PSPLatency)))
+	c.given("refunds that the PSP made", fmt.Sprintf("%s %s at %s", refund.PSPID, amount(refund.Amount), refund.At), fmt.Sprintf("re_1 %s at %s", amount(p.Amount), Seconds(arrived+p.PSPLatency)))
 	c.given("a person is told", moments(r.moments("alert")), moments([]time.Duration{asked[p.RetryBudget-1] + questionTakes}))
 	var stays []time.Duration
 	for _, t := range asked {

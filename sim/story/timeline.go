@@ -69,7 +69,7 @@ func (st *stage) collect() {
 }
 
 // fromTrace makes a line of a seam event, when the recorder cannot know it.
-func (st *stage) fromTrace(e sim.Event) (Line, bool) {
+func (st *stage) fromTrace(e sim.Event) (Line, bool) { //nolint:gocyclo // a case for each kind of event
 	l := Line{At: Seconds(e.At), place: 2 * e.N, Where: e.Where, Tag: st.tagOf(e.Where)}
 	switch {
 	case e.What == "boot" && e.At > 0 && strings.HasPrefix(e.Where, "api"):

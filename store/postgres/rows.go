@@ -84,7 +84,7 @@ func newForms(name string, t *store.Schema, source func([]store.Column) string) 
 
 // queue adds the writes, which are sorted: one statement a table and kind.
 func (d *database) queue(b *pgx.Batch, writes []store.Write, guessed bool) {
-	for i, end := 0, 0; i < len(writes); i = end {
+	for i, end := 0, 0; i < len(writes); i = end { //nolint:wastedassign // it declares end
 		t := writes[i].Key.Table
 		var removed, inserted, updated, added []store.Row
 		for end = i; end < len(writes) && writes[end].Key.Table == t; end++ {
@@ -166,7 +166,7 @@ type sender interface {
 // read sends b, and behind what it has a SELECT for each table of the keys, and then the statements of last.
 func (d *database) read(ctx context.Context, to sender, b *pgx.Batch, keys []store.Key, lock bool, last ...string) ([]store.Row, error) {
 	out := make([]store.Row, len(keys))
-	for i, end := 0, 0; i < len(keys); i = end {
+	for i, end := 0, 0; i < len(keys); i = end { //nolint:wastedassign // it declares end
 		t := keys[i].Table
 		var list []store.Row
 		for end = i; end < len(keys) && keys[end].Table == t; end++ {
@@ -215,7 +215,7 @@ func decode(t *store.Schema, got pgx.Rows) store.Row {
 		switch kind := t.Columns[i].Kind; {
 		case raw == nil:
 		case kind == store.Integer && isBinary:
-			row[i] = store.N(int64(binary.BigEndian.Uint64(raw))) //nolint:gosec // its 64 bits
+			row[i] = store.N(int64(binary.BigEndian.Uint64(raw)))
 		case kind == store.Integer:
 			n, _ := strconv.ParseInt(string(raw), 10, 64)
 			row[i] = store.N(n)

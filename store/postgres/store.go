@@ -96,7 +96,7 @@ func open(ctx context.Context, parsed *pgxpool.Config, yours *pgxpool.Pool, conf
 	d.config = config
 	d.Dialect, d.Error, d.Committed = dialect(config.Schema), notDone, notDone
 	d.Start(config.Clock.Now())
-	parsed.MaxConns, parsed.MinConns = int32(config.MaxConns), 0 //nolint:gosec // checked
+	parsed.MaxConns, parsed.MinConns = int32(config.MaxConns), 0
 	parsed.ConnConfig.OnNotice = noticing(parsed.ConnConfig.OnNotice)
 	if config.Pooled {
 		parsed.ConnConfig.DefaultQueryExecMode = pgx.QueryExecModeExec

@@ -34,7 +34,7 @@ func orderOf(id string) string {
 }
 
 // hostile is what a buyer may call an order.
-const hostile = `<img src=x onerror=alert(1)>‮`
+const hostile = "<img src=x onerror=alert(1)>\u202e"
 
 // signIn opens the console as the demo's operator.
 func (s *server) signIn(actions ...action) *tab {
@@ -79,7 +79,7 @@ func TestAnOperatorWorksThroughTheConsole(t *testing.T) {
 
 	p.do(chromedp.SendKeys(chromedp.CSS("#name"), "tap-1"+kb.Enter))
 	p.rows("found", 1)
-	if got := p.text("found"); !strings.Contains(got, "<img src=x onerror=alert(1)>") || strings.Contains(got, "‮") {
+	if got := p.text("found"); !strings.Contains(got, "<img src=x onerror=alert(1)>") || strings.Contains(got, "\u202e") {
 		t.Errorf("the buyer's text: got %q, want it as text, without what turns the words around it", got)
 	}
 	p.await(`document.activeElement.id === 'results-title'`)

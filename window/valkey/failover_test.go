@@ -133,7 +133,7 @@ func (s *shop) open(buyers int) (stop func() int) {
 	return func() int {
 		s.leave.Store(true)
 		go func() { all.Wait(); close(s.answered) }()
-		for range s.answered { //nolint:revive // the last ones
+		for range s.answered {
 		}
 		return int(last.Load())
 	}
@@ -210,7 +210,7 @@ func (s *shop) settled(orders int) {
 		if err != nil {
 			s.Fatal(err)
 		}
-		got := []int64{int64(len(s.core.Charges())), a.ByState[effect.Succeeded], a.Credits, int64(s.phones.Totals().Shown)}
+		got := []int64{int64(len(s.core.Charges())), a.ByState[effect.Succeeded], a.Credits, s.phones.Totals().Shown}
 		want := []int64{int64(orders), int64(orders), int64(orders), int64(orders)}
 		if fmt.Sprint(got) == fmt.Sprint(want) && len(a.ByState) == 1 {
 			return

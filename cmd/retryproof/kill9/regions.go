@@ -75,7 +75,7 @@ func (c *crowd) operate(ctx context.Context, began time.Time, command ...string)
 	c.nearest.mu.Unlock()
 	args := append([]string{"operator", "--api", api}, command...)
 	args = append(args, "--from", began.Add(-time.Minute).UTC().Format(time.RFC3339), "--to", time.Now().Add(time.Minute).UTC().Format(time.RFC3339))
-	return exec.CommandContext(ctx, c.binary, args...).Output() //nolint:gosec // the binary under test
+	return exec.CommandContext(ctx, c.binary, args...).Output()
 }
 
 // tapAgain asks the server what the processor has done and the ledger does not know: a failover

@@ -60,7 +60,7 @@ func (s *server) kill() {
 		return
 	}
 	_ = s.process.Process.Kill()
-	_ = <-s.exited // it says that it was killed
+	<-s.exited //nolint:errcheck // it says that it was killed
 	s.process = nil
 }
 

@@ -269,12 +269,12 @@ func (p *Prepared) get(ctx context.Context, statement string) (*sql.Stmt, error)
 	if s, ok := p.by.Load(statement); ok {
 		return s.(*sql.Stmt), nil
 	}
-	s, err := p.On.PrepareContext(ctx, statement) //nolint:sqlclosecheck // kept as long as the connection
+	s, err := p.On.PrepareContext(ctx, statement)
 	if err != nil {
 		return nil, err
 	}
 	if there, loaded := p.by.LoadOrStore(statement, s); loaded {
-		return there.(*sql.Stmt), s.Close()
+		return there.(*sql.Stmt), s.Close() //nolint:sqlclosecheck // the other one is kept
 	}
 	return s, nil
 }

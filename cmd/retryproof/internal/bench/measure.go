@@ -111,7 +111,7 @@ func openCPUClock(ctx context.Context, url string) cpuClock {
 	if err := conn.QueryRow(ctx, "SHOW data_directory").Scan(&dir); err != nil {
 		return cpuClock{}
 	}
-	text, err := os.ReadFile(filepath.Join(dir, "postmaster.pid")) //nolint:gosec // where the server says
+	text, err := os.ReadFile(filepath.Join(dir, "postmaster.pid"))
 	if err != nil {
 		return cpuClock{} // another machine's, or not ours to read
 	}

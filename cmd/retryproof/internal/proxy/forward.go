@@ -187,7 +187,7 @@ func (k *forwarder) answer(w http.ResponseWriter, a *effect.Attempt, found []byt
 		return
 	}
 	w.Header().Set("Content-Type", "application/json")
-	_, _ = w.Write(found)
+	_, _ = w.Write(found) //nolint:gosec // the service's own JSON, and declared so
 }
 
 // observe tells a person what waits for them.

@@ -35,10 +35,10 @@ const ownFiles = 100
 // open files: beyond it nobody could connect, known or not.
 func roomFor(most int, log *slog.Logger) int {
 	var limit syscall.Rlimit
-	if err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &limit); err != nil || uint64(limit.Cur) >= uint64(most)+ownFiles { //nolint:gosec,unconvert // positive, and signed on some systems
+	if err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &limit); err != nil || uint64(limit.Cur) >= uint64(most)+ownFiles { //nolint:unconvert // positive, and signed on some systems
 		return most
 	}
-	room := max(int(limit.Cur)-ownFiles, 2*strangersShare) //nolint:gosec // smaller than most
+	room := max(int(limit.Cur)-ownFiles, 2*strangersShare)
 	log.Warn("the limit of open files leaves room for fewer connections than --max-connections: ulimit -n", "limit", limit.Cur, "connections", room)
 	return room
 }

@@ -61,7 +61,7 @@ type company[T any] struct {
 
 // wake starts a company.
 func wake[T any](ctx context.Context, read func(context.Context) (T, error)) *company[T] {
-	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx)) //nolint:gosec // the company keeps cancel
 	c := &company[T]{ready: make(chan struct{}), cancel: cancel}
 	go func() {
 		defer close(c.ready)
