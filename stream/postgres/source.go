@@ -155,6 +155,9 @@ func (s *Source) slot(ctx context.Context) (Slot, error) {
 func (s *Source) Renew(ctx context.Context) error {
 	s.Close()
 	return s.config.connected(ctx, func(conn *pgx.Conn) error {
+		if _, err := s.config.look(ctx, conn); err != nil { // it may be another database's
+			return err
+		}
 		if err := s.config.free(ctx, conn); err != nil {
 			return err
 		}

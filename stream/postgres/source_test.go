@@ -421,3 +421,22 @@ func TestAWrongURLIsRefusedWithoutItsPassword(t *testing.T) {
 		}
 	}
 }
+
+func TestRenewLeavesTheSlotOfAnotherDatabaseAlone(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, testservice.Postgres(t))
+	w.exec("SELECT pg_create_logical_replication_slot('$t', 'pgoutput')")
+	u, err := url.Parse(w.config.URL)
+	if err != nil {
+		t.Fatal(err)
+	}
+	u.Path = "/postgres"
+	other, err := postgres.NewSource(postgres.Config{URL: u.String(), Slot: w.config.Slot})
+	if err != nil {
+		t.Fatal(err)
+	}
+	refusal := other.Renew(t.Context())
+	if got, err := w.config.Look(t.Context()); refusal == nil || err != nil || got.Status == "" {
+		t.Errorf("got %v and the slot %+v, %v, want a refusal and the slot still there", refusal, got, err)
+	}
+}
