@@ -85,6 +85,9 @@ func KeyFromHeader(values []string) (Key, error) {
 		return "", keyError(CodeKeyMalformed, "there is more than one Idempotency-Key header", "send exactly one")
 	}
 	v := strings.Trim(values[0], " \t")
+	if len(v) > 2*MaxKeyBytes+2 { // too long even if it is quoted and every byte escaped: refused unread
+		return ParseKey(v)
+	}
 	if strings.HasPrefix(v, `"`) {
 		if !quotedString.MatchString(v) {
 			return "", keyError(CodeKeyMalformed, "the quoted Idempotency-Key is not a Structured Fields string", `send "key" or key, without parameters`)
