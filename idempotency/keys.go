@@ -221,8 +221,8 @@ func (x *keyed) transact(ctx context.Context, records effect.Store, handle func(
 // endTransactional keeps the answer of a handler of Tx, if it is to stay.
 func (x *keyed) endTransactional(ctx context.Context, a *effect.Attempt, state *exchange, rec *recorder) {
 	how := x.config.ending(state, a, rec.given())
-	if how == EndUnknown && rec.status == http.StatusAccepted {
-		how = EndSucceeded // what was accepted is in the database
+	if rec.status < http.StatusBadRequest {
+		how = EndSucceeded // clients read 2xx and 3xx as success, so the transaction must commit
 	}
 	switch {
 	case x.failed != nil && rec.status >= http.StatusBadRequest:

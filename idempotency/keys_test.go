@@ -225,3 +225,17 @@ func TestWrongRelayIsRefusedBeforeAnythingRuns(t *testing.T) {
 		t.Errorf("got %v, want %q", err, want)
 	}
 }
+
+func TestTx_SuccessStatusImpliesCommit(t *testing.T) {
+	t.Parallel()
+	for status := 200; status < 400; status++ {
+		o := newOrders(t)
+		w := o.post("k", func(w http.ResponseWriter, r *http.Request, tx store.DB) error {
+			w.WriteHeader(status)
+			return o.keys.Publish(r.Context(), tx, retryproof.Event{})
+		})
+		if w.Code != status || o.events() != 1 {
+			t.Errorf("status %d: client got %d and %d events were committed, want 1", status, w.Code, o.events())
+		}
+	}
+}
