@@ -2,6 +2,7 @@ package backoff
 
 import (
 	"context"
+	"fmt"
 	"time"
 
 	"github.com/retryproof/retryproof"
@@ -9,18 +10,39 @@ import (
 	"github.com/retryproof/retryproof/entropy"
 )
 
-// Retry asks a store again, up to retries times, after a conflict and after a lost answer, of which
-// it tells lost. The pause doubles from a few milliseconds, with full jitter. The error is ask's last.
-func Retry(ctx context.Context, c clock.Clock, r entropy.Source, retries int, ask func() error, lost func()) error {
+// Retry calls attempt, and retries it up to retries times after a conflict or an unknown outcome.
+// It calls onUnknown for each unknown outcome. The delay doubles from a few milliseconds, with
+// full jitter.
+//
+// Once an attempt has had an unknown outcome, any error that Retry returns is Unknown: a later
+// failure does not prove that the earlier attempt wrote nothing.
+func Retry(ctx context.Context, c clock.Clock, r entropy.Source, retries int, attempt func() error, onUnknown func()) error {
+	var unknown error
 	for try := 1; ; try++ {
-		err := ask()
+		err := attempt()
+		if err == nil {
+			return nil
+		}
+
+		retryable := retryproof.CodeOf(err) == retryproof.CodeConflict
 		if retryproof.OutcomeOf(err) == retryproof.Unknown {
-			lost()
-		} else if retryproof.CodeOf(err) != retryproof.CodeConflict {
+			unknown, retryable = err, true
+			onUnknown()
+		} else if unknown != nil {
+			err = &retryproof.Error{
+				Code:    retryproof.CodeUnknown,
+				Message: "an earlier attempt may have committed",
+				Hint:    "retry with the same key",
+				Err:     fmt.Errorf("%w; then: %w", unknown, err),
+			}
+		}
+		if !retryable || try > retries {
 			return err
 		}
-		most := 2 * time.Millisecond << min(try, 6)
-		if try > retries || c.Sleep(ctx, time.Millisecond+time.Duration(entropy.Fraction(r)*float64(most))) != nil {
+
+		limit := 2 * time.Millisecond << min(try, 6)
+		delay := time.Millisecond + time.Duration(entropy.Fraction(r)*float64(limit))
+		if c.Sleep(ctx, delay) != nil {
 			return err
 		}
 	}
