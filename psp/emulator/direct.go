@@ -37,7 +37,7 @@ func (d Direct) Charge(ctx context.Context, r psp.ChargeRequest) (psp.Charge, er
 	a, err := d.ask(ctx, Request{Method: http.MethodPost, Path: "/v1/payment_intents", Key: r.Key, Form: url.Values{
 		"amount": {strconv.FormatInt(r.Amount, 10)}, "currency": {strings.ToLower(r.Currency)}, "payment_method": {r.Method},
 		"confirm": {"true"}, "error_on_requires_action": {"true"}, "metadata[" + referenceKey + "]": {r.Reference},
-		"automatic_payment_methods[enabled]": {"true"}, "automatic_payment_methods[allow_redirects]": {"never"},
+		"payment_method_types[0]": {"card"},
 	}})
 	switch {
 	case err != nil:

@@ -207,9 +207,8 @@ func (c *Client) Charge(ctx context.Context, r psp.ChargeRequest) (psp.Charge, e
 		Confirm:               new(true),
 		ErrorOnRequiresAction: new(true),
 		Metadata:              map[string]string{referenceKey: r.Reference},
-		AutomaticPaymentMethods: &stripesdk.PaymentIntentCreateAutomaticPaymentMethodsParams{
-			Enabled: new(true), AllowRedirects: new("never"),
-		},
+		// Since API version 2023-08-16, error_on_requires_action requires explicit types.
+		PaymentMethodTypes: []*string{new("card")},
 	}
 	p.SetIdempotencyKey(r.Key)
 	intent, err := c.api.V1PaymentIntents.Create(ctx, p)
