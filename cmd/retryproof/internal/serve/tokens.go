@@ -1,9 +1,10 @@
 package serve
 
 import (
+	"bytes"
+	"cmp"
 	"context"
 	"crypto/sha256"
-	"errors"
 	"fmt"
 	"log/slog"
 	"net"
@@ -94,45 +95,58 @@ func (t *tokens) state() string {
 	return out.String()
 }
 
-// load reads the files, all or none.
+// load replaces the current tokens with the contents of the files. It fails closed: a file that
+// is missing or invalid grants nothing, and neither does a token listed in two files. The other
+// files still take effect.
 func (t *tokens) load() error {
-	all := tokenList{}
+	var errs []error
+	all, seen := tokenList{}, tokenList{}
 	for _, f := range t.files {
-		text, err := os.ReadFile(f.path)
-		if err != nil {
-			return cli.Misusef("--%s: %w", f.flag, err)
-		}
-		list, err := parseTokens(text, f.role, f.names)
-		if err != nil {
-			return cli.Misusef("--%s %s: %w", f.flag, f.path, err)
-		}
+		list, err := f.read()
+		errs = append(errs, err)
+
 		for digest, of := range list {
-			if other, twice := all[digest]; twice {
-				return cli.Misusef("--%s %s: the token of %q is also that of %q in another file: each token has one role", f.flag, f.path, of.name, other.name)
+			if other, twice := seen[digest]; twice {
+				delete(all, digest)
+				errs = append(errs, cli.Misusef("--%s %s: the token of %q is also that of %q in another file: each token has one role", f.flag, f.path, of.name, other.name))
+				continue
 			}
-			all[digest] = of
+			all[digest], seen[digest] = of, of
 		}
 	}
+
 	t.now.Store(&all)
-	return nil
+	return cmp.Or(errs...)
 }
 
-// readAgain takes over files that have changed. While they cannot be read, the tokens of before hold, and it
-// tries again: a mended owner or mode changes neither their size nor their time.
+func (f tokenFile) read() (tokenList, error) {
+	text, err := os.ReadFile(f.path)
+	if err != nil {
+		return nil, cli.Misusef("--%s: %w", f.flag, err)
+	}
+	list, err := parseTokens(text, f.role, f.names)
+	if err != nil {
+		return nil, cli.Misusef("--%s %s: %w", f.flag, f.path, err)
+	}
+	return list, nil
+}
+
+// readAgain returns a step that reloads changed files. A failed load is retried on every step,
+// because fixing a file's owner or mode changes neither its size nor its modification time.
 func (t *tokens) readAgain(log *slog.Logger) func(context.Context) (int, error) {
 	return func(context.Context) (int, error) {
 		now := t.state()
-		if now == t.read {
+		if now == t.read && t.failed == "" {
 			return 0, nil
 		}
 		if err := t.load(); err != nil {
-			if t.failed != now {
-				log.Error("the tokens have changed and cannot be read: those of before hold", "error", err)
+			if t.failed != err.Error()+now {
+				log.Error("token file cannot be read; its tokens are rejected until it is fixed", "error", err)
 			}
-			t.failed = now
+			t.failed = err.Error() + now
 			return 0, nil
 		}
-		t.read = now
+		t.read, t.failed = now, ""
 		log.Info("the tokens were read again", "tokens", len(*t.now.Load()))
 		return 0, nil
 	}
@@ -150,6 +164,9 @@ const (
 // no Authorization header can carry, a name that no store can keep. Its errors show no
 // token.
 func parseTokens(text []byte, role role, name string) (tokenList, error) {
+	if len(bytes.TrimSpace(text)) == 0 {
+		return tokenList{}, nil // emptying a file revokes all of its tokens
+	}
 	members, err := idempotency.ObjectMembers(text)
 	if err != nil {
 		return nil, fmt.Errorf(`it is not a JSON object of "token": "%s" with each token once`, name)
@@ -168,9 +185,6 @@ func parseTokens(text []byte, role role, name string) (tokenList, error) {
 			return nil, fmt.Errorf("every token needs a %s of 1 to %d bytes without control characters: that of token %d is not", name, maxName, i+1)
 		}
 		list[sha256.Sum256([]byte(m.Name))] = holder{role, caller}
-	}
-	if len(list) == 0 {
-		return nil, errors.New("it lists no token")
 	}
 	return list, nil
 }

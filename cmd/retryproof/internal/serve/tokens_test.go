@@ -31,7 +31,6 @@ func TestATokenFileMeansWhatItSays(t *testing.T) {
 		"a number":              {`{"` + token + `":7}`, "member 1 has no text"},
 		"a list":                {`["` + token + `"]`, "not a JSON object"},
 		"two objects":           {`{"` + token + `":"u1"} {}`, "not a JSON object"},
-		"nothing":               {`{}`, "lists no token"},
 	} {
 		_, err := parseTokens([]byte(c.text), buyer, "caller")
 		if err == nil || !strings.Contains(err.Error(), c.hint) || strings.Contains(err.Error(), "0123") || strings.Contains(err.Error(), "hunter2") {
@@ -64,7 +63,7 @@ func FuzzATokenFileIsReadOrRefused(f *testing.F) {
 	})
 }
 
-// case 87: a token that is withdrawn, and one that is new, count without a restart; what cannot be read changes nothing.
+// case 87: a token that is withdrawn, and one that is new, count without a restart; an invalid file grants nothing.
 func TestTokensAreReadAgainWhileTheServerRuns(t *testing.T) {
 	t.Parallel()
 	folder := t.TempDir()
@@ -93,7 +92,8 @@ func TestTokensAreReadAgainWhileTheServerRuns(t *testing.T) {
 	is(buyer, "token-of-ann-0001", "")
 	is(buyer, "token-of-ben-00002", "ben")
 	clitest.WriteFile(t, buyers, `{"token-of-ben-00002":`)
-	is(buyer, "token-of-ben-00002", "ben")
+	is(buyer, "token-of-ben-00002", "")
+	is(operator, "token-of-olga-001", "olga")
 	clitest.WriteFile(t, operators, `{"token-of-ben-00002":"ben", "x":"y"}`)
 	is(operator, "token-of-ben-00002", "")
 	if got := log.String(); strings.Count(got, "cannot be read") != 2 || strings.Contains(got, "token-of") {
@@ -143,5 +143,30 @@ func TestATokenHasOneRole(t *testing.T) {
 	}
 	if _, err := openTokens("", "", two); err == nil || !strings.Contains(err.Error(), "come with --tokens") {
 		t.Errorf("operators without buyers: got %v, want a refusal", err)
+	}
+}
+
+func TestTokens_RevocationFailsClosed(t *testing.T) {
+	t.Parallel()
+	for _, content := range []string{"", "\n", "{}", "{", "[]"} {
+		dir := t.TempDir()
+		buyers, operators := filepath.Join(dir, "buyers.json"), filepath.Join(dir, "operators.json")
+		clitest.WriteFile(t, buyers, `{"token-of-ann-0001":"ann"}`)
+		clitest.WriteFile(t, operators, `{"token-of-olga-001":"olga"}`)
+		known, err := openTokens(buyers, "", operators)
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		clitest.WriteFile(t, buyers, content)
+		clitest.WriteFile(t, operators, `{"token-of-otto-00002":"otto"}`)
+		_, _ = known.readAgain(slog.New(slog.DiscardHandler))(t.Context())
+
+		_, ann := known.as(buyer)("token-of-ann-0001")
+		_, olga := known.as(operator)("token-of-olga-001")
+		_, otto := known.as(operator)("token-of-otto-00002")
+		if ann || olga || !otto {
+			t.Errorf("buyers file %q: ann=%t olga=%t otto=%t, want only otto", content, ann, olga, otto)
+		}
 	}
 }
