@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/effect"
 	"github.com/retryproof/retryproof/idempotency"
+	"github.com/retryproof/retryproof/internal/effect"
 	"github.com/retryproof/retryproof/store/memory"
 )
 

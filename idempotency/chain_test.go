@@ -8,8 +8,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/retryproof/retryproof/effect"
 	"github.com/retryproof/retryproof/idempotency"
+	"github.com/retryproof/retryproof/internal/effect"
 )
 
 // The whole hop: replies are lost after the effect, the client process is killed

@@ -7,7 +7,7 @@ import (
 	"sync/atomic"
 
 	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/effect"
+	"github.com/retryproof/retryproof/internal/effect"
 )
 
 // Ending is how a run of the handler ended, as far as the effect goes.

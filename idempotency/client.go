@@ -11,8 +11,8 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/clock"
-	"github.com/retryproof/retryproof/effect"
-	"github.com/retryproof/retryproof/entropy"
+	"github.com/retryproof/retryproof/internal/effect"
+	"github.com/retryproof/retryproof/internal/entropy"
 )
 
 // ClientConfig configures a Transport. The zero value works, with a journal that

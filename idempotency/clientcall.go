@@ -20,8 +20,8 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/clock"
-	"github.com/retryproof/retryproof/entropy"
 	"github.com/retryproof/retryproof/internal/backoff"
+	"github.com/retryproof/retryproof/internal/entropy"
 )
 
 // maxHeldBytes is how much of an answer is read to find its end: before the call

@@ -12,7 +12,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/retryproof/retryproof/effect"
+	"github.com/retryproof/retryproof/internal/effect"
 )
 
 // codings are the content codings of an answer in the order in which they were

@@ -9,9 +9,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/retryproof/retryproof/effect"
-	"github.com/retryproof/retryproof/outbox"
-	"github.com/retryproof/retryproof/resolve"
+	"github.com/retryproof/retryproof/internal/effect"
+	"github.com/retryproof/retryproof/internal/outbox"
+	"github.com/retryproof/retryproof/internal/resolve"
 )
 
 // The headers of this package.

@@ -6,7 +6,7 @@ import (
 	"net/http"
 
 	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/effect"
+	"github.com/retryproof/retryproof/internal/effect"
 )
 
 // Disposition is what an answer means for the key that it answers (case 27).

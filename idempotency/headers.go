@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/retryproof/retryproof/effect"
+	"github.com/retryproof/retryproof/internal/effect"
 )
 
 // notRecorded are the response headers that are never stored, by kind. A "*" at an end

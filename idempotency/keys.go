@@ -11,12 +11,12 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/effect"
-	"github.com/retryproof/retryproof/entropy"
-	"github.com/retryproof/retryproof/outbox"
-	"github.com/retryproof/retryproof/resolve"
+	"github.com/retryproof/retryproof/internal/effect"
+	"github.com/retryproof/retryproof/internal/entropy"
+	"github.com/retryproof/retryproof/internal/outbox"
+	"github.com/retryproof/retryproof/internal/resolve"
+	"github.com/retryproof/retryproof/internal/worker"
 	"github.com/retryproof/retryproof/store"
-	"github.com/retryproof/retryproof/worker"
 )
 
 // Tables are those that Keys need, for the configuration of a store.

@@ -6,8 +6,8 @@ import (
 	"testing"
 
 	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/effect"
 	"github.com/retryproof/retryproof/idempotency"
+	"github.com/retryproof/retryproof/internal/effect"
 )
 
 // case 9: the path is a part of the endpoint, so it has a limit like the key.

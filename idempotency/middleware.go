@@ -20,7 +20,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/effect"
+	"github.com/retryproof/retryproof/internal/effect"
 )
 
 // Middleware runs keyed requests once. Safe for concurrent use.

@@ -14,8 +14,8 @@ import (
 	"unicode/utf8"
 
 	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/effect"
 	"github.com/retryproof/retryproof/idempotency"
+	"github.com/retryproof/retryproof/internal/effect"
 )
 
 // case 9

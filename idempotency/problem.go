@@ -8,7 +8,7 @@ import (
 	"strconv"
 
 	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/effect"
+	"github.com/retryproof/retryproof/internal/effect"
 )
 
 // ProblemBase precedes a code in the "type" of every problem document of this

@@ -6,8 +6,8 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/retryproof/retryproof/effect"
 	"github.com/retryproof/retryproof/idempotency"
+	"github.com/retryproof/retryproof/internal/effect"
 	"github.com/retryproof/retryproof/store/memory"
 )
 

@@ -15,8 +15,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/retryproof/retryproof/effect"
 	"github.com/retryproof/retryproof/idempotency"
+	"github.com/retryproof/retryproof/internal/effect"
 	"github.com/retryproof/retryproof/store/memory"
 )
 

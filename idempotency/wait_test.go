@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof/clock"
-	"github.com/retryproof/retryproof/effect"
 	"github.com/retryproof/retryproof/idempotency"
+	"github.com/retryproof/retryproof/internal/effect"
 	"github.com/retryproof/retryproof/store/memory"
 )
 

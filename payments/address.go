@@ -5,7 +5,7 @@ import (
 	"encoding/json"
 	"net/http"
 
-	"github.com/retryproof/retryproof/notify/delivery"
+	"github.com/retryproof/retryproof/patterns/notify/delivery"
 )
 
 // Devices keeps where people's devices are reached; delivery.Sender does.

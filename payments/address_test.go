@@ -10,10 +10,10 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/notify/delivery"
+	"github.com/retryproof/retryproof/patterns/notify/delivery"
+	"github.com/retryproof/retryproof/patterns/push"
+	pushemulator "github.com/retryproof/retryproof/patterns/push/emulator"
 	"github.com/retryproof/retryproof/payments"
-	"github.com/retryproof/retryproof/push"
-	pushemulator "github.com/retryproof/retryproof/push/emulator"
 	"github.com/retryproof/retryproof/store/memory"
 )
 

@@ -6,7 +6,7 @@ import (
 	"net/http"
 
 	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/effect"
+	"github.com/retryproof/retryproof/internal/effect"
 )
 
 // publicState is what callers see: what is not final is PROCESSING.

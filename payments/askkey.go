@@ -4,8 +4,8 @@ import (
 	"net/http"
 
 	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/effect"
 	"github.com/retryproof/retryproof/idempotency"
+	"github.com/retryproof/retryproof/internal/effect"
 )
 
 // askAbout answers "what became of my key?", or makes sure that it never runs:

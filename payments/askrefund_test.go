@@ -6,8 +6,8 @@ import (
 	"testing"
 
 	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/effect"
-	pspemulator "github.com/retryproof/retryproof/psp/emulator"
+	"github.com/retryproof/retryproof/internal/effect"
+	pspemulator "github.com/retryproof/retryproof/payments/psp/emulator"
 )
 
 func (w *world) askRefund(key string) answer {

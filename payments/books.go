@@ -6,11 +6,11 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/effect"
-	"github.com/retryproof/retryproof/inbox"
-	"github.com/retryproof/retryproof/ledger"
-	"github.com/retryproof/retryproof/notify"
-	"github.com/retryproof/retryproof/outbox"
+	"github.com/retryproof/retryproof/internal/effect"
+	"github.com/retryproof/retryproof/internal/inbox"
+	"github.com/retryproof/retryproof/internal/outbox"
+	"github.com/retryproof/retryproof/patterns/notify"
+	"github.com/retryproof/retryproof/payments/ledger"
 	"github.com/retryproof/retryproof/store"
 )
 

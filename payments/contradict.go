@@ -7,11 +7,11 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/effect"
-	"github.com/retryproof/retryproof/inbox"
 	"github.com/retryproof/retryproof/internal/clip"
+	"github.com/retryproof/retryproof/internal/effect"
+	"github.com/retryproof/retryproof/internal/inbox"
+	"github.com/retryproof/retryproof/internal/resolve"
 	"github.com/retryproof/retryproof/queue"
-	"github.com/retryproof/retryproof/resolve"
 )
 
 // contradict keeps a contradiction beside the effect and tells a person, once (case 25).

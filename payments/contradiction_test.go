@@ -10,9 +10,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/retryproof/retryproof/effect"
-	"github.com/retryproof/retryproof/psp"
-	pspemulator "github.com/retryproof/retryproof/psp/emulator"
+	"github.com/retryproof/retryproof/internal/effect"
+	"github.com/retryproof/retryproof/payments/psp"
+	pspemulator "github.com/retryproof/retryproof/payments/psp/emulator"
 )
 
 // about is a message of the processor with some words changed.

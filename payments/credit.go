@@ -7,10 +7,10 @@ import (
 	"slices"
 
 	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/effect"
-	"github.com/retryproof/retryproof/inbox"
 	"github.com/retryproof/retryproof/internal/clip"
-	"github.com/retryproof/retryproof/notify"
+	"github.com/retryproof/retryproof/internal/effect"
+	"github.com/retryproof/retryproof/internal/inbox"
+	"github.com/retryproof/retryproof/patterns/notify"
 	"github.com/retryproof/retryproof/queue"
 )
 

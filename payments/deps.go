@@ -10,15 +10,15 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof/clock"
-	"github.com/retryproof/retryproof/effect"
-	"github.com/retryproof/retryproof/entropy"
-	"github.com/retryproof/retryproof/notify"
-	"github.com/retryproof/retryproof/outbox"
-	"github.com/retryproof/retryproof/psp"
+	"github.com/retryproof/retryproof/internal/effect"
+	"github.com/retryproof/retryproof/internal/entropy"
+	"github.com/retryproof/retryproof/internal/outbox"
+	"github.com/retryproof/retryproof/internal/resolve"
+	"github.com/retryproof/retryproof/patterns/notify"
+	"github.com/retryproof/retryproof/patterns/stream"
+	"github.com/retryproof/retryproof/payments/psp"
 	"github.com/retryproof/retryproof/queue"
-	"github.com/retryproof/retryproof/resolve"
 	"github.com/retryproof/retryproof/store"
-	"github.com/retryproof/retryproof/stream"
 )
 
 // PSP is the card processor. Errors are *retryproof.Error: NotDone only when the

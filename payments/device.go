@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/effect"
-	"github.com/retryproof/retryproof/sequence"
+	"github.com/retryproof/retryproof/internal/effect"
+	"github.com/retryproof/retryproof/patterns/sequence"
 )
 
 // A reinstalled app has lost its journal, and with it the keys of what it

@@ -9,9 +9,9 @@ import (
 	"unicode/utf8"
 
 	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/effect"
-	"github.com/retryproof/retryproof/psp"
-	"github.com/retryproof/retryproof/resolve"
+	"github.com/retryproof/retryproof/internal/effect"
+	"github.com/retryproof/retryproof/internal/resolve"
+	"github.com/retryproof/retryproof/payments/psp"
 )
 
 // What is accepted is an amount in its bounds; the rest is the client's mistake.

@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof/clock/clocktest"
-	"github.com/retryproof/retryproof/effect"
-	"github.com/retryproof/retryproof/psp"
-	pspemulator "github.com/retryproof/retryproof/psp/emulator"
+	"github.com/retryproof/retryproof/internal/effect"
+	"github.com/retryproof/retryproof/payments/psp"
+	pspemulator "github.com/retryproof/retryproof/payments/psp/emulator"
 )
 
 // traffic is a clock on which buyers pay while somebody else sleeps.

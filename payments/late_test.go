@@ -7,9 +7,9 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/effect"
-	"github.com/retryproof/retryproof/psp"
-	pspemulator "github.com/retryproof/retryproof/psp/emulator"
+	"github.com/retryproof/retryproof/internal/effect"
+	"github.com/retryproof/retryproof/payments/psp"
+	pspemulator "github.com/retryproof/retryproof/payments/psp/emulator"
 )
 
 // whileAsked lets something happen between the sending of the next charge and its

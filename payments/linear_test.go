@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"github.com/retryproof/retryproof/internal/lineartest"
-	"github.com/retryproof/retryproof/psp"
+	"github.com/retryproof/retryproof/payments/psp"
 )
 
 func hardest() []lineartest.Case {

@@ -10,9 +10,9 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/notify"
-	"github.com/retryproof/retryproof/push"
-	pushemulator "github.com/retryproof/retryproof/push/emulator"
+	"github.com/retryproof/retryproof/patterns/notify"
+	"github.com/retryproof/retryproof/patterns/push"
+	pushemulator "github.com/retryproof/retryproof/patterns/push/emulator"
 )
 
 // case 36: the push provider refuses at first. The message is finished, and the loop of

@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/effect"
-	pspemulator "github.com/retryproof/retryproof/psp/emulator"
+	"github.com/retryproof/retryproof/internal/effect"
+	pspemulator "github.com/retryproof/retryproof/payments/psp/emulator"
 )
 
 // withOperators lets alice and bob in.

@@ -7,9 +7,9 @@ import (
 	"strings"
 
 	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/effect"
 	"github.com/retryproof/retryproof/idempotency"
-	"github.com/retryproof/retryproof/psp"
+	"github.com/retryproof/retryproof/internal/effect"
+	"github.com/retryproof/retryproof/payments/psp"
 )
 
 // Order is the meaning of a POST /payments body.

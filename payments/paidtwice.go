@@ -9,9 +9,9 @@ import (
 	"fmt"
 
 	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/effect"
-	"github.com/retryproof/retryproof/resolve"
-	"github.com/retryproof/retryproof/window"
+	"github.com/retryproof/retryproof/internal/effect"
+	"github.com/retryproof/retryproof/internal/resolve"
+	"github.com/retryproof/retryproof/patterns/window"
 )
 
 // duplicateTransaction is the decline code of an order that is paid, or being paid, by another payment.

@@ -7,8 +7,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/retryproof/retryproof/effect"
-	"github.com/retryproof/retryproof/psp"
+	"github.com/retryproof/retryproof/internal/effect"
+	"github.com/retryproof/retryproof/payments/psp"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/memory"
 )

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/inbox"
-	"github.com/retryproof/retryproof/outbox"
+	"github.com/retryproof/retryproof/internal/inbox"
+	"github.com/retryproof/retryproof/internal/outbox"
 )
 
 // What a relay could not send and what a worker could not apply is parked with a

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/psp"
+	"github.com/retryproof/retryproof/payments/psp"
 )
 
 // heard is a PSP whose names every store can keep: what it says comes in here, escaped

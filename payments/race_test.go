@@ -12,9 +12,9 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/effect"
 	"github.com/retryproof/retryproof/idempotency"
-	"github.com/retryproof/retryproof/psp"
+	"github.com/retryproof/retryproof/internal/effect"
+	"github.com/retryproof/retryproof/payments/psp"
 )
 
 // case 15: fresh keys, each raced with two amounts: one charge a key, and the

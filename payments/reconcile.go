@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/reconcile"
-	"github.com/retryproof/retryproof/resolve"
+	"github.com/retryproof/retryproof/internal/resolve"
+	"github.com/retryproof/retryproof/patterns/reconcile"
 )
 
 // Reconciliation is the comparison of a period, apart for payments and refunds.

@@ -11,11 +11,11 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/effect"
+	"github.com/retryproof/retryproof/internal/effect"
+	"github.com/retryproof/retryproof/patterns/reconcile"
 	"github.com/retryproof/retryproof/payments"
-	"github.com/retryproof/retryproof/psp"
-	pspemulator "github.com/retryproof/retryproof/psp/emulator"
-	"github.com/retryproof/retryproof/reconcile"
+	"github.com/retryproof/retryproof/payments/psp"
+	pspemulator "github.com/retryproof/retryproof/payments/psp/emulator"
 )
 
 func withLister(w *world) { w.deps.Lister = w.psp.Direct }

@@ -9,14 +9,14 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/effect"
-	"github.com/retryproof/retryproof/inbox"
-	"github.com/retryproof/retryproof/ledger"
-	"github.com/retryproof/retryproof/notify"
-	"github.com/retryproof/retryproof/notify/delivery"
-	"github.com/retryproof/retryproof/outbox"
-	"github.com/retryproof/retryproof/resolve"
-	"github.com/retryproof/retryproof/sequence"
+	"github.com/retryproof/retryproof/internal/effect"
+	"github.com/retryproof/retryproof/internal/inbox"
+	"github.com/retryproof/retryproof/internal/outbox"
+	"github.com/retryproof/retryproof/internal/resolve"
+	"github.com/retryproof/retryproof/patterns/notify"
+	"github.com/retryproof/retryproof/patterns/notify/delivery"
+	"github.com/retryproof/retryproof/patterns/sequence"
+	"github.com/retryproof/retryproof/payments/ledger"
 	"github.com/retryproof/retryproof/store"
 )
 

@@ -10,9 +10,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/retryproof/retryproof/ledger"
+	"github.com/retryproof/retryproof/patterns/stream"
+	"github.com/retryproof/retryproof/payments/ledger"
 	"github.com/retryproof/retryproof/store"
-	"github.com/retryproof/retryproof/stream"
 )
 
 // recount is the last daily comparison of the totals with the ledger.

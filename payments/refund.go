@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/effect"
 	"github.com/retryproof/retryproof/idempotency"
-	"github.com/retryproof/retryproof/psp"
+	"github.com/retryproof/retryproof/internal/effect"
+	"github.com/retryproof/retryproof/payments/psp"
 )
 
 // EventRefunded is the type of the event that announces a settled refund.

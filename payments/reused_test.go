@@ -8,7 +8,7 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/idempotency"
-	pspemulator "github.com/retryproof/retryproof/psp/emulator"
+	pspemulator "github.com/retryproof/retryproof/payments/psp/emulator"
 )
 
 // case 78: whoever pays with another card under the key of a declined payment learns of the

@@ -8,7 +8,7 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/payments"
-	pspemulator "github.com/retryproof/retryproof/psp/emulator"
+	pspemulator "github.com/retryproof/retryproof/payments/psp/emulator"
 )
 
 // case 85: a merchant's money and what goes back are not any buyer's.

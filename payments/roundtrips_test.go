@@ -8,13 +8,13 @@ import (
 	"testing"
 	"time"
 
-	"github.com/retryproof/retryproof/effect"
-	"github.com/retryproof/retryproof/inbox"
-	"github.com/retryproof/retryproof/notify"
-	"github.com/retryproof/retryproof/outbox"
+	"github.com/retryproof/retryproof/internal/effect"
+	"github.com/retryproof/retryproof/internal/inbox"
+	"github.com/retryproof/retryproof/internal/outbox"
+	"github.com/retryproof/retryproof/internal/resolve"
+	"github.com/retryproof/retryproof/patterns/notify"
+	"github.com/retryproof/retryproof/patterns/sequence"
 	"github.com/retryproof/retryproof/payments"
-	"github.com/retryproof/retryproof/resolve"
-	"github.com/retryproof/retryproof/sequence"
 )
 
 // touches notes every call of a store.

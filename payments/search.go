@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/effect"
+	"github.com/retryproof/retryproof/internal/effect"
 )
 
 // What an operator begins with: a name that somebody gave them.

@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/effect"
-	pspemulator "github.com/retryproof/retryproof/psp/emulator"
-	"github.com/retryproof/retryproof/resolve"
+	"github.com/retryproof/retryproof/internal/effect"
+	"github.com/retryproof/retryproof/internal/resolve"
+	pspemulator "github.com/retryproof/retryproof/payments/psp/emulator"
 )
 
 // Whatever goes wrong, no key and no token is in a log, a metric or evidence.

@@ -8,12 +8,12 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/retryproof/retryproof/inbox"
-	"github.com/retryproof/retryproof/notify"
-	"github.com/retryproof/retryproof/outbox"
+	"github.com/retryproof/retryproof/internal/inbox"
+	"github.com/retryproof/retryproof/internal/outbox"
+	"github.com/retryproof/retryproof/internal/worker"
+	"github.com/retryproof/retryproof/patterns/notify"
+	"github.com/retryproof/retryproof/patterns/stream"
 	"github.com/retryproof/retryproof/queue"
-	"github.com/retryproof/retryproof/stream"
-	"github.com/retryproof/retryproof/worker"
 )
 
 // System is the composed payments system of one process. Any number of processes

@@ -10,10 +10,10 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/ledger"
+	"github.com/retryproof/retryproof/patterns/stream"
+	"github.com/retryproof/retryproof/payments/ledger"
 	"github.com/retryproof/retryproof/queue"
 	"github.com/retryproof/retryproof/store"
-	"github.com/retryproof/retryproof/stream"
 )
 
 // Total is what a merchant's payments of one day come to.

@@ -8,8 +8,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/retryproof/retryproof/ledger"
 	"github.com/retryproof/retryproof/payments"
+	"github.com/retryproof/retryproof/payments/ledger"
 	"github.com/retryproof/retryproof/queue"
 	"github.com/retryproof/retryproof/store"
 )

@@ -5,8 +5,8 @@ import (
 	"context"
 
 	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/notify"
-	"github.com/retryproof/retryproof/push"
+	"github.com/retryproof/retryproof/patterns/notify"
+	"github.com/retryproof/retryproof/patterns/push"
 	"github.com/retryproof/retryproof/queue"
 )
 

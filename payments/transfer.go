@@ -6,10 +6,10 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/effect"
-	"github.com/retryproof/retryproof/ledger"
-	"github.com/retryproof/retryproof/psp"
-	"github.com/retryproof/retryproof/resolve"
+	"github.com/retryproof/retryproof/internal/effect"
+	"github.com/retryproof/retryproof/internal/resolve"
+	"github.com/retryproof/retryproof/payments/ledger"
+	"github.com/retryproof/retryproof/payments/psp"
 )
 
 // A payment and a refund are settled, asked about, reconciled and replayed by the same code. It sees

@@ -10,10 +10,10 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/effect"
-	"github.com/retryproof/retryproof/inbox"
-	"github.com/retryproof/retryproof/psp"
-	"github.com/retryproof/retryproof/resolve"
+	"github.com/retryproof/retryproof/internal/effect"
+	"github.com/retryproof/retryproof/internal/inbox"
+	"github.com/retryproof/retryproof/internal/resolve"
+	"github.com/retryproof/retryproof/payments/psp"
 )
 
 // webhook takes the PSP's word about a payment or a refund: recorded once per event

@@ -10,11 +10,11 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/effect"
-	"github.com/retryproof/retryproof/inbox"
+	"github.com/retryproof/retryproof/internal/effect"
+	"github.com/retryproof/retryproof/internal/inbox"
 	"github.com/retryproof/retryproof/payments"
-	"github.com/retryproof/retryproof/psp"
-	pspemulator "github.com/retryproof/retryproof/psp/emulator"
+	"github.com/retryproof/retryproof/payments/psp"
+	pspemulator "github.com/retryproof/retryproof/payments/psp/emulator"
 )
 
 // telling runs something at the moment when a person is told of a contradiction.

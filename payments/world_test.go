@@ -17,13 +17,13 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/clock/clocktest"
-	"github.com/retryproof/retryproof/effect"
-	"github.com/retryproof/retryproof/entropy"
 	"github.com/retryproof/retryproof/idempotency"
+	"github.com/retryproof/retryproof/internal/effect"
+	"github.com/retryproof/retryproof/internal/entropy"
+	pushemulator "github.com/retryproof/retryproof/patterns/push/emulator"
 	"github.com/retryproof/retryproof/payments"
-	"github.com/retryproof/retryproof/psp"
-	pspemulator "github.com/retryproof/retryproof/psp/emulator"
-	pushemulator "github.com/retryproof/retryproof/push/emulator"
+	"github.com/retryproof/retryproof/payments/psp"
+	pspemulator "github.com/retryproof/retryproof/payments/psp/emulator"
 	queuememory "github.com/retryproof/retryproof/queue/memory"
 	"github.com/retryproof/retryproof/store/memory"
 )

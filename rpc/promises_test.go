@@ -9,7 +9,7 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
-	"github.com/retryproof/retryproof/effect"
+	"github.com/retryproof/retryproof/internal/effect"
 	"github.com/retryproof/retryproof/rpc/internal/shop"
 )
 

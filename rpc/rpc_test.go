@@ -23,7 +23,7 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/idempotency"
-	"github.com/retryproof/retryproof/outbox"
+	"github.com/retryproof/retryproof/internal/outbox"
 	"github.com/retryproof/retryproof/rpc"
 	"github.com/retryproof/retryproof/rpc/connectkeys"
 	"github.com/retryproof/retryproof/rpc/grpckeys"

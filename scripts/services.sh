@@ -342,7 +342,7 @@ EOF
 
 # --- Kafka -------------------------------------------------------------------
 
-# kafka_tools: whether java and mvn are there, or could be installed. CI also needs the compiler, for flink/.
+# kafka_tools: whether java and mvn are there, or could be installed. CI also needs the compiler, for payments/flink/.
 kafka_tools() {
   command -v java >/dev/null && command -v mvn >/dev/null && { [[ -z ${CI:-} ]] || command -v javac >/dev/null; } ||
     install default-jdk-headless maven

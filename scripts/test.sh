@@ -120,19 +120,19 @@ javascript() {
 
 # The tests of the Flink job that take seconds; scripts/flink.sh runs all.
 flink() {
-  local out=$tmp/flink.json reports=flink/target/surefire-reports
+  local out=$tmp/flink.json reports=payments/flink/target/surefire-reports
   echo "== Flink job"
   if ! command -v javac >/dev/null || ! command -v mvn >/dev/null; then
-    [[ -z ${CI:-} ]] || fail "a JDK 17 or Maven is missing for flink/"
+    [[ -z ${CI:-} ]] || fail "a JDK 17 or Maven is missing for payments/flink/"
     echo '{"Name": "flink", "Results": [{"Package": "flink", "Test": "all", "Outcome": "skip", "Reason": "install a JDK 17 and Maven"}]}' >"$out"
     results+=("$out")
     return 0
   fi
   if [[ -n ${RETRYPROOF_TEST_POSTGRES:-} ]]; then
-    go run ./cmd/retryproof migrate up --store "$RETRYPROOF_TEST_POSTGRES" >"$tmp/migrate" || { cat "$tmp/migrate" && fail "the tables for flink/"; }
+    go run ./cmd/retryproof migrate up --store "$RETRYPROOF_TEST_POSTGRES" >"$tmp/migrate" || { cat "$tmp/migrate" && fail "the tables for payments/flink/"; }
   fi
   rm -rf "$reports"
-  if ! mvn -B -ntp -f flink/pom.xml test >"$tmp/mvn" 2>&1; then
+  if ! mvn -B -ntp -f payments/flink/pom.xml test >"$tmp/mvn" 2>&1; then
     fail "mvn test in flink"
     [[ -d $reports ]] || grep ERROR "$tmp/mvn" # it did not compile
   fi

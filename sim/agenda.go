@@ -7,9 +7,9 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof/clock"
-	"github.com/retryproof/retryproof/effect"
-	"github.com/retryproof/retryproof/notify"
-	"github.com/retryproof/retryproof/outbox"
+	"github.com/retryproof/retryproof/internal/effect"
+	"github.com/retryproof/retryproof/internal/outbox"
+	"github.com/retryproof/retryproof/patterns/notify"
 )
 
 // A node's loop looks for work when there may be some. In production it looks every few

@@ -3,8 +3,8 @@ package sim
 import (
 	"testing"
 
-	"github.com/retryproof/retryproof/effect"
-	"github.com/retryproof/retryproof/psp/emulator"
+	"github.com/retryproof/retryproof/internal/effect"
+	"github.com/retryproof/retryproof/payments/psp/emulator"
 	"github.com/retryproof/retryproof/queue"
 )
 

@@ -6,7 +6,7 @@ import (
 	"net/netip"
 	"time"
 
-	"github.com/retryproof/retryproof/deadline"
+	"github.com/retryproof/retryproof/patterns/deadline"
 )
 
 // The load balancer stands in front of the API: it says when a request arrived, by its

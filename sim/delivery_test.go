@@ -6,9 +6,9 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/retryproof/retryproof/notify"
-	devices "github.com/retryproof/retryproof/notify/delivery"
-	"github.com/retryproof/retryproof/push"
+	"github.com/retryproof/retryproof/patterns/notify"
+	devices "github.com/retryproof/retryproof/patterns/notify/delivery"
+	"github.com/retryproof/retryproof/patterns/push"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/memory"
 )

@@ -6,8 +6,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/retryproof/retryproof/effect"
-	"github.com/retryproof/retryproof/psp/emulator"
+	"github.com/retryproof/retryproof/internal/effect"
+	"github.com/retryproof/retryproof/payments/psp/emulator"
 )
 
 // The operator is a person who looks at the processor's own records and gives right

@@ -9,7 +9,7 @@ import (
 	"net/http"
 	"time"
 
-	"github.com/retryproof/retryproof/deadline"
+	"github.com/retryproof/retryproof/patterns/deadline"
 )
 
 // Message is an HTTP request on its way to the API.

@@ -10,8 +10,8 @@ import (
 	"strings"
 
 	"github.com/retryproof/retryproof/idempotency"
+	"github.com/retryproof/retryproof/patterns/region"
 	"github.com/retryproof/retryproof/payments"
-	"github.com/retryproof/retryproof/region"
 )
 
 // regionNames are the Regions' names; their addresses are made of them.

@@ -6,9 +6,9 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof/clock"
+	pushemulator "github.com/retryproof/retryproof/patterns/push/emulator"
 	"github.com/retryproof/retryproof/payments"
-	"github.com/retryproof/retryproof/psp/emulator"
-	pushemulator "github.com/retryproof/retryproof/push/emulator"
+	"github.com/retryproof/retryproof/payments/psp/emulator"
 	queuememory "github.com/retryproof/retryproof/queue/memory"
 	"github.com/retryproof/retryproof/sim/topic"
 )

@@ -4,8 +4,8 @@ import (
 	"context"
 	"time"
 
-	"github.com/retryproof/retryproof/notify"
-	"github.com/retryproof/retryproof/push"
+	"github.com/retryproof/retryproof/patterns/notify"
+	"github.com/retryproof/retryproof/patterns/push"
 	"github.com/retryproof/retryproof/queue"
 )
 

@@ -8,8 +8,8 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/payments"
-	"github.com/retryproof/retryproof/psp"
-	"github.com/retryproof/retryproof/psp/emulator"
+	"github.com/retryproof/retryproof/payments/psp"
+	"github.com/retryproof/retryproof/payments/psp/emulator"
 )
 
 // pspSeam is the processor as a process reaches it: a message there and an answer

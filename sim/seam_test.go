@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/retryproof/retryproof/psp"
+	"github.com/retryproof/retryproof/payments/psp"
 )
 
 // A server that has charged a card and then stands still is the one that fences are for.

@@ -6,10 +6,10 @@ import (
 	"net/http"
 
 	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/effect"
-	"github.com/retryproof/retryproof/entropy"
+	"github.com/retryproof/retryproof/internal/effect"
+	"github.com/retryproof/retryproof/internal/entropy"
 	"github.com/retryproof/retryproof/payments"
-	"github.com/retryproof/retryproof/psp"
+	"github.com/retryproof/retryproof/payments/psp"
 )
 
 // lateRows keeps the rows of running attempts where the attempts are: in memory.

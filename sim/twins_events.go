@@ -6,11 +6,11 @@ import (
 	"strings"
 	"time"
 
-	"github.com/retryproof/retryproof/effect"
-	"github.com/retryproof/retryproof/entropy"
-	"github.com/retryproof/retryproof/inbox"
-	"github.com/retryproof/retryproof/notify"
-	"github.com/retryproof/retryproof/push"
+	"github.com/retryproof/retryproof/internal/effect"
+	"github.com/retryproof/retryproof/internal/entropy"
+	"github.com/retryproof/retryproof/internal/inbox"
+	"github.com/retryproof/retryproof/patterns/notify"
+	"github.com/retryproof/retryproof/patterns/push"
 	"github.com/retryproof/retryproof/queue"
 )
 

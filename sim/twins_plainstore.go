@@ -9,10 +9,10 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/clock"
-	"github.com/retryproof/retryproof/effect"
-	"github.com/retryproof/retryproof/inbox"
+	"github.com/retryproof/retryproof/internal/effect"
+	"github.com/retryproof/retryproof/internal/inbox"
+	"github.com/retryproof/retryproof/internal/resolve"
 	"github.com/retryproof/retryproof/payments"
-	"github.com/retryproof/retryproof/resolve"
 )
 
 // plainStore is claims and payments in two maps, with each rule that a twin takes

@@ -7,7 +7,7 @@ import (
 
 	"github.com/retryproof/retryproof/cmd/retryproof/internal/cli"
 	"github.com/retryproof/retryproof/cmd/retryproof/internal/open"
-	"github.com/retryproof/retryproof/effect"
+	"github.com/retryproof/retryproof/internal/effect"
 	"github.com/retryproof/retryproof/payments"
 )
 

@@ -7,9 +7,9 @@ import (
 	"os"
 	"strings"
 
-	"github.com/retryproof/retryproof/check"
 	"github.com/retryproof/retryproof/cmd/retryproof/internal/checkurl"
 	"github.com/retryproof/retryproof/cmd/retryproof/internal/cli"
+	"github.com/retryproof/retryproof/patterns/check"
 )
 
 // checkCommand checks settings, and running servers.

@@ -119,7 +119,7 @@ func TestEveryFindingHasItsSection(t *testing.T) {
 		slices.Sort(found)
 		return found
 	}
-	codes := read("../../check/report.go", `Code\w+ += "([a-z0-9-]+)"`)
+	codes := read("../../patterns/check/report.go", `Code\w+ += "([a-z0-9-]+)"`)
 	codes = append(codes, experiments(t)...)
 	slices.Sort(codes)
 	if got, want := read("../../docs/findings.md", "(?m)^## ([a-z0-9-]+)$"), slices.Compact(codes); !slices.Equal(got, want) {

@@ -20,10 +20,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/retryproof/retryproof/check"
 	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/cmd/retryproof/internal/clitest"
-	pspemulator "github.com/retryproof/retryproof/psp/emulator"
+	"github.com/retryproof/retryproof/patterns/check"
+	pspemulator "github.com/retryproof/retryproof/payments/psp/emulator"
 )
 
 // keyedShop has keys, and one mistake.

@@ -9,7 +9,7 @@ import (
 
 	"github.com/alecthomas/kong"
 
-	"github.com/retryproof/retryproof/check"
+	"github.com/retryproof/retryproof/patterns/check"
 )
 
 // negative is a number below zero, as a word of its own.

@@ -4,7 +4,7 @@ go 1.26.0
 
 replace (
 	github.com/retryproof/retryproof => ../..
-	github.com/retryproof/retryproof/psp/stripe => ../../psp/stripe
+	github.com/retryproof/retryproof/payments/psp/stripe => ../../payments/psp/stripe
 	github.com/retryproof/retryproof/queue/kafka => ../../queue/kafka
 	github.com/retryproof/retryproof/queue/nats => ../../queue/nats
 	github.com/retryproof/retryproof/queue/nats/embedded => ../../queue/nats/embedded
@@ -14,8 +14,8 @@ replace (
 	github.com/retryproof/retryproof/store/etcd => ../../store/etcd
 	github.com/retryproof/retryproof/store/postgres => ../../store/postgres
 	github.com/retryproof/retryproof/store/sqlite => ../../store/sqlite
-	github.com/retryproof/retryproof/stream/postgres => ../../stream/postgres
-	github.com/retryproof/retryproof/window/valkey => ../../window/valkey
+	github.com/retryproof/retryproof/patterns/stream/postgres => ../../patterns/stream/postgres
+	github.com/retryproof/retryproof/store/valkey => ../../store/valkey
 )
 
 require (
@@ -26,7 +26,7 @@ require (
 	github.com/prometheus/client_golang v1.25.0
 	github.com/redis/go-redis/v9 v9.24.1
 	github.com/retryproof/retryproof v0.0.0
-	github.com/retryproof/retryproof/psp/stripe v0.0.0-00010101000000-000000000000
+	github.com/retryproof/retryproof/payments/psp/stripe v0.0.0-00010101000000-000000000000
 	github.com/retryproof/retryproof/queue/kafka v0.0.0
 	github.com/retryproof/retryproof/queue/nats v0.0.0
 	github.com/retryproof/retryproof/queue/nats/embedded v0.0.0-00010101000000-000000000000
@@ -36,8 +36,8 @@ require (
 	github.com/retryproof/retryproof/store/etcd v0.0.0-00010101000000-000000000000
 	github.com/retryproof/retryproof/store/postgres v0.0.0-00010101000000-000000000000
 	github.com/retryproof/retryproof/store/sqlite v0.0.0-00010101000000-000000000000
-	github.com/retryproof/retryproof/stream/postgres v0.0.0-00010101000000-000000000000
-	github.com/retryproof/retryproof/window/valkey v0.0.0-00010101000000-000000000000
+	github.com/retryproof/retryproof/patterns/stream/postgres v0.0.0-00010101000000-000000000000
+	github.com/retryproof/retryproof/store/valkey v0.0.0-00010101000000-000000000000
 	github.com/theory/jsonpath v0.13.1
 	go.opentelemetry.io/contrib/instrumentation/net/http/otelhttp v0.72.0
 	go.opentelemetry.io/otel v1.47.0
@@ -138,10 +138,10 @@ require (
 	github.com/prometheus/procfs v0.22.0 // indirect
 	github.com/rabbitmq/amqp091-go v1.17.0 // indirect
 	github.com/remyoudompheng/bigfft v0.0.0-20230129092748-24d4a6f8daec // indirect
-	github.com/retryproof/retryproof/push/apns v0.0.0
-	github.com/retryproof/retryproof/push/fcm v0.0.0
-	github.com/retryproof/retryproof/push/smtp v0.0.0
-	github.com/retryproof/retryproof/push/webpush v0.0.0
+	github.com/retryproof/retryproof/patterns/push/apns v0.0.0
+	github.com/retryproof/retryproof/patterns/push/fcm v0.0.0
+	github.com/retryproof/retryproof/patterns/push/smtp v0.0.0
+	github.com/retryproof/retryproof/patterns/push/webpush v0.0.0
 	github.com/stripe/stripe-go/v85 v85.0.0 // indirect
 	github.com/twmb/franz-go v1.22.4 // indirect
 	github.com/twmb/franz-go/pkg/kadm v1.20.1 // indirect
@@ -160,10 +160,10 @@ require (
 	modernc.org/sqlite v1.62.0 // indirect
 )
 
-replace github.com/retryproof/retryproof/push/apns => ../../push/apns
+replace github.com/retryproof/retryproof/patterns/push/apns => ../../patterns/push/apns
 
-replace github.com/retryproof/retryproof/push/fcm => ../../push/fcm
+replace github.com/retryproof/retryproof/patterns/push/fcm => ../../patterns/push/fcm
 
-replace github.com/retryproof/retryproof/push/webpush => ../../push/webpush
+replace github.com/retryproof/retryproof/patterns/push/webpush => ../../patterns/push/webpush
 
-replace github.com/retryproof/retryproof/push/smtp => ../../push/smtp
+replace github.com/retryproof/retryproof/patterns/push/smtp => ../../patterns/push/smtp

@@ -14,7 +14,7 @@ import (
 	"unicode"
 
 	"github.com/retryproof/retryproof/cmd/retryproof/internal/operator"
-	"github.com/retryproof/retryproof/inbox"
+	"github.com/retryproof/retryproof/internal/inbox"
 	"github.com/retryproof/retryproof/payments"
 	"github.com/retryproof/retryproof/queue"
 	"github.com/retryproof/retryproof/store/sqlite"

@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof/cmd/retryproof/internal/clitest"
-	"github.com/retryproof/retryproof/psp"
-	"github.com/retryproof/retryproof/psp/stripe"
+	"github.com/retryproof/retryproof/payments/psp"
+	"github.com/retryproof/retryproof/payments/psp/stripe"
 )
 
 // Environment variables belong to the process: this test starts itself again with them.

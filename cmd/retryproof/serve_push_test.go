@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"github.com/retryproof/retryproof/cmd/retryproof/internal/clitest"
-	"github.com/retryproof/retryproof/push/pushtest"
+	"github.com/retryproof/retryproof/patterns/push/pushtest"
 )
 
 // google takes messages.

@@ -8,7 +8,7 @@ import (
 
 	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/internal/testservice"
-	"github.com/retryproof/retryproof/region"
+	"github.com/retryproof/retryproof/patterns/region"
 	"github.com/retryproof/retryproof/store/etcd/etcdtest"
 )
 

@@ -9,8 +9,8 @@ import (
 
 	"github.com/retryproof/retryproof/cmd/retryproof/internal/clitest"
 	"github.com/retryproof/retryproof/cmd/retryproof/internal/open"
-	"github.com/retryproof/retryproof/ledger"
 	"github.com/retryproof/retryproof/payments"
+	"github.com/retryproof/retryproof/payments/ledger"
 	"github.com/retryproof/retryproof/store"
 )
 

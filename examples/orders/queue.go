@@ -8,7 +8,7 @@ import (
 	"net/http"
 	"strings"
 
-	"github.com/retryproof/retryproof/outbox"
+	"github.com/retryproof/retryproof/internal/outbox"
 	"github.com/retryproof/retryproof/queue"
 	"github.com/retryproof/retryproof/queue/nats"
 )

@@ -17,9 +17,9 @@ import (
 	"github.com/go-chi/cors"
 	"github.com/labstack/echo/v5"
 
-	"github.com/retryproof/retryproof/effect"
 	"github.com/retryproof/retryproof/examples/routers"
 	"github.com/retryproof/retryproof/idempotency"
+	"github.com/retryproof/retryproof/internal/effect"
 	"github.com/retryproof/retryproof/store/memory"
 )
 

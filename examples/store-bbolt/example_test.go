@@ -15,7 +15,7 @@ import (
 	"github.com/retryproof/retryproof"
 	bboltstore "github.com/retryproof/retryproof/examples/store-bbolt"
 	"github.com/retryproof/retryproof/idempotency"
-	"github.com/retryproof/retryproof/outbox"
+	"github.com/retryproof/retryproof/internal/outbox"
 )
 
 // A shop keeps its orders in a bucket of its own. Who taps twice has ordered once.

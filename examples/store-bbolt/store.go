@@ -18,7 +18,7 @@ import (
 
 	"go.etcd.io/bbolt"
 
-	"github.com/retryproof/retryproof/entropy"
+	"github.com/retryproof/retryproof/internal/entropy"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/group"
 )

@@ -6,7 +6,7 @@ import (
 	"math"
 	"time"
 
-	"github.com/retryproof/retryproof/entropy"
+	"github.com/retryproof/retryproof/internal/entropy"
 )
 
 // Doubling is a wait that doubles from Min up to Max. Both are greater than 0, and

@@ -7,7 +7,7 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/clock"
-	"github.com/retryproof/retryproof/entropy"
+	"github.com/retryproof/retryproof/internal/entropy"
 )
 
 // Retry calls attempt, and retries it up to retries times after a conflict or an unknown outcome.

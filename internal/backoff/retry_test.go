@@ -7,8 +7,8 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/clock"
-	"github.com/retryproof/retryproof/entropy"
 	"github.com/retryproof/retryproof/internal/backoff"
+	"github.com/retryproof/retryproof/internal/entropy"
 )
 
 func TestRetry_LaterErrorKeepsUnknown(t *testing.T) {

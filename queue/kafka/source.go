@@ -14,9 +14,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/patterns/stream"
 	"github.com/retryproof/retryproof/queue"
 	"github.com/retryproof/retryproof/queue/internal/broker"
-	"github.com/retryproof/retryproof/stream"
 )
 
 // Source reads a topic for a job of package stream, by positions that the job's checkpoints hold: it needs no consumer

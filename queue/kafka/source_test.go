@@ -8,11 +8,11 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/retryproof/retryproof/patterns/stream"
 	"github.com/retryproof/retryproof/queue"
 	"github.com/retryproof/retryproof/queue/kafka"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/memory"
-	"github.com/retryproof/retryproof/stream"
 )
 
 // tally is a sum of the job in these tests.

@@ -8,7 +8,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/inbox"
+	"github.com/retryproof/retryproof/internal/inbox"
 	"github.com/retryproof/retryproof/queue"
 	"github.com/retryproof/retryproof/store/memory"
 )

@@ -15,7 +15,7 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/clock"
-	"github.com/retryproof/retryproof/entropy"
+	"github.com/retryproof/retryproof/internal/entropy"
 	"github.com/retryproof/retryproof/queue"
 	"github.com/retryproof/retryproof/queue/internal/broker"
 )

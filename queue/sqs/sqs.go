@@ -40,8 +40,8 @@ import (
 	smithyhttp "github.com/aws/smithy-go/transport/http"
 
 	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/entropy"
 	"github.com/retryproof/retryproof/internal/awsurl"
+	"github.com/retryproof/retryproof/internal/entropy"
 	"github.com/retryproof/retryproof/queue"
 	"github.com/retryproof/retryproof/queue/internal/broker"
 )

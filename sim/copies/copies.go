@@ -15,7 +15,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/retryproof/retryproof/entropy"
+	"github.com/retryproof/retryproof/internal/entropy"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/memory"
 )

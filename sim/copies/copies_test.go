@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/retryproof/retryproof/entropy"
+	"github.com/retryproof/retryproof/internal/entropy"
 	"github.com/retryproof/retryproof/store"
 )
 

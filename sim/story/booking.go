@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/patterns/saga"
 	"github.com/retryproof/retryproof/payments"
-	"github.com/retryproof/retryproof/psp"
-	"github.com/retryproof/retryproof/saga"
+	"github.com/retryproof/retryproof/payments/psp"
 	"github.com/retryproof/retryproof/sim"
 )
 

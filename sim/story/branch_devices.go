@@ -5,8 +5,8 @@ import (
 	"net/http"
 	"time"
 
+	"github.com/retryproof/retryproof/patterns/sequence"
 	"github.com/retryproof/retryproof/payments"
-	"github.com/retryproof/retryproof/sequence"
 	"github.com/retryproof/retryproof/sim"
 )
 

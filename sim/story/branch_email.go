@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/notify/delivery"
-	"github.com/retryproof/retryproof/push"
+	"github.com/retryproof/retryproof/patterns/notify/delivery"
+	"github.com/retryproof/retryproof/patterns/push"
 	"github.com/retryproof/retryproof/sim"
 	"github.com/retryproof/retryproof/store/memory"
 )

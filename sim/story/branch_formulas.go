@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/retryproof/retryproof/deadline"
+	"github.com/retryproof/retryproof/patterns/deadline"
 )
 
 // placed is one way to bound how late a request may begin.

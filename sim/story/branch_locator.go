@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof/clock"
-	"github.com/retryproof/retryproof/locator"
+	"github.com/retryproof/retryproof/patterns/locator"
 	"github.com/retryproof/retryproof/queue"
 	"github.com/retryproof/retryproof/queue/memory"
 	"github.com/retryproof/retryproof/sim"

@@ -6,10 +6,10 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/retryproof/retryproof/entropy"
-	"github.com/retryproof/retryproof/ledger"
+	"github.com/retryproof/retryproof/internal/entropy"
 	"github.com/retryproof/retryproof/payments"
-	"github.com/retryproof/retryproof/psp"
+	"github.com/retryproof/retryproof/payments/ledger"
+	"github.com/retryproof/retryproof/payments/psp"
 	"github.com/retryproof/retryproof/sim"
 )
 

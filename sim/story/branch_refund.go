@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/effect"
+	"github.com/retryproof/retryproof/internal/effect"
+	"github.com/retryproof/retryproof/patterns/reconcile"
 	"github.com/retryproof/retryproof/payments"
-	"github.com/retryproof/retryproof/reconcile"
 	"github.com/retryproof/retryproof/sim"
 )
 

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/retryproof/retryproof/effect"
+	"github.com/retryproof/retryproof/internal/effect"
 	"github.com/retryproof/retryproof/sim"
 	"github.com/retryproof/retryproof/store/memory"
 )

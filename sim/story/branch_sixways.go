@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/entropy"
-	"github.com/retryproof/retryproof/saga"
+	"github.com/retryproof/retryproof/internal/entropy"
+	"github.com/retryproof/retryproof/patterns/saga"
 )
 
 // way is one design under the gray failure of events 3 to 9: the processor charges

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/retryproof/retryproof/psp/emulator"
+	"github.com/retryproof/retryproof/payments/psp/emulator"
 	"github.com/retryproof/retryproof/sim"
 )
 

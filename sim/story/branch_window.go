@@ -6,11 +6,11 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/push"
+	"github.com/retryproof/retryproof/patterns/push"
+	"github.com/retryproof/retryproof/patterns/window"
 	"github.com/retryproof/retryproof/sim"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/memory"
-	"github.com/retryproof/retryproof/window"
 )
 
 // reminder is what billing asks for: recipient, template and business key.

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/retryproof/retryproof/psp"
+	"github.com/retryproof/retryproof/payments/psp"
 )
 
 // Params are the constants of the story. Times without another word are counted

@@ -4,10 +4,10 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/retryproof/retryproof/notify"
+	"github.com/retryproof/retryproof/patterns/notify"
+	"github.com/retryproof/retryproof/patterns/push"
 	"github.com/retryproof/retryproof/payments"
-	"github.com/retryproof/retryproof/psp/emulator"
-	"github.com/retryproof/retryproof/push"
+	"github.com/retryproof/retryproof/payments/psp/emulator"
 	"github.com/retryproof/retryproof/queue"
 	"github.com/retryproof/retryproof/sim"
 )

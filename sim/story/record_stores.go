@@ -8,10 +8,10 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/effect"
-	"github.com/retryproof/retryproof/inbox"
-	"github.com/retryproof/retryproof/notify"
-	"github.com/retryproof/retryproof/outbox"
+	"github.com/retryproof/retryproof/internal/effect"
+	"github.com/retryproof/retryproof/internal/inbox"
+	"github.com/retryproof/retryproof/internal/outbox"
+	"github.com/retryproof/retryproof/patterns/notify"
 	"github.com/retryproof/retryproof/payments"
 	"github.com/retryproof/retryproof/sim"
 )

@@ -6,15 +6,15 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/effect"
-	"github.com/retryproof/retryproof/ledger"
+	"github.com/retryproof/retryproof/internal/effect"
+	"github.com/retryproof/retryproof/patterns/window"
 	"github.com/retryproof/retryproof/payments"
+	"github.com/retryproof/retryproof/payments/ledger"
 	"github.com/retryproof/retryproof/queue"
 	"github.com/retryproof/retryproof/sim"
 	"github.com/retryproof/retryproof/sim/topic"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/memory"
-	"github.com/retryproof/retryproof/window"
 )
 
 // region2 ends the names of what is in the second Region.

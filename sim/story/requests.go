@@ -10,9 +10,9 @@ import (
 	"strings"
 
 	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/deadline"
+	"github.com/retryproof/retryproof/patterns/deadline"
 	"github.com/retryproof/retryproof/payments"
-	"github.com/retryproof/retryproof/psp"
+	"github.com/retryproof/retryproof/payments/psp"
 	"github.com/retryproof/retryproof/sim"
 )
 

@@ -8,11 +8,11 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/effect"
-	"github.com/retryproof/retryproof/notify"
+	"github.com/retryproof/retryproof/internal/effect"
+	"github.com/retryproof/retryproof/patterns/notify"
+	"github.com/retryproof/retryproof/patterns/sequence"
 	"github.com/retryproof/retryproof/payments"
-	"github.com/retryproof/retryproof/psp/emulator"
-	"github.com/retryproof/retryproof/sequence"
+	"github.com/retryproof/retryproof/payments/psp/emulator"
 	"github.com/retryproof/retryproof/sim"
 	"github.com/retryproof/retryproof/store/memory"
 )

@@ -7,10 +7,10 @@ import (
 	"strings"
 	"time"
 
+	"github.com/retryproof/retryproof/patterns/stream"
 	"github.com/retryproof/retryproof/sim"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/memory"
-	"github.com/retryproof/retryproof/stream"
 )
 
 // change is a final state that a payment has reached: what the ledger's change stream gives.

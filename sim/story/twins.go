@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/retryproof/retryproof/inbox"
-	"github.com/retryproof/retryproof/notify"
+	"github.com/retryproof/retryproof/internal/inbox"
+	"github.com/retryproof/retryproof/patterns/notify"
 	"github.com/retryproof/retryproof/payments"
 	"github.com/retryproof/retryproof/queue"
 	"github.com/retryproof/retryproof/sim"

@@ -18,8 +18,8 @@ import (
 	smithyhttp "github.com/aws/smithy-go/transport/http"
 
 	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/entropy"
 	"github.com/retryproof/retryproof/internal/backoff"
+	"github.com/retryproof/retryproof/internal/entropy"
 	"github.com/retryproof/retryproof/store"
 )
 

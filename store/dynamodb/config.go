@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof/clock"
-	"github.com/retryproof/retryproof/entropy"
 	"github.com/retryproof/retryproof/internal/awsurl"
+	"github.com/retryproof/retryproof/internal/entropy"
 	"github.com/retryproof/retryproof/store"
 )
 

@@ -12,9 +12,9 @@ import (
 	sdk "github.com/aws/aws-sdk-go-v2/service/dynamodb"
 
 	"github.com/retryproof/retryproof/internal/testservice"
-	"github.com/retryproof/retryproof/locator"
+	"github.com/retryproof/retryproof/patterns/locator"
+	"github.com/retryproof/retryproof/patterns/saga"
 	"github.com/retryproof/retryproof/payments"
-	"github.com/retryproof/retryproof/saga"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/dynamodb"
 	"github.com/retryproof/retryproof/store/storetest"

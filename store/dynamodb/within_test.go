@@ -15,8 +15,8 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/idempotency"
+	"github.com/retryproof/retryproof/internal/outbox"
 	"github.com/retryproof/retryproof/internal/testservice"
-	"github.com/retryproof/retryproof/outbox"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/dynamodb"
 )

@@ -9,8 +9,8 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/effect"
-	"github.com/retryproof/retryproof/entropy"
+	"github.com/retryproof/retryproof/internal/effect"
+	"github.com/retryproof/retryproof/internal/entropy"
 	"github.com/retryproof/retryproof/internal/testservice"
 	"github.com/retryproof/retryproof/store/etcd"
 	"github.com/retryproof/retryproof/store/etcd/etcdtest"

@@ -11,7 +11,7 @@ import (
 	"sync"
 
 	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/entropy"
+	"github.com/retryproof/retryproof/internal/entropy"
 	"github.com/retryproof/retryproof/store"
 )
 

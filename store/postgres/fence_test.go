@@ -14,10 +14,10 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/clock"
-	"github.com/retryproof/retryproof/effect"
-	"github.com/retryproof/retryproof/entropy"
+	"github.com/retryproof/retryproof/internal/effect"
+	"github.com/retryproof/retryproof/internal/entropy"
 	"github.com/retryproof/retryproof/internal/testservice"
-	"github.com/retryproof/retryproof/region"
+	"github.com/retryproof/retryproof/patterns/region"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/postgres"
 )

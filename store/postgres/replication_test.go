@@ -13,7 +13,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/effect"
+	"github.com/retryproof/retryproof/internal/effect"
 	"github.com/retryproof/retryproof/internal/testservice"
 	"github.com/retryproof/retryproof/store/postgres"
 )

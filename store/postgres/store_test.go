@@ -16,9 +16,9 @@ import (
 	"github.com/jackc/pgx/v5/stdlib"
 
 	"github.com/retryproof/retryproof/internal/testservice"
-	"github.com/retryproof/retryproof/locator"
+	"github.com/retryproof/retryproof/patterns/locator"
+	"github.com/retryproof/retryproof/patterns/saga"
 	"github.com/retryproof/retryproof/payments"
-	"github.com/retryproof/retryproof/saga"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/postgres"
 	"github.com/retryproof/retryproof/store/storetest"

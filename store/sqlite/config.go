@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/retryproof/retryproof/entropy"
+	"github.com/retryproof/retryproof/internal/entropy"
 	"github.com/retryproof/retryproof/store"
 )
 

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/inbox"
+	"github.com/retryproof/retryproof/internal/inbox"
 	"github.com/retryproof/retryproof/store/sqlite"
 )
 

@@ -7,9 +7,9 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/retryproof/retryproof/locator"
+	"github.com/retryproof/retryproof/patterns/locator"
+	"github.com/retryproof/retryproof/patterns/saga"
 	"github.com/retryproof/retryproof/payments"
-	"github.com/retryproof/retryproof/saga"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/sqlite"
 	"github.com/retryproof/retryproof/store/storetest"

@@ -10,8 +10,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/retryproof/retryproof/patterns/reconcile"
 	"github.com/retryproof/retryproof/payments"
-	"github.com/retryproof/retryproof/reconcile"
 )
 
 // nearest sends requests to one of several servers, and to the next when that one does not answer.

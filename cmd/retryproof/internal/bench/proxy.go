@@ -14,7 +14,7 @@ import (
 	"github.com/retryproof/retryproof/cmd/retryproof/internal/cli"
 	"github.com/retryproof/retryproof/cmd/retryproof/internal/open"
 	"github.com/retryproof/retryproof/cmd/retryproof/internal/proxy"
-	"github.com/retryproof/retryproof/entropy"
+	"github.com/retryproof/retryproof/internal/entropy"
 )
 
 // proxyResult compares one request through a protected route with one through the same

@@ -11,8 +11,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/retryproof/retryproof/check"
 	"github.com/retryproof/retryproof/cmd/retryproof/internal/cli"
+	"github.com/retryproof/retryproof/patterns/check"
 )
 
 // Command sends a request the way that networks and people do. The flags that say what

@@ -14,9 +14,9 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/retryproof/retryproof/check"
 	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/idempotency"
+	"github.com/retryproof/retryproof/patterns/check"
 )
 
 // experiment sends requests as networks and people do. Its code names a section of docs/findings.md.

@@ -18,7 +18,7 @@ import (
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/idempotency"
 	"github.com/retryproof/retryproof/internal/clip"
-	"github.com/retryproof/retryproof/worker"
+	"github.com/retryproof/retryproof/internal/worker"
 )
 
 // Output is where a command writes.

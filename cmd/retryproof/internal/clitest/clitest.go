@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/retryproof/retryproof/clock"
-	"github.com/retryproof/retryproof/entropy"
+	"github.com/retryproof/retryproof/internal/entropy"
 	"github.com/retryproof/retryproof/internal/testservice"
 )
 

@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof/cmd/retryproof/internal/cli"
+	"github.com/retryproof/retryproof/patterns/reconcile"
 	"github.com/retryproof/retryproof/payments"
-	"github.com/retryproof/retryproof/reconcile"
 )
 
 // periodFlags say which payments an operator means, by when they were made.

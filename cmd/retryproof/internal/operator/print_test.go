@@ -6,8 +6,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/retryproof/retryproof/psp"
-	"github.com/retryproof/retryproof/reconcile"
+	"github.com/retryproof/retryproof/patterns/reconcile"
+	"github.com/retryproof/retryproof/payments/psp"
 )
 
 // case 60: amounts are written as the processor counts them.

@@ -14,9 +14,9 @@ import (
 	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/cmd/retryproof/internal/cli"
 	"github.com/retryproof/retryproof/cmd/retryproof/internal/open"
-	"github.com/retryproof/retryproof/effect"
+	"github.com/retryproof/retryproof/internal/effect"
+	"github.com/retryproof/retryproof/internal/worker"
 	"github.com/retryproof/retryproof/store"
-	"github.com/retryproof/retryproof/worker"
 )
 
 // Command puts keys in front of a service, and lets a person decide what is unknown.

@@ -10,8 +10,8 @@ import (
 	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/cmd/retryproof/internal/cli"
 	"github.com/retryproof/retryproof/cmd/retryproof/internal/open"
-	"github.com/retryproof/retryproof/effect"
-	"github.com/retryproof/retryproof/resolve"
+	"github.com/retryproof/retryproof/internal/effect"
+	"github.com/retryproof/retryproof/internal/resolve"
 )
 
 // unknownCommand lists what waits for a person.

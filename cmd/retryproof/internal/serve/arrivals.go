@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof/cmd/retryproof/internal/cli"
-	"github.com/retryproof/retryproof/deadline"
+	"github.com/retryproof/retryproof/patterns/deadline"
 )
 
 // arrivalFlags say whose arrival stamps count.

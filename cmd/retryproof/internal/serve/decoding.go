@@ -9,11 +9,11 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/clock"
-	"github.com/retryproof/retryproof/ledger"
+	"github.com/retryproof/retryproof/internal/worker"
+	"github.com/retryproof/retryproof/patterns/stream"
+	pglog "github.com/retryproof/retryproof/patterns/stream/postgres"
 	"github.com/retryproof/retryproof/payments"
-	"github.com/retryproof/retryproof/stream"
-	pglog "github.com/retryproof/retryproof/stream/postgres"
-	"github.com/retryproof/retryproof/worker"
+	"github.com/retryproof/retryproof/payments/ledger"
 )
 
 // slot is named after the ledger: the names of slots are those of a whole server.

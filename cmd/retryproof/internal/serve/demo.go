@@ -11,10 +11,10 @@ import (
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/cmd/retryproof/internal/cli"
 	"github.com/retryproof/retryproof/idempotency"
-	pspemulator "github.com/retryproof/retryproof/psp/emulator"
-	pushemulator "github.com/retryproof/retryproof/push/emulator"
-	"github.com/retryproof/retryproof/region"
-	"github.com/retryproof/retryproof/web"
+	pushemulator "github.com/retryproof/retryproof/patterns/push/emulator"
+	"github.com/retryproof/retryproof/patterns/region"
+	pspemulator "github.com/retryproof/retryproof/payments/psp/emulator"
+	"github.com/retryproof/retryproof/payments/web"
 )
 
 // demoOpening is what the demo merchants start with, in cents.

@@ -9,11 +9,11 @@ import (
 
 	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/cmd/retryproof/internal/open"
-	"github.com/retryproof/retryproof/ledger"
-	"github.com/retryproof/retryproof/outbox"
+	"github.com/retryproof/retryproof/internal/outbox"
+	"github.com/retryproof/retryproof/patterns/stream"
 	"github.com/retryproof/retryproof/payments"
+	"github.com/retryproof/retryproof/payments/ledger"
 	"github.com/retryproof/retryproof/store"
-	"github.com/retryproof/retryproof/stream"
 )
 
 // gauge registers a value that is read when somebody looks.

@@ -8,9 +8,9 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/idempotency"
-	pspemulator "github.com/retryproof/retryproof/psp/emulator"
-	pushemulator "github.com/retryproof/retryproof/push/emulator"
-	"github.com/retryproof/retryproof/worker"
+	"github.com/retryproof/retryproof/internal/worker"
+	pushemulator "github.com/retryproof/retryproof/patterns/push/emulator"
+	pspemulator "github.com/retryproof/retryproof/payments/psp/emulator"
 )
 
 // outside are the companies beyond our walls: the card processor and the push

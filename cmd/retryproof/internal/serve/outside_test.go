@@ -11,10 +11,10 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/psp"
-	pspemulator "github.com/retryproof/retryproof/psp/emulator"
-	"github.com/retryproof/retryproof/psp/stripe"
-	pushemulator "github.com/retryproof/retryproof/push/emulator"
+	pushemulator "github.com/retryproof/retryproof/patterns/push/emulator"
+	"github.com/retryproof/retryproof/payments/psp"
+	pspemulator "github.com/retryproof/retryproof/payments/psp/emulator"
+	"github.com/retryproof/retryproof/payments/psp/stripe"
 )
 
 func TestWhileACompanyReadsItsFileNothingIsDone(t *testing.T) {

@@ -11,12 +11,12 @@ import (
 
 	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/cmd/retryproof/internal/cli"
-	"github.com/retryproof/retryproof/entropy"
+	"github.com/retryproof/retryproof/internal/entropy"
+	"github.com/retryproof/retryproof/internal/worker"
 	"github.com/retryproof/retryproof/payments"
-	pspemulator "github.com/retryproof/retryproof/psp/emulator"
-	"github.com/retryproof/retryproof/psp/stripe"
+	pspemulator "github.com/retryproof/retryproof/payments/psp/emulator"
+	"github.com/retryproof/retryproof/payments/psp/stripe"
 	"github.com/retryproof/retryproof/store/sqlite"
-	"github.com/retryproof/retryproof/worker"
 )
 
 // openProcessor opens --psp: one that speaks Stripe's API, with keys from the environment, or the embedded one.

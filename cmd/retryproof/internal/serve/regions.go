@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof/cmd/retryproof/internal/cli"
-	"github.com/retryproof/retryproof/region"
+	"github.com/retryproof/retryproof/patterns/region"
 )
 
 // regionFlags say which Region this server is in, and where its buyers are at home.

@@ -9,8 +9,8 @@ import (
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/cmd/retryproof/internal/cli"
 	"github.com/retryproof/retryproof/idempotency"
-	"github.com/retryproof/retryproof/region"
-	"github.com/retryproof/retryproof/web"
+	"github.com/retryproof/retryproof/patterns/region"
+	"github.com/retryproof/retryproof/payments/web"
 )
 
 // routes returns what is served at --listen, and begins to serve at --admin-listen.

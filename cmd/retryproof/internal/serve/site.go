@@ -19,14 +19,14 @@ import (
 	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/cmd/retryproof/internal/cli"
 	"github.com/retryproof/retryproof/cmd/retryproof/internal/open"
-	"github.com/retryproof/retryproof/deadline"
-	"github.com/retryproof/retryproof/effect"
+	"github.com/retryproof/retryproof/internal/effect"
+	"github.com/retryproof/retryproof/internal/worker"
+	"github.com/retryproof/retryproof/patterns/deadline"
 	"github.com/retryproof/retryproof/payments"
-	"github.com/retryproof/retryproof/psp"
+	"github.com/retryproof/retryproof/payments/psp"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/etcd"
-	"github.com/retryproof/retryproof/window/valkey"
-	"github.com/retryproof/retryproof/worker"
+	"github.com/retryproof/retryproof/store/valkey"
 )
 
 // site is everything that one serve process runs.

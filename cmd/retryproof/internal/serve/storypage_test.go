@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/retryproof/retryproof/web"
+	"github.com/retryproof/retryproof/payments/web"
 )
 
 // askStory returns an answer of the handler and its decoded body.

@@ -17,7 +17,7 @@ import (
 
 	"github.com/retryproof/retryproof/cmd/retryproof/internal/cli"
 	"github.com/retryproof/retryproof/idempotency"
-	pushemulator "github.com/retryproof/retryproof/push/emulator"
+	pushemulator "github.com/retryproof/retryproof/patterns/push/emulator"
 )
 
 // role is what a token's bearer may be here.

@@ -1,0 +1,42 @@
+package outbox_test
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/internal/outbox"
+	"github.com/retryproof/retryproof/queue"
+	"github.com/retryproof/retryproof/store"
+	"github.com/retryproof/retryproof/store/memory"
+)
+
+// printer is a queue that prints what it takes.
+type printer struct{}
+
+func (printer) Send(_ context.Context, m queue.Message) error {
+	_, id, _ := retryproof.CutLedger(m.ID) // the message's id begins with the ledger's
+	fmt.Println("sent", id, string(m.Body))
+	return nil
+}
+
+func ExampleRelay() {
+	ctx := context.Background()
+	db := memory.New()
+	_ = db.Transact(context.Background(), "", func(tx store.DB) error { // with the effect's own writes
+		return outbox.In(tx).Publish(ctx, retryproof.Event{ID: "order_1:PLACED", Group: "shop", Body: []byte(`{"order":1}`), At: time.Now()})
+	})
+	relay, err := outbox.NewRelay(outbox.In(db), printer{}, outbox.Config{})
+	if err != nil {
+		fmt.Println(err)
+		return
+	}
+	for range 2 {
+		fmt.Println(relay.RunOnce(ctx))
+	}
+	// Output:
+	// sent order_1:PLACED {"order":1}
+	// 1 <nil>
+	// 0 <nil>
+}

@@ -1,0 +1,288 @@
+package outbox_test
+
+import (
+	"context"
+	"fmt"
+	"reflect"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/internal/outbox"
+	"github.com/retryproof/retryproof/store"
+	"github.com/retryproof/retryproof/store/memory"
+)
+
+// box is an outbox as relays ask it. Times are in seconds.
+type box struct {
+	*testing.T
+	outbox.Records
+}
+
+func newBox(t *testing.T) box {
+	t.Parallel()
+	return box{t, outbox.In(memory.New())}
+}
+
+func at(seconds float64) time.Time {
+	return start.Add(time.Duration(seconds * float64(time.Second)).Round(time.Microsecond))
+}
+
+func (b box) is(got, want any) {
+	b.Helper()
+	if fmt.Sprint(got) != fmt.Sprint(want) {
+		b.Errorf("got  %v\nwant %v", got, want)
+	}
+}
+
+// publishes stores events "a1", "a2" … of the group that is their first letter.
+func (b box) publishes(now float64, ids ...string) {
+	b.Helper()
+	for _, id := range ids {
+		if err := b.Publish(b.Context(), retryproof.Event{ID: id, Group: id[:1], Body: []byte("{}"), At: at(now)}); err != nil {
+			b.Fatal(err)
+		}
+	}
+}
+
+type claimed []outbox.Row
+
+// String names the events, groups in order, as id or id#attempts.
+func (c claimed) String() string {
+	rows := slices.Clone(c)
+	slices.SortStableFunc(rows, func(a, b outbox.Row) int { return strings.Compare(a.Group, b.Group) })
+	out := make([]string, len(rows))
+	for i, r := range rows {
+		if out[i] = r.ID; r.Attempts != 1 {
+			out[i] += fmt.Sprint("#", r.Attempts)
+		}
+	}
+	return strings.Join(out, " ")
+}
+
+func (b box) claims(relay string, now, until float64, limit int) claimed {
+	b.Helper()
+	rows, err := b.Claim(b.Context(), outbox.ClaimParams{Relay: relay, Now: at(now), Until: at(until), Limit: limit})
+	if err != nil {
+		b.Fatal(err)
+	}
+	return rows
+}
+
+// ends finishes a batch: each row is sent unless f says something else, and it gives what is lost.
+func (b box) ends(relay string, now float64, c claimed, f outbox.FinishParams) claimed {
+	b.Helper()
+	if f.Relay, f.Now, f.Batch = relay, at(now), c; len(f.Failed)+len(f.Parked) == 0 {
+		f.Sent = c
+	}
+	lost, err := b.Finish(b.Context(), f)
+	if err != nil {
+		b.Fatal(err)
+	}
+	return lost
+}
+
+func failed(r outbox.Row, next float64) outbox.FinishParams {
+	return outbox.FinishParams{Failed: []outbox.Failure{{Row: r, NextAt: at(next), Reason: "cut"}}}
+}
+
+func aside(r outbox.Row) outbox.FinishParams {
+	return outbox.FinishParams{Parked: []outbox.Failure{{Row: r, Reason: "too large"}}}
+}
+
+func (b box) stats() string {
+	b.Helper()
+	s, err := b.Stats(b.Context())
+	if err != nil {
+		b.Fatal(err)
+	}
+	if !s.OldestAt.IsZero() {
+		return fmt.Sprintf("%d since %v, %d parked", s.Waiting, s.OldestAt.Sub(start).Seconds(), s.Parked)
+	}
+	return fmt.Sprintf("%d, %d parked", s.Waiting, s.Parked)
+}
+
+// case 31: events of a group go from its head on, at one relay.
+func TestGroupBelongsToOneRelayAtATime(t *testing.T) {
+	b := newBox(t)
+	b.publishes(1, "a1", "b1", "a2", "b2", "c1")
+	first := b.claims("r1", 10, 20, 9)
+	b.is(first, "a1 a2 b1 b2 c1")
+	b.publishes(1, "a3")
+	for _, now := range []float64{10, 20} {
+		b.is(b.claims("r2", now, 40, 9), "")
+	}
+	b.is(b.claims("r1", 11, 40, 9), "") // the answer to its first claim may have been lost
+	late := b.claims("r2", 20.000001, 40, 9)
+	b.is(late, "a1 a2 a3 b1 b2 c1")
+	for _, f := range []outbox.FinishParams{{}, failed(first[0], 21), aside(first[0])} { // case 33: the first relay wakes
+		b.is(b.ends("r1", 22, first, f), "a1 a2 b1 b2 c1")
+	}
+	b.is(b.stats(), "6 since 1, 0 parked")
+	b.is(b.ends("r2", 23, late, failed(late[slices.IndexFunc(late, func(r outbox.Row) bool { return r.ID == "a3" })], 23)), "")
+	late = b.claims("r2", 23, 40, 9)
+	b.is(late, "a1 a2 a3#2 b1 b2 c1")
+	b.is(b.ends("r2", 23, late, outbox.FinishParams{}), "")
+	b.is(b.ends("r2", 23, late, outbox.FinishParams{}), late)
+	b.is(b.stats(), "0, 0 parked")
+}
+
+func TestRowIsTheEventAsItWasStored(t *testing.T) {
+	b := newBox(t)
+	e := retryproof.Event{ID: "e", Group: "g", Body: []byte{0, 0xff}, At: at(3)}
+	typed := retryproof.Event{ID: "f", Type: "café", Group: "g", Body: []byte{}, At: at(2)}
+	if err := b.Publish(t.Context(), e, typed); err != nil {
+		t.Fatal(err)
+	}
+	rows := b.claims("r1", 10, 20, 9)
+	for i, want := range []retryproof.Event{e, typed} {
+		if !reflect.DeepEqual(rows[i].Event, want) || !rows[i].Ledger.Valid() {
+			t.Errorf("got %+v, want %+v of a ledger", rows[i], want)
+		}
+	}
+	for _, bad := range []retryproof.Event{{Group: "g", At: at(1)}, {ID: "e", At: at(1)}, {ID: "e", Group: "g"}} {
+		b.is(retryproof.CodeOf(b.Publish(t.Context(), e, bad)), retryproof.CodeInvalid)
+	}
+	_, err := b.Claim(t.Context(), outbox.ClaimParams{Now: at(10), Until: at(20), Limit: 1})
+	b.is(retryproof.CodeOf(err), retryproof.CodeInvalid)
+	b.is(b.stats(), "2 since 2, 0 parked")
+}
+
+// case 31
+func TestFailedHeadHoldsBackItsGroupOnly(t *testing.T) {
+	b := newBox(t)
+	b.publishes(1, "a1", "a2")
+	batch := b.claims("r1", 10, 20, 9)
+	b.ends("r1", 10, batch, failed(batch[0], 15))
+	b.publishes(1, "b1")
+	b.ends("r2", 14, b.claims("r2", 14.999999, 20, 9), outbox.FinishParams{}) // b1
+	b.is(b.claims("r3", 15, 20, 9), "a1#2 a2")
+	batch = b.claims("r1", 21, 30, 1)
+	b.is(batch, "a1#2")
+	uncounted := failed(batch[0], 31)
+	uncounted.Failed[0].Uncounted = true
+	b.ends("r1", 30, batch, uncounted)
+	b.is(b.claims("r1", 31, 40, 9), "a1#2 a2")
+}
+
+// cases 31 and 32
+func TestParkedRowLetsItsGroupPassAndGoesBackToItsPlace(t *testing.T) {
+	b := newBox(t)
+	b.publishes(1, "a1")
+	b.publishes(5, "a2", "a3")
+	redrive := func(id string, body []byte) bool {
+		ok, err := b.Redrive(t.Context(), outbox.Redrive{EventID: id, Now: at(13), Body: body})
+		return ok && err == nil
+	}
+	b.is(redrive("a1", nil), false) // it waits
+	batch := b.claims("r1", 10, 20, 2)
+	b.ends("r1", 11, batch, failed(batch[0], 12))
+	batch = b.claims("r1", 12, 20, 2)
+	b.ends("r1", 12, batch, aside(batch[0]))
+	b.is(b.stats(), "2 since 5, 1 parked")
+	list, err := b.ListParked(t.Context(), outbox.ListParked{Limit: 9})
+	if err != nil || len(list) != 1 || list[0].ID != "a1" || list[0].Reason != "too large" || list[0].Attempts != 2 || !list[0].ParkedAt.Equal(at(12)) {
+		t.Errorf("got %+v, %v, want a1 with its reason", list, err)
+	}
+	batch = b.claims("r1", 12, 20, 1)
+	b.is(batch, "a2")
+	b.ends("r1", 12, batch, outbox.FinishParams{})
+	b.is(redrive("a1", []byte("repaired")), true)
+	b.is(redrive("a1", []byte("again")), false)
+	batch = b.claims("r1", 13, 20, 9)
+	b.is(batch, "a1 a3")
+	b.is(fmt.Sprint(string(batch[0].Body), batch[0].Slot), fmt.Sprint("repaired", batch[1].Slot))
+	b.ends("r1", 13, batch, aside(batch[0]))
+	b.is(redrive("a1", nil), true)
+	b.is(string(b.claims("r1", 14, 20, 1)[0].Body), "repaired")
+}
+
+func TestParkedRowsAreListedInPages(t *testing.T) {
+	b := newBox(t)
+	for i, id := range []string{"c", "b1", "b", "B", "e", "a", "d"} {
+		b.publishes(1, id)
+		batch := b.claims("r1", 10, 20, 9)
+		b.ends("r1", float64(11+i/3), batch, aside(batch[0]))
+	}
+	for limit := 1; limit < 9; limit++ {
+		got, l := "", outbox.ListParked{Limit: limit}
+		for {
+			page, err := b.ListParked(t.Context(), l)
+			if err != nil || len(page) == 0 || len(page) > limit {
+				break
+			}
+			for _, p := range page {
+				got += p.ID + " "
+			}
+			l.After = page[len(page)-1]
+		}
+		b.is(got, "b b1 c B a e d ")
+	}
+	_, err := b.ListParked(t.Context(), outbox.ListParked{})
+	b.is(retryproof.CodeOf(err), retryproof.CodeInvalid)
+}
+
+// A long backlog that waits hides nobody, and a group that always has new events leaves room for others.
+func TestEveryGroupHasItsTurn(t *testing.T) {
+	b := newBox(t)
+	backlog := make([]string, 300)
+	for i := range backlog {
+		backlog[i] = fmt.Sprintf("a%04d", i)
+	}
+	b.publishes(1, backlog...)
+	batch := b.claims("r1", 10, 20, 1)
+	b.ends("r1", 10, batch, failed(batch[0], 999))
+	groups := 150 // more than slots
+	for i := range groups {
+		id := string(rune('Ā' + i))
+		if err := b.Publish(t.Context(), retryproof.Event{ID: id, Group: id, At: at(1)}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	sent, last := map[string]bool{}, outbox.Row{}
+	for round := 0; round < 2*groups && len(sent) < groups; round++ {
+		b.publishes(1, fmt.Sprint("busy", round, "-1"), fmt.Sprint("busy", round, "-2"))
+		rows, err := b.Claim(t.Context(), outbox.ClaimParams{Relay: "r1", Now: at(20), Until: at(30), Limit: 2, After: last})
+		if err != nil || len(rows) == 0 || len(rows) > 2 {
+			t.Fatalf("got %d rows, %v, want 1 or 2", len(rows), err)
+		}
+		for _, r := range rows {
+			if r.Group != "b" {
+				sent[r.ID] = true
+			}
+		}
+		last = rows[len(rows)-1]
+		b.ends("r1", 20, rows, outbox.FinishParams{})
+	}
+	b.is(len(sent), groups)
+	b.is(strings.HasPrefix(b.claims("r1", 999, 1000, 9999).String(), "a0000#2 a0001"), true)
+}
+
+// meddling lets somebody else in before a write.
+type meddling struct {
+	store.DB
+	first func()
+}
+
+func (m *meddling) Update(ctx context.Context, op store.Op) error {
+	if first := m.first; first != nil {
+		m.first = nil
+		first()
+	}
+	return m.DB.Update(ctx, op)
+}
+
+// A relay that finds out that another has just sent what it saw keeps no lease on nothing.
+func TestRelayThatWasTooLateHoldsNothing(t *testing.T) {
+	b := newBox(t)
+	db := memory.New()
+	b.Records = outbox.In(db)
+	b.publishes(1, "a1")
+	slow := b
+	slow.Records = outbox.In(&meddling{db, func() { b.ends("r1", 10, b.claims("r1", 10, 20, 9), outbox.FinishParams{}) }})
+	b.is(slow.claims("r2", 10, 20, 9), "")
+	b.publishes(1, "a2")
+	b.is(b.claims("r3", 10, 20, 9), "a2")
+}

@@ -1,0 +1,64 @@
+package notify_test
+
+import (
+	"context"
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/clock/clocktest"
+	"github.com/retryproof/retryproof/patterns/notify"
+	"github.com/retryproof/retryproof/patterns/push"
+	"github.com/retryproof/retryproof/store/memory"
+)
+
+// crowd counts what each person got. Once, u57 is refused and the process dies after u80.
+type crowd struct {
+	got          map[string]int
+	failed, died bool
+}
+
+func (c *crowd) Send(_ context.Context, n push.Notification) error {
+	if n.To == "u57" && !c.failed {
+		c.failed = true
+		return retryproof.Refused(retryproof.CodeUnavailable, "not now", nil)
+	}
+	c.got[n.To]++
+	if n.To == "u80" && !c.died {
+		c.died = true
+		panic("the process dies")
+	}
+	return nil
+}
+
+// case 39
+func TestOfAHundredOnlyTheOneInHandIsSentTwice(t *testing.T) {
+	t.Parallel()
+	now, db, people := clocktest.New(start), memory.New(), &crowd{got: map[string]int{}}
+	for i := range 100 {
+		who := fmt.Sprintf("u%d", i+1)
+		if err := notify.In(db).Add(t.Context(), start, notify.Record{Key: notify.Key{EventID: "news:" + who, Channel: "push"}, To: who, Title: "News"}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for range 30 {
+		now.Advance(10 * time.Minute)
+		func() {
+			defer func() { _ = recover() }()
+			process := notify.New(notify.In(db), "push", people, notify.Config{Clock: now, Rand: half{}})
+			for n := 1; n > 0; {
+				n, _ = process.RunOnce(t.Context())
+			}
+		}()
+	}
+	for i := range 100 {
+		who, want := fmt.Sprintf("u%d", i+1), 1
+		if who == "u80" {
+			want = 2
+		}
+		if people.got[who] != want {
+			t.Errorf("%s: got %d notifications, want %d", who, people.got[who], want)
+		}
+	}
+}

@@ -1,0 +1,271 @@
+package delivery_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/clock/clocktest"
+	"github.com/retryproof/retryproof/patterns/notify/delivery"
+	"github.com/retryproof/retryproof/patterns/push"
+	"github.com/retryproof/retryproof/store/memory"
+)
+
+var (
+	start   = time.Date(2026, 7, 1, 12, 0, 0, 0, time.UTC)
+	errGone = retryproof.Refused(retryproof.CodePermanent, "unregistered", push.ErrGone)
+	errBusy = retryproof.Refused(retryproof.CodeTooMany, "slow down", nil)
+	errLost = &retryproof.Error{Outcome: retryproof.Unknown, Message: "no answer"}
+	note    = push.Notification{ID: "pay_7:SUCCEEDED", To: "u1", ReplaceID: "pay_7", Title: "Paid"}
+)
+
+// provider takes what has no error, and remembers what arrived: also what it answered with
+// errLost.
+type provider struct {
+	errs map[string]error
+	got  []string
+	// hidden is what a look-up does not find yet.
+	findErr error
+	before  func()
+	// silent takes a second and does not answer, for these addresses.
+	silent func(address string) bool
+}
+
+func (p *provider) Send(_ context.Context, n push.Notification) (push.Receipt, error) {
+	if p.before != nil {
+		p.before()
+	}
+	if p.silent != nil && p.silent(n.To) {
+		return push.Receipt{}, errLost
+	}
+	err := p.errs[n.To]
+	if retryproof.OutcomeOf(err) != retryproof.NotDone {
+		p.got = append(p.got, n.To)
+	}
+	return push.Receipt{MessageID: "m-" + n.To, Replaces: n.ReplaceID}, err
+}
+
+func (p *provider) Find(_ context.Context, id string) (push.Receipt, bool, error) {
+	return push.Receipt{MessageID: "found"}, len(p.got) > 0 && id == note.ID, p.findErr
+}
+
+type bench struct {
+	*delivery.Sender
+	provider *provider
+	clock    *clocktest.Clock
+	seen     []delivery.Send
+}
+
+// newBench has a person with as many devices, whose addresses are t1, t2 and so on.
+func newBench(t *testing.T, policy delivery.Policy, phones int) *bench {
+	t.Helper()
+	b := &bench{provider: &provider{errs: map[string]error{}}, clock: clocktest.New(start)}
+	var err error
+	b.Sender, err = delivery.New(delivery.Config{DB: memory.New(), Clock: b.clock, Observe: func(s delivery.Send) { b.seen = append(b.seen, s) },
+		Channels: map[string]delivery.Channel{"fcm": {Provider: b.provider, Policy: policy}}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for i := range phones {
+		b.register(t, "u1", fmt.Sprintf("d%d", i+1), fmt.Sprintf("t%d", i+1))
+	}
+	return b
+}
+
+func (b *bench) register(t *testing.T, person, device, address string) {
+	t.Helper()
+	if err := b.Register(t.Context(), delivery.Device{Person: person, ID: device, Provider: "fcm", Address: address}); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// send sends and checks the outcome, and what the provider has got by now.
+func (b *bench) send(t *testing.T, want retryproof.Outcome, got ...string) retryproof.Code {
+	t.Helper()
+	err := b.Send(t.Context(), note)
+	if retryproof.OutcomeOf(err) != want {
+		t.Errorf("got %v, want %v", err, want)
+	}
+	if !slices.Equal(b.provider.got, got) {
+		t.Errorf("the provider got %v, want %v", b.provider.got, got)
+	}
+	return retryproof.CodeOf(err)
+}
+
+// case 39
+func TestADeviceThatFailsRepeatsNothingForTheOthers(t *testing.T) {
+	t.Parallel()
+	b := newBench(t, delivery.AtLeastOnce, 3)
+	b.provider.errs["t2"] = errBusy
+	for range 3 {
+		b.send(t, retryproof.NotDone, "t1", "t3")
+	}
+	delete(b.provider.errs, "t2")
+	b.send(t, retryproof.Done, "t1", "t3", "t2")
+	b.send(t, retryproof.Done, "t1", "t3", "t2")
+	sends, err := b.Sends(t.Context(), note.ID)
+	if err != nil || len(sends) != 3 || sends[1].MessageID != "m-t2" || sends[1].Replaces != "pay_7" || sends[1].Provider != "fcm" || sends[1].State != delivery.Sent {
+		t.Errorf("got %+v, %v, want what each provider said", sends, err)
+	}
+}
+
+func TestDevicesThatNeverAnswerKeepTheOthersWaitingForAWhileOnly(t *testing.T) {
+	t.Parallel()
+	b := newBench(t, delivery.AtLeastOnce, 12)
+	b.provider.silent = func(address string) bool {
+		silent := address < "t2" // t1, t10, t11 and t12: more than one try has time for
+		if silent {
+			b.clock.Advance(time.Second)
+		}
+		return silent
+	}
+	for range 12 {
+		b.clock.Advance(3 * time.Second)
+		_ = b.Send(t.Context(), note)
+	}
+	if slices.Sort(b.provider.got); !slices.Equal(b.provider.got, []string{"t2", "t3", "t4", "t5", "t6", "t7", "t8", "t9"}) {
+		t.Errorf("got %v, want each of the others once", b.provider.got)
+	}
+}
+
+func TestAnAddressThatIsGoneIsForgotten(t *testing.T) {
+	t.Parallel()
+	b := newBench(t, delivery.AtLeastOnce, 2)
+	b.provider.errs["t1"] = errGone
+	b.send(t, retryproof.Done, "t2")
+	delete(b.provider.errs, "t1")
+	next := note
+	next.ID = "pay_8:SUCCEEDED"
+	if err := b.Send(t.Context(), next); err != nil || !slices.Equal(b.provider.got, []string{"t2", "t2"}) {
+		t.Errorf("got %v, %v, want the other phone only", b.provider.got, err)
+	}
+}
+
+func TestANewAddressOfAPhoneReplacesTheOldOne(t *testing.T) {
+	t.Parallel()
+	b := newBench(t, delivery.AtLeastOnce, 1)
+	b.provider.errs["t1"] = errGone
+	b.provider.before = func() { // while the old one is asked
+		b.provider.before = nil
+		b.register(t, "u1", "d1", "new")
+	}
+	b.send(t, retryproof.NotDone)
+	b.send(t, retryproof.Done, "new")
+}
+
+func TestAPhoneThatSomebodyElseSignsInOnIsNoMoreTheFirstOnes(t *testing.T) {
+	t.Parallel()
+	b := newBench(t, delivery.AtLeastOnce, 1)
+	b.register(t, "u2", "d1", "t1")
+	if code := b.send(t, retryproof.NotDone); code != retryproof.CodePermanent {
+		t.Errorf("got %s, want that nobody is reached", code)
+	}
+	if err := b.Forget(t.Context(), "u2", "d1"); err != nil {
+		t.Error(err)
+	}
+	if err := b.Send(t.Context(), push.Notification{ID: "x", To: "u2"}); retryproof.CodeOf(err) != retryproof.CodePermanent {
+		t.Errorf("got %v after signing out, want that nobody is reached", err)
+	}
+}
+
+func TestAPersonHasTwentyDevicesAtMost(t *testing.T) {
+	t.Parallel()
+	b := newBench(t, delivery.AtLeastOnce, 0)
+	for i := range 23 {
+		b.clock.Advance(time.Second)
+		b.register(t, "u1", fmt.Sprintf("d%d", i), fmt.Sprintf("t%d", i))
+	}
+	if err := b.Send(t.Context(), note); err != nil || len(b.provider.got) != 20 || slices.Contains(b.provider.got, "t2") || !slices.Contains(b.provider.got, "t3") {
+		t.Errorf("got %v, %v, want the newest 20", b.provider.got, err)
+	}
+}
+
+func TestWhatAnUnknownOutcomeMeansIsThePolicys(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		name   string
+		policy delivery.Policy
+		first  retryproof.Outcome
+		got    []string
+	}{
+		{"at least once", delivery.AtLeastOnce, retryproof.Unknown, []string{"t1", "t1"}},
+		{"at most once", delivery.AtMostOnce, retryproof.NotDone, []string{"t1"}},
+		{"look up", delivery.LookUp, retryproof.Unknown, []string{"t1"}},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			t.Parallel()
+			b := newBench(t, c.policy, 1)
+			b.provider.errs["t1"] = errLost
+			b.send(t, c.first, "t1")
+			delete(b.provider.errs, "t1")
+			_ = b.Send(t.Context(), note)
+			if !slices.Equal(b.provider.got, c.got) {
+				t.Errorf("got %v, want %v", b.provider.got, c.got)
+			}
+		})
+	}
+}
+
+func TestARefusalThatPassesIsTriedAgainUnderEveryPolicy(t *testing.T) {
+	t.Parallel()
+	for _, policy := range []delivery.Policy{delivery.AtLeastOnce, delivery.AtMostOnce, delivery.LookUp} {
+		b := newBench(t, policy, 1)
+		b.provider.errs["t1"] = errBusy
+		b.send(t, retryproof.NotDone)
+		delete(b.provider.errs, "t1")
+		b.send(t, retryproof.Done, "t1")
+	}
+}
+
+// A process dies between its record and the mark: nobody knows whether it had sent.
+func TestAfterACrashThePolicyDecidesToo(t *testing.T) {
+	t.Parallel()
+	for policy, want := range map[delivery.Policy]int{delivery.AtLeastOnce: 2, delivery.AtMostOnce: 1, delivery.LookUp: 1} {
+		b := newBench(t, policy, 1)
+		b.provider.before = func() { b.provider.before = nil; b.provider.got = append(b.provider.got, "t1"); panic("dies") }
+		func() {
+			defer func() { _ = recover() }()
+			_ = b.Send(t.Context(), note)
+		}()
+		if err := b.Send(t.Context(), note); policy != delivery.AtLeastOnce && retryproof.CodeOf(err) != retryproof.CodeInProgress {
+			t.Errorf("policy %v: got %v, want that another may still send", policy, err)
+		}
+		b.clock.Advance(time.Minute + time.Second)
+		_ = b.Send(t.Context(), note)
+		_ = b.Send(t.Context(), note)
+		if len(b.provider.got) != want {
+			t.Errorf("policy %v: got %d messages, want %d", policy, len(b.provider.got), want)
+		}
+	}
+}
+
+func TestAProviderThatCannotSayYetIsAskedAgain(t *testing.T) {
+	t.Parallel()
+	b := newBench(t, delivery.LookUp, 1)
+	b.provider.errs["t1"], b.provider.findErr = errLost, errors.New("the search lags")
+	b.send(t, retryproof.Unknown, "t1")
+	b.send(t, retryproof.Unknown, "t1")
+	b.provider.findErr = nil
+	b.send(t, retryproof.Done, "t1")
+}
+
+func TestWhatCannotBeSentToIsRefusedAtTheDoor(t *testing.T) {
+	t.Parallel()
+	b := newBench(t, delivery.AtLeastOnce, 0)
+	for _, d := range []delivery.Device{
+		{}, {Person: "u1", ID: "d1", Provider: "telex", Address: "x"}, {Person: "u1", ID: "d1", Provider: "fcm"},
+		{Person: "u1", ID: "d1", Provider: "fcm", Address: "\x00"}, {Person: "u1", ID: "d1", Provider: "fcm", Address: strings.Repeat("x", 5000)},
+	} {
+		if err := b.Register(t.Context(), d); retryproof.CodeOf(err) != retryproof.CodeInvalid || retryproof.OutcomeOf(err) != retryproof.NotDone {
+			t.Errorf("%.80v: got %v, want it refused", d, err)
+		}
+	}
+	if _, err := delivery.New(delivery.Config{DB: memory.New(), Channels: map[string]delivery.Channel{"x": {Policy: delivery.LookUp}}}); err == nil {
+		t.Error("got a provider that cannot be asked under LookUp, want an error")
+	}
+}

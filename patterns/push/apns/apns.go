@@ -1,0 +1,120 @@
+// Package apns sends notifications to Apple's devices through the Apple Push Notification
+// service. It sends once per call and never retries by itself: a repeat with the same
+// replace id takes the first one's place on the screen (apns-collapse-id).
+package apns
+
+import (
+	"cmp"
+	"context"
+	"encoding/hex"
+	"errors"
+	"net/http"
+
+	"github.com/sideshow/apns2"
+	"github.com/sideshow/apns2/payload"
+	"github.com/sideshow/apns2/token"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/patterns/push"
+)
+
+// Limits of Apple's, in bytes
+// (developer.apple.com/documentation/usernotifications/sending-notification-requests-to-apns).
+const (
+	maxCollapseID = 64
+	maxPayload    = 4096
+)
+
+// Config is an account with Apple.
+type Config struct {
+	// Key is the content of the .p8 file of an authentication key. Required.
+	Key []byte
+	// KeyID and TeamID are the key's id and the team's, ten characters each. Required.
+	KeyID, TeamID string
+	// Topic is the app's bundle id. Required.
+	Topic string
+	// URL is the server. Defaults to Apple's for production; apps from Xcode need
+	// https://api.sandbox.push.apple.com.
+	URL string
+	// HTTP sends the requests. Defaults to a client for HTTP/2.
+	HTTP *http.Client
+}
+
+// Client sends notifications to the devices of one app. Safe for concurrent use.
+type Client struct {
+	apns  *apns2.Client
+	topic string
+}
+
+// New returns a client, or everything that is wrong with the configuration.
+func New(c Config) (*Client, error) {
+	var errs []error
+	for _, f := range []struct{ name, value string }{{"KeyID", c.KeyID}, {"TeamID", c.TeamID}, {"Topic", c.Topic}} {
+		if f.value == "" {
+			errs = append(errs, errors.New("apns: "+f.name+" is missing"))
+		}
+	}
+	key, err := token.AuthKeyFromBytes(c.Key)
+	if err != nil {
+		errs = append(errs, errors.New("apns: Key is not the content of a .p8 file"))
+	}
+	if len(errs) > 0 {
+		return nil, errors.Join(errs...)
+	}
+	client := apns2.NewTokenClient(&token.Token{AuthKey: key, KeyID: c.KeyID, TeamID: c.TeamID})
+	client.Host = cmp.Or(c.URL, apns2.HostProduction) // the library's own default is the sandbox
+	if c.HTTP != nil {
+		client.HTTPClient = c.HTTP
+	}
+	return &Client{client, c.Topic}, nil
+}
+
+// Check refuses what is no device token, NotDone with CodePermanent: it becomes a part of the
+// request's path.
+func (*Client) Check(address string) error {
+	if _, err := hex.DecodeString(address); err != nil || address == "" {
+		return retryproof.Refused(retryproof.CodePermanent, "the address is no device token of Apple's", push.ErrGone)
+	}
+	return nil
+}
+
+// Send sends a notification to the device whose token is n.To.
+func (c *Client) Send(ctx context.Context, n push.Notification) (push.Receipt, error) {
+	if err := c.Check(n.To); err != nil {
+		return push.Receipt{}, err
+	}
+	body, err := push.Fit(n, maxPayload, func(n push.Notification) ([]byte, error) {
+		return payload.NewPayload().AlertTitle(n.Title).AlertBody(n.Body).Sound("default").MarshalJSON()
+	})
+	if err != nil {
+		return push.Receipt{}, err
+	}
+	replaces := push.ShortID(n.ReplaceID, maxCollapseID)
+	answer, err := c.apns.PushWithContext(ctx, &apns2.Notification{
+		DeviceToken: n.To, Topic: c.topic, CollapseID: replaces, PushType: apns2.PushTypeAlert, Payload: body,
+	})
+	switch {
+	case err != nil:
+		return push.Receipt{}, push.NoAnswer(err)
+	case answer.Sent() && answer.Reason == "":
+		return push.Receipt{MessageID: answer.ApnsID, Replaces: replaces}, nil
+	}
+	return push.Receipt{}, c.refusal(answer)
+}
+
+// refusal sorts Apple's reasons: of those with status 400 only some are about the message.
+func (c *Client) refusal(answer *apns2.Response) error {
+	out := push.Answered(answer.StatusCode, nil, answer.Reason)
+	switch answer.Reason {
+	case apns2.ReasonBadDeviceToken, apns2.ReasonDeviceTokenNotForTopic, apns2.ReasonUnregistered:
+		return push.Gone(answer.StatusCode, answer.Reason)
+	case apns2.ReasonBadTopic, apns2.ReasonMissingTopic, apns2.ReasonTopicDisallowed, apns2.ReasonIdleTimeout:
+		out.Outcome, out.Code = retryproof.NotDone, retryproof.CodeUnavailable
+	case apns2.ReasonExpiredProviderToken: // by Apple's clock: the next try makes a new one
+		out.Code = retryproof.CodeUnauthorized
+		c.apns.Token.Lock()
+		c.apns.Token.IssuedAt = 0
+		c.apns.Token.Unlock()
+	}
+	return out
+}

@@ -1,0 +1,115 @@
+package apns_test
+
+import (
+	"errors"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/patterns/push"
+	"github.com/retryproof/retryproof/patterns/push/apns"
+	"github.com/retryproof/retryproof/patterns/push/pushtest"
+)
+
+func open(t *testing.T, s *httptest.Server) *apns.Client {
+	t.Helper()
+	c, err := apns.New(apns.Config{Key: pushtest.AppleKey(t), KeyID: "ABC123DEFG", TeamID: "DEF123GHIJ", Topic: pushtest.App, URL: s.URL, HTTP: s.Client()})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return c
+}
+
+func refusal(status int, reason string, outcome retryproof.Outcome, code retryproof.Code) pushtest.Refusal {
+	return pushtest.Refusal{Answer: pushtest.Answer{Status: status, Body: `{"reason":"` + reason + `"}`}, Outcome: outcome, Code: code, Gone: code == retryproof.CodePermanent}
+}
+
+func provider() pushtest.Provider {
+	return pushtest.Provider{
+		Open: func(t *testing.T, s *httptest.Server) (pushtest.Driver, string) { return open(t, s), pushtest.IPhone },
+		Read: pushtest.ReadAPNs, Took: pushtest.Answer{Status: 200, Header: map[string]string{"Apns-Id": "eabeae54-14a8-11e5-b60b-1697f925ec7b"}},
+		Refusals: []pushtest.Refusal{
+			refusal(410, "Unregistered", retryproof.NotDone, retryproof.CodePermanent),
+			refusal(400, "BadDeviceToken", retryproof.NotDone, retryproof.CodePermanent),
+			refusal(400, "PayloadEmpty", retryproof.NotDone, retryproof.CodeInvalid),
+			refusal(400, "TopicDisallowed", retryproof.NotDone, retryproof.CodeUnavailable),
+			refusal(403, "InvalidProviderToken", retryproof.NotDone, retryproof.CodeUnavailable),
+			refusal(429, "TooManyRequests", retryproof.NotDone, retryproof.CodeTooMany),
+			refusal(500, "InternalServerError", retryproof.Unknown, retryproof.CodeUnknown),
+			refusal(503, "ServiceUnavailable", retryproof.Unknown, retryproof.CodeUnknown),
+			refusal(200, "InternalServerError", retryproof.Unknown, retryproof.CodeUnknown), // an error inside a success
+			{Answer: pushtest.Answer{Status: 502, Body: "<html>"}, Outcome: retryproof.Unknown, Code: retryproof.CodeUnknown},
+		},
+	}
+}
+
+func TestAPNs(t *testing.T) { pushtest.Run(t, provider()) }
+
+func TestATokenThatAppleCallsExpiredIsMadeAnew(t *testing.T) {
+	t.Parallel()
+	var seen []string
+	p := provider()
+	p.Read = func(r *http.Request) (pushtest.Message, error) {
+		seen = append(seen, r.Header.Get("Authorization"))
+		return pushtest.ReadAPNs(r)
+	}
+	s := pushtest.NewServer(t, p)
+	c := open(t, s.Server)
+	n := push.Notification{To: pushtest.IPhone, ReplaceID: "pay_7", Title: "Paid"}
+	s.Refuse(pushtest.Answer{Status: 403, Body: `{"reason":"ExpiredProviderToken"}`})
+	if _, err := c.Send(t.Context(), n); retryproof.OutcomeOf(err) != retryproof.NotDone || retryproof.CodeOf(err) != retryproof.CodeUnauthorized {
+		t.Errorf("got %v, want a refusal for now", err)
+	}
+	for range 2 {
+		if _, err := c.Send(t.Context(), n); err != nil {
+			t.Error(err)
+		}
+	}
+	if seen[0] == seen[1] || seen[1] != seen[2] {
+		t.Error("want a new token after the refusal, and the same one from then on")
+	}
+}
+
+func TestNewSaysEverythingThatIsWrong(t *testing.T) {
+	t.Parallel()
+	_, err := apns.New(apns.Config{Key: []byte("secret")})
+	for _, want := range []string{"KeyID", "TeamID", "Topic", ".p8"} {
+		if err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "secret") {
+			t.Errorf("got %v, want it to name %s and no secret", err, want)
+		}
+	}
+}
+
+func TestATokenIsNeverAnotherPath(t *testing.T) {
+	t.Parallel()
+	s := pushtest.NewServer(t, provider()) // which refuses another path
+	for _, to := range []string{"", "../../x", "00fc?x=1", "zz"} {
+		if _, err := open(t, s.Server).Send(t.Context(), push.Notification{To: to, Title: "x"}); !errors.Is(err, push.ErrGone) {
+			t.Errorf("%q: got %v, want it refused", to, err)
+		}
+	}
+}
+
+// unsent notes where a request would have gone.
+type unsent struct{ host string }
+
+func (u *unsent) RoundTrip(r *http.Request) (*http.Response, error) {
+	u.host = r.URL.Host
+	return nil, errors.New("not sent")
+}
+
+// The sandbox calls the tokens of released apps bad, and their devices would be forgotten.
+func TestWithoutAURLItSendsToProduction(t *testing.T) {
+	t.Parallel()
+	got := &unsent{}
+	c, err := apns.New(apns.Config{Key: pushtest.AppleKey(t), KeyID: "ABC123DEFG", TeamID: "DEF123GHIJ", Topic: pushtest.App, HTTP: &http.Client{Transport: got}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, _ = c.Send(t.Context(), push.Notification{To: pushtest.IPhone, Title: "Paid"})
+	if want := "api.push.apple.com"; got.host != want {
+		t.Errorf("got %q, want %q", got.host, want)
+	}
+}

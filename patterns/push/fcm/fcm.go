@@ -1,0 +1,147 @@
+// Package fcm sends notifications to Android phones, and to whatever else an app has
+// registered with Firebase Cloud Messaging, over its HTTP v1 API. It sends once per call
+// and never retries by itself.
+//
+// A repeat with the same replace id takes the first one's place by the notification's tag.
+// The collapse key is sent too, but is not enough: it only replaces what still waits at
+// Google for a phone that is off, and what shows already would get a second one beside it
+// (firebase.google.com/docs/cloud-messaging/customize-messages/collapsible-message-types).
+package fcm
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/oauth2"
+	"golang.org/x/oauth2/google"
+	fcmapi "google.golang.org/api/fcm/v1"
+	"google.golang.org/api/googleapi"
+	"google.golang.org/api/option"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/patterns/push"
+)
+
+// Google's limit for a message, in bytes; replace ids are as long as Apple takes them, since
+// FCM hands them on to iPhones.
+const (
+	maxMessage   = 4096
+	maxReplaceID = 64
+)
+
+// Config is a Firebase project.
+type Config struct {
+	// Credentials is the content of a service account's JSON file. Required.
+	Credentials []byte
+	// URL is the server. Defaults to https://fcm.googleapis.com.
+	URL string
+	// HTTP sends the requests, those for access tokens too. Defaults to a client that
+	// waits 5 s.
+	HTTP *http.Client
+}
+
+// Client sends notifications to the devices of one project. Safe for concurrent use.
+type Client struct {
+	project string
+	connect func() (*fcmapi.Service, error)
+	service atomic.Pointer[fcmapi.Service]
+}
+
+// New returns a client. It asks for no access token yet.
+func New(c Config) (*Client, error) {
+	var account struct {
+		Project string `json:"project_id"`
+	}
+	keys, err := google.JWTConfigFromJSON(c.Credentials, fcmapi.FirebaseMessagingScope)
+	if err != nil || json.Unmarshal(c.Credentials, &account) != nil || account.Project == "" {
+		return nil, errors.New("fcm: Credentials is not the JSON of a service account with its project") // the cause can quote the key
+	}
+	c.HTTP = cmp.Or(c.HTTP, &http.Client{Timeout: 5 * time.Second})
+	out := &Client{project: "projects/" + account.Project}
+	out.connect = func() (*fcmapi.Service, error) {
+		ctx := context.WithValue(context.Background(), oauth2.HTTPClient, c.HTTP)
+		options := []option.ClientOption{option.WithHTTPClient(keys.Client(ctx))}
+		if c.URL != "" {
+			options = append(options, option.WithEndpoint(strings.TrimSuffix(c.URL, "/")+"/"))
+		}
+		return fcmapi.NewService(ctx, options...)
+	}
+	service, err := out.connect()
+	if err != nil {
+		return nil, fmt.Errorf("fcm: %w", err)
+	}
+	out.service.Store(service)
+	return out, nil
+}
+
+// Send sends a notification to the device whose registration token is n.To.
+func (c *Client) Send(ctx context.Context, n push.Notification) (push.Receipt, error) {
+	replaces := push.ShortID(n.ReplaceID, maxReplaceID)
+	var request *fcmapi.SendMessageRequest
+	_, err := push.Fit(n, maxMessage, func(n push.Notification) ([]byte, error) {
+		request = messageOf(n, replaces)
+		return json.Marshal(request)
+	})
+	if err != nil {
+		return push.Receipt{}, err
+	}
+	service := c.service.Load()
+	got, err := service.Projects.Messages.Send(c.project, request).Context(ctx).Do()
+	switch {
+	case err != nil:
+		return push.Receipt{}, c.sort(err, service)
+	case got.Name == "":
+		return push.Receipt{}, push.Answered(http.StatusOK, nil, "no name of the message")
+	}
+	return push.Receipt{MessageID: got.Name[strings.LastIndexByte(got.Name, '/')+1:], Replaces: replaces}, nil
+}
+
+func messageOf(n push.Notification, replaces string) *fcmapi.SendMessageRequest {
+	m := &fcmapi.Message{Token: n.To, Notification: &fcmapi.Notification{Title: n.Title, Body: n.Body}}
+	if replaces != "" {
+		m.Android = &fcmapi.AndroidConfig{CollapseKey: replaces, Notification: &fcmapi.AndroidNotification{Tag: replaces}}
+		m.Apns = &fcmapi.ApnsConfig{Headers: map[string]string{"apns-collapse-id": replaces}}
+	}
+	return &fcmapi.SendMessageRequest{Message: m}
+}
+
+// sort sorts what went wrong by Google's error codes
+// (firebase.google.com/docs/reference/fcm/rest/v1/ErrorCode).
+func (c *Client) sort(err error, service *fcmapi.Service) error {
+	if refused, ok := errors.AsType[*oauth2.RetrieveError](err); ok { // the message was never sent
+		return retryproof.Refused(retryproof.CodeUnauthorized, "Google gives the service account no access token: "+refused.ErrorCode, nil)
+	}
+	var e *googleapi.Error
+	if !errors.As(err, &e) {
+		return push.NoAnswer(err)
+	}
+	code := errorCode(e)
+	out := push.Answered(e.Code, e.Header, code)
+	switch {
+	case code == "UNREGISTERED", code == "SENDER_ID_MISMATCH":
+		return push.Gone(e.Code, code)
+	case e.Code == http.StatusUnauthorized: // an access token that ended early: the next try gets a new one
+		if fresh, err := c.connect(); err == nil {
+			c.service.CompareAndSwap(service, fresh)
+		}
+	}
+	return out
+}
+
+func errorCode(e *googleapi.Error) string {
+	for _, d := range e.Details {
+		if detail, ok := d.(map[string]any); ok {
+			if code, ok := detail["errorCode"].(string); ok {
+				return code
+			}
+		}
+	}
+	return ""
+}

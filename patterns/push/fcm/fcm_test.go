@@ -1,0 +1,92 @@
+package fcm_test
+
+import (
+	"fmt"
+	"net/http/httptest"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/patterns/push"
+	"github.com/retryproof/retryproof/patterns/push/fcm"
+	"github.com/retryproof/retryproof/patterns/push/pushtest"
+)
+
+func open(t *testing.T, s *httptest.Server, from *pushtest.Google) *fcm.Client {
+	t.Helper()
+	c, err := fcm.New(fcm.Config{Credentials: from.Account(t), URL: s.URL, HTTP: s.Client()})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return c
+}
+
+func refusal(status int, reason string, outcome retryproof.Outcome, code retryproof.Code) pushtest.Refusal {
+	return pushtest.Refusal{Outcome: outcome, Code: code, Gone: code == retryproof.CodePermanent, Answer: pushtest.Answer{Status: status, Header: map[string]string{"Content-Type": "application/json"},
+		Body: fmt.Sprintf(`{"error":{"code":%d,"message":"no","details":[{"@type":"type.googleapis.com/google.firebase.fcm.v1.FcmError","errorCode":"%s"}]}}`, status, reason)}}
+}
+
+func provider(from *pushtest.Google) pushtest.Provider {
+	busy := refusal(429, "QUOTA_EXCEEDED", retryproof.NotDone, retryproof.CodeTooMany)
+	busy.Header["Retry-After"], busy.RetryAfter = "60", time.Minute
+	return pushtest.Provider{
+		Open: func(t *testing.T, s *httptest.Server) (pushtest.Driver, string) {
+			return open(t, s, from), pushtest.Android
+		},
+		Read: pushtest.ReadFCM, Took: pushtest.Answer{Status: 200, Body: `{"name":"projects/shop/messages/0:150"}`},
+		Refusals: []pushtest.Refusal{
+			refusal(404, "UNREGISTERED", retryproof.NotDone, retryproof.CodePermanent),
+			refusal(403, "SENDER_ID_MISMATCH", retryproof.NotDone, retryproof.CodePermanent),
+			refusal(400, "INVALID_ARGUMENT", retryproof.NotDone, retryproof.CodeInvalid),
+			refusal(401, "THIRD_PARTY_AUTH_ERROR", retryproof.NotDone, retryproof.CodeUnauthorized),
+			busy,
+			refusal(500, "INTERNAL", retryproof.Unknown, retryproof.CodeUnknown),
+			refusal(503, "UNAVAILABLE", retryproof.Unknown, retryproof.CodeUnknown),
+			refusal(200, "INTERNAL", retryproof.Unknown, retryproof.CodeUnknown), // an error inside a success
+		},
+	}
+}
+
+func TestFCM(t *testing.T) { pushtest.Run(t, provider(pushtest.NewGoogle(t))) }
+
+func TestAnAccessTokenThatEndsEarlyIsReplaced(t *testing.T) {
+	t.Parallel()
+	from := pushtest.NewGoogle(t)
+	s := pushtest.NewServer(t, provider(from))
+	c := open(t, s.Server, from)
+	n := push.Notification{To: pushtest.Android, Title: "Paid"}
+	s.Refuse(refusal(401, "", retryproof.NotDone, "").Answer)
+	if _, err := c.Send(t.Context(), n); retryproof.OutcomeOf(err) != retryproof.NotDone {
+		t.Errorf("got %v, want a refusal", err)
+	}
+	for range 2 {
+		if _, err := c.Send(t.Context(), n); err != nil {
+			t.Error(err)
+		}
+	}
+	if got := from.Given.Load(); got != 2 {
+		t.Errorf("got %d access tokens, want 2", got)
+	}
+}
+
+func TestAServiceAccountThatIsRefusedSendsNothing(t *testing.T) {
+	t.Parallel()
+	from := pushtest.NewGoogle(t)
+	from.Refuses.Store(true)
+	s := pushtest.NewServer(t, provider(from))
+	_, err := open(t, s.Server, from).Send(t.Context(), push.Notification{To: pushtest.Android, Title: "Paid"})
+	if retryproof.OutcomeOf(err) != retryproof.NotDone || retryproof.CodeOf(err) != retryproof.CodeUnauthorized {
+		t.Errorf("got %v, want a refusal of the account", err)
+	}
+	s.Want(t, 0, 0)
+}
+
+func TestNewRefusesWhatIsNoServiceAccount(t *testing.T) {
+	t.Parallel()
+	for _, text := range []string{"", "{}", `{"type":"service_account","private_key":"secret"}`} {
+		if _, err := fcm.New(fcm.Config{Credentials: []byte(text)}); err == nil || strings.Contains(err.Error(), "secret") {
+			t.Errorf("%s: got %v, want an error without the key", text, err)
+		}
+	}
+}

@@ -1,0 +1,126 @@
+package gateway_test
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/clock/clocktest"
+	"github.com/retryproof/retryproof/patterns/notify/delivery"
+	"github.com/retryproof/retryproof/patterns/push"
+	"github.com/retryproof/retryproof/patterns/push/gateway"
+	"github.com/retryproof/retryproof/store/memory"
+)
+
+// service sends on what it is given. It ignores the Idempotency-Key, as many do.
+type service struct {
+	*httptest.Server
+	mu   sync.Mutex // of all below
+	sent map[string]int
+	// next is what it does with the next message: "" takes it, "lose" takes it and cuts the
+	// connection, "drop" cuts it before; a status refuses, and "200" has an error inside.
+	next string
+	// blind does not answer questions.
+	blind bool
+}
+
+func newService(t *testing.T) *service {
+	t.Helper()
+	s := &service{sent: map[string]int{}}
+	mux := http.NewServeMux()
+	mux.HandleFunc("POST /messages", func(w http.ResponseWriter, r *http.Request) {
+		var m struct{ ID string }
+		if err := json.NewDecoder(r.Body).Decode(&m); err != nil || r.Header.Get("Authorization") != "Bearer s3cret" || r.Header.Get("Idempotency-Key") != m.ID {
+			t.Errorf("got %+v with %v, %v", m, r.Header, err)
+		}
+		next := s.next
+		if s.next = ""; next != "" && next != "lose" && next != "drop" {
+			status := 0
+			_, _ = fmt.Sscan(next, &status)
+			w.Header().Set("Retry-After", "7")
+			w.WriteHeader(status)
+			fmt.Fprint(w, `{"error":"no"}`)
+			return
+		}
+		if next != "drop" {
+			s.sent[m.ID]++
+		}
+		if next != "" {
+			panic(http.ErrAbortHandler)
+		}
+		fmt.Fprint(w, `{"id":"m-1"}`)
+	})
+	mux.HandleFunc("GET /messages/{id}", func(w http.ResponseWriter, r *http.Request) {
+		switch {
+		case s.blind:
+			w.WriteHeader(http.StatusForbidden)
+		case s.sent[r.PathValue("id")] == 0:
+			http.NotFound(w, r)
+		default:
+			fmt.Fprint(w, `{"id":"m-1"}`)
+		}
+	})
+	s.Server = httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		mux.ServeHTTP(w, r)
+	}))
+	t.Cleanup(s.Close)
+	return s
+}
+
+// does says what the service does from now on.
+func (s *service) does(next string, blind bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.next, s.blind = next, blind
+}
+
+func (s *service) client() *gateway.Client {
+	return &gateway.Client{URL: s.URL + "/messages", Token: "s3cret", HTTP: s.Client()}
+}
+
+var note = push.Notification{ID: "led_1:pay_7:SUCCEEDED", To: "ann", Title: "Receipt"}
+
+func TestWhatAGatewaySaysIsSorted(t *testing.T) {
+	t.Parallel()
+	s := newService(t)
+	for next, want := range map[string]retryproof.Outcome{
+		"": retryproof.Done, "lose": retryproof.Unknown, "400": retryproof.NotDone, "429": retryproof.NotDone, "503": retryproof.Unknown, "200": retryproof.Unknown,
+	} {
+		s.does(next, false)
+		if _, err := s.client().Send(t.Context(), note); retryproof.OutcomeOf(err) != want {
+			t.Errorf("%q: got %v, want %v", next, err, want)
+		}
+	}
+}
+
+// Whatever is lost, before the message was taken or after it, one is sent.
+func TestAGatewayThatIsAskedSendsOnce(t *testing.T) {
+	t.Parallel()
+	for _, next := range []string{"", "lose", "drop", "429", "200"} {
+		s, now := newService(t), clocktest.New(time.Date(2026, 7, 1, 12, 0, 0, 0, time.UTC))
+		sender, err := delivery.New(delivery.Config{DB: memory.New(), Clock: now, Channels: map[string]delivery.Channel{
+			"gateway": {Provider: s.client(), Policy: delivery.LookUp, KnowsPeople: true}}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		s.does(next, true)
+		_ = sender.Send(context.Background(), note)
+		_ = sender.Send(context.Background(), note) // the service does not say yet
+		s.does("", false)
+		for range 3 {
+			err = sender.Send(context.Background(), note)
+		}
+		s.Close() // it has ended its last answer then
+		if err != nil || s.sent[note.ID] != 1 {
+			t.Errorf("%q: got %d messages, %v, want 1", next, s.sent[note.ID], err)
+		}
+	}
+}

@@ -1,0 +1,158 @@
+package smtp_test
+
+import (
+	"context"
+	"errors"
+	"io"
+	"net"
+	"net/mail"
+	"strings"
+	"sync"
+	"testing"
+
+	smtpserver "github.com/emersion/go-smtp"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/patterns/push"
+	"github.com/retryproof/retryproof/patterns/push/smtp"
+)
+
+// server is a real mail server whose mailbox is a list. The next session does what is set.
+type server struct {
+	url string
+	mu  sync.Mutex
+	got []*mail.Message
+	// onRcpt and onData are answers; lost takes the mail and cuts the connection.
+	onRcpt, onData error
+	lost           bool
+}
+
+func newServer(t *testing.T) *server {
+	t.Helper()
+	s := &server{}
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	inner := smtpserver.NewServer(smtpserver.BackendFunc(func(c *smtpserver.Conn) (smtpserver.Session, error) { return &session{s, c}, nil }))
+	inner.Domain = "localhost"
+	go func() { _ = inner.Serve(listener) }()
+	t.Cleanup(func() { _ = inner.Close() })
+	s.url = "smtp://" + listener.Addr().String()
+	return s
+}
+
+type session struct {
+	s *server
+	c *smtpserver.Conn
+}
+
+func (*session) Reset()                                     {}
+func (*session) Logout() error                              { return nil }
+func (*session) Mail(string, *smtpserver.MailOptions) error { return nil }
+func (s *session) Rcpt(string, *smtpserver.RcptOptions) error {
+	return s.s.onRcpt
+}
+
+func (s *session) Data(r io.Reader) error {
+	m, err := mail.ReadMessage(r)
+	if err != nil {
+		return err
+	}
+	text, _ := io.ReadAll(m.Body)
+	m.Body = strings.NewReader(string(text))
+	s.s.mu.Lock()
+	defer s.s.mu.Unlock()
+	if s.s.onData != nil {
+		return s.s.onData
+	}
+	s.s.got = append(s.s.got, m)
+	if s.s.lost {
+		_ = s.c.Conn().Close()
+	}
+	return nil
+}
+
+func open(t *testing.T, url string) *smtp.Client {
+	t.Helper()
+	c, err := smtp.New(smtp.Config{URL: url, From: "Shop <shop@example.com>"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return c
+}
+
+var receipt = push.Notification{ID: "led_1:pay_7:SUCCEEDED", To: "ann@example.com", Title: "Payment\r\nBcc: x@evil.example", Body: "30,00 € for order 42"}
+
+func TestAMailArrivesAndEachTryHasTheSameMessageID(t *testing.T) {
+	t.Parallel()
+	s := newServer(t)
+	c := open(t, s.url)
+	for range 2 {
+		if _, err := c.Send(t.Context(), receipt); err != nil {
+			t.Fatal(err)
+		}
+	}
+	first, second := s.got[0].Header, s.got[1].Header
+	if first.Get("Message-ID") == "" || first.Get("Message-ID") != second.Get("Message-ID") || first.Get("Bcc") != "" || first.Get("To") != "<ann@example.com>" {
+		t.Errorf("got %v and %v, want one name and no header from the title", first, second)
+	}
+	text, _ := io.ReadAll(s.got[0].Body)
+	if !strings.Contains(string(text), "30,00 =E2=82=AC for order 42") {
+		t.Errorf("got %s, want the text", text)
+	}
+}
+
+func TestWhatAServerSaysIsSorted(t *testing.T) {
+	t.Parallel()
+	refuse := func(code int, class smtpserver.EnhancedCode) error {
+		return &smtpserver.SMTPError{Code: code, EnhancedCode: class, Message: "no ann@example.com"}
+	}
+	for name, c := range map[string]struct {
+		set     func(*server)
+		outcome retryproof.Outcome
+		code    retryproof.Code
+		gone    bool
+	}{
+		"nobody there":            {func(s *server) { s.onRcpt = refuse(550, smtpserver.EnhancedCode{5, 1, 1}) }, retryproof.NotDone, retryproof.CodePermanent, true},
+		"we are not let":          {func(s *server) { s.onRcpt = refuse(550, smtpserver.EnhancedCode{5, 7, 1}) }, retryproof.NotDone, retryproof.CodePermanent, false},
+		"greylisted":              {func(s *server) { s.onRcpt = refuse(451, smtpserver.EnhancedCode{4, 7, 1}) }, retryproof.NotDone, retryproof.CodeUnavailable, false},
+		"the text is refused":     {func(s *server) { s.onData = refuse(554, smtpserver.EnhancedCode{5, 6, 0}) }, retryproof.NotDone, retryproof.CodePermanent, false},
+		"full":                    {func(s *server) { s.onData = refuse(452, smtpserver.EnhancedCode{4, 2, 2}) }, retryproof.NotDone, retryproof.CodeUnavailable, false},
+		"taken, and then silence": {func(s *server) { s.lost = true }, retryproof.Unknown, retryproof.CodeUnknown, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s := newServer(t)
+			c.set(s)
+			_, err := open(t, s.url).Send(t.Context(), receipt)
+			if err == nil || retryproof.OutcomeOf(err) != c.outcome || retryproof.CodeOf(err) != c.code || errors.Is(err, push.ErrGone) != c.gone {
+				t.Errorf("got %v (%v, %s), want %v, %s, gone %v", err, retryproof.OutcomeOf(err), retryproof.CodeOf(err), c.outcome, c.code, c.gone)
+			}
+			if err != nil && strings.Contains(err.Error(), "ann@") {
+				t.Errorf("got %v, want no address in it", err)
+			}
+		})
+	}
+}
+
+func TestNothingIsSentWithoutAServerOrAnAddress(t *testing.T) {
+	t.Parallel()
+	ended, cancel := context.WithCancel(t.Context())
+	cancel()
+	if _, err := open(t, "smtp://127.0.0.1:1").Send(ended, receipt); retryproof.OutcomeOf(err) != retryproof.NotDone || retryproof.CodeOf(err) != retryproof.CodeUnavailable {
+		t.Errorf("got %v, want that nothing was sent", err)
+	}
+	for _, to := range []string{"", "u1", "Ann <ann@example.com>", "a@b\r\nRCPT TO:<c@d>"} {
+		n := receipt
+		n.To = to
+		if _, err := open(t, "smtp://127.0.0.1:1").Send(t.Context(), n); retryproof.CodeOf(err) != retryproof.CodePermanent {
+			t.Errorf("%q: got %v, want it refused", to, err)
+		}
+	}
+	for _, c := range []smtp.Config{{}, {URL: "smtp://u:hunter2@", From: "a@b"}, {URL: "http://u:hunter2@x", From: "a@b"}, {URL: "smtp://x"}} {
+		if _, err := smtp.New(c); err == nil || strings.Contains(err.Error(), "hunter2") {
+			t.Errorf("%v: got %v, want an error without the password", c, err)
+		}
+	}
+}

@@ -1,0 +1,248 @@
+package region_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/idempotency"
+	"github.com/retryproof/retryproof/patterns/deadline"
+	"github.com/retryproof/retryproof/patterns/region"
+)
+
+// world has two Regions on this machine, whose handlers say what they were asked.
+type world struct {
+	*testing.T
+	addresses map[string]string
+	mu        sync.Mutex
+	ran       []string // the Region and the key of each request that a handler served
+	last      http.Header
+	// instead answers in place of the handlers.
+	instead func(w http.ResponseWriter)
+}
+
+// newWorld starts the Regions; homes says what each believes.
+func newWorld(t *testing.T, how region.Elsewhere, homes map[string]region.Homes) *world {
+	t.Helper()
+	w := &world{T: t, addresses: map[string]string{}}
+	handlers := map[string]http.Handler{}
+	for name := range homes {
+		server := httptest.NewServer(http.HandlerFunc(func(rw http.ResponseWriter, r *http.Request) { handlers[name].ServeHTTP(rw, r) }))
+		t.Cleanup(server.Close)
+		w.addresses[name] = server.URL + "/api"
+	}
+	for name, believed := range homes {
+		router, err := region.New(region.Config{Here: name, Regions: w.addresses, Homes: believed, Elsewhere: how, Timeout: 5 * time.Second,
+			Caller: func(r *http.Request) (string, error) {
+				who, ok := strings.CutPrefix(r.Header.Get("Authorization"), "Bearer ")
+				if !ok {
+					return "", errors.New("nobody")
+				}
+				return who, nil
+			}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		handlers[name] = http.StripPrefix("/api", router.Handler(http.HandlerFunc(func(rw http.ResponseWriter, r *http.Request) { w.serve(name, rw, r) })))
+	}
+	return w
+}
+
+func (w *world) serve(name string, rw http.ResponseWriter, r *http.Request) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.ran, w.last = append(w.ran, name+" "+r.Header.Get(idempotency.HeaderKey)), r.Header.Clone()
+	if w.instead != nil {
+		w.instead(rw)
+		return
+	}
+	body, _ := io.ReadAll(r.Body)
+	rw.WriteHeader(http.StatusCreated)
+	fmt.Fprintf(rw, "%s %s %s", r.Method, r.URL, body)
+}
+
+// send posts to a Region as ann.
+func (w *world) send(client *http.Client, to string, headers ...string) (*http.Response, string) {
+	w.Helper()
+	r, err := http.NewRequestWithContext(w.Context(), http.MethodPost, w.addresses[to]+"/orders%2F7?a=b", strings.NewReader("tea"))
+	if err != nil {
+		w.Fatal(err)
+	}
+	r.Header.Set("Authorization", "Bearer ann")
+	r.Header.Set(idempotency.HeaderKey, "k1")
+	for i := 0; i < len(headers); i += 2 {
+		r.Header.Set(headers[i], headers[i+1])
+	}
+	answer, err := client.Do(r)
+	if err != nil {
+		w.Fatal(err)
+	}
+	defer func() { _ = answer.Body.Close() }()
+	text, err := io.ReadAll(answer.Body)
+	if err != nil {
+		w.Fatal(err)
+	}
+	return answer, string(text)
+}
+
+func (w *world) wantRan(want ...string) {
+	w.Helper()
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if fmt.Sprint(w.ran) != fmt.Sprint(want) {
+		w.Errorf("got %q, want %q", w.ran, want)
+	}
+	w.ran = nil
+}
+
+var atR1 = region.Homes{Regions: []string{"R1"}}
+
+// F2-home
+func TestRequestElsewhereIsServedAtHomeWithItsKeyAndItsArrival(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, region.Forward, map[string]region.Homes{"R1": atR1, "R2": atR1})
+	before := time.Now().Add(-time.Millisecond)
+	for _, to := range []string{"R1", "R2"} {
+		answer, text := w.send(http.DefaultClient, to, "Origin", "https://shop.example", "X-Forwarded-For", "192.0.2.1", deadline.HeaderRequestStart, "t=1700000000")
+		if want := "POST /orders%2F7?a=b tea"; text != want || answer.StatusCode != http.StatusCreated || answer.Header.Get(region.HeaderRegion) != "R1" {
+			t.Errorf("through %s: got %s, %q, %v, want R1's answer %q", to, answer.Status, text, answer.Header, want)
+		}
+		w.wantRan("R1 k1")
+	}
+	arrived, err := deadline.ParseRequestStart(w.last.Get(deadline.HeaderRequestStart))
+	if err != nil || arrived.Before(before) || arrived.After(time.Now()) {
+		t.Errorf("the arrival: got %v, %v, want that in R2", arrived, err)
+	}
+	if got := w.last.Get("X-Forwarded-For"); got != "192.0.2.1, 127.0.0.1" || w.last.Get("Origin") != "" {
+		t.Errorf("got the client %q and the page %q, want the client and no page", got, w.last.Get("Origin"))
+	}
+}
+
+func TestRegionsThatDisagreeForwardOnce(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, region.Forward, map[string]region.Homes{"R1": {Regions: []string{"R2"}}, "R2": atR1})
+	answer, text := w.send(http.DefaultClient, "R2")
+	p, _ := idempotency.ParseProblem([]byte(text))
+	if answer.StatusCode != http.StatusConflict || p.Code != retryproof.CodeOtherRegion || p.Home != w.addresses["R2"]+"/orders%2F7?a=b" {
+		t.Errorf("got %s %s, want a refusal that names R2", answer.Status, text)
+	}
+	w.wantRan()
+}
+
+func TestAnswerOfTheHomeRegionThatIsLostIsUnknown(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, region.Forward, map[string]region.Homes{"R1": atR1, "R2": atR1})
+	w.instead = func(http.ResponseWriter) { panic(http.ErrAbortHandler) }
+	answer, text := w.send(&http.Client{Transport: &http.Transport{DisableKeepAlives: true}}, "R2")
+	if p, _ := idempotency.ParseProblem([]byte(text)); answer.StatusCode != http.StatusServiceUnavailable || p.Code != retryproof.CodeUnknown || p.RetryAfter == 0 {
+		t.Errorf("got %s %s, want unknown", answer.Status, text)
+	}
+}
+
+// The transport repeats a request with a key and without a body, and by then nobody listens any more.
+func TestHomeRegionThatGoesAwayWithARequestMayHaveRunIt(t *testing.T) {
+	t.Parallel()
+	ran := 0
+	var home *httptest.Server
+	home = httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {
+		if ran++; ran == 2 {
+			_ = home.Listener.Close()
+			panic(http.ErrAbortHandler)
+		}
+	}))
+	t.Cleanup(home.Close)
+	router, err := region.New(region.Config{Here: "R2", Homes: atR1, Regions: map[string]string{"R1": home.URL, "R2": "https://r2.example"},
+		Caller: func(*http.Request) (string, error) { return "ann", nil }, Transport: &http.Transport{}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, want := range []retryproof.Code{"", retryproof.CodeUnknown} {
+		w, r := httptest.NewRecorder(), httptest.NewRequest(http.MethodPost, "/", nil)
+		r.Header.Set(idempotency.HeaderKey, "k1")
+		router.Handler(http.NotFoundHandler()).ServeHTTP(w, r)
+		if p, _ := idempotency.ParseProblem(w.Body.Bytes()); p.Code != want {
+			t.Errorf("got %d %s, want %q", w.Code, w.Body, want)
+		}
+	}
+}
+
+func TestHomeRegionThatIsAwayRunsNothing(t *testing.T) {
+	t.Parallel()
+	const gone = "http://127.0.0.1:1" // the port of a server that was closed may be the next test's
+	router, err := region.New(region.Config{Here: "R2", Homes: atR1, Regions: map[string]string{"R1": gone, "R2": "https://r2.example"},
+		Caller: func(*http.Request) (string, error) { return "ann", nil }})
+	if err != nil {
+		t.Fatal(err)
+	}
+	w := httptest.NewRecorder()
+	router.Handler(http.NotFoundHandler()).ServeHTTP(w, httptest.NewRequest(http.MethodPost, "/", nil))
+	if p, _ := idempotency.ParseProblem(w.Body.Bytes()); w.Code != http.StatusServiceUnavailable || p.Code != retryproof.CodeUnavailable {
+		t.Errorf("got %d %s, want unavailable", w.Code, w.Body)
+	}
+}
+
+// case 91
+func TestClientFollowsToItsRegionsWithKeyAndCredentialsAndNowhereElse(t *testing.T) {
+	t.Parallel()
+	for _, how := range []region.Elsewhere{region.Redirect, region.Refuse} {
+		w := newWorld(t, how, map[string]region.Homes{"R1": atR1, "R2": atR1})
+		for _, known := range []bool{true, false} {
+			c := idempotency.ClientConfig{MaxTries: 1}
+			if known {
+				c.Regions = []string{w.addresses["R1"], w.addresses["R2"]}
+			}
+			transport, err := idempotency.NewTransport(c)
+			if err != nil {
+				t.Fatal(err)
+			}
+			answer, text := w.send(&http.Client{Transport: transport, CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}, "R2")
+			open, err := transport.Pending(context.Background())
+			if err != nil {
+				t.Fatal(err)
+			}
+			if known {
+				if answer.StatusCode != http.StatusCreated || text != "POST /orders%2F7?a=b tea" || len(open) != 0 {
+					t.Errorf("%v: got %s %q, pending %v, want R1's answer", how, answer.Status, text, open)
+				}
+				w.wantRan("R1 k1")
+				continue
+			}
+			if answer.StatusCode != http.StatusTemporaryRedirect && answer.StatusCode != http.StatusConflict || len(open) != 1 {
+				t.Errorf("%v: got %s, pending %v, want the refusal and the key kept", how, answer.Status, open)
+			}
+			w.wantRan()
+		}
+	}
+}
+
+func TestRequestWithoutACallerIsTheHandlersToRefuse(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, region.Forward, map[string]region.Homes{"R1": atR1, "R2": atR1})
+	w.send(http.DefaultClient, "R2", "Authorization", "")
+	w.wantRan("R2 k1")
+}
+
+func TestAddressesThatWouldShowCredentialsAreRefused(t *testing.T) {
+	t.Parallel()
+	_, err := region.New(region.Config{Here: "R3", Homes: region.Homes{Regions: []string{"R1", "R4"}}, Timeout: -1,
+		Regions: map[string]string{"R1": "http://r1.example", "R2": "r2.example"}})
+	for _, want := range []string{"R1: credentials go there", "R2: the address cannot be read", `Homes names "R4"`, `Here names "R3"`, "Timeout", "without Caller"} {
+		if err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("got %v, want %q", err, want)
+		}
+	}
+	if _, err := idempotency.NewTransport(idempotency.ClientConfig{Regions: []string{"http://r1.example"}}); err == nil {
+		t.Error("the client: got no error, want one")
+	}
+	if _, err := region.New(region.Config{}); err != nil {
+		t.Errorf("the zero value: got %v, want none", err)
+	}
+}

@@ -1,0 +1,43 @@
+package stream_test
+
+import (
+	"context"
+	"strconv"
+	"testing"
+	"time"
+
+	"github.com/retryproof/retryproof/patterns/stream"
+	"github.com/retryproof/retryproof/store/memory"
+)
+
+// endless gives sales of a thousand merchants, 7 ms apart.
+type endless struct{ n int }
+
+func (*endless) Seek(context.Context, stream.Position) error    { return nil }
+func (*endless) Confirm(context.Context, stream.Position) error { return nil }
+
+func (e *endless) Read(_ context.Context, limit int) ([]event, stream.Position, error) {
+	out := make([]event, limit)
+	for i := range out {
+		out[i] = event{"pay_" + strconv.Itoa(e.n), now.Add(time.Duration(e.n) * 7 * time.Millisecond), sale{Merchant: strconv.Itoa(e.n % 1000), Amount: 1}}
+		e.n++
+	}
+	return out, "", nil
+}
+
+func BenchmarkEvents(b *testing.B) {
+	p := program
+	p.Print = func(s sale) uint32 { return uint32(s.Amount) }
+	job, err := stream.New(memory.New(), &endless{}, p, stream.Config{Alone: true})
+	if err != nil {
+		b.Fatal(err)
+	}
+	for n := 0; n < b.N; {
+		did, err := job.RunOnce(b.Context())
+		if err != nil {
+			b.Fatal(err)
+		}
+		n += did
+	}
+	b.ReportMetric(float64(job.Remembered()), "ids")
+}

@@ -1,0 +1,426 @@
+package stream
+
+import (
+	"context"
+	"encoding/hex"
+	"encoding/json"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/retryproof/retryproof/internal/entropy"
+	"github.com/retryproof/retryproof/store"
+)
+
+// checkpoint is the last of a job. The results, the ids and what is parked are in tables of their own, of which each
+// checkpoint writes what has changed.
+type checkpoint struct {
+	job string
+	// generation is that of the run that holds the job.
+	generation int64
+	// tag is the barrier behind which the checkpoint begins.
+	tag       Tag
+	watermark time.Time
+	position  Position
+	// chunks counts those of the ids.
+	chunks            int
+	savedAt, leasedTo time.Time
+}
+
+var checkpoints = store.NewTable("stream_checkpoints", func(p *checkpoint, c *store.Columns) {
+	store.Text(c, "job", &p.job)
+	c.Key()
+	c.Changes()
+	store.Int(c, "generation", &p.generation)
+	store.Int(c, "tag", &p.tag)
+	c.Time("watermark", &p.watermark)
+	store.Text(c, "position", &p.position)
+	store.Int(c, "chunks", &p.chunks)
+	c.Time("saved_at", &p.savedAt)
+	c.Time("lease_expires_at", &p.leasedTo)
+})
+
+// chunk is a part of the ids that were counted.
+type chunk struct {
+	job string
+	n   int
+	// newest is when the latest of its events happened.
+	newest time.Time
+	ids    []byte
+}
+
+var chunks = store.NewTable("stream_ids", func(k *chunk, c *store.Columns) {
+	store.Text(c, "job", &k.job)
+	store.Int(c, "chunk", &k.n)
+	c.Key()
+	c.Time("newest", &k.newest)
+	c.Bytes("ids", &k.ids)
+})
+
+// chunkSize is below the 400 KB that DynamoDB takes in one item.
+const chunkSize = 12_000 * recordSize
+
+// parkedRow is an event that no program could read yet.
+type parkedRow struct {
+	job, digest string
+	id          string
+	at          time.Time
+	data        []byte
+	reason      string
+	parkedAt    time.Time
+}
+
+var parked = store.NewTable("stream_parked", func(p *parkedRow, c *store.Columns) {
+	store.Text(c, "job", &p.job)
+	store.Text(c, "digest", &p.digest)
+	c.Key()
+	c.Changes()
+	store.Raw(c, "event_id", &p.id)
+	c.Time("at", &p.at)
+	c.Bytes("data", &p.data)
+	store.Raw(c, "reason", &p.reason)
+	c.Time("parked_at", &p.parkedAt)
+})
+
+func (e *Event[E]) park(job string, reason error, now time.Time) *parkedRow {
+	data, err := json.Marshal(e.Data)
+	if err != nil {
+		reason = errors.Join(reason, err)
+	}
+	id := digestOf(e.ID)
+	return &parkedRow{job: job, digest: hex.EncodeToString(id[:]), id: e.ID, at: e.At, data: data, reason: reason.Error(), parkedAt: now}
+}
+
+// Checkpoint is how far a job is.
+type Checkpoint struct {
+	// SavedAt is when the last checkpoint was written; zero before the first.
+	SavedAt time.Time
+	// Watermark is the time of the latest event in it.
+	Watermark time.Time
+}
+
+// Last reads the last checkpoint of a job, whoever runs it.
+func Last(ctx context.Context, db store.DB, job string) (Checkpoint, error) {
+	p, err := checkpoints.Find(ctx, db, store.S(job))
+	if err != nil || p == nil {
+		return Checkpoint{}, err
+	}
+	return Checkpoint{p.savedAt, p.watermark}, nil
+}
+
+// start takes the job over, unless another process works at it, and continues from its checkpoint.
+func (j *Job[R, E]) start(ctx context.Context, now time.Time) (bool, error) {
+	job := store.S(j.config.Job)
+	there, err := checkpoints.Find(ctx, j.db, job)
+	if err != nil || there != nil && there.generation != j.last.generation && !j.config.Alone && j.isHeld(there.leasedTo, now) {
+		return false, err
+	}
+	j.results = NewResults(j.db, j.program.Tables, j.config.Job)
+	if err := j.results.Start(ctx, "run-"+entropy.Token(j.config.Rand), 0, now); err != nil {
+		return false, err
+	}
+	last, err := store.Ask(ctx, j.db, now, func(tx *store.Tx) (checkpoint, error) {
+		p := checkpoints.Get(tx, job)
+		if p == nil {
+			p = &checkpoint{job: j.config.Job}
+		}
+		if p.generation > j.results.generation {
+			return *p, errReplaced
+		}
+		p.generation, p.leasedTo = j.results.generation, now.Add(j.config.Lease)
+		checkpoints.Put(tx, p)
+		return *p, nil
+	}, checkpoints.At(job))
+	if err != nil {
+		return false, err
+	}
+	j.last, j.position, j.watermark, j.events, j.writtenAt, j.confirmed = last, last.position, last.watermark, 0, time.Time{}, false
+	j.rows, j.unwritten, j.unsaved, j.parked, j.unparked = map[R]*cell[R]{}, nil, nil, nil, nil
+	if err := j.loadIDs(ctx); err != nil {
+		return false, err
+	}
+	if _, err := j.results.Restore(ctx, last.tag, j, now); err != nil {
+		return false, err
+	}
+	if err := j.source.Seek(ctx, last.position); err != nil {
+		return false, err
+	}
+	if err := j.unpark(ctx, now); err != nil {
+		return false, err
+	}
+	j.running = true
+	return true, nil
+}
+
+// keep keeps the lease, also while a start or a recount takes longer than it: otherwise two processes would take over from
+// each other, and neither would get anywhere.
+func (j *Job[R, E]) keep(ctx context.Context) error {
+	now := j.config.Clock.Now()
+	if j.last.leasedTo.Sub(now) > j.config.Lease/2 {
+		return nil
+	}
+	return j.lease(ctx, now.Add(j.config.Lease), now)
+}
+
+// lease sets the end of the lease, and nothing else: what was counted since belongs to the next checkpoint.
+func (j *Job[R, E]) lease(ctx context.Context, to, now time.Time) error {
+	next := j.last
+	next.leasedTo = to
+	err := j.db.Update(ctx, store.Op{Now: now, Reads: []store.Key{checkpoints.At(store.S(next.job))}, Decide: next.put})
+	if err == nil {
+		j.last = next
+	}
+	return err
+}
+
+// put writes the checkpoint's own row, if its run still holds the job.
+func (p checkpoint) put(tx *store.Tx) error {
+	if there := checkpoints.Get(tx, store.S(p.job)); there == nil || there.generation != p.generation {
+		return errReplaced
+	}
+	checkpoints.Put(tx, &p)
+	return nil
+}
+
+// isHeld reports whether another process has the lease. One that was not renewed for as long as it lasts is over, also when
+// the clock of who had it was hours ahead.
+func (j *Job[R, E]) isHeld(to, now time.Time) bool {
+	if !to.Equal(j.othersLease) {
+		j.othersLease, j.othersSince = to, now
+	}
+	return to.After(now) && now.Sub(j.othersSince) <= j.config.Lease
+}
+
+func (j *Job[R, E]) loadIDs(ctx context.Context) (err error) {
+	j.seen, j.chunks = newSeen(), nil
+	late := secondsOf(j.watermark.Add(-j.config.Horizon))
+	eachErr := chunks.Each(ctx, j.db, store.List{Prefix: []store.Value{store.S(j.config.Job)}, Limit: 50}, func(k *chunk) bool {
+		j.seen.load(k.ids, late)
+		k.ids = nil
+		j.chunks = append(j.chunks, k)
+		err = j.keep(ctx)
+		return err == nil
+	})
+	return errors.Join(eachErr, err)
+}
+
+// Get implements State with the last checkpoint.
+func (j *Job[R, E]) Get(ctx context.Context, keys []R) ([]R, error) {
+	if err := j.keep(ctx); err != nil {
+		return nil, err
+	}
+	t := j.program.Tables
+	found, err := t.read(ctx, j.db, t.state.Schema, j.config.Job, keys)
+	var out []R
+	for _, r := range found {
+		if r != nil {
+			out = append(out, t.state.Decode(j.db.ID(), r).row)
+		}
+	}
+	return out, err
+}
+
+// Each implements State with the last checkpoint.
+func (j *Job[R, E]) Each(ctx context.Context, f func(R) bool) (err error) {
+	eachErr := j.program.Tables.state.Each(ctx, j.db, store.List{Prefix: []store.Value{store.S(j.config.Job)}}, func(s *saved[R]) bool {
+		err = j.keep(ctx)
+		return err == nil && f(s.row)
+	})
+	return errors.Join(eachErr, err)
+}
+
+// unparkAtOnce bounds the events of one checkpoint that were parked: each changes two rows, and DynamoDB takes 100.
+const unparkAtOnce = 40
+
+// unpark counts what this program can read and the one that parked it could not.
+func (j *Job[R, E]) unpark(ctx context.Context, now time.Time) error {
+	var events []Event[E]
+	var rows []*parkedRow
+	err := parked.Each(ctx, j.db, store.List{Prefix: []store.Value{store.S(j.config.Job)}}, func(p *parkedRow) bool {
+		e := Event[E]{ID: p.id, At: p.at}
+		if json.Unmarshal(p.data, &e.Data) != nil {
+			return true
+		}
+		if _, err := j.program.Row(e.Data); err == nil || errors.Is(err, ErrIgnored) {
+			events, rows = append(events, e), append(rows, p)
+		}
+		return true
+	})
+	for err == nil && len(rows) > 0 {
+		n := min(len(rows), unparkAtOnce)
+		j.unparked = rows[:n]
+		if err = j.count(ctx, now, events[:n], true); err == nil {
+			err = j.save(ctx, now)
+		}
+		events, rows = events[n:], rows[n:]
+	}
+	return err
+}
+
+// write sets the results that have changed.
+func (j *Job[R, E]) write(ctx context.Context, now time.Time) error {
+	if len(j.unwritten) == 0 {
+		return nil
+	}
+	rows := make([]R, len(j.unwritten))
+	for i, c := range j.unwritten {
+		rows[i] = c.row
+	}
+	if err := j.results.Write(ctx, rows, now); err != nil {
+		return err
+	}
+	for _, c := range j.unwritten {
+		c.unwritten = false
+	}
+	j.unwritten, j.writtenAt = j.unwritten[:0], now
+	return nil
+}
+
+// Save writes a checkpoint now, with everything that was read. It does nothing where the job does not run.
+func (j *Job[R, E]) Save(ctx context.Context) error {
+	if !j.running {
+		return nil
+	}
+	err := j.save(ctx, j.config.Clock.Now())
+	j.judge(err)
+	return err
+}
+
+// Close writes a checkpoint and lets another process take over at once. It does nothing where the job does not run.
+func (j *Job[R, E]) Close(ctx context.Context) error {
+	if !j.running {
+		return nil
+	}
+	j.running = false
+	err := j.save(ctx, j.config.Clock.Now())
+	if err == nil {
+		err = j.lease(ctx, time.Time{}, j.last.savedAt)
+	}
+	return err
+}
+
+// save writes a checkpoint: what has changed since the last. Without a change it only keeps the lease.
+func (j *Job[R, E]) save(ctx context.Context, now time.Time) error {
+	if j.events == 0 && len(j.unsaved) == 0 && len(j.unparked) == 0 {
+		if err := j.keep(ctx); err != nil {
+			return err
+		}
+		return j.confirm(ctx)
+	}
+	if err := j.write(ctx, now); err != nil {
+		return err
+	}
+	tag, err := j.results.Barrier(ctx, j.last.tag.barrier()+1, now)
+	if err != nil {
+		return err
+	}
+	next := j.last
+	next.tag, next.watermark, next.position, next.savedAt, next.leasedTo = tag, j.watermark, j.position, now, now.Add(j.config.Lease)
+	added := j.newChunks(&next)
+	if err := j.commit(ctx, next, added, now); err != nil {
+		return err
+	}
+	j.saved(next, added)
+	return j.confirm(ctx)
+}
+
+// confirm tells the source what is saved.
+func (j *Job[R, E]) confirm(ctx context.Context) error {
+	if j.confirmed {
+		return nil
+	}
+	if err := j.source.Confirm(ctx, j.last.position); err != nil {
+		return err
+	}
+	j.confirmed = true
+	return j.prune(ctx)
+}
+
+func (j *Job[R, E]) newChunks(next *checkpoint) (out []*chunk) {
+	for part := range slices.Chunk(j.seen.added, chunkSize) {
+		out = append(out, &chunk{j.config.Job, next.chunks, time.Unix(int64(j.seen.newest), 0).UTC(), slices.Clone(part)})
+		next.chunks++
+	}
+	return out
+}
+
+// commit writes the checkpoint, all or nothing.
+func (j *Job[R, E]) commit(ctx context.Context, next checkpoint, added []*chunk, now time.Time) error {
+	t := j.program.Tables
+	reads := []store.Key{checkpoints.At(store.S(j.config.Job))}
+	for _, c := range j.unsaved {
+		reads = append(reads, t.state.At(t.key(c.job, c.row)...))
+	}
+	for _, p := range slices.Concat(j.parked, j.unparked) {
+		reads = append(reads, parked.At(store.S(p.job), store.S(p.digest)))
+	}
+	return j.db.Update(ctx, store.Op{Now: now, Reads: reads, Decide: func(tx *store.Tx) error {
+		if err := next.put(tx); err != nil {
+			return err
+		}
+		for _, c := range j.unsaved {
+			t.state.Put(tx, &c.saved)
+		}
+		for _, k := range added {
+			chunks.Insert(tx, k)
+		}
+		for _, p := range j.parked {
+			parked.Put(tx, p)
+		}
+		for _, p := range j.unparked {
+			parked.Delete(tx, store.S(p.job), store.S(p.digest))
+		}
+		return nil
+	}})
+}
+
+// maxRows bounds the results in memory. What a checkpoint has can be read again.
+const maxRows = 100_000
+
+// saved notes that the checkpoint is there.
+func (j *Job[R, E]) saved(next checkpoint, added []*chunk) {
+	for _, c := range j.unsaved {
+		c.unsaved = false
+	}
+	for _, k := range added {
+		k.ids = nil
+		j.chunks = append(j.chunks, k)
+	}
+	j.confirmed = false
+	j.last, j.events = next, 0
+	j.unsaved, j.parked, j.unparked = j.unsaved[:0], nil, nil
+	j.seen.added, j.seen.newest = j.seen.added[:0], 0
+	if len(j.rows) > maxRows {
+		j.rows = map[R]*cell[R]{}
+	}
+}
+
+// prune forgets the ids of events that would be late now. What a crash leaves is taken by the next one.
+func (j *Job[R, E]) prune(ctx context.Context) error {
+	if !j.seen.forget(j.watermark, j.config.Horizon) {
+		return nil
+	}
+	var old, kept []*chunk
+	for _, k := range j.chunks {
+		if secondsOf(k.newest) < secondsOf(j.watermark.Add(-j.config.Horizon)) {
+			old = append(old, k)
+		} else {
+			kept = append(kept, k)
+		}
+	}
+	if len(old) == 0 {
+		return nil
+	}
+	err := store.InParts(old, func(part []*chunk) error {
+		return j.db.Update(ctx, store.Op{Decide: func(tx *store.Tx) error {
+			for _, k := range part {
+				chunks.Drop(tx, store.S(k.job), store.N(k.n))
+			}
+			return nil
+		}})
+	})
+	if err == nil {
+		j.chunks = kept
+	}
+	return err
+}

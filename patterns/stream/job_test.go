@@ -1,0 +1,476 @@
+package stream_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"hash/fnv"
+	"math/rand/v2"
+	"slices"
+	"strconv"
+	"testing"
+	"time"
+
+	"github.com/retryproof/retryproof/clock/clocktest"
+	"github.com/retryproof/retryproof/patterns/stream"
+	"github.com/retryproof/retryproof/store"
+	"github.com/retryproof/retryproof/store/memory"
+)
+
+// sale is what the job of these tests counts.
+type sale struct {
+	Merchant string
+	Amount   int64
+	Kind     string
+}
+
+type event = stream.Event[sale]
+
+var program = stream.Program[total, sale]{
+	Tables: totals,
+	Row: func(s sale) (total, error) {
+		switch s.Kind {
+		case "":
+			return total{Merchant: s.Merchant, Day: "2026-12-22", Currency: "USD"}, nil
+		case "declined":
+			return total{}, stream.ErrIgnored
+		}
+		return total{}, errors.New("unknown kind")
+	},
+	Step: func(t total, s sale) total {
+		t.Total += s.Amount
+		t.Count++
+		return t
+	},
+	Print: func(s sale) uint32 {
+		h := fnv.New32a()
+		fmt.Fprint(h, s)
+		return h.Sum32()
+	},
+}
+
+// topic is a log whose positions count events.
+type topic struct {
+	events    []event
+	confirmed int
+}
+
+// reader is one process's place in it.
+type reader struct {
+	*topic
+	at int
+}
+
+func (l *reader) Seek(_ context.Context, at stream.Position) error {
+	l.at, _ = strconv.Atoi(string(at))
+	if l.at < l.confirmed {
+		return errors.New("what was confirmed is sought again")
+	}
+	return nil
+}
+
+func (l *reader) Read(_ context.Context, limit int) ([]event, stream.Position, error) {
+	from := l.at
+	l.at = min(len(l.events), from+limit)
+	return l.events[from:l.at], stream.Position(strconv.Itoa(l.at)), nil
+}
+
+func (l *reader) Confirm(_ context.Context, at stream.Position) error {
+	n, _ := strconv.Atoi(string(at))
+	l.confirmed = max(l.confirmed, n)
+	return nil
+}
+
+// world is a job with its log and its clock.
+type world struct {
+	*testing.T
+	db       store.DB
+	log      *topic
+	clock    *clocktest.Clock
+	config   stream.Config
+	program  stream.Program[total, sale]
+	job      *stream.Job[total, sale]
+	observed map[string]int
+}
+
+func newWorld(t *testing.T) *world {
+	w := &world{T: t, db: memory.New(), log: &topic{}, clock: clocktest.New(now), program: program, observed: map[string]int{}}
+	w.config = stream.Config{Job: "totals", Clock: w.clock, Observe: func(what, _ string) { w.observed[what]++ }}
+	w.restart()
+	return w
+}
+
+// restart is a crash, and another process that need not wait.
+func (w *world) restart() {
+	w.Helper()
+	w.config.Alone = true
+	w.start()
+}
+
+func (w *world) start() {
+	w.Helper()
+	var err error
+	if w.job, err = stream.New(w.db, &reader{topic: w.log}, w.program, w.config); err != nil {
+		w.Fatal(err)
+	}
+}
+
+// sold appends an event that has just happened.
+func (w *world) sold(id, merchant string, amount int64) {
+	w.log.events = append(w.log.events, event{id, w.clock.Now(), sale{Merchant: merchant, Amount: amount}})
+}
+
+// run lets the job work for a while, in steps of 100 ms.
+func (w *world) run(d time.Duration) {
+	w.Helper()
+	for end := w.clock.Now().Add(d); w.clock.Now().Before(end); w.clock.Advance(100 * time.Millisecond) {
+		if _, err := w.job.RunOnce(w.Context()); err != nil {
+			w.Fatal(err)
+		}
+	}
+}
+
+func (w *world) want(rows ...string) {
+	w.Helper()
+	if got := (table{w.T, w.db}).Rows(); !slices.Equal(got, rows) {
+		w.Errorf("got %q, want %q", got, rows)
+	}
+}
+
+func (w *world) wantObserved(what string, n int) {
+	w.Helper()
+	if w.observed[what] != n {
+		w.Errorf("%s: got %d, want %d", what, w.observed[what], n)
+	}
+}
+
+func TestACopyCountsOnceAlsoAfterACrash(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	w.sold("e1", "m1", 3000)
+	w.sold("e1", "m1", 3000)
+	w.run(time.Second)
+	w.want("m1 2026-12-22 USD 3000 1")
+	w.restart() // before any checkpoint
+	w.run(10 * time.Second)
+	w.log.events = append(w.log.events, w.log.events[0])
+	w.restart()
+	w.run(10 * time.Second)
+	w.log.events = append(w.log.events, w.log.events[0])
+	w.run(10 * time.Second)
+	w.want("m1 2026-12-22 USD 3000 1")
+}
+
+// TestOtherCodePutsRightWhatTheOldOneWrote is the restore with a new version, which leaves declined payments out.
+func TestOtherCodePutsRightWhatTheOldOneWrote(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	w.program.Row = func(s sale) (total, error) { s.Kind = ""; return program.Row(s) }
+	w.restart()
+	w.sold("opening", "m1", 12_000)
+	w.run(time.Second) // and a checkpoint, since it is the first
+	w.sold("pay_7", "m1", 3000)
+	w.log.events = append(w.log.events, event{"pay_8", w.clock.Now(), sale{"m2", 500, "declined"}})
+	w.run(time.Second)
+	w.want("m1 2026-12-22 USD 15000 2", "m2 2026-12-22 USD 500 1")
+	w.program = program
+	w.restart()
+	w.run(time.Second)
+	w.want("m1 2026-12-22 USD 15000 2")
+}
+
+func TestAnEventBehindTheHorizonIsLeftToARecount(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	w.sold("e1", "m1", 1)
+	early, edge := w.log.events[0], event{"edge", now.Add(time.Microsecond), sale{Merchant: "m1", Amount: 10}}
+	w.clock.Advance(2 * time.Hour)
+	w.sold("e2", "m1", 2)
+	w.run(10 * time.Second)
+	early.ID = "late"
+	w.log.events = append(w.log.events, early, edge)
+	w.restart() // the watermark is in the checkpoint
+	w.run(10 * time.Second)
+	w.wantObserved(stream.ObservedLate, 1)
+	if err := w.job.Correct(t.Context(), []total{{"m1", "2026-12-22", "USD", 13, 3}}); err != nil { // it did not find the late one yet
+		t.Fatal(err)
+	}
+	w.run(10 * time.Second)
+	w.want("m1 2026-12-22 USD 13 3")
+	w.wantRecounts("m1 2026-12-22 USD 13 3")
+	early.ID = "later"
+	w.log.events = append(w.log.events, early)
+	w.run(10 * time.Second)
+	if err := w.job.Correct(t.Context(), []total{{"m1", "2026-12-22", "USD", 13, 3}}); err != nil { // nor the second one
+		t.Fatal(err)
+	}
+	w.run(10 * time.Second)
+	w.wantRecounts("m1 2026-12-22 USD 13 3")
+	if err := w.job.Correct(t.Context(), []total{{"m1", "2026-12-22", "USD", 14, 4}}); err != nil {
+		t.Fatal(err)
+	}
+	w.run(10 * time.Second)
+	w.want("m1 2026-12-22 USD 14 4")
+	w.wantRecounts()
+}
+
+func (w *world) wantRecounts(rows ...string) {
+	w.Helper()
+	w.clock.Advance(time.Minute) // until then an index may lack them
+	list, err := w.job.Recounts(w.Context(), 10)
+	if got := fmt.Sprint(list); err != nil || got != fmt.Sprint(rows) {
+		w.Errorf("got %v, %v, want %v", got, err, rows)
+	}
+}
+
+func TestAnIDThatIsUsedAgainForAnotherAmountCountsOnceAndIsReported(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	w.sold("e1", "m1", 3000)
+	w.clock.Advance(time.Minute)
+	w.sold("e1", "m1", 3500)
+	w.sold("e1", "m2", 3000)
+	w.run(10 * time.Second)
+	w.want("m1 2026-12-22 USD 3000 1")
+	w.wantObserved(stream.ObservedReused, 2)
+	w.wantRecounts("m1 2026-12-22 USD 3000 1", "m2 2026-12-22 USD 0 0")
+}
+
+func TestAnEventFromTomorrowMakesNobodyLate(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	w.log.events = append(w.log.events, event{"e0", now.Add(24 * time.Hour), sale{Merchant: "m1", Amount: 1}})
+	w.run(10 * time.Second)
+	w.sold("e1", "m1", 2)
+	w.restart()
+	w.run(10 * time.Second)
+	w.want("m1 2026-12-22 USD 3 2")
+	w.wantObserved(stream.ObservedLate, 0)
+}
+
+func TestWhatTheProgramCannotReadStopsNothingAndIsCountedByTheNext(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	w.sold("e1", "m1", 1)
+	w.log.events = append(w.log.events, event{"new", w.clock.Now(), sale{"m1", 10, "tip"}}, event{"new", w.clock.Now(), sale{"m1", 10, "tip"}})
+	w.sold("e2", "m1", 2)
+	w.run(10 * time.Second)
+	w.want("m1 2026-12-22 USD 3 2")
+	w.wantObserved(stream.ObservedParked, 1)
+	w.clock.Advance(3 * time.Hour)
+	w.sold("e3", "m2", 1)
+	w.run(10 * time.Second)
+	w.restart() // the same program
+	w.run(10 * time.Second)
+	w.want("m1 2026-12-22 USD 3 2", "m2 2026-12-22 USD 1 1")
+	w.program.Row = func(s sale) (total, error) { s.Kind = ""; return program.Row(s) }
+	for range 2 {
+		w.restart()
+		w.run(10 * time.Second)
+		w.want("m1 2026-12-22 USD 13 3", "m2 2026-12-22 USD 1 1")
+	}
+}
+
+// small is a database that takes 100 rows at once, as DynamoDB does.
+type small struct{ store.DB }
+
+func (s small) Update(ctx context.Context, op store.Op) error {
+	if len(op.Reads) > 100 {
+		return store.TooLarge("100 rows at most")
+	}
+	return s.DB.Update(ctx, op)
+}
+
+func TestMoreParkedEventsThanATransactionTakesStopNothing(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	w.db = small{w.db}
+	w.restart()
+	for i := range 150 {
+		w.log.events = append(w.log.events, event{fmt.Sprint("e", i), w.clock.Now(), sale{"m1", 1, "tip"}})
+		if i%50 == 49 {
+			w.run(3 * time.Second)
+		}
+	}
+	w.program.Row = func(s sale) (total, error) { s.Kind = ""; return program.Row(s) }
+	w.restart()
+	w.run(3 * time.Second)
+	w.want("m1 2026-12-22 USD 150 150")
+}
+
+func TestAProcessWaitsForTheLeaseAndAReplacedOneChangesNothing(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	w.config.Alone = false
+	w.start()
+	w.sold("e1", "m1", 1)
+	w.run(time.Second)
+	first := w.job
+	w.start()
+	other := w.job
+	if n, err := other.RunOnce(t.Context()); n != 0 || err != nil {
+		t.Errorf("got %d, %v, want nothing while the first one works", n, err)
+	}
+	w.clock.Advance(time.Minute)
+	if n, err := other.RunOnce(t.Context()); n != 0 || err != nil { // what was counted is in the checkpoint
+		t.Errorf("got %d, %v, want it to take over", n, err)
+	}
+	w.sold("e2", "m1", 2)
+	if _, err := first.RunOnce(t.Context()); !stream.Replaced(err) {
+		t.Errorf("got %v, want an error that it was replaced", err)
+	}
+	w.want("m1 2026-12-22 USD 1 1")
+	if n, err := first.RunOnce(t.Context()); n != 0 || err != nil {
+		t.Errorf("got %d, %v, want it to wait", n, err)
+	}
+	if err := other.Close(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	w.job = first // which need not wait for the lease
+	w.run(time.Second)
+	w.want("m1 2026-12-22 USD 3 2")
+}
+
+func TestALeaseOfAClockThatWasADayAheadEnds(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	w.config.Alone = false
+	w.config.Clock = clocktest.New(now.Add(24 * time.Hour))
+	w.start()
+	w.run(time.Second)
+	w.config.Clock = w.clock
+	w.start() // the first one is dead
+	w.sold("e1", "m1", 1)
+	w.run(5 * time.Second)
+	w.want()
+	w.run(5 * time.Second)
+	w.want("m1 2026-12-22 USD 1 1")
+}
+
+// slow is a database whose answers about ids take a while.
+type slow struct {
+	store.DB
+	wait func()
+}
+
+func (s slow) List(ctx context.Context, l store.List) ([]store.Row, error) {
+	if l.Table.Name == "stream_ids" {
+		s.wait()
+	}
+	return s.DB.List(ctx, l)
+}
+
+func TestAStartThatTakesLongerThanTheLeaseKeepsIt(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	for i := range 120 { // a part of the ids for each
+		w.sold(fmt.Sprint("e", i), "m1", 1)
+		w.run(100 * time.Millisecond)
+		if err := w.job.Save(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if err := w.job.Close(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	w.config.Alone = false
+	w.start()
+	other := w.job
+	w.db = slow{w.db, func() {
+		w.clock.Advance(4 * time.Second)
+		if _, err := other.RunOnce(t.Context()); err != nil || other.Running() {
+			t.Errorf("got %v, %v, want the other process to wait", other.Running(), err)
+		}
+	}}
+	w.start()
+	w.run(time.Second)
+	if !w.job.Running() {
+		t.Error("the first one does not run")
+	}
+}
+
+// shaky is a database that fails: before it writes, after it, or with a limit for one transaction.
+type shaky struct {
+	store.DB
+	rand *rand.Rand
+	off  bool
+}
+
+func (s *shaky) fails(n int) bool { return !s.off && s.rand.IntN(n) == 0 }
+
+func (s *shaky) Update(ctx context.Context, op store.Op) error {
+	if s.fails(15) {
+		return store.Conflict(errors.New("a lock"))
+	}
+	lost := s.fails(15)
+	if lost && s.fails(2) {
+		return store.Unconfirmed(errors.New("lost before it landed"))
+	}
+	if !s.off && len(op.Reads) > 12 {
+		return store.TooLarge("12 rows at most")
+	}
+	if err := s.DB.Update(ctx, op); err != nil || !lost {
+		return err
+	}
+	return store.Unconfirmed(errors.New("lost after it landed"))
+}
+
+func (s *shaky) Read(ctx context.Context, keys ...store.Key) ([]store.Row, error) {
+	if s.fails(20) {
+		return nil, store.Unavailable(errors.New("away"))
+	}
+	return s.DB.Read(ctx, keys...)
+}
+
+func (s *shaky) List(ctx context.Context, l store.List) ([]store.Row, error) {
+	if s.fails(30) {
+		return nil, store.Unavailable(errors.New("away"))
+	}
+	return s.DB.List(ctx, l)
+}
+
+func TestResultsAreTheSumOfTheEventsWhateverFails(t *testing.T) {
+	t.Parallel()
+	for seed := range uint64(100) {
+		r := rand.New(rand.NewPCG(seed, 1))
+		w := newWorld(t)
+		db := &shaky{DB: w.db, rand: r}
+		w.db = db
+		w.config.Horizon = time.Minute
+		w.restart()
+		others := []*stream.Job[total, sale]{w.job}
+		want := map[string]total{}
+		for i := range 400 {
+			switch w.clock.Advance(time.Duration(r.IntN(1000)) * time.Millisecond); r.IntN(8) {
+			case 0:
+				w.restart()
+				others = append(others, w.job)
+			case 1: // one that was thought dead
+				_, _ = others[r.IntN(len(others))].RunOnce(t.Context())
+			case 2:
+				if n := len(w.log.events); n > 0 { // a copy, late or not
+					w.log.events = append(w.log.events, w.log.events[max(0, n-1-r.IntN(50))])
+				}
+			case 3, 4, 5:
+				m, amount := fmt.Sprint("m", r.IntN(20)), int64(r.IntN(100)-20)
+				w.sold(fmt.Sprint("e", i), m, amount)
+				want[m] = program.Step(total{m, "2026-12-22", "USD", want[m].Total, want[m].Count}, sale{Amount: amount})
+			default:
+				_, _ = w.job.RunOnce(t.Context())
+			}
+		}
+		db.off = true
+		w.restart()
+		w.run(20 * time.Second)
+		var rows []string
+		for _, row := range want {
+			rows = append(rows, row.String())
+		}
+		slices.Sort(rows)
+		got := (table{t, db}).Rows()
+		slices.Sort(got)
+		if !slices.Equal(got, rows) {
+			t.Fatalf("seed %d: got\n%q, want\n%q", seed, got, rows)
+		}
+	}
+}

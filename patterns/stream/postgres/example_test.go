@@ -1,0 +1,76 @@
+package postgres_test
+
+import (
+	"context"
+	"errors"
+	"log"
+	"log/slog"
+	"os"
+	"os/signal"
+	"strconv"
+	"time"
+
+	"github.com/retryproof/retryproof/internal/worker"
+	"github.com/retryproof/retryproof/patterns/stream"
+	"github.com/retryproof/retryproof/patterns/stream/postgres"
+	"github.com/retryproof/retryproof/payments"
+	"github.com/retryproof/retryproof/payments/ledger"
+	database "github.com/retryproof/retryproof/store/postgres"
+)
+
+// movement reads a row of the ledger's postings.
+func movement(r postgres.Row) (m payments.Movement, err error) {
+	if r.Table != "postings" {
+		return m, stream.ErrIgnored
+	}
+	amount, err := strconv.ParseInt(r.Columns["amount"], 10, 64)
+	at, timeErr := strconv.ParseInt(r.Columns["created_at"], 10, 64)
+	m.Posting = ledger.Posting{Account: r.Columns["account"], Currency: r.Columns["currency"], Amount: amount, Ref: r.Columns["ref"]}
+	m.At = time.UnixMicro(at)
+	return m, errors.Join(err, timeErr)
+}
+
+// totals is the program of merchants' daily totals, over rows.
+func totals() stream.Program[payments.Total, postgres.Row] {
+	p := payments.TotalsProgram(func(string) *time.Location { return time.UTC })
+	return stream.Program[payments.Total, postgres.Row]{
+		Tables: p.Tables,
+		Row: func(r postgres.Row) (payments.Total, error) {
+			m, err := movement(r)
+			if err != nil {
+				return payments.Total{}, err
+			}
+			return p.Row(m)
+		},
+		Step: func(t payments.Total, r postgres.Row) payments.Total {
+			m, _ := movement(r)
+			return p.Step(t, m)
+		},
+	}
+}
+
+// The totals go into the database of serve --totals elsewhere, which shows them. First, once:
+// CREATE PUBLICATION totals FOR TABLE retryproof.postings WITH (publish = 'insert').
+func ExampleSource() {
+	config := postgres.Config{URL: "postgres://replicator@db/shop", Publication: "totals", Slot: "totals"}
+	source, err := postgres.NewSource(config)
+	if err != nil {
+		log.Fatal(err)
+	}
+	db, err := database.Open(context.Background(), database.Config{URL: config.URL, Tables: totals().Tables.Schemas()})
+	if err != nil {
+		log.Fatal(err)
+	}
+	job, err := stream.New(db, source, totals(), stream.Config{Job: payments.TotalsJob})
+	if err != nil {
+		log.Fatal(err)
+	}
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
+	defer stop()
+	worker.Run(ctx, worker.Config{},
+		worker.Loop{Name: "totals", Step: job.RunOnce, Idle: 100 * time.Millisecond},
+		worker.Loop{Name: "slot", Idle: time.Minute, Step: config.Watch(slog.Default())})
+	if err := job.Close(context.WithoutCancel(ctx)); err != nil { // another process may go on at once
+		log.Print(err)
+	}
+}

@@ -1,0 +1,128 @@
+package window_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/retryproof/retryproof/clock/clocktest"
+	"github.com/retryproof/retryproof/patterns/window"
+	"github.com/retryproof/retryproof/store"
+	"github.com/retryproof/retryproof/store/memory"
+)
+
+// room is a window in virtual time, and what it reported.
+type room struct {
+	window.Window
+	clock *clocktest.Clock
+	seen  map[string]int
+}
+
+func newRoom(t *testing.T, db store.DB) *room {
+	t.Parallel()
+	r := &room{clock: clocktest.New(time.Date(2026, 3, 4, 5, 6, 7, 0, time.UTC)), seen: map[string]int{}}
+	r.Window = window.Window{DB: db, Clock: r.clock, Observe: func(what string, _ error) { r.seen[what]++ }}
+	return r
+}
+
+func (r *room) want(t *testing.T, e window.Entry, others ...string) {
+	t.Helper()
+	if got, want := r.Enter(t.Context(), e), others; fmt.Sprint(got) != fmt.Sprint(want) {
+		t.Errorf("%s at %v: got %q in its way, want %q", e.Request, r.clock.Now().Format("05.000000"), got, want)
+	}
+}
+
+func TestSecondRequestOfTheSameMeaningIsRefusedUntilTheWindowEnds(t *testing.T) {
+	r := newRoom(t, memory.New())
+	first := window.Entry{Key: "u1 pays order 42", Request: "pay_1", Length: time.Minute}
+	second := window.Entry{Key: first.Key, Request: "pay_2", Length: time.Minute}
+	r.want(t, first)
+	r.want(t, second, "pay_1")
+	r.want(t, window.Entry{Key: "u1 pays order 43", Request: "pay_3"})
+	r.clock.Advance(time.Minute)
+	r.want(t, second, "pay_1")
+	r.want(t, first) // a repeat does not make the window longer
+	r.clock.Advance(time.Microsecond)
+	r.want(t, second)
+	r.want(t, first, "pay_2")
+	if got, want := fmt.Sprint(r.seen), "map[entered:4 refused:3]"; got != want {
+		t.Errorf("observed: got %s, want %s", got, want)
+	}
+}
+
+func TestCapCountsARequestOnceHoweverOftenItComes(t *testing.T) {
+	r := newRoom(t, memory.New())
+	code := func(n int) window.Entry {
+		return window.Entry{Key: "codes to u1", Request: fmt.Sprint("code_", n), Limit: 3, Length: time.Hour}
+	}
+	for n := range 3 {
+		for range 5 {
+			r.want(t, code(n))
+		}
+		r.clock.Advance(time.Minute)
+	}
+	r.want(t, code(3), "code_0", "code_1", "code_2")
+	r.Leave(t.Context(), "codes to u1", "code_1") // it was not sent
+	r.want(t, code(3))
+	r.clock.Advance(time.Hour - 3*time.Minute + time.Microsecond) // only the first is an hour ago
+	r.want(t, code(4))
+	r.want(t, code(5), "code_2", "code_3", "code_4")
+}
+
+func TestCapHoldsWhenAllComeAtOnce(t *testing.T) {
+	t.Parallel()
+	w := window.Window{DB: memory.New(), Timeout: time.Minute}
+	var mu sync.Mutex
+	var all sync.WaitGroup
+	in := 0
+	for n := range 50 {
+		all.Go(func() {
+			if w.Enter(t.Context(), window.Entry{Key: "k", Request: fmt.Sprint(n), Limit: 7}) == nil {
+				mu.Lock()
+				defer mu.Unlock()
+				in++
+			}
+		})
+	}
+	all.Wait()
+	if in != 7 {
+		t.Errorf("got %d requests in, want 7", in)
+	}
+}
+
+// away is a database that cannot be asked.
+type away struct{ store.DB }
+
+func (away) Update(context.Context, store.Op) error { return store.Unavailable(errors.New("OOM")) }
+
+func TestWithoutItsDatabaseEverybodyPassesAndIsCounted(t *testing.T) {
+	r := newRoom(t, away{})
+	r.want(t, window.Entry{Key: "k", Request: "a"})
+	r.want(t, window.Entry{Key: "k", Request: "b"})
+	r.Leave(t.Context(), "k", "a")
+	if got, want := fmt.Sprint(r.seen), "map[failed_open:2]"; got != want {
+		t.Errorf("observed: got %s, want %s", got, want)
+	}
+	if others := (window.Window{}).Enter(t.Context(), window.Entry{}); others != nil {
+		t.Errorf("the zero value: got %q in the way, want nobody", others)
+	}
+}
+
+func TestPlacesThatAreOverFreeTheirRow(t *testing.T) {
+	db := memory.New()
+	r := newRoom(t, db)
+	r.want(t, window.Entry{Key: "left", Request: "a"})
+	r.Leave(t.Context(), "left", "a")
+	r.Leave(t.Context(), "nobody", "a")
+	r.want(t, window.Entry{Key: "over", Request: "a", Length: time.Minute})
+	pruner := store.Pruner{DB: db, Tables: window.Tables()}
+	for _, want := range []int{0, 1, 0} {
+		if got, err := pruner.Prune(t.Context(), r.clock.Now()); got != want || err != nil {
+			t.Errorf("pruned: got %d, %v, want %d", got, err, want)
+		}
+		r.clock.Advance(time.Hour)
+	}
+}

@@ -1,0 +1,150 @@
+package ledger_test
+
+import (
+	"fmt"
+	"math"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/payments/ledger"
+	"github.com/retryproof/retryproof/store"
+	"github.com/retryproof/retryproof/store/memory"
+)
+
+// journal is one in a database of its own.
+type journal struct {
+	*testing.T
+	db *memory.Store
+}
+
+func newJournal(t *testing.T) journal {
+	t.Parallel()
+	return journal{t, memory.New()}
+}
+
+func (j journal) is(got, want any) {
+	j.Helper()
+	if fmt.Sprint(got) != fmt.Sprint(want) {
+		j.Errorf("got  %v\nwant %v", got, want)
+	}
+}
+
+// moves is an entry that takes an amount from one account to another.
+func moves(ref, from, to string, amount int64) []ledger.Posting {
+	return []ledger.Posting{{Account: from, Currency: "USD", Amount: -amount, Ref: ref}, {Account: to, Currency: "USD", Amount: amount, Ref: ref}}
+}
+
+// posts writes entries and gives the code of a refusal, which has written nothing.
+func (j journal) posts(entries ...[]ledger.Posting) retryproof.Code {
+	j.Helper()
+	var all []ledger.Posting
+	for _, e := range entries {
+		all = append(all, e...)
+	}
+	before := j.lines()
+	err := j.db.Update(j.Context(), store.Op{Decide: func(tx *store.Tx) error { return ledger.Post(tx, all, time.Unix(1, 0)) }})
+	if err != nil && (retryproof.OutcomeOf(err) != retryproof.NotDone || j.lines() != before) {
+		j.Errorf("got %v and %d lines, want nothing written beside the %d", err, j.lines(), before)
+	}
+	return retryproof.CodeOf(err)
+}
+
+func (j journal) lines() (n int) {
+	j.Helper()
+	if err := ledger.Each(j.Context(), j.db, func(ledger.Posting) { n++ }); err != nil {
+		j.Fatal(err)
+	}
+	return n
+}
+
+func (j journal) balance(account, currency string) any {
+	n, err := ledger.Balance(j.Context(), j.db, account, currency)
+	if err != nil {
+		return retryproof.CodeOf(err)
+	}
+	return n
+}
+
+// case 35: an entry is written whole, left when exactly it is there, and refused when its ref has another.
+func TestRefHasOneEntry(t *testing.T) {
+	j := newJournal(t)
+	first := moves("r1", "transit", "merchant:m1", 100)
+	for range 3 {
+		j.is(j.posts(first), "")
+	}
+	j.is(j.posts([]ledger.Posting{first[1], first[0]}, moves("r2", "transit", "merchant:m1", 5)), "")
+	j.is(j.balance("merchant:m1", "USD"), 105)
+	long := append(moves("r3", "a", "b", 3), moves("r3", "c", "d", 4)...)
+	j.is(j.posts(long), "")
+	for _, other := range [][]ledger.Posting{
+		moves("r1", "transit", "merchant:m1", 99), moves("r1", "merchant:m1", "transit", 100), moves("r1", "transit", "merchant:m2", 100), moves("r1", "a", "z", 100),
+		append(moves("r1", "transit", "merchant:m1", 100), moves("r1", "y", "z", 1)...), long[:2], long[2:],
+	} {
+		j.is(j.posts(moves("new", "transit", "merchant:m1", 7), other), retryproof.CodeInvalid)
+	}
+	euros := moves("r1", "transit", "merchant:m1", 100)
+	euros[0].Currency, euros[1].Currency = "EUR", "EUR"
+	j.is(j.posts(euros), retryproof.CodeInvalid)
+	j.is(j.balance("merchant:m1", "USD"), 105)
+	j.is(j.lines(), 8)
+}
+
+func TestBalanceIsTheSumOfItsAccountAndCurrency(t *testing.T) {
+	j := newJournal(t)
+	j.is(fmt.Sprint(j.balance("merchant:m1", "USD"), j.balance("a", "USD")), "0 0")
+	j.is(j.posts(moves("r1", "a", "merchant:m1", math.MaxInt64)), "")
+	j.is(j.posts(moves("r2", "b", "merchant:m1", 1)), retryproof.CodeInvalid) // a merchant's is kept, and never overflows
+	j.is(j.posts(moves("r3", "a", "b", 1)), "")
+	j.is(j.balance("a", "USD"), math.MinInt64)
+	j.is(j.posts(moves("r4", "a", "b", 1)), "")
+	j.is(j.balance("a", "USD"), retryproof.CodeInvalid) // another one's is added up when somebody asks
+	j.is(j.posts(moves("r5", "b", "a", 7)), "")
+	j.is(fmt.Sprint(j.balance("a", "USD"), j.balance("b", "USD"), j.balance("a", "EUR"), j.balance("A", "USD")), fmt.Sprint(math.MinInt64+6, -5, 0, 0))
+	kept := ""
+	err := ledger.EachBalance(t.Context(), j.db, func(p ledger.Posting) { kept += fmt.Sprintln(p.Account, p.Amount, p.Currency) })
+	j.is(fmt.Sprint(kept, err), fmt.Sprintf("merchant:m1 %d USD\n<nil>", math.MaxInt64))
+}
+
+// TestFeedGivesWhatIsCommittedLate is a reader whose place was ahead of a slow transaction.
+func TestFeedGivesWhatIsCommittedLate(t *testing.T) {
+	j := newJournal(t)
+	feed := ledger.NewFeed(j.db)
+	read := func(want ...string) {
+		t.Helper()
+		got := []string{}
+		list, err := feed.Read(t.Context(), 10)
+		for _, c := range list {
+			got = append(got, c.Ref)
+		}
+		if err != nil || !slices.Equal(got, want) {
+			t.Errorf("got %v, %v, want %v", got, err, want)
+		}
+	}
+	err := j.db.Transact(t.Context(), "", func(slow store.DB) error {
+		post := func(tx *store.Tx) error {
+			return ledger.Post(tx, moves("slow", "transit", "merchant:m1", 1), time.Unix(1, 0))
+		}
+		if err := slow.Update(t.Context(), store.Op{Decide: post}); err != nil {
+			return err
+		}
+		j.is(j.posts(moves("fast", "transit", "merchant:m1", 2), moves("other", "a", "b", 2)), "")
+		read("fast")
+		read()
+		return nil
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for range 2 { // whatever was not confirmed comes again
+		feed.Restart()
+		read("slow", "fast")
+	}
+	if err := feed.Confirm(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	read()
+	feed.Restart()
+	read()
+}

@@ -1,0 +1,71 @@
+package psp_test
+
+import (
+	"testing"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/payments/psp"
+)
+
+// case 60: these are the examples of docs.stripe.com/currencies, and its special cases.
+func TestAmountsAreShownAsStripeCountsThem(t *testing.T) {
+	t.Parallel()
+	money := psp.StripeCurrencies()
+	for _, c := range []struct {
+		amount         int64
+		currency, want string
+	}{
+		{1000, "USD", "USD 10.00"}, {5, "EUR", "EUR 0.05"}, {-250, "USD", "USD -2.50"}, {0, "USD", "USD 0.00"},
+		{10, "JPY", "JPY 10"}, {3000, "MGA", "MGA 3000"}, {500, "ISK", "ISK 5.00"}, {500, "UGX", "UGX 5.00"}, {5120, "KWD", "KWD 5.120"},
+		{999_999_999_999, "IDR", "IDR 9999999999.99"}, {17_500, "HUF", "HUF 175.00"}, {3000, "ZZZ", "ZZZ 3000 (in the card processor's unit)"}, {0, "", ""},
+	} {
+		if got := money.Show(c.amount, c.currency); got != c.want {
+			t.Errorf("%d %s: got %q, want %q", c.amount, c.currency, got, c.want)
+		}
+	}
+}
+
+// case 60
+func TestEveryCurrencyHasLimitsAndNothingBeyondThemIsTaken(t *testing.T) {
+	t.Parallel()
+	for name, all := range map[string]psp.Currencies{"Stripe": psp.StripeCurrencies(), "common": psp.CommonCurrencies()} {
+		for code, c := range all {
+			if c.Step < 1 || c.Min < c.Step || c.Max < c.Min || c.Min%c.Step != 0 || c.Max%c.Step != 0 {
+				t.Errorf("%s, %s: %+v cannot be", name, code, c)
+			}
+			for amount, ok := range map[int64]bool{
+				c.Min - 1: false, c.Min: true, c.Min + 1: c.Step == 1, c.Min + c.Step: true,
+				c.Max - 1: c.Step == 1, c.Max: true, c.Max + 1: false, c.Max + c.Step: false, 0: false, -c.Min: false,
+			} {
+				err := all.CheckCharge(amount, code)
+				if (err == nil) != ok || err != nil && (retryproof.CodeOf(err) != retryproof.CodeInvalid || retryproof.OutcomeOf(err) != retryproof.NotDone) {
+					t.Errorf("%s, %d %s: got %v, want it taken: %v", name, amount, code, err, ok)
+				}
+			}
+		}
+	}
+	money := psp.StripeCurrencies()
+	for _, code := range []string{"ZZZ", "usd", "", "US", "XAU"} {
+		if money.CheckCharge(3000, code) == nil {
+			t.Errorf("%q is taken", code)
+		}
+	}
+	if err := money.CheckCharge(150_000_000, "IDR"); err != nil { // about 90 USD
+		t.Error(err)
+	}
+}
+
+// case 60: a refund may be smaller than any charge, never a part that cannot be paid out.
+func TestARefundIsAPartThatCanBeGivenBack(t *testing.T) {
+	t.Parallel()
+	money := psp.StripeCurrencies()
+	for _, c := range []struct {
+		amount   int64
+		currency string
+		ok       bool
+	}{{1, "USD", true}, {0, "USD", false}, {-1, "USD", false}, {100_000_000, "USD", false}, {100, "ISK", true}, {150, "ISK", false}, {10, "KWD", true}, {5, "KWD", false}, {7, "DEM", true}} {
+		if err := money.CheckRefund(c.amount, c.currency); (err == nil) != c.ok {
+			t.Errorf("%d %s: got %v, want it taken: %v", c.amount, c.currency, err, c.ok)
+		}
+	}
+}

@@ -1,0 +1,35 @@
+package web_test
+
+import (
+	"encoding/json"
+	"testing"
+
+	"github.com/retryproof/retryproof/payments/psp"
+	"github.com/retryproof/retryproof/payments/web"
+)
+
+// case 60: the page has no table of its own. Its processor speaks Stripe's API, so this is
+// Stripe's, less what is the same for most currencies; after a change the failure shows the
+// file as it has to be.
+func TestThePageCountsMoneyAsTheProcessorDoes(t *testing.T) {
+	t.Parallel()
+	decimals := map[string]int{}
+	money := psp.StripeCurrencies()
+	for code, c := range money {
+		if c.Decimals != 2 {
+			decimals[code] = c.Decimals
+		}
+	}
+	text := func(v any) string {
+		b, err := json.Marshal(v)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return string(b)
+	}
+	want := "// Made from psp.StripeCurrencies by money_test.go. Currencies that are not listed have two decimals.\n" +
+		"export const decimals = " + text(decimals) + ";\nexport const dollar = " + text(money["USD"]) + ";\n"
+	if _, got := ask(t, web.Handler(web.Config{}), "GET", "/currencies.js", nil); got != want {
+		t.Errorf("static/currencies.js is\n%s\nand must be\n%s", got, want)
+	}
+}

@@ -1,0 +1,145 @@
+package valkey_test
+
+import (
+	"fmt"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/retryproof/retryproof/internal/entropy"
+	"github.com/retryproof/retryproof/internal/testservice"
+	"github.com/retryproof/retryproof/patterns/window"
+	"github.com/retryproof/retryproof/store/storetest"
+	"github.com/retryproof/retryproof/store/valkey"
+)
+
+// open gives rows of their own on the server that all tests share.
+func open(t *testing.T, c valkey.Config) *valkey.DB {
+	t.Helper()
+	db, err := valkey.Open(c)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = db.Close() })
+	return db
+}
+
+func TestRows(t *testing.T) {
+	t.Parallel()
+	url := testservice.Valkey(t)
+	storetest.Run(t, storetest.Traits{RowsOnly: true}, func(t *testing.T) storetest.Database {
+		c := valkey.Config{URL: url, Prefix: "test:" + entropy.Token(entropy.System()) + ":", Timeout: 10 * time.Second}
+		return storetest.Database{DB: open(t, c), Second: func(t *testing.T) storetest.Database { return storetest.Database{DB: open(t, c)} }}
+	})
+}
+
+func TestURLThatCannotBeReadIsRefusedWithoutItsPassword(t *testing.T) {
+	t.Parallel()
+	for _, url := range []string{"http://h", "valkey://u:secret%@h", "valkey://u:secret@h/x", "127.0.0.1:6379"} {
+		if _, err := valkey.Open(valkey.Config{URL: url}); err == nil || strings.Contains(err.Error(), "secret") {
+			t.Errorf("%s: got %v, want an error without the password", url, err)
+		}
+	}
+	for _, url := range []string{"", "valkey://h", "valkeys://u:p@h:1/2", "redis://h", "rediss://h", "unix:///run/valkey.sock"} {
+		if db, err := valkey.Open(valkey.Config{URL: url}); err != nil || db.Close() != nil {
+			t.Errorf("%q: got %v, want none", url, err)
+		}
+	}
+}
+
+func TestServerThatEvictsIsFound(t *testing.T) {
+	t.Parallel()
+	s := newServer(t)
+	db := open(t, valkey.Config{URL: "valkey://" + s.Options().Addr, Timeout: 10 * time.Second})
+	if err := db.CheckMemory(t.Context()); err != nil {
+		t.Errorf("got %v, want none", err)
+	}
+	s.do(t, "CONFIG", "SET", "maxmemory-policy", "allkeys-lru")
+	if err := db.CheckMemory(t.Context()); err == nil || !strings.Contains(err.Error(), "allkeys-lru") {
+		t.Errorf("got %v, want its policy", err)
+	}
+	s.kill()
+	if err := db.CheckMemory(t.Context()); err == nil {
+		t.Error("a server that is away: got no error, want one")
+	}
+}
+
+func TestRowIsKeptUntilItHasExpiredAndNoLongerThanNeeded(t *testing.T) {
+	t.Parallel()
+	s := newServer(t)
+	db := open(t, valkey.Config{URL: "valkey://" + s.Options().Addr, Timeout: 10 * time.Second})
+	window.Window{DB: db, Timeout: 10 * time.Second}.Enter(t.Context(), window.Entry{Key: "k", Request: "r", Length: time.Hour})
+	keys := s.Keys(t.Context(), "*").Val()
+	if len(keys) != 1 {
+		t.Fatalf("got the keys %q, want one", keys)
+	}
+	if got := s.TTL(t.Context(), keys[0]).Val(); got < time.Hour || got > time.Hour+time.Minute {
+		t.Errorf("got a life of %v, want an hour and at most a minute", got)
+	}
+}
+
+// case 24, and the producer that makes a new id for the same content.
+func TestWindowLetsOneOfManyInAndEverybodyWhenItsServerIsAway(t *testing.T) {
+	t.Parallel()
+	s := newServer(t)
+	var failed atomic.Int64
+	db := open(t, valkey.Config{URL: "valkey://" + s.Options().Addr, Timeout: 10 * time.Second, Observe: func(error) { failed.Add(1) }})
+	enter := func(limit int) (in int64) {
+		var all sync.WaitGroup
+		var n atomic.Int64
+		for i := range 20 {
+			all.Go(func() {
+				w := window.Window{DB: db, Timeout: 10 * time.Second}
+				if w.Enter(t.Context(), window.Entry{Key: fmt.Sprint("k", limit), Request: fmt.Sprint(i), Limit: limit}) == nil {
+					n.Add(1)
+				}
+			})
+		}
+		all.Wait()
+		return n.Load()
+	}
+	for _, limit := range []int{1, 3} {
+		if got := enter(limit); got != int64(limit) {
+			t.Errorf("got %d in, want %d", got, limit)
+		}
+	}
+	s.kill()
+	if got := enter(1); got != 20 {
+		t.Errorf("the server is away: got %d in, want all 20", got)
+	}
+	if got := failed.Load(); got != 20 {
+		t.Errorf("got %d failed calls, want 20", got)
+	}
+}
+
+func TestServerThatHangsIsLeftAloneAndFoundAgain(t *testing.T) {
+	t.Parallel()
+	s := newServer(t)
+	var waited, spared int
+	db := open(t, valkey.Config{URL: "valkey://" + s.Options().Addr, Timeout: 20 * time.Millisecond, Observe: func(err error) {
+		if strings.Contains(err.Error(), "left alone") {
+			spared++
+		} else {
+			waited++
+		}
+	}})
+	enter := func() {
+		window.Window{DB: db, Timeout: time.Minute}.Enter(t.Context(), window.Entry{Key: "k", Request: "r"})
+	}
+	s.do(t, "CLIENT", "PAUSE", "600000", "WRITE")
+	began := time.Now()
+	for range 20 {
+		enter()
+	}
+	if most := 5 + int(time.Since(began)/time.Second); waited > most || waited+spared != 20 { // one a second finds out
+		t.Errorf("got %d requests that waited and %d that did not, want at most %d of 20 to wait", waited, spared, most)
+	}
+	s.do(t, "CLIENT", "UNPAUSE")
+	s.until(t, func() bool {
+		waited, spared = 0, 0
+		enter()
+		return waited+spared == 0
+	})
+}
