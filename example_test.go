@@ -15,8 +15,8 @@ func Example() {
 		return
 	}
 	scope := retryproof.Scope{Endpoint: "POST /payments", Caller: "u1", Key: key}
-	id := retryproof.Of("pay", scope)
-	fmt.Println(id == retryproof.Of("pay", scope))
+	id := retryproof.DeriveScoped("pay", scope)
+	fmt.Println(id == retryproof.DeriveScoped("pay", scope))
 	fmt.Println(id.Sub("charge") == string(id)+":charge")
 
 	first := retryproof.FingerprintOf(retryproof.Int("amount", 3000), retryproof.Text("currency", "USD"))

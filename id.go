@@ -1,66 +1,38 @@
 package retryproof
 
-import (
-	"crypto/sha256"
-	"encoding/base32"
-	"encoding/binary"
-	"strings"
-)
+import "github.com/retryproof/retryproof/internal/core"
 
-// ID is a derived identifier. Everybody who holds the same parts
-// computes the same id: a resolver, a standby Region, a later version. It is
-// opaque: a digest, not its parts. The golden vectors in id_test.go pin the
-// algorithm, which must never change.
-type ID string
+// ID is an opaque identifier derived from a request, such as "pay_" followed by 32 base32 digits.
+// It is the same in every process, Region and release. id.Sub("refund") derives a related ID.
+type ID = core.ID
 
-// idDigits are Crockford's.
-const idDigits = "0123456789abcdefghjkmnpqrstvwxyz"
+// Derive returns the ID for a list of parts. kind is a lowercase word that becomes its prefix.
+func Derive(kind string, parts ...string) ID { return core.Derive(kind, parts...) }
 
-var idEncoding = base32.NewEncoding(idDigits).WithPadding(base32.NoPadding)
+// DeriveScoped returns the ID for the endpoint, caller and key of a request.
+func DeriveScoped(kind string, s Scope) ID { return core.DeriveScoped(kind, s) }
 
-// digest hashes the parts, each behind its length, so that ("a:b", "c") and
-// ("a", "b:c") differ: joining with a separator is not injective. 160 bits of
-// SHA-256 in Crockford's base32, 32 characters.
-func digest(kind string, parts ...string) [32]byte {
-	text := make([]byte, 0, 512) // most fit, and need no memory of their own
-	text = appendPart(text, kind)
-	for _, p := range parts {
-		text = appendPart(text, p)
-	}
-	sum := sha256.Sum256(text)
-	var out [32]byte
-	idEncoding.Encode(out[:], sum[:20])
-	return out
+// InstallationID is the random identifier of one database, such as "ins_0123456789abcdef". It is
+// created with the tables and survives backup and restore. Every key sent to a provider or broker
+// starts with it, so that staging and production can share an account: id.Name("x") is "ins_…:x".
+type InstallationID = core.InstallationID
+
+// CutInstallation splits a key such as "ins_…:pay_…:charge" at the first colon. It reports false
+// if the key does not start with an [InstallationID].
+func CutInstallation(key string) (id InstallationID, rest string, ok bool) {
+	return core.CutInstallation(key)
 }
 
-func appendPart(text []byte, part string) []byte {
-	return append(binary.BigEndian.AppendUint64(text, uint64(len(part))), part...)
-}
+// CheckText returns an error with [CodeInvalid] unless every text is UTF-8 without NUL bytes,
+// which all stores can hold. what names the texts in the error message.
+func CheckText(what string, texts ...string) error { return core.CheckText(what, texts...) }
 
-// Derive names a thing of the given kind after its parts: "pay", "order" or
-// another lower-case word becomes the id's prefix.
-func Derive(kind string, parts ...string) ID {
-	sum := digest(kind, parts...)
-	return ID(kind + "_" + string(sum[:]))
-}
+// CheckIDs is like [CheckText], and also rejects strings longer than [MaxIDBytes].
+func CheckIDs(what string, ids ...string) error { return core.CheckIDs(what, ids...) }
 
-// Of names the effect that a scope asks for: one scope, one effect.
-func Of(kind string, s Scope) ID {
-	return Derive(kind, s.Endpoint, s.Caller, string(s.Key))
-}
+// EscapeID converts an identifier from another system to one that [CheckIDs] accepts. Ordinary
+// identifiers are unchanged. Others are quoted, and shortened with a digest if necessary.
+func EscapeID(s string) string { return core.EscapeID(s) }
 
-// Sub names something that belongs to id: id.Sub("charge") is its charge,
-// id.Sub("SUCCEEDED") the event, id.Sub("attempt-2", "psp_b") a second
-// legitimate attempt, id.Sub("cancel", "refund") a refund. The parts must be
-// fixed words of the program; a ':' or an empty part panics, since then two
-// different lists of parts could give one name.
-func (id ID) Sub(parts ...string) string {
-	name := append(make([]byte, 0, 96), id...)
-	for _, p := range parts {
-		if p == "" || strings.ContainsRune(p, ':') {
-			panic("retryproof: ID.Sub: a part is empty or has a ':'")
-		}
-		name = append(append(name, ':'), p...)
-	}
-	return string(name)
-}
+// UnescapeID reverses [EscapeID]. It reports false if the identifier was shortened.
+func UnescapeID(s string) (string, bool) { return core.UnescapeID(s) }

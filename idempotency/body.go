@@ -27,7 +27,7 @@ func readBody(r *http.Request, limit int64) ([]byte, error) {
 		gone = r.MultipartForm != nil || len(body) == 0 && len(r.PostForm) > 0
 	}
 	if gone {
-		return nil, retryproof.Refused(retryproof.CodePermanent, "the server read the body before the Idempotency-Key middleware could; this request did not run",
+		return nil, retryproof.Reject(retryproof.CodePermanent, "the server read the body before the Idempotency-Key middleware could; this request did not run",
 			errors.New("idempotency: an outer handler has read the body, or changed it and not Request.ContentLength: put what reads forms inside the middleware"))
 	}
 	return body, nil
@@ -45,13 +45,13 @@ func readAll(r *http.Request, limit int64) ([]byte, error) {
 	case r.ContentLength > limit:
 		return nil, tooLarge(limit)
 	case err != nil:
-		return nil, retryproof.Refused(retryproof.CodeInvalid, "the body could not be read to its end; this request did not run", err)
+		return nil, retryproof.Reject(retryproof.CodeInvalid, "the body could not be read to its end; this request did not run", err)
 	}
 	return body, nil
 }
 
 func tooLarge(limit int64) error {
-	return retryproof.Refused(retryproof.CodeTooLarge, fmt.Sprintf("the body is larger than %d bytes; this request did not run", limit), nil)
+	return retryproof.Reject(retryproof.CodeTooLarge, fmt.Sprintf("the body is larger than %d bytes; this request did not run", limit), nil)
 }
 
 // forHandler is the request with its body put back.

@@ -168,7 +168,7 @@ func TestACallerWhoIsRevokedWhileItWaitsGetsNothing(t *testing.T) {
 	t.Parallel()
 	for name, after := range map[string]func(*http.Request) (string, error){
 		"revoked": func(*http.Request) (string, error) {
-			return "", retryproof.Refused(retryproof.CodeForbidden, "revoked", nil)
+			return "", retryproof.Reject(retryproof.CodeForbidden, "revoked", nil)
 		},
 		"another": func(*http.Request) (string, error) { return "u2", nil },
 	} {
@@ -235,7 +235,7 @@ func TestACallerWhoIsRevokedWhileItWaitsRunsNothing(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		_, err = store.Begin(context.Background(), effect.BeginParams{Scope: s, GuardID: retryproof.Of("effect", s), Fingerprint: meaning.Fingerprint,
+		_, err = store.Begin(context.Background(), effect.BeginParams{Scope: s, GuardID: retryproof.DeriveScoped("effect", s), Fingerprint: meaning.Fingerprint,
 			Owner: "vanished", Now: start, Until: start.Add(5 * time.Second)})
 		if err != nil {
 			t.Fatal(err)
@@ -254,7 +254,7 @@ func TestACallerWhoIsRevokedWhileItWaitsLeavesNoClaim(t *testing.T) {
 	caller := bearer
 	begins := 0
 	s := scopeOf("POST /payments", "u1", "K1")
-	id := retryproof.Of("effect", s)
+	id := retryproof.DeriveScoped("effect", s)
 	store := hook{Store: effect.In(memory.New())}
 	store.begin = func(ctx context.Context) {
 		if begins++; begins == 2 { // of the repeat: the owner gives its key back meanwhile
@@ -287,7 +287,7 @@ func TestAuthorizeMayRefuseAPointer(t *testing.T) {
 	allowed := true
 	w := newWorld(t, idempotency.Config{Authorize: func(*http.Request, effect.Decision) error {
 		if !allowed {
-			return retryproof.Refused(retryproof.CodeForbidden, "the order moved to another account", nil)
+			return retryproof.Reject(retryproof.CodeForbidden, "the order moved to another account", nil)
 		}
 		return nil
 	}}, func(_ http.ResponseWriter, r *http.Request) { idempotency.Unknown(r.Context()) })

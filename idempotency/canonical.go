@@ -71,7 +71,7 @@ func ObjectMembers(text []byte) ([]Member, error) {
 		return nil, err
 	}
 	if c.out[0] != '{' {
-		return nil, retryproof.Refused(retryproof.CodeInvalid, "the body must be a JSON object", nil)
+		return nil, retryproof.Reject(retryproof.CodeInvalid, "the body must be a JSON object", nil)
 	}
 	return c.kept, nil
 }

@@ -247,7 +247,7 @@ func (t *Transport) open(r *http.Request, body replayBody) (Entry, error) {
 			_, err = retryproof.ParseKey(string(have.Key)) // it will be a header
 		}
 		if err != nil {
-			return Entry{}, retryproof.Refused(retryproof.CodeUnavailable, "the journal could not store the key; nothing was sent", err)
+			return Entry{}, retryproof.Reject(retryproof.CodeUnavailable, "the journal could not store the key; nothing was sent", err)
 		}
 		if made {
 			return have, nil
@@ -259,7 +259,7 @@ func (t *Transport) open(r *http.Request, body replayBody) (Entry, error) {
 		have.Doubtful++ // before this send it must be known that one more may be under way
 		have, saved, err := t.config.Journal.Save(r.Context(), have)
 		if err != nil {
-			return Entry{}, retryproof.Refused(retryproof.CodeUnavailable, "the journal could not note the send; nothing was sent", err)
+			return Entry{}, retryproof.Reject(retryproof.CodeUnavailable, "the journal could not note the send; nothing was sent", err)
 		}
 		if saved {
 			return have, nil
@@ -274,7 +274,7 @@ func resume(r *http.Request, have, want Entry) (Entry, error) {
 	}
 	if !have.Fingerprint.Same(want.Fingerprint) && r.Response == nil {
 		if have.State != EntryOpen || have.Doubtful > 0 {
-			return Entry{}, retryproof.Refused(retryproof.CodeKeyReused,
+			return Entry{}, retryproof.Reject(retryproof.CodeKeyReused,
 				"the intent was sent before with another method, URL or body; nothing was sent this time", nil)
 		}
 		have.Fingerprint, have.Method, have.URL = want.Fingerprint, want.Method, want.URL
@@ -284,7 +284,7 @@ func resume(r *http.Request, have, want Entry) (Entry, error) {
 }
 
 func otherKey() error {
-	return retryproof.Refused(retryproof.CodeKeyReused, "the request brings another key than the intent has in the journal; nothing was sent", nil)
+	return retryproof.Reject(retryproof.CodeKeyReused, "the request brings another key than the intent has in the journal; nothing was sent", nil)
 }
 
 // keyOfCall is the key of a pending call that had no intent of the application's.
@@ -296,9 +296,9 @@ func (t *Transport) keyOfCall(ctx context.Context, name string) (retryproof.Key,
 		}
 	}
 	if err != nil {
-		return "", retryproof.Refused(retryproof.CodeUnavailable, "the journal could not be read; nothing was sent", err)
+		return "", retryproof.Reject(retryproof.CodeUnavailable, "the journal could not be read; nothing was sent", err)
 	}
-	return "", retryproof.Refused(retryproof.CodeInvalid,
+	return "", retryproof.Reject(retryproof.CodeInvalid,
 		fmt.Sprintf("an intent's name must not begin with %q, unless it is pending", callPrefix), nil)
 }
 

@@ -52,7 +52,7 @@ func (t *Transport) bodyOf(r *http.Request) (replayBody, error) {
 		if r.Body != nil {
 			_ = r.Body.Close()
 		}
-		return replayBody{}, retryproof.Refused(retryproof.CodeInvalid, "a request with trailers could not be sent twice alike; nothing was sent", nil)
+		return replayBody{}, retryproof.Reject(retryproof.CodeInvalid, "a request with trailers could not be sent twice alike; nothing was sent", nil)
 	}
 	if r.Body == nil || r.Body == http.NoBody {
 		return replayBody{}, nil
@@ -63,10 +63,10 @@ func (t *Transport) bodyOf(r *http.Request) (replayBody, error) {
 	}
 	text, err := io.ReadAll(io.LimitReader(r.Body, limit+1))
 	if err = errors.Join(err, r.Body.Close()); err != nil {
-		return replayBody{}, retryproof.Refused(retryproof.CodeInvalid, "the request's body could not be read; nothing was sent", err)
+		return replayBody{}, retryproof.Reject(retryproof.CodeInvalid, "the request's body could not be read; nothing was sent", err)
 	}
 	if n := int64(len(text)); r.ContentLength > 0 && n != r.ContentLength && (n <= limit || r.ContentLength <= limit) {
-		return replayBody{}, retryproof.Refused(retryproof.CodeInvalid, "the request's body is not as long as its Content-Length says; nothing was sent", nil)
+		return replayBody{}, retryproof.Reject(retryproof.CodeInvalid, "the request's body is not as long as its Content-Length says; nothing was sent", nil)
 	}
 	if int64(len(text)) <= limit {
 		return replayBody{bytes: text}, nil
@@ -74,7 +74,7 @@ func (t *Transport) bodyOf(r *http.Request) (replayBody, error) {
 	if r.GetBody != nil {
 		return replayBody{streamed: true, get: r.GetBody}, nil
 	}
-	return replayBody{}, retryproof.Refused(retryproof.CodeTooLarge,
+	return replayBody{}, retryproof.Reject(retryproof.CodeTooLarge,
 		"the request's body is larger than MaxBody and has no GetBody, so it could not be sent twice; nothing was sent", nil)
 }
 

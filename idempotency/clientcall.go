@@ -127,7 +127,7 @@ func (c *call) unsent(err error) error {
 	if c.unclear {
 		return c.lost(err)
 	}
-	return retryproof.Refused(retryproof.CodeInvalid, "the request's body could not be read; nothing was sent", err)
+	return retryproof.Reject(retryproof.CodeInvalid, "the request's body could not be read; nothing was sent", err)
 }
 
 // once sends one copy, with a body of its own; the caller's request is not changed. When

@@ -77,7 +77,7 @@ func TestNo5xxLeavesAKeyClean(t *testing.T) {
 		"unavailable": {problem(retryproof.CodeUnavailable), false}, "too late": {problem(retryproof.CodeTooLate), false},
 		"conflict": {problem(retryproof.CodeConflict), false}, "read-only": {problem(retryproof.CodeReadOnly), false},
 		"511": {status(511), false}, "503 too many": {status(503), false}, "plain 409": {status(409), false}, "202": {status(202), false},
-		"429": {problem(retryproof.CodeTooMany), true}, "425": {status(425), true}, "401": {status(401), true},
+		"429": {problem(retryproof.CodeRateLimited), true}, "425": {status(425), true}, "401": {status(401), true},
 	} {
 		s := newSender(t, idempotency.ClientConfig{MaxTries: 1}, c.unclear, status(404), status(201))
 		for range 3 {

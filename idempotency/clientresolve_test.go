@@ -54,7 +54,7 @@ func TestResolveSettlesTheIntentOnlyOnAFinalAnswer(t *testing.T) {
 		{"void", state(200, "VOID"), idempotency.DispositionDeclined},
 		{"409 void", problem(retryproof.CodeVoid), idempotency.DispositionDeclined},
 		{"409 in progress", problem(retryproof.CodeInProgress), idempotency.DispositionAgain},
-		{"409 of another kind", problem(retryproof.CodeMoved), idempotency.DispositionAgain},
+		{"409 of another kind", problem(retryproof.CodeStateChanged), idempotency.DispositionAgain},
 		{"202", state(202, "SUCCEEDED"), idempotency.DispositionAgain},
 		{"not final", state(200, "PROCESSING"), idempotency.DispositionAgain},
 		{"no state", answer(200, "application/json", `{}`), idempotency.DispositionAgain},
@@ -68,7 +68,7 @@ func TestResolveSettlesTheIntentOnlyOnAFinalAnswer(t *testing.T) {
 		{"403", problem(retryproof.CodeForbidden), idempotency.DispositionKept},
 		{"404", problem(retryproof.CodeNotFound), idempotency.DispositionKept},
 		{"402", state(402, "FAILED"), idempotency.DispositionKept},
-		{"429", problem(retryproof.CodeTooMany), idempotency.DispositionAgain},
+		{"429", problem(retryproof.CodeRateLimited), idempotency.DispositionAgain},
 		{"503", state(503, "VOID"), idempotency.DispositionAgain},
 	} {
 		s := newSender(t, idempotency.ClientConfig{MaxTries: 1}, broken, c.step)

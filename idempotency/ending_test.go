@@ -115,7 +115,7 @@ func TestARefusalThatIsNotTheLastWordIsNotStored(t *testing.T) {
 		"conflict": {func(rw http.ResponseWriter) {
 			rw.Header().Set("Content-Type", idempotency.ProblemType)
 			rw.WriteHeader(http.StatusConflict)
-			_, _ = io.WriteString(rw, `{"code":"moved"}`)
+			_, _ = io.WriteString(rw, `{"code":"state-changed"}`)
 		}, 409, effect.Failed},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -193,7 +193,7 @@ func TestAQuestionFindsTheEffectWhateverItsSpelling(t *testing.T) {
 			t.Fatal(err)
 		}
 		scope := scopeOf(idempotency.DefaultEndpoint(about), "u1", "K1")
-		d, err := engine.Resolve(r.Context(), effect.Request{Scope: scope, GuardID: retryproof.Of("effect", scope)})
+		d, err := engine.Resolve(r.Context(), effect.Request{Scope: scope, GuardID: retryproof.DeriveScoped("effect", scope)})
 		if err != nil || d.Verdict != effect.Replay {
 			t.Errorf("%s: got %+v %v, want the recorded answer", r.URL, d, err)
 		}

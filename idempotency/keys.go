@@ -78,7 +78,7 @@ func (k *Keys[T]) Tx(handle func(w http.ResponseWriter, r *http.Request, tx T) e
 		ctx, cancel := config.Clock.WithTimeout(context.WithoutCancel(r.Context()), config.Deadline+config.WriteTimeout)
 		defer cancel()
 		err := k.alone(x.ask, func(name string) error {
-			err := k.db.Transact(ctx, name, func(tx T) error {
+			err := k.db.Transact(ctx, store.TxOptions{Lock: name}, func(_ context.Context, tx T) error {
 				return x.transact(ctx, effect.In(k.db.Within(tx)).Whole(), func(w http.ResponseWriter, r *http.Request) error { return handle(w, r, tx) })
 			})
 			if errors.Is(err, store.ErrEnded) { // before a repeat may run

@@ -21,7 +21,7 @@ type Meaning struct {
 	// ReadAs says how the request with a fingerprint was read, as in "JSON". A client whose
 	// key was used for something else hears it of the first request. Defaults to nothing.
 	ReadAs func(retryproof.Fingerprint) string
-	// GuardID names the effect. Defaults to retryproof.Of("effect", scope).
+	// GuardID names the effect. Defaults to retryproof.DeriveScoped("effect", scope).
 	GuardID retryproof.ID
 	// Row is the business row to record before anything runs; nil for the generic
 	// guard table.

@@ -110,7 +110,7 @@ func (x *keyed) read() error {
 	}
 	x.ask.Fingerprint, x.ask.GuardID, x.ask.Row = x.meaning.Fingerprint, x.meaning.GuardID, x.meaning.Row
 	if x.ask.GuardID == "" {
-		x.ask.GuardID = retryproof.Of("effect", x.ask.Scope)
+		x.ask.GuardID = retryproof.DeriveScoped("effect", x.ask.Scope)
 	}
 	x.ask.Render = c.rendered
 	return nil
@@ -151,13 +151,13 @@ func asRefusal(err error, code retryproof.Code, message string) error {
 	if own := retryproof.CodeOf(err); own != "" && own != retryproof.CodeUnknown {
 		return err
 	}
-	return retryproof.Refused(code, message, err)
+	return retryproof.Reject(code, message, err)
 }
 
 // serve begins the effect and runs it, or answers from the record.
 func (x *keyed) serve() {
 	if x.r.Context().Err() != nil {
-		x.refuse(retryproof.Refused(retryproof.CodeUnavailable, "the client went away before anything ran", nil))
+		x.refuse(retryproof.Reject(retryproof.CodeUnavailable, "the client went away before anything ran", nil))
 		return
 	}
 	d, attempt, err := x.begin()
@@ -363,7 +363,7 @@ func (x *keyed) answerSettled(d effect.Decision, rec *recorder) {
 		setExpires(x.w.Header(), until)
 		x.write(*d.Response)
 	case d.Verdict == "" && rec.silent:
-		x.refuse(retryproof.Refused(retryproof.CodeUnavailable, "the request was given up; nothing ran", nil))
+		x.refuse(retryproof.Reject(retryproof.CodeUnavailable, "the request was given up; nothing ran", nil))
 	case fresh, d.Verdict == "", d.Verdict == effect.NotFinal && !rec.silent && leavesOpen(rec.status):
 		rec.send()
 	default:

@@ -109,7 +109,7 @@ func TestAReusedKeyTellsHowItEndedOnlyToWhomMaySeeIt(t *testing.T) {
 	barred := false
 	w := newWorld(t, idempotency.Config{Authorize: func(*http.Request, effect.Decision) error {
 		if barred {
-			return retryproof.Refused(retryproof.CodeForbidden, "no longer", nil)
+			return retryproof.Reject(retryproof.CodeForbidden, "no longer", nil)
 		}
 		return nil
 	}}, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusPaymentRequired) }))

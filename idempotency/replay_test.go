@@ -71,7 +71,7 @@ func TestLargeAnswerIsDoneAlthoughItsBodyIsNotKept(t *testing.T) {
 		if err := json.Unmarshal([]byte(bodyOf(t, resp)), &body); err != nil {
 			t.Fatal(err)
 		}
-		if want := string(retryproof.Of("effect", scopeOf("POST /payments", "u1", "K1"))); body.ID != want || body.State != "SUCCEEDED" || body.Body != "not-kept" {
+		if want := string(retryproof.DeriveScoped("effect", scopeOf("POST /payments", "u1", "K1"))); body.ID != want || body.State != "SUCCEEDED" || body.Body != "not-kept" {
 			t.Errorf("after %v: got %+v, want id %s", after, body, want)
 		}
 	}
@@ -276,7 +276,7 @@ func TestAuthorizeMayRefuseAReplay(t *testing.T) {
 	allowed := true
 	w := newWorld(t, idempotency.Config{Authorize: func(_ *http.Request, d effect.Decision) error {
 		if !allowed {
-			return retryproof.Refused(retryproof.CodeForbidden, "the order moved to another account", nil)
+			return retryproof.Reject(retryproof.CodeForbidden, "the order moved to another account", nil)
 		}
 		return nil
 	}}, ok("secret"))

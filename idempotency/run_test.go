@@ -337,7 +337,7 @@ func TestAnswerThatWasNotRecordedIsNotTold(t *testing.T) {
 
 func TestUnreachableRecordsRunNothing(t *testing.T) {
 	t.Parallel()
-	store := &failing{Store: effect.In(memory.New()), beginErr: retryproof.Refused(retryproof.CodeReadOnly, "replica at db-3.internal", errors.New("dsn"))}
+	store := &failing{Store: effect.In(memory.New()), beginErr: retryproof.Reject(retryproof.CodeReadOnly, "replica at db-3.internal", errors.New("dsn"))}
 	w := newWorldOn(t, store, effect.Config{}, idempotency.Config{}, ok("charged"))
 	resp := w.send(ask{key: "K1"})
 	wantAnswer(t, resp, 503, retryproof.CodeUnavailable)

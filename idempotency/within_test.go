@@ -1,6 +1,7 @@
 package idempotency_test
 
 import (
+	"context"
 	"errors"
 	"net/http"
 	"testing"
@@ -39,7 +40,7 @@ func TestTheHandlersTransactionSaysWhatIsAnswered(t *testing.T) {
 			t.Parallel()
 			db := memory.New()
 			w := newWorldOn(t, effect.In(db), effect.Config{}, idempotency.Config{}, func(rw http.ResponseWriter, r *http.Request) {
-				err := db.Transact(r.Context(), "", func(tx store.DB) error {
+				err := db.Transact(r.Context(), store.TxOptions{}, func(_ context.Context, tx store.DB) error {
 					f := effect.Finish{State: effect.Succeeded, Response: effect.Response{Status: c.recorded}}
 					row := retryproof.Event{ID: "row", Group: "rows", At: start}
 					return errors.Join(outbox.In(tx).Publish(r.Context(), row), effect.In(tx).Finish(r.Context(), effect.FromContext(r.Context()), f), c.end)

@@ -177,7 +177,7 @@ func scopeOf(endpoint, caller, key string) retryproof.Scope {
 // recorded is what the store holds for a scope.
 func (w *world) recorded(s retryproof.Scope) effect.Seen {
 	w.t.Helper()
-	seen, err := w.store.Get(context.Background(), effect.GetParams{Scope: s, GuardID: retryproof.Of("effect", s), Now: w.clock.Now()})
+	seen, err := w.store.Get(context.Background(), effect.GetParams{Scope: s, GuardID: retryproof.DeriveScoped("effect", s), Now: w.clock.Now()})
 	if err != nil {
 		w.t.Fatal(err)
 	}

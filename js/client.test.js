@@ -258,7 +258,7 @@ test('only a send after one in doubt asks the server to wait for it, and only at
   const lost = setup([network(), problem(409, 'in-progress'), paid]);
   await lost.client.send(request);
   assert.deepEqual(prefers(lost), [undefined, 'wait=5', 'wait=5']);
-  const refused = setup([problem(429, 'too-many'), paid]);
+  const refused = setup([problem(429, 'rate-limited'), paid]);
   await refused.client.send(request);
   assert.deepEqual(prefers(refused), [undefined, undefined]);
   const patient = setup([network(), paid]);

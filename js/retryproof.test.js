@@ -50,7 +50,7 @@ test('the send waits until the journal write is complete', async () => {
 // case 27
 test('one key through every answer that settles nothing', async () => {
   const script = [network(), 'hang', problem(409, 'in-progress', { 'retry-after': '2' }), { status: 202, body: { id: 'pay_7', state: 'PROCESSING' }, headers: { location: '/payments/pay_7' } },
-    { status: 500, body: 'oops', type: 'text/plain' }, problem(429, 'too-many', { 'retry-after': '1' }), problem(401, 'unauthorized'), paid];
+    { status: 500, body: 'oops', type: 'text/plain' }, problem(429, 'rate-limited', { 'retry-after': '1' }), problem(401, 'unauthorized'), paid];
   const { client, sent, clock } = setup(script);
   const got = await client.send({ ...request, key: K1 });
   assert.deepEqual(sent.map((s) => s.key), Array(8).fill(K1));
@@ -110,13 +110,13 @@ test('what lets go of the key, and what does not', async () => {
 
 // case 6
 test('answers from before anything ran leave no doubt, so a later refusal is definite', async () => {
-  const { client } = setup([problem(429, 'too-many'), problem(401, 'unauthorized'), problem(425, 'too-early'), problem(400, 'invalid')]);
+  const { client } = setup([problem(429, 'rate-limited'), problem(401, 'unauthorized'), problem(425, 'too-early'), problem(400, 'invalid')]);
   assert.equal((await client.send(request)).outcome, 'refused');
 });
 
 // case 27
 test('no 5xx is a proof that nothing ran, whatever its code', async () => {
-  for (const code of ['too-late', 'unavailable', 'conflict', 'read-only', 'unknown', 'too-many']) {
+  for (const code of ['too-late', 'unavailable', 'conflict', 'read-only', 'unknown', 'rate-limited']) {
     assert.equal(classify({ status: 503, code }).doubt, true, code);
     const { client } = setup([problem(503, code), problem(404, 'not-found')]);
     const got = await client.send(request);

@@ -22,7 +22,7 @@ type tokensOnly struct{ got []string }
 
 func (p *tokensOnly) Send(_ context.Context, n push.Notification) (push.Receipt, error) {
 	if n.To == "dead" {
-		return push.Receipt{}, retryproof.Refused(retryproof.CodePermanent, "410", push.ErrGone)
+		return push.Receipt{}, retryproof.Reject(retryproof.CodePermanent, "410", push.ErrGone)
 	}
 	p.got = append(p.got, n.To)
 	return push.Receipt{MessageID: "m-" + n.To, Replaces: n.ReplaceID}, nil

@@ -18,7 +18,7 @@ func (m *movement) askAbout(r *http.Request, kind, endpoint, caller string) (id 
 		return "", nil, err
 	}
 	scope := retryproof.Scope{Endpoint: endpoint, Caller: caller, Key: key}
-	id = retryproof.Of(kind, scope)
+	id = retryproof.DeriveScoped(kind, scope)
 	d, err := m.engine.Resolve(r.Context(), effect.Request{Scope: scope, GuardID: id})
 	if err == nil && d.Verdict == effect.Busy {
 		err = &retryproof.Error{Outcome: retryproof.Unknown, Code: retryproof.CodeInProgress, RetryAfter: d.RetryAfter,

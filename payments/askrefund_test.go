@@ -56,7 +56,7 @@ func TestTheQuestionAboutAPaymentShowsWhatWasRefunded(t *testing.T) {
 		t.Errorf("got %s, want refunded 3000", got.body)
 	}
 	over := w.refund(keyRa, 1)
-	want(t, over, http.StatusUnprocessableEntity, retryproof.CodeExceeds)
+	want(t, over, http.StatusUnprocessableEntity, retryproof.CodeLimitExceeded)
 	if !strings.Contains(over.body, "as another part") {
 		t.Errorf("got %s, want a hint", over.body)
 	}

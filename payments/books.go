@@ -219,7 +219,7 @@ func (b books) auditQueues(ctx context.Context, a *Audit) error {
 	}
 	a.OutboxWaiting, a.OutboxParked = events.Waiting, events.Parked
 	for _, consumer := range []string{consumerCredit, consumerLost} { // a conflict is no message
-		n, err := inbox.In(b.db).CountParked(ctx, consumer)
+		n, err := inbox.In(b.db).CountDeadLetters(ctx, consumer)
 		if a.MessagesParked += n; err != nil {
 			return err
 		}

@@ -57,7 +57,7 @@ func (s *System) readOrder(r *http.Request, body []byte) (idempotency.Meaning, e
 		return idempotency.Meaning{}, err
 	}
 	scope := idempotency.ScopeFrom(r.Context())
-	id := retryproof.Of("pay", scope)
+	id := retryproof.DeriveScoped("pay", scope)
 	p := order.payment(id, scope.Caller)
 	p.Trace = s.deps.Tracer.Parent(r.Context())
 	// Before the claim: a payment without its mark could be charged by a sweep and then

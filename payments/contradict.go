@@ -8,6 +8,7 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/internal/clip"
+	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/effect"
 	"github.com/retryproof/retryproof/internal/inbox"
 	"github.com/retryproof/retryproof/internal/resolve"
@@ -20,7 +21,7 @@ import (
 // refused, so that it comes again; afterwards the owner is taken for dead, and the person
 // is told. A crash after they were told and before the mark tells them twice. With a key
 // the message is recorded with the note, in one transaction.
-func (s *System) contradict(ctx context.Context, h report, by, name, says string, key *retryproof.InboxKey) (effect.TransitionResult, error) {
+func (s *System) contradict(ctx context.Context, h report, by, name, says string, key *core.InboxKey) (effect.TransitionResult, error) {
 	now := s.deps.Clock.Now()
 	note := resolve.ConflictNote(name, by, h.source+" about "+h.finding.Ref+": "+says, now)
 	keep := effect.TransitionParams{ID: h.id, To: effect.Succeeded, By: by, Now: now, Inbox: key, Note: note} // no From: it moves nothing
@@ -106,7 +107,7 @@ func (s *System) contradicted(id, seen string) {
 // looked. One effect is one case. Failing is harmless: the log, the metric and the evidence have it too.
 func (s *System) openCase(ctx context.Context, id, seen string) {
 	if _, err := s.deps.Store.ParkedMessages.Park(ctx, inbox.Parked{Consumer: consumerConflicts, Message: queue.Message{ID: id, Type: "conflict"},
-		Reason: seen, ParkedAt: s.deps.Clock.Now()}); err != nil {
+		Reason: seen, DeadLetteredAt: s.deps.Clock.Now()}); err != nil {
 		s.deps.Log.Warn("a conflict is not on the list of what is parked", "id", id, "error", err)
 	}
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/internal/clip"
+	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/effect"
 	"github.com/retryproof/retryproof/internal/inbox"
 	"github.com/retryproof/retryproof/patterns/notify"
@@ -29,7 +30,7 @@ const (
 
 // apply is what an event does, once.
 func (s *System) apply(ctx context.Context, d queue.Delivery) (inbox.Apply, error) {
-	if _, _, elsewhere := retryproof.CutLedger(d.ID); elsewhere {
+	if _, _, elsewhere := retryproof.CutInstallation(d.ID); elsewhere {
 		return inbox.Apply{}, errElsewhere
 	}
 	switch d.Type {
@@ -43,7 +44,7 @@ func (s *System) apply(ctx context.Context, d queue.Delivery) (inbox.Apply, erro
 
 // unreadable is the error of a message that never can be applied.
 func unreadable(message string, cause error) error {
-	return retryproof.Refused(retryproof.CodePermanent, "payments: "+message, cause)
+	return retryproof.Reject(retryproof.CodePermanent, "payments: "+message, cause)
 }
 
 // readEvent reads a body that this package wrote. Later versions may have added members; needed
@@ -78,7 +79,7 @@ func (s *System) credit(ctx context.Context, d queue.Delivery) (inbox.Apply, err
 		}
 	}
 	return inbox.Apply{
-		Key: retryproof.InboxKey{Consumer: consumerCredit, Source: sourcePayments, EventID: d.ID},
+		Key: core.InboxKey{Consumer: consumerCredit, Source: sourcePayments, EventID: d.ID},
 		Now: s.deps.Clock.Now(), At: e.At,
 		Postings: entry(d.ID, transit, MerchantAccount(e.MerchantID), amount, e.Currency),
 		Notifications: []notify.Record{{

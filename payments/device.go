@@ -88,7 +88,7 @@ func (s *System) accept(ctx context.Context, d deviceAction, scope retryproof.Sc
 	}
 	seen, err := s.deps.Store.Effects.Get(ctx, effect.GetParams{Scope: scope, GuardID: p.ID, Now: s.deps.Clock.Now()})
 	if err != nil {
-		return retryproof.Refused(retryproof.CodeUnavailable, "the payment's record cannot be read", err)
+		return retryproof.Reject(retryproof.CodeUnavailable, "the payment's record cannot be read", err)
 	}
 	if seen.Guard != nil || seen.Key != nil && seen.Key.State != effect.Released {
 		return nil // a repeat, or a key used for something else: its number was kept when it was first used
@@ -99,7 +99,7 @@ func (s *System) accept(ctx context.Context, d deviceAction, scope retryproof.Sc
 	})
 	switch {
 	case err != nil:
-		return retryproof.Refused(retryproof.CodeUnavailable, "the device's action could not be recorded", err)
+		return retryproof.Reject(retryproof.CodeUnavailable, "the device's action could not be recorded", err)
 	case got.Verdict == sequence.Mismatch:
 		return invalid("the device has used this number for another payment: ask for its last action, and count on from there")
 	}

@@ -74,7 +74,7 @@ func (w *world) refuseAll(keys ...string) {
 	w.psp.set(func(ctx context.Context, r psp.ChargeRequest, next charging) (psp.Charge, error) {
 		for _, key := range keys {
 			if r.Reference == refOf("u1", key) {
-				return psp.Charge{}, retryproof.Refused(retryproof.CodeUnavailable, "connection refused", nil)
+				return psp.Charge{}, retryproof.Reject(retryproof.CodeUnavailable, "connection refused", nil)
 			}
 		}
 		return next(ctx, r)
@@ -153,7 +153,7 @@ func TestOfTwoActionsAtOnceTheOneThatStaysIsTheLast(t *testing.T) {
 		}
 		w.psp.set(func(ctx context.Context, r psp.ChargeRequest, next charging) (psp.Charge, error) {
 			if r.Reference != refOf("u1", stays) {
-				return psp.Charge{}, retryproof.Refused(retryproof.CodeUnavailable, "connection refused", nil)
+				return psp.Charge{}, retryproof.Reject(retryproof.CodeUnavailable, "connection refused", nil)
 			}
 			want(t, w.send(numbered(refused, "D1", fmt.Sprint(numbers[refused]))), http.StatusServiceUnavailable, retryproof.CodeUnavailable)
 			w.wantLast(numbers[stays], max(numbers[stays], numbers[refused]), stays, "PROCESSING")

@@ -116,7 +116,7 @@ func TestEvidenceKeepsAKeyFromBeingFreed(t *testing.T) {
 			return psp.Charge{}, err
 		}
 		wantWebhook(t, w.post(w.webhooks()[0]), "conflict")
-		return psp.Charge{}, retryproof.Refused(retryproof.CodeTooMany, "slow down", nil)
+		return psp.Charge{}, retryproof.Reject(retryproof.CodeRateLimited, "slow down", nil)
 	})
 	if got := w.send(ask{key: keyK1}); got.status/100 == 2 && got.status != http.StatusAccepted {
 		t.Errorf("got %d %s, want nothing final", got.status, got.body)
@@ -166,7 +166,7 @@ func TestALateAnswerSettlesWhatNobodyKnows(t *testing.T) {
 		t.Errorf("the claim: got %+v, want the final answer", c)
 	}
 	want(t, w.send(ask{key: keyK1}), http.StatusCreated, "")
-	want(t, w.verdict("", "FAILED", "", "they said so"), http.StatusConflict, retryproof.CodeMoved)
+	want(t, w.verdict("", "FAILED", "", "they said so"), http.StatusConflict, retryproof.CodeStateChanged)
 }
 
 // A person's typing error in the processor's id is noticed by the question that follows.

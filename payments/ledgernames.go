@@ -20,10 +20,10 @@ import (
 )
 
 // Key is what the payment, or a part of it, is called outside, as effect.Guard.Key is.
-func (p Payment) Key(parts ...string) string { return p.Ledger.Name(p.ID.Sub(parts...)) }
+func (p Payment) Key(parts ...string) string { return p.Installation.Name(p.ID.Sub(parts...)) }
 
 // Key is what the refund, or a part of it, is called outside, as effect.Guard.Key is.
-func (r Refund) Key(parts ...string) string { return r.Ledger.Name(r.ID.Sub(parts...)) }
+func (r Refund) Key(parts ...string) string { return r.Installation.Name(r.ID.Sub(parts...)) }
 
 // ownMessages is the queue as this ledger's workers see it: the names of its own messages
 // are those of the ledger. Another ledger's keep theirs, and apply leaves them alone.
@@ -37,14 +37,14 @@ func (m ownMessages) Receive(ctx context.Context, limit int) ([]queue.Delivery, 
 	if err != nil || len(got) == 0 {
 		return got, err
 	}
-	ledger, err := m.identity.LedgerID(ctx)
+	ledger, err := m.identity.InstallationID(ctx)
 	for i := range got {
 		d := &got[i]
 		if err != nil {
 			_ = m.Nack(ctx, *d, time.Second) // else its visibility timeout gives it back
 			continue
 		}
-		if l, id, _ := retryproof.CutLedger(d.ID); l == ledger {
+		if l, id, _ := retryproof.CutInstallation(d.ID); l == ledger {
 			d.ID, d.Group = id, strings.TrimPrefix(d.Group, ledger.Name(""))
 		}
 	}
@@ -56,7 +56,7 @@ func (m ownMessages) Receive(ctx context.Context, limit int) ([]queue.Delivery, 
 
 // errElsewhere leaves a message to the workers of its ledger, which share the queue with
 // ours. It speaks of others than the message, so that it is not parked here for a day.
-var errElsewhere = retryproof.Refused(retryproof.CodeUnavailable, "the message is another ledger's: its own workers take it", nil)
+var errElsewhere = retryproof.Reject(retryproof.CodeUnavailable, "the message is another ledger's: its own workers take it", nil)
 
 // lost tells a person, once, of money that the processor has moved for this ledger and
 // that the ledger does not know, and keeps that among what is parked. A crash before
@@ -68,7 +68,7 @@ func (s *System) lost(ctx context.Context, id retryproof.ID, r record, source st
 	reason := fmt.Sprintf("%s shows %s, %d %s, made for this ledger, which does not know it: was the database restored from a backup, or copied?",
 		source, r.ref, r.amount, r.currency)
 	first, err := s.deps.Store.ParkedMessages.Park(ctx, inbox.Parked{Consumer: consumerLost, Message: queue.Message{ID: string(id), Type: r.ref},
-		Reason: reason, ParkedAt: s.deps.Clock.Now()})
+		Reason: reason, DeadLetteredAt: s.deps.Clock.Now()})
 	if err == nil && first {
 		s.contradicted(string(id), reason)
 	}
@@ -85,14 +85,14 @@ func (s *System) CompareOnce(ctx context.Context) (int, error) {
 	if s.deps.Lister == nil {
 		return 0, nil
 	}
-	ledger, err := s.deps.Store.Identity.LedgerID(ctx)
+	ledger, err := s.deps.Store.Identity.InstallationID(ctx)
 	if err != nil {
 		return 0, err
 	}
 	now := s.deps.Clock.Now()
 	page, _, err := s.deps.Lister.List(ctx, now.Add(-lookedBack), now.Add(time.Minute), "", 0)
 	for _, c := range page {
-		l, id, _ := retryproof.CutLedger(c.Reference)
+		l, id, _ := retryproof.CutInstallation(c.Reference)
 		if err != nil || l != ledger {
 			continue
 		}

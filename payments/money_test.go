@@ -127,7 +127,7 @@ func refundedByTheDead(t *testing.T) *world {
 	deps := w.deps
 	deps.Store.Refunds = effects{Store: deps.Store.Refunds, before: func(op string) error {
 		if op == "settle" {
-			return retryproof.Refused(retryproof.CodeUnavailable, "this process is dead", nil)
+			return retryproof.Reject(retryproof.CodeUnavailable, "this process is dead", nil)
 		}
 		return nil
 	}}
@@ -142,8 +142,8 @@ func refundedByTheDead(t *testing.T) *world {
 func TestTheRefusalOfATakeoverFailsNoRefund(t *testing.T) {
 	t.Parallel()
 	for name, refusal := range map[string]error{
-		"for good":     retryproof.Refused(retryproof.CodePermanent, "charge_already_refunded", nil),
-		"for the time": retryproof.Refused(retryproof.CodeUnavailable, "the processor cannot be reached", nil),
+		"for good":     retryproof.Reject(retryproof.CodePermanent, "charge_already_refunded", nil),
+		"for the time": retryproof.Reject(retryproof.CodeUnavailable, "the processor cannot be reached", nil),
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

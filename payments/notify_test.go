@@ -89,7 +89,7 @@ type gone struct{ notify.Sender }
 
 func (g gone) Send(ctx context.Context, n push.Notification) error {
 	if n.To == "u1" {
-		return retryproof.Refused(retryproof.CodePermanent, "410: u1 has no phone", nil)
+		return retryproof.Reject(retryproof.CodePermanent, "410: u1 has no phone", nil)
 	}
 	return g.Sender.Send(ctx, n)
 }

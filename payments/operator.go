@@ -146,7 +146,7 @@ const maxVerdictBody = 16 << 10
 func readVerdict(r *http.Request) (verdictBody, error) {
 	body, err := io.ReadAll(http.MaxBytesReader(nil, r.Body, maxVerdictBody))
 	if err != nil {
-		return verdictBody{}, retryproof.Refused(retryproof.CodeTooLarge, fmt.Sprintf("a verdict is at most %d bytes, sent whole", maxVerdictBody), nil)
+		return verdictBody{}, retryproof.Reject(retryproof.CodeTooLarge, fmt.Sprintf("a verdict is at most %d bytes, sent whole", maxVerdictBody), nil)
 	}
 	return parseVerdict(body)
 }
@@ -197,7 +197,7 @@ func movedBy(state effect.State, ref string) error {
 	if ref != "" {
 		ref = " as " + ref
 	}
-	return retryproof.Refused(retryproof.CodeMoved, fmt.Sprintf("it is %s%s by now, not UNKNOWN; nothing was changed", state, ref), nil)
+	return retryproof.Reject(retryproof.CodeStateChanged, fmt.Sprintf("it is %s%s by now, not UNKNOWN; nothing was changed", state, ref), nil)
 }
 
 // decide reads a verdict, applies it, and shows what the payment is then. A verdict on

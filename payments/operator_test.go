@@ -161,7 +161,7 @@ func TestAVerdictOnWhatMovedChangesNothing(t *testing.T) {
 	want(t, w.verdict("", "SUCCEEDED", "ch_1", "seen"), http.StatusOK, "")
 	refused := func(got answer, words string) {
 		t.Helper()
-		want(t, got, http.StatusConflict, retryproof.CodeMoved)
+		want(t, got, http.StatusConflict, retryproof.CodeStateChanged)
 		if !strings.Contains(got.body, words) {
 			t.Errorf("got %s, want %q", got.body, words)
 		}
@@ -242,7 +242,7 @@ func TestAVerdictAboutARefund(t *testing.T) {
 			if len(shown.Refunds) != 1 || shown.Refunds[0].State != state || len(shown.Refunds[0].Evidence) != 1 || shown.Refunds[0].Evidence[0].By != "operator alice" || shown.Refunded != refunded {
 				t.Errorf("got %+v, want the refund with its evidence", shown)
 			}
-			want(t, w.verdict(id, map[bool]string{true: "FAILED", false: "VOID"}[state != "FAILED"], "", "no"), http.StatusConflict, retryproof.CodeMoved)
+			want(t, w.verdict(id, map[bool]string{true: "FAILED", false: "VOID"}[state != "FAILED"], "", "no"), http.StatusConflict, retryproof.CodeStateChanged)
 			w.deliver()
 			w.wantBalance(15_000 - refunded)
 			if refunded == 0 {
@@ -300,7 +300,7 @@ func TestAVerdictMeetsTheResolver(t *testing.T) {
 	w.fault(pspemulator.Fault{Do: pspemulator.LoseReply})
 	want(t, w.send(ask{key: keyK1}), http.StatusAccepted, "")
 	w.resolve(1)
-	want(t, w.verdict("", "FAILED", "", "too late"), http.StatusConflict, retryproof.CodeMoved)
+	want(t, w.verdict("", "FAILED", "", "too late"), http.StatusConflict, retryproof.CodeStateChanged)
 	w.wantState(keyK1, effect.Succeeded)
 	shown := w.shownToOperator()
 	if len(shown.Evidence) != 1 || !strings.HasPrefix(shown.Evidence[0].By, "resolver-") || !strings.Contains(shown.Evidence[0].Seen, "a repeat with the same key gave "+shown.ChargeID) {

@@ -23,15 +23,15 @@ import (
 // the way when it is back.
 func TestWithoutALedgerNothingIsCharged(t *testing.T) {
 	t.Parallel()
-	readOnly := retryproof.Refused(retryproof.CodeReadOnly, "read-only", nil)
-	away := retryproof.Refused(retryproof.CodeUnavailable, "connection refused", nil)
+	readOnly := retryproof.Reject(retryproof.CodeReadOnly, "read-only", nil)
+	away := retryproof.Reject(retryproof.CodeUnavailable, "connection refused", nil)
 	for _, c := range []struct {
 		name string
 		deps func(w *world, broken *bool)
 	}{
 		{"read-only", onEffects(func(string) error { return readOnly }, nil)},
 		{"away", onEffects(func(string) error { return away }, nil)},
-		{"locked", onEffects(func(string) error { return retryproof.Refused(retryproof.CodeConflict, "locked", nil) }, nil)},
+		{"locked", onEffects(func(string) error { return retryproof.Reject(retryproof.CodeConflict, "locked", nil) }, nil)},
 		{"its answers are lost, except to a release", onEffects(nil, func(op string) error {
 			if op == "release" {
 				return nil
@@ -89,7 +89,7 @@ func TestWithoutAKeyStoreThePaymentDecides(t *testing.T) {
 	w := newWorld(t, func(w *world) {
 		w.deps.Store.Effects = effect.Split(keys{effect.In(w.store), func() error {
 			if down {
-				return retryproof.Refused(retryproof.CodeUnavailable, "the key store is away", nil)
+				return retryproof.Reject(retryproof.CodeUnavailable, "the key store is away", nil)
 			}
 			return nil
 		}}, payments.Charges(w.store))
@@ -156,7 +156,7 @@ type inboxAway struct {
 func (i *inboxAway) Apply(ctx context.Context, a inbox.Apply) (bool, error) {
 	if i.failures > 0 {
 		i.failures--
-		return false, retryproof.Refused(retryproof.CodeUnavailable, "the ledger is away", nil)
+		return false, retryproof.Reject(retryproof.CodeUnavailable, "the ledger is away", nil)
 	}
 	return i.Store.Apply(ctx, a)
 }
@@ -225,7 +225,7 @@ func TestAnUnsendableEventIsParked(t *testing.T) {
 	t.Parallel()
 	var q *flakyQueue
 	w := newWorld(t, func(w *world) {
-		q = &flakyQueue{Queue: w.queue, failSend: retryproof.Refused(retryproof.CodePermanent, "too large", nil)}
+		q = &flakyQueue{Queue: w.queue, failSend: retryproof.Reject(retryproof.CodePermanent, "too large", nil)}
 		w.deps.Queue = q
 	})
 	want(t, w.send(ask{key: keyK1}), http.StatusCreated, "")

@@ -26,7 +26,7 @@ func (s *System) paidBefore(ctx context.Context, g effect.Guard) string {
 		return ""
 	}
 	orders := window.Window{DB: s.deps.Window, Clock: s.deps.Clock, Observe: s.sawWindow}
-	place := window.Entry{Key: string(retryproof.Derive("order", string(p.Ledger), p.Caller, p.MerchantID, p.OrderID)), Request: string(p.ID), Length: s.config.OrderWindow}
+	place := window.Entry{Key: string(retryproof.Derive("order", string(p.Installation), p.Caller, p.MerchantID, p.OrderID)), Request: string(p.ID), Length: s.config.OrderWindow}
 	for range 3 { // others may take a place that is given back
 		others := orders.Enter(ctx, place)
 		if others == nil {

@@ -42,10 +42,10 @@ type parkedBody struct {
 	Group string `json:"group"`
 	Type  string `json:"type"`
 	// Bytes is the size of the body.
-	Bytes    int       `json:"bytes"`
-	Attempts int       `json:"attempts"`
-	Reason   string    `json:"reason"`
-	ParkedAt time.Time `json:"parked_at"`
+	Bytes          int       `json:"bytes"`
+	Attempts       int       `json:"attempts"`
+	Reason         string    `json:"reason"`
+	DeadLetteredAt time.Time `json:"parked_at"`
 }
 
 // maxParked bounds the list of what was parked, of each hop.
@@ -54,25 +54,25 @@ const maxParked = 200
 // listParked lists what was parked, the oldest first.
 func (s *System) listParked(r *http.Request, _ string) (any, error) {
 	list := []parkedBody{}
-	events, err := s.deps.Store.Outbox.ListParked(r.Context(), outbox.ListParked{Limit: maxParked})
+	events, err := s.deps.Store.Outbox.ListDeadLetters(r.Context(), outbox.ListDeadLetters{Limit: maxParked})
 	if err != nil {
 		return nil, err
 	}
 	for _, e := range events {
 		list = append(list, parkedBody{Hop: parkedOutbox, ID: e.ID, Group: e.Group, Type: e.Type, Bytes: len(e.Body), Attempts: e.Attempts,
-			Reason: e.Reason, ParkedAt: e.ParkedAt})
+			Reason: e.Reason, DeadLetteredAt: e.DeadLetteredAt})
 	}
 	for _, of := range []struct{ hop, consumer string }{{parkedInbox, consumerCredit}, {parkedProcessor, consumerLost}, {parkedConflict, consumerConflicts}} {
-		messages, err := s.deps.Store.ParkedMessages.ListParked(r.Context(), inbox.ListParked{Consumer: of.consumer, Limit: maxParked})
+		messages, err := s.deps.Store.ParkedMessages.ListDeadLetters(r.Context(), inbox.ListDeadLetters{Consumer: of.consumer, Limit: maxParked})
 		if err != nil {
 			return nil, err
 		}
 		for _, m := range messages {
 			list = append(list, parkedBody{Hop: of.hop, ID: retryproof.EscapeID(m.ID), Group: retryproof.EscapeID(m.Group), Type: retryproof.EscapeID(m.Type),
-				Bytes: len(m.Body), Attempts: m.Attempts, Reason: m.Reason, ParkedAt: m.ParkedAt})
+				Bytes: len(m.Body), Attempts: m.Attempts, Reason: m.Reason, DeadLetteredAt: m.DeadLetteredAt})
 		}
 	}
-	slices.SortStableFunc(list, func(a, b parkedBody) int { return a.ParkedAt.Compare(b.ParkedAt) })
+	slices.SortStableFunc(list, func(a, b parkedBody) int { return a.DeadLetteredAt.Compare(b.DeadLetteredAt) })
 	return map[string]any{"parked": list, "limit": maxParked}, nil
 }
 
@@ -102,13 +102,13 @@ func (s *System) unpark(ctx context.Context, hop, id string) (bool, error) {
 		original, _ := retryproof.UnescapeID(id)
 		err := s.consumer.Redrive(ctx, original)
 		if retryproof.CodeOf(err) == retryproof.CodeInvalid { // about the message, and not about the request
-			err = retryproof.Refused(retryproof.CodeInvalid, "the message still cannot be applied and stays parked: "+err.Error(), err)
+			err = retryproof.Reject(retryproof.CodeInvalid, "the message still cannot be applied and stays parked: "+err.Error(), err)
 		}
 		return err == nil, err
 	case parkedProcessor:
-		return s.deps.Store.ParkedMessages.Unpark(ctx, inbox.ParkedKey{Consumer: consumerLost, ID: id})
+		return s.deps.Store.ParkedMessages.Unpark(ctx, inbox.DeadLetterKey{Consumer: consumerLost, ID: id})
 	case parkedConflict:
-		return s.deps.Store.ParkedMessages.Unpark(ctx, inbox.ParkedKey{Consumer: consumerConflicts, ID: id})
+		return s.deps.Store.ParkedMessages.Unpark(ctx, inbox.DeadLetterKey{Consumer: consumerConflicts, ID: id})
 	}
 	return false, notFound(`something is parked at "outbox", "inbox", "processor" or "conflict"`)
 }

@@ -20,7 +20,7 @@ type parkedList struct {
 	Parked []struct {
 		Hop, ID, Group, Type, Reason string
 		Bytes, Attempts              int
-		ParkedAt                     time.Time `json:"parked_at"`
+		DeadLetteredAt               time.Time `json:"parked_at"`
 	}
 	Limit int
 }
@@ -46,7 +46,7 @@ func TestAnOperatorSeesAnEventThatWasSetAsideAndPutsItBack(t *testing.T) {
 	t.Parallel()
 	var q *flakyQueue
 	w := newWorld(t, withOperators, func(w *world) {
-		q = &flakyQueue{Queue: w.queue, failSend: retryproof.Refused(retryproof.CodePermanent, "too large", nil)}
+		q = &flakyQueue{Queue: w.queue, failSend: retryproof.Reject(retryproof.CodePermanent, "too large", nil)}
 		w.deps.Queue = q
 	})
 	if got := w.parkedList(); len(got.Parked) != 0 {
@@ -57,7 +57,7 @@ func TestAnOperatorSeesAnEventThatWasSetAsideAndPutsItBack(t *testing.T) {
 	id := idOf("u1", keyK1).Sub("SUCCEEDED")
 	got := w.parkedList().Parked
 	if len(got) != 1 || got[0].Hop != "outbox" || got[0].ID != id || got[0].Group != "m1" || got[0].Type != payments.EventSucceeded ||
-		got[0].Bytes == 0 || got[0].Attempts != 1 || !strings.Contains(got[0].Reason, "too large") || !got[0].ParkedAt.Equal(w.clock.Now()) {
+		got[0].Bytes == 0 || got[0].Attempts != 1 || !strings.Contains(got[0].Reason, "too large") || !got[0].DeadLetteredAt.Equal(w.clock.Now()) {
 		t.Errorf("got %+v, want the event and why", got)
 	}
 	if n := w.log.lines("a message was parked"); n != 1 {
@@ -135,9 +135,9 @@ func TestAPutBackMessageIsAppliedOnce(t *testing.T) {
 	if err != nil || len(d) != 1 {
 		t.Fatalf("got %v, %v", d, err)
 	}
-	_, d[0].ID, _ = retryproof.CutLedger(d[0].ID)
+	_, d[0].ID, _ = retryproof.CutInstallation(d[0].ID)
 	_, err = w.deps.Store.ParkedMessages.Park(t.Context(), inbox.Parked{Consumer: "merchant-credit", Message: d[0].Message, SentAt: d[0].SentAt,
-		Attempts: 20, Reason: "a fault of an old version", ParkedAt: w.clock.Now()})
+		Attempts: 20, Reason: "a fault of an old version", DeadLetteredAt: w.clock.Now()})
 	if err != nil {
 		t.Fatal(err)
 	}

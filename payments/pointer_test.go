@@ -18,7 +18,7 @@ func TestADoubleTapWhileTheKeyStoreComesBackBlocksNoKey(t *testing.T) {
 	w := newWorld(t, func(w *world) {
 		w.deps.Store.Effects = effect.Split(keys{effect.In(w.store), func() error {
 			if down {
-				return retryproof.Refused(retryproof.CodeUnavailable, "the key store is away", nil)
+				return retryproof.Reject(retryproof.CodeUnavailable, "the key store is away", nil)
 			}
 			return nil
 		}}, payments.Charges(w.store))
@@ -26,7 +26,7 @@ func TestADoubleTapWhileTheKeyStoreComesBackBlocksNoKey(t *testing.T) {
 	w.psp.set(func(context.Context, psp.ChargeRequest, charging) (psp.Charge, error) {
 		down = false
 		want(t, w.send(ask{key: keyK1}), http.StatusConflict, retryproof.CodeInProgress)
-		return psp.Charge{}, retryproof.Refused(retryproof.CodeUnavailable, "connection refused", nil)
+		return psp.Charge{}, retryproof.Reject(retryproof.CodeUnavailable, "connection refused", nil)
 	})
 	want(t, w.send(ask{key: keyK1}), http.StatusServiceUnavailable, retryproof.CodeUnavailable)
 	w.psp.set(nil)

@@ -58,11 +58,11 @@ func TestWhatTheProcessorSaysDecides(t *testing.T) {
 		status int
 		state  effect.State
 	}{
-		{"invalid: it cannot ever be charged", answers(psp.Charge{}, retryproof.Refused(retryproof.CodeInvalid, "no", nil)), 402, effect.Failed},
-		{"permanent refusal", answers(psp.Charge{}, retryproof.Refused(retryproof.CodePermanent, "no", nil)), 402, effect.Failed},
+		{"invalid: it cannot ever be charged", answers(psp.Charge{}, retryproof.Reject(retryproof.CodeInvalid, "no", nil)), 402, effect.Failed},
+		{"permanent refusal", answers(psp.Charge{}, retryproof.Reject(retryproof.CodePermanent, "no", nil)), 402, effect.Failed},
 		{"invalid but unknown", answers(psp.Charge{}, &retryproof.Error{Code: retryproof.CodeInvalid, Message: "?"}), 202, effect.Unknown},
-		{"connection refused", answers(psp.Charge{}, retryproof.Refused(retryproof.CodeUnavailable, "refused", nil)), 503, ""},
-		{"unauthorized: our own key is wrong", answers(psp.Charge{}, retryproof.Refused(retryproof.CodeUnauthorized, "no", nil)), 503, ""},
+		{"connection refused", answers(psp.Charge{}, retryproof.Reject(retryproof.CodeUnavailable, "refused", nil)), 503, ""},
+		{"unauthorized: our own key is wrong", answers(psp.Charge{}, retryproof.Reject(retryproof.CodeUnauthorized, "no", nil)), 503, ""},
 		{"an error without a class", answers(psp.Charge{}, errors.New("reset by peer")), 202, effect.Unknown},
 		{"a charge of another amount", answers(psp.Charge{ID: "x", Reference: refOf("u1", keyK1), Amount: 1, Currency: "USD", State: psp.Succeeded}, nil), 202, effect.Unknown},
 		{"a charge of somebody else", answers(psp.Charge{ID: "x", Reference: "pay_other", Amount: 3000, Currency: "USD", State: psp.Succeeded}, nil), 202, effect.Unknown},
@@ -123,7 +123,7 @@ func TestAPaymentMethodThatDoesNotExistFails(t *testing.T) {
 func TestTheRefusalOfARepeatFailsNoPayment(t *testing.T) {
 	t.Parallel()
 	refuse := func(context.Context, psp.ChargeRequest, charging) (psp.Charge, error) {
-		return psp.Charge{}, retryproof.Refused(retryproof.CodeInvalid, "the account is closed", nil)
+		return psp.Charge{}, retryproof.Reject(retryproof.CodeInvalid, "the account is closed", nil)
 	}
 	t.Run("by the resolver, charged", func(t *testing.T) {
 		t.Parallel()

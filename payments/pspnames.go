@@ -38,7 +38,7 @@ func theirName(chargeID string) (string, error) {
 	if id, ok := retryproof.UnescapeID(chargeID); ok {
 		return id, nil
 	}
-	return "", retryproof.Refused(retryproof.CodeInvalid, "the processor's id of the charge was too long to be kept: ask the processor about it by our reference", nil)
+	return "", retryproof.Reject(retryproof.CodeInvalid, "the processor's id of the charge was too long to be kept: ask the processor about it by our reference", nil)
 }
 
 func (h heard) Charge(ctx context.Context, r psp.ChargeRequest) (psp.Charge, error) {

@@ -39,7 +39,7 @@ func (s *System) ready(r *http.Request) (any, error) {
 		last.mu.Unlock()
 	}
 	if err != nil {
-		return nil, retryproof.Refused(retryproof.CodeUnavailable, "the ledger cannot be written", err)
+		return nil, retryproof.Reject(retryproof.CodeUnavailable, "the ledger cannot be written", err)
 	}
 	return map[string]string{"status": "ready"}, nil
 }

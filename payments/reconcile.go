@@ -26,10 +26,10 @@ type Reconciliation struct {
 // that name.
 func (s *System) Reconcile(ctx context.Context, by string, from, to time.Time, c reconcile.Config) (Reconciliation, error) {
 	if s.deps.Lister == nil {
-		return Reconciliation{}, retryproof.Refused(retryproof.CodeInvalid, "payments: Deps.Lister is missing: the PSP's records cannot be listed", nil)
+		return Reconciliation{}, retryproof.Reject(retryproof.CodeInvalid, "payments: Deps.Lister is missing: the PSP's records cannot be listed", nil)
 	}
 	var out Reconciliation
-	ledger, err := s.deps.Store.Identity.LedgerID(ctx)
+	ledger, err := s.deps.Store.Identity.InstallationID(ctx)
 	if err != nil {
 		return out, err
 	}
@@ -52,7 +52,7 @@ const pageOfRecords = 500
 // theirBook is what the PSP holds for this ledger, or for none. elsewhere counts what is another ledger's.
 type theirBook struct {
 	*movement
-	ledger    retryproof.LedgerID
+	ledger    retryproof.InstallationID
 	elsewhere *int
 }
 
@@ -61,7 +61,7 @@ func (b theirBook) List(ctx context.Context, from, to time.Time, after string) (
 	page, next, err := b.theirs(ctx, from, to, after)
 	var out []reconcile.Entry
 	for _, r := range page {
-		ledger, id, named := retryproof.CutLedger(r.key) // no id for what somebody made by hand
+		ledger, id, named := retryproof.CutInstallation(r.key) // no id for what somebody made by hand
 		if named && ledger != b.ledger {
 			*b.elsewhere++
 			continue
@@ -114,7 +114,7 @@ func (b ourBook) Settle(ctx context.Context, reference string, there reconcile.E
 	}
 	_, err = b.resolver.Decide(ctx, resolve.Verdict{ID: t.id, Finish: b.finish(t, there.State, there.Ref, byReconciliation), By: b.by,
 		Reason: fmt.Sprintf("the processor lists %s: %s, %s, made %s", there.Ref, there.State, there.Shown, there.At.UTC().Format(time.RFC3339))})
-	if code := retryproof.CodeOf(err); code == retryproof.CodeMoved || code == retryproof.CodeInProgress {
+	if code := retryproof.CodeOf(err); code == retryproof.CodeStateChanged || code == retryproof.CodeInProgress {
 		return false, nil // somebody else was faster, or is about to be
 	}
 	return err == nil, err

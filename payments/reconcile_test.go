@@ -204,7 +204,7 @@ func TestASettlementThatFailsReachesTheOperatorInTheReport(t *testing.T) {
 		w.deps.Store.Effects = effects{Store: w.deps.Store.Effects, before: func(op string) error {
 			if op == "settle" && refuse {
 				refuse = false
-				return retryproof.Refused(retryproof.CodeInvalid, "no row like this", nil)
+				return retryproof.Reject(retryproof.CodeInvalid, "no row like this", nil)
 			}
 			return nil
 		}}

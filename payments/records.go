@@ -37,7 +37,7 @@ var paymentEffects = effect.NewKind("payments", effect.Rules{
 		store.Text(c, "psp_charge", &p.ChargeID)
 		store.Text(c, "decline_code", &p.DeclineCode)
 		store.Int(c, "refunded", &p.Refunded)
-		p.ID, p.Ledger, p.Caller, p.State, p.CreatedAt, p.UpdatedAt = g.ID, g.Ledger, g.Scope.Caller, g.State, g.CreatedAt, g.UpdatedAt
+		p.ID, p.Installation, p.Caller, p.State, p.CreatedAt, p.UpdatedAt = g.ID, g.Installation, g.Scope.Caller, g.State, g.CreatedAt, g.UpdatedAt
 		g.Row = p
 	},
 	Merge: mergePayment,
@@ -79,7 +79,7 @@ var refundEffects = effect.NewKind("refunds", effect.Rules{
 		r, _ := g.Row.(Refund)
 		store.Text(c, "psp_refund", &r.RefundID)
 		store.Text(c, "failure_code", &r.FailureCode)
-		r.ID, r.Ledger, r.Caller, r.State, r.CreatedAt, r.UpdatedAt = g.ID, g.Ledger, g.Scope.Caller, g.State, g.CreatedAt, g.UpdatedAt
+		r.ID, r.Installation, r.Caller, r.State, r.CreatedAt, r.UpdatedAt = g.ID, g.Installation, g.Scope.Caller, g.State, g.CreatedAt, g.UpdatedAt
 		g.Row = r
 	},
 	Merge:   mergeRefund,
@@ -138,7 +138,7 @@ func reserve(tx *store.Tx, before, after *effect.Guard) error {
 	return exceeds
 }
 
-var errExceeds = &retryproof.Error{Outcome: retryproof.NotDone, Code: retryproof.CodeExceeds, Message: "the refund exceeds the remaining amount",
+var errExceeds = &retryproof.Error{Outcome: retryproof.NotDone, Code: retryproof.CodeLimitExceeded, Message: "the refund exceeds the remaining amount",
 	Hint: "a cancel is the whole payment; what is left after a part was refunded goes back as another part"}
 
 // Tables are all that the payments system keeps.
@@ -164,7 +164,9 @@ func In(db store.DB) Stores {
 // identity is Identity.
 type identity struct{ db store.DB }
 
-func (i identity) LedgerID(context.Context) (retryproof.LedgerID, error) { return i.db.ID(), nil }
+func (i identity) InstallationID(context.Context) (retryproof.InstallationID, error) {
+	return i.db.ID(), nil
+}
 
 func (i identity) Processor(ctx context.Context, name string) (string, error) {
 	return store.Identify(ctx, i.db, "card processor", name)

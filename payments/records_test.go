@@ -97,7 +97,7 @@ func (b books) refunded(of string) int64 {
 func TestRefundsNeverExceedTheirPayment(t *testing.T) {
 	b := newBooks(t)
 	b.pays("p", effect.Succeeded)
-	exceeds := retryproof.CodeExceeds
+	exceeds := retryproof.CodeLimitExceeded
 	b.is(b.refunds("r0", "p", math.MaxInt64), exceeds)
 	b.is(b.refunds("r1", "p", 1000), "")
 	b.is(b.refunds("r1", "p", 1000), "") // its repeat
@@ -147,7 +147,7 @@ func TestRefundThatDoesNotHappenGivesBackOnce(t *testing.T) {
 	takeover := effect.TakeOverParams{Scope: release.Scope, GuardID: "r", Owner: "B", Now: second(4), Until: second(9), To: effect.Pending, Insert: true,
 		Row: payments.Refund{PaymentID: "q", Amount: 3001, Currency: "USD"}}
 	_, err := b.Refunds.TakeOver(t.Context(), takeover)
-	b.is(retryproof.CodeOf(err), retryproof.CodeExceeds)
+	b.is(retryproof.CodeOf(err), retryproof.CodeLimitExceeded)
 	takeover.Row = payments.Refund{PaymentID: "q", Amount: 500, Currency: "USD"}
 	_, err = b.Refunds.TakeOver(t.Context(), takeover)
 	b.is(fmt.Sprint(b.refunded("q"), err), "500 <nil>")
@@ -169,12 +169,12 @@ func TestRowsHoldWhatWasAskedAndWhatBecameOfIt(t *testing.T) {
 	note := func(p *effect.TransitionParams) { p.Note = &effect.Evidence{Name: "n", Kind: effect.EvidenceAlert} }
 	b.is(b.settles(b.Effects, "q", effect.Succeeded, 4, note, outcome(payments.Outcome{ChargeID: "ch_2"})), false)
 	b.is(b.settles(b.Refunds, "r", effect.Failed, 3, outcome(refused)), true)
-	id, err := b.Identity.LedgerID(t.Context())
+	id, err := b.Identity.InstallationID(t.Context())
 	payment, paymentErr := b.Ledger.Payment(t.Context(), "q", "u1")
 	refunds, refundsErr := b.Ledger.Refunds(t.Context(), "p")
 	b.is(fmt.Sprint(payment, refunds, err, paymentErr, refundsErr), fmt.Sprint(
-		payments.Payment{ID: "q", Ledger: id, Caller: "u1", Amount: 7, State: effect.Failed, ChargeID: "ch_1", DeclineCode: "none", CreatedAt: second(1), UpdatedAt: second(3)},
-		[]payments.Refund{{ID: "r", Ledger: id, PaymentID: "p", Caller: "u1", Amount: 1000, Currency: "USD", State: effect.Failed, RefundID: "re_1",
+		payments.Payment{ID: "q", Installation: id, Caller: "u1", Amount: 7, State: effect.Failed, ChargeID: "ch_1", DeclineCode: "none", CreatedAt: second(1), UpdatedAt: second(3)},
+		[]payments.Refund{{ID: "r", Installation: id, PaymentID: "p", Caller: "u1", Amount: 1000, Currency: "USD", State: effect.Failed, RefundID: "re_1",
 			FailureCode: "expired_card", CreatedAt: second(2), UpdatedAt: second(3)}}, nil, nil, nil))
 
 	for _, row := range []any{nil, payments.Refund{PaymentID: "p", Amount: 1}, payments.Payment{Method: strings.Repeat("m", 600)}} {

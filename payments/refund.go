@@ -58,14 +58,14 @@ func (s *System) readRefund(r *http.Request, body []byte) (idempotency.Meaning, 
 	p, who, err := s.own(r)
 	id := retryproof.ID(p.ID.Sub(keyOfCancel))
 	if !isCancel(r) {
-		id = retryproof.Of("ref", idempotency.ScopeFrom(r.Context()))
+		id = retryproof.DeriveScoped("ref", idempotency.ScopeFrom(r.Context()))
 	}
 	if err == nil {
 		err = s.mayRefund(r.Context(), who, p, id)
 	}
 	if code := retryproof.CodeOf(err); err != nil && (code == "" || code == retryproof.CodeUnknown) {
 		// Not the client's fault: nothing ran, and it must not read "not valid".
-		err = retryproof.Refused(retryproof.CodeUnavailable, "the records cannot be reached", err)
+		err = retryproof.Reject(retryproof.CodeUnavailable, "the records cannot be reached", err)
 	}
 	if err != nil {
 		return idempotency.Meaning{}, err
@@ -77,9 +77,9 @@ func (s *System) readRefund(r *http.Request, body []byte) (idempotency.Meaning, 
 		}
 	}
 	if p.State != effect.Succeeded {
-		return idempotency.Meaning{}, retryproof.Refused(retryproof.CodeMoved, "the payment is "+publicState(p.State)+"; only a SUCCEEDED one can be refunded", nil)
+		return idempotency.Meaning{}, retryproof.Reject(retryproof.CodeStateChanged, "the payment is "+publicState(p.State)+"; only a SUCCEEDED one can be refunded", nil)
 	}
-	f := Refund{ID: id, Ledger: p.Ledger, PaymentID: p.ID, Caller: who.String(), Amount: amount, Currency: p.Currency, State: effect.Pending, Trace: s.deps.Tracer.Parent(r.Context())}
+	f := Refund{ID: id, Installation: p.Installation, PaymentID: p.ID, Caller: who.String(), Amount: amount, Currency: p.Currency, State: effect.Pending, Trace: s.deps.Tracer.Parent(r.Context())}
 	return idempotency.Meaning{GuardID: id, Row: f,
 		Fingerprint: retryproof.FingerprintOf(retryproof.Text("payment_id", string(p.ID)), retryproof.Int("amount", amount))}, nil
 }

@@ -17,8 +17,8 @@ func TestOnlyASucceededPaymentIsRefunded(t *testing.T) {
 	t.Parallel()
 	moved := func(w *world) {
 		w.t.Helper()
-		want(w.t, w.refund(keyRa, 1000), http.StatusConflict, retryproof.CodeMoved)
-		want(w.t, w.cancel(), http.StatusConflict, retryproof.CodeMoved)
+		want(w.t, w.refund(keyRa, 1000), http.StatusConflict, retryproof.CodeStateChanged)
+		want(w.t, w.cancel(), http.StatusConflict, retryproof.CodeStateChanged)
 		if a := w.audit(); len(a.RefundsByState) != 0 || w.psp.count("refund") != 0 {
 			w.t.Errorf("got %+v, want no refund", a)
 		}
@@ -105,7 +105,7 @@ func TestBadRefundsAreRefused(t *testing.T) {
 	want(t, w.send(ask{path: refundsPath(), body: `{"amount":1000}`}), http.StatusBadRequest, retryproof.CodeKeyMissing)
 	want(t, w.send(ask{path: refundsPath() + "?dry=1", key: keyRa, body: `{"amount":1000}`}), http.StatusBadRequest, retryproof.CodeInvalid)
 	want(t, w.send(ask{path: cancelPath() + "?dry=1", body: " "}), http.StatusBadRequest, retryproof.CodeInvalid)
-	want(t, w.refund(keyRa, 3001), http.StatusUnprocessableEntity, retryproof.CodeExceeds)
+	want(t, w.refund(keyRa, 3001), http.StatusUnprocessableEntity, retryproof.CodeLimitExceeded)
 	w.wantRefunds(0, map[effect.State]int64{})
 	if got := w.psp.count("refund"); got != 0 {
 		t.Errorf("refund calls: got %d, want 0", got)

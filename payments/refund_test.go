@@ -184,7 +184,7 @@ func TestARefundsTakeoverCarriesItsKey(t *testing.T) {
 	deps := w.deps
 	deps.Store.Refunds = effects{Store: deps.Store.Refunds, before: func(op string) error {
 		if op == "settle" {
-			return retryproof.Refused(retryproof.CodeUnavailable, "this process is dead", nil)
+			return retryproof.Reject(retryproof.CodeUnavailable, "this process is dead", nil)
 		}
 		return nil
 	}}
@@ -215,7 +215,7 @@ func TestRefundsTogetherNeverExceedTheCharge(t *testing.T) {
 			answers[0], answers[1] = answers[1], answers[0]
 		}
 		want(t, answers[0], http.StatusCreated, "")
-		want(t, answers[1], http.StatusUnprocessableEntity, retryproof.CodeExceeds)
+		want(t, answers[1], http.StatusUnprocessableEntity, retryproof.CodeLimitExceeded)
 		w.wantRefunds(2000, map[effect.State]int64{effect.Succeeded: 1})
 		w.wantRefundedThere(2000)
 		// The rest can still be refunded, under the refused key too: a refusal is not stored.
@@ -227,7 +227,7 @@ func TestRefundsTogetherNeverExceedTheCharge(t *testing.T) {
 			}
 		}
 		w.wantRefunds(3000, map[effect.State]int64{effect.Succeeded: 2})
-		want(t, w.refund("refund-c-0001", 1), http.StatusUnprocessableEntity, retryproof.CodeExceeds)
+		want(t, w.refund("refund-c-0001", 1), http.StatusUnprocessableEntity, retryproof.CodeLimitExceeded)
 	}
 }
 
@@ -261,7 +261,7 @@ func TestACancelIsOneRefund(t *testing.T) {
 	w.wantRefunds(3000, map[effect.State]int64{effect.Succeeded: 1})
 	w.deliver()
 	w.wantBalance(12_000)
-	want(t, w.refund(keyRa, 1), http.StatusUnprocessableEntity, retryproof.CodeExceeds)
+	want(t, w.refund(keyRa, 1), http.StatusUnprocessableEntity, retryproof.CodeLimitExceeded)
 }
 
 func TestACancelAfterAPartialRefundExceeds(t *testing.T) {
@@ -269,7 +269,7 @@ func TestACancelAfterAPartialRefundExceeds(t *testing.T) {
 	w := paid(t)
 	want(t, w.refund(keyRa, 1000), http.StatusCreated, "")
 	for range 2 {
-		want(t, w.cancel(), http.StatusUnprocessableEntity, retryproof.CodeExceeds)
+		want(t, w.cancel(), http.StatusUnprocessableEntity, retryproof.CodeLimitExceeded)
 	}
 	want(t, w.refund(keyRb, 2000), http.StatusCreated, "")
 	w.wantRefunds(3000, map[effect.State]int64{effect.Succeeded: 2})
@@ -281,11 +281,11 @@ func TestAKeyCalledCancelIsNoCancel(t *testing.T) {
 	t.Parallel()
 	w := paid(t)
 	want(t, w.refund("cancel", 1000), http.StatusCreated, "")
-	want(t, w.cancel(), http.StatusUnprocessableEntity, retryproof.CodeExceeds)
+	want(t, w.cancel(), http.StatusUnprocessableEntity, retryproof.CodeLimitExceeded)
 	w = paid(t)
 	first := w.cancel()
 	want(t, first, http.StatusCreated, "")
-	want(t, w.refund("cancel", 3000), http.StatusUnprocessableEntity, retryproof.CodeExceeds)
+	want(t, w.refund("cancel", 3000), http.StatusUnprocessableEntity, retryproof.CodeLimitExceeded)
 	wantSame(t, w.cancel(), first)
 	w.wantRefunds(3000, map[effect.State]int64{effect.Succeeded: 1})
 }
@@ -343,10 +343,10 @@ func TestARefundThatDefinitelyFailedGivesItsAmountBack(t *testing.T) {
 		code   string
 	}{
 		{"refused", fault(pspemulator.Fault{Do: pspemulator.Decline}), 402, effect.Failed, "refused"},
-		{"permanent", says(retryproof.Refused(retryproof.CodePermanent, "no", nil)), 402, effect.Failed, "refused"},
-		{"invalid", says(retryproof.Refused(retryproof.CodeInvalid, "no", nil)), 402, effect.Failed, "refused"},
+		{"permanent", says(retryproof.Reject(retryproof.CodePermanent, "no", nil)), 402, effect.Failed, "refused"},
+		{"invalid", says(retryproof.Reject(retryproof.CodeInvalid, "no", nil)), 402, effect.Failed, "refused"},
 		{"429", fault(pspemulator.Fault{Do: pspemulator.RateLimited}), 503, "", ""},
-		{"our own key is wrong", says(retryproof.Refused(retryproof.CodeUnauthorized, "no", nil)), 503, "", ""},
+		{"our own key is wrong", says(retryproof.Reject(retryproof.CodeUnauthorized, "no", nil)), 503, "", ""},
 		{"permanent but unknown", says(&retryproof.Error{Code: retryproof.CodePermanent}), 202, effect.Unknown, ""},
 		{"500", fault(pspemulator.Fault{Do: pspemulator.Error500}), 202, effect.Unknown, ""},
 		{"undecided", fault(pspemulator.Fault{Do: pspemulator.Processing, By: time.Hour}), 202, effect.Unknown, ""},
@@ -367,7 +367,7 @@ func TestARefundThatDefinitelyFailedGivesItsAmountBack(t *testing.T) {
 			w.psp.setRefund(nil)
 			if c.state == effect.Unknown {
 				w.wantRefunds(3000, map[effect.State]int64{effect.Unknown: 1})
-				want(t, w.refund(keyRb, 1), http.StatusUnprocessableEntity, retryproof.CodeExceeds)
+				want(t, w.refund(keyRb, 1), http.StatusUnprocessableEntity, retryproof.CodeLimitExceeded)
 				w.wantOutbox(0)
 				return
 			}
@@ -390,7 +390,7 @@ func TestTheRefusalOfARepeatFailsNoRefund(t *testing.T) {
 	w.refundFault(pspemulator.Fault{Do: pspemulator.LoseRequest})
 	want(t, w.refund(keyRa, 1000), http.StatusAccepted, "")
 	w.psp.setRefund(func(context.Context, psp.RefundRequest, refunding) (psp.Refund, error) {
-		return psp.Refund{}, retryproof.Refused(retryproof.CodePermanent, "charge_already_refunded", nil)
+		return psp.Refund{}, retryproof.Reject(retryproof.CodePermanent, "charge_already_refunded", nil)
 	})
 	w.resolveFor(48 * time.Hour) // inside the window and after it
 	w.wantRefunds(1000, map[effect.State]int64{effect.Unknown: 1})

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/internal/core"
 )
 
 // Who may do what. A buyer pays, and sees what they paid. A merchant sees their own money and the payments to
@@ -83,9 +84,9 @@ func (s *System) forOperators(e func(r *http.Request, name string) (any, error))
 func (s *System) forMerchant(r *http.Request, merchant string) error {
 	p, err := s.person(r)
 	if err == nil && p.operator == "" && p.merchant != merchant {
-		err = retryproof.Refused(retryproof.CodeForbidden, "this is for the merchant, and for operators", nil)
+		err = retryproof.Reject(retryproof.CodeForbidden, "this is for the merchant, and for operators", nil)
 	}
-	if err == nil && (checkMerchant(merchant, s.config.Merchants) != nil || !retryproof.IsText(merchant)) {
+	if err == nil && (checkMerchant(merchant, s.config.Merchants) != nil || !core.IsText(merchant)) {
 		err = notFound("there is no such merchant")
 	}
 	return err
@@ -113,7 +114,7 @@ func (s *System) mayRefund(ctx context.Context, who person, p Payment, id retryp
 	if _, err := s.refundByID(ctx, p.ID, id); retryproof.CodeOf(err) != retryproof.CodeNotFound {
 		return err
 	}
-	return retryproof.Refused(retryproof.CodeForbidden, "the payment cannot be taken back by its buyer, or not any more: ask the merchant", nil)
+	return retryproof.Reject(retryproof.CodeForbidden, "the payment cannot be taken back by its buyer, or not any more: ask the merchant", nil)
 }
 
 // refusalEvery is the least time between two lines in the log about who was not let in.
@@ -126,5 +127,5 @@ func (s *System) unauthorized(r *http.Request, why string) error {
 	if now-last >= int64(refusalEvery) && s.refusedAt.CompareAndSwap(last, now) {
 		s.deps.Log.Warn("somebody was not let in; others may have been refused since the last such line", "from", r.RemoteAddr, "method", r.Method, "pattern", r.Pattern)
 	}
-	return retryproof.Refused(retryproof.CodeUnauthorized, why, nil)
+	return retryproof.Reject(retryproof.CodeUnauthorized, why, nil)
 }

@@ -81,7 +81,7 @@ func (w *world) counting() (*payments.System, *touches) {
 	deps.Store.Due, deps.Store.DueRefunds = struct{ resolve.Store }{}, struct{ resolve.Store }{}
 	deps.Store.Refunds = struct{ effect.Store }{}
 	deps.Store.Outbox, deps.Store.Inbox = struct{ outbox.Store }{}, struct{ inbox.Store }{}
-	deps.Store.ParkedMessages = struct{ inbox.ParkedStore }{}
+	deps.Store.ParkedMessages = struct{ inbox.DeadLetterStore }{}
 	deps.Store.Notify, deps.Store.Sequences = struct{ notify.Store }{}, struct{ sequence.Store }{}
 	deps.Store.Hops, deps.Store.Prune = struct{ payments.Hops }{}, func(context.Context, time.Time, map[string]time.Duration) (int, error) { panic("pruned") }
 	deps.Store.Ledger, deps.Store.RefundList = struct{ payments.Ledger }{}, struct{ payments.RefundList }{}

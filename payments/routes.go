@@ -88,7 +88,7 @@ func (e endpoint) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	body, err := e(r)
 	if err != nil {
 		if retryproof.CodeOf(err) == "" {
-			err = retryproof.Refused(retryproof.CodeUnavailable, "the records cannot be reached", err)
+			err = retryproof.Reject(retryproof.CodeUnavailable, "the records cannot be reached", err)
 		}
 		idempotency.ProblemOf(err).Write(w)
 		return
@@ -109,9 +109,9 @@ func (e endpoint) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 }
 
 func invalid(message string) error {
-	return retryproof.Refused(retryproof.CodeInvalid, message, nil)
+	return retryproof.Reject(retryproof.CodeInvalid, message, nil)
 }
 
 func notFound(message string) error {
-	return retryproof.Refused(retryproof.CodeNotFound, message, nil)
+	return retryproof.Reject(retryproof.CodeNotFound, message, nil)
 }

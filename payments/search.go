@@ -47,7 +47,7 @@ func (s *System) searchPayments(r *http.Request, _ string) (any, error) {
 // search gives what has the name. Only what is found nowhere is asked about at the processor, which also
 // knows the charges whose answer never came here.
 func (s *System) search(ctx context.Context, name string, found func(by string, list ...Payment)) error {
-	ledger, id, _ := retryproof.CutLedger(name)
+	ledger, id, _ := retryproof.CutInstallation(name)
 	if strings.HasPrefix(name, "pay_") || strings.HasPrefix(name, "ref_") {
 		id = name
 	}
@@ -80,15 +80,15 @@ func (s *System) search(ctx context.Context, name string, found func(by string, 
 	case code == retryproof.CodeNotFound || code == retryproof.CodeInvalid || code == retryproof.CodePermanent:
 		return nil
 	case err != nil:
-		return retryproof.Refused(retryproof.CodeUnavailable, "nothing here has this name, and the processor cannot be asked whether a charge has it", err)
+		return retryproof.Reject(retryproof.CodeUnavailable, "nothing here has this name, and the processor cannot be asked whether a charge has it", err)
 	}
-	ledger, id, _ = retryproof.CutLedger(charge.Reference)
+	ledger, id, _ = retryproof.CutInstallation(charge.Reference)
 	return s.searchID(ctx, ledger, id, func(_ string, list ...Payment) { found("charge", list...) })
 }
 
 // searchID finds a payment by its id or that of a refund, or by anything that is named after them. Another ledger
 // with the same processor may have the same ids: what is named after it is not here.
-func (s *System) searchID(ctx context.Context, ledger retryproof.LedgerID, id string, found func(by string, list ...Payment)) error {
+func (s *System) searchID(ctx context.Context, ledger retryproof.InstallationID, id string, found func(by string, list ...Payment)) error {
 	id, _, _ = strings.Cut(id, ":")
 	by := "payment"
 	if strings.HasPrefix(id, "ref_") {
@@ -102,7 +102,7 @@ func (s *System) searchID(ctx context.Context, ledger retryproof.LedgerID, id st
 	switch {
 	case retryproof.CodeOf(err) == retryproof.CodeNotFound:
 		return nil
-	case err == nil && (ledger == "" || ledger == p.Ledger):
+	case err == nil && (ledger == "" || ledger == p.Installation):
 		found(by, p)
 	}
 	return err

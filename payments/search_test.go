@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/effect"
 	"github.com/retryproof/retryproof/payments/psp"
 	pspemulator "github.com/retryproof/retryproof/payments/psp/emulator"
@@ -42,7 +43,7 @@ func TestAnOperatorFindsAPaymentByEachOfItsNames(t *testing.T) {
 	want(t, refund, http.StatusCreated, "")
 	refundID := strings.Split(refund.body, `"`)[3]
 	one, two := string(idOf("u1", keyK1)), string(idOf("u2", keyK2))
-	other := retryproof.NewLedgerID("another ledger, where u1 has paid with the same key")
+	other := core.NewInstallationID("another ledger, where u1 has paid with the same key")
 	theirs, err := w.psp.Direct.Charge(t.Context(), psp.ChargeRequest{Key: "theirs", Reference: other.Name(one), Amount: 3000, Currency: "USD", Method: "pm_1"})
 	if err != nil {
 		t.Fatal(err)
@@ -94,7 +95,7 @@ func TestAnOperatorHasTheProcessorAskedAgain(t *testing.T) {
 	if e := p.Evidence[0]; e.Kind != "act" || e.By != "operator alice" || !strings.Contains(e.Seen, "asked again") {
 		t.Errorf("got %+v, want who had it asked again", p.Evidence)
 	}
-	want(t, w.asOperator(ask{path: operatorPath() + "/ask"}), http.StatusConflict, retryproof.CodeMoved)
+	want(t, w.asOperator(ask{path: operatorPath() + "/ask"}), http.StatusConflict, retryproof.CodeStateChanged)
 	want(t, w.asOperator(ask{path: "/operator/payments/pay_x/ask"}), http.StatusNotFound, retryproof.CodeNotFound)
 	want(t, w.asOperator(ask{path: operatorPath() + "/refunds/ref_x/ask"}), http.StatusNotFound, retryproof.CodeNotFound)
 	want(t, w.send(ask{path: operatorPath() + "/ask"}), http.StatusUnauthorized, retryproof.CodeUnauthorized)

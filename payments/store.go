@@ -22,8 +22,8 @@ import (
 type Payment struct {
 	// ID is derived from the scope.
 	ID retryproof.ID
-	// Ledger is the id of the ledger that holds it; see effect.Guard.
-	Ledger retryproof.LedgerID
+	// Installation is the id of the ledger that holds it; see effect.Guard.
+	Installation retryproof.InstallationID
 	// Caller is the authenticated buyer.
 	Caller     string
 	OrderID    string
@@ -50,14 +50,14 @@ type Payment struct {
 
 // Refund is one refund of one payment: guard and business row in one. Recording it
 // reserves its amount, on the condition that the payment is SUCCEEDED, is in the same
-// currency and has that much left (CodeExceeds
+// currency and has that much left (CodeLimitExceeded
 // otherwise); releasing it, or settling it as FAILED or VOID, gives the amount back,
 // in the same transaction.
 type Refund struct {
 	ID retryproof.ID
-	// Ledger is the id of the ledger that holds it; see effect.Guard.
-	Ledger    retryproof.LedgerID
-	PaymentID retryproof.ID
+	// Installation is the id of the ledger that holds it; see effect.Guard.
+	Installation retryproof.InstallationID
+	PaymentID    retryproof.ID
 	// Caller is who asked for it: the payment's caller, "merchant m1" or "operator alice".
 	Caller string
 	// Amount is in minor units of Currency, greater than 0.
@@ -123,7 +123,7 @@ type Stores struct {
 	Outbox     outbox.Store
 	Inbox      inbox.Store
 	// ParkedMessages keeps what the workers have parked.
-	ParkedMessages inbox.ParkedStore
+	ParkedMessages inbox.DeadLetterStore
 	Notify         notify.Store
 	Ledger         Ledger
 	Hops           Hops
@@ -141,8 +141,8 @@ type Stores struct {
 
 // Identity says which ledger this is.
 type Identity interface {
-	// LedgerID is the id that the ledger was given with its schema.
-	LedgerID(ctx context.Context) (retryproof.LedgerID, error)
+	// InstallationID is the id that the ledger was given with its schema.
+	InstallationID(ctx context.Context) (retryproof.InstallationID, error)
 	// Processor ties the ledger to the processor that charges its cards, by a name that
 	// the processor keeps: the first call does, and every call returns that one's.
 	Processor(ctx context.Context, name string) (string, error)

@@ -220,7 +220,7 @@ func (w *world) mortal() (*payments.System, func()) {
 	deps := w.deps
 	deps.Store.Effects = effects{Store: deps.Store.Effects, before: func(string) error {
 		if dead.Load() {
-			return retryproof.Refused(retryproof.CodeUnavailable, "this process is dead", nil)
+			return retryproof.Reject(retryproof.CodeUnavailable, "this process is dead", nil)
 		}
 		return nil
 	}}
@@ -306,7 +306,7 @@ func TestAnOwnerThatWakesTooLateChangesNothing(t *testing.T) {
 			return psp.Charge{}, errNoAnswer
 		}},
 		{"refused", func(context.Context, psp.ChargeRequest, charging) (psp.Charge, error) {
-			return psp.Charge{}, retryproof.Refused(retryproof.CodeInvalid, "no", nil)
+			return psp.Charge{}, retryproof.Reject(retryproof.CodeInvalid, "no", nil)
 		}},
 	} {
 		t.Run(wakes.name, func(t *testing.T) {

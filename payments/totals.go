@@ -76,7 +76,7 @@ func (m Movement) read() (Movement, error) {
 	if err := readEvent(m.Message.Body, &e, &e.MerchantID, &e.Currency); err != nil {
 		return m, err
 	}
-	_, id, _ := retryproof.CutLedger(m.Message.ID)
+	_, id, _ := retryproof.CutInstallation(m.Message.ID)
 	return Movement{Posting: ledger.Posting{Account: MerchantAccount(e.MerchantID), Currency: e.Currency, Amount: sign * e.Amount, Ref: cmp.Or(id, m.Message.ID)}, At: e.At}, nil
 }
 

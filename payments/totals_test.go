@@ -196,7 +196,7 @@ func TestAMessageOfALogCountsAsThePostingThatItLeadsTo(t *testing.T) {
 	for _, c := range []struct {
 		kind, want string
 	}{{payments.EventSucceeded, "{m1 2026-12-22 USD 3000 1}"}, {payments.EventRefunded, "{m1 2026-12-22 USD -3000 1}"}, {"payment.declined", "the event counts nowhere"}} {
-		e := payments.MovementOf(queue.Message{ID: "led_1:pay_1:SUCCEEDED", Type: c.kind, Body: body})
+		e := payments.MovementOf(queue.Message{ID: "ins_1:pay_1:SUCCEEDED", Type: c.kind, Body: body})
 		row, err := program.Row(e.Data)
 		got := fmt.Sprint(program.Step(row, e.Data))
 		if err != nil {

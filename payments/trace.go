@@ -64,7 +64,7 @@ type tracedPush struct {
 func (p tracedPush) Send(ctx context.Context, n push.Notification) error {
 	parent := ""
 	if p.tracer.Parent(ctx) == "" {
-		if _, id, _ := retryproof.CutLedger(n.ID); paymentOf(id) != "" {
+		if _, id, _ := retryproof.CutInstallation(n.ID); paymentOf(id) != "" {
 			of, _ := p.ledger.Payment(ctx, paymentOf(id), Anybody) // without it the trace begins here
 			parent = of.Trace
 		}

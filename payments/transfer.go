@@ -18,7 +18,7 @@ import (
 // transfer is a payment or a refund.
 type transfer struct {
 	id, paymentID retryproof.ID
-	ledger        retryproof.LedgerID
+	ledger        retryproof.InstallationID
 	// ref is the processor's name of it, once known.
 	ref                  string
 	state                effect.State
@@ -30,12 +30,12 @@ type transfer struct {
 }
 
 func (p Payment) transfer() transfer {
-	return transfer{id: p.ID, paymentID: p.ID, ledger: p.Ledger, ref: p.ChargeID, state: p.State, amount: p.Amount, currency: p.Currency,
+	return transfer{id: p.ID, paymentID: p.ID, ledger: p.Installation, ref: p.ChargeID, state: p.State, amount: p.Amount, currency: p.Currency,
 		trace: p.Trace, createdAt: p.CreatedAt, updatedAt: p.UpdatedAt, payment: &p}
 }
 
 func (r Refund) transfer() transfer {
-	return transfer{id: r.ID, paymentID: r.PaymentID, ledger: r.Ledger, ref: r.RefundID, state: r.State, amount: r.Amount, currency: r.Currency,
+	return transfer{id: r.ID, paymentID: r.PaymentID, ledger: r.Installation, ref: r.RefundID, state: r.State, amount: r.Amount, currency: r.Currency,
 		trace: r.Trace, createdAt: r.CreatedAt, updatedAt: r.UpdatedAt}
 }
 

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/effect"
 	"github.com/retryproof/retryproof/internal/inbox"
 	"github.com/retryproof/retryproof/internal/resolve"
@@ -48,11 +49,11 @@ func (s *System) webhook(r *http.Request) (any, error) {
 func (s *System) refusedWebhook(err error) error {
 	if retryproof.CodeOf(err) != retryproof.CodeInvalid {
 		s.deps.Metrics.Add("retryproof_webhooks_total", 1, "result", "refused")
-		return retryproof.Refused(retryproof.CodeInvalid, "the message is not signed by the processor, or too old", nil)
+		return retryproof.Reject(retryproof.CodeInvalid, "the message is not signed by the processor, or too old", nil)
 	}
 	s.deps.Metrics.Add("retryproof_webhooks_total", 1, "result", "unreadable")
 	s.deps.Log.Error("a message that the processor has signed cannot be read", "error", err)
-	return retryproof.Refused(retryproof.CodeInvalid, "the message is signed by the processor and cannot be read", nil)
+	return retryproof.Reject(retryproof.CodeInvalid, "the message is signed by the processor and cannot be read", nil)
 }
 
 // takeWebhook finds what a genuine message is about, and says what became of it.
@@ -60,7 +61,7 @@ func (s *System) takeWebhook(ctx context.Context, e psp.WebhookEvent) (what stri
 	if e.Foreign { // not even evidence: its reference may be ours by accident or by intent
 		return hookForeign, nil
 	}
-	ledger, name, named := retryproof.CutLedger(cmp.Or(e.Charge.Reference, e.Refund.Reference))
+	ledger, name, named := retryproof.CutInstallation(cmp.Or(e.Charge.Reference, e.Refund.Reference))
 	if !named {
 		return hookElsewhere, nil
 	}
@@ -68,13 +69,13 @@ func (s *System) takeWebhook(ctx context.Context, e psp.WebhookEvent) (what stri
 	id := retryproof.ID(name)
 	said, paymentID, refundID := chargeRecord(e.Charge), id, retryproof.ID("")
 	if e.Charge.Reference == "" {
-		_, of, _ := retryproof.CutLedger(e.Refund.Payment)
+		_, of, _ := retryproof.CutInstallation(e.Refund.Payment)
 		said, paymentID, refundID = refundRecord(e.Refund), retryproof.ID(of), id
 	}
 	m, t, err := s.readTransfer(ctx, paymentID, refundID)
 	here, absent := t.ledger, retryproof.CodeOf(err) == retryproof.CodeNotFound || err == nil && t.id != id
 	if absent {
-		here, err = s.deps.Store.Identity.LedgerID(ctx)
+		here, err = s.deps.Store.Identity.InstallationID(ctx)
 	}
 	switch {
 	case err != nil || here != ledger:
@@ -105,7 +106,7 @@ const (
 // applyWebhook records the event and moves what it is about, in one transaction. It says
 // what became of the webhook.
 func (s *System) applyWebhook(ctx context.Context, eventID string, t transfer, h report) (string, error) {
-	key := retryproof.InboxKey{Consumer: consumerWebhook, Source: sourcePSP, EventID: eventID}
+	key := core.InboxKey{Consumer: consumerWebhook, Source: sourcePSP, EventID: eventID}
 	now, by := s.deps.Clock.Now(), "webhook-"+eventID
 	if name, says := h.finding.Against(t.state, t.ref); says != "" {
 		out, err := s.contradict(ctx, h, by, name, says, &key)
@@ -180,10 +181,10 @@ func (s *System) readMessage(r *http.Request) ([]byte, error) {
 		_, err = body.ReadFrom(rest)
 	}
 	if tooLarge := (*http.MaxBytesError)(nil); errors.As(err, &tooLarge) {
-		return nil, retryproof.Refused(retryproof.CodeTooLarge, "the message is larger than 1 MiB", nil)
+		return nil, retryproof.Reject(retryproof.CodeTooLarge, "the message is larger than 1 MiB", nil)
 	}
 	if err != nil && !errors.Is(err, io.EOF) {
-		return nil, retryproof.Refused(retryproof.CodeInvalid, "the message was cut off", nil)
+		return nil, retryproof.Reject(retryproof.CodeInvalid, "the message was cut off", nil)
 	}
 	return body.Bytes(), nil
 }

@@ -140,7 +140,7 @@ func TestAWebhookThatCannotBeRecordedComesAgain(t *testing.T) {
 	broken := w.deps
 	broken.Store.Inbox = brokenInbox{w.deps.Store.Inbox}
 	broken.Store.Effects = effects{Store: w.deps.Store.Effects, before: func(string) error {
-		return retryproof.Refused(retryproof.CodeReadOnly, "read-only", nil)
+		return retryproof.Reject(retryproof.CodeReadOnly, "read-only", nil)
 	}}
 	well := w.system
 	w.system = w.process(broken)

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/effect"
 	"github.com/retryproof/retryproof/internal/inbox"
 	"github.com/retryproof/retryproof/payments"
@@ -118,7 +119,7 @@ func (m *dying) Add(name string, n float64, labels ...string) {
 func TestARepeatWhoseContradictionWasNotKeptIsKept(t *testing.T) {
 	t.Parallel()
 	w, _, wrong := contradicted(t)
-	key := retryproof.InboxKey{Consumer: "psp-webhook", Source: "psp", EventID: eventID(t, wrong)}
+	key := core.InboxKey{Consumer: "psp-webhook", Source: "psp", EventID: eventID(t, wrong)}
 	if first, err := w.deps.Store.Inbox.Apply(t.Context(), inbox.Apply{Key: key, Now: w.clock.Now()}); err != nil || !first {
 		t.Fatalf("got %v %v, want the first", first, err)
 	}

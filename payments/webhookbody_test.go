@@ -18,7 +18,7 @@ type strict struct{ payments.PSP }
 
 func (strict) VerifyHeader(h http.Header, _ time.Time) error {
 	if h.Get("Stripe-Signature") == "" {
-		return retryproof.Refused(retryproof.CodeUnauthorized, "no signature", nil)
+		return retryproof.Reject(retryproof.CodeUnauthorized, "no signature", nil)
 	}
 	return nil
 }

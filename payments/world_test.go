@@ -18,6 +18,7 @@ import (
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/clock/clocktest"
 	"github.com/retryproof/retryproof/idempotency"
+	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/effect"
 	"github.com/retryproof/retryproof/internal/entropy"
 	pushemulator "github.com/retryproof/retryproof/patterns/push/emulator"
@@ -276,7 +277,9 @@ func scopeOf(caller, key string) retryproof.Scope {
 	return retryproof.Scope{Endpoint: "payments", Caller: caller, Key: retryproof.Key(key)}
 }
 
-func idOf(caller, key string) retryproof.ID { return retryproof.Of("pay", scopeOf(caller, key)) }
+func idOf(caller, key string) retryproof.ID {
+	return retryproof.DeriveScoped("pay", scopeOf(caller, key))
+}
 
 // source is randomness that makes the same ledger's id again.
 type source uint64
@@ -286,7 +289,7 @@ func (s source) Uint64() uint64 { return uint64(s) }
 // ledgerOne makes the id of the world's ledger, as idOne has it.
 const ledgerOne = source(1)
 
-var idOne = retryproof.NewLedgerID(entropy.Token(ledgerOne))
+var idOne = core.NewInstallationID(entropy.Token(ledgerOne))
 
 // refOf is what a payment is called outside.
 func refOf(caller, key string) string { return idOne.Name(string(idOf(caller, key))) }

@@ -35,12 +35,12 @@ func isOutcome(status int) bool {
 func (a *auditor) answeredPayment(m Message, r Reply, seen time.Duration) {
 	p, ok := readPayment(r.Body)
 	if !ok {
-		a.harm(HarmContradictory, "%s was answered %d with a body that is no payment", m.Label, r.Status)
+		a.harm(ViolationContradictory, "%s was answered %d with a body that is no payment", m.Label, r.Status)
 		return
 	}
 	a.othersAnswer(m, p)
 	if asked := a.askedFor(m); m.Path == "/payments" && p.Amount != asked.Amount {
-		a.harm(HarmWrongAmount, "order %s of %d was answered with %d", asked.OrderID, asked.Amount, p.Amount)
+		a.harm(ViolationWrongAmount, "order %s of %d was answered with %d", asked.OrderID, asked.Amount, p.Amount)
 	}
 	a.contradicts(m, p.ID, p.State, seen)
 }
@@ -49,7 +49,7 @@ func (a *auditor) answeredPayment(m Message, r Reply, seen time.Duration) {
 func (a *auditor) askedFor(m Message) paymentText {
 	asked, ok := readPayment(m.Body)
 	if len(m.Body) > 0 && !ok {
-		a.harm(HarmContradictory, "%s asked with a body that nobody can read", m.Label)
+		a.harm(ViolationContradictory, "%s asked with a body that nobody can read", m.Label)
 	}
 	return asked
 }
@@ -58,10 +58,10 @@ func (a *auditor) askedFor(m Message) paymentText {
 func (a *auditor) othersAnswer(m Message, p paymentText) {
 	name, _, _ := strings.Cut(m.Label, " ")
 	if i := a.byName[name]; i != nil && p.OrderID != i.Order && p.OrderID != "" {
-		a.harm(HarmCrossCaller, "%s asked about order %s and was told of order %s", m.Token, i.Order, p.OrderID)
+		a.harm(ViolationCrossCaller, "%s asked about order %s and was told of order %s", m.Token, i.Order, p.OrderID)
 	}
 	if caller, ok := a.callerOf(p.ID); ok && caller != m.Token {
-		a.harm(HarmCrossCaller, "%s asked about %s and was told of the payment %s of %s", m.Token, m.Label, p.ID, caller)
+		a.harm(ViolationCrossCaller, "%s asked about %s and was told of the payment %s of %s", m.Token, m.Label, p.ID, caller)
 	}
 }
 
@@ -84,26 +84,26 @@ func (a *auditor) callerOf(id string) (string, bool) {
 // answeredRefund: somebody was told of a refund. What has succeeded was made.
 func (a *auditor) answeredRefund(m Message, r Reply, seen time.Duration) {
 	id, _, _ := strings.Cut(strings.TrimPrefix(m.Path, "/payments/"), "/")
-	if f := a.byID[id]; f != nil && f.settledAs == effect.Succeeded && f.settledAt < seen && says(r, retryproof.CodeMoved) {
-		a.harm(HarmContradictory, "%s was SUCCEEDED and its refund was refused, since it is not", id)
+	if f := a.byID[id]; f != nil && f.settledAs == effect.Succeeded && f.settledAt < seen && says(r, retryproof.CodeStateChanged) {
+		a.harm(ViolationContradictory, "%s was SUCCEEDED and its refund was refused, since it is not", id)
 	}
 	if !isOutcome(r.Status) {
 		return
 	}
 	p, ok := readPayment(r.Body)
 	if !ok || p.PaymentID == "" {
-		a.harm(HarmContradictory, "%s was answered %d with a body that is no refund", m.Label, r.Status)
+		a.harm(ViolationContradictory, "%s was answered %d with a body that is no refund", m.Label, r.Status)
 		return
 	}
 	if caller, ok := a.callerOf(p.PaymentID); ok && caller != m.Token {
-		a.harm(HarmCrossCaller, "%s asked for a refund and was told of one of %s", m.Token, caller)
+		a.harm(ViolationCrossCaller, "%s asked for a refund and was told of one of %s", m.Token, caller)
 	}
 	if asked := a.askedFor(m); asked.Amount != 0 && asked.Amount != p.Amount {
-		a.harm(HarmWrongAmount, "refund %s of %d was answered with %d", p.ID, asked.Amount, p.Amount)
+		a.harm(ViolationWrongAmount, "refund %s of %d was answered with %d", p.ID, asked.Amount, p.Amount)
 	}
 	f := a.ofRefund(p.ID, p.PaymentID)
 	if p.State == string(effect.Succeeded) && len(f.charges) == 0 {
-		a.harm(HarmLostEffect, "refund %s was answered SUCCEEDED and was never made", p.ID)
+		a.harm(ViolationLostEffect, "refund %s was answered SUCCEEDED and was never made", p.ID)
 	}
 	m.Key = m.Path + " " + m.Key
 	a.contradicts(m, p.ID, p.State, seen)
@@ -120,13 +120,13 @@ func (a *auditor) contradicts(m Message, id, state string, seen time.Duration) {
 		a.told[at] = before
 	}
 	if before.id != id {
-		a.harm(HarmContradictory, "%s was told of %s and then of %s under one key", m.Token, before.id, id)
+		a.harm(ViolationContradictory, "%s was told of %s and then of %s under one key", m.Token, before.id, id)
 	}
 	f := a.byID[id]
 	switch {
 	case effect.State(state).Final():
 		if before.final != "" && before.final != state {
-			a.harm(HarmContradictory, "%s was told %s and then %s", m.Token, before.final, state)
+			a.harm(ViolationContradictory, "%s was told %s and then %s", m.Token, before.final, state)
 		}
 		if before.final == "" {
 			before.final, before.finalAt = state, a.w.now
@@ -137,8 +137,8 @@ func (a *auditor) contradicts(m Message, id, state string, seen time.Duration) {
 			a.ranVoid(f)
 		}
 	case before.final != "" && before.finalAt < seen:
-		a.harm(HarmContradictory, "%s was told %s, asked again and was told %s", m.Token, before.final, state)
+		a.harm(ViolationContradictory, "%s was told %s, asked again and was told %s", m.Token, before.final, state)
 	case f != nil && f.settledAs != "" && f.settledAt < seen:
-		a.harm(HarmContradictory, "%s asked about %s, which was %s, and was told %s", m.Token, id, f.settledAs, state)
+		a.harm(ViolationContradictory, "%s asked about %s, which was %s, and was told %s", m.Token, id, f.settledAs, state)
 	}
 }

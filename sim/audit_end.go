@@ -67,7 +67,7 @@ func (a *auditor) row(f *facts) (row, error) {
 	}
 	at := slices.IndexFunc(all, func(r payments.Refund) bool { return string(r.ID) == f.id })
 	if at < 0 {
-		return row{}, retryproof.Refused(retryproof.CodeNotFound, "there is no such refund", nil)
+		return row{}, retryproof.Reject(retryproof.CodeNotFound, "there is no such refund", nil)
 	}
 	return row{all[at].State, all[at].Amount, all[at].CreatedAt}, nil
 }
@@ -109,23 +109,23 @@ func (a *auditor) end() {
 	}
 	audit, err := a.w.stores.Ledger.Audit(background)
 	if err != nil {
-		a.harm(HarmStuck, "the ledger cannot be audited: %v", err)
+		a.harm(ViolationStuck, "the ledger cannot be audited: %v", err)
 		return
 	}
 	if audit.Unbalanced > 0 || audit.WrongBalance > 0 || audit.WrongRefunded > 0 || audit.DebitSum != audit.RefundedSum {
-		a.harm(HarmUnbalancedBook, "%d entries do not sum to 0, %d balances are not their sum, %d payments have not refunded what their refunds say, debits %d, refunds %d",
+		a.harm(ViolationUnbalancedBook, "%d entries do not sum to 0, %d balances are not their sum, %d payments have not refunded what their refunds say, debits %d, refunds %d",
 			audit.Unbalanced, audit.WrongBalance, audit.WrongRefunded, audit.DebitSum, audit.RefundedSum)
 	}
 	if merchant, got, want := a.w.wrongTotal(); merchant != "" {
-		a.harm(HarmSinkWrong, "the totals of %s come to %d, its account has %d", merchant, got, want)
+		a.harm(ViolationSinkWrong, "the totals of %s come to %d, its account has %d", merchant, got, want)
 	}
 	for _, i := range a.intents {
 		said := a.told[i.Buyer+" "+i.Key]
 		if i.Done == "SUCCEEDED" && len(a.orders[i.order()]) == 0 {
-			a.harm(HarmContradictory, "order %s was answered SUCCEEDED and never charged", i.Order)
+			a.harm(ViolationContradictory, "order %s was answered SUCCEEDED and never charged", i.Order)
 		}
 		if said != nil && i.Done == "FAILED" && len(a.orders[i.order()]) > 0 {
-			a.harm(HarmLostEffect, "order %s was answered FAILED and charged", i.Order)
+			a.harm(ViolationLostEffect, "order %s was answered FAILED and charged", i.Order)
 		}
 	}
 }
@@ -135,21 +135,21 @@ func (a *auditor) endOf(f *facts) {
 	ran := len(f.charges) > 0 && !f.failing && !f.reversed
 	switch {
 	case err != nil && ran:
-		a.harm(HarmLostEffect, "%s was done at the processor, as %s, and is not here", f.id, f.charges[0])
+		a.harm(ViolationLostEffect, "%s was done at the processor, as %s, and is not here", f.id, f.charges[0])
 	case err != nil:
 	case (r.state == effect.Failed || r.state == effect.Void) && ran:
-		a.harm(HarmLostEffect, "%s is %s and was done at the processor, as %s", f.id, r.state, f.charges[0])
+		a.harm(ViolationLostEffect, "%s is %s and was done at the processor, as %s", f.id, r.state, f.charges[0])
 	case a.unprovable(f) && !a.w.operated:
 		a.w.counts.Unprovable++
 		if !a.alerted(f) {
-			a.harm(HarmStuck, "%s stays UNKNOWN and nobody was told", f.id)
+			a.harm(ViolationStuck, "%s stays UNKNOWN and nobody was told", f.id)
 		}
 	case !r.state.Final():
-		a.harm(HarmStuck, "%s is still %s", f.id, r.state)
+		a.harm(ViolationStuck, "%s is still %s", f.id, r.state)
 	case f.byOther && !a.blind && !a.kept(f, effect.EvidenceVerdict):
-		a.harm(HarmNoEvidence, "%s was settled as %s and nothing says from what", f.id, r.state)
+		a.harm(ViolationNoEvidence, "%s was settled as %s and nothing says from what", f.id, r.state)
 	case a.silentReversal(f):
-		a.harm(HarmNoEvidence, "%s is SUCCEEDED, came back from the bank, and nothing says so", f.id)
+		a.harm(ViolationNoEvidence, "%s is SUCCEEDED, came back from the bank, and nothing says so", f.id)
 	case r.state == effect.Succeeded:
 		a.endSucceeded(f, r.amount)
 	}
@@ -169,19 +169,19 @@ func (a *auditor) toldBack(f *facts) (sum int64) {
 func (a *auditor) endSucceeded(f *facts, amount int64) {
 	switch {
 	case len(f.charges) == 0 || f.failing:
-		a.harm(HarmContradictory, "%s is SUCCEEDED and was never done at the processor", f.id)
+		a.harm(ViolationContradictory, "%s is SUCCEEDED and was never done at the processor", f.id)
 	case f.credits == 0 && f.sent == 0:
-		a.harm(HarmLostEvent, "%s is SUCCEEDED and its event was never sent", f.id)
+		a.harm(ViolationLostEvent, "%s is SUCCEEDED and its event was never sent", f.id)
 	case f.credits == 0:
-		a.harm(HarmLostEffect, "%s is SUCCEEDED and the merchant's account does not have it", f.id)
+		a.harm(ViolationLostEffect, "%s is SUCCEEDED and the merchant's account does not have it", f.id)
 	case f.credited != amount:
-		a.harm(HarmWrongAmount, "%s of %d is %d in the merchant's account", f.id, amount, f.credited)
+		a.harm(ViolationWrongAmount, "%s of %d is %d in the merchant's account", f.id, amount, f.credited)
 	case f.pushes == 0 && f.returned < amount && a.toldBack(f) < amount: // who has the money back is told of the refund only
-		a.harm(HarmMissingNotice, "%s is SUCCEEDED and nobody was told", f.id)
+		a.harm(ViolationMissingNotice, "%s is SUCCEEDED and nobody was told", f.id)
 	default:
 		intent, err := a.w.stores.Notify.Get(background, notify.Key{EventID: f.id + ":SUCCEEDED", Channel: "push"})
 		if err == nil && intent != nil && intent.State == notify.Pending && !a.blind {
-			a.harm(HarmStuck, "the notification of %s is still PENDING", f.id)
+			a.harm(ViolationStuck, "the notification of %s is still PENDING", f.id)
 		}
 	}
 }

@@ -33,7 +33,7 @@ func requested(m Message) string {
 	case strings.HasSuffix(m.Path, "/cancel"):
 		return id + ":cancel"
 	case strings.HasSuffix(m.Path, "/refunds"):
-		return string(retryproof.Of("ref", retryproof.Scope{Endpoint: m.Path[1:], Caller: m.Token, Key: retryproof.Key(m.Key)}))
+		return string(retryproof.DeriveScoped("ref", retryproof.Scope{Endpoint: m.Path[1:], Caller: m.Token, Key: retryproof.Key(m.Key)}))
 	}
 	return ""
 }
@@ -66,7 +66,7 @@ func (a *auditor) served(p *Process, id string, r Reply) {
 	}
 	s.promised = s.ranAt == 0 && !s.forgotten
 	if s.ranAt > 0 && s.ranAt < r.Began && !s.forgotten {
-		a.harm(HarmToldNothingRan, "%s had run, and its buyer was told that nothing ran", id)
+		a.harm(ViolationToldNothingRan, "%s had run, and its buyer was told that nothing ran", id)
 	}
 }
 
@@ -82,6 +82,6 @@ func (a *auditor) ran(id string) {
 		return
 	}
 	if s.ranAt = a.w.now; s.promised {
-		a.harm(HarmToldNothingRan, "%s ran after its buyer was told that nothing ran, and had sent nothing more", id)
+		a.harm(ViolationToldNothingRan, "%s ran after its buyer was told that nothing ran, and had sent nothing more", id)
 	}
 }

@@ -18,22 +18,22 @@ import (
 
 // The harms, as the auditor names them.
 const (
-	HarmDoubleCharge   = "double-charge"
-	HarmDoubleCredit   = "double-credit"
-	HarmLostEffect     = "lost-effect"
-	HarmWrongAmount    = "wrong-amount"
-	HarmCrossCaller    = "cross-caller-answer"
-	HarmContradictory  = "contradictory-answer"
-	HarmVoidedRan      = "voided-ran"
-	HarmStacked        = "stacked-notification"
-	HarmMissingNotice  = "missing-notification"
-	HarmLostEvent      = "lost-event"
-	HarmStuck          = "stuck"
-	HarmUnbalancedBook = "unbalanced"
-	HarmSinkWrong      = "sink-wrong"
-	HarmNoEvidence     = "no-evidence"
-	// HarmToldNothingRan: somebody was told that nothing ran, sent nothing more, and it ran.
-	HarmToldNothingRan = "told-nothing-ran"
+	ViolationDoubleCharge   = "double-charge"
+	ViolationDoubleCredit   = "double-credit"
+	ViolationLostEffect     = "lost-effect"
+	ViolationWrongAmount    = "wrong-amount"
+	ViolationCrossCaller    = "cross-caller-answer"
+	ViolationContradictory  = "contradictory-answer"
+	ViolationVoidedRan      = "voided-ran"
+	ViolationStacked        = "stacked-notification"
+	ViolationMissingNotice  = "missing-notification"
+	ViolationLostEvent      = "lost-event"
+	ViolationStuck          = "stuck"
+	ViolationUnbalancedBook = "unbalanced"
+	ViolationSinkWrong      = "sink-wrong"
+	ViolationNoEvidence     = "no-evidence"
+	// ViolationToldNothingRan: somebody was told that nothing ran, sent nothing more, and it ran.
+	ViolationToldNothingRan = "told-nothing-ran"
 )
 
 // Violation is a harm that was seen.
@@ -136,7 +136,7 @@ type auditor struct {
 func newAuditor(w *World) *auditor {
 	a := &auditor{w: w, byID: map[string]*facts{}, byName: map[string]*Intent{}, byOrder: map[string]*Intent{}, orders: map[string][]string{},
 		told: map[string]*said{}, late: map[*Process]*facts{}, sends: map[string]*sends{}}
-	for _, t := range w.options.Twins {
+	for _, t := range w.options.Mutants {
 		a.blind = a.blind || slices.Contains(Rules(), t.Rule)
 	}
 	return a
@@ -161,7 +161,7 @@ func (i *Intent) order() string { return i.Buyer + " " + i.Order }
 // inside is a name as the ledger knows it. A world has one ledger, and its id would make
 // the traces of two stores differ.
 func inside(name string) string {
-	if _, id, ok := retryproof.CutLedger(name); ok {
+	if _, id, ok := retryproof.CutInstallation(name); ok {
 		return id
 	}
 	return name
@@ -211,7 +211,7 @@ func (a *auditor) charged(r emulator.ChargeRecord) {
 	f.charges = append(f.charges, r.ID)
 	f.amount += r.Amount
 	if len(f.charges) > 1 {
-		a.harm(HarmDoubleCharge, "payment %s was charged %d times: %v", r.Reference, len(f.charges), f.charges)
+		a.harm(ViolationDoubleCharge, "payment %s was charged %d times: %v", r.Reference, len(f.charges), f.charges)
 	}
 	a.ranVoid(f)
 	a.ran(f.id)
@@ -221,7 +221,7 @@ func (a *auditor) charged(r emulator.ChargeRecord) {
 // ranVoid: what somebody was told is void never runs, before or after.
 func (a *auditor) ranVoid(f *facts) {
 	if f.voided && len(f.charges) > 0 {
-		a.harm(HarmVoidedRan, "%s is void, as somebody was told, and ran: %v", f.id, f.charges)
+		a.harm(ViolationVoidedRan, "%s is void, as somebody was told, and ran: %v", f.id, f.charges)
 	}
 }
 
@@ -240,10 +240,10 @@ func (a *auditor) attribute(f *facts) {
 	f.attributed = len(f.charges)
 	a.orders[f.order] = append(a.orders[f.order], fresh...)
 	if len(a.orders[f.order]) > 1 {
-		a.harm(HarmDoubleCharge, "order %s was charged %d times: %v", f.order, len(a.orders[f.order]), a.orders[f.order])
+		a.harm(ViolationDoubleCharge, "order %s was charged %d times: %v", f.order, len(a.orders[f.order]), a.orders[f.order])
 	}
 	if i := a.byOrder[f.order]; i != nil && f.amount != i.Amount && f.amount != i.Edited {
-		a.harm(HarmWrongAmount, "order %s of %d was charged %d", f.order, i.Amount, f.amount)
+		a.harm(ViolationWrongAmount, "order %s of %d was charged %d", f.order, i.Amount, f.amount)
 	}
 }
 
@@ -258,13 +258,13 @@ func (a *auditor) gaveBack(fate emulator.Action) {
 		f.amount += r.Amount
 		f.failing, f.reversed = fate == emulator.FailPending, fate == emulator.FailLater
 		if len(f.charges) > 1 {
-			a.harm(HarmWrongAmount, "refund %s of %d was made %d times", r.Reference, r.Amount, len(f.charges))
+			a.harm(ViolationWrongAmount, "refund %s of %d was made %d times", r.Reference, r.Amount, len(f.charges))
 		}
 		if !f.failing && !f.reversed {
 			p.returned += r.Amount
 		}
 		if p.returned > p.amount {
-			a.harm(HarmWrongAmount, "payment %s of %d was refunded %d", p.id, p.amount, p.returned)
+			a.harm(ViolationWrongAmount, "payment %s of %d was refunded %d", p.id, p.amount, p.returned)
 		}
 		a.ranVoid(f)
 		a.ran(f.id)
@@ -285,7 +285,7 @@ func (a *auditor) settled(f *facts, s effect.TransitionParams, out effect.Transi
 		f.byOther = s.Complete == nil
 		a.becomes(f, s.To)
 	case out.Moved && f.settledAs != "" && !a.blind:
-		a.harm(HarmContradictory, "%s was %s and became %s", s.ID, f.settledAs, s.To)
+		a.harm(ViolationContradictory, "%s was %s and became %s", s.ID, f.settledAs, s.To)
 	}
 }
 
@@ -295,7 +295,7 @@ func (a *auditor) becomes(f *facts, state effect.State) {
 	case f.settledAs == "":
 		f.settledAs, f.settledAt = state, a.w.now
 	case f.settledAs != state && !a.blind:
-		a.harm(HarmContradictory, "%s was %s and became %s", f.id, f.settledAs, state)
+		a.harm(ViolationContradictory, "%s was %s and became %s", f.id, f.settledAs, state)
 	}
 }
 
@@ -314,7 +314,7 @@ func (a *auditor) sent(m queue.Message) {
 	f := a.about(m.ID)
 	f.sent++
 	if f.settledAs != effect.Succeeded && !f.forgotten {
-		a.harm(HarmContradictory, "event %s was sent and what it is about is %q", m.ID, f.settledAs)
+		a.harm(ViolationContradictory, "event %s was sent and what it is about is %q", m.ID, f.settledAs)
 	}
 }
 
@@ -336,10 +336,10 @@ func (a *auditor) credited(f *facts, amount int64) {
 	f.credits++
 	f.credited, f.creditedAt = f.credited+amount, a.w.now
 	if f.credits > 1 {
-		a.harm(HarmDoubleCredit, "%s was %s %d times", f.id, how, f.credits)
+		a.harm(ViolationDoubleCredit, "%s was %s %d times", f.id, how, f.credits)
 	}
 	if f.credited > f.amount || amount < 0 {
-		a.harm(HarmWrongAmount, "%s was %s %d; the processor moved %d", f.id, how, f.credited, f.amount)
+		a.harm(ViolationWrongAmount, "%s was %s %d; the processor moved %d", f.id, how, f.credited, f.amount)
 	}
 }
 
@@ -363,7 +363,7 @@ func (a *auditor) pushed(p *Process, n push.Notification) {
 	f := a.announced(n)
 	f.pushes++
 	if a.late[p] == f {
-		a.harm(HarmStacked, "payment %s alerted again for an event that came after its push was marked as sent", f.id)
+		a.harm(ViolationStacked, "payment %s alerted again for an event that came after its push was marked as sent", f.id)
 	}
 	shown := 0
 	for _, s := range a.w.phones.Screen(n.To) {
@@ -372,7 +372,7 @@ func (a *auditor) pushed(p *Process, n push.Notification) {
 		}
 	}
 	if shown > 1 {
-		a.harm(HarmStacked, "payment %s shows %d notifications", f.id, shown)
+		a.harm(ViolationStacked, "payment %s shows %d notifications", f.id, shown)
 	}
 }
 

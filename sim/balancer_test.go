@@ -57,11 +57,11 @@ func TestARequestThatWaitedPastItsDeadlineRunsNothing(t *testing.T) {
 
 func TestWithoutAStampALateRequestRuns(t *testing.T) {
 	t.Parallel()
-	twin, err := TwinOf("deadline")
+	twin, err := MutantOf("deadline")
 	if err != nil {
 		t.Fatal(err)
 	}
-	w, n := boot(t, Options{Seed: 1, Twins: []Twin{twin}})
+	w, n := boot(t, Options{Seed: 1, Mutants: []Mutant{twin}})
 	late := payment("A1")
 	late.Queued = 12 * time.Second
 	if got, want := send(t, w, n, late).Status, http.StatusCreated; got != want {

@@ -11,7 +11,7 @@ import (
 
 // derivedID is the name of the payment of a key, which its holder can compute.
 func derivedID(caller, key string) retryproof.ID {
-	return retryproof.Of("pay", retryproof.Scope{Endpoint: "payments", Caller: caller, Key: retryproof.Key(key)})
+	return retryproof.DeriveScoped("pay", retryproof.Scope{Endpoint: "payments", Caller: caller, Key: retryproof.Key(key)})
 }
 
 // resolveKey asks what became of a key, so that a key that nothing is known of is void

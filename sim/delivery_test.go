@@ -41,7 +41,7 @@ func byDevice(policy devices.Policy) func(*Life) {
 
 func TestPaymentsAreAnnouncedOnceOnEachDevice(t *testing.T) {
 	t.Parallel()
-	if seed, v := firstHarm(t, Twin{Deps: byDevice(devices.AtLeastOnce)}, 200); v != nil {
+	if seed, v := firstHarm(t, Mutant{Deps: byDevice(devices.AtLeastOnce)}, 200); v != nil {
 		t.Errorf("seed %d: %v", seed, v)
 	}
 }
@@ -55,13 +55,13 @@ func TestAProviderWithoutItsRuleIsFoundOut(t *testing.T) {
 		naive  func(*Life)
 		want   []string
 	}{
-		{"no tag", devices.AtLeastOnce, func(l *Life) { l.Push = stacking{l.Push} }, []string{HarmStacked}},
-		{"at most once", devices.AtMostOnce, func(*Life) {}, []string{HarmMissingNotice}},
+		{"no tag", devices.AtLeastOnce, func(l *Life) { l.Push = stacking{l.Push} }, []string{ViolationStacked}},
+		{"at most once", devices.AtMostOnce, func(*Life) {}, []string{ViolationMissingNotice}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
 			through := byDevice(c.policy)
-			seed, v := firstHarm(t, Twin{Deps: func(l *Life) { c.naive(l); through(l) }}, 1000)
+			seed, v := firstHarm(t, Mutant{Deps: func(l *Life) { c.naive(l); through(l) }}, 1000)
 			if v == nil || !slices.Contains(c.want, v.Rule) {
 				t.Errorf("got seed %d: %v, want one of %v", seed, v, c.want)
 			}

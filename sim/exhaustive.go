@@ -54,7 +54,7 @@ var (
 // Exhaust injects one fault at every single seam call of the main line and of the side
 // line, each kind in turn: the process that makes the call dies before or after it, the answer is
 // lost, or the call is refused. Then it lets the home Region fail at every call of the main line.
-func Exhaust(seed uint64, twins []Twin, stop func(Exhaustion) bool) (Exhaustion, error) {
+func Exhaust(seed uint64, twins []Mutant, stop func(Exhaustion) bool) (Exhaustion, error) {
 	var e Exhaustion
 	// over notes a run's harm, with what led to it, and asks whether to stop.
 	over := func(r Result, cause string) bool {
@@ -77,7 +77,7 @@ func Exhaust(seed uint64, twins []Twin, stop func(Exhaustion) bool) (Exhaustion,
 		{"the main line in two Regions with a gray failure", RegionLine(seed, true), regionFaults},
 	} {
 		plan := line.plan
-		plan.Twins = twins
+		plan.Mutants = twins
 		base, err := Run(plan)
 		if err != nil || over(base, line.name+", without a fault") {
 			return e, err

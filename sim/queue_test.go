@@ -48,7 +48,7 @@ func TestRandomWorldsHaveEveryKindOfQueue(t *testing.T) {
 // nothing else.
 func TestAWorkerThatTrustsAQueueIsSafeWhereTheQueueForgetsNothing(t *testing.T) {
 	t.Parallel()
-	twin, err := TwinOf("dedup-window")
+	twin, err := MutantOf("dedup-window")
 	if err != nil {
 		t.Fatal(err)
 	}

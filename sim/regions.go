@@ -63,7 +63,7 @@ func (w *World) found(o Options) error {
 		}
 	}
 	for _, at := range w.places {
-		for _, t := range o.Twins {
+		for _, t := range o.Mutants {
 			if t.Stores != nil {
 				t.Stores(&at.stores)
 			}
@@ -180,7 +180,7 @@ func (a *auditor) forget(after time.Duration) {
 func (p *Plan) restsOnOneRegion() bool {
 	h := p.Habits
 	return h.Edit+h.Ask+h.AskFirst+h.Believe+h.Refund > 0 || h.Trust || p.KeyMemory > 0 || p.Operator ||
-		slices.ContainsFunc(p.Twins, func(t Twin) bool { return t.Stores != nil })
+		slices.ContainsFunc(p.Mutants, func(t Mutant) bool { return t.Stores != nil })
 }
 
 // drawRegions draws a world with two Regions, of which one may fail.

@@ -68,7 +68,7 @@ func PlanOf(seed uint64) Plan {
 // Run runs one plan: faults on, safety audited at every event; then healed, and
 // within HealFor nothing may be left unsettled.
 func Run(p Plan) (Result, error) {
-	for _, t := range p.Twins {
+	for _, t := range p.Mutants {
 		if t.World != nil {
 			t.World(&p)
 		}
@@ -161,7 +161,7 @@ func (w *World) sendBuyers(p Plan) *int {
 			}
 			w.audit.watch(intent)
 		}
-		for _, t := range w.options.Twins {
+		for _, t := range w.options.Mutants {
 			if t.Phone != nil {
 				t.Phone(b)
 			}

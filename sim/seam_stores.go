@@ -138,8 +138,8 @@ func idsOf(sent []outbox.Row) string {
 	return strings.Join(ids, " ")
 }
 
-func (b outboxSeam) ListParked(ctx context.Context, l outbox.ListParked) ([]outbox.Parked, error) {
-	return call(b.x, ctx, "store", "parked events", "", func() ([]outbox.Parked, error) { return b.in.ListParked(background, l) })
+func (b outboxSeam) ListDeadLetters(ctx context.Context, l outbox.ListDeadLetters) ([]outbox.Parked, error) {
+	return call(b.x, ctx, "store", "parked events", "", func() ([]outbox.Parked, error) { return b.in.ListDeadLetters(background, l) })
 }
 
 func (b outboxSeam) Redrive(ctx context.Context, r outbox.Redrive) (bool, error) {
@@ -286,25 +286,25 @@ func (v versionSeam) Get(ctx context.Context, l sequence.CounterID, subject stri
 
 type parkedSeam struct {
 	x  *seam
-	in inbox.ParkedStore
+	in inbox.DeadLetterStore
 }
 
 func (p parkedSeam) Park(ctx context.Context, m inbox.Parked) (bool, error) {
 	return call(p.x, ctx, "store", "inbox park", m.ID, func() (bool, error) { return p.in.Park(background, m) })
 }
 
-func (p parkedSeam) Parked(ctx context.Context, k inbox.ParkedKey) (*inbox.Parked, error) {
+func (p parkedSeam) Parked(ctx context.Context, k inbox.DeadLetterKey) (*inbox.Parked, error) {
 	return call(p.x, ctx, "store", "inbox parked", k.ID, func() (*inbox.Parked, error) { return p.in.Parked(background, k) })
 }
 
-func (p parkedSeam) ListParked(ctx context.Context, l inbox.ListParked) ([]inbox.Parked, error) {
-	return call(p.x, ctx, "store", "parked messages", "", func() ([]inbox.Parked, error) { return p.in.ListParked(background, l) })
+func (p parkedSeam) ListDeadLetters(ctx context.Context, l inbox.ListDeadLetters) ([]inbox.Parked, error) {
+	return call(p.x, ctx, "store", "parked messages", "", func() ([]inbox.Parked, error) { return p.in.ListDeadLetters(background, l) })
 }
 
-func (p parkedSeam) CountParked(ctx context.Context, consumer string) (int64, error) {
-	return call(p.x, ctx, "store", "count parked", consumer, func() (int64, error) { return p.in.CountParked(background, consumer) })
+func (p parkedSeam) CountDeadLetters(ctx context.Context, consumer string) (int64, error) {
+	return call(p.x, ctx, "store", "count parked", consumer, func() (int64, error) { return p.in.CountDeadLetters(background, consumer) })
 }
 
-func (p parkedSeam) Unpark(ctx context.Context, k inbox.ParkedKey) (bool, error) {
+func (p parkedSeam) Unpark(ctx context.Context, k inbox.DeadLetterKey) (bool, error) {
 	return call(p.x, ctx, "store", "inbox unpark", k.ID, func() (bool, error) { return p.in.Unpark(background, k) })
 }

@@ -101,7 +101,7 @@ func exploreOne(seed uint64, s Subject) (*Violation, error) {
 	case l.failed != nil:
 		return violation("invariant", l.failed.Error()), nil
 	case l.left > 0:
-		return violation(HarmStuck, fmt.Sprintf("%d intents have no definite answer", l.left)), nil
+		return violation(ViolationStuck, fmt.Sprintf("%d intents have no definite answer", l.left)), nil
 	}
 	return nil, nil
 }

@@ -70,7 +70,7 @@ func TestAKeyedHandlerWhoseOutsideCallHasNoKeyMustNotBeRunAgain(t *testing.T) {
 	// Never run again, an unknown outcome stays unknown: nothing is paid twice, and
 	// somebody has to settle it.
 	v, err = sim.ExploreHandler(1, 200, naive(with(effect.RerunNever)))
-	if err != nil || v != nil && v.Rule != sim.HarmStuck {
+	if err != nil || v != nil && v.Rule != sim.ViolationStuck {
 		t.Errorf("never run again: got %v, %v, want nothing paid twice", v, err)
 	}
 }

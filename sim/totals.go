@@ -44,7 +44,7 @@ type totalsSeam struct {
 }
 
 // ID is store.DB's.
-func (t totalsSeam) ID() retryproof.LedgerID { return t.db.ID() }
+func (t totalsSeam) ID() retryproof.InstallationID { return t.db.ID() }
 
 // Update is store.DB's. The seam's kind is another than the stores', since a decision that lands late would
 // read what the job has in memory by then.
@@ -89,7 +89,7 @@ func (w *World) giveAgain(l store.List, rows []store.Row, began *bool) []store.R
 
 // totalsOf puts the seam, and a twin, between a life of the totals' job and its database.
 func (w *World) totalsOf(x *seam, below store.DB) store.DB {
-	for _, t := range w.options.Twins {
+	for _, t := range w.options.Mutants {
 		if t.Totals == nil {
 			continue
 		}

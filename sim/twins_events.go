@@ -27,7 +27,7 @@ func (p publishing) Transition(ctx context.Context, s effect.TransitionParams) (
 	if err == nil && out.Moved {
 		for _, e := range events {
 			// An error is logged; the payment is committed.
-			_ = p.queue.Send(ctx, queue.Message{ID: out.Guard.Ledger.Name(e.ID), Group: out.Guard.Ledger.Name(e.Group), Type: e.Type, Body: e.Body})
+			_ = p.queue.Send(ctx, queue.Message{ID: out.Guard.Installation.Name(e.ID), Group: out.Guard.Installation.Name(e.Group), Type: e.Type, Body: e.Body})
 		}
 	}
 	return out, err

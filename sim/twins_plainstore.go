@@ -9,6 +9,7 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/clock"
+	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/effect"
 	"github.com/retryproof/retryproof/internal/inbox"
 	"github.com/retryproof/retryproof/internal/resolve"
@@ -76,9 +77,9 @@ func (d *plainStore) guard(id retryproof.ID) *effect.Guard {
 		return nil
 	}
 	shown := *g
-	shown.Ledger, _ = d.below.Identity.LedgerID(background)
+	shown.Installation, _ = d.below.Identity.InstallationID(background)
 	p, _ := g.Row.(payments.Payment) // a VOID guard has none
-	p.Ledger = shown.Ledger
+	p.Installation = shown.Installation
 	p.ID, p.Caller, p.State, p.CreatedAt, p.UpdatedAt = g.ID, g.Scope.Caller, g.State, g.CreatedAt, g.UpdatedAt
 	shown.Row = p
 	return &shown
@@ -192,7 +193,7 @@ func (d *plainStore) Transition(ctx context.Context, s effect.TransitionParams) 
 	}
 	d.keep(s.ID, s.Evidence)
 	d.entries++
-	entry := retryproof.InboxKey{Consumer: "settlement", Source: string(s.ID), EventID: fmt.Sprint(d.entries)}
+	entry := core.InboxKey{Consumer: "settlement", Source: string(s.ID), EventID: fmt.Sprint(d.entries)}
 	if _, err := d.below.Inbox.Apply(ctx, inbox.Apply{Key: entry, Now: s.Now, Postings: s.Postings, Events: s.Events}); err != nil {
 		return effect.TransitionResult{}, err
 	}
@@ -292,7 +293,7 @@ type plainLedger struct {
 func (l plainLedger) Payment(_ context.Context, id retryproof.ID, caller string) (payments.Payment, error) {
 	g := l.d.guard(id)
 	if g == nil || caller != payments.Anybody && g.Scope.Caller != caller {
-		return payments.Payment{}, retryproof.Refused(retryproof.CodeNotFound, "there is no such payment", nil)
+		return payments.Payment{}, retryproof.Reject(retryproof.CodeNotFound, "there is no such payment", nil)
 	}
 	return g.Row.(payments.Payment), nil
 }

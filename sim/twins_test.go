@@ -10,7 +10,7 @@ import (
 
 func TestWithoutARuleItsHarmIsFound(t *testing.T) {
 	t.Parallel()
-	for _, twin := range Twins() {
+	for _, twin := range Mutants() {
 		t.Run(twin.Rule, func(t *testing.T) {
 			t.Parallel()
 			seed, v := firstHarm(t, twin, 1000)
@@ -30,7 +30,7 @@ func TestWithoutARuleItsHarmIsFound(t *testing.T) {
 }
 
 // firstHarm runs seeds from 1 until there is a harm.
-func firstHarm(t *testing.T, twin Twin, most uint64) (uint64, *Violation) {
+func firstHarm(t *testing.T, twin Mutant, most uint64) (uint64, *Violation) {
 	for seed := uint64(1); seed <= most; seed++ {
 		if r := runWith(t, seed, twin); r.Violation != nil {
 			return seed, r.Violation
@@ -39,10 +39,10 @@ func firstHarm(t *testing.T, twin Twin, most uint64) (uint64, *Violation) {
 	return 0, nil
 }
 
-func runWith(t *testing.T, seed uint64, twin Twin) Result {
+func runWith(t *testing.T, seed uint64, twin Mutant) Result {
 	t.Helper()
 	p := PlanOf(seed)
-	p.Twins = []Twin{twin}
+	p.Mutants = []Mutant{twin}
 	r, err := Run(p)
 	if err != nil {
 		t.Fatal(err)
@@ -55,12 +55,12 @@ func runWith(t *testing.T, seed uint64, twin Twin) Result {
 func TestTheWorldOfATwinDoesNoHarmWhileTheRuleHolds(t *testing.T) {
 	t.Parallel()
 	plainStores := func(s *payments.Stores) { plain(s) }
-	controls := []Twin{{Instead: "plain store", Stores: plainStores}}
-	for _, twin := range Twins() {
+	controls := []Mutant{{Instead: "plain store", Stores: plainStores}}
+	for _, twin := range Mutants() {
 		if twin.World == nil {
 			continue
 		}
-		control := Twin{Instead: twin.Rule, World: twin.World}
+		control := Mutant{Instead: twin.Rule, World: twin.World}
 		if twin.Stores != nil {
 			control.Stores = plainStores
 		}
@@ -80,11 +80,11 @@ func TestTheWorldOfATwinDoesNoHarmWhileTheRuleHolds(t *testing.T) {
 // keeps the slower one from writing, and the processor's key from charging twice.
 func TestTheLeaseMarginAloneIsNotWhatSafetyRestsOn(t *testing.T) {
 	t.Parallel()
-	twin, err := TwinOf("lease-margin")
+	twin, err := MutantOf("lease-margin")
 	if err != nil {
 		t.Fatal(err)
 	}
-	if seed, v := firstHarm(t, Twin{World: twin.World, Config: twin.Config}, 200); v != nil {
+	if seed, v := firstHarm(t, Mutant{World: twin.World, Config: twin.Config}, 200); v != nil {
 		t.Errorf("seed %d: %v", seed, v)
 	}
 }
@@ -92,16 +92,16 @@ func TestTheLeaseMarginAloneIsNotWhatSafetyRestsOn(t *testing.T) {
 func TestEveryRuleHasATwin(t *testing.T) {
 	t.Parallel()
 	seen := map[string]bool{}
-	for _, twin := range Twins() {
+	for _, twin := range Mutants() {
 		if seen[twin.Rule] || twin.Instead == "" || len(twin.Harms) == 0 {
 			t.Errorf("twin %q is there twice or says too little", twin.Rule)
 		}
 		seen[twin.Rule] = true
-		if got, err := TwinOf(twin.Rule); err != nil || got.Rule != twin.Rule {
-			t.Errorf("TwinOf(%q): got %q, %v", twin.Rule, got.Rule, err)
+		if got, err := MutantOf(twin.Rule); err != nil || got.Rule != twin.Rule {
+			t.Errorf("MutantOf(%q): got %q, %v", twin.Rule, got.Rule, err)
 		}
 	}
-	_, err := TwinOf("no-such-rule")
+	_, err := MutantOf("no-such-rule")
 	for _, rule := range Rules() {
 		if err == nil || !strings.Contains(err.Error(), rule) {
 			t.Errorf("got %v, want it to list %s", err, rule)

@@ -56,8 +56,8 @@ type Options struct {
 	Silence Silence
 	// NoWebhooks keeps the processor silent. Defaults to false.
 	NoWebhooks bool
-	// Twins replace rules by what somebody without them would do. Defaults to none.
-	Twins []Twin
+	// Mutants replace rules by what somebody without them would do. Defaults to none.
+	Mutants []Mutant
 	// KeepTrace keeps every event, for people. Defaults to false: only the hash.
 	KeepTrace bool
 }
@@ -236,7 +236,7 @@ func (w *World) live(n *Node) error {
 		}
 	}
 	config.BuyerRefunds = 365 * 24 * time.Hour // the buyers of the worlds take payments back alone
-	for _, t := range w.options.Twins {
+	for _, t := range w.options.Mutants {
 		if t.Deps != nil {
 			t.Deps(&Life{&deps, x})
 		}

@@ -23,7 +23,7 @@ var coupons = store.NewTable("coupons", func(c *coupon, cols *store.Columns) {
 
 // An operation is written once and runs on every database.
 func redeem(ctx context.Context, db store.DB, code string, now time.Time) (bool, error) {
-	return store.Ask(ctx, db, now, func(tx *store.Tx) (bool, error) {
+	return store.UpdateResult(ctx, db, now, func(tx *store.Tx) (bool, error) {
 		c := coupons.Get(tx, store.S(code))
 		if c == nil || c.left == 0 {
 			return false, nil

@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/entropy"
 )
 
@@ -29,8 +29,8 @@ var Identities = identities.Schema
 // NameDatabase gives a database that was just opened the id that its tables have, or a new one. A
 // copy of the database has the same.
 func NameDatabase(ctx context.Context, db DB, on *Instance, r entropy.Source) error {
-	id, err := Identify(ctx, db, "ledger", string(retryproof.NewLedgerID(entropy.Token(r))))
-	on.SetID(retryproof.LedgerID(id))
+	id, err := Identify(ctx, db, "ledger", string(core.NewInstallationID(entropy.Token(r))))
+	on.SetID(core.InstallationID(id))
 	return err
 }
 
@@ -49,7 +49,7 @@ func Identify(ctx context.Context, db DB, name, value string) (string, error) {
 	if known, err := identities.Find(ctx, db, S(name)); err != nil || known != nil { // a database may be read-only
 		return known.text(), err
 	}
-	return Ask(ctx, db, time.Time{}, func(tx *Tx) (string, error) {
+	return UpdateResult(ctx, db, time.Time{}, func(tx *Tx) (string, error) {
 		if known := identities.Get(tx, S(name)); known != nil {
 			return known.text(), nil
 		}

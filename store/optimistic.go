@@ -6,7 +6,7 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/internal/core"
 )
 
 // Optimistic is somebody's transaction in a database that keeps none open. It locks nothing, keeps
@@ -69,7 +69,7 @@ func (t *Optimistic) lock(ctx context.Context) error {
 }
 
 // ID is DB's.
-func (t *Optimistic) ID() retryproof.LedgerID { return t.on.ID() }
+func (t *Optimistic) ID() core.InstallationID { return t.on.ID() }
 
 // Update is DB's.
 func (t *Optimistic) Update(ctx context.Context, op Op) error {

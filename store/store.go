@@ -26,7 +26,7 @@ import (
 	"errors"
 	"time"
 
-	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/internal/core"
 )
 
 // DB is a database, or a transaction of somebody's in one. Errors are *retryproof.Error.
@@ -41,23 +41,16 @@ type DB interface {
 	List(ctx context.Context, l List) ([]Row, error)
 	// ID is random, and kept in the database since its tables were made: what leaves the database
 	// is named after it, so that no other's can be taken for it.
-	ID() retryproof.LedgerID
-}
-
-// Transactor is a database in which a service has tables of its own, too. T is its transaction: a
-// pgx.Tx, or an *sql.Tx. The drivers have it.
-type Transactor[T any] interface {
-	DB
-	// Within gives the rows inside a transaction.
-	Within(tx T) DB
-	// Transact commits what f did when it returns nil. Where two can run at a time, a second with
-	// the same name ends at once with CodeInProgress; "" is no name. An error of f is returned as it
-	// is, and nothing was written; one of COMMIT says what is known.
-	Transact(ctx context.Context, name string, f func(tx T) error) error
+	ID() core.InstallationID
 }
 
 // Op is one operation.
 type Op struct {
+	// Name identifies the kind of update in traces and logs, such as "outbox.finish". Optional.
+	Name string
+	// Deferred allows a driver, inside [Transactor.Transact], to send the writes together with
+	// COMMIT. If one of them then fails its condition, Transact rolls back with CodeConflict.
+	Deferred bool
 	// Reads are rows that Decide will ask for. It may ask for others, which costs a round trip.
 	Reads []Key
 	// Decide reads and changes rows through the Tx. It has no effect but that: it may be called
@@ -85,9 +78,9 @@ type List struct {
 	Limit int
 }
 
-// Ask is Update for a decision with a result. It is safe when the caller stops waiting before
+// UpdateResult is Update for a decision with a result. It is safe when the caller stops waiting before
 // the decision ends.
-func Ask[T any](ctx context.Context, db DB, now time.Time, decide func(*Tx) (T, error), reads ...Key) (T, error) {
+func UpdateResult[T any](ctx context.Context, db DB, now time.Time, decide func(*Tx) (T, error), reads ...Key) (T, error) {
 	result := new(T)
 	err := db.Update(ctx, Op{Now: now, Reads: reads, Decide: func(tx *Tx) (err error) {
 		*result, err = decide(tx)
@@ -103,17 +96,17 @@ func Ask[T any](ctx context.Context, db DB, now time.Time, decide func(*Tx) (T, 
 // Conflict is the error of who met another's lock or a faster write: nothing was written, and
 // trying again may help.
 func Conflict(cause error) error {
-	return retryproof.Refused(retryproof.CodeConflict, "another transaction holds the row or was faster", cause)
+	return core.Reject(core.CodeConflict, "another transaction holds the row or was faster", cause)
 }
 
 // Unavailable is the error of an operation that the database did not take.
 func Unavailable(cause error) error {
-	return retryproof.Refused(retryproof.CodeUnavailable, "the database operation failed; nothing was written", cause)
+	return core.Reject(core.CodeUnavailable, "the database operation failed; nothing was written", cause)
 }
 
 // Unconfirmed is the error of a COMMIT without an answer: it may still land.
 func Unconfirmed(cause error) error {
-	return &retryproof.Error{Outcome: retryproof.Unknown, Code: retryproof.CodeUnknown, Err: cause,
+	return &core.Error{Outcome: core.Unknown, Code: core.CodeUnknown, Err: cause,
 		Message: "COMMIT was not answered", Hint: "ask again with the same arguments"}
 }
 
@@ -123,17 +116,17 @@ var ErrEnded = errors.New("it has ended the transaction itself")
 // Ended is the error of a function under Transact that ended the transaction itself, and then failed
 // with cause: what it wrote before may be there.
 func Ended(cause error) error {
-	return &retryproof.Error{Outcome: retryproof.Unknown, Code: retryproof.CodeUnknown,
+	return &core.Error{Outcome: core.Unknown, Code: core.CodeUnknown,
 		Message: "what the handler wrote may be there, since it has ended the transaction itself",
 		Hint:    "return nil to commit or an error to roll back, and call neither Commit nor Rollback", Err: errors.Join(ErrEnded, cause)}
 }
 
 // Invalid is the error of what can never be written.
-func Invalid(message string) error { return retryproof.Refused(retryproof.CodeInvalid, message, nil) }
+func Invalid(message string) error { return core.Reject(core.CodeInvalid, message, nil) }
 
 // TooLarge is the error of what no transaction of the database can hold; nothing was written. Parts of
 // it may fit: see InParts.
-func TooLarge(message string) error { return retryproof.Refused(retryproof.CodeTooLarge, message, nil) }
+func TooLarge(message string) error { return core.Reject(core.CodeTooLarge, message, nil) }
 
 // Overflow is the error of a sum that needs more than 64 bits.
 func Overflow() error { return Invalid("a sum does not fit into 64 bits") }

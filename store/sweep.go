@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/internal/core"
 )
 
 // ShortWait is how long an operation waits for a lock when others wait for it meanwhile, or when
@@ -16,7 +16,7 @@ const ShortWait = 100 * time.Millisecond
 // halves, each in the same way. An error ends it; what was done before stays.
 func InParts[T any](list []T, do func(part []T) error) error {
 	err := do(list)
-	if len(list) < 2 || retryproof.CodeOf(err) != retryproof.CodeTooLarge {
+	if len(list) < 2 || core.CodeOf(err) != core.CodeTooLarge {
 		return err
 	}
 	half := len(list) / 2
@@ -50,7 +50,7 @@ func sweep(ctx context.Context, db DB, now time.Time, keys []Key, change func(*T
 	switch {
 	case err == nil:
 		return decided, nil
-	case retryproof.CodeOf(err) != retryproof.CodeConflict:
+	case core.CodeOf(err) != core.CodeConflict:
 		return nil, err
 	case len(keys) == 1:
 		return nil, nil

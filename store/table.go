@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/internal/core"
 )
 
 // Schema is what a driver must know of a table.
@@ -108,7 +108,7 @@ func NewTable[T any](name string, columns func(*T, *Columns), indexes ...Index) 
 }
 
 // Decode is the value of a row of the database with that id; nil for an absent one.
-func (t *Table[T]) Decode(id retryproof.LedgerID, r Row) *T {
+func (t *Table[T]) Decode(id core.InstallationID, r Row) *T {
 	if r == nil {
 		return nil
 	}
@@ -178,11 +178,11 @@ type Columns struct {
 	read    Row
 	write   Row
 	at      int
-	id      retryproof.LedgerID
+	id      core.InstallationID
 }
 
-// Ledger gives the id of the database that holds the row. It takes no column.
-func (c *Columns) Ledger(p *retryproof.LedgerID) {
+// Installation gives the id of the database that holds the row. It takes no column.
+func (c *Columns) Installation(p *core.InstallationID) {
 	if c.read != nil {
 		*p = c.id
 	}

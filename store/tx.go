@@ -6,7 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/internal/core"
 )
 
 // Tx is what a decision sees of the database: the rows as they were read, with its own changes.
@@ -57,15 +57,15 @@ type missing []Key
 // Instance is what a driver's open database knows: its id, and the last stamp, so that each is
 // greater than the one before.
 type Instance struct {
-	id   retryproof.LedgerID
+	id   core.InstallationID
 	last atomic.Int64
 }
 
 // ID is DB's.
-func (i *Instance) ID() retryproof.LedgerID { return i.id }
+func (i *Instance) ID() core.InstallationID { return i.id }
 
 // SetID is called once, before anybody asks for the ID.
-func (i *Instance) SetID(id retryproof.LedgerID) { i.id = id }
+func (i *Instance) SetID(id core.InstallationID) { i.id = id }
 
 // Start moves the stamps on. Where several processes share a database each starts at the present
 // time: a row that is deleted and inserted again must not get an old version, or a write that
@@ -81,8 +81,8 @@ func (i *Instance) after(newest int64) int64 {
 	}
 }
 
-// Ledger is the id of the database.
-func (tx *Tx) Ledger() retryproof.LedgerID { return tx.on.id }
+// Installation is the id of the database.
+func (tx *Tx) Installation() core.InstallationID { return tx.on.id }
 
 // Stamp is a new position for lists, in microseconds: the time of the operation, raised above
 // the version of every row that was read. So what is written by somebody who has seen a row

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"unicode/utf8"
 
-	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/internal/core"
 )
 
 // Kind is what a column holds.
@@ -103,7 +103,7 @@ func CompareKeys(a, b Key) int {
 }
 
 // storable reports whether every driver can hold the value.
-func (v Value) storable() bool { return v.Kind != String || retryproof.IsText(v.Text) }
+func (v Value) storable() bool { return v.Kind != String || core.IsText(v.Text) }
 
 // exists reports whether a row with this key is possible at all.
 func (k Key) exists() bool {

@@ -38,7 +38,7 @@ type auditReport struct {
 	Unbalanced       int64 `json:"unbalanced_entries"`
 	WrongBalances    int64 `json:"wrong_balances"`
 	OutboxWaiting    int64 `json:"outbox_waiting"`
-	OutboxParked     int64 `json:"outbox_parked"`
+	OutboxParked     int64 `json:"outbox_dead_letters"`
 	MessagesParked   int64 `json:"messages_parked"`
 	IntentsPending   int64 `json:"notifications_pending"`
 	IntentsSent      int64 `json:"notifications_sent"`

@@ -194,7 +194,7 @@ func TestAnOperatorSeesWhatWasSetAsideAndPutsItBack(t *testing.T) {
 	body := `{"payment_id":"pay_old","caller":"u1","order_id":"41","merchant_id":"m2","amount":700,"currency":"USD"}`
 	for id, text := range map[string]string{"pay_old:SUCCEEDED": body, "pay_bad:SUCCEEDED": `{"payment_id":`} { // order: each is parked alone
 		_, err := inbox.In(store).Park(t.Context(), inbox.Parked{Consumer: "merchant-credit", Attempts: 20, Reason: "a fault\nof an old version",
-			SentAt: time.Unix(1, 0), ParkedAt: time.Unix(2, 0), Message: queue.Message{ID: id, Group: "m2", Type: "payment.succeeded", Body: []byte(text)}})
+			SentAt: time.Unix(1, 0), DeadLetteredAt: time.Unix(2, 0), Message: queue.Message{ID: id, Group: "m2", Type: "payment.succeeded", Body: []byte(text)}})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -167,7 +167,7 @@ func TestAProxyMakesOneOrderOfRepeats(t *testing.T) {
 			t.Errorf("%s: got %d and %d orders, want %d and %d: %s", c.what, got, len(s.all()), c.want, c.orders, body)
 		}
 	}
-	if key := s.all()[0].Key; key == "k1" || !strings.HasPrefix(key, "led_") {
+	if key := s.all()[0].Key; key == "k1" || !strings.HasPrefix(key, "ins_") {
 		t.Errorf("the service's key: got %q, want a derived one", key)
 	}
 }

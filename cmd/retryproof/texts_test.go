@@ -98,7 +98,7 @@ func (p *wordy) Send(context.Context, push.Notification) error {
 	if p.reason == "" {
 		return nil
 	}
-	return retryproof.Refused(retryproof.CodePermanent, p.reason, nil)
+	return retryproof.Reject(retryproof.CodePermanent, p.reason, nil)
 }
 
 // outsideRig is the payments system on one store, with a queue of its own.
@@ -199,7 +199,7 @@ func FuzzWhatTheProcessorSaysIsKept(f *testing.F) {
 			}
 			see(name, "the answer", first)
 			see(name, "the repeat", r.send(http.MethodPost, "/payments", key, order))
-			id := retryproof.Of("pay", retryproof.Scope{Endpoint: "payments", Caller: "u1", Key: retryproof.Key(key)})
+			id := retryproof.DeriveScoped("pay", retryproof.Scope{Endpoint: "payments", Caller: "u1", Key: retryproof.Key(key)})
 			see(name, "the payment", r.send(http.MethodGet, "/payments/"+string(id), "", ""))
 			see(name, "the webhook", r.send(http.MethodPost, "/webhooks/psp", "", string(id)))
 			see(name, "the webhook again", r.send(http.MethodPost, "/webhooks/psp", "", string(id)))
@@ -239,10 +239,10 @@ func FuzzAMessageIsAppliedOrSetAside(f *testing.F) {
 		for name, one := range stores { // order: each by itself
 			s := payments.In(one)
 			// Another message that an earlier run has parked under this id would be in the way.
-			if _, err := s.ParkedMessages.Unpark(t.Context(), inbox.ParkedKey{Consumer: "merchant-credit", ID: id}); err != nil {
+			if _, err := s.ParkedMessages.Unpark(t.Context(), inbox.DeadLetterKey{Consumer: "merchant-credit", ID: id}); err != nil {
 				t.Fatal(err)
 			}
-			before, err := s.ParkedMessages.CountParked(t.Context(), "")
+			before, err := s.ParkedMessages.CountDeadLetters(t.Context(), "")
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -258,7 +258,7 @@ func FuzzAMessageIsAppliedOrSetAside(f *testing.F) {
 			if balance, err := s.Ledger.Balance(t.Context(), payments.MerchantAccount(key), "USD"); balance != 3000 || err != nil {
 				t.Errorf("%s: the credit behind it: got %d, %v, want 3000", name, balance, err)
 			}
-			after, err := s.ParkedMessages.CountParked(t.Context(), "")
+			after, err := s.ParkedMessages.CountDeadLetters(t.Context(), "")
 			if err != nil {
 				t.Fatal(err)
 			}

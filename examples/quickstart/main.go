@@ -10,6 +10,7 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/idempotency"
+	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/sqlite"
 )
 
@@ -29,7 +30,7 @@ func open(ctx context.Context, path string) (*idempotency.Keys[*sql.Tx], error) 
 	if err != nil {
 		return nil, err
 	}
-	err = db.Transact(ctx, "", func(tx *sql.Tx) error {
+	err = db.Transact(ctx, store.TxOptions{}, func(_ context.Context, tx *sql.Tx) error {
 		_, err := tx.ExecContext(ctx, "CREATE TABLE IF NOT EXISTS orders (id INTEGER PRIMARY KEY, item TEXT)")
 		return err
 	})

@@ -67,8 +67,8 @@ func (s *Store) Close() error { return s.file.db.Close() }
 // Transact runs f in a transaction, and commits it when f returns nil. What f writes to buckets of
 // its own and what it does through [Store.Within] lands together or not at all. Nobody else writes
 // meanwhile, whatever the name, so f must not write past tx.
-func (s *Store) Transact(ctx context.Context, _ string, f func(tx *bbolt.Tx) error) error {
-	return s.file.transact(ctx, 0, func(tx *bbolt.Tx) (bool, error) { return true, f(tx) })
+func (s *Store) Transact(ctx context.Context, _ store.TxOptions, f func(ctx context.Context, tx *bbolt.Tx) error) error {
+	return s.file.transact(ctx, 0, func(tx *bbolt.Tx) (bool, error) { return true, f(store.ContextWithTx(ctx, s, tx), tx) })
 }
 
 // Within is the store inside a transaction of [Store.Transact].

@@ -29,7 +29,7 @@ func open(t *testing.T, path string) storetest.Database {
 	return storetest.Database{
 		DB: s,
 		Within: func(ctx context.Context, fn func(store.DB) error) error {
-			return s.Transact(ctx, "", func(tx *bbolt.Tx) error { return fn(s.Within(tx)) })
+			return s.Transact(ctx, store.TxOptions{}, func(_ context.Context, tx *bbolt.Tx) error { return fn(s.Within(tx)) })
 		},
 		Reopen: func(t *testing.T) storetest.Database {
 			if err := s.Close(); err != nil {

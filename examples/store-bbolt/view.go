@@ -28,7 +28,7 @@ func (v *view) ended(ctx context.Context) error {
 }
 
 // ID is store.DB's.
-func (v *view) ID() retryproof.LedgerID { return v.file.ID() }
+func (v *view) ID() retryproof.InstallationID { return v.file.ID() }
 
 // Update is store.DB's.
 func (v *view) Update(ctx context.Context, op store.Op) error {

@@ -83,7 +83,7 @@ expect 200 '"refunded":1000'
 
 say "5. No more than was paid goes back"
 ask POST "/payments/$payment/refunds" -H "$buyer" -H "Idempotency-Key: more-$run" -d '{"amount":2001}'
-expect 422 '"code":"exceeds"'
+expect 422 '"code":"limit-exceeded"'
 
 say "6. A payment of which the processor says nothing definite stays unknown"
 fault '{"operation":"charge","do":"error_500","when":"before"}'
@@ -100,7 +100,7 @@ until_says '"state":"VOID"' ask POST "/operator/payments/$stuck/verdict" -H "$op
 expect 200 '"state":"VOID"'
 [[ $answer == *'"by":"operator demo"'* ]] || fail "the verdict has no name"
 ask POST "/operator/payments/$stuck/verdict" -H "$operator" -d '{"state":"FAILED","reason":"another opinion"}'
-expect 409 '"code":"moved"'
+expect 409 '"code":"state-changed"'
 pay "stuck-$run" "stuck-$run"
 expect 409 '"code":"void"'
 

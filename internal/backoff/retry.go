@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/clock"
+	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/entropy"
 )
 
@@ -24,13 +24,13 @@ func Retry(ctx context.Context, c clock.Clock, r entropy.Source, retries int, at
 			return nil
 		}
 
-		retryable := retryproof.CodeOf(err) == retryproof.CodeConflict
-		if retryproof.OutcomeOf(err) == retryproof.Unknown {
+		retryable := core.CodeOf(err) == core.CodeConflict
+		if core.OutcomeOf(err) == core.Unknown {
 			unknown, retryable = err, true
 			onUnknown()
 		} else if unknown != nil {
-			err = &retryproof.Error{
-				Code:    retryproof.CodeUnknown,
+			err = &core.Error{
+				Code:    core.CodeUnknown,
 				Message: "an earlier attempt may have committed",
 				Hint:    "retry with the same key",
 				Err:     fmt.Errorf("%w; then: %w", unknown, err),

@@ -14,8 +14,8 @@ import (
 func TestRetry_LaterErrorKeepsUnknown(t *testing.T) {
 	t.Parallel()
 	lost := errors.New("COMMIT was not acknowledged")
-	down := retryproof.Refused(retryproof.CodeUnavailable, "database is down", nil)
-	locked := retryproof.Refused(retryproof.CodeConflict, "row is locked", nil)
+	down := retryproof.Reject(retryproof.CodeUnavailable, "database is down", nil)
+	locked := retryproof.Reject(retryproof.CodeConflict, "row is locked", nil)
 
 	for _, test := range []struct {
 		results []error

@@ -8,7 +8,7 @@ import (
 	"unicode"
 	"unicode/utf16"
 
-	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/internal/core"
 )
 
 // Reason is the most bytes that are kept of a reason.
@@ -30,7 +30,7 @@ func Name(s string, most int) string {
 	if Text(s, most) == s {
 		return s
 	}
-	digest := "~" + string(retryproof.Derive("cut", s))
+	digest := "~" + string(core.Derive("cut", s))
 	return Text(s, most-len(digest)) + digest
 }
 

@@ -7,8 +7,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/clock"
+	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/payments/ledger"
 )
 
@@ -33,7 +33,7 @@ type Attempt struct {
 }
 
 // ID names the effect.
-func (a *Attempt) ID() retryproof.ID { return a.request.GuardID }
+func (a *Attempt) ID() core.ID { return a.request.GuardID }
 
 // Format keeps fmt from printing what an attempt holds, the client's key among it.
 func (a *Attempt) Format(s fmt.State, _ rune) { _, _ = io.WriteString(s, "attempt:"+string(a.ID())) }
@@ -71,7 +71,7 @@ func (a *Attempt) Outside() error {
 	if !a.request.Transactional {
 		return nil
 	}
-	return &retryproof.Error{Outcome: retryproof.NotDone, Code: retryproof.CodePermanent, Message: "a transaction cannot roll back a call to somebody else",
+	return &core.Error{Outcome: core.NotDone, Code: core.CodePermanent, Message: "a transaction cannot roll back a call to somebody else",
 		Hint: "a handler that makes one belongs under Keys.Handler, not under Keys.Tx"}
 }
 
@@ -111,7 +111,7 @@ type Finish struct {
 	// Row carries the business fields to update.
 	Row      any
 	Postings []ledger.Posting
-	Events   []retryproof.Event
+	Events   []core.Event
 	// Ref is the other side's name of what happened, such as "ch_1"; may be empty.
 	Ref string
 	// Seen says what the outcome was concluded from. Resolvers keep it as evidence;
@@ -142,7 +142,7 @@ func (a *Attempt) Finish(ctx context.Context, f Finish) (Decision, error) {
 // settlement is what Finish asks of the store.
 func (a *Attempt) settlement(f Finish) (TransitionParams, error) {
 	if f.State != Succeeded && f.State != Failed {
-		return TransitionParams{}, retryproof.Refused(retryproof.CodeInvalid, "effect: Finish takes Succeeded or Failed", nil)
+		return TransitionParams{}, core.Reject(core.CodeInvalid, "effect: Finish takes Succeeded or Failed", nil)
 	}
 	answer := f.Response
 	answer.State = f.State
@@ -272,7 +272,7 @@ func (e *Engine) transition(ctx context.Context, r Request, s TransitionParams) 
 	lost := false
 	err := e.retry(ctx, r, func() (err error) {
 		out, err = e.store.Transition(ctx, s)
-		lost = lost || retryproof.OutcomeOf(err) == retryproof.Unknown
+		lost = lost || core.OutcomeOf(err) == core.Unknown
 		return err
 	})
 	if err != nil {
@@ -289,12 +289,12 @@ func notRecorded(err error) error {
 	if refusedAsSuch(err) {
 		hint = "a repeat cannot help: what was to be recorded is not valid"
 	}
-	return &retryproof.Error{Code: retryproof.CodeUnknown, RetryAfter: time.Second, Message: "the outcome could not be recorded", Hint: hint, Err: err}
+	return &core.Error{Code: core.CodeUnknown, RetryAfter: time.Second, Message: "the outcome could not be recorded", Hint: hint, Err: err}
 }
 
 // refusedAsSuch reports that a store refused a settlement for good.
 func refusedAsSuch(err error) bool {
-	return retryproof.OutcomeOf(err) == retryproof.NotDone && retryproof.CodeOf(err) == retryproof.CodeInvalid
+	return core.OutcomeOf(err) == core.NotDone && core.CodeOf(err) == core.CodeInvalid
 }
 
 // Lease takes an UNKNOWN guard, or a PENDING one whose owner is stale, for a

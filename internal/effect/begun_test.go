@@ -18,7 +18,7 @@ import (
 // case 5: an error that says NotDone is about its own write. The outside call before it
 // stands.
 func TestNotDoneAfterACallBeganFreesNoKey(t *testing.T) {
-	lock := retryproof.Refused(retryproof.CodeConflict, "another connection holds the lock", nil)
+	lock := retryproof.Reject(retryproof.CodeConflict, "another connection holds the lock", nil)
 	for name, c := range map[string]struct {
 		call func(*effect.Attempt)
 		end  error
@@ -64,7 +64,9 @@ func TestANoteThatTheStoreRefusesFreesNoKey(t *testing.T) {
 		_, _ = l.engine(effect.RerunNever).Do(context.Background(), request(), func(ctx context.Context, a *effect.Attempt) (effect.Finish, error) {
 			a.MarkSideEffect()
 			sent++
-			err := l.memory.Transact(context.Background(), "", func(tx store.DB) error { return outbox.In(tx).Publish(ctx, retryproof.Event{ID: "no group"}) })
+			err := l.memory.Transact(context.Background(), store.TxOptions{}, func(_ context.Context, tx store.DB) error {
+				return outbox.In(tx).Publish(ctx, retryproof.Event{ID: "no group"})
+			})
 			return succeeded("sent"), err
 		})
 	}

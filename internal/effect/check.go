@@ -1,7 +1,7 @@
 package effect
 
 import (
-	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/payments/ledger"
 	"github.com/retryproof/retryproof/store"
 )
@@ -72,8 +72,8 @@ func (s TransitionParams) Check() error {
 }
 
 // checkNames checks a guard's id, its business row, when that can check itself, and texts.
-func checkNames(id retryproof.ID, row any, texts ...string) error {
-	if err := retryproof.CheckIDs("the guard id", string(id)); err != nil {
+func checkNames(id core.ID, row any, texts ...string) error {
+	if err := core.CheckIDs("the guard id", string(id)); err != nil {
 		return err
 	}
 	if r, ok := row.(interface{ Check() error }); ok {
@@ -81,5 +81,5 @@ func checkNames(id retryproof.ID, row any, texts ...string) error {
 			return err
 		}
 	}
-	return retryproof.CheckText("an owner or a fingerprint", texts...)
+	return core.CheckText("an owner or a fingerprint", texts...)
 }

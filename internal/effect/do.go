@@ -5,7 +5,7 @@ import (
 	"errors"
 	"time"
 
-	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/internal/core"
 )
 
 // Do runs one effect outside HTTP: it begins, calls run when it may, and ends the
@@ -51,7 +51,7 @@ func (e *Engine) Do(ctx context.Context, r Request, run func(ctx context.Context
 
 // endFailed ends an attempt whose run returned an error.
 func (a *Attempt) endFailed(ctx context.Context, runErr error) (Decision, error) {
-	if retryproof.OutcomeOf(runErr) == retryproof.NotDone && !a.HasSideEffect() {
+	if core.OutcomeOf(runErr) == core.NotDone && !a.HasSideEffect() {
 		gone, err := a.Release(ctx)
 		if _, ended := a.Ended(); ended && gone {
 			return Decision{}, runErr
@@ -66,7 +66,7 @@ func (a *Attempt) endFailed(ctx context.Context, runErr error) (Decision, error)
 	case err == nil && errors.Is(runErr, errMovedBefore):
 		return d, nil // nothing of this attempt's is written, and the record has the answer
 	case err == nil && a.within.Load() != nil && d.Guard != nil && d.Guard.ChangedBy == a.owner && d.Verdict == Replay:
-		return d, &retryproof.Error{Outcome: retryproof.Done, Code: retryproof.CodeOf(runErr), Err: runErr,
+		return d, &core.Error{Outcome: core.Done, Code: core.CodeOf(runErr), Err: runErr,
 			Message: "the effect is done and recorded; the run failed after that"}
 	}
 	return d, notReleased(runErr, err)
@@ -75,10 +75,10 @@ func (a *Attempt) endFailed(ctx context.Context, runErr error) (Decision, error)
 // notReleased says Unknown where NotDone would tell the caller to try with another
 // key.
 func notReleased(runErr, recordErr error) error {
-	if retryproof.OutcomeOf(runErr) != retryproof.NotDone && recordErr == nil {
+	if core.OutcomeOf(runErr) != core.NotDone && recordErr == nil {
 		return runErr
 	}
-	return &retryproof.Error{Code: retryproof.CodeUnknown, RetryAfter: time.Second, Message: "this attempt failed and the outcome is not known",
+	return &core.Error{Code: core.CodeUnknown, RetryAfter: time.Second, Message: "this attempt failed and the outcome is not known",
 		Hint: "send it again with the same key", Err: errors.Join(runErr, recordErr)}
 }
 

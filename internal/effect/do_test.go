@@ -75,7 +75,7 @@ func TestAFailureAfterTheEffectNeverFreesTheKey(t *testing.T) {
 func TestWhatWasNotDoneMayBeSentAgainWithTheSameKey(t *testing.T) {
 	l := newLab(t)
 	e := l.engine(effect.RerunNever)
-	refusal := retryproof.Refused(retryproof.CodeTooMany, "too many requests", nil)
+	refusal := retryproof.Reject(retryproof.CodeRateLimited, "too many requests", nil)
 	runs := 0
 	run := func(context.Context, *effect.Attempt) (effect.Finish, error) {
 		if runs++; runs <= 2 {
@@ -105,7 +105,7 @@ func TestNotDoneAfterATakeoverSaysNothingOfTheFirstOwner(t *testing.T) {
 	e := l.engine(effect.RerunPending)
 	l.begin(e, request(), effect.Run) // and crashes
 	l.at(6.03)
-	refusal := retryproof.Refused(retryproof.CodeTooMany, "too many requests", nil)
+	refusal := retryproof.Reject(retryproof.CodeRateLimited, "too many requests", nil)
 	d, err := e.Do(context.Background(), request(), func(context.Context, *effect.Attempt) (effect.Finish, error) { return effect.Finish{}, refusal })
 	if retryproof.OutcomeOf(err) != retryproof.Unknown || !errors.Is(err, refusal) || d.Verdict != effect.NotFinal {
 		t.Errorf("got %v, %v, want a pointer and unknown", d.Verdict, err)
@@ -117,7 +117,7 @@ func TestNotDoneAfterATakeoverSaysNothingOfTheFirstOwner(t *testing.T) {
 func TestNotDoneOfAZombieSaysNothingOfItsSuccessor(t *testing.T) {
 	l := newLab(t)
 	e := l.engine(effect.RerunPending)
-	refusal := retryproof.Refused(retryproof.CodeTooMany, "too many requests", nil)
+	refusal := retryproof.Reject(retryproof.CodeRateLimited, "too many requests", nil)
 	d, err := e.Do(context.Background(), request(), func(context.Context, *effect.Attempt) (effect.Finish, error) {
 		l.at(6.03)
 		_, a2 := l.begin(e, request(), effect.Run)
@@ -134,7 +134,7 @@ func TestAReleaseThatFailsLeavesThePointer(t *testing.T) {
 	l := newLab(t)
 	e := l.engine(effect.RerunNever)
 	l.store.failBefore("Release", errAway)
-	refusal := retryproof.Refused(retryproof.CodeTooMany, "too many requests", nil)
+	refusal := retryproof.Reject(retryproof.CodeRateLimited, "too many requests", nil)
 	d, err := e.Do(context.Background(), request(), func(context.Context, *effect.Attempt) (effect.Finish, error) { return effect.Finish{}, refusal })
 	if retryproof.OutcomeOf(err) != retryproof.Unknown || !errors.Is(err, refusal) || d.Verdict != effect.NotFinal {
 		t.Errorf("got %v, %v, want a pointer and unknown", d.Verdict, err)

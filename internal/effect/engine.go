@@ -5,9 +5,9 @@ import (
 	"errors"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/internal/backoff"
+	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/entropy"
 )
 
@@ -39,11 +39,11 @@ func (e *Engine) Config() Config { return e.config }
 // Request asks for one effect.
 type Request struct {
 	// Scope is whose key it is, and for what.
-	Scope retryproof.Scope
+	Scope core.Scope
 	// Fingerprint is the request's meaning: another one under the key is a Mismatch.
-	Fingerprint retryproof.Fingerprint
-	// GuardID names the effect. Defaults to retryproof.Of("effect", Scope).
-	GuardID retryproof.ID
+	Fingerprint core.Fingerprint
+	// GuardID names the effect. Defaults to retryproof.DeriveScoped("effect", Scope).
+	GuardID core.ID
 	// Row is the business row to record before anything runs; nil for the generic
 	// guard table.
 	Row any
@@ -70,7 +70,7 @@ type Request struct {
 // slow, is answered but never runs.
 //
 // An error says that this request ran nothing. It is NotDone only when no other can
-// have run either: CodeInvalid, CodeExceeds when a condition of the row fails, or
+// have run either: CodeInvalid, CodeLimitExceeded when a condition of the row fails, or
 // CodeTooLate when the request was the first with its key and was taken back. It is
 // Unknown when an earlier request may have run, or what this one recorded may still land
 // and be swept: CodeUnavailable when the records do not answer, CodeTooLate when the
@@ -85,7 +85,7 @@ func (e *Engine) Begin(ctx context.Context, r Request) (Decision, *Attempt, erro
 		return Decision{}, nil, err
 	}
 	if r.Fingerprint.Version() == 0 {
-		return Decision{}, nil, retryproof.Refused(retryproof.CodeInvalid, "the request has no fingerprint", nil)
+		return Decision{}, nil, core.Reject(core.CodeInvalid, "the request has no fingerprint", nil)
 	}
 	a := &Attempt{engine: e, request: r, owner: entropy.Token(e.config.Rand), until: r.Arrived.Add(e.config.Deadline)}
 	var seen Seen
@@ -102,11 +102,11 @@ func (e *Engine) claim(ctx context.Context, a *Attempt, seen *Seen) error {
 	return e.retry(ctx, r, func() (err error) {
 		now := e.config.Clock.Now()
 		if clock.TooLate(a.until, now) {
-			return e.tooLate(r, retryproof.NotDone)
+			return e.tooLate(r, core.NotDone)
 		}
 		*seen, err = e.store.Begin(ctx, BeginParams{Scope: r.Scope, GuardID: r.GuardID, Fingerprint: r.Fingerprint,
 			Owner: a.owner, Now: now, Until: a.until, Keep: e.config.ResponseTTL, Row: r.Row})
-		a.doubt = a.doubt || retryproof.OutcomeOf(err) == retryproof.Unknown
+		a.doubt = a.doubt || core.OutcomeOf(err) == core.Unknown
 		return err
 	})
 }
@@ -125,7 +125,7 @@ func (e *Engine) giveUp(ctx context.Context, a *Attempt, err error) error {
 // perhapsRecorded says that the guard may be there, or may still come: a takeover or the
 // sweep will run it. The caller must keep the key.
 func perhapsRecorded(err error) error {
-	return &retryproof.Error{Code: retryproof.CodeUnknown, RetryAfter: time.Second, Err: err,
+	return &core.Error{Code: core.CodeUnknown, RetryAfter: time.Second, Err: err,
 		Message: "it is not known yet whether the request was recorded", Hint: "keep the key and send it again"}
 }
 
@@ -155,19 +155,19 @@ func (e *Engine) release(ctx context.Context, a *Attempt) (gone bool, err error)
 
 // tooLate is NotDone only for the first request with its key: a repeat that comes too
 // late says nothing of the one before.
-func (e *Engine) tooLate(r Request, known retryproof.Outcome) error {
+func (e *Engine) tooLate(r Request, known core.Outcome) error {
 	e.saw(ObservedTooLate, r)
 	hint := "keep the key and send it again"
-	if known == retryproof.NotDone {
+	if known == core.NotDone {
 		hint = "nothing ran; send it again with the same key"
 	}
-	return &retryproof.Error{Outcome: known, Code: retryproof.CodeTooLate, Message: "the request waited longer than its deadline", Hint: hint}
+	return &core.Error{Outcome: known, Code: core.CodeTooLate, Message: "the request waited longer than its deadline", Hint: hint}
 }
 
 // name gives the effect its default id, and refuses a scope that is not valid.
 func (r *Request) name() error {
 	if r.GuardID == "" {
-		r.GuardID = retryproof.Of("effect", r.Scope)
+		r.GuardID = core.DeriveScoped("effect", r.Scope)
 	}
 	return r.Scope.Valid()
 }
@@ -190,13 +190,13 @@ func (e *Engine) decide(ctx context.Context, a *Attempt, seen Seen) (Decision, *
 		case d.Verdict == Run && !late:
 			return e.run(a, d)
 		case d.Verdict == Run && !a.tookOver:
-			err = e.tooLate(a.request, retryproof.NotDone)
+			err = e.tooLate(a.request, core.NotDone)
 			if !e.undo(ctx, a) || a.doubt {
 				err = perhapsRecorded(err)
 			}
 			return Decision{}, nil, err
 		case late && d.Guard == nil && d.Key == nil && d.Verdict != Voided: // the key is free, for a younger request
-			return Decision{}, nil, e.tooLate(a.request, retryproof.Unknown)
+			return Decision{}, nil, e.tooLate(a.request, core.Unknown)
 		case (d.Verdict == Run || d.Verdict == Takeover) && late: // for a younger request
 			d.Verdict, d.CompleteKey, d.RetryAfter = Busy, false, AskAgain(a.until, now, e.config.Deadline, e.config.Margin)
 			return e.answer(ctx, a, d)
@@ -214,7 +214,7 @@ func (e *Engine) decide(ctx context.Context, a *Attempt, seen Seen) (Decision, *
 			step++
 			err = e.claim(ctx, a, &seen)
 		case d.Verdict == Broken:
-			err = &retryproof.Error{Code: retryproof.CodeUnavailable, Message: "the claim points to a record that is not there"}
+			err = &core.Error{Code: core.CodeUnavailable, Message: "the claim points to a record that is not there"}
 		default:
 			return e.answer(ctx, a, d)
 		}
@@ -222,7 +222,7 @@ func (e *Engine) decide(ctx context.Context, a *Attempt, seen Seen) (Decision, *
 			return Decision{}, nil, e.giveUp(ctx, a, err)
 		}
 	}
-	return Decision{}, nil, e.giveUp(ctx, a, &retryproof.Error{Code: retryproof.CodeConflict, Message: "the record kept changing"})
+	return Decision{}, nil, e.giveUp(ctx, a, &core.Error{Code: core.CodeConflict, Message: "the record kept changing"})
 }
 
 // answer says what the record says. A claim that this request wrote for nothing,
@@ -263,7 +263,7 @@ func (e *Engine) takeOver(ctx context.Context, a *Attempt, d Decision, seen *See
 	err := e.retry(ctx, a.request, func() (err error) {
 		ask.Now = e.config.Clock.Now()
 		*seen, err = e.store.TakeOver(ctx, ask)
-		a.doubt = a.doubt || retryproof.OutcomeOf(err) == retryproof.Unknown
+		a.doubt = a.doubt || core.OutcomeOf(err) == core.Unknown
 		return err
 	})
 	a.adopted = err == nil && seen.Guard != nil && seen.Guard.Owner == a.owner
@@ -337,13 +337,13 @@ var observedAs = map[Verdict]string{Replay: ObservedReplay, NotFinal: ObservedNo
 // unavailable says that nothing is known of the effect: this request ran nothing, an
 // earlier one may have. What is wrong with the request itself stays what it is.
 func unavailable(err error) error {
-	message, code := "the durable record cannot be reached", retryproof.CodeUnavailable
-	var e *retryproof.Error
-	switch c := retryproof.CodeOf(err); {
-	case c == retryproof.CodeInvalid || c == retryproof.CodeExceeds:
+	message, code := "the durable record cannot be reached", core.CodeUnavailable
+	var e *core.Error
+	switch c := core.CodeOf(err); {
+	case c == core.CodeInvalid || c == core.CodeLimitExceeded:
 		return err
-	case errors.As(err, &e) && c == retryproof.CodeTooLate:
+	case errors.As(err, &e) && c == core.CodeTooLate:
 		message, code, err = e.Message, c, nil // its hint speaks of this request alone
 	}
-	return &retryproof.Error{Code: code, RetryAfter: time.Second, Message: message, Hint: "keep the key and send it again", Err: err}
+	return &core.Error{Code: code, RetryAfter: time.Second, Message: message, Hint: "keep the key and send it again", Err: err}
 }

@@ -3,14 +3,14 @@ package effect
 import (
 	"time"
 
-	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/internal/core"
 )
 
 // Evidence says who learned what about an effect, when. It is kept beside the guard,
 // as long as the guard, and never changes. Verdicts that an owner reaches in its own
 // run carry none: the guard says who settled it.
 type Evidence struct {
-	GuardID retryproof.ID
+	GuardID core.ID
 	// Name makes it one: a second one with the same name for the same guard is left.
 	// At most MaxEvidenceName bytes.
 	Name string
@@ -51,11 +51,11 @@ const (
 func (e Evidence) Check() error {
 	switch {
 	case e.Name == "" || len(e.Name) > MaxEvidenceName:
-		return retryproof.Refused(retryproof.CodeInvalid, "evidence needs a name of 1 to 255 bytes", nil)
+		return core.Reject(core.CodeInvalid, "evidence needs a name of 1 to 255 bytes", nil)
 	case e.Kind != EvidenceVerdict && e.Kind != EvidenceConflict && e.Kind != EvidenceAlert && e.Kind != EvidenceAct:
-		return retryproof.Refused(retryproof.CodeInvalid, "evidence is a verdict, a conflict, an alert or an act", nil)
+		return core.Reject(core.CodeInvalid, "evidence is a verdict, a conflict, an alert or an act", nil)
 	case len(e.Seen) > MaxEvidenceSeen || len(e.By) > MaxEvidenceName:
-		return retryproof.Refused(retryproof.CodeInvalid, "evidence says at most 2 KiB, by somebody of at most 255 bytes", nil)
+		return core.Reject(core.CodeInvalid, "evidence says at most 2 KiB, by somebody of at most 255 bytes", nil)
 	}
-	return retryproof.CheckText("evidence", string(e.GuardID), e.Name, e.By, e.Seen)
+	return core.CheckText("evidence", string(e.GuardID), e.Name, e.By, e.Seen)
 }

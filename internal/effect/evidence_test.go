@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/effect"
 	"github.com/retryproof/retryproof/internal/outbox"
 	"github.com/retryproof/retryproof/payments/ledger"
@@ -87,7 +88,7 @@ func (r *records) beside() string {
 // delivered settles because of a message, with a posting, an event and a note.
 func delivered(id string) func(*effect.TransitionParams) {
 	return func(s *effect.TransitionParams) {
-		s.Fenced, s.Inbox, s.Note = false, &retryproof.InboxKey{Consumer: "webhook", Source: "psp", EventID: id}, proof(id, 1)
+		s.Fenced, s.Inbox, s.Note = false, &core.InboxKey{Consumer: "webhook", Source: "psp", EventID: id}, proof(id, 1)
 		s.Postings, s.Events = credit(string(s.ID), 3000), []retryproof.Event{{ID: s.ID.Sub(string(s.To)), Group: "m1", At: s.Now}}
 	}
 }
@@ -158,7 +159,7 @@ func TestWhatCannotBeRecordedIsRefused(t *testing.T) {
 		"a business row":        func(s *effect.TransitionParams) { s.Row, s.From = 3000, nil },
 		"half an entry":         func(s *effect.TransitionParams) { s.Postings = credit("ref", 5)[:1] },
 		"an event for nobody":   func(s *effect.TransitionParams) { s.Events = []retryproof.Event{{ID: "e"}} },
-		"a message of nobody":   func(s *effect.TransitionParams) { s.Inbox = &retryproof.InboxKey{EventID: "e"} },
+		"a message of nobody":   func(s *effect.TransitionParams) { s.Inbox = &core.InboxKey{EventID: "e"} },
 		"a note without a name": func(s *effect.TransitionParams) { s.Note = &effect.Evidence{Kind: effect.EvidenceAlert} },
 		"evidence, no name":     evidence(func(e *effect.Evidence) { e.Name = "" }),
 		"evidence, long name":   evidence(func(e *effect.Evidence) { e.Name = strings.Repeat("n", effect.MaxEvidenceName+1) }),

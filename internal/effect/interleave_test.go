@@ -79,7 +79,7 @@ func (p *process) call(down bool, do func() error) error {
 	if j.seam(); p.dead {
 		panic(crash{})
 	}
-	away := retryproof.Refused(retryproof.CodeUnavailable, "away", nil)
+	away := retryproof.Reject(retryproof.CodeUnavailable, "away", nil)
 	if !j.faults {
 		return do()
 	}
@@ -245,7 +245,7 @@ func (p *process) run(_ context.Context, a *effect.Attempt) (effect.Finish, erro
 	switch j.r.IntN(5) {
 	case 0:
 		p.stood = j.effects
-		return effect.Finish{}, retryproof.Refused(retryproof.CodeTooMany, "come again", nil)
+		return effect.Finish{}, retryproof.Reject(retryproof.CodeRateLimited, "come again", nil)
 	case 1:
 		j.effects++
 		return effect.Finish{}, errors.New("after the effect")

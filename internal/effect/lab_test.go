@@ -17,11 +17,11 @@ import (
 
 var (
 	scope = retryproof.Scope{Endpoint: "payments", Caller: "u1", Key: "0192f0c4-5b7e-7c1a-9d3e-2f4b8a6c1e07"}
-	pay   = retryproof.Of("effect", scope)
+	pay   = retryproof.DeriveScoped("effect", scope)
 	// errLost is a COMMIT without an answer.
 	errLost = errors.New("the connection is gone")
 	// errAway says that nothing was written.
-	errAway = retryproof.Refused(retryproof.CodeUnavailable, "the database is away", nil)
+	errAway = retryproof.Reject(retryproof.CodeUnavailable, "the database is away", nil)
 )
 
 // lab is one store in virtual time, and what engines did to it. The clock stands

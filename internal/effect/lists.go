@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -38,7 +38,7 @@ func (r Records) Each(ctx context.Context, f func(Guard)) error {
 }
 
 // Evidence lists what is kept beside a guard, ordered by (At, Name).
-func (r Records) Evidence(ctx context.Context, id retryproof.ID) ([]Evidence, error) {
+func (r Records) Evidence(ctx context.Context, id core.ID) ([]Evidence, error) {
 	var out []Evidence
 	l := store.List{Prefix: []store.Value{store.S(r.kind.guards.Name), store.S(id)}}
 	err := evidences.Each(ctx, r.db, l, func(e *evidenceRow) bool { out = append(out, e.Evidence); return true })

@@ -12,7 +12,7 @@ import (
 	"github.com/retryproof/retryproof/payments/ledger"
 )
 
-var errLocked = retryproof.Refused(retryproof.CodeConflict, "a lock is held", nil)
+var errLocked = retryproof.Reject(retryproof.CodeConflict, "a lock is held", nil)
 
 func TestOwnClaimIsRecognisedAfterALostCommit(t *testing.T) {
 	l := newLab(t)
@@ -34,7 +34,7 @@ func TestABeginThatGivesUpBlocksNobody(t *testing.T) {
 		"every answer lost":  func(s *shaky) { s.failAfter("Begin", slices.Repeat([]error{errLost}, 5)...) },
 		"never got there":    func(s *shaky) { s.failBefore("Begin", slices.Repeat([]error{errLost}, 5)...) },
 		"away":               func(s *shaky) { s.failBefore("Begin", errAway) },
-		"read-only":          func(s *shaky) { s.failBefore("Begin", retryproof.Refused(retryproof.CodeReadOnly, "read-only", nil)) },
+		"read-only":          func(s *shaky) { s.failBefore("Begin", retryproof.Reject(retryproof.CodeReadOnly, "read-only", nil)) },
 		"locked all the way": func(s *shaky) { s.failBefore("Begin", slices.Repeat([]error{errLocked}, 5)...) },
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -3,8 +3,8 @@ package effect
 import (
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/clock"
+	"github.com/retryproof/retryproof/internal/core"
 )
 
 // Verdict is what a request must be told, or do.
@@ -94,14 +94,14 @@ func (d Decision) Err() error {
 	case Run, Replay:
 		return nil
 	case Busy:
-		return &retryproof.Error{Code: retryproof.CodeInProgress, RetryAfter: d.RetryAfter,
+		return &core.Error{Code: core.CodeInProgress, RetryAfter: d.RetryAfter,
 			Message: "the first request with this key is still running", Hint: "send it again with the same key"}
 	case Mismatch:
-		return retryproof.Refused(retryproof.CodeKeyReused, "this key was used for a different request; this one did not run", nil)
+		return core.Reject(core.CodeKeyReused, "this key was used for a different request; this one did not run", nil)
 	case Voided:
-		return retryproof.Refused(retryproof.CodeVoid, "this key was voided; send a new intent with a new key", nil)
+		return core.Reject(core.CodeVoid, "this key was voided; send a new intent with a new key", nil)
 	}
-	return &retryproof.Error{Code: retryproof.CodeUnknown, RetryAfter: time.Second,
+	return &core.Error{Code: core.CodeUnknown, RetryAfter: time.Second,
 		Message: "the outcome is not known yet", Hint: "ask again with the same key"}
 }
 
@@ -113,7 +113,7 @@ func (d Decision) Err() error {
 // was already read as absent. A claim with another meaning than its guard was
 // left by a reused key after the first claim had expired; it says nothing. Nor does one
 // that was released, but that the key is free.
-func Next(seen Seen, me string, want retryproof.Fingerprint, now time.Time, p Policy) Decision { //nolint:gocyclo // one table of cases, read from top to bottom
+func Next(seen Seen, me string, want core.Fingerprint, now time.Time, p Policy) Decision { //nolint:gocyclo // one table of cases, read from top to bottom
 	d := Decision{Guard: seen.Guard, Key: seen.Key}
 	c, g := seen.Key, seen.Guard
 	if c != nil && c.State == Released {

@@ -112,7 +112,7 @@ func TestARunThatDidNothingIsUnknownWhileARecordMayStand(t *testing.T) {
 		"the claim had no answer":   func(_ *lab, s *slowCommits) { s.lose = 1 },
 		"the store is away by then": func(l *lab, _ *slowCommits) { l.store.failBefore("Release", errAway) },
 		"the records are read-only": func(l *lab, _ *slowCommits) {
-			l.store.failBefore("Release", retryproof.Refused(retryproof.CodeReadOnly, "read-only", nil))
+			l.store.failBefore("Release", retryproof.Reject(retryproof.CodeReadOnly, "read-only", nil))
 		},
 		"the records stay locked up": func(l *lab, _ *slowCommits) { l.store.failBefore("Release", slices.Repeat([]error{errLocked}, 5)...) },
 	} {

@@ -5,7 +5,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/inbox"
 	"github.com/retryproof/retryproof/internal/outbox"
 	"github.com/retryproof/retryproof/payments/ledger"
@@ -41,9 +41,9 @@ func (r Records) Finish(ctx context.Context, a *Attempt, f Finish) error {
 type pair struct {
 	tx    *store.Tx
 	kind  *Kind
-	scope retryproof.Scope
+	scope core.Scope
 	name  string // the scope's
-	id    retryproof.ID
+	id    core.ID
 	now   time.Time
 	// row is the scope's and guard the effect's, once they were asked for.
 	row        *claimRow
@@ -52,11 +52,11 @@ type pair struct {
 	guardKnown bool
 }
 
-func (r Records) pair(tx *store.Tx, s retryproof.Scope, name string, id retryproof.ID, now time.Time) *pair {
+func (r Records) pair(tx *store.Tx, s core.Scope, name string, id core.ID, now time.Time) *pair {
 	return &pair{tx: tx, kind: r.kind, scope: s, name: name, id: id, now: micro(now)}
 }
 
-func (r Records) guardKey(id retryproof.ID) store.Key { return r.kind.guards.At(store.S(id)) }
+func (r Records) guardKey(id core.ID) store.Key { return r.kind.guards.At(store.S(id)) }
 
 func claimKey(name string) store.Key { return claims.At(store.S(name)) }
 
@@ -107,7 +107,7 @@ func (g *guardRow) out() *Guard {
 }
 
 // seen leaves the guard out when the claim has the final answer to what is asked.
-func (p *pair) seen(asked retryproof.Fingerprint) (Seen, error) {
+func (p *pair) seen(asked core.Fingerprint) (Seen, error) {
 	c, err := p.claim()
 	if c != nil && c.Response != nil && c.Response.State != "" && c.GuardID == p.id && c.Fingerprint.Same(asked) {
 		return Seen{Key: c}, err
@@ -156,7 +156,7 @@ func (p *pair) record(b BeginParams) error {
 	p.row = row
 	claims.Put(p.tx, row)
 	g := newGuard(b)
-	g.Ledger = p.tx.Ledger()
+	g.Installation = p.tx.Installation()
 	if b.Void {
 		b.Row = nil
 	}
@@ -196,7 +196,7 @@ func (r Records) Begin(ctx context.Context, b BeginParams) (Seen, error) {
 		return Seen{}, err
 	}
 	name := string(b.Scope.ID())
-	return store.Ask(ctx, r.db, b.Now, func(tx *store.Tx) (Seen, error) {
+	return store.UpdateResult(ctx, r.db, b.Now, func(tx *store.Tx) (Seen, error) {
 		p := r.pair(tx, b.Scope, name, b.GuardID, b.Now)
 		c, err := p.claim()
 		if err != nil {
@@ -231,7 +231,7 @@ func (r Records) TakeOver(ctx context.Context, a TakeOverParams) (Seen, error) {
 		return Seen{}, err
 	}
 	name := string(a.Scope.ID())
-	return store.Ask(ctx, r.db, a.Now, func(tx *store.Tx) (Seen, error) {
+	return store.UpdateResult(ctx, r.db, a.Now, func(tx *store.Tx) (Seen, error) {
 		p := r.pair(tx, a.Scope, name, a.GuardID, a.Now)
 		var claim *KeyRecord
 		if !a.GuardOnly {
@@ -283,11 +283,11 @@ func (r Records) Transition(ctx context.Context, s TransitionParams) (Transition
 		name = string(s.Complete.Scope.ID())
 		reads = append(reads, claimKey(name))
 	}
-	return store.Ask(ctx, r.db, s.Now, func(tx *store.Tx) (TransitionResult, error) { return r.transition(tx, s, name) }, reads...)
+	return store.UpdateResult(ctx, r.db, s.Now, func(tx *store.Tx) (TransitionResult, error) { return r.transition(tx, s, name) }, reads...)
 }
 
 func (r Records) transition(tx *store.Tx, s TransitionParams, name string) (out TransitionResult, err error) {
-	p := r.pair(tx, retryproof.Scope{}, "", s.ID, s.Now)
+	p := r.pair(tx, core.Scope{}, "", s.ID, s.Now)
 	g := p.getGuard()
 	out.Guard = g.out()
 	if s.Inbox != nil && !inbox.Once(tx, *s.Inbox, s.Now) {
@@ -341,7 +341,7 @@ func (g *guardRow) keep(p *pair, e *Evidence) bool {
 // Complete implements Store.
 func (r Records) Complete(ctx context.Context, c Completion) (bool, error) {
 	name := string(c.Scope.ID())
-	return store.Ask(ctx, r.db, time.Time{}, func(tx *store.Tx) (bool, error) { return complete(tx, c, name) }, claimKey(name))
+	return store.UpdateResult(ctx, r.db, time.Time{}, func(tx *store.Tx) (bool, error) { return complete(tx, c, name) }, claimKey(name))
 }
 
 func complete(tx *store.Tx, done Completion, name string) (bool, error) {
@@ -364,7 +364,7 @@ func complete(tx *store.Tx, done Completion, name string) (bool, error) {
 // Release implements Store.
 func (r Records) Release(ctx context.Context, l ReleaseParams) (bool, error) {
 	name := string(l.Scope.ID())
-	return store.Ask(ctx, r.db, l.Now, func(tx *store.Tx) (bool, error) {
+	return store.UpdateResult(ctx, r.db, l.Now, func(tx *store.Tx) (bool, error) {
 		p := r.pair(tx, l.Scope, name, l.GuardID, l.Now)
 		gone, err := p.release(l)
 		if err != nil {

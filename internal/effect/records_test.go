@@ -34,7 +34,7 @@ func newRecords(t *testing.T) *records {
 // of are the records of another effect beside this one.
 func (r records) of(key retryproof.Key) *records {
 	r.scope = retryproof.Scope{Endpoint: "payments", Caller: "u1", Key: key}
-	r.id = retryproof.Of("pay", r.scope)
+	r.id = retryproof.DeriveScoped("pay", r.scope)
 	return &r
 }
 
@@ -237,7 +237,7 @@ func TestRecordsHoldWhatTheyWereGiven(t *testing.T) {
 	b := effect.BeginParams{Scope: r.scope, GuardID: r.id, Fingerprint: h1, Owner: "A1", Now: at(1).Add(999).In(time.FixedZone("", 5400)), Until: at(6).Add(1)}
 	want := effect.Seen{
 		Key: &effect.KeyRecord{Scope: r.scope, GuardID: r.id, Fingerprint: h1, State: effect.InProgress, Owner: "A1", Until: at(6)},
-		Guard: &effect.Guard{ID: r.id, Ledger: r.db.ID(), Scope: r.scope, Fingerprint: h1, State: effect.Pending, Owner: "A1", RanBy: "A1",
+		Guard: &effect.Guard{ID: r.id, Installation: r.db.ID(), Scope: r.scope, Fingerprint: h1, State: effect.Pending, Owner: "A1", RanBy: "A1",
 			Until: at(6), CreatedAt: at(1), UpdatedAt: at(1)},
 	}
 	if got, err := r.Begin(t.Context(), b); err != nil || !reflect.DeepEqual(got, want) {

@@ -3,8 +3,8 @@ package effect
 import (
 	"context"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/clock"
+	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/entropy"
 )
 
@@ -34,8 +34,8 @@ func (e *Engine) Resolve(ctx context.Context, r Request) (Decision, error) {
 		return err
 	})
 	switch {
-	case retryproof.OutcomeOf(err) == retryproof.Unknown:
-		return Decision{}, &retryproof.Error{Code: retryproof.CodeUnknown, Err: err,
+	case core.OutcomeOf(err) == core.Unknown:
+		return Decision{}, &core.Error{Code: core.CodeUnknown, Err: err,
 			Message: "it is not known whether the key was voided", Hint: "ask again with the same key"}
 	case err != nil:
 		return Decision{}, unavailable(err)

@@ -274,7 +274,7 @@ func TestOriginalAndAskerAtOnceAgree(t *testing.T) {
 func TestWithTheStoreDownNothingIsVoided(t *testing.T) {
 	for name, script := range map[string]func(*shaky){
 		"away":               func(s *shaky) { s.failBefore("Begin", errAway) },
-		"read-only":          func(s *shaky) { s.failBefore("Begin", retryproof.Refused(retryproof.CodeReadOnly, "read-only", nil)) },
+		"read-only":          func(s *shaky) { s.failBefore("Begin", retryproof.Reject(retryproof.CodeReadOnly, "read-only", nil)) },
 		"locked all the way": func(s *shaky) { s.failBefore("Begin", slices.Repeat([]error{errLocked}, 5)...) },
 	} {
 		t.Run(name, func(t *testing.T) {

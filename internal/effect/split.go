@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/internal/core"
 )
 
 // Split joins a key store and a guard store that are two databases. The guard decides: when the
@@ -32,7 +32,7 @@ func (s split) Begin(ctx context.Context, b BeginParams) (Seen, error) {
 		return s.void(ctx, b)
 	}
 	claim, keyErr := s.keys.ClaimKey(ctx, b)
-	if retryproof.CodeOf(keyErr) == retryproof.CodeConflict {
+	if core.CodeOf(keyErr) == core.CodeConflict {
 		return Seen{}, keyErr // the key store is there and busy: ask it again
 	}
 	return s.record(ctx, b, orNone(claim, keyErr))
@@ -99,7 +99,7 @@ func (s split) TakeOver(ctx context.Context, a TakeOverParams) (Seen, error) {
 	}
 	guard, err := s.guards.TakeOverGuard(ctx, a)
 	if err != nil {
-		if a.Insert && retryproof.OutcomeOf(err) == retryproof.NotDone {
+		if a.Insert && core.OutcomeOf(err) == core.NotDone {
 			_ = s.keys.ReleaseKey(ctx, ReleaseParams{Scope: a.Scope, GuardID: a.GuardID, Owner: a.Owner, Now: a.Now})
 		}
 		return Seen{}, err

@@ -18,7 +18,7 @@ type busyKeys struct {
 func (k *busyKeys) ClaimKey(ctx context.Context, b effect.BeginParams) (*effect.KeyRecord, error) {
 	if k.busy > 0 {
 		k.busy--
-		return nil, retryproof.Refused(retryproof.CodeConflict, "a lock is held", nil)
+		return nil, retryproof.Reject(retryproof.CodeConflict, "a lock is held", nil)
 	}
 	return k.Keys.ClaimKey(ctx, b)
 }

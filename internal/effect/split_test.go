@@ -183,7 +183,7 @@ func TestAKeyStoreThatGoesDownDuringATakeoverLeavesTheGuardToDecide(t *testing.T
 // case 28
 func TestWithTheGuardDownNothingRunsAndNoClaimIsLeft(t *testing.T) {
 	for name, cause := range map[string]error{
-		"read-only": retryproof.Refused(retryproof.CodeReadOnly, "the ledger is read-only", nil),
+		"read-only": retryproof.Reject(retryproof.CodeReadOnly, "the ledger is read-only", nil),
 		"away":      errAway,
 		"cut":       errLost,
 	} {

@@ -12,7 +12,7 @@ func (r Records) ClaimKey(ctx context.Context, b BeginParams) (*KeyRecord, error
 		return nil, err
 	}
 	name := string(b.Scope.ID())
-	return store.Ask(ctx, r.db, b.Now, func(tx *store.Tx) (*KeyRecord, error) {
+	return store.UpdateResult(ctx, r.db, b.Now, func(tx *store.Tx) (*KeyRecord, error) {
 		p := r.pair(tx, b.Scope, name, b.GuardID, b.Now)
 		c, err := p.claim()
 		if err != nil || c != nil && !(b.Void && c.State == Released) {
@@ -29,7 +29,7 @@ func (r Records) TakeOverKey(ctx context.Context, a TakeOverParams) (*KeyRecord,
 		return nil, err
 	}
 	name := string(a.Scope.ID())
-	return store.Ask(ctx, r.db, a.Now, func(tx *store.Tx) (*KeyRecord, error) {
+	return store.UpdateResult(ctx, r.db, a.Now, func(tx *store.Tx) (*KeyRecord, error) {
 		p := r.pair(tx, a.Scope, name, a.GuardID, a.Now)
 		c, err := p.claim()
 		if err != nil {
@@ -71,7 +71,7 @@ func (r Records) RecordGuard(ctx context.Context, b BeginParams) (*Guard, error)
 		return nil, err
 	}
 	name := string(b.Scope.ID())
-	return store.Ask(ctx, r.db, b.Now, func(tx *store.Tx) (*Guard, error) {
+	return store.UpdateResult(ctx, r.db, b.Now, func(tx *store.Tx) (*Guard, error) {
 		p := r.pair(tx, b.Scope, name, b.GuardID, b.Now)
 		if p.getGuard() == nil {
 			if err := p.record(b); err != nil {
@@ -88,7 +88,7 @@ func (r Records) TakeOverGuard(ctx context.Context, a TakeOverParams) (*Guard, e
 		return nil, err
 	}
 	name := string(a.Scope.ID())
-	return store.Ask(ctx, r.db, a.Now, func(tx *store.Tx) (*Guard, error) {
+	return store.UpdateResult(ctx, r.db, a.Now, func(tx *store.Tx) (*Guard, error) {
 		p := r.pair(tx, a.Scope, name, a.GuardID, a.Now)
 		_, err := p.takeOver(a)
 		return p.guard.out(), err
@@ -103,7 +103,7 @@ func (r Records) TransitionGuard(ctx context.Context, s TransitionParams) (Trans
 
 // ReleaseGuard implements Guards.
 func (r Records) ReleaseGuard(ctx context.Context, l ReleaseParams) (bool, error) {
-	return store.Ask(ctx, r.db, l.Now, func(tx *store.Tx) (bool, error) {
+	return store.UpdateResult(ctx, r.db, l.Now, func(tx *store.Tx) (bool, error) {
 		return r.pair(tx, l.Scope, string(l.Scope.ID()), l.GuardID, l.Now).release(l)
 	}, r.guardKey(l.GuardID))
 }

@@ -4,8 +4,8 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/clock"
+	"github.com/retryproof/retryproof/internal/core"
 )
 
 // State is the state of a guard, and so of the effect itself.
@@ -71,9 +71,9 @@ type Response struct {
 
 // KeyRecord is a record in the key store.
 type KeyRecord struct {
-	Scope       retryproof.Scope
-	GuardID     retryproof.ID
-	Fingerprint retryproof.Fingerprint
+	Scope       core.Scope
+	GuardID     core.ID
+	Fingerprint core.Fingerprint
 	State       ClaimState
 	// Owner is the token of the attempt that works or worked on it.
 	Owner string
@@ -100,12 +100,12 @@ func (c *KeyRecord) Expired(now time.Time) bool {
 
 // Guard is the durable record of an effect.
 type Guard struct {
-	ID retryproof.ID
-	// Ledger is the id of the ledger that holds it: the store gives it with every guard.
-	Ledger retryproof.LedgerID
-	Scope  retryproof.Scope
+	ID core.ID
+	// Installation is the id of the ledger that holds it: the store gives it with every guard.
+	Installation core.InstallationID
+	Scope        core.Scope
 	// Fingerprint is empty on a VOID guard that never saw a request.
-	Fingerprint retryproof.Fingerprint
+	Fingerprint core.Fingerprint
 	State       State
 	// Owner is the token of whoever works on it, an attempt or a resolver; empty
 	// when it was settled.
@@ -135,9 +135,9 @@ type Guard struct {
 
 // Key derives what the effect, or a part of it, is called outside its ledger: g.Key()
 // names the effect itself, g.Key("charge") is the idempotency key of its charge. The parts
-// are those of [retryproof.ID.Sub], the name that of [retryproof.LedgerID.Name]. Whoever
+// are those of [retryproof.ID.Sub], the name that of [retryproof.InstallationID.Name]. Whoever
 // holds the guard derives the same: an attempt, the next one, a resolver.
-func (g Guard) Key(parts ...string) string { return g.Ledger.Name(g.ID.Sub(parts...)) }
+func (g Guard) Key(parts ...string) string { return g.Installation.Name(g.ID.Sub(parts...)) }
 
 // Format prints as %+v for every verb; see KeyRecord.Format.
 func (g Guard) Format(s fmt.State, _ rune) {

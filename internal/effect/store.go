@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/payments/ledger"
 )
 
@@ -61,9 +61,9 @@ type Store interface {
 
 // BeginParams ask for the claim and the guard.
 type BeginParams struct {
-	Scope       retryproof.Scope
-	GuardID     retryproof.ID
-	Fingerprint retryproof.Fingerprint
+	Scope       core.Scope
+	GuardID     core.ID
+	Fingerprint core.Fingerprint
 	// Owner is the attempt's token.
 	Owner string
 	Now   time.Time
@@ -72,7 +72,7 @@ type BeginParams struct {
 	Until time.Time
 	// Row is the business row to record; nil for the generic guard table and with
 	// Void. A row may carry a condition of its store, such as a cap that must hold;
-	// when it fails nothing is written and the error is NotDone with CodeExceeds.
+	// when it fails nothing is written and the error is NotDone with CodeLimitExceeded.
 	Row any
 	// Keep is how long after its lease the key's record stays when its owner never ends it.
 	Keep time.Duration
@@ -96,10 +96,10 @@ type BeginParams struct {
 // settled to UNKNOWN has no owner ("") and a zero Until, which is always stale.
 type TakeOverParams struct {
 	// Scope names the claim, GuardID the guard.
-	Scope   retryproof.Scope
-	GuardID retryproof.ID
+	Scope   core.Scope
+	GuardID core.ID
 	// Fingerprint is that of the request; a claim or guard that is inserted gets it.
-	Fingerprint retryproof.Fingerprint
+	Fingerprint core.Fingerprint
 	// ClaimFrom and GuardFrom are the owners that were seen there, "" for none.
 	ClaimFrom string
 	GuardFrom string
@@ -130,7 +130,7 @@ type TakeOverParams struct {
 // Complete is tried in that transaction too when the guard moved; when the claim's
 // own condition fails, the rest stands.
 type TransitionParams struct {
-	ID retryproof.ID
+	ID core.ID
 	// From are the states that the guard may be in.
 	From []State
 	To   State
@@ -151,10 +151,10 @@ type TransitionParams struct {
 	// refused, NotDone with CodeInvalid; an entry that is there exactly is left.
 	Postings []ledger.Posting
 	// Events need an id and a group; one whose id is there is left.
-	Events []retryproof.Event
+	Events []core.Event
 	// Inbox, when set, is recorded first; when it was there already nothing else
 	// is written. It stays recorded when the guard does not move.
-	Inbox *retryproof.InboxKey
+	Inbox *core.InboxKey
 	// Complete completes the claim in the same transaction.
 	Complete *Completion
 	// Evidence says why, for those who ask later. It is kept only when the guard
@@ -197,7 +197,7 @@ type TransitionResult struct {
 // belongs to Owner and is IN_PROGRESS or a pointer. A final answer is never
 // replaced. A completed claim is COMPLETE and expires at ExpiresAt.
 type Completion struct {
-	Scope     retryproof.Scope
+	Scope     core.Scope
 	Owner     string
 	Response  *Response
 	ExpiresAt time.Time
@@ -211,8 +211,8 @@ func (c Completion) Format(s fmt.State, _ rune) {
 
 // ReleaseParams name what to release.
 type ReleaseParams struct {
-	Scope   retryproof.Scope
-	GuardID retryproof.ID
+	Scope   core.Scope
+	GuardID core.ID
 	Owner   string
 	Now     time.Time
 	// Until is when the RELEASED claim expires: when nothing that was sent before Now can
@@ -222,8 +222,8 @@ type ReleaseParams struct {
 
 // GetParams name what to read.
 type GetParams struct {
-	Scope   retryproof.Scope
-	GuardID retryproof.ID
+	Scope   core.Scope
+	GuardID core.ID
 	Now     time.Time
 }
 

@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/internal/core"
 )
 
 // Strong joins one key store that all Regions share, and that is linearizable across them, with the guards
@@ -70,7 +70,7 @@ func (s strong) TakeOver(ctx context.Context, a TakeOverParams) (Seen, error) {
 		return s.withGuard(ctx, claim, GetParams{Scope: a.Scope, GuardID: a.GuardID, Now: a.Now})
 	}
 	guard, err := s.guards.TakeOverGuard(ctx, a)
-	if err != nil && retryproof.OutcomeOf(err) == retryproof.NotDone {
+	if err != nil && core.OutcomeOf(err) == core.NotDone {
 		_ = s.keys.ReleaseKey(ctx, ReleaseParams{Scope: a.Scope, GuardID: a.GuardID, Owner: a.Owner, Now: a.Now}) // else it goes stale
 	}
 	return Seen{Key: claim, Guard: guard}, err

@@ -9,7 +9,7 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -97,7 +97,7 @@ func NewKind(table string, rules Rules) *Kind {
 		g := &r.guard
 		store.Text(c, "id", &g.ID)
 		c.Key()
-		c.Ledger(&g.Ledger)
+		c.Installation(&g.Installation)
 		store.Text(c, "client_key", &g.Scope.Key)
 		store.Text(c, "caller", &g.Scope.Caller)
 		store.Text(c, "endpoint", &g.Scope.Endpoint)
@@ -130,13 +130,13 @@ func NewKind(table string, rules Rules) *Kind {
 func (k *Kind) Table() *store.Schema { return k.guards.Schema }
 
 // Get is a guard in a decision; nil when it is absent.
-func (k *Kind) Get(tx *store.Tx, id retryproof.ID) *Guard {
+func (k *Kind) Get(tx *store.Tx, id core.ID) *Guard {
 	return k.guards.Get(tx, store.S(id)).out()
 }
 
 // Update changes the business row of a guard in the decision of another effect. It reports
 // whether the guard is there.
-func (k *Kind) Update(tx *store.Tx, id retryproof.ID, change func(g *Guard)) bool {
+func (k *Kind) Update(tx *store.Tx, id core.ID, change func(g *Guard)) bool {
 	v := k.guards.Get(tx, store.S(id))
 	if v != nil {
 		change(&v.guard)

@@ -6,7 +6,7 @@ import (
 	"context"
 	"errors"
 
-	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -24,7 +24,7 @@ type handed struct {
 // together. Records.Finish calls it, with the records of that transaction.
 //
 // An error means that the transaction must be rolled back: the store refused f, or,
-// with CodeMoved, the guard has moved: another owner has taken over, or an earlier
+// with CodeStateChanged, the guard has moved: another owner has taken over, or an earlier
 // transaction of this attempt has committed although its answer was lost. Return the
 // error from run, or from the HTTP handler: the caller is then answered from the record.
 //
@@ -39,7 +39,7 @@ func (a *Attempt) FinishWith(ctx context.Context, f Finish, settle func(context.
 		return err
 	}
 	if _, ended := a.Ended(); ended {
-		return retryproof.Refused(retryproof.CodeInvalid, "the attempt has ended", nil)
+		return core.Reject(core.CodeInvalid, "the attempt has ended", nil)
 	}
 	a.within.CompareAndSwap(nil, &handed{}) // from now on the record says how it ended
 	out, err := settle(ctx, s)
@@ -47,7 +47,7 @@ func (a *Attempt) FinishWith(ctx context.Context, f Finish, settle func(context.
 		return err
 	}
 	if !out.Moved {
-		return &retryproof.Error{Code: retryproof.CodeMoved, Err: errMovedBefore,
+		return &core.Error{Code: core.CodeStateChanged, Err: errMovedBefore,
 			Message: "the effect is another attempt's by now, or is recorded", Hint: "roll the transaction back; the record has the answer"}
 	}
 	a.within.Store(&handed{settle: s, completed: out.Completed}) // the last that moved it is the one that can commit
@@ -87,7 +87,7 @@ func (w *whole) Begin(ctx context.Context, b BeginParams) (Seen, error) {
 	}
 	w.begun = b
 	c, g := newClaim(b), newGuard(b)
-	g.Ledger = w.db.ID()
+	g.Installation = w.db.ID()
 	return Seen{Key: &c, Guard: &g}, nil
 }
 
@@ -100,7 +100,7 @@ func (w *whole) Transition(ctx context.Context, t TransitionParams) (TransitionR
 	if err := t.Check(); err != nil {
 		return TransitionResult{}, err
 	}
-	return store.Ask(ctx, w.db, t.Now, func(tx *store.Tx) (TransitionResult, error) {
+	return store.UpdateResult(ctx, w.db, t.Now, func(tx *store.Tx) (TransitionResult, error) {
 		p := w.pair(tx, w.begun.Scope, string(w.begun.Scope.ID()), t.ID, t.Now)
 		c, err := p.claim()
 		if err != nil || p.row != nil && p.row.guarded || c != nil && c.State != Released {

@@ -151,7 +151,7 @@ func TestWholeEffectIsRecordedWhenItIsDone(t *testing.T) {
 		if err != nil || seen.Guard == nil || seen.Guard.Owner != owner {
 			return r.told(now, told+": ", err)
 		}
-		if seen.Guard.Ledger != r.db.ID() || seen.Key == nil || seen.Key.Owner != owner {
+		if seen.Guard.Installation != r.db.ID() || seen.Key == nil || seen.Key.Owner != owner {
 			t.Errorf("got %+v, want both records of its ledger", seen)
 		}
 		between()

@@ -24,7 +24,7 @@ func (l *lab) letters() int64 {
 
 // write is a transaction of the caller's: a letter and the attempt's outcome.
 func (l *lab) write(ctx context.Context, a *effect.Attempt, body string) error {
-	return l.memory.Transact(context.Background(), "", func(tx store.DB) error {
+	return l.memory.Transact(context.Background(), store.TxOptions{}, func(_ context.Context, tx store.DB) error {
 		letter := retryproof.Event{ID: body, Group: "letters", At: l.clock.Now()}
 		return errors.Join(outbox.In(tx).Publish(ctx, letter), effect.In(tx).Finish(ctx, a, succeeded(body)))
 	})
@@ -62,7 +62,7 @@ func TestAnEffectThatIsDoneIsCountedThoughRunFailsAfterwards(t *testing.T) {
 		if err := l.write(ctx, a, "letter 1"); err != nil {
 			return effect.Finish{}, err
 		}
-		return effect.Finish{}, retryproof.Refused(retryproof.CodeInvalid, "afterwards", nil)
+		return effect.Finish{}, retryproof.Reject(retryproof.CodeInvalid, "afterwards", nil)
 	})
 	if d.Verdict != effect.Replay || retryproof.OutcomeOf(err) != retryproof.Done {
 		t.Errorf("got %v, %v, want the record and that it is done", d.Verdict, err)
@@ -110,7 +110,7 @@ func TestALateOwnersTransactionWritesNothing(t *testing.T) {
 // What the record says counts, not what run returns about its transaction.
 func TestWhetherTheCallersTransactionCommittedIsReadBack(t *testing.T) {
 	broken := errors.New("the answer to COMMIT was lost")
-	refused := retryproof.Refused(retryproof.CodeConflict, "run the transaction again", nil)
+	refused := retryproof.Reject(retryproof.CodeConflict, "run the transaction again", nil)
 	for name, c := range map[string]struct {
 		commits bool
 		begun   bool
@@ -134,7 +134,7 @@ func TestWhetherTheCallersTransactionCommittedIsReadBack(t *testing.T) {
 				}
 				rollback := errors.New("rolled back")
 				end := map[bool]error{false: rollback}[c.commits]
-				err := l.memory.Transact(context.Background(), "", func(tx store.DB) error {
+				err := l.memory.Transact(context.Background(), store.TxOptions{}, func(_ context.Context, tx store.DB) error {
 					return errors.Join(effect.In(tx).Finish(ctx, a, succeeded("letter 1")), end)
 				})
 				if c.commits != (err == nil) {
@@ -187,7 +187,9 @@ func TestAPanicAfterTheCallersCommitLeavesTheRecord(t *testing.T) {
 func TestAnAttemptThatEndedTakesNoTransaction(t *testing.T) {
 	l := newLab(t)
 	_, a := l.begin(l.engine(effect.RerunNever), request(), effect.Run)
-	if err := l.memory.Transact(context.Background(), "", func(tx store.DB) error { return effect.In(tx).Finish(context.Background(), a, effect.Finish{}) }); retryproof.CodeOf(err) != retryproof.CodeInvalid {
+	if err := l.memory.Transact(context.Background(), store.TxOptions{}, func(_ context.Context, tx store.DB) error {
+		return effect.In(tx).Finish(context.Background(), a, effect.Finish{})
+	}); retryproof.CodeOf(err) != retryproof.CodeInvalid {
 		t.Errorf("without a state: got %v, want invalid", err)
 	}
 	l.finish(a, "paid", effect.Replay)
@@ -203,7 +205,7 @@ func TestASettlementByHandIsReadBackToo(t *testing.T) {
 		f := succeeded("letter 1")
 		done := effect.TransitionParams{ID: a.ID(), From: []effect.State{effect.Pending}, To: effect.Succeeded, By: a.Owner(), Fenced: true, Now: l.clock.Now(),
 			Complete: &effect.Completion{Scope: scope, Owner: a.Owner(), Response: &f.Response, ExpiresAt: l.clock.Now().Add(time.Hour)}}
-		return f, l.memory.Transact(context.Background(), "", func(tx store.DB) error {
+		return f, l.memory.Transact(context.Background(), store.TxOptions{}, func(_ context.Context, tx store.DB) error {
 			out, err := effect.In(tx).Transition(ctx, done)
 			if err == nil && !out.Moved {
 				err = errors.New("taken over")

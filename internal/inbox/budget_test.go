@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/inbox"
 	"github.com/retryproof/retryproof/queue"
 )
@@ -22,7 +23,7 @@ func (f *fragile) slow(id string, takes time.Duration, heeds bool) inbox.Handler
 		for range int(takes / time.Second) {
 			f.clock.Advance(time.Second)
 			if err := context.Cause(ctx); heeds && err != nil {
-				return inbox.Apply{}, retryproof.Refused(retryproof.CodeUnavailable, "the lookup was cut off", err)
+				return inbox.Apply{}, retryproof.Reject(retryproof.CodeUnavailable, "the lookup was cut off", err)
 			}
 		}
 		return f.credit(ctx, d)
@@ -125,12 +126,12 @@ func TestAMessageThatCannotBePutBackIsNotCountedAsDone(t *testing.T) {
 }
 
 func TestWhatIsAwayForOneMessageAndNotForOthersSetsNothingAside(t *testing.T) {
-	for _, code := range []retryproof.Code{retryproof.CodeUnavailable, retryproof.CodeReadOnly, retryproof.CodeConflict, retryproof.CodeTooMany} {
+	for _, code := range []retryproof.Code{retryproof.CodeUnavailable, retryproof.CodeReadOnly, retryproof.CodeConflict, retryproof.CodeRateLimited} {
 		for _, where := range []string{"handler", "store", "follow-up"} {
 			t.Run(string(code)+" "+where, func(t *testing.T) {
 				f := newFragile(t)
-				away := retryproof.Refused(code, "not now", nil)
-				config := inbox.Config{MaxAttempts: 5, ParkAfter: time.Hour}
+				away := retryproof.Reject(code, "not now", nil)
+				config := inbox.Config{MaxAttempts: 5, DeadLetterAfter: time.Hour}
 				switch where {
 				case "handler":
 					f.broken["ev_1"] = away
@@ -155,7 +156,7 @@ func TestWhatIsAwayForOneMessageAndNotForOthersSetsNothingAside(t *testing.T) {
 				}
 				f.runFor(c, 2*time.Hour)
 				if got := f.parked(); len(got) != 1 {
-					t.Errorf("after two ParkAfter: got %d parked, want 1", len(got))
+					t.Errorf("after two DeadLetterAfter: got %d parked, want 1", len(got))
 				}
 			})
 		}
@@ -222,7 +223,7 @@ func TestAGoexitCountsAsAFailure(t *testing.T) {
 	c := f.slowConsumer(func(context.Context, queue.Delivery) (inbox.Apply, error) {
 		runtime.Goexit()
 		return inbox.Apply{}, nil
-	}, inbox.Config{MaxAttempts: 1, ParkAfter: time.Nanosecond})
+	}, inbox.Config{MaxAttempts: 1, DeadLetterAfter: time.Nanosecond})
 	run := func() {
 		ended := make(chan struct{})
 		go func() {
@@ -249,7 +250,7 @@ func TestAnEffectWithoutATimeGetsTheConsumers(t *testing.T) {
 	f := newFragile(t)
 	f.clock.Advance(time.Hour)
 	c := f.consumer(func(_ context.Context, d queue.Delivery) (inbox.Apply, error) {
-		return inbox.Apply{Key: retryproof.InboxKey{Consumer: "worker", Source: "outbox", EventID: d.ID}}, nil
+		return inbox.Apply{Key: core.InboxKey{Consumer: "worker", Source: "outbox", EventID: d.ID}}, nil
 	}, inbox.Config{})
 	f.send("ev_1")
 	if n, err := c.RunOnce(context.Background()); n != 1 || err != nil {
@@ -263,7 +264,7 @@ func TestAnEffectWithoutATimeGetsTheConsumers(t *testing.T) {
 func TestTheReasonOfALongPanicStillSaysWhere(t *testing.T) {
 	f := newFragile(t)
 	c := f.slowConsumer(func(context.Context, queue.Delivery) (inbox.Apply, error) { panic(strings.Repeat("x", 10_000)) },
-		inbox.Config{MaxAttempts: 1, ParkAfter: time.Nanosecond})
+		inbox.Config{MaxAttempts: 1, DeadLetterAfter: time.Nanosecond})
 	f.send("ev_1")
 	f.runFor(c, time.Minute)
 	if got := f.parked(); len(got) != 1 || !strings.Contains(got[0].Reason, "xxx, at inbox_test.") || !strings.Contains(got[0].Reason, "budget_test.go:") {

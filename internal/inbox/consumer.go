@@ -40,10 +40,10 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/internal/backoff"
 	"github.com/retryproof/retryproof/internal/clip"
+	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/queue"
 )
 
@@ -76,7 +76,7 @@ type Handler func(ctx context.Context, d queue.Delivery) (Apply, error)
 // ErrUnknownType is a Handler's error for a type, or a version, that it does not know. A
 // worker of a newer release may know it, so the message is tried Config.MaxAttempts times, and
 // is then parked, whether or not others are finished. Its group waits for so long.
-var ErrUnknownType error = &retryproof.Error{Outcome: retryproof.NotDone, Code: retryproof.CodePermanent,
+var ErrUnknownType error = &core.Error{Outcome: core.NotDone, Code: core.CodePermanent,
 	Message: "this release does not know the message's type", Hint: "put it back when a newer release runs"}
 
 // Config sets a consumer. The zero value works.
@@ -105,7 +105,7 @@ type Config struct {
 	Around func(ctx context.Context, d queue.Delivery) (_ context.Context, end func(error))
 	// Parked keeps messages that are parked. Defaults to none: a message that
 	// fails is tried forever and holds back its group.
-	Parked ParkedStore
+	Parked DeadLetterStore
 	// Consumer names this consumer in those records; needed with Parked, and better
 	// the InboxKey.Consumer of what Handler returns. Defaults to "".
 	Consumer string
@@ -113,16 +113,16 @@ type Config struct {
 	// finished. An error of Handler that is NotDone with CodePermanent or CodeInvalid does
 	// it at once, and so does a Store that finds what Handler returned invalid; one of After
 	// does not, for it may be the fault of every message, such as a wrong address. An error that
-	// speaks of others than the message (CodeUnavailable, CodeReadOnly, CodeConflict, CodeTooMany)
-	// sets it aside only by ParkAfter. Defaults to 20: about a quarter of an hour.
+	// speaks of others than the message (CodeUnavailable, CodeReadOnly, CodeConflict, CodeRateLimited)
+	// sets it aside only by DeadLetterAfter. Defaults to 20: about a quarter of an hour.
 	MaxAttempts int
-	// ParkAfter sets a message aside that was delivered MaxAttempts times and has
+	// DeadLetterAfter sets a message aside that was delivered MaxAttempts times and has
 	// failed for so long, whether or not any other is finished; an outage that is
 	// shorter sets nothing aside. The time is told by the number of deliveries, as the
 	// shortest that they can have taken, so that none is parked for having waited
-	// while no consumer ran: it is parked within two ParkAfter. A queue that cannot
+	// while no consumer ran: it is parked within two DeadLetterAfter. A queue that cannot
 	// delay a Nack tells no time. Defaults to 24 h.
-	ParkAfter time.Duration
+	DeadLetterAfter time.Duration
 	// Clock is the time. Defaults to clock.System().
 	Clock clock.Clock
 	// Observe is told one of the Observed… constants, with the delivery. Defaults to nothing.
@@ -160,8 +160,8 @@ type Consumer struct {
 func (c Config) Validate() error {
 	c = c.withDefaults()
 	var errs []error
-	if c.Batch < 0 || c.MaxAttempts < 0 || c.ParkAfter < 0 {
-		errs = append(errs, fmt.Errorf("inbox: Batch %d, MaxAttempts %d and ParkAfter %v must not be negative", c.Batch, c.MaxAttempts, c.ParkAfter))
+	if c.Batch < 0 || c.MaxAttempts < 0 || c.DeadLetterAfter < 0 {
+		errs = append(errs, fmt.Errorf("inbox: Batch %d, MaxAttempts %d and DeadLetterAfter %v must not be negative", c.Batch, c.MaxAttempts, c.DeadLetterAfter))
 	}
 	if c.Budget < 0 {
 		errs = append(errs, fmt.Errorf("inbox: Budget %v must not be negative", c.Budget))
@@ -180,7 +180,7 @@ func (c Config) withDefaults() Config {
 	c.MinBackoff = cmp.Or(c.MinBackoff, time.Second)
 	c.MaxBackoff = cmp.Or(c.MaxBackoff, max(time.Minute, c.MinBackoff))
 	c.MaxAttempts = cmp.Or(c.MaxAttempts, 20)
-	c.ParkAfter = cmp.Or(c.ParkAfter, 24*time.Hour)
+	c.DeadLetterAfter = cmp.Or(c.DeadLetterAfter, 24*time.Hour)
 	if c.After == nil {
 		c.After = func(context.Context, queue.Delivery) error { return nil }
 	}
@@ -210,7 +210,7 @@ func NewConsumer(source Source, store Store, handle Handler, config Config) (*Co
 			a.Now = c.config.Clock.Now()
 		}
 		first, err := store.Apply(ctx, a)
-		if retryproof.CodeOf(err) == retryproof.CodeInvalid {
+		if core.CodeOf(err) == core.CodeInvalid {
 			err = &unhandled{err}
 		}
 		return first, err
@@ -339,7 +339,7 @@ func (c *Consumer) applyInTime(ctx context.Context, d queue.Delivery) error {
 	err := c.apply(inside, d)
 	end(err)
 	if err != nil && context.Cause(timed) != nil && context.Cause(ctx) == nil {
-		return &retryproof.Error{Code: retryproof.CodeUnknown, Message: fmt.Sprintf("it took longer than its budget of %v", c.config.Budget), Err: err}
+		return &core.Error{Code: core.CodeUnknown, Message: fmt.Sprintf("it took longer than its budget of %v", c.config.Budget), Err: err}
 	}
 	return err
 }
@@ -367,13 +367,13 @@ func (c *Consumer) apply(ctx context.Context, d queue.Delivery) (err error) {
 func (c *Consumer) panicked(d queue.Delivery, value any) error {
 	text := clip.Panic(value)
 	c.config.Log.Error("a message's handler or follow-up panicked", "message", d.ID, "attempt", d.Attempt, "panic", text, "stack", string(debug.Stack()))
-	return &retryproof.Error{Code: retryproof.CodeUnknown, Message: "the handler or follow-up panicked: " + text}
+	return &core.Error{Code: core.CodeUnknown, Message: "the handler or follow-up panicked: " + text}
 }
 
 // named is a delivery whose names every store can keep; the queue and the record of what
 // was parked have them as they came.
 func named(d queue.Delivery) queue.Delivery {
-	d.ID, d.Group, d.Type = retryproof.EscapeID(d.ID), retryproof.EscapeID(d.Group), retryproof.EscapeID(d.Type)
+	d.ID, d.Group, d.Type = core.EscapeID(d.ID), core.EscapeID(d.Group), core.EscapeID(d.Type)
 	return d
 }
 

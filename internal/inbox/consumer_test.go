@@ -12,6 +12,7 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/clock/clocktest"
+	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/inbox"
 	"github.com/retryproof/retryproof/internal/outbox"
 	"github.com/retryproof/retryproof/patterns/notify"
@@ -96,7 +97,7 @@ func (b *bench) consumer(handle inbox.Handler, c inbox.Config) *inbox.Consumer {
 // credit is the handler of the story: 3,000 to m1, with three follow-ups.
 func (b *bench) credit(_ context.Context, d queue.Delivery) (inbox.Apply, error) {
 	a := inbox.Apply{
-		Key: retryproof.InboxKey{Consumer: "worker", Source: "outbox", EventID: d.ID}, Now: b.clock.Now(),
+		Key: core.InboxKey{Consumer: "worker", Source: "outbox", EventID: d.ID}, Now: b.clock.Now(),
 		Postings:      []ledger.Posting{{Account: "merchant:m1", Currency: "USD", Amount: 3000, Ref: d.ID}, {Account: "clearing", Currency: "USD", Amount: -3000, Ref: d.ID}},
 		Notifications: []notify.Record{{Key: notify.Key{EventID: d.ID, Channel: "push"}, ReplaceID: "pay_7"}},
 	}
@@ -193,7 +194,7 @@ func TestAMessageIsNotedOnlyWithItsEffect(t *testing.T) {
 	}
 	b.want(1)
 	b.wantEmpty()
-	if first, err := inbox.In(b.memory).Apply(context.Background(), inbox.Apply{Now: b.clock.Now(), Key: retryproof.InboxKey{Consumer: "worker", Source: "outbox", EventID: "ev_7"}}); first || err != nil {
+	if first, err := inbox.In(b.memory).Apply(context.Background(), inbox.Apply{Now: b.clock.Now(), Key: core.InboxKey{Consumer: "worker", Source: "outbox", EventID: "ev_7"}}); first || err != nil {
 		t.Errorf("the inbox row: got first %v, %v, want it there", first, err)
 	}
 }
@@ -281,7 +282,7 @@ func TestTwoConsumersEachApplyAMessageOnce(t *testing.T) {
 	b := newBench(t)
 	for _, name := range []string{"worker", "archive", "worker"} {
 		handle := func(_ context.Context, d queue.Delivery) (inbox.Apply, error) {
-			return inbox.Apply{Key: retryproof.InboxKey{Consumer: name, Source: "outbox", EventID: d.ID}}, nil
+			return inbox.Apply{Key: core.InboxKey{Consumer: name, Source: "outbox", EventID: d.ID}}, nil
 		}
 		b.send("ev_7")
 		if n, err := b.consumer(handle, inbox.Config{}).RunOnce(context.Background()); n != 1 || err != nil {
@@ -370,7 +371,7 @@ func TestAQueueThatCannotBeAskedIsAnError(t *testing.T) {
 func TestSettingsThatCannotWorkAreRefused(t *testing.T) {
 	b := newBench(t)
 	for _, bad := range []inbox.Config{
-		{Batch: -1}, {MinBackoff: -1}, {MaxBackoff: -1}, {MaxAttempts: -1}, {ParkAfter: -1}, {Budget: -1},
+		{Batch: -1}, {MinBackoff: -1}, {MaxBackoff: -1}, {MaxAttempts: -1}, {DeadLetterAfter: -1}, {Budget: -1},
 		{MinBackoff: 9 * time.Second, MaxBackoff: 5 * time.Second}, {Consumer: "mailer"}, {Parked: inbox.In(memory.New())},
 	} {
 		if _, err := inbox.NewConsumer(b, nil, nil, bad); err == nil {

@@ -4,8 +4,8 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/clock"
+	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/inbox"
 	"github.com/retryproof/retryproof/queue"
 	queuememory "github.com/retryproof/retryproof/queue/memory"
@@ -16,7 +16,7 @@ func ExampleConsumer() {
 	ctx := context.Background()
 	messages, _ := queuememory.New(clock.System(), queuememory.Config{})
 	handle := func(_ context.Context, d queue.Delivery) (inbox.Apply, error) {
-		return inbox.Apply{Key: retryproof.InboxKey{Consumer: "mailer", Source: "shop", EventID: string(d.Body)}}, nil
+		return inbox.Apply{Key: core.InboxKey{Consumer: "mailer", Source: "shop", EventID: string(d.Body)}}, nil
 	}
 	consumer, _ := inbox.NewConsumer(messages, inbox.In(memory.New()), handle, inbox.Config{
 		Observe: func(what string, d queue.Delivery) { fmt.Println(what, string(d.Body)) },

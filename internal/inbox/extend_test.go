@@ -131,7 +131,7 @@ func TestAFailureIsNotCountedAsDoneWhereTheQueueCannotDelay(t *testing.T) {
 			b.does(func(f *queue.Features) { f.MaxNackDelay = delay })
 			b.send("ev_1")
 			c := b.consumer(func(context.Context, queue.Delivery) (inbox.Apply, error) {
-				return inbox.Apply{}, retryproof.Refused(retryproof.CodeUnavailable, "away", errBroken)
+				return inbox.Apply{}, retryproof.Reject(retryproof.CodeUnavailable, "away", errBroken)
 			}, inbox.Config{})
 			want := map[bool]int{true: 1}[delay > 0]
 			if n, err := c.RunOnce(context.Background()); n != want || !errors.Is(err, errBroken) {

@@ -23,8 +23,8 @@ func (f *fragile) sendTo(group string, ids ...string) {
 // case 67: a definite "never" is not a "not now", whoever says it.
 func TestAMessageThatIsNotValidHoldsUpNobody(t *testing.T) {
 	for name, spoil := range map[string]func(a *inbox.Apply) error{
-		"cannot be read": func(*inbox.Apply) error { return retryproof.Refused(retryproof.CodePermanent, "no JSON", nil) },
-		"is not valid":   func(*inbox.Apply) error { return retryproof.Refused(retryproof.CodeInvalid, "no amount", nil) },
+		"cannot be read": func(*inbox.Apply) error { return retryproof.Reject(retryproof.CodePermanent, "no JSON", nil) },
+		"is not valid":   func(*inbox.Apply) error { return retryproof.Reject(retryproof.CodeInvalid, "no amount", nil) },
 		"the store says": func(a *inbox.Apply) error { a.Postings[0].Amount++; return nil },
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -7,13 +7,13 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/internal/clip"
+	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/queue"
 )
 
-// ParkedKey names a message that one consumer has parked.
-type ParkedKey struct {
+// DeadLetterKey names a message that one consumer has parked.
+type DeadLetterKey struct {
 	// Consumer is Config.Consumer.
 	Consumer string
 	// ID is the message's.
@@ -34,23 +34,23 @@ type Parked struct {
 	Attempts int
 	// Reason is the last error.
 	Reason string
-	// ParkedAt is when it was parked.
-	ParkedAt time.Time
+	// DeadLetteredAt is when it was parked.
+	DeadLetteredAt time.Time
 }
 
 // Key names the record.
-func (p Parked) Key() ParkedKey { return ParkedKey{Consumer: p.Consumer, ID: p.ID} }
+func (p Parked) Key() DeadLetterKey { return DeadLetterKey{Consumer: p.Consumer, ID: p.ID} }
 
 // Check refuses a record that no store could find again.
 func (p Parked) Check() error {
 	if p.Consumer == "" || p.ID == "" {
-		return retryproof.Refused(retryproof.CodeInvalid, "a parked message lacks its consumer or its id", nil)
+		return core.Reject(core.CodeInvalid, "a parked message lacks its consumer or its id", nil)
 	}
-	return retryproof.CheckText("the reason", p.Reason)
+	return core.CheckText("the reason", p.Reason)
 }
 
-// ListParked asks for a page of what was parked.
-type ListParked struct {
+// ListDeadLetters asks for a page of what was parked.
+type ListDeadLetters struct {
 	// Consumer narrows to one; all of them when it is empty.
 	Consumer string
 	// After continues behind a record. The zero Parked begins at the start.
@@ -59,21 +59,21 @@ type ListParked struct {
 	Limit int
 }
 
-// ParkedStore keeps messages that were parked. A record stays until it is
+// DeadLetterStore keeps messages that were parked. A record stays until it is
 // removed: no clean-up takes it.
-type ParkedStore interface {
+type DeadLetterStore interface {
 	// Park keeps a message. One that is there already, by its key, is left as it
 	// is, and false is reported. One without a consumer or an ID is refused
 	// with CodeInvalid.
 	Park(ctx context.Context, p Parked) (bool, error)
 	// Parked reads one; nil when there is none.
-	Parked(ctx context.Context, k ParkedKey) (*Parked, error)
-	// ListParked lists records ordered by ParkedAt, and in a fixed order among equal ones.
-	ListParked(ctx context.Context, l ListParked) ([]Parked, error)
-	// CountParked counts the records of a consumer, of all of them when it is empty.
-	CountParked(ctx context.Context, consumer string) (int64, error)
+	Parked(ctx context.Context, k DeadLetterKey) (*Parked, error)
+	// ListDeadLetters lists records ordered by DeadLetteredAt, and in a fixed order among equal ones.
+	ListDeadLetters(ctx context.Context, l ListDeadLetters) ([]Parked, error)
+	// CountDeadLetters counts the records of a consumer, of all of them when it is empty.
+	CountDeadLetters(ctx context.Context, consumer string) (int64, error)
 	// Unpark removes one; false when there is none.
-	Unpark(ctx context.Context, k ParkedKey) (bool, error)
+	Unpark(ctx context.Context, k DeadLetterKey) (bool, error)
 }
 
 // mustPark reports whether a message that failed is parked: at once when no try can help;
@@ -91,7 +91,7 @@ func (c *Consumer) mustPark(d queue.Delivery, cause error) bool {
 	if d.Attempt < c.config.MaxAttempts {
 		return false
 	}
-	if unknownType || c.waits().AtLeast(d.Attempt, c.config.MaxBackoff) >= c.config.ParkAfter {
+	if unknownType || c.waits().AtLeast(d.Attempt, c.config.MaxBackoff) >= c.config.DeadLetterAfter {
 		return true
 	}
 	last := c.lastDone.Load()
@@ -102,18 +102,18 @@ func (c *Consumer) mustPark(d queue.Delivery, cause error) bool {
 // hopeless reports that the message was not handled and that no try can help.
 func hopeless(cause error) bool {
 	var u *unhandled
-	if !errors.As(cause, &u) || retryproof.OutcomeOf(u) != retryproof.NotDone {
+	if !errors.As(cause, &u) || core.OutcomeOf(u) != core.NotDone {
 		return false
 	}
-	code := retryproof.CodeOf(u)
-	return code == retryproof.CodePermanent || code == retryproof.CodeInvalid
+	code := core.CodeOf(u)
+	return code == core.CodePermanent || code == core.CodeInvalid
 }
 
 // ofOthers reports whether an error speaks of others than the message: a database or a
 // provider that is away may be so for one message and not for the next.
 func ofOthers(err error) bool {
-	switch retryproof.CodeOf(err) {
-	case retryproof.CodeUnavailable, retryproof.CodeReadOnly, retryproof.CodeConflict, retryproof.CodeTooMany:
+	switch core.CodeOf(err) {
+	case core.CodeUnavailable, core.CodeReadOnly, core.CodeConflict, core.CodeRateLimited:
 		return true
 	}
 	return false
@@ -133,7 +133,7 @@ func (c *Consumer) isParked(ctx context.Context, d queue.Delivery) bool {
 // keeps reports whether this very message is parked: another one may have come under
 // its id, and who takes the one for the other loses it.
 func (c *Consumer) keeps(ctx context.Context, m queue.Message) (bool, error) {
-	p, err := c.config.Parked.Parked(ctx, ParkedKey{Consumer: c.config.Consumer, ID: m.ID})
+	p, err := c.config.Parked.Parked(ctx, DeadLetterKey{Consumer: c.config.Consumer, ID: m.ID})
 	if err != nil || p == nil {
 		return false, err
 	}
@@ -147,7 +147,7 @@ var errOtherKept = errors.New("another message is parked under its id: put that 
 func (c *Consumer) park(ctx context.Context, d queue.Delivery, cause error) error {
 	first, err := c.config.Parked.Park(ctx, Parked{
 		Consumer: c.config.Consumer, Message: d.Message, SentAt: d.SentAt, Attempts: d.Attempt,
-		Reason: clip.Text(cause.Error(), clip.Reason), ParkedAt: c.config.Clock.Now(),
+		Reason: clip.Text(cause.Error(), clip.Reason), DeadLetteredAt: c.config.Clock.Now(),
 	})
 	if err == nil && !first {
 		var same bool
@@ -171,13 +171,13 @@ func (c *Consumer) Redrive(ctx context.Context, id string) error {
 	if c.config.Parked == nil {
 		return fmt.Errorf("inbox: Config.Parked is not set: nothing is parked")
 	}
-	key := ParkedKey{Consumer: c.config.Consumer, ID: id}
+	key := DeadLetterKey{Consumer: c.config.Consumer, ID: id}
 	p, err := c.config.Parked.Parked(ctx, key)
 	if err != nil {
 		return err
 	}
 	if p == nil {
-		return retryproof.Refused(retryproof.CodeNotFound, "no message of this id was parked", nil)
+		return core.Reject(core.CodeNotFound, "no message of this id was parked", nil)
 	}
 	if err := c.apply(ctx, queue.Delivery{Message: p.Message, Attempt: p.Attempts + 1, SentAt: p.SentAt}); err != nil {
 		return err

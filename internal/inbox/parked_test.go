@@ -37,7 +37,7 @@ func (f *fragile) parking(c inbox.Config) *inbox.Consumer {
 
 func (f *fragile) parked() []inbox.Parked {
 	f.t.Helper()
-	got, err := inbox.In(f.memory).ListParked(context.Background(), inbox.ListParked{Limit: 100})
+	got, err := inbox.In(f.memory).ListDeadLetters(context.Background(), inbox.ListDeadLetters{Limit: 100})
 	if err != nil {
 		f.t.Fatal(err)
 	}
@@ -55,7 +55,7 @@ func (f *fragile) runFor(c *inbox.Consumer, d time.Duration) {
 	}
 }
 
-var errNever = retryproof.Refused(retryproof.CodePermanent, "no try can help", nil)
+var errNever = retryproof.Reject(retryproof.CodePermanent, "no try can help", nil)
 
 func TestAMessageThatNoTryCanHelpIsSetAsideAtOnce(t *testing.T) {
 	f := newFragile(t)
@@ -68,7 +68,7 @@ func TestAMessageThatNoTryCanHelpIsSetAsideAtOnce(t *testing.T) {
 	f.wantEmpty()
 	got := f.parked()
 	if len(got) != 1 || got[0].ID != "ev_1" || got[0].Consumer != "worker" || string(got[0].Body) != "{}" || got[0].Attempts != 1 ||
-		!got[0].SentAt.Equal(start) || !got[0].ParkedAt.Equal(start) || !strings.Contains(got[0].Reason, "no try can help") {
+		!got[0].SentAt.Equal(start) || !got[0].DeadLetteredAt.Equal(start) || !strings.Contains(got[0].Reason, "no try can help") {
 		t.Errorf("got %+v, want the message, whole, and why", got)
 	}
 	if f.seen["parked"] != 1 || f.seen["failed"] != 1 {
@@ -114,7 +114,7 @@ func TestAMessageThatFailsAloneAmongOthersIsSetAsideAndItsGroupGoesOn(t *testing
 
 func TestAnOutageSetsNothingAside(t *testing.T) {
 	f := newFragile(t)
-	c := f.parking(inbox.Config{MaxAttempts: 5, ParkAfter: 24 * time.Hour})
+	c := f.parking(inbox.Config{MaxAttempts: 5, DeadLetterAfter: 24 * time.Hour})
 	f.send("before")
 	f.runFor(c, time.Second)
 	ids := []string{"ev_1", "ev_2", "ev_3"}
@@ -137,14 +137,14 @@ func TestAMessageThatFailsForLongIsSetAsideThoughNothingElseWorks(t *testing.T) 
 	f := newFragile(t)
 	f.broken["ev_1"] = errBroken
 	f.send("ev_1")
-	c := f.parking(inbox.Config{ParkAfter: time.Hour})
+	c := f.parking(inbox.Config{DeadLetterAfter: time.Hour})
 	f.runFor(c, time.Hour-time.Minute)
 	if got := f.parked(); len(got) != 0 {
-		t.Errorf("before ParkAfter: got %+v, want nothing parked", got)
+		t.Errorf("before DeadLetterAfter: got %+v, want nothing parked", got)
 	}
 	f.runFor(c, time.Hour+5*time.Minute)
 	if got := f.parked(); len(got) != 1 {
-		t.Errorf("after two ParkAfter: got %d parked, want 1", len(got))
+		t.Errorf("after two DeadLetterAfter: got %d parked, want 1", len(got))
 	}
 	f.wantEmpty()
 }
@@ -164,7 +164,7 @@ func TestAMessageStaysInTheQueueWhenItCannotBeSetAside(t *testing.T) {
 	f := newFragile(t)
 	f.broken["ev_1"] = errNever
 	f.send("ev_1")
-	store := &deafParking{ParkedStore: inbox.In(f.memory), err: errBroken}
+	store := &deafParking{DeadLetterStore: inbox.In(f.memory), err: errBroken}
 	c := f.consumer(f.handle, inbox.Config{Consumer: "worker", Parked: store})
 	if n, err := c.RunOnce(context.Background()); n != 1 || !errors.Is(err, errNever) || !errors.Is(err, errBroken) {
 		t.Errorf("got %d, %v, want it put back and both errors", n, err)
@@ -182,7 +182,7 @@ func TestAMessageStaysInTheQueueWhenItCannotBeSetAside(t *testing.T) {
 
 // deafParking fails to park.
 type deafParking struct {
-	inbox.ParkedStore
+	inbox.DeadLetterStore
 	err error
 }
 
@@ -190,7 +190,7 @@ func (d *deafParking) Park(ctx context.Context, p inbox.Parked) (bool, error) {
 	if d.err != nil {
 		return false, d.err
 	}
-	return d.ParkedStore.Park(ctx, p)
+	return d.DeadLetterStore.Park(ctx, p)
 }
 
 func TestASetAsideMessageThatComesAgainIsDeletedAgain(t *testing.T) {
@@ -233,7 +233,7 @@ func TestAnotherMessageUnderASetAsideIDIsNotTakenForIt(t *testing.T) {
 			if got := f.parked(); len(got) != 1 || string(got[0].Body) != "{}" || f.Stats().Depth != 1 {
 				t.Fatalf("got %+v and %d in the queue, want the first parked and the other still there", got, f.Stats().Depth)
 			}
-			if _, err := inbox.In(f.memory).Unpark(context.Background(), inbox.ParkedKey{Consumer: "worker", ID: "ev_1"}); err != nil {
+			if _, err := inbox.In(f.memory).Unpark(context.Background(), inbox.DeadLetterKey{Consumer: "worker", ID: "ev_1"}); err != nil {
 				t.Fatal(err)
 			}
 			_, _ = c.RunOnce(context.Background())

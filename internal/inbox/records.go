@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/outbox"
 	"github.com/retryproof/retryproof/patterns/notify"
 	"github.com/retryproof/retryproof/payments/ledger"
@@ -13,7 +13,7 @@ import (
 
 // message is one that was applied, and when it last came.
 type message struct {
-	retryproof.InboxKey
+	core.InboxKey
 	at time.Time
 }
 
@@ -33,11 +33,11 @@ type parkedRow struct {
 	Parked
 }
 
-func digest(k ParkedKey) string {
-	return string(retryproof.FingerprintOf(retryproof.Text("consumer", k.Consumer), retryproof.Text("id", k.ID)))
+func digest(k DeadLetterKey) string {
+	return string(core.FingerprintOf(core.Text("consumer", k.Consumer), core.Text("id", k.ID)))
 }
 
-var parked = store.NewTable("inbox_parked", func(p *parkedRow, c *store.Columns) {
+var parked = store.NewTable("inbox_dead_letters", func(p *parkedRow, c *store.Columns) {
 	store.Text(c, "digest", &p.digest)
 	c.Key()
 	store.Raw(c, "consumer", &p.Consumer)
@@ -49,20 +49,20 @@ var parked = store.NewTable("inbox_parked", func(p *parkedRow, c *store.Columns)
 	c.Time("sent_at", &p.SentAt)
 	store.Int(c, "attempts", &p.Attempts)
 	store.Text(c, "reason", &p.Reason)
-	c.Time("parked_at", &p.ParkedAt)
+	c.Time("parked_at", &p.DeadLetteredAt)
 }, store.Index{Name: "parked", By: []string{"parked_at"}})
 
 // Tables are those of the inbox.
 func Tables() []*store.Schema { return []*store.Schema{messages.Schema, parked.Schema} }
 
-func at(k retryproof.InboxKey) []store.Value {
+func at(k core.InboxKey) []store.Value {
 	return []store.Value{store.S(k.Consumer), store.S(k.Source), store.S(k.EventID)}
 }
 
 // Once notes a message in a decision and reports whether it is the first of its key. A repeat
 // only moves its time on, so that a message which still comes is not forgotten. Check the key
 // first.
-func Once(tx *store.Tx, k retryproof.InboxKey, now time.Time) bool {
+func Once(tx *store.Tx, k core.InboxKey, now time.Time) bool {
 	m := messages.GetFresh(tx, at(k)...)
 	if first := m == nil; first || m.at.Before(now) {
 		messages.Put(tx, &message{k, now})
@@ -75,8 +75,8 @@ func Once(tx *store.Tx, k retryproof.InboxKey, now time.Time) bool {
 type Records struct{ db store.DB }
 
 var (
-	_ Store       = Records{}
-	_ ParkedStore = Records{}
+	_ Store           = Records{}
+	_ DeadLetterStore = Records{}
 )
 
 // In gives the inbox of a database, or of a transaction of yours.
@@ -84,7 +84,7 @@ func In(db store.DB) Records { return Records{db} }
 
 // Once notes a message, and reports whether it is the first of its key: a caller that is told
 // false has nothing left to do.
-func (r Records) Once(ctx context.Context, k retryproof.InboxKey, now time.Time) (bool, error) {
+func (r Records) Once(ctx context.Context, k core.InboxKey, now time.Time) (bool, error) {
 	return r.Apply(ctx, Apply{Key: k, Now: now})
 }
 
@@ -93,7 +93,7 @@ func (r Records) Apply(ctx context.Context, a Apply) (bool, error) {
 	if err := a.Check(); err != nil {
 		return false, err
 	}
-	return store.Ask(ctx, r.db, a.Now, func(tx *store.Tx) (bool, error) {
+	return store.UpdateResult(ctx, r.db, a.Now, func(tx *store.Tx) (bool, error) {
 		if !Once(tx, a.Key, a.Now) {
 			return false, nil
 		}
@@ -107,13 +107,13 @@ func (r Records) Apply(ctx context.Context, a Apply) (bool, error) {
 	})
 }
 
-// Park implements ParkedStore.
+// Park implements DeadLetterStore.
 func (r Records) Park(ctx context.Context, p Parked) (bool, error) {
 	if err := p.Check(); err != nil {
 		return false, err
 	}
 	id := digest(p.Key())
-	return store.Ask(ctx, r.db, p.ParkedAt, func(tx *store.Tx) (bool, error) {
+	return store.UpdateResult(ctx, r.db, p.DeadLetteredAt, func(tx *store.Tx) (bool, error) {
 		if parked.GetFresh(tx, store.S(id)) != nil {
 			return false, nil
 		}
@@ -122,8 +122,8 @@ func (r Records) Park(ctx context.Context, p Parked) (bool, error) {
 	})
 }
 
-// Parked implements ParkedStore.
-func (r Records) Parked(ctx context.Context, k ParkedKey) (*Parked, error) {
+// Parked implements DeadLetterStore.
+func (r Records) Parked(ctx context.Context, k DeadLetterKey) (*Parked, error) {
 	row, err := parked.Find(ctx, r.db, store.S(digest(k)))
 	if err != nil || row == nil {
 		return nil, err
@@ -131,14 +131,14 @@ func (r Records) Parked(ctx context.Context, k ParkedKey) (*Parked, error) {
 	return &row.Parked, nil
 }
 
-// ListParked implements ParkedStore.
-func (r Records) ListParked(ctx context.Context, l ListParked) ([]Parked, error) {
+// ListDeadLetters implements DeadLetterStore.
+func (r Records) ListDeadLetters(ctx context.Context, l ListDeadLetters) ([]Parked, error) {
 	if l.Limit <= 0 {
 		return nil, store.Invalid("a list needs a limit")
 	}
 	q := store.List{Index: "parked"}
 	if l.After.ID != "" {
-		q.After = []store.Value{store.N(l.After.ParkedAt.UnixMicro()), store.S(digest(l.After.Key()))}
+		q.After = []store.Value{store.N(l.After.DeadLetteredAt.UnixMicro()), store.S(digest(l.After.Key()))}
 	}
 	var out []Parked
 	err := parked.Each(ctx, r.db, q, func(p *parkedRow) bool {
@@ -150,8 +150,8 @@ func (r Records) ListParked(ctx context.Context, l ListParked) ([]Parked, error)
 	return out, err
 }
 
-// CountParked implements ParkedStore.
-func (r Records) CountParked(ctx context.Context, consumer string) (n int64, err error) {
+// CountDeadLetters implements DeadLetterStore.
+func (r Records) CountDeadLetters(ctx context.Context, consumer string) (n int64, err error) {
 	if consumer == "" {
 		n, _, err = parked.Count(ctx, r.db, "parked_at")
 		return n, err
@@ -165,10 +165,10 @@ func (r Records) CountParked(ctx context.Context, consumer string) (n int64, err
 	return n, err
 }
 
-// Unpark implements ParkedStore.
-func (r Records) Unpark(ctx context.Context, k ParkedKey) (bool, error) {
+// Unpark implements DeadLetterStore.
+func (r Records) Unpark(ctx context.Context, k DeadLetterKey) (bool, error) {
 	id := store.S(digest(k))
-	return store.Ask(ctx, r.db, time.Time{}, func(tx *store.Tx) (bool, error) {
+	return store.UpdateResult(ctx, r.db, time.Time{}, func(tx *store.Tx) (bool, error) {
 		if parked.Get(tx, id) == nil {
 			return false, nil
 		}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/inbox"
 	"github.com/retryproof/retryproof/internal/outbox"
 	"github.com/retryproof/retryproof/patterns/notify"
@@ -41,7 +42,7 @@ func (b box) is(got, want any) {
 
 // first notes a message of the consumer "c" and reports whether it is the first; an error is its code.
 func (b box) first(id string, now float64, change ...func(*inbox.Apply)) any {
-	a := inbox.Apply{Key: retryproof.InboxKey{Consumer: "c", Source: "s", EventID: id}, Now: at(now)}
+	a := inbox.Apply{Key: core.InboxKey{Consumer: "c", Source: "s", EventID: id}, Now: at(now)}
 	for _, f := range change {
 		f(&a)
 	}
@@ -128,7 +129,7 @@ func TestMessageThatStillComesIsNotForgotten(t *testing.T) {
 
 func parkedAt(consumer, id string, now float64) inbox.Parked {
 	return inbox.Parked{Consumer: consumer, Message: queue.Message{ID: id, Group: id + "g", Type: id + "t", Body: []byte(id + "\x00\xff")},
-		SentAt: at(now - 5), Attempts: 20, Reason: "the body is not its JSON", ParkedAt: at(now)}
+		SentAt: at(now - 5), Attempts: 20, Reason: "the body is not its JSON", DeadLetteredAt: at(now)}
 }
 
 func (b box) parks(p inbox.Parked) any {
@@ -169,9 +170,9 @@ func TestParkedMessagesAreListedInPages(t *testing.T) {
 	}
 	for consumer, want := range map[string]string{"": "c/e10 c/e2 d/e1 b/e9 c/e1 ", "c": "c/e10 c/e2 c/e1 ", "d": "d/e1 ", "x": ""} {
 		for limit := 1; limit < 7; limit++ {
-			got, l := "", inbox.ListParked{Consumer: consumer, Limit: limit}
+			got, l := "", inbox.ListDeadLetters{Consumer: consumer, Limit: limit}
 			for {
-				page, err := b.ListParked(t.Context(), l)
+				page, err := b.ListDeadLetters(t.Context(), l)
 				if err != nil || len(page) == 0 || len(page) > limit {
 					break
 				}
@@ -182,9 +183,9 @@ func TestParkedMessagesAreListedInPages(t *testing.T) {
 			}
 			b.is(got, want)
 		}
-		n, err := b.CountParked(t.Context(), consumer)
+		n, err := b.CountDeadLetters(t.Context(), consumer)
 		b.is(fmt.Sprint(n, err), fmt.Sprint(strings.Count(want, "/"), " <nil>"))
 	}
-	_, err := b.ListParked(t.Context(), inbox.ListParked{})
+	_, err := b.ListDeadLetters(t.Context(), inbox.ListDeadLetters{})
 	b.is(retryproof.CodeOf(err), retryproof.CodeInvalid)
 }

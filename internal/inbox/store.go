@@ -5,7 +5,7 @@ import (
 	"errors"
 	"time"
 
-	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/patterns/notify"
 	"github.com/retryproof/retryproof/payments/ledger"
 )
@@ -26,7 +26,7 @@ type Store interface {
 type Apply struct {
 	// Key names the message for its consumer. Its Consumer and EventID are needed; two
 	// consumers that share a name take each other's messages for applied.
-	Key retryproof.InboxKey
+	Key core.InboxKey
 	// Now is when it is applied, not when it was sent: its record is kept from then on,
 	// and a message that comes for long would be forgotten while it still comes. A
 	// Consumer fills in its clock's when it is zero; a Store refuses zero.
@@ -40,7 +40,7 @@ type Apply struct {
 	// Notifications are notifications to send after the commit.
 	Notifications []notify.Record
 	// Events are follow-ups for the outbox; each needs an id and a group.
-	Events []retryproof.Event
+	Events []core.Event
 }
 
 // Check refuses what can never be written, NotDone with CodeInvalid. Stores call it before

@@ -4,7 +4,7 @@ import (
 	"context"
 	"errors"
 
-	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/queue"
 	"github.com/retryproof/retryproof/store"
 )
@@ -31,8 +31,8 @@ func NewTxConsumer[T any](source Source, db store.Transactor[T], handle TxHandle
 		return nil, err
 	}
 	c.write = func(ctx context.Context, d queue.Delivery) (first bool, err error) {
-		key, now := retryproof.InboxKey{Consumer: c.config.Consumer, EventID: d.ID}, c.config.Clock.Now()
-		err = db.Transact(ctx, digest(ParkedKey{key.Consumer, key.EventID}), func(tx T) error {
+		key, now := core.InboxKey{Consumer: c.config.Consumer, EventID: d.ID}, c.config.Clock.Now()
+		err = db.Transact(ctx, store.TxOptions{Lock: digest(DeadLetterKey{key.Consumer, key.EventID})}, func(_ context.Context, tx T) error {
 			if first, err = In(db.Within(tx)).Once(ctx, key, now); err != nil || !first {
 				return err
 			}

@@ -30,7 +30,7 @@ func (b *bench) fails(r *outbox.Relay, id string, long time.Duration) {
 func TestAFailingHeadHoldsBackALoneGroupForABoundedTime(t *testing.T) {
 	b := newBench(t)
 	b.insert("m1", "e1", "e2")
-	r := b.relay(outbox.Config{ParkAfter: time.Hour})
+	r := b.relay(outbox.Config{DeadLetterAfter: time.Hour})
 	b.fails(r, "e1", time.Hour)
 	b.wantStats(2, 0)
 	b.fails(r, "e1", time.Hour+10*time.Minute)
@@ -43,16 +43,16 @@ func TestTheTimeOfFailureSurvivesRelays(t *testing.T) {
 	b := newBench(t)
 	b.insert("m1", "e1", "e2")
 	for range 14 {
-		b.fails(b.relay(outbox.Config{ParkAfter: time.Hour}), "e1", 10*time.Minute)
+		b.fails(b.relay(outbox.Config{DeadLetterAfter: time.Hour}), "e1", 10*time.Minute)
 	}
 	b.wantStats(0, 1)
 }
 
-func TestAnOutageShorterThanParkAfterParksNothing(t *testing.T) {
+func TestAnOutageShorterThanDeadLetterAfterParksNothing(t *testing.T) {
 	b := newBench(t)
 	b.insert("m1", "old")
-	r := b.relay(outbox.Config{ParkAfter: time.Hour, Rand: &zero{}}) // the shortest waits
-	b.clock.Advance(48 * time.Hour)                                  // it waited for a relay
+	r := b.relay(outbox.Config{DeadLetterAfter: time.Hour, Rand: &zero{}}) // the shortest waits
+	b.clock.Advance(48 * time.Hour)                                        // it waited for a relay
 	b.insert("m2", "new")
 	b.fails(r, "", time.Hour)
 	b.wantStats(2, 0)
@@ -65,7 +65,7 @@ func TestAnOutageShorterThanParkAfterParksNothing(t *testing.T) {
 func TestARedrivenRowIsNotParkedByItsNextFailure(t *testing.T) {
 	b := newBench(t)
 	b.insert("m1", "e1")
-	r := b.relay(outbox.Config{ParkAfter: time.Hour})
+	r := b.relay(outbox.Config{DeadLetterAfter: time.Hour})
 	b.fails(r, "e1", 3*time.Hour)
 	b.wantStats(0, 1)
 	for range 2 {
@@ -86,14 +86,14 @@ func TestAQueueThatIsFullParksNothing(t *testing.T) {
 	for _, id := range ids(1, 5) {
 		b.insert(id, id)
 	}
-	full := retryproof.Refused(retryproof.CodeUnavailable, "the stream is full", nil)
+	full := retryproof.Reject(retryproof.CodeUnavailable, "the stream is full", nil)
 	b.queue = func(_ context.Context, m queue.Message) error {
 		if m.Group != "small" {
 			return full
 		}
 		return nil
 	}
-	r := b.relay(outbox.Config{MaxAttempts: 3, ParkAfter: time.Hour})
+	r := b.relay(outbox.Config{MaxAttempts: 3, DeadLetterAfter: time.Hour})
 	for n := range 500 { // four hours
 		b.insert("small", fmt.Sprint("f", n))
 		_, _ = r.RunOnce(context.Background())
@@ -122,7 +122,7 @@ func TestTheWaitForAFullQueueDoublesToItsBound(t *testing.T) {
 	b.insert("m1", "e1")
 	r := b.relay(outbox.Config{Rand: &zero{}})
 	b.queue = func(context.Context, queue.Message) error {
-		return retryproof.Refused(retryproof.CodeUnavailable, "the stream is full", nil)
+		return retryproof.Reject(retryproof.CodeUnavailable, "the stream is full", nil)
 	}
 	for range 10 {
 		_, _ = r.RunOnce(context.Background())

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -30,7 +30,7 @@ type eventRow struct {
 }
 
 func eventColumns(r *Row, c *store.Columns) {
-	c.Ledger(&r.Ledger)
+	c.Installation(&r.Installation)
 	store.Text(c, "type", &r.Type)
 	c.Bytes("body", &r.Body)
 	c.Time("at", &r.At)
@@ -65,7 +65,7 @@ var leases = store.NewTable("outbox_slots", func(r *slotRow, c *store.Columns) {
 	c.Time("lease_expires_at", &r.until)
 })
 
-var parked = store.NewTable("outbox_parked", func(p *Parked, c *store.Columns) {
+var parked = store.NewTable("outbox_dead_letters", func(p *Parked, c *store.Columns) {
 	store.Text(c, "event_id", &p.ID)
 	c.Key()
 	c.Changes()
@@ -74,7 +74,7 @@ var parked = store.NewTable("outbox_parked", func(p *Parked, c *store.Columns) {
 	eventColumns(&p.Row, c)
 	store.Int(c, "attempts", &p.Attempts)
 	store.Text(c, "reason", &p.Reason)
-	c.Time("parked_at", &p.ParkedAt)
+	c.Time("parked_at", &p.DeadLetteredAt)
 }, store.Index{Name: "parked", By: []string{"parked_at"}})
 
 // Tables are those of the outbox.
@@ -85,7 +85,7 @@ func Tables() []*store.Schema {
 // Publish stores events in a decision, behind all that the decision has seen of their groups.
 // Check them first. Nobody looks for an id that is there: a decision lands once, and consumers
 // know an event by its id.
-func Publish(tx *store.Tx, list ...retryproof.Event) {
+func Publish(tx *store.Tx, list ...core.Event) {
 	for _, e := range list {
 		events.Insert(tx, &eventRow{Row: Row{Event: e, Slot: slotOf(e.Group), Seq: tx.Stamp()}})
 	}
@@ -101,7 +101,7 @@ func In(db store.DB) Records { return Records{db} }
 
 // Publish stores events in a transaction of its own, or in the one that the records are of. Each
 // needs its time.
-func (r Records) Publish(ctx context.Context, list ...retryproof.Event) error {
+func (r Records) Publish(ctx context.Context, list ...core.Event) error {
 	var now time.Time
 	for _, e := range list {
 		if err := e.Check(); err != nil {
@@ -169,7 +169,7 @@ func (r Records) lease(ctx context.Context, c ClaimParams, slots []int) ([]int, 
 	for i, slot := range slots {
 		keys[i] = leases.At(store.N(slot))
 	}
-	return store.Ask(ctx, r.db, c.Now, func(tx *store.Tx) (mine []int, _ error) {
+	return store.UpdateResult(ctx, r.db, c.Now, func(tx *store.Tx) (mine []int, _ error) {
 		for _, slot := range slots {
 			l := leases.Get(tx, store.N(slot))
 			if l != nil && l.relay != "" && !l.until.Before(c.Now) {
@@ -236,7 +236,7 @@ func (r Records) scan(ctx context.Context, c ClaimParams, slots []int, after []s
 func (r Records) Finish(ctx context.Context, f FinishParams) ([]Row, error) {
 	lost, err := r.finish(ctx, f)
 	n := len(f.Batch)
-	if n < 2 || retryproof.CodeOf(err) != retryproof.CodeTooLarge {
+	if n < 2 || core.CodeOf(err) != core.CodeTooLarge {
 		return lost, err
 	}
 	head, rest := f.of(f.Batch[:n/2]), f.of(f.Batch[n/2:])
@@ -266,7 +266,7 @@ func (r Records) finish(ctx context.Context, f FinishParams) ([]Row, error) {
 	for _, d := range slices.Concat(f.Failed, f.Parked) {
 		reads = append(reads, events.At(d.key()...))
 	}
-	return store.Ask(ctx, r.db, f.Now, func(tx *store.Tx) (lost []Row, _ error) {
+	return store.UpdateResult(ctx, r.db, f.Now, func(tx *store.Tx) (lost []Row, _ error) {
 		var mine []int
 		for _, slot := range slots {
 			if l := leases.Get(tx, store.N(slot)); l != nil && l.relay == f.Relay {
@@ -308,14 +308,14 @@ func (f FinishParams) write(tx *store.Tx, mine func(Row) bool) {
 	for _, d := range f.Parked {
 		if mine(d.Row) && events.Get(tx, d.key()...) != nil {
 			events.Delete(tx, d.key()...)
-			parked.Put(tx, &Parked{Row: d.Row, Reason: d.Reason, ParkedAt: f.Now})
+			parked.Put(tx, &Parked{Row: d.Row, Reason: d.Reason, DeadLetteredAt: f.Now})
 		}
 	}
 }
 
 // Redrive implements Store.
 func (r Records) Redrive(ctx context.Context, d Redrive) (bool, error) {
-	return store.Ask(ctx, r.db, d.Now, func(tx *store.Tx) (bool, error) {
+	return store.UpdateResult(ctx, r.db, d.Now, func(tx *store.Tx) (bool, error) {
 		p := parked.Get(tx, store.S(d.EventID))
 		if p == nil {
 			return false, nil
@@ -344,14 +344,14 @@ func (r Records) Stats(ctx context.Context) (Stats, error) {
 	return s, err
 }
 
-// ListParked implements Store.
-func (r Records) ListParked(ctx context.Context, l ListParked) ([]Parked, error) {
+// ListDeadLetters implements Store.
+func (r Records) ListDeadLetters(ctx context.Context, l ListDeadLetters) ([]Parked, error) {
 	if l.Limit <= 0 {
 		return nil, store.Invalid("a list needs a limit")
 	}
 	q := store.List{Index: "parked", Limit: l.Limit}
 	if l.After.ID != "" {
-		q.After = []store.Value{store.N(l.After.ParkedAt.UnixMicro()), store.S(l.After.ID)}
+		q.After = []store.Value{store.N(l.After.DeadLetteredAt.UnixMicro()), store.S(l.After.ID)}
 	}
 	rows, err := parked.Rows(ctx, r.db, q)
 	out := make([]Parked, len(rows))

@@ -138,7 +138,7 @@ func TestRowIsTheEventAsItWasStored(t *testing.T) {
 	}
 	rows := b.claims("r1", 10, 20, 9)
 	for i, want := range []retryproof.Event{e, typed} {
-		if !reflect.DeepEqual(rows[i].Event, want) || !rows[i].Ledger.Valid() {
+		if !reflect.DeepEqual(rows[i].Event, want) || !rows[i].Installation.Valid() {
 			t.Errorf("got %+v, want %+v of a ledger", rows[i], want)
 		}
 	}
@@ -182,8 +182,8 @@ func TestParkedRowLetsItsGroupPassAndGoesBackToItsPlace(t *testing.T) {
 	batch = b.claims("r1", 12, 20, 2)
 	b.ends("r1", 12, batch, aside(batch[0]))
 	b.is(b.stats(), "2 since 5, 1 parked")
-	list, err := b.ListParked(t.Context(), outbox.ListParked{Limit: 9})
-	if err != nil || len(list) != 1 || list[0].ID != "a1" || list[0].Reason != "too large" || list[0].Attempts != 2 || !list[0].ParkedAt.Equal(at(12)) {
+	list, err := b.ListDeadLetters(t.Context(), outbox.ListDeadLetters{Limit: 9})
+	if err != nil || len(list) != 1 || list[0].ID != "a1" || list[0].Reason != "too large" || list[0].Attempts != 2 || !list[0].DeadLetteredAt.Equal(at(12)) {
 		t.Errorf("got %+v, %v, want a1 with its reason", list, err)
 	}
 	batch = b.claims("r1", 12, 20, 1)
@@ -207,9 +207,9 @@ func TestParkedRowsAreListedInPages(t *testing.T) {
 		b.ends("r1", float64(11+i/3), batch, aside(batch[0]))
 	}
 	for limit := 1; limit < 9; limit++ {
-		got, l := "", outbox.ListParked{Limit: limit}
+		got, l := "", outbox.ListDeadLetters{Limit: limit}
 		for {
-			page, err := b.ListParked(t.Context(), l)
+			page, err := b.ListDeadLetters(t.Context(), l)
 			if err != nil || len(page) == 0 || len(page) > limit {
 				break
 			}
@@ -220,7 +220,7 @@ func TestParkedRowsAreListedInPages(t *testing.T) {
 		}
 		b.is(got, "b b1 c B a e d ")
 	}
-	_, err := b.ListParked(t.Context(), outbox.ListParked{})
+	_, err := b.ListDeadLetters(t.Context(), outbox.ListDeadLetters{})
 	b.is(retryproof.CodeOf(err), retryproof.CodeInvalid)
 }
 

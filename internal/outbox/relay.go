@@ -19,7 +19,7 @@
 // Does not promise: one send. A relay that dies between the answer and the delete
 // sends again, and so does one whose send had no answer. A queue may drop the repeat (its
 // dedup window); where it has none, and after it, the consumer's inbox does. A row holds
-// back its group only while it may still be sent: at the latest after Config.ParkAfter of
+// back its group only while it may still be sent: at the latest after Config.DeadLetterAfter of
 // failures it is parked, whatever else is sent. A parked row no longer holds back its
 // group: later events overtake it, which Config.Observe hears of as ObservedParked. Until then
 // Stats.OldestAt grows old.
@@ -36,10 +36,10 @@ import (
 	"slices"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/internal/backoff"
 	"github.com/retryproof/retryproof/internal/clip"
+	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/entropy"
 	"github.com/retryproof/retryproof/queue"
 )
@@ -68,7 +68,7 @@ type Config struct {
 	// count, for a full queue says nothing about this message.
 	// Defaults to 20.
 	MaxAttempts int
-	// ParkAfter parks a row that failed MaxAttempts times, and for so long, whether
+	// DeadLetterAfter parks a row that failed MaxAttempts times, and for so long, whether
 	// or not anything else is sent: a merchant that is alone with a bad row waits no
 	// longer. An outage of the queue that is shorter parks nothing.
 	//
@@ -76,17 +76,17 @@ type Config struct {
 	// that they can have taken. So neither a row that waited for a relay, nor one
 	// that was redriven, is parked for its age, and no clock is compared. Since the
 	// waits are between half and all of the backoff, it is parked within about two
-	// ParkAfter. Defaults to 24 h.
-	ParkAfter time.Duration
+	// DeadLetterAfter. Defaults to 24 h.
+	DeadLetterAfter time.Duration
 	// Check refuses a row that must not be sent; it is parked with the error as
 	// the reason. Defaults to accepting every row.
-	Check func(retryproof.Event) error
+	Check func(core.Event) error
 	// Clock is the time. Defaults to clock.System().
 	Clock clock.Clock
 	// Rand makes the relay's token and jitter. Defaults to entropy.System().
 	Rand entropy.Source
 	// Observe is told one of the Observed… constants, with the event. Defaults to nothing.
-	Observe func(what string, e retryproof.Event)
+	Observe func(what string, e core.Event)
 }
 
 // What a relay reports to Config.Observe.
@@ -104,14 +104,14 @@ func (c Config) withDefaults() Config {
 	c.MinBackoff = cmp.Or(c.MinBackoff, 200*time.Millisecond)
 	c.MaxBackoff = cmp.Or(c.MaxBackoff, 30*time.Second)
 	c.MaxAttempts = cmp.Or(c.MaxAttempts, 20)
-	c.ParkAfter = cmp.Or(c.ParkAfter, 24*time.Hour)
+	c.DeadLetterAfter = cmp.Or(c.DeadLetterAfter, 24*time.Hour)
 	if c.Check == nil {
-		c.Check = func(retryproof.Event) error { return nil }
+		c.Check = func(core.Event) error { return nil }
 	}
 	c.Clock = cmp.Or(c.Clock, clock.System())
 	c.Rand = cmp.Or(c.Rand, entropy.System())
 	if c.Observe == nil {
-		c.Observe = func(string, retryproof.Event) {}
+		c.Observe = func(string, core.Event) {}
 	}
 	return c
 }
@@ -123,8 +123,8 @@ func (c Config) Validate() error {
 	if c.Batch < 0 || c.MaxAttempts < 0 {
 		errs = append(errs, fmt.Errorf("outbox: Batch %d and MaxAttempts %d must not be negative", c.Batch, c.MaxAttempts))
 	}
-	if c.SendTimeout < 0 || c.ParkAfter < 0 {
-		errs = append(errs, fmt.Errorf("outbox: SendTimeout is %v and ParkAfter %v, must not be negative", c.SendTimeout, c.ParkAfter))
+	if c.SendTimeout < 0 || c.DeadLetterAfter < 0 {
+		errs = append(errs, fmt.Errorf("outbox: SendTimeout is %v and DeadLetterAfter %v, must not be negative", c.SendTimeout, c.DeadLetterAfter))
 	}
 	if c.Lease <= c.SendTimeout {
 		errs = append(errs, fmt.Errorf("outbox: Lease > SendTimeout fails: %v ≤ %v: a lease would end during a send", c.Lease, c.SendTimeout))
@@ -202,7 +202,7 @@ func (r *Relay) claim(ctx context.Context, now, until time.Time) ([]Row, error) 
 func (r *Relay) send(ctx context.Context, m queue.Message) (err error) {
 	defer func() {
 		if value := recover(); value != nil {
-			err = &retryproof.Error{Code: retryproof.CodeUnknown, Message: "Send panicked: " + clip.Panic(value)}
+			err = &core.Error{Code: core.CodeUnknown, Message: "Send panicked: " + clip.Panic(value)}
 		}
 	}()
 	return r.queue.Send(ctx, m)
@@ -215,7 +215,7 @@ func (r *Relay) publish(ctx context.Context, row Row, f *FinishParams) error {
 		return nil
 	}
 	sendCtx, cancel := r.config.Clock.WithTimeout(ctx, r.config.SendTimeout)
-	err := r.send(sendCtx, queue.Message{ID: row.Ledger.Name(row.ID), Group: row.Ledger.Name(row.Group), Type: row.Type, Body: row.Body, Trace: row.Trace})
+	err := r.send(sendCtx, queue.Message{ID: row.Installation.Name(row.ID), Group: row.Installation.Name(row.Group), Type: row.Type, Body: row.Body, Trace: row.Trace})
 	cancel()
 	if err == nil {
 		delete(r.turnedAway, row.ID)
@@ -226,7 +226,7 @@ func (r *Relay) publish(ctx context.Context, row Row, f *FinishParams) error {
 	}
 	r.config.Observe(ObservedFailed, row.Event)
 	d, failures := failure(row, err), row.Attempts
-	if retryproof.CodeOf(err) == retryproof.CodeUnavailable {
+	if core.CodeOf(err) == core.CodeUnavailable {
 		d.Uncounted = true
 		failures += r.turnAway(row.ID)
 	} else {
@@ -247,9 +247,9 @@ func failure(row Row, cause error) Failure {
 
 // mustPark reports whether a row that failed is parked; see Config.
 func (r *Relay) mustPark(row Row, cause error) bool {
-	permanent := retryproof.OutcomeOf(cause) == retryproof.NotDone && retryproof.CodeOf(cause) == retryproof.CodePermanent
+	permanent := core.OutcomeOf(cause) == core.NotDone && core.CodeOf(cause) == core.CodePermanent
 	alive := !r.lastSent.IsZero() && r.config.Clock.Now().Sub(r.lastSent) < 2*r.config.MaxBackoff
-	return permanent || row.Attempts >= r.config.MaxAttempts && (alive || r.failedFor(row.Attempts) >= r.config.ParkAfter)
+	return permanent || row.Attempts >= r.config.MaxAttempts && (alive || r.failedFor(row.Attempts) >= r.config.DeadLetterAfter)
 }
 
 // turnAway notes that the queue took nothing of a row, and returns how often it had

@@ -20,7 +20,7 @@ import (
 var (
 	start    = time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)
 	errCut   = errors.New("the connection is gone")
-	tooLarge = retryproof.Refused(retryproof.CodePermanent, "the message is too large", nil)
+	tooLarge = retryproof.Reject(retryproof.CodePermanent, "the message is too large", nil)
 )
 
 // zero makes no jitter: every wait is half of its backoff.
@@ -88,7 +88,7 @@ func (c *counter) Uint64() uint64 {
 
 func (b *bench) insert(group string, ids ...string) {
 	b.t.Helper()
-	err := b.store.memory.Transact(context.Background(), "", func(tx store.DB) error {
+	err := b.store.memory.Transact(context.Background(), store.TxOptions{}, func(_ context.Context, tx store.DB) error {
 		for _, id := range ids {
 			if err := outbox.In(tx).Publish(context.Background(), retryproof.Event{ID: id, Type: "payment.succeeded", Group: group, Body: []byte("{}"), At: b.clock.Now()}); err != nil {
 				return err

@@ -4,14 +4,14 @@ import (
 	"context"
 	"time"
 
-	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/internal/core"
 )
 
 // Row is a stored event that has not been sent yet.
 type Row struct {
-	retryproof.Event
-	// Ledger is the id of the ledger that holds it: the store gives it with every row.
-	Ledger retryproof.LedgerID
+	core.Event
+	// Installation is the id of the ledger that holds it: the store gives it with every row.
+	Installation core.InstallationID
 	// Slot is the share of all groups that this one is in. A lease is on slots.
 	Slot int
 	// Seq orders the events of a group.
@@ -41,8 +41,8 @@ type Store interface {
 	Redrive(ctx context.Context, r Redrive) (bool, error)
 	// Stats counts rows.
 	Stats(ctx context.Context) (Stats, error)
-	// ListParked lists parked rows ordered by (ParkedAt, ID).
-	ListParked(ctx context.Context, l ListParked) ([]Parked, error)
+	// ListDeadLetters lists parked rows ordered by (DeadLetteredAt, ID).
+	ListDeadLetters(ctx context.Context, l ListDeadLetters) ([]Parked, error)
 }
 
 // ClaimParams ask for a batch.
@@ -107,13 +107,13 @@ type Stats struct {
 type Parked struct {
 	Row
 	// Reason is why it was parked.
-	Reason   string
-	ParkedAt time.Time
+	Reason         string
+	DeadLetteredAt time.Time
 }
 
-// ListParked asks for a page of parked rows.
-type ListParked struct {
-	// After continues behind a row: what is listed is greater than its (ParkedAt, ID). The zero
+// ListDeadLetters asks for a page of parked rows.
+type ListDeadLetters struct {
+	// After continues behind a row: what is listed is greater than its (DeadLetteredAt, ID). The zero
 	// Parked begins at the start.
 	After Parked
 	// Limit is how many at most, greater than 0.

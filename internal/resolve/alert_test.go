@@ -17,7 +17,7 @@ import (
 // evidence is what is kept beside the first effect.
 func (b *bench) evidence() []effect.Evidence {
 	b.t.Helper()
-	kept, err := resolve.In(b.memory).Evidence(context.Background(), retryproof.Of("effect", request(0).Scope))
+	kept, err := resolve.In(b.memory).Evidence(context.Background(), retryproof.DeriveScoped("effect", request(0).Scope))
 	if err != nil {
 		b.t.Fatal(err)
 	}

@@ -8,15 +8,15 @@ import (
 	"unicode"
 	"unicode/utf8"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/internal/clip"
+	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/effect"
 )
 
 // Verdict is a decision about an UNKNOWN effect that comes from elsewhere: from a named
 // person, when no machine can find evidence, or from a reconciliation.
 type Verdict struct {
-	ID retryproof.ID
+	ID core.ID
 	// Finish is what to record. State is Succeeded, Failed, or Void when the person
 	// vouches that the effect never ran and never will.
 	Finish effect.Finish
@@ -50,7 +50,7 @@ func (v Verdict) Check() error {
 		return nil
 	}
 	// In the message, since a problem document shows no cause.
-	return retryproof.Refused(retryproof.CodeInvalid, "the verdict is refused: "+strings.Join(problems, "; "), nil)
+	return core.Reject(core.CodeInvalid, "the verdict is refused: "+strings.Join(problems, "; "), nil)
 }
 
 func isText(s string) bool {
@@ -65,7 +65,7 @@ func isText(s string) bool {
 // an error and changes nothing.
 //
 // Errors: NotDone with CodeInvalid, with CodeNotFound, with CodeInProgress and a
-// RetryAfter while somebody asks, or with CodeMoved when the effect is not UNKNOWN by
+// RetryAfter while somebody asks, or with CodeStateChanged when the effect is not UNKNOWN by
 // now; nothing was changed then, the guard says what it is, and the message too. Unknown
 // with CodeUnknown: give the verdict again.
 func (r *Resolver) Decide(ctx context.Context, v Verdict) (effect.Guard, error) {
@@ -102,14 +102,14 @@ func (r *Resolver) Decide(ctx context.Context, v Verdict) (effect.Guard, error) 
 // notUnknown says why nothing has moved.
 func notUnknown(g *effect.Guard) (effect.Guard, error) {
 	if g == nil {
-		return effect.Guard{}, retryproof.Refused(retryproof.CodeNotFound, "there is no such effect", nil)
+		return effect.Guard{}, core.Reject(core.CodeNotFound, "there is no such effect", nil)
 	}
-	return *g, retryproof.Refused(retryproof.CodeMoved, fmt.Sprintf("it is %s by now, not UNKNOWN; nothing was changed", g.State), nil)
+	return *g, core.Reject(core.CodeStateChanged, fmt.Sprintf("it is %s by now, not UNKNOWN; nothing was changed", g.State), nil)
 }
 
 // AskSoon makes an UNKNOWN effect due, so that the next step of a resolver asks about it, and keeps who
 // wanted that. Errors are those of Decide.
-func (r *Resolver) AskSoon(ctx context.Context, id retryproof.ID, by string) (effect.Guard, error) {
+func (r *Resolver) AskSoon(ctx context.Context, id core.ID, by string) (effect.Guard, error) {
 	g, err := r.leaseFor(ctx, id, by)
 	if err != nil {
 		return g, err
@@ -134,7 +134,7 @@ func ActNote(by, did string, at time.Time) *effect.Evidence {
 
 // leaseFor takes the lease of an UNKNOWN effect, so that nobody asks about it while a person
 // decides. Any other state is left to the settlement, which refuses it.
-func (r *Resolver) leaseFor(ctx context.Context, id retryproof.ID, by string) (effect.Guard, error) {
+func (r *Resolver) leaseFor(ctx context.Context, id core.ID, by string) (effect.Guard, error) {
 	// A settlement from no state moves nothing and shows what is there.
 	seen, err := r.engine.Transition(ctx, effect.TransitionParams{ID: id, To: effect.Unknown, By: by, Now: r.config.Clock.Now()})
 	if err != nil || seen.Guard == nil || seen.Guard.State != effect.Unknown {
@@ -146,6 +146,6 @@ func (r *Resolver) leaseFor(ctx context.Context, id retryproof.ID, by string) (e
 		return g, err
 	}
 	wait := effect.AskAgain(g.Until, r.config.Clock.Now(), r.config.Lease, r.engine.Config().Margin)
-	return g, &retryproof.Error{Outcome: retryproof.NotDone, Code: retryproof.CodeInProgress, RetryAfter: wait,
+	return g, &core.Error{Outcome: core.NotDone, Code: core.CodeInProgress, RetryAfter: wait,
 		Message: "the other side is being asked about it at this moment", Hint: "nothing was changed; try again"}
 }

@@ -15,7 +15,7 @@ import (
 
 // verdict is one about the first effect, by alice.
 func (b *bench) verdict(state effect.State) resolve.Verdict {
-	v := resolve.Verdict{ID: retryproof.Of("effect", request(0).Scope), By: "operator alice", Reason: "seen in the dashboard",
+	v := resolve.Verdict{ID: retryproof.DeriveScoped("effect", request(0).Scope), By: "operator alice", Reason: "seen in the dashboard",
 		Finish: effect.Finish{State: state, Result: []byte("by hand")}}
 	if state == effect.Succeeded {
 		v.Finish.Events = []retryproof.Event{{ID: v.ID.Sub("SUCCEEDED"), Group: "m1", At: start}}
@@ -82,11 +82,11 @@ func TestAVerdictIsGivenOnce(t *testing.T) {
 	}
 	other := first
 	other.By = "operator bob"
-	if g := b.decide(r, other, retryproof.CodeMoved); g.State != effect.Succeeded {
+	if g := b.decide(r, other, retryproof.CodeStateChanged); g.State != effect.Succeeded {
 		t.Errorf("got %+v, want what it is", g)
 	}
 	_, err := r.Decide(context.Background(), b.verdict(effect.Failed))
-	if retryproof.CodeOf(err) != retryproof.CodeMoved || !strings.Contains(err.Error(), "it is SUCCEEDED by now, not UNKNOWN; nothing was changed") {
+	if retryproof.CodeOf(err) != retryproof.CodeStateChanged || !strings.Contains(err.Error(), "it is SUCCEEDED by now, not UNKNOWN; nothing was changed") {
 		t.Errorf("got %v, want what it is by now", err)
 	}
 	b.wantState(effect.Succeeded)
@@ -101,7 +101,7 @@ func TestAVerdictIsForWhatIsUnknownOnly(t *testing.T) {
 		t.Fatal(err)
 	}
 	r := b.resolver(charged, resolve.Config{})
-	if g := b.decide(r, b.verdict(effect.Failed), retryproof.CodeMoved); g.State != effect.Pending {
+	if g := b.decide(r, b.verdict(effect.Failed), retryproof.CodeStateChanged); g.State != effect.Pending {
 		t.Errorf("got %+v, want PENDING", g)
 	}
 	nobody := b.verdict(effect.Failed)
@@ -110,7 +110,7 @@ func TestAVerdictIsForWhatIsUnknownOnly(t *testing.T) {
 	if _, err := a.Finish(context.Background(), effect.Finish{State: effect.Succeeded}); err != nil {
 		t.Fatal(err)
 	}
-	b.decide(r, b.verdict(effect.Void), retryproof.CodeMoved)
+	b.decide(r, b.verdict(effect.Void), retryproof.CodeStateChanged)
 	b.wantState(effect.Succeeded)
 	b.wantEvidence()
 }
@@ -129,7 +129,7 @@ func TestAVerdictWaitsForTheQuestionThatIsAsked(t *testing.T) {
 	b.run(r, 1)
 	b.wantState(effect.Succeeded)
 	b.wantEvidence("verdict verdict")
-	b.decide(r, b.verdict(effect.Void), retryproof.CodeMoved)
+	b.decide(r, b.verdict(effect.Void), retryproof.CodeStateChanged)
 }
 
 func TestASucceededVerdictDoesNotWait(t *testing.T) {
@@ -182,8 +182,8 @@ func TestAVerdictAfterAnAnswerChangesNothing(t *testing.T) {
 	r := b.resolver(charged, resolve.Config{})
 	b.run(r, 1)
 	late := b.verdict(effect.Failed)
-	late.ID = retryproof.Of("effect", request(1).Scope)
-	b.decide(r, late, retryproof.CodeMoved)
+	late.ID = retryproof.DeriveScoped("effect", request(1).Scope)
+	b.decide(r, late, retryproof.CodeStateChanged)
 	b.wantEvents(1)
 }
 

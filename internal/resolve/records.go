@@ -4,8 +4,8 @@ import (
 	"context"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/clock"
+	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/effect"
 	"github.com/retryproof/retryproof/store"
 )
@@ -18,7 +18,7 @@ type Store interface {
 	Due(ctx context.Context, d Due) ([]effect.Guard, error)
 	// Evidence lists what is kept beside a guard, ordered by (At, Name); none when
 	// there is no such guard.
-	Evidence(ctx context.Context, id retryproof.ID) ([]effect.Evidence, error)
+	Evidence(ctx context.Context, id core.ID) ([]effect.Evidence, error)
 }
 
 // Due says what to list.

@@ -32,10 +32,10 @@ import (
 	"slices"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/internal/backoff"
 	"github.com/retryproof/retryproof/internal/clip"
+	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/effect"
 	"github.com/retryproof/retryproof/internal/entropy"
 )
@@ -247,12 +247,12 @@ func (r *Resolver) record(ctx context.Context, g effect.Guard, f effect.Finish) 
 // neverRecorded reports that the store refused a settlement as such, so that asking it
 // again cannot help.
 func neverRecorded(err error) bool {
-	var e *retryproof.Error
+	var e *core.Error
 	if !errors.As(err, &e) || e.Err == nil { // the engine's own, with the store's inside
 		return false
 	}
-	code := retryproof.CodeOf(e.Err)
-	return retryproof.OutcomeOf(e.Err) == retryproof.NotDone && (code == retryproof.CodeInvalid || code == retryproof.CodePermanent || code == retryproof.CodeExceeds)
+	code := core.CodeOf(e.Err)
+	return core.OutcomeOf(e.Err) == core.NotDone && (code == core.CodeInvalid || code == core.CodePermanent || code == core.CodeLimitExceeded)
 }
 
 // contradicted tells a person of an answer that came too late and speaks against what
@@ -318,7 +318,7 @@ func (r *Resolver) note(g effect.Guard, cause error) *effect.Evidence {
 
 // Told reports whether evidence of the name is kept beside an effect, so that a person
 // was told before. When that cannot be read, they were not: twice is better than never.
-func Told(ctx context.Context, store Store, id retryproof.ID, name string) bool {
+func Told(ctx context.Context, store Store, id core.ID, name string) bool {
 	kept, err := store.Evidence(ctx, id)
 	return err == nil && slices.ContainsFunc(kept, func(e effect.Evidence) bool { return e.Name == name })
 }

@@ -128,7 +128,7 @@ func (b *bench) run(r *resolve.Resolver, want int) {
 func (b *bench) guard() (effect.Guard, *effect.KeyRecord) {
 	b.t.Helper()
 	r := request(0)
-	seen, err := effect.In(b.memory).Get(context.Background(), effect.GetParams{Scope: r.Scope, GuardID: retryproof.Of("effect", r.Scope), Now: b.clock.Now()})
+	seen, err := effect.In(b.memory).Get(context.Background(), effect.GetParams{Scope: r.Scope, GuardID: retryproof.DeriveScoped("effect", r.Scope), Now: b.clock.Now()})
 	if err != nil || seen.Guard == nil {
 		b.t.Fatalf("Look: %v, %v", seen, err)
 	}
@@ -189,7 +189,7 @@ func TestADefiniteDeclineFails(t *testing.T) { // case 22
 
 // case 22
 func TestItNeverGuesses(t *testing.T) {
-	notDone := retryproof.Refused(retryproof.CodeNotFound, "no such charge", nil)
+	notDone := retryproof.Reject(retryproof.CodeNotFound, "no such charge", nil)
 	for name, answer := range map[string]func() (effect.Finish, error){
 		"error":              func() (effect.Finish, error) { return effect.Finish{}, errCut },
 		"error with a state": func() (effect.Finish, error) { return effect.Finish{State: effect.Failed}, errCut },

@@ -113,7 +113,7 @@ func TestWhatWasSentWhenTheBudgetEndsIsUnknown(t *testing.T) {
 	t.Parallel()
 	for name, claim := range map[string]error{
 		"timeout":       context.DeadlineExceeded,
-		"says not done": retryproof.Refused(retryproof.CodeUnavailable, "no connection", nil),
+		"says not done": retryproof.Reject(retryproof.CodeUnavailable, "no connection", nil),
 	} {
 		c := clocktest.New(start)
 		ctx := deadline.WithBudget(context.Background(), start.Add(5*time.Second))
@@ -137,7 +137,7 @@ func TestWhatWasSentWhenTheBudgetEndsIsUnknown(t *testing.T) {
 
 func TestAnErrorInsideOfTheBudgetIsTheCallees(t *testing.T) {
 	t.Parallel()
-	refused := retryproof.Refused(retryproof.CodeUnavailable, "no connection", nil)
+	refused := retryproof.Reject(retryproof.CodeUnavailable, "no connection", nil)
 	ctx := deadline.WithBudget(context.Background(), start.Add(5*time.Second))
 	_, err := call(ctx, t, clocktest.New(start), func(*http.Request) (*http.Response, error) { return nil, refused })
 	if retryproof.OutcomeOf(err) != retryproof.NotDone || !errors.Is(err, refused) {

@@ -108,7 +108,7 @@ func (g *Gate) judge(r *http.Request) (idempotency.Problem, bool) {
 	first, err := ParseFirstSent(r.Header.Values(HeaderFirstSent))
 	if err != nil {
 		g.config.Observe(Observation{What: ObservedJunk, Header: HeaderFirstSent})
-		return idempotency.ProblemOf(retryproof.Refused(retryproof.CodeInvalid, HeaderFirstSent+" must be one HTTP date; this request did not run", err)), true
+		return idempotency.ProblemOf(retryproof.Reject(retryproof.CodeInvalid, HeaderFirstSent+" must be one HTTP date; this request did not run", err)), true
 	}
 	age := now.Sub(first)
 	if first.IsZero() || !clock.Expired(first.Add(g.config.Memory), now) {

@@ -63,7 +63,7 @@ func (r Records) Delete(ctx context.Context, d Delete) (Result, error) {
 }
 
 func (r Records) change(ctx context.Context, n Name, now time.Time, next func(*Record) Result) (Result, error) {
-	return store.Ask(ctx, r.db, now, func(tx *store.Tx) (Result, error) {
+	return store.UpdateResult(ctx, r.db, now, func(tx *store.Tx) (Result, error) {
 		out := next(locators.Get(tx, n.at()...))
 		if out.Verdict == Created || out.Verdict == Moved || out.Verdict == Deleted {
 			locators.Put(tx, out.Record)

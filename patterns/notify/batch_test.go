@@ -22,7 +22,7 @@ type crowd struct {
 func (c *crowd) Send(_ context.Context, n push.Notification) error {
 	if n.To == "u57" && !c.failed {
 		c.failed = true
-		return retryproof.Refused(retryproof.CodeUnavailable, "not now", nil)
+		return retryproof.Reject(retryproof.CodeUnavailable, "not now", nil)
 	}
 	c.got[n.To]++
 	if n.To == "u80" && !c.died {

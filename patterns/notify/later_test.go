@@ -13,9 +13,9 @@ import (
 )
 
 var (
-	gone     = retryproof.Refused(retryproof.CodePermanent, "the person is gone", nil)
-	tooLong  = retryproof.Refused(retryproof.CodeInvalid, "the text is too long", nil)
-	slowDown = retryproof.Refused(retryproof.CodeTooMany, "slow down", nil)
+	gone     = retryproof.Reject(retryproof.CodePermanent, "the person is gone", nil)
+	tooLong  = retryproof.Reject(retryproof.CodeInvalid, "the text is too long", nil)
+	slowDown = retryproof.Reject(retryproof.CodeRateLimited, "slow down", nil)
 )
 
 func (b *bench) notification(t *testing.T, event string) notify.Record {
@@ -61,7 +61,7 @@ func TestAProviderThatAsksForPatienceGetsIt(t *testing.T) {
 	for asked, want := range map[time.Duration]time.Duration{time.Minute: time.Minute, 30 * 24 * time.Hour: time.Hour} {
 		t.Run(asked.String(), func(t *testing.T) {
 			b := newBench(t)
-			b.provider.err = &retryproof.Error{Outcome: retryproof.NotDone, Code: retryproof.CodeTooMany, RetryAfter: asked}
+			b.provider.err = &retryproof.Error{Outcome: retryproof.NotDone, Code: retryproof.CodeRateLimited, RetryAfter: asked}
 			b.finish(t, "ev_7")
 			if got := b.notification(t, "ev_7").NextAt.Sub(b.clock.Now()); got != want {
 				t.Errorf("got a wait of %v, want %v", got, want)

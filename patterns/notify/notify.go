@@ -27,10 +27,10 @@ import (
 	"sync"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/internal/backoff"
 	"github.com/retryproof/retryproof/internal/clip"
+	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/entropy"
 	"github.com/retryproof/retryproof/patterns/push"
 )
@@ -174,11 +174,11 @@ func (n *Notifier) RunOnce(ctx context.Context) (int, error) {
 func (n *Notifier) try(ctx context.Context, i Record) (over bool, cause, err error) {
 	replaceID := i.ReplaceID
 	if replaceID != "" { // else it replaces nothing
-		replaceID = i.Ledger.Name(replaceID)
+		replaceID = i.Installation.Name(replaceID)
 	}
 	if cause = errOutdated; !n.config.Outdated(ctx, i) {
 		timed, cancel := n.config.Clock.WithTimeout(ctx, sendTimeout) // leaves the caller time to write
-		cause = n.sender.Send(timed, push.Notification{ID: i.Ledger.Name(i.EventID), To: i.To, ReplaceID: replaceID, Title: i.Title, Body: i.Body})
+		cause = n.sender.Send(timed, push.Notification{ID: i.Installation.Name(i.EventID), To: i.To, ReplaceID: replaceID, Title: i.Title, Body: i.Body})
 		cancel()
 	}
 	now := n.config.Clock.Now()
@@ -189,7 +189,7 @@ func (n *Notifier) try(ctx context.Context, i Record) (over bool, cause, err err
 		return err == nil, nil, err
 	}
 	wait := waits.Drawn(i.Sends+1, n.config.Rand)
-	if e := (*retryproof.Error)(nil); errors.As(cause, &e) {
+	if e := (*core.Error)(nil); errors.As(cause, &e) {
 		wait = max(wait, min(e.RetryAfter, mostPatience))
 	}
 	f := Failure{Key: i.Key, Tried: i.Sends, NextAt: now.Add(wait), Reason: clip.Text(cause.Error(), clip.Reason)}
@@ -203,12 +203,12 @@ func (n *Notifier) try(ctx context.Context, i Record) (over bool, cause, err err
 	return f.Refused && err == nil, cause, err
 }
 
-var errOutdated = retryproof.Refused(retryproof.CodePermanent, "it is not true any more", nil)
+var errOutdated = core.Reject(core.CodePermanent, "it is not true any more", nil)
 
 // final reports that no other try can help.
 func final(err error) bool {
-	code := retryproof.CodeOf(err)
-	return retryproof.OutcomeOf(err) == retryproof.NotDone && (code == retryproof.CodePermanent || code == retryproof.CodeInvalid)
+	code := core.CodeOf(err)
+	return core.OutcomeOf(err) == core.NotDone && (code == core.CodePermanent || code == core.CodeInvalid)
 }
 
 // recordResult counts failures in a row that are not about one person.

@@ -10,6 +10,7 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/clock/clocktest"
+	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/inbox"
 	"github.com/retryproof/retryproof/patterns/notify"
 	"github.com/retryproof/retryproof/patterns/push"
@@ -34,7 +35,7 @@ type provider struct {
 }
 
 func (p *provider) Send(ctx context.Context, n push.Notification) error {
-	_, n.ReplaceID, _ = retryproof.CutLedger(n.ReplaceID)
+	_, n.ReplaceID, _ = retryproof.CutInstallation(n.ReplaceID)
 	p.asked++
 	if p.during != nil {
 		p.during()
@@ -116,7 +117,7 @@ func (half) Uint64() uint64 { return 1 << 63 }
 // add records a notification at the start.
 func (b *bench) add(t *testing.T, event, to string) {
 	t.Helper()
-	apply := inbox.Apply{Key: retryproof.InboxKey{Consumer: "w", Source: "q", EventID: event}, Now: start,
+	apply := inbox.Apply{Key: core.InboxKey{Consumer: "w", Source: "q", EventID: event}, Now: start,
 		Notifications: []notify.Record{{Key: notify.Key{EventID: event, Channel: "push"}, ReplaceID: "pay_7", To: to, Title: "Paid", Body: "$30.00"}}}
 	if _, err := inbox.In(b.memory).Apply(context.Background(), apply); err != nil {
 		t.Fatal(err)

@@ -20,7 +20,7 @@ var notifications = store.NewTable("notifications", func(r *row, c *store.Column
 	store.Text(c, "event_id", &r.EventID)
 	store.Text(c, "channel", &r.Channel)
 	c.Key()
-	c.Ledger(&r.Ledger)
+	c.Installation(&r.Installation)
 	store.Text(c, "replace_id", &r.ReplaceID)
 	store.Text(c, "recipient", &r.To)
 	store.Text(c, "title", &r.Title)
@@ -104,7 +104,7 @@ func (r Records) Get(ctx context.Context, k Key) (*Record, error) {
 
 // change moves a notification that is PENDING, and reports whether it was.
 func (r Records) change(ctx context.Context, k Key, move func(*Record) bool) (bool, error) {
-	return store.Ask(ctx, r.db, time.Time{}, func(tx *store.Tx) (bool, error) {
+	return store.UpdateResult(ctx, r.db, time.Time{}, func(tx *store.Tx) (bool, error) {
 		i := notifications.Get(tx, k.at()...)
 		if i == nil || i.State != Pending || !move(&i.Record) {
 			return false, nil

@@ -98,7 +98,7 @@ func TestNotificationIsRecordedUntriedAndOnce(t *testing.T) {
 	r.adds(5, "e1")
 	r.is(r.there("e1"), "PENDING 0 created 5 ")
 	i, err := r.Get(t.Context(), notify.Key{EventID: "e1", Channel: "push"})
-	r.is(fmt.Sprint(i.Ledger.Valid(), i.ReplaceID, i.To, i.Title, i.Body, err), "truepay_7u1PaidUSD 30.00<nil>")
+	r.is(fmt.Sprint(i.Installation.Valid(), i.ReplaceID, i.To, i.Title, i.Body, err), "truepay_7u1PaidUSD 30.00<nil>")
 	r.is(r.sent("e1", 6), true)
 	r.adds(9, "e1")
 	r.is(r.there("e1"), "SENT 1 created 5 sent 6 ")

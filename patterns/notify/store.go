@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/internal/core"
 )
 
 // State is the state of a notification.
@@ -30,8 +30,8 @@ type Key struct {
 // nothing.
 type Record struct {
 	Key
-	// Ledger is the id of the ledger that holds it: the store gives it with every notification.
-	Ledger retryproof.LedgerID
+	// Installation is the id of the ledger that holds it: the store gives it with every notification.
+	Installation core.InstallationID
 	// ReplaceID is what is announced, for example the payment id: a repeat with
 	// the same one takes the first one's place on the screen.
 	ReplaceID string
@@ -56,12 +56,12 @@ type Record struct {
 // with CodeInvalid. Stores call it.
 func (i Record) Check() error {
 	if i.EventID == "" || i.Channel == "" {
-		return retryproof.Refused(retryproof.CodeInvalid, "a notification lacks its event or its channel", nil)
+		return core.Reject(core.CodeInvalid, "a notification lacks its event or its channel", nil)
 	}
-	if err := retryproof.CheckIDs("the event or the channel of a notification", i.EventID, i.Channel); err != nil {
+	if err := core.CheckIDs("the event or the channel of a notification", i.EventID, i.Channel); err != nil {
 		return err
 	}
-	return retryproof.CheckText("a text of a notification", i.ReplaceID, i.To, i.Title, i.Body)
+	return core.CheckText("a text of a notification", i.ReplaceID, i.To, i.Title, i.Body)
 }
 
 // ClaimParams ask for notifications that are due, and leases them.

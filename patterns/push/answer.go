@@ -9,7 +9,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/internal/core"
 )
 
 // NoAnswer sorts the error of a request that has no answer: a connection that was never
@@ -21,17 +21,17 @@ func NoAnswer(err error) error {
 	}
 	var op *net.OpError
 	if _, ok := errors.AsType[*net.DNSError](err); ok || errors.As(err, &op) && op.Op == "dial" {
-		return retryproof.Refused(retryproof.CodeUnavailable, "the push provider cannot be reached", err)
+		return core.Reject(core.CodeUnavailable, "the push provider cannot be reached", err)
 	}
-	return &retryproof.Error{Outcome: retryproof.Unknown, Code: retryproof.CodeUnknown, Message: "the push provider did not answer", Err: err}
+	return &core.Error{Outcome: core.Unknown, Code: core.CodeUnknown, Message: "the push provider did not answer", Err: err}
 }
 
 // Answered sorts an answer that is no success. What is about the notification is
-// CodeInvalid, and a provider that asks for patience CodeTooMany: NotDone both, like a
+// CodeInvalid, and a provider that asks for patience CodeRateLimited: NotDone both, like a
 // refusal of our account or our credentials, which somebody mends one day. After anything
 // else nobody knows. said is the provider's reason, without secrets.
-func Answered(status int, header http.Header, said string) *retryproof.Error {
-	out := &retryproof.Error{Outcome: retryproof.NotDone, Code: retryproof.CodeUnavailable, Message: "the push provider answered " + strconv.Itoa(status)}
+func Answered(status int, header http.Header, said string) *core.Error {
+	out := &core.Error{Outcome: core.NotDone, Code: core.CodeUnavailable, Message: "the push provider answered " + strconv.Itoa(status)}
 	if said != "" {
 		out.Message += ": " + said
 	}
@@ -40,24 +40,24 @@ func Answered(status int, header http.Header, said string) *retryproof.Error {
 	}
 	switch {
 	case status == http.StatusTooManyRequests:
-		out.Code = retryproof.CodeTooMany
+		out.Code = core.CodeRateLimited
 	case status == http.StatusBadRequest, status == http.StatusRequestEntityTooLarge, status == http.StatusUnprocessableEntity:
-		out.Code = retryproof.CodeInvalid
+		out.Code = core.CodeInvalid
 	case status == http.StatusGone:
 		return gone(out)
 	case status == http.StatusUnauthorized:
-		out.Code = retryproof.CodeUnauthorized
+		out.Code = core.CodeUnauthorized
 	case status < 400 || status >= 500 || status == http.StatusRequestTimeout:
-		out.Outcome, out.Code = retryproof.Unknown, retryproof.CodeUnknown
+		out.Outcome, out.Code = core.Unknown, core.CodeUnknown
 	}
 	return out
 }
 
 // Gone is a refusal that says, in whatever words, that the address leads to nobody.
-func Gone(status int, said string) *retryproof.Error { return gone(Answered(status, nil, said)) }
+func Gone(status int, said string) *core.Error { return gone(Answered(status, nil, said)) }
 
-func gone(e *retryproof.Error) *retryproof.Error {
-	e.Outcome, e.Code, e.Err = retryproof.NotDone, retryproof.CodePermanent, ErrGone
+func gone(e *core.Error) *core.Error {
+	e.Outcome, e.Code, e.Err = core.NotDone, core.CodePermanent, ErrGone
 	return e
 }
 

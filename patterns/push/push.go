@@ -6,8 +6,8 @@ import (
 	"errors"
 	"sort"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/internal/clip"
+	"github.com/retryproof/retryproof/internal/core"
 )
 
 // Notification is one message for one person. Providers take no idempotency
@@ -49,7 +49,7 @@ func ShortID(id string, most int) string {
 		return id
 	}
 	const prefix = "r_"
-	return string(retryproof.Derive("r", id))[len(prefix):]
+	return string(core.Derive("r", id))[len(prefix):]
 }
 
 // Fit encodes a notification in most bytes. One that is longer loses the end of its body,
@@ -69,9 +69,9 @@ func Fit(n Notification, most int, encode func(Notification) ([]byte, error)) ([
 	}
 	switch {
 	case err != nil:
-		return nil, retryproof.Refused(retryproof.CodeInvalid, "the notification cannot be encoded", err)
+		return nil, core.Reject(core.CodeInvalid, "the notification cannot be encoded", err)
 	case len(data) > most:
-		return nil, retryproof.Refused(retryproof.CodeInvalid, "the notification is too long for the provider, even without its body", nil)
+		return nil, core.Reject(core.CodeInvalid, "the notification is too long for the provider, even without its body", nil)
 	}
 	return data, nil
 }

@@ -15,7 +15,7 @@ func TestShortIDsStayApart(t *testing.T) {
 	t.Parallel()
 	long := strings.Repeat("x", 70)
 	seen := map[string]string{}
-	for _, id := range []string{"", "pay_7", "pay_8", "led_1:pay_7", "led_1:pay_8", long + "1", long + "2", "ä"} {
+	for _, id := range []string{"", "pay_7", "pay_8", "ins_1:pay_7", "ins_1:pay_8", long + "1", long + "2", "ä"} {
 		got := push.ShortID(id, 32)
 		if other, taken := seen[got]; taken {
 			t.Errorf("%q and %q are both %q", id, other, got)

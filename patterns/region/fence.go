@@ -58,7 +58,7 @@ func WithCaller(ctx context.Context, caller string) context.Context {
 }
 
 func errMoving() error {
-	return retryproof.Refused(retryproof.CodeUnavailable, "the caller is moving to another Region", nil)
+	return retryproof.Reject(retryproof.CodeUnavailable, "the caller is moving to another Region", nil)
 }
 
 // Home is the caller's home as far as this Region knows. The error has CodeUnavailable while the caller is
@@ -108,7 +108,7 @@ func (f Fence) own(tx *store.Tx, caller string) (*place, error) {
 	case p.next != "":
 		return p, errMoving()
 	case p.home != f.Here:
-		return p, retryproof.Refused(retryproof.CodeOtherRegion, "the caller's home Region is "+p.home, nil)
+		return p, retryproof.Reject(retryproof.CodeOtherRegion, "the caller's home Region is "+p.home, nil)
 	}
 	return p, nil
 }
@@ -117,7 +117,7 @@ func (f Fence) own(tx *store.Tx, caller string) (*place, error) {
 // when the caller is not at home here, and with CodeUnavailable when they are on the way to a third Region.
 func (f Fence) Leave(ctx context.Context, caller, to string) error {
 	if to == "" || to == f.Here {
-		return retryproof.Refused(retryproof.CodeInvalid, "a caller leaves for another Region", nil)
+		return retryproof.Reject(retryproof.CodeInvalid, "a caller leaves for another Region", nil)
 	}
 	return f.DB.Update(ctx, store.Op{Reads: []store.Key{places.At(store.S(caller))}, Decide: func(tx *store.Tx) error {
 		p, err := f.own(tx, caller)
@@ -150,7 +150,7 @@ func (f Fence) Enter(ctx context.Context, caller string) error {
 		case p != nil && p.home == f.Here && p.next == "":
 			return nil
 		case p == nil || p.next != f.Here, seen == nil || *p != *seen: // Arrived was asked about what was seen
-			return retryproof.Refused(retryproof.CodeConflict, "the caller's old home has not let go, or its word has not come yet", nil)
+			return retryproof.Reject(retryproof.CodeConflict, "the caller's old home has not let go, or its word has not come yet", nil)
 		}
 		p.home, p.next = f.Here, ""
 		places.Put(tx, p)
@@ -178,6 +178,6 @@ func (f Fenced[T]) Within(tx T) store.DB {
 }
 
 // Transact is Transactor's.
-func (f Fenced[T]) Transact(ctx context.Context, name string, do func(tx T) error) error {
-	return f.db.Transact(ctx, name, do)
+func (f Fenced[T]) Transact(ctx context.Context, opts store.TxOptions, do func(ctx context.Context, tx T) error) error {
+	return f.db.Transact(ctx, opts, do)
 }

@@ -182,7 +182,7 @@ func TestTransactionOfAServiceIsFencedToo(t *testing.T) {
 	}{{"R1", ""}, {"R2", retryproof.CodeOtherRegion}} {
 		var f store.Transactor[store.DB] = Around(db, Fence{Here: c.here, Homes: homes})
 		ctx := WithCaller(t.Context(), "ann")
-		err := f.Transact(ctx, "", func(tx store.DB) error {
+		err := f.Transact(ctx, store.TxOptions{}, func(_ context.Context, tx store.DB) error {
 			return f.Within(tx).Update(ctx, store.Op{Decide: func(tx *store.Tx) error { orders.Put(tx, &order{c.here}); return nil }})
 		})
 		if got := retryproof.CodeOf(err); got != c.want {

@@ -181,7 +181,7 @@ func (r *Router) elsewhere(w http.ResponseWriter, in *http.Request, home string)
 		r.forward.ServeHTTP(w, in.WithContext(ctx))
 		return
 	}
-	p := idempotency.ProblemOf(retryproof.Refused(retryproof.CodeOtherRegion, "this request did not run: send it to "+home+" with the same key", nil))
+	p := idempotency.ProblemOf(retryproof.Reject(retryproof.CodeOtherRegion, "this request did not run: send it to "+home+" with the same key", nil))
 	there := to.JoinPath(in.URL.EscapedPath())
 	there.RawQuery = in.URL.RawQuery
 	if p.Home = there.String(); r.config.Elsewhere == Redirect {

@@ -115,7 +115,7 @@ func (r *Runner) act(ctx context.Context, d Definition, rec Record, next Decisio
 // class; a runtime.Goexit goes on, and leaves the call STARTED.
 func (r *Runner) call(ctx context.Context, s Step, rec Record, e Entry) (result []byte, err error) {
 	shown := rec.Clone() // the call may change what it gets
-	c := Call{Key: rec.Ledger.Name(e.Key), OriginalKey: rec.Ledger.Name(s.ActionKey(rec.ID)), SagaID: rec.ID, Saga: rec.Name, Step: s.Name, Cancel: e.Cancel,
+	c := Call{Key: rec.Installation.Name(e.Key), OriginalKey: rec.Installation.Name(s.ActionKey(rec.ID)), SagaID: rec.ID, Saga: rec.Name, Step: s.Name, Cancel: e.Cancel,
 		Input: shown.Input, Try: e.Tries, BegunAt: e.BegunAt, log: shown.Log}
 	ctx, cancel := r.config.Clock.WithTimeout(ctx, r.config.CallTimeout)
 	defer cancel()

@@ -111,7 +111,7 @@ func (p *Participant) Do(ctx context.Context, c Call, run func(ctx context.Conte
 	case BarrierDone:
 		return m.Result, nil
 	case BarrierCancelled:
-		return nil, retryproof.Refused(retryproof.CodeVoid, "the action was compensated before it arrived; it will not run", nil)
+		return nil, retryproof.Reject(retryproof.CodeVoid, "the action was compensated before it arrived; it will not run", nil)
 	}
 	result, err := run(ctx)
 	if retryproof.OutcomeOf(err) != retryproof.Done {
@@ -138,7 +138,7 @@ func (p *Participant) settled(ctx context.Context, key string) ([]byte, error) {
 	}
 	// The compensation asked for the outcome and undid it: the callee gave this
 	// try what it gave that question, so nothing new stands.
-	return nil, retryproof.Refused(retryproof.CodeVoid, "the action was cancelled while it ran", nil)
+	return nil, retryproof.Reject(retryproof.CodeVoid, "the action was cancelled while it ran", nil)
 }
 
 // Cancel refuses the action forever, undoing it first when it ran.

@@ -44,10 +44,10 @@ func TestCancellationIsDoneOnEvidenceOnly(t *testing.T) {
 	t.Parallel()
 	fails := func(context.Context) ([]byte, error) { return nil, errors.New("timeout") }
 	busy := func(context.Context) ([]byte, error) {
-		return nil, retryproof.Refused(retryproof.CodeUnavailable, "not now", nil)
+		return nil, retryproof.Reject(retryproof.CodeUnavailable, "not now", nil)
 	}
 	never := func(context.Context) ([]byte, error) {
-		return nil, retryproof.Refused("never-charged", "there is no such charge, and the key is void", nil)
+		return nil, retryproof.Reject("never-charged", "there is no such charge, and the key is void", nil)
 	}
 	fine := func(context.Context) ([]byte, error) { return []byte("r"), nil }
 	tests := map[string]struct {

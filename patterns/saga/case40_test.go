@@ -24,13 +24,13 @@ func TestCompensationIsDoneOnEvidenceAndSurvivesARestart(t *testing.T) {
 			Name: "charge", CancelName: "refund",
 			Action: func(_ context.Context, c saga.Call) ([]byte, error) {
 				psp.do(c.Key, "charged", 3000)
-				return nil, retryproof.Refused(retryproof.CodeInvalid, "the order could not be stored", nil)
+				return nil, retryproof.Reject(retryproof.CodeInvalid, "the order could not be stored", nil)
 			},
 			Cancel: func(_ context.Context, c saga.Call) ([]byte, error) {
 				refunds = append(refunds, inside(c.Key))
 				switch {
 				case down && c.Try == 2: // a refusal is no evidence either
-					return nil, retryproof.Refused(retryproof.CodePermanent, "no such charge", nil)
+					return nil, retryproof.Reject(retryproof.CodePermanent, "no such charge", nil)
 				case down:
 					return nil, unknown("")
 				case ends: // refunded, and nobody records it

@@ -90,7 +90,7 @@ type Step struct {
 }
 
 // ActionKey is the key of the step's action in a saga. A call carries it behind the
-// ledger's id; see [retryproof.LedgerID.Name].
+// ledger's id; see [retryproof.InstallationID.Name].
 func (s Step) ActionKey(id retryproof.ID) string { return id.Sub(s.Name) }
 
 // CancelKey is the key of the step's compensation in a saga, as [Step.ActionKey] is the

@@ -21,7 +21,7 @@ type airline struct {
 
 func (a *airline) hold(_ context.Context, c saga.Call) ([]byte, error) {
 	if a.seat != "FREE" && a.heldBy != c.Key {
-		return nil, retryproof.Refused("seat-taken", "the seat is taken", nil)
+		return nil, retryproof.Reject("seat-taken", "the seat is taken", nil)
 	}
 	a.seat, a.heldBy = "HELD", c.Key
 	fmt.Println("  seat", a.seat)
@@ -55,7 +55,7 @@ type bank struct {
 func (b *bank) charge(_ context.Context, c saga.Call) ([]byte, error) {
 	if b.decline {
 		fmt.Println("  charge declined")
-		return nil, retryproof.Refused("card-declined", "the card was declined", nil)
+		return nil, retryproof.Reject("card-declined", "the card was declined", nil)
 	}
 	b.calls++
 	b.charges[c.Key] = 3000
@@ -122,7 +122,7 @@ func ExampleRunner() {
 
 	booking := saga.Definition{Name: "booking", Steps: []saga.Step{
 		{Name: "seat", Action: a.hold, Cancel: a.release},
-		{Name: "charge", Action: b.charge, Cancel: b.refund, CancelName: "refund"}, // led_…:book_7:charge, led_…:book_7:cancel:refund
+		{Name: "charge", Action: b.charge, Cancel: b.refund, CancelName: "refund"}, // ins_…:book_7:charge, ins_…:book_7:cancel:refund
 		{Name: "ticket", Action: a.sell},                                           // HELD becomes SOLD
 	}}
 	page := func(_ context.Context, alarm saga.Alarm) { // a call stays without an answer: tell a person

@@ -126,7 +126,7 @@ func (l *lab) settle(id retryproof.ID, d saga.Definition) saga.Record {
 
 // inside is a key of a call without its ledger's id, which every call has to carry.
 func inside(key string) string {
-	_, key, ok := retryproof.CutLedger(key)
+	_, key, ok := retryproof.CutInstallation(key)
 	if !ok {
 		panic("a call's key lacks the ledger's id")
 	}

@@ -171,12 +171,12 @@ func alertDue(e Entry, after int) bool {
 // passing are the codes with which NotDone means "not now".
 var passing = []retryproof.Code{
 	"", retryproof.CodeConflict, retryproof.CodeInProgress, retryproof.CodeReadOnly, retryproof.CodeTooLate,
-	retryproof.CodeTooMany, retryproof.CodeUnavailable, retryproof.CodeUnknown,
+	retryproof.CodeRateLimited, retryproof.CodeUnavailable, retryproof.CodeUnknown,
 }
 
 // Permanent reports whether an error says that trying again cannot help: it is
 // NotDone, and its code is there and none of conflict, in-progress, read-only,
-// too-late, too-many, unavailable and unknown. A code of your own, for example
+// too-late, rate-limited, unavailable and unknown. A code of your own, for example
 // "card-declined", is permanent.
 func Permanent(err error) bool {
 	return retryproof.OutcomeOf(err) == retryproof.NotDone && !slices.Contains(passing, retryproof.CodeOf(err))

@@ -91,11 +91,11 @@ func TestOnlyTheTwoEndsAreFinal(t *testing.T) {
 func TestPermanentIsARefusalThatNamesItsReason(t *testing.T) {
 	t.Parallel()
 	for code, want := range map[retryproof.Code]bool{
-		"": false, retryproof.CodeUnavailable: false, retryproof.CodeConflict: false, retryproof.CodeTooMany: false, retryproof.CodeTooLate: false,
+		"": false, retryproof.CodeUnavailable: false, retryproof.CodeConflict: false, retryproof.CodeRateLimited: false, retryproof.CodeTooLate: false,
 		retryproof.CodeReadOnly: false, retryproof.CodeInProgress: false, retryproof.CodeUnknown: false,
 		retryproof.CodePermanent: true, retryproof.CodeInvalid: true, retryproof.CodeVoid: true, "card-declined": true,
 	} {
-		check(t, "NotDone "+string(code), saga.Permanent(retryproof.Refused(code, "", nil)), want)
+		check(t, "NotDone "+string(code), saga.Permanent(retryproof.Reject(code, "", nil)), want)
 		check(t, "Unknown "+string(code), saga.Permanent(&retryproof.Error{Code: code}), false)
 	}
 	check(t, "no error", saga.Permanent(nil), false)

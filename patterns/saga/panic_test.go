@@ -21,7 +21,7 @@ func TestAPanicOfACallIsAnOutcomeThatIsNotKnown(t *testing.T) {
 	for name, value := range map[string]any{ // order: each alone
 		"a text":                 "the map is nil",
 		"an error":               errBroken,
-		"an error that says not": retryproof.Refused("card-declined", "the map is nil", nil),
+		"an error that says not": retryproof.Reject("card-declined", "the map is nil", nil),
 		"a definite error":       &retryproof.Error{Outcome: retryproof.Done, Message: "the map is nil"},
 	} {
 		for _, cancel := range []bool{false, true} {

@@ -23,7 +23,7 @@ type sagaRow struct {
 var sagas = store.NewTable("sagas", func(r *sagaRow, c *store.Columns) {
 	store.Text(c, "id", &r.ID)
 	c.Key()
-	c.Ledger(&r.Ledger)
+	c.Installation(&r.Installation)
 	store.Text(c, "name", &r.Name)
 	store.Text(c, "fingerprint", &r.Fingerprint)
 	c.Bytes("input", &r.Input)
@@ -92,10 +92,10 @@ func (r Records) Start(ctx context.Context, s Start) (Record, error) {
 	if err := s.Check(); err != nil {
 		return Record{}, err
 	}
-	return store.Ask(ctx, r.db, s.Now, func(tx *store.Tx) (Record, error) {
+	return store.UpdateResult(ctx, r.db, s.Now, func(tx *store.Tx) (Record, error) {
 		row := sagas.GetFresh(tx, store.S(s.ID))
 		if row == nil {
-			row = &sagaRow{Record: Record{ID: s.ID, Ledger: r.db.ID(), Name: s.Name, Fingerprint: s.Fingerprint, Input: s.Input, State: Running,
+			row = &sagaRow{Record: Record{ID: s.ID, Installation: r.db.ID(), Name: s.Name, Fingerprint: s.Fingerprint, Input: s.Input, State: Running,
 				Version: 1, NextAt: s.Now, CreatedAt: s.Now, UpdatedAt: s.Now}}
 			if err := row.put(tx); err != nil {
 				return Record{}, err
@@ -129,7 +129,7 @@ func (r Records) Lease(ctx context.Context, l Lease) (*Record, error) {
 		}
 	}
 	for _, id := range ids { // another may have been faster with the first
-		rec, err := store.Ask(ctx, r.db, l.Now, func(tx *store.Tx) (*Record, error) {
+		rec, err := store.UpdateResult(ctx, r.db, l.Now, func(tx *store.Tx) (*Record, error) {
 			row := sagas.Get(tx, store.S(id))
 			if !free(row) {
 				return nil, nil
@@ -155,7 +155,7 @@ func (r Records) Save(ctx context.Context, s Save) (bool, error) {
 	if err := s.Check(); err != nil {
 		return false, err
 	}
-	return store.Ask(ctx, r.db, s.Now, func(tx *store.Tx) (bool, error) {
+	return store.UpdateResult(ctx, r.db, s.Now, func(tx *store.Tx) (bool, error) {
 		row := sagas.Get(tx, store.S(s.ID))
 		if row == nil || row.State.Final() || row.Owner != s.Owner || row.Version != s.Version {
 			return false, nil
@@ -210,7 +210,7 @@ func (r Records) Mark(ctx context.Context, m Barrier) (Barrier, bool, error) {
 		Barrier
 		first bool
 	}
-	there, err := store.Ask(ctx, r.db, m.CreatedAt, func(tx *store.Tx) (found, error) {
+	there, err := store.UpdateResult(ctx, r.db, m.CreatedAt, func(tx *store.Tx) (found, error) {
 		first := barriers.GetFresh(tx, store.S(m.Key)) == nil
 		if first {
 			m.UpdatedAt = m.CreatedAt
@@ -226,7 +226,7 @@ func (r Records) Move(ctx context.Context, m BarrierMove) (bool, error) {
 	if err := m.Check(); err != nil {
 		return false, err
 	}
-	return store.Ask(ctx, r.db, m.Now, func(tx *store.Tx) (bool, error) {
+	return store.UpdateResult(ctx, r.db, m.Now, func(tx *store.Tx) (bool, error) {
 		there := barriers.Get(tx, store.S(m.Key))
 		if there == nil || there.State != m.From {
 			return false, nil

@@ -111,9 +111,9 @@ func TestSagaIsTheFirstOneOfItsID(t *testing.T) {
 	r.is(r.begins("o_1", 1), "RUNNING v1 next 1")
 	r.is(r.begins("o_1", 9), "RUNNING v1 next 1")
 	got, err := r.Read(t.Context(), "o_1")
-	want := &saga.Record{ID: "o_1", Ledger: got.Ledger, Name: "order", Fingerprint: "1=a", Input: []byte("in"), State: saga.Running, Log: []saga.Entry{},
+	want := &saga.Record{ID: "o_1", Installation: got.Installation, Name: "order", Fingerprint: "1=a", Input: []byte("in"), State: saga.Running, Log: []saga.Entry{},
 		Version: 1, NextAt: at(1).UTC(), CreatedAt: at(1).UTC(), UpdatedAt: at(1).UTC()}
-	if err != nil || !got.Ledger.Valid() || !reflect.DeepEqual(got, want) {
+	if err != nil || !got.Installation.Valid() || !reflect.DeepEqual(got, want) {
 		t.Errorf("got %+v, %v\nwant %+v", got, err, want)
 	}
 	r.is(r.read("o_2"), "none <nil>")

@@ -12,6 +12,7 @@ import (
 	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/internal/backoff"
 	"github.com/retryproof/retryproof/internal/clip"
+	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/entropy"
 	"github.com/retryproof/retryproof/store"
 )
@@ -78,7 +79,7 @@ func (r *Runner) Start(ctx context.Context, s Start) (Record, error) {
 		return Record{}, store.Invalid("a saga's id has no ':', which divides the parts of a key")
 	}
 	for _, step := range d.Steps {
-		if room := maxKeyBytes - retryproof.LedgerBytes; len(step.ActionKey(s.ID)) > room || step.Cancel != nil && len(step.CancelKey(s.ID)) > room {
+		if room := maxKeyBytes - core.InstallationPrefixBytes; len(step.ActionKey(s.ID)) > room || step.Cancel != nil && len(step.CancelKey(s.ID)) > room {
 			return Record{}, store.Invalid(fmt.Sprintf("the id is so long that the key of step %q has more than %d bytes", step.Name, maxKeyBytes))
 		}
 	}
@@ -91,7 +92,7 @@ func (r *Runner) Start(ctx context.Context, s Start) (Record, error) {
 		return Record{}, err
 	}
 	if rec.Name != s.Name || !rec.Fingerprint.Same(s.Fingerprint) {
-		return Record{}, retryproof.Refused(retryproof.CodeKeyReused, "the saga's id was used for something else", nil)
+		return Record{}, retryproof.Reject(retryproof.CodeKeyReused, "the saga's id was used for something else", nil)
 	}
 	return rec, nil
 }
@@ -154,7 +155,7 @@ func (r *Runner) Cancel(ctx context.Context, id retryproof.ID, reason string) (R
 		case err != nil || rec.State == Compensating || rec.State == Compensated:
 			return rec, err
 		case rec.State == Completed:
-			return rec, retryproof.Refused(retryproof.CodePermanent, "the saga is COMPLETED", nil)
+			return rec, retryproof.Reject(retryproof.CodePermanent, "the saga is COMPLETED", nil)
 		}
 		return rec, inProgress("another runner has the saga")
 	}
@@ -192,7 +193,7 @@ func (r *Runner) found(ctx context.Context, id retryproof.ID) (Record, error) {
 		return Record{}, err
 	}
 	if rec == nil {
-		return Record{}, retryproof.Refused(retryproof.CodeNotFound, "there is no such saga", nil)
+		return Record{}, retryproof.Reject(retryproof.CodeNotFound, "there is no such saga", nil)
 	}
 	return *rec, nil
 }

@@ -69,7 +69,7 @@ func (s *shop) definition() saga.Definition {
 
 func unknown(string) error { return errors.New("timeout") }
 
-func declined() error { return retryproof.Refused("card-declined", "the card was declined", nil) }
+func declined() error { return retryproof.Reject("card-declined", "the card was declined", nil) }
 
 func TestSagaOfOnlyGoodAnswersCompletes(t *testing.T) {
 	t.Parallel()
@@ -164,7 +164,7 @@ func TestPassingRefusalIsTriedAgainNotBeforeItAsked(t *testing.T) {
 	l, s := newLab(t), newShop()
 	s.before = func(c saga.Call) error {
 		if c.Step == "charge" && c.Try == 1 {
-			return &retryproof.Error{Outcome: retryproof.NotDone, Code: retryproof.CodeTooMany, RetryAfter: 5 * time.Minute}
+			return &retryproof.Error{Outcome: retryproof.NotDone, Code: retryproof.CodeRateLimited, RetryAfter: 5 * time.Minute}
 		}
 		return nil
 	}

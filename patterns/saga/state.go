@@ -74,8 +74,8 @@ const MaxInputBytes = 64 << 10
 // Record is one saga as a store holds it.
 type Record struct {
 	ID retryproof.ID
-	// Ledger is the id of the ledger that holds it: the store gives it with every saga.
-	Ledger retryproof.LedgerID
+	// Installation is the id of the ledger that holds it: the store gives it with every saga.
+	Installation retryproof.InstallationID
 	// Name is the definition's.
 	Name        string
 	Fingerprint retryproof.Fingerprint
@@ -130,7 +130,7 @@ func EncodeLog(log []Entry) ([]byte, error) {
 	}
 	b, err := json.Marshal(log)
 	if err != nil {
-		return nil, retryproof.Refused(retryproof.CodeInvalid, "the log cannot be stored as JSON", err)
+		return nil, retryproof.Reject(retryproof.CodeInvalid, "the log cannot be stored as JSON", err)
 	}
 	return b, nil
 }

@@ -46,7 +46,7 @@ func (c *Counter) Next(ctx context.Context) (int64, error) {
 			return 0, err
 		}
 		if have == math.MaxInt64 {
-			return 0, retryproof.Refused(retryproof.CodePermanent, "the counter is used up", nil)
+			return 0, retryproof.Reject(retryproof.CodePermanent, "the counter is used up", nil)
 		}
 		took, err := c.journal.Advance(ctx, c.line, have, have+1)
 		if err != nil {

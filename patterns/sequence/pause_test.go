@@ -56,7 +56,7 @@ func request(endpoint string, key retryproof.Key, meaning string) effect.Request
 func action(key retryproof.Key, n int64, state string) (effect.Request, sequence.Write) {
 	r := request("subscriptions/sub_1", key, fmt.Sprint(state, " by ", n))
 	line := sequence.CounterID{Stream: "subscriptions", Caller: "u1", Device: "D1"}
-	return r, sequence.Write{CounterID: line, Subject: "sub_1", Version: n, Action: string(retryproof.Of("effect", r.Scope)), Value: []byte(state)}
+	return r, sequence.Write{CounterID: line, Subject: "sub_1", Version: n, Action: string(retryproof.DeriveScoped("effect", r.Scope)), Value: []byte(state)}
 }
 
 // outcome is an action's own, as it is recorded under its key.
@@ -178,7 +178,7 @@ func TestOutcomeAndVersionCommitTogether(t *testing.T) {
 				t.Fatalf("got attempt %v and error %v, want one", a, err)
 			}
 			crash := fmt.Errorf("the server dies before COMMIT")
-			err = s.store.Transact(context.Background(), "", func(tx store.DB) error {
+			err = s.store.Transact(context.Background(), store.TxOptions{}, func(_ context.Context, tx store.DB) error {
 				now := s.clock.Now()
 				w.Now = now
 				result, err := sequence.In(tx).Apply(ctx, w)
@@ -223,7 +223,7 @@ func (s *service) create(key retryproof.Key) string {
 }
 
 func subscription(scope retryproof.Scope) locator.Name {
-	return locator.Name{Kind: "subscription", Owner: scope.Caller, ID: string(retryproof.Of("sub", scope))}
+	return locator.Name{Kind: "subscription", Owner: scope.Caller, ID: string(retryproof.DeriveScoped("sub", scope))}
 }
 
 // case 26: the retry of a create whose object is closed creates nothing. The guard of

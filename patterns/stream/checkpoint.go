@@ -119,7 +119,7 @@ func (j *Job[R, E]) start(ctx context.Context, now time.Time) (bool, error) {
 	if err := j.results.Start(ctx, "run-"+entropy.Token(j.config.Rand), 0, now); err != nil {
 		return false, err
 	}
-	last, err := store.Ask(ctx, j.db, now, func(tx *store.Tx) (checkpoint, error) {
+	last, err := store.UpdateResult(ctx, j.db, now, func(tx *store.Tx) (checkpoint, error) {
 		p := checkpoints.Get(tx, job)
 		if p == nil {
 			p = &checkpoint{job: j.config.Job}

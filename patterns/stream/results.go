@@ -67,15 +67,15 @@ func NewResults[R comparable](db store.DB, tables *Tables[R], job string) *Resul
 }
 
 // Replaced reports whether an error says that a later run writes the results now. Nothing was written.
-func Replaced(err error) bool { return retryproof.CodeOf(err) == retryproof.CodeMoved }
+func Replaced(err error) bool { return retryproof.CodeOf(err) == retryproof.CodeStateChanged }
 
-var errReplaced = retryproof.Refused(retryproof.CodeMoved, "a later run of the job writes its results now", nil)
+var errReplaced = retryproof.Reject(retryproof.CodeStateChanged, "a later run of the job writes its results now", nil)
 
 // Start makes this the writer. A run that is not known yet replaces the one before for good; a higher attempt
 // of the present run replaces the lower ones, and the same attempt joins its other writers. Whoever was
 // replaced gets an error; see Replaced. It may be repeated with the same arguments.
 func (w *Results[R]) Start(ctx context.Context, run string, attempt int, now time.Time) error {
-	generation, err := store.Ask(ctx, w.db, now, func(tx *store.Tx) (int64, error) {
+	generation, err := store.UpdateResult(ctx, w.db, now, func(tx *store.Tx) (int64, error) {
 		j, r := jobs.Get(tx, store.S(w.job)), runs.Get(tx, store.S(w.job), store.S(run))
 		if j == nil {
 			j = &jobRow{job: w.job}

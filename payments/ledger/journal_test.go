@@ -1,6 +1,7 @@
 package ledger_test
 
 import (
+	"context"
 	"fmt"
 	"math"
 	"slices"
@@ -122,7 +123,7 @@ func TestFeedGivesWhatIsCommittedLate(t *testing.T) {
 			t.Errorf("got %v, %v, want %v", got, err, want)
 		}
 	}
-	err := j.db.Transact(t.Context(), "", func(slow store.DB) error {
+	err := j.db.Transact(t.Context(), store.TxOptions{}, func(_ context.Context, slow store.DB) error {
 		post := func(tx *store.Tx) error {
 			return ledger.Post(tx, moves("slow", "transit", "merchant:m1", 1), time.Unix(1, 0))
 		}

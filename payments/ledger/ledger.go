@@ -5,7 +5,7 @@ package ledger
 import (
 	"fmt"
 
-	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -41,7 +41,7 @@ func Check(postings []Posting) error {
 		if p.Account == "" || p.Currency == "" || p.Ref == "" || p.Amount == 0 {
 			return store.Invalid(fmt.Sprintf("posting %d lacks an account, a currency, a ref or an amount", i))
 		}
-		if err := retryproof.CheckIDs("an account, a currency or a ref of the postings", p.Account, p.Currency, p.Ref); err != nil {
+		if err := core.CheckIDs("an account, a currency or a ref of the postings", p.Account, p.Currency, p.Ref); err != nil {
 			return err
 		}
 		if seen[line{p.Ref, p.Account}] {

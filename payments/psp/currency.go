@@ -67,7 +67,7 @@ func (c Currency) checkStep(amount int64, currency string) error {
 	return nil
 }
 
-func refused(why string) error { return retryproof.Refused(retryproof.CodeInvalid, why, nil) }
+func refused(why string) error { return retryproof.Reject(retryproof.CodeInvalid, why, nil) }
 
 // Show writes an amount as people read it: USD 30.00, JPY 3000, KWD 3.000. One of a currency
 // that is not known is written as it is, and says so; one without a currency is empty.

@@ -57,7 +57,7 @@ func (r RefundRequest) Validate() error {
 	if len(errs) == 0 {
 		return nil
 	}
-	return retryproof.Refused(retryproof.CodeInvalid, "the refund was not sent", errors.Join(errs...))
+	return retryproof.Reject(retryproof.CodeInvalid, "the refund was not sent", errors.Join(errs...))
 }
 
 func isName(s string) bool {

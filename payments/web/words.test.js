@@ -81,7 +81,7 @@ test('small words', () => {
 
 test('what really happened is read off the hops and the screen', () => {
   const hops = (worker) => [{ hop: 'card processor', saw: { calls: 2, charges: 1 } }, { hop: 'worker', saw: worker }];
-  const notes = [{ replace_id: 'led_1:pay_7' }, { replace_id: 'led_1:pay_8' }];
+  const notes = [{ replace_id: 'ins_1:pay_7' }, { replace_id: 'ins_1:pay_8' }];
   assert.deepEqual(proof('pay_7', hops({ credits: 1, 'repeats dropped': 3 }), notes), { charged: 1, credited: 1, notified: 1 });
   assert.deepEqual(proof('pay_9', hops({ 'repeats dropped': 1 }), notes), { charged: 1, credited: 1, notified: 0 });
   assert.deepEqual(proof('pay_7', [], []), { charged: 0, credited: 0, notified: 0 });

@@ -241,7 +241,7 @@ func parseReceipt(s string) (partition int32, receipt uint64, err error) {
 	p, err1 := strconv.ParseInt(left, 10, 32)
 	receipt, err2 := strconv.ParseUint(right, 10, 64)
 	if err1 != nil || err2 != nil || p < 0 {
-		return 0, 0, retryproof.Refused(retryproof.CodeInvalid, "the receipt is not one of this queue", nil)
+		return 0, 0, retryproof.Reject(retryproof.CodeInvalid, "the receipt is not one of this queue", nil)
 	}
 	return int32(p), receipt, nil
 }

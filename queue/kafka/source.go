@@ -105,7 +105,7 @@ func readPosition[E any](at stream.Position) (map[int32]*part[E], error) {
 		n, err := strconv.ParseInt(number, 10, 32)
 		next, offsetErr := strconv.ParseInt(offset, 10, 64)
 		if err != nil || offsetErr != nil || n < 0 || next < 0 {
-			return nil, retryproof.Refused(retryproof.CodeInvalid, "the position "+strconv.Quote(string(at))+" is not that of a topic", nil)
+			return nil, retryproof.Reject(retryproof.CodeInvalid, "the position "+strconv.Quote(string(at))+" is not that of a topic", nil)
 		}
 		parts[int32(n)] = &part[E]{next: next, fetched: next}
 	}

@@ -8,6 +8,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/inbox"
 	"github.com/retryproof/retryproof/queue"
 	"github.com/retryproof/retryproof/store/memory"
@@ -29,7 +30,7 @@ func TestAnIdempotentProducerThatRestartsIsCaughtByTheInbox(t *testing.T) {
 		}
 		saw := map[string]int{}
 		worker, err := inbox.NewConsumer(open(t, url, cfg), inbox.In(memory.New()), func(_ context.Context, d queue.Delivery) (inbox.Apply, error) {
-			return inbox.Apply{Key: retryproof.InboxKey{Consumer: "credit", Source: "test", EventID: d.ID}}, nil
+			return inbox.Apply{Key: core.InboxKey{Consumer: "credit", Source: "test", EventID: d.ID}}, nil
 		}, inbox.Config{Observe: func(what string, d queue.Delivery) {
 			if d.ID == "ev_7" {
 				saw[what]++
@@ -100,10 +101,10 @@ func TestAPoisonedMessageIsParkedAndItsPartitionGoesOn(t *testing.T) {
 		db, applied := memory.New(), ""
 		worker, err := inbox.NewConsumer(q, inbox.In(db), func(_ context.Context, d queue.Delivery) (inbox.Apply, error) {
 			if d.ID != "fine" {
-				return inbox.Apply{}, retryproof.Refused(retryproof.CodePermanent, "cannot be read", nil)
+				return inbox.Apply{}, retryproof.Reject(retryproof.CodePermanent, "cannot be read", nil)
 			}
 			applied = d.ID
-			return inbox.Apply{Key: retryproof.InboxKey{Consumer: "credit", Source: "test", EventID: d.ID}}, nil
+			return inbox.Apply{Key: core.InboxKey{Consumer: "credit", Source: "test", EventID: d.ID}}, nil
 		}, inbox.Config{Consumer: "credit", Parked: inbox.In(db)})
 		if err != nil {
 			t.Fatal(err)
@@ -112,7 +113,7 @@ func TestAPoisonedMessageIsParkedAndItsPartitionGoesOn(t *testing.T) {
 			_, _ = worker.RunOnce(t.Context()) // it tells of what it parks
 		}
 		for _, id := range []string{"poison", "fine"} {
-			p, err := inbox.In(db).Parked(t.Context(), inbox.ParkedKey{Consumer: "credit", ID: id})
+			p, err := inbox.In(db).Parked(t.Context(), inbox.DeadLetterKey{Consumer: "credit", ID: id})
 			if got, want := p != nil, id == "poison"; got != want || err != nil {
 				t.Errorf("%s is parked: got %v and error %v, want %v", id, got, err, want)
 			}

@@ -17,7 +17,7 @@ import (
 )
 
 // minRetention is how long a topic has to keep messages. One that cannot be applied is
-// parked after up to two days (inbox.Config.ParkAfter), and until then the topic has
+// parked after up to two days (inbox.Config.DeadLetterAfter), and until then the topic has
 // the only copy.
 const minRetention = 3 * 24 * time.Hour
 

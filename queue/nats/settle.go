@@ -28,7 +28,7 @@ func (r receipt) String() string { return fmt.Sprintf("%d %d %s", r.lane, r.numb
 // parseReceipt reads a receipt. It must not let a caller publish to a subject
 // that is not one of JetStream's acknowledgements.
 func (q *Queue) parseReceipt(s string) (receipt, error) {
-	bad := retryproof.Refused(retryproof.CodeInvalid, "the receipt is not one of this queue", nil)
+	bad := retryproof.Reject(retryproof.CodeInvalid, "the receipt is not one of this queue", nil)
 	lane, rest, ok := strings.Cut(s, " ")
 	number, ack, ok2 := strings.Cut(rest, " ")
 	r := receipt{ack: ack}

@@ -99,7 +99,7 @@ func (q *Queue) find(ctx context.Context) error {
 		return broker.Unavailable("the settings of the queue "+q.config.Queue+" could not be read", err)
 	}
 	if err := q.config.verify(has.Attributes); err != nil {
-		return retryproof.Refused(retryproof.CodeInvalid, "the queue "+q.config.Queue+" would lose or repeat messages", err)
+		return retryproof.Reject(retryproof.CodeInvalid, "the queue "+q.config.Queue+" would lose or repeat messages", err)
 	}
 	q.features = q.config.features(has.Attributes)
 	q.largest = limitOf(has.Attributes)

@@ -72,7 +72,7 @@ type Queue struct {
 func Open(ctx context.Context, config Config) (*Queue, error) {
 	to, err := awsurl.Parse("sqs", config.URL)
 	if err != nil {
-		return nil, retryproof.Refused(retryproof.CodeInvalid, "queue/sqs: "+err.Error(), nil)
+		return nil, retryproof.Reject(retryproof.CodeInvalid, "queue/sqs: "+err.Error(), nil)
 	}
 	config.Queue = cmp.Or(to.Name, config.Queue)
 	// A Receive waits for up to 20 s by itself.

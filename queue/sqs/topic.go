@@ -33,7 +33,7 @@ func OpenTopic(ctx context.Context, client *sns.Client, arn string) (*Topic, err
 		return nil, broker.Unavailable("the settings of the topic "+arn+" could not be read", err)
 	}
 	if has.Attributes["FifoTopic"] != "true" {
-		return nil, retryproof.Refused(retryproof.CodeInvalid, "the topic "+arn+" is no FIFO topic: it would repeat and reorder", nil)
+		return nil, retryproof.Reject(retryproof.CodeInvalid, "the topic "+arn+" is no FIFO topic: it would repeat and reorder", nil)
 	}
 	return &Topic{client, arn}, nil
 }

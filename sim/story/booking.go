@@ -18,7 +18,7 @@ import (
 const recordTakes = time.Second
 
 // bookingID names the saga after the client's key.
-var bookingID = retryproof.Of("book", retryproof.Scope{Endpoint: "bookings", Caller: buyer, Key: keyK1})
+var bookingID = retryproof.DeriveScoped("book", retryproof.Scope{Endpoint: "bookings", Caller: buyer, Key: keyK1})
 
 // flight is a booking of a seat at an airline and a charge at the processor, as two
 // servers run it.
@@ -131,7 +131,7 @@ func (f *flight) becomes(tag, seat string) error {
 func (f *flight) sell(tag string) error {
 	if f.gone {
 		f.st.say("airline", tag, "seat", "the flight is cancelled: no ticket")
-		return retryproof.Refused("flight-cancelled", "the flight is cancelled", nil)
+		return retryproof.Reject("flight-cancelled", "the flight is cancelled", nil)
 	}
 	return f.becomes(tag, "SOLD")
 }
@@ -177,7 +177,7 @@ func (f *flight) charge(ctx context.Context, d payments.Deps, c saga.Call) ([]by
 	case err != nil:
 		return nil, err
 	case got.State == psp.Declined:
-		return nil, retryproof.Refused("card-declined", "the card was declined", nil)
+		return nil, retryproof.Reject("card-declined", "the card was declined", nil)
 	}
 	return []byte(got.ID), nil
 }

@@ -44,7 +44,7 @@ func storeBranches() []scenario {
 		id: "X", title: "No durable guard, and payment ids at random",
 		moral:  "The key record forgot the key, so the same payment looks new, has a new id and a new key at the processor, and is charged again.",
 		needs:  mainNeeds,
-		world:  func(p Params) setting { return setting{twins: []sim.Twin{without("guard")}} },
+		world:  func(p Params) setting { return setting{twins: []sim.Mutant{without("guard")}} },
 		steps:  mainSteps,
 		expect: expectForgetful,
 	}, {

@@ -137,7 +137,7 @@ func expectGray(p Params, r *Result, c *checks, q predicted) {
 	if q.pspRequests == 2 {
 		c.given("the resolver picks it up", moments(r.moments("adopt")), moments([]time.Duration{p.ResolveAt}))
 	}
-	c.given("pay_7 is derived from the scope", r.id("pay_7"), retryproof.Of("pay", scopeK1))
+	c.given("pay_7 is derived from the scope", r.id("pay_7"), retryproof.DeriveScoped("pay", scopeK1))
 	c.chosen("the auditor's verdict", r.Harm, "none")
 }
 

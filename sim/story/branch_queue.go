@@ -27,7 +27,7 @@ func queueBranches() []scenario {
 		moral: "Every repeat looks new to the queue; the inbox still credits once.",
 		needs: mainNeeds,
 		world: func(Params) setting {
-			return setting{queue: memory.Config{ContentBasedDedup: true}, twins: []sim.Twin{countedBody()}}
+			return setting{queue: memory.Config{ContentBasedDedup: true}, twins: []sim.Mutant{countedBody()}}
 		},
 		steps:  steps,
 		expect: func(p Params, r *Result, c *checks) { expectRepeats(p, r, c, never) },
@@ -36,7 +36,7 @@ func queueBranches() []scenario {
 		moral: "The queue compares within a group only, so a repeat that changes its group is not recognised; the inbox still credits once.",
 		needs: mainNeeds,
 		world: func(Params) setting {
-			return setting{perGroup: true, twins: []sim.Twin{changedGroup()}}
+			return setting{perGroup: true, twins: []sim.Mutant{changedGroup()}}
 		},
 		steps:  steps,
 		expect: func(p Params, r *Result, c *checks) { expectRepeats(p, r, c, newGroup) },
@@ -70,7 +70,7 @@ func noticeBranches() []scenario {
 		id: "N-none", title: "A worker without a notification record and without a replace id",
 		moral: "Every delivery stacks another notification.",
 		needs: mainNeeds,
-		world: func(Params) setting { return setting{twins: []sim.Twin{unrecorded(), without("replace-id")}} },
+		world: func(Params) setting { return setting{twins: []sim.Mutant{unrecorded(), without("replace-id")}} },
 		steps: pushes,
 		expect: func(p Params, r *Result, c *checks) {
 			expectPushes(p, r, c, func(deliveries int64) int64 { return deliveries })
@@ -79,7 +79,7 @@ func noticeBranches() []scenario {
 		id: "N-replace", title: "A replace id, and still no notification record",
 		moral: "The screen shows one notification, and the phone rang every time.",
 		needs: mainNeeds,
-		world: func(Params) setting { return setting{twins: []sim.Twin{unrecorded()}} },
+		world: func(Params) setting { return setting{twins: []sim.Mutant{unrecorded()}} },
 		steps: pushes,
 		expect: func(p Params, r *Result, c *checks) {
 			expectPushes(p, r, c, func(deliveries int64) int64 { return min(deliveries, 1) })
@@ -88,7 +88,7 @@ func noticeBranches() []scenario {
 		id: "R", title: "A repeat that is only acknowledged",
 		moral: "The merchant was credited and the buyer is never told: the retry took done for notified.",
 		needs: mainNeeds,
-		world: func(Params) setting { return setting{twins: []sim.Twin{without("finish-unfinished")}} },
+		world: func(Params) setting { return setting{twins: []sim.Mutant{without("finish-unfinished")}} },
 		steps: early,
 		expect: func(p Params, r *Result, c *checks) {
 			expectTold(p, r, c, false)

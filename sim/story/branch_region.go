@@ -13,7 +13,7 @@ import (
 // moment is how long after another event a loop that has work comes: in production it looks all the time.
 const moment = 50 * time.Millisecond
 
-func twoRegions(twins ...sim.Twin) func(Params) setting {
+func twoRegions(twins ...sim.Mutant) func(Params) setting {
 	return func(p Params) setting { return setting{regions: &sim.Regions{Lag: p.Lag}, twins: twins} }
 }
 
@@ -126,7 +126,7 @@ func claimedTwice() []scenario {
 		moral: "Each Region asks its own copy, so both run. The processor alone knows the repeat; of two writes of m1's balance the later one stays.",
 		needs: claimNeeds, steps: claimSteps,
 		world: func(p Params) setting {
-			return setting{regions: &sim.Regions{Lag: p.Lag}, everywhere: true, twins: []sim.Twin{without("home-region")}}
+			return setting{regions: &sim.Regions{Lag: p.Lag}, everywhere: true, twins: []sim.Mutant{without("home-region")}}
 		},
 		expect: func(p Params, r *Result, c *checks) { expectClaims(p, r, c, p.CopyAt < p.Network+p.Lag) },
 	}, {
@@ -144,7 +144,7 @@ func claimedTwice() []scenario {
 		needs: claimNeeds, steps: claimSteps,
 		world: func(p Params) setting {
 			shared := &sim.Regions{Lag: p.Lag, Keys: effect.In(memory.NewFrom(sim.SameLedger{}))}
-			return setting{regions: shared, everywhere: true, twins: []sim.Twin{without("home-region")}}
+			return setting{regions: shared, everywhere: true, twins: []sim.Mutant{without("home-region")}}
 		},
 		expect: func(p Params, r *Result, c *checks) {
 			expectClaims(p, r, c, false)

@@ -69,7 +69,7 @@ func twoPhases(n *naive) func(server) error {
 
 // sagaWithKeys is named after the client's key; its steps carry derived keys.
 func sagaWithKeys(n *naive) func(server) error {
-	id := retryproof.Of("saga", scopeK1)
+	id := retryproof.DeriveScoped("saga", scopeK1)
 	return func(s server) error {
 		return n.saga(s, id, func(c saga.Call) error { return n.chargeAs(s, c.Key, string(id)) })
 	}
@@ -82,7 +82,7 @@ func sagaWithoutKeys(n *naive) func(server) error {
 		id := retryproof.ID("saga-" + entropy.Token(s.d.Rand)[:8])
 		return n.saga(s, id, func(c saga.Call) error {
 			if err := n.charge(s, c.Key); err != nil {
-				return retryproof.Refused("timeout", "it failed", err)
+				return retryproof.Reject("timeout", "it failed", err)
 			}
 			return nil
 		})

@@ -23,7 +23,7 @@ const capLength = 7 * 24 * time.Hour
 type deadCache struct{ store.DB }
 
 func (deadCache) Update(context.Context, store.Op) error {
-	return retryproof.Refused(retryproof.CodeUnavailable, "the cache cannot be reached", nil)
+	return retryproof.Reject(retryproof.CodeUnavailable, "the cache cannot be reached", nil)
 }
 
 // reminders plays branch window: billing asks twice for one reminder, with a cache and

@@ -338,7 +338,7 @@ func (n recordedNotify) MarkSent(ctx context.Context, k notify.Key, now time.Tim
 // deadKeys is a key store that cannot be reached.
 type deadKeys struct{}
 
-var errKeysDown = retryproof.Refused(retryproof.CodeUnavailable, "the key store cannot be reached", nil)
+var errKeysDown = retryproof.Reject(retryproof.CodeUnavailable, "the key store cannot be reached", nil)
 
 func (deadKeys) ClaimKey(context.Context, effect.BeginParams) (*effect.KeyRecord, error) {
 	return nil, errKeysDown

@@ -87,7 +87,7 @@ func (st *stage) copiesHold() {
 		}
 	}
 	if shared := st.setting.regions.Keys; shared != nil {
-		k, err := shared.LookKey(background, effect.GetParams{Scope: scopeK1, GuardID: retryproof.Of("pay", scopeK1), Now: sim.Epoch.Add(st.w.Now())})
+		k, err := shared.LookKey(background, effect.GetParams{Scope: scopeK1, GuardID: retryproof.DeriveScoped("pay", scopeK1), Now: sim.Epoch.Add(st.w.Now())})
 		if err == nil && k != nil {
 			st.end("K1's record is in", "the shared key store")
 		}

@@ -24,7 +24,7 @@ func (s step) sends() bool {
 // message is the request of a step, and what the phone says when it sends it.
 func (st *stage) message(s step) (sim.Message, string) {
 	s.key = cmp.Or(s.key, keyK1)
-	id := retryproof.Of("pay", scopeOf(s.key))
+	id := retryproof.DeriveScoped("pay", scopeOf(s.key))
 	m := sim.Message{Label: s.tag, Path: "/payments", Token: buyer, Queued: s.queued}
 	switch s.do {
 	case doLook:

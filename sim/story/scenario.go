@@ -51,7 +51,7 @@ type setting struct {
 	// happens to A1 between its claim and its row.
 	keysDown bool
 	halfway  func(*stage)
-	twins    []sim.Twin
+	twins    []sim.Mutant
 	// twoKeys says that the phone may give K1 up and make K2.
 	twoKeys bool
 	// unstamped lets requests arrive when a server sees them; sheds puts a gate in

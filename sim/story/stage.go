@@ -101,7 +101,7 @@ func (s scenario) play(p Params) (Result, error) {
 	if st.setting.twoKeys {
 		st.names.second = true
 		for _, k := range []retryproof.Key{keyK1, keyK2} {
-			st.names.payment(string(retryproof.Of("pay", scopeOf(k))))
+			st.names.payment(string(retryproof.DeriveScoped("pay", scopeOf(k))))
 		}
 	}
 	if err := st.build(); err != nil {
@@ -133,9 +133,9 @@ func (st *stage) build() error {
 	c.RelayLease = p.RelayLease
 	stores := payments.In(st.store)
 	// Notes are taken of what a twin's stores do, and of what gets through a twin to the world.
-	twins := slices.Concat([]sim.Twin{{Deps: st.noting}}, st.setting.twins, []sim.Twin{{Stores: st.record}})
+	twins := slices.Concat([]sim.Mutant{{Deps: st.noting}}, st.setting.twins, []sim.Mutant{{Stores: st.record}})
 	w, err := sim.NewWorld(sim.Options{Seed: uint64(p.Seed), Config: c, Queue: q, Log: st.setting.log, KeyMemory: p.KeyMemory, Stores: &stores, Regions: st.setting.regions, NoWebhooks: st.setting.regions != nil, KeepTrace: true,
-		Latency: map[string]time.Duration{"net": p.Network, "psp": p.PSPLatency}, Twins: twins})
+		Latency: map[string]time.Duration{"net": p.Network, "psp": p.PSPLatency}, Mutants: twins})
 	if err != nil {
 		return err
 	}
@@ -286,7 +286,7 @@ func (st *stage) keyRecord() KeyRecord {
 	if st.setting.keysDown {
 		return KeyRecord{State: "unreachable"}
 	}
-	c := st.look(retryproof.Of("pay", scopeK1)).Key
+	c := st.look(retryproof.DeriveScoped("pay", scopeK1)).Key
 	if c == nil {
 		return KeyRecord{State: "absent"}
 	}

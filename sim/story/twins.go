@@ -13,9 +13,9 @@ import (
 )
 
 // sendTwin changes what the relay sends; n counts its sends, over restarts.
-func sendTwin(change func(m queue.Message, n int) queue.Message) sim.Twin {
+func sendTwin(change func(m queue.Message, n int) queue.Message) sim.Mutant {
 	n := 0
-	return sim.Twin{Deps: func(l *sim.Life) { l.Queue = changedSends{l.Queue, change, &n} }}
+	return sim.Mutant{Deps: func(l *sim.Life) { l.Queue = changedSends{l.Queue, change, &n} }}
 }
 
 type changedSends struct {
@@ -30,7 +30,7 @@ func (c changedSends) Send(ctx context.Context, m queue.Message) error {
 }
 
 // countedBody puts the number of the attempt into the event's body.
-func countedBody() sim.Twin {
+func countedBody() sim.Mutant {
 	return sendTwin(func(m queue.Message, n int) queue.Message {
 		m.Body = fmt.Appendf(nil, `{"attempt":%d,%s`, n, m.Body[1:]) // our own event: an object
 		return m
@@ -38,7 +38,7 @@ func countedBody() sim.Twin {
 }
 
 // changedGroup sends every repeat in another group.
-func changedGroup() sim.Twin {
+func changedGroup() sim.Mutant {
 	return sendTwin(func(m queue.Message, n int) queue.Message {
 		if n > 1 {
 			m.Group = fmt.Sprintf("%s, try %d", m.Group, n)
@@ -49,9 +49,9 @@ func changedGroup() sim.Twin {
 
 // unrecorded is a worker without a record of its notifications: it pushes on every
 // delivery.
-func unrecorded() sim.Twin {
+func unrecorded() sim.Mutant {
 	known := map[string]notify.Record{} // made of the message, every time again
-	return sim.Twin{Rule: "intent-record", Instead: "a push on every delivery", Deps: func(l *sim.Life) {
+	return sim.Mutant{Rule: "intent-record", Instead: "a push on every delivery", Deps: func(l *sim.Life) {
 		l.Store.Inbox = withoutIntents{l.Store.Inbox, l.Store.Identity, known}
 		l.Store.Notify = alwaysPending{l.Store.Notify, known}
 	}}
@@ -65,7 +65,7 @@ type withoutIntents struct {
 
 func (w withoutIntents) Apply(ctx context.Context, a inbox.Apply) (bool, error) {
 	for _, i := range a.Notifications {
-		i.Ledger, _ = w.identity.LedgerID(ctx)
+		i.Installation, _ = w.identity.InstallationID(ctx)
 		w.known[i.EventID] = i
 	}
 	a.Notifications = nil
@@ -85,8 +85,8 @@ func (a alwaysPending) Get(_ context.Context, k notify.Key) (*notify.Record, err
 func (alwaysPending) MarkSent(context.Context, notify.Key, time.Time) (bool, error) { return true, nil }
 
 // without is the twin of a rule of the explorer.
-func without(rule string) sim.Twin {
-	t, err := sim.TwinOf(rule)
+func without(rule string) sim.Mutant {
+	t, err := sim.MutantOf(rule)
 	if err != nil {
 		panic(err) // the rules are fixed
 	}

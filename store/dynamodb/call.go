@@ -96,7 +96,7 @@ func (d *database) commit(ctx context.Context, actions []types.TransactWriteItem
 		case code == "ConditionalCheckFailed":
 			return fmt.Errorf("%w: %w", store.ErrRaced, err)
 		case code == "ValidationError" || code == "ItemCollectionSizeLimitExceeded":
-			return retryproof.Refused(retryproof.CodeInvalid, "DynamoDB does not take a row: "+aws.ToString(reason.Message), err)
+			return retryproof.Reject(retryproof.CodeInvalid, "DynamoDB does not take a row: "+aws.ToString(reason.Message), err)
 		}
 	}
 	if full {
@@ -121,7 +121,7 @@ func notDone(err error) error {
 			"ReplicatedWriteConflictException":
 			return fmt.Errorf("%w: %w", errBusy, err)
 		case "ValidationException":
-			return retryproof.Refused(retryproof.CodeInvalid, "DynamoDB does not take the request", err)
+			return retryproof.Reject(retryproof.CodeInvalid, "DynamoDB does not take the request", err)
 		}
 	}
 	return store.Unavailable(err)

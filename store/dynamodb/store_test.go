@@ -39,7 +39,7 @@ func open(t *testing.T, endpoint, table string) storetest.Database {
 	}
 	again := func(t *testing.T) storetest.Database { return open(t, endpoint, table) }
 	return storetest.Database{DB: s, Second: again, Reopen: again, Within: func(ctx context.Context, fn func(store.DB) error) error {
-		return s.Transact(ctx, "", func(tx *dynamodb.Tx) error { return fn(s.Within(tx)) })
+		return s.Transact(ctx, store.TxOptions{}, func(_ context.Context, tx *dynamodb.Tx) error { return fn(s.Within(tx)) })
 	}}
 }
 

@@ -127,7 +127,7 @@ func TestClaimsOfSeveralRegionsMeetAndOneWins(t *testing.T) {
 		for i := range owners {
 			all.Go(func() {
 				for {
-					c, err := keys.ClaimKey(t.Context(), effect.BeginParams{Scope: s, GuardID: retryproof.Of("order", s), Owner: fmt.Sprint("A", i), Now: now,
+					c, err := keys.ClaimKey(t.Context(), effect.BeginParams{Scope: s, GuardID: retryproof.DeriveScoped("order", s), Owner: fmt.Sprint("A", i), Now: now,
 						Until: now.Add(time.Minute), Fingerprint: retryproof.FingerprintOf(retryproof.Text("a", "b"))})
 					if err == nil {
 						owners[i] = c.Owner

@@ -37,11 +37,11 @@ func (s *Store) Within(tx *Tx) store.DB { return tx.rows }
 // changed what was read, nothing was written and the error is CodeConflict, with DynamoDB's
 // TransactionCanceledException in it. Nobody waits for anybody, so that the name does nothing: of two that
 // run under one name and write the same row, one gets CodeConflict.
-func (s *Store) Transact(ctx context.Context, _ string, f func(tx *Tx) error) error {
+func (s *Store) Transact(ctx context.Context, _ store.TxOptions, f func(ctx context.Context, tx *Tx) error) error {
 	tx := &Tx{}
 	run := func(rows *store.Optimistic) error {
 		tx.rows = rows
-		return f(tx)
+		return f(store.ContextWithTx(ctx, s, tx), tx)
 	}
 	return store.Transact(s.db, &s.db.Instance, run, func(read map[store.Key]store.Row, writes []store.Write) error {
 		session := s.db.session(0)

@@ -1,6 +1,7 @@
 package dynamodb_test
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"net/http"
@@ -81,7 +82,7 @@ func TestHandlersOwnItemsCommitWithItsAnswer(t *testing.T) {
 func TestConditionOfYoursThatFailsIsAConflictThatSaysWhich(t *testing.T) {
 	t.Parallel()
 	_, s := faulty(t, dynamodb.Config{})
-	err := s.Transact(t.Context(), "", func(tx *dynamodb.Tx) error {
+	err := s.Transact(t.Context(), store.TxOptions{}, func(_ context.Context, tx *dynamodb.Tx) error {
 		tx.Add(types.TransactWriteItem{ConditionCheck: &types.ConditionCheck{TableName: aws.String(tableOf(t, s)), ConditionExpression: aws.String("attribute_exists(pk)"),
 			Key: map[string]types.AttributeValue{"pk": &types.AttributeValueMemberS{Value: "mine"}, "sk": &types.AttributeValueMemberB{Value: []byte("1")}}}})
 		return add(t, s.Within(tx), 5)

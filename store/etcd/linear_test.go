@@ -82,7 +82,7 @@ type race struct {
 
 func (r *race) do(ctx context.Context, client int, keys effect.Keys, in ask) {
 	scope := retryproof.Scope{Endpoint: "payments", Caller: "u1", Key: retryproof.Key(in.key)}
-	id := retryproof.Of("effect", scope)
+	id := retryproof.DeriveScoped("effect", scope)
 	call := time.Since(r.begun)
 	out := claimed{}
 	var err error

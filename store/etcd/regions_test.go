@@ -141,7 +141,7 @@ func BenchmarkRegions(b *testing.B) {
 			median(b, func() error {
 				s := retryproof.Scope{Endpoint: "orders", Caller: "ann", Key: retryproof.Key(entropy.Token(entropy.System()))}
 				now := time.Now()
-				_, err := keys.ClaimKey(b.Context(), effect.BeginParams{Scope: s, GuardID: retryproof.Of("order", s), Owner: "a", Now: now, Until: now.Add(time.Minute),
+				_, err := keys.ClaimKey(b.Context(), effect.BeginParams{Scope: s, GuardID: retryproof.DeriveScoped("order", s), Owner: "a", Now: now, Until: now.Add(time.Minute),
 					Fingerprint: retryproof.FingerprintOf(retryproof.Text("a", "b"))})
 				return err
 			})

@@ -86,7 +86,7 @@ func (g *Group) Update(ctx context.Context, op store.Op) error {
 }
 
 func stopped(ctx context.Context) error {
-	return retryproof.Refused(retryproof.CodeUnavailable, "the caller stopped waiting before anything was written", context.Cause(ctx))
+	return retryproof.Reject(retryproof.CodeUnavailable, "the caller stopped waiting before anything was written", context.Cause(ctx))
 }
 
 // leave answers a caller whose context has ended.

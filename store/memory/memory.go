@@ -11,6 +11,7 @@ import (
 	"sync"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/entropy"
 	"github.com/retryproof/retryproof/store"
 )
@@ -36,7 +37,7 @@ func New() *Store { return NewFrom(entropy.System()) }
 // NewFrom returns an empty database whose id comes from r.
 func NewFrom(r entropy.Source) *Store {
 	d := &Store{rows: map[store.Key]store.Row{}, lists: map[listed]*index[store.Row]{}}
-	d.SetID(retryproof.NewLedgerID(entropy.Token(r)))
+	d.SetID(core.NewInstallationID(entropy.Token(r)))
 	return d
 }
 
@@ -150,7 +151,7 @@ func (session) Abort(context.Context) {}
 
 func ended(ctx context.Context) error {
 	if cause := context.Cause(ctx); cause != nil {
-		return retryproof.Refused(retryproof.CodeUnavailable, "the caller's context has ended", cause)
+		return retryproof.Reject(retryproof.CodeUnavailable, "the caller's context has ended", cause)
 	}
 	return nil
 }
@@ -162,8 +163,8 @@ func (d *Store) Within(tx store.DB) store.DB { return tx }
 // never when it returns an error or panics. Nothing is locked while fn runs, so that the name does
 // nothing. When somebody else has changed what fn had read, nothing is written and the error is
 // NotDone with CodeConflict: run it again.
-func (d *Store) Transact(ctx context.Context, _ string, fn func(tx store.DB) error) error {
-	run := func(tx *store.Optimistic) error { return fn(tx) }
+func (d *Store) Transact(ctx context.Context, _ store.TxOptions, fn func(ctx context.Context, tx store.DB) error) error {
+	run := func(tx *store.Optimistic) error { return fn(store.ContextWithTx[store.DB](ctx, d, tx), tx) }
 	return store.Transact(d, &d.Instance, run, func(read map[store.Key]store.Row, writes []store.Write) error {
 		d.mu.Lock()
 		defer d.mu.Unlock()

@@ -126,7 +126,7 @@ func notDone(err error) error {
 	case errors.Is(err, context.Canceled), errors.Is(err, context.DeadlineExceeded):
 		message = "the caller stopped waiting before anything was written"
 	}
-	return retryproof.Refused(code, message, redactError(err))
+	return retryproof.Reject(code, message, redactError(err))
 }
 
 // classifyCommitError classifies an error of a COMMIT, or of a statement that commits by itself.
@@ -144,7 +144,7 @@ func classifyCommitError(err error) error {
 // only then.
 func committed(err error) error {
 	if err != nil && (errors.Is(err, pgx.ErrTxCommitRollback) || rolledBack(err)) {
-		return retryproof.Refused(retryproof.CodeConflict, "the database refused to commit and rolled back", redactError(err))
+		return retryproof.Reject(retryproof.CodeConflict, "the database refused to commit and rolled back", redactError(err))
 	}
 	return classifyCommitError(err)
 }

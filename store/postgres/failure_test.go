@@ -20,6 +20,7 @@ import (
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/internal/effect"
 	"github.com/retryproof/retryproof/internal/testservice"
+	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/postgres"
 )
 
@@ -34,7 +35,7 @@ func wantRefusal(t *testing.T, what string, err error, code retryproof.Code) {
 
 func beginning(key, owner string) effect.BeginParams {
 	scope := retryproof.Scope{Endpoint: "orders", Caller: "u1", Key: retryproof.Key(key)}
-	return effect.BeginParams{Scope: scope, GuardID: retryproof.Of("order", scope), Fingerprint: "1=x", Owner: owner, Now: noon, Until: noon.Add(5 * time.Second)}
+	return effect.BeginParams{Scope: scope, GuardID: retryproof.DeriveScoped("order", scope), Fingerprint: "1=x", Owner: owner, Now: noon, Until: noon.Add(5 * time.Second)}
 }
 
 // case 21
@@ -155,7 +156,7 @@ func TestProgramsThatStartAtOnceShareTheTables(t *testing.T) {
 	t.Parallel()
 	place := testservice.Postgres(t)
 	schema := fmt.Sprintf("race_%x", os.Getpid())
-	ids := make([]retryproof.LedgerID, 8)
+	ids := make([]retryproof.InstallationID, 8)
 	var all sync.WaitGroup
 	for i := range ids {
 		all.Go(func() {
@@ -204,16 +205,16 @@ func TestANameIsOneTransactionsAtATime(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer func() { _ = s.Close() }()
-		nothing := func(pgx.Tx) error { return nil }
+		nothing := func(context.Context, pgx.Tx) error { return nil }
 		key := fmt.Sprint("name ", os.Getpid())
-		err = s.Transact(t.Context(), key, func(pgx.Tx) error {
-			if err := s.Transact(t.Context(), key+" other", nothing); err != nil {
+		err = s.Transact(t.Context(), store.TxOptions{Lock: key}, func(context.Context, pgx.Tx) error {
+			if err := s.Transact(t.Context(), store.TxOptions{Lock: key + " other"}, nothing); err != nil {
 				t.Errorf("%s: another name: got %v", name, err)
 			}
-			return s.Transact(t.Context(), key, nothing)
+			return s.Transact(t.Context(), store.TxOptions{Lock: key}, nothing)
 		})
 		wantRefusal(t, name+": the same name", err, retryproof.CodeInProgress)
-		if err := s.Transact(t.Context(), key, nothing); err != nil {
+		if err := s.Transact(t.Context(), store.TxOptions{Lock: key}, nothing); err != nil {
 			t.Errorf("%s: afterwards: got %v", name, err)
 		}
 	}
@@ -317,14 +318,16 @@ func TestTheUsualEndOfATransactionDoesWhatItSays(t *testing.T) {
 		_, err := effect.In(s.Within(tx)).Begin(t.Context(), beginning(key, "a"))
 		return err
 	}
-	err = s.Transact(t.Context(), "", func(tx pgx.Tx) error {
+	err = s.Transact(t.Context(), store.TxOptions{}, func(_ context.Context, tx pgx.Tx) error {
 		defer func() { _ = tx.Rollback(t.Context()) }()
 		return errors.Join(begin(tx, "K1"), tx.Commit(t.Context()), begin(tx, "K2")) // as a wrapper writes more
 	})
 	if err != nil {
 		t.Errorf("committed: got %v", err)
 	}
-	if err := s.Transact(t.Context(), "", func(tx pgx.Tx) error { return errors.Join(begin(tx, "K3"), tx.Rollback(t.Context())) }); err == nil {
+	if err := s.Transact(t.Context(), store.TxOptions{}, func(_ context.Context, tx pgx.Tx) error {
+		return errors.Join(begin(tx, "K3"), tx.Rollback(t.Context()))
+	}); err == nil {
 		t.Error("rolled back: got no error")
 	}
 	for key, want := range map[string]bool{"K1": true, "K2": true, "K3": false} { // order: each by itself

@@ -68,7 +68,7 @@ func runStatement(t *testing.T, address, statement string) {
 // claimFor records a caller's request, and returns who owns it then.
 func claimFor(ctx context.Context, db store.DB, caller, key, owner string) (string, error) {
 	scope, now := retryproof.Scope{Endpoint: "orders", Caller: caller, Key: retryproof.Key(key)}, time.Now()
-	seen, err := effect.In(db).Begin(region.WithCaller(ctx, caller), effect.BeginParams{Scope: scope, GuardID: retryproof.Of("order", scope),
+	seen, err := effect.In(db).Begin(region.WithCaller(ctx, caller), effect.BeginParams{Scope: scope, GuardID: retryproof.DeriveScoped("order", scope),
 		Fingerprint: retryproof.FingerprintOf(), Owner: owner, Now: now, Until: now.Add(time.Hour)})
 	if err != nil {
 		return "", err
@@ -166,7 +166,7 @@ func TestCallerDoesNotLeaveWhileATransactionOfTheirsMayCommit(t *testing.T) {
 	t.Parallel()
 	ctx, old := t.Context(), newRegionCopy(t, "R1")
 	for _, key := range []string{"makes-the-callers-row", "only-reads-it"} {
-		err := old.Transact(ctx, "", func(tx pgx.Tx) error {
+		err := old.Transact(ctx, store.TxOptions{}, func(_ context.Context, tx pgx.Tx) error {
 			_, err := claimFor(ctx, old.Within(tx), "ann", key, "first")
 			wantFenced(t, "Leave beside a transaction that "+key, old.Leave(ctx, "ann", "R2"), retryproof.CodeConflict)
 			return err
@@ -175,7 +175,7 @@ func TestCallerDoesNotLeaveWhileATransactionOfTheirsMayCommit(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	err := old.Transact(ctx, "", func(tx pgx.Tx) error {
+	err := old.Transact(ctx, store.TxOptions{}, func(_ context.Context, tx pgx.Tx) error {
 		if err := old.Leave(ctx, "ann", "R2"); err != nil {
 			t.Error(err)
 		}

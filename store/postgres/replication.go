@@ -141,7 +141,7 @@ func (d *database) certain(ctx context.Context, conn *pgxpool.Conn) error {
 	}
 	_, err := conn.Exec(ctx, "SELECT pg_logical_emit_message(true, 'retryproof', '')")
 	if err = d.confirmed(conn.Conn(), classifyCommitError(err)); err != nil && !strings.HasPrefix(sqlState(err), "42") { // 42: a server that has no such function
-		return retryproof.Refused(retryproof.CodeUnavailable, "it is not known whether the standby has what was committed before", err)
+		return retryproof.Reject(retryproof.CodeUnavailable, "it is not known whether the standby has what was committed before", err)
 	}
 	d.unsure.CompareAndSwap(seen, 0)
 	return nil

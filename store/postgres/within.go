@@ -24,7 +24,7 @@ func (s *Store) Within(tx pgx.Tx) store.DB { return within{s.db, tx} }
 // nil. While one runs under a name, another with the same name ends at once with
 // CodeInProgress; "" is no name. An error of f is returned as it is, and nothing was written; one
 // of COMMIT says what is known. When f commits tx itself, that is done after f has returned nil.
-func (s *Store) Transact(ctx context.Context, name string, f func(tx pgx.Tx) error) error {
+func (s *Store) Transact(ctx context.Context, opts store.TxOptions, f func(ctx context.Context, tx pgx.Tx) error) error {
 	if s.db.yours == nil {
 		return store.Invalid("the store was opened by its URL: give New the pool whose transactions are yours")
 	}
@@ -41,13 +41,14 @@ func (s *Store) Transact(ctx context.Context, name string, f func(tx pgx.Tx) err
 		return notDone(err)
 	}
 	defer func() { _ = tx.Rollback(context.WithoutCancel(ctx)) }() // does nothing when it has ended
-	if name != "" {
+	if opts.Lock != "" {
 		alone := false
-		if err := tx.QueryRow(ctx, lockName, s.db.config.Schema, name).Scan(&alone); err != nil || !alone {
+		if err := tx.QueryRow(ctx, lockName, s.db.config.Schema, opts.Lock).Scan(&alone); err != nil || !alone {
 			return cmp.Or(notDone(err), errRunning)
 		}
 	}
-	if err := f(&held{Tx: tx}); err != nil {
+	user := pgx.Tx(&held{Tx: tx})
+	if err := f(store.ContextWithTx(ctx, s, user), user); err != nil {
 		idle := tx.Conn().PgConn().TxStatus() == 'I'
 		if !errors.Is(tx.Rollback(context.WithoutCancel(ctx)), pgx.ErrTxClosed) && idle { // it sent COMMIT as a statement
 			return store.Ended(err)
@@ -99,7 +100,7 @@ func (s *Store) SQL(yours *sql.DB) SQL { return SQL{s, yours, new(atomic.Bool)} 
 func (s SQL) Within(tx *sql.Tx) store.DB { return s.db.Within(tx) }
 
 // Transact is [Store.Transact] for database/sql.
-func (s SQL) Transact(ctx context.Context, name string, f func(tx *sql.Tx) error) error {
+func (s SQL) Transact(ctx context.Context, opts store.TxOptions, f func(ctx context.Context, tx *sql.Tx) error) error {
 	tx, err := s.yours.BeginTx(ctx, nil)
 	if err != nil {
 		return notDone(err)
@@ -111,13 +112,13 @@ func (s SQL) Transact(ctx context.Context, name string, f func(tx *sql.Tx) error
 		}
 		s.same.Store(true)
 	}
-	if name != "" {
+	if opts.Lock != "" {
 		alone := false
-		if err := tx.QueryRowContext(ctx, lockName, s.db.config.Schema, name).Scan(&alone); err != nil || !alone {
+		if err := tx.QueryRowContext(ctx, lockName, s.db.config.Schema, opts.Lock).Scan(&alone); err != nil || !alone {
 			return cmp.Or(notDone(err), errRunning)
 		}
 	}
-	if err := f(tx); err != nil {
+	if err := f(store.ContextWithTx(ctx, s, tx), tx); err != nil {
 		return sqltable.RolledBack(ctx, tx, err)
 	}
 	return committed(tx.Commit())
@@ -128,7 +129,7 @@ type within struct {
 	tx pgx.Tx
 }
 
-func (w within) ID() retryproof.LedgerID { return w.d.ID() }
+func (w within) ID() retryproof.InstallationID { return w.d.ID() }
 
 func (w within) Update(ctx context.Context, op store.Op) error {
 	if w.tx == nil {

@@ -41,7 +41,7 @@ func notDone(err error) error {
 	case errors.Is(err, context.Canceled), errors.Is(err, context.DeadlineExceeded):
 		message = "the caller stopped waiting before anything was written"
 	}
-	return retryproof.Refused(code, message, cause)
+	return retryproof.Reject(code, message, cause)
 }
 
 func classify(code int) (retryproof.Code, string) {

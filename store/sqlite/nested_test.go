@@ -1,12 +1,15 @@
 package sqlite_test
 
 import (
+	"context"
 	"database/sql"
 	"testing"
 	"time"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/inbox"
+	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/sqlite"
 )
 
@@ -21,8 +24,8 @@ func TestACallFromInsideATransactionIsRefusedAtOnce(t *testing.T) {
 		}
 		defer func() { _ = s.Close() }()
 		forget := func() error { _, err := inbox.In(s).Apply(t.Context(), note); return err }
-		err = s.Transact(t.Context(), "", func(*sql.Tx) error {
-			if again := s.Transact(t.Context(), "", func(*sql.Tx) error { return nil }); retryproof.CodeOf(again) != retryproof.CodeInvalid {
+		err = s.Transact(t.Context(), store.TxOptions{}, func(context.Context, *sql.Tx) error {
+			if again := s.Transact(t.Context(), store.TxOptions{}, func(context.Context, *sql.Tx) error { return nil }); retryproof.CodeOf(again) != retryproof.CodeInvalid {
 				t.Errorf("%s: a transaction inside one: got %v, want a refusal", name, again)
 			}
 			return forget()
@@ -36,7 +39,7 @@ func TestACallFromInsideATransactionIsRefusedAtOnce(t *testing.T) {
 	}
 }
 
-var note = inbox.Apply{Key: retryproof.InboxKey{Consumer: "c", Source: "s", EventID: "e"}, Now: time.Unix(1, 0)}
+var note = inbox.Apply{Key: core.InboxKey{Consumer: "c", Source: "s", EventID: "e"}, Now: time.Unix(1, 0)}
 
 // case 75: nor does a transaction wait for ever for somebody who waits for it.
 func TestATransactionThatWaitsForAnotherCallEnds(t *testing.T) {
@@ -46,7 +49,7 @@ func TestATransactionThatWaitsForAnotherCallEnds(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() { _ = s.Close() }()
-	err = s.Transact(t.Context(), "", func(*sql.Tx) error {
+	err = s.Transact(t.Context(), store.TxOptions{}, func(context.Context, *sql.Tx) error {
 		done := make(chan error)
 		go func() { _, err := inbox.In(s).Apply(t.Context(), note); done <- err }()
 		return <-done

@@ -231,10 +231,10 @@ func (d *database) List(ctx context.Context, l store.List) (out []store.Row, err
 // writes meanwhile, whatever the name. A call of the store by f is refused, NotDone with
 // CodeInvalid: it would wait for itself. An error of f is returned as it is, and nothing was
 // written; one of COMMIT says what is known.
-func (s *Store) Transact(ctx context.Context, _ string, f func(tx *sql.Tx) error) error {
+func (s *Store) Transact(ctx context.Context, _ store.TxOptions, f func(ctx context.Context, tx *sql.Tx) error) error {
 	return s.db.withWriterLock(ctx, func() error {
 		defer s.db.yours.enter()()
-		return s.db.transact(ctx, f)
+		return s.db.transact(ctx, func(tx *sql.Tx) error { return f(store.ContextWithTx(ctx, s, tx), tx) })
 	})
 }
 

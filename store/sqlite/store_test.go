@@ -30,7 +30,7 @@ func open(t *testing.T, path string) *sqlite.Store {
 
 func database(s *sqlite.Store, path string) storetest.Database {
 	d := storetest.Database{DB: s, Within: func(ctx context.Context, fn func(store.DB) error) error {
-		return s.Transact(ctx, "", func(tx *sql.Tx) error { return fn(s.Within(tx)) })
+		return s.Transact(ctx, store.TxOptions{}, func(_ context.Context, tx *sql.Tx) error { return fn(s.Within(tx)) })
 	}}
 	if path != ":memory:" {
 		d.Second = func(t *testing.T) storetest.Database { return database(open(t, path), path) }

@@ -30,7 +30,7 @@ func (s *Store) Tables(ctx context.Context) (out []Step, err error) {
 // Migrate makes what the database lacks of Config.Tables, all of it or nothing. Programs that start at
 // the same time may all call it: the write lock lets one through.
 func (s *Store) Migrate(ctx context.Context) error {
-	return s.Transact(ctx, "", func(tx *sql.Tx) error {
+	return s.Transact(ctx, store.TxOptions{}, func(_ context.Context, tx *sql.Tx) error {
 		steps, err := s.db.steps(ctx, tx)
 		if err == nil {
 			_, err = tx.ExecContext(ctx, sqltable.Script(steps))
@@ -41,7 +41,7 @@ func (s *Store) Migrate(ctx context.Context) error {
 
 // Drop removes the tables of Config.Tables, with what is in them.
 func (s *Store) Drop(ctx context.Context) error {
-	return s.Transact(ctx, "", func(tx *sql.Tx) error {
+	return s.Transact(ctx, store.TxOptions{}, func(_ context.Context, tx *sql.Tx) error {
 		_, err := tx.ExecContext(ctx, s.db.Drop(s.db.config.Tables))
 		return notDone(err)
 	})

@@ -31,7 +31,7 @@ func writeSkew(w *world) {
 
 // takes inserts a row where none is expected, and reports whether there was one.
 func takes(ctx context.Context, db store.DB, kind string, size int64) (there bool, err error) {
-	return store.Ask(ctx, db, at(1), func(tx *store.Tx) (bool, error) {
+	return store.UpdateResult(ctx, db, at(1), func(tx *store.Tx) (bool, error) {
 		if things.GetFresh(tx, store.S(kind), store.N(0)) != nil {
 			return true, nil
 		}

@@ -21,7 +21,7 @@ type audit struct {
 	Unbalanced     int64 `json:"unbalanced_entries"`
 	WrongBalance   int64 `json:"wrong_balances"`
 	OutboxWaiting  int64 `json:"outbox_waiting"`
-	OutboxParked   int64 `json:"outbox_parked"`
+	OutboxParked   int64 `json:"outbox_dead_letters"`
 	IntentsPending int64 `json:"notifications_pending"`
 	IntentsSent    int64 `json:"notifications_sent"`
 	IntentsRefused int64 `json:"notifications_refused"`
@@ -94,7 +94,7 @@ func look(ctx context.Context, o options) (audit, outsideCounts, error) {
 	for _, charge := range charges.Charges {
 		out.charges++
 		out.chargeSum += charge.Amount
-		_, id, _ := retryproof.CutLedger(charge.Reference)
+		_, id, _ := retryproof.CutInstallation(charge.Reference)
 		out.chargeByRef[id]++
 		if out.chargeByRef[id] == 2 {
 			out.doubles++

@@ -10,6 +10,7 @@ import (
 
 	"github.com/retryproof/retryproof/examples/orders"
 	"github.com/retryproof/retryproof/idempotency"
+	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/sqlite"
 )
 
@@ -18,13 +19,13 @@ var schema string
 
 func main() {
 	ctx := orders.Context()
-	store, err := sqlite.Open(ctx, sqlite.Config{Path: orders.Setting("DATABASE_URL", "orders.db"), Tables: idempotency.Tables(), Migrate: true})
+	db, err := sqlite.Open(ctx, sqlite.Config{Path: orders.Setting("DATABASE_URL", "orders.db"), Tables: idempotency.Tables(), Migrate: true})
 	orders.Must(err)
-	orders.Must(store.Transact(ctx, "", func(tx *sql.Tx) error {
+	orders.Must(db.Transact(ctx, store.TxOptions{}, func(_ context.Context, tx *sql.Tx) error {
 		_, err := tx.ExecContext(ctx, schema)
 		return err
 	}))
-	keys, err := idempotency.New(store, idempotency.Config{Caller: orders.Caller})
+	keys, err := idempotency.New(db, idempotency.Config{Caller: orders.Caller})
 	orders.Must(err)
 	go keys.Run(ctx, orders.Queue(ctx))
 

@@ -124,11 +124,11 @@ func (s *Sender) Register(ctx context.Context, d Device) error {
 	}
 	channel, there := s.Channels[d.Provider]
 	if !there || channel.KnowsPeople {
-		return retryproof.Refused(retryproof.CodeInvalid, "there is no such provider of notifications", nil)
+		return retryproof.Reject(retryproof.CodeInvalid, "there is no such provider of notifications", nil)
 	}
 	if judge, ok := channel.Provider.(interface{ Check(address string) error }); ok {
 		if err := judge.Check(d.Address); err != nil {
-			return retryproof.Refused(retryproof.CodeInvalid, "the address is none of the provider's", err)
+			return retryproof.Reject(retryproof.CodeInvalid, "the address is none of the provider's", err)
 		}
 	}
 	return register(ctx, s.DB, d)
@@ -156,7 +156,7 @@ func (s *Sender) Sends(ctx context.Context, message string) ([]Send, error) {
 func (s *Sender) Send(ctx context.Context, n push.Notification) error {
 	to, err := devicesOf(ctx, s.DB, n.To)
 	if err != nil {
-		return retryproof.Refused(retryproof.CodeUnavailable, "the person's devices cannot be read", err)
+		return retryproof.Reject(retryproof.CodeUnavailable, "the person's devices cannot be read", err)
 	}
 	for _, name := range slices.Sorted(maps.Keys(s.Channels)) {
 		if s.Channels[name].KnowsPeople {
@@ -165,7 +165,7 @@ func (s *Sender) Send(ctx context.Context, n push.Notification) error {
 	}
 	before, err := s.Sends(ctx, n.ID)
 	if err != nil {
-		return retryproof.Refused(retryproof.CodeUnavailable, "what was sent cannot be read", err)
+		return retryproof.Reject(retryproof.CodeUnavailable, "what was sent cannot be read", err)
 	}
 	known, reached := map[string]Send{}, false
 	for _, b := range before {
@@ -192,12 +192,12 @@ func (s *Sender) Send(ctx context.Context, n push.Notification) error {
 		}
 	}
 	if len(errs) == 0 && !reached {
-		return retryproof.Refused(retryproof.CodePermanent, "no device of the person takes the notification", nil)
+		return retryproof.Reject(retryproof.CodePermanent, "no device of the person takes the notification", nil)
 	}
 	return errors.Join(errs...)
 }
 
-var errLater = retryproof.Refused(retryproof.CodeUnavailable, "others took all the time: the rest is tried later", nil)
+var errLater = retryproof.Reject(retryproof.CodeUnavailable, "others took all the time: the rest is tried later", nil)
 
 // over reports that a device needs no other try.
 func (s *Sender) over(b Send, d Device) bool {
@@ -242,7 +242,7 @@ func (s *Sender) begin(ctx context.Context, r, before Send) (bool, error) {
 		return false, s.record(ctx, r, Unsure, errors.New("whoever sent it has not said how that ended"))
 	}
 	if !busy {
-		goes, err := store.Ask(ctx, s.DB, now, func(tx *store.Tx) (bool, error) {
+		goes, err := store.UpdateResult(ctx, s.DB, now, func(tx *store.Tx) (bool, error) {
 			has := sends.Get(tx, store.S(r.Message), store.S(r.Device))
 			if has != nil && (has.State != before.State || !has.At.Equal(before.At)) {
 				return false, nil
@@ -265,7 +265,7 @@ func (s *Sender) ended(ctx context.Context, r Send, d Device, policy Policy, cau
 	case cause == nil:
 		return true, s.record(ctx, r, Sent, nil)
 	case errors.Is(cause, push.ErrGone):
-		moved, err := store.Ask(ctx, s.DB, s.Clock.Now(), func(tx *store.Tx) (bool, error) {
+		moved, err := store.UpdateResult(ctx, s.DB, s.Clock.Now(), func(tx *store.Tx) (bool, error) {
 			sends.Delete(tx, store.S(r.Message), store.S(r.Device))
 			return !forget(tx, d), nil
 		})
@@ -273,7 +273,7 @@ func (s *Sender) ended(ctx context.Context, r Send, d Device, policy Policy, cau
 			s.Observe(r)
 			return false, nil
 		}
-		return false, errors.Join(err, retryproof.Refused(retryproof.CodeUnavailable, "the device has a new address", nil))
+		return false, errors.Join(err, retryproof.Reject(retryproof.CodeUnavailable, "the device has a new address", nil))
 	case notDone && (code == retryproof.CodePermanent || code == retryproof.CodeInvalid):
 		return false, s.record(ctx, r, Refused, cause)
 	case notDone && policy != AtLeastOnce: // as if it had not begun

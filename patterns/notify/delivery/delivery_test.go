@@ -18,8 +18,8 @@ import (
 
 var (
 	start   = time.Date(2026, 7, 1, 12, 0, 0, 0, time.UTC)
-	errGone = retryproof.Refused(retryproof.CodePermanent, "unregistered", push.ErrGone)
-	errBusy = retryproof.Refused(retryproof.CodeTooMany, "slow down", nil)
+	errGone = retryproof.Reject(retryproof.CodePermanent, "unregistered", push.ErrGone)
+	errBusy = retryproof.Reject(retryproof.CodeRateLimited, "slow down", nil)
 	errLost = &retryproof.Error{Outcome: retryproof.Unknown, Message: "no answer"}
 	note    = push.Notification{ID: "pay_7:SUCCEEDED", To: "u1", ReplaceID: "pay_7", Title: "Paid"}
 )

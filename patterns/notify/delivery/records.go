@@ -101,7 +101,7 @@ func (d Device) at() store.Key { return devices.At(store.S(d.Person), store.S(d.
 // Check refuses what no store can keep, NotDone with CodeInvalid.
 func (d Device) Check() error {
 	if d.Person == "" || d.ID == "" || d.Provider == "" || d.Address == "" || len(d.Address) > maxAddress {
-		return retryproof.Refused(retryproof.CodeInvalid, "a device has an id, a provider and an address of at most 4096 bytes", nil)
+		return retryproof.Reject(retryproof.CodeInvalid, "a device has an id, a provider and an address of at most 4096 bytes", nil)
 	}
 	if err := retryproof.CheckIDs("the id or the provider of a device", d.Person, d.ID, d.Provider); err != nil {
 		return err

@@ -73,7 +73,7 @@ func New(c Config) (*Client, error) {
 // request's path.
 func (*Client) Check(address string) error {
 	if _, err := hex.DecodeString(address); err != nil || address == "" {
-		return retryproof.Refused(retryproof.CodePermanent, "the address is no device token of Apple's", push.ErrGone)
+		return retryproof.Reject(retryproof.CodePermanent, "the address is no device token of Apple's", push.ErrGone)
 	}
 	return nil
 }

@@ -36,7 +36,7 @@ func provider() pushtest.Provider {
 			refusal(400, "PayloadEmpty", retryproof.NotDone, retryproof.CodeInvalid),
 			refusal(400, "TopicDisallowed", retryproof.NotDone, retryproof.CodeUnavailable),
 			refusal(403, "InvalidProviderToken", retryproof.NotDone, retryproof.CodeUnavailable),
-			refusal(429, "TooManyRequests", retryproof.NotDone, retryproof.CodeTooMany),
+			refusal(429, "TooManyRequests", retryproof.NotDone, retryproof.CodeRateLimited),
 			refusal(500, "InternalServerError", retryproof.Unknown, retryproof.CodeUnknown),
 			refusal(503, "ServiceUnavailable", retryproof.Unknown, retryproof.CodeUnknown),
 			refusal(200, "InternalServerError", retryproof.Unknown, retryproof.CodeUnknown), // an error inside a success

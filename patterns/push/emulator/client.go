@@ -38,13 +38,13 @@ func (c *Client) Send(ctx context.Context, n push.Notification) error {
 		return err
 	}
 	if ctx.Err() != nil {
-		return retryproof.Refused(retryproof.CodeUnavailable, "the context had ended before the send", context.Cause(ctx))
+		return retryproof.Reject(retryproof.CodeUnavailable, "the context had ended before the send", context.Cause(ctx))
 	}
 	timed, cancel := cmp.Or(c.Clock, clock.System()).WithTimeout(ctx, cmp.Or(c.Timeout, 5*time.Second))
 	defer cancel()
 	request, err := c.request(timed, n)
 	if err != nil {
-		return retryproof.Refused(retryproof.CodeUnavailable, "the push provider's address is invalid", err)
+		return retryproof.Reject(retryproof.CodeUnavailable, "the push provider's address is invalid", err)
 	}
 	response, err := push.WithoutRedirects(c.HTTP).Do(request)
 	if err != nil {

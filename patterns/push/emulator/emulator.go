@@ -127,12 +127,12 @@ func (e *Emulator) Send(ctx context.Context, n push.Notification) error {
 		return err
 	}
 	if ctx.Err() != nil {
-		return retryproof.Refused(retryproof.CodeUnavailable, "the context had ended before the send", context.Cause(ctx))
+		return retryproof.Reject(retryproof.CodeUnavailable, "the context had ended before the send", context.Cause(ctx))
 	}
 	fault := e.takeFault(n.To)
 	if fault.Delay > 0 {
 		if err := e.clock.Sleep(ctx, fault.Delay); err != nil {
-			return retryproof.Refused(retryproof.CodeUnavailable, "the sender left before the provider took the notification", err)
+			return retryproof.Reject(retryproof.CodeUnavailable, "the sender left before the provider took the notification", err)
 		}
 	}
 	if fault.Kind == FaultRefuse {
@@ -241,5 +241,5 @@ func Validate(n push.Notification) error {
 	if len(problems) == 0 {
 		return nil
 	}
-	return retryproof.Refused(retryproof.CodeInvalid, "the notification is invalid", errors.Join(problems...))
+	return retryproof.Reject(retryproof.CodeInvalid, "the notification is invalid", errors.Join(problems...))
 }

@@ -57,7 +57,7 @@ func (f Fault) Validate() error {
 	if len(problems) == 0 {
 		return nil
 	}
-	return retryproof.Refused(retryproof.CodeInvalid, "the fault is invalid", errors.Join(problems...))
+	return retryproof.Reject(retryproof.CodeInvalid, "the fault is invalid", errors.Join(problems...))
 }
 
 // AddFault puts a fault at the end of the script.

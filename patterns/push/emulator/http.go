@@ -182,7 +182,7 @@ func writeError(w http.ResponseWriter, err error) {
 // writeProblem answers with a problem document. A code that the problems of this module
 // do not have gets the status' own words for a title.
 func writeProblem(w http.ResponseWriter, status int, code retryproof.Code, detail string) {
-	p := idempotency.ProblemOf(retryproof.Refused(code, detail, nil))
+	p := idempotency.ProblemOf(retryproof.Reject(code, detail, nil))
 	if p.Code != code {
 		p.Type, p.Code, p.Title = idempotency.ProblemBase+string(code), code, http.StatusText(status)
 	}

@@ -229,7 +229,7 @@ func TestClientClassifiesAnswers(t *testing.T) {
 		{413, "", retryproof.NotDone, retryproof.CodeInvalid},
 		{422, `{"code":"invalid"}`, retryproof.NotDone, retryproof.CodeInvalid},
 		{408, "", retryproof.Unknown, retryproof.CodeUnknown},
-		{429, "", retryproof.NotDone, retryproof.CodeTooMany},
+		{429, "", retryproof.NotDone, retryproof.CodeRateLimited},
 		{500, `{"code":"unknown"}`, retryproof.Unknown, retryproof.CodeUnknown},
 		{502, "", retryproof.Unknown, retryproof.CodeUnknown},
 		{503, "", retryproof.Unknown, retryproof.CodeUnknown},

@@ -116,7 +116,7 @@ func messageOf(n push.Notification, replaces string) *fcmapi.SendMessageRequest 
 // (firebase.google.com/docs/reference/fcm/rest/v1/ErrorCode).
 func (c *Client) sort(err error, service *fcmapi.Service) error {
 	if refused, ok := errors.AsType[*oauth2.RetrieveError](err); ok { // the message was never sent
-		return retryproof.Refused(retryproof.CodeUnauthorized, "Google gives the service account no access token: "+refused.ErrorCode, nil)
+		return retryproof.Reject(retryproof.CodeUnauthorized, "Google gives the service account no access token: "+refused.ErrorCode, nil)
 	}
 	var e *googleapi.Error
 	if !errors.As(err, &e) {

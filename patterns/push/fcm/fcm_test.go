@@ -28,7 +28,7 @@ func refusal(status int, reason string, outcome retryproof.Outcome, code retrypr
 }
 
 func provider(from *pushtest.Google) pushtest.Provider {
-	busy := refusal(429, "QUOTA_EXCEEDED", retryproof.NotDone, retryproof.CodeTooMany)
+	busy := refusal(429, "QUOTA_EXCEEDED", retryproof.NotDone, retryproof.CodeRateLimited)
 	busy.Header["Retry-After"], busy.RetryAfter = "60", time.Minute
 	return pushtest.Provider{
 		Open: func(t *testing.T, s *httptest.Server) (pushtest.Driver, string) {

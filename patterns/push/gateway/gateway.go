@@ -35,7 +35,7 @@ type Client struct {
 func (c *Client) Send(ctx context.Context, n push.Notification) (push.Receipt, error) {
 	body, err := json.Marshal(map[string]string{"id": n.ID, "to": n.To, "title": n.Title, "body": n.Body})
 	if err != nil {
-		return push.Receipt{}, retryproof.Refused(retryproof.CodeInvalid, "the notification cannot be encoded", err)
+		return push.Receipt{}, retryproof.Reject(retryproof.CodeInvalid, "the notification cannot be encoded", err)
 	}
 	receipt, status, header, err := c.ask(ctx, http.MethodPost, c.URL, n.ID, body)
 	switch {
@@ -66,7 +66,7 @@ func (c *Client) Find(ctx context.Context, id string) (push.Receipt, bool, error
 func (c *Client) ask(ctx context.Context, method, address, id string, body []byte) (push.Receipt, int, http.Header, error) {
 	request, err := http.NewRequestWithContext(ctx, method, address, bytes.NewReader(body))
 	if err != nil {
-		return push.Receipt{}, 0, nil, retryproof.Refused(retryproof.CodeUnavailable, "the gateway's address is invalid", nil)
+		return push.Receipt{}, 0, nil, retryproof.Reject(retryproof.CodeUnavailable, "the gateway's address is invalid", nil)
 	}
 	if method == http.MethodPost {
 		request.GetBody = nil // else net/http sends a POST with such a key again by itself

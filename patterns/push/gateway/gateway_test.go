@@ -86,7 +86,7 @@ func (s *service) client() *gateway.Client {
 	return &gateway.Client{URL: s.URL + "/messages", Token: "s3cret", HTTP: s.Client()}
 }
 
-var note = push.Notification{ID: "led_1:pay_7:SUCCEEDED", To: "ann", Title: "Receipt"}
+var note = push.Notification{ID: "ins_1:pay_7:SUCCEEDED", To: "ann", Title: "Receipt"}
 
 func TestWhatAGatewaySaysIsSorted(t *testing.T) {
 	t.Parallel()

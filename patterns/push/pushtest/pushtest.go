@@ -176,7 +176,7 @@ func Run(t *testing.T, p Provider) {
 			t.Parallel()
 			s := NewServer(t, p)
 			d, to := p.Open(t, s.Server)
-			test(t, s, d, push.Notification{To: to, ReplaceID: "led_1:pay_7", Title: "Payment received", Body: "30.00 USD for order 42"})
+			test(t, s, d, push.Notification{To: to, ReplaceID: "ins_1:pay_7", Title: "Payment received", Body: "30.00 USD for order 42"})
 		})
 	}
 }
@@ -200,7 +200,7 @@ func repeat(t *testing.T, s *Server, d Driver, n push.Notification) {
 	if got := s.Screen()[0]; got.Title != n.Title || got.Body != n.Body {
 		t.Errorf("got %q, %q, want %q, %q", got.Title, got.Body, n.Title, n.Body)
 	}
-	n.ReplaceID = "led_1:pay_8"
+	n.ReplaceID = "ins_1:pay_8"
 	send(t, d, n)
 	s.Want(t, 2, 3)
 }

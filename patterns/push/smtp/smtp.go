@@ -72,7 +72,7 @@ func New(c Config) (*Client, error) {
 // Check refuses what is no mail address, NotDone with CodePermanent.
 func (*Client) Check(address string) error {
 	if a, err := mail.ParseAddress(address); err != nil || a.Address != address {
-		return retryproof.Refused(retryproof.CodePermanent, "the person has no mail address", nil)
+		return retryproof.Reject(retryproof.CodePermanent, "the person has no mail address", nil)
 	}
 	return nil
 }
@@ -99,11 +99,11 @@ func (c *Client) Send(ctx context.Context, n push.Notification) (push.Receipt, e
 	}
 	client, err := gomail.NewClient(c.host, append(c.options[:len(c.options):len(c.options)], gomail.WithTimeout(left))...)
 	if err != nil {
-		return push.Receipt{}, retryproof.Refused(retryproof.CodeUnavailable, "the mail client cannot be set up", err)
+		return push.Receipt{}, retryproof.Reject(retryproof.CodeUnavailable, "the mail client cannot be set up", err)
 	}
 	connection, err := client.DialToSMTPClientWithContext(ctx)
 	if err != nil {
-		return push.Receipt{}, retryproof.Refused(retryproof.CodeUnavailable, "the mail server cannot be reached, or refuses to let us in", err)
+		return push.Receipt{}, retryproof.Reject(retryproof.CodeUnavailable, "the mail server cannot be reached, or refuses to let us in", err)
 	}
 	err = client.SendWithSMTPClient(connection, message)
 	_ = client.CloseWithSMTPClient(connection) // after the answer to the mail nothing counts

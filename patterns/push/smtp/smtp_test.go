@@ -82,7 +82,7 @@ func open(t *testing.T, url string) *smtp.Client {
 	return c
 }
 
-var receipt = push.Notification{ID: "led_1:pay_7:SUCCEEDED", To: "ann@example.com", Title: "Payment\r\nBcc: x@evil.example", Body: "30,00 € for order 42"}
+var receipt = push.Notification{ID: "ins_1:pay_7:SUCCEEDED", To: "ann@example.com", Title: "Payment\r\nBcc: x@evil.example", Body: "30,00 € for order 42"}
 
 func TestAMailArrivesAndEachTryHasTheSameMessageID(t *testing.T) {
 	t.Parallel()

@@ -84,7 +84,7 @@ func (c *Client) Check(subscription string) error {
 }
 
 func (c *Client) read(text string) (*webpushlib.Subscription, error) {
-	refused := func(why string) error { return retryproof.Refused(retryproof.CodePermanent, why, push.ErrGone) }
+	refused := func(why string) error { return retryproof.Reject(retryproof.CodePermanent, why, push.ErrGone) }
 	s := &webpushlib.Subscription{}
 	if json.Unmarshal([]byte(text), s) != nil || s.Keys.Auth == "" || s.Keys.P256dh == "" {
 		return nil, refused("the subscription is not the JSON of a browser's")
@@ -123,7 +123,7 @@ func (c *Client) Send(ctx context.Context, n push.Notification) (push.Receipt, e
 	})
 	switch {
 	case err != nil && !sent.tried:
-		return push.Receipt{}, retryproof.Refused(retryproof.CodeInvalid, "the message cannot be encrypted for the subscription", nil)
+		return push.Receipt{}, retryproof.Reject(retryproof.CodeInvalid, "the message cannot be encrypted for the subscription", nil)
 	case err != nil:
 		return push.Receipt{}, push.NoAnswer(err)
 	}

@@ -28,7 +28,7 @@ func refusal(status int, outcome retryproof.Outcome, code retryproof.Code) pusht
 
 func TestWebPush(t *testing.T) {
 	b := pushtest.NewBrowser(t)
-	busy := refusal(429, retryproof.NotDone, retryproof.CodeTooMany)
+	busy := refusal(429, retryproof.NotDone, retryproof.CodeRateLimited)
 	busy.Header["Retry-After"], busy.RetryAfter = "120", 2*time.Minute
 	pushtest.Run(t, pushtest.Provider{
 		Open: func(t *testing.T, s *httptest.Server) (pushtest.Driver, string) {

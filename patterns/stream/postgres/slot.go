@@ -229,5 +229,5 @@ func (c Config) free(ctx context.Context, conn *pgx.Conn) error {
 }
 
 func unavailable(message string, err error) error {
-	return retryproof.Refused(retryproof.CodeUnavailable, message, err)
+	return retryproof.Reject(retryproof.CodeUnavailable, message, err)
 }

@@ -127,7 +127,7 @@ func parse(at stream.Position) (pglogrepl.LSN, error) {
 	}
 	lsn, err := pglogrepl.ParseLSN(string(at))
 	if err != nil {
-		return 0, retryproof.Refused(retryproof.CodeInvalid, "the position is none in a PostgreSQL log", err)
+		return 0, retryproof.Reject(retryproof.CodeInvalid, "the position is none in a PostgreSQL log", err)
 	}
 	return lsn, nil
 }

@@ -86,7 +86,7 @@ func (d Direct) Retrieve(ctx context.Context, id string) (psp.Charge, error) {
 // empty Charge and an empty Refund: answer 2xx and forget it.
 func (d Direct) Webhook(payload []byte, header http.Header, now time.Time) (psp.WebhookEvent, error) {
 	if err := verify(d.Core.cfg.WebhookSecret, payload, header.Get(SignatureHeader), now); err != nil {
-		return psp.WebhookEvent{}, retryproof.Refused(retryproof.CodeUnauthorized, "invalid webhook signature", err)
+		return psp.WebhookEvent{}, retryproof.Reject(retryproof.CodeUnauthorized, "invalid webhook signature", err)
 	}
 	var e struct {
 		ID       string `json:"id"`
@@ -105,7 +105,7 @@ func (d Direct) Webhook(payload []byte, header http.Header, now time.Time) (psp.
 	}
 	ours, refund := slices.Contains(chargeEvents, e.Type), slices.Contains(refundEvents, e.Type)
 	if other := (*json.UnmarshalTypeError)(nil); err != nil && (ours || refund || !errors.As(err, &other)) {
-		return psp.WebhookEvent{}, retryproof.Refused(retryproof.CodeInvalid, "the webhook is not an event", err)
+		return psp.WebhookEvent{}, retryproof.Reject(retryproof.CodeInvalid, "the webhook is not an event", err)
 	}
 	object := &e.Data.Object
 	if ours && object.Metadata[referenceKey] != "" {
@@ -113,7 +113,7 @@ func (d Direct) Webhook(payload []byte, header http.Header, now time.Time) (psp.
 	}
 	if refund {
 		if object.ID == "" {
-			return psp.WebhookEvent{}, retryproof.Refused(retryproof.CodeInvalid, "the webhook has no refund", nil)
+			return psp.WebhookEvent{}, retryproof.Reject(retryproof.CodeInvalid, "the webhook has no refund", nil)
 		}
 		out.Refund = object.refund(false)
 	}

@@ -94,7 +94,7 @@ func (a reply) refusal() *retryproof.Error {
 	case a.status == http.StatusTooManyRequests && e.Code == "lock_timeout":
 		out.Outcome, out.Code, out.RetryAfter = retryproof.Unknown, retryproof.CodeConflict, time.Second
 	case a.status == http.StatusTooManyRequests:
-		out.Code, out.RetryAfter = retryproof.CodeTooMany, time.Second
+		out.Code, out.RetryAfter = retryproof.CodeRateLimited, time.Second
 	case a.status >= 500:
 		out.Outcome, out.Code = retryproof.Unknown, retryproof.CodeUnknown
 		out.Hint = "the key keeps this answer: look it up by its reference"
@@ -110,7 +110,7 @@ func (a reply) lookupRefused() error {
 	case a.status == http.StatusNotFound:
 		out.Code = retryproof.CodeNotFound
 	case a.status == http.StatusTooManyRequests:
-		out.Code, out.RetryAfter = retryproof.CodeTooMany, time.Second
+		out.Code, out.RetryAfter = retryproof.CodeRateLimited, time.Second
 	case a.status >= 500:
 		out.Code = retryproof.CodeUnknown
 	}

@@ -88,7 +88,7 @@ func TestDirectCallsSayWhatIsKnown(t *testing.T) {
 		out  retryproof.Outcome
 		code retryproof.Code
 	}{
-		{emulator.RateLimited, retryproof.NotDone, retryproof.CodeTooMany},
+		{emulator.RateLimited, retryproof.NotDone, retryproof.CodeRateLimited},
 		{emulator.LoseRequest, retryproof.Unknown, emulator.CodeNoAnswer},
 		{emulator.LoseReply, retryproof.Unknown, emulator.CodeNoAnswer},
 	} {

@@ -146,7 +146,7 @@ func TestNothingBelowSendsARequestTwice(t *testing.T) {
 	wantError(t, "500", err, retryproof.Unknown, retryproof.CodeUnknown)
 	w.faults(emulator.Fault{Operation: emulator.OperationCharge, Do: emulator.RateLimited})
 	_, err = c.Charge(context.Background(), request("k6"))
-	wantError(t, "429", err, retryproof.NotDone, retryproof.CodeTooMany)
+	wantError(t, "429", err, retryproof.NotDone, retryproof.CodeRateLimited)
 	if got := len(w.core.Faults()); got != 0 {
 		t.Errorf("faults left: got %d, want 0", got)
 	}
@@ -323,7 +323,7 @@ func TestEveryAnswerIsClassified(t *testing.T) {
 		{404, problem("invalid_request_error", "resource_missing"), retryproof.NotDone, retryproof.CodeNotFound},
 		{409, problem("idempotency_error", "idempotency_key_in_use"), retryproof.Unknown, retryproof.CodeInProgress},
 		{409, problem("invalid_request_error", ""), retryproof.Unknown, retryproof.CodeUnknown},
-		{429, problem("invalid_request_error", "rate_limit"), retryproof.NotDone, retryproof.CodeTooMany},
+		{429, problem("invalid_request_error", "rate_limit"), retryproof.NotDone, retryproof.CodeRateLimited},
 		{429, problem("invalid_request_error", "lock_timeout"), retryproof.Unknown, retryproof.CodeConflict},
 		{500, problem("api_error", ""), retryproof.Unknown, retryproof.CodeUnknown},
 		{503, "<html>pi_1_secret_x busy</html>", retryproof.Unknown, stripe.CodeNoAnswer},

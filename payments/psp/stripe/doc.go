@@ -44,7 +44,7 @@
 //	400, 404: the request is wrong        NotDone  invalid, not-found
 //	400: never refundable (Refund only)   NotDone  permanent
 //	401, 403                              NotDone  unauthorized, forbidden
-//	429: too many requests                NotDone  too-many
+//	429: too many requests                NotDone  rate-limited
 //	429: lock timeout                     Unknown  conflict
 //	400: key used with other parameters   Unknown  key-reused
 //	409: key in use                       Unknown  in-progress

@@ -102,7 +102,7 @@ func answered(e *stripesdk.Error) *retryproof.Error {
 	case status == http.StatusTooManyRequests && e.Code == stripesdk.ErrorCodeLockTimeout:
 		out.Code, out.RetryAfter = retryproof.CodeConflict, retryAfter(e)
 	case status == http.StatusTooManyRequests:
-		notDone(retryproof.CodeTooMany)
+		notDone(retryproof.CodeRateLimited)
 		out.RetryAfter = retryAfter(e)
 	case status == http.StatusUnauthorized:
 		notDone(retryproof.CodeUnauthorized)

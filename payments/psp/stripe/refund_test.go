@@ -86,7 +86,7 @@ func TestARefundIsDefinitelyRefusedOnlyByStripe(t *testing.T) {
 		outcome retryproof.Outcome
 		code    retryproof.Code
 	}{
-		emulator.RateLimited: {retryproof.NotDone, retryproof.CodeTooMany},
+		emulator.RateLimited: {retryproof.NotDone, retryproof.CodeRateLimited},
 		emulator.Error500:    {retryproof.Unknown, retryproof.CodeUnknown},
 		emulator.LoseRequest: {retryproof.Unknown, stripe.CodeNoAnswer},
 	} {

@@ -132,7 +132,7 @@ func (c *Client) VerifyHeader(header http.Header, now time.Time) error {
 }
 
 func unsigned(err error) error {
-	return retryproof.Refused(retryproof.CodeUnauthorized, "invalid webhook signature", err)
+	return retryproof.Reject(retryproof.CodeUnauthorized, "invalid webhook signature", err)
 }
 
 // signedAt reads the one time of a signature header.

@@ -28,7 +28,7 @@ const REASONS = {
   'not-sent': 'Offline: nothing left the phone. The key waits in the journal. Go online and tap again.',
   offline: 'Offline: nothing left the phone. The key waits in the journal. Go online and tap again.',
   'in-progress': 'The first send is still being worked on, so this one ran nothing. The key is kept. Tap again in a moment.',
-  'too-many': 'The server is busy and ran nothing. The key is kept. Tap again in a moment.',
+  'rate-limited': 'The server is busy and ran nothing. The key is kept. Tap again in a moment.',
   unavailable: 'The server could not look the key up. The key is kept. Tap again.',
   'too-late': 'The send arrived too late and was not run. The key is kept. Tap again.',
   unauthorized: 'The sign-in was refused. The key is kept for when it works again.',

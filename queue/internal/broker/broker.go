@@ -14,12 +14,12 @@ import (
 
 // Unavailable is the error of what was certainly not done, and may work later.
 func Unavailable(message string, cause error) error {
-	return retryproof.Refused(retryproof.CodeUnavailable, message, cause)
+	return retryproof.Reject(retryproof.CodeUnavailable, message, cause)
 }
 
 // Permanent is the error of a message that no later try gets through.
 func Permanent(message string, cause error) error {
-	return retryproof.Refused(retryproof.CodePermanent, message, cause)
+	return retryproof.Reject(retryproof.CodePermanent, message, cause)
 }
 
 // Unknown is the error of what the broker may have done.

@@ -12,6 +12,7 @@ import (
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/cmd/retryproof/internal/open"
+	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/effect"
 	"github.com/retryproof/retryproof/internal/entropy"
 	"github.com/retryproof/retryproof/internal/inbox"
@@ -135,7 +136,7 @@ func (w *benchAnswer) Write(b []byte) (int, error) {
 // postings, one event and the answer.
 func (b *benchRig) effect(ctx context.Context, e *effect.Engine, client, n int) error {
 	scope := retryproof.Scope{Endpoint: "payments", Caller: "u1", Key: retryproof.Key(fmt.Sprintf("%s-effect-%d-%d", b.run, client, n))}
-	id := retryproof.Of("pay", scope)
+	id := retryproof.DeriveScoped("pay", scope)
 	_, a, err := e.Begin(ctx, effect.Request{Scope: scope, GuardID: id, Fingerprint: retryproof.FingerprintOf(retryproof.Int("amount", 3000))})
 	if err != nil || a == nil { // nil for a repeat
 		return err
@@ -159,7 +160,7 @@ func (b *benchRig) apply(ctx context.Context, client, n int) error {
 	id := fmt.Sprintf("pay_%s_%d_%d:SUCCEEDED", b.run, client, n)
 	now := clock.System().Now()
 	return b.applyFresh(ctx, inbox.Apply{
-		Key: retryproof.InboxKey{Consumer: "bench", Source: "bench", EventID: id}, Now: now,
+		Key: core.InboxKey{Consumer: "bench", Source: "bench", EventID: id}, Now: now,
 		Postings: []ledger.Posting{
 			{Account: "payments:transit", Currency: "USD", Amount: -3000, Ref: id},
 			{Account: payments.MerchantAccount(fmt.Sprintf("m%d", client)), Currency: "USD", Amount: 3000, Ref: id}},
@@ -170,7 +171,7 @@ func (b *benchRig) apply(ctx context.Context, client, n int) error {
 // note is what a worker commits for an event that only needs its id noted.
 func (b *benchRig) note(ctx context.Context, client, n int) error {
 	return b.applyFresh(ctx, inbox.Apply{Now: clock.System().Now(),
-		Key: retryproof.InboxKey{Consumer: "bench", Source: "notes", EventID: fmt.Sprintf("%s-%d-%d", b.run, client, n)}})
+		Key: core.InboxKey{Consumer: "bench", Source: "notes", EventID: fmt.Sprintf("%s-%d-%d", b.run, client, n)}})
 }
 
 func (b *benchRig) applyFresh(ctx context.Context, a inbox.Apply) error {

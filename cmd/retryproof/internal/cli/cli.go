@@ -122,5 +122,5 @@ func Background(ctx context.Context, config worker.Config, loops ...worker.Loop)
 
 // Refuse answers a request with a problem document.
 func Refuse(w http.ResponseWriter, code retryproof.Code, why string) {
-	idempotency.ProblemOf(retryproof.Refused(code, why, nil)).Write(w)
+	idempotency.ProblemOf(retryproof.Reject(code, why, nil)).Write(w)
 }

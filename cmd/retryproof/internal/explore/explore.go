@@ -52,9 +52,9 @@ func (c *Command) Run(ctx context.Context, out cli.Output) error {
 	if err := c.check(); err != nil {
 		return cli.Misuse(err)
 	}
-	var twins []sim.Twin
+	var twins []sim.Mutant
 	for _, rule := range c.Without {
-		t, err := sim.TwinOf(rule)
+		t, err := sim.MutantOf(rule)
 		if err != nil {
 			return cli.Misuse(err)
 		}
@@ -117,7 +117,7 @@ func (c *Command) verdict(tried string) string {
 
 // explore runs the seeds, several at a time, and returns the results in the order
 // of the seeds. It ends at the first violation, unless told to go on.
-func (c *Command) explore(ctx context.Context, out cli.Output, twins []sim.Twin) ([]sim.Result, error) {
+func (c *Command) explore(ctx context.Context, out cli.Output, twins []sim.Mutant) ([]sim.Result, error) {
 	workers := min(c.Workers, c.seeds())
 	if open.IsPostgres(c.Store) {
 		workers = 1
@@ -162,7 +162,7 @@ func (c *Command) explore(ctx context.Context, out cli.Output, twins []sim.Twin)
 }
 
 // one runs one seed, twice when asked to.
-func (c *Command) one(ctx context.Context, w Worlds, seed uint64, twins []sim.Twin) (sim.Result, error) {
+func (c *Command) one(ctx context.Context, w Worlds, seed uint64, twins []sim.Mutant) (sim.Result, error) {
 	r, err := w.Run(ctx, seed, twins)
 	if err != nil || !c.Twice {
 		return r, err
@@ -205,7 +205,7 @@ func (c *Command) print(out cli.Output, r Report) error {
 }
 
 // judge turns violations, and a batch that met too little, into an error.
-func (c *Command) judge(out cli.Output, results []sim.Result, twins []sim.Twin, r Report) error {
+func (c *Command) judge(out cli.Output, results []sim.Result, twins []sim.Mutant, r Report) error {
 	if len(r.Violations) == 0 {
 		if missing := r.Counts.Missing(); len(missing) > 0 && r.Seeds >= 1000 && len(twins) == 0 {
 			return fmt.Errorf("explore: nothing was found, and these never happened: %s", strings.Join(missing, ", "))
@@ -239,9 +239,9 @@ func (c *Command) command(seed uint64) string {
 }
 
 // explain shrinks a failing run and prints what is left of it.
-func (c *Command) explain(out cli.Output, r sim.Result, twins []sim.Twin) error {
+func (c *Command) explain(out cli.Output, r sim.Result, twins []sim.Mutant) error {
 	p := sim.PlanOf(r.Seed)
-	p.Twins = twins
+	p.Mutants = twins
 	s := sim.Shrink(p, r, 400)
 	faults, err := s.Faults()
 	if err != nil {
@@ -273,7 +273,7 @@ func (c *Command) explain(out cli.Output, r sim.Result, twins []sim.Twin) error 
 }
 
 // exhaust runs the exhaustive mode.
-func (c *Command) exhaust(ctx context.Context, out cli.Output, twins []sim.Twin) error {
+func (c *Command) exhaust(ctx context.Context, out cli.Output, twins []sim.Mutant) error {
 	began := time.Now()
 	e, err := sim.Exhaust(c.From, twins, func(e sim.Exhaustion) bool { return ctx.Err() != nil || len(e.Violations) > 0 && !c.KeepGoing })
 	if err := cmp.Or(err, ctx.Err()); err != nil {

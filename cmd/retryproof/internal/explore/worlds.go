@@ -54,9 +54,9 @@ func OpenWorlds(ctx context.Context, url string) (w Worlds, err error) {
 }
 
 // Run runs the world of a seed, and leaves the store empty.
-func (w Worlds) Run(ctx context.Context, seed uint64, twins []sim.Twin) (sim.Result, error) {
+func (w Worlds) Run(ctx context.Context, seed uint64, twins []sim.Mutant) (sim.Result, error) {
 	p := sim.PlanOf(seed)
-	p.Twins = twins
+	p.Mutants = twins
 	if w.db == nil {
 		return sim.Run(p)
 	}

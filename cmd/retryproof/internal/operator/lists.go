@@ -68,7 +68,7 @@ func (p *parkedCommand) Run(ctx context.Context, c *Command, out cli.Output) err
 		Parked []struct {
 			Hop, ID, Group, Reason string
 			Attempts               int
-			ParkedAt               time.Time `json:"parked_at"`
+			DeadLetteredAt         time.Time `json:"parked_at"`
 		}
 		Limit int
 	}
@@ -83,7 +83,7 @@ func (p *parkedCommand) Run(ctx context.Context, c *Command, out cli.Output) err
 	t := cli.NewTable(out.Stdout)
 	t.Row("hop", "id", "group", "tries", "since", "reason")
 	for _, m := range list.Parked {
-		t.Row(m.Hop, m.ID, m.Group, m.Attempts, m.ParkedAt.Format(time.RFC3339), strings.Join(strings.Fields(m.Reason), " "))
+		t.Row(m.Hop, m.ID, m.Group, m.Attempts, m.DeadLetteredAt.Format(time.RFC3339), strings.Join(strings.Fields(m.Reason), " "))
 	}
 	if len(list.Parked) >= list.Limit {
 		fmt.Fprintf(t, "… and perhaps more: the list ends at %d of each hop\n", list.Limit)

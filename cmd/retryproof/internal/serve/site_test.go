@@ -70,7 +70,7 @@ func TestTheQueueAndTheOldestEventAreMeasured(t *testing.T) {
 		t.Fatal(err)
 	}
 	s := memory.New()
-	if err := s.Transact(context.Background(), "", func(tx store.DB) error {
+	if err := s.Transact(context.Background(), store.TxOptions{}, func(_ context.Context, tx store.DB) error {
 		return outbox.In(tx).Publish(t.Context(), retryproof.Event{ID: "e", Group: "m", At: now.Add(-90 * time.Second)})
 	}); err != nil {
 		t.Fatal(err)

@@ -81,7 +81,7 @@ func (v *storyView) run(w http.ResponseWriter, r *http.Request) {
 	case v.turn <- struct{}{}:
 		defer func() { <-v.turn }()
 	case <-time.After(v.patience):
-		cli.Refuse(w, retryproof.CodeTooMany, "another run of the story takes long; nothing ran")
+		cli.Refuse(w, retryproof.CodeRateLimited, "another run of the story takes long; nothing ran")
 		return
 	case <-r.Context().Done():
 		return // nobody waits for an answer
@@ -148,7 +148,7 @@ func refuseStory(w http.ResponseWriter, status int, detail string) {
 	if status >= http.StatusInternalServerError {
 		code = retryproof.CodePermanent
 	}
-	p := storyProblem{Problem: idempotency.ProblemOf(retryproof.Refused(code, detail, nil))}
+	p := storyProblem{Problem: idempotency.ProblemOf(retryproof.Reject(code, detail, nil))}
 	p.Status = status
 	for _, b := range story.List() {
 		p.Branches = append(p.Branches, b.ID)

@@ -95,7 +95,7 @@ func TestOneRunOfTheStoryAtATime(t *testing.T) {
 	v.turn <- struct{}{} // somebody's run
 	v.patience = time.Nanosecond
 	got, body := askStory(t, v, "id=main")
-	if got.StatusCode != http.StatusTooManyRequests || got.Header.Get("Retry-After") == "" || body["code"] != "too-many" {
+	if got.StatusCode != http.StatusTooManyRequests || got.Header.Get("Retry-After") == "" || body["code"] != "rate-limited" {
 		t.Errorf("while another runs: got %d, %v", got.StatusCode, body)
 	}
 	v.patience = time.Hour

@@ -14,7 +14,7 @@ import (
 	"github.com/retryproof/retryproof/queue"
 )
 
-var aboutRepeats = []Saboteur{
+var aboutRepeats = []Mutant{
 	{"no dedup at all", "RepeatIsDroppedAndReportsSuccess", fault{deliver: asSent, send: renamed(func(q *state, m *queue.Message) {
 		m.ID = fmt.Sprintf("%s#%d", m.ID, len(q.sent))
 	})}.open},
@@ -32,7 +32,7 @@ var aboutRepeats = []Saboteur{
 	{"the id is unique in its group only", "DedupScopeHolds", fault{does: func(f *queue.Features) { f.DedupScope = queue.DedupPerGroup }}.open},
 	{"a repeat is an error", "RepeatIsDroppedAndReportsSuccess", fault{send: func(ctx context.Context, q *state, m queue.Message) error {
 		if q.count[m.ID]++; q.count[m.ID] > 1 {
-			return retryproof.Refused(retryproof.CodeConflict, "seen before", nil)
+			return retryproof.Reject(retryproof.CodeConflict, "seen before", nil)
 		}
 		return q.Send(ctx, m)
 	}}.open},
@@ -49,7 +49,7 @@ var aboutRepeats = []Saboteur{
 		}}.open},
 }
 
-var aboutGroups = []Saboteur{
+var aboutGroups = []Mutant{
 	{"groups are ignored", "GroupKeepsItsOrderUnderRedelivery",
 		fault{deliver: asSent, send: renamed(func(_ *state, m *queue.Message) { m.Group = "of " + m.ID })}.open},
 	{"one message blocks all groups", "OtherGroupsGoOnWhileOneIsBlocked",
@@ -89,7 +89,7 @@ var aboutGroups = []Saboteur{
 		}}.open},
 }
 
-var aboutReceipts = []Saboteur{
+var aboutReceipts = []Mutant{
 	{"an unacked message never comes again", "UnackedMessageComesAgainAfterTheTimeout", fault{does: func(f *queue.Features) { f.Visibility *= 1000 }}.open},
 	{"an unacked message comes again too early", "UnackedMessageComesAgainAfterTheTimeout",
 		fault{does: func(f *queue.Features) { f.Visibility = f.Visibility * 9 / 10 }}.open},
@@ -122,7 +122,7 @@ var aboutReceipts = []Saboteur{
 		}}.open},
 	{"a used receipt is an error", "UsedReceiptChangesNothing", fault{ack: func(ctx context.Context, q *state, d queue.Delivery) (bool, error) {
 		if q.count[d.Receipt]++; q.count[d.Receipt] > 1 {
-			return false, retryproof.Refused(retryproof.CodeNotFound, "no such receipt", nil)
+			return false, retryproof.Reject(retryproof.CodeNotFound, "no such receipt", nil)
 		}
 		return q.Ack(ctx, d)
 	}}.open},
@@ -143,7 +143,7 @@ var aboutReceipts = []Saboteur{
 	{"the attempt is always the first", "AttemptCountsDeliveries", fault{deliver: func(_ *state, d *queue.Delivery) { d.Attempt = 1 }}.open},
 }
 
-var aboutMessages = []Saboteur{
+var aboutMessages = []Mutant{
 	{"an acked message is lost when its group is busy", "GroupKeepsItsOrder", fault{send: func(ctx context.Context, q *state, m queue.Message) error {
 		if q.count[m.Group]++; q.count[m.Group] == 11 {
 			return nil
@@ -181,14 +181,14 @@ var aboutMessages = []Saboteur{
 	{"nothing due is an error", "NothingDueIsNoError", fault{receive: func(ctx context.Context, q *state, limit int) ([]queue.Delivery, error) {
 		ds, err := q.Receive(ctx, limit)
 		if err == nil && len(ds) == 0 {
-			err = retryproof.Refused(retryproof.CodeNotFound, "nothing is due", nil)
+			err = retryproof.Reject(retryproof.CodeNotFound, "nothing is due", nil)
 		}
 		return ds, err
 	}}.open},
 }
 
 // boasters declare a feature that they lack.
-var boasters = []Saboteur{
+var boasters = []Mutant{
 	{"declares a window and has none", "RepeatIsDroppedAndReportsSuccess", fault{does: func(f *queue.Features) { f.DedupWindow = 0 }}.open},
 	{"declares a window that outlives the ack", "IDIsRememberedAfterTheAck", fault{does: func(f *queue.Features) { f.DedupEndsAtAck = true }}.open},
 	{"declares that repeats extend the window", "RepeatsExtendTheWindow", fault{
@@ -215,7 +215,7 @@ var boasters = []Saboteur{
 	{"declares a larger body than it takes", "TooLargeIsRefusedForGoodAndNotesNoID", fault{does: func(f *queue.Features) { f.MaxMessageBytes-- }}.open},
 }
 
-var aboutRestarts = []Saboteur{
+var aboutRestarts = []Mutant{
 	{"a restart loses the messages", "RestartKeepsMessages", fault{forgets: true}.open},
 	{"a restart loses the ids of finished messages", "RestartKeepsTheDedupIDs",
 		fault{forgets: true, send: func(ctx context.Context, q *state, m queue.Message) error {

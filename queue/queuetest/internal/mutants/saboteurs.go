@@ -19,8 +19,8 @@ import (
 	"github.com/retryproof/retryproof/queue/queuetest"
 )
 
-// Saboteur is one wrong driver.
-type Saboteur struct {
+// Mutant is one wrong driver.
+type Mutant struct {
 	// Name says what is wrong.
 	Name string
 	// CaughtBy is a case of the suite that must fail.
@@ -30,7 +30,7 @@ type Saboteur struct {
 }
 
 // All returns the saboteurs.
-func All() []Saboteur {
+func All() []Mutant {
 	return slices.Concat(aboutRepeats, aboutGroups, aboutReceipts, aboutMessages, aboutRestarts, boasters)
 }
 

@@ -14,6 +14,7 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/clock"
+	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/entropy"
 	"github.com/retryproof/retryproof/store"
 )
@@ -42,7 +43,7 @@ type steps struct {
 	// again gives the data to another process, and after a restart.
 	again func(d *data) *data
 	// id names the database.
-	id func(on *store.Instance) retryproof.LedgerID
+	id func(on *store.Instance) retryproof.InstallationID
 	// ended reports why nothing may begin any more.
 	ended func(ctx context.Context, d *driver) error
 }
@@ -66,7 +67,7 @@ type driver struct {
 
 func right() *driver {
 	on := &store.Instance{}
-	on.SetID(retryproof.NewLedgerID(entropy.Token(entropy.System())))
+	on.SetID(core.NewInstallationID(entropy.Token(entropy.System())))
 	return &driver{on: on, data: &data{now: state{}}, steps: steps{get: get, list: list, same: slices.Equal[store.Row], write: write,
 		recall: func(_ store.Key, row store.Row) store.Row { return row }, again: func(d *data) *data { return d },
 		commit: commit, open: func(_, tx *driver) store.DB { return tx }, rollback: func(_, _ *driver) {}, id: (*store.Instance).ID, ended: ended}}
@@ -78,7 +79,7 @@ func (d *driver) present() state {
 	return d.now
 }
 
-func (d *driver) ID() retryproof.LedgerID { return d.id(d.on) }
+func (d *driver) ID() retryproof.InstallationID { return d.id(d.on) }
 
 func (d *driver) Update(ctx context.Context, op store.Op) error {
 	if err := d.ended(ctx, d); err != nil {

@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -219,11 +220,15 @@ var readFaults = []fault{
 	{"renamed", "a database has another id each time", "DatabaseKeepsAnIDOfItsOwn",
 		func(d *driver) {
 			var asked atomic.Int64
-			d.id = func(*store.Instance) retryproof.LedgerID { return retryproof.NewLedgerID(fmt.Sprint(asked.Add(1))) }
+			d.id = func(*store.Instance) retryproof.InstallationID {
+				return core.NewInstallationID(fmt.Sprint(asked.Add(1)))
+			}
 		}},
 	{"namesakes", "all databases have one id", "DatabaseKeepsAnIDOfItsOwn",
 		func(d *driver) {
-			d.id = func(*store.Instance) retryproof.LedgerID { return retryproof.NewLedgerID("the same for all, for ever") }
+			d.id = func(*store.Instance) retryproof.InstallationID {
+				return core.NewInstallationID("the same for all, for ever")
+			}
 		}},
 	{"sorted-read", "rows are given in the order of the table", "ReadAnswersInTheOrderOfTheKeys",
 		func(d *driver) {

@@ -25,7 +25,7 @@ class EventReaderTest {
     private static List<Event> read(String type, String body) {
         var zones = new Zones(Map.of("m1", ZoneId.of("Europe/Berlin")), ZoneOffset.UTC);
         var record = new ConsumerRecord<>("t", 0, 0, new byte[0], body == null ? null : body.getBytes(StandardCharsets.UTF_8));
-        record.headers().add("retryproof-id", "led_1:pay_7:SUCCEEDED".getBytes(StandardCharsets.UTF_8));
+        record.headers().add("retryproof-id", "ins_1:pay_7:SUCCEEDED".getBytes(StandardCharsets.UTF_8));
         record.headers().add("retryproof-type", type.getBytes(StandardCharsets.UTF_8));
         List<Event> out = new ArrayList<>();
         new EventReader(zones).deserialize(record, new Collector<>() {
@@ -44,8 +44,8 @@ class EventReaderTest {
     void aPaymentAddsAndARefundTakesAwayOnTheMerchantsOwnDay() {
         Account account = new Account("m1", "2026-12-23", "USD");
         long at = Instant.parse("2026-12-22T23:30:00Z").toEpochMilli();
-        assertEquals(List.of(new Event("led_1:pay_7:SUCCEEDED", account, 3000, at, "")), read("payment.succeeded", BODY));
-        assertEquals(List.of(new Event("led_1:pay_7:SUCCEEDED", account, -3000, at, "")), read("refund.succeeded", BODY));
+        assertEquals(List.of(new Event("ins_1:pay_7:SUCCEEDED", account, 3000, at, "")), read("payment.succeeded", BODY));
+        assertEquals(List.of(new Event("ins_1:pay_7:SUCCEEDED", account, -3000, at, "")), read("refund.succeeded", BODY));
     }
 
     @Test

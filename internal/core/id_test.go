@@ -1,4 +1,4 @@
-package retryproof_test
+package core_test
 
 import (
 	"crypto/sha256"
@@ -7,12 +7,12 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/internal/core"
 )
 
-const k1 = retryproof.Key("0192f0c4-5b7e-7c1a-9d3e-2f4b8a6c1e07")
+const k1 = core.Key("0192f0c4-5b7e-7c1a-9d3e-2f4b8a6c1e07")
 
-var story = retryproof.Scope{Endpoint: "payments", Caller: "u1", Key: k1}
+var story = core.Scope{Endpoint: "payments", Caller: "u1", Key: k1}
 
 // sum computes the documented digest from its description: SHA-256 over parts,
 // each behind its length as eight big-endian bytes, the first 160 bits in
@@ -38,17 +38,17 @@ func TestDerivedIDsNeverChange(t *testing.T) {
 		golden   string
 		computed string
 	}{
-		{"no parts", string(retryproof.Derive("x")), "x_0a7gvxdrb5qvsm8cjwgbf93r9y77w17p", "x_" + sum("x")},
-		{"two parts", string(retryproof.Derive("order", "shop", "42")), "order_23hnqxdfpgdwrb0gwbw4nxdgr59qj49f", "order_" + sum("order", "shop", "42")},
-		{"empty parts", string(retryproof.Derive("order", "", "")), "order_dp618cf4w13v41eft1qj4rz4zesj0ttb", "order_" + sum("order", "", "")},
-		{"any bytes", string(retryproof.Derive("x", "\xff\x00", "é")), "x_1qbaedysqkt8yp3zjds4wd4eweyyecze", "x_" + sum("x", "\xff\x00", "é")},
-		{"payment", string(retryproof.Of("pay", story)), "pay_3j83z93695b1acc0adrjhfdkym0y0ezg", "pay_" + sum("pay", "payments", "u1", string(k1))},
-		{"effect", string(retryproof.Of("effect", story)), "effect_ceb8dcxn4z7vgd9n40r3r7563h97fjj8", "effect_" + sum("effect", "payments", "u1", string(k1))},
+		{"no parts", string(core.Derive("x")), "x_0a7gvxdrb5qvsm8cjwgbf93r9y77w17p", "x_" + sum("x")},
+		{"two parts", string(core.Derive("order", "shop", "42")), "order_23hnqxdfpgdwrb0gwbw4nxdgr59qj49f", "order_" + sum("order", "shop", "42")},
+		{"empty parts", string(core.Derive("order", "", "")), "order_dp618cf4w13v41eft1qj4rz4zesj0ttb", "order_" + sum("order", "", "")},
+		{"any bytes", string(core.Derive("x", "\xff\x00", "é")), "x_1qbaedysqkt8yp3zjds4wd4eweyyecze", "x_" + sum("x", "\xff\x00", "é")},
+		{"payment", string(core.DeriveScoped("pay", story)), "pay_3j83z93695b1acc0adrjhfdkym0y0ezg", "pay_" + sum("pay", "payments", "u1", string(k1))},
+		{"effect", string(core.DeriveScoped("effect", story)), "effect_ceb8dcxn4z7vgd9n40r3r7563h97fjj8", "effect_" + sum("effect", "payments", "u1", string(k1))},
 		{"scope", string(story.ID()), "scope_76tm8nmtepk5smqppqae6eh987sdf22g", "scope_" + sum("scope", "payments", "u1", string(k1))},
-		{"processor key", retryproof.Of("pay", story).Sub("charge"), "pay_3j83z93695b1acc0adrjhfdkym0y0ezg:charge", "pay_" + sum("pay", "payments", "u1", string(k1)) + ":charge"},
-		{"second attempt", retryproof.ID("pay_7").Sub("attempt-2", "psp_b"), "pay_7:attempt-2:psp_b", "pay_7:attempt-2:psp_b"},
-		{"refund", retryproof.ID("pay_7").Sub("cancel", "refund"), "pay_7:cancel:refund", "pay_7:cancel:refund"},
-		{"event", retryproof.ID("pay_7").Sub("SUCCEEDED"), "pay_7:SUCCEEDED", "pay_7:SUCCEEDED"},
+		{"processor key", core.DeriveScoped("pay", story).Sub("charge"), "pay_3j83z93695b1acc0adrjhfdkym0y0ezg:charge", "pay_" + sum("pay", "payments", "u1", string(k1)) + ":charge"},
+		{"second attempt", core.ID("pay_7").Sub("attempt-2", "psp_b"), "pay_7:attempt-2:psp_b", "pay_7:attempt-2:psp_b"},
+		{"refund", core.ID("pay_7").Sub("cancel", "refund"), "pay_7:cancel:refund", "pay_7:cancel:refund"},
+		{"event", core.ID("pay_7").Sub("SUCCEEDED"), "pay_7:SUCCEEDED", "pay_7:SUCCEEDED"},
 	} {
 		if c.got != c.golden {
 			t.Errorf("%s: got %s, want %s", c.name, c.got, c.golden)
@@ -62,7 +62,7 @@ func TestDerivedIDsNeverChange(t *testing.T) {
 // case 11
 func TestTwoScopesNeverShareAnID(t *testing.T) {
 	t.Parallel()
-	scopes := []retryproof.Scope{
+	scopes := []core.Scope{
 		{Endpoint: "payments", Caller: "u1:x", Key: "k"},
 		{Endpoint: "payments", Caller: "u1", Key: "x:k"},
 		{Endpoint: "payments:u1", Caller: "x", Key: "k"},
@@ -81,9 +81,9 @@ func TestTwoScopesNeverShareAnID(t *testing.T) {
 		{Endpoint: "POST /payments", Caller: "u1", Key: "k"},
 		{Endpoint: "POST /payments", Caller: "u2", Key: "k"},
 	}
-	seen := map[string]retryproof.Scope{}
+	seen := map[string]core.Scope{}
 	for _, s := range scopes {
-		for _, id := range []string{string(s.ID()), string(retryproof.Of("pay", s)), retryproof.Of("pay", s).Sub("charge")} {
+		for _, id := range []string{string(s.ID()), string(core.DeriveScoped("pay", s)), core.DeriveScoped("pay", s).Sub("charge")} {
 			if other, taken := seen[id]; taken {
 				t.Errorf("%#v and %#v share %s", s, other, id)
 			}
@@ -98,15 +98,15 @@ func TestTwoScopesNeverShareAnID(t *testing.T) {
 func TestPartsCannotMoveFromOneToTheNext(t *testing.T) {
 	t.Parallel()
 	lists := [][]string{{}, {""}, {"", ""}, {"ab"}, {"a", "b"}, {"", "ab"}, {"ab", ""}, {"a:b"}, {"a", ":b"}, {"a:", "b"}}
-	seen := map[retryproof.ID][]string{}
+	seen := map[core.ID][]string{}
 	for _, parts := range lists {
-		id := retryproof.Derive("x", parts...)
+		id := core.Derive("x", parts...)
 		if other, taken := seen[id]; taken {
 			t.Errorf("%q and %q share %s", parts, other, id)
 		}
 		seen[id] = parts
 	}
-	if a, b := retryproof.Derive("x", "y", "z"), retryproof.Derive("xy", "z"); strings.TrimPrefix(string(a), "x_") == strings.TrimPrefix(string(b), "xy_") {
+	if a, b := core.Derive("x", "y", "z"), core.Derive("xy", "z"); strings.TrimPrefix(string(a), "x_") == strings.TrimPrefix(string(b), "xy_") {
 		t.Error("the kind runs into the first part")
 	}
 }
@@ -120,7 +120,7 @@ func TestSubRefusesPartsThatCouldGiveOneNameTwice(t *testing.T) {
 					t.Errorf("Sub(%q) did not panic", parts)
 				}
 			}()
-			retryproof.ID("pay_7").Sub(parts...)
+			core.ID("pay_7").Sub(parts...)
 		}()
 	}
 }
@@ -131,12 +131,12 @@ func FuzzDeriveTellsListsApart(f *testing.F) {
 	f.Add("a", "b", "a", "b")
 	f.Fuzz(func(t *testing.T, a, b, c, d string) {
 		same := a == c && b == d
-		first := retryproof.Scope{Endpoint: "e", Caller: a, Key: retryproof.Key(b)}
-		second := retryproof.Scope{Endpoint: "e", Caller: c, Key: retryproof.Key(d)}
+		first := core.Scope{Endpoint: "e", Caller: a, Key: core.Key(b)}
+		second := core.Scope{Endpoint: "e", Caller: c, Key: core.Key(d)}
 		if got := first.ID() == second.ID(); got != same {
 			t.Errorf("(%q, %q) and (%q, %q): got one id %v, want %v", a, b, c, d, got, same)
 		}
-		if got, want := string(retryproof.Derive("pay", "e", a, b)), "pay_"+sum("pay", "e", a, b); got != want {
+		if got, want := string(core.Derive("pay", "e", a, b)), "pay_"+sum("pay", "e", a, b); got != want {
 			t.Errorf("got %s, want %s", got, want)
 		}
 	})

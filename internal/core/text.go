@@ -1,4 +1,4 @@
-package retryproof
+package core
 
 import (
 	"fmt"

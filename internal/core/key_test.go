@@ -1,4 +1,4 @@
-package retryproof_test
+package core_test
 
 import (
 	"bytes"
@@ -10,13 +10,13 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/internal/core"
 )
 
 // case 9
 func TestKeySyntax(t *testing.T) {
 	t.Parallel()
-	const missing, malformed = retryproof.CodeKeyMissing, retryproof.CodeKeyMalformed
+	const missing, malformed = core.CodeKeyMissing, core.CodeKeyMalformed
 	var visible strings.Builder
 	for c := byte(0x21); c < 0x7f; c++ {
 		visible.WriteByte(c)
@@ -26,7 +26,7 @@ func TestKeySyntax(t *testing.T) {
 		name   string
 		header []string
 		want   string
-		code   retryproof.Code
+		code   core.Code
 	}{
 		{"no header", nil, "", missing},
 		{"empty", []string{""}, "", missing},
@@ -58,7 +58,7 @@ func TestKeySyntax(t *testing.T) {
 		{"escape at the end", []string{`"K1\"`}, "", malformed},
 		{"raw quote inside", []string{`K"1`}, `K"1`, ""},
 		{"raw backslash", []string{`K\1`}, `K\1`, ""},
-		{"every visible byte", []string{retryproof.Key("x" + visible.String()[1:]).Header()}, "x" + visible.String()[1:], ""},
+		{"every visible byte", []string{core.Key("x" + visible.String()[1:]).Header()}, "x" + visible.String()[1:], ""},
 		{"0xff", []string{"\xff"}, "", malformed},
 		{"quoted 0xff", []string{"\"\xff\""}, "", malformed},
 		{"delete", []string{"K\x7f"}, "", malformed},
@@ -95,14 +95,14 @@ func TestKeySyntax(t *testing.T) {
 		{"dot right after the at sign", []string{"a@.b"}, "a@.b", ""},
 		{"dot at the end", []string{"a@b."}, "a@b.", ""},
 	} {
-		got, err := retryproof.KeyFromHeader(c.header)
-		if string(got) != c.want || retryproof.CodeOf(err) != c.code {
-			t.Errorf("%s: got %q, code %q, want %q, code %q", c.name, string(got), retryproof.CodeOf(err), c.want, c.code)
+		got, err := core.KeyFromHeader(c.header)
+		if string(got) != c.want || core.CodeOf(err) != c.code {
+			t.Errorf("%s: got %q, code %q, want %q, code %q", c.name, string(got), core.CodeOf(err), c.want, c.code)
 		}
 		if c.code == "" {
 			continue
 		}
-		if got, want := retryproof.OutcomeOf(err), retryproof.NotDone; got != want {
+		if got, want := core.OutcomeOf(err), core.NotDone; got != want {
 			t.Errorf("%s: got outcome %v, want %v", c.name, got, want)
 		}
 		for _, v := range c.header {
@@ -118,19 +118,19 @@ func FuzzKeyFromHeader(f *testing.F) {
 		f.Add(seed)
 	}
 	f.Fuzz(func(t *testing.T, v string) {
-		key, err := retryproof.KeyFromHeader([]string{v})
+		key, err := core.KeyFromHeader([]string{v})
 		if err != nil {
-			if key != "" || retryproof.OutcomeOf(err) != retryproof.NotDone {
-				t.Fatalf("got %q and outcome %v, want no key and not done", string(key), retryproof.OutcomeOf(err))
+			if key != "" || core.OutcomeOf(err) != core.NotDone {
+				t.Fatalf("got %q and outcome %v, want no key and not done", string(key), core.OutcomeOf(err))
 			}
 			return
 		}
-		if again, err := retryproof.ParseKey(string(key)); again != key || err != nil {
+		if again, err := core.ParseKey(string(key)); again != key || err != nil {
 			t.Fatalf("ParseKey of an accepted key: got %q, %v", string(again), err)
 		}
 		quoted := `"` + strings.NewReplacer(`\`, `\\`, `"`, `\"`).Replace(string(key)) + `"`
 		for _, sent := range []string{quoted, key.Header()} {
-			if again, err := retryproof.KeyFromHeader([]string{sent}); again != key || err != nil {
+			if again, err := core.KeyFromHeader([]string{sent}); again != key || err != nil {
 				t.Fatalf("%s is read as %q, %v, want %q", sent, string(again), err, string(key))
 			}
 		}
@@ -147,15 +147,15 @@ func FuzzParseKey(f *testing.F) {
 	f.Add("order@42")
 	address := regexp.MustCompile(`[^@]@[A-Za-z0-9_-]+(\.[A-Za-z0-9_-]+)*\.[A-Za-z]{2}`)
 	f.Fuzz(func(t *testing.T, s string) {
-		key, err := retryproof.ParseKey(s)
+		key, err := core.ParseKey(s)
 		if err == nil && address.MatchString(s) {
 			t.Fatalf("accepted %q, which holds an e-mail address", s)
 		}
-		if err == nil && (string(key) != s || s == "" || len(s) > retryproof.MaxKeyBytes || strings.ContainsFunc(s, func(r rune) bool { return r <= ' ' || r >= 0x7f })) {
+		if err == nil && (string(key) != s || s == "" || len(s) > core.MaxKeyBytes || strings.ContainsFunc(s, func(r rune) bool { return r <= ' ' || r >= 0x7f })) {
 			t.Fatalf("accepted %q as %q", s, string(key))
 		}
-		if err != nil && (key != "" || retryproof.CodeOf(err) == "") {
-			t.Fatalf("got %q, code %q, want no key and a code", string(key), retryproof.CodeOf(err))
+		if err != nil && (key != "" || core.CodeOf(err) == "") {
+			t.Fatalf("got %q, code %q, want no key and a code", string(key), core.CodeOf(err))
 		}
 	})
 }
@@ -164,17 +164,17 @@ func TestNoVerbOrLogHandlerPrintsAKey(t *testing.T) {
 	t.Parallel()
 	type around struct {
 		Name  string
-		Scope retryproof.Scope
-		Keys  []retryproof.Key
-		ByKey map[retryproof.Key]int
+		Scope core.Scope
+		Keys  []core.Key
+		ByKey map[core.Key]int
 	}
-	secret := retryproof.Key("secret-key-4711")
-	scope := retryproof.Scope{Endpoint: "payments", Caller: "u1", Key: secret}
+	secret := core.Key("secret-key-4711")
+	scope := core.Scope{Endpoint: "payments", Caller: "u1", Key: secret}
 	values := map[string]any{
 		"key": secret, "pointer": &secret, "scope": scope, "pointer to scope": &scope,
-		"struct":            around{"n", scope, []retryproof.Key{secret}, map[retryproof.Key]int{secret: 1}},
-		"pointer to struct": &around{Scope: scope}, "list": []retryproof.Scope{scope}, "map": map[string]retryproof.Scope{"s": scope},
-		"error": fmt.Errorf("key %v: %w", secret, &retryproof.Error{Message: fmt.Sprint(scope)}),
+		"struct":            around{"n", scope, []core.Key{secret}, map[core.Key]int{secret: 1}},
+		"pointer to struct": &around{Scope: scope}, "list": []core.Scope{scope}, "map": map[string]core.Scope{"s": scope},
+		"error": fmt.Errorf("key %v: %w", secret, &core.Error{Message: fmt.Sprint(scope)}),
 	}
 	shows := func(s string) bool {
 		return strings.Contains(s, string(secret)) || strings.Contains(s, fmt.Sprintf("%x", string(secret))) || strings.Contains(s, fmt.Sprintf("%X", string(secret)))
@@ -204,10 +204,10 @@ func TestPrintedKeysCanBeToldApart(t *testing.T) {
 	if got, want := fmt.Sprint(k1), "key:"+sum("log-key", string(k1))[:8]; got != want || got != "key:z3nmy4hq" {
 		t.Errorf("got %s, want %s", got, want)
 	}
-	if got, want := fmt.Sprint(retryproof.Key("")), "key:none"; got != want {
+	if got, want := fmt.Sprint(core.Key("")), "key:none"; got != want {
 		t.Errorf("got %s, want %s", got, want)
 	}
-	if fmt.Sprint(retryproof.Key("a")) == fmt.Sprint(retryproof.Key("b")) {
+	if fmt.Sprint(core.Key("a")) == fmt.Sprint(core.Key("b")) {
 		t.Error("two keys print alike")
 	}
 }
@@ -221,8 +221,8 @@ func TestTheJSONOfAScopeIsForLogsOnly(t *testing.T) {
 	if got, want := string(data), `{"endpoint":"payments","caller":"u1","key":"key:z3nmy4hq"}`; got != want {
 		t.Errorf("got %s, want %s", got, want)
 	}
-	var back retryproof.Scope
-	if err := json.Unmarshal(data, &back); retryproof.CodeOf(err) != retryproof.CodeInvalid || back != (retryproof.Scope{}) {
+	var back core.Scope
+	if err := json.Unmarshal(data, &back); core.CodeOf(err) != core.CodeInvalid || back != (core.Scope{}) {
 		t.Errorf("got %v and %v, want a refusal", back, err)
 	}
 }
@@ -233,7 +233,7 @@ func TestAKeyAloneSurvivesJSON(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	var got retryproof.Key
+	var got core.Key
 	if err := json.Unmarshal(data, &got); err != nil || got != k1 {
 		t.Errorf("got %q, %v, want %q", string(got), err, string(k1))
 	}
@@ -242,21 +242,21 @@ func TestAKeyAloneSurvivesJSON(t *testing.T) {
 func TestScopeNeedsAllThreeParts(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
-		scope retryproof.Scope
-		want  retryproof.Code
+		scope core.Scope
+		want  core.Code
 	}{
 		{story, ""},
-		{retryproof.Scope{Caller: "u1", Key: "k"}, retryproof.CodeInvalid},
-		{retryproof.Scope{Endpoint: "e", Key: "k"}, retryproof.CodeInvalid},
-		{retryproof.Scope{Endpoint: "e", Caller: "u1"}, retryproof.CodeKeyMissing},
+		{core.Scope{Caller: "u1", Key: "k"}, core.CodeInvalid},
+		{core.Scope{Endpoint: "e", Key: "k"}, core.CodeInvalid},
+		{core.Scope{Endpoint: "e", Caller: "u1"}, core.CodeKeyMissing},
 	} {
 		err := c.scope.Valid()
-		if got := retryproof.CodeOf(err); got != c.want {
+		if got := core.CodeOf(err); got != c.want {
 			t.Errorf("%v: got %q, want %q", c.scope, got, c.want)
 		}
-		var e *retryproof.Error
-		if errors.As(err, &e) && e.Outcome != retryproof.NotDone {
-			t.Errorf("%v: got %v, want %v", c.scope, e.Outcome, retryproof.NotDone)
+		var e *core.Error
+		if errors.As(err, &e) && e.Outcome != core.NotDone {
+			t.Errorf("%v: got %v, want %v", c.scope, e.Outcome, core.NotDone)
 		}
 	}
 }
@@ -267,15 +267,15 @@ func TestAScopeHasALongestEndpointCallerAndKey(t *testing.T) {
 	for _, c := range []struct {
 		name                  string
 		endpoint, caller, key int
-		want                  retryproof.Code
+		want                  core.Code
 	}{
-		{"longest", retryproof.MaxEndpointBytes, retryproof.MaxCallerBytes, retryproof.MaxKeyBytes, ""},
-		{"endpoint", retryproof.MaxEndpointBytes + 1, 1, 1, retryproof.CodeInvalid},
-		{"caller", 1, retryproof.MaxCallerBytes + 1, 1, retryproof.CodeInvalid},
-		{"key", 1, 1, retryproof.MaxKeyBytes + 1, retryproof.CodeKeyMalformed},
+		{"longest", core.MaxEndpointBytes, core.MaxCallerBytes, core.MaxKeyBytes, ""},
+		{"endpoint", core.MaxEndpointBytes + 1, 1, 1, core.CodeInvalid},
+		{"caller", 1, core.MaxCallerBytes + 1, 1, core.CodeInvalid},
+		{"key", 1, 1, core.MaxKeyBytes + 1, core.CodeKeyMalformed},
 	} {
-		s := retryproof.Scope{Endpoint: strings.Repeat("e", c.endpoint), Caller: strings.Repeat("c", c.caller), Key: retryproof.Key(strings.Repeat("k", c.key))}
-		if got := retryproof.CodeOf(s.Valid()); got != c.want {
+		s := core.Scope{Endpoint: strings.Repeat("e", c.endpoint), Caller: strings.Repeat("c", c.caller), Key: core.Key(strings.Repeat("k", c.key))}
+		if got := core.CodeOf(s.Valid()); got != c.want {
 			t.Errorf("%s: got %q, want %q", c.name, got, c.want)
 		}
 	}

@@ -1,4 +1,4 @@
-package retryproof
+package core
 
 import (
 	"strings"
@@ -23,7 +23,7 @@ var periodForms = []string{"2006-01", "2006-01-02", "2006-01-02T15:04"}
 // [ID].
 func PeriodKey(subject, start string) (Key, error) {
 	if subject == "" {
-		return "", Refused(CodeInvalid, "the period has no subject", nil)
+		return "", Reject(CodeInvalid, "the period has no subject", nil)
 	}
 	for _, form := range periodForms {
 		if t, err := time.Parse(form, start); err == nil && t.Format(form) == start {

@@ -1,16 +1,16 @@
-package retryproof_test
+package core_test
 
 import (
 	"strings"
 	"testing"
 
-	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/internal/core"
 )
 
 // case 65
 func TestANameFromOutsideCanAlwaysBeKept(t *testing.T) {
 	t.Parallel()
-	long := strings.Repeat("x", retryproof.MaxIDBytes)
+	long := strings.Repeat("x", core.MaxIDBytes)
 	for _, c := range []struct{ name, want string }{
 		{"", ""},
 		{"ch_1", "ch_1"},
@@ -21,7 +21,7 @@ func TestANameFromOutsideCanAlwaysBeKept(t *testing.T) {
 		{`"ch_1\x00"`, `"\"ch_1\\x00\""`},
 		{long + "x", `"` + long[:222] + "~" + sum("long-id", long+"x")},
 	} {
-		if got := retryproof.EscapeID(c.name); got != c.want {
+		if got := core.EscapeID(c.name); got != c.want {
 			t.Errorf("%q: got %s, want %s", c.name, got, c.want)
 		}
 	}
@@ -34,14 +34,14 @@ func FuzzEscapeID(f *testing.F) {
 	f.Add(strings.Repeat("\x00", 600), strings.Repeat("\x00", 601))
 	f.Add(`"a`, `"\"a"`)
 	f.Fuzz(func(t *testing.T, a, b string) {
-		x, y := retryproof.EscapeID(a), retryproof.EscapeID(b)
+		x, y := core.EscapeID(a), core.EscapeID(b)
 		if (x == y) != (a == b) {
 			t.Errorf("%q and %q: got %s and %s", a, b, x, y)
 		}
-		if err := retryproof.CheckIDs("it", x); err != nil {
+		if err := core.CheckIDs("it", x); err != nil {
 			t.Errorf("%q: got %s, which cannot be kept: %v", a, x, err)
 		}
-		if back, whole := retryproof.UnescapeID(x); whole && back != a || !whole && len(a) < 60 {
+		if back, whole := core.UnescapeID(x); whole && back != a || !whole && len(a) < 60 {
 			t.Errorf("%q: got %q back, whole %v", a, back, whole)
 		}
 	})

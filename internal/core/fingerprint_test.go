@@ -1,20 +1,20 @@
-package retryproof_test
+package core_test
 
 import (
 	"math"
 	"testing"
 
-	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/internal/core"
 )
 
-func order(amount int64) retryproof.Fingerprint {
-	return retryproof.FingerprintOf(retryproof.Int("amount", amount), retryproof.Text("currency", "USD"))
+func order(amount int64) core.Fingerprint {
+	return core.FingerprintOf(core.Int("amount", amount), core.Text("currency", "USD"))
 }
 
 // orderV2 is the same program one release later: it hashes one field more.
-func orderV2(amount int64, capture string) retryproof.Fingerprint {
-	return retryproof.FingerprintOf(retryproof.Int("amount", amount), retryproof.Text("currency", "USD"),
-		retryproof.Text("capture", capture).Since(2))
+func orderV2(amount int64, capture string) core.Fingerprint {
+	return core.FingerprintOf(core.Int("amount", amount), core.Text("currency", "USD"),
+		core.Text("capture", capture).Since(2))
 }
 
 func TestFingerprintsNeverChange(t *testing.T) {
@@ -22,7 +22,7 @@ func TestFingerprintsNeverChange(t *testing.T) {
 	v1 := sum("fingerprint", "amount", "i", "3000", "currency", "s", "USD")
 	v2 := sum("fingerprint", "amount", "i", "3000", "currency", "s", "USD", "capture", "s", "now")
 	for _, c := range []struct {
-		got      retryproof.Fingerprint
+		got      core.Fingerprint
 		golden   string
 		computed string
 		version  int
@@ -41,21 +41,21 @@ func TestFingerprintsNeverChange(t *testing.T) {
 
 func TestAnotherMeaningIsAnotherFingerprint(t *testing.T) {
 	t.Parallel()
-	text := func(name, value string) retryproof.Fingerprint {
-		return retryproof.FingerprintOf(retryproof.Text(name, value))
+	text := func(name, value string) core.Fingerprint {
+		return core.FingerprintOf(core.Text(name, value))
 	}
-	number := func(v int64) retryproof.Fingerprint { return retryproof.FingerprintOf(retryproof.Int("n", v)) }
+	number := func(v int64) core.Fingerprint { return core.FingerprintOf(core.Int("n", v)) }
 	// cases 12 and 13
-	prints := []retryproof.Fingerprint{
-		retryproof.FingerprintOf(), text("n", ""), text("n", "3000"), number(3000), number(-3000), number(0),
+	prints := []core.Fingerprint{
+		core.FingerprintOf(), text("n", ""), text("n", "3000"), number(3000), number(-3000), number(0),
 		number(1<<53 - 1), number(1 << 53), number(1<<53 + 1),
 		number(math.MaxInt64), number(math.MaxInt64 - 1), number(math.MinInt64), number(math.MinInt64 + 1),
 		text("order", "A\xff"), text("order", "A\xfe"), text("order", "A\ufffd"),
 		text("order", "caf\u00e9"), text("order", "cafe\u0301"), text("ab", "c"), text("a", "bc"),
-		retryproof.FingerprintOf(retryproof.Text("a", "1"), retryproof.Text("b", "2")),
-		retryproof.FingerprintOf(retryproof.Text("b", "2"), retryproof.Text("a", "1")),
-		retryproof.FingerprintOf(retryproof.Text("a", "1"), retryproof.Text("b", "")),
-		retryproof.FingerprintOf(retryproof.Text("a", "1s"), retryproof.Text("b", "2")),
+		core.FingerprintOf(core.Text("a", "1"), core.Text("b", "2")),
+		core.FingerprintOf(core.Text("b", "2"), core.Text("a", "1")),
+		core.FingerprintOf(core.Text("a", "1"), core.Text("b", "")),
+		core.FingerprintOf(core.Text("a", "1s"), core.Text("b", "2")),
 	}
 	for i, a := range prints {
 		for j, b := range prints {
@@ -71,7 +71,7 @@ func TestAReleaseThatHashesOneFieldMoreKeepsRetriesWorking(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		name         string
-		claimed, now retryproof.Fingerprint
+		claimed, now core.Fingerprint
 		want         bool
 	}{
 		{"v1 claims, v2 repeats", order(3000), orderV2(3000, "now"), true},
@@ -93,20 +93,20 @@ func TestAReleaseThatHashesOneFieldMoreKeepsRetriesWorking(t *testing.T) {
 // case 71
 func TestRequestsAreComparedByTheBestWayInWhichBothCouldBeRead(t *testing.T) {
 	t.Parallel()
-	to := retryproof.Text("to", "m1")
-	read := func(bytes, list, tree string) retryproof.Fingerprint {
-		fields := []retryproof.Field{to, retryproof.Text("bytes", bytes).Only(1)}
+	to := core.Text("to", "m1")
+	read := func(bytes, list, tree string) core.Fingerprint {
+		fields := []core.Field{to, core.Text("bytes", bytes).Only(1)}
 		if list != "" {
-			fields = append(fields, retryproof.Text("list", list).Only(2))
+			fields = append(fields, core.Text("list", list).Only(2))
 		}
 		if tree != "" {
-			fields = append(fields, retryproof.Text("tree", tree).Only(3))
+			fields = append(fields, core.Text("tree", tree).Only(3))
 		}
-		return retryproof.FingerprintOf(fields...)
+		return core.FingerprintOf(fields...)
 	}
 	for _, c := range []struct {
 		name        string
-		first, then retryproof.Fingerprint
+		first, then core.Fingerprint
 		want        bool
 	}{
 		{"both trees, other bytes", read("a", "", "T"), read("b", "", "T"), true},
@@ -124,7 +124,7 @@ func TestRequestsAreComparedByTheBestWayInWhichBothCouldBeRead(t *testing.T) {
 
 func TestBrokenFingerprintsAreNeverTheSame(t *testing.T) {
 	t.Parallel()
-	for _, broken := range []retryproof.Fingerprint{"", ",", "1", "1=", "=x", "x=y", "0=x", "-1=x", "+1=x", "01=x", "1=x,1=y", "1=x,1=x"} {
+	for _, broken := range []core.Fingerprint{"", ",", "1", "1=", "=x", "x=y", "0=x", "-1=x", "+1=x", "01=x", "1=x,1=y", "1=x,1=x"} {
 		if broken.Same(broken) || broken.Same(order(1)) || order(1).Same(broken) {
 			t.Errorf("%q is the same as something", broken)
 		}
@@ -132,10 +132,10 @@ func TestBrokenFingerprintsAreNeverTheSame(t *testing.T) {
 			t.Errorf("%q: got version %d, want 0", broken, got)
 		}
 	}
-	if retryproof.Fingerprint("1=x").Same("2=x") {
+	if core.Fingerprint("1=x").Same("2=x") {
 		t.Error("fingerprints without a common version are the same")
 	}
-	if got, want := retryproof.Fingerprint("1=x,3=y,2=z").Version(), 3; got != want {
+	if got, want := core.Fingerprint("1=x,3=y,2=z").Version(), 3; got != want {
 		t.Errorf("got version %d, want %d", got, want)
 	}
 }
@@ -147,7 +147,7 @@ func FuzzFingerprintSame(f *testing.F) {
 	f.Add("", ",=,")
 	f.Add("9999999999999999999=a", "1=a")
 	f.Fuzz(func(t *testing.T, a, b string) {
-		x, y := retryproof.Fingerprint(a), retryproof.Fingerprint(b)
+		x, y := core.Fingerprint(a), core.Fingerprint(b)
 		if x.Same(y) != y.Same(x) {
 			t.Errorf("%q and %q: the answer depends on who asks", a, b)
 		}

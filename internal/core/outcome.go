@@ -1,4 +1,4 @@
-package retryproof
+package core
 
 import (
 	"errors"
@@ -36,26 +36,26 @@ type Code string
 
 // The codes of this module. Callers may branch on them; they do not change.
 const (
-	CodeKeyMissing   Code = "key-missing"   // 400
-	CodeKeyMalformed Code = "key-malformed" // 400
-	CodeInvalid      Code = "invalid"       // 400
-	CodeUnauthorized Code = "unauthorized"  // 401
-	CodeForbidden    Code = "forbidden"     // 403
-	CodeNotFound     Code = "not-found"     // 404
-	CodeInProgress   Code = "in-progress"   // 409 with Retry-After
-	CodeVoid         Code = "void"          // 409, forever
-	CodeTooLarge     Code = "too-large"     // 413
-	CodeKeyReused    Code = "key-reused"    // 422
-	CodeExceeds      Code = "exceeds"       // 422: more than what is left
-	CodeMoved        Code = "moved"         // 409: it is in another state by now
-	CodeOtherRegion  Code = "other-region"  // 409: the caller's home Region is another; this request did not run
-	CodeTooMany      Code = "too-many"      // 429 with Retry-After
-	CodeTooLate      Code = "too-late"      // 503: this request did not run
-	CodeUnavailable  Code = "unavailable"   // 503 with Retry-After: this request did not run
-	CodeConflict     Code = "conflict"      // a lock is held: try again
-	CodeReadOnly     Code = "read-only"     // the store is a replica or read-only
-	CodePermanent    Code = "permanent"     // trying again cannot help
-	CodeUnknown      Code = "unknown"       // nobody knows whether it happened
+	CodeKeyMissing    Code = "key-missing"    // 400
+	CodeKeyMalformed  Code = "key-malformed"  // 400
+	CodeInvalid       Code = "invalid"        // 400
+	CodeUnauthorized  Code = "unauthorized"   // 401
+	CodeForbidden     Code = "forbidden"      // 403
+	CodeNotFound      Code = "not-found"      // 404
+	CodeInProgress    Code = "in-progress"    // 409 with Retry-After
+	CodeVoid          Code = "void"           // 409, forever
+	CodeTooLarge      Code = "too-large"      // 413
+	CodeKeyReused     Code = "key-reused"     // 422
+	CodeLimitExceeded Code = "limit-exceeded" // 422: more than what is left
+	CodeStateChanged  Code = "state-changed"  // 409: it is in another state by now
+	CodeOtherRegion   Code = "other-region"   // 409: the caller's home Region is another; this request did not run
+	CodeRateLimited   Code = "rate-limited"   // 429 with Retry-After
+	CodeTooLate       Code = "too-late"       // 503: this request did not run
+	CodeUnavailable   Code = "unavailable"    // 503 with Retry-After: this request did not run
+	CodeConflict      Code = "conflict"       // a lock is held: try again
+	CodeReadOnly      Code = "read-only"      // the store is a replica or read-only
+	CodePermanent     Code = "permanent"      // trying again cannot help
+	CodeUnknown       Code = "unknown"        // nobody knows whether it happened
 )
 
 // Error is an error that says what it knows about the effect.
@@ -136,7 +136,7 @@ func CodeOf(err error) Code {
 	return ""
 }
 
-// Refused wraps cause as NotDone with the given code.
-func Refused(code Code, message string, cause error) error {
+// Reject wraps cause as NotDone with the given code.
+func Reject(code Code, message string, cause error) error {
 	return &Error{Outcome: NotDone, Code: code, Message: message, Err: cause}
 }

@@ -1,4 +1,4 @@
-package retryproof_test
+package core_test
 
 import (
 	"context"
@@ -7,15 +7,15 @@ import (
 	"time"
 	_ "time/tzdata" // Europe/Paris, also where the machine has no time zones
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/clock/clocktest"
+	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/effect"
 	"github.com/retryproof/retryproof/store/memory"
 )
 
-func periodKey(t *testing.T, subject, start string) retryproof.Key {
+func periodKey(t *testing.T, subject, start string) core.Key {
 	t.Helper()
-	key, err := retryproof.PeriodKey(subject, start)
+	key, err := core.PeriodKey(subject, start)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -29,7 +29,7 @@ func TestPeriodKeyIsPinned(t *testing.T) {
 		if want := "period_" + sum("period", "subscription 17: bill", start); string(got) != want {
 			t.Errorf("%s: got another key than %s", start, want)
 		}
-		if _, err := retryproof.ParseKey(string(got)); err != nil {
+		if _, err := core.ParseKey(string(got)); err != nil {
 			t.Errorf("%s: got error %v, want a key that every server takes", start, err)
 		}
 	}
@@ -42,11 +42,11 @@ func TestPeriodHasOneSpelling(t *testing.T) {
 	t.Parallel()
 	for _, start := range []string{"", "2026", "2026-3", "2026-3-29", "2026-02-30", "29.03.2026", " 2026-03-29", "2026-03-29 ", "2026-03-29T10:59Z",
 		"2026-03-29T10:59:00", "2026-03-29 10:59", "2026-03-29T24:00", "2026-03-29T10:59+02:00", "2026-W13", "1774778340"} {
-		if key, err := retryproof.PeriodKey("bill", start); retryproof.CodeOf(err) != retryproof.CodeInvalid || key != "" {
+		if key, err := core.PeriodKey("bill", start); core.CodeOf(err) != core.CodeInvalid || key != "" {
 			t.Errorf("%q: got a key or error %v, want CodeInvalid", start, err)
 		}
 	}
-	if _, err := retryproof.PeriodKey("", "2026-03-29"); retryproof.CodeOf(err) != retryproof.CodeInvalid {
+	if _, err := core.PeriodKey("", "2026-03-29"); core.CodeOf(err) != core.CodeInvalid {
 		t.Errorf("no subject: got error %v, want CodeInvalid", err)
 	}
 }
@@ -69,9 +69,9 @@ func newTill(t *testing.T) *till {
 	return &till{t: t, clock: c, engine: engine}
 }
 
-func (b *till) charge(key retryproof.Key, amount int64) {
+func (b *till) charge(key core.Key, amount int64) {
 	b.t.Helper()
-	r := effect.Request{Scope: retryproof.Scope{Endpoint: "charges", Caller: "shop", Key: key}, Fingerprint: retryproof.FingerprintOf(retryproof.Int("amount", amount))}
+	r := effect.Request{Scope: core.Scope{Endpoint: "charges", Caller: "shop", Key: key}, Fingerprint: core.FingerprintOf(core.Int("amount", amount))}
 	_, err := b.engine.Do(context.Background(), r, func(context.Context, *effect.Attempt) (effect.Finish, error) {
 		b.charges++
 		return effect.Finish{State: effect.Succeeded}, nil
@@ -148,10 +148,10 @@ func TestJobThatRunsAgainInTheNextMinuteHasTheSameKey(t *testing.T) {
 func TestTwoOrdersOfOneMinuteAndAmountAreTwoCharges(t *testing.T) {
 	t.Parallel()
 	orders, naive := newTill(t), newTill(t)
-	for _, intent := range []retryproof.Key{"0192f0c4-5b7e-7c1a-9d3e-2f4b8a6c1e07", "0192f0c4-5b7e-7f00-8a11-77d0c2b94e55"} {
+	for _, intent := range []core.Key{"0192f0c4-5b7e-7c1a-9d3e-2f4b8a6c1e07", "0192f0c4-5b7e-7f00-8a11-77d0c2b94e55"} {
 		for range 2 { // each is sent twice
 			orders.charge(intent, 3000)
-			naive.charge(retryproof.Key("u1-2026-03-29T10:59-3000"), 3000)
+			naive.charge(core.Key("u1-2026-03-29T10:59-3000"), 3000)
 		}
 	}
 	if orders.charges != 2 || naive.charges != 1 {
@@ -160,9 +160,9 @@ func TestTwoOrdersOfOneMinuteAndAmountAreTwoCharges(t *testing.T) {
 }
 
 func ExamplePeriodKey() {
-	onTime, _ := retryproof.PeriodKey("subscription 17: bill", "2026-03-29")
-	late, _ := retryproof.PeriodKey("subscription 17: bill", "2026-03-29") // the run that failed, again on Monday
-	next, _ := retryproof.PeriodKey("subscription 17: bill", "2026-04-05")
+	onTime, _ := core.PeriodKey("subscription 17: bill", "2026-03-29")
+	late, _ := core.PeriodKey("subscription 17: bill", "2026-03-29") // the run that failed, again on Monday
+	next, _ := core.PeriodKey("subscription 17: bill", "2026-04-05")
 	fmt.Println(onTime == late, onTime == next)
 	// Output: true false
 }

@@ -1,0 +1,117 @@
+package store
+
+import (
+	"context"
+	"time"
+
+	"github.com/retryproof/retryproof/internal/core"
+)
+
+// Transactor is a database that also holds the application's own tables. T is the transaction
+// type that application code uses, such as pgx.Tx or *sql.Tx.
+type Transactor[T any] interface {
+	DB
+
+	// Transact runs f in a transaction and commits if f returns nil. The context passed to f
+	// carries the transaction; see [TxFromContext]. An error from f rolls back and is returned.
+	//
+	// A serialization failure or deadlock, whether reported to f or at COMMIT, is NotDone with
+	// CodeConflict, and running the transaction again may succeed. A COMMIT that was not
+	// acknowledged is Unknown.
+	Transact(ctx context.Context, opts TxOptions, f func(ctx context.Context, tx T) error) error
+
+	// Within returns a DB whose reads and updates are part of tx.
+	Within(tx T) DB
+}
+
+// TxOptions configures [Transactor.Transact]. The zero value is a plain transaction.
+type TxOptions struct {
+	// Name identifies the kind of transaction in traces and logs, such as "once". Optional.
+	Name string
+
+	// Lock names an advisory lock. While one transaction holds it, another fails immediately with
+	// CodeInProgress. It only avoids wasted work, so a driver without locks may ignore it.
+	Lock string
+
+	// Isolation is the minimum isolation level.
+	Isolation Isolation
+
+	// Reads lists rows that the transaction will read. A driver may fetch them together with BEGIN.
+	Reads []Key
+
+	// Now is the time of the transaction; see [Op].
+	Now time.Time
+}
+
+// Isolation is an SQL transaction isolation level. The zero value is the connection's default.
+type Isolation int
+
+// The isolation levels, weakest first.
+const (
+	ReadCommitted Isolation = iota + 1
+	RepeatableRead
+	Serializable
+)
+
+// txKey includes the installation so that a context can carry transactions of several databases.
+type txKey struct{ installation core.InstallationID }
+
+// ContextWithTx returns a context that carries tx, a transaction of db. Drivers call it in Transact.
+func ContextWithTx[T any](ctx context.Context, db DB, tx T) context.Context {
+	ctx = core.MarkTransaction(ctx)
+	return context.WithValue(ctx, txKey{db.ID()}, tx)
+}
+
+// TxFromContext returns the transaction of db that ctx carries, if it has type T.
+func TxFromContext[T any](ctx context.Context, db DB) (T, bool) {
+	tx, ok := ctx.Value(txKey{db.ID()}).(T)
+	return tx, ok
+}
+
+// Portable returns a Transactor whose transaction is a row transaction, [Tx]. It works on every
+// driver and takes part in group commit, but can only access tables declared with [NewTable].
+//
+// Each transaction is one call of db.Update, so its function follows the rules of [Op.Decide]: it
+// may run several times, on another goroutine, and must not perform I/O or recover panics.
+func Portable(db DB) Transactor[*Tx] { return portable{db} }
+
+type portable struct{ DB }
+
+func (p portable) Transact(ctx context.Context, opts TxOptions, f func(context.Context, *Tx) error) error {
+	return p.Update(ctx, Op{
+		Name:  opts.Name,
+		Now:   opts.Now,
+		Reads: opts.Reads,
+		Decide: func(tx *Tx) error {
+			return f(ContextWithTx(ctx, p.DB, tx), tx)
+		},
+	})
+}
+
+func (portable) Within(tx *Tx) DB { return rowTx{tx} }
+
+// rowTx presents a running row transaction as a DB.
+type rowTx struct{ tx *Tx }
+
+func (r rowTx) ID() core.InstallationID { return r.tx.on.id }
+
+func (r rowTx) Update(_ context.Context, op Op) error {
+	mark := len(r.tx.undo)
+	err := op.Decide(r.tx)
+	if err != nil {
+		r.tx.rollback(mark)
+	}
+	return err
+}
+
+func (r rowTx) Read(_ context.Context, keys ...Key) ([]Row, error) {
+	rows := make([]Row, len(keys))
+	for i, key := range keys {
+		rows[i] = r.tx.get(key)
+	}
+	return rows, nil
+}
+
+func (rowTx) List(context.Context, List) ([]Row, error) {
+	return nil, Invalid("store: a row transaction cannot list rows; list them before it begins")
+}
