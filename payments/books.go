@@ -25,7 +25,7 @@ func (b books) Payment(ctx context.Context, id retryproof.ID, caller string) (Pa
 	if err != nil {
 		return Payment{}, err
 	}
-	if g == nil || caller != Anybody && g.Scope.Caller != caller {
+	if g == nil || caller != AnyCaller && g.Scope.Caller != caller {
 		return Payment{}, notFound("there is no such payment")
 	}
 	return g.Row.(Payment), nil
@@ -217,10 +217,10 @@ func (b books) auditQueues(ctx context.Context, a *Audit) error {
 	if err != nil {
 		return err
 	}
-	a.OutboxWaiting, a.OutboxParked = events.Waiting, events.Parked
+	a.OutboxWaiting, a.OutboxDeadLetters = events.Waiting, events.Parked
 	for _, consumer := range []string{consumerCredit, consumerLost} { // a conflict is no message
 		n, err := inbox.In(b.db).CountDeadLetters(ctx, consumer)
-		if a.MessagesParked += n; err != nil {
+		if a.InboxDeadLetters += n; err != nil {
 			return err
 		}
 	}
@@ -228,6 +228,6 @@ func (b books) auditQueues(ctx context.Context, a *Audit) error {
 		return err
 	}
 	counts, err := notify.In(b.db).Count(ctx)
-	a.IntentsPending, a.IntentsSent, a.IntentsRefused = counts[notify.Pending], counts[notify.Sent], counts[notify.Refused]
+	a.NotificationsPending, a.NotificationsSent, a.NotificationsRejected = counts[notify.Pending], counts[notify.Sent], counts[notify.Refused]
 	return err
 }

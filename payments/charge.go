@@ -98,7 +98,7 @@ func (s charging) ours(ctx context.Context, from, to time.Time, after transfer) 
 }
 
 func (s charging) get(ctx context.Context, id retryproof.ID) (transfer, bool, error) {
-	p, err := s.deps.Store.Ledger.Payment(ctx, id, Anybody)
+	p, err := s.deps.Store.Ledger.Payment(ctx, id, AnyCaller)
 	if retryproof.CodeOf(err) == retryproof.CodeNotFound {
 		return transfer{}, false, nil
 	}

@@ -77,7 +77,7 @@ func TestAConflictingMessageLeavesOneTrace(t *testing.T) {
 			evt9 := about(t, payload, eventID(t, payload), "evt_9", `"amount":3000`, `"amount":2900`)
 			before, balance := w.audit(), w.audit().OutboxWaiting
 			wantWebhook(t, w.post(evt9), "conflict")
-			wantWebhook(t, w.post(evt9), "repeats dropped")
+			wantWebhook(t, w.post(evt9), "duplicates dropped")
 			// Another message with the same words is the same contradiction.
 			wantWebhook(t, w.post(about(t, evt9, "evt_9", "evt_10")), "conflict")
 			w.wantState(keyK1, state)
@@ -177,7 +177,7 @@ func TestATraceSurvivesALostCommit(t *testing.T) {
 	w.wantConflicts(1)
 	w.wantMetric("retryproof_psp_conflicts_total ", 1)
 	w.system = well
-	wantWebhook(t, w.post(wrong), "repeats dropped")
+	wantWebhook(t, w.post(wrong), "duplicates dropped")
 	w.wantMetric("retryproof_psp_conflicts_total ", 1)
 }
 

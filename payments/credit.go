@@ -98,7 +98,7 @@ func (s *System) outdated(ctx context.Context, i notify.Record) bool {
 	if id == "" {
 		return false
 	}
-	p, err := s.deps.Store.Ledger.Payment(ctx, id, Anybody)
+	p, err := s.deps.Store.Ledger.Payment(ctx, id, AnyCaller)
 	if err != nil || p.Refunded < p.Amount {
 		return false
 	}

@@ -201,17 +201,17 @@ type Config struct {
 	// AlertAfter is how many questions without an answer call for a person.
 	// Defaults to 10.
 	AlertAfter int
-	// HopsAskPSP lets the hop table count the charges at the PSP instead of in the
+	// HopsQueryPSP lets the hop table count the charges at the PSP instead of in the
 	// ledger. It costs one search per look. Defaults to false.
-	HopsAskPSP bool
+	HopsQueryPSP bool
 	// TimeZone is that of a merchant, in which the days of its totals begin. When its name changes, the next daily comparison
 	// counts all days anew in it, one a minute; until it has reached today, a payment can be in the totals of two days, or of none. Defaults to UTC.
 	TimeZone func(merchantID string) *time.Location
 	// TotalsEvery is the pause between two looks for postings that the totals lack. Defaults to 250 ms.
 	TotalsEvery time.Duration
-	// TotalsElsewhere says that another program computes the totals in the same table: the system then only compares
+	// ExternalTotals says that another program computes the totals in the same table: the system then only compares
 	// them with the ledger. Defaults to computing them.
-	TotalsElsewhere bool
+	ExternalTotals bool
 	// Alone says that no other process can have the same store, so that nothing waits for the lease of a process that
 	// has crashed. Defaults to others being there.
 	Alone bool

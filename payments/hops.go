@@ -96,7 +96,7 @@ type Hop struct {
 	Memory string `json:"memory"`
 	// State is what the hop holds now; empty when it holds nothing.
 	State string `json:"state,omitempty"`
-	// Saw counts what passed: requests, repeats dropped.
+	// Saw counts what passed: requests, duplicates dropped.
 	Saw map[string]int64 `json:"saw"`
 	// LastAt is when it saw something last.
 	LastAt *time.Time `json:"last_at,omitempty"`
@@ -183,7 +183,7 @@ func (s *System) hops(ctx context.Context, p Payment) ([]Hop, error) {
 // chargesOf counts the payment's charges: at the PSP, where the truth is, when the
 // configuration allows the question; else as the ledger knows them.
 func (s *System) chargesOf(ctx context.Context, p Payment) (int64, bool) {
-	if !s.config.HopsAskPSP {
+	if !s.config.HopsQueryPSP {
 		if p.State == effect.Succeeded {
 			return 1, true
 		}
@@ -233,19 +233,19 @@ func guardOf(f queue.Features) (guard, memory string) {
 // What the parts report is counted, and noted for the table.
 
 func (s *System) sawEffect(o effect.Observation) {
-	s.deps.Metrics.Add("retryproof_effects_total", 1, "result", o.What)
+	s.deps.Metrics.Add("retryproof_payments_total", 1, "result", o.What)
 	id := retryproof.ID(o.GuardID)
 	switch o.What {
 	case effect.ObservedFirst:
 		s.saw(id, hopAPI, "first requests")
 	case effect.ObservedReplay, effect.ObservedNotFinal, effect.ObservedBusy:
-		s.saw(id, hopAPI, "repeats answered")
+		s.saw(id, hopAPI, "retries served")
 	case effect.ObservedMismatch:
-		s.saw(id, hopAPI, "mismatches refused")
+		s.saw(id, hopAPI, "mismatches rejected")
 	case effect.ObservedTakeover:
 		s.saw(id, hopAPI, "takeovers")
 	case effect.ObservedFenced:
-		s.saw(id, hopLedger, "late writes refused")
+		s.saw(id, hopLedger, "late writes fenced")
 	case effect.ObservedUnknown:
 		s.saw(id, hopPSP, "no definite answer")
 	}
@@ -256,12 +256,12 @@ func (s *System) sawRefund(o effect.Observation) {
 }
 
 func (s *System) sawResolver(what string, g effect.Guard) {
-	s.deps.Metrics.Add("retryproof_resolver_total", 1, "result", what)
+	s.deps.Metrics.Add("retryproof_payment_recovery_total", 1, "result", what)
 	s.saw(g.ID, hopResolver, what)
 }
 
 func (s *System) sawRefundResolver(what string, g effect.Guard) {
-	s.deps.Metrics.Add("retryproof_refund_resolver_total", 1, "result", what)
+	s.deps.Metrics.Add("retryproof_refund_recovery_total", 1, "result", what)
 	if r, ok := g.Row.(Refund); ok {
 		s.saw(r.PaymentID, hopResolver, "refund "+what)
 	}
@@ -292,7 +292,7 @@ func (s *System) sawDelivery(what string, d queue.Delivery) {
 	case inbox.ObservedApplied:
 		s.saw(id, hopWorker, "credits")
 	case inbox.ObservedRepeat:
-		s.saw(id, hopWorker, "repeats dropped")
+		s.saw(id, hopWorker, "duplicates dropped")
 	case inbox.ObservedParked:
 		s.setAside(hopWorker, d.ID)
 	}
@@ -305,7 +305,7 @@ func (s *System) sawIntent(what string, i notify.Record) {
 	case "sent":
 		s.saw(id, hopPush, "sends")
 	case "skipped":
-		s.saw(id, hopPush, "repeats dropped")
+		s.saw(id, hopPush, "duplicates dropped")
 	case "failed":
 		s.saw(id, hopPush, "failed sends")
 	case "refused":

@@ -96,7 +96,7 @@ func (s *System) CompareOnce(ctx context.Context) (int, error) {
 		if err != nil || l != ledger {
 			continue
 		}
-		_, err = s.deps.Store.Ledger.Payment(ctx, retryproof.ID(id), Anybody) // recorded before its charge
+		_, err = s.deps.Store.Ledger.Payment(ctx, retryproof.ID(id), AnyCaller) // recorded before its charge
 		if retryproof.CodeOf(err) == retryproof.CodeNotFound {
 			err = s.lost(ctx, retryproof.ID(id), chargeRecord(c), "the processor's list")
 		}

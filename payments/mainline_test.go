@@ -51,7 +51,7 @@ func TestOneTapIsOneChargeOneCreditOneNotification(t *testing.T) {
 	}
 	a := w.audit()
 	if a.ByState[effect.Succeeded] != 1 || a.Credits != 1 || a.CreditSum != 3000 || a.SucceededSum != 3000 ||
-		a.IntentsSent != 1 || a.IntentsPending != 0 || a.Unbalanced != 0 || a.WrongBalance != 0 || a.ClaimsInProgress != 0 {
+		a.NotificationsSent != 1 || a.NotificationsPending != 0 || a.Unbalanced != 0 || a.WrongBalance != 0 || a.ClaimsInProgress != 0 {
 		t.Errorf("the books do not agree: %+v", a)
 	}
 }
@@ -135,9 +135,9 @@ func hopsOf(t *testing.T, w *world, key string) map[string]payments.Hop {
 func TestTheHopTableCountsWhatEachHopSaw(t *testing.T) {
 	t.Parallel()
 	for _, askPSP := range []bool{false, true} {
-		t.Run(fmt.Sprintf("HopsAskPSP=%v", askPSP), func(t *testing.T) {
+		t.Run(fmt.Sprintf("HopsQueryPSP=%v", askPSP), func(t *testing.T) {
 			t.Parallel()
-			w := newWorld(t, func(w *world) { w.config.HopsAskPSP = askPSP })
+			w := newWorld(t, func(w *world) { w.config.HopsQueryPSP = askPSP })
 			want(t, w.send(ask{key: keyK1}), http.StatusCreated, "")
 			want(t, w.send(ask{key: keyK1}), http.StatusCreated, "")
 			want(t, w.send(ask{key: keyK1, amount: 3500}), http.StatusUnprocessableEntity, retryproof.CodeKeyReused)
@@ -145,7 +145,7 @@ func TestTheHopTableCountsWhatEachHopSaw(t *testing.T) {
 			for range 2 {
 				for _, payload := range w.webhooks() {
 					wantWebhook(t, w.post(payload), "late")
-					wantWebhook(t, w.post(payload), "repeats dropped")
+					wantWebhook(t, w.post(payload), "duplicates dropped")
 				}
 			}
 			if err := w.system.Flush(t.Context()); err != nil {
@@ -157,8 +157,8 @@ func TestTheHopTableCountsWhatEachHopSaw(t *testing.T) {
 				hop, what string
 				want      int64
 			}{
-				{"payment API", "first requests", 1}, {"payment API", "repeats answered", 1}, {"payment API", "mismatches refused", 1},
-				{"card processor", "calls", 1}, {"card processor", "charges", 1}, {"webhook", "late", 1}, {"webhook", "repeats dropped", 1},
+				{"payment API", "first requests", 1}, {"payment API", "retries served", 1}, {"payment API", "mismatches rejected", 1},
+				{"card processor", "calls", 1}, {"card processor", "charges", 1}, {"webhook", "late", 1}, {"webhook", "duplicates dropped", 1},
 				{"outbox relay", "sends", 1}, {"queue", "deliveries", 1}, {"worker", "credits", 1}, {"push provider", "sends", 1},
 			} {
 				if got := hops[c.hop].Saw[c.what]; got != c.want {

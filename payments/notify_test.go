@@ -114,7 +114,7 @@ func TestAPersonWhoIsGoneHoldsUpNobodysCredit(t *testing.T) {
 	if got := w.log.lines("a notification is not sent any more"); got != 1 {
 		t.Errorf("got %d log lines, want 1", got)
 	}
-	if a := w.audit(); a.IntentsRefused != 1 || a.IntentsSent != 1 || a.IntentsPending != 0 {
+	if a := w.audit(); a.NotificationsRejected != 1 || a.NotificationsSent != 1 || a.NotificationsPending != 0 {
 		t.Errorf("got %+v, want one refused and one sent", a)
 	}
 	if got := hopsOf(t, w, keyK1)["push provider"].State; got != "REFUSED" {

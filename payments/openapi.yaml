@@ -197,7 +197,7 @@ paths:
       responses:
         "200": {$ref: "#/components/responses/OperatorPayment"}
         default: {$ref: "#/components/responses/Problem"}
-  /operator/payments/{id}/ask:
+  /operator/payments/{id}/recheck:
     parameters: [{$ref: "#/components/parameters/ID"}]
     post:
       operationId: askAgain
@@ -206,7 +206,7 @@ paths:
       responses:
         "200": {$ref: "#/components/responses/OperatorPayment"}
         default: {$ref: "#/components/responses/Problem"}
-  /operator/payments/{id}/verdict:
+  /operator/payments/{id}/resolution:
     parameters: [{$ref: "#/components/parameters/ID"}]
     post:
       operationId: decidePayment
@@ -216,7 +216,7 @@ paths:
       responses:
         "200": {$ref: "#/components/responses/OperatorPayment"}
         default: {$ref: "#/components/responses/Problem"}
-  /operator/payments/{id}/refunds/{refund}/ask:
+  /operator/payments/{id}/refunds/{refund}/recheck:
     parameters: [{$ref: "#/components/parameters/ID"}, {$ref: "#/components/parameters/RefundID"}]
     post:
       operationId: askAboutRefund
@@ -225,7 +225,7 @@ paths:
       responses:
         "200": {$ref: "#/components/responses/OperatorPayment"}
         default: {$ref: "#/components/responses/Problem"}
-  /operator/payments/{id}/refunds/{refund}/verdict:
+  /operator/payments/{id}/refunds/{refund}/resolution:
     parameters: [{$ref: "#/components/parameters/ID"}, {$ref: "#/components/parameters/RefundID"}]
     post:
       operationId: decideRefund
@@ -243,7 +243,7 @@ paths:
       responses:
         "200": {description: The longest untouched first, content: {application/json: {schema: {$ref: "#/components/schemas/Unknown"}}}}
         default: {$ref: "#/components/responses/Problem"}
-  /operator/parked:
+  /operator/dead-letters:
     get:
       operationId: listParked
       summary: What waits for a person
@@ -251,7 +251,7 @@ paths:
       responses:
         "200": {description: The oldest first, content: {application/json: {schema: {$ref: "#/components/schemas/Parked"}}}}
         default: {$ref: "#/components/responses/Problem"}
-  /operator/parked/{hop}/{id}/redrive:
+  /operator/dead-letters/{hop}/{id}/redrive:
     parameters: [{$ref: "#/components/parameters/Hop"}, {$ref: "#/components/parameters/ID"}]
     post:
       operationId: redrive

@@ -56,7 +56,7 @@ type operatorRefund struct {
 // allAbout reads everything about the payment of the path.
 func (s *System) allAbout(r *http.Request) (operatorPayment, error) {
 	id := retryproof.ID(r.PathValue("id"))
-	p, err := s.deps.Store.Ledger.Payment(r.Context(), id, Anybody)
+	p, err := s.deps.Store.Ledger.Payment(r.Context(), id, AnyCaller)
 	if err != nil {
 		return operatorPayment{}, err
 	}
@@ -221,7 +221,7 @@ func (s *System) decide(r *http.Request, name string) (any, error) {
 	if ref := refIn(g); v.Reference != "" && ref != v.Reference {
 		return nil, movedBy(g.State, ref) // their earlier verdict, and not this one
 	}
-	s.deps.Metrics.Add("retryproof_verdicts_total", 1, "state", string(v.State))
+	s.deps.Metrics.Add("retryproof_manual_resolutions_total", 1, "state", string(v.State))
 	s.deps.Log.Info("a person gave a verdict", "id", t.id, "state", v.State, "by", name)
 	return s.allAbout(r)
 }

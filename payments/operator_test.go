@@ -76,7 +76,7 @@ func (w *world) verdict(refund, state, reference, reason string) answer {
 	if err != nil {
 		w.t.Fatal(err)
 	}
-	return w.asOperator(ask{path: path + "/verdict", body: string(body)})
+	return w.asOperator(ask{path: path + "/resolution", body: string(body)})
 }
 
 // unknown is a world in which nobody knows what became of K1.
@@ -94,7 +94,7 @@ func TestOnlyOperatorsMayOperate(t *testing.T) {
 	body := `{"state":"FAILED","reason":"x"}`
 	for _, a := range []ask{
 		{method: http.MethodGet, path: "/operator/unknown"}, {method: http.MethodGet, path: operatorPath()},
-		{path: operatorPath() + "/verdict", body: body}, {path: operatorPath() + "/refunds/ref_1/verdict", body: body},
+		{path: operatorPath() + "/resolution", body: body}, {path: operatorPath() + "/refunds/ref_1/resolution", body: body},
 		{path: "/operator/reconciliations", body: `{"from":"2026-03-01T00:00:00Z","to":"2026-03-02T00:00:00Z"}`},
 		{path: "/operator/replays", body: `{"from":"2026-03-01T00:00:00Z","to":"2026-03-02T00:00:00Z"}`},
 	} {
@@ -169,10 +169,10 @@ func TestAVerdictOnWhatMovedChangesNothing(t *testing.T) {
 	refused(w.verdict("", "FAILED", "", "no"), "it is SUCCEEDED by now")
 	refused(w.verdict("", "VOID", "", "no"), "it is SUCCEEDED by now")
 	refused(w.verdict("", "SUCCEEDED", "ch_2", "seen again"), "it is SUCCEEDED as ch_1 by now")
-	refused(w.send(ask{path: operatorPath() + "/verdict", token: "op-bob", body: `{"state":"SUCCEEDED","reference":"ch_1","reason":"me too"}`}), "it is SUCCEEDED by now")
+	refused(w.send(ask{path: operatorPath() + "/resolution", token: "op-bob", body: `{"state":"SUCCEEDED","reference":"ch_1","reason":"me too"}`}), "it is SUCCEEDED by now")
 	w.deliver()
 	w.wantBalance(15_000)
-	w.wantMetric("retryproof_resolver_total result=decided", 1)
+	w.wantMetric("retryproof_payment_recovery_total result=decided", 1)
 
 	void := newWorld(t, withOperators) // voided before an order came
 	wantBodyState(t, void.ask(keyK1), http.StatusOK, "VOID")
@@ -202,7 +202,7 @@ func TestABadVerdictSaysEveryProblem(t *testing.T) {
 		{`{"state":"FAILED","reason":"a\u0000b"}`, []string{"control characters"}},
 		{`{"state":"FAILED","reference":"` + long + `","reason":"x"}`, []string{"up to 200"}},
 	} {
-		got := w.asOperator(ask{path: operatorPath() + "/verdict", body: c.body})
+		got := w.asOperator(ask{path: operatorPath() + "/resolution", body: c.body})
 		want(t, got, http.StatusBadRequest, retryproof.CodeInvalid)
 		var problem struct{ Detail string }
 		if err := json.Unmarshal([]byte(got.body), &problem); err != nil {
@@ -215,7 +215,7 @@ func TestABadVerdictSaysEveryProblem(t *testing.T) {
 		}
 	}
 	huge := `{"state":"FAILED","reason":"` + strings.Repeat("x", 20<<10) + `"}`
-	want(t, w.asOperator(ask{path: operatorPath() + "/verdict", body: huge}), http.StatusRequestEntityTooLarge, retryproof.CodeTooLarge)
+	want(t, w.asOperator(ask{path: operatorPath() + "/resolution", body: huge}), http.StatusRequestEntityTooLarge, retryproof.CodeTooLarge)
 	w.wantState(keyK1, effect.Unknown)
 	if e := w.shownToOperator().Evidence; len(e) != 0 {
 		t.Errorf("got evidence %+v, want none", e)

@@ -236,7 +236,7 @@ func TestAnUnsendableEventIsParked(t *testing.T) {
 	want(t, w.send(ask{key: keyK2}), http.StatusCreated, "")
 	w.deliver()
 	w.wantBalance(15_000)
-	if a := w.audit(); a.OutboxParked != 1 || a.OutboxWaiting != 0 {
+	if a := w.audit(); a.OutboxDeadLetters != 1 || a.OutboxWaiting != 0 {
 		t.Errorf("got %+v, want 1 parked", a)
 	}
 	w.wantMetric("retryproof_outbox_events_total result=parked", 1)

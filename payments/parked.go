@@ -26,7 +26,7 @@ const (
 
 // setAside tells a person, once for each time.
 func (s *System) setAside(hop, eventID string) {
-	s.deps.Log.Error("a message was parked: a person must look (GET /operator/parked)", "hop", hop, "event", eventID)
+	s.deps.Log.Error("a message was parked: a person must look (GET /operator/dead-letters)", "hop", hop, "event", eventID)
 }
 
 // parkedBody is a message that was parked, as an operator sees it. Its body stays
@@ -45,7 +45,7 @@ type parkedBody struct {
 	Bytes          int       `json:"bytes"`
 	Attempts       int       `json:"attempts"`
 	Reason         string    `json:"reason"`
-	DeadLetteredAt time.Time `json:"parked_at"`
+	DeadLetteredAt time.Time `json:"dead_lettered_at"`
 }
 
 // maxParked bounds the list of what was parked, of each hop.

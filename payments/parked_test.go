@@ -20,14 +20,14 @@ type parkedList struct {
 	Parked []struct {
 		Hop, ID, Group, Type, Reason string
 		Bytes, Attempts              int
-		DeadLetteredAt               time.Time `json:"parked_at"`
+		DeadLetteredAt               time.Time `json:"dead_lettered_at"`
 	}
 	Limit int
 }
 
 func (w *world) parkedList() parkedList {
 	w.t.Helper()
-	got := w.asOperator(ask{method: http.MethodGet, path: "/operator/parked"})
+	got := w.asOperator(ask{method: http.MethodGet, path: "/operator/dead-letters"})
 	want(w.t, got, http.StatusOK, "")
 	var out parkedList
 	if err := json.Unmarshal([]byte(got.body), &out); err != nil {
@@ -38,7 +38,7 @@ func (w *world) parkedList() parkedList {
 
 func (w *world) redrive(hop, id string) answer {
 	w.t.Helper()
-	return w.asOperator(ask{path: "/operator/parked/" + hop + "/" + id + "/redrive"})
+	return w.asOperator(ask{path: "/operator/dead-letters/" + hop + "/" + id + "/redrive"})
 }
 
 // case 32
@@ -114,7 +114,7 @@ func TestAMessageThatCannotBeAppliedIsSetAsideAndItsMerchantGoesOn(t *testing.T)
 	if len(got) != 1 || got[0].Hop != "inbox" || got[0].ID != "pay_x:SUCCEEDED" || got[0].Group != "m1" || got[0].Attempts != 1 || !strings.Contains(got[0].Reason, "not its JSON") {
 		t.Errorf("got %+v, want the message and why", got)
 	}
-	if a := w.audit(); a.MessagesParked != 1 || a.ByState[effect.Succeeded] != 21 || a.Credits != 21 {
+	if a := w.audit(); a.InboxDeadLetters != 1 || a.ByState[effect.Succeeded] != 21 || a.Credits != 21 {
 		t.Errorf("got %+v, want one parked and every payment credited", a)
 	}
 	w.wantMetric("retryproof_inbox_messages_total result=parked", 1)
@@ -153,8 +153,8 @@ func TestAPutBackMessageIsAppliedOnce(t *testing.T) {
 func TestOnlyAnOperatorMayLookAtWhatWasSetAside(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, withOperators)
-	want(t, w.get("/operator/parked"), http.StatusUnauthorized, retryproof.CodeUnauthorized)
-	want(t, w.send(ask{path: "/operator/parked/inbox/ev_7/redrive"}), http.StatusUnauthorized, retryproof.CodeUnauthorized)
+	want(t, w.get("/operator/dead-letters"), http.StatusUnauthorized, retryproof.CodeUnauthorized)
+	want(t, w.send(ask{path: "/operator/dead-letters/inbox/ev_7/redrive"}), http.StatusUnauthorized, retryproof.CodeUnauthorized)
 	want(t, w.redrive("inbox", "ev_7"), http.StatusNotFound, retryproof.CodeNotFound)
 	want(t, w.redrive("moon", "ev_7"), http.StatusNotFound, retryproof.CodeNotFound)
 }

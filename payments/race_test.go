@@ -160,10 +160,10 @@ func TestALostCommitAnswerSettlesOnce(t *testing.T) {
 		}}
 	})
 	want(t, w.send(ask{key: keyK1}), http.StatusCreated, "")
-	w.wantMetric("retryproof_effects_total result=fenced", 0)
+	w.wantMetric("retryproof_payments_total result=fenced", 0)
 	w.wantOutbox(1)
 	w.wantCharges(1)
-	w.wantMetric("retryproof_effects_total result=lost_commit", 1)
+	w.wantMetric("retryproof_payments_total result=lost_commit", 1)
 }
 
 // case 8: the phone hangs up 0.1 s after it has sent; the payment goes on.
@@ -304,8 +304,8 @@ func TestTwoResolversWithOneListSettleOnce(t *testing.T) {
 		return next(ctx, r)
 	})
 	w.resolve(0)
-	w.wantMetric("retryproof_resolver_total result=overtaken", 1)
-	w.wantMetric("retryproof_resolver_total result=settled", 1)
+	w.wantMetric("retryproof_payment_recovery_total result=overtaken", 1)
+	w.wantMetric("retryproof_payment_recovery_total result=settled", 1)
 	w.wantOutbox(1)
 	w.wantCharges(1)
 }

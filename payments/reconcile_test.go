@@ -89,7 +89,7 @@ func TestReconciliationHasTheLastWord(t *testing.T) {
 	want(t, w.send(ask{key: "declined"}), http.StatusAccepted, "")
 	declined := idOf("u1", "declined")
 	missing := w.open("missing")
-	want(t, w.asOperator(ask{path: "/operator/payments/" + string(missing) + "/verdict", body: `{"state":"SUCCEEDED","reference":"ch_nobody","reason":"they said so"}`}), http.StatusOK, "")
+	want(t, w.asOperator(ask{path: "/operator/payments/" + string(missing) + "/resolution", body: `{"state":"SUCCEEDED","reference":"ch_nobody","reason":"they said so"}`}), http.StatusOK, "")
 	w.byHand("pay_elsewhere", 700)
 	void := idOf("u1", "void")
 	wantBodyState(t, w.ask("void"), http.StatusOK, "VOID")

@@ -85,7 +85,7 @@ func (b books) refunds(id, of string, amount int64) retryproof.Code {
 // refunded is how much of a payment is on its way back, or has gone.
 func (b books) refunded(of string) int64 {
 	b.Helper()
-	p, err := b.Ledger.Payment(b.Context(), retryproof.ID(of), payments.Anybody)
+	p, err := b.Ledger.Payment(b.Context(), retryproof.ID(of), payments.AnyCaller)
 	a, auditErr := b.Ledger.Audit(b.Context())
 	if err != nil || auditErr != nil || a.WrongRefunded != 0 {
 		b.Errorf("got %+v, %v, %+v, %v, want refunds that add up", p, err, a, auditErr)

@@ -52,7 +52,7 @@ const (
 // recounter is under what name the comparisons are kept. Those of totals that are computed elsewhere are others: when the
 // system computes them again, it begins with its own last checkpoint, and corrects the days since.
 func (s *System) recounter() string {
-	if s.config.TotalsElsewhere {
+	if s.config.ExternalTotals {
 		return TotalsJob + " elsewhere"
 	}
 	return TotalsJob
@@ -61,7 +61,7 @@ func (s *System) recounter() string {
 // recountDue compares the next day that has ended, and the days of what came too late, once a minute.
 func (s *System) recountDue(ctx context.Context) error {
 	now := s.deps.Clock.Now()
-	if now.Sub(s.recountedAt) < time.Minute || !s.totals.Running() && !s.config.TotalsElsewhere {
+	if now.Sub(s.recountedAt) < time.Minute || !s.totals.Running() && !s.config.ExternalTotals {
 		return nil
 	}
 	s.recountedAt = now
@@ -119,7 +119,7 @@ var zones = store.NewTable("totals_zones", func(z *countedIn, c *store.Columns) 
 
 // followZones notes each merchant's time zone before days are compared in it, and reports whether one has changed.
 func (s *System) followZones(ctx context.Context) (moved bool, err error) {
-	if s.config.TotalsElsewhere { // nothing would be corrected
+	if s.config.ExternalTotals { // nothing would be corrected
 		return false, nil
 	}
 	db, known := s.deps.Store.Totals, map[string]string{}

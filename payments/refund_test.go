@@ -445,7 +445,7 @@ func TestAWebhookSettlesARefund(t *testing.T) {
 				_ = json.Unmarshal([]byte(a.body), &body)
 				got = append(got, body.Result)
 			}
-			if again := w.post(payload); again.status/100 != 2 || a.status == http.StatusOK && !strings.Contains(again.body, "repeats dropped") {
+			if again := w.post(payload); again.status/100 != 2 || a.status == http.StatusOK && !strings.Contains(again.body, "duplicates dropped") {
 				t.Errorf("again: got %d %s", again.status, again.body)
 			}
 		}

@@ -50,7 +50,7 @@ func (s *System) person(r *http.Request) (p person, err error) {
 		if name, known := s.deps.Merchant(token); known && name != "" {
 			return person{merchant: name}, nil
 		}
-		if name, known := s.deps.Authenticate(token); known && name != Anybody && !strings.HasPrefix(name, asMerchant) && !strings.HasPrefix(name, asOperator) {
+		if name, known := s.deps.Authenticate(token); known && name != AnyCaller && !strings.HasPrefix(name, asMerchant) && !strings.HasPrefix(name, asOperator) {
 			return person{buyer: name}, nil
 		}
 	}
@@ -98,7 +98,7 @@ func (s *System) own(r *http.Request) (Payment, person, error) {
 	if err != nil {
 		return Payment{}, who, err
 	}
-	p, err := s.deps.Store.Ledger.Payment(r.Context(), retryproof.ID(r.PathValue("id")), who.buyer) // without a buyer it is Anybody's
+	p, err := s.deps.Store.Ledger.Payment(r.Context(), retryproof.ID(r.PathValue("id")), who.buyer) // without a buyer it is AnyCaller's
 	if err == nil && who.merchant != "" && p.MerchantID != who.merchant {
 		return Payment{}, who, notFound("there is no such payment")
 	}

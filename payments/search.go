@@ -98,7 +98,7 @@ func (s *System) searchID(ctx context.Context, ledger retryproof.InstallationID,
 		}
 		by, id = "refund", string(refund.paymentID)
 	}
-	p, err := s.deps.Store.Ledger.Payment(ctx, retryproof.ID(id), Anybody)
+	p, err := s.deps.Store.Ledger.Payment(ctx, retryproof.ID(id), AnyCaller)
 	switch {
 	case retryproof.CodeOf(err) == retryproof.CodeNotFound:
 		return nil

@@ -88,17 +88,17 @@ func TestAnOperatorHasTheProcessorAskedAgain(t *testing.T) {
 	w.resolve(0) // the second answer is lost too, and the resolver waits
 	w.at(1.5)
 	w.resolve(0)
-	want(t, w.asOperator(ask{path: operatorPath() + "/ask"}), http.StatusOK, "")
+	want(t, w.asOperator(ask{path: operatorPath() + "/recheck"}), http.StatusOK, "")
 	w.resolve(1)
 	w.wantState(keyK1, effect.Succeeded)
 	p := w.shownToOperator()
 	if e := p.Evidence[0]; e.Kind != "act" || e.By != "operator alice" || !strings.Contains(e.Seen, "asked again") {
 		t.Errorf("got %+v, want who had it asked again", p.Evidence)
 	}
-	want(t, w.asOperator(ask{path: operatorPath() + "/ask"}), http.StatusConflict, retryproof.CodeStateChanged)
+	want(t, w.asOperator(ask{path: operatorPath() + "/recheck"}), http.StatusConflict, retryproof.CodeStateChanged)
 	want(t, w.asOperator(ask{path: "/operator/payments/pay_x/ask"}), http.StatusNotFound, retryproof.CodeNotFound)
 	want(t, w.asOperator(ask{path: operatorPath() + "/refunds/ref_x/ask"}), http.StatusNotFound, retryproof.CodeNotFound)
-	want(t, w.send(ask{path: operatorPath() + "/ask"}), http.StatusUnauthorized, retryproof.CodeUnauthorized)
+	want(t, w.send(ask{path: operatorPath() + "/recheck"}), http.StatusUnauthorized, retryproof.CodeUnauthorized)
 }
 
 // case 24: what contradicts the record is a case for a person, until one has closed it under their name.

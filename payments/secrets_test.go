@@ -31,7 +31,7 @@ func TestKeysAndTokensStayOutOfLogsMetricsAndEvidence(t *testing.T) {
 	w.fault(pspemulator.Fault{Do: pspemulator.Error500})
 	want(t, w.send(ask{key: keyK2}), http.StatusAccepted, "")
 	w.resolveFor(12 * time.Hour) // to the alert
-	want(t, w.asOperator(ask{path: "/operator/payments/" + string(idOf("u1", keyK2)) + "/verdict", body: `{"state":"FAILED","reason":"gone"}`}), http.StatusOK, "")
+	want(t, w.asOperator(ask{path: "/operator/payments/" + string(idOf("u1", keyK2)) + "/resolution", body: `{"state":"FAILED","reason":"gone"}`}), http.StatusOK, "")
 	w.refundFault(pspemulator.Fault{Do: pspemulator.LoseRequest, Always: true})
 	want(t, w.refund(keyRa, 1000), http.StatusAccepted, "")
 	w.resolveFor(12 * time.Hour)

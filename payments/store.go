@@ -148,12 +148,12 @@ type Identity interface {
 	Processor(ctx context.Context, name string) (string, error)
 }
 
-// Anybody is who the machines and the operators ask for: a payment, whoever's it is.
-const Anybody = ""
+// AnyCaller is who the machines and the operators ask for: a payment, whoever's it is.
+const AnyCaller = ""
 
 // Ledger reads payments and balances, from the primary.
 type Ledger interface {
-	// Payment reads one payment of a caller, or of Anybody; an error with CodeNotFound
+	// Payment reads one payment of a caller, or of AnyCaller; an error with CodeNotFound
 	// when there is none. The caller is part of the question, so that neither the answer
 	// nor its time tells whether somebody else has a payment with this id.
 	Payment(ctx context.Context, id retryproof.ID, caller string) (Payment, error)
@@ -220,17 +220,17 @@ type Audit struct {
 	// WrongBalance counts accounts whose kept balance is not the sum of their
 	// postings.
 	WrongBalance int64
-	// OutboxWaiting, OutboxParked count undeleted events.
-	OutboxWaiting, OutboxParked int64
-	// MessagesParked counts messages that workers have parked.
-	MessagesParked int64
-	// IntentsPending, IntentsSent, IntentsRefused count notifications.
-	IntentsPending, IntentsSent, IntentsRefused int64
+	// OutboxWaiting, OutboxDeadLetters count undeleted events.
+	OutboxWaiting, OutboxDeadLetters int64
+	// InboxDeadLetters counts messages that workers have parked.
+	InboxDeadLetters int64
+	// NotificationsPending, NotificationsSent, NotificationsRejected count notifications.
+	NotificationsPending, NotificationsSent, NotificationsRejected int64
 	// ClaimsInProgress counts claims that nobody has completed.
 	ClaimsInProgress int64
 }
 
-// HopCount counts what a hop saw of one payment: requests, repeats dropped. It is
+// HopCount counts what a hop saw of one payment: requests, duplicates dropped. It is
 // written behind the hot path and may be lost in a crash: it explains, it guards
 // nothing.
 type HopCount struct {

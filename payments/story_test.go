@@ -140,7 +140,7 @@ func TestTheStory(t *testing.T) {
 	dies(w, func() { _, _ = w.process(dying).WorkOnce(t.Context()) })
 	w.wantBalance(15_000)
 	w.wantScreen(1, 1)
-	if a := w.audit(); a.IntentsPending != 1 {
+	if a := w.audit(); a.NotificationsPending != 1 {
 		t.Errorf("intents: got %+v, want 1 pending", a)
 	}
 	w.at(30)
@@ -198,7 +198,7 @@ func TestTheWebhookMayBeFaster(t *testing.T) {
 	w.wantState(keyK1, effect.Succeeded)
 	w.wantOutbox(1)
 	w.at(10.9)
-	wantWebhook(t, w.post(evt[0]), "repeats dropped")
+	wantWebhook(t, w.post(evt[0]), "duplicates dropped")
 	w.at(11)
 	w.resolve(0)
 	w.wantCalls(1)
@@ -329,7 +329,7 @@ func TestAnOwnerThatWakesTooLateChangesNothing(t *testing.T) {
 			w.wantState(keyK1, effect.Succeeded)
 			w.wantCharges(1)
 			w.wantOutbox(1)
-			w.wantMetric("retryproof_effects_total result=fenced", 1)
+			w.wantMetric("retryproof_payments_total result=fenced", 1)
 			wantSame(t, w.send(ask{key: keyK1}), second)
 		})
 	}

@@ -154,7 +154,7 @@ func (s *System) composeTotals() (err error) {
 // TotalsOnce adds new postings to the merchants' totals.
 func (s *System) TotalsOnce(ctx context.Context) (int, error) {
 	run := s.totals.RunOnce
-	if s.config.TotalsElsewhere {
+	if s.config.ExternalTotals {
 		run = s.passOver
 	}
 	n, err := run(ctx)

@@ -175,7 +175,7 @@ func TestTotalsThatWereComputedElsewhereAreCountedAgain(t *testing.T) {
 	w.count()
 	for _, elsewhere := range []bool{true, false} {
 		w.clock.Advance(24 * time.Hour)
-		w.config.TotalsElsewhere = elsewhere
+		w.config.ExternalTotals = elsewhere
 		w.system = w.process(w.deps)
 		if elsewhere {
 			w.moved("pay_2", 7, w.clock.Now())

@@ -65,7 +65,7 @@ func (p tracedPush) Send(ctx context.Context, n push.Notification) error {
 	parent := ""
 	if p.tracer.Parent(ctx) == "" {
 		if _, id, _ := retryproof.CutInstallation(n.ID); paymentOf(id) != "" {
-			of, _ := p.ledger.Payment(ctx, paymentOf(id), Anybody) // without it the trace begins here
+			of, _ := p.ledger.Payment(ctx, paymentOf(id), AnyCaller) // without it the trace begins here
 			parent = of.Trace
 		}
 	}

@@ -61,14 +61,14 @@ func (s *System) withPayment(ctx context.Context, t transfer) (transfer, error) 
 	case t.paymentID == "":
 		return t, fmt.Errorf("payments: guard %s has no payment", t.id)
 	}
-	p, err := s.deps.Store.Ledger.Payment(ctx, t.paymentID, Anybody)
+	p, err := s.deps.Store.Ledger.Payment(ctx, t.paymentID, AnyCaller)
 	t.payment = &p
 	return t, err
 }
 
 // readTransfer reads a payment, or a refund of it when one is named; CodeNotFound when there is none.
 func (s *System) readTransfer(ctx context.Context, paymentID, refundID retryproof.ID) (*movement, transfer, error) {
-	p, err := s.deps.Store.Ledger.Payment(ctx, paymentID, Anybody)
+	p, err := s.deps.Store.Ledger.Payment(ctx, paymentID, AnyCaller)
 	if err != nil || refundID == "" {
 		return &s.charges, p.transfer(), err
 	}

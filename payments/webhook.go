@@ -94,7 +94,7 @@ func (s *System) takeWebhook(ctx context.Context, e psp.WebhookEvent) (what stri
 // What became of a webhook.
 const (
 	hookMoved     = "moves"
-	hookRepeat    = "repeats dropped"
+	hookRepeat    = "duplicates dropped"
 	hookNoMove    = "no move"
 	hookConflict  = "conflict"
 	hookLate      = "late"

@@ -75,7 +75,7 @@ func TestAWebhookThatDisagreesMovesNothing(t *testing.T) {
 				t.Fatalf("%s is not in %s", c.from, payload)
 			}
 			wantWebhook(t, w.post(wrong), "conflict")
-			wantWebhook(t, w.post(wrong), "repeats dropped") // case 25: told once
+			wantWebhook(t, w.post(wrong), "duplicates dropped") // case 25: told once
 			w.wantMetric("retryproof_psp_conflicts_total ", 1)
 			w.wantState(keyK1, effect.Unknown)
 			w.wantOutbox(0)
@@ -190,7 +190,7 @@ func TestManySettlersSettleOnce(t *testing.T) {
 	w.wantCharges(rounds)
 	w.deliver()
 	w.wantBalance(12_000 + rounds*3000)
-	if a := w.audit(); a.Credits != rounds || a.IntentsSent != rounds || a.Unbalanced != 0 || a.ClaimsInProgress != 0 {
+	if a := w.audit(); a.Credits != rounds || a.NotificationsSent != rounds || a.Unbalanced != 0 || a.ClaimsInProgress != 0 {
 		t.Errorf("got %+v, want %d credits and notifications", a, rounds)
 	}
 }

@@ -70,7 +70,7 @@ func TestTwoDeliveriesAtOnceAlertOnce(t *testing.T) {
 			wantWebhook(t, w.post(wrong), "conflict")
 			w.wantToldOnce()
 			for _, again := range [][]byte{second, wrong} {
-				wantWebhook(t, w.post(again), "repeats dropped")
+				wantWebhook(t, w.post(again), "duplicates dropped")
 			}
 			w.wantToldOnce()
 			w.wantState(keyK1, effect.Unknown)
@@ -99,7 +99,7 @@ func TestAContradictionThatWasKeptAndNotToldIsTold(t *testing.T) {
 	want(t, w.post(wrong), http.StatusServiceUnavailable, retryproof.CodeUnavailable) // it may still live
 	w.clock.Advance(6 * time.Second)
 	for range 2 {
-		wantWebhook(t, w.post(wrong), "repeats dropped")
+		wantWebhook(t, w.post(wrong), "duplicates dropped")
 		w.wantToldOnce()
 	}
 }
@@ -124,7 +124,7 @@ func TestARepeatWhoseContradictionWasNotKeptIsKept(t *testing.T) {
 		t.Fatalf("got %v %v, want the first", first, err)
 	}
 	for range 2 {
-		wantWebhook(t, w.post(wrong), "repeats dropped")
+		wantWebhook(t, w.post(wrong), "duplicates dropped")
 		w.wantToldOnce()
 	}
 }

@@ -309,7 +309,7 @@ func (w *world) recorded(caller, key string) effect.Seen {
 
 func (w *world) wantState(key string, state effect.State) payments.Payment {
 	w.t.Helper()
-	p, err := payments.In(w.store).Ledger.Payment(w.t.Context(), idOf("u1", key), payments.Anybody)
+	p, err := payments.In(w.store).Ledger.Payment(w.t.Context(), idOf("u1", key), payments.AnyCaller)
 	if err != nil {
 		w.t.Fatal(err)
 	}

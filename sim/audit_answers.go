@@ -71,7 +71,7 @@ func (a *auditor) callerOf(id string) (string, bool) {
 	if f != nil && f.caller != "" {
 		return f.caller, true
 	}
-	p, err := a.w.stores.Ledger.Payment(background, retryproof.ID(id), payments.Anybody)
+	p, err := a.w.stores.Ledger.Payment(background, retryproof.ID(id), payments.AnyCaller)
 	if err != nil {
 		return "", false
 	}

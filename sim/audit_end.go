@@ -16,7 +16,7 @@ func (w *World) settled() bool {
 		return false
 	}
 	a, err := w.stores.Ledger.Audit(background)
-	return err == nil && a.OutboxWaiting == 0 && a.IntentsPending == 0 &&
+	return err == nil && a.OutboxWaiting == 0 && a.NotificationsPending == 0 &&
 		a.ByState[effect.Pending] == 0 && a.RefundsByState[effect.Pending] == 0 &&
 		a.Credits == a.ByState[effect.Succeeded] && a.Debits == a.RefundsByState[effect.Succeeded] &&
 		a.ByState[effect.Unknown] == w.audit.unproved(w.audit.payments) && a.RefundsByState[effect.Unknown] == w.audit.unproved(w.audit.refunds)
@@ -58,7 +58,7 @@ type row struct {
 func (a *auditor) row(f *facts) (row, error) {
 	s := a.w.stores
 	if f.of == "" {
-		p, err := s.Ledger.Payment(background, retryproof.ID(f.id), payments.Anybody)
+		p, err := s.Ledger.Payment(background, retryproof.ID(f.id), payments.AnyCaller)
 		return row{p.State, p.Amount, p.CreatedAt}, err
 	}
 	all, err := s.Ledger.Refunds(background, retryproof.ID(f.of))

@@ -231,7 +231,7 @@ func (a *auditor) attribute(f *facts) {
 	if len(f.charges) == f.attributed {
 		return
 	}
-	p, err := a.w.stores.Ledger.Payment(background, retryproof.ID(f.id), payments.Anybody)
+	p, err := a.w.stores.Ledger.Payment(background, retryproof.ID(f.id), payments.AnyCaller)
 	if err != nil {
 		return
 	}

@@ -88,25 +88,25 @@ func (m *metrics) Add(name string, _ float64, labels ...string) {
 		return
 	}
 	switch name + " " + labels[1] {
-	case "retryproof_effects_total takeover":
+	case "retryproof_payments_total takeover":
 		c.Takeovers++
-	case "retryproof_effects_total fenced":
+	case "retryproof_payments_total fenced":
 		c.Fenced++
-	case "retryproof_effects_total replay":
+	case "retryproof_payments_total replay":
 		c.Replays++
-	case "retryproof_resolver_total settled":
+	case "retryproof_payment_recovery_total settled":
 		c.Resolved++
 	case "retryproof_webhooks_total moves":
 		c.Webhooks++
 	case "retryproof_inbox_messages_total repeat":
 		c.Repeats++
-	case "retryproof_effects_total too_late":
+	case "retryproof_payments_total too_late":
 		c.TooLate++
-	case "retryproof_effects_total voided":
+	case "retryproof_payments_total voided":
 		c.Voids++
-	case "retryproof_refund_resolver_total settled":
+	case "retryproof_refund_recovery_total settled":
 		c.RefundsResolved++
-	case "retryproof_verdicts_total SUCCEEDED", "retryproof_verdicts_total FAILED", "retryproof_verdicts_total VOID":
+	case "retryproof_manual_resolutions_total SUCCEEDED", "retryproof_manual_resolutions_total FAILED", "retryproof_manual_resolutions_total VOID":
 		c.Verdicts++
 	}
 }

@@ -169,7 +169,7 @@ func (a *auditor) forget(after time.Duration) {
 		}
 	}
 	for id, s := range a.sends { // order: each by itself
-		_, err := a.w.stores.Ledger.Payment(background, retryproof.ID(id), payments.Anybody)
+		_, err := a.w.stores.Ledger.Payment(background, retryproof.ID(id), payments.AnyCaller)
 		s.promised, s.forgotten = false, err != nil
 	}
 }

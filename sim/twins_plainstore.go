@@ -292,7 +292,7 @@ type plainLedger struct {
 // Payment implements payments.Ledger.
 func (l plainLedger) Payment(_ context.Context, id retryproof.ID, caller string) (payments.Payment, error) {
 	g := l.d.guard(id)
-	if g == nil || caller != payments.Anybody && g.Scope.Caller != caller {
+	if g == nil || caller != payments.AnyCaller && g.Scope.Caller != caller {
 		return payments.Payment{}, retryproof.Reject(retryproof.CodeNotFound, "there is no such payment", nil)
 	}
 	return g.Row.(payments.Payment), nil

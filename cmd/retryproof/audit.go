@@ -26,24 +26,24 @@ type auditReport struct {
 		Failed    int64 `json:"failed"`
 		Void      int64 `json:"void"`
 	} `json:"payments"`
-	SucceededSum     int64 `json:"succeeded_sum"`
-	Credits          int64 `json:"credits"`
-	CreditSum        int64 `json:"credit_sum"`
-	Refunds          int64 `json:"refunds_succeeded"`
-	RefundsOpen      int64 `json:"refunds_open"`
-	RefundedSum      int64 `json:"refunded_sum"`
-	Debits           int64 `json:"debits"`
-	DebitSum         int64 `json:"debit_sum"`
-	WrongRefunded    int64 `json:"wrong_reservations"`
-	Unbalanced       int64 `json:"unbalanced_entries"`
-	WrongBalances    int64 `json:"wrong_balances"`
-	OutboxWaiting    int64 `json:"outbox_waiting"`
-	OutboxParked     int64 `json:"outbox_dead_letters"`
-	MessagesParked   int64 `json:"messages_parked"`
-	IntentsPending   int64 `json:"notifications_pending"`
-	IntentsSent      int64 `json:"notifications_sent"`
-	IntentsRefused   int64 `json:"notifications_refused"`
-	ClaimsInProgress int64 `json:"claims_in_progress"`
+	SucceededSum          int64 `json:"succeeded_sum"`
+	Credits               int64 `json:"credits"`
+	CreditSum             int64 `json:"credit_sum"`
+	Refunds               int64 `json:"refunds_succeeded"`
+	RefundsOpen           int64 `json:"refunds_open"`
+	RefundedSum           int64 `json:"refunded_sum"`
+	Debits                int64 `json:"debits"`
+	DebitSum              int64 `json:"debit_sum"`
+	WrongRefunded         int64 `json:"wrong_reservations"`
+	Unbalanced            int64 `json:"unbalanced_entries"`
+	WrongBalances         int64 `json:"wrong_balances"`
+	OutboxWaiting         int64 `json:"outbox_waiting"`
+	OutboxDeadLetters     int64 `json:"outbox_dead_letters"`
+	InboxDeadLetters      int64 `json:"messages_parked"`
+	NotificationsPending  int64 `json:"notifications_pending"`
+	NotificationsSent     int64 `json:"notifications_sent"`
+	NotificationsRejected int64 `json:"notifications_refused"`
+	ClaimsInProgress      int64 `json:"claims_in_progress"`
 	// Outstanding are the credits and debits that SUCCEEDED payments and refunds still
 	// lack. Work in flight explains them, and so does a lost event.
 	Outstanding struct {
@@ -87,8 +87,8 @@ func report(a payments.Audit) auditReport {
 	r := auditReport{SucceededSum: a.SucceededSum, Credits: a.Credits, CreditSum: a.CreditSum, Unbalanced: a.Unbalanced,
 		Refunds: a.RefundsByState[effect.Succeeded], RefundsOpen: a.RefundsByState[effect.Pending] + a.RefundsByState[effect.Unknown],
 		RefundedSum: a.RefundedSum, Debits: a.Debits, DebitSum: a.DebitSum, WrongRefunded: a.WrongRefunded,
-		WrongBalances: a.WrongBalance, OutboxWaiting: a.OutboxWaiting, OutboxParked: a.OutboxParked, MessagesParked: a.MessagesParked,
-		IntentsPending: a.IntentsPending, IntentsSent: a.IntentsSent, IntentsRefused: a.IntentsRefused, ClaimsInProgress: a.ClaimsInProgress, Disagreements: []string{}}
+		WrongBalances: a.WrongBalance, OutboxWaiting: a.OutboxWaiting, OutboxDeadLetters: a.OutboxDeadLetters, InboxDeadLetters: a.InboxDeadLetters,
+		NotificationsPending: a.NotificationsPending, NotificationsSent: a.NotificationsSent, NotificationsRejected: a.NotificationsRejected, ClaimsInProgress: a.ClaimsInProgress, Disagreements: []string{}}
 	r.Payments.Pending, r.Payments.Unknown = a.ByState[effect.Pending], a.ByState[effect.Unknown]
 	r.Payments.Succeeded, r.Payments.Failed, r.Payments.Void = a.ByState[effect.Succeeded], a.ByState[effect.Failed], a.ByState[effect.Void]
 	r.Outstanding.Credits, r.Outstanding.Debits = max(r.Payments.Succeeded-r.Credits, 0), max(r.Refunds-r.Debits, 0)
@@ -100,12 +100,12 @@ func report(a payments.Audit) auditReport {
 	disagree(a.Unbalanced > 0, "%d entries do not sum to 0", a.Unbalanced)
 	disagree(a.WrongBalance > 0, "%d balances are not the sum of their postings", a.WrongBalance)
 	disagree(a.Credits > r.Payments.Succeeded, "%d credits for %d succeeded payments", a.Credits, r.Payments.Succeeded)
-	quiet := a.OutboxWaiting == 0 && a.OutboxParked == 0 && a.MessagesParked == 0 && a.IntentsPending == 0
+	quiet := a.OutboxWaiting == 0 && a.OutboxDeadLetters == 0 && a.InboxDeadLetters == 0 && a.NotificationsPending == 0
 	disagree(quiet && a.CreditSum > a.SucceededSum, "%d credited, %d charged", a.CreditSum, a.SucceededSum)
 	disagree(a.WrongRefunded > 0, "%d payments whose refunded amount is not the sum of their refunds", a.WrongRefunded)
 	disagree(a.Debits > r.Refunds, "%d debits for %d succeeded refunds", a.Debits, r.Refunds)
 	disagree(quiet && a.DebitSum > a.RefundedSum, "%d debited, %d refunded", a.DebitSum, a.RefundedSum)
-	intents := a.IntentsPending + a.IntentsSent + a.IntentsRefused
+	intents := a.NotificationsPending + a.NotificationsSent + a.NotificationsRejected
 	disagree(intents != a.Credits+a.Debits, "%d notifications for %d credits and %d debits", intents, a.Credits, a.Debits)
 	return r
 }
@@ -120,8 +120,8 @@ func (r auditReport) print(out cli.Output) {
 		{"credits", r.Credits}, {"sum of credits, minor units", r.CreditSum}, {"refunds SUCCEEDED", r.Refunds}, {"refunds without an outcome", r.RefundsOpen}, {"sum of refunds, minor units", r.RefundedSum},
 		{"debits", r.Debits}, {"sum of debits, minor units", r.DebitSum}, {"payments with a wrong refunded sum", r.WrongRefunded},
 		{"entries that do not sum to 0", r.Unbalanced},
-		{"balances that are not their sum", r.WrongBalances}, {"events waiting", r.OutboxWaiting}, {"events parked", r.OutboxParked}, {"messages parked", r.MessagesParked},
-		{"notifications pending", r.IntentsPending}, {"notifications sent", r.IntentsSent}, {"notifications refused", r.IntentsRefused},
+		{"balances that are not their sum", r.WrongBalances}, {"events waiting", r.OutboxWaiting}, {"events parked", r.OutboxDeadLetters}, {"messages parked", r.InboxDeadLetters},
+		{"notifications pending", r.NotificationsPending}, {"notifications sent", r.NotificationsSent}, {"notifications refused", r.NotificationsRejected},
 		{"claims in progress", r.ClaimsInProgress},
 	}
 	for _, row := range rows {
@@ -142,10 +142,10 @@ func (r auditReport) outstanding(name string, n int64) string {
 	if r.OutboxWaiting > 0 {
 		places = "waiting here, "
 	}
-	if r.OutboxParked > 0 {
+	if r.OutboxDeadLetters > 0 {
 		places += "parked here, "
 	}
-	if r.MessagesParked > 0 {
+	if r.InboxDeadLetters > 0 {
 		places += "parked by a worker, "
 	}
 	if n == 1 {

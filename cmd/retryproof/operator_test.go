@@ -148,7 +148,7 @@ func TestWhatOthersWroteReachesTheTerminalWithoutControls(t *testing.T) {
 			fmt.Fprintf(w, `{"payments":%[2]s,"refunds":%[2]s,"code":%[1]s,"detail":%[1]s}`, text, difference)
 			return
 		}
-		fmt.Fprintf(w, `{"unknown":[{"kind":%[1]s,"id":%[1]s,"state":%[1]s,"currency":%[1]s}],"parked":[{"hop":%[1]s,"id":%[1]s,"group":%[1]s,"reason":%[1]s}],`+
+		fmt.Fprintf(w, `{"unknown":[{"kind":%[1]s,"id":%[1]s,"state":%[1]s,"currency":%[1]s}],"dead_letters":[{"hop":%[1]s,"id":%[1]s,"group":%[1]s,"reason":%[1]s}],`+
 			`"id":%[1]s,"state":%[1]s,"caller":%[1]s,"order_id":%[1]s,"merchant_id":%[1]s,"charge_id":%[1]s,"decline_code":%[1]s,"currency":%[1]s,"evidence":%[2]s,`+
 			`"refunds":[{"id":%[1]s,"state":%[1]s,"refund_id":%[1]s,"failure_code":%[1]s,"evidence":%[2]s}],"code":%[1]s,"detail":%[1]s}`, text, evidence)
 	}))
@@ -209,7 +209,7 @@ func TestAnOperatorSeesWhatWasSetAsideAndPutsItBack(t *testing.T) {
 	if code, out, _ := s.operate("parked", "--format", "json"); code != exitOK || !strings.Contains(out, `"hop":"inbox"`) {
 		t.Errorf("parked as JSON: got %d, %q", code, out)
 	}
-	if r := s.get("/metrics"); !strings.Contains(r.body, "retryproof_inbox_parked 2") {
+	if r := s.get("/metrics"); !strings.Contains(r.body, "retryproof_inbox_dead_letters 2") {
 		t.Errorf("metrics: got %s, want 2 parked", r.body)
 	}
 	if code, out, err := s.operate("redrive", "inbox", "pay_old:SUCCEEDED"); code != exitOK || out != "applied: pay_old:SUCCEEDED\n" {

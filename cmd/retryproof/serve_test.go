@@ -222,7 +222,7 @@ func restartKeepsEverything(t *testing.T, data, store string, args ...string) {
 	if err := json.Unmarshal([]byte(stdout), &audit); err != nil || code != exitOK {
 		t.Fatalf("audit: got %d, %v, %s", code, err, stderr)
 	}
-	if audit.Payments.Succeeded != 1 || audit.Credits != 1 || audit.CreditSum != 3000 || audit.IntentsSent != 1 || audit.OutboxWaiting != 0 || len(audit.Disagreements) != 0 {
+	if audit.Payments.Succeeded != 1 || audit.Credits != 1 || audit.CreditSum != 3000 || audit.NotificationsSent != 1 || audit.OutboxWaiting != 0 || len(audit.Disagreements) != 0 {
 		t.Errorf("audit: got %+v", audit)
 	}
 	code, stdout, _ = runHere(t, "audit", "--store", store)
@@ -281,8 +281,8 @@ func TestThePhonePageCanCutTheProcessorsReply(t *testing.T) {
 	}
 	s.wantCharges(1)
 	for _, name := range []string{
-		`retryproof_effects_total{result="first"} 1`, `retryproof_effects_total{result="unknown"} 1`, `retryproof_outbox_events_total{result="sent"} 1`,
-		`retryproof_inbox_messages_total{result="applied"} 1`, "retryproof_outbox_waiting 0", "retryproof_outbox_parked 0", "retryproof_webhooks_total", "go_goroutines",
+		`retryproof_payments_total{result="first"} 1`, `retryproof_payments_total{result="unknown"} 1`, `retryproof_outbox_events_total{result="sent"} 1`,
+		`retryproof_inbox_messages_total{result="applied"} 1`, "retryproof_outbox_waiting 0", "retryproof_outbox_dead_letters 0", "retryproof_webhooks_total", "go_goroutines",
 	} {
 		s.eventually("/metrics", name) // each hop counts after its commit
 	}

@@ -230,16 +230,16 @@ func TestALedgerThatWasSetBackIsNoticed(t *testing.T) {
 			t.Errorf("a person was told %d times, want once:\n%s", got, back.told.String())
 		}
 		id := strings.TrimPrefix(path, "/payments/")
-		back.want("/operator/parked", "olga", `"hop":"processor","id":"`+id+`"`)
+		back.want("/operator/dead-letters", "olga", `"hop":"processor","id":"`+id+`"`)
 		if back.pay() != path || len(m.core.Charges()) != 1 {
 			t.Errorf("got %d charges, want the buyer's repeat answered by the first", len(m.core.Charges()))
 		}
-		if code, body := back.ask(http.MethodPost, "/operator/parked/processor/"+id+"/redrive", "olga", ""); code != http.StatusOK {
+		if code, body := back.ask(http.MethodPost, "/operator/dead-letters/processor/"+id+"/redrive", "olga", ""); code != http.StatusOK {
 			t.Errorf("got %d %s, want it off the list", code, body)
 		}
 		if _, err := back.system.CompareOnce(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		back.want("/operator/parked", "olga", `"parked":[]`)
+		back.want("/operator/dead-letters", "olga", `"dead_letters":[]`)
 	})
 }

@@ -11,8 +11,8 @@ tests:
       - {series: 'retryproof_unknown_alerts_total{job="retryproof"}', values: '3x30'}
       - {series: 'retryproof_psp_conflicts_total{job="retryproof"}', values: '2x30'}
       - {series: 'retryproof_duplicate_orders_total{job="retryproof"}', values: '0x30'}
-      - {series: 'retryproof_outbox_parked{job="retryproof"}', values: '0x30'}
-      - {series: 'retryproof_inbox_parked{job="retryproof"}', values: '0x30'}
+      - {series: 'retryproof_outbox_dead_letters{job="retryproof"}', values: '0x30'}
+      - {series: 'retryproof_inbox_dead_letters{job="retryproof"}', values: '0x30'}
       - {series: 'retryproof_outbox_oldest_event_age_seconds{job="retryproof"}', values: '0 5 59 90 3 0x25'}
       - {series: 'retryproof_outbox_events_total{job="retryproof",result="sent"}', values: '0+100x30'}
       - {series: 'retryproof_inbox_messages_total{job="retryproof",result="applied"}', values: '0+90x30'}
@@ -35,7 +35,7 @@ tests:
       - {series: 'http_server_request_duration_seconds_count{job="retryproof",http_response_status_code="503"}', values: '0+10x30'}
       - {series: 'retryproof_unknown_alerts_total{job="retryproof"}', values: '0x20 1x10'}
       - {series: 'retryproof_duplicate_orders_total{job="retryproof"}', values: '0x20 1x10'}
-      - {series: 'retryproof_outbox_parked{job="retryproof"}', values: '0x10 1x20'}
+      - {series: 'retryproof_outbox_dead_letters{job="retryproof"}', values: '0x10 1x20'}
       - {series: 'retryproof_outbox_oldest_event_age_seconds{job="retryproof"}', values: '0+60x30'}
       - {series: 'retryproof_outbox_events_total{job="retryproof",result="sent"}', values: '0+100x30'}
       - {series: 'retryproof_inbox_messages_total{job="retryproof",result="applied"}', values: '7x30'}

@@ -95,11 +95,11 @@ expect 200 "$stuck"
 
 say "7. An operator has asked the processor by telephone: it never ran"
 # While the resolver asks the processor about it, the answer is 409 in-progress.
-until_says '"state":"VOID"' ask POST "/operator/payments/$stuck/verdict" -H "$operator" \
+until_says '"state":"VOID"' ask POST "/operator/payments/$stuck/resolution" -H "$operator" \
   -d '{"state":"VOID","reason":"the processor has no charge for it, said their support, ticket 4711"}'
 expect 200 '"state":"VOID"'
 [[ $answer == *'"by":"operator demo"'* ]] || fail "the verdict has no name"
-ask POST "/operator/payments/$stuck/verdict" -H "$operator" -d '{"state":"FAILED","reason":"another opinion"}'
+ask POST "/operator/payments/$stuck/resolution" -H "$operator" -d '{"state":"FAILED","reason":"another opinion"}'
 expect 409 '"code":"state-changed"'
 pay "stuck-$run" "stuck-$run"
 expect 409 '"code":"void"'

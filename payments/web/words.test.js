@@ -73,7 +73,7 @@ test('a payment is named by the answer or by its place', () => {
 
 test('small words', () => {
   assert.equal(shortKey('0192f0c4-5b7e-7c1a'), '0192f0c4…');
-  assert.equal(saw({ requests: 3, repeats_dropped: 1 }), 'requests 3 · repeats dropped 1');
+  assert.equal(saw({ requests: 3, duplicates_dropped: 1 }), 'requests 3 · duplicates dropped 1');
   assert.equal(saw(undefined), '–');
   assert.equal(saw({ sends: 1 }, [{ provider: 'fcm', state: 'SENT', message_id: '0:150', replaces: 'r7' }, { provider: 'smtp', state: 'REFUSED' }]), 'sends 1 · fcm sent, 0:150, replaces r7 · smtp refused');
   assert.deepEqual([0, 1, 2].map(often), ['not yet', 'once', '2 times']);
@@ -82,8 +82,8 @@ test('small words', () => {
 test('what really happened is read off the hops and the screen', () => {
   const hops = (worker) => [{ hop: 'card processor', saw: { calls: 2, charges: 1 } }, { hop: 'worker', saw: worker }];
   const notes = [{ replace_id: 'ins_1:pay_7' }, { replace_id: 'ins_1:pay_8' }];
-  assert.deepEqual(proof('pay_7', hops({ credits: 1, 'repeats dropped': 3 }), notes), { charged: 1, credited: 1, notified: 1 });
-  assert.deepEqual(proof('pay_9', hops({ 'repeats dropped': 1 }), notes), { charged: 1, credited: 1, notified: 0 });
+  assert.deepEqual(proof('pay_7', hops({ credits: 1, 'duplicates dropped': 3 }), notes), { charged: 1, credited: 1, notified: 1 });
+  assert.deepEqual(proof('pay_9', hops({ 'duplicates dropped': 1 }), notes), { charged: 1, credited: 1, notified: 0 });
   assert.deepEqual(proof('pay_7', [], []), { charged: 0, credited: 0, notified: 0 });
 });
 

@@ -362,7 +362,7 @@ func (st *stage) result() Result {
 // payments reads the rows of the ledger.
 func (st *stage) payments() []Payment {
 	return each(st.ids, func(id retryproof.ID) Payment {
-		p, err := st.stores().Ledger.Payment(background, id, payments.Anybody)
+		p, err := st.stores().Ledger.Payment(background, id, payments.AnyCaller)
 		st.note(err)
 		return Payment{ID: st.names.show(string(id)), State: string(p.State), Moves: st.moves[id]}
 	})

@@ -16,15 +16,15 @@ type audit struct {
 	Payments struct {
 		Pending, Unknown, Succeeded, Failed int64
 	} `json:"payments"`
-	Credits        int64 `json:"credits"`
-	CreditSum      int64 `json:"credit_sum"`
-	Unbalanced     int64 `json:"unbalanced_entries"`
-	WrongBalance   int64 `json:"wrong_balances"`
-	OutboxWaiting  int64 `json:"outbox_waiting"`
-	OutboxParked   int64 `json:"outbox_dead_letters"`
-	IntentsPending int64 `json:"notifications_pending"`
-	IntentsSent    int64 `json:"notifications_sent"`
-	IntentsRefused int64 `json:"notifications_refused"`
+	Credits               int64 `json:"credits"`
+	CreditSum             int64 `json:"credit_sum"`
+	Unbalanced            int64 `json:"unbalanced_entries"`
+	WrongBalance          int64 `json:"wrong_balances"`
+	OutboxWaiting         int64 `json:"outbox_waiting"`
+	OutboxDeadLetters     int64 `json:"outbox_dead_letters"`
+	NotificationsPending  int64 `json:"notifications_pending"`
+	NotificationsSent     int64 `json:"notifications_sent"`
+	NotificationsRejected int64 `json:"notifications_refused"`
 }
 
 // outsideCounts are the charges and notifications where they really are.
@@ -153,10 +153,10 @@ func compare(a audit, out outsideCounts, c *crowd) error {
 		same("daily totals of "+merchant, out.totals[merchant].Total, paid[merchant].Total)
 	}
 	same("notifications shown", out.shown, intents)
-	same("notifications sent", a.IntentsSent, intents)
-	same("notifications pending", a.IntentsPending, 0)
-	same("notifications refused", a.IntentsRefused, 0)
-	same("events waiting or parked", a.OutboxWaiting+a.OutboxParked, 0)
+	same("notifications sent", a.NotificationsSent, intents)
+	same("notifications pending", a.NotificationsPending, 0)
+	same("notifications refused", a.NotificationsRejected, 0)
+	same("events waiting or parked", a.OutboxWaiting+a.OutboxDeadLetters, 0)
 	same("entries that do not sum to 0", a.Unbalanced, 0)
 	same("balances that are not their sum", a.WrongBalance, 0)
 	return errors.Join(errs...)

@@ -40,7 +40,7 @@ func TestALostReplyIsOneChargeOneCreditOneNotification(t *testing.T) {
 		hop, what string
 		n         int
 	}{
-		{"payment API", "first requests", 1}, {"payment API", "repeats answered", 1},
+		{"payment API", "first requests", 1}, {"payment API", "retries served", 1},
 		{"card processor", "charges", 1}, {"worker", "credits", 1}, {"push provider", "sends", 1},
 	} {
 		await(p.ctx, t, fmt.Sprintf("%s: %s = %d", want.hop, want.what, want.n), func() bool { return s.hopCount(p, want.hop, want.what) == want.n })

@@ -126,7 +126,7 @@ func TestTheConsoleDecidesNothingElseThanWhatWasChosen(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if got := s.post("/operator/payments/"+payment+"/refunds/"+chosen+"/verdict", "demo-operator", "", `{"state":"VOID","reason":"a colleague was faster"}`); got != http.StatusOK {
+	if got := s.post("/operator/payments/"+payment+"/refunds/"+chosen+"/resolution", "demo-operator", "", `{"state":"VOID","reason":"a colleague was faster"}`); got != http.StatusOK {
 		t.Fatalf("verdict: got %d, want 200", got)
 	}
 	p.await(`document.getElementById('about').length === 1`)

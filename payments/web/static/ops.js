@@ -52,7 +52,7 @@ async function look(moved = false) {
   const [what, mine] = [shown(), ++looks];
   const view = what.startsWith('?') ? 'results' : what ? 'payment' : 'overview';
   const ask = {
-    overview: () => Promise.all([call('status'), call('unknown'), call('parked'), call('totals')]),
+    overview: () => Promise.all([call('status'), call('unknown'), call('dead-letters'), call('totals')]),
     results: () => Promise.all([call(`payments?q=${encodeURIComponent(what.slice(1))}`)]),
     payment: () => Promise.all([call(`payments/${encodeURIComponent(what)}`)]),
   };
@@ -112,10 +112,10 @@ at('search').addEventListener('submit', (e) => {
 });
 at('inside').addEventListener('click', (e) => {
   const { ask, of, redrive, hop } = e.target.dataset;
-  if (ask) act(`${about(of, ask)}/ask`, {}, 'The processor is being asked again. The answer shows here within seconds.');
-  if (redrive) act(`parked/${part(hop)}/${part(redrive)}/redrive`, {}, hop === 'inbox' ? 'It is applied.' : hop === 'outbox' ? 'It is on its way again.' : 'It is off the list, with your name.');
+  if (ask) act(`${about(of, ask)}/recheck`, {}, 'The processor is being asked again. The answer shows here within seconds.');
+  if (redrive) act(`dead-letters/${part(hop)}/${part(redrive)}/redrive`, {}, hop === 'inbox' ? 'It is applied.' : hop === 'outbox' ? 'It is on its way again.' : 'It is off the list, with your name.');
 });
-at('ask').addEventListener('click', () => act(`${about(shown(), at('about').value)}/ask`, {}, 'The processor is being asked again. The answer shows here within seconds.'));
+at('ask').addEventListener('click', () => act(`${about(shown(), at('about').value)}/recheck`, {}, 'The processor is being asked again. The answer shows here within seconds.'));
 at('outcome').addEventListener('change', () => {
   at('reference-line').hidden = at('outcome').value === 'VOID';
   at('reference').required = at('outcome').value === 'SUCCEEDED';
@@ -124,7 +124,7 @@ at('verdict').addEventListener('submit', async (e) => {
   e.preventDefault();
   const state = at('outcome').value;
   const reference = state === 'VOID' ? '' : at('reference').value.trim();
-  if (await act(`${about(shown(), at('about').value)}/verdict`, { state, reference, reason: at('reason').value }, `Decided: it is ${state}.`)) e.target.reset();
+  if (await act(`${about(shown(), at('about').value)}/resolution`, { state, reference, reason: at('reason').value }, `Decided: it is ${state}.`)) e.target.reset();
 });
 addEventListener('hashchange', () => { say(''); look(true); });
 setInterval(() => { if (!document.hidden && !at('inside').hidden) look(); }, EVERY);

@@ -67,9 +67,9 @@ export function unknown({ unknown: list, limit }) {
 const PLACES = { outbox: 'could not be sent', inbox: 'could not be applied', processor: 'is not in this ledger', conflict: 'contradicts the ledger' };
 const idIn = (id) => /^pay_[a-z0-9]+/.exec(id)?.[0];
 
-export function parked({ parked: list, limit }) {
+export function parked({ dead_letters: list, limit }) {
   table('parked', ['About', 'What', 'Why', 'Since', 'Tried', ''], [...list.map((m) => [idIn(m.id) ? toPayment(idIn(m.id)) : m.id, PLACES[m.hop] ?? m.hop, m.reason,
-    when(m.parked_at), m.attempts ? String(m.attempts) : '', m.hop === 'outbox' || m.hop === 'inbox'
+    when(m.dead_lettered_at), m.attempts ? String(m.attempts) : '', m.hop === 'outbox' || m.hop === 'inbox'
       ? button('Try again', `Try ${m.id} again`, { redrive: m.id, hop: m.hop })
       : button('Done', `Take ${m.id} off the list`, { redrive: m.id, hop: m.hop })]), ...more(list, limit)]);
 }

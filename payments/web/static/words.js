@@ -96,7 +96,7 @@ export function sayLate({ status, code, replayed }) {
   return `Now the held request has arrived: ${status}${code ? ` ${code}` : ''}.`;
 }
 
-/** "requests 3 · repeats dropped 1" of what a hop saw, and what became of each message. */
+/** "requests 3 · duplicates dropped 1" of what a hop saw, and what became of each message. */
 export function saw(counts, messages = []) {
   const lines = messages.map((m) => [`${m.provider} ${m.state.toLowerCase()}`, m.message_id, m.replaces && `replaces ${m.replaces}`].filter(Boolean).join(', '));
   return [...Object.entries(counts ?? {}).map(([name, n]) => `${name.replaceAll('_', ' ')} ${n}`), ...lines].join(' · ') || '–';
@@ -108,7 +108,7 @@ export function proof(id, hops, notes) {
   const worker = of('worker');
   return {
     charged: of('card processor').charges ?? 0,
-    credited: worker.credits ?? (worker['repeats dropped'] ? 1 : 0), // a count can die with the server, the credit does not
+    credited: worker.credits ?? (worker['duplicates dropped'] ? 1 : 0), // a count can die with the server, the credit does not
     notified: notes.filter((n) => n.replace_id.endsWith(id)).length,
   };
 }

@@ -20,7 +20,7 @@ type askCommand struct {
 
 // Run makes the question due.
 func (a *askCommand) Run(ctx context.Context, c *Command, out cli.Output) error {
-	_, err := c.call(ctx, http.MethodPost, a.path(a.Refund)+"/ask", nil)
+	_, err := c.call(ctx, http.MethodPost, a.path(a.Refund)+"/recheck", nil)
 	if err == nil {
 		fmt.Fprintln(out.Stdout, "the processor is being asked; see operator show", clip.Line(a.ID))
 	}
@@ -44,7 +44,7 @@ func (v *verdictCommand) Run(ctx context.Context, c *Command, out cli.Output) er
 	if v.State == "SUCCEEDED" && v.Reference == "" {
 		return cli.Misusef("--state SUCCEEDED needs --reference, the processor's id of the charge or refund")
 	}
-	text, err := c.call(ctx, http.MethodPost, v.path(v.Refund)+"/verdict", map[string]string{"state": v.State, "reference": v.Reference, "reason": v.Reason})
+	text, err := c.call(ctx, http.MethodPost, v.path(v.Refund)+"/resolution", map[string]string{"state": v.State, "reference": v.Reference, "reason": v.Reason})
 	if err != nil {
 		return err
 	}
@@ -62,7 +62,7 @@ func (r *redriveCommand) Run(ctx context.Context, c *Command, out cli.Output) er
 	if r.ID == "" {
 		return cli.Misusef("ID is empty: give the event's id (operator parked shows what is parked)")
 	}
-	_, err := c.call(ctx, http.MethodPost, "/operator/parked/"+r.Hop+"/"+url.PathEscape(r.ID)+"/redrive", nil)
+	_, err := c.call(ctx, http.MethodPost, "/operator/dead-letters/"+r.Hop+"/"+url.PathEscape(r.ID)+"/redrive", nil)
 	if err == nil {
 		done := map[string]string{"inbox": "applied:", "outbox": "put back, a relay sends it:"}[r.Hop]
 		fmt.Fprintln(out.Stdout, cmp.Or(done, "off the list, with your name:"), clip.Line(r.ID))

@@ -68,11 +68,11 @@ func (p *parkedCommand) Run(ctx context.Context, c *Command, out cli.Output) err
 		Parked []struct {
 			Hop, ID, Group, Reason string
 			Attempts               int
-			DeadLetteredAt         time.Time `json:"parked_at"`
+			DeadLetteredAt         time.Time `json:"dead_lettered_at"`
 		}
 		Limit int
 	}
-	text, err := c.ask(ctx, http.MethodGet, "/operator/parked", nil, &list)
+	text, err := c.ask(ctx, http.MethodGet, "/operator/dead-letters", nil, &list)
 	if err != nil || p.Format == "json" {
 		return errors.Join(err, writeJSON(out, text))
 	}

@@ -76,7 +76,7 @@ func (s *site) emulateProcessor(ctx context.Context, client *stripe.Config) erro
 		return o.core.value.RunOnce(ctx)
 	}})
 	client.BaseURL, client.HTTPClient = insideURL, s.serveInside(o.pspAPI)
-	s.config.HopsAskPSP = true
+	s.config.HopsQueryPSP = true
 	return nil
 }
 

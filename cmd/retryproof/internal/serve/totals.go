@@ -42,7 +42,7 @@ func (s *site) openTotals(ctx context.Context) (err error) {
 	if s.config.TimeZone, err = readZones(s.flags.TimeZones); err != nil {
 		return cli.Misuse(err)
 	}
-	s.config.TotalsElsewhere = s.flags.Totals == "elsewhere"
+	s.config.ExternalTotals = s.flags.Totals == "elsewhere"
 	if s.flags.Totals == "decoding" {
 		return s.openDecoding(ctx)
 	}
