@@ -14,7 +14,7 @@ type Devices interface {
 	// refuses it.
 	Register(ctx context.Context, d delivery.Device) error
 	// Forget ends the sending to a device.
-	Forget(ctx context.Context, person, device string) error
+	Unregister(ctx context.Context, person, device string) error
 	// Sends tells what became of a notification, by device.
 	Sends(ctx context.Context, message string) ([]delivery.Send, error)
 }
@@ -22,7 +22,7 @@ type Devices interface {
 // deviceOf is the device of the path, and its caller.
 func (s *System) deviceOf(r *http.Request) (d delivery.Device, known Devices, err error) {
 	known, ok := s.deps.Push.(Devices)
-	if d.Person, d.ID, err = s.ownDevice(r); err == nil && !ok {
+	if d.Recipient, d.ID, err = s.ownDevice(r); err == nil && !ok {
 		err = notFound("the server's push provider takes no addresses")
 	}
 	return d, known, err
@@ -48,5 +48,5 @@ func (s *System) forgetDevice(r *http.Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	return noContent{}, known.Forget(r.Context(), d.Person, d.ID)
+	return noContent{}, known.Unregister(r.Context(), d.Recipient, d.ID)
 }

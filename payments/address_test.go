@@ -88,7 +88,7 @@ func TestAnAddressThatNobodyCouldSendToIsRefused(t *testing.T) {
 func TestAPaymentThatWasRefundedIsNotAnnouncedAnyMore(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
-	if err := w.phones.AddFault(pushemulator.Fault{Kind: pushemulator.FaultRefuse}); err != nil {
+	if err := w.phones.AddFault(pushemulator.Fault{Kind: pushemulator.FaultReject}); err != nil {
 		t.Fatal(err)
 	}
 	want(t, w.send(ask{key: keyK1}), http.StatusCreated, "")
@@ -101,7 +101,7 @@ func TestAPaymentThatWasRefundedIsNotAnnouncedAnyMore(t *testing.T) {
 	if len(shown) != 1 || shown[0].Title != "Refund sent" {
 		t.Errorf("got %+v, want the refund only", shown)
 	}
-	if got := hopsOf(t, w, keyK1)["push provider"].State; got != "REFUSED" {
-		t.Errorf("got %s, want REFUSED", got)
+	if got := hopsOf(t, w, keyK1)["push provider"].State; got != "REJECTED" {
+		t.Errorf("got %s, want REJECTED", got)
 	}
 }

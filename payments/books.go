@@ -228,6 +228,6 @@ func (b books) auditQueues(ctx context.Context, a *Audit) error {
 		return err
 	}
 	counts, err := notify.In(b.db).Count(ctx)
-	a.NotificationsPending, a.NotificationsSent, a.NotificationsRejected = counts[notify.Pending], counts[notify.Sent], counts[notify.Refused]
+	a.NotificationsPending, a.NotificationsSent, a.NotificationsRejected = counts[notify.Pending], counts[notify.Sent], counts[notify.Rejected]
 	return err
 }

@@ -100,7 +100,7 @@ func (s *System) accept(ctx context.Context, d deviceAction, scope retryproof.Sc
 	switch {
 	case err != nil:
 		return retryproof.Reject(retryproof.CodeUnavailable, "the device's action could not be recorded", err)
-	case got.Verdict == sequence.Mismatch:
+	case got.Status == sequence.Mismatch:
 		return invalid("the device has used this number for another payment: ask for its last action, and count on from there")
 	}
 	return nil

@@ -308,8 +308,8 @@ func (s *System) sawIntent(what string, i notify.Record) {
 		s.saw(id, hopPush, "duplicates dropped")
 	case "failed":
 		s.saw(id, hopPush, "failed sends")
-	case "refused":
-		s.saw(id, hopPush, "refused")
+	case "rejected":
+		s.saw(id, hopPush, "rejected")
 		s.deps.Log.Warn("a notification is not sent any more; the reason is with its intent", "event", i.EventID)
 	}
 }

@@ -20,7 +20,7 @@ import (
 func TestANotificationThatFailsIsSentLater(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
-	if err := w.phones.AddFault(pushemulator.Fault{Kind: pushemulator.FaultRefuse}); err != nil {
+	if err := w.phones.AddFault(pushemulator.Fault{Kind: pushemulator.FaultReject}); err != nil {
 		t.Fatal(err)
 	}
 	want(t, w.send(ask{key: keyK1}), http.StatusCreated, "")
@@ -57,7 +57,7 @@ func TestARedeliveryFinishesANotification(t *testing.T) {
 	t.Parallel()
 	books := &noBooks{}
 	w := newWorld(t, func(w *world) { books.Store, w.deps.Store.Notify = w.deps.Store.Notify, books })
-	if err := w.phones.AddFault(pushemulator.Fault{Kind: pushemulator.FaultRefuse}); err != nil {
+	if err := w.phones.AddFault(pushemulator.Fault{Kind: pushemulator.FaultReject}); err != nil {
 		t.Fatal(err)
 	}
 	want(t, w.send(ask{key: keyK1}), http.StatusCreated, "")
@@ -110,15 +110,15 @@ func TestAPersonWhoIsGoneHoldsUpNobodysCredit(t *testing.T) {
 	}
 	w.clock.Advance(time.Hour)
 	w.notify(0)
-	w.wantMetric("retryproof_notifications_total result=refused", 1)
+	w.wantMetric("retryproof_notifications_total result=rejected", 1)
 	if got := w.log.lines("a notification is not sent any more"); got != 1 {
 		t.Errorf("got %d log lines, want 1", got)
 	}
 	if a := w.audit(); a.NotificationsRejected != 1 || a.NotificationsSent != 1 || a.NotificationsPending != 0 {
 		t.Errorf("got %+v, want one refused and one sent", a)
 	}
-	if got := hopsOf(t, w, keyK1)["push provider"].State; got != "REFUSED" {
-		t.Errorf("push provider: got %q, want REFUSED", got)
+	if got := hopsOf(t, w, keyK1)["push provider"].State; got != "REJECTED" {
+		t.Errorf("push provider: got %q, want REJECTED", got)
 	}
 }
 
@@ -133,7 +133,7 @@ func TestANotificationThatCannotBeSentHoldsUpNobodysCredit(t *testing.T) {
 	w.deliver()
 	w.wantBalance(15_000)
 	w.wantScreen(1, 1)
-	w.wantMetric("retryproof_notifications_total result=refused", 1)
+	w.wantMetric("retryproof_notifications_total result=rejected", 1)
 }
 
 // silent is a push provider that answers nobody.

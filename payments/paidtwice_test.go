@@ -37,7 +37,7 @@ func TestOrderPaidAgainWithAnotherKeyIsDeclinedBeforeTheCardIsCharged(t *testing
 	want(t, w.send(ask{key: "another-buyer", token: "t-u2"}), 201, "")
 	w.clock.Advance(10*time.Minute + time.Microsecond)
 	want(t, w.send(ask{key: "later"}), 201, "")
-	w.wantMetric("retryproof_order_window_total result=refused", 1)
+	w.wantMetric("retryproof_order_window_total result=rejected", 1)
 }
 
 func TestOrderWhoseFirstPaymentCameToNothingIsPaid(t *testing.T) {

@@ -101,7 +101,7 @@ func TotalsProgram(zone func(merchantID string) *time.Location) stream.Program[T
 			t.Count++
 			return t
 		},
-		Print: func(m Movement) uint32 {
+		Fingerprint: func(m Movement) uint32 {
 			h := fnv.New32a()
 			_, _ = h.Write(strconv.AppendInt([]byte(m.Account+" "+m.Currency+" "), m.Amount, 10))
 			return h.Sum32()
@@ -140,10 +140,10 @@ func (s *System) composeTotals() (err error) {
 		source = ledgerSource{ledger.NewFeed(db)}
 	}
 	s.totals, err = stream.New(db, source, TotalsProgram(s.config.TimeZone), stream.Config{
-		Job: TotalsJob, Alone: s.config.Alone, Clock: s.deps.Clock, Rand: s.deps.Rand,
+		Job: TotalsJob, SingleProcess: s.config.Alone, Clock: s.deps.Clock, Rand: s.deps.Rand,
 		Observe: func(what, id string) {
 			s.deps.Metrics.Add("retryproof_totals_events_total", 1, "result", what)
-			if what != stream.ObservedRepeat {
+			if what != stream.ObservedDuplicate {
 				s.deps.Log.Warn("a posting was not added to the totals; the recount of its day will", "posting", id, "reason", what)
 			}
 		},

@@ -74,7 +74,7 @@ operator parked | awk '$1 == "conflict" { print $2 }' | while read -r twice; do
   operator redrive conflict "$twice" >/dev/null
 done
 alert ends RetryproofParked true
-fault push '{"kind":"refuse","next":1000}'; alert fires RetryproofNotificationsFail pay
+fault push '{"kind":"reject","next":1000}'; alert fires RetryproofNotificationsFail pay
 curl -sS -o /dev/null -X DELETE "$url/outside/push/_emulator/faults"
 fault psp '[{"operation":"charge","do":"rate_limited","always":true}]'; alert fires RetryproofErrors pay
 curl -sS -o /dev/null -X DELETE "$url/outside/psp/_emulator/faults"

@@ -24,7 +24,7 @@ func (w *World) Arrivals(p *Process) (func(*http.Request) time.Time, error) {
 		TrustedProxies: trustedNetworks, Headers: []deadline.Header{{Name: deadline.HeaderRequestStart}}, Clock: p.Clock(),
 		Observe: func(o deadline.Observation) {
 			switch o.What {
-			case deadline.ObservedMissing, deadline.ObservedUntrusted, deadline.ObservedFuture, deadline.ObservedJunk:
+			case deadline.ObservedMissing, deadline.ObservedUntrusted, deadline.ObservedFuture, deadline.ObservedMalformed:
 				w.counts.StampsIgnored++
 			}
 		},

@@ -31,7 +31,7 @@ func byDevice(policy devices.Policy) func(*Life) {
 			records[l.w] = memory.NewFrom(SameLedger{})
 		}
 		sender, err := devices.New(devices.Config{DB: records[l.w], Clock: l.Clock,
-			Channels: map[string]devices.Channel{"phone": {Provider: device{l.Push}, Policy: policy, KnowsPeople: true}}})
+			Channels: map[string]devices.Channel{"phone": {Provider: device{l.Push}, Policy: policy, Direct: true}}})
 		if err != nil {
 			panic(err)
 		}

@@ -203,7 +203,7 @@ func (i notifySeam) Fail(ctx context.Context, f notify.Failure) (bool, error) {
 		noted, err := i.in.Fail(background, f)
 		switch {
 		case err != nil || !noted:
-		case f.Refused:
+		case f.Rejected:
 			i.x.w.announced(f.Key)
 		default:
 			i.x.w.postponed(f.Key, f.NextAt)

@@ -68,7 +68,7 @@ func TestEveryRefusalIsAProblemDocument(t *testing.T) {
 			t.Errorf("%s %s: got %d %s %v, Allow %q, want %d %s, Allow %q", c.method, c.path, resp.StatusCode, kind, p, allow, c.status, c.code, c.allow)
 		}
 	}
-	if got := demo.do("POST", "/outside/push/_emulator/faults", "", "", `{"kind":"refuse"}`); got.status != http.StatusCreated {
+	if got := demo.do("POST", "/outside/push/_emulator/faults", "", "", `{"kind":"reject"}`); got.status != http.StatusCreated {
 		t.Errorf("a fault without a Content-Type: got %+v, want 201", got)
 	}
 	demo.stop()

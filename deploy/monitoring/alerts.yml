@@ -62,7 +62,7 @@ groups:
           runbook_url: docs/runbooks/RetryproofWorkersStand.md
 
       - alert: RetryproofNotificationsFail
-        expr: sum by (job) (increase(retryproof_notifications_total{result=~"failed|refused"}[15m])) > 10
+        expr: sum by (job) (increase(retryproof_notifications_total{result=~"failed|rejected"}[15m])) > 10
         for: 5m
         labels: {severity: ticket}
         annotations:

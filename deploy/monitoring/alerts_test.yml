@@ -40,7 +40,7 @@ tests:
       - {series: 'retryproof_outbox_events_total{job="retryproof",result="sent"}', values: '0+100x30'}
       - {series: 'retryproof_inbox_messages_total{job="retryproof",result="applied"}', values: '7x30'}
       - {series: 'retryproof_inbox_messages_total{job="retryproof",result="failed"}', values: '0+5x30'}
-      - {series: 'retryproof_notifications_total{job="retryproof",result="refused"}', values: '0+2x30'}
+      - {series: 'retryproof_notifications_total{job="retryproof",result="rejected"}', values: '0+2x30'}
     promql_expr_test: # one alert of each name fires, and nothing else
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 30m

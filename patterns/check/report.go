@@ -178,9 +178,9 @@ func (s side) words() string {
 
 // numbers is "5s + 20ms = 5.02s".
 func (s side) numbers() string {
-	out := s.join(func(t term) string { return deadline.Show(t.value) })
+	out := s.join(func(t term) string { return deadline.FormatDuration(t.value) })
 	if len(s) > 1 {
-		out += " = " + deadline.Show(s.sum())
+		out += " = " + deadline.FormatDuration(s.sum())
 	}
 	return out
 }

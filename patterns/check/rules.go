@@ -27,7 +27,7 @@ func (b *builder) memory() {
 		guard = term{"server.guard_memory (durable)", deadline.Forever}
 	}
 	horizon := begins[0]
-	forgets := func() bool { return deadline.Formula1(guard.value, horizon.value) != nil }
+	forgets := func() bool { return deadline.CheckRetention(guard.value, horizon.value) != nil }
 	b.judge(formula{CodeFormula1, Refuse, side{guard}, "≥", side{horizon},
 		"a later retry looks new and runs again; keep a durable row, unique on the caller and the key", forgets})
 	if guard.value != deadline.Forever && horizon.value > 0 && !forgets() {
@@ -80,7 +80,7 @@ func (b *builder) arrival() {
 		left, offset = append(left, b.offset()), b.offset().value
 	}
 	b.judge(formula{CodeFormula2, Refuse, left, "<", side{{"client.timeout", timeout}}, harm,
-		func() bool { return deadline.Formula2(s.Deadline, wait.sum(), offset, timeout) != nil }})
+		func() bool { return deadline.CheckTimeouts(s.Deadline, wait.sum(), offset, timeout) != nil }})
 	if s.ShedAfter > 0 && s.Stamp != "pickup" { // there the deadline counts from the end of the queue
 		b.judge(formula{code: CodeShedding, severity: Warn, left: side{{"server.shed_after", s.ShedAfter}}, op: "<", right: side{{"server.deadline", s.Deadline}},
 			harm: "nothing is shed that the deadline would not refuse anyhow"})
@@ -133,7 +133,7 @@ func (b *builder) psp() {
 	timeout, window := term{"psp.timeout", p.Timeout}, term{"psp.key_window", p.KeyWindow}
 	keep, margin := term{"psp.window_margin", p.WindowMargin}, term{"server.margin", s.Margin}
 	cutOff := func(code string, lease term) {
-		b.report.Held = append(b.report.Held, Result{code, "psp.cut_off = lease", "no call is waited for after " + lease.member + ", " + deadline.Show(lease.value)})
+		b.report.Held = append(b.report.Held, Result{code, "psp.cut_off = lease", "no call is waited for after " + lease.member + ", " + deadline.FormatDuration(lease.value)})
 	}
 	if lease := (term{"server.lease", s.Lease}); p.CutOff == "lease" {
 		cutOff(CodePSPTimeout, lease)
@@ -192,7 +192,7 @@ func (b *builder) queue() {
 	if inbox == nil {
 		has := "no queue.dedup_window"
 		if q.DedupWindow > 0 {
-			has = "queue.dedup_window " + deadline.Show(q.DedupWindow)
+			has = "queue.dedup_window " + deadline.FormatDuration(q.DedupWindow)
 		}
 		b.find(Refuse, CodeWindowOnly, "an inbox is described", has+" and no inbox",
 			"a window drops repeated sends only; a worker that dies between the effect and the delete gets a redelivery, which no window stops, and applies it again; keep an inbox in the transaction of the effect")

@@ -27,10 +27,10 @@ type Config struct {
 	// the proxy hands through is the client's. Required with TrustedProxies.
 	// Defaults to none.
 	Headers []Header
-	// Margin is how far a proxy's clock may be ahead of ours before its stamps are
+	// ClockSkew is how far a proxy's clock may be ahead of ours before its stamps are
 	// counted as "future" and not as "ahead". It changes no arrival. Use the Margin
 	// of the effect.Config. Defaults to 1 s.
-	Margin time.Duration
+	ClockSkew time.Duration
 	// MaxAge is the age from which a stamp is counted as "old". It counts all the
 	// same. Defaults to 1 h.
 	MaxAge time.Duration
@@ -63,7 +63,7 @@ type Observation struct {
 }
 
 // What this package reports to the Observe functions. Each request has one of the
-// first six; "junk" comes once per unreadable value, beside the one that counts or alone.
+// first six; "malformed" comes once per unreadable value, beside the one that counts or alone.
 const (
 	ObservedUsed      = "used"      // the stamp is the arrival
 	ObservedMissing   = "missing"   // a trusted proxy sent none of the headers
@@ -71,13 +71,13 @@ const (
 	ObservedAhead     = "ahead"     // up to Margin after accept; accept counts
 	ObservedFuture    = "future"    // later than that; accept counts
 	ObservedOld       = "old"       // more than MaxAge before accept; it counts
-	ObservedJunk      = "junk"      // a value that cannot be read; ignored
+	ObservedMalformed = "malformed" // a value that cannot be read; ignored
 	ObservedShed      = "shed"      // a Gate refused: waited longer than MaxWait
-	ObservedForgotten = "forgotten" // a Gate refused: first sent longer ago than Memory
+	ObservedExpired   = "expired"   // a Gate refused: first sent longer ago than Memory
 )
 
 func (c Config) withDefaults() Config {
-	c.Margin = cmp.Or(c.Margin, time.Second)
+	c.ClockSkew = cmp.Or(c.ClockSkew, time.Second)
 	c.MaxAge = cmp.Or(c.MaxAge, time.Hour)
 	c.Clock = cmp.Or(c.Clock, clock.System())
 	if c.Observe == nil {
@@ -95,8 +95,8 @@ func (c Config) withDefaults() Config {
 func (c Config) Validate() error {
 	c = c.withDefaults()
 	var errs []error
-	if c.Margin < 0 || c.MaxAge < 0 {
-		errs = append(errs, fmt.Errorf("deadline: Margin is %v and MaxAge %v, must not be negative", c.Margin, c.MaxAge))
+	if c.ClockSkew < 0 || c.MaxAge < 0 {
+		errs = append(errs, fmt.Errorf("deadline: Margin is %v and MaxAge %v, must not be negative", c.ClockSkew, c.MaxAge))
 	}
 	for _, p := range c.TrustedProxies {
 		switch {
@@ -144,7 +144,7 @@ type arrivalKey struct{ of *Arrivals }
 // lets requests wait, and of anything that rewrites RemoteAddr.
 func (a *Arrivals) Handler(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		at := a.judge(r)
+		at := a.evaluate(r)
 		next.ServeHTTP(w, r.WithContext(context.WithValue(r.Context(), arrivalKey{a}, at)))
 	})
 }
@@ -156,11 +156,11 @@ func (a *Arrivals) Arrived(r *http.Request) time.Time {
 	if at, ok := r.Context().Value(arrivalKey{a}).(time.Time); ok {
 		return at
 	}
-	return a.judge(r)
+	return a.evaluate(r)
 }
 
-// judge follows the rule in the package's comment.
-func (a *Arrivals) judge(r *http.Request) time.Time {
+// evaluate follows the rule in the package's comment.
+func (a *Arrivals) evaluate(r *http.Request) time.Time {
 	accepted := a.config.Clock.Now()
 	if !a.trusts(r.RemoteAddr) {
 		for _, h := range a.config.Headers {
@@ -171,24 +171,24 @@ func (a *Arrivals) judge(r *http.Request) time.Time {
 		}
 		return accepted
 	}
-	stamp, header, junk := a.earliest(r.Header)
+	stamp, header, malformed := a.earliest(r.Header)
 	if header == "" {
-		if !junk {
+		if !malformed {
 			a.config.Observe(Observation{What: ObservedMissing})
 		}
 		return accepted
 	}
 	age := accepted.Sub(stamp)
-	saw := ObservedUsed
+	status := ObservedUsed
 	switch {
-	case age < -a.config.Margin:
-		saw = ObservedFuture
+	case age < -a.config.ClockSkew:
+		status = ObservedFuture
 	case age < 0:
-		saw = ObservedAhead
+		status = ObservedAhead
 	case age > a.config.MaxAge:
-		saw = ObservedOld
+		status = ObservedOld
 	}
-	a.config.Observe(Observation{What: saw, Header: header, Age: age})
+	a.config.Observe(Observation{What: status, Header: header, Age: age})
 	if age < 0 {
 		return accepted
 	}
@@ -196,22 +196,22 @@ func (a *Arrivals) judge(r *http.Request) time.Time {
 }
 
 // earliest finds the earliest readable stamp and the header that it stands in.
-func (a *Arrivals) earliest(header http.Header) (stamp time.Time, in string, junk bool) {
+func (a *Arrivals) earliest(header http.Header) (stamp time.Time, in string, malformed bool) {
 	for _, h := range a.config.Headers {
 		for _, line := range header.Values(h.Name) {
 			values, parse := h.values(line)
 			for _, value := range values {
 				switch at, err := parse(value); {
 				case err != nil || at.IsZero():
-					junk = true
-					a.config.Observe(Observation{What: ObservedJunk, Header: h.Name})
+					malformed = true
+					a.config.Observe(Observation{What: ObservedMalformed, Header: h.Name})
 				case in == "" || at.Before(stamp):
 					stamp, in = at.UTC().Truncate(clock.Precision), h.Name
 				}
 			}
 		}
 	}
-	return stamp, in, junk
+	return stamp, in, malformed
 }
 
 // values are the stamps in one line, and how each is read.

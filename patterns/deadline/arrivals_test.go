@@ -73,7 +73,7 @@ func TestOneRuleSaysWhichMomentCounts(t *testing.T) {
 		remote  string
 		headers []string
 		want    time.Duration // before accept
-		saw     string
+		status  string
 	}{
 		"used":                    {proxy, []string{requestStart, stamp(3 * time.Second)}, 3 * time.Second, "used"},
 		"now":                     {proxy, []string{requestStart, stamp(0)}, 0, "used"},
@@ -87,8 +87,8 @@ func TestOneRuleSaysWhichMomentCounts(t *testing.T) {
 		"Unix socket":             {"@", []string{requestStart, stamp(time.Second)}, 0, "untrusted"},
 		"direct":                  {"192.0.2.1:80", nil, 0, ""},
 		"forwarded address":       {"192.0.2.1:80", []string{"X-Forwarded-For", "10.1.2.3", requestStart, stamp(time.Second)}, 0, "untrusted"},
-		"junk":                    {proxy, []string{requestStart, "yesterday"}, 0, "junk"},
-		"empty":                   {proxy, []string{requestStart, ""}, 0, "junk"},
+		"malformed":               {proxy, []string{requestStart, "yesterday"}, 0, "junk"},
+		"empty":                   {proxy, []string{requestStart, ""}, 0, "malformed"},
 		"1 s ahead":               {proxy, []string{requestStart, stamp(-time.Second)}, 0, "ahead"},
 		"1 ms further":            {proxy, []string{requestStart, stamp(-time.Second - time.Millisecond)}, 0, "future"},
 		"an hour old":             {proxy, []string{requestStart, stamp(time.Hour)}, time.Hour, "used"},
@@ -102,7 +102,7 @@ func TestOneRuleSaysWhichMomentCounts(t *testing.T) {
 		"balancer's Self":         {proxy, []string{traceID, trace("Self", 4*time.Second) + ";" + trace("Root", time.Hour)}, 4 * time.Second, "used"},
 		"client's list of Roots":  {proxy, []string{traceID, trace("Self", 4*time.Second) + ";" + trace("Root", time.Hour) + "," + trace("Root", 2*time.Hour)}, 4 * time.Second, "used"},
 		"client's Self in a list": {proxy, []string{traceID, trace("Self", 4*time.Second) + ";" + trace("Root", time.Hour) + "," + trace("Self", 2*time.Hour)}, 4 * time.Second, "used"},
-		"a list without a Self":   {proxy, []string{traceID, trace("Root", time.Second) + "," + trace("Root", 2*time.Hour)}, 0, "junk"},
+		"a list without a Self":   {proxy, []string{traceID, trace("Root", time.Second) + "," + trace("Root", 2*time.Hour)}, 0, "malformed"},
 		"client's line of Roots":  {proxy, []string{traceID, trace("Root", 2*time.Second), traceID, trace("Self", 4*time.Second) + ";" + trace("Root", time.Hour)}, 4 * time.Second, "used"},
 		"client's Root is later":  {proxy, []string{traceID, trace("Self", 4*time.Second) + ";" + trace("Root", -time.Hour)}, 4 * time.Second, "used"},
 	} {
@@ -112,8 +112,8 @@ func TestOneRuleSaysWhichMomentCounts(t *testing.T) {
 			if want := start.Add(-c.want); !got.Equal(want) {
 				t.Errorf("got %v, want %v", got, want)
 			}
-			if saw := strings.Join(l.seen, " "); saw != c.saw {
-				t.Errorf("saw %q, want %q", saw, c.saw)
+			if status := strings.Join(l.seen, " "); status != c.status {
+				t.Errorf("saw %q, want %q", status, c.status)
 			}
 		})
 	}
@@ -176,7 +176,7 @@ func TestArrivalsRefuseAllThatIsWrongAtOnce(t *testing.T) {
 	_, err := deadline.New(deadline.Config{
 		TrustedProxies: []netip.Prefix{{}, netip.MustParsePrefix("::ffff:10.0.0.0/104")},
 		Headers:        []deadline.Header{{}, {Name: "x-request-start"}, {Name: "X-Request-Start"}},
-		Margin:         -1,
+		ClockSkew:      -1,
 	})
 	for _, want := range []string{"Margin", "invalid prefix", "write it as IPv4", "without a name", "X-Request-Start twice"} {
 		if err == nil || !strings.Contains(err.Error(), want) {

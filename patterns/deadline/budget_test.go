@@ -137,11 +137,11 @@ func TestWhatWasSentWhenTheBudgetEndsIsUnknown(t *testing.T) {
 
 func TestAnErrorInsideOfTheBudgetIsTheCallees(t *testing.T) {
 	t.Parallel()
-	refused := retryproof.Reject(retryproof.CodeUnavailable, "no connection", nil)
+	rejected := retryproof.Reject(retryproof.CodeUnavailable, "no connection", nil)
 	ctx := deadline.WithBudget(context.Background(), start.Add(5*time.Second))
-	_, err := call(ctx, t, clocktest.New(start), func(*http.Request) (*http.Response, error) { return nil, refused })
-	if retryproof.OutcomeOf(err) != retryproof.NotDone || !errors.Is(err, refused) {
-		t.Errorf("got %v, want %v", err, refused)
+	_, err := call(ctx, t, clocktest.New(start), func(*http.Request) (*http.Response, error) { return nil, rejected })
+	if retryproof.OutcomeOf(err) != retryproof.NotDone || !errors.Is(err, rejected) {
+		t.Errorf("got %v, want %v", err, rejected)
 	}
 }
 

@@ -34,7 +34,7 @@
 //
 //	no stamp from a trusted proxy       the moment of accept        "missing"
 //	a stamp from anybody else           the moment of accept        "untrusted"
-//	a value that cannot be read         as if it were not there     "junk"
+//	a value that cannot be read         as if it were not there     "malformed"
 //	up to Margin after accept           the moment of accept        "ahead"
 //	later than that                     the moment of accept        "future"
 //	up to MaxAge before accept          the stamp                   "used"

@@ -58,8 +58,8 @@ func ExampleAllow() {
 }
 
 func ExampleFormula2() {
-	fmt.Println(deadline.Formula2(5*time.Second, 20*time.Millisecond, 0, 10*time.Second))
-	fmt.Println(deadline.Formula2(5*time.Second, 11980*time.Millisecond, 0, 10*time.Second))
+	fmt.Println(deadline.CheckTimeouts(5*time.Second, 20*time.Millisecond, 0, 10*time.Second))
+	fmt.Println(deadline.CheckTimeouts(5*time.Second, 11980*time.Millisecond, 0, 10*time.Second))
 	// Output:
 	// <nil>
 	// deadline: formula 2, server deadline + longest wait before the arrival stamp + clock offset < client timeout fails: 5s + 11.98s + 0s = 16.98s ≥ 10s: a request can still begin after its client has given up and started again with a new key

@@ -12,10 +12,10 @@ import (
 	"github.com/retryproof/retryproof/idempotency"
 )
 
-// CodeForgotten is the code of a request that was sent first so long ago that its key
+// CodeKeyExpired is the code of a request that was sent first so long ago that its key
 // may have been forgotten. Over HTTP it is a 412, as OASIS "Repeatable Requests" has it.
 // The client must keep its key: the refusal says nothing of its earlier sends.
-const CodeForgotten retryproof.Code = "forgotten"
+const CodeKeyExpired retryproof.Code = "key-expired"
 
 // GateConfig says what a Gate refuses. It needs Arrived or Memory; the rest works as
 // zero values.
@@ -28,16 +28,16 @@ type GateConfig struct {
 	Arrived func(*http.Request) time.Time
 	// RetryAfter is what a refused client is told to wait. Defaults to 1 s.
 	RetryAfter time.Duration
-	// Memory is how long keys are remembered here. When it is set, a request whose
+	// Retention is how long keys are remembered here. When it is set, a request whose
 	// Repeatability-First-Sent is older is refused with 412, since its retries can no
 	// longer be told from new requests, and one whose header cannot be read with 400.
 	// Right where the guard is a window; a durable guard needs none. A client that
 	// sends no such header, or a moment in the future, is let through. Defaults to 0:
 	// the header is not looked at.
-	Memory time.Duration
+	Retention time.Duration
 	// Clock is the time. Defaults to clock.System().
 	Clock clock.Clock
-	// Observe is told ObservedShed, ObservedForgotten and ObservedJunk; it must not block. Defaults to
+	// Observe is told ObservedShed, ObservedExpired and ObservedMalformed; it must not block. Defaults to
 	// nothing.
 	Observe func(Observation)
 }
@@ -56,10 +56,10 @@ func (c GateConfig) withDefaults() GateConfig {
 func (c GateConfig) Validate() error {
 	c = c.withDefaults()
 	var errs []error
-	if c.MaxWait < 0 || c.RetryAfter < 0 || c.Memory < 0 {
-		errs = append(errs, fmt.Errorf("deadline: MaxWait is %v, RetryAfter %v and Memory %v, must not be negative", c.MaxWait, c.RetryAfter, c.Memory))
+	if c.MaxWait < 0 || c.RetryAfter < 0 || c.Retention < 0 {
+		errs = append(errs, fmt.Errorf("deadline: MaxWait is %v, RetryAfter %v and Memory %v, must not be negative", c.MaxWait, c.RetryAfter, c.Retention))
 	}
-	if c.Arrived == nil && c.Memory == 0 {
+	if c.Arrived == nil && c.Retention == 0 {
 		errs = append(errs, errors.New("deadline: a Gate with neither Arrived nor Memory refuses nothing; give it the Arrived of an Arrivals"))
 	}
 	return errors.Join(errs...)
@@ -81,7 +81,7 @@ func NewGate(c GateConfig) (*Gate, error) {
 // Handler refuses, or calls next. A refusal is a problem document (RFC 9457).
 func (g *Gate) Handler(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if p, refused := g.judge(r); refused {
+		if p, rejected := g.evaluate(r); rejected {
 			if p.Code != retryproof.CodeTooLate {
 				w.Header().Set(headerRepeatable, "rejected")
 			}
@@ -92,7 +92,7 @@ func (g *Gate) Handler(next http.Handler) http.Handler {
 	})
 }
 
-func (g *Gate) judge(r *http.Request) (idempotency.Problem, bool) {
+func (g *Gate) evaluate(r *http.Request) (idempotency.Problem, bool) {
 	now := g.config.Clock.Now()
 	if g.config.Arrived != nil {
 		if arrived := g.config.Arrived(r); clock.TooLate(arrived.Add(g.config.MaxWait), now) {
@@ -102,20 +102,20 @@ func (g *Gate) judge(r *http.Request) (idempotency.Problem, bool) {
 				Message: fmt.Sprintf("the request has waited for %v", g.config.MaxWait), Hint: "keep the key and send it again"}), true
 		}
 	}
-	if g.config.Memory == 0 {
+	if g.config.Retention == 0 {
 		return idempotency.Problem{}, false
 	}
 	first, err := ParseFirstSent(r.Header.Values(HeaderFirstSent))
 	if err != nil {
-		g.config.Observe(Observation{What: ObservedJunk, Header: HeaderFirstSent})
+		g.config.Observe(Observation{What: ObservedMalformed, Header: HeaderFirstSent})
 		return idempotency.ProblemOf(retryproof.Reject(retryproof.CodeInvalid, HeaderFirstSent+" must be one HTTP date; this request did not run", err)), true
 	}
 	age := now.Sub(first)
-	if first.IsZero() || !clock.Expired(first.Add(g.config.Memory), now) {
+	if first.IsZero() || !clock.Expired(first.Add(g.config.Retention), now) {
 		return idempotency.Problem{}, false
 	}
-	g.config.Observe(Observation{What: ObservedForgotten, Header: HeaderFirstSent, Age: age})
-	return idempotency.Problem{Type: idempotency.ProblemBase + string(CodeForgotten), Title: "The request was first sent longer ago than keys are remembered",
-		Status: http.StatusPreconditionFailed, Code: CodeForgotten,
-		Detail: fmt.Sprintf("keys are remembered for %v; this send ran nothing, and says nothing of earlier ones (ask what became of the request before starting another)", g.config.Memory)}, true
+	g.config.Observe(Observation{What: ObservedExpired, Header: HeaderFirstSent, Age: age})
+	return idempotency.Problem{Type: idempotency.ProblemBase + string(CodeKeyExpired), Title: "The request was first sent longer ago than keys are remembered",
+		Status: http.StatusPreconditionFailed, Code: CodeKeyExpired,
+		Detail: fmt.Sprintf("keys are remembered for %v; this send ran nothing, and says nothing of earlier ones (ask what became of the request before starting another)", g.config.Retention)}, true
 }

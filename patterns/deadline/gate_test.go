@@ -71,7 +71,7 @@ func TestARetryOfAForgottenKeyIsRefused(t *testing.T) {
 		memory time.Duration
 		first  string
 		status int
-		saw    string
+		status string
 	}{
 		"off by default":  {0, "Sun, 01 Mar 2020 10:00:00 GMT", 200, "missing"},
 		"no header":       {time.Hour, "", 200, "missing"},
@@ -87,12 +87,12 @@ func TestARetryOfAForgottenKeyIsRefused(t *testing.T) {
 			if c.first != "" {
 				r.Header.Set(deadline.HeaderFirstSent, c.first)
 			}
-			w, ran := l.through(deadline.GateConfig{Memory: c.memory, Arrived: l.arrivals.Arrived}, 0, r)
+			w, ran := l.through(deadline.GateConfig{Retention: c.memory, Arrived: l.arrivals.Arrived}, 0, r)
 			if w.Code != c.status || ran != (c.status == 200) {
 				t.Errorf("got %d, ran %v, want %d", w.Code, ran, c.status)
 			}
-			if got := strings.Join(l.seen, " "); got != c.saw {
-				t.Errorf("saw %q, want %q", got, c.saw)
+			if got := strings.Join(l.seen, " "); got != c.status {
+				t.Errorf("saw %q, want %q", got, c.status)
 			}
 			if c.status != 200 && w.Header().Get("Repeatability-Result") != "rejected" {
 				t.Error("the answer does not say rejected")
@@ -106,9 +106,9 @@ func TestARetryOfAForgottenKeyIsRefused(t *testing.T) {
 func TestAForgottenKeyIsNoProofForTheClient(t *testing.T) {
 	l := newLab(t)
 	r := request(proxy, deadline.HeaderFirstSent, "Sun, 01 Mar 2020 10:00:00 GMT")
-	w, _ := l.through(deadline.GateConfig{Memory: time.Hour}, 0, r)
+	w, _ := l.through(deadline.GateConfig{Retention: time.Hour}, 0, r)
 	p, ok := idempotency.ParseProblem(w.Body.Bytes())
-	if !ok || p.Code != deadline.CodeForgotten {
+	if !ok || p.Code != deadline.CodeKeyExpired {
 		t.Errorf("got %+v, want forgotten", p)
 	}
 	if got := idempotency.DefaultDisposition(w.Result(), p); got != idempotency.DispositionRefused { // which keeps a key whose other sends are in doubt

@@ -37,7 +37,7 @@ func hardest(tb testing.TB) []lineartest.Case {
 
 // case 81
 func TestAStampTakesMemoryInProportionToItsLength(t *testing.T) {
-	lineartest.Memory(t, 100, hardest(t)...)
+	lineartest.Retention(t, 100, hardest(t)...)
 }
 
 // BenchmarkHardestInputs is case 81 in time: x/linear is about 1.

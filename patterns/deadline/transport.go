@@ -62,8 +62,8 @@ func (t *Transport) RoundTrip(r *http.Request) (*http.Response, error) {
 	}
 	resp, err := base.RoundTrip(bounded)
 	if err != nil {
-		if ended(ctx) {
-			err = tooLong(err)
+		if timedOut(ctx) {
+			err = errInFlight(err)
 		}
 		cancel()
 		return nil, err
@@ -72,13 +72,13 @@ func (t *Transport) RoundTrip(r *http.Request) (*http.Response, error) {
 	return resp, nil
 }
 
-func ended(ctx context.Context) bool {
+func timedOut(ctx context.Context) bool {
 	return errors.Is(context.Cause(ctx), context.DeadlineExceeded)
 }
 
-// tooLong is the error of a call that was under way when the budget ended. The cause
+// errInFlight is the error of a call that was under way when the budget ended. The cause
 // may call itself NotDone; nobody can know that any more.
-func tooLong(cause error) error {
+func errInFlight(cause error) error {
 	return &retryproof.Error{Outcome: retryproof.Unknown, Code: retryproof.CodeUnknown, Err: cause,
 		Message: "the budget ended while the call was under way", Hint: "ask again with the same key"}
 }
@@ -95,8 +95,8 @@ func (b *body) Read(p []byte) (int, error) {
 	if err == nil {
 		return n, nil
 	}
-	if !errors.Is(err, io.EOF) && ended(b.ctx) {
-		err = tooLong(err)
+	if !errors.Is(err, io.EOF) && timedOut(b.ctx) {
+		err = errInFlight(err)
 	}
 	b.cancel()
 	return n, err

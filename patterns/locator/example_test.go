@@ -17,7 +17,7 @@ func Example() {
 	m9 := locator.Name{Kind: "mail", Owner: "u1", ID: "m9"}
 	parse := func() {
 		r, err := items.Put(ctx, locator.Put{Name: m9, Place: "Inbox", Value: []byte("blob 9")})
-		fmt.Printf("%v at %q, %v\n", r.Verdict, r.Record.Place, err)
+		fmt.Printf("%v at %q, %v\n", r.Status, r.Record.Place, err)
 	}
 	parse() // created
 	_, _ = items.Move(ctx, locator.Move{Name: m9, From: "Inbox", To: "Archive", Revision: 1})

@@ -104,34 +104,34 @@ type List struct {
 	Limit int
 }
 
-// Verdict is what became of a request.
-type Verdict string
+// Status is what became of a request.
+type Status string
 
 const (
 	// Created: this call created the item.
-	Created Verdict = "created"
+	Created Status = "created"
 	// Exists: a Put found the item, where Record.Place says, and changed nothing.
-	Exists Verdict = "exists"
+	Exists Status = "exists"
 	// Moved: this call moved it.
-	Moved Verdict = "moved"
-	// There: a Move found it at its goal and changed nothing.
-	There Verdict = "there"
-	// Elsewhere: a Move found it at a third place, or at another revision, and
+	Moved Status = "moved"
+	// AlreadyMoved: a Move found it at its goal and changed nothing.
+	AlreadyMoved Status = "already_moved"
+	// Conflict: a Move found it at a third place, or at another revision, and
 	// changed nothing.
-	Elsewhere Verdict = "elsewhere"
+	Conflict Status = "conflict"
 	// Deleted: this call deleted it.
-	Deleted Verdict = "deleted"
+	Deleted Status = "deleted"
 	// Gone: there is a tombstone. Nothing changed.
-	Gone Verdict = "gone"
-	// Absent: the name was never used. Nothing changed.
-	Absent Verdict = "absent"
+	Gone Status = "gone"
+	// NotFound: the name was never used. Nothing changed.
+	NotFound Status = "not_found"
 	// Mismatch: a Put found another item of this name. Nothing changed.
-	Mismatch Verdict = "mismatch"
+	Mismatch Status = "mismatch"
 )
 
 // Result is what stands afterwards.
 type Result struct {
-	Verdict Verdict
+	Status Status
 	// Record is the locator now, nil when Absent.
 	Record *Record
 }
@@ -158,13 +158,13 @@ func (p Put) Next(have *Record) Result {
 func (m Move) Next(have *Record) Result {
 	switch {
 	case have == nil:
-		return Result{Verdict: Absent}
+		return Result{Status: NotFound}
 	case have.State == Tombstone:
 		return Result{Gone, have}
 	case have.Place == m.To:
-		return Result{There, have}
+		return Result{AlreadyMoved, have}
 	case have.Place != m.From, m.Revision != 0 && m.Revision != have.Revision:
-		return Result{Elsewhere, have}
+		return Result{Conflict, have}
 	}
 	r := *have
 	r.Place, r.Revision, r.ChangedAt = m.To, have.Revision+1, m.Now
@@ -175,7 +175,7 @@ func (m Move) Next(have *Record) Result {
 func (d Delete) Next(have *Record) Result {
 	switch {
 	case have == nil:
-		return Result{Verdict: Absent}
+		return Result{Status: NotFound}
 	case have.State == Tombstone:
 		return Result{Gone, have}
 	}
@@ -187,7 +187,7 @@ func (d Delete) Next(have *Record) Result {
 // Check fills what has a default and refuses what can never be written, NotDone with
 // CodeInvalid. Records call it before anything else.
 func (p Put) Check() (Put, error) {
-	if err := p.Name.Valid(); err != nil {
+	if err := p.Name.Validate(); err != nil {
 		return Put{}, err
 	}
 	switch {
@@ -210,7 +210,7 @@ func (p Put) Check() (Put, error) {
 
 // Check refuses what can never be written, NotDone with CodeInvalid.
 func (m Move) Check() error {
-	if err := m.Name.Valid(); err != nil {
+	if err := m.Name.Validate(); err != nil {
 		return err
 	}
 	switch {
@@ -224,8 +224,8 @@ func (m Move) Check() error {
 	return retryproof.CheckIDs("a place", m.From, m.To)
 }
 
-// Valid reports the first thing that is missing from the name, or too long in it.
-func (n Name) Valid() error {
+// Validate reports the first thing that is missing from the name, or too long in it.
+func (n Name) Validate() error {
 	switch "" {
 	case n.Kind:
 		return store.Invalid("the name has no kind")

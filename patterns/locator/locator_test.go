@@ -39,9 +39,9 @@ func (f folders) move(id, from, to string) {
 func TestMessageStaysWhereItIsOnlyWithALocator(t *testing.T) {
 	t.Parallel()
 	ctx, store, naive, ok := t.Context(), locator.In(memory.New()), folders{}, must(t)
-	parse := func() locator.Verdict {
+	parse := func() locator.Status {
 		naive.put("Inbox", "m9", "blob 9")
-		return ok(store.Put(ctx, locator.Put{Name: m9, Place: "Inbox", Value: []byte("blob 9")})).Verdict
+		return ok(store.Put(ctx, locator.Put{Name: m9, Place: "Inbox", Value: []byte("blob 9")})).Status
 	}
 	inInbox := func() int {
 		items, err := store.List(ctx, locator.List{Kind: "mail", Owner: "u1", Place: "Inbox", Limit: 10})
@@ -76,16 +76,16 @@ func TestLateMoveOfAnItemThatCameBack(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		revision int64
-		want     locator.Verdict
+		want     locator.Status
 		place    string
-	}{{1, locator.Elsewhere, "Inbox"}, {0, locator.Moved, "Archive"}} {
+	}{{1, locator.Conflict, "Inbox"}, {0, locator.Moved, "Archive"}} {
 		ctx, store, ok := t.Context(), locator.In(memory.New()), must(t)
 		archive := locator.Move{Name: m9, From: "Inbox", To: "Archive", Revision: c.revision}
 		ok(store.Put(ctx, locator.Put{Name: m9, Place: "Inbox"}))
 		ok(store.Move(ctx, archive))
 		ok(store.Move(ctx, locator.Move{Name: m9, From: "Archive", To: "Inbox"}))
-		if got := ok(store.Move(ctx, archive)); got.Verdict != c.want || got.Record.Place != c.place {
-			t.Errorf("revision %d: got %v at %q, want %v at %q", c.revision, got.Verdict, got.Record.Place, c.want, c.place)
+		if got := ok(store.Move(ctx, archive)); got.Status != c.want || got.Record.Place != c.place {
+			t.Errorf("revision %d: got %v at %q, want %v at %q", c.revision, got.Status, got.Record.Place, c.want, c.place)
 		}
 	}
 }
@@ -100,7 +100,7 @@ func TestWhatCannotBeIsRefused(t *testing.T) {
 		"a move to where it is": locator.Move{Name: m9, From: "Inbox", To: "Inbox"}.Check(),
 		"a move from nowhere":   locator.Move{Name: m9, To: "Inbox"}.Check(),
 		"revision -1":           locator.Move{Name: m9, From: "Inbox", To: "Archive", Revision: -1}.Check(),
-		"a deletion of nothing": locator.Delete{Name: locator.Name{Kind: "mail", Owner: "u1"}}.Valid(),
+		"a deletion of nothing": locator.Delete{Name: locator.Name{Kind: "mail", Owner: "u1"}}.Validate(),
 	} {
 		if retryproof.CodeOf(err) != retryproof.CodeInvalid || retryproof.OutcomeOf(err) != retryproof.NotDone {
 			t.Errorf("%s: got error %v, want one that is invalid and NotDone", what, err)

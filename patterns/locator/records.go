@@ -56,7 +56,7 @@ func (r Records) Move(ctx context.Context, m Move) (Result, error) {
 
 // Delete makes the locator a tombstone, wherever the item is: Deleted, Gone or Absent.
 func (r Records) Delete(ctx context.Context, d Delete) (Result, error) {
-	if err := d.Valid(); err != nil {
+	if err := d.Validate(); err != nil {
 		return Result{}, err
 	}
 	return r.change(ctx, d.Name, d.Now, d.Next)
@@ -65,7 +65,7 @@ func (r Records) Delete(ctx context.Context, d Delete) (Result, error) {
 func (r Records) change(ctx context.Context, n Name, now time.Time, next func(*Record) Result) (Result, error) {
 	return store.UpdateResult(ctx, r.db, now, func(tx *store.Tx) (Result, error) {
 		out := next(locators.Get(tx, n.at()...))
-		if out.Verdict == Created || out.Verdict == Moved || out.Verdict == Deleted {
+		if out.Status == Created || out.Status == Moved || out.Status == Deleted {
 			locators.Put(tx, out.Record)
 		}
 		return out, nil

@@ -40,7 +40,7 @@ func (i items) told(n locator.Name, r locator.Result, err error) string {
 	if lookErr != nil || err == nil && !reflect.DeepEqual(there, r.Record) || there != nil && there.Value != nil && len(there.Value) == 0 {
 		i.Errorf("told %+v, and there is %+v, %v", r.Record, there, lookErr)
 	}
-	said := string(r.Verdict)
+	said := string(r.Status)
 	if err != nil {
 		said = string(retryproof.CodeOf(err))
 	}

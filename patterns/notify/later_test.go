@@ -92,11 +92,11 @@ func TestAPersonWhoIsGoneIsToldOnceAndNotTriedAgain(t *testing.T) {
 			}
 			b.clock.Advance(48 * time.Hour)
 			b.runs(t, b.notifier, 0)
-			b.want(t, notify.Refused, 1)
+			b.want(t, notify.Rejected, 1)
 			if got := b.notification(t, "ev_7").Reason; got != cause.Error() {
 				t.Errorf("got %q, want %q", got, cause)
 			}
-			if want := []string{"failed", "refused", "skipped", "skipped"}; !slices.Equal(b.seen, want) || b.provider.asked != 1 {
+			if want := []string{"failed", "rejected", "skipped", "skipped"}; !slices.Equal(b.seen, want) || b.provider.asked != 1 {
 				t.Errorf("got %v and %d tries, want %v and 1", b.seen, b.provider.asked, want)
 			}
 		})
@@ -132,11 +132,11 @@ func TestANotificationIsGivenUpAfterADayOfFailing(t *testing.T) {
 		b.clock.Advance(10 * time.Second)
 	}
 	i := b.notification(t, "ev_7")
-	if took := b.clock.Now().Sub(begin); i.State != notify.Refused || took < 24*time.Hour || took > 48*time.Hour {
-		t.Errorf("got %s after %v and %d tries, want REFUSED after one to two days", i.State, took, i.Sends)
+	if took := b.clock.Now().Sub(begin); i.State != notify.Rejected || took < 24*time.Hour || took > 48*time.Hour {
+		t.Errorf("got %s after %v and %d tries, want REJECTED after one to two days", i.State, took, i.Attempts)
 	}
-	if last := b.seen[len(b.seen)-1]; last != "refused" || slices.Index(b.seen, "refused") != len(b.seen)-1 || i.Sends != len(b.seen)-1 {
-		t.Errorf("got %d tries, the last seen as %q, want it refused once, at the end", i.Sends, last)
+	if last := b.seen[len(b.seen)-1]; last != "rejected" || slices.Index(b.seen, "rejected") != len(b.seen)-1 || i.Attempts != len(b.seen)-1 {
+		t.Errorf("got %d tries, the last seen as %q, want it refused once, at the end", i.Attempts, last)
 	}
 }
 
@@ -166,8 +166,8 @@ func TestWaitsGrowToFiveMinutes(t *testing.T) {
 	for tries := 1; tries <= 12; tries++ {
 		got := b.notification(t, "ev_7")
 		want := min(2*time.Second<<(tries-1), 5*time.Minute) / 4 * 3
-		if wait := got.NextAt.Sub(b.clock.Now()); got.Sends != tries || wait != want {
-			t.Errorf("after %d tries: got %d and a wait of %v, want %v", tries, got.Sends, wait, want)
+		if wait := got.NextAt.Sub(b.clock.Now()); got.Attempts != tries || wait != want {
+			t.Errorf("after %d tries: got %d and a wait of %v, want %v", tries, got.Attempts, wait, want)
 		}
 		b.clock.Advance(want)
 		_, _ = b.notifier.RunOnce(context.Background())

@@ -3,7 +3,7 @@
 // commit, and marked as sent. Whoever meets a PENDING notification finishes it: the
 // redelivery of its event, and RunOnce, a step that looks for what is left.
 //
-// Promises: a notification that is SENT or REFUSED is not sent again; a PENDING one is
+// Promises: a notification that is SENT or REJECTED is not sent again; a PENDING one is
 // tried until the provider takes it, until the provider says that it never will, or
 // until it has failed for Config.GiveUpAfter. A failed try holds up nobody: it is
 // recorded beside the notification, and Finish is done with the message.
@@ -56,14 +56,14 @@ type Config struct {
 	// while nothing ran: it ends within two GiveUpAfter. Defaults to 24 h.
 	GiveUpAfter time.Duration
 	// Outdated reports that a notification is not true any more: it is not sent, and becomes
-	// REFUSED. It is asked before each try. Defaults to false.
+	// REJECTED. It is asked before each try. Defaults to false.
 	Outdated func(ctx context.Context, i Record) bool
 	// Clock is the time. Defaults to clock.System().
 	Clock clock.Clock
 	// Rand makes the jitter. Defaults to entropy.System().
 	Rand entropy.Source
 	// Observe is told "sent", "skipped" (nothing to send, or not now), "failed" and
-	// "refused", once, with the notification. Defaults to nothing.
+	// "rejected", once, with the notification. Defaults to nothing.
 	Observe func(what string, i Record)
 }
 
@@ -75,18 +75,18 @@ const (
 	lease       = time.Minute
 )
 
-// waits are those between two tries of one notification.
-var waits = backoff.Doubling{Min: 2 * time.Second, Max: 5 * time.Minute}
+// retryBackoff are those between two tries of one notification.
+var retryBackoff = backoff.Doubling{Min: 2 * time.Second, Max: 5 * time.Minute}
 
-// mostPatience bounds the wait that a provider asks for.
-const mostPatience = time.Hour
+// maxRetryAfter bounds the wait that a provider asks for.
+const maxRetryAfter = time.Hour
 
 // A provider that has failed so often in a row is not asked by Finish for a while: one
 // that does not answer would take sendTimeout of every message.
-const troubled = 3
+const breakerThreshold = 3
 
-// rests are how long it is not asked.
-var rests = backoff.Doubling{Min: time.Second, Max: time.Minute}
+// breakerBackoff are how long it is not asked.
+var breakerBackoff = backoff.Doubling{Min: time.Second, Max: time.Minute}
 
 // Notifier finishes notifications of one channel. Safe for concurrent use.
 type Notifier struct {
@@ -98,7 +98,7 @@ type Notifier struct {
 	mu sync.Mutex
 	// failures in a row, of whatever notification, and until when Finish leaves what is new.
 	failures  int
-	restUntil time.Time
+	openUntil time.Time
 }
 
 // New returns a notifier for a channel, for example "push".
@@ -148,7 +148,7 @@ func (n *Notifier) Finish(ctx context.Context, eventID string) error {
 func (n *Notifier) RunOnce(ctx context.Context) (int, error) {
 	now := n.config.Clock.Now()
 	until := now.Add(lease)
-	due, err := n.store.Claim(ctx, ClaimParams{Channel: n.channel, Now: now, Untried: now.Add(-n.config.Overdue), Until: until, Limit: batch})
+	due, err := n.store.Claim(ctx, ClaimParams{Channel: n.channel, Now: now, OverdueAt: now.Add(-n.config.Overdue), Until: until, Limit: batch})
 	if err != nil {
 		return 0, err
 	}
@@ -158,8 +158,8 @@ func (n *Notifier) RunOnce(ctx context.Context) (int, error) {
 		if ctx.Err() != nil || clock.Stale(until, n.config.Clock.Now().Add(sendTimeout), 0) {
 			break // the rest is due again when the lease is over
 		}
-		over, cause, err := n.try(ctx, notification)
-		if over {
+		finished, cause, err := n.try(ctx, notification)
+		if finished {
 			done++
 			continue
 		}
@@ -171,7 +171,7 @@ func (n *Notifier) RunOnce(ctx context.Context) (int, error) {
 // try sends a notification once and writes down how that ended: over says that the notification
 // needs nobody any more, cause why the provider did not take it, and err why that could
 // not be written down.
-func (n *Notifier) try(ctx context.Context, i Record) (over bool, cause, err error) {
+func (n *Notifier) try(ctx context.Context, i Record) (finished bool, cause, err error) {
 	replaceID := i.ReplaceID
 	if replaceID != "" { // else it replaces nothing
 		replaceID = i.Installation.Name(replaceID)
@@ -188,25 +188,25 @@ func (n *Notifier) try(ctx context.Context, i Record) (over bool, cause, err err
 		_, err = n.store.MarkSent(ctx, i.Key, now)
 		return err == nil, nil, err
 	}
-	wait := waits.Drawn(i.Sends+1, n.config.Rand)
+	wait := retryBackoff.Drawn(i.Attempts+1, n.config.Rand)
 	if e := (*core.Error)(nil); errors.As(cause, &e) {
-		wait = max(wait, min(e.RetryAfter, mostPatience))
+		wait = max(wait, min(e.RetryAfter, maxRetryAfter))
 	}
-	f := Failure{Key: i.Key, Tried: i.Sends, NextAt: now.Add(wait), Reason: clip.Text(cause.Error(), clip.Reason)}
-	f.Refused = final(cause) || waits.AtLeast(i.Sends+1, waits.Max) >= n.config.GiveUpAfter
+	f := Failure{Key: i.Key, Attempts: i.Attempts, NextAt: now.Add(wait), Reason: clip.Text(cause.Error(), clip.Reason)}
+	f.Rejected = isPermanent(cause) || retryBackoff.AtLeast(i.Attempts+1, retryBackoff.Max) >= n.config.GiveUpAfter
 	recorded, err := n.store.Fail(ctx, f)
 	i.Reason = f.Reason
 	n.config.Observe("failed", i)
-	if f.Refused && recorded && err == nil {
-		n.config.Observe("refused", i)
+	if f.Rejected && recorded && err == nil {
+		n.config.Observe("rejected", i)
 	}
-	return f.Refused && err == nil, cause, err
+	return f.Rejected && err == nil, cause, err
 }
 
 var errOutdated = core.Reject(core.CodePermanent, "it is not true any more", nil)
 
-// final reports that no other try can help.
-func final(err error) bool {
+// isPermanent reports that no other try can help.
+func isPermanent(err error) bool {
 	code := core.CodeOf(err)
 	return core.OutcomeOf(err) == core.NotDone && (code == core.CodePermanent || code == core.CodeInvalid)
 }
@@ -215,12 +215,12 @@ func final(err error) bool {
 func (n *Notifier) recordResult(cause error, now time.Time) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if cause == nil || final(cause) {
-		n.failures, n.restUntil = 0, time.Time{}
+	if cause == nil || isPermanent(cause) {
+		n.failures, n.openUntil = 0, time.Time{}
 		return
 	}
-	if n.failures++; n.failures >= troubled {
-		n.restUntil = now.Add(rests.After(n.failures - troubled + 1))
+	if n.failures++; n.failures >= breakerThreshold {
+		n.openUntil = now.Add(breakerBackoff.After(n.failures - breakerThreshold + 1))
 	}
 }
 
@@ -228,5 +228,5 @@ func (n *Notifier) circuitOpen() bool {
 	now := n.config.Clock.Now()
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return now.Before(n.restUntil)
+	return now.Before(n.openUntil)
 }

@@ -141,7 +141,7 @@ func (b *bench) runs(t *testing.T, n *notify.Notifier, want int) {
 func (b *bench) want(t *testing.T, state notify.State, sends int) {
 	t.Helper()
 	got, err := b.store.Store.Get(context.Background(), key)
-	if err != nil || got.State != state || got.Sends != sends {
+	if err != nil || got.State != state || got.Attempts != sends {
 		t.Errorf("got %+v, %v, want %s with %d sends", got, err, state, sends)
 	}
 }

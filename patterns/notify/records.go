@@ -28,7 +28,7 @@ var notifications = store.NewTable("notifications", func(r *row, c *store.Column
 	c.Time("created_at", &r.CreatedAt)
 	c.Changes()
 	store.Text(c, "state", &r.State)
-	store.Int(c, "attempts", &r.Sends)
+	store.Int(c, "attempts", &r.Attempts)
 	c.Time("sent_at", &r.SentAt)
 	c.Time("next_attempt_at", &r.NextAt)
 	store.Text(c, "reason", &r.Reason)
@@ -46,7 +46,7 @@ func (r *row) put(tx *store.Tx) {
 	switch {
 	case r.State != Pending:
 		r.due = time.Time{}
-		if r.ended = r.SentAt; r.State == Refused {
+		if r.ended = r.SentAt; r.State == Rejected {
 			r.ended = r.CreatedAt
 		}
 	case r.NextAt.IsZero():
@@ -64,7 +64,7 @@ func Add(tx *store.Tx, now time.Time, list ...Record) {
 		if notifications.GetFresh(tx, i.at()...) != nil {
 			continue
 		}
-		i.State, i.Sends, i.SentAt, i.NextAt, i.Reason = Pending, 0, time.Time{}, time.Time{}, ""
+		i.State, i.Attempts, i.SentAt, i.NextAt, i.Reason = Pending, 0, time.Time{}, time.Time{}, ""
 		if i.CreatedAt.IsZero() {
 			i.CreatedAt = now
 		}
@@ -118,7 +118,7 @@ func (r Records) change(ctx context.Context, k Key, move func(*Record) bool) (bo
 func (r Records) MarkSent(ctx context.Context, k Key, now time.Time) (bool, error) {
 	return r.change(ctx, k, func(i *Record) bool {
 		i.State, i.SentAt, i.NextAt = Sent, now, time.Time{}
-		i.Sends++
+		i.Attempts++
 		return true
 	})
 }
@@ -126,12 +126,12 @@ func (r Records) MarkSent(ctx context.Context, k Key, now time.Time) (bool, erro
 // Fail implements Store.
 func (r Records) Fail(ctx context.Context, f Failure) (bool, error) {
 	return r.change(ctx, f.Key, func(i *Record) bool {
-		if i.Sends != f.Tried {
+		if i.Attempts != f.Attempts {
 			return false
 		}
-		i.Sends++
-		if i.Reason, i.NextAt = f.Reason, f.NextAt; f.Refused {
-			i.State, i.NextAt = Refused, time.Time{}
+		i.Attempts++
+		if i.Reason, i.NextAt = f.Reason, f.NextAt; f.Rejected {
+			i.State, i.NextAt = Rejected, time.Time{}
 		}
 		return true
 	})
@@ -140,7 +140,7 @@ func (r Records) Fail(ctx context.Context, f Failure) (bool, error) {
 // Claim implements Store.
 func (r Records) Claim(ctx context.Context, c ClaimParams) ([]Record, error) {
 	due := func(i *row) bool {
-		untried := i.NextAt.IsZero() && !i.CreatedAt.After(c.Untried)
+		untried := i.NextAt.IsZero() && !i.CreatedAt.After(c.OverdueAt)
 		return i.Channel == c.Channel && i.State == Pending && (untried || !i.NextAt.IsZero() && !i.NextAt.After(c.Now))
 	}
 	var keys []store.Key

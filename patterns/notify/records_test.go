@@ -39,7 +39,7 @@ func (r records) adds(now float64, events ...string) {
 	r.Helper()
 	for _, e := range events {
 		i := notify.Record{Key: notify.Key{EventID: e, Channel: "push"}, ReplaceID: "pay_7", To: "u1", Title: "Paid", Body: "USD 30.00",
-			State: notify.Refused, Sends: 7, SentAt: at(1), NextAt: at(2), Reason: "says its writer"} // which does not count
+			State: notify.Rejected, Attempts: 7, SentAt: at(1), NextAt: at(2), Reason: "says its writer"} // which does not count
 		if err := r.Add(r.Context(), at(now), i); err != nil {
 			r.Fatal(err)
 		}
@@ -56,7 +56,7 @@ func (r records) there(event string) string {
 }
 
 func show(i notify.Record) string {
-	out := fmt.Sprint(i.State, " ", i.Sends)
+	out := fmt.Sprint(i.State, " ", i.Attempts)
 	for _, t := range []struct {
 		what string
 		at   time.Time
@@ -74,13 +74,13 @@ func (r records) sent(event string, now float64) bool {
 }
 
 func (r records) fails(event string, tried int, next float64, refused bool) bool {
-	ok, err := r.Fail(r.Context(), notify.Failure{Key: notify.Key{EventID: event, Channel: "push"}, Tried: tried, NextAt: at(next), Refused: refused, Reason: "cut"})
+	ok, err := r.Fail(r.Context(), notify.Failure{Key: notify.Key{EventID: event, Channel: "push"}, Attempts: tried, NextAt: at(next), Rejected: refused, Reason: "cut"})
 	return ok && err == nil
 }
 
 func (r records) claims(channel string, now, untried, until float64, limit int) string {
 	r.Helper()
-	got, err := r.Claim(r.Context(), notify.ClaimParams{Channel: channel, Now: at(now), Untried: at(untried), Until: at(until), Limit: limit})
+	got, err := r.Claim(r.Context(), notify.ClaimParams{Channel: channel, Now: at(now), OverdueAt: at(untried), Until: at(until), Limit: limit})
 	if err != nil {
 		r.Fatal(err)
 	}
@@ -125,11 +125,11 @@ func TestEachTryIsNotedOnceAndMovesTheNext(t *testing.T) {
 	r.is(fmt.Sprint(r.sent("e1", 62), r.fails("e1", 2, 99, false)), "false false")
 	r.fails("e2", 0, 60, false)
 	r.is(r.fails("e2", 1, 90, true), true)
-	r.is(r.there("e2"), "REFUSED 2 created 5 cut")
+	r.is(r.there("e2"), "REJECTED 2 created 5 cut")
 	r.is(fmt.Sprint(r.sent("e2", 62), r.fails("e2", 2, 99, false)), "false false")
 	r.is(r.claims("push", 999, 999, 9999, 9), "")
 	count, err := r.Count(t.Context())
-	r.is(fmt.Sprint(count, err), "map[REFUSED:1 SENT:1] <nil>")
+	r.is(fmt.Sprint(count, err), "map[REJECTED:1 SENT:1] <nil>")
 }
 
 func TestWhatIsDueForLongestIsClaimedFirst(t *testing.T) {

@@ -15,8 +15,8 @@ const (
 	Pending State = "PENDING"
 	// Sent: the provider took it.
 	Sent State = "SENT"
-	// Refused: it is not sent any more, and Record.Reason says why.
-	Refused State = "REFUSED"
+	// Rejected: it is not sent any more, and Record.Reason says why.
+	Rejected State = "REJECTED"
 )
 
 // Key names one notification: one event, announced on one channel.
@@ -40,9 +40,9 @@ type Record struct {
 	Title string
 	Body  string
 	State State
-	// Sends counts tries, as far as they were recorded: one whose process died
+	// Attempts counts tries, as far as they were recorded: one whose process died
 	// before it wrote down how the try ended is not among them.
-	Sends     int
+	Attempts  int
 	CreatedAt time.Time
 	SentAt    time.Time
 	// NextAt is when a PENDING notification is due; zero until somebody has failed to send
@@ -69,8 +69,8 @@ type ClaimParams struct {
 	Channel string
 	// Now is the time by which it is judged what is due: NextAt at or before it.
 	Now time.Time
-	// Untried makes those due that have no NextAt and were created at or before it.
-	Untried time.Time
+	// OverdueAt makes those due that have no NextAt and were created at or before it.
+	OverdueAt time.Time
 	// Until becomes NextAt of what is claimed: nobody else is given it before.
 	Until time.Time
 	// Limit is how many at most. 0 and less are none.
@@ -80,13 +80,13 @@ type ClaimParams struct {
 // Failure is a try that did not succeed.
 type Failure struct {
 	Key
-	// Tried is Record.Sends as whoever tried has read it: of two tries at once one is
+	// Attempts is Record.Sends as whoever tried has read it: of two tries at once one is
 	// recorded.
-	Tried int
+	Attempts int
 	// NextAt is when to try again.
 	NextAt time.Time
-	// Refused ends it: the notification is REFUSED.
-	Refused bool
+	// Rejected ends it: the notification is REJECTED.
+	Rejected bool
 	// Reason says why, in UTF-8 without zero bytes.
 	Reason string
 }
@@ -103,7 +103,7 @@ type Store interface {
 	// leaves out what another claim holds at that moment.
 	Claim(ctx context.Context, c ClaimParams) ([]Record, error)
 	// Fail raises Sends of a notification that is PENDING and was tried f.Tried times, and
-	// notes the reason; it is due again at NextAt, or REFUSED. False when it was not
+	// notes the reason; it is due again at NextAt, or REJECTED. False when it was not
 	// so.
 	Fail(ctx context.Context, f Failure) (bool, error)
 }

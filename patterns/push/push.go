@@ -40,8 +40,8 @@ var ErrGone = errors.New("the address is gone")
 // ShortID is a replace id for a provider that takes so many bytes: itself, or its digest
 // when it is longer or has other characters than letters, digits, '-' and '_'. The digest
 // has 32 bytes, which all providers take.
-func ShortID(id string, most int) string {
-	plain := len(id) <= most
+func ShortID(id string, maxBytes int) string {
+	plain := len(id) <= maxBytes
 	for _, r := range id {
 		plain = plain && (r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9' || r == '-' || r == '_')
 	}
@@ -55,22 +55,22 @@ func ShortID(id string, most int) string {
 // Fit encodes a notification in most bytes. One that is longer loses the end of its body,
 // between two characters, and shows that with an ellipsis. What cannot be made to fit is
 // refused, NotDone with CodeInvalid.
-func Fit(n Notification, most int, encode func(Notification) ([]byte, error)) ([]byte, error) {
+func Fit(n Notification, maxBytes int, encode func(Notification) ([]byte, error)) ([]byte, error) {
 	data, err := encode(n)
-	if err == nil && len(data) > most {
-		whole := clip.Text(n.Body, max(most, 0))
+	if err == nil && len(data) > maxBytes {
+		whole := clip.Text(n.Body, max(maxBytes, 0))
 		shortened := func(keep int) []byte {
 			n.Body = clip.Text(whole, keep) + "…"
 			data, err = encode(n)
 			return data
 		}
-		tooLong := sort.Search(len(whole), func(keep int) bool { return len(shortened(keep)) > most })
+		tooLong := sort.Search(len(whole), func(keep int) bool { return len(shortened(keep)) > maxBytes })
 		data = shortened(max(0, tooLong-1))
 	}
 	switch {
 	case err != nil:
 		return nil, core.Reject(core.CodeInvalid, "the notification cannot be encoded", err)
-	case len(data) > most:
+	case len(data) > maxBytes:
 		return nil, core.Reject(core.CodeInvalid, "the notification is too long for the provider, even without its body", nil)
 	}
 	return data, nil

@@ -42,16 +42,16 @@ func TestWhatNeverFitsIsRefused(t *testing.T) {
 func FuzzFit(f *testing.F) {
 	f.Add("30.00 USD for order 42", 200)
 	f.Add(strings.Repeat("€\x00\"", 400), 300)
-	f.Fuzz(func(t *testing.T, body string, most int) {
-		data, err := push.Fit(push.Notification{Title: "Paid", Body: body}, most, encoded)
+	f.Fuzz(func(t *testing.T, body string, maxBytes int) {
+		data, err := push.Fit(push.Notification{Title: "Paid", Body: body}, maxBytes, encoded)
 		if err != nil {
-			if most > 100 {
+			if maxBytes > 100 {
 				t.Errorf("got %v, want the title at least", err)
 			}
 			return
 		}
 		var got push.Notification
-		if err := json.Unmarshal(data, &got); err != nil || len(data) > most || !utf8.ValidString(got.Body) {
+		if err := json.Unmarshal(data, &got); err != nil || len(data) > maxBytes || !utf8.ValidString(got.Body) {
 			t.Errorf("got %d bytes, %q, %v", len(data), data, err)
 		}
 		if kept, cut := strings.CutSuffix(got.Body, "…"); cut && utf8.ValidString(body) && got.Body != body && !strings.HasPrefix(strings.ReplaceAll(body, "\x00", ""), kept) {

@@ -28,18 +28,18 @@ type Fence struct {
 	Here string
 	// Homes says where callers begin. Once a caller has been here the row decides, and Homes may change.
 	Homes Homes
-	// Arrived reports whether all that the other Region wrote before a caller left it has come. Defaults to
+	// Replicated reports whether all that the other Region wrote before a caller left it has come. Defaults to
 	// yes, which is right where a copy shows commits in their order, as PostgreSQL's do. DynamoDB's global
 	// tables do not: wait for longer than their lag there.
-	Arrived func(ctx context.Context, from string) (bool, error)
+	Replicated func(ctx context.Context, from string) (bool, error)
 }
 
-// place is where a caller is at home, and on the way to.
-type place struct {
+// homeRow is where a caller is at home, and on the way to.
+type homeRow struct {
 	caller, home, next string
 }
 
-var places = store.NewTable("caller_homes", func(p *place, c *store.Columns) {
+var callerHomes = store.NewTable("caller_homes", func(p *homeRow, c *store.Columns) {
 	store.Text(c, "caller", &p.caller)
 	c.Key()
 	c.Changes()
@@ -48,7 +48,7 @@ var places = store.NewTable("caller_homes", func(p *place, c *store.Columns) {
 })
 
 // Tables are those of a Fence.
-func Tables() []*store.Schema { return []*store.Schema{places.Schema} }
+func Tables() []*store.Schema { return []*store.Schema{callerHomes.Schema} }
 
 type callerKey struct{}
 
@@ -64,7 +64,7 @@ func errMoving() error {
 // Home is the caller's home as far as this Region knows. The error has CodeUnavailable while the caller is
 // on the move.
 func (f Fence) Home(ctx context.Context, caller string) (string, error) {
-	p, err := places.Find(ctx, f.DB, store.S(caller))
+	p, err := callerHomes.Find(ctx, f.DB, store.S(caller))
 	switch {
 	case err != nil:
 		return "", err
@@ -84,9 +84,9 @@ func (f Fence) Update(ctx context.Context, op store.Op) error {
 		return f.DB.Update(ctx, op)
 	}
 	decide := op.Decide
-	op.Reads = append(slices.Clip(op.Reads), places.At(store.S(caller)))
+	op.Reads = append(slices.Clip(op.Reads), callerHomes.At(store.S(caller)))
 	op.Decide = func(tx *store.Tx) error {
-		if _, err := f.own(tx, caller); err != nil {
+		if _, err := f.checkHome(tx, caller); err != nil {
 			return err
 		}
 		return decide(tx)
@@ -94,14 +94,14 @@ func (f Fence) Update(ctx context.Context, op store.Op) error {
 	return f.DB.Update(ctx, op)
 }
 
-// own gives the place of a caller who is at home here. Its row is made when it is missing: databases do not
+// checkHome gives the place of a caller who is at home here. Its row is made when it is missing: databases do not
 // lock what is absent, and Leave would not see those who are at work.
-func (f Fence) own(tx *store.Tx, caller string) (*place, error) {
-	p := places.Get(tx, store.S(caller))
+func (f Fence) checkHome(tx *store.Tx, caller string) (*homeRow, error) {
+	p := callerHomes.Get(tx, store.S(caller))
 	if p == nil {
-		p = &place{caller: caller, home: f.Homes.Of(caller)}
+		p = &homeRow{caller: caller, home: f.Homes.Of(caller)}
 		if p.home == f.Here {
-			places.Put(tx, p)
+			callerHomes.Put(tx, p)
 		}
 	}
 	switch {
@@ -119,14 +119,14 @@ func (f Fence) Leave(ctx context.Context, caller, to string) error {
 	if to == "" || to == f.Here {
 		return retryproof.Reject(retryproof.CodeInvalid, "a caller leaves for another Region", nil)
 	}
-	return f.DB.Update(ctx, store.Op{Reads: []store.Key{places.At(store.S(caller))}, Decide: func(tx *store.Tx) error {
-		p, err := f.own(tx, caller)
+	return f.DB.Update(ctx, store.Op{Reads: []store.Key{callerHomes.At(store.S(caller))}, Decide: func(tx *store.Tx) error {
+		p, err := f.checkHome(tx, caller)
 		if p.home == f.Here && p.next == to {
 			return nil // the answer was lost
 		}
 		if err == nil {
 			p.next = to
-			places.Put(tx, p)
+			callerHomes.Put(tx, p)
 		}
 		return err
 	}})
@@ -135,25 +135,25 @@ func (f Fence) Leave(ctx context.Context, caller, to string) error {
 // Enter begins the caller's time in this Region. It may be repeated. The error is NotDone with CodeConflict
 // as long as the old home's Leave, or what that one wrote before it, has not come: try again.
 func (f Fence) Enter(ctx context.Context, caller string) error {
-	seen, err := places.Find(ctx, f.DB, store.S(caller))
+	seen, err := callerHomes.Find(ctx, f.DB, store.S(caller))
 	if err != nil {
 		return err
 	}
-	if seen != nil && f.Arrived != nil && seen.next == f.Here {
-		if all, err := f.Arrived(ctx, seen.home); err != nil || !all {
+	if seen != nil && f.Replicated != nil && seen.next == f.Here {
+		if all, err := f.Replicated(ctx, seen.home); err != nil || !all {
 			return store.Conflict(err)
 		}
 	}
-	return f.DB.Update(ctx, store.Op{Reads: []store.Key{places.At(store.S(caller))}, Decide: func(tx *store.Tx) error {
-		p := places.Get(tx, store.S(caller))
+	return f.DB.Update(ctx, store.Op{Reads: []store.Key{callerHomes.At(store.S(caller))}, Decide: func(tx *store.Tx) error {
+		p := callerHomes.Get(tx, store.S(caller))
 		switch {
 		case p != nil && p.home == f.Here && p.next == "":
 			return nil
-		case p == nil || p.next != f.Here, seen == nil || *p != *seen: // Arrived was asked about what was seen
+		case p == nil || p.next != f.Here, seen == nil || *p != *seen: // Replicated was asked about what was seen
 			return retryproof.Reject(retryproof.CodeConflict, "the caller's old home has not let go, or its word has not come yet", nil)
 		}
 		p.home, p.next = f.Here, ""
-		places.Put(tx, p)
+		callerHomes.Put(tx, p)
 		return nil
 	}})
 }
@@ -164,8 +164,8 @@ type Fenced[T any] struct {
 	db store.Transactor[T]
 }
 
-// Around gives the fence of a database that others write to in transactions; f.DB is not used.
-func Around[T any](db store.Transactor[T], f Fence) Fenced[T] {
+// NewFenced gives the fence of a database that others write to in transactions; f.DB is not used.
+func NewFenced[T any](db store.Transactor[T], f Fence) Fenced[T] {
 	f.DB = db
 	return Fenced[T]{f, db}
 }

@@ -45,34 +45,34 @@ func (c *copies) arrive(at, commits int) {
 	}
 }
 
-// place is the caller's in one Region.
-func (c *copies) place(at int) place {
-	p, err := places.Find(c.Context(), c.fences[at].DB, store.S("ann"))
+// homeRow is the caller's in one Region.
+func (c *copies) homeRow(at int) homeRow {
+	p, err := callerHomes.Find(c.Context(), c.fences[at].DB, store.S("ann"))
 	if err != nil {
 		c.Fatal(err)
 	}
 	if p == nil {
-		return place{}
+		return homeRow{}
 	}
 	return *p
 }
 
 // move lets a Region do its step of a move, which others hear of when it has written something.
 func (c *copies) move(at int, step func(Fence) error) {
-	before := c.place(at)
-	if step(c.fences[at]) == nil && c.place(at) != before {
+	before := c.homeRow(at)
+	if step(c.fences[at]) == nil && c.homeRow(at) != before {
 		c.committed(at, nil)
 	}
 }
 
 // committed notes what a Region wrote: its place of the caller, and an order.
 func (c *copies) committed(at int, o *order) {
-	p := c.place(at)
+	p := c.homeRow(at)
 	if c.seen[at] == len(c.log) {
 		c.seen[at]++
 	}
 	c.log = append(c.log, func(tx *store.Tx) {
-		if places.Put(tx, &p); o != nil {
+		if callerHomes.Put(tx, &p); o != nil {
 			orders.Put(tx, o)
 		}
 	})
@@ -161,7 +161,7 @@ func TestCallerOnTheMoveIsToldToComeAgain(t *testing.T) {
 	c.committed(home, nil)
 	c.arrive(1-home, 1)
 	drained := false
-	next.Arrived = func(_ context.Context, from string) (bool, error) { return drained && from == old.Here, nil }
+	next.Replicated = func(_ context.Context, from string) (bool, error) { return drained && from == old.Here, nil }
 	code(retryproof.CodeConflict, next.Enter(t.Context(), "ann"))
 	drained = true
 	for range 2 {
@@ -180,7 +180,7 @@ func TestTransactionOfAServiceIsFencedToo(t *testing.T) {
 		here string
 		want retryproof.Code
 	}{{"R1", ""}, {"R2", retryproof.CodeOtherRegion}} {
-		var f store.Transactor[store.DB] = Around(db, Fence{Here: c.here, Homes: homes})
+		var f store.Transactor[store.DB] = NewFenced(db, Fence{Here: c.here, Homes: homes})
 		ctx := WithCaller(t.Context(), "ann")
 		err := f.Transact(ctx, store.TxOptions{}, func(_ context.Context, tx store.DB) error {
 			return f.Within(tx).Update(ctx, store.Op{Decide: func(tx *store.Tx) error { orders.Put(tx, &order{c.here}); return nil }})
@@ -210,7 +210,7 @@ func TestLeaveThatComesDuringEnterDoesNotSkipTheWaitForTheRest(t *testing.T) {
 			t.Error(err)
 		}
 	}
-	next := Fence{DB: afterRead{db, leave}, Here: "R2", Homes: homes, Arrived: func(context.Context, string) (bool, error) { return false, nil }}
+	next := Fence{DB: afterRead{db, leave}, Here: "R2", Homes: homes, Replicated: func(context.Context, string) (bool, error) { return false, nil }}
 	if err := next.Enter(t.Context(), "ann"); retryproof.CodeOf(err) != retryproof.CodeConflict {
 		t.Errorf("got %v, want %q", err, retryproof.CodeConflict)
 	}

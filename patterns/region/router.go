@@ -31,17 +31,17 @@ const (
 	HeaderForwarded = "Retryproof-Forwarded"
 )
 
-// Elsewhere says what becomes of a request whose caller is at home in another Region. Nothing runs here.
-type Elsewhere int
+// Routing says what becomes of a request whose caller is at home in another Region. Nothing runs here.
+type Routing int
 
 const (
 	// Forward asks the home Region and answers with its answer.
-	Forward Elsewhere = iota
+	Forward Routing = iota
 	// Redirect answers 307 with the address there, which clients follow with the same method, body and key.
 	// A browser's page is not shown where it leads: use Refuse for pages.
 	Redirect
-	// Refuse answers 409 with the code other-region, and its address there as home.
-	Refuse
+	// Reject answers 409 with the code other-region, and its address there as home.
+	Reject
 )
 
 // Config says who is at home where. The zero value has one Region, this one.
@@ -58,8 +58,8 @@ type Config struct {
 	// Caller says who asks, as in idempotency.Config. A request without a caller is served here, as is one
 	// whose Caller fails: the handler refuses it. Required with Regions. Defaults to nobody.
 	Caller func(*http.Request) (string, error)
-	// Elsewhere says what becomes of others' requests. Defaults to Forward.
-	Elsewhere Elsewhere
+	// Routing says what becomes of others' requests. Defaults to Forward.
+	Routing Routing
 	// Arrived is when a request arrived, from a deadline.Arrivals; the home Region is told. Defaults to now.
 	Arrived func(*http.Request) time.Time
 	// Timeout is how long after its arrival a forwarded request may wait for its answer. Defaults to 30 s.
@@ -127,7 +127,7 @@ func New(c Config) (*Router, error) {
 		return nil, err
 	}
 	// An answer that is cut on its way is cut for the client, too: that is all there is to say.
-	r.forward = httputil.ReverseProxy{Rewrite: r.rewrite, ErrorHandler: lost, Transport: c.Transport, ErrorLog: log.New(io.Discard, "", 0)}
+	r.forward = httputil.ReverseProxy{Rewrite: r.rewrite, ErrorHandler: forwardError, Transport: c.Transport, ErrorLog: log.New(io.Discard, "", 0)}
 	return r, nil
 }
 
@@ -150,7 +150,7 @@ func (r *Router) Handler(next http.Handler) http.Handler {
 		case home == "" || home == r.config.Here:
 			next.ServeHTTP(w, in.WithContext(WithCaller(in.Context(), caller)))
 		default:
-			r.elsewhere(w, in, home)
+			r.routeToHome(w, in, home)
 		}
 	})
 }
@@ -160,21 +160,21 @@ type tripKey struct{}
 // trip is a request's way to its home Region.
 type trip struct {
 	to *url.URL
-	// begun says that there was a connection, so that the request may have run. http.Transport sends one with
+	// connected says that there was a connection, so that the request may have run. http.Transport sends one with
 	// a key and without a body again by itself, and then shows the error of the last try only.
-	begun atomic.Bool
+	connected atomic.Bool
 }
 
-func (r *Router) elsewhere(w http.ResponseWriter, in *http.Request, home string) {
+func (r *Router) routeToHome(w http.ResponseWriter, in *http.Request, home string) {
 	to := r.regions[home]
 	if to == nil {
-		refuse(w, retryproof.CodeUnavailable, "the caller's home is the Region "+strconv.Quote(home)+", which has no address here; this request did not run")
+		writeProblem(w, retryproof.CodeUnavailable, "the caller's home is the Region "+strconv.Quote(home)+", which has no address here; this request did not run")
 		return
 	}
-	if r.config.Elsewhere == Forward && in.Header.Get(HeaderForwarded) == "" {
+	if r.config.Routing == Forward && in.Header.Get(HeaderForwarded) == "" {
 		until := r.config.Arrived(in).Add(r.config.Timeout)
-		there := &trip{to: to}
-		ctx := httptrace.WithClientTrace(context.WithValue(in.Context(), tripKey{}, there), &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { there.begun.Store(true) }})
+		target := &trip{to: to}
+		ctx := httptrace.WithClientTrace(context.WithValue(in.Context(), tripKey{}, target), &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { target.connected.Store(true) }})
 		ctx, cancel := r.config.Clock.WithTimeout(ctx, until.Sub(r.config.Clock.Now()))
 		defer cancel()
 		w.Header().Del(HeaderRegion) // the other's comes with its answer
@@ -182,9 +182,9 @@ func (r *Router) elsewhere(w http.ResponseWriter, in *http.Request, home string)
 		return
 	}
 	p := idempotency.ProblemOf(retryproof.Reject(retryproof.CodeOtherRegion, "this request did not run: send it to "+home+" with the same key", nil))
-	there := to.JoinPath(in.URL.EscapedPath())
-	there.RawQuery = in.URL.RawQuery
-	if p.Home = there.String(); r.config.Elsewhere == Redirect {
+	target := to.JoinPath(in.URL.EscapedPath())
+	target.RawQuery = in.URL.RawQuery
+	if p.Home = target.String(); r.config.Routing == Redirect {
 		p.Status = http.StatusTemporaryRedirect
 		w.Header().Set("Location", p.Home)
 	}
@@ -193,8 +193,8 @@ func (r *Router) elsewhere(w http.ResponseWriter, in *http.Request, home string)
 
 // rewrite makes the request that the home Region gets. What a browser says of its page was for this one.
 func (r *Router) rewrite(p *httputil.ProxyRequest) {
-	there, _ := p.In.Context().Value(tripKey{}).(*trip)
-	p.SetURL(there.to)
+	target, _ := p.In.Context().Value(tripKey{}).(*trip)
+	p.SetURL(target.to)
 	p.Out.Header["X-Forwarded-For"] = p.In.Header["X-Forwarded-For"]
 	p.SetXForwarded()
 	for _, name := range []string{"Origin", "Referer", "Sec-Fetch-Dest", "Sec-Fetch-Mode", "Sec-Fetch-Site", "Sec-Fetch-User"} {
@@ -205,17 +205,17 @@ func (r *Router) rewrite(p *httputil.ProxyRequest) {
 		fmt.Sprintf("t=%d", r.config.Arrived(p.In).UnixMicro()))
 }
 
-// lost answers when the home Region did not.
-func lost(w http.ResponseWriter, out *http.Request, err error) {
+// forwardError answers when the home Region did not.
+func forwardError(w http.ResponseWriter, out *http.Request, err error) {
 	var dial *net.OpError
-	there, _ := out.Context().Value(tripKey{}).(*trip)
-	if errors.As(err, &dial) && dial.Op == "dial" && !there.begun.Load() {
-		refuse(w, retryproof.CodeUnavailable, "the caller's home Region cannot be reached; this request did not run")
+	target, _ := out.Context().Value(tripKey{}).(*trip)
+	if errors.As(err, &dial) && dial.Op == "dial" && !target.connected.Load() {
+		writeProblem(w, retryproof.CodeUnavailable, "the caller's home Region cannot be reached; this request did not run")
 		return
 	}
-	refuse(w, retryproof.CodeUnknown, "the answer of the caller's home Region was lost; keep the key and send the request again")
+	writeProblem(w, retryproof.CodeUnknown, "the answer of the caller's home Region was lost; keep the key and send the request again")
 }
 
-func refuse(w http.ResponseWriter, code retryproof.Code, why string) {
+func writeProblem(w http.ResponseWriter, code retryproof.Code, why string) {
 	idempotency.ProblemOf(&retryproof.Error{Code: code, Message: why}).Write(w)
 }

@@ -30,7 +30,7 @@ type world struct {
 }
 
 // newWorld starts the Regions; homes says what each believes.
-func newWorld(t *testing.T, how region.Elsewhere, homes map[string]region.Homes) *world {
+func newWorld(t *testing.T, how region.Routing, homes map[string]region.Homes) *world {
 	t.Helper()
 	w := &world{T: t, addresses: map[string]string{}}
 	handlers := map[string]http.Handler{}
@@ -40,7 +40,7 @@ func newWorld(t *testing.T, how region.Elsewhere, homes map[string]region.Homes)
 		w.addresses[name] = server.URL + "/api"
 	}
 	for name, believed := range homes {
-		router, err := region.New(region.Config{Here: name, Regions: w.addresses, Homes: believed, Elsewhere: how, Timeout: 5 * time.Second,
+		router, err := region.New(region.Config{Here: name, Regions: w.addresses, Homes: believed, Routing: how, Timeout: 5 * time.Second,
 			Caller: func(r *http.Request) (string, error) {
 				who, ok := strings.CutPrefix(r.Header.Get("Authorization"), "Bearer ")
 				if !ok {
@@ -192,7 +192,7 @@ func TestHomeRegionThatIsAwayRunsNothing(t *testing.T) {
 // case 91
 func TestClientFollowsToItsRegionsWithKeyAndCredentialsAndNowhereElse(t *testing.T) {
 	t.Parallel()
-	for _, how := range []region.Elsewhere{region.Redirect, region.Refuse} {
+	for _, how := range []region.Routing{region.Redirect, region.Reject} {
 		w := newWorld(t, how, map[string]region.Homes{"R1": atR1, "R2": atR1})
 		for _, known := range []bool{true, false} {
 			c := idempotency.ClientConfig{MaxTries: 1}

@@ -27,19 +27,19 @@ func (r *Runner) advance(ctx context.Context, rec Record) (Record, bool, error) 
 	for rec.Owner != "" {
 		now := r.config.Clock.Now()
 		next := Next(d, rec, now)
-		if ctx.Err() != nil && next.Verdict == Act { // told to stop: begin nothing
-			next = Decision{Verdict: Wait, Until: rec.NextAt}
+		if ctx.Err() != nil && next.Command == Act { // told to stop: begin nothing
+			next = Decision{Command: Wait, Until: rec.NextAt}
 		}
 		var held, got bool
 		var err error
-		switch next.Verdict {
+		switch next.Command {
 		case Act:
 			rec, held, got, err = r.act(ctx, d, rec, next)
-		case Turn, Finish:
+		case Compensate, Finish:
 			rec, held, err = r.move(ctx, rec, next, now)
 			got = held
 		case Wait:
-			rec, held, err = r.giveBack(ctx, rec, next.Until)
+			rec, held, err = r.release(ctx, rec, next.Until)
 		default:
 			rec, held, err = r.broken(ctx, rec, next, now)
 		}
@@ -55,17 +55,17 @@ func (r *Runner) advance(ctx context.Context, rec Record) (Record, bool, error) 
 func (r *Runner) move(ctx context.Context, rec Record, d Decision, now time.Time) (Record, bool, error) {
 	next := rec
 	next.State, next.NextAt, next.Until = d.To, now, now.Add(r.config.Lease)
-	if d.Verdict == Turn {
+	if d.Command == Compensate {
 		next.Reason = d.Problem
 	}
 	after, held, err := r.save(ctx, rec, next)
 	if held {
-		r.saw(map[State]string{Compensating: ObservedTurned, Completed: ObservedCompleted, Compensated: ObservedCompensated}[d.To], after, Entry{})
+		r.observe(map[State]string{Compensating: ObservedCompensating, Completed: ObservedCompleted, Compensated: ObservedCompensated}[d.To], after, Entry{})
 	}
 	return after, held, err
 }
 
-func (r *Runner) giveBack(ctx context.Context, rec Record, nextAt time.Time) (Record, bool, error) {
+func (r *Runner) release(ctx context.Context, rec Record, nextAt time.Time) (Record, bool, error) {
 	next := rec
 	next.NextAt, next.Until = nextAt, time.Time{}
 	return r.save(ctx, rec, next)
@@ -73,9 +73,9 @@ func (r *Runner) giveBack(ctx context.Context, rec Record, nextAt time.Time) (Re
 
 // broken tells a person and looks again later: a newer program may know the log.
 func (r *Runner) broken(ctx context.Context, rec Record, d Decision, now time.Time) (Record, bool, error) {
-	r.saw(ObservedBroken, rec, Entry{})
+	r.observe(ObservedIncompatible, rec, Entry{})
 	r.config.Alert(ctx, Alarm{Saga: rec, Cause: errors.New(d.Problem)})
-	return r.giveBack(ctx, rec, now.Add(r.config.MaxBackoff))
+	return r.release(ctx, rec, now.Add(r.config.MaxBackoff))
 }
 
 // act records one try, makes it, and records what it told. held is false when
@@ -85,7 +85,7 @@ func (r *Runner) act(ctx context.Context, d Definition, rec Record, next Decisio
 	started, i := begin(d, rec, next, now)
 	if before, again := rec.Entry(started.Log[i].Step, next.Cancel); again && before.State == Started {
 		// Whoever began this try ended before recording it, and told nobody.
-		r.saw(ObservedInterrupted, rec, before)
+		r.observe(ObservedInterrupted, rec, before)
 		started.Log[i].Alerted = r.alert(ctx, rec, before, errors.New("the try was interrupted"))
 	}
 	started.Until = now.Add(r.config.Lease)
@@ -94,7 +94,7 @@ func (r *Runner) act(ctx context.Context, d Definition, rec Record, next Decisio
 		return rec, held, false, err
 	}
 	e := rec.Log[i]
-	r.saw(ObservedCalled, rec, e)
+	r.observe(ObservedCalled, rec, e)
 	result, callErr := r.call(ctx, d.Steps[next.Step], rec, e)
 
 	now = r.config.Clock.Now()
@@ -103,8 +103,8 @@ func (r *Runner) act(ctx context.Context, d Definition, rec Record, next Decisio
 	ended.NextAt, ended.Until = now, now.Add(r.config.Lease)
 	if !definite {
 		ended.Log[i].Alerted = r.alert(ctx, ended, ended.Log[i], callErr)
-		if Next(d, ended, now).Verdict != Turn {
-			ended.NextAt, ended.Until = now.Add(r.wait(ended.Log[i].Tries, callErr)), time.Time{}
+		if Next(d, ended, now).Command != Compensate {
+			ended.NextAt, ended.Until = now.Add(r.wait(ended.Log[i].Attempts, callErr)), time.Time{}
 		}
 	}
 	after, held, err = r.save(ctx, rec, ended)
@@ -116,12 +116,12 @@ func (r *Runner) act(ctx context.Context, d Definition, rec Record, next Decisio
 func (r *Runner) call(ctx context.Context, s Step, rec Record, e Entry) (result []byte, err error) {
 	shown := rec.Clone() // the call may change what it gets
 	c := Call{Key: rec.Installation.Name(e.Key), OriginalKey: rec.Installation.Name(s.ActionKey(rec.ID)), SagaID: rec.ID, Saga: rec.Name, Step: s.Name, Cancel: e.Cancel,
-		Input: shown.Input, Try: e.Tries, BegunAt: e.BegunAt, log: shown.Log}
+		Input: shown.Input, Attempt: e.Attempts, StartedAt: e.StartedAt, log: shown.Log}
 	ctx, cancel := r.config.Clock.WithTimeout(ctx, r.config.CallTimeout)
 	defer cancel()
 	defer func() {
 		if value := recover(); value != nil {
-			r.saw(ObservedPanicked, rec, e)
+			r.observe(ObservedPanicked, rec, e)
 			result, err = nil, &retryproof.Error{Code: retryproof.CodeUnknown, Message: "the call's outcome is not known", Err: &Panic{Value: value, Stack: debug.Stack()}}
 		}
 	}()
@@ -133,9 +133,9 @@ func (r *Runner) call(ctx context.Context, s Step, rec Record, e Entry) (result 
 
 func (r *Runner) observeEnd(rec Record, i int) {
 	e := rec.Log[i]
-	r.saw(map[EntryState]string{Done: ObservedDone, Refused: ObservedRefused, NotDone: ObservedNotDone, Unknown: ObservedUnknown}[e.State], rec, e)
+	r.observe(map[EntryState]string{Done: ObservedDone, Rejected: ObservedRejected, NotDone: ObservedNotDone, Unknown: ObservedUnknown}[e.State], rec, e)
 	if e.ResultDropped {
-		r.saw(ObservedDropped, rec, e)
+		r.observe(ObservedDropped, rec, e)
 	}
 }
 
@@ -145,13 +145,13 @@ func (r *Runner) alert(ctx context.Context, rec Record, e Entry, cause error) in
 		return e.Alerted
 	}
 	r.config.Alert(ctx, Alarm{Saga: rec, Entry: e, Cause: cause})
-	return e.Tries
+	return e.Attempts
 }
 
 // wait is the backoff after so many tries, with jitter, and at least what the
 // callee asked for, as far as that is not beyond MaxBackoff.
-func (r *Runner) wait(tries int, err error) time.Duration {
-	wait := backoff.Doubling{Min: r.config.MinBackoff, Max: r.config.MaxBackoff}.Drawn(tries, r.config.Rand)
+func (r *Runner) wait(attempts int, err error) time.Duration {
+	wait := backoff.Doubling{Min: r.config.MinBackoff, Max: r.config.MaxBackoff}.Drawn(attempts, r.config.Rand)
 	var e *retryproof.Error
 	if errors.As(err, &e) {
 		wait = max(wait, min(e.RetryAfter, r.config.MaxBackoff))

@@ -38,7 +38,7 @@ type Barriers interface {
 	// Mark inserts m if its key is not there and returns what is there then. m's
 	// CreatedAt is when; first reports whether this call inserted it. The repeat of
 	// a call whose answer was lost is told false.
-	Mark(ctx context.Context, m Barrier) (there Barrier, first bool, err error)
+	Mark(ctx context.Context, m Barrier) (existing Barrier, first bool, err error)
 	// Move sets the state and result of a barrier that is in the state from, and
 	// UpdatedAt; it reports false when it was not.
 	Move(ctx context.Context, m BarrierMove) (bool, error)
@@ -119,7 +119,7 @@ func (p *Participant) Do(ctx context.Context, c Call, run func(ctx context.Conte
 	}
 	moved, err := p.move(ctx, c.OriginalKey, BarrierStarted, BarrierDone, result)
 	if err != nil {
-		return nil, unsure(err)
+		return nil, unknownOutcome(err)
 	}
 	if !moved { // another try was faster, or a compensation
 		return p.settled(ctx, c.OriginalKey)
@@ -131,7 +131,7 @@ func (p *Participant) Do(ctx context.Context, c Call, run func(ctx context.Conte
 func (p *Participant) settled(ctx context.Context, key string) ([]byte, error) {
 	m, _, err := p.barriers.Mark(ctx, Barrier{Key: key, State: BarrierStarted, CreatedAt: p.clock.Now()})
 	if err != nil {
-		return nil, unsure(err)
+		return nil, unknownOutcome(err)
 	}
 	if m.State == BarrierDone {
 		return m.Result, nil
@@ -162,7 +162,7 @@ func (p *Participant) Cancel(ctx context.Context, c Call, settle, undo func(ctx 
 		switch {
 		case retryproof.OutcomeOf(err) == retryproof.Done:
 			if _, err := p.move(ctx, m.Key, BarrierStarted, BarrierDone, result); err != nil {
-				return unsure(err)
+				return unknownOutcome(err)
 			}
 			from, m.Result = BarrierDone, result
 		case !Permanent(err):
@@ -176,7 +176,7 @@ func (p *Participant) Cancel(ctx context.Context, c Call, settle, undo func(ctx 
 	}
 	moved, err := p.move(ctx, m.Key, from, BarrierCancelled, m.Result)
 	if err != nil {
-		return unsure(err)
+		return unknownOutcome(err)
 	}
 	if moved {
 		return nil
@@ -193,7 +193,7 @@ func (p *Participant) move(ctx context.Context, key string, from, to BarrierStat
 	return p.barriers.Move(ctx, BarrierMove{Key: key, From: from, To: to, Result: result, Now: p.clock.Now()})
 }
 
-// unsure says Unknown after an outside call, whatever the store knows of its write.
-func unsure(err error) error {
+// unknownOutcome says Unknown after an outside call, whatever the store knows of its write.
+func unknownOutcome(err error) error {
 	return &retryproof.Error{Code: retryproof.CodeUnknown, Message: "the barrier could not be moved", Err: err}
 }

@@ -29,7 +29,7 @@ func TestCompensationIsDoneOnEvidenceAndSurvivesARestart(t *testing.T) {
 			Cancel: func(_ context.Context, c saga.Call) ([]byte, error) {
 				refunds = append(refunds, inside(c.Key))
 				switch {
-				case down && c.Try == 2: // a refusal is no evidence either
+				case down && c.Attempt == 2: // a refusal is no evidence either
 					return nil, retryproof.Reject(retryproof.CodePermanent, "no such charge", nil)
 				case down:
 					return nil, unknown("")
@@ -50,7 +50,7 @@ func TestCompensationIsDoneOnEvidenceAndSurvivesARestart(t *testing.T) {
 		rec := l.read("pay_7")
 		check(t, "the state without evidence", rec.State, saga.Compensating)
 		e, _ := rec.Entry("charge", true)
-		check(t, "recorded tries", e.Tries, try)
+		check(t, "recorded tries", e.Attempts, try)
 		check(t, "the refund's state", e.State, []saga.EntryState{saga.Unknown, saga.NotDone, saga.Unknown}[try-1])
 		l.clock.Advance(20 * 60e9)
 	}

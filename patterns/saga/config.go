@@ -23,9 +23,9 @@ type Config struct {
 	// Lease is how long a saga belongs to a runner, counted afresh before every call:
 	// CallTimeout + WriteTimeout ≤ Lease. Defaults to 30 s.
 	Lease time.Duration
-	// Margin is added to a lease before another runner takes the saga over.
+	// ClockSkew is added to a lease before another runner takes the saga over.
 	// Defaults to 1 s.
-	Margin time.Duration
+	ClockSkew time.Duration
 	// MinBackoff is the wait after a call's first try without a definite answer; it
 	// doubles, and its second half is random. Defaults to 2 s.
 	MinBackoff time.Duration
@@ -76,21 +76,21 @@ func (p *Panic) Unwrap() error {
 
 // What an Observation can say.
 const (
-	ObservedCalled      = "called"      // a call was recorded and is made now
-	ObservedDone        = "done"        // it is DONE
-	ObservedRefused     = "refused"     // it is REFUSED: the saga turns
-	ObservedNotDone     = "not_done"    // it was not done and is tried again
-	ObservedUnknown     = "unknown"     // its outcome is UNKNOWN and it is tried again
-	ObservedTurned      = "turned"      // compensation begins
-	ObservedCompleted   = "completed"   // final
-	ObservedCompensated = "compensated" // final
-	ObservedFenced      = "fenced"      // another owner has the saga: this one changed nothing
-	ObservedBroken      = "broken"      // the log does not fit the definition
-	ObservedLostCommit  = "lost_commit" // the answer to a write was lost and it is asked again
-	ObservedReadBack    = "read_back"   // a write whose answer was lost was found to have landed
-	ObservedDropped     = "dropped"     // a result was too large to keep
-	ObservedInterrupted = "interrupted" // an earlier runner left this call STARTED
-	ObservedPanicked    = "panicked"    // a try panicked; its outcome is UNKNOWN
+	ObservedCalled       = "called"       // a call was recorded and is made now
+	ObservedDone         = "done"         // it is DONE
+	ObservedRejected     = "rejected"     // it is REJECTED: the saga turns
+	ObservedNotDone      = "not_done"     // it was not done and is tried again
+	ObservedUnknown      = "unknown"      // its outcome is UNKNOWN and it is tried again
+	ObservedCompensating = "compensating" // compensation begins
+	ObservedCompleted    = "completed"    // final
+	ObservedCompensated  = "compensated"  // final
+	ObservedFenced       = "fenced"       // another owner has the saga: this one changed nothing
+	ObservedIncompatible = "incompatible" // the log does not fit the definition
+	ObservedLostCommit   = "lost_commit"  // the answer to a write was lost and it is asked again
+	ObservedReadBack     = "read_back"    // a write whose answer was lost was found to have landed
+	ObservedDropped      = "dropped"      // a result was too large to keep
+	ObservedInterrupted  = "interrupted"  // an earlier runner left this call STARTED
+	ObservedPanicked     = "panicked"     // a try panicked; its outcome is UNKNOWN
 )
 
 // Observation is one thing that a runner saw.
@@ -109,7 +109,7 @@ func (c Config) withDefaults() Config {
 	c.CallTimeout = cmp.Or(c.CallTimeout, 20*time.Second)
 	c.WriteTimeout = cmp.Or(c.WriteTimeout, 5*time.Second)
 	c.Lease = cmp.Or(c.Lease, 30*time.Second)
-	c.Margin = cmp.Or(c.Margin, time.Second)
+	c.ClockSkew = cmp.Or(c.ClockSkew, time.Second)
 	c.MinBackoff = cmp.Or(c.MinBackoff, 2*time.Second)
 	c.MaxBackoff = cmp.Or(c.MaxBackoff, 15*time.Minute)
 	c.Batch = cmp.Or(c.Batch, 20)
@@ -135,8 +135,8 @@ func (c Config) Validate() error {
 	if c.CallTimeout < 0 || c.WriteTimeout < 0 || c.Lease < c.CallTimeout+c.WriteTimeout {
 		errs = append(errs, fmt.Errorf("saga: 0 ≤ CallTimeout, 0 ≤ WriteTimeout and CallTimeout + WriteTimeout ≤ Lease fails: %v + %v, %v", c.CallTimeout, c.WriteTimeout, c.Lease))
 	}
-	if c.Margin < 0 {
-		errs = append(errs, fmt.Errorf("saga: Margin %v must not be negative", c.Margin))
+	if c.ClockSkew < 0 {
+		errs = append(errs, fmt.Errorf("saga: Margin %v must not be negative", c.ClockSkew))
 	}
 	if c.MinBackoff < 0 || c.MaxBackoff < c.MinBackoff {
 		errs = append(errs, fmt.Errorf("saga: 0 ≤ MinBackoff ≤ MaxBackoff fails: %v, %v", c.MinBackoff, c.MaxBackoff))

@@ -158,7 +158,7 @@ func scenarios() []scenario {
 		}, saga.Compensated, 0, 0},
 		{"marked, with one try", func(l *lab, s *shop, f *faults) saga.Definition {
 			d := marking(l, s, f)
-			d.Steps[1].MaxTries = 1
+			d.Steps[1].MaxAttempts = 1
 			return d
 		}, "", 0, 0},
 	}
@@ -171,8 +171,8 @@ func play(t *testing.T, sc scenario, plan map[int]fault) int {
 	l, s, f := newLab(t), newShop(), &faults{plan: plan}
 	l.store = faultyStore{saga.In(l.memory), f}
 	d := sc.plan(l, s, f)
-	for tries := 0; ; tries++ { // whoever lost the answer to Start asks again
-		if tries > 5 {
+	for attempts := 0; ; attempts++ { // whoever lost the answer to Start asks again
+		if attempts > 5 {
 			t.Fatal("the saga does not start")
 		}
 		if started(l, d) {

@@ -50,11 +50,11 @@ type Call struct {
 	Cancel bool
 	// Input is the saga's, as it was started.
 	Input []byte
-	// Try counts from 1 and includes tries that a crash cut short.
-	Try int
-	// BegunAt is when the first try was recorded. A callee forgets keys after its
+	// Attempt counts from 1 and includes tries that a crash cut short.
+	Attempt int
+	// StartedAt is when the first try was recorded. A callee forgets keys after its
 	// window (often 24 h): afterwards look it up instead of sending the key again.
-	BegunAt time.Time
+	StartedAt time.Time
 
 	log []Entry
 }
@@ -79,14 +79,14 @@ type Step struct {
 	// refused, or is in doubt, and must be right in all three: undo what happened,
 	// and where nothing did, leave a barrier that refuses a late original. It returns
 	// nil only when the action's effect is gone and cannot come any more. Nil when
-	// there is nothing to undo, as for a step that only reads.
+	// existing is nothing to undo, as for a step that only reads.
 	Cancel Func
 	// CancelName is the compensation's word, for example "refund": its key is
 	// id.Sub("cancel", CancelName). Made of the same bytes as Name. Defaults to Name.
 	CancelName string
-	// MaxTries makes the saga turn when the action is not DONE after so many tries.
+	// MaxAttempts makes the saga turn when the action is not DONE after so many tries.
 	// It needs Cancel, since the action is then in doubt. Defaults to 0: never.
-	MaxTries int
+	MaxAttempts int
 }
 
 // ActionKey is the key of the step's action in a saga. A call carries it behind the
@@ -136,11 +136,11 @@ func (d Definition) Validate() error {
 		if s.Action == nil {
 			errs = append(errs, fmt.Errorf("%s has no action", what))
 		}
-		if s.MaxTries < 0 {
-			errs = append(errs, fmt.Errorf("%s: MaxTries %d must not be negative", what, s.MaxTries))
+		if s.MaxAttempts < 0 {
+			errs = append(errs, fmt.Errorf("%s: MaxTries %d must not be negative", what, s.MaxAttempts))
 		}
 		if s.Cancel == nil {
-			if s.CancelName != "" || s.MaxTries > 0 {
+			if s.CancelName != "" || s.MaxAttempts > 0 {
 				errs = append(errs, fmt.Errorf("%s has a CancelName or MaxTries and no Cancel", what))
 			}
 			continue
@@ -172,8 +172,8 @@ func checkName(what, name string) error {
 	return nil
 }
 
-// fits returns what keeps the definition from going on with a log, or "".
-func (d Definition) fits(id retryproof.ID, log []Entry) string {
+// mismatch returns what keeps the definition from going on with a log, or "".
+func (d Definition) mismatch(id retryproof.ID, log []Entry) string {
 	actions := 0
 	for _, e := range log {
 		i := slices.IndexFunc(d.Steps, func(s Step) bool { return s.Name == e.Step })

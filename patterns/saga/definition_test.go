@@ -17,8 +17,8 @@ func TestDefinitionIsRefusedWithAllThatIsWrong(t *testing.T) {
 		{Name: "a:b", Action: done},
 		{Name: "cancel", Action: done},
 		{Name: "charge", Cancel: done, CancelName: "seat"},
-		{Name: "mail", Action: done, MaxTries: 3},
-		{Name: "wait", Action: done, Cancel: done, MaxTries: -1},
+		{Name: "mail", Action: done, MaxAttempts: 3},
+		{Name: "wait", Action: done, Cancel: done, MaxAttempts: -1},
 		{Name: strings.Repeat("x", 65), Action: done},
 	}}
 	err := d.Validate()
@@ -46,7 +46,7 @@ func TestDefinitionIsRefusedWithAllThatIsWrong(t *testing.T) {
 func TestRunnerIsRefusedWithAllThatIsWrong(t *testing.T) {
 	t.Parallel()
 	d := saga.Definition{Name: "order", Steps: []saga.Step{{Name: "seat", Action: done}}}
-	_, err := saga.New(saga.In(memory.New()), saga.Config{Lease: 1, MaxBackoff: 1, Margin: -1, AlertAfter: -1}, d, d, saga.Definition{})
+	_, err := saga.New(saga.In(memory.New()), saga.Config{Lease: 1, MaxBackoff: 1, ClockSkew: -1, AlertAfter: -1}, d, d, saga.Definition{})
 	if err == nil {
 		t.Fatal("got no error, want one")
 	}

@@ -8,27 +8,27 @@ import (
 	"github.com/retryproof/retryproof/internal/clip"
 )
 
-// Verdict is what is to be done about a saga.
-type Verdict int
+// Command is what is to be done about a saga.
+type Command int
 
 const (
 	// Nothing: it is final.
-	Nothing Verdict = iota + 1
+	Nothing Command = iota + 1
 	// Wait: nothing before Decision.Until.
 	Wait
 	// Act: make the call of Decision.Step, once it is recorded.
 	Act
-	// Turn: undo what was begun.
-	Turn
+	// Compensate: undo what was begun.
+	Compensate
 	// Finish: record the final state Decision.To.
 	Finish
-	// Broken: the log does not fit the definition; a person must look.
-	Broken
+	// Incompatible: the log does not fit the definition; a person must look.
+	Incompatible
 )
 
 // Decision is the machine's output.
 type Decision struct {
-	Verdict Verdict
+	Command Command
 	// Step is the step to call, by its place in the definition (Act).
 	Step int
 	// Cancel says that its compensation is to be called (Act).
@@ -45,10 +45,10 @@ type Decision struct {
 // the tests call the same function.
 func Next(d Definition, r Record, now time.Time) Decision {
 	if r.State.Final() {
-		return Decision{Verdict: Nothing}
+		return Decision{Command: Nothing}
 	}
-	if problem := d.fits(r.ID, r.Log); problem != "" {
-		return Decision{Verdict: Broken, Problem: problem}
+	if problem := d.mismatch(r.ID, r.Log); problem != "" {
+		return Decision{Command: Incompatible, Problem: problem}
 	}
 	var next Decision
 	switch r.State {
@@ -57,10 +57,10 @@ func Next(d Definition, r Record, now time.Time) Decision {
 	case Compensating:
 		next = backward(d, r)
 	default:
-		return Decision{Verdict: Broken, Problem: "this is no state of a saga"}
+		return Decision{Command: Incompatible, Problem: "this is no state of a saga"}
 	}
-	if next.Verdict == Act && r.NextAt.After(now) {
-		return Decision{Verdict: Wait, Until: r.NextAt}
+	if next.Command == Act && r.NextAt.After(now) {
+		return Decision{Command: Wait, Until: r.NextAt}
 	}
 	return next
 }
@@ -71,17 +71,17 @@ func forward(d Definition, r Record) Decision {
 		e, begun := r.Entry(s.Name, false)
 		switch {
 		case !begun:
-			return Decision{Verdict: Act, Step: i}
+			return Decision{Command: Act, Step: i}
 		case e.State == Done:
 			continue
-		case e.State == Refused:
-			return Decision{Verdict: Turn, To: Compensating, Problem: reasonOf(e)}
-		case s.MaxTries > 0 && e.Tries >= s.MaxTries:
-			return Decision{Verdict: Turn, To: Compensating, Problem: reasonOf(e) + " after the last try"}
+		case e.State == Rejected:
+			return Decision{Command: Compensate, To: Compensating, Problem: reasonOf(e)}
+		case s.MaxAttempts > 0 && e.Attempts >= s.MaxAttempts:
+			return Decision{Command: Compensate, To: Compensating, Problem: reasonOf(e) + " after the last try"}
 		}
-		return Decision{Verdict: Act, Step: i}
+		return Decision{Command: Act, Step: i}
 	}
-	return Decision{Verdict: Finish, To: Completed}
+	return Decision{Command: Finish, To: Completed}
 }
 
 // backward finds the compensation that is not DONE yet, latest step first. That a
@@ -92,10 +92,10 @@ func backward(d Definition, r Record) Decision {
 			continue
 		}
 		if e, called := r.Entry(s.Name, true); !called || e.State != Done {
-			return Decision{Verdict: Act, Step: i, Cancel: true}
+			return Decision{Command: Act, Step: i, Cancel: true}
 		}
 	}
-	return Decision{Verdict: Finish, To: Compensated}
+	return Decision{Command: Finish, To: Compensated}
 }
 
 // inDoubt returns the step whose action may have happened and has no compensation:
@@ -103,7 +103,7 @@ func backward(d Definition, r Record) Decision {
 func inDoubt(d Definition, r Record) string {
 	for _, s := range d.Steps {
 		e, begun := r.Entry(s.Name, false)
-		if begun && s.Cancel == nil && e.State != Done && e.State != Refused {
+		if begun && s.Cancel == nil && e.State != Done && e.State != Rejected {
 			return s.Name
 		}
 	}
@@ -125,11 +125,11 @@ func begin(d Definition, r Record, next Decision, now time.Time) (Record, int) {
 			key = s.CancelKey(r.ID)
 		}
 		i = len(r.Log)
-		r.Log = append(r.Log, Entry{Step: s.Name, Cancel: next.Cancel, Key: key, BegunAt: now})
+		r.Log = append(r.Log, Entry{Step: s.Name, Cancel: next.Cancel, Key: key, StartedAt: now})
 	}
 	e := &r.Log[i]
 	e.State, e.UpdatedAt = Started, now
-	e.Tries++
+	e.Attempts++
 	return r, i
 }
 
@@ -152,7 +152,7 @@ func conclude(r Record, i int, result []byte, err error, now time.Time) (after R
 	case retryproof.NotDone:
 		e.State = NotDone
 		if !e.Cancel && Permanent(err) {
-			e.State = Refused
+			e.State = Rejected
 			return r, true
 		}
 	default:
@@ -165,11 +165,11 @@ func conclude(r Record, i int, result []byte, err error, now time.Time) (after R
 // time that their number has doubled since. It hangs on what is stored, so that a
 // crash at exactly that try loses nothing.
 func alertDue(e Entry, after int) bool {
-	return e.State != Done && e.State != Refused && e.Tries >= after && (e.Alerted == 0 || e.Tries/2 >= e.Alerted)
+	return e.State != Done && e.State != Rejected && e.Attempts >= after && (e.Alerted == 0 || e.Attempts/2 >= e.Alerted)
 }
 
-// passing are the codes with which NotDone means "not now".
-var passing = []retryproof.Code{
+// transientCodes are the codes with which NotDone means "not now".
+var transientCodes = []retryproof.Code{
 	"", retryproof.CodeConflict, retryproof.CodeInProgress, retryproof.CodeReadOnly, retryproof.CodeTooLate,
 	retryproof.CodeRateLimited, retryproof.CodeUnavailable, retryproof.CodeUnknown,
 }
@@ -179,5 +179,5 @@ var passing = []retryproof.Code{
 // too-late, rate-limited, unavailable and unknown. A code of your own, for example
 // "card-declined", is permanent.
 func Permanent(err error) bool {
-	return retryproof.OutcomeOf(err) == retryproof.NotDone && !slices.Contains(passing, retryproof.CodeOf(err))
+	return retryproof.OutcomeOf(err) == retryproof.NotDone && !slices.Contains(transientCodes, retryproof.CodeOf(err))
 }

@@ -13,23 +13,23 @@ func order() saga.Definition {
 	return saga.Definition{Name: "order", Steps: []saga.Step{
 		{Name: "seat", Action: done, Cancel: done},
 		{Name: "look", Action: done},
-		{Name: "charge", Action: done, Cancel: done, CancelName: "refund", MaxTries: 3},
+		{Name: "charge", Action: done, Cancel: done, CancelName: "refund", MaxAttempts: 3},
 		{Name: "ticket", Action: done},
 	}}
 }
 
-func entry(step string, state saga.EntryState, tries int) saga.Entry {
-	return saga.Entry{Step: step, Key: "o_1:" + step, State: state, Tries: tries}
+func entry(step string, state saga.EntryState, attempts int) saga.Entry {
+	return saga.Entry{Step: step, Key: "o_1:" + step, State: state, Attempts: attempts}
 }
 
 func undo(step, name string, state saga.EntryState) saga.Entry {
-	return saga.Entry{Step: step, Cancel: true, Key: "o_1:cancel:" + name, State: state, Tries: 1}
+	return saga.Entry{Step: step, Cancel: true, Key: "o_1:cancel:" + name, State: state, Attempts: 1}
 }
 
 func TestNext(t *testing.T) {
 	t.Parallel()
 	type want struct {
-		verdict saga.Verdict
+		verdict saga.Command
 		step    int
 		cancel  bool
 		to      saga.State
@@ -44,13 +44,13 @@ func TestNext(t *testing.T) {
 		"what is DONE is not called again":            {saga.Running, []saga.Entry{seat}, want{verdict: saga.Act, step: 1}},
 		"STARTED is called again":                     {saga.Running, []saga.Entry{seat, entry("look", saga.Started, 9)}, want{verdict: saga.Act, step: 1}},
 		"UNKNOWN is called again":                     {saga.Running, []saga.Entry{seat, entry("look", saga.Unknown, 9)}, want{verdict: saga.Act, step: 1}},
-		"a refusal turns":                             {saga.Running, []saga.Entry{seat, look, entry("charge", saga.Refused, 1)}, want{verdict: saga.Turn, to: saga.Compensating}},
+		"a refusal turns":                             {saga.Running, []saga.Entry{seat, look, entry("charge", saga.Rejected, 1)}, want{verdict: saga.Compensate, to: saga.Compensating}},
 		"a step in doubt has its tries":               {saga.Running, []saga.Entry{seat, look, entry("charge", saga.Unknown, 2)}, want{verdict: saga.Act, step: 2}},
-		"the last try without an answer turns":        {saga.Running, []saga.Entry{seat, look, entry("charge", saga.Unknown, 3)}, want{verdict: saga.Turn, to: saga.Compensating}},
-		"a last try that a crash cut short turns":     {saga.Running, []saga.Entry{seat, look, entry("charge", saga.Started, 3)}, want{verdict: saga.Turn, to: saga.Compensating}},
+		"the last try without an answer turns":        {saga.Running, []saga.Entry{seat, look, entry("charge", saga.Unknown, 3)}, want{verdict: saga.Compensate, to: saga.Compensating}},
+		"a last try that a crash cut short turns":     {saga.Running, []saga.Entry{seat, look, entry("charge", saga.Started, 3)}, want{verdict: saga.Compensate, to: saga.Compensating}},
 		"a last try that is DONE goes on":             {saga.Running, []saga.Entry{seat, look, entry("charge", saga.Done, 3)}, want{verdict: saga.Act, step: 3}},
 		"all DONE is COMPLETED":                       {saga.Running, []saga.Entry{seat, look, entry("charge", saga.Done, 1), entry("ticket", saga.Done, 1)}, want{verdict: saga.Finish, to: saga.Completed}},
-		"the refused step is compensated first":       {saga.Compensating, []saga.Entry{seat, look, entry("charge", saga.Refused, 1)}, want{verdict: saga.Act, step: 2, cancel: true}},
+		"the refused step is compensated first":       {saga.Compensating, []saga.Entry{seat, look, entry("charge", saga.Rejected, 1)}, want{verdict: saga.Act, step: 2, cancel: true}},
 		"a step in doubt is compensated as if it was": {saga.Compensating, []saga.Entry{seat, look, entry("charge", saga.Unknown, 3)}, want{verdict: saga.Act, step: 2, cancel: true}},
 		"a refused compensation is no evidence":       {saga.Compensating, []saga.Entry{seat, look, entry("charge", saga.Done, 1), undo("charge", "refund", saga.NotDone)}, want{verdict: saga.Act, step: 2, cancel: true}},
 		"an UNKNOWN compensation is called again":     {saga.Compensating, []saga.Entry{seat, look, entry("charge", saga.Done, 1), undo("charge", "refund", saga.Unknown)}, want{verdict: saga.Act, step: 2, cancel: true}},
@@ -59,22 +59,22 @@ func TestNext(t *testing.T) {
 		"nothing begun is COMPENSATED":                {saga.Compensating, nil, want{verdict: saga.Finish, to: saga.Compensated}},
 		"COMPLETED is final":                          {saga.Completed, []saga.Entry{seat}, want{verdict: saga.Nothing}},
 		"COMPENSATED is final":                        {saga.Compensated, nil, want{verdict: saga.Nothing}},
-		"a step that the definition lacks":            {saga.Running, []saga.Entry{entry("hotel", saga.Done, 1)}, want{verdict: saga.Broken}},
-		"steps in another order":                      {saga.Running, []saga.Entry{look, seat}, want{verdict: saga.Broken}},
-		"a compensation with another key":             {saga.Compensating, []saga.Entry{seat, undo("seat", "release", saga.Unknown)}, want{verdict: saga.Broken}},
-		"a compensation that the definition lacks":    {saga.Compensating, []saga.Entry{seat, look, undo("look", "look", saga.Unknown)}, want{verdict: saga.Broken}},
-		"a state that is none":                        {"LOST", nil, want{verdict: saga.Broken}},
+		"a step that the definition lacks":            {saga.Running, []saga.Entry{entry("hotel", saga.Done, 1)}, want{verdict: saga.Incompatible}},
+		"steps in another order":                      {saga.Running, []saga.Entry{look, seat}, want{verdict: saga.Incompatible}},
+		"a compensation with another key":             {saga.Compensating, []saga.Entry{seat, undo("seat", "release", saga.Unknown)}, want{verdict: saga.Incompatible}},
+		"a compensation that the definition lacks":    {saga.Compensating, []saga.Entry{seat, look, undo("look", "look", saga.Unknown)}, want{verdict: saga.Incompatible}},
+		"a state that is none":                        {"LOST", nil, want{verdict: saga.Incompatible}},
 	}
 	for name, test := range tests { // order: parallel
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			rec := saga.Record{ID: "o_1", Name: "order", State: test.state, Log: test.log, NextAt: start}
 			d := saga.Next(order(), rec, start)
-			check(t, "the decision", want{d.Verdict, d.Step, d.Cancel, d.To}, test.want)
-			if d.Verdict == saga.Act {
+			check(t, "the decision", want{d.Command, d.Step, d.Cancel, d.To}, test.want)
+			if d.Command == saga.Act {
 				rec.NextAt = start.Add(time.Microsecond)
 				d := saga.Next(order(), rec, start)
-				check(t, "before it is due", d.Verdict, saga.Wait)
+				check(t, "before it is due", d.Command, saga.Wait)
 				check(t, "until", d.Until, rec.NextAt)
 			}
 		})

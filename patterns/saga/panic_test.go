@@ -36,7 +36,7 @@ func TestAPanicOfACallIsAnOutcomeThatIsNotKnown(t *testing.T) {
 func panicsUntilTheFourthTry(t *testing.T, value any, cancel bool) {
 	l, s := newLab(t), newShop()
 	broken := func(c saga.Call) error {
-		if c.SagaID == "o_1" && c.Try < 4 {
+		if c.SagaID == "o_1" && c.Attempt < 4 {
 			panic(value)
 		}
 		return nil
@@ -72,7 +72,7 @@ func panicsUntilTheFourthTry(t *testing.T, value any, cancel bool) {
 	check(t, "the state", rec.State, want)
 	e, _ = rec.Entry("charge", cancel)
 	check(t, "the key", e.Key, key)
-	check(t, "tries", e.Tries, 4)
+	check(t, "attempts", e.Attempts, 4)
 	check(t, "net", s.psp.net["charged"], net+3000)
 	if len(l.alarms) != 1 {
 		t.Fatalf("got %d alarms, want one at the third try", len(l.alarms))
@@ -91,7 +91,7 @@ func TestAGoexitOfACallGoesOn(t *testing.T) {
 	t.Parallel()
 	l, s := newLab(t), newShop()
 	s.charge = func(c saga.Call) error {
-		if c.Try == 1 {
+		if c.Attempt == 1 {
 			die()
 		}
 		return nil

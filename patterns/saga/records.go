@@ -113,7 +113,7 @@ func (r Records) Lease(ctx context.Context, l Lease) (*Record, error) {
 	}
 	free := func(row *sagaRow) bool {
 		known := row != nil && !row.State.Final() && slices.Contains(l.Names, row.Name)
-		return known && (row.Owner == "" || clock.Stale(row.Until, l.Now, l.Margin)) && (l.ID != "" || !row.NextAt.After(l.Now))
+		return known && (row.Owner == "" || clock.Stale(row.Until, l.Now, l.ClockSkew)) && (l.ID != "" || !row.NextAt.After(l.Now))
 	}
 	ids := []retryproof.ID{l.ID}
 	if l.ID == "" {
@@ -163,7 +163,7 @@ func (r Records) Save(ctx context.Context, s Save) (bool, error) {
 		row.State, row.Log, row.Reason = s.State, s.Log, s.Reason
 		row.NextAt, row.UpdatedAt, row.SavedBy = s.NextAt, s.Now, s.Owner
 		row.Version++
-		if row.Owner, row.Until = "", (time.Time{}); s.Keeps() {
+		if row.Owner, row.Until = "", (time.Time{}); s.KeepsLease() {
 			row.Owner, row.Until = s.Owner, s.Until
 		}
 		return true, row.put(tx)
@@ -210,7 +210,7 @@ func (r Records) Mark(ctx context.Context, m Barrier) (Barrier, bool, error) {
 		Barrier
 		first bool
 	}
-	there, err := store.UpdateResult(ctx, r.db, m.CreatedAt, func(tx *store.Tx) (found, error) {
+	existing, err := store.UpdateResult(ctx, r.db, m.CreatedAt, func(tx *store.Tx) (found, error) {
 		first := barriers.GetFresh(tx, store.S(m.Key)) == nil
 		if first {
 			m.UpdatedAt = m.CreatedAt
@@ -218,7 +218,7 @@ func (r Records) Mark(ctx context.Context, m Barrier) (Barrier, bool, error) {
 		}
 		return found{*barriers.Get(tx, store.S(m.Key)), first}, nil
 	})
-	return there.Barrier, there.first, err
+	return existing.Barrier, existing.first, err
 }
 
 // Move implements Barriers.
@@ -227,12 +227,12 @@ func (r Records) Move(ctx context.Context, m BarrierMove) (bool, error) {
 		return false, err
 	}
 	return store.UpdateResult(ctx, r.db, m.Now, func(tx *store.Tx) (bool, error) {
-		there := barriers.Get(tx, store.S(m.Key))
-		if there == nil || there.State != m.From {
+		existing := barriers.Get(tx, store.S(m.Key))
+		if existing == nil || existing.State != m.From {
 			return false, nil
 		}
-		there.State, there.Result, there.UpdatedAt = m.To, m.Result, m.Now
-		barriers.Put(tx, there)
+		existing.State, existing.Result, existing.UpdatedAt = m.To, m.Result, m.Now
+		barriers.Put(tx, existing)
 		return true, nil
 	}, barriers.At(store.S(m.Key)))
 }

@@ -56,9 +56,9 @@ func (r records) read(id string) string {
 func (r records) begins(id string, now float64) string {
 	r.Helper()
 	got, err := r.Start(r.Context(), saga.Start{ID: retryproof.ID(id), Name: "order", Fingerprint: "1=a", Input: []byte("in"), Now: at(now)})
-	there, readErr := r.Read(r.Context(), retryproof.ID(id))
-	if err != nil || readErr != nil || !reflect.DeepEqual(got, *there) {
-		r.Errorf("told %+v, %v, and there is %+v, %v", got, err, there, readErr)
+	existing, readErr := r.Read(r.Context(), retryproof.ID(id))
+	if err != nil || readErr != nil || !reflect.DeepEqual(got, *existing) {
+		r.Errorf("told %+v, %v, and there is %+v, %v", got, err, existing, readErr)
 	}
 	return r.read(id)
 }
@@ -66,7 +66,7 @@ func (r records) begins(id string, now float64) string {
 // leases takes what is due, for 5 s and a margin of one.
 func (r records) leases(owner string, now float64, change ...func(*saga.Lease)) string {
 	r.Helper()
-	l := saga.Lease{Names: []string{"other", "order"}, Owner: owner, Now: at(now), Until: at(now + 5), Margin: time.Second}
+	l := saga.Lease{Names: []string{"other", "order"}, Owner: owner, Now: at(now), Until: at(now + 5), ClockSkew: time.Second}
 	for _, f := range change {
 		f(&l)
 	}
@@ -77,8 +77,8 @@ func (r records) leases(owner string, now float64, change ...func(*saga.Lease)) 
 	case got == nil:
 		return "none"
 	}
-	if there, err := r.Read(r.Context(), got.ID); err != nil || !reflect.DeepEqual(there, got) {
-		r.Errorf("told %+v, and there is %+v, %v", got, there, err)
+	if existing, err := r.Read(r.Context(), got.ID); err != nil || !reflect.DeepEqual(existing, got) {
+		r.Errorf("told %+v, and there is %+v, %v", got, existing, err)
 	}
 	return string(got.ID)
 }

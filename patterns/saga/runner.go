@@ -37,7 +37,7 @@ func New(records Store, config Config, definitions ...Definition) (*Runner, erro
 	r := &Runner{store: records, config: config.withDefaults(), definitions: map[string]Definition{}}
 	for _, d := range definitions {
 		errs = append(errs, d.Validate())
-		if _, there := r.definitions[d.Name]; there {
+		if _, existing := r.definitions[d.Name]; existing {
 			errs = append(errs, fmt.Errorf("saga: two definitions have the name %q", d.Name))
 		}
 		d.Steps = slices.Clone(d.Steps)
@@ -161,24 +161,24 @@ func (r *Runner) Cancel(ctx context.Context, id retryproof.ID, reason string) (R
 	}
 	rec := *leased
 	next := rec
-	var refusal error
+	var rejection error
 	if rec.State == Running {
 		if step := inDoubt(r.definitions[rec.Name], rec); step != "" {
-			refusal = inProgress("step " + step + " is in doubt and has no compensation")
+			rejection = inProgress("step " + step + " is in doubt and has no compensation")
 		} else {
 			next.State, next.Reason, next.NextAt = Compensating, clip.Text(reason, clip.Reason), r.config.Clock.Now()
 		}
 	}
 	next.Until = time.Time{}
 	after, held, err := r.save(ctx, rec, next)
-	if err != nil || refusal != nil {
-		return after, errors.Join(err, refusal)
+	if err != nil || rejection != nil {
+		return after, errors.Join(err, rejection)
 	}
 	if !held {
 		return rec, inProgress("another runner has the saga")
 	}
 	if rec.State == Running {
-		r.saw(ObservedTurned, after, Entry{})
+		r.observe(ObservedCompensating, after, Entry{})
 	}
 	return after, nil
 }
@@ -202,7 +202,7 @@ func (r *Runner) found(ctx context.Context, id retryproof.ID) (Record, error) {
 // When its answer is lost nothing runs: the lease goes stale.
 func (r *Runner) lease(ctx context.Context, id retryproof.ID) (*Record, error) {
 	now := r.config.Clock.Now()
-	l := Lease{Names: r.names, ID: id, Owner: "saga-" + entropy.Token(r.config.Rand), Now: now, Until: now.Add(r.config.Lease), Margin: r.config.Margin}
+	l := Lease{Names: r.names, ID: id, Owner: "saga-" + entropy.Token(r.config.Rand), Now: now, Until: now.Add(r.config.Lease), ClockSkew: r.config.ClockSkew}
 	ctx, cancel := r.config.Clock.WithTimeout(ctx, r.config.WriteTimeout)
 	defer cancel()
 	return r.store.Lease(ctx, l)
@@ -223,25 +223,25 @@ func (r *Runner) save(ctx context.Context, rec, next Record) (after Record, held
 		return err
 	})
 	if err == nil && !moved && lost {
-		moved, err = r.landed(ctx, s)
+		moved, err = r.committed(ctx, s)
 	}
 	if err != nil {
 		return rec, false, &retryproof.Error{Code: retryproof.CodeUnknown, RetryAfter: time.Second,
 			Message: "a saga's progress could not be recorded", Hint: "its lease ends, and a runner goes on from its log", Err: err}
 	}
 	if !moved {
-		r.saw(ObservedFenced, rec, Entry{})
+		r.observe(ObservedFenced, rec, Entry{})
 		return rec, false, nil
 	}
 	next.Version, next.SavedBy, next.UpdatedAt = rec.Version+1, rec.Owner, s.Now
-	if !s.Keeps() {
+	if !s.KeepsLease() {
 		next.Owner, next.Until = "", time.Time{}
 	}
 	return next, true, nil
 }
 
-// landed reads back whether a Save with a lost answer was the last write.
-func (r *Runner) landed(ctx context.Context, s Save) (bool, error) {
+// committed reads back whether a Save with a lost answer was the last write.
+func (r *Runner) committed(ctx context.Context, s Save) (bool, error) {
 	var found *Record
 	_, err := r.retry(ctx, func() (err error) {
 		found, err = r.store.Read(ctx, s.ID)
@@ -255,15 +255,15 @@ func (r *Runner) landed(ctx context.Context, s Save) (bool, error) {
 }
 
 // retry asks again after conflicts and lost answers, and reports whether one was lost.
-func (r *Runner) retry(ctx context.Context, ask func() error) (lost bool, err error) {
+func (r *Runner) retry(ctx context.Context, attempt func() error) (lost bool, err error) {
 	const retries = 4
-	err = backoff.Retry(ctx, r.config.Clock, r.config.Rand, retries, ask, func() {
+	err = backoff.Retry(ctx, r.config.Clock, r.config.Rand, retries, attempt, func() {
 		lost = true
 		r.config.Observe(Observation{What: ObservedLostCommit})
 	})
 	return lost, err
 }
 
-func (r *Runner) saw(what string, rec Record, e Entry) {
+func (r *Runner) observe(what string, rec Record, e Entry) {
 	r.config.Observe(Observation{What: what, ID: string(rec.ID), Saga: rec.Name, Step: e.Step, Cancel: e.Cancel})
 }

@@ -135,8 +135,8 @@ func TestRefusedActionTurnsAndEverythingBegunIsUndone(t *testing.T) {
 		t.Fatal(err)
 	}
 	check(t, "the state", rec.State, saga.Compensated)
-	check(t, "the log", strings.Join(keysOf(rec), " "), "o_1:seat=DONE o_1:charge=REFUSED o_1:cancel:refund=DONE o_1:cancel:seat=DONE")
-	check(t, "the reason", rec.Reason, "step charge is REFUSED (card-declined): the card was declined")
+	check(t, "the log", strings.Join(keysOf(rec), " "), "o_1:seat=DONE o_1:charge=REJECTED o_1:cancel:refund=DONE o_1:cancel:seat=DONE")
+	check(t, "the reason", rec.Reason, "step charge is REJECTED (card-declined): the card was declined")
 	check(t, "held", s.seat.net["held"], 0)
 	check(t, "charged", s.psp.net["charged"], 0)
 }
@@ -145,7 +145,7 @@ func TestUnknownActionIsAskedAgainWithTheSameKey(t *testing.T) {
 	t.Parallel()
 	l, s := newLab(t), newShop()
 	s.charge = func(c saga.Call) error {
-		if c.Try <= 5 {
+		if c.Attempt <= 5 {
 			return unknown("")
 		}
 		return nil
@@ -156,14 +156,14 @@ func TestUnknownActionIsAskedAgainWithTheSameKey(t *testing.T) {
 	check(t, "calls with the key", s.psp.count("o_1:charge"), 6)
 	check(t, "charged", s.psp.net["charged"], 3000)
 	check(t, "people told", len(l.alarms), 1) // at 3 of 5; 6 is DONE
-	check(t, "the tries at that", l.alarms[0].Entry.Tries, 3)
+	check(t, "the tries at that", l.alarms[0].Entry.Attempts, 3)
 }
 
 func TestPassingRefusalIsTriedAgainNotBeforeItAsked(t *testing.T) {
 	t.Parallel()
 	l, s := newLab(t), newShop()
 	s.before = func(c saga.Call) error {
-		if c.Step == "charge" && c.Try == 1 {
+		if c.Step == "charge" && c.Attempt == 1 {
 			return &retryproof.Error{Outcome: retryproof.NotDone, Code: retryproof.CodeRateLimited, RetryAfter: 5 * time.Minute}
 		}
 		return nil
@@ -188,7 +188,7 @@ func TestLastTryWithoutAnAnswerIsUndoneAsIfItHappened(t *testing.T) {
 	l, s := newLab(t), newShop()
 	s.charge = func(saga.Call) error { return unknown("") } // charges, every answer is lost
 	d := s.definition()
-	d.Steps[1].MaxTries = 2
+	d.Steps[1].MaxAttempts = 2
 	l.start(l.runner(d), "order", "o_1")
 	rec := l.settle("o_1", d)
 	check(t, "the state", rec.State, saga.Compensated)
@@ -251,7 +251,7 @@ func TestOvertakenRunnerChangesNothing(t *testing.T) {
 	check(t, "the state", rec.State, saga.Completed)
 	check(t, "the late owner was fenced", slices.Contains(l.seen, "fenced"), true)
 	e, _ := rec.Entry("seat", false)
-	check(t, "tries", e.Tries, 2)
+	check(t, "attempts", e.Attempts, 2)
 }
 
 func TestLeaseIsAliveAtItsEndAndMargin(t *testing.T) {
@@ -392,10 +392,10 @@ func TestAlertSurvivesACrashAtExactlyThatTryAndComesAgain(t *testing.T) {
 	t.Parallel()
 	l, s := newLab(t), newShop()
 	s.charge = func(c saga.Call) error {
-		if c.Try == 3 { // the process ends during the try that would have alerted
+		if c.Attempt == 3 { // the process ends during the try that would have alerted
 			die()
 		}
-		if c.Try == 13 {
+		if c.Attempt == 13 {
 			return nil
 		}
 		return unknown("")
@@ -404,7 +404,7 @@ func TestAlertSurvivesACrashAtExactlyThatTryAndComesAgain(t *testing.T) {
 	l.settle("o_1", s.definition())
 	var at []int
 	for _, a := range l.alarms {
-		at = append(at, a.Entry.Tries)
+		at = append(at, a.Entry.Attempts)
 	}
 	if !slices.Equal(at, []int{3, 6, 12}) {
 		t.Errorf("told at tries %v, want 3, 6 and 12", at)

@@ -35,8 +35,8 @@ const (
 	Unknown EntryState = "UNKNOWN"
 	// NotDone: its last try was not done and is made again.
 	NotDone EntryState = "NOT_DONE"
-	// Refused: an action's last try was not done, and trying again cannot help.
-	Refused EntryState = "REFUSED"
+	// Rejected: an action's last try was not done, and trying again cannot help.
+	Rejected EntryState = "REJECTED"
 	// Done: it happened, on evidence.
 	Done EntryState = "DONE"
 )
@@ -48,8 +48,8 @@ type Entry struct {
 	// Key is the key that its tries carry, without the ledger's id.
 	Key   string     `json:"key"`
 	State EntryState `json:"state"`
-	// Tries counts tries that were recorded, each before it was made.
-	Tries int `json:"tries"`
+	// Attempts counts tries that were recorded, each before it was made.
+	Attempts int `json:"attempts"`
 	// Alerted is Tries when a person was last told; 0 when nobody was.
 	Alerted int `json:"alerted,omitempty"`
 	// Result is what a call that is DONE returned, at most MaxResultBytes.
@@ -57,9 +57,9 @@ type Entry struct {
 	// ResultDropped says that the result was too large to keep.
 	ResultDropped bool `json:"result_dropped,omitempty"`
 	// Code and Message are those of the last error.
-	Code    retryproof.Code `json:"code,omitempty"`
-	Message string          `json:"message,omitempty"`
-	BegunAt time.Time       `json:"begun_at"`
+	Code      retryproof.Code `json:"code,omitempty"`
+	Message   string          `json:"message,omitempty"`
+	StartedAt time.Time       `json:"started_at"`
 	// UpdatedAt is when State was last recorded.
 	UpdatedAt time.Time `json:"updated_at"`
 }

@@ -12,14 +12,14 @@ func TestLogKeepsItsStoredForm(t *testing.T) {
 	t.Parallel()
 	at := time.Date(2026, 3, 29, 0, 59, 57, 123456000, time.UTC)
 	log := []saga.Entry{
-		{Step: "charge", Key: "pay_7:charge", State: saga.Done, Tries: 2, Result: []byte("ch_7"), BegunAt: at, UpdatedAt: at.Add(time.Second)},
-		{Step: "charge", Cancel: true, Key: "pay_7:cancel:refund", State: saga.Unknown, Tries: 12, Alerted: 10, Code: "unavailable",
-			Message: "no answer", BegunAt: at, UpdatedAt: at, ResultDropped: true},
+		{Step: "charge", Key: "pay_7:charge", State: saga.Done, Attempts: 2, Result: []byte("ch_7"), StartedAt: at, UpdatedAt: at.Add(time.Second)},
+		{Step: "charge", Cancel: true, Key: "pay_7:cancel:refund", State: saga.Unknown, Attempts: 12, Alerted: 10, Code: "unavailable",
+			Message: "no answer", StartedAt: at, UpdatedAt: at, ResultDropped: true},
 	}
-	const want = `[{"step":"charge","key":"pay_7:charge","state":"DONE","tries":2,"result":"Y2hfNw==",` +
-		`"begun_at":"2026-03-29T00:59:57.123456Z","updated_at":"2026-03-29T00:59:58.123456Z"},` +
-		`{"step":"charge","cancel":true,"key":"pay_7:cancel:refund","state":"UNKNOWN","tries":12,"alerted":10,"result_dropped":true,` +
-		`"code":"unavailable","message":"no answer","begun_at":"2026-03-29T00:59:57.123456Z","updated_at":"2026-03-29T00:59:57.123456Z"}]`
+	const want = `[{"step":"charge","key":"pay_7:charge","state":"DONE","attempts":2,"result":"Y2hfNw==",` +
+		`"started_at":"2026-03-29T00:59:57.123456Z","updated_at":"2026-03-29T00:59:58.123456Z"},` +
+		`{"step":"charge","cancel":true,"key":"pay_7:cancel:refund","state":"UNKNOWN","attempts":12,"alerted":10,"result_dropped":true,` +
+		`"code":"unavailable","message":"no answer","started_at":"2026-03-29T00:59:57.123456Z","updated_at":"2026-03-29T00:59:57.123456Z"}]`
 	got, err := saga.EncodeLog(log)
 	if string(got) != want || err != nil {
 		t.Errorf("got %s, %v, want %s", got, err, want)
@@ -39,7 +39,7 @@ func TestLogKeepsItsStoredForm(t *testing.T) {
 }
 
 func FuzzDecodeLog(f *testing.F) {
-	f.Add([]byte(`[{"step":"charge","key":"k","state":"DONE","tries":1}]`))
+	f.Add([]byte(`[{"step":"charge","key":"k","state":"DONE","attempts":1}]`))
 	f.Add([]byte(`[]`))
 	f.Add([]byte(`null`))
 	f.Fuzz(func(t *testing.T, b []byte) {

@@ -57,8 +57,8 @@ type Lease struct {
 	Owner string
 	Now   time.Time
 	Until time.Time
-	// Margin is how long after its end a lease is not yet stale.
-	Margin time.Duration
+	// ClockSkew is how long after its end a lease is not yet stale.
+	ClockSkew time.Duration
 }
 
 // Save writes State, Log, Reason and NextAt when the saga is not final, is Owner's
@@ -80,8 +80,8 @@ type Save struct {
 	Until time.Time
 }
 
-// Keeps reports whether the owner stays the owner.
-func (s Save) Keeps() bool { return !s.State.Final() && !s.Until.IsZero() }
+// KeepsLease reports whether the owner stays the owner.
+func (s Save) KeepsLease() bool { return !s.State.Final() && !s.Until.IsZero() }
 
 // Query says what to list.
 type Query struct {

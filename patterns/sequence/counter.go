@@ -31,7 +31,7 @@ type Counter struct {
 
 // NewCounter counts the line in the journal.
 func NewCounter(journal Journal, line CounterID) (*Counter, error) {
-	if err := line.Valid(); err != nil {
+	if err := line.Validate(); err != nil {
 		return nil, err
 	}
 	return &Counter{journal: journal, line: line}, nil

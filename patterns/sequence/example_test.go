@@ -16,7 +16,7 @@ func Example() {
 	phone := sequence.CounterID{Stream: "likes", Caller: "u1", Device: "D1"}
 	send := func(n int64, state string) {
 		r, err := store.Apply(ctx, sequence.Write{CounterID: phone, Subject: "post 7", Version: n, Action: fmt.Sprint("act_", n), Value: []byte(state)})
-		fmt.Printf("%d %s: %v, now %s %v\n", n, state, r.Verdict, r.Mark.Value, err)
+		fmt.Printf("%d %s: %v, now %s %v\n", n, state, r.Status, r.Mark.Value, err)
 	}
 	send(41, "liked")
 	send(42, "unliked")
@@ -42,7 +42,7 @@ func ExampleCounter() {
 	}
 	for _, w := range append(sent, sent[0]) { // the first once more, last
 		r, err := marks.Apply(ctx, w)
-		fmt.Println(r.Verdict, string(r.Mark.Value), err) // applied, repeat, stale or mismatch; what stands
+		fmt.Println(r.Status, string(r.Mark.Value), err) // applied, repeat, stale or mismatch; what stands
 	}
 	last, _ := marks.Last(ctx, phone) // reinstalled? nil when there is none
 	fmt.Println(last.Version, last.Action)
@@ -62,7 +62,7 @@ func ExampleCounter_Restore() {
 	order := func(c *sequence.Counter, what string) {
 		n, _ := c.Next(ctx)
 		r, _ := store.Apply(ctx, sequence.Write{CounterID: line, Version: n, Action: "order_" + what, Value: []byte("accepted " + what)})
-		fmt.Println(n, r.Verdict, string(r.Mark.Value))
+		fmt.Println(n, r.Status, string(r.Mark.Value))
 	}
 	before, _ := sequence.NewCounter(&sequence.MemoryJournal{}, line)
 	order(before, "A")

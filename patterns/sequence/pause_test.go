@@ -61,7 +61,7 @@ func action(key retryproof.Key, n int64, state string) (effect.Request, sequence
 
 // outcome is an action's own, as it is recorded under its key.
 func outcome(r sequence.Result) []byte {
-	if r.Verdict == sequence.Stale {
+	if r.Status == sequence.Stale {
 		return fmt.Appendf(nil, "nothing done: %s since %d", r.Mark.Value, r.Mark.Version)
 	}
 	return fmt.Appendf(nil, "%s by %d", r.Mark.Value, r.Mark.Version)
@@ -71,7 +71,7 @@ func outcome(r sequence.Result) []byte {
 func (s *service) apply(ctx context.Context, w sequence.Write) (sequence.Result, error) {
 	w.Now = s.clock.Now()
 	r, err := sequence.In(s.store).Apply(ctx, w)
-	if r.Verdict == sequence.Applied {
+	if r.Status == sequence.Applied {
 		s.applied[string(w.Value)]++
 	}
 	return r, err
@@ -218,7 +218,7 @@ func (s *service) create(key retryproof.Key) string {
 	r := request("subscriptions", key, "create")
 	return s.do(r, func(ctx context.Context) ([]byte, error) {
 		result, err := locator.In(s.store).Put(ctx, locator.Put{Name: subscription(r.Scope), Place: "open", Now: s.clock.Now()})
-		return fmt.Append(nil, result.Verdict), err
+		return fmt.Append(nil, result.Status), err
 	})
 }
 
@@ -236,8 +236,8 @@ func TestRetryOfACreateWhoseObjectIsClosedCreatesNothing(t *testing.T) {
 	}
 	name := subscription(retryproof.Scope{Endpoint: "subscriptions", Caller: "u1", Key: "K1"})
 	s.at(10)
-	if r, err := locator.In(s.store).Delete(ctx, locator.Delete{Name: name, Now: s.clock.Now()}); err != nil || r.Verdict != locator.Deleted {
-		t.Fatalf("got %v and error %v, want deleted", r.Verdict, err)
+	if r, err := locator.In(s.store).Delete(ctx, locator.Delete{Name: name, Now: s.clock.Now()}); err != nil || r.Status != locator.Deleted {
+		t.Fatalf("got %v and error %v, want deleted", r.Status, err)
 	}
 	for _, late := range []float64{60, 7200} {
 		s.at(late)
@@ -245,8 +245,8 @@ func TestRetryOfACreateWhoseObjectIsClosedCreatesNothing(t *testing.T) {
 			t.Errorf("at %v: got %q, want K1's own answer", late, got)
 		}
 		r, err := locator.In(s.store).Put(ctx, locator.Put{Name: name, Place: "open", Now: s.clock.Now()}) // without the guard
-		if err != nil || r.Verdict != locator.Gone {
-			t.Errorf("at %v: got %v and error %v, want gone", late, r.Verdict, err)
+		if err != nil || r.Status != locator.Gone {
+			t.Errorf("at %v: got %v and error %v, want gone", late, r.Status, err)
 		}
 	}
 	open, err := locator.In(s.store).List(ctx, locator.List{Kind: "subscription", Owner: "u1", Place: "open", Limit: 10})

@@ -56,7 +56,7 @@ func (r Records) Apply(ctx context.Context, w Write) (Result, error) {
 			have = &m.Mark
 		}
 		out := Next(have, w)
-		if out.Verdict == Applied {
+		if out.Status == Applied {
 			marks.Put(tx, &markRow{out.Mark, -out.Mark.Version})
 		}
 		return out, nil

@@ -42,7 +42,7 @@ func (m marks) apply(subject string, n int64, value string) string {
 	if there, err := m.Get(m.Context(), phone, subject); err != nil || !reflect.DeepEqual(*there, r.Mark) || !there.At.Equal(start) || there.Value != nil && len(there.Value) == 0 {
 		m.Errorf("told %+v, and there is %+v, %v", r.Mark, there, err)
 	}
-	return fmt.Sprintf("%s: %s by %s", r.Verdict, r.Mark.Value, r.Mark.Action)
+	return fmt.Sprintf("%s: %s by %s", r.Status, r.Mark.Value, r.Mark.Action)
 }
 
 // Branch V: LIKE(41), UNLIKE(42), and the LIKE again, last.
@@ -55,7 +55,7 @@ func TestLateCopyChangesNothing(t *testing.T) {
 	m.is(m.apply("post_7", 42, "unliked"), "applied: unliked by act_42")
 	m.is(m.apply("post_7", 41, "liked"), "stale: unliked by act_42")
 	m.is(m.apply("post_8", 41, "liked"), "applied: liked by act_41") // subjects do not overtake each other
-	m.is(m.apply("post_9", 1, strings.Repeat("x", sequence.MaxValueBytes))[:9], "applied: ")
+	m.is(m.apply("post_9", 1, strings.Duplicate("x", sequence.MaxValueBytes))[:9], "applied: ")
 }
 
 // Where an action came to nothing after its mark, the one before it is needed.

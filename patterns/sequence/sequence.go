@@ -44,7 +44,7 @@ const MaxValueBytes = 8 << 10
 //
 // Errors are as in effect.Store: NotDone means that nothing was written, anything
 // else is Unknown. After a lost answer the same write is sent again: it is then a
-// Repeat, which says that the first one landed.
+// Duplicate, which says that the first one landed.
 type Store interface {
 	// Apply writes w if its version is higher than its subject's mark, and says what
 	// stands now; see Write and Result.
@@ -108,24 +108,24 @@ type Mark struct {
 	At time.Time
 }
 
-// Verdict is what became of a write.
-type Verdict string
+// Status is what became of a write.
+type Status string
 
 const (
 	// Applied: this call wrote it.
-	Applied Verdict = "applied"
-	// Repeat: it is the last write, and was there. Its outcome is Result.Mark.
-	Repeat Verdict = "repeat"
+	Applied Status = "applied"
+	// Duplicate: it is the last write, and was there. Its outcome is Result.Mark.
+	Duplicate Status = "duplicate"
 	// Stale: a later write was applied, and nothing changed. Result.Mark is that one.
-	Stale Verdict = "stale"
+	Stale Status = "stale"
 	// Mismatch: the version is that of the last write, and that one meant something
 	// else. Nothing changed. The device counts wrongly: see [Counter].Restore.
-	Mismatch Verdict = "mismatch"
+	Mismatch Status = "mismatch"
 )
 
 // Result is what stands after Apply.
 type Result struct {
-	Verdict Verdict
+	Status Status
 	// Mark is the subject's mark now.
 	Mark Mark
 }
@@ -139,7 +139,7 @@ func Next(have *Mark, w Write) Result {
 	case have.Version > w.Version:
 		return Result{Stale, *have}
 	case have.Action == w.Action && have.Fingerprint.Same(w.Fingerprint):
-		return Result{Repeat, *have}
+		return Result{Duplicate, *have}
 	}
 	return Result{Mismatch, *have}
 }
@@ -155,7 +155,7 @@ func (w Write) mark() Mark {
 // Check fills what has a default and refuses what can never be written, NotDone with
 // CodeInvalid. Apply calls it before anything else.
 func Check(w Write) (Write, error) {
-	if err := w.CounterID.Valid(); err != nil {
+	if err := w.CounterID.Validate(); err != nil {
 		return Write{}, err
 	}
 	switch {
@@ -178,8 +178,8 @@ func Check(w Write) (Write, error) {
 	return w, nil
 }
 
-// Valid reports the first thing that is missing from the line, or too long in it.
-func (l CounterID) Valid() error {
+// Validate reports the first thing that is missing from the line, or too long in it.
+func (l CounterID) Validate() error {
 	switch "" {
 	case l.Stream:
 		return store.Invalid("the line has no stream")

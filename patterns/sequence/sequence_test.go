@@ -32,20 +32,20 @@ func TestOnlyAHigherVersionIsApplied(t *testing.T) {
 	otherAction.Action = "act_other"
 	for what, c := range map[string]struct {
 		write sequence.Write
-		want  sequence.Verdict
+		want  sequence.Status
 		value string
 	}{
 		"the next":               {write(42, "unliked"), sequence.Applied, "unliked"},
 		"the largest":            {write(math.MaxInt64, "unliked"), sequence.Applied, "unliked"},
-		"the same":               {write(41, "liked"), sequence.Repeat, "liked"},
+		"the same":               {write(41, "liked"), sequence.Duplicate, "liked"},
 		"the same, another":      {write(41, "unliked"), sequence.Mismatch, "liked"},
 		"the same of another id": {otherAction, sequence.Mismatch, "liked"},
 		"the one before":         {write(40, "unliked"), sequence.Stale, "liked"},
 		"the first":              {write(1, "unliked"), sequence.Stale, "liked"},
 	} {
 		got := sequence.Next(&stands, checked(t, c.write))
-		if got.Verdict != c.want || string(got.Mark.Value) != c.value {
-			t.Errorf("%s: got %v with %q, want %v with %q", what, got.Verdict, got.Mark.Value, c.want, c.value)
+		if got.Status != c.want || string(got.Mark.Value) != c.value {
+			t.Errorf("%s: got %v with %q, want %v with %q", what, got.Status, got.Mark.Value, c.want, c.value)
 		}
 	}
 }
@@ -60,8 +60,8 @@ func TestFingerprintsOfTwoReleasesAreCompared(t *testing.T) {
 	after.Fingerprint = retryproof.FingerprintOf(retryproof.Text("post", "7"), retryproof.Text("mood", "").Since(2))
 	for _, pair := range [][2]sequence.Write{{before, after}, {after, before}} {
 		mark := sequence.Next(nil, checked(t, pair[0])).Mark
-		if got := sequence.Next(&mark, checked(t, pair[1])).Verdict; got != sequence.Repeat {
-			t.Errorf("got %v, want %v", got, sequence.Repeat)
+		if got := sequence.Next(&mark, checked(t, pair[1])).Status; got != sequence.Duplicate {
+			t.Errorf("got %v, want %v", got, sequence.Duplicate)
 		}
 	}
 }
@@ -75,7 +75,7 @@ func TestWritesThatNobodyCouldNumberAreRefused(t *testing.T) {
 		"no caller":       func(w *sequence.Write) { w.Caller = "" },
 		"no device":       func(w *sequence.Write) { w.Device = "" },
 		"no action":       func(w *sequence.Write) { w.Action = "" },
-		"value too long":  func(w *sequence.Write) { w.Value = []byte(strings.Repeat("x", sequence.MaxValueBytes+1)) },
+		"value too long":  func(w *sequence.Write) { w.Value = []byte(strings.Duplicate("x", sequence.MaxValueBytes+1)) },
 		"bad fingerprint": func(w *sequence.Write) { w.Fingerprint = "x" },
 	} {
 		w := write(41, "liked")

@@ -39,10 +39,10 @@ func TestReinstalledAppThatDidNotAskIsTold(t *testing.T) {
 	send(1, "liked")
 	send(2, "unliked")
 	c := counter(t, &sequence.MemoryJournal{}, phone)
-	if got := send(next(t, c), "liked").Verdict; got != sequence.Stale {
+	if got := send(next(t, c), "liked").Status; got != sequence.Stale {
 		t.Errorf("got %v, want stale", got)
 	}
-	if got := send(next(t, c), "liked").Verdict; got != sequence.Mismatch {
+	if got := send(next(t, c), "liked").Status; got != sequence.Mismatch {
 		t.Errorf("got %v, want mismatch", got)
 	}
 	last, err := store.Last(t.Context(), phone)
@@ -52,7 +52,7 @@ func TestReinstalledAppThatDidNotAskIsTold(t *testing.T) {
 	if err := c.Restore(t.Context(), last.Version); err != nil {
 		t.Fatal(err)
 	}
-	if got := send(next(t, c), "liked"); got.Verdict != sequence.Applied || got.Mark.Version != 3 {
-		t.Errorf("got %v of version %d, want applied of 3", got.Verdict, got.Mark.Version)
+	if got := send(next(t, c), "liked"); got.Status != sequence.Applied || got.Mark.Version != 3 {
+		t.Errorf("got %v of version %d, want applied of 3", got.Status, got.Mark.Version)
 	}
 }

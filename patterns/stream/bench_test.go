@@ -27,8 +27,8 @@ func (e *endless) Read(_ context.Context, limit int) ([]event, stream.Position, 
 
 func BenchmarkEvents(b *testing.B) {
 	p := program
-	p.Print = func(s sale) uint32 { return uint32(s.Amount) }
-	job, err := stream.New(memory.New(), &endless{}, p, stream.Config{Alone: true})
+	p.Fingerprint = func(s sale) uint32 { return uint32(s.Amount) }
+	job, err := stream.New(memory.New(), &endless{}, p, stream.Config{SingleProcess: true})
 	if err != nil {
 		b.Fatal(err)
 	}
@@ -39,5 +39,5 @@ func BenchmarkEvents(b *testing.B) {
 		}
 		n += did
 	}
-	b.ReportMetric(float64(job.Remembered()), "ids")
+	b.ReportMetric(float64(job.TrackedIDs()), "ids")
 }

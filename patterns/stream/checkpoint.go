@@ -60,17 +60,17 @@ var chunks = store.NewTable("stream_ids", func(k *chunk, c *store.Columns) {
 // chunkSize is below the 400 KB that DynamoDB takes in one item.
 const chunkSize = 12_000 * recordSize
 
-// parkedRow is an event that no program could read yet.
-type parkedRow struct {
+// deadLetter is an event that no program could read yet.
+type deadLetter struct {
 	job, digest string
 	id          string
 	at          time.Time
 	data        []byte
 	reason      string
-	parkedAt    time.Time
+	failedAt    time.Time
 }
 
-var parked = store.NewTable("stream_parked", func(p *parkedRow, c *store.Columns) {
+var deadLetters = store.NewTable("stream_dead_letters", func(p *deadLetter, c *store.Columns) {
 	store.Text(c, "job", &p.job)
 	store.Text(c, "digest", &p.digest)
 	c.Key()
@@ -79,16 +79,16 @@ var parked = store.NewTable("stream_parked", func(p *parkedRow, c *store.Columns
 	c.Time("at", &p.at)
 	c.Bytes("data", &p.data)
 	store.Raw(c, "reason", &p.reason)
-	c.Time("parked_at", &p.parkedAt)
+	c.Time("failed_at", &p.failedAt)
 })
 
-func (e *Event[E]) park(job string, reason error, now time.Time) *parkedRow {
+func (e *Event[E]) deadLetter(job string, reason error, now time.Time) *deadLetter {
 	data, err := json.Marshal(e.Data)
 	if err != nil {
 		reason = errors.Join(reason, err)
 	}
 	id := digestOf(e.ID)
-	return &parkedRow{job: job, digest: hex.EncodeToString(id[:]), id: e.ID, at: e.At, data: data, reason: reason.Error(), parkedAt: now}
+	return &deadLetter{job: job, digest: hex.EncodeToString(id[:]), id: e.ID, at: e.At, data: data, reason: reason.Error(), failedAt: now}
 }
 
 // Checkpoint is how far a job is.
@@ -111,8 +111,8 @@ func Last(ctx context.Context, db store.DB, job string) (Checkpoint, error) {
 // start takes the job over, unless another process works at it, and continues from its checkpoint.
 func (j *Job[R, E]) start(ctx context.Context, now time.Time) (bool, error) {
 	job := store.S(j.config.Job)
-	there, err := checkpoints.Find(ctx, j.db, job)
-	if err != nil || there != nil && there.generation != j.last.generation && !j.config.Alone && j.isHeld(there.leasedTo, now) {
+	current, err := checkpoints.Find(ctx, j.db, job)
+	if err != nil || current != nil && current.generation != j.last.generation && !j.config.SingleProcess && j.isHeld(current.leasedTo, now) {
 		return false, err
 	}
 	j.results = NewResults(j.db, j.program.Tables, j.config.Job)
@@ -135,7 +135,7 @@ func (j *Job[R, E]) start(ctx context.Context, now time.Time) (bool, error) {
 		return false, err
 	}
 	j.last, j.position, j.watermark, j.events, j.writtenAt, j.confirmed = last, last.position, last.watermark, 0, time.Time{}, false
-	j.rows, j.unwritten, j.unsaved, j.parked, j.unparked = map[R]*cell[R]{}, nil, nil, nil, nil
+	j.rows, j.unwritten, j.unsaved, j.deadLetters, j.redriven = map[R]*cell[R]{}, nil, nil, nil, nil
 	if err := j.loadIDs(ctx); err != nil {
 		return false, err
 	}
@@ -145,16 +145,16 @@ func (j *Job[R, E]) start(ctx context.Context, now time.Time) (bool, error) {
 	if err := j.source.Seek(ctx, last.position); err != nil {
 		return false, err
 	}
-	if err := j.unpark(ctx, now); err != nil {
+	if err := j.redrive(ctx, now); err != nil {
 		return false, err
 	}
 	j.running = true
 	return true, nil
 }
 
-// keep keeps the lease, also while a start or a recount takes longer than it: otherwise two processes would take over from
+// renewLease keeps the lease, also while a start or a recount takes longer than it: otherwise two processes would take over from
 // each other, and neither would get anywhere.
-func (j *Job[R, E]) keep(ctx context.Context) error {
+func (j *Job[R, E]) renewLease(ctx context.Context) error {
 	now := j.config.Clock.Now()
 	if j.last.leasedTo.Sub(now) > j.config.Lease/2 {
 		return nil
@@ -175,7 +175,7 @@ func (j *Job[R, E]) lease(ctx context.Context, to, now time.Time) error {
 
 // put writes the checkpoint's own row, if its run still holds the job.
 func (p checkpoint) put(tx *store.Tx) error {
-	if there := checkpoints.Get(tx, store.S(p.job)); there == nil || there.generation != p.generation {
+	if current := checkpoints.Get(tx, store.S(p.job)); current == nil || current.generation != p.generation {
 		return errReplaced
 	}
 	checkpoints.Put(tx, &p)
@@ -185,10 +185,10 @@ func (p checkpoint) put(tx *store.Tx) error {
 // isHeld reports whether another process has the lease. One that was not renewed for as long as it lasts is over, also when
 // the clock of who had it was hours ahead.
 func (j *Job[R, E]) isHeld(to, now time.Time) bool {
-	if !to.Equal(j.othersLease) {
-		j.othersLease, j.othersSince = to, now
+	if !to.Equal(j.foreignLease) {
+		j.foreignLease, j.foreignLeaseSeenAt = to, now
 	}
-	return to.After(now) && now.Sub(j.othersSince) <= j.config.Lease
+	return to.After(now) && now.Sub(j.foreignLeaseSeenAt) <= j.config.Lease
 }
 
 func (j *Job[R, E]) loadIDs(ctx context.Context) (err error) {
@@ -198,7 +198,7 @@ func (j *Job[R, E]) loadIDs(ctx context.Context) (err error) {
 		j.seen.load(k.ids, late)
 		k.ids = nil
 		j.chunks = append(j.chunks, k)
-		err = j.keep(ctx)
+		err = j.renewLease(ctx)
 		return err == nil
 	})
 	return errors.Join(eachErr, err)
@@ -206,7 +206,7 @@ func (j *Job[R, E]) loadIDs(ctx context.Context) (err error) {
 
 // Get implements State with the last checkpoint.
 func (j *Job[R, E]) Get(ctx context.Context, keys []R) ([]R, error) {
-	if err := j.keep(ctx); err != nil {
+	if err := j.renewLease(ctx); err != nil {
 		return nil, err
 	}
 	t := j.program.Tables
@@ -223,20 +223,20 @@ func (j *Job[R, E]) Get(ctx context.Context, keys []R) ([]R, error) {
 // Each implements State with the last checkpoint.
 func (j *Job[R, E]) Each(ctx context.Context, f func(R) bool) (err error) {
 	eachErr := j.program.Tables.state.Each(ctx, j.db, store.List{Prefix: []store.Value{store.S(j.config.Job)}}, func(s *saved[R]) bool {
-		err = j.keep(ctx)
+		err = j.renewLease(ctx)
 		return err == nil && f(s.row)
 	})
 	return errors.Join(eachErr, err)
 }
 
-// unparkAtOnce bounds the events of one checkpoint that were parked: each changes two rows, and DynamoDB takes 100.
-const unparkAtOnce = 40
+// redriveBatch bounds the events of one checkpoint that were parked: each changes two rows, and DynamoDB takes 100.
+const redriveBatch = 40
 
-// unpark counts what this program can read and the one that parked it could not.
-func (j *Job[R, E]) unpark(ctx context.Context, now time.Time) error {
+// redrive counts what this program can read and the one that parked it could not.
+func (j *Job[R, E]) redrive(ctx context.Context, now time.Time) error {
 	var events []Event[E]
-	var rows []*parkedRow
-	err := parked.Each(ctx, j.db, store.List{Prefix: []store.Value{store.S(j.config.Job)}}, func(p *parkedRow) bool {
+	var rows []*deadLetter
+	err := deadLetters.Each(ctx, j.db, store.List{Prefix: []store.Value{store.S(j.config.Job)}}, func(p *deadLetter) bool {
 		e := Event[E]{ID: p.id, At: p.at}
 		if json.Unmarshal(p.data, &e.Data) != nil {
 			return true
@@ -247,8 +247,8 @@ func (j *Job[R, E]) unpark(ctx context.Context, now time.Time) error {
 		return true
 	})
 	for err == nil && len(rows) > 0 {
-		n := min(len(rows), unparkAtOnce)
-		j.unparked = rows[:n]
+		n := min(len(rows), redriveBatch)
+		j.redriven = rows[:n]
 		if err = j.count(ctx, now, events[:n], true); err == nil {
 			err = j.save(ctx, now)
 		}
@@ -282,7 +282,7 @@ func (j *Job[R, E]) Save(ctx context.Context) error {
 		return nil
 	}
 	err := j.save(ctx, j.config.Clock.Now())
-	j.judge(err)
+	j.handleError(err)
 	return err
 }
 
@@ -301,8 +301,8 @@ func (j *Job[R, E]) Close(ctx context.Context) error {
 
 // save writes a checkpoint: what has changed since the last. Without a change it only keeps the lease.
 func (j *Job[R, E]) save(ctx context.Context, now time.Time) error {
-	if j.events == 0 && len(j.unsaved) == 0 && len(j.unparked) == 0 {
-		if err := j.keep(ctx); err != nil {
+	if j.events == 0 && len(j.unsaved) == 0 && len(j.redriven) == 0 {
+		if err := j.renewLease(ctx); err != nil {
 			return err
 		}
 		return j.confirm(ctx)
@@ -351,8 +351,8 @@ func (j *Job[R, E]) commit(ctx context.Context, next checkpoint, added []*chunk,
 	for _, c := range j.unsaved {
 		reads = append(reads, t.state.At(t.key(c.job, c.row)...))
 	}
-	for _, p := range slices.Concat(j.parked, j.unparked) {
-		reads = append(reads, parked.At(store.S(p.job), store.S(p.digest)))
+	for _, p := range slices.Concat(j.deadLetters, j.redriven) {
+		reads = append(reads, deadLetters.At(store.S(p.job), store.S(p.digest)))
 	}
 	return j.db.Update(ctx, store.Op{Now: now, Reads: reads, Decide: func(tx *store.Tx) error {
 		if err := next.put(tx); err != nil {
@@ -364,11 +364,11 @@ func (j *Job[R, E]) commit(ctx context.Context, next checkpoint, added []*chunk,
 		for _, k := range added {
 			chunks.Insert(tx, k)
 		}
-		for _, p := range j.parked {
-			parked.Put(tx, p)
+		for _, p := range j.deadLetters {
+			deadLetters.Put(tx, p)
 		}
-		for _, p := range j.unparked {
-			parked.Delete(tx, store.S(p.job), store.S(p.digest))
+		for _, p := range j.redriven {
+			deadLetters.Delete(tx, store.S(p.job), store.S(p.digest))
 		}
 		return nil
 	}})
@@ -388,7 +388,7 @@ func (j *Job[R, E]) saved(next checkpoint, added []*chunk) {
 	}
 	j.confirmed = false
 	j.last, j.events = next, 0
-	j.unsaved, j.parked, j.unparked = j.unsaved[:0], nil, nil
+	j.unsaved, j.deadLetters, j.redriven = j.unsaved[:0], nil, nil
 	j.seen.added, j.seen.newest = j.seen.added[:0], 0
 	if len(j.rows) > maxRows {
 		j.rows = map[R]*cell[R]{}
@@ -397,7 +397,7 @@ func (j *Job[R, E]) saved(next checkpoint, added []*chunk) {
 
 // prune forgets the ids of events that would be late now. What a crash leaves is taken by the next one.
 func (j *Job[R, E]) prune(ctx context.Context) error {
-	if !j.seen.forget(j.watermark, j.config.Horizon) {
+	if !j.seen.expire(j.watermark, j.config.Horizon) {
 		return nil
 	}
 	var old, kept []*chunk

@@ -46,9 +46,9 @@ type Program[R comparable, E any] struct {
 	Row func(E) (R, error)
 	// Step gives the result after an event.
 	Step func(R, E) R
-	// Print is the same for all copies of an event, and most likely another for an event that says something else, so that
+	// Fingerprint is the same for all copies of an event, and most likely another for an event that says something else, so that
 	// an id which is used again is noticed. Defaults to no such look.
-	Print func(E) uint32
+	Fingerprint func(E) uint32
 }
 
 // ErrIgnored is how Program.Row leaves an event out.
@@ -61,9 +61,9 @@ type Config struct {
 	// Horizon is how much earlier than the latest an event may have happened. Ids are remembered for as
 	// long. Defaults to 2 h.
 	Horizon time.Duration
-	// Ahead is how much later than now an event may have happened. One from beyond counts, and says nothing of
+	// ClockSkew is how much later than now an event may have happened. One from beyond counts, and says nothing of
 	// the time: a wrong clock must not make everybody else late. Defaults to 1 min.
-	Ahead time.Duration
+	ClockSkew time.Duration
 	// Batch is how many events are read at once. Defaults to 1,000.
 	Batch int
 	// WriteEvery is how often results are written at most. Defaults to 500 ms.
@@ -72,9 +72,9 @@ type Config struct {
 	CheckpointEvery time.Duration
 	// Lease is how long a process that says nothing keeps others from taking over. Safety does not rest on it. Defaults to 6 s.
 	Lease time.Duration
-	// Alone says that no other process can have the job, so that a start waits for nobody's lease. Defaults to
+	// SingleProcess says that no other process can have the job, so that a start waits for nobody's lease. Defaults to
 	// others being there.
-	Alone bool
+	SingleProcess bool
 	// Clock is the time. Defaults to clock.System().
 	Clock clock.Clock
 	// Rand makes the names of runs. Defaults to entropy.System().
@@ -85,16 +85,16 @@ type Config struct {
 
 // What a job reports to Config.Observe.
 const (
-	ObservedRepeat = "repeat" // its id was counted before
-	ObservedReused = "reused" // its id was counted for something else: its result waits for a recount
-	ObservedLate   = "late"   // it came behind the horizon: its result waits for a recount
-	ObservedParked = "parked" // the program cannot read it
+	ObservedDuplicate  = "duplicate"   // its id was counted before
+	ObservedReused     = "reused"      // its id was counted for something else: its result waits for a recount
+	ObservedLate       = "late"        // it came behind the horizon: its result waits for a recount
+	ObservedDeadLetter = "dead_letter" // the program cannot read it
 )
 
 func (c Config) withDefaults() Config {
 	c.Job = cmp.Or(c.Job, "main")
 	c.Horizon = cmp.Or(c.Horizon, 2*time.Hour)
-	c.Ahead = cmp.Or(c.Ahead, time.Minute)
+	c.ClockSkew = cmp.Or(c.ClockSkew, time.Minute)
 	c.Batch = cmp.Or(c.Batch, 1000)
 	c.WriteEvery = cmp.Or(c.WriteEvery, 500*time.Millisecond)
 	c.CheckpointEvery = cmp.Or(c.CheckpointEvery, 2*time.Second)
@@ -111,9 +111,9 @@ func (c Config) withDefaults() Config {
 func (c Config) Validate() error {
 	c = c.withDefaults()
 	var errs []error
-	if c.Horizon < 0 || c.Ahead < 0 || c.Batch < 0 || c.WriteEvery < 0 || c.CheckpointEvery < 0 {
+	if c.Horizon < 0 || c.ClockSkew < 0 || c.Batch < 0 || c.WriteEvery < 0 || c.CheckpointEvery < 0 {
 		errs = append(errs, fmt.Errorf("stream: Horizon %v, Ahead %v, Batch %d, WriteEvery %v and CheckpointEvery %v must not be negative",
-			c.Horizon, c.Ahead, c.Batch, c.WriteEvery, c.CheckpointEvery))
+			c.Horizon, c.ClockSkew, c.Batch, c.WriteEvery, c.CheckpointEvery))
 	}
 	if c.Lease < 2*c.CheckpointEvery {
 		errs = append(errs, fmt.Errorf("stream: Lease ≥ 2 · CheckpointEvery fails: %v < 2 · %v: processes would take over from each other", c.Lease, c.CheckpointEvery))
@@ -129,13 +129,13 @@ type Job[R comparable, E any] struct {
 	program Program[R, E]
 	config  Config
 	results *Results[R]
-	// most bounds the events between two checkpoints, where the database has a limit for one transaction; 0 for none.
-	most int
+	// maxEvents bounds the events between two checkpoints, where the database has a limit for one transaction; 0 for none.
+	maxEvents int
 
 	running bool
 	last    checkpoint
-	// othersLease is the last that was met of another process, and othersSince is when.
-	othersLease, othersSince time.Time
+	// foreignLease is the last that was met of another process, and foreignLeaseSeenAt is when.
+	foreignLease, foreignLeaseSeenAt time.Time
 	// position and watermark are those behind the last event.
 	position  Position
 	watermark time.Time
@@ -145,8 +145,8 @@ type Job[R comparable, E any] struct {
 	confirmed bool
 	rows      map[R]*cell[R]
 	// unwritten and unsaved are the cells that the table, or the checkpoint, does not have.
-	unwritten, unsaved []*cell[R]
-	parked, unparked   []*parkedRow
+	unwritten, unsaved    []*cell[R]
+	deadLetters, redriven []*deadLetter
 	// events is how many came since the checkpoint.
 	events    int
 	writtenAt time.Time
@@ -168,15 +168,15 @@ func New[R comparable, E any](db store.DB, source Source[E], program Program[R, 
 	if program.Tables == nil || program.Row == nil || program.Step == nil {
 		return nil, errors.New("stream: a program needs Tables, Row and Step")
 	}
-	if program.Print == nil {
-		program.Print = func(E) uint32 { return 0 }
+	if program.Fingerprint == nil {
+		program.Fingerprint = func(E) uint32 { return 0 }
 	}
 	config = config.withDefaults()
 	return &Job[R, E]{db: db, source: source, program: program, config: config}, nil
 }
 
 // RunOnce reads a batch of events, and writes results and a checkpoint when it is time. It returns how many events
-// there were. While another process holds the lease it does nothing.
+// current were. While another process holds the lease it does nothing.
 func (j *Job[R, E]) RunOnce(ctx context.Context) (int, error) {
 	now := j.config.Clock.Now()
 	if !j.running {
@@ -189,25 +189,25 @@ func (j *Job[R, E]) RunOnce(ctx context.Context) (int, error) {
 	if err == nil && now.Sub(j.writtenAt) >= j.config.WriteEvery {
 		err = j.write(ctx, now)
 	}
-	if err == nil && (now.Sub(j.last.savedAt) >= j.config.CheckpointEvery || j.most > 0 && j.events >= j.most) {
+	if err == nil && (now.Sub(j.last.savedAt) >= j.config.CheckpointEvery || j.maxEvents > 0 && j.events >= j.maxEvents) {
 		err = j.save(ctx, now)
 	}
-	j.judge(err)
+	j.handleError(err)
 	return n, err
 }
 
 // Running reports whether this process runs the job.
 func (j *Job[R, E]) Running() bool { return j.running }
 
-// Remembered is how many ids of events are in memory.
-func (j *Job[R, E]) Remembered() int { return len(j.seen.marks) }
+// TrackedIDs is how many ids of events are in memory.
+func (j *Job[R, E]) TrackedIDs() int { return len(j.seen.marks) }
 
-// judge goes on after an error that has written nothing, and otherwise begins again with the checkpoint that is there.
-func (j *Job[R, E]) judge(err error) {
+// handleError goes on after an error that has written nothing, and otherwise begins again with the checkpoint that is there.
+func (j *Job[R, E]) handleError(err error) {
 	switch {
 	case err == nil:
 	case retryproof.CodeOf(err) == retryproof.CodeTooLarge:
-		j.most = max(1, j.events/2)
+		j.maxEvents = max(1, j.events/2)
 		j.running = false
 	case Replaced(err) || retryproof.OutcomeOf(err) != retryproof.NotDone:
 		j.running = false
@@ -216,8 +216,8 @@ func (j *Job[R, E]) judge(err error) {
 
 func (j *Job[R, E]) read(ctx context.Context, now time.Time) (int, error) {
 	limit := j.config.Batch
-	if j.most > 0 {
-		limit = min(limit, j.most-j.events)
+	if j.maxEvents > 0 {
+		limit = min(limit, j.maxEvents-j.events)
 	}
 	if limit <= 0 {
 		return 0, nil
@@ -240,25 +240,25 @@ func (j *Job[R, E]) count(ctx context.Context, now time.Time, events []Event[E],
 	if err := j.touch(ctx, events); err != nil {
 		return err
 	}
-	ahead, late := now.Add(j.config.Ahead), j.watermark.Add(-j.config.Horizon)
+	ahead, late := now.Add(j.config.ClockSkew), j.watermark.Add(-j.config.Horizon)
 	for i := range events {
 		e, t := &events[i], j.touched[i]
 		if e.ID != "" {
 			what := ""
 			if !again {
-				what = j.recognise(e, late)
+				what = j.classify(e, late)
 			}
 			switch {
 			case t.unreadable != nil && (what == "" || what == ObservedLate):
-				what = ObservedParked
-				j.parked = append(j.parked, e.park(j.config.Job, t.unreadable, now))
+				what = ObservedDeadLetter
+				j.deadLetters = append(j.deadLetters, e.deadLetter(j.config.Job, t.unreadable, now))
 			case t.cell == nil: // it counts nowhere
 			case what == "":
 				t.cell.row = j.program.Step(t.cell.row, e.Data)
 				j.changed(t.cell)
-			case what != ObservedRepeat:
+			case what != ObservedDuplicate:
 				t.cell.recount = now
-				j.unsave(t.cell)
+				j.markUnsaved(t.cell)
 			}
 			if what != "" {
 				j.config.Observe(what, e.ID)
@@ -271,18 +271,18 @@ func (j *Job[R, E]) count(ctx context.Context, now time.Time, events []Event[E],
 	return nil
 }
 
-// recognise remembers an event that comes for the first time, and in time: "". Otherwise it says what it is.
-func (j *Job[R, E]) recognise(e *Event[E], late time.Time) string {
-	id, print := digestOf(e.ID), j.program.Print(e.Data)
+// classify remembers an event that comes for the first time, and in time: "". Otherwise it says what it is.
+func (j *Job[R, E]) classify(e *Event[E], late time.Time) string {
+	id, fingerprint := digestOf(e.ID), j.program.Fingerprint(e.Data)
 	switch was, known := j.seen.marks[id]; {
-	case known && was.print == print:
-		return ObservedRepeat
+	case known && was.fingerprint == fingerprint:
+		return ObservedDuplicate
 	case known:
 		return ObservedReused
 	case !e.At.After(late):
 		return ObservedLate
 	}
-	j.seen.add(id, e.At, print)
+	j.seen.add(id, e.At, fingerprint)
 	return ""
 }
 
@@ -350,10 +350,10 @@ func (j *Job[R, E]) changed(c *cell[R]) {
 		c.unwritten = true
 		j.unwritten = append(j.unwritten, c)
 	}
-	j.unsave(c)
+	j.markUnsaved(c)
 }
 
-func (j *Job[R, E]) unsave(c *cell[R]) {
+func (j *Job[R, E]) markUnsaved(c *cell[R]) {
 	if !c.unsaved {
 		c.unsaved = true
 		j.unsaved = append(j.unsaved, c)

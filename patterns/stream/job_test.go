@@ -42,7 +42,7 @@ var program = stream.Program[total, sale]{
 		t.Count++
 		return t
 	},
-	Print: func(s sale) uint32 {
+	Fingerprint: func(s sale) uint32 {
 		h := fnv.New32a()
 		fmt.Fprint(h, s)
 		return h.Sum32()
@@ -103,7 +103,7 @@ func newWorld(t *testing.T) *world {
 // restart is a crash, and another process that need not wait.
 func (w *world) restart() {
 	w.Helper()
-	w.config.Alone = true
+	w.config.SingleProcess = true
 	w.start()
 }
 
@@ -256,7 +256,7 @@ func TestWhatTheProgramCannotReadStopsNothingAndIsCountedByTheNext(t *testing.T)
 	w.sold("e2", "m1", 2)
 	w.run(10 * time.Second)
 	w.want("m1 2026-12-22 USD 3 2")
-	w.wantObserved(stream.ObservedParked, 1)
+	w.wantObserved(stream.ObservedDeadLetter, 1)
 	w.clock.Advance(3 * time.Hour)
 	w.sold("e3", "m2", 1)
 	w.run(10 * time.Second)
@@ -301,7 +301,7 @@ func TestMoreParkedEventsThanATransactionTakesStopNothing(t *testing.T) {
 func TestAProcessWaitsForTheLeaseAndAReplacedOneChangesNothing(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
-	w.config.Alone = false
+	w.config.SingleProcess = false
 	w.start()
 	w.sold("e1", "m1", 1)
 	w.run(time.Second)
@@ -334,7 +334,7 @@ func TestAProcessWaitsForTheLeaseAndAReplacedOneChangesNothing(t *testing.T) {
 func TestALeaseOfAClockThatWasADayAheadEnds(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
-	w.config.Alone = false
+	w.config.SingleProcess = false
 	w.config.Clock = clocktest.New(now.Add(24 * time.Hour))
 	w.start()
 	w.run(time.Second)
@@ -373,7 +373,7 @@ func TestAStartThatTakesLongerThanTheLeaseKeepsIt(t *testing.T) {
 	if err := w.job.Close(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	w.config.Alone = false
+	w.config.SingleProcess = false
 	w.start()
 	other := w.job
 	w.db = slow{w.db, func() {

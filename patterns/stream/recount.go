@@ -7,13 +7,13 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// indexed is after what time a list of events has what was written before: an index may lag.
-const indexed = time.Minute
+// indexLag is after what time a list of events has what was written before: an index may lag.
+const indexLag = time.Minute
 
 // Recounts gives results that wait for a recount for a minute, those that wait longest first, as the last checkpoint has them.
 func (j *Job[R, E]) Recounts(ctx context.Context, limit int) ([]R, error) {
 	var out []R
-	until := j.config.Clock.Now().Add(-indexed)
+	until := j.config.Clock.Now().Add(-indexLag)
 	err := j.program.Tables.state.Each(ctx, j.db, store.List{Index: "recounts"}, func(s *saved[R]) bool {
 		if s.recount.After(until) {
 			return false
@@ -42,7 +42,7 @@ func (j *Job[R, E]) Correct(ctx context.Context, rows []R) error {
 	if err := j.load(ctx, missing); err != nil {
 		return err
 	}
-	until := j.config.Clock.Now().Add(-indexed)
+	until := j.config.Clock.Now().Add(-indexLag)
 	for i, c := range cells {
 		if c.recount.After(until) {
 			continue // what was counted may lack the event that is waited for

@@ -97,8 +97,8 @@ func (w *Results[R]) Start(ctx context.Context, run string, attempt int, now tim
 	return err
 }
 
-// own is the job's row in a decision, if this is still the writer.
-func (w *Results[R]) own(tx *store.Tx) (*jobRow, error) {
+// checkGeneration is the job's row in a decision, if this is still the writer.
+func (w *Results[R]) checkGeneration(tx *store.Tx) (*jobRow, error) {
 	if j := jobs.Get(tx, store.S(w.job)); j != nil && j.generation == w.generation {
 		return j, nil
 	}
@@ -110,7 +110,7 @@ func (w *Results[R]) own(tx *store.Tx) (*jobRow, error) {
 func (w *Results[R]) Barrier(ctx context.Context, id int64, now time.Time) (Tag, error) {
 	tag := Tag(w.generation<<barrierBits + id)
 	err := w.db.Update(ctx, store.Op{Now: now, Reads: []store.Key{jobs.At(store.S(w.job))}, Decide: func(tx *store.Tx) error {
-		j, err := w.own(tx)
+		j, err := w.checkGeneration(tx)
 		if err == nil && j.barrier < tag {
 			j.barrier = tag
 			jobs.Put(tx, j)
@@ -128,20 +128,20 @@ func (w *Results[R]) Write(ctx context.Context, rows []R, now time.Time) error {
 	return w.change(ctx, rows, nil, now)
 }
 
-// atOnce bounds the rows of one transaction, which others may wait for.
-const atOnce = 500
+// writeBatch bounds the rows of one transaction, which others may wait for.
+const writeBatch = 500
 
 // change sets rows, and deletes those of them that are gone.
 func (w *Results[R]) change(ctx context.Context, rows []R, gone map[R]bool, now time.Time) error {
 	t := w.tables.results
-	for part := range slices.Chunk(rows, atOnce) {
+	for part := range slices.Chunk(rows, writeBatch) {
 		err := store.InParts(part, func(part []R) error {
 			reads := []store.Key{jobs.At(store.S(w.job))}
 			for _, r := range part {
 				reads = append(reads, t.At(w.tables.key(w.job, r)...))
 			}
 			return w.db.Update(ctx, store.Op{Now: now, Reads: reads, Decide: func(tx *store.Tx) error {
-				if _, err := w.own(tx); err != nil {
+				if _, err := w.checkGeneration(tx); err != nil {
 					return err
 				}
 				for _, r := range part {
@@ -186,7 +186,7 @@ func (w *Results[R]) Restore(ctx context.Context, checkpoint Tag, state State[R]
 		}
 	}
 	t := w.tables.results
-	l := store.List{Index: "tags", Prefix: []store.Value{store.S(w.job)}, After: []store.Value{store.S(w.job), store.N(checkpoint - 1)}, Limit: atOnce}
+	l := store.List{Index: "tags", Prefix: []store.Value{store.S(w.job)}, After: []store.Value{store.S(w.job), store.N(checkpoint - 1)}, Limit: writeBatch}
 	for mine := Tag(w.generation << barrierBits); ; {
 		page, err := t.Rows(ctx, w.db, l)
 		if err != nil {
@@ -216,7 +216,7 @@ func (w *Results[R]) Restore(ctx context.Context, checkpoint Tag, state State[R]
 				return n, err
 			}
 		}
-		if len(page) < atOnce || page[len(page)-1].tag >= mine {
+		if len(page) < writeBatch || page[len(page)-1].tag >= mine {
 			return n, nil
 		}
 		last := page[len(page)-1]
@@ -233,7 +233,7 @@ func (w *Results[R]) writeAll(ctx context.Context, state State[R], now time.Time
 		return err
 	}
 	eachErr := state.Each(ctx, func(r R) bool {
-		if page = append(page, r); len(page) == atOnce {
+		if page = append(page, r); len(page) == writeBatch {
 			err = write()
 		}
 		return err == nil

@@ -16,8 +16,8 @@ func digestOf(id string) digest {
 
 // mark is what is remembered of an event.
 type mark struct {
-	at    uint32 // seconds since 1970
-	print uint32
+	at          uint32 // seconds since 1970
+	fingerprint uint32
 }
 
 // seen are the events that were counted and could come again without being late.
@@ -35,13 +35,13 @@ const recordSize = len(digest{}) + 4 + 4
 
 func newSeen() seen { return seen{marks: map[digest]mark{}} }
 
-func (s *seen) add(id digest, at time.Time, print uint32) {
-	m := mark{secondsOf(at), print}
+func (s *seen) add(id digest, at time.Time, fingerprint uint32) {
+	m := mark{secondsOf(at), fingerprint}
 	s.marks[id] = m
 	s.newest = max(s.newest, m.at)
 	s.added = append(s.added, id[:]...)
 	s.added = binary.BigEndian.AppendUint32(s.added, m.at)
-	s.added = binary.BigEndian.AppendUint32(s.added, m.print)
+	s.added = binary.BigEndian.AppendUint32(s.added, m.fingerprint)
 }
 
 // load takes what a checkpoint holds, but for events before a time.
@@ -54,9 +54,9 @@ func (s *seen) load(records []byte, late uint32) {
 	}
 }
 
-// forget drops the ids of events that would be late now. It looks at all of them, so it runs an eighth of the
+// expire drops the ids of events that would be late now. It looks at all of them, so it runs an eighth of the
 // horizon after the last time: until then they only take room. It reports whether it did.
-func (s *seen) forget(watermark time.Time, horizon time.Duration) bool {
+func (s *seen) expire(watermark time.Time, horizon time.Duration) bool {
 	if watermark.Sub(s.swept) < horizon/8 {
 		return false
 	}

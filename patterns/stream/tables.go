@@ -48,7 +48,7 @@ func NewTables[R comparable](name string, columns func(*R, *store.Columns)) *Tab
 
 // Schemas are all tables that a job of this kind needs.
 func (t *Tables[R]) Schemas() []*store.Schema {
-	return []*store.Schema{t.results.Schema, t.state.Schema, jobs.Schema, runs.Schema, checkpoints.Schema, chunks.Schema, parked.Schema}
+	return []*store.Schema{t.results.Schema, t.state.Schema, jobs.Schema, runs.Schema, checkpoints.Schema, chunks.Schema, deadLetters.Schema}
 }
 
 // key is that of a row in both tables.

@@ -44,7 +44,7 @@ type Window struct {
 // What a Window reports.
 const (
 	ObservedEntered    = "entered"     // the request has a place
-	ObservedRefused    = "refused"     // others have all places
+	ObservedRejected   = "rejected"    // others have all places
 	ObservedFailedOpen = "failed_open" // nobody could say, and it passed
 )
 
@@ -60,20 +60,20 @@ type Entry struct {
 	Length time.Duration
 }
 
-// place is one request's.
-type place struct {
+// slot is one request's.
+type slot struct {
 	Request string    `json:"request"`
 	Until   time.Time `json:"until"`
 }
 
-// places are those of one key.
-type places struct {
+// windowRow are those of one key.
+type windowRow struct {
 	key   string
 	in    []byte // []place as JSON
 	until time.Time
 }
 
-var windows = store.NewTable("windows", func(p *places, c *store.Columns) {
+var windows = store.NewTable("windows", func(p *windowRow, c *store.Columns) {
 	store.Text(c, "key", &p.key)
 	c.Key()
 	c.Changes()
@@ -87,13 +87,13 @@ func Tables() []*store.Schema { return []*store.Schema{windows.Schema} }
 // Enter gives the request a place, unless others have all of them: then it returns their names, the
 // earliest first. A request that has a place keeps it, and is not counted again.
 func (w Window) Enter(ctx context.Context, e Entry) (others []string) {
-	err := w.change(ctx, e.Key, func(in []place, now time.Time) []place {
+	err := w.change(ctx, e.Key, func(in []slot, now time.Time) []slot {
 		others = nil
-		if slices.ContainsFunc(in, func(p place) bool { return p.Request == e.Request }) {
+		if slices.ContainsFunc(in, func(p slot) bool { return p.Request == e.Request }) {
 			return nil
 		}
 		if len(in) < max(e.Limit, 1) {
-			return append(in, place{e.Request, now.Add(cmp.Or(e.Length, 10*time.Minute))})
+			return append(in, slot{e.Request, now.Add(cmp.Or(e.Length, 10*time.Minute))})
 		}
 		for _, p := range in {
 			others = append(others, p.Request)
@@ -105,7 +105,7 @@ func (w Window) Enter(ctx context.Context, e Entry) (others []string) {
 	case err != nil:
 		what, others = ObservedFailedOpen, nil
 	case others != nil:
-		what = ObservedRefused
+		what = ObservedRejected
 	}
 	if w.Observe != nil {
 		w.Observe(what, err)
@@ -116,13 +116,13 @@ func (w Window) Enter(ctx context.Context, e Entry) (others []string) {
 // Leave gives a request's place back, because the request came to nothing. When DB cannot be asked
 // the place is free at its end.
 func (w Window) Leave(ctx context.Context, key, request string) {
-	_ = w.change(ctx, key, func(in []place, _ time.Time) []place {
-		return slices.DeleteFunc(in, func(p place) bool { return p.Request == request })
+	_ = w.change(ctx, key, func(in []slot, _ time.Time) []slot {
+		return slices.DeleteFunc(in, func(p slot) bool { return p.Request == request })
 	})
 }
 
 // change lets next say who is in from now on; nil leaves it. Places that are over are not shown to it.
-func (w Window) change(ctx context.Context, key string, next func(in []place, now time.Time) []place) error {
+func (w Window) change(ctx context.Context, key string, next func(in []slot, now time.Time) []slot) error {
 	if w.DB == nil {
 		return nil
 	}
@@ -131,13 +131,13 @@ func (w Window) change(ctx context.Context, key string, next func(in []place, no
 	ctx, cancel := w.Clock.WithTimeout(ctx, cmp.Or(w.Timeout, 100*time.Millisecond))
 	defer cancel()
 	op := store.Op{Now: now, Decide: func(tx *store.Tx) error {
-		in := []place{}
+		in := []slot{}
 		if row := windows.GetFresh(tx, store.S(key)); row != nil {
 			if err := json.Unmarshal(row.in, &in); err != nil {
 				return err
 			}
 		}
-		in = next(slices.DeleteFunc(in, func(p place) bool { return clock.Expired(p.Until, now) }), now)
+		in = next(slices.DeleteFunc(in, func(p slot) bool { return clock.Expired(p.Until, now) }), now)
 		if len(in) == 0 {
 			if in != nil {
 				windows.Delete(tx, store.S(key))
@@ -145,7 +145,7 @@ func (w Window) change(ctx context.Context, key string, next func(in []place, no
 			return nil
 		}
 		text, err := json.Marshal(in)
-		row := places{key: key, in: text}
+		row := windowRow{key: key, in: text}
 		for _, p := range in {
 			if p.Until.After(row.until) {
 				row.until = p.Until

@@ -75,7 +75,7 @@ test('small words', () => {
   assert.equal(shortKey('0192f0c4-5b7e-7c1a'), '0192f0c4…');
   assert.equal(saw({ requests: 3, duplicates_dropped: 1 }), 'requests 3 · duplicates dropped 1');
   assert.equal(saw(undefined), '–');
-  assert.equal(saw({ sends: 1 }, [{ provider: 'fcm', state: 'SENT', message_id: '0:150', replaces: 'r7' }, { provider: 'smtp', state: 'REFUSED' }]), 'sends 1 · fcm sent, 0:150, replaces r7 · smtp refused');
+  assert.equal(saw({ sends: 1 }, [{ provider: 'fcm', state: 'SENT', message_id: '0:150', replaces: 'r7' }, { provider: 'smtp', state: 'REJECTED' }]), 'sends 1 · fcm sent, 0:150, replaces r7 · smtp refused');
   assert.deepEqual([0, 1, 2].map(often), ['not yet', 'once', '2 times']);
 });
 

@@ -164,7 +164,7 @@ func (q *Queue) Features() queue.Features {
 // ?sasl=SCRAM-SHA-512, SCRAM-SHA-256 or PLAIN, which is the default with TLS. Further options
 // of the client are applied last.
 func Open(ctx context.Context, url string, cfg Config, options ...kgo.Opt) (*Queue, error) {
-	topic, connect, err := parseURL(url)
+	topic, connect, err := ParseURL(url)
 	if err != nil {
 		return nil, fmt.Errorf("queue/kafka: %w", err)
 	}

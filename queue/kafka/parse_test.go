@@ -26,7 +26,7 @@ func FuzzAURLNamesBrokersOrIsRefusedWithoutItsPassword(f *testing.F) {
 	f.Add("kafka://ann:hunter2%@a:1")
 	f.Add("kafka://ann:hunter2@:0/?sasl=%zz")
 	f.Fuzz(func(t *testing.T, url string) {
-		topic, options, err := parseURL(url)
+		topic, options, err := ParseURL(url)
 		if (err == nil) != (len(options) > 0) {
 			t.Errorf("%q: got topic %q, %d options and error %v", url, topic, len(options), err)
 		}

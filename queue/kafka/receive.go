@@ -223,7 +223,7 @@ func (q *Queue) handOut(ctx context.Context, taken []handout) ([]queue.Delivery,
 }
 
 func (q *Queue) delivery(h handout) queue.Delivery {
-	m, ours := read(h.record)
+	m, ours := DecodeRecord(h.record)
 	if !ours {
 		q.cfg.Log.Warn("a record of the topic was not sent by this driver", "topic", h.record.Topic, "partition", h.record.Partition, "offset", h.record.Offset)
 	}

@@ -120,8 +120,9 @@ func sendError(err error) error {
 	return broker.Unknown("the message was not stored for certain", err)
 }
 
-// read turns a record into a message; ours is false for one of somebody else.
-func read(r *kgo.Record) (m queue.Message, ours bool) {
+// DecodeRecord converts a record to a message. For a record from another producer, ours is false
+// and the ID is derived from the position of the record.
+func DecodeRecord(r *kgo.Record) (m queue.Message, ours bool) {
 	m = queue.Message{Group: string(r.Key), Body: bytes.Clone(r.Value)} // it may be delivered again
 	for _, h := range r.Headers {
 		switch h.Key {

@@ -78,7 +78,7 @@ type Transformer struct {
 // NewTransformer returns one that reads the topic of the URL, which is as for [Open]. Further
 // options of the client are applied last.
 func NewTransformer(url string, cfg TransformerConfig, transform Transform, options ...kgo.Opt) (*Transformer, error) {
-	topic, connect, err := parseURL(url)
+	topic, connect, err := ParseURL(url)
 	if err == nil && !validTopic(topic) {
 		err = errors.New("the URL names no topic to read")
 	}

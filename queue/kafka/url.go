@@ -13,8 +13,8 @@ import (
 	"github.com/twmb/franz-go/pkg/sasl/scram"
 )
 
-// parseURL reads the address of a topic, and gives the options that every client has; see [Open].
-func parseURL(raw string) (topic string, options []kgo.Opt, err error) {
+// ParseURL returns the topic and the client options (brokers, TLS, SASL) of a URL; see [Open].
+func ParseURL(raw string) (topic string, options []kgo.Opt, err error) {
 	u, err := url.Parse(raw)
 	if err != nil {
 		return "", nil, errors.New("the URL cannot be read") // the error would show a password

@@ -61,7 +61,7 @@ func (l loggedSagas) Save(ctx context.Context, s saga.Save) (bool, error) {
 func (f *flight) runner(name, tag string) (*sim.Process, *saga.Runner) {
 	st := f.st
 	p, d := st.w.Enter(name)
-	c := saga.Config{CallTimeout: st.p.Deadline, WriteTimeout: recordTakes, Lease: st.p.Deadline + recordTakes, Margin: st.p.Margin,
+	c := saga.Config{CallTimeout: st.p.Deadline, WriteTimeout: recordTakes, Lease: st.p.Deadline + recordTakes, ClockSkew: st.p.Margin,
 		MinBackoff: time.Millisecond, Clock: d.Clock, Rand: d.Rand, Observe: func(o saga.Observation) { f.saw(tag, o) }}
 	r, err := saga.New(loggedSagas{saga.In(st.store), st, p}, c, f.definition(d, tag))
 	st.note(err)
@@ -71,8 +71,8 @@ func (f *flight) runner(name, tag string) (*sim.Process, *saga.Runner) {
 // saw notes what the runner saw.
 func (f *flight) saw(tag string, o saga.Observation) {
 	what := map[string]string{
-		saga.ObservedCalled: "STARTED, before the call", saga.ObservedDone: "DONE", saga.ObservedRefused: "REFUSED", saga.ObservedUnknown: "UNKNOWN",
-		saga.ObservedInterrupted: "was STARTED by a server that is gone", saga.ObservedTurned: "the saga turns: what was begun is undone, latest first",
+		saga.ObservedCalled: "STARTED, before the call", saga.ObservedDone: "DONE", saga.ObservedRejected: "REJECTED", saga.ObservedUnknown: "UNKNOWN",
+		saga.ObservedInterrupted: "was STARTED by a server that is gone", saga.ObservedCompensating: "the saga turns: what was begun is undone, latest first",
 		saga.ObservedCompleted: "COMPLETED", saga.ObservedCompensated: "COMPENSATED",
 	}[o.What]
 	if what == "" {

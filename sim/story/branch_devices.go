@@ -108,9 +108,9 @@ func (st *stage) react(p *sim.Process, d payments.Deps, twin lastWriter, tag, wh
 		st.note(err)
 		twin[post] = value
 		st.say("api-1", tag, "apply", fmt.Sprintf("applies %s(%d)", what, n))
-		st.say("post", tag, "version", fmt.Sprintf("with versions: %s, stands at %d, %s", r.Verdict, r.Mark.Version, r.Mark.Value))
+		st.say("post", tag, "version", fmt.Sprintf("with versions: %s, stands at %d, %s", r.Status, r.Mark.Version, r.Mark.Value))
 		st.say("twin", tag, "write", "without: written, "+value)
-		a := Answer{Request: tag, At: Seconds(sent), Status: http.StatusOK, Code: string(r.Verdict), BodyState: string(r.Mark.Value), Lost: lost}
+		a := Answer{Request: tag, At: Seconds(sent), Status: http.StatusOK, Code: string(r.Status), BodyState: string(r.Mark.Value), Lost: lost}
 		st.tell("api-1", step{lost: lost}, a, "")
 	})
 }

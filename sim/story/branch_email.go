@@ -63,7 +63,7 @@ var mailRows = []mailRow{
 	{"no record", 0, false, [2]int{deliveriesOfMail, deliveriesOfMail - 1}},
 	{"at least once", delivery.AtLeastOnce, true, [2]int{2, 1}},
 	{"at most once", delivery.AtMostOnce, true, [2]int{1, 0}},
-	{"look up", delivery.LookUp, true, [2]int{1, 1}},
+	{"look up", delivery.Lookup, true, [2]int{1, 1}},
 }
 
 // mailCases say what became of the first mail.
@@ -76,7 +76,7 @@ func emails(st *stage) {
 			p, d := st.w.Enter("w1")
 			box := &postbox{st: st, p: p, takes: i == 0}
 			sender, err := delivery.New(delivery.Config{DB: memory.NewFrom(sim.SameLedger{}), Clock: d.Clock,
-				Channels: map[string]delivery.Channel{"mail": {Provider: box, Policy: row.policy, KnowsPeople: true}}})
+				Channels: map[string]delivery.Channel{"mail": {Provider: box, Policy: row.policy, Direct: true}}})
 			st.note(err)
 			n := push.Notification{ID: "ev_7", To: buyer, Title: "Receipt", Body: "for order " + order}
 			began := st.w.Now()
@@ -109,7 +109,7 @@ func emailBranches() []scenario {
 				for i, first := range mailCases {
 					of := row.name + ", the first was " + first + ": mails"
 					check := c.chosen
-					if row.policy != delivery.LookUp && row.record {
+					if row.policy != delivery.Lookup && row.record {
 						check = c.given
 					}
 					check(of, r.end(of), row.want[i])

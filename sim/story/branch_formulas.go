@@ -31,7 +31,7 @@ func placements() []placed {
 
 // formula2 asks the formula itself where it begins to hold, and writes it down.
 func formula2(p Params, wait time.Duration) string {
-	fails := func(timeout time.Duration) bool { return deadline.Formula2(p.Deadline, wait, 0, timeout) != nil }
+	fails := func(timeout time.Duration) bool { return deadline.CheckTimeouts(p.Deadline, wait, 0, timeout) != nil }
 	sum := sort.Search(8*maxSeconds*1e6, func(micros int) bool { return !fails(time.Duration(micros+1) * time.Microsecond) })
 	return verdict(Seconds(time.Duration(sum)*time.Microsecond).String(), "<", Seconds(p.ClientTimeout).String(), !fails(p.ClientTimeout))
 }
@@ -81,11 +81,11 @@ func formula1(memory, horizon time.Duration) string {
 	left := "for ever"
 	if memory != deadline.Forever {
 		past := sort.Search(2*maxSeconds*1e6, func(micros int) bool {
-			return deadline.Formula1(memory, time.Duration(micros+1)*time.Microsecond) != nil
+			return deadline.CheckRetention(memory, time.Duration(micros+1)*time.Microsecond) != nil
 		})
 		left = Seconds(time.Duration(past) * time.Microsecond).String()
 	}
-	return verdict(left, "≥", Seconds(horizon).String(), deadline.Formula1(memory, horizon) == nil)
+	return verdict(left, "≥", Seconds(horizon).String(), deadline.CheckRetention(memory, horizon) == nil)
 }
 
 func playFormula1(st *stage) {

@@ -123,9 +123,9 @@ func (b *mailbox) parse(p *sim.Process, c clock.Clock, n int) {
 		if b.twin.put(inboxOf) {
 			what = "no item in " + inboxOf + ": put there"
 		}
-		st.say("mailbox", tag, "locator", "locator M#"+mail+": "+string(r.Verdict)+"; the mail is "+b.located())
+		st.say("mailbox", tag, "locator", "locator M#"+mail+": "+string(r.Status)+"; the mail is "+b.located())
 		st.say("twin", tag, "put", what+"; the mail is in "+b.twin.where())
-		st.end(tag+", locator", string(r.Verdict))
+		st.end(tag+", locator", string(r.Status))
 		st.end(tag+", twin", b.twin.where())
 		if n < parses {
 			st.w.KillRunning("before the job is deleted")
@@ -157,7 +157,7 @@ func (b *mailbox) move() {
 	st.note(err)
 	delete(b.twin, inboxOf)
 	b.twin[archive] = true
-	st.say("mailbox", "move", "locator", "locator M#"+mail+": "+string(r.Verdict)+"; the mail is "+b.located())
+	st.say("mailbox", "move", "locator", "locator M#"+mail+": "+string(r.Status)+"; the mail is "+b.located())
 	st.say("twin", "move", "put", "the mail is in "+b.twin.where())
 }
 
@@ -167,7 +167,7 @@ func (b *mailbox) delete() {
 	r, err := locator.In(st.store).Delete(background, locator.Delete{Name: mailName, Now: sim.Epoch.Add(st.w.Now())})
 	st.note(err)
 	clear(b.twin)
-	st.say("mailbox", "delete", "locator", "locator M#"+mail+": "+string(r.Verdict)+", a tombstone stays")
+	st.say("mailbox", "delete", "locator", "locator M#"+mail+": "+string(r.Status)+", a tombstone stays")
 	st.say("twin", "delete", "put", "the mail is "+b.twin.where())
 }
 

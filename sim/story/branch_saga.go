@@ -85,7 +85,7 @@ func sagaBranches() []scenario {
 		expect: func(p Params, r *Result, c *checks) {
 			c.chosen("A1", r.answer("A1"), "409 COMPENSATED at 0.00")
 			expectFlight(p, r, c, "COMPENSATED", "FREE", nil, 0,
-				"book_7:seat DONE, book_7:charge REFUSED, book_7:cancel:refund DONE, book_7:cancel:release DONE")
+				"book_7:seat DONE, book_7:charge REJECTED, book_7:cancel:refund DONE, book_7:cancel:release DONE")
 		},
 	}, {
 		id: "saga-refund", title: "A seat and a charge, and then the flight is cancelled",
@@ -97,7 +97,7 @@ func sagaBranches() []scenario {
 			c.chosen("A1", r.answer("A1"), "409 COMPENSATED at 0.00")
 			c.chosen("given back", r.end("given back"), fmt.Sprintf("re_1 (book_7:cancel:refund) %s at %s", amount(p.Amount), Seconds(back)))
 			expectFlight(p, r, c, "COMPENSATED", "FREE", []time.Duration{at}, 1,
-				"book_7:seat DONE, book_7:charge DONE, book_7:ticket REFUSED, book_7:cancel:refund DONE, book_7:cancel:release DONE")
+				"book_7:seat DONE, book_7:charge DONE, book_7:ticket REJECTED, book_7:cancel:refund DONE, book_7:cancel:release DONE")
 			c.chosen("the auditor's verdict", r.Harm, "none")
 		},
 	}, {

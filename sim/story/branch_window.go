@@ -36,7 +36,7 @@ func reminders(st *stage) {
 		}
 		p, d := st.w.Enter("w1")
 		accept := window.Window{DB: cache, Clock: d.Clock, Observe: func(what string, _ error) {
-			st.say("cache", st.tags["w1"], "enter", map[string]string{window.ObservedEntered: "has no such reminder: it is new", window.ObservedRefused: "has the reminder: this one is dropped",
+			st.say("cache", st.tags["w1"], "enter", map[string]string{window.ObservedEntered: "has no such reminder: it is new", window.ObservedRejected: "has the reminder: this one is dropped",
 				window.ObservedFailedOpen: "does not answer: one reminder too many is better than none"}[what])
 		}}
 		caps := window.Window{DB: memory.NewFrom(sim.SameLedger{}), Clock: d.Clock}

@@ -90,7 +90,7 @@ func (t *totals) start() {
 	p, d := t.st.w.Enter("stream job")
 	var err error
 	t.job, err = stream.New(t.db, t, turnoversJob(t.version), stream.Config{Horizon: t.st.p.Horizon, CheckpointEvery: t.st.p.CheckpointEvery,
-		Lease: 2*t.st.p.CheckpointEvery + time.Second, Alone: true, Clock: p.Clock(), Rand: d.Rand, Observe: t.observed})
+		Lease: 2*t.st.p.CheckpointEvery + time.Second, SingleProcess: true, Clock: p.Clock(), Rand: d.Rand, Observe: t.observed})
 	t.st.note(err)
 }
 
@@ -102,7 +102,7 @@ func (t *totals) say(where, op, what string) {
 }
 
 func (t *totals) observed(what, id string) {
-	t.say("stream job", what, "a copy of "+id+map[string]string{stream.ObservedRepeat: " is known: not counted again", stream.ObservedLate: " is too late: its merchant waits for a recount"}[what])
+	t.say("stream job", what, "a copy of "+id+map[string]string{stream.ObservedDuplicate: " is known: not counted again", stream.ObservedLate: " is too late: its merchant waits for a recount"}[what])
 }
 
 // look lets the job read what there is, and writes down what the sink shows then.

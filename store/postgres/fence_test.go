@@ -48,7 +48,7 @@ func newRegionCopy(t *testing.T, here string) regionCopy {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = db.Close() })
-	return regionCopy{region.Around(db, region.Fence{Here: here, Homes: region.Homes{Regions: []string{"R1"}}}), name, address.String()}
+	return regionCopy{region.NewFenced(db, region.Fence{Here: here, Homes: region.Homes{Regions: []string{"R1"}}}), name, address.String()}
 }
 
 // runStatement runs a statement on a connection of its own, also when the test has ended.

@@ -54,8 +54,8 @@ const (
 	// AtMostOnce leaves it: no message or one. For what somebody asks for again when it does
 	// not come, such as a password, and for what nobody misses, such as an advertisement.
 	AtMostOnce
-	// LookUp asks the provider, which has to be a Finder, and sends again when it has nothing.
-	LookUp
+	// Lookup asks the provider, which has to be a Finder, and sends again when it has nothing.
+	Lookup
 )
 
 // Channel is a provider, and how it is used.
@@ -63,9 +63,9 @@ type Channel struct {
 	Provider
 	// Policy defaults to AtLeastOnce.
 	Policy Policy
-	// KnowsPeople says that the provider reaches every person by our name for them, so that
+	// Direct says that the provider reaches every person by our name for them, so that
 	// nobody registers a device there. Defaults to false.
-	KnowsPeople bool
+	Direct bool
 }
 
 // Config sets a sender.
@@ -87,8 +87,8 @@ type Config struct {
 // Sender sends to people's devices. Safe for concurrent use.
 type Sender struct{ Config }
 
-// patience is the least time that a provider gets.
-const patience = time.Second
+// minTimeout is the least time that a provider gets.
+const minTimeout = time.Second
 
 // lease is how long a message that is being sent is left alone.
 const lease = time.Minute
@@ -100,7 +100,7 @@ func New(c Config) (*Sender, error) {
 		errs = append(errs, errors.New("delivery: DB and Channels are required"))
 	}
 	for name, channel := range c.Channels { // order: all are told
-		if _, asks := channel.Provider.(Finder); channel.Policy == LookUp && !asks {
+		if _, canFind := channel.Provider.(Finder); channel.Policy == Lookup && !canFind {
 			errs = append(errs, errors.New("delivery: "+name+" cannot be asked, which LookUp needs"))
 		}
 	}
@@ -122,22 +122,22 @@ func (s *Sender) Register(ctx context.Context, d Device) error {
 	if err := d.Check(); err != nil {
 		return err
 	}
-	channel, there := s.Channels[d.Provider]
-	if !there || channel.KnowsPeople {
+	channel, ok := s.Channels[d.Provider]
+	if !ok || channel.Direct {
 		return retryproof.Reject(retryproof.CodeInvalid, "there is no such provider of notifications", nil)
 	}
-	if judge, ok := channel.Provider.(interface{ Check(address string) error }); ok {
-		if err := judge.Check(d.Address); err != nil {
+	if checker, ok := channel.Provider.(interface{ Check(address string) error }); ok {
+		if err := checker.Check(d.Address); err != nil {
 			return retryproof.Reject(retryproof.CodeInvalid, "the address is none of the provider's", err)
 		}
 	}
 	return register(ctx, s.DB, d)
 }
 
-// Forget ends the sending to a device, as when somebody signs out.
-func (s *Sender) Forget(ctx context.Context, person, device string) error {
+// Unregister ends the sending to a device, as when somebody signs out.
+func (s *Sender) Unregister(ctx context.Context, recipient, device string) error {
 	return s.DB.Update(ctx, store.Op{Now: s.Clock.Now(), Decide: func(tx *store.Tx) error {
-		devices.Delete(tx, store.S(person), store.S(device))
+		devices.Delete(tx, store.S(recipient), store.S(device))
 		return nil
 	}})
 }
@@ -159,8 +159,8 @@ func (s *Sender) Send(ctx context.Context, n push.Notification) error {
 		return retryproof.Reject(retryproof.CodeUnavailable, "the person's devices cannot be read", err)
 	}
 	for _, name := range slices.Sorted(maps.Keys(s.Channels)) {
-		if s.Channels[name].KnowsPeople {
-			to = append(to, Device{Person: n.To, ID: name, Provider: name, Address: n.To})
+		if s.Channels[name].Direct {
+			to = append(to, Device{Recipient: n.To, ID: name, Provider: name, Address: n.To})
 		}
 	}
 	before, err := s.Sends(ctx, n.ID)
@@ -172,20 +172,20 @@ func (s *Sender) Send(ctx context.Context, n push.Notification) error {
 		known[b.Device] = b
 		reached = reached || b.State == Sent
 	}
-	left := slices.DeleteFunc(to, func(d Device) bool { return s.over(known[d.ID], d) })
+	left := slices.DeleteFunc(to, func(d Device) bool { return s.finished(known[d.ID], d) })
 	now := s.Clock.Now()
 	until, turn := now.Add(s.Timeout), 0
-	if time.Duration(len(left))*patience > s.Timeout { // those that do not answer are not always first
+	if time.Duration(len(left))*minTimeout > s.Timeout { // those that do not answer are not always first
 		turn = int(now.Unix() % int64(len(left)))
 	}
 	var errs []error
 	for i := range left {
 		if !s.Clock.Now().Before(until) {
-			errs = append(errs, errLater)
+			errs = append(errs, errOutOfTime)
 			break
 		}
 		d := left[(turn+i)%len(left)]
-		sent, err := s.deliver(ctx, n, d, known[d.ID], max(patience, s.Timeout/time.Duration(len(left))))
+		sent, err := s.deliver(ctx, n, d, known[d.ID], max(minTimeout, s.Timeout/time.Duration(len(left))))
 		reached = reached || sent
 		if err != nil {
 			errs = append(errs, err)
@@ -197,22 +197,22 @@ func (s *Sender) Send(ctx context.Context, n push.Notification) error {
 	return errors.Join(errs...)
 }
 
-var errLater = retryproof.Reject(retryproof.CodeUnavailable, "others took all the time: the rest is tried later", nil)
+var errOutOfTime = retryproof.Reject(retryproof.CodeUnavailable, "others took all the time: the rest is tried later", nil)
 
-// over reports that a device needs no other try.
-func (s *Sender) over(b Send, d Device) bool {
-	return b.State == Sent || b.State == Refused || b.State == Unsure && s.Channels[d.Provider].Policy == AtMostOnce
+// finished reports that a device needs no other try.
+func (s *Sender) finished(b Send, d Device) bool {
+	return b.State == Sent || b.State == Rejected || b.State == Unknown && s.Channels[d.Provider].Policy == AtMostOnce
 }
 
 // deliver tries one device. An error asks for another try.
 func (s *Sender) deliver(ctx context.Context, n push.Notification, d Device, before Send, timeout time.Duration) (sent bool, err error) {
-	channel, there := s.Channels[d.Provider]
-	if !there {
+	channel, ok := s.Channels[d.Provider]
+	if !ok {
 		return false, nil // a provider that is not used any more
 	}
 	r := Send{Message: n.ID, Device: d.ID, Provider: d.Provider}
 	if channel.Policy != AtLeastOnce {
-		if goes, err := s.begin(ctx, r, before); !goes {
+		if claimed, err := s.begin(ctx, r, before); !claimed {
 			return false, err
 		}
 	}
@@ -220,9 +220,9 @@ func (s *Sender) deliver(ctx context.Context, n push.Notification, d Device, bef
 	defer cancel()
 	var receipt push.Receipt
 	found := false
-	if before.State != "" && channel.Policy == LookUp {
+	if before.State != "" && channel.Policy == Lookup {
 		if receipt, found, err = channel.Provider.(Finder).Find(timed, n.ID); err != nil {
-			return false, errors.Join(s.record(ctx, r, Unsure, err), err)
+			return false, errors.Join(s.record(ctx, r, Unknown, err), err)
 		}
 	}
 	if !found {
@@ -230,7 +230,7 @@ func (s *Sender) deliver(ctx context.Context, n push.Notification, d Device, bef
 		receipt, err = channel.Send(timed, n)
 	}
 	r.MessageID, r.Replaces = clip.Text(receipt.MessageID, retryproof.MaxIDBytes), receipt.Replaces
-	return s.ended(ctx, r, d, channel.Policy, err)
+	return s.recordOutcome(ctx, r, d, channel.Policy, err)
 }
 
 // begin records that a message is being sent, before it is. It is false when somebody else
@@ -239,27 +239,27 @@ func (s *Sender) begin(ctx context.Context, r, before Send) (bool, error) {
 	now := s.Clock.Now()
 	busy := before.State == Sending && !clock.Stale(before.At, now, lease)
 	if !busy && before.State == Sending && s.Channels[r.Provider].Policy == AtMostOnce { // whoever sent it died
-		return false, s.record(ctx, r, Unsure, errors.New("whoever sent it has not said how that ended"))
+		return false, s.record(ctx, r, Unknown, errors.New("whoever sent it has not said how that ended"))
 	}
 	if !busy {
-		goes, err := store.UpdateResult(ctx, s.DB, now, func(tx *store.Tx) (bool, error) {
-			has := sends.Get(tx, store.S(r.Message), store.S(r.Device))
-			if has != nil && (has.State != before.State || !has.At.Equal(before.At)) {
+		claimed, err := store.UpdateResult(ctx, s.DB, now, func(tx *store.Tx) (bool, error) {
+			current := sends.Get(tx, store.S(r.Message), store.S(r.Device))
+			if current != nil && (current.State != before.State || !current.At.Equal(before.At)) {
 				return false, nil
 			}
 			r.State, r.At = Sending, now
 			sends.Put(tx, &r)
 			return true, nil
 		})
-		if goes || err != nil {
-			return goes, err
+		if claimed || err != nil {
+			return claimed, err
 		}
 	}
 	return false, &retryproof.Error{Outcome: retryproof.NotDone, Code: retryproof.CodeInProgress, RetryAfter: lease, Message: "somebody else is sending the message"}
 }
 
-// ended writes down how a try ended.
-func (s *Sender) ended(ctx context.Context, r Send, d Device, policy Policy, cause error) (sent bool, err error) {
+// recordOutcome writes down how a try ended.
+func (s *Sender) recordOutcome(ctx context.Context, r Send, d Device, policy Policy, cause error) (sent bool, err error) {
 	code := retryproof.CodeOf(cause)
 	switch notDone := retryproof.OutcomeOf(cause) == retryproof.NotDone; {
 	case cause == nil:
@@ -267,15 +267,15 @@ func (s *Sender) ended(ctx context.Context, r Send, d Device, policy Policy, cau
 	case errors.Is(cause, push.ErrGone):
 		moved, err := store.UpdateResult(ctx, s.DB, s.Clock.Now(), func(tx *store.Tx) (bool, error) {
 			sends.Delete(tx, store.S(r.Message), store.S(r.Device))
-			return !forget(tx, d), nil
+			return !removeDevice(tx, d), nil
 		})
-		if r.State, r.Reason = Refused, "the address is gone"; err == nil && !moved {
+		if r.State, r.Reason = Rejected, "the address is gone"; err == nil && !moved {
 			s.Observe(r)
 			return false, nil
 		}
 		return false, errors.Join(err, retryproof.Reject(retryproof.CodeUnavailable, "the device has a new address", nil))
 	case notDone && (code == retryproof.CodePermanent || code == retryproof.CodeInvalid):
-		return false, s.record(ctx, r, Refused, cause)
+		return false, s.record(ctx, r, Rejected, cause)
 	case notDone && policy != AtLeastOnce: // as if it had not begun
 		return false, errors.Join(cause, s.DB.Update(ctx, store.Op{Now: s.Clock.Now(), Decide: func(tx *store.Tx) error {
 			sends.Delete(tx, store.S(r.Message), store.S(r.Device))
@@ -284,9 +284,9 @@ func (s *Sender) ended(ctx context.Context, r Send, d Device, policy Policy, cau
 	case policy == AtLeastOnce:
 		return false, cause
 	case policy == AtMostOnce:
-		return false, s.record(ctx, r, Unsure, cause)
+		return false, s.record(ctx, r, Unknown, cause)
 	}
-	return false, errors.Join(cause, s.record(ctx, r, Unsure, cause))
+	return false, errors.Join(cause, s.record(ctx, r, Unknown, cause))
 }
 
 // record writes a state. What is SENT stays so, whoever else has tried.
@@ -296,7 +296,7 @@ func (s *Sender) record(ctx context.Context, r Send, state State, cause error) e
 	}
 	s.Observe(r)
 	return s.DB.Update(ctx, store.Op{Now: r.At, Decide: func(tx *store.Tx) error {
-		if has := sends.GetFresh(tx, store.S(r.Message), store.S(r.Device)); has == nil || has.State != Sent {
+		if current := sends.GetFresh(tx, store.S(r.Message), store.S(r.Device)); current == nil || current.State != Sent {
 			sends.Put(tx, &r)
 		}
 		return nil

@@ -77,9 +77,9 @@ func newBench(t *testing.T, policy delivery.Policy, phones int) *bench {
 	return b
 }
 
-func (b *bench) register(t *testing.T, person, device, address string) {
+func (b *bench) register(t *testing.T, recipient, device, address string) {
 	t.Helper()
-	if err := b.Register(t.Context(), delivery.Device{Person: person, ID: device, Provider: "fcm", Address: address}); err != nil {
+	if err := b.Register(t.Context(), delivery.Device{Recipient: recipient, ID: device, Provider: "fcm", Address: address}); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -165,7 +165,7 @@ func TestAPhoneThatSomebodyElseSignsInOnIsNoMoreTheFirstOnes(t *testing.T) {
 	if code := b.send(t, retryproof.NotDone); code != retryproof.CodePermanent {
 		t.Errorf("got %s, want that nobody is reached", code)
 	}
-	if err := b.Forget(t.Context(), "u2", "d1"); err != nil {
+	if err := b.Unregister(t.Context(), "u2", "d1"); err != nil {
 		t.Error(err)
 	}
 	if err := b.Send(t.Context(), push.Notification{ID: "x", To: "u2"}); retryproof.CodeOf(err) != retryproof.CodePermanent {
@@ -195,7 +195,7 @@ func TestWhatAnUnknownOutcomeMeansIsThePolicys(t *testing.T) {
 	}{
 		{"at least once", delivery.AtLeastOnce, retryproof.Unknown, []string{"t1", "t1"}},
 		{"at most once", delivery.AtMostOnce, retryproof.NotDone, []string{"t1"}},
-		{"look up", delivery.LookUp, retryproof.Unknown, []string{"t1"}},
+		{"look up", delivery.Lookup, retryproof.Unknown, []string{"t1"}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
@@ -213,7 +213,7 @@ func TestWhatAnUnknownOutcomeMeansIsThePolicys(t *testing.T) {
 
 func TestARefusalThatPassesIsTriedAgainUnderEveryPolicy(t *testing.T) {
 	t.Parallel()
-	for _, policy := range []delivery.Policy{delivery.AtLeastOnce, delivery.AtMostOnce, delivery.LookUp} {
+	for _, policy := range []delivery.Policy{delivery.AtLeastOnce, delivery.AtMostOnce, delivery.Lookup} {
 		b := newBench(t, policy, 1)
 		b.provider.errs["t1"] = errBusy
 		b.send(t, retryproof.NotDone)
@@ -225,7 +225,7 @@ func TestARefusalThatPassesIsTriedAgainUnderEveryPolicy(t *testing.T) {
 // A process dies between its record and the mark: nobody knows whether it had sent.
 func TestAfterACrashThePolicyDecidesToo(t *testing.T) {
 	t.Parallel()
-	for policy, want := range map[delivery.Policy]int{delivery.AtLeastOnce: 2, delivery.AtMostOnce: 1, delivery.LookUp: 1} {
+	for policy, want := range map[delivery.Policy]int{delivery.AtLeastOnce: 2, delivery.AtMostOnce: 1, delivery.Lookup: 1} {
 		b := newBench(t, policy, 1)
 		b.provider.before = func() { b.provider.before = nil; b.provider.got = append(b.provider.got, "t1"); panic("dies") }
 		func() {
@@ -246,7 +246,7 @@ func TestAfterACrashThePolicyDecidesToo(t *testing.T) {
 
 func TestAProviderThatCannotSayYetIsAskedAgain(t *testing.T) {
 	t.Parallel()
-	b := newBench(t, delivery.LookUp, 1)
+	b := newBench(t, delivery.Lookup, 1)
 	b.provider.errs["t1"], b.provider.findErr = errLost, errors.New("the search lags")
 	b.send(t, retryproof.Unknown, "t1")
 	b.send(t, retryproof.Unknown, "t1")
@@ -258,14 +258,14 @@ func TestWhatCannotBeSentToIsRefusedAtTheDoor(t *testing.T) {
 	t.Parallel()
 	b := newBench(t, delivery.AtLeastOnce, 0)
 	for _, d := range []delivery.Device{
-		{}, {Person: "u1", ID: "d1", Provider: "telex", Address: "x"}, {Person: "u1", ID: "d1", Provider: "fcm"},
-		{Person: "u1", ID: "d1", Provider: "fcm", Address: "\x00"}, {Person: "u1", ID: "d1", Provider: "fcm", Address: strings.Repeat("x", 5000)},
+		{}, {Recipient: "u1", ID: "d1", Provider: "telex", Address: "x"}, {Recipient: "u1", ID: "d1", Provider: "fcm"},
+		{Recipient: "u1", ID: "d1", Provider: "fcm", Address: "\x00"}, {Recipient: "u1", ID: "d1", Provider: "fcm", Address: strings.Repeat("x", 5000)},
 	} {
 		if err := b.Register(t.Context(), d); retryproof.CodeOf(err) != retryproof.CodeInvalid || retryproof.OutcomeOf(err) != retryproof.NotDone {
 			t.Errorf("%.80v: got %v, want it refused", d, err)
 		}
 	}
-	if _, err := delivery.New(delivery.Config{DB: memory.New(), Channels: map[string]delivery.Channel{"x": {Policy: delivery.LookUp}}}); err == nil {
+	if _, err := delivery.New(delivery.Config{DB: memory.New(), Channels: map[string]delivery.Channel{"x": {Policy: delivery.Lookup}}}); err == nil {
 		t.Error("got a provider that cannot be asked under LookUp, want an error")
 	}
 }

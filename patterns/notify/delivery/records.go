@@ -11,14 +11,14 @@ import (
 
 // Device is where a provider reaches one phone, browser or mailbox of a person.
 type Device struct {
-	Person string
+	Recipient string
 	// ID is the installation's own name, the same for as long as the app is there. A new
 	// address of it replaces the old one.
 	ID string
 	// Provider is a name in Config.Channels.
 	Provider string
 	// Address is what the provider calls it: a token, a subscription, a mail address. Whoever
-	// has it can send to the device, so it never reaches a log.
+	// current it can send to the device, so it never reaches a log.
 	Address string
 	// SeenAt is when it was registered last.
 	SeenAt time.Time
@@ -30,12 +30,12 @@ type State string
 const (
 	// Sending: somebody is sending, or died while doing it.
 	Sending State = "SENDING"
-	// Unsure: a try ended, and nobody knows whether the provider took the message.
-	Unsure State = "UNSURE"
+	// Unknown: a try ended, and nobody knows whether the provider took the message.
+	Unknown State = "UNKNOWN"
 	// Sent: the provider took it.
 	Sent State = "SENT"
-	// Refused: the provider never will, and Send.Reason says why.
-	Refused State = "REFUSED"
+	// Rejected: the provider never will, and Send.Reason says why.
+	Rejected State = "REJECTED"
 )
 
 // Send is the record of one message to one device.
@@ -69,7 +69,7 @@ type deviceRow struct {
 // Firebase calls a token stale after 270 days without a sign of life
 // (firebase.google.com/docs/cloud-messaging/manage-tokens).
 var devices = store.NewTable("devices", func(d *deviceRow, c *store.Columns) {
-	store.Text(c, "person", &d.Person)
+	store.Text(c, "recipient", &d.Recipient)
 	store.Text(c, "device", &d.ID)
 	c.Key()
 	c.Changes()
@@ -96,14 +96,14 @@ var sends = store.NewTable("deliveries", func(s *Send, c *store.Columns) {
 // Tables are those of devices and of what was sent to them.
 func Tables() []*store.Schema { return []*store.Schema{devices.Schema, sends.Schema} }
 
-func (d Device) at() store.Key { return devices.At(store.S(d.Person), store.S(d.ID)) }
+func (d Device) at() store.Key { return devices.At(store.S(d.Recipient), store.S(d.ID)) }
 
 // Check refuses what no store can keep, NotDone with CodeInvalid.
 func (d Device) Check() error {
-	if d.Person == "" || d.ID == "" || d.Provider == "" || d.Address == "" || len(d.Address) > maxAddress {
+	if d.Recipient == "" || d.ID == "" || d.Provider == "" || d.Address == "" || len(d.Address) > maxAddress {
 		return retryproof.Reject(retryproof.CodeInvalid, "a device has an id, a provider and an address of at most 4096 bytes", nil)
 	}
-	if err := retryproof.CheckIDs("the id or the provider of a device", d.Person, d.ID, d.Provider); err != nil {
+	if err := retryproof.CheckIDs("the id or the provider of a device", d.Recipient, d.ID, d.Provider); err != nil {
 		return err
 	}
 	return retryproof.CheckText("the address of a device", d.Address)
@@ -113,38 +113,38 @@ func (d Device) Check() error {
 // out: messages for them must not show on it.
 func register(ctx context.Context, db store.DB, d Device) error {
 	digest := string(retryproof.Derive("address", d.Provider, d.Address))
-	leave, err := devices.Rows(ctx, db, store.List{Index: "addresses", Prefix: []store.Value{store.S(digest)}, Limit: 100})
+	evicted, err := devices.Rows(ctx, db, store.List{Index: "addresses", Prefix: []store.Value{store.S(digest)}, Limit: 100})
 	if err != nil {
 		return err
 	}
-	own, err := devices.Rows(ctx, db, store.List{Prefix: []store.Value{store.S(d.Person)}, Limit: maxDevices})
+	own, err := devices.Rows(ctx, db, store.List{Prefix: []store.Value{store.S(d.Recipient)}, Limit: maxDevices})
 	if err != nil {
 		return err
 	}
 	if len(own) == maxDevices && !slices.ContainsFunc(own, func(o *deviceRow) bool { return o.ID == d.ID }) {
-		leave = append(leave, slices.MinFunc(own, func(a, b *deviceRow) int { return a.SeenAt.Compare(b.SeenAt) }))
+		evicted = append(evicted, slices.MinFunc(own, func(a, b *deviceRow) int { return a.SeenAt.Compare(b.SeenAt) }))
 	}
 	return db.Update(ctx, store.Op{Now: d.SeenAt, Decide: func(tx *store.Tx) error {
-		for _, old := range leave {
-			forget(tx, old.Device)
+		for _, old := range evicted {
+			removeDevice(tx, old.Device)
 		}
 		devices.Put(tx, &deviceRow{d, digest})
 		return nil
 	}})
 }
 
-// forget removes a device, unless it has another address by now; then it is false.
-func forget(tx *store.Tx, d Device) bool {
-	has := devices.Get(tx, d.at().Values()...)
-	if has != nil && (has.Provider != d.Provider || has.Address != d.Address) {
+// removeDevice removes a device, unless it has another address by now; then it is false.
+func removeDevice(tx *store.Tx, d Device) bool {
+	current := devices.Get(tx, d.at().Values()...)
+	if current != nil && (current.Provider != d.Provider || current.Address != d.Address) {
 		return false
 	}
 	devices.Delete(tx, d.at().Values()...)
 	return true
 }
 
-func devicesOf(ctx context.Context, db store.DB, person string) ([]Device, error) {
-	rows, err := devices.Rows(ctx, db, store.List{Prefix: []store.Value{store.S(person)}, Limit: maxDevices})
+func devicesOf(ctx context.Context, db store.DB, recipient string) ([]Device, error) {
+	rows, err := devices.Rows(ctx, db, store.List{Prefix: []store.Value{store.S(recipient)}, Limit: maxDevices})
 	out := make([]Device, len(rows))
 	for i, r := range rows {
 		out[i] = r.Device

@@ -90,24 +90,24 @@ func (c *Client) Send(ctx context.Context, n push.Notification) (push.Receipt, e
 		return push.Receipt{}, err
 	}
 	replaces := push.ShortID(n.ReplaceID, maxCollapseID)
-	answer, err := c.apns.PushWithContext(ctx, &apns2.Notification{
+	resp, err := c.apns.PushWithContext(ctx, &apns2.Notification{
 		DeviceToken: n.To, Topic: c.topic, CollapseID: replaces, PushType: apns2.PushTypeAlert, Payload: body,
 	})
 	switch {
 	case err != nil:
-		return push.Receipt{}, push.NoAnswer(err)
-	case answer.Sent() && answer.Reason == "":
-		return push.Receipt{MessageID: answer.ApnsID, Replaces: replaces}, nil
+		return push.Receipt{}, push.TransportError(err)
+	case resp.Sent() && resp.Reason == "":
+		return push.Receipt{MessageID: resp.ApnsID, Replaces: replaces}, nil
 	}
-	return push.Receipt{}, c.refusal(answer)
+	return push.Receipt{}, c.classify(resp)
 }
 
-// refusal sorts Apple's reasons: of those with status 400 only some are about the message.
-func (c *Client) refusal(answer *apns2.Response) error {
-	out := push.Answered(answer.StatusCode, nil, answer.Reason)
-	switch answer.Reason {
+// classify sorts Apple's reasons: of those with status 400 only some are about the message.
+func (c *Client) classify(resp *apns2.Response) error {
+	out := push.StatusError(resp.StatusCode, nil, resp.Reason)
+	switch resp.Reason {
 	case apns2.ReasonBadDeviceToken, apns2.ReasonDeviceTokenNotForTopic, apns2.ReasonUnregistered:
-		return push.Gone(answer.StatusCode, answer.Reason)
+		return push.GoneError(resp.StatusCode, resp.Reason)
 	case apns2.ReasonBadTopic, apns2.ReasonMissingTopic, apns2.ReasonTopicDisallowed, apns2.ReasonIdleTimeout:
 		out.Outcome, out.Code = retryproof.NotDone, retryproof.CodeUnavailable
 	case apns2.ReasonExpiredProviderToken: // by Apple's clock: the next try makes a new one

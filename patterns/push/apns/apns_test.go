@@ -22,25 +22,25 @@ func open(t *testing.T, s *httptest.Server) *apns.Client {
 	return c
 }
 
-func refusal(status int, reason string, outcome retryproof.Outcome, code retryproof.Code) pushtest.Refusal {
-	return pushtest.Refusal{Answer: pushtest.Answer{Status: status, Body: `{"reason":"` + reason + `"}`}, Outcome: outcome, Code: code, Gone: code == retryproof.CodePermanent}
+func classify(status int, reason string, outcome retryproof.Outcome, code retryproof.Code) pushtest.Rejection {
+	return pushtest.Rejection{Response: pushtest.Response{Status: status, Body: `{"reason":"` + reason + `"}`}, Outcome: outcome, Code: code, Gone: code == retryproof.CodePermanent}
 }
 
 func provider() pushtest.Provider {
 	return pushtest.Provider{
 		Open: func(t *testing.T, s *httptest.Server) (pushtest.Driver, string) { return open(t, s), pushtest.IPhone },
-		Read: pushtest.ReadAPNs, Took: pushtest.Answer{Status: 200, Header: map[string]string{"Apns-Id": "eabeae54-14a8-11e5-b60b-1697f925ec7b"}},
-		Refusals: []pushtest.Refusal{
-			refusal(410, "Unregistered", retryproof.NotDone, retryproof.CodePermanent),
-			refusal(400, "BadDeviceToken", retryproof.NotDone, retryproof.CodePermanent),
-			refusal(400, "PayloadEmpty", retryproof.NotDone, retryproof.CodeInvalid),
-			refusal(400, "TopicDisallowed", retryproof.NotDone, retryproof.CodeUnavailable),
-			refusal(403, "InvalidProviderToken", retryproof.NotDone, retryproof.CodeUnavailable),
-			refusal(429, "TooManyRequests", retryproof.NotDone, retryproof.CodeRateLimited),
-			refusal(500, "InternalServerError", retryproof.Unknown, retryproof.CodeUnknown),
-			refusal(503, "ServiceUnavailable", retryproof.Unknown, retryproof.CodeUnknown),
-			refusal(200, "InternalServerError", retryproof.Unknown, retryproof.CodeUnknown), // an error inside a success
-			{Answer: pushtest.Answer{Status: 502, Body: "<html>"}, Outcome: retryproof.Unknown, Code: retryproof.CodeUnknown},
+		Read: pushtest.ReadAPNs, Accepted: pushtest.Response{Status: 200, Header: map[string]string{"Apns-Id": "eabeae54-14a8-11e5-b60b-1697f925ec7b"}},
+		Rejections: []pushtest.Rejection{
+			classify(410, "Unregistered", retryproof.NotDone, retryproof.CodePermanent),
+			classify(400, "BadDeviceToken", retryproof.NotDone, retryproof.CodePermanent),
+			classify(400, "PayloadEmpty", retryproof.NotDone, retryproof.CodeInvalid),
+			classify(400, "TopicDisallowed", retryproof.NotDone, retryproof.CodeUnavailable),
+			classify(403, "InvalidProviderToken", retryproof.NotDone, retryproof.CodeUnavailable),
+			classify(429, "TooManyRequests", retryproof.NotDone, retryproof.CodeRateLimited),
+			classify(500, "InternalServerError", retryproof.Unknown, retryproof.CodeUnknown),
+			classify(503, "ServiceUnavailable", retryproof.Unknown, retryproof.CodeUnknown),
+			classify(200, "InternalServerError", retryproof.Unknown, retryproof.CodeUnknown), // an error inside a success
+			{Response: pushtest.Response{Status: 502, Body: "<html>"}, Outcome: retryproof.Unknown, Code: retryproof.CodeUnknown},
 		},
 	}
 }
@@ -58,7 +58,7 @@ func TestATokenThatAppleCallsExpiredIsMadeAnew(t *testing.T) {
 	s := pushtest.NewServer(t, p)
 	c := open(t, s.Server)
 	n := push.Notification{To: pushtest.IPhone, ReplaceID: "pay_7", Title: "Paid"}
-	s.Refuse(pushtest.Answer{Status: 403, Body: `{"reason":"ExpiredProviderToken"}`})
+	s.Reject(pushtest.Response{Status: 403, Body: `{"reason":"ExpiredProviderToken"}`})
 	if _, err := c.Send(t.Context(), n); retryproof.OutcomeOf(err) != retryproof.NotDone || retryproof.CodeOf(err) != retryproof.CodeUnauthorized {
 		t.Errorf("got %v, want a refusal for now", err)
 	}

@@ -48,13 +48,13 @@ func (c *Client) Send(ctx context.Context, n push.Notification) error {
 	}
 	response, err := push.WithoutRedirects(c.HTTP).Do(request)
 	if err != nil {
-		return push.NoAnswer(err)
+		return push.TransportError(err)
 	}
 	defer func() { _ = response.Body.Close() }()
 	if response.StatusCode >= 200 && response.StatusCode < 300 {
 		return nil
 	}
-	return answerError(response)
+	return responseError(response)
 }
 
 func (c *Client) request(ctx context.Context, n push.Notification) (*http.Request, error) {
@@ -77,9 +77,9 @@ func (c *Client) request(ctx context.Context, n push.Notification) (*http.Reques
 	return request, nil
 }
 
-// answerError reads the problem document of a refusal. One that says that the provider was
+// responseError reads the problem document of a refusal. One that says that the provider was
 // not there comes from before the effect.
-func answerError(response *http.Response) error {
+func responseError(response *http.Response) error {
 	var problem struct {
 		Code   retryproof.Code `json:"code"`
 		Detail string          `json:"detail"`
@@ -88,7 +88,7 @@ func answerError(response *http.Response) error {
 	if err == nil {
 		_ = json.Unmarshal(data, &problem) // an answer that is no problem document has no code
 	}
-	out := push.Answered(response.StatusCode, response.Header, problem.Detail)
+	out := push.StatusError(response.StatusCode, response.Header, problem.Detail)
 	if response.StatusCode == http.StatusServiceUnavailable && problem.Code == retryproof.CodeUnavailable {
 		out.Outcome, out.Code = retryproof.NotDone, problem.Code
 	}

@@ -119,7 +119,7 @@ func New(ctx context.Context, config Config) (*Emulator, error) {
 	return e, nil
 }
 
-// Send accepts a notification for the phone of n.To. A refusal ([FaultRefuse], bad
+// Send accepts a notification for the phone of n.To. A refusal ([FaultReject], bad
 // input, an ended context) is NotDone; a lost reply and a journal error are
 // Unknown.
 func (e *Emulator) Send(ctx context.Context, n push.Notification) error {
@@ -135,7 +135,7 @@ func (e *Emulator) Send(ctx context.Context, n push.Notification) error {
 			return retryproof.Reject(retryproof.CodeUnavailable, "the sender left before the provider took the notification", err)
 		}
 	}
-	if fault.Kind == FaultRefuse {
+	if fault.Kind == FaultReject {
 		return &retryproof.Error{Outcome: retryproof.NotDone, Code: retryproof.CodeUnavailable,
 			Message: "the push provider refused", Hint: "try again", RetryAfter: time.Second}
 	}

@@ -220,8 +220,8 @@ func TestFaultsAreUsedUpInOrder(t *testing.T) {
 	clock := newClock()
 	e := open(t, emulator.Config{Clock: clock})
 	for _, f := range []emulator.Fault{
-		{Kind: emulator.FaultRefuse, To: "u2"},
-		{Kind: emulator.FaultRefuse, Next: 2},
+		{Kind: emulator.FaultReject, To: "u2"},
+		{Kind: emulator.FaultReject, Next: 2},
 		{Kind: emulator.FaultLoseReply, Delay: time.Second},
 		{Kind: emulator.FaultDelay, Delay: time.Minute},
 	} {
@@ -269,7 +269,7 @@ func TestBadInputIsRefused(t *testing.T) {
 			t.Errorf("%.40v: %v, want NotDone and invalid", n, err)
 		}
 	}
-	for _, f := range []emulator.Fault{{}, {Kind: "x"}, {Kind: emulator.FaultDelay}, {Kind: emulator.FaultRefuse, Next: -1}, {Kind: emulator.FaultDelay, Delay: time.Hour}} {
+	for _, f := range []emulator.Fault{{}, {Kind: "x"}, {Kind: emulator.FaultDelay}, {Kind: emulator.FaultReject, Next: -1}, {Kind: emulator.FaultDelay, Delay: time.Hour}} {
 		if err := e.AddFault(f); retryproof.CodeOf(err) != retryproof.CodeInvalid {
 			t.Errorf("%+v: %v, want invalid", f, err)
 		}

@@ -14,8 +14,8 @@ type FaultKind string
 const (
 	// FaultLoseReply accepts the send, then loses the answer.
 	FaultLoseReply FaultKind = "lose_reply"
-	// FaultRefuse refuses the send; nothing is shown.
-	FaultRefuse FaultKind = "refuse"
+	// FaultReject refuses the send; nothing is shown.
+	FaultReject FaultKind = "reject"
 	// FaultDelay only waits, before the send is taken.
 	FaultDelay FaultKind = "delay"
 )
@@ -39,8 +39,8 @@ type Fault struct {
 // Validate reports everything that is wrong with the fault.
 func (f Fault) Validate() error {
 	var problems []error
-	if f.Kind != FaultLoseReply && f.Kind != FaultRefuse && f.Kind != FaultDelay {
-		problems = append(problems, errors.New(`kind is not "lose_reply", "refuse" or "delay"`))
+	if f.Kind != FaultLoseReply && f.Kind != FaultReject && f.Kind != FaultDelay {
+		problems = append(problems, errors.New(`kind is not "lose_reply", "reject" or "delay"`))
 	}
 	if f.Next < 0 {
 		problems = append(problems, errors.New("next is negative"))

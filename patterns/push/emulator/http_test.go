@@ -157,7 +157,7 @@ func TestTheFaultScriptOverHTTP(t *testing.T) {
 	if _, got, _ := call(t, "GET", url, ""); got != want {
 		t.Errorf("faults = %s, want %s", got, want)
 	}
-	for _, bad := range []string{`{"kind":"explode"}`, `{"kind":"delay"}`, `{"kind":"delay","delay_ms":9223372036854775807}`, `{"kind":"refuse","next":-1}`, `{"knd":"refuse"}`} {
+	for _, bad := range []string{`{"kind":"explode"}`, `{"kind":"delay"}`, `{"kind":"delay","delay_ms":9223372036854775807}`, `{"kind":"reject","next":-1}`, `{"knd":"reject"}`} {
 		if status, body, _ := call(t, "POST", url, bad); status != 400 {
 			t.Errorf("%s: %d %s, want 400", bad, status, body)
 		}
@@ -190,7 +190,7 @@ func TestClientSaysWhatItKnows(t *testing.T) {
 	}{
 		{"accepted", func() {}, retryproof.Done, 1},
 		{"reply lost", script(emulator.FaultLoseReply), retryproof.Unknown, 2},
-		{"refused", script(emulator.FaultRefuse), retryproof.NotDone, 2},
+		{"rejected", script(emulator.FaultReject), retryproof.NotDone, 2},
 		{"accepted again", func() {}, retryproof.Done, 3},
 	} {
 		c.before()
@@ -198,7 +198,7 @@ func TestClientSaysWhatItKnows(t *testing.T) {
 		if got := retryproof.OutcomeOf(err); got != c.want || e.Totals().Alerts != c.alerts {
 			t.Errorf("%s: %v (%v) with %d alerts, want %v with %d", c.name, got, err, e.Totals().Alerts, c.want, c.alerts)
 		}
-		if c.name == "refused" {
+		if c.name == "rejected" {
 			if re := new(retryproof.Error); !errors.As(err, &re) || re.RetryAfter != time.Second || re.Code != retryproof.CodeUnavailable {
 				t.Errorf("refusal = %#v, want unavailable with a RetryAfter of 1 s", err)
 			}
@@ -274,7 +274,7 @@ func TestASendThatEndsAfterItLeftIsUnknown(t *testing.T) {
 
 func FuzzHandler(f *testing.F) {
 	f.Add([]byte(`{"to":"u1","replace_id":"pay_7","title":"Paid","body":"x"}`))
-	f.Add([]byte(`{"kind":"refuse"}`))
+	f.Add([]byte(`{"kind":"reject"}`))
 	f.Fuzz(func(t *testing.T, body []byte) {
 		e := open(t, emulator.Config{})
 		for _, path := range []string{"/send", "/_emulator/faults"} {

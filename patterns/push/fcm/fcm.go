@@ -96,9 +96,9 @@ func (c *Client) Send(ctx context.Context, n push.Notification) (push.Receipt, e
 	got, err := service.Projects.Messages.Send(c.project, request).Context(ctx).Do()
 	switch {
 	case err != nil:
-		return push.Receipt{}, c.sort(err, service)
+		return push.Receipt{}, c.classify(err, service)
 	case got.Name == "":
-		return push.Receipt{}, push.Answered(http.StatusOK, nil, "no name of the message")
+		return push.Receipt{}, push.StatusError(http.StatusOK, nil, "no name of the message")
 	}
 	return push.Receipt{MessageID: got.Name[strings.LastIndexByte(got.Name, '/')+1:], Replaces: replaces}, nil
 }
@@ -112,21 +112,21 @@ func messageOf(n push.Notification, replaces string) *fcmapi.SendMessageRequest 
 	return &fcmapi.SendMessageRequest{Message: m}
 }
 
-// sort sorts what went wrong by Google's error codes
+// classify sorts what went wrong by Google's error codes
 // (firebase.google.com/docs/reference/fcm/rest/v1/ErrorCode).
-func (c *Client) sort(err error, service *fcmapi.Service) error {
-	if refused, ok := errors.AsType[*oauth2.RetrieveError](err); ok { // the message was never sent
-		return retryproof.Reject(retryproof.CodeUnauthorized, "Google gives the service account no access token: "+refused.ErrorCode, nil)
+func (c *Client) classify(err error, service *fcmapi.Service) error {
+	if rejected, ok := errors.AsType[*oauth2.RetrieveError](err); ok { // the message was never sent
+		return retryproof.Reject(retryproof.CodeUnauthorized, "Google gives the service account no access token: "+rejected.ErrorCode, nil)
 	}
 	var e *googleapi.Error
 	if !errors.As(err, &e) {
-		return push.NoAnswer(err)
+		return push.TransportError(err)
 	}
 	code := errorCode(e)
-	out := push.Answered(e.Code, e.Header, code)
+	out := push.StatusError(e.Code, e.Header, code)
 	switch {
 	case code == "UNREGISTERED", code == "SENDER_ID_MISMATCH":
-		return push.Gone(e.Code, code)
+		return push.GoneError(e.Code, code)
 	case e.Code == http.StatusUnauthorized: // an access token that ended early: the next try gets a new one
 		if fresh, err := c.connect(); err == nil {
 			c.service.CompareAndSwap(service, fresh)

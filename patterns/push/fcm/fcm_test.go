@@ -22,28 +22,28 @@ func open(t *testing.T, s *httptest.Server, from *pushtest.Google) *fcm.Client {
 	return c
 }
 
-func refusal(status int, reason string, outcome retryproof.Outcome, code retryproof.Code) pushtest.Refusal {
-	return pushtest.Refusal{Outcome: outcome, Code: code, Gone: code == retryproof.CodePermanent, Answer: pushtest.Answer{Status: status, Header: map[string]string{"Content-Type": "application/json"},
+func classify(status int, reason string, outcome retryproof.Outcome, code retryproof.Code) pushtest.Rejection {
+	return pushtest.Rejection{Outcome: outcome, Code: code, Gone: code == retryproof.CodePermanent, Response: pushtest.Response{Status: status, Header: map[string]string{"Content-Type": "application/json"},
 		Body: fmt.Sprintf(`{"error":{"code":%d,"message":"no","details":[{"@type":"type.googleapis.com/google.firebase.fcm.v1.FcmError","errorCode":"%s"}]}}`, status, reason)}}
 }
 
 func provider(from *pushtest.Google) pushtest.Provider {
-	busy := refusal(429, "QUOTA_EXCEEDED", retryproof.NotDone, retryproof.CodeRateLimited)
+	busy := classify(429, "QUOTA_EXCEEDED", retryproof.NotDone, retryproof.CodeRateLimited)
 	busy.Header["Retry-After"], busy.RetryAfter = "60", time.Minute
 	return pushtest.Provider{
 		Open: func(t *testing.T, s *httptest.Server) (pushtest.Driver, string) {
 			return open(t, s, from), pushtest.Android
 		},
-		Read: pushtest.ReadFCM, Took: pushtest.Answer{Status: 200, Body: `{"name":"projects/shop/messages/0:150"}`},
-		Refusals: []pushtest.Refusal{
-			refusal(404, "UNREGISTERED", retryproof.NotDone, retryproof.CodePermanent),
-			refusal(403, "SENDER_ID_MISMATCH", retryproof.NotDone, retryproof.CodePermanent),
-			refusal(400, "INVALID_ARGUMENT", retryproof.NotDone, retryproof.CodeInvalid),
-			refusal(401, "THIRD_PARTY_AUTH_ERROR", retryproof.NotDone, retryproof.CodeUnauthorized),
+		Read: pushtest.ReadFCM, Accepted: pushtest.Response{Status: 200, Body: `{"name":"projects/shop/messages/0:150"}`},
+		Rejections: []pushtest.Rejection{
+			classify(404, "UNREGISTERED", retryproof.NotDone, retryproof.CodePermanent),
+			classify(403, "SENDER_ID_MISMATCH", retryproof.NotDone, retryproof.CodePermanent),
+			classify(400, "INVALID_ARGUMENT", retryproof.NotDone, retryproof.CodeInvalid),
+			classify(401, "THIRD_PARTY_AUTH_ERROR", retryproof.NotDone, retryproof.CodeUnauthorized),
 			busy,
-			refusal(500, "INTERNAL", retryproof.Unknown, retryproof.CodeUnknown),
-			refusal(503, "UNAVAILABLE", retryproof.Unknown, retryproof.CodeUnknown),
-			refusal(200, "INTERNAL", retryproof.Unknown, retryproof.CodeUnknown), // an error inside a success
+			classify(500, "INTERNAL", retryproof.Unknown, retryproof.CodeUnknown),
+			classify(503, "UNAVAILABLE", retryproof.Unknown, retryproof.CodeUnknown),
+			classify(200, "INTERNAL", retryproof.Unknown, retryproof.CodeUnknown), // an error inside a success
 		},
 	}
 }
@@ -56,7 +56,7 @@ func TestAnAccessTokenThatEndsEarlyIsReplaced(t *testing.T) {
 	s := pushtest.NewServer(t, provider(from))
 	c := open(t, s.Server, from)
 	n := push.Notification{To: pushtest.Android, Title: "Paid"}
-	s.Refuse(refusal(401, "", retryproof.NotDone, "").Answer)
+	s.Reject(classify(401, "", retryproof.NotDone, "").Response)
 	if _, err := c.Send(t.Context(), n); retryproof.OutcomeOf(err) != retryproof.NotDone {
 		t.Errorf("got %v, want a refusal", err)
 	}
@@ -65,7 +65,7 @@ func TestAnAccessTokenThatEndsEarlyIsReplaced(t *testing.T) {
 			t.Error(err)
 		}
 	}
-	if got := from.Given.Load(); got != 2 {
+	if got := from.Issued.Load(); got != 2 {
 		t.Errorf("got %d access tokens, want 2", got)
 	}
 }
@@ -73,7 +73,7 @@ func TestAnAccessTokenThatEndsEarlyIsReplaced(t *testing.T) {
 func TestAServiceAccountThatIsRefusedSendsNothing(t *testing.T) {
 	t.Parallel()
 	from := pushtest.NewGoogle(t)
-	from.Refuses.Store(true)
+	from.Rejects.Store(true)
 	s := pushtest.NewServer(t, provider(from))
 	_, err := open(t, s.Server, from).Send(t.Context(), push.Notification{To: pushtest.Android, Title: "Paid"})
 	if retryproof.OutcomeOf(err) != retryproof.NotDone || retryproof.CodeOf(err) != retryproof.CodeUnauthorized {

@@ -37,19 +37,19 @@ func (c *Client) Send(ctx context.Context, n push.Notification) (push.Receipt, e
 	if err != nil {
 		return push.Receipt{}, retryproof.Reject(retryproof.CodeInvalid, "the notification cannot be encoded", err)
 	}
-	receipt, status, header, err := c.ask(ctx, http.MethodPost, c.URL, n.ID, body)
+	receipt, status, header, err := c.do(ctx, http.MethodPost, c.URL, n.ID, body)
 	switch {
 	case err != nil:
 		return push.Receipt{}, err
 	case status/100 == 2 && receipt.MessageID != "":
 		return receipt, nil
 	}
-	return push.Receipt{}, push.Answered(status, header, "")
+	return push.Receipt{}, push.StatusError(status, header, "")
 }
 
 // Find asks what became of the message with our id.
 func (c *Client) Find(ctx context.Context, id string) (push.Receipt, bool, error) {
-	receipt, status, header, err := c.ask(ctx, http.MethodGet, strings.TrimSuffix(c.URL, "/")+"/"+url.PathEscape(id), id, nil)
+	receipt, status, header, err := c.do(ctx, http.MethodGet, strings.TrimSuffix(c.URL, "/")+"/"+url.PathEscape(id), id, nil)
 	switch {
 	case err != nil:
 	case status == http.StatusNotFound:
@@ -57,13 +57,13 @@ func (c *Client) Find(ctx context.Context, id string) (push.Receipt, bool, error
 	case status == http.StatusOK && receipt.MessageID != "":
 		return receipt, true, nil
 	default:
-		err = push.Answered(status, header, "")
+		err = push.StatusError(status, header, "")
 	}
 	// A question that was refused says nothing of the message.
 	return push.Receipt{}, false, &retryproof.Error{Outcome: retryproof.Unknown, Code: retryproof.CodeUnknown, Message: "the gateway does not say what became of the message", Err: err}
 }
 
-func (c *Client) ask(ctx context.Context, method, address, id string, body []byte) (push.Receipt, int, http.Header, error) {
+func (c *Client) do(ctx context.Context, method, address, id string, body []byte) (push.Receipt, int, http.Header, error) {
 	request, err := http.NewRequestWithContext(ctx, method, address, bytes.NewReader(body))
 	if err != nil {
 		return push.Receipt{}, 0, nil, retryproof.Reject(retryproof.CodeUnavailable, "the gateway's address is invalid", nil)
@@ -76,15 +76,15 @@ func (c *Client) ask(ctx context.Context, method, address, id string, body []byt
 	if c.Token != "" {
 		request.Header.Set("Authorization", "Bearer "+c.Token)
 	}
-	answer, err := push.WithoutRedirects(c.HTTP).Do(request)
+	resp, err := push.WithoutRedirects(c.HTTP).Do(request)
 	if err != nil {
-		return push.Receipt{}, 0, nil, push.NoAnswer(err)
+		return push.Receipt{}, 0, nil, push.TransportError(err)
 	}
-	defer func() { _ = answer.Body.Close() }()
-	var said struct{ ID string }
-	data, err := io.ReadAll(io.LimitReader(answer.Body, 64<<10))
-	if err != nil || json.Unmarshal(data, &said) != nil {
-		said.ID = ""
+	defer func() { _ = resp.Body.Close() }()
+	var decoded struct{ ID string }
+	data, err := io.ReadAll(io.LimitReader(resp.Body, 64<<10))
+	if err != nil || json.Unmarshal(data, &decoded) != nil {
+		decoded.ID = ""
 	}
-	return push.Receipt{MessageID: said.ID}, answer.StatusCode, answer.Header, nil
+	return push.Receipt{MessageID: decoded.ID}, resp.StatusCode, resp.Header, nil
 }

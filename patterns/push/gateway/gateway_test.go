@@ -107,7 +107,7 @@ func TestAGatewayThatIsAskedSendsOnce(t *testing.T) {
 	for _, next := range []string{"", "lose", "drop", "429", "200"} {
 		s, now := newService(t), clocktest.New(time.Date(2026, 7, 1, 12, 0, 0, 0, time.UTC))
 		sender, err := delivery.New(delivery.Config{DB: memory.New(), Clock: now, Channels: map[string]delivery.Channel{
-			"gateway": {Provider: s.client(), Policy: delivery.LookUp, KnowsPeople: true}}})
+			"gateway": {Provider: s.client(), Policy: delivery.Lookup, Direct: true}}})
 		if err != nil {
 			t.Fatal(err)
 		}

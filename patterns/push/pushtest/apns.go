@@ -51,15 +51,15 @@ func ReadAPNs(r *http.Request) (Message, error) {
 		} `json:"aps"`
 	}
 	err = errors.Join(err, json.Unmarshal(data, &body))
-	return Message{Tag: r.Header.Get("Apns-Collapse-Id"), Title: body.APS.Alert.Title, Body: body.APS.Alert.Body}, errors.Join(err, needs(map[string]bool{
+	return Message{Tag: r.Header.Get("Apns-Collapse-Id"), Title: body.APS.Alert.Title, Body: body.APS.Alert.Body}, errors.Join(err, checkRules(map[string]bool{
 		"HTTP/2": r.ProtoMajor == 2, "a device's path": r.Method == "POST" && r.URL.Path == "/3/device/"+IPhone, "a token": bearer.MatchString(r.Header.Get("Authorization")),
 		"the topic": r.Header.Get("Apns-Topic") == App, "the push type": r.Header.Get("Apns-Push-Type") == "alert",
 		"at most 64 bytes of collapse id": len(r.Header.Get("Apns-Collapse-Id")) <= 64, "at most 4096 bytes of payload": len(data) <= 4096,
 	}))
 }
 
-// needs are the rules of a provider that a request breaks.
-func needs(rules map[string]bool) error {
+// checkRules are the rules of a provider that a request breaks.
+func checkRules(rules map[string]bool) error {
 	var errs []error
 	for what, ok := range rules { // order: all are told
 		if !ok {

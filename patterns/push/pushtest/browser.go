@@ -108,7 +108,7 @@ func (b *Browser) ReadWebPush(r *http.Request) (Message, error) {
 		text, _ := base64url.DecodeString(found[1])
 		errs = append(errs, json.Unmarshal(text, &claims))
 	}
-	return m, errors.Join(append(errs, needs(map[string]bool{
+	return m, errors.Join(append(errs, checkRules(map[string]bool{
 		"its own origin as audience": claims.Aud == "https://"+r.Host, "a contact": claims.Sub == "mailto:"+Contact, "an end within a day": time.Until(time.Unix(claims.Exp, 0)) < 24*time.Hour,
 		"the encoding": r.Header.Get("Content-Encoding") == "aes128gcm", "a TTL": r.Header.Get("TTL") != "", "a topic of 32 characters": topic.MatchString(r.Header.Get("Topic")),
 		"the topic as tag": r.Header.Get("Topic") == m.Tag, "at most 4096 bytes": len(data) <= 4096,

@@ -20,9 +20,9 @@ const Android = "bk3RNwTe3H0:CI2k_HHwgIpoDKCIZvvDMExUdFQ3P1"
 // Google gives access tokens to service accounts of the project "shop".
 type Google struct {
 	*httptest.Server
-	// Given counts the tokens; while Refuses is set there are none.
-	Given   atomic.Int64
-	Refuses atomic.Bool
+	// Issued counts the tokens; while Refuses is set there are none.
+	Issued  atomic.Int64
+	Rejects atomic.Bool
 }
 
 // NewGoogle starts a server of access tokens.
@@ -30,12 +30,12 @@ func NewGoogle(t testing.TB) *Google {
 	s := &Google{}
 	s.Server = httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Type", "application/json")
-		if s.Refuses.Load() {
+		if s.Rejects.Load() {
 			w.WriteHeader(http.StatusBadRequest)
 			_, _ = io.WriteString(w, `{"error":"invalid_grant"}`)
 			return
 		}
-		_, _ = fmt.Fprintf(w, `{"access_token":"t%d","token_type":"Bearer","expires_in":3600}`, s.Given.Add(1))
+		_, _ = fmt.Fprintf(w, `{"access_token":"t%d","token_type":"Bearer","expires_in":3600}`, s.Issued.Add(1))
 	}))
 	t.Cleanup(s.Close)
 	return s
@@ -73,7 +73,7 @@ func ReadFCM(r *http.Request) (Message, error) {
 	}
 	err = errors.Join(err, json.Unmarshal(data, &body))
 	m := body.Message
-	return Message{Tag: m.Android.Notification.Tag, Title: m.Notification.Title, Body: m.Notification.Body}, errors.Join(err, needs(map[string]bool{
+	return Message{Tag: m.Android.Notification.Tag, Title: m.Notification.Title, Body: m.Notification.Body}, errors.Join(err, checkRules(map[string]bool{
 		"the project's path": r.Method == "POST" && r.URL.Path == "/v1/projects/shop/messages:send", "an access token": strings.HasPrefix(r.Header.Get("Authorization"), "Bearer t"),
 		"the device's token": m.Token == Android, "at most 4096 bytes": len(data) <= 4097, // and the end of the line
 		"one replace id": m.Android.CollapseKey == m.Android.Notification.Tag && m.Apns.Headers["apns-collapse-id"] == m.Android.Notification.Tag,

@@ -32,16 +32,16 @@ type Message struct {
 	Body  string `json:"body"`
 }
 
-// Answer is what a server says.
-type Answer struct {
+// Response is what a server says.
+type Response struct {
 	Status int
 	Header map[string]string
 	Body   string
 }
 
-// Refusal is an answer that takes nothing, and what the driver must make of it.
-type Refusal struct {
-	Answer
+// Rejection is an answer that takes nothing, and what the driver must make of it.
+type Rejection struct {
+	Response
 	Outcome    retryproof.Outcome
 	Code       retryproof.Code
 	Gone       bool
@@ -54,10 +54,10 @@ type Provider struct {
 	Open func(t *testing.T, s *httptest.Server) (d Driver, to string)
 	// Read reads a request and returns everything that the provider would refuse in it.
 	Read func(r *http.Request) (Message, error)
-	// Took is the answer to a message that was taken.
-	Took Answer
-	// Refusals are the others.
-	Refusals []Refusal
+	// Accepted is the answer to a message that was taken.
+	Accepted Response
+	// Rejections are the others.
+	Rejections []Rejection
 }
 
 // Server is a provider with one phone.
@@ -92,7 +92,7 @@ func NewServer(t *testing.T, p Provider) *Server {
 		if fault != nil {
 			panic(http.ErrAbortHandler) // taken, and the answer is lost
 		}
-		p.Took.write(w)
+		p.Accepted.write(w)
 	}))
 	s.EnableHTTP2 = true
 	s.StartTLS()
@@ -100,7 +100,7 @@ func NewServer(t *testing.T, p Provider) *Server {
 	return s
 }
 
-func (a Answer) write(w http.ResponseWriter) {
+func (a Response) write(w http.ResponseWriter) {
 	for name, value := range a.Header { // order: a header has none
 		w.Header().Set(name, value)
 	}
@@ -115,13 +115,13 @@ func (s *Server) show(m Message) {
 	s.alerts++
 }
 
-// Refuse gives the next request an answer that takes nothing.
-func (s *Server) Refuse(a Answer) {
+// Reject gives the next request an answer that takes nothing.
+func (s *Server) Reject(a Response) {
 	s.script(func(w http.ResponseWriter, _ *http.Request) bool { a.write(w); return false })
 }
 
-// LoseAnswer takes the next message and cuts the connection.
-func (s *Server) LoseAnswer() {
+// DropResponse takes the next message and cuts the connection.
+func (s *Server) DropResponse() {
 	s.script(func(http.ResponseWriter, *http.Request) bool { return true })
 }
 
@@ -164,11 +164,11 @@ func (s *Server) Screen() []Message {
 // Run judges a driver.
 func Run(t *testing.T, p Provider) {
 	for name, test := range map[string]func(*testing.T, *Server, Driver, push.Notification){ // order: parallel
-		"a repeat takes the first one's place":         repeat,
-		"a lost answer is unknown":                     lostAnswer,
+		"a repeat takes the first one's place":         duplicate,
+		"a lost answer is unknown":                     lostResponse,
 		"a provider that never answers is unknown":     hangs,
-		"a provider that is not there took nothing":    notThere,
-		"every answer means what the provider says":    refusals,
+		"a provider that is not there took nothing":    unreachable,
+		"every answer means what the provider says":    rejections,
 		"a long text is shortened at a character":      longText,
 		"a long replace id still names one thing only": longIDs,
 	} {
@@ -190,7 +190,7 @@ func send(t *testing.T, d Driver, n push.Notification) push.Receipt {
 	return got
 }
 
-func repeat(t *testing.T, s *Server, d Driver, n push.Notification) {
+func duplicate(t *testing.T, s *Server, d Driver, n push.Notification) {
 	got := send(t, d, n)
 	if got.MessageID == "" || got.Replaces == "" {
 		t.Errorf("got %+v, want the provider's id and what is replaced", got)
@@ -205,7 +205,7 @@ func repeat(t *testing.T, s *Server, d Driver, n push.Notification) {
 	s.Want(t, 2, 3)
 }
 
-func unknown(t *testing.T, err error, address string) {
+func wantUnknown(t *testing.T, err error, address string) {
 	t.Helper()
 	if err == nil || retryproof.OutcomeOf(err) != retryproof.Unknown {
 		t.Errorf("got %v, want an unknown outcome", err)
@@ -215,22 +215,22 @@ func unknown(t *testing.T, err error, address string) {
 	}
 }
 
-func lostAnswer(t *testing.T, s *Server, d Driver, n push.Notification) {
-	s.LoseAnswer()
+func lostResponse(t *testing.T, s *Server, d Driver, n push.Notification) {
+	s.DropResponse()
 	_, err := d.Send(t.Context(), n)
-	unknown(t, err, n.To)
+	wantUnknown(t, err, n.To)
 	send(t, d, n)
 	s.Want(t, 1, 2)
 }
 
 func hangs(t *testing.T, s *Server, d Driver, n push.Notification) {
-	ctx, leave := context.WithCancel(t.Context())
-	s.Hang(leave)
+	ctx, cancel := context.WithCancel(t.Context())
+	s.Hang(cancel)
 	_, err := d.Send(ctx, n)
-	unknown(t, err, n.To)
+	wantUnknown(t, err, n.To)
 }
 
-func notThere(t *testing.T, s *Server, d Driver, n push.Notification) {
+func unreachable(t *testing.T, s *Server, d Driver, n push.Notification) {
 	// The server stays: the port of one that is closed may be given to another test's.
 	s.Client().Transport.(*http.Transport).DialContext = func(ctx context.Context, network, address string) (net.Conn, error) {
 		if address == s.Listener.Addr().String() {
@@ -243,9 +243,9 @@ func notThere(t *testing.T, s *Server, d Driver, n push.Notification) {
 	}
 }
 
-func refusals(t *testing.T, s *Server, d Driver, n push.Notification) {
-	for _, r := range s.provider.Refusals {
-		s.Refuse(r.Answer)
+func rejections(t *testing.T, s *Server, d Driver, n push.Notification) {
+	for _, r := range s.provider.Rejections {
+		s.Reject(r.Response)
 		_, err := d.Send(t.Context(), n)
 		if got := retryproof.OutcomeOf(err); err == nil || got != r.Outcome || retryproof.CodeOf(err) != r.Code || errors.Is(err, push.ErrGone) != r.Gone {
 			t.Errorf("%d %s: got %v (%v, %s), want %v, %s, gone %v", r.Status, r.Body, err, got, retryproof.CodeOf(err), r.Outcome, r.Code, r.Gone)

@@ -110,7 +110,7 @@ func (c *Client) Send(ctx context.Context, n push.Notification) (push.Receipt, e
 	if message.IsDelivered() {
 		return push.Receipt{MessageID: id}, nil
 	}
-	return push.Receipt{}, sort(err)
+	return push.Receipt{}, classify(err)
 }
 
 // messageID is the same for each try of a notification, and has no more of it than a digest.
@@ -118,26 +118,26 @@ func messageID(id, from string) string {
 	return push.ShortID(id+" ", 64) + from[strings.LastIndexByte(from, '@'):]
 }
 
-// sort says what an error tells about the mail. The server has it when it has answered the
+// classify says what an error tells about the mail. The server has it when it has answered the
 // end of the text; until then a refusal is one, and a silence is none only before the text.
-func sort(err error) error {
+func classify(err error) error {
 	var e *gomail.SendError
 	if !errors.As(err, &e) {
 		return &retryproof.Error{Outcome: retryproof.Unknown, Code: retryproof.CodeUnknown, Message: "the mail server did not answer", Err: err}
 	}
 	out := &retryproof.Error{Outcome: retryproof.NotDone, Code: retryproof.CodeUnavailable, Message: "the mail server refused", Err: reason(e)}
-	refused := e.ErrorCode() >= 500
+	rejected := e.ErrorCode() >= 500
 	switch e.Reason {
 	case gomail.ErrSMTPRcptTo:
-		if refused {
+		if rejected {
 			out.Code = retryproof.CodePermanent
 		}
-		if refused && strings.HasPrefix(e.EnhancedStatusCode(), "5.1.") { // RFC 3463: the address is bad
+		if rejected && strings.HasPrefix(e.EnhancedStatusCode(), "5.1.") { // RFC 3463: the address is bad
 			out.Err = push.ErrGone
 		}
 	case gomail.ErrSMTPDataClose, gomail.ErrWriteContent:
 		switch {
-		case refused:
+		case rejected:
 			out.Code = retryproof.CodePermanent
 		case e.ErrorCode() == 0:
 			out.Outcome, out.Code, out.Message = retryproof.Unknown, retryproof.CodeUnknown, "the mail server did not answer"

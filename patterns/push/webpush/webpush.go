@@ -29,8 +29,8 @@ const (
 	maxTopic = 32
 	// maxMessage is what fits a record of 4096 bytes with its header, tag and delimiter.
 	maxMessage = 4096 - 86 - 16 - 1
-	// keep is how long a push service keeps a message for a browser that is off.
-	keep = 24 * time.Hour
+	// ttl is how long a push service keeps a message for a browser that is off.
+	ttl = 24 * time.Hour
 )
 
 // Browsers are the push services of Chrome, Firefox, Safari and Edge.
@@ -84,14 +84,14 @@ func (c *Client) Check(subscription string) error {
 }
 
 func (c *Client) read(text string) (*webpushlib.Subscription, error) {
-	refused := func(why string) error { return retryproof.Reject(retryproof.CodePermanent, why, push.ErrGone) }
+	rejected := func(why string) error { return retryproof.Reject(retryproof.CodePermanent, why, push.ErrGone) }
 	s := &webpushlib.Subscription{}
 	if json.Unmarshal([]byte(text), s) != nil || s.Keys.Auth == "" || s.Keys.P256dh == "" {
-		return nil, refused("the subscription is not the JSON of a browser's")
+		return nil, rejected("the subscription is not the JSON of a browser's")
 	}
 	u, err := url.Parse(s.Endpoint)
 	if err != nil || u.Scheme != "https" || u.User != nil {
-		return nil, refused("the subscription's endpoint is no https URL")
+		return nil, rejected("the subscription's endpoint is no https URL")
 	}
 	to := strings.TrimSuffix(u.Host, ":443")
 	for _, host := range c.config.Hosts {
@@ -99,7 +99,7 @@ func (c *Client) read(text string) (*webpushlib.Subscription, error) {
 			return s, nil
 		}
 	}
-	return nil, refused("the subscription's push service is none that we send to")
+	return nil, rejected("the subscription's push service is none that we send to")
 }
 
 // Send sends a notification to the browser whose subscription, as JSON, is n.To.
@@ -116,26 +116,26 @@ func (c *Client) Send(ctx context.Context, n push.Notification) (push.Receipt, e
 		return push.Receipt{}, err
 	}
 	// The library's errors before the request are about the subscription's keys.
-	sent := &once{client: c.config.HTTP}
-	answer, err := webpushlib.SendNotificationWithContext(ctx, message, to, &webpushlib.Options{
+	sent := &trackingClient{client: c.config.HTTP}
+	resp, err := webpushlib.SendNotificationWithContext(ctx, message, to, &webpushlib.Options{
 		HTTPClient: sent, Subscriber: c.config.Contact, VAPIDPublicKey: c.config.PublicKey, VAPIDPrivateKey: c.config.PrivateKey,
-		Topic: replaces, TTL: int(keep / time.Second), Urgency: webpushlib.UrgencyHigh,
+		Topic: replaces, TTL: int(ttl / time.Second), Urgency: webpushlib.UrgencyHigh,
 	})
 	switch {
 	case err != nil && !sent.tried:
 		return push.Receipt{}, retryproof.Reject(retryproof.CodeInvalid, "the message cannot be encrypted for the subscription", nil)
 	case err != nil:
-		return push.Receipt{}, push.NoAnswer(err)
+		return push.Receipt{}, push.TransportError(err)
 	}
-	defer func() { _ = answer.Body.Close() }()
-	_, _ = io.Copy(io.Discard, io.LimitReader(answer.Body, 64<<10)) // so that the connection is used again
-	switch answer.StatusCode {
+	defer func() { _ = resp.Body.Close() }()
+	_, _ = io.Copy(io.Discard, io.LimitReader(resp.Body, 64<<10)) // so that the connection is used again
+	switch resp.StatusCode {
 	case http.StatusCreated, http.StatusAccepted, http.StatusNoContent, http.StatusOK:
-		return push.Receipt{MessageID: messageID(answer.Header.Get("Location")), Replaces: replaces}, nil
+		return push.Receipt{MessageID: messageID(resp.Header.Get("Location")), Replaces: replaces}, nil
 	case http.StatusNotFound:
-		return push.Receipt{}, push.Gone(answer.StatusCode, "")
+		return push.Receipt{}, push.GoneError(resp.StatusCode, "")
 	}
-	return push.Receipt{}, push.Answered(answer.StatusCode, answer.Header, "")
+	return push.Receipt{}, push.StatusError(resp.StatusCode, resp.Header, "")
 }
 
 // messageID is the last part of the message's address at the push service.
@@ -146,13 +146,13 @@ func messageID(location string) string {
 	return path.Base(location)
 }
 
-// once notes that a request was sent.
-type once struct {
+// trackingClient notes that a request was sent.
+type trackingClient struct {
 	client *http.Client
 	tried  bool
 }
 
-func (o *once) Do(r *http.Request) (*http.Response, error) {
+func (o *trackingClient) Do(r *http.Request) (*http.Response, error) {
 	o.tried = true
 	return o.client.Do(r) //nolint:gosec // read has checked the host
 }

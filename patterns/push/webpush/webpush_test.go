@@ -22,27 +22,27 @@ func open(t *testing.T, s *httptest.Server, hosts ...string) *webpush.Client {
 	return c
 }
 
-func refusal(status int, outcome retryproof.Outcome, code retryproof.Code) pushtest.Refusal {
-	return pushtest.Refusal{Answer: pushtest.Answer{Status: status, Header: map[string]string{}}, Outcome: outcome, Code: code, Gone: code == retryproof.CodePermanent}
+func classify(status int, outcome retryproof.Outcome, code retryproof.Code) pushtest.Rejection {
+	return pushtest.Rejection{Response: pushtest.Response{Status: status, Header: map[string]string{}}, Outcome: outcome, Code: code, Gone: code == retryproof.CodePermanent}
 }
 
 func TestWebPush(t *testing.T) {
 	b := pushtest.NewBrowser(t)
-	busy := refusal(429, retryproof.NotDone, retryproof.CodeRateLimited)
+	busy := classify(429, retryproof.NotDone, retryproof.CodeRateLimited)
 	busy.Header["Retry-After"], busy.RetryAfter = "120", 2*time.Minute
 	pushtest.Run(t, pushtest.Provider{
 		Open: func(t *testing.T, s *httptest.Server) (pushtest.Driver, string) {
 			return open(t, s, s.Listener.Addr().String()), b.Subscription(s.URL + "/wpush/secret")
 		},
-		Read: b.ReadWebPush, Took: pushtest.Answer{Status: 201, Header: map[string]string{"Location": "https://push.example/m/7"}},
-		Refusals: []pushtest.Refusal{
-			refusal(410, retryproof.NotDone, retryproof.CodePermanent),
-			refusal(404, retryproof.NotDone, retryproof.CodePermanent),
-			refusal(413, retryproof.NotDone, retryproof.CodeInvalid),
-			refusal(403, retryproof.NotDone, retryproof.CodeUnavailable),
+		Read: b.ReadWebPush, Accepted: pushtest.Response{Status: 201, Header: map[string]string{"Location": "https://push.example/m/7"}},
+		Rejections: []pushtest.Rejection{
+			classify(410, retryproof.NotDone, retryproof.CodePermanent),
+			classify(404, retryproof.NotDone, retryproof.CodePermanent),
+			classify(413, retryproof.NotDone, retryproof.CodeInvalid),
+			classify(403, retryproof.NotDone, retryproof.CodeUnavailable),
 			busy,
-			refusal(307, retryproof.Unknown, retryproof.CodeUnknown),
-			refusal(500, retryproof.Unknown, retryproof.CodeUnknown),
+			classify(307, retryproof.Unknown, retryproof.CodeUnknown),
+			classify(500, retryproof.Unknown, retryproof.CodeUnknown),
 		},
 	})
 }

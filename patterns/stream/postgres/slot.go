@@ -62,16 +62,16 @@ type Slot struct {
 	Status string
 	// Active says that somebody reads it.
 	Active bool
-	// Held is how many bytes of its log the server keeps for the slot.
-	Held int64
-	// Left is how many bytes may still be written before the server gives the slot up; -1 for no bound.
-	Left int64
+	// RetainedBytes is how many bytes of its log the server keeps for the slot.
+	RetainedBytes int64
+	// RemainingBytes is how many bytes may still be written before the server gives the slot up; -1 for no bound.
+	RemainingBytes int64
 
 	confirmed, end pglogrepl.LSN
 }
 
-// muchHeld is from where on a slot is worth a warning: it is also PostgreSQL's default max_wal_size.
-const muchHeld = 1 << 30
+// warnRetainedBytes is from where on a slot is worth a warning: it is also PostgreSQL's default max_wal_size.
+const warnRetainedBytes = 1 << 30
 
 // Warning says what is wrong with the slot, and what to do; "" for nothing.
 func (s Slot) Warning() string {
@@ -80,21 +80,21 @@ func (s Slot) Warning() string {
 		return "there is no replication slot: nothing is kept for the job until it starts"
 	case s.Status == "lost":
 		return "the server gave the replication slot up: the job has lost events (see Source.Renew)"
-	case s.Status != "unreserved" && s.Held < muchHeld:
+	case s.Status != "unreserved" && s.RetainedBytes < warnRetainedBytes:
 		return ""
 	}
 	left := "until its disk is full"
-	if s.Left >= 0 {
-		left = fmt.Sprintf("and gives the slot up after %d MB more", s.Left>>20)
+	if s.RemainingBytes >= 0 {
+		left = fmt.Sprintf("and gives the slot up after %d MB more", s.RemainingBytes>>20)
 	}
-	return fmt.Sprintf("the server keeps %d MB of its log for the replication slot, %s: start the job, or drop the slot", s.Held>>20, left)
+	return fmt.Sprintf("the server keeps %d MB of its log for the replication slot, %s: start the job, or drop the slot", s.RetainedBytes>>20, left)
 }
 
-// Look asks the server for the slot, on a connection of its own. A slot fills the disk when nobody reads it, so ask from
+// Inspect asks the server for the slot, on a connection of its own. A slot fills the disk when nobody reads it, so ask from
 // a process that does not depend on the job.
-func (c Config) Look(ctx context.Context) (s Slot, err error) {
-	err = c.connected(ctx, func(conn *pgx.Conn) error {
-		s, err = c.withDefaults().look(ctx, conn)
+func (c Config) Inspect(ctx context.Context) (s Slot, err error) {
+	err = c.withConn(ctx, func(conn *pgx.Conn) error {
+		s, err = c.withDefaults().inspect(ctx, conn)
 		return err
 	})
 	return s, err
@@ -102,7 +102,7 @@ func (c Config) Look(ctx context.Context) (s Slot, err error) {
 
 // Database names the database that URL leads to, the same by whichever address, pooler or role.
 func (c Config) Database(ctx context.Context) (name string, err error) {
-	err = c.connected(ctx, func(conn *pgx.Conn) error {
+	err = c.withConn(ctx, func(conn *pgx.Conn) error {
 		return conn.QueryRow(ctx, "SELECT current_database() || ' of cluster ' || system_identifier FROM pg_control_system()", pgx.QueryExecModeExec).Scan(&name)
 	})
 	return name, err
@@ -111,7 +111,7 @@ func (c Config) Database(ctx context.Context) (name string, err error) {
 // Watch returns a step for a loop beside the job: it logs the slot's Warning, if there is one.
 func (c Config) Watch(log *slog.Logger) func(context.Context) (int, error) {
 	return func(ctx context.Context) (int, error) {
-		slot, err := c.Look(ctx)
+		slot, err := c.Inspect(ctx)
 		if warning := slot.Warning(); err == nil && warning != "" {
 			log.Warn(warning, "slot", c.withDefaults().Slot)
 		}
@@ -123,12 +123,12 @@ func (c Config) Watch(log *slog.Logger) func(context.Context) (int, error) {
 // the table, and the slot. Several processes may call it at once.
 func (c Config) Prepare(ctx context.Context, schema, table string) error {
 	c = c.withDefaults()
-	return c.connected(ctx, func(conn *pgx.Conn) error {
-		if err := c.alone(ctx, conn, func() error { return c.publish(ctx, conn, schema, table) }); err != nil {
+	return c.withConn(ctx, func(conn *pgx.Conn) error {
+		if err := c.withLock(ctx, conn, func() error { return c.publish(ctx, conn, schema, table) }); err != nil {
 			return err
 		}
-		return c.alone(ctx, conn, func() error { // a transaction that has written cannot make a slot
-			slot, err := c.look(ctx, conn)
+		return c.withLock(ctx, conn, func() error { // a transaction that has written cannot make a slot
+			slot, err := c.inspect(ctx, conn)
 			if err == nil && slot.Status == "" {
 				_, err = c.create(ctx, conn)
 			}
@@ -137,9 +137,9 @@ func (c Config) Prepare(ctx context.Context, schema, table string) error {
 	})
 }
 
-// alone runs f in a transaction of conn, for one process at a time. A session's lock would stay for good where the URL is
+// withLock runs f in a transaction of conn, for one process at a time. A session's lock would stay for good where the URL is
 // a pooler's by mistake (case 20).
-func (c Config) alone(ctx context.Context, conn *pgx.Conn, f func() error) error {
+func (c Config) withLock(ctx context.Context, conn *pgx.Conn, f func() error) error {
 	err := pgx.BeginTxFunc(ctx, conn, pgx.TxOptions{IsoLevel: pgx.ReadCommitted}, func(tx pgx.Tx) error {
 		if _, err := tx.Exec(ctx, "SELECT pg_advisory_xact_lock(hashtext($1))", c.Publication); err != nil {
 			return err
@@ -153,11 +153,11 @@ func (c Config) alone(ctx context.Context, conn *pgx.Conn, f func() error) error
 }
 
 func (c Config) publish(ctx context.Context, conn *pgx.Conn, schema, table string) error {
-	var there, hasTable bool
+	var exists, hasTable bool
 	err := conn.QueryRow(ctx, `SELECT EXISTS (SELECT FROM pg_publication WHERE pubname = $1),
-		EXISTS (SELECT FROM pg_publication_tables WHERE pubname = $1 AND schemaname = $2 AND tablename = $3)`, c.Publication, schema, table).Scan(&there, &hasTable)
+		EXISTS (SELECT FROM pg_publication_tables WHERE pubname = $1 AND schemaname = $2 AND tablename = $3)`, c.Publication, schema, table).Scan(&exists, &hasTable)
 	statement := "CREATE PUBLICATION %s FOR TABLE %s WITH (publish = 'insert')"
-	if there {
+	if exists {
 		statement = "ALTER PUBLICATION %s ADD TABLE %s"
 	}
 	statement = fmt.Sprintf(statement, pgx.Identifier{c.Publication}.Sanitize(), pgx.Identifier{schema, table}.Sanitize())
@@ -170,8 +170,8 @@ func (c Config) publish(ctx context.Context, conn *pgx.Conn, schema, table strin
 	return nil
 }
 
-// connected calls f with a connection of its own.
-func (c Config) connected(ctx context.Context, f func(*pgx.Conn) error) error {
+// withConn calls f with a connection of its own.
+func (c Config) withConn(ctx context.Context, f func(*pgx.Conn) error) error {
 	config, err := c.parseURL()
 	if err != nil {
 		return err
@@ -184,14 +184,14 @@ func (c Config) connected(ctx context.Context, f func(*pgx.Conn) error) error {
 	return f(conn)
 }
 
-func (c Config) look(ctx context.Context, conn *pgx.Conn) (s Slot, err error) {
+func (c Config) inspect(ctx context.Context, conn *pgx.Conn) (s Slot, err error) {
 	var confirmed, end int64
 	var other string
 	err = conn.QueryRow(ctx, `SELECT coalesce(wal_status, ''), coalesce(active, false), coalesce(safe_wal_size, -1),
 			coalesce(here - restart_lsn, 0)::bigint, coalesce(confirmed_flush_lsn - '0/0', 0)::bigint, (here - '0/0')::bigint,
 			coalesce(nullif(database, current_database()), '')
 		FROM pg_current_wal_insert_lsn() here LEFT JOIN pg_replication_slots ON slot_name = $1`, pgx.QueryExecModeExec, c.Slot).
-		Scan(&s.Status, &s.Active, &s.Left, &s.Held, &confirmed, &end, &other)
+		Scan(&s.Status, &s.Active, &s.RemainingBytes, &s.RetainedBytes, &confirmed, &end, &other)
 	s.confirmed, s.end = pglogrepl.LSN(confirmed), pglogrepl.LSN(end)
 	if err != nil {
 		return Slot{}, unavailable("the replication slot cannot be looked at", err)
@@ -204,9 +204,9 @@ func (c Config) look(ctx context.Context, conn *pgx.Conn) (s Slot, err error) {
 
 // create makes the slot. Without the publication it could never be read: the server looks for it as of the row's commit.
 func (c Config) create(ctx context.Context, conn *pgx.Conn) (Slot, error) {
-	var there bool
-	err := conn.QueryRow(ctx, "SELECT EXISTS (SELECT FROM pg_publication WHERE pubname = $1)", c.Publication).Scan(&there)
-	if err == nil && !there {
+	var exists bool
+	err := conn.QueryRow(ctx, "SELECT EXISTS (SELECT FROM pg_publication WHERE pubname = $1)", c.Publication).Scan(&exists)
+	if err == nil && !exists {
 		return Slot{}, &retryproof.Error{Outcome: retryproof.NotDone, Code: retryproof.CodePermanent, Message: "there is no publication " + c.Publication,
 			Hint: "CREATE PUBLICATION " + c.Publication + " FOR TABLE … WITH (publish = 'insert')"}
 	}
@@ -216,11 +216,11 @@ func (c Config) create(ctx context.Context, conn *pgx.Conn) (Slot, error) {
 	if err != nil {
 		return Slot{}, unavailable("the replication slot cannot be made; it needs wal_level = logical and a role with REPLICATION", err)
 	}
-	return c.look(ctx, conn)
+	return c.inspect(ctx, conn)
 }
 
-// free ends the connection of whoever reads the slot: the job has been taken over, and the process that had it may hang.
-func (c Config) free(ctx context.Context, conn *pgx.Conn) error {
+// terminateReader ends the connection of whoever reads the slot: the job has been taken over, and the process that had it may hang.
+func (c Config) terminateReader(ctx context.Context, conn *pgx.Conn) error {
 	_, err := conn.Exec(ctx, "SELECT pg_terminate_backend(active_pid, 5000) FROM pg_replication_slots WHERE slot_name = $1 AND active", c.Slot)
 	if err != nil {
 		return unavailable("another process reads the replication slot, as a role that this one may not end", err)

@@ -44,9 +44,9 @@ type Source struct {
 	// next is behind the last commit that was given whole, and confirmed behind the last that the checkpoint has.
 	next, confirmed pglogrepl.LSN
 	// begun is the commit whose rows come, and rows is how many came.
-	begun  pglogrepl.BeginMessage
-	rows   int
-	beatAt time.Time
+	begun       pglogrepl.BeginMessage
+	rows        int
+	heartbeatAt time.Time
 	// renewed is where the slot begins that Renew has made.
 	renewed pglogrepl.LSN
 }
@@ -54,8 +54,8 @@ type Source struct {
 const (
 	// readWait is for how long Read gathers.
 	readWait = 100 * time.Millisecond
-	// beatEvery is how often a mark is written into the log while nothing comes, so that the job knows the time.
-	beatEvery = 10 * time.Second
+	// heartbeatInterval is how often a mark is written into the log while nothing comes, so that the job knows the time.
+	heartbeatInterval = 10 * time.Second
 )
 
 // NewSource returns a source. It connects when the job starts.
@@ -104,7 +104,7 @@ func (s *Source) Seek(ctx context.Context, at stream.Position) (err error) {
 	}
 	s.next = max(s.next, slot.confirmed)
 	s.confirmed = s.next
-	if err := s.config.free(ctx, s.queries); err != nil {
+	if err := s.config.terminateReader(ctx, s.queries); err != nil {
 		return err
 	}
 	logging := config.Config.Copy()
@@ -117,7 +117,7 @@ func (s *Source) Seek(ctx context.Context, at stream.Position) (err error) {
 	if err != nil {
 		return unavailable("the server does not send its log", err)
 	}
-	s.tables, s.rows, s.beatAt = map[uint32]*pglogrepl.RelationMessage{}, 0, time.Time{}
+	s.tables, s.rows, s.heartbeatAt = map[uint32]*pglogrepl.RelationMessage{}, 0, time.Time{}
 	return nil
 }
 
@@ -134,7 +134,7 @@ func parse(at stream.Position) (pglogrepl.LSN, error) {
 
 // slot finds the slot, and makes it for a job that begins.
 func (s *Source) slot(ctx context.Context) (Slot, error) {
-	slot, err := s.config.look(ctx, s.queries)
+	slot, err := s.config.inspect(ctx, s.queries)
 	if err == nil && slot.Status == "" && s.next == 0 {
 		slot, err = s.config.create(ctx, s.queries)
 	}
@@ -154,11 +154,11 @@ func (s *Source) slot(ctx context.Context) (Slot, error) {
 // and before the call is not given any more: recount it.
 func (s *Source) Renew(ctx context.Context) error {
 	s.Close()
-	return s.config.connected(ctx, func(conn *pgx.Conn) error {
-		if _, err := s.config.look(ctx, conn); err != nil { // it may be another database's
+	return s.config.withConn(ctx, func(conn *pgx.Conn) error {
+		if _, err := s.config.inspect(ctx, conn); err != nil { // it may be another database's
 			return err
 		}
-		if err := s.config.free(ctx, conn); err != nil {
+		if err := s.config.terminateReader(ctx, conn); err != nil {
 			return err
 		}
 		if _, err := conn.Exec(ctx, "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE slot_name = $1", s.config.Slot); err != nil {
@@ -211,8 +211,8 @@ func (s *Source) read(ctx context.Context, limit int) (out []stream.Event[Row], 
 			}
 		}
 	}
-	if len(out) == 0 && time.Since(s.beatAt) >= beatEvery && ctx.Err() == nil {
-		s.beatAt = time.Now()
+	if len(out) == 0 && time.Since(s.heartbeatAt) >= heartbeatInterval && ctx.Err() == nil {
+		s.heartbeatAt = time.Now()
 		_, err = s.queries.Exec(ctx, "SELECT pg_logical_emit_message(true, 'retryproof', '')")
 	}
 	return out, err

@@ -124,7 +124,7 @@ func (w *world) liveUntil(source *postgres.Source, crashes bool, done func() boo
 	} else {
 		defer source.Close()
 	}
-	job, err := stream.New(w.db, watched{source, w, crashes}, byName, stream.Config{Alone: true, Batch: 4, CheckpointEvery: time.Nanosecond,
+	job, err := stream.New(w.db, watched{source, w, crashes}, byName, stream.Config{SingleProcess: true, Batch: 4, CheckpointEvery: time.Nanosecond,
 		WriteEvery: time.Nanosecond, Observe: func(what, _ string) { w.observed = append(w.observed, what) }})
 	if err != nil {
 		w.Fatal(err)
@@ -195,7 +195,7 @@ func TestEachCommittedRowCountsOnceWhateverCrashes(t *testing.T) {
 	}
 	w.want("kept", want)
 	w.want("rolled back", 0)
-	if len(w.observed) == 0 || strings.ReplaceAll(strings.Join(w.observed, ""), stream.ObservedRepeat, "") != "" {
+	if len(w.observed) == 0 || strings.ReplaceAll(strings.Join(w.observed, ""), stream.ObservedDuplicate, "") != "" {
 		t.Errorf("got %q, want repeats only, and some", w.observed)
 	}
 }
@@ -230,7 +230,7 @@ func TestRowsOfAChangedTableWaitAndOthersCount(t *testing.T) {
 	}
 	w.want("a", 2)
 	w.want("b", 0)
-	if got := strings.Join(w.observed, " "); got != stream.ObservedParked {
+	if got := strings.Join(w.observed, " "); got != stream.ObservedDeadLetter {
 		t.Errorf("got %q, want one parked row", got)
 	}
 }
@@ -243,7 +243,7 @@ func TestALostSlotIsAnErrorUntilItIsRenewed(t *testing.T) {
 	if err := w.liveUntil(w.source(), false, func() bool { return w.saved != "" }); err != nil {
 		t.Fatal(err)
 	}
-	slot, err := w.config.Look(t.Context())
+	slot, err := w.config.Inspect(t.Context())
 	if err != nil || slot.Warning() != "" {
 		t.Errorf("got %q, %v, want no warning", slot.Warning(), err)
 	}
@@ -253,7 +253,7 @@ func TestALostSlotIsAnErrorUntilItIsRenewed(t *testing.T) {
 	for n := 0; n < 20 && slot.Status != "lost"; n++ {
 		w.exec("SELECT pg_logical_emit_message(false, 'fill', repeat('x', 1000)), pg_switch_wal()")
 		w.exec("CHECKPOINT")
-		if slot, err = w.config.Look(t.Context()); err != nil {
+		if slot, err = w.config.Inspect(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -284,10 +284,10 @@ func TestALostSlotIsAnErrorUntilItIsRenewed(t *testing.T) {
 func TestASlotThatHoldsTheLogBackIsWarnedOf(t *testing.T) {
 	t.Parallel()
 	for want, slot := range map[string]postgres.Slot{
-		"":                      {Status: "reserved", Held: 5 << 20, Left: -1},
-		"2048 MB":               {Status: "extended", Held: 2 << 30, Left: -1},
-		"up after 3 MB more":    {Status: "reserved", Held: 2 << 30, Left: 3 << 20},
-		"keeps 5 MB":            {Status: "unreserved", Held: 5 << 20},
+		"":                      {Status: "reserved", RetainedBytes: 5 << 20, RemainingBytes: -1},
+		"2048 MB":               {Status: "extended", RetainedBytes: 2 << 30, RemainingBytes: -1},
+		"up after 3 MB more":    {Status: "reserved", RetainedBytes: 2 << 30, RemainingBytes: 3 << 20},
+		"keeps 5 MB":            {Status: "unreserved", RetainedBytes: 5 << 20},
 		"there is no":           {},
 		"the job has lost even": {Status: "lost"},
 	} {
@@ -309,7 +309,7 @@ func TestTheTotalsOfMerchantsComeFromThePostingsAlone(t *testing.T) {
 	w.exec("ALTER PUBLICATION $t ADD TABLE $t.postings")
 	source := w.source()
 	defer source.Close()
-	job, err := stream.New(db, source, totals(), stream.Config{Alone: true, WriteEvery: time.Nanosecond})
+	job, err := stream.New(db, source, totals(), stream.Config{SingleProcess: true, WriteEvery: time.Nanosecond})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -385,9 +385,9 @@ func TestPrepareLeavesNoLockBehindAPooler(t *testing.T) {
 	if err := pooled.Prepare(t.Context(), "public", pooled.Slot); err != nil {
 		t.Fatal(err)
 	}
-	var free bool
-	if err := w.conn.QueryRow(t.Context(), "SELECT pg_try_advisory_xact_lock(hashtext($1))", pooled.Publication).Scan(&free); err != nil || !free {
-		t.Errorf("got free %v, %v, want the lock free for the next process", free, err)
+	var terminateReader bool
+	if err := w.conn.QueryRow(t.Context(), "SELECT pg_try_advisory_xact_lock(hashtext($1))", pooled.Publication).Scan(&terminateReader); err != nil || !terminateReader {
+		t.Errorf("got free %v, %v, want the lock free for the next process", terminateReader, err)
 	}
 }
 
@@ -407,7 +407,7 @@ func TestTheURLOfAPoolWillDo(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer source.Close()
-	_, err = w.config.Look(t.Context())
+	_, err = w.config.Inspect(t.Context())
 	if err := errors.Join(err, source.Seek(t.Context(), "")); err != nil {
 		t.Errorf("got %v, want no error", err)
 	}
@@ -436,7 +436,7 @@ func TestRenewLeavesTheSlotOfAnotherDatabaseAlone(t *testing.T) {
 		t.Fatal(err)
 	}
 	refusal := other.Renew(t.Context())
-	if got, err := w.config.Look(t.Context()); refusal == nil || err != nil || got.Status == "" {
+	if got, err := w.config.Inspect(t.Context()); refusal == nil || err != nil || got.Status == "" {
 		t.Errorf("got %v and the slot %+v, %v, want a refusal and the slot still there", refusal, got, err)
 	}
 }

@@ -51,9 +51,9 @@ func newAnn(t *testing.T) *ann {
 		s.Hang(func() { a.taken <- name })
 		return s
 	}
-	a.iPhone = start("apns", pushtest.Provider{Read: pushtest.ReadAPNs, Took: pushtest.Answer{Status: 200, Header: map[string]string{"Apns-Id": "a-1"}}})
-	a.android = start("fcm", pushtest.Provider{Read: pushtest.ReadFCM, Took: pushtest.Answer{Status: 200, Body: `{"name":"projects/shop/messages/f-1"}`}})
-	a.browser = start("webpush", pushtest.Provider{Took: pushtest.Answer{Status: 201, Header: map[string]string{"Location": "/m/w-1"}},
+	a.iPhone = start("apns", pushtest.Provider{Read: pushtest.ReadAPNs, Accepted: pushtest.Response{Status: 200, Header: map[string]string{"Apns-Id": "a-1"}}})
+	a.android = start("fcm", pushtest.Provider{Read: pushtest.ReadFCM, Accepted: pushtest.Response{Status: 200, Body: `{"name":"projects/shop/messages/f-1"}`}})
+	a.browser = start("webpush", pushtest.Provider{Accepted: pushtest.Response{Status: 201, Header: map[string]string{"Location": "/m/w-1"}},
 		Read: func(r *http.Request) (pushtest.Message, error) {
 			m, err := a.keys.ReadWebPush(r)
 			a.pushes <- m

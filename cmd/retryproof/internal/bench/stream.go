@@ -66,7 +66,7 @@ func (*flood) Confirm(context.Context, stream.Position) error { return nil }
 
 func totalsJob(db store.DB, source *flood, name string, horizon, checkpoints time.Duration) (*stream.Job[payments.Total, payments.Movement], error) {
 	return stream.New(db, source, payments.TotalsProgram(func(string) *time.Location { return time.UTC }),
-		stream.Config{Job: name, Horizon: horizon, Alone: true, Batch: 4000, CheckpointEvery: checkpoints, Lease: 2 * checkpoints})
+		stream.Config{Job: name, Horizon: horizon, SingleProcess: true, Batch: 4000, CheckpointEvery: checkpoints, Lease: 2 * checkpoints})
 }
 
 // stream measures the job behind the merchants' totals.
@@ -124,7 +124,7 @@ func (c *Command) streamSpeed(ctx context.Context, db store.DB, r *streamResult)
 	if err := job.Close(ctx); err != nil {
 		return err
 	}
-	r.OpenIDs = job.Remembered()
+	r.OpenIDs = job.TrackedIDs()
 	with := heap()
 	runtime.KeepAlive(job)
 	r.BytesOfID = (with - heap()) / float64(r.OpenIDs)

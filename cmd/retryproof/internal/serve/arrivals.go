@@ -27,7 +27,7 @@ func (s *site) openArrivals(context.Context) error {
 		}
 		return nil
 	}
-	c := deadline.Config{Margin: f.Margin, Observe: s.countArrival}
+	c := deadline.Config{ClockSkew: f.Margin, Observe: s.countArrival}
 	for _, text := range f.TrustedProxies {
 		prefix, err := netip.ParsePrefix(text)
 		if err != nil {

@@ -54,9 +54,9 @@ func sameDatabase(ctx context.Context, slot, store pglog.Config) error {
 // warnOfLeftSlot tells who has given up decoding of what is left of it.
 func (s *site) warnOfLeftSlot(ctx context.Context) {
 	config := s.slot()
-	if slot, err := config.Look(ctx); err == nil && slot.Status != "" {
+	if slot, err := config.Inspect(ctx); err == nil && slot.Status != "" {
 		s.log.Warn("the replication slot of --totals decoding is still there, and fills the database's disk when nobody reads it: "+
-			"SELECT pg_drop_replication_slot('"+config.Slot+"')", "megabytes", slot.Held>>20)
+			"SELECT pg_drop_replication_slot('"+config.Slot+"')", "megabytes", slot.RetainedBytes>>20)
 	}
 }
 

@@ -43,12 +43,12 @@ var pushProviders = map[string]func(o *outside, s *secrets) (delivery.Channel, e
 	},
 	"smtp": func(_ *outside, s *secrets) (delivery.Channel, error) {
 		c, err := smtp.New(smtp.Config{URL: s.need("SMTP_URL"), From: s.need("SMTP_FROM")})
-		return delivery.Channel{Provider: c, Policy: delivery.AtLeastOnce, KnowsPeople: true}, err
+		return delivery.Channel{Provider: c, Policy: delivery.AtLeastOnce, Direct: true}, err
 	},
 	"gateway": func(_ *outside, s *secrets) (delivery.Channel, error) {
 		c := &gateway.Client{URL: s.need("GATEWAY_URL"), Token: s.get("GATEWAY_TOKEN")}
 		_, err := cli.WebURL("push gateway: GATEWAY_URL", c.URL)
-		return delivery.Channel{Provider: c, Policy: delivery.LookUp, KnowsPeople: true}, err
+		return delivery.Channel{Provider: c, Policy: delivery.Lookup, Direct: true}, err
 	},
 }
 
@@ -119,7 +119,7 @@ func (s *site) openPush(ctx context.Context) error {
 				return err
 			}
 		}
-		channels[name] = delivery.Channel{Provider: people{s.deps.Push}, KnowsPeople: true}
+		channels[name] = delivery.Channel{Provider: people{s.deps.Push}, Direct: true}
 	}
 	if len(names) == 1 && s.deps.Push != nil {
 		return nil

@@ -28,8 +28,8 @@ func (f regionFlags) router(arrived func(*http.Request) time.Time, tokens *token
 	if f.Home != "" {
 		homes.Regions = []string{f.Home}
 	}
-	how := map[string]region.Elsewhere{"redirect": region.Redirect, "refuse": region.Refuse}
-	router, err := region.New(region.Config{Here: f.Region, Regions: f.Regions, Homes: homes, Elsewhere: how[f.Elsewhere], Arrived: arrived,
+	how := map[string]region.Routing{"redirect": region.Redirect, "refuse": region.Reject}
+	router, err := region.New(region.Config{Here: f.Region, Regions: f.Regions, Homes: homes, Routing: how[f.Elsewhere], Arrived: arrived,
 		Caller: func(r *http.Request) (string, error) {
 			of, known := tokens.bearer(r)
 			if !known || of.role == operator || of.role == merchant && f.Home == "" { // the one ledger of --home has the merchants' money too

@@ -26,8 +26,8 @@ record Uncounted(Database database, String job) implements Sink<Event> {
     public SinkWriter<Event> createWriter(WriterInitContext context) throws IOException {
         try {
             Connection db = database.connect();
-            return new Writer(db, job + SUFFIX, db.prepareStatement("INSERT INTO retryproof.stream_parked"
-                    + " (job, digest, event_id, at, data, reason, parked_at, row_version) VALUES (?, ?, ?, ?, ?, ?, ?, ?)"
+            return new Writer(db, job + SUFFIX, db.prepareStatement("INSERT INTO retryproof.stream_dead_letters"
+                    + " (job, digest, event_id, at, data, reason, failed_at, row_version) VALUES (?, ?, ?, ?, ?, ?, ?, ?)"
                     + " ON CONFLICT DO NOTHING"));
         } catch (SQLException e) {
             throw new IOException(e);

@@ -113,7 +113,7 @@ final class Services implements AutoCloseable {
     void awaitParked(String... reasons) throws Exception {
         await(new TreeSet<>(List.of(reasons)), () -> {
             Set<String> out = new TreeSet<>();
-            try (var s = db.prepareStatement("SELECT convert_from(reason, 'UTF8') FROM retryproof.stream_parked WHERE job = ?")) {
+            try (var s = db.prepareStatement("SELECT convert_from(reason, 'UTF8') FROM retryproof.stream_dead_letters WHERE job = ?")) {
                 s.setString(1, job + Uncounted.SUFFIX);
                 var row = s.executeQuery();
                 while (row.next()) {

@@ -80,8 +80,8 @@ func TestAJobCountsEachMessageOnce(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			job, err := stream.New(db, source, program, stream.Config{Alone: true, Batch: 20, Observe: func(what, _ string) {
-				if what != stream.ObservedRepeat {
+			job, err := stream.New(db, source, program, stream.Config{SingleProcess: true, Batch: 20, Observe: func(what, _ string) {
+				if what != stream.ObservedDuplicate {
 					late++
 				}
 			}})

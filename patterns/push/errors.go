@@ -12,10 +12,10 @@ import (
 	"github.com/retryproof/retryproof/internal/core"
 )
 
-// NoAnswer sorts the error of a request that has no answer: a connection that was never
+// TransportError sorts the error of a request that has no answer: a connection that was never
 // made carried nothing; after that nobody knows. It leaves out the URL, which can hold
 // the address of a phone.
-func NoAnswer(err error) error {
+func TransportError(err error) error {
 	if u, ok := errors.AsType[*url.Error](err); ok {
 		err = u.Err
 	}
@@ -26,14 +26,14 @@ func NoAnswer(err error) error {
 	return &core.Error{Outcome: core.Unknown, Code: core.CodeUnknown, Message: "the push provider did not answer", Err: err}
 }
 
-// Answered sorts an answer that is no success. What is about the notification is
+// StatusError sorts an answer that is no success. What is about the notification is
 // CodeInvalid, and a provider that asks for patience CodeRateLimited: NotDone both, like a
 // refusal of our account or our credentials, which somebody mends one day. After anything
 // else nobody knows. said is the provider's reason, without secrets.
-func Answered(status int, header http.Header, said string) *core.Error {
+func StatusError(status int, header http.Header, reason string) *core.Error {
 	out := &core.Error{Outcome: core.NotDone, Code: core.CodeUnavailable, Message: "the push provider answered " + strconv.Itoa(status)}
-	if said != "" {
-		out.Message += ": " + said
+	if reason != "" {
+		out.Message += ": " + reason
 	}
 	if seconds, err := strconv.ParseUint(header.Get("Retry-After"), 10, 31); err == nil {
 		out.RetryAfter = time.Duration(seconds) * time.Second
@@ -53,8 +53,8 @@ func Answered(status int, header http.Header, said string) *core.Error {
 	return out
 }
 
-// Gone is a refusal that says, in whatever words, that the address leads to nobody.
-func Gone(status int, said string) *core.Error { return gone(Answered(status, nil, said)) }
+// GoneError is a refusal that says, in whatever words, that the address leads to nobody.
+func GoneError(status int, reason string) *core.Error { return gone(StatusError(status, nil, reason)) }
 
 func gone(e *core.Error) *core.Error {
 	e.Outcome, e.Code, e.Err = core.NotDone, core.CodePermanent, ErrGone
