@@ -43,7 +43,7 @@ func (r Records) Put(ctx context.Context, p Put) (Result, error) {
 	if err != nil {
 		return Result{}, err
 	}
-	return r.change(ctx, p.Name, p.Now, p.Next)
+	return r.change(ctx, "locator.put", p.Name, p.Now, p.Next)
 }
 
 // Move moves the item from m.From to m.To: Moved, There, Elsewhere, Gone or Absent.
@@ -51,7 +51,7 @@ func (r Records) Move(ctx context.Context, m Move) (Result, error) {
 	if err := m.Check(); err != nil {
 		return Result{}, err
 	}
-	return r.change(ctx, m.Name, m.Now, m.Next)
+	return r.change(ctx, "locator.move", m.Name, m.Now, m.Next)
 }
 
 // Delete makes the locator a tombstone, wherever the item is: Deleted, Gone or Absent.
@@ -59,11 +59,11 @@ func (r Records) Delete(ctx context.Context, d Delete) (Result, error) {
 	if err := d.Validate(); err != nil {
 		return Result{}, err
 	}
-	return r.change(ctx, d.Name, d.Now, d.Next)
+	return r.change(ctx, "locator.delete", d.Name, d.Now, d.Next)
 }
 
-func (r Records) change(ctx context.Context, n Name, now time.Time, next func(*Record) Result) (Result, error) {
-	return store.UpdateResult(ctx, r.db, now, func(tx *store.Tx) (Result, error) {
+func (r Records) change(ctx context.Context, name string, n Name, now time.Time, next func(*Record) Result) (Result, error) {
+	return store.UpdateResult(ctx, store.Named(r.db, name), now, func(tx *store.Tx) (Result, error) {
 		out := next(locators.Get(tx, n.at()...))
 		if out.Status == Created || out.Status == Moved || out.Status == Deleted {
 			locators.Put(tx, out.Record)

@@ -87,7 +87,7 @@ func (r Records) Add(ctx context.Context, now time.Time, list ...Record) error {
 			return err
 		}
 	}
-	return r.db.Update(ctx, store.Op{Now: now, Decide: func(tx *store.Tx) error {
+	return r.db.Update(ctx, store.Op{Name: "notify.add", Now: now, Decide: func(tx *store.Tx) error {
 		Add(tx, now, list...)
 		return nil
 	}})
@@ -103,8 +103,8 @@ func (r Records) Get(ctx context.Context, k Key) (*Record, error) {
 }
 
 // change moves a notification that is PENDING, and reports whether it was.
-func (r Records) change(ctx context.Context, k Key, move func(*Record) bool) (bool, error) {
-	return store.UpdateResult(ctx, r.db, time.Time{}, func(tx *store.Tx) (bool, error) {
+func (r Records) change(ctx context.Context, name string, k Key, move func(*Record) bool) (bool, error) {
+	return store.UpdateResult(ctx, store.Named(r.db, name), time.Time{}, func(tx *store.Tx) (bool, error) {
 		i := notifications.Get(tx, k.at()...)
 		if i == nil || i.State != Pending || !move(&i.Record) {
 			return false, nil
@@ -116,7 +116,7 @@ func (r Records) change(ctx context.Context, k Key, move func(*Record) bool) (bo
 
 // MarkSent implements Store.
 func (r Records) MarkSent(ctx context.Context, k Key, now time.Time) (bool, error) {
-	return r.change(ctx, k, func(i *Record) bool {
+	return r.change(ctx, "notify.mark_sent", k, func(i *Record) bool {
 		i.State, i.SentAt, i.NextAt = Sent, now, time.Time{}
 		i.Attempts++
 		return true
@@ -125,7 +125,7 @@ func (r Records) MarkSent(ctx context.Context, k Key, now time.Time) (bool, erro
 
 // Fail implements Store.
 func (r Records) Fail(ctx context.Context, f Failure) (bool, error) {
-	return r.change(ctx, f.Key, func(i *Record) bool {
+	return r.change(ctx, "notify.fail", f.Key, func(i *Record) bool {
 		if i.Attempts != f.Attempts {
 			return false
 		}
@@ -154,7 +154,7 @@ func (r Records) Claim(ctx context.Context, c ClaimParams) ([]Record, error) {
 		return nil, err
 	}
 	found := map[store.Key]Record{}
-	claimed, err := store.Sweep(ctx, r.db, c.Now, keys, func(tx *store.Tx, k store.Key) bool {
+	claimed, err := store.Sweep(ctx, store.Named(r.db, "notify.claim"), c.Now, keys, func(tx *store.Tx, k store.Key) bool {
 		i := notifications.Get(tx, k.Values()...)
 		if i == nil || !due(i) {
 			return false

@@ -119,7 +119,7 @@ func (f Fence) Leave(ctx context.Context, caller, to string) error {
 	if to == "" || to == f.Here {
 		return retryproof.Reject(retryproof.CodeInvalid, "a caller leaves for another Region", nil)
 	}
-	return f.DB.Update(ctx, store.Op{Reads: []store.Key{callerHomes.At(store.S(caller))}, Decide: func(tx *store.Tx) error {
+	return f.DB.Update(ctx, store.Op{Name: "region.leave", Reads: []store.Key{callerHomes.At(store.S(caller))}, Decide: func(tx *store.Tx) error {
 		p, err := f.checkHome(tx, caller)
 		if p.home == f.Here && p.next == to {
 			return nil // the answer was lost
@@ -144,7 +144,7 @@ func (f Fence) Enter(ctx context.Context, caller string) error {
 			return store.Conflict(err)
 		}
 	}
-	return f.DB.Update(ctx, store.Op{Reads: []store.Key{callerHomes.At(store.S(caller))}, Decide: func(tx *store.Tx) error {
+	return f.DB.Update(ctx, store.Op{Name: "region.enter", Reads: []store.Key{callerHomes.At(store.S(caller))}, Decide: func(tx *store.Tx) error {
 		p := callerHomes.Get(tx, store.S(caller))
 		switch {
 		case p != nil && p.home == f.Here && p.next == "":

@@ -92,7 +92,7 @@ func (r Records) Start(ctx context.Context, s Start) (Record, error) {
 	if err := s.Check(); err != nil {
 		return Record{}, err
 	}
-	return store.UpdateResult(ctx, r.db, s.Now, func(tx *store.Tx) (Record, error) {
+	return store.UpdateResult(ctx, store.Named(r.db, "saga.start"), s.Now, func(tx *store.Tx) (Record, error) {
 		row := sagas.GetFresh(tx, store.S(s.ID))
 		if row == nil {
 			row = &sagaRow{Record: Record{ID: s.ID, Installation: r.db.ID(), Name: s.Name, Fingerprint: s.Fingerprint, Input: s.Input, State: Running,
@@ -129,7 +129,7 @@ func (r Records) Lease(ctx context.Context, l Lease) (*Record, error) {
 		}
 	}
 	for _, id := range ids { // another may have been faster with the first
-		rec, err := store.UpdateResult(ctx, r.db, l.Now, func(tx *store.Tx) (*Record, error) {
+		rec, err := store.UpdateResult(ctx, store.Named(r.db, "saga.lease"), l.Now, func(tx *store.Tx) (*Record, error) {
 			row := sagas.Get(tx, store.S(id))
 			if !free(row) {
 				return nil, nil
@@ -155,7 +155,7 @@ func (r Records) Save(ctx context.Context, s Save) (bool, error) {
 	if err := s.Check(); err != nil {
 		return false, err
 	}
-	return store.UpdateResult(ctx, r.db, s.Now, func(tx *store.Tx) (bool, error) {
+	return store.UpdateResult(ctx, store.Named(r.db, "saga.save"), s.Now, func(tx *store.Tx) (bool, error) {
 		row := sagas.Get(tx, store.S(s.ID))
 		if row == nil || row.State.Final() || row.Owner != s.Owner || row.Version != s.Version {
 			return false, nil
@@ -210,7 +210,7 @@ func (r Records) Mark(ctx context.Context, m Barrier) (Barrier, bool, error) {
 		Barrier
 		first bool
 	}
-	existing, err := store.UpdateResult(ctx, r.db, m.CreatedAt, func(tx *store.Tx) (found, error) {
+	existing, err := store.UpdateResult(ctx, store.Named(r.db, "saga.barrier_mark"), m.CreatedAt, func(tx *store.Tx) (found, error) {
 		first := barriers.GetFresh(tx, store.S(m.Key)) == nil
 		if first {
 			m.UpdatedAt = m.CreatedAt
@@ -226,7 +226,7 @@ func (r Records) Move(ctx context.Context, m BarrierMove) (bool, error) {
 	if err := m.Check(); err != nil {
 		return false, err
 	}
-	return store.UpdateResult(ctx, r.db, m.Now, func(tx *store.Tx) (bool, error) {
+	return store.UpdateResult(ctx, store.Named(r.db, "saga.barrier_move"), m.Now, func(tx *store.Tx) (bool, error) {
 		existing := barriers.Get(tx, store.S(m.Key))
 		if existing == nil || existing.State != m.From {
 			return false, nil

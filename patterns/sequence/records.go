@@ -50,7 +50,7 @@ func (r Records) Apply(ctx context.Context, w Write) (Result, error) {
 		return Result{}, err
 	}
 	key := append(w.at(), store.S(w.Subject))
-	return store.UpdateResult(ctx, r.db, w.Now, func(tx *store.Tx) (Result, error) {
+	return store.UpdateResult(ctx, store.Named(r.db, "sequence.apply"), w.Now, func(tx *store.Tx) (Result, error) {
 		var have *Mark
 		if m := marks.Get(tx, key...); m != nil {
 			have = &m.Mark

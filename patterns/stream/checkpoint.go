@@ -119,7 +119,7 @@ func (j *Job[R, E]) start(ctx context.Context, now time.Time) (bool, error) {
 	if err := j.results.Start(ctx, "run-"+entropy.Token(j.config.Rand), 0, now); err != nil {
 		return false, err
 	}
-	last, err := store.UpdateResult(ctx, j.db, now, func(tx *store.Tx) (checkpoint, error) {
+	last, err := store.UpdateResult(ctx, store.Named(j.db, "stream.takeover"), now, func(tx *store.Tx) (checkpoint, error) {
 		p := checkpoints.Get(tx, job)
 		if p == nil {
 			p = &checkpoint{job: j.config.Job}
@@ -166,7 +166,7 @@ func (j *Job[R, E]) renewLease(ctx context.Context) error {
 func (j *Job[R, E]) lease(ctx context.Context, to, now time.Time) error {
 	next := j.last
 	next.leasedTo = to
-	err := j.db.Update(ctx, store.Op{Now: now, Reads: []store.Key{checkpoints.At(store.S(next.job))}, Decide: next.put})
+	err := j.db.Update(ctx, store.Op{Name: "stream.lease", Now: now, Reads: []store.Key{checkpoints.At(store.S(next.job))}, Decide: next.put})
 	if err == nil {
 		j.last = next
 	}
@@ -354,7 +354,7 @@ func (j *Job[R, E]) commit(ctx context.Context, next checkpoint, added []*chunk,
 	for _, p := range slices.Concat(j.deadLetters, j.redriven) {
 		reads = append(reads, deadLetters.At(store.S(p.job), store.S(p.digest)))
 	}
-	return j.db.Update(ctx, store.Op{Now: now, Reads: reads, Decide: func(tx *store.Tx) error {
+	return j.db.Update(ctx, store.Op{Name: "stream.checkpoint", Now: now, Reads: reads, Decide: func(tx *store.Tx) error {
 		if err := next.put(tx); err != nil {
 			return err
 		}
@@ -412,7 +412,7 @@ func (j *Job[R, E]) prune(ctx context.Context) error {
 		return nil
 	}
 	err := store.InParts(old, func(part []*chunk) error {
-		return j.db.Update(ctx, store.Op{Decide: func(tx *store.Tx) error {
+		return j.db.Update(ctx, store.Op{Name: "stream.prune", Decide: func(tx *store.Tx) error {
 			for _, k := range part {
 				chunks.Drop(tx, store.S(k.job), store.N(k.n))
 			}

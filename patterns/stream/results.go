@@ -75,7 +75,7 @@ var errReplaced = retryproof.Reject(retryproof.CodeStateChanged, "a later run of
 // of the present run replaces the lower ones, and the same attempt joins its other writers. Whoever was
 // replaced gets an error; see Replaced. It may be repeated with the same arguments.
 func (w *Results[R]) Start(ctx context.Context, run string, attempt int, now time.Time) error {
-	generation, err := store.UpdateResult(ctx, w.db, now, func(tx *store.Tx) (int64, error) {
+	generation, err := store.UpdateResult(ctx, store.Named(w.db, "stream.start"), now, func(tx *store.Tx) (int64, error) {
 		j, r := jobs.Get(tx, store.S(w.job)), runs.Get(tx, store.S(w.job), store.S(run))
 		if j == nil {
 			j = &jobRow{job: w.job}
@@ -109,7 +109,7 @@ func (w *Results[R]) checkGeneration(tx *store.Tx) (*jobRow, error) {
 // id is greater than that of every barrier before it in this generation.
 func (w *Results[R]) Barrier(ctx context.Context, id int64, now time.Time) (Tag, error) {
 	tag := Tag(w.generation<<barrierBits + id)
-	err := w.db.Update(ctx, store.Op{Now: now, Reads: []store.Key{jobs.At(store.S(w.job))}, Decide: func(tx *store.Tx) error {
+	err := w.db.Update(ctx, store.Op{Name: "stream.barrier", Now: now, Reads: []store.Key{jobs.At(store.S(w.job))}, Decide: func(tx *store.Tx) error {
 		j, err := w.checkGeneration(tx)
 		if err == nil && j.barrier < tag {
 			j.barrier = tag
@@ -140,7 +140,7 @@ func (w *Results[R]) change(ctx context.Context, rows []R, gone map[R]bool, now 
 			for _, r := range part {
 				reads = append(reads, t.At(w.tables.key(w.job, r)...))
 			}
-			return w.db.Update(ctx, store.Op{Now: now, Reads: reads, Decide: func(tx *store.Tx) error {
+			return w.db.Update(ctx, store.Op{Name: "stream.write", Now: now, Reads: reads, Decide: func(tx *store.Tx) error {
 				if _, err := w.checkGeneration(tx); err != nil {
 					return err
 				}

@@ -87,7 +87,7 @@ func Tables() []*store.Schema { return []*store.Schema{windows.Schema} }
 // Enter gives the request a place, unless others have all of them: then it returns their names, the
 // earliest first. A request that has a place keeps it, and is not counted again.
 func (w Window) Enter(ctx context.Context, e Entry) (others []string) {
-	err := w.change(ctx, e.Key, func(in []slot, now time.Time) []slot {
+	err := w.change(ctx, "window.enter", e.Key, func(in []slot, now time.Time) []slot {
 		others = nil
 		if slices.ContainsFunc(in, func(p slot) bool { return p.Request == e.Request }) {
 			return nil
@@ -116,13 +116,13 @@ func (w Window) Enter(ctx context.Context, e Entry) (others []string) {
 // Leave gives a request's place back, because the request came to nothing. When DB cannot be asked
 // the place is free at its end.
 func (w Window) Leave(ctx context.Context, key, request string) {
-	_ = w.change(ctx, key, func(in []slot, _ time.Time) []slot {
+	_ = w.change(ctx, "window.leave", key, func(in []slot, _ time.Time) []slot {
 		return slices.DeleteFunc(in, func(p slot) bool { return p.Request == request })
 	})
 }
 
 // change lets next say who is in from now on; nil leaves it. Places that are over are not shown to it.
-func (w Window) change(ctx context.Context, key string, next func(in []slot, now time.Time) []slot) error {
+func (w Window) change(ctx context.Context, name, key string, next func(in []slot, now time.Time) []slot) error {
 	if w.DB == nil {
 		return nil
 	}
@@ -130,7 +130,7 @@ func (w Window) change(ctx context.Context, key string, next func(in []slot, now
 	now := w.Clock.Now()
 	ctx, cancel := w.Clock.WithTimeout(ctx, cmp.Or(w.Timeout, 100*time.Millisecond))
 	defer cancel()
-	op := store.Op{Now: now, Decide: func(tx *store.Tx) error {
+	op := store.Op{Name: name, Now: now, Decide: func(tx *store.Tx) error {
 		in := []slot{}
 		if row := windows.GetFresh(tx, store.S(key)); row != nil {
 			if err := json.Unmarshal(row.in, &in); err != nil {

@@ -95,7 +95,7 @@ func (f *flight) definition(d payments.Deps, tag string) saga.Definition {
 		Action: func(ctx context.Context, c saga.Call) ([]byte, error) { return f.hold(ctx, d, tag, airline, c) },
 		Cancel: func(ctx context.Context, c saga.Call) ([]byte, error) { return nil, f.release(ctx, d, tag, airline, c) }}
 	if f.stuck {
-		seat.MaxTries = 1
+		seat.MaxAttempts = 1
 	}
 	charge := func(ctx context.Context, c saga.Call) func(context.Context) ([]byte, error) {
 		return func(context.Context) ([]byte, error) { return f.charge(ctx, d, c) }

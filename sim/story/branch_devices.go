@@ -152,7 +152,7 @@ func deviceBranches() []scenario {
 func expectLikes(p Params, r *Result, c *checks) {
 	n := p.FirstNumber
 	like, unlike := fmt.Sprintf("200 applied liked at %s", Seconds(0)), fmt.Sprintf("200 applied unliked at %s", Seconds(p.UnlikeAt))
-	again, twin := fmt.Sprintf("200 repeat liked at %s", Seconds(p.ClientTimeout)), "unliked"
+	again, twin := fmt.Sprintf("200 duplicate liked at %s", Seconds(p.ClientTimeout)), "unliked"
 	if p.UnlikeAt < p.ClientTimeout {
 		again, twin = fmt.Sprintf("200 stale unliked at %s", Seconds(p.ClientTimeout)), "liked"
 	}

@@ -163,7 +163,7 @@ func expectHorizon(p Params, r *Result, c *checks) {
 		late, repeats = repeats, late
 	}
 	c.given("rejected as late", moments(r.moments("late")), moments(late))
-	c.given("known by its id", moments(r.moments("repeat")), moments(repeats))
+	c.given("known by its id", moments(r.moments("duplicate")), moments(repeats))
 	c.given("m1 after the copy", r.end("after the copy"), "m1 "+amount(p.Opening+p.Amount))
 }
 

@@ -52,7 +52,7 @@ func (q notedQueue) Send(ctx context.Context, m queue.Message) error {
 	defer func() {
 		after := st.queue()
 		id, group := st.names.show(m.ID), st.names.show(m.Group)
-		if after.Attempts > before.Attempts {
+		if after.Sends > before.Sends {
 			st.sends = append(st.sends, Send{At: st.now(), Event: id, Group: group, New: after.Stored > before.Stored})
 		}
 		switch {

@@ -136,7 +136,7 @@ func (s *Sender) Register(ctx context.Context, d Device) error {
 
 // Unregister ends the sending to a device, as when somebody signs out.
 func (s *Sender) Unregister(ctx context.Context, recipient, device string) error {
-	return s.DB.Update(ctx, store.Op{Now: s.Clock.Now(), Decide: func(tx *store.Tx) error {
+	return s.DB.Update(ctx, store.Op{Name: "delivery.unregister", Now: s.Clock.Now(), Decide: func(tx *store.Tx) error {
 		devices.Delete(tx, store.S(recipient), store.S(device))
 		return nil
 	}})
@@ -242,7 +242,7 @@ func (s *Sender) begin(ctx context.Context, r, before Send) (bool, error) {
 		return false, s.record(ctx, r, Unknown, errors.New("whoever sent it has not said how that ended"))
 	}
 	if !busy {
-		claimed, err := store.UpdateResult(ctx, s.DB, now, func(tx *store.Tx) (bool, error) {
+		claimed, err := store.UpdateResult(ctx, store.Named(s.DB, "delivery.begin"), now, func(tx *store.Tx) (bool, error) {
 			current := sends.Get(tx, store.S(r.Message), store.S(r.Device))
 			if current != nil && (current.State != before.State || !current.At.Equal(before.At)) {
 				return false, nil
@@ -265,7 +265,7 @@ func (s *Sender) recordOutcome(ctx context.Context, r Send, d Device, policy Pol
 	case cause == nil:
 		return true, s.record(ctx, r, Sent, nil)
 	case errors.Is(cause, push.ErrGone):
-		moved, err := store.UpdateResult(ctx, s.DB, s.Clock.Now(), func(tx *store.Tx) (bool, error) {
+		moved, err := store.UpdateResult(ctx, store.Named(s.DB, "delivery.remove_device"), s.Clock.Now(), func(tx *store.Tx) (bool, error) {
 			sends.Delete(tx, store.S(r.Message), store.S(r.Device))
 			return !removeDevice(tx, d), nil
 		})
@@ -277,7 +277,7 @@ func (s *Sender) recordOutcome(ctx context.Context, r Send, d Device, policy Pol
 	case notDone && (code == retryproof.CodePermanent || code == retryproof.CodeInvalid):
 		return false, s.record(ctx, r, Rejected, cause)
 	case notDone && policy != AtLeastOnce: // as if it had not begun
-		return false, errors.Join(cause, s.DB.Update(ctx, store.Op{Now: s.Clock.Now(), Decide: func(tx *store.Tx) error {
+		return false, errors.Join(cause, s.DB.Update(ctx, store.Op{Name: "delivery.release", Now: s.Clock.Now(), Decide: func(tx *store.Tx) error {
 			sends.Delete(tx, store.S(r.Message), store.S(r.Device))
 			return nil
 		}}))
@@ -295,7 +295,7 @@ func (s *Sender) record(ctx context.Context, r Send, state State, cause error) e
 		r.Reason = clip.Text(cause.Error(), clip.Reason)
 	}
 	s.Observe(r)
-	return s.DB.Update(ctx, store.Op{Now: r.At, Decide: func(tx *store.Tx) error {
+	return s.DB.Update(ctx, store.Op{Name: "delivery.record", Now: r.At, Decide: func(tx *store.Tx) error {
 		if current := sends.GetFresh(tx, store.S(r.Message), store.S(r.Device)); current == nil || current.State != Sent {
 			sends.Put(tx, &r)
 		}

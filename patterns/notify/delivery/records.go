@@ -124,7 +124,7 @@ func register(ctx context.Context, db store.DB, d Device) error {
 	if len(own) == maxDevices && !slices.ContainsFunc(own, func(o *deviceRow) bool { return o.ID == d.ID }) {
 		evicted = append(evicted, slices.MinFunc(own, func(a, b *deviceRow) int { return a.SeenAt.Compare(b.SeenAt) }))
 	}
-	return db.Update(ctx, store.Op{Now: d.SeenAt, Decide: func(tx *store.Tx) error {
+	return db.Update(ctx, store.Op{Name: "delivery.register", Now: d.SeenAt, Decide: func(tx *store.Tx) error {
 		for _, old := range evicted {
 			removeDevice(tx, old.Device)
 		}
