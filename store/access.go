@@ -1,0 +1,51 @@
+package store
+
+import "slices"
+
+// This file gives untyped access to a row transaction, for code that wraps a [DB] and works with
+// every table: change capture, replication and fault injection.
+
+// Access describes a row that a transaction has read or written.
+type Access struct {
+	Key Key
+	// Old is the row as it was read. It is nil if the row was absent or was not read.
+	Old Row
+	// New is the row after the transaction, or nil if it is absent. For an addition to a table of
+	// sums, it holds the increments.
+	New Row
+	// Read reports whether the transaction depends on Old, and Written whether it changes the row.
+	Read, Written bool
+}
+
+// Accesses returns the rows that the transaction has read or written so far, in key order.
+func (tx *Tx) Accesses() []Access {
+	accesses := make([]Access, 0, len(tx.cells))
+	for _, c := range tx.cells { // order: sorted below
+		access := Access{Key: c.key, New: c.now, Written: c.dirty}
+		if blindDelete := c.was != nil && len(c.was) == 0; c.known && !blindDelete {
+			access.Old, access.Read = c.was, true
+		}
+		if c.add != nil {
+			access.New = c.add
+		}
+		if access.Read || access.Written {
+			accesses = append(accesses, access)
+		}
+	}
+
+	slices.SortFunc(accesses, func(a, b Access) int { return CompareKeys(a.Key, b.Key) })
+	return accesses
+}
+
+// Row is the untyped form of [Table.Get]. The caller must not modify the result.
+func (tx *Tx) Row(key Key) Row { return tx.get(key) }
+
+// SetRow is the untyped form of [Table.Put], or of [Table.Add] for a table of sums. A nil row
+// deletes.
+func (tx *Tx) SetRow(key Key, row Row) {
+	if key.Table.Sums && row != nil {
+		tx.add(key, row)
+		return
+	}
+	tx.put(key, slices.Clone(row))
+}
