@@ -9,96 +9,96 @@ import (
 	"github.com/retryproof/retryproof/internal/effect"
 )
 
-// Entry is one effect as one side holds it.
+// Entry is one side's record of an operation.
 type Entry struct {
-	// Reference is our own name of it, the same on both sides; empty on their side for
-	// what was not made by us.
+	// Reference is the application's ID for the operation and is equal on both sides. It is empty
+	// for a remote entry that the application did not create.
 	Reference string `json:"reference"`
-	// Ref is their name of it, such as "ch_1"; empty on our side until it is known.
+	// Ref is the provider's ID, such as "ch_1". It is empty in a local entry until it is known.
 	Ref string `json:"ref"`
-	// Amount is in the other side's unit of Currency.
+	// Amount is in the provider's minor units of Currency.
 	Amount   int64  `json:"amount"`
 	Currency string `json:"currency"`
-	// Shown is the amount as people read it, such as "USD 30.00". Defaults to the two above.
-	Shown string `json:"shown,omitempty"`
-	// State is Succeeded, Failed, Void, or not final.
+	// Formatted is the amount for display, such as "USD 30.00". Defaults to Amount and Currency.
+	Formatted string `json:"formatted,omitempty"`
+	// State is the outcome on this side. It need not be final.
 	State effect.State `json:"state"`
-	// At is when that side made it: our record, their effect.
+	// At is when this side created the entry.
 	At time.Time `json:"at"`
 }
 
-// Kind is a kind of difference.
+// Kind classifies a [Difference].
 type Kind string
 
-// The kinds of differences.
 const (
-	// MissingHere: it succeeded there and we have no record of it.
-	MissingHere Kind = "missing-here"
-	// MissingThere: it is SUCCEEDED here and they do not hold it.
-	MissingThere Kind = "missing-there"
-	// OtherAmount: both have it, with another amount or currency.
-	OtherAmount Kind = "other-amount"
-	// OtherOutcome: it succeeded there and is FAILED or VOID here, or the reverse.
-	OtherOutcome Kind = "other-outcome"
-	// OtherRef: it succeeded on both sides, and we know it by a name that theirs does
-	// not have.
-	OtherRef Kind = "other-ref"
-	// Several: it succeeded more than once there.
-	Several Kind = "several"
-	// SettledLate: they made it long after our record: a late original, or a repeat.
+	// MissingLocal means that a remote entry succeeded and has no local record.
+	MissingLocal Kind = "missing-local"
+	// MissingRemote means that a local entry succeeded and the provider has no record of it.
+	MissingRemote Kind = "missing-remote"
+	// AmountMismatch means that the amounts or currencies differ.
+	AmountMismatch Kind = "amount-mismatch"
+	// OutcomeMismatch means that the local entry is final and exactly one side succeeded.
+	OutcomeMismatch Kind = "outcome-mismatch"
+	// RefMismatch means that both sides succeeded, with different provider IDs.
+	RefMismatch Kind = "ref-mismatch"
+	// Duplicate means that the operation succeeded more than once at the provider.
+	Duplicate Kind = "duplicate"
+	// SettledLate means that the remote entry was created more than [Config].Late after the local
+	// one, by a delayed request or a retry.
 	SettledLate Kind = "settled-late"
-	// Closable: we do not know, and they do. Report.Settled counts those that were
-	// closed by it.
-	Closable Kind = "closable"
-	// Unproved: we do not know, and they do not hold it or have not decided, or it
-	// failed there and what stands beside that was not listed. It stays UNKNOWN.
-	Unproved Kind = "unproved"
+	// Resolvable means that the local outcome is unknown and the remote outcome is final.
+	Resolvable Kind = "resolvable"
+	// Unresolved means that the local outcome stays unknown: the remote entry is missing or
+	// pending, or it failed and other attempts may lie outside the listed range.
+	Unresolved Kind = "unresolved"
 )
 
-// Difference is one thing in which the sides do not agree.
+// Difference is one disagreement between the two sides.
 type Difference struct {
 	Kind Kind `json:"kind"`
-	// Here and There are what each side holds; nil when it holds nothing.
-	Here  *Entry `json:"here,omitempty"`
-	There *Entry `json:"there,omitempty"`
-	// What says it in words.
-	What string `json:"what"`
-	// Settled says that our unknown was closed by There.
+	// Local and Remote are the entries. Either is nil if that side has none.
+	Local  *Entry `json:"local,omitempty"`
+	Remote *Entry `json:"remote,omitempty"`
+	// Detail describes the difference for an operator.
+	Detail string `json:"detail"`
+	// Settled reports that the unknown local outcome was resolved from Remote.
 	Settled bool `json:"settled,omitempty"`
-	// Error is why closing it failed, in the words of Ledger.Settle's error; empty
-	// when it did not fail. One whose answer was lost may have landed: run it again.
+	// Error is the message of the error returned by Ledger.Settle, if any. The write may still
+	// have committed; run the reconciliation again.
 	Error string `json:"error,omitempty"`
 }
 
-// Compare finds the differences between our entries and theirs, matched by
-// Reference, ordered by (reference, kind). there must hold all that they have of each
-// entry of ours: a decline closes an unknown only when nothing stands beside it. late is
-// how long after our record theirs may be made. It is pure.
-func Compare(here, there []Entry, late time.Duration) []Difference {
-	return compare(here, there, late, func(*Entry) bool { return true })
+// Compare matches local and remote entries by Reference and returns their differences, ordered by
+// reference and kind. remote must include every remote entry for each local one, because a decline
+// is evidence only if it is the sole attempt. late is as in [Config]. Compare has no side effects.
+func Compare(local, remote []Entry, late time.Duration) []Difference {
+	return compare(local, remote, late, func(*Entry) bool { return true })
 }
 
-// compare is Compare, where whole reports whether there holds all that they have of one
-// of our entries.
-func compare(here, there []Entry, late time.Duration, whole func(*Entry) bool) []Difference {
+// compare implements Compare. complete reports whether all remote entries for a local entry
+// were listed.
+func compare(local, remote []Entry, late time.Duration, complete func(*Entry) bool) []Difference {
 	ours := map[string]*Entry{}
-	for i := range here {
-		ours[here[i].Reference] = &here[i]
+	for i := range local {
+		ours[local[i].Reference] = &local[i]
 	}
+
 	theirs := map[string][]*Entry{}
 	var out []Difference
-	for i := range there {
-		t := &there[i]
-		if t.Reference == "" || ours[t.Reference] == nil {
-			if t.State == effect.Succeeded {
-				out = append(out, Difference{Kind: MissingHere, There: t, What: fmt.Sprintf("%s of %s succeeded there and is not here", t.Ref, amount(t))})
+	for i := range remote {
+		r := &remote[i]
+		if r.Reference == "" || ours[r.Reference] == nil {
+			if r.State == effect.Succeeded {
+				detail := fmt.Sprintf("%s for %s succeeded at the provider and has no local record", r.Ref, amount(r))
+				out = append(out, Difference{Kind: MissingLocal, Remote: r, Detail: detail})
 			}
 			continue
 		}
-		theirs[t.Reference] = append(theirs[t.Reference], t)
+		theirs[r.Reference] = append(theirs[r.Reference], r)
 	}
-	for i := range here {
-		out = append(out, compareOne(&here[i], theirs[here[i].Reference], late, whole(&here[i]))...)
+
+	for i := range local {
+		out = append(out, compareOne(&local[i], theirs[local[i].Reference], late, complete(&local[i]))...)
 	}
 	slices.SortStableFunc(out, func(a, b Difference) int {
 		return cmp.Or(cmp.Compare(a.reference(), b.reference()), cmp.Compare(a.Kind, b.Kind))
@@ -107,112 +107,110 @@ func compare(here, there []Entry, late time.Duration, whole func(*Entry) bool) [
 }
 
 func (d Difference) reference() string {
-	if d.Here != nil {
-		return d.Here.Reference
+	if d.Local != nil {
+		return d.Local.Reference
 	}
-	return d.There.Reference
+	return d.Remote.Reference
 }
 
 func amount(e *Entry) string {
-	if e.Shown != "" {
-		return e.Shown
+	if e.Formatted != "" {
+		return e.Formatted
 	}
 	return fmt.Sprintf("%d %s", e.Amount, e.Currency)
 }
 
-// compareOne compares one of our entries with theirs of its name. When these are not
-// the whole of it, a success among them is evidence all the same; that nothing stands
-// beside a decline is not, nor is that a success is not among them.
-func compareOne(h *Entry, theirs []*Entry, late time.Duration, whole bool) []Difference {
-	t, successes := theirVerdict(theirs, h.Ref)
+// compareOne compares a local entry with the remote entries that have its reference. If the list
+// is incomplete, a success is still evidence, but a lone decline or a missing success is not.
+func compareOne(l *Entry, theirs []*Entry, late time.Duration, complete bool) []Difference {
+	r, successes := pickRemote(theirs, l.Ref)
 	var out []Difference
-	say := func(k Kind, format string, args ...any) {
-		out = append(out, Difference{Kind: k, Here: h, There: t, What: fmt.Sprintf(format, args...)})
+	report := func(k Kind, format string, args ...any) {
+		out = append(out, Difference{Kind: k, Local: l, Remote: r, Detail: fmt.Sprintf(format, args...)})
 	}
+
 	if successes > 1 {
-		say(Several, "it succeeded %d times there", successes)
+		report(Duplicate, "succeeded %d times at the provider", successes)
 	}
 	switch {
-	case t != nil && (t.Amount != h.Amount || t.Currency != h.Currency) && counts(h, t):
-		say(OtherAmount, "%s %s there, %s %s here", amount(t), shownState(t), amount(h), h.State)
-		return out // an entry that does not fit is no evidence
-	case !h.State.Final():
-		if kind, what := unknownHere(h, t, successes, whole); kind != "" {
-			say(kind, "%s", what)
+	case r != nil && (r.Amount != l.Amount || r.Currency != l.Currency) && amountMatters(l, r):
+		report(AmountMismatch, "%s %s at the provider, %s %s locally", amount(r), formatState(r), amount(l), l.State)
+		return out // an entry with another amount is not evidence
+	case !l.State.Final():
+		if kind, detail := compareUnknown(l, r, successes, complete); kind != "" {
+			report(kind, "%s", detail)
 		}
 	default:
-		if kind, what := finalHere(h, t, whole); kind != "" {
-			say(kind, "%s", what)
+		if kind, detail := compareFinal(l, r, complete); kind != "" {
+			report(kind, "%s", detail)
 		}
 	}
-	if t != nil && t.State == effect.Succeeded && t.At.Sub(h.At) > late {
-		say(SettledLate, "they made it %v after our record", t.At.Sub(h.At).Round(time.Second))
+
+	if r != nil && r.State == effect.Succeeded && r.At.Sub(l.At) > late {
+		report(SettledLate, "created at the provider %v after the local record", r.At.Sub(l.At).Round(time.Second))
 	}
 	return out
 }
 
-// unknownHere says whether t, the one of theirs that counts, closes our unknown; nothing
-// when it succeeded more than once there.
-func unknownHere(h, t *Entry, successes int, whole bool) (Kind, string) {
-	switch failed := t != nil && t.State == effect.Failed; {
-	case successes == 1 || failed && whole:
-		return Closable, fmt.Sprintf("it is %s here and %s there", h.State, t.State)
+// compareUnknown classifies a local entry that is not final. It returns no kind if the operation
+// succeeded more than once at the provider.
+func compareUnknown(l, r *Entry, successes int, complete bool) (Kind, string) {
+	switch failed := r != nil && r.State == effect.Failed; {
+	case successes == 1 || failed && complete:
+		return Resolvable, fmt.Sprintf("%s locally, %s at the provider", l.State, r.State)
 	case failed:
-		return Unproved, fmt.Sprintf("it is %s here and %s there, but our record is of %s, outside the period: what they hold beside it was not listed; compare that period",
-			h.State, t.State, h.At.UTC().Format(time.RFC3339))
+		return Unresolved, fmt.Sprintf("%s locally, %s at the provider; the local record from %s is outside the period, "+
+			"so other attempts were not listed; reconcile that period",
+			l.State, r.State, l.At.UTC().Format(time.RFC3339))
 	case successes == 0:
-		return Unproved, fmt.Sprintf("it is %s here, and they have no outcome of it: that proves nothing", h.State)
+		return Unresolved, fmt.Sprintf("%s locally; the provider lists no outcome, which is not proof of failure", l.State)
 	}
 	return "", ""
 }
 
-// finalHere says how t, the one of theirs that counts, differs from what is final here;
-// nothing when it does not.
-func finalHere(h, t *Entry, whole bool) (Kind, string) {
-	there := t != nil && t.State == effect.Succeeded
+// compareFinal classifies a final local entry. It returns no kind if the two sides agree.
+func compareFinal(l, r *Entry, complete bool) (Kind, string) {
+	succeeded := r != nil && r.State == effect.Succeeded
 	switch {
-	case h.State != effect.Succeeded && there:
-		return OtherOutcome, fmt.Sprintf("it is %s here and %s there", h.State, shownState(t))
-	case h.State != effect.Succeeded:
+	case l.State != effect.Succeeded && succeeded:
+		return OutcomeMismatch, fmt.Sprintf("%s locally, %s at the provider", l.State, formatState(r))
+	case l.State != effect.Succeeded:
 		return "", ""
-	case !whole && (t == nil || !there && t.Ref != h.Ref):
-		return "", "" // its success may be where we did not look: the record's own period tells
-	case t == nil:
-		return MissingThere, "it is SUCCEEDED here and not there"
-	case !there:
-		return OtherOutcome, fmt.Sprintf("it is %s here and %s there", h.State, shownState(t))
-	case h.Ref != "" && t.Ref != h.Ref:
-		return OtherRef, fmt.Sprintf("it is %s here and %s there", h.Ref, t.Ref)
+	case !complete && (r == nil || !succeeded && r.Ref != l.Ref):
+		return "", "" // the success may lie outside the listed range
+	case r == nil:
+		return MissingRemote, "SUCCEEDED locally, missing at the provider"
+	case !succeeded:
+		return OutcomeMismatch, fmt.Sprintf("%s locally, %s at the provider", l.State, formatState(r))
+	case l.Ref != "" && r.Ref != l.Ref:
+		return RefMismatch, fmt.Sprintf("%s locally, %s at the provider", l.Ref, r.Ref)
 	}
 	return "", ""
 }
 
-// counts reports whether another amount matters between the two: money moved on both
-// sides, or their entry would close our unknown. What is VOID or FAILED here and
-// succeeded there is another outcome, whatever the amount.
-func counts(h, t *Entry) bool {
-	return !h.State.Final() && t.State != effect.Unknown || h.State == effect.Succeeded && t.State == effect.Succeeded
+// amountMatters reports whether money moved on both sides or the remote entry would resolve an
+// unknown outcome. Otherwise a disagreement is an OutcomeMismatch, whatever the amounts.
+func amountMatters(l, r *Entry) bool {
+	return !l.State.Final() && r.State != effect.Unknown || l.State == effect.Succeeded && r.State == effect.Succeeded
 }
 
-// shownState is the state in words: what they have and have not decided is not
-// unknown to them.
-func shownState(e *Entry) string {
+// formatState returns the state for display. The provider's non-final state is not "unknown".
+func formatState(e *Entry) string {
 	if e.State == effect.Unknown && e.Ref != "" {
 		return "undecided"
 	}
 	return string(e.State)
 }
 
-// theirVerdict picks the entry that counts: a success before anything else, the one
-// that we know before others, and a definite failure only when there is nothing
-// beside it.
-func theirVerdict(theirs []*Entry, ref string) (*Entry, int) {
+// pickRemote returns the decisive remote entry and the number of successes. It prefers the success
+// with the given ref, then any success. It picks another entry only if it is the sole one.
+func pickRemote(theirs []*Entry, ref string) (*Entry, int) {
 	var picked *Entry
 	successes := 0
-	for _, t := range theirs {
-		if t.State == effect.Succeeded {
-			if successes == 0 || ref != "" && t.Ref == ref {
-				picked = t
+	for _, r := range theirs {
+		if r.State == effect.Succeeded {
+			if successes == 0 || ref != "" && r.Ref == ref {
+				picked = r
 			}
 			successes++
 		}

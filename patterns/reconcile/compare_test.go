@@ -17,7 +17,7 @@ func entry(reference, ref string, amount int64, state effect.State) reconcile.En
 	return reconcile.Entry{Reference: reference, Ref: ref, Amount: amount, Currency: "USD", State: state, At: start}
 }
 
-func (c comparison) there() []reconcile.Entry {
+func (c comparison) remote() []reconcile.Entry {
 	var out []reconcile.Entry
 	for i, state := range c.theirs {
 		out = append(out, entry("pay_1", fmt.Sprintf("ch_%d", i+1), 3000, state))
@@ -32,7 +32,7 @@ func (c comparison) there() []reconcile.Entry {
 // hold of it; change alters the last of theirs.
 type comparison struct {
 	name   string
-	here   effect.State
+	local  effect.State
 	theirs []effect.State
 	change []func(*reconcile.Entry)
 	want   []reconcile.Kind
@@ -52,48 +52,48 @@ func inTime(e *reconcile.Entry)        { e.At = start.Add(time.Minute) }
 func late(e *reconcile.Entry)          { e.At = start.Add(time.Minute + time.Second) }
 
 var comparisons = []comparison{
-	{name: "both succeeded", here: effect.Succeeded, theirs: states{effect.Succeeded}},
-	{name: "both failed", here: effect.Failed, theirs: states{effect.Failed}},
-	{name: "failed here, nothing there", here: effect.Failed},
-	{name: "void here, nothing there", here: effect.Void},
-	{name: "failed here, undecided there", here: effect.Failed, theirs: states{effect.Unknown}},
-	{name: "a decline beside the success", here: effect.Succeeded, theirs: states{effect.Succeeded, effect.Failed}},
+	{name: "both succeeded", local: effect.Succeeded, theirs: states{effect.Succeeded}},
+	{name: "both failed", local: effect.Failed, theirs: states{effect.Failed}},
+	{name: "failed here, nothing there", local: effect.Failed},
+	{name: "void here, nothing there", local: effect.Void},
+	{name: "failed here, undecided there", local: effect.Failed, theirs: states{effect.Unknown}},
+	{name: "a decline beside the success", local: effect.Succeeded, theirs: states{effect.Succeeded, effect.Failed}},
 
-	{name: "not there", here: effect.Succeeded, want: kinds{reconcile.MissingThere}},
-	{name: "two declines for one success", here: effect.Succeeded, theirs: states{effect.Failed, effect.Failed}, want: kinds{reconcile.MissingThere}},
-	{name: "failed there", here: effect.Succeeded, theirs: states{effect.Failed}, want: kinds{reconcile.OtherOutcome}},
-	{name: "undecided there", here: effect.Succeeded, theirs: states{effect.Unknown}, want: kinds{reconcile.OtherOutcome}},
-	{name: "failed here", here: effect.Failed, theirs: states{effect.Succeeded}, want: kinds{reconcile.OtherOutcome}},
-	{name: "void here", here: effect.Void, theirs: states{effect.Succeeded}, want: kinds{reconcile.OtherOutcome}},
-	{name: "void here, another amount", here: effect.Void, theirs: states{effect.Succeeded}, change: changed(otherAmount), want: kinds{reconcile.OtherOutcome}},
-	{name: "failed here, another amount", here: effect.Failed, theirs: states{effect.Succeeded}, change: changed(otherAmount), want: kinds{reconcile.OtherOutcome}},
+	{name: "not there", local: effect.Succeeded, want: kinds{reconcile.MissingRemote}},
+	{name: "two declines for one success", local: effect.Succeeded, theirs: states{effect.Failed, effect.Failed}, want: kinds{reconcile.MissingRemote}},
+	{name: "failed there", local: effect.Succeeded, theirs: states{effect.Failed}, want: kinds{reconcile.OutcomeMismatch}},
+	{name: "undecided there", local: effect.Succeeded, theirs: states{effect.Unknown}, want: kinds{reconcile.OutcomeMismatch}},
+	{name: "failed here", local: effect.Failed, theirs: states{effect.Succeeded}, want: kinds{reconcile.OutcomeMismatch}},
+	{name: "void here", local: effect.Void, theirs: states{effect.Succeeded}, want: kinds{reconcile.OutcomeMismatch}},
+	{name: "void here, another amount", local: effect.Void, theirs: states{effect.Succeeded}, change: changed(otherAmount), want: kinds{reconcile.OutcomeMismatch}},
+	{name: "failed here, another amount", local: effect.Failed, theirs: states{effect.Succeeded}, change: changed(otherAmount), want: kinds{reconcile.OutcomeMismatch}},
 
-	{name: "another amount", here: effect.Succeeded, theirs: states{effect.Succeeded}, change: changed(otherAmount), want: kinds{reconcile.OtherAmount}},
-	{name: "another currency", here: effect.Succeeded, theirs: states{effect.Succeeded}, change: changed(otherCurrency), want: kinds{reconcile.OtherAmount}},
-	{name: "another name", here: effect.Succeeded, theirs: states{effect.Succeeded}, change: changed(otherRef), want: kinds{reconcile.OtherRef}},
+	{name: "another amount", local: effect.Succeeded, theirs: states{effect.Succeeded}, change: changed(otherAmount), want: kinds{reconcile.AmountMismatch}},
+	{name: "another currency", local: effect.Succeeded, theirs: states{effect.Succeeded}, change: changed(otherCurrency), want: kinds{reconcile.AmountMismatch}},
+	{name: "another name", local: effect.Succeeded, theirs: states{effect.Succeeded}, change: changed(otherRef), want: kinds{reconcile.RefMismatch}},
 
-	{name: "twice", here: effect.Succeeded, theirs: states{effect.Succeeded, effect.Succeeded}, want: kinds{reconcile.Several}},
-	{name: "twice, ours among them in any order", here: effect.Succeeded, theirs: states{effect.Failed, effect.Succeeded, effect.Succeeded},
-		change: changed(func(e *reconcile.Entry) { e.Ref = "ch_1" }), want: kinds{reconcile.Several}},
-	{name: "twice, unknown here", here: effect.Unknown, theirs: states{effect.Succeeded, effect.Succeeded}, want: kinds{reconcile.Several}},
-	{name: "twice, void here", here: effect.Void, theirs: states{effect.Succeeded, effect.Succeeded}, want: kinds{reconcile.OtherOutcome, reconcile.Several}},
+	{name: "twice", local: effect.Succeeded, theirs: states{effect.Succeeded, effect.Succeeded}, want: kinds{reconcile.Duplicate}},
+	{name: "twice, ours among them in any order", local: effect.Succeeded, theirs: states{effect.Failed, effect.Succeeded, effect.Succeeded},
+		change: changed(func(e *reconcile.Entry) { e.Ref = "ch_1" }), want: kinds{reconcile.Duplicate}},
+	{name: "twice, unknown here", local: effect.Unknown, theirs: states{effect.Succeeded, effect.Succeeded}, want: kinds{reconcile.Duplicate}},
+	{name: "twice, void here", local: effect.Void, theirs: states{effect.Succeeded, effect.Succeeded}, want: kinds{reconcile.OutcomeMismatch, reconcile.Duplicate}},
 
-	{name: "a little later", here: effect.Succeeded, theirs: states{effect.Succeeded}, change: changed(inTime)},
-	{name: "late", here: effect.Succeeded, theirs: states{effect.Succeeded}, change: changed(late), want: kinds{reconcile.SettledLate}},
-	{name: "late, unknown here", here: effect.Unknown, theirs: states{effect.Succeeded}, change: changed(late), want: kinds{reconcile.Closable, reconcile.SettledLate}},
-	{name: "a late decline", here: effect.Failed, theirs: states{effect.Failed}, change: changed(late)},
+	{name: "a little later", local: effect.Succeeded, theirs: states{effect.Succeeded}, change: changed(inTime)},
+	{name: "late", local: effect.Succeeded, theirs: states{effect.Succeeded}, change: changed(late), want: kinds{reconcile.SettledLate}},
+	{name: "late, unknown here", local: effect.Unknown, theirs: states{effect.Succeeded}, change: changed(late), want: kinds{reconcile.Resolvable, reconcile.SettledLate}},
+	{name: "a late decline", local: effect.Failed, theirs: states{effect.Failed}, change: changed(late)},
 
-	{name: "unknown here, succeeded there", here: effect.Unknown, theirs: states{effect.Succeeded}, want: kinds{reconcile.Closable}},
-	{name: "pending here, succeeded there", here: effect.Pending, theirs: states{effect.Succeeded}, want: kinds{reconcile.Closable}},
-	{name: "unknown here, declined there", here: effect.Unknown, theirs: states{effect.Failed}, want: kinds{reconcile.Closable}},
-	{name: "unknown here, success and decline there", here: effect.Unknown, theirs: states{effect.Failed, effect.Succeeded}, want: kinds{reconcile.Closable}},
-	{name: "unknown here, nothing there", here: effect.Unknown, want: kinds{reconcile.Unproved}},
-	{name: "unknown here, undecided there", here: effect.Unknown, theirs: states{effect.Unknown}, want: kinds{reconcile.Unproved}},
-	{name: "unknown here, undecided there with another amount", here: effect.Unknown, theirs: states{effect.Unknown}, change: changed(otherAmount), want: kinds{reconcile.Unproved}},
-	{name: "unknown here, two declines there", here: effect.Unknown, theirs: states{effect.Failed, effect.Failed}, want: kinds{reconcile.Unproved}},
-	{name: "unknown here, a decline beside what is undecided", here: effect.Unknown, theirs: states{effect.Failed, effect.Unknown}, want: kinds{reconcile.Unproved}},
-	{name: "unknown here, another amount there", here: effect.Unknown, theirs: states{effect.Succeeded}, change: changed(otherAmount), want: kinds{reconcile.OtherAmount}},
-	{name: "unknown here, a decline of another amount there", here: effect.Unknown, theirs: states{effect.Failed}, change: changed(otherAmount), want: kinds{reconcile.OtherAmount}},
+	{name: "unknown here, succeeded there", local: effect.Unknown, theirs: states{effect.Succeeded}, want: kinds{reconcile.Resolvable}},
+	{name: "pending here, succeeded there", local: effect.Pending, theirs: states{effect.Succeeded}, want: kinds{reconcile.Resolvable}},
+	{name: "unknown here, declined there", local: effect.Unknown, theirs: states{effect.Failed}, want: kinds{reconcile.Resolvable}},
+	{name: "unknown here, success and decline there", local: effect.Unknown, theirs: states{effect.Failed, effect.Succeeded}, want: kinds{reconcile.Resolvable}},
+	{name: "unknown here, nothing there", local: effect.Unknown, want: kinds{reconcile.Unresolved}},
+	{name: "unknown here, undecided there", local: effect.Unknown, theirs: states{effect.Unknown}, want: kinds{reconcile.Unresolved}},
+	{name: "unknown here, undecided there with another amount", local: effect.Unknown, theirs: states{effect.Unknown}, change: changed(otherAmount), want: kinds{reconcile.Unresolved}},
+	{name: "unknown here, two declines there", local: effect.Unknown, theirs: states{effect.Failed, effect.Failed}, want: kinds{reconcile.Unresolved}},
+	{name: "unknown here, a decline beside what is undecided", local: effect.Unknown, theirs: states{effect.Failed, effect.Unknown}, want: kinds{reconcile.Unresolved}},
+	{name: "unknown here, another amount there", local: effect.Unknown, theirs: states{effect.Succeeded}, change: changed(otherAmount), want: kinds{reconcile.AmountMismatch}},
+	{name: "unknown here, a decline of another amount there", local: effect.Unknown, theirs: states{effect.Failed}, change: changed(otherAmount), want: kinds{reconcile.AmountMismatch}},
 }
 
 // case 22: what closes an unknown is definite, alone and fits.
@@ -103,17 +103,17 @@ func TestEveryDifferenceIsNamed(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
 			ref := ""
-			if c.here == effect.Succeeded {
+			if c.local == effect.Succeeded {
 				ref = "ch_1"
 			}
-			got := reconcile.Compare([]reconcile.Entry{entry("pay_1", ref, 3000, c.here)}, c.there(), time.Minute)
+			got := reconcile.Compare([]reconcile.Entry{entry("pay_1", ref, 3000, c.local)}, c.remote(), time.Minute)
 			wantKinds(t, got, c.want)
 			for _, d := range got {
-				if d.Here == nil || d.Here.Reference != "pay_1" || d.What == "" || d.Settled {
+				if d.Local == nil || d.Local.Reference != "pay_1" || d.Detail == "" || d.Settled {
 					t.Errorf("got %+v, want our record, words, and nothing settled", d)
 				}
-				if c.here.Final() && (d.Kind == reconcile.Closable || d.Kind == reconcile.Unproved) {
-					t.Errorf("%s is final and %s", c.here, d.Kind)
+				if c.local.Final() && (d.Kind == reconcile.Resolvable || d.Kind == reconcile.Unresolved) {
+					t.Errorf("%s is final and %s", c.local, d.Kind)
 				}
 			}
 		})
@@ -137,8 +137,8 @@ func TestWhatIsNotHereIsReportedWhenMoneyMoved(t *testing.T) {
 		entry("pay_2", "ch_2", 500, effect.Succeeded), entry("", "ch_1", 700, effect.Succeeded),
 		entry("pay_3", "ch_3", 900, effect.Failed), entry("", "ch_4", 900, effect.Unknown),
 	}, time.Minute)
-	wantKinds(t, got, kinds{reconcile.MissingHere, reconcile.MissingHere})
-	if len(got) == 2 && (got[0].There.Ref != "ch_1" || got[1].There.Ref != "ch_2" || got[0].Here != nil || !strings.Contains(got[0].What, "700 USD")) {
+	wantKinds(t, got, kinds{reconcile.MissingLocal, reconcile.MissingLocal})
+	if len(got) == 2 && (got[0].Remote.Ref != "ch_1" || got[1].Remote.Ref != "ch_2" || got[0].Local != nil || !strings.Contains(got[0].Detail, "700 USD")) {
 		t.Errorf("got %+v, want what was made by hand first", got)
 	}
 }
@@ -146,30 +146,30 @@ func TestWhatIsNotHereIsReportedWhenMoneyMoved(t *testing.T) {
 // The order of either list changes nothing in the report.
 func TestTheReportDoesNotDependOnTheOrderOfTheLists(t *testing.T) {
 	t.Parallel()
-	var here, there []reconcile.Entry
+	var local, remote []reconcile.Entry
 	for i, c := range comparisons {
 		name := fmt.Sprintf("pay_%02d", i)
-		h := entry(name, "", 3000, c.here)
-		if c.here == effect.Succeeded {
+		h := entry(name, "", 3000, c.local)
+		if c.local == effect.Succeeded {
 			h.Ref = "ch_1"
 		}
-		here = append(here, h)
-		for _, t := range c.there() {
+		local = append(local, h)
+		for _, t := range c.remote() {
 			t.Reference = name
-			there = append(there, t)
+			remote = append(remote, t)
 		}
 	}
 	words := func(list []reconcile.Difference) string {
 		var b strings.Builder
 		for _, d := range list {
-			fmt.Fprintln(&b, d.Kind, d.Here.Reference)
+			fmt.Fprintln(&b, d.Kind, d.Local.Reference)
 		}
 		return b.String()
 	}
-	want := words(reconcile.Compare(here, there, time.Minute))
-	slices.Reverse(here)
-	slices.Reverse(there)
-	if got := words(reconcile.Compare(here, there, time.Minute)); got != want {
+	want := words(reconcile.Compare(local, remote, time.Minute))
+	slices.Reverse(local)
+	slices.Reverse(remote)
+	if got := words(reconcile.Compare(local, remote, time.Minute)); got != want {
 		t.Errorf("got\n%s\nwant\n%s", got, want)
 	}
 }

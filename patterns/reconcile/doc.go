@@ -1,19 +1,17 @@
-// Package reconcile compares what another company says that it did with what our
-// ledger says, for a period: the last word about money.
+// Package reconcile compares a provider's records (remote) with the application's own (local) for
+// a period and reports the differences.
 //
-// Promises:
-//   - every entry of either side that begins in the period is looked at once, and
-//     each difference is reported by its kind: missing here, missing there, another
-//     amount, another outcome, several for one, settled late, unproved;
-//   - an unknown outcome of ours is closed only by an entry of theirs that is definite
-//     and matches, and by a decline only when all around our record was listed and nothing
-//     stands beside it; that nothing is found closes nothing, since a list may lag;
-//   - an unknown that cannot be closed is reported with the reason, and keeps no other
-//     from being closed;
-//   - comparing changes nothing on the other side.
+// Guarantees:
+//   - Every entry that either side created in the period is compared once, and each difference
+//     is reported with its [Kind].
+//   - An unknown local outcome is resolved only by a final remote entry with the same amount. A
+//     decline resolves it only if it is the sole remote entry and the whole time range around the
+//     local record was listed. A missing entry resolves nothing, because a listing may lag.
+//   - A failure to resolve one outcome is reported and does not block the others.
+//   - Nothing is changed at the provider.
 //
-// Does not promise: to repair. A difference is left to a person.
+// The package does not repair any other difference; an operator must review it.
 //
-// Crash points: a run that ends early has settled some unknowns, each with its
-// evidence, and reported nothing; run it again.
+// Crash points: an interrupted run has resolved some unknown outcomes, each with its evidence, and
+// returned no report. Run it again.
 package reconcile

@@ -10,7 +10,7 @@ import (
 	"github.com/retryproof/retryproof/patterns/reconcile"
 )
 
-// A day's records are compared, and what is unknown here and definite there is closed.
+// Compare one day's records and resolve the unknown outcomes that are final at the provider.
 func ExampleRun() {
 	ours, theirs := &books{}, &books{}
 	ours.add("pay_1", "ch_1", effect.Succeeded, time.Hour)
@@ -29,9 +29,9 @@ func ExampleRun() {
 		fmt.Println(err)
 	}
 	// Output:
-	// 2026-03-01T12:00:00Z to 2026-03-02T12:00:00Z: 3 records here, 3 there, 3 differences, 1 unknowns closed
-	// kind          reference  there               here              what
-	// missing-here             SUCCEEDED 3000 USD  –                 ch_4 of 3000 USD succeeded there and is not here
-	// closed        pay_2      SUCCEEDED 3000 USD  UNKNOWN 3000 USD  it is UNKNOWN here and SUCCEEDED there
-	// unproved      pay_3      –                   UNKNOWN 3000 USD  it is UNKNOWN here, and they have no outcome of it: that proves nothing
+	// 2026-03-01T12:00:00Z to 2026-03-02T12:00:00Z: 3 local records, 3 remote, 3 differences, 1 resolved
+	// kind           reference  remote              local             detail
+	// missing-local             SUCCEEDED 3000 USD  –                 ch_4 for 3000 USD succeeded at the provider and has no local record
+	// resolved       pay_2      SUCCEEDED 3000 USD  UNKNOWN 3000 USD  UNKNOWN locally, SUCCEEDED at the provider
+	// unresolved     pay_3      –                   UNKNOWN 3000 USD  UNKNOWN locally; the provider lists no outcome, which is not proof of failure
 }

@@ -24,11 +24,11 @@ func TestADeclineClosesOnlyARecordOfThePeriod(t *testing.T) {
 	theirs.add("pay_1", "ch_1", effect.Succeeded, -day)
 	theirs.add("pay_1", "ch_2", effect.Failed, time.Hour)
 	r := run(t, ours, theirs, reconcile.Config{Settle: true})
-	wantKinds(t, r.Differences, kinds{reconcile.Unproved})
+	wantKinds(t, r.Differences, kinds{reconcile.Unresolved})
 	if len(ours.settled) != 0 || r.Settled != 0 || !r.Open() {
 		t.Fatalf("got %v closed, want nothing: %+v", ours.settled, r)
 	}
-	if got := r.Differences[0].What; !strings.Contains(got, "outside the period") || !strings.Contains(got, "2026-02-28T12:00:00Z") {
+	if got := r.Differences[0].Detail; !strings.Contains(got, "outside the period") || !strings.Contains(got, "2026-02-28T12:00:00Z") {
 		t.Errorf("got %q, want why it stays open and which period tells", got)
 	}
 	// Its own period has both.
@@ -70,8 +70,8 @@ func TestARecordOfAnotherPeriodIsNotMissingThere(t *testing.T) {
 		{"another one failed", []reconcile.Entry{entry("pay_1", "ch_2", 3000, effect.Failed)}, nil},
 		{"two others failed", []reconcile.Entry{entry("pay_1", "ch_2", 3000, effect.Failed), entry("pay_1", "ch_3", 3000, effect.Failed)}, nil},
 		{"another one is undecided", []reconcile.Entry{entry("pay_1", "ch_2", 3000, effect.Unknown)}, nil},
-		{"this one failed", []reconcile.Entry{entry("pay_1", "ch_1", 3000, effect.Failed)}, kinds{reconcile.OtherOutcome}},
-		{"another one succeeded", []reconcile.Entry{entry("pay_1", "ch_2", 3000, effect.Succeeded)}, kinds{reconcile.OtherRef, reconcile.SettledLate}},
+		{"this one failed", []reconcile.Entry{entry("pay_1", "ch_1", 3000, effect.Failed)}, kinds{reconcile.OutcomeMismatch}},
+		{"another one succeeded", []reconcile.Entry{entry("pay_1", "ch_2", 3000, effect.Succeeded)}, kinds{reconcile.RefMismatch, reconcile.SettledLate}},
 	} {
 		ours, theirs := &books{}, &books{entries: c.theirs}
 		ours.add("pay_1", "ch_1", effect.Succeeded, -48*time.Hour)
@@ -98,11 +98,11 @@ func TestASuccessOnEachOfTwoDaysIsReported(t *testing.T) {
 			}
 			for _, d := range r.Differences {
 				if seen = append(seen, d.Kind); d.Settled {
-					ours.entries[0].State, ours.entries[0].Ref = d.There.State, d.There.Ref
+					ours.entries[0].State, ours.entries[0].Ref = d.Remote.State, d.Remote.Ref
 				}
 			}
 		}
-		if !slices.Equal(seen, kinds{reconcile.Closable, reconcile.OtherRef}) {
+		if !slices.Equal(seen, kinds{reconcile.Resolvable, reconcile.RefMismatch}) {
 			t.Errorf("got %v, want the second one reported", seen)
 		}
 	}

@@ -13,37 +13,38 @@ import (
 	"github.com/retryproof/retryproof/internal/clip"
 )
 
-// Remote lists what the other side holds.
+// Remote lists the provider's records.
 type Remote interface {
-	// List returns entries that were made in [from, to), in a total order, a page at a
-	// time: next is what to pass as after for the next page, empty at the end.
+	// List returns one page of the entries created in [from, to), in a stable order. Pass next
+	// as after to get the following page; it is empty on the last page.
 	List(ctx context.Context, from, to time.Time, after string) (page []Entry, next string, err error)
 }
 
-// Ledger is what we hold.
+// Ledger reads and resolves the application's own records.
 type Ledger interface {
-	// List is as Remote's, for our records.
+	// List is like Remote.List, for local records.
 	List(ctx context.Context, from, to time.Time, after string) (page []Entry, next string, err error)
-	// Get finds one of ours by its reference, whenever it was made.
+	// Get returns the local entry with the given reference, from any period.
 	Get(ctx context.Context, reference string) (e Entry, found bool, err error)
-	// Settle closes one of ours that is not final with what they say of it, with the
-	// evidence. It reports false when it is final by now.
-	Settle(ctx context.Context, reference string, there Entry) (bool, error)
+	// Settle records the remote outcome, as evidence, for a local entry that is not final. It
+	// reports false if the entry has become final in the meantime.
+	Settle(ctx context.Context, reference string, remote Entry) (bool, error)
 }
 
-// Config sets a run. The zero value works, and settles nothing.
+// Config configures [Run]. The zero value only reports differences.
 type Config struct {
-	// Slack widens the period on the other side, since a record and what it became
-	// are not made at one time. What they made later than that is reported as missing
-	// there, or stays unproved: run an older period again. Defaults to 1 h.
+	// Slack widens the remote period at both ends, because the two sides create their entries at
+	// different times. A remote entry created even later is reported as MissingRemote or
+	// Unresolved; reconcile the earlier period again. Defaults to 1 hour.
 	Slack time.Duration
-	// Late is how long after our record theirs may be made. Defaults to 1 min.
+	// Late is the delay between the local and the remote entry above which SettledLate is
+	// reported. Defaults to 1 minute.
 	Late time.Duration
-	// Settle closes what is unknown here and definite there. Defaults to false.
+	// Settle resolves unknown local outcomes that are final at the provider.
 	Settle bool
 }
 
-// Validate returns everything that is wrong with the configuration at once.
+// Validate returns an error if a duration is negative.
 func (c Config) Validate() error {
 	if c.Slack < 0 || c.Late < 0 {
 		return fmt.Errorf("reconcile: Slack %v and Late %v must not be negative", c.Slack, c.Late)
@@ -55,87 +56,91 @@ func (c Config) Validate() error {
 type Report struct {
 	From time.Time `json:"from"`
 	To   time.Time `json:"to"`
-	// Here and There count the entries that were looked at.
-	Here  int `json:"here"`
-	There int `json:"there"`
-	// Settled counts unknowns that were closed, and Failed those whose closing failed:
-	// Difference.Error says why.
+	// Local and Remote count the entries that were compared.
+	Local  int `json:"local"`
+	Remote int `json:"remote"`
+	// Settled counts the unknown outcomes that were resolved. Failed counts those for which
+	// Ledger.Settle returned an error; see Difference.Error.
 	Settled     int          `json:"settled"`
 	Failed      int          `json:"failed"`
 	Differences []Difference `json:"differences"`
 }
 
-// Open reports whether a person has something to look at.
+// Open reports whether any difference still needs an operator's attention.
 func (r Report) Open() bool {
 	return slices.ContainsFunc(r.Differences, func(d Difference) bool { return !d.Settled })
 }
 
-// Run compares the entries of [from, to). One of theirs that lies in the period and
-// whose record of ours does not is compared with that record; a decline does not close
-// it then, since what stands beside it may lie where we did not look.
+// Run compares the entries created in [from, to). A remote entry in the period is also compared
+// with a local record outside it. In that case a decline resolves nothing, because other attempts
+// may lie outside the listed range.
 //
-// Errors: the period or the configuration is wrong, or records cannot be read; nothing
-// was changed then. What fails later is in the report: an unknown that cannot be closed
-// has a Difference.Error and keeps no other from being closed.
+// Run returns an error, having changed nothing, if the period or config is invalid or a listing
+// fails. Errors from Ledger.Settle are reported in Difference.Error and do not stop the run.
 func Run(ctx context.Context, ours Ledger, theirs Remote, from, to time.Time, config Config) (Report, error) {
 	r := Report{From: from, To: to, Differences: []Difference{}}
 	if err := config.Validate(); err != nil {
 		return r, err
 	}
 	if !from.Before(to) {
-		return r, errors.New("reconcile: the period ends before it begins")
+		return r, errors.New("reconcile: from must be before to")
 	}
+
 	slack, late := cmp.Or(config.Slack, time.Hour), cmp.Or(config.Late, time.Minute)
-	here, err := all(ctx, ours, from, to, func(e Entry) string { return e.Reference })
+	local, err := listAll(ctx, ours, from, to, func(e Entry) string { return e.Reference })
 	if err != nil {
-		return r, fmt.Errorf("reconcile: our records: %w", err)
+		return r, fmt.Errorf("reconcile: list local records: %w", err)
 	}
-	there, err := all(ctx, theirs, from.Add(-slack), to.Add(slack), func(e Entry) string { return e.Ref })
+	remote, err := listAll(ctx, theirs, from.Add(-slack), to.Add(slack), func(e Entry) string { return e.Ref })
 	if err != nil {
-		return r, fmt.Errorf("reconcile: their records: %w", err)
+		return r, fmt.Errorf("reconcile: list remote records: %w", err)
 	}
+
 	known := map[string]bool{}
-	for _, e := range here {
+	for _, e := range local {
 		known[e.Reference] = true
 	}
 	inside := func(e Entry) bool { return !e.At.Before(from) && e.At.Before(to) }
-	for _, t := range there {
+	for _, t := range remote {
 		if !known[t.Reference] && inside(t) && t.Reference != "" {
 			e, found, err := ours.Get(ctx, t.Reference)
 			if err != nil {
-				return r, fmt.Errorf("reconcile: our records: %w", err)
+				return r, fmt.Errorf("reconcile: list local records: %w", err)
 			}
 			if found {
-				here, known[t.Reference] = append(here, e), true
+				local, known[t.Reference] = append(local, e), true
 			}
 		}
 	}
+
 	var relevant []Entry
-	for _, t := range there { // one outside may belong to a record that one inside has found
+	for _, t := range remote { // second pass: Get may have added references
 		if inside(t) || known[t.Reference] {
 			relevant = append(relevant, t)
 		}
 	}
-	r.Here, r.There = len(here), len(relevant)
-	// Only around a record of the period itself was a whole slack listed to either side.
-	r.Differences = append(r.Differences, compare(here, relevant, late, func(e *Entry) bool { return inside(*e) })...)
+	r.Local, r.Remote = len(local), len(relevant)
+
+	// The full slack was listed only around local records inside the period.
+	r.Differences = append(r.Differences, compare(local, relevant, late, func(e *Entry) bool { return inside(*e) })...)
 	if config.Settle {
 		r.settle(ctx, ours)
 	}
 	return r, nil
 }
 
-// settle closes what they know and we do not. One that is refused for good must not
-// keep the others open, nor the report from whoever is to read it.
+// settle resolves the Resolvable differences. It continues after an error, so that one bad entry
+// blocks neither the others nor the report.
 func (r *Report) settle(ctx context.Context, ours Ledger) {
 	for i := range r.Differences {
 		d := &r.Differences[i]
-		if d.Kind != Closable {
+		if d.Kind != Resolvable {
 			continue
 		}
-		done, err := false, ctx.Err() // told to stop: begin nothing
+
+		done, err := false, ctx.Err() // start no write after cancellation
 		if err == nil {
-			done, err = ours.Settle(ctx, d.Here.Reference, *d.There)
+			done, err = ours.Settle(ctx, d.Local.Reference, *d.Remote)
 		}
 		switch {
 		case err != nil:
@@ -148,11 +153,11 @@ func (r *Report) settle(ctx context.Context, ours Ledger) {
 	}
 }
 
-// all reads every page. A page that shifts while it is listed shows an entry twice:
-// name tells by which name of its side one is known, and what was listed last counts.
-func all(ctx context.Context, side Remote, from, to time.Time, name func(Entry) string) ([]Entry, error) {
+// listAll reads every page. Pages can shift during the listing and repeat an entry, so entries
+// are deduplicated by reference and name(entry); the last one wins.
+func listAll(ctx context.Context, side Remote, from, to time.Time, name func(Entry) string) ([]Entry, error) {
 	var out []Entry
-	place := map[[2]string]int{} // (reference, name) → where it is in out
+	index := map[[2]string]int{} // index in out by (reference, name)
 	for after := ""; ; {
 		page, next, err := side.List(ctx, from, to, after)
 		if err != nil {
@@ -160,17 +165,17 @@ func all(ctx context.Context, side Remote, from, to time.Time, name func(Entry) 
 		}
 		for _, e := range page {
 			key := [2]string{e.Reference, name(e)}
-			if i, again := place[key]; again && key[1] != "" {
+			if i, again := index[key]; again && key[1] != "" {
 				out[i] = e
 				continue
 			}
-			place[key], out = len(out), append(out, e)
+			index[key], out = len(out), append(out, e)
 		}
 		if next == "" {
 			return out, nil
 		}
 		if next == after {
-			return nil, errors.New("a listing did not go on")
+			return nil, errors.New("the page cursor did not advance")
 		}
 		after = next
 	}
@@ -180,33 +185,35 @@ func all(ctx context.Context, side Remote, from, to time.Time, name func(Entry) 
 func (r Report) WriteText(w io.Writer) error {
 	failed := ""
 	if r.Failed > 0 {
-		failed = fmt.Sprintf(", %d could not be", r.Failed)
+		failed = fmt.Sprintf(", %d failed to resolve", r.Failed)
 	}
-	if _, err := fmt.Fprintf(w, "%s to %s: %d records here, %d there, %d differences, %d unknowns closed%s\n",
-		r.From.UTC().Format(time.RFC3339), r.To.UTC().Format(time.RFC3339), r.Here, r.There, len(r.Differences), r.Settled, failed); err != nil {
+	if _, err := fmt.Fprintf(w, "%s to %s: %d local records, %d remote, %d differences, %d resolved%s\n",
+		r.From.UTC().Format(time.RFC3339), r.To.UTC().Format(time.RFC3339), r.Local, r.Remote, len(r.Differences), r.Settled, failed); err != nil {
 		return err
 	}
 	if len(r.Differences) == 0 {
 		return nil
 	}
+
+	// Flush returns any write error.
 	t := tabwriter.NewWriter(w, 0, 4, 2, ' ', 0)
-	fmt.Fprintln(t, clip.Row("kind", "reference", "there", "here", "what")) // Flush tells
+	fmt.Fprintln(t, clip.Row("kind", "reference", "remote", "local", "detail"))
 	for _, d := range r.Differences {
-		kind, what := string(d.Kind), d.What
+		kind, detail := string(d.Kind), d.Detail
 		if d.Settled {
-			kind = "closed"
+			kind = "resolved"
 		}
-		if d.Error != "" { // joined errors have lines, and the table has one for each
-			what += "; closing it failed: " + d.Error
+		if d.Error != "" {
+			detail += "; failed to resolve: " + d.Error
 		}
-		fmt.Fprintln(t, clip.Row(kind, d.reference(), shown(d.There), shown(d.Here), what)) // Flush tells
+		fmt.Fprintln(t, clip.Row(kind, d.reference(), formatEntry(d.Remote), formatEntry(d.Local), detail))
 	}
 	return t.Flush()
 }
 
-func shown(e *Entry) string {
+func formatEntry(e *Entry) string {
 	if e == nil {
 		return "–"
 	}
-	return shownState(e) + " " + amount(e)
+	return formatState(e) + " " + amount(e)
 }

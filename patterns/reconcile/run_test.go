@@ -69,14 +69,14 @@ func (b *books) Get(_ context.Context, reference string) (reconcile.Entry, bool,
 	return reconcile.Entry{}, false, nil
 }
 
-func (b *books) Settle(_ context.Context, reference string, there reconcile.Entry) (bool, error) {
+func (b *books) Settle(_ context.Context, reference string, remote reconcile.Entry) (bool, error) {
 	if b.onSettle != nil {
 		b.onSettle()
 	}
 	if err := b.refused[reference]; err != nil {
 		return false, err
 	}
-	b.settled = append(b.settled, reference+" "+there.Ref+" "+string(there.State))
+	b.settled = append(b.settled, reference+" "+remote.Ref+" "+string(remote.State))
 	return !b.moved[reference], nil
 }
 
@@ -104,13 +104,13 @@ func TestEveryPageIsRead(t *testing.T) {
 	}
 	ours.add("pay_7", "ch_7", effect.Succeeded, 8*time.Hour)
 	r := run(t, ours, theirs, reconcile.Config{})
-	wantKinds(t, r.Differences, kinds{reconcile.MissingThere})
-	if r.Here != 8 || r.There != 7 || ours.pages != 4 || theirs.pages != 4 || !r.Open() || len(ours.looks) != 0 {
-		t.Errorf("got %d and %d entries in %d and %d pages, %d looks, want 8 and 7 in 4 each", r.Here, r.There, ours.pages, theirs.pages, len(ours.looks))
+	wantKinds(t, r.Differences, kinds{reconcile.MissingRemote})
+	if r.Local != 8 || r.Remote != 7 || ours.pages != 4 || theirs.pages != 4 || !r.Open() || len(ours.looks) != 0 {
+		t.Errorf("got %d and %d entries in %d and %d pages, %d looks, want 8 and 7 in 4 each", r.Local, r.Remote, ours.pages, theirs.pages, len(ours.looks))
 	}
 }
 
-// What begins at the period's start is in it, what begins at its end is not; what one
+// Detail begins at the period's start is in it, what begins at its end is not; what one
 // side has in it is compared with the other side's, wherever that is.
 func TestThePeriodsBorders(t *testing.T) {
 	t.Parallel()
@@ -129,13 +129,13 @@ func TestThePeriodsBorders(t *testing.T) {
 	ours.add("charged long after", "h", effect.Succeeded, day-time.Second)
 	theirs.add("charged long after", "h", effect.Succeeded, day+time.Hour)
 	r := run(t, ours, theirs, reconcile.Config{})
-	wantKinds(t, r.Differences, kinds{reconcile.MissingThere, reconcile.MissingHere, reconcile.Closable})
-	if r.Here != 4 || r.There != 4 {
-		t.Errorf("got %d and %d, want 4 of ours and 4 of theirs", r.Here, r.There)
+	wantKinds(t, r.Differences, kinds{reconcile.MissingRemote, reconcile.MissingLocal, reconcile.Resolvable})
+	if r.Local != 4 || r.Remote != 4 {
+		t.Errorf("got %d and %d, want 4 of ours and 4 of theirs", r.Local, r.Remote)
 	}
 	// More slack finds what was charged long after.
 	r = run(t, ours, theirs, reconcile.Config{Slack: time.Hour + time.Second, Late: 2 * time.Hour})
-	wantKinds(t, r.Differences, kinds{reconcile.MissingHere, reconcile.Closable})
+	wantKinds(t, r.Differences, kinds{reconcile.MissingLocal, reconcile.Resolvable})
 }
 
 // Two of theirs for a record of another period: the one outside the period counts too,
@@ -148,7 +148,7 @@ func TestASecondOneOutsideThePeriodCounts(t *testing.T) {
 		theirs.add("pay_1", "ch_1", effect.Succeeded, order[0])
 		theirs.add("pay_1", "ch_2", effect.Succeeded, order[1])
 		r := run(t, ours, theirs, reconcile.Config{Settle: true, Late: time.Hour})
-		wantKinds(t, r.Differences, kinds{reconcile.Several})
+		wantKinds(t, r.Differences, kinds{reconcile.Duplicate})
 		if len(ours.settled) != 0 || len(ours.looks) != 1 {
 			t.Errorf("settled %v after %d looks, want none after 1", ours.settled, len(ours.looks))
 		}
@@ -181,8 +181,8 @@ func TestOnlyWhatIsClosableIsSettled(t *testing.T) {
 		t.Errorf("settled: got %q, want %q", got, want)
 	}
 	for _, d := range r.Differences {
-		if want := d.Kind == reconcile.Closable && d.Here.Reference != "pay_moved"; d.Settled != want {
-			t.Errorf("%s: settled: got %v, want %v", d.What, d.Settled, want)
+		if want := d.Kind == reconcile.Resolvable && d.Local.Reference != "pay_moved"; d.Settled != want {
+			t.Errorf("%s: settled: got %v, want %v", d.Detail, d.Settled, want)
 		}
 	}
 	if r.Settled != 2 || !r.Open() {
@@ -262,24 +262,24 @@ func TestAnEntryThatIsListedTwiceIsOne(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		name        string
-		here        effect.State
+		local       effect.State
 		first, last effect.State
 		want        kinds
 		settled     string
 	}{
 		{"a success", effect.Succeeded, effect.Succeeded, effect.Succeeded, nil, ""},
-		{"a success, unknown here", effect.Unknown, effect.Succeeded, effect.Succeeded, kinds{reconcile.Closable}, "pay_1 ch_1 SUCCEEDED"},
-		{"a decline, unknown here", effect.Unknown, effect.Failed, effect.Failed, kinds{reconcile.Closable}, "pay_1 ch_1 FAILED"},
-		{"decided while it was listed", effect.Unknown, effect.Unknown, effect.Succeeded, kinds{reconcile.Closable}, "pay_1 ch_1 SUCCEEDED"},
-		{"sent back while it was listed", effect.Succeeded, effect.Succeeded, effect.Failed, kinds{reconcile.OtherOutcome}, ""},
+		{"a success, unknown here", effect.Unknown, effect.Succeeded, effect.Succeeded, kinds{reconcile.Resolvable}, "pay_1 ch_1 SUCCEEDED"},
+		{"a decline, unknown here", effect.Unknown, effect.Failed, effect.Failed, kinds{reconcile.Resolvable}, "pay_1 ch_1 FAILED"},
+		{"decided while it was listed", effect.Unknown, effect.Unknown, effect.Succeeded, kinds{reconcile.Resolvable}, "pay_1 ch_1 SUCCEEDED"},
+		{"sent back while it was listed", effect.Succeeded, effect.Succeeded, effect.Failed, kinds{reconcile.OutcomeMismatch}, ""},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
 			ref := ""
-			if c.here == effect.Succeeded {
+			if c.local == effect.Succeeded {
 				ref = "ch_1"
 			}
-			ours := &shifted{shown: [][]reconcile.Entry{{entry("pay_1", ref, 3000, c.here)}, {entry("pay_1", ref, 3000, c.here)}}}
+			ours := &shifted{shown: [][]reconcile.Entry{{entry("pay_1", ref, 3000, c.local)}, {entry("pay_1", ref, 3000, c.local)}}}
 			theirs := &shifted{shown: [][]reconcile.Entry{
 				{entry("pay_1", "ch_1", 3000, c.first)}, {entry("pay_1", "ch_1", 3000, c.last), entry("", "", 700, effect.Failed), entry("", "", 700, effect.Failed)}}}
 			r, err := reconcile.Run(t.Context(), ours, theirs, start, start.Add(time.Hour), reconcile.Config{Settle: true})
@@ -287,8 +287,8 @@ func TestAnEntryThatIsListedTwiceIsOne(t *testing.T) {
 				t.Fatal(err)
 			}
 			wantKinds(t, r.Differences, c.want)
-			if got := strings.Join(ours.settled, ", "); got != c.settled || r.Here != 1 || r.There != 3 {
-				t.Errorf("got %q closed, %d here and %d there, want %q, 1 and 3: what has no name is not compared by it", got, r.Here, r.There, c.settled)
+			if got := strings.Join(ours.settled, ", "); got != c.settled || r.Local != 1 || r.Remote != 3 {
+				t.Errorf("got %q closed, %d here and %d there, want %q, 1 and 3: what has no name is not compared by it", got, r.Local, r.Remote, c.settled)
 			}
 		})
 	}
@@ -373,7 +373,7 @@ func TestTheReportInJSONIsTheReport(t *testing.T) {
 	if err := d.Decode(&got); err != nil {
 		t.Fatal(err)
 	}
-	if got.Settled != 1 || len(got.Differences) != 2 || !got.Differences[1].Settled || got.Differences[0].Here != nil || got.Differences[0].There.Ref != "ch_2" {
+	if got.Settled != 1 || len(got.Differences) != 2 || !got.Differences[1].Settled || got.Differences[0].Local != nil || got.Differences[0].Remote.Ref != "ch_2" {
 		t.Errorf("got %+v, want %+v", got, want)
 	}
 }

@@ -8,19 +8,19 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// Feed reads the changes that nobody has confirmed, roughly in the order in which they were written. What
-// is committed late is behind its place already: it comes after the next Confirm. One reader at a time; a
-// second one gets the same changes. Changes that nobody confirms are kept for 30 days.
+// Feed reads unconfirmed changes in approximate commit order. A change that commits behind the
+// cursor is delivered after the next Confirm. Use one Feed at a time: a second one receives the
+// same changes. Unconfirmed changes expire after 30 days.
 type Feed struct {
 	db    store.DB
 	after []store.Value
 	read  []*Change
 }
 
-// NewFeed reads the changes of a database from the first that is there.
+// NewFeed returns a Feed that starts at the oldest unconfirmed change.
 func NewFeed(db store.DB) *Feed { return &Feed{db: db} }
 
-// Read gives the next changes, none when all were given.
+// Read returns up to limit changes, or none when the feed has caught up.
 func (f *Feed) Read(ctx context.Context, limit int) ([]*Change, error) {
 	list, err := changes.Rows(ctx, f.db, store.List{After: f.after, Limit: limit})
 	if err != nil || len(list) == 0 {
@@ -34,13 +34,13 @@ func (f *Feed) Read(ctx context.Context, limit int) ([]*Change, error) {
 // ChangesTable is the table that a Feed reads.
 const ChangesTable = "ledger_changes"
 
-// Take reads a row of ChangesTable that came another way, such as through the database's log, with its columns as
-// texts. Confirm removes it with what Read has given.
+// Take parses a row of ChangesTable that arrived through change data capture, with its columns as
+// strings. The next Confirm deletes it together with the changes returned by Read.
 func (f *Feed) Take(row map[string]string) (*Change, error) {
 	c := &Change{Posting: Posting{Account: row["account"], Currency: row["currency"], Ref: row["ref"]}}
 	var at int64
 	if _, err := fmt.Sscan(row["seq"]+" "+row["amount"]+" "+row["at"], &c.seq, &c.Amount, &at); err != nil {
-		return nil, fmt.Errorf("ledger: the row is no change: %w", err)
+		return nil, fmt.Errorf("ledger: malformed change row: %w", err)
 	}
 	c.At = time.UnixMicro(at).UTC()
 	f.read = append(f.read, c)
@@ -51,15 +51,15 @@ func (c *Change) key() []store.Value {
 	return []store.Value{store.N(c.seq), store.S(c.Ref), store.S(c.Account)}
 }
 
-// Confirm removes what was read, and begins anew with what is left. After an error some of it may be there:
-// it is removed by the next Confirm.
+// Confirm deletes the changes that were read and resets the cursor. After an error some of them
+// may remain; the next Confirm deletes those.
 func (f *Feed) Confirm(ctx context.Context) error {
 	if len(f.read) == 0 {
 		f.Restart()
 		return nil
 	}
 	err := store.InParts(f.read, func(part []*Change) error {
-		return f.db.Update(ctx, store.Op{Decide: func(tx *store.Tx) error {
+		return f.db.Update(ctx, store.Op{Name: "ledger.confirm", Decide: func(tx *store.Tx) error {
 			for _, c := range part {
 				changes.Drop(tx, c.key()...)
 			}
@@ -72,10 +72,10 @@ func (f *Feed) Confirm(ctx context.Context) error {
 	return err
 }
 
-// Restart begins anew with all that is not confirmed.
+// Restart resets the cursor, so that Read returns all unconfirmed changes again.
 func (f *Feed) Restart() { f.after, f.read = nil, nil }
 
-// Waiting reports the oldest change that is not confirmed: when it was written. Zero for none.
+// Waiting returns when the oldest unconfirmed change was written, or the zero time if there is none.
 func (f *Feed) Waiting(ctx context.Context) (time.Time, error) {
 	list, err := changes.Rows(ctx, f.db, store.List{Limit: 1})
 	if err != nil || len(list) == 0 {
@@ -84,9 +84,10 @@ func (f *Feed) Waiting(ctx context.Context) (time.Time, error) {
 	return time.UnixMicro(list[0].seq).UTC(), nil
 }
 
-// MerchantsBetween reads the postings of merchants with from ≤ At < to, in the order of their times.
+// MerchantsBetween calls f for each merchant posting dated in [from, to), in time order.
 func MerchantsBetween(ctx context.Context, db store.DB, from, to time.Time, f func(Posting, time.Time)) error {
-	return postings.Each(ctx, db, store.List{Index: "merchants", After: []store.Value{store.N(from.UnixMicro() - 1)}}, func(l *line) bool {
+	list := store.List{Index: "merchants", After: []store.Value{store.N(from.UnixMicro() - 1)}}
+	return postings.Each(ctx, db, list, func(l *line) bool {
 		if !l.merchantAt.Before(to) {
 			return false
 		}

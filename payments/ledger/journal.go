@@ -11,13 +11,13 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// line is a posting as it is kept. Lines are numbered from 0 in the order of their accounts, and
-// an entry is written whole, so that line 0 tells whether a ref has one.
+// line is a stored posting. Lines are numbered from 0 in account order. An entry is written
+// atomically, so the presence of line 0 shows whether a ref has an entry.
 type line struct {
 	Posting
 	n  int
 	at time.Time
-	// merchantAt is at for a merchant's line, and puts it into the index of a day's lines.
+	// merchantAt equals at for merchant accounts and is otherwise zero, which omits the line from the index.
 	merchantAt time.Time
 }
 
@@ -32,8 +32,8 @@ var postings = store.NewTable("postings", func(l *line, c *store.Columns) {
 	c.Time("merchant_at", &l.merchantAt)
 }, store.Index{Name: "merchants", By: []string{"merchant_at"}})
 
-// balances are kept for merchants only: a system account is part of every entry, and its row
-// would make all settlements wait for each other.
+// balances holds running balances for merchant accounts only. A system account appears in every
+// entry, so a balance row for it would serialize all payments.
 var balances = store.NewTable("balances", func(p *Posting, c *store.Columns) {
 	store.Text(c, "account", &p.Account)
 	store.Text(c, "currency", &p.Currency)
@@ -44,17 +44,17 @@ var balances = store.NewTable("balances", func(p *Posting, c *store.Columns) {
 
 func keepsBalance(account string) bool { return strings.HasPrefix(account, "merchant:") }
 
-// Change is a posting of a merchant, for whoever computes something from all of them.
+// Change is a posting to a merchant account, as delivered by a [Feed].
 type Change struct {
 	Posting
-	// At is when it happened, as Post was told.
+	// At is the date that was passed to Post.
 	At time.Time
 
 	seq int64
 }
 
-// changes are those that no reader has confirmed. They wait in a table of their own, and a reader begins
-// with what is there: a position in the journal could pass by what is committed late.
+// changes holds the changes that no Feed has confirmed. It is a separate table because a cursor
+// into the journal would skip transactions that commit out of order.
 var changes = store.NewTable(ChangesTable, func(c *Change, to *store.Columns) {
 	store.Int(to, "seq", &c.seq)
 	store.Text(to, "ref", &c.Ref)
@@ -65,14 +65,19 @@ var changes = store.NewTable(ChangesTable, func(c *Change, to *store.Columns) {
 	to.Time("at", &c.At)
 }).Expires(store.Expiry{After: 30 * 24 * time.Hour})
 
-// Tables are those of the journal.
+// Tables returns the schemas of the journal's tables.
 func Tables() []*store.Schema {
 	return []*store.Schema{postings.Schema, balances.Schema, changes.Schema}
 }
 
-// Post writes entries in a decision, dated at. One that is there exactly is left; one whose ref has another
-// entry is refused, NotDone with CodeInvalid. Check them first.
+// Post validates entries with [Check] and writes them in tx with the date at. It skips an entry
+// that already exists with the same postings, in any order. If a ref already has different
+// postings, it returns NotDone with CodeInvalid.
 func Post(tx *store.Tx, list []Posting, at time.Time) error {
+	if err := Check(list); err != nil {
+		return err
+	}
+
 	sorted := slices.SortedFunc(slices.Values(list), func(a, b Posting) int {
 		return cmp.Or(cmp.Compare(a.Ref, b.Ref), cmp.Compare(a.Account, b.Account))
 	})
@@ -103,29 +108,32 @@ func postEntry(tx *store.Tx, entry []Posting, at time.Time) error {
 		}
 		return nil
 	}
+
 	for n, p := range entry {
-		if there := postings.Get(tx, ref, store.N(n)); there == nil || there.Posting != p {
-			return errOtherEntry
+		if stored := postings.Get(tx, ref, store.N(n)); stored == nil || stored.Posting != p {
+			return errRefReused
 		}
 	}
 	if postings.Get(tx, ref, store.N(len(entry))) != nil {
-		return errOtherEntry
+		return errRefReused
 	}
 	return nil
 }
 
-var errOtherEntry = store.Invalid("the ref of the postings has another entry already")
+var errRefReused = store.Invalid("ledger: the ref already has an entry with different postings")
 
-// Balance is the sum of an account's postings. Those of accounts without a kept balance are all
-// read: that is for operators and tests. A sum that does not fit into 64 bits is refused.
+// Balance returns the sum of an account's postings in minor units, or 0 if it has none. For
+// accounts other than "merchant:…" it scans the whole journal, so use those only in audits and
+// tests. A sum that overflows int64 returns CodeInvalid.
 func Balance(ctx context.Context, db store.DB, account, currency string) (int64, error) {
 	if keepsBalance(account) {
-		kept, err := balances.Find(ctx, db, store.S(account), store.S(currency))
-		if err != nil || kept == nil {
+		balance, err := balances.Find(ctx, db, store.S(account), store.S(currency))
+		if err != nil || balance == nil {
 			return 0, err
 		}
-		return kept.Amount, nil
+		return balance.Amount, nil
 	}
+
 	sum := new(big.Int)
 	err := Each(ctx, db, func(p Posting) {
 		if p.Account == account && p.Currency == currency {
@@ -133,17 +141,17 @@ func Balance(ctx context.Context, db store.DB, account, currency string) (int64,
 		}
 	})
 	if err == nil && !sum.IsInt64() {
-		err = store.Invalid("the sum of the account's postings does not fit into 64 bits")
+		err = store.Invalid("ledger: the account's balance overflows int64")
 	}
 	return sum.Int64(), err
 }
 
-// Each reads the whole journal, ordered by ref and account.
+// Each calls f for every posting, ordered by ref and account.
 func Each(ctx context.Context, db store.DB, f func(Posting)) error {
 	return postings.Each(ctx, db, store.List{}, func(l *line) bool { f(l.Posting); return true })
 }
 
-// EachBalance reads all kept balances.
+// EachBalance calls f with the running balance of every merchant account and currency.
 func EachBalance(ctx context.Context, db store.DB, f func(Posting)) error {
 	return balances.Each(ctx, db, store.List{}, func(p *Posting) bool { f(*p); return true })
 }

@@ -1,5 +1,5 @@
-// Package ledger holds the nouns of a double-entry journal: postings whose sum
-// is zero. Stores write them in the transaction of the effect that they record.
+// Package ledger is a double-entry journal. An entry is a set of postings that sum to zero.
+// [Post] writes entries in the transaction of the change that they record.
 package ledger
 
 import (
@@ -9,9 +9,8 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// Posting is one line of a journal entry: Amount is added to Account. A credit of
-// a merchant raises the merchant's balance and lowers another account's, so the
-// postings of one entry sum to zero per currency.
+// Posting is one line of a journal entry: Amount is added to Account. The postings of an entry sum
+// to zero in each currency.
 type Posting struct {
 	// Account is the account's name, for example "merchant:m1".
 	Account string
@@ -19,45 +18,44 @@ type Posting struct {
 	Currency string
 	// Amount is in minor units, negative or positive, never 0.
 	Amount int64
-	// Ref is what the line records: the event id or the payment id. A ref has one
-	// entry, forever: all the postings that one call gives it. A store takes an
-	// entry whole, skips it when exactly the same one is there (in whatever order),
-	// and refuses it, NotDone with CodeInvalid, when the ref has another one or a
-	// part of this one: so one effect cannot be posted twice, and no ref is left
-	// with half of an entry.
+	// Ref identifies the entry, usually by an event ID or a payment ID. Each ref has exactly one
+	// immutable entry, so a change cannot be posted twice; see [Post].
 	Ref string
 }
 
-// Check reports the first thing that is wrong with the postings of one call: a field
-// that is empty or longer than retryproof.MaxIDBytes, a zero amount, a ref and account
-// that occur twice (a ref's entry names an account once), an overflow, or a ref whose
-// postings do not sum to zero in each currency. All of it is NotDone with CodeInvalid.
+// Check validates postings. It returns NotDone with CodeInvalid if a field is empty or longer than
+// retryproof.MaxIDBytes, an amount is zero, an entry has the same account twice, or the postings
+// of an entry overflow int64 or do not sum to zero in each currency.
 func Check(postings []Posting) error {
 	type line struct{ ref, account string }
 	type total struct{ ref, currency string }
 	seen := make(map[line]bool, len(postings))
 	sums := make(map[total]int64, len(postings))
+
 	for i, p := range postings {
 		if p.Account == "" || p.Currency == "" || p.Ref == "" || p.Amount == 0 {
-			return store.Invalid(fmt.Sprintf("posting %d lacks an account, a currency, a ref or an amount", i))
+			return store.Invalid(fmt.Sprintf("ledger: posting %d: Account, Currency, Ref and Amount are required", i))
 		}
-		if err := core.CheckIDs("an account, a currency or a ref of the postings", p.Account, p.Currency, p.Ref); err != nil {
+		if err := core.CheckIDs("ledger: Account, Currency or Ref", p.Account, p.Currency, p.Ref); err != nil {
 			return err
 		}
+
 		if seen[line{p.Ref, p.Account}] {
-			return store.Invalid(fmt.Sprintf("posting %d repeats the ref and the account of another", i))
+			return store.Invalid(fmt.Sprintf("ledger: posting %d: duplicate account in one entry", i))
 		}
 		seen[line{p.Ref, p.Account}] = true
+
 		before := sums[total{p.Ref, p.Currency}]
 		sum := before + p.Amount
 		if (sum > before) != (p.Amount > 0) {
-			return store.Invalid("the postings overflow")
+			return store.Invalid("ledger: the sum of the postings overflows int64")
 		}
 		sums[total{p.Ref, p.Currency}] = sum
 	}
+
 	for _, p := range postings {
 		if sum := sums[total{p.Ref, p.Currency}]; sum != 0 {
-			return store.Invalid(fmt.Sprintf("the postings of one ref in %s sum to %d, not to 0", p.Currency, sum))
+			return store.Invalid(fmt.Sprintf("ledger: unbalanced entry: its %s postings sum to %d", p.Currency, sum))
 		}
 	}
 	return nil
