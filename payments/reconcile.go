@@ -67,7 +67,7 @@ func (b theirBook) List(ctx context.Context, from, to time.Time, after string) (
 			continue
 		}
 		out = append(out, reconcile.Entry{Reference: id, Ref: r.ref, Amount: r.amount, Currency: r.currency,
-			Shown: b.s.deps.Currencies.Show(r.amount, r.currency), State: r.state, At: r.createdAt})
+			Formatted: b.s.deps.Currencies.Show(r.amount, r.currency), State: r.state, At: r.createdAt})
 	}
 	return out, next, err
 }
@@ -80,7 +80,7 @@ type ourBook struct {
 
 func (b ourBook) entryOf(t transfer) reconcile.Entry {
 	return reconcile.Entry{Reference: string(t.id), Ref: t.ref, Amount: t.amount, Currency: t.currency,
-		Shown: b.s.deps.Currencies.Show(t.amount, t.currency), State: t.state, At: t.createdAt}
+		Formatted: b.s.deps.Currencies.Show(t.amount, t.currency), State: t.state, At: t.createdAt}
 }
 
 // List implements reconcile.Ledger.
@@ -113,7 +113,7 @@ func (b ourBook) Settle(ctx context.Context, reference string, there reconcile.E
 		return false, err
 	}
 	_, err = b.resolver.Decide(ctx, resolve.Verdict{ID: t.id, Finish: b.finish(t, there.State, there.Ref, byReconciliation), By: b.by,
-		Reason: fmt.Sprintf("the processor lists %s: %s, %s, made %s", there.Ref, there.State, there.Shown, there.At.UTC().Format(time.RFC3339))})
+		Reason: fmt.Sprintf("the processor lists %s: %s, %s, made %s", there.Ref, there.State, there.Formatted, there.At.UTC().Format(time.RFC3339))})
 	if code := retryproof.CodeOf(err); code == retryproof.CodeStateChanged || code == retryproof.CodeInProgress {
 		return false, nil // somebody else was faster, or is about to be
 	}

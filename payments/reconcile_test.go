@@ -48,11 +48,11 @@ func (w *world) reconcile(settle bool) (charges, refunds []string) {
 	words := func(r reconcile.Report) (out []string) {
 		for _, d := range r.Differences {
 			reference := ""
-			if d.There != nil {
-				reference = d.There.Reference
+			if d.Remote != nil {
+				reference = d.Remote.Reference
 			}
-			if d.Here != nil {
-				reference = d.Here.Reference
+			if d.Local != nil {
+				reference = d.Local.Reference
 			}
 			out = append(out, strings.TrimSpace(fmt.Sprintf("%s %s %s", d.Kind, reference, map[bool]string{true: "closed"}[d.Settled])))
 		}
@@ -120,8 +120,8 @@ func TestReconciliationHasTheLastWord(t *testing.T) {
 	}
 
 	open := []string{
-		"unproved " + string(unproved), "other-amount " + string(amount), "several " + string(twice), "missing-there " + string(missing),
-		"missing-here pay_elsewhere", "other-outcome " + string(void), "closable " + string(pending), "settled-late " + string(late),
+		"unproved " + string(unproved), "amount-mismatch " + string(amount), "several " + string(twice), "missing-remote " + string(missing),
+		"missing-local pay_elsewhere", "outcome-mismatch " + string(void), "closable " + string(pending), "settled-late " + string(late),
 	}
 	before := w.audit()
 	charges, refunds := w.reconcile(false)
@@ -166,10 +166,10 @@ func TestReconciliationReadsMoreThanAPage(t *testing.T) {
 	}
 	last := w.open("last") // which no list of theirs leads to
 	r, err := w.system.Reconcile(t.Context(), "reconciliation", start, w.clock.Now().Add(time.Second), reconcile.Config{})
-	if err != nil || r.Payments.Here != many+1 || r.Payments.There != many || len(r.Payments.Differences) != 1 || r.Refunds.Open() {
-		t.Fatalf("got %d and %d, %d differences, %v, want %d each and the last", r.Payments.Here, r.Payments.There, len(r.Payments.Differences), err, many)
+	if err != nil || r.Payments.Local != many+1 || r.Payments.Remote != many || len(r.Payments.Differences) != 1 || r.Refunds.Open() {
+		t.Fatalf("got %d and %d, %d differences, %v, want %d each and the last", r.Payments.Local, r.Payments.Remote, len(r.Payments.Differences), err, many)
 	}
-	if d := r.Payments.Differences[0]; d.Kind != reconcile.Unproved || d.Here.Reference != string(last) {
+	if d := r.Payments.Differences[0]; d.Kind != reconcile.Unresolved || d.Local.Reference != string(last) {
 		t.Errorf("got %+v, want the last one unproved", d)
 	}
 }

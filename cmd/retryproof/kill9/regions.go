@@ -97,11 +97,11 @@ func (c *crowd) tapAgain(ctx context.Context, began time.Time) error {
 	}
 	lost := 0
 	for _, d := range report.Payments.Differences {
-		if d.Kind != reconcile.MissingHere {
+		if d.Kind != reconcile.MissingLocal {
 			continue
 		}
 		lost++
-		was := orders[d.There.Reference]
+		was := orders[d.Remote.Reference]
 		if got, err := c.pay(ctx, was.order); err != nil || got != was {
 			return fmt.Errorf("a lost payment is paid again: got %+v, %w, want %+v", got, err, was)
 		}

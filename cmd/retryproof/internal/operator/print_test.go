@@ -32,7 +32,7 @@ func TestOneRecordIsNoPlural(t *testing.T) {
 	t.Parallel()
 	at := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
 	var got bytes.Buffer
-	if err := writeReconciled(&got, "payments", reconcile.Report{From: at, To: at.AddDate(0, 0, 1), Here: 1, There: 21, Settled: 1}); err != nil {
+	if err := writeReconciled(&got, "payments", reconcile.Report{From: at, To: at.AddDate(0, 0, 1), Local: 1, Remote: 21, Settled: 1}); err != nil {
 		t.Fatal(err)
 	}
 	if want := "payments, 2026-01-01T00:00:00Z to 2026-01-02T00:00:00Z: 1 record here, 21 there, 0 differences, 1 unknown closed\n"; got.String() != want {
