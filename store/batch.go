@@ -62,7 +62,7 @@ func (tx *Tx) tryCaught(op Op) (more missing, err error) {
 // Guesser is a driver for which a round trip costs more than a wrong guess.
 type Guesser interface {
 	// Guess writes all in one trip, if every row is as it was guessed: absent, or of the version
-	// Was(). Otherwise it writes nothing: ErrRaced.
+	// OldVersion(). Otherwise it writes nothing: ErrRaced.
 	Guess(ctx context.Context, writes []Write) error
 }
 

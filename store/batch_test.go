@@ -81,7 +81,7 @@ func TestGuessRestsOnlyOnRowsThatItWrites(t *testing.T) {
 	check(t, "sure", fmt.Sprint(sure), "[true false true false false]")
 	got := ""
 	for _, w := range writes {
-		got += fmt.Sprintf("%s=%s insert %v from a version %v; ", w.Key.At[0].Text, seats.Decode("", w.Row).guest, w.Insert, w.Was() > 0)
+		got += fmt.Sprintf("%s=%s insert %v from a version %v; ", w.Key.At[0].Text, seats.Decode("", w.Row).guest, w.Insert, w.OldVersion() > 0)
 	}
 	check(t, "writes", got, "a=Cid insert false from a version true; new=Eve insert true from a version false; ")
 }

@@ -26,9 +26,9 @@ func (i *identity) text() string {
 // Identities is a table that drivers add to those of a program.
 var Identities = identities.Schema
 
-// NameDatabase gives a database that was just opened the id that its tables have, or a new one. A
+// LoadID gives a database that was just opened the id that its tables have, or a new one. A
 // copy of the database has the same.
-func NameDatabase(ctx context.Context, db DB, on *Instance, r entropy.Source) error {
+func LoadID(ctx context.Context, db DB, on *Instance, r entropy.Source) error {
 	id, err := Identify(ctx, db, "ledger", string(core.NewInstallationID(entropy.Token(r))))
 	on.SetID(core.InstallationID(id))
 	return err

@@ -18,9 +18,9 @@ type Expiry struct {
 	Index string
 	// After is how long after that time a row may go.
 	After time.Duration
-	// Asked leaves the rows unless Pruner.Keep names their table: they also keep something from
+	// OptIn leaves the rows unless Pruner.Keep names their table: they also keep something from
 	// happening twice, and only their program knows for how long anybody may ask for it again.
-	Asked bool
+	OptIn bool
 
 	end func(tx *Tx, key Key, now time.Time) bool
 }
@@ -58,8 +58,8 @@ type Pruner struct {
 	Clock clock.Clock
 }
 
-// Validate refuses to keep what never goes, or no table of the program.
-func (p Pruner) Validate() error {
+// validate refuses to keep what never goes, or no table of the program.
+func (p Pruner) validate() error {
 	var errs []error
 	for _, name := range slices.Sorted(maps.Keys(p.Keep)) {
 		if !slices.ContainsFunc(p.Tables, func(t *Schema) bool { return t.Name == name && t.Expiry != nil }) {
@@ -80,11 +80,11 @@ func (p Pruner) RunOnce(ctx context.Context) (int, error) {
 
 // Prune deletes a batch of each table, and returns how many rows.
 func (p Pruner) Prune(ctx context.Context, now time.Time) (n int, err error) {
-	if err := p.Validate(); err != nil {
+	if err := p.validate(); err != nil {
 		return 0, err
 	}
 	for _, t := range p.Tables {
-		if t.Expiry == nil || t.Expiry.Asked && p.Keep[t.Name] == 0 {
+		if t.Expiry == nil || t.Expiry.OptIn && p.Keep[t.Name] == 0 {
 			continue
 		}
 		pruned, failed := t.prune(ctx, p.DB, now, cmp.Or(p.Keep[t.Name], t.Expiry.After), cmp.Or(p.Batch, 1000))

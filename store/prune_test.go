@@ -29,7 +29,7 @@ func letters(name string, e store.Expiry) *store.Table[letter] {
 func TestPrunerDeletesTheOldestOfWhatHasExpiredOnly(t *testing.T) {
 	t.Parallel()
 	mail := letters("mail", store.Expiry{Index: "read", After: time.Hour})
-	asked := letters("keepsakes", store.Expiry{Index: "read", Asked: true})
+	asked := letters("keepsakes", store.Expiry{Index: "read", OptIn: true})
 	stubborn := letters("stubborn", store.Expiry{Index: "read", After: time.Hour}).
 		EndedBy(func(tx *store.Tx, t *store.Table[letter], l *letter, _ time.Time) bool {
 			if l.id != "b" {

@@ -210,7 +210,7 @@ func TestWriteKeepsWhatNeverChangesAndRaisesTheVersion(t *testing.T) {
 		check(t, "error", err, nil)
 		w := d.wrote[0]
 		check(t, "the row number", seats.Decode("", w.Row).row, 7)
-		check(t, "the version that it replaces", w.Was(), last)
+		check(t, "the version that it replaces", w.OldVersion(), last)
 		now := w.Row[len(w.Row)-1].Int
 		check(t, "the version is greater", now > max(last, 1000), true)
 		last = now

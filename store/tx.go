@@ -286,8 +286,8 @@ type Write struct {
 	Old Row
 }
 
-// Onto is what the write makes of the row that is there, absent as nil. Errors are ErrRaced and Overflow.
-func (w Write) Onto(there Row) (Row, error) {
+// Apply is what the write makes of the row that is there, absent as nil. Errors are ErrRaced and Overflow.
+func (w Write) Apply(there Row) (Row, error) {
 	if w.Insert && there != nil {
 		return nil, ErrRaced
 	}
@@ -301,7 +301,7 @@ func (w Write) Onto(there Row) (Row, error) {
 }
 
 // Was is the version that the row has; 0 when it has none, or nobody has looked.
-func (w Write) Was() int64 {
+func (w Write) OldVersion() int64 {
 	if w.Old == nil || !w.Key.Table.Versioned() {
 		return 0
 	}

@@ -49,9 +49,9 @@ func (c *migrateCommand) Run(ctx context.Context, out cli.Output) (err error) {
 			fmt.Fprintf(out.Stdout, "%s;\n", step.SQL)
 		case c.Action == "sql":
 		case step.Applied:
-			fmt.Fprintf(out.Stdout, "applied  %s\n", step.What)
+			fmt.Fprintf(out.Stdout, "applied  %s\n", step.Object)
 		default:
-			fmt.Fprintf(out.Stdout, "missing  %s\n", step.What)
+			fmt.Fprintf(out.Stdout, "missing  %s\n", step.Object)
 		}
 	}
 	return err

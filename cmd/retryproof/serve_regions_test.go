@@ -7,9 +7,9 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof/clock"
+	"github.com/retryproof/retryproof/internal/etcdtest"
 	"github.com/retryproof/retryproof/internal/testservice"
 	"github.com/retryproof/retryproof/patterns/region"
-	"github.com/retryproof/retryproof/store/etcd/etcdtest"
 )
 
 // F2-home

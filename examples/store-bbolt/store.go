@@ -55,7 +55,7 @@ func Open(path string, tables []*store.Schema) (*Store, error) {
 	}
 	f := &file{db: db, turn: make(chan struct{}, 1)}
 	f.turn <- struct{}{}
-	if err := store.NameDatabase(context.Background(), f, &f.Instance, entropy.System()); err != nil {
+	if err := store.LoadID(context.Background(), f, &f.Instance, entropy.System()); err != nil {
 		return nil, errors.Join(err, db.Close())
 	}
 	return &Store{DB: group.New(f, group.Config{}), file: f}, nil

@@ -41,7 +41,7 @@ var sagas = store.NewTable("sagas", func(r *sagaRow, c *store.Columns) {
 	c.Time("due_at", &r.due)
 	c.Time("ended_at", &r.ended)
 }, store.Index{Name: "due", By: []string{"due_at"}}, store.Index{Name: "created", By: []string{"created_at"}}, store.Index{Name: "ended", By: []string{"ended_at"}}).
-	Expires(store.Expiry{Index: "ended", Asked: true})
+	Expires(store.Expiry{Index: "ended", OptIn: true})
 
 var barriers = store.NewTable("saga_barriers", func(m *Barrier, c *store.Columns) {
 	store.Text(c, "action_key", &m.Key)

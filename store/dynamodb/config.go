@@ -28,9 +28,9 @@ type Config struct {
 	// Migrate makes the DynamoDB table when it is missing, billed by request, and indexes that are.
 	// Defaults to false: a database that lacks something is refused.
 	Migrate bool
-	// Unchecked opens a database that lacks something all the same, for Store.Tables and Store.Migrate.
+	// SkipSchemaCheck opens a database that lacks something all the same, for Store.Tables and Store.Migrate.
 	// Defaults to false.
-	Unchecked bool
+	SkipSchemaCheck bool
 	// Partitions is over how many partition keys each table, index and sum is spread: DynamoDB takes
 	// about 500 transactional writes a second in each, and each List asks all of them. A database keeps
 	// the number that it was made with, whatever is said later. Defaults to 4.
@@ -69,8 +69,8 @@ func (c Config) withDefaults() Config {
 // tableName is AWS's rule.
 var tableName = regexp.MustCompile(`^[a-zA-Z0-9_.-]{3,255}$`)
 
-// Validate returns everything that is wrong with the configuration at once.
-func (c Config) Validate() error {
+// validate returns everything that is wrong with the configuration at once.
+func (c Config) validate() error {
 	d := c.withDefaults()
 	var errs []error
 	if !tableName.MatchString(d.Table) {

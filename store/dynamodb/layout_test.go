@@ -61,10 +61,10 @@ func FuzzSharesAddUpToTheirTotal(f *testing.F) {
 
 func TestValidateNamesAllProblems(t *testing.T) {
 	t.Parallel()
-	if err := (Config{}).Validate(); err != nil {
+	if err := (Config{}).validate(); err != nil {
 		t.Errorf("the zero value: got %v, want nil", err)
 	}
-	err := Config{Table: "a", Partitions: 99, MaxGroup: -1, Timeout: tokenKnown}.Validate()
+	err := Config{Table: "a", Partitions: 99, MaxGroup: -1, Timeout: tokenKnown}.validate()
 	for _, want := range []string{"Table", "Partitions", "MaxGroup", "Timeout"} {
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, want it to name %s", err, want)

@@ -76,15 +76,15 @@ func Open(ctx context.Context, config Config) (*Store, error) {
 
 // New keeps rows in a DynamoDB table that a client of yours leads to.
 func New(ctx context.Context, client *dynamodb.Client, config Config) (*Store, error) {
-	if err := config.Validate(); err != nil {
+	if err := config.validate(); err != nil {
 		return nil, err
 	}
 	d := &database{client: client, retryer: repeats(), config: config.withDefaults()}
 	d.Start(d.config.Clock.Now())
 	s := &Store{db: d, Group: group.New(d, group.Config{Lanes: d.config.Lanes, Max: d.config.MaxGroup, On: &d.Instance, Guesser: d})}
 	err := s.checkTables(ctx)
-	if err == nil && !config.Unchecked {
-		err = store.NameDatabase(ctx, d, &d.Instance, d.config.Rand)
+	if err == nil && !config.SkipSchemaCheck {
+		err = store.LoadID(ctx, d, &d.Instance, d.config.Rand)
 	}
 	if err != nil {
 		return nil, err

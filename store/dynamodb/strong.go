@@ -22,7 +22,7 @@ type Strong struct{ *database }
 // NewStrong uses the DynamoDB table Config.Table, which must be there, with the string pk as its partition key and
 // the binary sk as its sort key. Config.Tables, Migrate and Partitions are not used.
 func NewStrong(ctx context.Context, client *dynamodb.Client, config Config) (Strong, error) {
-	if err := config.Validate(); err != nil {
+	if err := config.validate(); err != nil {
 		return Strong{}, err
 	}
 	d := &database{client: client, retryer: repeats(), config: config.withDefaults(), partitions: maxPartitions, single: true}

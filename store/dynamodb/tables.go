@@ -32,14 +32,14 @@ func indexName(t *store.Schema, ix store.Index) string { return t.Name + "." + i
 // Tables shows what the database has of what Config.Tables need, and what it lacks.
 func (s *Store) Tables(ctx context.Context) ([]Step, error) {
 	there, err := s.db.exists(ctx)
-	out := []Step{{What: "DynamoDB table " + s.db.config.Table, Applied: there}}
+	out := []Step{{Object: "DynamoDB table " + s.db.config.Table, Applied: there}}
 	var has []string
 	if there && err == nil {
 		has, err = s.db.layout(ctx)
 	}
 	for _, t := range s.db.config.Tables {
 		for _, ix := range t.Indexes {
-			out = append(out, Step{What: "index " + indexName(t, ix), Applied: slices.Contains(has, indexName(t, ix))})
+			out = append(out, Step{Object: "index " + indexName(t, ix), Applied: slices.Contains(has, indexName(t, ix))})
 		}
 	}
 	return out, err
@@ -66,7 +66,7 @@ func (s *Store) checkTables(ctx context.Context) error {
 	switch {
 	case s.db.config.Migrate:
 		return s.Migrate(ctx)
-	case s.db.config.Unchecked:
+	case s.db.config.SkipSchemaCheck:
 		return nil
 	}
 	steps, err := s.Tables(ctx)

@@ -102,7 +102,7 @@ func tableOf(t *testing.T, s *dynamodb.Store) string {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return strings.TrimPrefix(steps[0].What, "DynamoDB table ")
+	return strings.TrimPrefix(steps[0].Object, "DynamoDB table ")
 }
 
 // An index that a new version declares has the rows that were there before.

@@ -236,7 +236,7 @@ func (tx *transaction) spread(w store.Write) {
 	for i, p := range all {
 		parts[i] = tx.seen[p]
 	}
-	total, err := w.Onto(rowOf(t, parts...))
+	total, err := w.Apply(rowOf(t, parts...))
 	if err != nil {
 		tx.refuse(err)
 		return

@@ -15,9 +15,9 @@ import (
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/internal/effect"
+	"github.com/retryproof/retryproof/internal/etcdtest"
 	"github.com/retryproof/retryproof/internal/testservice"
 	"github.com/retryproof/retryproof/store/etcd"
-	"github.com/retryproof/retryproof/store/etcd/etcdtest"
 )
 
 var length = flag.Duration("for", 8*time.Second, "how long members are killed and frozen")

@@ -15,10 +15,10 @@ import (
 	"github.com/retryproof/retryproof/idempotency"
 	"github.com/retryproof/retryproof/internal/effect"
 	"github.com/retryproof/retryproof/internal/entropy"
+	"github.com/retryproof/retryproof/internal/etcdtest"
 	"github.com/retryproof/retryproof/internal/testservice"
 	"github.com/retryproof/retryproof/patterns/region"
 	"github.com/retryproof/retryproof/store/etcd"
-	"github.com/retryproof/retryproof/store/etcd/etcdtest"
 	"github.com/retryproof/retryproof/store/memory"
 )
 
@@ -28,7 +28,7 @@ const apart = 20 * time.Millisecond
 // far is the address under which another Region reaches one.
 func far(b *testing.B, address string) string {
 	b.Helper()
-	l, err := etcdtest.Link(address, apart)
+	l, err := etcdtest.DelayProxy(address, apart)
 	if err != nil {
 		b.Fatal(err)
 	}
@@ -124,7 +124,7 @@ func BenchmarkRegions(b *testing.B) {
 	b.Run("home", func(b *testing.B) { median(b, order(home)) })
 	b.Run("elsewhere", func(b *testing.B) { median(b, order(elsewhere)) })
 
-	cluster := etcdtest.Run(b, etcdtest.Config{Program: testservice.Etcd(b), Members: 3, Way: func(address string) string { return far(b, address) }})
+	cluster := etcdtest.Run(b, etcdtest.Config{Program: testservice.Etcd(b), Members: 3, PeerAddress: func(address string) string { return far(b, address) }})
 	leader, err := cluster.Leader(b.Context())
 	if err != nil {
 		b.Fatal(err)

@@ -11,9 +11,9 @@ import (
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/internal/effect"
 	"github.com/retryproof/retryproof/internal/entropy"
+	"github.com/retryproof/retryproof/internal/etcdtest"
 	"github.com/retryproof/retryproof/internal/testservice"
 	"github.com/retryproof/retryproof/store/etcd"
-	"github.com/retryproof/retryproof/store/etcd/etcdtest"
 	"github.com/retryproof/retryproof/store/storetest"
 )
 

@@ -137,7 +137,7 @@ func (s session) Read(_ context.Context, keys []store.Key) ([]store.Row, error) 
 func (s session) Write(_ context.Context, writes []store.Write) (err error) {
 	rows := make([]store.Row, len(writes))
 	for i, w := range writes {
-		if rows[i], err = w.Onto(s.d.rows[w.Key]); err != nil {
+		if rows[i], err = w.Apply(s.d.rows[w.Key]); err != nil {
 			return err
 		}
 	}

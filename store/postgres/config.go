@@ -27,9 +27,9 @@ type Config struct {
 	// Migrate makes what the database lacks of Tables. Defaults to false: one that lacks
 	// something is refused.
 	Migrate bool
-	// Unchecked opens a database that lacks something of Tables all the same, for Store.Tables and
+	// SkipSchemaCheck opens a database that lacks something of Tables all the same, for Store.Tables and
 	// Store.Migrate. Defaults to false.
-	Unchecked bool
+	SkipSchemaCheck bool
 	// MaxConns bounds the store's own connections, beside those of your pool. Defaults to 8.
 	MaxConns int
 	// Lanes is how many commits may be on their way at once. Defaults to 2.
@@ -67,8 +67,8 @@ func (c Config) withDefaults() Config {
 
 var schemaName = regexp.MustCompile(`^[a-z_][a-z0-9_]{0,40}$`)
 
-// Validate returns everything that is wrong with the configuration at once.
-func (c Config) Validate() error {
+// validate returns everything that is wrong with the configuration at once.
+func (c Config) validate() error {
 	d := c.withDefaults()
 	var errs []error
 	if !schemaName.MatchString(d.Schema) {

@@ -98,7 +98,7 @@ func (d *database) queue(b *pgx.Batch, writes []store.Write, guessed bool) {
 			default:
 				row := slices.Concat(w.Row[:t.Key], w.Row[t.Fixed:])
 				if guessed {
-					row = append(row, store.N(w.Was()))
+					row = append(row, store.N(w.OldVersion()))
 				}
 				updated = append(updated, row)
 			}

@@ -81,7 +81,7 @@ func New(ctx context.Context, pool *pgxpool.Pool, config Config) (*Store, error)
 }
 
 func open(ctx context.Context, parsed *pgxpool.Config, yours *pgxpool.Pool, config Config) (*Store, error) {
-	if err := config.Validate(); err != nil {
+	if err := config.validate(); err != nil {
 		return nil, err
 	}
 	config = config.withDefaults()
@@ -109,8 +109,8 @@ func open(ctx context.Context, parsed *pgxpool.Config, yours *pgxpool.Pool, conf
 	}
 	s := &Store{db: d, Group: group.New(d, group.Config{Lanes: config.Lanes, Max: config.MaxGroup, On: &d.Instance, Guesser: d})}
 	err = s.checkTables(ctx)
-	if err == nil && len(config.Tables) > 0 && !config.Unchecked {
-		err = store.NameDatabase(ctx, d, &d.Instance, config.Rand)
+	if err == nil && len(config.Tables) > 0 && !config.SkipSchemaCheck {
+		err = store.LoadID(ctx, d, &d.Instance, config.Rand)
 	}
 	if err != nil {
 		d.pool.Close()

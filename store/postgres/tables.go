@@ -59,7 +59,7 @@ func (s *Store) checkTables(ctx context.Context) error {
 	switch {
 	case s.db.config.Migrate:
 		return s.Migrate(ctx)
-	case s.db.config.Unchecked:
+	case s.db.config.SkipSchemaCheck:
 		return nil
 	}
 	steps, err := s.Tables(ctx)
@@ -91,7 +91,7 @@ func (d *database) steps(ctx context.Context, tx pgx.Tx) ([]Step, error) {
 	if err != nil {
 		return nil, err
 	}
-	schema := Step{What: "schema " + d.config.Schema, SQL: "CREATE SCHEMA IF NOT EXISTS " + d.config.Schema,
+	schema := Step{Object: "schema " + d.config.Schema, SQL: "CREATE SCHEMA IF NOT EXISTS " + d.config.Schema,
 		Applied: len(d.config.Tables) == 0} // nothing would be in it
 	for rows.Next() {
 		var kind, name, column string

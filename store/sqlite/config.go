@@ -28,9 +28,9 @@ type Config struct {
 	// Migrate makes what the database lacks of Tables. Defaults to false: one that lacks
 	// something is refused.
 	Migrate bool
-	// Unchecked opens a database that lacks something of Tables all the same, for Store.Tables and
+	// SkipSchemaCheck opens a database that lacks something of Tables all the same, for Store.Tables and
 	// Store.Migrate. Defaults to false.
-	Unchecked bool
+	SkipSchemaCheck bool
 	// BusyTimeout is how long to wait for another process's lock before
 	// CodeConflict; negative does not wait. Defaults to 5 s.
 	BusyTimeout time.Duration
@@ -54,8 +54,8 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
-// Validate returns everything that is wrong with the configuration at once.
-func (c Config) Validate() error {
+// validate returns everything that is wrong with the configuration at once.
+func (c Config) validate() error {
 	var errs []error
 	if d := c.withDefaults(); d.Path == "" || strings.ContainsAny(d.Path, "?#") {
 		errs = append(errs, errors.New("sqlite: Path is empty or has a '?' or '#'"))

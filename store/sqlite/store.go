@@ -49,7 +49,7 @@ type database struct {
 // Open opens or creates the database. It refuses one that lacks something of Config.Tables,
 // unless Config.Migrate is set.
 func Open(ctx context.Context, config Config) (*Store, error) {
-	if err := config.Validate(); err != nil {
+	if err := config.validate(); err != nil {
 		return nil, err
 	}
 	d := &database{config: config.withDefaults(), lead: make(chan struct{}, 1)}
@@ -60,8 +60,8 @@ func Open(ctx context.Context, config Config) (*Store, error) {
 		return nil, errors.Join(notDone(err), s.Close())
 	}
 	err := s.checkTables(ctx)
-	if err == nil && len(d.config.Tables) > 0 && !d.config.Unchecked {
-		err = store.NameDatabase(ctx, d, &d.Instance, d.config.Rand)
+	if err == nil && len(d.config.Tables) > 0 && !d.config.SkipSchemaCheck {
+		err = store.LoadID(ctx, d, &d.Instance, d.config.Rand)
 	}
 	if err != nil {
 		return nil, errors.Join(err, s.Close())

@@ -51,7 +51,7 @@ func (s *Store) checkTables(ctx context.Context) error {
 	switch {
 	case s.db.config.Migrate:
 		return s.Migrate(ctx)
-	case s.db.config.Unchecked:
+	case s.db.config.SkipSchemaCheck:
 		return nil
 	}
 	steps, err := s.Tables(ctx)

@@ -39,9 +39,9 @@ type Config struct {
 	// Timeout bounds each call, and each connection's beginning: for so long a request waits for a
 	// server that hangs. Defaults to 100 ms.
 	Timeout time.Duration
-	// Observe is told the error of each call that the server did not answer, or refused. It must not block.
+	// OnError is told the error of each call that the server did not answer, or refused. It must not block.
 	// Defaults to nothing.
-	Observe func(error)
+	OnError func(error)
 }
 
 // DB is a server's rows. Safe for concurrent use.
@@ -72,7 +72,7 @@ func Open(c Config) (*DB, error) {
 	o.MaxRetries, o.DialerRetries = -1, 1 // whoever asks goes on without an answer
 	o.DisableIdentity = true
 	o.MaintNotificationsConfig = &maintnotifications.Config{Mode: maintnotifications.ModeDisabled}
-	db := &DB{client: redis.NewClient(o), prefix: cmp.Or(c.Prefix, "retryproof:"), observe: c.Observe}
+	db := &DB{client: redis.NewClient(o), prefix: cmp.Or(c.Prefix, "retryproof:"), observe: c.OnError}
 	if db.observe == nil {
 		db.observe = func(error) {}
 	}

@@ -85,7 +85,7 @@ func TestWindowLetsOneOfManyInAndEverybodyWhenItsServerIsAway(t *testing.T) {
 	t.Parallel()
 	s := newServer(t)
 	var failed atomic.Int64
-	db := open(t, valkey.Config{URL: "valkey://" + s.Options().Addr, Timeout: 10 * time.Second, Observe: func(error) { failed.Add(1) }})
+	db := open(t, valkey.Config{URL: "valkey://" + s.Options().Addr, Timeout: 10 * time.Second, OnError: func(error) { failed.Add(1) }})
 	enter := func(limit int) (in int64) {
 		var all sync.WaitGroup
 		var n atomic.Int64
@@ -118,7 +118,7 @@ func TestServerThatHangsIsLeftAloneAndFoundAgain(t *testing.T) {
 	t.Parallel()
 	s := newServer(t)
 	var waited, spared int
-	db := open(t, valkey.Config{URL: "valkey://" + s.Options().Addr, Timeout: 20 * time.Millisecond, Observe: func(err error) {
+	db := open(t, valkey.Config{URL: "valkey://" + s.Options().Addr, Timeout: 20 * time.Millisecond, OnError: func(err error) {
 		if strings.Contains(err.Error(), "left alone") {
 			spared++
 		} else {

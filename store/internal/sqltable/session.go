@@ -70,9 +70,9 @@ func (s Session) Read(ctx context.Context, keys []store.Key) ([]store.Row, error
 func (s Session) Write(ctx context.Context, writes []store.Write) error {
 	for _, w := range writes {
 		statement, args := s.DB.of(w)
-		check := s.Guessed && w.Was() != 0
+		check := s.Guessed && w.OldVersion() != 0
 		if check {
-			statement, args = s.DB.table(w.Key.Table).check, append(args, w.Was())
+			statement, args = s.DB.table(w.Key.Table).check, append(args, w.OldVersion())
 		}
 		done, err := s.Q.ExecContext(context.WithoutCancel(ctx), statement, args...)
 		if err == nil && check {

@@ -65,7 +65,7 @@ func (d Dialect) column(t *store.Schema, i int) string {
 // Step is one thing that a database needs for a table.
 type Step struct {
 	// What is it, in words: "table payments", "column payments.note", "index payments_due".
-	What string
+	Object string
 	// Applied says that the database has it.
 	Applied bool
 	// SQL makes it.
@@ -130,7 +130,7 @@ func (d Dialect) Drop(tables []*store.Schema) (script string) {
 func Missing(steps []Step, hint string) error {
 	for _, s := range steps {
 		if !s.Applied {
-			return &retryproof.Error{Outcome: retryproof.NotDone, Code: retryproof.CodePermanent, Message: "the database lacks the " + s.What, Hint: hint}
+			return &retryproof.Error{Outcome: retryproof.NotDone, Code: retryproof.CodePermanent, Message: "the database lacks the " + s.Object, Hint: hint}
 		}
 	}
 	return nil

@@ -59,11 +59,11 @@ func Store(ctx context.Context, url string, tables []*store.Schema, how Lacking)
 		return OpenedStore{memory.New(), func() error { return nil }, kind}, nil
 	case IsPostgres(url):
 		kind = "postgres"
-		db, err = postgres.Open(ctx, postgres.Config{URL: url, Tables: tables, Migrate: migrate, Unchecked: unchecked})
+		db, err = postgres.Open(ctx, postgres.Config{URL: url, Tables: tables, Migrate: migrate, SkipSchemaCheck: unchecked})
 	case strings.HasPrefix(url, "dynamodb://"):
-		db, err = dynamodb.Open(ctx, dynamodb.Config{URL: url, Tables: tables, Migrate: migrate, Unchecked: unchecked})
+		db, err = dynamodb.Open(ctx, dynamodb.Config{URL: url, Tables: tables, Migrate: migrate, SkipSchemaCheck: unchecked})
 	case strings.HasPrefix(url, "sqlite:"):
-		db, err = sqlite.Open(ctx, sqlite.Config{Path: url, Tables: tables, Migrate: migrate, Unchecked: unchecked})
+		db, err = sqlite.Open(ctx, sqlite.Config{Path: url, Tables: tables, Migrate: migrate, SkipSchemaCheck: unchecked})
 	default:
 		return OpenedStore{}, cli.Misusef("--store %q: a store is postgres://…, dynamodb://REGION/TABLE, sqlite:PATH or memory", cli.Redacted(url))
 	}

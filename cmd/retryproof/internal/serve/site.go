@@ -152,7 +152,7 @@ func (s *site) openEtcd(ctx context.Context, flag, url string) (store.DB, error)
 func (s *site) openValkey(ctx context.Context, flag, url string) (store.DB, error) {
 	logging.Disable() // the client has a line for each connection that fails
 	db, err := valkey.Open(valkey.Config{URL: url, Prefix: s.prefix(),
-		Observe: func(error) { s.metrics.Add("retryproof_valkey_errors_total", 1, "flag", flag) }})
+		OnError: func(error) { s.metrics.Add("retryproof_valkey_errors_total", 1, "flag", flag) }})
 	if err != nil {
 		return nil, cli.Misusef("--%s %q: %w", flag, cli.Redacted(url), err)
 	}

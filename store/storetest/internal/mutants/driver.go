@@ -172,7 +172,7 @@ func get(d *driver, keys []store.Key) []store.Row {
 }
 
 func write(next state, w store.Write) error {
-	row, err := w.Onto(next[w.Key])
+	row, err := w.Apply(next[w.Key])
 	if row != nil {
 		next[w.Key] = row
 	} else if err == nil {

@@ -40,7 +40,7 @@ var writeFaults = []fault{
 		func(d *driver) {
 			d.same = func(_, _ store.Row) bool { return true }
 			d.write = func(next state, w store.Write) error {
-				if t := w.Key.Table; t.Versioned() && next[w.Key] != nil && next[w.Key][len(t.Columns)-1].Int != w.Was() {
+				if t := w.Key.Table; t.Versioned() && next[w.Key] != nil && next[w.Key][len(t.Columns)-1].Int != w.OldVersion() {
 					return nil
 				}
 				return write(next, w)

@@ -8,9 +8,9 @@ import (
 	"github.com/retryproof/retryproof/clock"
 )
 
-// Link is a way to an address on which everything takes a while, each way, as between two Regions. It returns
-// the address of its own end, and lasts until the listener is closed.
-func Link(to string, each time.Duration) (net.Listener, error) {
+// DelayProxy starts a TCP proxy that adds the given latency in each direction, like a link between
+// two Regions. It runs until the returned listener is closed.
+func DelayProxy(to string, latency time.Duration) (net.Listener, error) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		return nil, err
@@ -26,36 +26,36 @@ func Link(to string, each time.Duration) (net.Listener, error) {
 				_ = near.Close()
 				continue
 			}
-			go carry(near, far, each)
-			go carry(far, near, each)
+			go forward(near, far, latency)
+			go forward(far, near, latency)
 		}
 	}()
 	return l, nil
 }
 
-type parcel struct {
+type packet struct {
 	bytes []byte
 	due   time.Time
 }
 
-// carry brings what comes from one end to the other, later.
-func carry(from, to net.Conn, later time.Duration) {
-	way := make(chan parcel, 1000)
+// forward copies bytes from one connection to the other after a delay.
+func forward(from, to net.Conn, delay time.Duration) {
+	inFlight := make(chan packet, 1000)
 	go func() {
 		defer func() { _ = to.Close() }()
-		for p := range way {
+		for p := range inFlight {
 			_ = clock.System().Sleep(context.Background(), time.Until(p.due))
 			if _, err := to.Write(p.bytes); err != nil {
 				_ = from.Close()
 			}
 		}
 	}()
-	defer close(way)
+	defer close(inFlight)
 	for {
 		bytes := make([]byte, 32<<10)
 		n, err := from.Read(bytes)
 		if n > 0 {
-			way <- parcel{bytes[:n], time.Now().Add(later)}
+			inFlight <- packet{bytes[:n], time.Now().Add(delay)}
 		}
 		if err != nil {
 			return

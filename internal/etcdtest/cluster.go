@@ -1,11 +1,13 @@
-// Package etcdtest runs clusters of etcd for tests, each member a process that can be killed and frozen.
+// Package etcdtest runs etcd clusters for tests. Each member is a process that can be killed or paused.
 package etcdtest
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
 	"io"
 	"net"
+	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -13,12 +15,9 @@ import (
 	"syscall"
 	"testing"
 	"time"
-
-	clientv3 "go.etcd.io/etcd/client/v3"
-	"go.uber.org/zap"
 )
 
-// Cluster is a number of members on this machine.
+// Cluster is a set of members on the loopback interface.
 type Cluster struct {
 	Members []*Member
 }
@@ -32,17 +31,17 @@ type Member struct {
 	log     io.Writer
 }
 
-// Config says how members are joined. The zero value works.
+// Config configures a cluster.
 type Config struct {
-	// Program is the etcd to run; required.
+	// Program is the path of the etcd binary. Required.
 	Program string
-	// Members is how many there are. Defaults to 1.
+	// Members is the cluster size. Defaults to 1.
 	Members int
-	// Way gives the address under which members reach one that listens on address, such as a proxy's that
-	// delays. Defaults to the address itself.
-	Way func(address string) string
-	// Heartbeat is the pause between a leader's signs of life; elections begin after ten. Use the round trip
-	// between the members at least. Defaults to 100 ms.
+	// PeerAddress maps a member's listen address to the address that its peers dial, for example
+	// that of a [DelayProxy]. Defaults to the listen address.
+	PeerAddress func(address string) string
+	// Heartbeat is the leader's heartbeat interval; the election timeout is ten times as long.
+	// It should be at least the round-trip time between members. Defaults to 100 ms.
 	Heartbeat time.Duration
 }
 
@@ -50,8 +49,8 @@ type Config struct {
 func Run(t testing.TB, c Config) *Cluster {
 	t.Helper()
 	dir := t.TempDir()
-	if c.Way == nil {
-		c.Way = func(address string) string { return address }
+	if c.PeerAddress == nil {
+		c.PeerAddress = func(address string) string { return address }
 	}
 	beat := max(c.Heartbeat, 100*time.Millisecond).Milliseconds()
 	log, err := os.Create(filepath.Join(dir, "etcd.log"))
@@ -65,7 +64,7 @@ func Run(t testing.TB, c Config) *Cluster {
 	addresses := freeAddresses(t, 2*count)
 	var peers []string
 	for i := range count {
-		peers = append(peers, fmt.Sprintf("m%d=http://%s", i, c.Way(addresses[count+i])))
+		peers = append(peers, fmt.Sprintf("m%d=http://%s", i, c.PeerAddress(addresses[count+i])))
 	}
 	for i := range count {
 		_, reached, _ := strings.Cut(peers[i], "=")
@@ -85,13 +84,13 @@ func Run(t testing.TB, c Config) *Cluster {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	if _, err := cluster.Leader(ctx); err != nil {
-		said, _ := os.ReadFile(log.Name())
-		t.Fatalf("etcd did not start: %v: %s", err, said)
+		output, _ := os.ReadFile(log.Name())
+		t.Fatalf("etcd did not start: %v: %s", err, output)
 	}
 	return cluster
 }
 
-// URL names all members, the given one first.
+// URL returns a URL that lists all members, starting at index first.
 func (c *Cluster) URL(first int) string {
 	var all []string
 	for i := range c.Members {
@@ -100,11 +99,11 @@ func (c *Cluster) URL(first int) string {
 	return "etcd://" + strings.Join(all, ",")
 }
 
-// Leader waits until the members that run have one, and returns it.
+// Leader waits for a leader to be elected and returns it.
 func (c *Cluster) Leader(ctx context.Context) (*Member, error) {
 	for {
 		for _, m := range c.Members {
-			if m.leads(ctx) {
+			if m.isLeader(ctx) {
 				return m, nil
 			}
 		}
@@ -116,33 +115,46 @@ func (c *Cluster) Leader(ctx context.Context) (*Member, error) {
 	}
 }
 
-func (m *Member) leads(ctx context.Context) bool {
+func (m *Member) isLeader(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
-	client, err := clientv3.New(clientv3.Config{Endpoints: []string{m.Address}, Logger: zap.NewNop()})
+
+	url := "http://" + m.Address + "/v3/maintenance/status"
+	req, err := http.NewRequestWithContext(ctx, http.MethodPost, url, strings.NewReader("{}"))
 	if err != nil {
 		return false
 	}
-	defer func() { _ = client.Close() }()
-	status, err := client.Status(ctx, m.Address)
-	return err == nil && status.Leader != 0 && status.Leader == status.Header.MemberId
+	resp, err := http.DefaultClient.Do(req)
+	if err != nil {
+		return false
+	}
+	defer func() { _ = resp.Body.Close() }()
+
+	var status struct {
+		Leader string `json:"leader"`
+		Header struct {
+			MemberID string `json:"member_id"`
+		} `json:"header"`
+	}
+	err = json.NewDecoder(resp.Body).Decode(&status)
+	return err == nil && status.Leader != "" && status.Leader == status.Header.MemberID
 }
 
-// Stop ends all members, frozen ones too.
+// Stop kills all members, including paused ones.
 func (c *Cluster) Stop() {
 	for _, m := range c.Members {
 		m.Kill()
 	}
 }
 
-// Start starts a member on the data that it has.
+// Start starts the member with its existing data directory.
 func (m *Member) Start() error {
 	m.process = exec.Command(m.args[0], m.args[1:]...)
 	m.process.Stdout, m.process.Stderr = m.log, m.log
 	return m.process.Start()
 }
 
-// Kill ends a member without warning.
+// Kill sends SIGKILL and waits for the process to exit.
 func (m *Member) Kill() {
 	if m.process != nil && m.process.Process != nil {
 		_ = m.process.Process.Kill()
@@ -151,13 +163,13 @@ func (m *Member) Kill() {
 	}
 }
 
-// Freeze stops a member in the middle of what it does, until Thaw.
+// Freeze pauses the member with SIGSTOP.
 func (m *Member) Freeze() error { return m.process.Process.Signal(syscall.SIGSTOP) }
 
-// Thaw lets a frozen member go on.
+// Thaw resumes a paused member.
 func (m *Member) Thaw() error { return m.process.Process.Signal(syscall.SIGCONT) }
 
-// freeAddresses are on this machine; nobody listened there a moment ago.
+// freeAddresses returns n loopback addresses that are currently unused.
 func freeAddresses(t testing.TB, n int) (all []string) {
 	for range n {
 		l, err := net.Listen("tcp", "127.0.0.1:0")
