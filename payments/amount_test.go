@@ -29,7 +29,7 @@ func TestWhatIsShownIsWhatIsSentAndWhatIsBooked(t *testing.T) {
 			w.deliver()
 			booked, err := w.deps.Store.Ledger.Balance(t.Context(), payments.MerchantAccount("m-"+strconv.Itoa(n)), code)
 			shown := w.phones.Screen("u1")[0].Body
-			if err != nil || sent.Amount != amount || sent.Currency != code || booked != amount || shown != money.Show(amount, code)+" for order "+strconv.Itoa(n) {
+			if err != nil || sent.Amount != amount || sent.Currency != code || booked != amount || shown != money.Format(amount, code)+" for order "+strconv.Itoa(n) {
 				t.Errorf("%d %s: sent %d %s, booked %d (%v), shown %q", amount, code, sent.Amount, sent.Currency, booked, err, shown)
 			}
 		}

@@ -84,7 +84,7 @@ func (s *System) credit(ctx context.Context, d queue.Delivery) (inbox.Apply, err
 		Postings: entry(d.ID, transit, MerchantAccount(e.MerchantID), amount, e.Currency),
 		Notifications: []notify.Record{{
 			Key: notify.Key{EventID: d.ID, Channel: channelPush}, ReplaceID: string(id), To: e.Caller,
-			Title: title, Body: s.deps.Currencies.Show(e.Amount, e.Currency) + " for order " + clip.Line(e.OrderID),
+			Title: title, Body: s.deps.Currencies.Format(e.Amount, e.Currency) + " for order " + clip.Line(e.OrderID),
 			State: notify.Pending, CreatedAt: s.deps.Clock.Now(),
 		}},
 	}, nil

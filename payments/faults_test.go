@@ -109,7 +109,7 @@ func (p *processor) Find(ctx context.Context, reference string) ([]psp.Charge, e
 	return p.Direct.Find(ctx, reference)
 }
 
-var errNoAnswer = &retryproof.Error{Code: pspemulator.CodeNoAnswer, Message: "nobody answered"}
+var errNoAnswer = &retryproof.Error{Code: pspemulator.CodeNoResponse, Message: "nobody answered"}
 
 // silence charges and lets the caller wait for an answer until its deadline.
 func (w *world) silence(ctx context.Context, r psp.ChargeRequest, next charging) (psp.Charge, error) {

@@ -67,7 +67,7 @@ func (b theirBook) List(ctx context.Context, from, to time.Time, after string) (
 			continue
 		}
 		out = append(out, reconcile.Entry{Reference: id, Ref: r.ref, Amount: r.amount, Currency: r.currency,
-			Formatted: b.s.deps.Currencies.Show(r.amount, r.currency), State: r.state, At: r.createdAt})
+			Formatted: b.s.deps.Currencies.Format(r.amount, r.currency), State: r.state, At: r.createdAt})
 	}
 	return out, next, err
 }
@@ -80,7 +80,7 @@ type ourBook struct {
 
 func (b ourBook) entryOf(t transfer) reconcile.Entry {
 	return reconcile.Entry{Reference: string(t.id), Ref: t.ref, Amount: t.amount, Currency: t.currency,
-		Formatted: b.s.deps.Currencies.Show(t.amount, t.currency), State: t.state, At: t.createdAt}
+		Formatted: b.s.deps.Currencies.Format(t.amount, t.currency), State: t.state, At: t.createdAt}
 }
 
 // List implements reconcile.Ledger.

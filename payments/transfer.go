@@ -117,7 +117,7 @@ func (m *movement) finding(t transfer, r record) resolve.Finding {
 	}
 	f := resolve.Finding{Ref: r.ref, State: r.state, Finish: m.finish(t, r.state, r.ref, r.code)}
 	if r.amount != t.amount || r.currency != t.currency {
-		show := m.s.deps.Currencies.Show
+		show := m.s.deps.Currencies.Format
 		f.Differs = fmt.Sprintf("it is %s, the %s is %s", show(r.amount, r.currency), m.what, show(t.amount, t.currency))
 	}
 	return f

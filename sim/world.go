@@ -155,7 +155,7 @@ func NewWorld(o Options) (*World, error) {
 	if err = w.found(o); err != nil {
 		return nil, err
 	}
-	w.core, err = emulator.New(background, emulator.Config{Clock: w.processor.Clock(), KeyMemory: o.KeyMemory, Deliverer: deliverer{w}})
+	w.core, err = emulator.New(background, emulator.Config{Clock: w.processor.Clock(), KeyRetention: o.KeyMemory, Deliverer: deliverer{w}})
 	if err != nil {
 		return nil, err
 	}

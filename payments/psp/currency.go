@@ -8,27 +8,25 @@ import (
 	"github.com/retryproof/retryproof"
 )
 
-// Currency is how a PSP counts the money of one currency. The unit of an amount is the
-// PSP's, which is not always ISO 4217's minor unit.
+// Currency describes how a PSP represents amounts in one currency. Amounts use the PSP's
+// smallest unit, which is not always the ISO 4217 minor unit.
 type Currency struct {
-	// Decimals is how many of an amount's digits stand behind the point: with 2, 3000 is
-	// 30.00.
+	// Decimals is the number of decimal places. With 2, the amount 3000 means 30.00.
 	Decimals int `json:"decimals"`
-	// Step divides every amount: 100 where the PSP counts in hundredths and takes whole
-	// units only. At least 1.
+	// Step is the required increment, at least 1. It is 100 if the PSP counts in hundredths
+	// but accepts only whole units.
 	Step int64 `json:"step"`
-	// Min and Max are the smallest and the largest charge.
+	// Min and Max are the inclusive limits on a charge.
 	Min int64 `json:"min"`
 	Max int64 `json:"max"`
 }
 
-// Currencies is everything that a PSP takes, by ISO 4217 code in capital letters. It is the
-// one place that says what an amount is: what is sent, what is shown and what is refused
-// come from it.
+// Currencies maps upper-case ISO 4217 codes to the currencies a PSP supports. Requests,
+// validation and display all use this table, so they agree on the unit of an amount.
 type Currencies map[string]Currency
 
-// CommonCurrencies are those that every PSP counts in hundredths, as far as is known. They
-// are safe to use when nobody has said who the PSP is.
+// CommonCurrencies returns currencies that, to our knowledge, have two decimal places at every
+// PSP. They are a safe default when the PSP is not specified.
 func CommonCurrencies() Currencies {
 	out := Currencies{}
 	for _, code := range strings.Fields("AUD CAD CHF DKK EUR GBP HKD NOK NZD PLN SEK SGD USD") {
@@ -37,41 +35,45 @@ func CommonCurrencies() Currencies {
 	return out
 }
 
-// CheckCharge says why the PSP would not take a charge; nil when it would. The error is
-// NotDone with the code invalid.
+// CheckCharge returns an error (NotDone, [retryproof.CodeInvalid]) if the PSP does not accept
+// charges in this amount and currency.
 func (all Currencies) CheckCharge(amount int64, currency string) error {
 	c, ok := all[currency]
 	switch {
 	case !ok:
-		return refused(fmt.Sprintf("currency %q is not one that the card processor takes: it must be three capital letters (ISO 4217), such as USD", currency))
+		return invalidf("currency %q is not supported by the card processor: "+
+			"use an upper-case ISO 4217 code such as USD", currency)
 	case amount < c.Min || amount > c.Max:
-		return refused(fmt.Sprintf("amount must be %d to %d, which is %s to %s", c.Min, c.Max, all.Show(c.Min, currency), all.Show(c.Max, currency)))
+		return invalidf("amount must be %d to %d, which is %s to %s",
+			c.Min, c.Max, all.Format(c.Min, currency), all.Format(c.Max, currency))
 	}
 	return c.checkStep(amount, currency)
 }
 
-// CheckRefund is CheckCharge for a part of a charge that was made: it may be smaller than any
-// charge, and of a currency that is no longer taken.
+// CheckRefund is like [Currencies.CheckCharge] for a refund, which may be below the minimum
+// charge or in a currency that is no longer supported.
 func (all Currencies) CheckRefund(amount int64, currency string) error {
 	c, ok := all[currency]
 	if amount <= 0 || ok && amount > c.Max {
-		return refused("amount must be positive, and no more than was paid")
+		return invalidf("amount must be positive and must not exceed the amount paid")
 	}
 	return c.checkStep(amount, currency)
 }
 
 func (c Currency) checkStep(amount int64, currency string) error {
 	if c.Step > 1 && amount%c.Step != 0 {
-		return refused(fmt.Sprintf("amount must be a multiple of %d in %s: the card processor takes no smaller part", c.Step, currency))
+		return invalidf("amount must be a multiple of %d in %s", c.Step, currency)
 	}
 	return nil
 }
 
-func refused(why string) error { return retryproof.Reject(retryproof.CodeInvalid, why, nil) }
+func invalidf(format string, args ...any) error {
+	return retryproof.Reject(retryproof.CodeInvalid, fmt.Sprintf(format, args...), nil)
+}
 
-// Show writes an amount as people read it: USD 30.00, JPY 3000, KWD 3.000. One of a currency
-// that is not known is written as it is, and says so; one without a currency is empty.
-func (all Currencies) Show(amount int64, currency string) string {
+// Format formats an amount for display: USD 30.00, JPY 3000, KWD 3.000. For an unsupported
+// currency it returns the raw amount with a note, and for an empty currency it returns "".
+func (all Currencies) Format(amount int64, currency string) string {
 	c, ok := all[currency]
 	switch {
 	case currency == "":
@@ -79,6 +81,7 @@ func (all Currencies) Show(amount int64, currency string) string {
 	case !ok:
 		return fmt.Sprintf("%s %d (in the card processor's unit)", currency, amount)
 	}
+
 	sign, digits := "", strconv.FormatInt(amount, 10)
 	if amount < 0 {
 		sign, digits = digits[:1], digits[1:]

@@ -19,7 +19,7 @@ func TestAmountsAreShownAsStripeCountsThem(t *testing.T) {
 		{10, "JPY", "JPY 10"}, {3000, "MGA", "MGA 3000"}, {500, "ISK", "ISK 5.00"}, {500, "UGX", "UGX 5.00"}, {5120, "KWD", "KWD 5.120"},
 		{999_999_999_999, "IDR", "IDR 9999999999.99"}, {17_500, "HUF", "HUF 175.00"}, {3000, "ZZZ", "ZZZ 3000 (in the card processor's unit)"}, {0, "", ""},
 	} {
-		if got := money.Show(c.amount, c.currency); got != c.want {
+		if got := money.Format(c.amount, c.currency); got != c.want {
 			t.Errorf("%d %s: got %q, want %q", c.amount, c.currency, got, c.want)
 		}
 	}

@@ -1,6 +1,6 @@
-// Package psp holds the nouns of a payment service provider (PSP), the outside
-// company that charges the card. The payments package declares the interface
-// that it needs; psp/stripe satisfies it for Stripe and for psp/emulator alike.
+// Package psp defines the types exchanged with a payment service provider (PSP), the external
+// card processor. Package payments declares the client interface. Package psp/stripe implements
+// it, and works with both Stripe and psp/emulator.
 package psp
 
 import (
@@ -9,28 +9,28 @@ import (
 	"github.com/retryproof/retryproof"
 )
 
-// State is what became of a charge or of a refund.
+// State is the status of a charge or refund at the PSP.
 type State string
 
 const (
-	// Succeeded: the card was charged, or the money given back.
+	// Succeeded means that the card was charged or the refund was issued.
 	Succeeded State = "SUCCEEDED"
-	// Declined: the card was definitely not charged and this charge never will be.
+	// Declined means that the card was not charged. It is final.
 	Declined State = "DECLINED"
-	// Processing: the PSP has it and has not decided.
+	// Processing means that the PSP has accepted the request but has no outcome yet.
 	Processing State = "PROCESSING"
-	// Failed: the refund definitely did not give the money back, or the money came
-	// back to us, and this refund never will. A charge is never Failed.
+	// Failed means that a refund was not issued or was returned by the bank. It is final and
+	// never applies to charges.
 	Failed State = "FAILED"
 )
 
-// ChargeRequest asks for one charge. A repeat carries identical fields.
+// ChargeRequest is a request to charge a card. Retries must use identical fields.
 type ChargeRequest struct {
 	// Key is the PSP's idempotency key, derived from the payment:
 	// payment id + ":charge".
 	Key string
-	// Reference is our own name of the payment (the payment id), stored with the
-	// charge so that it can be found after the PSP forgot the key.
+	// Reference is the payment ID. The PSP stores it with the charge, so the charge can be
+	// looked up after the idempotency key expires.
 	Reference string
 	// Amount is in minor units of Currency (cents for USD), greater than 0.
 	Amount int64
@@ -40,49 +40,46 @@ type ChargeRequest struct {
 	Method string
 }
 
-// Charge is a charge as the PSP knows it.
+// Charge is the PSP's record of a charge.
 type Charge struct {
-	// ID is the PSP's id of the charge; empty for one that was refused (see RefusedCharge).
+	// ID is assigned by the PSP. It is empty for a [RejectedCharge].
 	ID string
-	// Reference is the ChargeRequest's.
+	// Reference is copied from the ChargeRequest.
 	Reference string
 	Amount    int64
 	Currency  string
 	State     State
-	// DeclineCode says why, when State is Declined.
+	// DeclineCode is the reason for the decline if State is Declined.
 	DeclineCode string
-	// Created is the PSP's own time.
+	// Created is the creation time by the PSP's clock.
 	Created time.Time
-	// Replayed says that the PSP answered from its memory of the key.
+	// Replayed reports whether the PSP returned a stored response for the idempotency key.
 	Replayed bool
 }
 
-// WebhookEvent is a verified message from the PSP about a charge or about a refund.
-// A genuine message that is about neither has an empty Charge and an empty Refund:
-// take it and forget it.
+// WebhookEvent is a verified PSP event about a charge or refund. For any other event, Charge and
+// Refund are both empty and the caller should acknowledge and ignore it.
 type WebhookEvent struct {
-	// ID is the sender's event id: the key of the webhook inbox.
+	// ID is the PSP's event ID, used to deduplicate deliveries.
 	ID   string
 	Type string
-	// Foreign: it is genuine and another account's, or of the other one of test and live
-	// mode, whatever reference it has. Its Charge and Refund are empty.
+	// Foreign reports that the event belongs to another account or mode (test or live),
+	// regardless of its reference. Charge and Refund are then empty.
 	Foreign bool
-	// Charge is a charge of ours; its Reference is never empty then.
+	// Charge is set for events about a charge that has a non-empty Reference.
 	Charge Charge
-	// Refund is a refund, when the message is about one: its ID is never empty then.
-	// Its Reference is empty when the refund is not one that we asked for: somebody
-	// made it by hand.
+	// Refund is set, with a non-empty ID, for events about a refund. Its Reference is empty if
+	// the refund was created outside this service, for example in the PSP's dashboard.
 	Refund Refund
 	At     time.Time
 }
 
-// MaxPage is the largest page of a listing, as at Stripe.
+// MaxPage is the maximum page size of a list request. It matches Stripe's limit.
 const MaxPage = 100
 
-// Window turns a half-open interval of time into whole seconds, since a PSP's times
-// have no more: what was created at a whole second c lies in [from, to) exactly when
-// first <= c and c < end. Windows that meet therefore share nothing and miss
-// nothing. Times before 1970 are 1970.
+// Window converts [from, to) to Unix seconds, the resolution of PSP timestamps. A timestamp c is
+// in the interval exactly when first <= c < end, so adjacent windows have no gap or overlap.
+// Times before 1970 are clamped to 0.
 func Window(from, to time.Time) (first, end int64) {
 	return ceilSecond(from), ceilSecond(to)
 }
@@ -95,12 +92,12 @@ func ceilSecond(t time.Time) int64 {
 	return max(0, s)
 }
 
-// PageSize checks the size of a page: 0 is MaxPage, more than MaxPage is MaxPage, and
-// a negative one is invalid.
+// PageSize returns the page size to use for limit: [MaxPage] if limit is 0 or exceeds it, and
+// limit otherwise. A negative limit is an error.
 func PageSize(limit int) (int, error) {
 	switch {
 	case limit < 0:
-		return 0, &retryproof.Error{Code: retryproof.CodeInvalid, Message: "the limit is negative"}
+		return 0, &retryproof.Error{Code: retryproof.CodeInvalid, Message: "limit must not be negative"}
 	case limit == 0:
 		return MaxPage, nil
 	}

@@ -5,26 +5,25 @@ import (
 	"errors"
 )
 
-// accountRecord is the company's name for itself.
+// accountRecord stores the emulator's account ID.
 type accountRecord struct {
 	ID string `json:"id"`
 }
 
-// Account is what this company is known by, "" until [Core.OpenAccount]. It is in the
-// journal, so whoever has noted it can tell that a journal was lost: the company that
-// starts without one is another, which has never seen the keys of the first.
+// Account returns the account ID, or "" before [Core.OpenAccount]. The ID is stored in the
+// journal, so a caller that saves it can detect the loss of the journal and of the idempotency
+// keys in it.
 func (c *Core) Account() string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.account
 }
 
-// OpenAccount names the company, once and forever. The id is the caller's to make
-// unique. It is an error when the company has another name, and when the journal did
-// not take it; then the company has none.
+// OpenAccount permanently sets the account ID, which the caller must make unique. It returns an
+// error and changes nothing if a different ID is already set or the journal write fails.
 func (c *Core) OpenAccount(ctx context.Context, id string) error {
 	if id == "" {
-		return errors.New("emulator: the account's id is empty")
+		return errors.New("emulator: account ID is required")
 	}
 	switch c.Account() {
 	case id:
@@ -32,5 +31,5 @@ func (c *Core) OpenAccount(ctx context.Context, id string) error {
 	case "":
 		return c.commit(ctx, record{At: c.clock.Now(), Account: &accountRecord{ID: id}})
 	}
-	return errors.New("emulator: the company has another account")
+	return errors.New("emulator: a different account ID is already set")
 }

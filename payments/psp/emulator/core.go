@@ -9,46 +9,47 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof/clock"
-	"github.com/retryproof/retryproof/internal/backoff"
 )
 
 // Defaults of [Config].
 const (
 	DefaultWebhookSecret = "whsec_emulator"
-	DefaultKeyMemory     = 24 * time.Hour
+	DefaultKeyRetention  = 24 * time.Hour
 )
 
-// How webhooks are sent.
+// Webhook delivery settings.
 const (
-	apiVersion     = "2026-03-25.dahlia" // the version that they name
-	webhookTimeout = 10 * time.Second    // bounds one delivery
-	webhookBatch   = 100                 // how many one RunOnce tries
+	apiVersion     = "2026-03-25.dahlia" // api_version field of events
+	webhookTimeout = 10 * time.Second    // per delivery
+	webhookBatch   = 100                 // maximum deliveries per RunOnce
 )
 
-// webhookWaits are those after failed deliveries.
-var webhookWaits = backoff.Doubling{Min: time.Second, Max: time.Minute}
+// webhookBackoff returns the delay after n >= 1 consecutive failed deliveries.
+// It doubles from one second up to one minute.
+func webhookBackoff(n int) time.Duration {
+	return min(time.Second<<min(n-1, 6), time.Minute)
+}
 
-// Config says how the company behaves. The zero value works.
+// Config configures a [Core]. The zero value is valid.
 type Config struct {
-	// Clock tells the time and waits out delay faults. Defaults to clock.System().
+	// Clock supplies timestamps and injected delays. Defaults to clock.System().
 	Clock clock.Clock
-	// Journal keeps every accepted change. Defaults to none: memory only.
+	// Journal persists state changes. If nil, state is kept only in memory.
 	Journal Journal
-	// Deliverer sends webhooks. Defaults to none: webhooks stay due.
+	// Deliverer sends webhooks. If nil, webhooks remain pending.
 	Deliverer Deliverer
 	// WebhookSecret signs webhooks. Defaults to DefaultWebhookSecret.
 	WebhookSecret string
-	// KeyMemory is how long after its first use a key is remembered. Defaults to 24 h.
-	KeyMemory time.Duration
-	// SearchLag is how old a PaymentIntent must be before search shows it.
-	// Defaults to 0.
+	// KeyRetention is how long an idempotency key is kept after its first use. Defaults to 24 h.
+	KeyRetention time.Duration
+	// SearchLag is the delay before a new PaymentIntent appears in search results. Defaults to 0.
 	SearchLag time.Duration
 }
 
-// Validate returns everything that is wrong with the configuration.
+// Validate returns an error if the configuration is invalid.
 func (c Config) Validate() error {
-	if c.KeyMemory < 0 || c.SearchLag < 0 {
-		return fmt.Errorf("emulator: KeyMemory %s and SearchLag %s must not be negative", c.KeyMemory, c.SearchLag)
+	if c.KeyRetention < 0 || c.SearchLag < 0 {
+		return fmt.Errorf("emulator: KeyRetention %s and SearchLag %s must not be negative", c.KeyRetention, c.SearchLag)
 	}
 	return nil
 }
@@ -56,7 +57,7 @@ func (c Config) Validate() error {
 // String keeps the webhook secret out of logs.
 func (c Config) String() string {
 	d := c.withDefaults()
-	return fmt.Sprintf("emulator.Config{KeyMemory: %s, SearchLag: %s}", d.KeyMemory, d.SearchLag)
+	return fmt.Sprintf("emulator.Config{KeyRetention: %s, SearchLag: %s}", d.KeyRetention, d.SearchLag)
 }
 
 // GoString keeps the webhook secret out of %#v.
@@ -68,34 +69,34 @@ func (c Config) LogValue() slog.Value { return slog.StringValue(c.String()) }
 func (c Config) withDefaults() Config {
 	c.Clock = cmp.Or(c.Clock, clock.System())
 	c.WebhookSecret = cmp.Or(c.WebhookSecret, DefaultWebhookSecret)
-	c.KeyMemory = cmp.Or(c.KeyMemory, DefaultKeyMemory)
+	c.KeyRetention = cmp.Or(c.KeyRetention, DefaultKeyRetention)
 	return c
 }
 
-// Core is the payment company. Its methods may be called from many goroutines.
-// The lock guards the maps only: it is never held across the journal, the clock
-// or a delivery, so that a simulator may suspend a call in any of them.
+// Core is the emulated card processor, independent of any transport. It is safe for concurrent
+// use. It holds no lock during journal writes, sleeps or webhook deliveries, so a simulator can
+// suspend a call at any of those points.
 type Core struct {
 	cfg   Config
 	clock clock.Clock
 
-	mu       sync.Mutex
-	account  string
-	seq      int64 // the last number given out
-	requests int64 // the last request id given out
-	keys     map[string]*keyMemory
-	fresh    []freshKey // those whose answer is kept, in the order of their records
-	intents  map[string]*intent
-	refunds  map[string]*refund
-	events   map[string]*event
-	methods  map[string]string // method → decline code, "" approves
-	// The ids in the order of their numbers: the order of every listing.
+	mu          sync.Mutex
+	account     string
+	seq         int64 // last sequence number assigned
+	requests    int64 // last request ID assigned
+	keys        map[string]*storedKey
+	expiryQueue []keyUse // keys with a stored response, in journal order
+	intents     map[string]*intent
+	refunds     map[string]*refund
+	events      map[string]*event
+	methods     map[string]string // method → decline code, "" approves
+	// IDs sorted by sequence number, which defines the order of list results.
 	intentOrder, refundOrder, eventOrder []numbered
-	// owing are the events that may still be owed; due drops the others.
-	owing []numbered
-	// byReference finds PaymentIntents by the metadata that everybody searches for.
+	// undelivered holds events that may still need delivery. Core.due removes finished ones.
+	undelivered []numbered
+	// byReference indexes PaymentIntents by payment_id metadata, the most common search.
 	byReference map[string][]numbered
-	// refundsOf finds refunds by their PaymentIntent.
+	// refundsOf indexes refunds by PaymentIntent.
 	refundsOf map[string][]numbered
 
 	executing map[string]fingerprint // keys whose first request has no result yet
@@ -104,14 +105,14 @@ type Core struct {
 	faults    []*armedFault
 }
 
-// keyMemory is what the company remembers of an idempotency key.
-type keyMemory struct {
+// storedKey is the stored state of an idempotency key.
+type storedKey struct {
 	FirstUse    time.Time
 	Fingerprint fingerprint
-	// Life counts how often the key was new: 1, then 2 after it was forgotten.
-	Life   int
-	Status int
-	Body   []byte
+	// Generation starts at 1 and increases each time the key is reused after expiring.
+	Generation int
+	Status     int
+	Body       []byte
 }
 
 type keyCount struct{ requests, replays int }
@@ -121,20 +122,26 @@ type numbered struct {
 	id  string
 }
 
-// New starts the company: it checks the configuration and rebuilds the state from
-// the journal. Its errors are those of Validate and of the journal, and a record
-// that this version cannot read.
+// New creates an emulator and restores its state from the journal. It returns an error if cfg is
+// invalid, the journal cannot be read, or a record is corrupt or has an unsupported version.
 func New(ctx context.Context, cfg Config) (*Core, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
 	}
 	cfg = cfg.withDefaults()
 	c := &Core{
-		cfg: cfg, clock: cfg.Clock,
-		keys: map[string]*keyMemory{}, intents: map[string]*intent{}, refunds: map[string]*refund{},
-		events: map[string]*event{}, methods: map[string]string{},
-		executing: map[string]fingerprint{}, busy: map[string]bool{}, counts: map[string]*keyCount{},
-		byReference: map[string][]numbered{}, refundsOf: map[string][]numbered{},
+		cfg:         cfg,
+		clock:       cfg.Clock,
+		keys:        map[string]*storedKey{},
+		intents:     map[string]*intent{},
+		refunds:     map[string]*refund{},
+		events:      map[string]*event{},
+		methods:     map[string]string{},
+		executing:   map[string]fingerprint{},
+		busy:        map[string]bool{},
+		counts:      map[string]*keyCount{},
+		byReference: map[string][]numbered{},
+		refundsOf:   map[string][]numbered{},
 	}
 	if cfg.Journal == nil {
 		return c, nil
@@ -145,43 +152,42 @@ func New(ctx context.Context, cfg Config) (*Core, error) {
 	return c, nil
 }
 
-// remembered returns what is known of a key at the given time, nil when it is new
-// or forgotten. The caller holds the lock.
-func (c *Core) remembered(key string, now time.Time) *keyMemory {
+// lookupKey returns the stored key, or nil if it is unused or expired. c.mu must be held.
+func (c *Core) lookupKey(key string, now time.Time) *storedKey {
 	k := c.keys[key]
-	if k == nil || k.Status == 0 || !now.Before(k.FirstUse.Add(c.cfg.KeyMemory)) {
+	if k == nil || k.Status == 0 || !now.Before(k.FirstUse.Add(c.cfg.KeyRetention)) {
 		return nil
 	}
 	return k
 }
 
-// freshKey is a key in the life that began at a time.
-type freshKey struct {
+// keyUse identifies one generation of a key by the time of its first use.
+type keyUse struct {
 	key   string
 	since time.Time
 }
 
-// forgetAnswers drops the answers of keys that are forgotten by now; how often a key
-// was new stays. Keys are recorded nearly in the order of their first use; one that is
-// out of order goes a little late. The caller holds the lock.
-func (c *Core) forgetAnswers(now time.Time) {
-	for len(c.fresh) > 0 {
-		oldest := c.fresh[0]
-		if now.Before(oldest.since.Add(c.cfg.KeyMemory)) {
+// pruneResponses deletes the responses of expired keys but keeps their generation numbers. Keys
+// are journaled roughly in order of first use, so an out-of-order key is pruned slightly late.
+// c.mu must be held.
+func (c *Core) pruneResponses(now time.Time) {
+	for len(c.expiryQueue) > 0 {
+		oldest := c.expiryQueue[0]
+		if now.Before(oldest.since.Add(c.cfg.KeyRetention)) {
 			return
 		}
 		if k := c.keys[oldest.key]; k.FirstUse.Equal(oldest.since) {
-			// A new one, since a request may be replaying the old one at this moment.
-			c.keys[oldest.key] = &keyMemory{FirstUse: k.FirstUse, Life: k.Life}
+			// Replace the entry instead of modifying it: a request may be replaying it.
+			c.keys[oldest.key] = &storedKey{FirstUse: k.FirstUse, Generation: k.Generation}
 		}
-		c.fresh = c.fresh[1:]
+		c.expiryQueue = c.expiryQueue[1:]
 	}
 }
 
-// lifeOf is which life of the key begins now. The caller holds the lock.
-func (c *Core) lifeOf(key string) int {
+// nextGeneration returns the generation number for a new use of key. c.mu must be held.
+func (c *Core) nextGeneration(key string) int {
 	if k := c.keys[key]; k != nil {
-		return k.Life + 1
+		return k.Generation + 1
 	}
 	return 1
 }

@@ -432,9 +432,9 @@ func TestRefundsNeverExceedTheCharge(t *testing.T) {
 
 func TestConfigRefusesWhatCannotWorkAndHidesItsSecret(t *testing.T) {
 	t.Parallel()
-	bad := emulator.Config{KeyMemory: -1, SearchLag: -1}
+	bad := emulator.Config{KeyRetention: -1, SearchLag: -1}
 	err := bad.Validate()
-	for _, want := range []string{"KeyMemory", "SearchLag"} {
+	for _, want := range []string{"KeyRetention", "SearchLag"} {
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, want a word about %s", err, want)
 		}

@@ -15,30 +15,39 @@ import (
 	"github.com/retryproof/retryproof/payments/psp"
 )
 
-// CodeNoAnswer is the code of an error after which nobody knows whether the
-// company got the request: repeat it with the same key. The Stripe adapter uses
-// the same word.
-const CodeNoAnswer retryproof.Code = "no-answer"
+// CodeNoResponse means that no response arrived, so the request may or may not have run. Retry
+// with the same idempotency key. The Stripe adapter uses the same code.
+const CodeNoResponse retryproof.Code = "no-response"
 
-// referenceKey is the metadata name of psp.ChargeRequest.Reference.
+// referenceKey is the metadata key that stores psp.ChargeRequest.Reference.
 const referenceKey = "payment_id"
 
-// Direct calls the company without a network, in psp's nouns, with the answers and
-// the errors that the Stripe adapter gives for the same events; it is what a
-// simulator hands to the payments system. It retries nothing.
+// Direct is an in-process client for simulations. It returns the same results and errors as the
+// Stripe adapter, without using the network. It never retries.
 type Direct struct {
-	// Core is the company.
+	// Core is the emulator to call.
 	Core *Core
 }
 
 // Charge creates and confirms a PaymentIntent in one request. A decline is a
 // Charge with State Declined. See the Stripe adapter for the errors.
 func (d Direct) Charge(ctx context.Context, r psp.ChargeRequest) (psp.Charge, error) {
-	a, err := d.ask(ctx, Request{Method: http.MethodPost, Path: "/v1/payment_intents", Key: r.Key, Form: url.Values{
-		"amount": {strconv.FormatInt(r.Amount, 10)}, "currency": {strings.ToLower(r.Currency)}, "payment_method": {r.Method},
-		"confirm": {"true"}, "error_on_requires_action": {"true"}, "metadata[" + referenceKey + "]": {r.Reference},
-		"payment_method_types[0]": {"card"},
-	}})
+	form := url.Values{
+		"amount":                         {strconv.FormatInt(r.Amount, 10)},
+		"currency":                       {strings.ToLower(r.Currency)},
+		"payment_method":                 {r.Method},
+		"confirm":                        {"true"},
+		"error_on_requires_action":       {"true"},
+		"metadata[" + referenceKey + "]": {r.Reference},
+		"payment_method_types[0]":        {"card"},
+	}
+
+	a, err := d.send(ctx, Request{
+		Method: http.MethodPost,
+		Path:   "/v1/payment_intents",
+		Key:    r.Key,
+		Form:   form,
+	})
 	switch {
 	case err != nil:
 		return psp.Charge{}, err
@@ -46,14 +55,14 @@ func (d Direct) Charge(ctx context.Context, r psp.ChargeRequest) (psp.Charge, er
 		return a.charge(a.replayed), nil
 	case a.status == http.StatusPaymentRequired && a.Error.Type == "card_error" && a.Error.PaymentIntent != nil:
 		return a.Error.PaymentIntent.charge(a.replayed), nil
-	case a.savedRefusal() != "":
-		return psp.RefusedCharge(r, a.savedRefusal()), nil
+	case a.replayedRejection() != "":
+		return psp.RejectedCharge(r, a.replayedRejection()), nil
 	}
-	return psp.Charge{}, a.refusal()
+	return psp.Charge{}, a.writeError()
 }
 
-// Find returns every PaymentIntent of a reference, newest first. None is no proof
-// that there will be none: search lags behind.
+// Find returns the PaymentIntents with the given reference, newest first. Search is eventually
+// consistent, so an empty result does not prove that no charge exists.
 func (d Direct) Find(ctx context.Context, reference string) ([]psp.Charge, error) {
 	form := url.Values{"query": {"metadata['" + referenceKey + "']:" + QuoteSearch(reference)}, "limit": {"100"}}
 	var out []psp.Charge
@@ -81,9 +90,9 @@ func (d Direct) Retrieve(ctx context.Context, id string) (psp.Charge, error) {
 	return a.charge(false), nil
 }
 
-// Webhook verifies a webhook's signature at the given time, within five minutes,
-// and reads it. An event that is about neither a charge of ours nor a refund has an
-// empty Charge and an empty Refund: answer 2xx and forget it.
+// Webhook verifies and parses a webhook, which must be signed within five minutes of now. Charge
+// and Refund are both empty if the event concerns neither a charge with a reference nor a refund.
+// Acknowledge such events with a 2xx status and ignore them.
 func (d Direct) Webhook(payload []byte, header http.Header, now time.Time) (psp.WebhookEvent, error) {
 	if err := verify(d.Core.cfg.WebhookSecret, payload, header.Get(SignatureHeader), now); err != nil {
 		return psp.WebhookEvent{}, retryproof.Reject(retryproof.CodeUnauthorized, "invalid webhook signature", err)
@@ -95,18 +104,21 @@ func (d Direct) Webhook(payload []byte, header http.Header, now time.Time) (psp.
 		Livemode bool   `json:"livemode"`
 		Created  int64  `json:"created"`
 		Data     struct {
-			Object briefObject `json:"object"`
+			Object apiObject `json:"object"`
 		} `json:"data"`
 	}
+
 	err := json.Unmarshal(payload, &e)
 	out := psp.WebhookEvent{ID: e.ID, Type: e.Type, At: time.Unix(e.Created, 0).UTC()}
-	if out.Foreign = e.Account != "" || e.Livemode; out.Foreign { // this company is one account in test mode
+	if out.Foreign = e.Account != "" || e.Livemode; out.Foreign { // the emulator is a single test-mode account
 		return out, nil
 	}
+
 	ours, refund := slices.Contains(chargeEvents, e.Type), slices.Contains(refundEvents, e.Type)
 	if other := (*json.UnmarshalTypeError)(nil); err != nil && (ours || refund || !errors.As(err, &other)) {
-		return psp.WebhookEvent{}, retryproof.Reject(retryproof.CodeInvalid, "the webhook is not an event", err)
+		return psp.WebhookEvent{}, retryproof.Reject(retryproof.CodeInvalid, "webhook payload is not a valid event", err)
 	}
+
 	object := &e.Data.Object
 	if ours && object.Metadata[referenceKey] != "" {
 		out.Charge = object.charge(false)
@@ -120,48 +132,55 @@ func (d Direct) Webhook(payload []byte, header http.Header, now time.Time) (psp.
 	return out, nil
 }
 
-// chargeEvents are the types of the events that are about a PaymentIntent,
-// refundEvents of those about a refund; the object of any other may have another
-// form. Charge.refunded is about a charge and does not name the refund.
+// Event types whose object is a PaymentIntent or a refund. Other events may have any shape.
+// charge.refunded is excluded because its object is the charge and does not identify the refund.
 var (
 	chargeEvents = []string{"payment_intent.succeeded", "payment_intent.payment_failed", "payment_intent.processing"}
 	refundEvents = []string{"refund.created", "refund.updated", "refund.failed", "charge.refund.updated"}
 )
 
-// permanentRefusals are the codes after which the same refund can never be made: for
-// the charge as it is, no other key and no later try helps.
-var permanentRefusals = []string{
+// permanentRefundCodes are the error codes for refunds that the charge's current state rules out,
+// even if they are retried later or with a different key.
+var permanentRefundCodes = []string{
 	"amount_too_large", "charge_already_refunded", "charge_disputed", "charge_not_refundable", "refund_disputed_payment",
 }
 
-// Refund gives money of one charge back. See the Stripe adapter for the errors.
+// Refund refunds all or part of a charge. See the Stripe adapter for the errors.
 func (d Direct) Refund(ctx context.Context, r psp.RefundRequest) (psp.Refund, error) {
 	if err := r.Validate(); err != nil {
 		return psp.Refund{}, err
 	}
-	a, err := d.ask(ctx, Request{Method: http.MethodPost, Path: "/v1/refunds", Key: r.Key, Form: url.Values{
-		"payment_intent": {r.ChargeID}, "amount": {strconv.FormatInt(r.Amount, 10)},
-		"metadata[" + refundKey + "]": {r.Reference}, "metadata[" + referenceKey + "]": {r.Payment},
-	}})
+	a, err := d.send(ctx, Request{
+		Method: http.MethodPost,
+		Path:   "/v1/refunds",
+		Key:    r.Key,
+		Form: url.Values{
+			"payment_intent":                 {r.ChargeID},
+			"amount":                         {strconv.FormatInt(r.Amount, 10)},
+			"metadata[" + refundKey + "]":    {r.Reference},
+			"metadata[" + referenceKey + "]": {r.Payment},
+		},
+	})
 	switch {
 	case err != nil:
 		return psp.Refund{}, err
 	case a.status == http.StatusOK:
 		return a.refund(a.replayed), nil
-	case a.savedRefusal() != "":
-		return psp.RefusedRefund(r, a.savedRefusal()), nil
+	case a.replayedRejection() != "":
+		return psp.RejectedRefund(r, a.replayedRejection()), nil
 	}
-	out := a.refusal()
-	if out.Code == retryproof.CodeInvalid && slices.Contains(permanentRefusals, a.Error.Code) {
-		out.Code, out.Hint = retryproof.CodePermanent, "an earlier request may have been the refund: look it up by its reference"
+
+	out := a.writeError()
+	if out.Code == retryproof.CodeInvalid && slices.Contains(permanentRefundCodes, a.Error.Code) {
+		out.Code, out.Hint = retryproof.CodePermanent, "an earlier attempt may have created the refund: look it up by reference"
 	}
 	return psp.Refund{}, out
 }
 
-// RetrieveRefund returns the refund with the given id, as it is now.
+// RetrieveRefund returns the current state of the refund with the given ID.
 func (d Direct) RetrieveRefund(ctx context.Context, id string) (psp.Refund, error) {
 	if id == "" {
-		return psp.Refund{}, &retryproof.Error{Code: retryproof.CodeInvalid, Message: "the refund's id is empty"}
+		return psp.Refund{}, &retryproof.Error{Code: retryproof.CodeInvalid, Message: "refund ID is required"}
 	}
 	a, err := d.get(ctx, "/v1/refunds/"+url.PathEscape(id), nil)
 	if err != nil {
@@ -170,12 +189,11 @@ func (d Direct) RetrieveRefund(ctx context.Context, id string) (psp.Refund, erro
 	return a.refund(false), nil
 }
 
-// FindRefunds returns every refund of the charge that carries our reference, newest
-// first. A listing does not lag; still, none is no proof while a request may be on
-// its way.
+// FindRefunds returns the charge's refunds that have the given reference, newest first. Lists
+// are strongly consistent, but an empty result proves nothing while a request is in flight.
 func (d Direct) FindRefunds(ctx context.Context, reference, chargeID string) ([]psp.Refund, error) {
 	if reference == "" || chargeID == "" {
-		return nil, &retryproof.Error{Code: retryproof.CodeInvalid, Message: "the reference or the charge's id is empty"}
+		return nil, &retryproof.Error{Code: retryproof.CodeInvalid, Message: "reference and charge ID are required"}
 	}
 	form := url.Values{"payment_intent": {chargeID}}
 	var out []psp.Refund
@@ -199,24 +217,26 @@ func (d Direct) FindRefunds(ctx context.Context, reference, chargeID string) ([]
 // List returns a page of the charges that were created in [from, to), newest first,
 // and the cursor of the next page, "" when there is none.
 func (d Direct) List(ctx context.Context, from, to time.Time, after string, limit int) ([]psp.Charge, string, error) {
-	return window(ctx, d, "/v1/payment_intents", from, to, after, limit, briefObject.charge)
+	return window(ctx, d, "/v1/payment_intents", from, to, after, limit, apiObject.charge)
 }
 
-// ListRefunds is List for refunds: also those that somebody made by hand.
+// ListRefunds is like [Direct.List] for refunds, including those created manually.
 func (d Direct) ListRefunds(ctx context.Context, from, to time.Time, after string, limit int) ([]psp.Refund, string, error) {
-	return window(ctx, d, "/v1/refunds", from, to, after, limit, briefObject.refund)
+	return window(ctx, d, "/v1/refunds", from, to, after, limit, apiObject.refund)
 }
 
-// window lists one page of what was created in [from, to).
-func window[T any](ctx context.Context, d Direct, path string, from, to time.Time, after string, limit int, read func(briefObject, bool) T) ([]T, string, error) {
+// window returns one page of the objects created in [from, to).
+func window[T any](ctx context.Context, d Direct, path string, from, to time.Time, after string, limit int, read func(apiObject, bool) T) ([]T, string, error) {
 	size, err := psp.PageSize(limit)
 	if err != nil {
 		return nil, "", err
 	}
+
 	first, end := psp.Window(from, to)
 	if first >= end {
 		return nil, "", nil
 	}
+
 	form := url.Values{"created[gte]": {strconv.FormatInt(first, 10)}, "created[lt]": {strconv.FormatInt(end, 10)}}
 	page, next, err := d.list(ctx, path, form, after, size)
 	var out []T
@@ -227,7 +247,7 @@ func window[T any](ctx context.Context, d Direct, path string, from, to time.Tim
 }
 
 // list reads one page and returns the cursor of the next.
-func (d Direct) list(ctx context.Context, path string, form url.Values, after string, size int) ([]briefObject, string, error) {
+func (d Direct) list(ctx context.Context, path string, form url.Values, after string, size int) ([]apiObject, string, error) {
 	form.Set("limit", strconv.Itoa(size))
 	if after != "" {
 		form.Set("starting_after", after)

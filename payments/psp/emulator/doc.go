@@ -1,51 +1,46 @@
-// Package emulator emulates an outside card processor. It speaks enough of
-// Stripe's HTTP API that an unmodified Stripe client cannot tell the difference
-// for the calls that a card payment needs: create and confirm a PaymentIntent,
-// retrieve, list and search it, refund it, and verify the webhooks about it.
+// Package emulator implements a fake card processor for tests and demos. It serves the subset of
+// Stripe's HTTP API that card payments need, and works with an unmodified Stripe client: creating,
+// confirming, retrieving, listing and searching PaymentIntents, refunds, and signed webhooks.
+// It follows Stripe's documentation and has not been compared with the live API.
 //
-// # What it promises
+// # Guarantees
 //
-//   - One idempotency key executes at most once while it is remembered. The first
-//     executed result is saved, declines and 500s included, and every repeat gets
-//     the saved bytes. A repeat with other parameters, or of another endpoint, is
-//     refused. A repeat while the first is executing is refused with 409.
-//   - A key is forgotten [Config].KeyMemory after its first use, judged when it is
-//     read. From then on a repeat is a new request, and charges again.
-//   - Charges and refunds, and finding them by id, metadata or listing, are kept forever.
-//   - All refunds of a charge that have not failed are together never more than the
-//     charge. One that fails counts as not given back from then on.
-//   - A listing shows at once what was done, newest first, and is a total order.
-//   - Every webhook is delivered until its receiver says 2xx: at least once.
-//   - With a [Journal], whatever was answered, or done without an answer, survives
-//     the death of the process.
+//   - A request runs at most once per idempotency key until the key expires. The first response
+//     is stored, including declines and 500s, and retries receive the same bytes. Reusing a key
+//     with different parameters or another endpoint returns 400. A concurrent retry returns 409.
+//   - A key expires [Config].KeyRetention after its first use; expiry is checked on read. A later
+//     retry is a new request and charges the card again.
+//   - Charges and refunds never expire. They can always be retrieved, searched for or listed.
+//   - The refunds of a charge, excluding failed ones, never total more than the charge.
+//   - Lists are strongly consistent and totally ordered, newest first.
+//   - Webhooks are delivered at least once: they are retried until the receiver returns 2xx.
+//   - With a [Journal], every executed request survives a crash, even if its response was lost.
 //
-// # What it does not promise
+// # Limitations
 //
-//   - Anything of Stripe that is not listed here. An endpoint or a parameter that
-//     it does not know is refused. Some that it knows change nothing here: off_session,
-//     error_on_requires_action, return_url, receipt_email, statement_descriptor_suffix,
-//     automatic_payment_methods and payment_method_types are accepted, part of the key's
-//     parameters, and ignored, since no card here needs its owner; expand is, on refunds.
-//   - Order of webhooks, or that a webhook comes once.
-//   - That search shows a charge at once: [Config].SearchLag.
-//   - That a refund that has succeeded stays so: a bank may send the money back
-//     ([FailLater]), as after Stripe's test card 4000000000005126.
-//   - Faults, request counts and the numbers of requests live in memory and die with the
-//     process; the numbers start again at req_1.
+//   - Other Stripe endpoints and parameters are rejected.
+//   - No card requires customer action. These parameters are fingerprinted but do not affect the
+//     charge: off_session, error_on_requires_action, return_url, receipt_email,
+//     statement_descriptor_suffix, automatic_payment_methods, payment_method_types, and expand on
+//     refunds. As at Stripe, error_on_requires_action requires payment_method_types.
+//   - Webhooks may be duplicated or reordered.
+//   - Search results may be stale; see [Config].SearchLag.
+//   - A successful refund can fail later ([FailLater]), as with Stripe's test card
+//     4000000000005126.
+//   - Faults, request counts and request IDs are not persisted. IDs restart at req_1.
 //
-// # What a crash leaves behind
+// # Crash points
 //
-//   - Before the journal has the record: nothing happened, the key is unused.
-//   - After it, before the answer: the effect stands; a repeat of the key gets the
-//     saved answer; the webhooks are due.
-//   - After a webhook was delivered, before that was recorded: it is sent again.
+//   - Before the journal write: nothing has changed and the key is unused.
+//   - Between the journal write and the response: the change is durable, a retry receives the
+//     stored response, and the webhooks are pending.
+//   - Between delivering a webhook and recording the delivery: the webhook is sent again.
 //
-// # Shape
+// # Usage
 //
-// [Core] is the company without a network: method calls, a clock that is handed
-// in, ids derived from keys, no goroutine and no lock held while it waits. A
-// simulator drives it through [Direct]. [NewHandler] puts Stripe's HTTP on top.
-// [Core.RunOnce] is the step that delivers webhooks.
+// [Core] is deterministic: it uses an injected clock, derives IDs from keys, starts no goroutines
+// and holds no lock while waiting. Call it in process with [Direct] or over HTTP with
+// [NewHandler]. Call [Core.RunOnce] periodically to deliver webhooks.
 //
 // Sources: Stripe's API reference on idempotent requests, errors, PaymentIntents,
 // refunds, pagination, search ("data freshness"), webhook events and signatures.

@@ -11,10 +11,10 @@ import (
 	"time"
 )
 
-// Operation is what a fault matches.
+// Operation is the kind of API request that a [Fault] applies to.
 type Operation string
 
-// The operations. Listing and reading one object are both Retrieve.
+// Operations that support fault injection.
 const (
 	OperationCharge   Operation = "charge"   // create or confirm a PaymentIntent
 	OperationRetrieve Operation = "retrieve" // retrieve or list PaymentIntents or refunds
@@ -22,57 +22,55 @@ const (
 	OperationRefund   Operation = "refund"   // create a refund
 )
 
-// Action is what a fault does.
+// Action is the failure that a [Fault] injects.
 type Action string
 
-// The actions. The first group meets any request, the second an execution only: a
-// replay from the memory of a key does not use those up.
+// Actions in the first group apply to any request. Those in the second apply only to requests
+// that execute, so a replay does not consume them.
 const (
-	LoseRequest Action = "lose_request" // nothing happens, the connection is cut
-	LoseReply   Action = "lose_reply"   // it happens, the connection is cut
-	Delay       Action = "delay"        // wait By, before or after the effect
-	RateLimited Action = "rate_limited" // 429; nothing happens, nothing is saved
+	LoseRequest Action = "lose_request" // close the connection without executing
+	LoseReply   Action = "lose_reply"   // execute, then close the connection
+	Delay       Action = "delay"        // wait for Fault.By before or after executing
+	RateLimited Action = "rate_limited" // return 429 without executing or storing a response
 
-	Decline      Action = "decline"       // the card, or the refund, is refused with DeclineCode
-	Error500     Action = "error_500"     // 500, saved for the key; When: before or after the effect
-	Processing   Action = "processing"    // the charge, or the refund, is undecided for By, then succeeds
-	FailPending  Action = "fail_pending"  // the refund is undecided for By, then fails
-	FailLater    Action = "fail_later"    // the refund succeeds, and By later the bank sends it back: it fails
-	WebhookEarly Action = "webhook_early" // delivered before the API answers
-	WebhookLate  Action = "webhook_late"  // delivered By later
-	WebhookTwice Action = "webhook_twice" // delivered again By after the first time
-	WebhookNever Action = "webhook_never" // never delivered
+	Decline      Action = "decline"       // reject the charge or refund with Fault.DeclineCode
+	Error500     Action = "error_500"     // return and store a 500, before or after executing
+	Processing   Action = "processing"    // stay pending for Fault.By, then succeed
+	FailPending  Action = "fail_pending"  // keep the refund pending for Fault.By, then fail it
+	FailLater    Action = "fail_later"    // let the refund succeed, then fail it after Fault.By
+	WebhookEarly Action = "webhook_early" // deliver before the API response
+	WebhookLate  Action = "webhook_late"  // delay delivery by Fault.By
+	WebhookTwice Action = "webhook_twice" // redeliver Fault.By after the first delivery
+	WebhookNever Action = "webhook_never" // never deliver
 )
 
-// When places a delay or a 500 around the effect.
+// When selects whether a delay or 500 occurs before or after the request takes effect.
 type When string
 
-// The places.
+// Values of [When].
 const (
 	BeforeEffect When = "before"
 	AfterEffect  When = "after"
 )
 
-// Fault is one line of the script. Of all faults that match a request, the first
-// of each action is used.
+// Fault is a fault injection rule. If several rules with the same action match a request, only
+// the first applies.
 type Fault struct {
-	// Operation is what the fault matches.
+	// Operation selects the requests to affect.
 	Operation Operation
-	// Do is what it does.
+	// Do is the failure to inject.
 	Do Action
-	// Count is how many requests it meets. Defaults to 1.
+	// Count is the number of requests to affect. Defaults to 1.
 	Count int
-	// Always makes it meet every request. Defaults to false.
+	// Always affects every matching request. It cannot be combined with Count.
 	Always bool
-	// By is the duration of Delay, Processing, FailPending, FailLater, WebhookLate and
-	// WebhookTwice.
-	// Defaults to 0, which only WebhookTwice accepts.
+	// By is the duration of the fault. It is required for Delay, Processing, FailPending,
+	// FailLater and WebhookLate, and optional for WebhookTwice.
 	By time.Duration
-	// When places Delay and Error500. Defaults to BeforeEffect.
+	// When applies to Delay and Error500. Defaults to BeforeEffect.
 	When When
-	// DeclineCode is Decline's reason, or why a refund fails. Defaults to
-	// generic_decline for a charge, charge_disputed for a refund that is refused and
-	// expired_or_canceled_card for one that fails.
+	// DeclineCode is the reason for a decline or refund failure. Defaults to generic_decline for a
+	// charge, charge_disputed for a rejected refund and expired_or_canceled_card for a failed one.
 	DeclineCode string
 }
 
@@ -82,37 +80,45 @@ type armedFault struct {
 }
 
 var actionsOf = map[Operation][]Action{
-	OperationCharge:   {LoseRequest, LoseReply, Delay, RateLimited, Decline, Error500, Processing, WebhookEarly, WebhookLate, WebhookTwice, WebhookNever},
-	OperationRefund:   {LoseRequest, LoseReply, Delay, RateLimited, Decline, Error500, Processing, FailPending, FailLater, WebhookEarly, WebhookLate, WebhookTwice, WebhookNever},
+	OperationCharge: {
+		LoseRequest, LoseReply, Delay, RateLimited, Decline, Error500, Processing,
+		WebhookEarly, WebhookLate, WebhookTwice, WebhookNever,
+	},
+	OperationRefund: {
+		LoseRequest, LoseReply, Delay, RateLimited, Decline, Error500, Processing,
+		FailPending, FailLater, WebhookEarly, WebhookLate, WebhookTwice, WebhookNever,
+	},
 	OperationRetrieve: {LoseRequest, LoseReply, Delay, RateLimited, Error500},
 	OperationSearch:   {LoseRequest, LoseReply, Delay, RateLimited, Error500},
 }
 
-// Validate returns everything that is wrong with the fault.
+// Validate returns an error that lists the invalid fields, if any.
 func (f Fault) Validate() error {
 	actions, known := actionsOf[f.Operation]
 	if !known {
 		return fmt.Errorf("operation %q must be one of charge, retrieve, search, refund", f.Operation)
 	}
+
 	var errs []error
 	if !slices.Contains(actions, f.Do) {
-		errs = append(errs, fmt.Errorf("do %q must be one of %v, which %s knows", f.Do, actions, f.Operation))
+		errs = append(errs, fmt.Errorf("do %q must be one of %v for operation %s", f.Do, actions, f.Operation))
 	}
 	if f.Count < 0 || (f.Always && f.Count != 0) {
-		errs = append(errs, errors.New("count must be at least 1, or always must stand alone"))
+		errs = append(errs, errors.New("count must be at least 1 and cannot be combined with always"))
 	}
+
 	fails := f.Do == FailPending || f.Do == FailLater
 	needsBy := f.Do == Delay || f.Do == Processing || f.Do == WebhookLate || fails
 	switch {
 	case f.By < 0:
 		errs = append(errs, errors.New("by must not be negative"))
 	case needsBy && f.By == 0:
-		errs = append(errs, fmt.Errorf("do %q needs by, a duration", f.Do))
+		errs = append(errs, fmt.Errorf("do %q requires a duration in the by field", f.Do))
 	case f.By > 0 && !needsBy && f.Do != WebhookTwice:
-		errs = append(errs, fmt.Errorf("do %q takes no by", f.Do))
+		errs = append(errs, fmt.Errorf("do %q does not accept the by field", f.Do))
 	}
 	if f.When != "" && ((f.When != BeforeEffect && f.When != AfterEffect) || (f.Do != Delay && f.Do != Error500)) {
-		errs = append(errs, errors.New("when is before or after, for delay and error_500 only"))
+		errs = append(errs, errors.New("when must be before or after, and applies only to delay and error_500"))
 	}
 	if f.DeclineCode != "" && f.Do != Decline && !fails {
 		errs = append(errs, errors.New("decline_code is for decline, fail_pending and fail_later only"))
@@ -120,7 +126,7 @@ func (f Fault) Validate() error {
 	return errors.Join(errs...)
 }
 
-// AddFaults appends to the script: all of the faults, or none and an error.
+// AddFaults appends fault rules. If any rule is invalid, it adds none and returns an error.
 func (c *Core) AddFaults(faults ...Fault) error {
 	var errs []error
 	for i, f := range faults {
@@ -131,15 +137,17 @@ func (c *Core) AddFaults(faults ...Fault) error {
 	if len(errs) > 0 {
 		return errors.Join(errs...)
 	}
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	for _, f := range faults {
 		c.faults = append(c.faults, &armedFault{Fault: f, left: max(1, f.Count)})
 	}
 	return nil
 }
 
-// Faults returns what is left of the script; Count is what remains of it.
+// Faults returns the active rules, with Count set to the number of remaining uses.
 func (c *Core) Faults() []Fault {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -154,15 +162,15 @@ func (c *Core) Faults() []Fault {
 	return out
 }
 
-// ClearFaults ends the script.
+// ClearFaults removes all fault rules.
 func (c *Core) ClearFaults() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.faults = nil
 }
 
-// take uses up the first fault of an action, and of a place where one is named.
-// The caller holds the lock.
+// take consumes one use of the first matching rule and returns it, or nil if none matches.
+// An empty when matches either position. c.mu must be held.
 func (c *Core) take(op Operation, do Action, when When) *Fault {
 	for i, f := range c.faults {
 		at := cmp.Or(f.When, BeforeEffect)
@@ -181,7 +189,7 @@ func (c *Core) take(op Operation, do Action, when When) *Fault {
 	return nil
 }
 
-// faultJSON is the fault on the control endpoint.
+// faultJSON is the wire format of a Fault.
 type faultJSON struct {
 	Operation   Operation `json:"operation"`
 	Do          Action    `json:"do"`
@@ -192,9 +200,15 @@ type faultJSON struct {
 	DeclineCode string    `json:"decline_code,omitempty"`
 }
 
-// MarshalJSON writes the form that [ParseFaults] reads; By is text, like "1.5s".
+// MarshalJSON encodes f in the format that [ParseFaults] reads. By is a string such as "1.5s".
 func (f Fault) MarshalJSON() ([]byte, error) {
-	j := faultJSON{Operation: f.Operation, Do: f.Do, Always: f.Always, When: f.When, DeclineCode: f.DeclineCode}
+	j := faultJSON{
+		Operation:   f.Operation,
+		Do:          f.Do,
+		Always:      f.Always,
+		When:        f.When,
+		DeclineCode: f.DeclineCode,
+	}
 	if f.Count != 0 {
 		j.Count = &f.Count
 	}
@@ -204,8 +218,8 @@ func (f Fault) MarshalJSON() ([]byte, error) {
 	return json.Marshal(j)
 }
 
-// ParseFaults reads a JSON list of faults. Unknown fields, unknown values and
-// anything behind the list are refused.
+// ParseFaults parses a JSON array of faults. It rejects unknown fields, unknown values and
+// trailing data.
 func ParseFaults(b []byte) ([]Fault, error) {
 	var list []faultJSON
 	d := json.NewDecoder(bytes.NewReader(b))
@@ -214,11 +228,12 @@ func ParseFaults(b []byte) ([]Fault, error) {
 		return nil, fmt.Errorf("emulator: faults must be a JSON list: %w", err)
 	}
 	if _, err := d.Token(); !errors.Is(err, io.EOF) {
-		return nil, errors.New("emulator: there is something behind the list of faults")
+		return nil, errors.New("emulator: unexpected data after the list of faults")
 	}
 	if list == nil {
 		return nil, errors.New("emulator: faults must be a JSON list, not null")
 	}
+
 	out := make([]Fault, 0, len(list))
 	for i, j := range list {
 		f := Fault{Operation: j.Operation, Do: j.Do, Always: j.Always, When: j.When, DeclineCode: j.DeclineCode}

@@ -17,26 +17,24 @@ import (
 // DefaultAPIKey is the API key when none is set.
 const DefaultAPIKey = "sk_test_emulator"
 
-// maxBody is the largest request body.
+// maxBody is the maximum size of a request body, in bytes.
 const maxBody = 1 << 20
 
-// HandlerConfig says who may call. The zero value works.
+// HandlerConfig configures authentication for a [Handler]. The zero value is valid.
 type HandlerConfig struct {
-	// APIKey is the secret that callers send, as Bearer token or as the user of
-	// Basic authentication. It is never logged nor answered. Defaults to DefaultAPIKey.
+	// APIKey is the secret that clients send as a bearer token or Basic authentication user name.
+	// It never appears in logs or responses. Defaults to DefaultAPIKey.
 	APIKey string
-	// ControlWithoutKey opens /_emulator/ to callers without the API key. Defaults
-	// to false.
+	// ControlWithoutKey allows unauthenticated requests to /_emulator/.
 	ControlWithoutKey bool
 }
 
-// Handler serves Stripe's API below /v1/ and the control endpoints below
-// /_emulator/:
+// Handler serves Stripe's API under /v1/ and these control endpoints:
 //
-//	GET, POST, DELETE /_emulator/faults    the script of faults: show, append, clear
-//	GET               /_emulator/charges   every charge, with the requests of its key
-//	GET               /_emulator/refunds   every refund, with the requests of its key
-//	GET               /_emulator/webhooks  every webhook and what became of it
+//	GET, POST, DELETE /_emulator/faults    list, add or clear fault rules
+//	GET               /_emulator/charges   list charges with their request counts
+//	GET               /_emulator/refunds   list refunds with their request counts
+//	GET               /_emulator/webhooks  list webhooks with their delivery status
 //	POST              /_emulator/methods   {"method": "pm_9", "decline_code": ""}
 type Handler struct {
 	core *Core
@@ -44,39 +42,41 @@ type Handler struct {
 	mux  *http.ServeMux
 }
 
-// NewHandler puts HTTP on the company.
+// NewHandler returns a handler that serves core over HTTP.
 func NewHandler(core *Core, cfg HandlerConfig) *Handler {
 	cfg.APIKey = cmp.Or(cfg.APIKey, DefaultAPIKey)
 	h := &Handler{core: core, cfg: cfg, mux: http.NewServeMux()}
 	h.mux.HandleFunc("GET /_emulator/faults", h.showFaults)
 	h.mux.HandleFunc("POST /_emulator/faults", h.addFaults)
 	h.mux.HandleFunc("DELETE /_emulator/faults", h.clearFaults)
-	h.mux.HandleFunc("GET /_emulator/charges", show("charges", core.Charges))
-	h.mux.HandleFunc("GET /_emulator/refunds", show("refunds", core.Refunds))
-	h.mux.HandleFunc("GET /_emulator/webhooks", show("webhooks", core.Webhooks))
+	h.mux.HandleFunc("GET /_emulator/charges", listHandler("charges", core.Charges))
+	h.mux.HandleFunc("GET /_emulator/refunds", listHandler("refunds", core.Refunds))
+	h.mux.HandleFunc("GET /_emulator/webhooks", listHandler("webhooks", core.Webhooks))
 	h.mux.HandleFunc("POST /_emulator/methods", h.setMethod)
 	return h
 }
 
-// ServeHTTP implements http.Handler. A lost request or reply cuts the connection.
+// ServeHTTP implements http.Handler. [LoseRequest] and [LoseReply] abort the connection.
 func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	control := strings.HasPrefix(r.URL.Path, "/_emulator/")
 	if !(control && h.cfg.ControlWithoutKey) && !h.authorized(r) {
 		f := &failure{401, errorJSON{Type: "invalid_request_error", Message: "The API key is missing or wrong."}}
-		answer(w, f.status, f.body())
+		writeJSON(w, f.status, f.body())
 		return
 	}
 	if control {
 		h.mux.ServeHTTP(w, r)
 		return
 	}
+
 	form, fail := readForm(w, r)
 	if fail != nil {
-		answer(w, fail.status, fail.body())
+		writeJSON(w, fail.status, fail.body())
 		return
 	}
+
 	key := r.Header.Get("Idempotency-Key")
-	// A payment company goes on when its caller hangs up.
+	// A real processor finishes the request even if the client disconnects.
 	ctx := context.WithoutCancel(r.Context())
 	resp, err := h.core.Do(ctx, Request{Method: r.Method, Path: r.URL.EscapedPath(), Key: key, Form: form})
 	if err != nil {
@@ -93,6 +93,7 @@ func writeResponse(w http.ResponseWriter, r *http.Request, key string, resp Resp
 	if key != "" && r.Method == http.MethodPost {
 		w.Header().Set("Idempotency-Key", key)
 	}
+
 	switch {
 	case resp.Replayed:
 		w.Header().Set("Idempotent-Replayed", "true")
@@ -102,10 +103,10 @@ func writeResponse(w http.ResponseWriter, r *http.Request, key string, resp Resp
 	case resp.Status == http.StatusTooManyRequests:
 		w.Header().Set("Retry-After", "1")
 	}
-	answer(w, resp.Status, resp.Body)
+	writeJSON(w, resp.Status, resp.Body)
 }
 
-// authorized compares digests, so that the time tells nothing about the key.
+// authorized checks the API key. Comparing digests avoids leaking its length through timing.
 func (h *Handler) authorized(r *http.Request) bool {
 	key, _, basic := r.BasicAuth()
 	if !basic {
@@ -119,18 +120,19 @@ func (h *Handler) authorized(r *http.Request) bool {
 	return subtle.ConstantTimeCompare(got[:], want[:]) == 1
 }
 
-// readForm reads the parameters: of the query for reads, of the body for writes.
+// readForm parses parameters from the body of a POST, or from the query string otherwise.
 func readForm(w http.ResponseWriter, r *http.Request) (url.Values, *failure) {
 	if r.Method != http.MethodPost {
 		form, err := url.ParseQuery(r.URL.RawQuery)
 		if err != nil {
-			return nil, invalid("", "", "The query string cannot be read.")
+			return nil, invalid("", "", "Malformed query string.")
 		}
 		return form, nil
 	}
 	if r.URL.RawQuery != "" {
 		return nil, invalid("", "", "Send the parameters of a POST in its body.")
 	}
+
 	b, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxBody))
 	if tooLarge := (*http.MaxBytesError)(nil); errors.As(err, &tooLarge) {
 		return nil, &failure{413, errorJSON{Type: "invalid_request_error", Message: "The body is larger than 1 MiB."}}
@@ -144,27 +146,28 @@ func readForm(w http.ResponseWriter, r *http.Request) (url.Values, *failure) {
 			return nil, invalid("", "", "Send the parameters as application/x-www-form-urlencoded.")
 		}
 	}
+
 	form, err := url.ParseQuery(string(b))
 	if err != nil {
-		return nil, invalid("", "", "The body is not a form.")
+		return nil, invalid("", "", "Malformed form body.")
 	}
 	return form, nil
 }
 
-func answer(w http.ResponseWriter, status int, body []byte) {
+func writeJSON(w http.ResponseWriter, status int, body []byte) {
 	w.Header().Set("Content-Type", "application/json")
 	w.WriteHeader(status)
-	_, _ = w.Write(body) //nolint:gosec // JSON, said to be JSON; a caller who is gone asks again
+	_, _ = w.Write(body) //nolint:gosec // served as JSON; a disconnected client retries
 }
 
 func (h *Handler) showFaults(w http.ResponseWriter, _ *http.Request) {
-	answer(w, http.StatusOK, encode(map[string]any{"faults": h.core.Faults()}))
+	writeJSON(w, http.StatusOK, encode(map[string]any{"faults": h.core.Faults()}))
 }
 
 func (h *Handler) addFaults(w http.ResponseWriter, r *http.Request) {
 	b, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxBody))
 	if err != nil {
-		refuse(w, errors.New("emulator: the body cannot be read, or is larger than 1 MiB"))
+		reject(w, errors.New("emulator: the body cannot be read, or is larger than 1 MiB"))
 		return
 	}
 	faults, err := ParseFaults(b)
@@ -172,7 +175,7 @@ func (h *Handler) addFaults(w http.ResponseWriter, r *http.Request) {
 		err = h.core.AddFaults(faults...)
 	}
 	if err != nil {
-		refuse(w, err)
+		reject(w, err)
 		return
 	}
 	h.showFaults(w, r)
@@ -188,28 +191,29 @@ func (h *Handler) setMethod(w http.ResponseWriter, r *http.Request) {
 		Method      string `json:"method"`
 		DeclineCode string `json:"decline_code"`
 	}
+
 	d := json.NewDecoder(http.MaxBytesReader(w, r.Body, maxBody))
 	d.DisallowUnknownFields()
 	if err := d.Decode(&in); err != nil || in.Method == "" {
-		refuse(w, errors.New(`emulator: send {"method": "pm_9", "decline_code": "insufficient_funds"}, or "" for a method that pays`))
+		reject(w, errors.New(`emulator: send {"method": "pm_9", "decline_code": "insufficient_funds"}, or "" to approve charges`))
 		return
 	}
 	if err := h.core.SetMethod(context.WithoutCancel(r.Context()), in.Method, in.DeclineCode); err != nil {
-		f := internal("The journal did not take the change; nothing changed.")
-		answer(w, f.status, f.body())
+		f := internal("The journal write failed; nothing changed.")
+		writeJSON(w, f.status, f.body())
 		return
 	}
-	answer(w, http.StatusOK, encode(in))
+	writeJSON(w, http.StatusOK, encode(in))
 }
 
-func refuse(w http.ResponseWriter, err error) {
+func reject(w http.ResponseWriter, err error) {
 	f := invalid("", "", err.Error())
-	answer(w, f.status, f.body())
+	writeJSON(w, f.status, f.body())
 }
 
-// show serves one of the company's books.
-func show[T any](name string, book func() []T) http.HandlerFunc {
+// listHandler returns a handler that serves a list of records under the given JSON key.
+func listHandler[T any](name string, list func() []T) http.HandlerFunc {
 	return func(w http.ResponseWriter, _ *http.Request) {
-		answer(w, http.StatusOK, encode(map[string]any{name: book()}))
+		writeJSON(w, http.StatusOK, encode(map[string]any{name: list()}))
 	}
 }

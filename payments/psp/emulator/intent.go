@@ -16,15 +16,20 @@ func parseCreate(c *Core, k *call) (*form, *failure) {
 	if _, _, fail := f.price(); fail != nil {
 		return nil, fail
 	}
+
 	confirm, fail := f.flag("confirm")
 	if fail != nil {
 		return nil, fail
 	}
+	if fail := f.checkErrorOnRequiresAction(f.explicitTypes); fail != nil {
+		return nil, fail
+	}
+
 	method := f.values["payment_method"]
 	if confirm && method == "" {
-		return nil, invalid("parameter_missing", "payment_method", "A PaymentIntent that is confirmed needs a payment_method.")
+		return nil, invalid("parameter_missing", "payment_method", "payment_method is required when confirm is true.")
 	}
-	return f, c.knowsMethod(method)
+	return f, c.checkMethod(method)
 }
 
 func parseConfirm(c *Core, k *call) (*form, *failure) {
@@ -32,14 +37,30 @@ func parseConfirm(c *Core, k *call) (*form, *failure) {
 	if fail != nil {
 		return nil, fail
 	}
-	if c.intents[k.route.id] == nil {
+
+	i := c.intents[k.route.id]
+	if i == nil {
 		return nil, missing("payment_intent", k.route.id, "intent")
 	}
-	return f, c.knowsMethod(f.values["payment_method"])
+	if fail := f.checkErrorOnRequiresAction(i.ExplicitTypes); fail != nil {
+		return nil, fail
+	}
+	return f, c.checkMethod(f.values["payment_method"])
 }
 
-func (c *Core) knowsMethod(method string) *failure {
-	if known, _ := c.methodAnswer(method); !known && method != "" {
+// checkErrorOnRequiresAction rejects error_on_requires_action for a PaymentIntent that has no
+// explicit payment_method_types, as Stripe has done since API version 2023-08-16.
+func (f *form) checkErrorOnRequiresAction(explicitTypes bool) *failure {
+	const name = "error_on_requires_action"
+	enabled, fail := f.flag(name)
+	if enabled && !explicitTypes {
+		return invalid("", name, "To use "+name+", create the PaymentIntent with payment_method_types.")
+	}
+	return fail
+}
+
+func (c *Core) checkMethod(method string) *failure {
+	if known, _ := c.lookupMethod(method); !known && method != "" {
 		f := missing("PaymentMethod", method, "payment_method")
 		f.status = 400
 		return f
@@ -47,10 +68,14 @@ func (c *Core) knowsMethod(method string) *failure {
 	return nil
 }
 
-// own marks a PaymentIntent as changing and returns a copy to change.
-func (c *Core) own(k *call) (*intent, *failure) {
+// lockIntent locks the PaymentIntent against concurrent requests and returns a copy to modify.
+func (c *Core) lockIntent(k *call) (*intent, *failure) {
 	if c.busy[k.route.id] {
-		return nil, &failure{429, errorJSON{Type: "invalid_request_error", Code: "lock_timeout", Message: "Another request is changing this object. Try again."}}
+		return nil, &failure{429, errorJSON{
+			Type:    "invalid_request_error",
+			Code:    "lock_timeout",
+			Message: "Another request is changing this object. Try again.",
+		}}
 	}
 	c.busy[k.route.id], k.busy = true, k.route.id
 	i := *c.intents[k.route.id]
@@ -62,13 +87,21 @@ func executeCreate(c *Core, k *call, w *writeRecord, now time.Time) *failure {
 	confirm, _ := k.form.flag("confirm")
 	seq := c.nextSeq()
 	i := &intent{
-		ID: newID("pi", k.Key, k.life, seq, now), Seq: seq, Amount: amount, Currency: currency,
-		Method: k.form.values["payment_method"], Description: k.form.values["description"],
-		Metadata: k.form.metadata, Created: now, Status: statusNeedsConfirm,
+		ID:            newID("pi", k.Key, k.generation, seq, now),
+		Seq:           seq,
+		Amount:        amount,
+		Currency:      currency,
+		Method:        k.form.values["payment_method"],
+		Description:   k.form.values["description"],
+		Metadata:      k.form.metadata,
+		Created:       now,
+		Status:        statusNeedsConfirm,
+		ExplicitTypes: k.form.explicitTypes,
 	}
 	if i.Method == "" {
 		i.Status = statusNeedsMethod
 	}
+
 	w.Intent = i
 	if !confirm {
 		w.Status, w.Body = 200, encode(i.render(now, k.form.wantsCharge()))
@@ -79,7 +112,7 @@ func executeCreate(c *Core, k *call, w *writeRecord, now time.Time) *failure {
 }
 
 func executeConfirm(c *Core, k *call, w *writeRecord, now time.Time) *failure {
-	i, fail := c.own(k)
+	i, fail := c.lockIntent(k)
 	if fail != nil {
 		return fail
 	}
@@ -87,45 +120,49 @@ func executeConfirm(c *Core, k *call, w *writeRecord, now time.Time) *failure {
 		i.Method = m
 	}
 	if i.Status != statusNeedsMethod && i.Status != statusNeedsConfirm {
-		f := invalid("payment_intent_unexpected_state", "", "A PaymentIntent with the status "+i.status(now)+" cannot be confirmed.")
+		f := invalid("payment_intent_unexpected_state", "",
+			"A PaymentIntent with the status "+i.status(now)+" cannot be confirmed.")
 		f.PaymentIntent = i.render(now, false)
-		w.refuse(f)
+		w.reject(f)
 		return nil
 	}
-	if i.Method == "" || (i.Refused != nil && k.form.values["payment_method"] == "") {
-		f := invalid("payment_intent_unexpected_state", "payment_method", "The PaymentIntent has no payment method: give one.")
+	if i.Method == "" || (i.Declined != nil && k.form.values["payment_method"] == "") {
+		f := invalid("payment_intent_unexpected_state", "payment_method",
+			"The PaymentIntent has no payment method. Provide payment_method.")
 		f.PaymentIntent = i.render(now, false)
-		w.refuse(f)
+		w.reject(f)
 		return nil
 	}
+
 	w.Intent = i
 	c.confirm(k, w, now)
 	return nil
 }
 
-// confirm asks the issuer and writes down the answer. w.Intent is ours to change.
+// confirm charges or declines the card, updating w.Intent and the response in w.
 func (c *Core) confirm(k *call, w *writeRecord, now time.Time) {
 	i := w.Intent
 	i.Attempts++
-	_, reason := c.methodAnswer(i.Method)
+	_, reason := c.lookupMethod(i.Method)
 	if fault := c.take(k.route.operation, Decline, ""); fault != nil {
 		reason = cmp.Or(fault.DeclineCode, defaultDecline)
 	}
 	if reason != "" {
-		i.Status, i.Refused = statusNeedsMethod, declineOf(i.Method, reason)
-		f := &failure{402, *i.Refused.render()}
+		i.Status, i.Declined = statusNeedsMethod, declineOf(i.Method, reason)
+		f := &failure{402, *i.Declined.render()}
 		f.PaymentIntent = i.render(now, false)
-		w.refuse(f)
-		c.announce(k, w, "payment_intent.payment_failed", f.PaymentIntent, now)
+		w.reject(f)
+		c.queueEvent(k, w, "payment_intent.payment_failed", f.PaymentIntent, now)
 		return
 	}
-	i.Status, i.Refused = statusSucceeded, nil
+
+	i.Status, i.Declined = statusSucceeded, nil
 	i.ChargeID = string(retryproof.Derive("ch", i.ID, strconv.Itoa(i.Attempts)))
 	i.ChargeKey, i.ChargedAt = k.Key, now
 	if fault := c.take(k.route.operation, Processing, ""); fault != nil {
 		i.ChargedAt = now.Add(fault.By)
-		c.announce(k, w, "payment_intent.processing", i.render(now, false), now)
+		c.queueEvent(k, w, "payment_intent.processing", i.render(now, false), now)
 	}
 	w.Status, w.Body = 200, encode(i.render(now, k.form.wantsCharge()))
-	c.announce(k, w, "payment_intent.succeeded", i.render(i.ChargedAt, false), i.ChargedAt)
+	c.queueEvent(k, w, "payment_intent.succeeded", i.render(i.ChargedAt, false), i.ChargedAt)
 }

@@ -10,21 +10,19 @@ import (
 	"time"
 )
 
-// Journal keeps the company's accepted changes. Records are opaque.
+// Journal is an append-only log of the emulator's state changes. Records are opaque.
 type Journal interface {
-	// Append returns nil when the record is durable. An error must mean that the
-	// record is not there and never will be: a journal that lost the answer to its
-	// own commit has to look before it returns. (Should the record be there
-	// nevertheless, a repeat of the same request under the same key takes its place
-	// and does not add to it.)
+	// Append returns nil once the record is durable. An error must mean that the record was not
+	// and will not be stored, so an implementation that loses a commit acknowledgement must check
+	// before returning. If the record was stored anyway, a retry with the same idempotency key
+	// replaces it instead of creating a duplicate.
 	Append(ctx context.Context, record []byte) error
-	// Replay calls f with every record in the order of their appends and returns
-	// f's first error. f does not keep the slice.
+	// Replay calls f for each record in append order and returns the first error from f.
+	// f must not retain the slice.
 	Replay(ctx context.Context, f func(record []byte) error) error
 }
 
-// MemoryJournal is a journal that lives as long as the process. The zero value is
-// empty and ready.
+// MemoryJournal is an in-memory [Journal]. The zero value is an empty journal.
 type MemoryJournal struct {
 	mu      sync.Mutex
 	records [][]byte
@@ -54,8 +52,8 @@ func (j *MemoryJournal) Replay(_ context.Context, f func(record []byte) error) e
 // recordVersion is the version of the record format that this program writes.
 const recordVersion = 1
 
-// record is one accepted change. It holds results, not requests: to rebuild is to
-// copy, so that a later version of the rules cannot change what happened.
+// record is one state change. It stores results instead of requests, so replaying the journal
+// with a newer version of the emulator cannot change past outcomes.
 type record struct {
 	Version int            `json:"v"`
 	At      time.Time      `json:"at"`
@@ -65,13 +63,13 @@ type record struct {
 	Account *accountRecord `json:"account,omitempty"`
 }
 
-// writeRecord is one executed API write: its effect, the memory of its key and
-// the webhooks that it owes, in one record, so that no crash separates them.
+// writeRecord is an executed API write. The changed objects, stored response and webhooks share
+// one record so that they persist atomically.
 type writeRecord struct {
 	Key         string      `json:"key,omitempty"`
 	FirstUse    time.Time   `json:"first_use"`
 	Fingerprint fingerprint `json:"fingerprint,omitempty"`
-	Life        int         `json:"life,omitempty"`
+	Generation  int         `json:"generation,omitempty"`
 	Status      int         `json:"status"`
 	Body        []byte      `json:"body,omitempty"`
 	Intent      *intent     `json:"intent,omitempty"`
@@ -79,22 +77,22 @@ type writeRecord struct {
 	Events      []event     `json:"events,omitempty"`
 }
 
-// refuse makes a failure the answer that is saved.
-func (w *writeRecord) refuse(f *failure) { w.Status, w.Body = f.status, f.body() }
+// reject sets f as the stored response.
+func (w *writeRecord) reject(f *failure) { w.Status, w.Body = f.status, f.body() }
 
-// webhookRecord notes that a webhook was received.
+// webhookRecord records a successful webhook delivery.
 type webhookRecord struct {
 	Event     string `json:"event"`
 	Delivered int    `json:"delivered"`
 }
 
-// methodRecord notes how a payment method answers from now on.
+// methodRecord records a call to Core.SetMethod.
 type methodRecord struct {
 	Method      string `json:"method"`
 	DeclineCode string `json:"decline_code"`
 }
 
-// commit makes a record durable and then applies it. On error nothing happened.
+// commit persists r and then applies it. On error the state is unchanged.
 func (c *Core) commit(ctx context.Context, r record) error {
 	r.Version = recordVersion
 	if c.cfg.Journal != nil {
@@ -109,7 +107,7 @@ func (c *Core) commit(ctx context.Context, r record) error {
 func (c *Core) rebuild(b []byte) error {
 	var r record
 	if err := json.Unmarshal(b, &r); err != nil {
-		return fmt.Errorf("emulator: a journal record is broken: %w", err)
+		return fmt.Errorf("emulator: corrupt journal record: %w", err)
 	}
 	if r.Version != recordVersion || (r.Write == nil && r.Webhook == nil && r.Method == nil && r.Account == nil) {
 		return fmt.Errorf("emulator: a journal record has version %d or an unknown kind; this program reads version %d", r.Version, recordVersion)
@@ -118,10 +116,11 @@ func (c *Core) rebuild(b []byte) error {
 	return nil
 }
 
-// apply copies a record into the state. Applying it twice is applying it once.
+// apply updates the in-memory state from r. It is idempotent.
 func (c *Core) apply(r record) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	if w := r.Write; w != nil {
 		c.applyWrite(w)
 	}
@@ -130,7 +129,7 @@ func (c *Core) apply(r record) {
 			e.delivered, e.attempts = w.Delivered, 0
 			e.next = r.At.Add(e.Gap)
 			if e.delivered >= e.Times {
-				e.Payload = nil // the journal has it
+				e.Payload = nil // free the memory; the journal keeps a copy
 			}
 		}
 	}
@@ -144,37 +143,44 @@ func (c *Core) apply(r record) {
 
 func (c *Core) applyWrite(w *writeRecord) {
 	if w.Key != "" {
-		c.forgetAnswers(w.FirstUse)
-		c.fresh = append(c.fresh, freshKey{w.Key, w.FirstUse})
-		c.keys[w.Key] = &keyMemory{FirstUse: w.FirstUse, Fingerprint: w.Fingerprint, Life: w.Life, Status: w.Status, Body: w.Body}
+		c.pruneResponses(w.FirstUse)
+		c.expiryQueue = append(c.expiryQueue, keyUse{w.Key, w.FirstUse})
+		c.keys[w.Key] = &storedKey{
+			FirstUse:    w.FirstUse,
+			Fingerprint: w.Fingerprint,
+			Generation:  w.Generation,
+			Status:      w.Status,
+			Body:        w.Body,
+		}
 	}
 	if w.Intent != nil {
 		isNew, ref := c.intents[w.Intent.ID] == nil, w.Intent.Metadata[referenceKey]
-		c.intentOrder = enlist(c.intentOrder, isNew, w.Intent.Seq, w.Intent.ID)
-		c.byReference[ref] = enlist(c.byReference[ref], isNew && ref != "", w.Intent.Seq, w.Intent.ID)
+		c.intentOrder = insertOrdered(c.intentOrder, isNew, w.Intent.Seq, w.Intent.ID)
+		c.byReference[ref] = insertOrdered(c.byReference[ref], isNew && ref != "", w.Intent.Seq, w.Intent.ID)
 		c.intents[w.Intent.ID] = w.Intent
 		c.seq = max(c.seq, w.Intent.Seq)
 	}
 	if w.Refund != nil {
 		isNew, of := c.refunds[w.Refund.ID] == nil, w.Refund.Intent
-		c.refundOrder = enlist(c.refundOrder, isNew, w.Refund.Seq, w.Refund.ID)
-		c.refundsOf[of] = enlist(c.refundsOf[of], isNew, w.Refund.Seq, w.Refund.ID)
+		c.refundOrder = insertOrdered(c.refundOrder, isNew, w.Refund.Seq, w.Refund.ID)
+		c.refundsOf[of] = insertOrdered(c.refundsOf[of], isNew, w.Refund.Seq, w.Refund.ID)
 		c.refunds[w.Refund.ID] = w.Refund
 		c.seq = max(c.seq, w.Refund.Seq)
 	}
+
 	for i := range w.Events {
 		e := w.Events[i]
 		e.next = e.Due
-		c.eventOrder = enlist(c.eventOrder, c.events[e.ID] == nil, e.Seq, e.ID)
-		c.owing = enlist(c.owing, c.events[e.ID] == nil, e.Seq, e.ID)
+		c.eventOrder = insertOrdered(c.eventOrder, c.events[e.ID] == nil, e.Seq, e.ID)
+		c.undelivered = insertOrdered(c.undelivered, c.events[e.ID] == nil, e.Seq, e.ID)
 		c.events[e.ID] = &e
 		c.seq = max(c.seq, e.Seq)
 	}
 }
 
-// enlist puts a new id at its place. Records of different objects may reach the
-// journal out of the order of their numbers; listings must not show that.
-func enlist(order []numbered, isNew bool, seq int64, id string) []numbered {
+// insertOrdered inserts a new ID in sequence order. Records for different objects can reach the journal
+// out of order, which must not affect list results.
+func insertOrdered(order []numbered, isNew bool, seq int64, id string) []numbered {
 	if !isNew {
 		return order
 	}

@@ -89,8 +89,8 @@ func TestDirectCallsSayWhatIsKnown(t *testing.T) {
 		code retryproof.Code
 	}{
 		{emulator.RateLimited, retryproof.NotDone, retryproof.CodeRateLimited},
-		{emulator.LoseRequest, retryproof.Unknown, emulator.CodeNoAnswer},
-		{emulator.LoseReply, retryproof.Unknown, emulator.CodeNoAnswer},
+		{emulator.LoseRequest, retryproof.Unknown, emulator.CodeNoResponse},
+		{emulator.LoseReply, retryproof.Unknown, emulator.CodeNoResponse},
 	} {
 		w.faults(emulator.Fault{Operation: emulator.OperationCharge, Do: c.do})
 		_, err := d.Charge(context.Background(), ask)

@@ -29,7 +29,7 @@ func TestTheAnswersOfForgottenKeysTakeNoMemory(t *testing.T) {
 	at := &standing{clock.System(), time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)}
 	journal := &MemoryJournal{}
 	start := func() *Core {
-		c, err := New(t.Context(), Config{Clock: at, Journal: journal, KeyMemory: time.Hour})
+		c, err := New(t.Context(), Config{Clock: at, Journal: journal, KeyRetention: time.Hour})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -6,10 +6,10 @@ import (
 	"strings"
 )
 
-// defaultDecline is the reason when the issuer names none.
+// defaultDecline is the decline code used when none is specified.
 const defaultDecline = "generic_decline"
 
-// declineSuffixes are Stripe's test cards that end a name: pm_card_chargeDeclined,
+// declineSuffixes maps Stripe's test card suffixes to decline codes: pm_card_chargeDeclined,
 // pm_card_visa_chargeDeclinedInsufficientFunds and so on.
 var declineSuffixes = []struct{ suffix, code string }{
 	{"chargeDeclined", defaultDecline},
@@ -22,9 +22,9 @@ var declineSuffixes = []struct{ suffix, code string }{
 	{"chargeDeclinedFraudulent", "fraudulent"},
 }
 
-// methodAnswer says whether the method exists and why it is declined, "" when it
-// pays. What [Core.SetMethod] said wins. The caller holds the lock.
-func (c *Core) methodAnswer(method string) (known bool, declineCode string) {
+// lookupMethod reports whether the payment method exists and returns its decline code, or "" if
+// charges succeed. [Core.SetMethod] overrides the built-in methods. c.mu must be held.
+func (c *Core) lookupMethod(method string) (known bool, declineCode string) {
 	if code, ok := c.methods[method]; ok {
 		return true, code
 	}
@@ -46,17 +46,16 @@ func (c *Core) methodAnswer(method string) (known bool, declineCode string) {
 	return ok && number != "" && strings.Trim(number, "0123456789") == "", ""
 }
 
-// SetMethod decides how a payment method answers from now on: declined for the
-// given reason, or paying when it is "" (funds have arrived). Saved answers of
-// keys stay as they are. It is journaled; an error means that nothing changed.
+// SetMethod makes future charges to a payment method fail with declineCode, or succeed if it is
+// empty. Stored responses are unaffected. The setting is journaled; on error nothing changes.
 func (c *Core) SetMethod(ctx context.Context, method, declineCode string) error {
 	if method == "" {
-		return errors.New("emulator: the payment method is empty")
+		return errors.New("emulator: payment method is required")
 	}
 	return c.commit(ctx, record{At: c.clock.Now(), Method: &methodRecord{method, declineCode}})
 }
 
-// declineOf renders an issuer's reason the way Stripe splits it into two codes.
+// declineOf maps an issuer's reason to Stripe's code and decline_code fields.
 func declineOf(method, reason string) *decline {
 	code := "card_declined"
 	switch reason {

@@ -9,7 +9,7 @@ import (
 	"github.com/retryproof/retryproof"
 )
 
-// The statuses of a PaymentIntent that the company knows.
+// Supported PaymentIntent statuses.
 const (
 	statusNeedsMethod  = "requires_payment_method"
 	statusNeedsConfirm = "requires_confirmation"
@@ -17,7 +17,7 @@ const (
 	statusSucceeded    = "succeeded"
 )
 
-// intent is a PaymentIntent. Records hold it whole.
+// intent is a PaymentIntent. Each journal record stores a full copy.
 type intent struct {
 	ID          string            `json:"id"`
 	Seq         int64             `json:"seq"`
@@ -28,26 +28,28 @@ type intent struct {
 	Metadata    map[string]string `json:"metadata,omitempty"`
 	Created     time.Time         `json:"created"`
 	Status      string            `json:"status"`
-	// Attempts counts confirmations: each names its charge and its event.
+	// ExplicitTypes reports whether the PaymentIntent was created with payment_method_types.
+	ExplicitTypes bool `json:"explicit_types,omitempty"`
+	// Attempts counts confirmations. Charge and event IDs are derived from it.
 	Attempts int      `json:"attempts,omitempty"`
-	Refused  *decline `json:"refused,omitempty"`
+	Declined *decline `json:"declined,omitempty"`
 	// ChargeID, ChargeKey and ChargedAt are set once the card is charged. A time in
 	// the future means that the charge is still processing.
 	ChargeID  string    `json:"charge_id,omitempty"`
 	ChargeKey string    `json:"charge_key,omitempty"`
 	ChargedAt time.Time `json:"charged_at,omitzero"`
-	// Refunded is all that was ever given back; Returns is what banks sent back of it.
+	// Refunded is the total of all refunds, including the failed ones listed in Returns.
 	Refunded int64      `json:"refunded,omitempty"`
 	Returns  []returned `json:"returns,omitempty"`
 }
 
-// returned is the amount of a refund that fails at a time, which may be to come.
+// returned is a refund amount that the bank returns at time At, which may be in the future.
 type returned struct {
 	At     time.Time `json:"at"`
 	Amount int64     `json:"amount"`
 }
 
-// decline is why a card was refused.
+// decline is the reason a card was declined.
 type decline struct {
 	Code        string `json:"code"`
 	DeclineCode string `json:"decline_code"`
@@ -62,7 +64,7 @@ func (i *intent) status(now time.Time) string {
 	return i.Status
 }
 
-// refunded is what has been given back and has not failed by the given time.
+// refunded returns the total of the refunds that have not failed as of now.
 func (i *intent) refunded(now time.Time) int64 {
 	total := i.Refunded
 	for _, r := range i.Returns {
@@ -73,11 +75,11 @@ func (i *intent) refunded(now time.Time) int64 {
 	return total
 }
 
-// newID names an object after the key's life that made it, so that the same key
-// makes the same id in every process; without a key, after its number and time.
-func newID(kind, key string, life int, seq int64, at time.Time) string {
+// newID derives an object ID from the idempotency key and its generation, so that every process
+// produces the same ID. Without a key it uses the sequence number and time.
+func newID(kind, key string, generation int, seq int64, at time.Time) string {
 	if key != "" {
-		return string(retryproof.Derive(kind, "key", key, strconv.Itoa(life)))
+		return string(retryproof.Derive(kind, "key", key, strconv.Itoa(generation)))
 	}
 	return string(retryproof.Derive(kind, "number", strconv.FormatInt(seq, 10), strconv.FormatInt(at.UnixMicro(), 10)))
 }
@@ -105,11 +107,19 @@ type intentJSON struct {
 
 func (i *intent) render(now time.Time, expandCharge bool) *intentJSON {
 	j := &intentJSON{
-		ID: i.ID, Object: "payment_intent", Amount: i.Amount, CaptureMethod: "automatic_async",
+		ID:                 i.ID,
+		Object:             "payment_intent",
+		Amount:             i.Amount,
+		CaptureMethod:      "automatic_async",
 		ClientSecret:       i.ID + "_secret_" + strings.TrimPrefix(string(retryproof.Derive("s", i.ID)), "s_"),
-		ConfirmationMethod: "automatic", Created: i.Created.Unix(), Currency: i.Currency,
-		Description: optional(i.Description), Metadata: i.Metadata, PaymentMethod: optional(i.Method),
-		PaymentMethodTypes: []string{"card"}, Status: i.status(now),
+		ConfirmationMethod: "automatic",
+		Created:            i.Created.Unix(),
+		Currency:           i.Currency,
+		Description:        optional(i.Description),
+		Metadata:           i.Metadata,
+		PaymentMethod:      optional(i.Method),
+		PaymentMethodTypes: []string{"card"},
+		Status:             i.status(now),
 	}
 	if j.Metadata == nil {
 		j.Metadata = map[string]string{}
@@ -117,8 +127,8 @@ func (i *intent) render(now time.Time, expandCharge bool) *intentJSON {
 	if j.Status == statusSucceeded {
 		j.AmountReceived = i.Amount
 	}
-	if i.Refused != nil {
-		j.LastPaymentError = i.Refused.render()
+	if i.Declined != nil {
+		j.LastPaymentError = i.Declined.render()
 		if i.Status == statusNeedsMethod {
 			j.PaymentMethod = nil
 		}
@@ -152,9 +162,17 @@ type chargeJSON struct {
 
 func (i *intent) renderCharge(now time.Time) *chargeJSON {
 	j := &chargeJSON{
-		ID: i.ChargeID, Object: "charge", Amount: i.Amount, AmountRefunded: i.refunded(now), Created: i.ChargedAt.Unix(),
-		Currency: i.Currency, Metadata: i.Metadata, PaymentIntent: i.ID, PaymentMethod: i.Method,
-		Refunded: i.refunded(now) == i.Amount, Status: "pending",
+		ID:             i.ChargeID,
+		Object:         "charge",
+		Amount:         i.Amount,
+		AmountRefunded: i.refunded(now),
+		Created:        i.ChargedAt.Unix(),
+		Currency:       i.Currency,
+		Metadata:       i.Metadata,
+		PaymentIntent:  i.ID,
+		PaymentMethod:  i.Method,
+		Refunded:       i.refunded(now) == i.Amount,
+		Status:         "pending",
 	}
 	if i.status(now) == statusSucceeded {
 		j.Status, j.Paid, j.Captured, j.AmountCaptured = statusSucceeded, true, true, i.Amount
@@ -183,12 +201,15 @@ type errorJSON struct {
 
 func (d *decline) render() *errorJSON {
 	return &errorJSON{
-		Type: "card_error", Code: d.Code, DeclineCode: d.DeclineCode, Message: "The card was declined.",
+		Type:          "card_error",
+		Code:          d.Code,
+		DeclineCode:   d.DeclineCode,
+		Message:       "The card was declined.",
 		PaymentMethod: &methodJSON{ID: d.Method, Object: "payment_method", Type: "card"},
 	}
 }
 
-// failure is an error as Stripe answers it.
+// failure is an error response in Stripe's format.
 type failure struct {
 	status int
 	errorJSON
@@ -201,7 +222,12 @@ func invalid(code, param, message string) *failure {
 }
 
 func missing(kind, id, param string) *failure {
-	return &failure{404, errorJSON{Type: "invalid_request_error", Code: "resource_missing", Param: param, Message: "No such " + kind + ": '" + id + "'"}}
+	return &failure{404, errorJSON{
+		Type:    "invalid_request_error",
+		Code:    "resource_missing",
+		Param:   param,
+		Message: "No such " + kind + ": '" + id + "'",
+	}}
 }
 
 func internal(message string) *failure {
@@ -213,7 +239,7 @@ type listJSON struct {
 	Data    []any  `json:"data"`
 	HasMore bool   `json:"has_more"`
 	URL     string `json:"url"`
-	// NextPage is for searches.
+	// NextPage is set only in search results.
 	NextPage *string `json:"next_page,omitempty"`
 }
 
@@ -224,7 +250,7 @@ func optional(s string) *string {
 	return &s
 }
 
-// encode renders a value of this package; none of them can fail to encode.
+// encode marshals v. It panics on error because all of this package's types are encodable.
 func encode(v any) []byte {
 	b, err := json.Marshal(v)
 	if err != nil {

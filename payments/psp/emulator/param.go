@@ -25,7 +25,7 @@ type param struct {
 	nested    bool
 }
 
-// parseParam splits a parameter's name. Deeper nesting is not known here.
+// parseParam splits a parameter name. It supports only one level of nesting.
 func parseParam(name string) (param, bool) {
 	base, rest, nested := strings.Cut(name, "[")
 	if !nested {
@@ -38,16 +38,17 @@ func parseParam(name string) (param, bool) {
 	return param{base, key, true}, true
 }
 
-// form is a request's parameters, checked for shape.
+// form holds a request's syntactically valid parameters.
 type form struct {
 	values   map[string]string
 	metadata map[string]string
 	expand   []string
 	created  map[string]string // gt, gte, lt, lte, or "" for equality
+
+	explicitTypes bool // payment_method_types was given
 }
 
-// parseForm refuses what is not among the allowed names, what is not UTF-8 and
-// what is given twice.
+// parseForm parses in, rejecting unknown parameters, duplicates and invalid UTF-8.
 func parseForm(in url.Values, allowed ...string) (*form, *failure) {
 	f := &form{values: map[string]string{}, metadata: map[string]string{}, created: map[string]string{}}
 	for _, name := range slices.Sorted(maps.Keys(in)) {
@@ -82,8 +83,9 @@ func (f *form) set(name string, p param, v string) *failure {
 		}
 	case "payment_method_types":
 		if v != "card" {
-			return invalid("", "payment_method_types", "This emulator knows the payment method type card only.")
+			return invalid("", "payment_method_types", "This emulator supports only the card payment method type.")
 		}
+		f.explicitTypes = true
 	case "created":
 		if _, err := strconv.ParseInt(v, 10, 64); err != nil || !slices.Contains([]string{"", "gt", "gte", "lt", "lte"}, p.key) {
 			return invalid("parameter_invalid_integer", name, "Invalid integer in created.")
@@ -107,20 +109,20 @@ func (f *form) setMetadata(name string, p param, v string) *failure {
 	case !p.nested || p.key == "":
 		return invalid("", name, "Metadata must be given as metadata[name]=value.")
 	case len(p.key) > maxMetadataKey:
-		return invalid("", name, "A metadata name may have 40 characters.")
+		return invalid("", name, "A metadata key can have at most 40 characters.")
 	case utf8.RuneCountInString(v) > maxMetadataValue:
-		return invalid("", name, "A metadata value may have 500 characters.")
+		return invalid("", name, "A metadata value can have at most 500 characters.")
 	}
 	if v != "" { // an empty value unsets
 		f.metadata[p.key] = v
 	}
 	if len(f.metadata) > maxMetadataKeys {
-		return invalid("", "metadata", "Metadata may have 50 names.")
+		return invalid("", "metadata", "Metadata can have at most 50 keys.")
 	}
 	return nil
 }
 
-// flag reads "true" or "false"; absent is false.
+// flag parses a boolean parameter, which defaults to false.
 func (f *form) flag(name string) (bool, *failure) {
 	switch f.values[name] {
 	case "", "false":
@@ -131,7 +133,7 @@ func (f *form) flag(name string) (bool, *failure) {
 	return false, invalid("", name, "Invalid boolean: must be true or false.")
 }
 
-// amount reads a positive number in the currency's unit; absent is 0.
+// amount parses a positive amount in minor units. It returns 0 if the parameter is absent.
 func (f *form) amount() (int64, *failure) {
 	s, given := f.values["amount"]
 	if !given {
@@ -147,10 +149,10 @@ func (f *form) amount() (int64, *failure) {
 	return n, nil
 }
 
-// currencies are what is taken.
+// currencies lists the supported currencies.
 var currencies = psp.StripeCurrencies()
 
-// price reads what to charge; the currency is in lower case.
+// price validates and returns the amount and lower-case currency of a charge.
 func (f *form) price() (amount int64, currency string, fail *failure) {
 	if amount, fail = f.amount(); fail != nil {
 		return 0, "", fail
@@ -163,7 +165,8 @@ func (f *form) price() (amount int64, currency string, fail *failure) {
 	case given == "":
 		return 0, "", invalid("parameter_missing", "currency", "Missing required param: currency.")
 	case !taken:
-		return 0, "", invalid("", "currency", "Invalid currency: "+strconv.QuoteToASCII(given)+". Use one that is supported, for example usd.")
+		return 0, "", invalid("", "currency",
+			"Invalid currency: "+strconv.QuoteToASCII(given)+". Use one that is supported, for example usd.")
 	case amount < c.Min:
 		return 0, "", invalid("amount_too_small", "amount", "Amount must be at least "+strconv.FormatInt(c.Min, 10)+".")
 	case amount > c.Max:
@@ -172,7 +175,7 @@ func (f *form) price() (amount int64, currency string, fail *failure) {
 	return amount, strings.ToLower(given), checkStep(amount, c)
 }
 
-// checkStep refuses a part of a unit that cannot be charged or given back.
+// checkStep rejects an amount that is not a multiple of the currency's increment.
 func checkStep(amount int64, c psp.Currency) *failure {
 	if c.Step > 1 && amount%c.Step != 0 {
 		return invalid("", "amount", "Amount must be divisible by "+strconv.FormatInt(c.Step, 10)+" in this currency.")
@@ -193,5 +196,5 @@ func (f *form) limit() (int, *failure) {
 	return n, nil
 }
 
-// wantsCharge says that latest_charge is to be expanded.
+// wantsCharge reports whether the request expands latest_charge.
 func (f *form) wantsCharge() bool { return len(f.expand) > 0 }

@@ -16,7 +16,7 @@ type clause struct {
 // maxClauses is Stripe's limit (docs.stripe.com/search).
 const maxClauses = 10
 
-// parseQuery reads the part of Stripe's search language that is known here:
+// parseQuery parses the supported subset of Stripe's search query language:
 // metadata['name']:'value' and status:'value', joined by AND. Quotes may be single
 // or double; a backslash escapes a quote or a backslash.
 func parseQuery(q string) ([]clause, error) {
@@ -28,7 +28,7 @@ func parseQuery(q string) ([]clause, error) {
 			return nil, err
 		}
 		if out = append(out, c); len(out) > maxClauses {
-			return nil, fmt.Errorf("a search may have %d clauses", maxClauses)
+			return nil, fmt.Errorf("a query can have at most %d clauses", maxClauses)
 		}
 		rest = strings.TrimLeft(tail, " ")
 		if rest == "" {
@@ -57,21 +57,23 @@ func parseClause(s string) (clause, string, error) {
 	} else if tail, ok := strings.CutPrefix(s, "status"); ok {
 		c.field, s = "status", tail
 	} else {
-		return c, "", fmt.Errorf("expected metadata['name'] or status at %q: this emulator searches by these only", s)
+		return c, "", fmt.Errorf("expected metadata['name'] or status at %q: other fields are not supported", s)
 	}
+
 	s, ok := strings.CutPrefix(s, ":")
 	if !ok {
-		return c, "", errors.New("expected ':' behind the field: this emulator compares for equality only")
+		return c, "", errors.New("expected ':' after the field: only equality is supported")
 	}
+
 	value, tail, err := parseQuoted(s)
 	c.value = value
 	return c, tail, err
 }
 
-// parseQuoted reads a quoted text at the start of s and returns what is behind it.
+// parseQuoted parses the quoted string at the start of s and returns it with the remaining input.
 func parseQuoted(s string) (text, tail string, err error) {
 	if s == "" || (s[0] != '\'' && s[0] != '"') {
-		return "", "", errors.New("expected a quoted text")
+		return "", "", errors.New("expected a quoted string")
 	}
 	var b strings.Builder
 	for i := 1; i < len(s); i++ {
@@ -86,7 +88,7 @@ func parseQuoted(s string) (text, tail string, err error) {
 		}
 		b.WriteByte(s[i])
 	}
-	return "", "", errors.New("a quoted text has no end")
+	return "", "", errors.New("unterminated string")
 }
 
 var searchQuotes = strings.NewReplacer(`\`, `\\`, `'`, `\'`)

@@ -8,22 +8,22 @@ import (
 	"time"
 )
 
-// The statuses of a refund that are not a PaymentIntent's too.
+// Refund statuses, in addition to statusSucceeded.
 const (
 	statusPending = "pending"
 	statusFailed  = "failed"
 )
 
-// Metadata names of psp.RefundRequest; the payment's is referenceKey.
+// refundKey is the metadata key that stores psp.RefundRequest.Reference.
 const refundKey = "refund_id"
 
-// The words of refusals and failures when a fault names none.
+// Default codes for refund faults that have no DeclineCode.
 const (
-	defaultRefusal = "charge_disputed"
-	defaultFailure = "expired_or_canceled_card"
+	defaultRejection = "charge_disputed"
+	defaultFailure   = "expired_or_canceled_card"
 )
 
-// refund is money given back. Records hold it whole.
+// refund is a full or partial refund. Each journal record stores a full copy.
 type refund struct {
 	ID       string            `json:"id"`
 	Seq      int64             `json:"seq"`
@@ -35,12 +35,12 @@ type refund struct {
 	Reason   string            `json:"reason,omitempty"`
 	Metadata map[string]string `json:"metadata,omitempty"`
 	Created  time.Time         `json:"created"`
-	// First is the status until SettlesAt, Last the one from then on. Without a
-	// SettlesAt the refund has succeeded.
+	// First is the status before SettlesAt, and Last is the status afterwards. A zero SettlesAt
+	// means that the refund succeeded immediately.
 	First     string    `json:"first,omitempty"`
 	Last      string    `json:"last,omitempty"`
 	SettlesAt time.Time `json:"settles_at,omitzero"`
-	// Failure is why, when Last is failed.
+	// Failure is the failure reason if Last is statusFailed.
 	Failure string `json:"failure,omitempty"`
 }
 
@@ -72,8 +72,16 @@ type refundJSON struct {
 
 func (r *refund) render(now time.Time) *refundJSON {
 	j := &refundJSON{
-		ID: r.ID, Object: "refund", Amount: r.Amount, Charge: r.Charge, Created: r.Created.Unix(), Currency: r.Currency,
-		Metadata: r.Metadata, PaymentIntent: r.Intent, Reason: optional(r.Reason), Status: r.status(now),
+		ID:            r.ID,
+		Object:        "refund",
+		Amount:        r.Amount,
+		Charge:        r.Charge,
+		Created:       r.Created.Unix(),
+		Currency:      r.Currency,
+		Metadata:      r.Metadata,
+		PaymentIntent: r.Intent,
+		Reason:        optional(r.Reason),
+		Status:        r.status(now),
 	}
 	switch j.Status {
 	case statusPending:
@@ -87,7 +95,7 @@ func (r *refund) render(now time.Time) *refundJSON {
 	return j
 }
 
-// parseRefund also finds the PaymentIntent, by its id or by its charge's.
+// parseRefund validates a refund request and finds the PaymentIntent by its ID or charge ID.
 func parseRefund(c *Core, k *call) (*form, *failure) {
 	f, fail := parseForm(k.Form, refundParams...)
 	if fail != nil {
@@ -99,9 +107,10 @@ func parseRefund(c *Core, k *call) (*form, *failure) {
 	if r := f.values["reason"]; r != "" && !slices.Contains([]string{"duplicate", "fraudulent", "requested_by_customer"}, r) {
 		return nil, invalid("", "reason", "Reason must be duplicate, fraudulent or requested_by_customer.")
 	}
+
 	id, charge := f.values["payment_intent"], f.values["charge"]
 	if (id == "") == (charge == "") {
-		return nil, invalid("parameter_missing", "payment_intent", "Give a payment_intent or a charge to refund, one of them.")
+		return nil, invalid("parameter_missing", "payment_intent", "Provide exactly one of payment_intent and charge.")
 	}
 	if charge != "" {
 		at := slices.IndexFunc(c.intentOrder, func(n numbered) bool { return c.intents[n.id].ChargeID == charge })
@@ -117,56 +126,71 @@ func parseRefund(c *Core, k *call) (*form, *failure) {
 	return f, nil
 }
 
-// executeRefund gives money back, as far as some is left. What is refused here is
-// saved for the key, like what is done.
+// executeRefund refunds up to the remaining amount of a charge. Rejections at this stage are
+// stored under the idempotency key, like successes.
 func executeRefund(c *Core, k *call, w *writeRecord, now time.Time) *failure {
-	i, fail := c.own(k)
+	i, fail := c.lockIntent(k)
 	if fail != nil {
 		return fail
 	}
+
 	left := i.Amount - i.refunded(now)
 	amount, _ := k.form.amount() // parseRefund has checked it
 	if amount == 0 {
 		amount = left
 	}
-	var refused *failure
+
+	var rejection *failure
 	switch {
 	case i.status(now) != statusSucceeded:
-		refused = invalid("payment_intent_unexpected_state", "payment_intent", "A PaymentIntent with the status "+i.status(now)+" cannot be refunded.")
+		rejection = invalid("payment_intent_unexpected_state", "payment_intent",
+			"A PaymentIntent with the status "+i.status(now)+" cannot be refunded.")
 	case left == 0:
-		refused = invalid("charge_already_refunded", "", "The charge has been refunded already.")
+		rejection = invalid("charge_already_refunded", "", "The charge has been refunded already.")
 	case amount > left:
-		refused = invalid("amount_too_large", "amount", "The refund is greater than what is left: "+strconv.FormatInt(left, 10)+".")
+		rejection = invalid("amount_too_large", "amount",
+			"The refund exceeds the remaining amount: "+strconv.FormatInt(left, 10)+".")
 	case checkStep(amount, currencies[strings.ToUpper(i.Currency)]) != nil:
-		refused = checkStep(amount, currencies[strings.ToUpper(i.Currency)])
+		rejection = checkStep(amount, currencies[strings.ToUpper(i.Currency)])
 	default:
 		if f := c.take(k.route.operation, Decline, ""); f != nil {
-			refused = invalid(cmp.Or(f.DeclineCode, defaultRefusal), "", "The charge cannot be refunded.")
+			rejection = invalid(cmp.Or(f.DeclineCode, defaultRejection), "", "The charge cannot be refunded.")
 		}
 	}
-	if refused != nil {
-		w.refuse(refused)
+	if rejection != nil {
+		w.reject(rejection)
 		return nil
 	}
+
 	i.Refunded += amount
 	seq := c.nextSeq()
 	r := &refund{
-		ID: newID("re", k.Key, k.life, seq, now), Seq: seq, Intent: i.ID, Charge: i.ChargeID, Key: k.Key, Amount: amount,
-		Currency: i.Currency, Reason: k.form.values["reason"], Metadata: k.form.metadata, Created: now,
+		ID:       newID("re", k.Key, k.generation, seq, now),
+		Seq:      seq,
+		Intent:   i.ID,
+		Charge:   i.ChargeID,
+		Key:      k.Key,
+		Amount:   amount,
+		Currency: i.Currency,
+		Reason:   k.form.values["reason"],
+		Metadata: k.form.metadata,
+		Created:  now,
 	}
-	c.foretell(k, r)
+
+	c.applyRefundFault(k, r)
 	if r.Last == statusFailed {
 		i.Returns = append(slices.Clone(i.Returns), returned{r.SettlesAt, amount})
 	}
+
 	w.Intent, w.Refund = i, r
 	w.Status, w.Body = 200, encode(r.render(now))
-	c.announceRefund(k, w, now)
+	c.queueRefundEvents(k, w, now)
 	return nil
 }
 
-// foretell lets a fault decide what becomes of a refund. The caller holds the lock.
-func (c *Core) foretell(k *call, r *refund) {
-	for _, fate := range []struct {
+// applyRefundFault sets the refund's future status from a matching fault. c.mu must be held.
+func (c *Core) applyRefundFault(k *call, r *refund) {
+	for _, outcome := range []struct {
 		do          Action
 		first, last string
 	}{
@@ -174,11 +198,11 @@ func (c *Core) foretell(k *call, r *refund) {
 		{FailPending, statusPending, statusFailed},
 		{FailLater, statusSucceeded, statusFailed},
 	} {
-		f := c.take(k.route.operation, fate.do, "")
+		f := c.take(k.route.operation, outcome.do, "")
 		if f == nil {
 			continue
 		}
-		r.First, r.Last, r.SettlesAt = fate.first, fate.last, r.Created.Add(f.By)
+		r.First, r.Last, r.SettlesAt = outcome.first, outcome.last, r.Created.Add(f.By)
 		if r.Last == statusFailed {
 			r.Failure = cmp.Or(f.DeclineCode, defaultFailure)
 		}
@@ -186,18 +210,18 @@ func (c *Core) foretell(k *call, r *refund) {
 	}
 }
 
-// announceRefund adds the webhooks: the refund's first, so that a fault that meets
-// one webhook meets the one that names the refund.
-func (c *Core) announceRefund(k *call, w *writeRecord, now time.Time) {
-	c.announce(k, w, "refund.created", w.Refund.render(now), now)
+// queueRefundEvents queues the webhooks for a refund. refund.created comes first so that a
+// single-use webhook fault affects an event that identifies the refund.
+func (c *Core) queueRefundEvents(k *call, w *writeRecord, now time.Time) {
+	c.queueEvent(k, w, "refund.created", w.Refund.render(now), now)
 	if at := w.Refund.SettlesAt; !at.IsZero() {
 		kind := "refund.updated"
 		if w.Refund.Last == statusFailed {
 			kind = "refund.failed"
 		}
-		c.announce(k, w, kind, w.Refund.render(at), at)
+		c.queueEvent(k, w, kind, w.Refund.render(at), at)
 	}
-	c.announce(k, w, "charge.refunded", w.Intent.renderCharge(now), now)
+	c.queueEvent(k, w, "charge.refunded", w.Intent.renderCharge(now), now)
 }
 
 func readRefund(c *Core, k *call, now time.Time) ([]byte, *failure) {
@@ -208,8 +232,7 @@ func readRefund(c *Core, k *call, now time.Time) ([]byte, *failure) {
 	return encode(r.render(now)), nil
 }
 
-// listRefunds lists all refunds, or those of one PaymentIntent or charge, which must
-// be there.
+// listRefunds lists refunds, optionally filtered by an existing PaymentIntent or charge.
 func listRefunds(c *Core, k *call, now time.Time) ([]byte, *failure) {
 	intent, charge := k.form.values["payment_intent"], k.form.values["charge"]
 	candidates := c.refundOrder
@@ -222,6 +245,7 @@ func listRefunds(c *Core, k *call, now time.Time) ([]byte, *failure) {
 	if charge != "" && !slices.ContainsFunc(c.intentOrder, func(n numbered) bool { return c.intents[n.id].ChargeID == charge }) {
 		return nil, missing("charge", charge, "charge")
 	}
+
 	var found []numbered
 	for _, n := range candidates {
 		r := c.refunds[n.id]

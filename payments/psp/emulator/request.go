@@ -10,41 +10,41 @@ import (
 	"github.com/retryproof/retryproof"
 )
 
-// A cut connection: the caller hears nothing. To the caller the two are the same;
-// a simulator may want to know.
+// Errors that represent a dropped connection. A real client cannot distinguish them, but a
+// simulator may need to.
 var (
-	// ErrRequestLost: the request never arrived; nothing happened.
+	// ErrRequestLost means that the request never arrived and had no effect.
 	ErrRequestLost = errors.New("emulator: the request was lost")
-	// ErrReplyLost: the request was executed, or replayed; the answer was lost.
+	// ErrReplyLost means that the request was executed or replayed but its response was lost.
 	ErrReplyLost = errors.New("emulator: the reply was lost")
 )
 
-// MaxKeyBytes is the longest idempotency key, as at Stripe.
+// MaxKeyBytes is Stripe's maximum length for an idempotency key.
 const MaxKeyBytes = 255
 
-// Request is an API request behind authentication.
+// Request is an authenticated API request.
 type Request struct {
-	// Method and Path are HTTP's, for example POST and /v1/payment_intents.
+	// Method and Path are the HTTP method and path, such as POST and /v1/payment_intents.
 	Method, Path string
-	// Key is the Idempotency-Key; "" is none. Reads ignore it.
+	// Key is the optional Idempotency-Key header. Reads ignore it.
 	Key string
 	// Form holds the parameters of the body, or of the query for reads.
 	Form url.Values
 }
 
-// Response is what the company answers.
+// Response is an API response.
 type Response struct {
-	// ID is the request's id, for logs.
+	// ID is the request ID, for use in logs.
 	ID string
-	// Status is HTTP's.
+	// Status is the HTTP status code.
 	Status int
 	// Body is JSON.
 	Body []byte
-	// Replayed says that the answer comes from the memory of the key.
+	// Replayed reports whether this is the stored response to an earlier request.
 	Replayed bool
 }
 
-// fingerprint tells whether a repeat has the parameters of the first request.
+// fingerprint detects reuse of a key with different parameters.
 type fingerprint = retryproof.Fingerprint
 
 func fingerprintOf(r Request) fingerprint {
@@ -52,27 +52,27 @@ func fingerprintOf(r Request) fingerprint {
 		retryproof.Text("method", r.Method), retryproof.Text("path", r.Path), retryproof.Text("form", r.Form.Encode()))
 }
 
-// call is one request on its way through the company.
+// call holds the state of a request in progress.
 type call struct {
 	Request
 	id    string
 	route route
-	// at is when the request arrived; the effect happens at the time of its
-	// execution, which a delay may move.
+	// at is the arrival time. A Delay fault can make the request execute later.
 	at          time.Time
 	fingerprint fingerprint
-	life        int
+	generation  int
 	form        *form
-	memory      *keyMemory // what to replay
+	stored      *storedKey // response to replay, if any
 	reserved    bool       // the key is marked as executing
-	busy        string     // the PaymentIntent that is marked as changing
-	early       []string   // the webhooks that a fault wants delivered before the answer
+	busy        string     // ID of the PaymentIntent that this call has locked
+	early       []string   // IDs of webhooks to deliver before responding
 }
 
-// Do serves one request. ctx must be the company's own life, not the caller's
-// patience: a caller who hangs up does not stop a payment company. The error is
-// [ErrRequestLost], [ErrReplyLost], or the end of ctx during a delay; then nothing
-// is answered. Every other failure is a Response.
+// Do serves one request. ctx should span the emulator's lifetime and exclude the client's
+// deadline, because a real processor keeps working after its client disconnects.
+//
+// Do returns an error only if there is no response: [ErrRequestLost], [ErrReplyLost], or
+// cancellation of ctx during a delay. API errors are returned as a Response.
 func (c *Core) Do(ctx context.Context, r Request) (Response, error) {
 	k := &call{Request: r, at: c.clock.Now()}
 	switch fail, err := c.arrive(k); {
@@ -81,21 +81,24 @@ func (c *Core) Do(ctx context.Context, r Request) (Response, error) {
 	case fail != nil:
 		return k.fail(fail), nil
 	}
+
 	resp, err := c.serve(ctx, k)
 	if err != nil {
 		return Response{}, err
 	}
+
 	for _, id := range k.early {
-		// A failed early delivery is due again like any other; the answer goes out.
+		// RunOnce retries a failed delivery, so it does not affect the response.
 		_, _ = c.deliver(ctx, id)
 	}
 	return c.reply(ctx, k, resp)
 }
 
-// arrive routes the request and lets the faults on the way in happen.
+// arrive routes the request, applies inbound faults and claims the key of a write.
 func (c *Core) arrive(k *call) (*failure, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	c.requests++
 	k.id = "req_" + strconv.FormatInt(c.requests, 10)
 	var fail *failure
@@ -106,7 +109,11 @@ func (c *Core) arrive(k *call) (*failure, error) {
 		return nil, ErrRequestLost
 	}
 	if c.take(k.route.operation, RateLimited, "") != nil {
-		return &failure{429, errorJSON{Type: "invalid_request_error", Code: "rate_limit", Message: "Too many requests at once."}}, nil
+		return &failure{429, errorJSON{
+			Type:    "invalid_request_error",
+			Code:    "rate_limit",
+			Message: "Too many requests.",
+		}}, nil
 	}
 	if k.route.execute == nil {
 		k.Key = ""
@@ -115,8 +122,8 @@ func (c *Core) arrive(k *call) (*failure, error) {
 	return c.claim(k), nil
 }
 
-// claim decides what a write's key says: replay, refuse or execute. The caller
-// holds the lock.
+// claim checks the idempotency key to decide whether to replay, reject or execute a write.
+// c.mu must be held.
 func (c *Core) claim(k *call) *failure {
 	if len(k.Key) > MaxKeyBytes {
 		return invalid("", "", "The Idempotency-Key is longer than 255 bytes.")
@@ -130,25 +137,30 @@ func (c *Core) claim(k *call) *failure {
 		}
 		count.requests++
 		first, running := c.executing[k.Key]
-		memory := c.remembered(k.Key, k.at)
-		if memory != nil && !running {
-			first = memory.Fingerprint
+		stored := c.lookupKey(k.Key, k.at)
+		if stored != nil && !running {
+			first = stored.Fingerprint
 		}
-		if (memory != nil || running) && !first.Same(k.fingerprint) {
+		if (stored != nil || running) && !first.Same(k.fingerprint) {
 			return &failure{400, errorJSON{Type: "idempotency_error", Message: "Keys for idempotent requests can only be used with the endpoint and the parameters of their first use."}}
 		}
 		if running {
-			return &failure{409, errorJSON{Type: "idempotency_error", Code: "idempotency_key_in_use", Message: "A request with this Idempotency-Key is still being executed."}}
+			return &failure{409, errorJSON{
+				Type:    "idempotency_error",
+				Code:    "idempotency_key_in_use",
+				Message: "A request with this Idempotency-Key is still being executed.",
+			}}
 		}
-		if memory != nil {
-			k.memory = memory // serve replays it
+		if stored != nil {
+			k.stored = stored // serve replays it
 			return nil
 		}
-		k.life = c.lifeOf(k.Key)
+		k.generation = c.nextGeneration(k.Key)
 	}
+
 	var fail *failure
 	if k.form, fail = k.route.parse(c, k); fail != nil {
-		return fail // refused before execution: not saved
+		return fail // validation errors are not stored
 	}
 	if k.Key != "" {
 		c.executing[k.Key] = k.fingerprint
@@ -157,7 +169,7 @@ func (c *Core) claim(k *call) *failure {
 	return nil
 }
 
-// serve waits out a delay before the effect and then reads, replays or executes.
+// serve applies any BeforeEffect delay and then reads, replays or executes.
 func (c *Core) serve(ctx context.Context, k *call) (Response, error) {
 	defer c.release(k)
 	c.mu.Lock()
@@ -168,10 +180,11 @@ func (c *Core) serve(ctx context.Context, k *call) (Response, error) {
 			return Response{}, err
 		}
 	}
+
 	switch {
 	case k.route.execute == nil:
 		return c.read(k), nil
-	case k.memory != nil:
+	case k.stored != nil:
 		return c.replay(k), nil
 	}
 	return c.execute(ctx, k), nil
@@ -192,13 +205,15 @@ func (c *Core) read(k *call) Response {
 	now := c.clock.Now()
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	if c.take(k.route.operation, Error500, "") != nil {
-		return k.fail(internal("The emulator was told to fail."))
+		return k.fail(internal("Injected server error."))
 	}
 	f, fail := k.route.parse(c, k)
 	if fail != nil {
 		return k.fail(fail)
 	}
+
 	k.form = f
 	body, fail := k.route.read(c, k, now)
 	if fail != nil {
@@ -207,15 +222,15 @@ func (c *Core) read(k *call) Response {
 	return Response{ID: k.id, Status: 200, Body: body}
 }
 
-// replay answers from the memory that claim found, even if a delay outlived it.
+// replay returns the response that claim found, even if the key expired during a delay.
 func (c *Core) replay(k *call) Response {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.counts[k.Key].replays++
-	return Response{ID: k.id, Status: k.memory.Status, Body: k.memory.Body, Replayed: true}
+	return Response{ID: k.id, Status: k.stored.Status, Body: k.stored.Body, Replayed: true}
 }
 
-// execute makes the effect and the memory of the key durable in one record.
+// execute runs a write and persists its changes and response in one record.
 func (c *Core) execute(ctx context.Context, k *call) Response {
 	now := c.clock.Now()
 	w, fail := c.plan(k, now)
@@ -231,12 +246,12 @@ func (c *Core) execute(ctx context.Context, k *call) Response {
 	return Response{ID: k.id, Status: w.Status, Body: w.Body}
 }
 
-// plan decides what the write does, under the lock and without doing it. A failure
-// is one that is not saved.
+// plan builds the journal record for a write without applying it. A returned failure is not
+// stored under the idempotency key.
 func (c *Core) plan(k *call, now time.Time) (*writeRecord, *failure) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	w := &writeRecord{Key: k.Key, FirstUse: k.at, Fingerprint: k.fingerprint, Life: k.life}
+	w := &writeRecord{Key: k.Key, FirstUse: k.at, Fingerprint: k.fingerprint, Generation: k.generation}
 	fault500 := c.take(k.route.operation, Error500, "")
 	if fault500 == nil || fault500.When == AfterEffect {
 		if fail := k.route.execute(c, k, w, now); fail != nil {
@@ -244,12 +259,12 @@ func (c *Core) plan(k *call, now time.Time) (*writeRecord, *failure) {
 		}
 	}
 	if fault500 != nil {
-		w.refuse(internal("The emulator was told to fail."))
+		w.reject(internal("Injected server error."))
 	}
 	return w, nil
 }
 
-// reply lets the faults on the way out happen.
+// reply applies outbound faults to the response.
 func (c *Core) reply(ctx context.Context, k *call, resp Response) (Response, error) {
 	c.mu.Lock()
 	delay := c.take(k.route.operation, Delay, AfterEffect)

@@ -9,8 +9,8 @@ import (
 	"time"
 )
 
-// route is one endpoint. parse judges the parameters alone; read answers; execute
-// fills the record. An endpoint has one of these two. All are called under the lock.
+// route is an API endpoint. parse validates the parameters. Then either read builds the response
+// or execute fills in the journal record; exactly one is set. All run with Core.mu held.
 type route struct {
 	operation Operation
 	id        string
@@ -33,19 +33,51 @@ var (
 	refundListParams = append([]string{"payment_intent", "charge"}, listParams...)
 )
 
-// routes are the endpoints, the first match first; "*" is an id.
+// routes lists the endpoints. The first match wins, and "*" matches an object ID.
 var routes = []struct {
 	method, path string
 	route        route
 }{
-	{http.MethodPost, "payment_intents", route{operation: OperationCharge, parse: parseCreate, execute: executeCreate}},
-	{http.MethodGet, "payment_intents", route{operation: OperationRetrieve, parse: parseOnly(listParams), read: listIntents}},
-	{http.MethodGet, "payment_intents/search", route{operation: OperationSearch, parse: parseOnly(searchParams), read: searchIntents}},
-	{http.MethodGet, "payment_intents/*", route{operation: OperationRetrieve, parse: parseOnly([]string{"expand"}), read: readIntent}},
-	{http.MethodPost, "payment_intents/*/confirm", route{operation: OperationCharge, parse: parseConfirm, execute: executeConfirm}},
-	{http.MethodPost, "refunds", route{operation: OperationRefund, parse: parseRefund, execute: executeRefund}},
-	{http.MethodGet, "refunds", route{operation: OperationRetrieve, parse: parseOnly(refundListParams), read: listRefunds}},
-	{http.MethodGet, "refunds/*", route{operation: OperationRetrieve, parse: parseOnly(nil), read: readRefund}},
+	{http.MethodPost, "payment_intents", route{
+		operation: OperationCharge,
+		parse:     parseCreate,
+		execute:   executeCreate,
+	}},
+	{http.MethodGet, "payment_intents", route{
+		operation: OperationRetrieve,
+		parse:     parseOnly(listParams),
+		read:      listIntents,
+	}},
+	{http.MethodGet, "payment_intents/search", route{
+		operation: OperationSearch,
+		parse:     parseOnly(searchParams),
+		read:      searchIntents,
+	}},
+	{http.MethodGet, "payment_intents/*", route{
+		operation: OperationRetrieve,
+		parse:     parseOnly([]string{"expand"}),
+		read:      readIntent,
+	}},
+	{http.MethodPost, "payment_intents/*/confirm", route{
+		operation: OperationCharge,
+		parse:     parseConfirm,
+		execute:   executeConfirm,
+	}},
+	{http.MethodPost, "refunds", route{
+		operation: OperationRefund,
+		parse:     parseRefund,
+		execute:   executeRefund,
+	}},
+	{http.MethodGet, "refunds", route{
+		operation: OperationRetrieve,
+		parse:     parseOnly(refundListParams),
+		read:      listRefunds,
+	}},
+	{http.MethodGet, "refunds/*", route{
+		operation: OperationRetrieve,
+		parse:     parseOnly(nil),
+		read:      readRefund,
+	}},
 }
 
 func findRoute(r Request) (route, *failure) {
@@ -54,21 +86,22 @@ func findRoute(r Request) (route, *failure) {
 	if !ok || slices.Contains(segments, "") {
 		return route{}, unknownRoute(r)
 	}
+
 	for _, known := range routes {
 		pattern := strings.Split(known.path, "/")
 		if known.method != r.Method || len(pattern) != len(segments) {
 			continue
 		}
-		found, fits := known.route, true
+		found, matches := known.route, true
 		for i, p := range pattern {
 			if p != "*" {
-				fits = fits && p == segments[i]
+				matches = matches && p == segments[i]
 				continue
 			}
 			id, err := url.PathUnescape(segments[i])
-			found.id, fits = id, fits && err == nil
+			found.id, matches = id, matches && err == nil
 		}
-		if fits {
+		if matches {
 			return found, nil
 		}
 	}
@@ -78,7 +111,7 @@ func findRoute(r Request) (route, *failure) {
 func unknownRoute(r Request) *failure {
 	return &failure{404, errorJSON{
 		Type:    "invalid_request_error",
-		Message: "Unrecognized request URL (" + strconv.QuoteToASCII(r.Method+" "+r.Path) + "): this emulator does not know it.",
+		Message: "Unrecognized request URL (" + strconv.QuoteToASCII(r.Method+" "+r.Path) + "): not supported by the emulator.",
 	}}
 }
 
@@ -103,7 +136,13 @@ func (f *form) matchesCreated(at time.Time) bool {
 		}
 		bound, _ := strconv.ParseInt(s, 10, 64) // parseForm has checked it
 		created := at.Unix()
-		ok := map[string]bool{"": created == bound, "gt": created > bound, "gte": created >= bound, "lt": created < bound, "lte": created <= bound}[op]
+		ok := map[string]bool{
+			"":    created == bound,
+			"gt":  created > bound,
+			"gte": created >= bound,
+			"lt":  created < bound,
+			"lte": created <= bound,
+		}[op]
 		if !ok {
 			return false
 		}
@@ -118,21 +157,24 @@ func listIntents(c *Core, k *call, now time.Time) ([]byte, *failure) {
 			found = append(found, n)
 		}
 	}
-	return page(k, found, "payment_intent", c.intentOrder, func(id string) any { return c.intents[id].render(now, k.form.wantsCharge()) })
+	return page(k, found, "payment_intent", c.intentOrder,
+		func(id string) any { return c.intents[id].render(now, k.form.wantsCharge()) })
 }
 
-// page renders one page of a listing, newest first. found is oldest first. A cursor is
-// any of all objects, also one that the filters leave out.
+// page renders one page of found, newest first; found must be sorted oldest first. The cursor
+// may be any object in all, including one that the filters exclude.
 func page(k *call, found []numbered, kind string, all []numbered, render func(id string) any) ([]byte, *failure) {
 	limit, fail := k.form.limit()
 	if fail != nil {
 		return nil, fail
 	}
+
 	slices.Reverse(found)
 	after, before := k.form.values["starting_after"], k.form.values["ending_before"]
 	if after != "" && before != "" {
-		return nil, invalid("", "ending_before", "Give starting_after or ending_before, not both.")
+		return nil, invalid("", "ending_before", "Provide starting_after or ending_before, not both.")
 	}
+
 	more := false
 	if cursor := after + before; cursor != "" {
 		at := slices.IndexFunc(all, func(n numbered) bool { return n.id == cursor })
@@ -144,7 +186,7 @@ func page(k *call, found []numbered, kind string, all []numbered, render func(id
 			return nil, missing(kind, cursor, param)
 		}
 		seq := all[at].seq
-		newer := slices.IndexFunc(found, func(n numbered) bool { return n.seq <= seq }) // how many there are
+		newer := slices.IndexFunc(found, func(n numbered) bool { return n.seq <= seq })
 		if newer < 0 {
 			newer = len(found)
 		}
@@ -158,6 +200,7 @@ func page(k *call, found []numbered, kind string, all []numbered, render func(id
 	if len(found) > limit {
 		found, more = found[:limit], true
 	}
+
 	out := listJSON{Object: "list", Data: []any{}, HasMore: more, URL: k.Path}
 	for _, n := range found {
 		out.Data = append(out.Data, render(n.id))
@@ -168,26 +211,30 @@ func page(k *call, found []numbered, kind string, all []numbered, render func(id
 func searchIntents(c *Core, k *call, now time.Time) ([]byte, *failure) {
 	clauses, err := parseQuery(k.form.values["query"])
 	if err != nil {
-		return nil, invalid("", "query", "The search query cannot be read: "+err.Error()+".")
+		return nil, invalid("", "query", "Invalid search query: "+err.Error()+".")
 	}
+
 	limit, fail := k.form.limit()
 	if fail != nil {
 		return nil, fail
 	}
-	below := int64(-1) // the page token is the number of the last one shown
+
+	below := int64(-1) // the page token is the sequence number of the previous page's last result
 	if token, given := k.form.values["page"]; given {
 		n, err := strconv.ParseInt(token, 10, 64)
 		if err != nil || n < 0 {
-			return nil, invalid("", "page", "The page is not one that a search has given.")
+			return nil, invalid("", "page", "Invalid page. Use next_page from a previous search.")
 		}
 		below = n
 	}
+
 	candidates := c.intentOrder
 	for _, cl := range clauses {
 		if cl.metadata && cl.field == referenceKey && cl.value != "" {
 			candidates = c.byReference[cl.value]
 		}
 	}
+
 	out := listJSON{Object: "search_result", Data: []any{}, URL: k.Path}
 	for at := len(candidates) - 1; at >= 0; at-- {
 		number, i := candidates[at].seq, c.intents[candidates[at].id]

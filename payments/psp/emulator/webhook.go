@@ -22,42 +22,44 @@ import (
 // SignatureHeader is the header that carries a webhook's signature.
 const SignatureHeader = "Stripe-Signature"
 
-// Deliverer sends one webhook. nil means that the receiver said 2xx; any error
-// means that it is to be sent again.
+// Deliverer sends webhooks.
 type Deliverer interface {
-	// Deliver sends the payload with SignatureHeader as signature.
+	// Deliver sends payload with signature in the [SignatureHeader] header. It returns nil if
+	// the receiver responds with 2xx. Any error causes a retry.
 	Deliver(ctx context.Context, payload []byte, signature string) error
 }
 
 // HTTPDeliverer posts webhooks to one URL.
 type HTTPDeliverer struct {
-	// URL is the receiver's.
+	// URL is the webhook endpoint.
 	URL string
-	// Client sends; redirects are not followed. Defaults to one without settings.
+	// Client sends the requests, without following redirects. Defaults to a zero http.Client.
 	Client *http.Client
 }
 
-// Deliver posts the payload with its signature and wants a 2xx.
+// Deliver posts the signed payload. It returns an error unless the status is 2xx.
 func (d HTTPDeliverer) Deliver(ctx context.Context, payload []byte, signature string) error {
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, d.URL, bytes.NewReader(payload))
 	if err != nil {
 		return fmt.Errorf("emulator: webhook: %w", err)
 	}
+
 	req.Header.Set("Content-Type", "application/json; charset=utf-8")
 	req.Header.Set(SignatureHeader, signature)
 	client := http.Client{}
 	if d.Client != nil {
 		client = *d.Client
 	}
+
 	client.CheckRedirect = func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
 	resp, err := client.Do(req)
 	if err != nil {
 		return fmt.Errorf("emulator: webhook: %w", err)
 	}
-	defer resp.Body.Close() //nolint:errcheck // the answer's body says nothing
+	defer resp.Body.Close() //nolint:errcheck // the body is unused
 	_, _ = io.Copy(io.Discard, io.LimitReader(resp.Body, 1<<16))
 	if resp.StatusCode < 200 || resp.StatusCode > 299 {
-		return fmt.Errorf("emulator: webhook: the receiver answered %d", resp.StatusCode)
+		return fmt.Errorf("emulator: webhook: the receiver returned %d", resp.StatusCode)
 	}
 	return nil
 }
@@ -68,7 +70,7 @@ func Sign(secret string, payload []byte, at time.Time) string {
 	return "t=" + t + ",v1=" + hex.EncodeToString(mac(secret, t, payload))
 }
 
-// mac is the code of a payload that is sent at a time.
+// mac returns the HMAC-SHA256 of a timestamp and payload.
 func mac(secret, t string, payload []byte) []byte {
 	m := hmac.New(sha256.New, []byte(secret))
 	m.Write([]byte(t + "."))
@@ -76,10 +78,10 @@ func mac(secret, t string, payload []byte) []byte {
 	return m.Sum(nil)
 }
 
-// webhookTolerance is how far a signature's time may be from now.
+// webhookTolerance is the maximum difference between a signature's timestamp and the current time.
 const webhookTolerance = 5 * time.Minute
 
-// verify checks a signature header: one t, one or more v1, of which one fits.
+// verify checks that header has exactly one timestamp (t) and a matching signature (v1).
 func verify(secret string, payload []byte, header string, now time.Time) error {
 	t, times := "", 0
 	for part := range strings.SplitSeq(header, ",") {
@@ -88,15 +90,17 @@ func verify(secret string, payload []byte, header string, now time.Time) error {
 		}
 	}
 	if times > 1 {
-		return errors.New("the signature has two times")
+		return errors.New("signature header has multiple timestamps")
 	}
+
 	seconds, err := strconv.ParseInt(t, 10, 64)
 	if err != nil {
-		return errors.New("the signature has no time")
+		return errors.New("signature header has no timestamp")
 	}
 	if age := now.Sub(time.Unix(seconds, 0)); age > webhookTolerance || age < -webhookTolerance {
-		return errors.New("the signature's time is too far from now")
+		return errors.New("signature timestamp is outside the tolerance")
 	}
+
 	want := mac(secret, t, payload)
 	for part := range strings.SplitSeq(header, ",") {
 		value, ok := strings.CutPrefix(part, "v1=")
@@ -104,10 +108,10 @@ func verify(secret string, payload []byte, header string, now time.Time) error {
 			return nil
 		}
 	}
-	return errors.New("no signature fits")
+	return errors.New("no matching signature")
 }
 
-// event is a webhook that is owed. The first group is in the record.
+// event is a webhook and its delivery state. Only the exported fields are journaled.
 type event struct {
 	ID      string          `json:"id"`
 	Seq     int64           `json:"seq"`
@@ -119,7 +123,7 @@ type event struct {
 
 	next      time.Time
 	delivered int
-	attempts  int // failed ones since the last success
+	attempts  int // failures since the last successful delivery
 	sending   bool
 	lastError string
 }
@@ -141,13 +145,21 @@ type eventJSON struct {
 	Type string `json:"type"`
 }
 
-// announce adds a webhook to the record. The caller holds the lock.
-func (c *Core) announce(k *call, w *writeRecord, kind string, object any, due time.Time) {
+// queueEvent adds a webhook to the record. c.mu must be held.
+func (c *Core) queueEvent(k *call, w *writeRecord, kind string, object any, due time.Time) {
 	e := event{Seq: c.nextSeq(), Type: kind, Due: due, Times: 1}
-	// The intent's attempts and refunds move with every announcement, so that a
-	// repeat of a request whose record failed names the same event.
-	e.ID = string(retryproof.Derive("evt", kind, w.Intent.ID, strconv.Itoa(w.Intent.Attempts), strconv.FormatInt(w.Intent.Refunded, 10)))
-	j := eventJSON{ID: e.ID, Object: "event", APIVersion: apiVersion, Created: due.Unix(), PendingWebhooks: 1, Type: kind}
+	// Attempts or Refunded changes with every write, which makes the ID unique per write while
+	// a retry after a journal error derives the same ID.
+	e.ID = string(retryproof.Derive("evt", kind, w.Intent.ID, strconv.Itoa(w.Intent.Attempts),
+		strconv.FormatInt(w.Intent.Refunded, 10)))
+	j := eventJSON{
+		ID:              e.ID,
+		Object:          "event",
+		APIVersion:      apiVersion,
+		Created:         due.Unix(),
+		PendingWebhooks: 1,
+		Type:            kind,
+	}
 	j.Data.Object = object
 	j.Request.ID, j.Request.IdempotencyKey = k.id, optional(k.Key)
 	e.Payload = encode(j)
@@ -168,12 +180,11 @@ func (c *Core) announce(k *call, w *writeRecord, kind string, object any, due ti
 	w.Events = append(w.Events, e)
 }
 
-// RunOnce delivers the webhooks that are due, oldest first, each once. n is how
-// many were received. Those that failed are due again after the backoff; they, and
-// deliveries that could not be recorded, are the error, which tells of the first few
-// and counts the others. With no Deliverer it does nothing.
+// RunOnce attempts a batch of due webhooks, oldest first, and returns the number delivered.
+// Deliveries that fail or cannot be recorded are retried after a backoff; the error describes the
+// first three and counts the rest. Without a Deliverer, RunOnce does nothing.
 func (c *Core) RunOnce(ctx context.Context) (n int, err error) {
-	const told = 3
+	const maxReported = 3
 	var errs []error
 	failed := 0
 	for _, id := range c.due() {
@@ -183,7 +194,7 @@ func (c *Core) RunOnce(ctx context.Context) (n int, err error) {
 		}
 		ok, err := c.deliver(ctx, id)
 		if err != nil {
-			if failed++; failed <= told {
+			if failed++; failed <= maxReported {
 				errs = append(errs, err)
 			}
 		}
@@ -191,8 +202,8 @@ func (c *Core) RunOnce(ctx context.Context) (n int, err error) {
 			n++
 		}
 	}
-	if failed > told {
-		errs = append(errs, fmt.Errorf("emulator: %d more deliveries failed", failed-told))
+	if failed > maxReported {
+		errs = append(errs, fmt.Errorf("emulator: %d more deliveries failed", failed-maxReported))
 	}
 	return n, errors.Join(errs...)
 }
@@ -201,13 +212,16 @@ func (c *Core) due() []string {
 	now := c.clock.Now()
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.owing = slices.DeleteFunc(c.owing, func(n numbered) bool { return c.events[n.id].delivered >= c.events[n.id].Times })
+
+	c.undelivered = slices.DeleteFunc(c.undelivered,
+		func(n numbered) bool { return c.events[n.id].delivered >= c.events[n.id].Times })
 	var found []*event
-	for _, o := range c.owing {
-		if e := c.events[o.id]; e.owed() && !e.next.After(now) {
+	for _, o := range c.undelivered {
+		if e := c.events[o.id]; e.pending() && !e.next.After(now) {
 			found = append(found, e)
 		}
 	}
+
 	slices.SortStableFunc(found, func(a, b *event) int { return a.next.Compare(b.next) })
 	var ids []string
 	for _, e := range found[:min(len(found), webhookBatch)] {
@@ -216,7 +230,7 @@ func (c *Core) due() []string {
 	return ids
 }
 
-func (e *event) owed() bool { return e.delivered < e.Times && !e.sending }
+func (e *event) pending() bool { return e.delivered < e.Times && !e.sending }
 
 // NextWebhook returns when the next webhook is due, and whether there is one.
 func (c *Core) NextWebhook() (time.Time, bool) {
@@ -224,31 +238,32 @@ func (c *Core) NextWebhook() (time.Time, bool) {
 	defer c.mu.Unlock()
 	var at time.Time
 	found := false
-	for _, o := range c.owing {
-		if e := c.events[o.id]; e.owed() && (!found || e.next.Before(at)) {
+	for _, o := range c.undelivered {
+		if e := c.events[o.id]; e.pending() && (!found || e.next.Before(at)) {
 			at, found = e.next, true
 		}
 	}
 	return at, found
 }
 
-// deliver sends one webhook now and notes what became of it.
+// deliver sends one webhook and records the result.
 func (c *Core) deliver(ctx context.Context, id string) (bool, error) {
 	if c.cfg.Deliverer == nil {
 		return false, nil
 	}
 	c.mu.Lock()
 	e := c.events[id]
-	if e == nil || !e.owed() {
+	if e == nil || !e.pending() {
 		c.mu.Unlock()
 		return false, nil
 	}
+
 	e.sending = true
 	payload, count := e.Payload, e.delivered+1
 	c.mu.Unlock()
 
 	err := errors.New("emulator: the deliverer panicked")
-	defer func() { c.sent(id, err) }()
+	defer func() { c.finishDelivery(id, err) }()
 	err = c.send(ctx, payload)
 	if err == nil {
 		err = c.commit(ctx, record{At: c.clock.Now(), Webhook: &webhookRecord{Event: id, Delivered: count}})
@@ -265,8 +280,8 @@ func (c *Core) send(ctx context.Context, payload []byte) error {
 	return c.cfg.Deliverer.Deliver(ctx, payload, Sign(c.cfg.WebhookSecret, payload, c.clock.Now()))
 }
 
-// sent ends an attempt; a failed one is due again after the backoff.
-func (c *Core) sent(id string, err error) {
+// finishDelivery finishes a delivery attempt and schedules a retry if it failed.
+func (c *Core) finishDelivery(id string, err error) {
 	now := c.clock.Now()
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -275,6 +290,6 @@ func (c *Core) sent(id string, err error) {
 	if err != nil {
 		e.lastError = err.Error()
 		e.attempts++
-		e.next = now.Add(webhookWaits.After(e.attempts))
+		e.next = now.Add(webhookBackoff(e.attempts))
 	}
 }

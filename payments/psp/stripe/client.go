@@ -17,48 +17,47 @@ import (
 	"github.com/retryproof/retryproof/payments/psp"
 )
 
-// DefaultTolerance is how far a webhook signature's time may be from now.
+// DefaultTolerance is the default for [Config].Tolerance.
 const DefaultTolerance = 5 * time.Minute
 
-// defaultTimeout bounds a request whose context does not; idleConnections is how
-// many connections stay open. Both are for the default HTTPClient.
+// Request timeout and connection pool size of the default HTTP client.
 const (
 	defaultTimeout  = 80 * time.Second
 	idleConnections = 64
 )
 
-// referenceKey is the metadata name of psp.ChargeRequest.Reference.
+// referenceKey is the metadata key that stores psp.ChargeRequest.Reference.
 const referenceKey = "payment_id"
 
-// Config says whom to call and with which secrets.
+// Config holds the endpoint and credentials for a [Client].
 type Config struct {
-	// BaseURL is where the API is, without /v1. It may have a path. Defaults to https://api.stripe.com.
+	// BaseURL is the API root without /v1, and may include a path prefix.
+	// Defaults to https://api.stripe.com.
 	BaseURL string
 	// APIKey is the secret key. Required.
 	APIKey string
-	// WebhookSecret verifies webhooks. Defaults to none: Webhook then refuses all.
+	// WebhookSecret is the endpoint's signing secret. If empty, all webhooks are rejected.
 	WebhookSecret string
-	// Account is the connected account that APIKey belongs to, such as acct_1, when its
-	// webhooks come through the endpoint of a platform. Defaults to none: those of an
-	// account's own endpoints name no account (docs.stripe.com/api/events/object).
+	// Account is the connected account that owns APIKey, such as acct_1. Set it only if webhooks
+	// arrive through a Connect platform endpoint; events sent to an account's own endpoint have
+	// no account field (docs.stripe.com/api/events/object).
 	Account string
-	// Tolerance is how far a webhook signature's time may be from now, either way.
+	// Tolerance is how far a webhook's timestamp may be in the past or future.
 	// Defaults to DefaultTolerance.
 	Tolerance time.Duration
-	// HTTPClient sends the requests. Its transport must not retry; that of net/http
-	// is kept from it. Defaults to a client of its own that gives
-	// up after 80 s when the context does not end before.
+	// HTTPClient sends the requests. A custom transport must not retry them; the automatic
+	// retries of http.Transport are suppressed. Defaults to a client with an 80 s timeout.
 	HTTPClient *http.Client
 }
 
-// Validate returns everything that is wrong with the configuration.
+// Validate returns an error that lists the invalid fields, if any.
 func (c Config) Validate() error {
 	var errs []error
 	if c.APIKey == "" {
-		errs = append(errs, errors.New("stripe: APIKey is empty"))
+		errs = append(errs, errors.New("stripe: APIKey is required"))
 	}
 	if strings.ContainsFunc(c.APIKey, func(r rune) bool { return r <= ' ' || r >= 0x7f }) {
-		errs = append(errs, errors.New("stripe: APIKey has a blank, a control or a non-ASCII character"))
+		errs = append(errs, errors.New("stripe: APIKey must not contain whitespace, control or non-ASCII characters"))
 	}
 	if c.Tolerance < 0 {
 		errs = append(errs, fmt.Errorf("stripe: Tolerance is %s: it must not be negative", c.Tolerance))
@@ -77,7 +76,7 @@ func (c Config) validateURL() error {
 	case u.User != nil || u.RawQuery != "" || u.Fragment != "":
 		return errors.New("stripe: BaseURL must have no user, query or fragment")
 	case u.Scheme == "http" && c.live():
-		return errors.New("stripe: a live key needs https: scheme = https fails for BaseURL")
+		return errors.New("stripe: BaseURL must use https with a live API key")
 	}
 	return nil
 }
@@ -111,7 +110,7 @@ func (c *Client) String() string { return "stripe.Client" }
 // GoString keeps the secrets out of %#v.
 func (c *Client) GoString() string { return c.String() }
 
-// New returns a client. Its errors are those of Validate.
+// New returns a client, or an error if cfg is invalid.
 func New(cfg Config) (*Client, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
@@ -120,82 +119,87 @@ func New(cfg Config) (*Client, error) {
 	cfg.Tolerance = cmp.Or(cfg.Tolerance, DefaultTolerance)
 	base, err := url.Parse(cfg.BaseURL)
 	if err != nil {
-		return nil, err // Validate has refused it
+		return nil, err // unreachable after Validate
 	}
-	// The library learns the host only: it reads the path of a request again when the
-	// answer is there, and gives up on one that does not start with /v1.
+
+	// Give stripe-go only the host and add the prefix in the transport: stripe-go rechecks the
+	// request path when it handles the response and fails unless the path starts with /v1.
 	host := &url.URL{Scheme: base.Scheme, Host: base.Host}
 	backends := stripesdk.NewBackendsWithConfig(&stripesdk.BackendConfig{
 		EnableTelemetry:   new(false),
-		HTTPClient:        onceClient(cfg.HTTPClient, prefixOf(base)),
+		HTTPClient:        noRetryClient(cfg.HTTPClient, prefixOf(base)),
 		LeveledLogger:     &stripesdk.LeveledLogger{Level: stripesdk.LevelNull},
 		MaxNetworkRetries: stripesdk.Int64(0),
 		URL:               new(host.String()),
 	})
 	return &Client{
-		api:    stripesdk.NewClient(cfg.APIKey, stripesdk.WithBackends(backends)),
-		secret: cfg.WebhookSecret, tolerance: cfg.Tolerance, account: cfg.Account, live: cfg.live(),
+		api:       stripesdk.NewClient(cfg.APIKey, stripesdk.WithBackends(backends)),
+		secret:    cfg.WebhookSecret,
+		tolerance: cfg.Tolerance,
+		account:   cfg.Account,
+		live:      cfg.live(),
 	}, nil
 }
 
-// prefixOf is the path below which the API is. A /v1 at its end, given by mistake, is
-// dropped: every path of the API has its own.
+// prefixOf returns the path prefix of base. It drops a trailing /v1, which API paths already have.
 func prefixOf(base *url.URL) string {
 	return strings.TrimRight(strings.TrimSuffix(strings.TrimRight(base.EscapedPath(), "/"), "/v1"), "/")
 }
 
-// onceClient returns a copy of the client that sends each request at most once, below
-// the prefix, and follows no redirects.
-func onceClient(c *http.Client, prefix string) *http.Client {
+// noRetryClient returns a copy of c that adds prefix to each path, sends each write at most once
+// and does not follow redirects.
+func noRetryClient(c *http.Client, prefix string) *http.Client {
 	out := &http.Client{Timeout: defaultTimeout}
 	if c != nil {
 		*out = *c
 	}
+
 	base := out.Transport
 	if base == nil {
 		base = http.DefaultTransport
 		if t, ok := base.(*http.Transport); ok {
 			t = t.Clone()
-			t.MaxIdleConnsPerHost = idleConnections // its own 2 reconnects all the time
+			t.MaxIdleConnsPerHost = idleConnections // the default of 2 causes constant reconnects
 			base = t
 		}
 	}
-	out.Transport = once{base, prefix}
+
+	out.Transport = noRetryTransport{base, prefix}
 	out.CheckRedirect = func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
 	return out
 }
 
-// once hides the Idempotency-Key from net/http. A transport that sees this header
-// takes a POST for safe to repeat, and does repeat it, silently, when a reused
-// connection breaks under it. Then "connection refused" could be about the second
-// send while the first had arrived, and NotDone would be a lie. The transport looks
-// for the canonical spelling only, and on the wire the case does not matter. What
-// was never written at all is still sent again, which is safe.
-type once struct {
+// noRetryTransport stops net/http from retrying writes. http.Transport silently retries a POST with an
+// Idempotency-Key header if a reused connection breaks. A dial error could then come from the
+// second attempt after the first had arrived, and reporting NotDone would be wrong.
+//
+// The transport checks only the canonical spelling, so this type lower-cases the header, which
+// is equivalent on the wire. A request that was never written is still retried, which is safe.
+type noRetryTransport struct {
 	base http.RoundTripper
-	// prefix is the escaped path of Config.BaseURL, without a slash at its end.
+	// prefix is the escaped path of Config.BaseURL, without a trailing slash.
 	prefix string
 }
 
-// RoundTrip implements http.RoundTripper. The request itself stays as it is.
-func (t once) RoundTrip(r *http.Request) (*http.Response, error) {
+// RoundTrip implements http.RoundTripper. It does not modify r.
+func (t noRetryTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	sent := r.Clone(r.Context())
 	if keys, ok := sent.Header["Idempotency-Key"]; ok {
 		delete(sent.Header, "Idempotency-Key")
 		sent.Header["idempotency-key"] = keys
 	}
 	if t.prefix != "" {
-		below, err := url.Parse(t.prefix + r.URL.EscapedPath())
+		prefixed, err := url.Parse(t.prefix + r.URL.EscapedPath())
 		if err != nil {
-			return nil, fmt.Errorf("stripe: the path below BaseURL: %w", err)
+			return nil, fmt.Errorf("stripe: join request path to BaseURL: %w", err)
 		}
-		sent.URL.Path, sent.URL.RawPath = below.Path, below.RawPath
+		sent.URL.Path, sent.URL.RawPath = prefixed.Path, prefixed.RawPath
 	}
 	return t.base.RoundTrip(sent)
 }
 
 // Charge creates and confirms a PaymentIntent in one request. A decline is a Charge
-// with State Declined and no error. The errors are listed at the package.
+// with State Declined and a nil error. See the package documentation for errors.
 func (c *Client) Charge(ctx context.Context, r psp.ChargeRequest) (psp.Charge, error) {
 	if err := check(ctx, r); err != nil {
 		return psp.Charge{}, err
@@ -210,6 +214,7 @@ func (c *Client) Charge(ctx context.Context, r psp.ChargeRequest) (psp.Charge, e
 		// Since API version 2023-08-16, error_on_requires_action requires explicit types.
 		PaymentMethodTypes: []*string{new("card")},
 	}
+
 	p.SetIdempotencyKey(r.Key)
 	intent, err := c.api.V1PaymentIntents.Create(ctx, p)
 	if err == nil {
@@ -218,41 +223,50 @@ func (c *Client) Charge(ctx context.Context, r psp.ChargeRequest) (psp.Charge, e
 	if declined, ok := declineOf(err, r); ok {
 		return declined, nil
 	}
-	if why := savedRefusal(err); why != "" {
-		return psp.RefusedCharge(r, why), nil
+	if reason := replayedRejection(err); reason != "" {
+		return psp.RejectedCharge(r, reason), nil
 	}
 	return psp.Charge{}, classify(ctx, err)
 }
 
-// currencies are what Stripe takes.
+// currencies lists the currencies that Stripe supports.
 var currencies = psp.StripeCurrencies()
 
-// check refuses what must not be sent.
+// check returns a NotDone error if ctx is done or the request is invalid.
 func check(ctx context.Context, r psp.ChargeRequest) error {
 	if cause := context.Cause(ctx); cause != nil {
-		return &retryproof.Error{Outcome: retryproof.NotDone, Code: retryproof.CodeTooLate, Message: "the deadline passed before the request was sent", Err: cause}
+		return &retryproof.Error{
+			Outcome: retryproof.NotDone,
+			Code:    retryproof.CodeTooLate,
+			Message: "the deadline passed before the request was sent",
+			Err:     cause,
+		}
 	}
 	var problem string
 	switch {
 	case r.Key == "" || len(r.Key) > psp.MaxKey || r.Key != strings.TrimSpace(r.Key):
-		problem = "the key must have 1 to 255 bytes and no blanks around it"
+		problem = "the key must have 1 to 255 bytes and no surrounding whitespace"
 	case strings.ContainsFunc(r.Key, func(c rune) bool { return c < ' ' || c >= 0x7f }):
 		problem = "the key must be visible ASCII"
 	case r.Reference == "" || len([]rune(r.Reference)) > psp.MaxReference:
 		problem = "the reference must have 1 to 500 characters"
 	case r.Method == "":
-		problem = "the payment method is empty"
+		problem = "payment method is required"
 	default:
 		return currencies.CheckCharge(r.Amount, r.Currency)
 	}
-	return &retryproof.Error{Outcome: retryproof.NotDone, Code: retryproof.CodeInvalid, Message: "the charge was not sent: " + problem}
+	return &retryproof.Error{
+		Outcome: retryproof.NotDone,
+		Code:    retryproof.CodeInvalid,
+		Message: "the charge was not sent: " + problem,
+	}
 }
 
 // Find returns every PaymentIntent that carries the reference, newest first.
-// Stripe's search is eventually consistent: that nothing is found, or one where
-// there are two, is no proof. Errors are Unknown.
+// Stripe's search is eventually consistent, so the result may be incomplete and does not prove
+// that a charge is absent. Errors have the outcome Unknown.
 func (c *Client) Find(ctx context.Context, reference string) ([]psp.Charge, error) {
-	if err := checkLookup(ctx, reference, "the reference is empty"); err != nil {
+	if err := checkLookup(ctx, reference, "reference is required"); err != nil {
 		return nil, err
 	}
 	p := &stripesdk.PaymentIntentSearchParams{}
@@ -261,40 +275,46 @@ func (c *Client) Find(ctx context.Context, reference string) ([]psp.Charge, erro
 	var out []psp.Charge
 	for intent, err := range c.api.V1PaymentIntents.Search(ctx, p).All(ctx) {
 		if err != nil {
-			return nil, lookup(classify(ctx, err))
+			return nil, lookupError(classify(ctx, err))
 		}
-		if got := chargeOf(intent, false); got.Reference == reference { // the search's words are not exact everywhere
+		if got := chargeOf(intent, false); got.Reference == reference { // search matches can be inexact
 			out = append(out, got)
 		}
 	}
 	return out, nil
 }
 
-// quote writes a value in Stripe's search language.
+// quote quotes a value for Stripe's search query language.
 func quote(value string) string {
 	return "'" + strings.NewReplacer(`\`, `\\`, `'`, `\'`).Replace(value) + "'"
 }
 
-// Retrieve returns the PaymentIntent with the given id: Charge.ID. Errors are
-// Unknown; one that does not exist has the code not-found.
+// Retrieve returns the current state of the charge with the given PaymentIntent ID. Errors have
+// the outcome Unknown, with [retryproof.CodeNotFound] if the charge does not exist.
 func (c *Client) Retrieve(ctx context.Context, id string) (psp.Charge, error) {
-	if err := checkLookup(ctx, id, "the charge's id is empty"); err != nil {
+	if err := checkLookup(ctx, id, "charge ID is required"); err != nil {
 		return psp.Charge{}, err
 	}
 	intent, err := c.api.V1PaymentIntents.Retrieve(ctx, id, nil)
 	if err != nil {
-		return psp.Charge{}, lookup(classify(ctx, err))
+		return psp.Charge{}, lookupError(classify(ctx, err))
 	}
 	return chargeOf(intent, false), nil
 }
 
-// chargeOf reads a PaymentIntent. One that waits for a confirmation or for its
-// owner is Processing: it may still charge. One that is canceled never will.
+// chargeOf converts a PaymentIntent. One that awaits confirmation or customer action maps to
+// Processing because it may still succeed. A canceled one maps to Declined.
 func chargeOf(i *stripesdk.PaymentIntent, wasReplayed bool) psp.Charge {
 	c := psp.Charge{
-		ID: i.ID, Reference: i.Metadata[referenceKey], Amount: i.Amount, Currency: strings.ToUpper(string(i.Currency)),
-		State: psp.Processing, Created: time.Unix(i.Created, 0).UTC(), Replayed: wasReplayed,
+		ID:        i.ID,
+		Reference: i.Metadata[referenceKey],
+		Amount:    i.Amount,
+		Currency:  strings.ToUpper(string(i.Currency)),
+		State:     psp.Processing,
+		Created:   time.Unix(i.Created, 0).UTC(),
+		Replayed:  wasReplayed,
 	}
+
 	switch i.Status {
 	case stripesdk.PaymentIntentStatusSucceeded:
 		c.State = psp.Succeeded

@@ -60,7 +60,7 @@ func TestAfterALostReplyTheSameKeyGetsTheSameCharge(t *testing.T) {
 	w.faults(emulator.Fault{Operation: emulator.OperationCharge, Do: emulator.LoseReply})
 	c := w.adapter()
 	_, err := c.Charge(context.Background(), request("k"))
-	wantError(t, "lost reply", err, retryproof.Unknown, stripe.CodeNoAnswer)
+	wantError(t, "lost reply", err, retryproof.Unknown, stripe.CodeNoResponse)
 	w.restart()
 	got, err := c.Charge(context.Background(), request("k"))
 	if err != nil || !got.Replayed || len(w.charges()) != 1 || got.ID != w.charges()[0].Intent {
@@ -137,7 +137,7 @@ func TestNothingBelowSendsARequestTwice(t *testing.T) {
 	}
 	w.faults(emulator.Fault{Operation: emulator.OperationCharge, Do: emulator.LoseReply})
 	_, err := c.Charge(context.Background(), request("k"))
-	wantError(t, "cut on a reused connection", err, retryproof.Unknown, stripe.CodeNoAnswer)
+	wantError(t, "cut on a reused connection", err, retryproof.Unknown, stripe.CodeNoResponse)
 	if got := w.charges()[1].Requests; got != 1 {
 		t.Errorf("requests with the key: got %d, want 1", got)
 	}
@@ -298,7 +298,7 @@ func TestTheDeadlinesCauseIsTold(t *testing.T) {
 	late := errors.New("the deadline of the payment")
 	go func() { <-arrived; cancel(late) }()
 	_, err = c.Charge(ctx, request("k"))
-	wantError(t, "deadline", err, retryproof.Unknown, stripe.CodeNoAnswer)
+	wantError(t, "deadline", err, retryproof.Unknown, stripe.CodeNoResponse)
 	if !errors.Is(err, late) {
 		t.Errorf("got %v, want the cause %v in it", err, late)
 	}
@@ -326,9 +326,9 @@ func TestEveryAnswerIsClassified(t *testing.T) {
 		{429, problem("invalid_request_error", "rate_limit"), retryproof.NotDone, retryproof.CodeRateLimited},
 		{429, problem("invalid_request_error", "lock_timeout"), retryproof.Unknown, retryproof.CodeConflict},
 		{500, problem("api_error", ""), retryproof.Unknown, retryproof.CodeUnknown},
-		{503, "<html>pi_1_secret_x busy</html>", retryproof.Unknown, stripe.CodeNoAnswer},
-		{307, "", retryproof.Unknown, stripe.CodeNoAnswer},
-		{200, `{"id":"pi_1","client_secret":"pi_1_secret_x`, retryproof.Unknown, stripe.CodeNoAnswer},
+		{503, "<html>pi_1_secret_x busy</html>", retryproof.Unknown, stripe.CodeNoResponse},
+		{307, "", retryproof.Unknown, stripe.CodeNoResponse},
+		{200, `{"id":"pi_1","client_secret":"pi_1_secret_x`, retryproof.Unknown, stripe.CodeNoResponse},
 	} {
 		var sends atomic.Int32
 		s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
@@ -384,12 +384,12 @@ func TestThePaymentIntentInsideADeclineHasTheLastWord(t *testing.T) {
 func TestConfigNamesEveryProblemAndNoSecret(t *testing.T) {
 	t.Parallel()
 	for what, cfg := range map[string]stripe.Config{
-		"APIKey is empty": {},
-		"a blank":         {APIKey: "sk_test x"},
-		"Tolerance":       {APIKey: apiKey, Tolerance: -1},
-		"http or https":   {APIKey: apiKey, BaseURL: "ftp://x"},
-		"no user":         {APIKey: apiKey, BaseURL: "https://u:p@x"},
-		"needs https":     {APIKey: "sk_live_do_not_tell", BaseURL: "http://x"},
+		"APIKey is required": {},
+		"a blank":            {APIKey: "sk_test x"},
+		"Tolerance":          {APIKey: apiKey, Tolerance: -1},
+		"http or https":      {APIKey: apiKey, BaseURL: "ftp://x"},
+		"no user":            {APIKey: apiKey, BaseURL: "https://u:p@x"},
+		"needs https":        {APIKey: "sk_live_do_not_tell", BaseURL: "http://x"},
 	} {
 		_, err := stripe.New(cfg)
 		if err == nil || !strings.Contains(err.Error(), what) || strings.Contains(err.Error(), "do_not_tell") {

@@ -19,24 +19,30 @@ import (
 	"github.com/retryproof/retryproof/payments/psp"
 )
 
-// CodeNoAnswer is the code of an Unknown error without an answer: the request may
-// have arrived, or may still be running. Repeat it with the same key.
-const CodeNoAnswer retryproof.Code = "no-answer"
+// CodeNoResponse means that no response arrived, so the request may have run or may still be
+// running. The outcome is Unknown. Retry with the same idempotency key.
+const CodeNoResponse retryproof.Code = "no-response"
 
-// declineOf reports a definite refusal of the card. The PaymentIntent inside the
-// error has the last word: when it says that the charge lives, it is no decline.
+// declineOf converts a card error to a Charge. The PaymentIntent in the error takes precedence:
+// if it has succeeded or still can, the charge is not reported as Declined.
 func declineOf(err error, r psp.ChargeRequest) (psp.Charge, bool) {
 	var e *stripesdk.Error
 	if !errors.As(err, &e) || e.HTTPStatusCode != http.StatusPaymentRequired || e.Type != stripesdk.ErrorTypeCard {
 		return psp.Charge{}, false
 	}
+
 	c := psp.Charge{
-		Reference: r.Reference, Amount: r.Amount, Currency: r.Currency, State: psp.Declined,
-		DeclineCode: declineCode(e), Replayed: replayed(e.LastResponse),
+		Reference:   r.Reference,
+		Amount:      r.Amount,
+		Currency:    r.Currency,
+		State:       psp.Declined,
+		DeclineCode: declineCode(e),
+		Replayed:    replayed(e.LastResponse),
 	}
 	if e.PaymentIntent == nil || e.PaymentIntent.ID == "" {
 		return c, true
 	}
+
 	inside := chargeOf(e.PaymentIntent, c.Replayed)
 	switch e.PaymentIntent.Status {
 	case stripesdk.PaymentIntentStatusSucceeded, stripesdk.PaymentIntentStatusProcessing, stripesdk.PaymentIntentStatusRequiresCapture:
@@ -49,16 +55,19 @@ func declineOf(err error, r psp.ChargeRequest) (psp.Charge, bool) {
 // declineCode is the issuer's reason, or Stripe's code when there is none.
 func declineCode(e *stripesdk.Error) string { return cmp.Or(string(e.DeclineCode), string(e.Code)) }
 
-// classify says what an error of a charge or of a refund tells about it.
+// classify maps the error from a charge or refund request to an outcome and code.
 func classify(ctx context.Context, err error) *retryproof.Error {
 	if e, ok := errors.AsType[*stripesdk.Error](err); ok {
-		return answered(e)
+		return classifyResponse(e)
 	}
 	out := &retryproof.Error{
-		Code: CodeNoAnswer, Message: "the PSP did not answer", Hint: "repeat with the same key", Err: safe(err),
+		Code:    CodeNoResponse,
+		Message: "no response from the PSP",
+		Hint:    "retry with the same idempotency key",
+		Err:     redact(err),
 	}
 	if cause := context.Cause(ctx); cause != nil {
-		out.Message, out.Err = "the deadline passed before the PSP answered", cause
+		out.Message, out.Err = "deadline exceeded while waiting for the PSP", cause
 	}
 	if neverSent(err) {
 		out.Outcome, out.Code = retryproof.NotDone, retryproof.CodeUnavailable
@@ -67,7 +76,7 @@ func classify(ctx context.Context, err error) *retryproof.Error {
 	return out
 }
 
-// neverSent reports that no connection came to be, so that no byte was sent.
+// neverSent reports whether err occurred before a connection was established.
 func neverSent(err error) bool {
 	if _, ok := errors.AsType[*net.DNSError](err); ok {
 		return true
@@ -76,21 +85,21 @@ func neverSent(err error) bool {
 	return errors.As(err, &op) && op.Op == "dial"
 }
 
-// safe keeps what a transport says and drops the rest: a URL holds what was searched
-// for, and the library's words about an unreadable answer quote the answer.
-func safe(err error) error {
+// redact reduces err to its transport-level cause. URLs contain search terms, and stripe-go's
+// decoding errors quote the response body.
+func redact(err error) error {
 	if u, ok := errors.AsType[*url.Error](err); ok {
 		return u.Err
 	}
 	if _, ok := errors.AsType[net.Error](err); ok || errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
 		return err
 	}
-	return errors.New("the answer could not be read")
+	return errors.New("cannot decode the response")
 }
 
-// answered classifies an error that Stripe answered. The library's error itself is
-// not kept: printed, it shows the PaymentIntent with its client secret.
-func answered(e *stripesdk.Error) *retryproof.Error {
+// classifyResponse classifies an error response from Stripe. It does not wrap e, whose text includes the
+// PaymentIntent's client secret.
+func classifyResponse(e *stripesdk.Error) *retryproof.Error {
 	out := &retryproof.Error{Code: retryproof.CodeUnknown, Message: describe(e)}
 	notDone := func(code retryproof.Code) { out.Outcome, out.Code = retryproof.NotDone, code }
 	switch status := e.HTTPStatusCode; {
@@ -98,7 +107,7 @@ func answered(e *stripesdk.Error) *retryproof.Error {
 		out.Code, out.RetryAfter = retryproof.CodeInProgress, retryAfter(e)
 	case e.Type == stripesdk.ErrorTypeIdempotency:
 		out.Code = retryproof.CodeKeyReused
-		out.Hint = "the key's first request had other parameters and may have been done: look it up by its own reference"
+		out.Hint = "the key was first used with different parameters: look up that request by its reference"
 	case status == http.StatusTooManyRequests && e.Code == stripesdk.ErrorCodeLockTimeout:
 		out.Code, out.RetryAfter = retryproof.CodeConflict, retryAfter(e)
 	case status == http.StatusTooManyRequests:
@@ -106,7 +115,7 @@ func answered(e *stripesdk.Error) *retryproof.Error {
 		out.RetryAfter = retryAfter(e)
 	case status == http.StatusUnauthorized:
 		notDone(retryproof.CodeUnauthorized)
-		out.Message = "the PSP refused the API key"
+		out.Message = "the PSP rejected the API key"
 	case status == http.StatusForbidden:
 		notDone(retryproof.CodeForbidden)
 	case status == http.StatusNotFound:
@@ -114,26 +123,26 @@ func answered(e *stripesdk.Error) *retryproof.Error {
 	case status == http.StatusBadRequest && e.Type == stripesdk.ErrorTypeInvalidRequest:
 		notDone(retryproof.CodeInvalid)
 	case status >= 500:
-		out.Hint = "the key keeps this answer: look it up by its reference"
+		out.Hint = "retries will replay this error: look up the outcome by reference"
 	}
 	return out
 }
 
-// savedRefusal is why Stripe refused the first request of a key, when it says so from its
-// memory of the key; empty for any other answer. It keeps what an endpoint answered that had
-// begun (docs.stripe.com/api/idempotent_requests).
-func savedRefusal(err error) string {
+// replayedRejection returns the error code of a replayed 400 response, or "" for any other error.
+// Stripe stores a response only once execution has begun (docs.stripe.com/api/idempotent_requests).
+func replayedRejection(err error) string {
 	var e *stripesdk.Error
-	if !errors.As(err, &e) || e.HTTPStatusCode != http.StatusBadRequest || e.Type != stripesdk.ErrorTypeInvalidRequest || !replayed(e.LastResponse) {
+	if !errors.As(err, &e) || e.HTTPStatusCode != http.StatusBadRequest ||
+		e.Type != stripesdk.ErrorTypeInvalidRequest || !replayed(e.LastResponse) {
 		return ""
 	}
 	return cmp.Or(string(e.Code), "invalid_request")
 }
 
-// describe says what was answered, without the parts that may hold secrets.
+// describe summarizes an error response, omitting fields that may contain secrets.
 func describe(e *stripesdk.Error) string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "the PSP answered %d %s", e.HTTPStatusCode, e.Type)
+	fmt.Fprintf(&b, "the PSP returned %d %s", e.HTTPStatusCode, e.Type)
 	for _, part := range []struct{ name, value string }{
 		{"", string(e.Code)}, {"parameter ", e.Param}, {"request ", e.RequestID},
 	} {
@@ -142,12 +151,12 @@ func describe(e *stripesdk.Error) string {
 		}
 	}
 	if replayed(e.LastResponse) {
-		b.WriteString(", saved for this key")
+		b.WriteString(" (replayed)")
 	}
 	return b.String()
 }
 
-// retryAfter reads Retry-After in seconds; a second when there is none.
+// retryAfter parses the Retry-After header as seconds. It defaults to one second.
 func retryAfter(e *stripesdk.Error) time.Duration {
 	if e.LastResponse != nil {
 		if n, err := strconv.Atoi(e.LastResponse.Header.Get("Retry-After")); err == nil && n > 0 && n <= 3600 {
@@ -157,12 +166,11 @@ func retryAfter(e *stripesdk.Error) time.Duration {
 	return time.Second
 }
 
-// lookup turns the error of a charge into that of a lookup, which never says what
-// became of a charge.
-func lookup(e *retryproof.Error) error {
+// lookupError sets the outcome to Unknown, because a failed lookup is not evidence about the charge.
+func lookupError(e *retryproof.Error) error {
 	e.Outcome = retryproof.Unknown
-	if e.Code == CodeNoAnswer || e.Code == retryproof.CodeUnavailable {
-		e.Hint = "look it up again"
+	if e.Code == CodeNoResponse || e.Code == retryproof.CodeUnavailable {
+		e.Hint = "retry the lookup"
 	}
 	return e
 }

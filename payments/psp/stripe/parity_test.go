@@ -69,7 +69,7 @@ func TestDirectCallsAndTheAdapterSayTheSame(t *testing.T) {
 		return said
 	}
 	sameWords(t, run)
-	if got, want := emulator.CodeNoAnswer, stripe.CodeNoAnswer; got != want {
+	if got, want := emulator.CodeNoResponse, stripe.CodeNoResponse; got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}
 }

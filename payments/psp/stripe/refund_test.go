@@ -37,7 +37,7 @@ func TestARefundAndItsRepeatsAreOneRefund(t *testing.T) {
 	charge := paid(t, c)
 	w.faults(emulator.Fault{Operation: emulator.OperationRefund, Do: emulator.LoseReply})
 	_, err := c.Refund(ctx, refundRequest(charge.ID, "a"))
-	wantError(t, "lost reply", err, retryproof.Unknown, stripe.CodeNoAnswer)
+	wantError(t, "lost reply", err, retryproof.Unknown, stripe.CodeNoResponse)
 	other, err := c.Refund(ctx, refundRequest(charge.ID, "b"))
 	if err != nil || other.Replayed {
 		t.Fatalf("another refund: got %+v %v", other, err)
@@ -88,7 +88,7 @@ func TestARefundIsDefinitelyRefusedOnlyByStripe(t *testing.T) {
 	}{
 		emulator.RateLimited: {retryproof.NotDone, retryproof.CodeRateLimited},
 		emulator.Error500:    {retryproof.Unknown, retryproof.CodeUnknown},
-		emulator.LoseRequest: {retryproof.Unknown, stripe.CodeNoAnswer},
+		emulator.LoseRequest: {retryproof.Unknown, stripe.CodeNoResponse},
 	} {
 		w.faults(emulator.Fault{Operation: emulator.OperationRefund, Do: do})
 		wantError(t, string(do), ask("e"+string(do), 1), want.outcome, want.code)
@@ -172,7 +172,7 @@ func TestEveryRefundAnswerIsClassified(t *testing.T) {
 		{409, problem("charge_already_refunded", ""), retryproof.Unknown, retryproof.CodeUnknown},
 		{429, problem("lock_timeout", ""), retryproof.Unknown, retryproof.CodeConflict},
 		{500, problem("charge_already_refunded", ""), retryproof.Unknown, retryproof.CodeUnknown},
-		{200, `{"id":"re_1"`, retryproof.Unknown, stripe.CodeNoAnswer},
+		{200, `{"id":"re_1"`, retryproof.Unknown, stripe.CodeNoResponse},
 	} {
 		var sends atomic.Int32
 		s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {

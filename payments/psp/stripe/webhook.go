@@ -17,34 +17,31 @@ import (
 // signatureHeader carries a webhook's signature.
 const signatureHeader = "Stripe-Signature"
 
-// Webhook verifies and reads a webhook; now is the time of its arrival.
+// Webhook verifies and parses a webhook received at time now.
 //
-// An event about a refund has it in Refund, even when it is none of ours: then
-// somebody made it by hand and its Reference is empty. charge.refunded is not one of
-// these, since it does not name the refund: subscribe to refund.created,
-// refund.updated and refund.failed.
+// Refund events set Refund, whose Reference is empty if the refund was created manually.
+// Subscribe to refund.created, refund.updated and refund.failed; charge.refunded is ignored
+// because it does not identify the refund.
 //
-// An event that is about neither the outcome of one of our charges nor a refund
-// (another type, or a PaymentIntent without our reference) is returned with its id
-// and type, empty otherwise, and no error: see [Ignored]. Answer it with 2xx, or
-// Stripe sends it for three days.
+// Other event types and PaymentIntents without a reference are returned with an empty Charge and
+// Refund; see [Ignored]. Acknowledge them with 2xx, or Stripe retries them for three days.
 //
-// A signature says who sends, not whose event it is: one secret may serve a platform and the
-// accounts that are connected to it, and test and live mode alike. An event of another
-// account or mode than ours is returned as Foreign. (A look-up or a listing needs no such
-// check: the secret key opens one account in one mode.)
+// A signature authenticates the sender but not the account: one secret can cover a platform, its
+// connected accounts, and both test and live mode. Events for another account or mode are marked
+// Foreign. Lookups need no such check, because an API key is scoped to one account and mode.
 //
-// Errors are NotDone: unauthorized when the signature does not hold, invalid when
-// what was signed is no event.
+// Errors are NotDone, with [retryproof.CodeUnauthorized] for a bad signature or
+// [retryproof.CodeInvalid] for a signed but malformed payload.
 func (c *Client) Webhook(payload []byte, header http.Header, now time.Time) (psp.WebhookEvent, error) {
 	if err := c.VerifyHeader(header, now); err != nil {
 		return psp.WebhookEvent{}, err
 	}
-	// The library checks the digest; the time was ours to check, since the library asks the machine's clock.
+	// VerifyHeader has checked the timestamp; stripe-go would compare it with the system clock.
 	if err := stripesdk.ValidatePayload(payload, header.Get(signatureHeader), c.secret, stripesdk.WithIgnoreTolerance()); err != nil {
-		return psp.WebhookEvent{}, unsigned(err)
+		return psp.WebhookEvent{}, signatureError(err)
 	}
-	var e struct { // no more than every kind of event has
+
+	var e struct { // fields common to all event types
 		ID       string          `json:"id"`
 		Account  string          `json:"account"`
 		Livemode bool            `json:"livemode"`
@@ -53,12 +50,14 @@ func (c *Client) Webhook(payload []byte, header http.Header, now time.Time) (psp
 		Data     json.RawMessage `json:"data"`
 	}
 	if err := json.Unmarshal(payload, &e); err != nil || e.ID == "" || e.Type == "" {
-		return psp.WebhookEvent{}, invalidEvent("the webhook is not an event")
+		return psp.WebhookEvent{}, invalidEvent("webhook payload is not a valid event")
 	}
+
 	out := psp.WebhookEvent{ID: e.ID, Type: e.Type, At: createdAt(e.Created)}
 	if out.Foreign = e.Account != c.account || e.Livemode != c.live; out.Foreign {
 		return out, nil
 	}
+
 	switch stripesdk.EventType(e.Type) {
 	case stripesdk.EventTypePaymentIntentSucceeded, stripesdk.EventTypePaymentIntentPaymentFailed,
 		stripesdk.EventTypePaymentIntentProcessing, stripesdk.EventTypePaymentIntentCanceled:
@@ -80,7 +79,7 @@ func (c *Client) Webhook(payload []byte, header http.Header, now time.Time) (psp
 	return out, nil
 }
 
-// readObject reads what an event is about.
+// readObject decodes an event's data.object.
 func readObject(raw json.RawMessage, into any) error {
 	var data stripesdk.EventData
 	if err := json.Unmarshal(raw, &data); err != nil {
@@ -93,8 +92,8 @@ func invalidEvent(message string) error {
 	return &retryproof.Error{Outcome: retryproof.NotDone, Code: retryproof.CodeInvalid, Message: message}
 }
 
-// createdAt reads an event's time: seconds since 1970, or RFC 3339 in newer kinds
-// of events; the zero time when it is neither.
+// createdAt parses an event timestamp: Unix seconds, or RFC 3339 in newer event types.
+// It returns the zero time for anything else.
 func createdAt(raw json.RawMessage) time.Time {
 	var seconds int64
 	if json.Unmarshal(raw, &seconds) == nil {
@@ -107,35 +106,35 @@ func createdAt(raw json.RawMessage) time.Time {
 	return time.Time{}
 }
 
-// Ignored reports that a verified webhook is neither about a charge of ours nor about
-// a refund.
+// Ignored reports whether a verified event contains neither a charge nor a refund to process.
 func Ignored(e psp.WebhookEvent) bool { return e.Charge.State == "" && e.Refund.State == "" }
 
-// VerifyHeader judges what there is of a webhook before its body is read. The error is
-// that of Webhook, for a signature that is missing, cannot be read, or is not of now.
+// VerifyHeader lets a handler reject a webhook before reading its body. It returns the same error
+// as [Client.Webhook] if the signature is missing, malformed or outside the timestamp tolerance.
 func (c *Client) VerifyHeader(header http.Header, now time.Time) error {
 	if c.secret == "" {
-		return unsigned(errors.New("there is no WebhookSecret in the configuration"))
+		return signatureError(errors.New("no WebhookSecret is configured"))
 	}
 	values := header.Values(signatureHeader)
 	if len(values) != 1 {
-		return unsigned(errors.New("there must be one Stripe-Signature header"))
+		return signatureError(errors.New("expected exactly one Stripe-Signature header"))
 	}
+
 	at, err := signedAt(values[0])
 	if err != nil {
-		return unsigned(err)
+		return signatureError(err)
 	}
 	if age := now.Sub(at); age > c.tolerance || age < -c.tolerance {
-		return unsigned(errors.New("the signature's time is too far from now"))
+		return signatureError(errors.New("signature timestamp is outside the tolerance"))
 	}
 	return nil
 }
 
-func unsigned(err error) error {
+func signatureError(err error) error {
 	return retryproof.Reject(retryproof.CodeUnauthorized, "invalid webhook signature", err)
 }
 
-// signedAt reads the one time of a signature header.
+// signedAt returns the timestamp of a signature header, which must contain exactly one.
 func signedAt(header string) (time.Time, error) {
 	var at time.Time
 	found := false
@@ -146,12 +145,12 @@ func signedAt(header string) (time.Time, error) {
 		}
 		seconds, err := strconv.ParseInt(value, 10, 64)
 		if err != nil || found {
-			return time.Time{}, errors.New("the signature must have one time")
+			return time.Time{}, errors.New("signature header must have exactly one valid timestamp")
 		}
 		at, found = time.Unix(seconds, 0), true
 	}
 	if !found {
-		return time.Time{}, errors.New("the signature must have one time")
+		return time.Time{}, errors.New("signature header must have exactly one valid timestamp")
 	}
 	return at, nil
 }

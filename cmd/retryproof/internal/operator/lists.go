@@ -49,7 +49,7 @@ func (l *listCommand) Run(ctx context.Context, c *Command, out cli.Output) error
 		if u.NextAt != nil {
 			again = u.NextAt.Format(time.RFC3339)
 		}
-		t.Row(u.Kind, u.ID, u.State, money.Show(u.Amount, u.Currency), u.Tries, u.CreatedAt.Format(time.RFC3339), again)
+		t.Row(u.Kind, u.ID, u.State, money.Format(u.Amount, u.Currency), u.Tries, u.CreatedAt.Format(time.RFC3339), again)
 	}
 	if len(list.Unknown) >= list.Limit {
 		fmt.Fprintf(t, "… and perhaps more: the list ends at %d of each kind\n", list.Limit)
@@ -124,7 +124,7 @@ func (f *findCommand) Run(ctx context.Context, c *Command, out cli.Output) error
 	t := cli.NewTable(out.Stdout)
 	t.Row("payment", "state", "amount", "merchant", "order", "buyer", "since", "found by")
 	for _, p := range list.Found {
-		t.Row(p.ID, p.State, money.Show(p.Amount, p.Currency), p.MerchantID, p.OrderID, p.Caller, p.CreatedAt.Format(time.RFC3339), p.By)
+		t.Row(p.ID, p.State, money.Format(p.Amount, p.Currency), p.MerchantID, p.OrderID, p.Caller, p.CreatedAt.Format(time.RFC3339), p.By)
 	}
 	if len(list.Found) >= list.Limit {
 		fmt.Fprintf(t, "… and perhaps more: the list ends at %d of each kind of name\n", list.Limit)

@@ -66,7 +66,7 @@ type shownEvidence struct {
 func (p shownPayment) print(w io.Writer, money psp.Currencies) error {
 	t := cli.NewTable(w)
 	for _, row := range [][2]string{
-		{"payment", p.ID}, {"state", p.State}, {"amount", money.Show(p.Amount, p.Currency)}, {"refunded", money.Show(p.Refunded, p.Currency)},
+		{"payment", p.ID}, {"state", p.State}, {"amount", money.Format(p.Amount, p.Currency)}, {"refunded", money.Format(p.Refunded, p.Currency)},
 		{"order", p.OrderID}, {"merchant", p.MerchantID}, {"caller", p.Caller}, {"charge at the processor", p.ChargeID}, {"declined", p.DeclineCode},
 		{"created", p.CreatedAt.Format(time.RFC3339)}, {"updated", p.UpdatedAt.Format(time.RFC3339)},
 	} {
@@ -81,7 +81,7 @@ func (p shownPayment) print(w io.Writer, money psp.Currencies) error {
 		return err
 	}
 	for _, f := range p.Refunds {
-		line := fmt.Sprintf("refund %s: %s, %s", f.ID, f.State, money.Show(f.Amount, f.Currency))
+		line := fmt.Sprintf("refund %s: %s, %s", f.ID, f.State, money.Format(f.Amount, f.Currency))
 		if f.RefundID != "" {
 			line += ", " + f.RefundID + " at the processor"
 		}

@@ -2,15 +2,15 @@ package emulator
 
 import "time"
 
-// ChargeRecord is one card that was charged. This is the company's own book: the
-// truth about how often money moved.
+// ChargeRecord describes a successful charge. Tests use these records as the ground truth for
+// how many times a card was charged.
 type ChargeRecord struct {
-	// ID is the charge's id, Intent its PaymentIntent's.
+	// ID identifies the charge, and Intent identifies its PaymentIntent.
 	ID     string `json:"id"`
 	Intent string `json:"intent"`
-	// Key is the idempotency key that charged it, "" for none.
+	// Key is the idempotency key of the request, if it had one.
 	Key string `json:"key"`
-	// Reference is metadata payment_id.
+	// Reference is the value of the payment_id metadata key.
 	Reference string `json:"reference"`
 	// Amount and Refunded are minor units of Currency. Refunds that failed do not count.
 	Amount   int64  `json:"amount"`
@@ -18,20 +18,21 @@ type ChargeRecord struct {
 	Currency string `json:"currency"`
 	// At is when the card was charged.
 	At time.Time `json:"at"`
-	// Requests and Replays count what came in with the key since this process
-	// started: all requests that arrived, and those answered from memory.
+	// Requests counts the requests received with Key since the process started.
+	// Replays counts those that received the stored response.
 	Requests int `json:"requests"`
 	Replays  int `json:"replays"`
 }
 
-// Charges returns every charge in the order in which the PaymentIntents were made.
+// Charges returns all successful charges, ordered by the creation of their PaymentIntents.
 func (c *Core) Charges() []ChargeRecord { return c.ChargesAfter(0) }
 
-// ChargesAfter is Charges without the first n.
+// ChargesAfter is like [Core.Charges] but skips the first n.
 func (c *Core) ChargesAfter(n int) []ChargeRecord {
 	now := c.clock.Now()
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	out := []ChargeRecord{}
 	for _, o := range c.intentOrder {
 		i := c.intents[o.id]
@@ -43,8 +44,14 @@ func (c *Core) ChargesAfter(n int) []ChargeRecord {
 			continue
 		}
 		r := ChargeRecord{
-			ID: i.ChargeID, Intent: i.ID, Key: i.ChargeKey, Reference: i.Metadata[referenceKey],
-			Amount: i.Amount, Refunded: i.refunded(now), Currency: i.Currency, At: i.ChargedAt,
+			ID:        i.ChargeID,
+			Intent:    i.ID,
+			Key:       i.ChargeKey,
+			Reference: i.Metadata[referenceKey],
+			Amount:    i.Amount,
+			Refunded:  i.refunded(now),
+			Currency:  i.Currency,
+			At:        i.ChargedAt,
 		}
 		if count := c.counts[i.ChargeKey]; count != nil {
 			r.Requests, r.Replays = count.requests, count.replays
@@ -54,45 +61,53 @@ func (c *Core) ChargesAfter(n int) []ChargeRecord {
 	return out
 }
 
-// RefundRecord is one refund. This is the company's own book: the truth about how
-// often money was given back.
+// RefundRecord describes a refund. Tests use these records as the ground truth for how many
+// times a charge was refunded.
 type RefundRecord struct {
 	ID string `json:"id"`
-	// Charge is the charge's id, Intent its PaymentIntent's.
+	// Charge and Intent identify the refunded charge and its PaymentIntent.
 	Charge string `json:"charge"`
 	Intent string `json:"intent"`
-	// Key is the idempotency key that made it, "" for none.
+	// Key is the idempotency key of the request, if it had one.
 	Key string `json:"key"`
-	// Reference is metadata refund_id, Payment metadata payment_id.
+	// Reference and Payment are the values of the refund_id and payment_id metadata keys.
 	Reference string `json:"reference"`
 	Payment   string `json:"payment"`
 	// Amount is in minor units of Currency.
 	Amount   int64  `json:"amount"`
 	Currency string `json:"currency"`
-	// Status is pending, succeeded or failed, as it is now.
+	// Status is the current status: pending, succeeded or failed.
 	Status string `json:"status"`
-	// At is when it was made.
+	// At is when the refund was created.
 	At time.Time `json:"at"`
-	// Requests and Replays are those of its key, as for a charge.
+	// Requests and Replays count requests with Key, as in [ChargeRecord].
 	Requests int `json:"requests"`
 	Replays  int `json:"replays"`
 }
 
-// Refunds returns every refund in the order in which they were made, those that
-// failed too.
+// Refunds returns all refunds, including failed ones, in creation order.
 func (c *Core) Refunds() []RefundRecord { return c.RefundsAfter(0) }
 
-// RefundsAfter is Refunds without the first n.
+// RefundsAfter is like [Core.Refunds] but skips the first n.
 func (c *Core) RefundsAfter(n int) []RefundRecord {
 	now := c.clock.Now()
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	out := []RefundRecord{}
 	for _, o := range c.refundOrder[min(max(n, 0), len(c.refundOrder)):] {
 		r := c.refunds[o.id]
 		record := RefundRecord{
-			ID: r.ID, Charge: r.Charge, Intent: r.Intent, Key: r.Key, Reference: r.Metadata[refundKey], Payment: r.Metadata[referenceKey],
-			Amount: r.Amount, Currency: r.Currency, Status: r.status(now), At: r.Created,
+			ID:        r.ID,
+			Charge:    r.Charge,
+			Intent:    r.Intent,
+			Key:       r.Key,
+			Reference: r.Metadata[refundKey],
+			Payment:   r.Metadata[referenceKey],
+			Amount:    r.Amount,
+			Currency:  r.Currency,
+			Status:    r.status(now),
+			At:        r.Created,
 		}
 		if count := c.counts[r.Key]; count != nil {
 			record.Requests, record.Replays = count.requests, count.replays
@@ -102,21 +117,21 @@ func (c *Core) RefundsAfter(n int) []RefundRecord {
 	return out
 }
 
-// WebhookRecord is one webhook and what became of it.
+// WebhookRecord describes a webhook and its delivery status.
 type WebhookRecord struct {
 	ID   string `json:"id"`
 	Type string `json:"type"`
-	// Owed is how often it is to be delivered, Delivered how often it was.
-	Owed      int `json:"owed"`
+	// Expected and Delivered count scheduled and successful deliveries.
+	Expected  int `json:"expected"`
 	Delivered int `json:"delivered"`
 	// Failures counts failed attempts since the last delivery, in this process.
 	Failures int `json:"failures"`
-	// Next is when it is due, if it is still owed.
+	// Next is the time of the next attempt, if a delivery is pending.
 	Next      time.Time `json:"next"`
 	LastError string    `json:"last_error,omitempty"`
 }
 
-// Webhooks returns every webhook in the order in which they came to be.
+// Webhooks returns all webhooks in creation order.
 func (c *Core) Webhooks() []WebhookRecord {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -124,7 +139,13 @@ func (c *Core) Webhooks() []WebhookRecord {
 	for _, n := range c.eventOrder {
 		e := c.events[n.id]
 		out = append(out, WebhookRecord{
-			ID: e.ID, Type: e.Type, Owed: e.Times, Delivered: e.delivered, Failures: e.attempts, Next: e.next, LastError: e.lastError,
+			ID:        e.ID,
+			Type:      e.Type,
+			Expected:  e.Times,
+			Delivered: e.delivered,
+			Failures:  e.attempts,
+			Next:      e.next,
+			LastError: e.lastError,
 		})
 	}
 	return out
