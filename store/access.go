@@ -21,9 +21,9 @@ type Access struct {
 func (tx *Tx) Accesses() []Access {
 	accesses := make([]Access, 0, len(tx.cells))
 	for _, c := range tx.cells { // order: sorted below
-		access := Access{Key: c.key, New: c.now, Written: c.dirty}
-		if blindDelete := c.was != nil && len(c.was) == 0; c.known && !blindDelete {
-			access.Old, access.Read = c.was, true
+		access := Access{Key: c.key, New: c.current, Written: c.dirty}
+		if blindDelete := c.stored != nil && len(c.stored) == 0; c.known && !blindDelete {
+			access.Old, access.Read = c.stored, true
 		}
 		if c.add != nil {
 			access.New = c.add

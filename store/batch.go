@@ -1,24 +1,21 @@
 package store
 
 import (
-	"context"
 	"errors"
 	"sync"
 )
 
-// Batch runs the decisions of many callers one after the other over the same rows, in one
-// transaction, each with its own verdict: a refusal undoes its own changes only.
-type Batch struct {
+// batch runs several updates in sequence over one Tx. A failed update undoes only its own writes.
+type batch struct {
 	ops  []Op
 	errs []error
 	tx   *Tx
 }
 
-// NewBatch returns a batch of operations.
-func NewBatch(ops []Op) *Batch { return &Batch{ops: ops, errs: make([]error, len(ops))} }
+func newBatch(ops []Op) *batch { return &batch{ops: ops, errs: make([]error, len(ops))} }
 
-// Op is the whole batch as one operation.
-func (b *Batch) Op() Op {
+// Op returns the batch as a single update.
+func (b *batch) Op() Op {
 	all := Op{Wait: ShortWait, Decide: b.decide}
 	for _, op := range b.ops {
 		all.Reads = append(all.Reads, op.Reads...)
@@ -26,88 +23,78 @@ func (b *Batch) Op() Op {
 	return all
 }
 
-func (b *Batch) decide(tx *Tx) error {
-	var more missing
+func (b *batch) decide(tx *Tx) error {
+	var misses readMiss
 	for i, op := range b.ops {
-		asked, err := tx.tryCaught(op)
-		more, b.errs[i] = append(more, asked...), err
+		keys, err := tx.tryRecover(op)
+		misses, b.errs[i] = append(misses, keys...), err
 	}
-	if more != nil {
-		panic(more)
+	if misses != nil {
+		panic(misses)
 	}
-	b.tx, tx.refused = tx, nil // the last one's refusal is not the batch's
+	b.tx, tx.invalid = tx, nil // An invalid write in the last update must not fail the batch.
 	return nil
 }
 
-// Err is the verdict of the operation with index i, once the batch is committed. For a Panicked its
-// caller is to panic with the same value.
-func (b *Batch) Err(i int) error { return b.errs[i] }
+// Err returns the result of update i. It is valid once the batch has committed.
+func (b *batch) Err(i int) error { return b.errs[i] }
 
-// Panicked is the verdict of a decision that panicked.
-type Panicked struct{ Value any }
+// panicError carries a panic from Decide back to the goroutine that called Update.
+type panicError struct{ value any }
 
-// Error hides the value, which its caller gets.
-func (Panicked) Error() string { return "store: the decision panicked" }
+func (panicError) Error() string { return "store: Decide panicked" }
 
-// tryCaught is try for a decision in company, whose panic is its caller's alone.
-func (tx *Tx) tryCaught(op Op) (more missing, err error) {
+// tryRecover is like try, but converts a panic to an error so that the rest of the batch proceeds.
+func (tx *Tx) tryRecover(op Op) (misses readMiss, err error) {
 	defer func() {
 		if p := recover(); p != nil {
-			more, err = nil, Panicked{p}
+			misses, err = nil, panicError{p}
 		}
 	}()
 	return tx.try(op)
 }
 
-// Guesser is a driver for which a round trip costs more than a wrong guess.
-type Guesser interface {
-	// Guess writes all in one trip, if every row is as it was guessed: absent, or of the version
-	// OldVersion(). Otherwise it writes nothing: ErrRaced.
-	Guess(ctx context.Context, writes []Write) error
-}
-
-// Guess decides those operations of the batch that can rest on rows that this process has just
-// written, or that are expected to be absent, and gives what they write. Every guessed row is
-// among that, so that the write itself finds out. sure tells which operations are decided.
-func (b *Batch) Guess(on *Instance, recent *Recent) (writes []Write, sure []bool) {
-	tx := &Tx{cells: map[Key]*cell{}, on: on, hopeful: true, guess: recent.row}
-	sure = make([]bool, len(b.ops))
+// Speculate runs the batch against cached rows without reading the database. It includes an update
+// only if it succeeds and writes every row it read, so that the writes verify all assumptions.
+func (b *batch) Speculate(instance *Instance, recent *rowCache) (writes []Write, included []bool) {
+	tx := &Tx{cells: map[Key]*cell{}, instance: instance, assumeAbsent: true, cached: recent.row}
+	included = make([]bool, len(b.ops))
 	for i, op := range b.ops {
 		decide := op.Decide
 		op.Decide = func(tx *Tx) error {
 			if err := decide(tx); err != nil {
 				return err
 			}
-			for _, c := range tx.guessed {
-				if !c.dirty || c.now == nil {
-					return errUnsure
+			for _, c := range tx.cachedReads {
+				if !c.dirty || c.current == nil {
+					return errUnverified
 				}
 			}
 			return nil
 		}
-		more, err := tx.tryCaught(op)
-		sure[i] = more == nil && err == nil
+		misses, err := tx.tryRecover(op)
+		included[i] = misses == nil && err == nil
 	}
 	b.tx = tx
-	return tx.writes(), sure
+	return tx.writes(), included
 }
 
-var errUnsure = errors.New("store: a guessed row is not written")
+var errUnverified = errors.New("store: speculative read is not verified by a write")
 
-// Landed lets recent remember what the batch has written.
-func (b *Batch) Landed(recent *Recent) { recent.keep(b.tx) }
+// Committed adds the batch's rows to the cache.
+func (b *batch) Committed(recent *rowCache) { recent.keep(b.tx) }
 
-// Recent holds the newest rows that this process wrote to versioned tables, and how well guesses
-// that rest on them do. The zero Recent is ready. Safe for concurrent use.
-type Recent struct {
-	mu           sync.Mutex
-	fresh, older map[Key]Row
-	wrong, pause int
+// rowCache holds the versioned rows that this process wrote most recently, in two generations, and
+// tracks failed speculation. The zero value is ready for concurrent use.
+type rowCache struct {
+	mu              sync.Mutex
+	fresh, older    map[Key]Row
+	failures, pause int
 }
 
 const recentRows = 4096
 
-func (r *Recent) row(k Key) Row {
+func (r *rowCache) row(k Key) Row {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if row, ok := r.fresh[k]; ok {
@@ -116,7 +103,7 @@ func (r *Recent) row(k Key) Row {
 	return r.older[k]
 }
 
-func (r *Recent) keep(tx *Tx) {
+func (r *rowCache) keep(tx *Tx) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, c := range tx.changed {
@@ -126,27 +113,27 @@ func (r *Recent) keep(tx *Tx) {
 		if r.fresh == nil || len(r.fresh) >= recentRows {
 			r.fresh, r.older = make(map[Key]Row, recentRows), r.fresh
 		}
-		r.fresh[c.key] = c.now
+		r.fresh[c.key] = c.current
 	}
 }
 
-// Trusted reports whether guesses were right lately. After a wrong one they pause, for longer
-// each time: in a storm of repeats every key is known to somebody.
-func (r *Recent) Trusted() bool {
+// Trusted reports whether the next batch should speculate. It backs off exponentially after
+// failures, because during a retry storm most keys already exist.
+func (r *rowCache) Trusted() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.pause--
 	return r.pause < 0
 }
 
-// Learn notes whether a guess was right.
-func (r *Recent) Learn(right bool) {
+// Learn records whether a speculative write succeeded.
+func (r *rowCache) Learn(succeeded bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if right {
-		r.wrong = 0
+	if succeeded {
+		r.failures = 0
 		return
 	}
-	r.wrong = min(r.wrong+1, 6)
-	r.pause = 1 << r.wrong
+	r.failures = min(r.failures+1, 6)
+	r.pause = 1 << r.failures
 }

@@ -40,8 +40,8 @@ func TestRefusalInABatchUndoesItsOwnChangesOnly(t *testing.T) {
 	}
 	check(t, "verdicts", got, `<nil>
 no
-store: the decision panicked
-a text of seats is no UTF-8 or holds a NUL byte
+store: Decide panicked
+store: string in table seats has invalid UTF-8 or a NUL byte
 taken by Ann
 <nil>
 `)
@@ -52,10 +52,10 @@ taken by Ann
 func TestGuessRestsOnlyOnRowsThatItWrites(t *testing.T) {
 	t.Parallel()
 	d := &database{}
-	var recent store.Recent
+	var recent store.RowCache
 	first := store.NewBatch(ops(take("a", "Ann"), take("b", "Bob")))
 	check(t, "error", d.update(first.Op().Decide), nil)
-	first.Landed(&recent)
+	first.Committed(&recent)
 
 	swap := func(name, guest string) func(*store.Tx) error {
 		return func(tx *store.Tx) error {
@@ -77,7 +77,7 @@ func TestGuessRestsOnlyOnRowsThatItWrites(t *testing.T) {
 		swap("unknown", "Fay"),
 		take("a", "Gus"), // a refusal that rests on a guess
 	))
-	writes, sure := b.Guess(&d.on, &recent)
+	writes, sure := b.Speculate(&d.on, &recent)
 	check(t, "sure", fmt.Sprint(sure), "[true false true false false]")
 	got := ""
 	for _, w := range writes {
@@ -88,7 +88,7 @@ func TestGuessRestsOnlyOnRowsThatItWrites(t *testing.T) {
 
 func TestWrongGuessesPauseForLongerEachTime(t *testing.T) {
 	t.Parallel()
-	var recent store.Recent
+	var recent store.RowCache
 	check(t, "trusted at first", recent.Trusted(), true)
 	for _, want := range []int{2, 4, 8, 16, 32, 64, 64} {
 		recent.Learn(false)

@@ -2,6 +2,7 @@ package store
 
 import (
 	"context"
+	"math/rand/v2"
 	"time"
 
 	"github.com/retryproof/retryproof/internal/core"
@@ -23,32 +24,30 @@ func (i *identity) text() string {
 	return i.value
 }
 
-// Identities is a table that drivers add to those of a program.
+// Identities is the table behind [Identify] and [LoadID]. Every driver must create it.
 var Identities = identities.Schema
 
-// LoadID gives a database that was just opened the id that its tables have, or a new one. A
-// copy of the database has the same.
-func LoadID(ctx context.Context, db DB, on *Instance, r entropy.Source) error {
-	id, err := Identify(ctx, db, "ledger", string(core.NewInstallationID(entropy.Token(r))))
-	on.SetID(core.InstallationID(id))
-	return err
-}
-
-// SameDatabase refuses a transaction of another database than the store's, whose rows nobody would find.
-func SameDatabase(ctx context.Context, tx DB) error {
-	known, err := identities.Find(ctx, tx, S("ledger"))
-	if err == nil && known.text() != string(tx.ID()) {
-		err = Invalid("the transaction is of another database than the store: open both by one URL")
+// LoadID reads the installation ID from db into instance, generating it on first use. Replicas and
+// restored backups have the same ID. If r is nil, crypto/rand is used.
+func LoadID(ctx context.Context, db DB, instance *Instance, r rand.Source) error {
+	if r == nil {
+		r = entropy.System()
 	}
+
+	generated := core.NewInstallationID(entropy.Token(r))
+	id, err := Identify(ctx, db, "installation", string(generated))
+	instance.SetID(core.InstallationID(id))
 	return err
 }
 
-// Identify keeps who somebody is, for ever: the first call for a name decides, and every call
-// returns what that one brought.
+// Identify stores value under name permanently, unless the name already has a value. It returns
+// the stored value, so the first caller wins.
 func Identify(ctx context.Context, db DB, name, value string) (string, error) {
-	if known, err := identities.Find(ctx, db, S(name)); err != nil || known != nil { // a database may be read-only
+	// Read first, because the database may be read-only.
+	if known, err := identities.Find(ctx, db, S(name)); err != nil || known != nil {
 		return known.text(), err
 	}
+
 	return UpdateResult(ctx, db, time.Time{}, func(tx *Tx) (string, error) {
 		if known := identities.Get(tx, S(name)); known != nil {
 			return known.text(), nil

@@ -12,27 +12,30 @@ import (
 	"github.com/retryproof/retryproof/clock"
 )
 
-// Expiry says when rows of a table are not needed any more.
+// Expiry is a table's retention policy.
 type Expiry struct {
-	// Index orders the rows by a time. One without that time stays.
+	// Index names an index whose first column is a time. Rows in which it is NULL never expire.
 	Index string
-	// After is how long after that time a row may go.
+
+	// After is how long a row is kept after that time.
 	After time.Duration
-	// OptIn leaves the rows unless Pruner.Keep names their table: they also keep something from
-	// happening twice, and only their program knows for how long anybody may ask for it again.
+
+	// OptIn keeps rows forever unless [Pruner.Keep] lists the table. Use it for rows that prevent
+	// duplicates when only the application knows how late a duplicate can arrive.
 	OptIn bool
 
 	end func(tx *Tx, key Key, now time.Time) bool
 }
 
-// Expires lets the table's rows go some day.
+// Expires sets the table's retention policy and returns t.
 func (t *Table[T]) Expires(e Expiry) *Table[T] {
 	t.Expiry = &e
 	return t
 }
 
-// EndedBy lets end decide whether a row that has expired goes, and do it, instead of deleting it. One
-// that stays takes a place in every batch until it goes.
+// EndedBy makes the [Pruner] call end for each expired row instead of deleting it. end deletes or
+// updates the row and reports whether it did. A row that it leaves unchanged occupies a slot in
+// every later batch. Call [Table.Expires] first.
 func (t *Table[T]) EndedBy(end func(tx *Tx, t *Table[T], v *T, now time.Time) bool) *Table[T] {
 	t.Expiry.end = func(tx *Tx, k Key, now time.Time) bool {
 		v := t.Get(tx, k.Values()...)
@@ -41,44 +44,45 @@ func (t *Table[T]) EndedBy(end func(tx *Tx, t *Table[T], v *T, now time.Time) bo
 	return t
 }
 
-// Pruner deletes what has expired, of every concept, in small batches that wait for nobody's lock.
-// It only frees space: whether a record has expired is judged when it is read.
-//
-//	worker.Loop{Name: "clean-up", Idle: time.Minute, Step: store.Pruner{DB: db, Tables: inbox.Tables()}.RunOnce}
+// Pruner deletes expired rows in small batches and skips rows that are locked. It only reclaims
+// space: readers check expiry themselves.
 type Pruner struct {
-	// DB and Tables are what the program opened.
-	DB     DB
+	// DB is the database to prune.
+	DB DB
+
+	// Tables lists the tables to prune. Those without an [Expiry] are ignored.
 	Tables []*Schema
-	// Keep is how long rows of a table are kept, by the table's name, where that is not to be the
-	// table's own default.
+
+	// Keep overrides [Expiry.After] by table name. Durations must be positive.
 	Keep map[string]time.Duration
-	// Batch is how many rows of a table one step deletes at most. Defaults to 1,000.
+
+	// Batch is the maximum number of rows deleted per table and call. Defaults to 1,000.
 	Batch int
-	// Clock is the time of RunOnce. Defaults to clock.System().
+
+	// Clock provides the time for RunOnce. Defaults to the system clock.
 	Clock clock.Clock
 }
 
-// validate refuses to keep what never goes, or no table of the program.
 func (p Pruner) validate() error {
 	var errs []error
 	for _, name := range slices.Sorted(maps.Keys(p.Keep)) {
 		if !slices.ContainsFunc(p.Tables, func(t *Schema) bool { return t.Name == name && t.Expiry != nil }) {
-			errs = append(errs, fmt.Errorf("store: Pruner.Keep names %q, which is no table whose rows expire", name))
+			errs = append(errs, fmt.Errorf("store: Pruner.Keep: table %q is unknown or has no expiry", name))
 		}
 		if keep := p.Keep[name]; keep <= 0 {
-			errs = append(errs, fmt.Errorf("store: Pruner.Keep of %s must be positive, got %v", name, keep))
+			errs = append(errs, fmt.Errorf("store: Pruner.Keep[%q] must be positive, got %v", name, keep))
 		}
 	}
 	return errors.Join(errs...)
 }
 
-// RunOnce is Prune for a loop.
+// RunOnce calls Prune with the current time.
 func (p Pruner) RunOnce(ctx context.Context) (int, error) {
 	p.Clock = cmp.Or(p.Clock, clock.System())
 	return p.Prune(ctx, p.Clock.Now())
 }
 
-// Prune deletes a batch of each table, and returns how many rows.
+// Prune deletes one batch from each table and returns the number of rows deleted.
 func (p Pruner) Prune(ctx context.Context, now time.Time) (n int, err error) {
 	if err := p.validate(); err != nil {
 		return 0, err
@@ -105,9 +109,10 @@ func (s *Schema) prune(ctx context.Context, db DB, now time.Time, after time.Dur
 			keys = append(keys, s.Of(r))
 		}
 	}
+
 	ended, err := Sweep(ctx, db, time.Time{}, keys, func(tx *Tx, k Key) bool {
-		if r := tx.get(k); r == nil || r[at].Kind == Null || r[at].Int >= before { // somebody has begun anew meanwhile
-			return false
+		if r := tx.get(k); r == nil || r[at].Kind == Null || r[at].Int >= before {
+			return false // Deleted or renewed since it was listed.
 		}
 		if s.Expiry.end != nil {
 			return s.Expiry.end(tx, k, now)

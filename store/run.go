@@ -4,38 +4,61 @@ import (
 	"context"
 	"errors"
 	"slices"
+
+	"github.com/retryproof/retryproof/internal/core"
 )
 
-// Session is a driver's half of Update: one transaction, or one savepoint in somebody's.
+const (
+	maxAttempts = 4   // sessions per update
+	maxReruns   = 100 // calls of Decide per session
+)
+
+// Session is one attempt at an update: a database transaction, or a savepoint in the application's
+// transaction. Drivers implement it for [Run].
 type Session interface {
-	// Read locks the rows, or remembers their versions, and returns them in the order of the
-	// keys, which are sorted; nil for an absent one.
+	// Read returns one row per key, nil if absent, and locks the rows or records their versions.
+	// The keys are sorted and unique.
 	Read(ctx context.Context, keys []Key) ([]Row, error)
-	// Write writes all, in the given order, and commits. It ends the session also when it fails.
-	// With ErrRaced, a row to insert was there, or one that was read has changed, and nothing is
-	// written.
+
+	// Write applies the writes in order and commits. It ends the session even if it fails. If an
+	// inserted row exists or a row that was read has changed, it writes nothing and returns ErrRaced.
 	Write(ctx context.Context, writes []Write) error
-	// Abort ends the session without a write.
+
+	// Abort ends the session without writing.
 	Abort(ctx context.Context)
 }
 
-// ErrRaced is how a Session says that another was faster: the operation decides again.
-var ErrRaced = errors.New("store: another operation was faster")
+// ErrRaced is returned by a [Session] that lost a race and wrote nothing. [Run] retries the update.
+var ErrRaced = errors.New("store: row was changed concurrently")
 
-// Run makes the Update of a driver out of its sessions: it reads what the decision asks for, runs
-// it, again where it has to, and writes. on is the driver's.
-func Run(ctx context.Context, on *Instance, op Op, begin func(context.Context) (Session, error)) error {
-	for try := range 4 {
+// raced reports whether err is a lost race that is safe to retry. An unconfirmed commit may wrap
+// ErrRaced, because a resent request can lose against its own first attempt; it must stay Unknown.
+func raced(err error) bool {
+	return errors.Is(err, ErrRaced) && core.CodeOf(err) != core.CodeUnknown
+}
+
+// Run implements [DB.Update] for a driver, calling begin once per attempt. See the package
+// documentation for the algorithm.
+func Run(ctx context.Context, instance *Instance, op Op, begin func(context.Context) (Session, error)) error {
+	for attempt := range maxAttempts {
 		s, err := begin(ctx)
 		if err != nil {
 			return err
 		}
-		tx := &Tx{cells: make(map[Key]*cell, 2*len(op.Reads)+2), on: on, hopeful: try == 0}
-		if err = tx.run(ctx, s, op); !errors.Is(err, ErrRaced) {
+
+		tx := &Tx{
+			cells:        make(map[Key]*cell, 2*len(op.Reads)+2),
+			instance:     instance,
+			assumeAbsent: attempt == 0,
+		}
+		if err = tx.run(ctx, s, op); !raced(err) {
 			return err
 		}
-		for k := range tx.cells { // order: they are sorted before they are read
-			op.Reads = append(op.Reads[:len(op.Reads):len(op.Reads)], k)
+
+		// The next attempt fetches everything that this one touched.
+		op.Reads = slices.Clip(op.Reads)
+		for k := range tx.cells { // order: sorted before reading
+			op.Reads = append(op.Reads, k)
 		}
 	}
 	return Conflict(ErrRaced)
@@ -44,22 +67,24 @@ func Run(ctx context.Context, on *Instance, op Op, begin func(context.Context) (
 func (tx *Tx) run(ctx context.Context, s Session, op Op) error {
 	open := true
 	defer func() {
-		if open { // also when the decision panics
+		if open { // Also reached when Decide panics.
 			s.Abort(ctx)
 		}
 	}()
-	more := missing(op.Reads)
-	for range 100 { // a decision that asks for other rows each time would never end
-		err := tx.read(ctx, s, more)
+
+	misses := readMiss(op.Reads)
+	for range maxReruns {
+		err := tx.read(ctx, s, misses)
 		if err != nil {
 			return err
 		}
-		if more, err = tx.try(op); more != nil {
+		if misses, err = tx.try(op); misses != nil {
 			continue
 		}
 		if err != nil {
 			return err
 		}
+
 		writes := tx.writes()
 		if len(writes) == 0 {
 			return nil
@@ -67,13 +92,13 @@ func (tx *Tx) run(ctx context.Context, s Session, op Op) error {
 		open = false
 		return s.Write(ctx, writes)
 	}
-	return Invalid("the decision keeps asking for other rows")
+	return Invalid("store: too many read misses in one update; list the rows in Op.Reads")
 }
 
 func (tx *Tx) read(ctx context.Context, s Session, keys []Key) error {
 	keys = slices.DeleteFunc(slices.Clone(keys), func(k Key) bool {
 		c := tx.cells[k]
-		return c != nil && c.known && !c.assumed || !k.exists()
+		return c != nil && c.known && !c.assumed || !k.valid()
 	})
 	if len(keys) == 0 {
 		return nil
@@ -90,10 +115,10 @@ func (tx *Tx) read(ctx context.Context, s Session, keys []Key) error {
 	return nil
 }
 
-// ReadSorted gives rows in the order of keys through a driver that wants keys sorted, each once,
-// and possible.
+// ReadSorted helps a driver implement [DB.Read]. It passes read the valid keys, sorted and without
+// duplicates, and returns the rows in the original order.
 func ReadSorted(keys []Key, read func([]Key) ([]Row, error)) ([]Row, error) {
-	sorted := slices.DeleteFunc(slices.Clone(keys), func(k Key) bool { return !k.exists() })
+	sorted := slices.DeleteFunc(slices.Clone(keys), func(k Key) bool { return !k.valid() })
 	slices.SortFunc(sorted, CompareKeys)
 	sorted = slices.Compact(sorted)
 	if len(sorted) == 0 {

@@ -239,9 +239,10 @@ func TestSumKnowsItsLimits(t *testing.T) {
 		a, b int64
 		want bool
 	}{{1, 2, true}, {math.MaxInt64, 0, true}, {math.MaxInt64, 1, false}, {math.MinInt64, -1, false}, {math.MinInt64, math.MaxInt64, true}, {math.MinInt64, 0, true}, {-1, math.MinInt64, false}} {
-		sum, ok := store.Sum(tallies.Schema, tallies.Encode(&tally{"n", c.a}), tallies.Encode(&tally{"n", c.b}))
-		check(t, fmt.Sprint(c.a, " and ", c.b, " fit"), ok, c.want)
-		if ok {
+		add := store.Write{Key: tallies.At(store.S("n")), Row: tallies.Encode(&tally{"n", c.b}), Add: true}
+		sum, err := add.Apply(tallies.Encode(&tally{"n", c.a}))
+		check(t, fmt.Sprint(c.a, " + ", c.b, " fits"), err == nil, c.want)
+		if err == nil {
 			check(t, "the sum", tallies.Decode("", sum).n, c.a+c.b)
 		}
 	}

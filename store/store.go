@@ -1,24 +1,3 @@
-// Package store is the seam between concepts, which are packages like effect, outbox and saga, and
-// databases. A concept declares its tables ([NewTable]) and writes each of its operations once, as
-// a decision over a [Tx]: read these rows, decide, write those. A driver ([DB]) knows tables, keys
-// and rows, and nothing of what they mean. So every concept runs on every database.
-//
-// Who writes a driver needs [DB], [Run] and the errors [Conflict], [Unavailable], [Unconfirmed],
-// [Invalid] and [Overflow]; docs/guides/store.md builds one step by step. [Batch], [Guesser] and
-// [Recent] are for package group, which lets callers share a commit.
-//
-// What a driver promises, and package storetest judges:
-//
-//   - atomicity: what a decision changed is written whole or not at all;
-//   - conditions: when it is written, every row that the decision read is still as it was read,
-//     also those that it left unchanged, and every row that it inserts was absent;
-//   - conflict: who meets another's lock or a faster write is told so, NotDone with
-//     [retryproof.CodeConflict], or decides again;
-//   - order: [DB.List] follows the bytes of texts and the size of numbers, and along a table's
-//     own key it shows all that was committed before it began;
-//   - limits: a text that is no UTF-8 or holds a NUL byte is refused by the seam, and no row has
-//     it; a number has 64 bits, and a sum that needs more is refused;
-//   - honesty: an error is NotDone only when certainly nothing was written and nothing will be.
 package store
 
 import (
@@ -29,57 +8,69 @@ import (
 	"github.com/retryproof/retryproof/internal/core"
 )
 
-// DB is a database, or a transaction of somebody's in one. Errors are *retryproof.Error.
+// DB is a database, or an open transaction in one. Its own errors have type *retryproof.Error.
 type DB interface {
-	// Update runs a decision and writes what it changed, all or nothing; see Op.
+	// Update runs op.Decide and applies its writes atomically.
 	Update(ctx context.Context, op Op) error
-	// Read gives rows as they were at one moment, in the order of the keys, without locks.
-	// What is absent is nil.
+
+	// Read returns one row per key from a consistent snapshot, without locking. Absent rows are nil.
 	Read(ctx context.Context, keys ...Key) ([]Row, error)
-	// List gives rows in the order of an index. Along the table's own key the list is exact.
-	// Along another index it may lag, and so proves no absence.
+
+	// List returns rows in index order. The primary key is strongly consistent. A secondary index
+	// may lag, so a row missing from it may still exist.
 	List(ctx context.Context, l List) ([]Row, error)
-	// ID is random, and kept in the database since its tables were made: what leaves the database
-	// is named after it, so that no other's can be taken for it.
+
+	// ID returns the installation ID, a random value stored when the tables were created. IDs sent
+	// to providers and brokers are derived from it, so two databases never produce the same one.
 	ID() core.InstallationID
 }
 
-// Op is one operation.
+// Op is one atomic update.
 type Op struct {
 	// Name identifies the kind of update in traces and logs, such as "outbox.finish". Optional.
 	Name string
+
 	// Deferred allows a driver, inside [Transactor.Transact], to send the writes together with
 	// COMMIT. If one of them then fails its condition, Transact rolls back with CodeConflict.
+	// Deferred writes are visible to later calls on the same DB and respect savepoints.
 	Deferred bool
-	// Reads are rows that Decide will ask for. It may ask for others, which costs a round trip.
+
+	// Reads lists rows to fetch before Decide runs. Each other row it reads costs a round trip.
 	Reads []Key
-	// Decide reads and changes rows through the Tx. It has no effect but that: it may be called
-	// again with what is there by then, and only its last run counts, when Update returns nil.
-	// Its error is returned as it is, and nothing is written.
+
+	// Decide reads and writes rows through the Tx. It may run several times and must have no side
+	// effects; only the last run counts, and only if Update returns nil. If Decide returns an
+	// error, nothing is written and Update returns that error.
 	Decide func(*Tx) error
-	// Now is the time of the operation, for Tx.Stamp. Defaults to the time of the last
-	// operation that had one.
+
+	// Now is the lower bound for [Tx.Stamp]. Defaults to the latest time seen by an earlier update.
 	Now time.Time
-	// Wait is how long to wait for a lock that another holds. Defaults to the driver's limit.
+
+	// Wait is the lock timeout. Defaults to the driver's.
 	Wait time.Duration
 }
 
-// List asks for rows in the order of an index.
+// List is a range query over an index.
 type List struct {
+	// Table is the table to query. [Table.Rows] and [Table.Each] set it.
 	Table *Schema
-	// Index names one of Table.Indexes. Defaults to the table's own key.
+
+	// Index is the name of one of Table.Indexes. Defaults to the primary key.
 	Index string
-	// Prefix are values that the first columns of the order must have. Defaults to none.
+
+	// Prefix selects the rows whose leading index columns have these values.
 	Prefix []Value
-	// After is the position to continue behind: values of the first columns of the order, with
-	// Prefix at their beginning. All rows that begin so are passed over. Defaults to the start.
+
+	// After is an exclusive cursor: values of the leading index columns, starting with Prefix.
+	// Rows that sort before these values or start with them are skipped.
 	After []Value
-	// Limit is how many rows at most; a driver is asked for one at least.
+
+	// Limit is the maximum number of rows. Drivers can assume that it is positive.
 	Limit int
 }
 
-// UpdateResult is Update for a decision with a result. It is safe when the caller stops waiting before
-// the decision ends.
+// UpdateResult is [DB.Update] for a function that returns a value. It is free of data races even
+// if ctx is canceled while decide is running on another goroutine.
 func UpdateResult[T any](ctx context.Context, db DB, now time.Time, decide func(*Tx) (T, error), reads ...Key) (T, error) {
 	result := new(T)
 	err := db.Update(ctx, Op{Now: now, Reads: reads, Decide: func(tx *Tx) (err error) {
@@ -93,40 +84,46 @@ func UpdateResult[T any](ctx context.Context, db DB, now time.Time, decide func(
 	return *result, nil
 }
 
-// Conflict is the error of who met another's lock or a faster write: nothing was written, and
-// trying again may help.
+// Conflict reports a lock or write conflict. Nothing was written, and a retry may succeed.
 func Conflict(cause error) error {
-	return core.Reject(core.CodeConflict, "another transaction holds the row or was faster", cause)
+	return core.Reject(core.CodeConflict, "store: conflict with a concurrent transaction", cause)
 }
 
-// Unavailable is the error of an operation that the database did not take.
+// Unavailable reports a database failure after which nothing was written.
 func Unavailable(cause error) error {
-	return core.Reject(core.CodeUnavailable, "the database operation failed; nothing was written", cause)
+	return core.Reject(core.CodeUnavailable, "store: database unavailable; nothing was written", cause)
 }
 
-// Unconfirmed is the error of a COMMIT without an answer: it may still land.
+// Unconfirmed reports a commit that was not acknowledged. Its outcome is Unknown.
 func Unconfirmed(cause error) error {
-	return &core.Error{Outcome: core.Unknown, Code: core.CodeUnknown, Err: cause,
-		Message: "COMMIT was not answered", Hint: "ask again with the same arguments"}
+	return &core.Error{
+		Outcome: core.Unknown,
+		Code:    core.CodeUnknown,
+		Message: "store: commit was not acknowledged and may have succeeded",
+		Hint:    "retry with the same arguments",
+		Err:     cause,
+	}
 }
 
-// ErrEnded is in the error that Ended makes.
-var ErrEnded = errors.New("it has ended the transaction itself")
+// ErrEnded is wrapped by the errors that [Ended] returns.
+var ErrEnded = errors.New("the function ended its own transaction")
 
-// Ended is the error of a function under Transact that ended the transaction itself, and then failed
-// with cause: what it wrote before may be there.
+// Ended reports that the function passed to [Transactor.Transact] ended the transaction in a way
+// that the driver could not intercept, such as a COMMIT statement. The outcome is Unknown. cause is
+// the function's error and may be nil.
 func Ended(cause error) error {
-	return &core.Error{Outcome: core.Unknown, Code: core.CodeUnknown,
-		Message: "what the handler wrote may be there, since it has ended the transaction itself",
-		Hint:    "return nil to commit or an error to roll back, and call neither Commit nor Rollback", Err: errors.Join(ErrEnded, cause)}
+	return &core.Error{
+		Outcome: core.Unknown,
+		Code:    core.CodeUnknown,
+		Message: "store: part of the transaction may have been committed",
+		Hint:    "return nil to commit or an error to roll back; do not run COMMIT or ROLLBACK",
+		Err:     errors.Join(ErrEnded, cause),
+	}
 }
 
-// Invalid is the error of what can never be written.
+// Invalid reports a request that can never succeed. Nothing was written.
 func Invalid(message string) error { return core.Reject(core.CodeInvalid, message, nil) }
 
-// TooLarge is the error of what no transaction of the database can hold; nothing was written. Parts of
-// it may fit: see InParts.
+// TooLarge reports an update that exceeds the database's transaction limits. Nothing was written.
+// Smaller updates may succeed; see [InParts].
 func TooLarge(message string) error { return core.Reject(core.CodeTooLarge, message, nil) }
-
-// Overflow is the error of a sum that needs more than 64 bits.
-func Overflow() error { return Invalid("a sum does not fit into 64 bits") }

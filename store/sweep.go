@@ -8,12 +8,11 @@ import (
 	"github.com/retryproof/retryproof/internal/core"
 )
 
-// ShortWait is how long an operation waits for a lock when others wait for it meanwhile, or when
-// it can as well be done later.
+// ShortWait is the lock timeout for updates that would block others or can be postponed.
 const ShortWait = 100 * time.Millisecond
 
-// InParts does what needs no single transaction: all of a list at once, or, when that is TooLarge, its
-// halves, each in the same way. An error ends it; what was done before stays.
+// InParts calls do with the whole list and, if that fails with CodeTooLarge, recursively with each
+// half. It stops at the first other error. Parts that succeeded are not undone.
 func InParts[T any](list []T, do func(part []T) error) error {
 	err := do(list)
 	if len(list) < 2 || core.CodeOf(err) != core.CodeTooLarge {
@@ -26,9 +25,9 @@ func InParts[T any](list []T, do func(part []T) error) error {
 	return InParts(list[half:], do)
 }
 
-// Sweep changes rows that nobody waits for, in small transactions that wait for nobody: change
-// looks at one row and reports whether it has changed it. Together, unless somebody holds one of
-// them: then each alone, and what is held is left for the next time. It returns what has changed.
+// Sweep applies change to each key as background work and returns the keys for which change
+// returned true. It tries one transaction first. After a conflict it uses one transaction per row
+// and skips the rows that are locked.
 func Sweep(ctx context.Context, db DB, now time.Time, keys []Key, change func(*Tx, Key) bool) (changed []Key, err error) {
 	err = InParts(keys, func(part []Key) error {
 		done, err := sweep(ctx, db, now, part, change)
@@ -42,7 +41,9 @@ func sweep(ctx context.Context, db DB, now time.Time, keys []Key, change func(*T
 	if len(keys) == 0 {
 		return nil, nil
 	}
-	var decided []Key // not the result: a decision may still run when its caller has stopped waiting
+
+	// Separate from the result, because Decide may still be running after ctx is canceled.
+	var decided []Key
 	err := db.Update(ctx, Op{Now: now, Reads: keys, Wait: ShortWait, Decide: func(tx *Tx) error {
 		decided = slices.DeleteFunc(slices.Clone(keys), func(k Key) bool { return !change(tx, k) })
 		return nil

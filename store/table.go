@@ -10,43 +10,47 @@ import (
 	"github.com/retryproof/retryproof/internal/core"
 )
 
-// Schema is what a driver must know of a table.
+// Schema describes a table to a driver. [NewTable] creates it.
 type Schema struct {
 	Name    string
 	Columns []Column
-	// Key is how many columns, from the first, are the primary key; none of them is NULL.
-	Key int
-	// Fixed is how many columns, from the first, never change after the insert. When there are
-	// others, the last column is the row's version, which every write raises; see Versioned.
-	Fixed int
-	// Sums says that the columns behind the key are numbers that are only added to, by Add.
-	Sums    bool
 	Indexes []Index
-	// Expiry says when rows are not needed any more. Defaults to never.
+
+	// Key is the number of leading columns that form the primary key. They are never NULL.
+	Key int
+
+	// Fixed is the number of leading columns that are immutable; see also [Schema.Versioned].
+	Fixed int
+
+	// Sums reports whether the non-key columns are counters, updated with [Table.Add].
+	Sums bool
+
+	// Expiry is the retention policy, or nil if rows are kept forever.
 	Expiry *Expiry
 }
 
-// Column is one column of a table. A String is never NULL.
+// Column describes a column. String columns are never NULL.
 type Column struct {
 	Name string
 	Kind Kind
 }
 
-// Index orders a table by columns, and rows that are equal there by their key. A row whose first
-// indexed column is NULL is not in it.
+// Index is a secondary index, sorted by the columns in By and then by primary key. It omits rows
+// whose first indexed column is NULL.
 type Index struct {
 	Name string
 	By   []string
 }
 
-// Versioned reports whether rows can change, so that the last column is their version.
+// Versioned reports whether rows are mutable. If so, the last column is a version that increases
+// with every write.
 func (s *Schema) Versioned() bool { return s.Fixed < len(s.Columns) && !s.Sums }
 
-// version is that of a row of a versioned table.
+// version returns the version of a row in a versioned table.
 func (s *Schema) version(r Row) int64 { return r[len(r)-1].Int }
 
-// Order are the positions of the columns that an index sorts by, all of them; those of the key
-// when index is empty.
+// Order returns the positions of the columns that an index sorts by, including the primary key
+// columns that break ties. An empty name selects the primary key.
 func (s *Schema) Order(index string) []int {
 	var out []int
 	if i := slices.IndexFunc(s.Indexes, func(ix Index) bool { return ix.Name == index }); i >= 0 {
@@ -62,10 +66,10 @@ func (s *Schema) Order(index string) []int {
 	return out
 }
 
-// Of is the key of a row.
+// Of returns the primary key of r.
 func (s *Schema) Of(r Row) Key { return s.At(r[:s.Key]...) }
 
-// At is the key with these values, one for each column of the primary key.
+// At returns the key with the given values. It panics unless there is one per primary key column.
 func (s *Schema) At(values ...Value) Key {
 	if len(values) != s.Key {
 		panic(fmt.Sprintf("store: the key of %s has %d columns, got %d", s.Name, s.Key, len(values)))
@@ -75,15 +79,16 @@ func (s *Schema) At(values ...Value) Key {
 	return k
 }
 
-// Table keeps values of T as rows. Declare it once, beside the code that uses it.
+// Table maps values of type T to rows. Declare it once, as a package-level variable.
 type Table[T any] struct {
 	*Schema
 	columns func(*T, *Columns)
 }
 
-// NewTable declares a table. columns maps each column to its place in a T; it runs for every row
-// that is read or written, and always names the same columns. Sums makes a table of sums. It
-// panics when the declaration is wrong.
+// NewTable declares a table. The columns function binds each column to a field of T. It is called
+// for every row that is encoded or decoded and must always bind the same columns in the same order.
+//
+// NewTable panics if the primary key has more than four columns or an index uses an unknown column.
 func NewTable[T any](name string, columns func(*T, *Columns), indexes ...Index) *Table[T] {
 	s := &Schema{Name: name, Indexes: indexes}
 	columns(new(T), &Columns{declare: s})
@@ -96,18 +101,19 @@ func NewTable[T any](name string, columns func(*T, *Columns), indexes ...Index) 
 	case !s.Sums:
 		s.Columns = append(s.Columns, Column{"row_version", Integer})
 	}
-	if s.Key > MaxKey {
-		panic(fmt.Sprintf("store: the key of %s has %d columns, at most %d are possible", name, s.Key, MaxKey))
+
+	if s.Key > maxKeyColumns {
+		panic(fmt.Sprintf("store: table %s has %d key columns; the limit is %d", name, s.Key, maxKeyColumns))
 	}
 	for _, ix := range indexes {
 		if slices.Contains(s.Order(ix.Name), -1) {
-			panic(fmt.Sprintf("store: index %s of %s names a column that is not there", ix.Name, name))
+			panic(fmt.Sprintf("store: index %s of table %s uses an unknown column", ix.Name, name))
 		}
 	}
 	return &Table[T]{s, columns}
 }
 
-// Decode is the value of a row of the database with that id; nil for an absent one.
+// Decode converts a row read from the installation id to a value. It returns nil if r is nil.
 func (t *Table[T]) Decode(id core.InstallationID, r Row) *T {
 	if r == nil {
 		return nil
@@ -117,7 +123,7 @@ func (t *Table[T]) Decode(id core.InstallationID, r Row) *T {
 	return v
 }
 
-// Find reads one value, without a decision; nil when it is absent.
+// Find reads one row without locking it. It returns nil if the row does not exist.
 func (t *Table[T]) Find(ctx context.Context, db DB, key ...Value) (*T, error) {
 	got, err := db.Read(ctx, t.At(key...))
 	if err != nil {
@@ -126,7 +132,7 @@ func (t *Table[T]) Find(ctx context.Context, db DB, key ...Value) (*T, error) {
 	return t.Decode(db.ID(), got[0]), nil
 }
 
-// Encode is the row of a value. Where rows have a version, the Tx sets it.
+// Encode converts v to a row. The version, if any, is zero until the row is written.
 func (t *Table[T]) Encode(v *T) Row {
 	c := Columns{write: make(Row, 0, len(t.Columns))}
 	t.columns(v, &c)
@@ -136,43 +142,44 @@ func (t *Table[T]) Encode(v *T) Row {
 	return c.write
 }
 
-// Get is the row in a decision; nil when it is absent. It is the caller's to change and to Put.
-// When the row was not read yet, Get does not return: the decision is made again with it.
-func (t *Table[T]) Get(tx *Tx, key ...Value) *T { return t.Decode(tx.on.id, tx.get(t.At(key...))) }
-
-// GetFresh is Get for a row that is most likely absent and is then inserted, which finds out
-// whether it is: no trip is spent on looking. Where the decision does not insert it, it is read
-// after all.
-func (t *Table[T]) GetFresh(tx *Tx, key ...Value) *T {
-	return t.Decode(tx.on.id, tx.fresh(t.At(key...)))
+// Get returns a copy of the row, or nil if it does not exist. If the row has not been fetched yet,
+// Get does not return: the transaction fetches it and runs its function again.
+func (t *Table[T]) Get(tx *Tx, key ...Value) *T {
+	return t.Decode(tx.instance.id, tx.get(t.At(key...)))
 }
 
-// Put inserts or replaces the row with v's key. The columns before Changes keep what they had.
+// GetFresh is Get for a row that is probably absent and about to be inserted. It saves a round trip
+// by letting the insert verify the absence. If the row is not inserted, it is read after all.
+func (t *Table[T]) GetFresh(tx *Tx, key ...Value) *T {
+	return t.Decode(tx.instance.id, tx.fresh(t.At(key...)))
+}
+
+// Put inserts or replaces the row with v's key. Immutable columns keep their stored values.
 func (t *Table[T]) Put(tx *Tx, v *T) {
 	r := t.Encode(v)
 	tx.put(t.Of(r), r)
 }
 
-// Insert is Put for a row whose key has just been made: nobody looks first whether it is there.
+// Insert is Put for a newly generated key. It does not read the row first.
 func (t *Table[T]) Insert(tx *Tx, v *T) {
 	r := t.Encode(v)
 	tx.insert(t.Of(r), r)
 }
 
-// Add adds the numbers of v to those of the row, or makes it with them. Nobody decides on such a
-// row, so it is never read first, and many can add at once.
+// Add adds v's counters to the row, creating it if necessary. The row is not read, so concurrent
+// additions do not conflict. The table must use [Columns.Sums].
 func (t *Table[T]) Add(tx *Tx, v *T) {
 	r := t.Encode(v)
 	tx.add(t.Of(r), r)
 }
 
-// Delete removes the row if it is there.
+// Delete reads the row and deletes it if it exists.
 func (t *Table[T]) Delete(tx *Tx, key ...Value) { tx.put(t.At(key...), nil) }
 
-// Drop is Delete for a row that nobody decides on, so that it is not read first.
+// Drop deletes the row without reading it. Use it when the update does not depend on the row.
 func (t *Table[T]) Drop(tx *Tx, key ...Value) { tx.drop(t.At(key...)) }
 
-// Columns maps the columns of a row to the fields of a value, in either direction.
+// Columns binds columns to struct fields. The same calls declare, encode and decode a row.
 type Columns struct {
 	declare *Schema
 	read    Row
@@ -181,28 +188,28 @@ type Columns struct {
 	id      core.InstallationID
 }
 
-// Installation gives the id of the database that holds the row. It takes no column.
+// Installation sets *p to the installation ID when a row is decoded. It adds no column.
 func (c *Columns) Installation(p *core.InstallationID) {
 	if c.read != nil {
 		*p = c.id
 	}
 }
 
-// Key ends the primary key: the columns so far. Without it all columns are.
+// Key makes the preceding columns the primary key. By default, all columns are part of it.
 func (c *Columns) Key() {
 	if c.declare != nil {
 		c.declare.Key = len(c.declare.Columns)
 	}
 }
 
-// Changes begins the columns that may change after the insert. Without it none does.
+// Changes makes the following columns mutable. By default, all columns are immutable.
 func (c *Columns) Changes() {
 	if c.declare != nil {
 		c.declare.Fixed = len(c.declare.Columns)
 	}
 }
 
-// Sums begins numbers that are only added to; see Table.Add.
+// Sums makes the following integer columns counters; see [Table.Add].
 func (c *Columns) Sums() {
 	if c.declare != nil {
 		c.Changes()
@@ -210,7 +217,7 @@ func (c *Columns) Sums() {
 	}
 }
 
-// column gives the value to read, or takes that to write.
+// column declares a column or encodes v. When decoding, it returns the stored value and true.
 func (c *Columns) column(name string, kind Kind, v Value) (Value, bool) {
 	switch {
 	case c.declare != nil:
@@ -224,28 +231,28 @@ func (c *Columns) column(name string, kind Kind, v Value) (Value, bool) {
 	return v, false
 }
 
-// Text maps a text column.
+// Text binds a string column. Values must be valid UTF-8 without NUL bytes.
 func Text[T ~string](c *Columns, name string, p *T) {
 	if v, ok := c.column(name, String, S(*p)); ok {
 		*p = T(v.Text)
 	}
 }
 
-// Raw maps a text that may be no UTF-8, such as what came from outside, as bytes.
+// Raw binds a string to a binary column. Use it for input that may not be valid UTF-8.
 func Raw[T ~string](c *Columns, name string, p *T) {
 	if v, ok := c.column(name, Blob, Value{Kind: Blob, Text: string(*p)}); ok {
 		*p = T(v.Text)
 	}
 }
 
-// Int maps a number column.
+// Int binds a 64-bit integer column.
 func Int[T ~int | ~int64](c *Columns, name string, p *T) {
 	if v, ok := c.column(name, Integer, N(*p)); ok {
 		*p = T(v.Int)
 	}
 }
 
-// Bool maps a column that is 1 or 0.
+// Bool binds a boolean, stored as 0 or 1.
 func (c *Columns) Bool(name string, p *bool) {
 	n := 0
 	if *p {
@@ -255,7 +262,7 @@ func (c *Columns) Bool(name string, p *bool) {
 	*p = n != 0
 }
 
-// Time maps a time in microseconds since 1970; the zero time is NULL.
+// Time binds a time, stored as Unix microseconds and decoded in UTC. The zero time is NULL.
 func (c *Columns) Time(name string, p *time.Time) {
 	v := Value{}
 	if !p.IsZero() {
@@ -269,7 +276,7 @@ func (c *Columns) Time(name string, p *time.Time) {
 	}
 }
 
-// Bytes maps a column of bytes; nil is NULL.
+// Bytes binds a binary column. A nil slice is NULL.
 func (c *Columns) Bytes(name string, p *[]byte) {
 	v := Value{}
 	if *p != nil {
@@ -283,21 +290,21 @@ func (c *Columns) Bytes(name string, p *[]byte) {
 	}
 }
 
-// rows asks the driver for what it can answer. No row begins with a text that none can have; a
-// position may.
+// rows runs the query without passing invalid strings to the driver. An invalid prefix matches
+// nothing, and an invalid cursor is truncated to its valid part.
 func (l List) rows(ctx context.Context, db DB) ([]Row, error) {
-	impossible := func(v Value) bool { return !v.storable() }
-	if l.Limit <= 0 || slices.ContainsFunc(l.Prefix, impossible) {
+	invalid := func(v Value) bool { return !v.storable() }
+	if l.Limit <= 0 || slices.ContainsFunc(l.Prefix, invalid) {
 		return nil, nil
 	}
-	if i := slices.IndexFunc(l.After, impossible); i >= 0 {
+	if i := slices.IndexFunc(l.After, invalid); i >= 0 {
 		l.After = slices.Clone(l.After[:i+1])
 		l.After[i].Text = storablePart(l.After[i].Text)
 	}
 	return db.List(ctx, l)
 }
 
-// Rows lists values. It sets l.Table.
+// Rows returns up to l.Limit rows in index order. l.Table is ignored.
 func (t *Table[T]) Rows(ctx context.Context, db DB, l List) ([]*T, error) {
 	l.Table = t.Schema
 	rows, err := l.rows(ctx, db)
@@ -308,8 +315,8 @@ func (t *Table[T]) Rows(ctx context.Context, db DB, l List) ([]*T, error) {
 	return out, err
 }
 
-// Each reads values in the order of l's index, page by page, until f returns false or none is
-// left. l.Limit is the size of a page. What changes meanwhile may be seen or not.
+// Each calls f for each row in index order until f returns false. l.Limit is the page size and
+// defaults to 500. Concurrent changes may or may not be visible.
 func (t *Table[T]) Each(ctx context.Context, db DB, l List, f func(*T) bool) error {
 	l.Table = t.Schema
 	l.Limit = cmp.Or(l.Limit, 500)
@@ -331,7 +338,8 @@ func (t *Table[T]) Each(ctx context.Context, db DB, l List, f func(*T) bool) err
 	}
 }
 
-// Count counts rows and gives the least value of a column, NULL when there is none.
+// Count scans the table and returns the number of rows and the minimum of a column, which is NULL
+// if the column has no values.
 func (t *Table[T]) Count(ctx context.Context, db DB, column string) (n int64, least Value, err error) {
 	at := slices.IndexFunc(t.Columns, func(c Column) bool { return c.Name == column })
 	err = t.Each(ctx, db, List{}, func(v *T) bool {

@@ -93,7 +93,7 @@ func (portable) Within(tx *Tx) DB { return rowTx{tx} }
 // rowTx presents a running row transaction as a DB.
 type rowTx struct{ tx *Tx }
 
-func (r rowTx) ID() core.InstallationID { return r.tx.on.id }
+func (r rowTx) ID() core.InstallationID { return r.tx.instance.id }
 
 func (r rowTx) Update(_ context.Context, op Op) error {
 	mark := len(r.tx.undo)

@@ -9,67 +9,66 @@ import (
 	"github.com/retryproof/retryproof/internal/core"
 )
 
-// Tx is what a decision sees of the database: the rows as they were read, with its own changes.
-// It is used through tables, and only while the decision runs.
+// Tx is a row transaction: a cache of fetched rows plus buffered writes. Access it through the
+// methods of [Table]. It is valid only during [Op.Decide] and is not safe for concurrent use.
 type Tx struct {
-	cells   map[Key]*cell
-	changed []*cell
-	undo    []saved
-	// refused is why the changes cannot be written.
-	refused error
-	on      *Instance
-	// newest is the newest version or position that was read or given, and the time.
-	newest int64
-	// hopeful takes rows that are expected to be absent for absent; the insert finds out.
-	hopeful bool
-	// assumed are the rows that were taken for absent and used since.
-	assumed []*cell
-	// guess, when set, stands for the database: what this process has written lately.
-	guess func(Key) Row
-	// guessed are the rows that a decision has used on its word.
-	guessed []*cell
+	instance *Instance
+	cells    map[Key]*cell
+	changed  []*cell
+	undo     []undoEntry
+	invalid  error // first invalid write of the current function
+	newest   int64 // highest version, stamp or time seen
+
+	// Speculation on absence.
+	assumeAbsent bool    // GetFresh may skip the read
+	assumed      []*cell // rows that the current function assumed to be absent
+
+	// Speculation on cached rows.
+	cached      func(Key) Row // if set, replaces database reads
+	cachedReads []*cell       // rows that the current function read while speculating
 }
 
-// cell is one row.
+// cell tracks one row in a transaction.
 type cell struct {
 	key Key
 	state
 }
 
-// state is what becomes of a row.
+// state is the part of a cell that a rollback restores.
 type state struct {
-	// known: was is what the database has. A row that is only added to never is.
-	known    bool
-	assumed  bool // absent, as far as anybody has looked
-	dirty    bool
-	was, now Row
-	add      Row
+	known   bool // stored is valid; false for a counter that was only added to
+	assumed bool // assumed to be absent, not yet verified
+	dirty   bool
+	stored  Row // row in the database; nil if absent, empty if dropped without reading
+	current Row // row after the buffered writes
+	add     Row // pending counter increments
 }
 
-type saved struct {
+// undoEntry is an entry in the undo log.
+type undoEntry struct {
 	c      *cell
 	before state
 }
 
-// missing ends a decision that asks for rows which were not read yet.
-type missing []Key
+// readMiss is the panic value that unwinds Decide when it reads rows that are not cached.
+type readMiss []Key
 
-// Instance is what a driver's open database knows: its id, and the last stamp, so that each is
-// greater than the one before.
+// Instance is the state that [Run] keeps for an open database: the installation ID and the last
+// stamp issued. Drivers usually embed it.
 type Instance struct {
 	id   core.InstallationID
 	last atomic.Int64
 }
 
-// ID is DB's.
+// ID implements [DB].
 func (i *Instance) ID() core.InstallationID { return i.id }
 
-// SetID is called once, before anybody asks for the ID.
+// SetID sets the installation ID. Call it once, before the database is used; see [LoadID].
 func (i *Instance) SetID(id core.InstallationID) { i.id = id }
 
-// Start moves the stamps on. Where several processes share a database each starts at the present
-// time: a row that is deleted and inserted again must not get an old version, or a write that
-// rests on the old row could land.
+// Start advances row versions to at least now. Drivers for databases shared between processes call
+// it when opening. Otherwise a deleted and reinserted row could reuse an old version, and a stale
+// conditional write could succeed.
 func (i *Instance) Start(now time.Time) { i.after(now.UnixMicro()) }
 
 func (i *Instance) after(newest int64) int64 {
@@ -81,43 +80,42 @@ func (i *Instance) after(newest int64) int64 {
 	}
 }
 
-// Installation is the id of the database.
-func (tx *Tx) Installation() core.InstallationID { return tx.on.id }
+// Installation returns the database's installation ID.
+func (tx *Tx) Installation() core.InstallationID { return tx.instance.id }
 
-// Stamp is a new position for lists, in microseconds: the time of the operation, raised above
-// the version of every row that was read. So what is written by somebody who has seen a row
-// comes after that row's last change, whatever the clocks say.
+// Stamp returns a new logical timestamp in Unix microseconds. It exceeds [Op.Now] and the version
+// of every row read, so causally related writes sort correctly regardless of clock skew.
 func (tx *Tx) Stamp() int64 {
-	tx.newest = tx.on.after(tx.newest)
+	tx.newest = tx.instance.after(tx.newest)
 	return tx.newest
 }
 
-func (tx *Tx) get(k Key) Row { return tx.cell(k).now }
+func (tx *Tx) get(k Key) Row { return tx.cell(k).current }
 
 func (tx *Tx) fresh(k Key) Row {
-	if tx.cells[k] == nil && tx.hopeful && k.exists() && (tx.guess == nil || tx.guess(k) == nil) {
+	if tx.cells[k] == nil && tx.assumeAbsent && k.valid() && (tx.cached == nil || tx.cached(k) == nil) {
 		tx.cells[k] = &cell{key: k, state: state{known: true, assumed: true}}
 	}
 	return tx.get(k)
 }
 
-// cell gives a row that is known, or asks for it.
+// cell returns the cached row for k, or panics with a read miss.
 func (tx *Tx) cell(k Key) *cell {
 	c := tx.cells[k]
 	if c == nil || !c.known {
 		var row Row
-		if k.exists() {
-			if tx.guess != nil {
-				row = tx.guess(k)
+		if k.valid() {
+			if tx.cached != nil {
+				row = tx.cached(k)
 			}
 			if row == nil {
-				panic(missing{k})
+				panic(readMiss{k})
 			}
 		}
 		c = tx.found(k, row)
 	}
-	if tx.guess != nil {
-		tx.guessed = append(tx.guessed, c)
+	if tx.cached != nil {
+		tx.cachedReads = append(tx.cachedReads, c)
 	}
 	if c.assumed {
 		tx.assumed = append(tx.assumed, c)
@@ -125,7 +123,7 @@ func (tx *Tx) cell(k Key) *cell {
 	return c
 }
 
-// at gives the cell of a key, whether its row is known or not.
+// at returns the cell for k without requiring that its row was fetched.
 func (tx *Tx) at(k Key) *cell {
 	c := tx.cells[k]
 	if c == nil {
@@ -135,98 +133,100 @@ func (tx *Tx) at(k Key) *cell {
 	return c
 }
 
-// found notes what the database has.
+// found caches a row fetched from the database.
 func (tx *Tx) found(k Key, row Row) *cell {
 	if row != nil && k.Table.Versioned() {
 		tx.newest = max(tx.newest, k.Table.version(row))
 	}
 	c := tx.at(k)
-	c.known, c.assumed, c.was, c.now = true, false, row, row
+	c.known, c.assumed, c.stored, c.current = true, false, row, row
 	return c
 }
 
-// ErrRemade refuses a row that takes the place of one which the same commit removes: a write cannot say
-// that the columns which never change are others now. In a commit of its own the row is welcome.
-var ErrRemade = Invalid("a row is removed and made anew in one commit")
+// errRecreated rejects deleting and recreating a row in one commit, because a Write cannot change
+// immutable columns. Group commit retries the second update in a separate transaction.
+var errRecreated = Invalid("store: a row cannot be deleted and recreated in one transaction")
 
 func (tx *Tx) put(k Key, row Row) {
-	if tx.refuses(k, row) {
+	if tx.rejectInvalid(k, row) {
 		return
 	}
 	c := tx.cell(k)
-	if row == nil && c.now == nil {
+	if row == nil && c.current == nil {
 		return
 	}
-	if fixed := k.Table.Fixed; row != nil && c.was != nil {
-		if c.now == nil && (len(c.was) == 0 || !slices.Equal(row[:fixed], c.was[:fixed])) {
-			tx.refuse(ErrRemade)
+	if fixed := k.Table.Fixed; row != nil && c.stored != nil {
+		if c.current == nil && (len(c.stored) == 0 || !slices.Equal(row[:fixed], c.stored[:fixed])) {
+			tx.reject(errRecreated)
 		} else {
-			copy(row, c.was[:fixed])
+			copy(row, c.stored[:fixed])
 		}
 	}
-	tx.change(c).now = row
+	tx.change(c).current = row
 }
 
-// insert rests on nothing: when the decision is refused, nobody looks whether the row was absent.
+// insert buffers a new row. Decide never observed its absence, so a failure needs no read.
 func (tx *Tx) insert(k Key, row Row) {
 	if tx.cells[k] != nil {
 		tx.put(k, row)
 		return
 	}
-	if !tx.refuses(k, row) {
+	if !tx.rejectInvalid(k, row) {
 		tx.cells[k] = &cell{key: k, state: state{known: true, assumed: true}}
-		tx.change(tx.cells[k]).now = row
+		tx.change(tx.cells[k]).current = row
 	}
 }
 
-func (tx *Tx) refuses(k Key, row Row) bool {
+func (tx *Tx) rejectInvalid(k Key, row Row) bool {
 	bad := slices.ContainsFunc(row, func(v Value) bool { return !v.storable() })
 	if bad {
-		tx.refuse(Invalid("a text of " + k.Table.Name + " is no UTF-8 or holds a NUL byte"))
+		tx.reject(Invalid("store: string in table " + k.Table.Name + " has invalid UTF-8 or a NUL byte"))
 	}
 	return bad
 }
 
 func (tx *Tx) drop(k Key) {
-	c := tx.change(tx.at(k)) // first, so that what follows is undone with the decision
+	c := tx.change(tx.at(k)) // Log the old state before modifying it.
 	if !c.known {
-		c.known, c.was = true, Row{}
+		c.known, c.stored = true, Row{}
 	}
-	c.now, c.add = nil, nil
+	c.current, c.add = nil, nil
 }
 
 func (tx *Tx) add(k Key, row Row) {
 	c := tx.change(tx.at(k))
-	if c.was != nil && c.now == nil {
-		tx.refuse(ErrRemade)
+	if c.stored != nil && c.current == nil {
+		tx.reject(errRecreated)
 	}
-	sum, ok := Sum(k.Table, c.add, row)
-	if !ok {
-		tx.refuse(Overflow())
+
+	sum, err := addCounters(k.Table, c.add, row)
+	if err != nil {
+		tx.reject(err)
 	}
 	c.add = sum
 }
 
-// Sum adds two rows of a table of sums; a may be absent. It reports false when a number needs more than 64 bits.
-func Sum(t *Schema, a, b Row) (Row, bool) {
+// addCounters adds the counters of b to those of a, which may be nil.
+func addCounters(t *Schema, a, b Row) (Row, error) {
 	if a == nil {
-		return b, true
+		return b, nil
 	}
+
 	sum := slices.Clone(a)
 	for i := t.Key; i < len(sum); i++ {
 		x, y := a[i].Int, b[i].Int
 		sum[i].Int = x + y
 		if (sum[i].Int > x) != (y > 0) && y != 0 {
-			return nil, false
+			return nil, Invalid("store: sum in table " + t.Name + " overflows 64 bits")
 		}
 	}
-	return sum, true
+	return sum, nil
 }
 
-func (tx *Tx) refuse(err error) { tx.refused = cmp.Or(tx.refused, err) }
+func (tx *Tx) reject(err error) { tx.invalid = cmp.Or(tx.invalid, err) }
 
 func (tx *Tx) change(c *cell) *cell {
-	tx.undo = append(tx.undo, saved{c, c.state})
+	tx.undo = append(tx.undo, undoEntry{c, c.state})
 	if !c.dirty {
 		c.dirty = true
 		tx.changed = append(tx.changed, c)
@@ -234,35 +234,37 @@ func (tx *Tx) change(c *cell) *cell {
 	return c
 }
 
-// try runs one operation's decision. When it fails, or asks for more rows, what it changed is
-// undone, and what others changed before it stays.
-func (tx *Tx) try(op Op) (more missing, err error) {
+// try calls op.Decide once. After an error, a panic or a read miss it undoes that call's writes and
+// keeps those of earlier updates in the same batch.
+func (tx *Tx) try(op Op) (misses readMiss, err error) {
 	mark := len(tx.undo)
-	tx.assumed, tx.guessed, tx.refused = tx.assumed[:0], tx.guessed[:0], nil
+	tx.assumed, tx.cachedReads, tx.invalid = tx.assumed[:0], tx.cachedReads[:0], nil
 	if !op.Now.IsZero() {
 		tx.newest = max(tx.newest, op.Now.UnixMicro())
 	}
 	defer func() {
 		p := recover()
-		if asked, ok := p.(missing); ok {
-			more = asked
+		if keys, ok := p.(readMiss); ok {
+			misses = keys
 		}
-		if p != nil || more != nil || err != nil {
+		if p != nil || misses != nil || err != nil {
 			tx.rollback(mark)
 		}
-		if p != nil && more == nil {
+		if p != nil && misses == nil {
 			panic(p)
 		}
 	}()
+
 	if err = op.Decide(tx); err == nil {
-		err = tx.refused
+		err = tx.invalid
 	}
+
 	for _, c := range tx.assumed {
-		if err != nil || !c.dirty { // the insert will not find out whether it was absent
-			more = append(more, c.key)
+		if err != nil || c.current == nil { // No insert will verify the assumption.
+			misses = append(misses, c.key)
 		}
 	}
-	return more, err
+	return misses, err
 }
 
 func (tx *Tx) rollback(mark int) {
@@ -273,34 +275,36 @@ func (tx *Tx) rollback(mark int) {
 	tx.changed = slices.DeleteFunc(tx.changed, func(c *cell) bool { return !c.dirty })
 }
 
-// Write is one row to write.
+// Write is one row change that a driver must apply.
 type Write struct {
 	Key Key
-	// Row is the whole row; nil deletes.
+
+	// Row is the complete new row, or nil to delete.
 	Row Row
-	// Insert: the row was absent. When it is there by now, nothing is written: ErrRaced.
+
+	// Insert requires that the row does not exist. Otherwise the session fails with [ErrRaced].
 	Insert bool
-	// Add: the numbers of Row are added to what is there; an absent row counts as zeros.
+
+	// Add means that Row holds counter increments. An absent row counts as zero.
 	Add bool
-	// Old is the row as it was read; nil when it was absent, or when nobody has looked.
+
+	// Old is the row as it was read, or nil if it was absent or not read.
 	Old Row
 }
 
-// Apply is what the write makes of the row that is there, absent as nil. Errors are ErrRaced and Overflow.
-func (w Write) Apply(there Row) (Row, error) {
-	if w.Insert && there != nil {
+// Apply returns the result of applying w to the existing row, which is nil if absent. It fails with
+// [ErrRaced] for a duplicate insert and with CodeInvalid if a sum overflows.
+func (w Write) Apply(existing Row) (Row, error) {
+	if w.Insert && existing != nil {
 		return nil, ErrRaced
 	}
-	if !w.Add {
-		return w.Row, nil
+	if w.Add {
+		return addCounters(w.Key.Table, existing, w.Row)
 	}
-	if sum, ok := Sum(w.Key.Table, there, w.Row); ok {
-		return sum, nil
-	}
-	return nil, Overflow()
+	return w.Row, nil
 }
 
-// Was is the version that the row has; 0 when it has none, or nobody has looked.
+// OldVersion returns the version of w.Old, or 0 if Old is nil or the table is not versioned.
 func (w Write) OldVersion() int64 {
 	if w.Old == nil || !w.Key.Table.Versioned() {
 		return 0
@@ -308,7 +312,7 @@ func (w Write) OldVersion() int64 {
 	return w.Key.Table.version(w.Old)
 }
 
-// writes are the changes, in the order in which everybody takes locks.
+// writes returns the buffered changes in lock order and assigns their version.
 func (tx *Tx) writes() []Write {
 	out := make([]Write, 0, len(tx.changed))
 	version := tx.Stamp()
@@ -317,13 +321,13 @@ func (tx *Tx) writes() []Write {
 		switch {
 		case c.add != nil:
 			out = append(out, Write{Key: c.key, Row: c.add, Add: true})
-		case c.now != nil || c.was != nil:
-			w := Write{Key: c.key, Row: c.now, Insert: c.was == nil}
-			if len(c.was) > 0 {
-				w.Old = c.was
+		case c.current != nil || c.stored != nil:
+			w := Write{Key: c.key, Row: c.current, Insert: c.stored == nil}
+			if len(c.stored) > 0 {
+				w.Old = c.stored
 			}
-			if t.Versioned() && c.now != nil {
-				c.now[len(c.now)-1] = N(version)
+			if t.Versioned() && c.current != nil {
+				c.current[len(c.current)-1] = N(version)
 			}
 			out = append(out, w)
 		}

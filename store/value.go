@@ -9,11 +9,10 @@ import (
 	"github.com/retryproof/retryproof/internal/core"
 )
 
-// Kind is what a column holds.
+// Kind is the type of a column or value.
 type Kind uint8
 
-// The kinds of columns, and Null for a value that is not there. Databases may hold these numbers, so
-// they never change.
+// The kinds of values. Drivers may persist these numbers, so they must not change.
 const (
 	Null Kind = iota
 	Integer
@@ -21,8 +20,7 @@ const (
 	Blob
 )
 
-// Value is one column of one row. The zero Value is NULL. Values of one kind are equal when ==
-// says so.
+// Value is the content of one column. Values are comparable with ==. The zero Value is NULL.
 type Value struct {
 	Kind Kind
 	// Int is the value of an Integer, 64 bits.
@@ -31,22 +29,21 @@ type Value struct {
 	Text string
 }
 
-// S is the value of a text, N that of a number: for keys and positions.
+// S returns a String value, for use in keys and cursors.
 func S[T ~string](text T) Value { return Value{Kind: String, Text: string(text)} }
 
-// N is the value of a number.
+// N returns an Integer value, for use in keys and cursors.
 func N[T ~int | ~int64](number T) Value { return Value{Kind: Integer, Int: int64(number)} }
 
-// Compare orders values of one column: NULL first, then numbers by size and texts by their bytes.
+// Compare orders values of one column: NULL first, integers numerically, strings bytewise.
 func Compare(a, b Value) int {
 	return cmp.Or(cmp.Compare(a.Kind, b.Kind), cmp.Compare(a.Int, b.Int), strings.Compare(a.Text, b.Text))
 }
 
-// Row is the values of a table's columns, in their order. Nobody changes a row that was handed
-// over.
+// Row holds one value per column. A row passed to or returned by a driver must not be modified.
 type Row []Value
 
-// Pick gives the values of some columns: with those of an order, the row's position there.
+// Pick returns the values at the given positions. With [Schema.Order] it yields a cursor.
 func (r Row) Pick(columns []int) []Value {
 	out := make([]Value, len(columns))
 	for i, c := range columns {
@@ -55,41 +52,19 @@ func (r Row) Pick(columns []int) []Value {
 	return out
 }
 
-// By orders rows by some columns, such as those of Schema.Order.
-func By(order []int) func(a, b Row) int {
-	return func(a, b Row) int {
-		for _, i := range order {
-			if c := Compare(a[i], b[i]); c != 0 {
-				return c
-			}
-		}
-		return 0
-	}
-}
+// maxKeyColumns is the maximum number of primary key columns.
+const maxKeyColumns = 4
 
-// ComparePart orders a row and a position, which has values of the first columns of the order.
-func ComparePart(row Row, part []Value, order []int) int {
-	for i, v := range part {
-		if c := Compare(row[order[i]], v); c != 0 {
-			return c
-		}
-	}
-	return 0
-}
-
-// MaxKey is how many columns a primary key has at most.
-const MaxKey = 4
-
-// Key names a row of a table.
+// Key identifies a row. It is comparable. Create one with [Schema.At].
 type Key struct {
 	Table *Schema
-	At    [MaxKey]Value
+	At    [maxKeyColumns]Value
 }
 
-// Values are the columns of the key.
+// Values returns the values of the primary key columns.
 func (k Key) Values() []Value { return k.At[:k.Table.Key] }
 
-// CompareKeys orders keys by table and value. Everybody takes locks in this order.
+// CompareKeys orders keys by table name, then by value. Locking in this order avoids deadlocks.
 func CompareKeys(a, b Key) int {
 	if a.Table != b.Table {
 		return strings.Compare(a.Table.Name, b.Table.Name)
@@ -102,15 +77,15 @@ func CompareKeys(a, b Key) int {
 	return 0
 }
 
-// storable reports whether every driver can hold the value.
+// storable reports whether every driver can store v.
 func (v Value) storable() bool { return v.Kind != String || core.IsText(v.Text) }
 
-// exists reports whether a row with this key is possible at all.
-func (k Key) exists() bool {
+// valid reports whether a row with this key could be stored.
+func (k Key) valid() bool {
 	return !slices.ContainsFunc(k.Values(), func(v Value) bool { return !v.storable() })
 }
 
-// storablePart is the text up to what no driver can hold.
+// storablePart returns text up to its first NUL byte or invalid UTF-8 sequence.
 func storablePart(text string) string {
 	for i, c := range text {
 		if _, n := utf8.DecodeRuneInString(text[i:]); c == 0 || c == utf8.RuneError && n == 1 {

@@ -18,9 +18,7 @@ import (
 
 	"go.etcd.io/bbolt"
 
-	"github.com/retryproof/retryproof/internal/entropy"
 	"github.com/retryproof/retryproof/store"
-	"github.com/retryproof/retryproof/store/group"
 )
 
 // Store is an open file. Safe for concurrent use.
@@ -55,10 +53,10 @@ func Open(path string, tables []*store.Schema) (*Store, error) {
 	}
 	f := &file{db: db, turn: make(chan struct{}, 1)}
 	f.turn <- struct{}{}
-	if err := store.LoadID(context.Background(), f, &f.Instance, entropy.System()); err != nil {
+	if err := store.LoadID(context.Background(), f, &f.Instance, nil); err != nil {
 		return nil, errors.Join(err, db.Close())
 	}
-	return &Store{DB: group.New(f, group.Config{}), file: f}, nil
+	return &Store{DB: store.GroupCommit(f, store.GroupConfig{}), file: f}, nil
 }
 
 // Close waits for those who read or write, and closes the file.
@@ -103,7 +101,7 @@ func (f *file) transact(ctx context.Context, wait time.Duration, do func(tx *bbo
 	return nil
 }
 
-// Update is store.DB's.
+// Update implements [store.DB].
 func (f *file) Update(ctx context.Context, op store.Op) error {
 	return f.transact(ctx, op.Wait, func(tx *bbolt.Tx) (bool, error) {
 		v := f.within(tx)
@@ -112,13 +110,13 @@ func (f *file) Update(ctx context.Context, op store.Op) error {
 	})
 }
 
-// Read is store.DB's.
+// Read implements [store.DB].
 func (f *file) Read(ctx context.Context, keys ...store.Key) (rows []store.Row, err error) {
 	err = f.look(func(v *view) error { rows, err = v.Read(ctx, keys...); return err })
 	return rows, err
 }
 
-// List is store.DB's.
+// List implements [store.DB].
 func (f *file) List(ctx context.Context, l store.List) (rows []store.Row, err error) {
 	err = f.look(func(v *view) error { rows, err = v.List(ctx, l); return err })
 	return rows, err

@@ -27,10 +27,10 @@ func (v *view) ended(ctx context.Context) error {
 	return nil
 }
 
-// ID is store.DB's.
+// ID implements [store.DB].
 func (v *view) ID() retryproof.InstallationID { return v.file.ID() }
 
-// Update is store.DB's.
+// Update implements [store.DB].
 func (v *view) Update(ctx context.Context, op store.Op) error {
 	if err := v.ended(ctx); err != nil {
 		return err
@@ -38,7 +38,7 @@ func (v *view) Update(ctx context.Context, op store.Op) error {
 	return store.Run(ctx, &v.file.Instance, op, func(context.Context) (store.Session, error) { return session{v}, nil })
 }
 
-// Read is store.DB's.
+// Read implements [store.DB].
 func (v *view) Read(ctx context.Context, keys ...store.Key) ([]store.Row, error) {
 	if err := v.ended(ctx); err != nil {
 		return nil, err
@@ -54,7 +54,7 @@ func (v *view) get(k store.Key) store.Row {
 	return decode(v.tx.Bucket(bucket(k.Table, "")).Get(encode(k.Values())))
 }
 
-// List is store.DB's.
+// List implements [store.DB].
 func (v *view) List(ctx context.Context, l store.List) ([]store.Row, error) {
 	if err := v.ended(ctx); err != nil {
 		return nil, err
@@ -88,17 +88,9 @@ func (s session) Read(ctx context.Context, keys []store.Key) ([]store.Row, error
 func (s session) Write(_ context.Context, writes []store.Write) error {
 	rows := make([]store.Row, len(writes))
 	for i, w := range writes {
-		old := s.get(w.Key)
-		rows[i] = w.Row
-		switch {
-		case w.Insert && old != nil:
-			return store.ErrRaced
-		case w.Add && old != nil:
-			sum, ok := store.Sum(w.Key.Table, old, w.Row)
-			if !ok {
-				return store.Overflow()
-			}
-			rows[i] = sum
+		var err error
+		if rows[i], err = w.Apply(s.get(w.Key)); err != nil {
+			return err
 		}
 		for _, p := range places(w.Key.Table, w.Row) {
 			if len(p.at) > bbolt.MaxKeySize {

@@ -34,7 +34,7 @@ var driverRoots = []string{"store", "stream", "queue", "psp", "push", "window"}
 var sharedByDrivers = []string{"internal", "group"}
 
 // goStatementTrees may start goroutines. Drivers and tests may too.
-var goStatementTrees = []string{"worker", "cmd", "examples", "store/group"}
+var goStatementTrees = []string{"worker", "cmd", "examples", "store"}
 
 // clockedTrees may start goroutines, and still ask a clock.Clock for the time.
 var clockedTrees = []string{"worker"}

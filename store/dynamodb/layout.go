@@ -171,7 +171,8 @@ func rowOf(t *store.Schema, parts ...item) (sum store.Row) {
 				}
 			}
 		}
-		sum, _ = store.Sum(t, sum, row) // fits: see share
+		add := store.Write{Key: t.Of(row), Row: row, Add: true}
+		sum, _ = add.Apply(sum) // Cannot overflow; see share.
 	}
 	return sum
 }

@@ -15,7 +15,7 @@ import (
 // last ends the range of all that begins with some values: what follows a value is smaller.
 const last = "\xff"
 
-// List is store.DB's. It asks all partitions at the same time, and merges what they give.
+// List implements [store.DB]. It asks all partitions at the same time, and merges what they give.
 func (d *database) List(ctx context.Context, l store.List) ([]store.Row, error) {
 	c := d.cursor(l)
 	var rows []store.Row

@@ -36,12 +36,11 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 
 	"github.com/retryproof/retryproof/store"
-	"github.com/retryproof/retryproof/store/group"
 )
 
 // Store is an open database. Safe for concurrent use.
 type Store struct {
-	*group.Group
+	store.DB
 	db *database
 }
 
@@ -81,7 +80,12 @@ func New(ctx context.Context, client *dynamodb.Client, config Config) (*Store, e
 	}
 	d := &database{client: client, retryer: repeats(), config: config.withDefaults()}
 	d.Start(d.config.Clock.Now())
-	s := &Store{db: d, Group: group.New(d, group.Config{Lanes: d.config.Lanes, Max: d.config.MaxGroup, On: &d.Instance, Guesser: d})}
+	s := &Store{db: d, DB: store.GroupCommit(d, store.GroupConfig{
+		Lanes:            d.config.Lanes,
+		Max:              d.config.MaxGroup,
+		Instance:         &d.Instance,
+		WriteSpeculative: d.writeSpeculative,
+	})}
 	err := s.checkTables(ctx)
 	if err == nil && !config.SkipSchemaCheck {
 		err = store.LoadID(ctx, d, &d.Instance, d.config.Rand)
@@ -95,7 +99,7 @@ func New(ctx context.Context, client *dynamodb.Client, config Config) (*Store, e
 // Close does nothing: the client's connections are its own.
 func (s *Store) Close() error { return nil }
 
-// Update is store.DB's.
+// Update implements [store.DB].
 func (d *database) Update(ctx context.Context, op store.Op) error {
 	return store.Run(ctx, &d.Instance, op, func(ctx context.Context) (store.Session, error) {
 		if ctx.Err() != nil {
@@ -105,13 +109,13 @@ func (d *database) Update(ctx context.Context, op store.Op) error {
 	})
 }
 
-// Read is store.DB's.
+// Read implements [store.DB].
 func (d *database) Read(ctx context.Context, keys ...store.Key) ([]store.Row, error) {
 	return store.ReadSorted(keys, func(keys []store.Key) ([]store.Row, error) { return d.session(0).Read(ctx, keys) })
 }
 
-// Guess implements store.Guesser: the conditions of a write need no read before it.
-func (d *database) Guess(ctx context.Context, writes []store.Write) error {
+// writeSpeculative commits writes without reading first; see [store.GroupConfig].
+func (d *database) writeSpeculative(ctx context.Context, writes []store.Write) error {
 	return d.session(store.ShortWait).Write(ctx, writes)
 }
 

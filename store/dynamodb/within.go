@@ -8,13 +8,14 @@ import (
 
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 
+	"github.com/retryproof/retryproof/internal/buffered"
 	"github.com/retryproof/retryproof/store"
 )
 
 // Tx is a transaction of yours. DynamoDB keeps none open: what is written through [Store.Within] and the
 // actions that you add are kept, and go to DynamoDB together at the end.
 type Tx struct {
-	rows *store.Optimistic
+	rows store.DB
 	mu   sync.Mutex
 	own  []types.TransactWriteItem
 }
@@ -39,11 +40,11 @@ func (s *Store) Within(tx *Tx) store.DB { return tx.rows }
 // run under one name and write the same row, one gets CodeConflict.
 func (s *Store) Transact(ctx context.Context, _ store.TxOptions, f func(ctx context.Context, tx *Tx) error) error {
 	tx := &Tx{}
-	run := func(rows *store.Optimistic) error {
+	run := func(rows store.DB) error {
 		tx.rows = rows
 		return f(store.ContextWithTx(ctx, s, tx), tx)
 	}
-	return store.Transact(s.db, &s.db.Instance, run, func(read map[store.Key]store.Row, writes []store.Write) error {
+	return buffered.Transact(s.db, &s.db.Instance, run, func(read map[store.Key]store.Row, writes []store.Write) error {
 		session := s.db.session(0)
 		if keys := slices.Collect(maps.Keys(read)); len(keys) > 0 {
 			rows, err := session.Read(ctx, keys)

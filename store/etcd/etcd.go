@@ -29,7 +29,6 @@ import (
 
 	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/store"
-	"github.com/retryproof/retryproof/store/group"
 )
 
 // Config says where the cluster is.
@@ -47,7 +46,7 @@ type Config struct {
 
 // DB is a cluster's rows. Safe for concurrent use.
 type DB struct {
-	*group.Group
+	store.DB
 	cluster *cluster
 }
 
@@ -99,7 +98,12 @@ func Open(c Config) (*DB, error) {
 	}
 	db.Start(clock.System().Now())
 	// Of the group only the guesses are used: where a round takes long, nobody should wait for another's.
-	return &DB{group.New(db, group.Config{Lanes: 1000, Max: 1, On: &db.Instance, Guesser: db}), db}, nil
+	return &DB{store.GroupCommit(db, store.GroupConfig{
+		Lanes:            1000,
+		Max:              1,
+		Instance:         &db.Instance,
+		WriteSpeculative: db.writeSpeculative,
+	}), db}, nil
 }
 
 // Close ends the connections.

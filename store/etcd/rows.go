@@ -7,16 +7,17 @@ import (
 
 	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/store"
+	"github.com/retryproof/retryproof/store/internal/kv"
 )
 
-// Update is store.DB's.
+// Update implements [store.DB].
 func (c *cluster) Update(ctx context.Context, op store.Op) error {
 	return store.Run(ctx, &c.Instance, op, func(context.Context) (store.Session, error) {
 		return c.session(), nil
 	})
 }
 
-// Read is store.DB's.
+// Read implements [store.DB].
 func (c *cluster) Read(ctx context.Context, keys ...store.Key) ([]store.Row, error) {
 	return store.ReadSorted(keys, func(keys []store.Key) ([]store.Row, error) { return c.session().Read(ctx, keys) })
 }
@@ -27,10 +28,10 @@ func (c *cluster) List(context.Context, store.List) ([]store.Row, error) {
 }
 
 // Guess is store.Guesser's. It saves the round trip of a read, which is a claim's half between Regions.
-func (c *cluster) Guess(ctx context.Context, writes []store.Write) error {
+func (c *cluster) writeSpeculative(ctx context.Context, writes []store.Write) error {
 	s := c.session()
 	for _, w := range writes {
-		s.found[w.Key] = w.Key.Table.Text(w.Old)
+		s.found[w.Key] = kv.Encode(w.Key.Table, w.Old)
 	}
 	return s.Write(ctx, writes)
 }
@@ -46,7 +47,7 @@ func (c *cluster) session() *session { return &session{c, map[store.Key]string{}
 func (s *session) Read(ctx context.Context, keys []store.Key) ([]store.Row, error) {
 	ask := make([]clientv3.Op, len(keys))
 	for i, k := range keys {
-		ask[i] = clientv3.OpGet(s.prefix + k.Name())
+		ask[i] = clientv3.OpGet(s.prefix + kv.Key(k))
 	}
 	var answer *clientv3.TxnResponse
 	err := s.read(ctx, func(ctx context.Context, c *clientv3.Client) (err error) {
@@ -62,7 +63,7 @@ func (s *session) Read(ctx context.Context, keys []store.Key) ([]store.Row, erro
 		if got := answer.Responses[i].GetResponseRange().Kvs; len(got) > 0 {
 			text = string(got[0].Value)
 		}
-		if rows[i], err = k.Table.Parse(text); err != nil {
+		if rows[i], err = kv.Decode(k.Table, text); err != nil {
 			return nil, err
 		}
 		s.found[k] = text
@@ -81,7 +82,7 @@ func (s *session) Write(ctx context.Context, writes []store.Write) error {
 		if w.Add {
 			return store.Invalid("etcd keeps no sums: keep this table in a database")
 		}
-		name := s.prefix + w.Key.Name()
+		name := s.prefix + kv.Key(w.Key)
 		if _, read := s.found[w.Key]; !read {
 			s.found[w.Key] = "" // expected to be absent; if it is not, the next try has read it
 		}
@@ -89,18 +90,18 @@ func (s *session) Write(ctx context.Context, writes []store.Write) error {
 			puts = append(puts, clientv3.OpDelete(name))
 			continue
 		}
-		lease, err := s.leaseFor(ctx, w.Life(clock.System().Now()))
+		lease, err := s.leaseFor(ctx, kv.TTL(w, clock.System().Now()))
 		if err != nil {
 			return err
 		}
-		text := w.Key.Table.Text(w.Row)
+		text := kv.Encode(w.Key.Table, w.Row)
 		size += len(text)
 		puts = append(puts, clientv3.OpPut(name, text, clientv3.WithLease(lease)))
 	}
 	for k, text := range s.found { // order: all must hold
-		is := clientv3.Compare(clientv3.Value(s.prefix+k.Name()), "=", text)
+		is := clientv3.Compare(clientv3.Value(s.prefix+kv.Key(k)), "=", text)
 		if text == "" {
-			is = clientv3.Compare(clientv3.CreateRevision(s.prefix+k.Name()), "=", 0)
+			is = clientv3.Compare(clientv3.CreateRevision(s.prefix+kv.Key(k)), "=", 0)
 		}
 		size += len(text)
 		conditions = append(conditions, is)

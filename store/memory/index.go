@@ -9,20 +9,19 @@ import (
 // blockSize bounds the items that one insertion or removal moves.
 const blockSize = 512
 
-// index keeps items in the total order of compare. An item's place must not
-// change while it is in the index: take it out, change it, put it back.
+// index is a sorted set. To change an item's sort key, remove the item and add it again.
 //
-// Most items come in order and leave from the front, which a list of short
-// sorted blocks serves well with little code.
+// Most items are appended at the end and removed from the front. A list of short sorted blocks
+// handles that well and is simpler than a tree.
 type index[T any] struct {
 	compare func(a, b T) int
 	blocks  [][]T
-	spare   []T // of a block that has become empty
+	spare   []T // storage of an emptied block, for reuse
 }
 
-// find returns where the item is, or belongs.
+// find returns the position of item, or the position at which it would be inserted.
 func (x *index[T]) find(item T) (block, at int, found bool) {
-	if n := len(x.blocks); n > 0 { // most items belong behind all others
+	if n := len(x.blocks); n > 0 { // Fast path for appends.
 		if last := x.blocks[n-1]; x.compare(last[len(last)-1], item) < 0 {
 			return n, 0, false
 		}
@@ -37,13 +36,14 @@ func (x *index[T]) find(item T) (block, at int, found bool) {
 	return block, at, found
 }
 
-// add puts the item in; one that is there already is left.
+// add inserts item unless it is already present.
 func (x *index[T]) add(item T) {
 	b, at, found := x.find(item)
 	if found {
 		return
 	}
-	if b == len(x.blocks) { // behind everything
+
+	if b == len(x.blocks) { // The item sorts last.
 		if b == 0 || len(x.blocks[b-1]) >= blockSize {
 			if cap(x.spare) == 0 {
 				x.spare = make([]T, 0, 8)
@@ -64,7 +64,7 @@ func (x *index[T]) add(item T) {
 	x.blocks[b] = block
 }
 
-// remove takes the item out, if it is there.
+// remove deletes item if it is present.
 func (x *index[T]) remove(item T) {
 	b, at, found := x.find(item)
 	if !found {
@@ -77,8 +77,8 @@ func (x *index[T]) remove(item T) {
 	}
 }
 
-// from yields the items in order, beginning with the first for which reached holds; it holds for
-// all behind that one. The index must not change meanwhile.
+// from yields items in order, starting at the first for which reached is true. As in sort.Search,
+// reached must be monotonic. The index must not be modified during iteration.
 func (x *index[T]) from(reached func(T) bool) iter.Seq[T] {
 	return func(yield func(T) bool) {
 		block := sort.Search(len(x.blocks), func(i int) bool { b := x.blocks[i]; return reached(b[len(b)-1]) })

@@ -1,32 +1,34 @@
-// Package memory is a database that keeps everything in one process's memory: for tests, examples
-// and the simulator. What it holds is gone with the process.
+// Package memory is an in-memory store for tests, examples and simulation. Data is lost when the
+// process exits.
 //
-// It satisfies [store.DB], as store/storetest judges: each operation is atomic; the same calls give
-// the same results in the same order. It starts no goroutine and reads no clock.
+// The store passes the storetest conformance suite and is deterministic: it starts no goroutines
+// and does not read the clock.
 package memory
 
 import (
 	"context"
+	"math/rand/v2"
 	"slices"
 	"sync"
 
-	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/internal/buffered"
 	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/entropy"
+	"github.com/retryproof/retryproof/internal/rowsort"
 	"github.com/retryproof/retryproof/store"
 )
 
-// Store keeps rows. Use [New]. Safe for concurrent use.
+// Store is an in-memory database. Tables are created on first use. It is safe for concurrent use.
 type Store struct {
 	store.Instance
 	mu   sync.Mutex
 	rows map[store.Key]store.Row
-	// lists are the tables' keys and indexes, in order.
-	lists map[listed]*index[store.Row]
+	// lists holds the sorted rows of every primary key and secondary index.
+	lists map[indexID]*index[store.Row]
 }
 
-// listed names an index of a table; "" is its key.
-type listed struct {
+// indexID identifies an index. An empty name means the primary key.
+type indexID struct {
 	table *store.Schema
 	index string
 }
@@ -34,23 +36,26 @@ type listed struct {
 // New returns an empty database.
 func New() *Store { return NewFrom(entropy.System()) }
 
-// NewFrom returns an empty database whose id comes from r.
-func NewFrom(r entropy.Source) *Store {
-	d := &Store{rows: map[store.Key]store.Row{}, lists: map[listed]*index[store.Row]{}}
+// NewFrom returns an empty database whose installation ID is generated from r.
+func NewFrom(r rand.Source) *Store {
+	d := &Store{rows: map[store.Key]store.Row{}, lists: map[indexID]*index[store.Row]{}}
 	d.SetID(core.NewInstallationID(entropy.Token(r)))
 	return d
 }
 
-// Update is store.DB's.
+// Update implements [store.DB].
 func (d *Store) Update(ctx context.Context, op store.Op) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return store.Run(ctx, &d.Instance, op, func(ctx context.Context) (store.Session, error) { return session{d}, ended(ctx) })
+
+	return store.Run(ctx, &d.Instance, op, func(ctx context.Context) (store.Session, error) {
+		return session{d}, contextError(ctx)
+	})
 }
 
-// Read is store.DB's.
+// Read implements [store.DB].
 func (d *Store) Read(ctx context.Context, keys ...store.Key) ([]store.Row, error) {
-	if err := ended(ctx); err != nil {
+	if err := contextError(ctx); err != nil {
 		return nil, err
 	}
 	d.mu.Lock()
@@ -58,9 +63,9 @@ func (d *Store) Read(ctx context.Context, keys ...store.Key) ([]store.Row, error
 	return session{d}.Read(ctx, keys)
 }
 
-// List is store.DB's.
+// List implements [store.DB].
 func (d *Store) List(ctx context.Context, l store.List) ([]store.Row, error) {
-	if err := ended(ctx); err != nil {
+	if err := contextError(ctx); err != nil {
 		return nil, err
 	}
 	d.mu.Lock()
@@ -68,7 +73,7 @@ func (d *Store) List(ctx context.Context, l store.List) ([]store.Row, error) {
 	order := l.Table.Order(l.Index)
 	var out []store.Row
 	for row := range d.list(l.Table, l.Index).from(func(row store.Row) bool { return !before(row, l, order) }) {
-		if len(out) >= l.Limit || store.ComparePart(row, l.Prefix, order) != 0 {
+		if len(out) >= l.Limit || rowsort.ComparePrefix(row, l.Prefix, order) != 0 {
 			break
 		}
 		out = append(out, row)
@@ -76,26 +81,25 @@ func (d *Store) List(ctx context.Context, l store.List) ([]store.Row, error) {
 	return out, nil
 }
 
-// before reports whether the row is passed over: it comes before the prefix, or not behind the
-// position.
+// before reports whether row sorts before the start of the requested range.
 func before(row store.Row, l store.List, order []int) bool {
 	if l.After != nil {
-		return store.ComparePart(row, l.After, order) <= 0
+		return rowsort.ComparePrefix(row, l.After, order) <= 0
 	}
-	return store.ComparePart(row, l.Prefix, order) < 0
+	return rowsort.ComparePrefix(row, l.Prefix, order) < 0
 }
 
-// list gives an index of a table, in which the rows that are there already are.
+// list returns the named index, creating it on first use.
 func (d *Store) list(t *store.Schema, name string) *index[store.Row] {
-	x := d.lists[listed{t, name}]
+	x := d.lists[indexID{t, name}]
 	if x == nil {
-		x = &index[store.Row]{compare: store.By(t.Order(name))}
-		d.lists[listed{t, name}] = x
+		x = &index[store.Row]{compare: rowsort.By(t.Order(name))}
+		d.lists[indexID{t, name}] = x
 	}
 	return x
 }
 
-// write replaces a row, absent as nil, and keeps the indexes right.
+// write replaces a row, or deletes it if row is nil, and updates the indexes.
 func (d *Store) write(k store.Key, row store.Row) {
 	old := d.rows[k]
 	if row == nil {
@@ -119,11 +123,11 @@ func (d *Store) reindex(t *store.Schema, name string, first int, old, row store.
 	}
 }
 
-// Session gives the rows to a driver that is made of this one, for store.Run. It locks nothing: one
-// goroutine at a time may use the store then.
+// Session returns direct access to the rows, for drivers built on this one. It bypasses the store's
+// lock, so only one goroutine at a time may use the store.
 func (d *Store) Session() store.Session { return session{d} }
 
-// session is an Update; the caller holds the lock.
+// session implements store.Session. The caller must hold the lock.
 type session struct{ d *Store }
 
 func (s session) Read(_ context.Context, keys []store.Key) ([]store.Row, error) {
@@ -149,23 +153,30 @@ func (s session) Write(_ context.Context, writes []store.Write) (err error) {
 
 func (session) Abort(context.Context) {}
 
-func ended(ctx context.Context) error {
+func contextError(ctx context.Context) error {
 	if cause := context.Cause(ctx); cause != nil {
-		return retryproof.Reject(retryproof.CodeUnavailable, "the caller's context has ended", cause)
+		return store.Unavailable(cause)
 	}
 	return nil
 }
 
-// Within gives the store inside a transaction of Transact.
+// Within implements [store.Transactor].
 func (d *Store) Within(tx store.DB) store.DB { return tx }
 
-// Transact runs fn in a transaction: what it asks of tx happens at once when fn returns nil, and
-// never when it returns an error or panics. Nothing is locked while fn runs, so that the name does
-// nothing. When somebody else has changed what fn had read, nothing is written and the error is
-// NotDone with CodeConflict: run it again.
+// Transact implements [store.Transactor]. Writes are buffered and applied atomically if fn returns
+// nil. No locks are held while fn runs, so TxOptions.Lock is ignored. If a row that fn read by key
+// has changed by then, Transact fails with CodeConflict, at every isolation level.
 func (d *Store) Transact(ctx context.Context, _ store.TxOptions, fn func(ctx context.Context, tx store.DB) error) error {
-	run := func(tx *store.Optimistic) error { return fn(store.ContextWithTx[store.DB](ctx, d, tx), tx) }
-	return store.Transact(d, &d.Instance, run, func(read map[store.Key]store.Row, writes []store.Write) error {
+	if err := contextError(ctx); err != nil {
+		return err
+	}
+
+	run := func(tx store.DB) error { return fn(store.ContextWithTx(ctx, d, tx), tx) }
+	return buffered.Transact(d, &d.Instance, run, func(read map[store.Key]store.Row, writes []store.Write) error {
+		if err := contextError(ctx); err != nil {
+			return err
+		}
+
 		d.mu.Lock()
 		defer d.mu.Unlock()
 		for k, was := range read { // order: any difference is a conflict

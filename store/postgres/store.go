@@ -26,13 +26,12 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/store"
-	"github.com/retryproof/retryproof/store/group"
 	"github.com/retryproof/retryproof/store/internal/sqltable"
 )
 
 // Store is an open database. Safe for concurrent use.
 type Store struct {
-	*group.Group
+	store.DB
 	db *database
 }
 
@@ -107,7 +106,12 @@ func open(ctx context.Context, parsed *pgxpool.Config, yours *pgxpool.Pool, conf
 	if d.pool, err = pgxpool.NewWithConfig(ctx, parsed); err != nil {
 		return nil, withServerMessage(notDone(err))
 	}
-	s := &Store{db: d, Group: group.New(d, group.Config{Lanes: config.Lanes, Max: config.MaxGroup, On: &d.Instance, Guesser: d})}
+	s := &Store{db: d, DB: store.GroupCommit(d, store.GroupConfig{
+		Lanes:            config.Lanes,
+		Max:              config.MaxGroup,
+		Instance:         &d.Instance,
+		WriteSpeculative: d.writeSpeculative,
+	})}
 	err = s.checkTables(ctx)
 	if err == nil && len(config.Tables) > 0 && !config.SkipSchemaCheck {
 		err = store.LoadID(ctx, d, &d.Instance, config.Rand)
@@ -149,7 +153,7 @@ func (s *Store) Close() error {
 	return nil
 }
 
-// Update is store.DB's.
+// Update implements [store.DB].
 func (d *database) Update(ctx context.Context, op store.Op) error {
 	wait := cmp.Or(op.Wait, d.config.LockTimeout)
 	return store.Run(ctx, &d.Instance, op, func(ctx context.Context) (store.Session, error) { return d.begin(ctx, wait) })
@@ -227,8 +231,8 @@ func (s *session) Abort(ctx context.Context) {
 	s.conn.Release()
 }
 
-// Guess implements store.Guesser: no locks first, and one trip.
-func (d *database) Guess(ctx context.Context, writes []store.Write) error {
+// writeSpeculative commits writes without reading first; see [store.GroupConfig].
+func (d *database) writeSpeculative(ctx context.Context, writes []store.Write) error {
 	s, err := d.begin(ctx, store.ShortWait)
 	if err != nil {
 		return err
@@ -237,7 +241,7 @@ func (d *database) Guess(ctx context.Context, writes []store.Write) error {
 	return s.Write(ctx, writes)
 }
 
-// Read is store.DB's.
+// Read implements [store.DB].
 func (d *database) Read(ctx context.Context, keys ...store.Key) ([]store.Row, error) {
 	return store.ReadSorted(keys, func(keys []store.Key) ([]store.Row, error) {
 		conn, err := d.acquire(ctx)
@@ -257,7 +261,7 @@ func (d *database) Read(ctx context.Context, keys ...store.Key) ([]store.Row, er
 	})
 }
 
-// List is store.DB's.
+// List implements [store.DB].
 func (d *database) List(ctx context.Context, l store.List) ([]store.Row, error) {
 	conn, err := d.acquire(ctx)
 	if err != nil {

@@ -107,7 +107,7 @@ func (s SQL) Transact(ctx context.Context, opts store.TxOptions, f func(ctx cont
 	}
 	defer func() { _ = tx.Rollback() }() // does nothing when it has ended
 	if !s.same.Load() {
-		if err := store.SameDatabase(ctx, s.Within(tx)); err != nil {
+		if err := sameDatabase(ctx, s.Within(tx)); err != nil {
 			return err
 		}
 		s.same.Store(true)
@@ -182,4 +182,12 @@ func (s *saved) Abort(ctx context.Context) {
 	if s.open {
 		_, _ = s.tx.Exec(context.WithoutCancel(ctx), "ROLLBACK TO SAVEPOINT retryproof; RELEASE SAVEPOINT retryproof")
 	}
+}
+
+func sameDatabase(ctx context.Context, tx store.DB) error {
+	id, err := store.Identify(ctx, tx, "installation", "")
+	if err == nil && id != string(tx.ID()) {
+		return store.Invalid("postgres: the transaction belongs to a different database")
+	}
+	return err
 }

@@ -21,7 +21,6 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/store"
-	"github.com/retryproof/retryproof/store/group"
 	"github.com/retryproof/retryproof/store/internal/sqltable"
 
 	_ "modernc.org/sqlite" // registers the driver
@@ -29,7 +28,7 @@ import (
 
 // Store is an open database. Safe for concurrent use.
 type Store struct {
-	*group.Group
+	store.DB
 	db *database
 }
 
@@ -54,7 +53,11 @@ func Open(ctx context.Context, config Config) (*Store, error) {
 	}
 	d := &database{config: config.withDefaults(), lead: make(chan struct{}, 1)}
 	d.Dialect, d.Error, d.Committed = dialect(d.config.Prefix), notDone, notCommitted
-	s := &Store{Group: group.New(d, group.Config{Max: 128, On: &d.Instance, Guesser: d}), db: d}
+	s := &Store{DB: store.GroupCommit(d, store.GroupConfig{
+		Max:              128,
+		Instance:         &d.Instance,
+		WriteSpeculative: d.writeSpeculative,
+	}), db: d}
 	d.lead <- struct{}{}
 	if err := d.connect(ctx); err != nil {
 		return nil, errors.Join(notDone(err), s.Close())
@@ -156,15 +159,15 @@ func (d *database) begin(ctx context.Context, begin func() error) error {
 	}
 }
 
-// Update is store.DB's.
+// Update implements [store.DB].
 func (d *database) Update(ctx context.Context, op store.Op) error {
 	return d.withWriterLock(ctx, func() error {
 		return store.Run(ctx, &d.Instance, op, func(ctx context.Context) (store.Session, error) { return d.session(ctx) })
 	})
 }
 
-// Guess implements store.Guesser: what this process has written lately is not read again.
-func (d *database) Guess(ctx context.Context, writes []store.Write) error {
+// writeSpeculative commits writes without reading first; see [store.GroupConfig].
+func (d *database) writeSpeculative(ctx context.Context, writes []store.Write) error {
 	return d.withWriterLock(ctx, func() error {
 		s, err := d.session(ctx)
 		if err != nil {
@@ -189,7 +192,7 @@ func (d *database) read(ctx context.Context, f func(q sqltable.Query) error) err
 	return notDone(f(d.reader))
 }
 
-// Read is store.DB's.
+// Read implements [store.DB].
 func (d *database) Read(ctx context.Context, keys ...store.Key) ([]store.Row, error) {
 	return store.ReadSorted(keys, func(keys []store.Key) (out []store.Row, err error) {
 		if len(keys) == 1 || d.reader == nil {
@@ -208,15 +211,15 @@ func (d *database) Read(ctx context.Context, keys ...store.Key) ([]store.Row, er
 	})
 }
 
-// Update is store.DB's.
+// Update implements [store.DB].
 func (s *Store) Update(ctx context.Context, op store.Op) error {
 	if err := s.db.yours.refuse(); err != nil { // here, since a group runs in a goroutine of its own
 		return err
 	}
-	return s.Group.Update(ctx, op)
+	return s.DB.Update(ctx, op)
 }
 
-// List is store.DB's.
+// List implements [store.DB].
 func (d *database) List(ctx context.Context, l store.List) (out []store.Row, err error) {
 	err = d.read(ctx, func(q sqltable.Query) (err error) {
 		out, err = d.Rows(ctx, q, l)

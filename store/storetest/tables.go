@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/internal/rowsort"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -157,7 +158,7 @@ func (w *world) keeps(t *store.Table[store.Row], rows []store.Row) {
 	for _, index := range append([]store.Index{{}}, t.Indexes...) {
 		order := t.Order(index.Name)
 		want := slices.DeleteFunc(slices.Clone(rows), func(r store.Row) bool { return r[order[0]].Kind == store.Null })
-		slices.SortFunc(want, store.By(order))
+		slices.SortFunc(want, rowsort.By(order))
 		got := must(w, func(ctx context.Context) ([]store.Row, error) {
 			return w.List(ctx, store.List{Table: t.Schema, Index: index.Name, Limit: 9})
 		})

@@ -7,16 +7,17 @@ import (
 
 	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/store"
+	"github.com/retryproof/retryproof/store/internal/kv"
 )
 
-// Update is store.DB's.
+// Update implements [store.DB].
 func (db *DB) Update(ctx context.Context, op store.Op) error {
 	return store.Run(ctx, &db.Instance, op, func(context.Context) (store.Session, error) {
 		return &session{db: db, found: map[store.Key]string{}}, nil
 	})
 }
 
-// Read is store.DB's.
+// Read implements [store.DB].
 func (db *DB) Read(ctx context.Context, keys ...store.Key) ([]store.Row, error) {
 	return store.ReadSorted(keys, func(keys []store.Key) ([]store.Row, error) { return (&session{db: db}).Read(ctx, keys) })
 }
@@ -35,7 +36,7 @@ type session struct {
 func (s *session) Read(ctx context.Context, keys []store.Key) ([]store.Row, error) {
 	names := make([]string, len(keys))
 	for i, k := range keys {
-		names[i] = s.db.prefix + k.Name()
+		names[i] = s.db.prefix + kv.Key(k)
 	}
 	var values []any
 	err := s.db.call(func() (err error) {
@@ -48,7 +49,7 @@ func (s *session) Read(ctx context.Context, keys []store.Key) ([]store.Row, erro
 	rows := make([]store.Row, len(keys))
 	for i, k := range keys {
 		text, _ := values[i].(string)
-		rows[i], _ = k.Table.Parse(text) // what cannot be read is as good as forgotten
+		rows[i], _ = kv.Decode(k.Table, text) // what cannot be read is as good as forgotten
 		if s.found != nil {
 			s.found[k] = text
 		}
@@ -82,12 +83,12 @@ func (s *session) Write(ctx context.Context, writes []store.Write) error {
 		if w.Add {
 			return store.Invalid("valkey keeps no sums: keep this table in a database")
 		}
-		names = append(names, s.db.prefix+w.Key.Name())
-		args = append(args, s.found[w.Key], w.Key.Table.Text(w.Row), w.Life(clock.System().Now()).Milliseconds())
+		names = append(names, s.db.prefix+kv.Key(w.Key))
+		args = append(args, s.found[w.Key], kv.Encode(w.Key.Table, w.Row), kv.TTL(w, clock.System().Now()).Milliseconds())
 		delete(s.found, w.Key)
 	}
 	for k, text := range s.found { // order: they are conditions, and all must hold
-		names = append(names, s.db.prefix+k.Name())
+		names = append(names, s.db.prefix+kv.Key(k))
 		args = append(args, text, text, 0)
 	}
 	if err := ctx.Err(); err != nil {

@@ -1,4 +1,4 @@
-package group_test
+package store_test
 
 import (
 	"context"
@@ -14,7 +14,6 @@ import (
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/store"
-	"github.com/retryproof/retryproof/store/group"
 	"github.com/retryproof/retryproof/store/memory"
 )
 
@@ -56,17 +55,17 @@ func (s *slow) Update(ctx context.Context, op store.Op) error {
 // room is a group over a slow database, and the callers who have asked it, one after the other.
 type room struct {
 	*testing.T
-	group    *group.Group
+	group    store.DB
 	db       *slow
 	start    time.Time
 	verdicts []*string
 }
 
-func in(t *testing.T, config group.Config, f func(r *room)) {
+func in(t *testing.T, config store.GroupConfig, f func(r *room)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		db := &slow{DB: memory.New()}
-		f(&room{T: t, group: group.New(db, config), db: db, start: time.Now()})
+		f(&room{T: t, group: store.GroupCommit(db, config), db: db, start: time.Now()})
 	})
 }
 
@@ -116,7 +115,7 @@ func fine() error { return nil }
 
 func TestLoneOperationGoesAtOnceAndOthersShareTheNextCommit(t *testing.T) {
 	t.Parallel()
-	in(t, group.Config{}, func(r *room) {
+	in(t, store.GroupConfig{}, func(r *room) {
 		for _, name := range []string{"alone", "a", "b", "c"} {
 			r.ask(r.Context(), name, fine)
 		}
@@ -126,7 +125,7 @@ func TestLoneOperationGoesAtOnceAndOthersShareTheNextCommit(t *testing.T) {
 
 func TestHotRowIsServedInTheOrderOfItsCallers(t *testing.T) {
 	t.Parallel()
-	in(t, group.Config{Max: 2}, func(r *room) {
+	in(t, store.GroupConfig{Max: 2}, func(r *room) {
 		for range 5 {
 			r.ask(r.Context(), "hot", fine)
 		}
@@ -136,7 +135,7 @@ func TestHotRowIsServedInTheOrderOfItsCallers(t *testing.T) {
 
 func TestRefusalAndPanicReachTheirOwnCallerOnly(t *testing.T) {
 	t.Parallel()
-	in(t, group.Config{}, func(r *room) {
+	in(t, store.GroupConfig{}, func(r *room) {
 		r.ask(r.Context(), "hot", fine)
 		r.ask(r.Context(), "hot", func() error { return store.Invalid("no") })
 		r.ask(r.Context(), "hot", func() error { panic("mine") })
@@ -147,7 +146,7 @@ func TestRefusalAndPanicReachTheirOwnCallerOnly(t *testing.T) {
 
 func TestCallerWhoseTimeIsOverIsAnsweredThen(t *testing.T) {
 	t.Parallel()
-	in(t, group.Config{}, func(r *room) {
+	in(t, store.GroupConfig{}, func(r *room) {
 		soon, cancel := context.WithTimeout(r.Context(), 300*time.Millisecond)
 		defer cancel()
 		r.ask(soon, "sent", fine)    // it may land, and it does
@@ -163,7 +162,7 @@ func TestCallerWhoseTimeIsOverIsAnsweredThen(t *testing.T) {
 
 func TestLostCommitIsUnknownForAll(t *testing.T) {
 	t.Parallel()
-	in(t, group.Config{}, func(r *room) {
+	in(t, store.GroupConfig{}, func(r *room) {
 		r.ask(r.Context(), "a", fine)
 		r.db.says(store.Unconfirmed(nil))
 		r.ask(r.Context(), "b", fine)
@@ -174,7 +173,7 @@ func TestLostCommitIsUnknownForAll(t *testing.T) {
 
 func TestGroupThatWroteNothingGoesOneByOne(t *testing.T) {
 	t.Parallel()
-	in(t, group.Config{}, func(r *room) {
+	in(t, store.GroupConfig{}, func(r *room) {
 		r.ask(r.Context(), "a", fine)
 		r.db.says(store.Conflict(nil))
 		r.ask(r.Context(), "b", fine)
@@ -205,7 +204,7 @@ func TestRemovedRowLeavesNothingToOthersOfItsCommit(t *testing.T) {
 			}
 		}, drop, visit{"copy", 1}},
 	} {
-		in(t, group.Config{}, func(r *room) {
+		in(t, store.GroupConfig{}, func(r *room) {
 			var callers sync.WaitGroup
 			for _, decide := range []func(*store.Tx){put(1), c.first, c.second} {
 				callers.Go(func() {

@@ -1,0 +1,201 @@
+// Package buffered implements application transactions for databases without interactive ones.
+package buffered
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync"
+
+	"github.com/retryproof/retryproof/internal/core"
+	"github.com/retryproof/retryproof/internal/rowsort"
+	"github.com/retryproof/retryproof/store"
+)
+
+// transaction takes no locks. It buffers writes and records reads for validation at commit.
+type transaction struct {
+	db       store.DB
+	instance *store.Instance
+
+	mu    sync.Mutex
+	ended bool
+	read  map[store.Key]store.Row // rows as fetched
+	rows  map[store.Key]store.Row // buffered writes
+	sums  map[store.Key]store.Row // buffered counter increments
+}
+
+// Commit applies writes atomically, or returns store.ErrRaced if a row in read has changed.
+type Commit func(read map[store.Key]store.Row, writes []store.Write) error
+
+// Transact runs fn and, if it returns nil, calls commit. A lost race is reported as CodeConflict.
+// The DB passed to fn is safe for concurrent use.
+func Transact(db store.DB, instance *store.Instance, fn func(tx store.DB) error, commit Commit) error {
+	t := &transaction{
+		db:       db,
+		instance: instance,
+		read:     map[store.Key]store.Row{},
+		rows:     map[store.Key]store.Row{},
+		sums:     map[store.Key]store.Row{},
+	}
+	defer t.end()
+
+	if err := fn(t); err != nil {
+		return err
+	}
+	t.end()
+
+	err := commit(t.read, t.writes())
+	if errors.Is(err, store.ErrRaced) && core.CodeOf(err) != core.CodeUnknown {
+		return store.Conflict(err)
+	}
+	return err
+}
+
+func (t *transaction) end() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.ended = true
+}
+
+func (t *transaction) writes() (out []store.Write) {
+	for k, row := range t.rows { // order: sorted below
+		if old := t.read[k]; old != nil || row != nil {
+			out = append(out, store.Write{Key: k, Row: row, Insert: old == nil, Old: old})
+		}
+	}
+	for k, row := range t.sums { // order: sorted below
+		out = append(out, store.Write{Key: k, Row: row, Add: true})
+	}
+	slices.SortFunc(out, func(a, b store.Write) int { return store.CompareKeys(a.Key, b.Key) })
+	return out
+}
+
+func (t *transaction) lock(ctx context.Context) error {
+	if ctx.Err() != nil {
+		return store.Unavailable(context.Cause(ctx))
+	}
+	if t.mu.Lock(); t.ended {
+		t.mu.Unlock()
+		return store.Invalid("store: transaction has already ended")
+	}
+	return nil
+}
+
+func (t *transaction) ID() core.InstallationID { return t.instance.ID() }
+
+func (t *transaction) Update(ctx context.Context, op store.Op) error {
+	if err := t.lock(ctx); err != nil {
+		return err
+	}
+	defer t.mu.Unlock()
+	return store.Run(ctx, t.instance, op, func(context.Context) (store.Session, error) { return session{t}, nil })
+}
+
+func (t *transaction) Read(ctx context.Context, keys ...store.Key) ([]store.Row, error) {
+	if err := t.lock(ctx); err != nil {
+		return nil, err
+	}
+	defer t.mu.Unlock()
+	return session{t}.Read(ctx, keys)
+}
+
+// List merges the stored rows with the buffered writes.
+func (t *transaction) List(ctx context.Context, l store.List) ([]store.Row, error) {
+	if err := t.lock(ctx); err != nil {
+		return nil, err
+	}
+	defer t.mu.Unlock()
+	more := l
+	more.Limit += len(t.rows)
+	out, err := t.db.List(ctx, more)
+	if err != nil {
+		return nil, err
+	}
+	out = slices.DeleteFunc(out, func(row store.Row) bool { _, changed := t.rows[l.Table.Of(row)]; return changed })
+	order := l.Table.Order(l.Index)
+	for k, row := range t.rows { // order: sorted below
+		if k.Table == l.Table && row != nil && matches(l, row, order) {
+			out = append(out, row)
+		}
+	}
+	slices.SortFunc(out, rowsort.By(order))
+	return out[:min(len(out), l.Limit)], nil
+}
+
+// matches reports whether row satisfies l, ignoring the limit.
+func matches(l store.List, row store.Row, order []int) bool {
+	indexed := l.Index == "" || row[order[0]].Kind != store.Null
+	afterCursor := l.After == nil || rowsort.ComparePrefix(row, l.After, order) > 0
+	return indexed && afterCursor && rowsort.ComparePrefix(row, l.Prefix, order) == 0
+}
+
+// session is the store.Session for one update in the transaction.
+type session struct{ t *transaction }
+
+func (p session) Read(ctx context.Context, keys []store.Key) ([]store.Row, error) {
+	var unread []store.Key
+	for _, k := range keys {
+		if _, known := p.t.read[k]; !known && !slices.Contains(unread, k) {
+			unread = append(unread, k)
+		}
+	}
+	if len(unread) > 0 {
+		rows, err := p.t.db.Read(ctx, unread...)
+		if err != nil {
+			return nil, err
+		}
+		for i, k := range unread {
+			p.t.read[k] = rows[i]
+		}
+	}
+	out := make([]store.Row, len(keys))
+	for i, k := range keys {
+		out[i] = p.t.read[k]
+		if row, written := p.t.rows[k]; written {
+			out[i] = row
+		}
+		if more := p.t.sums[k]; more != nil {
+			sum, err := store.Write{Key: k, Row: more, Add: true}.Apply(out[i])
+			if err != nil {
+				return nil, err
+			}
+			out[i] = sum
+		}
+	}
+	return out, nil
+}
+
+func (p session) Write(ctx context.Context, writes []store.Write) error {
+	sums := map[store.Key]store.Row{}
+	for _, w := range writes {
+		if !w.Add {
+			existing, err := p.Read(ctx, []store.Key{w.Key})
+			if err != nil {
+				return err
+			}
+			if w.Insert && existing[0] != nil {
+				return store.ErrRaced
+			}
+			continue
+		}
+		if _, dropped := p.t.rows[w.Key]; dropped {
+			return store.Invalid("store: a sum cannot be dropped and added to in one transaction")
+		}
+		sum, err := w.Apply(p.t.sums[w.Key])
+		if err != nil {
+			return err
+		}
+		sums[w.Key] = sum
+	}
+	for _, w := range writes {
+		if w.Add {
+			p.t.sums[w.Key] = sums[w.Key]
+		} else {
+			p.t.rows[w.Key] = w.Row
+			delete(p.t.sums, w.Key)
+		}
+	}
+	return nil
+}
+
+func (session) Abort(context.Context) {}

@@ -1,0 +1,26 @@
+// Package rowsort compares rows in index order, for drivers that sort in memory.
+package rowsort
+
+import "github.com/retryproof/retryproof/store"
+
+// By returns a function that compares rows by the given column positions.
+func By(order []int) func(a, b store.Row) int {
+	return func(a, b store.Row) int {
+		for _, i := range order {
+			if c := store.Compare(a[i], b[i]); c != 0 {
+				return c
+			}
+		}
+		return 0
+	}
+}
+
+// ComparePrefix compares row with prefix, which holds values for the leading columns of order.
+func ComparePrefix(row store.Row, prefix []store.Value, order []int) int {
+	for i, v := range prefix {
+		if c := store.Compare(row[order[i]], v); c != 0 {
+			return c
+		}
+	}
+	return 0
+}

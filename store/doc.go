@@ -1,0 +1,55 @@
+// Package store is the interface between retryproof and a database.
+//
+// Most applications only open a driver, such as store/postgres, and pass it to retryproof.New. Use
+// this package directly to declare tables that work on every driver, or to write a driver.
+//
+// A feature declares its tables with [NewTable] and implements each update once, as a function over
+// a [Tx]. A driver implements [DB] in terms of tables, keys and rows and knows nothing about their
+// meaning. Every feature therefore runs on every database.
+//
+// # Row transactions
+//
+// [DB.Update] runs an optimistic transaction. Its function, [Op.Decide], performs no I/O: it reads
+// from a cache in the Tx and buffers its writes there. [Run] drives it:
+//
+//  1. Fetch the rows listed in [Op.Reads] in one round trip. The driver locks them or records their
+//     versions.
+//  2. Call Decide. If it reads a row that is not cached (a read miss), [Table.Get] unwinds it with a
+//     private panic. Run discards the buffered writes, fetches the row and calls Decide again.
+//  3. Write and commit in one round trip. If a concurrent transaction invalidated a read or inserted
+//     the same key, the driver returns [ErrRaced] and Run starts over, for at most four attempts.
+//
+// Decide must therefore have no side effects and must not recover panics. In return it needs no
+// error handling for reads, and [GroupCommit] can run the functions of many callers in one database
+// transaction, fetching all of their read misses together.
+//
+// # Speculation
+//
+// Two optimizations skip the read, so that an update takes a single round trip. Both follow one
+// rule: an assumption about a row is accepted only if that row is also written, because the
+// condition on the write then verifies it.
+//
+//   - Assumed absence. On the first attempt, [Table.GetFresh] reports a row as absent without reading
+//     it, and the primary key verifies that when the row is inserted. If Decide fails or does not
+//     insert the row, it is read after all and Decide runs again.
+//   - Cached rows. With [GroupConfig.WriteSpeculative], rows that this process wrote recently are
+//     served from memory, and the write is conditional on their versions. An update that fails, or
+//     reads a cached row without writing it, takes the normal path. After a failed speculation the
+//     cache is bypassed for an exponentially growing number of commits.
+//
+// # Writing a driver
+//
+// Implement [Session], build Update on [Run], and report failures with [Conflict], [Unavailable],
+// [Unconfirmed], [Invalid] and [TooLarge]. The folder examples/store-bbolt is a complete driver.
+// Package storetest verifies these guarantees:
+//
+//   - Atomicity: an update's writes are applied completely or not at all.
+//   - Isolation: at commit, every existing row that the update read is unchanged, whether or not it
+//     is written, and every inserted row was absent.
+//   - Conflicts: a lock or write conflict is retried, or reported as NotDone with CodeConflict.
+//   - Order: [DB.List] sorts strings bytewise and integers numerically. A list in primary key order
+//     includes everything committed before the call.
+//   - Limits: integers have 64 bits, and a sum that overflows is rejected. Strings with invalid UTF-8
+//     or a NUL byte are rejected by this package and match no row.
+//   - Outcomes: an error is NotDone only if nothing was written and nothing can be written later.
+package store

@@ -1,0 +1,7 @@
+package store
+
+// Group commit internals, exported for tests.
+
+type RowCache = rowCache
+
+var NewBatch = newBatch

@@ -1,0 +1,195 @@
+package store
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/retryproof/retryproof/internal/core"
+)
+
+// GroupConfig configures [GroupCommit]. The zero value is valid.
+type GroupConfig struct {
+	// Lanes is the maximum number of transactions in flight. Defaults to 1.
+	Lanes int
+
+	// Max is the maximum number of updates per transaction. Defaults to 64.
+	Max int
+
+	// WriteSpeculative enables speculation on cached rows. It must commit the writes atomically,
+	// provided that every inserted row is absent and every updated row still has
+	// [Write.OldVersion]. Otherwise it writes nothing and returns [ErrRaced]. Optional.
+	WriteSpeculative func(ctx context.Context, writes []Write) error
+
+	// Instance is the driver's instance. Required with WriteSpeculative.
+	Instance *Instance
+}
+
+// GroupCommit wraps a driver so that concurrent updates share a database transaction.
+//
+// Each caller gets its own result: an error, a panic or an invalid value does not affect the
+// others. An update starts immediately if none is in flight, and returns as soon as its context is
+// canceled. If a group waits longer than [ShortWait] for a lock, its updates are retried
+// individually. If the commit is not acknowledged, the outcome is Unknown for the whole group.
+func GroupCommit(db DB, config GroupConfig) DB {
+	config.Lanes = max(config.Lanes, 1)
+	config.Max = max(cmp.Or(config.Max, 64), 1)
+	return &group{DB: db, config: config}
+}
+
+type group struct {
+	DB
+	config GroupConfig
+	recent rowCache
+
+	mu      sync.Mutex
+	busy    int // transactions in flight
+	waiting []*waiter
+}
+
+type waiter struct {
+	ctx  context.Context
+	op   Op
+	done chan error
+}
+
+// errGroupFailed makes a waiter retry in a separate transaction.
+var errGroupFailed = errors.New("store: group commit rolled back")
+
+func (g *group) Update(ctx context.Context, op Op) error {
+	if ctx.Err() != nil {
+		return Unavailable(context.Cause(ctx))
+	}
+
+	w := &waiter{ctx, op, make(chan error, 1)}
+	g.mu.Lock()
+	g.waiting = append(g.waiting, w)
+	g.start()
+	g.mu.Unlock()
+
+	select {
+	case err := <-w.done:
+		var p panicError
+		switch {
+		case errors.Is(err, errGroupFailed), errors.Is(err, errRecreated):
+			return g.DB.Update(ctx, op)
+		case errors.As(err, &p):
+			panic(p.value)
+		}
+		return err
+	case <-ctx.Done():
+		return g.leave(w)
+	}
+}
+
+// leave handles a canceled caller. Once its update has been sent, the outcome is Unknown.
+func (g *group) leave(w *waiter) error {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if i := slices.Index(g.waiting, w); i >= 0 {
+		g.waiting = slices.Delete(g.waiting, i, i+1)
+		return Unavailable(context.Cause(w.ctx))
+	}
+	return Unconfirmed(context.Cause(w.ctx))
+}
+
+// start dispatches waiting updates to free lanes. An additional lane is used only for a full batch,
+// because a commit costs the database more than its rows do. The caller must hold g.mu.
+func (g *group) start() {
+	for g.busy < g.config.Lanes && len(g.waiting) > 0 && (g.busy == 0 || len(g.waiting) >= g.config.Max) {
+		n := min(len(g.waiting), g.config.Max)
+		ws := slices.Clone(g.waiting[:n])
+		g.waiting = slices.Delete(g.waiting, 0, n)
+		g.busy++
+		go func() {
+			g.run(ws)
+			g.mu.Lock()
+			g.busy--
+			g.start()
+			g.mu.Unlock()
+		}()
+	}
+}
+
+func (g *group) run(ws []*waiter) {
+	ctx, cancel := groupContext(ws)
+	defer cancel()
+	if ws = g.speculate(ctx, ws); len(ws) == 0 {
+		return
+	}
+
+	b := newBatch(opsOf(ws))
+	err := g.DB.Update(ctx, b.Op())
+	if err == nil && g.config.WriteSpeculative != nil {
+		b.Committed(&g.recent)
+	}
+	if err != nil && core.OutcomeOf(err) == core.NotDone {
+		err = errGroupFailed
+	}
+
+	for i, w := range ws {
+		w.done <- cmp.Or(err, b.Err(i))
+	}
+}
+
+// speculate commits the updates that need no database read and returns the remaining waiters.
+func (g *group) speculate(ctx context.Context, ws []*waiter) []*waiter {
+	if g.config.WriteSpeculative == nil || !g.recent.Trusted() {
+		return ws
+	}
+
+	b := newBatch(opsOf(ws))
+	writes, included := b.Speculate(g.config.Instance, &g.recent)
+	if !slices.Contains(included, true) {
+		return ws
+	}
+
+	var err error
+	if len(writes) > 0 {
+		err = g.config.WriteSpeculative(ctx, writes)
+		g.recent.Learn(err == nil)
+	}
+	if raced(err) || core.OutcomeOf(err) == core.NotDone {
+		return ws
+	}
+	if err == nil {
+		b.Committed(&g.recent)
+	}
+
+	var others []*waiter
+	for i, w := range ws {
+		if included[i] {
+			w.done <- err
+		} else {
+			others = append(others, w)
+		}
+	}
+	return others
+}
+
+func opsOf(ws []*waiter) []Op {
+	ops := make([]Op, len(ws))
+	for i, w := range ws {
+		ops[i] = w.op
+	}
+	return ops
+}
+
+// groupContext returns a context with the latest deadline of any waiter.
+func groupContext(ws []*waiter) (context.Context, context.CancelFunc) {
+	ctx := context.WithoutCancel(ws[0].ctx)
+	var last time.Time
+	for _, w := range ws {
+		until, ok := w.ctx.Deadline()
+		if !ok {
+			return context.WithCancel(ctx)
+		}
+		if until.After(last) {
+			last = until
+		}
+	}
+	return context.WithDeadline(ctx, last)
+}

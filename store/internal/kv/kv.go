@@ -1,0 +1,87 @@
+// Package kv encodes keys and rows as strings for key-value stores.
+package kv
+
+import (
+	"encoding/json"
+	"time"
+	"unicode/utf8"
+
+	"github.com/retryproof/retryproof/store"
+)
+
+// Key returns the table name, a colon, and the primary key as a JSON array.
+func Key(k store.Key) string {
+	values := make([]any, k.Table.Key)
+	for i, v := range k.Values() {
+		if values[i] = v.Text; v.Kind == store.Integer {
+			values[i] = v.Int
+		}
+	}
+	return k.Table.Name + ":" + jsonOf(values)
+}
+
+// column is a non-NULL value. Bytes is used for data that is not valid UTF-8.
+type column struct {
+	Int   int64  `json:"n,omitempty"`
+	Text  string `json:"t,omitempty"`
+	Bytes []byte `json:"b,omitempty"`
+}
+
+// Encode returns row as a JSON object, or "" if row is nil. Fields are keyed by column name so that
+// different application versions can share the data.
+func Encode(s *store.Schema, row store.Row) string {
+	if row == nil {
+		return ""
+	}
+	columns := map[string]column{}
+	for i, v := range row {
+		switch {
+		case v.Kind == store.Null:
+		case utf8.ValidString(v.Text):
+			columns[s.Columns[i].Name] = column{Int: v.Int, Text: v.Text}
+		default:
+			columns[s.Columns[i].Name] = column{Bytes: []byte(v.Text)}
+		}
+	}
+	return jsonOf(columns)
+}
+
+// Decode is the inverse of Encode.
+func Decode(s *store.Schema, text string) (store.Row, error) {
+	if text == "" {
+		return nil, nil
+	}
+	var columns map[string]column
+	if err := json.Unmarshal([]byte(text), &columns); err != nil {
+		return nil, store.Invalid("store: row in table " + s.Name + " is not valid JSON")
+	}
+	row := make(store.Row, len(s.Columns))
+	for i, c := range s.Columns {
+		v, there := columns[c.Name]
+		if there || c.Kind == store.String {
+			row[i] = store.Value{Kind: c.Kind, Int: v.Int, Text: v.Text + string(v.Bytes)}
+		}
+	}
+	return row, nil
+}
+
+func jsonOf(v any) string {
+	b, _ := json.Marshal(v) // Cannot fail for strings, integers and bytes.
+	return string(b)
+}
+
+// grace extends every TTL, because readers check expiry against their own clocks.
+const grace = time.Minute
+
+// TTL returns how long after now the written row must be kept, or 0 if it never expires.
+func TTL(w store.Write, now time.Time) time.Duration {
+	e := w.Key.Table.Expiry
+	if e == nil || w.Row == nil {
+		return 0
+	}
+	at := w.Row[w.Key.Table.Order(e.Index)[0]]
+	if at.Kind == store.Null {
+		return 0
+	}
+	return max(0, time.UnixMicro(at.Int).Add(e.After).Sub(now)) + grace
+}
