@@ -13,7 +13,7 @@ import (
 
 // ProblemBase precedes a code in the "type" of every problem document of this
 // module. The URLs are stable names.
-const ProblemBase = "https://retryproof.dev/problems/"
+const ProblemBase = "https://github.com/retryproof/retryproof/blob/main/docs/reference/errors.md#"
 
 // ProblemType is the media type of a problem document (RFC 9457).
 const ProblemType = "application/problem+json"
@@ -40,12 +40,6 @@ type Problem struct {
 	Home string `json:"home,omitempty"`
 	// RetryAfter is the Retry-After header again, in seconds; 0 says nothing.
 	RetryAfter int `json:"retry_after,omitempty"`
-}
-
-// closesKey reports that the server says that nothing was done under the key and nothing ever
-// will be, whatever was sent with it.
-func (p Problem) closesKey() bool {
-	return p.Code == retryproof.CodeVoid || p.Code == retryproof.CodeKeyReused && p.FirstState == effect.Failed
 }
 
 // problemKind is what each code looks like over HTTP.
@@ -126,19 +120,6 @@ func ParseProblem(body []byte) (Problem, bool) {
 		return Problem{}, false
 	}
 	return p, p.Type != "" || p.Title != "" || p.Code != ""
-}
-
-// ReadProblem reads the problem document of an answer and leaves the body as it
-// was: whoever reads it afterwards gets every byte.
-func ReadProblem(resp *http.Response) (Problem, bool) {
-	if !isProblem(resp.Header) || resp.Body == nil {
-		return Problem{}, false
-	}
-	head, err := peek(resp, maxHeldBytes)
-	if err != nil {
-		return Problem{}, false
-	}
-	return ParseProblem(head)
 }
 
 func isProblem(h http.Header) bool {

@@ -60,7 +60,7 @@ func httpStatus(code int32) int {
 // and RetryInfo.
 func refusal(code int32, reason, message string, retryAfter time.Duration) Reply {
 	s := &spb.Status{Code: code, Message: message}
-	details := []proto.Message{&errdetails.ErrorInfo{Reason: reason, Domain: "retryproof.dev"}}
+	details := []proto.Message{&errdetails.ErrorInfo{Reason: reason, Domain: "github.com/retryproof/retryproof"}}
 	if retryAfter > 0 {
 		details = append(details, &errdetails.RetryInfo{RetryDelay: durationpb.New(retryAfter)})
 	}

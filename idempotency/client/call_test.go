@@ -1,4 +1,4 @@
-package idempotency_test
+package client_test
 
 import (
 	"bytes"
@@ -14,34 +14,35 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/idempotency"
+	"github.com/retryproof/retryproof/idempotency/client"
 )
 
-// plain hides that a reader could be read again.
+// plain hides the reader's type, so that http.NewRequest does not set GetBody.
 func plain(text string) io.Reader { return struct{ io.Reader }{strings.NewReader(text)} }
 
-func TestABodyOfAnotherLengthThanAnnouncedIsNotSent(t *testing.T) {
+func TestTransport_RejectsWrongContentLengthAndTrailers(t *testing.T) {
 	t.Parallel()
 	for name, change := range map[string]func(*http.Request){
-		"cut":      func(r *http.Request) { r.ContentLength = 10 },
-		"too long": func(r *http.Request) { r.ContentLength = 3 },
-		"longer than is kept, and cut": func(r *http.Request) {
+		"truncated": func(r *http.Request) { r.ContentLength = 10 },
+		"too long":  func(r *http.Request) { r.ContentLength = 3 },
+		"over MaxBody and truncated": func(r *http.Request) {
 			r.ContentLength = 2000
 		},
 		"trailers": func(r *http.Request) { r.Trailer = http.Header{"X-Sum": {"1"}} },
 	} {
-		s := newSender(t, idempotency.ClientConfig{MaxBody: 1000}, status(201))
+		s := newSender(t, client.Config{MaxBody: 1000}, status(201))
 		r, _ := http.NewRequest(http.MethodPost, "https://api.example.com/", plain("12345"))
 		change(r)
 		_, err := s.transport.RoundTrip(r)
 		if retryproof.CodeOf(err) != retryproof.CodeInvalid || retryproof.OutcomeOf(err) != retryproof.NotDone || len(s.script.keys) != 0 || len(s.pending()) != 0 {
-			t.Errorf("%s: got %v after %d sends, want a refusal and nothing journaled", name, err, len(s.script.keys))
+			t.Errorf("%s: got %v after %d sends, want a rejection and nothing journaled", name, err, len(s.script.keys))
 		}
 	}
 }
 
-func TestEverySendHasTheLengthOfItsBody(t *testing.T) {
+func TestTransport_SetsContentLength(t *testing.T) {
 	t.Parallel()
-	s := newSender(t, idempotency.ClientConfig{}, broken, func(r *http.Request) (*http.Response, error) {
+	s := newSender(t, client.Config{}, broken, func(r *http.Request) (*http.Response, error) {
 		if r.ContentLength != 5 || r.TransferEncoding != nil {
 			t.Errorf("got length %d and %v, want 5 and no encoding", r.ContentLength, r.TransferEncoding)
 		}
@@ -54,22 +55,21 @@ func TestEverySendHasTheLengthOfItsBody(t *testing.T) {
 	}
 }
 
-func TestABodyUpToMaxBodyIsKeptInMemory(t *testing.T) {
+func TestTransport_BuffersBodyUpToMaxBody(t *testing.T) {
 	t.Parallel()
-	s := newSender(t, idempotency.ClientConfig{MaxBody: int64(len(pay))}, broken, status(201))
+	s := newSender(t, client.Config{MaxBody: int64(len(pay))}, broken, status(201))
 	r, _ := http.NewRequest(http.MethodPost, "https://api.example.com/", strings.NewReader(pay))
-	r.GetBody = func() (io.ReadCloser, error) { return nil, errors.New("asked for again") }
+	r.GetBody = func() (io.ReadCloser, error) { return nil, errors.New("unexpected GetBody call") }
 	if _, err := s.transport.RoundTrip(r); err != nil || len(s.script.bodies) != 2 || s.script.bodies[1] != pay {
 		t.Errorf("got %v and %q, want the body twice", err, s.script.bodies)
 	}
 }
 
-// case 27
-func TestABodyThatCannotBeHadAgainEndsTheCall(t *testing.T) {
+func TestTransport_GetBodyFailureEndsCall(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		steps   []step
-		have    int // how often the body can be had; the first is for the fingerprint
+		have    int // successful GetBody calls; the first is for the fingerprint
 		want    retryproof.Outcome
 		pending int
 	}{
@@ -77,7 +77,7 @@ func TestABodyThatCannotBeHadAgainEndsTheCall(t *testing.T) {
 		"after a lost one":      {[]step{broken}, 2, retryproof.Unknown, 1},
 		"after a 429":           {[]step{status(429)}, 2, retryproof.NotDone, 0},
 	} {
-		s := newSender(t, idempotency.ClientConfig{MaxBody: 10}, c.steps...)
+		s := newSender(t, client.Config{MaxBody: 10}, c.steps...)
 		n := 0
 		r, _ := http.NewRequest(http.MethodPost, "https://api.example.com/", bytes.NewReader([]byte(pay)))
 		get := r.GetBody
@@ -94,7 +94,7 @@ func TestABodyThatCannotBeHadAgainEndsTheCall(t *testing.T) {
 	}
 }
 
-func TestAHeadWithAKeyIsAnswered(t *testing.T) {
+func TestTransport_KeyedHeadCompletes(t *testing.T) {
 	t.Parallel()
 	n := 0
 	srv := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
@@ -102,7 +102,7 @@ func TestAHeadWithAKeyIsAnswered(t *testing.T) {
 		w.Header().Set("Content-Length", "5")
 	}))
 	t.Cleanup(srv.Close)
-	transport, err := idempotency.NewTransport(idempotency.ClientConfig{Methods: []string{http.MethodHead}})
+	transport, err := client.NewTransport(client.Config{Methods: []string{http.MethodHead}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -119,10 +119,10 @@ func TestAHeadWithAKeyIsAnswered(t *testing.T) {
 	}
 }
 
-func TestTryTimeoutBoundsOneSend(t *testing.T) {
+func TestTransport_TryTimeoutLimitsOneSend(t *testing.T) {
 	t.Parallel()
 	var s *sender
-	s = newSender(t, idempotency.ClientConfig{TryTimeout: 5 * time.Second}, func(r *http.Request) (*http.Response, error) {
+	s = newSender(t, client.Config{TryTimeout: 5 * time.Second}, func(r *http.Request) (*http.Response, error) {
 		return nil, s.clock.Sleep(r.Context(), time.Hour)
 	}, status(201))
 	if code, err := s.post("i", pay); code != 201 || err != nil {
@@ -133,12 +133,11 @@ func TestTryTimeoutBoundsOneSend(t *testing.T) {
 	}
 }
 
-// case 27
-func TestADefiniteAnswerIsNotedAlthoughTheCallerHasGone(t *testing.T) {
+func TestTransport_RecordsOutcomeAfterCancel(t *testing.T) {
 	t.Parallel()
 	j := openJournal(t, filepath.Join(t.TempDir(), "j"))
-	ctx, leave := context.WithCancel(idempotency.WithIntent(context.Background(), "i"))
-	s := newSender(t, idempotency.ClientConfig{Journal: j}, func(r *http.Request) (*http.Response, error) {
+	ctx, leave := context.WithCancel(client.WithIntent(context.Background(), "i"))
+	s := newSender(t, client.Config{Journal: j}, func(r *http.Request) (*http.Response, error) {
 		leave()
 		return status(201)(r)
 	})
@@ -148,100 +147,97 @@ func TestADefiniteAnswerIsNotedAlthoughTheCallerHasGone(t *testing.T) {
 	}
 }
 
-// case 27
-func TestAnAnswerShorterThanItsLengthIsNone(t *testing.T) {
+func TestTransport_RetriesShortResponse(t *testing.T) {
 	t.Parallel()
 	short := func(r *http.Request) (*http.Response, error) {
 		resp, err := status(201)(r)
 		resp.ContentLength = 10
 		return resp, err
 	}
-	s := newSender(t, idempotency.ClientConfig{MaxTries: 2}, short, short)
+	s := newSender(t, client.Config{MaxTries: 2}, short, short)
 	if _, err := s.post("i", pay); !errors.Is(err, io.ErrUnexpectedEOF) || len(s.script.keys) != 2 || len(s.pending()) != 1 {
 		t.Errorf("got %v after %d sends, want it sent again and the key kept", err, len(s.script.keys))
 	}
 }
 
-// case 27
-func TestAWhole429OfAnyHeldSizeLeavesNoDoubt(t *testing.T) {
+func TestTransport_Complete429LeavesNoDoubt(t *testing.T) {
 	t.Parallel()
-	s := newSender(t, idempotency.ClientConfig{}, answer(429, "text/plain", strings.Repeat("x", 64<<10)), status(404), status(404))
+	s := newSender(t, client.Config{}, respond(429, "text/plain", strings.Repeat("x", 64<<10)), status(404), status(404))
 	for range 2 {
 		_, _ = s.post("i", pay)
 	}
 	if k := s.script.keys; len(k) != 3 || k[1] == k[2] {
-		t.Errorf("got %q, want the key let go by the 404", k)
+		t.Errorf("got %q, want the key released by the 404", k)
 	}
 }
 
-// case 27
-func TestAPendingCallIsResumedUnderItsEntrysName(t *testing.T) {
+func TestTransport_ResumesAnonymousIntent(t *testing.T) {
 	t.Parallel()
-	journals(t, func(t *testing.T, j idempotency.Journal) {
-		s := newSender(t, idempotency.ClientConfig{Journal: j, MaxTries: 1}, broken)
+	journals(t, func(t *testing.T, j client.Journal) {
+		s := newSender(t, client.Config{Journal: j, MaxTries: 1}, broken)
 		_, _ = s.post("", pay)
 		list := s.pending()
-		again := newSender(t, idempotency.ClientConfig{Journal: j, MaxTries: 1, Rand: &counter{1000}}, broken, status(201))
+		again := newSender(t, client.Config{Journal: j, MaxTries: 1, Rand: &counter{1000}}, broken, status(201))
 		for range 2 {
 			_, _ = again.post(list[0].Intent, pay)
 		}
-		if got, want := again.script.one(t), s.script.one(t); got != want || len(again.pending()) != 0 {
+		if got, want := again.script.onlyKey(t), s.script.onlyKey(t); got != want || len(again.pending()) != 0 {
 			t.Errorf("got %q, pending %v, want the first key and none", got, again.pending())
 		}
 		for _, name := range []string{list[0].Intent, "key:mine"} { // it is not pending any more
 			if _, err := again.post(name, pay); retryproof.CodeOf(err) != retryproof.CodeInvalid || len(again.script.keys) != 2 {
-				t.Errorf("got %v, want the name refused and nothing sent", err)
+				t.Errorf("got %v, want the name rejected and nothing sent", err)
 			}
 		}
 	})
 }
 
-func TestAPendingCallIsNotResumedWithAnotherKeyOrBody(t *testing.T) {
+func TestTransport_ResumeRejectsDifferentKeyOrBody(t *testing.T) {
 	t.Parallel()
-	s := newSender(t, idempotency.ClientConfig{MaxTries: 1}, broken)
+	s := newSender(t, client.Config{MaxTries: 1}, broken)
 	_, _ = s.post("", pay)
 	name := s.pending()[0].Intent
 	if _, err := s.post(name, `{"amount":3500}`); retryproof.CodeOf(err) != retryproof.CodeKeyReused {
-		t.Errorf("got %v, want another body refused", err)
+		t.Errorf("got %v, want another body rejected", err)
 	}
-	r, _ := http.NewRequestWithContext(idempotency.WithIntent(context.Background(), name), http.MethodPost, "https://api.example.com/", strings.NewReader(pay))
+	r, _ := http.NewRequestWithContext(client.WithIntent(context.Background(), name), http.MethodPost, "https://api.example.com/", strings.NewReader(pay))
 	r.Header.Set(idempotency.HeaderKey, "another")
 	if _, err := s.transport.RoundTrip(r); retryproof.CodeOf(err) != retryproof.CodeKeyReused || len(s.script.keys) != 1 {
-		t.Errorf("got %v, want another key refused", err)
+		t.Errorf("got %v, want another key rejected", err)
 	}
 }
 
-// A request that a redirect answers brings the key of the first; when the intent has
-// another one by then, it must not be sent under that entry.
-func TestARedirectDoesNotCarryAnOldKeyIntoANewEntry(t *testing.T) {
+// A redirected request carries the original key. It must not be sent if the intent has since been
+// given a new key.
+func TestTransport_RedirectRejectsStaleKey(t *testing.T) {
 	t.Parallel()
-	s := newSender(t, idempotency.ClientConfig{MaxTries: 1}, func(r *http.Request) (*http.Response, error) {
+	s := newSender(t, client.Config{MaxTries: 1}, func(r *http.Request) (*http.Response, error) {
 		resp, err := status(307, "Location", "/there")(r)
 		r.Header.Set(idempotency.HeaderKey, "K1")
 		return resp, err
 	})
-	ctx := idempotency.WithIntent(context.Background(), "i")
+	ctx := client.WithIntent(context.Background(), "i")
 	r, _ := http.NewRequestWithContext(ctx, http.MethodPost, "https://api.example.com/", strings.NewReader(pay))
 	r.Header.Set(idempotency.HeaderKey, "K1")
 	resp, err := s.transport.RoundTrip(r)
 	if err != nil {
 		t.Fatal(err)
 	}
-	open1, _ := open(t, s.journal, entry("i", "K2", start)) // somebody else lets it go, and starts over
-	save(t, s.journal, open1, idempotency.EntryLetGo)
+	open1, _ := open(t, s.journal, entry("i", "K2", start)) // another process releases the key and starts again
+	save(t, s.journal, open1, client.EntryReleased)
 	open(t, s.journal, entry("i", "K2", start))
 	r, _ = http.NewRequestWithContext(ctx, http.MethodPost, "https://api.example.com/there", strings.NewReader(pay))
 	r.Header.Set(idempotency.HeaderKey, "K1")
 	r.Response = resp
 	if _, err := s.transport.RoundTrip(r); retryproof.CodeOf(err) != retryproof.CodeKeyReused || len(s.script.keys) != 1 {
-		t.Errorf("got %v after %d sends, want it refused", err, len(s.script.keys))
+		t.Errorf("got %v after %d sends, want it rejected", err, len(s.script.keys))
 	}
 }
 
-func TestAnotherQueryUnderOneIntentIsRefused(t *testing.T) {
+func TestTransport_RejectsDifferentQueryForIntent(t *testing.T) {
 	t.Parallel()
-	s := newSender(t, idempotency.ClientConfig{MaxTries: 1}, broken, broken, broken)
-	ctx := idempotency.WithIntent(t.Context(), "i")
+	s := newSender(t, client.Config{MaxTries: 1}, broken, broken, broken)
+	ctx := client.WithIntent(t.Context(), "i")
 	for _, c := range []struct {
 		query string
 		want  retryproof.Code
@@ -249,6 +245,41 @@ func TestAnotherQueryUnderOneIntentIsRefused(t *testing.T) {
 		_, err := s.transport.RoundTrip(httptest.NewRequestWithContext(ctx, http.MethodPost, "https://api.example.com/pay?"+c.query, nil))
 		if got := retryproof.CodeOf(err); got != c.want {
 			t.Errorf("%s: got %q, want %q", c.query, got, c.want)
+		}
+	}
+}
+
+func TestTransport_PrefersWaitOnlyWhenInDoubt(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		first  step
+		prefer string
+		tries  time.Duration
+		want   string
+	}{
+		"after a lost reply":      {broken, "", 0, "wait=15"},
+		"after a 429":             {status(429), "", 0, ""},
+		"caller sets wait":        {broken, "return=minimal, wait=3", 0, "return=minimal, wait=3"},
+		"with another preference": {broken, "return=minimal", 0, "return=minimal|wait=15"},
+		"with no time for it":     {broken, "", 1500 * time.Millisecond, ""},
+	} {
+		var got []string
+		last := func(r *http.Request) (*http.Response, error) {
+			got = r.Header.Values("Prefer")
+			return status(201)(r)
+		}
+		s := newSender(t, client.Config{TryTimeout: c.tries}, func(r *http.Request) (*http.Response, error) {
+			if sent := r.Header.Get("Prefer"); sent != c.prefer {
+				t.Errorf("%s: the first send prefers %q, want %q", name, sent, c.prefer)
+			}
+			return c.first(r)
+		}, last)
+		r := httptest.NewRequest(http.MethodPost, "https://api.example.com/", io.NopCloser(strings.NewReader(pay)))
+		if c.prefer != "" {
+			r.Header.Set("Prefer", c.prefer)
+		}
+		if _, err := s.transport.RoundTrip(r); err != nil || strings.Join(got, "|") != c.want {
+			t.Errorf("%s: got %q and %v, want %q", name, got, err, c.want)
 		}
 	}
 }

@@ -1,6 +1,4 @@
-package idempotency
-
-// The bodies of a client's call: the request's is sent many times, the answer's is looked into and watched to its end.
+package client
 
 import (
 	"bytes"
@@ -14,6 +12,8 @@ import (
 	"sync"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/idempotency"
+	"github.com/retryproof/retryproof/idempotency/internal/httpx"
 )
 
 // replayBody is a request body that can be sent any number of times: from memory,
@@ -46,39 +46,57 @@ func (b replayBody) digest() (string, error) {
 	return hex.EncodeToString(h.Sum(nil)), err
 }
 
-// bodyOf takes the request's body over and closes it.
+// bodyOf consumes and closes the request body.
 func (t *Transport) bodyOf(r *http.Request) (replayBody, error) {
 	if len(r.Trailer) > 0 {
 		if r.Body != nil {
 			_ = r.Body.Close()
 		}
-		return replayBody{}, retryproof.Reject(retryproof.CodeInvalid, "a request with trailers could not be sent twice alike; nothing was sent", nil)
+		return replayBody{}, notSent(retryproof.CodeInvalid, "requests with trailers cannot be retried", nil)
 	}
 	if r.Body == nil || r.Body == http.NoBody {
 		return replayBody{}, nil
 	}
+
 	limit := t.config.MaxBody
 	if r.GetBody != nil && r.ContentLength > limit {
 		return replayBody{streamed: true, get: r.GetBody}, r.Body.Close()
 	}
+
 	text, err := io.ReadAll(io.LimitReader(r.Body, limit+1))
 	if err = errors.Join(err, r.Body.Close()); err != nil {
-		return replayBody{}, retryproof.Reject(retryproof.CodeInvalid, "the request's body could not be read; nothing was sent", err)
+		return replayBody{}, notSent(retryproof.CodeInvalid, "the request body could not be read", err)
 	}
-	if n := int64(len(text)); r.ContentLength > 0 && n != r.ContentLength && (n <= limit || r.ContentLength <= limit) {
-		return replayBody{}, retryproof.Reject(retryproof.CodeInvalid, "the request's body is not as long as its Content-Length says; nothing was sent", nil)
+
+	n := int64(len(text))
+	if r.ContentLength > 0 && n != r.ContentLength && (n <= limit || r.ContentLength <= limit) {
+		return replayBody{}, notSent(retryproof.CodeInvalid, "the request body does not match Content-Length", nil)
 	}
-	if int64(len(text)) <= limit {
+	if n <= limit {
 		return replayBody{bytes: text}, nil
 	}
 	if r.GetBody != nil {
 		return replayBody{streamed: true, get: r.GetBody}, nil
 	}
-	return replayBody{}, retryproof.Reject(retryproof.CodeTooLarge,
-		"the request's body is larger than MaxBody and has no GetBody, so it could not be sent twice; nothing was sent", nil)
+	return replayBody{}, notSent(retryproof.CodeTooLarge,
+		"a request body larger than Config.MaxBody needs Request.GetBody to be retried", nil)
 }
 
-// peek reads the beginning of an answer's body and puts it back, with the error that it met.
+// readProblem parses the problem details of a response, if any, without consuming its body.
+func readProblem(resp *http.Response) idempotency.Problem {
+	if resp.Body == nil || httpx.MediaType(resp.Header) != idempotency.ProblemType {
+		return idempotency.Problem{}
+	}
+
+	head, err := peek(resp, maxBufferedBytes)
+	if err != nil {
+		return idempotency.Problem{}
+	}
+	problem, _ := idempotency.ParseProblem(head)
+	return problem
+}
+
+// peek reads up to limit bytes of a response body. Later reads see the same bytes and error.
 func peek(resp *http.Response, limit int64) ([]byte, error) {
 	head, err := io.ReadAll(io.LimitReader(resp.Body, limit))
 	resp.Body = struct {
@@ -92,38 +110,38 @@ type errorReader struct{ err error }
 
 func (e errorReader) Read([]byte) (int, error) { return 0, e.err }
 
-// hold reads an answer that is announced as a small one to its end, and puts it
-// back. One that was cut is an error, as if it had not come.
-func hold(resp *http.Response) (whole bool, err error) {
-	if resp.ContentLength < 0 || resp.ContentLength > maxHeldBytes {
+// bufferBody buffers a response body with a small Content-Length, and reports whether it did. A
+// truncated body is an error, like a lost response.
+func bufferBody(resp *http.Response) (complete bool, err error) {
+	if resp.ContentLength < 0 || resp.ContentLength > maxBufferedBytes {
 		return false, nil
 	}
-	head, err := peek(resp, maxHeldBytes+1)
+	head, err := peek(resp, maxBufferedBytes+1)
 	if err == nil && int64(len(head)) < resp.ContentLength {
 		err = io.ErrUnexpectedEOF
 	}
-	return err == nil && len(head) <= maxHeldBytes, err
+	return err == nil && len(head) <= maxBufferedBytes, err
 }
 
-// endingBody tells when a body has come to its end.
-type endingBody struct {
+// eofBody calls a function when a body has been read to its end.
+type eofBody struct {
 	io.ReadCloser
-	ended func() error
+	onEOF func() error
 
-	mu   sync.Mutex // held by a Read
-	over bool       // ended or broken
-	err  error      // of ended
+	mu       sync.Mutex // held during Read
+	finished bool       // Read has returned io.EOF or another error
+	err      error      // the result of the callback
 }
 
-// Read reads, and returns ended's error in place of io.EOF.
-func (b *endingBody) Read(p []byte) (int, error) {
+// Read returns the callback's error, if any, in place of io.EOF.
+func (b *eofBody) Read(p []byte) (int, error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	n, err := b.ReadCloser.Read(p)
-	if err != nil && !b.over {
-		b.over = true
+	if err != nil && !b.finished {
+		b.finished = true
 		if err == io.EOF {
-			b.err = b.ended()
+			b.err = b.onEOF()
 		}
 	}
 	if err == io.EOF && b.err != nil {
@@ -132,16 +150,16 @@ func (b *endingBody) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// Close looks for the end first, for callers who stop reading where their JSON
-// stops; not while a Read waits, which it is there to stop.
-func (b *endingBody) Close() error {
-	over := true
+// Close first drains the body, because JSON decoders stop before io.EOF. It does not drain while
+// a Read is blocked, since Close must interrupt that Read.
+func (b *eofBody) Close() error {
+	finished := true
 	if b.mu.TryLock() {
-		over = b.over
+		finished = b.finished
 		b.mu.Unlock()
 	}
-	if !over {
-		_, _ = io.CopyN(io.Discard, b, maxHeldBytes) // Read notes how it ends
+	if !finished {
+		_, _ = io.CopyN(io.Discard, b, maxBufferedBytes) // Read records the result
 	}
 	err := b.ReadCloser.Close()
 	if b.mu.TryLock() {
@@ -151,7 +169,7 @@ func (b *endingBody) Close() error {
 	return err
 }
 
-// cancelBody ends the send's context with its body.
+// cancelBody cancels the context of a send when its body is closed.
 type cancelBody struct {
 	io.ReadCloser
 	cancel context.CancelFunc

@@ -1,4 +1,4 @@
-package idempotency_test
+package client_test
 
 import (
 	"context"
@@ -12,33 +12,33 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/idempotency"
+	"github.com/retryproof/retryproof/idempotency/client"
 )
 
-// fateCase is an answer and what becomes of the intent: the server's mark on it, no
-// mark and no doubt, no mark and an earlier send in doubt. The JavaScript client is
-// held to the same list.
-type fateCase struct {
+// dispositionCase is a response and the expected state of the intent when the response is stored (Marked),
+// not stored (Clean), or not stored after a lost send (Doubt). The JavaScript tests share the cases.
+type dispositionCase struct {
 	Name, Type, Body, Marked, Clean, Doubt, Strict string
 	Status                                         int
 	Headers                                        map[string]string
 	LeavesDoubt                                    bool
 }
 
-func fateCases(t *testing.T) []fateCase {
+func dispositionCases(t *testing.T) []dispositionCase {
 	t.Helper()
-	text, err := os.ReadFile("../js/fate.cases.json")
+	text, err := os.ReadFile("../../js/fate.cases.json")
 	if err != nil {
 		t.Fatal(err)
 	}
-	var list []fateCase
+	var list []dispositionCase
 	if err := json.Unmarshal(text, &list); err != nil || len(list) < 50 {
 		t.Fatalf("got %d cases and %v, want the list", len(list), err)
 	}
 	return list
 }
 
-// step answers as the case says, with a length that is announced or not.
-func (c fateCase) step(length int64, header ...string) step {
+// step returns the case's response with the given Content-Length (-1 for none).
+func (c dispositionCase) step(length int64, header ...string) step {
 	if c.Status == 0 {
 		return broken
 	}
@@ -55,42 +55,40 @@ func (c fateCase) step(length int64, header ...string) step {
 	}
 }
 
-// outcome is what the journal says of the intent "i": the words of the list, of which
-// three let the key go.
+// outcome returns the journal state of the intent "i" and its number of calls in doubt.
 func outcome(t *testing.T, s *sender) (string, int) {
 	t.Helper()
-	got, made := open(t, s.journal, entry("i", "K2", start))
+	got, created := open(t, s.journal, entry("i", "K2", start))
 	switch {
-	case made:
-		return "let go", 0
-	case got.State == idempotency.EntryDone:
-		return "done", got.Doubtful
+	case created:
+		return "released", 0
+	case got.State == client.EntryDone:
+		return "done", got.InDoubt
 	}
-	return "pending", got.Doubtful
+	return "pending", got.InDoubt
 }
 
 func wantOutcome(t *testing.T, name string, s *sender, want string) {
 	t.Helper()
 	if want != "done" && want != "pending" {
-		want = "let go"
+		want = "released"
 	}
 	if got, _ := outcome(t, s); got != want {
 		t.Errorf("%s: got %s, want %s", name, got, want)
 	}
 }
 
-// case 27
-func TestBothClientsJudgeEveryAnswerAlike(t *testing.T) {
+func TestDisposition_MatchesJavaScriptClient(t *testing.T) {
 	t.Parallel()
 	marks := [][]string{{idempotency.HeaderReplayed, "true"}, {idempotency.HeaderExpires, "Wed, 04 Mar 2026 05:06:07 GMT"}, {"Idempotent-Replayed", "true"}}
-	for _, c := range fateCases(t) {
+	for _, c := range dispositionCases(t) {
 		for _, length := range []int64{int64(len(c.Body)), -1} {
-			once := idempotency.ClientConfig{MaxTries: 1}
+			once := client.Config{MaxTries: 1}
 			s := newSender(t, once, c.step(length))
 			_, _ = s.post("i", pay)
-			got, doubtful := outcome(t, s)
-			if got == "pending" && (doubtful == 1) != c.LeavesDoubt {
-				t.Errorf("%s: got doubt %d, want doubt %v", c.Name, doubtful, c.LeavesDoubt)
+			got, inDoubt := outcome(t, s)
+			if got == "pending" && (inDoubt == 1) != c.LeavesDoubt {
+				t.Errorf("%s: got doubt %d, want doubt %v", c.Name, inDoubt, c.LeavesDoubt)
 			}
 			s = newSender(t, once, c.step(length))
 			_, _ = s.post("i", pay)
@@ -100,7 +98,7 @@ func TestBothClientsJudgeEveryAnswerAlike(t *testing.T) {
 			_, _ = s.post("i", pay)
 			_, _ = s.post("i", pay)
 			wantOutcome(t, c.Name+" after a lost call", s, c.Doubt)
-			s = newSender(t, idempotency.ClientConfig{MaxTries: 2}, broken, c.step(length))
+			s = newSender(t, client.Config{MaxTries: 2}, broken, c.step(length))
 			_, _ = s.post("i", pay)
 			wantOutcome(t, c.Name+" after a lost send", s, c.Doubt)
 
@@ -108,15 +106,15 @@ func TestBothClientsJudgeEveryAnswerAlike(t *testing.T) {
 			if c.Strict != "" {
 				strict = c.Strict
 			}
-			s = newSender(t, idempotency.ClientConfig{MaxTries: 1, Disposition: idempotency.StrictDisposition}, c.step(length))
+			s = newSender(t, client.Config{MaxTries: 1, Strict: true}, c.step(length))
 			_, _ = s.post("i", pay)
 			wantOutcome(t, c.Name+" strictly", s, strict)
 			for _, mark := range marks {
 				if c.Status == 0 {
 					continue
 				}
-				for _, rule := range []func(*http.Response, idempotency.Problem) idempotency.Disposition{idempotency.DefaultDisposition, idempotency.StrictDisposition} {
-					s = newSender(t, idempotency.ClientConfig{MaxTries: 1, Disposition: rule}, broken, c.step(length, mark...))
+				for _, strict := range []bool{false, true} {
+					s = newSender(t, client.Config{MaxTries: 1, Strict: strict}, broken, c.step(length, mark...))
 					_, _ = s.post("i", pay)
 					_, _ = s.post("i", pay)
 					wantOutcome(t, c.Name+" with "+mark[0], s, c.Marked)
@@ -126,36 +124,34 @@ func TestBothClientsJudgeEveryAnswerAlike(t *testing.T) {
 	}
 }
 
-// case 27
-func TestAPageOfAHotelsNetworkKeepsTheKeyAndIsNotAskedAgain(t *testing.T) {
+func TestDisposition_CaptivePortalKeepsKey(t *testing.T) {
 	t.Parallel()
-	for _, portal := range []step{status(302, "Location", "/login"), answer(200, "text/html", "<h1>Sign in</h1>")} {
-		s := newSender(t, idempotency.ClientConfig{MaxTries: 3}, broken, portal, status(201))
+	for _, portal := range []step{status(302, "Location", "/login"), respond(200, "text/html", "<h1>Sign in</h1>")} {
+		s := newSender(t, client.Config{MaxTries: 3}, broken, portal, status(201))
 		if _, err := s.post("i", pay); err != nil || len(s.script.keys) != 2 {
 			t.Errorf("got %v after %d sends, want the page after two", err, len(s.script.keys))
 		}
 		if code, err := s.post("i", pay); code != 201 || err != nil || len(s.pending()) != 0 {
 			t.Errorf("got %d %v, want 201", code, err)
 		}
-		s.script.one(t)
+		s.script.onlyKey(t)
 	}
 }
 
-// case 27
-func TestAStateThatIsNotFinalIsAskedForAgain(t *testing.T) {
+func TestDisposition_NonFinalStateIsRetried(t *testing.T) {
 	t.Parallel()
-	s := newSender(t, idempotency.ClientConfig{}, state(200, "PROCESSING"), answer(200, "application/json", `{"id":`), state(200, "SUCCEEDED"))
+	s := newSender(t, client.Config{}, state(200, "PROCESSING"), respond(200, "application/json", `{"id":`), state(200, "SUCCEEDED"))
 	if code, err := s.post("i", pay); code != 200 || err != nil || len(s.script.keys) != 3 || len(s.pending()) != 0 {
-		t.Errorf("got %d %v after %d sends, want the final answer after three", code, err, len(s.script.keys))
+		t.Errorf("got %d %v after %d sends, want the final response after three", code, err, len(s.script.keys))
 	}
-	s.script.one(t)
+	s.script.onlyKey(t)
 }
 
-func TestWhatIsJudgedIsStillRead(t *testing.T) {
+func TestDisposition_DoesNotConsumeBody(t *testing.T) {
 	t.Parallel()
 	for _, body := range []string{`{"id":"pay_7"}`, `{"id":"` + strings.Repeat("x", 100_000) + `"}`} {
 		for _, length := range []int64{int64(len(body)), -1} {
-			s := newSender(t, idempotency.ClientConfig{}, fateCase{Status: 201, Type: "application/json", Body: body}.step(length))
+			s := newSender(t, client.Config{}, dispositionCase{Status: 201, Type: "application/json", Body: body}.step(length))
 			r, _ := http.NewRequest(http.MethodPost, "https://api.example.com/", strings.NewReader(pay))
 			resp, err := s.transport.RoundTrip(r)
 			if err != nil {
@@ -167,38 +163,37 @@ func TestWhatIsJudgedIsStillRead(t *testing.T) {
 		}
 	}
 	long := `{"state":"PROCESSING","x":"` + strings.Repeat("x", 100_000) + `"}`
-	resp, _ := answer(200, "application/json", long)(nil)
-	if got := idempotency.DefaultDisposition(resp, idempotency.Problem{}); got != idempotency.DispositionAgain {
-		t.Errorf("a long answer: got %d, want %d", got, idempotency.DispositionAgain)
+	resp, _ := respond(200, "application/json", long)(nil)
+	if got := client.Classify(resp); got != client.DispositionRetry {
+		t.Errorf("large body: got %d, want %d", got, client.DispositionRetry)
 	}
-	packed, _ := answer(200, "application/json", "\x1f\x8b", "Content-Encoding", "gzip")(nil)
-	if got := idempotency.DefaultDisposition(packed, idempotency.Problem{}); got != idempotency.DispositionDone {
-		t.Errorf("a packed answer: got %d, want %d", got, idempotency.DispositionDone)
+	compressed, _ := respond(200, "application/json", "\x1f\x8b", "Content-Encoding", "gzip")(nil)
+	if got := client.Classify(compressed); got != client.DispositionDone {
+		t.Errorf("compressed body: got %d, want %d", got, client.DispositionDone)
 	}
 }
 
-// case 27
-func TestAStreamedAnswerMayBeMarkedInItsTrailer(t *testing.T) {
+func TestDisposition_HonorsTrailer(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		status     int
 		kind, body string
 		want       string
 	}{
-		"a page":    {200, "text/html", "<h1>Paid</h1>", "done"},
-		"a decline": {402, "application/json", `{"state":"FAILED"}`, "declined"},
-		"a refusal": {422, "application/json", `{}`, "declined"},
-		"declined":  {200, "application/json", `{"state":"FAILED"}`, "declined"},
-		"no mark":   {402, "text/plain", "quota", "pending"},
+		"a page":      {200, "text/html", "<h1>Paid</h1>", "done"},
+		"a decline":   {402, "application/json", `{"state":"FAILED"}`, "declined"},
+		"a rejection": {422, "application/json", `{}`, "declined"},
+		"declined":    {200, "application/json", `{"state":"FAILED"}`, "declined"},
+		"no mark":     {402, "text/plain", "quota", "pending"},
 	} {
 		streamed := func(r *http.Request) (*http.Response, error) {
-			resp, err := fateCase{Status: c.status, Type: c.kind, Body: c.body}.step(-1)(r)
+			resp, err := dispositionCase{Status: c.status, Type: c.kind, Body: c.body}.step(-1)(r)
 			if name != "no mark" {
 				resp.Trailer = http.Header{idempotency.HeaderExpires: {"Wed, 04 Mar 2026 05:06:07 GMT"}}
 			}
 			return resp, err
 		}
-		s := newSender(t, idempotency.ClientConfig{MaxTries: 2}, broken, streamed)
+		s := newSender(t, client.Config{MaxTries: 2}, broken, streamed)
 		if code, err := s.post("i", pay); code != c.status || err != nil {
 			t.Errorf("%s: got %d %v", name, code, err)
 		}
@@ -206,31 +201,30 @@ func TestAStreamedAnswerMayBeMarkedInItsTrailer(t *testing.T) {
 	}
 }
 
-// case 27
-func TestARefusalThatCannotBeNotedSaysOnlyWhatIsKnown(t *testing.T) {
+func TestDisposition_JournalErrorCarriesOutcome(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
-		doubt  bool
-		answer step
-		want   string
+		doubt   bool
+		respond step
+		want    string
 	}{
-		"done":                    {false, status(201), "done"},
-		"refused":                 {false, status(404), "not done"},
-		"refused, in doubt":       {true, status(404), "unknown"},
-		"declined, in doubt":      {true, status(402), "unknown"},
-		"on record, and in doubt": {true, status(402, idempotency.HeaderReplayed, "true"), "not done"},
-		"nothing definite":        {false, status(401), "unknown"},
+		"done":               {false, status(201), "done"},
+		"rejected":           {false, status(404), "not done"},
+		"rejected, in doubt": {true, status(404), "unknown"},
+		"declined, in doubt": {true, status(402), "unknown"},
+		"stored, in doubt":   {true, status(402, idempotency.HeaderReplayed, "true"), "not done"},
+		"nothing definite":   {false, status(401), "unknown"},
 	} {
-		j := &stubborn{Journal: new(idempotency.MemoryJournal)}
-		s := newSender(t, idempotency.ClientConfig{Journal: j, MaxTries: 1}, broken, func(r *http.Request) (*http.Response, error) {
+		j := &failingJournal{Journal: client.NewMemoryJournal()}
+		s := newSender(t, client.Config{Journal: j, MaxTries: 1}, broken, func(r *http.Request) (*http.Response, error) {
 			j.full = true
-			return c.answer(r)
+			return c.respond(r)
 		})
 		if c.doubt {
 			_, _ = s.post("i", pay)
 		}
 		s.script.steps = s.script.steps[len(s.script.steps)-1:]
-		r, _ := http.NewRequestWithContext(idempotency.WithIntent(context.Background(), "i"), http.MethodPost,
+		r, _ := http.NewRequestWithContext(client.WithIntent(context.Background(), "i"), http.MethodPost,
 			"https://user:secret@api.example.com/payments?token=secret", strings.NewReader(pay))
 		r.Header.Set("Content-Type", "application/json")
 		resp, err := s.transport.RoundTrip(r)
@@ -239,7 +233,7 @@ func TestARefusalThatCannotBeNotedSaysOnlyWhatIsKnown(t *testing.T) {
 		}
 		text, err := io.ReadAll(resp.Body)
 		if string(text) != "body" || err == nil || retryproof.OutcomeOf(err).String() != c.want {
-			t.Errorf("%s: got %q %v, want the answer and %s", name, text, err, c.want)
+			t.Errorf("%s: got %q %v, want the response and %s", name, text, err, c.want)
 		}
 		if err := resp.Body.Close(); err == nil || retryproof.OutcomeOf(err).String() != c.want {
 			t.Errorf("%s: Close: got %v", name, err)
@@ -247,22 +241,21 @@ func TestARefusalThatCannotBeNotedSaysOnlyWhatIsKnown(t *testing.T) {
 	}
 }
 
-// case 27
-func FuzzTheFateOfASuccessIsReadWithoutHarm(f *testing.F) {
+func FuzzDisposition_SuccessBody(f *testing.F) {
 	for _, seed := range []string{`{"state":"PROCESSING"}`, `{"state":"FAILED"}`, `{"state":`, `["state"]`, `{"a":{"state":"VOID"}}`, "\ufeff{}", ``} {
 		f.Add(seed)
 	}
 	f.Fuzz(func(t *testing.T, body string) {
-		resp, _ := answer(200, "application/json", body)(nil)
-		fate := idempotency.DefaultDisposition(resp, idempotency.Problem{})
+		resp, _ := respond(200, "application/json", body)(nil)
+		got := client.Classify(resp)
 		if text, err := io.ReadAll(resp.Body); string(text) != body || err != nil {
 			t.Errorf("got %q %v, want the body as it was", text, err)
 		}
 		var members map[string]any
-		if fate == idempotency.DispositionDeclined && (json.Unmarshal([]byte(strings.TrimPrefix(body, "\ufeff")), &members) != nil || members["state"] == nil) {
+		if got == client.DispositionDeclined && (json.Unmarshal([]byte(strings.TrimPrefix(body, "\ufeff")), &members) != nil || members["state"] == nil) {
 			t.Errorf("declined by %q", body)
 		}
-		if errors.Is(json.Unmarshal([]byte(body), &members), nil) && members["state"] == "PROCESSING" && fate == idempotency.DispositionDone {
+		if errors.Is(json.Unmarshal([]byte(body), &members), nil) && members["state"] == "PROCESSING" && got == client.DispositionDone {
 			t.Errorf("done by %q", body)
 		}
 	})

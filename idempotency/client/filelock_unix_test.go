@@ -1,6 +1,6 @@
 //go:build unix && !aix && !solaris
 
-package idempotency_test
+package client_test
 
 import (
 	"context"
@@ -25,7 +25,7 @@ func hold(t *testing.T, path string) (release func()) {
 	return func() { _ = f.Close() }
 }
 
-func TestAJournalsLockIsWaitedForNoLongerThanTheCall(t *testing.T) {
+func TestFileJournal_LockWaitEndsWithContext(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	j := openJournal(t, dir)
@@ -34,20 +34,20 @@ func TestAJournalsLockIsWaitedForNoLongerThanTheCall(t *testing.T) {
 	if err != nil || len(locks) != 1 {
 		t.Fatalf("got %v %v, want one lock file", locks, err)
 	}
-	release := hold(t, locks[0]) // as a process that was stopped does
+	release := hold(t, locks[0]) // like a suspended process
 	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Millisecond)
 	defer cancel()
 	var wg sync.WaitGroup
 	for range 3 { // one waits for the other process, two for the first
 		wg.Go(func() {
-			if e, made, err := j.Open(ctx, entry("i", "K2", start)); err == nil {
-				t.Errorf("got %v %v, want the context's error", e, made)
+			if e, created, err := j.Open(ctx, entry("i", "K2", start)); err == nil {
+				t.Errorf("got %v %v, want the context's error", e, created)
 			}
 		})
 	}
 	wg.Wait()
 	release()
-	if got, made := open(t, j, entry("i", "K2", start)); made || got.Key != "K1" {
-		t.Errorf("got %+v %v, want the entry", got, made)
+	if got, created := open(t, j, entry("i", "K2", start)); created || got.Key != "K1" {
+		t.Errorf("got %+v %v, want the entry", got, created)
 	}
 }

@@ -1,4 +1,4 @@
-package idempotency
+package client
 
 import (
 	"errors"
@@ -11,18 +11,17 @@ const (
 	lockFailImmediately = 1 // LOCKFILE_FAIL_IMMEDIATELY
 	lockExclusive       = 2 // LOCKFILE_EXCLUSIVE_LOCK
 
-	errorLockViolation = syscall.Errno(33) // ERROR_LOCK_VIOLATION: somebody has it
+	errorLockViolation = syscall.Errno(33) // ERROR_LOCK_VIOLATION: the lock is held
 )
 
 var lockFileEx = syscall.NewLazyDLL("kernel32.dll").NewProc("LockFileEx")
 
-// tryLock takes the file's lock, unless somebody has it, until the file is closed or the
-// process ends, in any way. The file stays: removing it would give the next two
-// processes a lock each.
+// tryLock locks f without blocking, until f is closed or the process exits. Lock files are never
+// deleted, because two processes could then lock different files with the same name.
 func tryLock(f *os.File) (bool, error) {
 	var from syscall.Overlapped // byte 0
 	ok, _, err := lockFileEx.Call(f.Fd(), lockExclusive|lockFailImmediately, 0, 1, 0,
-		uintptr(unsafe.Pointer(&from))) //nolint:gosec // the call takes it
+		uintptr(unsafe.Pointer(&from))) //nolint:gosec // required by the Windows API
 	switch {
 	case ok != 0:
 		return true, nil

@@ -1,4 +1,4 @@
-package idempotency_test
+package client_test
 
 import (
 	"bytes"
@@ -14,44 +14,44 @@ import (
 	"testing"
 
 	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/idempotency"
+	"github.com/retryproof/retryproof/idempotency/client"
 )
 
-func TestNoFormOfAnEntryShowsItsKey(t *testing.T) {
+func TestEntry_RedactsKey(t *testing.T) {
 	t.Parallel()
 	e := entry("i", "SECRET-KEY", start)
 	var shown bytes.Buffer
 	for _, handler := range []slog.Handler{slog.NewJSONHandler(&shown, nil), slog.NewTextHandler(&shown, nil)} {
-		slog.New(handler).Info("pending", "entry", e, "pointer", &e, "list", []idempotency.Entry{e})
+		slog.New(handler).Info("pending", "entry", e, "pointer", &e, "list", []client.Entry{e})
 	}
 	text, err := json.Marshal(map[string]any{"entry": e, "pointer": &e})
 	if err != nil {
 		t.Fatal(err)
 	}
 	_, _ = shown.Write(text)
-	_, _ = fmt.Fprintf(&shown, "%v %+v %#v %s", e, &e, []idempotency.Entry{e}, e)
+	_, _ = fmt.Fprintf(&shown, "%v %+v %#v %s", e, &e, []client.Entry{e}, e)
 	if strings.Contains(shown.String(), "SECRET") || !strings.Contains(shown.String(), e.Key.String()) {
 		t.Errorf("got %s, want the key's digest only", shown.String())
 	}
-	if err := json.Unmarshal(text, &map[string]idempotency.Entry{}); retryproof.CodeOf(err) != retryproof.CodeInvalid {
-		t.Errorf("got %v, want its JSON refused: it does not hold the key", err)
+	if err := json.Unmarshal(text, &map[string]client.Entry{}); retryproof.CodeOf(err) != retryproof.CodeInvalid {
+		t.Errorf("got %v, want its JSON rejected: it does not hold the key", err)
 	}
 }
 
-// A file may be damaged, or made by somebody else: nothing of it may become a header.
-func TestAFileThatNoJournalWroteIsAnErrorAndNeverAKey(t *testing.T) {
+// The content of a corrupt or forged file must never become a header.
+func TestFileJournal_RejectsInvalidEntry(t *testing.T) {
 	t.Parallel()
 	for name, edit := range map[string][2]string{
-		"no key":            {`"key":"K1"`, `"key":""`},
-		"a header":          {`"key":"K1"`, `"key":"a\nX-Evil: 1"`},
-		"a person":          {`"key":"K1"`, `"key":"ann@example.com"`},
-		"an unknown state":  {`"state":"open"`, `"state":"weird"`},
-		"no state":          {`"state":"open"`, `"state":""`},
-		"fewer than none":   {`"doubtful":0`, `"doubtful":-9`},
-		"no attempt":        {`"attempt":1`, `"attempt":0`},
-		"no revision":       {`"revision":1`, `"revision":0`},
-		"another's intent":  {`"intent":"i"`, `"intent":"j"`},
-		"a key that counts": {`"key":"K1"`, `"key":7`},
+		"no key":           {`"key":"K1"`, `"key":""`},
+		"a header":         {`"key":"K1"`, `"key":"a\nX-Evil: 1"`},
+		"an email address": {`"key":"K1"`, `"key":"ann@example.com"`},
+		"an unknown state": {`"state":"open"`, `"state":"weird"`},
+		"no state":         {`"state":"open"`, `"state":""`},
+		"negative count":   {`"in_doubt":0`, `"in_doubt":-9`},
+		"no attempt":       {`"attempt":1`, `"attempt":0`},
+		"no revision":      {`"revision":1`, `"revision":0`},
+		"wrong intent":     {`"intent":"i"`, `"intent":"j"`},
+		"numeric key":      {`"key":"K1"`, `"key":7`},
 	} {
 		dir := t.TempDir()
 		j := openJournal(t, dir)
@@ -64,12 +64,12 @@ func TestAFileThatNoJournalWroteIsAnErrorAndNeverAKey(t *testing.T) {
 		if err := os.WriteFile(path, bytes.ReplaceAll(text, []byte(edit[0]), []byte(edit[1])), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		s := newSender(t, idempotency.ClientConfig{Journal: j}, status(201))
+		s := newSender(t, client.Config{Journal: j}, status(201))
 		if _, err := s.post("i", pay); err == nil || len(s.script.keys) != 0 || strings.Contains(err.Error(), "Evil") {
 			t.Errorf("%s: got %v after %d sends, want an error and nothing sent", name, err, len(s.script.keys))
 		}
-		if stands, saved, err := j.Save(context.Background(), e); saved || err == nil {
-			t.Errorf("%s: Save: got %+v %v %v, want an error", name, stands, saved, err)
+		if current, saved, err := j.Save(context.Background(), e); saved || err == nil {
+			t.Errorf("%s: Save: got %+v %v %v, want an error", name, current, saved, err)
 		}
 		if list, err := j.Pending(context.Background()); len(list) != 0 || err == nil {
 			t.Errorf("%s: Pending: got %v %v, want an error", name, list, err)
@@ -77,24 +77,24 @@ func TestAFileThatNoJournalWroteIsAnErrorAndNeverAKey(t *testing.T) {
 	}
 }
 
-// unchecked is a journal of somebody else's that hands out what it finds.
-type unchecked struct{ idempotency.MemoryJournal }
+// unchecked is a custom journal that returns an invalid key.
+type unchecked struct{ client.Journal }
 
-func (*unchecked) Open(_ context.Context, e idempotency.Entry) (idempotency.Entry, bool, error) {
+func (*unchecked) Open(_ context.Context, e client.Entry) (client.Entry, bool, error) {
 	e.Key = "a\nX-Evil: 1"
 	return e, false, nil
 }
 
-func TestABadKeyOfAnyJournalIsNotSent(t *testing.T) {
+func TestTransport_RejectsInvalidKeyFromJournal(t *testing.T) {
 	t.Parallel()
-	s := newSender(t, idempotency.ClientConfig{Journal: new(unchecked)}, status(201))
+	s := newSender(t, client.Config{Journal: new(unchecked)}, status(201))
 	if _, err := s.post("i", pay); retryproof.OutcomeOf(err) != retryproof.NotDone || len(s.script.keys) != 0 {
 		t.Errorf("got %v after %d sends, want none", err, len(s.script.keys))
 	}
 }
 
-// Prune in one process and writes in another do not meet.
-func TestForgetTakesNoFileThatIsBeingWritten(t *testing.T) {
+// Prune in one process must not interfere with writes in another.
+func TestFileJournal_PruneConcurrentWithWrites(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	a, b := openJournal(t, dir), openJournal(t, dir)
@@ -119,7 +119,7 @@ func TestForgetTakesNoFileThatIsBeingWritten(t *testing.T) {
 	}
 }
 
-func TestWhatACrashLeftIsWrittenOver(t *testing.T) {
+func TestFileJournal_OverwritesTemporaryFile(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	name := string(retryproof.Derive("intent", "i"))
@@ -127,10 +127,26 @@ func TestWhatACrashLeftIsWrittenOver(t *testing.T) {
 		t.Fatal(err)
 	}
 	want, _ := open(t, openJournal(t, dir), entry("i", "K1", start))
-	if got, made := open(t, openJournal(t, dir), entry("i", "K2", start)); made || got != want {
-		t.Errorf("got %+v %v, want %+v", got, made, want)
+	if got, created := open(t, openJournal(t, dir), entry("i", "K2", start)); created || got != want {
+		t.Errorf("got %+v %v, want %+v", got, created, want)
 	}
 	if left, _ := filepath.Glob(filepath.Join(dir, "*.tmp")); len(left) != 0 {
 		t.Errorf("got %v, want no file left", left)
+	}
+}
+
+// BenchmarkFileJournal measures the cost of journaling a key before its first
+// send: one file sync and one directory sync.
+func BenchmarkFileJournal(b *testing.B) {
+	j, err := client.OpenFileJournal(b.TempDir())
+	if err != nil {
+		b.Fatal(err)
+	}
+	n := 0
+	for b.Loop() {
+		n++
+		if _, created, err := j.Open(b.Context(), entry(fmt.Sprint("intent-", n), "K1", start)); err != nil || !created {
+			b.Fatal(created, err)
+		}
 	}
 }

@@ -1,6 +1,6 @@
 //go:build unix && !aix && !solaris
 
-package idempotency
+package client
 
 import (
 	"errors"
@@ -8,9 +8,8 @@ import (
 	"syscall"
 )
 
-// tryLock takes the file's lock, unless somebody has it, until the file is closed or the
-// process ends, in any way. The file stays: removing it would give the next two
-// processes a lock each.
+// tryLock locks f without blocking, until f is closed or the process exits. Lock files are never
+// deleted, because two processes could then lock different files with the same name.
 func tryLock(f *os.File) (bool, error) {
 	for {
 		switch err := syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB); {

@@ -1,0 +1,334 @@
+package client
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"io"
+	"net/http"
+	"net/url"
+	"strings"
+	"time"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/clock"
+	"github.com/retryproof/retryproof/idempotency"
+	"github.com/retryproof/retryproof/idempotency/internal/fingerprint"
+	"github.com/retryproof/retryproof/idempotency/internal/httpx"
+	"github.com/retryproof/retryproof/internal/backoff"
+	"github.com/retryproof/retryproof/internal/entropy"
+)
+
+// maxBufferedBytes limits how much of a response body is buffered, inspected, or drained so that the
+// connection can be reused.
+const maxBufferedBytes = 64 << 10
+
+// call is one RoundTrip, including its retries. Every send has the same key and body.
+//
+// Only a final response closes the intent. Any other ending, including a crash, leaves the journal
+// entry open and in doubt.
+type call struct {
+	*Transport
+	request *http.Request
+	body    replayBody
+	entry   Entry // as journaled, with this call counted as in doubt
+
+	inDoubt  bool                // a send of this call may have taken effect
+	complete bool                // the last response body was read to its end
+	stored   bool                // the last response is the server's stored result for the key
+	problem  idempotency.Problem // the problem details of the last response
+}
+
+// send retries until the response is final, the tries run out or the context ends.
+func (c *call) send() (*http.Response, error) {
+	for try := 1; ; try++ {
+		body, err := c.body.reader()
+		if err != nil {
+			return nil, c.abort(err)
+		}
+
+		resp, err := c.sendOnce(body, c.inDoubt || c.entry.InDoubt > 1)
+		d, wait, status := dispositionRetry, time.Duration(0), 0
+		if err == nil {
+			d, wait = c.classify(resp)
+			status = resp.StatusCode
+		} else {
+			c.inDoubt = true
+		}
+
+		pause, again := c.pause(try, d, wait, status)
+		if !again {
+			return c.end(d, resp, err)
+		}
+
+		c.discard(resp)
+		if err := c.config.Clock.Sleep(c.request.Context(), pause); err != nil {
+			return c.end(dispositionRetry, nil, err)
+		}
+	}
+}
+
+// pause returns the delay before the next send, or false if the call should end. It also ends the
+// call if the delay would pass the deadline, since the last response is more useful than a timeout.
+func (c *call) pause(try int, d disposition, wait time.Duration, status int) (time.Duration, bool) {
+	wanted := status == http.StatusAccepted && c.config.ReturnAccepted
+	if d != dispositionRetry || try >= c.config.MaxTries || wait > c.config.MaxRetryAfter || wanted {
+		return 0, false
+	}
+
+	pause := backoff.Doubling{Min: c.config.Backoff, Max: c.config.MaxBackoff}.Drawn(try, c.config.Rand)
+	if wait > 0 { // add jitter, because other clients received the same Retry-After
+		pause = max(pause, wait+time.Duration(entropy.Fraction(c.config.Rand)*float64(c.config.Backoff)))
+	}
+	return pause, c.timeFor(pause)
+}
+
+// discard drains a response before a retry. A truncated response leaves the outcome in doubt.
+func (c *call) discard(resp *http.Response) {
+	if resp == nil {
+		return
+	}
+	if _, err := io.CopyN(io.Discard, resp.Body, maxBufferedBytes); !errors.Is(err, io.EOF) && !c.complete {
+		c.inDoubt = true
+	}
+	_ = resp.Body.Close()
+}
+
+// end returns the last response and journals its outcome once the body is complete. A journal
+// error is reported at the end of the body, so that the caller still gets the response.
+func (c *call) end(d disposition, resp *http.Response, err error) (*http.Response, error) {
+	switch {
+	case resp == nil:
+		return nil, cmp.Or(c.record(d), c.unknownOutcome(err))
+	case !c.complete:
+		resp.Body = &eofBody{ReadCloser: resp.Body, onEOF: func() error { return c.record(c.classifyWithTrailer(d, resp)) }}
+	default:
+		if recordErr := c.record(d); recordErr != nil {
+			resp.Body = &eofBody{ReadCloser: resp.Body, finished: true, err: recordErr}
+		}
+	}
+	return resp, nil
+}
+
+// abort ends a call whose request body can no longer be read. Earlier sends remain in doubt.
+func (c *call) abort(err error) error {
+	if recordErr := c.record(dispositionRejected); recordErr != nil {
+		return errors.Join(recordErr, err)
+	}
+	if c.inDoubt {
+		return c.unknownOutcome(err)
+	}
+	return notSent(retryproof.CodeInvalid, "the request body could not be read", err)
+}
+
+// sendOnce sends a copy of the request. If an earlier send may still be running, the copy asks the
+// server to wait for it.
+func (c *call) sendOnce(body io.ReadCloser, waitForEarlier bool) (*http.Response, error) {
+	ctx, cancel := c.config.Clock.WithTimeout(c.request.Context(), c.config.TryTimeout)
+	r := c.request.Clone(ctx)
+	if len(r.Header.Values(idempotency.HeaderKey)) == 0 {
+		if r.Header == nil {
+			r.Header = http.Header{}
+		}
+		r.Header.Set(idempotency.HeaderKey, c.entry.Key.Header())
+	}
+	if end, _ := ctx.Deadline(); waitForEarlier {
+		// The other half of the timeout is left for the network and the response.
+		httpx.AddPreferWait(r.Header, end.Sub(c.config.Clock.Now())/2)
+	}
+	r.Body, r.GetBody = body, c.body.reader
+	if !c.body.streamed {
+		r.ContentLength, r.TransferEncoding = int64(len(c.body.bytes)), nil
+	}
+
+	resp, err := c.sendToRegion(r)
+	if err != nil {
+		cancel()
+		return nil, err
+	}
+
+	// A response to HEAD has a Content-Length but no body.
+	c.complete = resp.Body == nil || resp.Body == http.NoBody || r.Method == http.MethodHead
+	if resp.Body == nil {
+		resp.Body = http.NoBody
+	}
+	resp.Body = &cancelBody{ReadCloser: resp.Body, cancel: cancel}
+	if c.complete {
+		return resp, nil
+	}
+	if c.complete, err = bufferBody(resp); err != nil {
+		_ = resp.Body.Close()
+		return nil, err
+	}
+	return resp, nil
+}
+
+// classify returns the disposition of a response and its Retry-After delay.
+func (c *call) classify(resp *http.Response) (disposition, time.Duration) {
+	c.problem = readProblem(resp)
+	d := dispositionOf(resp, c.problem, c.config.Strict)
+	c.inDoubt = c.inDoubt || leavesDoubt(d, resp.StatusCode)
+	c.stored = markedStored(resp.Header) || closesKey(c.problem)
+
+	wait, _ := ParseRetryAfter(resp.Header.Get("Retry-After"), c.config.Clock.Now())
+	return d, wait
+}
+
+// ParseRetryAfter parses a Retry-After value (RFC 9110 §10.2.3), either seconds or a date. A date
+// before now yields 0. It reports false for an empty or malformed value.
+func ParseRetryAfter(value string, now time.Time) (time.Duration, bool) {
+	return httpx.ParseRetryAfter(value, now)
+}
+
+// unknownOutcome returns the error for a call that ended without a response.
+func (c *call) unknownOutcome(err error) error {
+	return &retryproof.Error{
+		Outcome: retryproof.Unknown,
+		Code:    retryproof.CodeUnknown,
+		Message: "no final response was received; the key is kept",
+		Hint:    "send the same intent again",
+		Err:     err,
+	}
+}
+
+// timeFor reports whether the context will still be live after the delay.
+func (c *call) timeFor(pause time.Duration) bool {
+	if c.request.Context().Err() != nil {
+		return false
+	}
+	end, ok := c.request.Context().Deadline()
+	return !ok || !clock.TooLate(end, c.config.Clock.Now().Add(pause))
+}
+
+// fingerprint hashes the normalized URL and body, so that a later release of the application may
+// encode them differently. Invalid JSON is hashed as bytes; rejecting it is up to the server.
+func (t *Transport) fingerprint(r *http.Request, body replayBody) (retryproof.Fingerprint, error) {
+	fields := []retryproof.Field{
+		retryproof.Text("server", strings.ToLower(r.URL.Scheme+"://"+r.URL.Host)),
+		retryproof.Text("endpoint", fingerprint.Endpoint(r)),
+	}
+	fields = fingerprint.AppendQuery(fields, r.URL)
+
+	if body.streamed {
+		digest, err := body.digest()
+		return retryproof.FingerprintOf(append(fields, retryproof.Text("digest", digest))...), err
+	}
+	content, _ := fingerprint.Body(r.Header, body.bytes, t.config.MaxBody, t.config.Ignore)
+	return retryproof.FingerprintOf(append(fields, content...)...), nil
+}
+
+// redactURL returns u without its user info and query, which may contain secrets.
+func redactURL(u *url.URL) string {
+	shown := url.URL{Scheme: u.Scheme, Host: u.Host, Path: u.Path, RawPath: u.RawPath}
+	return shown.String()
+}
+
+// leavesDoubt reports whether the request may have taken effect, or still may. That holds for every
+// 5xx, which can come from a proxy that does not know the outcome.
+func leavesDoubt(d disposition, status int) bool {
+	switch {
+	case d == dispositionDone || d == dispositionDeclined:
+		return false
+	case status >= 500:
+		return true
+	case d == dispositionRejected:
+		return false
+	}
+	switch status {
+	case http.StatusTooEarly, http.StatusTooManyRequests, http.StatusUnauthorized,
+		http.StatusForbidden, http.StatusProxyAuthRequired, http.StatusMisdirectedRequest,
+		http.StatusTemporaryRedirect, http.StatusPermanentRedirect:
+		return false // rejected before the handler ran
+	}
+	return true
+}
+
+// record journals the outcome of the last response, retrying if a concurrent call changed the entry.
+// The write outlives the caller's context by up to TryTimeout, so that a final outcome is not lost.
+func (c *call) record(d disposition) error {
+	ctx, cancel := c.config.Clock.WithTimeout(context.WithoutCancel(c.request.Context()), c.config.TryTimeout)
+	defer cancel()
+
+	for current := c.entry; ; {
+		next := c.nextEntry(current, d)
+		if next == current {
+			return nil
+		}
+		next.UpdatedAt = c.config.Clock.Now()
+		got, saved, err := c.config.Journal.Save(ctx, next)
+		switch {
+		case err != nil:
+			return c.recordError(d, err)
+		case saved, got.Key != current.Key, got.Attempt != current.Attempt:
+			return nil // saved, pruned, or superseded by a new key
+		case got.Revision == current.Revision:
+			return c.recordError(d, errors.New("Journal.Save neither saved the entry nor reported a conflict"))
+		}
+		current = got
+	}
+}
+
+// nextEntry returns e updated with this call's outcome. EntryDone is permanent.
+//
+// A rejection applies to one send, so it releases the key only if no other send is in doubt. A
+// stored decline applies to the key. A decline that is not marked as stored may come from a proxy
+// (402 for an exhausted quota, for example), so it is treated as a rejection.
+func (c *call) nextEntry(e Entry, d disposition) Entry {
+	switch {
+	case e.State == EntryDone:
+		return e
+	case d == dispositionDone:
+		e.State, e.InDoubt = EntryDone, 0
+		return e
+	case e.State != EntryOpen:
+		return e
+	case d == dispositionDeclined && c.stored:
+		e.State, e.InDoubt = EntryReleased, 0
+		return e
+	}
+
+	if !c.inDoubt {
+		e.InDoubt = max(e.InDoubt-1, 0)
+	}
+	if (d == dispositionRejected || d == dispositionDeclined) && e.InDoubt == 0 {
+		e.State = EntryReleased
+	}
+	return e
+}
+
+// recordError reports a journal failure together with the outcome of the response. The entry stays
+// open, so sending the intent again fetches the response again.
+func (c *call) recordError(d disposition, err error) error {
+	out := &retryproof.Error{
+		Outcome: retryproof.Unknown,
+		Code:    retryproof.CodeUnavailable,
+		Message: "the journal could not record the outcome",
+		Hint:    "send the same intent again",
+		Err:     err,
+	}
+
+	switch onlySend := !c.inDoubt && c.entry.InDoubt <= 1; {
+	case d == dispositionDone:
+		out.Outcome = retryproof.Done
+	case d == dispositionDeclined && c.stored, (d == dispositionDeclined || d == dispositionRejected) && onlySend:
+		out.Outcome = retryproof.NotDone
+	}
+	return out
+}
+
+// classifyWithTrailer reclassifies a response once its trailers are available. A streamed response can be marked
+// as stored only there, because its header is sent before it is stored.
+func (c *call) classifyWithTrailer(d disposition, resp *http.Response) disposition {
+	if c.stored || !markedStored(resp.Trailer) {
+		return d
+	}
+	c.stored = true
+	if d == dispositionDone || d == dispositionDeclined { // already decided from the body
+		return d
+	}
+
+	replay := *resp
+	replay.Header, replay.Body = resp.Header.Clone(), http.NoBody
+	replay.Header.Set(idempotency.HeaderReplayed, "true")
+	return dispositionOf(&replay, c.problem, c.config.Strict)
+}

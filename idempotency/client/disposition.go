@@ -1,0 +1,158 @@
+package client
+
+import (
+	"bytes"
+	"encoding/json"
+	"net/http"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/idempotency"
+	"github.com/retryproof/retryproof/idempotency/internal/httpx"
+)
+
+// disposition is what a response means for the key.
+type disposition int
+
+const (
+	// The response is not final, and an immediate retry would not help.
+	dispositionKeep disposition = iota
+
+	// The request should be retried with the same key.
+	dispositionRetry
+
+	// This send was rejected before it ran. The key is released unless another send is in doubt.
+	dispositionRejected
+
+	// The request failed permanently. The key is released unless another send is in doubt and the
+	// response is not marked as stored.
+	dispositionDeclined
+
+	// The request succeeded.
+	dispositionDone
+)
+
+// headerStripeReplayed marks a replayed response from Stripe.
+const headerStripeReplayed = "Idempotent-Replayed"
+
+// closesKey reports whether no request with this key has taken effect or ever will.
+func closesKey(p idempotency.Problem) bool {
+	return p.Code == retryproof.CodeVoid || p.Code == retryproof.CodeKeyReused && p.FirstState == "FAILED"
+}
+
+// dispositionOf implements the table in the package documentation.
+func dispositionOf(resp *http.Response, p idempotency.Problem, strict bool) disposition {
+	status, final := resp.StatusCode, markedStored(resp.Header)
+	switch {
+	case status == http.StatusConflict:
+		return conflictDisposition(resp, p)
+	case status == http.StatusUnprocessableEntity && closesKey(p):
+		return dispositionDeclined
+	case status == http.StatusNetworkAuthenticationRequired:
+		return dispositionKeep
+	case status == http.StatusAccepted, status >= 500, status < 200:
+		return dispositionRetry
+	case status < 300:
+		return successDisposition(resp, strict)
+	case final && status < 400:
+		return dispositionDone
+	case final:
+		return dispositionDeclined
+	case status < 400: // the redirect may lead to a login page
+		return dispositionKeep
+	}
+
+	switch status {
+	case http.StatusRequestTimeout, http.StatusTooEarly, http.StatusTooManyRequests:
+		return dispositionRetry
+	case http.StatusUnauthorized, http.StatusProxyAuthRequired, http.StatusMisdirectedRequest:
+		return dispositionKeep
+	case http.StatusPaymentRequired:
+		return dispositionDeclined
+	}
+	return dispositionRejected
+}
+
+func conflictDisposition(resp *http.Response, p idempotency.Problem) disposition {
+	switch {
+	case p.Code == retryproof.CodeInProgress:
+		return dispositionRetry
+	case p.Code == retryproof.CodeVoid, markedStored(resp.Header):
+		return dispositionDeclined
+	case p.Code == "" && resp.Header.Get("Retry-After") != "":
+		return dispositionRetry
+	}
+	return dispositionKeep
+}
+
+// successDisposition classifies a 2xx response. It may come from an intermediary, such as a
+// captive portal or a gateway that has only queued the request.
+func successDisposition(resp *http.Response, strict bool) disposition {
+	state, readable := bodyState(resp)
+	switch state {
+	case "FAILED", "VOID", "DECLINED":
+		return dispositionDeclined
+	}
+	if markedStored(resp.Header) {
+		return dispositionDone
+	}
+
+	switch media := httpx.MediaType(resp.Header); {
+	case media == "text/html", media == "application/xhtml+xml":
+		return dispositionKeep
+	case !readable:
+		return dispositionRetry
+	}
+
+	switch state {
+	case "PROCESSING", "IN_PROGRESS", "PENDING", "UNKNOWN":
+		return dispositionRetry
+	case "SUCCEEDED":
+		return dispositionDone
+	}
+	if strict {
+		return dispositionRetry
+	}
+	return dispositionDone
+}
+
+// markedStored reports whether h identifies a final response that the server has stored.
+func markedStored(h http.Header) bool {
+	return h.Get(idempotency.HeaderReplayed) == "true" ||
+		h.Get(idempotency.HeaderExpires) != "" ||
+		h.Get(headerStripeReplayed) == "true"
+}
+
+// bodyState returns the "state" member of a JSON response without consuming the body. It reports
+// false if the body is declared as JSON but is malformed or truncated.
+func bodyState(resp *http.Response) (state string, readable bool) {
+	empty := resp.Body == nil || resp.Body == http.NoBody
+	if empty || len(httpx.Codings(resp.Header)) > 0 || !httpx.IsJSON(httpx.MediaType(resp.Header)) {
+		return "", true
+	}
+
+	head, err := peek(resp, maxBufferedBytes)
+	text := bytes.TrimPrefix(head, []byte("\ufeff"))
+	if err != nil || len(head) < maxBufferedBytes && len(text) > 0 && !json.Valid(text) {
+		return "", false
+	}
+	return stateIn(text), true
+}
+
+// stateIn returns the "state" member of a JSON object. text may be only a prefix of the object.
+func stateIn(text []byte) (state string) {
+	d := json.NewDecoder(bytes.NewReader(text))
+	if open, err := d.Token(); err != nil || open != json.Delim('{') {
+		return ""
+	}
+	for d.More() {
+		name, err := d.Token()
+		var value any
+		if err != nil || d.Decode(&value) != nil {
+			return state
+		}
+		if name == "state" {
+			state, _ = value.(string)
+		}
+	}
+	return state
+}

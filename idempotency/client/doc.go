@@ -1,0 +1,36 @@
+// Package client provides an http.RoundTripper that retries requests with an idempotency key.
+//
+// A [Transport] generates the key, writes it to a [Journal] before the first send, and retries
+// until the response is final. An intent is the application's name for one logical request, such
+// as "order-42-pay"; see [WithIntent]. With [OpenFileJournal], an intent keeps its key across
+// crashes and restarts.
+//
+// # How responses affect the key
+//
+// A response is "stored" if it has the header Idempotency-Replayed: true, Idempotency-Key-Expires
+// (a streamed response may send it as a trailer) or Stripe's Idempotent-Replayed: true. An intent
+// is "in doubt" if an earlier send has an unknown outcome.
+//
+//	                                       stored     not stored   not stored, in doubt
+//	202, 5xx, 409 "in-progress"            kept       kept         kept
+//	409 "void", or 422 "key-reused"
+//	  with first_state FAILED              released   released     released
+//	2xx, state FAILED, DECLINED or VOID    released   released     kept
+//	2xx, state PROCESSING, PENDING,
+//	  UNKNOWN or IN_PROGRESS;
+//	  2xx with HTML or malformed JSON      done       kept         kept
+//	other 2xx                              done       done         done
+//	3xx                                    done       kept         kept
+//	401, 407, 408, 421, 425, 429,
+//	  other 409                            released   kept         kept
+//	402, 403, 404, 422, other 4xx          released   released     kept
+//
+// After a key is released, the next use of the intent generates a new one. "State" is the "state"
+// member of a JSON object in the first 64 KiB of a body without Content-Encoding. Every 5xx is an
+// unknown outcome, because even "unavailable" or "too-late" may leave a claim on the server. The
+// JavaScript client follows the same table.
+//
+// Within one call, the transport retries after network errors, 202, a non-final state, malformed
+// JSON, 408, 425, 429, 5xx except 511, 409 "in-progress", and a 409 that has Retry-After but no
+// error code.
+package client

@@ -1,0 +1,260 @@
+package client
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/clock"
+	"github.com/retryproof/retryproof/internal/durable"
+)
+
+// fileJournal stores one JSON file per intent, named after a digest of the intent.
+//
+// Each change holds an OS file lock, which is released if the process dies. It writes and syncs a
+// temporary file, renames it and syncs the directory, so a crash leaves the old or the new entry.
+type fileJournal struct {
+	dir string
+
+	// mu[n] is acquired before lock file n, so that only one goroutine polls each file lock.
+	mu [lockFiles]sync.Mutex
+}
+
+// OpenFileJournal returns a crash-safe Journal in dir, which it creates if necessary. Several
+// processes may share the directory. A corrupt file is an error and never results in a new key.
+//
+// The files contain keys, so the directory is created with mode 0700 and the files with 0600. It
+// must be on a local file system with working locks and fsync. Exclude it from temporary-file
+// cleaners, to which the lock files look unused. A process that is suspended while it holds a lock
+// blocks other callers until their contexts end.
+func OpenFileJournal(dir string) (Journal, error) {
+	j := &fileJournal{dir: dir}
+	if info, err := os.Stat(dir); err == nil && info.IsDir() {
+		return j, journalError(durable.SyncDir(dir))
+	}
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		return nil, journalError(err)
+	}
+
+	// Sync the parent so that the new directory survives a power failure.
+	return j, journalError(durable.SyncDir(filepath.Dir(filepath.Clean(dir))))
+}
+
+// journalError adds a prefix to a non-nil error.
+func journalError(err error) error {
+	if err == nil {
+		return nil
+	}
+	return fmt.Errorf("client: journal: %w", err)
+}
+
+// Open implements Journal.
+func (j *fileJournal) Open(ctx context.Context, e Entry) (Entry, bool, error) {
+	return j.change(ctx, e.Intent, e.opened)
+}
+
+// Save implements Journal.
+func (j *fileJournal) Save(ctx context.Context, e Entry) (Entry, bool, error) {
+	return j.change(ctx, e.Intent, e.saved)
+}
+
+// change applies next to the entry of an intent and makes the result durable.
+func (j *fileJournal) change(
+	ctx context.Context, intent string, next func(Entry) (Entry, bool),
+) (e Entry, changed bool, err error) {
+	err = j.locked(ctx, fileName(intent), func() error {
+		have, err := readEntry(j.path(intent))
+		if err != nil {
+			return err
+		}
+		switch e, changed = next(have); {
+		case !changed:
+			return durable.SyncDir(j.dir) // the previous writer may have crashed before syncing
+		case disposable(e):
+			return j.remove(j.path(intent))
+		}
+		return j.write(e)
+	})
+	if err != nil {
+		return Entry{}, false, journalError(err)
+	}
+	return e, changed, nil
+}
+
+// Pending implements Journal. It returns the readable entries together with an error that names
+// each unreadable file, because those intents may also be pending.
+func (j *fileJournal) Pending(ctx context.Context) ([]Entry, error) {
+	found, err := j.all(ctx)
+	return pending(found), journalError(err)
+}
+
+// Prune implements Journal. It also deletes temporary files left by crashes.
+func (j *fileJournal) Prune(ctx context.Context, before time.Time) (int, error) {
+	found, err := j.all(ctx)
+	n := 0
+	for _, e := range found {
+		if !prunable(e, before) {
+			continue
+		}
+		lockedErr := j.locked(ctx, fileName(e.Intent), func() error {
+			now, err := readEntry(j.path(e.Intent))
+			if err != nil || now.Attempt == 0 || !prunable(now, before) { // changed since the scan
+				return err
+			}
+			n++
+			return j.remove(j.path(e.Intent))
+		})
+		if lockedErr != nil {
+			return n, journalError(errors.Join(err, lockedErr))
+		}
+	}
+	return n, journalError(errors.Join(err, j.removeTemps(ctx, before)))
+}
+
+// removeTemps deletes temporary files left by crashes. The lock protects files being written.
+func (j *fileJournal) removeTemps(ctx context.Context, before time.Time) error {
+	names, err := filepath.Glob(filepath.Join(j.dir, "*"+tempSuffix))
+	for i := 0; i < len(names) && err == nil; i++ {
+		err = j.locked(ctx, strings.TrimSuffix(filepath.Base(names[i]), tempSuffix), func() error {
+			if info, err := os.Stat(names[i]); err == nil && info.ModTime().Before(before) {
+				return j.remove(names[i])
+			}
+			return nil // recent, or already removed
+		})
+	}
+	return err
+}
+
+const (
+	entrySuffix = ".json"
+	tempSuffix  = ".tmp"
+	lockSuffix  = ".lock"
+	// lockFiles is the number of lock files, and so the maximum number of concurrent writes.
+	lockFiles = 32
+)
+
+// fileName returns the file name for an intent, without a suffix.
+func fileName(intent string) string { return string(retryproof.Derive("intent", intent)) }
+
+func (j *fileJournal) path(intent string) string {
+	return filepath.Join(j.dir, fileName(intent)+entrySuffix)
+}
+
+// locked runs work with exclusive access, across processes, to the files with the given name.
+func (j *fileJournal) locked(ctx context.Context, name string, work func() error) error {
+	n := 0
+	if name != "" {
+		n = int(name[len(name)-1]) % lockFiles
+	}
+	if err := waitFor(ctx, func() (bool, error) { return j.mu[n].TryLock(), nil }); err != nil {
+		return err
+	}
+	defer j.mu[n].Unlock()
+
+	f, err := os.OpenFile(filepath.Join(j.dir, strconv.Itoa(n)+lockSuffix), os.O_CREATE|os.O_RDWR, 0o600)
+	if err != nil {
+		return fmt.Errorf("open lock file: %w", err)
+	}
+	defer func() { _ = f.Close() }() // releases the lock
+
+	if err := waitFor(ctx, func() (bool, error) { return tryLock(f) }); err != nil {
+		return fmt.Errorf("acquire file lock: %w", err)
+	}
+	return work()
+}
+
+// waitFor polls try with backoff until it succeeds or ctx ends. OS file locks have no timed wait.
+func waitFor(ctx context.Context, try func() (bool, error)) error {
+	for pause := time.Millisecond; ; pause = min(2*pause, 16*time.Millisecond) {
+		if ctx.Err() != nil {
+			return context.Cause(ctx)
+		}
+		if got, err := try(); got || err != nil {
+			return err
+		}
+		if err := clock.System().Sleep(ctx, pause); err != nil {
+			return err
+		}
+	}
+}
+
+// all reads every entry.
+func (j *fileJournal) all(ctx context.Context) ([]Entry, error) {
+	files, err := os.ReadDir(j.dir)
+	if err != nil {
+		return nil, err
+	}
+
+	var out []Entry
+	var errs []error
+	for _, f := range files {
+		if ctx.Err() != nil {
+			return nil, context.Cause(ctx)
+		}
+		if !strings.HasSuffix(f.Name(), entrySuffix) {
+			continue
+		}
+		if e, err := readEntry(filepath.Join(j.dir, f.Name())); err != nil {
+			errs = append(errs, err)
+		} else if e.Attempt > 0 { // zero if the file was deleted during the scan
+			out = append(out, e)
+		}
+	}
+	return out, errors.Join(errs...)
+}
+
+// readEntry returns the entry in a file, or the zero Entry if the file does not exist. Errors never
+// quote the content, which may include a key.
+func readEntry(path string) (Entry, error) {
+	text, err := os.ReadFile(path) //nolint:gosec // the name is a digest inside the journal directory
+	if errors.Is(err, fs.ErrNotExist) {
+		return Entry{}, nil
+	}
+	if err != nil {
+		return Entry{}, err
+	}
+
+	var e Entry
+	err = json.Unmarshal(text, (*plainEntry)(&e))
+	switch {
+	case err != nil || !e.valid():
+		return Entry{}, fmt.Errorf("%s is corrupt; check whether its request took effect before deleting it", path)
+	case fileName(e.Intent)+entrySuffix != filepath.Base(path):
+		return Entry{}, fmt.Errorf("%s contains an intent that does not match the file name", path)
+	}
+	return e, nil
+}
+
+// write durably replaces an entry. The caller holds the intent's lock, so the temporary file can
+// have a fixed name, and one left by a crash is overwritten.
+func (j *fileJournal) write(e Entry) error {
+	temp := filepath.Join(j.dir, fileName(e.Intent)+tempSuffix)
+	f, err := os.OpenFile(temp, os.O_CREATE|os.O_TRUNC|os.O_WRONLY, 0o600) //nolint:gosec // see readEntry
+	if err != nil {
+		return err
+	}
+	if err = errors.Join(json.NewEncoder(f).Encode(plainEntry(e)), f.Sync(), f.Close()); err == nil {
+		err = os.Rename(temp, j.path(e.Intent))
+	}
+	if err != nil {
+		_ = os.Remove(temp)
+		return err
+	}
+	return durable.SyncDir(j.dir)
+}
+
+func (j *fileJournal) remove(path string) error {
+	if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	return durable.SyncDir(j.dir)
+}

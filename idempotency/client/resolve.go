@@ -1,0 +1,196 @@
+package client
+
+import (
+	"cmp"
+	"context"
+	"io"
+	"mime"
+	"net/http"
+	"strings"
+	"time"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/idempotency"
+)
+
+// Resolution is the result of [Transport.Resolve].
+type Resolution struct {
+	// Outcome is Done, NotDone if the request can never take effect with this key, or Unknown. Only
+	// the first two close the intent.
+	Outcome retryproof.Outcome
+
+	// State is the "state" member of the response, such as SUCCEEDED, FAILED or VOID. It is empty
+	// if there was no readable response.
+	State string
+
+	// Status is the HTTP status of the last response, or 0 if there was none.
+	Status int
+
+	// RetryAfter is the delay that the server requested.
+	RetryAfter time.Duration
+
+	// Body holds up to 64 KiB of the last response.
+	Body []byte
+
+	disposition disposition
+}
+
+// Resolve determines the outcome of a pending intent without sending its request again. intent is
+// the name given to [WithIntent], or an Entry.Intent from [Transport.Pending].
+//
+// query is an authenticated request to the server's resolve endpoint, such as POST
+// /payments/resolve; Resolve adds the intent's key. The endpoint must void a key that it has not
+// seen, so that a delayed request cannot run later. A read-only status endpoint is not safe here.
+//
+//	200 SUCCEEDED                             Done
+//	200 FAILED, DECLINED or VOID; 409 "void"  NotDone; the key is released
+//	202, other state, other 409, 408, 425,
+//	  429, 5xx, no response                   Unknown; retried like any request
+//	3xx, other 4xx                            Unknown; the query itself was rejected
+//
+// The journal is updated by compare-and-set, so Resolve may run concurrently with sends of the
+// same intent, in this process or another.
+//
+// The error is nil if a response was received. Otherwise its outcome is Unknown, and its code is
+// CodeNotFound if the intent is not pending. If the journal cannot record a final outcome, Resolve
+// returns both the Resolution and an error with that outcome.
+func (t *Transport) Resolve(ctx context.Context, intent string, query *http.Request) (Resolution, error) {
+	body, err := t.bodyOf(query)
+	if err != nil {
+		code := cmp.Or(retryproof.CodeOf(err), retryproof.CodeInvalid)
+		return Resolution{}, notQueried(err, code, "the body of the resolve request cannot be sent")
+	}
+	entry, err := t.pendingEntry(ctx, intent)
+	if err != nil {
+		return Resolution{}, err
+	}
+
+	query = query.WithContext(ctx)
+	if given := query.Header.Values(idempotency.HeaderKey); len(given) > 0 {
+		if key, err := retryproof.KeyFromHeader(given); err != nil || key != entry.Key {
+			return Resolution{}, notQueried(err, retryproof.CodeKeyReused,
+				"the Idempotency-Key header differs from the intent's key")
+		}
+	}
+
+	// A final response applies to the key. Any other leaves earlier sends in doubt.
+	c := &call{Transport: t, request: query, body: body, entry: entry, stored: true, inDoubt: true}
+	for try := 1; ; try++ {
+		got, err := c.resolveOnce()
+		pause, again := c.pause(try, got.disposition, got.RetryAfter, got.Status)
+		if again {
+			if err = t.config.Clock.Sleep(ctx, pause); err == nil {
+				continue
+			}
+		}
+
+		if recordErr := c.record(got.disposition); recordErr != nil {
+			return got, recordErr
+		}
+		if got.Status == 0 {
+			return got, c.unknownOutcome(err)
+		}
+		return got, nil
+	}
+}
+
+// pendingEntry returns the journal entry of an intent that has no final response.
+func (t *Transport) pendingEntry(ctx context.Context, intent string) (Entry, error) {
+	open, err := t.config.Journal.Pending(ctx)
+	if err != nil {
+		return Entry{}, notQueried(err, retryproof.CodeUnavailable, "the journal could not be read")
+	}
+	for _, e := range open {
+		if e.Intent == intent {
+			return e, nil
+		}
+	}
+	return Entry{}, notQueried(nil, retryproof.CodeNotFound, "the intent is not pending")
+}
+
+// notQueried reports that the resolve request was not sent, so the intent's outcome is still unknown.
+func notQueried(err error, code retryproof.Code, reason string) error {
+	return &retryproof.Error{
+		Outcome: retryproof.Unknown,
+		Code:    code,
+		Message: reason + "; the server was not queried",
+		Err:     err,
+	}
+}
+
+// resolveOnce sends the resolve request once. A truncated response is treated as lost.
+func (c *call) resolveOnce() (Resolution, error) {
+	sent, err := c.body.reader()
+	if err != nil {
+		return Resolution{disposition: dispositionRetry}, err
+	}
+	resp, err := c.sendOnce(sent, false)
+	if err != nil {
+		return Resolution{disposition: dispositionRetry}, err
+	}
+	body, err := io.ReadAll(io.LimitReader(resp.Body, maxBufferedBytes+1))
+	_ = resp.Body.Close()
+	if err != nil {
+		return Resolution{disposition: dispositionRetry}, err
+	}
+
+	wait, _ := ParseRetryAfter(resp.Header.Get("Retry-After"), c.config.Clock.Now())
+	got := Resolution{Status: resp.StatusCode, RetryAfter: wait, Body: body[:min(len(body), maxBufferedBytes)]}
+	var code retryproof.Code
+	if len(body) <= maxBufferedBytes {
+		got.State, code = stateAndCode(resp.Header.Get("Content-Type"), body)
+	}
+
+	got.disposition = resolveDisposition(got.Status, got.State, code)
+	switch got.disposition {
+	case dispositionDone:
+		got.Outcome = retryproof.Done
+	case dispositionDeclined:
+		got.Outcome = retryproof.NotDone
+	}
+	return got, nil
+}
+
+// stateAndCode returns the "state" and "code" members of a JSON object. It requires a JSON
+// Content-Type, so that a captive portal's page is not mistaken for a result.
+func stateAndCode(contentType string, body []byte) (state string, code retryproof.Code) {
+	media, _, err := mime.ParseMediaType(contentType)
+	if err != nil || media != "application/json" && !strings.HasSuffix(media, "+json") {
+		return "", ""
+	}
+	members, err := idempotency.ObjectMembers(body)
+	if err != nil {
+		return "", ""
+	}
+	for _, m := range members {
+		text, _ := m.Text()
+		switch m.Name {
+		case "state":
+			state = text
+		case "code":
+			code = retryproof.Code(text)
+		}
+	}
+	return state, code
+}
+
+// resolveDisposition classifies the response to a resolve request.
+func resolveDisposition(status int, state string, code retryproof.Code) disposition {
+	switch {
+	case status == http.StatusConflict && code == retryproof.CodeVoid:
+		return dispositionDeclined
+	case status == http.StatusConflict, status == http.StatusAccepted, status == http.StatusRequestTimeout,
+		status == http.StatusTooEarly, status == http.StatusTooManyRequests, status >= 500, status < 200:
+		return dispositionRetry
+	case status >= 300:
+		return dispositionKeep
+	}
+
+	switch state {
+	case "SUCCEEDED":
+		return dispositionDone
+	case "FAILED", "VOID", "DECLINED":
+		return dispositionDeclined
+	}
+	return dispositionRetry
+}

@@ -1,0 +1,361 @@
+package client
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"net/http"
+	"strings"
+	"time"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/clock"
+	"github.com/retryproof/retryproof/idempotency"
+	"github.com/retryproof/retryproof/idempotency/internal/httpx"
+	"github.com/retryproof/retryproof/internal/entropy"
+)
+
+// Config configures a [Transport]. The zero value is valid.
+type Config struct {
+	// Base sends the requests. Defaults to http.DefaultTransport.
+	Base http.RoundTripper
+
+	// Journal stores the keys. Defaults to [NewMemoryJournal]. Use [OpenFileJournal] if keys must
+	// survive a crash.
+	Journal Journal
+
+	// Methods lists the HTTP methods that always get a key. A request with another unsafe method
+	// gets one if it has an intent or an Idempotency-Key header. Defaults to POST, PUT, PATCH and
+	// DELETE.
+	Methods []string
+
+	// MaxTries is the maximum number of sends per call. Defaults to 8.
+	MaxTries int
+
+	// TryTimeout limits one send, including reading and closing the response body. The request's
+	// context limits the whole call. Defaults to 30 seconds.
+	TryTimeout time.Duration
+
+	// Backoff is the delay before the first retry. It doubles for each further retry, and jitter
+	// reduces each delay by up to half. Defaults to 200 ms.
+	Backoff time.Duration
+
+	// MaxBackoff is the maximum delay between sends. Defaults to 10 seconds.
+	MaxBackoff time.Duration
+
+	// MaxRetryAfter is the longest Retry-After delay to wait for. A response with a longer one is
+	// returned to the caller, and the key is kept. Defaults to 1 minute.
+	MaxRetryAfter time.Duration
+
+	// MaxBody is the largest request body, in bytes, to buffer for retries. A larger request must
+	// have GetBody, or it is rejected before it is sent. Defaults to 1 MiB.
+	MaxBody int64
+
+	// ReturnAccepted returns a 202 response instead of retrying, for callers that poll later. The
+	// key is kept.
+	ReturnAccepted bool
+
+	// Strict retries a 2xx response unless it is marked as stored or its state is SUCCEEDED. This
+	// protects against captive portals, but requires a server that sends one of those signals.
+	Strict bool
+
+	// Ignore lists JSON members that may differ between sends of one intent, such as a timestamp.
+	// Each is a top-level name or a JSON Pointer such as "/meta/sent_at".
+	Ignore []string
+
+	// Regions lists the base URLs of a multi-Region service; see [ParseRegion]. If a 307, 308 or 409
+	// "other-region" response points to one of them, the request is sent there immediately with its
+	// key and credentials.
+	Regions []string
+
+	// Clock provides the time. Defaults to clock.System().
+	Clock clock.Clock
+
+	// Rand generates keys and jitter. It must be safe for concurrent use. Defaults to crypto/rand.
+	Rand rand.Source
+}
+
+func (c Config) withDefaults() Config {
+	c.TryTimeout = cmp.Or(c.TryTimeout, 30*time.Second)
+	c.Backoff = cmp.Or(c.Backoff, 200*time.Millisecond)
+	c.MaxBackoff = cmp.Or(c.MaxBackoff, 10*time.Second)
+	c.MaxRetryAfter = cmp.Or(c.MaxRetryAfter, time.Minute)
+	c.MaxTries = cmp.Or(c.MaxTries, 8)
+	c.MaxBody = cmp.Or(c.MaxBody, 1<<20)
+	c.Base = cmp.Or(c.Base, http.DefaultTransport)
+	c.Clock = cmp.Or(c.Clock, clock.System())
+
+	if c.Journal == nil {
+		c.Journal = NewMemoryJournal()
+	}
+	if c.Rand == nil {
+		c.Rand = entropy.System()
+	}
+	if len(c.Methods) == 0 {
+		c.Methods = []string{http.MethodPost, http.MethodPut, http.MethodPatch, http.MethodDelete}
+	}
+	return c
+}
+
+func (c Config) validate() error {
+	var errs []error
+	require := func(ok bool, format string, args ...any) {
+		if !ok {
+			errs = append(errs, fmt.Errorf("client: Config."+format, args...))
+		}
+	}
+
+	require(c.TryTimeout > 0, "TryTimeout must not be negative")
+	require(c.Backoff > 0, "Backoff must not be negative")
+	require(c.MaxBackoff >= c.Backoff, "MaxBackoff (%v) must be at least Backoff (%v)", c.MaxBackoff, c.Backoff)
+	require(c.MaxRetryAfter > 0, "MaxRetryAfter must not be negative")
+	require(c.MaxTries > 0, "MaxTries must not be negative")
+	require(c.MaxBody > 0, "MaxBody must not be negative")
+
+	for _, address := range c.Regions {
+		_, err := ParseRegion(address)
+		require(err == nil, "Regions: %w", err)
+	}
+	for _, method := range c.Methods {
+		invalid := strings.Trim(strings.ToUpper(method), "ABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-_")
+		require(method != "" && invalid == "", "Methods: %q is not a single HTTP method such as POST", method)
+	}
+	return errors.Join(errs...)
+}
+
+// Transport is an http.RoundTripper that adds an Idempotency-Key header, journals the key before
+// the first send, and retries with it until the response is final. It is safe for concurrent use.
+// Its errors never contain a key.
+//
+// If the tries run out or the context ends first, RoundTrip returns the last response or an error
+// with the outcome Unknown. The key is kept; send the same intent again later. While an earlier
+// send is in doubt, a retry carries "Prefer: wait" (RFC 7240) for half of its timeout, so that the
+// server can respond as soon as the first send completes.
+//
+// A response takes effect only once its body is complete. A body with a Content-Length of up to
+// 64 KiB is read before RoundTrip returns, and retried if truncated. Any other body must be read to
+// io.EOF; Close drains at most 64 KiB. A truncated or unread body keeps the key. A body delimited
+// by closing the connection (HTTP/1.0) is assumed complete (RFC 9112 §8). If the journal cannot
+// record the outcome, the response is still returned, and the final Read and Close report the error.
+//
+// Requests with trailers or a wrong Content-Length are rejected, because they cannot be resent
+// identically.
+//
+// After a crash, either nothing was sent, or [Transport.Pending] lists the intent with its key.
+type Transport struct {
+	config Config
+}
+
+var _ http.RoundTripper = (*Transport)(nil)
+
+// NewTransport returns a Transport, or an error that names every invalid field of config.
+func NewTransport(config Config) (*Transport, error) {
+	config = config.withDefaults()
+	if err := config.validate(); err != nil {
+		return nil, err
+	}
+	return &Transport{config: config}, nil
+}
+
+// Pending lists the intents that have no final response, oldest first. To resume one, send its
+// request again with WithIntent(ctx, entry.Intent). This also works for a request that was first
+// sent without an intent.
+func (t *Transport) Pending(ctx context.Context) ([]Entry, error) {
+	return t.config.Journal.Pending(ctx)
+}
+
+type intentKey struct{}
+
+// WithIntent returns a context whose requests belong to the named intent, such as "order-42-pay".
+//
+// The name must be stable across retries and restarts, and different for each logical request,
+// even if two requests are identical. Reusing it with another method, URL or body is an error.
+// Names that start with "key:" are reserved, and accepted only while [Transport.Pending] lists them.
+func WithIntent(ctx context.Context, name string) context.Context {
+	return context.WithValue(ctx, intentKey{}, name)
+}
+
+func intentFrom(ctx context.Context) string {
+	name, _ := ctx.Value(intentKey{}).(string)
+	return name
+}
+
+// needsKey reports whether the request gets a key.
+func (t *Transport) needsKey(r *http.Request) bool {
+	if httpx.ContainsFold(t.config.Methods, r.Method) {
+		return true
+	}
+	if httpx.SafeMethod(r.Method) {
+		return false
+	}
+	return intentFrom(r.Context()) != "" || len(r.Header.Values(idempotency.HeaderKey)) > 0
+}
+
+// RoundTrip implements http.RoundTripper.
+func (t *Transport) RoundTrip(r *http.Request) (*http.Response, error) {
+	if downgradesTLS(r) {
+		return nil, &retryproof.Error{
+			Outcome: retryproof.Unknown,
+			Code:    retryproof.CodeUnknown,
+			Message: "redirect from https to http was not followed because it would expose credentials",
+		}
+	}
+	if !t.needsKey(r) {
+		return t.sendToRegion(r)
+	}
+
+	body, err := t.bodyOf(r)
+	if err != nil {
+		return nil, err
+	}
+	if err := retryproof.CheckExternalCall(r.Context()); err != nil {
+		return nil, err
+	}
+	if err := context.Cause(r.Context()); err != nil {
+		return nil, notSent(retryproof.CodeUnavailable, "the request's context has ended", err)
+	}
+
+	entry, err := t.open(r, body)
+	if err != nil {
+		return nil, err
+	}
+	call := &call{Transport: t, request: r, body: body, entry: entry}
+	return call.send()
+}
+
+// downgradesTLS reports whether r follows a redirect from https to another scheme.
+func downgradesTLS(r *http.Request) bool {
+	if r.Response == nil || r.Response.Request == nil {
+		return false
+	}
+	return r.Response.Request.URL.Scheme == "https" && r.URL.Scheme != "https"
+}
+
+// notSent returns the error for a request that was rejected before it was sent.
+func notSent(code retryproof.Code, reason string, cause error) error {
+	return retryproof.Reject(code, reason+"; the request was not sent", cause)
+}
+
+// newEntry returns the entry to journal if the request's intent is new.
+func (t *Transport) newEntry(r *http.Request, body replayBody) (Entry, error) {
+	key, err := t.keyOf(r)
+	if err != nil {
+		return Entry{}, err
+	}
+	sum, err := t.fingerprint(r, body)
+	if err != nil {
+		return Entry{}, err
+	}
+
+	now := t.config.Clock.Now()
+	entry := Entry{
+		Intent:      intentFrom(r.Context()),
+		Key:         key,
+		Fingerprint: sum,
+		Method:      r.Method,
+		URL:         redactURL(r.URL),
+		State:       EntryOpen,
+		InDoubt:     1,
+		CreatedAt:   now,
+		UpdatedAt:   now,
+	}
+
+	if entry.Intent == "" {
+		entry.Intent = anonymousIntent(key)
+	} else if isAnonymous(entry.Intent) {
+		// Use the original key, even if another call completes and deletes the entry before Open.
+		if entry.Key, err = t.anonymousKey(r.Context(), entry.Intent); err != nil {
+			return Entry{}, err
+		}
+		if given := r.Header.Values(idempotency.HeaderKey); len(given) > 0 && key != entry.Key {
+			return Entry{}, keyMismatch()
+		}
+	}
+	return entry, nil
+}
+
+// open finds or creates the request's journal entry, which is durable when open returns.
+func (t *Transport) open(r *http.Request, body replayBody) (Entry, error) {
+	want, err := t.newEntry(r, body)
+	if err != nil {
+		return Entry{}, err
+	}
+
+	for {
+		have, created, err := t.config.Journal.Open(r.Context(), want)
+		if err == nil {
+			_, err = retryproof.ParseKey(string(have.Key)) // it becomes a header value
+		}
+		if err != nil {
+			return Entry{}, notSent(retryproof.CodeUnavailable, "the journal could not store the key", err)
+		}
+		if created {
+			return have, nil
+		}
+
+		have, err = resume(r, have, want)
+		if err != nil || have.State == EntryDone { // no later response can change a success
+			return have, err
+		}
+
+		have.InDoubt++ // record the send before it starts
+		have, saved, err := t.config.Journal.Save(r.Context(), have)
+		if err != nil {
+			return Entry{}, notSent(retryproof.CodeUnavailable, "the journal could not record the send", err)
+		}
+		if saved {
+			return have, nil
+		}
+		// A concurrent call changed the entry. Read it again.
+	}
+}
+
+// resume checks that the request matches an existing entry and prepares the entry for a retry.
+func resume(r *http.Request, have, want Entry) (Entry, error) {
+	if given := r.Header.Values(idempotency.HeaderKey); len(given) > 0 && have.Key != want.Key {
+		return Entry{}, keyMismatch()
+	}
+	if !have.Fingerprint.Same(want.Fingerprint) && r.Response == nil {
+		if have.State != EntryOpen || have.InDoubt > 0 {
+			return Entry{}, notSent(retryproof.CodeKeyReused,
+				"the intent was already used with a different method, URL or body", nil)
+		}
+		have.Fingerprint, have.Method, have.URL = want.Fingerprint, want.Method, want.URL
+	}
+	have.UpdatedAt = want.UpdatedAt
+	return have, nil
+}
+
+func keyMismatch() error {
+	return notSent(retryproof.CodeKeyReused, "the Idempotency-Key header differs from the intent's key", nil)
+}
+
+// anonymousKey returns the key of a pending request that was sent without an intent.
+func (t *Transport) anonymousKey(ctx context.Context, name string) (retryproof.Key, error) {
+	open, err := t.config.Journal.Pending(ctx)
+	for _, e := range open {
+		if e.Intent == name {
+			return e.Key, nil
+		}
+	}
+	if err != nil {
+		return "", notSent(retryproof.CodeUnavailable, "the journal could not be read", err)
+	}
+	return "", notSent(retryproof.CodeInvalid,
+		fmt.Sprintf("intent names that start with %q are reserved for pending requests", anonymousPrefix), nil)
+}
+
+// keyOf returns the request's key, the key of the request that was redirected to it, or a new key.
+func (t *Transport) keyOf(r *http.Request) (retryproof.Key, error) {
+	if given := r.Header.Values(idempotency.HeaderKey); len(given) > 0 {
+		return retryproof.KeyFromHeader(given)
+	}
+	if r.Response != nil && r.Response.Request != nil {
+		if before := r.Response.Request.Header.Values(idempotency.HeaderKey); len(before) > 0 {
+			return retryproof.KeyFromHeader(before)
+		}
+	}
+	return retryproof.Key(entropy.Token(t.config.Rand)), nil
+}

@@ -1,0 +1,139 @@
+// Package fingerprint decides when two HTTP requests are the same. It normalizes the path, query
+// and body, so that a retry matches even if a client or proxy encodes it differently.
+package fingerprint
+
+import (
+	"bytes"
+	"crypto/sha256"
+	"errors"
+	"io"
+	"mime"
+	"mime/multipart"
+	"net/http"
+	"net/url"
+	"strings"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/idempotency/internal/httpx"
+)
+
+// Each way of parsing a body is one version of its fingerprint. Two bodies are compared by the
+// highest version that both have.
+const (
+	asBytes = 1 + iota
+	asForm
+	asJSON
+)
+
+// Format describes how the body behind f was compared, for error messages.
+func Format(f retryproof.Fingerprint) string {
+	switch f.Version() {
+	case asJSON:
+		return "JSON"
+	case asForm:
+		return "form fields"
+	}
+	return "raw bytes"
+}
+
+// Request returns the fingerprint of the query and body of r. See [Body] for limit and ignore.
+func Request(r *http.Request, body []byte, limit int64, ignore []string) (retryproof.Fingerprint, error) {
+	fields, err := Body(r.Header, body, limit, ignore)
+	if err != nil {
+		return "", err
+	}
+	return retryproof.FingerprintOf(AppendQuery(fields, r.URL)...), nil
+}
+
+// Body returns one fingerprint field for each way that body can be parsed:
+//
+//   - As JSON, in the form of [CanonicalJSON] and without the members in ignore. Any object or
+//     array qualifies, because clients and proxies often send a wrong or missing Content-Type.
+//   - As a URL-encoded or multipart form: field names, file names and contents. The order of values
+//     with the same name matters; the multipart boundary does not.
+//   - As raw bytes, always.
+//
+// A gzip or deflate body is decompressed first, unless the result exceeds limit bytes.
+//
+// Body returns an error if a non-empty body is declared as JSON but is not valid. The raw bytes
+// field is returned even then.
+func Body(h http.Header, body []byte, limit int64, ignore []string) ([]retryproof.Field, error) {
+	plain, ok := decompress(h, body, limit)
+	fields := make([]retryproof.Field, 0, 2)
+	fields = append(fields, digestField("bytes", plain).Only(asBytes))
+	if !ok || len(plain) == 0 {
+		return fields, nil
+	}
+
+	media, params, _ := mime.ParseMediaType(h.Get("Content-Type")) // malformed means no type
+	start := bytes.TrimLeft(plain, " \t\r\n")
+	if httpx.IsJSON(media) || bytes.HasPrefix(start, []byte("{")) || bytes.HasPrefix(start, []byte("[")) {
+		canonical, err := CanonicalJSON(plain, ignore...)
+		if err == nil {
+			return append(fields, digestField("json", canonical).Only(asJSON)), nil
+		}
+		if httpx.IsJSON(media) {
+			return fields, err
+		}
+	}
+
+	if form, err := parseForm(media, params["boundary"], plain); err == nil {
+		fields = append(fields, digestField("form", []byte(form.Encode())).Only(asForm))
+	}
+	return fields, nil
+}
+
+// digestField hashes text first to avoid copying a large body into a string.
+func digestField(name string, text []byte) retryproof.Field {
+	sum := sha256.Sum256(text)
+	return retryproof.Text(name, string(sum[:]))
+}
+
+// decompress removes the content coding of a body. It reports false if the body stays encoded.
+// Nested codings are not removed, because they can cost unbounded work while producing no output.
+func decompress(h http.Header, body []byte, limit int64) ([]byte, bool) {
+	codings := httpx.Codings(h)
+	if len(codings) != 1 {
+		return body, len(codings) == 0
+	}
+
+	plain, err := httpx.Decompress(body, codings[0], limit)
+	if err != nil {
+		return body, false
+	}
+	return plain, true
+}
+
+// maxParts is the net/http limit for multipart forms. A body with more parts is compared as raw
+// bytes, because the cost per part would far exceed its size.
+const maxParts = 1000
+
+// parseForm parses a form. Multipart fields are keyed by name and file name, and hold a digest.
+func parseForm(media, boundary string, body []byte) (url.Values, error) {
+	if media == "application/x-www-form-urlencoded" {
+		return url.ParseQuery(string(body))
+	}
+	if !strings.HasPrefix(media, "multipart/") || boundary == "" {
+		return nil, errors.New("not a form")
+	}
+
+	form, parts := url.Values{}, multipart.NewReader(bytes.NewReader(body), boundary)
+	digest, buffer := sha256.New(), make([]byte, 4<<10)
+	for range maxParts {
+		part, err := parts.NextPart()
+		if errors.Is(err, io.EOF) {
+			return form, nil
+		}
+		if err != nil {
+			return nil, err
+		}
+
+		digest.Reset()
+		if _, err := io.CopyBuffer(digest, part, buffer); err != nil {
+			return nil, err
+		}
+		name := url.Values{part.FormName(): {part.FileName()}}
+		form.Add(name.Encode(), string(digest.Sum(nil)))
+	}
+	return nil, errors.New("too many parts")
+}

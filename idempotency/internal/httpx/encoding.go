@@ -1,0 +1,85 @@
+package httpx
+
+import (
+	"bytes"
+	"compress/flate"
+	"compress/gzip"
+	"compress/zlib"
+	"errors"
+	"io"
+	"net/http"
+	"slices"
+	"strconv"
+	"strings"
+)
+
+// Codings returns the content codings of a message in the order they were applied, in lowercase
+// and without "identity" (RFC 9110 §8.4).
+func Codings(h http.Header) []string {
+	var out []string
+	for _, coding := range List(h, "Content-Encoding") {
+		if coding = strings.ToLower(coding); coding != "identity" {
+			out = append(out, strings.TrimPrefix(coding, "x-")) // x-gzip, x-compress
+		}
+	}
+	return out
+}
+
+// AcceptsAll reports whether the request's Accept-Encoding allows all codings (RFC 9110 §12.5.3).
+// A client that omits the header may be unable to decompress, so it accepts none.
+func AcceptsAll(request http.Header, codings []string) bool {
+	return !slices.ContainsFunc(codings, func(coding string) bool { return !accepts(request, coding) })
+}
+
+func accepts(request http.Header, want string) bool {
+	rest := false // whether "*" allows codings that are not listed
+	for _, coding := range SplitList(request.Values("Accept-Encoding")...) {
+		coding = strings.ToLower(coding)
+		name, params, _ := strings.Cut(coding, ";")
+		_, q, weighted := strings.Cut(params, "q=")
+		weight, err := strconv.ParseFloat(trimOWS(q), 64)
+		ok := !weighted || err == nil && weight > 0
+		switch name = trimOWS(name); {
+		case strings.TrimPrefix(name, "x-") == want:
+			return ok
+		case name == "*":
+			rest = ok
+		}
+	}
+	return rest
+}
+
+// ErrCannotDecompress reports an unsupported coding, or output that exceeds the limit.
+var ErrCannotDecompress = errors.New("idempotency: content coding is unsupported or body is too large")
+
+// Decompress removes one content coding. It stops at limit bytes to defend against decompression
+// bombs. For a truncated body it returns the readable prefix and an error. For a body that is not
+// in the given coding it returns nil and an error.
+func Decompress(body []byte, coding string, limit int64) (plain []byte, err error) {
+	var from io.Reader
+	switch coding {
+	case "gzip":
+		from, err = gzip.NewReader(bytes.NewReader(body))
+	case "deflate":
+		from, err = inflate(body)
+	default:
+		err = ErrCannotDecompress
+	}
+	if err != nil {
+		return nil, err
+	}
+	if plain, err = io.ReadAll(io.LimitReader(from, limit+1)); int64(len(plain)) > limit {
+		return nil, ErrCannotDecompress
+	}
+	return plain, err
+}
+
+// inflate reads the "deflate" coding. It is defined as zlib, but some servers omit the zlib header
+// (RFC 9110 §8.4.1.2).
+func inflate(compressed []byte) (io.Reader, error) {
+	in := bytes.NewReader(compressed)
+	if len(compressed) >= 2 && compressed[0]&0x0f == 8 && (int(compressed[0])<<8|int(compressed[1]))%31 == 0 {
+		return zlib.NewReader(in)
+	}
+	return flate.NewReader(in), nil
+}
