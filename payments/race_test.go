@@ -13,6 +13,7 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/idempotency"
+	retryclient "github.com/retryproof/retryproof/idempotency/client"
 	"github.com/retryproof/retryproof/internal/effect"
 	"github.com/retryproof/retryproof/payments/psp"
 )
@@ -269,7 +270,7 @@ func TestOurClientKeepsItsKeyUntilTheAnswerIsDefinite(t *testing.T) {
 		}
 		w.system.Handler().ServeHTTP(rw, r)
 	})
-	transport, err := idempotency.NewTransport(idempotency.ClientConfig{Base: direct{handler}, Clock: w.clock})
+	transport, err := retryclient.NewTransport(retryclient.Config{Base: direct{handler}, Clock: w.clock})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/idempotency"
+	retryclient "github.com/retryproof/retryproof/idempotency/client"
 )
 
 // The codes of google.rpc.Code that are named here; gRPC and Connect share them.
@@ -74,7 +75,7 @@ func refusal(code int32, reason, message string, retryAfter time.Duration) Reply
 
 // refusal translates an answer of package idempotency.
 func (x *exchange) refusal() Reply {
-	wait, _ := idempotency.ParseRetryAfter(x.header.Get("Retry-After"), time.Time{})
+	wait, _ := retryclient.ParseRetryAfter(x.header.Get("Retry-After"), time.Time{})
 	p, _ := idempotency.ParseProblem(x.body)
 	code := int32(unavailable)
 	switch x.status {

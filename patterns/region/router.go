@@ -19,6 +19,7 @@ import (
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/idempotency"
+	retryclient "github.com/retryproof/retryproof/idempotency/client"
 	"github.com/retryproof/retryproof/patterns/deadline"
 )
 
@@ -98,7 +99,7 @@ func New(c Config) (*Router, error) {
 	r := &Router{config: c.withDefaults(), regions: map[string]*url.URL{}}
 	var errs []error
 	for name, address := range c.Regions { // order: the errors are few
-		u, err := idempotency.ParseRegion(address)
+		u, err := retryclient.ParseRegion(address)
 		if err != nil {
 			errs = append(errs, fmt.Errorf("region: %s: %w", name, err))
 		}

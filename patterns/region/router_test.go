@@ -14,6 +14,7 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/idempotency"
+	retryclient "github.com/retryproof/retryproof/idempotency/client"
 	"github.com/retryproof/retryproof/patterns/deadline"
 	"github.com/retryproof/retryproof/patterns/region"
 )
@@ -195,11 +196,11 @@ func TestClientFollowsToItsRegionsWithKeyAndCredentialsAndNowhereElse(t *testing
 	for _, how := range []region.Routing{region.Redirect, region.Reject} {
 		w := newWorld(t, how, map[string]region.Homes{"R1": atR1, "R2": atR1})
 		for _, known := range []bool{true, false} {
-			c := idempotency.ClientConfig{MaxTries: 1}
+			c := retryclient.Config{MaxTries: 1}
 			if known {
 				c.Regions = []string{w.addresses["R1"], w.addresses["R2"]}
 			}
-			transport, err := idempotency.NewTransport(c)
+			transport, err := retryclient.NewTransport(c)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -239,7 +240,7 @@ func TestAddressesThatWouldShowCredentialsAreRefused(t *testing.T) {
 			t.Errorf("got %v, want %q", err, want)
 		}
 	}
-	if _, err := idempotency.NewTransport(idempotency.ClientConfig{Regions: []string{"http://r1.example"}}); err == nil {
+	if _, err := retryclient.NewTransport(retryclient.Config{Regions: []string{"http://r1.example"}}); err == nil {
 		t.Error("the client: got no error, want one")
 	}
 	if _, err := region.New(region.Config{}); err != nil {

@@ -16,6 +16,7 @@ import (
 
 	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/idempotency"
+	retryclient "github.com/retryproof/retryproof/idempotency/client"
 	"github.com/retryproof/retryproof/internal/effect"
 	"github.com/retryproof/retryproof/internal/worker"
 	pushemulator "github.com/retryproof/retryproof/patterns/push/emulator"
@@ -75,7 +76,7 @@ func newShop(t *testing.T, keys *valkey.DB) *shop {
 // device sends until it has a definite answer.
 func device(t *testing.T) *http.Client {
 	t.Helper()
-	transport, err := idempotency.NewTransport(idempotency.ClientConfig{MaxTries: 1000, Backoff: 10 * time.Millisecond, MaxBackoff: 100 * time.Millisecond})
+	transport, err := retryclient.NewTransport(retryclient.Config{MaxTries: 1000, Backoff: 10 * time.Millisecond, MaxBackoff: 100 * time.Millisecond})
 	if err != nil {
 		t.Fatal(err)
 	}
