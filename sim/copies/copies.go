@@ -1,12 +1,13 @@
-// Package copies is a model of a database that has a copy in each Region, as a global table of
-// Amazon DynamoDB has in its default mode, and, when one Region alone writes, a PostgreSQL standby.
+// Package copies models a database with one asynchronous replica per Region: an Amazon
+// DynamoDB global table in its default mode or, with a single writer, a PostgreSQL standby.
 //
-// It promises what they document, and no more. A copy judges conditions by what it has itself. What
-// it has written comes to the other copies after a lag, a transaction at a time. Of two writes of one
-// item the later one stays everywhere; the other is lost, and nobody is told. A sum is an item, too.
+// The model gives only the documented guarantees. Each replica evaluates write conditions
+// against its local data. Transactions reach the other replicas after a fixed lag. Conflicts
+// are resolved per row by last writer wins, and the losing write is silently discarded, even
+// if it incremented a counter.
 //
-// Source: docs.aws.amazon.com/amazondynamodb, "Global tables: how it works" (multi-Region eventual
-// consistency); postgresql.org/docs, "Log-Shipping Standby Servers" (asynchronous by default).
+// Sources: docs.aws.amazon.com/amazondynamodb, "Global tables: how it works" (multi-Region
+// eventual consistency); postgresql.org/docs, "Log-Shipping Standby Servers".
 package copies
 
 import (
@@ -20,40 +21,41 @@ import (
 	"github.com/retryproof/retryproof/store/memory"
 )
 
-// Database is all copies. Use [New]. It is not safe for concurrent use.
+// Database is a set of replicas. Create one with [New]. It is not safe for concurrent use.
 type Database struct {
 	lag    time.Duration
 	now    func() time.Duration
 	copies []*Copy
-	writes int // so far
+	writes int // committed transactions
 }
 
-// New returns an empty database with n copies, which are one ledger: id gives them the same id. now
-// is the time.
+// New returns an empty database with n replicas. now reports the virtual time. id must
+// return identical sources, so that all replicas have the same installation ID.
 func New(n int, lag time.Duration, now func() time.Duration, id func() entropy.Source) *Database {
 	d := &Database{lag: lag, now: now}
 	for i := range n {
-		d.copies = append(d.copies, &Copy{Store: memory.NewFrom(id()), of: d, region: i, newest: map[store.Key]stamp{}})
+		d.copies = append(d.copies,
+			&Copy{Store: memory.NewFrom(id()), db: d, region: i, newest: map[store.Key]stamp{}})
 	}
 	return d
 }
 
-// Copy is the copy of a Region, counted from 0.
+// Copy returns the replica of a Region, numbered from 0.
 func (d *Database) Copy(region int) *Copy { return d.copies[region] }
 
-// Copy is one Region's: a store.DB.
+// Copy is one Region's replica. It implements [store.DB].
 type Copy struct {
 	*memory.Store
-	of     *Database
+	db     *Database
 	region int
 	failed bool
-	// newest says which write of an item the copy has.
+	// newest holds the timestamp of the last write applied to each row.
 	newest map[store.Key]stamp
-	// coming is what the other copies have written, in the order in which it arrives.
-	coming []change
+	// pending holds transactions from other replicas, in order of arrival.
+	pending []change
 }
 
-// stamp is when an item was written; n orders what was written at one moment.
+// stamp is a write timestamp. n orders simultaneous writes.
 type stamp struct {
 	at time.Duration
 	n  int
@@ -61,7 +63,7 @@ type stamp struct {
 
 func (s stamp) before(o stamp) bool { return s.at < o.at || s.at == o.at && s.n < o.n }
 
-// change is what one transaction has made of its items; a nil row is none.
+// change holds the rows written by one transaction. A nil row is a deletion.
 type change struct {
 	stamp
 	region int
@@ -71,27 +73,27 @@ type change struct {
 
 var errFailed = errors.New("copies: the Region has failed")
 
-// Sync lets everything arrive that was written so far.
+// Sync replicates all committed writes immediately, ignoring the lag.
 func (d *Database) Sync(ctx context.Context) error {
 	for _, c := range d.copies {
-		if err := c.take(ctx, d.now()); err != nil {
+		if err := c.applyUntil(ctx, d.now()); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// arrive takes in what has come by now.
-func (c *Copy) arrive(ctx context.Context) error { return c.take(ctx, c.of.now()-c.of.lag) }
+// catchUp applies the pending transactions whose lag has elapsed.
+func (c *Copy) catchUp(ctx context.Context) error { return c.applyUntil(ctx, c.db.now()-c.db.lag) }
 
-// take takes in what others had written by then.
-func (c *Copy) take(ctx context.Context, by time.Duration) error {
+// applyUntil applies the pending transactions committed at or before the given time.
+func (c *Copy) applyUntil(ctx context.Context, by time.Duration) error {
 	if c.failed {
 		return store.Unavailable(errFailed)
 	}
-	for len(c.coming) > 0 && c.coming[0].at <= by {
-		next := c.coming[0]
-		c.coming = c.coming[1:]
+	for len(c.pending) > 0 && c.pending[0].at <= by {
+		next := c.pending[0]
+		c.pending = c.pending[1:]
 		var writes []store.Write
 		for i, k := range next.keys {
 			if newest, written := c.newest[k]; !written || newest.before(next.stamp) {
@@ -103,42 +105,47 @@ func (c *Copy) take(ctx context.Context, by time.Duration) error {
 			return err
 		}
 	}
+
 	return nil
 }
 
-// Update is store.DB's.
+// Update implements [store.DB].
 func (c *Copy) Update(ctx context.Context, op store.Op) error {
-	if err := c.arrive(ctx); err != nil {
+	if err := c.catchUp(ctx); err != nil {
 		return err
 	}
-	return store.Run(ctx, &c.Instance, op, func(context.Context) (store.Session, error) { return session{c.Session(), c}, nil })
+	return store.Run(ctx, &c.Instance, op, func(context.Context) (store.Session, error) {
+		return session{c.Session(), c}, nil
+	})
 }
 
-// Read is store.DB's.
+// Read implements [store.DB].
 func (c *Copy) Read(ctx context.Context, keys ...store.Key) ([]store.Row, error) {
-	if err := c.arrive(ctx); err != nil {
+	if err := c.catchUp(ctx); err != nil {
 		return nil, err
 	}
 	return c.Store.Read(ctx, keys...)
 }
 
-// List is store.DB's.
+// List implements [store.DB].
 func (c *Copy) List(ctx context.Context, l store.List) ([]store.Row, error) {
-	if err := c.arrive(ctx); err != nil {
+	if err := c.catchUp(ctx); err != nil {
 		return nil, err
 	}
 	return c.Store.List(ctx, l)
 }
 
-// Fail ends the copy: what it has written and nobody has received by now is lost.
+// Fail takes the replica down permanently. Writes that it has not yet replicated are lost.
 func (c *Copy) Fail() {
-	for _, other := range c.of.copies {
-		other.coming = slices.DeleteFunc(other.coming, func(ch change) bool { return ch.region == c.region && ch.at+c.of.lag > c.of.now() })
+	for _, other := range c.db.copies {
+		other.pending = slices.DeleteFunc(other.pending, func(ch change) bool {
+			return ch.region == c.region && ch.at+c.db.lag > c.db.now()
+		})
 	}
 	c.failed = true
 }
 
-// session tells the other copies what it writes.
+// session queues its writes for replication.
 type session struct {
 	store.Session
 	c *Copy
@@ -149,18 +156,20 @@ func (s session) Write(ctx context.Context, writes []store.Write) error {
 		return err
 	}
 	c := s.c
-	c.of.writes++
-	ch := change{stamp: stamp{c.of.now(), c.of.writes}, region: c.region}
+	c.db.writes++
+	ch := change{stamp: stamp{c.db.now(), c.db.writes}, region: c.region}
 	for _, w := range writes {
 		ch.keys = append(ch.keys, w.Key)
 		c.newest[w.Key] = ch.stamp
 	}
+
 	var err error
-	ch.rows, err = s.Read(ctx, ch.keys) // a sum is sent as it is now
-	for _, other := range c.of.copies {
+	ch.rows, err = s.Read(ctx, ch.keys) // counters replicate as values, not increments
+	for _, other := range c.db.copies {
 		if other != c && !other.failed {
-			other.coming = append(other.coming, ch)
+			other.pending = append(other.pending, ch)
 		}
 	}
+
 	return err
 }

@@ -14,28 +14,28 @@ import (
 	"github.com/retryproof/retryproof/sim"
 )
 
-// recordTakes bounds one record of a saga's log.
-const recordTakes = time.Second
+// sagaWriteTimeout limits one write to the saga log.
+const sagaWriteTimeout = time.Second
 
-// bookingID names the saga after the client's key.
-var bookingID = retryproof.DeriveScoped("book", retryproof.Scope{Endpoint: "bookings", Caller: buyer, Key: keyK1})
+// bookingID is the saga's ID, derived from the client's idempotency key.
+var bookingID = retryproof.DeriveScoped("book",
+	retryproof.Scope{Endpoint: "bookings", Caller: buyer, Key: keyK1})
 
-// flight is a booking of a seat at an airline and a charge at the processor, as two
-// servers run it.
+// flight is a booking saga that reserves a seat and charges a card.
 type flight struct {
 	st *stage
-	// seat is FREE, HELD or SOLD; marks are the airline's own records.
-	seat  string
-	marks saga.Barriers
-	// stuck holds the first call for the seat in the network until late_at.
-	stuck bool
-	// gone says that the airline sells no ticket for the seat.
-	gone bool
+	// seat is FREE, HELD or SOLD. barriers are the airline's deduplication records.
+	seat     string
+	barriers saga.Barriers
+	// delayHold delays the first reservation call until late_at.
+	delayHold bool
+	// cancelled makes the airline reject the ticket sale.
+	cancelled bool
 }
 
 func newFlight(st *stage) *flight {
-	st.names.other("book_7", string(bookingID))
-	return &flight{st: st, seat: "FREE", marks: saga.In(st.store)}
+	st.names.register("book_7", string(bookingID))
+	return &flight{st: st, seat: "FREE", barriers: saga.In(st.store)}
 }
 
 // loggedSagas is the log as a process reaches it.
@@ -46,72 +46,113 @@ type loggedSagas struct {
 }
 
 func (l loggedSagas) Start(ctx context.Context, s saga.Start) (saga.Record, error) {
-	return sim.Through(ctx, l.st.w, l.p, "store", "saga start", string(s.ID), func() (saga.Record, error) { return l.Store.Start(background, s) })
+	return sim.Through(ctx, l.st.w, l.p, "store", "saga start", string(s.ID),
+		func() (saga.Record, error) { return l.Store.Start(background, s) })
 }
 
 func (l loggedSagas) Lease(ctx context.Context, q saga.Lease) (*saga.Record, error) {
-	return sim.Through(ctx, l.st.w, l.p, "store", "saga lease", string(q.ID), func() (*saga.Record, error) { return l.Store.Lease(background, q) })
+	return sim.Through(ctx, l.st.w, l.p, "store", "saga lease", string(q.ID),
+		func() (*saga.Record, error) { return l.Store.Lease(background, q) })
 }
 
 func (l loggedSagas) Save(ctx context.Context, s saga.Save) (bool, error) {
-	return sim.Through(ctx, l.st.w, l.p, "store", "saga save", string(s.ID), func() (bool, error) { return l.Store.Save(background, s) })
+	return sim.Through(ctx, l.st.w, l.p, "store", "saga save", string(s.ID),
+		func() (bool, error) { return l.Store.Save(background, s) })
 }
 
-// runner is a process that advances bookings.
+// runner starts a process that advances bookings.
 func (f *flight) runner(name, tag string) (*sim.Process, *saga.Runner) {
 	st := f.st
 	p, d := st.w.Enter(name)
-	c := saga.Config{CallTimeout: st.p.Deadline, WriteTimeout: recordTakes, Lease: st.p.Deadline + recordTakes, ClockSkew: st.p.Margin,
-		MinBackoff: time.Millisecond, Clock: d.Clock, Rand: d.Rand, Observe: func(o saga.Observation) { f.saw(tag, o) }}
+	c := saga.Config{
+		CallTimeout:  st.p.Deadline,
+		WriteTimeout: sagaWriteTimeout,
+		Lease:        st.p.Deadline + sagaWriteTimeout,
+		Margin:       st.p.Margin,
+		MinBackoff:   time.Millisecond,
+		Clock:        d.Clock,
+		Rand:         d.Rand,
+		Observe:      func(o saga.Observation) { f.observe(tag, o) },
+	}
 	r, err := saga.New(loggedSagas{saga.In(st.store), st, p}, c, f.definition(d, tag))
-	st.note(err)
+	st.recordErr(err)
 	return p, r
 }
 
-// saw notes what the runner saw.
-func (f *flight) saw(tag string, o saga.Observation) {
+// observe adds a saga runner's event to the timeline.
+func (f *flight) observe(tag string, o saga.Observation) {
 	what := map[string]string{
-		saga.ObservedCalled: "STARTED, before the call", saga.ObservedDone: "DONE", saga.ObservedRejected: "REJECTED", saga.ObservedUnknown: "UNKNOWN",
-		saga.ObservedInterrupted: "was STARTED by a server that is gone", saga.ObservedCompensating: "the saga turns: what was begun is undone, latest first",
-		saga.ObservedCompleted: "COMPLETED", saga.ObservedCompensated: "COMPENSATED",
+		saga.ObservedCalled:      "STARTED, before the call",
+		saga.ObservedDone:        "DONE",
+		saga.ObservedRefused:     "UNKNOWN",
+		saga.ObservedUnknown:     "UNKNOWN",
+		saga.ObservedInterrupted: "was STARTED by a server that crashed",
+		saga.ObservedTurned:      "compensates the started steps in reverse order",
+		saga.ObservedCompleted:   "COMPLETED",
+		saga.ObservedCompensated: "COMPENSATED",
 	}[o.What]
 	if what == "" {
 		return
 	}
+
 	if o.Step != "" {
 		key := bookingID.Sub(o.Step)
 		if o.Cancel {
-			key = bookingID.Sub("cancel", map[string]string{"seat": "release", "charge": "refund"}[o.Step])
+			key = bookingID.Sub("cancel",
+				map[string]string{"seat": "release", "charge": "refund"}[o.Step])
 		}
 		what = f.st.names.show(key) + " " + what
 	}
-	f.st.say("saga log", tag, "log", what)
+
+	f.st.addLine("saga log", tag, "log", what)
 }
 
-// definition is the booking: hold the seat, charge, sell the seat.
+// definition returns the booking's steps: hold the seat, charge the card, issue the ticket.
 func (f *flight) definition(d payments.Deps, tag string) saga.Definition {
-	airline, bank := saga.NewParticipant(f.marks, d.Clock), saga.NewParticipant(saga.In(f.st.store), d.Clock)
-	seat := saga.Step{Name: "seat", CancelName: "release",
-		Action: func(ctx context.Context, c saga.Call) ([]byte, error) { return f.hold(ctx, d, tag, airline, c) },
-		Cancel: func(ctx context.Context, c saga.Call) ([]byte, error) { return nil, f.release(ctx, d, tag, airline, c) }}
-	if f.stuck {
-		seat.MaxAttempts = 1
+	airline, bank := saga.NewParticipant(f.barriers, d.Clock), saga.NewParticipant(saga.In(f.st.store),
+		d.Clock)
+	seat := saga.Step{
+		Name:       "seat",
+		CancelName: "release",
+		Action: func(ctx context.Context, c saga.Call) ([]byte, error) {
+			return f.hold(ctx, d, tag, airline, c)
+		},
+		Cancel: func(ctx context.Context, c saga.Call) ([]byte, error) {
+			return nil, f.release(ctx, d, tag, airline, c)
+		},
 	}
+	if f.delayHold {
+		seat.MaxTries = 1
+	}
+
 	charge := func(ctx context.Context, c saga.Call) func(context.Context) ([]byte, error) {
 		return func(context.Context) ([]byte, error) { return f.charge(ctx, d, c) }
 	}
-	return saga.Definition{Name: "booking", Steps: []saga.Step{seat, {Name: "charge", CancelName: "refund",
-		Action: func(ctx context.Context, c saga.Call) ([]byte, error) { return bank.Do(ctx, c, charge(ctx, c)) },
-		Cancel: func(ctx context.Context, c saga.Call) ([]byte, error) {
-			return nil, bank.Cancel(ctx, c, charge(ctx, c), func(context.Context) ([]byte, error) { return f.refund(ctx, d, c) })
-		}},
-		{Name: "ticket", Action: func(ctx context.Context, _ saga.Call) ([]byte, error) {
-			return f.at(ctx, d, func() ([]byte, error) { return nil, f.sell(tag) })
-		}}}}
+	return saga.Definition{
+		Name: "booking",
+		Steps: []saga.Step{seat, {
+			Name:       "charge",
+			CancelName: "refund",
+			Action: func(ctx context.Context, c saga.Call) ([]byte, error) {
+				return bank.Do(ctx, c, charge(ctx, c))
+			},
+			Cancel: func(ctx context.Context, c saga.Call) ([]byte, error) {
+				return nil, bank.Cancel(ctx, c, charge(ctx, c), func(context.Context) ([]byte, error) {
+					return f.refund(ctx, d, c)
+				})
+			},
+		},
+			{
+				Name: "ticket",
+				Action: func(ctx context.Context, _ saga.Call) ([]byte, error) {
+					return f.callAirline(ctx, d, func() ([]byte, error) { return nil, f.sell(tag) })
+				},
+			}},
+	}
 }
 
-// at makes a call to the airline: there, and back.
-func (f *flight) at(ctx context.Context, d payments.Deps, do func() ([]byte, error)) ([]byte, error) {
+// callAirline runs do with network latency in both directions.
+func (f *flight) callAirline(ctx context.Context, d payments.Deps, do func() ([]byte, error)) ([]byte, error) {
 	if err := d.Clock.Sleep(ctx, f.st.p.Network); err != nil {
 		return nil, err
 	}
@@ -122,49 +163,54 @@ func (f *flight) at(ctx context.Context, d payments.Deps, do func() ([]byte, err
 	return b, err
 }
 
-func (f *flight) becomes(tag, seat string) error {
+func (f *flight) setSeat(tag, seat string) error {
 	f.seat = seat
-	f.st.say("airline", tag, "seat", "seat 12A is "+seat)
+	f.st.addLine("airline", tag, "seat", "seat 12A is "+seat)
 	return nil
 }
 
 func (f *flight) sell(tag string) error {
-	if f.gone {
-		f.st.say("airline", tag, "seat", "the flight is cancelled: no ticket")
+	if f.cancelled {
+		f.st.addLine("airline", tag, "seat", "the flight is cancelled: no ticket")
 		return retryproof.Reject("flight-cancelled", "the flight is cancelled", nil)
 	}
-	return f.becomes(tag, "SOLD")
+	return f.setSeat(tag, "SOLD")
 }
 
 func (f *flight) hold(ctx context.Context, d payments.Deps, tag string, airline *saga.Participant, c saga.Call) ([]byte, error) {
-	hold := func(context.Context) ([]byte, error) { return nil, f.becomes(tag, "HELD") }
-	if f.stuck {
-		f.stuck = false
-		f.st.say("network", tag, "stuck", "the call for the seat is stuck until "+Seconds(f.st.p.LateAt).String())
+	hold := func(context.Context) ([]byte, error) { return nil, f.setSeat(tag, "HELD") }
+	if f.delayHold {
+		f.delayHold = false
+		f.st.addLine("network", tag, "stuck",
+			"the reservation call is delayed until "+Seconds(f.st.p.LateAt).String())
 		p, there := f.st.w.Enter("airline")
 		f.st.w.Go(p, f.st.p.LateAt-f.st.w.Now(), func() {
-			f.st.say("airline", "late", "arrive", "the late original arrives, key "+f.st.names.show(c.Key))
-			_, err := saga.NewParticipant(f.marks, there.Clock).Do(background, c, hold)
+			f.st.addLine("airline", "late", "arrive",
+				"the delayed original arrives, key "+f.st.names.show(c.Key))
+			_, err := saga.NewParticipant(f.barriers, there.Clock).Do(background, c, hold)
 			what := "done"
 			if err != nil {
-				what = "refused, " + string(retryproof.CodeOf(err))
-				f.st.say("airline", "late", "mark", "the mark says CANCELLED: "+what+", seat 12A stays "+f.seat)
+				what = "rejected, " + string(retryproof.CodeOf(err))
+				f.st.addLine("airline", "late", "mark",
+					"the barrier is CANCELLED: "+what+", seat 12A stays "+f.seat)
 			}
-			f.st.end("the late original", what)
+			f.st.setFinal("the delayed original", what)
 		})
-		return nil, d.Clock.Sleep(ctx, 24*time.Hour*365) // until the call's time is over
+		return nil, d.Clock.Sleep(ctx, 24*time.Hour*365) // blocks until the call times out
 	}
-	return f.at(ctx, d, func() ([]byte, error) { return airline.Do(background, c, hold) })
+
+	return f.callAirline(ctx, d, func() ([]byte, error) { return airline.Do(background, c, hold) })
 }
 
 func (f *flight) release(ctx context.Context, d payments.Deps, tag string, airline *saga.Participant, c saga.Call) error {
-	free := func(context.Context) ([]byte, error) { return nil, f.becomes(tag, "FREE") }
-	held := func(context.Context) ([]byte, error) { return nil, f.becomes(tag, "HELD") }
-	_, err := f.at(ctx, d, func() ([]byte, error) {
+	free := func(context.Context) ([]byte, error) { return nil, f.setSeat(tag, "FREE") }
+	held := func(context.Context) ([]byte, error) { return nil, f.setSeat(tag, "HELD") }
+	_, err := f.callAirline(ctx, d, func() ([]byte, error) {
 		before := f.seat
 		err := airline.Cancel(background, c, held, free)
 		if before == f.seat {
-			f.st.say("airline", tag, "mark", "nothing is held: a mark, CANCELLED, for "+f.st.names.show(c.OriginalKey))
+			f.st.addLine("airline", tag, "mark",
+				"no seat is held: writes a CANCELLED barrier for "+f.st.names.show(c.OriginalKey))
 		}
 		return nil, err
 	})
@@ -172,47 +218,61 @@ func (f *flight) release(ctx context.Context, d payments.Deps, tag string, airli
 }
 
 func (f *flight) charge(ctx context.Context, d payments.Deps, c saga.Call) ([]byte, error) {
-	got, err := d.PSP.Charge(ctx, psp.ChargeRequest{Key: c.OriginalKey, Reference: string(c.SagaID), Amount: f.st.p.Amount, Currency: currency, Method: method})
+	got, err := d.PSP.Charge(ctx, psp.ChargeRequest{
+		Key:       c.OriginalKey,
+		Reference: string(c.SagaID),
+		Amount:    f.st.p.Amount,
+		Currency:  currency,
+		Method:    method,
+	})
 	switch {
 	case err != nil:
 		return nil, err
 	case got.State == psp.Declined:
 		return nil, retryproof.Reject("card-declined", "the card was declined", nil)
 	}
+
 	return []byte(got.ID), nil
 }
 
 func (f *flight) refund(ctx context.Context, d payments.Deps, c saga.Call) ([]byte, error) {
 	id, _ := c.Result("charge")
-	_, err := d.PSP.Refund(ctx, psp.RefundRequest{Key: c.Key, Reference: string(c.SagaID) + ":refund", ChargeID: string(id), Payment: string(c.SagaID),
-		Amount: f.st.p.Amount, Currency: currency})
+	_, err := d.PSP.Refund(ctx, psp.RefundRequest{
+		Key:       c.Key,
+		Reference: string(c.SagaID) + ":refund",
+		ChargeID:  string(id),
+		Payment:   string(c.SagaID),
+		Amount:    f.st.p.Amount,
+		Currency:  currency,
+	})
 	return nil, err
 }
 
-// book lets the phone send the booking to a server, which starts the saga, or finds
-// it, and drives it as far as it goes.
+// book sends the booking to a server, which starts or resumes the saga and advances it as
+// far as possible.
 func (f *flight) book(tag, server string) {
 	st, sent := f.st, f.st.w.Now()
-	st.say("phone", tag, "tap", fmt.Sprintf("sends %s: seat 12A, %s, key K1", tag, dollars(st.p.Amount)))
+	st.addLine("phone", tag, "tap",
+		fmt.Sprintf("sends %s: seat 12A, %s, key K1", tag, dollars(st.p.Amount)))
 	p, r := f.runner(server, tag)
 	st.w.Go(p, st.p.Network, func() {
-		st.say(server, tag, "start", "the saga book_7, named after K1")
+		st.addLine(server, tag, "start", "starts or resumes saga book_7, whose ID is derived from K1")
 		rec, err := r.Start(background, saga.Start{ID: bookingID, Name: "booking", Input: []byte("12A")})
 		if err == nil {
 			rec, err = r.Advance(background, bookingID)
 		}
-		st.note(err)
-		a := Answer{Request: tag, At: Seconds(sent), BodyState: string(rec.State)}
+		st.recordErr(err)
+		a := Response{Request: tag, At: Seconds(sent), BodyState: string(rec.State)}
 		a.Status = cmp.Or(map[saga.State]int{saga.Completed: 201, saga.Compensated: 409}[rec.State], 202)
 		a.Lost = st.w.Now()+st.p.Network > sent+st.p.ClientTimeout
-		st.tell(server, step{}, a, "")
+		st.recordResponse(server, step{}, a, "")
 	})
 }
 
-// ended writes down what stands at the end.
-func (f *flight) ended() {
+// recordFinals records the final state of the saga, the seat and any refunds.
+func (f *flight) recordFinals() {
 	rec, err := saga.In(f.st.store).Read(background, bookingID)
-	f.st.note(err)
+	f.st.recordErr(err)
 	state, log := "none", []string{}
 	if rec != nil {
 		state = string(rec.State)
@@ -220,14 +280,19 @@ func (f *flight) ended() {
 			log = append(log, f.st.names.show(e.Key)+" "+string(e.State))
 		}
 	}
+
 	var back []string
 	for _, r := range f.st.w.Core().Refunds() {
-		back = append(back, fmt.Sprintf("%s (%s) %s at %s", f.st.names.refund(r.ID), f.st.names.show(r.Key), amount(r.Amount), at(r.At)))
+		back = append(back,
+			fmt.Sprintf("%s (%s) %s at %s", f.st.names.refund(r.ID), f.st.names.show(r.Key),
+				amount(r.Amount), at(r.At)))
 	}
+
 	if len(back) > 0 {
-		f.st.end("given back", strings.Join(back, ", "))
+		f.st.setFinal("refunds", strings.Join(back, ", "))
 	}
-	f.st.end("the saga", state)
-	f.st.end("seat 12A", f.seat)
-	f.st.end("the saga's log", strings.Join(log, ", "))
+
+	f.st.setFinal("the saga", state)
+	f.st.setFinal("seat 12A", f.seat)
+	f.st.setFinal("the saga's log", strings.Join(log, ", "))
 }

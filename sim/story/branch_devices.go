@@ -10,140 +10,169 @@ import (
 	"github.com/retryproof/retryproof/sim"
 )
 
-// The names of what devices act on.
+// The device and the post that it likes.
 const (
 	device = "D1"
 	post   = "post 7"
 )
 
-// numbers makes the device's counter, in a journal that is fresh; before is the last
-// number that was taken.
-func (st *stage) numbers(stream string, before int64) *sequence.Counter {
-	c, err := sequence.NewCounter(&sequence.MemoryJournal{}, sequence.CounterID{Stream: stream, Caller: buyer, Device: device})
+// newCounter returns a device counter on an empty journal. before is the last number used.
+func (st *stage) newCounter(stream string, before int64) *sequence.Counter {
+	c, err := sequence.NewCounter(&sequence.MemoryJournal{},
+		sequence.CounterID{Stream: stream, Caller: buyer, Device: device})
 	if err != nil {
-		panic(err) // fixed names
+		panic(err) // the IDs are constants
 	}
-	st.note(c.Restore(background, before))
+	st.recordErr(c.Restore(background, before))
 	return c
 }
 
-// count takes the number of the device's next action.
-func (st *stage) count() (int64, error) {
+// nextSequence returns the sequence number for the device's next action.
+func (st *stage) nextSequence() (int64, error) {
 	if st.counter == nil {
-		st.counter = st.numbers("payments", st.p.FirstNumber-1)
+		st.counter = st.newCounter("payments", st.p.FirstNumber-1)
 	}
 	return st.counter.Next(background)
 }
 
-// reinstall forgets everything that the app kept.
+// reinstall discards the app's local state.
 func (st *stage) reinstall() {
-	st.counter, st.heard = st.numbers("payments", 0), "nothing"
-	st.say("phone", "reinstall", "forget", "the app is installed again: its journal, the key K1 and its counter are gone")
+	st.counter, st.lastResponse = st.newCounter("payments", 0), "nothing"
+	st.addLine("phone", "reinstall", "forget",
+		"the app is reinstalled and loses its journal, key K1 and its counter")
 }
 
-// learns is what the app does with the answer about its last action.
-func (st *stage) learns(a Answer, body reply) {
+// restoreDevice restores the app's state from the last-action response.
+func (st *stage) restoreDevice(a Response, body responseBody) {
 	if a.Status != http.StatusOK {
 		return
 	}
 	action := fmt.Sprintf("%d: %s", body.Action, st.names.show(body.Payment.ID))
-	st.end("the device's last action", action)
+	st.setFinal("the device's last action", action)
 	if st.counter == nil {
-		return // a phone that never counted
+		return // the phone does not use sequence numbers
 	}
-	st.note(st.counter.Restore(background, body.Counter))
-	n, err := st.count()
-	st.note(err)
-	st.end("the device's next number", fmt.Sprint(n))
-	st.say("phone", a.Request, "learn", fmt.Sprintf("knows again: action %s, %s; it counts on with %d and does not let the buyer pay twice", action, a.BodyState, n))
+
+	st.recordErr(st.counter.Restore(background, body.Counter))
+	n, err := st.nextSequence()
+	st.recordErr(err)
+	st.setFinal("the device's next number", fmt.Sprint(n))
+	st.addLine("phone", a.Request, "learn",
+		fmt.Sprintf("recovers action %s, %s; continues at %d and prevents a second payment", action,
+			a.BodyState, n))
 }
 
-// lastWriter is what somebody without versions keeps: whatever comes last.
+// lastWriter is an unversioned store in which the last write to arrive wins.
 type lastWriter map[string]string
 
-// likes plays branch V: the same three messages meet a store with versions and one
-// without.
-func likes(st *stage) {
+// runLikes applies the same three messages to a versioned and an unversioned store.
+func runLikes(st *stage) {
 	p, d := st.w.Enter("api-1")
-	twin, counter := lastWriter{}, st.numbers("likes", st.p.FirstNumber-1)
+	naiveStore, counter := lastWriter{}, st.newCounter("likes", st.p.FirstNumber-1)
 	take := func() int64 {
 		n, err := counter.Next(background)
-		st.note(err)
+		st.recordErr(err)
 		return n
 	}
 	var like, unlike int64
-	st.moment(0, func() {
+	st.runAt(0, func() {
 		like = take()
-		st.react(p, d, twin, "LIKE", "LIKE", like, "liked", true)
+		st.react(p, d, naiveStore, "LIKE", "LIKE", like, "liked", true)
 	})
-	again := func() { st.react(p, d, twin, "LIKE again", "LIKE", like, "liked", false) }
-	away := func() {
+	again := func() { st.react(p, d, naiveStore, "LIKE again", "LIKE", like, "liked", false) }
+	sendUnlike := func() {
 		unlike = take()
-		st.react(p, d, twin, "UNLIKE", "UNLIKE", unlike, "unliked", false)
+		st.react(p, d, naiveStore, "UNLIKE", "UNLIKE", unlike, "unliked", false)
 	}
 	if st.p.UnlikeAt < st.p.ClientTimeout {
-		st.moment(st.p.UnlikeAt, away)
-		st.moment(st.p.ClientTimeout, again)
+		st.runAt(st.p.UnlikeAt, sendUnlike)
+		st.runAt(st.p.ClientTimeout, again)
 	} else {
-		st.moment(st.p.ClientTimeout, again)
-		st.moment(st.p.UnlikeAt, away)
+		st.runAt(st.p.ClientTimeout, again)
+		st.runAt(st.p.UnlikeAt, sendUnlike)
 	}
-	st.until(st.w.Now() + 2*st.p.Network + time.Second)
-	m, err := sequence.In(st.store).Get(background, sequence.CounterID{Stream: "likes", Caller: buyer, Device: device}, post)
-	st.note(err)
+
+	st.runUntil(st.w.Now() + 2*st.p.Network + time.Second)
+	m, err := sequence.In(st.store).Get(background,
+		sequence.CounterID{Stream: "likes", Caller: buyer, Device: device}, post)
+	st.recordErr(err)
 	if m != nil {
-		st.end(post+", with versions", string(m.Value))
+		st.setFinal(post+", with versions", string(m.Value))
 	}
-	st.end(post+", without", twin[post])
+
+	st.setFinal(post+", without versions", naiveStore[post])
 }
 
-// react sends one action to the server, which applies it with and without its version.
-func (st *stage) react(p *sim.Process, d payments.Deps, twin lastWriter, tag, what string, n int64, value string, lost bool) {
+// react sends one action to the server, which applies it to both stores.
+func (st *stage) react(p *sim.Process, d payments.Deps, naiveStore lastWriter, tag, what string, n int64, value string, lost bool) {
 	sent := st.w.Now()
-	st.say("phone", tag, "tap", fmt.Sprintf("sends %s(%d) about %s", what, n, post))
+	st.addLine("phone", tag, "tap", fmt.Sprintf("sends %s(%d) about %s", what, n, post))
 	st.w.Go(p, st.p.Network, func() {
-		w := sequence.Write{CounterID: sequence.CounterID{Stream: "likes", Caller: buyer, Device: device}, Subject: post, Version: n,
-			Action: fmt.Sprintf("%s-%d", device, n), Value: []byte(value), Now: d.Clock.Now()}
-		r, err := sim.Through(background, st.w, p, "store", "version", tag, func() (sequence.Result, error) { return sequence.In(st.store).Apply(background, w) })
-		st.note(err)
-		twin[post] = value
-		st.say("api-1", tag, "apply", fmt.Sprintf("applies %s(%d)", what, n))
-		st.say("post", tag, "version", fmt.Sprintf("with versions: %s, stands at %d, %s", r.Status, r.Mark.Version, r.Mark.Value))
-		st.say("twin", tag, "write", "without: written, "+value)
-		a := Answer{Request: tag, At: Seconds(sent), Status: http.StatusOK, Code: string(r.Status), BodyState: string(r.Mark.Value), Lost: lost}
-		st.tell("api-1", step{lost: lost}, a, "")
+		w := sequence.Write{
+			CounterID: sequence.CounterID{Stream: "likes", Caller: buyer, Device: device},
+			Subject:   post,
+			Version:   n,
+			Action:    fmt.Sprintf("%s-%d", device, n),
+			Value:     []byte(value),
+			Now:       d.Clock.Now(),
+		}
+		r, err := sim.Through(background, st.w, p, "store", "version", tag,
+			func() (sequence.Result, error) { return sequence.In(st.store).Apply(background, w) })
+		st.recordErr(err)
+		naiveStore[post] = value
+		st.addLine("api-1", tag, "apply", fmt.Sprintf("applies %s(%d)", what, n))
+		st.addLine("post", tag, "version",
+			fmt.Sprintf("versioned: %s, now at version %d, %s", r.Verdict, r.Mark.Version, r.Mark.Value))
+		st.addLine("naive", tag, "write", "unversioned: overwritten, "+value)
+		a := Response{
+			Request:   tag,
+			At:        Seconds(sent),
+			Status:    http.StatusOK,
+			Code:      string(r.Verdict),
+			BodyState: string(r.Mark.Value),
+			Lost:      lost,
+		}
+		st.recordResponse("api-1", step{lost: lost}, a, "")
 	})
 }
 
 func deviceBranches() []scenario {
 	return []scenario{{
-		id: "V", title: "A like that is resent last",
-		moral: "Each copy alone is harmless; the old one comes last. The device's counter tells the server which is newer.",
-		needs: func(p Params) []need {
-			return []need{
+		id:    "V",
+		title: "A like is retried after the unlike",
+		lesson: "Each request is idempotent, but the older one arrives last. The device's " +
+			"sequence number lets the server discard it.",
+		constraints: func(p Params) []constraint {
+			return []constraint{
 				{p.UnlikeAt != p.ClientTimeout && p.UnlikeAt > 0, "0 < unlike_at ≠ client_timeout"},
 				{p.ClientTimeout > 0, "client_timeout > 0"},
 			}
 		},
-		program: likes, expect: expectLikes,
+		program: runLikes,
+		expect:  expectLikes,
 	}, {
-		id: "reinstall", title: "The app loses its journal",
-		moral: "The key is gone with the journal. The server keeps each device's last accepted action, and the app asks for it before it lets the buyer act.",
-		needs: func(p Params) []need {
-			return []need{
+		id:    "reinstall",
+		title: "The app loses its journal",
+		lesson: "The key is lost with the journal. The server stores each device's last " +
+			"action, and the app looks it up before the buyer can pay again.",
+		constraints: func(p Params) []constraint {
+			return []constraint{
 				{p.ReinstallAt > p.Network, "network < reinstall_at: A1 has arrived"},
 				{2*p.PSPLatency < p.Deadline, "2·psp_latency < deadline"},
 				{2*p.Network+2*p.PSPLatency < p.WebhookAt, "2·network + 2·psp_latency < webhook_at"},
-				{p.ReinstallAt != p.Network+2*p.PSPLatency, "reinstall_at ≠ network + 2·psp_latency: what is due at one moment has no order"},
+				{
+					p.ReinstallAt != p.Network+2*p.PSPLatency,
+					"reinstall_at ≠ network + 2·psp_latency: simultaneous events have no defined order",
+				},
 			}
 		},
-		world: func(Params) setting { return setting{devices: true} },
+		world: func(Params) environment { return environment{devices: true} },
 		steps: func(p Params) []step {
 			return append([]step{
-				{at: 0, do: doTap, who: "api-1", tag: "A1", amount: p.Amount, lost: true},
+				{at: 0, do: doPay, node: "api-1", tag: "A1", amount: p.Amount, lost: true},
 				{at: p.ReinstallAt, do: doRun, run: (*stage).reinstall},
-				{at: p.ReinstallAt, do: doLast, who: "api-2", tag: "last?"},
-			}, quietTail(p, p.Network+2*p.PSPLatency)...)
+				{at: p.ReinstallAt, do: doLastAction, node: "api-2", tag: "last?"},
+			}, deliverySteps(p, p.Network+2*p.PSPLatency)...)
 		},
 		expect: expectReinstall,
 	}}
@@ -151,27 +180,35 @@ func deviceBranches() []scenario {
 
 func expectLikes(p Params, r *Result, c *checks) {
 	n := p.FirstNumber
-	like, unlike := fmt.Sprintf("200 applied liked at %s", Seconds(0)), fmt.Sprintf("200 applied unliked at %s", Seconds(p.UnlikeAt))
-	again, twin := fmt.Sprintf("200 duplicate liked at %s", Seconds(p.ClientTimeout)), "unliked"
+	like, unlike := fmt.Sprintf("200 applied liked at %s", Seconds(0)), fmt.Sprintf("200 applied unliked at %s",
+		Seconds(p.UnlikeAt))
+	again, naiveStore := fmt.Sprintf("200 repeat liked at %s", Seconds(p.ClientTimeout)), "unliked"
 	if p.UnlikeAt < p.ClientTimeout {
-		again, twin = fmt.Sprintf("200 stale unliked at %s", Seconds(p.ClientTimeout)), "liked"
+		again, naiveStore = fmt.Sprintf("200 stale unliked at %s", Seconds(p.ClientTimeout)), "liked"
 	}
+
 	var sent []string
 	for _, l := range r.lines {
 		if l.Op == "tap" {
 			sent = append(sent, l.What)
 		}
 	}
-	want := []string{fmt.Sprintf("sends LIKE(%d) about %s", n, post), fmt.Sprintf("sends UNLIKE(%d) about %s", n+1, post), fmt.Sprintf("sends LIKE(%d) about %s", n, post)}
+
+	want := []string{
+		fmt.Sprintf("sends LIKE(%d) about %s", n, post),
+		fmt.Sprintf("sends UNLIKE(%d) about %s", n+1, post),
+		fmt.Sprintf("sends LIKE(%d) about %s", n, post),
+	}
 	if p.UnlikeAt > p.ClientTimeout {
 		want[1], want[2] = want[2], want[1]
 	}
-	c.given("what the device sends", fmt.Sprint(sent), fmt.Sprint(want))
-	c.given("with versions it ends", r.end(post+", with versions"), "unliked")
-	c.given("without versions it ends", r.end(post+", without"), twin)
-	c.chosen("LIKE", r.answer("LIKE"), like)
-	c.chosen("UNLIKE", r.answer("UNLIKE"), unlike)
-	c.chosen("LIKE again", r.answer("LIKE again"), again)
+
+	c.given("requests from the device", fmt.Sprint(sent), fmt.Sprint(want))
+	c.given("final state with versions", r.final(post+", with versions"), "unliked")
+	c.given("final state without versions", r.final(post+", without versions"), naiveStore)
+	c.chosen("LIKE", r.response("LIKE"), like)
+	c.chosen("UNLIKE", r.response("UNLIKE"), unlike)
+	c.chosen("LIKE again", r.response("LIKE again"), again)
 }
 
 func expectReinstall(p Params, r *Result, c *checks) {
@@ -179,11 +216,15 @@ func expectReinstall(p Params, r *Result, c *checks) {
 	if p.ReinstallAt > p.Network+2*p.PSPLatency {
 		state = "SUCCEEDED"
 	}
-	c.given("what was my last action?", r.end("the device's last action"), fmt.Sprintf("%d: pay_7", p.FirstNumber))
-	c.given("and what became of it", r.answer("last?"), fmt.Sprintf("200 %s at %s", state, Seconds(p.ReinstallAt)))
-	c.chosen("the device counts on with", r.end("the device's next number"), p.FirstNumber+1)
-	c.chosen("charges", chargeList(r.Charges), fmt.Sprintf("ch_1 (pay_7:charge) %s at %s", amount(p.Amount), Seconds(p.Network+p.PSPLatency)))
-	c.given("charged in total", dollars(r.ChargedTotal), dollars(p.Amount))
-	c.chosen("m1 at the end", r.Balances[merchant], p.Opening+p.Amount)
-	c.chosen("the auditor's verdict", r.Harm, "none")
+
+	c.given("the device's last action", r.final("the device's last action"),
+		fmt.Sprintf("%d: pay_7", p.FirstNumber))
+	c.given("status of the last action", r.response("last?"),
+		fmt.Sprintf("200 %s at %s", state, Seconds(p.ReinstallAt)))
+	c.chosen("next sequence number", r.final("the device's next number"), p.FirstNumber+1)
+	c.chosen("charges", chargeList(r.Charges),
+		fmt.Sprintf("ch_1 (pay_7:charge) %s at %s", amount(p.Amount), Seconds(p.Network+p.PSPLatency)))
+	c.given("total charged", dollars(r.ChargedTotal), dollars(p.Amount))
+	c.chosen("final balance of m1", r.Balances[merchant], p.Opening+p.Amount)
+	c.chosen("invariant violation", r.Violation, "none")
 }

@@ -12,43 +12,47 @@ import (
 	"github.com/retryproof/retryproof/store/memory"
 )
 
-// postbox is a mail provider: it has no replace id and takes no key. Its first answer is
-// lost, after it took the mail or before.
-type postbox struct {
-	st    *stage
-	p     *sim.Process
-	tag   string
-	takes bool
-	asked bool
-	mails int
+// mailProvider supports neither idempotency keys nor replace IDs. Its first call times out,
+// after accepting the email if acceptsFirst is set.
+type mailProvider struct {
+	st           *stage
+	p            *sim.Process
+	tag          string
+	acceptsFirst bool
+	called       bool
+	mails        int
 }
 
-var errNoAnswer = &retryproof.Error{Outcome: retryproof.Unknown, Code: retryproof.CodeUnknown, Message: "the mail provider did not answer"}
+var errMailTimeout = &retryproof.Error{
+	Outcome: retryproof.Unknown,
+	Code:    retryproof.CodeUnknown,
+	Message: "the email provider timed out",
+}
 
 // Send implements delivery.Provider.
-func (b *postbox) Send(ctx context.Context, n push.Notification) (push.Receipt, error) {
+func (b *mailProvider) Send(ctx context.Context, n push.Notification) (push.Receipt, error) {
 	return sim.Through(ctx, b.st.w, b.p, "mail", "send", n.ID, func() (push.Receipt, error) {
-		first := !b.asked
-		b.asked = true
-		if !first || b.takes {
+		first := !b.called
+		b.called = true
+		if !first || b.acceptsFirst {
 			b.mails++
-			b.st.say("mailbox", b.tag, "mail", fmt.Sprintf("mail %d arrives", b.mails))
+			b.st.addLine("mailbox", b.tag, "mail", fmt.Sprintf("email %d arrives", b.mails))
 		}
 		if first {
-			b.st.say("w1", b.tag, "lost", "hears nothing from the mail provider")
-			return push.Receipt{}, errNoAnswer
+			b.st.addLine("w1", b.tag, "lost", "the call to the email provider times out")
+			return push.Receipt{}, errMailTimeout
 		}
 		return push.Receipt{MessageID: fmt.Sprint(b.mails)}, nil
 	})
 }
 
 // Find implements delivery.Finder.
-func (b *postbox) Find(ctx context.Context, id string) (push.Receipt, bool, error) {
+func (b *mailProvider) Find(ctx context.Context, id string) (push.Receipt, bool, error) {
 	return push.Receipt{}, b.mails > 0, ctx.Err()
 }
 
-// mailRow is one way to send mails. With a record, want is how many arrive when the first was
-// taken and its answer lost, and when it was not taken; without, every delivery sends.
+// mailRow is a delivery policy. Without a send record, every delivery sends an email. want
+// is the expected number of emails for each of mailCases.
 type mailRow struct {
 	name   string
 	policy delivery.Policy
@@ -56,7 +60,7 @@ type mailRow struct {
 	want   [2]int
 }
 
-// deliveriesOfMail is how often the message comes.
+// deliveriesOfMail is how many times the queue delivers the message.
 const deliveriesOfMail = 3
 
 var mailRows = []mailRow{
@@ -66,53 +70,62 @@ var mailRows = []mailRow{
 	{"look up", delivery.Lookup, true, [2]int{1, 1}},
 }
 
-// mailCases say what became of the first mail.
-var mailCases = [2]string{"taken", "not taken"}
+// mailCases are the possible outcomes of the call that timed out.
+var mailCases = [2]string{"accepted", "not accepted"}
 
-// emails plays branch email: one message, delivered three times, in each way.
-func emails(st *stage) {
+// runEmails delivers one message three times under each policy and case.
+func runEmails(st *stage) {
 	for _, row := range mailRows {
 		for i, first := range mailCases {
 			p, d := st.w.Enter("w1")
-			box := &postbox{st: st, p: p, takes: i == 0}
-			sender, err := delivery.New(delivery.Config{DB: memory.NewFrom(sim.SameLedger{}), Clock: d.Clock,
-				Channels: map[string]delivery.Channel{"mail": {Provider: box, Policy: row.policy, Direct: true}}})
-			st.note(err)
+			box := &mailProvider{st: st, p: p, acceptsFirst: i == 0}
+			sender, err := delivery.New(delivery.Config{
+				DB:    memory.NewFrom(sim.SameLedger{}),
+				Clock: d.Clock,
+				Channels: map[string]delivery.Channel{
+					"mail": {Provider: box, Policy: row.policy, KnowsPeople: true},
+				},
+			})
+			st.recordErr(err)
 			n := push.Notification{ID: "ev_7", To: buyer, Title: "Receipt", Body: "for order " + order}
 			began := st.w.Now()
 			for again := range deliveriesOfMail {
-				st.moment(began+time.Duration(again)*st.p.Visibility, func() {
+				st.runAt(began+time.Duration(again)*st.p.Visibility, func() {
 					st.w.Go(p, 0, func() {
 						box.tag = fmt.Sprintf("%s, %s, delivery %d", row.name, first, again+1)
-						st.say("w1", box.tag, "receive", "receives ev_7 and owes "+buyer+" a receipt: "+row.name)
+						st.addLine("w1", box.tag, "receive",
+							"receives ev_7 and must email "+buyer+" a receipt: "+row.name)
 						if row.record {
-							_ = sender.Send(background, n) // the outcome is in its record
+							_ = sender.Send(background, n) // the sender records the outcome
 						} else {
 							_, _ = box.Send(background, n)
 						}
 					})
 				})
 			}
-			st.until(st.w.Now() + time.Second)
-			st.end(row.name+", the first was "+first+": mails", fmt.Sprint(box.mails))
+
+			st.runUntil(st.w.Now() + time.Second)
+			st.setFinal(row.name+", first attempt "+first+": emails", fmt.Sprint(box.mails))
 		}
 	}
 }
 
 func emailBranches() []scenario {
 	return []scenario{{
-		id: "email", title: "A mail whose provider timed out",
-		moral:   "Nothing replaces a second mail. The record stops repeats of what is known; for the one try that nobody knows of, the kind of message decides between two mails and none.",
-		program: emails,
+		id:    "email",
+		title: "The email provider times out",
+		lesson: "An email cannot be replaced once sent. A send record stops known " +
+			"duplicates; after an unknown outcome, each message type must risk either two emails or none.",
+		program: runEmails,
 		expect: func(_ Params, r *Result, c *checks) {
 			for _, row := range mailRows {
 				for i, first := range mailCases {
-					of := row.name + ", the first was " + first + ": mails"
+					of := row.name + ", first attempt " + first + ": emails"
 					check := c.chosen
 					if row.policy != delivery.Lookup && row.record {
 						check = c.given
 					}
-					check(of, r.end(of), row.want[i])
+					check(of, r.final(of), row.want[i])
 				}
 			}
 		},

@@ -7,124 +7,170 @@ import (
 	"github.com/retryproof/retryproof/sim"
 )
 
-// shortly is how long after another event a question that only looks comes.
-const shortly = 450 * time.Millisecond
+// stepGap separates a follow-up step from the event it follows.
+const stepGap = 450 * time.Millisecond
 
 func storeBranches() []scenario {
 	return []scenario{{
-		id: "3d", title: "The key comes back with another amount, and with the same meaning in other words",
-		moral: "Another meaning is refused and nothing runs; another order of the fields is the same request.",
-		needs: func(p Params) []need {
-			return append(mainNeeds(p), untied(p, p.ClientTimeout+shortly, "client_timeout + 0.45"))
+		id:    "3d",
+		title: "Key reused with a different amount, then with reordered JSON",
+		lesson: "A different fingerprint is rejected before anything runs. Field order does " +
+			"not affect the fingerprint.",
+		constraints: func(p Params) []constraint {
+			return append(mainConstraints(p),
+				notAtSettlement(p, p.ClientTimeout+stepGap, "client_timeout + 0.45"))
 		},
 		steps: func(p Params) []step {
-			steps := graySteps(p)
+			steps := lostResponseSteps(p)
 			steps[3].amount = p.OtherAmount
-			steps = append(steps, step{at: p.ClientTimeout + shortly, do: doTap, who: "api-2", tag: "A2b", body: fmt.Sprintf(
-				`{"client_time":"10:00:10","merchant_id":%q,"payment_method":%q,"currency":%q,"amount":%d,"order_id":%q}`, merchant, method, currency, p.Amount, order)},
-				step{at: p.ResolveAt, do: doResolve, who: "resolver", tag: "resolve"})
-			return append(steps, quietTail(p, predict(p, byID).settledAt)...)
+			steps = append(steps, step{
+				at:   p.ClientTimeout + stepGap,
+				do:   doPay,
+				node: "api-2",
+				tag:  "A2b",
+				body: fmt.Sprintf(
+					`{"client_time":"10:00:10","merchant_id":%q,"payment_method":%q,"currency":%q,"amount":%d,"order_id":%q}`,
+					merchant, method, currency, p.Amount, order),
+			},
+				step{at: p.ResolveAt, do: doResolve, node: "resolver", tag: "resolve"})
+			return append(steps, deliverySteps(p, predict(p, byID).settledAt)...)
 		},
-		expect: expectOther,
+		expect: expectKeyReuse,
 	}, {
-		id: "key-store-down", title: "The key store cannot be reached",
-		moral: "The ledger row alone decides, and there are never two charges.",
-		needs: mainNeeds,
-		world: func(Params) setting { return setting{keysDown: true} },
-		steps: mainSteps,
+		id:          "key-store-down",
+		title:       "The key store is unreachable",
+		lesson:      "The unique ledger row alone prevents a second charge.",
+		constraints: mainConstraints,
+		world:       func(Params) environment { return environment{keysDown: true} },
+		steps:       mainSteps,
 		expect: func(p Params, r *Result, c *checks) {
 			q := predict(p, byID)
-			expectGray(p, r, c, q)
-			expectTail(p, r, c, q)
-			c.given("A3, hours later", r.answer("A3"), fmt.Sprintf("%s at %s", q.later(p.RetryAt+p.Network), Seconds(p.RetryAt)))
-			c.given("A3 is answered from", r.answer("A3").From, "ledger row")
+			expectSettlement(p, r, c, q)
+			expectDelivery(p, r, c, q)
+			c.given("A3, hours later", r.response("A3"),
+				fmt.Sprintf("%s at %s", q.responseAt(p.RetryAt+p.Network), Seconds(p.RetryAt)))
+			c.given("source of A3's response", r.response("A3").From, "ledger row")
 			c.chosen("P6: the key record", r.snapshot("P6").KeyRecord, "unreachable")
 		},
 	}, {
-		id: "X", title: "No durable guard, and payment ids at random",
-		moral:  "The key record forgot the key, so the same payment looks new, has a new id and a new key at the processor, and is charged again.",
-		needs:  mainNeeds,
-		world:  func(p Params) setting { return setting{twins: []sim.Mutant{without("guard")}} },
+		id:    "X",
+		title: "No durable guard, and random payment IDs",
+		lesson: "After the key record expires, the retry looks new. It gets a new " +
+			"payment ID and PSP key, and the card is charged again.",
+		constraints: mainConstraints,
+		world: func(p Params) environment {
+			return environment{mutants: []sim.Mutant{without("guard")}}
+		},
 		steps:  mainSteps,
-		expect: expectForgetful,
+		expect: expectNoGuard,
 	}, {
-		id: "W", title: "The processor's webhook is faster than the resolver",
-		moral:    "Whoever comes first makes the move; the other finds it made. The pointer shows the final state without being rewritten.",
+		id:    "W",
+		title: "The PSP's webhook arrives before recovery runs",
+		lesson: "The webhook settles the payment and the resolver finds nothing to do. " +
+			"Retries see the final state although the key record is not rewritten.",
 		defaults: func(p *Params) { p.WebhookAt = 10_500 * time.Millisecond },
-		needs: func(p Params) []need {
-			return append(mainNeeds(p), untied(p, p.ResolveAt+shortly, "resolve_at + 0.45"), need{p.WebhookAgainAt > p.WebhookAt+2*p.Network, "webhook_at + 2·network < webhook_again_at"})
+		constraints: func(p Params) []constraint {
+			return append(mainConstraints(p),
+				notAtSettlement(p, p.ResolveAt+stepGap, "resolve_at + 0.45"), constraint{
+					p.WebhookAgainAt > p.WebhookAt+2*p.Network,
+					"webhook_at + 2·network < webhook_again_at",
+				})
 		},
 		steps: func(p Params) []step {
 			return append(mainSteps(p),
-				step{at: p.ResolveAt + shortly, do: doTap, who: "api-1", tag: "A2b", amount: p.Amount},
-				step{at: p.ResolveAt + 2*shortly - time.Millisecond, do: doSnap, tag: "after 11", shown: p.ResolveAt + shortly})
+				step{at: p.ResolveAt + stepGap, do: doPay, node: "api-1", tag: "A2b", amount: p.Amount},
+				step{
+					at:    p.ResolveAt + 2*stepGap - time.Millisecond,
+					do:    doSnapshot,
+					tag:   "after 11",
+					shown: p.ResolveAt + stepGap,
+				})
 		},
 		expect: expectWebhookFirst,
 	}}
 }
 
-// expectOther checks a key that comes back with another meaning.
-func expectOther(p Params, r *Result, c *checks) {
+// expectKeyReuse checks a key that is reused with a different fingerprint.
+func expectKeyReuse(p Params, r *Result, c *checks) {
 	q := predict(p, byID)
-	first, print := "422 key-reused", "H2"
+	first, fingerprint := "422 key-reused", "H2"
 	if p.OtherAmount == p.Amount {
-		first, print = q.retryAnswer(p), "H1"
+		first, fingerprint = q.retryResponse(p), "H1"
 	}
-	c.given("A2, with the other amount", r.answer("A2"), fmt.Sprintf("%s at %s", first, Seconds(p.ClientTimeout)))
-	c.given("A2's fingerprint", r.answer("A2").Fingerprint, print)
-	at := p.ClientTimeout + shortly
-	c.given("A2b, other words", r.answer("A2b"), fmt.Sprintf("%s at %s", q.later(at+p.Network), Seconds(at)))
-	c.given("A2b's fingerprint", r.answer("A2b").Fingerprint, "H1")
+
+	c.given("A2, with a different amount", r.response("A2"),
+		fmt.Sprintf("%s at %s", first, Seconds(p.ClientTimeout)))
+	c.given("A2's fingerprint", r.response("A2").Fingerprint, fingerprint)
+	at := p.ClientTimeout + stepGap
+	c.given("A2b, with reordered fields", r.response("A2b"),
+		fmt.Sprintf("%s at %s", q.responseAt(at+p.Network), Seconds(at)))
+	c.given("A2b's fingerprint", r.response("A2b").Fingerprint, "H1")
 	if done := p.ClientTimeout + p.Network; done > q.leaseEnd && done < min(p.ResolveAt, p.WebhookAt) {
-		c.given("after A2: the key record", r.snapshot("P2").KeyRecord, KeyRecord{State: "COMPLETE", Holds: "pointer", ExpiresAt: Seconds(q.expires)})
+		c.given("after A2: the key record", r.snapshot("P2").KeyRecord,
+			KeyRecord{State: "COMPLETE", Holds: "pending response", ExpiresAt: Seconds(q.expires)})
 		c.given("after A2: requests at the PSP", r.snapshot("P2").PSPRequests, 1)
 	}
-	c.given("charges", chargeList(r.Charges), fmt.Sprintf("ch_1 (pay_7:charge) %s at %s", amount(p.Amount), Seconds(q.chargedAt)))
+
+	c.given("charges", chargeList(r.Charges),
+		fmt.Sprintf("ch_1 (pay_7:charge) %s at %s", amount(p.Amount), Seconds(q.chargedAt)))
 	c.given("payments in the ledger", len(r.Payments), 1)
-	c.chosen("the auditor's verdict", r.Harm, "none")
+	c.chosen("invariant violation", r.Violation, "none")
 }
 
-// expectForgetful checks a design whose memory ends with the key record.
-func expectForgetful(p Params, r *Result, c *checks) {
+// expectNoGuard checks a design that deduplicates only until the key record expires.
+func expectNoGuard(p Params, r *Result, c *checks) {
 	q := predict(p, byID)
 	arrival := p.RetryAt + p.Network
 	charges := []Charge{{ID: "ch_1", Key: "pay_7:charge", At: Seconds(q.chargedAt), Amount: p.Amount}}
-	harm := "none"
-	if !q.remembers(arrival) {
-		charges = append(charges, Charge{ID: "ch_2", Key: "pay_9:charge", At: Seconds(arrival + p.PSPLatency), Amount: p.Amount})
-		harm = "double-charge"
+	violation := "none"
+	if !q.keyRetained(arrival) {
+		charges = append(charges, Charge{
+			ID:     "ch_2",
+			Key:    "pay_9:charge",
+			At:     Seconds(arrival + p.PSPLatency),
+			Amount: p.Amount,
+		})
+		violation = "double-charge"
 	}
+
 	c.given("charges", chargeList(r.Charges), chargeList(charges))
-	c.given("charged in total", r.ChargedTotal, p.Amount*int64(len(charges)))
-	told := q.later(arrival)
+	c.given("total charged", r.ChargedTotal, p.Amount*int64(len(charges)))
+	summary := q.responseAt(arrival)
 	if len(charges) == 2 && 2*p.PSPLatency > p.Deadline {
-		told = "202 PROCESSING" // the new payment has a deadline too
+		summary = "202 PROCESSING" // the second payment also times out
 	}
-	c.given("A3, hours later", r.answer("A3"), fmt.Sprintf("%s at %s", told, Seconds(p.RetryAt)))
-	c.given("the buyer was told of a success before", r.Notifications.Shown, 1)
-	c.chosen("A2, the phone's retry", r.answer("A2"), fmt.Sprintf("%s at %s", q.retryAnswer(p), Seconds(p.ClientTimeout)))
-	c.chosen("the auditor's verdict", r.Harm, harm)
+
+	c.given("A3, hours later", r.response("A3"), fmt.Sprintf("%s at %s", summary, Seconds(p.RetryAt)))
+	c.given("notifications of the first payment", r.Notifications.Shown, 1)
+	c.chosen("A2, the phone's retry", r.response("A2"),
+		fmt.Sprintf("%s at %s", q.retryResponse(p), Seconds(p.ClientTimeout)))
+	c.chosen("invariant violation", r.Violation, violation)
 }
 
-// expectWebhookFirst checks that the webhook moved the payment.
+// expectWebhookFirst checks that the webhook settled the payment.
 func expectWebhookFirst(p Params, r *Result, c *checks) {
 	q := predict(p, byID)
-	expectGray(p, r, c, q)
+	expectSettlement(p, r, c, q)
 	want := []Webhook{{Seconds(p.WebhookAt), "moves"}, {Seconds(p.WebhookAgainAt), "dropped"}}
 	if q.settledBy != "webhook" {
 		want[0].Result = "late"
 	}
+
 	c.given("deliveries of evt_1", fmt.Sprint(r.Webhooks), fmt.Sprint(want))
-	at := p.ResolveAt + shortly
+	at := p.ResolveAt + stepGap
 	if p.RelayAt > at && at > q.settledAt {
 		c.given("after 11: the ledger", r.snapshot("after 11").Ledger, "SUCCEEDED")
 		c.given("after 11: outbox rows", r.snapshot("after 11").OutboxRows, 1)
 	}
-	c.given("A2b, after the resolver's look", r.answer("A2b"), fmt.Sprintf("%s at %s", q.later(at+p.Network), Seconds(at)))
-	if q.settledBy == "webhook" && q.leaseEnd < min(p.WebhookAt, at) && q.remembers(at+p.Network) {
-		c.given("after 11: the key record, not rewritten", r.snapshot("after 11").KeyRecord, KeyRecord{State: "COMPLETE", Holds: "pointer", ExpiresAt: Seconds(q.expires)})
-		c.given("A2b is answered from", r.answer("A2b").From, "ledger row")
+
+	c.given("A2b, after the resolver ran", r.response("A2b"),
+		fmt.Sprintf("%s at %s", q.responseAt(at+p.Network), Seconds(at)))
+	if q.settledBy == "webhook" && q.leaseEnd < min(p.WebhookAt, at) && q.keyRetained(at+p.Network) {
+		c.given("after 11: the key record, not rewritten", r.snapshot("after 11").KeyRecord,
+			KeyRecord{State: "COMPLETE", Holds: "pending response", ExpiresAt: Seconds(q.expires)})
+		c.given("source of A2b's response", r.response("A2b").From, "ledger row")
 	}
-	expectTail(p, r, c, q)
+
+	expectDelivery(p, r, c, q)
 	expectLate(p, r, c, q)
 }

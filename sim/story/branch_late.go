@@ -7,40 +7,65 @@ import (
 	"github.com/retryproof/retryproof/sim"
 )
 
-// lateSteps are the opening story with keys: A1 waits in api-1's queue, the phone
-// gives up, asks with the given question, and taps again under another key when it is
-// told that there is nothing.
-func lateSteps(p Params, question string) []step {
-	b1 := step{do: doTap, who: "api-2", tag: "B1", amount: p.Amount, key: keyK2}
+// lateSteps is the naive branch with idempotency keys. A1 waits in api-1's queue until the
+// phone times out and runs statusCheck. If that finds no payment, the buyer pays again with
+// a new key.
+func lateSteps(p Params, statusCheck action) []step {
+	b1 := step{do: doPay, node: "api-2", tag: "B1", amount: p.Amount, key: keyK2}
 	done := max(p.QueuedUntil+p.HandOver, p.ClientTimeout+p.Network) + 2*p.PSPLatency
 	steps := []step{
-		{at: 0, do: doTap, who: "api-1", tag: "A1", amount: p.Amount, queued: p.QueuedUntil - p.Network, held: true,
-			faults: []sim.ScriptedFault{{Node: "api-1", Op: "psp charge", Do: "pause-before", For: p.HandOver}}},
-		{at: p.ClientTimeout, do: question, who: "api-2", tag: "ask", again: &b1},
-		{at: p.ClientTimeout + p.Network, do: doSnap, tag: "before A1", shown: p.ClientTimeout},
-		{at: done, do: doSnap, tag: "after A1", shown: p.QueuedUntil},
+		{
+			at:     0,
+			do:     doPay,
+			node:   "api-1",
+			tag:    "A1",
+			amount: p.Amount,
+			queued: p.QueuedUntil - p.Network,
+			held:   true,
+			faults: []sim.ScriptedFault{
+				{Node: "api-1", Op: "psp charge", Do: "pause-before", For: p.HandOver},
+			},
+		},
+		{at: p.ClientTimeout, do: statusCheck, node: "api-2", tag: "ask", ifUnused: &b1},
+		{at: p.ClientTimeout + p.Network, do: doSnapshot, tag: "before A1", shown: p.ClientTimeout},
+		{at: done, do: doSnapshot, tag: "after A1", shown: p.QueuedUntil},
 	}
-	if p.QueuedUntil > p.ClientTimeout+10*time.Minute { // the rest comes meanwhile
+	if p.QueuedUntil > p.ClientTimeout+10*time.Minute { // deliver B1's event while A1 waits
 		done = p.ClientTimeout + p.Network + 2*p.PSPLatency
 	}
-	return append(steps, quietTail(p, done)...)
+
+	return append(steps, deliverySteps(p, done)...)
 }
 
-// lateNeeds keep A1 in the queue until its phone has given up.
-func lateNeeds(p Params) []need {
-	return []need{
-		{p.QueuedUntil > p.ClientTimeout, "client_timeout < queued_until: A1 waits longer than its phone does"},
-		{p.QueuedUntil+p.HandOver != p.ClientTimeout+p.Network, "queued_until + hand_over ≠ client_timeout + network"},
+// lateConstraints keep A1 queued until the phone has timed out.
+func lateConstraints(p Params) []constraint {
+	return []constraint{
+		{
+			p.QueuedUntil > p.ClientTimeout,
+			"client_timeout < queued_until: the phone must time out while A1 is queued",
+		},
+		{
+			p.QueuedUntil+p.HandOver != p.ClientTimeout+p.Network,
+			"queued_until + hand_over ≠ client_timeout + network",
+		},
 		{p.Network < p.Deadline && p.Network < p.ClientTimeout, "network < deadline and client_timeout"},
-		{2*p.PSPLatency+p.HandOver < p.Deadline, "2·psp_latency + hand_over < deadline: who begins also ends"},
-		{2*p.Network+2*p.PSPLatency+p.HandOver < p.WebhookAt, "2·network + 2·psp_latency + hand_over < webhook_at: the answer comes before the webhook"},
+		{
+			2*p.PSPLatency+p.HandOver < p.Deadline,
+			"2·psp_latency + hand_over < deadline: a request that starts must finish in time",
+		},
+		{
+			2*p.Network+2*p.PSPLatency+p.HandOver < p.WebhookAt,
+			"2·network + 2·psp_latency + hand_over < webhook_at: the response must precede the webhook",
+		},
 	}
 }
 
-// stampNeeds let a request whose arrival was stamped be too late, or end in time.
-func stampNeeds(p Params) []need {
-	return append(lateNeeds(p), need{tooLate(p) || p.QueuedUntil+p.HandOver+2*p.PSPLatency < p.Network+p.Deadline,
-		"network + deadline < queued_until, or queued_until + hand_over + 2·psp_latency < network + deadline: A1 is too late, or has time"})
+// stampConstraints ensure that A1 is either rejected as too late or finishes in time.
+func stampConstraints(p Params) []constraint {
+	return append(lateConstraints(p), constraint{tooLate(p) ||
+		p.QueuedUntil+p.HandOver+2*p.PSPLatency < p.Network+p.Deadline,
+		"network + deadline < queued_until, or queued_until + hand_over + 2·psp_latency < " +
+			"network + deadline: A1 must be rejected or finish in time"})
 }
 
 // tooLate reports whether A1 has waited longer than its deadline, counted from the
@@ -49,74 +74,113 @@ func tooLate(p Params) bool { return p.QueuedUntil > p.Network+p.Deadline }
 
 func lateBranches() []scenario {
 	void := func(p Params) []step { return lateSteps(p, doVoid) }
-	unstamped := func(Params) setting { return setting{twoKeys: true, unstamped: true} }
-	slowRow := func(st *stage) { st.note(st.w.Node("api-1").Process().Clock().Sleep(background, st.p.RowAfter)) }
-	race := func(Params) setting { return setting{twoKeys: true, unstamped: true, halfway: slowRow} }
+	unstamped := func(Params) environment { return environment{twoKeys: true, unstamped: true} }
+	slowRow := func(st *stage) {
+		st.recordErr(st.w.Node("api-1").Process().Clock().Sleep(background, st.p.RowAfter))
+	}
+	race := func(Params) environment {
+		return environment{twoKeys: true, unstamped: true, afterClaim: slowRow}
+	}
 	return []scenario{{
-		id: "D-deadline", title: "An original that waited too long is refused",
-		moral: "The deadline counts from the load balancer's stamp: A1 leaves the queue too old to begin, and the second tap is the only payment.",
-		needs: stampNeeds,
-		world: func(Params) setting { return setting{twoKeys: true} },
-		steps: func(p Params) []step { return lateSteps(p, doLook) }, expect: expectDeadline,
+		id:    "D-deadline",
+		title: "A delayed original is rejected by its deadline",
+		lesson: "The deadline counts from arrival at the load balancer. A1 has expired " +
+			"when it leaves the queue, so the second attempt is the only payment.",
+		constraints: stampConstraints,
+		world:       func(Params) environment { return environment{twoKeys: true} },
+		steps:       func(p Params) []step { return lateSteps(p, doGet) },
+		expect:      expectDeadline,
 	}, {
-		id: "D-void", title: "“Did it happen?” voids the key",
-		moral: "No deadline here; the question itself makes sure that what has not happened never will.",
-		needs: lateNeeds, world: unstamped, steps: void, expect: expectVoid,
+		id:    "D-void",
+		title: "The status check voids the key",
+		lesson: "Even without a deadline, voiding an unused key guarantees that the " +
+			"delayed original never runs.",
+		constraints: lateConstraints,
+		world:       unstamped,
+		steps:       void,
+		expect:      expectVoid,
 	}, {
-		id: "D-void-late", title: "A voided key stays void after its record has gone",
-		moral:    "The key store has forgotten the key; the VOID row under the unique key has not.",
-		defaults: func(p *Params) { p.QueuedUntil = 3700 * time.Second },
-		needs:    lateNeeds, world: unstamped, steps: void, expect: expectVoid,
+		id:          "D-void-late",
+		title:       "A voided key stays void after its record expires",
+		lesson:      "The key record has expired, but the durable VOID row still rejects the request.",
+		defaults:    func(p *Params) { p.QueuedUntil = 3700 * time.Second },
+		constraints: lateConstraints,
+		world:       unstamped,
+		steps:       void,
+		expect:      expectVoid,
 	}, {
-		id: "D-race", title: "The question races the original, and the original is first",
-		moral:    "Whoever takes the unique row first wins. The original has it: the question is told to wait, and the phone keeps its key.",
-		defaults: func(p *Params) { p.QueuedUntil = 9950 * time.Millisecond },
-		needs:    raceNeeds, world: race, steps: raceSteps, expect: expectRace,
+		id:    "D-race",
+		title: "The status check races the original and loses",
+		lesson: "The first insert of the unique row wins. The original has it, so the " +
+			"status check reports in-progress and the phone keeps its key.",
+		defaults:    func(p *Params) { p.QueuedUntil = 9950 * time.Millisecond },
+		constraints: raceConstraints,
+		world:       race,
+		steps:       raceSteps,
+		expect:      expectRace,
 	}, {
-		id: "D-race-void", title: "The question races the original, and the question is first",
-		moral:    "The original has claimed its key and not yet its row. The question takes the row: the original is refused although it holds the claim.",
-		defaults: func(p *Params) { p.QueuedUntil, p.AskAt = 9950*time.Millisecond, 9960*time.Millisecond },
-		needs:    raceNeeds, world: race, steps: raceSteps, expect: expectRace,
+		id:    "D-race-void",
+		title: "The status check races the original and wins",
+		lesson: "The original has claimed the key but not inserted its row. The status " +
+			"check inserts a VOID row first, so the original is rejected despite its claim.",
+		defaults: func(p *Params) {
+			p.QueuedUntil, p.StatusCheckAt = 9950*time.Millisecond, 9960*time.Millisecond
+		},
+		constraints: raceConstraints,
+		world:       race,
+		steps:       raceSteps,
+		expect:      expectRace,
 	}}
 }
 
-// lateCharges are who must be charged: the second tap, and A1 when it runs.
+// lateCharges returns the expected charges: B1's, and A1's if it runs.
 func lateCharges(p Params, runs bool) []Charge {
-	out := []Charge{{Key: "pay_9:charge", At: Seconds(p.ClientTimeout + p.Network + p.PSPLatency), Amount: p.Amount}}
+	out := []Charge{
+		{Key: "pay_9:charge", At: Seconds(p.ClientTimeout + p.Network + p.PSPLatency), Amount: p.Amount},
+	}
 	if runs {
-		out = append(out, Charge{Key: "pay_7:charge", At: Seconds(p.QueuedUntil + p.HandOver + p.PSPLatency), Amount: p.Amount})
+		out = append(out, Charge{
+			Key:    "pay_7:charge",
+			At:     Seconds(p.QueuedUntil + p.HandOver + p.PSPLatency),
+			Amount: p.Amount,
+		})
 	}
 	return sortCharges(out)
 }
 
-// expectOriginal checks what the opening story comes to; runs says whether A1 runs.
+// expectOriginal checks the totals. runs is whether the delayed A1 is expected to execute.
 func expectOriginal(p Params, r *Result, c *checks, runs bool) {
 	charges := lateCharges(p, runs)
 	n := int64(len(charges))
 	c.given("charges", chargeList(r.Charges), chargeList(charges))
-	c.given("charged in total", dollars(r.ChargedTotal), dollars(p.Amount*n))
-	c.given("requests at the PSP", requests(r), n)
-	c.chosen("B1, the second tap", r.answer("B1"), "201 SUCCEEDED at "+Seconds(p.ClientTimeout).String())
-	c.chosen("m1 at the end", r.Balances[merchant], p.Opening+p.Amount*n)
-	c.chosen("the auditor's verdict", r.Harm, map[bool]string{true: "double-charge", false: "none"}[runs])
+	c.given("total charged", dollars(r.ChargedTotal), dollars(p.Amount*n))
+	c.given("requests at the PSP", chargeRequests(r), n)
+	c.chosen("B1, the second attempt", r.response("B1"),
+		"201 SUCCEEDED at "+Seconds(p.ClientTimeout).String())
+	c.chosen("final balance of m1", r.Balances[merchant], p.Opening+p.Amount*n)
+	c.chosen("invariant violation", r.Violation,
+		map[bool]string{true: "double-charge", false: "none"}[runs])
 }
 
-// ran is A1's answer when it runs after all.
-func ran(p Params) string {
+// lateSuccess returns the expected response to A1 if it executes.
+func lateSuccess(p Params) string {
 	return "201 SUCCEEDED at " + Seconds(p.QueuedUntil+p.HandOver+2*p.PSPLatency).String()
 }
 
 func expectDeadline(p Params, r *Result, c *checks) {
 	late := tooLate(p)
-	want := ran(p)
+	want := lateSuccess(p)
 	if late {
 		want = "503 too-late at " + Seconds(p.QueuedUntil).String()
-		c.given("before any claim: K1's record after A1", r.snapshot("after A1").KeyRecord, KeyRecord{State: "absent"})
-		c.given("A1's claims", moments(r.momentsOf("A1", "claim")), "never")
+		c.given("before any claim: K1's record after A1", r.snapshot("after A1").KeyRecord,
+			KeyRecord{State: "absent"})
+		c.given("A1's claims", timeList(r.timesInStep("A1", "claim")), "never")
 		c.chosen("payments in the ledger", stateList(r.Payments), "pay_9 SUCCEEDED")
 	}
-	c.given("A1, from the queue", r.answer("A1"), want)
-	c.given("what the phone hears when it asks", r.answer("ask"), "404 not-found at "+Seconds(p.ClientTimeout).String())
+
+	c.given("A1, from the queue", r.response("A1"), want)
+	c.given("response to the status check", r.response("ask"),
+		"404 not-found at "+Seconds(p.ClientTimeout).String())
 	expectOriginal(p, r, c, !late)
 }
 
@@ -126,16 +190,20 @@ func expectVoid(p Params, r *Result, c *checks) {
 	if expires < p.QueuedUntil {
 		from = "ledger row"
 	}
-	c.given("the question voids K1", r.answer("ask"), "200 VOID at "+Seconds(p.ClientTimeout).String())
-	c.given("pay_7's moves", moveList(r.payment("pay_7").Moves), moveList([]Move{{At: Seconds(p.ClientTimeout), To: "VOID", By: "ask"}}))
-	c.given("K1's record before A1", r.snapshot("before A1").KeyRecord, KeyRecord{State: "VOID", ExpiresAt: Seconds(expires)})
-	c.given("A1, from the queue", r.answer("A1"), "409 void at "+Seconds(p.QueuedUntil).String())
-	c.given("A1 is refused by", r.answer("A1").From, from)
+
+	c.given("the status check voids K1", r.response("ask"),
+		"200 VOID at "+Seconds(p.ClientTimeout).String())
+	c.given("pay_7 transitions", transitionList(r.payment("pay_7").Transitions),
+		transitionList([]Transition{{At: Seconds(p.ClientTimeout), To: "VOID", By: "ask"}}))
+	c.given("K1's record before A1", r.snapshot("before A1").KeyRecord,
+		KeyRecord{State: "VOID", ExpiresAt: Seconds(expires)})
+	c.given("A1, from the queue", r.response("A1"), "409 void at "+Seconds(p.QueuedUntil).String())
+	c.given("A1 is rejected by", r.response("A1").From, from)
 	c.chosen("payments in the ledger", stateList(r.Payments), "pay_7 VOID, pay_9 SUCCEEDED")
 	expectOriginal(p, r, c, false)
 }
 
-// raceTimes are when A1 claims its key, has its row, and is settled.
+// raceTimes returns when A1 claims its key, inserts its row and settles.
 func raceTimes(p Params) (claim, row, settled time.Duration) {
 	row = p.QueuedUntil + p.RowAfter
 	return p.QueuedUntil, row, row + 2*p.PSPLatency
@@ -143,56 +211,96 @@ func raceTimes(p Params) (claim, row, settled time.Duration) {
 
 func raceSteps(p Params) []step {
 	_, _, settled := raceTimes(p)
-	again := step{do: doTap, who: "api-2", tag: "B1", amount: p.Amount, key: keyK2}
-	keep := step{at: max(p.AskAt, settled) + shortly, do: doTap, who: "api-2", tag: "A2", amount: p.Amount}
-	done := max(p.AskAt+p.Network+2*p.PSPLatency, keep.at+p.Network)
+	again := step{do: doPay, node: "api-2", tag: "B1", amount: p.Amount, key: keyK2}
+	keep := step{
+		at:     max(p.StatusCheckAt, settled) + stepGap,
+		do:     doPay,
+		node:   "api-2",
+		tag:    "A2",
+		amount: p.Amount,
+	}
+	done := max(p.StatusCheckAt+p.Network+2*p.PSPLatency, keep.at+p.Network)
 	return append([]step{
-		{at: 0, do: doTap, who: "api-1", tag: "A1", amount: p.Amount, queued: p.QueuedUntil - p.Network, held: true},
-		{at: p.AskAt, do: doVoid, who: "api-2", tag: "ask", again: &again, keep: &keep},
-	}, quietTail(p, done)...)
+		{
+			at:     0,
+			do:     doPay,
+			node:   "api-1",
+			tag:    "A1",
+			amount: p.Amount,
+			queued: p.QueuedUntil - p.Network,
+			held:   true,
+		},
+		{at: p.StatusCheckAt, do: doVoid, node: "api-2", tag: "ask", ifUnused: &again, ifPending: &keep},
+	}, deliverySteps(p, done)...)
 }
 
-func raceNeeds(p Params) []need {
+func raceConstraints(p Params) []constraint {
 	claim, row, settled := raceTimes(p)
-	return []need{
+	return []constraint{
 		{p.QueuedUntil > p.Network, "network < queued_until"},
-		{p.AskAt != claim && p.AskAt != row, "ask_at ≠ queued_until, and ≠ queued_until + row_after: what is due at one moment has no order"},
-		{p.AskAt > 0 && p.AskAt < settled, "0 < ask_at < queued_until + row_after + 2·psp_latency"},
-		{p.RowAfter < 5*time.Second && p.RowAfter+2*p.PSPLatency < p.Deadline, "row_after + 2·psp_latency < deadline, and row_after < 5"},
-		{2*p.Network+2*p.PSPLatency < p.WebhookAt, "2·network + 2·psp_latency < webhook_at: the answer comes before the webhook"},
+		{
+			p.StatusCheckAt != claim && p.StatusCheckAt != row,
+			"ask_at ≠ queued_until, and ≠ queued_until + row_after: simultaneous events " +
+				"have no defined order",
+		},
+		{
+			p.StatusCheckAt > 0 && p.StatusCheckAt < settled,
+			"0 < ask_at < queued_until + row_after + 2·psp_latency",
+		},
+		{
+			p.RowAfter < 5*time.Second && p.RowAfter+2*p.PSPLatency < p.Deadline,
+			"row_after + 2·psp_latency < deadline, and row_after < 5",
+		},
+		{
+			2*p.Network+2*p.PSPLatency < p.WebhookAt,
+			"2·network + 2·psp_latency < webhook_at: the response must precede the webhook",
+		},
 	}
 }
 
-// expectRace computes who takes the unique row.
+// expectRace checks the outcome according to which request inserts the unique row first.
 func expectRace(p Params, r *Result, c *checks) {
 	claim, row, settled := raceTimes(p)
-	ask := Seconds(p.AskAt)
-	original := p.AskAt > row
-	charge := Charge{ID: "ch_1", Key: "pay_9:charge", At: Seconds(p.AskAt + p.Network + p.PSPLatency), Amount: p.Amount}
+	ask := Seconds(p.StatusCheckAt)
+	original := p.StatusCheckAt > row
+	charge := Charge{
+		ID:     "ch_1",
+		Key:    "pay_9:charge",
+		At:     Seconds(p.StatusCheckAt + p.Network + p.PSPLatency),
+		Amount: p.Amount,
+	}
 	if original {
 		charge.Key, charge.At = "pay_7:charge", Seconds(row+p.PSPLatency)
-		c.given("the original wins: the question", r.answer("ask"), "409 in-progress at "+ask.String())
-		c.given("pay_7's moves", moveList(r.payment("pay_7").Moves), moveList([]Move{{At: Seconds(row), To: "PENDING", By: "A1"}, {At: Seconds(settled), To: "SUCCEEDED", By: "A1"}}))
-		c.given("the phone keeps K1: A2", r.answer("A2"), fmt.Sprintf("201 SUCCEEDED at %s", Seconds(max(p.AskAt, settled)+shortly)))
-		c.chosen("A1", r.answer("A1"), "201 SUCCEEDED at "+Seconds(settled).String())
+		c.given("the original wins: status check", r.response("ask"), "409 in-progress at "+ask.String())
+		c.given("pay_7 transitions", transitionList(r.payment("pay_7").Transitions),
+			transitionList([]Transition{
+				{At: Seconds(row), To: "PENDING", By: "A1"},
+				{At: Seconds(settled), To: "SUCCEEDED", By: "A1"},
+			}))
+		c.given("the phone keeps K1: A2", r.response("A2"),
+			fmt.Sprintf("201 SUCCEEDED at %s", Seconds(max(p.StatusCheckAt, settled)+stepGap)))
+		c.chosen("A1", r.response("A1"), "201 SUCCEEDED at "+Seconds(settled).String())
 		c.chosen("payments in the ledger", stateList(r.Payments), "pay_7 SUCCEEDED")
 	} else {
-		refused, from := row, "ledger row"
-		if p.AskAt < claim {
-			refused, from = claim, "key record"
-			if p.AskAt+p.KeyWindow < claim { // its record is forgotten
-				refused, from = row, "ledger row"
+		rejectedAt, from := row, "ledger row"
+		if p.StatusCheckAt < claim {
+			rejectedAt, from = claim, "key record"
+			if p.StatusCheckAt+p.KeyWindow < claim { // the VOID key record has expired
+				rejectedAt, from = row, "ledger row"
 			}
 		}
-		c.given("the question wins", r.answer("ask"), "200 VOID at "+ask.String())
-		c.given("pay_7's moves", moveList(r.payment("pay_7").Moves), moveList([]Move{{At: ask, To: "VOID", By: "ask"}}))
-		c.given("A1", r.answer("A1"), "409 void at "+Seconds(refused).String())
-		c.given("A1 is refused by", r.answer("A1").From, from)
-		c.chosen("B1, the second tap", r.answer("B1"), "201 SUCCEEDED at "+ask.String())
+
+		c.given("the status check wins", r.response("ask"), "200 VOID at "+ask.String())
+		c.given("pay_7 transitions", transitionList(r.payment("pay_7").Transitions),
+			transitionList([]Transition{{At: ask, To: "VOID", By: "ask"}}))
+		c.given("A1", r.response("A1"), "409 void at "+Seconds(rejectedAt).String())
+		c.given("A1 is rejected by", r.response("A1").From, from)
+		c.chosen("B1, the second attempt", r.response("B1"), "201 SUCCEEDED at "+ask.String())
 		c.chosen("payments in the ledger", stateList(r.Payments), "pay_7 VOID, pay_9 SUCCEEDED")
 	}
+
 	c.given("charges", chargeList(r.Charges), chargeList([]Charge{charge}))
-	c.given("charged in total", dollars(r.ChargedTotal), dollars(p.Amount))
-	c.chosen("m1 at the end", r.Balances[merchant], p.Opening+p.Amount)
-	c.chosen("the auditor's verdict", r.Harm, "none")
+	c.given("total charged", dollars(r.ChargedTotal), dollars(p.Amount))
+	c.chosen("final balance of m1", r.Balances[merchant], p.Opening+p.Amount)
+	c.chosen("invariant violation", r.Violation, "none")
 }

@@ -13,17 +13,18 @@ import (
 	"github.com/retryproof/retryproof/sim"
 )
 
-// The mail of branch M.
+// The email in branch M, its folders and the number of deliveries of its parse job.
 const (
-	mail    = "m9"
-	inboxOf = "Inbox"
-	archive = "Archive"
-	parses  = 3
+	mail        = "m9"
+	inboxFolder = "Inbox"
+	archive     = "Archive"
+	parses      = 3
 )
 
 var mailName = locator.Name{Kind: "mail", Owner: buyer, ID: mail}
 
-// folders is the twin: its condition stands on the item in the folder.
+// folders is the naive design, which inserts an email if it is absent from the target
+// folder.
 type folders map[string]bool
 
 func (f folders) put(folder string) bool {
@@ -32,10 +33,10 @@ func (f folders) put(folder string) bool {
 	return !was
 }
 
-// where lists the folders that have the mail.
+// where lists the folders that contain the email.
 func (f folders) where() string {
 	var in []string
-	for _, folder := range []string{inboxOf, archive} {
+	for _, folder := range []string{inboxFolder, archive} {
 		if f[folder] {
 			in = append(in, folder)
 		}
@@ -46,55 +47,57 @@ func (f folders) where() string {
 	return strings.Join(in, " and ")
 }
 
-// mailbox is branch M while it is played.
+// mailbox holds the state of branch M.
 type mailbox struct {
-	st    *stage
-	queue queue.Queue
-	twin  folders
+	st         *stage
+	queue      queue.Queue
+	naiveStore folders
 }
 
-// mailSteps plays a parse that is redelivered after a move and after a deletion.
-func mailSteps(st *stage) {
+// runMailbox redelivers a parse job after its email is moved, and again after it is deleted.
+func runMailbox(st *stage) {
 	p, d := st.w.Enter("w1")
-	_, broker := st.w.Enter("queue") // it outlives the worker
+	_, broker := st.w.Enter("queue") // the queue must survive worker crashes
 	q, err := memory.New(broker.Clock, memory.Config{Features: st.p.queueFeatures(false)})
 	if err != nil {
-		st.note(err)
+		st.recordErr(err)
 		return
 	}
+
 	b := &mailbox{st, q, folders{}}
-	st.moment(0, func() {
-		st.note(q.Send(background, queue.Message{Group: buyer, ID: mail, Body: []byte("blob 9")}))
-		st.say("queue", "mail", "stored", "a job: parse "+mail)
+	st.runAt(0, func() {
+		st.recordErr(q.Send(background, queue.Message{Group: buyer, ID: mail, Body: []byte("blob 9")}))
+		st.addLine("queue", "mail", "stored", "enqueues a job: parse "+mail)
 	})
 	n := 0
 	for _, at := range mailTimes(st.p) {
 		switch at {
 		case st.p.MoveAt:
-			st.moment(at, b.move)
+			st.runAt(at, b.move)
 		case st.p.DeleteAt:
-			st.moment(at, b.delete)
+			st.runAt(at, b.delete)
 		default:
 			n++
 			if n > 1 {
 				p, d = st.w.Enter("w1")
 			}
-			st.moment(at, func() { b.parse(p, d.Clock, n) })
+			st.runAt(at, func() { b.parse(p, d.Clock, n) })
 		}
 	}
-	st.until(st.w.Now() + time.Second)
-	st.end("condition on the folder's item", b.twin.where())
-	st.end("condition on the locator", b.located())
+
+	st.runUntil(st.w.Now() + time.Second)
+	st.setFinal("condition on the folder's item", b.naiveStore.where())
+	st.setFinal("condition on the locator", b.located())
 }
 
-// mailTimes are the moments of the branch in their order.
+// mailTimes returns the times of all steps in chronological order.
 func mailTimes(p Params) []time.Duration {
 	out := append(parseTimes(p), p.MoveAt, p.DeleteAt)
 	slices.Sort(out)
 	return out
 }
 
-// parseTimes are when the parse is delivered.
+// parseTimes returns the delivery times of the parse job.
 func parseTimes(p Params) []time.Duration {
 	var out []time.Duration
 	for i := range parses {
@@ -103,44 +106,52 @@ func parseTimes(p Params) []time.Duration {
 	return out
 }
 
-// parse lets the worker receive the job; all but the last die before they delete it.
+// parse handles the nth delivery. Except on the last, the worker crashes before
+// acknowledging.
 func (b *mailbox) parse(p *sim.Process, c clock.Clock, n int) {
 	st, tag := b.st, fmt.Sprintf("parse %d", n)
 	st.tags["w1"] = tag
 	st.w.Go(p, 0, func() {
 		got, err := b.queue.Receive(background, 1)
-		st.note(err)
+		st.recordErr(err)
 		if len(got) == 0 {
-			st.say("w1", tag, "nothing", "finds nothing to do")
+			st.addLine("w1", tag, "nothing", "finds nothing to do")
 			return
 		}
-		st.say("w1", tag, "receive", fmt.Sprintf("receives the parse of %s, delivery %d", got[0].ID, got[0].Attempt))
-		r, err := sim.Through(background, st.w, p, "store", "put item", mail, func() (locator.Result, error) {
-			return locator.In(st.store).Put(background, locator.Put{Name: mailName, Place: inboxOf, Value: got[0].Body, Now: c.Now()})
-		})
-		st.note(err)
-		what := "the item is in " + inboxOf + ": nothing"
-		if b.twin.put(inboxOf) {
-			what = "no item in " + inboxOf + ": put there"
+
+		st.addLine("w1", tag, "receive",
+			fmt.Sprintf("receives the job to parse %s, delivery %d", got[0].ID, got[0].Attempt))
+		r, err := sim.Through(background, st.w, p, "store", "put item", mail,
+			func() (locator.Result, error) {
+				return locator.In(st.store).Put(background,
+					locator.Put{Name: mailName, Place: inboxFolder, Value: got[0].Body, Now: c.Now()})
+			})
+		st.recordErr(err)
+		what := "already in " + inboxFolder + ": skipped"
+		if b.naiveStore.put(inboxFolder) {
+			what = "not in " + inboxFolder + ": inserted"
 		}
-		st.say("mailbox", tag, "locator", "locator M#"+mail+": "+string(r.Status)+"; the mail is "+b.located())
-		st.say("twin", tag, "put", what+"; the mail is in "+b.twin.where())
-		st.end(tag+", locator", string(r.Status))
-		st.end(tag+", twin", b.twin.where())
+
+		st.addLine("mailbox", tag, "locator",
+			"locator M#"+mail+": "+string(r.Verdict)+"; the mail is "+b.located())
+		st.addLine("naive", tag, "put", what+"; the mail is in "+b.naiveStore.where())
+		st.setFinal(tag+", locator", string(r.Verdict))
+		st.setFinal(tag+", naive", b.naiveStore.where())
 		if n < parses {
 			st.w.KillRunning("before the job is deleted")
 		}
+
 		deleted, err := b.queue.Ack(background, got[0])
-		st.note(err)
+		st.recordErr(err)
 		if deleted {
-			st.say("queue", tag, "finish", "the job is deleted")
+			st.addLine("queue", tag, "finish", "the job is deleted")
 		}
 	})
 }
 
 func (b *mailbox) located() string {
 	r, err := locator.In(b.st.store).Get(background, mailName)
-	b.st.note(err)
+	b.st.recordErr(err)
 	switch {
 	case r == nil:
 		return "nowhere"
@@ -152,71 +163,97 @@ func (b *mailbox) located() string {
 
 func (b *mailbox) move() {
 	st := b.st
-	st.say("phone", "move", "tap", "moves "+mail+" from "+inboxOf+" to "+archive)
-	r, err := locator.In(st.store).Move(background, locator.Move{Name: mailName, From: inboxOf, To: archive, Now: sim.Epoch.Add(st.w.Now())})
-	st.note(err)
-	delete(b.twin, inboxOf)
-	b.twin[archive] = true
-	st.say("mailbox", "move", "locator", "locator M#"+mail+": "+string(r.Status)+"; the mail is "+b.located())
-	st.say("twin", "move", "put", "the mail is in "+b.twin.where())
+	st.addLine("phone", "move", "tap", "moves "+mail+" from "+inboxFolder+" to "+archive)
+	r, err := locator.In(st.store).Move(background, locator.Move{
+		Name: mailName,
+		From: inboxFolder,
+		To:   archive,
+		Now:  sim.Epoch.Add(st.w.Now()),
+	})
+	st.recordErr(err)
+	delete(b.naiveStore, inboxFolder)
+	b.naiveStore[archive] = true
+	st.addLine("mailbox", "move", "locator",
+		"locator M#"+mail+": "+string(r.Verdict)+"; the mail is "+b.located())
+	st.addLine("naive", "move", "put", "the mail is in "+b.naiveStore.where())
 }
 
 func (b *mailbox) delete() {
 	st := b.st
-	st.say("phone", "delete", "tap", "deletes "+mail)
-	r, err := locator.In(st.store).Delete(background, locator.Delete{Name: mailName, Now: sim.Epoch.Add(st.w.Now())})
-	st.note(err)
-	clear(b.twin)
-	st.say("mailbox", "delete", "locator", "locator M#"+mail+": "+string(r.Status)+", a tombstone stays")
-	st.say("twin", "delete", "put", "the mail is "+b.twin.where())
+	st.addLine("phone", "delete", "tap", "deletes "+mail)
+	r, err := locator.In(st.store).Delete(background,
+		locator.Delete{Name: mailName, Now: sim.Epoch.Add(st.w.Now())})
+	st.recordErr(err)
+	clear(b.naiveStore)
+	st.addLine("mailbox", "delete", "locator",
+		"locator M#"+mail+": "+string(r.Verdict)+", leaving a tombstone")
+	st.addLine("naive", "delete", "put", "the mail is "+b.naiveStore.where())
 }
 
 func mailBranches() []scenario {
 	return []scenario{{
-		id: "M", title: "A message that is parsed again after it was moved, and after it was deleted",
-		moral: "Both writes are “put if absent”. One condition stands on an item that the move took away; the other on a locator that never moves and becomes a tombstone.",
-		needs: func(p Params) []need {
+		id:    "M",
+		title: "A parse job is redelivered after its email is moved, and after it is deleted",
+		lesson: "Both designs insert if absent. A condition on the folder item passes again " +
+			"after a move. A condition on the locator does not, because it never moves and " +
+			"leaves a tombstone.",
+		constraints: func(p Params) []constraint {
 			t := parseTimes(p)
-			return []need{
-				{p.ParseAt > 0 && p.ParseAt < p.MoveAt && p.MoveAt < p.DeleteAt, "0 < parse_at < move_at < delete_at"},
-				{p.MoveAt != t[1] && p.MoveAt != t[2] && p.DeleteAt != t[1] && p.DeleteAt != t[2], "move_at and delete_at ≠ parse_at + 1 or 2 times visibility"},
+			return []constraint{
+				{
+					p.ParseAt > 0 && p.ParseAt < p.MoveAt && p.MoveAt < p.DeleteAt,
+					"0 < parse_at < move_at < delete_at",
+				},
+				{
+					p.MoveAt != t[1] && p.MoveAt != t[2] && p.DeleteAt != t[1] && p.DeleteAt != t[2],
+					"move_at and delete_at ≠ parse_at + 1 or 2 times visibility",
+				},
 			}
 		},
-		program: mailSteps, expect: expectMail,
+		program: runMailbox,
+		expect:  expectMail,
 	}}
 }
 
 func expectMail(p Params, r *Result, c *checks) {
 	t := parseTimes(p)
-	c.given("the parse is delivered", moments(r.moments("receive")), moments(t))
-	// The twin's item is in Inbox from a parse until the next move or deletion.
-	twin := folders{}
+	c.given("deliveries of the parse job", timeList(r.times("receive")), timeList(t))
+	// In the naive design, each parse puts the email in Inbox until the next move or
+	// deletion.
+	naiveStore := folders{}
 	last := time.Duration(0)
 	for i, at := range t {
 		if last < p.MoveAt && at > p.MoveAt {
-			twin = folders{archive: true}
+			naiveStore = folders{archive: true}
 		}
 		if last < p.DeleteAt && at > p.DeleteAt {
-			twin = folders{}
+			naiveStore = folders{}
 		}
-		twin[inboxOf], last = true, at
-		verdict := "created"
+
+		naiveStore[inboxFolder], last = true, at
+		outcome := "created"
 		switch {
 		case i > 0 && at > p.DeleteAt:
-			verdict = "gone"
+			outcome = "gone"
 		case i > 0:
-			verdict = "exists"
+			outcome = "exists"
 		}
+
 		tag := fmt.Sprintf("parse %d", i+1)
-		c.given(tag+", condition on the locator M#m9", r.end(tag+", locator"), verdict)
-		c.given(tag+", condition on the folder's item: the mail is in", r.end(tag+", twin"), twin.where())
+		c.given(tag+", condition on the locator M#m9", r.final(tag+", locator"), outcome)
+		c.given(tag+", condition on the folder's item: the mail is in", r.final(tag+", naive"),
+			naiveStore.where())
 	}
+
 	if last < p.MoveAt {
-		twin = folders{archive: true}
+		naiveStore = folders{archive: true}
 	}
+
 	if last < p.DeleteAt {
-		twin = folders{}
+		naiveStore = folders{}
 	}
-	c.given("at the end, condition on the folder's item", r.end("condition on the folder's item"), twin.where())
-	c.given("at the end, condition on the locator", r.end("condition on the locator"), "deleted")
+
+	c.given("at the end, condition on the folder's item", r.final("condition on the folder's item"),
+		naiveStore.where())
+	c.given("at the end, condition on the locator", r.final("condition on the locator"), "deleted")
 }

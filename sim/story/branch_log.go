@@ -10,51 +10,67 @@ import (
 	"github.com/retryproof/retryproof/sim/topic"
 )
 
-// transactionalID is the relay's in the branches with transactions.
+// transactionalID is the relay's transactional.id.
 const transactionalID = "relay-1"
 
-// The levels of isolation, as readers set them.
-var levels = map[topic.Isolation]string{topic.ReadUncommitted: "read_uncommitted", topic.ReadCommitted: "read_committed"}
+// levels maps isolation levels to their names in Kafka's configuration.
+var levels = map[topic.Isolation]string{
+	topic.ReadUncommitted: "read_uncommitted",
+	topic.ReadCommitted:   "read_committed",
+}
 
-// logSteps are events 1 to 11, and then a relay that dies once.
-func logSteps(p Params, dies sim.ScriptedFault) []step {
-	return append(graySteps(p), []step{
-		{at: p.ResolveAt, do: doResolve, who: "resolver", tag: "resolve"},
-		{at: p.RelayAt, do: doRelay, who: "relay", tag: "relay 1", faults: []sim.ScriptedFault{dies}},
-		{at: p.RelayAgainAt, do: doRelay, who: "relay", tag: "relay 2"},
-		{at: p.RelayLastAt, do: doRelay, who: "relay", tag: "relay 3"},
-		{at: p.WorkAt, do: doDrain, who: "w1", tag: "work 1"},
-		{at: p.RelayLastAt, do: doDrain, who: "w1", tag: "work 2"},
+// logSteps runs the main branch until the payment settles, then crashes the relay once.
+func logSteps(p Params, crashes sim.ScriptedFault) []step {
+	return append(lostResponseSteps(p), []step{
+		{at: p.ResolveAt, do: doResolve, node: "resolver", tag: "resolve"},
+		{at: p.RelayAt, do: doRelay, node: "relay", tag: "relay 1", faults: []sim.ScriptedFault{crashes}},
+		{at: p.RelayAgainAt, do: doRelay, node: "relay", tag: "relay 2"},
+		{at: p.RelayLastAt, do: doRelay, node: "relay", tag: "relay 3"},
+		{at: p.WorkAt, do: doDrain, node: "w1", tag: "work 1"},
+		{at: p.RelayLastAt, do: doDrain, node: "w1", tag: "work 2"},
 	}...)
 }
 
 func logBranches() []scenario {
-	transactional := func(Params) setting {
-		return setting{log: &sim.Log{Isolation: topic.ReadCommitted, TransactionalID: func(process string) string {
-			return map[string]string{"relay": transactionalID}[process]
-		}}}
+	transactional := func(Params) environment {
+		return environment{
+			log: &sim.Log{
+				Isolation: topic.ReadCommitted,
+				TransactionalID: func(process string) string {
+					return map[string]string{"relay": transactionalID}[process]
+				},
+			},
+		}
 	}
 	return []scenario{{
-		id: "K-idempotent", title: "An idempotent producer restarts",
-		moral: "The log drops what a producer repeats within its session. The restarted relay has a new one; the inbox credits once.",
-		needs: mainNeeds,
-		world: func(Params) setting { return setting{log: &sim.Log{}} },
+		id:    "K-idempotent",
+		title: "An idempotent producer restarts",
+		lesson: "The log deduplicates only within a producer session, and the restarted " +
+			"relay has a new one. The inbox prevents a second credit.",
+		constraints: mainConstraints,
+		world:       func(Params) environment { return environment{log: &sim.Log{}} },
 		steps: func(p Params) []step {
 			return logSteps(p, sim.ScriptedFault{Node: "relay", Op: "log append", Do: "crash-after"})
 		},
 		expect: func(p Params, r *Result, c *checks) { expectLog(p, r, c, "session", false) },
 	}, {
-		id: "K-txn-committed", title: "A transactional producer dies after its commit",
-		moral: "The transaction covers the log. The outbox row that is sent again lies outside of it; the inbox credits once.",
-		needs: mainNeeds, world: transactional,
+		id:    "K-txn-committed",
+		title: "A transactional producer crashes after its commit",
+		lesson: "The log's transaction does not cover the outbox row, so the event is " +
+			"sent again. The inbox prevents a second credit.",
+		constraints: mainConstraints,
+		world:       transactional,
 		steps: func(p Params) []step {
 			return logSteps(p, sim.ScriptedFault{Node: "relay", Op: "log commit", Do: "crash-after"})
 		},
 		expect: func(p Params, r *Result, c *checks) { expectLog(p, r, c, transactionalID, false) },
 	}, {
-		id: "K-txn-open", title: "A transactional producer dies before its commit",
-		moral: "The next session aborts what was left open. Only readers of what is committed are spared the repeat.",
-		needs: mainNeeds, world: transactional,
+		id:    "K-txn-open",
+		title: "A transactional producer crashes before its commit",
+		lesson: "The next session aborts the open transaction. Only read_committed " +
+			"consumers avoid the duplicate.",
+		constraints: mainConstraints,
+		world:       transactional,
 		steps: func(p Params) []step {
 			return logSteps(p, sim.ScriptedFault{Node: "relay", Op: "log commit", Do: "crash-before"})
 		},
@@ -62,7 +78,7 @@ func logBranches() []scenario {
 	}}
 }
 
-// readLog writes down what new readers of the log see at the end.
+// readLog records what a new consumer reads at each isolation level.
 func (st *stage) readLog() {
 	for _, level := range []topic.Isolation{topic.ReadUncommitted, topic.ReadCommitted} {
 		var sessions []topic.Session
@@ -72,30 +88,33 @@ func (st *stage) readLog() {
 				sessions = append(sessions, r.Session)
 			}
 			by := fmt.Sprintf("session %d", slices.Index(sessions, r.Session)+1)
-			if st.setting.log.TransactionalID != nil {
+			if st.env.log.TransactionalID != nil {
 				by = fmt.Sprintf("%s, epoch %d", transactionalID, r.Session.Epoch)
 			}
 			seen = append(seen, fmt.Sprintf("%s (%s)", st.names.show(r.ID), by))
 		}
-		st.end(levels[level]+" sees", strings.Join(seen, ", "))
+
+		st.setFinal(levels[level]+" sees", strings.Join(seen, ", "))
 	}
 }
 
-// expectLog follows a relay that dies at its first look, if there is something to send,
-// and sends again when its lease is over. by names the producer; open says that its first
-// transaction is never committed.
+// expectLog checks a relay that crashes on its first run, if it has an event to send, and
+// resends after its lease expires. by labels the producer. open means that the first
+// transaction never commits.
 func expectLog(p Params, r *Result, c *checks, by string, open bool) {
 	settled := predict(p, byID).settledAt
 	sends := []time.Duration{p.RelayAt}
 	if settled > p.RelayAt {
 		sends = nil
 	}
+
 	for _, at := range []time.Duration{p.RelayAgainAt, p.RelayLastAt} {
 		if at >= settled && (len(sends) == 0 || at > p.RelayAt+p.RelayLease) {
 			sends = append(sends, at)
-			break // it lives to delete the row
+			break // this run deletes the outbox row
 		}
 	}
+
 	var all []string
 	for i := range sends {
 		name := fmt.Sprintf("%s, epoch %d", by, i)
@@ -104,12 +123,14 @@ func expectLog(p Params, r *Result, c *checks, by string, open bool) {
 		}
 		all = append(all, "ev_7 ("+name+")")
 	}
+
 	seen, committed := sends, all
 	if open && len(sends) > 0 && sends[0] == p.RelayAt {
 		seen, committed = sends[1:], all[1:]
 	}
-	c.given("read_uncommitted sees", r.end("read_uncommitted sees"), strings.Join(all, ", "))
-	c.given("read_committed sees", r.end("read_committed sees"), strings.Join(committed, ", "))
+
+	c.given("read_uncommitted sees", r.final("read_uncommitted sees"), strings.Join(all, ", "))
+	c.given("read_committed sees", r.final("read_committed sees"), strings.Join(committed, ", "))
 	var deliveries []time.Duration
 	for _, at := range seen {
 		when := p.WorkAt
@@ -118,9 +139,10 @@ func expectLog(p Params, r *Result, c *checks, by string, open bool) {
 		}
 		deliveries = append(deliveries, when)
 	}
-	c.chosen("deliveries", moments(r.moments("receive")), moments(deliveries))
-	c.chosen("pushes", moments(r.moments("push")), moments(deliveries[:min(1, len(deliveries))]))
+
+	c.chosen("deliveries", timeList(r.times("receive")), timeList(deliveries))
+	c.chosen("pushes", timeList(r.times("push")), timeList(deliveries[:min(1, len(deliveries))]))
 	expectEnd(p, r, c)
-	c.given("charged in total", r.ChargedTotal, p.Amount)
-	c.chosen("the auditor's verdict", r.Harm, "none")
+	c.given("total charged", r.ChargedTotal, p.Amount)
+	c.chosen("invariant violation", r.Violation, "none")
 }

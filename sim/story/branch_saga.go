@@ -8,154 +8,191 @@ import (
 	"github.com/retryproof/retryproof/sim"
 )
 
-// booked is when the charge of A1 leaves, and when it lands.
-func booked(p Params) (leaves, charged time.Duration) {
-	leaves = 3 * p.Network // the phone's way, the airline's two
+// chargeStepTimes returns when A1's charge is sent and when the provider executes it.
+func chargeStepTimes(p Params) (leaves, charged time.Duration) {
+	leaves = 3 * p.Network // phone to server, then a round trip to the airline
 	return leaves, leaves + p.PSPLatency
 }
 
-func sagaNeeds(p Params) []need {
-	leaves, _ := booked(p)
-	return []need{
-		{2*p.Network < p.Deadline && 2*p.PSPLatency < p.Deadline, "2·network and 2·psp_latency < deadline"},
-		{leaves+p.Deadline+2*p.Network < p.ClientTimeout, "5·network + deadline < client_timeout: the phone comes back when A1 is over"},
-		{leaves+2*p.PSPLatency+3*p.Network < p.ClientTimeout, "6·network + 2·psp_latency < client_timeout"},
+func sagaConstraints(p Params) []constraint {
+	leaves, _ := chargeStepTimes(p)
+	return []constraint{
+		{
+			2*p.Network < p.Deadline && 2*p.PSPLatency < p.Deadline,
+			"2·network and 2·psp_latency < deadline",
+		},
+		{
+			leaves+p.Deadline+2*p.Network < p.ClientTimeout,
+			"5·network + deadline < client_timeout: A1 must finish before the retry",
+		},
+		{
+			leaves+2*p.PSPLatency+3*p.Network < p.ClientTimeout,
+			"6·network + 2·psp_latency < client_timeout",
+		},
 	}
 }
 
-// sagaEnd plays the rest.
-func (f *flight) sagaEnd(t time.Duration) {
+// finish runs the simulation until the saga has ended and records the outcome.
+func (f *flight) finish(t time.Duration) {
 	p := f.st.p
-	f.st.until(t + 2*p.Deadline + 6*p.Network + 4*p.PSPLatency + 5*time.Second)
-	f.ended()
+	f.st.runUntil(t + 2*p.Deadline + 6*p.Network + 4*p.PSPLatency + 5*time.Second)
+	f.recordFinals()
 }
 
-func declined(st *stage) {
+func runSagaDeclined(st *stage) {
 	f := newFlight(st)
-	st.note(st.w.Core().AddFaults(emulator.Fault{Operation: emulator.OperationCharge, Do: emulator.Decline}))
-	st.moment(0, func() { f.book("A1", "api-1") })
-	f.sagaEnd(0)
+	st.recordErr(st.w.Core().AddFaults(emulator.Fault{
+		Operation: emulator.OperationCharge,
+		Do:        emulator.Decline,
+	}))
+	st.runAt(0, func() { f.book("A1", "api-1") })
+	f.finish(0)
 }
 
-func lostReply(st *stage) {
+func runSagaLostResponse(st *stage) {
 	f := newFlight(st)
 	st.w.LoseReplies("psp charge", 1)
-	st.moment(0, func() { f.book("A1", "api-1") })
-	st.moment(st.p.ClientTimeout, func() { f.book("A2", "api-2") })
-	f.sagaEnd(st.p.ClientTimeout)
+	st.runAt(0, func() { f.book("A1", "api-1") })
+	st.runAt(st.p.ClientTimeout, func() { f.book("A2", "api-2") })
+	f.finish(st.p.ClientTimeout)
 }
 
-func crashed(st *stage) {
+func runSagaCrash(st *stage) {
 	f := newFlight(st)
 	st.w.Script(sim.ScriptedFault{Node: "api-1", Op: "psp charge", Do: "crash-after"})
-	st.moment(0, func() { f.book("A1", "api-1") })
-	st.moment(st.p.ResumeAt, func() {
+	st.runAt(0, func() { f.book("A1", "api-1") })
+	st.runAt(st.p.ResumeAt, func() {
 		p, r := f.runner("api-2", "resume")
 		st.w.Go(p, 0, func() {
-			st.say("api-2", "resume", "resume", "looks for sagas that nobody advances")
+			st.addLine("api-2", "resume", "resume", "scans for abandoned sagas")
 			n, err := r.RunOnce(background)
-			st.note(err)
+			st.recordErr(err)
 			if n == 0 {
-				st.say("api-2", "resume", "nothing", "finds nothing to do")
+				st.addLine("api-2", "resume", "nothing", "finds nothing to do")
 			}
 		})
 	})
-	f.sagaEnd(st.p.ResumeAt)
+	f.finish(st.p.ResumeAt)
 }
 
-func refused(st *stage) {
+func runSagaRefund(st *stage) {
 	f := newFlight(st)
-	f.gone = true
-	st.moment(0, func() { f.book("A1", "api-1") })
-	f.sagaEnd(0)
+	f.cancelled = true
+	st.runAt(0, func() { f.book("A1", "api-1") })
+	f.finish(0)
 }
 
-func lateOriginal(st *stage) {
+func runSagaLate(st *stage) {
 	f := newFlight(st)
-	f.stuck = true
-	st.moment(0, func() { f.book("A1", "api-1") })
-	f.sagaEnd(max(st.p.LateAt, st.p.Deadline))
+	f.delayHold = true
+	st.runAt(0, func() { f.book("A1", "api-1") })
+	f.finish(max(st.p.LateAt, st.p.Deadline))
 }
 
 func sagaBranches() []scenario {
 	return []scenario{{
-		id: "saga", title: "A seat and a charge, and the card is declined",
-		moral: "Each step commits on its own. A definite refusal turns the saga, and what was begun is undone under keys of its own.",
-		needs: sagaNeeds, program: declined,
+		id:    "saga",
+		title: "Booking saga: the card is declined",
+		lesson: "Each step commits separately. A final rejection starts compensation, " +
+			"and each compensating call has its own key.",
+		constraints: sagaConstraints,
+		program:     runSagaDeclined,
 		expect: func(p Params, r *Result, c *checks) {
-			c.chosen("A1", r.answer("A1"), "409 COMPENSATED at 0.00")
+			c.chosen("A1", r.response("A1"), "409 COMPENSATED at 0.00")
 			expectFlight(p, r, c, "COMPENSATED", "FREE", nil, 0,
-				"book_7:seat DONE, book_7:charge REJECTED, book_7:cancel:refund DONE, book_7:cancel:release DONE")
+				"book_7:seat DONE, book_7:charge REFUSED, book_7:cancel:refund DONE, "+
+					"book_7:cancel:release DONE")
 		},
 	}, {
-		id: "saga-refund", title: "A seat and a charge, and then the flight is cancelled",
-		moral: "The charge stands and is given back under its own key; others could see it meanwhile, which is what a saga gives up.",
-		needs: sagaNeeds, program: refused,
+		id:    "saga-refund",
+		title: "Booking saga: the flight is cancelled after the charge",
+		lesson: "The charge is refunded under a separate key. It is visible in the " +
+			"meantime, because sagas provide no isolation.",
+		constraints: sagaConstraints,
+		program:     runSagaRefund,
 		expect: func(p Params, r *Result, c *checks) {
-			_, at := booked(p)
+			_, at := chargeStepTimes(p)
 			back := at + p.PSPLatency + 2*p.Network + p.PSPLatency
-			c.chosen("A1", r.answer("A1"), "409 COMPENSATED at 0.00")
-			c.chosen("given back", r.end("given back"), fmt.Sprintf("re_1 (book_7:cancel:refund) %s at %s", amount(p.Amount), Seconds(back)))
+			c.chosen("A1", r.response("A1"), "409 COMPENSATED at 0.00")
+			c.chosen("refunds", r.final("refunds"),
+				fmt.Sprintf("re_1 (book_7:cancel:refund) %s at %s", amount(p.Amount), Seconds(back)))
 			expectFlight(p, r, c, "COMPENSATED", "FREE", []time.Duration{at}, 1,
-				"book_7:seat DONE, book_7:charge DONE, book_7:ticket REJECTED, book_7:cancel:refund DONE, book_7:cancel:release DONE")
-			c.chosen("the auditor's verdict", r.Harm, "none")
+				"book_7:seat DONE, book_7:charge DONE, book_7:ticket REFUSED, "+
+					"book_7:cancel:refund DONE, book_7:cancel:release DONE")
+			c.chosen("invariant violation", r.Violation, "none")
 		},
 	}, {
-		id: "saga-lost", title: "A seat and a charge, and the processor's reply is lost",
-		moral: "The step is UNKNOWN, not failed. The retry finds the same saga, which asks again with the same key.",
-		needs: sagaNeeds, program: lostReply,
+		id:    "saga-lost",
+		title: "Booking saga: the PSP's response is lost",
+		lesson: "The step is UNKNOWN, not failed. The retry resumes the same saga, which " +
+			"calls the PSP again with the same key.",
+		constraints: sagaConstraints,
+		program:     runSagaLostResponse,
 		expect: func(p Params, r *Result, c *checks) {
-			_, at := booked(p)
-			c.chosen("A1, while nobody knows", r.answer("A1"), "202 RUNNING at 0.00")
-			c.chosen("A2, the phone's retry", r.answer("A2"), "201 COMPLETED at "+Seconds(p.ClientTimeout).String())
+			_, at := chargeStepTimes(p)
+			c.chosen("A1, while the outcome is unknown", r.response("A1"), "202 RUNNING at 0.00")
+			c.chosen("A2, the phone's retry", r.response("A2"),
+				"201 COMPLETED at "+Seconds(p.ClientTimeout).String())
 			expectFlight(p, r, c, "COMPLETED", "SOLD", []time.Duration{at}, 2, bookedLog)
 		},
 	}, {
-		id: "saga-crash", title: "A seat and a charge, and the server dies in the middle",
-		moral: "The log says what may have been called. Another server goes on from it alone, with the same keys.",
-		needs: func(p Params) []need {
-			leaves, _ := booked(p)
-			return append(sagaNeeds(p), need{p.ResumeAt > leaves+p.Deadline+recordTakes+p.Margin, "3·network + deadline + 1 + margin < resume_at: the lease is over"})
+		id:    "saga-crash",
+		title: "Booking saga: the server crashes during the charge",
+		lesson: "The log records each call before it is made. Another server resumes from the " +
+			"log with the same keys.",
+		constraints: func(p Params) []constraint {
+			leaves, _ := chargeStepTimes(p)
+			return append(sagaConstraints(p), constraint{
+				p.ResumeAt > leaves+p.Deadline+sagaWriteTimeout+p.Margin,
+				"3·network + deadline + 1 + margin < resume_at: the lease must have expired",
+			})
 		},
-		program: crashed,
+		program: runSagaCrash,
 		expect: func(p Params, r *Result, c *checks) {
-			_, at := booked(p)
-			c.chosen("answers to the phone", len(r.Answers), 0)
+			_, at := chargeStepTimes(p)
+			c.chosen("responses to the phone", len(r.Responses), 0)
 			expectFlight(p, r, c, "COMPLETED", "SOLD", []time.Duration{at}, 2, bookedLog)
 		},
 	}, {
-		id: "saga-late", title: "A call for the seat arrives after it was cancelled",
-		moral: "The compensation found nothing to undo and left a mark. The late original meets it and holds nothing.",
-		needs: func(p Params) []need {
-			over := p.Network + p.Deadline + p.Network // the call's time is over, and the release has arrived
-			return append(sagaNeeds(p), need{p.LateAt != over && p.LateAt != p.Network+p.Deadline && p.LateAt > p.Network, "network < late_at ≠ network + deadline, and ≠ 2·network + deadline"})
+		id:    "saga-late",
+		title: "Booking saga: the reservation arrives after its cancellation",
+		lesson: "The compensation finds nothing to undo and writes a barrier, which rejects " +
+			"the delayed reservation.",
+		constraints: func(p Params) []constraint {
+			over := p.Network + p.Deadline + p.Network // the call has timed out and the release has arrived
+			return append(sagaConstraints(p), constraint{
+				p.LateAt != over && p.LateAt != p.Network+p.Deadline && p.LateAt > p.Network,
+				"network < late_at ≠ network + deadline, and ≠ 2·network + deadline",
+			})
 		},
-		program: lateOriginal, expect: expectLateOriginal,
+		program: runSagaLate,
+		expect:  expectLateOriginal,
 	}}
 }
 
 const bookedLog = "book_7:seat DONE, book_7:charge DONE, book_7:ticket DONE"
 
 func expectLateOriginal(p Params, r *Result, c *checks) {
-	late := "refused, void"
+	late := "rejected, void"
 	if p.LateAt < 2*p.Network+p.Deadline {
-		late = "done" // it came before the release, which then undid it
+		late = "done" // it arrived before the release, which undid it
 	}
-	c.chosen("the late original", r.end("the late original"), late)
-	c.chosen("A1", r.answer("A1"), "409 COMPENSATED at 0.00")
-	expectFlight(p, r, c, "COMPENSATED", "FREE", nil, 0, "book_7:seat UNKNOWN, book_7:cancel:release DONE")
+	c.chosen("the delayed original", r.final("the delayed original"), late)
+	c.chosen("A1", r.response("A1"), "409 COMPENSATED at 0.00")
+	expectFlight(p, r, c, "COMPENSATED", "FREE", nil, 0,
+		"book_7:seat UNKNOWN, book_7:cancel:release DONE")
 }
 
-// expectFlight checks what stands at the end.
-func expectFlight(p Params, r *Result, c *checks, state, seat string, charged []time.Duration, asked int, log string) {
+// expectFlight checks the final state of the booking.
+func expectFlight(p Params, r *Result, c *checks, state, seat string, charged []time.Duration, attempts int, log string) {
 	var charges []Charge
 	for _, at := range charged {
 		charges = append(charges, Charge{Key: "book_7:charge", At: Seconds(at), Amount: p.Amount})
 	}
-	c.chosen("the saga", r.end("the saga"), state)
-	c.chosen("seat 12A", r.end("seat 12A"), seat)
-	c.chosen("the saga's log", r.end("the saga's log"), log)
+	c.chosen("the saga", r.final("the saga"), state)
+	c.chosen("seat 12A", r.final("seat 12A"), seat)
+	c.chosen("the saga's log", r.final("the saga's log"), log)
 	c.chosen("charges", chargeList(r.Charges), chargeList(sortCharges(charges)))
-	c.chosen("charged in total", dollars(r.ChargedTotal), dollars(p.Amount*int64(len(charged))))
-	c.chosen("requests with the charge's key", fmt.Sprint(requests(r)), fmt.Sprint(asked))
+	c.chosen("total charged", dollars(r.ChargedTotal), dollars(p.Amount*int64(len(charged))))
+	c.chosen("requests with the charge's key", fmt.Sprint(chargeRequests(r)), fmt.Sprint(attempts))
 }

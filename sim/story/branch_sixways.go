@@ -11,31 +11,63 @@ import (
 	"github.com/retryproof/retryproof/patterns/saga"
 )
 
-// way is one design under the gray failure of events 3 to 9: the processor charges
-// and its reply is lost. handle is what a server does with a request.
-type way struct {
+// design is an alternative way to handle a charge whose response is lost. handle returns its
+// request handler.
+type design struct {
 	approach, why string
 	noRetry       bool
 	handle        func(n *naive) func(server) error
-	// double says that the design charges again, keyed that its retry is recognised;
-	// records is what its log holds.
+	// Expected outcome: double means a second charge, keyed means that the retry is
+	// deduplicated, and records is the length of the log.
 	double, keyed bool
 	records       int
 }
 
-func waysOf() []way {
-	return []way{
-		{approach: "never retry", why: "the money is taken and nobody knows: no order", noRetry: true,
-			handle: func(n *naive) func(server) error { return func(s server) error { return n.order(n.charge(s, "")) } }},
-		{approach: "a lock around the call", why: "the lock orders the attempts; once it is free the retry charges again", double: true, handle: lockAround},
-		{approach: "two-phase commit", why: "the processor cannot vote; the ledger's part is rolled back and a new transaction charges again", double: true, handle: twoPhases},
-		{approach: "a saga named after the client's key", why: "the retry finds the saga, whose step asks again under its derived key", keyed: true, handle: sagaWithKeys},
-		{approach: "a saga, without keys", why: "the step is taken for failed and compensated; a new saga charges again", double: true, handle: sagaWithoutKeys},
-		{approach: "an exactly-once broker", why: "what the broker covers happens once; the HTTP retry charged again before it", double: true, handle: exactlyOnceLog, records: 1},
+func designs() []design {
+	return []design{
+		{
+			approach: "never retry",
+			why:      "the card is charged but no order is created",
+			noRetry:  true,
+			handle: func(n *naive) func(server) error {
+				return func(s server) error { return n.order(n.charge(s, "")) }
+			},
+		},
+		{
+			approach: "a lock around the call",
+			why:      "the lock serialises the attempts, but the retry still charges again",
+			double:   true,
+			handle:   lockAround,
+		},
+		{
+			approach: "two-phase commit",
+			why:      "the PSP cannot vote; the ledger rolls back and a new transaction charges again",
+			double:   true,
+			handle:   twoPhases,
+		},
+		{
+			approach: "a saga named after the client's key",
+			why:      "the retry resumes the saga, whose step reuses its derived key",
+			keyed:    true,
+			handle:   sagaWithKeys,
+		},
+		{
+			approach: "a saga, without keys",
+			why:      "the timeout is treated as a failure and compensated; a new saga charges again",
+			double:   true,
+			handle:   sagaWithoutKeys,
+		},
+		{
+			approach: "an exactly-once broker",
+			why:      "the guarantee covers only the log; the HTTP retry charges again",
+			double:   true,
+			handle:   exactlyOnceLog,
+			records:  1,
+		},
 	}
 }
 
-// order notes the order once the charge is known.
+// order creates the order if the charge succeeded, and returns err.
 func (n *naive) order(err error) error {
 	if err == nil {
 		n.ordered = true
@@ -43,7 +75,7 @@ func (n *naive) order(err error) error {
 	return err
 }
 
-// lockAround takes a lock on the order for the time of the call.
+// lockAround holds a lock on the order during the call.
 func lockAround(n *naive) func(server) error {
 	held := false
 	return func(s server) error {
@@ -56,18 +88,19 @@ func lockAround(n *naive) func(server) error {
 	}
 }
 
-// twoPhases coordinates the ledger, which can vote and roll back, with the
-// processor, which can only charge.
+// twoPhases coordinates the ledger, which can prepare and roll back, with the provider,
+// which cannot.
 func twoPhases(n *naive) func(server) error {
 	transactions := 0
 	return func(s server) error {
 		transactions++
-		// The ledger votes yes. No answer of the processor is no vote: abort.
+		// The ledger votes yes. A provider timeout is a missing vote, so the transaction
+		// aborts.
 		return n.order(n.charge(s, fmt.Sprintf("tx-%d-%s", transactions, entropy.Token(s.d.Rand)[:8])))
 	}
 }
 
-// sagaWithKeys is named after the client's key; its steps carry derived keys.
+// sagaWithKeys derives the saga ID and its step keys from the client's key.
 func sagaWithKeys(n *naive) func(server) error {
 	id := retryproof.DeriveScoped("saga", scopeK1)
 	return func(s server) error {
@@ -75,43 +108,59 @@ func sagaWithKeys(n *naive) func(server) error {
 	}
 }
 
-// sagaWithoutKeys names its runs itself: a retry is another saga. A timeout is a
-// failure to it, and there is no charge to refund, it believes.
+// sagaWithoutKeys uses random saga IDs, so a retry starts a new saga. It treats a timeout as
+// a failure and therefore refunds nothing.
 func sagaWithoutKeys(n *naive) func(server) error {
 	return func(s server) error {
 		id := retryproof.ID("saga-" + entropy.Token(s.d.Rand)[:8])
 		return n.saga(s, id, func(c saga.Call) error {
 			if err := n.charge(s, c.Key); err != nil {
-				return retryproof.Reject("timeout", "it failed", err)
+				return retryproof.Reject("timeout", "the charge timed out", err)
 			}
 			return nil
 		})
 	}
 }
 
-// saga runs an order as a saga over the world's store: reserve, then charge.
+// saga runs a two-step order saga: reserve, then charge.
 func (n *naive) saga(s server, id retryproof.ID, charge func(saga.Call) error) error {
 	nothing := func(context.Context, saga.Call) ([]byte, error) { return nil, nil }
-	r, err := saga.New(saga.In(n.st.store), saga.Config{CallTimeout: n.st.p.Deadline, Lease: n.st.p.Deadline + 5*time.Second, MinBackoff: time.Millisecond,
-		Clock: s.d.Clock, Rand: s.d.Rand}, saga.Definition{Name: "order", Steps: []saga.Step{
-		{Name: "reserve", Action: nothing, Cancel: nothing, CancelName: "release"},
-		{Name: "charge", Action: func(_ context.Context, c saga.Call) ([]byte, error) { return nil, charge(c) }, Cancel: nothing, CancelName: "refund"},
-	}})
+	r, err := saga.New(saga.In(n.st.store), saga.Config{
+		CallTimeout: n.st.p.Deadline,
+		Lease:       n.st.p.Deadline + 5*time.Second,
+		MinBackoff:  time.Millisecond,
+		Clock:       s.d.Clock,
+		Rand:        s.d.Rand,
+	}, saga.Definition{
+		Name: "order",
+		Steps: []saga.Step{
+			{Name: "reserve", Action: nothing, Cancel: nothing, CancelName: "release"},
+			{
+				Name: "charge",
+				Action: func(_ context.Context, c saga.Call) ([]byte, error) {
+					return nil, charge(c)
+				},
+				Cancel:     nothing,
+				CancelName: "refund",
+			},
+		},
+	})
 	if err != nil {
 		return err
 	}
+
 	rec, err := r.Start(background, saga.Start{ID: id, Name: "order", Input: []byte(order)})
 	if err == nil {
 		rec, err = r.Advance(background, id)
 	}
+
 	if err == nil && rec.State != saga.Completed {
 		err = fmt.Errorf("the saga is %s", rec.State)
 	}
 	return n.order(err)
 }
 
-// exactlyOnceLog publishes the payment to a log: its producer may send a record
-// twice, the log keeps it once, and readers commit their offsets with their output.
+// exactlyOnceLog publishes the payment to a log that deduplicates producer retries.
 func exactlyOnceLog(n *naive) func(server) error {
 	sequence := 0
 	return func(s server) error {
@@ -119,58 +168,73 @@ func exactlyOnceLog(n *naive) func(server) error {
 			return err // nothing to publish
 		}
 		sequence++
-		for range 2 { // the producer's own retry
+		for range 2 { // the producer retries once
 			n.publish(sequence)
 		}
 		return n.order(nil)
 	}
 }
 
-// publish keeps a producer's record unless its number was seen.
+// publish appends a record unless its sequence number is a duplicate.
 func (n *naive) publish(sequence int) {
 	if sequence > n.records {
 		n.records = sequence
 	}
 }
 
-// sixWays plays every design in a world of its own, and this design's main line.
-func sixWays(st *stage) {
-	for _, w := range waysOf() {
-		s := scenario{id: "six-ways " + w.approach, program: func(sub *stage) { w.play(sub, st) }}
-		_, err := s.play(st.p)
-		st.note(err)
+// compareDesigns runs each design, and the main branch, in a separate simulation.
+func compareDesigns(st *stage) {
+	for _, w := range designs() {
+		s := scenario{id: "six-ways " + w.approach, program: func(sub *stage) { w.run(sub, st) }}
+		_, err := s.run(st.p)
+		st.recordErr(err)
 	}
-	r, err := mainBranches()[0].play(st.p)
-	st.note(err)
-	last := r.answer("A3")
-	st.ways = append(st.ways, Way{Approach: "this design", Charges: r.Charges, ChargedTotal: r.ChargedTotal, Told: last.told(),
-		Order: last.BodyState == "SUCCEEDED", Why: "the retry repeats the key; every hop below derives its own from it"})
-	st.best = &r
+
+	r, err := mainBranches()[0].run(st.p)
+	st.recordErr(err)
+	last := r.response("A3")
+	st.variants = append(st.variants, Variant{
+		Approach:     "this design",
+		Charges:      r.Charges,
+		ChargedTotal: r.ChargedTotal,
+		LastResponse: last.summary(),
+		Order:        last.BodyState == "SUCCEEDED",
+		Why:          "the retry reuses its key, and every later hop derives its key from it",
+	})
+	st.baseline = &r
 }
 
-// play runs the gray failure under one design and adds its row.
-func (w way) play(st, parent *stage) {
+// run loses the first charge response under this design and adds the outcome to parent.
+func (w design) run(st, parent *stage) {
 	n, p := newNaive(st), st.p
 	st.w.LoseReplies("psp charge", 1)
 	handle := w.handle(n)
-	st.moment(0, func() { n.tap("A1", n.servers[0], 0, handle) })
-	st.moment(p.ClientTimeout, func() {
+	st.runAt(0, func() { n.pay("A1", n.servers[0], 0, handle) })
+	st.runAt(p.ClientTimeout, func() {
 		if w.noRetry {
-			st.heard = "it failed"
+			st.lastResponse = "it failed"
 			return
 		}
-		n.tap("A2", n.servers[1], 0, handle)
+		n.pay("A2", n.servers[1], 0, handle)
 	})
 	n.finish()
-	row := Way{Approach: w.approach, Charges: st.charges(), Told: st.heard, Order: n.ordered, Why: w.why, Records: n.records}
+	row := Variant{
+		Approach:     w.approach,
+		Charges:      st.charges(),
+		LastResponse: st.lastResponse,
+		Order:        n.ordered,
+		Why:          w.why,
+		Records:      n.records,
+	}
 	for i, c := range row.Charges {
 		row.Charges[i].Key = plainKey(c.Key)
 		row.ChargedTotal += c.Amount
 	}
-	parent.ways = append(parent.ways, row)
+
+	parent.variants = append(parent.variants, row)
 }
 
-// plainKey keeps the word of a random key.
+// plainKey replaces the random suffix of a key with "(random)".
 func plainKey(key string) string {
 	if word, _, random := strings.Cut(key, "-"); random {
 		return word + " (random)"
@@ -178,38 +242,46 @@ func plainKey(key string) string {
 	return key
 }
 
-// expectSixWays computes every row.
+// expectSixWays checks the outcome of every design.
 func expectSixWays(p Params, r *Result, c *checks) {
 	first := Seconds(p.Network + p.PSPLatency)
-	for _, w := range waysOf() {
-		row := r.way(w.approach)
-		want, at, told := p.Amount, first.String(), "it failed"
+	for _, w := range designs() {
+		row := r.variant(w.approach)
+		want, at, summary := p.Amount, first.String(), "it failed"
 		if w.keyed {
-			told = "201 SUCCEEDED"
+			summary = "201 SUCCEEDED"
 		}
+
 		if w.double {
-			want, told = 2*p.Amount, "201 SUCCEEDED"
+			want, summary = 2*p.Amount, "201 SUCCEEDED"
 			at += " " + Seconds(p.ClientTimeout+p.Network+p.PSPLatency).String()
 		}
+
 		c.given(w.approach+": charged", dollars(row.ChargedTotal), dollars(want))
-		c.chosen(w.approach+": charged at", times(row.Charges), at)
-		c.given(w.approach+": the buyer is told", fmt.Sprintf("%s; order: %v", row.Told, row.Order), fmt.Sprintf("%s; order: %v", told, w.double || w.keyed))
+		c.chosen(w.approach+": charged at", chargeTimes(row.Charges), at)
+		c.given(w.approach+": last response",
+			fmt.Sprintf("%s; order: %v", row.LastResponse, row.Order),
+			fmt.Sprintf("%s; order: %v", summary, w.double || w.keyed))
 		if w.records > 0 {
 			c.chosen(w.approach+": records in the log", row.Records, w.records)
 		}
 	}
-	row := r.way("this design")
+
+	row := r.variant("this design")
 	c.given("this design: charged", dollars(row.ChargedTotal), dollars(p.Amount))
-	c.chosen("this design: charged at", times(row.Charges), first)
+	c.chosen("this design: charged at", chargeTimes(row.Charges), first)
 	c.chosen("this design: an order", row.Order, true)
 }
 
 func designBranches() []scenario {
 	return []scenario{{
-		id: "six-ways", title: "The same lost reply under six designs, and a saga with keys",
-		moral:   "Only a name that the retry repeats, at every hop down to the processor, keeps it one charge.",
-		needs:   func(p Params) []need { return append(openingNeeds(p), mainNeeds(p)...) },
-		program: sixWays,
+		id:     "six-ways",
+		title:  "One lost response under six alternative designs and this one",
+		lesson: "A retry is safe only if it carries the same key at every hop down to the PSP.",
+		constraints: func(p Params) []constraint {
+			return append(naiveConstraints(p), mainConstraints(p)...)
+		},
+		program: compareDesigns,
 		expect:  expectSixWays,
 	}}
 }

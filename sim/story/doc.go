@@ -1,13 +1,12 @@
-// Package story plays one payment, retried at every hop, and its branches: the
-// acceptance story of the system. It runs the composition that production runs,
-// payments.New in several processes, in the virtual time of package sim.
+// Package story runs the acceptance scenarios behind "retryproof story": one payment that is
+// retried at every hop, and variations of it called branches. The payment branches run the
+// production service, [payments.New], in several processes on the virtual clock of package
+// sim.
 //
-// A scenario is data: who does what and when, which fault meets which call, which
-// constant has another value. No outcome is written down in it. What
-// must come out is computed from the scenario's parameters, beside the scenario,
-// and compared with what came out. The scenarios are in the files branch_*.go.
+// A scenario is data: a list of timed steps, the faults to inject and any parameter
+// overrides. Its expected outcome is computed from the parameters and compared with the
+// observed one, so changing a parameter changes both. Scenarios are defined in branch_*.go.
 //
-// What another design would do is played by twins: small wrappers around one
-// dependency, and small programs that share the processor and the network and
-// nothing else.
+// Alternative designs are modelled by mutants, which disable one safeguard, and by small
+// programs that share only the payment provider and the network with the service.
 package story

@@ -8,9 +8,7 @@ import (
 	"time"
 )
 
-// What expectations are written with: they compare texts.
-
-// checks collects expectations.
+// checks collects expectations. Values are compared by their text representation.
 type checks []Check
 
 func (c *checks) add(given bool, what string, got, want any) {
@@ -18,22 +16,23 @@ func (c *checks) add(given bool, what string, got, want any) {
 	*c = append(*c, Check{What: what, Given: given, Got: g, Want: w, OK: g == w})
 }
 
-// given adds a value that the reference gives, chosen one that was chosen.
+// given adds an expectation that the reference scenario prescribes, shown as [G].
 func (c *checks) given(what string, got, want any) { c.add(true, what, got, want) }
 
+// chosen adds an expectation that the reference scenario leaves open.
 func (c *checks) chosen(what string, got, want any) { c.add(false, what, got, want) }
 
-// answer returns the answer to a request, a zero one when there was none.
-func (r *Result) answer(request string) Answer {
-	return first(r.Answers, func(a Answer) bool { return a.Request == request })
+// response returns the response to the labelled request, or the zero value.
+func (r *Result) response(request string) Response {
+	return first(r.Responses, func(a Response) bool { return a.Request == request })
 }
 
-// payment returns a payment by its display name, a zero one when there is none.
+// payment returns the payment with the given display name, or the zero value.
 func (r *Result) payment(id string) Payment {
 	return first(r.Payments, func(p Payment) bool { return p.ID == id })
 }
 
-// snapshot returns a snapshot, an empty one when it was not taken.
+// snapshot returns the named snapshot, or an empty one if it was not taken.
 func (r *Result) snapshot(name string) Snapshot {
 	if s := r.Snapshots[name]; s != nil {
 		return *s
@@ -41,28 +40,28 @@ func (r *Result) snapshot(name string) Snapshot {
 	return Snapshot{Balances: map[string]int64{}}
 }
 
-// end returns what stands at the end of something, "nothing" when that is not told.
-func (r *Result) end(of string) string {
-	for _, e := range r.Ends {
-		if e.Of == of {
-			return e.Is
+// final returns the named final value, or "nothing" if it was not recorded.
+func (r *Result) final(of string) string {
+	for _, e := range r.Finals {
+		if e.Name == of {
+			return e.Value
 		}
 	}
 	return "nothing"
 }
 
-// id returns the derived id behind a name.
+// id returns the real ID for a display name.
 func (r *Result) id(name string) string {
 	return cmp.Or(first(r.IDs, func(n Name) bool { return n.Name == name }).ID, "none")
 }
 
-// moments lists when the lines of a kind happened.
-func (r *Result) moments(op string) []time.Duration {
-	return r.momentsOf("", op)
+// times returns the times of all timeline lines of one kind.
+func (r *Result) times(op string) []time.Duration {
+	return r.timesInStep("", op)
 }
 
-// momentsOf lists when the lines of a kind happened in a step, in any for "".
-func (r *Result) momentsOf(tag, op string) []time.Duration {
+// timesInStep is like times, restricted to the step tag unless tag is empty.
+func (r *Result) timesInStep(tag, op string) []time.Duration {
 	var out []time.Duration
 	for _, l := range r.lines {
 		if l.Op == op && (tag == "" || l.Tag == tag) {
@@ -72,8 +71,8 @@ func (r *Result) momentsOf(tag, op string) []time.Duration {
 	return out
 }
 
-// moments writes times, separated by blanks.
-func moments(list []time.Duration) string {
+// timeList formats times as "at 0.28 10.28", or "never" if there are none.
+func timeList(list []time.Duration) string {
 	text := "never"
 	for i, at := range list {
 		if i == 0 {
@@ -84,7 +83,7 @@ func moments(list []time.Duration) string {
 	return text
 }
 
-// sortCharges orders charges by time and names them in that order.
+// sortCharges sorts charges by time and numbers them in that order.
 func sortCharges(list []Charge) []Charge {
 	slices.SortStableFunc(list, func(a, b Charge) int { return cmp.Compare(a.At, b.At) })
 	for i := range list {
@@ -93,58 +92,64 @@ func sortCharges(list []Charge) []Charge {
 	return list
 }
 
-// way returns a row, an empty one when there is none.
-func (r *Result) way(approach string) Way {
-	return first(r.Ways, func(w Way) bool { return w.Approach == approach })
+// variant returns the row for an approach, or the zero value.
+func (r *Result) variant(approach string) Variant {
+	return first(r.Variants, func(w Variant) bool { return w.Approach == approach })
 }
 
-// first is the first of a list that is as asked, a zero one when there is none.
-func first[T any](list []T, is func(T) bool) (found T) {
-	if i := slices.IndexFunc(list, is); i >= 0 {
+// first returns the first matching element, or the zero value.
+func first[T any](list []T, match func(T) bool) (found T) {
+	if i := slices.IndexFunc(list, match); i >= 0 {
 		found = list[i]
 	}
 	return found
 }
 
-// each is what becomes of each of a list; never nil, which JSON would write as null.
-func each[T, U any](list []T, becomes func(T) U) []U {
+// mapSlice converts every element. It never returns nil, which JSON would encode as null.
+func mapSlice[T, U any](list []T, convert func(T) U) []U {
 	out := make([]U, len(list))
 	for i, x := range list {
-		out[i] = becomes(x)
+		out[i] = convert(x)
 	}
 	return out
 }
 
-// listOf writes a list with commas, "none" for an empty one.
+// listOf formats a comma-separated list, or "none" if it is empty.
 func listOf[T any](list []T, text func(T) string) string {
-	return cmp.Or(strings.Join(each(list, text), ", "), "none")
+	return cmp.Or(strings.Join(mapSlice(list, text), ", "), "none")
 }
 
-// chargeList writes charges as "ch_1 (pay_7:charge) 3,000 at 0.28, …".
+// chargeList formats charges as "ch_1 (pay_7:charge) 3,000 at 0.28, …".
 func chargeList(list []Charge) string {
 	return listOf(list, func(c Charge) string {
-		return fmt.Sprintf("%s (%s) %s at %s", c.ID, cmp.Or(c.Key, "without a key"), amount(c.Amount), c.At)
+		return fmt.Sprintf("%s (%s) %s at %s", c.ID, cmp.Or(c.Key, "without a key"), amount(c.Amount),
+			c.At)
 	})
 }
 
-// moveList writes moves as "PENDING at 0.02 by A1, …".
-func moveList(list []Move) string {
-	return listOf(list, func(m Move) string { return fmt.Sprintf("%s at %s by %s", m.To, m.At, m.By) })
+// transitionList formats transitions as "PENDING at 0.02 by A1, …".
+func transitionList(list []Transition) string {
+	return listOf(list, func(m Transition) string {
+		return fmt.Sprintf("%s at %s by %s", m.To, m.At, m.By)
+	})
 }
 
 func creditList(list []Credit) string {
-	return listOf(list, func(c Credit) string { return fmt.Sprintf("%s to %s for %s", amount(c.Amount), c.Merchant, c.Event) })
+	return listOf(list, func(c Credit) string {
+		return fmt.Sprintf("%s to %s for %s", amount(c.Amount), c.Merchant, c.Event)
+	})
 }
 
 func stateList(list []Payment) string {
 	return listOf(list, func(p Payment) string { return p.ID + " " + p.State })
 }
 
-func times(list []Charge) string {
-	return strings.Join(each(list, func(c Charge) string { return c.At.String() }), " ")
+func chargeTimes(list []Charge) string {
+	return strings.Join(mapSlice(list, func(c Charge) string { return c.At.String() }), " ")
 }
 
-func requests(r *Result) int {
+// chargeRequests counts the provider requests for all charges, including replays.
+func chargeRequests(r *Result) int {
 	n := 0
 	for _, charge := range r.Charges {
 		n += charge.Requests

@@ -5,55 +5,59 @@ import (
 	"time"
 )
 
-// predicted is what the main line must come to, computed from its parameters and
-// from nothing that happened.
-type predicted struct {
-	arrived   time.Duration // A1 at the load balancer
+// prediction is the expected course of the main branch, computed from the parameters alone.
+type prediction struct {
+	arrived   time.Duration // when A1 reaches the load balancer
 	leaseEnd  time.Duration
 	chargedAt time.Duration
-	// settledAt and settledBy are when the payment becomes SUCCEEDED, and who
-	// moves it.
+	// settledAt and settledBy are the time and the actor of the transition to SUCCEEDED.
 	settledAt time.Duration
 	settledBy string
-	// expires is when the key record of A1 ends.
+	// expires is when A1's key record expires.
 	expires time.Duration
-	// pspRequests are the requests with the charge's key.
+	// pspRequests counts the provider requests with the charge's key.
 	pspRequests int
-	// sends are the relay's sends; stored those that became messages.
+	// sends are the times of the relay's sends, and stored those that were not deduplicated.
 	sends, stored []time.Duration
 	credited      time.Duration
-	// deliveries are the queue's, alerts the moments of the pushes.
+	// deliveries and alerts are the times of queue deliveries and push notifications.
 	deliveries, alerts []time.Duration
 }
 
-// dedup is how the queue recognises a repeat.
+// dedup describes how the queue treats a duplicate send.
 type dedup int
 
 const (
-	byID     dedup = iota // the stored event id
-	never                 // every send looks new, and joins its group's line
-	newGroup              // every repeat looks new and comes in a group of its own
+	byID     dedup = iota // deduplicated by event ID
+	never                 // enqueued behind the original, in the same group
+	newGroup              // enqueued in a separate group
 )
 
-// predict follows the main line on paper.
-func predict(p Params, d dedup) predicted {
-	q := predicted{arrived: p.Network, leaseEnd: p.Network + p.Deadline, chargedAt: p.Network + p.PSPLatency, pspRequests: 1}
+// predict computes the expected course of the main branch.
+func predict(p Params, d dedup) prediction {
+	q := prediction{
+		arrived:     p.Network,
+		leaseEnd:    p.Network + p.Deadline,
+		chargedAt:   p.Network + p.PSPLatency,
+		pspRequests: 1,
+	}
 	q.expires = q.leaseEnd + p.KeyWindow
 	q.settledAt, q.settledBy = p.WebhookAt, "webhook"
-	if asked := p.ResolveAt; asked >= q.leaseEnd && asked < p.WebhookAt {
+	if attempts := p.ResolveAt; attempts >= q.leaseEnd && attempts < p.WebhookAt {
 		q.pspRequests = 2
-		if done := asked + 2*p.PSPLatency; done < p.WebhookAt {
+		if done := attempts + 2*p.PSPLatency; done < p.WebhookAt {
 			q.settledAt, q.settledBy = done, "resolver"
 		}
 	}
-	q.relays(p, d)
-	q.works(p, d)
+
+	q.predictRelay(p, d)
+	q.predictWorkers(p, d)
 	return q
 }
 
-// relays follows the relay: it sends what is settled, dies twice and then lives to
-// delete the row.
-func (q *predicted) relays(p Params, d dedup) {
+// predictRelay models a relay that crashes after each of its first two sends and deletes the
+// outbox row after the third.
+func (q *prediction) predictRelay(p Params, d dedup) {
 	leased := time.Duration(-1)
 	for _, at := range []time.Duration{p.RelayAt, p.RelayAgainAt, p.RelayLastAt} {
 		if at < q.settledAt || leased >= at {
@@ -67,9 +71,9 @@ func (q *predicted) relays(p Params, d dedup) {
 	}
 }
 
-// works follows the workers. w1 dies after its push; its delivery comes again when
-// the visibility timeout is over. w2 receives until there is nothing.
-func (q *predicted) works(p Params, d dedup) {
+// predictWorkers models the consumers. w1 crashes after its push, and its message is
+// redelivered after the visibility timeout. w2 drains the queue.
+func (q *prediction) predictWorkers(p Params, d dedup) {
 	type message struct {
 		sent, until time.Duration
 		done        bool
@@ -78,27 +82,34 @@ func (q *predicted) works(p Params, d dedup) {
 	for _, at := range q.stored {
 		line = append(line, &message{sent: at})
 	}
+
 	marked := false
-	receive := func(at time.Duration, dies bool) bool {
+	receive := func(at time.Duration, crashes bool) bool {
 		for i, m := range line {
-			head := d == newGroup || !slices.ContainsFunc(line[:i], func(o *message) bool { return !o.done })
+			head := d == newGroup ||
+				!slices.ContainsFunc(line[:i], func(o *message) bool { return !o.done })
 			if m.done || m.sent > at || m.until > at || !head {
 				continue
 			}
+
 			q.deliveries = append(q.deliveries, at)
 			if q.credited == 0 {
 				q.credited = at
 			}
+
 			if !marked {
 				q.alerts = append(q.alerts, at)
 			}
-			if dies && !marked {
+
+			if crashes && !marked {
 				m.until = at + p.Visibility
 				return true
 			}
+
 			m.done, marked = true, true
 			return true
 		}
+
 		return false
 	}
 	receive(p.WorkAt, true)
@@ -110,10 +121,10 @@ func (q *predicted) works(p Params, d dedup) {
 	}
 }
 
-// before counts the moments up to and including at.
-func before(moments []time.Duration, at time.Duration) int64 {
+// countUntil counts the times up to and including at.
+func countUntil(times []time.Duration, at time.Duration) int64 {
 	n := int64(0)
-	for _, m := range moments {
+	for _, m := range times {
 		if m <= at {
 			n++
 		}
@@ -121,21 +132,21 @@ func before(moments []time.Duration, at time.Duration) int64 {
 	return n
 }
 
-// copyAnswer is what A1′ must hear.
-func (q predicted) copyAnswer(p Params) string {
+// duplicateResponse returns the expected response to the network duplicate A1′.
+func (q prediction) duplicateResponse(p Params) string {
 	if p.CopyAt < q.leaseEnd {
 		return "409 in-progress"
 	}
 	return "202 PROCESSING"
 }
 
-// retryAnswer is what A2 must hear.
-func (q predicted) retryAnswer(p Params) string {
-	return q.later(p.ClientTimeout + p.Network)
+// retryResponse returns the expected response to A2.
+func (q prediction) retryResponse(p Params) string {
+	return q.responseAt(p.ClientTimeout + p.Network)
 }
 
-// later is what a repeat that arrives at a moment must hear.
-func (q predicted) later(at time.Duration) string {
+// responseAt returns the expected response to a retry that arrives at the given time.
+func (q prediction) responseAt(at time.Duration) string {
 	switch {
 	case at >= q.settledAt:
 		return "201 SUCCEEDED"
@@ -145,15 +156,14 @@ func (q predicted) later(at time.Duration) string {
 	return "409 in-progress"
 }
 
-// remembers reports whether A1's key record answers at a moment: it expires when
-// its time is before now.
-func (q predicted) remembers(at time.Duration) bool { return q.expires >= at }
+// keyRetained reports whether A1's key record is still valid. The expiry time is inclusive.
+func (q prediction) keyRetained(at time.Duration) bool { return q.expires >= at }
 
-// lateFrom is what answers A3: the key record while it holds the final answer,
-// afterwards the ledger row.
-func (q predicted) lateFrom(p Params) string {
+// lateRetrySource returns the expected source of A3's response: the key record while it
+// holds the final response, otherwise the ledger row.
+func (q prediction) lateRetrySource(p Params) string {
 	at := p.RetryAt + p.Network
-	if q.settledBy == "resolver" && q.remembers(at) && at >= q.settledAt {
+	if q.settledBy == "resolver" && q.keyRetained(at) && at >= q.settledAt {
 		return "key record"
 	}
 	return "ledger row"

@@ -7,9 +7,9 @@ import (
 	"testing"
 )
 
-// drawn are one to three settings at random: multiples of the default, zeros, and
-// times anywhere in the first minute.
-func drawn(r *rand.Rand) []string {
+// randomOverrides returns one to three overrides. Durations are zero, a multiple of the
+// default, or a time within the first 50 seconds.
+func randomOverrides(r *rand.Rand) []string {
 	var set []string
 	d := Defaults()
 	fields := d.fields()
@@ -25,17 +25,17 @@ func drawn(r *rand.Rand) []string {
 		}
 		set = append(set, fmt.Sprintf("%s=%.2f", f.name, v))
 	}
+
 	return set
 }
 
-// What is computed from the parameters must be what comes out, whatever they are.
-func TestRandomParametersComeOutAsComputed(t *testing.T) {
+func TestRun_RandomOverridesMeetExpectations(t *testing.T) {
 	t.Parallel()
 	r := rand.New(rand.NewPCG(1, 2))
 	branches := scenarios()
-	played := 0
+	valid := 0
 	for range 400 {
-		s, set := branches[r.IntN(len(branches))], drawn(r)
+		s, set := branches[r.IntN(len(branches))], randomOverrides(r)
 		result, err := Run(s.id, set...)
 		var misuse *MisuseError
 		switch {
@@ -44,14 +44,16 @@ func TestRandomParametersComeOutAsComputed(t *testing.T) {
 		case err != nil:
 			t.Fatalf("%s %v: %v", s.id, set, err)
 		}
-		played++
+
+		valid++
 		for _, c := range result.Checks {
 			if !c.OK {
 				t.Errorf("%s %v: %s: got %s, want %s", s.id, set, c.What, c.Got, c.Want)
 			}
 		}
 	}
-	if played < 200 {
-		t.Errorf("only %d of 400 had a meaning", played)
+
+	if valid < 200 {
+		t.Errorf("only %d of 400 runs satisfied their branch's constraints", valid)
 	}
 }

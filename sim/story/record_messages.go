@@ -12,93 +12,97 @@ import (
 	"github.com/retryproof/retryproof/sim"
 )
 
-// noting notes what a process does at the queue and at the push provider. The
-// truth is what the queue and the provider count: a process that dies in the call
-// cannot tell.
-func (st *stage) noting(l *sim.Life) {
+// instrument adds a process's queue, push and alert activity to the timeline. Sends are
+// detected from the receivers' counters, because a process that crashes during a call never
+// sees its result.
+func (st *stage) instrument(l *sim.Life) {
 	p := l.Process()
-	l.Queue = notedQueue{l.Queue, st, p}
-	l.Push = notedPush{l.Push, st, p}
-	l.Metrics = notedAlerts{l.Metrics, st, p}
+	l.Queue = recordedQueue{l.Queue, st, p}
+	l.Push = recordedPush{l.Push, st, p}
+	l.Metrics = recordedAlerts{l.Metrics, st, p}
 	l.Lister = emulator.Direct{Core: st.w.Core()}
-	if st.setting.unstamped {
+	if st.env.unstamped {
 		l.Arrived = nil
 	}
 }
 
-// notedAlerts notes when a person is told.
-type notedAlerts struct {
+// recordedAlerts records operator alerts.
+type recordedAlerts struct {
 	payments.Metrics
 	st *stage
 	p  *sim.Process
 }
 
-func (a notedAlerts) Add(name string, n float64, labels ...string) {
+func (a recordedAlerts) Add(name string, n float64, labels ...string) {
 	a.Metrics.Add(name, n, labels...)
 	if name == "retryproof_unknown_alerts_total" {
-		a.st.say(a.p.Name, a.st.tags[a.p.Name], "alert", "a person is told that it stays UNKNOWN")
+		a.st.addLine(a.p.Name, a.st.tags[a.p.Name], "alert",
+			"alerts an operator: the outcome is still UNKNOWN")
 	}
 }
 
-type notedQueue struct {
+type recordedQueue struct {
 	queue.Queue
 	st *stage
 	p  *sim.Process
 }
 
-func (q notedQueue) Send(ctx context.Context, m queue.Message) error {
+func (q recordedQueue) Send(ctx context.Context, m queue.Message) error {
 	st := q.st
 	place, before, tag := st.w.Trace().Len(), st.queue(), st.tags[q.p.Name]
 	defer func() {
 		after := st.queue()
 		id, group := st.names.show(m.ID), st.names.show(m.Group)
 		if after.Sends > before.Sends {
-			st.sends = append(st.sends, Send{At: st.now(), Event: id, Group: group, New: after.Stored > before.Stored})
+			st.sends = append(st.sends,
+				Send{At: st.now(), Event: id, Group: group, New: after.Stored > before.Stored})
 		}
 		switch {
-		case st.setting.log != nil:
-			st.sayAt(place, q.p.Name, tag, "send", fmt.Sprintf("sends %s, group %s", id, group))
+		case st.env.log != nil:
+			st.addLineAt(place, q.p.Name, tag, "send", fmt.Sprintf("sends %s, group %s", id, group))
 		case after.Stored > before.Stored:
-			st.sayAt(place, q.p.Name, tag, "send", fmt.Sprintf("sends %s, group %s", id, group))
-			st.sayAt(place, "queue", tag, "stored", "a new message")
+			st.addLineAt(place, q.p.Name, tag, "send", fmt.Sprintf("sends %s, group %s", id, group))
+			st.addLineAt(place, "queue", tag, "stored", "enqueues a new message")
 		case after.Dropped > before.Dropped:
-			st.sayAt(place, q.p.Name, tag, "send", "sends "+id+" again, same dedup id")
-			st.sayAt(place, "queue", tag, "dropped", "accepted and not delivered: seen within the window")
+			st.addLineAt(place, q.p.Name, tag, "send",
+				"sends "+id+" again with the same deduplication ID")
+			st.addLineAt(place, "queue", tag, "dropped",
+				"accepts and drops the duplicate: within the deduplication window")
 		}
 	}()
 	return q.Queue.Send(ctx, m)
 }
 
-func (q notedQueue) Receive(ctx context.Context, limit int) ([]queue.Delivery, error) {
+func (q recordedQueue) Receive(ctx context.Context, limit int) ([]queue.Delivery, error) {
 	got, err := q.Queue.Receive(ctx, limit)
 	for _, d := range got {
 		what := "receives " + q.st.names.show(d.ID)
 		if d.Attempt > 1 {
-			what += fmt.Sprintf(", delivery %d of the message", d.Attempt)
+			what += fmt.Sprintf(", delivery %d", d.Attempt)
 		}
-		q.st.say(q.p.Name, q.st.tags[q.p.Name], "receive", what)
+		q.st.addLine(q.p.Name, q.st.tags[q.p.Name], "receive", what)
 	}
 	return got, err
 }
 
-func (q notedQueue) Ack(ctx context.Context, d queue.Delivery) (bool, error) {
+func (q recordedQueue) Ack(ctx context.Context, d queue.Delivery) (bool, error) {
 	deleted, err := q.Queue.Ack(ctx, d)
 	switch {
-	case deleted && q.st.setting.log != nil:
-		q.st.say("log", q.st.tags[q.p.Name], "finish", "the workers' offset moves on")
+	case deleted && q.st.env.log != nil:
+		q.st.addLine("log", q.st.tags[q.p.Name], "finish", "the consumer offset advances")
 	case deleted:
-		q.st.say("queue", q.st.tags[q.p.Name], "finish", "the message is deleted")
+		q.st.addLine("queue", q.st.tags[q.p.Name], "finish", "the message is deleted")
 	}
 	return deleted, err
 }
 
-type notedPush struct {
+type recordedPush struct {
 	notify.Sender
 	st *stage
 	p  *sim.Process
 }
 
-func (s notedPush) Send(ctx context.Context, n push.Notification) error {
+func (s recordedPush) Send(ctx context.Context, n push.Notification) error {
 	st := s.st
 	place, before, tag := st.w.Trace().Len(), st.notifications(), st.tags[s.p.Name]
 	defer func() {
@@ -106,12 +110,14 @@ func (s notedPush) Send(ctx context.Context, n push.Notification) error {
 		if after.Alerts == before.Alerts {
 			return
 		}
-		what := "pushes without a replace id"
+		what := "pushes without a replace ID"
 		if n.ReplaceID != "" {
-			what = "pushes, replace id " + st.names.show(n.ReplaceID)
+			what = "pushes with replace ID " + st.names.show(n.ReplaceID)
 		}
-		st.sayAt(place, s.p.Name, tag, "push", what)
-		st.sayAt(place, "screen", tag, "screen", fmt.Sprintf("%q: %d shown, %d %s so far", n.Body, after.Shown, after.Alerts, plural(after.Alerts, "alert")))
+		st.addLineAt(place, s.p.Name, tag, "push", what)
+		st.addLineAt(place, "screen", tag, "screen",
+			fmt.Sprintf("%q: %d shown, %d %s so far", n.Body, after.Shown, after.Alerts,
+				plural(after.Alerts, "alert")))
 	}()
 	return s.Sender.Send(ctx, n)
 }

@@ -21,9 +21,9 @@ import (
 func (st *stage) record(stores *payments.Stores) {
 	st.copies = append(st.copies, *stores)
 	switch {
-	case st.setting.keysDown:
+	case st.env.keysDown:
 		stores.Effects = effect.Split(deadKeys{}, payments.Charges(st.store))
-	case st.setting.halfway != nil:
+	case st.env.afterClaim != nil:
 		stores.Effects = effect.Split(effect.In(st.store), halfwayGuards{payments.Charges(st.store), st})
 	}
 	stores.Effects = recordedEffects{stores.Effects, st}
@@ -47,14 +47,14 @@ func (st *stage) tag() string {
 
 // tagOf is the step that a process is in: for an API server the request that
 // arrived last.
-func (st *stage) tagOf(who string) string {
+func (st *stage) tagOf(node string) string {
 	events := st.w.Trace().Events
 	for i := len(events) - 1; i >= 0; i-- {
-		if e := events[i]; e.Where == who && e.How == "arrives" {
+		if e := events[i]; e.Where == node && e.How == "arrives" {
 			return strings.TrimPrefix(e.What, "http ")
 		}
 	}
-	return st.tags[who]
+	return st.tags[node]
 }
 
 // by names the holder of a token.
@@ -83,16 +83,19 @@ func (e recordedEffects) Begin(ctx context.Context, b effect.BeginParams) (effec
 	st.owners[b.Owner] = tag
 	seen, err := e.Store.Begin(ctx, b)
 	if err != nil {
-		st.say(st.w.Running(), tag, "claim", "cannot record: "+err.Error())
+		st.addLine(st.w.Running(), tag, "claim", "cannot record: "+err.Error())
 		return seen, err
 	}
+
 	if b.Void {
 		st.sawVoid(tag, b, seen)
 		return seen, nil
 	}
-	if st.halfway != b.Owner {
+
+	if st.afterClaim != b.Owner {
 		st.sawClaim(tag, b, seen)
 	}
+
 	st.sawRow(tag, b, seen)
 	return seen, nil
 }
@@ -105,22 +108,27 @@ func (st *stage) sawVoid(tag string, b effect.BeginParams, seen effect.Seen) {
 		st.from[tag] = "key record"
 		return
 	}
+
 	name := st.names.payment(string(g.ID))
 	if g.ChangedBy != b.Owner {
-		st.say("ledger", tag, "row", name+" is "+string(g.State)+" already: the key stays as it is")
+		st.addLine("ledger", tag, "row", name+" is "+string(g.State)+" already: the key stays as it is")
 		return
 	}
+
 	st.ids = append(st.ids, g.ID)
-	st.moves[g.ID] = append(st.moves[g.ID], Move{At: st.now(), To: string(g.State), By: tag})
-	st.say("ledger", tag, "void", fmt.Sprintf("%s VOID under unique (%s, %s): it never ran and never will", name, b.Scope.Caller, keyName(b.Scope.Key)))
+	st.transitions[g.ID] = append(st.transitions[g.ID],
+		Transition{At: st.now(), To: string(g.State), By: tag})
+	st.addLine("ledger", tag, "void",
+		fmt.Sprintf("%s VOID under unique (%s, %s): it never ran and never will", name,
+			b.Scope.Caller, keyName(b.Scope.Key)))
 	scope := "payments:" + b.Scope.Caller + ":" + keyName(b.Scope.Key)
 	switch {
 	case c == nil:
 	case c.Owner == b.Owner:
 		st.claimed[b.Scope.Key+"keys"] = true
-		st.say("keys", tag, "void", scope+" VOID, expires "+at(c.ExpiresAt).String())
+		st.addLine("keys", tag, "void", scope+" VOID, expires "+at(c.ExpiresAt).String())
 	default:
-		st.say("keys", tag, "claim", scope+" is "+string(c.State)+", owner "+st.by(c.Owner)+": left")
+		st.addLine("keys", tag, "claim", scope+" is "+string(c.State)+", owner "+st.by(c.Owner)+": left")
 	}
 }
 
@@ -129,26 +137,29 @@ func (st *stage) sawClaim(tag string, b effect.BeginParams, seen effect.Seen) {
 	c := seen.Key
 	scope := "payments:" + b.Scope.Caller + ":" + keyName(b.Scope.Key)
 	switch {
-	case st.setting.keysDown:
-		st.say("keys", tag, "claim", "the key store does not answer: the ledger alone decides")
+	case st.env.keysDown:
+		st.addLine("keys", tag, "claim", "the key store does not answer: the ledger alone decides")
 	case c == nil:
-		st.say("keys", tag, "claim", "no record")
+		st.addLine("keys", tag, "claim", "no record")
 	case c.Owner == b.Owner && c.State == effect.InProgress:
-		known := b.Scope.Key + retryproof.Key(st.placed("keys"))
+		known := b.Scope.Key + retryproof.Key(st.laneFor("keys"))
 		was := map[bool]string{true: "had expired, which is absent", false: "was absent"}[st.claimed[known]]
 		st.claimed[known] = true
-		st.say("keys", tag, "claim", fmt.Sprintf("%s %s: IN_PROGRESS, %s, owner %s, until %s", scope, was,
+		st.addLine("keys", tag, "claim", fmt.Sprintf("%s %s: IN_PROGRESS, %s, owner %s, until %s",
+			scope, was,
 			st.names.fingerprint(string(b.Fingerprint)), tag, at(c.Until)))
 	case c.State == effect.InProgress:
-		st.say("keys", tag, "claim", fmt.Sprintf("%s is IN_PROGRESS, owner %s, until %s", scope, st.by(c.Owner), at(c.Until)))
+		st.addLine("keys", tag, "claim",
+			fmt.Sprintf("%s is IN_PROGRESS, owner %s, until %s", scope, st.by(c.Owner), at(c.Until)))
 	case c.State == effect.ClaimVoid:
 		st.from[tag] = "key record"
-		st.say("keys", tag, "claim", scope+" is VOID")
+		st.addLine("keys", tag, "claim", scope+" is VOID")
 	case c.Response != nil:
 		st.from[tag] = "key record"
-		st.say("keys", tag, "claim", scope+" is COMPLETE with the final answer")
+		st.addLine("keys", tag, "claim", scope+" is COMPLETE with the final answer")
 	default:
-		st.say("keys", tag, "claim", scope+" is COMPLETE with a pointer to "+st.names.payment(string(c.GuardID)))
+		st.addLine("keys", tag, "claim",
+			scope+" is COMPLETE with a pointer to "+st.names.payment(string(c.GuardID)))
 	}
 }
 
@@ -158,18 +169,21 @@ func (st *stage) sawRow(tag string, b effect.BeginParams, seen effect.Seen) {
 	if g == nil {
 		return
 	}
+
 	name := st.names.payment(string(g.ID))
 	if g.Owner == b.Owner && g.State == effect.Pending && !slices.Contains(st.ids, g.ID) {
 		st.ids = append(st.ids, g.ID)
-		st.moves[g.ID] = append(st.moves[g.ID], Move{At: st.now(), To: string(g.State), By: tag})
-		st.say("ledger", tag, "row", name+" PENDING, before any call")
+		st.transitions[g.ID] = append(st.transitions[g.ID],
+			Transition{At: st.now(), To: string(g.State), By: tag})
+		st.addLine("ledger", tag, "row", name+" PENDING, before any call")
 		return
 	}
+
 	if st.from[tag] == "" && g.State != effect.Pending {
 		st.from[tag] = "ledger row"
 	}
 	if g.State != effect.Pending {
-		st.say("ledger", tag, "row", name+" is "+string(g.State))
+		st.addLine("ledger", tag, "row", name+" is "+string(g.State))
 	}
 }
 
@@ -179,21 +193,27 @@ func (e recordedEffects) TakeOver(ctx context.Context, a effect.TakeOverParams) 
 	if err != nil || seen.Guard == nil || seen.Guard.Owner != a.Owner {
 		return seen, err
 	}
+
 	name := st.names.payment(string(seen.Guard.ID))
 	if a.GuardOnly {
-		st.say(st.w.Running(), st.tag(), "adopt", "picks up "+name+", "+string(seen.Guard.State)+", and asks the PSP again with "+name+":charge")
+		st.addLine(st.w.Running(), st.tag(), "adopt",
+			"picks up "+name+", "+string(seen.Guard.State)+", and asks the PSP again with "+name+
+				":charge")
 		return seen, nil
 	}
+
 	tag := st.by(a.Owner)
 	what := tag + " takes over: the lease and its margin are over; "
 	if !slices.Contains(st.ids, seen.Guard.ID) {
 		st.ids = append(st.ids, seen.Guard.ID)
-		st.moves[seen.Guard.ID] = append(st.moves[seen.Guard.ID], Move{At: st.now(), To: string(seen.Guard.State), By: tag})
+		st.transitions[seen.Guard.ID] = append(st.transitions[seen.Guard.ID],
+			Transition{At: st.now(), To: string(seen.Guard.State), By: tag})
 		what += "no row yet: " + name + " PENDING"
 	} else {
 		what += name + " is " + string(seen.Guard.State)
 	}
-	st.say("ledger", tag, "adopt", what)
+
+	st.addLine("ledger", tag, "adopt", what)
 	return seen, nil
 }
 
@@ -204,6 +224,7 @@ func (e recordedEffects) Transition(ctx context.Context, s effect.TransitionPara
 	if err != nil {
 		return out, err
 	}
+
 	tag, name := st.by(s.By), st.names.payment(string(before.ID))
 	if s.Inbox != nil {
 		result := map[bool]string{true: "moves", false: "late"}[out.Moved]
@@ -212,28 +233,42 @@ func (e recordedEffects) Transition(ctx context.Context, s effect.TransitionPara
 		}
 		st.hooks = append(st.hooks, Webhook{st.now(), result})
 	}
+
 	if p, ok := out.Guard.Row.(payments.Payment); ok && out.Moved && s.To.Final() {
-		st.changes = append(st.changes, change{ID: name + " " + string(s.To), Merchant: p.MerchantID, Amount: p.Amount, Succeeded: s.To == effect.Succeeded, At: st.w.Now()})
+		st.changes = append(st.changes, change{
+			ID:        name + " " + string(s.To),
+			Merchant:  p.MerchantID,
+			Amount:    p.Amount,
+			Succeeded: s.To == effect.Succeeded,
+			At:        st.w.Now(),
+		})
 	}
+
 	switch {
 	case out.Moved:
-		st.moves[before.ID] = append(st.moves[before.ID], Move{At: st.now(), From: string(before.State), To: string(s.To), By: tag})
+		st.transitions[before.ID] = append(st.transitions[before.ID],
+			Transition{At: st.now(), From: string(before.State), To: string(s.To), By: tag})
 		what := fmt.Sprintf("%s %s → %s", name, before.State, s.To)
 		for _, event := range s.Events {
 			st.names.event(event.ID)
 			what += ", journal entries, outbox row " + st.names.show(event.ID)
 		}
 		st.from[tag] = map[bool]string{true: "charge", false: "ledger row"}[s.To.Final()]
-		st.say("ledger", tag, "settle", what)
+		st.addLine("ledger", tag, "settle", what)
 	case out.Repeat:
-		st.say("webhook", tag, "settle", "evt_1 was seen before: dropped")
+		st.addLine("webhook", tag, "settle", "evt_1 was seen before: dropped")
 	case s.Inbox != nil:
-		st.say("webhook", tag, "settle", "evt_1 is recorded; "+name+" is "+string(before.State)+" already: no move")
+		st.addLine("webhook", tag, "settle",
+			"evt_1 is recorded; "+name+" is "+string(before.State)+" already: no move")
 	default:
-		st.say("ledger", tag, "settle", fmt.Sprintf("%s's completion fails: %s has another owner", tag, name))
+		st.addLine("ledger", tag, "settle",
+			fmt.Sprintf("%s's completion fails: %s has another owner", tag, name))
 	}
+
 	if out.Completed {
-		st.say("keys", tag, "complete", fmt.Sprintf("COMPLETE, %s, expires %s", holds(s.Complete.Response, name), at(s.Complete.ExpiresAt)))
+		st.addLine("keys", tag, "complete",
+			fmt.Sprintf("COMPLETE, %s, expires %s", holds(s.Complete.Response, name),
+				at(s.Complete.ExpiresAt)))
 	}
 	return out, nil
 }
@@ -249,7 +284,9 @@ func (e recordedEffects) Complete(ctx context.Context, c effect.Completion) (boo
 	ok, err := e.Store.Complete(ctx, c)
 	if ok && err == nil {
 		tag := e.st.tag()
-		e.st.say("keys", tag, "complete", fmt.Sprintf("rewritten: COMPLETE, %s, expires %s", holds(c.Response, "the row"), at(c.ExpiresAt)))
+		e.st.addLine("keys", tag, "complete",
+			fmt.Sprintf("rewritten: COMPLETE, %s, expires %s", holds(c.Response, "the row"),
+				at(c.ExpiresAt)))
 	}
 	return ok, err
 }
@@ -274,7 +311,8 @@ func (o recordedOutbox) Finish(ctx context.Context, f outbox.FinishParams) ([]ou
 	lost, err := o.Store.Finish(ctx, f)
 	for _, row := range f.Sent {
 		if len(lost) == 0 && err == nil {
-			o.st.say(o.st.w.Running(), o.st.tag(), "delete", "deletes the outbox row "+o.st.names.show(row.ID))
+			o.st.addLine(o.st.w.Running(), o.st.tag(), "delete",
+				"deletes the outbox row "+o.st.names.show(row.ID))
 		}
 	}
 	return lost, err
@@ -293,24 +331,27 @@ func (i recordedInbox) Apply(ctx context.Context, a inbox.Apply) (bool, error) {
 	switch {
 	case err != nil:
 	case !first:
-		st.say("ledger", st.tag(), "inbox", "the inbox has "+event+": nothing is credited")
+		st.addLine("ledger", st.tag(), "inbox", "the inbox has "+event+": nothing is credited")
 	default:
 		what := "one transaction: inbox row " + event
 		for _, p := range a.Postings {
 			if to, ok := strings.CutPrefix(p.Account, payments.MerchantAccount("")); ok {
-				st.credits = append(st.credits, Credit{Merchant: to, Amount: p.Amount, Event: event, At: st.now()})
+				st.credits = append(st.credits,
+					Credit{Merchant: to, Amount: p.Amount, Event: event, At: st.now()})
 				do := "credit %s to"
 				if p.Amount < 0 {
 					do = "debit %s from"
 				}
-				what += fmt.Sprintf(", "+do+" %s (%s → %s)", amount(max(p.Amount, -p.Amount)), to, amount(before), amount(st.balances()[merchant]))
+				what += fmt.Sprintf(", "+do+" %s (%s → %s)", amount(max(p.Amount, -p.Amount)), to,
+					amount(before), amount(st.balances()[merchant]))
 			}
 		}
 		for _, n := range a.Notifications {
 			what += fmt.Sprintf(", intent (%s, %s) %s", event, n.Channel, n.State)
 		}
-		st.say("ledger", st.tag(), "inbox", what)
+		st.addLine("ledger", st.tag(), "inbox", what)
 	}
+
 	return first, err
 }
 
@@ -322,7 +363,7 @@ type recordedNotify struct {
 func (n recordedNotify) Get(ctx context.Context, k notify.Key) (*notify.Record, error) {
 	i, err := n.Store.Get(ctx, k)
 	if err == nil && i != nil && i.State == notify.Sent {
-		n.st.say(n.st.w.Running(), n.st.tag(), "intent", "the intent is SENT")
+		n.st.addLine(n.st.w.Running(), n.st.tag(), "intent", "the intent is SENT")
 	}
 	return i, err
 }
@@ -330,7 +371,8 @@ func (n recordedNotify) Get(ctx context.Context, k notify.Key) (*notify.Record, 
 func (n recordedNotify) MarkSent(ctx context.Context, k notify.Key, now time.Time) (bool, error) {
 	ok, err := n.Store.MarkSent(ctx, k, now)
 	if ok {
-		n.st.say("ledger", n.st.tag(), "mark", "intent ("+n.st.names.show(k.EventID)+", "+k.Channel+") SENT")
+		n.st.addLine("ledger", n.st.tag(), "mark",
+			"intent ("+n.st.names.show(k.EventID)+", "+k.Channel+") SENT")
 	}
 	return ok, err
 }
@@ -363,9 +405,9 @@ type halfwayGuards struct {
 
 func (g halfwayGuards) RecordGuard(ctx context.Context, b effect.BeginParams) (*effect.Guard, error) {
 	if st := g.st; st.tag() == "A1" {
-		st.halfway = b.Owner
+		st.afterClaim = b.Owner
 		st.sawClaim("A1", b, effect.Seen{Key: st.look(b.GuardID).Key})
-		st.setting.halfway(st)
+		st.env.afterClaim(st)
 	}
 	return g.Guards.RecordGuard(ctx, b)
 }

@@ -16,164 +16,198 @@ import (
 	"github.com/retryproof/retryproof/sim"
 )
 
-// sends reports whether the step is a request to the API.
-func (s step) sends() bool {
-	return slices.Contains([]string{doTap, doCopy, doLook, doVoid, doLast, doCancel}, s.do)
+// isRequest reports whether the step sends an API request.
+func (s step) isRequest() bool {
+	return slices.Contains([]action{doPay, doDuplicate, doGet, doVoid, doLastAction, doCancel}, s.do)
 }
 
-// message is the request of a step, and what the phone says when it sends it.
+// message returns the step's HTTP request and its description for the timeline.
 func (st *stage) message(s step) (sim.Message, string) {
 	s.key = cmp.Or(s.key, keyK1)
 	id := retryproof.DeriveScoped("pay", scopeOf(s.key))
 	m := sim.Message{Label: s.tag, Path: "/payments", Token: buyer, Queued: s.queued}
 	switch s.do {
-	case doLook:
+	case doGet:
 		m.Method, m.Path = http.MethodGet, "/payments/"+string(id)
-		return m, "gives up on A1 and asks whether it went through: GET /payments/" + st.names.payment(string(id))
+		return m, "times out on A1 and checks its status: GET /payments/" + st.names.payment(string(id))
 	case doVoid:
 		m.Path, m.Key = "/payments/resolve", string(s.key)
-		return m, "gives up on A1 and asks what became of " + keyName(s.key) + ", or has it voided: POST /payments/resolve"
-	case doLast:
+		return m, "times out on A1 and resolves " + keyName(s.key) +
+			", voiding it if unused: POST /payments/resolve"
+	case doLastAction:
 		m.Method, m.Path = http.MethodGet, "/devices/"+device+"/last-action"
-		return m, "asks before anything else: GET " + m.Path
+		return m, "looks up its last action first: GET " + m.Path
 	case doCancel:
 		m.Path = "/payments/" + string(id) + "/cancel"
 		return m, "cancels the payment: POST /payments/" + st.names.payment(string(id)) + "/cancel"
 	}
+
 	m.Key, m.Body = string(s.key), []byte(s.body)
 	if s.body == "" {
 		m.Body = orderBody(s.amount)
 	}
-	what := fmt.Sprintf("sends %s: order %s, %s, key %s", s.tag, order, dollars(amountOf(m.Body)), keyName(s.key))
-	if st.setting.devices {
-		n, err := st.count()
-		st.note(err)
-		m.Header = http.Header{payments.HeaderDevice: {device}, payments.HeaderDeviceAction: {strconv.FormatInt(n, 10)}}
+
+	what := fmt.Sprintf("sends %s: order %s, %s, key %s", s.tag, order, dollars(amountOf(m.Body)),
+		keyName(s.key))
+	if st.env.devices {
+		n, err := st.nextSequence()
+		st.recordErr(err)
+		m.Header = http.Header{
+			payments.HeaderDevice:       {device},
+			payments.HeaderDeviceAction: {strconv.FormatInt(n, 10)},
+		}
 		what += fmt.Sprintf(", action %d of %s", n, device)
 	}
+
 	return m, what
 }
 
-// send lets the phone, or the network, send a request. A question is asked and
-// answered in one moment.
+// send delivers the step's request to n. Status checks and network duplicates have no
+// latency.
 func (st *stage) send(s step, n *sim.Node) {
 	m, what := st.message(s)
 	travel := st.p.Network
 	switch s.do {
-	case doCopy:
+	case doDuplicate:
 		travel = 0
-		st.say("network", s.tag, "copy", "delivers a copy of "+strings.TrimSuffix(s.tag, "′")+" to "+n.Name)
-	case doLook, doVoid, doLast:
+		st.addLine("network", s.tag, "copy",
+			"delivers a duplicate of "+strings.TrimSuffix(s.tag, "′")+" to "+n.Name)
+	case doGet, doVoid, doLastAction:
 		travel = 0
-		st.say("phone", s.tag, "tap", what)
+		st.addLine("phone", s.tag, "tap", what)
 	default:
-		st.say("phone", s.tag, "tap", what)
+		st.addLine("phone", s.tag, "tap", what)
 	}
+
 	if s.queued > 0 {
 		st.w.After(travel, func() {
-			st.say(n.Name, s.tag, "wait", s.tag+" waits in the queue until "+Seconds(st.w.Now()+s.queued).String())
+			st.addLine(n.Name, s.tag, "wait",
+				s.tag+" waits in the queue until "+Seconds(st.w.Now()+s.queued).String())
 		})
 	}
 	st.w.Deliver(n, travel, m, func(r sim.Reply, err error) {
 		if err != nil {
-			st.say("network", s.tag, "refused", n.Name+" is down: "+s.tag+" is refused")
+			st.addLine("network", s.tag, "refused", n.Name+" is down: "+s.tag+" cannot connect")
 			return
 		}
-		st.answered(s, n.Name, m, r)
+		st.handleResponse(s, n.Name, m, r)
 	})
 }
 
-// gate lets a node refuse what waited too long since the balancer saw it.
+// gate makes n shed requests that have waited longer than shed_after.
 func (st *stage) gate(n *sim.Node) error {
 	arrived, err := st.w.Arrivals(n.Process())
 	if err != nil {
 		return err
 	}
-	g, err := deadline.NewGate(deadline.GateConfig{MaxWait: st.p.ShedAfter, Arrived: arrived, Clock: n.Process().Clock()})
+
+	g, err := deadline.NewGate(deadline.GateConfig{
+		MaxWait: st.p.ShedAfter,
+		Arrived: arrived,
+		Clock:   n.Process().Clock(),
+	})
 	if err == nil {
 		n.Handler = g.Handler(n.Handler)
 	}
+
 	return err
 }
 
 func orderBody(amount int64) []byte {
-	return fmt.Appendf(nil, `{"amount":%d,"currency":%q,"merchant_id":%q,"order_id":%q,"payment_method":%q}`, amount, currency, merchant, order, method)
+	return fmt.Appendf(nil,
+		`{"amount":%d,"currency":%q,"merchant_id":%q,"order_id":%q,"payment_method":%q}`, amount,
+		currency, merchant, order, method)
 }
 
 func amountOf(body []byte) int64 {
 	var b struct{ Amount int64 }
-	_ = json.Unmarshal(body, &b) // our own body
+	_ = json.Unmarshal(body, &b) // the scenario built the body
 	return b.Amount
 }
 
-// reply is what the story reads of an answer.
-type reply struct {
+// responseBody holds the response fields that the scenarios use.
+type responseBody struct {
 	Code, State string
-	// Action and Payment are those of a device's last action, Counter is its highest
+	// Action and Payment describe a device's last action. Counter is its highest sequence
 	// number.
 	Action  int64
 	Counter int64
 	Payment struct{ ID, State string }
 }
 
-// answered writes an answer down.
-func (st *stage) answered(s step, where string, m sim.Message, r sim.Reply) {
-	var body reply
-	_ = json.Unmarshal(r.Body, &body) // an empty body says nothing
-	a := Answer{Request: s.tag, At: Seconds(s.at), Status: r.Status, Code: body.Code, BodyState: body.State, From: st.from[s.tag], Lost: s.lost}
+// handleResponse records a response and schedules the phone's next request.
+func (st *stage) handleResponse(s step, where string, m sim.Message, r sim.Reply) {
+	var body responseBody
+	_ = json.Unmarshal(r.Body, &body) // an empty body leaves the fields zero
+	a := Response{
+		Request:   s.tag,
+		At:        Seconds(s.at),
+		Status:    r.Status,
+		Code:      body.Code,
+		BodyState: body.State,
+		From:      st.from[s.tag],
+		Lost:      s.lost,
+	}
 	if s.held {
 		a.At, a.Lost = Seconds(r.At), s.lost || r.At > s.at+st.p.ClientTimeout
 	}
-	if s.do == doLast {
+
+	if s.do == doLastAction {
 		a.BodyState = body.Payment.State
 	}
+
 	if o, err := payments.ParseOrder(m.Body, nil, psp.CommonCurrencies()); err == nil {
 		a.Fingerprint = st.names.fingerprint(string(o.Fingerprint()))
 	}
+
 	if r.Status/100 != 2 && retryproof.Code(body.Code) != retryproof.CodeVoid {
 		a.From = ""
 	}
+
 	why := ""
 	switch {
 	case a.From != "":
 		why = ", from the " + a.From
 	case a.Status == 409 || a.Status == 422:
-		why = ", nothing runs"
+		why = ", not executed"
 	}
-	st.tell(where, s, a, why)
-	st.goesOn(s, a, body)
+
+	st.recordResponse(where, s, a, why)
+	st.followUp(s, a, body)
 }
 
-// tell notes the answer to a step's request, and what the phone hears of it.
-func (st *stage) tell(where string, s step, a Answer, why string) {
-	st.answers = append(st.answers, a)
-	what := "answers " + a.Request + ": " + a.told() + why
+// recordResponse adds a response to the result and the timeline.
+func (st *stage) recordResponse(where string, s step, a Response, why string) {
+	st.responses = append(st.responses, a)
+	what := "responds to " + a.Request + ": " + a.summary() + why
 	switch {
 	case s.lost:
-		what += "; the answer is lost"
+		what += "; the response is lost"
 	case a.Lost:
-		what += "; nobody listens"
-	case s.do != doCopy:
-		st.heard = a.told()
+		what += "; the phone is no longer waiting, so the response is lost"
+	case s.do != doDuplicate:
+		st.lastResponse = a.summary()
 	}
-	st.say(where, a.Request, "answer", what)
+	st.addLine(where, a.Request, "answer", what)
 }
 
-// goesOn is what the phone does with the answer to a question.
-func (st *stage) goesOn(s step, a Answer, body reply) {
-	next := s.keep
+// followUp schedules the phone's reaction to a status check.
+func (st *stage) followUp(s step, a Response, body responseBody) {
+	next := s.ifPending
 	switch {
-	case s.do == doLast:
-		st.learns(a, body)
+	case s.do == doLastAction:
+		st.restoreDevice(a, body)
 		return
 	case a.Status == http.StatusNotFound || a.BodyState == "VOID":
-		next = s.again
+		next = s.ifUnused
 	case a.Status == http.StatusOK:
-		return // it went through
+		return // the payment succeeded
 	}
+
 	if next == nil {
 		return
 	}
+
 	then := *next
 	then.at = max(then.at, st.w.Now())
 	st.w.After(then.at-st.w.Now(), func() { st.begin(then) })

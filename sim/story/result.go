@@ -7,24 +7,24 @@ import (
 	"time"
 )
 
-// Seconds is a time that prints as a number of seconds.
+// Seconds is a duration that is formatted as a decimal number of seconds.
 type Seconds time.Duration
 
 func (s Seconds) float() float64 { return float64(time.Duration(s).Microseconds()) / 1e6 }
 
-// MarshalJSON writes a number: 7200.28.
+// MarshalJSON encodes s as a number, such as 7200.28.
 func (s Seconds) MarshalJSON() ([]byte, error) {
 	return strconv.AppendFloat(nil, s.float(), 'f', -1, 64), nil
 }
 
-// UnmarshalJSON reads what MarshalJSON writes.
+// UnmarshalJSON decodes a number of seconds, rounded to microseconds.
 func (s *Seconds) UnmarshalJSON(b []byte) error {
 	f, err := strconv.ParseFloat(string(b), 64)
 	*s = Seconds(time.Duration(f * float64(time.Second)).Round(time.Microsecond))
 	return err
 }
 
-// String writes it as people read it: 7,200.28.
+// String formats s with thousands separators and at least two decimals: 7,200.28.
 func (s Seconds) String() string {
 	text := strconv.FormatFloat(s.float(), 'f', -1, 64)
 	if f := strconv.FormatFloat(s.float(), 'f', 2, 64); len(f) > len(text) {
@@ -34,7 +34,7 @@ func (s Seconds) String() string {
 	return thousands(whole) + "." + rest
 }
 
-// thousands groups the digits of a whole number.
+// thousands inserts thousands separators into an integer.
 func thousands(digits string) string {
 	sign := ""
 	if digits != "" && digits[0] == '-' {
@@ -46,48 +46,50 @@ func thousands(digits string) string {
 	return sign + digits
 }
 
-// amount writes minor units as people read them: 15,000.
+// amount formats minor units: 15,000.
 func amount(n int64) string { return thousands(strconv.FormatInt(n, 10)) }
 
-// dollars writes minor units as dollars.
+// dollars formats cents: $150.00.
 func dollars(n int64) string { return fmt.Sprintf("$%s.%02d", amount(n/100), n%100) }
 
-// Result is what came of one branch.
+// Result is the outcome of one branch. Amounts are in minor units, and times are offsets
+// from the first request.
 type Result struct {
-	ID    string `json:"id"`
-	Title string `json:"title"`
-	Moral string `json:"moral"`
-	// OK says that every expectation came out.
+	ID     string `json:"id"`
+	Title  string `json:"title"`
+	Lesson string `json:"moral"`
+	// OK reports whether every expectation was met.
 	OK           bool             `json:"ok"`
 	Charges      []Charge         `json:"charges"`
 	ChargedTotal int64            `json:"charged_total"`
 	Credits      []Credit         `json:"credits"`
 	Balances     map[string]int64 `json:"balances"`
-	// Sink is what the stream job's sink shows at the end; of two jobs, that of the one that lacks a rule.
+	// Sink holds the stream job's final totals by merchant. If the branch runs a mutant job
+	// next to the correct one, these are the mutant's totals.
 	Sink          map[string]int64 `json:"sink,omitempty"`
 	Notifications Notifications    `json:"notifications"`
 	Screen        []Shown          `json:"screen"`
-	Answers       []Answer         `json:"answers"`
+	Responses     []Response       `json:"answers"`
 	Payments      []Payment        `json:"payments"`
-	// Refunds are the rows of refunds, with what the processor made of them.
+	// Refunds lists the refunds in the ledger.
 	Refunds []Refund `json:"refunds,omitempty"`
-	// Ends say what stands at the end, where that is no payment.
-	Ends  []End  `json:"ends,omitempty"`
-	Queue Queue  `json:"queue"`
-	Sends []Send `json:"sends"`
-	// Fenced counts writes that failed because the owner had changed.
+	// Finals lists branch-specific outcomes other than payments.
+	Finals []Final `json:"ends,omitempty"`
+	Queue  Queue   `json:"queue"`
+	Sends  []Send  `json:"sends"`
+	// Fenced counts writes that were rejected because the lease had a new owner.
 	Fenced    int                  `json:"fenced_writes"`
 	Webhooks  []Webhook            `json:"webhooks"`
 	Events    []Event              `json:"events"`
 	Snapshots map[string]*Snapshot `json:"snapshots"`
-	// Ways are the rows of six-ways.
-	Ways []Way `json:"ways,omitempty"`
-	// IDs maps the story's names to the derived ids.
+	// Variants has one row per design in branches that compare several.
+	Variants []Variant `json:"ways,omitempty"`
+	// IDs maps display names to real IDs.
 	IDs []Name `json:"ids"`
-	// Harm is the first harm that the simulator's auditor saw, "none" for none.
-	Harm   string  `json:"harm"`
-	Checks []Check `json:"checks"`
-	// Hash names the run; a seed has one.
+	// Violation is the first invariant violation that the simulator detected, or "none".
+	Violation string  `json:"harm"`
+	Checks    []Check `json:"checks"`
+	// Hash identifies the trace. Runs with equal parameters have equal hashes.
 	Hash string `json:"hash"`
 
 	lines  []Line
@@ -95,7 +97,7 @@ type Result struct {
 	params Params
 }
 
-// Charge is a card that was charged.
+// Charge is a card charge recorded by the provider.
 type Charge struct {
 	ID     string  `json:"id"`
 	Key    string  `json:"key"`
@@ -113,7 +115,7 @@ type Credit struct {
 	At       Seconds `json:"at"`
 }
 
-// Notifications is what the phone shows and how often it made a sound.
+// Notifications counts the notifications on the phone's screen and its audible alerts.
 type Notifications struct {
 	Shown  int64 `json:"shown"`
 	Alerts int64 `json:"alerts"`
@@ -125,46 +127,46 @@ type Shown struct {
 	Body      string `json:"body"`
 }
 
-// Answer is an answer of the API. At is when the phone sent the request; when the
-// network made a copy, when the copy arrived; when the server had held the
-// request, when it answered.
-type Answer struct {
+// Response is an API response. At is normally when the phone sent the request. For a network
+// duplicate it is the arrival time, and for a request delayed on the server it is the
+// response time.
+type Response struct {
 	Request   string  `json:"request"`
 	At        Seconds `json:"at"`
 	Status    int     `json:"status"`
 	Code      string  `json:"code"`
 	BodyState string  `json:"body_state"`
-	// From says what answered: "charge", "key record" or "ledger row"; empty for a
-	// refusal other than of a void key.
+	// From is the source of the response: "charge", "key record" or "ledger row". It is
+	// empty for errors, except the rejection of a voided key.
 	From string `json:"from"`
-	// Lost says that the phone never heard it.
+	// Lost reports that the phone did not receive the response.
 	Lost bool `json:"lost"`
-	// Fingerprint is the story's name of the request's meaning: H1, H2.
+	// Fingerprint is the display name of the request's fingerprint: H1, H2.
 	Fingerprint string `json:"fingerprint"`
 }
 
-// Payment is a row of the ledger at the end, and how it came there.
+// Payment is a payment's final state and history.
 type Payment struct {
-	ID    string `json:"id"`
-	State string `json:"state"`
-	Moves []Move `json:"moves"`
+	ID          string       `json:"id"`
+	State       string       `json:"state"`
+	Transitions []Transition `json:"moves"`
 }
 
-// Move is a state that a payment moved to.
-type Move struct {
+// Transition is a committed state change. By is the request or process that made it.
+type Transition struct {
 	At   Seconds `json:"at"`
 	From string  `json:"from"`
 	To   string  `json:"to"`
 	By   string  `json:"by"`
 }
 
-// Refund is a row of a refund at the end, and the processor's record of it.
+// Refund is a refund's final state and history, joined with the provider's record.
 type Refund struct {
-	ID    string `json:"id"`
-	State string `json:"state"`
-	Moves []Move `json:"moves"`
-	// PSPID, Key, Amount and At are the processor's; Requests counts the requests with
-	// the key. They are empty when it made none.
+	ID          string       `json:"id"`
+	State       string       `json:"state"`
+	Transitions []Transition `json:"moves"`
+	// The remaining fields come from the provider and are zero if it made no refund.
+	// Requests counts the requests with Key, including replays.
 	PSPID    string  `json:"psp_id"`
 	Key      string  `json:"key"`
 	Amount   int64   `json:"amount"`
@@ -172,37 +174,37 @@ type Refund struct {
 	Requests int     `json:"requests"`
 }
 
-// End is what stands at the end: of "post 7, with versions" it is "unliked".
-type End struct {
-	Of string `json:"of"`
-	Is string `json:"is"`
+// Final is a named outcome of a branch, such as "seat 12A": "FREE".
+type Final struct {
+	Name  string `json:"of"`
+	Value string `json:"is"`
 }
 
-// Send is one send of the relay, as the queue took it.
+// Send is a send by the relay that the queue accepted.
 type Send struct {
 	At    Seconds `json:"at"`
 	Event string  `json:"event"`
 	Group string  `json:"group"`
-	// New says that it became a message; else the queue knew it.
+	// New is false if the queue dropped the message as a duplicate.
 	New bool `json:"new"`
 }
 
-// String is the send as text.
+// String formats the send as "ev_7 to m1 at 12.00, new".
 func (s Send) String() string {
-	return s.Event + " to " + s.Group + " at " + s.At.String() + map[bool]string{true: ", new", false: ", known"}[s.New]
+	return s.Event + " to " + s.Group + " at " + s.At.String() +
+		map[bool]string{true: ", new", false: ", known"}[s.New]
 }
 
-// Webhook is one delivery of the processor's message: "moves", "late" or
-// "dropped".
+// Webhook is one webhook delivery. Result is "moves" if it changed the payment's state,
+// "late" if the state was already final, or "dropped" for a duplicate.
 type Webhook struct {
 	At     Seconds `json:"at"`
 	Result string  `json:"result"`
 }
 
-// Queue counts what the queue saw.
+// Queue holds the queue's counters.
 type Queue struct {
-	// Sends are the sends that the queue accepted, Stored those that became a
-	// message, Dropped those that it knew already.
+	// Sends counts accepted sends. Each was either Stored or Dropped as a duplicate.
 	Sends     int64 `json:"sends"`
 	Stored    int64 `json:"stored"`
 	Dropped   int64 `json:"dropped"`
@@ -210,7 +212,7 @@ type Queue struct {
 	Waiting   int   `json:"waiting"`
 }
 
-// Event is one line of the story, numbered from 1.
+// Event is a group of related timeline lines, numbered from 1.
 type Event struct {
 	N     int     `json:"n"`
 	At    Seconds `json:"at"`
@@ -218,7 +220,7 @@ type Event struct {
 	What  string  `json:"what"`
 }
 
-// Snapshot is what everybody holds at one moment.
+// Snapshot is the state of every component at one point in time.
 type Snapshot struct {
 	At            Seconds          `json:"at"`
 	Ledger        string           `json:"ledger"`
@@ -233,23 +235,24 @@ type Snapshot struct {
 	Balances      map[string]int64 `json:"balances"`
 	Intent        string           `json:"intent"`
 	Notifications Notifications    `json:"notifications"`
-	PhoneKnows    string           `json:"phone_knows"`
+	LastResponse  string           `json:"phone_knows"`
 }
 
-// KeyRecord is a record of the key store as a reader sees it.
+// KeyRecord is the stored record of an idempotency key.
 type KeyRecord struct {
-	// State is "absent", "IN_PROGRESS", "COMPLETE" or "VOID"; "unreachable" when the
-	// key store is down.
+	// State is "absent" (including expired), "IN_PROGRESS", "COMPLETE" or "VOID", or
+	// "unreachable" if the key store is down.
 	State string `json:"state"`
 	Owner string `json:"owner,omitempty"`
-	// Until ends the owner's lease, ExpiresAt the record.
+	// Until is when the owner's lease expires, and ExpiresAt when the record does.
 	Until     Seconds `json:"in_progress_until,omitempty"`
 	ExpiresAt Seconds `json:"expires_at,omitempty"`
-	// Holds is "pointer" or "final answer" once COMPLETE.
+	// Holds is set once the record is COMPLETE: "final response", or "pending response" if
+	// retries are served from the payment's current state.
 	Holds string `json:"holds,omitempty"`
 }
 
-// String is the record on one line.
+// String formats the record on one line.
 func (k KeyRecord) String() string {
 	switch k.State {
 	case "IN_PROGRESS":
@@ -262,40 +265,41 @@ func (k KeyRecord) String() string {
 	return k.State
 }
 
-// Way is one row of six-ways: an approach under the same failure.
-type Way struct {
+// Variant is the outcome of one design in a branch that compares several.
+type Variant struct {
 	Approach     string   `json:"approach"`
 	Charges      []Charge `json:"charges"`
 	ChargedTotal int64    `json:"charged_total"`
-	// Told is what the buyer was told last, Order whether there is an order.
-	Told  string `json:"told"`
-	Order bool   `json:"order"`
-	// Records counts what an exactly-once log holds.
+	// LastResponse is the last response the buyer saw. Order reports whether an order
+	// exists.
+	LastResponse string `json:"told"`
+	Order        bool   `json:"order"`
+	// Records counts the records in the exactly-once log, if the design has one.
 	Records int `json:"records,omitempty"`
-	// Why explains the row.
+	// Why explains the outcome.
 	Why string `json:"why"`
 }
 
-// Name is a name of the story and the derived id behind it.
+// Name maps a display name, such as pay_7, to the real ID.
 type Name struct {
 	Name string `json:"name"`
 	ID   string `json:"id"`
 }
 
-// Check is one expectation: Want was computed from the parameters, Got came out.
+// Check is one expectation. Want is computed from the parameters, and Got is observed.
 type Check struct {
 	What string `json:"what"`
-	// Given marks a value that the reference gives.
+	// Given reports whether the reference scenario prescribes the value.
 	Given bool   `json:"given"`
 	Got   string `json:"got"`
 	Want  string `json:"want"`
 	OK    bool   `json:"ok"`
 }
 
-// told writes an answer without its time.
-func (a Answer) told() string {
+// summary formats the status, error code and state.
+func (a Response) summary() string {
 	if a.Status == 0 {
-		return "no answer"
+		return "no response"
 	}
 	text := strconv.Itoa(a.Status)
 	if a.Code != "" {
@@ -307,8 +311,8 @@ func (a Answer) told() string {
 	return text
 }
 
-// String is the answer with its time.
-func (a Answer) String() string { return a.told() + " at " + a.At.String() }
+// String formats the response as "201 SUCCEEDED at 10.00".
+func (a Response) String() string { return a.summary() + " at " + a.At.String() }
 
-// String is the delivery as text.
+// String formats the delivery as "late at 12.50".
 func (w Webhook) String() string { return w.Result + " at " + w.At.String() }

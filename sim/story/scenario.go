@@ -13,88 +13,89 @@ import (
 	"github.com/retryproof/retryproof/sim"
 )
 
-// scenario is one branch of the story, as data.
+// scenario defines one branch.
 type scenario struct {
-	// group is the heading in the list.
-	group, id, title, moral string
-	// defaults changes constants for this branch; --set comes after it.
+	// group is the heading under which the branch is listed.
+	group, id, title, lesson string
+	// defaults overrides parameter defaults for this branch. --set takes precedence.
 	defaults func(*Params)
-	// needs are what the parameters must satisfy for the steps to make sense.
-	needs func(Params) []need
-	// world changes what the processes run on.
-	world func(Params) setting
-	// steps say who does what when.
+	// constraints are the conditions under which the expectations are valid.
+	constraints func(Params) []constraint
+	// world configures the simulated environment.
+	world func(Params) environment
+	// steps returns the timed actions to run against the payment service.
 	steps func(Params) []step
-	// program plays the branch instead of steps: other designs.
+	// program replaces steps in branches that do not run the payment service directly.
 	program func(*stage)
-	// numbers give the lines of the timeline the numbers of the story's events.
-	numbers []number
-	// expect computes what must come out.
+	// numbers groups timeline lines into numbered events.
+	numbers []eventRule
+	// expect computes the expected outcome and compares the result with it.
 	expect func(Params, *Result, *checks)
 }
 
-// need is a formula that the parameters must satisfy.
-type need struct {
+// constraint is a condition on the parameters. formula is shown if it does not hold.
+type constraint struct {
 	holds   bool
 	formula string
 }
 
-// setting is what the processes of a branch run on.
-type setting struct {
+// environment configures the infrastructure that a branch runs on.
+type environment struct {
 	queue memory.Config
-	// log is what the relay sends to instead, when there is one.
+	// log, if set, makes the relay publish to a Kafka-like log instead of the queue.
 	log    *sim.Log
 	config payments.Config
-	// perGroup lets the queue compare dedup ids within a group only.
+	// perGroup limits the queue's deduplication to one message group.
 	perGroup bool
-	// Both put the keys into a database of their own: keysDown makes it unreachable, halfway
-	// happens to A1 between its claim and its row.
-	keysDown bool
-	halfway  func(*stage)
-	twins    []sim.Mutant
-	// twoKeys says that the phone may give K1 up and make K2.
+	// Either of these moves key records to a separate database. keysDown makes it
+	// unreachable, and afterClaim runs between A1's claim and the insert of its ledger row.
+	keysDown   bool
+	afterClaim func(*stage)
+	mutants    []sim.Mutant
+	// twoKeys allows the phone to abandon K1 and retry with a new key, K2.
 	twoKeys bool
-	// unstamped lets requests arrive when a server sees them; sheds puts a gate in
-	// front of the servers.
+	// unstamped ignores the load balancer's arrival timestamp. sheds enables load shedding.
 	unstamped, sheds bool
-	// devices numbers the phone's requests.
+	// devices adds device sequence numbers to the phone's requests.
 	devices bool
-	// regions puts a second Region beside the first; everywhere lets both write to their own copies.
-	regions    *sim.Regions
-	everywhere bool
-	// sink is a rule that a stream job lacks, beside one that has all. commits lets the sink commit with the
-	// checkpoints; older lets the change stream begin at its first change after a restart.
-	sink           string
-	commits, older bool
+	// regions adds a second Region. multiWriter lets each Region write to its local replica.
+	regions     *sim.Regions
+	multiWriter bool
+	// streamMutant names a safeguard to disable in a second stream job. transactionalSink
+	// exposes only checkpointed totals. rewindSource replays all changes after a restart.
+	streamMutant                    string
+	transactionalSink, rewindSource bool
 }
 
-// The actions of steps.
+// action is the kind of a step.
+type action int
+
 const (
-	doTap       = "tap"       // the phone sends a request
-	doCopy      = "copy"      // the network delivers a copy of a request
-	doLook      = "look"      // the phone asks for the payment of its key
-	doVoid      = "void"      // the phone asks what became of its key, or has it voided
-	doLast      = "last"      // the phone asks for the device's last action
-	doCancel    = "cancel"    // the phone cancels the payment
-	doReconcile = "reconcile" // the ledger is compared with the processor's list
-	doResolve   = "resolve"   // the resolver looks once
-	doRelay     = "relay"     // the relay publishes one batch
-	doWork      = "work"      // a worker receives one message
-	doDrain     = "drain"     // a worker receives until there is none
-	doSnap      = "snapshot"  // everybody's state is written down
-	doRun       = "run"       // something else happens
+	doPay        action = iota // the phone sends a payment request
+	doDuplicate                // the network delivers a duplicate of a request
+	doGet                      // the phone reads the payment's status
+	doVoid                     // the phone resolves its key, voiding it if unused
+	doLastAction               // the phone looks up the device's last action
+	doCancel                   // the phone cancels the payment
+	doReconcile                // the ledger is reconciled with the provider's records
+	doResolve                  // the resolver runs once
+	doRelay                    // the relay publishes one batch
+	doWork                     // a worker handles one message
+	doDrain                    // a worker drains the queue
+	doSnapshot                 // a snapshot is taken
+	doRun                      // step.run is called
 )
 
-// step is one line of a scenario.
+// step is one timed action of a scenario.
 type step struct {
-	at  time.Duration
-	do  string
-	who string
-	// tag names the step: a request's label, "relay 1". shown is the time that a
-	// snapshot carries.
+	at   time.Duration
+	do   action
+	node string
+	// tag labels the step: "A1", "relay 1". shown is the time displayed for a snapshot.
 	tag   string
 	shown time.Duration
-	// amount, body and lost belong to requests: lost loses the API's answer.
+	// These apply to requests. lost drops the response, and held marks a request that is
+	// delayed on the server.
 	amount int64
 	body   string
 	lost   bool
@@ -103,25 +104,25 @@ type step struct {
 	key retryproof.Key
 	// queued is how long the request waits behind the load balancer.
 	queued time.Duration
-	// again is what the phone does at once when its question was answered "not found"
-	// or void; keep, when it was told to wait, at its own time.
-	again, keep *step
-	// run is what happens in a doRun.
+	// These follow a status check. ifUnused runs immediately if the key is unknown or void.
+	// ifPending runs at its own time if the payment is still in progress.
+	ifUnused, ifPending *step
+	// run implements a doRun step.
 	run func(*stage)
-	// faults meet the step's calls.
+	// faults are injected into the step's calls.
 	faults []sim.ScriptedFault
 }
 
-// number gives the first lines that match a number of the story.
-type number struct {
+// eventRule assigns event number n to matching timeline lines. The first matching rule wins.
+type eventRule struct {
 	n int
-	// tag and op select lines; empty matches all. where names the event's place.
+	// An empty tag or ops matches every line. where overrides the event's actor.
 	tag   string
 	ops   []string
 	where string
 }
 
-// scenarios are all branches, in the order of the story.
+// scenarios returns all branches in display order.
 func scenarios() []scenario {
 	var all []scenario
 	group := func(heading string, lists ...[]scenario) {
@@ -131,52 +132,58 @@ func scenarios() []scenario {
 		}
 	}
 	group("Main line", mainBranches())
-	group("Side traces", openingBranches(), deadOwners(), lateOwners(), storeBranches(), lateBranches(), formulaBranches(), deviceBranches(), mailBranches(), refundBranches())
-	group("Queue, log and notification branches", queueBranches(), logBranches(), noticeBranches(), reminderBranches(), emailBranches())
+	group("Request branches", naiveBranches(), crashBranches(), pauseBranches(), storeBranches(),
+		lateBranches(), formulaBranches(), deviceBranches(), mailBranches(), refundBranches())
+	group("Queue, log and notification branches", queueBranches(), logBranches(),
+		notificationBranches(), reminderBranches(), emailBranches())
 	group("Stream branches", streamBranches())
-	group("Region branches", failedRegions(), claimedTwice(), emptyWindows())
-	group("Six ways", designBranches())
+	group("Region branches", failoverBranches(), doubleClaimBranches(), localWindowBranches())
+	group("Design comparison", designBranches())
 	group("Sagas", sagaBranches())
 	return all
 }
 
-// Branch is one line of the list.
+// Branch describes one scenario.
 type Branch struct {
 	ID    string `json:"id"`
 	Group string `json:"group"`
 	Title string `json:"title"`
-	// Why says why RunAll has left it out.
+	// Why is the reason that [RunAll] skipped the branch, if it did.
 	Why string `json:"why,omitempty"`
 }
 
-// List lists every branch of the story.
+// List returns all branches in display order.
 func List() []Branch {
-	return each(scenarios(), func(s scenario) Branch { return Branch{ID: s.id, Group: s.group, Title: s.title} })
+	return mapSlice(scenarios(), func(s scenario) Branch {
+		return Branch{ID: s.id, Group: s.group, Title: s.title}
+	})
 }
 
-// Run plays one branch with the given "name=value" settings. The error is a
-// *MisuseError when there is no such branch, parameter or value, or when the
-// values leave the branch without a meaning.
+// Run runs one branch with the given "name=value" overrides. It returns a [*MisuseError] if
+// the branch or an override is invalid, or if the parameters violate the branch's
+// constraints. Failed expectations are reported in the result, not as an error.
 func Run(id string, set ...string) (Result, error) {
 	s, err := find(id)
 	if err != nil {
 		return Result{}, err
 	}
+
 	p, err := s.params(set)
 	if err != nil {
 		return Result{}, err
 	}
-	r, err := s.play(p)
+
+	r, err := s.run(p)
 	if err != nil {
 		return Result{}, fmt.Errorf("story: %s: %w", id, err)
 	}
-	s.judge(p, &r)
+
+	s.verify(p, &r)
 	return r, nil
 }
 
-// RunAll plays every branch, in the order of the story. A branch
-// that has no meaning with these settings is left out, and the second result says
-// why.
+// RunAll runs every branch in display order. Branches whose constraints the overrides
+// violate are skipped and returned in the second result.
 func RunAll(set ...string) ([]Result, []Branch, error) {
 	if err := new(Params).set(set...); err != nil {
 		return nil, nil, err
@@ -195,8 +202,9 @@ func RunAll(set ...string) ([]Result, []Branch, error) {
 			out = append(out, r)
 		}
 	}
+
 	if len(out) == 0 {
-		return nil, nil, misuse("no branch has a meaning with these parameters: %s", left[0].Why)
+		return nil, nil, misuse("no branch can run with these parameters: %s", left[0].Why)
 	}
 	return out, left, nil
 }
@@ -209,46 +217,58 @@ func find(id string) (scenario, error) {
 		}
 		ids = append(ids, s.id)
 	}
-	return scenario{}, misuse("there is no branch %q; there are: all, %s", id, strings.Join(ids, ", "))
+	return scenario{}, misuse("unknown branch %q; valid branches: all, %s", id, strings.Join(ids, ", "))
 }
 
-// params applies the branch's constants and then the settings.
+// params applies the branch's defaults, then the overrides, and checks the constraints.
 func (s scenario) params(set []string) (Params, error) {
 	p := Defaults()
 	if s.defaults != nil {
 		s.defaults(&p)
 	}
+
 	if err := p.set(set...); err != nil {
 		return p, err
 	}
-	needs := commonNeeds(p)
-	if s.needs != nil {
-		needs = append(needs, s.needs(p)...)
+
+	constraints := commonConstraints(p)
+	if s.constraints != nil {
+		constraints = append(constraints, s.constraints(p)...)
 	}
+
 	var broken []string
-	for _, n := range needs {
+	for _, n := range constraints {
 		if !n.holds {
 			broken = append(broken, n.formula)
 		}
 	}
+
 	if len(broken) > 0 {
-		return p, misuse("branch %s has no meaning with these parameters: it needs %s", s.id, strings.Join(broken, " and "))
+		return p, misuse("branch %s cannot run with these parameters: it requires %s", s.id,
+			strings.Join(broken, " and "))
 	}
 	return p, nil
 }
 
-// commonNeeds are what every branch needs: the system takes 0 for its defaults, and
-// refuses a processor that forgets too soon.
-func commonNeeds(p Params) []need {
-	return []need{
-		{p.Deadline > 0 && p.Margin > 0 && p.KeyWindow > 0 && p.QueueWindow > 0 && p.Visibility > 0 && p.RelayLease > 0, "deadline, margin, key_window, queue_window, visibility and relay_lease > 0"},
-		{p.KeyWindow >= p.Deadline+p.Margin, "deadline + margin ≤ key_window: the system refuses less"},
+// commonConstraints apply to every branch. The service replaces zero durations with its
+// defaults and rejects retention periods that are too short.
+func commonConstraints(p Params) []constraint {
+	return []constraint{
+		{
+			p.Deadline > 0 && p.Margin > 0 && p.KeyWindow > 0 && p.QueueWindow > 0 &&
+				p.Visibility > 0 && p.RelayLease > 0,
+			"deadline, margin, key_window, queue_window, visibility and relay_lease > 0",
+		},
+		{
+			p.KeyWindow >= p.Deadline+p.Margin,
+			"deadline + margin ≤ key_window: the service's minimum retention",
+		},
 		{p.KeyMemory > time.Hour+p.Deadline+p.Margin, "key_memory > 1 h + deadline + margin"},
 	}
 }
 
-// judge compares what came out with what must come out.
-func (s scenario) judge(p Params, r *Result) {
+// verify evaluates the branch's expectations and stores them in r.
+func (s scenario) verify(p Params, r *Result) {
 	var c checks
 	s.expect(p, r, &c)
 	r.Checks, r.OK = c, len(c) > 0

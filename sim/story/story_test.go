@@ -8,8 +8,8 @@ import (
 	"github.com/retryproof/retryproof/sim/story"
 )
 
-// play runs a branch and reports every expectation that did not come out.
-func play(t *testing.T, id string, set ...string) story.Result {
+// run runs a branch and reports every failed expectation.
+func run(t *testing.T, id string, set ...string) story.Result {
 	t.Helper()
 	r, err := story.Run(id, set...)
 	if err != nil {
@@ -23,12 +23,12 @@ func play(t *testing.T, id string, set ...string) story.Result {
 	return r
 }
 
-func TestEveryBranchComesOut(t *testing.T) {
+func TestRun_EveryBranchPasses(t *testing.T) {
 	t.Parallel()
 	for _, b := range story.List() {
 		t.Run(b.ID, func(t *testing.T) {
 			t.Parallel()
-			r := play(t, b.ID)
+			r := run(t, b.ID)
 			if !r.OK || len(r.Checks) == 0 {
 				t.Errorf("ok: got %v with %d expectations", r.OK, len(r.Checks))
 			}
@@ -36,12 +36,13 @@ func TestEveryBranchComesOut(t *testing.T) {
 	}
 }
 
-func TestASeedHasOneHash(t *testing.T) {
+func TestRunAll_Deterministic(t *testing.T) {
 	t.Parallel()
 	first, _, err := story.RunAll()
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	second, _, err := story.RunAll()
 	if err != nil {
 		t.Fatal(err)
@@ -53,11 +54,18 @@ func TestASeedHasOneHash(t *testing.T) {
 	}
 }
 
-func TestMisuseListsWhatThereIs(t *testing.T) {
+func TestRun_InvalidInputListsAlternatives(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct{ id, set, want string }{
-		{"nothing", "", "main"}, {"main", "size=3", "amount"}, {"main", "deadline=5d", "ms, s, min, h"}, {"main", "deadline", "name=value"},
-		{"main", "amount=3.5", "integer"}, {"main", "amount=0", "50 to"}, {"main", "balance=-1", "0 to"}, {"main", "deadline=-1", "seconds"}, {"main", "deadline=NaN", "ms, s, min, h"},
+		{"nothing", "", "main"},
+		{"main", "size=3", "amount"},
+		{"main", "deadline=5d", "ms, s, min, h"},
+		{"main", "deadline", "name=value"},
+		{"main", "amount=3.5", "integer"},
+		{"main", "amount=0", "50 to"},
+		{"main", "balance=-1", "0 to"},
+		{"main", "deadline=-1", "seconds"},
+		{"main", "deadline=NaN", "ms, s, min, h"},
 		{"main", "network=2", "network < copy_at"},
 	} {
 		var set []string
@@ -67,7 +75,7 @@ func TestMisuseListsWhatThereIs(t *testing.T) {
 		_, err := story.Run(c.id, set...)
 		var misuse *story.MisuseError
 		if !errors.As(err, &misuse) || !strings.Contains(misuse.What, c.want) {
-			t.Errorf("%s %s: got %v, want misuse that names %q", c.id, c.set, err, c.want)
+			t.Errorf("%s %s: got %v, want a *MisuseError that mentions %q", c.id, c.set, err, c.want)
 		}
 	}
 }

@@ -13,7 +13,7 @@ import (
 	"github.com/retryproof/retryproof/store/memory"
 )
 
-// change is a final state that a payment has reached: what the ledger's change stream gives.
+// change is a record of the ledger's change stream: a payment has reached a final state.
 type change struct {
 	ID, Merchant string
 	Amount       int64
@@ -21,7 +21,7 @@ type change struct {
 	At           time.Duration
 }
 
-// turnover is what a merchant's payments come to.
+// turnover is the sum of a merchant's payments.
 type turnover struct {
 	merchant string
 	total    int64
@@ -34,7 +34,8 @@ var turnovers = stream.NewTables("turnovers", func(t *turnover, c *store.Columns
 	store.Int(c, "total", &t.total)
 })
 
-// turnoversJob counts payments. Version 1 counts declined ones, too.
+// turnoversJob sums payments by merchant. Version 1 has a bug: it includes declined
+// payments.
 func turnoversJob(version int) stream.Program[turnover, change] {
 	return stream.Program[turnover, change]{
 		Tables: turnovers,
@@ -48,31 +49,36 @@ func turnoversJob(version int) stream.Program[turnover, change] {
 	}
 }
 
-// totals is a stream job with its sink.
+// totals is a stream job together with its source and sink.
 type totals struct {
 	st *stage
-	// rule is what the job lacks, "" for nothing.
+	// rule is the disabled safeguard, or empty for the correct job.
 	rule string
 	db   store.DB
 	job  *stream.Job[turnover, change]
-	// version is the job's, from 1; next is the change that it reads next, and copies are changes that come again.
+	// version counts from 1. next indexes the next change, and copies are pending
+	// duplicates.
 	version, next int
 	copies        []change
-	// ready is when the stream gives something again after a restart.
+	// ready is when the source resumes after a restart.
 	ready time.Duration
-	// seen is a cache outside of the job; nil without one.
-	seen map[string]bool
-	said string
-	sink map[string]int64
+	// seen, if non-nil, is an external deduplication cache that a restore does not rewind.
+	seen      map[string]bool
+	lastShown string
+	sink      map[string]int64
 }
 
-// newTotals returns the job of the branch, and beside it the one that lacks a rule, if the branch is about that.
+// newTotals creates the correct stream job and, if the branch has one, its mutant.
 func (st *stage) newTotals() {
-	st.changes = append([]change{{ID: "the opening balance", Merchant: merchant, Amount: st.p.Opening, Succeeded: true}}, st.changes...)
+	st.changes = append([]change{
+		{ID: "the opening balance", Merchant: merchant, Amount: st.p.Opening, Succeeded: true},
+	},
+		st.changes...)
 	st.totals = []*totals{{st: st}}
-	if rule := st.setting.sink; rule != "" {
+	if rule := st.env.streamMutant; rule != "" {
 		st.totals = append(st.totals, &totals{st: st, rule: rule})
 	}
+
 	for _, t := range st.totals {
 		mem := memory.NewFrom(sim.SameLedger{})
 		if t.db = mem; t.rule != "" {
@@ -89,38 +95,50 @@ func (t *totals) start() {
 	t.version++
 	p, d := t.st.w.Enter("stream job")
 	var err error
-	t.job, err = stream.New(t.db, t, turnoversJob(t.version), stream.Config{Horizon: t.st.p.Horizon, CheckpointEvery: t.st.p.CheckpointEvery,
-		Lease: 2*t.st.p.CheckpointEvery + time.Second, SingleProcess: true, Clock: p.Clock(), Rand: d.Rand, Observe: t.observed})
-	t.st.note(err)
+	t.job, err = stream.New(t.db, t, turnoversJob(t.version), stream.Config{
+		Horizon:         t.st.p.Horizon,
+		CheckpointEvery: t.st.p.CheckpointEvery,
+		Lease:           2*t.st.p.CheckpointEvery + time.Second,
+		Alone:           true,
+		Clock:           p.Clock(),
+		Rand:            d.Rand,
+		Observe:         t.observed,
+	})
+	t.st.recordErr(err)
 }
 
-// say tells what the job of interest does: the one that lacks a rule, if there is one.
-func (t *totals) say(where, op, what string) {
+// addLine adds a timeline line. If the branch has a mutant job, only that job is narrated.
+func (t *totals) addLine(where, op, what string) {
 	if t == t.st.totals[len(t.st.totals)-1] {
-		t.st.say(where, op, op, what)
+		t.st.addLine(where, op, op, what)
 	}
 }
 
 func (t *totals) observed(what, id string) {
-	t.say("stream job", what, "a copy of "+id+map[string]string{stream.ObservedDuplicate: " is known: not counted again", stream.ObservedLate: " is too late: its merchant waits for a recount"}[what])
+	t.addLine("stream job", what,
+		"a duplicate of "+id+
+			map[string]string{
+				stream.ObservedRepeat: " is detected and not counted",
+				stream.ObservedLate:   " is too late: its merchant is queued for a recount",
+			}[what])
 }
 
-// look lets the job read what there is, and writes down what the sink shows then.
-func (t *totals) look(tag string) {
+// poll runs the job once and records the contents of the sink under tag.
+func (t *totals) poll(tag string) {
 	_, err := t.job.RunOnce(background)
-	t.st.note(err)
+	t.st.recordErr(err)
 	now := t.shown()
-	if now != t.said {
-		t.said = now
-		t.say("sink", "sink", now)
+	if now != t.lastShown {
+		t.lastShown = now
+		t.addLine("sink", "sink", now)
 	}
 	if t.rule != "" {
 		tag += ", without " + t.rule
 	}
-	t.st.end(tag, now)
+	t.st.setFinal(tag, now)
 }
 
-// shown is the sink as readers see it. One that commits with the checkpoints shows what they have.
+// shown formats the sink as readers see it. A transactional sink shows the last checkpoint.
 func (t *totals) shown() string {
 	var all []string
 	t.sink = map[string]int64{}
@@ -129,51 +147,56 @@ func (t *totals) shown() string {
 		all = append(all, r.merchant+" "+amount(r.total))
 		return true
 	}
-	if t.st.setting.commits {
-		t.st.note(t.job.Each(background, add))
+	if t.st.env.transactionalSink {
+		t.st.recordErr(t.job.Each(background, add))
 	} else {
-		t.st.note(turnovers.Each(background, t.db, "main", nil, nil, add))
+		t.st.recordErr(turnovers.Each(background, t.db, "main", nil, nil, add))
 	}
+
 	return strings.Join(all, ", ")
 }
 
-// Seek implements stream.Source. What follows comes a moment later.
+// Seek implements stream.Source. After a restart, reading resumes one pollDelay later.
 func (t *totals) Seek(_ context.Context, at stream.Position) error {
 	t.next, _ = strconv.Atoi(string(at)) // "" is the beginning
 	if t.version > 1 {
-		t.ready = t.st.w.Now() + moment
+		t.ready = t.st.w.Now() + pollDelay
 	}
-	if t.st.setting.older {
+	if t.st.env.rewindSource {
 		t.next = 0
 	}
 	return nil
 }
 
-// Read implements stream.Source: changes, copies of changes, and a heartbeat behind them.
+// Read implements stream.Source. It returns duplicates, new changes and a heartbeat.
 func (t *totals) Read(_ context.Context, _ int) ([]stream.Event[change], stream.Position, error) {
 	now := t.st.w.Now()
 	if now < t.ready {
 		return nil, stream.Position(strconv.Itoa(t.next)), nil
 	}
+
 	var out []stream.Event[change]
-	give := func(c change) {
+	emit := func(c change) {
 		if t.seen[c.ID] {
-			t.say("stream job", "cache", "the cache knows "+c.ID+": dropped")
+			t.addLine("stream job", "cache", "the cache already contains "+c.ID+": dropped")
 			return
 		}
 		if t.seen != nil {
 			t.seen[c.ID] = true
 		}
-		t.say("stream job", "read", fmt.Sprintf("reads %s: %s, %s", c.ID, c.Merchant, amount(c.Amount)))
+		t.addLine("stream job", "read",
+			fmt.Sprintf("reads %s: %s, %s", c.ID, c.Merchant, amount(c.Amount)))
 		out = append(out, stream.Event[change]{ID: c.ID, At: sim.Epoch.Add(c.At), Data: c})
 	}
 	for _, c := range t.copies {
-		give(c)
+		emit(c)
 	}
+
 	t.copies = nil
 	for ; t.next < len(t.st.changes) && t.st.changes[t.next].At+t.st.p.StreamDelay <= now; t.next++ {
-		give(t.st.changes[t.next])
+		emit(t.st.changes[t.next])
 	}
+
 	out = append(out, stream.Event[change]{At: sim.Epoch.Add(now - t.st.p.StreamDelay)})
 	return out, stream.Position(strconv.Itoa(t.next)), nil
 }

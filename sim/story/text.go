@@ -10,23 +10,24 @@ import (
 	"unicode/utf8"
 )
 
-// Text writes the branch for people: what happened to whom and when, what
-// everybody held, what the buyer was told, and every expectation.
+// Text writes a human-readable report: the timeline, snapshots, responses, totals and
+// expectations.
 func (r *Result) Text(out io.Writer) {
 	w := &writer{out: out}
 	w.line("%s — %s", r.ID, r.Title)
-	w.line("%s", r.Moral)
+	w.line("%s", r.Lesson)
 	if changed := r.params.changed(); changed != "" {
 		w.line("With %s.", changed)
 	}
+
 	r.timeline(w)
-	r.ways(w)
+	r.variants(w)
 	r.snapshots(w)
-	r.replies(w)
+	r.responseTable(w)
 	r.count(w)
-	r.chain(w)
+	r.idTable(w)
 	w.line("")
-	w.line("Expectations, computed from the parameters ([G]: the reference gives it)")
+	w.line("Expectations, computed from the parameters ([G]: prescribed by the reference scenario)")
 	for _, c := range r.Checks {
 		mark, kind := "✓", "   "
 		if c.Given {
@@ -38,17 +39,17 @@ func (r *Result) Text(out io.Writer) {
 			w.line("  ✗ %s %s: %s — expected %s", kind, c.What, c.Got, c.Want)
 		}
 	}
+
 	w.line("")
 }
 
 type writer struct{ out io.Writer }
 
 func (w *writer) line(format string, args ...any) {
-	_, _ = io.WriteString(w.out, strings.TrimRight(fmt.Sprintf(format, args...), " ")+"\n") // nobody is left to tell
+	_, _ = io.WriteString(w.out, strings.TrimRight(fmt.Sprintf(format, args...), " ")+"\n") // best effort
 }
 
-// timeline writes a column per actor. The heading is a staircase, so that the
-// columns can be narrow.
+// timeline writes one column per actor. Headings are staggered to keep the columns narrow.
 func (r *Result) timeline(w *writer) {
 	if len(r.lines) == 0 {
 		return
@@ -58,12 +59,14 @@ func (r *Result) timeline(w *writer) {
 	for i, lane := range r.lanes {
 		w.line("%s%s%s", margin, strings.Repeat("│ ", i), lane)
 	}
+
 	last := 0
 	for _, l := range r.lines {
 		n := ""
 		if l.N != last {
 			n, last = fmt.Sprint(l.N), l.N
 		}
+
 		var b strings.Builder
 		for _, lane := range r.lanes {
 			if lane == l.Where {
@@ -72,11 +75,12 @@ func (r *Result) timeline(w *writer) {
 				b.WriteString("│ ")
 			}
 		}
+
 		w.line("  %2s %9s  %s %-9s %s", n, l.At, b.String(), l.Where, l.What)
 	}
 }
 
-// snapshots writes a column per snapshot.
+// snapshots writes a table with one column per snapshot.
 func (r *Result) snapshots(w *writer) {
 	if len(r.Snapshots) == 0 {
 		return
@@ -92,45 +96,58 @@ func (r *Result) snapshots(w *writer) {
 		{"ledger", func(s *Snapshot) string { return s.Ledger }},
 		{"key record", func(s *Snapshot) string { return s.KeyRecord.State }},
 		{"  holds", func(s *Snapshot) string { return s.KeyRecord.Holds }},
-		{"  ends", func(s *Snapshot) string {
+		{"  expires", func(s *Snapshot) string {
 			return map[bool]string{true: (s.KeyRecord.Until + s.KeyRecord.ExpiresAt).String()}[s.KeyRecord.Until+s.KeyRecord.ExpiresAt > 0]
 		}},
-		{"charges", func(s *Snapshot) string { return fmt.Sprintf("%d, %s", s.Charges, dollars(s.ChargedTotal)) }},
+		{
+			"charges",
+			func(s *Snapshot) string { return fmt.Sprintf("%d, %s", s.Charges, dollars(s.ChargedTotal)) },
+		},
 		{"PSP requests", func(s *Snapshot) string { return fmt.Sprint(s.PSPRequests) }},
 		{"outbox rows", func(s *Snapshot) string { return fmt.Sprint(s.OutboxRows) }},
-		{"sends/messages", func(s *Snapshot) string { return fmt.Sprintf("%d/%d", s.Queue.Sends, s.Queue.Stored) }},
+		{
+			"sends/messages",
+			func(s *Snapshot) string { return fmt.Sprintf("%d/%d", s.Queue.Sends, s.Queue.Stored) },
+		},
 		{"m1", func(s *Snapshot) string { return amount(s.Balances[merchant]) }},
-		{"intent", func(s *Snapshot) string { return s.Intent }},
-		{"shown/alerts", func(s *Snapshot) string { return fmt.Sprintf("%d/%d", s.Notifications.Shown, s.Notifications.Alerts) }},
-		{"phone knows", func(s *Snapshot) string { return s.PhoneKnows }},
+		{"notification", func(s *Snapshot) string { return s.Intent }},
+		{
+			"shown/alerts",
+			func(s *Snapshot) string {
+				return fmt.Sprintf("%d/%d", s.Notifications.Shown, s.Notifications.Alerts)
+			},
+		},
+		{"last response", func(s *Snapshot) string { return s.LastResponse }},
 	}
 	w.line("")
 	text := fmt.Sprintf("  %-15s", "Snapshots")
 	for _, name := range names {
-		text += fmt.Sprintf(" %-16s", name)
+		text += fmt.Sprintf(" %-17s", name)
 	}
+
 	w.line("%s", text)
 	for _, row := range rows {
 		text := fmt.Sprintf("  %-15s", row.name)
 		for _, name := range names {
-			text += fmt.Sprintf(" %-16s", row.of(r.Snapshots[name]))
+			text += fmt.Sprintf(" %-17s", row.of(r.Snapshots[name]))
 		}
 		w.line("%s", text)
 	}
 }
 
-func (r *Result) replies(w *writer) {
-	if len(r.Answers) == 0 {
+func (r *Result) responseTable(w *writer) {
+	if len(r.Responses) == 0 {
 		return
 	}
 	w.line("")
-	w.line("  Answers")
+	w.line("  Responses")
 	width := 5
-	for _, a := range r.Answers {
+	for _, a := range r.Responses {
 		width = max(width, utf8.RuneCountInString(a.Request))
 	}
-	for _, a := range r.Answers {
-		text := a.told()
+
+	for _, a := range r.Responses {
+		text := a.summary()
 		if a.From != "" {
 			text += ", from the " + a.From
 		}
@@ -143,55 +160,63 @@ func (r *Result) replies(w *writer) {
 
 func (r *Result) count(w *writer) {
 	w.line("")
-	for i, e := range r.Ends {
+	for i, e := range r.Finals {
 		if i == 0 {
-			w.line("  At the end")
+			w.line("  Final state")
 		}
-		w.line("    %s: %s", e.Of, e.Is)
+		w.line("    %s: %s", e.Name, e.Value)
 	}
-	if len(r.Ways) > 0 || len(r.Ends) > 0 && len(r.Charges) == 0 && len(r.Payments) == 0 {
+
+	if len(r.Variants) > 0 || len(r.Finals) > 0 && len(r.Charges) == 0 && len(r.Payments) == 0 {
 		return
 	}
+
 	credits, debits := int64(0), ""
 	for _, c := range r.Credits {
 		if credits++; c.Amount < 0 {
 			credits, debits = credits-1, ", 1 debit"
 		}
 	}
-	w.line("  Final count: %d %s, %s; %d %s%s; m1 %s; %d shown, %d %s; auditor: %s", len(r.Charges), plural(int64(len(r.Charges)), "charge"), dollars(r.ChargedTotal),
-		credits, plural(credits, "credit"), debits, amount(r.Balances[merchant]), r.Notifications.Shown, r.Notifications.Alerts, plural(r.Notifications.Alerts, "alert"), r.Harm)
+
+	w.line("  Totals: %d %s, %s; %d %s%s; m1 %s; %d shown, %d %s; violation: %s", len(r.Charges),
+		plural(int64(len(r.Charges)), "charge"), dollars(r.ChargedTotal),
+		credits, plural(credits, "credit"), debits, amount(r.Balances[merchant]),
+		r.Notifications.Shown, r.Notifications.Alerts, plural(r.Notifications.Alerts, "alert"),
+		r.Violation)
 	w.line("    charges: %s", chargeList(r.Charges))
 	w.line("    credits: %s", creditList(r.Credits))
 	for _, f := range r.Refunds {
-		w.line("    refund %s: %s; at the PSP %s (%s) %s at %s, asked %d times", f.ID, f.State, f.PSPID, f.Key, amount(f.Amount), f.At, f.Requests)
+		w.line("    refund %s: %s; at the PSP %s (%s) %s at %s, requested %d times", f.ID, f.State,
+			f.PSPID, f.Key, amount(f.Amount), f.At, f.Requests)
 	}
 }
 
-// chain writes what the story's names stand for.
-func (r *Result) chain(w *writer) {
+// idTable writes the real ID of each display name.
+func (r *Result) idTable(w *writer) {
 	if len(r.IDs) < 2 {
 		return
 	}
 	w.line("")
-	w.line("  Names")
+	w.line("  IDs")
 	for _, n := range r.IDs {
 		w.line("    %-13s %s", n.Name, n.ID)
 	}
 }
 
-// ways writes the designs side by side.
-func (r *Result) ways(w *writer) {
-	if len(r.Ways) == 0 {
+// variants writes the comparison table.
+func (r *Result) variants(w *writer) {
+	if len(r.Variants) == 0 {
 		return
 	}
 	w.line("")
-	w.line("  %-44s %-8s %-9s %-30s %s", "approach", "charges", "charged", "the buyer is told", "why")
-	for _, way := range r.Ways {
-		w.line("  %-44s %-8d %-9s %-30s %s", way.Approach, len(way.Charges), dollars(way.ChargedTotal), way.Told, way.Why)
+	w.line("  %-44s %-8s %-9s %-30s %s", "approach", "charges", "charged", "last response", "why")
+	for _, variant := range r.Variants {
+		w.line("  %-44s %-8d %-9s %-30s %s", variant.Approach, len(variant.Charges),
+			dollars(variant.ChargedTotal), variant.LastResponse, variant.Why)
 	}
 }
 
-// changed lists the parameters that differ from the main line's.
+// changed lists the parameters that differ from the defaults of the main branch.
 func (p Params) changed() string {
 	var out []string
 	for _, f := range p.fields() {
@@ -202,21 +227,25 @@ func (p Params) changed() string {
 	return strings.Join(out, ", ")
 }
 
-// Summary writes one line per branch, and how many values were checked.
+// Summary writes one line per branch, followed by the number of expectations checked.
 func Summary(out io.Writer, results []Result) {
 	w := &writer{out: out}
-	w.line("%-16s %-4s %-7s %-9s %-8s %-7s %-7s %s", "branch", "ok", "charges", "charged", "m1", "shown", "alerts", "what it shows")
+	w.line("%-16s %-4s %-7s %-9s %-8s %-7s %-7s %s", "branch", "ok", "charges", "charged", "m1",
+		"shown", "alerts", "scenario")
 	given, met, all := 0, 0, 0
 	for _, r := range results {
 		mark := "✓"
 		if !r.OK {
 			mark = "✗"
 		}
+
 		m1 := amount(r.Balances[merchant])
 		if len(r.Payments) == 0 && r.Balances[merchant] == 0 {
-			m1 = "–" // no merchant has a part in it
+			m1 = "–" // the branch has no merchant
 		}
-		w.line("%-16s %-4s %-7d %-9s %-8s %-7d %-7d %s", r.ID, mark, len(r.Charges), dollars(r.ChargedTotal), m1, r.Notifications.Shown, r.Notifications.Alerts, r.Title)
+
+		w.line("%-16s %-4s %-7d %-9s %-8s %-7d %-7d %s", r.ID, mark, len(r.Charges),
+			dollars(r.ChargedTotal), m1, r.Notifications.Shown, r.Notifications.Alerts, r.Title)
 		for _, c := range r.Checks {
 			all++
 			if c.Given {
@@ -227,6 +256,8 @@ func Summary(out io.Writer, results []Result) {
 			}
 		}
 	}
+
 	w.line("")
-	w.line("%d branches; %d of %d [G] values came out; %d expectations in all.", len(results), met, given, all)
+	w.line("%d branches; %d of %d [G] values match; %d expectations in total.", len(results), met,
+		given, all)
 }

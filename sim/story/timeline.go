@@ -9,43 +9,56 @@ import (
 	"github.com/retryproof/retryproof/sim"
 )
 
-// Line is one line of the timeline. An event may join several.
+// Line is one line of the timeline. An [Event] consists of one or more lines.
 type Line struct {
 	// N is the number of the line's event.
 	N     int     `json:"n"`
 	At    Seconds `json:"at"`
 	Where string  `json:"where"`
-	// Tag names the step that the line belongs to: a request, "relay 1"; empty when
-	// nobody's.
+	// Tag is the step that the line belongs to, such as "A1" or "relay 1". It may be empty.
 	Tag string `json:"tag"`
-	// Op is the kind of the line: "tap", "claim", "charge", "lost", "answer".
+	// Op is the machine-readable kind of the line, such as "claim", "charge" or "lost".
 	Op   string `json:"op"`
 	What string `json:"what"`
-	// place is that in the trace, to order lines of one moment.
+	// place is the position in the trace, which orders simultaneous lines.
 	place int
 }
 
-// Timeline returns the columns of the timeline, from the tap to the screen, and
-// its lines in their order. Both are empty when the branch plays several designs.
+// Timeline returns the actors in column order and the lines in chronological order. Both are
+// empty for a branch that compares several designs.
 func (r *Result) Timeline() (actors []string, lines []Line) {
 	return append([]string{}, r.lanes...), append([]Line{}, r.lines...)
 }
 
-// lanes are the columns of the timeline, from the tap to the screen.
-var lanes = []string{"phone", "network", "api-1", "api-2", "keys", "ledger", "PSP", "resolver", "webhook", "relay", "log", "queue", "w1", "w2", "screen", "billing", "cache", "post", "mailbox", "saga log", "airline", "twin",
-	"stream job", "sink", "recount", "clerk", "api R2", "keys R2", "ledger R2", "resolver R2", "relay R2", "queue R2", "w R2"}
+// lanes lists all timeline columns in display order.
+var lanes = []string{"phone", "network", "api-1", "api-2", "keys", "ledger", "PSP", "resolver",
+	"webhook", "relay", "log", "queue", "w1", "w2", "screen", "billing", "cache", "post", "mailbox",
+	"saga log", "airline", "naive",
+	"stream job", "sink", "recount", "operator", "api R2", "keys R2", "ledger R2", "resolver R2",
+	"relay R2", "queue R2", "w R2"}
 
-// say notes a line now.
-func (st *stage) say(where, tag, op, what string) { st.sayAt(st.w.Trace().Len(), where, tag, op, what) }
-
-func (st *stage) sayAt(place int, where, tag, op, what string) {
-	st.lines = append(st.lines, Line{At: st.now(), place: 2*place + 1, Where: st.placed(where), Tag: tag, Op: op, What: what})
+// addLine adds a timeline line at the current time.
+func (st *stage) addLine(where, tag, op, what string) {
+	st.addLineAt(st.w.Trace().Len(), where, tag, op, what)
 }
 
-// narrate orders the lines, adds what only the trace knows, and numbers them.
+func (st *stage) addLineAt(place int, where, tag, op, what string) {
+	st.lines = append(st.lines, Line{
+		At:    st.now(),
+		place: 2*place + 1,
+		Where: st.laneFor(where),
+		Tag:   tag,
+		Op:    op,
+		What:  what,
+	})
+}
+
+// narrate completes, sorts and numbers the timeline, and stores it in r.
 func (st *stage) narrate(r *Result) {
 	st.collect()
-	slices.SortStableFunc(st.lines, func(a, b Line) int { return cmp.Or(cmp.Compare(a.At, b.At), cmp.Compare(a.place, b.place)) })
+	slices.SortStableFunc(st.lines, func(a, b Line) int {
+		return cmp.Or(cmp.Compare(a.At, b.At), cmp.Compare(a.place, b.place))
+	})
 	st.number()
 	r.lines = st.lines
 	r.Events = st.events()
@@ -56,8 +69,8 @@ func (st *stage) narrate(r *Result) {
 	}
 }
 
-// collect turns what happened since the last time into lines, while it is known
-// which step every process is in.
+// collect converts new trace events to lines. It must run before the next step begins, while
+// each process's tag is still current.
 func (st *stage) collect() {
 	events := st.w.Trace().Events
 	for _, e := range events[st.collected:] {
@@ -73,19 +86,19 @@ func (st *stage) fromTrace(e sim.Event) (Line, bool) { //nolint:gocyclo // a cas
 	l := Line{At: Seconds(e.At), place: 2 * e.N, Where: e.Where, Tag: st.tagOf(e.Where)}
 	switch {
 	case e.What == "boot" && e.At > 0 && strings.HasPrefix(e.Where, "api"):
-		l.Op, l.What = "boot", "starts again"
+		l.Op, l.What = "boot", "restarts"
 	case e.How == "crash":
-		l.Op, l.What = "crash", "dies"
-	case e.What == "pause" && st.setting.twoKeys:
+		l.Op, l.What = "crash", "crashes"
+	case e.What == "pause" && st.env.twoKeys:
 		return Line{}, false // A1 is handed over
 	case e.What == "pause":
 		l.Op, l.What = "pause", "stands still for "+e.How
 	case e.Where == "psp" && e.What == "psp charge" && e.How == "ok":
 		l.Where = "PSP"
-		l.Op, l.What = st.charged(e.At)
+		l.Op, l.What = st.describeCharge(e.At)
 	case e.Where == "psp" && e.What == "psp refund" && e.How == "ok":
 		l.Where = "PSP"
-		l.Op, l.What = st.refunded(e.At)
+		l.Op, l.What = st.describeRefund(e.At)
 	case e.Where == "psp" && e.How == "answer lost":
 		l.Where, l.Op, l.At, l.What = "network", "lost", Seconds(e.At+st.p.PSPLatency), "the PSP's reply, due now, is lost"
 	case e.How == "gave up" && e.What == "psp find refunds":
@@ -103,11 +116,12 @@ func (st *stage) fromTrace(e sim.Event) (Line, bool) { //nolint:gocyclo // a cas
 	default:
 		return Line{}, false
 	}
+
 	return l, true
 }
 
-// charged says what the processor did at a moment.
-func (st *stage) charged(at time.Duration) (op, what string) {
+// describeCharge describes how the provider handled the charge request at the given time.
+func (st *stage) describeCharge(at time.Duration) (op, what string) {
 	for _, c := range st.charges() {
 		if c.At == Seconds(at) {
 			if c.Key == "" {
@@ -116,19 +130,21 @@ func (st *stage) charged(at time.Duration) (op, what string) {
 			return "charge", "charges " + c.ID + ", " + amount(c.Amount) + ", key " + c.Key
 		}
 	}
-	if len(st.charges()) == 0 || st.spoiled {
-		st.spoiled = false
+
+	if len(st.charges()) == 0 || st.declineNext {
+		st.declineNext = false
 		st.declined++
 		if st.declined == 1 {
 			return "decline", "declines the card"
 		}
-		return "decline", "knows the key: declines again, charges nothing"
+		return "decline", "duplicate key: replays the decline, no charge"
 	}
-	return "replay", "knows the key: replays its answer, charges nothing"
+
+	return "replay", "duplicate key: replays its response, no new charge"
 }
 
-// number gives lines the numbers of the story's events. A line that no rule
-// selects belongs to the event before it; without rules each line is an event.
+// number assigns event numbers to lines. A line that matches no rule joins the preceding
+// event. Without rules, every line is a separate event.
 func (st *stage) number() {
 	current := 1
 	for i, l := range st.lines {
@@ -136,7 +152,8 @@ func (st *stage) number() {
 			current = i + 1
 		}
 		for _, rule := range st.s.numbers {
-			if (rule.tag == "" || rule.tag == l.Tag) && (rule.ops == nil || slices.Contains(rule.ops, l.Op)) {
+			if (rule.tag == "" || rule.tag == l.Tag) &&
+				(rule.ops == nil || slices.Contains(rule.ops, l.Op)) {
 				current = rule.n
 				break
 			}
@@ -145,7 +162,7 @@ func (st *stage) number() {
 	}
 }
 
-// events joins the lines of one number.
+// events merges lines that share an event number.
 func (st *stage) events() []Event {
 	out := []Event{}
 	for _, l := range st.lines {
@@ -162,11 +179,12 @@ func (st *stage) events() []Event {
 		}
 		out[i].What += "; " + l.text(out[i].Where)
 	}
+
 	slices.SortStableFunc(out, func(a, b Event) int { return cmp.Compare(a.N, b.N) })
 	return out
 }
 
-// text is the line, with its place when that is not the event's.
+// text returns the line's description, prefixed with its actor if that differs from where.
 func (l Line) text(where string) string {
 	if l.Where == where || strings.HasPrefix(l.What, l.Where) {
 		return l.What

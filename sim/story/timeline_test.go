@@ -8,12 +8,13 @@ import (
 	"time"
 )
 
-func TestTheTimelineTellsWhatTheEventsTell(t *testing.T) {
+func TestTimeline_CoversEveryEvent(t *testing.T) {
 	t.Parallel()
 	r, err := Run("main")
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	actors, lines := r.Timeline()
 	seen := map[int]bool{}
 	for _, l := range lines {
@@ -22,38 +23,43 @@ func TestTheTimelineTellsWhatTheEventsTell(t *testing.T) {
 			t.Errorf("got %+v, want a line with a column among %v", l, actors)
 		}
 	}
+
 	for _, e := range r.Events {
 		if !seen[e.N] {
 			t.Errorf("no line belongs to event %d", e.N)
 		}
 	}
 	if !slices.IsSortedFunc(lines, func(a, b Line) int { return cmp.Compare(a.At, b.At) }) {
-		t.Error("the lines are not in the order of time")
+		t.Error("lines are not in chronological order")
 	}
 }
 
-func TestABranchHasConstantsOfItsOwn(t *testing.T) {
+func TestParametersOf_AppliesBranchDefaults(t *testing.T) {
 	t.Parallel()
 	value := func(id string) string {
 		list, err := ParametersOf(id)
 		if err != nil {
 			t.Fatal(err)
 		}
-		return list[slices.IndexFunc(list, func(p Parameter) bool { return p.Name == "webhook_at" })].Default
+		return list[slices.IndexFunc(list, func(p Parameter) bool {
+			return p.Name == "webhook_at"
+		})].Default
 	}
 	if got := value("main"); got != "12.5" {
 		t.Errorf("webhook_at of main = %s, want 12.5", got)
 	}
+
 	if got := value("W"); got != "10.5" {
 		t.Errorf("webhook_at of W = %s, want 10.5", got)
 	}
-	var wrong *MisuseError
-	if _, err := ParametersOf("nothing"); !errors.As(err, &wrong) {
+
+	var misuse *MisuseError
+	if _, err := ParametersOf("nothing"); !errors.As(err, &misuse) {
 		t.Errorf("got %v, want a *MisuseError", err)
 	}
 }
 
-func TestTheLongestTimeOfSettings(t *testing.T) {
+func TestLongest_ReturnsLargestDuration(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		set  []string
@@ -68,8 +74,9 @@ func TestTheLongestTimeOfSettings(t *testing.T) {
 			t.Errorf("%v: got %s, %v, %v, want %s, %v", c.set, name, got, err, c.name, c.want)
 		}
 	}
-	var wrong *MisuseError
-	if _, _, err := Longest("deadline=soon"); !errors.As(err, &wrong) {
+
+	var misuse *MisuseError
+	if _, _, err := Longest("deadline=soon"); !errors.As(err, &misuse) {
 		t.Errorf("got %v, want a *MisuseError", err)
 	}
 }

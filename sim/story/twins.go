@@ -12,8 +12,8 @@ import (
 	"github.com/retryproof/retryproof/sim"
 )
 
-// sendTwin changes what the relay sends; n counts its sends, over restarts.
-func sendTwin(change func(m queue.Message, n int) queue.Message) sim.Mutant {
+// sendMutant rewrites the relay's messages. n counts sends across restarts, from 1.
+func sendMutant(change func(m queue.Message, n int) queue.Message) sim.Mutant {
 	n := 0
 	return sim.Mutant{Deps: func(l *sim.Life) { l.Queue = changedSends{l.Queue, change, &n} }}
 }
@@ -29,17 +29,17 @@ func (c changedSends) Send(ctx context.Context, m queue.Message) error {
 	return c.Queue.Send(ctx, c.change(m, *c.n))
 }
 
-// countedBody puts the number of the attempt into the event's body.
+// countedBody adds the attempt number to the event body.
 func countedBody() sim.Mutant {
-	return sendTwin(func(m queue.Message, n int) queue.Message {
-		m.Body = fmt.Appendf(nil, `{"attempt":%d,%s`, n, m.Body[1:]) // our own event: an object
+	return sendMutant(func(m queue.Message, n int) queue.Message {
+		m.Body = fmt.Appendf(nil, `{"attempt":%d,%s`, n, m.Body[1:]) // the body is a JSON object
 		return m
 	})
 }
 
-// changedGroup sends every repeat in another group.
+// changedGroup sends every duplicate to a different message group.
 func changedGroup() sim.Mutant {
-	return sendTwin(func(m queue.Message, n int) queue.Message {
+	return sendMutant(func(m queue.Message, n int) queue.Message {
 		if n > 1 {
 			m.Group = fmt.Sprintf("%s, try %d", m.Group, n)
 		}
@@ -51,10 +51,14 @@ func changedGroup() sim.Mutant {
 // delivery.
 func unrecorded() sim.Mutant {
 	known := map[string]notify.Record{} // made of the message, every time again
-	return sim.Mutant{Rule: "intent-record", Instead: "a push on every delivery", Deps: func(l *sim.Life) {
-		l.Store.Inbox = withoutIntents{l.Store.Inbox, l.Store.Identity, known}
-		l.Store.Notify = alwaysPending{l.Store.Notify, known}
-	}}
+	return sim.Mutant{
+		Rule:    "intent-record",
+		Instead: "a push on every delivery",
+		Deps: func(l *sim.Life) {
+			l.Store.Inbox = withoutIntents{l.Store.Inbox, l.Store.Identity, known}
+			l.Store.Notify = alwaysPending{l.Store.Notify, known}
+		},
+	}
 }
 
 type withoutIntents struct {
@@ -84,11 +88,11 @@ func (a alwaysPending) Get(_ context.Context, k notify.Key) (*notify.Record, err
 
 func (alwaysPending) MarkSent(context.Context, notify.Key, time.Time) (bool, error) { return true, nil }
 
-// without is the twin of a rule of the explorer.
+// without returns the simulator's mutant that disables the named safeguard.
 func without(rule string) sim.Mutant {
 	t, err := sim.MutantOf(rule)
 	if err != nil {
-		panic(err) // the rules are fixed
+		panic(err) // the names are constants
 	}
 	return t
 }

@@ -1,13 +1,12 @@
-// Package topic is a model of an Apache Kafka topic: what its brokers do with producers
-// that repeat themselves, and what readers see of transactions. It is plain state, and
-// the time is an argument.
+// Package topic models an Apache Kafka topic: idempotent producers, transactions and
+// consumer isolation levels. It does no I/O and takes the current time as an argument.
 //
-// It promises what Kafka documents, and no more. A batch that its producer sends again with
-// the same sequence number is dropped, within one session. A record that is sent anew has a
-// number of its own and is another record, whatever it says: nobody looks into it.
+// The model gives only the guarantees that Kafka documents. A batch resent with the same
+// sequence number is dropped within one producer session. A record that the application
+// sends again gets a new sequence number and is stored again; contents are never compared.
 //
-// Source: kafka.apache.org/documentation, "Message Delivery Semantics", and the producer's
-// enable.idempotence, transactional.id and transaction.timeout.ms; KIP-98.
+// Sources: kafka.apache.org/documentation, "Message Delivery Semantics" and the producer
+// settings enable.idempotence, transactional.id and transaction.timeout.ms; KIP-98.
 package topic
 
 import (
@@ -18,51 +17,49 @@ import (
 	"github.com/retryproof/retryproof/queue"
 )
 
-// Isolation is a reader's isolation.level.
+// Isolation is a consumer's isolation.level.
 type Isolation int
 
 const (
-	// ReadUncommitted readers see every record, those of aborted transactions included.
-	// It is Kafka's default.
+	// ReadUncommitted returns every record, including aborted ones. It is Kafka's default.
 	ReadUncommitted Isolation = iota
-	// ReadCommitted readers see no record of an open or aborted transaction, and nothing
-	// that lies behind an open one.
+	// ReadCommitted skips aborted records and stops at the first open transaction.
 	ReadCommitted
 )
 
-// The brokers' refusals. None of them has written anything.
+// Broker errors. A call that returns one of them has written nothing.
 var (
-	// ErrFenced: a later session has the transactional id, or the transaction took too
-	// long and was aborted (INVALID_PRODUCER_EPOCH).
-	ErrFenced = errors.New("topic: another session has taken the producer's place")
-	// ErrOutOfOrder: a batch before this one is missing (OUT_OF_ORDER_SEQUENCE_NUMBER).
-	ErrOutOfOrder = errors.New("topic: the sequence number is not the next one")
-	// ErrNoTransaction: there is none to end, or it ended the other way (INVALID_TXN_STATE).
-	ErrNoTransaction = errors.New("topic: there is no such transaction")
+	// ErrFenced means that a newer session uses the transactional ID, or that the
+	// transaction timed out (INVALID_PRODUCER_EPOCH).
+	ErrFenced = errors.New("topic: producer fenced by a newer epoch")
+	// ErrOutOfOrder means that an earlier batch is missing (OUT_OF_ORDER_SEQUENCE_NUMBER).
+	ErrOutOfOrder = errors.New("topic: sequence number out of order")
+	// ErrNoTransaction means that no transaction was started, or that it already ended with
+	// the opposite outcome (INVALID_TXN_STATE).
+	ErrNoTransaction = errors.New("topic: no open transaction")
 )
 
-// Session is one life of a producer.
+// Session identifies a producer between two restarts.
 type Session struct {
-	// ProducerID is the broker's name of it. A transactional id keeps its own over
-	// restarts; without one, each session has a new one.
+	// ProducerID is assigned by the broker. It survives restarts only for a producer with a
+	// transactional ID.
 	ProducerID int
-	// Epoch counts the sessions of a transactional id, from 0.
+	// Epoch counts the sessions of a transactional ID, from 0.
 	Epoch int
 }
 
-// Record is a message with its place in a partition, and the session that wrote it.
+// Record is a message with its partition offset and the session that wrote it.
 type Record struct {
 	Offset  int
 	Session Session
 	queue.Message
 }
 
-// Topic is a topic with its partitions. Use [New] to make one. It is not safe for
-// concurrent use.
+// Topic is a partitioned log. Create one with [New]. It is not safe for concurrent use.
 type Topic struct {
 	timeout    time.Duration
 	partitions [][]entry
-	producers  []*producer // by their id
+	producers  []*producer // indexed by producer ID
 	named      map[string]int
 }
 
@@ -96,28 +93,32 @@ func New(partitions int, timeout time.Duration) *Topic {
 	return &Topic{timeout: timeout, partitions: make([][]entry, partitions), named: map[string]int{}}
 }
 
-// PartitionOf is where the messages of a group belong, so that they stay in order.
+// PartitionOf returns a message group's partition. Using one partition keeps the group in
+// order.
 func (t *Topic) PartitionOf(group string) int {
 	h := fnv.New32a()
 	_, _ = h.Write([]byte(group))
 	return int(h.Sum32() % uint32(len(t.partitions)))
 }
 
-// Partitions is how many there are.
+// Partitions returns the number of partitions.
 func (t *Topic) Partitions() int { return len(t.partitions) }
 
-// Open begins a producer's session. With a transactional id it fences the session before,
-// and aborts what that has left open; "" is an idempotent producer without transactions.
+// Open starts a producer session. With a transactional ID, it fences the previous session
+// and aborts its open transaction. An empty ID opens an idempotent, non-transactional
+// producer.
 func (t *Topic) Open(transactionalID string) Session {
 	id, known := t.named[transactionalID]
 	if !known {
 		id = len(t.producers)
-		t.producers = append(t.producers, &producer{transactional: transactionalID != "", next: make([]int, len(t.partitions))})
+		t.producers = append(t.producers,
+			&producer{transactional: transactionalID != "", next: make([]int, len(t.partitions))})
 		if transactionalID != "" {
 			t.named[transactionalID] = id
 		}
 		return Session{ProducerID: id}
 	}
+
 	p := t.producers[id]
 	p.fence()
 	return Session{ProducerID: id, Epoch: p.epoch}
@@ -132,14 +133,15 @@ func (p *producer) fence() {
 	clear(p.next)
 }
 
-// Append writes a message to the partition of its group. A sequence number that was
-// written before is a repeat: nothing is written, and there is no error. The first one of a
-// partition is 0. With a transactional id the first Append begins a transaction.
+// Append writes a message to its group's partition. Sequence numbers start at 0 in each
+// partition; a duplicate returns false and no error. For a transactional producer, Append
+// starts a transaction if none is open.
 func (t *Topic) Append(s Session, sequence int, m queue.Message, now time.Time) (written bool, err error) {
 	p, err := t.current(s, now)
 	if err != nil {
 		return false, err
 	}
+
 	at := t.PartitionOf(m.Group)
 	switch {
 	case sequence < p.next[at]:
@@ -147,6 +149,7 @@ func (t *Topic) Append(s Session, sequence int, m queue.Message, now time.Time) 
 	case sequence > p.next[at]:
 		return false, ErrOutOfOrder
 	}
+
 	p.next[at]++
 	e := entry{Record: Record{Offset: len(t.partitions[at]), Session: s, Message: m}}
 	if p.transactional {
@@ -155,15 +158,16 @@ func (t *Topic) Append(s Session, sequence int, m queue.Message, now time.Time) 
 		}
 		e.in = p.last
 	}
+
 	t.partitions[at] = append(t.partitions[at], e)
 	return true, nil
 }
 
-// Commit ends the session's transaction, so that readers see it. To commit again changes
-// nothing.
+// Commit makes the session's transaction visible to [ReadCommitted] consumers. It is
+// idempotent.
 func (t *Topic) Commit(s Session, now time.Time) error { return t.end(s, committed, now) }
 
-// Abort ends the session's transaction and hides it from readers of what is committed.
+// Abort ends the session's transaction and hides it from [ReadCommitted] consumers.
 func (t *Topic) Abort(s Session, now time.Time) error { return t.end(s, aborted, now) }
 
 func (t *Topic) end(s Session, how state, now time.Time) error {
@@ -178,7 +182,7 @@ func (t *Topic) end(s Session, how state, now time.Time) error {
 	return nil
 }
 
-// current returns the producer whose session it is.
+// current returns the session's producer, or ErrFenced if the session is stale.
 func (t *Topic) current(s Session, now time.Time) (*producer, error) {
 	t.expire(now)
 	if p := t.producers[s.ProducerID]; p.epoch == s.Epoch {
@@ -187,7 +191,7 @@ func (t *Topic) current(s Session, now time.Time) (*producer, error) {
 	return nil, ErrFenced
 }
 
-// expire aborts the transactions that have taken too long.
+// expire aborts transactions that have timed out.
 func (t *Topic) expire(now time.Time) {
 	for _, p := range t.producers {
 		if p.last != nil && p.last.state == open && now.Sub(p.last.began) >= t.timeout {
@@ -196,8 +200,8 @@ func (t *Topic) expire(now time.Time) {
 	}
 }
 
-// Read returns what a reader sees of a partition from an offset on, and the offset at which
-// it goes on.
+// Read returns the visible records of a partition starting at offset from, and the offset
+// for the next call.
 func (t *Topic) Read(partition, from int, level Isolation, now time.Time) (seen []Record, next int) {
 	t.expire(now)
 	for at := from; at < len(t.partitions[partition]); at++ {
@@ -212,5 +216,6 @@ func (t *Topic) Read(partition, from int, level Isolation, now time.Time) (seen 
 		}
 		seen = append(seen, e.Record)
 	}
+
 	return seen, len(t.partitions[partition])
 }

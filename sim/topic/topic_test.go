@@ -23,8 +23,8 @@ func write(t *testing.T, log *topic.Topic, s topic.Session, sequence int, id str
 	}
 }
 
-// sees checks what readers of a level see.
-func sees(t *testing.T, log *topic.Topic, level topic.Isolation, now time.Time, want ...string) {
+// expectRecords checks the records visible at an isolation level.
+func expectRecords(t *testing.T, log *topic.Topic, level topic.Isolation, now time.Time, want ...string) {
 	t.Helper()
 	records, _ := log.Read(0, 0, level, now)
 	var got []string
@@ -36,40 +36,41 @@ func sees(t *testing.T, log *topic.Topic, level topic.Isolation, now time.Time, 
 	}
 }
 
-func fails(t *testing.T, err, want error) {
+func expectError(t *testing.T, err, want error) {
 	t.Helper()
 	if !errors.Is(err, want) {
 		t.Errorf("got error %v, want %v", err, want)
 	}
 }
 
-func TestRepeatIsDroppedWithinItsSessionOnly(t *testing.T) {
+func TestAppend_DeduplicatesWithinSessionOnly(t *testing.T) {
 	t.Parallel()
 	log := topic.New(1, timeout)
 	first := log.Open("")
 	write(t, log, first, 0, "ev_7", true)
 	write(t, log, first, 0, "ev_7", false)
-	write(t, log, first, 1, "ev_7", true) // sent anew: nobody compares what it says
+	write(t, log, first, 1, "ev_7", true) // new sequence number; contents are not compared
 	second := log.Open("")
 	if second.ProducerID == first.ProducerID {
 		t.Errorf("the new session has the old producer's id %d", first.ProducerID)
 	}
+
 	write(t, log, second, 0, "ev_7", true)
-	write(t, log, first, 2, "ev_8", true) // without a transactional id nobody fences it
-	sees(t, log, topic.ReadCommitted, start, "ev_7", "ev_7", "ev_7", "ev_8")
+	write(t, log, first, 2, "ev_8", true) // only transactional producers are fenced
+	expectRecords(t, log, topic.ReadCommitted, start, "ev_7", "ev_7", "ev_7", "ev_8")
 }
 
-func TestMissingBatchIsNotSkipped(t *testing.T) {
+func TestAppend_RejectsSequenceGap(t *testing.T) {
 	t.Parallel()
 	log := topic.New(1, timeout)
 	s := log.Open("")
 	_, err := log.Append(s, 1, queue.Message{ID: "ev_8", Group: "m1"}, start)
-	fails(t, err, topic.ErrOutOfOrder)
+	expectError(t, err, topic.ErrOutOfOrder)
 	write(t, log, s, 0, "ev_7", true)
 	write(t, log, s, 1, "ev_8", true)
 }
 
-func TestSequenceNumbersArePerPartition(t *testing.T) {
+func TestAppend_SequenceIsPerPartition(t *testing.T) {
 	t.Parallel()
 	log := topic.New(2, timeout)
 	s := log.Open("")
@@ -79,16 +80,17 @@ func TestSequenceNumbersArePerPartition(t *testing.T) {
 		if at := log.PartitionOf(m.Group); !partitions[at] {
 			partitions[at] = true
 			if written, err := log.Append(s, 0, m, start); !written || err != nil {
-				t.Errorf("the first of partition %d: got %v, %v, want it written", at, written, err)
+				t.Errorf("first append to partition %d: got %v, %v, want true, nil", at, written, err)
 			}
 		}
 	}
+
 	if len(partitions) != log.Partitions() {
 		t.Errorf("20 groups are in %d partitions, want %d", len(partitions), log.Partitions())
 	}
 }
 
-func TestTransactionalIDFencesTheOlderEpochAndAbortsWhatItLeftOpen(t *testing.T) {
+func TestOpen_FencesPreviousEpoch(t *testing.T) {
 	t.Parallel()
 	log := topic.New(1, timeout)
 	first := log.Open("relay-1")
@@ -97,54 +99,56 @@ func TestTransactionalIDFencesTheOlderEpochAndAbortsWhatItLeftOpen(t *testing.T)
 	if want := (topic.Session{ProducerID: first.ProducerID, Epoch: 1}); second != want {
 		t.Errorf("the second session: got %+v, want %+v", second, want)
 	}
+
 	_, err := log.Append(first, 1, queue.Message{ID: "ev_8", Group: "m1"}, start)
-	fails(t, err, topic.ErrFenced)
-	fails(t, log.Commit(first, start), topic.ErrFenced)
+	expectError(t, err, topic.ErrFenced)
+	expectError(t, log.Commit(first, start), topic.ErrFenced)
 	write(t, log, second, 0, "ev_7", true)
-	fails(t, log.Commit(second, start), nil)
-	fails(t, log.Commit(second, start), nil)
-	fails(t, log.Abort(second, start), topic.ErrNoTransaction)
-	sees(t, log, topic.ReadCommitted, start, "ev_7")
-	sees(t, log, topic.ReadUncommitted, start, "ev_7", "ev_7")
+	expectError(t, log.Commit(second, start), nil)
+	expectError(t, log.Commit(second, start), nil)
+	expectError(t, log.Abort(second, start), topic.ErrNoTransaction)
+	expectRecords(t, log, topic.ReadCommitted, start, "ev_7")
+	expectRecords(t, log, topic.ReadUncommitted, start, "ev_7", "ev_7")
 }
 
-func TestCommittedTwiceIsReadTwice(t *testing.T) {
+func TestRead_ReturnsDuplicatesAcrossSessions(t *testing.T) {
 	t.Parallel()
 	log := topic.New(1, timeout)
 	for range 2 {
 		s := log.Open("relay-1")
 		write(t, log, s, 0, "ev_7", true)
-		fails(t, log.Commit(s, start), nil)
+		expectError(t, log.Commit(s, start), nil)
 	}
-	sees(t, log, topic.ReadCommitted, start, "ev_7", "ev_7")
+	expectRecords(t, log, topic.ReadCommitted, start, "ev_7", "ev_7")
 }
 
-func TestOpenTransactionHoldsBackWhatIsBehindItUntilItsTimeout(t *testing.T) {
+func TestRead_OpenTransactionBlocksUntilTimeout(t *testing.T) {
 	t.Parallel()
 	log := topic.New(1, timeout)
 	other, s := log.Open(""), log.Open("relay-1")
 	write(t, log, other, 0, "ev_6", true)
 	write(t, log, s, 0, "ev_7", true)
 	write(t, log, other, 1, "ev_8", true)
-	sees(t, log, topic.ReadUncommitted, start, "ev_6", "ev_7", "ev_8")
+	expectRecords(t, log, topic.ReadUncommitted, start, "ev_6", "ev_7", "ev_8")
 	last := start.Add(timeout - 1)
-	sees(t, log, topic.ReadCommitted, last, "ev_6")
+	expectRecords(t, log, topic.ReadCommitted, last, "ev_6")
 	if _, next := log.Read(0, 0, topic.ReadCommitted, last); next != 1 {
-		t.Errorf("the reader goes on at %d, want 1", next)
+		t.Errorf("next offset = %d, want 1", next)
 	}
-	sees(t, log, topic.ReadCommitted, start.Add(timeout), "ev_6", "ev_8")
-	fails(t, log.Commit(s, start.Add(timeout)), topic.ErrFenced)
+
+	expectRecords(t, log, topic.ReadCommitted, start.Add(timeout), "ev_6", "ev_8")
+	expectError(t, log.Commit(s, start.Add(timeout)), topic.ErrFenced)
 }
 
-func TestTransactionOfNothingCannotEnd(t *testing.T) {
+func TestCommit_RequiresOpenTransaction(t *testing.T) {
 	t.Parallel()
 	log := topic.New(1, timeout)
 	s := log.Open("relay-1")
-	fails(t, log.Commit(s, start), topic.ErrNoTransaction)
+	expectError(t, log.Commit(s, start), topic.ErrNoTransaction)
 	write(t, log, s, 0, "ev_7", true)
-	fails(t, log.Abort(s, start), nil)
-	fails(t, log.Commit(s, start), topic.ErrNoTransaction)
-	write(t, log, s, 1, "ev_8", true) // begins the next one
-	fails(t, log.Commit(s, start), nil)
-	sees(t, log, topic.ReadCommitted, start, "ev_8")
+	expectError(t, log.Abort(s, start), nil)
+	expectError(t, log.Commit(s, start), topic.ErrNoTransaction)
+	write(t, log, s, 1, "ev_8", true) // starts a new transaction
+	expectError(t, log.Commit(s, start), nil)
+	expectRecords(t, log, topic.ReadCommitted, start, "ev_8")
 }
