@@ -68,7 +68,7 @@ func (f *flight) runner(name, tag string) (*sim.Process, *saga.Runner) {
 		CallTimeout:  st.p.Deadline,
 		WriteTimeout: sagaWriteTimeout,
 		Lease:        st.p.Deadline + sagaWriteTimeout,
-		Margin:       st.p.Margin,
+		ClockSkew:    st.p.Margin,
 		MinBackoff:   time.Millisecond,
 		Clock:        d.Clock,
 		Rand:         d.Rand,
@@ -82,14 +82,14 @@ func (f *flight) runner(name, tag string) (*sim.Process, *saga.Runner) {
 // observe adds a saga runner's event to the timeline.
 func (f *flight) observe(tag string, o saga.Observation) {
 	what := map[string]string{
-		saga.ObservedCalled:      "STARTED, before the call",
-		saga.ObservedDone:        "DONE",
-		saga.ObservedRefused:     "UNKNOWN",
-		saga.ObservedUnknown:     "UNKNOWN",
-		saga.ObservedInterrupted: "was STARTED by a server that crashed",
-		saga.ObservedTurned:      "compensates the started steps in reverse order",
-		saga.ObservedCompleted:   "COMPLETED",
-		saga.ObservedCompensated: "COMPENSATED",
+		saga.ObservedCalled:       "STARTED, before the call",
+		saga.ObservedDone:         "DONE",
+		saga.ObservedRejected:     "UNKNOWN",
+		saga.ObservedUnknown:      "UNKNOWN",
+		saga.ObservedInterrupted:  "was STARTED by a server that crashed",
+		saga.ObservedCompensating: "compensates the started steps in reverse order",
+		saga.ObservedCompleted:    "COMPLETED",
+		saga.ObservedCompensated:  "COMPENSATED",
 	}[o.What]
 	if what == "" {
 		return
@@ -122,7 +122,7 @@ func (f *flight) definition(d payments.Deps, tag string) saga.Definition {
 		},
 	}
 	if f.delayHold {
-		seat.MaxTries = 1
+		seat.MaxAttempts = 1
 	}
 
 	charge := func(ctx context.Context, c saga.Call) func(context.Context) ([]byte, error) {

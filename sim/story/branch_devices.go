@@ -122,13 +122,13 @@ func (st *stage) react(p *sim.Process, d payments.Deps, naiveStore lastWriter, t
 		naiveStore[post] = value
 		st.addLine("api-1", tag, "apply", fmt.Sprintf("applies %s(%d)", what, n))
 		st.addLine("post", tag, "version",
-			fmt.Sprintf("versioned: %s, now at version %d, %s", r.Verdict, r.Mark.Version, r.Mark.Value))
+			fmt.Sprintf("versioned: %s, now at version %d, %s", r.Status, r.Mark.Version, r.Mark.Value))
 		st.addLine("naive", tag, "write", "unversioned: overwritten, "+value)
 		a := Response{
 			Request:   tag,
 			At:        Seconds(sent),
 			Status:    http.StatusOK,
-			Code:      string(r.Verdict),
+			Code:      string(r.Status),
 			BodyState: string(r.Mark.Value),
 			Lost:      lost,
 		}
@@ -182,7 +182,7 @@ func expectLikes(p Params, r *Result, c *checks) {
 	n := p.FirstNumber
 	like, unlike := fmt.Sprintf("200 applied liked at %s", Seconds(0)), fmt.Sprintf("200 applied unliked at %s",
 		Seconds(p.UnlikeAt))
-	again, naiveStore := fmt.Sprintf("200 repeat liked at %s", Seconds(p.ClientTimeout)), "unliked"
+	again, naiveStore := fmt.Sprintf("200 duplicate liked at %s", Seconds(p.ClientTimeout)), "unliked"
 	if p.UnlikeAt < p.ClientTimeout {
 		again, naiveStore = fmt.Sprintf("200 stale unliked at %s", Seconds(p.ClientTimeout)), "liked"
 	}

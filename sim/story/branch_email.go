@@ -83,7 +83,7 @@ func runEmails(st *stage) {
 				DB:    memory.NewFrom(sim.SameLedger{}),
 				Clock: d.Clock,
 				Channels: map[string]delivery.Channel{
-					"mail": {Provider: box, Policy: row.policy, KnowsPeople: true},
+					"mail": {Provider: box, Policy: row.policy, Direct: true},
 				},
 			})
 			st.recordErr(err)

@@ -133,9 +133,9 @@ func (b *mailbox) parse(p *sim.Process, c clock.Clock, n int) {
 		}
 
 		st.addLine("mailbox", tag, "locator",
-			"locator M#"+mail+": "+string(r.Verdict)+"; the mail is "+b.located())
+			"locator M#"+mail+": "+string(r.Status)+"; the mail is "+b.located())
 		st.addLine("naive", tag, "put", what+"; the mail is in "+b.naiveStore.where())
-		st.setFinal(tag+", locator", string(r.Verdict))
+		st.setFinal(tag+", locator", string(r.Status))
 		st.setFinal(tag+", naive", b.naiveStore.where())
 		if n < parses {
 			st.w.KillRunning("before the job is deleted")
@@ -174,7 +174,7 @@ func (b *mailbox) move() {
 	delete(b.naiveStore, inboxFolder)
 	b.naiveStore[archive] = true
 	st.addLine("mailbox", "move", "locator",
-		"locator M#"+mail+": "+string(r.Verdict)+"; the mail is "+b.located())
+		"locator M#"+mail+": "+string(r.Status)+"; the mail is "+b.located())
 	st.addLine("naive", "move", "put", "the mail is in "+b.naiveStore.where())
 }
 
@@ -186,7 +186,7 @@ func (b *mailbox) delete() {
 	st.recordErr(err)
 	clear(b.naiveStore)
 	st.addLine("mailbox", "delete", "locator",
-		"locator M#"+mail+": "+string(r.Verdict)+", leaving a tombstone")
+		"locator M#"+mail+": "+string(r.Status)+", leaving a tombstone")
 	st.addLine("naive", "delete", "put", "the mail is "+b.naiveStore.where())
 }
 

@@ -100,7 +100,7 @@ func sagaBranches() []scenario {
 		expect: func(p Params, r *Result, c *checks) {
 			c.chosen("A1", r.response("A1"), "409 COMPENSATED at 0.00")
 			expectFlight(p, r, c, "COMPENSATED", "FREE", nil, 0,
-				"book_7:seat DONE, book_7:charge REFUSED, book_7:cancel:refund DONE, "+
+				"book_7:seat DONE, book_7:charge REJECTED, book_7:cancel:refund DONE, "+
 					"book_7:cancel:release DONE")
 		},
 	}, {
@@ -117,7 +117,7 @@ func sagaBranches() []scenario {
 			c.chosen("refunds", r.final("refunds"),
 				fmt.Sprintf("re_1 (book_7:cancel:refund) %s at %s", amount(p.Amount), Seconds(back)))
 			expectFlight(p, r, c, "COMPENSATED", "FREE", []time.Duration{at}, 1,
-				"book_7:seat DONE, book_7:charge DONE, book_7:ticket REFUSED, "+
+				"book_7:seat DONE, book_7:charge DONE, book_7:ticket REJECTED, "+
 					"book_7:cancel:refund DONE, book_7:cancel:release DONE")
 			c.chosen("invariant violation", r.Violation, "none")
 		},

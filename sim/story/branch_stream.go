@@ -261,7 +261,7 @@ func expectHorizon(p Params, r *Result, c *checks) {
 		late, duplicates = duplicates, late
 	}
 	c.given("rejected as late", timeList(r.times("late")), timeList(late))
-	c.given("deduplicated by ID", timeList(r.times("repeat")), timeList(duplicates))
+	c.given("deduplicated by ID", timeList(r.times("duplicate")), timeList(duplicates))
 	c.given("m1 after the duplicate", r.final("after the duplicate"), "m1 "+amount(p.Opening+p.Amount))
 }
 

@@ -49,8 +49,8 @@ func runReminders(st *stage) {
 			Clock: d.Clock,
 			Observe: func(what string, _ error) {
 				st.addLine("cache", st.tags["w1"], "enter", map[string]string{
-					window.ObservedEntered: "new reminder: accepted",
-					window.ObservedRefused: "duplicate reminder: dropped",
+					window.ObservedEntered:  "new reminder: accepted",
+					window.ObservedRejected: "duplicate reminder: dropped",
 					window.ObservedFailedOpen: "unreachable: fails open, since a duplicate " +
 						"reminder is better than none",
 				}[what])

@@ -472,7 +472,7 @@ func (st *stage) result() Result {
 // payments returns the payments in the ledger.
 func (st *stage) payments() []Payment {
 	return mapSlice(st.ids, func(id retryproof.ID) Payment {
-		p, err := st.stores().Ledger.Payment(background, id, payments.Anybody)
+		p, err := st.stores().Ledger.Payment(background, id, payments.AnyCaller)
 		st.recordErr(err)
 		return Payment{
 			ID:          st.names.show(string(id)),

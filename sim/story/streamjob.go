@@ -99,7 +99,7 @@ func (t *totals) start() {
 		Horizon:         t.st.p.Horizon,
 		CheckpointEvery: t.st.p.CheckpointEvery,
 		Lease:           2*t.st.p.CheckpointEvery + time.Second,
-		Alone:           true,
+		SingleProcess:   true,
 		Clock:           p.Clock(),
 		Rand:            d.Rand,
 		Observe:         t.observed,
@@ -118,8 +118,8 @@ func (t *totals) observed(what, id string) {
 	t.addLine("stream job", what,
 		"a duplicate of "+id+
 			map[string]string{
-				stream.ObservedRepeat: " is detected and not counted",
-				stream.ObservedLate:   " is too late: its merchant is queued for a recount",
+				stream.ObservedDuplicate: " is detected and not counted",
+				stream.ObservedLate:      " is too late: its merchant is queued for a recount",
 			}[what])
 }
 

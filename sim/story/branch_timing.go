@@ -38,7 +38,7 @@ func deadlinePolicies() []deadlinePolicy {
 // searching for the threshold of the library's check, so the output tests that check.
 func timeoutInequality(p Params, wait time.Duration) string {
 	fails := func(timeout time.Duration) bool {
-		return deadline.Formula2(p.Deadline, wait, 0, timeout) != nil
+		return deadline.CheckTimeouts(p.Deadline, wait, 0, timeout) != nil
 	}
 	sum := sort.Search(8*maxSeconds*1e6, func(micros int) bool {
 		return !fails(time.Duration(micros+1) * time.Microsecond)
@@ -113,7 +113,7 @@ func retentionInequality(memory, horizon time.Duration) string {
 		})
 		left = Seconds(time.Duration(past) * time.Microsecond).String()
 	}
-	return inequality(left, "≥", Seconds(horizon).String(), deadline.Formula1(memory, horizon) == nil)
+	return inequality(left, "≥", Seconds(horizon).String(), deadline.CheckRetention(memory, horizon) == nil)
 }
 
 func compareRetention(st *stage) {
