@@ -11,13 +11,13 @@ import (
 	"github.com/retryproof/retryproof/payments"
 )
 
-// auditCommand counts what must agree in a store.
+// auditCommand checks that payments, ledger entries and notifications are consistent.
 type auditCommand struct {
-	Store string `type:"address" env:"RETRYPROOF_STORE" help:"postgres://…, dynamodb://REGION/TABLE or sqlite:PATH, or file:PATH of a file with the URL." required:"" placeholder:"URL"`
+	Store string `type:"address" env:"RETRYPROOF_STORE" help:"Database URL: postgres://…, dynamodb://REGION/TABLE or sqlite:PATH. Use file:PATH to read the URL from a file." required:"" placeholder:"URL"`
 	cli.FormatFlag
 }
 
-// auditReport is the audit as it is printed.
+// auditReport is the output of the audit command. Sums are in minor units.
 type auditReport struct {
 	Payments struct {
 		Pending   int64 `json:"pending"`
@@ -26,26 +26,26 @@ type auditReport struct {
 		Failed    int64 `json:"failed"`
 		Void      int64 `json:"void"`
 	} `json:"payments"`
-	SucceededSum          int64 `json:"succeeded_sum"`
-	Credits               int64 `json:"credits"`
-	CreditSum             int64 `json:"credit_sum"`
-	Refunds               int64 `json:"refunds_succeeded"`
-	RefundsOpen           int64 `json:"refunds_open"`
-	RefundedSum           int64 `json:"refunded_sum"`
-	Debits                int64 `json:"debits"`
-	DebitSum              int64 `json:"debit_sum"`
-	WrongRefunded         int64 `json:"wrong_reservations"`
-	Unbalanced            int64 `json:"unbalanced_entries"`
-	WrongBalances         int64 `json:"wrong_balances"`
-	OutboxWaiting         int64 `json:"outbox_waiting"`
-	OutboxDeadLetters     int64 `json:"outbox_dead_letters"`
-	InboxDeadLetters      int64 `json:"messages_parked"`
-	NotificationsPending  int64 `json:"notifications_pending"`
-	NotificationsSent     int64 `json:"notifications_sent"`
-	NotificationsRejected int64 `json:"notifications_refused"`
-	ClaimsInProgress      int64 `json:"claims_in_progress"`
-	// Outstanding are the credits and debits that SUCCEEDED payments and refunds still
-	// lack. Work in flight explains them, and so does a lost event.
+	SucceededSum     int64 `json:"succeeded_sum"`
+	Credits          int64 `json:"credits"`
+	CreditSum        int64 `json:"credit_sum"`
+	Refunds          int64 `json:"refunds_succeeded"`
+	RefundsOpen      int64 `json:"refunds_open"`
+	RefundedSum      int64 `json:"refunded_sum"`
+	Debits           int64 `json:"debits"`
+	DebitSum         int64 `json:"debit_sum"`
+	WrongRefunded    int64 `json:"wrong_reservations"`
+	Unbalanced       int64 `json:"unbalanced_entries"`
+	WrongBalances    int64 `json:"wrong_balances"`
+	OutboxWaiting    int64 `json:"outbox_waiting"`
+	OutboxParked     int64 `json:"outbox_dead_letters"`
+	MessagesParked   int64 `json:"inbox_dead_letters"`
+	IntentsPending   int64 `json:"notifications_pending"`
+	IntentsSent      int64 `json:"notifications_sent"`
+	IntentsRefused   int64 `json:"notifications_rejected"`
+	ClaimsInProgress int64 `json:"claims_in_progress"`
+	// Outstanding counts the credits and debits not yet posted for SUCCEEDED payments and refunds.
+	// The cause is either work in flight or a lost event.
 	Outstanding struct {
 		Credits int64 `json:"credits"`
 		Debits  int64 `json:"debits"`
@@ -53,11 +53,10 @@ type auditReport struct {
 	Disagreements []string `json:"disagreements"`
 }
 
-// Run prints the counts; it fails when they disagree in a way that no work in
-// flight explains.
+// Run prints the counts. It fails on any mismatch that work in flight cannot explain.
 func (c *auditCommand) Run(ctx context.Context, out cli.Output) error {
 	if c.Store == "memory" {
-		return cli.Misusef("--store memory ends with its process: nothing to audit")
+		return cli.Misusef("--store memory is not persistent, so there is nothing to audit")
 	}
 	if err := open.CheckSQLiteFile(c.Store); err != nil {
 		return err
@@ -98,7 +97,7 @@ func report(a payments.Audit) auditReport {
 		}
 	}
 	disagree(a.Unbalanced > 0, "%d entries do not sum to 0", a.Unbalanced)
-	disagree(a.WrongBalance > 0, "%d balances are not the sum of their postings", a.WrongBalance)
+	disagree(a.WrongBalance > 0, "%d balances differ from the sum of their postings", a.WrongBalance)
 	disagree(a.Credits > r.Payments.Succeeded, "%d credits for %d succeeded payments", a.Credits, r.Payments.Succeeded)
 	quiet := a.OutboxWaiting == 0 && a.OutboxDeadLetters == 0 && a.InboxDeadLetters == 0 && a.NotificationsPending == 0
 	disagree(quiet && a.CreditSum > a.SucceededSum, "%d credited, %d charged", a.CreditSum, a.SucceededSum)
@@ -117,11 +116,11 @@ func (r auditReport) print(out cli.Output) {
 	}{
 		{"payments PENDING", r.Payments.Pending}, {"payments UNKNOWN", r.Payments.Unknown}, {"payments SUCCEEDED", r.Payments.Succeeded},
 		{"payments FAILED", r.Payments.Failed}, {"payments VOID", r.Payments.Void}, {"sum of SUCCEEDED, minor units", r.SucceededSum},
-		{"credits", r.Credits}, {"sum of credits, minor units", r.CreditSum}, {"refunds SUCCEEDED", r.Refunds}, {"refunds without an outcome", r.RefundsOpen}, {"sum of refunds, minor units", r.RefundedSum},
+		{"credits", r.Credits}, {"sum of credits, minor units", r.CreditSum}, {"refunds SUCCEEDED", r.Refunds}, {"refunds unresolved", r.RefundsOpen}, {"sum of refunds, minor units", r.RefundedSum},
 		{"debits", r.Debits}, {"sum of debits, minor units", r.DebitSum}, {"payments with a wrong refunded sum", r.WrongRefunded},
-		{"entries that do not sum to 0", r.Unbalanced},
-		{"balances that are not their sum", r.WrongBalances}, {"events waiting", r.OutboxWaiting}, {"events parked", r.OutboxDeadLetters}, {"messages parked", r.InboxDeadLetters},
-		{"notifications pending", r.NotificationsPending}, {"notifications sent", r.NotificationsSent}, {"notifications refused", r.NotificationsRejected},
+		{"unbalanced entries", r.Unbalanced},
+		{"incorrect balances", r.WrongBalances}, {"events waiting", r.OutboxWaiting}, {"outbox dead letters", r.OutboxParked}, {"inbox dead letters", r.MessagesParked},
+		{"notifications pending", r.IntentsPending}, {"notifications sent", r.IntentsSent}, {"notifications rejected", r.IntentsRefused},
 		{"claims in progress", r.ClaimsInProgress},
 	}
 	for _, row := range rows {
@@ -129,24 +128,24 @@ func (r auditReport) print(out cli.Output) {
 	}
 	fmt.Fprint(out.Stdout, r.outstanding("credit", r.Outstanding.Credits), r.outstanding("debit", r.Outstanding.Debits))
 	for _, d := range r.Disagreements {
-		fmt.Fprintln(out.Stdout, "DISAGREES:", d)
+		fmt.Fprintln(out.Stdout, "MISMATCH:", d)
 	}
 }
 
-// outstanding is the line that says where the event of a missing credit or debit may be.
+// outstanding describes where the events of n missing credits or debits may be.
 func (r auditReport) outstanding(name string, n int64) string {
 	if n == 0 {
 		return ""
 	}
 	places := ""
 	if r.OutboxWaiting > 0 {
-		places = "waiting here, "
+		places = "in the outbox, "
 	}
-	if r.OutboxDeadLetters > 0 {
-		places += "parked here, "
+	if r.OutboxParked > 0 {
+		places += "dead-lettered by a relay, "
 	}
-	if r.InboxDeadLetters > 0 {
-		places += "parked by a worker, "
+	if r.MessagesParked > 0 {
+		places += "dead-lettered by a consumer, "
 	}
 	if n == 1 {
 		return fmt.Sprintf("1 %s outstanding: its event is %sin the queue, or was lost\n", name, places)

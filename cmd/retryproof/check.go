@@ -7,32 +7,33 @@ import (
 	"os"
 	"strings"
 
+	"github.com/retryproof/retryproof/cmd/retryproof/internal/checkconfig"
 	"github.com/retryproof/retryproof/cmd/retryproof/internal/checkurl"
 	"github.com/retryproof/retryproof/cmd/retryproof/internal/cli"
 	"github.com/retryproof/retryproof/patterns/check"
 )
 
-// checkCommand checks settings, and running servers.
+// checkCommand groups the configuration checker and the API checker.
 type checkCommand struct {
-	Config checkConfigCommand `cmd:"" help:"Check the settings of a whole path against each other: the two formulas, leases, windows, memories. Exit 1 when one is refused."`
-	URL    checkurl.Command   `cmd:"" name:"url" help:"Send a request twice, at once, cut off, changed … and count what happens. Exit 1 when it can happen twice."`
+	Config checkConfigCommand `cmd:"" help:"Check that a system's timeouts, leases and retention periods are safe in combination. Exits 1 on an unsafe setting."`
+	URL    checkurl.Command   `cmd:"" name:"url" help:"Test a running API with duplicate, concurrent, interrupted and modified requests. Exits 1 if it is not idempotent."`
 }
 
-// checkConfigCommand checks the settings of a path.
+// checkConfigCommand checks a configuration file.
 type checkConfigCommand struct {
-	File string `arg:"" name:"FILE" help:"A JSON file, or - for standard input; examples/check/payments.json shows every member."`
+	File string `arg:"" name:"FILE" help:"YAML or JSON file, or - for standard input. See examples/check/payments.json for all fields."`
 	cli.FormatFlag
 }
 
-// Run prints what fails and what holds; refused settings end it with an error.
+// Run prints the result of every rule and fails if any setting is unsafe.
 func (c *checkConfigCommand) Run(out cli.Output) error {
 	file, err := c.read(os.Stdin)
 	if err != nil {
-		return cli.Misusef("%w (check config takes a JSON file, or - for standard input)", err)
+		return cli.Misusef("%w (check config takes a YAML or JSON file, or - for standard input)", err)
 	}
-	config, err := check.Parse(file)
+	config, err := checkconfig.Parse(file)
 	if err != nil {
-		return cli.Misusef("%s: %s", c.File, strings.ReplaceAll(err.Error(), "check: ", ""))
+		return cli.Misusef("%s: %w", c.File, err)
 	}
 	report := config.Report()
 	refused := report.Refused()
@@ -52,20 +53,20 @@ func (c *checkConfigCommand) Run(out cli.Output) error {
 	for _, f := range refused {
 		codes = append(codes, f.Code)
 	}
-	return errors.Join(err, fmt.Errorf("check: %s: %d refused: %s", c.File, len(refused), strings.Join(codes, ", ")))
+	return errors.Join(err, fmt.Errorf("check: %s: %d failed: %s", c.File, len(refused), strings.Join(codes, ", ")))
 }
 
-// read reads one byte more than check.Parse takes, so that it can say so.
+// read returns up to MaxFile+1 bytes, so that Parse can detect an oversized file.
 func (c *checkConfigCommand) read(from io.Reader) ([]byte, error) {
 	if c.File != "-" {
 		f, err := os.Open(c.File)
 		if err != nil {
 			return nil, err
 		}
-		defer func() { _ = f.Close() }() // it was only read
+		defer func() { _ = f.Close() }() // read-only
 		from = f
 	}
-	return io.ReadAll(io.LimitReader(from, check.MaxFile+1))
+	return io.ReadAll(io.LimitReader(from, checkconfig.MaxFile+1))
 }
 
 func printReport(w io.Writer, file string, r check.Report) {
@@ -73,11 +74,11 @@ func printReport(w io.Writer, file string, r check.Report) {
 		fmt.Fprintf(w, "%-8s %s: %s\n         %s\n         %s\n         %s\n", f.Severity, f.Code, f.Formula, f.Numbers, f.Harm, f.Page)
 	}
 	for _, h := range r.Held {
-		fmt.Fprintf(w, "%-8s %s: %s\n         %s\n", "holds", h.Code, h.Formula, h.Numbers)
+		fmt.Fprintf(w, "%-8s %s: %s\n         %s\n", "pass", h.Code, h.Formula, h.Numbers)
 	}
 	if len(r.NotDescribed) > 0 {
-		fmt.Fprintf(w, "nothing is said of: %s\n", strings.Join(r.NotDescribed, ", "))
+		fmt.Fprintf(w, "not configured, so not checked: %s\n", strings.Join(r.NotDescribed, ", "))
 	}
 	refused := len(r.Refused())
-	fmt.Fprintf(w, "%s: %d refused, %d warnings, %d hold\n", file, refused, len(r.Findings)-refused, len(r.Held))
+	fmt.Fprintf(w, "%s: %d errors, %d warnings, %d passed\n", file, refused, len(r.Findings)-refused, len(r.Held))
 }

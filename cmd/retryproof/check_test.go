@@ -22,34 +22,34 @@ func settings(t *testing.T, text string) string {
 	return path
 }
 
-// unsafeSettings are the story's rows formula-1 and formula-2.
+// unsafeSettings violates both the retry-horizon and the client-timeout rule.
 const unsafeSettings = `{
 	"client": {"timeout": "10s", "retry_horizon": "7200s"},
 	"server": {"stamp": "pickup", "wait_before_stamp": "11.98s", "guard": "window", "guard_memory": "3600s"}
 }`
 
-func TestTheExampleOfCheckConfigPasses(t *testing.T) {
+func TestCheckConfig_ExamplePasses(t *testing.T) {
 	t.Parallel()
 	code, stdout, stderr := runHere(t, "check", "config", checkExample)
-	if code != exitOK || stderr != "" || !strings.Contains(stdout, "0 refused, 0 warnings, 19 hold") || !strings.Contains(stdout, "5s + 20ms + 500ms = 5.52s < 10s") {
-		t.Errorf("got %d, %q, %q, want 0 and what holds", code, stdout, stderr)
+	if code != exitOK || stderr != "" || !strings.Contains(stdout, "0 errors, 0 warnings, 19 passed") || !strings.Contains(stdout, "5s + 20ms + 500ms = 5.52s < 10s") {
+		t.Errorf("got %d, %q, %q, want 0 and the passing rules", code, stdout, stderr)
 	}
 }
 
-func TestCheckConfigRefusesWithTheFormulaAndItsNumbers(t *testing.T) {
+func TestCheckConfig_FailureShowsRuleAndValues(t *testing.T) {
 	t.Parallel()
 	code, stdout, stderr := runHere(t, "check", "config", settings(t, unsafeSettings))
-	for _, want := range []string{"refuse   formula-1", "1h < 2h", "refuse   formula-2", "5s + 11.98s = 16.98s ≥ 10s", "nothing is said of: psp", "2 refused, 0 warnings"} {
+	for _, want := range []string{"error    formula-1", "1h < 2h", "error    formula-2", "5s + 11.98s = 16.98s ≥ 10s", "not checked: psp", "2 errors, 0 warnings"} {
 		if !strings.Contains(stdout, want) {
 			t.Errorf("got %q, want %q", stdout, want)
 		}
 	}
-	if code != exitFailure || strings.Count(stderr, "\n") != 1 || !strings.Contains(stderr, "2 refused: formula-1, formula-2") {
+	if code != exitFailure || strings.Count(stderr, "\n") != 1 || !strings.Contains(stderr, "formula-1, formula-2") {
 		t.Errorf("got %d and %q, want 1 and one line", code, stderr)
 	}
 }
 
-func TestCheckConfigPrintsOneJSONObject(t *testing.T) {
+func TestCheckConfig_JSONOutput(t *testing.T) {
 	t.Parallel()
 	type result struct {
 		File     string
@@ -70,14 +70,14 @@ func TestCheckConfigPrintsOneJSONObject(t *testing.T) {
 			t.Errorf("got %d, %+v", code, got)
 		}
 		for _, f := range got.Findings {
-			if f.Severity != "refuse" || f.Code == "" || f.Formula == "" || f.Numbers == "" || f.Harm == "" {
-				t.Errorf("got %+v, want every member", f)
+			if f.Severity != "error" || f.Code == "" || f.Formula == "" || f.Numbers == "" || f.Harm == "" {
+				t.Errorf("got %+v, want every field", f)
 			}
 		}
 	}
 }
 
-func TestCheckConfigsMisuseIsOneLineWithAHint(t *testing.T) {
+func TestCheckConfig_UsageErrorIsOneLine(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		args []string
@@ -97,7 +97,7 @@ func TestCheckConfigsMisuseIsOneLineWithAHint(t *testing.T) {
 	}
 }
 
-func TestCheckConfigReadsStandardInput(t *testing.T) {
+func TestCheckConfig_ReadsStdin(t *testing.T) {
 	t.Parallel()
 	got, err := (&checkConfigCommand{File: "-"}).read(strings.NewReader(unsafeSettings))
 	if err != nil || string(got) != unsafeSettings {
@@ -105,8 +105,7 @@ func TestCheckConfigReadsStandardInput(t *testing.T) {
 	}
 }
 
-// TestEveryFindingHasItsSection holds the ids of both checks and the sections of their page together.
-func TestEveryFindingHasItsSection(t *testing.T) {
+func TestFindings_EveryCodeIsDocumented(t *testing.T) {
 	t.Parallel()
 	read := func(path, pattern string) (found []string) {
 		text, err := os.ReadFile(path)

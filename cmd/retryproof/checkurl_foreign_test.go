@@ -13,9 +13,8 @@ import (
 	"github.com/retryproof/retryproof/internal/testservice"
 )
 
-// TestCheckURLOnServersOfOthers runs check url on what others have written, with their settings. What
-// it finds there is what the guide says.
-func TestCheckURLOnServersOfOthers(t *testing.T) {
+// The findings for third-party idempotency libraries must match the table in the guide.
+func TestCheckURL_ThirdPartyLibraries(t *testing.T) {
 	t.Parallel()
 	guide, err := os.ReadFile("../../docs/guides/check-url.md")
 	if err != nil {
@@ -42,14 +41,14 @@ func TestCheckURLOnServersOfOthers(t *testing.T) {
 				"--outage", "touch "+down, "--repair", "rm "+down)...)
 			for _, code := range experiments(t) {
 				if got, want := found[code] != "", strings.Contains(row, "`"+code+"`"); got != want {
-					t.Errorf("%s: found %v, the guide says %v", code, got, want)
+					t.Errorf("%s: found %v, documented %v", code, got, want)
 				}
 			}
 		})
 	}
 }
 
-// foreign starts one of the shops of testdata/foreign, which has an outage while a file exists.
+// foreign starts a server from testdata/foreign. It returns 5xx while the file down exists.
 func foreign(t *testing.T, name, down string) string {
 	t.Helper()
 	address := freeAddress(t)
@@ -64,7 +63,7 @@ func foreign(t *testing.T, name, down string) string {
 	go func() { ended <- server.Wait() }()
 	t.Cleanup(func() {
 		_ = server.Process.Kill()
-		<-ended //nolint:errcheck // it says that it was killed
+		<-ended //nolint:errcheck // always "signal: killed"
 	})
 	for {
 		if c, err := net.Dial("tcp", address); err == nil {

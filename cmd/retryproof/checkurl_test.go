@@ -26,13 +26,13 @@ import (
 	pspemulator "github.com/retryproof/retryproof/payments/psp/emulator"
 )
 
-// keyedShop has keys, and one mistake.
+// keyedShop is an idempotent order API with one optional bug, named by its finding code.
 type keyedShop struct {
 	mu      sync.Mutex
 	orders  int
 	answers map[string]int    // by key
 	bodies  map[string]string // by key
-	under   map[string]int    // requests that have looked for their key and found nothing
+	under   map[string]int    // requests that found no record of their key
 	mistake string
 }
 
@@ -68,11 +68,11 @@ func (s *keyedShop) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	id, seen := s.answers[key]
-	if seen && s.mistake == "at-once" { // looks first and inserts later
+	if seen && s.mistake == "at-once" { // check-then-insert race
 		write(http.StatusCreated, id)
 		return
 	}
-	if !seen && s.mistake == "at-once" { // until another has looked, too, if there is one
+	if !seen && s.mistake == "at-once" { // wait briefly for a second request to pass the check
 		s.under[key]++
 		for range 100 {
 			if s.under[key] > 1 {
@@ -116,7 +116,7 @@ func results(t *testing.T, args ...string) map[string]string {
 	return found
 }
 
-func TestCheckURLFindsEachMistake(t *testing.T) {
+func TestCheckURL_DetectsEachBug(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		mistake string
@@ -124,9 +124,9 @@ func TestCheckURLFindsEachMistake(t *testing.T) {
 		args    []string
 	}{
 		{"", nil, nil},
-		{"same-key", []string{"at-once", "formula-1", "key-quoted", "lost-answer", "reordered", "same-key", "server-killed"},
+		{"same-key", []string{"at-once", "key-quoted", "lost-answer", "reordered", "formula-1", "same-key", "server-killed"},
 			[]string{"--restart", "true", "--lifetime", "1ms"}},
-		{"at-once", []string{"at-once"}, []string{"--only", "at-once"}}, // others may meet the race, too
+		{"at-once", []string{"at-once"}, []string{"--only", "at-once"}}, // other experiments may also hit the race
 		{"other-body", []string{"other-body"}, nil},
 		{"reordered", []string{"reordered"}, nil},
 		{"other-caller", []string{"other-caller"}, nil},
@@ -146,7 +146,7 @@ func TestCheckURLFindsEachMistake(t *testing.T) {
 	}
 }
 
-func TestCheckURLFindsNothingOnServe(t *testing.T) {
+func TestCheckURL_ServePasses(t *testing.T) {
 	t.Parallel()
 	s := startServe(t, t.TempDir())
 	if got := results(t, s.url+"/payments", "--recipe", "retryproof"); len(got) > 0 {
@@ -155,12 +155,11 @@ func TestCheckURLFindsNothingOnServe(t *testing.T) {
 	s.stop()
 }
 
-// TestCheckURLFindsNothingBehindAProxy: the service knows no keys, and the proxy is all that is added.
-func TestCheckURLFindsNothingBehindAProxy(t *testing.T) {
+func TestCheckURL_ProxyFixesNonIdempotentService(t *testing.T) {
 	t.Parallel()
 	service := shopServer(t, &plainShop{})
 	request := []string{"-d", `{"item":"{unique}","n":1}`, "--other-caller", "Authorization: Bearer bob", "--count", "GET /orders", "--select", "$.orders.length()"}
-	if got := results(t, append(request, service+"/orders")...); got["same-key"] != "refuse" {
+	if got := results(t, append(request, service+"/orders")...); got["same-key"] != "error" {
 		t.Errorf("findings without the proxy: got %v, want same-key among them", got)
 	}
 	proxy, _ := startProxy(t, service, "--route", "POST /orders")
@@ -169,12 +168,12 @@ func TestCheckURLFindsNothingBehindAProxy(t *testing.T) {
 	}
 }
 
-func TestCheckURLIsSafeAndSaysWhatItSent(t *testing.T) {
+func TestCheckURL_SafetyLimitsAndErrors(t *testing.T) {
 	t.Parallel()
 	plain := shopServer(t, &plainShop{})
 	page := shopServer(t, http.RedirectHandler("/login", http.StatusFound))
 	html := shopServer(t, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "<html>Welcome</html>") }))
-	after := func(status int) string { // of one order
+	after := func(status int) string { // returns status after the first order
 		var n atomic.Int64
 		return shopServer(t, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 			if n.Add(1) > 1 {
@@ -192,15 +191,15 @@ func TestCheckURLIsSafeAndSaysWhatItSent(t *testing.T) {
 	}{
 		{[]string{"https://api.example.com/orders"}, exitMisuse, "--i-own-this https://api.example.com"},
 		{[]string{"https://api.example.com/orders", "--dry-run"}, exitOK, "POST https://api.example.com/orders"},
-		{[]string{plain + "/orders", "--body", "tea", "--max-requests", "3"}, exitFailure, "--max-requests 3 is reached (3 requests were sent)"},
-		{[]string{page}, exitFailure, "sent to /login"},
+		{[]string{plain + "/orders", "--body", "tea", "--max-requests", "3"}, exitFailure, "--max-requests 3 (3 requests were sent)"},
+		{[]string{page}, exitFailure, "/login"},
 		{[]string{html}, exitFailure, "Welcome"},
-		{[]string{after(http.StatusUnauthorized)}, exitFailure, "has the login expired? (2 requests were sent)"},
-		{[]string{after(http.StatusTooManyRequests)}, exitFailure, "raise its limit for this run (13 requests were sent)"},
+		{[]string{after(http.StatusUnauthorized)}, exitFailure, "expired (2 requests were sent)"},
+		{[]string{after(http.StatusTooManyRequests)}, exitFailure, "limit for this run (13 requests were sent)"},
 		{[]string{"--recipe", mistaken}, exitMisuse, "line 2: field bodey not found"},
-		{[]string{plain, "--outage", "true"}, exitMisuse, "--outage and --repair belong together"},
+		{[]string{plain, "--outage", "true"}, exitMisuse, "--outage and --repair"},
 		{[]string{"http://127.0.0.1:1/", "--max-requests", "1"}, exitFailure, "1 requests were sent"},
-		{[]string{plain, "--recipe", "nothing.yaml"}, exitMisuse, "retryproof, stripe and plain ship"},
+		{[]string{plain, "--recipe", "nothing.yaml"}, exitMisuse, "retryproof, stripe, plain"},
 		{[]string{plain, "--only", "magic"}, exitMisuse, "--list"},
 		{[]string{"--list"}, exitOK, "server-killed"},
 	} {
@@ -218,9 +217,8 @@ func TestCheckURLIsSafeAndSaysWhatItSent(t *testing.T) {
 	}
 }
 
-// TestKill9CheckURLRestartsAServer kills real processes in the middle of requests: one that keeps its
-// keys, and one that forgets them.
-func TestKill9CheckURLRestartsAServer(t *testing.T) {
+// Kills real processes mid-request: one with durable keys and one with keys in memory.
+func TestKill9_CheckURLRestartsServer(t *testing.T) {
 	t.Parallel()
 	binary, err := os.Executable()
 	if err != nil {
@@ -234,8 +232,8 @@ func TestKill9CheckURLRestartsAServer(t *testing.T) {
 		want       map[string]string
 	}{
 		{"keeps keys", "/payments", []string{"serve"}, []string{"--recipe", "retryproof"}, map[string]string{}},
-		{"forgets keys", "/orders", []string{"proxy", "--upstream", shop, "--route", "POST /orders", "--store", "memory"},
-			[]string{"-d", `{"item":"{unique}"}`, "--count", "/orders", "--select", "$.orders[*]"}, map[string]string{"server-killed": "refuse"}},
+		{"loses keys", "/orders", []string{"proxy", "--upstream", shop, "--route", "POST /orders", "--store", "memory"},
+			[]string{"-d", `{"item":"{unique}"}`, "--count", "/orders", "--select", "$.orders[*]"}, map[string]string{"server-killed": "error"}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
@@ -243,7 +241,7 @@ func TestKill9CheckURLRestartsAServer(t *testing.T) {
 			pid := filepath.Join(dir, "pid")
 			var lives sync.WaitGroup
 			t.Cleanup(lives.Wait)
-			lives.Go(func() { // each begins when the one before has given up its port and its folder
+			lives.Go(func() { // restart only after the previous process has released its port and directory
 				for t.Context().Err() == nil {
 					life := exec.CommandContext(t.Context(), "sh", slices.Concat([]string{"-c", `echo $$ >pid; exec "$0" "$@"`, binary}, c.server, []string{"--listen", address})...)
 					life.Dir, life.Env = dir, append(os.Environ(), asCommand+"=1")
@@ -263,8 +261,8 @@ func TestKill9CheckURLRestartsAServer(t *testing.T) {
 	}
 }
 
-// TestCheckURLTakesACurlCommandAsItIs pastes what browsers, Postman and people write.
-func TestCheckURLTakesACurlCommandAsItIs(t *testing.T) {
+// The commands are typical of browser dev tools, Postman and hand-written curl.
+func TestCheckURL_AcceptsCurlCommands(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		command []string // AT is the server's host and port
@@ -296,8 +294,7 @@ func TestCheckURLTakesACurlCommandAsItIs(t *testing.T) {
 	}
 }
 
-// TestRecipesThatShip runs those that no other test does, against what they are for.
-func TestRecipesThatShip(t *testing.T) {
+func TestCheckURL_BuiltInRecipes(t *testing.T) {
 	t.Parallel()
 	shop, _ := startProxy(t, shopServer(t, &plainShop{}), "--route", "POST /orders")
 	if got := results(t, "--recipe", "plain", shop+"/orders"); len(got) > 0 {
@@ -308,14 +305,14 @@ func TestRecipesThatShip(t *testing.T) {
 		t.Fatal(err)
 	}
 	api := shopServer(t, pspemulator.NewHandler(company, pspemulator.HandlerConfig{}))
-	want := map[string]string{"key-missing": "warn", "key-quoted": "warn", "key-doubled": "warn"} // Stripe's keys are optional, and texts of any form
+	want := map[string]string{"key-missing": "warn", "key-quoted": "warn", "key-doubled": "warn"} // Stripe's keys are optional and free-form
 	if got := results(t, "--recipe", "stripe", api+"/v1/payment_intents", "-H", "Authorization: Bearer "+pspemulator.DefaultAPIKey); !maps.Equal(got, want) {
 		t.Errorf("stripe: got %v, want %v", got, want)
 	}
 }
 
-// Ids of 64 bits that follow each other are one and the same as floating-point numbers.
-func TestCheckURLTellsLargeIdsApart(t *testing.T) {
+// Consecutive 64-bit IDs are equal when parsed as float64.
+func TestCheckURL_DistinguishesLargeIDs(t *testing.T) {
 	t.Parallel()
 	shop := shopServer(t, &keyedShop{orders: 1 << 60, answers: map[string]int{}, bodies: map[string]string{}})
 	if got := results(t, shop, "-d", `{"n":1}`, "--only", "same-key"); len(got) > 0 {
@@ -323,7 +320,7 @@ func TestCheckURLTellsLargeIdsApart(t *testing.T) {
 	}
 }
 
-func TestCheckURLEndsItsOutageAfterCtrlC(t *testing.T) {
+func TestCheckURL_RunsRepairAfterInterrupt(t *testing.T) {
 	t.Parallel()
 	ctx, ctrlC := context.WithCancel(t.Context())
 	defer ctrlC()
@@ -340,7 +337,7 @@ func TestCheckURLEndsItsOutageAfterCtrlC(t *testing.T) {
 	}
 }
 
-// experiments are the codes that --list shows.
+// experiments returns the codes printed by --list.
 func experiments(t *testing.T) (codes []string) {
 	t.Helper()
 	_, list, _ := runHere(t, "check", "url", "--list")

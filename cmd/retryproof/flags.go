@@ -9,14 +9,14 @@ import (
 
 	"github.com/alecthomas/kong"
 
-	"github.com/retryproof/retryproof/patterns/check"
+	"github.com/retryproof/retryproof/cmd/retryproof/internal/cli"
 )
 
-// negative is a number below zero, as a word of its own.
+// negative matches an argument that starts with a negative number.
 var negative = regexp.MustCompile(`^-\.?[0-9]`)
 
-// joinNegatives makes "--seeds -5" one word, "--seeds=-5": the parser would read the
-// number as a short flag, and say so instead of what is wrong with the number.
+// joinNegatives rewrites "--seeds -5" as "--seeds=-5". Otherwise the parser reports an unknown
+// short flag instead of an out-of-range value.
 func joinNegatives(args []string) []string {
 	var out []string
 	for _, arg := range args {
@@ -29,19 +29,19 @@ func joinNegatives(args []string) []string {
 	return out
 }
 
-// durations reads every duration flag, like check config.
+// durations parses duration flags with support for days ("30d").
 var durations = kong.TypeMapper(reflect.TypeFor[time.Duration](), kong.MapperFunc(func(ctx *kong.DecodeContext, target reflect.Value) error {
 	var text string
 	if err := ctx.Scan.PopValueInto("duration", &text); err != nil {
 		return err
 	}
-	d, err := check.ParseDuration(text)
+	d, err := cli.ParseDuration(text)
 	target.SetInt(int64(d))
 	return err
 }))
 
-// addresses reads the URL of a store or queue, which may hold a password: file:PATH names
-// a file with it, since everybody on the machine sees a command line.
+// addresses parses store and queue URLs. A value of file:PATH is read from that file, which keeps
+// passwords out of the process list.
 var addresses = kong.NamedMapper("address", kong.MapperFunc(func(ctx *kong.DecodeContext, target reflect.Value) error {
 	var text string
 	if err := ctx.Scan.PopValueInto("url", &text); err != nil {

@@ -9,13 +9,12 @@ import (
 	"github.com/retryproof/retryproof/cmd/retryproof/internal/cli"
 )
 
-// healthCommand is for supervisors that run a program, as containers do: an image without a
-// shell has no curl.
+// healthCommand is a readiness probe for container images that have no shell or curl.
 type healthCommand struct {
-	API string `name:"api" help:"The server's address." default:"http://127.0.0.1:8080"`
+	API string `name:"api" help:"Base URL of the server." default:"http://127.0.0.1:8080"`
 }
 
-// Run fails unless the server could record a payment now.
+// Run fails unless the server is ready to accept payments.
 func (c *healthCommand) Run(ctx context.Context, out cli.Output) error {
 	api, err := cli.WebURL("api", c.API)
 	if err != nil {
@@ -29,11 +28,11 @@ func (c *healthCommand) Run(ctx context.Context, out cli.Output) error {
 	}
 	answer, err := http.DefaultClient.Do(request)
 	if err != nil {
-		return fmt.Errorf("health: %w (is it running there? give --api)", err)
+		return fmt.Errorf("health: %w (check that the server is running, or set --api)", err)
 	}
 	defer func() { _ = answer.Body.Close() }()
 	if answer.StatusCode != http.StatusOK {
-		return fmt.Errorf("health: %s/readyz answered %s: no payment can be recorded", c.API, answer.Status)
+		return fmt.Errorf("health: %s/readyz returned %s: the server cannot accept payments", c.API, answer.Status)
 	}
 	_, err = fmt.Fprintln(out.Stdout, "ready")
 	return err

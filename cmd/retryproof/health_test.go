@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-func TestHealthFailsUnlessAPaymentCouldBeRecorded(t *testing.T) {
+func TestHealth_FailsUnlessReady(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		status, exit int

@@ -35,11 +35,11 @@ func kill9(t *testing.T, args ...string) {
 	}
 }
 
-// portsTried counts, so that no two tests get one port.
+// portsTried gives each freeAddress call a different port.
 var portsTried atomic.Int64
 
-// freeAddress is one that nobody listens on. Its port is below those that the system hands out: one of those may become
-// another test's before the server listens, or between two of its lives.
+// freeAddress returns an unused address below the ephemeral port range. An ephemeral port could be
+// taken by another test before the server starts or while it restarts.
 func freeAddress(t *testing.T) string {
 	t.Helper()
 	for range 1000 {
@@ -54,24 +54,22 @@ func freeAddress(t *testing.T) string {
 	return ""
 }
 
-func TestKill9LosesAndDoublesNothing(t *testing.T) {
+func TestKill9_Embedded(t *testing.T) {
 	t.Parallel()
 	kill9(t)
 }
 
-// TestKill9LosesAndDoublesNothingOnServers uses PostgreSQL and a NATS server.
-func TestKill9LosesAndDoublesNothingOnServers(t *testing.T) {
+func TestKill9_PostgresAndNATS(t *testing.T) {
 	t.Parallel()
 	kill9(t, "--store", clitest.FreshDatabase(t), "--queue", testservice.NATS(t))
 }
 
-func TestKill9LosesAndDoublesNothingOnKafka(t *testing.T) {
+func TestKill9_PostgresAndKafka(t *testing.T) {
 	t.Parallel()
 	kill9(t, "--store", clitest.FreshDatabase(t), "--queue", testservice.Kafka(t))
 }
 
-// TestKill9LosesAndDoublesNothingWithKeysInValkey has the keys and the window of orders on another server.
-func TestKill9LosesAndDoublesNothingWithKeysInValkey(t *testing.T) {
+func TestKill9_KeysInValkey(t *testing.T) {
 	t.Parallel()
 	url := testservice.Valkey(t)
 	kill9(t, "--", "--keys", url, "--window", url)

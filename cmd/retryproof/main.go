@@ -1,21 +1,20 @@
-// Command retryproof runs the payments system of this repository, and the tools
-// around it.
+// Command retryproof runs the payment service, the idempotency proxy and the testing tools.
 //
-//	retryproof serve      run the whole path, from the tap to the notification
-//	retryproof migrate    create, remove or show the tables of a store
-//	retryproof bench      measure payments a second beside raw commits a second
-//	retryproof audit      count what must agree in a store
-//	retryproof explore    simulate random faults and check the guarantees
-//	retryproof story      play one payment and its branches in virtual time
-//	retryproof operator   look at what has no outcome, decide it, reconcile
-//	retryproof check      check a path's settings, or whether an API can be charged twice
-//	retryproof proxy      put idempotency keys in front of a service that has none
-//	retryproof health     ask a running server whether it could take a payment
-//	retryproof version    say which build this is
+//	retryproof serve      run the payment service
+//	retryproof migrate    create, drop or inspect database tables
+//	retryproof bench      measure throughput and CPU cost
+//	retryproof audit      check the payment database for inconsistencies
+//	retryproof explore    simulate random faults and verify the guarantees
+//	retryproof story      simulate one payment under scripted failures
+//	retryproof operator   inspect, resolve and reconcile payments
+//	retryproof check      check a configuration or a running API for retry safety
+//	retryproof proxy      add idempotency keys to an existing HTTP service
+//	retryproof health     check whether a server is ready
+//	retryproof version    print version information
 //
-// A small command is the file of its name here, a larger one the package of its name in internal.
+// Small commands are files in this directory; larger ones are packages under internal.
 //
-// Exit codes: 0 success, 1 failure, 2 misuse.
+// Exit codes: 0 success, 1 failure, 2 usage error.
 package main
 
 import (
@@ -31,7 +30,7 @@ import (
 	"syscall"
 
 	"github.com/alecthomas/kong"
-	_ "golang.org/x/crypto/x509roots/fallback" // certificate authorities, where the machine has none: an image of one file
+	_ "golang.org/x/crypto/x509roots/fallback" // root CAs for scratch images
 
 	"github.com/retryproof/retryproof/cmd/retryproof/internal/bench"
 	"github.com/retryproof/retryproof/cmd/retryproof/internal/checkurl"
@@ -43,41 +42,41 @@ import (
 	"github.com/retryproof/retryproof/internal/clip"
 )
 
-// exit codes of the command line.
+// Exit codes.
 const (
 	exitOK      = 0
 	exitFailure = 1
 	exitMisuse  = 2
 )
 
-// commandLine is the whole command line.
+// commandLine declares the subcommands and global flags.
 type commandLine struct {
-	Serve    serve.Command    `cmd:"" help:"Run the whole path: phone page, payment API, ledger, processor, resolver, relay, queue, worker, push. Without flags everything is embedded."`
-	Migrate  migrateCommand   `cmd:"" help:"Create (up), remove (down) or show (status) the tables of a store."`
-	Bench    bench.Command    `cmd:"" help:"Measure the system on this machine."`
-	Audit    auditCommand     `cmd:"" help:"Count what must agree in a store: charges, credits, notifications, sums."`
-	Explore  explore.Command  `cmd:"" help:"Simulate random faults in virtual time and check the guarantees."`
-	Story    storyCommand     `cmd:"" help:"Play the story of one payment, and what other designs would do, in virtual time."`
-	Operator operator.Command `cmd:"" help:"Look at what has no outcome, decide it, reconcile with the processor."`
-	Check    checkCommand     `cmd:"" help:"Check a path's settings, or whether an API can be charged twice."`
-	Proxy    proxy.Command    `cmd:"" help:"Put idempotency keys in front of a service that has none."`
-	Health   healthCommand    `cmd:"" help:"Ask a running server whether it could take a payment, as a health check."`
-	Version  versionCommand   `cmd:"" help:"Say which build this is: version, revision, Go."`
+	Serve    serve.Command    `cmd:"" help:"Run the payment service. Without flags it starts a demo with an embedded database, queue and provider emulators."`
+	Migrate  migrateCommand   `cmd:"" help:"Create, drop or inspect database tables."`
+	Bench    bench.Command    `cmd:"" help:"Measure throughput and CPU cost on this machine."`
+	Audit    auditCommand     `cmd:"" help:"Check that payments, ledger entries and notifications are consistent."`
+	Explore  explore.Command  `cmd:"" help:"Simulate random faults and verify the guarantees."`
+	Story    storyCommand     `cmd:"" help:"Simulate one payment under scripted failures and compare alternative designs."`
+	Operator operator.Command `cmd:"" help:"Inspect, resolve and reconcile payments on a running server."`
+	Check    checkCommand     `cmd:"" help:"Check a configuration or a running API for retry safety."`
+	Proxy    proxy.Command    `cmd:"" help:"Add idempotency keys to an existing HTTP service."`
+	Health   healthCommand    `cmd:"" help:"Check whether a running server is ready to accept payments."`
+	Version  versionCommand   `cmd:"" help:"Print the version, revision and Go version."`
 
-	ShowVersion kong.VersionFlag `name:"version" help:"Say which build this is."`
+	ShowVersion kong.VersionFlag `name:"version" help:"Print version information."`
 }
 
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	context.AfterFunc(ctx, stop) // the second Ctrl-C ends the process at once
+	context.AfterFunc(ctx, stop) // a second Ctrl-C exits immediately
 	os.Exit(run(ctx, os.Args[1:], os.Stdout, os.Stderr))
 }
 
-// helpShown ends the parser after --help.
+// helpShown is the panic value that stops the parser after --help without calling os.Exit.
 type helpShown struct{ code int }
 
-// run parses and runs one command line.
+// run executes one command line and returns its exit code.
 func run(ctx context.Context, args []string, stdout, stderr io.Writer) (code int) {
 	defer func() {
 		switch p := recover().(type) {
@@ -89,7 +88,7 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) (code int
 		}
 	}()
 	keepPrivate()
-	parser, err := kong.New(&commandLine{}, kong.Name("retryproof"), kong.Description("Tapped twice, charged once."),
+	parser, err := kong.New(&commandLine{}, kong.Name("retryproof"), kong.Description("Idempotent payment service, idempotency proxy and retry-safety testing tools."),
 		kong.Writers(stdout, stderr), kong.Exit(func(code int) { panic(helpShown{code}) }),
 		kong.ConfigureHelp(kong.HelpOptions{Compact: true}), durations, addresses, kong.Vars{"version": versionText(debug.ReadBuildInfo())})
 	if err != nil {
@@ -97,12 +96,12 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) (code int
 		return exitFailure
 	}
 	if len(args) == 0 {
-		fmt.Fprintln(stderr, "retryproof: give a command, such as serve (retryproof --help lists the commands, retryproof COMMAND --help its flags)")
+		fmt.Fprintln(stderr, "retryproof: a command is required, such as serve (retryproof --help lists the commands)")
 		return exitMisuse
 	}
 	parsed, err := parser.Parse(joinNegatives(checkurl.WithoutCurl(args)))
 	if err != nil {
-		fmt.Fprintf(stderr, "retryproof: %s (retryproof --help lists the commands, retryproof COMMAND --help its flags)\n", noValue.ReplaceAllString(oneLine(err), "it needs a value"))
+		fmt.Fprintf(stderr, "retryproof: %s (retryproof --help lists the commands; COMMAND --help lists flags)\n", noValue.ReplaceAllString(oneLine(err), "a value is required"))
 		return exitMisuse
 	}
 	parsed.BindTo(ctx, (*context.Context)(nil))
@@ -117,8 +116,8 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) (code int
 	return exitFailure
 }
 
-// noValue is what the parser says of a flag at the end of the line.
+// noValue matches the parser's error for a trailing flag without a value.
 var noValue = regexp.MustCompile(`expected \S+ value but got "EOL"[^;]*`)
 
-// oneLine keeps an error, which may quote others, on one line.
+// oneLine formats err on a single line without terminal control characters.
 func oneLine(err error) string { return clip.Line(strings.ReplaceAll(err.Error(), "\n", "; ")) }

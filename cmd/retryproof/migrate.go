@@ -12,13 +12,13 @@ import (
 	"github.com/retryproof/retryproof/store/sqlite"
 )
 
-// migrateCommand changes the tables of a store.
+// migrateCommand manages the payment service's database schema.
 type migrateCommand struct {
-	Store  string `type:"address" env:"RETRYPROOF_STORE" help:"postgres://…, dynamodb://REGION/TABLE or sqlite:PATH, or file:PATH of a file with the URL." required:"" placeholder:"URL"`
-	Action string `arg:"" enum:"up,down,status,sql" help:"up makes what is missing, sql only prints the statements for that, down removes the tables with all that is in them, status only shows."`
+	Store  string `type:"address" env:"RETRYPROOF_STORE" help:"Database URL: postgres://…, dynamodb://REGION/TABLE or sqlite:PATH. Use file:PATH to read the URL from a file." required:"" placeholder:"URL"`
+	Action string `arg:"" enum:"up,down,status,sql" help:"up creates missing tables, columns and indexes; sql prints those statements without running them; status lists them; down drops all tables and their data."`
 }
 
-// migratable is a store with tables.
+// migratable is a store that manages its schema.
 type migratable interface {
 	Tables(ctx context.Context) ([]sqlite.Step, error)
 	Migrate(ctx context.Context) error
@@ -26,7 +26,8 @@ type migratable interface {
 	Close() error
 }
 
-// Run migrates and prints one line for each table, column and index, or the SQL of those that are missing.
+// Run applies the action, then prints the status of each table, column and index. For the sql
+// action it prints the pending statements instead.
 func (c *migrateCommand) Run(ctx context.Context, out cli.Output) (err error) {
 	s, err := c.open(ctx)
 	if err != nil {
@@ -59,9 +60,9 @@ func (c *migrateCommand) Run(ctx context.Context, out cli.Output) (err error) {
 
 func (c *migrateCommand) open(ctx context.Context) (migratable, error) {
 	if c.Store == "memory" || c.Action == "sql" && strings.HasPrefix(c.Store, "dynamodb:") {
-		return nil, cli.Misusef("--store %s: there is nothing for migrate %s", c.Store, c.Action)
+		return nil, cli.Misusef("--store %s does not support migrate %s", c.Store, c.Action)
 	}
-	if c.Action != "up" || c.Store == "sqlite:" || c.Store == "sqlite://" { // only up makes a database
+	if c.Action != "up" || c.Store == "sqlite:" || c.Store == "sqlite://" { // only up may create the file
 		if err := open.CheckSQLiteFile(c.Store); err != nil {
 			return nil, err
 		}

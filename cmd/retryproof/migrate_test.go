@@ -11,8 +11,8 @@ import (
 	"github.com/retryproof/retryproof/cmd/retryproof/internal/clitest"
 )
 
-// The SQL that a reviewer reads is all that a database needs, and the rights of the guide are all that serve needs.
-func TestAnAdministratorMakesTheTablesAndServeNeedsNoRightToIt(t *testing.T) {
+// The output of migrate sql and the grants in the production guide must be enough to run serve.
+func TestMigrate_ServeRunsWithoutDDLPrivileges(t *testing.T) {
 	t.Parallel()
 	place := clitest.FreshDatabase(t)
 	psql := func(statements string) {
@@ -45,7 +45,7 @@ func TestAnAdministratorMakesTheTablesAndServeNeedsNoRightToIt(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	role := strings.TrimPrefix(as.Path, "/") // the name of the database, as new as it is
+	role := strings.TrimPrefix(as.Path, "/") // reuse the database's unique name
 	psql("CREATE ROLE " + role + " LOGIN PASSWORD 'app';" + strings.ReplaceAll(grants, " TO app;", " TO "+role+";"))
 	t.Cleanup(func() { psql("DROP OWNED BY " + role + "; DROP ROLE " + role) })
 	as.User = url.UserPassword(role, "app")

@@ -20,7 +20,7 @@ import (
 	"github.com/retryproof/retryproof/store/sqlite"
 )
 
-// operate runs an operator's command with the demo's token.
+// operate runs an operator subcommand against the server.
 func (s *served) operate(args ...string) (code int, stdout, stderr string) {
 	s.t.Helper()
 	var out, err bytes.Buffer
@@ -28,11 +28,10 @@ func (s *served) operate(args ...string) (code int, stdout, stderr string) {
 	return code, out.String(), err.String()
 }
 
-// An operator lists, shows, decides and reconciles from the command line.
-func TestAnOperatorWorksFromTheCommandLine(t *testing.T) {
+func TestOperator_ResolvesUnknownPayment(t *testing.T) {
 	t.Setenv(operator.TokenVariable, "demo-operator")
 	s := startServe(t, t.TempDir())
-	if code, out, _ := s.operate("list"); code != exitOK || out != "nothing is open\n" {
+	if code, out, _ := s.operate("list"); code != exitOK || out != "no unresolved payments or refunds\n" {
 		t.Errorf("list: got %d, %q", code, out)
 	}
 	if r := s.do("POST", "/outside/psp/_emulator/faults", "", "", `[{"operation":"charge","do":"error_500","when":"before"}]`); r.status != 200 {
@@ -56,7 +55,7 @@ func TestAnOperatorWorksFromTheCommandLine(t *testing.T) {
 	if code, _, err := s.operate("verdict", id, "--state", "SUCCEEDED", "--reason", "seen"); code != exitMisuse || !strings.Contains(err, "--reference") {
 		t.Errorf("without a reference: got %d, %q", code, err)
 	}
-	for { // while the resolver asks, the verdict waits
+	for { // retry while recovery holds the lease
 		code, out, err := s.operate("verdict", id, "--state", "VOID", "--reason", "no charge there, ticket 4711")
 		if code == exitOK && strings.Contains(out, `"state": "VOID"`) {
 			break
@@ -65,10 +64,10 @@ func TestAnOperatorWorksFromTheCommandLine(t *testing.T) {
 			t.Fatalf("verdict: got %d, %q, %q", code, out, err)
 		}
 	}
-	if code, _, err := s.operate("ask", id); code != exitFailure || !strings.Contains(err, "VOID by now") {
-		t.Errorf("ask about what is decided: got %d, %q", code, err)
+	if code, _, err := s.operate("ask", id); code != exitFailure || !strings.Contains(err, "VOID") {
+		t.Errorf("recheck after resolution: got %d, %q", code, err)
 	}
-	if code, _, err := s.operate("verdict", id, "--state", "FAILED", "--reason", "another opinion"); code != exitFailure || !strings.Contains(err, "VOID by now") {
+	if code, _, err := s.operate("verdict", id, "--state", "FAILED", "--reason", "another opinion"); code != exitFailure || !strings.Contains(err, "VOID") {
 		t.Errorf("a second verdict: got %d, %q", code, err)
 	}
 	if code, out, _ := s.operate("show", id); code != exitOK || !strings.Contains(out, "operator demo") || !strings.Contains(out, "ticket 4711") || !regexp.MustCompile(`(?m)^state +VOID$`).MatchString(out) {
@@ -77,8 +76,8 @@ func TestAnOperatorWorksFromTheCommandLine(t *testing.T) {
 	if code, out, _ := s.operate("show", id, "--format", "json"); code != exitOK || !strings.Contains(out, `"state": "VOID"`) {
 		t.Errorf("show as JSON: got %d, %q", code, out)
 	}
-	t.Setenv(operator.TokenVariable, "demo-nobody")
-	if code, _, err := s.operate("show", id); code != exitFailure || !strings.Contains(err, operator.TokenVariable) || strings.Contains(err, "demo-nobody") {
+	t.Setenv(operator.TokenVariable, "demo-unknown")
+	if code, _, err := s.operate("show", id); code != exitFailure || !strings.Contains(err, operator.TokenVariable) || strings.Contains(err, "demo-unknown") {
 		t.Errorf("a wrong token: got %d, %q", code, err)
 	}
 	t.Setenv(operator.TokenVariable, "demo-operator")
@@ -88,7 +87,7 @@ func TestAnOperatorWorksFromTheCommandLine(t *testing.T) {
 	s.stop()
 }
 
-func TestAnOperatorsTokenStaysOnThisMachineOrInTLS(t *testing.T) {
+func TestOperator_RequiresTLSOrLoopback(t *testing.T) {
 	t.Setenv(operator.TokenVariable, "demo-operator")
 	for _, c := range []struct{ api, want string }{
 		{"http://example.com", "plain text"}, {"ftp://127.0.0.1", "http or https"}, {"", "http or https"},
@@ -105,8 +104,8 @@ func TestAnOperatorsTokenStaysOnThisMachineOrInTLS(t *testing.T) {
 	}
 }
 
-// What is refused here is not sent: nothing listens at the address.
-func TestOperatorsMisuseNamesTheFlag(t *testing.T) {
+// Nothing listens at --api, so these must fail before any request is sent.
+func TestOperator_UsageErrorNamesFlag(t *testing.T) {
 	t.Setenv(operator.TokenVariable, "demo-operator")
 	reconcile := []string{"reconcile", "--from", "2026-01-02T00:00:00Z", "--to"}
 	for _, c := range []struct {
@@ -115,8 +114,8 @@ func TestOperatorsMisuseNamesTheFlag(t *testing.T) {
 	}{
 		{append(reconcile, "2026-01-01T00:00:00Z"), "--from 2026-01-02T00:00:00Z must be before --to"},
 		{append(reconcile, "2026-01-02T00:00:00Z"), "must be before --to"},
-		{append(reconcile, "tomorrow"), `--to "tomorrow": a moment is RFC 3339`},
-		{[]string{"reconcile", "--day", "yesterday"}, `--day "yesterday": a day is YYYY-MM-DD`},
+		{append(reconcile, "tomorrow"), `--to "tomorrow": expected RFC 3339`},
+		{[]string{"reconcile", "--day", "yesterday"}, `--day "yesterday": expected YYYY-MM-DD`},
 		{[]string{"reconcile"}, "--day"},
 		{[]string{"verdict", "", "--state", "VOID", "--reason", "seen"}, "PAYMENT is empty"},
 		{[]string{"verdict", "pay_1", "--state", "VOID", "--reason", " "}, "--reason is empty"},
@@ -129,11 +128,10 @@ func TestOperatorsMisuseNamesTheFlag(t *testing.T) {
 	}
 }
 
-// foul is a text as a buyer may send it: it clears a terminal and turns words around.
+// foul is untrusted input that clears a terminal and reverses the text direction.
 const foul = "42\u009b2J\u202e\x1b[31m\tx\n"
 
-// case 90: whatever a server says, in any field and any answer, moves no cursor.
-func TestWhatOthersWroteReachesTheTerminalWithoutControls(t *testing.T) {
+func TestOperator_EscapesTerminalControls(t *testing.T) {
 	t.Setenv(operator.TokenVariable, "demo-operator")
 	text, err := json.Marshal(foul)
 	if err != nil {
@@ -168,23 +166,23 @@ func TestWhatOthersWroteReachesTheTerminalWithoutControls(t *testing.T) {
 	}
 }
 
-// case 91: the token goes to the address of --api and to no other.
-func TestTheOperatorsTokenFollowsNoRedirect(t *testing.T) {
+// The token must only ever be sent to --api.
+func TestOperator_DoesNotFollowRedirects(t *testing.T) {
 	t.Setenv(operator.TokenVariable, "demo-operator")
 	other := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
-		t.Errorf("somebody else got %s %s with %q", r.Method, r.URL, r.Header.Get("Authorization"))
+		t.Errorf("redirect target received %s %s with %q", r.Method, r.URL, r.Header.Get("Authorization"))
 	}))
 	t.Cleanup(other.Close)
 	for _, status := range []int{301, 302, 303, 307, 308} {
 		server := httptest.NewServer(http.RedirectHandler(other.URL+"/operator/unknown", status))
 		t.Cleanup(server.Close)
-		if code, out, errs := runHere(t, "operator", "--api", server.URL, "list"); code != exitFailure || out != "" || !strings.Contains(errs, "points to "+other.URL) {
+		if code, out, errs := runHere(t, "operator", "--api", server.URL, "list"); code != exitFailure || out != "" || !strings.Contains(errs, other.URL) {
 			t.Errorf("%d: got %d, %q, %q", status, code, out, errs)
 		}
 	}
 }
 
-func TestAnOperatorSeesWhatWasSetAsideAndPutsItBack(t *testing.T) {
+func TestOperator_ListsAndRedrivesDeadLetters(t *testing.T) {
 	t.Setenv(operator.TokenVariable, "demo-operator")
 	dir := t.TempDir()
 	store, err := sqlite.Open(t.Context(), sqlite.Config{Path: filepath.Join(dir, "ledger.db"), Tables: payments.Tables(), Migrate: true})
@@ -225,7 +223,7 @@ func TestAnOperatorSeesWhatWasSetAsideAndPutsItBack(t *testing.T) {
 	}{
 		{[]string{"inbox", "pay_old:SUCCEEDED"}, exitFailure, "not-found"},
 		{[]string{"outbox", "pay_old:SUCCEEDED"}, exitFailure, "not-found"},
-		{[]string{"inbox", "pay_bad:SUCCEEDED"}, exitFailure, "not its JSON"},
+		{[]string{"inbox", "pay_bad:SUCCEEDED"}, exitFailure, "JSON"},
 		{[]string{"moon", "pay_bad:SUCCEEDED"}, exitMisuse, "outbox"},
 		{[]string{"inbox", ""}, exitMisuse, "operator parked"},
 	} {

@@ -19,13 +19,13 @@ import (
 	"github.com/retryproof/retryproof/idempotency"
 )
 
-var proxyKills = flag.Int("proxy-kills", 3, "how often TestKill9ProxyMakesEachOrderOnce kills the proxy")
+var proxyKills = flag.Int("proxy-kills", 3, "number of kills in TestKill9_Proxy")
 
-// TestKill9ProxyMakesEachOrderOnce kills a proxy at random moments while buyers order with retries, in
-// front of a service that knows no keys and loses one answer in ten. For a longer series:
+// Kills the proxy at random times while buyers order with retries. The upstream is not idempotent
+// and drops one response in ten. For a longer run:
 //
-//	go test ./cmd/retryproof -run Kill9Proxy -v -args -proxy-kills 100
-func TestKill9ProxyMakesEachOrderOnce(t *testing.T) {
+//	go test ./cmd/retryproof -run Kill9_Proxy -v -args -proxy-kills 100
+func TestKill9_Proxy(t *testing.T) {
 	t.Parallel()
 	dir, address := t.TempDir(), freeAddress(t)
 	binary, err := os.Executable()
@@ -69,7 +69,7 @@ func TestKill9ProxyMakesEachOrderOnce(t *testing.T) {
 				}
 				_ = answer.Body.Close()
 				if answer.StatusCode/100 != 2 {
-					t.Errorf("an order was answered %s", answer.Status)
+					t.Errorf("order returned %s", answer.Status)
 					return
 				}
 				answered.Add(1)
@@ -96,7 +96,7 @@ func TestKill9ProxyMakesEachOrderOnce(t *testing.T) {
 		}
 	}
 	if got, want := int64(len(times)), answered.Load(); got != want || want == 0 {
-		t.Errorf("orders: got %d, want the %d that were answered", got, want)
+		t.Errorf("orders: got %d, want the %d that were acknowledged", got, want)
 	}
 	t.Logf("%d kills, %d orders, each made once", *proxyKills, answered.Load())
 }

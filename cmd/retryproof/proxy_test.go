@@ -24,23 +24,23 @@ import (
 	"github.com/retryproof/retryproof/cmd/retryproof/internal/clitest"
 )
 
-// asCommand makes the test binary the command itself, so that tests can kill it.
+// asCommand is the environment variable that makes the test binary run main, so tests can kill it.
 const asCommand = "RETRYPROOF_TEST_COMMAND"
 
 func TestMain(m *testing.M) {
 	if os.Getenv(asCommand) != "" {
 		main()
 	}
-	http.DefaultClient.Transport = &http.Transport{} // each httptest.Server that ends closes connections of the default one
+	http.DefaultClient.Transport = &http.Transport{} // httptest.Server.Close closes the default transport's connections
 	os.Exit(m.Run())
 }
 
-// plainShop is a service that knows no keys: every POST is one more order. It keeps the header, as a
-// service would that can be asked.
+// plainShop is a non-idempotent service: every POST creates an order. It stores the key header to
+// support lookups.
 type plainShop struct {
 	mu     sync.Mutex
 	orders []shopOrder
-	answer func(w http.ResponseWriter, r *http.Request, o shopOrder) // after the order is there
+	answer func(w http.ResponseWriter, r *http.Request, o shopOrder) // called after the order is stored
 }
 
 type shopOrder struct {
@@ -79,7 +79,7 @@ func (s *plainShop) all() []shopOrder {
 	return slices.Clone(s.orders)
 }
 
-// hangUp ends the connection without an answer.
+// hangUp closes the connection without a response.
 func hangUp(http.ResponseWriter, *http.Request, shopOrder) { panic(http.ErrAbortHandler) }
 
 func shopServer(t *testing.T, s http.Handler) string {
@@ -89,7 +89,7 @@ func shopServer(t *testing.T, s http.Handler) string {
 	return server.URL
 }
 
-// startProxy runs a proxy in this process and returns its address and that of its store.
+// startProxy runs a proxy in this process and returns its URL and its store URL.
 func startProxy(t *testing.T, upstream string, args ...string) (address, store string) {
 	t.Helper()
 	store = "sqlite:" + filepath.Join(t.TempDir(), "proxy.db")
@@ -121,7 +121,7 @@ func readyAt(t *testing.T, stdout io.Reader, stderr fmt.Stringer) string {
 	return address
 }
 
-// order sends a request with a key and returns the answer's status and body.
+// order posts an order and returns the response's status, body and headers.
 func order(t *testing.T, address, key, item string, header ...string) (int, string, http.Header) {
 	t.Helper()
 	r, err := http.NewRequestWithContext(t.Context(), http.MethodPost, address+"/orders", strings.NewReader(item))
@@ -143,7 +143,7 @@ func order(t *testing.T, address, key, item string, header ...string) (int, stri
 	return answer.StatusCode, string(body), answer.Header
 }
 
-func TestAProxyMakesOneOrderOfRepeats(t *testing.T) {
+func TestProxy_DeduplicatesRetries(t *testing.T) {
 	t.Parallel()
 	s := &plainShop{}
 	proxy, _ := startProxy(t, shopServer(t, s), "--route", "POST /orders")
@@ -172,7 +172,7 @@ func TestAProxyMakesOneOrderOfRepeats(t *testing.T) {
 	}
 }
 
-func TestALostAnswerIsWhatTheRouteSays(t *testing.T) {
+func TestProxy_LostResponseFollowsRoutePolicy(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		route          string
@@ -181,7 +181,7 @@ func TestALostAnswerIsWhatTheRouteSays(t *testing.T) {
 		secondContains string
 	}{
 		{"POST /orders", 503, 202, 1, "UNKNOWN"},
-		{"POST /orders => rerun", 503, 201, 2, `"id":2`}, // as asked for: this shop does not look at the key
+		{"POST /orders => rerun", 503, 201, 2, `"id":2`}, // rerun trusts the upstream, which here ignores the key
 		{"POST /orders => GET /orders?key={key} $.orders[0]", 200, 200, 1, `"id":1`},
 		{"POST /orders => GET /orders?key={key}", 200, 200, 1, `"id":1`},
 	} {
@@ -205,7 +205,7 @@ func TestALostAnswerIsWhatTheRouteSays(t *testing.T) {
 	}
 }
 
-func TestAPersonDecidesWhatIsUnknown(t *testing.T) {
+func TestProxy_ManualResolution(t *testing.T) {
 	t.Parallel()
 	s := &plainShop{answer: hangUp}
 	proxy, store := startProxy(t, shopServer(t, s), "--route", "POST /orders")
@@ -220,9 +220,8 @@ func TestAPersonDecidesWhatIsUnknown(t *testing.T) {
 	}
 }
 
-// TestAProxySendsNothingTwiceByItself: http.Transport repeats a request without a body on a reused
-// connection when it has an Idempotency-Key.
-func TestAProxySendsNothingTwiceByItself(t *testing.T) {
+// On a reused connection, http.Transport retries a bodyless request that has an Idempotency-Key.
+func TestProxy_TransportNeverRetries(t *testing.T) {
 	t.Parallel()
 	s := &plainShop{}
 	s.answer = func(w http.ResponseWriter, r *http.Request, o shopOrder) {
@@ -238,7 +237,7 @@ func TestAProxySendsNothingTwiceByItself(t *testing.T) {
 	}
 }
 
-func TestOtherRoutesPassUntouched(t *testing.T) {
+func TestProxy_UnprotectedRoutesStream(t *testing.T) {
 	t.Parallel()
 	upstream := http.NewServeMux()
 	first := make(chan bool)
@@ -246,7 +245,7 @@ func TestOtherRoutesPassUntouched(t *testing.T) {
 		n, _ := io.Copy(io.Discard, r.Body)
 		fmt.Fprintln(w, n)
 		_ = http.NewResponseController(w).Flush()
-		<-first // the client has this line before the next one is there
+		<-first // wait until the client has read the first line
 		fmt.Fprintln(w, "end")
 	})
 	upstream.HandleFunc("GET /socket", func(w http.ResponseWriter, _ *http.Request) {
@@ -290,19 +289,18 @@ func TestOtherRoutesPassUntouched(t *testing.T) {
 	}
 }
 
-// TestKilledProxiesMakeEveryOrderOnce runs two instances on one store, kills them at random, and
-// lets the shop lose answers.
-func TestKilledProxiesMakeEveryOrderOnce(t *testing.T) {
+// Two instances share one store and are killed at random while the upstream drops responses.
+func TestProxy_KilledInstancesCreateEachOrderOnce(t *testing.T) {
 	t.Parallel()
 	killProxies(t, "sqlite:"+filepath.Join(t.TempDir(), "proxy.db"))
 }
 
-func TestKilledProxiesMakeEveryOrderOnceOnPostgres(t *testing.T) {
+func TestProxy_KilledInstancesCreateEachOrderOnceOnPostgres(t *testing.T) {
 	t.Parallel()
 	killProxies(t, clitest.FreshDatabase(t))
 }
 
-// onWrite is called when something is written.
+// onWrite is an io.Writer that calls itself on every write.
 type onWrite func()
 
 func (f onWrite) Write(b []byte) (int, error) {
@@ -320,7 +318,7 @@ func killProxies(t *testing.T, store string) {
 		w.WriteHeader(http.StatusCreated)
 	}
 	upstream := shopServer(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		_ = clock.System().Sleep(context.WithoutCancel(r.Context()), rand.N(50*time.Millisecond)) // it goes on when nobody listens
+		_ = clock.System().Sleep(context.WithoutCancel(r.Context()), rand.N(50*time.Millisecond)) // keeps working after a disconnect
 		s.ServeHTTP(w, r)
 	}))
 	ctx, stop := context.WithCancel(t.Context())
@@ -336,9 +334,9 @@ func killProxies(t *testing.T, store string) {
 				c.Env = append(os.Environ(), asCommand+"=1")
 				var errs bytes.Buffer
 				c.Stderr = &errs
-				c.Stdout = onWrite(func() { time.AfterFunc(300*time.Millisecond+rand.N(700*time.Millisecond), cancel) }) // from its ready line on
+				c.Stdout = onWrite(func() { time.AfterFunc(300*time.Millisecond+rand.N(700*time.Millisecond), cancel) }) // timed from the ready line
 				if _ = c.Run(); life.Err() == nil {
-					t.Errorf("a proxy ended by itself: %s", errs.String())
+					t.Errorf("proxy exited unexpectedly: %s", errs.String())
 					cancel()
 					stop()
 					return

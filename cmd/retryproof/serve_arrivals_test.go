@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// stamped pays with a stamp of that age.
+// stamped sends a payment whose arrival timestamp is age old and returns the status.
 func (s *served) stamped(key string, age time.Duration) int {
 	s.t.Helper()
 	r, err := http.NewRequestWithContext(s.t.Context(), http.MethodPost, s.url+"/payments",
@@ -27,9 +27,8 @@ func (s *served) stamped(key string, age time.Duration) int {
 	return answer.StatusCode
 }
 
-// What a trusted proxy stamped too long ago is refused before it runs; a stamp of
-// anybody else is ignored, and counted.
-func TestStampsCountFromTrustedProxiesOnly(t *testing.T) {
+// A stale timestamp from a trusted proxy rejects the request. Others are ignored and counted.
+func TestServe_ArrivalTimestampsRequireTrustedProxy(t *testing.T) {
 	t.Parallel()
 	trusting := startServe(t, t.TempDir(), "--trusted-proxies", "127.0.0.0/8", "--stamp-header", "X-Request-Start", "--max-wait", "3s")
 	if got := trusting.stamped("late", time.Minute); got != http.StatusServiceUnavailable {

@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// refusedStart is a start of serve that must be refused.
+// refusedStart asserts that serve exits with a usage error containing hint.
 func refusedStart(t *testing.T, hint string, args ...string) {
 	t.Helper()
 	code, stdout, stderr := runHere(t, append([]string{"serve", "--listen", "127.0.0.1:0"}, args...)...)
@@ -32,7 +32,7 @@ func remove(t *testing.T, paths ...string) {
 	}
 }
 
-func TestAProcessorThatLostItsFileIsRefused(t *testing.T) {
+func TestServe_RejectsLostEmulatorJournal(t *testing.T) {
 	t.Parallel()
 	data := t.TempDir()
 	s := startServe(t, data)
@@ -41,20 +41,20 @@ func TestAProcessorThatLostItsFileIsRefused(t *testing.T) {
 	}
 	s.stop()
 	remove(t, filepath.Join(data, "psp.db*"))
-	for range 2 { // the first try makes a new file, which is as wrong
+	for range 2 { // the empty journal created by the first attempt must be rejected too
 		refusedStart(t, "psp.db was lost", "--data", data)
 	}
 }
 
-// case 58: the processor and the queue remember the first ledger, whose names the second
-// would have if they were unique in a ledger only.
-func TestALedgerThatWasStartedOverChargesAndCreditsAnew(t *testing.T) {
+// The provider and the queue still hold the first database's IDs. Without the installation ID, they
+// would treat the second payment as a duplicate.
+func TestServe_NewDatabaseChargesAndCreditsAgain(t *testing.T) {
 	t.Parallel()
 	data := t.TempDir()
 	for life := range 2 {
 		s := startServe(t, data)
 		if got := s.pay("key-1", 3000); got.status != http.StatusCreated {
-			t.Fatalf("life %d: got %+v, want 201", life, got)
+			t.Fatalf("run %d: got %+v, want 201", life, got)
 		}
 		s.eventually("/merchants/m1/balance", `"balance":15000`)
 		s.wantCharges(life + 1)
@@ -63,9 +63,9 @@ func TestALedgerThatWasStartedOverChargesAndCreditsAnew(t *testing.T) {
 	}
 }
 
-func TestAForgetfulStoreNeedsAForgetfulQueue(t *testing.T) {
+func TestServe_MemoryStoreRequiresMemoryQueue(t *testing.T) {
 	t.Parallel()
-	refusedStart(t, "give --queue memory too", "--data", t.TempDir(), "--store", "memory")
-	refusedStart(t, "give --queue memory too", "--data", t.TempDir(), "--store", "memory", "--queue", "nats://127.0.0.1:1")
-	refusedStart(t, "give --store memory too", "--data", t.TempDir(), "--queue", "memory")
+	refusedStart(t, "--queue memory too", "--data", t.TempDir(), "--store", "memory")
+	refusedStart(t, "--queue memory too", "--data", t.TempDir(), "--store", "memory", "--queue", "nats://127.0.0.1:1")
+	refusedStart(t, "--store memory too", "--data", t.TempDir(), "--queue", "memory")
 }

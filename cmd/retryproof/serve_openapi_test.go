@@ -16,7 +16,7 @@ import (
 	"github.com/getkin/kin-openapi/routers/gorillamux"
 )
 
-// described is the API as its own document has it, which a server gives to whoever asks first.
+// described caches the OpenAPI document, fetched from the first server that a test calls.
 var described struct {
 	once   sync.Once
 	router routers.Router
@@ -30,7 +30,7 @@ func describe(url string) (routers.Router, error) {
 			if err != nil {
 				return err
 			}
-			defer answer.Body.Close() //nolint:errcheck // read to its end
+			defer answer.Body.Close() //nolint:errcheck // fully read
 			text, err := io.ReadAll(answer.Body)
 			if err != nil {
 				return err
@@ -49,10 +49,11 @@ func describe(url string) (routers.Router, error) {
 	return described.router, described.err
 }
 
-// ofTheAPI are its paths; the others are the pages, and the demo's own.
+// ofTheAPI matches API paths, as opposed to web pages and demo endpoints.
 var ofTheAPI = regexp.MustCompile(`^/(payments|merchants|operator|devices|currencies|healthz|readyz)\b`)
 
-// asDescribed fails the test when an answer of the API, or a request that it took, is not as the OpenAPI document says.
+// asDescribed validates a response, and the request if it was accepted, against the OpenAPI
+// document.
 func asDescribed(t *testing.T, url string, r *http.Request, sent string, answer *http.Response, body []byte) {
 	t.Helper()
 	router, err := describe(url)
@@ -63,25 +64,25 @@ func asDescribed(t *testing.T, url string, r *http.Request, sent string, answer 
 	route, params, err := router.FindRoute(r)
 	if err != nil {
 		if answer.StatusCode < http.StatusBadRequest && ofTheAPI.MatchString(r.URL.Path) {
-			t.Errorf("%s %s answered %d, and the OpenAPI document does not know it: %v", r.Method, r.URL.Path, answer.StatusCode, err)
+			t.Errorf("%s %s returned %d but is missing from the OpenAPI document: %v", r.Method, r.URL.Path, answer.StatusCode, err)
 		}
 		return
 	}
 	r = r.Clone(r.Context())
 	r.Body = io.NopCloser(strings.NewReader(sent))
 	if r.Header.Get("Content-Type") == "" {
-		r.Header.Set("Content-Type", "application/json") // the API needs none
+		r.Header.Set("Content-Type", "application/json") // optional for the API
 	}
 	request := &openapi3filter.RequestValidationInput{Request: r, PathParams: params, Route: route,
 		Options: &openapi3filter.Options{AuthenticationFunc: openapi3filter.NoopAuthenticationFunc, IncludeResponseStatus: true}}
 	if answer.StatusCode < http.StatusBadRequest {
 		if err := openapi3filter.ValidateRequest(r.Context(), request); err != nil {
-			t.Errorf("%s %s was taken, and the OpenAPI document refuses it: %v", r.Method, r.URL.Path, err)
+			t.Errorf("%s %s was accepted but violates the OpenAPI document: %v", r.Method, r.URL.Path, err)
 		}
 	}
 	err = openapi3filter.ValidateResponse(r.Context(), &openapi3filter.ResponseValidationInput{RequestValidationInput: request,
 		Status: answer.StatusCode, Header: answer.Header, Body: io.NopCloser(bytes.NewReader(body)), Options: request.Options})
 	if err != nil {
-		t.Errorf("%s %s answered %d, which the OpenAPI document does not describe so: %v", r.Method, r.URL.Path, answer.StatusCode, err)
+		t.Errorf("%s %s returned a %d response that violates the OpenAPI document: %v", r.Method, r.URL.Path, answer.StatusCode, err)
 	}
 }

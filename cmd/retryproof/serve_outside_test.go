@@ -14,8 +14,8 @@ import (
 	"github.com/retryproof/retryproof/payments/psp/stripe"
 )
 
-// Environment variables belong to the process: this test starts itself again with them.
-func TestASecondProcessPaysThroughTheFirstOnesProcessor(t *testing.T) {
+// Runs in a subprocess because it needs process-wide environment variables.
+func TestServe_SecondProcessSharesEmulator(t *testing.T) {
 	const child = "RETRYPROOF_TEST_SECOND"
 	if os.Getenv(child) == "" {
 		t.Parallel()
@@ -52,7 +52,7 @@ func TestASecondProcessPaysThroughTheFirstOnesProcessor(t *testing.T) {
 	}
 }
 
-func TestAnotherKeyIsNotLetInAtTheProcessor(t *testing.T) {
+func TestServe_EmulatorRejectsWrongAPIKey(t *testing.T) {
 	t.Parallel()
 	s := startServe(t, t.TempDir(), "--store", "memory", "--queue", "memory")
 	for _, base := range []string{s.url, s.url + "/outside/psp"} {

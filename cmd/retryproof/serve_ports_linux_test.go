@@ -8,9 +8,9 @@ import (
 	"testing"
 )
 
-// case 82: the embedded companies and the queue listen to nobody. The sockets of a
-// process are all of its tests', so that this one runs in a process of its own.
-func TestServeOpensOnePortOnly(t *testing.T) {
+// The emulators and the embedded queue must not open ports. Runs in a subprocess so that other
+// tests' sockets are not counted.
+func TestServe_OpensOnlyOnePort(t *testing.T) {
 	const child = "RETRYPROOF_TEST_PORTS"
 	if os.Getenv(child) == "" {
 		t.Parallel()

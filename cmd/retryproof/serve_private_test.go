@@ -12,8 +12,8 @@ import (
 	"github.com/retryproof/retryproof/cmd/retryproof/internal/clitest"
 )
 
-// case 80: nobody is told that a card paid because a flag was forgotten.
-func TestAFakeCompanyBesideRealBuyersIsAskedFor(t *testing.T) {
+// A forgotten flag must not make real buyers see successful payments that charged nothing.
+func TestServe_EmulatorWithRealBuyersIsOptIn(t *testing.T) {
 	tokens := filepath.Join(t.TempDir(), "tokens.json")
 	clitest.WriteFile(t, tokens, `{"0123456789abcdef":"ann"}`)
 	for _, c := range []struct {
@@ -45,13 +45,12 @@ func TestAFakeCompanyBesideRealBuyersIsAskedFor(t *testing.T) {
 	t.Setenv("STRIPE_WEBHOOK_SECRET", "")
 	s := startServe(t, t.TempDir(), "--store", "memory", "--queue", "memory", "--tokens", tokens, "--psp", "emulator", "--push", "emulator")
 	if !strings.Contains(s.stderr.String(), "no card is charged") {
-		t.Errorf("got %q, want a word about it", s.stderr)
+		t.Errorf("got %q, want a warning", s.stderr)
 	}
 	s.stop()
 }
 
-// case 84: money and names are their user's alone, whichever part writes them.
-func TestWhatServeWritesNobodyElseCanRead(t *testing.T) {
+func TestServe_DataFilesArePrivate(t *testing.T) {
 	t.Parallel()
 	data := filepath.Join(t.TempDir(), "data")
 	s := startServe(t, data)
@@ -61,7 +60,7 @@ func TestWhatServeWritesNobodyElseCanRead(t *testing.T) {
 	files := 0
 	err := filepath.WalkDir(data, func(path string, d fs.DirEntry, err error) error {
 		if err != nil {
-			return nil //nolint:nilerr // what is gone again has no mode
+			return nil //nolint:nilerr // the file was deleted during the walk
 		}
 		if info, err := d.Info(); err == nil && info.Mode().Perm()&0o077 != 0 {
 			t.Errorf("%s: got %v, want it closed to others", path, info.Mode())
@@ -75,8 +74,7 @@ func TestWhatServeWritesNobodyElseCanRead(t *testing.T) {
 	s.stop()
 }
 
-// case 84
-func TestAFileOfSecretsThatOthersCanReadIsTold(t *testing.T) {
+func TestServe_WarnsAboutReadableSecrets(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	open, closed := filepath.Join(dir, "open.json"), filepath.Join(dir, "closed.json")
@@ -87,13 +85,13 @@ func TestAFileOfSecretsThatOthersCanReadIsTold(t *testing.T) {
 	}
 	s := startServe(t, filepath.Join(dir, "data"), "--store", "memory", "--queue", "memory", "--tokens", open, "--operators", closed, "--psp", "emulator", "--push", "emulator")
 	if got := s.stderr.String(); !strings.Contains(got, "chmod go= "+open) || !strings.Contains(got, "chmod go= "+filepath.Join(dir, "data")) || strings.Contains(got, closed) {
-		t.Errorf("got %q, want a word about %s and its folder only", got, open)
+		t.Errorf("got %q, want a warning about %s and its folder only", got, open)
 	}
 	s.stop()
 }
 
-// case 84: a URL with a password needs no place in the command line.
-func TestAStoresURLComesFromTheEnvironmentOrAFile(t *testing.T) {
+// Both keep passwords off the command line.
+func TestStore_URLFromEnvironmentOrFile(t *testing.T) {
 	dir := t.TempDir()
 	path := filepath.Join(dir, "ledger.db")
 	t.Setenv("RETRYPROOF_STORE", "sqlite:"+path)

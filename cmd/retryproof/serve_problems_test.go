@@ -12,7 +12,7 @@ import (
 	"github.com/retryproof/retryproof/idempotency"
 )
 
-func TestEveryRefusalIsAProblemDocument(t *testing.T) {
+func TestServe_ErrorsAreProblemJSON(t *testing.T) {
 	t.Parallel()
 	tokens := filepath.Join(t.TempDir(), "tokens.json")
 	clitest.WriteFile(t, tokens, `{"0123456789abcdef":"ann"}`)
@@ -75,7 +75,7 @@ func TestEveryRefusalIsAProblemDocument(t *testing.T) {
 	own.stop()
 }
 
-func TestAPageFromElsewhereIsRefused(t *testing.T) {
+func TestServe_DemoRejectsCrossSiteRequests(t *testing.T) {
 	t.Parallel()
 	s := startServe(t, t.TempDir(), "--store", "memory", "--queue", "memory")
 	for _, c := range []struct {

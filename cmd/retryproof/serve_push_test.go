@@ -13,7 +13,7 @@ import (
 	"github.com/retryproof/retryproof/patterns/push/pushtest"
 )
 
-// google takes messages.
+// google starts a fake FCM endpoint that accepts every message.
 func google(t *testing.T) *httptest.Server {
 	t.Helper()
 	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
@@ -24,7 +24,7 @@ func google(t *testing.T) *httptest.Server {
 	return s
 }
 
-func TestEveryProviderThatServeIsGivenHasThePayment(t *testing.T) {
+func TestServe_NotifiesThroughEveryProvider(t *testing.T) {
 	fcm, account := google(t), filepath.Join(t.TempDir(), "account.json")
 	clitest.WriteFile(t, account, string(pushtest.NewGoogle(t).Account(t)))
 	t.Setenv("FCM_CREDENTIALS_FILE", account)
@@ -42,20 +42,20 @@ func TestEveryProviderThatServeIsGivenHasThePayment(t *testing.T) {
 	s.eventually("/payments/"+payment.ID+"/hops", `"provider":"emulator","state":"SENT"`)
 	s.eventually("/phone/screen?to=u1", `"shown":1`)
 	if got := s.do("GET", "/phone/push-key", "", "", ""); strings.TrimSpace(got.body) != `{"key":""}` {
-		t.Errorf("got %+v, want no key without browsers", got)
+		t.Errorf("got %+v, want no key without Web Push", got)
 	}
 	s.stop()
 	if log := s.stderr.String(); !strings.Contains(log, "message=0:150") || strings.Contains(log, "secret-token") {
-		t.Errorf("got %s, want the message's name and no address", log)
+		t.Errorf("got %s, want the message ID and no address", log)
 	}
 }
 
-func TestAProviderWithoutItsCredentialsIsAClearError(t *testing.T) {
+func TestServe_MissingPushCredentialsAreNamed(t *testing.T) {
 	t.Setenv("APNS_KEY", "x")
 	t.Setenv("APNS_TOPIC_FILE", filepath.Join(t.TempDir(), "none"))
 	for push, want := range map[string][]string{
 		"apns": {"APNS_KEY_ID or APNS_KEY_ID_FILE is missing", "APNS_TEAM_ID", "APNS_TOPIC_FILE"}, "fcm,emulator": {"FCM_CREDENTIALS"},
-		"webpush": {"VAPID_PUBLIC_KEY", "VAPID_PRIVATE_KEY", "VAPID_CONTACT"}, "smtp": {"SMTP_URL", "SMTP_FROM"}, "gateway": {"GATEWAY_URL or"}, "telex": {"none of apns"}, "emulator,emulator": {"twice"},
+		"webpush": {"VAPID_PUBLIC_KEY", "VAPID_PRIVATE_KEY", "VAPID_CONTACT"}, "smtp": {"SMTP_URL", "SMTP_FROM"}, "gateway": {"GATEWAY_URL or"}, "telex": {"one of apns"}, "emulator,emulator": {"twice"},
 	} {
 		code, _, stderr := runHere(t, "serve", "--listen", "127.0.0.1:0", "--data", t.TempDir(), "--store", "memory", "--queue", "memory", "--push", push)
 		for _, w := range want {

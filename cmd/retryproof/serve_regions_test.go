@@ -12,8 +12,7 @@ import (
 	"github.com/retryproof/retryproof/patterns/region"
 )
 
-// F2-home
-func TestBuyerWhoTapsInTwoRegionsPaysOnceAtHome(t *testing.T) {
+func TestRegions_RetryInOtherRegionChargesOnce(t *testing.T) {
 	t.Parallel()
 	r1 := startServe(t, t.TempDir(), "--region", "R1")
 	r2 := startServe(t, t.TempDir(), "--region", "R2", "--home", "R1", "--regions", "R1="+r1.url+",R2=https://r2.example")
@@ -23,8 +22,8 @@ func TestBuyerWhoTapsInTwoRegionsPaysOnceAtHome(t *testing.T) {
 	}
 	r1.wantCharges(1)
 	r2.wantCharges(0)
-	r2.eventually("/phone/screen?to=u1", "30.00")   // the phone is at home, too
-	r2.eventually("/merchants/m1/balance", "15000") // so is the shop
+	r2.eventually("/phone/screen?to=u1", "30.00")   // phone requests are forwarded too
+	r2.eventually("/merchants/m1/balance", "15000") // and so are merchant requests
 	answer, err := http.Get(r2.url + "/currencies")
 	if err != nil {
 		t.Fatal(err)
@@ -37,7 +36,7 @@ func TestBuyerWhoTapsInTwoRegionsPaysOnceAtHome(t *testing.T) {
 	r1.stop()
 }
 
-func TestWithoutAMajorityNobodyPaysAndEverybodyKeepsTheirKey(t *testing.T) {
+func TestRegions_LostQuorumRejectsPaymentsUntilRestored(t *testing.T) {
 	t.Parallel()
 	cluster := etcdtest.Run(t, etcdtest.Config{Program: testservice.Etcd(t), Members: 3})
 	s := startServe(t, t.TempDir(), "--keys", cluster.URL(0))
@@ -50,7 +49,7 @@ func TestWithoutAMajorityNobodyPaysAndEverybodyKeepsTheirKey(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if got := s.pay("tap-2", 3000); got.status != http.StatusServiceUnavailable || !strings.Contains(got.body, "send it again") {
+	if got := s.pay("tap-2", 3000); got.status != http.StatusServiceUnavailable || !strings.Contains(got.body, "same") {
 		t.Errorf("without a majority: got %+v, want 503 and the key kept", got)
 	}
 	s.wantCharges(1)
@@ -67,5 +66,5 @@ func TestWithoutAMajorityNobodyPaysAndEverybodyKeepsTheirKey(t *testing.T) {
 		}
 		_ = clock.System().Sleep(t.Context(), 200*time.Millisecond)
 	}
-	t.Error("the majority is back, and nobody can pay")
+	t.Error("payments still fail after the quorum was restored")
 }

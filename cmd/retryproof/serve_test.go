@@ -21,7 +21,7 @@ import (
 	"github.com/retryproof/retryproof/internal/testservice"
 )
 
-// served is a server in this process.
+// served is a serve command running in the test process.
 type served struct {
 	t      *testing.T
 	url    string
@@ -73,14 +73,14 @@ func startServe(t *testing.T, data string, args ...string) *served {
 		t.Fatalf("ready line: got %q", s.ready)
 	}
 	s.url = m[1]
-	t.Cleanup(func() { // before its folder is removed
+	t.Cleanup(func() { // runs before the data directory is removed
 		cancel()
 		<-s.ended
 	})
 	return s
 }
 
-// stop presses Ctrl-C and waits for the end.
+// stop interrupts the server and waits for a clean exit.
 func (s *served) stop() {
 	s.t.Helper()
 	s.ctrlC()
@@ -109,7 +109,7 @@ func (s *served) do(method, path, token, key, body string) reply {
 	if err != nil {
 		s.t.Fatal(err)
 	}
-	defer resp.Body.Close() //nolint:errcheck // read to its end
+	defer resp.Body.Close() //nolint:errcheck // fully read
 	text, err := io.ReadAll(resp.Body)
 	if err != nil {
 		s.t.Fatal(err)
@@ -118,7 +118,7 @@ func (s *served) do(method, path, token, key, body string) reply {
 	return reply{resp.StatusCode, resp.Header.Get("Idempotency-Replayed") == "true", string(text)}
 }
 
-// get asks as a buyer, and for a merchant's money as the merchant.
+// get sends a GET as a buyer, or as the merchant for /merchants/ paths.
 func (s *served) get(path string) reply {
 	s.t.Helper()
 	token := ""
@@ -134,7 +134,7 @@ func (s *served) pay(key string, amount int) reply {
 		fmt.Sprintf(`{"order_id":"42","amount":%d,"currency":"USD","payment_method":"pm_1","merchant_id":"m1"}`, amount))
 }
 
-// eventually asks until the answer has the text; the loops work meanwhile.
+// eventually polls path until the response contains text.
 func (s *served) eventually(path, text string) {
 	s.t.Helper()
 	ctx, cancel := context.WithTimeout(s.t.Context(), 60*time.Second)
@@ -154,7 +154,7 @@ func (s *served) eventually(path, text string) {
 	}
 }
 
-// charges are counted where the processor keeps them.
+// wantCharges asserts the number of charges recorded by the provider emulator.
 func (s *served) wantCharges(want int) {
 	s.t.Helper()
 	var got struct{ Charges []json.RawMessage }
@@ -166,12 +166,12 @@ func (s *served) wantCharges(want int) {
 	}
 }
 
-func TestServePrintsTheAddressAndStopsOnCtrlC(t *testing.T) {
+func TestServe_PrintsAddressAndStopsOnInterrupt(t *testing.T) {
 	t.Parallel()
 	data := t.TempDir()
 	s := startServe(t, data, "--store", "memory", "--queue", "memory")
 	if !strings.Contains(s.ready, data) {
-		t.Errorf("the ready line does not say where the data are: %q", s.ready)
+		t.Errorf("ready line lacks the data directory: %q", s.ready)
 	}
 	for path, text := range map[string]string{"/healthz": "ok", "/readyz": "ready", "/": "<html", "/js/retryproof.js": "function"} {
 		if got := s.get(path); got.status != http.StatusOK || !strings.Contains(got.body, text) {
@@ -180,17 +180,17 @@ func TestServePrintsTheAddressAndStopsOnCtrlC(t *testing.T) {
 	}
 	s.stop()
 	if !strings.Contains(s.stderr.String(), "stopping") {
-		t.Errorf("log: got %q, want a word about the end", s.stderr)
+		t.Errorf("log: got %q, want a shutdown message", s.stderr)
 	}
 }
 
-func TestARestartOnTheSameDataKeepsEverything(t *testing.T) {
+func TestServe_RestartKeepsState(t *testing.T) {
 	t.Parallel()
 	data := t.TempDir()
 	restartKeepsEverything(t, data, "sqlite:"+filepath.Join(data, "ledger.db"))
 }
 
-func TestARestartOnDynamoDBAndSQSKeepsEverything(t *testing.T) { //nolint:paralleltest // it sets the environment
+func TestServe_RestartKeepsStateOnDynamoDBAndSQS(t *testing.T) { //nolint:paralleltest // it sets the environment
 	t.Setenv("AWS_ACCESS_KEY_ID", "test")
 	t.Setenv("AWS_SECRET_ACCESS_KEY", "test")
 	name := fmt.Sprint("serve-", time.Now().UnixNano())
@@ -207,7 +207,7 @@ func restartKeepsEverything(t *testing.T, data, store string, args ...string) {
 		t.Fatalf("got %+v, want a fresh 201", first)
 	}
 	if again := s.pay("key-1", 3000); again != (reply{http.StatusCreated, true, first.body}) {
-		t.Errorf("the repeat: got %+v, want %s", again, first.body)
+		t.Errorf("retry: got %+v, want %s", again, first.body)
 	}
 	if got := s.pay("key-1", 3500); got.status != http.StatusUnprocessableEntity {
 		t.Errorf("another amount: got %d, want 422", got.status)
@@ -243,12 +243,12 @@ func restartKeepsEverything(t *testing.T, data, store string, args ...string) {
 	}
 	s.eventually("/payments/"+payment.ID+"/hops", `"first requests":1`)
 	if got := s.do(http.MethodGet, "/payments/"+payment.ID, "demo-u2", "", ""); got.status != http.StatusNotFound {
-		t.Errorf("somebody else's payment: got %d, want 404", got.status)
+		t.Errorf("another buyer's payment: got %d, want 404", got.status)
 	}
 	s.stop()
 }
 
-func TestThePhonePageCanCutTheProcessorsReply(t *testing.T) {
+func TestServe_DemoFaultLosesProviderResponse(t *testing.T) {
 	t.Parallel()
 	s := startServe(t, t.TempDir(), "--store", "memory", "--queue", "memory")
 	const off, on = `{"lose_psp_reply":false,"slow":false}` + "\n", `{"lose_psp_reply":true,"slow":false}` + "\n"
@@ -261,7 +261,7 @@ func TestThePhonePageCanCutTheProcessorsReply(t *testing.T) {
 	if got := s.do(http.MethodPost, "/phone/faults", "", "", on); got.body != on {
 		t.Errorf("got %s, want %s", got.body, on)
 	}
-	// Or the webhook may settle the payment before its request is answered.
+	// Delay the webhook, or it may resolve the payment before the request returns.
 	if got := s.do(http.MethodPost, "/outside/psp/_emulator/faults", "", "", `[{"operation":"charge","do":"webhook_late","by":"5s"}]`); got.status != http.StatusOK {
 		t.Fatalf("faults: got %+v", got)
 	}
@@ -275,7 +275,7 @@ func TestThePhonePageCanCutTheProcessorsReply(t *testing.T) {
 	if got := s.do(http.MethodPost, "/phone/faults", "", "", off); got.body != off {
 		t.Errorf("got %s, want %s", got.body, off)
 	}
-	s.eventually("/merchants/m1/balance", `"balance":15000`) // the webhook or the resolver settled it
+	s.eventually("/merchants/m1/balance", `"balance":15000`) // resolved by the webhook or by recovery
 	if got := s.pay("key-1", 3000); got.status != http.StatusCreated || !got.replayed {
 		t.Errorf("got %+v, want the final 201", got)
 	}
@@ -284,7 +284,7 @@ func TestThePhonePageCanCutTheProcessorsReply(t *testing.T) {
 		`retryproof_payments_total{result="first"} 1`, `retryproof_payments_total{result="unknown"} 1`, `retryproof_outbox_events_total{result="sent"} 1`,
 		`retryproof_inbox_messages_total{result="applied"} 1`, "retryproof_outbox_waiting 0", "retryproof_outbox_dead_letters 0", "retryproof_webhooks_total", "go_goroutines",
 	} {
-		s.eventually("/metrics", name) // each hop counts after its commit
+		s.eventually("/metrics", name) // counters are updated after each commit
 	}
 	if strings.Contains(s.get("/metrics").body, "key-1") {
 		t.Error("a key is in /metrics")
@@ -292,7 +292,7 @@ func TestThePhonePageCanCutTheProcessorsReply(t *testing.T) {
 	s.stop()
 }
 
-func TestOwnTokensHideTheDemonstration(t *testing.T) {
+func TestServe_TokenFileDisablesDemo(t *testing.T) {
 	t.Parallel()
 	tokens := filepath.Join(t.TempDir(), "tokens.json")
 	clitest.WriteFile(t, tokens, `{"0123456789abcdef":"ann"}`)
@@ -312,7 +312,7 @@ func TestOwnTokensHideTheDemonstration(t *testing.T) {
 	s.stop()
 }
 
-func TestAPortThatIsTakenIsAClearError(t *testing.T) {
+func TestServe_PortInUseIsReported(t *testing.T) {
 	t.Parallel()
 	s := startServe(t, t.TempDir(), "--store", "memory", "--queue", "memory")
 	code, _, stderr := runHere(t, "serve", "--listen", strings.TrimPrefix(s.url, "http://"), "--data", t.TempDir())
@@ -322,8 +322,7 @@ func TestAPortThatIsTakenIsAClearError(t *testing.T) {
 	s.stop()
 }
 
-// case 95: what operators and their tools need is not at the address of the buyers when it has one of its own.
-func TestTheOperatorsHaveAnAddressOfTheirOwn(t *testing.T) {
+func TestServe_AdminListenerSeparatesOperatorRoutes(t *testing.T) {
 	t.Parallel()
 	admin := freeAddress(t)
 	s := startServe(t, t.TempDir(), "--store", "memory", "--queue", "memory", "--admin-listen", admin)
@@ -341,8 +340,7 @@ func TestTheOperatorsHaveAnAddressOfTheirOwn(t *testing.T) {
 	s.stop()
 }
 
-// case 83: whoever holds all connections that a stranger can have keeps nobody from paying.
-func TestABuyerPaysWhileOthersHoldConnections(t *testing.T) {
+func TestServe_UnauthenticatedConnectionsDoNotBlockPayments(t *testing.T) {
 	t.Parallel()
 	s := startServe(t, t.TempDir(), "--store", "memory", "--queue", "memory", "--max-connections", "16")
 	for range 40 {
@@ -351,7 +349,7 @@ func TestABuyerPaysWhileOthersHoldConnections(t *testing.T) {
 			t.Fatal(err)
 		}
 		t.Cleanup(func() { _ = c.Close() })
-		_, _ = io.WriteString(c, "GET / HTTP/1.1\r\n") // it may be closed by now
+		_, _ = io.WriteString(c, "GET / HTTP/1.1\r\n") // may already be evicted
 	}
 	if got := s.pay("key-1", 3000); got.status != http.StatusCreated {
 		t.Errorf("got %+v, want 201", got)

@@ -14,13 +14,13 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// The lives are longer than the lease of the one before, or they would end before they have the job.
-func TestKill9LosesAndDoublesNoTotalsFromTheLog(t *testing.T) {
+// Each process must outlive its predecessor's lease, or it would never acquire the totals job.
+func TestKill9_TotalsFromLogicalDecoding(t *testing.T) {
 	t.Parallel()
 	kill9(t, "--store", clitest.FreshDatabase(t), "--min-life", "7s", "--max-life", "10s", "--think", "500ms", "--", "--totals", "decoding")
 }
 
-func TestDecodingIsSwitchedOnLosesItsSlotAndIsSwitchedOff(t *testing.T) {
+func TestDecoding_SurvivesModeChangesAndLostSlot(t *testing.T) {
 	t.Parallel()
 	data, database := t.TempDir(), clitest.FreshDatabase(t)
 	db, err := open.Store(t.Context(), database, payments.Tables(), open.MigrateLacking)
@@ -45,11 +45,11 @@ func TestDecodingIsSwitchedOnLosesItsSlotAndIsSwitchedOff(t *testing.T) {
 		{"serve", false, ""},
 		{"decoding", false, ""},
 		{"decoding", false, ""},
-		{"decoding", true, "is made anew"},
-		{"serve", false, "pg_drop_replication_slot('retryproof_led_"},
+		{"decoding", true, "recreating"},
+		{"serve", false, "pg_drop_replication_slot('retryproof_ins_"},
 		{"decoding", false, ""},
 	} {
-		post() // while nobody counts
+		post() // while the server is down
 		if life.slotLost {
 			clitest.SQL(t, database, "SELECT pg_terminate_backend(active_pid, 60000), pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE database = current_database()")
 		}
@@ -70,9 +70,9 @@ func TestDecodingIsSwitchedOnLosesItsSlotAndIsSwitchedOff(t *testing.T) {
 	}
 }
 
-func TestDecodingSaysAtTheStartWhatItNeeds(t *testing.T) {
+func TestDecoding_StartupNamesMissingPrerequisites(t *testing.T) {
 	t.Parallel()
-	refusedStart(t, "give --store postgres://", "--data", t.TempDir(), "--totals", "decoding")
+	refusedStart(t, "--store postgres://", "--data", t.TempDir(), "--totals", "decoding")
 	database := clitest.FreshDatabase(t)
 	reader, err := url.Parse(database)
 	if err != nil {
@@ -85,7 +85,7 @@ func TestDecodingSaysAtTheStartWhatItNeeds(t *testing.T) {
 	data, flags := t.TempDir(), []string{"--store", database, "--totals", "decoding", "--decoding-url", reader.String()}
 	for _, c := range []struct{ hint, mend string }{
 		{"CREATE PUBLICATION", "CREATE PUBLICATION retryproof FOR TABLE retryproof.ledger_changes WITH (publish = 'insert')"},
-		{"a role with REPLICATION", "ALTER ROLE " + role + " REPLICATION"},
+		{"REPLICATION", "ALTER ROLE " + role + " REPLICATION"},
 	} {
 		code, _, stderr := runHere(t, append([]string{"serve", "--listen", "127.0.0.1:0", "--data", data}, flags...)...)
 		if code != exitFailure || !strings.Contains(stderr, c.hint) || strings.Contains(stderr, "hunter2") {
@@ -99,7 +99,7 @@ func TestDecodingSaysAtTheStartWhatItNeeds(t *testing.T) {
 	s.stop()
 }
 
-func TestDecodingLeavesTheLogAndTheSlotOfAnotherDatabaseAlone(t *testing.T) {
+func TestDecoding_RejectsOtherDatabase(t *testing.T) {
 	t.Parallel()
 	data, ours, other := t.TempDir(), clitest.FreshDatabase(t), clitest.FreshDatabase(t)
 	db, err := open.Store(t.Context(), ours, payments.Tables(), open.MigrateLacking)
@@ -107,9 +107,9 @@ func TestDecodingLeavesTheLogAndTheSlotOfAnotherDatabaseAlone(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() { _ = db.Close() }()
-	// As if ours were a copy of the other.
+	// Simulate our database being a copy of the other one.
 	clitest.SQL(t, other, "SELECT pg_create_logical_replication_slot('retryproof_"+string(db.DB.ID())+"', 'pgoutput')")
-	for log, want := range map[string]string{other: "give both the same database", ours: "belongs to the database"} {
+	for log, want := range map[string]string{other: "the same database", ours: "belongs to"} {
 		code, _, stderr := runHere(t, "serve", "--listen", "127.0.0.1:0", "--data", data, "--store", ours, "--totals", "decoding", "--decoding-url", log)
 		if code != exitFailure || !strings.Contains(stderr, want) {
 			t.Errorf("got %d, %q, want 1 and %q", code, stderr, want)

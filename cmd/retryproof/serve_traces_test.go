@@ -16,7 +16,7 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// spans is a collector of traces: the names of the spans of each trace.
+// spans is an OTLP collector that records span names by trace ID.
 type spans struct {
 	mu sync.Mutex
 	of map[string][]string
@@ -47,9 +47,9 @@ func (s *spans) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Content-Type", "application/x-protobuf")
 }
 
-// One tap is one trace, from the phone's header to the notification, although the server stops while nobody knows
-// whether the card was charged, and another life of it goes on.
-func TestOneTapIsOneTraceAcrossARestart(t *testing.T) {
+// One trace covers a payment from request to notification, even if the server restarts while the
+// charge's outcome is unknown.
+func TestTraces_OneTraceAcrossRestart(t *testing.T) {
 	seen := &spans{of: map[string][]string{}}
 	collector := httptest.NewServer(seen)
 	defer collector.Close()
@@ -73,15 +73,15 @@ func TestOneTapIsOneTraceAcrossARestart(t *testing.T) {
 	}
 	_ = answer.Body.Close()
 	s.stop()
-	s = startServe(t, data) // the faults ended with the life before
+	s = startServe(t, data) // injected faults do not survive a restart
 	s.eventually("/phone/screen?to=u1", `"shown":1`)
-	s.stop() // which sends the last spans
+	s.stop() // flushes the remaining spans
 	seen.mu.Lock()
 	defer seen.mu.Unlock()
 	got := seen.of["\x0a\xf7\x65\x19\x16\xcd\x43\xdd\x84\x48\xeb\x21\x1c\x80\x31\x9c"]
 	for _, want := range []string{"POST /payments", "processor payment", "send payment.succeeded", "process payment.succeeded", "push"} {
 		if !slices.Contains(got, want) {
-			t.Errorf("the tap's trace has %q, want %q in it; all: %v", got, want, slices.Collect(maps.Values(seen.of)))
+			t.Errorf("the payment's trace has %q, want %q in it; all: %v", got, want, slices.Collect(maps.Values(seen.of)))
 		}
 	}
 }

@@ -7,10 +7,9 @@ import (
 	"github.com/retryproof/retryproof/internal/testservice"
 )
 
-// The walk by curl in the documentation says what really comes back: it runs against
-// a server with the default settings, and checks each of its steps itself. Twice, since
-// what it leaves must not stand in its way.
-func TestTheWalkThroughUnknownOutcomesRuns(t *testing.T) {
+// The documented curl walkthrough verifies its own steps. It runs twice to show that it is
+// repeatable.
+func TestServe_UnknownOutcomeWalkthrough(t *testing.T) {
 	t.Parallel()
 	testservice.Tool(t, "curl")
 	bash := testservice.Tool(t, "bash")

@@ -10,13 +10,13 @@ import (
 	"github.com/retryproof/retryproof/sim/story"
 )
 
-// storyCommand plays the story of one payment and its branches in virtual time.
+// storyCommand simulates one payment in virtual time. Each branch is a failure scenario.
 type storyCommand struct {
-	List storyListCommand `cmd:"" help:"List the branches and the parameters."`
-	Run  storyRunCommand  `cmd:"" help:"Play one branch, or all; exit 1 when an expectation fails."`
+	List storyListCommand `cmd:"" help:"List the branches (scenarios) and their parameters."`
+	Run  storyRunCommand  `cmd:"" help:"Run one branch or all of them. Exits 1 if an expectation fails."`
 }
 
-// storyListCommand lists what there is.
+// storyListCommand lists branches and parameters.
 type storyListCommand struct {
 	cli.FormatFlag
 }
@@ -34,25 +34,25 @@ func (c *storyListCommand) Run(out cli.Output) error {
 		}
 		fmt.Fprintf(out.Stdout, "  %-17s %s\n", b.ID, b.Title)
 	}
-	fmt.Fprintln(out.Stdout, "Parameters, for --set name=value; times in seconds or with ms, s, min, h")
+	fmt.Fprintln(out.Stdout, "Parameters (--set name=value; durations in seconds, or with a unit: ms, s, min, h)")
 	for _, p := range story.Parameters() {
 		fmt.Fprintf(out.Stdout, "  %-17s %-8s %-12s %s\n", p.Name, p.Default, p.Unit, p.About)
 	}
 	return nil
 }
 
-// storyRunCommand plays branches.
+// storyRunCommand runs one or all branches.
 type storyRunCommand struct {
-	Branch string   `arg:"" name:"ID" help:"A branch's id, or all; story list shows them."`
-	Set    []string `help:"Change a constant of the story; may be repeated." placeholder:"NAME=VALUE" sep:"none"`
-	Brief  bool     `help:"Print the table only, a line per branch."`
+	Branch string   `arg:"" name:"ID" help:"Branch ID from story list, or all."`
+	Set    []string `help:"Override a parameter. Repeatable." placeholder:"NAME=VALUE" sep:"none"`
+	Brief  bool     `help:"Print only the summary table."`
 	cli.FormatFlag
 }
 
-// Run plays and prints. JSON is one object per branch, a line each.
+// Run prints the results. JSON output has one line per branch.
 func (c *storyRunCommand) Run(out cli.Output) error {
 	if c.Brief && c.Format == "json" {
-		return cli.Misusef("--brief is for --format text: in JSON a branch is one line already")
+		return cli.Misusef("--brief requires --format text")
 	}
 	results, left, err := c.play()
 	var wrong *story.MisuseError
@@ -63,12 +63,12 @@ func (c *storyRunCommand) Run(out cli.Output) error {
 		return err
 	}
 	for _, b := range left {
-		fmt.Fprintln(out.Stderr, "retryproof: not played:", b.Why)
+		fmt.Fprintln(out.Stderr, "retryproof: skipped:", b.Why)
 	}
 	return c.print(out, results)
 }
 
-// print fails when an expectation did.
+// print writes the results and returns an error if any expectation failed.
 func (c *storyRunCommand) print(out cli.Output, results []story.Result) error {
 	var err error
 	var failed []string
@@ -88,7 +88,7 @@ func (c *storyRunCommand) print(out cli.Output, results []story.Result) error {
 	}
 	if (c.Branch == "all" || c.Brief) && c.Format == "text" {
 		story.Summary(out.Stdout, results)
-		fmt.Fprintln(out.Stdout, "✓ means that the branch came out as predicted, harm included: it does not say that the design is safe.")
+		fmt.Fprintln(out.Stdout, "✓ means the branch behaved as predicted, including predicted violations. It does not mean the design is safe.")
 		if !c.Brief {
 			fmt.Fprintln(out.Stdout, "--brief prints this table only.")
 		}
@@ -107,17 +107,19 @@ func (c *storyRunCommand) play() ([]story.Result, []story.Branch, error) {
 	return []story.Result{r}, nil, err
 }
 
-// suggest names the branch that was meant, before the list of all.
+// suggest adds the closest branch ID to the error for an unknown branch.
 func (c *storyRunCommand) suggest(wrong *story.MisuseError) error {
-	before, list, unknown := strings.Cut(wrong.What, "; there are: ")
 	nearest, least := "", 1+len(c.Branch)/3
 	for _, b := range append(story.List(), story.Branch{ID: "all"}) {
+		if b.ID == c.Branch {
+			return wrong
+		}
 		if d := spelling.Distance(c.Branch, b.ID); d <= least {
-			nearest, least = b.ID, d-1 // the first of those that are equally near
+			nearest, least = b.ID, d-1 // the first match wins ties
 		}
 	}
-	if !unknown || nearest == "" || !strings.HasPrefix(before, "there is no branch ") {
+	if nearest == "" {
 		return wrong
 	}
-	return fmt.Errorf("%s; did you mean %s? There are: %s", before, nearest, list)
+	return fmt.Errorf("%w; did you mean %s?", wrong, nearest)
 }

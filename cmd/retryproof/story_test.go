@@ -13,15 +13,15 @@ import (
 	"github.com/retryproof/retryproof/sim/story"
 )
 
-func TestTheStoryComesOut(t *testing.T) {
+func TestStory_AllBranchesPass(t *testing.T) {
 	t.Parallel()
 	code, stdout, stderr := runHere(t, "story", "run", "all")
-	if code != exitOK || stderr != "" || !strings.Contains(stdout, "[G] values came out") {
+	if code != exitOK || stderr != "" || !strings.Contains(stdout, "as predicted") {
 		t.Errorf("got %d, %q on stderr, want 0 and a summary", code, stderr)
 	}
 }
 
-func TestABriefStoryIsItsTable(t *testing.T) {
+func TestStory_BriefPrintsOnlyTable(t *testing.T) {
 	t.Parallel()
 	code, stdout, stderr := runHere(t, "story", "run", "all", "--brief")
 	if code != exitOK || stderr != "" || !strings.HasPrefix(stdout, "branch ") || strings.Count(stdout, "\n") > 60 || !strings.Contains(stdout, "as predicted") {
@@ -33,7 +33,7 @@ func TestABriefStoryIsItsTable(t *testing.T) {
 	}
 }
 
-func TestTheStoryPrintsOneObjectPerBranch(t *testing.T) {
+func TestStory_JSONHasOneObjectPerBranch(t *testing.T) {
 	t.Parallel()
 	code, stdout, _ := runHere(t, "story", "run", "all", "--format", "json", "--set", "amount=4200")
 	if code != exitOK {
@@ -59,7 +59,7 @@ func TestTheStoryPrintsOneObjectPerBranch(t *testing.T) {
 	}
 }
 
-func TestStoryListShowsBranchesAndParameters(t *testing.T) {
+func TestStory_ListsBranchesAndParameters(t *testing.T) {
 	t.Parallel()
 	code, stdout, _ := runHere(t, "story", "list")
 	for _, want := range []string{"main", "six-ways", "psp_latency", "client_timeout"} {
@@ -74,14 +74,14 @@ func TestStoryListShowsBranchesAndParameters(t *testing.T) {
 	}
 }
 
-func TestStoryMisuseSaysWhatThereIs(t *testing.T) {
+func TestStory_UsageErrorListsValidValues(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		args []string
 		hint string
 	}{
 		{[]string{"story", "run", "nothing"}, "main"},
-		{[]string{"story", "run", "D-voi"}, "did you mean D-void? There are: all, main"},
+		{[]string{"story", "run", "D-voi"}, "did you mean D-void?"},
 		{[]string{"story", "run", "all", "--brief", "--format", "json"}, "--brief"},
 		{[]string{"story", "run", "main", "--set", "size=3"}, "amount"},
 		{[]string{"story", "run", "all", "--set", "size=3"}, "amount"},
@@ -96,7 +96,7 @@ func TestStoryMisuseSaysWhatThereIs(t *testing.T) {
 	}
 }
 
-func TestAFailedExpectationIsAFailureAndNoMisuse(t *testing.T) {
+func TestStory_FailedExpectationIsNotUsageError(t *testing.T) {
 	t.Parallel()
 	for _, format := range []string{"text", "json"} {
 		r, err := story.Run("main")
@@ -113,15 +113,15 @@ func TestAFailedExpectationIsAFailureAndNoMisuse(t *testing.T) {
 	}
 }
 
-func TestABranchWithoutMeaningIsLeftOutOfAll(t *testing.T) {
+func TestStory_InapplicableBranchIsSkipped(t *testing.T) {
 	t.Parallel()
 	code, stdout, stderr := runHere(t, "story", "run", "all", "--set", "client_timeout=4")
-	if code != exitOK || !strings.Contains(stderr, "not played: branch 3a") || strings.Contains(stdout, "\n3a ") {
+	if code != exitOK || !strings.Contains(stderr, "skipped: branch 3a") || strings.Contains(stdout, "\n3a ") {
 		t.Errorf("got %d, %q", code, stderr)
 	}
 }
 
-func TestTheStoryIsServedBesideThePhone(t *testing.T) {
+func TestStory_ServedInDemo(t *testing.T) {
 	t.Parallel()
 	s := startServe(t, t.TempDir(), "--store", "memory", "--queue", "memory")
 	for path, want := range map[string]string{

@@ -32,9 +32,8 @@ import (
 	"github.com/retryproof/retryproof/store/sqlite"
 )
 
-// What comes from outside goes through the whole system into every store and back: it is
-// kept, or refused at the door, by all of them alike, and nothing is stuck with it
-// (cases 65, 67 and 101). PostgreSQL takes part when its variable is set.
+// These tests pass hostile input through the whole system. Every store must accept or reject it
+// identically, and nothing may get stuck. PostgreSQL is included when it is available.
 
 var textsStart = time.Date(2026, 3, 4, 5, 6, 7, 0, time.UTC)
 
@@ -59,13 +58,13 @@ func everyStore(f *testing.F) map[string]store.DB {
 	return all
 }
 
-// wordy is a card processor, and a push provider, that names things as it likes.
+// wordy is a payment and push provider that returns arbitrary IDs and messages.
 type wordy struct {
 	charge psp.Charge
 	refund psp.Refund
-	event  string   // the id of its webhooks
-	reason string   // why it takes no notification; empty when it does
-	asked  []string // by which id of a charge it was asked for refunds
+	event  string   // webhook event ID
+	reason string   // error for notifications; empty to accept them
+	asked  []string // charge IDs received in refund requests
 }
 
 func (p *wordy) Charge(_ context.Context, r psp.ChargeRequest) (psp.Charge, error) {
@@ -101,7 +100,7 @@ func (p *wordy) Send(context.Context, push.Notification) error {
 	return retryproof.Reject(retryproof.CodePermanent, p.reason, nil)
 }
 
-// outsideRig is the payments system on one store, with a queue of its own.
+// outsideRig is the payment system on one store with a private queue.
 type outsideRig struct {
 	clock  *clocktest.Clock
 	queue  *queuememory.Queue
@@ -124,7 +123,7 @@ func newOutsideRig(t *testing.T, stores payments.Stores, p *wordy) *outsideRig {
 	return r
 }
 
-// send is one request's answer: status and body.
+// send serves one request and returns the status and body.
 func (r *outsideRig) send(method, path, key, body string) string {
 	q := httptest.NewRequest(method, path, strings.NewReader(body))
 	q.Header.Set("Authorization", "Bearer u1")
@@ -134,7 +133,8 @@ func (r *outsideRig) send(method, path, key, body string) string {
 	return fmt.Sprintln(rec.Code, rec.Body)
 }
 
-// settleAll lets the loops work until nothing is left, for so long at most.
+// settleAll runs the relay and consumer until the queue is empty, failing after the virtual time
+// limit.
 func (r *outsideRig) settleAll(t *testing.T, most time.Duration) {
 	t.Helper()
 	for end := r.clock.Now().Add(most); ; r.clock.Advance(time.Second) {
@@ -153,10 +153,10 @@ func (r *outsideRig) settleAll(t *testing.T, most time.Duration) {
 	}
 }
 
-// alike checks that all stores have led to the same.
+// alike asserts that all stores produced the same result.
 func alike(t *testing.T, what string, got map[string]string) {
 	t.Helper()
-	for store, one := range got { // order: each is compared with one of them
+	for store, one := range got { // order: independent
 		if one != got["memory"] {
 			t.Errorf("%s: %s: got %q, memory %q", what, store, one, got["memory"])
 		}
@@ -165,8 +165,7 @@ func alike(t *testing.T, what string, got map[string]string) {
 
 var runs atomic.Int64
 
-// case 65
-func FuzzWhatTheProcessorSaysIsKept(f *testing.F) {
+func FuzzProviderStrings_StoredIdentically(f *testing.F) {
 	f.Add("ch_1", "", "re_1", "expired_card", "evt_1", "gone", true)
 	f.Add("ch_1\x00", "do_not\xff", "re_\x00", "\xed\xa0\x80", "evt_\x00", "no\x00\xff", true)
 	f.Add("\x00", "do_not_honor\x00", "\xff", "\x00", "\xff", "", false)
@@ -175,7 +174,7 @@ func FuzzWhatTheProcessorSaysIsKept(f *testing.F) {
 	stores := everyStore(f)
 	f.Fuzz(func(t *testing.T, charge, decline, refund, failure, event, reason string, succeeds bool) {
 		if charge == "" || event == "" || refund == "" {
-			return // a processor's names are never empty
+			return // provider IDs are never empty
 		}
 		key := fmt.Sprintf("key-%d", runs.Add(1))
 		saw := map[string]map[string]string{}
@@ -197,8 +196,8 @@ func FuzzWhatTheProcessorSaysIsKept(f *testing.F) {
 			if want := map[bool]string{true: "201", false: "402"}[succeeds]; !strings.HasPrefix(first, want) {
 				t.Fatalf("%s: got %s, want %s: the payment is stuck", name, first, want)
 			}
-			see(name, "the answer", first)
-			see(name, "the repeat", r.send(http.MethodPost, "/payments", key, order))
+			see(name, "the response", first)
+			see(name, "the retry", r.send(http.MethodPost, "/payments", key, order))
 			id := retryproof.DeriveScoped("pay", retryproof.Scope{Endpoint: "payments", Caller: "u1", Key: retryproof.Key(key)})
 			see(name, "the payment", r.send(http.MethodGet, "/payments/"+string(id), "", ""))
 			see(name, "the webhook", r.send(http.MethodPost, "/webhooks/psp", "", string(id)))
@@ -206,7 +205,7 @@ func FuzzWhatTheProcessorSaysIsKept(f *testing.F) {
 			if succeeds {
 				see(name, "the refund", r.send(http.MethodPost, "/payments/"+string(id)+"/refunds", key, `{"amount":1000}`))
 				if slices.ContainsFunc(p.asked, func(asked string) bool { return asked != charge }) {
-					t.Errorf("%s: the processor was asked about %q, want %q", name, p.asked, charge)
+					t.Errorf("%s: refunds were requested for %q, want %q", name, p.asked, charge)
 				}
 			}
 			r.settleAll(t, time.Minute)
@@ -214,15 +213,14 @@ func FuzzWhatTheProcessorSaysIsKept(f *testing.F) {
 		for what, got := range saw { // order: each by itself
 			alike(t, what, got)
 			if what != "the payment" && strings.HasPrefix(got["memory"], "5") || strings.HasPrefix(got["memory"], "202") {
-				t.Errorf("%s: got %s, want an end", what, got["memory"])
+				t.Errorf("%s: got %s, want a final response", what, got["memory"])
 			}
 		}
 	})
 }
 
-// cases 65 and 67: a message is applied, or parked, and does not hold up what comes
-// after it.
-func FuzzAMessageIsAppliedOrSetAside(f *testing.F) {
+// Any message is either applied or dead-lettered, and never blocks later messages.
+func FuzzMessage_AppliedOrDeadLettered(f *testing.F) {
 	f.Add("pay_1:SUCCEEDED", "payment.succeeded", []byte(`{"payment_id":"pay_1","caller":"u1","order_id":"1","merchant_id":"m1","amount":5,"currency":"USD"}`))
 	f.Add("pay_1:SUCCEEDED", "payment.succeeded", []byte(`{"payment_id":"pay_1","caller":"u\u0000","order_id":"1","merchant_id":"m1","amount":5,"currency":"USD"}`))
 	f.Add("pay_\x00:SUCCEEDED", "payment.succeeded", []byte(`{"payment_id":"pay_\u0000","caller":"u1","order_id":"1","merchant_id":"m1","amount":5,"currency":"USD"}`))
@@ -232,13 +230,13 @@ func FuzzAMessageIsAppliedOrSetAside(f *testing.F) {
 	stores := everyStore(f)
 	f.Fuzz(func(t *testing.T, id, kind string, body []byte) {
 		if id == "" {
-			return // no queue takes it
+			return // queues reject empty IDs
 		}
 		key := fmt.Sprintf("key-%d", runs.Add(1))
 		parked := map[string]string{}
 		for name, one := range stores { // order: each by itself
 			s := payments.In(one)
-			// Another message that an earlier run has parked under this id would be in the way.
+			// Remove any dead letter with this ID left by an earlier input.
 			if _, err := s.ParkedMessages.Unpark(t.Context(), inbox.DeadLetterKey{Consumer: "merchant-credit", ID: id}); err != nil {
 				t.Fatal(err)
 			}
@@ -256,7 +254,7 @@ func FuzzAMessageIsAppliedOrSetAside(f *testing.F) {
 			}
 			r.settleAll(t, 15*time.Minute)
 			if balance, err := s.Ledger.Balance(t.Context(), payments.MerchantAccount(key), "USD"); balance != 3000 || err != nil {
-				t.Errorf("%s: the credit behind it: got %d, %v, want 3000", name, balance, err)
+				t.Errorf("%s: the next credit: got %d, %v, want 3000", name, balance, err)
 			}
 			after, err := s.ParkedMessages.CountDeadLetters(t.Context(), "")
 			if err != nil {
@@ -268,8 +266,8 @@ func FuzzAMessageIsAppliedOrSetAside(f *testing.F) {
 	})
 }
 
-// case 101: a request is protected, or refused, whatever its path, its caller and its body are.
-func FuzzARequestIsKeptOrRefused(f *testing.F) {
+// Any request is either deduplicated or rejected, whatever its path, caller and body.
+func FuzzRequest_DeduplicatedOrRejected(f *testing.F) {
 	f.Add("/x", "u1", "hello", "X-A", "b")
 	f.Add("/x%ff", "u1", "", "X-A", "b")
 	f.Add("/x%00?a=%ff", "u1", "\x00", "X-A", "\xff")
@@ -285,11 +283,11 @@ func FuzzARequestIsKeptOrRefused(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, path, caller, answer, header, value string) {
 		if caller == "" {
-			return // nobody is let in
+			return // unauthenticated
 		}
 		key := fmt.Sprintf("key-%d", runs.Add(1))
 		if q, err := http.NewRequestWithContext(t.Context(), http.MethodPost, path, nil); err != nil || !strings.HasPrefix(path, "/") || q.URL.Host != "" {
-			return // no server gets it
+			return // not a valid request target
 		}
 		got := map[string]string{}
 		for name, engine := range engines { // order: each by itself
@@ -313,9 +311,9 @@ func FuzzARequestIsKeptOrRefused(f *testing.F) {
 			}
 			first, second, _ := strings.Cut(got[name], "\n")
 			if ran > 1 || ran == 0 && !strings.HasPrefix(first, "400") || ran == 1 && first+"\n" != second {
-				t.Errorf("%s: the handler ran %d times, and the answers were\n%s", name, ran, got[name])
+				t.Errorf("%s: the handler ran %d times, and the responses were\n%s", name, ran, got[name])
 			}
 		}
-		alike(t, "the answers", got)
+		alike(t, "the responses", got)
 	})
 }

@@ -24,7 +24,7 @@ import (
 	"github.com/retryproof/retryproof/store/sqlite"
 )
 
-// market is what ledgers share: a card processor, a queue and a push provider.
+// market holds what installations share: a payment provider, a queue and a push provider.
 type market struct {
 	t      *testing.T
 	clock  *clocktest.Clock
@@ -36,7 +36,7 @@ type market struct {
 
 type signed struct{ payload, signature string }
 
-// Deliver keeps the processor's messages: it sends each to every ledger.
+// Deliver buffers a webhook for delivery to every installation.
 func (m *market) Deliver(_ context.Context, payload []byte, signature string) error {
 	m.hooks = append(m.hooks, signed{string(payload), signature})
 	return nil
@@ -57,7 +57,7 @@ func newMarket(t *testing.T) *market {
 	return m
 }
 
-// shop is one ledger on the market.
+// shop is one installation of the payment service.
 type shop struct {
 	*market
 	system *payments.System
@@ -89,7 +89,7 @@ func (s *shop) ask(method, path, token, body string) (int, string) {
 	return w.Code, string(text)
 }
 
-// pay buys order 42 as everybody here does, and returns the payment's path.
+// pay pays for order 42 with a fixed key and returns the payment's path.
 func (s *shop) pay() string {
 	s.t.Helper()
 	code, body := s.ask(http.MethodPost, "/payments", "u1", `{"order_id":"42","amount":3000,"currency":"USD","payment_method":"pm_1","merchant_id":"m1"}`)
@@ -108,7 +108,7 @@ func (s *shop) want(path, token, part string) {
 	}
 }
 
-// hear delivers the processor's messages since the last call, and returns the answers.
+// hear sends the buffered webhooks to each shop and returns the response statuses.
 func (m *market) hear(shops ...*shop) (codes []int) {
 	m.t.Helper()
 	if _, err := m.core.RunOnce(m.t.Context()); err != nil {
@@ -127,12 +127,13 @@ func (m *market) hear(shops ...*shop) (codes []int) {
 	return codes
 }
 
-// sameID makes the same ledger's id each time.
+// sameID is a random source that always yields the same installation ID.
 type sameID struct{}
 
 func (sameID) Uint64() uint64 { return 1 }
 
-// onEveryStore runs f with every store; ledger opens an empty one, whose id is made from r.
+// onEveryStore runs f for each driver. Its callback opens an empty database with an ID drawn from
+// r.
 func onEveryStore(t *testing.T, f func(t *testing.T, ledger func(r entropy.Source) payments.Stores)) {
 	t.Parallel()
 	for name, open := range map[string]func(t *testing.T, r entropy.Source) (payments.Stores, func() error, error){
@@ -168,9 +169,8 @@ func onEveryStore(t *testing.T, f func(t *testing.T, ledger func(r entropy.Sourc
 	}
 }
 
-// case 58: the same buyer, key and order at two ledgers are two payments, for everybody
-// outside too.
-func TestTwoLedgersOnOneProcessorAndOneQueueAreTwo(t *testing.T) {
+// The same buyer, key and order in two installations are two payments, also for the providers.
+func TestInstallations_ShareProviderAndQueue(t *testing.T) {
 	onEveryStore(t, func(t *testing.T, ledger func(entropy.Source) payments.Stores) {
 		m := newMarket(t)
 		a, b := m.shop(ledger(entropy.System())), m.shop(ledger(entropy.System()))
@@ -182,9 +182,9 @@ func TestTwoLedgersOnOneProcessorAndOneQueueAreTwo(t *testing.T) {
 			t.Errorf("got %d charges, want each buyer's card charged", n)
 		}
 		if got := m.hear(a, b); len(got) != 4 || got[0]+got[1] != 404 || got[2]+got[3] != 404 {
-			t.Errorf("got %v, want each message taken by its ledger (200) and let pass by the other (204)", got)
+			t.Errorf("got %v, want each webhook applied by its installation (200) and ignored by the other (204)", got)
 		}
-		for range 60 { // a message that the other one meets is put back for a moment
+		for range 60 { // a message received by the wrong installation is redelivered after a delay
 			for _, s := range []*shop{a, b} {
 				_, _ = s.system.RelayOnce(t.Context(), 0)
 				_, _ = s.system.WorkOnce(t.Context())
@@ -211,31 +211,31 @@ func TestTwoLedgersOnOneProcessorAndOneQueueAreTwo(t *testing.T) {
 	})
 }
 
-// case 58: a database that was set back has its id, so repeats are repeats, and what the
-// processor did since is shown to a person.
-func TestALedgerThatWasSetBackIsNoticed(t *testing.T) {
+// A restored database keeps its installation ID, so retries are still deduplicated by the provider,
+// and charges made since the backup are reported to an operator.
+func TestInstallations_RestoreFromBackupIsDetected(t *testing.T) {
 	onEveryStore(t, func(t *testing.T, ledger func(entropy.Source) payments.Stores) {
 		m := newMarket(t)
 		path := m.shop(ledger(sameID{})).pay()
-		back := m.shop(ledger(sameID{})) // from a backup of before
+		back := m.shop(ledger(sameID{})) // an older backup
 		if got := m.hear(back); len(got) != 1 || got[0] != http.StatusOK {
-			t.Errorf("got %v, want 200: the message is about this ledger", got)
+			t.Errorf("got %v, want 200: the webhook belongs to this installation", got)
 		}
 		for range 2 {
 			if _, err := back.system.CompareOnce(t.Context()); err != nil {
 				t.Fatal(err)
 			}
 		}
-		if got := strings.Count(back.told.String(), "was the database restored"); got != 1 {
-			t.Errorf("a person was told %d times, want once:\n%s", got, back.told.String())
+		if got := strings.Count(back.told.String(), "restored"); got != 1 {
+			t.Errorf("warning logged %d times, want once:\n%s", got, back.told.String())
 		}
 		id := strings.TrimPrefix(path, "/payments/")
 		back.want("/operator/dead-letters", "olga", `"hop":"processor","id":"`+id+`"`)
 		if back.pay() != path || len(m.core.Charges()) != 1 {
-			t.Errorf("got %d charges, want the buyer's repeat answered by the first", len(m.core.Charges()))
+			t.Errorf("got %d charges, want the retry to reuse the first", len(m.core.Charges()))
 		}
-		if code, body := back.ask(http.MethodPost, "/operator/dead-letters/processor/"+id+"/redrive", "olga", ""); code != http.StatusOK {
-			t.Errorf("got %d %s, want it off the list", code, body)
+		if code, body := back.ask(http.MethodPost, "/operator/parked/processor/"+id+"/redrive", "olga", ""); code != http.StatusOK {
+			t.Errorf("got %d %s, want it dismissed", code, body)
 		}
 		if _, err := back.system.CompareOnce(t.Context()); err != nil {
 			t.Fatal(err)

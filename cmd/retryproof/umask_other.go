@@ -2,5 +2,5 @@
 
 package main
 
-// keepPrivate is for systems with modes of files.
+// keepPrivate is a no-op on systems without Unix file modes.
 func keepPrivate() {}

@@ -4,7 +4,6 @@ package main
 
 import "syscall"
 
-// keepPrivate gives every file that this process makes to its user alone: ledgers,
-// journals and queues hold money and names. It covers what libraries make, beside a
-// database for example.
+// keepPrivate makes every file this process creates accessible only to its owner, because databases
+// and queues hold payment data. A umask also covers files created by libraries.
 func keepPrivate() { syscall.Umask(0o077) }

@@ -8,17 +8,17 @@ import (
 	"github.com/retryproof/retryproof/cmd/retryproof/internal/cli"
 )
 
-// versionCommand says which build this is.
+// versionCommand prints build information.
 type versionCommand struct{}
 
-// Run prints the build.
+// Run prints the version.
 func (*versionCommand) Run(out cli.Output) error {
 	_, err := fmt.Fprintln(out.Stdout, versionText(debug.ReadBuildInfo()))
 	return err
 }
 
-// versionText is the module's version, the revision it was built from and Go's version,
-// on one line. What is unknown of a build is left out.
+// versionText formats the module version, VCS revision and Go version on one line, omitting any
+// that the build did not record.
 func versionText(info *debug.BuildInfo, ok bool) string {
 	text, platform := "retryproof (devel)", runtime.Version()+" "+runtime.GOOS+"/"+runtime.GOARCH
 	if !ok {

@@ -5,156 +5,153 @@ import (
 	"time"
 )
 
-// Config is what is known of a path. Zero means not stated: the default, where a
-// field names one. Durations are strings in the JSON form: "20ms", "5s", "24h", "30d",
-// "forever".
+// Config describes a system's timing settings. A zero field takes its documented default. If it has
+// none, rules that need it report [CodeNotStated]. A nil section means that the system has no such
+// component. Use deadline.Forever for an unlimited duration.
 type Config struct {
-	// Client is whoever sends and retries.
+	// Client sends and retries requests.
 	Client Client `json:"client"`
-	// Server is the API that takes the requests.
+	// Server is the API that handles them.
 	Server Server `json:"server"`
-	// PSP is the outside system that is called under a derived key: a card processor,
-	// or any other. Defaults to none.
+	// PSP is the external provider called with a derived key, such as a card processor.
 	PSP *PSP `json:"psp"`
-	// Resolver settles what is unknown by asking the PSP again. Defaults to none.
+	// Resolver is the recovery process that queries the provider about unknown outcomes.
 	Resolver *Resolver `json:"resolver"`
-	// Relay sends what the outbox holds. Defaults to none.
+	// Relay publishes events from the transactional outbox.
 	Relay *Relay `json:"relay"`
-	// Queue brings the relay's messages to the worker. Defaults to none.
+	// Queue delivers messages from the relay to the worker.
 	Queue *Queue `json:"queue"`
-	// Worker handles the messages. Defaults to none.
+	// Worker consumes the messages.
 	Worker *Worker `json:"worker"`
-	// Inbox remembers the messages that the worker has applied. Defaults to none.
+	// Inbox records the IDs of applied messages.
 	Inbox *Inbox `json:"inbox"`
-	// Cache is a Valkey or Redis in which keys or dedup ids live. Defaults to none.
+	// Cache is a Valkey or Redis server that stores keys or deduplication IDs.
 	Cache *Cache `json:"dedup_cache"`
 }
 
-// Client is whoever sends and retries.
+// Client describes the caller's retry behaviour.
 type Client struct {
-	// Timeout is when a client gives one send up. Defaults to not stated.
+	// Timeout is the time limit for one attempt. No default.
 	Timeout time.Duration `json:"timeout"`
-	// RetryHorizon is the longest time after the first send at which a retry can still
-	// arrive, a person who comes back included; it may begin a deadline later. Defaults to not stated.
+	// RetryHorizon is the longest time between the first attempt and the arrival of a retry,
+	// including manual retries by a user. That retry may start up to Server.Deadline later. No
+	// default.
 	RetryHorizon time.Duration `json:"retry_horizon"`
 }
 
-// Server is the API that takes the requests.
+// Server describes the API that handles requests.
 type Server struct {
-	// Stamp says who takes the time of arrival: "balancer" on its own clock, "accept"
-	// when the server has read the request's headers, "pickup" when a thread begins to
-	// work on it. Defaults to "accept".
+	// Stamp selects where the arrival time is recorded: "balancer" (by the load balancer's clock),
+	// "accept" (when the server has read the headers) or "pickup" (when a thread starts
+	// processing). Defaults to "accept".
 	Stamp string `json:"stamp" enum:"balancer,accept,pickup"`
-	// WaitBeforeStamp is the longest time between the client's send and that stamp:
-	// the network alone with "balancer", the balancer's queue too with "accept", the
-	// server's own queue as well with "pickup". Defaults to not stated.
+	// WaitBeforeStamp is the longest delay between sending a request and its arrival timestamp. It
+	// covers the network for "balancer", adds the balancer's queue for "accept", and adds the
+	// server's queue for "pickup". No default.
 	WaitBeforeStamp time.Duration `json:"wait_before_stamp"`
-	// WaitBeforeQueue is the longest time between the client's send and the server's
-	// own queue: the network and the balancer's queue. It is what ShedAfter does not
-	// bound, so without it shedding shortens no WaitBeforeStamp. Defaults to not stated.
+	// WaitBeforeQueue is the longest delay before a request reaches the server's queue: the network
+	// plus the balancer's queue. ShedAfter does not limit it, so load shedding counts only when
+	// this is set. No default.
 	WaitBeforeQueue time.Duration `json:"wait_before_queue"`
-	// ShedAfter is how long a request may wait in the server's own queue before it is
-	// refused. With "pickup" a request is stamped at most WaitBeforeQueue + ShedAfter
-	// after its send. Defaults to no shedding.
+	// ShedAfter is how long a request may wait in the server's queue before it is rejected. With
+	// "pickup", the wait before the timestamp is then at most WaitBeforeQueue + ShedAfter. Defaults
+	// to no load shedding.
 	ShedAfter time.Duration `json:"shed_after"`
 	// Deadline is how long after its arrival a request may begin a side effect.
 	// Defaults to 5 s.
 	Deadline time.Duration `json:"deadline"`
 	// Lease is how long after its arrival a request owns its key. Defaults to Deadline.
 	Lease time.Duration `json:"lease"`
-	// Margin is added to a lease before anybody takes over. Defaults to 1 s.
+	// Margin is the extra delay before an expired lease is taken over. Defaults to 1 s.
 	Margin time.Duration `json:"margin"`
-	// ClockOffset is the largest difference between any two of the path's clocks.
-	// Defaults to Margin, and to 1 s at least.
+	// ClockOffset is the maximum skew between any two clocks. Defaults to the larger of Margin and
+	// 1 s.
 	ClockOffset time.Duration `json:"clock_offset"`
-	// BalancerTimeout is when the load balancer gives a request up. Defaults to never.
+	// BalancerTimeout is the load balancer's request timeout. Defaults to none.
 	BalancerTimeout time.Duration `json:"balancer_timeout"`
-	// ResponseTTL is how long an answer is kept for repeats. Defaults to 24 h.
+	// ResponseTTL is how long responses are stored for replay. Defaults to 24 h.
 	ResponseTTL time.Duration `json:"answer_ttl"`
-	// Guard is what keeps a retry from running again in the end: "durable", a row that
-	// lives as long as the effect; "window", a key record that expires; "none", only
-	// the PSP's own key. Defaults to "durable".
+	// Guard is the last safeguard against running a retry again: "durable" (a row kept as long as
+	// the record it protects), "window" (a key that expires) or "none" (only the provider's
+	// idempotency key). Defaults to "durable".
 	Guard string `json:"guard" enum:"durable,window,none"`
-	// GuardMemory is how long the guard remembers. Defaults to "forever" for "durable",
-	// to ResponseTTL for "window" and to the PSP's KeyWindow, which it cannot exceed, for
-	// "none".
+	// GuardMemory is the guard's retention. Defaults to forever for "durable" and ResponseTTL for
+	// "window". For "none" it defaults to, and is capped at, PSP.KeyWindow.
 	GuardMemory time.Duration `json:"guard_memory"`
 }
 
-// PSP is the outside system that is called under a derived key.
+// PSP describes the external provider.
 type PSP struct {
-	// Timeout is when a call to it is given up. Defaults to not stated.
+	// Timeout is the time limit for one call. No default.
 	Timeout time.Duration `json:"timeout"`
-	// CutOff says what ends the waiting for a call: "timeout", its own Timeout and
-	// nothing else; "lease", the end of the lease that it runs under, the server's or the
-	// resolver's, when that comes first. Defaults to "timeout".
+	// CutOff selects what cancels a call: "timeout" (only Timeout) or "lease" (also the expiry of
+	// the server's or resolver's lease). Defaults to "timeout".
 	CutOff string `json:"cut_off" enum:"timeout,lease"`
-	// KeyWindow is how long it remembers a key. Defaults to 24 h.
+	// KeyWindow is how long the provider retains idempotency keys. Defaults to 24 h.
 	KeyWindow time.Duration `json:"key_window"`
-	// WindowMargin is how long before the end of KeyWindow keys are no longer repeated,
-	// and payments looked up in place of that. Defaults to 1 h.
+	// WindowMargin is how long before KeyWindow ends that recovery switches from retrying the call
+	// to looking it up. Defaults to 1 h.
 	WindowMargin time.Duration `json:"window_margin"`
-	// Rate is how many requests a second it takes. Defaults to unlimited.
+	// Rate is the provider's limit in requests per second. Defaults to unlimited.
 	Rate float64 `json:"rate"`
 }
 
-// Resolver settles what is unknown.
+// Resolver describes the recovery of unknown outcomes.
 type Resolver struct {
-	// Lease is how long one effect belongs to the resolver that asks about it.
-	// Defaults to 15 s.
+	// Lease is how long one resolver owns an operation. Defaults to 15 s.
 	Lease time.Duration `json:"lease"`
-	// Rate bounds all resolvers' questions a second. Defaults to 5.
+	// Rate limits provider requests per second across all resolvers. Defaults to 5.
 	Rate float64 `json:"rate"`
 }
 
-// Relay sends what the outbox holds.
+// Relay describes the outbox relay.
 type Relay struct {
-	// Lease is how long a batch belongs to the relay that claimed it. Defaults to 15 s.
+	// Lease is how long a relay owns a claimed batch. Defaults to 15 s.
 	Lease time.Duration `json:"lease"`
 	// SendTimeout bounds one send. Defaults to 5 s or a third of Lease, whichever is
 	// shorter.
 	SendTimeout time.Duration `json:"send_timeout"`
 }
 
-// Queue brings the relay's messages to the worker.
+// Queue describes the message broker.
 type Queue struct {
-	// Retention is the longest time between the first and the last delivery of one
-	// message that was sent once. Defaults to not stated.
+	// Retention is the longest time between the first and last delivery of a message that was sent
+	// once. No default.
 	Retention time.Duration `json:"retention"`
-	// RedriveWithin is how long after its first send a message may be sent again: as a
-	// dead letter, or as an outbox row that was parked. Defaults to never.
+	// RedriveWithin is how long after its first send a message may be redriven from the queue's or
+	// the outbox's dead letters. Defaults to never.
 	RedriveWithin time.Duration `json:"redrive_within"`
-	// DedupWindow is how long it remembers the id of a message, so that a repeated send
-	// is dropped; a redelivery is not. Defaults to none: every send is a message.
+	// DedupWindow is how long the broker drops duplicate sends of a message ID. It does not prevent
+	// redeliveries. Defaults to no deduplication.
 	DedupWindow time.Duration `json:"dedup_window"`
-	// Visibility is how long a delivery is its receiver's alone. Defaults to 30 s.
+	// Visibility is how long a delivered message is hidden from other consumers. Defaults to 30 s.
 	Visibility time.Duration `json:"visibility"`
 }
 
-// Worker handles the messages.
+// Worker describes the message consumer.
 type Worker struct {
-	// Time is the longest time between the delivery of a message and its deletion, the
-	// wait behind others of its batch included. Defaults to not stated.
+	// Time is the longest time from delivery to acknowledgement, including the wait behind other
+	// messages in the batch. No default.
 	Time time.Duration `json:"time"`
 }
 
-// Inbox remembers the messages that the worker has applied.
+// Inbox describes the consumer's deduplication table.
 type Inbox struct {
-	// Retention is how long it remembers one. Defaults to 30 days.
+	// Retention is how long message IDs are kept. Defaults to 30 days.
 	Retention time.Duration `json:"retention"`
 }
 
-// Cache is a Valkey or Redis.
+// Cache describes a Valkey or Redis server.
 type Cache struct {
-	// Holds says what is lost with an entry: "dedup", the memory that something was
-	// done; "answers", a copy that can be made again. Defaults to "dedup".
-	Holds string `json:"holds" enum:"dedup,answers"`
-	// MaxMemoryPolicy is its maxmemory-policy. No default: the server's own is
-	// noeviction, and managed ones often have another.
+	// Holds is what the cache stores: "dedup" (the only record that work was done) or "responses"
+	// (copies that can be rebuilt). Defaults to "dedup".
+	Holds string `json:"holds" enum:"dedup,responses"`
+	// MaxMemoryPolicy is the server's maxmemory-policy. No default, because managed services often
+	// override the stock value, noeviction.
 	MaxMemoryPolicy string `json:"maxmemory_policy" enum:"noeviction,allkeys-lru,allkeys-lfu,allkeys-random,volatile-lru,volatile-lfu,volatile-random,volatile-ttl,allkeys-lrm,volatile-lrm"`
 }
 
-// withDefaults returns a copy that shares nothing with c.
+// withDefaults returns a deep copy of c with defaults applied.
 func (c Config) withDefaults() Config {
 	s := &c.Server
 	s.Stamp = cmp.Or(s.Stamp, "accept")
@@ -188,7 +185,7 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
-// own replaces what the pointer points to by a copy.
+// own replaces *p with a pointer to a copy and returns it.
 func own[T any](p **T) *T {
 	if *p != nil {
 		*p = new(**p)

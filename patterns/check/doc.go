@@ -1,22 +1,18 @@
-// Package check judges the settings of a whole path against each other, from the
-// client's patience to the inbox's memory: the failure checklist as a program.
+// Package check verifies that the timeouts, leases and retention periods of a system are safe in
+// combination, from the client's timeout to the inbox's retention.
 //
-// Each package of this module refuses unsafe settings of its own. What shows only
-// when two hops are put side by side, such as a guard that forgets sooner than its
-// clients stop retrying, no single package can see. [Parse] reads the settings from
-// a JSON file, [Config.Report] judges them.
+// Each component validates its own settings, but some mistakes span two of them, such as a server
+// that expires idempotency keys while its clients are still retrying. Describe the system in a
+// [Config] and call [Config.Report]. The command "retryproof check config" does the same for a
+// YAML or JSON file.
 //
-// The package promises:
-//   - Report names everything that fails at once, each with the formula and its
-//     numbers; what "refuse" marks can charge twice or lose, what "warn" marks costs
-//     time, alerts or work, or could not be judged;
-//   - nothing is passed over silently: a formula whose numbers are not stated is a
-//     warning, and the hops that the file leaves out are listed;
-//   - Parse loses nothing: an unknown or repeated member, a wrong unit, a number where
-//     a duration belongs and anything after the end is an error with its line.
+// # Guarantees
 //
-// It does not promise that the settings are the ones in use, nor that a path with no
-// finding is right: it judges times and memories, not code.
+//   - Report lists every failing rule with its formula and values. An [Error] can duplicate or
+//     lose an operation. A [Warn] finding wastes time or work, raises alerts, or could not be checked.
+//   - Nothing is skipped silently. A rule with a missing value is a warning, and omitted
+//     components are listed.
 //
-// It reads no clock, no network and no file, so there is nothing for a crash to leave.
+// The package checks settings, not code, and cannot tell whether they match the deployed values.
+// It performs no I/O.
 package check

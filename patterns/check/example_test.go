@@ -2,23 +2,26 @@ package check_test
 
 import (
 	"fmt"
+	"time"
 
 	"github.com/retryproof/retryproof/patterns/check"
 )
 
 func Example() {
-	config, err := check.Parse([]byte(`{
-		"client": {"timeout": "10s", "retry_horizon": "2h"},
-		"server": {"stamp": "pickup", "wait_before_stamp": "11980ms", "guard": "window", "guard_memory": "1h"}
-	}`))
-	if err != nil {
-		fmt.Println(err)
-		return
+	config := check.Config{
+		Client: check.Client{Timeout: 10 * time.Second, RetryHorizon: 2 * time.Hour},
+		Server: check.Server{
+			Stamp:           "pickup",
+			WaitBeforeStamp: 11980 * time.Millisecond,
+			Guard:           "window",
+			GuardMemory:     time.Hour,
+		},
 	}
+
 	for _, f := range config.Report().Findings {
 		fmt.Println(f.Severity, f.Code, "|", f.Formula, "|", f.Numbers)
 	}
 	// Output:
-	// refuse formula-1 | server.guard_memory ≥ client.retry_horizon | 1h < 2h
-	// refuse formula-2 | server.deadline + server.wait_before_stamp < client.timeout | 5s + 11.98s = 16.98s ≥ 10s
+	// error formula-1 | server.guard_memory ≥ client.retry_horizon | 1h < 2h
+	// error formula-2 | server.deadline + server.wait_before_stamp < client.timeout | 5s + 11.98s = 16.98s ≥ 10s
 }

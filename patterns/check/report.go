@@ -13,85 +13,84 @@ import (
 	"github.com/retryproof/retryproof/patterns/deadline"
 )
 
-// Severity says what a finding means.
+// Severity classifies a finding.
 type Severity string
 
 const (
-	// Refuse: with these settings an effect can happen twice or be lost.
-	Refuse Severity = "refuse"
-	// Warn: it costs time, alerts or work, or it could not be judged.
+	// Refuse means that an operation can be duplicated or lost.
+	Refuse Severity = "error"
+	// Warn means wasted time or work, spurious alerts, or a rule that could not be checked.
 	Warn Severity = "warn"
 )
 
-// The codes of the formulas. They are stable.
+// Stable rule codes. Each comment states the condition that the rule requires or reports.
 const (
-	CodeFormula1        = "formula-1"         // guard memory ≥ retry horizon
-	CodeGuardMemory     = "guard-memory"      // a guard with an end still knows the last retry when that begins
-	CodeFormula2        = "formula-2"         // deadline + wait before the stamp < client timeout
-	CodeNotStated       = "not-stated"        // a number is missing
-	CodeInvalid         = "invalid"           // a value that no setting can have
+	CodeFormula1        = "formula-1"         // guard retention ≥ retry horizon
+	CodeGuardMemory     = "guard-memory"      // the key is still retained when the last retry starts
+	CodeFormula2        = "formula-2"         // deadline + wait before the timestamp < client timeout
+	CodeNotStated       = "not-stated"        // a required value is missing
+	CodeInvalid         = "invalid"           // a value is out of range
 	CodeLease           = "lease"             // the lease covers the deadline
-	CodeClockMargin     = "clock-margin"      // the margin covers the clocks' offset
-	CodeAnswerTTL       = "answer-ttl"        // answers outlive their own request
+	CodeClockMargin     = "clock-margin"      // the margin covers the clock skew
+	CodeAnswerTTL       = "answer-ttl"        // a stored response outlives its request's lease
 	CodeShedding        = "shedding"          // shedding comes before the deadline
 	CodeBalancerTimeout = "balancer-timeout"  // the balancer waits for the deadline
-	CodePSPTimeout      = "psp-timeout"       // no call is waited for after its lease
-	CodePSPWindow       = "psp-window"        // the PSP remembers a key while it is repeated
-	CodePSPWindowMargin = "psp-window-margin" // the last repeat arrives inside of the window
-	CodeResolverLease   = "resolver-lease"    // a question ends within its lease
-	CodeResolverRate    = "resolver-rate"     // questions leave room for live calls
+	CodePSPTimeout      = "psp-timeout"       // provider calls end within the lease
+	CodePSPWindow       = "psp-window"        // the provider retains a key while it is retried
+	CodePSPWindowMargin = "psp-window-margin" // the last retry arrives within that window
+	CodeResolverLease   = "resolver-lease"    // a lookup ends within its lease
+	CodeResolverRate    = "resolver-rate"     // recovery leaves capacity for live requests
 	CodeRelayLease      = "relay-lease"       // a send ends within its lease
-	CodeRelayWindow     = "relay-window"      // the queue still knows what a dead relay sent
-	CodeWindowOnly      = "window-only"       // a queue has an inbox, and not its window alone
-	CodeInboxRetention  = "inbox-retention"   // the inbox remembers longer than the queue
-	CodeRedelivery      = "redelivery"        // a message is due again before the queue drops it
-	CodeVisibility      = "visibility"        // a message is handled before it is due again
-	CodeCacheEviction   = "cache-eviction"    // a memory of what was done is not evicted
+	CodeRelayWindow     = "relay-window"      // the queue deduplicates a resend after a relay crash
+	CodeWindowOnly      = "window-only"       // consumers have an inbox
+	CodeInboxRetention  = "inbox-retention"   // the inbox retains IDs as long as the queue retains messages
+	CodeRedelivery      = "redelivery"        // a message is redelivered before it expires
+	CodeVisibility      = "visibility"        // a message is handled before it is redelivered
+	CodeCacheEviction   = "cache-eviction"    // deduplication records are never evicted
 )
 
-// Result is one formula with its numbers.
+// Result is one evaluated rule.
 type Result struct {
-	// Code names the formula.
+	// Code identifies the rule.
 	Code string `json:"code"`
-	// Formula is written with the members of the JSON form.
+	// Formula is the required condition, written with the configuration file's field names.
 	Formula string `json:"formula"`
 	// Numbers is Formula with the values in place of the names.
 	Numbers string `json:"numbers"`
 }
 
-// Finding is a formula that fails or cannot be judged.
+// Finding is a rule that failed or could not be checked.
 type Finding struct {
-	// Severity says what it means.
+	// Severity is [Error] or [Warn].
 	Severity Severity `json:"severity"`
 	Result
-	// Harm is what can happen.
+	// Harm describes the consequence and, where possible, the fix.
 	Harm string `json:"harm"`
-	// Page is where to read more; see the function Page.
+	// Page is the URL of the rule's documentation.
 	Page string `json:"page"`
 }
 
-// Page is where a finding is explained: what goes wrong, for whom, and how to mend it.
+// Page returns the URL that explains the finding with this code and how to fix it.
 func Page(code string) string {
 	return "https://github.com/retryproof/retryproof/blob/main/docs/findings.md#" + code
 }
 
-// Error returns all of it on one line.
+// Error formats the finding on one line.
 func (f Finding) Error() string {
 	return fmt.Sprintf("%s: %s fails: %s: %s", f.Code, f.Formula, f.Numbers, f.Harm)
 }
 
-// Report is what is to be said of a configuration.
+// Report is the result of checking a [Config].
 type Report struct {
-	// Findings are in the order of the path.
+	// Findings are ordered from the client to the consumer.
 	Findings []Finding `json:"findings"`
-	// Held are the formulas that hold.
+	// Held lists the rules that passed.
 	Held []Result `json:"held"`
-	// NotDescribed are the hops that the configuration leaves out; nothing is said of
-	// them.
+	// NotDescribed lists the sections that were omitted and therefore not checked.
 	NotDescribed []string `json:"not_described"`
 }
 
-// Refused are the findings that a path must not run with.
+// Refused returns the findings with severity [Error].
 func (r Report) Refused() []Finding {
 	var out []Finding
 	for _, f := range r.Findings {
@@ -102,8 +101,8 @@ func (r Report) Refused() []Finding {
 	return out
 }
 
-// Validate returns everything that is refused at once, each a Finding; see Report for
-// the warnings.
+// Validate joins every [Finding] with severity [Error] into one error. Use [Config.Report] to get
+// warnings too.
 func (c Config) Validate() error {
 	var errs []error
 	for _, f := range c.Report().Refused() {
@@ -112,8 +111,7 @@ func (c Config) Validate() error {
 	return errors.Join(errs...)
 }
 
-// Report judges the configuration. Values that no setting can have are all that it
-// reports when there are any.
+// Report evaluates all rules. If any value is invalid, only the invalid values are reported.
 func (c Config) Report() Report {
 	b := &builder{report: Report{Findings: []Finding{}, Held: []Result{}, NotDescribed: []string{}}}
 	for hop, section := range reflect.ValueOf(c).Fields() {
@@ -137,7 +135,7 @@ func (c Config) Report() Report {
 	return b.report
 }
 
-// builder writes a report.
+// builder accumulates a report.
 type builder struct {
 	c      Config
 	report Report
@@ -147,15 +145,15 @@ func (b *builder) find(s Severity, code, formula, numbers, harm string) {
 	b.report.Findings = append(b.report.Findings, Finding{s, Result{code, formula, numbers}, harm, Page(code)})
 }
 
-// invalid finds the values of a hop made in Go that Parse would not have let through.
+// invalid reports the out-of-range values in one section.
 func (b *builder) invalid(hop string, section reflect.Value) {
-	const harm = "it is no setting"
+	const harm = "the value is out of range"
 	for f, v := range section.Fields() {
 		member, enum := hop+"."+f.Tag.Get("json"), f.Tag.Get("enum")
 		switch {
 		case v.Kind() == reflect.String && v.String() != "" && !slices.Contains(strings.Split(enum, ","), v.String()):
 			b.find(Refuse, CodeInvalid, member+" is one of "+enum, strconv.Quote(v.String()), harm)
-		case v.Type() == durationType && v.Int() < 0:
+		case v.Type() == reflect.TypeFor[time.Duration]() && v.Int() < 0:
 			b.find(Refuse, CodeInvalid, member+" > 0", time.Duration(v.Int()).String(), harm)
 		case v.Kind() == reflect.Float64 && !(v.Float() >= 0 && v.Float() <= math.MaxFloat64):
 			b.find(Refuse, CodeInvalid, member+" > 0", decimal(v.Float()), harm)
@@ -169,14 +167,14 @@ type term struct {
 	value  time.Duration
 }
 
-// side is one side of a formula: its terms' sum.
+// side is a sum of terms on one side of a comparison.
 type side []term
 
 func (s side) words() string {
 	return s.join(func(t term) string { return t.member })
 }
 
-// numbers is "5s + 20ms = 5.02s".
+// numbers formats the values, such as "5s + 20ms = 5.02s".
 func (s side) numbers() string {
 	out := s.join(func(t term) string { return deadline.FormatDuration(t.value) })
 	if len(s) > 1 {
@@ -193,12 +191,12 @@ func (s side) join(show func(term) string) string {
 	return strings.Join(parts, " + ")
 }
 
-// unstated reports that a term is missing.
+// unstated reports whether any term is missing.
 func (s side) unstated() bool {
 	return slices.ContainsFunc(s, func(t term) bool { return t.value == 0 })
 }
 
-// sum stays at forever in place of overflowing.
+// sum adds the terms, saturating at deadline.Forever.
 func (s side) sum() time.Duration {
 	var total time.Duration
 	for _, t := range s {
@@ -210,7 +208,7 @@ func (s side) sum() time.Duration {
 	return total
 }
 
-// formula is left op right. The zero value of a term is "not stated".
+// formula is the rule "left op right". A zero term is a missing value.
 type formula struct {
 	code     string
 	severity Severity
@@ -218,11 +216,11 @@ type formula struct {
 	op       string // one of ≥ > <
 	right    side
 	harm     string
-	// fails overrules the comparison, for the formulas that package deadline has.
+	// fails, if set, replaces the comparison with the check that package deadline applies.
 	fails func() bool
 }
 
-// failing is the relation that is there when op is not.
+// failing maps each operator to its negation.
 var failing = map[string]string{"≥": "<", ">": "≤", "<": "≥"}
 
 func (f formula) holds() bool {
@@ -237,7 +235,7 @@ func (f formula) holds() bool {
 	return f.left.sum() < f.right.sum()
 }
 
-// judge reports one formula.
+// judge evaluates f and records the result.
 func (b *builder) judge(f formula) {
 	words := f.left.words() + " " + f.op + " " + f.right.words()
 	var missing []string

@@ -11,23 +11,23 @@ import (
 	"github.com/retryproof/retryproof"
 )
 
-// audit is what `retryproof audit --format json` prints, as far as it is needed.
+// audit is the subset of `retryproof audit --format json` that is verified.
 type audit struct {
 	Payments struct {
 		Pending, Unknown, Succeeded, Failed int64
 	} `json:"payments"`
-	Credits               int64 `json:"credits"`
-	CreditSum             int64 `json:"credit_sum"`
-	Unbalanced            int64 `json:"unbalanced_entries"`
-	WrongBalance          int64 `json:"wrong_balances"`
-	OutboxWaiting         int64 `json:"outbox_waiting"`
-	OutboxDeadLetters     int64 `json:"outbox_dead_letters"`
-	NotificationsPending  int64 `json:"notifications_pending"`
-	NotificationsSent     int64 `json:"notifications_sent"`
-	NotificationsRejected int64 `json:"notifications_refused"`
+	Credits        int64 `json:"credits"`
+	CreditSum      int64 `json:"credit_sum"`
+	Unbalanced     int64 `json:"unbalanced_entries"`
+	WrongBalance   int64 `json:"wrong_balances"`
+	OutboxWaiting  int64 `json:"outbox_waiting"`
+	OutboxParked   int64 `json:"outbox_dead_letters"`
+	IntentsPending int64 `json:"notifications_pending"`
+	IntentsSent    int64 `json:"notifications_sent"`
+	IntentsRefused int64 `json:"notifications_rejected"`
 }
 
-// outsideCounts are the charges and notifications where they really are.
+// outsideCounts holds the charges and notifications recorded by the providers.
 type outsideCounts struct {
 	charges     int64
 	chargeSum   int64
@@ -35,11 +35,11 @@ type outsideCounts struct {
 	shown       int64
 	alerts      int64
 	chargeByRef map[string]int64
-	// totals are those of each merchant, over its days.
+	// totals holds each merchant's daily totals, summed over all days.
 	totals map[string]sum
 }
 
-// sum is how many amounts there are, and what they come to.
+// sum is a count of amounts and their total.
 type sum struct{ Count, Total int64 }
 
 func (s sum) plus(more sum) sum { return sum{s.Count + more.Count, s.Total + more.Total} }
@@ -72,8 +72,8 @@ func look(ctx context.Context, o options) (audit, outsideCounts, error) {
 		store = "sqlite:" + o.data + "/ledger.db"
 	}
 	text, err := exec.CommandContext(ctx, o.binary, "audit", "--store", store, "--format", "json").Output()
-	// Exit code 1 says that the counts disagree, which is so while work is in
-	// flight; the counts are printed all the same.
+	// Exit code 1 reports a mismatch, which is possible while work is in flight. The counts are
+	// still printed.
 	var exit *exec.ExitError
 	if err != nil && !(errors.As(err, &exit) && exit.ExitCode() == 1) {
 		return a, outsideCounts{}, fmt.Errorf("audit: %w", err)
@@ -109,7 +109,7 @@ func look(ctx context.Context, o options) (audit, outsideCounts, error) {
 	for _, merchant := range merchants {
 		var days struct{ Totals []sum }
 		var err error
-		for _, server := range o.servers { // the dead Region's does not answer
+		for _, server := range o.servers { // skip the failed region
 			if err = getJSON(ctx, "http://"+server+"/merchants/"+merchant+"/totals", &days); err == nil {
 				break
 			}
@@ -124,7 +124,7 @@ func look(ctx context.Context, o options) (audit, outsideCounts, error) {
 	return a, out, nil
 }
 
-// compare returns everything that does not agree.
+// compare returns an error that lists every mismatch.
 func compare(a audit, out outsideCounts, c *crowd) error {
 	var errs []error
 	same := func(what string, got, want int64) {
@@ -140,7 +140,7 @@ func compare(a audit, out outsideCounts, c *crowd) error {
 			errs = append(errs, fmt.Errorf("payment %s was charged %d times", b.paymentID, out.chargeByRef[b.paymentID]))
 		}
 	}
-	same("charges at the processor", out.charges, intents)
+	same("charges at the provider", out.charges, intents)
 	same("payments charged twice", out.doubles, 0)
 	same("sum charged", out.chargeSum, all)
 	same("payments SUCCEEDED", a.Payments.Succeeded, intents)
@@ -153,11 +153,11 @@ func compare(a audit, out outsideCounts, c *crowd) error {
 		same("daily totals of "+merchant, out.totals[merchant].Total, paid[merchant].Total)
 	}
 	same("notifications shown", out.shown, intents)
-	same("notifications sent", a.NotificationsSent, intents)
-	same("notifications pending", a.NotificationsPending, 0)
-	same("notifications refused", a.NotificationsRejected, 0)
-	same("events waiting or parked", a.OutboxWaiting+a.OutboxDeadLetters, 0)
-	same("entries that do not sum to 0", a.Unbalanced, 0)
-	same("balances that are not their sum", a.WrongBalance, 0)
+	same("notifications sent", a.IntentsSent, intents)
+	same("notifications pending", a.IntentsPending, 0)
+	same("notifications rejected", a.IntentsRefused, 0)
+	same("events waiting or dead-lettered", a.OutboxWaiting+a.OutboxParked, 0)
+	same("unbalanced entries", a.Unbalanced, 0)
+	same("incorrect balances", a.WrongBalance, 0)
 	return errors.Join(errs...)
 }

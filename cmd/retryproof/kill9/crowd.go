@@ -17,10 +17,10 @@ import (
 	"github.com/retryproof/retryproof/idempotency"
 )
 
-// merchants are those of the demo.
+// merchants lists the demo's merchant IDs.
 var merchants = []string{"m1", "m2"}
 
-// order is what a buyer wants to pay.
+// order is one purchase to be paid.
 type order struct {
 	id       string
 	caller   int
@@ -28,14 +28,14 @@ type order struct {
 	amount   int64
 }
 
-// bought is an order that has its definite answer.
+// bought is an order whose payment was acknowledged.
 type bought struct {
 	order
 	paymentID string
 }
 
-// crowd are buyers who pay one order after another. Each keeps its key until it
-// has a definite answer, whatever happens to the server.
+// crowd simulates buyers who pay for orders in sequence. Each retries with the same idempotency key
+// until it receives a final response.
 type crowd struct {
 	options
 	client  *http.Client
@@ -65,7 +65,7 @@ func (c *crowd) answered() int {
 	return len(c.bought)
 }
 
-// start lets the buyers pay until finish is called.
+// start runs the buyers until finish is called.
 func (c *crowd) start(ctx context.Context) {
 	for i := range c.buyers {
 		c.paying.Go(func() error {
@@ -84,7 +84,7 @@ func (c *crowd) start(ctx context.Context) {
 	}
 }
 
-// finish lets every buyer end the payment that it is at.
+// finish stops the buyers and waits for their current payments to complete.
 func (c *crowd) finish(patience time.Duration) error {
 	c.leave.Store(true)
 	done := make(chan error, 1)
@@ -93,7 +93,7 @@ func (c *crowd) finish(patience time.Duration) error {
 	case err := <-done:
 		return err
 	case <-time.After(patience):
-		return fmt.Errorf("some buyers have no definite answer after %v", patience)
+		return fmt.Errorf("some buyers have no final response after %v", patience)
 	}
 }
 
@@ -103,7 +103,7 @@ func (c *crowd) note(b bought) {
 	c.bought = append(c.bought, b)
 }
 
-// pay pays one order; it returns when the answer is definite.
+// pay pays for one order, retrying until the response is final.
 func (c *crowd) pay(ctx context.Context, o order) (bought, error) {
 	body, err := json.Marshal(map[string]any{"order_id": o.id, "amount": o.amount, "currency": "USD", "payment_method": "pm_1", "merchant_id": o.merchant})
 	if err != nil {

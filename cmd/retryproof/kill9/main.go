@@ -1,16 +1,14 @@
-// Command kill9 kills a retryproof server at random moments, again and again,
-// while buyers pay with retries, and then counts: every intent of a buyer must
-// have become one charge, one credit and one notification, be in its merchant's daily
-// totals once, and nothing may be left pending.
+// Command kill9 repeatedly sends SIGKILL to a retryproof server while buyers pay with retries.
+// It then verifies that every order produced exactly one charge, one credit, one notification and
+// one entry in the merchant's daily totals, and that nothing is pending.
 //
 //	go run ./cmd/retryproof/kill9 --binary ./bin/retryproof [--store URL] [--queue URL] [--crash CMD] [--kills 10] [--buyers 50] [--seed N] [-- OTHER FLAGS OF SERVE]
 //
-// With --crash every other kill is a run of that command, which kills a server that
-// retryproof uses and starts it again. With --servers nothing is started here, and every kill is that
-// command's: see scripts/regions.sh.
+// With --crash, every second kill runs that command instead, to crash and restart a dependency.
+// With --servers, kill9 starts no server and every kill runs the command; see scripts/regions.sh.
 //
-// The charges are counted where the processor keeps them and the notifications
-// where the phones show them, in files of their own, not in the ledger.
+// Charges and notifications are counted in the provider emulators' journals, independently of the
+// database under test.
 package main
 
 import (
@@ -26,52 +24,52 @@ import (
 	"github.com/retryproof/retryproof/clock"
 )
 
-// options say what to kill, how often, and after how long.
+// options holds the command-line flags.
 type options struct {
 	binary, store, queue, data, listen, crash string
-	// servers are where buyers pay, and outside is where their charges and notifications are counted.
+	// servers accept payments; emulators is the server that records charges and notifications.
 	servers []string
 	outside string
-	// lossless: an answer must outlive every kill.
+	// lossless requires every acknowledged payment to survive.
 	lossless                      bool
 	kills, buyers                 int
 	minLife, maxLife, think, heal time.Duration
 	seed                          uint64
-	// more are flags that serve gets besides.
+	// more holds extra flags for serve.
 	more []string
 }
 
 func main() {
 	var o options
 	flag.StringVar(&o.binary, "binary", "", "the retryproof binary (required)")
-	flag.StringVar(&o.store, "store", "", "serve's --store; an empty database, or empty for SQLite in --data")
-	flag.StringVar(&o.queue, "queue", "", "serve's --queue; empty for the embedded one")
-	flag.StringVar(&o.crash, "crash", "", "a command that kills and starts another server, such as the queue's; for every other kill")
-	flag.Func("servers", "addresses of servers that --crash kills, separated by commas; buyers go to the next when one does not answer", func(list string) error {
+	flag.StringVar(&o.store, "store", "", "URL of an empty database for serve (default: SQLite in --data)")
+	flag.StringVar(&o.queue, "queue", "", "queue URL for serve (default: embedded)")
+	flag.StringVar(&o.crash, "crash", "", "command that kills and restarts a dependency, such as the broker; used for every second kill")
+	flag.Func("servers", "comma-separated addresses of running servers that --crash kills; buyers fail over in this order", func(list string) error {
 		o.servers = strings.Split(list, ",")
 		return nil
 	})
-	flag.StringVar(&o.outside, "outside", "", "address of the serve that is processor and phones for --servers")
+	flag.StringVar(&o.outside, "outside", "", "address of the server that hosts the provider emulators for --servers")
 	flag.BoolVar(&o.lossless, "lossless", false, "fail when --crash loses a payment that was acknowledged")
-	flag.StringVar(&o.data, "data", "", "serve's --data; a new temporary folder when empty")
+	flag.StringVar(&o.data, "data", "", "data directory for serve (default: a temporary directory)")
 	flag.StringVar(&o.listen, "listen", "127.0.0.1:18080", "address to serve on")
-	flag.IntVar(&o.kills, "kills", 10, "how often the server is killed")
-	flag.IntVar(&o.buyers, "buyers", 50, "how many buyers pay at a time")
-	flag.DurationVar(&o.minLife, "min-life", 300*time.Millisecond, "shortest life of a server after it is ready")
-	flag.DurationVar(&o.maxLife, "max-life", 3*time.Second, "longest life")
-	flag.DurationVar(&o.think, "think", 0, "how long a buyer waits between two payments, on average")
-	flag.DurationVar(&o.heal, "heal", 3*time.Minute, "time to settle after the last kill")
-	flag.Uint64Var(&o.seed, "seed", uint64(time.Now().UnixNano()), "seed of the moments and the orders")
+	flag.IntVar(&o.kills, "kills", 10, "number of kills")
+	flag.IntVar(&o.buyers, "buyers", 50, "number of concurrent buyers")
+	flag.DurationVar(&o.minLife, "min-life", 300*time.Millisecond, "minimum time between readiness and a kill")
+	flag.DurationVar(&o.maxLife, "max-life", 3*time.Second, "maximum time between readiness and a kill")
+	flag.DurationVar(&o.think, "think", 0, "mean pause between a buyer's payments")
+	flag.DurationVar(&o.heal, "heal", 3*time.Minute, "time allowed for recovery after the last kill")
+	flag.Uint64Var(&o.seed, "seed", uint64(time.Now().UnixNano()), "random seed for kill times and orders")
 	flag.Parse()
 	o.more = flag.Args()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
 	defer stop()
 	if o.binary == "" || (len(o.servers) > 0) != (o.outside != "") || o.outside != "" && o.crash == "" || o.kills < 0 || o.buyers < 1 || o.maxLife < o.minLife {
-		fmt.Fprintln(os.Stderr, "kill9: --binary is needed, --servers, --outside and --crash go together, and --kills ≥ 0, --buyers ≥ 1, --min-life ≤ --max-life")
+		fmt.Fprintln(os.Stderr, "kill9: --binary is required; --servers requires --outside and --crash; limits: --kills ≥ 0, --buyers ≥ 1, --min-life ≤ --max-life")
 		os.Exit(2)
 	}
 	if err := run(ctx, o); err != nil {
-		fmt.Fprintf(os.Stderr, "kill9: %v\nkill9: repeat with --seed %d\n", err, o.seed)
+		fmt.Fprintf(os.Stderr, "kill9: %v\nkill9: reproduce with --seed %d\n", err, o.seed)
 		os.Exit(1)
 	}
 }
@@ -107,7 +105,7 @@ func run(ctx context.Context, o options) error {
 		if err := pause(ctx, life); err != nil {
 			return err
 		}
-		fmt.Printf("kill9: kill %d after %v; %d payments answered so far\n", i+1, life.Round(time.Millisecond), crowd.answered())
+		fmt.Printf("kill9: kill %d after %v; %d payments acknowledged so far\n", i+1, life.Round(time.Millisecond), crowd.answered())
 		if regions || o.crash != "" && i%2 == 1 {
 			if err := crowd.nearest.lose(ctx, o); err != nil {
 				return err

@@ -14,15 +14,15 @@ import (
 	"github.com/retryproof/retryproof/payments"
 )
 
-// nearest sends requests to one of several servers, and to the next when that one does not answer.
+// nearest is a transport that switches to the next server after an error or a 503.
 type nearest struct {
 	http.RoundTripper
 	servers []string
 
 	mu sync.Mutex
 	at int
-	// paid is the server that took the last payment, and dead the one that did when something was
-	// killed, at lost. accepted is how long after that another took the first.
+	// paid is the server that accepted the latest payment, and dead is its value at the last crash,
+	// which happened at time lost. accepted is the delay until another server took over.
 	paid, dead int
 	lost       time.Time
 	accepted   time.Duration
@@ -51,7 +51,7 @@ func (n *nearest) RoundTrip(r *http.Request) (*http.Response, error) {
 	return answer, err
 }
 
-// lose runs the command that kills a server.
+// lose runs the --crash command and reports the failover time.
 func (n *nearest) lose(ctx context.Context, o options) error {
 	n.mu.Lock()
 	n.dead, n.lost, n.accepted = n.paid, time.Now(), 0
@@ -63,12 +63,12 @@ func (n *nearest) lose(ctx context.Context, o options) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.accepted > 0 {
-		fmt.Printf("kill9: the other Region accepted its first payment %.1f s after the death\n", n.accepted.Seconds())
+		fmt.Printf("kill9: the other region accepted its first payment %.1f s after the crash\n", n.accepted.Seconds())
 	}
 	return nil
 }
 
-// operate runs a command of the operator's about all payments since then.
+// operate runs an operator subcommand over all payments made since began.
 func (c *crowd) operate(ctx context.Context, began time.Time, command ...string) ([]byte, error) {
 	c.nearest.mu.Lock()
 	api := "http://" + c.nearest.servers[c.nearest.paid]
@@ -78,9 +78,9 @@ func (c *crowd) operate(ctx context.Context, began time.Time, command ...string)
 	return exec.CommandContext(ctx, c.binary, args...).Output()
 }
 
-// tapAgain asks the server what the processor has done and the ledger does not know: a failover
-// lost it. Those buyers pay again, with the same keys. The queue may know their events and drop them: a replay
-// finds those.
+// tapAgain uses reconciliation to find charges whose payments were lost in a failover, and retries
+// them with the same keys. The queue may drop their events as duplicates, so it finishes with a
+// replay.
 func (c *crowd) tapAgain(ctx context.Context, began time.Time) error {
 	text, err := c.operate(ctx, began, "reconcile", "--format", "json", "--settle")
 	var exit *exec.ExitError
@@ -103,12 +103,12 @@ func (c *crowd) tapAgain(ctx context.Context, began time.Time) error {
 		lost++
 		was := orders[d.Remote.Reference]
 		if got, err := c.pay(ctx, was.order); err != nil || got != was {
-			return fmt.Errorf("a lost payment is paid again: got %+v, %w, want %+v", got, err, was)
+			return fmt.Errorf("retry lost payment: got %+v, %w, want %+v", got, err, was)
 		}
 	}
-	fmt.Printf("kill9: %d acknowledged payments were lost; the processor's list names them, and their buyers have tapped again\n", lost)
+	fmt.Printf("kill9: %d acknowledged payments were lost, found by reconciliation and retried\n", lost)
 	if c.lossless && lost > 0 {
-		return errors.New("nothing that was acknowledged may be lost here")
+		return errors.New("--lossless is set, but acknowledged payments were lost")
 	}
 	text, err = c.operate(ctx, began, "replay")
 	fmt.Printf("kill9: replay: %s", text)

@@ -10,17 +10,17 @@ import (
 	"time"
 )
 
-// server is one life after another of the process under test.
+// server manages the process under test across restarts.
 type server struct {
 	options
 	process *exec.Cmd
 	exited  chan error
 }
 
-// startTimeout is enough for a server that waits for a queue that was killed too.
+// startTimeout allows for a broker that is also restarting.
 const startTimeout = time.Minute
 
-// start starts a life and waits until it is ready.
+// start launches the process and waits until it is ready.
 func (s *server) start(ctx context.Context) error {
 	args := []string{"serve", "--listen", s.listen, "--data", s.data, "--log-level", "error"}
 	if s.store != "" {
@@ -45,7 +45,7 @@ func (s *server) start(ctx context.Context) error {
 		select {
 		case err := <-s.exited:
 			s.process = nil
-			return fmt.Errorf("the server ended by itself: %w", err)
+			return fmt.Errorf("the server exited unexpectedly: %w", err)
 		case <-ctx.Done():
 			return ctx.Err()
 		case <-time.After(20 * time.Millisecond):
@@ -54,13 +54,13 @@ func (s *server) start(ctx context.Context) error {
 	return fmt.Errorf("the server was not ready within %v", startTimeout)
 }
 
-// kill ends the life without warning (SIGKILL).
+// kill sends SIGKILL and waits for the process to exit.
 func (s *server) kill() {
 	if s.process == nil {
 		return
 	}
 	_ = s.process.Process.Kill()
-	<-s.exited //nolint:errcheck // it says that it was killed
+	<-s.exited //nolint:errcheck // always "signal: killed"
 	s.process = nil
 }
 

@@ -1,4 +1,4 @@
-// Package bench is retryproof bench.
+// Package bench implements the bench command.
 package bench
 
 import (
@@ -16,26 +16,26 @@ import (
 	"github.com/retryproof/retryproof/payments"
 )
 
-// Command measures one path of the system beside the raw commits of the same
-// store in the same run, so that the ratio says something on any machine.
+// Command runs one benchmark together with a baseline of single-row commits on the same database,
+// so that the ratio is comparable across machines.
 type Command struct {
-	What     string        `arg:"" enum:"payments,effects,repeats,replays,relay,inbox,notes,workers,stream,proxy,sim" help:"payments, effects (begin and settle through the engine, no HTTP), repeats (the same, every fifth a repeat at another process), replays, relay, inbox (the effect of an event), notes (only its id), workers (an event from the queue to its effect), stream (events in daily totals, on one core), proxy (a request through retryproof proxy, beside one through a plain reverse proxy) or sim (explored payments on one core)."`
-	Store    string        `type:"address" help:"An empty postgres://… or sqlite:PATH, or memory. A temporary SQLite file by default; memory for stream." placeholder:"URL"`
-	Queue    string        `type:"address" help:"An empty queue for relay and workers, as for serve. In memory by default." placeholder:"URL"`
-	Clients  int           `help:"How many callers at a time." default:"64"`
-	Duration time.Duration `help:"How long each measurement takes." default:"10s"`
+	What     string        `arg:"" enum:"payments,operations,duplicates,replays,relay,inbox,dedup,workers,stream,proxy,sim" help:"Benchmark to run: payments (POST /payments), operations (Operation.Do without HTTP), duplicates (operations, with every fifth call a duplicate on a second client), replays (stored responses), relay (outbox to queue), inbox (a subscriber that posts to the ledger), dedup (a subscriber that writes nothing), workers (queue to merchant credit), stream (daily totals, one core), proxy (compared with a plain reverse proxy) or sim (simulated payments, one core)."`
+	Store    string        `type:"address" help:"Empty database: postgres://…, sqlite:PATH or memory. Default: a temporary SQLite file (memory for stream)." placeholder:"URL"`
+	Queue    string        `type:"address" help:"Empty queue for relay and workers, in the same format as serve --queue. Default: memory." placeholder:"URL"`
+	Clients  int           `help:"Number of concurrent clients." default:"64"`
+	Duration time.Duration `help:"Duration of each measurement." default:"10s"`
 	cli.FormatFlag
 }
 
-// systemResult is one measurement.
+// systemResult is the output of one benchmark and its baseline.
 type systemResult struct {
 	What    string `json:"what"`
 	Store   string `json:"store"`
 	Clients int    `json:"clients"`
 	Done    int    `json:"done"`
 	speed
-	// RawPerSecond are one-row INSERTs of the same database and clients, each committed
-	// alone; 0 in memory.
+	// RawPerSecond is the baseline rate: single-row INSERTs, one per transaction, with the same
+	// database and client count. It is 0 for the memory store.
 	RawPerSecond float64 `json:"raw_commits_per_second"`
 	RawCPU       float64 `json:"raw_cpu_us"`
 	// Ratio is PerSecond / RawPerSecond, CPURatio is CPU / RawCPU.
@@ -43,7 +43,7 @@ type systemResult struct {
 	CPURatio float64 `json:"cpu_ratio"`
 }
 
-// Run measures and prints one line.
+// Run executes the selected benchmark and prints the result.
 func (c *Command) Run(ctx context.Context, out cli.Output) error {
 	if c.Clients < 1 || c.Duration <= 0 {
 		return cli.Misusef("--clients and --duration must be positive")
@@ -71,9 +71,9 @@ func (c *Command) Run(ctx context.Context, out cli.Output) error {
 	return path(ctx, out, store)
 }
 
-// system measures a path of the payment system.
+// system runs one of the library or payment service benchmarks.
 func (c *Command) system(ctx context.Context, out cli.Output, store open.OpenedStore) (err error) {
-	another := store // what stands for a second process has a memory of its own
+	another := store // models a second process, which shares no cache with the first
 	if store.Kind == "postgres" {
 		if another, err = open.Store(ctx, c.Store, payments.Tables(), open.RefuseLacking); err != nil {
 			return err
@@ -103,9 +103,9 @@ func (c *Command) system(ctx context.Context, out cli.Output, store open.OpenedS
 	if err != nil {
 		return open.StoreError(err)
 	}
-	var raw speed // nothing in memory
+	var raw speed // zero for the memory store
 	if table != nil {
-		// Closed at the end: the CPU time of server processes that end meanwhile moves.
+		// Close last: a backend that exits during a measurement distorts the server's CPU time.
 		defer func() { _ = table.close(context.WithoutCancel(ctx)) }()
 		progress("one-row commits")
 		if raw, err = measure(ctx, cpu, c.Clients, c.Duration, table.insert); err != nil {
@@ -126,9 +126,9 @@ func (c *Command) print(out cli.Output, kind string, raw, run speed) error {
 	if c.Format == "json" {
 		return out.JSON(r)
 	}
-	beside := "nothing is committed"
+	beside := "no commit baseline for this store"
 	if r.RawPerSecond > 0 {
-		beside = fmt.Sprintf("one-row commits: %.0f/s, %.0f µs of CPU; ratio %.2f, of CPU %.2f", r.RawPerSecond, r.RawCPU, r.Ratio, r.CPURatio)
+		beside = fmt.Sprintf("one-row commits: %.0f/s, %.0f µs of CPU; ratio %.2f, CPU ratio %.2f", r.RawPerSecond, r.RawCPU, r.Ratio, r.CPURatio)
 	}
 	_, err := fmt.Fprintf(out.Stdout, "%s on %s, %d clients: %.0f/s, %.0f µs of CPU each (p50 %.2f ms, p99 %.2f ms); %s\n",
 		r.What, r.Store, r.Clients, r.PerSecond, r.CPU, r.P50ms, r.P99ms, beside)

@@ -20,31 +20,30 @@ import (
 	"github.com/retryproof/retryproof/cmd/retryproof/internal/open"
 )
 
-// operation does some work and returns how many units it did; errRanDry ends a
-// measurement early, without failing it.
+// operation performs one benchmark step and returns the number of units processed. It returns
+// errRanDry to end the measurement early without failing it.
 type operation func(ctx context.Context, client, n int) (int, error)
 
-var errRanDry = errors.New("bench: nothing is left to do")
+var errRanDry = errors.New("bench: no work left")
 
-// one makes an operation of a function that does one unit.
+// one adapts a function that processes exactly one unit.
 func one(f func(ctx context.Context, client, n int) error) operation {
 	return func(ctx context.Context, client, n int) (int, error) { return 1, f(ctx, client, n) }
 }
 
-// speed is what was measured of an operation.
+// speed holds the throughput, latency and CPU cost of an operation.
 type speed struct {
 	PerSecond float64 `json:"per_second"`
 	P50ms     float64 `json:"p50_ms"`
 	P99ms     float64 `json:"p99_ms"`
-	// CPU is the CPU time of one, in µs: this process's, and the database server's where it runs
-	// on this machine.
+	// CPU is the CPU time per unit in µs. It includes the database server if that runs locally.
 	CPU float64 `json:"cpu_us"`
 
 	done int
 }
 
-// measure calls op from many clients for a while, and once at least. Every call gets a number of its
-// own. It ends at the first error.
+// measure calls op concurrently for duration d, at least once per client, with a unique (client, n)
+// pair for each call. It stops at the first error.
 func measure(ctx context.Context, cpu cpuClock, clients int, d time.Duration, op operation) (speed, error) {
 	times := make([][]time.Duration, clients)
 	var done atomic.Int64
@@ -75,7 +74,8 @@ func measure(ctx context.Context, cpu cpuClock, clients int, d time.Duration, op
 	return speed{ratio(units, total.Seconds()), percentile(50), percentile(99), ratio(float64(used.Microseconds()), units), int(units)}, err
 }
 
-// ratio is 0 where b could not be measured, such as CPU time without /proc: JSON has no infinity.
+// ratio returns a/b, or 0 if b was not measured (CPU time without /proc), because JSON cannot
+// represent infinity.
 func ratio(a, b float64) float64 {
 	if b == 0 {
 		return 0
@@ -83,7 +83,7 @@ func ratio(a, b float64) float64 {
 	return a / b
 }
 
-// heap is how many bytes are alive.
+// heap returns the live heap size in bytes.
 func heap() float64 {
 	var m runtime.MemStats
 	runtime.GC()
@@ -91,10 +91,10 @@ func heap() float64 {
 	return float64(m.HeapAlloc)
 }
 
-// cpuClock tells how much CPU time this process has used, and the PostgreSQL server where it runs
-// on this machine: a busy machine distorts throughput, and this hardly.
+// cpuClock reads the CPU time of this process and of a local PostgreSQL server. CPU time is much
+// less sensitive to other load on the machine than throughput is.
 type cpuClock struct {
-	// server is the id of the server's first process, 0 for none.
+	// server is the postmaster's PID, or 0 if it is unknown.
 	server int
 }
 
@@ -106,21 +106,21 @@ func openCPUClock(ctx context.Context, url string) cpuClock {
 	if err != nil {
 		return cpuClock{}
 	}
-	defer conn.Close(ctx) //nolint:errcheck // only asked
+	defer conn.Close(ctx) //nolint:errcheck // read-only connection
 	var dir string
 	if err := conn.QueryRow(ctx, "SHOW data_directory").Scan(&dir); err != nil {
 		return cpuClock{}
 	}
 	text, err := os.ReadFile(filepath.Join(dir, "postmaster.pid"))
 	if err != nil {
-		return cpuClock{} // another machine's, or not ours to read
+		return cpuClock{} // remote server, or no permission
 	}
 	line, _, _ := strings.Cut(string(text), "\n")
 	pid, _ := strconv.Atoi(strings.TrimSpace(line))
 	return cpuClock{pid}
 }
 
-// now is the CPU time used so far. Without a server that can be seen it is this process's alone.
+// now returns the CPU time used so far, including the server's if its PID is known.
 func (c cpuClock) now() time.Duration {
 	total := processTime("self", -1)
 	if c.server == 0 {
@@ -134,17 +134,17 @@ func (c cpuClock) now() time.Duration {
 	return total
 }
 
-// clockTick is the unit of /proc on every Linux that Go runs on.
+// clockTick is the unit of CPU times in /proc on all Linux platforms that Go supports.
 const clockTick = 10 * time.Millisecond
 
-// processTime is what a process has used, if it is a child of parent; -1 is any, and counts the
-// children that have ended, too.
+// processTime returns the CPU time of pid if it is a child of parent, and 0 otherwise. A parent of
+// -1 matches any process and includes the time of its exited children.
 func processTime(pid string, parent int) time.Duration {
 	text, err := os.ReadFile("/proc/" + pid + "/stat")
 	if err != nil {
 		return 0
 	}
-	_, rest, _ := strings.Cut(string(text), ") ") // the name before may hold anything
+	_, rest, _ := strings.Cut(string(text), ") ") // skip the command name, which may contain spaces
 	var state string
 	var of int
 	var skip, user, system, userEnded, systemEnded int64

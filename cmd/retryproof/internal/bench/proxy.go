@@ -17,9 +17,8 @@ import (
 	"github.com/retryproof/retryproof/internal/entropy"
 )
 
-// proxyResult compares one request through a protected route with one through the same
-// proxy's other routes, which is a plain httputil.ReverseProxy. CPU is that of the client, the
-// proxy and the service together.
+// proxyResult compares a protected route with a pass-through route (a plain httputil.ReverseProxy)
+// on the same proxy. CPU time covers the client, the proxy and the upstream.
 type proxyResult struct {
 	Store   string `json:"store"`
 	Clients int    `json:"clients"`
@@ -27,7 +26,7 @@ type proxyResult struct {
 	Plain   speed  `json:"plain"`
 }
 
-// proxy measures both, one after the other.
+// proxy measures the pass-through route, then the protected one.
 func (c *Command) proxy(ctx context.Context, out cli.Output, store open.OpenedStore) error {
 	service, stopService, err := serveHere(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		_, _ = io.Copy(io.Discard, r.Body)
@@ -72,7 +71,7 @@ func (c *Command) proxy(ctx context.Context, out cli.Output, store open.OpenedSt
 	return err
 }
 
-// serveHere serves on a free port of this machine.
+// serveHere serves handler on a free loopback port.
 func serveHere(handler http.Handler) (address string, stop func(), err error) {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -83,7 +82,7 @@ func serveHere(handler http.Handler) (address string, stop func(), err error) {
 	return "http://" + listener.Addr().String(), func() { _ = server.Close() }, nil
 }
 
-// postOnce sends a small request with a key.
+// postOnce sends a small request with an idempotency key and expects 201.
 func postOnce(ctx context.Context, client *http.Client, url, key string) error {
 	r, err := http.NewRequestWithContext(ctx, http.MethodPost, url, strings.NewReader(`{"item":"tea"}`))
 	if err != nil {
@@ -96,7 +95,7 @@ func postOnce(ctx context.Context, client *http.Client, url, key string) error {
 	}
 	_, err = io.Copy(io.Discard, answer.Body)
 	if answer.StatusCode != http.StatusCreated {
-		err = fmt.Errorf("bench: a request was answered %s", answer.Status)
+		err = fmt.Errorf("bench: request returned %s", answer.Status)
 	}
 	return cmp.Or(err, answer.Body.Close())
 }

@@ -10,9 +10,8 @@ import (
 	"github.com/retryproof/retryproof/store/sqlite"
 )
 
-// rawTable takes the one-row commits that the rest is compared with: each one INSERT of
-// one row, by the same driver into the same database, committed alone and shared with
-// nobody.
+// rawTable provides the baseline: single-row INSERTs through the same driver and database, one per
+// transaction, without group commit.
 type rawTable struct {
 	insert operation
 	close  func(ctx context.Context) error
@@ -23,7 +22,7 @@ const (
 	dropRaw   = "DROP TABLE IF EXISTS retryproof_bench"
 )
 
-// openRaw opens the table beside a store. A store in memory has no commits, and no table.
+// openRaw creates the baseline table. It returns nil for stores other than SQLite and PostgreSQL.
 func openRaw(ctx context.Context, kind, place string, clients int) (*rawTable, error) {
 	switch kind {
 	case "sqlite":
@@ -34,7 +33,7 @@ func openRaw(ctx context.Context, kind, place string, clients int) (*rawTable, e
 	return nil, nil
 }
 
-// openRawPostgres has a connection for each client.
+// openRawPostgres uses one connection per client.
 func openRawPostgres(ctx context.Context, url string, clients int) (*rawTable, error) {
 	config, err := pgxpool.ParseConfig(url)
 	if err != nil {
@@ -64,8 +63,8 @@ func openRawPostgres(ctx context.Context, url string, clients int) (*rawTable, e
 	}, nil
 }
 
-// openRawSQLite has one connection, at which the clients take turns: SQLite has one writer
-// at a time, and those on other connections would only sleep until the lock is free.
+// openRawSQLite shares one connection between all clients. SQLite allows a single writer, so more
+// connections would only sleep on the lock.
 func openRawSQLite(ctx context.Context, path string) (*rawTable, error) {
 	db, err := sql.Open("sqlite", sqlite.Config{Path: path}.DSN())
 	if err != nil {

@@ -13,24 +13,24 @@ import (
 	"github.com/retryproof/retryproof/sim"
 )
 
-// simResult is what bench sim prints.
+// simResult is the output of bench sim.
 type simResult struct {
 	Store     string  `json:"store"`
 	Seeds     int     `json:"seeds"`
 	Payments  int     `json:"payments"`
 	PerSecond float64 `json:"per_second"`
-	// Calls and Steps are seam calls and task switches per payment.
+	// Calls and Steps are the simulated I/O calls and task switches per payment.
 	Calls float64 `json:"calls_per_payment"`
 	Steps float64 `json:"steps_per_payment"`
-	// SwitchesPerSecond is the scheduler alone: a task that only gives the baton
-	// away. Ratio is the share of it that the payments' own switches are.
+	// SwitchesPerSecond is the scheduler's baseline, measured with a task that only yields. Ratio
+	// is the workload's switch rate divided by it.
 	SwitchesPerSecond float64 `json:"bare_switches_per_second"`
 	Ratio             float64 `json:"ratio"`
-	// HeapMiB is what is alive afterwards.
+	// HeapMiB is the live heap after the run.
 	HeapMiB float64 `json:"heap_mib"`
 }
 
-// sim explores on one core for a while.
+// sim runs the fault explorer on one core for the configured duration.
 func (c *Command) sim(ctx context.Context, out cli.Output) error {
 	store := cmp.Or(c.Store, "memory")
 	w, err := explore.OpenWorlds(ctx, store)
@@ -65,7 +65,7 @@ func (c *Command) sim(ctx context.Context, out cli.Output) error {
 	if c.Format == "json" {
 		return out.JSON(r)
 	}
-	_, err = fmt.Fprintf(out.Stdout, "sim on %s, one core: %.0f payments/s in %d worlds (%.0f calls and %.0f switches each); bare switches: %.1f M/s; ratio %.2f; %.0f MiB alive afterwards\n",
+	_, err = fmt.Fprintf(out.Stdout, "sim on %s, one core: %.0f payments/s in %d seeds (%.0f calls and %.0f switches each); bare switches: %.1f M/s; ratio %.2f; %.0f MiB live heap\n",
 		r.Store, r.PerSecond, r.Seeds, r.Calls, r.Steps, r.SwitchesPerSecond/1e6, r.Ratio, r.HeapMiB)
 	return err
 }

@@ -15,31 +15,31 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// streamResult is what bench stream has measured.
+// streamResult is the output of bench stream.
 type streamResult struct {
 	Store string `json:"store"`
-	// PerSecond are events in a second of CPU time, each with an id of its own, with checkpoints.
+	// PerSecond is the number of distinct events processed per CPU second, including checkpoints.
 	PerSecond float64 `json:"events_per_cpu_second"`
 	OpenIDs   int     `json:"open_ids"`
 	BytesOfID float64 `json:"bytes_per_id"`
-	// LoadMS is a start with these ids.
+	// LoadMS is the startup time with OpenIDs deduplication IDs in the checkpoint.
 	LoadMS   float64         `json:"start_with_ids_ms"`
 	Restores []restoreResult `json:"restores"`
 }
 
-// restoreResult is a start after a crash.
+// restoreResult is the time taken to restart after a crash.
 type restoreResult struct {
-	// Ever are the results that there are, Since those that were written after the checkpoint.
+	// Ever is the total number of results. Since counts those written after the checkpoint.
 	Ever  int     `json:"results"`
 	Since int     `json:"written_since_checkpoint"`
 	MS    float64 `json:"ms"`
 }
 
-// flood gives payments of many merchants without end, or up to a limit.
+// flood is a stream source of synthetic payments. A limit of 0 means unlimited.
 type flood struct {
 	n, limit, merchants int
 	start               time.Time
-	// apart is the time between two events.
+	// apart is the interval between event timestamps.
 	apart time.Duration
 }
 
@@ -69,11 +69,11 @@ func totalsJob(db store.DB, source *flood, name string, horizon, checkpoints tim
 		stream.Config{Job: name, Horizon: horizon, SingleProcess: true, Batch: 4000, CheckpointEvery: checkpoints, Lease: 2 * checkpoints})
 }
 
-// stream measures the job behind the merchants' totals.
+// stream benchmarks the job that computes merchants' daily totals.
 func (c *Command) stream(ctx context.Context, out cli.Output, opened open.OpenedStore) error {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
 	r := streamResult{Store: opened.Kind}
-	fmt.Fprintf(out.Stderr, "measuring events on %s for %v, after a million ids …\n", opened.Kind, c.Duration)
+	fmt.Fprintf(out.Stderr, "measuring events on %s for %v, after a warm-up of one million IDs …\n", opened.Kind, c.Duration)
 	if err := c.streamSpeed(ctx, opened.DB, &r); err != nil {
 		return err
 	}
@@ -88,15 +88,15 @@ func (c *Command) stream(ctx context.Context, out cli.Output, opened open.Opened
 	if c.Format == "json" {
 		return out.JSON(r)
 	}
-	fmt.Fprintf(out.Stdout, "totals on %s, one core: %.0f events in a second of CPU time, with %d open ids of %.0f bytes each; a start with them takes %.0f ms\n",
+	fmt.Fprintf(out.Stdout, "totals on %s, one core: %.0f events per CPU second with %d deduplication IDs of %.0f bytes each; startup takes %.0f ms\n",
 		r.Store, r.PerSecond, r.OpenIDs, r.BytesOfID, r.LoadMS)
 	for _, m := range r.Restores {
-		fmt.Fprintf(out.Stdout, "restore: %7d results ever, %6d since the checkpoint: %6.1f ms\n", m.Ever, m.Since, m.MS)
+		fmt.Fprintf(out.Stdout, "restore: %7d results in total, %6d since the checkpoint: %6.1f ms\n", m.Ever, m.Since, m.MS)
 	}
 	return nil
 }
 
-// openIDs is how many events happen within the horizon.
+// openIDs is the number of events within the deduplication horizon.
 const openIDs = 1_000_000
 
 func (c *Command) streamSpeed(ctx context.Context, db store.DB, r *streamResult) error {
@@ -133,10 +133,11 @@ func (c *Command) streamSpeed(ctx context.Context, db store.DB, r *streamResult)
 	return err
 }
 
-// restoreTime is how long a start takes when some results were written since the checkpoint.
+// restoreTime returns the startup time in milliseconds when results were written after the last
+// checkpoint.
 func restoreTime(ctx context.Context, db store.DB, ever, since int) (float64, error) {
-	name, horizon := fmt.Sprintf("restore-%d-%d", ever, since), time.Second // few ids, which have a figure of their own
-	// All on one day, so that those since the checkpoint change results that it has.
+	name, horizon := fmt.Sprintf("restore-%d-%d", ever, since), time.Second // loading IDs is measured separately
+	// Keep all events on one day, so that the later ones update checkpointed results.
 	source := &flood{merchants: ever, limit: ever, start: time.Now().AddDate(0, -1, 0).Truncate(24 * time.Hour), apart: 100 * time.Millisecond}
 	job, err := totalsJob(db, source, name, horizon, time.Hour)
 	if err != nil {
@@ -159,15 +160,15 @@ func restoreTime(ctx context.Context, db store.DB, ever, since int) (float64, er
 			return 0, err
 		}
 	}
-	time.Sleep(time.Second) // so that the last results are due
+	time.Sleep(time.Second) // wait until the last results are due to be flushed
 	if _, err := job.RunOnce(ctx); err != nil {
 		return 0, err
 	}
-	source.limit = 1 // nothing is read again
+	source.limit = 1 // exclude reprocessing from the measurement
 	return startTime(ctx, db, source, name, horizon)
 }
 
-// startTime is the shortest of several starts from the same checkpoint, since others use the machine too.
+// startTime returns the fastest of ten starts from one checkpoint, to filter out machine noise.
 func startTime(ctx context.Context, db store.DB, source *flood, name string, horizon time.Duration) (float64, error) {
 	best := time.Hour
 	for range 10 {

@@ -11,7 +11,7 @@ import (
 	"github.com/retryproof/retryproof/payments"
 )
 
-func TestTotalsAreRightAfterCrashes(t *testing.T) {
+func TestTotals_CorrectAfterCrashes(t *testing.T) {
 	t.Parallel()
 	for name, url := range map[string]func(testing.TB) string{
 		"sqlite":   func(t testing.TB) string { return "sqlite:" + t.TempDir() + "/totals.db" },
@@ -24,14 +24,14 @@ func TestTotalsAreRightAfterCrashes(t *testing.T) {
 	}
 }
 
-// TestTotalsAreRightAfterCrashesOnDynamoDB has less room in a transaction than the job first tries.
-func TestTotalsAreRightAfterCrashesOnDynamoDB(t *testing.T) { //nolint:paralleltest // it sets the environment
+// DynamoDB's transaction limit is smaller than the job's initial batch.
+func TestTotals_CorrectAfterCrashesOnDynamoDB(t *testing.T) { //nolint:paralleltest // it sets the environment
 	t.Setenv("AWS_ACCESS_KEY_ID", "test")
 	t.Setenv("AWS_SECRET_ACCESS_KEY", "test")
 	countInLives(t, "dynamodb://eu-central-1/totals_"+entropy.Token(entropy.System())[:8]+"?partitions=1&endpoint="+testservice.DynamoDB(t), 100, 20)
 }
 
-// countInLives lets one job after another count the events, each for a few steps only.
+// countInLives processes the events with a series of jobs, each abandoned after a few steps.
 func countInLives(t *testing.T, url string, events, steps int) {
 	t.Helper()
 	opened, err := open.Store(t.Context(), url, payments.Tables(), open.MigrateLacking)
@@ -57,7 +57,7 @@ func countInLives(t *testing.T, url string, events, steps int) {
 			t.Fatal(err)
 		}
 		for range life%10 + steps {
-			_, err = job.RunOnce(t.Context()) // what is too much for one transaction is tried again in parts
+			_, err = job.RunOnce(t.Context()) // oversized transactions are retried in smaller batches
 		}
 		if life == 99 {
 			t.Logf("the last error: %v", err)

@@ -1,4 +1,4 @@
-// Package checkurl is retryproof check url: it finds out whether a running API can be charged twice.
+// Package checkurl implements the check url command, which tests a running API for idempotency.
 package checkurl
 
 import (
@@ -15,38 +15,38 @@ import (
 	"github.com/retryproof/retryproof/patterns/check"
 )
 
-// Command sends a request the way that networks and people do. The flags that say what
-// the request is have curl's names, so that a curl command can be pasted behind "check url".
+// Command sends duplicate, concurrent and interrupted requests and counts their side effects. The
+// request flags match curl's, so a curl command can be pasted after "check url".
 type Command struct {
-	URL     string   `arg:"" optional:"" help:"Where the request goes; or a whole curl command, pasted."`
-	Method  string   `name:"request" short:"X" help:"Method. POST by default."`
-	Headers []string `name:"header" short:"H" sep:"none" help:"A header of the request, 'Name: value'."`
-	Body    []string `name:"data" short:"d" sep:"none" aliases:"body,data-raw,data-binary,json" help:"Its body, or @FILE. {unique} in it is another text in each experiment."`
-	Recipe  string   `help:"A YAML file with all this, or one that ships: retryproof, stripe, plain. Flags win."`
+	URL     string   `arg:"" optional:"" help:"Endpoint to test, or a complete curl command."`
+	Method  string   `name:"request" short:"X" help:"HTTP method. Default: POST."`
+	Headers []string `name:"header" short:"H" sep:"none" help:"Request header, as 'Name: value'. Repeatable."`
+	Body    []string `name:"data" short:"d" sep:"none" aliases:"body,data-raw,data-binary,json" help:"Request body, or @FILE. {unique} is replaced with a new value in each experiment."`
+	Recipe  string   `help:"YAML file with these settings, or a built-in recipe: retryproof, stripe or plain. Flags override it."`
 
-	Count       string        `help:"A path or URL that shows the effects, such as /orders. Without it the ids in the answers are counted, which is weaker."`
-	Select      string        `help:"Which part of that to count, in JSONPath: $.orders[*], or a number such as $.total."`
-	CountBy     string        `name:"count-command" help:"A shell command that prints the number of effects, such as a psql query."`
-	ID          string        `name:"id" help:"Where an answer has its id, in JSONPath. $.id by default."`
-	OtherBody   string        `help:"The body of a different request. By default a number in the JSON is raised by one."`
-	OtherCaller []string      `sep:"none" help:"A header that makes another caller, such as 'Authorization: Bearer …'."`
-	KeyHeader   string        `help:"The header with the key. Idempotency-Key by default."`
-	Outage      string        `help:"A shell command after which the server answers 5xx, such as one that stops its database, for the experiment server-error."`
-	Repair      string        `help:"The shell command that ends the outage."`
-	Restart     string        `help:"A shell command that kills the server and starts it again, for the experiment server-killed."`
-	Lifetime    time.Duration `help:"How long the server keeps answers, if you want to wait for it: a repeat after it must not run again."`
+	Count       string        `help:"Path or URL that lists the created records, such as /orders. Without it, distinct IDs in responses are counted, which can miss duplicates."`
+	Select      string        `help:"JSONPath of the items to count in the --count response ($.orders[*]), or of a number ($.total)."`
+	CountBy     string        `name:"count-command" help:"Shell command that prints the number of created records, such as a psql query."`
+	ID          string        `name:"id" help:"JSONPath of the record ID in a response. Default: $.id."`
+	OtherBody   string        `help:"Body of a different valid request. Default: the JSON body with its first number incremented."`
+	OtherCaller []string      `sep:"none" help:"Header that authenticates a second caller, such as 'Authorization: Bearer …'."`
+	KeyHeader   string        `help:"Name of the idempotency key header. Default: Idempotency-Key."`
+	Outage      string        `help:"Shell command that makes the server return 5xx, for example by stopping its database. Enables the server-error experiment."`
+	Repair      string        `help:"Shell command that reverses --outage."`
+	Restart     string        `help:"Shell command that kills and restarts the server. Enables the server-killed experiment."`
+	Lifetime    time.Duration `help:"How long the server stores responses. The checker waits this long, then verifies that a retry is still deduplicated."`
 
-	Only        []string `help:"Only these experiments."`
+	Only        []string `help:"Run only these experiments."`
 	List        bool     `help:"List the experiments."`
-	DryRun      bool     `help:"Print what would be sent, and send nothing."`
-	IOwnThis    string   `name:"i-own-this" help:"The URL's origin, such as https://api.example.com, where it is not this machine: the requests have real effects there." placeholder:"URL"`
-	MaxRequests int      `help:"Stop after so many requests." default:"200"`
-	Format      string   `help:"text, json or junit." enum:"text,json,junit" default:"text"`
+	DryRun      bool     `help:"Print the requests without sending them."`
+	IOwnThis    string   `name:"i-own-this" help:"Origin of a remote target, such as https://api.example.com. Required outside loopback, because the requests have real side effects." placeholder:"URL"`
+	MaxRequests int      `help:"Maximum number of requests to send." default:"200"`
+	Format      string   `help:"Output format: text, json or junit." enum:"text,json,junit" default:"text"`
 
 	curlFlags
 }
 
-// mine refuses other people's servers.
+// mine rejects a remote target unless --i-own-this names its origin.
 func (c *Command) mine(raw string) error {
 	u, err := url.Parse(raw)
 	if err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https" {
@@ -56,25 +56,25 @@ func (c *Command) mine(raw string) error {
 		return nil
 	}
 	if origin := u.Scheme + "://" + u.Host; strings.TrimSuffix(c.IOwnThis, "/") != origin {
-		return fmt.Errorf("%s is not this machine, and the requests have real effects there: give --i-own-this %s if it is yours", u.Host, origin)
+		return fmt.Errorf("%s is a remote host and the requests have real side effects: pass --i-own-this %s if you own it", u.Host, origin)
 	}
 	return nil
 }
 
-// result is what one experiment has shown.
+// result is the outcome of one experiment.
 type result struct {
 	experiment
-	// Page explains the finding.
+	// Page is the URL of the finding's documentation.
 	Page string `json:"page"`
-	// Severity is refuse or warn, and empty when all is well.
+	// Severity is empty if the experiment passed or was skipped.
 	Severity check.Severity `json:"severity,omitempty"`
-	// Came is what happened.
+	// Came describes the incorrect behaviour that was seen.
 	Came string `json:"came,omitempty"`
-	// Skipped says why it was not tried.
+	// Skipped is the reason the experiment did not run.
 	Skipped string `json:"skipped,omitempty"`
 }
 
-// Run tries everything and reports.
+// Run executes the selected experiments and prints a report.
 func (c *Command) Run(ctx context.Context, out cli.Output) error {
 	if c.List {
 		for _, e := range experiments {
@@ -84,7 +84,7 @@ func (c *Command) Run(ctx context.Context, out cli.Output) error {
 	}
 	for _, code := range c.Only {
 		if !slices.ContainsFunc(experiments, func(e experiment) bool { return e.Code == code }) {
-			return cli.Misusef("--only %s: there is no such experiment (--list shows them)", code)
+			return cli.Misusef("--only %s: unknown experiment (see --list)", code)
 		}
 	}
 	r, err := c.read()
@@ -141,20 +141,22 @@ func (c *Command) print(out cli.Output, p *prober, results []result) error {
 		found[r.Severity]++
 		switch {
 		case r.Skipped != "":
-			fmt.Fprintf(out.Stdout, "%-8s %s: %s\n", "not done", r.Code, r.Skipped)
+			fmt.Fprintf(out.Stdout, "%-8s %s: %s\n", "skipped", r.Code, r.Skipped)
 		case r.Severity == "":
-			fmt.Fprintf(out.Stdout, "%-8s %s\n", "holds", r.Code)
+			fmt.Fprintf(out.Stdout, "%-8s %s\n", "pass", r.Code)
 		default:
-			fmt.Fprintf(out.Stdout, "%-8s %s\n         sent:  %s\n         came:  %s\n         harm:  %s\n         mend:  %s\n                %s\n         says:  %s\n",
-				r.Severity, r.Code, r.Sent, r.Came, r.Harm, r.Mend, r.Page, r.Source)
+			fmt.Fprintf(out.Stdout, "%-8s %s\n", r.Severity, r.Code)
+			for _, line := range [][2]string{{"sent:", r.Sent}, {"observed:", r.Came}, {"impact:", r.Harm}, {"fix:", r.Mend}, {"details:", r.Page}, {"source:", r.Source}} {
+				fmt.Fprintf(out.Stdout, "         %-9s %s\n", line[0], line[1])
+			}
 		}
 	}
-	fmt.Fprintf(out.Stdout, "%s: %d requests; effects counted by %s\n", p.URL, p.sent.Load(), p.countedBy())
-	fmt.Fprintf(out.Stdout, "findings: %d that must be mended, %d that should be\n", found[check.Refuse], found[check.Warn])
+	fmt.Fprintf(out.Stdout, "%s: %d requests; side effects counted by %s\n", p.URL, p.sent.Load(), p.countedBy())
+	fmt.Fprintf(out.Stdout, "findings: %d errors, %d warnings\n", found[check.Refuse], found[check.Warn])
 	return nil
 }
 
-// printJUnit writes what CI servers show as tests.
+// printJUnit writes the results as a JUnit XML test suite.
 func printJUnit(out cli.Output, results []result) error {
 	type message struct {
 		Text string `xml:"message,attr"`

@@ -27,10 +27,10 @@ import (
 	"github.com/retryproof/retryproof/idempotency"
 )
 
-// maxAnswer is how much of an answer is read, in bytes.
+// maxAnswer is the number of response bytes read.
 const maxAnswer = 1 << 20
 
-// prober sends requests and counts effects.
+// prober sends requests to the target and counts their side effects.
 type prober struct {
 	recipe
 	c        *Command
@@ -39,33 +39,33 @@ type prober struct {
 	selected *jsonpath.Path
 	id       *jsonpath.Path
 	sent     atomic.Int64
-	usual    time.Duration // a plain request takes
+	usual    time.Duration // latency of the baseline request
 	mu       sync.Mutex
-	ids      map[string]bool // in successful answers
-	done     map[string]bool // intents that were answered as done
+	ids      map[string]bool // record IDs seen in 2xx responses
+	done     map[string]bool // intents that received a 2xx response
 }
 
-// shot is one request: what the recipe says, under a key.
+// shot is one instance of the recipe's request.
 type shot struct {
-	intent string   // what the customer wants; the same in repeats
-	keys   []string // values of the header
+	intent string   // identifies the logical request across retries
+	keys   []string // values of the idempotency key header
 	body   string
 	caller map[string]string
 }
 
-// heard is an answer that was read. Status 0 is none.
+// heard is a buffered response. A status of 0 means that none was received.
 type heard struct {
 	status int
 	header http.Header
 	body   []byte
 	id     string
-	// cause is why there is no answer.
+	// cause is the transport error when status is 0.
 	cause error
 }
 
 func (r heard) done() bool { return r.status >= 200 && r.status < 300 }
 
-// same reports that two answers speak of one effect.
+// same reports whether two responses describe the same record.
 func (r heard) same(as heard) bool {
 	if r.id != "" && as.id != "" {
 		return r.id == as.id
@@ -75,11 +75,17 @@ func (r heard) same(as heard) bool {
 
 func newProber(r recipe, c *Command, out cli.Output) (*prober, error) {
 	p := &prober{recipe: r, c: c, out: out, ids: map[string]bool{}, done: map[string]bool{}}
-	p.client = http.Client{Timeout: time.Minute, Transport: &http.Transport{DisableKeepAlives: true, // a reused connection may repeat a request by itself
-		TLSClientConfig: &tls.Config{InsecureSkipVerify: c.Insecure}}, //nolint:gosec // as the user has told curl
-		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}
+	p.client = http.Client{
+		Timeout: time.Minute,
+		Transport: &http.Transport{
+			// On a reused connection the transport may retry a request automatically.
+			DisableKeepAlives: true,
+			TLSClientConfig:   &tls.Config{InsecureSkipVerify: c.Insecure}, //nolint:gosec // curl's -k
+		},
+		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
+	}
 	var err error
-	if list, ok := strings.CutSuffix(r.Select, ".length()"); ok { // as other dialects say it
+	if list, ok := strings.CutSuffix(r.Select, ".length()"); ok { // common non-standard JSONPath syntax
 		r.Select = list + "[*]"
 	}
 	if p.selected, err = jsonpath.Parse(r.Select); err != nil {
@@ -91,18 +97,17 @@ func newProber(r recipe, c *Command, out cli.Output) (*prober, error) {
 	return p, nil
 }
 
-// shot makes a new request under a new key.
+// shot returns a new request with a fresh key.
 func (p *prober) shot() shot {
-	unique := uuid.NewString() // what servers that look at a key's form ask for
+	unique := uuid.NewString() // some servers require UUID keys
 	return shot{intent: unique, keys: []string{unique}, body: strings.ReplaceAll(p.Body, "{unique}", unique)}
 }
 
-// send sends one request and reads the answer. An error ends everything; an answer that did not
-// come is one with status 0.
+// send sends one request. A lost response has status 0; an error aborts the whole run.
 func (p *prober) send(ctx context.Context, s shot) (heard, error) {
 	if n := p.sent.Add(1); n > int64(p.c.MaxRequests) {
 		p.sent.Add(-1)
-		return heard{}, fmt.Errorf("--max-requests %d is reached", p.c.MaxRequests)
+		return heard{}, fmt.Errorf("reached --max-requests %d", p.c.MaxRequests)
 	}
 	r, err := http.NewRequestWithContext(ctx, p.Method, p.URL, strings.NewReader(s.body))
 	if err != nil {
@@ -124,7 +129,7 @@ func (p *prober) send(ctx context.Context, s shot) (heard, error) {
 	}
 	answer, err := p.client.Do(r)
 	if late := new(url.Error); errors.As(err, &late) && late.Timeout() && ctx.Err() == nil {
-		return heard{}, fmt.Errorf("no answer within %v", p.client.Timeout)
+		return heard{}, fmt.Errorf("no response within %v", p.client.Timeout)
 	}
 	if err != nil {
 		return heard{cause: err}, ctx.Err()
@@ -142,7 +147,7 @@ func (p *prober) send(ctx context.Context, s shot) (heard, error) {
 	p.done[s.intent] = true
 	var value any
 	d := json.NewDecoder(bytes.NewReader(got.body))
-	d.UseNumber() // an id may have more digits than a float64
+	d.UseNumber() // IDs may exceed float64 precision
 	if d.Decode(&value) == nil {
 		if nodes := p.id.Select(value); len(nodes) > 0 {
 			got.id = fmt.Sprint(nodes[0])
@@ -152,16 +157,16 @@ func (p *prober) send(ctx context.Context, s shot) (heard, error) {
 	return got, nil
 }
 
-// sign sets the recipe's headers, and then another caller's.
+// sign applies the recipe's headers, overridden by those in caller.
 func (p *prober) sign(r *http.Request, caller map[string]string) {
 	for _, headers := range []map[string]string{p.Headers, caller} {
-		for name, value := range headers { // order: each sets its own
+		for name, value := range headers { // order: independent
 			r.Header.Set(name, value)
 		}
 	}
 }
 
-// leave sends a request and hangs up when it is written.
+// leave sends a request and disconnects as soon as it is written.
 func (p *prober) leave(ctx context.Context, s shot) error {
 	gone, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -172,11 +177,10 @@ func (p *prober) leave(ctx context.Context, s shot) error {
 	return ctx.Err()
 }
 
-// tries is how often a client asks again before it gives up.
+// tries is the maximum number of attempts per request.
 const tries = 12
 
-// settle sends a request again, as a client does, until the answer is definite. An error says that
-// no experiment can go on.
+// settle retries a request until its response is final. An error aborts the whole run.
 func (p *prober) settle(ctx context.Context, s shot) (got heard, err error) {
 	for try := range tries {
 		if got, err = p.send(ctx, s); err != nil {
@@ -184,7 +188,7 @@ func (p *prober) settle(ctx context.Context, s shot) (got heard, err error) {
 		}
 		least := 200 * time.Millisecond
 		switch got.status {
-		case 0, http.StatusBadGateway, http.StatusServiceUnavailable: // it may be starting
+		case 0, http.StatusBadGateway, http.StatusServiceUnavailable: // the server may be starting
 			least = min(least<<try, 2*time.Second)
 			if try == 0 && got.cause != nil && len(p.done) == 0 {
 				fmt.Fprintf(p.out.Stderr, "waiting for the server: %v\n", got.cause)
@@ -192,7 +196,7 @@ func (p *prober) settle(ctx context.Context, s shot) (got heard, err error) {
 		case http.StatusAccepted, http.StatusConflict, http.StatusTooEarly, http.StatusTooManyRequests, http.StatusInternalServerError, http.StatusGatewayTimeout:
 		case http.StatusUnauthorized:
 			if p.usual > 0 && s.caller == nil {
-				return got, errors.New("the answer is 401 all at once: has the login expired?")
+				return got, errors.New("the server started returning 401: check whether the credentials expired")
 			}
 			return got, nil
 		default:
@@ -205,20 +209,21 @@ func (p *prober) settle(ctx context.Context, s shot) (got heard, err error) {
 	}
 	switch got.status {
 	case 0:
-		err = fmt.Errorf("the server does not answer: %w", got.cause)
+		err = fmt.Errorf("the server is not responding: %w", got.cause)
 	case http.StatusTooManyRequests:
-		err = errors.New("the server limits requests (429): raise its limit for this run")
+		err = errors.New("rate limited (429): raise the server's limit for this run")
 	}
 	return got, err
 }
 
-// shell runs a command of the user's.
+// shell runs the user-supplied command of the named flag.
 func (p *prober) shell(ctx context.Context, flag, command string) error {
 	if p.c.DryRun {
 		fmt.Fprintf(p.out.Stdout, "%s: %s\n", flag, command)
 		return nil
 	}
-	// A server that it starts keeps its output: into a pipe, that would be waited for.
+	// Use files, not pipes: a server started by the command inherits them, and Run would wait for a
+	// pipe to close.
 	c := exec.CommandContext(ctx, "sh", "-c", command) //nolint:gosec // the user's own command
 	c.Stdout, c.Stderr = os.Stderr, os.Stderr
 	if err := c.Run(); err != nil {
@@ -234,10 +239,10 @@ func (p *prober) countedBy() string {
 	case p.Count != "":
 		return p.Count
 	}
-	return "the ids in the answers, which misses what is never answered: give --count for more"
+	return "response IDs (misses requests whose response was lost; use --count for an exact count)"
 }
 
-// effects counts what there is.
+// effects returns the current number of side effects at the target.
 func (p *prober) effects(ctx context.Context) (int, error) {
 	switch {
 	case p.c.DryRun:
@@ -275,7 +280,7 @@ func (p *prober) effects(ctx context.Context) (int, error) {
 	defer func() { _ = answer.Body.Close() }()
 	var value any
 	if err := json.NewDecoder(answer.Body).Decode(&value); err != nil || answer.StatusCode != http.StatusOK {
-		return 0, fmt.Errorf("--count %s was answered %s, and not with JSON that can be counted", p.Count, answer.Status)
+		return 0, fmt.Errorf("--count %s returned %s; expected 200 with a JSON body", p.Count, answer.Status)
 	}
 	nodes := p.selected.Select(value)
 	if len(nodes) == 1 && p.selected.Query().Singular() != nil {
@@ -289,7 +294,7 @@ func (p *prober) effects(ctx context.Context) (int, error) {
 	return len(nodes), nil
 }
 
-// baseline makes sure that one request works and is counted as one.
+// baseline verifies that a single request succeeds and counts as one side effect.
 func (p *prober) baseline(ctx context.Context) error {
 	before, err := p.effects(ctx)
 	if err != nil {
@@ -306,11 +311,11 @@ func (p *prober) baseline(ctx context.Context) error {
 	case err != nil:
 		return err
 	case !got.done() && got.header.Get("Location") != "":
-		return fmt.Errorf("a plain request was answered %d and sent to %s: give that URL, or credentials with -H", got.status, got.header.Get("Location"))
+		return fmt.Errorf("the baseline request returned %d, redirecting to %s: use that URL, or pass credentials with -H", got.status, got.header.Get("Location"))
 	case !got.done():
-		return fmt.Errorf("a plain request was answered %d: %.200q", got.status, got.body)
+		return fmt.Errorf("the baseline request returned %d: %.200q", got.status, got.body)
 	case after != before+1 && !p.c.DryRun:
-		return fmt.Errorf("one plain request was counted as %d effects by %s: mend --count and --select, or --id (the answer was %.200q)", after-before, p.countedBy(), got.body)
+		return fmt.Errorf("the baseline request was counted as %d side effects by %s: check --count and --select, or --id (response: %.200q)", after-before, p.countedBy(), got.body)
 	}
 	return nil
 }

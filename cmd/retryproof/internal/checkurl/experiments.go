@@ -19,21 +19,21 @@ import (
 	"github.com/retryproof/retryproof/patterns/check"
 )
 
-// experiment sends requests as networks and people do. Its code names a section of docs/findings.md.
+// experiment is one idempotency test. Its code names a section of docs/findings.md.
 type experiment struct {
 	Code string `json:"code"`
 	Sent string `json:"sent"`
-	// Harm is what it does to a customer, Mend how to mend it, Source who says so.
+	// Harm is the effect on a customer, Mend the remedy, and Source the reference for the rule.
 	Harm   string `json:"harm"`
 	Mend   string `json:"mend"`
 	Source string `json:"source"`
 
-	severity check.Severity // of a finding; a wrong number of effects is always refused
-	// run says what came that should not.
+	severity check.Severity // a wrong number of side effects is always an error
+	// run describes the incorrect behaviour it observed, or returns "".
 	run func(context.Context, *prober, shot) (came string, err error)
 }
 
-// skipped says why an experiment cannot be made.
+// skipped is the reason an experiment cannot run.
 type skipped string
 
 func (s skipped) Error() string { return string(s) }
@@ -41,29 +41,29 @@ func (s skipped) Error() string { return string(s) }
 const (
 	draft     = "https://datatracker.ietf.org/doc/html/draft-ietf-httpapi-idempotency-key-header-07"
 	stripeDoc = "https://docs.stripe.com/api/idempotent_requests"
-	claimed   = "insert the key, unique with its caller, before anything is done, and answer repeats from that row"
+	claimed   = "insert the key under a unique (caller, key) constraint before any side effect, and replay the stored response"
 	paidTwice = "the customer pays twice"
 )
 
 var experiments = []experiment{
-	{"same-key", "a request, and twice again with the same key", paidTwice, claimed, draft + "#section-2.6", check.Refuse, sameKey},
-	{"at-once", "twenty of one request at the same time, and one more after them", paidTwice, claimed + "; to look first and insert later is a race", draft + "#section-2.6", check.Refuse, atOnce},
-	{"lost-answer", "a request whose client hangs up, and three times again with the same key", paidTwice, claimed + "; do not stop or forget when the client goes", stripeDoc, check.Refuse, lostAnswer},
-	{"other-body", "another request under a used key", "the customer is told that something was done that was not", "keep a digest of the request with the key, and answer 422 when it differs", draft + "#section-2.7", check.Refuse, otherBody},
-	{"reordered", "the same JSON with its members in another order", "a retry of an updated app is refused, or pays again", "know a repeat by its key, and compare what its body says, not the bytes", "https://www.rfc-editor.org/rfc/rfc8259#section-4", check.Warn, reordered},
-	{"other-caller", "the key of one caller, sent by another", "one customer sees the order of another, and gets none", "make the key unique together with the caller, not alone", draft, check.Refuse, otherCaller},
-	{"corrected", "a broken request, then the right one with the same key", "a corrected order never gets through", "keep no key for a request that was refused before anything was done", stripeDoc, check.Warn, corrected},
-	{"server-error", "a request during an --outage, and again with the same key after it", "the order never gets through; with a new key the customer may pay twice", "roll back and free the key, or find out what happened; an error of the server is no answer to keep", draft + "#section-2.6", check.Warn, serverError},
-	{"server-killed", "four requests, each with a --restart in the middle, and again with the same keys", paidTwice, claimed + ", in the same transaction as the effect", "https://brandur.org/idempotency-keys", check.Refuse, serverKilled},
-	{"key-missing", "a request without a key, and two with an empty one", "its repeat cannot be recognised", "answer 400 when there is no key", draft + "#section-2.7", check.Warn, keyMissing},
-	{"key-long", "two keys that differ after 300 characters", "the second order is taken for the first, and lost", "refuse keys that are longer than their column", stripeDoc, check.Refuse, keyLong},
-	{"key-quoted", "a key in quotes, as the draft writes it, and without", "the customer pays twice when an update of the app changes how it writes keys", "take quotes off before you compare", draft + "#section-2.1", check.Warn, keyQuoted},
-	{"key-doubled", "a request with two keys", "which one counts depends on the proxies on the way", "answer 400 when there are two", draft + "#section-2.1", check.Warn, keyDoubled},
-	{check.CodeFormula1, "a request, and again after --lifetime", paidTwice, "keep a row, unique on caller and key, for as long as the effect", stripeDoc, check.Refuse, afterLifetime},
+	{"same-key", "the same request three times with one key", paidTwice, claimed, draft + "#section-2.6", check.Refuse, sameKey},
+	{"at-once", "twenty concurrent copies of a request, then one more", paidTwice, claimed + "; checking before inserting is a race", draft + "#section-2.6", check.Refuse, atOnce},
+	{"lost-answer", "a request whose client disconnects, then three retries", paidTwice, claimed + "; keep processing and keep the key when the client disconnects", stripeDoc, check.Refuse, lostAnswer},
+	{"other-body", "a different request with a used key", "the customer sees success for a request that was not executed", "store a fingerprint of the request with the key and return 422 on a mismatch", draft + "#section-2.7", check.Refuse, otherBody},
+	{"reordered", "the same JSON with its fields reordered", "a retry from an updated client is rejected or charged again", "identify retries by key, and fingerprint the parsed body instead of its bytes", "https://www.rfc-editor.org/rfc/rfc8259#section-4", check.Warn, reordered},
+	{"other-caller", "one key from two different callers", "one customer sees another's order and gets none", "scope keys to the caller", draft, check.Refuse, otherCaller},
+	{"corrected", "an invalid request, then a valid one with the same key", "the corrected order is never accepted", "release the key when a request is rejected before any side effect", stripeDoc, check.Warn, corrected},
+	{"server-error", "a request during --outage, then a retry after --repair", "the order is never accepted; with a new key the customer may pay twice", "roll back and release the key, or look up the outcome; never store a 5xx response", draft + "#section-2.6", check.Warn, serverError},
+	{"server-killed", "four requests, each interrupted by --restart and then retried", paidTwice, claimed + ", committing the key in the same transaction as the side effect", "https://brandur.org/idempotency-keys", check.Refuse, serverKilled},
+	{"key-missing", "a request without a key, and two with an empty key", "retries cannot be deduplicated", "return 400 when the key is missing", draft + "#section-2.7", check.Warn, keyMissing},
+	{"key-long", "two keys that differ only after 300 characters", "the second order is treated as a duplicate and lost", "reject keys that are too long to store", stripeDoc, check.Refuse, keyLong},
+	{"key-quoted", "one key, first quoted as in the IETF draft and then unquoted", "the customer pays twice if a client update changes how keys are quoted", "strip the quotes before comparing keys", draft + "#section-2.1", check.Warn, keyQuoted},
+	{"key-doubled", "a request with two key headers", "the effective key depends on intermediate proxies", "return 400 for multiple key headers", draft + "#section-2.1", check.Warn, keyDoubled},
+	{check.CodeFormula1, "a request, then a retry after --lifetime", paidTwice, "keep a unique (caller, key) row for as long as the record it protects", stripeDoc, check.Refuse, afterLifetime},
 }
 
-// try makes one experiment and counts: there must be one effect for each request that was answered
-// as done, however often it was sent.
+// try runs one experiment and verifies that each successful logical request caused exactly one side
+// effect, however often it was sent.
 func (p *prober) try(ctx context.Context, e experiment) (result, error) {
 	r := result{experiment: e, Page: check.Page(e.Code)}
 	before, err := p.effects(ctx)
@@ -86,13 +86,13 @@ func (p *prober) try(ctx context.Context, e experiment) (result, error) {
 	after, err := p.effects(ctx)
 	made, done := after-before, len(p.done)
 	if made > max(done, 1) || made < done {
-		r.Severity, r.Came = check.Refuse, strings.TrimPrefix(fmt.Sprintf("%s; effects: %d, where there should be %d", r.Came, made, done), "; ")
+		r.Severity, r.Came = check.Refuse, strings.TrimPrefix(fmt.Sprintf("%s; side effects: %d, expected %d", r.Came, made, done), "; ")
 	}
 	switch {
 	case made < done:
-		r.Harm = "the customer is told that something was done that was not"
+		r.Harm = "the customer sees success for a request that was not executed"
 	case made <= max(done, 1) && r.Harm == paidTwice:
-		r.Harm = "the customer never hears that it was done, and tries again with a new key"
+		r.Harm = "the customer never sees the success and retries with a new key"
 	}
 	return r, err
 }
@@ -106,7 +106,7 @@ func sameKey(ctx context.Context, p *prober, s shot) (string, error) {
 	return "", nil
 }
 
-// came is what is wrong with an answer that should be a success.
+// came describes a non-2xx response. It returns "" for a success.
 func came(got heard) string {
 	if got.done() {
 		return ""
@@ -136,7 +136,7 @@ func lostAnswer(ctx context.Context, p *prober, s shot) (string, error) {
 	return sameKey(ctx, p, s)
 }
 
-// firstNumber is a number in JSON that stands alone as a member.
+// firstNumber matches a numeric JSON field value.
 var firstNumber = regexp.MustCompile(`(:\s*)(\d{1,15})\b`)
 
 func otherBody(ctx context.Context, p *prober, s shot) (string, error) {
@@ -145,7 +145,7 @@ func otherBody(ctx context.Context, p *prober, s shot) (string, error) {
 	if other.body = strings.ReplaceAll(p.OtherBody, "{unique}", s.keys[0]); other.body == "" {
 		at := firstNumber.FindStringSubmatchIndex(s.body)
 		if at == nil {
-			return "", skipped("the body has no number to change: give --other-body")
+			return "", skipped("the body has no number to change: set --other-body")
 		}
 		n, _ := strconv.Atoi(s.body[at[4]:at[5]])
 		other.body = s.body[:at[4]] + strconv.Itoa(n+1) + s.body[at[5]:]
@@ -154,13 +154,13 @@ func otherBody(ctx context.Context, p *prober, s shot) (string, error) {
 		return came(got), err
 	}
 	_, err := p.settle(ctx, other)
-	return "", err // refused, or an order of its own: the count tells
+	return "", err // rejecting and executing are both correct; try checks the count
 }
 
 func reordered(ctx context.Context, p *prober, s shot) (string, error) {
 	members, err := idempotency.ObjectMembers([]byte(s.body))
 	if err != nil || len(members) < 2 {
-		return "", skipped("the body is no JSON object with two members")
+		return "", skipped("the body is not a JSON object with at least two fields")
 	}
 	var turned []string
 	for _, m := range slices.Backward(members) {
@@ -176,7 +176,7 @@ func reordered(ctx context.Context, p *prober, s shot) (string, error) {
 
 func otherCaller(ctx context.Context, p *prober, s shot) (string, error) {
 	if len(p.OtherCaller) == 0 {
-		return "", skipped("there is no --other-caller")
+		return "", skipped("--other-caller is not set")
 	}
 	first, err := p.settle(ctx, s)
 	if err != nil || !first.done() {
@@ -188,9 +188,9 @@ func otherCaller(ctx context.Context, p *prober, s shot) (string, error) {
 	case p.c.DryRun || err != nil:
 		return "", err
 	case second.status == http.StatusUnauthorized || second.status == http.StatusForbidden:
-		return "", skipped(fmt.Sprintf("the other caller was answered %d: has --other-caller the rights?", second.status))
+		return "", skipped(fmt.Sprintf("the second caller received %d: check the credentials in --other-caller", second.status))
 	case second.done() && second.same(first):
-		return fmt.Sprintf("the other caller got the first one's answer: %.200q", second.body), nil
+		return fmt.Sprintf("the second caller received the first caller's response: %.200q", second.body), nil
 	}
 	return "", nil
 }
@@ -200,7 +200,7 @@ func corrected(ctx context.Context, p *prober, s shot) (string, error) {
 	broken.body = s.body[:len(s.body)/2]
 	if got, err := p.send(ctx, broken); err != nil || got.status < 400 || got.status >= 500 {
 		if err == nil && !p.c.DryRun {
-			err = skipped(fmt.Sprintf("half of the body was answered %d, and not refused", got.status))
+			err = skipped(fmt.Sprintf("a truncated body returned %d instead of 4xx", got.status))
 		}
 		return "", err
 	}
@@ -221,7 +221,7 @@ func keyMissing(ctx context.Context, p *prober, s shot) (string, error) {
 			return "", err
 		}
 	}
-	return fmt.Sprintf("it was answered %d", got.status), nil
+	return fmt.Sprintf("accepted with status %d", got.status), nil
 }
 
 func keyLong(ctx context.Context, p *prober, s shot) (string, error) {
@@ -232,7 +232,7 @@ func keyLong(ctx context.Context, p *prober, s shot) (string, error) {
 			return "", err
 		}
 	}
-	return "", nil // the count tells
+	return "", nil // try checks the count
 }
 
 func keyQuoted(ctx context.Context, p *prober, s shot) (string, error) {
@@ -240,7 +240,7 @@ func keyQuoted(ctx context.Context, p *prober, s shot) (string, error) {
 	quoted.keys = []string{strconv.Quote(s.keys[0])}
 	first, err := p.send(ctx, quoted)
 	if err != nil || !first.done() {
-		return "", err // refused: nobody is misled
+		return "", err // rejecting quoted keys is safe
 	}
 	got, err := p.settle(ctx, s)
 	if got.done() && !got.same(first) && !p.c.DryRun {
@@ -254,14 +254,14 @@ func keyDoubled(ctx context.Context, p *prober, s shot) (string, error) {
 	s.keys = []string{s.keys[0], s.keys[0] + "-b"}
 	got, err := p.send(ctx, s)
 	if got.done() {
-		return fmt.Sprintf("it was answered %d", got.status), err
+		return fmt.Sprintf("accepted with status %d", got.status), err
 	}
 	return "", err
 }
 
 func serverError(ctx context.Context, p *prober, s shot) (string, error) {
 	if p.Outage == "" {
-		return "", skipped("there is no --outage")
+		return "", skipped("--outage is not set")
 	}
 	if err := p.shell(ctx, "--outage", p.Outage); err != nil {
 		return "", err
@@ -271,17 +271,17 @@ func serverError(ctx context.Context, p *prober, s shot) (string, error) {
 		return "", err
 	}
 	if got.status > 0 && got.status < 500 && !p.c.DryRun {
-		return "", skipped(fmt.Sprintf("during the outage the answer was %d, and no error of the server", got.status))
+		return "", skipped(fmt.Sprintf("the server returned %d instead of 5xx during the outage", got.status))
 	}
 	return sameKey(ctx, p, s)
 }
 
-// kills is how often the server is restarted, each time in a later part of a request.
+// kills is the number of restarts. Each one interrupts a request at a later point.
 const kills = 4
 
 func serverKilled(ctx context.Context, p *prober, _ shot) (string, error) {
 	if p.Restart == "" {
-		return "", skipped("there is no --restart")
+		return "", skipped("--restart is not set")
 	}
 	for part := range kills {
 		var request sync.WaitGroup
@@ -305,7 +305,7 @@ func serverKilled(ctx context.Context, p *prober, _ shot) (string, error) {
 
 func afterLifetime(ctx context.Context, p *prober, s shot) (string, error) {
 	if p.c.Lifetime == 0 {
-		return "", skipped("there is no --lifetime to wait for")
+		return "", skipped("--lifetime is not set")
 	}
 	if got, err := p.settle(ctx, s); err != nil || !got.done() || p.c.DryRun {
 		return came(got), err

@@ -19,7 +19,7 @@ import (
 //go:embed recipes/*.yaml
 var recipes embed.FS
 
-// recipe is a request, how its effects are counted, and what may be done to the server.
+// recipe describes the request, how to count its side effects, and how to inject faults.
 type recipe struct {
 	URL         string            `yaml:"url"`
 	Method      string            `yaml:"method"`
@@ -37,7 +37,7 @@ type recipe struct {
 	Restart     string            `yaml:"restart"`
 }
 
-// curlFlags are in many a pasted command. The hidden ones of its output change nothing here.
+// curlFlags accepts options common in pasted curl commands. Output options are ignored.
 type curlFlags struct {
 	Target    string   `name:"url" hidden:""`
 	Encoded   []string `name:"data-urlencode" sep:"none" hidden:""`
@@ -59,7 +59,7 @@ type curlFlags struct {
 	Compressed bool `hidden:""`
 }
 
-// WithoutCurl takes the word curl out of a command that was pasted behind "check url".
+// WithoutCurl removes the word "curl" from a command pasted after "check url".
 func WithoutCurl(args []string) []string {
 	if len(args) > 2 && args[0] == "check" && args[1] == "url" && args[2] == "curl" {
 		return slices.Concat(args[:2], args[3:])
@@ -67,10 +67,10 @@ func WithoutCurl(args []string) []string {
 	return args
 }
 
-// headers are what curl makes of its flags.
+// headers returns the headers that curl derives from these flags.
 func (f curlFlags) headers() []string {
 	var out []string
-	for name, value := range map[string]string{"Cookie": f.Cookie, "User-Agent": f.Agent, "Referer": f.Referer} { // order: each is set by itself
+	for name, value := range map[string]string{"Cookie": f.Cookie, "User-Agent": f.Agent, "Referer": f.Referer} { // order: independent
 		if value != "" {
 			out = append(out, name+": "+value)
 		}
@@ -81,7 +81,7 @@ func (f curlFlags) headers() []string {
 	return out
 }
 
-// read joins the recipe and the flags.
+// read loads the recipe and applies flag overrides and defaults.
 func (c *Command) read() (r recipe, err error) {
 	if c.Recipe != "" {
 		if r, err = readRecipe(c.Recipe); err != nil {
@@ -89,7 +89,7 @@ func (c *Command) read() (r recipe, err error) {
 		}
 	}
 	if r.URL = cmp.Or(c.URL, c.Target, r.URL); r.URL == "" {
-		return r, errors.New("give the URL, or a whole curl command")
+		return r, errors.New("a URL or a curl command is required")
 	}
 	if !strings.Contains(r.URL, "://") { // as curl does
 		r.URL = "http://" + r.URL
@@ -109,7 +109,7 @@ func (c *Command) read() (r recipe, err error) {
 	r.CountBy, r.KeyHeader = cmp.Or(c.CountBy, r.CountBy), cmp.Or(c.KeyHeader, r.KeyHeader, "Idempotency-Key")
 	r.Outage, r.Repair, r.Restart = cmp.Or(c.Outage, r.Outage), cmp.Or(c.Repair, r.Repair), cmp.Or(c.Restart, r.Restart)
 	if (r.Outage == "") != (r.Repair == "") {
-		return r, errors.New("--outage and --repair belong together")
+		return r, errors.New("--outage and --repair must be used together")
 	}
 	if r.Headers, err = withHeaders(r.Headers, append(c.headers(), c.Headers...)); err == nil {
 		r.OtherCaller, err = withHeaders(r.OtherCaller, c.OtherCaller)
@@ -121,7 +121,7 @@ func readRecipe(name string) (r recipe, err error) {
 	text, err := recipes.ReadFile("recipes/" + name + ".yaml")
 	if err != nil {
 		if text, err = os.ReadFile(name); err != nil {
-			return r, fmt.Errorf("--recipe: %w (retryproof, stripe and plain ship)", err)
+			return r, fmt.Errorf("--recipe: %w (built-in recipes: retryproof, stripe, plain)", err)
 		}
 	}
 	d := yaml.NewDecoder(bytes.NewReader(text))
@@ -153,7 +153,7 @@ func (c *Command) body() (string, error) {
 	return strings.Join(parts, "&"), nil
 }
 
-// fileOr is the text, or that of the file that it names as @FILE.
+// fileOr returns the contents of the file if text is @FILE, and text otherwise.
 func fileOr(text string) (string, error) {
 	path, ok := strings.CutPrefix(text, "@")
 	if !ok {
@@ -163,16 +163,16 @@ func fileOr(text string) (string, error) {
 	return string(file), err
 }
 
-// withHeaders adds lines to headers, whose names it spells in one way.
+// withHeaders merges "Name: value" lines into given and canonicalizes the names.
 func withHeaders(given map[string]string, lines []string) (map[string]string, error) {
 	all := map[string]string{}
-	for name, value := range given { // order: each by itself
+	for name, value := range given { // order: independent
 		all[http.CanonicalHeaderKey(name)] = value
 	}
 	for _, line := range lines {
 		name, value, ok := strings.Cut(line, ":")
 		if !ok {
-			return nil, fmt.Errorf("a header is 'Name: value', not %q", line)
+			return nil, fmt.Errorf("invalid header %q: expected 'Name: value'", line)
 		}
 		all[http.CanonicalHeaderKey(strings.TrimSpace(name))] = strings.TrimSpace(value)
 	}

@@ -1,4 +1,4 @@
-// Package cli is what the commands share: where they write, how they refuse what was typed, how they listen and loop.
+// Package cli holds the output, usage-error and networking helpers shared by the commands.
 package cli
 
 import (
@@ -7,21 +7,22 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"net"
 	"net/http"
 	"net/url"
 	"regexp"
+	"strconv"
 	"strings"
-	"sync"
 	"text/tabwriter"
+	"time"
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/idempotency"
 	"github.com/retryproof/retryproof/internal/clip"
-	"github.com/retryproof/retryproof/internal/worker"
 )
 
-// Output is where a command writes.
+// Output holds a command's output streams.
 type Output struct {
 	Stdout, Stderr io.Writer
 }
@@ -33,30 +34,30 @@ func (o Output) JSON(v any) error {
 	return e.Encode(v)
 }
 
-// FormatFlag is --format.
+// FormatFlag adds --format to a command.
 type FormatFlag struct {
-	Format string `help:"text or json." enum:"text,json" default:"text"`
+	Format string `help:"Output format: text or json." enum:"text,json" default:"text"`
 }
 
 // Table aligns columns, and prints them on Flush.
 type Table struct{ *tabwriter.Writer }
 
-// NewTable begins a table.
+// NewTable returns a table that writes to w.
 func NewTable(w io.Writer) Table { return Table{tabwriter.NewWriter(w, 0, 4, 2, ' ', 0)} }
 
-// Row adds a line. The cells may hold what others have written.
+// Row adds a row. Control characters are removed, so cells may contain untrusted text.
 func (t Table) Row(cells ...any) { fmt.Fprintln(t, clip.Row(cells...)) }
 
-// MisuseError is an error in what the user typed; it ends with exit code 2.
+// MisuseError reports invalid flags or arguments. It results in exit code 2.
 type MisuseError struct{ error }
 
-// Misuse makes a MisuseError of an error that is not nil.
+// Misuse wraps a non-nil error in a MisuseError.
 func Misuse(err error) error { return MisuseError{err} }
 
 // Misusef formats a MisuseError.
 func Misusef(format string, args ...any) error { return Misuse(fmt.Errorf(format, args...)) }
 
-// flagOf names the flags of serve that set fields of the packages' configurations.
+// flagOf maps configuration fields to the flags that set them.
 var flagOf = map[string]string{
 	"ResponseTTL": "--answer-ttl", "Deadline": "--deadline", "Margin": "--margin", "MaxWait": "--max-wait",
 	"TrustedProxies": "--trusted-proxies", "Headers": "--stamp-header",
@@ -67,14 +68,13 @@ var (
 	packages   = regexp.MustCompile(`(?m)^(payments|effect|deadline): `)
 )
 
-// InFlags says a configuration's error with the flags' names for the fields', and
-// without the packages' names.
+// InFlags rewrites a configuration error to name flags instead of Go fields and packages.
 func InFlags(err error) error {
 	text := packages.ReplaceAllString(err.Error(), "")
 	return errors.New(fieldNames.ReplaceAllStringFunc(text, func(field string) string { return flagOf[field] }))
 }
 
-// WebURL reads the http or https URL of a flag.
+// WebURL parses a flag value as an HTTP or HTTPS base URL.
 func WebURL(flag, raw string) (*url.URL, error) {
 	u, err := url.Parse(raw)
 	switch {
@@ -86,7 +86,7 @@ func WebURL(flag, raw string) (*url.URL, error) {
 	return u, nil
 }
 
-// Redacted keeps a password in a mistyped URL off the screen.
+// Redacted removes the user information from a possibly malformed URL.
 func Redacted(url string) string {
 	if at := strings.LastIndexByte(url, '@'); at >= 0 {
 		return "…" + url[at:]
@@ -94,33 +94,51 @@ func Redacted(url string) string {
 	return url
 }
 
-// Loopback reports whether a host is this machine.
+// Loopback reports whether host is localhost or a loopback IP address.
 func Loopback(host string) bool {
 	ip := net.ParseIP(strings.Trim(host, "[]"))
 	return host == "localhost" || ip != nil && ip.IsLoopback()
 }
 
-// Listen opens the address of a flag.
+// Listen opens a TCP listener. Errors name the flag that supplied the address.
 func Listen(flag, address string) (net.Listener, error) {
 	listener, err := net.Listen("tcp", address)
 	if err != nil {
-		return nil, fmt.Errorf("--%s %s: %w (is another one running? choose another port)", flag, address, err)
+		return nil, fmt.Errorf("--%s %s: %w (if the port is in use, choose another port)", flag, address, err)
 	}
 	return listener, nil
 }
 
-// Background runs loops until stop is called, which waits for their end.
-func Background(ctx context.Context, config worker.Config, loops ...worker.Loop) (stop func()) {
+// Background calls run in a goroutine until stop is called; stop waits for it and returns its
+// error. Cancelling ctx does not stop it, so background work continues while requests drain.
+func Background(ctx context.Context, run func(context.Context) error) (stop func() error) {
 	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
-	var running sync.WaitGroup
-	running.Go(func() { worker.Run(ctx, config, loops...) })
-	return func() {
+	done := make(chan error, 1)
+	go func() { done <- run(ctx) }()
+
+	return func() error {
 		cancel()
-		running.Wait()
+		return <-done
 	}
 }
 
-// Refuse answers a request with a problem document.
+// ParseDuration extends [time.ParseDuration] with whole, non-negative days such as "30d".
+func ParseDuration(text string) (time.Duration, error) {
+	const day = 24 * time.Hour
+
+	if days, ok := strings.CutSuffix(text, "d"); ok {
+		n, err := strconv.ParseInt(days, 10, 64)
+		if err == nil && n >= 0 && n <= math.MaxInt64/int64(day) {
+			return time.Duration(n) * day, nil
+		}
+	} else if d, err := time.ParseDuration(text); err == nil {
+		return d, nil
+	}
+
+	return 0, fmt.Errorf("%q is not a duration such as 20ms, 5s, 10m, 24h or 30d", text)
+}
+
+// Refuse writes a problem+json error response.
 func Refuse(w http.ResponseWriter, code retryproof.Code, why string) {
 	idempotency.ProblemOf(retryproof.Reject(code, why, nil)).Write(w)
 }

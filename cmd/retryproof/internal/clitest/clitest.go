@@ -1,4 +1,4 @@
-// Package clitest has what the tests of several commands need.
+// Package clitest provides helpers shared by the command tests.
 package clitest
 
 import (
@@ -12,7 +12,7 @@ import (
 	"github.com/retryproof/retryproof/internal/testservice"
 )
 
-// WriteFile writes a file that only its user can read.
+// WriteFile writes a file with mode 0600.
 func WriteFile(t *testing.T, path, text string) {
 	t.Helper()
 	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
@@ -20,7 +20,7 @@ func WriteFile(t *testing.T, path, text string) {
 	}
 }
 
-// FreshDatabase makes a database for this test, and drops it afterwards.
+// FreshDatabase creates a PostgreSQL database, returns its URL and drops it when the test ends.
 func FreshDatabase(t testing.TB) string {
 	t.Helper()
 	server, err := url.Parse(testservice.Postgres(t))

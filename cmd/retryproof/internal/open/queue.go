@@ -18,27 +18,27 @@ import (
 	"github.com/retryproof/retryproof/queue/sqs"
 )
 
-// OpenedQueue is a queue and how to close it.
+// OpenedQueue is an open queue connection.
 type OpenedQueue struct {
 	queue.Queue
 	Close func() error
-	// Stored tells what it holds; nil when it does not say.
+	// Stored returns the queue's size. It is nil if the driver does not report one.
 	Stored func(context.Context) (QueueSize, error)
 }
 
-// QueueSize is what a queue holds.
+// QueueSize is the amount of data stored in a queue.
 type QueueSize struct{ Messages, Bytes uint64 }
 
-// Queue opens the queue that the URL names; an empty one starts the embedded server in dir. Its topic, subjects or
-// queue are named after stream, so that two ledgers never share one.
+// Queue connects to url, or starts an embedded NATS server in dir if url is empty. The topic,
+// subjects or queue are named after stream, which separates installations on a shared broker.
 func Queue(ctx context.Context, url, stream, dir string, log *slog.Logger) (q OpenedQueue, err error) {
 	switch scheme := strings.SplitAfter(url, "://")[0]; {
 	case url == "":
 		if q, err = embeddedNATS(ctx, stream, dir, log); err != nil {
-			return q, fmt.Errorf("the embedded queue: %w", err)
+			return q, fmt.Errorf("start embedded queue: %w", err)
 		}
 	case url == "memory":
-		log.Warn("--queue memory forgets unsent messages when the process ends")
+		log.Warn("--queue memory loses undelivered messages when the process exits")
 		q.Close = func() error { return nil }
 		q.Queue, err = queuememory.New(clock.System(), queuememory.Config{})
 	case scheme == "nats://" || scheme == "tls://":
@@ -54,7 +54,7 @@ func Queue(ctx context.Context, url, stream, dir string, log *slog.Logger) (q Op
 		s, err = sqs.Open(ctx, sqs.Config{URL: url, Queue: stream})
 		q = OpenedQueue{Queue: s, Close: func() error { return s.Close() }}
 	default:
-		return q, cli.Misusef("--queue %q: a queue is nats://…, kafka://…, amqp://…, sqs://REGION/QUEUE or memory", cli.Redacted(url))
+		return q, cli.Misusef("--queue %q: expected nats://…, kafka://…, amqp://…, sqs://REGION/QUEUE or memory", cli.Redacted(url))
 	}
 	if err != nil {
 		return OpenedQueue{}, fmt.Errorf("--queue: %w", err)
@@ -62,7 +62,7 @@ func Queue(ctx context.Context, url, stream, dir string, log *slog.Logger) (q Op
 	return q, nil
 }
 
-// dialKafka connects to brokers. The topic is the URL's, if it has one, and is created if it is missing.
+// dialKafka connects to Kafka and creates the topic if needed. A topic in url overrides stream.
 func dialKafka(ctx context.Context, url, stream string, log *slog.Logger) (OpenedQueue, error) {
 	q, err := kafka.Open(ctx, url, kafka.Config{Topic: stream, Group: stream, Partitions: 16, Log: slog.New(warningsOnly{log.Handler()})})
 	if err != nil {
@@ -74,20 +74,20 @@ func dialKafka(ctx context.Context, url, stream string, log *slog.Logger) (Opene
 	}}, nil
 }
 
-// NATSConfig names a stream and its subjects.
+// NATSConfig returns the JetStream configuration for stream.
 func NATSConfig(stream string, log *slog.Logger) nats.Config {
 	return nats.Config{Log: log, Stream: stream, Subject: "retryproof." + stream}
 }
 
-// dialNATS connects to a server, and says once what nobody can see from here: whether it syncs.
+// dialNATS connects to NATS and warns unless the server is known to fsync before acknowledging.
 func dialNATS(ctx context.Context, url, stream string, log *slog.Logger) (OpenedQueue, error) {
 	q, err := nats.Dial(ctx, url, NATSConfig(stream, log))
 	if err != nil {
 		return OpenedQueue{}, err
 	}
 	if err := q.VerifySync(ctx); err != nil {
-		log.Warn("the queue's server may acknowledge before it syncs: its default loses up to two minutes of events in a power failure. "+
-			"Have its operator set jetstream { sync_interval: always }", "error", err)
+		log.Warn("NATS may acknowledge before fsync; by default a power failure loses up to two minutes of events. "+
+			"Configure the server with jetstream { sync_interval: always }", "error", err)
 	}
 	return openedNATS(q, q.Close), nil
 }
@@ -112,10 +112,10 @@ func openedNATS(q *nats.Queue, close func() error) OpenedQueue {
 	}}
 }
 
-// warningsOnly drops what is below a warning, for libraries that tell of their work at length.
+// warningsOnly drops records below warning level, for verbose client libraries.
 type warningsOnly struct{ slog.Handler }
 
-// Enabled reports whether a line of this level is written.
+// Enabled implements slog.Handler.
 func (h warningsOnly) Enabled(ctx context.Context, level slog.Level) bool {
 	return level >= slog.LevelWarn && h.Handler.Enabled(ctx, level)
 }

@@ -1,4 +1,4 @@
-// Package open opens the store or the queue that a URL names. A new driver is added here.
+// Package open selects and opens a store or queue driver by URL. Register new drivers here.
 package open
 
 import (
@@ -20,7 +20,7 @@ import (
 	"github.com/retryproof/retryproof/store/sqlite"
 )
 
-// OpenedStore is a store and how to close it.
+// OpenedStore is an open database connection.
 type OpenedStore struct {
 	DB    store.DB
 	Close func() error
@@ -28,15 +28,15 @@ type OpenedStore struct {
 	Kind string
 }
 
-// Lacking says what becomes of a store that lacks tables.
+// Lacking selects how missing tables are handled.
 type Lacking int
 
 const (
-	// RefuseLacking makes it an error.
+	// RefuseLacking returns an error.
 	RefuseLacking Lacking = iota
-	// MigrateLacking makes the tables.
+	// MigrateLacking creates them.
 	MigrateLacking
-	// LeaveLacking opens it as it is.
+	// LeaveLacking skips the schema check.
 	LeaveLacking
 )
 
@@ -45,7 +45,7 @@ func IsPostgres(url string) bool {
 	return strings.HasPrefix(url, "postgres://") || strings.HasPrefix(url, "postgresql://")
 }
 
-// Store opens the store that the URL names, with the tables.
+// Store opens the database at url with the given tables.
 func Store(ctx context.Context, url string, tables []*store.Schema, how Lacking) (OpenedStore, error) {
 	migrate, unchecked := how == MigrateLacking, how == LeaveLacking
 	var db interface {
@@ -65,7 +65,7 @@ func Store(ctx context.Context, url string, tables []*store.Schema, how Lacking)
 	case strings.HasPrefix(url, "sqlite:"):
 		db, err = sqlite.Open(ctx, sqlite.Config{Path: url, Tables: tables, Migrate: migrate, SkipSchemaCheck: unchecked})
 	default:
-		return OpenedStore{}, cli.Misusef("--store %q: a store is postgres://…, dynamodb://REGION/TABLE, sqlite:PATH or memory", cli.Redacted(url))
+		return OpenedStore{}, cli.Misusef("--store %q: expected postgres://…, dynamodb://REGION/TABLE, sqlite:PATH or memory", cli.Redacted(url))
 	}
 	if err != nil {
 		return OpenedStore{}, StoreError(err)
@@ -73,7 +73,8 @@ func Store(ctx context.Context, url string, tables []*store.Schema, how Lacking)
 	return OpenedStore{db, db.Close, kind}, nil
 }
 
-// CheckSQLiteFile refuses a database that opening would make. Other URLs pass.
+// CheckSQLiteFile returns an error if a sqlite: URL names a missing file, which opening would
+// create. It ignores other URLs.
 func CheckSQLiteFile(store string) error {
 	path, ok := strings.CutPrefix(store, "sqlite:")
 	if !ok {
@@ -81,15 +82,15 @@ func CheckSQLiteFile(store string) error {
 	}
 	if _, err := os.Stat(strings.TrimPrefix(path, "//")); err != nil {
 		if errors.Is(err, os.ErrNotExist) {
-			err = errors.New("there is no such file")
+			err = errors.New("file does not exist")
 		}
 		return cli.Misusef("--store %s: %w", store, err)
 	}
 	return nil
 }
 
-// StoreError says which flag is meant, and why PostgreSQL could not be reached in one
-// line: the driver repeats it for every address and every way to encrypt.
+// StoreError prefixes err with the flag name and shortens a PostgreSQL connection error to one
+// line. The driver repeats it for every address and TLS mode.
 func StoreError(err error) error {
 	var connect *pgconn.ConnectError
 	if !errors.As(err, &connect) {
@@ -101,7 +102,7 @@ func StoreError(err error) error {
 	var dial *net.OpError
 	switch {
 	case errors.As(err, &refusal):
-		why = "refuses the connection: " + refusal.Message
+		why = "rejected the connection: " + refusal.Message
 	case errors.As(err, &dial):
 		if dial.Addr != nil {
 			where = dial.Addr.String()

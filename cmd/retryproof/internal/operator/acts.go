@@ -12,37 +12,37 @@ import (
 	"github.com/retryproof/retryproof/internal/clip"
 )
 
-// askCommand has the processor asked again.
+// askCommand schedules an immediate status check at the payment provider.
 type askCommand struct {
 	paymentArg
-	Refund string `help:"Ask about this refund of the payment instead." placeholder:"ID"`
+	Refund string `help:"Look up this refund instead of the payment." placeholder:"ID"`
 }
 
-// Run makes the question due.
+// Run schedules the lookup.
 func (a *askCommand) Run(ctx context.Context, c *Command, out cli.Output) error {
 	_, err := c.call(ctx, http.MethodPost, a.path(a.Refund)+"/recheck", nil)
 	if err == nil {
-		fmt.Fprintln(out.Stdout, "the processor is being asked; see operator show", clip.Line(a.ID))
+		fmt.Fprintln(out.Stdout, "lookup scheduled; for the result, run: retryproof operator show", clip.Line(a.ID))
 	}
 	return err
 }
 
-// verdictCommand decides.
+// verdictCommand records a manual resolution.
 type verdictCommand struct {
 	paymentArg
-	Refund    string `help:"Decide this refund of the payment instead." placeholder:"ID"`
-	State     string `help:"SUCCEEDED, FAILED, or VOID when it never ran and never will." required:"" enum:"SUCCEEDED,FAILED,VOID"`
-	Reference string `help:"The processor's id of the charge or refund (Stripe: pi_… or re_…); needed for SUCCEEDED." placeholder:"ID"`
-	Reason    string `help:"Why: what was seen, where. It is kept as evidence with your name." required:""`
+	Refund    string `help:"Resolve this refund instead of the payment." placeholder:"ID"`
+	State     string `help:"Final state: SUCCEEDED, FAILED, or VOID if it never ran and never will." required:"" enum:"SUCCEEDED,FAILED,VOID"`
+	Reference string `help:"The provider's charge or refund ID (Stripe: pi_… or re_…). Required for SUCCEEDED." placeholder:"ID"`
+	Reason    string `help:"How you verified the outcome. Stored as evidence with your name." required:""`
 }
 
-// Run applies the verdict and prints what the payment is then.
+// Run records the resolution and prints the updated payment.
 func (v *verdictCommand) Run(ctx context.Context, c *Command, out cli.Output) error {
 	if strings.TrimSpace(v.Reason) == "" {
-		return cli.Misusef("--reason is empty: say what was seen, and where; it is kept as evidence")
+		return cli.Misusef("--reason is empty: describe how you verified the outcome; it is stored as evidence")
 	}
 	if v.State == "SUCCEEDED" && v.Reference == "" {
-		return cli.Misusef("--state SUCCEEDED needs --reference, the processor's id of the charge or refund")
+		return cli.Misusef("--state SUCCEEDED requires --reference, the provider's charge or refund ID")
 	}
 	text, err := c.call(ctx, http.MethodPost, v.path(v.Refund)+"/resolution", map[string]string{"state": v.State, "reference": v.Reference, "reason": v.Reason})
 	if err != nil {
@@ -51,21 +51,21 @@ func (v *verdictCommand) Run(ctx context.Context, c *Command, out cli.Output) er
 	return indented(out, text)
 }
 
-// redriveCommand puts back what was parked.
+// redriveCommand retries a dead letter or dismisses a conflict.
 type redriveCommand struct {
-	Hop string `arg:"" name:"HOP" help:"Where it was parked: outbox, inbox, processor or conflict." enum:"outbox,inbox,processor,conflict"`
-	ID  string `arg:"" name:"ID" help:"The event's id, as operator parked shows it."`
+	Hop string `arg:"" name:"HOP" help:"Source of the entry: outbox, inbox, processor or conflict." enum:"outbox,inbox,processor,conflict"`
+	ID  string `arg:"" name:"ID" help:"ID shown by operator dead-letters."`
 }
 
-// Run puts it back.
+// Run redrives the entry.
 func (r *redriveCommand) Run(ctx context.Context, c *Command, out cli.Output) error {
 	if r.ID == "" {
-		return cli.Misusef("ID is empty: give the event's id (operator parked shows what is parked)")
+		return cli.Misusef("ID is empty: use an ID from operator dead-letters")
 	}
 	_, err := c.call(ctx, http.MethodPost, "/operator/dead-letters/"+r.Hop+"/"+url.PathEscape(r.ID)+"/redrive", nil)
 	if err == nil {
-		done := map[string]string{"inbox": "applied:", "outbox": "put back, a relay sends it:"}[r.Hop]
-		fmt.Fprintln(out.Stdout, cmp.Or(done, "off the list, with your name:"), clip.Line(r.ID))
+		done := map[string]string{"inbox": "applied:", "outbox": "returned to the outbox:"}[r.Hop]
+		fmt.Fprintln(out.Stdout, cmp.Or(done, "dismissed under your name:"), clip.Line(r.ID))
 	}
 	return err
 }

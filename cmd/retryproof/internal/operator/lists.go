@@ -12,12 +12,12 @@ import (
 	"github.com/retryproof/retryproof/cmd/retryproof/internal/cli"
 )
 
-// listCommand lists what is open.
+// listCommand implements operator list.
 type listCommand struct {
 	cli.FormatFlag
 }
 
-// Run lists payments and refunds without an outcome.
+// Run lists unresolved payments and refunds.
 func (l *listCommand) Run(ctx context.Context, c *Command, out cli.Output) error {
 	var list struct {
 		Unknown []struct {
@@ -35,7 +35,7 @@ func (l *listCommand) Run(ctx context.Context, c *Command, out cli.Output) error
 		return errors.Join(err, writeJSON(out, text))
 	}
 	if len(list.Unknown) == 0 {
-		fmt.Fprintln(out.Stdout, "nothing is open")
+		fmt.Fprintln(out.Stdout, "no unresolved payments or refunds")
 		return nil
 	}
 	money, err := c.money(ctx)
@@ -43,7 +43,7 @@ func (l *listCommand) Run(ctx context.Context, c *Command, out cli.Output) error
 		return err
 	}
 	t := cli.NewTable(out.Stdout)
-	t.Row("kind", "id", "state", "amount", "tries", "since", "asked again")
+	t.Row("kind", "id", "state", "amount", "tries", "since", "next lookup")
 	for _, u := range list.Unknown {
 		again := "–"
 		if u.NextAt != nil {
@@ -52,17 +52,17 @@ func (l *listCommand) Run(ctx context.Context, c *Command, out cli.Output) error
 		t.Row(u.Kind, u.ID, u.State, money.Format(u.Amount, u.Currency), u.Tries, u.CreatedAt.Format(time.RFC3339), again)
 	}
 	if len(list.Unknown) >= list.Limit {
-		fmt.Fprintf(t, "… and perhaps more: the list ends at %d of each kind\n", list.Limit)
+		fmt.Fprintf(t, "… more may exist: the list is limited to %d per kind\n", list.Limit)
 	}
 	return t.Flush()
 }
 
-// parkedCommand lists what was parked.
+// parkedCommand implements operator dead-letters.
 type parkedCommand struct {
 	cli.FormatFlag
 }
 
-// Run lists events and messages that were parked.
+// Run lists dead letters and conflicts.
 func (p *parkedCommand) Run(ctx context.Context, c *Command, out cli.Output) error {
 	var list struct {
 		Parked []struct {
@@ -77,7 +77,7 @@ func (p *parkedCommand) Run(ctx context.Context, c *Command, out cli.Output) err
 		return errors.Join(err, writeJSON(out, text))
 	}
 	if len(list.Parked) == 0 {
-		fmt.Fprintln(out.Stdout, "nothing is parked")
+		fmt.Fprintln(out.Stdout, "no dead letters")
 		return nil
 	}
 	t := cli.NewTable(out.Stdout)
@@ -86,18 +86,18 @@ func (p *parkedCommand) Run(ctx context.Context, c *Command, out cli.Output) err
 		t.Row(m.Hop, m.ID, m.Group, m.Attempts, m.DeadLetteredAt.Format(time.RFC3339), strings.Join(strings.Fields(m.Reason), " "))
 	}
 	if len(list.Parked) >= list.Limit {
-		fmt.Fprintf(t, "… and perhaps more: the list ends at %d of each hop\n", list.Limit)
+		fmt.Fprintf(t, "… more may exist: the list is limited to %d per hop\n", list.Limit)
 	}
 	return t.Flush()
 }
 
-// findCommand finds payments.
+// findCommand implements operator find.
 type findCommand struct {
-	Name string `arg:"" name:"NAME" help:"A payment's id, order, MERCHANT/ORDER, key or buyer, or the id of a refund or of the processor's charge."`
+	Name string `arg:"" name:"QUERY" help:"Payment, refund, charge or order ID, MERCHANT/ORDER, idempotency key or buyer."`
 	cli.FormatFlag
 }
 
-// Run prints the payments that have the name.
+// Run prints the payments that match the query.
 func (f *findCommand) Run(ctx context.Context, c *Command, out cli.Output) error {
 	var list struct {
 		Found []struct {
@@ -114,7 +114,7 @@ func (f *findCommand) Run(ctx context.Context, c *Command, out cli.Output) error
 		return errors.Join(err, writeJSON(out, text))
 	}
 	if len(list.Found) == 0 {
-		fmt.Fprintln(out.Stdout, "no payment has this name")
+		fmt.Fprintln(out.Stdout, "no matching payments")
 		return nil
 	}
 	money, err := c.money(ctx)
@@ -127,15 +127,15 @@ func (f *findCommand) Run(ctx context.Context, c *Command, out cli.Output) error
 		t.Row(p.ID, p.State, money.Format(p.Amount, p.Currency), p.MerchantID, p.OrderID, p.Caller, p.CreatedAt.Format(time.RFC3339), p.By)
 	}
 	if len(list.Found) >= list.Limit {
-		fmt.Fprintf(t, "… and perhaps more: the list ends at %d of each kind of name\n", list.Limit)
+		fmt.Fprintf(t, "… more may exist: the list is limited to %d per matched field\n", list.Limit)
 	}
 	return t.Flush()
 }
 
-// statusCommand says how long everything waits.
+// statusCommand implements operator status.
 type statusCommand struct{}
 
-// Run prints the server's answer.
+// Run prints the server's backlog status as JSON.
 func (*statusCommand) Run(ctx context.Context, c *Command, out cli.Output) error {
 	text, err := c.call(ctx, http.MethodGet, "/operator/status", nil)
 	if err != nil {

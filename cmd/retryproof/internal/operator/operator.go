@@ -1,4 +1,4 @@
-// Package operator is retryproof operator, a client of a running server's API for operators.
+// Package operator implements the operator command, a client of a running server's operator API.
 package operator
 
 import (
@@ -20,30 +20,30 @@ import (
 	"github.com/retryproof/retryproof/payments/psp"
 )
 
-// Command is what a person does about what no machine can settle.
+// Command groups the subcommands for inspection and manual intervention.
 type Command struct {
-	API       string           `name:"api" help:"The server's address. Its operator's bearer token is read from the environment variable RETRYPROOF_OPERATOR_TOKEN." default:"http://127.0.0.1:8080"`
-	List      listCommand      `cmd:"" help:"List payments and refunds without an outcome."`
+	API       string           `name:"api" help:"Base URL of the server. The bearer token is read from RETRYPROOF_OPERATOR_TOKEN." default:"http://127.0.0.1:8080"`
+	List      listCommand      `cmd:"" help:"List unresolved payments and refunds."`
 	Find      findCommand      `cmd:"" help:"Find payments by order, payment, key, charge or buyer."`
-	Show      showCommand      `cmd:"" help:"Show everything that is known of a payment, with the evidence."`
-	Ask       askCommand       `cmd:"" help:"Ask the processor again about an UNKNOWN payment or refund."`
-	Verdict   verdictCommand   `cmd:"" help:"Decide an UNKNOWN payment or refund, with a reason that is kept."`
-	Reconcile reconcileCommand `cmd:"" help:"Compare a day or a period with the processor's records."`
-	Replay    replayCommand    `cmd:"" help:"Apply the events of a day or a period again, after a queue was lost with what it held."`
-	Parked    parkedCommand    `cmd:"" help:"List what waits for a person: parked events and messages, and conflicts, with the reason."`
-	Redrive   redriveCommand   `cmd:"" help:"Retry a parked event or message, once its cause is mended, or take a conflict off the list."`
-	Status    statusCommand    `cmd:"" help:"Show how long events and messages wait."`
+	Show      showCommand      `cmd:"" help:"Show a payment with its refunds and evidence."`
+	Ask       askCommand       `cmd:"" help:"Query the provider now for the outcome of an UNKNOWN payment or refund."`
+	Verdict   verdictCommand   `cmd:"" help:"Record the outcome of an UNKNOWN payment or refund."`
+	Reconcile reconcileCommand `cmd:"" help:"Compare a day or period with the provider's records."`
+	Replay    replayCommand    `cmd:"" help:"Apply missing events for a day or period after the queue lost data."`
+	Parked    parkedCommand    `cmd:"" help:"List dead letters and conflicts with their causes."`
+	Redrive   redriveCommand   `cmd:"" help:"Retry a dead letter after fixing its cause, or dismiss a conflict."`
+	Status    statusCommand    `cmd:"" help:"Show the event and message backlog."`
 }
 
-// TokenVariable is the environment variable with the operator's bearer token: a flag
-// would show it to everybody on the machine.
+// TokenVariable names the environment variable that holds the operator's bearer token. A flag would
+// expose the token in the process list.
 const TokenVariable = "RETRYPROOF_OPERATOR_TOKEN"
 
-// call asks the operator's API.
+// call sends a request to the operator API and returns the body of a 200 response.
 func (c *Command) call(ctx context.Context, method, path string, body any) ([]byte, error) {
 	token := os.Getenv(TokenVariable)
 	if token == "" {
-		return nil, cli.Misusef("%s is not set: it must hold the operator's bearer token (the demo's is demo-operator)", TokenVariable)
+		return nil, cli.Misusef("%s is not set: set it to an operator's bearer token (demo-operator for the demo)", TokenVariable)
 	}
 	base, err := cli.WebURL("api", c.API)
 	if err != nil {
@@ -69,11 +69,11 @@ func (c *Command) call(ctx context.Context, method, path string, body any) ([]by
 	client := http.Client{Timeout: 5 * time.Minute, CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}
 	answer, err := client.Do(r)
 	if err != nil {
-		return nil, fmt.Errorf("operator: %w (is it running there? give --api)", err)
+		return nil, fmt.Errorf("operator: %w (check that the server is running, or set --api)", err)
 	}
 	defer func() { _ = answer.Body.Close() }()
 	if to := answer.Header.Get("Location"); to != "" && answer.StatusCode/100 == 3 {
-		return nil, fmt.Errorf("operator: the server answered %s and points to %s: the token goes to no address but that of --api; give the right one there", answer.Status, to)
+		return nil, fmt.Errorf("operator: the server returned %s, redirecting to %s; the token is only sent to --api, so set that to the correct URL", answer.Status, to)
 	}
 	text, err := io.ReadAll(io.LimitReader(answer.Body, 64<<20))
 	if err != nil || answer.StatusCode == http.StatusOK {
@@ -81,47 +81,47 @@ func (c *Command) call(ctx context.Context, method, path string, body any) ([]by
 	}
 	var p idempotency.Problem
 	if json.Unmarshal(text, &p) != nil || p.Code == "" {
-		return nil, fmt.Errorf("operator: the server answered %s", answer.Status)
+		return nil, fmt.Errorf("operator: the server returned %s", answer.Status)
 	}
 	if answer.StatusCode == http.StatusUnauthorized {
-		return nil, fmt.Errorf("operator: the server does not know the token in %s (%s)", TokenVariable, p.Detail)
+		return nil, fmt.Errorf("operator: the server rejected the token in %s (%s)", TokenVariable, p.Detail)
 	}
 	return nil, fmt.Errorf("operator: %s: %s", p.Code, p.Detail)
 }
 
-// ask reads the answer of call into a value, and returns it as it came, too.
+// ask is like call but also decodes the JSON response.
 func (c *Command) ask(ctx context.Context, method, path string, body, into any) ([]byte, error) {
 	text, err := c.call(ctx, method, path, body)
 	if err != nil {
 		return nil, err
 	}
 	if err := json.Unmarshal(text, into); err != nil {
-		return nil, fmt.Errorf("operator: the answer cannot be read: %w", err)
+		return nil, fmt.Errorf("operator: decode response: %w", err)
 	}
 	return text, nil
 }
 
-// money asks how the server's card processor counts each currency.
+// money fetches the provider's minor-unit conventions for formatting amounts.
 func (c *Command) money(ctx context.Context) (psp.Currencies, error) {
 	var known struct{ Currencies psp.Currencies }
 	_, err := c.ask(ctx, http.MethodGet, "/currencies", nil, &known)
 	return known.Currencies, err
 }
 
-// paymentArg names a payment.
+// paymentArg is the positional payment ID argument.
 type paymentArg struct {
-	ID string `arg:"" name:"PAYMENT" help:"The payment's id."`
+	ID string `arg:"" name:"PAYMENT" help:"Payment ID."`
 }
 
-// AfterApply is called by the parser. An empty argument would ask for another address.
+// AfterApply is a parser hook that rejects an empty ID, which would address a different endpoint.
 func (p *paymentArg) AfterApply() error {
 	if p.ID == "" {
-		return errors.New("PAYMENT is empty: give the payment's id; operator list shows what is open")
+		return errors.New("PAYMENT is empty: use an ID from operator list or operator find")
 	}
 	return nil
 }
 
-// path is the address of the payment, or of a refund of it.
+// path returns the API path of the payment or, if refund is set, of that refund.
 func (p *paymentArg) path(refund string) string {
 	path := "/operator/payments/" + url.PathEscape(p.ID)
 	if refund != "" {
@@ -133,12 +133,12 @@ func (p *paymentArg) path(refund string) string {
 func indented(out cli.Output, text []byte) error {
 	var shown bytes.Buffer
 	if err := json.Indent(&shown, text, "", "  "); err != nil {
-		return fmt.Errorf("operator: the answer cannot be read: %w", err)
+		return fmt.Errorf("operator: decode response: %w", err)
 	}
 	return writeJSON(out, shown.Bytes())
 }
 
-// writeJSON writes an answer of the server for a program, or a terminal.
+// writeJSON prints a server response with terminal control characters escaped.
 func writeJSON(out cli.Output, text []byte) error {
 	_, err := out.Stdout.Write(clip.JSON(text))
 	return err

@@ -16,36 +16,36 @@ import (
 	"github.com/retryproof/retryproof/payments"
 )
 
-// periodFlags say which payments an operator means, by when they were made.
+// periodFlags select payments by creation time.
 type periodFlags struct {
-	Day  string `help:"A day, in UTC." placeholder:"YYYY-MM-DD" xor:"period"`
-	From string `help:"The period's begin, with --to." placeholder:"RFC3339" xor:"period"`
-	To   string `help:"The period's end, not part of it." placeholder:"RFC3339"`
+	Day  string `help:"Calendar day in UTC." placeholder:"YYYY-MM-DD" xor:"period"`
+	From string `help:"Start of the period (inclusive). Requires --to." placeholder:"RFC3339" xor:"period"`
+	To   string `help:"End of the period (exclusive)." placeholder:"RFC3339"`
 }
 
-// reconcileCommand compares a period.
+// reconcileCommand compares a period with the provider's records.
 type reconcileCommand struct {
 	periodFlags
-	Settle bool `help:"Close what is unknown here and definite at the processor."`
+	Settle bool `help:"Resolve UNKNOWN payments and refunds that are final at the provider."`
 	cli.FormatFlag
 }
 
-// period reads the flags.
+// period returns the half-open interval selected by the flags.
 func (r *periodFlags) period() (from, to time.Time, err error) {
 	if r.Day != "" && r.To == "" {
 		if from, err = time.Parse(time.DateOnly, r.Day); err != nil {
-			err = fmt.Errorf("--day %q: a day is YYYY-MM-DD", r.Day)
+			err = fmt.Errorf("--day %q: expected YYYY-MM-DD", r.Day)
 		}
 		return from, from.AddDate(0, 0, 1), err
 	}
 	if r.From == "" || r.To == "" {
-		return from, to, errors.New("give --day YYYY-MM-DD, or --from and --to")
+		return from, to, errors.New("set either --day YYYY-MM-DD, or both --from and --to")
 	}
 	if from, err = time.Parse(time.RFC3339, r.From); err != nil {
-		return from, to, fmt.Errorf("--from %q: a moment is RFC 3339, such as 2026-11-30T00:00:00Z", r.From)
+		return from, to, fmt.Errorf("--from %q: expected RFC 3339, such as 2026-11-30T00:00:00Z", r.From)
 	}
 	if to, err = time.Parse(time.RFC3339, r.To); err != nil {
-		return from, to, fmt.Errorf("--to %q: a moment is RFC 3339, such as 2026-11-30T00:00:00Z", r.To)
+		return from, to, fmt.Errorf("--to %q: expected RFC 3339, such as 2026-11-30T00:00:00Z", r.To)
 	}
 	if !from.Before(to) {
 		err = fmt.Errorf("--from %s must be before --to %s", r.From, r.To)
@@ -53,7 +53,7 @@ func (r *periodFlags) period() (from, to time.Time, err error) {
 	return from, to, err
 }
 
-// Run prints the report. It fails when something is left for a person.
+// Run prints the report and fails if any difference remains unresolved.
 func (r *reconcileCommand) Run(ctx context.Context, c *Command, out cli.Output) error {
 	from, to, err := r.period()
 	if err != nil {
@@ -70,15 +70,15 @@ func (r *reconcileCommand) Run(ctx context.Context, c *Command, out cli.Output) 
 		err = errors.Join(writeReconciled(out.Stdout, "payments", report.Payments), writeReconciled(out.Stdout, "refunds", report.Refunds))
 	}
 	if err == nil && (report.Payments.Open() || report.Refunds.Open()) {
-		err = errors.New("reconcile: some differences are for a person")
+		err = errors.New("reconcile: some differences require manual resolution")
 	}
 	return err
 }
 
-// replayCommand applies a period's events.
+// replayCommand applies a period's missing events.
 type replayCommand struct{ periodFlags }
 
-// Run prints what was missing.
+// Run prints how many events were missing.
 func (r *replayCommand) Run(ctx context.Context, c *Command, out cli.Output) error {
 	from, to, err := r.period()
 	if err != nil {
@@ -88,14 +88,14 @@ func (r *replayCommand) Run(ctx context.Context, c *Command, out cli.Output) err
 	if _, err := c.ask(ctx, http.MethodPost, "/operator/replays", map[string]any{"from": from, "to": to}, &replayed); err != nil {
 		return err
 	}
-	fmt.Fprintf(out.Stdout, "%d events, %d of them had never been applied and are now\n", replayed.Events, replayed.Applied)
+	fmt.Fprintf(out.Stdout, "checked %d events; applied %d that were missing\n", replayed.Events, replayed.Applied)
 	return nil
 }
 
-// ones are the counts of a report that may be 1.
+// ones matches plural nouns after a count of 1.
 var ones = regexp.MustCompile(`(: |, )1 (record|difference|unknown)s`)
 
-// writeReconciled writes a report as a table; its first line counts.
+// writeReconciled writes a summary line followed by a table of differences.
 func writeReconciled(w io.Writer, what string, r reconcile.Report) error {
 	var text bytes.Buffer
 	if err := r.WriteText(&text); err != nil {

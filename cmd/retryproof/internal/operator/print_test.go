@@ -10,8 +10,8 @@ import (
 	"github.com/retryproof/retryproof/payments/psp"
 )
 
-// case 60: amounts are written as the processor counts them.
-func TestAPaymentIsShownAsATable(t *testing.T) {
+// Amounts follow the provider's minor units: Stripe uses two decimals for ISK.
+func TestShow_PrintsTable(t *testing.T) {
 	t.Parallel()
 	at := time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)
 	p := shownPayment{ID: "pay_1", State: "SUCCEEDED", Caller: "u1", Currency: "ISK", Amount: 3000, Refunded: 1000, ChargeID: "ch_1", CreatedAt: at, UpdatedAt: at,
@@ -21,14 +21,14 @@ func TestAPaymentIsShownAsATable(t *testing.T) {
 	if err := p.print(&got, psp.StripeCurrencies()); err != nil {
 		t.Fatal(err)
 	}
-	for _, want := range []string{"ISK 30.00", "ISK 10.00", "ch_1", "a charge of 3000", "refund ref_1: FAILED, ISK 10.00, re_1 at the processor, card_gone\n", "its evidence: none\n"} {
+	for _, want := range []string{"ISK 30.00", "ISK 10.00", "ch_1", "a charge of 3000", "refund ref_1: FAILED, ISK 10.00, re_1 at the provider, card_gone\n", "refund evidence: none\n"} {
 		if !strings.Contains(got.String(), want) {
 			t.Errorf("got %q, want %q in it", got.String(), want)
 		}
 	}
 }
 
-func TestOneRecordIsNoPlural(t *testing.T) {
+func TestReconcile_SingularCounts(t *testing.T) {
 	t.Parallel()
 	at := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
 	var got bytes.Buffer

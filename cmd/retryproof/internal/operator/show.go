@@ -12,7 +12,7 @@ import (
 	"github.com/retryproof/retryproof/payments/psp"
 )
 
-// showCommand shows one payment.
+// showCommand implements operator show.
 type showCommand struct {
 	paymentArg
 	cli.FormatFlag
@@ -35,7 +35,7 @@ func (s *showCommand) Run(ctx context.Context, c *Command, out cli.Output) error
 	return p.print(out.Stdout, money)
 }
 
-// shownPayment is what the operator's API says of a payment.
+// shownPayment is a payment as returned by the operator API.
 type shownPayment struct {
 	ID, State, Caller, Currency string
 	OrderID                     string `json:"order_id"`
@@ -62,12 +62,12 @@ type shownEvidence struct {
 	Kind, Name, By, Seen string
 }
 
-// print writes the payment, its evidence and its refunds with theirs as tables.
+// print writes the payment and its refunds, each with its evidence.
 func (p shownPayment) print(w io.Writer, money psp.Currencies) error {
 	t := cli.NewTable(w)
 	for _, row := range [][2]string{
-		{"payment", p.ID}, {"state", p.State}, {"amount", money.Format(p.Amount, p.Currency)}, {"refunded", money.Format(p.Refunded, p.Currency)},
-		{"order", p.OrderID}, {"merchant", p.MerchantID}, {"caller", p.Caller}, {"charge at the processor", p.ChargeID}, {"declined", p.DeclineCode},
+		{"payment", p.ID}, {"state", p.State}, {"amount", money.Show(p.Amount, p.Currency)}, {"refunded", money.Show(p.Refunded, p.Currency)},
+		{"order", p.OrderID}, {"merchant", p.MerchantID}, {"caller", p.Caller}, {"provider charge ID", p.ChargeID}, {"declined", p.DeclineCode},
 		{"created", p.CreatedAt.Format(time.RFC3339)}, {"updated", p.UpdatedAt.Format(time.RFC3339)},
 	} {
 		if row[1] != "" {
@@ -83,13 +83,13 @@ func (p shownPayment) print(w io.Writer, money psp.Currencies) error {
 	for _, f := range p.Refunds {
 		line := fmt.Sprintf("refund %s: %s, %s", f.ID, f.State, money.Format(f.Amount, f.Currency))
 		if f.RefundID != "" {
-			line += ", " + f.RefundID + " at the processor"
+			line += ", " + f.RefundID + " at the provider"
 		}
 		if f.FailureCode != "" {
 			line += ", " + f.FailureCode
 		}
 		fmt.Fprintf(w, "\n%s\n", clip.Line(line))
-		if err := printEvidence(w, "its evidence", f.Evidence); err != nil {
+		if err := printEvidence(w, "refund evidence", f.Evidence); err != nil {
 			return err
 		}
 	}

@@ -15,25 +15,25 @@ import (
 	"github.com/retryproof/retryproof/internal/effect"
 )
 
-// route is what --route says.
+// route is a parsed --route flag.
 type route struct {
 	pattern  string
 	rerun    bool
 	question *question
 }
 
-// question finds out what became of a request whose answer was lost.
+// question is the upstream query that finds the outcome of a request whose response was lost.
 type question struct {
-	target string // with {key}
+	target string // path and query containing {key}
 	find   *jsonpath.Path
 }
 
-// parseRoute reads "POST /orders => GET /orders?key={key} $.orders[0]".
+// parseRoute parses a value such as "POST /orders => GET /orders?key={key} $.orders[0]".
 func parseRoute(text string) (route, error) {
 	pattern, lost, _ := strings.Cut(text, "=>")
 	r := route{pattern: strings.TrimSpace(pattern)}
 	if method, path, ok := strings.Cut(r.pattern, " "); !ok || method != strings.ToUpper(method) || !strings.HasPrefix(path, "/") {
-		return r, fmt.Errorf("--route %q: a route is a method and a path, such as 'POST /orders'", text)
+		return r, fmt.Errorf("--route %q: expected a method and a path, such as 'POST /orders'", text)
 	}
 	switch lost = strings.TrimSpace(lost); {
 	case lost == "":
@@ -45,7 +45,7 @@ func parseRoute(text string) (route, error) {
 	target, find, _ := strings.Cut(strings.TrimPrefix(lost, "GET "), " ")
 	r.question = &question{target: target}
 	if !strings.HasPrefix(lost, "GET /") || !strings.Contains(target, "{key}") {
-		return r, fmt.Errorf("--route %q: after => comes rerun, or a question with {key}, such as 'GET /orders?key={key}'", text)
+		return r, fmt.Errorf("--route %q: after => expected rerun or a lookup with {key}, such as 'GET /orders?key={key}'", text)
 	}
 	if find = strings.TrimSpace(find); find != "" {
 		var err error
@@ -56,11 +56,11 @@ func parseRoute(text string) (route, error) {
 	return r, nil
 }
 
-// maxFound bounds the answer to a question, in bytes.
+// maxFound is the number of bytes read from a lookup response.
 const maxFound = 1 << 20
 
-// ask asks the service, as the caller, what it has under the effect's key: nil is nothing. An error
-// says that this is not known.
+// ask queries the upstream for the derived key, using the caller's credentials. It returns nil if
+// there is no such record, and an error if the outcome is still unknown.
 func (k *forwarder) ask(first *http.Request, q *question, a *effect.Attempt) ([]byte, error) {
 	address := strings.TrimSuffix(k.upstream.String(), "/") + strings.ReplaceAll(q.target, "{key}", url.QueryEscape(a.Key()))
 	r, err := http.NewRequestWithContext(first.Context(), http.MethodGet, address, nil)
@@ -85,18 +85,18 @@ func (k *forwarder) ask(first *http.Request, q *question, a *effect.Attempt) ([]
 	case answer.StatusCode == http.StatusNotFound:
 		return nil, nil
 	case answer.StatusCode != http.StatusOK:
-		return nil, fmt.Errorf("%s was answered %s", q.target, answer.Status)
+		return nil, fmt.Errorf("lookup %s returned %s", q.target, answer.Status)
 	}
 	return q.found(body)
 }
 
-// found is the part of an answer that shows that the request was done, nil when it shows that it was not.
+// found extracts the record from a lookup response. It returns nil for an empty result.
 func (q *question) found(body []byte) ([]byte, error) {
 	var value any
 	d := json.NewDecoder(bytes.NewReader(body))
 	d.UseNumber()
 	if err := d.Decode(&value); err != nil {
-		return nil, fmt.Errorf("%s was not answered with JSON: %w", q.target, err)
+		return nil, fmt.Errorf("lookup %s returned invalid JSON: %w", q.target, err)
 	}
 	if q.find != nil {
 		nodes := q.find.Select(value)
@@ -113,9 +113,9 @@ func (q *question) found(body []byte) ([]byte, error) {
 			return nil, nil
 		}
 	case map[string]any:
-		for _, member := range v { // order: any of them
+		for _, member := range v { // order: independent
 			if list, ok := member.([]any); ok && len(list) == 0 {
-				return nil, errors.New(q.target + " was answered with an object that has an empty list: say in --route where to look, such as $.orders[0]")
+				return nil, errors.New(q.target + " returned an object containing an empty list: add the record's JSONPath to --route, such as $.orders[0]")
 			}
 		}
 	}

@@ -11,19 +11,19 @@ import (
 	"github.com/retryproof/retryproof/patterns/deadline"
 )
 
-// arrivalFlags say whose arrival stamps count.
+// arrivalFlags configure arrival timestamps set by a load balancer.
 type arrivalFlags struct {
-	TrustedProxies []string      `name:"trusted-proxies" help:"Addresses of the proxies whose arrival stamps count, such as 10.0.0.0/8. Without them a request arrives when it is accepted." placeholder:"CIDR"`
-	StampHeader    string        `name:"stamp-header" help:"The header in which they stamp: X-Request-Start (nginx: t=$${msec}), X-Amzn-Trace-Id (AWS), or another with such a value." placeholder:"NAME"`
-	MaxWait        time.Duration `name:"max-wait" help:"How long a request may have waited since its stamp before it is refused, in ms, s, m, h or d; 0 leaves it to --deadline." default:"0"`
+	TrustedProxies []string      `name:"trusted-proxies" help:"Proxies whose arrival timestamps are trusted, such as 10.0.0.0/8. By default a request's deadline starts when this server accepts it." placeholder:"CIDR"`
+	StampHeader    string        `name:"stamp-header" help:"Header that carries the arrival timestamp: X-Request-Start (nginx: t=$${msec}), X-Amzn-Trace-Id (AWS), or another with the same format." placeholder:"NAME"`
+	MaxWait        time.Duration `name:"max-wait" help:"Reject requests whose arrival timestamp is older than this. With 0, only --deadline applies." default:"0"`
 }
 
-// openArrivals reads the stamps, if there are proxies.
+// openArrivals enables arrival timestamps if trusted proxies are configured.
 func (s *site) openArrivals(context.Context) error {
 	f := s.flags
 	if len(f.TrustedProxies) == 0 && f.StampHeader == "" {
 		if f.MaxWait != 0 {
-			return cli.Misusef("--max-wait needs --trusted-proxies and --stamp-header: without stamps nobody knows how long a request waited")
+			return cli.Misusef("--max-wait requires --trusted-proxies and --stamp-header to measure how long a request waited")
 		}
 		return nil
 	}
@@ -33,7 +33,7 @@ func (s *site) openArrivals(context.Context) error {
 		if err != nil {
 			addr, addrErr := netip.ParseAddr(text)
 			if addrErr != nil {
-				return cli.Misusef("--trusted-proxies %q is neither an address nor a network like 10.0.0.0/8", text)
+				return cli.Misusef("--trusted-proxies %q: expected an IP address or a CIDR range such as 10.0.0.0/8", text)
 			}
 			prefix = netip.PrefixFrom(addr, addr.BitLen())
 		}
@@ -56,7 +56,7 @@ func (s *site) countArrival(o deadline.Observation) {
 	s.metrics.Add("retryproof_arrivals_total", 1, "result", o.What)
 }
 
-// shed puts the stamps' reader, and a gate for what waited too long, before the API.
+// shed wraps next with middleware that reads arrival timestamps and rejects stale requests.
 func (s *site) shed(next http.Handler) (http.Handler, error) {
 	if s.arrivals == nil {
 		return next, nil

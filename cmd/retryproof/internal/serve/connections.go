@@ -8,31 +8,29 @@ import (
 	"time"
 )
 
-// What somebody gets who has not shown who they are: this long to send a request and to
-// take its answer, and a connection as long as there is room.
+// Limits for connections that have not presented a valid token.
 const (
 	strangersSend = 15 * time.Second
 	strangersTake = 30 * time.Second
-	// strangersShare is their part of all connections: one in so many.
+	// strangersShare limits them to 1/strangersShare of all connections.
 	strangersShare = 4
 )
 
-// guests bounds the open connections. When there is no room for another, the oldest
-// stranger of the busiest address has to go: so one address cannot keep others out by
-// opening many, and who has shown a token is never sent away.
+// guests limits open connections. At the limit it closes the oldest unauthenticated connection of
+// the address that has the most, so one address cannot lock out others. Authenticated connections
+// are never evicted.
 type guests struct {
 	most int
 	mu   sync.Mutex
 	open map[net.Conn]*guest
-	// strangers counts those among the open ones who have shown nothing; seen counts all
-	// that ever came.
+	// strangers counts open unauthenticated connections; seen counts all accepted ones.
 	strangers, seen int
 }
 
 type guest struct {
 	host  string
 	order int
-	// stranger: it is open, and has shown no token.
+	// stranger is true while the connection is open and unauthenticated.
 	stranger bool
 }
 
@@ -40,7 +38,7 @@ type guestKey struct{}
 
 func newGuests(most int) *guests { return &guests{most: most, open: map[net.Conn]*guest{}} }
 
-// welcome is http.Server.ConnContext.
+// welcome tracks a new connection. It is an http.Server.ConnContext hook.
 func (g *guests) welcome(ctx context.Context, c net.Conn) context.Context {
 	host, _, _ := net.SplitHostPort(c.RemoteAddr().String())
 	g.mu.Lock()
@@ -55,7 +53,7 @@ func (g *guests) welcome(ctx context.Context, c net.Conn) context.Context {
 	return context.WithValue(ctx, guestKey{}, one)
 }
 
-// sendAway closes a stranger's connection. There is one: whoever came last.
+// sendAway closes one unauthenticated connection. The one just accepted always qualifies.
 func (g *guests) sendAway() {
 	from := map[string]int{}
 	for _, one := range g.open {
@@ -82,7 +80,7 @@ func (g *guests) forget(c net.Conn) {
 	delete(g.open, c)
 }
 
-// changed is http.Server.ConnState.
+// changed stops tracking closed connections. It is an http.Server.ConnState hook.
 func (g *guests) changed(c net.Conn, state http.ConnState) {
 	if state == http.StateClosed || state == http.StateHijacked {
 		g.mu.Lock()
@@ -91,7 +89,7 @@ func (g *guests) changed(c net.Conn, state http.ConnState) {
 	}
 }
 
-// met notes that a guest has shown a token.
+// met exempts a connection from eviction.
 func (g *guests) met(one *guest) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -101,7 +99,7 @@ func (g *guests) met(one *guest) {
 	}
 }
 
-// recognise gives those who show a token the time that their requests need.
+// recognise marks connections with a valid token as authenticated and extends their deadlines.
 func (g *guests) recognise(tokens *tokens, buyers, others time.Duration, next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		of, known := tokens.bearer(r)
@@ -112,7 +110,7 @@ func (g *guests) recognise(tokens *tokens, buyers, others time.Duration, next ht
 		if one, ok := r.Context().Value(guestKey{}).(*guest); ok && known {
 			g.met(one)
 			until, answer := time.Now().Add(patience), http.NewResponseController(w)
-			_ = answer.SetReadDeadline(until) // a connection that has ended needs none
+			_ = answer.SetReadDeadline(until) // fails only on a closed connection
 			_ = answer.SetWriteDeadline(until)
 		}
 		next.ServeHTTP(w, r)

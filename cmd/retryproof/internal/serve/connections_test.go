@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// caller is a connection from an address.
+// caller is a fake connection with a chosen remote address.
 type caller struct {
 	net.Conn
 	from   string
@@ -16,10 +16,10 @@ type caller struct {
 func (c *caller) RemoteAddr() net.Addr { return &net.TCPAddr{IP: net.ParseIP(c.from), Port: 1} }
 func (c *caller) Close() error         { c.closed = true; return nil }
 
-// case 83: who opens many connections loses them first, and who has shown a token none.
-func TestTheBusiestAddressMakesRoom(t *testing.T) {
+// Authenticated connections and quiet addresses survive a connection flood.
+func TestConnLimiter_EvictsBusiestAddress(t *testing.T) {
 	t.Parallel()
-	g := newGuests(16) // 4 strangers
+	g := newGuests(16) // allows 4 unauthenticated connections
 	come := func(from string) (*caller, *guest) {
 		c := &caller{from: from}
 		one, _ := g.welcome(t.Context(), c).Value(guestKey{}).(*guest)
@@ -50,10 +50,10 @@ func TestTheBusiestAddressMakesRoom(t *testing.T) {
 	}
 }
 
-// case 83: a connection that is sent away while its token is read makes room for one stranger, not for two.
-func TestWhoWasSentAwayIsNotCountedOffAgain(t *testing.T) {
+// A connection evicted while its token is being checked must free one slot, not two.
+func TestConnLimiter_EvictedConnectionCountedOnce(t *testing.T) {
 	t.Parallel()
-	g := newGuests(8) // 2 strangers
+	g := newGuests(8) // allows 2 unauthenticated connections
 	first, _ := g.welcome(t.Context(), &caller{from: "10.0.0.1"}).Value(guestKey{}).(*guest)
 	for range 2 {
 		g.welcome(t.Context(), &caller{from: "10.0.0.1"})
@@ -61,6 +61,6 @@ func TestWhoWasSentAwayIsNotCountedOffAgain(t *testing.T) {
 	g.met(first)
 	g.welcome(t.Context(), &caller{from: "10.0.0.1"})
 	if got := len(g.open); got != 2 {
-		t.Errorf("strangers: got %d, want 2", got)
+		t.Errorf("open connections: got %d, want 2", got)
 	}
 }

@@ -16,12 +16,14 @@ import (
 	"github.com/retryproof/retryproof/payments/ledger"
 )
 
-// slot is named after the ledger: the names of slots are those of a whole server.
+// slot returns the replication slot's configuration. The name includes the installation ID because
+// slot names are global to a PostgreSQL server.
 func (s *site) slot() pglog.Config {
 	return pglog.Config{URL: cmp.Or(s.flags.DecodingURL, s.flags.Store), Slot: "retryproof_" + string(s.ledger.DB.ID())}
 }
 
-// openDecoding has the totals read from PostgreSQL's log. Every process watches the slot, whichever has the job.
+// openDecoding feeds the daily totals from logical decoding. Every process monitors the slot,
+// whether or not it holds the job's lease.
 func (s *site) openDecoding(ctx context.Context) error {
 	slot := s.slot()
 	source, err := pglog.NewSource(slot)
@@ -41,45 +43,47 @@ func (s *site) openDecoding(ctx context.Context) error {
 	return nil
 }
 
-// sameDatabase refuses the log of another ledger, whose postings would be counted here.
+// sameDatabase rejects a slot on another database, whose postings would corrupt these totals.
 func sameDatabase(ctx context.Context, slot, store pglog.Config) error {
 	got, err := slot.Database(ctx)
 	want, storeErr := store.Database(ctx)
 	if err := cmp.Or(err, storeErr); err != nil || got == want {
 		return err
 	}
-	return fmt.Errorf("--decoding-url leads to %s and --store to %s: give both the same database", got, want)
+	return fmt.Errorf("--decoding-url connects to %s but --store connects to %s: both must use the same database", got, want)
 }
 
-// warnOfLeftSlot tells who has given up decoding of what is left of it.
+// warnOfLeftSlot logs a warning if a replication slot remains after decoding was turned off.
 func (s *site) warnOfLeftSlot(ctx context.Context) {
 	config := s.slot()
-	if slot, err := config.Inspect(ctx); err == nil && slot.Status != "" {
-		s.log.Warn("the replication slot of --totals decoding is still there, and fills the database's disk when nobody reads it: "+
-			"SELECT pg_drop_replication_slot('"+config.Slot+"')", "megabytes", slot.RetainedBytes>>20)
+	if slot, err := config.Look(ctx); err == nil && slot.Status != "" {
+		s.log.Warn("unused replication slot from --totals decoding will fill the database's disk; drop it with: "+
+			"SELECT pg_drop_replication_slot('"+config.Slot+"')", "megabytes", slot.Held>>20)
 	}
 }
 
-// ledgerSchema is where store/postgres has its tables.
+// ledgerSchema is the PostgreSQL schema that holds the tables.
 const ledgerSchema = "retryproof"
 
-// staleAfter is from what age on a commit in the log is looked for in the list instead. A slot that nobody has read gives
-// what may have been counted meanwhile: by a recount, which leaves no id behind.
+// staleAfter is the age beyond which a decoded commit is ignored and the changes table is read
+// instead. An idle slot can return postings that a recount has already included, and a recount
+// leaves no IDs to deduplicate against.
 const staleAfter = time.Minute
 
-// decoded gives the totals what is inserted into the ledger's list of changes, from PostgreSQL's log.
+// decoded is a stream source that reads inserts into the ledger's changes table from the WAL.
 //
-// What a checkpoint has is removed from the list, as without decoding. So the list is always what the totals lack, and it is
-// read once at each start: it has what was posted before there was a slot, or while the slot was lost. What then comes
-// both ways is known by its ref.
+// Checkpointed rows are deleted from the table, as they are without decoding, so it always holds
+// the postings missing from the totals. It is scanned at each start to cover postings made while no
+// slot existed. Postings that arrive both ways are deduplicated by reference.
 type decoded struct {
 	source *pglog.Source
 	list   *ledger.Feed
 	log    *slog.Logger
 	clock  clock.Clock
-	// at is behind what the log has given. lost is a position of the slot before, perhaps of another server.
+	// at is the WAL position read so far. lost is a position from a previous slot, possibly on
+	// another server.
 	at, lost stream.Position
-	// listing says that the list is being read, and the log waits.
+	// listing is true while the changes table is scanned instead of the WAL.
 	listing bool
 }
 
@@ -91,7 +95,7 @@ func (d *decoded) Seek(ctx context.Context, at stream.Position) error {
 	if err == nil || retryproof.CodeOf(err) != retryproof.CodePermanent {
 		return err
 	}
-	d.log.Warn("the replication slot has not kept the log, and is made anew; the totals take what they lack from the ledger", "from", at)
+	d.log.Warn("replication slot no longer has the required WAL; recreating it and catching up from the ledger", "from", at)
 	if err := d.source.Renew(ctx); err != nil {
 		return err
 	}
@@ -121,13 +125,13 @@ func (d *decoded) Read(ctx context.Context, limit int) (out []stream.Event[payme
 	d.at = at
 	for _, row := range rows {
 		if row.Data.Schema != ledgerSchema || row.Data.Table != ledger.ChangesTable {
-			out = append(out, stream.Event[payments.Movement]{At: row.At}) // it only tells the time
+			out = append(out, stream.Event[payments.Movement]{At: row.At}) // only advances event time
 			continue
 		}
 		c, err := d.list.Take(row.Data.Columns)
 		if err != nil || d.clock.Now().Sub(row.At) > staleAfter {
 			d.listAgain()
-			out = append(out, stream.Event[payments.Movement]{}) // so that the job saves the position
+			out = append(out, stream.Event[payments.Movement]{}) // makes the job checkpoint the position
 			continue
 		}
 		add(c)

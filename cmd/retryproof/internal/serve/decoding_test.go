@@ -12,8 +12,9 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// What the log gives late counts only if the list still has it: a recount may have counted the rest.
-func TestTheLogGivesWhatIsNewAndTheListDecidesWhatIsOld(t *testing.T) {
+// A stale WAL record counts only if it is still in the changes table, because a recount may have
+// included it already.
+func TestDecoding_StaleRecordsUseChangesTable(t *testing.T) {
 	t.Parallel()
 	must := func(err error) {
 		t.Helper()
@@ -51,7 +52,7 @@ func TestTheLogGivesWhatIsNewAndTheListDecidesWhatIsOld(t *testing.T) {
 		}
 	}
 	must(d.Seek(t.Context(), ""))
-	_, _, err := d.Read(t.Context(), 10) // the empty list
+	_, _, err := d.Read(t.Context(), 10) // initial scan of the empty table
 	must(err)
 	empty := func() { clitest.SQL(t, s.flags.Store, "DELETE FROM retryproof."+ledger.ChangesTable) }
 	fresh := post("fresh")

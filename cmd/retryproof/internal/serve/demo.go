@@ -17,16 +17,16 @@ import (
 	"github.com/retryproof/retryproof/payments/web"
 )
 
-// demoOpening is what the demo merchants start with, in cents.
+// demoOpening holds the demo merchants' opening balances in cents.
 var demoOpening = map[string]int64{"m1": 12_000, "m2": 0}
 
-// mountDemo adds the demo's switches and what lies outside. Stripe's own
-// clients take an address without a path, so the processor is at the root too.
+// mountDemo registers the demo's fault controls and provider emulators. The payment emulator is
+// also mounted at /v1/ because Stripe's clients require a base URL without a path.
 func (s *site) mountDemo(mux *http.ServeMux, regions *region.Router) {
 	o := &s.outside
 	mux.HandleFunc("GET /story/branches", listStory)
 	mux.HandleFunc("GET /story/run", newStoryView().run)
-	mux.HandleFunc("GET /phone/push-key", func(w http.ResponseWriter, _ *http.Request) { // what browsers subscribe with
+	mux.HandleFunc("GET /phone/push-key", func(w http.ResponseWriter, _ *http.Request) { // VAPID key
 		sendJSON(w, http.StatusOK, map[string]string{"key": o.webPushKey})
 	})
 	if o.phones != nil {
@@ -43,20 +43,20 @@ func (s *site) mountDemo(mux *http.ServeMux, regions *region.Router) {
 	}
 }
 
-// onlyThisMachine refuses requests that a page from elsewhere made this machine's
-// browser send: the demo's tokens are public and its faults can be set.
+// onlyThisMachine rejects cross-site requests and non-loopback hosts, because the demo has public
+// tokens and unauthenticated fault injection.
 func onlyThisMachine(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if !cli.Loopback((&url.URL{Host: r.Host}).Hostname()) || isCrossSite(r) {
-			cli.Refuse(w, retryproof.CodeForbidden, "the demo answers to this machine's own pages only")
+			cli.Refuse(w, retryproof.CodeForbidden, "the demo accepts only same-origin requests on a loopback address")
 			return
 		}
 		next.ServeHTTP(w, r)
 	})
 }
 
-// isCrossSite reports that a browser says that another site's page sent the request. To
-// follow a link that is there is no harm.
+// isCrossSite reports whether a browser sent r on behalf of another site. Following a link is
+// harmless and does not count.
 func isCrossSite(r *http.Request) bool {
 	if site := r.Header.Get("Sec-Fetch-Site"); site != "" && site != "same-origin" && site != "none" {
 		reads := r.Method == http.MethodGet || r.Method == http.MethodHead
@@ -70,8 +70,7 @@ func isCrossSite(r *http.Request) bool {
 	return err != nil || u.Host != r.Host
 }
 
-// ownScreen lets a caller see their own phone, the one that the query names, and
-// nobody else's.
+// ownScreen restricts buyers to their own emulated phone, selected by the "to" query parameter.
 func (t *tokens) ownScreen(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		of, known := t.bearer(r)
@@ -79,23 +78,23 @@ func (t *tokens) ownScreen(next http.Handler) http.Handler {
 		case !known || of.role != buyer:
 			w.Header().Set("WWW-Authenticate", "Bearer")
 			cli.Refuse(w, retryproof.CodeUnauthorized, "a valid bearer token is required")
-		case to != of.name && to != "": // the handler explains an empty one
-			cli.Refuse(w, retryproof.CodeForbidden, "this is somebody else's phone")
+		case to != of.name && to != "": // next reports a missing parameter
+			cli.Refuse(w, retryproof.CodeForbidden, "this phone belongs to another buyer")
 		default:
 			next.ServeHTTP(w, r)
 		}
 	})
 }
 
-// phoneFaults are the switches of the phone page that concern the processor.
+// phoneFaults are the payment provider faults that the demo page can toggle.
 type phoneFaults struct {
-	// LosePSPReply cuts the connection after every charge.
+	// LosePSPReply drops the connection after every charge.
 	LosePSPReply bool `json:"lose_psp_reply"`
 	// Slow makes every charge take longer than the server's deadline.
 	Slow bool `json:"slow"`
 }
 
-// serveFaults reads or sets the switches.
+// serveFaults returns the active faults and, on POST, replaces them first.
 func (s *site) serveFaults(core *pspemulator.Core) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Method == http.MethodPost {
@@ -104,7 +103,7 @@ func (s *site) serveFaults(core *pspemulator.Core) http.Handler {
 			body.DisallowUnknownFields()
 			err := body.Decode(&f)
 			if _, more := body.Token(); err != nil || !errors.Is(more, io.EOF) {
-				cli.Refuse(w, retryproof.CodeInvalid, "the switches are lose_psp_reply and slow, true or false")
+				cli.Refuse(w, retryproof.CodeInvalid, "expected a JSON object with the boolean fields lose_psp_reply and slow")
 				return
 			}
 			if err := setFaults(core, f, s.flags.Deadline); err != nil {
@@ -116,7 +115,7 @@ func (s *site) serveFaults(core *pspemulator.Core) http.Handler {
 	})
 }
 
-// setFaults replaces the processor's script.
+// setFaults replaces the emulator's injected faults.
 func setFaults(core *pspemulator.Core, f phoneFaults, deadline time.Duration) error {
 	core.ClearFaults()
 	var faults []pspemulator.Fault
@@ -142,7 +141,7 @@ func faultsOf(core *pspemulator.Core) phoneFaults {
 	return f
 }
 
-// sendJSON answers a page of the demo; a refusal is a problem document.
+// sendJSON writes a JSON response for the demo pages, as problem+json unless status is 200.
 func sendJSON(w http.ResponseWriter, status int, v any) {
 	h := w.Header()
 	h.Set("Content-Type", "application/json")
@@ -154,5 +153,5 @@ func sendJSON(w http.ResponseWriter, status int, v any) {
 	h.Set("Cross-Origin-Resource-Policy", "same-origin")
 	h.Set("Cache-Control", "no-store")
 	w.WriteHeader(status)
-	_ = json.NewEncoder(w).Encode(v) // a reader that left is no error
+	_ = json.NewEncoder(w).Encode(v) // the client may have disconnected
 }

@@ -4,11 +4,11 @@ package serve
 
 import "log/slog"
 
-// warnReadable is for systems with modes of files.
+// warnReadable is a no-op on systems without Unix file modes.
 func warnReadable(*slog.Logger, ...string) {}
 
-// roomFor is for systems with a limit of open files.
+// roomFor returns its argument on systems without RLIMIT_NOFILE.
 func roomFor(most int, _ *slog.Logger) int { return most }
 
-// lockFolder locks nothing where there is no flock: run one process per folder.
+// lockFolder is a no-op on systems without flock. Run only one process per data directory.
 func lockFolder(string) (func() error, error) { return func() error { return nil }, nil }

@@ -7,8 +7,7 @@ import (
 	"testing"
 )
 
-// case 84
-func TestAFileThatIsHandedOverByItsGroupIsPrivate(t *testing.T) {
+func TestPrivate_AllowsGroupReadForOtherOwner(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		mode      os.FileMode

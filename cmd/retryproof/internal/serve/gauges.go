@@ -16,20 +16,20 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// gauge registers a value that is read when somebody looks.
+// gauge registers a gauge that is read on every scrape.
 func gauge[T any](m *promMetrics, name string, read func(context.Context) (T, error), value func(T) float64) {
 	m.registry.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: metricHelp[name]}, func() float64 {
 		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 		defer cancel()
 		got, err := read(ctx)
 		if err != nil {
-			return math.NaN() // nobody knows
+			return math.NaN() // 0 would look healthy
 		}
 		return value(got)
 	}))
 }
 
-// watchLedger shows what waits in the ledger's database, and for how long.
+// watchLedger registers gauges for the size and age of the backlogs in the database.
 func watchLedger(m *promMetrics, db store.DB, times clock.Clock) {
 	age := func(at time.Time) float64 {
 		if at.IsZero() {
@@ -48,7 +48,7 @@ func watchLedger(m *promMetrics, db store.DB, times clock.Clock) {
 	gauge(m, "retryproof_totals_checkpoint_age_seconds", checkpoint, func(c stream.Checkpoint) float64 { return age(c.SavedAt) })
 }
 
-// watchQueue shows what the queue holds, if it says so.
+// watchQueue registers queue size gauges if the driver supports them.
 func watchQueue(m *promMetrics, q open.OpenedQueue) {
 	if q.Stored != nil {
 		gauge(m, "retryproof_queue_messages", q.Stored, func(s open.QueueSize) float64 { return float64(s.Messages) })

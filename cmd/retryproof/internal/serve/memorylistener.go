@@ -9,18 +9,18 @@ import (
 	"time"
 )
 
-// inside is a listener that only this process can reach. The embedded companies are
-// called over HTTP, as real ones are, and no port is open to others for it.
+// inside is an in-process net.Listener. It lets the emulators be called over HTTP, like real
+// providers, without opening a port.
 type inside struct {
 	calls  chan net.Conn
 	closed chan struct{}
 	close  func()
 }
 
-// insideURL is where an embedded company is for its own client.
+// insideURL is the placeholder base URL of an in-process server.
 const insideURL = "http://localhost"
 
-// serveInside serves an embedded company to the client that it returns, and to nobody else.
+// serveInside serves h in process and returns the only client that can reach it.
 func (s *site) serveInside(h http.Handler) *http.Client {
 	l := &inside{calls: make(chan net.Conn), closed: make(chan struct{})}
 	l.close = sync.OnceFunc(func() { close(l.closed) })
@@ -47,7 +47,7 @@ func (l *inside) Close() error {
 // Addr implements net.Listener.
 func (l *inside) Addr() net.Addr { return &net.UnixAddr{Name: "inside", Net: "inside"} }
 
-// client calls whoever serves the listener, whatever the host of its URLs.
+// client returns an HTTP client that dials this listener for every host.
 func (l *inside) client() *http.Client {
 	return &http.Client{Timeout: time.Minute, Transport: &http.Transport{MaxIdleConnsPerHost: 64, DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
 		here, there := net.Pipe()

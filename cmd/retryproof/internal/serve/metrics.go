@@ -9,8 +9,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 )
 
-// promMetrics is payments.Metrics on a Prometheus registry. Counters are made when
-// they are first counted; the set of names and labels is the program's own.
+// promMetrics implements payments.Metrics with Prometheus. Counters are registered on first use.
+// Names and labels never come from user input.
 type promMetrics struct {
 	registry *prometheus.Registry
 	mu       sync.Mutex
@@ -20,16 +20,16 @@ type promMetrics struct {
 func newPromMetrics() *promMetrics {
 	m := &promMetrics{registry: prometheus.NewRegistry(), counters: map[string]*prometheus.CounterVec{}}
 	m.registry.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
-	for _, name := range fromZero { // an increase from nothing to 1 is none to Prometheus
+	for _, name := range fromZero { // increase() misses a series that first appears at 1
 		m.Add(name, 0)
 	}
 	return m
 }
 
-// fromZero are counters without labels, of which the first count must be seen.
+// fromZero lists the unlabelled counters whose first increment must be visible to alerts.
 var fromZero = []string{"retryproof_unknown_alerts_total", "retryproof_psp_conflicts_total", "retryproof_duplicate_orders_total", "retryproof_unauthorized_total"}
 
-// Add counts n; labels are pairs of name and value.
+// Add increments a counter by n. Labels are alternating names and values.
 func (m *promMetrics) Add(name string, n float64, labels ...string) {
 	names, values := make([]string, 0, len(labels)/2), make([]string, 0, len(labels)/2)
 	for i := 0; i+1 < len(labels); i += 2 {
@@ -54,35 +54,35 @@ func (m *promMetrics) handler() http.Handler {
 	return promhttp.HandlerFor(m.registry, promhttp.HandlerOpts{Registry: m.registry})
 }
 
-// metricHelp says what each metric counts; a test compares it with the names in use.
+// metricHelp holds each metric's help text. A test keeps it in sync with the metrics in use.
 var metricHelp = map[string]string{
-	"retryproof_arrivals_total":                  "What became of arrival stamps: used, or why they were not.",
-	"retryproof_duplicate_orders_total":          "Orders that were paid twice under two keys; a person must look.",
-	"retryproof_payments_total":                  "What requests met: first, replay, not_final, in_progress, mismatch, void, voided, takeover, abandon, fenced, lost_commit, unknown, released, settled, too_late.",
-	"retryproof_inbox_dead_letters":              "Messages that workers have parked for a person.",
-	"retryproof_inbox_messages_total":            "What workers did with messages: applied, repeat, failed, parked, and late: its delivery had ended before it could be deleted.",
-	"retryproof_notifications_total":             "What became of notifications: sent, skipped (sent before, or left until it is due), failed, and rejected: not tried any more.",
-	"retryproof_order_window_total":              "What the window of orders did with payments: entered, rejected, and failed_open: it could not be asked, and they went on.",
-	"retryproof_outbox_oldest_event_age_seconds": "Age of the oldest event that waits: how long a failing one may have held back its group; 0 when none waits.",
-	"retryproof_outbox_dead_letters":             "Events that relays have parked for a person.",
-	"retryproof_outbox_events_total":             "What relays did with events: sent, failed, parked, fenced.",
-	"retryproof_outbox_waiting":                  "Events that are stored and not yet confirmed by the queue.",
-	"retryproof_psp_conflicts_total":             "Charges that do not match their payment; a person must look.",
-	"retryproof_queue_bytes":                     "Size of what the queue stores.",
-	"retryproof_queue_messages":                  "Messages that the queue stores: unacked ones, and acked ones inside its dedup window.",
-	"retryproof_redrives_total":                  "Events and messages that a person put back.",
-	"retryproof_replayed_events_total":           "Events of settled payments that had never been applied, found a while later: the queue has lost them.",
-	"retryproof_refund_recovery_total":           "What the resolver did about refunds: asked, settled, still_unknown, overtaken, decided.",
-	"retryproof_refunds_total":                   "What requests for refunds met, as in retryproof_payments_total.",
-	"retryproof_payment_recovery_total":          "What the resolver did about payments: asked, settled, still_unknown, overtaken, decided.",
-	"retryproof_totals_checkpoint_age_seconds":   "Age of the last checkpoint of the merchants' totals. It grows while nobody pays.",
-	"retryproof_totals_differences_total":        "Daily totals that were not what the ledger has, and were corrected where serve computes them.",
-	"retryproof_totals_events_total":             "Postings that did not simply count: duplicate, and, left to the recount, late, reused and dead_letter.",
-	"retryproof_totals_lag_seconds":              "Age of the oldest posting that no checkpoint of the totals has; 0 when there is none.",
-	"retryproof_totals_slot_bytes":               "How much of its log PostgreSQL keeps for --totals decoding.",
-	"retryproof_unauthorized_total":              "Requests without a token that is known, or with one of another role.",
-	"retryproof_unknown_alerts_total":            "Payments and refunds that stay UNKNOWN; a person must look.",
-	"retryproof_valkey_errors_total":             "Calls that the server of --keys or --window did not answer, or refused; payments go on without it.",
-	"retryproof_manual_resolutions_total":        "What persons decided, by state.",
-	"retryproof_webhooks_total":                  "What webhooks did: moves, late, duplicates dropped, refused, unreadable.",
+	"retryproof_arrivals_total":                  "Arrival timestamps, by whether they were used or why they were ignored.",
+	"retryproof_duplicate_orders_total":          "Orders paid twice with different idempotency keys. Each needs operator review.",
+	"retryproof_effects_total":                   "Payment operation events by result, such as first attempt, replay, takeover or unknown outcome.",
+	"retryproof_inbox_parked":                    "Messages currently dead-lettered by consumers.",
+	"retryproof_inbox_messages_total":            "Messages handled by consumers, by result.",
+	"retryproof_notifications_total":             "Notification attempts by result. Skipped means already sent or not yet due.",
+	"retryproof_order_window_total":              "Duplicate-order checks by result. failed_open means the check was unavailable and the payment proceeded.",
+	"retryproof_outbox_oldest_event_age_seconds": "Age of the oldest unsent outbox event, which may be blocking its group; 0 if there is none.",
+	"retryproof_outbox_parked":                   "Events currently dead-lettered by relays.",
+	"retryproof_outbox_events_total":             "Outbox events handled by relays, by result.",
+	"retryproof_outbox_waiting":                  "Outbox events not yet acknowledged by the queue.",
+	"retryproof_psp_conflicts_total":             "Provider charges that do not match their payment. Each needs operator review.",
+	"retryproof_queue_bytes":                     "Bytes stored in the queue.",
+	"retryproof_queue_messages":                  "Messages stored in the queue: unacknowledged, or acknowledged but within the deduplication window.",
+	"retryproof_redrives_total":                  "Dead letters redriven by operators.",
+	"retryproof_replayed_events_total":           "Events lost by the queue and later applied from the payment records.",
+	"retryproof_refund_resolver_total":           "Recovery steps for refunds with an unknown outcome, by result.",
+	"retryproof_refunds_total":                   "Refund operation events by result, such as first attempt, replay, takeover or unknown outcome.",
+	"retryproof_resolver_total":                  "Recovery steps for payments with an unknown outcome, by result.",
+	"retryproof_totals_checkpoint_age_seconds":   "Age of the last daily totals checkpoint. It also grows when there are no payments.",
+	"retryproof_totals_differences_total":        "Daily totals that differed from the ledger. They are corrected unless --totals is external.",
+	"retryproof_totals_events_total":             "Postings that the daily totals dropped as duplicates or deferred to the recount, by reason.",
+	"retryproof_totals_lag_seconds":              "Age of the oldest posting not yet in a daily totals checkpoint; 0 if there is none.",
+	"retryproof_totals_slot_bytes":               "Bytes of WAL that PostgreSQL retains for --totals decoding.",
+	"retryproof_unauthorized_total":              "Requests with a missing or unknown token, or a token for the wrong role.",
+	"retryproof_unknown_alerts_total":            "Payments and refunds that stayed UNKNOWN long enough to need manual resolution.",
+	"retryproof_valkey_errors_total":             "Failed calls to the Valkey server of --keys or --window. Payments continue without it.",
+	"retryproof_verdicts_total":                  "Manual resolutions by final state.",
+	"retryproof_webhooks_total":                  "Provider webhooks by result.",
 }

@@ -13,7 +13,7 @@ import (
 	"github.com/retryproof/retryproof/internal/testservice"
 )
 
-func TestEveryMetricSaysWhatItCounts(t *testing.T) {
+func TestMetrics_AllHaveHelp(t *testing.T) {
 	t.Parallel()
 	named := regexp.MustCompile(`"(retryproof_[a-z_]+)"`)
 	used := map[string]bool{}
@@ -41,8 +41,7 @@ func TestEveryMetricSaysWhatItCounts(t *testing.T) {
 	}
 }
 
-// The rules fire for what they are there for and for nothing else, and each has its page.
-func TestTheAlertRulesHoldWhatTheirTestsSay(t *testing.T) {
+func TestAlerts_PassPromtoolTests(t *testing.T) {
 	t.Parallel()
 	test := exec.CommandContext(t.Context(), testservice.Tool(t, "promtool"), "test", "rules", "alerts_test.yml")
 	test.Dir = "../../../../deploy/monitoring"
@@ -51,7 +50,7 @@ func TestTheAlertRulesHoldWhatTheirTestsSay(t *testing.T) {
 	}
 }
 
-func TestAlertsAndTheDashboardNameMetricsAndPagesThatExist(t *testing.T) {
+func TestMonitoring_ReferencesExistingMetricsAndRunbooks(t *testing.T) {
 	t.Parallel()
 	for _, file := range []string{"alerts.yml", "dashboard.json"} {
 		text, err := os.ReadFile(filepath.Join("../../../../deploy/monitoring", file))

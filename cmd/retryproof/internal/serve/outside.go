@@ -13,37 +13,35 @@ import (
 	pspemulator "github.com/retryproof/retryproof/payments/psp/emulator"
 )
 
-// outside are the companies beyond our walls: the card processor and the push
-// provider with its phones. Each keeps a file of its own and is called over HTTP,
-// so that killing this process takes nothing from them.
+// outside holds the embedded payment and push provider emulators. Each has a separate journal and
+// is called over HTTP, so its state survives a crash of this process as a real provider's would.
 type outside struct {
-	// webhooks is the URL to which the embedded processor sends them.
+	// webhooks is the URL that receives the payment emulator's webhooks.
 	webhooks string
-	// core is nil with a real processor, and so are its HTTP sides: pspControl, where
-	// faults are set without a key, and pspAPI, where everything needs it. named says
-	// that others know the key too, from the environment.
+	// core, pspControl and pspAPI are nil with a real provider. pspControl allows fault injection
+	// without an API key; pspAPI always requires one. sharedKey is true if the key came from the
+	// environment, so other processes can use it.
 	core               *company[*pspemulator.Core]
 	pspControl, pspAPI http.Handler
 	named              bool
-	// phones is nil without the embedded push provider, and webPushKey empty without browsers.
+	// phones is nil unless the push emulator runs. webPushKey is empty unless Web Push is enabled.
 	phones     *company[*pushemulator.Emulator]
 	webPushKey string
 	loops      []worker.Loop
 }
 
-// wakeUp is how long serve waits for the outside companies to read their files before
-// it says that it is ready. A file that grew for long takes longer; then they go on
-// reading, and who asks them meanwhile is told to come again.
+// wakeUp is how long startup waits for the emulators to load their journals. Larger journals
+// continue loading in the background, and calls get a retryable error until then.
 const wakeUp = time.Second
 
-// awaitOutside waits for the companies, for wakeUp at most.
+// awaitOutside waits up to wakeUp for the emulators to load.
 func (s *site) awaitOutside(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, wakeUp)
 	defer cancel()
 	return s.outside.wait(ctx)
 }
 
-// wait waits until every company has read its file, or one could not, or ctx ends.
+// wait blocks until all emulators have loaded, one has failed, or ctx is done.
 func (o *outside) wait(ctx context.Context) error {
 	if err := o.core.wait(ctx); err != nil {
 		return err
@@ -51,17 +49,17 @@ func (o *outside) wait(ctx context.Context) error {
 	return o.phones.wait(ctx)
 }
 
-// company is an outside company that reads its file.
+// company is an emulator that loads its journal in the background.
 type company[T any] struct {
-	ready  chan struct{} // closed when value or err is there
+	ready  chan struct{} // closed once value or err is set
 	cancel context.CancelFunc
 	value  T
 	err    error
 }
 
-// wake starts a company.
+// wake calls read in a goroutine.
 func wake[T any](ctx context.Context, read func(context.Context) (T, error)) *company[T] {
-	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx)) //nolint:gosec // the company keeps cancel
+	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx)) //nolint:gosec // called by stop
 	c := &company[T]{ready: make(chan struct{}), cancel: cancel}
 	go func() {
 		defer close(c.ready)
@@ -70,14 +68,14 @@ func wake[T any](ctx context.Context, read func(context.Context) (T, error)) *co
 	return c
 }
 
-// stop ends its reading and waits for the end.
+// stop cancels loading and waits for it to return.
 func (c *company[T]) stop() error {
 	c.cancel()
 	<-c.ready
 	return nil
 }
 
-// awake reports that the company has read its file.
+// awake reports whether loading has succeeded.
 func (c *company[T]) awake() bool {
 	select {
 	case <-c.ready:
@@ -87,7 +85,7 @@ func (c *company[T]) awake() bool {
 	}
 }
 
-// wait waits until the company, if there is one, is awake or has failed, or ctx ends. Its error is the company's.
+// wait returns the load error. It returns nil if c is nil or ctx is done first.
 func (c *company[T]) wait(ctx context.Context) error {
 	if c == nil {
 		return nil
@@ -100,7 +98,7 @@ func (c *company[T]) wait(ctx context.Context) error {
 	}
 }
 
-// handler serves what the company serves, and asleep until it is awake.
+// handler serves the emulator once it has loaded, and the fallback until then.
 func (c *company[T]) handler(of func(T) http.Handler, asleep http.HandlerFunc) http.Handler {
 	made := sync.OnceValue(func() http.Handler { return of(c.value) })
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -112,16 +110,17 @@ func (c *company[T]) handler(of func(T) http.Handler, asleep http.HandlerFunc) h
 	})
 }
 
-// stillReading tells callers that speak our problems to come again.
+// stillReading responds with a retryable problem+json error.
 func stillReading(w http.ResponseWriter, _ *http.Request) {
 	idempotency.ProblemOf(&retryproof.Error{Outcome: retryproof.NotDone, Code: retryproof.CodeUnavailable, RetryAfter: time.Second,
-		Message: "the outside company is still reading its file"}).Write(w)
+		Message: "the provider emulator is still loading its journal"}).Write(w)
 }
 
-// stillReadingStripe tells them in Stripe's words, which mean that nothing was done.
+// stillReadingStripe responds with Stripe's rate limit error, which guarantees that the request was
+// not executed.
 func stillReadingStripe(w http.ResponseWriter, _ *http.Request) {
 	w.Header().Set("Content-Type", "application/json")
 	w.Header().Set("Retry-After", "1")
 	w.WriteHeader(http.StatusTooManyRequests)
-	_, _ = w.Write([]byte(`{"error":{"type":"invalid_request_error","code":"rate_limit","message":"The processor is still reading its file."}}`))
+	_, _ = w.Write([]byte(`{"error":{"type":"invalid_request_error","code":"rate_limit","message":"The emulator is still loading its journal."}}`))
 }

@@ -17,7 +17,7 @@ import (
 	"github.com/retryproof/retryproof/payments/psp/stripe"
 )
 
-func TestWhileACompanyReadsItsFileNothingIsDone(t *testing.T) {
+func TestEmulator_RejectsRequestsWhileLoading(t *testing.T) {
 	t.Parallel()
 	read := make(chan error)
 	c := wake(t.Context(), func(ctx context.Context) (string, error) {
@@ -41,7 +41,7 @@ func TestWhileACompanyReadsItsFileNothingIsDone(t *testing.T) {
 	over, cancel := context.WithCancel(t.Context())
 	cancel()
 	if err := c.wait(over); err != nil {
-		t.Errorf("got %v, want to go on without it", err)
+		t.Errorf("got %v, want nil", err)
 	}
 	ours, theirs := serving(stillReading), serving(stillReadingStripe)
 	if got := ask(ours); got.Code != http.StatusServiceUnavailable || got.Header().Get("Retry-After") == "" {
@@ -55,7 +55,7 @@ func TestWhileACompanyReadsItsFileNothingIsDone(t *testing.T) {
 		t.Error(err)
 	}
 	if got := ask(ours); got.Code != http.StatusOK || got.Body.String() != "hello" {
-		t.Errorf("got %d %s, want it awake", got.Code, got.Body)
+		t.Errorf("got %d %s, want 200 after loading", got.Code, got.Body)
 	}
 	if err := c.stop(); err != nil {
 		t.Error(err)
@@ -65,16 +65,15 @@ func TestWhileACompanyReadsItsFileNothingIsDone(t *testing.T) {
 		t.Error("a broken file: got no error")
 	}
 	if broken.awake() {
-		t.Error("a broken file: it is awake")
+		t.Error("a broken file: reported as loaded")
 	}
 	if err := broken.stop(); err != nil {
 		t.Error(err)
 	}
 }
 
-// A processor whose file takes long is asleep, and its 429 means that nothing was done:
-// the payment is refused, and its key is free.
-func TestASleepingProcessorLeavesTheKeyFree(t *testing.T) {
+// The 429 from a loading emulator must be NotDone, which releases the idempotency key.
+func TestEmulator_LoadingIsNotDone(t *testing.T) {
 	t.Parallel()
 	s := httptest.NewServer(http.HandlerFunc(stillReadingStripe))
 	t.Cleanup(s.Close)
@@ -88,13 +87,13 @@ func TestASleepingProcessorLeavesTheKeyFree(t *testing.T) {
 	}
 }
 
-func TestTwoSlowCompaniesDelayTheStartNoMoreThanOne(t *testing.T) {
+func TestEmulators_ShareStartupWait(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := &site{outside: outside{core: &company[*pspemulator.Core]{}, phones: &company[*pushemulator.Emulator]{}}} // never ready
 		began := time.Now()
 		if err := s.awaitOutside(t.Context()); err != nil || time.Since(began) != wakeUp {
-			t.Errorf("got %v after %v, want to go on after %v", err, time.Since(began), wakeUp)
+			t.Errorf("got %v after %v, want nil after %v", err, time.Since(began), wakeUp)
 		}
 	})
 }

@@ -19,7 +19,7 @@ import (
 	"github.com/retryproof/retryproof/store/sqlite"
 )
 
-// openProcessor opens --psp: one that speaks Stripe's API, with keys from the environment, or the embedded one.
+// openProcessor connects to the Stripe-compatible API in --psp, or starts the emulator.
 func (s *site) openProcessor(ctx context.Context) error {
 	config := stripe.Config{BaseURL: s.flags.PSP, APIKey: os.Getenv("STRIPE_API_KEY"), WebhookSecret: os.Getenv("STRIPE_WEBHOOK_SECRET")}
 	switch {
@@ -28,30 +28,30 @@ func (s *site) openProcessor(ctx context.Context) error {
 			return err
 		}
 	case config.APIKey == "" || config.WebhookSecret == "":
-		return cli.Misusef("--psp needs STRIPE_API_KEY and STRIPE_WEBHOOK_SECRET in the environment")
+		return cli.Misusef("--psp requires the environment variables STRIPE_API_KEY and STRIPE_WEBHOOK_SECRET")
 	default:
 		config.Account = os.Getenv("STRIPE_ACCOUNT")
 	}
 	client, err := stripe.New(config)
 	if err != nil {
-		return cli.Misusef("--psp, with STRIPE_API_KEY: %w", err)
+		return cli.Misusef("invalid --psp or STRIPE_API_KEY: %w", err)
 	}
 	s.deps.PSP, s.deps.Lister = client, client
 	return nil
 }
 
-// emulateProcessor starts the embedded processor, and sets the client to talk to it over HTTP, as to Stripe.
+// emulateProcessor starts the payment emulator and points the Stripe client at it.
 func (s *site) emulateProcessor(ctx context.Context, client *stripe.Config) error {
 	if !s.tokens.demo {
-		s.log.Warn("--psp emulator: no card is charged, whatever the buyers are told")
+		s.log.Warn("--psp emulator: payments report success, but no card is charged")
 	}
 	journal, err := sqlite.OpenJournal(ctx, filepath.Join(s.flags.Data, "psp.db"))
 	if err != nil {
-		return fmt.Errorf("the processor's file: %w", err)
+		return fmt.Errorf("open payment emulator journal: %w", err)
 	}
 	o := &s.outside
-	// Fresh secrets for each start: what is not delivered yet is signed again. With
-	// secrets in the environment other processes can use this processor too.
+	// Secrets can change on each start because pending webhooks are signed at delivery. Setting
+	// them in the environment lets other processes share this emulator.
 	o.named = client.APIKey != ""
 	client.APIKey = cmp.Or(client.APIKey, "sk_test_"+entropy.Token(entropy.System()))
 	client.WebhookSecret = cmp.Or(client.WebhookSecret, "whsec_"+entropy.Token(entropy.System()))
@@ -59,7 +59,7 @@ func (s *site) emulateProcessor(ctx context.Context, client *stripe.Config) erro
 		core, err := pspemulator.New(ctx, pspemulator.Config{Clock: clock.System(), Journal: journal, WebhookSecret: client.WebhookSecret,
 			Deliverer: pspemulator.HTTPDeliverer{URL: o.webhooks}})
 		if err != nil {
-			return nil, fmt.Errorf("the processor's file: %w", err)
+			return nil, fmt.Errorf("load payment emulator journal: %w", err)
 		}
 		return core, chargedBy(ctx, s.deps.Store.Identity, core, s.flags.Data)
 	})
@@ -69,7 +69,7 @@ func (s *site) emulateProcessor(ctx context.Context, client *stripe.Config) erro
 	}
 	o.pspAPI = serving(pspemulator.HandlerConfig{APIKey: client.APIKey})
 	o.pspControl = serving(pspemulator.HandlerConfig{APIKey: client.APIKey, ControlWithoutKey: true})
-	o.loops = append(o.loops, worker.Loop{Name: "processor's webhooks", Idle: 50 * time.Millisecond, Step: func(ctx context.Context) (int, error) {
+	o.loops = append(o.loops, worker.Loop{Name: "emulator webhooks", Idle: 50 * time.Millisecond, Step: func(ctx context.Context) (int, error) {
 		if !o.core.awake() {
 			return 0, nil
 		}
@@ -80,14 +80,13 @@ func (s *site) emulateProcessor(ctx context.Context, client *stripe.Config) erro
 	return nil
 }
 
-// chargedBy refuses a ledger whose cards were charged by another processor than the
-// embedded one of the folder. The processor's name is in its journal, since a name beside
-// it would outlive it: a processor whose file was lost has never seen the ledger's keys
-// and would charge again what the resolver repeats.
+// chargedBy rejects a database whose payments were charged by a different emulator. An emulator
+// that lost its journal has no idempotency keys, so recovery would charge cards again. The account
+// ID is stored in the journal itself so that it is lost along with the keys.
 func chargedBy(ctx context.Context, ledger payments.Identity, core *pspemulator.Core, dir string) error {
 	if core.Account() == "" {
 		if err := core.OpenAccount(ctx, entropy.Token(entropy.System())); err != nil {
-			return fmt.Errorf("the processor's file: %w", err)
+			return fmt.Errorf("write payment emulator journal: %w", err)
 		}
 	}
 	known, err := ledger.Processor(ctx, core.Account())
@@ -95,7 +94,7 @@ func chargedBy(ctx context.Context, ledger payments.Identity, core *pspemulator.
 		return fmt.Errorf("--store: %w", err)
 	}
 	if known != core.Account() {
-		return cli.Misusef("the ledger's cards were charged by another embedded processor than that of --data %s: use its folder; if its file psp.db was lost, bring it back, since without it cards would be charged again; if it belongs to another serve, give --psp http://HOST:PORT of that one", dir)
+		return cli.Misusef("this database was used with a different payment emulator than the one in --data %s: use the original directory; if psp.db was lost, restore it to avoid duplicate charges; if another server runs the emulator, set --psp http://HOST:PORT", dir)
 	}
 	return nil
 }

@@ -24,8 +24,8 @@ import (
 	"github.com/retryproof/retryproof/store/sqlite"
 )
 
-// pushProviders are the words that --push takes beside emulator and a URL. What serve sends
-// are receipts: rather two mails than none.
+// pushProviders maps --push names to their constructors. Email is sent at least once, because a
+// duplicate receipt is better than none.
 var pushProviders = map[string]func(o *outside, s *secrets) (delivery.Channel, error){
 	"apns": func(_ *outside, s *secrets) (delivery.Channel, error) {
 		c, err := apns.New(apns.Config{Key: []byte(s.need("APNS_KEY")), KeyID: s.need("APNS_KEY_ID"), TeamID: s.need("APNS_TEAM_ID"), Topic: s.need("APNS_TOPIC"), URL: s.get("APNS_URL")})
@@ -52,7 +52,7 @@ var pushProviders = map[string]func(o *outside, s *secrets) (delivery.Channel, e
 	},
 }
 
-// secrets reads settings from the environment: NAME, or the file that NAME_FILE names.
+// secrets reads each setting from the variable NAME, or from the file named by NAME_FILE.
 type secrets struct{ errs []error }
 
 func (s *secrets) get(name string) string {
@@ -70,30 +70,30 @@ func (s *secrets) get(name string) string {
 func (s *secrets) need(name string) string {
 	value := s.get(name)
 	if value == "" {
-		s.errs = append(s.errs, fmt.Errorf("%s or %s_FILE is missing in the environment", name, name))
+		s.errs = append(s.errs, fmt.Errorf("%s or %s_FILE is missing from the environment", name, name))
 	}
 	return value
 }
 
-// checkPush refuses what --push does not know, and what is named twice.
+// checkPush rejects unknown and duplicate --push values.
 func checkPush(names []string) error {
 	var errs []error
 	for i, name := range names {
 		if slices.Contains(names[:i], name) {
-			errs = append(errs, fmt.Errorf("--push names %s twice", name))
+			errs = append(errs, fmt.Errorf("--push lists %s twice", name))
 		}
 		if pushProviders[name] != nil || name == emulated {
 			continue
 		}
 		if _, err := cli.WebURL("push", name); err != nil {
-			errs = append(errs, fmt.Errorf("%w, and none of apns, fcm, webpush, smtp, gateway and emulator", err))
+			errs = append(errs, fmt.Errorf("%w, or one of apns, fcm, webpush, smtp, gateway, emulator", err))
 		}
 	}
 	return errors.Join(errs...)
 }
 
-// openPush opens the push providers. One that knows people by their names is asked directly;
-// with others each person's devices are looked up.
+// openPush opens the notification providers. Those that address recipients by user ID are called
+// directly; the others are called for each registered device.
 func (s *site) openPush(ctx context.Context) error {
 	names := s.flags.Push
 	if len(names) == 0 {
@@ -131,23 +131,23 @@ func (s *site) openPush(ctx context.Context) error {
 	return err
 }
 
-// people is a provider that is reached like one that knows devices.
+// people adapts a sender that addresses users to the per-device provider interface.
 type people struct{ notify.Sender }
 
 func (p people) Send(ctx context.Context, n push.Notification) (push.Receipt, error) {
 	return push.Receipt{Replaces: n.ReplaceID}, p.Sender.Send(ctx, n)
 }
 
-// emulatePhones starts the embedded push provider and talks to it over HTTP.
+// emulatePhones starts the push emulator and connects to it over HTTP.
 func (s *site) emulatePhones(ctx context.Context) error {
 	journal, err := sqlite.OpenJournal(ctx, filepath.Join(s.flags.Data, "push.db"))
 	if err != nil {
-		return fmt.Errorf("the push provider's file: %w", err)
+		return fmt.Errorf("open push emulator journal: %w", err)
 	}
 	s.outside.phones = wake(ctx, func(ctx context.Context) (*pushemulator.Emulator, error) {
 		phones, err := pushemulator.New(ctx, pushemulator.Config{Clock: clock.System(), Journal: journal})
 		if err != nil {
-			return nil, fmt.Errorf("the push provider's file: %w", err)
+			return nil, fmt.Errorf("load push emulator journal: %w", err)
 		}
 		return phones, nil
 	})
@@ -156,7 +156,7 @@ func (s *site) emulatePhones(ctx context.Context) error {
 	return nil
 }
 
-// pushAPI is the push provider over HTTP.
+// pushAPI returns the push emulator's HTTP handler.
 func (o *outside) pushAPI() http.Handler {
 	return o.phones.handler((*pushemulator.Emulator).Handler, stillReading)
 }

@@ -11,29 +11,29 @@ import (
 	"github.com/retryproof/retryproof/patterns/region"
 )
 
-// regionFlags say which Region this server is in, and where its buyers are at home.
+// regionFlags configure multi-region routing.
 type regionFlags struct {
-	Region    string            `help:"Name of this server's Region. Answers have it as Retryproof-Region." placeholder:"NAME"`
-	Regions   map[string]string `help:"All Regions and their addresses: R1=https://…,R2=https://…. Each buyer is at home in one of them, and is served there." mapsep:"," placeholder:"NAME=URL"`
-	Home      string            `help:"The Region where all buyers are at home: the one whose --store takes writes. By default they are spread over --regions, each with a ledger of its own." placeholder:"NAME"`
-	Elsewhere string            `help:"What becomes of a buyer's request in another Region than their home: forward, redirect (307) or refuse (409 with the address)." enum:"forward,redirect,refuse" default:"forward"`
+	Region    string            `help:"Name of this server's region, returned in the Retryproof-Region header." placeholder:"NAME"`
+	Regions   map[string]string `help:"All regions and their URLs: R1=https://…,R2=https://…. Each buyer is served by one home region." mapsep:"," placeholder:"NAME=URL"`
+	Home      string            `help:"Home region for all buyers: the one whose database accepts writes. By default buyers are spread across --regions, each with a separate database." placeholder:"NAME"`
+	Elsewhere string            `help:"How to handle a request outside the buyer's home region: forward, redirect (307) or reject (409 with the home URL)." enum:"forward,redirect,reject" name:"cross-region" default:"forward"`
 }
 
-// router brings buyers' requests to their home Regions.
+// router returns the middleware that routes requests to the caller's home region.
 func (f regionFlags) router(arrived func(*http.Request) time.Time, tokens *tokens) (*region.Router, error) {
 	if f.Region == "" && (f.Home != "" || len(f.Regions) > 0) || f.Home != "" && len(f.Regions) == 0 {
-		return nil, cli.Misusef("--regions and --home belong together with --region, which says which of them this server is in")
+		return nil, cli.Misusef("--regions requires --region, and --home requires both")
 	}
 	homes := region.Homes{Regions: slices.Sorted(maps.Keys(f.Regions))}
 	if f.Home != "" {
 		homes.Regions = []string{f.Home}
 	}
-	how := map[string]region.Routing{"redirect": region.Redirect, "refuse": region.Reject}
-	router, err := region.New(region.Config{Here: f.Region, Regions: f.Regions, Homes: homes, Routing: how[f.Elsewhere], Arrived: arrived,
+	how := map[string]region.Elsewhere{"redirect": region.Redirect, "reject": region.Refuse}
+	router, err := region.New(region.Config{Here: f.Region, Regions: f.Regions, Homes: homes, Elsewhere: how[f.Elsewhere], Arrived: arrived,
 		Caller: func(r *http.Request) (string, error) {
 			of, known := tokens.bearer(r)
-			if !known || of.role == operator || of.role == merchant && f.Home == "" { // the one ledger of --home has the merchants' money too
-				return "", errors.New("the API says so itself")
+			if !known || of.role == operator || of.role == merchant && f.Home == "" { // with --home, merchants are routed too
+				return "", errors.New("caller has no home region")
 			}
 			return of.name, nil
 		}})

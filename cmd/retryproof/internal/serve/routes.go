@@ -13,7 +13,7 @@ import (
 	"github.com/retryproof/retryproof/payments/web"
 )
 
-// routes returns what is served at --listen, and begins to serve at --admin-listen.
+// routes returns the handler for --listen and starts the --admin-listen server, if configured.
 func (s *site) routes() (http.Handler, error) {
 	regions, err := s.flags.router(s.deps.Arrived, s.tokens)
 	if err != nil {
@@ -34,7 +34,7 @@ func (s *site) routes() (http.Handler, error) {
 	return s.shed(s.guarded(s.public(api, regions)))
 }
 
-// guarded puts before a handler what holds at every address.
+// guarded adds the request checks that apply to every listener.
 func (s *site) guarded(h http.Handler) http.Handler {
 	if s.tokens.demo { // loopback only, checked at start
 		return onlyThisMachine(onlyCleanPaths(h))
@@ -42,7 +42,7 @@ func (s *site) guarded(h http.Handler) http.Handler {
 	return onlyCleanPaths(h)
 }
 
-// admin is what operators and their tools need, when it has an address of its own. Health is at both.
+// admin returns the handler for --admin-listen. Health checks are served on both listeners.
 func (s *site) admin(api http.Handler) http.Handler {
 	mux := http.NewServeMux()
 	for _, pattern := range []string{"/operator/", "/currencies", "/healthz", "/readyz"} {
@@ -53,7 +53,8 @@ func (s *site) admin(api http.Handler) http.Handler {
 	return mux
 }
 
-// public joins the API, the pages and, with the demo buyers, what lies outside. What buyers ask goes to their home Region.
+// public combines the API, the web pages and, in demo mode, the emulators. Buyer requests are
+// routed to their home region.
 func (s *site) public(api http.Handler, regions *region.Router) http.Handler {
 	mux, rest := http.NewServeMux(), http.NewServeMux()
 	for _, pattern := range []string{"/payments", "/payments/", "/merchants/", "/webhooks/", "/devices/", "/currencies", "/openapi.yaml", "/healthz", "/readyz"} {
@@ -79,20 +80,19 @@ func (s *site) public(api http.Handler, regions *region.Router) http.Handler {
 	return mux
 }
 
-// onlyCleanPaths refuses a path that the multiplexer would redirect to another one: a
-// redirect is no answer that a program of this API knows.
+// onlyCleanPaths returns 404 for paths that http.ServeMux would redirect, because API clients do
+// not expect redirects.
 func onlyCleanPaths(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if p := r.URL.Path; p != "/" && (!strings.HasPrefix(p, "/") || path.Clean(p) != strings.TrimSuffix(p, "/")) {
-			cli.Refuse(w, retryproof.CodeNotFound, "there is no such endpoint")
+			cli.Refuse(w, retryproof.CodeNotFound, "endpoint not found")
 			return
 		}
 		next.ServeHTTP(w, r)
 	})
 }
 
-// either serves paths that the multiplexer has, with whatever method, and leaves the
-// others to the pages.
+// either dispatches to mux if it has a route for the path under any method, and to pages otherwise.
 func either(mux *http.ServeMux, pages http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		has := false
@@ -108,21 +108,20 @@ func either(mux *http.ServeMux, pages http.Handler) http.Handler {
 	})
 }
 
-// inProblems makes problem documents of what a multiplexer, or the pages' handler,
-// says in plain text: no such path, no such method, and a redirect to another path.
+// inProblems converts plain-text 404 and 405 responses, and redirects, to problem+json errors.
 func inProblems(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		next.ServeHTTP(&plainRefusals{ResponseWriter: w}, r)
 	})
 }
 
-// plainRefusals replaces refusals. What else is answered passes.
+// plainRefusals is the ResponseWriter of inProblems. It passes other responses through.
 type plainRefusals struct {
 	http.ResponseWriter
 	begun, replaced bool
 }
 
-// Unwrap is for http.ResponseController.
+// Unwrap supports http.ResponseController.
 func (p *plainRefusals) Unwrap() http.ResponseWriter { return p.ResponseWriter }
 
 // WriteHeader implements http.ResponseWriter.
@@ -138,18 +137,18 @@ func (p *plainRefusals) WriteHeader(status int) {
 	case status == http.StatusNotFound && plain || status < 400 && h.Get("Location") != "":
 		p.replaced = true
 		h.Del("Location")
-		cli.Refuse(p.ResponseWriter, retryproof.CodeNotFound, "there is no such endpoint")
+		cli.Refuse(p.ResponseWriter, retryproof.CodeNotFound, "endpoint not found")
 	case status == http.StatusMethodNotAllowed && plain:
 		p.replaced = true
 		code := retryproof.Code("method-not-allowed")
-		idempotency.Problem{Type: idempotency.ProblemBase + string(code), Title: "The endpoint does not take this method", Status: status, Code: code,
+		idempotency.Problem{Type: idempotency.ProblemBase + string(code), Title: "Method not allowed", Status: status, Code: code,
 			Detail: "use " + strings.ReplaceAll(h.Get("Allow"), ", ", " or ")}.Write(p.ResponseWriter)
 	default:
 		p.ResponseWriter.WriteHeader(status)
 	}
 }
 
-// Write implements http.ResponseWriter. The plain text of a replaced refusal is dropped.
+// Write implements http.ResponseWriter. It discards the body of a replaced response.
 func (p *plainRefusals) Write(b []byte) (int, error) {
 	if p.replaced {
 		return len(b), nil

@@ -1,5 +1,5 @@
-// Package serve is retryproof serve. This file has its flags; site.go opens the parts, hands them to payments.New and runs
-// them; routes.go says what is served where.
+// Package serve implements the serve command. This file declares the flags, service.go assembles
+// and runs the payment service, and routes.go defines the HTTP routes.
 package serve
 
 import (
@@ -22,43 +22,43 @@ import (
 	"github.com/retryproof/retryproof/payments"
 )
 
-// Command runs the system.
+// Command runs the payment service.
 type Command struct {
 	Listen       string        `help:"Address to listen on, host:port." default:"127.0.0.1:8080"`
-	Data         string        `help:"Folder of the embedded parts: ledger, queue, and the outside companies' own files." default:".retryproof" type:"path"`
-	Store        string        `type:"address" env:"RETRYPROOF_STORE" help:"Ledger and key store: postgres://…, dynamodb://REGION/TABLE, sqlite:PATH or memory, or file:PATH of a file with the URL. Embedded SQLite by default." placeholder:"URL"`
-	Queue        string        `type:"address" env:"RETRYPROOF_QUEUE" help:"Queue: nats://…, kafka://HOST:PORT/TOPIC, amqp://… (RabbitMQ), sqs://REGION/QUEUE or memory, or file:PATH of a file with the URL. Embedded NATS JetStream by default." placeholder:"URL"`
-	Stream       string        `help:"JetStream stream, RabbitMQ or SQS queue, or Kafka topic and consumer group, of this ledger's events. Named after the ledger's id by default." placeholder:"NAME"`
-	Window       string        `type:"address" env:"RETRYPROOF_WINDOW" help:"Valkey or Redis that remembers for 10 min which orders were paid, so that one that is paid again with another key is declined: valkey://… or redis://…, or file:PATH of a file with the URL. None by default." placeholder:"URL"`
-	Keys         string        `type:"address" env:"RETRYPROOF_KEYS" help:"Valkey or Redis for keys and answers, in front of --store, which decides: as --window. Or etcd://HOST:PORT,…, which decides itself, for several Regions. In --store by default." placeholder:"URL"`
-	PSP          string        `name:"psp" help:"Card processor: https://api.stripe.com or another server of Stripe's API; keys from STRIPE_API_KEY and STRIPE_WEBHOOK_SECRET. Without --tokens, or with the word emulator, the embedded one, which charges nothing." placeholder:"URL"`
-	Push         []string      `help:"Push providers, one or several: apns, fcm, webpush, smtp, gateway, with their credentials in the environment, or the /outside/push of another serve. Without --tokens, or with the word emulator, the embedded one." placeholder:"NAME,…"`
-	AdminListen  string        `name:"admin-listen" help:"Address for /metrics, the operators' API and console, and health, host:port; keep it from the public. Without it they are at --listen." placeholder:"HOST:PORT"`
-	Tokens       string        `help:"JSON file of buyers' bearer tokens and their names; it is read again when it changes. Two demo buyers by default, on loopback only." placeholder:"FILE"`
-	Merchants    string        `help:"JSON file of merchants' bearer tokens and their ids, as --tokens. The demo knows demo-m1 and demo-m2." placeholder:"FILE"`
-	Operators    string        `help:"JSON file of operators' bearer tokens and their names, as --tokens. The demo knows one, demo-operator." placeholder:"FILE"`
-	BuyerRefunds time.Duration `name:"buyer-refunds" help:"For how long a buyer can take a payment back without the merchant, in ms, s, m, h or d. Never by default; 24h in the demo." placeholder:"TIME"`
+	Data         string        `help:"Directory for the embedded database, queue and emulator journals." default:".retryproof" type:"path"`
+	Store        string        `type:"address" env:"RETRYPROOF_STORE" help:"Database URL: postgres://…, dynamodb://REGION/TABLE, sqlite:PATH or memory. Use file:PATH to read the URL from a file. Default: embedded SQLite." placeholder:"URL"`
+	Queue        string        `type:"address" env:"RETRYPROOF_QUEUE" help:"Queue URL: nats://…, kafka://HOST:PORT/TOPIC, amqp://… (RabbitMQ), sqs://REGION/QUEUE or memory. Accepts file:PATH. Default: embedded NATS JetStream." placeholder:"URL"`
+	Stream       string        `help:"Name of the JetStream stream, RabbitMQ or SQS queue, or Kafka topic and consumer group. Default: derived from the installation ID." placeholder:"NAME"`
+	Window       string        `type:"address" env:"RETRYPROOF_WINDOW" help:"Valkey or Redis URL (valkey://…, redis://…) used to decline an order that is paid again with a different key within 10 minutes. Accepts file:PATH. Default: disabled." placeholder:"URL"`
+	Keys         string        `type:"address" env:"RETRYPROOF_KEYS" help:"Separate store for idempotency keys and responses. With valkey://… or redis://…, --store stays authoritative; etcd://HOST:PORT,… is authoritative across regions. Accepts file:PATH. Default: --store." placeholder:"URL"`
+	PSP          string        `name:"psp" help:"Payment provider: https://api.stripe.com, a compatible URL, or emulator (charges no cards; the demo default). Credentials are read from STRIPE_API_KEY and STRIPE_WEBHOOK_SECRET." placeholder:"URL"`
+	Push         []string      `help:"Notification providers: apns, fcm, webpush, smtp, gateway, emulator (the demo default), or another server's /outside/push URL. Credentials are read from the environment." placeholder:"NAME,…"`
+	AdminListen  string        `name:"admin-listen" help:"Private address for /metrics, the operator API and console, and health checks. Default: served on --listen." placeholder:"HOST:PORT"`
+	Tokens       string        `help:"JSON file that maps bearer tokens to buyer names; reloaded on change. Without it, serve runs the loopback-only demo with two buyers." placeholder:"FILE"`
+	Merchants    string        `help:"JSON file that maps bearer tokens to merchant IDs; reloaded on change. Demo tokens: demo-m1, demo-m2." placeholder:"FILE"`
+	Operators    string        `help:"JSON file that maps bearer tokens to operator names; reloaded on change. Demo token: demo-operator." placeholder:"FILE"`
+	BuyerRefunds time.Duration `name:"buyer-refunds" help:"How long after paying a buyer may refund without the merchant. Default: disabled (24h in the demo)." placeholder:"TIME"`
 	totalsFlags
 	arrivalFlags
 	regionFlags
-	Deadline       time.Duration `help:"How long a request may work, in ms, s, m, h or d." default:"5s"`
-	Margin         time.Duration `help:"Clock margin of takeovers, in ms, s, m, h or d." default:"1s"`
-	ResponseTTL    time.Duration `name:"answer-ttl" help:"How long an answer is kept with its key, in ms, s, m, h or d, such as 30d; the payment answers afterwards." default:"24h"`
-	Workers        int           `help:"How many messages are handled at once." default:"16"`
-	Relays         int           `help:"Relay loops." default:"2"`
-	MaxConnections int           `name:"max-connections" help:"Open connections. A quarter of them is for those who have not shown a token." default:"2000"`
-	LogLevel       string        `name:"log-level" help:"debug, info, warn or error." enum:"debug,info,warn,error" default:"info"`
+	Deadline       time.Duration `help:"Time limit for processing a request. All durations accept ms, s, m, h or d." default:"5s"`
+	Margin         time.Duration `help:"Maximum clock skew between servers. An expired lease is taken over only after this extra delay." default:"1s"`
+	ResponseTTL    time.Duration `name:"answer-ttl" help:"How long responses are stored for replay, such as 30d. Later retries get a response rebuilt from the payment." default:"24h"`
+	Workers        int           `help:"Number of messages processed concurrently." default:"16"`
+	Relays         int           `help:"Number of concurrent outbox relays." default:"2"`
+	MaxConnections int           `name:"max-connections" help:"Maximum open connections. Unauthenticated clients may use 25% of them." default:"2000"`
+	LogLevel       string        `name:"log-level" help:"Log level: debug, info, warn or error." enum:"debug,info,warn,error" default:"info"`
 }
 
-// maxLoops bounds --workers and --relays: more of them only wait for each other, and a
-// typing error should not take all memory.
+// maxLoops limits --workers and --relays. More only add contention, and a typo should not exhaust
+// memory.
 const maxLoops = 1000
 
-// minWork is the shortest --deadline and --margin. Below it not even a healthy ledger
-// answers in time, and every payment would be refused.
+// minWork is the minimum for duration flags. Below it even a healthy database would time out and
+// every payment would be rejected.
 const minWork = 100 * time.Millisecond
 
-// Run serves until ctx ends, then drains.
+// Run serves until ctx is cancelled, then drains.
 func (c *Command) Run(ctx context.Context, out cli.Output) error {
 	tokens, err := openTokens(c.Tokens, c.Merchants, c.Operators)
 	if err != nil {
@@ -68,10 +68,10 @@ func (c *Command) Run(ctx context.Context, out cli.Output) error {
 		return cli.Misuse(err)
 	}
 	if !tokens.demo {
-		signal.Ignore(syscall.SIGHUP) // what others mean by it happens by itself: the tokens are read again
+		signal.Ignore(syscall.SIGHUP) // token files are reloaded automatically
 	}
 	var level slog.Level
-	_ = level.UnmarshalText([]byte(c.LogLevel)) // kong checked the word
+	_ = level.UnmarshalText([]byte(c.LogLevel)) // validated by the flag parser
 	log := slog.New(slog.NewTextHandler(out.Stderr, &slog.HandlerOptions{Level: level}))
 	if err := os.MkdirAll(c.Data, 0o700); err != nil {
 		return fmt.Errorf("--data: %w", err)
@@ -101,7 +101,7 @@ func (c *Command) Run(ctx context.Context, out cli.Output) error {
 	return s.run(ctx, listener, handler)
 }
 
-// check refuses flags that would silently mean something else.
+// check validates the flags and reports all problems together.
 func (c *Command) check() error {
 	var errs []error
 	for _, f := range []struct {
@@ -112,7 +112,7 @@ func (c *Command) check() error {
 		case f.value <= 0:
 			errs = append(errs, fmt.Errorf("--%s %v must be positive", f.name, f.value))
 		case f.value < minWork:
-			errs = append(errs, fmt.Errorf("--%s ≥ %v fails: %v", f.name, minWork, f.value))
+			errs = append(errs, fmt.Errorf("--%s must be at least %v, got %v", f.name, minWork, f.value))
 		}
 	}
 	if len(errs) == 0 {
@@ -132,38 +132,38 @@ func (c *Command) check() error {
 		errs = append(errs, fmt.Errorf("--max-connections %d must be %d or more", c.MaxConnections, 2*strangersShare))
 	}
 	if c.Totals == "decoding" && !open.IsPostgres(c.Store) {
-		errs = append(errs, errors.New("--totals decoding reads PostgreSQL's log: give --store postgres://…"))
+		errs = append(errs, errors.New("--totals decoding requires --store postgres://…"))
 	}
 	if c.Queue == "memory" && c.Store != "memory" {
-		errs = append(errs, errors.New("--queue memory forgets its messages when the process ends, and a durable --store would have deleted their events: give --store memory too, or a durable queue"))
+		errs = append(errs, errors.New("--queue memory would lose events on exit that a durable --store has marked as sent: set --store memory too, or use a durable queue"))
 	}
 	if c.Store == "memory" && c.Queue != "memory" {
-		errs = append(errs, errors.New("--store memory forgets its payments when the process ends, and a durable --queue remembers their events and would drop those of the next ones: give --queue memory too, or a durable store"))
+		errs = append(errs, errors.New("--store memory loses payments on exit, and a durable --queue would drop later events as duplicates: set --queue memory too, or use a durable store"))
 	}
 	if err := open.NATSConfig(c.Stream, nil).Validate(); err != nil && c.Stream != "" {
 		errs = append(errs, fmt.Errorf("--stream %q: %w", c.Stream, err))
 	}
 	for _, raw := range []string{c.Store, c.Queue, c.DecodingURL} {
 		if _, err := url.Parse(raw); err != nil {
-			errs = append(errs, errors.New("a URL among --store, --queue and --decoding-url cannot be read: is a special character of a password not percent-encoded?"))
+			errs = append(errs, errors.New("--store, --queue or --decoding-url is not a valid URL: percent-encode special characters in the password"))
 		}
 	}
 	return errors.Join(append(errs, c.checkOutside())...)
 }
 
-// emulated asks for an embedded company by name.
+// emulated is the --psp and --push value that selects the embedded emulator.
 const emulated = "emulator"
 
-// checkOutside refuses a fake company that nobody asked for beside real buyers, and real
-// cards beside the demo's buyers, whose tokens are public.
+// checkOutside rejects an implicit emulator with real buyers, and a live API key with the demo's
+// public tokens.
 func (c *Command) checkOutside() error {
 	var errs []error
 	for _, o := range []struct{ flag, value, real, fake string }{
-		{"psp", c.PSP, "https://api.stripe.com", "no card is charged"}, {"push", strings.Join(c.Push, ","), "fcm, apns or webpush", "no notification leaves this machine"},
+		{"psp", c.PSP, "https://api.stripe.com", "no card is charged"}, {"push", strings.Join(c.Push, ","), "fcm, apns or webpush", "no notification is delivered"},
 	} {
 		switch {
 		case o.value == "" && c.Tokens != "":
-			errs = append(errs, fmt.Errorf("--tokens names real buyers, and without --%s %s: give --%s %s, or --%s %s to have it so", o.flag, o.fake, o.flag, o.real, o.flag, emulated))
+			errs = append(errs, fmt.Errorf("--tokens enables real buyers, but without --%s %s: set --%s %s, or --%s %s if that is intended", o.flag, o.fake, o.flag, o.real, o.flag, emulated))
 		case o.flag == "psp" && o.value != "" && o.value != emulated:
 			_, err := cli.WebURL(o.flag, o.value)
 			errs = append(errs, err)
@@ -171,12 +171,12 @@ func (c *Command) checkOutside() error {
 	}
 	errs = append(errs, checkPush(c.Push))
 	if c.Tokens == "" && strings.Contains(os.Getenv("STRIPE_API_KEY"), "_live_") {
-		errs = append(errs, errors.New("STRIPE_API_KEY is a live key, and without --tokens anybody on this machine may pay as a demo buyer: give --tokens FILE, or a test key"))
+		errs = append(errs, errors.New("STRIPE_API_KEY is a live key, and any local user can pay with the demo tokens: set --tokens FILE or use a test key"))
 	}
 	return errors.Join(errs...)
 }
 
-// warnOpen tells of what anybody on the network could read.
+// warnOpen logs a warning for each listener that is exposed to the network.
 func (c *Command) warnOpen(log *slog.Logger) {
 	for flag, address := range map[string]string{"listen": c.Listen, "admin-listen": c.AdminListen} {
 		if host, _, err := net.SplitHostPort(address); err != nil || cli.Loopback(host) {
@@ -184,7 +184,7 @@ func (c *Command) warnOpen(log *slog.Logger) {
 		}
 		log.Warn("tokens and payments cross the network in plain text: put a proxy with TLS in front of --"+flag, "address", address)
 		if flag == "listen" && c.AdminListen == "" {
-			log.Warn("whoever reaches --listen can read /metrics and try tokens at /ops: give --admin-listen", "address", address)
+			log.Warn("/metrics and the operator console are exposed on --listen: set --admin-listen", "address", address)
 		}
 	}
 }

@@ -29,18 +29,18 @@ import (
 	"github.com/retryproof/retryproof/store/valkey"
 )
 
-// site is everything that one serve process runs.
+// site holds the components of one serve process.
 type site struct {
 	flags   *Command
 	log     *slog.Logger
 	tokens  *tokens
 	metrics *promMetrics
-	// traces and arrivals are nil unless they are asked for.
+	// traces and arrivals are nil unless enabled.
 	traces   *traces
 	arrivals *deadline.Arrivals
 	ledger   open.OpenedStore
 	outside  outside
-	// deps and config are filled in by the parts as they open; the system is made of them.
+	// The open methods fill in deps and config, which are then passed to payments.New.
 	deps    payments.Deps
 	config  payments.Config
 	system  *payments.System
@@ -48,12 +48,13 @@ type site struct {
 	closers []func() error
 }
 
-// compose opens the parts and joins them. address is where the embedded processor sends its webhooks.
+// compose opens the dependencies and builds the payment system. address is this server's base URL,
+// which receives the emulator's webhooks.
 func (s *site) compose(ctx context.Context, address string) (err error) {
 	c := s.flags
 	s.outside.webhooks = address + "/webhooks/psp"
 	s.deps = payments.Deps{Authenticate: s.tokens.as(buyer), Merchant: s.tokens.as(merchant), Operator: s.tokens.as(operator), Log: s.log, Metrics: s.metrics,
-		Currencies: psp.StripeCurrencies()} // every --psp speaks Stripe's API
+		Currencies: psp.StripeCurrencies()} // every --psp is Stripe-compatible
 	s.config = payments.Config{Deadline: c.Deadline, Margin: c.Margin, ResponseTTL: c.ResponseTTL, Workers: c.Workers, Relays: c.Relays, BuyerRefunds: c.BuyerRefunds}
 	if s.tokens.demo {
 		s.config.Merchants, s.config.BuyerRefunds = slices.Sorted(maps.Keys(demoOpening)), cmp.Or(c.BuyerRefunds, 24*time.Hour)
@@ -86,15 +87,15 @@ func (s *site) openLedger(ctx context.Context) (err error) {
 	}
 	s.closers = append(s.closers, s.ledger.Close)
 	s.deps.Store = payments.In(s.ledger.DB)
-	s.config.Alone = s.flags.Store == "" || s.ledger.Kind == "memory" // the folder is locked
+	s.config.Alone = s.flags.Store == "" || s.ledger.Kind == "memory" // the data directory is locked
 	if s.ledger.Kind == "dynamodb" {
-		s.config.RelayEvery, s.config.TotalsEvery = 250*time.Millisecond, 2*time.Second // each look is billed
+		s.config.RelayEvery, s.config.TotalsEvery = 250*time.Millisecond, 2*time.Second // each poll is billed
 	}
 	watchLedger(s.metrics, s.ledger.DB, clock.System())
 	return nil
 }
 
-// openQueue opens --queue. Ledgers that share a server must not take each other's messages.
+// openQueue opens --queue. The default stream name separates installations on a shared broker.
 func (s *site) openQueue(ctx context.Context) error {
 	stream := cmp.Or(s.flags.Stream, "RETRYPROOF_"+string(s.ledger.DB.ID()))
 	q, err := open.Queue(ctx, s.flags.Queue, stream, filepath.Join(s.flags.Data, "queue"), s.log)
@@ -115,7 +116,8 @@ func (s *site) openWindow(ctx context.Context) (err error) {
 	return err
 }
 
-// openKeys opens --keys, for payments and refunds. Of keys in Valkey the ledger decides; those in etcd do themselves.
+// openKeys opens --keys for payments and refunds. With Valkey the database stays authoritative;
+// etcd is authoritative itself.
 func (s *site) openKeys(ctx context.Context) error {
 	if s.flags.Keys == "" {
 		return nil
@@ -133,7 +135,7 @@ func (s *site) openKeys(ctx context.Context) error {
 	return nil
 }
 
-// prefix keeps apart ledgers that share a server.
+// prefix returns the key prefix that separates installations on a shared server.
 func (s *site) prefix() string { return "retryproof:" + string(s.ledger.DB.ID()) + ":" }
 
 func (s *site) openEtcd(ctx context.Context, flag, url string) (store.DB, error) {
@@ -143,14 +145,14 @@ func (s *site) openEtcd(ctx context.Context, flag, url string) (store.DB, error)
 	}
 	s.closers = append(s.closers, db.Close)
 	if _, err := effect.In(db).LookKey(ctx, effect.GetParams{}); err != nil {
-		s.log.Warn("--"+flag+" names a cluster that does not answer; nobody can pay until a majority of it does", "error", err)
+		s.log.Warn("--"+flag+": etcd is unavailable; payments fail until it has a quorum", "error", err)
 	}
 	return db, nil
 }
 
-// openValkey opens a server for one ledger. Payments go on without it, so one that is away is a warning.
+// openValkey connects to Valkey. Payments work without it, so an outage is only a warning.
 func (s *site) openValkey(ctx context.Context, flag, url string) (store.DB, error) {
-	logging.Disable() // the client has a line for each connection that fails
+	logging.Disable() // the client logs every failed connection
 	db, err := valkey.Open(valkey.Config{URL: url, Prefix: s.prefix(),
 		OnError: func(error) { s.metrics.Add("retryproof_valkey_errors_total", 1, "flag", flag) }})
 	if err != nil {
@@ -158,14 +160,14 @@ func (s *site) openValkey(ctx context.Context, flag, url string) (store.DB, erro
 	}
 	s.closers = append(s.closers, db.Close)
 	if err := db.CheckMemory(ctx); err != nil {
-		s.log.Warn("--"+flag+" names a server that may forget more than it should; payments go on without it", "error", err)
+		s.log.Warn("--"+flag+": Valkey is unavailable or may evict keys; payments continue without it", "error", err)
 	}
 	return db, nil
 }
 
-// run serves and loops until ctx ends; then requests finish first, loops after
-// them, so that what a request left is picked up as long as possible. What the outside
-// sends by itself ends before that, while somebody still listens.
+// run serves until ctx is cancelled, then shuts down in order: emulator webhooks (while the
+// listener is still open), in-flight requests, and finally the background tasks, which can then
+// pick up what those requests left.
 func (s *site) run(ctx context.Context, listener net.Listener, handler http.Handler) (err error) {
 	stopLoops := cli.Background(ctx, worker.Config{Log: s.log}, s.loops...)
 	stopOutside := cli.Background(ctx, worker.Config{Log: s.log, Grace: time.Second}, s.outside.loops...)
@@ -187,7 +189,7 @@ func (s *site) run(ctx context.Context, listener net.Listener, handler http.Hand
 	case <-ctx.Done():
 	}
 	stopOutside()
-	s.log.Info("stopping: requests and loops finish first")
+	s.log.Info("stopping: draining requests and background tasks")
 	drain, cancel := context.WithTimeout(context.WithoutCancel(ctx), 15*time.Second)
 	defer cancel()
 	err = errors.Join(err, server.Shutdown(drain))
@@ -198,17 +200,18 @@ func (s *site) run(ctx context.Context, listener net.Listener, handler http.Hand
 	return err
 }
 
-// serveUntilClosed serves until the site is closed: also while the buyers' server drains.
+// serveUntilClosed runs server until close is called, so it stays up while the public server
+// drains.
 func (s *site) serveUntilClosed(listener net.Listener, server *http.Server) {
 	go func() { _ = server.Serve(listener) }()
 	s.closers = append(s.closers, server.Close)
 }
 
-// close closes what was opened, last first.
+// close releases resources in reverse order of opening.
 func (s *site) close() {
 	for _, closer := range slices.Backward(s.closers) {
 		if err := closer(); err != nil {
-			s.log.Warn("a part did not close cleanly", "error", err)
+			s.log.Warn("failed to close a component", "error", err)
 		}
 	}
 }

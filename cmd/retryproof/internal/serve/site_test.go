@@ -20,12 +20,12 @@ import (
 	"github.com/retryproof/retryproof/store/memory"
 )
 
-func TestServerOfKeysThatIsAwayIsAWarningAndAWrongURLAnError(t *testing.T) {
+func TestOpenKeys_OutageWarnsAndBadURLFails(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct{ url, err, log string }{
-		{"valkey://u:secret@127.0.0.1:1", "", "--keys names a server that may forget"},
-		{"etcd://u:secret@127.0.0.1:1", "", "--keys names a cluster that does not answer"},
-		{"http://u:secret@h", `--keys "…@h": valkey: the URL cannot be read`, ""},
+		{"valkey://u:secret@127.0.0.1:1", "", "--keys: Valkey"},
+		{"etcd://u:secret@127.0.0.1:1", "", "--keys: etcd"},
+		{"http://u:secret@h", `--keys "…@h": valkey:`, ""},
 	} {
 		var log bytes.Buffer
 		s := &site{flags: &Command{Keys: c.url}, ledger: open.OpenedStore{DB: memory.New()}, metrics: newPromMetrics(), log: slog.New(slog.NewTextHandler(&log, nil))}
@@ -41,9 +41,8 @@ func TestServerOfKeysThatIsAwayIsAWarningAndAWrongURLAnError(t *testing.T) {
 	}
 }
 
-// A server with JetStream's defaults loses acknowledged messages in a power failure,
-// and does not tell: who starts the program is told.
-func TestServerWhoseSyncCannotBeSeenIsWarnedOf(t *testing.T) {
+// With JetStream's defaults, a power failure silently loses acknowledged messages.
+func TestOpenQueue_WarnsAboutUnverifiedFsync(t *testing.T) {
 	t.Parallel()
 	url := testservice.NATS(t)
 	stream := fmt.Sprintf("warned-%d", time.Now().UnixNano())
@@ -58,7 +57,7 @@ func TestServerWhoseSyncCannotBeSeenIsWarnedOf(t *testing.T) {
 	}
 }
 
-func TestTheQueueAndTheOldestEventAreMeasured(t *testing.T) {
+func TestGauges_ReportQueueSizeAndOldestEvent(t *testing.T) {
 	t.Parallel()
 	now := time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)
 	q, err := open.Queue(t.Context(), "", "EVENTS", t.TempDir(), slog.New(slog.DiscardHandler))

@@ -15,19 +15,17 @@ import (
 )
 
 const (
-	// maxStoryQuery is more than every parameter at its longest needs.
+	// maxStoryQuery is the query length limit in bytes. It fits all parameters.
 	maxStoryQuery = 2048
-	// maxStoryTime bounds how long a run can take: other designs poll, so that a
-	// wait of months would keep a processor busy for minutes. A day and a bit is
-	// enough for every window.
+	// maxStoryTime limits simulated durations. Some designs poll, so simulating months would take
+	// minutes of CPU. Just over a day covers every retention window.
 	maxStoryTime = 100_000 * time.Second
-	// storyPatience is how long a run waits for the one before it.
+	// storyPatience is how long a run waits for the previous one to finish.
 	storyPatience = 5 * time.Second
 )
 
-// storyView serves the story to the page /story. A run is in virtual time: it
-// takes milliseconds, opens nothing and leaves nothing behind. There is one at a
-// time, so that a reader who plays with the page cannot slow the payments down.
+// storyView runs simulations for the /story page. A run takes milliseconds and does no I/O. Runs
+// are serialized so that the page cannot slow down payments.
 type storyView struct {
 	turn     chan struct{}
 	patience time.Duration
@@ -37,10 +35,10 @@ func newStoryView() *storyView {
 	return &storyView{turn: make(chan struct{}, 1), patience: storyPatience}
 }
 
-// storyBranch is a branch as the page lists it.
+// storyBranch is an entry in the page's list of branches.
 type storyBranch struct {
 	story.Branch
-	// Defaults are the constants that differ from the main line's.
+	// Defaults holds the parameters whose defaults differ from the main branch.
 	Defaults map[string]string `json:"defaults,omitempty"`
 }
 
@@ -51,19 +49,19 @@ type storyRun struct {
 	Lines  []story.Line `json:"lines"`
 }
 
-// storyProblem is a problem document that lists what there is instead.
+// storyProblem is an error response that lists the valid branches and parameters.
 type storyProblem struct {
 	idempotency.Problem
 	Branches   []string `json:"branches,omitempty"`
 	Parameters []string `json:"parameters,omitempty"`
 }
 
-// listStory answers GET /story/branches: what can be chosen.
+// listStory handles GET /story/branches.
 func listStory(w http.ResponseWriter, _ *http.Request) {
 	sendJSON(w, http.StatusOK, map[string]any{"branches": storyBranches(), "parameters": story.Parameters()})
 }
 
-// run answers GET /story/run?id=main&amount=4200: it plays one branch.
+// run handles GET /story/run?id=main&amount=4200 by simulating one branch.
 func (v *storyView) run(w http.ResponseWriter, r *http.Request) {
 	if len(r.URL.RawQuery) > maxStoryQuery {
 		refuseStory(w, http.StatusRequestURITooLong, "the query is longer than 2048 bytes")
@@ -71,7 +69,7 @@ func (v *storyView) run(w http.ResponseWriter, r *http.Request) {
 	}
 	id, settings, problem := storySettings(r.URL.RawQuery)
 	if name, longest, err := story.Longest(settings...); problem == "" && err == nil && longest > maxStoryTime {
-		problem = name + " is more than 100000 s here: the command retryproof story run takes longer times"
+		problem = name + " is more than the 100000 s limit: use retryproof story run for longer durations"
 	}
 	if problem != "" {
 		refuseStory(w, http.StatusBadRequest, problem)
@@ -81,10 +79,10 @@ func (v *storyView) run(w http.ResponseWriter, r *http.Request) {
 	case v.turn <- struct{}{}:
 		defer func() { <-v.turn }()
 	case <-time.After(v.patience):
-		cli.Refuse(w, retryproof.CodeRateLimited, "another run of the story takes long; nothing ran")
+		cli.Refuse(w, retryproof.CodeRateLimited, "another simulation is still running; retry shortly")
 		return
 	case <-r.Context().Done():
-		return // nobody waits for an answer
+		return // the client disconnected
 	}
 	result, err := story.Run(id, settings...)
 	var wrong *story.MisuseError
@@ -99,12 +97,12 @@ func (v *storyView) run(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// storySettings reads a query as a branch, the main line by default, and its
-// constants, by name. The problem is empty when there is none.
+// storySettings parses a query into a branch ID (default "main") and name=value overrides. problem
+// is empty if the query is valid.
 func storySettings(query string) (id string, settings []string, problem string) {
 	values, err := url.ParseQuery(query)
 	if err != nil {
-		return "", nil, "the query is malformed: a branch and its constants look like id=main&amount=4200"
+		return "", nil, "malformed query: expected a branch and parameters, such as id=main&amount=4200"
 	}
 	id = "main"
 	for name, given := range values { // order: sorted below
@@ -114,14 +112,14 @@ func storySettings(query string) (id string, settings []string, problem string) 
 		case name == "id":
 			id = given[0]
 		case strings.Contains(name, "="):
-			return "", nil, "there is no such parameter" // it would be read as a value
+			return "", nil, "unknown parameter" // the rest would be parsed as its value
 		default:
 			settings = append(settings, name+"="+given[0])
 		}
 	}
 	slices.Sort(settings)
 	if !slices.ContainsFunc(story.List(), func(b story.Branch) bool { return b.ID == id }) {
-		return "", nil, "there is no such branch"
+		return "", nil, "unknown branch"
 	}
 	return id, settings, ""
 }
@@ -131,7 +129,7 @@ func storyBranches() []storyBranch {
 	plain := story.Parameters()
 	for _, b := range story.List() {
 		line := storyBranch{Branch: b, Defaults: map[string]string{}}
-		own, _ := story.ParametersOf(b.ID) // the branch is there
+		own, _ := story.ParametersOf(b.ID) // cannot fail for a listed branch
 		for i := range own {
 			if own[i].Default != plain[i].Default {
 				line.Defaults[own[i].Name] = own[i].Default
@@ -142,7 +140,7 @@ func storyBranches() []storyBranch {
 	return out
 }
 
-// refuseStory lists what there is, so that the next request can be right.
+// refuseStory writes an error that lists the valid branches and parameters.
 func refuseStory(w http.ResponseWriter, status int, detail string) {
 	code := retryproof.CodeInvalid
 	if status >= http.StatusInternalServerError {

@@ -13,7 +13,7 @@ import (
 	"github.com/retryproof/retryproof/payments/web"
 )
 
-// askStory returns an answer of the handler and its decoded body.
+// askStory calls the handler and returns the response with its decoded body.
 func askStory(t *testing.T, v *storyView, query string) (*http.Response, map[string]any) {
 	t.Helper()
 	w := httptest.NewRecorder()
@@ -25,7 +25,7 @@ func askStory(t *testing.T, v *storyView, query string) (*http.Response, map[str
 	return w.Result(), body
 }
 
-func TestTheStoryIsPlayedWithItsTimeline(t *testing.T) {
+func TestStoryPage_ReturnsTimeline(t *testing.T) {
 	t.Parallel()
 	v := newStoryView()
 	for _, c := range []struct {
@@ -53,7 +53,7 @@ func TestTheStoryIsPlayedWithItsTimeline(t *testing.T) {
 	}
 }
 
-func TestABadQueryOfTheStoryIsToldWhatThereIs(t *testing.T) {
+func TestStoryPage_BadQueryListsValidValues(t *testing.T) {
 	t.Parallel()
 	v := newStoryView()
 	for _, c := range []struct {
@@ -89,10 +89,10 @@ func TestABadQueryOfTheStoryIsToldWhatThereIs(t *testing.T) {
 	}
 }
 
-func TestOneRunOfTheStoryAtATime(t *testing.T) {
+func TestStoryPage_SerializesRuns(t *testing.T) {
 	t.Parallel()
 	v := newStoryView()
-	v.turn <- struct{}{} // somebody's run
+	v.turn <- struct{}{} // occupy the only slot
 	v.patience = time.Nanosecond
 	got, body := askStory(t, v, "id=main")
 	if got.StatusCode != http.StatusTooManyRequests || got.Header.Get("Retry-After") == "" || body["code"] != "rate-limited" {
@@ -104,7 +104,7 @@ func TestOneRunOfTheStoryAtATime(t *testing.T) {
 	w := httptest.NewRecorder()
 	v.run(w, httptest.NewRequestWithContext(ctx, http.MethodGet, "/story/run", nil))
 	if w.Body.Len() > 0 {
-		t.Errorf("a reader who left was answered %q", w.Body)
+		t.Errorf("disconnected client received %q", w.Body)
 	}
 	<-v.turn
 	for range 2 {

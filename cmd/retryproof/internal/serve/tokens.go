@@ -20,7 +20,7 @@ import (
 	pushemulator "github.com/retryproof/retryproof/patterns/push/emulator"
 )
 
-// role is what a token's bearer may be here.
+// role is the access level that a token grants.
 type role int
 
 const (
@@ -29,34 +29,35 @@ const (
 	operator
 )
 
-// holder is whose a token is.
+// holder is the identity that a token authenticates.
 type holder struct {
 	role role
 	name string
 }
 
-// tokenList is who holds which token. It has digests, so that a dump of memory or a log line shows no
-// token, and so that the time of a search tells nothing about one.
+// tokenList maps token hashes to identities. Hashing keeps tokens out of memory dumps and logs, and
+// prevents timing attacks on the lookup.
 type tokenList map[[sha256.Size]byte]holder
 
-// tokenFile is a file of tokens that a flag names.
+// tokenFile is the token file for one role.
 type tokenFile struct {
 	flag, path string
 	role       role
-	// names says what a token stands for.
+	// names is the noun for the file's values in error messages.
 	names string
 }
 
-// tokens are those that are known now. Their files are read again when they change.
+// tokens holds the currently valid tokens, reloaded when their files change.
 type tokens struct {
 	demo  bool
 	files []tokenFile
 	now   atomic.Pointer[tokenList]
-	// read is the state of the files that was read last, and failed the last one that could not be.
+	// read is the file state at the last successful load; failed identifies the last logged
+	// failure.
 	read, failed string
 }
 
-// demoTokens are the two buyers, the two merchants and the operator of the embedded default.
+// demoTokens returns the demo's public tokens: two buyers, two merchants and one operator.
 func demoTokens() *tokens {
 	t, list := &tokens{demo: true}, tokenList{}
 	for token, of := range map[string]holder{"demo-u1": {buyer, "u1"}, "demo-u2": {buyer, "u2"}, "demo-m1": {merchant, "m1"}, "demo-m2": {merchant, "m2"}, "demo-operator": {operator, "demo"}} {
@@ -66,11 +67,12 @@ func demoTokens() *tokens {
 	return t
 }
 
-// openTokens reads the files of the flags. A role without a file has nobody; without any file it is the demo.
+// openTokens loads the token files. A role without a file has no tokens. With no files at all it
+// returns the demo tokens.
 func openTokens(buyers, merchants, operators string) (*tokens, error) {
 	if buyers == "" {
 		if merchants != "" || operators != "" {
-			return nil, cli.Misusef("--merchants and --operators come with --tokens: without it the demo's tokens hold, which are public")
+			return nil, cli.Misusef("--merchants and --operators require --tokens; without it the public demo tokens are active")
 		}
 		return demoTokens(), nil
 	}
@@ -84,7 +86,7 @@ func openTokens(buyers, merchants, operators string) (*tokens, error) {
 	return t, t.load()
 }
 
-// state changes when a file does.
+// state returns a string that changes when any file's size or modification time does.
 func (t *tokens) state() string {
 	var out strings.Builder
 	for _, f := range t.files {
@@ -108,7 +110,7 @@ func (t *tokens) load() error {
 		for digest, of := range list {
 			if other, twice := seen[digest]; twice {
 				delete(all, digest)
-				errs = append(errs, cli.Misusef("--%s %s: the token of %q is also that of %q in another file: each token has one role", f.flag, f.path, of.name, other.name))
+				errs = append(errs, cli.Misusef("--%s %s: the token of %q is also assigned to %q in another file: a token may have only one role", f.flag, f.path, of.name, other.name))
 				continue
 			}
 			all[digest], seen[digest] = of, of
@@ -147,49 +149,46 @@ func (t *tokens) readAgain(log *slog.Logger) func(context.Context) (int, error) 
 			return 0, nil
 		}
 		t.read, t.failed = now, ""
-		log.Info("the tokens were read again", "tokens", len(*t.now.Load()))
+		log.Info("reloaded token files", "tokens", len(*t.now.Load()))
 		return 0, nil
 	}
 }
 
-// The shortest token, and the longest name: that of the push provider's addresses,
-// which are callers.
+// Length limits in bytes. Buyer names are also push addresses, so they share that limit.
 const (
 	minToken = 16
 	maxName  = pushemulator.MaxToBytes
 )
 
-// parseTokens reads {"token": "name", …}. It refuses what would silently mean something
-// else, or would be refused later, at each request: a token that comes twice, one that
-// no Authorization header can carry, a name that no store can keep. Its errors show no
-// token.
+// parseTokens parses {"token": "name", …}. It rejects duplicate tokens, tokens that are invalid in
+// an Authorization header, and names that cannot be stored. Errors never include a token.
 func parseTokens(text []byte, role role, name string) (tokenList, error) {
 	if len(bytes.TrimSpace(text)) == 0 {
 		return tokenList{}, nil // emptying a file revokes all of its tokens
 	}
 	members, err := idempotency.ObjectMembers(text)
 	if err != nil {
-		return nil, fmt.Errorf(`it is not a JSON object of "token": "%s" with each token once`, name)
+		return nil, fmt.Errorf(`not a JSON object of "token": "%s" pairs with unique tokens`, name)
 	}
 	list := tokenList{}
 	for i, m := range members {
 		caller, ok := m.Text()
 		switch {
 		case !ok:
-			return nil, fmt.Errorf(`it is not a JSON object of "token": "%s": member %d has no text`, name, i+1)
+			return nil, fmt.Errorf(`not a JSON object of "token": "%s" pairs: value %d is not a string`, name, i+1)
 		case len(m.Name) < minToken:
-			return nil, fmt.Errorf("every token needs %d bytes or more, and a %s: token %d is shorter", minToken, name, i+1)
+			return nil, fmt.Errorf("token %d is shorter than %d bytes", i+1, minToken)
 		case strings.ContainsFunc(m.Name, func(r rune) bool { return r <= ' ' || r >= 0x7f }):
-			return nil, fmt.Errorf("token %d has a blank or a character that is not visible ASCII: no request could carry it", i+1)
+			return nil, fmt.Errorf("token %d must contain only visible ASCII characters, without spaces", i+1)
 		case caller == "" || len(caller) > maxName || strings.ContainsFunc(caller, unicode.IsControl):
-			return nil, fmt.Errorf("every token needs a %s of 1 to %d bytes without control characters: that of token %d is not", name, maxName, i+1)
+			return nil, fmt.Errorf("token %d requires a %s of 1 to %d bytes without control characters", i+1, name, maxName)
 		}
 		list[sha256.Sum256([]byte(m.Name))] = holder{role, caller}
 	}
 	return list, nil
 }
 
-// as looks up whose token it is, in a role.
+// as returns an authenticator that accepts only tokens with role r.
 func (t *tokens) as(r role) func(token string) (string, bool) {
 	return func(token string) (string, bool) {
 		of, known := (*t.now.Load())[sha256.Sum256([]byte(token))]
@@ -197,25 +196,25 @@ func (t *tokens) as(r role) func(token string) (string, bool) {
 	}
 }
 
-// bearer looks up whose token a request shows.
+// bearer authenticates the request's bearer token.
 func (t *tokens) bearer(r *http.Request) (holder, bool) {
 	scheme, token, _ := strings.Cut(r.Header.Get("Authorization"), " ")
 	of, known := (*t.now.Load())[sha256.Sum256([]byte(strings.TrimSpace(token)))]
 	return of, known && strings.EqualFold(scheme, "Bearer")
 }
 
-// checkListen refuses to serve the demo buyers, whose tokens are public, to
-// anybody but this machine.
+// checkListen validates a listen address. The demo's tokens are public, so it is limited to
+// loopback.
 func (t *tokens) checkListen(flag, address string) error {
 	host, port, err := net.SplitHostPort(address)
 	if err != nil {
 		return cli.Misusef("--%s %q is not host:port", flag, address)
 	}
 	if n, err := strconv.Atoi(port); err != nil || n < 0 || n > 65535 {
-		return cli.Misusef("--%s %q: a port is 0 to 65535", flag, address)
+		return cli.Misusef("--%s %q: the port must be between 0 and 65535", flag, address)
 	}
 	if t.demo && !cli.Loopback(host) {
-		return cli.Misusef("--%s %s is not loopback, and the demo's tokens are public: give --tokens FILE, or listen on 127.0.0.1", flag, address)
+		return cli.Misusef("--%s %s is not loopback, and the demo's tokens are public: set --tokens FILE, or listen on 127.0.0.1", flag, address)
 	}
 	return nil
 }

@@ -13,14 +13,14 @@ import (
 	"github.com/retryproof/retryproof/cmd/retryproof/internal/clitest"
 )
 
-func TestATokenFileMeansWhatItSays(t *testing.T) {
+func TestParseTokens_RejectsInvalidFiles(t *testing.T) {
 	t.Parallel()
 	const token = "0123456789abcdef"
 	for what, c := range map[string]struct{ text, hint string }{
-		"a token twice":         {`{"` + token + `":"u1","` + token + `":"u2"}`, "each token once"},
-		"twice, once escaped":   {`{"` + token + `":"u1","\u00300123456789abcde":"u3","\u0030123456789abcdef":"u2"}`, "each token once"},
-		"a blank behind":        {`{"` + token + ` ":"u1"}`, "token 1 has a blank"},
-		"a blank inside":        {`{"01234567 89abcdef":"u1"}`, "token 1 has a blank"},
+		"a token twice":         {`{"` + token + `":"u1","` + token + `":"u2"}`, "unique tokens"},
+		"twice, once escaped":   {`{"` + token + `":"u1","\u00300123456789abcde":"u3","\u0030123456789abcdef":"u2"}`, "unique tokens"},
+		"trailing space":        {`{"` + token + ` ":"u1"}`, "without spaces"},
+		"a blank inside":        {`inner space`, "without spaces"},
 		"not ASCII":             {`{"0123456789abcdeé":"u1"}`, "visible ASCII"},
 		"a short one":           {`{"` + token + `":"u1","hunter2":"u2"}`, "token 2 is shorter"},
 		"no name":               {`{"` + token + `":""}`, "a caller of 1 to 128 bytes"},
@@ -28,7 +28,7 @@ func TestATokenFileMeansWhatItSays(t *testing.T) {
 		"a name with a newline": {`{"` + token + `":"bad\ncaller"}`, "control characters"},
 		"a long name":           {`{"` + token + `":"` + strings.Repeat("u", 129) + `"}`, "1 to 128 bytes"},
 		"a name that is bytes":  {`{"` + token + `":"` + "\xff" + `"}`, "not a JSON object"},
-		"a number":              {`{"` + token + `":7}`, "member 1 has no text"},
+		"a number":              {`{"` + token + `":7}`, "value 1"},
 		"a list":                {`["` + token + `"]`, "not a JSON object"},
 		"two objects":           {`{"` + token + `":"u1"} {}`, "not a JSON object"},
 	} {
@@ -46,7 +46,7 @@ func TestATokenFileMeansWhatItSays(t *testing.T) {
 	}
 }
 
-func FuzzATokenFileIsReadOrRefused(f *testing.F) {
+func FuzzParseTokens(f *testing.F) {
 	f.Add([]byte(`{"0123456789abcdef":"ann","0123456789abcdeg":"bob"}`))
 	f.Add([]byte(`{"0123456789abcdef":"a\u0000"}`))
 	f.Add([]byte("{\"0123456789abcdef \":\"\xff\"}"))
@@ -63,8 +63,8 @@ func FuzzATokenFileIsReadOrRefused(f *testing.F) {
 	})
 }
 
-// case 87: a token that is withdrawn, and one that is new, count without a restart; an invalid file grants nothing.
-func TestTokensAreReadAgainWhileTheServerRuns(t *testing.T) {
+// Added and revoked tokens take effect without a restart. An invalid file grants nothing.
+func TestTokens_ReloadOnChange(t *testing.T) {
 	t.Parallel()
 	folder := t.TempDir()
 	buyers, operators := filepath.Join(folder, "buyers.json"), filepath.Join(folder, "operators.json")
@@ -97,12 +97,12 @@ func TestTokensAreReadAgainWhileTheServerRuns(t *testing.T) {
 	clitest.WriteFile(t, operators, `{"token-of-ben-00002":"ben", "x":"y"}`)
 	is(operator, "token-of-ben-00002", "")
 	if got := log.String(); strings.Count(got, "cannot be read") != 2 || strings.Contains(got, "token-of") {
-		t.Errorf("got %s, want two complaints without a token", got)
+		t.Errorf("got %s, want two log entries without a token", got)
 	}
 }
 
-// Whoever mends a file's owner or mode changes neither its size nor its time; a withdrawn token must go all the same.
-func TestTokensThatCouldNotBeReadAreTriedAgain(t *testing.T) {
+// Fixing a file's owner or mode changes neither its size nor its modification time.
+func TestTokens_FailedLoadIsRetried(t *testing.T) {
 	t.Parallel()
 	path, at := filepath.Join(t.TempDir(), "buyers.json"), time.Date(2026, 3, 4, 5, 6, 7, 0, time.UTC)
 	clitest.WriteFile(t, path, `{"token-of-ann-0001":"ann"}`)
@@ -124,24 +124,24 @@ func TestTokensThatCouldNotBeReadAreTriedAgain(t *testing.T) {
 		}
 	}
 	if _, ok := known.as(buyer)("token-of-ann-0001"); ok {
-		t.Error("the withdrawn token still counts")
+		t.Error("revoked token is still accepted")
 	}
 	if got := strings.Count(log.String(), "cannot be read"); got != 1 {
-		t.Errorf("got %d complaints, want 1", got)
+		t.Errorf("got %d log entries, want 1", got)
 	}
 }
 
-// A token that two files give two roles would make a buyer an operator, or not, by the order of the search.
-func TestATokenHasOneRole(t *testing.T) {
+// Otherwise the load order would decide whether a buyer is also an operator.
+func TestTokens_RejectsTokenWithTwoRoles(t *testing.T) {
 	t.Parallel()
 	folder := t.TempDir()
 	one, two := filepath.Join(folder, "one.json"), filepath.Join(folder, "two.json")
 	clitest.WriteFile(t, one, `{"0123456789abcdef":"ann"}`)
 	clitest.WriteFile(t, two, `{"0123456789abcdef":"olga"}`)
-	if _, err := openTokens(one, "", two); err == nil || !strings.Contains(err.Error(), `the token of "olga" is also that of "ann"`) {
+	if _, err := openTokens(one, "", two); err == nil || !strings.Contains(err.Error(), `the token of "olga" is also assigned to "ann"`) {
 		t.Errorf("got %v, want a refusal", err)
 	}
-	if _, err := openTokens("", "", two); err == nil || !strings.Contains(err.Error(), "come with --tokens") {
+	if _, err := openTokens("", "", two); err == nil || !strings.Contains(err.Error(), "--tokens") {
 		t.Errorf("operators without buyers: got %v, want a refusal", err)
 	}
 }

@@ -23,21 +23,21 @@ import (
 	"github.com/retryproof/retryproof/cmd/retryproof/internal/cli"
 )
 
-// traces are payments.Tracer on OpenTelemetry. Where spans go, how many and under which service name is set by its standard
-// environment variables, OTEL_EXPORTER_OTLP_ENDPOINT first; without that one there are none.
+// traces implements payments.Tracer with OpenTelemetry. The standard OTEL_* environment variables
+// configure the exporter, sampling and service name.
 type traces struct {
 	provider *sdk.TracerProvider
 	tracer   trace.Tracer
 	context  propagation.TraceContext
 }
 
-// openTraces does nothing when nobody has asked for traces.
+// openTraces enables tracing if an OTLP endpoint is configured.
 func (s *site) openTraces(ctx context.Context) error {
 	if os.Getenv("OTEL_EXPORTER_OTLP_ENDPOINT") == "" && os.Getenv("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT") == "" {
 		return nil
 	}
 	if os.Getenv("OTEL_SERVICE_NAME") == "" {
-		_ = os.Setenv("OTEL_SERVICE_NAME", "retryproof") // the SDK reads it there
+		_ = os.Setenv("OTEL_SERVICE_NAME", "retryproof") // read by the SDK
 	}
 	exporter, err := otlptracehttp.New(ctx)
 	if err != nil {
@@ -51,7 +51,7 @@ func (s *site) openTraces(ctx context.Context) error {
 	return nil
 }
 
-// close sends what is left.
+// close flushes buffered spans.
 func (t *traces) close() error {
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second)
 	defer cancel()
@@ -85,13 +85,13 @@ func (t *traces) Parent(ctx context.Context) string {
 	return carrier["traceparent"]
 }
 
-// measured counts and times the requests of a handler, by route and status, and begins their spans.
+// measured adds server spans and request duration metrics, by route and status, to next.
 func measured(m *promMetrics, t *traces, next http.Handler) (http.Handler, error) {
 	exporter, err := otelprometheus.New(otelprometheus.WithRegisterer(m.registry), otelprometheus.WithoutScopeInfo(), otelprometheus.WithoutTargetInfo())
 	if err != nil {
-		return nil, errors.Join(errors.New("metrics of requests"), err)
+		return nil, errors.Join(errors.New("create request metrics exporter"), err)
 	}
-	// Other attributes, such as the host, are the client's to choose: each would be a series.
+	// Other attributes, such as the host, are client-controlled and have unbounded cardinality.
 	kept := attribute.NewAllowKeysFilter("http.request.method", "http.route", "http.response.status_code")
 	provider := metric.NewMeterProvider(metric.WithReader(exporter),
 		metric.WithView(metric.NewView(metric.Instrument{Name: "http.server.request.duration"}, metric.Stream{AttributeFilter: kept})),

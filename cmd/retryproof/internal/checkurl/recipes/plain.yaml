@@ -1,4 +1,4 @@
-# Any JSON API that can be asked what it has
+# Any JSON API with a list endpoint
 url: http://127.0.0.1:3000/orders
 body: '{"item":"{unique}","quantity":1}'
 count: /orders
