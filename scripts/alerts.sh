@@ -41,7 +41,7 @@ pay() { tap=$((tap + 1)); curl -sS -o /dev/null "$url/payments" -H 'Authorizatio
 fault() { curl -sS -o /dev/null "$url/outside/$1/_emulator/faults" -d "$2"; }
 export RETRYPROOF_OPERATOR_TOKEN=demo-operator
 operator() { "$dir/retryproof" operator --api "$url" "$@"; }
-ask() { operator ask "$stuck" >/dev/null; }
+ask() { operator recheck "$stuck" >/dev/null; }
 # alert fires|ends NAME [CMD…]: repeats a command until the alert fires, or is over.
 alert() {
   local want=$1 name=$2 is alerts; shift 2
@@ -69,7 +69,7 @@ pay same; alert fires RetryproofConflict pay same
 alert fires RetryproofParked true
 sleep 7; drawn stat # before anything has failed: that is a 0, not a gap
 fault psp '[{"operation":"refund","do":"lose_request"}]' # so that the resolver of refunds has something to show
-operator parked | awk '$1 == "conflict" { print $2 }' | while read -r twice; do
+operator dead-letters | awk '$1 == "conflict" { print $2 }' | while read -r twice; do
   curl -sS -o /dev/null -X POST "$url/payments/$twice/cancel" -H 'Authorization: Bearer demo-operator'
   operator redrive conflict "$twice" >/dev/null
 done
@@ -82,7 +82,7 @@ fault psp '[{"operation":"charge","do":"error_500"}]'
 stuck=$(curl -sS "$url/payments" -H 'Authorization: Bearer demo-u1' -H 'Idempotency-Key: stuck' \
   -d '{"order_id":"stuck","amount":3000,"currency":"USD","payment_method":"pm_1","merchant_id":"m1"}' | grep -o 'pay_[a-z0-9]*' | head -1)
 alert fires RetryproofOutcomeUnknown ask
-i=0; until operator verdict "$stuck" --state VOID --reason 'the processor has no charge' >/dev/null; do ((i++ < 20)); sleep 1; done # while it is being asked
+i=0; until operator resolve "$stuck" --state VOID --reason 'the processor has no charge' >/dev/null; do ((i++ < 20)); sleep 1; done # while it is being asked
 sqlite3 "$dir/data/ledger.db" 'alter table retryproof_inbox rename to away'; alert fires RetryproofWorkersStand pay
 "$dir/retryproof" migrate --store "$ledger" up >/dev/null
 alert ends RetryproofWorkersStand true

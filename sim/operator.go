@@ -69,7 +69,7 @@ func (w *World) decideOpen(p *Process) {
 		}
 		body, err := json.Marshal(v)
 		must(err) // strings
-		r, ok := w.Exchange(p, Message{Label: "operator verdict", Path: path + "/resolution", Token: operatorToken, Body: body}, 10*time.Second)
+		r, ok := w.Exchange(p, Message{Label: "operator resolve", Path: path + "/resolution", Token: operatorToken, Body: body}, 10*time.Second)
 		if ok && r.Status == http.StatusConflict {
 			w.counts.VerdictsMoved++
 		}

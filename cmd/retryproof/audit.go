@@ -26,24 +26,24 @@ type auditReport struct {
 		Failed    int64 `json:"failed"`
 		Void      int64 `json:"void"`
 	} `json:"payments"`
-	SucceededSum     int64 `json:"succeeded_sum"`
-	Credits          int64 `json:"credits"`
-	CreditSum        int64 `json:"credit_sum"`
-	Refunds          int64 `json:"refunds_succeeded"`
-	RefundsOpen      int64 `json:"refunds_open"`
-	RefundedSum      int64 `json:"refunded_sum"`
-	Debits           int64 `json:"debits"`
-	DebitSum         int64 `json:"debit_sum"`
-	WrongRefunded    int64 `json:"wrong_reservations"`
-	Unbalanced       int64 `json:"unbalanced_entries"`
-	WrongBalances    int64 `json:"wrong_balances"`
-	OutboxWaiting    int64 `json:"outbox_waiting"`
-	OutboxParked     int64 `json:"outbox_dead_letters"`
-	MessagesParked   int64 `json:"inbox_dead_letters"`
-	IntentsPending   int64 `json:"notifications_pending"`
-	IntentsSent      int64 `json:"notifications_sent"`
-	IntentsRefused   int64 `json:"notifications_rejected"`
-	ClaimsInProgress int64 `json:"claims_in_progress"`
+	SucceededSum          int64 `json:"succeeded_sum"`
+	Credits               int64 `json:"credits"`
+	CreditSum             int64 `json:"credit_sum"`
+	Refunds               int64 `json:"refunds_succeeded"`
+	RefundsOpen           int64 `json:"refunds_open"`
+	RefundedSum           int64 `json:"refunded_sum"`
+	Debits                int64 `json:"debits"`
+	DebitSum              int64 `json:"debit_sum"`
+	WrongRefunded         int64 `json:"wrong_reservations"`
+	Unbalanced            int64 `json:"unbalanced_entries"`
+	WrongBalances         int64 `json:"wrong_balances"`
+	OutboxWaiting         int64 `json:"outbox_waiting"`
+	OutboxDeadLetters     int64 `json:"outbox_dead_letters"`
+	InboxDeadLetters      int64 `json:"inbox_dead_letters"`
+	NotificationsPending  int64 `json:"notifications_pending"`
+	NotificationsSent     int64 `json:"notifications_sent"`
+	NotificationsRejected int64 `json:"notifications_rejected"`
+	ClaimsInProgress      int64 `json:"claims_in_progress"`
 	// Outstanding counts the credits and debits not yet posted for SUCCEEDED payments and refunds.
 	// The cause is either work in flight or a lost event.
 	Outstanding struct {
@@ -61,7 +61,7 @@ func (c *auditCommand) Run(ctx context.Context, out cli.Output) error {
 	if err := open.CheckSQLiteFile(c.Store); err != nil {
 		return err
 	}
-	store, err := open.Store(ctx, c.Store, payments.Tables(), open.RefuseLacking)
+	store, err := open.Store(ctx, c.Store, payments.Tables(), open.RequireSchema)
 	if err != nil {
 		return err
 	}
@@ -119,8 +119,8 @@ func (r auditReport) print(out cli.Output) {
 		{"credits", r.Credits}, {"sum of credits, minor units", r.CreditSum}, {"refunds SUCCEEDED", r.Refunds}, {"refunds unresolved", r.RefundsOpen}, {"sum of refunds, minor units", r.RefundedSum},
 		{"debits", r.Debits}, {"sum of debits, minor units", r.DebitSum}, {"payments with a wrong refunded sum", r.WrongRefunded},
 		{"unbalanced entries", r.Unbalanced},
-		{"incorrect balances", r.WrongBalances}, {"events waiting", r.OutboxWaiting}, {"outbox dead letters", r.OutboxParked}, {"inbox dead letters", r.MessagesParked},
-		{"notifications pending", r.IntentsPending}, {"notifications sent", r.IntentsSent}, {"notifications rejected", r.IntentsRefused},
+		{"incorrect balances", r.WrongBalances}, {"events waiting", r.OutboxWaiting}, {"outbox dead letters", r.OutboxDeadLetters}, {"inbox dead letters", r.InboxDeadLetters},
+		{"notifications pending", r.NotificationsPending}, {"notifications sent", r.NotificationsSent}, {"notifications rejected", r.NotificationsRejected},
 		{"claims in progress", r.ClaimsInProgress},
 	}
 	for _, row := range rows {
@@ -141,10 +141,10 @@ func (r auditReport) outstanding(name string, n int64) string {
 	if r.OutboxWaiting > 0 {
 		places = "in the outbox, "
 	}
-	if r.OutboxParked > 0 {
+	if r.OutboxDeadLetters > 0 {
 		places += "dead-lettered by a relay, "
 	}
-	if r.MessagesParked > 0 {
+	if r.InboxDeadLetters > 0 {
 		places += "dead-lettered by a consumer, "
 	}
 	if n == 1 {

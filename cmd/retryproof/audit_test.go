@@ -15,7 +15,7 @@ func TestAudit_ReportsOutstandingCreditsAndDebits(t *testing.T) {
 	for want, a := range map[string]payments.Audit{
 		"1 credit outstanding: its event is in the queue, or was lost\n": {ByState: map[effect.State]int64{effect.Succeeded: 1}},
 		"2 debits outstanding: their events are in the outbox, dead-lettered by a relay, in the queue, or were lost\n": {
-			RefundsByState: map[effect.State]int64{effect.Succeeded: 2}, OutboxWaiting: 1, OutboxParked: 1},
+			RefundsByState: map[effect.State]int64{effect.Succeeded: 2}, OutboxWaiting: 1, OutboxDeadLetters: 1},
 	} {
 		r := report(a)
 		var got bytes.Buffer

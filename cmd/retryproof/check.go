@@ -36,24 +36,24 @@ func (c *checkConfigCommand) Run(out cli.Output) error {
 		return cli.Misusef("%s: %w", c.File, err)
 	}
 	report := config.Report()
-	refused := report.Refused()
+	failed := report.Errors()
 	if c.Format == "json" {
 		err = out.JSON(struct {
 			File string `json:"file"`
 			OK   bool   `json:"ok"`
 			check.Report
-		}{c.File, len(refused) == 0, report})
+		}{c.File, len(failed) == 0, report})
 	} else {
 		printReport(out.Stdout, c.File, report)
 	}
-	if len(refused) == 0 {
+	if len(failed) == 0 {
 		return err
 	}
-	codes := make([]string, 0, len(refused))
-	for _, f := range refused {
+	codes := make([]string, 0, len(failed))
+	for _, f := range failed {
 		codes = append(codes, f.Code)
 	}
-	return errors.Join(err, fmt.Errorf("check: %s: %d failed: %s", c.File, len(refused), strings.Join(codes, ", ")))
+	return errors.Join(err, fmt.Errorf("check: %s: %d failed: %s", c.File, len(failed), strings.Join(codes, ", ")))
 }
 
 // read returns up to MaxFile+1 bytes, so that Parse can detect an oversized file.
@@ -73,12 +73,12 @@ func printReport(w io.Writer, file string, r check.Report) {
 	for _, f := range r.Findings {
 		fmt.Fprintf(w, "%-8s %s: %s\n         %s\n         %s\n         %s\n", f.Severity, f.Code, f.Formula, f.Numbers, f.Harm, f.Page)
 	}
-	for _, h := range r.Held {
+	for _, h := range r.Passed {
 		fmt.Fprintf(w, "%-8s %s: %s\n         %s\n", "pass", h.Code, h.Formula, h.Numbers)
 	}
 	if len(r.NotDescribed) > 0 {
 		fmt.Fprintf(w, "not configured, so not checked: %s\n", strings.Join(r.NotDescribed, ", "))
 	}
-	refused := len(r.Refused())
-	fmt.Fprintf(w, "%s: %d errors, %d warnings, %d passed\n", file, refused, len(r.Findings)-refused, len(r.Held))
+	failed := len(r.Errors())
+	fmt.Fprintf(w, "%s: %d errors, %d warnings, %d passed\n", file, failed, len(r.Findings)-failed, len(r.Passed))
 }

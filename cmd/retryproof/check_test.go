@@ -39,12 +39,12 @@ func TestCheckConfig_ExamplePasses(t *testing.T) {
 func TestCheckConfig_FailureShowsRuleAndValues(t *testing.T) {
 	t.Parallel()
 	code, stdout, stderr := runHere(t, "check", "config", settings(t, unsafeSettings))
-	for _, want := range []string{"error    formula-1", "1h < 2h", "error    formula-2", "5s + 11.98s = 16.98s ≥ 10s", "not checked: psp", "2 errors, 0 warnings"} {
+	for _, want := range []string{"error    retry-horizon", "1h < 2h", "error    client-timeout", "5s + 11.98s = 16.98s ≥ 10s", "not checked: psp", "2 errors, 0 warnings"} {
 		if !strings.Contains(stdout, want) {
 			t.Errorf("got %q, want %q", stdout, want)
 		}
 	}
-	if code != exitFailure || strings.Count(stderr, "\n") != 1 || !strings.Contains(stderr, "formula-1, formula-2") {
+	if code != exitFailure || strings.Count(stderr, "\n") != 1 || !strings.Contains(stderr, "retry-horizon, client-timeout") {
 		t.Errorf("got %d and %q, want 1 and one line", code, stderr)
 	}
 }

@@ -53,9 +53,9 @@ func foreign(t *testing.T, name, down string) string {
 	t.Helper()
 	address := freeAddress(t)
 	_, port, _ := net.SplitHostPort(address)
-	said := &lockedText{}
+	output := &syncBuffer{}
 	server := exec.CommandContext(t.Context(), "../../scripts/foreign.sh", name, port, down)
-	server.Stdout, server.Stderr, server.WaitDelay = said, said, time.Second
+	server.Stdout, server.Stderr, server.WaitDelay = output, output, time.Second
 	if err := server.Start(); err != nil {
 		t.Fatal(err)
 	}
@@ -73,7 +73,7 @@ func foreign(t *testing.T, name, down string) string {
 		select {
 		case err := <-ended:
 			ended <- err
-			testservice.Missing(t, name, said.String())
+			testservice.Missing(t, name, output.String())
 		case <-time.After(50 * time.Millisecond):
 		}
 	}

@@ -28,12 +28,12 @@ import (
 
 // keyedShop is an idempotent order API with one optional bug, named by its finding code.
 type keyedShop struct {
-	mu      sync.Mutex
-	orders  int
-	answers map[string]int    // by key
-	bodies  map[string]string // by key
-	under   map[string]int    // requests that found no record of their key
-	mistake string
+	mu        sync.Mutex
+	orders    int
+	responses map[string]int    // by key
+	bodies    map[string]string // by key
+	under     map[string]int    // requests that found no record of their key
+	bug       string
 }
 
 func (s *keyedShop) ServeHTTP(w http.ResponseWriter, r *http.Request) {
@@ -52,27 +52,27 @@ func (s *keyedShop) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	key := strings.Trim(strings.Join(keys, ","), `"`)
 	text, _ := io.ReadAll(r.Body)
 	var order any
-	if json.Unmarshal(text, &order) != nil || len(keys) != 1 && s.mistake != "key-missing" || len(key) > 255 && s.mistake != "key-long" {
+	if json.Unmarshal(text, &order) != nil || len(keys) != 1 && s.bug != "key-missing" || len(key) > 255 && s.bug != "key-long" {
 		write(http.StatusBadRequest, 0)
 		return
 	}
 	key = key[:min(len(key), 255)]
-	if s.mistake != "other-caller" {
+	if s.bug != "other-caller" {
 		key = r.Header.Get("Authorization") + key
 	}
 	body := string(text)
-	if s.mistake != "reordered" {
+	if s.bug != "reordered" {
 		canonical, _ := json.Marshal(order)
 		body = string(canonical)
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	id, seen := s.answers[key]
-	if seen && s.mistake == "at-once" { // check-then-insert race
+	id, seen := s.responses[key]
+	if seen && s.bug == "concurrent" { // check-then-insert race
 		write(http.StatusCreated, id)
 		return
 	}
-	if !seen && s.mistake == "at-once" { // wait briefly for a second request to pass the check
+	if !seen && s.bug == "concurrent" { // wait briefly for a second request to pass the check
 		s.under[key]++
 		for range 100 {
 			if s.under[key] > 1 {
@@ -83,8 +83,8 @@ func (s *keyedShop) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			s.mu.Lock()
 		}
 	}
-	if seen && s.mistake != "same-key" {
-		if s.bodies[key] != body && s.mistake != "other-body" {
+	if seen && s.bug != "same-key" {
+		if s.bodies[key] != body && s.bug != "other-body" {
 			write(http.StatusUnprocessableEntity, 0)
 			return
 		}
@@ -92,7 +92,7 @@ func (s *keyedShop) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	s.orders++
-	s.answers[key], s.bodies[key] = s.orders, body
+	s.responses[key], s.bodies[key] = s.orders, body
 	write(http.StatusCreated, s.orders)
 }
 
@@ -119,23 +119,23 @@ func results(t *testing.T, args ...string) map[string]string {
 func TestCheckURL_DetectsEachBug(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
-		mistake string
-		want    []string
-		args    []string
+		bug  string
+		want []string
+		args []string
 	}{
 		{"", nil, nil},
-		{"same-key", []string{"at-once", "key-quoted", "lost-answer", "reordered", "formula-1", "same-key", "server-killed"},
+		{"same-key", []string{"concurrent", "key-quoted", "lost-response", "reordered", "retry-horizon", "same-key", "server-killed"},
 			[]string{"--restart", "true", "--lifetime", "1ms"}},
-		{"at-once", []string{"at-once"}, []string{"--only", "at-once"}}, // other experiments may also hit the race
+		{"concurrent", []string{"concurrent"}, []string{"--only", "concurrent"}}, // other experiments may also hit the race
 		{"other-body", []string{"other-body"}, nil},
 		{"reordered", []string{"reordered"}, nil},
 		{"other-caller", []string{"other-caller"}, nil},
 		{"key-missing", []string{"key-doubled", "key-missing"}, nil},
 		{"key-long", []string{"key-long"}, nil},
 	} {
-		t.Run(c.mistake, func(t *testing.T) {
+		t.Run(c.bug, func(t *testing.T) {
 			t.Parallel()
-			server := httptest.NewServer(&keyedShop{mistake: c.mistake, answers: map[string]int{}, bodies: map[string]string{}, under: map[string]int{}})
+			server := httptest.NewServer(&keyedShop{bug: c.bug, responses: map[string]int{}, bodies: map[string]string{}, under: map[string]int{}})
 			t.Cleanup(server.Close)
 			got := slices.Sorted(maps.Keys(results(t, append(c.args, server.URL+"/orders", "-H", "Authorization: Bearer ann", "-d", `{"item":"{unique}","n":1}`,
 				"--other-caller", "Authorization: Bearer bob", "--count", "/orders", "--select", "$.total")...)))
@@ -239,13 +239,13 @@ func TestKill9_CheckURLRestartsServer(t *testing.T) {
 			t.Parallel()
 			dir, address := t.TempDir(), freeAddress(t)
 			pid := filepath.Join(dir, "pid")
-			var lives sync.WaitGroup
-			t.Cleanup(lives.Wait)
-			lives.Go(func() { // restart only after the previous process has released its port and directory
+			var processes sync.WaitGroup
+			t.Cleanup(processes.Wait)
+			processes.Go(func() { // restart only after the previous process has released its port and directory
 				for t.Context().Err() == nil {
-					life := exec.CommandContext(t.Context(), "sh", slices.Concat([]string{"-c", `echo $$ >pid; exec "$0" "$@"`, binary}, c.server, []string{"--listen", address})...)
-					life.Dir, life.Env = dir, append(os.Environ(), asCommand+"=1")
-					_ = life.Run()
+					process := exec.CommandContext(t.Context(), "sh", slices.Concat([]string{"-c", `echo $$ >pid; exec "$0" "$@"`, binary}, c.server, []string{"--listen", address})...)
+					process.Dir, process.Env = dir, append(os.Environ(), asCommand+"=1")
+					_ = process.Run()
 				}
 			})
 			kill := fmt.Sprintf("p=$(cat '%s'); kill -9 $p; while kill -0 $p 2>/dev/null; do sleep 0.01; done", pid)
@@ -300,11 +300,11 @@ func TestCheckURL_BuiltInRecipes(t *testing.T) {
 	if got := results(t, "--recipe", "plain", shop+"/orders"); len(got) > 0 {
 		t.Errorf("plain: got %v, want none", got)
 	}
-	company, err := pspemulator.New(t.Context(), pspemulator.Config{})
+	provider, err := pspemulator.New(t.Context(), pspemulator.Config{})
 	if err != nil {
 		t.Fatal(err)
 	}
-	api := shopServer(t, pspemulator.NewHandler(company, pspemulator.HandlerConfig{}))
+	api := shopServer(t, pspemulator.NewHandler(provider, pspemulator.HandlerConfig{}))
 	want := map[string]string{"key-missing": "warn", "key-quoted": "warn", "key-doubled": "warn"} // Stripe's keys are optional and free-form
 	if got := results(t, "--recipe", "stripe", api+"/v1/payment_intents", "-H", "Authorization: Bearer "+pspemulator.DefaultAPIKey); !maps.Equal(got, want) {
 		t.Errorf("stripe: got %v, want %v", got, want)
@@ -314,7 +314,7 @@ func TestCheckURL_BuiltInRecipes(t *testing.T) {
 // Consecutive 64-bit IDs are equal when parsed as float64.
 func TestCheckURL_DistinguishesLargeIDs(t *testing.T) {
 	t.Parallel()
-	shop := shopServer(t, &keyedShop{orders: 1 << 60, answers: map[string]int{}, bodies: map[string]string{}})
+	shop := shopServer(t, &keyedShop{orders: 1 << 60, responses: map[string]int{}, bodies: map[string]string{}})
 	if got := results(t, shop, "-d", `{"n":1}`, "--only", "same-key"); len(got) > 0 {
 		t.Errorf("findings: got %v, want none", got)
 	}

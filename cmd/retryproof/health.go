@@ -26,13 +26,13 @@ func (c *healthCommand) Run(ctx context.Context, out cli.Output) error {
 	if err != nil {
 		return err
 	}
-	answer, err := http.DefaultClient.Do(request)
+	resp, err := http.DefaultClient.Do(request)
 	if err != nil {
 		return fmt.Errorf("health: %w (check that the server is running, or set --api)", err)
 	}
-	defer func() { _ = answer.Body.Close() }()
-	if answer.StatusCode != http.StatusOK {
-		return fmt.Errorf("health: %s/readyz returned %s: the server cannot accept payments", c.API, answer.Status)
+	defer func() { _ = resp.Body.Close() }()
+	if resp.StatusCode != http.StatusOK {
+		return fmt.Errorf("health: %s/readyz returned %s: the server cannot accept payments", c.API, resp.Status)
 	}
 	_, err = fmt.Fprintln(out.Stdout, "ready")
 	return err

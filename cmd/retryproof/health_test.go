@@ -11,7 +11,7 @@ func TestHealth_FailsUnlessReady(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		status, exit int
-		says         string
+		wantText     string
 	}{
 		{http.StatusOK, exitOK, "ready"},
 		{http.StatusServiceUnavailable, exitFailure, "503"},
@@ -26,8 +26,8 @@ func TestHealth_FailsUnlessReady(t *testing.T) {
 		var text strings.Builder
 		exit := run(t.Context(), []string{"health", "--api", server.URL + "/"}, &text, &text)
 		server.Close()
-		if exit != c.exit || !strings.Contains(text.String(), c.says) {
-			t.Errorf("got %d, %q, want %d and %q", exit, text.String(), c.exit, c.says)
+		if exit != c.exit || !strings.Contains(text.String(), c.wantText) {
+			t.Errorf("got %d, %q, want %d and %q", exit, text.String(), c.exit, c.wantText)
 		}
 	}
 	var text strings.Builder

@@ -67,7 +67,7 @@ func (c *migrateCommand) open(ctx context.Context) (migratable, error) {
 			return nil, err
 		}
 	}
-	s, err := open.Store(ctx, c.Store, payments.Tables(), open.LeaveLacking)
+	s, err := open.Store(ctx, c.Store, payments.Tables(), open.SkipSchema)
 	if err != nil {
 		return nil, err
 	}

@@ -52,23 +52,23 @@ func TestOperator_ResolvesUnknownPayment(t *testing.T) {
 	if code, out, _ := s.operate("status"); code != exitOK || !strings.Contains(out, `"operator": "demo"`) {
 		t.Errorf("status: got %d, %q", code, out)
 	}
-	if code, _, err := s.operate("verdict", id, "--state", "SUCCEEDED", "--reason", "seen"); code != exitMisuse || !strings.Contains(err, "--reference") {
+	if code, _, err := s.operate("resolve", id, "--state", "SUCCEEDED", "--reason", "seen"); code != exitMisuse || !strings.Contains(err, "--reference") {
 		t.Errorf("without a reference: got %d, %q", code, err)
 	}
 	for { // retry while recovery holds the lease
-		code, out, err := s.operate("verdict", id, "--state", "VOID", "--reason", "no charge there, ticket 4711")
+		code, out, err := s.operate("resolve", id, "--state", "VOID", "--reason", "no charge there, ticket 4711")
 		if code == exitOK && strings.Contains(out, `"state": "VOID"`) {
 			break
 		}
 		if code != exitFailure || !strings.Contains(err, "in-progress") {
-			t.Fatalf("verdict: got %d, %q, %q", code, out, err)
+			t.Fatalf("resolution: got %d, %q, %q", code, out, err)
 		}
 	}
-	if code, _, err := s.operate("ask", id); code != exitFailure || !strings.Contains(err, "VOID") {
+	if code, _, err := s.operate("recheck", id); code != exitFailure || !strings.Contains(err, "VOID") {
 		t.Errorf("recheck after resolution: got %d, %q", code, err)
 	}
-	if code, _, err := s.operate("verdict", id, "--state", "FAILED", "--reason", "another opinion"); code != exitFailure || !strings.Contains(err, "VOID") {
-		t.Errorf("a second verdict: got %d, %q", code, err)
+	if code, _, err := s.operate("resolve", id, "--state", "FAILED", "--reason", "another opinion"); code != exitFailure || !strings.Contains(err, "VOID") {
+		t.Errorf("a second resolution: got %d, %q", code, err)
 	}
 	if code, out, _ := s.operate("show", id); code != exitOK || !strings.Contains(out, "operator demo") || !strings.Contains(out, "ticket 4711") || !regexp.MustCompile(`(?m)^state +VOID$`).MatchString(out) {
 		t.Errorf("show: got %d, %q", code, out)
@@ -117,8 +117,8 @@ func TestOperator_UsageErrorNamesFlag(t *testing.T) {
 		{append(reconcile, "tomorrow"), `--to "tomorrow": expected RFC 3339`},
 		{[]string{"reconcile", "--day", "yesterday"}, `--day "yesterday": expected YYYY-MM-DD`},
 		{[]string{"reconcile"}, "--day"},
-		{[]string{"verdict", "", "--state", "VOID", "--reason", "seen"}, "PAYMENT is empty"},
-		{[]string{"verdict", "pay_1", "--state", "VOID", "--reason", " "}, "--reason is empty"},
+		{[]string{"resolve", "", "--state", "VOID", "--reason", "seen"}, "PAYMENT is empty"},
+		{[]string{"resolve", "pay_1", "--state", "VOID", "--reason", " "}, "--reason is empty"},
 		{[]string{"show", ""}, "PAYMENT is empty"},
 	} {
 		code, _, stderr := runHere(t, append([]string{"operator", "--api", "http://127.0.0.1:1"}, c.args...)...)
@@ -128,20 +128,20 @@ func TestOperator_UsageErrorNamesFlag(t *testing.T) {
 	}
 }
 
-// foul is untrusted input that clears a terminal and reverses the text direction.
-const foul = "42\u009b2J\u202e\x1b[31m\tx\n"
+// hostileText is untrusted input that clears a terminal and reverses the text direction.
+const hostileText = "42\u009b2J\u202e\x1b[31m\tx\n"
 
 func TestOperator_EscapesTerminalControls(t *testing.T) {
 	t.Setenv(operator.TokenVariable, "demo-operator")
-	text, err := json.Marshal(foul)
+	text, err := json.Marshal(hostileText)
 	if err != nil {
 		t.Fatal(err)
 	}
 	status := http.StatusOK
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.WriteHeader(status)
-		evidence := fmt.Sprintf(`[{"kind":%[1]s,"name":%[1]s,"by":%[1]s,"seen":%[1]s}]`, text)
-		difference := fmt.Sprintf(`{"differences":[{"kind":%[1]s,"what":%[1]s,"error":%[1]s,"there":{"reference":%[1]s,"state":%[1]s,"currency":%[1]s}}]}`, text)
+		evidence := fmt.Sprintf(`[{"kind":%[1]s,"name":%[1]s,"by":%[1]s,"detail":%[1]s}]`, text)
+		difference := fmt.Sprintf(`{"differences":[{"kind":%[1]s,"what":%[1]s,"error":%[1]s,"remote":{"reference":%[1]s,"state":%[1]s,"currency":%[1]s}}]}`, text)
 		if strings.HasSuffix(r.URL.Path, "/reconciliations") {
 			fmt.Fprintf(w, `{"payments":%[2]s,"refunds":%[2]s,"code":%[1]s,"detail":%[1]s}`, text, difference)
 			return
@@ -153,9 +153,9 @@ func TestOperator_EscapesTerminalControls(t *testing.T) {
 	t.Cleanup(server.Close)
 	for _, status = range []int{http.StatusOK, http.StatusConflict} {
 		for _, args := range [][]string{
-			{"list"}, {"list", "--format", "json"}, {"show", "pay_1"}, {"show", "pay_1", "--format", "json"}, {"parked"}, {"parked", "--format", "json"},
+			{"list"}, {"list", "--format", "json"}, {"show", "pay_1"}, {"show", "pay_1", "--format", "json"}, {"dead-letters"}, {"dead-letters", "--format", "json"},
 			{"reconcile", "--day", "2026-01-01"}, {"reconcile", "--day", "2026-01-01", "--format", "json"},
-			{"verdict", "pay_1", "--state", "VOID", "--reason", "x"}, {"redrive", "inbox", "ev\u202e"},
+			{"resolve", "pay_1", "--state", "VOID", "--reason", "x"}, {"redrive", "inbox", "ev\u202e"},
 		} {
 			_, out, errs := runHere(t, append([]string{"operator", "--api", server.URL}, args...)...)
 			shown := out + errs
@@ -190,7 +190,7 @@ func TestOperator_ListsAndRedrivesDeadLetters(t *testing.T) {
 		t.Fatal(err)
 	}
 	body := `{"payment_id":"pay_old","caller":"u1","order_id":"41","merchant_id":"m2","amount":700,"currency":"USD"}`
-	for id, text := range map[string]string{"pay_old:SUCCEEDED": body, "pay_bad:SUCCEEDED": `{"payment_id":`} { // order: each is parked alone
+	for id, text := range map[string]string{"pay_old:SUCCEEDED": body, "pay_bad:SUCCEEDED": `{"payment_id":`} { // order: independent
 		_, err := inbox.In(store).Park(t.Context(), inbox.Parked{Consumer: "merchant-credit", Attempts: 20, Reason: "a fault\nof an old version",
 			SentAt: time.Unix(1, 0), DeadLetteredAt: time.Unix(2, 0), Message: queue.Message{ID: id, Group: "m2", Type: "payment.succeeded", Body: []byte(text)}})
 		if err != nil {
@@ -201,14 +201,14 @@ func TestOperator_ListsAndRedrivesDeadLetters(t *testing.T) {
 		t.Fatal(err)
 	}
 	s := startServe(t, dir)
-	if code, out, _ := s.operate("parked"); code != exitOK || !strings.Contains(out, "pay_old:SUCCEEDED") || !strings.Contains(out, "a fault of an old version") || strings.Count(out, "\n") != 3 {
-		t.Errorf("parked: got %d, %q", code, out)
+	if code, out, _ := s.operate("dead-letters"); code != exitOK || !strings.Contains(out, "pay_old:SUCCEEDED") || !strings.Contains(out, "a fault of an old version") || strings.Count(out, "\n") != 3 {
+		t.Errorf("dead-letters: got %d, %q", code, out)
 	}
-	if code, out, _ := s.operate("parked", "--format", "json"); code != exitOK || !strings.Contains(out, `"hop":"inbox"`) {
-		t.Errorf("parked as JSON: got %d, %q", code, out)
+	if code, out, _ := s.operate("dead-letters", "--format", "json"); code != exitOK || !strings.Contains(out, `"hop":"inbox"`) {
+		t.Errorf("dead-letters as JSON: got %d, %q", code, out)
 	}
 	if r := s.get("/metrics"); !strings.Contains(r.body, "retryproof_inbox_dead_letters 2") {
-		t.Errorf("metrics: got %s, want 2 parked", r.body)
+		t.Errorf("metrics: got %s, want 2 dead letters", r.body)
 	}
 	if code, out, err := s.operate("redrive", "inbox", "pay_old:SUCCEEDED"); code != exitOK || out != "applied: pay_old:SUCCEEDED\n" {
 		t.Errorf("redrive: got %d, %q, %q", code, out, err)
@@ -217,22 +217,22 @@ func TestOperator_ListsAndRedrivesDeadLetters(t *testing.T) {
 		t.Errorf("m2: got %s, want 700", r.body)
 	}
 	for _, c := range []struct {
-		args []string
-		code int
-		says string
+		args     []string
+		code     int
+		wantText string
 	}{
 		{[]string{"inbox", "pay_old:SUCCEEDED"}, exitFailure, "not-found"},
 		{[]string{"outbox", "pay_old:SUCCEEDED"}, exitFailure, "not-found"},
 		{[]string{"inbox", "pay_bad:SUCCEEDED"}, exitFailure, "JSON"},
 		{[]string{"moon", "pay_bad:SUCCEEDED"}, exitMisuse, "outbox"},
-		{[]string{"inbox", ""}, exitMisuse, "operator parked"},
+		{[]string{"inbox", ""}, exitMisuse, "operator dead-letters"},
 	} {
-		if code, _, err := s.operate(append([]string{"redrive"}, c.args...)...); code != c.code || !strings.Contains(err, c.says) {
-			t.Errorf("redrive %v: got %d, %q, want %d and %q", c.args, code, err, c.code, c.says)
+		if code, _, err := s.operate(append([]string{"redrive"}, c.args...)...); code != c.code || !strings.Contains(err, c.wantText) {
+			t.Errorf("redrive %v: got %d, %q, want %d and %q", c.args, code, err, c.code, c.wantText)
 		}
 	}
-	if code, out, _ := s.operate("parked"); code != exitOK || !strings.Contains(out, "pay_bad:SUCCEEDED") || strings.Count(out, "\n") != 2 {
-		t.Errorf("parked afterwards: got %d, %q", code, out)
+	if code, out, _ := s.operate("dead-letters"); code != exitOK || !strings.Contains(out, "pay_bad:SUCCEEDED") || strings.Count(out, "\n") != 2 {
+		t.Errorf("dead-letters afterwards: got %d, %q", code, out)
 	}
 	s.stop()
 }

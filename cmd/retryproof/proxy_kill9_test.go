@@ -16,7 +16,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof/clock"
-	"github.com/retryproof/retryproof/idempotency"
+	retryclient "github.com/retryproof/retryproof/idempotency/client"
 )
 
 var proxyKills = flag.Int("proxy-kills", 3, "number of kills in TestKill9_Proxy")
@@ -32,7 +32,7 @@ func TestKill9_Proxy(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	service := &plainShop{answer: func(w http.ResponseWriter, r *http.Request, o shopOrder) {
+	service := &plainShop{respond: func(w http.ResponseWriter, r *http.Request, o shopOrder) {
 		if o.ID%10 == 0 {
 			hangUp(w, r, o)
 		}
@@ -50,7 +50,7 @@ func TestKill9_Proxy(t *testing.T) {
 		return proxy
 	}
 	proxy := start()
-	transport, err := idempotency.NewTransport(idempotency.ClientConfig{Base: &http.Transport{MaxIdleConnsPerHost: 20},
+	transport, err := retryclient.NewTransport(retryclient.Config{Base: &http.Transport{MaxIdleConnsPerHost: 20},
 		MaxTries: 1_000_000, Backoff: 50 * time.Millisecond, MaxBackoff: time.Second, TryTimeout: 10 * time.Second})
 	if err != nil {
 		t.Fatal(err)
@@ -58,21 +58,21 @@ func TestKill9_Proxy(t *testing.T) {
 	client := &http.Client{Transport: transport}
 	var buyers sync.WaitGroup
 	var leave atomic.Bool
-	var answered atomic.Int64
+	var acknowledged atomic.Int64
 	for who := range 20 {
 		buyers.Go(func() {
 			for n := 0; !leave.Load(); n++ {
-				answer, err := client.Post("http://"+address+"/orders", "text/plain", strings.NewReader(fmt.Sprintf("%d-%d", who, n)))
+				resp, err := client.Post("http://"+address+"/orders", "text/plain", strings.NewReader(fmt.Sprintf("%d-%d", who, n)))
 				if err != nil {
 					t.Errorf("an order: %v", err)
 					return
 				}
-				_ = answer.Body.Close()
-				if answer.StatusCode/100 != 2 {
-					t.Errorf("order returned %s", answer.Status)
+				_ = resp.Body.Close()
+				if resp.StatusCode/100 != 2 {
+					t.Errorf("order returned %s", resp.Status)
 					return
 				}
-				answered.Add(1)
+				acknowledged.Add(1)
 			}
 		})
 	}
@@ -95,8 +95,8 @@ func TestKill9_Proxy(t *testing.T) {
 			t.Errorf("order %s was made %d times", item, n)
 		}
 	}
-	if got, want := int64(len(times)), answered.Load(); got != want || want == 0 {
+	if got, want := int64(len(times)), acknowledged.Load(); got != want || want == 0 {
 		t.Errorf("orders: got %d, want the %d that were acknowledged", got, want)
 	}
-	t.Logf("%d kills, %d orders, each made once", *proxyKills, answered.Load())
+	t.Logf("%d kills, %d orders, each made once", *proxyKills, acknowledged.Load())
 }

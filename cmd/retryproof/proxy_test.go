@@ -38,9 +38,9 @@ func TestMain(m *testing.M) {
 // plainShop is a non-idempotent service: every POST creates an order. It stores the key header to
 // support lookups.
 type plainShop struct {
-	mu     sync.Mutex
-	orders []shopOrder
-	answer func(w http.ResponseWriter, r *http.Request, o shopOrder) // called after the order is stored
+	mu      sync.Mutex
+	orders  []shopOrder
+	respond func(w http.ResponseWriter, r *http.Request, o shopOrder) // called after the order is stored
 }
 
 type shopOrder struct {
@@ -65,8 +65,8 @@ func (s *plainShop) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	o := shopOrder{len(s.orders) + 1, string(item), r.Header.Get("Idempotency-Key")}
 	s.orders = append(s.orders, o)
 	s.mu.Unlock()
-	if s.answer != nil {
-		s.answer(w, r, o)
+	if s.respond != nil {
+		s.respond(w, r, o)
 		return
 	}
 	w.WriteHeader(http.StatusCreated)
@@ -94,7 +94,7 @@ func startProxy(t *testing.T, upstream string, args ...string) (address, store s
 	t.Helper()
 	store = "sqlite:" + filepath.Join(t.TempDir(), "proxy.db")
 	stdout, in := io.Pipe()
-	stderr := &lockedText{}
+	stderr := &syncBuffer{}
 	ctx, cancel := context.WithCancel(t.Context())
 	ended := make(chan int, 1)
 	go func() {
@@ -134,13 +134,13 @@ func order(t *testing.T, address, key, item string, header ...string) (int, stri
 	for i := 0; i < len(header); i += 2 {
 		r.Header.Set(header[i], header[i+1])
 	}
-	answer, err := http.DefaultClient.Do(r)
+	resp, err := http.DefaultClient.Do(r)
 	if err != nil {
 		return 0, err.Error(), nil
 	}
-	defer func() { _ = answer.Body.Close() }()
-	body, _ := io.ReadAll(answer.Body)
-	return answer.StatusCode, string(body), answer.Header
+	defer func() { _ = resp.Body.Close() }()
+	body, _ := io.ReadAll(resp.Body)
+	return resp.StatusCode, string(body), resp.Header
 }
 
 func TestProxy_DeduplicatesRetries(t *testing.T) {
@@ -188,7 +188,7 @@ func TestProxy_LostResponseFollowsRoutePolicy(t *testing.T) {
 		t.Run(c.route, func(t *testing.T) {
 			t.Parallel()
 			s := &plainShop{}
-			s.answer = func(w http.ResponseWriter, r *http.Request, o shopOrder) {
+			s.respond = func(w http.ResponseWriter, r *http.Request, o shopOrder) {
 				if o.ID == 1 {
 					hangUp(w, r, o)
 				}
@@ -207,16 +207,16 @@ func TestProxy_LostResponseFollowsRoutePolicy(t *testing.T) {
 
 func TestProxy_ManualResolution(t *testing.T) {
 	t.Parallel()
-	s := &plainShop{answer: hangUp}
+	s := &plainShop{respond: hangUp}
 	proxy, store := startProxy(t, shopServer(t, s), "--route", "POST /orders")
 	order(t, proxy, "k1", "tea")
 	_, list, _ := runHere(t, "proxy", "unknown", "--store", store)
 	id := strings.Fields(list[strings.Index(list, "\n"):] + " none")[0]
-	if code, out, errs := runHere(t, "proxy", "verdict", id, "--store", store, "--state", "SUCCEEDED", "--by", "ann", "--reason", "order 1 is there"); code != 0 {
-		t.Fatalf("verdict on %s: got %d, %s%s", list, code, out, errs)
+	if code, out, errs := runHere(t, "proxy", "resolve", id, "--store", store, "--state", "SUCCEEDED", "--by", "ann", "--reason", "order 1 is there"); code != 0 {
+		t.Fatalf("resolution on %s: got %d, %s%s", list, code, out, errs)
 	}
 	if status, body, _ := order(t, proxy, "k1", "tea"); status != 200 || !strings.Contains(body, "SUCCEEDED") || len(s.all()) != 1 {
-		t.Errorf("after the verdict: got %d %s and %d orders", status, body, len(s.all()))
+		t.Errorf("after the resolution: got %d %s and %d orders", status, body, len(s.all()))
 	}
 }
 
@@ -224,7 +224,7 @@ func TestProxy_ManualResolution(t *testing.T) {
 func TestProxy_TransportNeverRetries(t *testing.T) {
 	t.Parallel()
 	s := &plainShop{}
-	s.answer = func(w http.ResponseWriter, r *http.Request, o shopOrder) {
+	s.respond = func(w http.ResponseWriter, r *http.Request, o shopOrder) {
 		if o.ID > 1 {
 			hangUp(w, r, o)
 		}
@@ -260,18 +260,18 @@ func TestProxy_UnprotectedRoutesStream(t *testing.T) {
 	})
 	proxy, _ := startProxy(t, shopServer(t, upstream), "--route", "POST /orders")
 	r, _ := http.NewRequestWithContext(t.Context(), http.MethodPost, proxy+"/upload", bytes.NewReader(make([]byte, 3<<20)))
-	answer, err := http.DefaultClient.Do(r)
+	resp, err := http.DefaultClient.Do(r)
 	if err != nil {
 		close(first)
 		t.Fatal(err)
 	}
-	lines := bufio.NewScanner(answer.Body)
+	lines := bufio.NewScanner(resp.Body)
 	lines.Scan()
 	close(first)
 	if got := lines.Text(); got != "3145728" || !lines.Scan() || lines.Text() != "end" {
 		t.Errorf("upload: got %q, then %q", got, lines.Text())
 	}
-	_ = answer.Body.Close()
+	_ = resp.Body.Close()
 	conn, err := (&net.Dialer{}).DialContext(t.Context(), "tcp", strings.TrimPrefix(proxy, "http://"))
 	if err != nil {
 		t.Fatal(err)
@@ -311,7 +311,7 @@ func (f onWrite) Write(b []byte) (int, error) {
 func killProxies(t *testing.T, store string) {
 	t.Helper()
 	s := &plainShop{}
-	s.answer = func(w http.ResponseWriter, r *http.Request, o shopOrder) {
+	s.respond = func(w http.ResponseWriter, r *http.Request, o shopOrder) {
 		if rand.N(5) == 0 {
 			hangUp(w, r, o)
 		}
@@ -328,14 +328,14 @@ func killProxies(t *testing.T, store string) {
 	for i, listen := range instances {
 		kills.Go(func() {
 			for ctx.Err() == nil {
-				life, cancel := context.WithCancel(ctx)
-				c := exec.CommandContext(life, os.Args[0], "proxy", "--listen", listen, "--upstream", upstream, "--store", store,
+				process, cancel := context.WithCancel(ctx)
+				c := exec.CommandContext(process, os.Args[0], "proxy", "--listen", listen, "--upstream", upstream, "--store", store,
 					"--route", "POST /orders => GET /orders?key={key} $.orders[0]", "--deadline", "500ms", "--margin", "1s")
 				c.Env = append(os.Environ(), asCommand+"=1")
 				var errs bytes.Buffer
 				c.Stderr = &errs
 				c.Stdout = onWrite(func() { time.AfterFunc(300*time.Millisecond+rand.N(700*time.Millisecond), cancel) }) // timed from the ready line
-				if _ = c.Run(); life.Err() == nil {
+				if _ = c.Run(); process.Err() == nil {
 					t.Errorf("proxy exited unexpectedly: %s", errs.String())
 					cancel()
 					stop()

@@ -19,18 +19,18 @@ func (s *served) stamped(key string, age time.Duration) int {
 	r.Header.Set("Authorization", "Bearer demo-u1")
 	r.Header.Set("Idempotency-Key", key)
 	r.Header.Set("X-Request-Start", fmt.Sprintf("t=%d", time.Now().Add(-age).UnixMilli()))
-	answer, err := http.DefaultClient.Do(r)
+	resp, err := http.DefaultClient.Do(r)
 	if err != nil {
 		s.t.Fatal(err)
 	}
-	_ = answer.Body.Close()
-	return answer.StatusCode
+	_ = resp.Body.Close()
+	return resp.StatusCode
 }
 
 // A stale timestamp from a trusted proxy rejects the request. Others are ignored and counted.
 func TestServe_ArrivalTimestampsRequireTrustedProxy(t *testing.T) {
 	t.Parallel()
-	trusting := startServe(t, t.TempDir(), "--trusted-proxies", "127.0.0.0/8", "--stamp-header", "X-Request-Start", "--max-wait", "3s")
+	trusting := startServe(t, t.TempDir(), "--trusted-proxies", "127.0.0.0/8", "--arrival-header", "X-Request-Start", "--max-wait", "3s")
 	if got := trusting.stamped("late", time.Minute); got != http.StatusServiceUnavailable {
 		t.Errorf("late: got %d, want 503", got)
 	}
@@ -44,7 +44,7 @@ func TestServe_ArrivalTimestampsRequireTrustedProxy(t *testing.T) {
 	trusting.eventually("/metrics", `retryproof_arrivals_total{result="shed"} 2`)
 	trusting.stop()
 
-	others := startServe(t, t.TempDir(), "--trusted-proxies", "10.0.0.0/8", "--stamp-header", "X-Request-Start")
+	others := startServe(t, t.TempDir(), "--trusted-proxies", "10.0.0.0/8", "--arrival-header", "X-Request-Start")
 	if got := others.stamped("late", time.Minute); got != http.StatusCreated {
 		t.Errorf("an untrusted stamp: got %d, want 201", got)
 	}

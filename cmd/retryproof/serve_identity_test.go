@@ -8,8 +8,8 @@ import (
 	"testing"
 )
 
-// refusedStart asserts that serve exits with a usage error containing hint.
-func refusedStart(t *testing.T, hint string, args ...string) {
+// wantStartError asserts that serve exits with a usage error containing hint.
+func wantStartError(t *testing.T, hint string, args ...string) {
 	t.Helper()
 	code, stdout, stderr := runHere(t, append([]string{"serve", "--listen", "127.0.0.1:0"}, args...)...)
 	if code != exitMisuse || stdout != "" || !strings.Contains(stderr, hint) {
@@ -42,7 +42,7 @@ func TestServe_RejectsLostEmulatorJournal(t *testing.T) {
 	s.stop()
 	remove(t, filepath.Join(data, "psp.db*"))
 	for range 2 { // the empty journal created by the first attempt must be rejected too
-		refusedStart(t, "psp.db was lost", "--data", data)
+		wantStartError(t, "psp.db was lost", "--data", data)
 	}
 }
 
@@ -51,13 +51,13 @@ func TestServe_RejectsLostEmulatorJournal(t *testing.T) {
 func TestServe_NewDatabaseChargesAndCreditsAgain(t *testing.T) {
 	t.Parallel()
 	data := t.TempDir()
-	for life := range 2 {
+	for process := range 2 {
 		s := startServe(t, data)
 		if got := s.pay("key-1", 3000); got.status != http.StatusCreated {
-			t.Fatalf("run %d: got %+v, want 201", life, got)
+			t.Fatalf("run %d: got %+v, want 201", process, got)
 		}
 		s.eventually("/merchants/m1/balance", `"balance":15000`)
-		s.wantCharges(life + 1)
+		s.wantCharges(process + 1)
 		s.stop()
 		remove(t, filepath.Join(data, "ledger.db*"))
 	}
@@ -65,7 +65,7 @@ func TestServe_NewDatabaseChargesAndCreditsAgain(t *testing.T) {
 
 func TestServe_MemoryStoreRequiresMemoryQueue(t *testing.T) {
 	t.Parallel()
-	refusedStart(t, "--queue memory too", "--data", t.TempDir(), "--store", "memory")
-	refusedStart(t, "--queue memory too", "--data", t.TempDir(), "--store", "memory", "--queue", "nats://127.0.0.1:1")
-	refusedStart(t, "--store memory too", "--data", t.TempDir(), "--queue", "memory")
+	wantStartError(t, "--queue memory too", "--data", t.TempDir(), "--store", "memory")
+	wantStartError(t, "--queue memory too", "--data", t.TempDir(), "--store", "memory", "--queue", "nats://127.0.0.1:1")
+	wantStartError(t, "--store memory too", "--data", t.TempDir(), "--queue", "memory")
 }

@@ -26,12 +26,12 @@ var described struct {
 func describe(url string) (routers.Router, error) {
 	described.once.Do(func() {
 		described.err = func() error {
-			answer, err := http.Get(url + "/openapi.yaml")
+			resp, err := http.Get(url + "/openapi.yaml")
 			if err != nil {
 				return err
 			}
-			defer answer.Body.Close() //nolint:errcheck // fully read
-			text, err := io.ReadAll(answer.Body)
+			defer resp.Body.Close() //nolint:errcheck // fully read
+			text, err := io.ReadAll(resp.Body)
 			if err != nil {
 				return err
 			}
@@ -49,12 +49,12 @@ func describe(url string) (routers.Router, error) {
 	return described.router, described.err
 }
 
-// ofTheAPI matches API paths, as opposed to web pages and demo endpoints.
-var ofTheAPI = regexp.MustCompile(`^/(payments|merchants|operator|devices|currencies|healthz|readyz)\b`)
+// apiPath matches API paths, as opposed to web pages and demo endpoints.
+var apiPath = regexp.MustCompile(`^/(payments|merchants|operator|devices|currencies|healthz|readyz)\b`)
 
-// asDescribed validates a response, and the request if it was accepted, against the OpenAPI
+// validateOpenAPI validates a response, and the request if it was accepted, against the OpenAPI
 // document.
-func asDescribed(t *testing.T, url string, r *http.Request, sent string, answer *http.Response, body []byte) {
+func validateOpenAPI(t *testing.T, url string, r *http.Request, sent string, resp *http.Response, body []byte) {
 	t.Helper()
 	router, err := describe(url)
 	if err != nil {
@@ -63,8 +63,8 @@ func asDescribed(t *testing.T, url string, r *http.Request, sent string, answer 
 	}
 	route, params, err := router.FindRoute(r)
 	if err != nil {
-		if answer.StatusCode < http.StatusBadRequest && ofTheAPI.MatchString(r.URL.Path) {
-			t.Errorf("%s %s returned %d but is missing from the OpenAPI document: %v", r.Method, r.URL.Path, answer.StatusCode, err)
+		if resp.StatusCode < http.StatusBadRequest && apiPath.MatchString(r.URL.Path) {
+			t.Errorf("%s %s returned %d but is missing from the OpenAPI document: %v", r.Method, r.URL.Path, resp.StatusCode, err)
 		}
 		return
 	}
@@ -75,14 +75,14 @@ func asDescribed(t *testing.T, url string, r *http.Request, sent string, answer 
 	}
 	request := &openapi3filter.RequestValidationInput{Request: r, PathParams: params, Route: route,
 		Options: &openapi3filter.Options{AuthenticationFunc: openapi3filter.NoopAuthenticationFunc, IncludeResponseStatus: true}}
-	if answer.StatusCode < http.StatusBadRequest {
+	if resp.StatusCode < http.StatusBadRequest {
 		if err := openapi3filter.ValidateRequest(r.Context(), request); err != nil {
 			t.Errorf("%s %s was accepted but violates the OpenAPI document: %v", r.Method, r.URL.Path, err)
 		}
 	}
 	err = openapi3filter.ValidateResponse(r.Context(), &openapi3filter.ResponseValidationInput{RequestValidationInput: request,
-		Status: answer.StatusCode, Header: answer.Header, Body: io.NopCloser(bytes.NewReader(body)), Options: request.Options})
+		Status: resp.StatusCode, Header: resp.Header, Body: io.NopCloser(bytes.NewReader(body)), Options: request.Options})
 	if err != nil {
-		t.Errorf("%s %s returned a %d response that violates the OpenAPI document: %v", r.Method, r.URL.Path, answer.StatusCode, err)
+		t.Errorf("%s %s returned a %d response that violates the OpenAPI document: %v", r.Method, r.URL.Path, resp.StatusCode, err)
 	}
 }

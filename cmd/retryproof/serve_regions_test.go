@@ -24,12 +24,12 @@ func TestRegions_RetryInOtherRegionChargesOnce(t *testing.T) {
 	r2.wantCharges(0)
 	r2.eventually("/phone/screen?to=u1", "30.00")   // phone requests are forwarded too
 	r2.eventually("/merchants/m1/balance", "15000") // and so are merchant requests
-	answer, err := http.Get(r2.url + "/currencies")
+	resp, err := http.Get(r2.url + "/currencies")
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer func() { _ = answer.Body.Close() }()
-	if got := answer.Header.Get(region.HeaderRegion); got != "R2" {
+	defer func() { _ = resp.Body.Close() }()
+	if got := resp.Header.Get(region.HeaderRegion); got != "R2" {
 		t.Errorf("a request without a buyer: got the Region %q, want R2", got)
 	}
 	r2.stop()

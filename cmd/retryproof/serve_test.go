@@ -28,21 +28,21 @@ type served struct {
 	ready  string
 	ctrlC  context.CancelFunc
 	ended  chan int
-	stderr *lockedText
+	stderr *syncBuffer
 }
 
-type lockedText struct {
+type syncBuffer struct {
 	mu   sync.Mutex
 	text bytes.Buffer
 }
 
-func (l *lockedText) Write(b []byte) (int, error) {
+func (l *syncBuffer) Write(b []byte) (int, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.text.Write(b)
 }
 
-func (l *lockedText) String() string {
+func (l *syncBuffer) String() string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.text.String()
@@ -55,7 +55,7 @@ func startServe(t *testing.T, data string, args ...string) *served {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
 	stdout, in := io.Pipe()
-	s := &served{t: t, ctrlC: cancel, ended: make(chan int, 1), stderr: &lockedText{}}
+	s := &served{t: t, ctrlC: cancel, ended: make(chan int, 1), stderr: &syncBuffer{}}
 	go func() {
 		s.ended <- run(ctx, append([]string{"serve", "--listen", "127.0.0.1:0", "--data", data}, args...), in, s.stderr)
 		close(s.ended)
@@ -114,7 +114,7 @@ func (s *served) do(method, path, token, key, body string) reply {
 	if err != nil {
 		s.t.Fatal(err)
 	}
-	asDescribed(s.t, s.url, r, body, resp, text)
+	validateOpenAPI(s.t, s.url, r, body, resp, text)
 	return reply{resp.StatusCode, resp.Header.Get("Idempotency-Replayed") == "true", string(text)}
 }
 

@@ -23,7 +23,7 @@ func TestKill9_TotalsFromLogicalDecoding(t *testing.T) {
 func TestDecoding_SurvivesModeChangesAndLostSlot(t *testing.T) {
 	t.Parallel()
 	data, database := t.TempDir(), clitest.FreshDatabase(t)
-	db, err := open.Store(t.Context(), database, payments.Tables(), open.MigrateLacking)
+	db, err := open.Store(t.Context(), database, payments.Tables(), open.MigrateSchema)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -37,7 +37,7 @@ func TestDecoding_SurvivesModeChangesAndLostSlot(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	for _, life := range []struct {
+	for _, process := range []struct {
 		totals   string
 		slotLost bool
 		warning  string
@@ -50,29 +50,29 @@ func TestDecoding_SurvivesModeChangesAndLostSlot(t *testing.T) {
 		{"decoding", false, ""},
 	} {
 		post() // while the server is down
-		if life.slotLost {
+		if process.slotLost {
 			clitest.SQL(t, database, "SELECT pg_terminate_backend(active_pid, 60000), pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE database = current_database()")
 		}
-		s := startServe(t, data, "--store", database, "--totals", life.totals)
+		s := startServe(t, data, "--store", database, "--totals", process.totals)
 		counted := func() { s.eventually("/merchants/m2/totals", fmt.Sprintf(`"total":%d,"count":%d}`, 5*posted, posted)) }
 		counted()
 		post()
 		counted()
 		s.eventually("/metrics", "\nretryproof_totals_lag_seconds 0\n")
-		if life.totals == "decoding" {
+		if process.totals == "decoding" {
 			s.eventually("/metrics", "\nretryproof_totals_slot_bytes ")
 		}
 		counted()
 		s.stop()
-		if got := s.stderr.String(); !strings.Contains(got, life.warning) || life.warning == "" && strings.Contains(got, "slot") {
-			t.Errorf("%+v: got the log %s", life, got)
+		if got := s.stderr.String(); !strings.Contains(got, process.warning) || process.warning == "" && strings.Contains(got, "slot") {
+			t.Errorf("%+v: got the log %s", process, got)
 		}
 	}
 }
 
 func TestDecoding_StartupNamesMissingPrerequisites(t *testing.T) {
 	t.Parallel()
-	refusedStart(t, "--store postgres://", "--data", t.TempDir(), "--totals", "decoding")
+	wantStartError(t, "--store postgres://", "--data", t.TempDir(), "--totals", "decoding")
 	database := clitest.FreshDatabase(t)
 	reader, err := url.Parse(database)
 	if err != nil {
@@ -83,7 +83,7 @@ func TestDecoding_StartupNamesMissingPrerequisites(t *testing.T) {
 	clitest.SQL(t, database, "CREATE ROLE "+role+" LOGIN PASSWORD 'hunter2'")
 	t.Cleanup(func() { clitest.SQL(t, database, "DROP ROLE "+role) })
 	data, flags := t.TempDir(), []string{"--store", database, "--totals", "decoding", "--decoding-url", reader.String()}
-	for _, c := range []struct{ hint, mend string }{
+	for _, c := range []struct{ hint, fix string }{
 		{"CREATE PUBLICATION", "CREATE PUBLICATION retryproof FOR TABLE retryproof.ledger_changes WITH (publish = 'insert')"},
 		{"REPLICATION", "ALTER ROLE " + role + " REPLICATION"},
 	} {
@@ -91,7 +91,7 @@ func TestDecoding_StartupNamesMissingPrerequisites(t *testing.T) {
 		if code != exitFailure || !strings.Contains(stderr, c.hint) || strings.Contains(stderr, "hunter2") {
 			t.Errorf("got %d, %q, want 1 and %q", code, stderr, c.hint)
 		}
-		clitest.SQL(t, database, c.mend)
+		clitest.SQL(t, database, c.fix)
 	}
 	s := startServe(t, data, flags...)
 	s.pay("key-1", 3000)
@@ -102,7 +102,7 @@ func TestDecoding_StartupNamesMissingPrerequisites(t *testing.T) {
 func TestDecoding_RejectsOtherDatabase(t *testing.T) {
 	t.Parallel()
 	data, ours, other := t.TempDir(), clitest.FreshDatabase(t), clitest.FreshDatabase(t)
-	db, err := open.Store(t.Context(), ours, payments.Tables(), open.MigrateLacking)
+	db, err := open.Store(t.Context(), ours, payments.Tables(), open.MigrateSchema)
 	if err != nil {
 		t.Fatal(err)
 	}

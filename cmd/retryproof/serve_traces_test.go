@@ -67,11 +67,11 @@ func TestTraces_OneTraceAcrossRestart(t *testing.T) {
 	r.Header.Set("Authorization", "Bearer demo-u1")
 	r.Header.Set("Idempotency-Key", "tap-1")
 	r.Header.Set("Traceparent", "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01")
-	answer, err := http.DefaultClient.Do(r)
+	resp, err := http.DefaultClient.Do(r)
 	if err != nil {
 		t.Fatal(err)
 	}
-	_ = answer.Body.Close()
+	_ = resp.Body.Close()
 	s.stop()
 	s = startServe(t, data) // injected faults do not survive a restart
 	s.eventually("/phone/screen?to=u1", `"shown":1`)

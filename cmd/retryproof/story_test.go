@@ -134,15 +134,15 @@ func TestStory_ServedInDemo(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		answer, err := http.DefaultClient.Do(r)
+		resp, err := http.DefaultClient.Do(r)
 		if err != nil {
 			t.Fatal(err)
 		}
-		body, err := io.ReadAll(answer.Body)
-		if _ = answer.Body.Close(); err != nil {
+		body, err := io.ReadAll(resp.Body)
+		if _ = resp.Body.Close(); err != nil {
 			t.Fatal(err)
 		}
-		if got := answer.Header.Get("Content-Type"); got != want {
+		if got := resp.Header.Get("Content-Type"); got != want {
 			t.Errorf("%s: got %s, want %s", path, got, want)
 		}
 		if path != "/story/branches" {

@@ -160,33 +160,33 @@ func (c Config) withDefaults() Config {
 	s.Margin = cmp.Or(s.Margin, time.Second)
 	s.ResponseTTL = cmp.Or(s.ResponseTTL, 24*time.Hour)
 	s.Guard = cmp.Or(s.Guard, "durable")
-	if p := own(&c.PSP); p != nil {
+	if p := clone(&c.PSP); p != nil {
 		p.CutOff = cmp.Or(p.CutOff, "timeout")
 		p.KeyWindow = cmp.Or(p.KeyWindow, 24*time.Hour)
 		p.WindowMargin = cmp.Or(p.WindowMargin, time.Hour)
 	}
-	if r := own(&c.Resolver); r != nil {
+	if r := clone(&c.Resolver); r != nil {
 		r.Lease = cmp.Or(r.Lease, 15*time.Second)
 		r.Rate = cmp.Or(r.Rate, 5)
 	}
-	if r := own(&c.Relay); r != nil {
+	if r := clone(&c.Relay); r != nil {
 		r.Lease = cmp.Or(r.Lease, 15*time.Second)
 		r.SendTimeout = cmp.Or(r.SendTimeout, min(5*time.Second, r.Lease/3))
 	}
-	if q := own(&c.Queue); q != nil {
+	if q := clone(&c.Queue); q != nil {
 		q.Visibility = cmp.Or(q.Visibility, 30*time.Second)
 	}
-	if i := own(&c.Inbox); i != nil {
+	if i := clone(&c.Inbox); i != nil {
 		i.Retention = cmp.Or(i.Retention, 30*24*time.Hour)
 	}
-	if k := own(&c.Cache); k != nil {
+	if k := clone(&c.Cache); k != nil {
 		k.Holds = cmp.Or(k.Holds, "dedup")
 	}
 	return c
 }
 
-// own replaces *p with a pointer to a copy and returns it.
-func own[T any](p **T) *T {
+// clone replaces *p with a pointer to a copy and returns it.
+func clone[T any](p **T) *T {
 	if *p != nil {
 		*p = new(**p)
 	}

@@ -22,6 +22,6 @@ func Example() {
 		fmt.Println(f.Severity, f.Code, "|", f.Formula, "|", f.Numbers)
 	}
 	// Output:
-	// error formula-1 | server.guard_memory ≥ client.retry_horizon | 1h < 2h
-	// error formula-2 | server.deadline + server.wait_before_stamp < client.timeout | 5s + 11.98s = 16.98s ≥ 10s
+	// error retry-horizon | server.guard_memory ≥ client.retry_horizon | 1h < 2h
+	// error client-timeout | server.deadline + server.wait_before_stamp < client.timeout | 5s + 11.98s = 16.98s ≥ 10s
 }

@@ -17,22 +17,22 @@ import (
 type Severity string
 
 const (
-	// Refuse means that an operation can be duplicated or lost.
-	Refuse Severity = "error"
+	// Error means that an operation can be duplicated or lost.
+	Error Severity = "error"
 	// Warn means wasted time or work, spurious alerts, or a rule that could not be checked.
 	Warn Severity = "warn"
 )
 
 // Stable rule codes. Each comment states the condition that the rule requires or reports.
 const (
-	CodeFormula1        = "formula-1"         // guard retention ≥ retry horizon
+	CodeRetryHorizon    = "retry-horizon"     // guard retention ≥ retry horizon
 	CodeGuardMemory     = "guard-memory"      // the key is still retained when the last retry starts
-	CodeFormula2        = "formula-2"         // deadline + wait before the timestamp < client timeout
+	CodeClientTimeout   = "client-timeout"    // deadline + wait before the timestamp < client timeout
 	CodeNotStated       = "not-stated"        // a required value is missing
 	CodeInvalid         = "invalid"           // a value is out of range
 	CodeLease           = "lease"             // the lease covers the deadline
 	CodeClockMargin     = "clock-margin"      // the margin covers the clock skew
-	CodeAnswerTTL       = "answer-ttl"        // a stored response outlives its request's lease
+	CodeResponseTTL     = "response-ttl"      // a stored response outlives its request's lease
 	CodeShedding        = "shedding"          // shedding comes before the deadline
 	CodeBalancerTimeout = "balancer-timeout"  // the balancer waits for the deadline
 	CodePSPTimeout      = "psp-timeout"       // provider calls end within the lease
@@ -64,8 +64,8 @@ type Finding struct {
 	// Severity is [Error] or [Warn].
 	Severity Severity `json:"severity"`
 	Result
-	// Harm describes the consequence and, where possible, the fix.
-	Harm string `json:"harm"`
+	// Impact describes the consequence and, where possible, the fix.
+	Impact string `json:"harm"`
 	// Page is the URL of the rule's documentation.
 	Page string `json:"page"`
 }
@@ -77,24 +77,24 @@ func Page(code string) string {
 
 // Error formats the finding on one line.
 func (f Finding) Error() string {
-	return fmt.Sprintf("%s: %s fails: %s: %s", f.Code, f.Formula, f.Numbers, f.Harm)
+	return fmt.Sprintf("%s: %s fails: %s: %s", f.Code, f.Formula, f.Numbers, f.Impact)
 }
 
 // Report is the result of checking a [Config].
 type Report struct {
 	// Findings are ordered from the client to the consumer.
 	Findings []Finding `json:"findings"`
-	// Held lists the rules that passed.
-	Held []Result `json:"held"`
+	// Passed lists the rules that passed.
+	Passed []Result `json:"held"`
 	// NotDescribed lists the sections that were omitted and therefore not checked.
 	NotDescribed []string `json:"not_described"`
 }
 
-// Refused returns the findings with severity [Error].
-func (r Report) Refused() []Finding {
+// Errors returns the findings with severity [Error].
+func (r Report) Errors() []Finding {
 	var out []Finding
 	for _, f := range r.Findings {
-		if f.Severity == Refuse {
+		if f.Severity == Error {
 			out = append(out, f)
 		}
 	}
@@ -105,7 +105,7 @@ func (r Report) Refused() []Finding {
 // warnings too.
 func (c Config) Validate() error {
 	var errs []error
-	for _, f := range c.Report().Refused() {
+	for _, f := range c.Report().Errors() {
 		errs = append(errs, f)
 	}
 	return errors.Join(errs...)
@@ -113,7 +113,7 @@ func (c Config) Validate() error {
 
 // Report evaluates all rules. If any value is invalid, only the invalid values are reported.
 func (c Config) Report() Report {
-	b := &builder{report: Report{Findings: []Finding{}, Held: []Result{}, NotDescribed: []string{}}}
+	b := &builder{report: Report{Findings: []Finding{}, Passed: []Result{}, NotDescribed: []string{}}}
 	for hop, section := range reflect.ValueOf(c).Fields() {
 		if section = reflect.Indirect(section); section.IsValid() {
 			b.invalid(hop.Tag.Get("json"), section)
@@ -126,7 +126,7 @@ func (c Config) Report() Report {
 		return b.report
 	}
 	b.c = c.withDefaults()
-	b.memory()
+	b.retention()
 	b.arrival()
 	b.server()
 	b.psp()
@@ -141,37 +141,37 @@ type builder struct {
 	report Report
 }
 
-func (b *builder) find(s Severity, code, formula, numbers, harm string) {
-	b.report.Findings = append(b.report.Findings, Finding{s, Result{code, formula, numbers}, harm, Page(code)})
+func (b *builder) find(s Severity, code, formula, numbers, impact string) {
+	b.report.Findings = append(b.report.Findings, Finding{s, Result{code, formula, numbers}, impact, Page(code)})
 }
 
 // invalid reports the out-of-range values in one section.
 func (b *builder) invalid(hop string, section reflect.Value) {
-	const harm = "the value is out of range"
+	const impact = "the value is out of range"
 	for f, v := range section.Fields() {
-		member, enum := hop+"."+f.Tag.Get("json"), f.Tag.Get("enum")
+		field, enum := hop+"."+f.Tag.Get("json"), f.Tag.Get("enum")
 		switch {
 		case v.Kind() == reflect.String && v.String() != "" && !slices.Contains(strings.Split(enum, ","), v.String()):
-			b.find(Refuse, CodeInvalid, member+" is one of "+enum, strconv.Quote(v.String()), harm)
+			b.find(Error, CodeInvalid, field+" is one of "+enum, strconv.Quote(v.String()), impact)
 		case v.Type() == reflect.TypeFor[time.Duration]() && v.Int() < 0:
-			b.find(Refuse, CodeInvalid, member+" > 0", time.Duration(v.Int()).String(), harm)
+			b.find(Error, CodeInvalid, field+" > 0", time.Duration(v.Int()).String(), impact)
 		case v.Kind() == reflect.Float64 && !(v.Float() >= 0 && v.Float() <= math.MaxFloat64):
-			b.find(Refuse, CodeInvalid, member+" > 0", decimal(v.Float()), harm)
+			b.find(Error, CodeInvalid, field+" > 0", decimal(v.Float()), impact)
 		}
 	}
 }
 
 // term is one setting in a formula.
 type term struct {
-	member string
-	value  time.Duration
+	field string
+	value time.Duration
 }
 
 // side is a sum of terms on one side of a comparison.
 type side []term
 
-func (s side) words() string {
-	return s.join(func(t term) string { return t.member })
+func (s side) expression() string {
+	return s.join(func(t term) string { return t.field })
 }
 
 // numbers formats the values, such as "5s + 20ms = 5.02s".
@@ -215,7 +215,7 @@ type formula struct {
 	left     side
 	op       string // one of ≥ > <
 	right    side
-	harm     string
+	impact   string
 	// fails, if set, replaces the comparison with the check that package deadline applies.
 	fails func() bool
 }
@@ -235,22 +235,22 @@ func (f formula) holds() bool {
 	return f.left.sum() < f.right.sum()
 }
 
-// judge evaluates f and records the result.
-func (b *builder) judge(f formula) {
-	words := f.left.words() + " " + f.op + " " + f.right.words()
+// evaluate evaluates f and records the result.
+func (b *builder) evaluate(f formula) {
+	expression := f.left.expression() + " " + f.op + " " + f.right.expression()
 	var missing []string
 	for _, t := range slices.Concat(f.left, f.right) {
 		if t.value == 0 {
-			missing = append(missing, t.member)
+			missing = append(missing, t.field)
 		}
 	}
 	switch {
 	case len(missing) > 0:
-		b.find(Warn, CodeNotStated, words, strings.Join(missing, " and ")+" not stated", f.code+" was not checked")
+		b.find(Warn, CodeNotStated, expression, strings.Join(missing, " and ")+" not stated", f.code+" was not checked")
 	case f.holds():
-		b.report.Held = append(b.report.Held, Result{f.code, words, f.left.numbers() + " " + f.op + " " + f.right.numbers()})
+		b.report.Passed = append(b.report.Passed, Result{f.code, expression, f.left.numbers() + " " + f.op + " " + f.right.numbers()})
 	default:
-		b.find(f.severity, f.code, words, f.left.numbers()+" "+failing[f.op]+" "+f.right.numbers(), f.harm)
+		b.find(f.severity, f.code, expression, f.left.numbers()+" "+failing[f.op]+" "+f.right.numbers(), f.impact)
 	}
 }
 

@@ -28,15 +28,15 @@ import (
 type options struct {
 	binary, store, queue, data, listen, crash string
 	// servers accept payments; emulators is the server that records charges and notifications.
-	servers []string
-	outside string
+	servers   []string
+	emulators string
 	// lossless requires every acknowledged payment to survive.
 	lossless                      bool
 	kills, buyers                 int
 	minLife, maxLife, think, heal time.Duration
 	seed                          uint64
-	// more holds extra flags for serve.
-	more []string
+	// extra holds extra flags for serve.
+	extra []string
 }
 
 func main() {
@@ -49,7 +49,7 @@ func main() {
 		o.servers = strings.Split(list, ",")
 		return nil
 	})
-	flag.StringVar(&o.outside, "outside", "", "address of the server that hosts the provider emulators for --servers")
+	flag.StringVar(&o.emulators, "outside", "", "address of the server that hosts the provider emulators for --servers")
 	flag.BoolVar(&o.lossless, "lossless", false, "fail when --crash loses a payment that was acknowledged")
 	flag.StringVar(&o.data, "data", "", "data directory for serve (default: a temporary directory)")
 	flag.StringVar(&o.listen, "listen", "127.0.0.1:18080", "address to serve on")
@@ -61,10 +61,10 @@ func main() {
 	flag.DurationVar(&o.heal, "heal", 3*time.Minute, "time allowed for recovery after the last kill")
 	flag.Uint64Var(&o.seed, "seed", uint64(time.Now().UnixNano()), "random seed for kill times and orders")
 	flag.Parse()
-	o.more = flag.Args()
+	o.extra = flag.Args()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
 	defer stop()
-	if o.binary == "" || (len(o.servers) > 0) != (o.outside != "") || o.outside != "" && o.crash == "" || o.kills < 0 || o.buyers < 1 || o.maxLife < o.minLife {
+	if o.binary == "" || (len(o.servers) > 0) != (o.emulators != "") || o.emulators != "" && o.crash == "" || o.kills < 0 || o.buyers < 1 || o.maxLife < o.minLife {
 		fmt.Fprintln(os.Stderr, "kill9: --binary is required; --servers requires --outside and --crash; limits: --kills ≥ 0, --buyers ≥ 1, --min-life ≤ --max-life")
 		os.Exit(2)
 	}
@@ -85,29 +85,29 @@ func run(ctx context.Context, o options) error {
 	}
 	fmt.Printf("kill9: seed %d, %d kills, %d buyers, store %q, queue %q\n", o.seed, o.kills, o.buyers, o.store, o.queue)
 	server := &server{options: o}
-	regions := o.outside != ""
+	regions := o.emulators != ""
 	if !regions {
-		o.servers, o.outside = []string{o.listen}, o.listen
+		o.servers, o.emulators = []string{o.listen}, o.listen
 		if err := server.start(ctx); err != nil {
 			return err
 		}
 		defer server.kill()
 	}
 	began := time.Now()
-	crowd, err := newCrowd(o)
+	buyerPool, err := newBuyerPool(o)
 	if err != nil {
 		return err
 	}
-	crowd.start(ctx)
+	buyerPool.start(ctx)
 	moments := rand.New(rand.NewPCG(o.seed, 1))
 	for i := range o.kills {
 		life := o.minLife + time.Duration(moments.Int64N(int64(o.maxLife-o.minLife)+1))
 		if err := pause(ctx, life); err != nil {
 			return err
 		}
-		fmt.Printf("kill9: kill %d after %v; %d payments acknowledged so far\n", i+1, life.Round(time.Millisecond), crowd.answered())
+		fmt.Printf("kill9: kill %d after %v; %d payments acknowledged so far\n", i+1, life.Round(time.Millisecond), buyerPool.acknowledged())
 		if regions || o.crash != "" && i%2 == 1 {
-			if err := crowd.nearest.lose(ctx, o); err != nil {
+			if err := buyerPool.failover.crash(ctx, o); err != nil {
 				return err
 			}
 			continue
@@ -120,15 +120,15 @@ func run(ctx context.Context, o options) error {
 	if err := pause(ctx, o.maxLife); err != nil {
 		return err
 	}
-	if err := crowd.finish(o.heal); err != nil {
+	if err := buyerPool.finish(o.heal); err != nil {
 		return err
 	}
 	if regions {
-		if err := crowd.tapAgain(ctx, began); err != nil {
+		if err := buyerPool.retryLost(ctx, began); err != nil {
 			return err
 		}
 	}
-	return settle(ctx, o, crowd)
+	return verify(ctx, o, buyerPool)
 }
 
 var pause = clock.System().Sleep

@@ -14,8 +14,8 @@ import (
 	"github.com/retryproof/retryproof/payments"
 )
 
-// nearest is a transport that switches to the next server after an error or a 503.
-type nearest struct {
+// failover is a transport that switches to the next server after an error or a 503.
+type failover struct {
 	http.RoundTripper
 	servers []string
 
@@ -29,30 +29,30 @@ type nearest struct {
 }
 
 // RoundTrip implements http.RoundTripper.
-func (n *nearest) RoundTrip(r *http.Request) (*http.Response, error) {
+func (n *failover) RoundTrip(r *http.Request) (*http.Response, error) {
 	n.mu.Lock()
 	at := n.at
 	n.mu.Unlock()
 	r = r.Clone(r.Context())
 	r.URL.Host = n.servers[at]
-	answer, err := n.RoundTripper.RoundTrip(r)
+	resp, err := n.RoundTripper.RoundTrip(r)
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	switch {
-	case err != nil || answer.StatusCode == http.StatusServiceUnavailable:
+	case err != nil || resp.StatusCode == http.StatusServiceUnavailable:
 		if n.at == at {
 			n.at = (at + 1) % len(n.servers)
 		}
-	case answer.StatusCode == http.StatusCreated:
+	case resp.StatusCode == http.StatusCreated:
 		if n.paid = at; at != n.dead && n.accepted == 0 {
 			n.accepted = time.Since(n.lost)
 		}
 	}
-	return answer, err
+	return resp, err
 }
 
-// lose runs the --crash command and reports the failover time.
-func (n *nearest) lose(ctx context.Context, o options) error {
+// crash runs the --crash command and reports the failover time.
+func (n *failover) crash(ctx context.Context, o options) error {
 	n.mu.Lock()
 	n.dead, n.lost, n.accepted = n.paid, time.Now(), 0
 	n.mu.Unlock()
@@ -69,19 +69,19 @@ func (n *nearest) lose(ctx context.Context, o options) error {
 }
 
 // operate runs an operator subcommand over all payments made since began.
-func (c *crowd) operate(ctx context.Context, began time.Time, command ...string) ([]byte, error) {
-	c.nearest.mu.Lock()
-	api := "http://" + c.nearest.servers[c.nearest.paid]
-	c.nearest.mu.Unlock()
+func (c *buyerPool) operate(ctx context.Context, began time.Time, command ...string) ([]byte, error) {
+	c.failover.mu.Lock()
+	api := "http://" + c.failover.servers[c.failover.paid]
+	c.failover.mu.Unlock()
 	args := append([]string{"operator", "--api", api}, command...)
 	args = append(args, "--from", began.Add(-time.Minute).UTC().Format(time.RFC3339), "--to", time.Now().Add(time.Minute).UTC().Format(time.RFC3339))
 	return exec.CommandContext(ctx, c.binary, args...).Output()
 }
 
-// tapAgain uses reconciliation to find charges whose payments were lost in a failover, and retries
+// retryLost uses reconciliation to find charges whose payments were lost in a failover, and retries
 // them with the same keys. The queue may drop their events as duplicates, so it finishes with a
 // replay.
-func (c *crowd) tapAgain(ctx context.Context, began time.Time) error {
+func (c *buyerPool) retryLost(ctx context.Context, began time.Time) error {
 	text, err := c.operate(ctx, began, "reconcile", "--format", "json", "--settle")
 	var exit *exec.ExitError
 	if err != nil && !errors.As(err, &exit) {

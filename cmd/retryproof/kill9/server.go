@@ -29,7 +29,7 @@ func (s *server) start(ctx context.Context) error {
 	if s.queue != "" {
 		args = append(args, "--queue", s.queue)
 	}
-	s.process = exec.Command(s.binary, append(args, s.more...)...)
+	s.process = exec.Command(s.binary, append(args, s.extra...)...)
 	s.process.Stderr = os.Stderr
 	if err := s.process.Start(); err != nil {
 		return err
@@ -72,13 +72,13 @@ func getJSON(ctx context.Context, url string, into any) error {
 		return err
 	}
 	r.Header.Set("Authorization", "Bearer demo-operator")
-	answer, err := http.DefaultClient.Do(r)
+	resp, err := http.DefaultClient.Do(r)
 	if err != nil {
 		return err
 	}
-	defer func() { _ = answer.Body.Close() }()
-	if answer.StatusCode != http.StatusOK {
-		return fmt.Errorf("GET %s: %s", url, answer.Status)
+	defer func() { _ = resp.Body.Close() }()
+	if resp.StatusCode != http.StatusOK {
+		return fmt.Errorf("GET %s: %s", url, resp.Status)
 	}
-	return json.NewDecoder(answer.Body).Decode(into)
+	return json.NewDecoder(resp.Body).Decode(into)
 }

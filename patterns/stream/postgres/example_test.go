@@ -49,7 +49,7 @@ func totals() stream.Program[payments.Total, postgres.Row] {
 	}
 }
 
-// The totals go into the database of serve --totals elsewhere, which shows them. First, once:
+// The totals go into the database of serve --totals external, which shows them. First, once:
 // CREATE PUBLICATION totals FOR TABLE retryproof.postings WITH (publish = 'insert').
 func ExampleSource() {
 	config := postgres.Config{URL: "postgres://replicator@db/shop", Publication: "totals", Slot: "totals"}

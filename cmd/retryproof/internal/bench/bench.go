@@ -63,7 +63,7 @@ func (c *Command) Run(ctx context.Context, out cli.Output) error {
 	}
 	defer func() { _ = os.RemoveAll(dir) }()
 	c.Store = cmp.Or(c.Store, "sqlite:"+filepath.Join(dir, "bench.db"))
-	store, err := open.Store(ctx, c.Store, tables, open.MigrateLacking)
+	store, err := open.Store(ctx, c.Store, tables, open.MigrateSchema)
 	if err != nil {
 		return err
 	}
@@ -73,12 +73,12 @@ func (c *Command) Run(ctx context.Context, out cli.Output) error {
 
 // system runs one of the library or payment service benchmarks.
 func (c *Command) system(ctx context.Context, out cli.Output, store open.OpenedStore) (err error) {
-	another := store // models a second process, which shares no cache with the first
+	second := store // models a second process, which shares no cache with the first
 	if store.Kind == "postgres" {
-		if another, err = open.Store(ctx, c.Store, payments.Tables(), open.RefuseLacking); err != nil {
+		if second, err = open.Store(ctx, c.Store, payments.Tables(), open.RequireSchema); err != nil {
 			return err
 		}
-		defer func() { _ = another.Close() }()
+		defer func() { _ = second.Close() }()
 	}
 	var q open.OpenedQueue
 	if c.Queue != "" {
@@ -87,7 +87,7 @@ func (c *Command) system(ctx context.Context, out cli.Output, store open.OpenedS
 		}
 		defer func() { _ = q.Close() }()
 	}
-	rig, err := newBenchRig(store, another, q.Queue)
+	rig, err := newBenchRig(store, second, q.Queue)
 	if err != nil {
 		return err
 	}

@@ -21,10 +21,10 @@ import (
 )
 
 // operation performs one benchmark step and returns the number of units processed. It returns
-// errRanDry to end the measurement early without failing it.
+// errNoWork to end the measurement early without failing it.
 type operation func(ctx context.Context, client, n int) (int, error)
 
-var errRanDry = errors.New("bench: no work left")
+var errNoWork = errors.New("bench: no work left")
 
 // one adapts a function that processes exactly one unit.
 func one(f func(ctx context.Context, client, n int) error) operation {
@@ -56,7 +56,7 @@ func measure(ctx context.Context, cpu cpuClock, clients int, d time.Duration, op
 				did, err := op(ctx, client, n)
 				times[client] = append(times[client], time.Since(start))
 				done.Add(int64(did))
-				if errors.Is(err, errRanDry) {
+				if errors.Is(err, errNoWork) {
 					break
 				}
 				if err := cmp.Or(err, ctx.Err()); err != nil {

@@ -28,7 +28,7 @@ type proxyResult struct {
 
 // proxy measures the pass-through route, then the protected one.
 func (c *Command) proxy(ctx context.Context, out cli.Output, store open.OpenedStore) error {
-	service, stopService, err := serveHere(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	service, stopService, err := serveLocal(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		_, _ = io.Copy(io.Discard, r.Body)
 		w.WriteHeader(http.StatusCreated)
 		_, _ = io.WriteString(w, `{"id":1}`)
@@ -38,11 +38,11 @@ func (c *Command) proxy(ctx context.Context, out cli.Output, store open.OpenedSt
 	}
 	defer stopService()
 	handler, err := (&proxy.RunCommand{Upstream: service, Route: []string{"POST /keyed"}, Caller: []string{"Authorization"},
-		KeyHeader: "Idempotency-Key", Deadline: 30 * time.Second, Margin: time.Second, AnswerTTL: time.Hour}).Handler(store.DB, slog.Default())
+		KeyHeader: "Idempotency-Key", Deadline: 30 * time.Second, Margin: time.Second, ResponseTTL: time.Hour}).Handler(store.DB, slog.Default())
 	if err != nil {
 		return err
 	}
-	front, stopFront, err := serveHere(handler)
+	front, stopFront, err := serveLocal(handler)
 	if err != nil {
 		return err
 	}
@@ -51,8 +51,8 @@ func (c *Command) proxy(ctx context.Context, out cli.Output, store open.OpenedSt
 	run := entropy.Token(entropy.System())
 	result, cpu := proxyResult{Store: store.Kind, Clients: c.Clients}, openCPUClock(ctx, c.Store)
 	through := func(path string) (speed, error) {
-		return measure(ctx, cpu, c.Clients, c.Duration, one(func(ctx context.Context, who, n int) error {
-			return postOnce(ctx, client, front+path, fmt.Sprintf("%s-%d-%d", run, who, n))
+		return measure(ctx, cpu, c.Clients, c.Duration, one(func(ctx context.Context, worker, n int) error {
+			return postOnce(ctx, client, front+path, fmt.Sprintf("%s-%d-%d", run, worker, n))
 		}))
 	}
 	if result.Plain, err = through("/plain"); err != nil {
@@ -71,8 +71,8 @@ func (c *Command) proxy(ctx context.Context, out cli.Output, store open.OpenedSt
 	return err
 }
 
-// serveHere serves handler on a free loopback port.
-func serveHere(handler http.Handler) (address string, stop func(), err error) {
+// serveLocal serves handler on a free loopback port.
+func serveLocal(handler http.Handler) (address string, stop func(), err error) {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		return "", nil, err
@@ -89,13 +89,13 @@ func postOnce(ctx context.Context, client *http.Client, url, key string) error {
 		return err
 	}
 	r.Header.Set("Idempotency-Key", key)
-	answer, err := client.Do(r)
+	resp, err := client.Do(r)
 	if err != nil {
 		return err
 	}
-	_, err = io.Copy(io.Discard, answer.Body)
-	if answer.StatusCode != http.StatusCreated {
-		err = fmt.Errorf("bench: request returned %s", answer.Status)
+	_, err = io.Copy(io.Discard, resp.Body)
+	if resp.StatusCode != http.StatusCreated {
+		err = fmt.Errorf("bench: request returned %s", resp.Status)
 	}
-	return cmp.Or(err, answer.Body.Close())
+	return cmp.Or(err, resp.Body.Close())
 }

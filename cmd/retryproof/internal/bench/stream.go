@@ -29,32 +29,32 @@ type streamResult struct {
 
 // restoreResult is the time taken to restart after a crash.
 type restoreResult struct {
-	// Ever is the total number of results. Since counts those written after the checkpoint.
-	Ever  int     `json:"results"`
+	// Total is the total number of results. Since counts those written after the checkpoint.
+	Total int     `json:"results"`
 	Since int     `json:"written_since_checkpoint"`
 	MS    float64 `json:"ms"`
 }
 
-// flood is a stream source of synthetic payments. A limit of 0 means unlimited.
-type flood struct {
+// syntheticSource is a stream source of synthetic payments. A limit of 0 means unlimited.
+type syntheticSource struct {
 	n, limit, merchants int
 	start               time.Time
-	// apart is the interval between event timestamps.
-	apart time.Duration
+	// interval is the interval between event timestamps.
+	interval time.Duration
 }
 
-func (f *flood) Seek(_ context.Context, at stream.Position) error {
+func (f *syntheticSource) Seek(_ context.Context, at stream.Position) error {
 	f.n, _ = strconv.Atoi(string(at))
 	return nil
 }
 
-func (f *flood) Read(_ context.Context, limit int) ([]stream.Event[payments.Movement], stream.Position, error) {
+func (f *syntheticSource) Read(_ context.Context, limit int) ([]stream.Event[payments.Movement], stream.Position, error) {
 	if f.limit > 0 {
 		limit = max(0, min(limit, f.limit-f.n))
 	}
 	out := make([]stream.Event[payments.Movement], limit)
 	for i := range out {
-		at, ref := f.start.Add(time.Duration(f.n)*f.apart), "pay_"+strconv.Itoa(f.n)+":SUCCEEDED"
+		at, ref := f.start.Add(time.Duration(f.n)*f.interval), "pay_"+strconv.Itoa(f.n)+":SUCCEEDED"
 		account := payments.MerchantAccount(strconv.Itoa(f.n % f.merchants))
 		out[i] = stream.Event[payments.Movement]{ID: ref, At: at, Data: payments.Movement{Posting: ledger.Posting{Account: account, Currency: "USD", Amount: 3000, Ref: ref}, At: at}}
 		f.n++
@@ -62,9 +62,9 @@ func (f *flood) Read(_ context.Context, limit int) ([]stream.Event[payments.Move
 	return out, stream.Position(strconv.Itoa(f.n)), nil
 }
 
-func (*flood) Confirm(context.Context, stream.Position) error { return nil }
+func (*syntheticSource) Confirm(context.Context, stream.Position) error { return nil }
 
-func totalsJob(db store.DB, source *flood, name string, horizon, checkpoints time.Duration) (*stream.Job[payments.Total, payments.Movement], error) {
+func totalsJob(db store.DB, source *syntheticSource, name string, horizon, checkpoints time.Duration) (*stream.Job[payments.Total, payments.Movement], error) {
 	return stream.New(db, source, payments.TotalsProgram(func(string) *time.Location { return time.UTC }),
 		stream.Config{Job: name, Horizon: horizon, SingleProcess: true, Batch: 4000, CheckpointEvery: checkpoints, Lease: 2 * checkpoints})
 }
@@ -77,13 +77,13 @@ func (c *Command) stream(ctx context.Context, out cli.Output, opened open.Opened
 	if err := c.streamSpeed(ctx, opened.DB, &r); err != nil {
 		return err
 	}
-	for _, n := range []struct{ ever, since int }{{20_000, 100}, {200_000, 100}, {20_000, 1000}, {200_000, 1000}, {20_000, 10_000}, {200_000, 10_000}} {
-		fmt.Fprintf(out.Stderr, "measuring a restore: %d results, %d of them written since the checkpoint …\n", n.ever, n.since)
-		ms, err := restoreTime(ctx, opened.DB, n.ever, n.since)
+	for _, n := range []struct{ total, since int }{{20_000, 100}, {200_000, 100}, {20_000, 1000}, {200_000, 1000}, {20_000, 10_000}, {200_000, 10_000}} {
+		fmt.Fprintf(out.Stderr, "measuring a restore: %d results, %d of them written since the checkpoint …\n", n.total, n.since)
+		ms, err := restoreTime(ctx, opened.DB, n.total, n.since)
 		if err != nil {
 			return err
 		}
-		r.Restores = append(r.Restores, restoreResult{n.ever, n.since, ms})
+		r.Restores = append(r.Restores, restoreResult{n.total, n.since, ms})
 	}
 	if c.Format == "json" {
 		return out.JSON(r)
@@ -91,7 +91,7 @@ func (c *Command) stream(ctx context.Context, out cli.Output, opened open.Opened
 	fmt.Fprintf(out.Stdout, "totals on %s, one core: %.0f events per CPU second with %d deduplication IDs of %.0f bytes each; startup takes %.0f ms\n",
 		r.Store, r.PerSecond, r.OpenIDs, r.BytesOfID, r.LoadMS)
 	for _, m := range r.Restores {
-		fmt.Fprintf(out.Stdout, "restore: %7d results in total, %6d since the checkpoint: %6.1f ms\n", m.Ever, m.Since, m.MS)
+		fmt.Fprintf(out.Stdout, "restore: %7d results in total, %6d since the checkpoint: %6.1f ms\n", m.Total, m.Since, m.MS)
 	}
 	return nil
 }
@@ -100,7 +100,7 @@ func (c *Command) stream(ctx context.Context, out cli.Output, opened open.Opened
 const openIDs = 1_000_000
 
 func (c *Command) streamSpeed(ctx context.Context, db store.DB, r *streamResult) error {
-	source := &flood{merchants: 1000, start: time.Now().AddDate(0, -2, 0), apart: 2 * time.Hour / openIDs}
+	source := &syntheticSource{merchants: 1000, start: time.Now().AddDate(0, -2, 0), interval: 2 * time.Hour / openIDs}
 	job, err := totalsJob(db, source, "speed", 2*time.Hour, 2*time.Second)
 	if err != nil {
 		return err
@@ -135,10 +135,10 @@ func (c *Command) streamSpeed(ctx context.Context, db store.DB, r *streamResult)
 
 // restoreTime returns the startup time in milliseconds when results were written after the last
 // checkpoint.
-func restoreTime(ctx context.Context, db store.DB, ever, since int) (float64, error) {
-	name, horizon := fmt.Sprintf("restore-%d-%d", ever, since), time.Second // loading IDs is measured separately
+func restoreTime(ctx context.Context, db store.DB, total, since int) (float64, error) {
+	name, horizon := fmt.Sprintf("restore-%d-%d", total, since), time.Second // loading IDs is measured separately
 	// Keep all events on one day, so that the later ones update checkpointed results.
-	source := &flood{merchants: ever, limit: ever, start: time.Now().AddDate(0, -1, 0).Truncate(24 * time.Hour), apart: 100 * time.Millisecond}
+	source := &syntheticSource{merchants: total, limit: total, start: time.Now().AddDate(0, -1, 0).Truncate(24 * time.Hour), interval: 100 * time.Millisecond}
 	job, err := totalsJob(db, source, name, horizon, time.Hour)
 	if err != nil {
 		return 0, err
@@ -169,7 +169,7 @@ func restoreTime(ctx context.Context, db store.DB, ever, since int) (float64, er
 }
 
 // startTime returns the fastest of ten starts from one checkpoint, to filter out machine noise.
-func startTime(ctx context.Context, db store.DB, source *flood, name string, horizon time.Duration) (float64, error) {
+func startTime(ctx context.Context, db store.DB, source *syntheticSource, name string, horizon time.Duration) (float64, error) {
 	best := time.Hour
 	for range 10 {
 		job, err := totalsJob(db, source, name, horizon, time.Hour)

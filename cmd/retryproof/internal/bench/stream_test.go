@@ -19,7 +19,7 @@ func TestTotals_CorrectAfterCrashes(t *testing.T) {
 	} {
 		t.Run("store="+name, func(t *testing.T) {
 			t.Parallel()
-			countInLives(t, url(t), 3000, 1)
+			countWithRestarts(t, url(t), 3000, 1)
 		})
 	}
 }
@@ -28,13 +28,13 @@ func TestTotals_CorrectAfterCrashes(t *testing.T) {
 func TestTotals_CorrectAfterCrashesOnDynamoDB(t *testing.T) { //nolint:paralleltest // it sets the environment
 	t.Setenv("AWS_ACCESS_KEY_ID", "test")
 	t.Setenv("AWS_SECRET_ACCESS_KEY", "test")
-	countInLives(t, "dynamodb://eu-central-1/totals_"+entropy.Token(entropy.System())[:8]+"?partitions=1&endpoint="+testservice.DynamoDB(t), 100, 20)
+	countWithRestarts(t, "dynamodb://eu-central-1/totals_"+entropy.Token(entropy.System())[:8]+"?partitions=1&endpoint="+testservice.DynamoDB(t), 100, 20)
 }
 
-// countInLives processes the events with a series of jobs, each abandoned after a few steps.
-func countInLives(t *testing.T, url string, events, steps int) {
+// countWithRestarts processes the events with a series of jobs, each abandoned after a few steps.
+func countWithRestarts(t *testing.T, url string, events, steps int) {
 	t.Helper()
-	opened, err := open.Store(t.Context(), url, payments.Tables(), open.MigrateLacking)
+	opened, err := open.Store(t.Context(), url, payments.Tables(), open.MigrateSchema)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -50,16 +50,16 @@ func countInLives(t *testing.T, url string, events, steps int) {
 		}
 		return n
 	}
-	source := &flood{merchants: 150, limit: events, start: time.Now().Add(-time.Hour), apart: time.Millisecond}
-	for life := 0; life < 100 && count() != events; life++ {
+	source := &syntheticSource{merchants: 150, limit: events, start: time.Now().Add(-time.Hour), interval: time.Millisecond}
+	for restart := 0; restart < 100 && count() != events; restart++ {
 		job, err := totalsJob(opened.DB, source, "test", 2*time.Hour, 100*time.Millisecond)
 		if err != nil {
 			t.Fatal(err)
 		}
-		for range life%10 + steps {
+		for range restart%10 + steps {
 			_, err = job.RunOnce(t.Context()) // oversized transactions are retried in smaller batches
 		}
-		if life == 99 {
+		if restart == 99 {
 			t.Logf("the last error: %v", err)
 		}
 	}

@@ -34,12 +34,12 @@ type benchRig struct {
 	// queue is what relays send to.
 	queue outbox.Publisher
 	// engine runs effects without HTTP, another does so in what stands for a second process.
-	engine, another *effect.Engine
+	engine, second *effect.Engine
 	// run makes the keys of this run its own.
 	run string
 }
 
-func newBenchRig(store, another open.OpenedStore, q queue.Queue) (_ *benchRig, err error) {
+func newBenchRig(store, second open.OpenedStore, q queue.Queue) (_ *benchRig, err error) {
 	sink := outbox.Publisher(q)
 	if q == nil {
 		sink = acceptAll{}
@@ -58,7 +58,7 @@ func newBenchRig(store, another open.OpenedStore, q queue.Queue) (_ *benchRig, e
 	if b.engine, err = effect.New(effect.In(store.DB), effect.Config{}); err != nil {
 		return nil, err
 	}
-	b.another, err = effect.New(effect.In(another.DB), effect.Config{})
+	b.second, err = effect.New(effect.In(second.DB), effect.Config{})
 	return b, err
 }
 
@@ -104,7 +104,7 @@ func (b *benchRig) pay(_ context.Context, client, n int) error {
 	}
 	r.Header.Set("Authorization", "Bearer bench")
 	r.Header.Set("Idempotency-Key", fmt.Sprintf("%s-%d-%d", b.run, client, n))
-	w := &benchAnswer{header: http.Header{}}
+	w := &recorder{header: http.Header{}}
 	b.system.Handler().ServeHTTP(w, r)
 	if w.status != http.StatusCreated {
 		return fmt.Errorf("bench: a payment was answered %d: %s", w.status, w.body.Bytes())
@@ -112,22 +112,22 @@ func (b *benchRig) pay(_ context.Context, client, n int) error {
 	return nil
 }
 
-// benchAnswer is an http.ResponseWriter without a network.
-type benchAnswer struct {
+// recorder is an http.ResponseWriter without a network.
+type recorder struct {
 	header http.Header
 	status int
 	body   bytes.Buffer
 }
 
-func (w *benchAnswer) Header() http.Header { return w.header }
+func (w *recorder) Header() http.Header { return w.header }
 
-func (w *benchAnswer) WriteHeader(status int) {
+func (w *recorder) WriteHeader(status int) {
 	if w.status == 0 {
 		w.status = status
 	}
 }
 
-func (w *benchAnswer) Write(b []byte) (int, error) {
+func (w *recorder) Write(b []byte) (int, error) {
 	w.WriteHeader(http.StatusOK)
 	return w.body.Write(b)
 }
@@ -150,7 +150,7 @@ func (b *benchRig) effect(ctx context.Context, e *effect.Engine, client, n int) 
 // repeats sends every fifth request again, to another process.
 func (b *benchRig) repeats(ctx context.Context, client, n int) error {
 	if n%5 == 4 {
-		return b.effect(ctx, b.another, client, n-1)
+		return b.effect(ctx, b.second, client, n-1)
 	}
 	return b.effect(ctx, b.engine, client, n)
 }
@@ -186,17 +186,17 @@ func (b *benchRig) applyFresh(ctx context.Context, a inbox.Apply) error {
 func (b *benchRig) prepareWorkers(ctx context.Context) (operation, error) {
 	for {
 		if n, err := b.system.RelayOnce(ctx, 0); err != nil || n == 0 {
-			return untilDry(func(int) (int, error) { return b.system.WorkOnce(ctx) }), err
+			return untilEmpty(func(int) (int, error) { return b.system.WorkOnce(ctx) }), err
 		}
 	}
 }
 
-// untilDry ends the measurement when there is nothing left.
-func untilDry(step func(client int) (int, error)) operation {
+// untilEmpty ends the measurement when there is nothing left.
+func untilEmpty(step func(client int) (int, error)) operation {
 	return func(_ context.Context, client, _ int) (int, error) {
 		done, err := step(client)
 		if err == nil && done == 0 {
-			err = errRanDry
+			err = errNoWork
 		}
 		return done, err
 	}
@@ -212,7 +212,7 @@ func (b *benchRig) prepareRelay(ctx context.Context, clients int) (operation, er
 			return nil, err
 		}
 	}
-	return untilDry(func(client int) (int, error) { return relays[client].RunOnce(ctx) }), nil
+	return untilEmpty(func(client int) (int, error) { return relays[client].RunOnce(ctx) }), nil
 }
 
 // instantPSP charges at once. Nothing that is measured asks anything else of it.

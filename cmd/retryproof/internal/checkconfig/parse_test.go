@@ -98,7 +98,7 @@ func FuzzParse(f *testing.F) {
 			return
 		}
 		for _, x := range c.Report().Findings {
-			if x.Code == check.CodeInvalid || x.Harm == "" || x.Numbers == "" {
+			if x.Code == check.CodeInvalid || x.Impact == "" || x.Numbers == "" {
 				t.Errorf("%q: got %+v from a file that parses", file, x)
 			}
 		}

@@ -16,7 +16,7 @@ import (
 )
 
 // Command sends duplicate, concurrent and interrupted requests and counts their side effects. The
-// request flags match curl's, so a curl command can be pasted after "check url".
+// inFlight flags match curl's, so a curl command can be pasted after "check url".
 type Command struct {
 	URL     string   `arg:"" optional:"" help:"Endpoint to test, or a complete curl command."`
 	Method  string   `name:"request" short:"X" help:"HTTP method. Default: POST."`
@@ -46,8 +46,8 @@ type Command struct {
 	curlFlags
 }
 
-// mine rejects a remote target unless --i-own-this names its origin.
-func (c *Command) mine(raw string) error {
+// checkOwnership rejects a remote target unless --i-own-this names its origin.
+func (c *Command) checkOwnership(raw string) error {
 	u, err := url.Parse(raw)
 	if err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https" {
 		return fmt.Errorf("%q is not an http or https URL", cli.Redacted(raw))
@@ -68,8 +68,8 @@ type result struct {
 	Page string `json:"page"`
 	// Severity is empty if the experiment passed or was skipped.
 	Severity check.Severity `json:"severity,omitempty"`
-	// Came describes the incorrect behaviour that was seen.
-	Came string `json:"came,omitempty"`
+	// Observed describes the incorrect behaviour that was seen.
+	Observed string `json:"came,omitempty"`
 	// Skipped is the reason the experiment did not run.
 	Skipped string `json:"skipped,omitempty"`
 }
@@ -89,7 +89,7 @@ func (c *Command) Run(ctx context.Context, out cli.Output) error {
 	}
 	r, err := c.read()
 	if err == nil {
-		err = c.mine(r.URL)
+		err = c.checkOwnership(r.URL)
 	}
 	if err != nil {
 		return cli.Misuse(err)
@@ -117,14 +117,14 @@ func (c *Command) Run(ctx context.Context, out cli.Output) error {
 		return nil
 	}
 	err = c.print(out, p, results)
-	var refused []string
+	var failed []string
 	for _, r := range results {
-		if r.Severity == check.Refuse {
-			refused = append(refused, r.Code)
+		if r.Severity == check.Error {
+			failed = append(failed, r.Code)
 		}
 	}
-	if len(refused) > 0 {
-		err = errors.Join(err, fmt.Errorf("check url: %s: %s", r.URL, strings.Join(refused, ", ")))
+	if len(failed) > 0 {
+		err = errors.Join(err, fmt.Errorf("check url: %s: %s", r.URL, strings.Join(failed, ", ")))
 	}
 	return err
 }
@@ -146,13 +146,13 @@ func (c *Command) print(out cli.Output, p *prober, results []result) error {
 			fmt.Fprintf(out.Stdout, "%-8s %s\n", "pass", r.Code)
 		default:
 			fmt.Fprintf(out.Stdout, "%-8s %s\n", r.Severity, r.Code)
-			for _, line := range [][2]string{{"sent:", r.Sent}, {"observed:", r.Came}, {"impact:", r.Harm}, {"fix:", r.Mend}, {"details:", r.Page}, {"source:", r.Source}} {
+			for _, line := range [][2]string{{"sent:", r.Sent}, {"observed:", r.Observed}, {"impact:", r.Impact}, {"fix:", r.Fix}, {"details:", r.Page}, {"source:", r.Source}} {
 				fmt.Fprintf(out.Stdout, "         %-9s %s\n", line[0], line[1])
 			}
 		}
 	}
 	fmt.Fprintf(out.Stdout, "%s: %d requests; side effects counted by %s\n", p.URL, p.sent.Load(), p.countedBy())
-	fmt.Fprintf(out.Stdout, "findings: %d errors, %d warnings\n", found[check.Refuse], found[check.Warn])
+	fmt.Fprintf(out.Stdout, "findings: %d errors, %d warnings\n", found[check.Error], found[check.Warn])
 	return nil
 }
 
@@ -176,16 +176,16 @@ func printJUnit(out cli.Output, results []result) error {
 		Cases    []testcase `xml:"testcase"`
 	}{Name: "retryproof check url", Tests: len(results)}
 	for _, r := range results {
-		t, says := testcase{Name: r.Code}, r.Came+": "+r.Harm+"; "+r.Page
+		t, summary := testcase{Name: r.Code}, r.Observed+": "+r.Impact+"; "+r.Page
 		switch {
 		case r.Skipped != "":
 			suite.Skipped++
 			t.Skipped = &message{r.Skipped}
-		case r.Severity == check.Refuse:
+		case r.Severity == check.Error:
 			suite.Failures++
-			t.Failure = &message{says}
+			t.Failure = &message{summary}
 		case r.Severity != "": // JUnit has no warnings
-			t.Out = says
+			t.Out = summary
 		}
 		suite.Cases = append(suite.Cases, t)
 	}

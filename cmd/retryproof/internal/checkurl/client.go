@@ -24,11 +24,11 @@ import (
 
 	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/cmd/retryproof/internal/cli"
-	"github.com/retryproof/retryproof/idempotency"
+	retryclient "github.com/retryproof/retryproof/idempotency/client"
 )
 
-// maxAnswer is the number of response bytes read.
-const maxAnswer = 1 << 20
+// maxResponse is the number of response bytes read.
+const maxResponse = 1 << 20
 
 // prober sends requests to the target and counts their side effects.
 type prober struct {
@@ -39,22 +39,22 @@ type prober struct {
 	selected *jsonpath.Path
 	id       *jsonpath.Path
 	sent     atomic.Int64
-	usual    time.Duration // latency of the baseline request
+	latency  time.Duration // latency of the baseline request
 	mu       sync.Mutex
 	ids      map[string]bool // record IDs seen in 2xx responses
 	done     map[string]bool // intents that received a 2xx response
 }
 
-// shot is one instance of the recipe's request.
-type shot struct {
+// request is one instance of the recipe's request.
+type request struct {
 	intent string   // identifies the logical request across retries
 	keys   []string // values of the idempotency key header
 	body   string
 	caller map[string]string
 }
 
-// heard is a buffered response. A status of 0 means that none was received.
-type heard struct {
+// response is a buffered response. A status of 0 means that none was received.
+type response struct {
 	status int
 	header http.Header
 	body   []byte
@@ -63,10 +63,10 @@ type heard struct {
 	cause error
 }
 
-func (r heard) done() bool { return r.status >= 200 && r.status < 300 }
+func (r response) done() bool { return r.status >= 200 && r.status < 300 }
 
 // same reports whether two responses describe the same record.
-func (r heard) same(as heard) bool {
+func (r response) same(as response) bool {
 	if r.id != "" && as.id != "" {
 		return r.id == as.id
 	}
@@ -97,21 +97,21 @@ func newProber(r recipe, c *Command, out cli.Output) (*prober, error) {
 	return p, nil
 }
 
-// shot returns a new request with a fresh key.
-func (p *prober) shot() shot {
+// request returns a new request with a fresh key.
+func (p *prober) request() request {
 	unique := uuid.NewString() // some servers require UUID keys
-	return shot{intent: unique, keys: []string{unique}, body: strings.ReplaceAll(p.Body, "{unique}", unique)}
+	return request{intent: unique, keys: []string{unique}, body: strings.ReplaceAll(p.Body, "{unique}", unique)}
 }
 
 // send sends one request. A lost response has status 0; an error aborts the whole run.
-func (p *prober) send(ctx context.Context, s shot) (heard, error) {
+func (p *prober) send(ctx context.Context, s request) (response, error) {
 	if n := p.sent.Add(1); n > int64(p.c.MaxRequests) {
 		p.sent.Add(-1)
-		return heard{}, fmt.Errorf("reached --max-requests %d", p.c.MaxRequests)
+		return response{}, fmt.Errorf("reached --max-requests %d", p.c.MaxRequests)
 	}
 	r, err := http.NewRequestWithContext(ctx, p.Method, p.URL, strings.NewReader(s.body))
 	if err != nil {
-		return heard{}, err
+		return response{}, err
 	}
 	switch {
 	case json.Valid([]byte(p.Body)):
@@ -119,25 +119,25 @@ func (p *prober) send(ctx context.Context, s shot) (heard, error) {
 	case p.Body != "":
 		r.Header.Set("Content-Type", "application/x-www-form-urlencoded") // as curl does
 	}
-	p.sign(r, s.caller)
+	p.setHeaders(r, s.caller)
 	r.Header[http.CanonicalHeaderKey(p.KeyHeader)] = s.keys
 	if p.c.DryRun {
 		p.mu.Lock()
 		defer p.mu.Unlock()
 		fmt.Fprintf(p.out.Stdout, "%s %s %s: %q %s\n", p.Method, p.URL, p.KeyHeader, s.keys, s.body)
-		return heard{status: http.StatusCreated}, nil
+		return response{status: http.StatusCreated}, nil
 	}
-	answer, err := p.client.Do(r)
+	resp, err := p.client.Do(r)
 	if late := new(url.Error); errors.As(err, &late) && late.Timeout() && ctx.Err() == nil {
-		return heard{}, fmt.Errorf("no response within %v", p.client.Timeout)
+		return response{}, fmt.Errorf("no response within %v", p.client.Timeout)
 	}
 	if err != nil {
-		return heard{cause: err}, ctx.Err()
+		return response{cause: err}, ctx.Err()
 	}
-	defer func() { _ = answer.Body.Close() }()
-	got := heard{status: answer.StatusCode, header: answer.Header}
-	if got.body, err = io.ReadAll(io.LimitReader(answer.Body, maxAnswer)); err != nil {
-		return heard{cause: err}, ctx.Err()
+	defer func() { _ = resp.Body.Close() }()
+	got := response{status: resp.StatusCode, header: resp.Header}
+	if got.body, err = io.ReadAll(io.LimitReader(resp.Body, maxResponse)); err != nil {
+		return response{cause: err}, ctx.Err()
 	}
 	if !got.done() {
 		return got, nil
@@ -157,8 +157,8 @@ func (p *prober) send(ctx context.Context, s shot) (heard, error) {
 	return got, nil
 }
 
-// sign applies the recipe's headers, overridden by those in caller.
-func (p *prober) sign(r *http.Request, caller map[string]string) {
+// setHeaders applies the recipe's headers, overridden by those in caller.
+func (p *prober) setHeaders(r *http.Request, caller map[string]string) {
 	for _, headers := range []map[string]string{p.Headers, caller} {
 		for name, value := range headers { // order: independent
 			r.Header.Set(name, value)
@@ -166,8 +166,8 @@ func (p *prober) sign(r *http.Request, caller map[string]string) {
 	}
 }
 
-// leave sends a request and disconnects as soon as it is written.
-func (p *prober) leave(ctx context.Context, s shot) error {
+// sendAndDisconnect sends a request and disconnects as soon as it is written.
+func (p *prober) sendAndDisconnect(ctx context.Context, s request) error {
 	gone, cancel := context.WithCancel(ctx)
 	defer cancel()
 	gone = httptrace.WithClientTrace(gone, &httptrace.ClientTrace{WroteRequest: func(httptrace.WroteRequestInfo) { cancel() }})
@@ -177,12 +177,12 @@ func (p *prober) leave(ctx context.Context, s shot) error {
 	return ctx.Err()
 }
 
-// tries is the maximum number of attempts per request.
-const tries = 12
+// maxAttempts is the maximum number of attempts per request.
+const maxAttempts = 12
 
-// settle retries a request until its response is final. An error aborts the whole run.
-func (p *prober) settle(ctx context.Context, s shot) (got heard, err error) {
-	for try := range tries {
+// sendWithRetries retries a request until its response is final. An error aborts the whole run.
+func (p *prober) sendWithRetries(ctx context.Context, s request) (got response, err error) {
+	for try := range maxAttempts {
 		if got, err = p.send(ctx, s); err != nil {
 			return got, err
 		}
@@ -195,14 +195,14 @@ func (p *prober) settle(ctx context.Context, s shot) (got heard, err error) {
 			}
 		case http.StatusAccepted, http.StatusConflict, http.StatusTooEarly, http.StatusTooManyRequests, http.StatusInternalServerError, http.StatusGatewayTimeout:
 		case http.StatusUnauthorized:
-			if p.usual > 0 && s.caller == nil {
+			if p.latency > 0 && s.caller == nil {
 				return got, errors.New("the server started returning 401: check whether the credentials expired")
 			}
 			return got, nil
 		default:
 			return got, nil
 		}
-		pause, _ := idempotency.ParseRetryAfter(got.header.Get("Retry-After"), clock.System().Now())
+		pause, _ := retryclient.ParseRetryAfter(got.header.Get("Retry-After"), clock.System().Now())
 		if err := clock.System().Sleep(ctx, min(max(pause, least), 10*time.Second)); err != nil {
 			return got, err
 		}
@@ -242,8 +242,8 @@ func (p *prober) countedBy() string {
 	return "response IDs (misses requests whose response was lost; use --count for an exact count)"
 }
 
-// effects returns the current number of side effects at the target.
-func (p *prober) effects(ctx context.Context) (int, error) {
+// countSideEffects returns the current number of side effects at the target.
+func (p *prober) countSideEffects(ctx context.Context) (int, error) {
 	switch {
 	case p.c.DryRun:
 		return 0, nil
@@ -271,16 +271,16 @@ func (p *prober) effects(ctx context.Context) (int, error) {
 		return 0, err
 	}
 	if at.Host == base.Host {
-		p.sign(r, nil)
+		p.setHeaders(r, nil)
 	}
-	answer, err := p.client.Do(r)
+	resp, err := p.client.Do(r)
 	if err != nil {
 		return 0, err
 	}
-	defer func() { _ = answer.Body.Close() }()
+	defer func() { _ = resp.Body.Close() }()
 	var value any
-	if err := json.NewDecoder(answer.Body).Decode(&value); err != nil || answer.StatusCode != http.StatusOK {
-		return 0, fmt.Errorf("--count %s returned %s; expected 200 with a JSON body", p.Count, answer.Status)
+	if err := json.NewDecoder(resp.Body).Decode(&value); err != nil || resp.StatusCode != http.StatusOK {
+		return 0, fmt.Errorf("--count %s returned %s; expected 200 with a JSON body", p.Count, resp.Status)
 	}
 	nodes := p.selected.Select(value)
 	if len(nodes) == 1 && p.selected.Query().Singular() != nil {
@@ -296,17 +296,17 @@ func (p *prober) effects(ctx context.Context) (int, error) {
 
 // baseline verifies that a single request succeeds and counts as one side effect.
 func (p *prober) baseline(ctx context.Context) error {
-	before, err := p.effects(ctx)
+	before, err := p.countSideEffects(ctx)
 	if err != nil {
 		return err
 	}
 	began := clock.System().Now()
-	got, err := p.settle(ctx, p.shot())
+	got, err := p.sendWithRetries(ctx, p.request())
 	if err != nil {
 		return err
 	}
-	p.usual = max(clock.System().Now().Sub(began), time.Millisecond)
-	after, err := p.effects(ctx)
+	p.latency = max(clock.System().Now().Sub(began), time.Millisecond)
+	after, err := p.countSideEffects(ctx)
 	switch {
 	case err != nil:
 		return err

@@ -23,14 +23,14 @@ import (
 type experiment struct {
 	Code string `json:"code"`
 	Sent string `json:"sent"`
-	// Harm is the effect on a customer, Mend the remedy, and Source the reference for the rule.
-	Harm   string `json:"harm"`
-	Mend   string `json:"mend"`
+	// Impact is the effect on a customer, Mend the remedy, and Source the reference for the rule.
+	Impact string `json:"harm"`
+	Fix    string `json:"mend"`
 	Source string `json:"source"`
 
 	severity check.Severity // a wrong number of side effects is always an error
 	// run describes the incorrect behaviour it observed, or returns "".
-	run func(context.Context, *prober, shot) (came string, err error)
+	run func(context.Context, *prober, request) (observed string, err error)
 }
 
 // skipped is the reason an experiment cannot run.
@@ -39,39 +39,39 @@ type skipped string
 func (s skipped) Error() string { return string(s) }
 
 const (
-	draft     = "https://datatracker.ietf.org/doc/html/draft-ietf-httpapi-idempotency-key-header-07"
-	stripeDoc = "https://docs.stripe.com/api/idempotent_requests"
-	claimed   = "insert the key under a unique (caller, key) constraint before any side effect, and replay the stored response"
-	paidTwice = "the customer pays twice"
+	draft          = "https://datatracker.ietf.org/doc/html/draft-ietf-httpapi-idempotency-key-header-07"
+	stripeDoc      = "https://docs.stripe.com/api/idempotent_requests"
+	insertKeyFirst = "insert the key under a unique (caller, key) constraint before any side effect, and replay the stored response"
+	paidTwice      = "the customer pays twice"
 )
 
 var experiments = []experiment{
-	{"same-key", "the same request three times with one key", paidTwice, claimed, draft + "#section-2.6", check.Refuse, sameKey},
-	{"at-once", "twenty concurrent copies of a request, then one more", paidTwice, claimed + "; checking before inserting is a race", draft + "#section-2.6", check.Refuse, atOnce},
-	{"lost-answer", "a request whose client disconnects, then three retries", paidTwice, claimed + "; keep processing and keep the key when the client disconnects", stripeDoc, check.Refuse, lostAnswer},
-	{"other-body", "a different request with a used key", "the customer sees success for a request that was not executed", "store a fingerprint of the request with the key and return 422 on a mismatch", draft + "#section-2.7", check.Refuse, otherBody},
+	{"same-key", "the same request three times with one key", paidTwice, insertKeyFirst, draft + "#section-2.6", check.Error, sameKey},
+	{"concurrent", "twenty concurrent copies of a request, then one more", paidTwice, insertKeyFirst + "; checking before inserting is a race", draft + "#section-2.6", check.Error, concurrent},
+	{"lost-response", "a request whose client disconnects, then three retries", paidTwice, insertKeyFirst + "; keep processing and keep the key when the client disconnects", stripeDoc, check.Error, lostResponse},
+	{"other-body", "a different request with a used key", "the customer sees success for a request that was not executed", "store a fingerprint of the request with the key and return 422 on a mismatch", draft + "#section-2.7", check.Error, otherBody},
 	{"reordered", "the same JSON with its fields reordered", "a retry from an updated client is rejected or charged again", "identify retries by key, and fingerprint the parsed body instead of its bytes", "https://www.rfc-editor.org/rfc/rfc8259#section-4", check.Warn, reordered},
-	{"other-caller", "one key from two different callers", "one customer sees another's order and gets none", "scope keys to the caller", draft, check.Refuse, otherCaller},
+	{"other-caller", "one key from two different callers", "one customer sees another's order and gets none", "scope keys to the caller", draft, check.Error, otherCaller},
 	{"corrected", "an invalid request, then a valid one with the same key", "the corrected order is never accepted", "release the key when a request is rejected before any side effect", stripeDoc, check.Warn, corrected},
 	{"server-error", "a request during --outage, then a retry after --repair", "the order is never accepted; with a new key the customer may pay twice", "roll back and release the key, or look up the outcome; never store a 5xx response", draft + "#section-2.6", check.Warn, serverError},
-	{"server-killed", "four requests, each interrupted by --restart and then retried", paidTwice, claimed + ", committing the key in the same transaction as the side effect", "https://brandur.org/idempotency-keys", check.Refuse, serverKilled},
+	{"server-killed", "four requests, each interrupted by --restart and then retried", paidTwice, insertKeyFirst + ", committing the key in the same transaction as the side effect", "https://brandur.org/idempotency-keys", check.Error, serverKilled},
 	{"key-missing", "a request without a key, and two with an empty key", "retries cannot be deduplicated", "return 400 when the key is missing", draft + "#section-2.7", check.Warn, keyMissing},
-	{"key-long", "two keys that differ only after 300 characters", "the second order is treated as a duplicate and lost", "reject keys that are too long to store", stripeDoc, check.Refuse, keyLong},
+	{"key-long", "two keys that differ only after 300 characters", "the second order is treated as a duplicate and lost", "reject keys that are too long to store", stripeDoc, check.Error, keyLong},
 	{"key-quoted", "one key, first quoted as in the IETF draft and then unquoted", "the customer pays twice if a client update changes how keys are quoted", "strip the quotes before comparing keys", draft + "#section-2.1", check.Warn, keyQuoted},
 	{"key-doubled", "a request with two key headers", "the effective key depends on intermediate proxies", "return 400 for multiple key headers", draft + "#section-2.1", check.Warn, keyDoubled},
-	{check.CodeFormula1, "a request, then a retry after --lifetime", paidTwice, "keep a unique (caller, key) row for as long as the record it protects", stripeDoc, check.Refuse, afterLifetime},
+	{check.CodeRetryHorizon, "a request, then a retry after --lifetime", paidTwice, "keep a unique (caller, key) row for as long as the record it protects", stripeDoc, check.Error, afterLifetime},
 }
 
 // try runs one experiment and verifies that each successful logical request caused exactly one side
 // effect, however often it was sent.
 func (p *prober) try(ctx context.Context, e experiment) (result, error) {
 	r := result{experiment: e, Page: check.Page(e.Code)}
-	before, err := p.effects(ctx)
+	before, err := p.countSideEffects(ctx)
 	if err != nil {
 		return r, err
 	}
 	clear(p.done)
-	r.Came, err = e.run(ctx, p, p.shot())
+	r.Observed, err = e.run(ctx, p, p.request())
 	var why skipped
 	if errors.As(err, &why) {
 		r.Skipped = string(why)
@@ -80,41 +80,41 @@ func (p *prober) try(ctx context.Context, e experiment) (result, error) {
 	if err != nil || p.c.DryRun {
 		return r, err
 	}
-	if r.Came != "" {
+	if r.Observed != "" {
 		r.Severity = e.severity
 	}
-	after, err := p.effects(ctx)
+	after, err := p.countSideEffects(ctx)
 	made, done := after-before, len(p.done)
 	if made > max(done, 1) || made < done {
-		r.Severity, r.Came = check.Refuse, strings.TrimPrefix(fmt.Sprintf("%s; side effects: %d, expected %d", r.Came, made, done), "; ")
+		r.Severity, r.Observed = check.Error, strings.TrimPrefix(fmt.Sprintf("%s; side effects: %d, expected %d", r.Observed, made, done), "; ")
 	}
 	switch {
 	case made < done:
-		r.Harm = "the customer sees success for a request that was not executed"
-	case made <= max(done, 1) && r.Harm == paidTwice:
-		r.Harm = "the customer never sees the success and retries with a new key"
+		r.Impact = "the customer sees success for a request that was not executed"
+	case made <= max(done, 1) && r.Impact == paidTwice:
+		r.Impact = "the customer never sees the success and retries with a new key"
 	}
 	return r, err
 }
 
-func sameKey(ctx context.Context, p *prober, s shot) (string, error) {
+func sameKey(ctx context.Context, p *prober, s request) (string, error) {
 	for range 3 {
-		if got, err := p.settle(ctx, s); err != nil || !got.done() {
-			return came(got), err
+		if got, err := p.sendWithRetries(ctx, s); err != nil || !got.done() {
+			return observed(got), err
 		}
 	}
 	return "", nil
 }
 
-// came describes a non-2xx response. It returns "" for a success.
-func came(got heard) string {
+// observed describes a non-2xx response. It returns "" for a success.
+func observed(got response) string {
 	if got.done() {
 		return ""
 	}
 	return fmt.Sprintf("%d: %.200q", got.status, got.body)
 }
 
-func atOnce(ctx context.Context, p *prober, s shot) (string, error) {
+func concurrent(ctx context.Context, p *prober, s request) (string, error) {
 	var all errgroup.Group
 	for range 20 {
 		all.Go(func() error {
@@ -125,12 +125,12 @@ func atOnce(ctx context.Context, p *prober, s shot) (string, error) {
 	if err := all.Wait(); err != nil {
 		return "", err
 	}
-	got, err := p.settle(ctx, s)
-	return came(got), err
+	got, err := p.sendWithRetries(ctx, s)
+	return observed(got), err
 }
 
-func lostAnswer(ctx context.Context, p *prober, s shot) (string, error) {
-	if err := p.leave(ctx, s); err != nil {
+func lostResponse(ctx context.Context, p *prober, s request) (string, error) {
+	if err := p.sendAndDisconnect(ctx, s); err != nil {
 		return "", err
 	}
 	return sameKey(ctx, p, s)
@@ -139,7 +139,7 @@ func lostAnswer(ctx context.Context, p *prober, s shot) (string, error) {
 // firstNumber matches a numeric JSON field value.
 var firstNumber = regexp.MustCompile(`(:\s*)(\d{1,15})\b`)
 
-func otherBody(ctx context.Context, p *prober, s shot) (string, error) {
+func otherBody(ctx context.Context, p *prober, s request) (string, error) {
 	other := s
 	other.intent += " changed"
 	if other.body = strings.ReplaceAll(p.OtherBody, "{unique}", s.keys[0]); other.body == "" {
@@ -150,40 +150,40 @@ func otherBody(ctx context.Context, p *prober, s shot) (string, error) {
 		n, _ := strconv.Atoi(s.body[at[4]:at[5]])
 		other.body = s.body[:at[4]] + strconv.Itoa(n+1) + s.body[at[5]:]
 	}
-	if got, err := p.settle(ctx, s); err != nil || !got.done() {
-		return came(got), err
+	if got, err := p.sendWithRetries(ctx, s); err != nil || !got.done() {
+		return observed(got), err
 	}
-	_, err := p.settle(ctx, other)
+	_, err := p.sendWithRetries(ctx, other)
 	return "", err // rejecting and executing are both correct; try checks the count
 }
 
-func reordered(ctx context.Context, p *prober, s shot) (string, error) {
+func reordered(ctx context.Context, p *prober, s request) (string, error) {
 	members, err := idempotency.ObjectMembers([]byte(s.body))
 	if err != nil || len(members) < 2 {
 		return "", skipped("the body is not a JSON object with at least two fields")
 	}
-	var turned []string
+	var reversed []string
 	for _, m := range slices.Backward(members) {
-		turned = append(turned, fmt.Sprintf("%q: %s", m.Name, m.Value))
+		reversed = append(reversed, fmt.Sprintf("%q: %s", m.Name, m.Value))
 	}
-	if got, err := p.settle(ctx, s); err != nil || !got.done() {
-		return came(got), err
+	if got, err := p.sendWithRetries(ctx, s); err != nil || !got.done() {
+		return observed(got), err
 	}
-	s.body = "{ " + strings.Join(turned, ", ") + " }"
-	got, err := p.settle(ctx, s)
-	return came(got), err
+	s.body = "{ " + strings.Join(reversed, ", ") + " }"
+	got, err := p.sendWithRetries(ctx, s)
+	return observed(got), err
 }
 
-func otherCaller(ctx context.Context, p *prober, s shot) (string, error) {
+func otherCaller(ctx context.Context, p *prober, s request) (string, error) {
 	if len(p.OtherCaller) == 0 {
 		return "", skipped("--other-caller is not set")
 	}
-	first, err := p.settle(ctx, s)
+	first, err := p.sendWithRetries(ctx, s)
 	if err != nil || !first.done() {
-		return came(first), err
+		return observed(first), err
 	}
 	s.caller, s.intent = p.OtherCaller, s.intent+" of another"
-	second, err := p.settle(ctx, s)
+	second, err := p.sendWithRetries(ctx, s)
 	switch {
 	case p.c.DryRun || err != nil:
 		return "", err
@@ -195,7 +195,7 @@ func otherCaller(ctx context.Context, p *prober, s shot) (string, error) {
 	return "", nil
 }
 
-func corrected(ctx context.Context, p *prober, s shot) (string, error) {
+func corrected(ctx context.Context, p *prober, s request) (string, error) {
 	broken := s
 	broken.body = s.body[:len(s.body)/2]
 	if got, err := p.send(ctx, broken); err != nil || got.status < 400 || got.status >= 500 {
@@ -204,18 +204,18 @@ func corrected(ctx context.Context, p *prober, s shot) (string, error) {
 		}
 		return "", err
 	}
-	got, err := p.settle(ctx, s)
-	return came(got), err
+	got, err := p.sendWithRetries(ctx, s)
+	return observed(got), err
 }
 
-func keyMissing(ctx context.Context, p *prober, s shot) (string, error) {
+func keyMissing(ctx context.Context, p *prober, s request) (string, error) {
 	s.keys = nil
 	got, err := p.send(ctx, s)
 	if err != nil || !got.done() {
 		return "", err
 	}
 	for range 2 {
-		empty := p.shot()
+		empty := p.request()
 		empty.keys = []string{""}
 		if _, err := p.send(ctx, empty); err != nil {
 			return "", err
@@ -224,7 +224,7 @@ func keyMissing(ctx context.Context, p *prober, s shot) (string, error) {
 	return fmt.Sprintf("accepted with status %d", got.status), nil
 }
 
-func keyLong(ctx context.Context, p *prober, s shot) (string, error) {
+func keyLong(ctx context.Context, p *prober, s request) (string, error) {
 	long := s.keys[0] + strings.Repeat("x", 300)
 	for _, end := range []string{"1", "2"} {
 		s.keys, s.intent = []string{long + end}, long+end
@@ -235,22 +235,22 @@ func keyLong(ctx context.Context, p *prober, s shot) (string, error) {
 	return "", nil // try checks the count
 }
 
-func keyQuoted(ctx context.Context, p *prober, s shot) (string, error) {
+func keyQuoted(ctx context.Context, p *prober, s request) (string, error) {
 	quoted := s
 	quoted.keys = []string{strconv.Quote(s.keys[0])}
 	first, err := p.send(ctx, quoted)
 	if err != nil || !first.done() {
 		return "", err // rejecting quoted keys is safe
 	}
-	got, err := p.settle(ctx, s)
+	got, err := p.sendWithRetries(ctx, s)
 	if got.done() && !got.same(first) && !p.c.DryRun {
 		p.done[s.intent+" without quotes"] = true
 		return "two orders", err
 	}
-	return came(got), err
+	return observed(got), err
 }
 
-func keyDoubled(ctx context.Context, p *prober, s shot) (string, error) {
+func keyDoubled(ctx context.Context, p *prober, s request) (string, error) {
 	s.keys = []string{s.keys[0], s.keys[0] + "-b"}
 	got, err := p.send(ctx, s)
 	if got.done() {
@@ -259,7 +259,7 @@ func keyDoubled(ctx context.Context, p *prober, s shot) (string, error) {
 	return "", err
 }
 
-func serverError(ctx context.Context, p *prober, s shot) (string, error) {
+func serverError(ctx context.Context, p *prober, s request) (string, error) {
 	if p.Outage == "" {
 		return "", skipped("--outage is not set")
 	}
@@ -279,40 +279,40 @@ func serverError(ctx context.Context, p *prober, s shot) (string, error) {
 // kills is the number of restarts. Each one interrupts a request at a later point.
 const kills = 4
 
-func serverKilled(ctx context.Context, p *prober, _ shot) (string, error) {
+func serverKilled(ctx context.Context, p *prober, _ request) (string, error) {
 	if p.Restart == "" {
 		return "", skipped("--restart is not set")
 	}
 	for part := range kills {
-		var request sync.WaitGroup
+		var inFlight sync.WaitGroup
 		var sendErr error
-		s := p.shot()
-		request.Go(func() { _, sendErr = p.send(ctx, s) })
-		err := clock.System().Sleep(ctx, p.usual*time.Duration(part)/kills)
+		s := p.request()
+		inFlight.Go(func() { _, sendErr = p.send(ctx, s) })
+		err := clock.System().Sleep(ctx, p.latency*time.Duration(part)/kills)
 		if err == nil {
 			err = p.shell(ctx, "--restart", p.Restart)
 		}
-		request.Wait()
+		inFlight.Wait()
 		if err := errors.Join(err, sendErr); err != nil {
 			return "", err
 		}
-		if got, err := p.settle(ctx, s); err != nil || !got.done() {
-			return came(got), err
+		if got, err := p.sendWithRetries(ctx, s); err != nil || !got.done() {
+			return observed(got), err
 		}
 	}
 	return "", nil
 }
 
-func afterLifetime(ctx context.Context, p *prober, s shot) (string, error) {
+func afterLifetime(ctx context.Context, p *prober, s request) (string, error) {
 	if p.c.Lifetime == 0 {
 		return "", skipped("--lifetime is not set")
 	}
-	if got, err := p.settle(ctx, s); err != nil || !got.done() || p.c.DryRun {
-		return came(got), err
+	if got, err := p.sendWithRetries(ctx, s); err != nil || !got.done() || p.c.DryRun {
+		return observed(got), err
 	}
 	if err := clock.System().Sleep(ctx, p.c.Lifetime+time.Second); err != nil {
 		return "", err
 	}
-	got, err := p.settle(ctx, s)
-	return came(got), err
+	got, err := p.sendWithRetries(ctx, s)
+	return observed(got), err
 }

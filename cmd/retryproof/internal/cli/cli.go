@@ -59,8 +59,8 @@ func Misusef(format string, args ...any) error { return Misuse(fmt.Errorf(format
 
 // flagOf maps configuration fields to the flags that set them.
 var flagOf = map[string]string{
-	"ResponseTTL": "--answer-ttl", "Deadline": "--deadline", "Margin": "--margin", "MaxWait": "--max-wait",
-	"TrustedProxies": "--trusted-proxies", "Headers": "--stamp-header",
+	"ResponseTTL": "--response-ttl", "Deadline": "--deadline", "Margin": "--margin", "MaxWait": "--max-wait",
+	"TrustedProxies": "--trusted-proxies", "Headers": "--arrival-header",
 }
 
 var (
@@ -138,7 +138,7 @@ func ParseDuration(text string) (time.Duration, error) {
 	return 0, fmt.Errorf("%q is not a duration such as 20ms, 5s, 10m, 24h or 30d", text)
 }
 
-// Refuse writes a problem+json error response.
-func Refuse(w http.ResponseWriter, code retryproof.Code, why string) {
+// Reject writes a problem+json error response.
+func Reject(w http.ResponseWriter, code retryproof.Code, why string) {
 	idempotency.ProblemOf(retryproof.Reject(code, why, nil)).Write(w)
 }

@@ -28,16 +28,16 @@ type OpenedStore struct {
 	Kind string
 }
 
-// Lacking selects how missing tables are handled.
-type Lacking int
+// SchemaMode selects how missing tables are handled.
+type SchemaMode int
 
 const (
-	// RefuseLacking returns an error.
-	RefuseLacking Lacking = iota
-	// MigrateLacking creates them.
-	MigrateLacking
-	// LeaveLacking skips the schema check.
-	LeaveLacking
+	// RequireSchema returns an error.
+	RequireSchema SchemaMode = iota
+	// MigrateSchema creates them.
+	MigrateSchema
+	// SkipSchema skips the schema check.
+	SkipSchema
 )
 
 // IsPostgres reports whether the URL names a PostgreSQL database.
@@ -46,8 +46,8 @@ func IsPostgres(url string) bool {
 }
 
 // Store opens the database at url with the given tables.
-func Store(ctx context.Context, url string, tables []*store.Schema, how Lacking) (OpenedStore, error) {
-	migrate, unchecked := how == MigrateLacking, how == LeaveLacking
+func Store(ctx context.Context, url string, tables []*store.Schema, how SchemaMode) (OpenedStore, error) {
+	migrate, unchecked := how == MigrateSchema, how == SkipSchema
 	var db interface {
 		store.DB
 		io.Closer
@@ -98,11 +98,11 @@ func StoreError(err error) error {
 	}
 	where := fmt.Sprintf("%s:%d", connect.Config.Host, connect.Config.Port)
 	var why string
-	var refusal *pgconn.PgError
+	var pgErr *pgconn.PgError
 	var dial *net.OpError
 	switch {
-	case errors.As(err, &refusal):
-		why = "rejected the connection: " + refusal.Message
+	case errors.As(err, &pgErr):
+		why = "rejected the connection: " + pgErr.Message
 	case errors.As(err, &dial):
 		if dial.Addr != nil {
 			where = dial.Addr.String()

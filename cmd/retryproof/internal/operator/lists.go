@@ -24,13 +24,13 @@ func (l *listCommand) Run(ctx context.Context, c *Command, out cli.Output) error
 			ID, Kind, State, Currency string
 			PaymentID                 string `json:"payment_id"`
 			Amount                    int64
-			Tries                     int
+			Attempts                  int
 			CreatedAt                 time.Time  `json:"created_at"`
 			NextAt                    *time.Time `json:"next_at"`
 		}
 		Limit int
 	}
-	text, err := c.ask(ctx, http.MethodGet, "/operator/unknown", nil, &list)
+	text, err := c.callJSON(ctx, http.MethodGet, "/operator/unknown", nil, &list)
 	if err != nil || l.Format == "json" {
 		return errors.Join(err, writeJSON(out, text))
 	}
@@ -38,18 +38,18 @@ func (l *listCommand) Run(ctx context.Context, c *Command, out cli.Output) error
 		fmt.Fprintln(out.Stdout, "no unresolved payments or refunds")
 		return nil
 	}
-	money, err := c.money(ctx)
+	currencies, err := c.currencies(ctx)
 	if err != nil {
 		return err
 	}
 	t := cli.NewTable(out.Stdout)
-	t.Row("kind", "id", "state", "amount", "tries", "since", "next lookup")
+	t.Row("kind", "id", "state", "amount", "attempts", "since", "next lookup")
 	for _, u := range list.Unknown {
-		again := "–"
+		next := "–"
 		if u.NextAt != nil {
-			again = u.NextAt.Format(time.RFC3339)
+			next = u.NextAt.Format(time.RFC3339)
 		}
-		t.Row(u.Kind, u.ID, u.State, money.Format(u.Amount, u.Currency), u.Tries, u.CreatedAt.Format(time.RFC3339), again)
+		t.Row(u.Kind, u.ID, u.State, currencies.Format(u.Amount, u.Currency), u.Attempts, u.CreatedAt.Format(time.RFC3339), next)
 	}
 	if len(list.Unknown) >= list.Limit {
 		fmt.Fprintf(t, "… more may exist: the list is limited to %d per kind\n", list.Limit)
@@ -57,35 +57,35 @@ func (l *listCommand) Run(ctx context.Context, c *Command, out cli.Output) error
 	return t.Flush()
 }
 
-// parkedCommand implements operator dead-letters.
-type parkedCommand struct {
+// deadLettersCommand implements operator dead-letters.
+type deadLettersCommand struct {
 	cli.FormatFlag
 }
 
 // Run lists dead letters and conflicts.
-func (p *parkedCommand) Run(ctx context.Context, c *Command, out cli.Output) error {
+func (p *deadLettersCommand) Run(ctx context.Context, c *Command, out cli.Output) error {
 	var list struct {
-		Parked []struct {
+		DeadLetters []struct {
 			Hop, ID, Group, Reason string
 			Attempts               int
 			DeadLetteredAt         time.Time `json:"dead_lettered_at"`
-		}
+		} `json:"dead_letters"`
 		Limit int
 	}
-	text, err := c.ask(ctx, http.MethodGet, "/operator/dead-letters", nil, &list)
+	text, err := c.callJSON(ctx, http.MethodGet, "/operator/dead-letters", nil, &list)
 	if err != nil || p.Format == "json" {
 		return errors.Join(err, writeJSON(out, text))
 	}
-	if len(list.Parked) == 0 {
+	if len(list.DeadLetters) == 0 {
 		fmt.Fprintln(out.Stdout, "no dead letters")
 		return nil
 	}
 	t := cli.NewTable(out.Stdout)
-	t.Row("hop", "id", "group", "tries", "since", "reason")
-	for _, m := range list.Parked {
+	t.Row("hop", "id", "group", "attempts", "since", "reason")
+	for _, m := range list.DeadLetters {
 		t.Row(m.Hop, m.ID, m.Group, m.Attempts, m.DeadLetteredAt.Format(time.RFC3339), strings.Join(strings.Fields(m.Reason), " "))
 	}
-	if len(list.Parked) >= list.Limit {
+	if len(list.DeadLetters) >= list.Limit {
 		fmt.Fprintf(t, "… more may exist: the list is limited to %d per hop\n", list.Limit)
 	}
 	return t.Flush()
@@ -109,7 +109,7 @@ func (f *findCommand) Run(ctx context.Context, c *Command, out cli.Output) error
 		}
 		Limit int
 	}
-	text, err := c.ask(ctx, http.MethodGet, "/operator/payments?q="+url.QueryEscape(f.Name), nil, &list)
+	text, err := c.callJSON(ctx, http.MethodGet, "/operator/payments?q="+url.QueryEscape(f.Name), nil, &list)
 	if err != nil || f.Format == "json" {
 		return errors.Join(err, writeJSON(out, text))
 	}
@@ -117,14 +117,14 @@ func (f *findCommand) Run(ctx context.Context, c *Command, out cli.Output) error
 		fmt.Fprintln(out.Stdout, "no matching payments")
 		return nil
 	}
-	money, err := c.money(ctx)
+	currencies, err := c.currencies(ctx)
 	if err != nil {
 		return err
 	}
 	t := cli.NewTable(out.Stdout)
 	t.Row("payment", "state", "amount", "merchant", "order", "buyer", "since", "found by")
 	for _, p := range list.Found {
-		t.Row(p.ID, p.State, money.Format(p.Amount, p.Currency), p.MerchantID, p.OrderID, p.Caller, p.CreatedAt.Format(time.RFC3339), p.By)
+		t.Row(p.ID, p.State, currencies.Format(p.Amount, p.Currency), p.MerchantID, p.OrderID, p.Caller, p.CreatedAt.Format(time.RFC3339), p.By)
 	}
 	if len(list.Found) >= list.Limit {
 		fmt.Fprintf(t, "… more may exist: the list is limited to %d per matched field\n", list.Limit)

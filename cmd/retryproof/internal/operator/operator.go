@@ -22,17 +22,17 @@ import (
 
 // Command groups the subcommands for inspection and manual intervention.
 type Command struct {
-	API       string           `name:"api" help:"Base URL of the server. The bearer token is read from RETRYPROOF_OPERATOR_TOKEN." default:"http://127.0.0.1:8080"`
-	List      listCommand      `cmd:"" help:"List unresolved payments and refunds."`
-	Find      findCommand      `cmd:"" help:"Find payments by order, payment, key, charge or buyer."`
-	Show      showCommand      `cmd:"" help:"Show a payment with its refunds and evidence."`
-	Ask       askCommand       `cmd:"" help:"Query the provider now for the outcome of an UNKNOWN payment or refund."`
-	Verdict   verdictCommand   `cmd:"" help:"Record the outcome of an UNKNOWN payment or refund."`
-	Reconcile reconcileCommand `cmd:"" help:"Compare a day or period with the provider's records."`
-	Replay    replayCommand    `cmd:"" help:"Apply missing events for a day or period after the queue lost data."`
-	Parked    parkedCommand    `cmd:"" help:"List dead letters and conflicts with their causes."`
-	Redrive   redriveCommand   `cmd:"" help:"Retry a dead letter after fixing its cause, or dismiss a conflict."`
-	Status    statusCommand    `cmd:"" help:"Show the event and message backlog."`
+	API         string             `name:"api" help:"Base URL of the server. The bearer token is read from RETRYPROOF_OPERATOR_TOKEN." default:"http://127.0.0.1:8080"`
+	List        listCommand        `cmd:"" help:"List unresolved payments and refunds."`
+	Find        findCommand        `cmd:"" help:"Find payments by order, payment, key, charge or buyer."`
+	Show        showCommand        `cmd:"" help:"Show a payment with its refunds and evidence."`
+	Recheck     recheckCommand     `cmd:"" help:"Query the provider now for the outcome of an UNKNOWN payment or refund."`
+	Resolve     resolveCommand     `cmd:"" help:"Record the outcome of an UNKNOWN payment or refund."`
+	Reconcile   reconcileCommand   `cmd:"" help:"Compare a day or period with the provider's records."`
+	Replay      replayCommand      `cmd:"" help:"Apply missing events for a day or period after the queue lost data."`
+	DeadLetters deadLettersCommand `cmd:"" help:"List dead letters and conflicts with their causes."`
+	Redrive     redriveCommand     `cmd:"" help:"Retry a dead letter after fixing its cause, or dismiss a conflict."`
+	Status      statusCommand      `cmd:"" help:"Show the event and message backlog."`
 }
 
 // TokenVariable names the environment variable that holds the operator's bearer token. A flag would
@@ -67,30 +67,30 @@ func (c *Command) call(ctx context.Context, method, path string, body any) ([]by
 	r.Header.Set("Authorization", "Bearer "+token)
 	r.Header.Set("Content-Type", "application/json")
 	client := http.Client{Timeout: 5 * time.Minute, CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}
-	answer, err := client.Do(r)
+	resp, err := client.Do(r)
 	if err != nil {
 		return nil, fmt.Errorf("operator: %w (check that the server is running, or set --api)", err)
 	}
-	defer func() { _ = answer.Body.Close() }()
-	if to := answer.Header.Get("Location"); to != "" && answer.StatusCode/100 == 3 {
-		return nil, fmt.Errorf("operator: the server returned %s, redirecting to %s; the token is only sent to --api, so set that to the correct URL", answer.Status, to)
+	defer func() { _ = resp.Body.Close() }()
+	if to := resp.Header.Get("Location"); to != "" && resp.StatusCode/100 == 3 {
+		return nil, fmt.Errorf("operator: the server returned %s, redirecting to %s; the token is only sent to --api, so set that to the correct URL", resp.Status, to)
 	}
-	text, err := io.ReadAll(io.LimitReader(answer.Body, 64<<20))
-	if err != nil || answer.StatusCode == http.StatusOK {
+	text, err := io.ReadAll(io.LimitReader(resp.Body, 64<<20))
+	if err != nil || resp.StatusCode == http.StatusOK {
 		return text, err
 	}
 	var p idempotency.Problem
 	if json.Unmarshal(text, &p) != nil || p.Code == "" {
-		return nil, fmt.Errorf("operator: the server returned %s", answer.Status)
+		return nil, fmt.Errorf("operator: the server returned %s", resp.Status)
 	}
-	if answer.StatusCode == http.StatusUnauthorized {
+	if resp.StatusCode == http.StatusUnauthorized {
 		return nil, fmt.Errorf("operator: the server rejected the token in %s (%s)", TokenVariable, p.Detail)
 	}
 	return nil, fmt.Errorf("operator: %s: %s", p.Code, p.Detail)
 }
 
-// ask is like call but also decodes the JSON response.
-func (c *Command) ask(ctx context.Context, method, path string, body, into any) ([]byte, error) {
+// callJSON is like call but also decodes the JSON response.
+func (c *Command) callJSON(ctx context.Context, method, path string, body, into any) ([]byte, error) {
 	text, err := c.call(ctx, method, path, body)
 	if err != nil {
 		return nil, err
@@ -101,10 +101,10 @@ func (c *Command) ask(ctx context.Context, method, path string, body, into any) 
 	return text, nil
 }
 
-// money fetches the provider's minor-unit conventions for formatting amounts.
-func (c *Command) money(ctx context.Context) (psp.Currencies, error) {
+// currencies fetches the provider's minor-unit conventions for formatting amounts.
+func (c *Command) currencies(ctx context.Context) (psp.Currencies, error) {
 	var known struct{ Currencies psp.Currencies }
-	_, err := c.ask(ctx, http.MethodGet, "/currencies", nil, &known)
+	_, err := c.callJSON(ctx, http.MethodGet, "/currencies", nil, &known)
 	return known.Currencies, err
 }
 

@@ -60,7 +60,7 @@ func (r *reconcileCommand) Run(ctx context.Context, c *Command, out cli.Output) 
 		return cli.Misuse(err)
 	}
 	var report payments.Reconciliation
-	text, err := c.ask(ctx, http.MethodPost, "/operator/reconciliations", map[string]any{"from": from, "to": to, "settle": r.Settle}, &report)
+	text, err := c.callJSON(ctx, http.MethodPost, "/operator/reconciliations", map[string]any{"from": from, "to": to, "settle": r.Settle}, &report)
 	if err != nil {
 		return err
 	}
@@ -85,7 +85,7 @@ func (r *replayCommand) Run(ctx context.Context, c *Command, out cli.Output) err
 		return cli.Misuse(err)
 	}
 	var replayed payments.Replayed
-	if _, err := c.ask(ctx, http.MethodPost, "/operator/replays", map[string]any{"from": from, "to": to}, &replayed); err != nil {
+	if _, err := c.callJSON(ctx, http.MethodPost, "/operator/replays", map[string]any{"from": from, "to": to}, &replayed); err != nil {
 		return err
 	}
 	fmt.Fprintf(out.Stdout, "checked %d events; applied %d that were missing\n", replayed.Events, replayed.Applied)

@@ -14,9 +14,9 @@ import (
 func TestShow_PrintsTable(t *testing.T) {
 	t.Parallel()
 	at := time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)
-	p := shownPayment{ID: "pay_1", State: "SUCCEEDED", Caller: "u1", Currency: "ISK", Amount: 3000, Refunded: 1000, ChargeID: "ch_1", CreatedAt: at, UpdatedAt: at,
-		Evidence: []shownEvidence{{At: at, Kind: "asked", Name: "psp", By: "resolver", Seen: "a charge\nof 3000"}},
-		Refunds:  []shownRefund{{ID: "ref_1", State: "FAILED", Currency: "ISK", Amount: 1000, RefundID: "re_1", FailureCode: "card_gone"}}}
+	p := paymentView{ID: "pay_1", State: "SUCCEEDED", Caller: "u1", Currency: "ISK", Amount: 3000, Refunded: 1000, ChargeID: "ch_1", CreatedAt: at, UpdatedAt: at,
+		Evidence: []evidenceView{{At: at, Kind: "asked", Name: "psp", By: "resolver", Detail: "a charge\nof 3000"}},
+		Refunds:  []refundView{{ID: "ref_1", State: "FAILED", Currency: "ISK", Amount: 1000, RefundID: "re_1", FailureCode: "card_gone"}}}
 	var got bytes.Buffer
 	if err := p.print(&got, psp.StripeCurrencies()); err != nil {
 		t.Fatal(err)

@@ -20,23 +20,23 @@ type showCommand struct {
 
 // Run prints the payment.
 func (s *showCommand) Run(ctx context.Context, c *Command, out cli.Output) error {
-	var p shownPayment
-	text, err := c.ask(ctx, http.MethodGet, s.path(""), nil, &p)
+	var p paymentView
+	text, err := c.callJSON(ctx, http.MethodGet, s.path(""), nil, &p)
 	if err != nil {
 		return err
 	}
 	if s.Format == "json" {
 		return indented(out, text)
 	}
-	money, err := c.money(ctx)
+	currencies, err := c.currencies(ctx)
 	if err != nil {
 		return err
 	}
-	return p.print(out.Stdout, money)
+	return p.print(out.Stdout, currencies)
 }
 
-// shownPayment is a payment as returned by the operator API.
-type shownPayment struct {
+// paymentView is a payment as returned by the operator API.
+type paymentView struct {
 	ID, State, Caller, Currency string
 	OrderID                     string `json:"order_id"`
 	MerchantID                  string `json:"merchant_id"`
@@ -45,28 +45,28 @@ type shownPayment struct {
 	Amount, Refunded            int64
 	CreatedAt                   time.Time `json:"created_at"`
 	UpdatedAt                   time.Time `json:"updated_at"`
-	Evidence                    []shownEvidence
-	Refunds                     []shownRefund
+	Evidence                    []evidenceView
+	Refunds                     []refundView
 }
 
-type shownRefund struct {
+type refundView struct {
 	ID, State, Currency string
 	RefundID            string `json:"refund_id"`
 	FailureCode         string `json:"failure_code"`
 	Amount              int64
-	Evidence            []shownEvidence
+	Evidence            []evidenceView
 }
 
-type shownEvidence struct {
-	At                   time.Time
-	Kind, Name, By, Seen string
+type evidenceView struct {
+	At                     time.Time
+	Kind, Name, By, Detail string
 }
 
 // print writes the payment and its refunds, each with its evidence.
-func (p shownPayment) print(w io.Writer, money psp.Currencies) error {
+func (p paymentView) print(w io.Writer, currencies psp.Currencies) error {
 	t := cli.NewTable(w)
 	for _, row := range [][2]string{
-		{"payment", p.ID}, {"state", p.State}, {"amount", money.Show(p.Amount, p.Currency)}, {"refunded", money.Show(p.Refunded, p.Currency)},
+		{"payment", p.ID}, {"state", p.State}, {"amount", currencies.Format(p.Amount, p.Currency)}, {"refunded", currencies.Format(p.Refunded, p.Currency)},
 		{"order", p.OrderID}, {"merchant", p.MerchantID}, {"caller", p.Caller}, {"provider charge ID", p.ChargeID}, {"declined", p.DeclineCode},
 		{"created", p.CreatedAt.Format(time.RFC3339)}, {"updated", p.UpdatedAt.Format(time.RFC3339)},
 	} {
@@ -81,7 +81,7 @@ func (p shownPayment) print(w io.Writer, money psp.Currencies) error {
 		return err
 	}
 	for _, f := range p.Refunds {
-		line := fmt.Sprintf("refund %s: %s, %s", f.ID, f.State, money.Format(f.Amount, f.Currency))
+		line := fmt.Sprintf("refund %s: %s, %s", f.ID, f.State, currencies.Format(f.Amount, f.Currency))
 		if f.RefundID != "" {
 			line += ", " + f.RefundID + " at the provider"
 		}
@@ -96,15 +96,15 @@ func (p shownPayment) print(w io.Writer, money psp.Currencies) error {
 	return nil
 }
 
-func printEvidence(w io.Writer, title string, list []shownEvidence) error {
+func printEvidence(w io.Writer, title string, list []evidenceView) error {
 	if len(list) == 0 {
 		_, err := fmt.Fprintf(w, "%s: none\n", title)
 		return err
 	}
 	t := cli.NewTable(w)
-	t.Row(title, "kind", "name", "by", "seen")
+	t.Row(title, "kind", "name", "by", "detail")
 	for _, e := range list {
-		t.Row(e.At.Format(time.RFC3339), e.Kind, e.Name, e.By, e.Seen)
+		t.Row(e.At.Format(time.RFC3339), e.Kind, e.Name, e.By, e.Detail)
 	}
 	return t.Flush()
 }

@@ -109,7 +109,7 @@ func (k *forwarder) forward(r route, w http.ResponseWriter, in *http.Request) {
 	a.MarkSideEffect()
 	if r.question != nil && a.TookOver() {
 		if found, err := k.ask(in, r.question, a); err != nil || found != nil {
-			k.answer(w, a, found, err)
+			k.resp(w, a, found, err)
 			return
 		}
 	}
@@ -140,9 +140,9 @@ func (k *forwarder) rewrite(p *httputil.ProxyRequest) {
 var errGaveUp = errors.New("a gateway on the way has given up")
 
 // checkAnswer takes the answer of a gateway for none where the service can be asked.
-func checkAnswer(answer *http.Response) error {
-	r, _ := answer.Request.Context().Value(routeKey{}).(route)
-	if r.question != nil && (answer.StatusCode == http.StatusBadGateway || answer.StatusCode == http.StatusGatewayTimeout) {
+func checkAnswer(resp *http.Response) error {
+	r, _ := resp.Request.Context().Value(routeKey{}).(route)
+	if r.question != nil && (resp.StatusCode == http.StatusBadGateway || resp.StatusCode == http.StatusGatewayTimeout) {
 		return errGaveUp
 	}
 	return nil
@@ -153,7 +153,7 @@ func (k *forwarder) noAnswer(w http.ResponseWriter, r *http.Request, err error) 
 	var dial *net.OpError
 	if errors.As(err, &dial) && dial.Op == "dial" {
 		idempotency.NotDone(r.Context())
-		cli.Refuse(w, retryproof.CodeUnavailable, "the service cannot be reached; nothing was done")
+		cli.Reject(w, retryproof.CodeUnavailable, "the service cannot be reached; nothing was done")
 		return
 	}
 	a := effect.FromContext(r.Context())
@@ -172,18 +172,18 @@ func (k *forwarder) noAnswer(w http.ResponseWriter, r *http.Request, err error) 
 			found, _ = k.ask(r, route.question, a)
 		}
 		if found != nil {
-			k.answer(w, a, found, nil)
+			k.resp(w, a, found, nil)
 			return
 		}
 	}
-	k.answer(w, a, nil, err)
+	k.resp(w, a, nil, err)
 }
 
-// answer gives what the service has of an earlier request, or says that it is not known.
-func (k *forwarder) answer(w http.ResponseWriter, a *effect.Attempt, found []byte, err error) {
+// resp gives what the service has of an earlier request, or says that it is not known.
+func (k *forwarder) resp(w http.ResponseWriter, a *effect.Attempt, found []byte, err error) {
 	if err != nil {
 		k.log.Warn("the service's answer was lost", "effect", a.ID(), "error", err)
-		cli.Refuse(w, retryproof.CodeUnknown, "the service's answer was lost; send the request again with the same key")
+		cli.Reject(w, retryproof.CodeUnknown, "the service's answer was lost; send the request again with the same key")
 		return
 	}
 	w.Header().Set("Content-Type", "application/json")

@@ -37,12 +37,12 @@ type RunCommand struct {
 	Route    []string `sep:"none" required:"" help:"A method and path whose requests run once per key, such as 'POST /orders' or 'POST /orders/{id}/pay'. After => follows what to do when the answer was lost: nothing (a person decides), rerun (the service recognises the key), or a question: 'POST /orders => GET /orders?key={key}', and perhaps where in the JSON the order is: '=> GET /orders?key={key} $.orders[0]'. Repeat it for more." placeholder:"ROUTE"`
 	Listen   string   `help:"Address to listen on, host:port." default:"127.0.0.1:8088"`
 	storeFlag
-	Caller    []string      `sep:"none" help:"What tells callers apart: a request header, or cookie:NAME. It must stay the same from a request to its repeat." default:"Authorization" placeholder:"HEADER"`
-	KeyHeader string        `help:"The header in which the service gets the derived key." default:"Idempotency-Key" placeholder:"HEADER"`
-	Optional  bool          `help:"Let requests without a key through, unprotected."`
-	Deadline  time.Duration `help:"How long the service may work on a request, in ms, s, m, h or d. It must be done by then, whether its answer arrives or not." default:"30s"`
-	Margin    time.Duration `help:"Clock margin of takeovers." default:"1s"`
-	AnswerTTL time.Duration `name:"answer-ttl" help:"How long answers are kept for repeats." default:"30d"`
+	Caller      []string      `sep:"none" help:"What tells callers apart: a request header, or cookie:NAME. It must stay the same from a request to its repeat." default:"Authorization" placeholder:"HEADER"`
+	KeyHeader   string        `help:"The header in which the service gets the derived key." default:"Idempotency-Key" placeholder:"HEADER"`
+	Optional    bool          `help:"Let requests without a key through, unprotected."`
+	Deadline    time.Duration `help:"How long the service may work on a request, in ms, s, m, h or d. It must be done by then, whether its answer arrives or not." default:"30s"`
+	Margin      time.Duration `help:"Clock margin of takeovers." default:"1s"`
+	ResponseTTL time.Duration `name:"response-ttl" help:"How long answers are kept for repeats." default:"30d"`
 }
 
 // Run forwards until ctx ends, then lets requests finish.
@@ -51,7 +51,7 @@ func (c *RunCommand) Run(ctx context.Context, out cli.Output) error {
 		return err
 	}
 	log := slog.New(slog.NewTextHandler(out.Stderr, nil))
-	stores, err := open.Store(ctx, c.Store, effect.Tables(), open.MigrateLacking)
+	stores, err := open.Store(ctx, c.Store, effect.Tables(), open.MigrateSchema)
 	if err != nil {
 		return err
 	}
@@ -101,7 +101,7 @@ func (c *RunCommand) Handler(db store.DB, log *slog.Logger) (http.Handler, error
 	for _, text := range c.Route {
 		r, err := parseRoute(text)
 		if err == nil {
-			err = k.add(r, db, effect.Config{Deadline: c.Deadline, Margin: c.Margin, ResponseTTL: c.AnswerTTL, Observe: k.observe}, c.Optional)
+			err = k.add(r, db, effect.Config{Deadline: c.Deadline, Margin: c.Margin, ResponseTTL: c.ResponseTTL, Observe: k.observe}, c.Optional)
 		}
 		if err != nil {
 			return nil, err

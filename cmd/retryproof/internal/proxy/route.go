@@ -17,51 +17,51 @@ import (
 
 // route is a parsed --route flag.
 type route struct {
-	pattern  string
-	rerun    bool
-	question *question
+	pattern string
+	rerun   bool
+	lookup  *lookup
 }
 
-// question is the upstream query that finds the outcome of a request whose response was lost.
-type question struct {
+// lookup is the upstream query that finds the outcome of a request whose response was lost.
+type lookup struct {
 	target string // path and query containing {key}
 	find   *jsonpath.Path
 }
 
 // parseRoute parses a value such as "POST /orders => GET /orders?key={key} $.orders[0]".
 func parseRoute(text string) (route, error) {
-	pattern, lost, _ := strings.Cut(text, "=>")
+	pattern, policy, _ := strings.Cut(text, "=>")
 	r := route{pattern: strings.TrimSpace(pattern)}
 	if method, path, ok := strings.Cut(r.pattern, " "); !ok || method != strings.ToUpper(method) || !strings.HasPrefix(path, "/") {
 		return r, fmt.Errorf("--route %q: expected a method and a path, such as 'POST /orders'", text)
 	}
-	switch lost = strings.TrimSpace(lost); {
-	case lost == "":
+	switch policy = strings.TrimSpace(policy); {
+	case policy == "":
 		return r, nil
-	case lost == "rerun":
+	case policy == "rerun":
 		r.rerun = true
 		return r, nil
 	}
-	target, find, _ := strings.Cut(strings.TrimPrefix(lost, "GET "), " ")
-	r.question = &question{target: target}
-	if !strings.HasPrefix(lost, "GET /") || !strings.Contains(target, "{key}") {
+	target, find, _ := strings.Cut(strings.TrimPrefix(policy, "GET "), " ")
+	r.lookup = &lookup{target: target}
+	if !strings.HasPrefix(policy, "GET /") || !strings.Contains(target, "{key}") {
 		return r, fmt.Errorf("--route %q: after => expected rerun or a lookup with {key}, such as 'GET /orders?key={key}'", text)
 	}
 	if find = strings.TrimSpace(find); find != "" {
 		var err error
-		if r.question.find, err = jsonpath.Parse(find); err != nil {
+		if r.lookup.find, err = jsonpath.Parse(find); err != nil {
 			return r, fmt.Errorf("--route %q: %w", text, err)
 		}
 	}
 	return r, nil
 }
 
-// maxFound is the number of bytes read from a lookup response.
-const maxFound = 1 << 20
+// maxLookupBody is the number of bytes read from a lookup response.
+const maxLookupBody = 1 << 20
 
-// ask queries the upstream for the derived key, using the caller's credentials. It returns nil if
+// lookUp queries the upstream for the derived key, using the caller's credentials. It returns nil if
 // there is no such record, and an error if the outcome is still unknown.
-func (k *forwarder) ask(first *http.Request, q *question, a *effect.Attempt) ([]byte, error) {
+func (k *forwarder) lookUp(first *http.Request, q *lookup, a *effect.Attempt) ([]byte, error) {
 	address := strings.TrimSuffix(k.upstream.String(), "/") + strings.ReplaceAll(q.target, "{key}", url.QueryEscape(a.Key()))
 	r, err := http.NewRequestWithContext(first.Context(), http.MethodGet, address, nil)
 	if err != nil {
@@ -73,25 +73,25 @@ func (k *forwarder) ask(first *http.Request, q *question, a *effect.Attempt) ([]
 		}
 	}
 	r.Header.Set("Accept", "application/json")
-	answer, err := k.transport.RoundTrip(r)
+	resp, err := k.transport.RoundTrip(r)
 	if err != nil {
 		return nil, err
 	}
-	defer func() { _ = answer.Body.Close() }()
-	body, err := io.ReadAll(io.LimitReader(answer.Body, maxFound))
+	defer func() { _ = resp.Body.Close() }()
+	body, err := io.ReadAll(io.LimitReader(resp.Body, maxLookupBody))
 	switch {
 	case err != nil:
 		return nil, err
-	case answer.StatusCode == http.StatusNotFound:
+	case resp.StatusCode == http.StatusNotFound:
 		return nil, nil
-	case answer.StatusCode != http.StatusOK:
-		return nil, fmt.Errorf("lookup %s returned %s", q.target, answer.Status)
+	case resp.StatusCode != http.StatusOK:
+		return nil, fmt.Errorf("lookup %s returned %s", q.target, resp.Status)
 	}
-	return q.found(body)
+	return q.record(body)
 }
 
-// found extracts the record from a lookup response. It returns nil for an empty result.
-func (q *question) found(body []byte) ([]byte, error) {
+// record extracts the record from a lookup response. It returns nil for an empty result.
+func (q *lookup) record(body []byte) ([]byte, error) {
 	var value any
 	d := json.NewDecoder(bytes.NewReader(body))
 	d.UseNumber()

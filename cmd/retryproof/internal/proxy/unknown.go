@@ -24,7 +24,7 @@ const maxUnknown = 1000
 
 // Run lists requests whose outcome nobody knows.
 func (c *unknownCommand) Run(ctx context.Context, out cli.Output) error {
-	stores, err := open.Store(ctx, c.Store, effect.Tables(), open.RefuseLacking)
+	stores, err := open.Store(ctx, c.Store, effect.Tables(), open.RequireSchema)
 	if err != nil {
 		return err
 	}
@@ -61,7 +61,7 @@ type verdictCommand struct {
 
 // Run applies the verdict.
 func (c *verdictCommand) Run(ctx context.Context, out cli.Output) error {
-	stores, err := open.Store(ctx, c.Store, effect.Tables(), open.RefuseLacking)
+	stores, err := open.Store(ctx, c.Store, effect.Tables(), open.RequireSchema)
 	if err != nil {
 		return err
 	}

@@ -14,16 +14,16 @@ import (
 // arrivalFlags configure arrival timestamps set by a load balancer.
 type arrivalFlags struct {
 	TrustedProxies []string      `name:"trusted-proxies" help:"Proxies whose arrival timestamps are trusted, such as 10.0.0.0/8. By default a request's deadline starts when this server accepts it." placeholder:"CIDR"`
-	StampHeader    string        `name:"stamp-header" help:"Header that carries the arrival timestamp: X-Request-Start (nginx: t=$${msec}), X-Amzn-Trace-Id (AWS), or another with the same format." placeholder:"NAME"`
+	ArrivalHeader  string        `name:"arrival-header" help:"Header that carries the arrival timestamp: X-Request-Start (nginx: t=$${msec}), X-Amzn-Trace-Id (AWS), or another with the same format." placeholder:"NAME"`
 	MaxWait        time.Duration `name:"max-wait" help:"Reject requests whose arrival timestamp is older than this. With 0, only --deadline applies." default:"0"`
 }
 
 // openArrivals enables arrival timestamps if trusted proxies are configured.
-func (s *site) openArrivals(context.Context) error {
+func (s *service) openArrivals(context.Context) error {
 	f := s.flags
-	if len(f.TrustedProxies) == 0 && f.StampHeader == "" {
+	if len(f.TrustedProxies) == 0 && f.ArrivalHeader == "" {
 		if f.MaxWait != 0 {
-			return cli.Misusef("--max-wait requires --trusted-proxies and --stamp-header to measure how long a request waited")
+			return cli.Misusef("--max-wait requires --trusted-proxies and --arrival-header to measure how long a request waited")
 		}
 		return nil
 	}
@@ -39,7 +39,7 @@ func (s *site) openArrivals(context.Context) error {
 		}
 		c.TrustedProxies = append(c.TrustedProxies, prefix)
 	}
-	for name := range strings.SplitSeq(f.StampHeader, ",") {
+	for name := range strings.SplitSeq(f.ArrivalHeader, ",") {
 		if name = strings.TrimSpace(name); name != "" {
 			c.Headers = append(c.Headers, deadline.Header{Name: name})
 		}
@@ -52,12 +52,12 @@ func (s *site) openArrivals(context.Context) error {
 	return nil
 }
 
-func (s *site) countArrival(o deadline.Observation) {
+func (s *service) countArrival(o deadline.Observation) {
 	s.metrics.Add("retryproof_arrivals_total", 1, "result", o.What)
 }
 
 // shed wraps next with middleware that reads arrival timestamps and rejects stale requests.
-func (s *site) shed(next http.Handler) (http.Handler, error) {
+func (s *service) shed(next http.Handler) (http.Handler, error) {
 	if s.arrivals == nil {
 		return next, nil
 	}

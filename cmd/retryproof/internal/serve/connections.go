@@ -10,108 +10,110 @@ import (
 
 // Limits for connections that have not presented a valid token.
 const (
-	strangersSend = 15 * time.Second
-	strangersTake = 30 * time.Second
-	// strangersShare limits them to 1/strangersShare of all connections.
-	strangersShare = 4
+	anonymousReadTimeout  = 15 * time.Second
+	anonymousWriteTimeout = 30 * time.Second
+	// anonymousShare limits them to 1/anonymousShare of all connections.
+	anonymousShare = 4
 )
 
-// guests limits open connections. At the limit it closes the oldest unauthenticated connection of
+// connLimiter limits open connections. At the limit it closes the oldest unauthenticated connection of
 // the address that has the most, so one address cannot lock out others. Authenticated connections
 // are never evicted.
-type guests struct {
-	most int
-	mu   sync.Mutex
-	open map[net.Conn]*guest
-	// strangers counts open unauthenticated connections; seen counts all accepted ones.
-	strangers, seen int
+type connLimiter struct {
+	maxConns int
+	mu       sync.Mutex
+	open     map[net.Conn]*connInfo
+	// anonymousCount counts open unauthenticated connections; seen counts all accepted ones.
+	anonymousCount, seen int
 }
 
-type guest struct {
+type connInfo struct {
 	host  string
 	order int
-	// stranger is true while the connection is open and unauthenticated.
-	stranger bool
+	// anonymous is true while the connection is open and unauthenticated.
+	anonymous bool
 }
 
-type guestKey struct{}
+type connKey struct{}
 
-func newGuests(most int) *guests { return &guests{most: most, open: map[net.Conn]*guest{}} }
+func newConnLimiter(maxConns int) *connLimiter {
+	return &connLimiter{maxConns: maxConns, open: map[net.Conn]*connInfo{}}
+}
 
-// welcome tracks a new connection. It is an http.Server.ConnContext hook.
-func (g *guests) welcome(ctx context.Context, c net.Conn) context.Context {
+// accept tracks a new connection. It is an http.Server.ConnContext hook.
+func (l *connLimiter) accept(ctx context.Context, c net.Conn) context.Context {
 	host, _, _ := net.SplitHostPort(c.RemoteAddr().String())
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	g.seen++
-	g.strangers++
-	one := &guest{host: host, order: g.seen, stranger: true}
-	g.open[c] = one
-	if g.strangers > g.most/strangersShare || len(g.open) > g.most {
-		g.sendAway()
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.seen++
+	l.anonymousCount++
+	info := &connInfo{host: host, order: l.seen, anonymous: true}
+	l.open[c] = info
+	if l.anonymousCount > l.maxConns/anonymousShare || len(l.open) > l.maxConns {
+		l.evict()
 	}
-	return context.WithValue(ctx, guestKey{}, one)
+	return context.WithValue(ctx, connKey{}, info)
 }
 
-// sendAway closes one unauthenticated connection. The one just accepted always qualifies.
-func (g *guests) sendAway() {
+// evict closes one unauthenticated connection. The one just accepted always qualifies.
+func (l *connLimiter) evict() {
 	from := map[string]int{}
-	for _, one := range g.open {
-		if one.stranger {
-			from[one.host]++
+	for _, info := range l.open {
+		if info.anonymous {
+			from[info.host]++
 		}
 	}
 	var out net.Conn
-	var worst *guest
-	for c, one := range g.open {
-		if one.stranger && (out == nil || from[one.host] > from[worst.host] || from[one.host] == from[worst.host] && one.order < worst.order) {
-			out, worst = c, one
+	var worst *connInfo
+	for c, info := range l.open {
+		if info.anonymous && (out == nil || from[info.host] > from[worst.host] || from[info.host] == from[worst.host] && info.order < worst.order) {
+			out, worst = c, info
 		}
 	}
-	g.forget(out)
+	l.remove(out)
 	_ = out.Close()
 }
 
-func (g *guests) forget(c net.Conn) {
-	if one := g.open[c]; one != nil && one.stranger {
-		one.stranger = false
-		g.strangers--
+func (l *connLimiter) remove(c net.Conn) {
+	if info := l.open[c]; info != nil && info.anonymous {
+		info.anonymous = false
+		l.anonymousCount--
 	}
-	delete(g.open, c)
+	delete(l.open, c)
 }
 
 // changed stops tracking closed connections. It is an http.Server.ConnState hook.
-func (g *guests) changed(c net.Conn, state http.ConnState) {
+func (l *connLimiter) changed(c net.Conn, state http.ConnState) {
 	if state == http.StateClosed || state == http.StateHijacked {
-		g.mu.Lock()
-		defer g.mu.Unlock()
-		g.forget(c)
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		l.remove(c)
 	}
 }
 
-// met exempts a connection from eviction.
-func (g *guests) met(one *guest) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	if one.stranger {
-		one.stranger = false
-		g.strangers--
+// markAuthenticated exempts a connection from eviction.
+func (l *connLimiter) markAuthenticated(info *connInfo) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if info.anonymous {
+		info.anonymous = false
+		l.anonymousCount--
 	}
 }
 
-// recognise marks connections with a valid token as authenticated and extends their deadlines.
-func (g *guests) recognise(tokens *tokens, buyers, others time.Duration, next http.Handler) http.Handler {
+// authenticate marks connections with a valid token as authenticated and extends their deadlines.
+func (l *connLimiter) authenticate(tokens *tokens, buyers, others time.Duration, next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		of, known := tokens.bearer(r)
-		patience := others
-		if of.role == buyer {
-			patience = buyers
+		who, known := tokens.bearer(r)
+		timeout := others
+		if who.role == buyer {
+			timeout = buyers
 		}
-		if one, ok := r.Context().Value(guestKey{}).(*guest); ok && known {
-			g.met(one)
-			until, answer := time.Now().Add(patience), http.NewResponseController(w)
-			_ = answer.SetReadDeadline(until) // fails only on a closed connection
-			_ = answer.SetWriteDeadline(until)
+		if info, ok := r.Context().Value(connKey{}).(*connInfo); ok && known {
+			l.markAuthenticated(info)
+			until, controller := time.Now().Add(timeout), http.NewResponseController(w)
+			_ = controller.SetReadDeadline(until) // fails only on a closed connection
+			_ = controller.SetWriteDeadline(until)
 		}
 		next.ServeHTTP(w, r)
 	})

@@ -18,13 +18,13 @@ import (
 
 // slot returns the replication slot's configuration. The name includes the installation ID because
 // slot names are global to a PostgreSQL server.
-func (s *site) slot() pglog.Config {
-	return pglog.Config{URL: cmp.Or(s.flags.DecodingURL, s.flags.Store), Slot: "retryproof_" + string(s.ledger.DB.ID())}
+func (s *service) slot() pglog.Config {
+	return pglog.Config{URL: cmp.Or(s.flags.DecodingURL, s.flags.Store), Slot: "retryproof_" + string(s.store.DB.ID())}
 }
 
 // openDecoding feeds the daily totals from logical decoding. Every process monitors the slot,
 // whether or not it holds the job's lease.
-func (s *site) openDecoding(ctx context.Context) error {
+func (s *service) openDecoding(ctx context.Context) error {
 	slot := s.slot()
 	source, err := pglog.NewSource(slot)
 	if err == nil && slot.URL != s.flags.Store {
@@ -37,7 +37,7 @@ func (s *site) openDecoding(ctx context.Context) error {
 		return fmt.Errorf("--totals decoding: %w", err)
 	}
 	s.closers = append(s.closers, func() error { source.Close(); return nil })
-	s.deps.Movements = &decoded{source: source, list: ledger.NewFeed(s.ledger.DB), log: s.log, clock: clock.System()}
+	s.deps.Movements = &walSource{source: source, list: ledger.NewFeed(s.store.DB), log: s.log, clock: clock.System()}
 	s.loops = append(s.loops, worker.Loop{Name: "replication slot", Step: slot.Watch(s.log), Idle: time.Minute})
 	gauge(s.metrics, "retryproof_totals_slot_bytes", slot.Look, func(s pglog.Slot) float64 { return float64(s.Held) })
 	return nil
@@ -53,8 +53,8 @@ func sameDatabase(ctx context.Context, slot, store pglog.Config) error {
 	return fmt.Errorf("--decoding-url connects to %s but --store connects to %s: both must use the same database", got, want)
 }
 
-// warnOfLeftSlot logs a warning if a replication slot remains after decoding was turned off.
-func (s *site) warnOfLeftSlot(ctx context.Context) {
+// warnUnusedSlot logs a warning if a replication slot remains after decoding was turned off.
+func (s *service) warnUnusedSlot(ctx context.Context) {
 	config := s.slot()
 	if slot, err := config.Look(ctx); err == nil && slot.Status != "" {
 		s.log.Warn("unused replication slot from --totals decoding will fill the database's disk; drop it with: "+
@@ -70,12 +70,12 @@ const ledgerSchema = "retryproof"
 // leaves no IDs to deduplicate against.
 const staleAfter = time.Minute
 
-// decoded is a stream source that reads inserts into the ledger's changes table from the WAL.
+// walSource is a stream source that reads inserts into the ledger's changes table from the WAL.
 //
 // Checkpointed rows are deleted from the table, as they are without decoding, so it always holds
 // the postings missing from the totals. It is scanned at each start to cover postings made while no
 // slot existed. Postings that arrive both ways are deduplicated by reference.
-type decoded struct {
+type walSource struct {
 	source *pglog.Source
 	list   *ledger.Feed
 	log    *slog.Logger
@@ -88,9 +88,9 @@ type decoded struct {
 }
 
 // Seek implements stream.Source.
-func (d *decoded) Seek(ctx context.Context, at stream.Position) error {
+func (d *walSource) Seek(ctx context.Context, at stream.Position) error {
 	d.at = at
-	d.listAgain()
+	d.rescan()
 	err := d.source.Seek(ctx, at)
 	if err == nil || retryproof.CodeOf(err) != retryproof.CodePermanent {
 		return err
@@ -103,13 +103,13 @@ func (d *decoded) Seek(ctx context.Context, at stream.Position) error {
 	return d.source.Seek(ctx, d.at)
 }
 
-func (d *decoded) listAgain() {
+func (d *walSource) rescan() {
 	d.list.Restart()
 	d.listing = true
 }
 
 // Read implements stream.Source.
-func (d *decoded) Read(ctx context.Context, limit int) (out []stream.Event[payments.Movement], _ stream.Position, _ error) {
+func (d *walSource) Read(ctx context.Context, limit int) (out []stream.Event[payments.Movement], _ stream.Position, _ error) {
 	add := func(c *ledger.Change) {
 		out = append(out, stream.Event[payments.Movement]{ID: c.Ref, At: c.At, Data: payments.Movement{Posting: c.Posting, At: c.At}})
 	}
@@ -130,7 +130,7 @@ func (d *decoded) Read(ctx context.Context, limit int) (out []stream.Event[payme
 		}
 		c, err := d.list.Take(row.Data.Columns)
 		if err != nil || d.clock.Now().Sub(row.At) > staleAfter {
-			d.listAgain()
+			d.rescan()
 			out = append(out, stream.Event[payments.Movement]{}) // makes the job checkpoint the position
 			continue
 		}
@@ -140,7 +140,7 @@ func (d *decoded) Read(ctx context.Context, limit int) (out []stream.Event[payme
 }
 
 // Confirm implements stream.Source.
-func (d *decoded) Confirm(ctx context.Context, at stream.Position) error {
+func (d *walSource) Confirm(ctx context.Context, at stream.Position) error {
 	if err := d.list.Confirm(ctx); err != nil || at == d.lost {
 		return err
 	}

@@ -22,17 +22,17 @@ func TestDecoding_StaleRecordsUseChangesTable(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	s := &site{flags: &Command{Store: clitest.FreshDatabase(t)}, metrics: newPromMetrics(), log: slog.New(slog.DiscardHandler)}
+	s := &service{flags: &Command{Store: clitest.FreshDatabase(t)}, metrics: newPromMetrics(), log: slog.New(slog.DiscardHandler)}
 	defer s.close()
-	must(s.openLedger(t.Context()))
+	must(s.openStore(t.Context()))
 	must(s.openDecoding(t.Context()))
-	d := s.deps.Movements.(*decoded)
+	d := s.deps.Movements.(*walSource)
 	times := clocktest.New(time.Now())
 	d.clock = times
 	at := time.Date(2026, 3, 4, 5, 6, 7, 0, time.UTC)
 	post := func(ref string) payments.Movement {
 		list := []ledger.Posting{{Account: payments.MerchantAccount("m 1"), Currency: "USD", Amount: -5, Ref: ref}, {Account: "transit", Currency: "USD", Amount: 5, Ref: ref}}
-		must(s.ledger.DB.Update(t.Context(), store.Op{Decide: func(tx *store.Tx) error { return ledger.Post(tx, list, at) }}))
+		must(s.store.DB.Update(t.Context(), store.Op{Decide: func(tx *store.Tx) error { return ledger.Post(tx, list, at) }}))
 		return payments.Movement{Posting: list[0], At: at}
 	}
 	comesNext := func(want payments.Movement) {

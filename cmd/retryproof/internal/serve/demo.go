@@ -22,20 +22,20 @@ var demoOpening = map[string]int64{"m1": 12_000, "m2": 0}
 
 // mountDemo registers the demo's fault controls and provider emulators. The payment emulator is
 // also mounted at /v1/ because Stripe's clients require a base URL without a path.
-func (s *site) mountDemo(mux *http.ServeMux, regions *region.Router) {
-	o := &s.outside
+func (s *service) mountDemo(mux *http.ServeMux, regions *region.Router) {
+	o := &s.emulators
 	mux.HandleFunc("GET /story/branches", listStory)
 	mux.HandleFunc("GET /story/run", newStoryView().run)
 	mux.HandleFunc("GET /phone/push-key", func(w http.ResponseWriter, _ *http.Request) { // VAPID key
 		sendJSON(w, http.StatusOK, map[string]string{"key": o.webPushKey})
 	})
 	if o.phones != nil {
-		screens := o.phones.handler((*pushemulator.Emulator).ScreenHandler, stillReading)
+		screens := o.phones.handler((*pushemulator.Emulator).ScreenHandler, stillLoading)
 		mux.Handle("GET /phone/screen", regions.Handler(s.tokens.ownScreen(screens)))
 		mux.Handle("/outside/push/", http.StripPrefix("/outside/push", o.pushAPI()))
 	}
 	if o.core != nil {
-		faults := o.core.handler(s.serveFaults, stillReading)
+		faults := o.core.handler(s.serveFaults, stillLoading)
 		mux.Handle("GET /phone/faults", faults)
 		mux.Handle("POST /phone/faults", faults)
 		mux.Handle("/outside/psp/", http.StripPrefix("/outside/psp", o.pspControl))
@@ -43,12 +43,12 @@ func (s *site) mountDemo(mux *http.ServeMux, regions *region.Router) {
 	}
 }
 
-// onlyThisMachine rejects cross-site requests and non-loopback hosts, because the demo has public
+// requireSameOrigin rejects cross-site requests and non-loopback hosts, because the demo has public
 // tokens and unauthenticated fault injection.
-func onlyThisMachine(next http.Handler) http.Handler {
+func requireSameOrigin(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if !cli.Loopback((&url.URL{Host: r.Host}).Hostname()) || isCrossSite(r) {
-			cli.Refuse(w, retryproof.CodeForbidden, "the demo accepts only same-origin requests on a loopback address")
+			cli.Reject(w, retryproof.CodeForbidden, "the demo accepts only same-origin requests on a loopback address")
 			return
 		}
 		next.ServeHTTP(w, r)
@@ -73,13 +73,13 @@ func isCrossSite(r *http.Request) bool {
 // ownScreen restricts buyers to their own emulated phone, selected by the "to" query parameter.
 func (t *tokens) ownScreen(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		of, known := t.bearer(r)
+		who, known := t.bearer(r)
 		switch to := r.URL.Query().Get("to"); {
-		case !known || of.role != buyer:
+		case !known || who.role != buyer:
 			w.Header().Set("WWW-Authenticate", "Bearer")
-			cli.Refuse(w, retryproof.CodeUnauthorized, "a valid bearer token is required")
-		case to != of.name && to != "": // next reports a missing parameter
-			cli.Refuse(w, retryproof.CodeForbidden, "this phone belongs to another buyer")
+			cli.Reject(w, retryproof.CodeUnauthorized, "a valid bearer token is required")
+		case to != who.name && to != "": // next reports a missing parameter
+			cli.Reject(w, retryproof.CodeForbidden, "this phone belongs to another buyer")
 		default:
 			next.ServeHTTP(w, r)
 		}
@@ -95,7 +95,7 @@ type phoneFaults struct {
 }
 
 // serveFaults returns the active faults and, on POST, replaces them first.
-func (s *site) serveFaults(core *pspemulator.Core) http.Handler {
+func (s *service) serveFaults(core *pspemulator.Core) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Method == http.MethodPost {
 			var f phoneFaults
@@ -103,11 +103,11 @@ func (s *site) serveFaults(core *pspemulator.Core) http.Handler {
 			body.DisallowUnknownFields()
 			err := body.Decode(&f)
 			if _, more := body.Token(); err != nil || !errors.Is(more, io.EOF) {
-				cli.Refuse(w, retryproof.CodeInvalid, "expected a JSON object with the boolean fields lose_psp_reply and slow")
+				cli.Reject(w, retryproof.CodeInvalid, "expected a JSON object with the boolean fields lose_psp_reply and slow")
 				return
 			}
 			if err := setFaults(core, f, s.flags.Deadline); err != nil {
-				cli.Refuse(w, retryproof.CodeInvalid, err.Error())
+				cli.Reject(w, retryproof.CodeInvalid, err.Error())
 				return
 			}
 		}

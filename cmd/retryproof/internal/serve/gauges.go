@@ -29,8 +29,8 @@ func gauge[T any](m *promMetrics, name string, read func(context.Context) (T, er
 	}))
 }
 
-// watchLedger registers gauges for the size and age of the backlogs in the database.
-func watchLedger(m *promMetrics, db store.DB, times clock.Clock) {
+// watchStore registers gauges for the size and age of the backlogs in the database.
+func watchStore(m *promMetrics, db store.DB, times clock.Clock) {
 	age := func(at time.Time) float64 {
 		if at.IsZero() {
 			return 0

@@ -9,27 +9,27 @@ import (
 	"time"
 )
 
-// inside is an in-process net.Listener. It lets the emulators be called over HTTP, like real
+// memoryListener is an in-process net.Listener. It lets the emulators be called over HTTP, like real
 // providers, without opening a port.
-type inside struct {
+type memoryListener struct {
 	calls  chan net.Conn
 	closed chan struct{}
 	close  func()
 }
 
-// insideURL is the placeholder base URL of an in-process server.
-const insideURL = "http://localhost"
+// inProcessURL is the placeholder base URL of an in-process server.
+const inProcessURL = "http://localhost"
 
-// serveInside serves h in process and returns the only client that can reach it.
-func (s *site) serveInside(h http.Handler) *http.Client {
-	l := &inside{calls: make(chan net.Conn), closed: make(chan struct{})}
+// serveInProcess serves h in process and returns the only client that can reach it.
+func (s *service) serveInProcess(h http.Handler) *http.Client {
+	l := &memoryListener{calls: make(chan net.Conn), closed: make(chan struct{})}
 	l.close = sync.OnceFunc(func() { close(l.closed) })
 	s.serveUntilClosed(l, &http.Server{Handler: h, ReadHeaderTimeout: 5 * time.Second, ErrorLog: slog.NewLogLogger(s.log.Handler(), slog.LevelDebug)})
 	return l.client()
 }
 
 // Accept implements net.Listener.
-func (l *inside) Accept() (net.Conn, error) {
+func (l *memoryListener) Accept() (net.Conn, error) {
 	select {
 	case c := <-l.calls:
 		return c, nil
@@ -39,16 +39,16 @@ func (l *inside) Accept() (net.Conn, error) {
 }
 
 // Close implements net.Listener.
-func (l *inside) Close() error {
+func (l *memoryListener) Close() error {
 	l.close()
 	return nil
 }
 
 // Addr implements net.Listener.
-func (l *inside) Addr() net.Addr { return &net.UnixAddr{Name: "inside", Net: "inside"} }
+func (l *memoryListener) Addr() net.Addr { return &net.UnixAddr{Name: "inside", Net: "inside"} }
 
 // client returns an HTTP client that dials this listener for every host.
-func (l *inside) client() *http.Client {
+func (l *memoryListener) client() *http.Client {
 	return &http.Client{Timeout: time.Minute, Transport: &http.Transport{MaxIdleConnsPerHost: 64, DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
 		here, there := net.Pipe()
 		select {

@@ -20,7 +20,7 @@ import (
 )
 
 // openProcessor connects to the Stripe-compatible API in --psp, or starts the emulator.
-func (s *site) openProcessor(ctx context.Context) error {
+func (s *service) openProcessor(ctx context.Context) error {
 	config := stripe.Config{BaseURL: s.flags.PSP, APIKey: os.Getenv("STRIPE_API_KEY"), WebhookSecret: os.Getenv("STRIPE_WEBHOOK_SECRET")}
 	switch {
 	case s.flags.PSP == "" || s.flags.PSP == emulated:
@@ -41,7 +41,7 @@ func (s *site) openProcessor(ctx context.Context) error {
 }
 
 // emulateProcessor starts the payment emulator and points the Stripe client at it.
-func (s *site) emulateProcessor(ctx context.Context, client *stripe.Config) error {
+func (s *service) emulateProcessor(ctx context.Context, client *stripe.Config) error {
 	if !s.tokens.demo {
 		s.log.Warn("--psp emulator: payments report success, but no card is charged")
 	}
@@ -49,41 +49,41 @@ func (s *site) emulateProcessor(ctx context.Context, client *stripe.Config) erro
 	if err != nil {
 		return fmt.Errorf("open payment emulator journal: %w", err)
 	}
-	o := &s.outside
+	o := &s.emulators
 	// Secrets can change on each start because pending webhooks are signed at delivery. Setting
 	// them in the environment lets other processes share this emulator.
-	o.named = client.APIKey != ""
+	o.sharedKey = client.APIKey != ""
 	client.APIKey = cmp.Or(client.APIKey, "sk_test_"+entropy.Token(entropy.System()))
 	client.WebhookSecret = cmp.Or(client.WebhookSecret, "whsec_"+entropy.Token(entropy.System()))
-	o.core = wake(ctx, func(ctx context.Context) (*pspemulator.Core, error) {
+	o.core = startLoader(ctx, func(ctx context.Context) (*pspemulator.Core, error) {
 		core, err := pspemulator.New(ctx, pspemulator.Config{Clock: clock.System(), Journal: journal, WebhookSecret: client.WebhookSecret,
 			Deliverer: pspemulator.HTTPDeliverer{URL: o.webhooks}})
 		if err != nil {
 			return nil, fmt.Errorf("load payment emulator journal: %w", err)
 		}
-		return core, chargedBy(ctx, s.deps.Store.Identity, core, s.flags.Data)
+		return core, checkEmulatorAccount(ctx, s.deps.Store.Identity, core, s.flags.Data)
 	})
 	s.closers = append(s.closers, journal.Close, o.core.stop)
 	serving := func(config pspemulator.HandlerConfig) http.Handler {
-		return o.core.handler(func(c *pspemulator.Core) http.Handler { return pspemulator.NewHandler(c, config) }, stillReadingStripe)
+		return o.core.handler(func(c *pspemulator.Core) http.Handler { return pspemulator.NewHandler(c, config) }, stillLoadingStripe)
 	}
 	o.pspAPI = serving(pspemulator.HandlerConfig{APIKey: client.APIKey})
 	o.pspControl = serving(pspemulator.HandlerConfig{APIKey: client.APIKey, ControlWithoutKey: true})
 	o.loops = append(o.loops, worker.Loop{Name: "emulator webhooks", Idle: 50 * time.Millisecond, Step: func(ctx context.Context) (int, error) {
-		if !o.core.awake() {
+		if !o.core.loaded() {
 			return 0, nil
 		}
 		return o.core.value.RunOnce(ctx)
 	}})
-	client.BaseURL, client.HTTPClient = insideURL, s.serveInside(o.pspAPI)
+	client.BaseURL, client.HTTPClient = inProcessURL, s.serveInProcess(o.pspAPI)
 	s.config.HopsQueryPSP = true
 	return nil
 }
 
-// chargedBy rejects a database whose payments were charged by a different emulator. An emulator
+// checkEmulatorAccount rejects a database whose payments were charged by a different emulator. An emulator
 // that lost its journal has no idempotency keys, so recovery would charge cards again. The account
 // ID is stored in the journal itself so that it is lost along with the keys.
-func chargedBy(ctx context.Context, ledger payments.Identity, core *pspemulator.Core, dir string) error {
+func checkEmulatorAccount(ctx context.Context, ledger payments.Identity, core *pspemulator.Core, dir string) error {
 	if core.Account() == "" {
 		if err := core.OpenAccount(ctx, entropy.Token(entropy.System())); err != nil {
 			return fmt.Errorf("write payment emulator journal: %w", err)

@@ -26,26 +26,26 @@ import (
 
 // pushProviders maps --push names to their constructors. Email is sent at least once, because a
 // duplicate receipt is better than none.
-var pushProviders = map[string]func(o *outside, s *secrets) (delivery.Channel, error){
-	"apns": func(_ *outside, s *secrets) (delivery.Channel, error) {
+var pushProviders = map[string]func(o *emulators, s *secrets) (delivery.Channel, error){
+	"apns": func(_ *emulators, s *secrets) (delivery.Channel, error) {
 		c, err := apns.New(apns.Config{Key: []byte(s.need("APNS_KEY")), KeyID: s.need("APNS_KEY_ID"), TeamID: s.need("APNS_TEAM_ID"), Topic: s.need("APNS_TOPIC"), URL: s.get("APNS_URL")})
 		return delivery.Channel{Provider: c}, err
 	},
-	"fcm": func(_ *outside, s *secrets) (delivery.Channel, error) {
+	"fcm": func(_ *emulators, s *secrets) (delivery.Channel, error) {
 		c, err := fcm.New(fcm.Config{Credentials: []byte(s.need("FCM_CREDENTIALS")), URL: s.get("FCM_URL")})
 		return delivery.Channel{Provider: c}, err
 	},
-	"webpush": func(o *outside, s *secrets) (delivery.Channel, error) {
+	"webpush": func(o *emulators, s *secrets) (delivery.Channel, error) {
 		o.webPushKey = s.need("VAPID_PUBLIC_KEY")
 		c, err := webpush.New(webpush.Config{PublicKey: o.webPushKey, PrivateKey: s.need("VAPID_PRIVATE_KEY"), Contact: s.need("VAPID_CONTACT"),
 			Hosts: append(strings.Fields(strings.ReplaceAll(s.get("WEBPUSH_HOSTS"), ",", " ")), webpush.Browsers...)})
 		return delivery.Channel{Provider: c}, err
 	},
-	"smtp": func(_ *outside, s *secrets) (delivery.Channel, error) {
+	"smtp": func(_ *emulators, s *secrets) (delivery.Channel, error) {
 		c, err := smtp.New(smtp.Config{URL: s.need("SMTP_URL"), From: s.need("SMTP_FROM")})
 		return delivery.Channel{Provider: c, Policy: delivery.AtLeastOnce, Direct: true}, err
 	},
-	"gateway": func(_ *outside, s *secrets) (delivery.Channel, error) {
+	"gateway": func(_ *emulators, s *secrets) (delivery.Channel, error) {
 		c := &gateway.Client{URL: s.need("GATEWAY_URL"), Token: s.get("GATEWAY_TOKEN")}
 		_, err := cli.WebURL("push gateway: GATEWAY_URL", c.URL)
 		return delivery.Channel{Provider: c, Policy: delivery.Lookup, Direct: true}, err
@@ -94,7 +94,7 @@ func checkPush(names []string) error {
 
 // openPush opens the notification providers. Those that address recipients by user ID are called
 // directly; the others are called for each registered device.
-func (s *site) openPush(ctx context.Context) error {
+func (s *service) openPush(ctx context.Context) error {
 	names := s.flags.Push
 	if len(names) == 0 {
 		names = []string{emulated}
@@ -103,7 +103,7 @@ func (s *site) openPush(ctx context.Context) error {
 	for _, name := range names {
 		if open := pushProviders[name]; open != nil {
 			env := &secrets{}
-			channel, err := open(&s.outside, env)
+			channel, err := open(&s.emulators, env)
 			if len(env.errs) > 0 {
 				err = errors.Join(env.errs...)
 			}
@@ -115,48 +115,48 @@ func (s *site) openPush(ctx context.Context) error {
 		}
 		s.deps.Push = &pushemulator.Client{BaseURL: name}
 		if name == emulated {
-			if err := s.emulatePhones(ctx); err != nil {
+			if err := s.emulatePush(ctx); err != nil {
 				return err
 			}
 		}
-		channels[name] = delivery.Channel{Provider: people{s.deps.Push}, Direct: true}
+		channels[name] = delivery.Channel{Provider: userProvider{s.deps.Push}, Direct: true}
 	}
 	if len(names) == 1 && s.deps.Push != nil {
 		return nil
 	}
-	sender, err := delivery.New(delivery.Config{DB: s.ledger.DB, Channels: channels, Observe: func(d delivery.Send) {
+	sender, err := delivery.New(delivery.Config{DB: s.store.DB, Channels: channels, Observe: func(d delivery.Send) {
 		s.log.Info("notification", "provider", d.Provider, "device", d.Device, "state", d.State, "message", d.MessageID, "replaces", d.Replaces, "reason", d.Reason)
 	}})
 	s.deps.Push = sender
 	return err
 }
 
-// people adapts a sender that addresses users to the per-device provider interface.
-type people struct{ notify.Sender }
+// userProvider adapts a sender that addresses users to the per-device provider interface.
+type userProvider struct{ notify.Sender }
 
-func (p people) Send(ctx context.Context, n push.Notification) (push.Receipt, error) {
+func (p userProvider) Send(ctx context.Context, n push.Notification) (push.Receipt, error) {
 	return push.Receipt{Replaces: n.ReplaceID}, p.Sender.Send(ctx, n)
 }
 
-// emulatePhones starts the push emulator and connects to it over HTTP.
-func (s *site) emulatePhones(ctx context.Context) error {
+// emulatePush starts the push emulator and connects to it over HTTP.
+func (s *service) emulatePush(ctx context.Context) error {
 	journal, err := sqlite.OpenJournal(ctx, filepath.Join(s.flags.Data, "push.db"))
 	if err != nil {
 		return fmt.Errorf("open push emulator journal: %w", err)
 	}
-	s.outside.phones = wake(ctx, func(ctx context.Context) (*pushemulator.Emulator, error) {
+	s.emulators.phones = startLoader(ctx, func(ctx context.Context) (*pushemulator.Emulator, error) {
 		phones, err := pushemulator.New(ctx, pushemulator.Config{Clock: clock.System(), Journal: journal})
 		if err != nil {
 			return nil, fmt.Errorf("load push emulator journal: %w", err)
 		}
 		return phones, nil
 	})
-	s.closers = append(s.closers, journal.Close, s.outside.phones.stop)
-	s.deps.Push = &pushemulator.Client{BaseURL: insideURL, HTTP: s.serveInside(s.outside.pushAPI())}
+	s.closers = append(s.closers, journal.Close, s.emulators.phones.stop)
+	s.deps.Push = &pushemulator.Client{BaseURL: inProcessURL, HTTP: s.serveInProcess(s.emulators.pushAPI())}
 	return nil
 }
 
 // pushAPI returns the push emulator's HTTP handler.
-func (o *outside) pushAPI() http.Handler {
-	return o.phones.handler((*pushemulator.Emulator).Handler, stillReading)
+func (o *emulators) pushAPI() http.Handler {
+	return o.phones.handler((*pushemulator.Emulator).Handler, stillLoading)
 }

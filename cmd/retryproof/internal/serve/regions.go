@@ -13,10 +13,10 @@ import (
 
 // regionFlags configure multi-region routing.
 type regionFlags struct {
-	Region    string            `help:"Name of this server's region, returned in the Retryproof-Region header." placeholder:"NAME"`
-	Regions   map[string]string `help:"All regions and their URLs: R1=https://…,R2=https://…. Each buyer is served by one home region." mapsep:"," placeholder:"NAME=URL"`
-	Home      string            `help:"Home region for all buyers: the one whose database accepts writes. By default buyers are spread across --regions, each with a separate database." placeholder:"NAME"`
-	Elsewhere string            `help:"How to handle a request outside the buyer's home region: forward, redirect (307) or reject (409 with the home URL)." enum:"forward,redirect,reject" name:"cross-region" default:"forward"`
+	Region  string            `help:"Name of this server's region, returned in the Retryproof-Region header." placeholder:"NAME"`
+	Regions map[string]string `help:"All regions and their URLs: R1=https://…,R2=https://…. Each buyer is served by one home region." mapsep:"," placeholder:"NAME=URL"`
+	Home    string            `help:"Home region for all buyers: the one whose database accepts writes. By default buyers are spread across --regions, each with a separate database." placeholder:"NAME"`
+	Routing string            `help:"How to handle a request outside the buyer's home region: forward, redirect (307) or reject (409 with the home URL)." enum:"forward,redirect,reject" name:"cross-region" default:"forward"`
 }
 
 // router returns the middleware that routes requests to the caller's home region.
@@ -28,14 +28,14 @@ func (f regionFlags) router(arrived func(*http.Request) time.Time, tokens *token
 	if f.Home != "" {
 		homes.Regions = []string{f.Home}
 	}
-	how := map[string]region.Elsewhere{"redirect": region.Redirect, "reject": region.Refuse}
-	router, err := region.New(region.Config{Here: f.Region, Regions: f.Regions, Homes: homes, Elsewhere: how[f.Elsewhere], Arrived: arrived,
+	how := map[string]region.Routing{"redirect": region.Redirect, "reject": region.Reject}
+	router, err := region.New(region.Config{Here: f.Region, Regions: f.Regions, Homes: homes, Routing: how[f.Routing], Arrived: arrived,
 		Caller: func(r *http.Request) (string, error) {
-			of, known := tokens.bearer(r)
-			if !known || of.role == operator || of.role == merchant && f.Home == "" { // with --home, merchants are routed too
+			who, known := tokens.bearer(r)
+			if !known || who.role == operator || who.role == merchant && f.Home == "" { // with --home, merchants are routed too
 				return "", errors.New("caller has no home region")
 			}
-			return of.name, nil
+			return who.name, nil
 		}})
 	if err != nil {
 		return nil, cli.Misuse(err)

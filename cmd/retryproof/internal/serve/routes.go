@@ -14,7 +14,7 @@ import (
 )
 
 // routes returns the handler for --listen and starts the --admin-listen server, if configured.
-func (s *site) routes() (http.Handler, error) {
+func (s *service) routes() (http.Handler, error) {
 	regions, err := s.flags.router(s.deps.Arrived, s.tokens)
 	if err != nil {
 		return nil, err
@@ -35,27 +35,27 @@ func (s *site) routes() (http.Handler, error) {
 }
 
 // guarded adds the request checks that apply to every listener.
-func (s *site) guarded(h http.Handler) http.Handler {
+func (s *service) guarded(h http.Handler) http.Handler {
 	if s.tokens.demo { // loopback only, checked at start
-		return onlyThisMachine(onlyCleanPaths(h))
+		return requireSameOrigin(onlyCleanPaths(h))
 	}
 	return onlyCleanPaths(h)
 }
 
 // admin returns the handler for --admin-listen. Health checks are served on both listeners.
-func (s *site) admin(api http.Handler) http.Handler {
+func (s *service) admin(api http.Handler) http.Handler {
 	mux := http.NewServeMux()
 	for _, pattern := range []string{"/operator/", "/currencies", "/healthz", "/readyz"} {
 		mux.Handle(pattern, api)
 	}
 	mux.Handle("GET /metrics", s.metrics.handler())
-	mux.Handle("/", inProblems(web.Handler(web.Config{ConsoleOnly: true})))
+	mux.Handle("/", withProblemErrors(web.Handler(web.Config{ConsoleOnly: true})))
 	return mux
 }
 
 // public combines the API, the web pages and, in demo mode, the emulators. Buyer requests are
 // routed to their home region.
-func (s *site) public(api http.Handler, regions *region.Router) http.Handler {
+func (s *service) public(api http.Handler, regions *region.Router) http.Handler {
 	mux, rest := http.NewServeMux(), http.NewServeMux()
 	for _, pattern := range []string{"/payments", "/payments/", "/merchants/", "/webhooks/", "/devices/", "/currencies", "/openapi.yaml", "/healthz", "/readyz"} {
 		mux.Handle(pattern, regions.Handler(api))
@@ -66,16 +66,16 @@ func (s *site) public(api http.Handler, regions *region.Router) http.Handler {
 		mux.Handle("/operator/", api)
 		rest.Handle("GET /metrics", s.metrics.handler())
 	case s.tokens.demo:
-		mux.Handle("/ops", inProblems(http.NotFoundHandler()))
+		mux.Handle("/ops", withProblemErrors(http.NotFoundHandler()))
 	default:
 		pages = http.NotFoundHandler()
 	}
-	mux.Handle("/", inProblems(either(rest, pages)))
+	mux.Handle("/", withProblemErrors(either(rest, pages)))
 	if s.tokens.demo {
 		s.mountDemo(rest, regions)
-	} else if s.outside.named {
-		rest.Handle("/v1/", s.outside.pspAPI)
-		rest.Handle("/outside/psp/v1/", http.StripPrefix("/outside/psp", s.outside.pspAPI))
+	} else if s.emulators.sharedKey {
+		rest.Handle("/v1/", s.emulators.pspAPI)
+		rest.Handle("/outside/psp/v1/", http.StripPrefix("/outside/psp", s.emulators.pspAPI))
 	}
 	return mux
 }
@@ -85,7 +85,7 @@ func (s *site) public(api http.Handler, regions *region.Router) http.Handler {
 func onlyCleanPaths(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if p := r.URL.Path; p != "/" && (!strings.HasPrefix(p, "/") || path.Clean(p) != strings.TrimSuffix(p, "/")) {
-			cli.Refuse(w, retryproof.CodeNotFound, "endpoint not found")
+			cli.Reject(w, retryproof.CodeNotFound, "endpoint not found")
 			return
 		}
 		next.ServeHTTP(w, r)
@@ -108,24 +108,24 @@ func either(mux *http.ServeMux, pages http.Handler) http.Handler {
 	})
 }
 
-// inProblems converts plain-text 404 and 405 responses, and redirects, to problem+json errors.
-func inProblems(next http.Handler) http.Handler {
+// withProblemErrors converts plain-text 404 and 405 responses, and redirects, to problem+json errors.
+func withProblemErrors(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		next.ServeHTTP(&plainRefusals{ResponseWriter: w}, r)
+		next.ServeHTTP(&problemWriter{ResponseWriter: w}, r)
 	})
 }
 
-// plainRefusals is the ResponseWriter of inProblems. It passes other responses through.
-type plainRefusals struct {
+// problemWriter is the ResponseWriter of withProblemErrors. It passes other responses through.
+type problemWriter struct {
 	http.ResponseWriter
 	begun, replaced bool
 }
 
 // Unwrap supports http.ResponseController.
-func (p *plainRefusals) Unwrap() http.ResponseWriter { return p.ResponseWriter }
+func (p *problemWriter) Unwrap() http.ResponseWriter { return p.ResponseWriter }
 
 // WriteHeader implements http.ResponseWriter.
-func (p *plainRefusals) WriteHeader(status int) {
+func (p *problemWriter) WriteHeader(status int) {
 	if p.begun || status < 200 {
 		p.ResponseWriter.WriteHeader(status)
 		return
@@ -137,7 +137,7 @@ func (p *plainRefusals) WriteHeader(status int) {
 	case status == http.StatusNotFound && plain || status < 400 && h.Get("Location") != "":
 		p.replaced = true
 		h.Del("Location")
-		cli.Refuse(p.ResponseWriter, retryproof.CodeNotFound, "endpoint not found")
+		cli.Reject(p.ResponseWriter, retryproof.CodeNotFound, "endpoint not found")
 	case status == http.StatusMethodNotAllowed && plain:
 		p.replaced = true
 		code := retryproof.Code("method-not-allowed")
@@ -149,7 +149,7 @@ func (p *plainRefusals) WriteHeader(status int) {
 }
 
 // Write implements http.ResponseWriter. It discards the body of a replaced response.
-func (p *plainRefusals) Write(b []byte) (int, error) {
+func (p *problemWriter) Write(b []byte) (int, error) {
 	if p.replaced {
 		return len(b), nil
 	}

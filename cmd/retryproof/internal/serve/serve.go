@@ -43,7 +43,7 @@ type Command struct {
 	regionFlags
 	Deadline       time.Duration `help:"Time limit for processing a request. All durations accept ms, s, m, h or d." default:"5s"`
 	Margin         time.Duration `help:"Maximum clock skew between servers. An expired lease is taken over only after this extra delay." default:"1s"`
-	ResponseTTL    time.Duration `name:"answer-ttl" help:"How long responses are stored for replay, such as 30d. Later retries get a response rebuilt from the payment." default:"24h"`
+	ResponseTTL    time.Duration `name:"response-ttl" help:"How long responses are stored for replay, such as 30d. Later retries get a response rebuilt from the payment." default:"24h"`
 	Workers        int           `help:"Number of messages processed concurrently." default:"16"`
 	Relays         int           `help:"Number of concurrent outbox relays." default:"2"`
 	MaxConnections int           `name:"max-connections" help:"Maximum open connections. Unauthenticated clients may use 25% of them." default:"2000"`
@@ -54,9 +54,9 @@ type Command struct {
 // memory.
 const maxLoops = 1000
 
-// minWork is the minimum for duration flags. Below it even a healthy database would time out and
+// minDuration is the minimum for duration flags. Below it even a healthy database would time out and
 // every payment would be rejected.
-const minWork = 100 * time.Millisecond
+const minDuration = 100 * time.Millisecond
 
 // Run serves until ctx is cancelled, then drains.
 func (c *Command) Run(ctx context.Context, out cli.Output) error {
@@ -78,7 +78,7 @@ func (c *Command) Run(ctx context.Context, out cli.Output) error {
 	}
 	warnReadable(log, c.Data, filepath.Join(c.Data, "ledger.db"), c.Tokens, c.Merchants, c.Operators)
 	c.warnOpen(log)
-	unlock, err := lockFolder(c.Data)
+	unlock, err := lockDir(c.Data)
 	if err != nil {
 		return err
 	}
@@ -88,7 +88,7 @@ func (c *Command) Run(ctx context.Context, out cli.Output) error {
 		return err
 	}
 	defer func() { _ = listener.Close() }()
-	s := &site{flags: c, log: log, tokens: tokens, metrics: newPromMetrics()}
+	s := &service{flags: c, log: log, tokens: tokens, metrics: newPromMetrics()}
 	defer s.close()
 	if err := s.compose(ctx, "http://"+listener.Addr().String()); err != nil {
 		return err
@@ -107,12 +107,12 @@ func (c *Command) check() error {
 	for _, f := range []struct {
 		name  string
 		value time.Duration
-	}{{"deadline", c.Deadline}, {"margin", c.Margin}, {"answer-ttl", c.ResponseTTL}} {
+	}{{"deadline", c.Deadline}, {"margin", c.Margin}, {"response-ttl", c.ResponseTTL}} {
 		switch {
 		case f.value <= 0:
 			errs = append(errs, fmt.Errorf("--%s %v must be positive", f.name, f.value))
-		case f.value < minWork:
-			errs = append(errs, fmt.Errorf("--%s must be at least %v, got %v", f.name, minWork, f.value))
+		case f.value < minDuration:
+			errs = append(errs, fmt.Errorf("--%s must be at least %v, got %v", f.name, minDuration, f.value))
 		}
 	}
 	if len(errs) == 0 {
@@ -128,8 +128,8 @@ func (c *Command) check() error {
 			errs = append(errs, fmt.Errorf("--%s %d must be 1 to %d", n.name, n.value, maxLoops))
 		}
 	}
-	if c.MaxConnections < 2*strangersShare {
-		errs = append(errs, fmt.Errorf("--max-connections %d must be %d or more", c.MaxConnections, 2*strangersShare))
+	if c.MaxConnections < 2*anonymousShare {
+		errs = append(errs, fmt.Errorf("--max-connections %d must be %d or more", c.MaxConnections, 2*anonymousShare))
 	}
 	if c.Totals == "decoding" && !open.IsPostgres(c.Store) {
 		errs = append(errs, errors.New("--totals decoding requires --store postgres://…"))
@@ -148,15 +148,15 @@ func (c *Command) check() error {
 			errs = append(errs, errors.New("--store, --queue or --decoding-url is not a valid URL: percent-encode special characters in the password"))
 		}
 	}
-	return errors.Join(append(errs, c.checkOutside())...)
+	return errors.Join(append(errs, c.checkProviders())...)
 }
 
 // emulated is the --psp and --push value that selects the embedded emulator.
 const emulated = "emulator"
 
-// checkOutside rejects an implicit emulator with real buyers, and a live API key with the demo's
+// checkProviders rejects an implicit emulator with real buyers, and a live API key with the demo's
 // public tokens.
-func (c *Command) checkOutside() error {
+func (c *Command) checkProviders() error {
 	var errs []error
 	for _, o := range []struct{ flag, value, real, fake string }{
 		{"psp", c.PSP, "https://api.stripe.com", "no card is charged"}, {"push", strings.Join(c.Push, ","), "fcm, apns or webpush", "no notification is delivered"},

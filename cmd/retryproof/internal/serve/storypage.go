@@ -20,19 +20,19 @@ const (
 	// maxStoryTime limits simulated durations. Some designs poll, so simulating months would take
 	// minutes of CPU. Just over a day covers every retention window.
 	maxStoryTime = 100_000 * time.Second
-	// storyPatience is how long a run waits for the previous one to finish.
-	storyPatience = 5 * time.Second
+	// storyQueueTimeout is how long a run waits for the previous one to finish.
+	storyQueueTimeout = 5 * time.Second
 )
 
 // storyView runs simulations for the /story page. A run takes milliseconds and does no I/O. Runs
 // are serialized so that the page cannot slow down payments.
 type storyView struct {
-	turn     chan struct{}
-	patience time.Duration
+	turn    chan struct{}
+	timeout time.Duration
 }
 
 func newStoryView() *storyView {
-	return &storyView{turn: make(chan struct{}, 1), patience: storyPatience}
+	return &storyView{turn: make(chan struct{}, 1), timeout: storyQueueTimeout}
 }
 
 // storyBranch is an entry in the page's list of branches.
@@ -64,7 +64,7 @@ func listStory(w http.ResponseWriter, _ *http.Request) {
 // run handles GET /story/run?id=main&amount=4200 by simulating one branch.
 func (v *storyView) run(w http.ResponseWriter, r *http.Request) {
 	if len(r.URL.RawQuery) > maxStoryQuery {
-		refuseStory(w, http.StatusRequestURITooLong, "the query is longer than 2048 bytes")
+		writeStoryError(w, http.StatusRequestURITooLong, "the query is longer than 2048 bytes")
 		return
 	}
 	id, settings, problem := storySettings(r.URL.RawQuery)
@@ -72,14 +72,14 @@ func (v *storyView) run(w http.ResponseWriter, r *http.Request) {
 		problem = name + " is more than the 100000 s limit: use retryproof story run for longer durations"
 	}
 	if problem != "" {
-		refuseStory(w, http.StatusBadRequest, problem)
+		writeStoryError(w, http.StatusBadRequest, problem)
 		return
 	}
 	select {
 	case v.turn <- struct{}{}:
 		defer func() { <-v.turn }()
-	case <-time.After(v.patience):
-		cli.Refuse(w, retryproof.CodeRateLimited, "another simulation is still running; retry shortly")
+	case <-time.After(v.timeout):
+		cli.Reject(w, retryproof.CodeRateLimited, "another simulation is still running; retry shortly")
 		return
 	case <-r.Context().Done():
 		return // the client disconnected
@@ -88,9 +88,9 @@ func (v *storyView) run(w http.ResponseWriter, r *http.Request) {
 	var wrong *story.MisuseError
 	switch {
 	case errors.As(err, &wrong):
-		refuseStory(w, http.StatusBadRequest, wrong.What)
+		writeStoryError(w, http.StatusBadRequest, wrong.What)
 	case err != nil:
-		refuseStory(w, http.StatusInternalServerError, err.Error())
+		writeStoryError(w, http.StatusInternalServerError, err.Error())
 	default:
 		actors, lines := result.Timeline()
 		sendJSON(w, http.StatusOK, storyRun{&result, actors, lines})
@@ -140,8 +140,8 @@ func storyBranches() []storyBranch {
 	return out
 }
 
-// refuseStory writes an error that lists the valid branches and parameters.
-func refuseStory(w http.ResponseWriter, status int, detail string) {
+// writeStoryError writes an error that lists the valid branches and parameters.
+func writeStoryError(w http.ResponseWriter, status int, detail string) {
 	code := retryproof.CodeInvalid
 	if status >= http.StatusInternalServerError {
 		code = retryproof.CodePermanent

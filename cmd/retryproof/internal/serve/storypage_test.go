@@ -13,8 +13,8 @@ import (
 	"github.com/retryproof/retryproof/payments/web"
 )
 
-// askStory calls the handler and returns the response with its decoded body.
-func askStory(t *testing.T, v *storyView, query string) (*http.Response, map[string]any) {
+// getStory calls the handler and returns the response with its decoded body.
+func getStory(t *testing.T, v *storyView, query string) (*http.Response, map[string]any) {
 	t.Helper()
 	w := httptest.NewRecorder()
 	v.run(w, httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/story/run?"+query, nil))
@@ -37,7 +37,7 @@ func TestStoryPage_ReturnsTimeline(t *testing.T) {
 		{"id=main&amount=4200&retry_at=2h", "main", 1, 4200},
 		{"id=naive", "naive", 2, 6000},
 	} {
-		got, body := askStory(t, v, c.query)
+		got, body := getStory(t, v, c.query)
 		if got.StatusCode != http.StatusOK || got.Header.Get("Content-Type") != "application/json" || got.Header.Get("Content-Security-Policy") != web.Policy {
 			t.Errorf("%s: got %d and %v", c.query, got.StatusCode, got.Header)
 		}
@@ -76,7 +76,7 @@ func TestStoryPage_BadQueryListsValidValues(t *testing.T) {
 		{"copy_at=20", 400, "copy_at < client_timeout"},
 		{"amount=" + strings.Repeat("1", maxStoryQuery), 414, "2048"},
 	} {
-		got, body := askStory(t, v, c.query)
+		got, body := getStory(t, v, c.query)
 		detail, _ := body["detail"].(string)
 		if got.StatusCode != c.status || got.Header.Get("Content-Type") != "application/problem+json" || body["status"] != float64(c.status) || !strings.Contains(detail, c.detail) {
 			t.Errorf("%.40s: got %d, %s, %q, want %d and %q", c.query, got.StatusCode, got.Header.Get("Content-Type"), detail, c.status, c.detail)
@@ -93,12 +93,12 @@ func TestStoryPage_SerializesRuns(t *testing.T) {
 	t.Parallel()
 	v := newStoryView()
 	v.turn <- struct{}{} // occupy the only slot
-	v.patience = time.Nanosecond
-	got, body := askStory(t, v, "id=main")
+	v.timeout = time.Nanosecond
+	got, body := getStory(t, v, "id=main")
 	if got.StatusCode != http.StatusTooManyRequests || got.Header.Get("Retry-After") == "" || body["code"] != "rate-limited" {
 		t.Errorf("while another runs: got %d, %v", got.StatusCode, body)
 	}
-	v.patience = time.Hour
+	v.timeout = time.Hour
 	ctx, leave := context.WithCancel(t.Context())
 	leave()
 	w := httptest.NewRecorder()
@@ -108,7 +108,7 @@ func TestStoryPage_SerializesRuns(t *testing.T) {
 	}
 	<-v.turn
 	for range 2 {
-		if got, _ := askStory(t, v, "id=main"); got.StatusCode != http.StatusOK {
+		if got, _ := getStory(t, v, "id=main"); got.StatusCode != http.StatusOK {
 			t.Errorf("afterwards: got %d, want 200", got.StatusCode)
 		}
 	}

@@ -29,15 +29,15 @@ const (
 	operator
 )
 
-// holder is the identity that a token authenticates.
-type holder struct {
+// identity is the identity that a token authenticates.
+type identity struct {
 	role role
 	name string
 }
 
 // tokenList maps token hashes to identities. Hashing keeps tokens out of memory dumps and logs, and
 // prevents timing attacks on the lookup.
-type tokenList map[[sha256.Size]byte]holder
+type tokenList map[[sha256.Size]byte]identity
 
 // tokenFile is the token file for one role.
 type tokenFile struct {
@@ -60,8 +60,8 @@ type tokens struct {
 // demoTokens returns the demo's public tokens: two buyers, two merchants and one operator.
 func demoTokens() *tokens {
 	t, list := &tokens{demo: true}, tokenList{}
-	for token, of := range map[string]holder{"demo-u1": {buyer, "u1"}, "demo-u2": {buyer, "u2"}, "demo-m1": {merchant, "m1"}, "demo-m2": {merchant, "m2"}, "demo-operator": {operator, "demo"}} {
-		list[sha256.Sum256([]byte(token))] = of
+	for token, who := range map[string]identity{"demo-u1": {buyer, "u1"}, "demo-u2": {buyer, "u2"}, "demo-m1": {merchant, "m1"}, "demo-m2": {merchant, "m2"}, "demo-operator": {operator, "demo"}} {
+		list[sha256.Sum256([]byte(token))] = who
 	}
 	t.now.Store(&list)
 	return t
@@ -107,13 +107,13 @@ func (t *tokens) load() error {
 		list, err := f.read()
 		errs = append(errs, err)
 
-		for digest, of := range list {
+		for digest, who := range list {
 			if other, twice := seen[digest]; twice {
 				delete(all, digest)
-				errs = append(errs, cli.Misusef("--%s %s: the token of %q is also assigned to %q in another file: a token may have only one role", f.flag, f.path, of.name, other.name))
+				errs = append(errs, cli.Misusef("--%s %s: the token of %q is also assigned to %q in another file: a token may have only one role", f.flag, f.path, who.name, other.name))
 				continue
 			}
-			all[digest], seen[digest] = of, of
+			all[digest], seen[digest] = who, who
 		}
 	}
 
@@ -133,9 +133,9 @@ func (f tokenFile) read() (tokenList, error) {
 	return list, nil
 }
 
-// readAgain returns a step that reloads changed files. A failed load is retried on every step,
+// reloader returns a step that reloads changed files. A failed load is retried on every step,
 // because fixing a file's owner or mode changes neither its size nor its modification time.
-func (t *tokens) readAgain(log *slog.Logger) func(context.Context) (int, error) {
+func (t *tokens) reloader(log *slog.Logger) func(context.Context) (int, error) {
 	return func(context.Context) (int, error) {
 		now := t.state()
 		if now == t.read && t.failed == "" {
@@ -183,7 +183,7 @@ func parseTokens(text []byte, role role, name string) (tokenList, error) {
 		case caller == "" || len(caller) > maxName || strings.ContainsFunc(caller, unicode.IsControl):
 			return nil, fmt.Errorf("token %d requires a %s of 1 to %d bytes without control characters", i+1, name, maxName)
 		}
-		list[sha256.Sum256([]byte(m.Name))] = holder{role, caller}
+		list[sha256.Sum256([]byte(m.Name))] = identity{role, caller}
 	}
 	return list, nil
 }
@@ -191,16 +191,16 @@ func parseTokens(text []byte, role role, name string) (tokenList, error) {
 // as returns an authenticator that accepts only tokens with role r.
 func (t *tokens) as(r role) func(token string) (string, bool) {
 	return func(token string) (string, bool) {
-		of, known := (*t.now.Load())[sha256.Sum256([]byte(token))]
-		return of.name, known && of.role == r
+		who, known := (*t.now.Load())[sha256.Sum256([]byte(token))]
+		return who.name, known && who.role == r
 	}
 }
 
 // bearer authenticates the request's bearer token.
-func (t *tokens) bearer(r *http.Request) (holder, bool) {
+func (t *tokens) bearer(r *http.Request) (identity, bool) {
 	scheme, token, _ := strings.Cut(r.Header.Get("Authorization"), " ")
-	of, known := (*t.now.Load())[sha256.Sum256([]byte(strings.TrimSpace(token)))]
-	return of, known && strings.EqualFold(scheme, "Bearer")
+	who, known := (*t.now.Load())[sha256.Sum256([]byte(strings.TrimSpace(token)))]
+	return who, known && strings.EqualFold(scheme, "Bearer")
 }
 
 // checkListen validates a listen address. The demo's tokens are public, so it is limited to

@@ -41,7 +41,7 @@ func TestParseTokens_RejectsInvalidFiles(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if got := list[sha256.Sum256([]byte(token+"2"))]; got != (holder{buyer, "u 2"}) {
+	if got := list[sha256.Sum256([]byte(token+"2"))]; got != (identity{buyer, "u 2"}) {
 		t.Errorf("got %+v, want u 2", got)
 	}
 }
@@ -55,9 +55,9 @@ func FuzzParseTokens(f *testing.F) {
 		if err != nil {
 			return
 		}
-		for _, of := range list {
-			if of.name == "" || len(of.name) > 128 || !utf8.ValidString(of.name) || strings.Contains(of.name, "\x00") {
-				t.Errorf("got %+v", of)
+		for _, who := range list {
+			if who.name == "" || len(who.name) > 128 || !utf8.ValidString(who.name) || strings.Contains(who.name, "\x00") {
+				t.Errorf("got %+v", who)
 			}
 		}
 	})
@@ -75,7 +75,7 @@ func TestTokens_ReloadOnChange(t *testing.T) {
 		t.Fatal(err)
 	}
 	log := &strings.Builder{}
-	again := known.readAgain(slog.New(slog.NewTextHandler(log, nil)))
+	again := known.reloader(slog.New(slog.NewTextHandler(log, nil)))
 	is := func(role role, token, want string) {
 		t.Helper()
 		if _, err := again(t.Context()); err != nil {
@@ -111,7 +111,7 @@ func TestTokens_FailedLoadIsRetried(t *testing.T) {
 		t.Fatal(err)
 	}
 	log := &strings.Builder{}
-	again := known.readAgain(slog.New(slog.NewTextHandler(log, nil)))
+	again := known.reloader(slog.New(slog.NewTextHandler(log, nil)))
 	for _, text := range []string{`{"token-of-ben-00002":"ben"?`, `{"token-of-ben-00002":"ben"}`} {
 		clitest.WriteFile(t, path, text)
 		if err := os.Chtimes(path, at, at); err != nil {
@@ -139,10 +139,10 @@ func TestTokens_RejectsTokenWithTwoRoles(t *testing.T) {
 	clitest.WriteFile(t, one, `{"0123456789abcdef":"ann"}`)
 	clitest.WriteFile(t, two, `{"0123456789abcdef":"olga"}`)
 	if _, err := openTokens(one, "", two); err == nil || !strings.Contains(err.Error(), `the token of "olga" is also assigned to "ann"`) {
-		t.Errorf("got %v, want a refusal", err)
+		t.Errorf("got %v, want an error", err)
 	}
 	if _, err := openTokens("", "", two); err == nil || !strings.Contains(err.Error(), "--tokens") {
-		t.Errorf("operators without buyers: got %v, want a refusal", err)
+		t.Errorf("operators without buyers: got %v, want an error", err)
 	}
 }
 
@@ -160,7 +160,7 @@ func TestTokens_RevocationFailsClosed(t *testing.T) {
 
 		clitest.WriteFile(t, buyers, content)
 		clitest.WriteFile(t, operators, `{"token-of-otto-00002":"otto"}`)
-		_, _ = known.readAgain(slog.New(slog.DiscardHandler))(t.Context())
+		_, _ = known.reloader(slog.New(slog.DiscardHandler))(t.Context())
 
 		_, ann := known.as(buyer)("token-of-ann-0001")
 		_, olga := known.as(operator)("token-of-olga-001")

@@ -20,12 +20,12 @@ type totalsFlags struct {
 	TimeZones   map[string]string `name:"time-zones" help:"Time zone of each merchant's daily totals; * matches all others. Default: UTC." placeholder:"m1=Europe/Berlin;*=UTC"`
 }
 
-// everybodyElse is the --time-zones wildcard.
-const everybodyElse = "*"
+// allMerchants is the --time-zones wildcard.
+const allMerchants = "*"
 
 // readZones parses --time-zones.
 func readZones(names map[string]string) (func(merchant string) *time.Location, error) {
-	zones := map[string]*time.Location{everybodyElse: time.UTC}
+	zones := map[string]*time.Location{allMerchants: time.UTC}
 	var errs []error
 	for _, merchant := range slices.Sorted(maps.Keys(names)) {
 		zone, err := time.LoadLocation(names[merchant])
@@ -34,20 +34,20 @@ func readZones(names map[string]string) (func(merchant string) *time.Location, e
 		}
 		zones[merchant] = zone
 	}
-	return func(merchant string) *time.Location { return cmp.Or(zones[merchant], zones[everybodyElse]) }, errors.Join(errs...)
+	return func(merchant string) *time.Location { return cmp.Or(zones[merchant], zones[allMerchants]) }, errors.Join(errs...)
 }
 
 // openTotals configures the source and time zones of the daily totals.
-func (s *site) openTotals(ctx context.Context) (err error) {
+func (s *service) openTotals(ctx context.Context) (err error) {
 	if s.config.TimeZone, err = readZones(s.flags.TimeZones); err != nil {
 		return cli.Misuse(err)
 	}
-	s.config.TotalsElsewhere = s.flags.Totals == "external"
+	s.config.ExternalTotals = s.flags.Totals == "external"
 	if s.flags.Totals == "decoding" {
 		return s.openDecoding(ctx)
 	}
-	if s.ledger.Kind == "postgres" {
-		s.warnOfLeftSlot(ctx)
+	if s.store.Kind == "postgres" {
+		s.warnUnusedSlot(ctx)
 	}
 	return nil
 }

@@ -32,7 +32,7 @@ type traces struct {
 }
 
 // openTraces enables tracing if an OTLP endpoint is configured.
-func (s *site) openTraces(ctx context.Context) error {
+func (s *service) openTraces(ctx context.Context) error {
 	if os.Getenv("OTEL_EXPORTER_OTLP_ENDPOINT") == "" && os.Getenv("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT") == "" {
 		return nil
 	}

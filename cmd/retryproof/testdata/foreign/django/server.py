@@ -24,7 +24,7 @@ def handle(request):
         order = json.loads(request.body)
     except ValueError:
         return JsonResponse({"error": "no order"}, status=400)
-    time.sleep(0.02)  # a database
+    time.sleep(0.02)  # simulated database latency
     if os.path.exists(os.environ["DOWN"]):
         return JsonResponse({"error": "the database is down"}, status=500)
     orders.append({**order, "id": len(orders) + 1})

@@ -1,4 +1,4 @@
-// A shop whose idempotency keys are express-idempotency with its own settings.
+// An order API protected by express-idempotency with default settings.
 const fs = require('node:fs');
 const express = require('express');
 const { idempotency, getSharedIdempotencyService } = require('express-idempotency');
@@ -11,7 +11,7 @@ app.get('/orders', (req, res) => res.json({ orders }));
 app.post('/orders', async (req, res) => {
   const keys = getSharedIdempotencyService();
   if (keys.isHit(req)) return;
-  await new Promise((done) => setTimeout(done, 20)); // a database
+  await new Promise((done) => setTimeout(done, 20)); // simulated database latency
   if (fs.existsSync(process.env.DOWN)) {
     keys.reportError(req);
     res.status(500).json({ error: 'the database is down' });

@@ -25,7 +25,7 @@ async def list_orders():
 
 @app.post("/orders", status_code=201)
 async def create(order: Order):
-    await asyncio.sleep(0.02)  # a database
+    await asyncio.sleep(0.02)  # simulated database latency
     if os.path.exists(os.environ["DOWN"]):
         raise HTTPException(500, "the database is down")
     orders.append({"id": len(orders) + 1, **order.model_dump()})

@@ -1,4 +1,4 @@
-// A shop whose idempotency keys are gofiber's middleware with its own settings.
+// An order API protected by gofiber's middleware with default settings.
 package main
 
 import (
@@ -32,7 +32,7 @@ func main() {
 		if err := c.Bind().JSON(&o); err != nil {
 			return fiber.NewError(fiber.StatusBadRequest, "no order")
 		}
-		time.Sleep(20 * time.Millisecond) // a database
+		time.Sleep(20 * time.Millisecond) // simulated database latency
 		if _, err := os.Stat(os.Getenv("DOWN")); err == nil {
 			return fiber.NewError(fiber.StatusInternalServerError, "the database is down")
 		}

@@ -1,4 +1,4 @@
-// A shop on NestJS whose idempotency keys are @node-idempotency/nestjs with its own settings.
+// An order API protected by @node-idempotency/nestjs with default settings.
 // The decorators are called by hand, so that it needs no compiler.
 require('reflect-metadata');
 const fs = require('node:fs');
@@ -14,7 +14,7 @@ class Orders {
   }
 
   async create(body) {
-    await new Promise((done) => setTimeout(done, 20)); // a database
+    await new Promise((done) => setTimeout(done, 20)); // simulated database latency
     if (fs.existsSync(process.env.DOWN)) throw new InternalServerErrorException('the database is down');
     const order = { ...body, id: all.length + 1 };
     all.push(order);

@@ -20,7 +20,7 @@ import (
 func TestEmulator_RejectsRequestsWhileLoading(t *testing.T) {
 	t.Parallel()
 	read := make(chan error)
-	c := wake(t.Context(), func(ctx context.Context) (string, error) {
+	c := startLoader(t.Context(), func(ctx context.Context) (string, error) {
 		select {
 		case err := <-read:
 			return "hello", err
@@ -28,12 +28,12 @@ func TestEmulator_RejectsRequestsWhileLoading(t *testing.T) {
 			return "", ctx.Err()
 		}
 	})
-	serving := func(asleep http.HandlerFunc) http.Handler {
+	serving := func(fallback http.HandlerFunc) http.Handler {
 		return c.handler(func(text string) http.Handler {
 			return http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write([]byte(text)) })
-		}, asleep)
+		}, fallback)
 	}
-	ask := func(h http.Handler) *httptest.ResponseRecorder {
+	get := func(h http.Handler) *httptest.ResponseRecorder {
 		w := httptest.NewRecorder()
 		h.ServeHTTP(w, httptest.NewRequest(http.MethodGet, "/", nil))
 		return w
@@ -43,28 +43,28 @@ func TestEmulator_RejectsRequestsWhileLoading(t *testing.T) {
 	if err := c.wait(over); err != nil {
 		t.Errorf("got %v, want nil", err)
 	}
-	ours, theirs := serving(stillReading), serving(stillReadingStripe)
-	if got := ask(ours); got.Code != http.StatusServiceUnavailable || got.Header().Get("Retry-After") == "" {
+	ours, theirs := serving(stillLoading), serving(stillLoadingStripe)
+	if got := get(ours); got.Code != http.StatusServiceUnavailable || got.Header().Get("Retry-After") == "" {
 		t.Errorf("got %d %v, want 503 with Retry-After", got.Code, got.Header())
 	}
-	if got := ask(theirs); got.Code != http.StatusTooManyRequests || !json.Valid(got.Body.Bytes()) {
+	if got := get(theirs); got.Code != http.StatusTooManyRequests || !json.Valid(got.Body.Bytes()) {
 		t.Errorf("got %d %s, want Stripe's 429", got.Code, got.Body)
 	}
 	read <- nil
 	if err := c.wait(t.Context()); err != nil {
 		t.Error(err)
 	}
-	if got := ask(ours); got.Code != http.StatusOK || got.Body.String() != "hello" {
+	if got := get(ours); got.Code != http.StatusOK || got.Body.String() != "hello" {
 		t.Errorf("got %d %s, want 200 after loading", got.Code, got.Body)
 	}
 	if err := c.stop(); err != nil {
 		t.Error(err)
 	}
-	broken := wake(t.Context(), func(context.Context) (string, error) { return "", errors.New("a broken record") })
+	broken := startLoader(t.Context(), func(context.Context) (string, error) { return "", errors.New("a broken record") })
 	if err := broken.wait(t.Context()); err == nil {
 		t.Error("a broken file: got no error")
 	}
-	if broken.awake() {
+	if broken.loaded() {
 		t.Error("a broken file: reported as loaded")
 	}
 	if err := broken.stop(); err != nil {
@@ -75,7 +75,7 @@ func TestEmulator_RejectsRequestsWhileLoading(t *testing.T) {
 // The 429 from a loading emulator must be NotDone, which releases the idempotency key.
 func TestEmulator_LoadingIsNotDone(t *testing.T) {
 	t.Parallel()
-	s := httptest.NewServer(http.HandlerFunc(stillReadingStripe))
+	s := httptest.NewServer(http.HandlerFunc(stillLoadingStripe))
 	t.Cleanup(s.Close)
 	client, err := stripe.New(stripe.Config{BaseURL: s.URL, APIKey: "sk_test_1"})
 	if err != nil {
@@ -90,10 +90,10 @@ func TestEmulator_LoadingIsNotDone(t *testing.T) {
 func TestEmulators_ShareStartupWait(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		s := &site{outside: outside{core: &company[*pspemulator.Core]{}, phones: &company[*pushemulator.Emulator]{}}} // never ready
+		s := &service{emulators: emulators{core: &loader[*pspemulator.Core]{}, phones: &loader[*pushemulator.Emulator]{}}} // never ready
 		began := time.Now()
-		if err := s.awaitOutside(t.Context()); err != nil || time.Since(began) != wakeUp {
-			t.Errorf("got %v after %v, want nil after %v", err, time.Since(began), wakeUp)
+		if err := s.awaitEmulators(t.Context()); err != nil || time.Since(began) != loadTimeout {
+			t.Errorf("got %v after %v, want nil after %v", err, time.Since(began), loadTimeout)
 		}
 	})
 }

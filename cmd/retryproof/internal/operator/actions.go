@@ -12,14 +12,14 @@ import (
 	"github.com/retryproof/retryproof/internal/clip"
 )
 
-// askCommand schedules an immediate status check at the payment provider.
-type askCommand struct {
+// recheckCommand schedules an immediate status check at the payment provider.
+type recheckCommand struct {
 	paymentArg
 	Refund string `help:"Look up this refund instead of the payment." placeholder:"ID"`
 }
 
 // Run schedules the lookup.
-func (a *askCommand) Run(ctx context.Context, c *Command, out cli.Output) error {
+func (a *recheckCommand) Run(ctx context.Context, c *Command, out cli.Output) error {
 	_, err := c.call(ctx, http.MethodPost, a.path(a.Refund)+"/recheck", nil)
 	if err == nil {
 		fmt.Fprintln(out.Stdout, "lookup scheduled; for the result, run: retryproof operator show", clip.Line(a.ID))
@@ -27,8 +27,8 @@ func (a *askCommand) Run(ctx context.Context, c *Command, out cli.Output) error 
 	return err
 }
 
-// verdictCommand records a manual resolution.
-type verdictCommand struct {
+// resolveCommand records a manual resolution.
+type resolveCommand struct {
 	paymentArg
 	Refund    string `help:"Resolve this refund instead of the payment." placeholder:"ID"`
 	State     string `help:"Final state: SUCCEEDED, FAILED, or VOID if it never ran and never will." required:"" enum:"SUCCEEDED,FAILED,VOID"`
@@ -37,7 +37,7 @@ type verdictCommand struct {
 }
 
 // Run records the resolution and prints the updated payment.
-func (v *verdictCommand) Run(ctx context.Context, c *Command, out cli.Output) error {
+func (v *resolveCommand) Run(ctx context.Context, c *Command, out cli.Output) error {
 	if strings.TrimSpace(v.Reason) == "" {
 		return cli.Misusef("--reason is empty: describe how you verified the outcome; it is stored as evidence")
 	}

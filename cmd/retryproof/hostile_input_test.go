@@ -58,59 +58,61 @@ func everyStore(f *testing.F) map[string]store.DB {
 	return all
 }
 
-// wordy is a payment and push provider that returns arbitrary IDs and messages.
-type wordy struct {
-	charge psp.Charge
-	refund psp.Refund
-	event  string   // webhook event ID
-	reason string   // error for notifications; empty to accept them
-	asked  []string // charge IDs received in refund requests
+// scriptedProvider is a payment and push provider that returns arbitrary IDs and messages.
+type scriptedProvider struct {
+	charge   psp.Charge
+	refund   psp.Refund
+	event    string   // webhook event ID
+	reason   string   // error for notifications; empty to accept them
+	refunded []string // charge IDs received in refund requests
 }
 
-func (p *wordy) Charge(_ context.Context, r psp.ChargeRequest) (psp.Charge, error) {
+func (p *scriptedProvider) Charge(_ context.Context, r psp.ChargeRequest) (psp.Charge, error) {
 	c := p.charge
 	c.Reference, c.Amount, c.Currency = r.Reference, r.Amount, r.Currency
 	return c, nil
 }
 
-func (p *wordy) Retrieve(context.Context, string) (psp.Charge, error) { return psp.Charge{}, io.EOF }
-func (p *wordy) Find(context.Context, string) ([]psp.Charge, error)   { return nil, io.EOF }
+func (p *scriptedProvider) Retrieve(context.Context, string) (psp.Charge, error) {
+	return psp.Charge{}, io.EOF
+}
+func (p *scriptedProvider) Find(context.Context, string) ([]psp.Charge, error) { return nil, io.EOF }
 
-func (p *wordy) Refund(_ context.Context, r psp.RefundRequest) (psp.Refund, error) {
-	p.asked = append(p.asked, r.ChargeID)
+func (p *scriptedProvider) Refund(_ context.Context, r psp.RefundRequest) (psp.Refund, error) {
+	p.refunded = append(p.refunded, r.ChargeID)
 	got := p.refund
 	got.Reference, got.Payment, got.ChargeID, got.Amount, got.Currency = r.Reference, r.Payment, r.ChargeID, r.Amount, r.Currency
 	return got, nil
 }
 
-func (p *wordy) FindRefunds(context.Context, string, string) ([]psp.Refund, error) {
+func (p *scriptedProvider) FindRefunds(context.Context, string, string) ([]psp.Refund, error) {
 	return nil, io.EOF
 }
 
-func (p *wordy) Webhook(payload []byte, _ http.Header, now time.Time) (psp.WebhookEvent, error) {
+func (p *scriptedProvider) Webhook(payload []byte, _ http.Header, now time.Time) (psp.WebhookEvent, error) {
 	c := p.charge
 	c.Reference, c.Amount, c.Currency = string(payload), 3000, "USD"
 	return psp.WebhookEvent{ID: p.event, Charge: c, At: now}, nil
 }
 
-func (p *wordy) Send(context.Context, push.Notification) error {
+func (p *scriptedProvider) Send(context.Context, push.Notification) error {
 	if p.reason == "" {
 		return nil
 	}
 	return retryproof.Reject(retryproof.CodePermanent, p.reason, nil)
 }
 
-// outsideRig is the payment system on one store with a private queue.
-type outsideRig struct {
+// inputRig is the payment system on one store with a private queue.
+type inputRig struct {
 	clock  *clocktest.Clock
 	queue  *queuememory.Queue
 	system *payments.System
 	stores payments.Stores
 }
 
-func newOutsideRig(t *testing.T, stores payments.Stores, p *wordy) *outsideRig {
+func newInputRig(t *testing.T, stores payments.Stores, p *scriptedProvider) *inputRig {
 	t.Helper()
-	r := &outsideRig{clock: clocktest.New(textsStart), stores: stores}
+	r := &inputRig{clock: clocktest.New(textsStart), stores: stores}
 	var err error
 	if r.queue, err = queuememory.New(r.clock, queuememory.Config{}); err != nil {
 		t.Fatal(err)
@@ -124,7 +126,7 @@ func newOutsideRig(t *testing.T, stores payments.Stores, p *wordy) *outsideRig {
 }
 
 // send serves one request and returns the status and body.
-func (r *outsideRig) send(method, path, key, body string) string {
+func (r *inputRig) send(method, path, key, body string) string {
 	q := httptest.NewRequest(method, path, strings.NewReader(body))
 	q.Header.Set("Authorization", "Bearer u1")
 	q.Header.Set("Idempotency-Key", key)
@@ -133,9 +135,9 @@ func (r *outsideRig) send(method, path, key, body string) string {
 	return fmt.Sprintln(rec.Code, rec.Body)
 }
 
-// settleAll runs the relay and consumer until the queue is empty, failing after the virtual time
+// drain runs the relay and consumer until the queue is empty, failing after the virtual time
 // limit.
-func (r *outsideRig) settleAll(t *testing.T, most time.Duration) {
+func (r *inputRig) drain(t *testing.T, most time.Duration) {
 	t.Helper()
 	for end := r.clock.Now().Add(most); ; r.clock.Advance(time.Second) {
 		for range 20 {
@@ -153,8 +155,8 @@ func (r *outsideRig) settleAll(t *testing.T, most time.Duration) {
 	}
 }
 
-// alike asserts that all stores produced the same result.
-func alike(t *testing.T, what string, got map[string]string) {
+// assertSame asserts that all stores produced the same result.
+func assertSame(t *testing.T, what string, got map[string]string) {
 	t.Helper()
 	for store, one := range got { // order: independent
 		if one != got["memory"] {
@@ -184,13 +186,13 @@ func FuzzProviderStrings_StoredIdentically(f *testing.F) {
 			}
 			saw[what][store] = got
 		}
-		for name, s := range stores { // order: each by itself
-			p := &wordy{charge: psp.Charge{ID: charge, State: psp.Declined, DeclineCode: decline},
+		for name, s := range stores { // order: independent
+			p := &scriptedProvider{charge: psp.Charge{ID: charge, State: psp.Declined, DeclineCode: decline},
 				refund: psp.Refund{ID: refund, State: psp.Failed, FailureCode: failure}, event: event + key, reason: reason}
 			if succeeds {
 				p.charge.State = psp.Succeeded
 			}
-			r := newOutsideRig(t, payments.In(s), p)
+			r := newInputRig(t, payments.In(s), p)
 			order := `{"order_id":"` + key + `","amount":3000,"currency":"USD","payment_method":"pm_1","merchant_id":"m1"}`
 			first := r.send(http.MethodPost, "/payments", key, order)
 			if want := map[bool]string{true: "201", false: "402"}[succeeds]; !strings.HasPrefix(first, want) {
@@ -204,14 +206,14 @@ func FuzzProviderStrings_StoredIdentically(f *testing.F) {
 			see(name, "the webhook again", r.send(http.MethodPost, "/webhooks/psp", "", string(id)))
 			if succeeds {
 				see(name, "the refund", r.send(http.MethodPost, "/payments/"+string(id)+"/refunds", key, `{"amount":1000}`))
-				if slices.ContainsFunc(p.asked, func(asked string) bool { return asked != charge }) {
-					t.Errorf("%s: refunds were requested for %q, want %q", name, p.asked, charge)
+				if slices.ContainsFunc(p.refunded, func(refunded string) bool { return refunded != charge }) {
+					t.Errorf("%s: refunds were requested for %q, want %q", name, p.refunded, charge)
 				}
 			}
-			r.settleAll(t, time.Minute)
+			r.drain(t, time.Minute)
 		}
-		for what, got := range saw { // order: each by itself
-			alike(t, what, got)
+		for what, got := range saw { // order: independent
+			assertSame(t, what, got)
 			if what != "the payment" && strings.HasPrefix(got["memory"], "5") || strings.HasPrefix(got["memory"], "202") {
 				t.Errorf("%s: got %s, want a final response", what, got["memory"])
 			}
@@ -233,8 +235,8 @@ func FuzzMessage_AppliedOrDeadLettered(f *testing.F) {
 			return // queues reject empty IDs
 		}
 		key := fmt.Sprintf("key-%d", runs.Add(1))
-		parked := map[string]string{}
-		for name, one := range stores { // order: each by itself
+		deadLetters := map[string]string{}
+		for name, one := range stores { // order: independent
 			s := payments.In(one)
 			// Remove any dead letter with this ID left by an earlier input.
 			if _, err := s.ParkedMessages.Unpark(t.Context(), inbox.DeadLetterKey{Consumer: "merchant-credit", ID: id}); err != nil {
@@ -244,7 +246,7 @@ func FuzzMessage_AppliedOrDeadLettered(f *testing.F) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			r := newOutsideRig(t, s, &wordy{charge: psp.Charge{ID: "ch_1", State: psp.Succeeded}})
+			r := newInputRig(t, s, &scriptedProvider{charge: psp.Charge{ID: "ch_1", State: psp.Succeeded}})
 			if err := r.queue.Send(t.Context(), queue.Message{ID: id, Group: key, Type: kind, Body: body}); err != nil {
 				return // too large for a queue
 			}
@@ -252,7 +254,7 @@ func FuzzMessage_AppliedOrDeadLettered(f *testing.F) {
 			if !strings.HasPrefix(got, "201") {
 				t.Fatalf("%s: got %s, want 201", name, got)
 			}
-			r.settleAll(t, 15*time.Minute)
+			r.drain(t, 15*time.Minute)
 			if balance, err := s.Ledger.Balance(t.Context(), payments.MerchantAccount(key), "USD"); balance != 3000 || err != nil {
 				t.Errorf("%s: the next credit: got %d, %v, want 3000", name, balance, err)
 			}
@@ -260,9 +262,9 @@ func FuzzMessage_AppliedOrDeadLettered(f *testing.F) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			parked[name] = fmt.Sprint(after - before)
+			deadLetters[name] = fmt.Sprint(after - before)
 		}
-		alike(t, "parked", parked)
+		assertSame(t, "dead-letters", deadLetters)
 	})
 }
 
@@ -274,14 +276,14 @@ func FuzzRequest_DeduplicatedOrRejected(f *testing.F) {
 	f.Add("/x", "u\x00", "\xff", "X-\xff", "b\x00")
 	f.Add("/"+strings.Repeat("%20", 800), "u1", "", "X-A", "\xe9")
 	engines := map[string]*effect.Engine{}
-	for name, s := range everyStore(f) { // order: each by itself
+	for name, s := range everyStore(f) { // order: independent
 		engine, err := effect.New(effect.In(s), effect.Config{})
 		if err != nil {
 			f.Fatal(err)
 		}
 		engines[name] = engine
 	}
-	f.Fuzz(func(t *testing.T, path, caller, answer, header, value string) {
+	f.Fuzz(func(t *testing.T, path, caller, resp, header, value string) {
 		if caller == "" {
 			return // unauthenticated
 		}
@@ -290,7 +292,7 @@ func FuzzRequest_DeduplicatedOrRejected(f *testing.F) {
 			return // not a valid request target
 		}
 		got := map[string]string{}
-		for name, engine := range engines { // order: each by itself
+		for name, engine := range engines { // order: independent
 			keyed, err := idempotency.NewMiddleware(engine, idempotency.Config{Caller: func(*http.Request) (string, error) { return caller, nil }})
 			if err != nil {
 				t.Fatal(err)
@@ -299,7 +301,7 @@ func FuzzRequest_DeduplicatedOrRejected(f *testing.F) {
 			handler := keyed.Handler(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 				ran++
 				w.Header()[header] = []string{value}
-				_, _ = io.WriteString(w, answer)
+				_, _ = io.WriteString(w, resp)
 			}))
 			for range 2 {
 				q := httptest.NewRequest(http.MethodPost, "/", nil)
@@ -314,6 +316,6 @@ func FuzzRequest_DeduplicatedOrRejected(f *testing.F) {
 				t.Errorf("%s: the handler ran %d times, and the responses were\n%s", name, ran, got[name])
 			}
 		}
-		alike(t, "the responses", got)
+		assertSame(t, "the responses", got)
 	})
 }

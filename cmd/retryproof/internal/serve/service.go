@@ -29,17 +29,17 @@ import (
 	"github.com/retryproof/retryproof/store/valkey"
 )
 
-// site holds the components of one serve process.
-type site struct {
+// service holds the components of one serve process.
+type service struct {
 	flags   *Command
 	log     *slog.Logger
 	tokens  *tokens
 	metrics *promMetrics
 	// traces and arrivals are nil unless enabled.
-	traces   *traces
-	arrivals *deadline.Arrivals
-	ledger   open.OpenedStore
-	outside  outside
+	traces    *traces
+	arrivals  *deadline.Arrivals
+	store     open.OpenedStore
+	emulators emulators
 	// The open methods fill in deps and config, which are then passed to payments.New.
 	deps    payments.Deps
 	config  payments.Config
@@ -50,9 +50,9 @@ type site struct {
 
 // compose opens the dependencies and builds the payment system. address is this server's base URL,
 // which receives the emulator's webhooks.
-func (s *site) compose(ctx context.Context, address string) (err error) {
+func (s *service) compose(ctx context.Context, address string) (err error) {
 	c := s.flags
-	s.outside.webhooks = address + "/webhooks/psp"
+	s.emulators.webhooks = address + "/webhooks/psp"
 	s.deps = payments.Deps{Authenticate: s.tokens.as(buyer), Merchant: s.tokens.as(merchant), Operator: s.tokens.as(operator), Log: s.log, Metrics: s.metrics,
 		Currencies: psp.StripeCurrencies()} // every --psp is Stripe-compatible
 	s.config = payments.Config{Deadline: c.Deadline, Margin: c.Margin, ResponseTTL: c.ResponseTTL, Workers: c.Workers, Relays: c.Relays, BuyerRefunds: c.BuyerRefunds}
@@ -60,7 +60,7 @@ func (s *site) compose(ctx context.Context, address string) (err error) {
 		s.config.Merchants, s.config.BuyerRefunds = slices.Sorted(maps.Keys(demoOpening)), cmp.Or(c.BuyerRefunds, 24*time.Hour)
 	}
 	for _, part := range []func(context.Context) error{
-		s.openLedger, s.openWindow, s.openKeys, s.openQueue, s.openPush, s.openProcessor, s.awaitOutside, s.openArrivals, s.openTraces, s.openTotals,
+		s.openStore, s.openWindow, s.openKeys, s.openQueue, s.openPush, s.openProcessor, s.awaitEmulators, s.openArrivals, s.openTraces, s.openTotals,
 	} {
 		if err := part(ctx); err != nil {
 			return err
@@ -75,29 +75,29 @@ func (s *site) compose(ctx context.Context, address string) (err error) {
 		}
 	}
 	s.loops = append(s.loops, s.system.Loops()...)
-	s.loops = append(s.loops, worker.Loop{Name: "tokens", Step: s.tokens.readAgain(s.log), Idle: 2 * time.Second})
+	s.loops = append(s.loops, worker.Loop{Name: "tokens", Step: s.tokens.reloader(s.log), Idle: 2 * time.Second})
 	return nil
 }
 
-// openLedger opens --store.
-func (s *site) openLedger(ctx context.Context) (err error) {
+// openStore opens --store.
+func (s *service) openStore(ctx context.Context) (err error) {
 	url := cmp.Or(s.flags.Store, "sqlite:"+filepath.Join(s.flags.Data, "ledger.db"))
-	if s.ledger, err = open.Store(ctx, url, payments.Tables(), open.MigrateLacking); err != nil {
+	if s.store, err = open.Store(ctx, url, payments.Tables(), open.MigrateSchema); err != nil {
 		return err
 	}
-	s.closers = append(s.closers, s.ledger.Close)
-	s.deps.Store = payments.In(s.ledger.DB)
-	s.config.Alone = s.flags.Store == "" || s.ledger.Kind == "memory" // the data directory is locked
-	if s.ledger.Kind == "dynamodb" {
+	s.closers = append(s.closers, s.store.Close)
+	s.deps.Store = payments.In(s.store.DB)
+	s.config.Alone = s.flags.Store == "" || s.store.Kind == "memory" // the data directory is locked
+	if s.store.Kind == "dynamodb" {
 		s.config.RelayEvery, s.config.TotalsEvery = 250*time.Millisecond, 2*time.Second // each poll is billed
 	}
-	watchLedger(s.metrics, s.ledger.DB, clock.System())
+	watchStore(s.metrics, s.store.DB, clock.System())
 	return nil
 }
 
 // openQueue opens --queue. The default stream name separates installations on a shared broker.
-func (s *site) openQueue(ctx context.Context) error {
-	stream := cmp.Or(s.flags.Stream, "RETRYPROOF_"+string(s.ledger.DB.ID()))
+func (s *service) openQueue(ctx context.Context) error {
+	stream := cmp.Or(s.flags.Stream, "RETRYPROOF_"+string(s.store.DB.ID()))
 	q, err := open.Queue(ctx, s.flags.Queue, stream, filepath.Join(s.flags.Data, "queue"), s.log)
 	if err != nil {
 		return err
@@ -109,7 +109,7 @@ func (s *site) openQueue(ctx context.Context) error {
 }
 
 // openWindow opens --window.
-func (s *site) openWindow(ctx context.Context) (err error) {
+func (s *service) openWindow(ctx context.Context) (err error) {
 	if s.flags.Window != "" {
 		s.deps.Window, err = s.openValkey(ctx, "window", s.flags.Window)
 	}
@@ -118,7 +118,7 @@ func (s *site) openWindow(ctx context.Context) (err error) {
 
 // openKeys opens --keys for payments and refunds. With Valkey the database stays authoritative;
 // etcd is authoritative itself.
-func (s *site) openKeys(ctx context.Context) error {
+func (s *service) openKeys(ctx context.Context) error {
 	if s.flags.Keys == "" {
 		return nil
 	}
@@ -130,15 +130,15 @@ func (s *site) openKeys(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	s.deps.Store.Effects = join(effect.In(db), payments.Charges(s.ledger.DB))
-	s.deps.Store.Refunds = join(effect.In(db), payments.RefundRecords(s.ledger.DB))
+	s.deps.Store.Effects = join(effect.In(db), payments.Charges(s.store.DB))
+	s.deps.Store.Refunds = join(effect.In(db), payments.RefundRecords(s.store.DB))
 	return nil
 }
 
 // prefix returns the key prefix that separates installations on a shared server.
-func (s *site) prefix() string { return "retryproof:" + string(s.ledger.DB.ID()) + ":" }
+func (s *service) prefix() string { return "retryproof:" + string(s.store.DB.ID()) + ":" }
 
-func (s *site) openEtcd(ctx context.Context, flag, url string) (store.DB, error) {
+func (s *service) openEtcd(ctx context.Context, flag, url string) (store.DB, error) {
 	db, err := etcd.Open(etcd.Config{URL: url, Prefix: s.prefix()})
 	if err != nil {
 		return nil, cli.Misusef("--%s %q: %w", flag, cli.Redacted(url), err)
@@ -151,7 +151,7 @@ func (s *site) openEtcd(ctx context.Context, flag, url string) (store.DB, error)
 }
 
 // openValkey connects to Valkey. Payments work without it, so an outage is only a warning.
-func (s *site) openValkey(ctx context.Context, flag, url string) (store.DB, error) {
+func (s *service) openValkey(ctx context.Context, flag, url string) (store.DB, error) {
 	logging.Disable() // the client logs every failed connection
 	db, err := valkey.Open(valkey.Config{URL: url, Prefix: s.prefix(),
 		OnError: func(error) { s.metrics.Add("retryproof_valkey_errors_total", 1, "flag", flag) }})
@@ -168,19 +168,19 @@ func (s *site) openValkey(ctx context.Context, flag, url string) (store.DB, erro
 // run serves until ctx is cancelled, then shuts down in order: emulator webhooks (while the
 // listener is still open), in-flight requests, and finally the background tasks, which can then
 // pick up what those requests left.
-func (s *site) run(ctx context.Context, listener net.Listener, handler http.Handler) (err error) {
+func (s *service) run(ctx context.Context, listener net.Listener, handler http.Handler) (err error) {
 	stopLoops := cli.Background(ctx, worker.Config{Log: s.log}, s.loops...)
-	stopOutside := cli.Background(ctx, worker.Config{Log: s.log, Grace: time.Second}, s.outside.loops...)
-	guests := newGuests(roomFor(s.flags.MaxConnections, s.log))
+	stopEmulators := cli.Background(ctx, worker.Config{Log: s.log, Grace: time.Second}, s.emulators.loops...)
+	connLimiter := newConnLimiter(connectionLimit(s.flags.MaxConnections, s.log))
 	server := &http.Server{
-		Handler: guests.recognise(s.tokens, s.flags.Deadline+time.Minute, 10*time.Minute, handler), ConnContext: guests.welcome, ConnState: guests.changed,
-		ReadHeaderTimeout: 5 * time.Second, ReadTimeout: strangersSend, WriteTimeout: strangersTake, IdleTimeout: 2 * time.Minute,
+		Handler: connLimiter.authenticate(s.tokens, s.flags.Deadline+time.Minute, 10*time.Minute, handler), ConnContext: connLimiter.accept, ConnState: connLimiter.changed,
+		ReadHeaderTimeout: 5 * time.Second, ReadTimeout: anonymousReadTimeout, WriteTimeout: anonymousWriteTimeout, IdleTimeout: 2 * time.Minute,
 		MaxHeaderBytes: 32 << 10, ErrorLog: slog.NewLogLogger(s.log.Handler(), slog.LevelWarn),
 	}
 	failed := make(chan error, 2)
 	go func() { failed <- server.Serve(listener) }()
 	go func() {
-		if err := s.outside.wait(ctx); err != nil {
+		if err := s.emulators.wait(ctx); err != nil {
 			failed <- err
 		}
 	}()
@@ -188,7 +188,7 @@ func (s *site) run(ctx context.Context, listener net.Listener, handler http.Hand
 	case err = <-failed:
 	case <-ctx.Done():
 	}
-	stopOutside()
+	stopEmulators()
 	s.log.Info("stopping: draining requests and background tasks")
 	drain, cancel := context.WithTimeout(context.WithoutCancel(ctx), 15*time.Second)
 	defer cancel()
@@ -202,13 +202,13 @@ func (s *site) run(ctx context.Context, listener net.Listener, handler http.Hand
 
 // serveUntilClosed runs server until close is called, so it stays up while the public server
 // drains.
-func (s *site) serveUntilClosed(listener net.Listener, server *http.Server) {
+func (s *service) serveUntilClosed(listener net.Listener, server *http.Server) {
 	go func() { _ = server.Serve(listener) }()
 	s.closers = append(s.closers, server.Close)
 }
 
 // close releases resources in reverse order of opening.
-func (s *site) close() {
+func (s *service) close() {
 	for _, closer := range slices.Backward(s.closers) {
 		if err := closer(); err != nil {
 			s.log.Warn("failed to close a component", "error", err)

@@ -61,7 +61,7 @@ func TestServe_EmulatorRejectsWrongAPIKey(t *testing.T) {
 			t.Fatal(err)
 		}
 		if got, err := client.Charge(t.Context(), psp.ChargeRequest{Key: "k", Reference: "r", Amount: 5, Currency: "USD", Method: "pm_1"}); err == nil {
-			t.Errorf("%s: got %+v, want a refusal", base, got)
+			t.Errorf("%s: got %+v, want an error", base, got)
 		}
 	}
 	s.stop()

@@ -28,13 +28,13 @@ func TestOpenKeys_OutageWarnsAndBadURLFails(t *testing.T) {
 		{"http://u:secret@h", `--keys "…@h": valkey:`, ""},
 	} {
 		var log bytes.Buffer
-		s := &site{flags: &Command{Keys: c.url}, ledger: open.OpenedStore{DB: memory.New()}, metrics: newPromMetrics(), log: slog.New(slog.NewTextHandler(&log, nil))}
+		s := &service{flags: &Command{Keys: c.url}, store: open.OpenedStore{DB: memory.New()}, metrics: newPromMetrics(), log: slog.New(slog.NewTextHandler(&log, nil))}
 		err := s.openKeys(t.Context())
-		said := log.String()
+		output := log.String()
 		if err != nil {
-			said += err.Error()
+			output += err.Error()
 		}
-		if (err != nil) != (c.err != "") || !strings.Contains(said, c.err+c.log) || strings.Contains(said, "secret") {
+		if (err != nil) != (c.err != "") || !strings.Contains(output, c.err+c.log) || strings.Contains(output, "secret") {
 			t.Errorf("%s: got error %v and log %s, want %q and %q", c.url, err, log.String(), c.err, c.log)
 		}
 		s.close()
@@ -76,7 +76,7 @@ func TestGauges_ReportQueueSizeAndOldestEvent(t *testing.T) {
 	}
 	m := newPromMetrics()
 	watchQueue(m, q)
-	watchLedger(m, s, clocktest.New(now))
+	watchStore(m, s, clocktest.New(now))
 	page := httptest.NewRecorder()
 	m.handler().ServeHTTP(page, httptest.NewRequest("GET", "/metrics", nil))
 	for _, want := range []string{"\nretryproof_queue_messages 1\n", "\nretryproof_queue_bytes 11", "\nretryproof_outbox_oldest_event_age_seconds 90\n", "\nretryproof_outbox_waiting 1\n"} {

@@ -24,8 +24,8 @@ import (
 	"github.com/retryproof/retryproof/store/sqlite"
 )
 
-// market holds what installations share: a payment provider, a queue and a push provider.
-type market struct {
+// sharedProviders holds what installations share: a payment provider, a queue and a push provider.
+type sharedProviders struct {
 	t      *testing.T
 	clock  *clocktest.Clock
 	core   *pspemulator.Core
@@ -37,14 +37,14 @@ type market struct {
 type signed struct{ payload, signature string }
 
 // Deliver buffers a webhook for delivery to every installation.
-func (m *market) Deliver(_ context.Context, payload []byte, signature string) error {
+func (m *sharedProviders) Deliver(_ context.Context, payload []byte, signature string) error {
 	m.hooks = append(m.hooks, signed{string(payload), signature})
 	return nil
 }
 
-func newMarket(t *testing.T) *market {
+func newSharedProviders(t *testing.T) *sharedProviders {
 	t.Helper()
-	m := &market{t: t, clock: clocktest.New(time.Date(2026, 3, 4, 5, 6, 7, 0, time.UTC))}
+	m := &sharedProviders{t: t, clock: clocktest.New(time.Date(2026, 3, 4, 5, 6, 7, 0, time.UTC))}
 	var errs [3]error
 	m.core, errs[0] = pspemulator.New(t.Context(), pspemulator.Config{Clock: m.clock, Deliverer: m})
 	m.queue, errs[1] = queuememory.New(m.clock, queuememory.Config{})
@@ -59,17 +59,17 @@ func newMarket(t *testing.T) *market {
 
 // shop is one installation of the payment service.
 type shop struct {
-	*market
+	*sharedProviders
 	system *payments.System
-	told   strings.Builder
+	logs   strings.Builder
 }
 
-func (m *market) shop(stores payments.Stores) *shop {
+func (m *sharedProviders) shop(stores payments.Stores) *shop {
 	m.t.Helper()
-	s := &shop{market: m}
+	s := &shop{sharedProviders: m}
 	var err error
 	s.system, err = payments.New(payments.Deps{Store: stores, Queue: m.queue, PSP: pspemulator.Direct{Core: m.core}, Lister: pspemulator.Direct{Core: m.core},
-		Push: m.phones, Clock: m.clock, Log: slog.New(slog.NewTextHandler(&s.told, nil)),
+		Push: m.phones, Clock: m.clock, Log: slog.New(slog.NewTextHandler(&s.logs, nil)),
 		Authenticate: func(token string) (string, bool) { return token, true }, Operator: func(token string) (string, bool) { return token, token == "olga" },
 	}, payments.Config{BuyerRefunds: time.Hour})
 	if err != nil {
@@ -78,7 +78,7 @@ func (m *market) shop(stores payments.Stores) *shop {
 	return s
 }
 
-func (s *shop) ask(method, path, token, body string) (int, string) {
+func (s *shop) request(method, path, token, body string) (int, string) {
 	s.t.Helper()
 	r := httptest.NewRequest(method, path, strings.NewReader(body))
 	r.Header.Set("Authorization", "Bearer "+token)
@@ -92,7 +92,7 @@ func (s *shop) ask(method, path, token, body string) (int, string) {
 // pay pays for order 42 with a fixed key and returns the payment's path.
 func (s *shop) pay() string {
 	s.t.Helper()
-	code, body := s.ask(http.MethodPost, "/payments", "u1", `{"order_id":"42","amount":3000,"currency":"USD","payment_method":"pm_1","merchant_id":"m1"}`)
+	code, body := s.request(http.MethodPost, "/payments", "u1", `{"order_id":"42","amount":3000,"currency":"USD","payment_method":"pm_1","merchant_id":"m1"}`)
 	_, id, _ := strings.Cut(body, `"id":"`)
 	id, _, ok := strings.Cut(id, `"`)
 	if code != http.StatusCreated || !ok {
@@ -103,13 +103,13 @@ func (s *shop) pay() string {
 
 func (s *shop) want(path, token, part string) {
 	s.t.Helper()
-	if code, body := s.ask(http.MethodGet, path, token, ""); code != http.StatusOK || !strings.Contains(body, part) {
+	if code, body := s.request(http.MethodGet, path, token, ""); code != http.StatusOK || !strings.Contains(body, part) {
 		s.t.Errorf("%s: got %d %s, want %s", path, code, body, part)
 	}
 }
 
-// hear sends the buffered webhooks to each shop and returns the response statuses.
-func (m *market) hear(shops ...*shop) (codes []int) {
+// deliverWebhooks sends the buffered webhooks to each shop and returns the response statuses.
+func (m *sharedProviders) deliverWebhooks(shops ...*shop) (codes []int) {
 	m.t.Helper()
 	if _, err := m.core.RunOnce(m.t.Context()); err != nil {
 		m.t.Fatal(err)
@@ -172,7 +172,7 @@ func onEveryStore(t *testing.T, f func(t *testing.T, ledger func(r entropy.Sourc
 // The same buyer, key and order in two installations are two payments, also for the providers.
 func TestInstallations_ShareProviderAndQueue(t *testing.T) {
 	onEveryStore(t, func(t *testing.T, ledger func(entropy.Source) payments.Stores) {
-		m := newMarket(t)
+		m := newSharedProviders(t)
 		a, b := m.shop(ledger(entropy.System())), m.shop(ledger(entropy.System()))
 		path := a.pay()
 		if other := b.pay(); other != path {
@@ -181,7 +181,7 @@ func TestInstallations_ShareProviderAndQueue(t *testing.T) {
 		if n := len(m.core.Charges()); n != 2 {
 			t.Errorf("got %d charges, want each buyer's card charged", n)
 		}
-		if got := m.hear(a, b); len(got) != 4 || got[0]+got[1] != 404 || got[2]+got[3] != 404 {
+		if got := m.deliverWebhooks(a, b); len(got) != 4 || got[0]+got[1] != 404 || got[2]+got[3] != 404 {
 			t.Errorf("got %v, want each webhook applied by its installation (200) and ignored by the other (204)", got)
 		}
 		for range 60 { // a message received by the wrong installation is redelivered after a delay
@@ -197,11 +197,11 @@ func TestInstallations_ShareProviderAndQueue(t *testing.T) {
 		if got := m.phones.Totals().Shown; got != 2 {
 			t.Errorf("got %d notifications, want both", got)
 		}
-		if code, body := a.ask(http.MethodPost, path+"/cancel", "u1", ""); code != http.StatusCreated {
+		if code, body := a.request(http.MethodPost, path+"/cancel", "u1", ""); code != http.StatusCreated {
 			t.Errorf("cancel: got %d %s, want 201", code, body)
 		}
 		a.want(path, "u1", `"refunded":3000`)
-		if _, body := b.ask(http.MethodGet, path, "u1", ""); strings.Contains(body, "refunded") || len(m.core.Refunds()) != 1 {
+		if _, body := b.request(http.MethodGet, path, "u1", ""); strings.Contains(body, "refunded") || len(m.core.Refunds()) != 1 {
 			t.Errorf("got %s and %d refunds, want one refund, of the other", body, len(m.core.Refunds()))
 		}
 		r, err := b.system.Reconcile(t.Context(), "operator", m.clock.Now().Add(-time.Hour), m.clock.Now().Add(time.Hour), reconcile.Config{})
@@ -215,10 +215,10 @@ func TestInstallations_ShareProviderAndQueue(t *testing.T) {
 // and charges made since the backup are reported to an operator.
 func TestInstallations_RestoreFromBackupIsDetected(t *testing.T) {
 	onEveryStore(t, func(t *testing.T, ledger func(entropy.Source) payments.Stores) {
-		m := newMarket(t)
+		m := newSharedProviders(t)
 		path := m.shop(ledger(sameID{})).pay()
 		back := m.shop(ledger(sameID{})) // an older backup
-		if got := m.hear(back); len(got) != 1 || got[0] != http.StatusOK {
+		if got := m.deliverWebhooks(back); len(got) != 1 || got[0] != http.StatusOK {
 			t.Errorf("got %v, want 200: the webhook belongs to this installation", got)
 		}
 		for range 2 {
@@ -226,15 +226,15 @@ func TestInstallations_RestoreFromBackupIsDetected(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		if got := strings.Count(back.told.String(), "restored"); got != 1 {
-			t.Errorf("warning logged %d times, want once:\n%s", got, back.told.String())
+		if got := strings.Count(back.logs.String(), "restored"); got != 1 {
+			t.Errorf("warning logged %d times, want once:\n%s", got, back.logs.String())
 		}
 		id := strings.TrimPrefix(path, "/payments/")
 		back.want("/operator/dead-letters", "olga", `"hop":"processor","id":"`+id+`"`)
 		if back.pay() != path || len(m.core.Charges()) != 1 {
 			t.Errorf("got %d charges, want the retry to reuse the first", len(m.core.Charges()))
 		}
-		if code, body := back.ask(http.MethodPost, "/operator/parked/processor/"+id+"/redrive", "olga", ""); code != http.StatusOK {
+		if code, body := back.request(http.MethodPost, "/operator/dead-letters/processor/"+id+"/redrive", "olga", ""); code != http.StatusOK {
 			t.Errorf("got %d %s, want it dismissed", code, body)
 		}
 		if _, err := back.system.CompareOnce(t.Context()); err != nil {

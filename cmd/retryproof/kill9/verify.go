@@ -16,22 +16,22 @@ type audit struct {
 	Payments struct {
 		Pending, Unknown, Succeeded, Failed int64
 	} `json:"payments"`
-	Credits        int64 `json:"credits"`
-	CreditSum      int64 `json:"credit_sum"`
-	Unbalanced     int64 `json:"unbalanced_entries"`
-	WrongBalance   int64 `json:"wrong_balances"`
-	OutboxWaiting  int64 `json:"outbox_waiting"`
-	OutboxParked   int64 `json:"outbox_dead_letters"`
-	IntentsPending int64 `json:"notifications_pending"`
-	IntentsSent    int64 `json:"notifications_sent"`
-	IntentsRefused int64 `json:"notifications_rejected"`
+	Credits               int64 `json:"credits"`
+	CreditSum             int64 `json:"credit_sum"`
+	Unbalanced            int64 `json:"unbalanced_entries"`
+	WrongBalance          int64 `json:"wrong_balances"`
+	OutboxWaiting         int64 `json:"outbox_waiting"`
+	OutboxDeadLetters     int64 `json:"outbox_dead_letters"`
+	NotificationsPending  int64 `json:"notifications_pending"`
+	NotificationsSent     int64 `json:"notifications_sent"`
+	NotificationsRejected int64 `json:"notifications_rejected"`
 }
 
-// outsideCounts holds the charges and notifications recorded by the providers.
-type outsideCounts struct {
+// providerCounts holds the charges and notifications recorded by the providers.
+type providerCounts struct {
 	charges     int64
 	chargeSum   int64
-	doubles     int64
+	duplicates  int64
 	shown       int64
 	alerts      int64
 	chargeByRef map[string]int64
@@ -42,14 +42,14 @@ type outsideCounts struct {
 // sum is a count of amounts and their total.
 type sum struct{ Count, Total int64 }
 
-func (s sum) plus(more sum) sum { return sum{s.Count + more.Count, s.Total + more.Total} }
+func (s sum) plus(extra sum) sum { return sum{s.Count + extra.Count, s.Total + extra.Total} }
 
-// settle waits until nothing is in flight and compares all counts.
-func settle(ctx context.Context, o options, c *crowd) error {
+// verify waits until nothing is in flight and compares all counts.
+func verify(ctx context.Context, o options, c *buyerPool) error {
 	began := time.Now()
 	var problem error
 	for time.Since(began) < o.heal {
-		a, out, err := look(ctx, o)
+		a, out, err := collect(ctx, o)
 		if err != nil {
 			return err
 		}
@@ -65,7 +65,7 @@ func settle(ctx context.Context, o options, c *crowd) error {
 	return fmt.Errorf("not settled after %v: %w", o.heal, problem)
 }
 
-func look(ctx context.Context, o options) (audit, outsideCounts, error) {
+func collect(ctx context.Context, o options) (audit, providerCounts, error) {
 	var a audit
 	store := o.store
 	if store == "" {
@@ -76,19 +76,19 @@ func look(ctx context.Context, o options) (audit, outsideCounts, error) {
 	// still printed.
 	var exit *exec.ExitError
 	if err != nil && !(errors.As(err, &exit) && exit.ExitCode() == 1) {
-		return a, outsideCounts{}, fmt.Errorf("audit: %w", err)
+		return a, providerCounts{}, fmt.Errorf("audit: %w", err)
 	}
 	if err := json.Unmarshal(text, &a); err != nil {
-		return a, outsideCounts{}, fmt.Errorf("audit: %w", err)
+		return a, providerCounts{}, fmt.Errorf("audit: %w", err)
 	}
-	out := outsideCounts{chargeByRef: map[string]int64{}}
+	out := providerCounts{chargeByRef: map[string]int64{}}
 	var charges struct {
 		Charges []struct {
 			Reference string
 			Amount    int64
 		}
 	}
-	if err := getJSON(ctx, "http://"+o.outside+"/outside/psp/_emulator/charges", &charges); err != nil {
+	if err := getJSON(ctx, "http://"+o.emulators+"/outside/psp/_emulator/charges", &charges); err != nil {
 		return a, out, err
 	}
 	for _, charge := range charges.Charges {
@@ -97,11 +97,11 @@ func look(ctx context.Context, o options) (audit, outsideCounts, error) {
 		_, id, _ := retryproof.CutInstallation(charge.Reference)
 		out.chargeByRef[id]++
 		if out.chargeByRef[id] == 2 {
-			out.doubles++
+			out.duplicates++
 		}
 	}
 	var totals struct{ Shown, Alerts int64 }
-	if err := getJSON(ctx, "http://"+o.outside+"/outside/push/totals", &totals); err != nil {
+	if err := getJSON(ctx, "http://"+o.emulators+"/outside/push/totals", &totals); err != nil {
 		return a, out, err
 	}
 	out.shown, out.alerts = totals.Shown, totals.Alerts
@@ -125,14 +125,14 @@ func look(ctx context.Context, o options) (audit, outsideCounts, error) {
 }
 
 // compare returns an error that lists every mismatch.
-func compare(a audit, out outsideCounts, c *crowd) error {
+func compare(a audit, out providerCounts, c *buyerPool) error {
 	var errs []error
 	same := func(what string, got, want int64) {
 		if got != want {
 			errs = append(errs, fmt.Errorf("%s: got %d, want %d", what, got, want))
 		}
 	}
-	intents, all, paid := int64(len(c.bought)), int64(0), map[string]sum{}
+	orders, all, paid := int64(len(c.bought)), int64(0), map[string]sum{}
 	for _, b := range c.bought {
 		all += b.amount
 		paid[b.merchant] = paid[b.merchant].plus(sum{1, b.amount})
@@ -140,23 +140,23 @@ func compare(a audit, out outsideCounts, c *crowd) error {
 			errs = append(errs, fmt.Errorf("payment %s was charged %d times", b.paymentID, out.chargeByRef[b.paymentID]))
 		}
 	}
-	same("charges at the provider", out.charges, intents)
-	same("payments charged twice", out.doubles, 0)
+	same("charges at the provider", out.charges, orders)
+	same("payments charged twice", out.duplicates, 0)
 	same("sum charged", out.chargeSum, all)
-	same("payments SUCCEEDED", a.Payments.Succeeded, intents)
+	same("payments SUCCEEDED", a.Payments.Succeeded, orders)
 	same("payments FAILED", a.Payments.Failed, 0)
 	same("payments not final", a.Payments.Pending+a.Payments.Unknown, 0)
-	same("credits", a.Credits, intents)
+	same("credits", a.Credits, orders)
 	same("sum credited", a.CreditSum, all)
 	for _, merchant := range merchants {
 		same("payments in the daily totals of "+merchant, out.totals[merchant].Count, paid[merchant].Count)
 		same("daily totals of "+merchant, out.totals[merchant].Total, paid[merchant].Total)
 	}
-	same("notifications shown", out.shown, intents)
-	same("notifications sent", a.IntentsSent, intents)
-	same("notifications pending", a.IntentsPending, 0)
-	same("notifications rejected", a.IntentsRefused, 0)
-	same("events waiting or dead-lettered", a.OutboxWaiting+a.OutboxParked, 0)
+	same("notifications shown", out.shown, orders)
+	same("notifications sent", a.NotificationsSent, orders)
+	same("notifications pending", a.NotificationsPending, 0)
+	same("notifications rejected", a.NotificationsRejected, 0)
+	same("events waiting or dead-lettered", a.OutboxWaiting+a.OutboxDeadLetters, 0)
 	same("unbalanced entries", a.Unbalanced, 0)
 	same("incorrect balances", a.WrongBalance, 0)
 	return errors.Join(errs...)
