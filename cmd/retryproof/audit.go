@@ -61,15 +61,18 @@ func (c *auditCommand) Run(ctx context.Context, out cli.Output) error {
 	if err := open.CheckSQLiteFile(c.Store); err != nil {
 		return err
 	}
+
 	store, err := open.Store(ctx, c.Store, payments.Tables(), open.RequireSchema)
 	if err != nil {
 		return err
 	}
 	defer func() { _ = store.Close() }()
+
 	a, err := payments.In(store.DB).Ledger.Audit(ctx)
 	if err != nil {
 		return fmt.Errorf("audit: %w", err)
 	}
+
 	r := report(a)
 	if c.Format == "json" {
 		err = out.JSON(r)
@@ -79,15 +82,33 @@ func (c *auditCommand) Run(ctx context.Context, out cli.Output) error {
 	if err == nil && len(r.Disagreements) > 0 {
 		err = fmt.Errorf("audit: %s", strings.Join(r.Disagreements, "; "))
 	}
+
 	return err
 }
 
 func report(a payments.Audit) auditReport {
-	r := auditReport{SucceededSum: a.SucceededSum, Credits: a.Credits, CreditSum: a.CreditSum, Unbalanced: a.Unbalanced,
-		Refunds: a.RefundsByState[effect.Succeeded], RefundsOpen: a.RefundsByState[effect.Pending] + a.RefundsByState[effect.Unknown],
-		RefundedSum: a.RefundedSum, Debits: a.Debits, DebitSum: a.DebitSum, WrongRefunded: a.WrongRefunded,
-		WrongBalances: a.WrongBalance, OutboxWaiting: a.OutboxWaiting, OutboxDeadLetters: a.OutboxDeadLetters, InboxDeadLetters: a.InboxDeadLetters,
-		NotificationsPending: a.NotificationsPending, NotificationsSent: a.NotificationsSent, NotificationsRejected: a.NotificationsRejected, ClaimsInProgress: a.ClaimsInProgress, Disagreements: []string{}}
+	r := auditReport{
+		SucceededSum:          a.SucceededSum,
+		Credits:               a.Credits,
+		CreditSum:             a.CreditSum,
+		Unbalanced:            a.Unbalanced,
+		Refunds:               a.RefundsByState[effect.Succeeded],
+		RefundsOpen:           a.RefundsByState[effect.Pending] + a.RefundsByState[effect.Unknown],
+		RefundedSum:           a.RefundedSum,
+		Debits:                a.Debits,
+		DebitSum:              a.DebitSum,
+		WrongRefunded:         a.WrongRefunded,
+		WrongBalances:         a.WrongBalance,
+		OutboxWaiting:         a.OutboxWaiting,
+		OutboxDeadLetters:     a.OutboxDeadLetters,
+		InboxDeadLetters:      a.InboxDeadLetters,
+		NotificationsPending:  a.NotificationsPending,
+		NotificationsSent:     a.NotificationsSent,
+		NotificationsRejected: a.NotificationsRejected,
+		ClaimsInProgress:      a.ClaimsInProgress,
+		Disagreements:         []string{},
+	}
+
 	r.Payments.Pending, r.Payments.Unknown = a.ByState[effect.Pending], a.ByState[effect.Unknown]
 	r.Payments.Succeeded, r.Payments.Failed, r.Payments.Void = a.ByState[effect.Succeeded], a.ByState[effect.Failed], a.ByState[effect.Void]
 	r.Outstanding.Credits, r.Outstanding.Debits = max(r.Payments.Succeeded-r.Credits, 0), max(r.Refunds-r.Debits, 0)
@@ -96,16 +117,24 @@ func report(a payments.Audit) auditReport {
 			r.Disagreements = append(r.Disagreements, fmt.Sprintf(format, args...))
 		}
 	}
+
 	disagree(a.Unbalanced > 0, "%d entries do not sum to 0", a.Unbalanced)
 	disagree(a.WrongBalance > 0, "%d balances differ from the sum of their postings", a.WrongBalance)
-	disagree(a.Credits > r.Payments.Succeeded, "%d credits for %d succeeded payments", a.Credits, r.Payments.Succeeded)
-	quiet := a.OutboxWaiting == 0 && a.OutboxDeadLetters == 0 && a.InboxDeadLetters == 0 && a.NotificationsPending == 0
+	disagree(a.Credits > r.Payments.Succeeded, "%d credits for %d succeeded payments",
+		a.Credits, r.Payments.Succeeded)
+
+	quiet := a.OutboxWaiting == 0 && a.OutboxDeadLetters == 0 && a.InboxDeadLetters == 0 &&
+		a.NotificationsPending == 0
 	disagree(quiet && a.CreditSum > a.SucceededSum, "%d credited, %d charged", a.CreditSum, a.SucceededSum)
-	disagree(a.WrongRefunded > 0, "%d payments whose refunded amount is not the sum of their refunds", a.WrongRefunded)
+	disagree(a.WrongRefunded > 0, "%d payments whose refunded amount is not the sum of their refunds",
+		a.WrongRefunded)
+
 	disagree(a.Debits > r.Refunds, "%d debits for %d succeeded refunds", a.Debits, r.Refunds)
 	disagree(quiet && a.DebitSum > a.RefundedSum, "%d debited, %d refunded", a.DebitSum, a.RefundedSum)
 	intents := a.NotificationsPending + a.NotificationsSent + a.NotificationsRejected
-	disagree(intents != a.Credits+a.Debits, "%d notifications for %d credits and %d debits", intents, a.Credits, a.Debits)
+	disagree(intents != a.Credits+a.Debits, "%d notifications for %d credits and %d debits",
+		intents, a.Credits, a.Debits)
+
 	return r
 }
 
@@ -114,19 +143,37 @@ func (r auditReport) print(out cli.Output) {
 		name  string
 		value int64
 	}{
-		{"payments PENDING", r.Payments.Pending}, {"payments UNKNOWN", r.Payments.Unknown}, {"payments SUCCEEDED", r.Payments.Succeeded},
-		{"payments FAILED", r.Payments.Failed}, {"payments VOID", r.Payments.Void}, {"sum of SUCCEEDED, minor units", r.SucceededSum},
-		{"credits", r.Credits}, {"sum of credits, minor units", r.CreditSum}, {"refunds SUCCEEDED", r.Refunds}, {"refunds unresolved", r.RefundsOpen}, {"sum of refunds, minor units", r.RefundedSum},
-		{"debits", r.Debits}, {"sum of debits, minor units", r.DebitSum}, {"payments with a wrong refunded sum", r.WrongRefunded},
+		{"payments PENDING", r.Payments.Pending},
+		{"payments UNKNOWN", r.Payments.Unknown},
+		{"payments SUCCEEDED", r.Payments.Succeeded},
+		{"payments FAILED", r.Payments.Failed},
+		{"payments VOID", r.Payments.Void},
+		{"sum of SUCCEEDED, minor units", r.SucceededSum},
+		{"credits", r.Credits},
+		{"sum of credits, minor units", r.CreditSum},
+		{"refunds SUCCEEDED", r.Refunds},
+		{"refunds unresolved", r.RefundsOpen},
+		{"sum of refunds, minor units", r.RefundedSum},
+		{"debits", r.Debits},
+		{"sum of debits, minor units", r.DebitSum},
+		{"payments with a wrong refunded sum", r.WrongRefunded},
 		{"unbalanced entries", r.Unbalanced},
-		{"incorrect balances", r.WrongBalances}, {"events waiting", r.OutboxWaiting}, {"outbox dead letters", r.OutboxDeadLetters}, {"inbox dead letters", r.InboxDeadLetters},
-		{"notifications pending", r.NotificationsPending}, {"notifications sent", r.NotificationsSent}, {"notifications rejected", r.NotificationsRejected},
+		{"incorrect balances", r.WrongBalances},
+		{"events waiting", r.OutboxWaiting},
+		{"outbox dead letters", r.OutboxDeadLetters},
+		{"inbox dead letters", r.InboxDeadLetters},
+		{"notifications pending", r.NotificationsPending},
+		{"notifications sent", r.NotificationsSent},
+		{"notifications rejected", r.NotificationsRejected},
 		{"claims in progress", r.ClaimsInProgress},
 	}
+
 	for _, row := range rows {
 		fmt.Fprintf(out.Stdout, "%-34s %12d\n", row.name, row.value)
 	}
-	fmt.Fprint(out.Stdout, r.outstanding("credit", r.Outstanding.Credits), r.outstanding("debit", r.Outstanding.Debits))
+
+	fmt.Fprint(out.Stdout, r.outstanding("credit", r.Outstanding.Credits),
+		r.outstanding("debit", r.Outstanding.Debits))
 	for _, d := range r.Disagreements {
 		fmt.Fprintln(out.Stdout, "MISMATCH:", d)
 	}
@@ -137,6 +184,7 @@ func (r auditReport) outstanding(name string, n int64) string {
 	if n == 0 {
 		return ""
 	}
+
 	places := ""
 	if r.OutboxWaiting > 0 {
 		places = "in the outbox, "
@@ -147,8 +195,10 @@ func (r auditReport) outstanding(name string, n int64) string {
 	if r.InboxDeadLetters > 0 {
 		places += "dead-lettered by a consumer, "
 	}
+
 	if n == 1 {
 		return fmt.Sprintf("1 %s outstanding: its event is %sin the queue, or was lost\n", name, places)
 	}
+
 	return fmt.Sprintf("%d %ss outstanding: their events are %sin the queue, or were lost\n", n, name, places)
 }

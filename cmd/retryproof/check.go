@@ -31,10 +31,12 @@ func (c *checkConfigCommand) Run(out cli.Output) error {
 	if err != nil {
 		return cli.Misusef("%w (check config takes a YAML or JSON file, or - for standard input)", err)
 	}
+
 	config, err := checkconfig.Parse(file)
 	if err != nil {
 		return cli.Misusef("%s: %w", c.File, err)
 	}
+
 	report := config.Report()
 	failed := report.Errors()
 	if c.Format == "json" {
@@ -46,14 +48,18 @@ func (c *checkConfigCommand) Run(out cli.Output) error {
 	} else {
 		printReport(out.Stdout, c.File, report)
 	}
+
 	if len(failed) == 0 {
 		return err
 	}
+
 	codes := make([]string, 0, len(failed))
 	for _, f := range failed {
 		codes = append(codes, f.Code)
 	}
-	return errors.Join(err, fmt.Errorf("check: %s: %d failed: %s", c.File, len(failed), strings.Join(codes, ", ")))
+
+	return errors.Join(err,
+		fmt.Errorf("check: %s: %d failed: %s", c.File, len(failed), strings.Join(codes, ", ")))
 }
 
 // read returns up to MaxFile+1 bytes, so that Parse can detect an oversized file.
@@ -71,14 +77,19 @@ func (c *checkConfigCommand) read(from io.Reader) ([]byte, error) {
 
 func printReport(w io.Writer, file string, r check.Report) {
 	for _, f := range r.Findings {
-		fmt.Fprintf(w, "%-8s %s: %s\n         %s\n         %s\n         %s\n", f.Severity, f.Code, f.Formula, f.Numbers, f.Harm, f.Page)
+		fmt.Fprintf(w, "%-8s %s: %s\n         %s\n         %s\n         %s\n",
+			f.Severity, f.Code, f.Formula, f.Numbers, f.Harm, f.Page)
 	}
+
 	for _, h := range r.Passed {
 		fmt.Fprintf(w, "%-8s %s: %s\n         %s\n", "pass", h.Code, h.Formula, h.Numbers)
 	}
+
 	if len(r.NotDescribed) > 0 {
 		fmt.Fprintf(w, "not configured, so not checked: %s\n", strings.Join(r.NotDescribed, ", "))
 	}
+
 	failed := len(r.Errors())
-	fmt.Fprintf(w, "%s: %d errors, %d warnings, %d passed\n", file, failed, len(r.Findings)-failed, len(r.Passed))
+	fmt.Fprintf(w, "%s: %d errors, %d warnings, %d passed\n",
+		file, failed, len(r.Findings)-failed, len(r.Passed))
 }

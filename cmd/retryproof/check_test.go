@@ -31,7 +31,9 @@ const unsafeSettings = `{
 func TestCheckConfig_ExamplePasses(t *testing.T) {
 	t.Parallel()
 	code, stdout, stderr := runHere(t, "check", "config", checkExample)
-	if code != exitOK || stderr != "" || !strings.Contains(stdout, "0 errors, 0 warnings, 19 passed") || !strings.Contains(stdout, "5s + 20ms + 500ms = 5.52s < 10s") {
+	if code != exitOK || stderr != "" ||
+		!strings.Contains(stdout, "0 errors, 0 warnings, 19 passed") ||
+		!strings.Contains(stdout, "5s + 20ms + 500ms = 5.52s < 10s") {
 		t.Errorf("got %d, %q, %q, want 0 and the passing rules", code, stdout, stderr)
 	}
 }
@@ -39,12 +41,17 @@ func TestCheckConfig_ExamplePasses(t *testing.T) {
 func TestCheckConfig_FailureShowsRuleAndValues(t *testing.T) {
 	t.Parallel()
 	code, stdout, stderr := runHere(t, "check", "config", settings(t, unsafeSettings))
-	for _, want := range []string{"error    retry-horizon", "1h < 2h", "error    client-timeout", "5s + 11.98s = 16.98s ≥ 10s", "not checked: psp", "2 errors, 0 warnings"} {
+	for _, want := range []string{
+		"error    retry-horizon", "1h < 2h", "error    client-timeout",
+		"5s + 11.98s = 16.98s ≥ 10s", "not checked: psp", "2 errors, 0 warnings",
+	} {
 		if !strings.Contains(stdout, want) {
 			t.Errorf("got %q, want %q", stdout, want)
 		}
 	}
-	if code != exitFailure || strings.Count(stderr, "\n") != 1 || !strings.Contains(stderr, "retry-horizon, client-timeout") {
+
+	if code != exitFailure || strings.Count(stderr, "\n") != 1 ||
+		!strings.Contains(stderr, "retry-horizon, client-timeout") {
 		t.Errorf("got %d and %q, want 1 and one line", code, stderr)
 	}
 }
@@ -58,17 +65,24 @@ func TestCheckConfig_JSONOutput(t *testing.T) {
 		Held     []struct{ Code, Formula, Numbers string }
 		Left     []string `json:"not_described"`
 	}
+
 	for path, want := range map[string]result{
-		checkExample: {OK: true}, settings(t, unsafeSettings): {Findings: make([]struct{ Severity, Code, Formula, Numbers, Harm string }, 2), Left: make([]string, 7)},
+		checkExample: {OK: true},
+		settings(t, unsafeSettings): {
+			Findings: make([]struct{ Severity, Code, Formula, Numbers, Harm string }, 2),
+			Left:     make([]string, 7),
+		},
 	} {
 		code, stdout, _ := runHere(t, "check", "config", path, "--format", "json")
 		var got result
 		if err := json.Unmarshal([]byte(stdout), &got); err != nil {
 			t.Fatal(err)
 		}
-		if got.File != path || got.OK != want.OK || (code == exitOK) != want.OK || len(got.Findings) != len(want.Findings) || len(got.Left) != len(want.Left) || len(got.Held) == 0 {
+		if got.File != path || got.OK != want.OK || (code == exitOK) != want.OK ||
+			len(got.Findings) != len(want.Findings) || len(got.Left) != len(want.Left) || len(got.Held) == 0 {
 			t.Errorf("got %d, %+v", code, got)
 		}
+
 		for _, f := range got.Findings {
 			if f.Severity != "error" || f.Code == "" || f.Formula == "" || f.Numbers == "" || f.Harm == "" {
 				t.Errorf("got %+v, want every field", f)
@@ -83,15 +97,22 @@ func TestCheckConfig_UsageErrorIsOneLine(t *testing.T) {
 		args []string
 		hint string
 	}{
-		"no file":     {[]string{filepath.Join(t.TempDir(), "nothing.json")}, "or - for standard input"},
-		"a folder":    {[]string{t.TempDir()}, "or - for standard input"},
-		"one prefix":  {[]string{settings(t, `{"server":{"dedline":"5s"},"client":{"timeout":5}}`)}, "path.json: line 1, column 12: server.dedline is unknown; did you mean server.deadline?; line 1, column"},
-		"a typo":      {[]string{settings(t, `{"server":{"dedline":"5s"},"client":{"timeout":5}}`)}, "did you mean server.deadline?"},
+		"no file":  {[]string{filepath.Join(t.TempDir(), "nothing.json")}, "or - for standard input"},
+		"a folder": {[]string{t.TempDir()}, "or - for standard input"},
+		"one prefix": {
+			[]string{settings(t, `{"server":{"dedline":"5s"},"client":{"timeout":5}}`)},
+			"path.json: line 1, column 12: server.dedline is unknown; did you mean server.deadline?; line 1, column",
+		},
+		"a typo": {
+			[]string{settings(t, `{"server":{"dedline":"5s"},"client":{"timeout":5}}`)},
+			"did you mean server.deadline?",
+		},
 		"no argument": {nil, "FILE"},
 		"no format":   {[]string{checkExample, "--format", "yaml"}, "json"},
 	} {
 		code, stdout, stderr := runHere(t, append([]string{"check", "config"}, c.args...)...)
-		if code != exitMisuse || stdout != "" || strings.Count(stderr, "\n") != 1 || !strings.Contains(stderr, c.hint) {
+		if code != exitMisuse || stdout != "" || strings.Count(stderr, "\n") != 1 ||
+			!strings.Contains(stderr, c.hint) {
 			t.Errorf("%s: got %d, %q, %q, want 2 and one line with %q", name, code, stdout, stderr, c.hint)
 		}
 	}
@@ -118,6 +139,7 @@ func TestFindings_EveryCodeIsDocumented(t *testing.T) {
 		slices.Sort(found)
 		return found
 	}
+
 	codes := read("../../patterns/check/report.go", `Code\w+ += "([a-z0-9-]+)"`)
 	codes = append(codes, experiments(t)...)
 	slices.Sort(codes)

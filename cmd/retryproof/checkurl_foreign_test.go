@@ -20,6 +20,7 @@ func TestCheckURL_ThirdPartyLibraries(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for _, c := range []struct {
 		name, tool string
 		args       []string
@@ -39,6 +40,7 @@ func TestCheckURL_ThirdPartyLibraries(t *testing.T) {
 			found := results(t, append(c.args, url, "-H", "Authorization: Bearer ann", "--other-caller", "Authorization: Bearer bob",
 				"-d", `{"item":"{unique}","quantity":1}`, "--count", "/orders", "--select", "$.orders[*]",
 				"--outage", "touch "+down, "--repair", "rm "+down)...)
+
 			for _, code := range experiments(t) {
 				if got, want := found[code] != "", strings.Contains(row, "`"+code+"`"); got != want {
 					t.Errorf("%s: found %v, documented %v", code, got, want)
@@ -59,12 +61,14 @@ func foreign(t *testing.T, name, down string) string {
 	if err := server.Start(); err != nil {
 		t.Fatal(err)
 	}
+
 	ended := make(chan error, 1)
 	go func() { ended <- server.Wait() }()
 	t.Cleanup(func() {
 		_ = server.Process.Kill()
 		<-ended //nolint:errcheck // always "signal: killed"
 	})
+
 	for {
 		if c, err := net.Dial("tcp", address); err == nil {
 			_ = c.Close()

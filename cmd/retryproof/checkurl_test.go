@@ -48,23 +48,28 @@ func (s *keyedShop) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		write(http.StatusOK, s.orders)
 		return
 	}
+
 	keys := r.Header.Values("Idempotency-Key")
 	key := strings.Trim(strings.Join(keys, ","), `"`)
 	text, _ := io.ReadAll(r.Body)
 	var order any
-	if json.Unmarshal(text, &order) != nil || len(keys) != 1 && s.bug != "key-missing" || len(key) > 255 && s.bug != "key-long" {
+	if json.Unmarshal(text, &order) != nil || len(keys) != 1 && s.bug != "key-missing" ||
+		len(key) > 255 && s.bug != "key-long" {
 		write(http.StatusBadRequest, 0)
 		return
 	}
+
 	key = key[:min(len(key), 255)]
 	if s.bug != "other-caller" {
 		key = r.Header.Get("Authorization") + key
 	}
+
 	body := string(text)
 	if s.bug != "reordered" {
 		canonical, _ := json.Marshal(order)
 		body = string(canonical)
 	}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	id, seen := s.responses[key]
@@ -83,6 +88,7 @@ func (s *keyedShop) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			s.mu.Lock()
 		}
 	}
+
 	if seen && s.bug != "same-key" {
 		if s.bodies[key] != body && s.bug != "other-body" {
 			write(http.StatusUnprocessableEntity, 0)
@@ -91,6 +97,7 @@ func (s *keyedShop) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		write(http.StatusCreated, id)
 		return
 	}
+
 	s.orders++
 	s.responses[key], s.bodies[key] = s.orders, body
 	write(http.StatusCreated, s.orders)
@@ -103,9 +110,11 @@ func results(t *testing.T, args ...string) map[string]string {
 	var report struct {
 		Results []struct{ Code, Severity, Came string }
 	}
+
 	if err := json.Unmarshal([]byte(stdout), &report); err != nil {
 		t.Fatalf("%v: %s%s", err, stdout, stderr)
 	}
+
 	found := map[string]string{}
 	for _, r := range report.Results {
 		if r.Severity != "" {
@@ -113,6 +122,7 @@ func results(t *testing.T, args ...string) map[string]string {
 			t.Logf("%s %s: %s", r.Severity, r.Code, r.Came)
 		}
 	}
+
 	return found
 }
 
@@ -124,8 +134,14 @@ func TestCheckURL_DetectsEachBug(t *testing.T) {
 		args []string
 	}{
 		{"", nil, nil},
-		{"same-key", []string{"concurrent", "key-quoted", "lost-response", "reordered", "retry-horizon", "same-key", "server-killed"},
-			[]string{"--restart", "true", "--lifetime", "1ms"}},
+		{
+			"same-key",
+			[]string{
+				"concurrent", "key-quoted", "lost-response", "reordered", "retry-horizon", "same-key",
+				"server-killed",
+			},
+			[]string{"--restart", "true", "--lifetime", "1ms"},
+		},
 		{"concurrent", []string{"concurrent"}, []string{"--only", "concurrent"}}, // other experiments may also hit the race
 		{"other-body", []string{"other-body"}, nil},
 		{"reordered", []string{"reordered"}, nil},
@@ -135,10 +151,18 @@ func TestCheckURL_DetectsEachBug(t *testing.T) {
 	} {
 		t.Run(c.bug, func(t *testing.T) {
 			t.Parallel()
-			server := httptest.NewServer(&keyedShop{bug: c.bug, responses: map[string]int{}, bodies: map[string]string{}, under: map[string]int{}})
+			server := httptest.NewServer(&keyedShop{
+				bug:       c.bug,
+				responses: map[string]int{},
+				bodies:    map[string]string{},
+				under:     map[string]int{},
+			})
+
 			t.Cleanup(server.Close)
-			got := slices.Sorted(maps.Keys(results(t, append(c.args, server.URL+"/orders", "-H", "Authorization: Bearer ann", "-d", `{"item":"{unique}","n":1}`,
-				"--other-caller", "Authorization: Bearer bob", "--count", "/orders", "--select", "$.total")...)))
+			got := slices.Sorted(maps.Keys(results(t,
+				append(c.args, server.URL+"/orders", "-H", "Authorization: Bearer ann", "-d", `{"item":"{unique}","n":1}`,
+					"--other-caller", "Authorization: Bearer bob", "--count", "/orders",
+					"--select", "$.total")...)))
 			if !slices.Equal(got, c.want) {
 				t.Errorf("findings: got %q, want %q", got, c.want)
 			}
@@ -158,10 +182,14 @@ func TestCheckURL_ServePasses(t *testing.T) {
 func TestCheckURL_ProxyFixesNonIdempotentService(t *testing.T) {
 	t.Parallel()
 	service := shopServer(t, &plainShop{})
-	request := []string{"-d", `{"item":"{unique}","n":1}`, "--other-caller", "Authorization: Bearer bob", "--count", "GET /orders", "--select", "$.orders.length()"}
+	request := []string{
+		"-d", `{"item":"{unique}","n":1}`, "--other-caller", "Authorization: Bearer bob",
+		"--count", "GET /orders", "--select", "$.orders.length()",
+	}
 	if got := results(t, append(request, service+"/orders")...); got["same-key"] != "error" {
 		t.Errorf("findings without the proxy: got %v, want same-key among them", got)
 	}
+
 	proxy, _ := startProxy(t, service, "--route", "POST /orders")
 	if got := results(t, append(request, proxy+"/orders")...); len(got) > 0 {
 		t.Errorf("findings behind the proxy: got %v, want none", got)
@@ -172,7 +200,9 @@ func TestCheckURL_SafetyLimitsAndErrors(t *testing.T) {
 	t.Parallel()
 	plain := shopServer(t, &plainShop{})
 	page := shopServer(t, http.RedirectHandler("/login", http.StatusFound))
-	html := shopServer(t, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "<html>Welcome</html>") }))
+	html := shopServer(t,
+		http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "<html>Welcome</html>") }))
+
 	after := func(status int) string { // returns status after the first order
 		var n atomic.Int64
 		return shopServer(t, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
@@ -182,6 +212,7 @@ func TestCheckURL_SafetyLimitsAndErrors(t *testing.T) {
 			_, _ = io.WriteString(w, `{"id":1}`)
 		}))
 	}
+
 	mistaken := filepath.Join(t.TempDir(), "recipe.yaml")
 	clitest.WriteFile(t, mistaken, "url: http://127.0.0.1:1/\nbodey: tea\n")
 	for _, c := range []struct {
@@ -190,12 +221,24 @@ func TestCheckURL_SafetyLimitsAndErrors(t *testing.T) {
 		want string
 	}{
 		{[]string{"https://api.example.com/orders"}, exitMisuse, "--i-own-this https://api.example.com"},
-		{[]string{"https://api.example.com/orders", "--dry-run"}, exitOK, "POST https://api.example.com/orders"},
-		{[]string{plain + "/orders", "--body", "tea", "--max-requests", "3"}, exitFailure, "--max-requests 3 (3 requests were sent)"},
+		{
+			[]string{"https://api.example.com/orders", "--dry-run"},
+			exitOK,
+			"POST https://api.example.com/orders",
+		},
+		{
+			[]string{plain + "/orders", "--body", "tea", "--max-requests", "3"},
+			exitFailure,
+			"--max-requests 3 (3 requests were sent)",
+		},
 		{[]string{page}, exitFailure, "/login"},
 		{[]string{html}, exitFailure, "Welcome"},
 		{[]string{after(http.StatusUnauthorized)}, exitFailure, "expired (2 requests were sent)"},
-		{[]string{after(http.StatusTooManyRequests)}, exitFailure, "limit for this run (13 requests were sent)"},
+		{
+			[]string{after(http.StatusTooManyRequests)},
+			exitFailure,
+			"limit for this run (13 requests were sent)",
+		},
 		{[]string{"--recipe", mistaken}, exitMisuse, "line 2: field bodey not found"},
 		{[]string{plain, "--outage", "true"}, exitMisuse, "--outage and --repair"},
 		{[]string{"http://127.0.0.1:1/", "--max-requests", "1"}, exitFailure, "1 requests were sent"},
@@ -208,11 +251,15 @@ func TestCheckURL_SafetyLimitsAndErrors(t *testing.T) {
 			t.Errorf("%q: got %d %s%s, want %d and %q", c.args, code, stdout, stderr, c.code, c.want)
 		}
 	}
-	_, stdout, _ := runHere(t, "check", "url", plain+"/orders", "-d", "tea", "--only", "same-key", "--format", "junit")
+
+	_, stdout, _ := runHere(t, "check", "url", plain+"/orders", "-d", "tea", "--only",
+		"same-key", "--format", "junit")
 	var suite struct {
 		Failures int `xml:"failures,attr"`
 	}
-	if err := xml.Unmarshal([]byte(stdout), &suite); err != nil || suite.Failures != 1 || !strings.Contains(stdout, check.Page("same-key")) {
+
+	if err := xml.Unmarshal([]byte(stdout), &suite); err != nil || suite.Failures != 1 ||
+		!strings.Contains(stdout, check.Page("same-key")) {
 		t.Errorf("JUnit: got %d failures, %v, want one with its page: %s", suite.Failures, err, stdout)
 	}
 }
@@ -224,6 +271,7 @@ func TestKill9_CheckURLRestartsServer(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	shop := shopServer(t, &plainShop{})
 	for _, c := range []struct {
 		name, path string
@@ -232,8 +280,12 @@ func TestKill9_CheckURLRestartsServer(t *testing.T) {
 		want       map[string]string
 	}{
 		{"keeps keys", "/payments", []string{"serve"}, []string{"--recipe", "retryproof"}, map[string]string{}},
-		{"loses keys", "/orders", []string{"proxy", "--upstream", shop, "--route", "POST /orders", "--store", "memory"},
-			[]string{"-d", `{"item":"{unique}"}`, "--count", "/orders", "--select", "$.orders[*]"}, map[string]string{"server-killed": "error"}},
+		{
+			"loses keys", "/orders",
+			[]string{"proxy", "--upstream", shop, "--route", "POST /orders", "--store", "memory"},
+			[]string{"-d", `{"item":"{unique}"}`, "--count", "/orders", "--select", "$.orders[*]"},
+			map[string]string{"server-killed": "error"},
+		},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
@@ -243,17 +295,22 @@ func TestKill9_CheckURLRestartsServer(t *testing.T) {
 			t.Cleanup(processes.Wait)
 			processes.Go(func() { // restart only after the previous process has released its port and directory
 				for t.Context().Err() == nil {
-					process := exec.CommandContext(t.Context(), "sh", slices.Concat([]string{"-c", `echo $$ >pid; exec "$0" "$@"`, binary}, c.server, []string{"--listen", address})...)
+					process := exec.CommandContext(t.Context(), "sh",
+						slices.Concat([]string{"-c", `echo $$ >pid; exec "$0" "$@"`, binary},
+							c.server, []string{"--listen", address})...)
 					process.Dir, process.Env = dir, append(os.Environ(), asCommand+"=1")
 					_ = process.Run()
 				}
 			})
-			kill := fmt.Sprintf("p=$(cat '%s'); kill -9 $p; while kill -0 $p 2>/dev/null; do sleep 0.01; done", pid)
+
+			kill := fmt.Sprintf("p=$(cat '%s'); kill -9 $p; while kill -0 $p 2>/dev/null; do sleep 0.01; done",
+				pid)
 			for up := false; !up; _ = clock.System().Sleep(t.Context(), 20*time.Millisecond) {
 				if c, err := net.Dial("tcp", address); err == nil {
 					up = c.Close() == nil
 				}
 			}
+
 			if got := results(t, append(c.check, "http://"+address+c.path, "--restart", kill, "--only", "server-killed")...); !maps.Equal(got, c.want) {
 				t.Errorf("findings: got %v, want %v", got, c.want)
 			}
@@ -270,25 +327,54 @@ func TestCheckURL_AcceptsCurlCommands(t *testing.T) {
 	}{
 		{[]string{"curl", "-i", "http://AT/orders", "-H", "Idempotency-Key: k1", "-d", "item=tea"},
 			"POST /orders application/x-www-form-urlencoded item=tea"},
-		{[]string{"curl", "http://AT/orders", "-H", "accept: */*", "-H", "content-type: application/json", "-b", "sid=1", "--data-raw", `{"n":1}`, "--compressed", "--insecure"},
-			`POST /orders application/json {"n":1} sid=1`},
-		{[]string{"curl", "--location", "http://AT/orders", "--header", "Content-Type: text/plain", "--data", "tea"}, "POST /orders text/plain tea"},
-		{[]string{"curl", "-sS", "-XPUT", "AT/orders/7", "-u", "sk_1:", "-d", "a=1", "-d", "b=2", "--data-urlencode", "c=x y"},
-			"PUT /orders/7 application/x-www-form-urlencoded a=1&b=2&c=x+y Basic c2tfMTo="},
-		{[]string{"curl", "--json", `{"n":1}`, "--url", "http://AT/orders", "-o", "/dev/null", "-w", "%{http_code}"}, `POST /orders application/json {"n":1}`},
+		{
+			[]string{
+				"curl", "http://AT/orders", "-H", "accept: */*", "-H",
+				"content-type: application/json", "-b", "sid=1", "--data-raw", `{"n":1}`,
+				"--compressed", "--insecure",
+			},
+			`POST /orders application/json {"n":1} sid=1`,
+		},
+		{
+			[]string{
+				"curl", "--location", "http://AT/orders", "--header", "Content-Type: text/plain",
+				"--data", "tea",
+			},
+			"POST /orders text/plain tea",
+		},
+		{
+			[]string{
+				"curl", "-sS", "-XPUT", "AT/orders/7", "-u", "sk_1:", "-d", "a=1", "-d", "b=2",
+				"--data-urlencode", "c=x y",
+			},
+			"PUT /orders/7 application/x-www-form-urlencoded a=1&b=2&c=x+y Basic c2tfMTo=",
+		},
+		{
+			[]string{
+				"curl", "--json", `{"n":1}`, "--url", "http://AT/orders", "-o", "/dev/null", "-w",
+				"%{http_code}",
+			},
+			`POST /orders application/json {"n":1}`,
+		},
 	} {
 		var got atomic.Value
 		var made atomic.Int64
 		server := shopServer(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			body, _ := io.ReadAll(r.Body)
-			got.Store(strings.TrimSpace(strings.Join([]string{r.Method, r.URL.Path, r.Header.Get("Content-Type"), string(body), r.Header.Get("Cookie") + r.Header.Get("Authorization")}, " ")))
+			got.Store(strings.TrimSpace(strings.Join([]string{
+				r.Method, r.URL.Path, r.Header.Get("Content-Type"), string(body),
+				r.Header.Get("Cookie") + r.Header.Get("Authorization"),
+			}, " ")))
 			_, _ = fmt.Fprintf(w, `{"id":%d}`, made.Add(1))
 		}))
+
 		args := []string{"check", "url"}
 		for _, arg := range c.command {
 			args = append(args, strings.ReplaceAll(arg, "AT", strings.TrimPrefix(server, "http://")))
 		}
-		if code, _, stderr := runHere(t, append(args, "--only", "same-key")...); code != exitFailure || got.Load() != c.want {
+
+		if code, _, stderr := runHere(t, append(args, "--only", "same-key")...); code != exitFailure ||
+			got.Load() != c.want {
 			t.Errorf("%q: got %d, %v, want 1, %v: %s", c.command, code, got.Load(), c.want, stderr)
 		}
 	}
@@ -300,10 +386,12 @@ func TestCheckURL_BuiltInRecipes(t *testing.T) {
 	if got := results(t, "--recipe", "plain", shop+"/orders"); len(got) > 0 {
 		t.Errorf("plain: got %v, want none", got)
 	}
+
 	provider, err := pspemulator.New(t.Context(), pspemulator.Config{})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	api := shopServer(t, pspemulator.NewHandler(provider, pspemulator.HandlerConfig{}))
 	want := map[string]string{"key-missing": "warn", "key-quoted": "warn", "key-doubled": "warn"} // Stripe's keys are optional and free-form
 	if got := results(t, "--recipe", "stripe", api+"/v1/payment_intents", "-H", "Authorization: Bearer "+pspemulator.DefaultAPIKey); !maps.Equal(got, want) {
@@ -324,6 +412,7 @@ func TestCheckURL_RunsRepairAfterInterrupt(t *testing.T) {
 	t.Parallel()
 	ctx, ctrlC := context.WithCancel(t.Context())
 	defer ctrlC()
+
 	down := filepath.Join(t.TempDir(), "down")
 	shop := shopServer(t, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		if _, err := os.Stat(down); err == nil {
@@ -331,7 +420,12 @@ func TestCheckURL_RunsRepairAfterInterrupt(t *testing.T) {
 		}
 		_, _ = io.WriteString(w, `{"id":1}`)
 	}))
-	run(ctx, []string{"check", "url", shop, "--only", "server-error", "--outage", "touch '" + down + "'", "--repair", "rm '" + down + "'"}, io.Discard, io.Discard)
+
+	run(ctx, []string{
+		"check", "url", shop, "--only", "server-error", "--outage", "touch '" + down + "'",
+		"--repair", "rm '" + down + "'",
+	}, io.Discard, io.Discard)
+
 	if _, err := os.Stat(down); err == nil || ctx.Err() == nil {
 		t.Errorf("got %v and %v, want an interruption, and the outage ended", ctx.Err(), err)
 	}

@@ -20,7 +20,8 @@ var negative = regexp.MustCompile(`^-\.?[0-9]`)
 func joinNegatives(args []string) []string {
 	var out []string
 	for _, arg := range args {
-		if n := len(out); n > 0 && negative.MatchString(arg) && strings.HasPrefix(out[n-1], "--") && len(out[n-1]) > 2 && !strings.Contains(out[n-1], "=") {
+		if n := len(out); n > 0 && negative.MatchString(arg) && strings.HasPrefix(out[n-1], "--") &&
+			len(out[n-1]) > 2 && !strings.Contains(out[n-1], "=") {
 			out[n-1] += "=" + arg
 			continue
 		}
@@ -54,6 +55,7 @@ var addresses = kong.NamedMapper("address", kong.MapperFunc(func(ctx *kong.Decod
 		}
 		text = strings.TrimSpace(string(content))
 	}
+
 	target.SetString(text)
 	return nil
 }))

@@ -20,20 +20,25 @@ func (c *healthCommand) Run(ctx context.Context, out cli.Output) error {
 	if err != nil {
 		return err
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, api.JoinPath("readyz").String(), nil)
 	if err != nil {
 		return err
 	}
+
 	resp, err := http.DefaultClient.Do(request)
 	if err != nil {
 		return fmt.Errorf("health: %w (check that the server is running, or set --api)", err)
 	}
 	defer func() { _ = resp.Body.Close() }()
+
 	if resp.StatusCode != http.StatusOK {
-		return fmt.Errorf("health: %s/readyz returned %s: the server cannot accept payments", c.API, resp.Status)
+		return fmt.Errorf("health: %s/readyz returned %s: the server cannot accept payments",
+			c.API, resp.Status)
 	}
+
 	_, err = fmt.Fprintln(out.Stdout, "ready")
 	return err
 }

@@ -23,6 +23,7 @@ func TestHealth_FailsUnlessReady(t *testing.T) {
 			}
 			w.WriteHeader(c.status)
 		}))
+
 		var text strings.Builder
 		exit := run(t.Context(), []string{"health", "--api", server.URL + "/"}, &text, &text)
 		server.Close()
@@ -30,6 +31,7 @@ func TestHealth_FailsUnlessReady(t *testing.T) {
 			t.Errorf("got %d, %q, want %d and %q", exit, text.String(), c.exit, c.wantText)
 		}
 	}
+
 	var text strings.Builder
 	if exit := run(t.Context(), []string{"health", "--api", "localhost"}, &text, &text); exit != exitMisuse {
 		t.Errorf("got %d, %q, want %d", exit, text.String(), exitMisuse)

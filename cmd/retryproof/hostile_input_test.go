@@ -40,19 +40,31 @@ var textsStart = time.Date(2026, 3, 4, 5, 6, 7, 0, time.UTC)
 // everyStore opens an empty store of each kind.
 func everyStore(f *testing.F) map[string]store.DB {
 	f.Helper()
-	s, err := sqlite.Open(f.Context(), sqlite.Config{Path: ":memory:", Tables: payments.Tables(), Migrate: true})
+	s, err := sqlite.Open(f.Context(), sqlite.Config{
+		Path:    ":memory:",
+		Tables:  payments.Tables(),
+		Migrate: true,
+	})
 	if err != nil {
 		f.Fatal(err)
 	}
+
 	f.Cleanup(func() { _ = s.Close() })
 	all := map[string]store.DB{"memory": memory.New(), "sqlite": s}
 	if os.Getenv(testservice.EnvPostgres) == "" {
 		return all
 	}
-	p, err := postgres.Open(f.Context(), postgres.Config{URL: clitest.FreshDatabase(f), Tables: payments.Tables(), Migrate: true, MaxConns: 4})
+
+	p, err := postgres.Open(f.Context(), postgres.Config{
+		URL:      clitest.FreshDatabase(f),
+		Tables:   payments.Tables(),
+		Migrate:  true,
+		MaxConns: 4,
+	})
 	if err != nil {
 		f.Fatal(err)
 	}
+
 	f.Cleanup(func() { _ = p.Close() })
 	all["postgres"] = p
 	return all
@@ -117,11 +129,20 @@ func newInputRig(t *testing.T, stores payments.Stores, p *scriptedProvider) *inp
 	if r.queue, err = queuememory.New(r.clock, queuememory.Config{}); err != nil {
 		t.Fatal(err)
 	}
-	r.system, err = payments.New(payments.Deps{Store: stores, Queue: r.queue, PSP: p, Push: p, Clock: r.clock, Log: slog.New(slog.DiscardHandler),
-		Authenticate: func(token string) (string, bool) { return token, token != "" }}, payments.Config{})
+
+	r.system, err = payments.New(payments.Deps{
+		Store:        stores,
+		Queue:        r.queue,
+		PSP:          p,
+		Push:         p,
+		Clock:        r.clock,
+		Log:          slog.New(slog.DiscardHandler),
+		Authenticate: func(token string) (string, bool) { return token, token != "" },
+	}, payments.Config{})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	return r
 }
 
@@ -146,6 +167,7 @@ func (r *inputRig) drain(t *testing.T, most time.Duration) {
 				break
 			}
 		}
+
 		if r.queue.Stats().Depth == 0 {
 			return
 		}
@@ -171,13 +193,16 @@ func FuzzProviderStrings_StoredIdentically(f *testing.F) {
 	f.Add("ch_1", "", "re_1", "expired_card", "evt_1", "gone", true)
 	f.Add("ch_1\x00", "do_not\xff", "re_\x00", "\xed\xa0\x80", "evt_\x00", "no\x00\xff", true)
 	f.Add("\x00", "do_not_honor\x00", "\xff", "\x00", "\xff", "", false)
-	f.Add(strings.Repeat("c", 600), strings.Repeat("d", 5000), strings.Repeat("\x00", 600), "x", strings.Repeat("e", 600), strings.Repeat("r", 9000), true)
+	f.Add(strings.Repeat("c", 600), strings.Repeat("d", 5000), strings.Repeat("\x00", 600),
+		"x", strings.Repeat("e", 600), strings.Repeat("r", 9000), true)
+
 	f.Add(`"ch_1\x00"`, `"`, "\u202e", "\n", "'; --", "%s", true)
 	stores := everyStore(f)
 	f.Fuzz(func(t *testing.T, charge, decline, refund, failure, event, reason string, succeeds bool) {
 		if charge == "" || event == "" || refund == "" {
 			return // provider IDs are never empty
 		}
+
 		key := fmt.Sprintf("key-%d", runs.Add(1))
 		saw := map[string]map[string]string{}
 		see := func(store, what, got string) {
@@ -186,35 +211,51 @@ func FuzzProviderStrings_StoredIdentically(f *testing.F) {
 			}
 			saw[what][store] = got
 		}
+
 		for name, s := range stores { // order: independent
-			p := &scriptedProvider{charge: psp.Charge{ID: charge, State: psp.Declined, DeclineCode: decline},
-				refund: psp.Refund{ID: refund, State: psp.Failed, FailureCode: failure}, event: event + key, reason: reason}
+			p := &scriptedProvider{
+				charge: psp.Charge{ID: charge, State: psp.Declined, DeclineCode: decline},
+				refund: psp.Refund{ID: refund, State: psp.Failed, FailureCode: failure},
+				event:  event + key,
+				reason: reason,
+			}
 			if succeeds {
 				p.charge.State = psp.Succeeded
 			}
+
 			r := newInputRig(t, payments.In(s), p)
 			order := `{"order_id":"` + key + `","amount":3000,"currency":"USD","payment_method":"pm_1","merchant_id":"m1"}`
 			first := r.send(http.MethodPost, "/payments", key, order)
 			if want := map[bool]string{true: "201", false: "402"}[succeeds]; !strings.HasPrefix(first, want) {
 				t.Fatalf("%s: got %s, want %s: the payment is stuck", name, first, want)
 			}
+
 			see(name, "the response", first)
 			see(name, "the retry", r.send(http.MethodPost, "/payments", key, order))
-			id := retryproof.DeriveScoped("pay", retryproof.Scope{Endpoint: "payments", Caller: "u1", Key: retryproof.Key(key)})
+			id := retryproof.DeriveScoped("pay", retryproof.Scope{
+				Endpoint: "payments",
+				Caller:   "u1",
+				Key:      retryproof.Key(key),
+			})
+
 			see(name, "the payment", r.send(http.MethodGet, "/payments/"+string(id), "", ""))
 			see(name, "the webhook", r.send(http.MethodPost, "/webhooks/psp", "", string(id)))
 			see(name, "the webhook again", r.send(http.MethodPost, "/webhooks/psp", "", string(id)))
 			if succeeds {
-				see(name, "the refund", r.send(http.MethodPost, "/payments/"+string(id)+"/refunds", key, `{"amount":1000}`))
+				see(name, "the refund",
+					r.send(http.MethodPost, "/payments/"+string(id)+"/refunds", key, `{"amount":1000}`))
 				if slices.ContainsFunc(p.refunded, func(refunded string) bool { return refunded != charge }) {
 					t.Errorf("%s: refunds were requested for %q, want %q", name, p.refunded, charge)
 				}
 			}
+
 			r.drain(t, time.Minute)
 		}
+
 		for what, got := range saw { // order: independent
 			assertSame(t, what, got)
-			if what != "the payment" && strings.HasPrefix(got["memory"], "5") || strings.HasPrefix(got["memory"], "202") {
+			if what != "the payment" && strings.HasPrefix(got["memory"], "5") ||
+				strings.HasPrefix(got["memory"], "202") {
 				t.Errorf("%s: got %s, want a final response", what, got["memory"])
 			}
 		}
@@ -223,10 +264,16 @@ func FuzzProviderStrings_StoredIdentically(f *testing.F) {
 
 // Any message is either applied or dead-lettered, and never blocks later messages.
 func FuzzMessage_AppliedOrDeadLettered(f *testing.F) {
-	f.Add("pay_1:SUCCEEDED", "payment.succeeded", []byte(`{"payment_id":"pay_1","caller":"u1","order_id":"1","merchant_id":"m1","amount":5,"currency":"USD"}`))
-	f.Add("pay_1:SUCCEEDED", "payment.succeeded", []byte(`{"payment_id":"pay_1","caller":"u\u0000","order_id":"1","merchant_id":"m1","amount":5,"currency":"USD"}`))
-	f.Add("pay_\x00:SUCCEEDED", "payment.succeeded", []byte(`{"payment_id":"pay_\u0000","caller":"u1","order_id":"1","merchant_id":"m1","amount":5,"currency":"USD"}`))
-	f.Add("ref_1:SUCCEEDED", "refund.succeeded", []byte(`{"refund_id":"ref_1","payment_id":"pay_1","caller":"u1","order_id":"\u0000","merchant_id":"m1","amount":5,"currency":"USD"}`))
+	f.Add("pay_1:SUCCEEDED", "payment.succeeded",
+		[]byte(`{"payment_id":"pay_1","caller":"u1","order_id":"1","merchant_id":"m1","amount":5,"currency":"USD"}`))
+	f.Add("pay_1:SUCCEEDED", "payment.succeeded",
+		[]byte(`{"payment_id":"pay_1","caller":"u\u0000","order_id":"1","merchant_id":"m1","amount":5,"currency":"USD"}`))
+
+	f.Add("pay_\x00:SUCCEEDED", "payment.succeeded",
+		[]byte(`{"payment_id":"pay_\u0000","caller":"u1","order_id":"1","merchant_id":"m1","amount":5,"currency":"USD"}`))
+	f.Add("ref_1:SUCCEEDED", "refund.succeeded",
+		[]byte(`{"refund_id":"ref_1","payment_id":"pay_1","caller":"u1","order_id":"\u0000","merchant_id":"m1","amount":5,"currency":"USD"}`))
+
 	f.Add("\xff", "", []byte("\x00"))
 	f.Add(strings.Repeat("i", 3000), "payment.succeeded.v2\xff", []byte(`{}`))
 	stores := everyStore(f)
@@ -234,6 +281,7 @@ func FuzzMessage_AppliedOrDeadLettered(f *testing.F) {
 		if id == "" {
 			return // queues reject empty IDs
 		}
+
 		key := fmt.Sprintf("key-%d", runs.Add(1))
 		deadLetters := map[string]string{}
 		for name, one := range stores { // order: independent
@@ -242,28 +290,36 @@ func FuzzMessage_AppliedOrDeadLettered(f *testing.F) {
 			if _, err := s.ParkedMessages.Unpark(t.Context(), inbox.DeadLetterKey{Consumer: "merchant-credit", ID: id}); err != nil {
 				t.Fatal(err)
 			}
+
 			before, err := s.ParkedMessages.CountDeadLetters(t.Context(), "")
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			r := newInputRig(t, s, &scriptedProvider{charge: psp.Charge{ID: "ch_1", State: psp.Succeeded}})
 			if err := r.queue.Send(t.Context(), queue.Message{ID: id, Group: key, Type: kind, Body: body}); err != nil {
 				return // too large for a queue
 			}
-			got := r.send(http.MethodPost, "/payments", key, `{"order_id":"`+key+`","amount":3000,"currency":"USD","payment_method":"pm_1","merchant_id":"`+key+`"}`)
+
+			got := r.send(http.MethodPost, "/payments", key,
+				`{"order_id":"`+key+`","amount":3000,"currency":"USD","payment_method":"pm_1","merchant_id":"`+key+`"}`)
 			if !strings.HasPrefix(got, "201") {
 				t.Fatalf("%s: got %s, want 201", name, got)
 			}
+
 			r.drain(t, 15*time.Minute)
 			if balance, err := s.Ledger.Balance(t.Context(), payments.MerchantAccount(key), "USD"); balance != 3000 || err != nil {
 				t.Errorf("%s: the next credit: got %d, %v, want 3000", name, balance, err)
 			}
+
 			after, err := s.ParkedMessages.CountDeadLetters(t.Context(), "")
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			deadLetters[name] = fmt.Sprint(after - before)
 		}
+
 		assertSame(t, "dead-letters", deadLetters)
 	})
 }
@@ -283,26 +339,33 @@ func FuzzRequest_DeduplicatedOrRejected(f *testing.F) {
 		}
 		engines[name] = engine
 	}
+
 	f.Fuzz(func(t *testing.T, path, caller, resp, header, value string) {
 		if caller == "" {
 			return // unauthenticated
 		}
+
 		key := fmt.Sprintf("key-%d", runs.Add(1))
-		if q, err := http.NewRequestWithContext(t.Context(), http.MethodPost, path, nil); err != nil || !strings.HasPrefix(path, "/") || q.URL.Host != "" {
+		if q, err := http.NewRequestWithContext(t.Context(), http.MethodPost, path, nil); err != nil ||
+			!strings.HasPrefix(path, "/") || q.URL.Host != "" {
 			return // not a valid request target
 		}
+
 		got := map[string]string{}
 		for name, engine := range engines { // order: independent
-			keyed, err := idempotency.NewMiddleware(engine, idempotency.Config{Caller: func(*http.Request) (string, error) { return caller, nil }})
+			keyed, err := idempotency.NewMiddleware(engine,
+				idempotency.Config{Caller: func(*http.Request) (string, error) { return caller, nil }})
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			ran := 0
 			handler := keyed.Handler(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 				ran++
 				w.Header()[header] = []string{value}
 				_, _ = io.WriteString(w, resp)
 			}))
+
 			for range 2 {
 				q := httptest.NewRequest(http.MethodPost, "/", nil)
 				q.URL, _ = q.URL.Parse(path)
@@ -311,11 +374,13 @@ func FuzzRequest_DeduplicatedOrRejected(f *testing.F) {
 				handler.ServeHTTP(rec, q)
 				got[name] += fmt.Sprintf("%d %q %q\n", rec.Code, rec.Body, rec.Header()[header])
 			}
+
 			first, second, _ := strings.Cut(got[name], "\n")
 			if ran > 1 || ran == 0 && !strings.HasPrefix(first, "400") || ran == 1 && first+"\n" != second {
 				t.Errorf("%s: the handler ran %d times, and the responses were\n%s", name, ran, got[name])
 			}
 		}
+
 		assertSame(t, "the responses", got)
 	})
 }

@@ -54,6 +54,7 @@ func newSharedProviders(t *testing.T) *sharedProviders {
 			t.Fatal(err)
 		}
 	}
+
 	return m
 }
 
@@ -68,13 +69,21 @@ func (m *sharedProviders) shop(stores payments.Stores) *shop {
 	m.t.Helper()
 	s := &shop{sharedProviders: m}
 	var err error
-	s.system, err = payments.New(payments.Deps{Store: stores, Queue: m.queue, PSP: pspemulator.Direct{Core: m.core}, Lister: pspemulator.Direct{Core: m.core},
-		Push: m.phones, Clock: m.clock, Log: slog.New(slog.NewTextHandler(&s.logs, nil)),
-		Authenticate: func(token string) (string, bool) { return token, true }, Operator: func(token string) (string, bool) { return token, token == "olga" },
+	s.system, err = payments.New(payments.Deps{
+		Store:        stores,
+		Queue:        m.queue,
+		PSP:          pspemulator.Direct{Core: m.core},
+		Lister:       pspemulator.Direct{Core: m.core},
+		Push:         m.phones,
+		Clock:        m.clock,
+		Log:          slog.New(slog.NewTextHandler(&s.logs, nil)),
+		Authenticate: func(token string) (string, bool) { return token, true },
+		Operator:     func(token string) (string, bool) { return token, token == "olga" },
 	}, payments.Config{BuyerRefunds: time.Hour})
 	if err != nil {
 		m.t.Fatal(err)
 	}
+
 	return s
 }
 
@@ -92,7 +101,8 @@ func (s *shop) request(method, path, token, body string) (int, string) {
 // pay pays for order 42 with a fixed key and returns the payment's path.
 func (s *shop) pay() string {
 	s.t.Helper()
-	code, body := s.request(http.MethodPost, "/payments", "u1", `{"order_id":"42","amount":3000,"currency":"USD","payment_method":"pm_1","merchant_id":"m1"}`)
+	code, body := s.request(http.MethodPost, "/payments", "u1",
+		`{"order_id":"42","amount":3000,"currency":"USD","payment_method":"pm_1","merchant_id":"m1"}`)
 	_, id, _ := strings.Cut(body, `"id":"`)
 	id, _, ok := strings.Cut(id, `"`)
 	if code != http.StatusCreated || !ok {
@@ -103,7 +113,8 @@ func (s *shop) pay() string {
 
 func (s *shop) want(path, token, part string) {
 	s.t.Helper()
-	if code, body := s.request(http.MethodGet, path, token, ""); code != http.StatusOK || !strings.Contains(body, part) {
+	if code, body := s.request(http.MethodGet, path, token, ""); code != http.StatusOK ||
+		!strings.Contains(body, part) {
 		s.t.Errorf("%s: got %d %s, want %s", path, code, body, part)
 	}
 }
@@ -114,6 +125,7 @@ func (m *sharedProviders) deliverWebhooks(shops ...*shop) (codes []int) {
 	if _, err := m.core.RunOnce(m.t.Context()); err != nil {
 		m.t.Fatal(err)
 	}
+
 	for _, h := range m.hooks {
 		for _, s := range shops {
 			r := httptest.NewRequest(http.MethodPost, "/webhooks/psp", strings.NewReader(h.payload))
@@ -123,6 +135,7 @@ func (m *sharedProviders) deliverWebhooks(shops ...*shop) (codes []int) {
 			codes = append(codes, w.Code)
 		}
 	}
+
 	m.hooks = nil
 	return codes
 }
@@ -141,14 +154,24 @@ func onEveryStore(t *testing.T, f func(t *testing.T, ledger func(r entropy.Sourc
 			return payments.In(memory.NewFrom(r)), func() error { return nil }, nil
 		},
 		"sqlite": func(t *testing.T, r entropy.Source) (payments.Stores, func() error, error) {
-			s, err := sqlite.Open(t.Context(), sqlite.Config{Path: filepath.Join(t.TempDir(), "ledger.db"), Tables: payments.Tables(), Migrate: true, Rand: r})
+			s, err := sqlite.Open(t.Context(), sqlite.Config{
+				Path:    filepath.Join(t.TempDir(), "ledger.db"),
+				Tables:  payments.Tables(),
+				Migrate: true,
+				Rand:    r,
+			})
 			if err != nil {
 				return payments.Stores{}, nil, err
 			}
 			return payments.In(s), s.Close, nil
 		},
 		"postgres": func(t *testing.T, r entropy.Source) (payments.Stores, func() error, error) {
-			s, err := postgres.Open(t.Context(), postgres.Config{URL: clitest.FreshDatabase(t), Tables: payments.Tables(), Migrate: true, Rand: r})
+			s, err := postgres.Open(t.Context(), postgres.Config{
+				URL:     clitest.FreshDatabase(t),
+				Tables:  payments.Tables(),
+				Migrate: true,
+				Rand:    r,
+			})
 			if err != nil {
 				return payments.Stores{}, nil, err
 			}
@@ -181,9 +204,12 @@ func TestInstallations_ShareProviderAndQueue(t *testing.T) {
 		if n := len(m.core.Charges()); n != 2 {
 			t.Errorf("got %d charges, want each buyer's card charged", n)
 		}
+
 		if got := m.deliverWebhooks(a, b); len(got) != 4 || got[0]+got[1] != 404 || got[2]+got[3] != 404 {
-			t.Errorf("got %v, want each webhook applied by its installation (200) and ignored by the other (204)", got)
+			t.Errorf("got %v, want each webhook applied by its installation (200) and ignored by the other (204)",
+				got)
 		}
+
 		for range 60 { // a message received by the wrong installation is redelivered after a delay
 			for _, s := range []*shop{a, b} {
 				_, _ = s.system.RelayOnce(t.Context(), 0)
@@ -191,20 +217,26 @@ func TestInstallations_ShareProviderAndQueue(t *testing.T) {
 			}
 			m.clock.Advance(time.Second)
 		}
+
 		for _, s := range []*shop{a, b} {
 			s.want("/merchants/m1/balance", "olga", `"balance":3000`)
 		}
+
 		if got := m.phones.Totals().Shown; got != 2 {
 			t.Errorf("got %d notifications, want both", got)
 		}
 		if code, body := a.request(http.MethodPost, path+"/cancel", "u1", ""); code != http.StatusCreated {
 			t.Errorf("cancel: got %d %s, want 201", code, body)
 		}
+
 		a.want(path, "u1", `"refunded":3000`)
-		if _, body := b.request(http.MethodGet, path, "u1", ""); strings.Contains(body, "refunded") || len(m.core.Refunds()) != 1 {
+		if _, body := b.request(http.MethodGet, path, "u1", ""); strings.Contains(body, "refunded") ||
+			len(m.core.Refunds()) != 1 {
 			t.Errorf("got %s and %d refunds, want one refund, of the other", body, len(m.core.Refunds()))
 		}
-		r, err := b.system.Reconcile(t.Context(), "operator", m.clock.Now().Add(-time.Hour), m.clock.Now().Add(time.Hour), reconcile.Config{})
+
+		r, err := b.system.Reconcile(t.Context(), "operator", m.clock.Now().Add(-time.Hour),
+			m.clock.Now().Add(time.Hour), reconcile.Config{})
 		if err != nil || r.Payments.Open() || r.Refunds.Open() || r.Elsewhere != 2 {
 			t.Errorf("got %+v, %v, want no difference, and the other's charge and refund left out", r, err)
 		}
@@ -221,14 +253,17 @@ func TestInstallations_RestoreFromBackupIsDetected(t *testing.T) {
 		if got := m.deliverWebhooks(back); len(got) != 1 || got[0] != http.StatusOK {
 			t.Errorf("got %v, want 200: the webhook belongs to this installation", got)
 		}
+
 		for range 2 {
 			if _, err := back.system.CompareOnce(t.Context()); err != nil {
 				t.Fatal(err)
 			}
 		}
+
 		if got := strings.Count(back.logs.String(), "restored"); got != 1 {
 			t.Errorf("warning logged %d times, want once:\n%s", got, back.logs.String())
 		}
+
 		id := strings.TrimPrefix(path, "/payments/")
 		back.want("/operator/dead-letters", "olga", `"hop":"processor","id":"`+id+`"`)
 		if back.pay() != path || len(m.core.Charges()) != 1 {
@@ -237,9 +272,11 @@ func TestInstallations_RestoreFromBackupIsDetected(t *testing.T) {
 		if code, body := back.request(http.MethodPost, "/operator/dead-letters/processor/"+id+"/redrive", "olga", ""); code != http.StatusOK {
 			t.Errorf("got %d %s, want it dismissed", code, body)
 		}
+
 		if _, err := back.system.CompareOnce(t.Context()); err != nil {
 			t.Fatal(err)
 		}
+
 		back.want("/operator/dead-letters", "olga", `"dead_letters":[]`)
 	})
 }

@@ -21,8 +21,13 @@ func kill9(t *testing.T, args ...string) {
 	if text, err := exec.CommandContext(t.Context(), "go", "build", "-o", dir, "./kill9").CombinedOutput(); err != nil {
 		t.Fatalf("go build: %v\n%s", err, text)
 	}
-	args = append([]string{"--binary", os.Args[0], "--listen", freeAddress(t), "--data", filepath.Join(dir, "data"),
-		"--kills", "3", "--buyers", "10", "--max-life", "1500ms"}, args...)
+
+	args = append([]string{
+		"--binary", os.Args[0], "--listen", freeAddress(t), "--data",
+		filepath.Join(dir, "data"),
+		"--kills", "3", "--buyers", "10", "--max-life", "1500ms",
+	}, args...)
+
 	killer := exec.CommandContext(t.Context(), filepath.Join(dir, "kill9"), args...)
 	killer.Env = append(os.Environ(), asCommand+"=1")
 	text, err := killer.CombinedOutput()

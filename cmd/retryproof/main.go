@@ -87,32 +87,42 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) (code int
 			panic(p)
 		}
 	}()
+
 	keepPrivate()
-	parser, err := kong.New(&commandLine{}, kong.Name("retryproof"), kong.Description("Idempotent payment service, idempotency proxy and retry-safety testing tools."),
+	parser, err := kong.New(&commandLine{}, kong.Name("retryproof"),
+		kong.Description("Idempotent payment service, idempotency proxy and retry-safety testing tools."),
 		kong.Writers(stdout, stderr), kong.Exit(func(code int) { panic(helpShown{code}) }),
-		kong.ConfigureHelp(kong.HelpOptions{Compact: true}), durations, addresses, kong.Vars{"version": versionText(debug.ReadBuildInfo())})
+		kong.ConfigureHelp(kong.HelpOptions{Compact: true}), durations, addresses,
+		kong.Vars{"version": versionText(debug.ReadBuildInfo())})
 	if err != nil {
 		fmt.Fprintln(stderr, "retryproof:", err)
 		return exitFailure
 	}
+
 	if len(args) == 0 {
-		fmt.Fprintln(stderr, "retryproof: a command is required, such as serve (retryproof --help lists the commands)")
+		fmt.Fprintln(stderr,
+			"retryproof: a command is required, such as serve (retryproof --help lists the commands)")
 		return exitMisuse
 	}
+
 	parsed, err := parser.Parse(joinNegatives(checkurl.WithoutCurl(args)))
 	if err != nil {
-		fmt.Fprintf(stderr, "retryproof: %s (retryproof --help lists the commands; COMMAND --help lists flags)\n", noValue.ReplaceAllString(oneLine(err), "a value is required"))
+		fmt.Fprintf(stderr, "retryproof: %s (retryproof --help lists the commands; COMMAND --help lists flags)\n",
+			noValue.ReplaceAllString(oneLine(err), "a value is required"))
 		return exitMisuse
 	}
+
 	parsed.BindTo(ctx, (*context.Context)(nil))
 	parsed.Bind(cli.Output{Stdout: stdout, Stderr: stderr})
 	if err = parsed.Run(); err == nil {
 		return exitOK
 	}
+
 	fmt.Fprintln(stderr, "retryproof:", oneLine(err))
 	if errors.As(err, new(cli.MisuseError)) {
 		return exitMisuse
 	}
+
 	return exitFailure
 }
 

@@ -29,12 +29,20 @@ func TestUsage_ErrorIsOneLineWithHint(t *testing.T) {
 		}
 		return path
 	}
+
 	serve := func(args ...string) []string {
-		return append([]string{"serve", "--listen", "127.0.0.1:0", "--data", filepath.Join(dir, "data")}, args...)
+		return append([]string{
+			"serve", "--listen", "127.0.0.1:0", "--data", filepath.Join(dir, "data"),
+		}, args...)
 	}
+
 	proxy := func(route string) []string {
-		return []string{"proxy", "--upstream", "http://127.0.0.1:1", "--store", "memory", "--listen", "127.0.0.1:0", "--route", route}
+		return []string{
+			"proxy", "--upstream", "http://127.0.0.1:1", "--store", "memory", "--listen",
+			"127.0.0.1:0", "--route", route,
+		}
 	}
+
 	for _, c := range []struct {
 		args []string
 		hint string
@@ -42,14 +50,20 @@ func TestUsage_ErrorIsOneLineWithHint(t *testing.T) {
 		{nil, "--help lists the commands"},
 		{[]string{"pay"}, "--help lists the commands"},
 		{[]string{"serve", "--listen"}, "--listen: a value is required"},
-		{serve("--workers", "0", "--relays", "-3", "--response-ttl", "1s"), "; --workers 0 must be 1 to 1000; --relays -3"},
+		{
+			serve("--workers", "0", "--relays", "-3", "--response-ttl", "1s"),
+			"; --workers 0 must be 1 to 1000; --relays -3",
+		},
 		{serve("--workers", "100000000"), "--workers 100000000 must be 1 to 1000"},
 		{serve("--deadline", "1ns"), "--deadline must be at least 100ms"},
 		{serve("--margin", "99ms"), "--margin must be at least 100ms"},
 		{serve("--psp", "http://u:hunter2@x"), "must have no user"},
 		{[]string{"serve", "--colour"}, "COMMAND --help"},
 		{serve("--home", "R1"), "requires --region"},
-		{serve("--region", "R1", "--home", "R3", "--regions", "R1=http://r1.example,R2=https://r2.example"), "https"},
+		{
+			serve("--region", "R1", "--home", "R3", "--regions", "R1=http://r1.example,R2=https://r2.example"),
+			"https",
+		},
 		{serve("--keys", "etcd://u:hunter2@h/x"), "etcd:"},
 		{proxy("orders"), "a method and a path"},
 		{proxy("POST /{"), `--route "POST /{"`},
@@ -59,7 +73,10 @@ func TestUsage_ErrorIsOneLineWithHint(t *testing.T) {
 		{[]string{"audit"}, "--store"},
 		{[]string{"audit", "--store", "memory"}, "nothing to audit"},
 		{[]string{"audit", "--store", "sqlite:" + filepath.Join(dir, "nothing.db")}, "does not exist"},
-		{[]string{"migrate", "status", "--store", "sqlite:" + filepath.Join(dir, "nothing.db")}, "does not exist"},
+		{
+			[]string{"migrate", "status", "--store", "sqlite:" + filepath.Join(dir, "nothing.db")},
+			"does not exist",
+		},
 		{[]string{"explore", "--seeds", "-5"}, "--seeds -5"},
 		{[]string{"explore", "--workers", "0"}, "--workers 0"},
 		{[]string{"explore", "--exhaustive", "--seeds", "5"}, "--seeds"},
@@ -89,9 +106,16 @@ func TestUsage_ErrorIsOneLineWithHint(t *testing.T) {
 		{serve("--trusted-proxies=everybody"), "10.0.0.0/8"},
 		{serve("--trusted-proxies=10.0.0.0/8"), "--arrival-header"},
 		{serve("--arrival-header=X-Request-Start"), "--trusted-proxies"},
-		{serve("--tokens", file("buyers", `{"0123456789abcdef":"u1"}`), "--operators", file("operators", `{"hunter2":"alice"}`)), "16 bytes"},
+		{
+			serve("--tokens", file("buyers", `{"0123456789abcdef":"u1"}`), "--operators",
+				file("operators", `{"hunter2":"alice"}`)),
+			"16 bytes",
+		},
 		{serve("--tokens", filepath.Join(dir, "nothing")), "nothing"},
-		{serve("--tokens", file("twice", `{"0123456789abcdef":"u1","0123456789abcdef":"u2"}`)), "unique tokens"},
+		{
+			serve("--tokens", file("twice", `{"0123456789abcdef":"u1","0123456789abcdef":"u2"}`)),
+			"unique tokens",
+		},
 		{serve("--tokens", file("list", `["a"]`)), "JSON object"},
 		{serve("--tokens", file("short", `{"hunter2":"u1"}`)), "16 bytes"},
 		{serve("--tokens", file("unnamed", `{"0123456789abcdef":""}`)), "caller"},
@@ -134,7 +158,12 @@ func TestAudit_DoesNotCreateDatabase(t *testing.T) {
 
 func TestStore_UnreachableIsOneLine(t *testing.T) {
 	t.Parallel()
-	for _, args := range [][]string{{"audit"}, {"migrate", "up"}, {"explore", "--seeds", "1"}, {"serve", "--listen", "127.0.0.1:0", "--data", t.TempDir()}} {
+	for _, args := range [][]string{
+		{"audit"},
+		{"migrate", "up"},
+		{"explore", "--seeds", "1"},
+		{"serve", "--listen", "127.0.0.1:0", "--data", t.TempDir()},
+	} {
 		code, _, stderr := runHere(t, append(args, "--store", "postgres://u:hunter2@127.0.0.1:1/x")...)
 		want := "retryproof: --store: PostgreSQL at 127.0.0.1:1 cannot be reached: connection refused (user u, database x)\n"
 		if code != exitFailure || stderr != want {
@@ -147,12 +176,20 @@ func TestVersion_PrintsBuildInfo(t *testing.T) {
 	t.Parallel()
 	for _, arg := range []string{"version", "--version"} {
 		code, stdout, stderr := runHere(t, arg)
-		if code != exitOK || stderr != "" || !strings.HasPrefix(stdout, "retryproof ") || !strings.Contains(stdout, runtime.Version()) {
+		if code != exitOK || stderr != "" || !strings.HasPrefix(stdout, "retryproof ") ||
+			!strings.Contains(stdout, runtime.Version()) {
 			t.Errorf("%s: got %d, %q, %q", arg, code, stdout, stderr)
 		}
 	}
-	info := &debug.BuildInfo{Main: debug.Module{Version: "v1.2.3"}, Settings: []debug.BuildSetting{
-		{Key: "vcs.revision", Value: "abc"}, {Key: "vcs.time", Value: "2026-03-01T00:00:00Z"}, {Key: "vcs.modified", Value: "true"}}}
+
+	info := &debug.BuildInfo{
+		Main: debug.Module{Version: "v1.2.3"},
+		Settings: []debug.BuildSetting{
+			{Key: "vcs.revision", Value: "abc"},
+			{Key: "vcs.time", Value: "2026-03-01T00:00:00Z"},
+			{Key: "vcs.modified", Value: "true"},
+		},
+	}
 	if got, want := versionText(info, true), "retryproof v1.2.3, revision abc of 2026-03-01T00:00:00Z, with changes, go"; !strings.HasPrefix(got, want) {
 		t.Errorf("got %q, want %q", got, want)
 	}
@@ -160,22 +197,31 @@ func TestVersion_PrintsBuildInfo(t *testing.T) {
 
 func TestBench_RunsEveryBenchmark(t *testing.T) {
 	t.Parallel()
-	for _, what := range []string{"payments", "operations", "duplicates", "replays", "relay", "inbox", "dedup", "workers"} {
+	for _, what := range []string{
+		"payments", "operations", "duplicates", "replays", "relay", "inbox", "dedup",
+		"workers",
+	} {
 		for _, store := range []string{"memory", ""} {
 			t.Run(what+"/"+store, func(t *testing.T) {
 				t.Parallel()
-				args, beside := []string{"bench", what, "--clients", "4", "--duration", "100ms"}, "one-row commits: "
+				args, beside := []string{
+					"bench", what, "--clients", "4", "--duration", "100ms",
+				}, "one-row commits: "
 				if store != "" {
 					args, beside = append(args, "--store", store), "no commit baseline"
 				}
+
 				code, stdout, stderr := runHere(t, args...)
-				if code != exitOK || !strings.HasPrefix(stdout, what+" on ") || !strings.Contains(stdout, beside) {
+				if code != exitOK || !strings.HasPrefix(stdout, what+" on ") ||
+					!strings.Contains(stdout, beside) {
 					t.Errorf("got %d, %q, %q", code, stdout, stderr)
 				}
 			})
 		}
 	}
-	code, stdout, stderr := runHere(t, "bench", "operations", "--store", "memory", "--duration", "50ms", "--format", "json")
+
+	code, stdout, stderr := runHere(t, "bench", "operations", "--store", "memory",
+		"--duration", "50ms", "--format", "json")
 	if code != exitOK || !strings.Contains(stdout, `"raw_commits_per_second":`) {
 		t.Errorf("json: got %d, %q, %q", code, stdout, stderr)
 	}
@@ -185,7 +231,8 @@ func TestBench_RunsEveryBenchmark(t *testing.T) {
 func TestBench_MinimalDurationHasResult(t *testing.T) {
 	t.Parallel()
 	for _, what := range []string{"dedup", "proxy", "sim"} {
-		code, stdout, stderr := runHere(t, "bench", what, "--clients", "1", "--duration", "1ns", "--format", "json")
+		code, stdout, stderr := runHere(t, "bench", what, "--clients", "1", "--duration",
+			"1ns", "--format", "json")
 		if code != exitOK || !strings.Contains(stdout, `"per_second":`) {
 			t.Errorf("%s: got %d, %q, %q", what, code, stdout, stderr)
 		}
@@ -194,7 +241,9 @@ func TestBench_MinimalDurationHasResult(t *testing.T) {
 
 func TestJoinNegatives_BindsValueToFlag(t *testing.T) {
 	t.Parallel()
-	got := joinNegatives([]string{"explore", "--seeds", "-5", "--from=1", "-6", "--", "-7", "--twice", "-h", "x", "-8"})
+	got := joinNegatives([]string{
+		"explore", "--seeds", "-5", "--from=1", "-6", "--", "-7", "--twice", "-h", "x", "-8",
+	})
 	want := []string{"explore", "--seeds=-5", "--from=1", "-6", "--", "-7", "--twice", "-h", "x", "-8"}
 	if !reflect.DeepEqual(got, want) {
 		t.Errorf("got %q, want %q", got, want)

@@ -34,15 +34,18 @@ func (c *migrateCommand) Run(ctx context.Context, out cli.Output) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, s.Close()) }()
+
 	switch c.Action {
 	case "up":
 		err = s.Migrate(ctx)
 	case "down":
 		err = s.Drop(ctx)
 	}
+
 	if err != nil {
 		return open.StoreError(err)
 	}
+
 	steps, err := s.Tables(ctx)
 	for _, step := range steps {
 		switch {
@@ -55,6 +58,7 @@ func (c *migrateCommand) Run(ctx context.Context, out cli.Output) (err error) {
 			fmt.Fprintf(out.Stdout, "missing  %s\n", step.Object)
 		}
 	}
+
 	return err
 }
 
@@ -67,9 +71,11 @@ func (c *migrateCommand) open(ctx context.Context) (migratable, error) {
 			return nil, err
 		}
 	}
+
 	s, err := open.Store(ctx, c.Store, payments.Tables(), open.SkipSchema)
 	if err != nil {
 		return nil, err
 	}
+
 	return s.DB.(migratable), nil
 }

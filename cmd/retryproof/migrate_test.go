@@ -23,12 +23,15 @@ func TestMigrate_ServeRunsWithoutDDLPrivileges(t *testing.T) {
 			t.Fatalf("psql: %v: %s", err, text)
 		}
 	}
+
 	code, statements, stderr := runHere(t, "migrate", "sql", "--store", place)
 	if code != exitOK || !strings.HasPrefix(statements, "CREATE SCHEMA") {
 		t.Fatalf("got %d, %q, %q", code, statements, stderr)
 	}
+
 	psql(statements)
-	if code, out, stderr := runHere(t, "migrate", "status", "--store", place); code != exitOK || strings.Contains(out, "missing") || !strings.Contains(out, "applied  table payments") {
+	if code, out, stderr := runHere(t, "migrate", "status", "--store", place); code != exitOK ||
+		strings.Contains(out, "missing") || !strings.Contains(out, "applied  table payments") {
 		t.Errorf("status afterwards: got %d, %q, %q", code, out, stderr)
 	}
 	if code, out, stderr := runHere(t, "migrate", "sql", "--store", place); code != exitOK || out != "" {
@@ -39,20 +42,25 @@ func TestMigrate_ServeRunsWithoutDDLPrivileges(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	_, grants, _ := strings.Cut(string(guide), "```sql\n")
 	grants, _, _ = strings.Cut(grants, "```")
 	as, err := url.Parse(place)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	role := strings.TrimPrefix(as.Path, "/") // reuse the database's unique name
-	psql("CREATE ROLE " + role + " LOGIN PASSWORD 'app';" + strings.ReplaceAll(grants, " TO app;", " TO "+role+";"))
+	psql("CREATE ROLE " + role + " LOGIN PASSWORD 'app';" + strings.ReplaceAll(grants,
+		" TO app;", " TO "+role+";"))
+
 	t.Cleanup(func() { psql("DROP OWNED BY " + role + "; DROP ROLE " + role) })
 	as.User = url.UserPassword(role, "app")
 	s := startServe(t, t.TempDir(), "--store", as.String())
 	if got := s.pay("k1", 3000); got.status != http.StatusCreated {
 		t.Errorf("got %d %s, want 201", got.status, got.body)
 	}
+
 	s.eventually("/merchants/m1/balance", `15000`)
 	s.stop()
 }

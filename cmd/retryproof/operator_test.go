@@ -37,16 +37,20 @@ func TestOperator_ResolvesUnknownPayment(t *testing.T) {
 	if r := s.do("POST", "/outside/psp/_emulator/faults", "", "", `[{"operation":"charge","do":"error_500","when":"before"}]`); r.status != 200 {
 		t.Fatalf("fault: %d %s", r.status, r.body)
 	}
+
 	r := s.pay("stuck-tap", 3000)
 	_, id, _ := strings.Cut(r.body, `"id":"`)
 	id, _, _ = strings.Cut(id, `"`)
 	if r.status != 202 || !strings.HasPrefix(id, "pay_") {
 		t.Fatalf("got %d %s, want 202", r.status, r.body)
 	}
-	if code, out, _ := s.operate("list"); code != exitOK || !strings.Contains(out, id) || !strings.Contains(out, "UNKNOWN") {
+	if code, out, _ := s.operate("list"); code != exitOK || !strings.Contains(out, id) ||
+		!strings.Contains(out, "UNKNOWN") {
 		t.Errorf("list: got %d, %q", code, out)
 	}
-	if code, out, _ := s.operate("find", "stuck-tap"); code != exitOK || !strings.Contains(out, id) || !strings.Contains(out, "key") {
+
+	if code, out, _ := s.operate("find", "stuck-tap"); code != exitOK || !strings.Contains(out, id) ||
+		!strings.Contains(out, "key") {
 		t.Errorf("find: got %d, %q", code, out)
 	}
 	if code, out, _ := s.operate("status"); code != exitOK || !strings.Contains(out, `"operator": "demo"`) {
@@ -55,8 +59,10 @@ func TestOperator_ResolvesUnknownPayment(t *testing.T) {
 	if code, _, err := s.operate("resolve", id, "--state", "SUCCEEDED", "--reason", "seen"); code != exitMisuse || !strings.Contains(err, "--reference") {
 		t.Errorf("without a reference: got %d, %q", code, err)
 	}
+
 	for { // retry while recovery holds the lease
-		code, out, err := s.operate("resolve", id, "--state", "VOID", "--reason", "no charge there, ticket 4711")
+		code, out, err := s.operate("resolve", id, "--state", "VOID", "--reason",
+			"no charge there, ticket 4711")
 		if code == exitOK && strings.Contains(out, `"state": "VOID"`) {
 			break
 		}
@@ -64,26 +70,35 @@ func TestOperator_ResolvesUnknownPayment(t *testing.T) {
 			t.Fatalf("resolution: got %d, %q, %q", code, out, err)
 		}
 	}
+
 	if code, _, err := s.operate("recheck", id); code != exitFailure || !strings.Contains(err, "VOID") {
 		t.Errorf("recheck after resolution: got %d, %q", code, err)
 	}
 	if code, _, err := s.operate("resolve", id, "--state", "FAILED", "--reason", "another opinion"); code != exitFailure || !strings.Contains(err, "VOID") {
 		t.Errorf("a second resolution: got %d, %q", code, err)
 	}
-	if code, out, _ := s.operate("show", id); code != exitOK || !strings.Contains(out, "operator demo") || !strings.Contains(out, "ticket 4711") || !regexp.MustCompile(`(?m)^state +VOID$`).MatchString(out) {
+	if code, out, _ := s.operate("show", id); code != exitOK ||
+		!strings.Contains(out, "operator demo") || !strings.Contains(out, "ticket 4711") ||
+		!regexp.MustCompile(`(?m)^state +VOID$`).MatchString(out) {
 		t.Errorf("show: got %d, %q", code, out)
 	}
-	if code, out, _ := s.operate("show", id, "--format", "json"); code != exitOK || !strings.Contains(out, `"state": "VOID"`) {
+
+	if code, out, _ := s.operate("show", id, "--format", "json"); code != exitOK ||
+		!strings.Contains(out, `"state": "VOID"`) {
 		t.Errorf("show as JSON: got %d, %q", code, out)
 	}
+
 	t.Setenv(operator.TokenVariable, "demo-unknown")
-	if code, _, err := s.operate("show", id); code != exitFailure || !strings.Contains(err, operator.TokenVariable) || strings.Contains(err, "demo-unknown") {
+	if code, _, err := s.operate("show", id); code != exitFailure ||
+		!strings.Contains(err, operator.TokenVariable) || strings.Contains(err, "demo-unknown") {
 		t.Errorf("a wrong token: got %d, %q", code, err)
 	}
+
 	t.Setenv(operator.TokenVariable, "demo-operator")
 	if code, out, err := s.operate("reconcile", "--from", "2026-01-01T00:00:00Z", "--to", "2026-01-31T00:00:00Z"); code != exitOK || !strings.Contains(out, "0 differences") {
 		t.Errorf("reconcile: got %d, %q, %q", code, out, err)
 	}
+
 	s.stop()
 }
 
@@ -97,9 +112,11 @@ func TestOperator_RequiresTLSOrLoopback(t *testing.T) {
 			t.Errorf("%q: got %d, %q, want %q", c.api, code, err.String(), c.want)
 		}
 	}
+
 	t.Setenv(operator.TokenVariable, "")
 	var out, err bytes.Buffer
-	if code := run(t.Context(), []string{"operator", "list"}, &out, &err); code != exitMisuse || !strings.Contains(err.String(), operator.TokenVariable) {
+	if code := run(t.Context(), []string{"operator", "list"}, &out, &err); code != exitMisuse ||
+		!strings.Contains(err.String(), operator.TokenVariable) {
 		t.Errorf("without a token: got %d, %q", code, err.String())
 	}
 }
@@ -137,29 +154,45 @@ func TestOperator_EscapesTerminalControls(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	status := http.StatusOK
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.WriteHeader(status)
 		evidence := fmt.Sprintf(`[{"kind":%[1]s,"name":%[1]s,"by":%[1]s,"detail":%[1]s}]`, text)
-		difference := fmt.Sprintf(`{"differences":[{"kind":%[1]s,"what":%[1]s,"error":%[1]s,"remote":{"reference":%[1]s,"state":%[1]s,"currency":%[1]s}}]}`, text)
+		difference := fmt.Sprintf(`{"differences":[{"kind":%[1]s,"what":%[1]s,"error":%[1]s,"remote":{"reference":%[1]s,"state":%[1]s,"currency":%[1]s}}]}`,
+			text)
 		if strings.HasSuffix(r.URL.Path, "/reconciliations") {
 			fmt.Fprintf(w, `{"payments":%[2]s,"refunds":%[2]s,"code":%[1]s,"detail":%[1]s}`, text, difference)
 			return
 		}
-		fmt.Fprintf(w, `{"unknown":[{"kind":%[1]s,"id":%[1]s,"state":%[1]s,"currency":%[1]s}],"dead_letters":[{"hop":%[1]s,"id":%[1]s,"group":%[1]s,"reason":%[1]s}],`+
-			`"id":%[1]s,"state":%[1]s,"caller":%[1]s,"order_id":%[1]s,"merchant_id":%[1]s,"charge_id":%[1]s,"decline_code":%[1]s,"currency":%[1]s,"evidence":%[2]s,`+
-			`"refunds":[{"id":%[1]s,"state":%[1]s,"refund_id":%[1]s,"failure_code":%[1]s,"evidence":%[2]s}],"code":%[1]s,"detail":%[1]s}`, text, evidence)
+
+		fmt.Fprintf(w,
+			`{"unknown":[{"kind":%[1]s,"id":%[1]s,"state":%[1]s,"currency":%[1]s}],"dead_letters":[{"hop":%[1]s,"id":%[1]s,"group":%[1]s,"reason":%[1]s}],`+
+				`"id":%[1]s,"state":%[1]s,"caller":%[1]s,"order_id":%[1]s,"merchant_id":%[1]s,"charge_id":%[1]s,"decline_code":%[1]s,"currency":%[1]s,"evidence":%[2]s,`+
+				`"refunds":[{"id":%[1]s,"state":%[1]s,"refund_id":%[1]s,"failure_code":%[1]s,"evidence":%[2]s}],"code":%[1]s,"detail":%[1]s}`, text, evidence)
 	}))
+
 	t.Cleanup(server.Close)
 	for _, status = range []int{http.StatusOK, http.StatusConflict} {
 		for _, args := range [][]string{
-			{"list"}, {"list", "--format", "json"}, {"show", "pay_1"}, {"show", "pay_1", "--format", "json"}, {"dead-letters"}, {"dead-letters", "--format", "json"},
-			{"reconcile", "--day", "2026-01-01"}, {"reconcile", "--day", "2026-01-01", "--format", "json"},
-			{"resolve", "pay_1", "--state", "VOID", "--reason", "x"}, {"redrive", "inbox", "ev\u202e"},
+			{"list"},
+			{"list", "--format", "json"},
+			{"show", "pay_1"},
+			{"show", "pay_1", "--format", "json"},
+			{"dead-letters"},
+			{"dead-letters", "--format", "json"},
+			{"reconcile", "--day", "2026-01-01"},
+			{"reconcile", "--day", "2026-01-01", "--format", "json"},
+			{"resolve", "pay_1", "--state", "VOID", "--reason", "x"},
+			{"redrive", "inbox", "ev\u202e"},
 		} {
 			_, out, errs := runHere(t, append([]string{"operator", "--api", server.URL}, args...)...)
 			shown := out + errs
-			if !strings.Contains(shown, "42") && args[0] != "redrive" || strings.ContainsFunc(shown, func(r rune) bool { return r != '\n' && unicode.In(r, unicode.Cc, unicode.Cf) }) {
+			if !strings.Contains(shown, "42") && args[0] != "redrive" ||
+				strings.ContainsFunc(shown, func(r rune) bool {
+					return r != '\n' &&
+						unicode.In(r, unicode.Cc, unicode.Cf)
+				}) {
 				t.Errorf("%v, status %d: got %q", args, status, shown)
 			}
 		}
@@ -172,6 +205,7 @@ func TestOperator_DoesNotFollowRedirects(t *testing.T) {
 	other := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
 		t.Errorf("redirect target received %s %s with %q", r.Method, r.URL, r.Header.Get("Authorization"))
 	}))
+
 	t.Cleanup(other.Close)
 	for _, status := range []int{301, 302, 303, 307, 308} {
 		server := httptest.NewServer(http.RedirectHandler(other.URL+"/operator/unknown", status))
@@ -185,37 +219,56 @@ func TestOperator_DoesNotFollowRedirects(t *testing.T) {
 func TestOperator_ListsAndRedrivesDeadLetters(t *testing.T) {
 	t.Setenv(operator.TokenVariable, "demo-operator")
 	dir := t.TempDir()
-	store, err := sqlite.Open(t.Context(), sqlite.Config{Path: filepath.Join(dir, "ledger.db"), Tables: payments.Tables(), Migrate: true})
+	store, err := sqlite.Open(t.Context(), sqlite.Config{
+		Path:    filepath.Join(dir, "ledger.db"),
+		Tables:  payments.Tables(),
+		Migrate: true,
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	body := `{"payment_id":"pay_old","caller":"u1","order_id":"41","merchant_id":"m2","amount":700,"currency":"USD"}`
 	for id, text := range map[string]string{"pay_old:SUCCEEDED": body, "pay_bad:SUCCEEDED": `{"payment_id":`} { // order: independent
-		_, err := inbox.In(store).Park(t.Context(), inbox.Parked{Consumer: "merchant-credit", Attempts: 20, Reason: "a fault\nof an old version",
-			SentAt: time.Unix(1, 0), DeadLetteredAt: time.Unix(2, 0), Message: queue.Message{ID: id, Group: "m2", Type: "payment.succeeded", Body: []byte(text)}})
+		_, err := inbox.In(store).Park(t.Context(), inbox.Parked{
+			Consumer:       "merchant-credit",
+			Attempts:       20,
+			Reason:         "a fault\nof an old version",
+			SentAt:         time.Unix(1, 0),
+			DeadLetteredAt: time.Unix(2, 0),
+			Message:        queue.Message{ID: id, Group: "m2", Type: "payment.succeeded", Body: []byte(text)},
+		})
 		if err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	if err := store.Close(); err != nil {
 		t.Fatal(err)
 	}
+
 	s := startServe(t, dir)
-	if code, out, _ := s.operate("dead-letters"); code != exitOK || !strings.Contains(out, "pay_old:SUCCEEDED") || !strings.Contains(out, "a fault of an old version") || strings.Count(out, "\n") != 3 {
+	if code, out, _ := s.operate("dead-letters"); code != exitOK ||
+		!strings.Contains(out, "pay_old:SUCCEEDED") ||
+		!strings.Contains(out, "a fault of an old version") || strings.Count(out, "\n") != 3 {
 		t.Errorf("dead-letters: got %d, %q", code, out)
 	}
-	if code, out, _ := s.operate("dead-letters", "--format", "json"); code != exitOK || !strings.Contains(out, `"hop":"inbox"`) {
+	if code, out, _ := s.operate("dead-letters", "--format", "json"); code != exitOK ||
+		!strings.Contains(out, `"hop":"inbox"`) {
 		t.Errorf("dead-letters as JSON: got %d, %q", code, out)
 	}
+
 	if r := s.get("/metrics"); !strings.Contains(r.body, "retryproof_inbox_dead_letters 2") {
 		t.Errorf("metrics: got %s, want 2 dead letters", r.body)
 	}
-	if code, out, err := s.operate("redrive", "inbox", "pay_old:SUCCEEDED"); code != exitOK || out != "applied: pay_old:SUCCEEDED\n" {
+	if code, out, err := s.operate("redrive", "inbox", "pay_old:SUCCEEDED"); code != exitOK ||
+		out != "applied: pay_old:SUCCEEDED\n" {
 		t.Errorf("redrive: got %d, %q, %q", code, out, err)
 	}
 	if r := s.get("/merchants/m2/balance"); !strings.Contains(r.body, `"balance":700`) {
 		t.Errorf("m2: got %s, want 700", r.body)
 	}
+
 	for _, c := range []struct {
 		args     []string
 		code     int
@@ -227,12 +280,16 @@ func TestOperator_ListsAndRedrivesDeadLetters(t *testing.T) {
 		{[]string{"moon", "pay_bad:SUCCEEDED"}, exitMisuse, "outbox"},
 		{[]string{"inbox", ""}, exitMisuse, "operator dead-letters"},
 	} {
-		if code, _, err := s.operate(append([]string{"redrive"}, c.args...)...); code != c.code || !strings.Contains(err, c.wantText) {
+		if code, _, err := s.operate(append([]string{"redrive"}, c.args...)...); code != c.code ||
+			!strings.Contains(err, c.wantText) {
 			t.Errorf("redrive %v: got %d, %q, want %d and %q", c.args, code, err, c.code, c.wantText)
 		}
 	}
-	if code, out, _ := s.operate("dead-letters"); code != exitOK || !strings.Contains(out, "pay_bad:SUCCEEDED") || strings.Count(out, "\n") != 2 {
+
+	if code, out, _ := s.operate("dead-letters"); code != exitOK ||
+		!strings.Contains(out, "pay_bad:SUCCEEDED") || strings.Count(out, "\n") != 2 {
 		t.Errorf("dead-letters afterwards: got %d, %q", code, out)
 	}
+
 	s.stop()
 }

@@ -32,6 +32,7 @@ func TestKill9_Proxy(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	service := &plainShop{respond: func(w http.ResponseWriter, r *http.Request, o shopOrder) {
 		if o.ID%10 == 0 {
 			hangUp(w, r, o)
@@ -39,6 +40,7 @@ func TestKill9_Proxy(t *testing.T) {
 		w.WriteHeader(http.StatusCreated)
 		_ = json.NewEncoder(w).Encode(o)
 	}}
+
 	upstream := shopServer(t, service)
 	start := func() *exec.Cmd {
 		proxy := exec.CommandContext(t.Context(), binary, "proxy", "--upstream", upstream, "--listen", address, "--store", "sqlite:"+filepath.Join(dir, "keys.db"),
@@ -49,12 +51,19 @@ func TestKill9_Proxy(t *testing.T) {
 		}
 		return proxy
 	}
+
 	proxy := start()
-	transport, err := retryclient.NewTransport(retryclient.Config{Base: &http.Transport{MaxIdleConnsPerHost: 20},
-		MaxTries: 1_000_000, Backoff: 50 * time.Millisecond, MaxBackoff: time.Second, TryTimeout: 10 * time.Second})
+	transport, err := retryclient.NewTransport(retryclient.Config{
+		Base:       &http.Transport{MaxIdleConnsPerHost: 20},
+		MaxTries:   1_000_000,
+		Backoff:    50 * time.Millisecond,
+		MaxBackoff: time.Second,
+		TryTimeout: 10 * time.Second,
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	client := &http.Client{Transport: transport}
 	var buyers sync.WaitGroup
 	var leave atomic.Bool
@@ -62,26 +71,31 @@ func TestKill9_Proxy(t *testing.T) {
 	for who := range 20 {
 		buyers.Go(func() {
 			for n := 0; !leave.Load(); n++ {
-				resp, err := client.Post("http://"+address+"/orders", "text/plain", strings.NewReader(fmt.Sprintf("%d-%d", who, n)))
+				resp, err := client.Post("http://"+address+"/orders", "text/plain",
+					strings.NewReader(fmt.Sprintf("%d-%d", who, n)))
 				if err != nil {
 					t.Errorf("an order: %v", err)
 					return
 				}
+
 				_ = resp.Body.Close()
 				if resp.StatusCode/100 != 2 {
 					t.Errorf("order returned %s", resp.Status)
 					return
 				}
+
 				acknowledged.Add(1)
 			}
 		})
 	}
+
 	for range *proxyKills {
 		_ = clock.System().Sleep(t.Context(), time.Duration(500+rand.IntN(1500))*time.Millisecond)
 		_ = proxy.Process.Kill()
 		_ = proxy.Wait()
 		proxy = start()
 	}
+
 	leave.Store(true)
 	buyers.Wait()
 	_ = proxy.Process.Kill()
@@ -90,13 +104,16 @@ func TestKill9_Proxy(t *testing.T) {
 	for _, o := range service.all() {
 		times[o.Item]++
 	}
+
 	for item, n := range times {
 		if n != 1 {
 			t.Errorf("order %s was made %d times", item, n)
 		}
 	}
+
 	if got, want := int64(len(times)), acknowledged.Load(); got != want || want == 0 {
 		t.Errorf("orders: got %d, want the %d that were acknowledged", got, want)
 	}
+
 	t.Logf("%d kills, %d orders, each made once", *proxyKills, acknowledged.Load())
 }

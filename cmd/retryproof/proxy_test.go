@@ -60,6 +60,7 @@ func (s *plainShop) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		_ = json.NewEncoder(w).Encode(map[string]any{"orders": found})
 		return
 	}
+
 	item, _ := io.ReadAll(r.Body)
 	s.mu.Lock()
 	o := shopOrder{len(s.orders) + 1, string(item), r.Header.Get("Idempotency-Key")}
@@ -69,6 +70,7 @@ func (s *plainShop) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		s.respond(w, r, o)
 		return
 	}
+
 	w.WriteHeader(http.StatusCreated)
 	_ = json.NewEncoder(w).Encode(o)
 }
@@ -98,15 +100,19 @@ func startProxy(t *testing.T, upstream string, args ...string) (address, store s
 	ctx, cancel := context.WithCancel(t.Context())
 	ended := make(chan int, 1)
 	go func() {
-		ended <- run(ctx, append([]string{"proxy", "--listen", "127.0.0.1:0", "--upstream", upstream, "--store", store}, args...), in, stderr)
+		ended <- run(ctx, append([]string{
+			"proxy", "--listen", "127.0.0.1:0", "--upstream", upstream, "--store", store,
+		}, args...), in, stderr)
 		_ = in.Close()
 	}()
+
 	t.Cleanup(func() {
 		cancel()
 		if code := <-ended; code != exitOK {
 			t.Errorf("exit code of the proxy: got %d, want 0: %s", code, stderr)
 		}
 	})
+
 	return readyAt(t, stdout, stderr), store
 }
 
@@ -124,21 +130,25 @@ func readyAt(t *testing.T, stdout io.Reader, stderr fmt.Stringer) string {
 // order posts an order and returns the response's status, body and headers.
 func order(t *testing.T, address, key, item string, header ...string) (int, string, http.Header) {
 	t.Helper()
-	r, err := http.NewRequestWithContext(t.Context(), http.MethodPost, address+"/orders", strings.NewReader(item))
+	r, err := http.NewRequestWithContext(t.Context(), http.MethodPost, address+"/orders",
+		strings.NewReader(item))
 	if err != nil {
 		t.Fatal(err)
 	}
 	if key != "" {
 		r.Header.Set("Idempotency-Key", key)
 	}
+
 	for i := 0; i < len(header); i += 2 {
 		r.Header.Set(header[i], header[i+1])
 	}
+
 	resp, err := http.DefaultClient.Do(r)
 	if err != nil {
 		return 0, err.Error(), nil
 	}
 	defer func() { _ = resp.Body.Close() }()
+
 	body, _ := io.ReadAll(resp.Body)
 	return resp.StatusCode, string(body), resp.Header
 }
@@ -152,6 +162,7 @@ func TestProxy_DeduplicatesRetries(t *testing.T) {
 	if status != 201 || again != 201 || first != repeat || header.Get("Idempotency-Replayed") != "true" {
 		t.Errorf("got %d %q, then %d %q %v", status, first, again, repeat, header)
 	}
+
 	for _, c := range []struct {
 		what, key, item string
 		header          []string
@@ -163,10 +174,13 @@ func TestProxy_DeduplicatesRetries(t *testing.T) {
 		{"another caller", "k1", "tea", []string{"Authorization", "Bearer ann"}, 201, 2},
 		{"another key", "k2", "tea", nil, 201, 3},
 	} {
-		if got, body, _ := order(t, proxy, c.key, c.item, c.header...); got != c.want || len(s.all()) != c.orders {
-			t.Errorf("%s: got %d and %d orders, want %d and %d: %s", c.what, got, len(s.all()), c.want, c.orders, body)
+		if got, body, _ := order(t, proxy, c.key, c.item, c.header...); got != c.want ||
+			len(s.all()) != c.orders {
+			t.Errorf("%s: got %d and %d orders, want %d and %d: %s",
+				c.what, got, len(s.all()), c.want, c.orders, body)
 		}
 	}
+
 	if key := s.all()[0].Key; key == "k1" || !strings.HasPrefix(key, "ins_") {
 		t.Errorf("the service's key: got %q, want a derived one", key)
 	}
@@ -195,11 +209,14 @@ func TestProxy_LostResponseFollowsRoutePolicy(t *testing.T) {
 				w.WriteHeader(http.StatusCreated)
 				_ = json.NewEncoder(w).Encode(o)
 			}
+
 			proxy, _ := startProxy(t, shopServer(t, s), "--route", c.route, "--deadline", "5s")
 			first, one, _ := order(t, proxy, "k1", "tea")
 			second, two, _ := order(t, proxy, "k1", "tea")
-			if first != c.first || second != c.second || len(s.all()) != c.orders || !strings.Contains(two, c.secondContains) {
-				t.Errorf("got %d %s, then %d %s and %d orders, want %d, %d and %d", first, one, second, two, len(s.all()), c.first, c.second, c.orders)
+			if first != c.first || second != c.second || len(s.all()) != c.orders ||
+				!strings.Contains(two, c.secondContains) {
+				t.Errorf("got %d %s, then %d %s and %d orders, want %d, %d and %d",
+					first, one, second, two, len(s.all()), c.first, c.second, c.orders)
 			}
 		})
 	}
@@ -215,7 +232,9 @@ func TestProxy_ManualResolution(t *testing.T) {
 	if code, out, errs := runHere(t, "proxy", "resolve", id, "--store", store, "--state", "SUCCEEDED", "--by", "ann", "--reason", "order 1 is there"); code != 0 {
 		t.Fatalf("resolution on %s: got %d, %s%s", list, code, out, errs)
 	}
-	if status, body, _ := order(t, proxy, "k1", "tea"); status != 200 || !strings.Contains(body, "SUCCEEDED") || len(s.all()) != 1 {
+
+	if status, body, _ := order(t, proxy, "k1", "tea"); status != 200 ||
+		!strings.Contains(body, "SUCCEEDED") || len(s.all()) != 1 {
 		t.Errorf("after the resolution: got %d %s and %d orders", status, body, len(s.all()))
 	}
 }
@@ -229,6 +248,7 @@ func TestProxy_TransportNeverRetries(t *testing.T) {
 			hangUp(w, r, o)
 		}
 	}
+
 	proxy, _ := startProxy(t, shopServer(t, s), "--route", "POST /orders", "--route", "POST /other")
 	order(t, proxy, "warm", "")
 	order(t, proxy, "k1", "")
@@ -248,6 +268,7 @@ func TestProxy_UnprotectedRoutesStream(t *testing.T) {
 		<-first // wait until the client has read the first line
 		fmt.Fprintln(w, "end")
 	})
+
 	upstream.HandleFunc("GET /socket", func(w http.ResponseWriter, _ *http.Request) {
 		conn, both, err := http.NewResponseController(w).Hijack()
 		if err != nil {
@@ -258,30 +279,37 @@ func TestProxy_UnprotectedRoutesStream(t *testing.T) {
 		line, _ := both.ReadString('\n')
 		fmt.Fprint(conn, line)
 	})
+
 	proxy, _ := startProxy(t, shopServer(t, upstream), "--route", "POST /orders")
-	r, _ := http.NewRequestWithContext(t.Context(), http.MethodPost, proxy+"/upload", bytes.NewReader(make([]byte, 3<<20)))
+	r, _ := http.NewRequestWithContext(t.Context(), http.MethodPost, proxy+"/upload",
+		bytes.NewReader(make([]byte, 3<<20)))
+
 	resp, err := http.DefaultClient.Do(r)
 	if err != nil {
 		close(first)
 		t.Fatal(err)
 	}
+
 	lines := bufio.NewScanner(resp.Body)
 	lines.Scan()
 	close(first)
 	if got := lines.Text(); got != "3145728" || !lines.Scan() || lines.Text() != "end" {
 		t.Errorf("upload: got %q, then %q", got, lines.Text())
 	}
+
 	_ = resp.Body.Close()
 	conn, err := (&net.Dialer{}).DialContext(t.Context(), "tcp", strings.TrimPrefix(proxy, "http://"))
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer func() { _ = conn.Close() }()
+
 	fmt.Fprint(conn, "GET /socket HTTP/1.1\r\nHost: x\r\nConnection: Upgrade\r\nUpgrade: echo\r\n\r\n")
 	_ = conn.SetReadDeadline(clock.System().Now().Add(10 * time.Second))
 	echo := bufio.NewScanner(conn)
 	for echo.Scan() && echo.Text() != "" { // the header
 	}
+
 	fmt.Fprintln(conn, "hello")
 	echo.Scan()
 	if got := echo.Text(); got != "hello" {
@@ -317,10 +345,12 @@ func killProxies(t *testing.T, store string) {
 		}
 		w.WriteHeader(http.StatusCreated)
 	}
+
 	upstream := shopServer(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		_ = clock.System().Sleep(context.WithoutCancel(r.Context()), rand.N(50*time.Millisecond)) // keeps working after a disconnect
 		s.ServeHTTP(w, r)
 	}))
+
 	ctx, stop := context.WithCancel(t.Context())
 	instances := []string{freeAddress(t), freeAddress(t)}
 	var kills sync.WaitGroup
@@ -329,8 +359,11 @@ func killProxies(t *testing.T, store string) {
 		kills.Go(func() {
 			for ctx.Err() == nil {
 				process, cancel := context.WithCancel(ctx)
-				c := exec.CommandContext(process, os.Args[0], "proxy", "--listen", listen, "--upstream", upstream, "--store", store,
-					"--route", "POST /orders => GET /orders?key={key} $.orders[0]", "--deadline", "500ms", "--margin", "1s")
+				c := exec.CommandContext(process, os.Args[0], "proxy", "--listen", listen,
+					"--upstream", upstream, "--store", store,
+					"--route", "POST /orders => GET /orders?key={key} $.orders[0]",
+					"--deadline", "500ms", "--margin", "1s")
+
 				c.Env = append(os.Environ(), asCommand+"=1")
 				var errs bytes.Buffer
 				c.Stderr = &errs
@@ -341,11 +374,13 @@ func killProxies(t *testing.T, store string) {
 					stop()
 					return
 				}
+
 				cancel()
 				killed[i]++
 			}
 		})
 	}
+
 	var buyers sync.WaitGroup
 	const each = 15
 	for buyer := range 8 {
@@ -359,6 +394,7 @@ func killProxies(t *testing.T, store string) {
 			}
 		})
 	}
+
 	buyers.Wait()
 	stop()
 	kills.Wait()
@@ -366,13 +402,16 @@ func killProxies(t *testing.T, store string) {
 	for _, o := range s.all() {
 		made[o.Item]++
 	}
+
 	for item, n := range made {
 		if n != 1 {
 			t.Errorf("order %s: made %d times", item, n)
 		}
 	}
+
 	if got, want := len(made), 8*each; got != want {
 		t.Errorf("orders: got %d, want %d", got, want)
 	}
+
 	t.Logf("kills: %v", killed)
 }

@@ -16,6 +16,7 @@ func (s *served) stamped(key string, age time.Duration) int {
 	if err != nil {
 		s.t.Fatal(err)
 	}
+
 	r.Header.Set("Authorization", "Bearer demo-u1")
 	r.Header.Set("Idempotency-Key", key)
 	r.Header.Set("X-Request-Start", fmt.Sprintf("t=%d", time.Now().Add(-age).UnixMilli()))
@@ -23,6 +24,7 @@ func (s *served) stamped(key string, age time.Duration) int {
 	if err != nil {
 		s.t.Fatal(err)
 	}
+
 	_ = resp.Body.Close()
 	return resp.StatusCode
 }
@@ -30,24 +32,29 @@ func (s *served) stamped(key string, age time.Duration) int {
 // A stale timestamp from a trusted proxy rejects the request. Others are ignored and counted.
 func TestServe_ArrivalTimestampsRequireTrustedProxy(t *testing.T) {
 	t.Parallel()
-	trusting := startServe(t, t.TempDir(), "--trusted-proxies", "127.0.0.0/8", "--arrival-header", "X-Request-Start", "--max-wait", "3s")
+	trusting := startServe(t, t.TempDir(), "--trusted-proxies", "127.0.0.0/8",
+		"--arrival-header", "X-Request-Start", "--max-wait", "3s")
 	if got := trusting.stamped("late", time.Minute); got != http.StatusServiceUnavailable {
 		t.Errorf("late: got %d, want 503", got)
 	}
 	if got := trusting.stamped("waited", 4*time.Second); got != http.StatusServiceUnavailable { // deadline 5 s, shed after 3
 		t.Errorf("waited: got %d, want 503", got)
 	}
+
 	if got := trusting.stamped("fresh", 0); got != http.StatusCreated {
 		t.Errorf("fresh: got %d, want 201", got)
 	}
+
 	trusting.wantCharges(1)
 	trusting.eventually("/metrics", `retryproof_arrivals_total{result="shed"} 2`)
 	trusting.stop()
 
-	others := startServe(t, t.TempDir(), "--trusted-proxies", "10.0.0.0/8", "--arrival-header", "X-Request-Start")
+	others := startServe(t, t.TempDir(), "--trusted-proxies", "10.0.0.0/8",
+		"--arrival-header", "X-Request-Start")
 	if got := others.stamped("late", time.Minute); got != http.StatusCreated {
 		t.Errorf("an untrusted stamp: got %d, want 201", got)
 	}
+
 	others.eventually("/metrics", `retryproof_arrivals_total{result="untrusted"} 1`)
 	others.stop()
 }

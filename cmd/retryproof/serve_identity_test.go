@@ -66,6 +66,7 @@ func TestServe_NewDatabaseChargesAndCreditsAgain(t *testing.T) {
 func TestServe_MemoryStoreRequiresMemoryQueue(t *testing.T) {
 	t.Parallel()
 	wantStartError(t, "--queue memory too", "--data", t.TempDir(), "--store", "memory")
-	wantStartError(t, "--queue memory too", "--data", t.TempDir(), "--store", "memory", "--queue", "nats://127.0.0.1:1")
+	wantStartError(t, "--queue memory too", "--data", t.TempDir(), "--store", "memory",
+		"--queue", "nats://127.0.0.1:1")
 	wantStartError(t, "--store memory too", "--data", t.TempDir(), "--queue", "memory")
 }

@@ -16,11 +16,13 @@ func TestServe_OpensOnlyOnePort(t *testing.T) {
 		t.Parallel()
 		c := exec.CommandContext(t.Context(), os.Args[0], "-test.run", "^"+t.Name()+"$", "-test.v")
 		c.Env = append(os.Environ(), child+"=1")
-		if text, err := c.CombinedOutput(); err != nil || !strings.Contains(string(text), "--- PASS: "+t.Name()) {
+		if text, err := c.CombinedOutput(); err != nil ||
+			!strings.Contains(string(text), "--- PASS: "+t.Name()) {
 			t.Errorf("%v:\n%s", err, text)
 		}
 		return
 	}
+
 	s := startServe(t, t.TempDir())
 	if got := s.pay("key-1", 3000); got.status != http.StatusCreated {
 		t.Errorf("got %+v, want 201", got)
@@ -28,6 +30,7 @@ func TestServe_OpensOnlyOnePort(t *testing.T) {
 	if got := listening(t); got != 1 {
 		t.Errorf("ports: got %d, want 1", got)
 	}
+
 	s.stop()
 }
 
@@ -39,11 +42,13 @@ func listening(t *testing.T) (n int) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for _, f := range open {
 		if to, err := os.Readlink("/proc/self/fd/" + f.Name()); err == nil {
 			mine[to] = true
 		}
 	}
+
 	for _, table := range []string{"tcp", "tcp6"} {
 		text, err := os.ReadFile("/proc/self/net/" + table)
 		if err != nil {
@@ -55,5 +60,6 @@ func listening(t *testing.T) (n int) {
 			}
 		}
 	}
+
 	return n
 }

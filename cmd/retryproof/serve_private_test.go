@@ -27,26 +27,36 @@ func TestServe_EmulatorWithRealBuyersIsOptIn(t *testing.T) {
 		{"", []string{"--tokens", tokens, "--push", "emulator"}, []string{"--psp emulator"}},
 		{"sk_live_1", nil, []string{"STRIPE_API_KEY is a live key"}},
 		{"rk_live_1", []string{"--psp", "https://api.stripe.com"}, []string{"STRIPE_API_KEY is a live key"}},
-		{"sk_live_1", []string{"--tokens", tokens, "--psp", "emulator", "--push", "emulator"}, []string{"STRIPE_API_KEY"}},
+		{
+			"sk_live_1", []string{"--tokens", tokens, "--psp", "emulator", "--push", "emulator"},
+			[]string{"STRIPE_API_KEY"},
+		},
 	} {
 		t.Setenv("STRIPE_API_KEY", c.key)
 		t.Setenv("STRIPE_WEBHOOK_SECRET", "whsec_1")
-		code, stdout, stderr := runHere(t, append([]string{"serve", "--listen", "127.0.0.1:0", "--data", t.TempDir(), "--store", "memory", "--queue", "memory"}, c.flags...)...)
+		code, stdout, stderr := runHere(t, append([]string{
+			"serve", "--listen", "127.0.0.1:0", "--data", t.TempDir(), "--store", "memory",
+			"--queue", "memory",
+		}, c.flags...)...)
 		if code != exitMisuse || stdout != "" {
 			t.Errorf("%s %v: got %d, %q, want 2", c.key, c.flags, code, stdout)
 		}
+
 		for _, want := range c.want {
 			if !strings.Contains(stderr, want) {
 				t.Errorf("%s %v: got %q, want %q in it", c.key, c.flags, stderr, want)
 			}
 		}
 	}
+
 	t.Setenv("STRIPE_API_KEY", "")
 	t.Setenv("STRIPE_WEBHOOK_SECRET", "")
-	s := startServe(t, t.TempDir(), "--store", "memory", "--queue", "memory", "--tokens", tokens, "--psp", "emulator", "--push", "emulator")
+	s := startServe(t, t.TempDir(), "--store", "memory", "--queue", "memory", "--tokens",
+		tokens, "--psp", "emulator", "--push", "emulator")
 	if !strings.Contains(s.stderr.String(), "no card is charged") {
 		t.Errorf("got %q, want a warning", s.stderr)
 	}
+
 	s.stop()
 }
 
@@ -57,6 +67,7 @@ func TestServe_DataFilesArePrivate(t *testing.T) {
 	if got := s.pay("key-1", 3000); got.status != http.StatusCreated {
 		t.Errorf("got %+v, want 201", got)
 	}
+
 	files := 0
 	err := filepath.WalkDir(data, func(path string, d fs.DirEntry, err error) error {
 		if err != nil {
@@ -71,6 +82,7 @@ func TestServe_DataFilesArePrivate(t *testing.T) {
 	if err != nil || files < 10 {
 		t.Errorf("got %d files, %v", files, err)
 	}
+
 	s.stop()
 }
 
@@ -83,10 +95,14 @@ func TestServe_WarnsAboutReadableSecrets(t *testing.T) {
 	if err := errors.Join(os.Chmod(open, 0o644), os.Chmod(closed, 0o600), os.Mkdir(filepath.Join(dir, "data"), 0o700), os.Chmod(filepath.Join(dir, "data"), 0o755)); err != nil {
 		t.Fatal(err)
 	}
-	s := startServe(t, filepath.Join(dir, "data"), "--store", "memory", "--queue", "memory", "--tokens", open, "--operators", closed, "--psp", "emulator", "--push", "emulator")
-	if got := s.stderr.String(); !strings.Contains(got, "chmod go= "+open) || !strings.Contains(got, "chmod go= "+filepath.Join(dir, "data")) || strings.Contains(got, closed) {
+
+	s := startServe(t, filepath.Join(dir, "data"), "--store", "memory", "--queue", "memory",
+		"--tokens", open, "--operators", closed, "--psp", "emulator", "--push", "emulator")
+	if got := s.stderr.String(); !strings.Contains(got, "chmod go= "+open) ||
+		!strings.Contains(got, "chmod go= "+filepath.Join(dir, "data")) || strings.Contains(got, closed) {
 		t.Errorf("got %q, want a warning about %s and its folder only", got, open)
 	}
+
 	s.stop()
 }
 
@@ -98,6 +114,7 @@ func TestStore_URLFromEnvironmentOrFile(t *testing.T) {
 	if code, _, stderr := runHere(t, "migrate", "up"); code != exitOK {
 		t.Fatalf("from the environment: got %d, %q", code, stderr)
 	}
+
 	t.Setenv("RETRYPROOF_STORE", "")
 	clitest.WriteFile(t, filepath.Join(dir, "url"), "sqlite:"+path+"\n")
 	if code, out, stderr := runHere(t, "audit", "--store", "file:"+filepath.Join(dir, "url")); code != exitOK || !strings.Contains(out, "payments PENDING") {

@@ -17,7 +17,9 @@ func TestServe_ErrorsAreProblemJSON(t *testing.T) {
 	tokens := filepath.Join(t.TempDir(), "tokens.json")
 	clitest.WriteFile(t, tokens, `{"0123456789abcdef":"ann"}`)
 	demo := startServe(t, t.TempDir(), "--store", "memory", "--queue", "memory")
-	own := startServe(t, t.TempDir(), "--store", "memory", "--queue", "memory", "--tokens", tokens, "--psp", "emulator", "--push", "emulator")
+	own := startServe(t, t.TempDir(), "--store", "memory", "--queue", "memory", "--tokens",
+		tokens, "--psp", "emulator", "--push", "emulator")
+
 	for _, c := range []struct {
 		s            *served
 		method, path string
@@ -53,24 +55,31 @@ func TestServe_ErrorsAreProblemJSON(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		r.Header.Set("Authorization", "Bearer demo-u1")
 		resp, err := http.DefaultTransport.RoundTrip(r) // no redirect is followed
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		var p idempotency.Problem
 		if err := json.NewDecoder(resp.Body).Decode(&p); err != nil {
 			t.Errorf("%s %s: %v", c.method, c.path, err)
 		}
+
 		_ = resp.Body.Close()
 		kind, allow := resp.Header.Get("Content-Type"), resp.Header.Get("Allow")
-		if resp.StatusCode != c.status || p.Status != c.status || string(p.Code) != c.code || kind != idempotency.ProblemType || allow != c.allow || p.Type != idempotency.ProblemBase+c.code {
-			t.Errorf("%s %s: got %d %s %v, Allow %q, want %d %s, Allow %q", c.method, c.path, resp.StatusCode, kind, p, allow, c.status, c.code, c.allow)
+		if resp.StatusCode != c.status || p.Status != c.status || string(p.Code) != c.code ||
+			kind != idempotency.ProblemType || allow != c.allow || p.Type != idempotency.ProblemBase+c.code {
+			t.Errorf("%s %s: got %d %s %v, Allow %q, want %d %s, Allow %q",
+				c.method, c.path, resp.StatusCode, kind, p, allow, c.status, c.code, c.allow)
 		}
 	}
+
 	if got := demo.do("POST", "/outside/push/_emulator/faults", "", "", `{"kind":"reject"}`); got.status != http.StatusCreated {
 		t.Errorf("a fault without a Content-Type: got %+v, want 201", got)
 	}
+
 	demo.stop()
 	own.stop()
 }
@@ -95,23 +104,30 @@ func TestServe_DemoRejectsCrossSiteRequests(t *testing.T) {
 		{"GET", []string{"Origin", s.url}, 200},
 		{"GET", []string{"Host", "evil.example"}, 403},
 	} {
-		r, err := http.NewRequestWithContext(t.Context(), c.method, s.url+"/phone/faults", strings.NewReader(`{"lose_psp_reply":false,"slow":false}`))
+		r, err := http.NewRequestWithContext(t.Context(), c.method, s.url+"/phone/faults",
+			strings.NewReader(`{"lose_psp_reply":false,"slow":false}`))
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		for pair := range slices.Chunk(c.header, 2) {
 			if r.Header.Set(pair[0], pair[1]); pair[0] == "Host" {
 				r.Host = pair[1]
 			}
 		}
+
 		resp, err := http.DefaultClient.Do(r)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		_ = resp.Body.Close()
-		if resp.StatusCode != c.want || c.want == 403 && resp.Header.Get("Content-Type") != idempotency.ProblemType {
-			t.Errorf("%s with %v: got %d %s, want %d", c.method, c.header, resp.StatusCode, resp.Header.Get("Content-Type"), c.want)
+		if resp.StatusCode != c.want ||
+			c.want == 403 && resp.Header.Get("Content-Type") != idempotency.ProblemType {
+			t.Errorf("%s with %v: got %d %s, want %d",
+				c.method, c.header, resp.StatusCode, resp.Header.Get("Content-Type"), c.want)
 		}
 	}
+
 	s.stop()
 }

@@ -57,26 +57,32 @@ func startServe(t *testing.T, data string, args ...string) *served {
 	stdout, in := io.Pipe()
 	s := &served{t: t, ctrlC: cancel, ended: make(chan int, 1), stderr: &syncBuffer{}}
 	go func() {
-		s.ended <- run(ctx, append([]string{"serve", "--listen", "127.0.0.1:0", "--data", data}, args...), in, s.stderr)
+		s.ended <- run(ctx, append([]string{
+			"serve", "--listen", "127.0.0.1:0", "--data", data,
+		}, args...), in, s.stderr)
 		close(s.ended)
 		_ = in.Close()
 	}()
+
 	lines := bufio.NewReader(stdout)
 	var err error
 	if s.ready, err = lines.ReadString('\n'); err != nil {
 		cancel()
 		t.Fatalf("no ready line: exit code %d, %s", <-s.ended, s.stderr)
 	}
+
 	go func() { _, _ = io.Copy(io.Discard, lines) }()
 	m := readyLine.FindStringSubmatch(s.ready)
 	if m == nil {
 		t.Fatalf("ready line: got %q", s.ready)
 	}
+
 	s.url = m[1]
 	t.Cleanup(func() { // runs before the data directory is removed
 		cancel()
 		<-s.ended
 	})
+
 	return s
 }
 
@@ -101,19 +107,23 @@ func (s *served) do(method, path, token, key, body string) reply {
 	if err != nil {
 		s.t.Fatal(err)
 	}
+
 	r.Header.Set("Authorization", "Bearer "+cmp.Or(token, "demo-u1"))
 	if key != "" {
 		r.Header.Set("Idempotency-Key", key)
 	}
+
 	resp, err := http.DefaultClient.Do(r)
 	if err != nil {
 		s.t.Fatal(err)
 	}
 	defer resp.Body.Close() //nolint:errcheck // fully read
+
 	text, err := io.ReadAll(resp.Body)
 	if err != nil {
 		s.t.Fatal(err)
 	}
+
 	validateOpenAPI(s.t, s.url, r, body, resp, text)
 	return reply{resp.StatusCode, resp.Header.Get("Idempotency-Replayed") == "true", string(text)}
 }
@@ -131,7 +141,8 @@ func (s *served) get(path string) reply {
 func (s *served) pay(key string, amount int) reply {
 	s.t.Helper()
 	return s.do(http.MethodPost, "/payments", "", key,
-		fmt.Sprintf(`{"order_id":"42","amount":%d,"currency":"USD","payment_method":"pm_1","merchant_id":"m1"}`, amount))
+		fmt.Sprintf(`{"order_id":"42","amount":%d,"currency":"USD","payment_method":"pm_1","merchant_id":"m1"}`,
+			amount))
 }
 
 // eventually polls path until the response contains text.
@@ -139,6 +150,7 @@ func (s *served) eventually(path, text string) {
 	s.t.Helper()
 	ctx, cancel := context.WithTimeout(s.t.Context(), 60*time.Second)
 	defer cancel()
+
 	tick := time.NewTicker(20 * time.Millisecond)
 	defer tick.Stop()
 	for {
@@ -173,11 +185,18 @@ func TestServe_PrintsAddressAndStopsOnInterrupt(t *testing.T) {
 	if !strings.Contains(s.ready, data) {
 		t.Errorf("ready line lacks the data directory: %q", s.ready)
 	}
-	for path, text := range map[string]string{"/healthz": "ok", "/readyz": "ready", "/": "<html", "/js/retryproof.js": "function"} {
+
+	for path, text := range map[string]string{
+		"/healthz":          "ok",
+		"/readyz":           "ready",
+		"/":                 "<html",
+		"/js/retryproof.js": "function",
+	} {
 		if got := s.get(path); got.status != http.StatusOK || !strings.Contains(got.body, text) {
 			t.Errorf("GET %s: got %d, want 200 with %q", path, got.status, text)
 		}
 	}
+
 	s.stop()
 	if !strings.Contains(s.stderr.String(), "stopping") {
 		t.Errorf("log: got %q, want a shutdown message", s.stderr)
@@ -209,9 +228,11 @@ func restartKeepsEverything(t *testing.T, data, store string, args ...string) {
 	if again := s.pay("key-1", 3000); again != (reply{http.StatusCreated, true, first.body}) {
 		t.Errorf("retry: got %+v, want %s", again, first.body)
 	}
+
 	if got := s.pay("key-1", 3500); got.status != http.StatusUnprocessableEntity {
 		t.Errorf("another amount: got %d, want 422", got.status)
 	}
+
 	s.eventually("/merchants/m1/balance", `"balance":15000`)
 	s.eventually("/phone/screen?to=u1", "USD 30.00 for order 42")
 	s.wantCharges(1)
@@ -222,9 +243,11 @@ func restartKeepsEverything(t *testing.T, data, store string, args ...string) {
 	if err := json.Unmarshal([]byte(stdout), &audit); err != nil || code != exitOK {
 		t.Fatalf("audit: got %d, %v, %s", code, err, stderr)
 	}
-	if audit.Payments.Succeeded != 1 || audit.Credits != 1 || audit.CreditSum != 3000 || audit.NotificationsSent != 1 || audit.OutboxWaiting != 0 || len(audit.Disagreements) != 0 {
+	if audit.Payments.Succeeded != 1 || audit.Credits != 1 || audit.CreditSum != 3000 ||
+		audit.NotificationsSent != 1 || audit.OutboxWaiting != 0 || len(audit.Disagreements) != 0 {
 		t.Errorf("audit: got %+v", audit)
 	}
+
 	code, stdout, _ = runHere(t, "audit", "--store", store)
 	if code != exitOK || !regexp.MustCompile(`payments SUCCEEDED +1\n`).MatchString(stdout) {
 		t.Errorf("audit: got %d, %s", code, stdout)
@@ -234,6 +257,7 @@ func restartKeepsEverything(t *testing.T, data, store string, args ...string) {
 	if again := s.pay("key-1", 3000); again != (reply{http.StatusCreated, true, first.body}) {
 		t.Errorf("after the restart: got %+v, want %s", again, first.body)
 	}
+
 	s.wantCharges(1)
 	s.eventually("/merchants/m1/balance", `"balance":15000`)
 	s.eventually("/phone/screen?to=u1", "USD 30.00 for order 42")
@@ -241,10 +265,12 @@ func restartKeepsEverything(t *testing.T, data, store string, args ...string) {
 	if err := json.Unmarshal([]byte(first.body), &payment); err != nil {
 		t.Fatal(err)
 	}
+
 	s.eventually("/payments/"+payment.ID+"/hops", `"first requests":1`)
 	if got := s.do(http.MethodGet, "/payments/"+payment.ID, "demo-u2", "", ""); got.status != http.StatusNotFound {
 		t.Errorf("another buyer's payment: got %d, want 404", got.status)
 	}
+
 	s.stop()
 }
 
@@ -258,6 +284,7 @@ func TestServe_DemoFaultLosesProviderResponse(t *testing.T) {
 	if got := s.do(http.MethodPost, "/phone/faults", "", "", `{"smoke":true}`); got.status != http.StatusBadRequest {
 		t.Errorf("an unknown switch: got %d, want 400", got.status)
 	}
+
 	if got := s.do(http.MethodPost, "/phone/faults", "", "", on); got.body != on {
 		t.Errorf("got %s, want %s", got.body, on)
 	}
@@ -265,6 +292,7 @@ func TestServe_DemoFaultLosesProviderResponse(t *testing.T) {
 	if got := s.do(http.MethodPost, "/outside/psp/_emulator/faults", "", "", `[{"operation":"charge","do":"webhook_late","by":"5s"}]`); got.status != http.StatusOK {
 		t.Fatalf("faults: got %+v", got)
 	}
+
 	first := s.pay("key-1", 3000)
 	if first.status != http.StatusAccepted || !strings.Contains(first.body, `"state":"PROCESSING"`) {
 		t.Errorf("got %+v, want 202 PROCESSING", first)
@@ -275,20 +303,27 @@ func TestServe_DemoFaultLosesProviderResponse(t *testing.T) {
 	if got := s.do(http.MethodPost, "/phone/faults", "", "", off); got.body != off {
 		t.Errorf("got %s, want %s", got.body, off)
 	}
+
 	s.eventually("/merchants/m1/balance", `"balance":15000`) // resolved by the webhook or by recovery
 	if got := s.pay("key-1", 3000); got.status != http.StatusCreated || !got.replayed {
 		t.Errorf("got %+v, want the final 201", got)
 	}
+
 	s.wantCharges(1)
 	for _, name := range []string{
-		`retryproof_payments_total{result="first"} 1`, `retryproof_payments_total{result="unknown"} 1`, `retryproof_outbox_events_total{result="sent"} 1`,
-		`retryproof_inbox_messages_total{result="applied"} 1`, "retryproof_outbox_waiting 0", "retryproof_outbox_dead_letters 0", "retryproof_webhooks_total", "go_goroutines",
+		`retryproof_payments_total{result="first"} 1`,
+		`retryproof_payments_total{result="unknown"} 1`,
+		`retryproof_outbox_events_total{result="sent"} 1`,
+		`retryproof_inbox_messages_total{result="applied"} 1`, "retryproof_outbox_waiting 0",
+		"retryproof_outbox_dead_letters 0", "retryproof_webhooks_total", "go_goroutines",
 	} {
 		s.eventually("/metrics", name) // counters are updated after each commit
 	}
+
 	if strings.Contains(s.get("/metrics").body, "key-1") {
 		t.Error("a key is in /metrics")
 	}
+
 	s.stop()
 }
 
@@ -296,26 +331,35 @@ func TestServe_TokenFileDisablesDemo(t *testing.T) {
 	t.Parallel()
 	tokens := filepath.Join(t.TempDir(), "tokens.json")
 	clitest.WriteFile(t, tokens, `{"0123456789abcdef":"ann"}`)
-	s := startServe(t, t.TempDir(), "--store", "memory", "--queue", "memory", "--tokens", tokens, "--psp", "emulator", "--push", "emulator")
+	s := startServe(t, t.TempDir(), "--store", "memory", "--queue", "memory", "--tokens",
+		tokens, "--psp", "emulator", "--push", "emulator")
 	if got := s.pay("key-1", 3000); got.status != http.StatusUnauthorized {
 		t.Errorf("a demo token: got %d, want 401", got.status)
 	}
-	got := s.do(http.MethodPost, "/payments", "0123456789abcdef", "key-1", `{"order_id":"1","amount":500,"currency":"USD","payment_method":"pm_1","merchant_id":"any"}`)
+
+	got := s.do(http.MethodPost, "/payments", "0123456789abcdef", "key-1",
+		`{"order_id":"1","amount":500,"currency":"USD","payment_method":"pm_1","merchant_id":"any"}`)
 	if got.status != http.StatusCreated {
 		t.Errorf("got %+v, want 201", got)
 	}
-	for _, path := range []string{"/", "/phone/faults", "/phone/screen?to=ann", "/outside/psp/_emulator/charges", "/outside/push/totals"} {
+
+	for _, path := range []string{
+		"/", "/phone/faults", "/phone/screen?to=ann", "/outside/psp/_emulator/charges",
+		"/outside/push/totals",
+	} {
 		if got := s.get(path); got.status != http.StatusNotFound {
 			t.Errorf("GET %s: got %d, want 404", path, got.status)
 		}
 	}
+
 	s.stop()
 }
 
 func TestServe_PortInUseIsReported(t *testing.T) {
 	t.Parallel()
 	s := startServe(t, t.TempDir(), "--store", "memory", "--queue", "memory")
-	code, _, stderr := runHere(t, "serve", "--listen", strings.TrimPrefix(s.url, "http://"), "--data", t.TempDir())
+	code, _, stderr := runHere(t, "serve", "--listen", strings.TrimPrefix(s.url, "http://"),
+		"--data", t.TempDir())
 	if code != exitFailure || !strings.Contains(stderr, "another port") {
 		t.Errorf("got %d, %q, want 1 and a hint", code, stderr)
 	}
@@ -328,7 +372,13 @@ func TestServe_AdminListenerSeparatesOperatorRoutes(t *testing.T) {
 	s := startServe(t, t.TempDir(), "--store", "memory", "--queue", "memory", "--admin-listen", admin)
 	public, apart := s.url, "http://"+admin
 	for path, want := range map[string][2]int{
-		"/metrics": {404, 200}, "/ops": {404, 200}, "/operator/status": {404, 200}, "/healthz": {200, 200}, "/readyz": {200, 200}, "/payments/pay_x": {404, 404}, "/": {200, 404},
+		"/metrics":         {404, 200},
+		"/ops":             {404, 200},
+		"/operator/status": {404, 200},
+		"/healthz":         {200, 200},
+		"/readyz":          {200, 200},
+		"/payments/pay_x":  {404, 404},
+		"/":                {200, 404},
 	} {
 		for i, url := range []string{public, apart} {
 			s.url = url
@@ -337,6 +387,7 @@ func TestServe_AdminListenerSeparatesOperatorRoutes(t *testing.T) {
 			}
 		}
 	}
+
 	s.stop()
 }
 
@@ -351,8 +402,10 @@ func TestServe_UnauthenticatedConnectionsDoNotBlockPayments(t *testing.T) {
 		t.Cleanup(func() { _ = c.Close() })
 		_, _ = io.WriteString(c, "GET / HTTP/1.1\r\n") // may already be evicted
 	}
+
 	if got := s.pay("key-1", 3000); got.status != http.StatusCreated {
 		t.Errorf("got %+v, want 201", got)
 	}
+
 	s.stop()
 }

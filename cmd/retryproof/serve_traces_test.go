@@ -29,11 +29,13 @@ func (s *spans) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			body, _ = io.ReadAll(z)
 		}
 	}
+
 	var got collector.ExportTraceServiceRequest
 	if err := proto.Unmarshal(body, &got); err != nil {
 		w.WriteHeader(http.StatusBadRequest)
 		return
 	}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, resource := range got.GetResourceSpans() {
@@ -44,6 +46,7 @@ func (s *spans) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			}
 		}
 	}
+
 	w.Header().Set("Content-Type", "application/x-protobuf")
 }
 
@@ -53,6 +56,7 @@ func TestTraces_OneTraceAcrossRestart(t *testing.T) {
 	seen := &spans{of: map[string][]string{}}
 	collector := httptest.NewServer(seen)
 	defer collector.Close()
+
 	t.Setenv("OTEL_EXPORTER_OTLP_ENDPOINT", collector.URL)
 	t.Setenv("OTEL_BSP_SCHEDULE_DELAY", "50")
 	data := t.TempDir()
@@ -60,10 +64,13 @@ func TestTraces_OneTraceAcrossRestart(t *testing.T) {
 	if got := s.do(http.MethodPost, "/outside/psp/_emulator/faults", "", "", `[{"operation":"charge","do":"lose_reply"},{"operation":"search","do":"lose_reply","always":true}]`); got.status != http.StatusOK {
 		t.Fatalf("faults: got %+v", got)
 	}
-	r, err := http.NewRequestWithContext(t.Context(), http.MethodPost, s.url+"/payments", strings.NewReader(`{"order_id":"42","amount":3000,"currency":"USD","payment_method":"pm_1","merchant_id":"m1"}`))
+
+	r, err := http.NewRequestWithContext(t.Context(), http.MethodPost, s.url+"/payments",
+		strings.NewReader(`{"order_id":"42","amount":3000,"currency":"USD","payment_method":"pm_1","merchant_id":"m1"}`))
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	r.Header.Set("Authorization", "Bearer demo-u1")
 	r.Header.Set("Idempotency-Key", "tap-1")
 	r.Header.Set("Traceparent", "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01")
@@ -71,6 +78,7 @@ func TestTraces_OneTraceAcrossRestart(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	_ = resp.Body.Close()
 	s.stop()
 	s = startServe(t, data) // injected faults do not survive a restart
@@ -78,10 +86,15 @@ func TestTraces_OneTraceAcrossRestart(t *testing.T) {
 	s.stop() // flushes the remaining spans
 	seen.mu.Lock()
 	defer seen.mu.Unlock()
+
 	got := seen.of["\x0a\xf7\x65\x19\x16\xcd\x43\xdd\x84\x48\xeb\x21\x1c\x80\x31\x9c"]
-	for _, want := range []string{"POST /payments", "processor payment", "send payment.succeeded", "process payment.succeeded", "push"} {
+	for _, want := range []string{
+		"POST /payments", "processor payment", "send payment.succeeded",
+		"process payment.succeeded", "push",
+	} {
 		if !slices.Contains(got, want) {
-			t.Errorf("the payment's trace has %q, want %q in it; all: %v", got, want, slices.Collect(maps.Values(seen.of)))
+			t.Errorf("the payment's trace has %q, want %q in it; all: %v",
+				got, want, slices.Collect(maps.Values(seen.of)))
 		}
 	}
 }

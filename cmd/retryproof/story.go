@@ -26,6 +26,7 @@ func (c *storyListCommand) Run(out cli.Output) error {
 	if c.Format == "json" {
 		return out.JSON(map[string]any{"branches": story.List(), "parameters": story.Parameters()})
 	}
+
 	group := ""
 	for _, b := range story.List() {
 		if b.Group != group {
@@ -34,10 +35,13 @@ func (c *storyListCommand) Run(out cli.Output) error {
 		}
 		fmt.Fprintf(out.Stdout, "  %-17s %s\n", b.ID, b.Title)
 	}
-	fmt.Fprintln(out.Stdout, "Parameters (--set name=value; durations in seconds, or with a unit: ms, s, min, h)")
+
+	fmt.Fprintln(out.Stdout,
+		"Parameters (--set name=value; durations in seconds, or with a unit: ms, s, min, h)")
 	for _, p := range story.Parameters() {
 		fmt.Fprintf(out.Stdout, "  %-17s %-8s %-12s %s\n", p.Name, p.Default, p.Unit, p.About)
 	}
+
 	return nil
 }
 
@@ -54,6 +58,7 @@ func (c *storyRunCommand) Run(out cli.Output) error {
 	if c.Brief && c.Format == "json" {
 		return cli.Misusef("--brief requires --format text")
 	}
+
 	results, left, err := c.play()
 	var wrong *story.MisuseError
 	switch {
@@ -62,9 +67,11 @@ func (c *storyRunCommand) Run(out cli.Output) error {
 	case err != nil:
 		return err
 	}
+
 	for _, b := range left {
 		fmt.Fprintln(out.Stderr, "retryproof: skipped:", b.Why)
 	}
+
 	return c.print(out, results)
 }
 
@@ -80,22 +87,29 @@ func (c *storyRunCommand) print(out cli.Output, results []story.Result) error {
 		case !c.Brief:
 			r.Text(out.Stdout)
 		}
+
 		for _, check := range r.Checks {
 			if !check.OK {
-				failed = append(failed, fmt.Sprintf("%s: %s is %s, expected %s", r.ID, check.What, check.Got, check.Want))
+				failed = append(failed,
+					fmt.Sprintf("%s: %s is %s, expected %s", r.ID, check.What, check.Got, check.Want))
 			}
 		}
 	}
+
 	if (c.Branch == "all" || c.Brief) && c.Format == "text" {
 		story.Summary(out.Stdout, results)
-		fmt.Fprintln(out.Stdout, "✓ means the branch behaved as predicted, including predicted violations. It does not mean the design is safe.")
+		fmt.Fprintln(out.Stdout,
+			"✓ means the branch behaved as predicted, including predicted violations. It does not mean the design is safe.")
 		if !c.Brief {
 			fmt.Fprintln(out.Stdout, "--brief prints this table only.")
 		}
 	}
+
 	if len(failed) > 0 {
-		return errors.Join(err, fmt.Errorf("story: %d expectations failed: %s", len(failed), strings.Join(failed, "; ")))
+		return errors.Join(err,
+			fmt.Errorf("story: %d expectations failed: %s", len(failed), strings.Join(failed, "; ")))
 	}
+
 	return err
 }
 
@@ -118,8 +132,10 @@ func (c *storyRunCommand) suggest(wrong *story.MisuseError) error {
 			nearest, least = b.ID, d-1 // the first match wins ties
 		}
 	}
+
 	if nearest == "" {
 		return wrong
 	}
+
 	return fmt.Errorf("%w; did you mean %s?", wrong, nearest)
 }

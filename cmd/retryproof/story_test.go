@@ -24,7 +24,8 @@ func TestStory_AllBranchesPass(t *testing.T) {
 func TestStory_BriefPrintsOnlyTable(t *testing.T) {
 	t.Parallel()
 	code, stdout, stderr := runHere(t, "story", "run", "all", "--brief")
-	if code != exitOK || stderr != "" || !strings.HasPrefix(stdout, "branch ") || strings.Count(stdout, "\n") > 60 || !strings.Contains(stdout, "as predicted") {
+	if code != exitOK || stderr != "" || !strings.HasPrefix(stdout, "branch ") ||
+		strings.Count(stdout, "\n") > 60 || !strings.Contains(stdout, "as predicted") {
 		t.Errorf("got %d, %q, %q, want the table only", code, stdout, stderr)
 	}
 	_, stdout, _ = runHere(t, "story", "run", "all")
@@ -39,6 +40,7 @@ func TestStory_JSONHasOneObjectPerBranch(t *testing.T) {
 	if code != exitOK {
 		t.Fatalf("got %d, want 0", code)
 	}
+
 	totals := map[string]int64{}
 	for line := range strings.Lines(stdout) {
 		var r struct {
@@ -46,14 +48,17 @@ func TestStory_JSONHasOneObjectPerBranch(t *testing.T) {
 			OK           bool
 			ChargedTotal int64 `json:"charged_total"`
 		}
+
 		if err := json.Unmarshal([]byte(line), &r); err != nil {
 			t.Fatal(err)
 		}
 		if !r.OK {
 			t.Errorf("%s is not ok", r.ID)
 		}
+
 		totals[r.ID] = r.ChargedTotal
 	}
+
 	if totals["main"] != 4200 || totals["naive"] != 8400 {
 		t.Errorf("got %v, want 4200 in main and 8400 in naive", totals)
 	}
@@ -67,9 +72,11 @@ func TestStory_ListsBranchesAndParameters(t *testing.T) {
 			t.Errorf("got %d without %q", code, want)
 		}
 	}
+
 	code, stdout, _ = runHere(t, "story", "list", "--format", "json")
 	var list struct{ Branches, Parameters []map[string]any }
-	if err := json.Unmarshal([]byte(stdout), &list); err != nil || code != exitOK || len(list.Branches) == 0 || len(list.Parameters) == 0 {
+	if err := json.Unmarshal([]byte(stdout), &list); err != nil || code != exitOK ||
+		len(list.Branches) == 0 || len(list.Parameters) == 0 {
 		t.Errorf("got %d, %v and %d branches", code, err, len(list.Branches))
 	}
 }
@@ -90,7 +97,8 @@ func TestStory_UsageErrorListsValidValues(t *testing.T) {
 		{[]string{"story", "run"}, "ID"},
 	} {
 		code, stdout, stderr := runHere(t, c.args...)
-		if code != exitMisuse || stdout != "" || strings.Count(stderr, "\n") != 1 || !strings.Contains(strings.ReplaceAll(stderr, "cannot", "not"), c.hint) {
+		if code != exitMisuse || stdout != "" || strings.Count(stderr, "\n") != 1 ||
+			!strings.Contains(strings.ReplaceAll(stderr, "cannot", "not"), c.hint) {
 			t.Errorf("%v: got %d, %q, want 2 and one line with %q", c.args, code, stderr, c.hint)
 		}
 	}
@@ -103,9 +111,14 @@ func TestStory_FailedExpectationIsNotUsageError(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		r.Checks[0].OK, r.Checks[0].Want = false, "something else"
 		var out bytes.Buffer
-		err = (&storyRunCommand{Branch: "main", FormatFlag: cli.FormatFlag{Format: format}}).print(cli.Output{Stdout: &out, Stderr: &out}, []story.Result{r})
+		err = (&storyRunCommand{
+			Branch:     "main",
+			FormatFlag: cli.FormatFlag{Format: format},
+		}).print(cli.Output{Stdout: &out, Stderr: &out}, []story.Result{r})
+
 		var wrong cli.MisuseError
 		if err == nil || errors.As(err, &wrong) || !strings.Contains(err.Error(), "expected something else") {
 			t.Errorf("%s: got %v, want a failure that names the expectation", format, err)
@@ -134,10 +147,12 @@ func TestStory_ServedInDemo(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		resp, err := http.DefaultClient.Do(r)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		body, err := io.ReadAll(resp.Body)
 		if _ = resp.Body.Close(); err != nil {
 			t.Fatal(err)
@@ -148,6 +163,7 @@ func TestStory_ServedInDemo(t *testing.T) {
 		if path != "/story/branches" {
 			continue
 		}
+
 		var list struct {
 			Branches []struct {
 				ID       string
@@ -155,14 +171,17 @@ func TestStory_ServedInDemo(t *testing.T) {
 			}
 			Parameters []struct{ Name, Default string }
 		}
+
 		if err := json.Unmarshal(body, &list); err != nil || len(list.Parameters) < 20 {
 			t.Errorf("%s: got %v and %d parameters", path, err, len(list.Parameters))
 		}
+
 		for _, b := range list.Branches {
 			if b.ID == "W" && b.Defaults["webhook_at"] != "10.5" || b.ID == "main" && len(b.Defaults) > 0 {
 				t.Errorf("defaults of %s: got %v", b.ID, b.Defaults)
 			}
 		}
 	}
+
 	s.stop()
 }

@@ -27,10 +27,12 @@ func versionText(info *debug.BuildInfo, ok bool) string {
 	if info.Main.Version != "" {
 		text = "retryproof " + info.Main.Version
 	}
+
 	setting := map[string]string{}
 	for _, s := range info.Settings {
 		setting[s.Key] = s.Value
 	}
+
 	if revision := setting["vcs.revision"]; revision != "" {
 		text += ", revision " + revision
 		if setting["vcs.time"] != "" {
@@ -40,5 +42,6 @@ func versionText(info *debug.BuildInfo, ok bool) string {
 			text += ", with changes"
 		}
 	}
+
 	return text + ", " + platform
 }

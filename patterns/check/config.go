@@ -165,6 +165,7 @@ func (c Config) withDefaults() Config {
 		p.KeyWindow = cmp.Or(p.KeyWindow, 24*time.Hour)
 		p.WindowMargin = cmp.Or(p.WindowMargin, time.Hour)
 	}
+
 	if r := clone(&c.Resolver); r != nil {
 		r.Lease = cmp.Or(r.Lease, 15*time.Second)
 		r.Rate = cmp.Or(r.Rate, 5)
@@ -173,6 +174,7 @@ func (c Config) withDefaults() Config {
 		r.Lease = cmp.Or(r.Lease, 15*time.Second)
 		r.SendTimeout = cmp.Or(r.SendTimeout, min(5*time.Second, r.Lease/3))
 	}
+
 	if q := clone(&c.Queue); q != nil {
 		q.Visibility = cmp.Or(q.Visibility, 30*time.Second)
 	}
@@ -182,6 +184,7 @@ func (c Config) withDefaults() Config {
 	if k := clone(&c.Cache); k != nil {
 		k.Holds = cmp.Or(k.Holds, "dedup")
 	}
+
 	return c
 }
 

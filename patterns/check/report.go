@@ -121,10 +121,12 @@ func (c Config) Report() Report {
 			b.report.NotDescribed = append(b.report.NotDescribed, hop.Tag.Get("json"))
 		}
 	}
+
 	if len(b.report.Findings) > 0 {
 		b.report.NotDescribed = []string{}
 		return b.report
 	}
+
 	b.c = c.withDefaults()
 	b.retention()
 	b.arrival()
@@ -142,7 +144,9 @@ type builder struct {
 }
 
 func (b *builder) find(s Severity, code, formula, numbers, impact string) {
-	b.report.Findings = append(b.report.Findings, Finding{s, Result{code, formula, numbers}, impact, Page(code)})
+	b.report.Findings = append(b.report.Findings, Finding{
+		s, Result{code, formula, numbers}, impact, Page(code),
+	})
 }
 
 // invalid reports the out-of-range values in one section.
@@ -151,7 +155,8 @@ func (b *builder) invalid(hop string, section reflect.Value) {
 	for f, v := range section.Fields() {
 		field, enum := hop+"."+f.Tag.Get("json"), f.Tag.Get("enum")
 		switch {
-		case v.Kind() == reflect.String && v.String() != "" && !slices.Contains(strings.Split(enum, ","), v.String()):
+		case v.Kind() == reflect.String && v.String() != "" &&
+			!slices.Contains(strings.Split(enum, ","), v.String()):
 			b.find(Error, CodeInvalid, field+" is one of "+enum, strconv.Quote(v.String()), impact)
 		case v.Type() == reflect.TypeFor[time.Duration]() && v.Int() < 0:
 			b.find(Error, CodeInvalid, field+" > 0", time.Duration(v.Int()).String(), impact)
@@ -244,13 +249,18 @@ func (b *builder) evaluate(f formula) {
 			missing = append(missing, t.field)
 		}
 	}
+
 	switch {
 	case len(missing) > 0:
-		b.find(Warn, CodeNotStated, expression, strings.Join(missing, " and ")+" not stated", f.code+" was not checked")
+		b.find(Warn, CodeNotStated, expression, strings.Join(missing, " and ")+" not stated",
+			f.code+" was not checked")
 	case f.holds():
-		b.report.Passed = append(b.report.Passed, Result{f.code, expression, f.left.numbers() + " " + f.op + " " + f.right.numbers()})
+		b.report.Passed = append(b.report.Passed, Result{
+			f.code, expression, f.left.numbers() + " " + f.op + " " + f.right.numbers(),
+		})
 	default:
-		b.find(f.severity, f.code, expression, f.left.numbers()+" "+failing[f.op]+" "+f.right.numbers(), f.impact)
+		b.find(f.severity, f.code, expression,
+			f.left.numbers()+" "+failing[f.op]+" "+f.right.numbers(), f.impact)
 	}
 }
 

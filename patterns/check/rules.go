@@ -13,26 +13,45 @@ func (b *builder) retention() {
 	begins := side{{"client.retry_horizon", b.c.Client.RetryHorizon}, {"server.deadline", s.Deadline}}
 	switch {
 	case s.Guard == "none" && b.c.PSP == nil:
-		b.find(Error, CodeRetryHorizon, "server.guard_memory ≥ client.retry_horizon", "server.guard is none and there is no psp", "every retry is executed again")
+		b.find(Error, CodeRetryHorizon, "server.guard_memory ≥ client.retry_horizon",
+			"server.guard is none and there is no psp", "every retry is executed again")
 		return
+
 	case s.Guard == "none":
 		begins = append(begins, b.call())
 		if window := b.c.PSP.KeyWindow; guard.value == 0 || guard.value > window {
 			guard = term{"psp.key_window (the only guard)", window}
 		}
+
 	case guard.value > 0:
 	case s.Guard == "window":
 		guard = term{"server.answer_ttl (the only guard)", s.ResponseTTL}
+
 	default:
 		guard = term{"server.guard_memory (durable)", deadline.Forever}
 	}
+
 	horizon := begins[0]
 	expires := func() bool { return deadline.CheckRetention(guard.value, horizon.value) != nil }
-	b.evaluate(formula{code: CodeRetryHorizon, severity: Error, left: side{guard}, op: "≥", right: side{horizon},
-		impact: "a late retry is executed as a new request; keep a durable row that is unique on caller and key", fails: expires})
+	b.evaluate(formula{
+		code:     CodeRetryHorizon,
+		severity: Error,
+		left:     side{guard},
+		op:       "≥",
+		right:    side{horizon},
+		impact:   "a late retry is executed as a new request; keep a durable row that is unique on caller and key",
+		fails:    expires,
+	})
+
 	if guard.value != deadline.Forever && horizon.value > 0 && !expires() {
-		b.evaluate(formula{code: CodeGuardMemory, severity: Error, left: side{guard}, op: "≥", right: begins,
-			impact: "the last retry can arrive in time but start after its key has expired, and is executed again"})
+		b.evaluate(formula{
+			code:     CodeGuardMemory,
+			severity: Error,
+			left:     side{guard},
+			op:       "≥",
+			right:    begins,
+			impact:   "the last retry can arrive in time but start after its key has expired, and is executed again",
+		})
 	}
 }
 
@@ -61,9 +80,11 @@ func (b *builder) beforeStamp() side {
 		}
 		return side{all}
 	}
+
 	if queue.value > all.value && (all.value > 0 || s.Stamp == "accept") {
 		return side{queue} // the total wait includes this one
 	}
+
 	return side{all}
 }
 
@@ -74,36 +95,80 @@ func (b *builder) arrival() {
 	if s.Stamp == "pickup" && s.ShedAfter > 0 && s.WaitBeforeQueue == 0 {
 		impact += "; server.shed_after counts only once server.wait_before_queue is stated, because it does not limit that wait"
 	}
+
 	left := append(side{{"server.deadline", s.Deadline}}, wait...)
 	var offset time.Duration
 	if s.Stamp == "balancer" { // the timestamp comes from another machine's clock
 		left, offset = append(left, b.offset()), b.offset().value
 	}
-	b.evaluate(formula{code: CodeClientTimeout, severity: Error, left: left, op: "<", right: side{{"client.timeout", timeout}}, impact: impact,
-		fails: func() bool { return deadline.CheckTimeouts(s.Deadline, wait.sum(), offset, timeout) != nil }})
+
+	b.evaluate(formula{
+		code:     CodeClientTimeout,
+		severity: Error,
+		left:     left,
+		op:       "<",
+		right:    side{{"client.timeout", timeout}},
+		impact:   impact,
+		fails:    func() bool { return deadline.CheckTimeouts(s.Deadline, wait.sum(), offset, timeout) != nil },
+	})
+
 	if s.ShedAfter > 0 && s.Stamp != "pickup" { // with pickup, the deadline starts after the queue
-		b.evaluate(formula{code: CodeShedding, severity: Warn, left: side{{"server.shed_after", s.ShedAfter}}, op: "<", right: side{{"server.deadline", s.Deadline}},
-			impact: "load shedding has no effect, because the deadline rejects those requests first"})
+		b.evaluate(formula{
+			code:     CodeShedding,
+			severity: Warn,
+			left:     side{{"server.shed_after", s.ShedAfter}},
+			op:       "<",
+			right:    side{{"server.deadline", s.Deadline}},
+			impact:   "load shedding has no effect, because the deadline rejects those requests first",
+		})
 	}
 }
 
 func (b *builder) server() {
 	s := b.c.Server
 	lease, margin := term{"server.lease", s.Lease}, term{"server.margin", s.Margin}
-	b.evaluate(formula{code: CodeLease, severity: Error, left: side{lease}, op: "≥", right: side{{"server.deadline", s.Deadline}},
-		impact: "another process can take over while the first owner may still start a side effect"})
+	b.evaluate(formula{
+		code:     CodeLease,
+		severity: Error,
+		left:     side{lease},
+		op:       "≥",
+		right:    side{{"server.deadline", s.Deadline}},
+		impact:   "another process can take over while the first owner may still start a side effect",
+	})
+
 	b.requireFinite(CodeLease, lease, margin)
-	b.evaluate(formula{code: CodeClockMargin, severity: Error, left: side{margin}, op: "≥", right: side{b.offset()},
-		impact: "a server with a fast clock can take over a lease that has not expired"})
-	b.evaluate(formula{code: CodeResponseTTL, severity: Error, left: side{{"server.answer_ttl", s.ResponseTTL}}, op: "≥", right: side{lease, margin},
-		impact: "a stored response can expire while its request can still be taken over"})
+	b.evaluate(formula{
+		code:     CodeClockMargin,
+		severity: Error,
+		left:     side{margin},
+		op:       "≥",
+		right:    side{b.offset()},
+		impact:   "a server with a fast clock can take over a lease that has not expired",
+	})
+
+	b.evaluate(formula{
+		code:     CodeResponseTTL,
+		severity: Error,
+		left:     side{{"server.answer_ttl", s.ResponseTTL}},
+		op:       "≥",
+		right:    side{lease, margin},
+		impact:   "a stored response can expire while its request can still be taken over",
+	})
+
 	if s.BalancerTimeout > 0 {
 		right := side{{"server.deadline", s.Deadline}}
 		if wait := b.beforeStamp(); s.Stamp != "balancer" && !wait.unstated() { // the balancer's timeout starts earlier
 			right = append(right, wait...)
 		}
-		b.evaluate(formula{code: CodeBalancerTimeout, severity: Warn, left: side{{"server.balancer_timeout", s.BalancerTimeout}}, op: ">", right: right,
-			impact: "the load balancer returns 504 for requests that are still running"})
+
+		b.evaluate(formula{
+			code:     CodeBalancerTimeout,
+			severity: Warn,
+			left:     side{{"server.balancer_timeout", s.BalancerTimeout}},
+			op:       ">",
+			right:    right,
+			impact:   "the load balancer returns 504 for requests that are still running",
+		})
 	}
 }
 
@@ -111,7 +176,8 @@ func (b *builder) server() {
 func (b *builder) requireFinite(code string, leases ...term) {
 	for _, l := range leases {
 		if l.value == deadline.Forever {
-			b.find(Error, code, l.field+" < forever", "forever", "work held by a crashed owner is never taken over")
+			b.find(Error, code, l.field+" < forever", "forever",
+				"work held by a crashed owner is never taken over")
 		}
 	}
 }
@@ -130,39 +196,84 @@ func (b *builder) psp() {
 	if p == nil {
 		return
 	}
+
 	timeout, window := term{"psp.timeout", p.Timeout}, term{"psp.key_window", p.KeyWindow}
 	windowMargin, margin := term{"psp.window_margin", p.WindowMargin}, term{"server.margin", s.Margin}
 	cutOff := func(code string, lease term) {
-		b.report.Passed = append(b.report.Passed, Result{code, "psp.cut_off = lease", "calls are cancelled after " + lease.field + ", " + deadline.FormatDuration(lease.value)})
+		b.report.Passed = append(b.report.Passed, Result{
+			code, "psp.cut_off = lease",
+			"calls are cancelled after " + lease.field + ", " + deadline.FormatDuration(lease.value),
+		})
 	}
 	if lease := (term{"server.lease", s.Lease}); p.CutOff == "lease" {
 		cutOff(CodePSPTimeout, lease)
 	} else {
-		b.evaluate(formula{code: CodePSPTimeout, severity: Error, left: side{lease}, op: "≥", right: side{{"server.deadline", s.Deadline}, timeout},
-			impact: "a call that starts just before the deadline outlasts the lease, so a second owner calls too; cancel calls when the lease ends (psp.cut_off), or extend the lease"})
+		b.evaluate(formula{
+			code:     CodePSPTimeout,
+			severity: Error,
+			left:     side{lease},
+			op:       "≥",
+			right:    side{{"server.deadline", s.Deadline}, timeout},
+			impact:   "a call that starts just before the deadline outlasts the lease, so a second owner calls too; cancel calls when the lease ends (psp.cut_off), or extend the lease",
+		})
 	}
-	b.evaluate(formula{code: CodePSPWindow, severity: Error, left: side{window}, op: ">", right: side{windowMargin, {"server.lease", s.Lease}, margin},
-		impact: "a call can be retried after the provider has expired its key, and is executed twice"})
-	b.evaluate(formula{code: CodePSPWindowMargin, severity: Error, left: side{windowMargin}, op: "≥", right: side{b.call(), margin},
-		impact: "a takeover's retry can be sent within the provider's key window but arrive after it, and is executed twice"})
+
+	b.evaluate(formula{
+		code:     CodePSPWindow,
+		severity: Error,
+		left:     side{window},
+		op:       ">",
+		right:    side{windowMargin, {"server.lease", s.Lease}, margin},
+		impact:   "a call can be retried after the provider has expired its key, and is executed twice",
+	})
+
+	b.evaluate(formula{
+		code:     CodePSPWindowMargin,
+		severity: Error,
+		left:     side{windowMargin},
+		op:       "≥",
+		right:    side{b.call(), margin},
+		impact:   "a takeover's retry can be sent within the provider's key window but arrive after it, and is executed twice",
+	})
+
 	if r == nil {
 		return
 	}
+
 	resolverLease := term{"resolver.lease", r.Lease}
-	b.evaluate(formula{code: CodePSPWindowMargin, severity: Error, left: side{windowMargin}, op: "≥", right: side{resolverLease, margin},
-		impact: "a recovery retry can be sent within the provider's key window but arrive after it, and is executed twice"})
+	b.evaluate(formula{
+		code:     CodePSPWindowMargin,
+		severity: Error,
+		left:     side{windowMargin},
+		op:       "≥",
+		right:    side{resolverLease, margin},
+		impact:   "a recovery retry can be sent within the provider's key window but arrive after it, and is executed twice",
+	})
+
 	if p.CutOff == "lease" {
 		cutOff(CodeResolverLease, resolverLease)
 	} else {
-		b.evaluate(formula{code: CodeResolverLease, severity: Error, left: side{resolverLease}, op: ">", right: side{timeout},
-			impact: "a second resolver can query the same operation while the first is still waiting"})
+		b.evaluate(formula{
+			code:     CodeResolverLease,
+			severity: Error,
+			left:     side{resolverLease},
+			op:       ">",
+			right:    side{timeout},
+			impact:   "a second resolver can query the same operation while the first is still waiting",
+		})
 	}
+
 	if p.Rate > 0 {
 		expression, half := "resolver.rate ≤ psp.rate / 2", p.Rate/2
 		if r.Rate > half {
-			b.find(Warn, CodeResolverRate, expression, decimal(r.Rate)+" > "+decimal(p.Rate)+" / 2 = "+decimal(half), "after an outage, recovery uses up the rate limit needed for new payments")
+			b.find(Warn, CodeResolverRate, expression,
+				decimal(r.Rate)+" > "+decimal(p.Rate)+" / 2 = "+decimal(half),
+				"after an outage, recovery uses up the rate limit needed for new payments")
 		} else {
-			b.report.Passed = append(b.report.Passed, Result{CodeResolverRate, expression, decimal(r.Rate) + " ≤ " + decimal(p.Rate) + " / 2 = " + decimal(half)})
+			b.report.Passed = append(b.report.Passed, Result{
+				CodeResolverRate, expression,
+				decimal(r.Rate) + " ≤ " + decimal(p.Rate) + " / 2 = " + decimal(half),
+			})
 		}
 	}
 }
@@ -174,21 +285,36 @@ func (b *builder) queue() {
 		duplicates = Warn
 	}
 	if relay != nil {
-		b.evaluate(formula{code: CodeRelayLease, severity: Error, left: side{{"relay.lease", relay.Lease}}, op: ">", right: side{{"relay.send_timeout", relay.SendTimeout}},
-			impact: "the lease can expire during a send, so two relays publish one batch out of order"})
+		b.evaluate(formula{
+			code:     CodeRelayLease,
+			severity: Error,
+			left:     side{{"relay.lease", relay.Lease}},
+			op:       ">",
+			right:    side{{"relay.send_timeout", relay.SendTimeout}},
+			impact:   "the lease can expire during a send, so two relays publish one batch out of order",
+		})
 		b.requireFinite(CodeRelayLease, term{"relay.lease", relay.Lease})
 	}
+
 	if q == nil {
 		return
 	}
+
 	window, retention := term{"queue.dedup_window", q.DedupWindow}, side{{"queue.retention", q.Retention}}
 	if q.RedriveWithin > 0 {
 		retention = append(retention, term{"queue.redrive_within", q.RedriveWithin})
 	}
 	if relay != nil && q.DedupWindow > 0 { // duplicates a window, only the inbox rule below applies
-		b.evaluate(formula{code: CodeRelayWindow, severity: duplicates, left: side{window}, op: ">", right: side{{"relay.lease", relay.Lease}, {"relay.send_timeout", relay.SendTimeout}},
-			impact: "an event resent after a relay crash is not deduplicated by the queue"})
+		b.evaluate(formula{
+			code:     CodeRelayWindow,
+			severity: duplicates,
+			left:     side{window},
+			op:       ">",
+			right:    side{{"relay.lease", relay.Lease}, {"relay.send_timeout", relay.SendTimeout}},
+			impact:   "an event resent after a relay crash is not deduplicated by the queue",
+		})
 	}
+
 	if inbox == nil {
 		has := "no queue.dedup_window"
 		if q.DedupWindow > 0 {
@@ -197,16 +323,36 @@ func (b *builder) queue() {
 		b.find(Error, CodeWindowOnly, "an inbox is described", has+" and no inbox",
 			"a deduplication window drops duplicate sends but not redeliveries, so a worker that crashes before acknowledging applies the message twice; record message IDs in an inbox, in the handler's transaction")
 	} else {
-		b.evaluate(formula{code: CodeInboxRetention, severity: Error, left: side{{"inbox.retention", inbox.Retention}}, op: "≥", right: retention,
-			impact: "a message delivered after its inbox entry has expired is applied again"})
+		b.evaluate(formula{
+			code:     CodeInboxRetention,
+			severity: Error,
+			left:     side{{"inbox.retention", inbox.Retention}},
+			op:       "≥",
+			right:    retention,
+			impact:   "a message delivered after its inbox entry has expired is applied again",
+		})
 	}
+
 	if q.Retention > 0 { // a missing value was reported above
-		b.evaluate(formula{code: CodeRedelivery, severity: Error, left: side{{"queue.visibility", q.Visibility}}, op: "<", right: retention[:1],
-			impact: "if a worker crashes, its message expires before redelivery and is lost"})
+		b.evaluate(formula{
+			code:     CodeRedelivery,
+			severity: Error,
+			left:     side{{"queue.visibility", q.Visibility}},
+			op:       "<",
+			right:    retention[:1],
+			impact:   "if a worker crashes, its message expires before redelivery and is lost",
+		})
 	}
+
 	if w := b.c.Worker; w != nil {
-		b.evaluate(formula{code: CodeVisibility, severity: duplicates, left: side{{"queue.visibility", q.Visibility}}, op: ">", right: side{{"worker.time", w.Time}},
-			impact: "a message is redelivered while it is still being processed"})
+		b.evaluate(formula{
+			code:     CodeVisibility,
+			severity: duplicates,
+			left:     side{{"queue.visibility", q.Visibility}},
+			op:       ">",
+			right:    side{{"worker.time", w.Time}},
+			impact:   "a message is redelivered while it is still being processed",
+		})
 	}
 }
 
@@ -215,15 +361,23 @@ func (b *builder) cache() {
 	if k == nil {
 		return
 	}
+
 	const expression = "dedup_cache.maxmemory_policy = noeviction"
 	switch {
 	case k.MaxMemoryPolicy == "":
-		b.find(Warn, CodeNotStated, expression, "dedup_cache.maxmemory_policy not stated", CodeCacheEviction+" was not checked; get the value with CONFIG GET maxmemory-policy")
+		b.find(Warn, CodeNotStated, expression, "dedup_cache.maxmemory_policy not stated",
+			CodeCacheEviction+" was not checked; get the value with CONFIG GET maxmemory-policy")
+
 	case k.MaxMemoryPolicy == "noeviction":
 		b.report.Passed = append(b.report.Passed, Result{CodeCacheEviction, expression, k.MaxMemoryPolicy})
 	case k.Holds == "responses":
-		b.report.Passed = append(b.report.Passed, Result{CodeCacheEviction, "dedup_cache.holds = responses, which can be rebuilt", k.MaxMemoryPolicy})
+		b.report.Passed = append(b.report.Passed, Result{
+			CodeCacheEviction, "dedup_cache.holds = responses, which can be rebuilt",
+			k.MaxMemoryPolicy,
+		})
+
 	default:
-		b.find(Error, CodeCacheEviction, expression, k.MaxMemoryPolicy, "under memory pressure the server evicts deduplication records, and duplicates are executed")
+		b.find(Error, CodeCacheEviction, expression, k.MaxMemoryPolicy,
+			"under memory pressure the server evicts deduplication records, and duplicates are executed")
 	}
 }

@@ -48,14 +48,22 @@ type buyerPool struct {
 }
 
 func newBuyerPool(o options) (*buyerPool, error) {
-	near := &failover{RoundTripper: &http.Transport{MaxIdleConnsPerHost: o.buyers, ResponseHeaderTimeout: 10 * time.Second}, servers: o.servers}
+	near := &failover{
+		RoundTripper: &http.Transport{MaxIdleConnsPerHost: o.buyers, ResponseHeaderTimeout: 10 * time.Second},
+		servers:      o.servers,
+	}
+
 	transport, err := retryclient.NewTransport(retryclient.Config{
-		Base:     near,
-		MaxTries: 1_000_000, Backoff: 50 * time.Millisecond, MaxBackoff: time.Second, TryTimeout: 10 * time.Second,
+		Base:       near,
+		MaxTries:   1_000_000,
+		Backoff:    50 * time.Millisecond,
+		MaxBackoff: time.Second,
+		TryTimeout: 10 * time.Second,
 	})
 	if err != nil {
 		return nil, err
 	}
+
 	return &buyerPool{options: o, client: &http.Client{Transport: transport}, failover: near}, nil
 }
 
@@ -71,14 +79,22 @@ func (c *buyerPool) start(ctx context.Context) {
 		c.paying.Go(func() error {
 			orders := rand.New(rand.NewPCG(c.seed, uint64(i)+2))
 			for n := 0; !c.stopping.Load() && ctx.Err() == nil; n++ {
-				o := order{id: fmt.Sprintf("%d-%d-%d", c.seed, i, n), caller: i%2 + 1, merchant: merchants[orders.IntN(len(merchants))], amount: orders.Int64N(9000) + 100}
+				o := order{
+					id:       fmt.Sprintf("%d-%d-%d", c.seed, i, n),
+					caller:   i%2 + 1,
+					merchant: merchants[orders.IntN(len(merchants))],
+					amount:   orders.Int64N(9000) + 100,
+				}
+
 				b, err := c.pay(ctx, o)
 				if err != nil {
 					return err
 				}
+
 				c.record(b)
 				_ = pause(ctx, time.Duration(orders.Int64N(2*int64(c.think)+1)))
 			}
+
 			return ctx.Err()
 		})
 	}
@@ -105,14 +121,23 @@ func (c *buyerPool) record(b bought) {
 
 // pay pays for one order, retrying until the response is final.
 func (c *buyerPool) pay(ctx context.Context, o order) (bought, error) {
-	body, err := json.Marshal(map[string]any{"order_id": o.id, "amount": o.amount, "currency": "USD", "payment_method": "pm_1", "merchant_id": o.merchant})
+	body, err := json.Marshal(map[string]any{
+		"order_id":       o.id,
+		"amount":         o.amount,
+		"currency":       "USD",
+		"payment_method": "pm_1",
+		"merchant_id":    o.merchant,
+	})
 	if err != nil {
 		return bought{}, err
 	}
-	r, err := http.NewRequestWithContext(retryclient.WithIntent(ctx, "pay "+o.id), http.MethodPost, "http://"+c.servers[0]+"/payments", bytes.NewReader(body))
+
+	r, err := http.NewRequestWithContext(retryclient.WithIntent(ctx, "pay "+o.id),
+		http.MethodPost, "http://"+c.servers[0]+"/payments", bytes.NewReader(body))
 	if err != nil {
 		return bought{}, err
 	}
+
 	r.Header.Set("Authorization", fmt.Sprintf("Bearer demo-u%d", o.caller))
 	r.Header.Set("Content-Type", "application/json")
 	resp, err := c.client.Do(r)
@@ -120,16 +145,21 @@ func (c *buyerPool) pay(ctx context.Context, o order) (bought, error) {
 		return bought{}, fmt.Errorf("order %s: %w", o.id, err)
 	}
 	defer func() { _ = resp.Body.Close() }()
+
 	text, err := io.ReadAll(resp.Body)
 	if err != nil {
 		return bought{}, fmt.Errorf("order %s: %w", o.id, err)
 	}
+
 	var payment struct {
 		ID, State string
 		Amount    int64
 	}
-	if err := json.Unmarshal(text, &payment); err != nil || resp.StatusCode != http.StatusCreated || payment.State != "SUCCEEDED" || payment.Amount != o.amount {
+
+	if err := json.Unmarshal(text, &payment); err != nil || resp.StatusCode != http.StatusCreated ||
+		payment.State != "SUCCEEDED" || payment.Amount != o.amount {
 		return bought{}, fmt.Errorf("order %s of %d: %s: %s", o.id, o.amount, resp.Status, text)
 	}
+
 	return bought{o, payment.ID}, nil
 }

@@ -44,12 +44,16 @@ func main() {
 	flag.StringVar(&o.binary, "binary", "", "the retryproof binary (required)")
 	flag.StringVar(&o.store, "store", "", "URL of an empty database for serve (default: SQLite in --data)")
 	flag.StringVar(&o.queue, "queue", "", "queue URL for serve (default: embedded)")
-	flag.StringVar(&o.crash, "crash", "", "command that kills and restarts a dependency, such as the broker; used for every second kill")
+	flag.StringVar(&o.crash, "crash", "",
+		"command that kills and restarts a dependency, such as the broker; used for every second kill")
+
 	flag.Func("servers", "comma-separated addresses of running servers that --crash kills; buyers fail over in this order", func(list string) error {
 		o.servers = strings.Split(list, ",")
 		return nil
 	})
-	flag.StringVar(&o.emulators, "outside", "", "address of the server that hosts the provider emulators for --servers")
+
+	flag.StringVar(&o.emulators, "outside", "",
+		"address of the server that hosts the provider emulators for --servers")
 	flag.BoolVar(&o.lossless, "lossless", false, "fail when --crash loses a payment that was acknowledged")
 	flag.StringVar(&o.data, "data", "", "data directory for serve (default: a temporary directory)")
 	flag.StringVar(&o.listen, "listen", "127.0.0.1:18080", "address to serve on")
@@ -64,8 +68,11 @@ func main() {
 	o.extra = flag.Args()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
 	defer stop()
-	if o.binary == "" || (len(o.servers) > 0) != (o.emulators != "") || o.emulators != "" && o.crash == "" || o.kills < 0 || o.buyers < 1 || o.maxLife < o.minLife {
-		fmt.Fprintln(os.Stderr, "kill9: --binary is required; --servers requires --outside and --crash; limits: --kills ≥ 0, --buyers ≥ 1, --min-life ≤ --max-life")
+
+	if o.binary == "" || (len(o.servers) > 0) != (o.emulators != "") ||
+		o.emulators != "" && o.crash == "" || o.kills < 0 || o.buyers < 1 || o.maxLife < o.minLife {
+		fmt.Fprintln(os.Stderr,
+			"kill9: --binary is required; --servers requires --outside and --crash; limits: --kills ≥ 0, --buyers ≥ 1, --min-life ≤ --max-life")
 		os.Exit(2)
 	}
 	if err := run(ctx, o); err != nil {
@@ -83,7 +90,9 @@ func run(ctx context.Context, o options) error {
 		defer func() { _ = os.RemoveAll(dir) }()
 		o.data = dir
 	}
-	fmt.Printf("kill9: seed %d, %d kills, %d buyers, store %q, queue %q\n", o.seed, o.kills, o.buyers, o.store, o.queue)
+
+	fmt.Printf("kill9: seed %d, %d kills, %d buyers, store %q, queue %q\n",
+		o.seed, o.kills, o.buyers, o.store, o.queue)
 	server := &server{options: o}
 	regions := o.emulators != ""
 	if !regions {
@@ -93,11 +102,13 @@ func run(ctx context.Context, o options) error {
 		}
 		defer server.kill()
 	}
+
 	began := time.Now()
 	buyerPool, err := newBuyerPool(o)
 	if err != nil {
 		return err
 	}
+
 	buyerPool.start(ctx)
 	moments := rand.New(rand.NewPCG(o.seed, 1))
 	for i := range o.kills {
@@ -105,18 +116,22 @@ func run(ctx context.Context, o options) error {
 		if err := pause(ctx, life); err != nil {
 			return err
 		}
-		fmt.Printf("kill9: kill %d after %v; %d payments acknowledged so far\n", i+1, life.Round(time.Millisecond), buyerPool.acknowledged())
+
+		fmt.Printf("kill9: kill %d after %v; %d payments acknowledged so far\n",
+			i+1, life.Round(time.Millisecond), buyerPool.acknowledged())
 		if regions || o.crash != "" && i%2 == 1 {
 			if err := buyerPool.failover.crash(ctx, o); err != nil {
 				return err
 			}
 			continue
 		}
+
 		server.kill()
 		if err := server.start(ctx); err != nil {
 			return err
 		}
 	}
+
 	if err := pause(ctx, o.maxLife); err != nil {
 		return err
 	}
@@ -128,6 +143,7 @@ func run(ctx context.Context, o options) error {
 			return err
 		}
 	}
+
 	return verify(ctx, o, buyerPool)
 }
 

@@ -38,6 +38,7 @@ func (n *failover) RoundTrip(r *http.Request) (*http.Response, error) {
 	resp, err := n.RoundTripper.RoundTrip(r)
 	n.mu.Lock()
 	defer n.mu.Unlock()
+
 	switch {
 	case err != nil || resp.StatusCode == http.StatusServiceUnavailable:
 		if n.at == at {
@@ -48,6 +49,7 @@ func (n *failover) RoundTrip(r *http.Request) (*http.Response, error) {
 			n.accepted = time.Since(n.lost)
 		}
 	}
+
 	return resp, err
 }
 
@@ -60,11 +62,14 @@ func (n *failover) crash(ctx context.Context, o options) error {
 	if err != nil {
 		return fmt.Errorf("%s: %w\n%s", o.crash, err, text)
 	}
+
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.accepted > 0 {
-		fmt.Printf("kill9: the other region accepted its first payment %.1f s after the crash\n", n.accepted.Seconds())
+		fmt.Printf("kill9: the other region accepted its first payment %.1f s after the crash\n",
+			n.accepted.Seconds())
 	}
+
 	return nil
 }
 
@@ -74,7 +79,8 @@ func (c *buyerPool) operate(ctx context.Context, began time.Time, command ...str
 	api := "http://" + c.failover.servers[c.failover.paid]
 	c.failover.mu.Unlock()
 	args := append([]string{"operator", "--api", api}, command...)
-	args = append(args, "--from", began.Add(-time.Minute).UTC().Format(time.RFC3339), "--to", time.Now().Add(time.Minute).UTC().Format(time.RFC3339))
+	args = append(args, "--from", began.Add(-time.Minute).UTC().Format(time.RFC3339), "--to",
+		time.Now().Add(time.Minute).UTC().Format(time.RFC3339))
 	return exec.CommandContext(ctx, c.binary, args...).Output()
 }
 
@@ -87,14 +93,17 @@ func (c *buyerPool) retryLost(ctx context.Context, began time.Time) error {
 	if err != nil && !errors.As(err, &exit) {
 		return err
 	}
+
 	var report payments.Reconciliation
 	if err := json.Unmarshal(text, &report); err != nil {
 		return fmt.Errorf("reconcile: %w: %s", err, text)
 	}
+
 	orders := map[string]bought{}
 	for _, b := range c.bought {
 		orders[b.paymentID] = b
 	}
+
 	lost := 0
 	for _, d := range report.Payments.Differences {
 		if d.Kind != reconcile.MissingLocal {
@@ -106,10 +115,12 @@ func (c *buyerPool) retryLost(ctx context.Context, began time.Time) error {
 			return fmt.Errorf("retry lost payment: got %+v, %w, want %+v", got, err, was)
 		}
 	}
+
 	fmt.Printf("kill9: %d acknowledged payments were lost, found by reconciliation and retried\n", lost)
 	if c.lossless && lost > 0 {
 		return errors.New("--lossless is set, but acknowledged payments were lost")
 	}
+
 	text, err = c.operate(ctx, began, "replay")
 	fmt.Printf("kill9: replay: %s", text)
 	return err

@@ -29,11 +29,13 @@ func (s *server) start(ctx context.Context) error {
 	if s.queue != "" {
 		args = append(args, "--queue", s.queue)
 	}
+
 	s.process = exec.Command(s.binary, append(args, s.extra...)...)
 	s.process.Stderr = os.Stderr
 	if err := s.process.Start(); err != nil {
 		return err
 	}
+
 	s.exited = make(chan error, 1)
 	go func() { s.exited <- s.process.Wait() }()
 	deadline := time.Now().Add(startTimeout)
@@ -42,6 +44,7 @@ func (s *server) start(ctx context.Context) error {
 		if getJSON(ctx, "http://"+s.listen+"/readyz", &ready) == nil && ready.Status == "ready" {
 			return nil
 		}
+
 		select {
 		case err := <-s.exited:
 			s.process = nil
@@ -51,6 +54,7 @@ func (s *server) start(ctx context.Context) error {
 		case <-time.After(20 * time.Millisecond):
 		}
 	}
+
 	return fmt.Errorf("the server was not ready within %v", startTimeout)
 }
 
@@ -71,14 +75,17 @@ func getJSON(ctx context.Context, url string, into any) error {
 	if err != nil {
 		return err
 	}
+
 	r.Header.Set("Authorization", "Bearer demo-operator")
 	resp, err := http.DefaultClient.Do(r)
 	if err != nil {
 		return err
 	}
 	defer func() { _ = resp.Body.Close() }()
+
 	if resp.StatusCode != http.StatusOK {
 		return fmt.Errorf("GET %s: %s", url, resp.Status)
 	}
+
 	return json.NewDecoder(resp.Body).Decode(into)
 }

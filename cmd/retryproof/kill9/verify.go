@@ -55,13 +55,16 @@ func verify(ctx context.Context, o options, c *buyerPool) error {
 		}
 		if problem = compare(a, out, c); problem == nil {
 			fmt.Printf("kill9: settled %v after the last payment: %d intents = %d charges = %d credits = %d notifications shown (%d alerts); sums %d = %d = daily totals; nothing pending\n",
-				time.Since(began).Round(time.Second), len(c.bought), out.charges, a.Credits, out.shown, out.alerts, out.chargeSum, a.CreditSum)
+				time.Since(began).Round(time.Second), len(c.bought), out.charges, a.Credits,
+				out.shown, out.alerts, out.chargeSum, a.CreditSum)
 			return nil
 		}
+
 		if err := pause(ctx, time.Second); err != nil {
 			return err
 		}
 	}
+
 	return fmt.Errorf("not settled after %v: %w", o.heal, problem)
 }
 
@@ -71,6 +74,7 @@ func collect(ctx context.Context, o options) (audit, providerCounts, error) {
 	if store == "" {
 		store = "sqlite:" + o.data + "/ledger.db"
 	}
+
 	text, err := exec.CommandContext(ctx, o.binary, "audit", "--store", store, "--format", "json").Output()
 	// Exit code 1 reports a mismatch, which is possible while work is in flight. The counts are
 	// still printed.
@@ -81,6 +85,7 @@ func collect(ctx context.Context, o options) (audit, providerCounts, error) {
 	if err := json.Unmarshal(text, &a); err != nil {
 		return a, providerCounts{}, fmt.Errorf("audit: %w", err)
 	}
+
 	out := providerCounts{chargeByRef: map[string]int64{}}
 	var charges struct {
 		Charges []struct {
@@ -88,9 +93,11 @@ func collect(ctx context.Context, o options) (audit, providerCounts, error) {
 			Amount    int64
 		}
 	}
+
 	if err := getJSON(ctx, "http://"+o.emulators+"/outside/psp/_emulator/charges", &charges); err != nil {
 		return a, out, err
 	}
+
 	for _, charge := range charges.Charges {
 		out.charges++
 		out.chargeSum += charge.Amount
@@ -100,10 +107,12 @@ func collect(ctx context.Context, o options) (audit, providerCounts, error) {
 			out.duplicates++
 		}
 	}
+
 	var totals struct{ Shown, Alerts int64 }
 	if err := getJSON(ctx, "http://"+o.emulators+"/outside/push/totals", &totals); err != nil {
 		return a, out, err
 	}
+
 	out.shown, out.alerts = totals.Shown, totals.Alerts
 	out.totals = map[string]sum{}
 	for _, merchant := range merchants {
@@ -114,13 +123,16 @@ func collect(ctx context.Context, o options) (audit, providerCounts, error) {
 				break
 			}
 		}
+
 		if err != nil {
 			return a, out, err
 		}
+
 		for _, day := range days.Totals {
 			out.totals[merchant] = out.totals[merchant].plus(day)
 		}
 	}
+
 	return a, out, nil
 }
 
@@ -132,14 +144,17 @@ func compare(a audit, out providerCounts, c *buyerPool) error {
 			errs = append(errs, fmt.Errorf("%s: got %d, want %d", what, got, want))
 		}
 	}
+
 	orders, all, paid := int64(len(c.bought)), int64(0), map[string]sum{}
 	for _, b := range c.bought {
 		all += b.amount
 		paid[b.merchant] = paid[b.merchant].plus(sum{1, b.amount})
 		if out.chargeByRef[b.paymentID] != 1 {
-			errs = append(errs, fmt.Errorf("payment %s was charged %d times", b.paymentID, out.chargeByRef[b.paymentID]))
+			errs = append(errs,
+				fmt.Errorf("payment %s was charged %d times", b.paymentID, out.chargeByRef[b.paymentID]))
 		}
 	}
+
 	same("charges at the provider", out.charges, orders)
 	same("payments charged twice", out.duplicates, 0)
 	same("sum charged", out.chargeSum, all)
@@ -152,6 +167,7 @@ func compare(a audit, out providerCounts, c *buyerPool) error {
 		same("payments in the daily totals of "+merchant, out.totals[merchant].Count, paid[merchant].Count)
 		same("daily totals of "+merchant, out.totals[merchant].Total, paid[merchant].Total)
 	}
+
 	same("notifications shown", out.shown, orders)
 	same("notifications sent", a.NotificationsSent, orders)
 	same("notifications pending", a.NotificationsPending, 0)

@@ -48,6 +48,7 @@ func (c *Command) Run(ctx context.Context, out cli.Output) error {
 	if c.Clients < 1 || c.Duration <= 0 {
 		return cli.Misusef("--clients and --duration must be positive")
 	}
+
 	tables, path := payments.Tables(), c.system
 	switch c.What {
 	case "sim":
@@ -57,17 +58,20 @@ func (c *Command) Run(ctx context.Context, out cli.Output) error {
 	case "proxy":
 		tables, path = effect.Tables(), c.proxy
 	}
+
 	dir, err := os.MkdirTemp("", "retryproof-bench-")
 	if err != nil {
 		return err
 	}
 	defer func() { _ = os.RemoveAll(dir) }()
+
 	c.Store = cmp.Or(c.Store, "sqlite:"+filepath.Join(dir, "bench.db"))
 	store, err := open.Store(ctx, c.Store, tables, open.MigrateSchema)
 	if err != nil {
 		return err
 	}
 	defer func() { _ = store.Close() }()
+
 	return path(ctx, out, store)
 }
 
@@ -80,6 +84,7 @@ func (c *Command) system(ctx context.Context, out cli.Output, store open.OpenedS
 		}
 		defer func() { _ = second.Close() }()
 	}
+
 	var q open.OpenedQueue
 	if c.Queue != "" {
 		if q, err = open.Queue(ctx, c.Queue, "retryproof-bench", "", slog.New(slog.DiscardHandler)); err != nil {
@@ -87,22 +92,28 @@ func (c *Command) system(ctx context.Context, out cli.Output, store open.OpenedS
 		}
 		defer func() { _ = q.Close() }()
 	}
+
 	rig, err := newBenchRig(store, second, q.Queue)
 	if err != nil {
 		return err
 	}
+
 	op, err := rig.operation(ctx, c.What, c.Clients, c.Duration)
 	if err != nil {
 		return err
 	}
+
 	progress := func(what string) {
-		fmt.Fprintf(out.Stderr, "measuring %s on %s with %d clients for %v …\n", what, store.Kind, c.Clients, c.Duration)
+		fmt.Fprintf(out.Stderr, "measuring %s on %s with %d clients for %v …\n",
+			what, store.Kind, c.Clients, c.Duration)
 	}
+
 	cpu := openCPUClock(ctx, c.Store)
 	table, err := openRaw(ctx, store.Kind, c.Store, c.Clients)
 	if err != nil {
 		return open.StoreError(err)
 	}
+
 	var raw speed // zero for the memory store
 	if table != nil {
 		// Close last: a backend that exits during a measurement distorts the server's CPU time.
@@ -112,24 +123,38 @@ func (c *Command) system(ctx context.Context, out cli.Output, store open.OpenedS
 			return err
 		}
 	}
+
 	progress(c.What)
 	run, err := measure(ctx, cpu, c.Clients, c.Duration, op)
 	if err != nil {
 		return err
 	}
+
 	return c.print(out, store.Kind, raw, run)
 }
 
 func (c *Command) print(out cli.Output, kind string, raw, run speed) error {
-	r := systemResult{What: c.What, Store: kind, Clients: c.Clients, Done: run.done, speed: run,
-		RawPerSecond: raw.PerSecond, RawCPU: raw.CPU, Ratio: ratio(run.PerSecond, raw.PerSecond), CPURatio: ratio(run.CPU, raw.CPU)}
+	r := systemResult{
+		What:         c.What,
+		Store:        kind,
+		Clients:      c.Clients,
+		Done:         run.done,
+		speed:        run,
+		RawPerSecond: raw.PerSecond,
+		RawCPU:       raw.CPU,
+		Ratio:        ratio(run.PerSecond, raw.PerSecond),
+		CPURatio:     ratio(run.CPU, raw.CPU),
+	}
 	if c.Format == "json" {
 		return out.JSON(r)
 	}
+
 	beside := "no commit baseline for this store"
 	if r.RawPerSecond > 0 {
-		beside = fmt.Sprintf("one-row commits: %.0f/s, %.0f µs of CPU; ratio %.2f, CPU ratio %.2f", r.RawPerSecond, r.RawCPU, r.Ratio, r.CPURatio)
+		beside = fmt.Sprintf("one-row commits: %.0f/s, %.0f µs of CPU; ratio %.2f, CPU ratio %.2f",
+			r.RawPerSecond, r.RawCPU, r.Ratio, r.CPURatio)
 	}
+
 	_, err := fmt.Fprintf(out.Stdout, "%s on %s, %d clients: %.0f/s, %.0f µs of CPU each (p50 %.2f ms, p99 %.2f ms); %s\n",
 		r.What, r.Store, r.Clients, r.PerSecond, r.CPU, r.P50ms, r.P99ms, beside)
 	return err

@@ -63,15 +63,20 @@ func measure(ctx context.Context, cpu cpuClock, clients int, d time.Duration, op
 					return err
 				}
 			}
+
 			return nil
 		})
 	}
+
 	err := all.Wait()
 	total, used, units := time.Since(began), cpu.now()-used, float64(done.Load())
 	took := slices.Concat(times...)
 	slices.Sort(took)
 	percentile := func(p int) float64 { return float64(took[len(took)*p/100]) / float64(time.Millisecond) }
-	return speed{ratio(units, total.Seconds()), percentile(50), percentile(99), ratio(float64(used.Microseconds()), units), int(units)}, err
+	return speed{
+		ratio(units, total.Seconds()), percentile(50), percentile(99),
+		ratio(float64(used.Microseconds()), units), int(units),
+	}, err
 }
 
 // ratio returns a/b, or 0 if b was not measured (CPU time without /proc), because JSON cannot
@@ -102,19 +107,23 @@ func openCPUClock(ctx context.Context, url string) cpuClock {
 	if !open.IsPostgres(url) {
 		return cpuClock{}
 	}
+
 	conn, err := pgx.Connect(ctx, url)
 	if err != nil {
 		return cpuClock{}
 	}
 	defer conn.Close(ctx) //nolint:errcheck // read-only connection
+
 	var dir string
 	if err := conn.QueryRow(ctx, "SHOW data_directory").Scan(&dir); err != nil {
 		return cpuClock{}
 	}
+
 	text, err := os.ReadFile(filepath.Join(dir, "postmaster.pid"))
 	if err != nil {
 		return cpuClock{} // remote server, or no permission
 	}
+
 	line, _, _ := strings.Cut(string(text), "\n")
 	pid, _ := strconv.Atoi(strings.TrimSpace(line))
 	return cpuClock{pid}
@@ -144,6 +153,7 @@ func processTime(pid string, parent int) time.Duration {
 	if err != nil {
 		return 0
 	}
+
 	_, rest, _ := strings.Cut(string(text), ") ") // skip the command name, which may contain spaces
 	var state string
 	var of int
@@ -151,11 +161,13 @@ func processTime(pid string, parent int) time.Duration {
 	if _, err := fmt.Sscan(rest, &state, &of, &skip, &skip, &skip, &skip, &skip, &skip, &skip, &skip, &skip, &user, &system, &userEnded, &systemEnded); err != nil {
 		return 0
 	}
+
 	switch parent {
 	case -1:
 		return time.Duration(user+system+userEnded+systemEnded) * clockTick
 	case of:
 		return time.Duration(user+system) * clockTick
 	}
+
 	return 0
 }

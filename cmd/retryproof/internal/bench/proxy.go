@@ -37,16 +37,26 @@ func (c *Command) proxy(ctx context.Context, out cli.Output, store open.OpenedSt
 		return err
 	}
 	defer stopService()
-	handler, err := (&proxy.RunCommand{Upstream: service, Route: []string{"POST /keyed"}, Caller: []string{"Authorization"},
-		KeyHeader: "Idempotency-Key", Deadline: 30 * time.Second, Margin: time.Second, ResponseTTL: time.Hour}).Handler(store.DB, slog.Default())
+
+	handler, err := (&proxy.RunCommand{
+		Upstream:    service,
+		Route:       []string{"POST /keyed"},
+		Caller:      []string{"Authorization"},
+		KeyHeader:   "Idempotency-Key",
+		Deadline:    30 * time.Second,
+		Margin:      time.Second,
+		ResponseTTL: time.Hour,
+	}).Handler(store.DB, slog.Default())
 	if err != nil {
 		return err
 	}
+
 	front, stopFront, err := serveLocal(handler)
 	if err != nil {
 		return err
 	}
 	defer stopFront()
+
 	client := &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: c.Clients}}
 	run := entropy.Token(entropy.System())
 	result, cpu := proxyResult{Store: store.Kind, Clients: c.Clients}, openCPUClock(ctx, c.Store)
@@ -58,16 +68,21 @@ func (c *Command) proxy(ctx context.Context, out cli.Output, store open.OpenedSt
 	if result.Plain, err = through("/plain"); err != nil {
 		return err
 	}
+
 	if result.Keyed, err = through("/keyed"); err != nil {
 		return err
 	}
 	if c.Format == "json" {
 		return out.JSON(result)
 	}
+
 	show := func(m speed) string {
-		return fmt.Sprintf("%.0f/s, p50 %.2f ms, p99 %.2f ms, %.0f µs of CPU each", m.PerSecond, m.P50ms, m.P99ms, m.CPU)
+		return fmt.Sprintf("%.0f/s, p50 %.2f ms, p99 %.2f ms, %.0f µs of CPU each",
+			m.PerSecond, m.P50ms, m.P99ms, m.CPU)
 	}
-	_, err = fmt.Fprintf(out.Stdout, "proxy on %s, %d clients: with keys %s; without %s\n", result.Store, c.Clients, show(result.Keyed), show(result.Plain))
+
+	_, err = fmt.Fprintf(out.Stdout, "proxy on %s, %d clients: with keys %s; without %s\n",
+		result.Store, c.Clients, show(result.Keyed), show(result.Plain))
 	return err
 }
 
@@ -88,14 +103,17 @@ func postOnce(ctx context.Context, client *http.Client, url, key string) error {
 	if err != nil {
 		return err
 	}
+
 	r.Header.Set("Idempotency-Key", key)
 	resp, err := client.Do(r)
 	if err != nil {
 		return err
 	}
+
 	_, err = io.Copy(io.Discard, resp.Body)
 	if resp.StatusCode != http.StatusCreated {
 		err = fmt.Errorf("bench: request returned %s", resp.Status)
 	}
+
 	return cmp.Or(err, resp.Body.Close())
 }

@@ -39,17 +39,20 @@ func openRawPostgres(ctx context.Context, url string, clients int) (*rawTable, e
 	if err != nil {
 		return nil, err
 	}
+
 	config.MaxConns, config.MinConns = int32(clients), int32(clients) // clients is far below 2³¹
 	pool, err := pgxpool.NewWithConfig(ctx, config)
 	if err != nil {
 		return nil, err
 	}
+
 	for _, statement := range []string{dropRaw, createRaw} {
 		if _, err := pool.Exec(ctx, statement); err != nil {
 			pool.Close()
 			return nil, err
 		}
 	}
+
 	return &rawTable{
 		insert: one(func(ctx context.Context, _, _ int) error {
 			_, err := pool.Exec(ctx, "INSERT INTO retryproof_bench (v) VALUES ($1)", "x")
@@ -70,16 +73,22 @@ func openRawSQLite(ctx context.Context, path string) (*rawTable, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	db.SetMaxOpenConns(1)
-	for _, statement := range []string{dropRaw, "CREATE TABLE retryproof_bench (id INTEGER PRIMARY KEY, v TEXT NOT NULL) STRICT"} {
+	for _, statement := range []string{
+		dropRaw,
+		"CREATE TABLE retryproof_bench (id INTEGER PRIMARY KEY, v TEXT NOT NULL) STRICT",
+	} {
 		if _, err := db.ExecContext(ctx, statement); err != nil {
 			return nil, errors.Join(err, db.Close())
 		}
 	}
+
 	insert, err := db.PrepareContext(ctx, "INSERT INTO retryproof_bench (v) VALUES (?)")
 	if err != nil {
 		return nil, errors.Join(err, db.Close())
 	}
+
 	return &rawTable{
 		insert: one(func(ctx context.Context, _, _ int) error {
 			_, err := insert.ExecContext(ctx, "x")

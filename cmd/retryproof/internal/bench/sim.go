@@ -40,6 +40,7 @@ func (c *Command) sim(ctx context.Context, out cli.Output) error {
 	defer w.Close()
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
 	defer debug.SetGCPercent(debug.SetGCPercent(400))
+
 	r := simResult{Store: cli.Redacted(store), SwitchesPerSecond: sim.MeasureSwitches(500_000)}
 	var calls int
 	var steps uint64
@@ -57,6 +58,7 @@ func (c *Command) sim(ctx context.Context, out cli.Output) error {
 		calls += one.Calls
 		steps += one.Steps
 	}
+
 	took := time.Since(began).Seconds()
 	payments := float64(max(r.Payments, 1))
 	r.PerSecond, r.Calls, r.Steps = float64(r.Payments)/took, float64(calls)/payments, float64(steps)/payments
@@ -65,6 +67,7 @@ func (c *Command) sim(ctx context.Context, out cli.Output) error {
 	if c.Format == "json" {
 		return out.JSON(r)
 	}
+
 	_, err = fmt.Fprintf(out.Stdout, "sim on %s, one core: %.0f payments/s in %d seeds (%.0f calls and %.0f switches each); bare switches: %.1f M/s; ratio %.2f; %.0f MiB live heap\n",
 		r.Store, r.PerSecond, r.Seeds, r.Calls, r.Steps, r.SwitchesPerSecond/1e6, r.Ratio, r.HeapMiB)
 	return err

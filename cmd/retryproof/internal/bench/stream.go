@@ -52,13 +52,22 @@ func (f *syntheticSource) Read(_ context.Context, limit int) ([]stream.Event[pay
 	if f.limit > 0 {
 		limit = max(0, min(limit, f.limit-f.n))
 	}
+
 	out := make([]stream.Event[payments.Movement], limit)
 	for i := range out {
 		at, ref := f.start.Add(time.Duration(f.n)*f.interval), "pay_"+strconv.Itoa(f.n)+":SUCCEEDED"
 		account := payments.MerchantAccount(strconv.Itoa(f.n % f.merchants))
-		out[i] = stream.Event[payments.Movement]{ID: ref, At: at, Data: payments.Movement{Posting: ledger.Posting{Account: account, Currency: "USD", Amount: 3000, Ref: ref}, At: at}}
+		out[i] = stream.Event[payments.Movement]{
+			ID: ref,
+			At: at,
+			Data: payments.Movement{
+				Posting: ledger.Posting{Account: account, Currency: "USD", Amount: 3000, Ref: ref},
+				At:      at,
+			},
+		}
 		f.n++
 	}
+
 	return out, stream.Position(strconv.Itoa(f.n)), nil
 }
 
@@ -66,33 +75,55 @@ func (*syntheticSource) Confirm(context.Context, stream.Position) error { return
 
 func totalsJob(db store.DB, source *syntheticSource, name string, horizon, checkpoints time.Duration) (*stream.Job[payments.Total, payments.Movement], error) {
 	return stream.New(db, source, payments.TotalsProgram(func(string) *time.Location { return time.UTC }),
-		stream.Config{Job: name, Horizon: horizon, SingleProcess: true, Batch: 4000, CheckpointEvery: checkpoints, Lease: 2 * checkpoints})
+		stream.Config{
+			Job:             name,
+			Horizon:         horizon,
+			SingleProcess:   true,
+			Batch:           4000,
+			CheckpointEvery: checkpoints,
+			Lease:           2 * checkpoints,
+		})
 }
 
 // stream benchmarks the job that computes merchants' daily totals.
 func (c *Command) stream(ctx context.Context, out cli.Output, opened open.OpenedStore) error {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
 	r := streamResult{Store: opened.Kind}
-	fmt.Fprintf(out.Stderr, "measuring events on %s for %v, after a warm-up of one million IDs …\n", opened.Kind, c.Duration)
+	fmt.Fprintf(out.Stderr, "measuring events on %s for %v, after a warm-up of one million IDs …\n",
+		opened.Kind, c.Duration)
+
 	if err := c.streamSpeed(ctx, opened.DB, &r); err != nil {
 		return err
 	}
-	for _, n := range []struct{ total, since int }{{20_000, 100}, {200_000, 100}, {20_000, 1000}, {200_000, 1000}, {20_000, 10_000}, {200_000, 10_000}} {
-		fmt.Fprintf(out.Stderr, "measuring a restore: %d results, %d of them written since the checkpoint …\n", n.total, n.since)
+
+	for _, n := range []struct{ total, since int }{
+		{20_000, 100},
+		{200_000, 100},
+		{20_000, 1000},
+		{200_000, 1000},
+		{20_000, 10_000},
+		{200_000, 10_000},
+	} {
+		fmt.Fprintf(out.Stderr, "measuring a restore: %d results, %d of them written since the checkpoint …\n",
+			n.total, n.since)
 		ms, err := restoreTime(ctx, opened.DB, n.total, n.since)
 		if err != nil {
 			return err
 		}
 		r.Restores = append(r.Restores, restoreResult{n.total, n.since, ms})
 	}
+
 	if c.Format == "json" {
 		return out.JSON(r)
 	}
+
 	fmt.Fprintf(out.Stdout, "totals on %s, one core: %.0f events per CPU second with %d deduplication IDs of %.0f bytes each; startup takes %.0f ms\n",
 		r.Store, r.PerSecond, r.OpenIDs, r.BytesOfID, r.LoadMS)
 	for _, m := range r.Restores {
-		fmt.Fprintf(out.Stdout, "restore: %7d results in total, %6d since the checkpoint: %6.1f ms\n", m.Total, m.Since, m.MS)
+		fmt.Fprintf(out.Stdout, "restore: %7d results in total, %6d since the checkpoint: %6.1f ms\n",
+			m.Total, m.Since, m.MS)
 	}
+
 	return nil
 }
 
@@ -100,11 +131,17 @@ func (c *Command) stream(ctx context.Context, out cli.Output, opened open.Opened
 const openIDs = 1_000_000
 
 func (c *Command) streamSpeed(ctx context.Context, db store.DB, r *streamResult) error {
-	source := &syntheticSource{merchants: 1000, start: time.Now().AddDate(0, -2, 0), interval: 2 * time.Hour / openIDs}
+	source := &syntheticSource{
+		merchants: 1000,
+		start:     time.Now().AddDate(0, -2, 0),
+		interval:  2 * time.Hour / openIDs,
+	}
+
 	job, err := totalsJob(db, source, "speed", 2*time.Hour, 2*time.Second)
 	if err != nil {
 		return err
 	}
+
 	run := func(until func() bool) error {
 		for !until() {
 			if _, err := job.RunOnce(ctx); err != nil {
@@ -116,14 +153,17 @@ func (c *Command) streamSpeed(ctx context.Context, db store.DB, r *streamResult)
 	if err := run(func() bool { return source.n > openIDs*5/4 }); err != nil {
 		return err
 	}
+
 	began, used, from := time.Now(), cpuClock{}.now(), source.n
 	if err := run(func() bool { return time.Since(began) >= c.Duration }); err != nil {
 		return err
 	}
+
 	r.PerSecond = ratio(float64(source.n-from), (cpuClock{}.now() - used).Seconds())
 	if err := job.Close(ctx); err != nil {
 		return err
 	}
+
 	r.OpenIDs = job.TrackedIDs()
 	with := heap()
 	runtime.KeepAlive(job)
@@ -138,11 +178,18 @@ func (c *Command) streamSpeed(ctx context.Context, db store.DB, r *streamResult)
 func restoreTime(ctx context.Context, db store.DB, total, since int) (float64, error) {
 	name, horizon := fmt.Sprintf("restore-%d-%d", total, since), time.Second // loading IDs is measured separately
 	// Keep all events on one day, so that the later ones update checkpointed results.
-	source := &syntheticSource{merchants: total, limit: total, start: time.Now().AddDate(0, -1, 0).Truncate(24 * time.Hour), interval: 100 * time.Millisecond}
+	source := &syntheticSource{
+		merchants: total,
+		limit:     total,
+		start:     time.Now().AddDate(0, -1, 0).Truncate(24 * time.Hour),
+		interval:  100 * time.Millisecond,
+	}
+
 	job, err := totalsJob(db, source, name, horizon, time.Hour)
 	if err != nil {
 		return 0, err
 	}
+
 	for source.n < source.limit {
 		if _, err := job.RunOnce(ctx); err != nil {
 			return 0, err
@@ -151,19 +198,23 @@ func restoreTime(ctx context.Context, db store.DB, total, since int) (float64, e
 			return 0, err
 		}
 	}
+
 	if err := job.Close(ctx); err != nil {
 		return 0, err
 	}
+
 	source.limit += since
 	for source.n < source.limit {
 		if _, err := job.RunOnce(ctx); err != nil {
 			return 0, err
 		}
 	}
+
 	time.Sleep(time.Second) // wait until the last results are due to be flushed
 	if _, err := job.RunOnce(ctx); err != nil {
 		return 0, err
 	}
+
 	source.limit = 1 // exclude reprocessing from the measurement
 	return startTime(ctx, db, source, name, horizon)
 }
@@ -182,5 +233,6 @@ func startTime(ctx context.Context, db store.DB, source *syntheticSource, name s
 		}
 		best = min(best, time.Since(began))
 	}
+
 	return float64(best) / float64(time.Millisecond), nil
 }

@@ -28,7 +28,8 @@ func TestTotals_CorrectAfterCrashes(t *testing.T) {
 func TestTotals_CorrectAfterCrashesOnDynamoDB(t *testing.T) { //nolint:paralleltest // it sets the environment
 	t.Setenv("AWS_ACCESS_KEY_ID", "test")
 	t.Setenv("AWS_SECRET_ACCESS_KEY", "test")
-	countWithRestarts(t, "dynamodb://eu-central-1/totals_"+entropy.Token(entropy.System())[:8]+"?partitions=1&endpoint="+testservice.DynamoDB(t), 100, 20)
+	countWithRestarts(t,
+		"dynamodb://eu-central-1/totals_"+entropy.Token(entropy.System())[:8]+"?partitions=1&endpoint="+testservice.DynamoDB(t), 100, 20)
 }
 
 // countWithRestarts processes the events with a series of jobs, each abandoned after a few steps.
@@ -39,6 +40,7 @@ func countWithRestarts(t *testing.T, url string, events, steps int) {
 		t.Fatal(err)
 	}
 	defer func() { _ = opened.Close() }()
+
 	count := func() (n int) {
 		program := payments.TotalsProgram(func(string) *time.Location { return time.UTC })
 		err := program.Tables.Each(t.Context(), opened.DB, "test", nil, nil, func(r payments.Total) bool {
@@ -50,7 +52,14 @@ func countWithRestarts(t *testing.T, url string, events, steps int) {
 		}
 		return n
 	}
-	source := &syntheticSource{merchants: 150, limit: events, start: time.Now().Add(-time.Hour), interval: time.Millisecond}
+
+	source := &syntheticSource{
+		merchants: 150,
+		limit:     events,
+		start:     time.Now().Add(-time.Hour),
+		interval:  time.Millisecond,
+	}
+
 	for restart := 0; restart < 100 && count() != events; restart++ {
 		job, err := totalsJob(opened.DB, source, "test", 2*time.Hour, 100*time.Millisecond)
 		if err != nil {
@@ -63,6 +72,7 @@ func countWithRestarts(t *testing.T, url string, events, steps int) {
 			t.Logf("the last error: %v", err)
 		}
 	}
+
 	if got := count(); got != events {
 		t.Errorf("got %d events in the totals, want %d", got, events)
 	}

@@ -47,17 +47,28 @@ func newBenchRig(store, second open.OpenedStore, q queue.Queue) (_ *benchRig, er
 			return nil, err
 		}
 	}
+
 	system, err := payments.New(payments.Deps{
-		Store: payments.In(store.DB), Queue: q, PSP: instantPSP{}, Push: silentPush{},
+		Store:        payments.In(store.DB),
+		Queue:        q,
+		PSP:          instantPSP{},
+		Push:         silentPush{},
 		Authenticate: func(string) (string, bool) { return "u1", true },
 	}, payments.Config{})
 	if err != nil {
 		return nil, err
 	}
-	b := &benchRig{stores: payments.In(store.DB), system: system, queue: sink, run: entropy.Token(entropy.System())}
+
+	b := &benchRig{
+		stores: payments.In(store.DB),
+		system: system,
+		queue:  sink,
+		run:    entropy.Token(entropy.System()),
+	}
 	if b.engine, err = effect.New(effect.In(store.DB), effect.Config{}); err != nil {
 		return nil, err
 	}
+
 	b.second, err = effect.New(effect.In(second.DB), effect.Config{})
 	return b, err
 }
@@ -74,34 +85,50 @@ func (b *benchRig) operation(ctx context.Context, what string, clients int, fill
 			}
 		}
 		return one(func(ctx context.Context, client, _ int) error { return b.pay(ctx, client, 0) }), nil
+
 	case "effects":
-		return one(func(ctx context.Context, client, n int) error { return b.effect(ctx, b.engine, client, n) }), nil
+		return one(func(ctx context.Context, client, n int) error {
+			return b.effect(ctx,
+				b.engine, client, n)
+		}), nil
+
 	case "repeats":
 		return one(b.repeats), nil
 	case "inbox":
 		return one(b.apply), nil
+
 	case "notes":
 		return one(b.note), nil
 	}
+
 	if _, err := measure(ctx, cpuClock{}, 64, fill, one(b.pay)); err != nil {
 		return nil, fmt.Errorf("bench: filling the outbox: %w", err)
 	}
 	if what == "workers" {
 		return b.prepareWorkers(ctx)
 	}
+
 	return b.prepareRelay(ctx, clients)
 }
 
 // pay sends one payment through the whole API.
 func (b *benchRig) pay(_ context.Context, client, n int) error {
-	body, err := json.Marshal(map[string]any{"order_id": fmt.Sprintf("%s-%d-%d", b.run, client, n), "amount": 3000, "currency": "USD", "payment_method": "pm_1", "merchant_id": fmt.Sprintf("m%d", client)})
+	body, err := json.Marshal(map[string]any{
+		"order_id":       fmt.Sprintf("%s-%d-%d", b.run, client, n),
+		"amount":         3000,
+		"currency":       "USD",
+		"payment_method": "pm_1",
+		"merchant_id":    fmt.Sprintf("m%d", client),
+	})
 	if err != nil {
 		return err
 	}
+
 	r, err := http.NewRequest(http.MethodPost, "/payments", bytes.NewReader(body))
 	if err != nil {
 		return err
 	}
+
 	r.Header.Set("Authorization", "Bearer bench")
 	r.Header.Set("Idempotency-Key", fmt.Sprintf("%s-%d-%d", b.run, client, n))
 	w := &recorder{header: http.Header{}}
@@ -109,6 +136,7 @@ func (b *benchRig) pay(_ context.Context, client, n int) error {
 	if w.status != http.StatusCreated {
 		return fmt.Errorf("bench: a payment was answered %d: %s", w.status, w.body.Bytes())
 	}
+
 	return nil
 }
 
@@ -135,15 +163,38 @@ func (w *recorder) Write(b []byte) (int, error) {
 // effect is a payment's two commits through the engine: the claim, and the settlement with two
 // postings, one event and the answer.
 func (b *benchRig) effect(ctx context.Context, e *effect.Engine, client, n int) error {
-	scope := retryproof.Scope{Endpoint: "payments", Caller: "u1", Key: retryproof.Key(fmt.Sprintf("%s-effect-%d-%d", b.run, client, n))}
+	scope := retryproof.Scope{
+		Endpoint: "payments",
+		Caller:   "u1",
+		Key:      retryproof.Key(fmt.Sprintf("%s-effect-%d-%d", b.run, client, n)),
+	}
+
 	id := retryproof.DeriveScoped("pay", scope)
-	_, a, err := e.Begin(ctx, effect.Request{Scope: scope, GuardID: id, Fingerprint: retryproof.FingerprintOf(retryproof.Int("amount", 3000))})
+	_, a, err := e.Begin(ctx, effect.Request{
+		Scope:       scope,
+		GuardID:     id,
+		Fingerprint: retryproof.FingerprintOf(retryproof.Int("amount", 3000)),
+	})
 	if err != nil || a == nil { // nil for a repeat
 		return err
 	}
-	_, err = a.Finish(ctx, effect.Finish{State: effect.Succeeded, Response: effect.Response{Status: http.StatusCreated, Body: []byte(`{"id":"` + string(id) + `"}`)},
-		Postings: []ledger.Posting{{Account: "psp:clearing", Currency: "USD", Amount: -3000, Ref: string(id)}, {Account: "payments:transit", Currency: "USD", Amount: 3000, Ref: string(id)}},
-		Events:   []retryproof.Event{{ID: id.Sub("SUCCEEDED"), Type: payments.EventSucceeded, Group: fmt.Sprintf("m%d", client), Body: []byte("{}"), At: clock.System().Now()}}})
+
+	_, err = a.Finish(ctx, effect.Finish{
+		State:    effect.Succeeded,
+		Response: effect.Response{Status: http.StatusCreated, Body: []byte(`{"id":"` + string(id) + `"}`)},
+		Postings: []ledger.Posting{
+			{Account: "psp:clearing", Currency: "USD", Amount: -3000, Ref: string(id)},
+			{Account: "payments:transit", Currency: "USD", Amount: 3000, Ref: string(id)},
+		},
+		Events: []retryproof.Event{{
+			ID:    id.Sub("SUCCEEDED"),
+			Type:  payments.EventSucceeded,
+			Group: fmt.Sprintf("m%d", client),
+			Body:  []byte("{}"),
+			At:    clock.System().Now(),
+		}},
+	})
+
 	return err
 }
 
@@ -160,18 +211,38 @@ func (b *benchRig) apply(ctx context.Context, client, n int) error {
 	id := fmt.Sprintf("pay_%s_%d_%d:SUCCEEDED", b.run, client, n)
 	now := clock.System().Now()
 	return b.applyFresh(ctx, inbox.Apply{
-		Key: core.InboxKey{Consumer: "bench", Source: "bench", EventID: id}, Now: now,
+		Key: core.InboxKey{Consumer: "bench", Source: "bench", EventID: id},
+		Now: now,
 		Postings: []ledger.Posting{
 			{Account: "payments:transit", Currency: "USD", Amount: -3000, Ref: id},
-			{Account: payments.MerchantAccount(fmt.Sprintf("m%d", client)), Currency: "USD", Amount: 3000, Ref: id}},
-		Notifications: []notify.Record{{Key: notify.Key{EventID: id, Channel: "push"}, ReplaceID: id, To: "u1", Title: "t", Body: "b", State: notify.Pending, CreatedAt: now}},
+			{
+				Account:  payments.MerchantAccount(fmt.Sprintf("m%d", client)),
+				Currency: "USD",
+				Amount:   3000,
+				Ref:      id,
+			}},
+		Notifications: []notify.Record{{
+			Key:       notify.Key{EventID: id, Channel: "push"},
+			ReplaceID: id,
+			To:        "u1",
+			Title:     "t",
+			Body:      "b",
+			State:     notify.Pending,
+			CreatedAt: now,
+		}},
 	})
 }
 
 // note is what a worker commits for an event that only needs its id noted.
 func (b *benchRig) note(ctx context.Context, client, n int) error {
-	return b.applyFresh(ctx, inbox.Apply{Now: clock.System().Now(),
-		Key: core.InboxKey{Consumer: "bench", Source: "notes", EventID: fmt.Sprintf("%s-%d-%d", b.run, client, n)}})
+	return b.applyFresh(ctx, inbox.Apply{
+		Now: clock.System().Now(),
+		Key: core.InboxKey{
+			Consumer: "bench",
+			Source:   "notes",
+			EventID:  fmt.Sprintf("%s-%d-%d", b.run, client, n),
+		},
+	})
 }
 
 func (b *benchRig) applyFresh(ctx context.Context, a inbox.Apply) error {
@@ -219,7 +290,13 @@ func (b *benchRig) prepareRelay(ctx context.Context, clients int) (operation, er
 type instantPSP struct{ payments.PSP }
 
 func (instantPSP) Charge(_ context.Context, r psp.ChargeRequest) (psp.Charge, error) {
-	return psp.Charge{ID: "ch_" + r.Key, Reference: r.Reference, Amount: r.Amount, Currency: r.Currency, State: psp.Succeeded}, nil
+	return psp.Charge{
+		ID:        "ch_" + r.Key,
+		Reference: r.Reference,
+		Amount:    r.Amount,
+		Currency:  r.Currency,
+		State:     psp.Succeeded,
+	}, nil
 }
 
 type silentPush struct{}

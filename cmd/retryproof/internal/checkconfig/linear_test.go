@@ -13,7 +13,11 @@ func hardest() []lineartest.Case {
 		{Name: "unknown members", Parse: parse, Input: lineartest.Count("{", "\"%d\":1,\n", `"x":1}`)},
 		{Name: "nested", Parse: parse, Input: lineartest.Repeat(`{"client":{"x":[`, "[{}],", "0]}}")},
 		{Name: "one name", Parse: parse, Input: lineartest.Repeat(`{"`, "client", `":1}`)},
-		{Name: "duration", Parse: func(text string) { _, _ = cli.ParseDuration(text) }, Input: lineartest.Repeat("", "1s", "")},
+		{
+			Name:  "duration",
+			Parse: func(text string) { _, _ = cli.ParseDuration(text) },
+			Input: lineartest.Repeat("", "1s", ""),
+		},
 	}
 }
 

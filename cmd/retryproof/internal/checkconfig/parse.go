@@ -41,6 +41,7 @@ func Parse(file []byte) (check.Config, error) {
 	} else if err != nil {
 		return check.Config{}, err
 	}
+
 	if err := decoder.Decode(new(yaml.Node)); !errors.Is(err, io.EOF) {
 		return check.Config{}, errors.New("unexpected content after the first document")
 	}
@@ -70,14 +71,17 @@ func bind(node *yaml.Node, path, enum string, field reflect.Value) []error {
 		} else if *target <= 0 {
 			want = "positive; omit it to use the default"
 		}
+
 	case *float64:
 		if node.Decode(target) != nil || !(*target > 0) || math.IsInf(*target, 1) {
 			want = "a number above 0"
 		}
+
 	case *string:
 		if *target = node.Value; !slices.Contains(strings.Split(enum, ","), *target) {
 			want = "one of " + strings.ReplaceAll(enum, ",", ", ")
 		}
+
 	default:
 		if node.Kind == yaml.MappingNode {
 			return bindSection(node, path, field)
@@ -116,6 +120,7 @@ func bindSection(node *yaml.Node, path string, section reflect.Value) (errs []er
 			enum := section.Type().Field(i).Tag.Get("enum")
 			errs = append(errs, bind(pair[1], path+name, enum, section.Field(i))...)
 		}
+
 		seen[name] = true
 	}
 

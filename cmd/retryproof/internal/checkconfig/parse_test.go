@@ -13,9 +13,15 @@ import (
 func TestParse_DurationsInJSONAndYAML(t *testing.T) {
 	t.Parallel()
 	for text, want := range map[string]time.Duration{
-		"20ms": 20 * time.Millisecond, "5s": 5 * time.Second, "1h30m": 90 * time.Minute, "30d": 720 * time.Hour, "forever": deadline.Forever,
+		"20ms":    20 * time.Millisecond,
+		"5s":      5 * time.Second,
+		"1h30m":   90 * time.Minute,
+		"30d":     720 * time.Hour,
+		"forever": deadline.Forever,
 	} {
-		for _, file := range []string{`{"client":{"timeout":"` + text + `"}}`, "# comment\nclient:\n  timeout: " + text} {
+		for _, file := range []string{
+			`{"client":{"timeout":"` + text + `"}}`, "# comment\nclient:\n  timeout: " + text,
+		} {
 			if got, err := Parse([]byte(file)); err != nil || got.Client.Timeout != want {
 				t.Errorf("%q: got %v, %v, want %v", file, got.Client.Timeout, err, want)
 			}
@@ -26,8 +32,14 @@ func TestParse_DurationsInJSONAndYAML(t *testing.T) {
 func TestParse_ErrorsNameFieldAndPosition(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct{ file, want string }{
-		{`{"server":{"dedline":"5s"}}`, "line 1, column 12: server.dedline is unknown; did you mean server.deadline?"},
-		{"{\n  \"server\": {\n    \"Deadline\": \"5s\"}}", "line 3, column 5: server.Deadline is unknown; did you mean server.deadline?"},
+		{
+			`{"server":{"dedline":"5s"}}`,
+			"line 1, column 12: server.dedline is unknown; did you mean server.deadline?",
+		},
+		{
+			"{\n  \"server\": {\n    \"Deadline\": \"5s\"}}",
+			"line 3, column 5: server.Deadline is unknown; did you mean server.deadline?",
+		},
 		{`{"server":{"retry_horizon":"5s"}}`, "did you mean client.retry_horizon?"},
 		{`{"client":{"patience":"5s"}}`, "allowed here: timeout, retry_horizon"},
 		{`{"clients":{"timeout":"5s"}}`, "did you mean client?"},
@@ -79,7 +91,9 @@ func TestParse_ErrorsNameFieldAndPosition(t *testing.T) {
 func TestParse_ReportsAllErrors(t *testing.T) {
 	t.Parallel()
 	_, err := Parse([]byte(`{"client":{"timeout":5,"x":1,"retry_horizon":"soon"},"server":{"guard":"row"},"relay":{"lease":true}}`))
-	for _, want := range []string{"client.timeout", "client.x", "client.retry_horizon", "server.guard", "relay.lease"} {
+	for _, want := range []string{
+		"client.timeout", "client.x", "client.retry_horizon", "server.guard", "relay.lease",
+	} {
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, want %s", err, want)
 		}
@@ -97,6 +111,7 @@ func FuzzParse(f *testing.F) {
 			}
 			return
 		}
+
 		for _, x := range c.Report().Findings {
 			if x.Code == check.CodeInvalid || x.Impact == "" || x.Numbers == "" {
 				t.Errorf("%q: got %+v from a file that parses", file, x)
@@ -106,16 +121,23 @@ func FuzzParse(f *testing.F) {
 }
 
 func FuzzParseDuration(f *testing.F) {
-	for text, want := range map[string]time.Duration{"30d": 30 * 24 * time.Hour, "5s": 5 * time.Second, "0": 0, "106751d": 106751 * 24 * time.Hour} {
+	for text, want := range map[string]time.Duration{
+		"30d":     30 * 24 * time.Hour,
+		"5s":      5 * time.Second,
+		"0":       0,
+		"106751d": 106751 * 24 * time.Hour,
+	} {
 		if got, err := cli.ParseDuration(text); err != nil || got != want {
 			f.Errorf("%q: got %v, %v, want %v", text, got, err, want)
 		}
 	}
+
 	for _, text := range []string{"", "d", "1.5d", "-1d", "106752d", "3y", "1d2h"} {
 		if got, err := cli.ParseDuration(text); err == nil {
 			f.Errorf("%q: got %v, want an error", text, got)
 		}
 	}
+
 	f.Add("99999999999999999999d")
 	f.Fuzz(func(t *testing.T, text string) {
 		got, err := cli.ParseDuration(text)

@@ -56,8 +56,10 @@ func (c *Command) checkOwnership(raw string) error {
 		return nil
 	}
 	if origin := u.Scheme + "://" + u.Host; strings.TrimSuffix(c.IOwnThis, "/") != origin {
-		return fmt.Errorf("%s is a remote host and the requests have real side effects: pass --i-own-this %s if you own it", u.Host, origin)
+		return fmt.Errorf("%s is a remote host and the requests have real side effects: pass --i-own-this %s if you own it",
+			u.Host, origin)
 	}
+
 	return nil
 }
 
@@ -82,11 +84,13 @@ func (c *Command) Run(ctx context.Context, out cli.Output) error {
 		}
 		return nil
 	}
+
 	for _, code := range c.Only {
 		if !slices.ContainsFunc(experiments, func(e experiment) bool { return e.Code == code }) {
 			return cli.Misusef("--only %s: unknown experiment (see --list)", code)
 		}
 	}
+
 	r, err := c.read()
 	if err == nil {
 		err = c.checkOwnership(r.URL)
@@ -94,6 +98,7 @@ func (c *Command) Run(ctx context.Context, out cli.Output) error {
 	if err != nil {
 		return cli.Misuse(err)
 	}
+
 	p, err := newProber(r, c, out)
 	if err != nil {
 		return cli.Misuse(err)
@@ -101,6 +106,7 @@ func (c *Command) Run(ctx context.Context, out cli.Output) error {
 	if err := p.baseline(ctx); err != nil {
 		return fmt.Errorf("check url: %w (%d requests were sent)", err, p.sent.Load())
 	}
+
 	var results []result
 	for _, e := range experiments {
 		if len(c.Only) > 0 && !slices.Contains(c.Only, e.Code) {
@@ -113,9 +119,11 @@ func (c *Command) Run(ctx context.Context, out cli.Output) error {
 		}
 		results = append(results, got)
 	}
+
 	if c.DryRun {
 		return nil
 	}
+
 	err = c.print(out, p, results)
 	var failed []string
 	for _, r := range results {
@@ -123,19 +131,27 @@ func (c *Command) Run(ctx context.Context, out cli.Output) error {
 			failed = append(failed, r.Code)
 		}
 	}
+
 	if len(failed) > 0 {
 		err = errors.Join(err, fmt.Errorf("check url: %s: %s", r.URL, strings.Join(failed, ", ")))
 	}
+
 	return err
 }
 
 func (c *Command) print(out cli.Output, p *prober, results []result) error {
 	switch c.Format {
 	case "json":
-		return out.JSON(map[string]any{"url": p.URL, "requests": p.sent.Load(), "counted_by": p.countedBy(), "results": results})
+		return out.JSON(map[string]any{
+			"url":        p.URL,
+			"requests":   p.sent.Load(),
+			"counted_by": p.countedBy(),
+			"results":    results,
+		})
 	case "junit":
 		return printJUnit(out, results)
 	}
+
 	found := map[check.Severity]int{}
 	for _, r := range results {
 		found[r.Severity]++
@@ -144,14 +160,24 @@ func (c *Command) print(out cli.Output, p *prober, results []result) error {
 			fmt.Fprintf(out.Stdout, "%-8s %s: %s\n", "skipped", r.Code, r.Skipped)
 		case r.Severity == "":
 			fmt.Fprintf(out.Stdout, "%-8s %s\n", "pass", r.Code)
+
 		default:
 			fmt.Fprintf(out.Stdout, "%-8s %s\n", r.Severity, r.Code)
-			for _, line := range [][2]string{{"sent:", r.Sent}, {"observed:", r.Observed}, {"impact:", r.Impact}, {"fix:", r.Fix}, {"details:", r.Page}, {"source:", r.Source}} {
+			for _, line := range [][2]string{
+				{"sent:", r.Sent},
+				{"observed:", r.Observed},
+				{"impact:", r.Impact},
+				{"fix:", r.Fix},
+				{"details:", r.Page},
+				{"source:", r.Source},
+			} {
 				fmt.Fprintf(out.Stdout, "         %-9s %s\n", line[0], line[1])
 			}
 		}
 	}
-	fmt.Fprintf(out.Stdout, "%s: %d requests; side effects counted by %s\n", p.URL, p.sent.Load(), p.countedBy())
+
+	fmt.Fprintf(out.Stdout, "%s: %d requests; side effects counted by %s\n",
+		p.URL, p.sent.Load(), p.countedBy())
 	fmt.Fprintf(out.Stdout, "findings: %d errors, %d warnings\n", found[check.Error], found[check.Warn])
 	return nil
 }
@@ -161,12 +187,14 @@ func printJUnit(out cli.Output, results []result) error {
 	type message struct {
 		Text string `xml:"message,attr"`
 	}
+
 	type testcase struct {
 		Name    string   `xml:"name,attr"`
 		Failure *message `xml:"failure,omitempty"`
 		Skipped *message `xml:"skipped,omitempty"`
 		Out     string   `xml:"system-out,omitempty"`
 	}
+
 	suite := struct {
 		XMLName  xml.Name   `xml:"testsuite"`
 		Name     string     `xml:"name,attr"`
@@ -175,6 +203,7 @@ func printJUnit(out cli.Output, results []result) error {
 		Skipped  int        `xml:"skipped,attr"`
 		Cases    []testcase `xml:"testcase"`
 	}{Name: "retryproof check url", Tests: len(results)}
+
 	for _, r := range results {
 		t, summary := testcase{Name: r.Code}, r.Observed+": "+r.Impact+"; "+r.Page
 		switch {
@@ -187,8 +216,10 @@ func printJUnit(out cli.Output, results []result) error {
 		case r.Severity != "": // JUnit has no warnings
 			t.Out = summary
 		}
+
 		suite.Cases = append(suite.Cases, t)
 	}
+
 	e := xml.NewEncoder(out.Stdout)
 	e.Indent("", "  ")
 	return errors.Join(e.Encode(suite), e.Close())

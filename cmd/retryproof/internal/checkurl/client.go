@@ -84,6 +84,7 @@ func newProber(r recipe, c *Command, out cli.Output) (*prober, error) {
 		},
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 	}
+
 	var err error
 	if list, ok := strings.CutSuffix(r.Select, ".length()"); ok { // common non-standard JSONPath syntax
 		r.Select = list + "[*]"
@@ -94,6 +95,7 @@ func newProber(r recipe, c *Command, out cli.Output) (*prober, error) {
 	if p.id, err = jsonpath.Parse(r.ID); err != nil {
 		return nil, fmt.Errorf("--id: %w", err)
 	}
+
 	return p, nil
 }
 
@@ -109,16 +111,19 @@ func (p *prober) send(ctx context.Context, s request) (response, error) {
 		p.sent.Add(-1)
 		return response{}, fmt.Errorf("reached --max-requests %d", p.c.MaxRequests)
 	}
+
 	r, err := http.NewRequestWithContext(ctx, p.Method, p.URL, strings.NewReader(s.body))
 	if err != nil {
 		return response{}, err
 	}
+
 	switch {
 	case json.Valid([]byte(p.Body)):
 		r.Header.Set("Content-Type", "application/json")
 	case p.Body != "":
 		r.Header.Set("Content-Type", "application/x-www-form-urlencoded") // as curl does
 	}
+
 	p.setHeaders(r, s.caller)
 	r.Header[http.CanonicalHeaderKey(p.KeyHeader)] = s.keys
 	if p.c.DryRun {
@@ -127,6 +132,7 @@ func (p *prober) send(ctx context.Context, s request) (response, error) {
 		fmt.Fprintf(p.out.Stdout, "%s %s %s: %q %s\n", p.Method, p.URL, p.KeyHeader, s.keys, s.body)
 		return response{status: http.StatusCreated}, nil
 	}
+
 	resp, err := p.client.Do(r)
 	if late := new(url.Error); errors.As(err, &late) && late.Timeout() && ctx.Err() == nil {
 		return response{}, fmt.Errorf("no response within %v", p.client.Timeout)
@@ -135,6 +141,7 @@ func (p *prober) send(ctx context.Context, s request) (response, error) {
 		return response{cause: err}, ctx.Err()
 	}
 	defer func() { _ = resp.Body.Close() }()
+
 	got := response{status: resp.StatusCode, header: resp.Header}
 	if got.body, err = io.ReadAll(io.LimitReader(resp.Body, maxResponse)); err != nil {
 		return response{cause: err}, ctx.Err()
@@ -142,6 +149,7 @@ func (p *prober) send(ctx context.Context, s request) (response, error) {
 	if !got.done() {
 		return got, nil
 	}
+
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.done[s.intent] = true
@@ -154,6 +162,7 @@ func (p *prober) send(ctx context.Context, s request) (response, error) {
 			p.ids[got.id] = true
 		}
 	}
+
 	return got, nil
 }
 
@@ -170,7 +179,8 @@ func (p *prober) setHeaders(r *http.Request, caller map[string]string) {
 func (p *prober) sendAndDisconnect(ctx context.Context, s request) error {
 	gone, cancel := context.WithCancel(ctx)
 	defer cancel()
-	gone = httptrace.WithClientTrace(gone, &httptrace.ClientTrace{WroteRequest: func(httptrace.WroteRequestInfo) { cancel() }})
+	gone = httptrace.WithClientTrace(gone,
+		&httptrace.ClientTrace{WroteRequest: func(httptrace.WroteRequestInfo) { cancel() }})
 	if _, err := p.send(gone, s); err != nil && !errors.Is(err, context.Canceled) {
 		return err
 	}
@@ -186,6 +196,7 @@ func (p *prober) sendWithRetries(ctx context.Context, s request) (got response, 
 		if got, err = p.send(ctx, s); err != nil {
 			return got, err
 		}
+
 		least := 200 * time.Millisecond
 		switch got.status {
 		case 0, http.StatusBadGateway, http.StatusServiceUnavailable: // the server may be starting
@@ -193,26 +204,31 @@ func (p *prober) sendWithRetries(ctx context.Context, s request) (got response, 
 			if try == 0 && got.cause != nil && len(p.done) == 0 {
 				fmt.Fprintf(p.out.Stderr, "waiting for the server: %v\n", got.cause)
 			}
+
 		case http.StatusAccepted, http.StatusConflict, http.StatusTooEarly, http.StatusTooManyRequests, http.StatusInternalServerError, http.StatusGatewayTimeout:
 		case http.StatusUnauthorized:
 			if p.latency > 0 && s.caller == nil {
 				return got, errors.New("the server started returning 401: check whether the credentials expired")
 			}
 			return got, nil
+
 		default:
 			return got, nil
 		}
+
 		pause, _ := retryclient.ParseRetryAfter(got.header.Get("Retry-After"), clock.System().Now())
 		if err := clock.System().Sleep(ctx, min(max(pause, least), 10*time.Second)); err != nil {
 			return got, err
 		}
 	}
+
 	switch got.status {
 	case 0:
 		err = fmt.Errorf("the server is not responding: %w", got.cause)
 	case http.StatusTooManyRequests:
 		err = errors.New("rate limited (429): raise the server's limit for this run")
 	}
+
 	return got, err
 }
 
@@ -222,6 +238,7 @@ func (p *prober) shell(ctx context.Context, flag, command string) error {
 		fmt.Fprintf(p.out.Stdout, "%s: %s\n", flag, command)
 		return nil
 	}
+
 	// Use files, not pipes: a server started by the command inherits them, and Run would wait for a
 	// pipe to close.
 	c := exec.CommandContext(ctx, "sh", "-c", command) //nolint:gosec // the user's own command
@@ -229,6 +246,7 @@ func (p *prober) shell(ctx context.Context, flag, command string) error {
 	if err := c.Run(); err != nil {
 		return fmt.Errorf("%s: %w", flag, err)
 	}
+
 	return nil
 }
 
@@ -253,19 +271,23 @@ func (p *prober) countSideEffects(ctx context.Context) (int, error) {
 			return 0, fmt.Errorf("--count-command: %w", err)
 		}
 		return strconv.Atoi(strings.TrimSpace(string(text)))
+
 	case p.Count == "":
 		p.mu.Lock()
 		defer p.mu.Unlock()
 		return len(p.ids), nil
 	}
+
 	base, err := url.Parse(p.URL)
 	if err != nil {
 		return 0, err
 	}
+
 	at, err := base.Parse(strings.TrimPrefix(p.Count, "GET "))
 	if err != nil {
 		return 0, fmt.Errorf("--count: %w", err)
 	}
+
 	r, err := http.NewRequestWithContext(ctx, http.MethodGet, at.String(), nil)
 	if err != nil {
 		return 0, err
@@ -273,15 +295,18 @@ func (p *prober) countSideEffects(ctx context.Context) (int, error) {
 	if at.Host == base.Host {
 		p.setHeaders(r, nil)
 	}
+
 	resp, err := p.client.Do(r)
 	if err != nil {
 		return 0, err
 	}
 	defer func() { _ = resp.Body.Close() }()
+
 	var value any
 	if err := json.NewDecoder(resp.Body).Decode(&value); err != nil || resp.StatusCode != http.StatusOK {
 		return 0, fmt.Errorf("--count %s returned %s; expected 200 with a JSON body", p.Count, resp.Status)
 	}
+
 	nodes := p.selected.Select(value)
 	if len(nodes) == 1 && p.selected.Query().Singular() != nil {
 		switch v := nodes[0].(type) {
@@ -291,6 +316,7 @@ func (p *prober) countSideEffects(ctx context.Context) (int, error) {
 			return len(v), nil
 		}
 	}
+
 	return len(nodes), nil
 }
 
@@ -300,22 +326,27 @@ func (p *prober) baseline(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	began := clock.System().Now()
 	got, err := p.sendWithRetries(ctx, p.request())
 	if err != nil {
 		return err
 	}
+
 	p.latency = max(clock.System().Now().Sub(began), time.Millisecond)
 	after, err := p.countSideEffects(ctx)
 	switch {
 	case err != nil:
 		return err
 	case !got.done() && got.header.Get("Location") != "":
-		return fmt.Errorf("the baseline request returned %d, redirecting to %s: use that URL, or pass credentials with -H", got.status, got.header.Get("Location"))
+		return fmt.Errorf("the baseline request returned %d, redirecting to %s: use that URL, or pass credentials with -H",
+			got.status, got.header.Get("Location"))
 	case !got.done():
 		return fmt.Errorf("the baseline request returned %d: %.200q", got.status, got.body)
 	case after != before+1 && !p.c.DryRun:
-		return fmt.Errorf("the baseline request was counted as %d side effects by %s: check --count and --select, or --id (response: %.200q)", after-before, p.countedBy(), got.body)
+		return fmt.Errorf("the baseline request was counted as %d side effects by %s: check --count and --select, or --id (response: %.200q)",
+			after-before, p.countedBy(), got.body)
 	}
+
 	return nil
 }

@@ -46,20 +46,132 @@ const (
 )
 
 var experiments = []experiment{
-	{"same-key", "the same request three times with one key", paidTwice, insertKeyFirst, draft + "#section-2.6", check.Error, sameKey},
-	{"concurrent", "twenty concurrent copies of a request, then one more", paidTwice, insertKeyFirst + "; checking before inserting is a race", draft + "#section-2.6", check.Error, concurrent},
-	{"lost-response", "a request whose client disconnects, then three retries", paidTwice, insertKeyFirst + "; keep processing and keep the key when the client disconnects", stripeDoc, check.Error, lostResponse},
-	{"other-body", "a different request with a used key", "the customer sees success for a request that was not executed", "store a fingerprint of the request with the key and return 422 on a mismatch", draft + "#section-2.7", check.Error, otherBody},
-	{"reordered", "the same JSON with its fields reordered", "a retry from an updated client is rejected or charged again", "identify retries by key, and fingerprint the parsed body instead of its bytes", "https://www.rfc-editor.org/rfc/rfc8259#section-4", check.Warn, reordered},
-	{"other-caller", "one key from two different callers", "one customer sees another's order and gets none", "scope keys to the caller", draft, check.Error, otherCaller},
-	{"corrected", "an invalid request, then a valid one with the same key", "the corrected order is never accepted", "release the key when a request is rejected before any side effect", stripeDoc, check.Warn, corrected},
-	{"server-error", "a request during --outage, then a retry after --repair", "the order is never accepted; with a new key the customer may pay twice", "roll back and release the key, or look up the outcome; never store a 5xx response", draft + "#section-2.6", check.Warn, serverError},
-	{"server-killed", "four requests, each interrupted by --restart and then retried", paidTwice, insertKeyFirst + ", committing the key in the same transaction as the side effect", "https://brandur.org/idempotency-keys", check.Error, serverKilled},
-	{"key-missing", "a request without a key, and two with an empty key", "retries cannot be deduplicated", "return 400 when the key is missing", draft + "#section-2.7", check.Warn, keyMissing},
-	{"key-long", "two keys that differ only after 300 characters", "the second order is treated as a duplicate and lost", "reject keys that are too long to store", stripeDoc, check.Error, keyLong},
-	{"key-quoted", "one key, first quoted as in the IETF draft and then unquoted", "the customer pays twice if a client update changes how keys are quoted", "strip the quotes before comparing keys", draft + "#section-2.1", check.Warn, keyQuoted},
-	{"key-doubled", "a request with two key headers", "the effective key depends on intermediate proxies", "return 400 for multiple key headers", draft + "#section-2.1", check.Warn, keyDoubled},
-	{check.CodeRetryHorizon, "a request, then a retry after --lifetime", paidTwice, "keep a unique (caller, key) row for as long as the record it protects", stripeDoc, check.Error, afterLifetime},
+	{
+		"same-key",
+		"the same request three times with one key",
+		paidTwice,
+		insertKeyFirst,
+		draft + "#section-2.6",
+		check.Error,
+		sameKey,
+	},
+	{
+		"concurrent",
+		"twenty concurrent copies of a request, then one more",
+		paidTwice,
+		insertKeyFirst + "; checking before inserting is a race",
+		draft + "#section-2.6",
+		check.Error,
+		concurrent,
+	},
+	{
+		"lost-response",
+		"a request whose client disconnects, then three retries",
+		paidTwice,
+		insertKeyFirst + "; keep processing and keep the key when the client disconnects",
+		stripeDoc,
+		check.Error,
+		lostResponse,
+	},
+	{
+		"other-body",
+		"a different request with a used key",
+		"the customer sees success for a request that was not executed",
+		"store a fingerprint of the request with the key and return 422 on a mismatch",
+		draft + "#section-2.7",
+		check.Error,
+		otherBody,
+	},
+	{
+		"reordered",
+		"the same JSON with its fields reordered",
+		"a retry from an updated client is rejected or charged again",
+		"identify retries by key, and fingerprint the parsed body instead of its bytes",
+		"https://www.rfc-editor.org/rfc/rfc8259#section-4",
+		check.Warn,
+		reordered,
+	},
+	{
+		"other-caller",
+		"one key from two different callers",
+		"one customer sees another's order and gets none",
+		"scope keys to the caller",
+		draft,
+		check.Error,
+		otherCaller,
+	},
+	{
+		"corrected",
+		"an invalid request, then a valid one with the same key",
+		"the corrected order is never accepted",
+		"release the key when a request is rejected before any side effect",
+		stripeDoc,
+		check.Warn,
+		corrected,
+	},
+	{
+		"server-error",
+		"a request during --outage, then a retry after --repair",
+		"the order is never accepted; with a new key the customer may pay twice",
+		"roll back and release the key, or look up the outcome; never store a 5xx response",
+		draft + "#section-2.6",
+		check.Warn,
+		serverError,
+	},
+	{
+		"server-killed",
+		"four requests, each interrupted by --restart and then retried",
+		paidTwice,
+		insertKeyFirst + ", committing the key in the same transaction as the side effect",
+		"https://brandur.org/idempotency-keys",
+		check.Error,
+		serverKilled,
+	},
+	{
+		"key-missing",
+		"a request without a key, and two with an empty key",
+		"retries cannot be deduplicated",
+		"return 400 when the key is missing",
+		draft + "#section-2.7",
+		check.Warn,
+		keyMissing,
+	},
+	{
+		"key-long",
+		"two keys that differ only after 300 characters",
+		"the second order is treated as a duplicate and lost",
+		"reject keys that are too long to store",
+		stripeDoc,
+		check.Error,
+		keyLong,
+	},
+	{
+		"key-quoted",
+		"one key, first quoted as in the IETF draft and then unquoted",
+		"the customer pays twice if a client update changes how keys are quoted",
+		"strip the quotes before comparing keys",
+		draft + "#section-2.1",
+		check.Warn,
+		keyQuoted,
+	},
+	{
+		"key-doubled",
+		"a request with two key headers",
+		"the effective key depends on intermediate proxies",
+		"return 400 for multiple key headers",
+		draft + "#section-2.1",
+		check.Warn,
+		keyDoubled,
+	},
+	{
+		check.CodeRetryHorizon,
+		"a request, then a retry after --lifetime",
+		paidTwice,
+		"keep a unique (caller, key) row for as long as the record it protects",
+		stripeDoc,
+		check.Error,
+		afterLifetime,
+	},
 }
 
 // try runs one experiment and verifies that each successful logical request caused exactly one side
@@ -70,6 +182,7 @@ func (p *prober) try(ctx context.Context, e experiment) (result, error) {
 	if err != nil {
 		return r, err
 	}
+
 	clear(p.done)
 	r.Observed, err = e.run(ctx, p, p.request())
 	var why skipped
@@ -80,20 +193,25 @@ func (p *prober) try(ctx context.Context, e experiment) (result, error) {
 	if err != nil || p.c.DryRun {
 		return r, err
 	}
+
 	if r.Observed != "" {
 		r.Severity = e.severity
 	}
+
 	after, err := p.countSideEffects(ctx)
 	made, done := after-before, len(p.done)
 	if made > max(done, 1) || made < done {
-		r.Severity, r.Observed = check.Error, strings.TrimPrefix(fmt.Sprintf("%s; side effects: %d, expected %d", r.Observed, made, done), "; ")
+		r.Severity, r.Observed = check.Error, strings.TrimPrefix(fmt.Sprintf("%s; side effects: %d, expected %d",
+			r.Observed, made, done), "; ")
 	}
+
 	switch {
 	case made < done:
 		r.Impact = "the customer sees success for a request that was not executed"
 	case made <= max(done, 1) && r.Impact == paidTwice:
 		r.Impact = "the customer never sees the success and retries with a new key"
 	}
+
 	return r, err
 }
 
@@ -122,9 +240,11 @@ func concurrent(ctx context.Context, p *prober, s request) (string, error) {
 			return err
 		})
 	}
+
 	if err := all.Wait(); err != nil {
 		return "", err
 	}
+
 	got, err := p.sendWithRetries(ctx, s)
 	return observed(got), err
 }
@@ -150,9 +270,11 @@ func otherBody(ctx context.Context, p *prober, s request) (string, error) {
 		n, _ := strconv.Atoi(s.body[at[4]:at[5]])
 		other.body = s.body[:at[4]] + strconv.Itoa(n+1) + s.body[at[5]:]
 	}
+
 	if got, err := p.sendWithRetries(ctx, s); err != nil || !got.done() {
 		return observed(got), err
 	}
+
 	_, err := p.sendWithRetries(ctx, other)
 	return "", err // rejecting and executing are both correct; try checks the count
 }
@@ -162,13 +284,16 @@ func reordered(ctx context.Context, p *prober, s request) (string, error) {
 	if err != nil || len(members) < 2 {
 		return "", skipped("the body is not a JSON object with at least two fields")
 	}
+
 	var reversed []string
 	for _, m := range slices.Backward(members) {
 		reversed = append(reversed, fmt.Sprintf("%q: %s", m.Name, m.Value))
 	}
+
 	if got, err := p.sendWithRetries(ctx, s); err != nil || !got.done() {
 		return observed(got), err
 	}
+
 	s.body = "{ " + strings.Join(reversed, ", ") + " }"
 	got, err := p.sendWithRetries(ctx, s)
 	return observed(got), err
@@ -178,20 +303,24 @@ func otherCaller(ctx context.Context, p *prober, s request) (string, error) {
 	if len(p.OtherCaller) == 0 {
 		return "", skipped("--other-caller is not set")
 	}
+
 	first, err := p.sendWithRetries(ctx, s)
 	if err != nil || !first.done() {
 		return observed(first), err
 	}
+
 	s.caller, s.intent = p.OtherCaller, s.intent+" of another"
 	second, err := p.sendWithRetries(ctx, s)
 	switch {
 	case p.c.DryRun || err != nil:
 		return "", err
 	case second.status == http.StatusUnauthorized || second.status == http.StatusForbidden:
-		return "", skipped(fmt.Sprintf("the second caller received %d: check the credentials in --other-caller", second.status))
+		return "", skipped(fmt.Sprintf("the second caller received %d: check the credentials in --other-caller",
+			second.status))
 	case second.done() && second.same(first):
 		return fmt.Sprintf("the second caller received the first caller's response: %.200q", second.body), nil
 	}
+
 	return "", nil
 }
 
@@ -214,6 +343,7 @@ func keyMissing(ctx context.Context, p *prober, s request) (string, error) {
 	if err != nil || !got.done() {
 		return "", err
 	}
+
 	for range 2 {
 		empty := p.request()
 		empty.keys = []string{""}
@@ -221,6 +351,7 @@ func keyMissing(ctx context.Context, p *prober, s request) (string, error) {
 			return "", err
 		}
 	}
+
 	return fmt.Sprintf("accepted with status %d", got.status), nil
 }
 
@@ -242,11 +373,13 @@ func keyQuoted(ctx context.Context, p *prober, s request) (string, error) {
 	if err != nil || !first.done() {
 		return "", err // rejecting quoted keys is safe
 	}
+
 	got, err := p.sendWithRetries(ctx, s)
 	if got.done() && !got.same(first) && !p.c.DryRun {
 		p.done[s.intent+" without quotes"] = true
 		return "two orders", err
 	}
+
 	return observed(got), err
 }
 
@@ -266,6 +399,7 @@ func serverError(ctx context.Context, p *prober, s request) (string, error) {
 	if err := p.shell(ctx, "--outage", p.Outage); err != nil {
 		return "", err
 	}
+
 	got, err := p.send(ctx, s)
 	if err := errors.Join(err, p.shell(context.WithoutCancel(ctx), "--repair", p.Repair)); err != nil { // also after Ctrl-C
 		return "", err
@@ -273,6 +407,7 @@ func serverError(ctx context.Context, p *prober, s request) (string, error) {
 	if got.status > 0 && got.status < 500 && !p.c.DryRun {
 		return "", skipped(fmt.Sprintf("the server returned %d instead of 5xx during the outage", got.status))
 	}
+
 	return sameKey(ctx, p, s)
 }
 
@@ -283,6 +418,7 @@ func serverKilled(ctx context.Context, p *prober, _ request) (string, error) {
 	if p.Restart == "" {
 		return "", skipped("--restart is not set")
 	}
+
 	for part := range kills {
 		var inFlight sync.WaitGroup
 		var sendErr error
@@ -292,6 +428,7 @@ func serverKilled(ctx context.Context, p *prober, _ request) (string, error) {
 		if err == nil {
 			err = p.shell(ctx, "--restart", p.Restart)
 		}
+
 		inFlight.Wait()
 		if err := errors.Join(err, sendErr); err != nil {
 			return "", err
@@ -300,6 +437,7 @@ func serverKilled(ctx context.Context, p *prober, _ request) (string, error) {
 			return observed(got), err
 		}
 	}
+
 	return "", nil
 }
 

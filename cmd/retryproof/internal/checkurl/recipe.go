@@ -70,14 +70,20 @@ func WithoutCurl(args []string) []string {
 // headers returns the headers that curl derives from these flags.
 func (f curlFlags) headers() []string {
 	var out []string
-	for name, value := range map[string]string{"Cookie": f.Cookie, "User-Agent": f.Agent, "Referer": f.Referer} { // order: independent
+	for name, value := range map[string]string{
+		"Cookie":     f.Cookie,
+		"User-Agent": f.Agent,
+		"Referer":    f.Referer,
+	} { // order: independent
 		if value != "" {
 			out = append(out, name+": "+value)
 		}
 	}
+
 	if f.User != "" {
 		out = append(out, "Authorization: Basic "+base64.StdEncoding.EncodeToString([]byte(f.User)))
 	}
+
 	return out
 }
 
@@ -91,9 +97,11 @@ func (c *Command) read() (r recipe, err error) {
 	if r.URL = cmp.Or(c.URL, c.Target, r.URL); r.URL == "" {
 		return r, errors.New("a URL or a curl command is required")
 	}
+
 	if !strings.Contains(r.URL, "://") { // as curl does
 		r.URL = "http://" + r.URL
 	}
+
 	body, err := c.body()
 	if err != nil {
 		return r, err
@@ -104,6 +112,7 @@ func (c *Command) read() (r recipe, err error) {
 	if r.Body, err = fileOr(r.Body); err != nil {
 		return r, err
 	}
+
 	r.Body, r.Method = cmp.Or(body, r.Body), cmp.Or(c.Method, r.Method, "POST")
 	r.Count, r.Select, r.ID = cmp.Or(c.Count, r.Count), cmp.Or(c.Select, r.Select, "$"), cmp.Or(c.ID, r.ID, "$.id")
 	r.CountBy, r.KeyHeader = cmp.Or(c.CountBy, r.CountBy), cmp.Or(c.KeyHeader, r.KeyHeader, "Idempotency-Key")
@@ -114,6 +123,7 @@ func (c *Command) read() (r recipe, err error) {
 	if r.Headers, err = withHeaders(r.Headers, append(c.headers(), c.Headers...)); err == nil {
 		r.OtherCaller, err = withHeaders(r.OtherCaller, c.OtherCaller)
 	}
+
 	return r, err
 }
 
@@ -124,11 +134,13 @@ func readRecipe(name string) (r recipe, err error) {
 			return r, fmt.Errorf("--recipe: %w (built-in recipes: retryproof, stripe, plain)", err)
 		}
 	}
+
 	d := yaml.NewDecoder(bytes.NewReader(text))
 	d.KnownFields(true)
 	if err := d.Decode(&r); err != nil {
 		return r, fmt.Errorf("--recipe %s: %w", name, err)
 	}
+
 	return r, nil
 }
 
@@ -142,6 +154,7 @@ func (c *Command) body() (string, error) {
 		}
 		parts = append(parts, text)
 	}
+
 	for _, part := range c.Encoded {
 		name, value, named := strings.Cut(part, "=")
 		if !named {
@@ -150,6 +163,7 @@ func (c *Command) body() (string, error) {
 		encoded := strings.ReplaceAll(url.QueryEscape(value), url.QueryEscape("{unique}"), "{unique}")
 		parts = append(parts, strings.TrimPrefix(name+"="+encoded, "="))
 	}
+
 	return strings.Join(parts, "&"), nil
 }
 
@@ -169,6 +183,7 @@ func withHeaders(given map[string]string, lines []string) (map[string]string, er
 	for name, value := range given { // order: independent
 		all[http.CanonicalHeaderKey(name)] = value
 	}
+
 	for _, line := range lines {
 		name, value, ok := strings.Cut(line, ":")
 		if !ok {
@@ -176,5 +191,6 @@ func withHeaders(given map[string]string, lines []string) (map[string]string, er
 		}
 		all[http.CanonicalHeaderKey(strings.TrimSpace(name))] = strings.TrimSpace(value)
 	}
+
 	return all, nil
 }

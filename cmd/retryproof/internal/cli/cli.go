@@ -59,8 +59,12 @@ func Misusef(format string, args ...any) error { return Misuse(fmt.Errorf(format
 
 // flagOf maps configuration fields to the flags that set them.
 var flagOf = map[string]string{
-	"ResponseTTL": "--response-ttl", "Deadline": "--deadline", "Margin": "--margin", "MaxWait": "--max-wait",
-	"TrustedProxies": "--trusted-proxies", "Headers": "--arrival-header",
+	"ResponseTTL":    "--response-ttl",
+	"Deadline":       "--deadline",
+	"Margin":         "--margin",
+	"MaxWait":        "--max-wait",
+	"TrustedProxies": "--trusted-proxies",
+	"Headers":        "--arrival-header",
 }
 
 var (

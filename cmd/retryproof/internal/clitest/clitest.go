@@ -27,13 +27,16 @@ func FreshDatabase(t testing.TB) string {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	name := "kill9_" + entropy.Token(entropy.System())[:8] + clock.System().Now().Format("_20060102")
 	admin := server.String()
 	SQL(t, admin, "CREATE DATABASE "+name)
 	t.Cleanup(func() {
-		SQL(t, admin, "SELECT pg_terminate_backend(active_pid, 60000) FROM pg_replication_slots WHERE database = '"+name+"'")
+		SQL(t, admin,
+			"SELECT pg_terminate_backend(active_pid, 60000) FROM pg_replication_slots WHERE database = '"+name+"'")
 		SQL(t, admin, "DROP DATABASE "+name+" WITH (FORCE)")
 	})
+
 	server.Path = "/" + name
 	return server.String()
 }

@@ -37,37 +37,51 @@ func Queue(ctx context.Context, url, stream, dir string, log *slog.Logger) (q Op
 		if q, err = embeddedNATS(ctx, stream, dir, log); err != nil {
 			return q, fmt.Errorf("start embedded queue: %w", err)
 		}
+
 	case url == "memory":
 		log.Warn("--queue memory loses undelivered messages when the process exits")
 		q.Close = func() error { return nil }
 		q.Queue, err = queuememory.New(clock.System(), queuememory.Config{})
+
 	case scheme == "nats://" || scheme == "tls://":
 		q, err = dialNATS(ctx, url, stream, log)
 	case scheme == "kafka://" || scheme == "kafka+ssl://":
 		q, err = dialKafka(ctx, url, stream, log)
+
 	case scheme == "amqp://" || scheme == "amqps://":
 		var r *rabbitmq.Queue
 		r, err = rabbitmq.Dial(url, rabbitmq.Config{Queue: stream, Log: log})
 		q = OpenedQueue{Queue: r, Close: func() error { r.Close(); return nil }}
+
 	case scheme == "sqs://":
 		var s *sqs.Queue
 		s, err = sqs.Open(ctx, sqs.Config{URL: url, Queue: stream})
 		q = OpenedQueue{Queue: s, Close: func() error { return s.Close() }}
+
 	default:
-		return q, cli.Misusef("--queue %q: expected nats://…, kafka://…, amqp://…, sqs://REGION/QUEUE or memory", cli.Redacted(url))
+		return q, cli.Misusef("--queue %q: expected nats://…, kafka://…, amqp://…, sqs://REGION/QUEUE or memory",
+			cli.Redacted(url))
 	}
+
 	if err != nil {
 		return OpenedQueue{}, fmt.Errorf("--queue: %w", err)
 	}
+
 	return q, nil
 }
 
 // dialKafka connects to Kafka and creates the topic if needed. A topic in url overrides stream.
 func dialKafka(ctx context.Context, url, stream string, log *slog.Logger) (OpenedQueue, error) {
-	q, err := kafka.Open(ctx, url, kafka.Config{Topic: stream, Group: stream, Partitions: 16, Log: slog.New(warningsOnly{log.Handler()})})
+	q, err := kafka.Open(ctx, url, kafka.Config{
+		Topic:      stream,
+		Group:      stream,
+		Partitions: 16,
+		Log:        slog.New(warningsOnly{log.Handler()}),
+	})
 	if err != nil {
 		return OpenedQueue{}, err
 	}
+
 	return OpenedQueue{q, q.Close, func(ctx context.Context) (QueueSize, error) {
 		s, err := q.Stats(ctx)
 		return QueueSize{s.Messages, s.Bytes}, err

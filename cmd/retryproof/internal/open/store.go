@@ -52,6 +52,7 @@ func Store(ctx context.Context, url string, tables []*store.Schema, how SchemaMo
 		store.DB
 		io.Closer
 	}
+
 	var err error
 	kind, _, _ := strings.Cut(url, ":")
 	switch {
@@ -59,17 +60,38 @@ func Store(ctx context.Context, url string, tables []*store.Schema, how SchemaMo
 		return OpenedStore{memory.New(), func() error { return nil }, kind}, nil
 	case IsPostgres(url):
 		kind = "postgres"
-		db, err = postgres.Open(ctx, postgres.Config{URL: url, Tables: tables, Migrate: migrate, SkipSchemaCheck: unchecked})
+		db, err = postgres.Open(ctx, postgres.Config{
+			URL:             url,
+			Tables:          tables,
+			Migrate:         migrate,
+			SkipSchemaCheck: unchecked,
+		})
+
 	case strings.HasPrefix(url, "dynamodb://"):
-		db, err = dynamodb.Open(ctx, dynamodb.Config{URL: url, Tables: tables, Migrate: migrate, SkipSchemaCheck: unchecked})
+		db, err = dynamodb.Open(ctx, dynamodb.Config{
+			URL:             url,
+			Tables:          tables,
+			Migrate:         migrate,
+			SkipSchemaCheck: unchecked,
+		})
+
 	case strings.HasPrefix(url, "sqlite:"):
-		db, err = sqlite.Open(ctx, sqlite.Config{Path: url, Tables: tables, Migrate: migrate, SkipSchemaCheck: unchecked})
+		db, err = sqlite.Open(ctx, sqlite.Config{
+			Path:            url,
+			Tables:          tables,
+			Migrate:         migrate,
+			SkipSchemaCheck: unchecked,
+		})
+
 	default:
-		return OpenedStore{}, cli.Misusef("--store %q: expected postgres://…, dynamodb://REGION/TABLE, sqlite:PATH or memory", cli.Redacted(url))
+		return OpenedStore{}, cli.Misusef("--store %q: expected postgres://…, dynamodb://REGION/TABLE, sqlite:PATH or memory",
+			cli.Redacted(url))
 	}
+
 	if err != nil {
 		return OpenedStore{}, StoreError(err)
 	}
+
 	return OpenedStore{db, db.Close, kind}, nil
 }
 
@@ -96,6 +118,7 @@ func StoreError(err error) error {
 	if !errors.As(err, &connect) {
 		return fmt.Errorf("--store: %w", err)
 	}
+
 	where := fmt.Sprintf("%s:%d", connect.Config.Host, connect.Config.Port)
 	var why string
 	var pgErr *pgconn.PgError
@@ -112,5 +135,7 @@ func StoreError(err error) error {
 		first, _, _ := strings.Cut(connect.Unwrap().Error(), "\n")
 		why = "cannot be reached: " + first
 	}
-	return fmt.Errorf("--store: PostgreSQL at %s %s (user %s, database %s)", where, why, connect.Config.User, connect.Config.Database)
+
+	return fmt.Errorf("--store: PostgreSQL at %s %s (user %s, database %s)",
+		where, why, connect.Config.User, connect.Config.Database)
 }

@@ -22,7 +22,8 @@ type recheckCommand struct {
 func (a *recheckCommand) Run(ctx context.Context, c *Command, out cli.Output) error {
 	_, err := c.call(ctx, http.MethodPost, a.path(a.Refund)+"/recheck", nil)
 	if err == nil {
-		fmt.Fprintln(out.Stdout, "lookup scheduled; for the result, run: retryproof operator show", clip.Line(a.ID))
+		fmt.Fprintln(out.Stdout,
+			"lookup scheduled; for the result, run: retryproof operator show", clip.Line(a.ID))
 	}
 	return err
 }
@@ -44,10 +45,16 @@ func (v *resolveCommand) Run(ctx context.Context, c *Command, out cli.Output) er
 	if v.State == "SUCCEEDED" && v.Reference == "" {
 		return cli.Misusef("--state SUCCEEDED requires --reference, the provider's charge or refund ID")
 	}
-	text, err := c.call(ctx, http.MethodPost, v.path(v.Refund)+"/resolution", map[string]string{"state": v.State, "reference": v.Reference, "reason": v.Reason})
+
+	text, err := c.call(ctx, http.MethodPost, v.path(v.Refund)+"/resolution", map[string]string{
+		"state":     v.State,
+		"reference": v.Reference,
+		"reason":    v.Reason,
+	})
 	if err != nil {
 		return err
 	}
+
 	return indented(out, text)
 }
 
@@ -62,7 +69,8 @@ func (r *redriveCommand) Run(ctx context.Context, c *Command, out cli.Output) er
 	if r.ID == "" {
 		return cli.Misusef("ID is empty: use an ID from operator dead-letters")
 	}
-	_, err := c.call(ctx, http.MethodPost, "/operator/dead-letters/"+r.Hop+"/"+url.PathEscape(r.ID)+"/redrive", nil)
+	_, err := c.call(ctx, http.MethodPost,
+		"/operator/dead-letters/"+r.Hop+"/"+url.PathEscape(r.ID)+"/redrive", nil)
 	if err == nil {
 		done := map[string]string{"inbox": "applied:", "outbox": "returned to the outbox:"}[r.Hop]
 		fmt.Fprintln(out.Stdout, cmp.Or(done, "dismissed under your name:"), clip.Line(r.ID))

@@ -30,6 +30,7 @@ func (l *listCommand) Run(ctx context.Context, c *Command, out cli.Output) error
 		}
 		Limit int
 	}
+
 	text, err := c.callJSON(ctx, http.MethodGet, "/operator/unknown", nil, &list)
 	if err != nil || l.Format == "json" {
 		return errors.Join(err, writeJSON(out, text))
@@ -38,10 +39,12 @@ func (l *listCommand) Run(ctx context.Context, c *Command, out cli.Output) error
 		fmt.Fprintln(out.Stdout, "no unresolved payments or refunds")
 		return nil
 	}
+
 	currencies, err := c.currencies(ctx)
 	if err != nil {
 		return err
 	}
+
 	t := cli.NewTable(out.Stdout)
 	t.Row("kind", "id", "state", "amount", "attempts", "since", "next lookup")
 	for _, u := range list.Unknown {
@@ -49,11 +52,14 @@ func (l *listCommand) Run(ctx context.Context, c *Command, out cli.Output) error
 		if u.NextAt != nil {
 			next = u.NextAt.Format(time.RFC3339)
 		}
-		t.Row(u.Kind, u.ID, u.State, currencies.Format(u.Amount, u.Currency), u.Attempts, u.CreatedAt.Format(time.RFC3339), next)
+		t.Row(u.Kind, u.ID, u.State, currencies.Format(u.Amount, u.Currency), u.Attempts,
+			u.CreatedAt.Format(time.RFC3339), next)
 	}
+
 	if len(list.Unknown) >= list.Limit {
 		fmt.Fprintf(t, "… more may exist: the list is limited to %d per kind\n", list.Limit)
 	}
+
 	return t.Flush()
 }
 
@@ -72,6 +78,7 @@ func (p *deadLettersCommand) Run(ctx context.Context, c *Command, out cli.Output
 		} `json:"dead_letters"`
 		Limit int
 	}
+
 	text, err := c.callJSON(ctx, http.MethodGet, "/operator/dead-letters", nil, &list)
 	if err != nil || p.Format == "json" {
 		return errors.Join(err, writeJSON(out, text))
@@ -80,14 +87,18 @@ func (p *deadLettersCommand) Run(ctx context.Context, c *Command, out cli.Output
 		fmt.Fprintln(out.Stdout, "no dead letters")
 		return nil
 	}
+
 	t := cli.NewTable(out.Stdout)
 	t.Row("hop", "id", "group", "attempts", "since", "reason")
 	for _, m := range list.DeadLetters {
-		t.Row(m.Hop, m.ID, m.Group, m.Attempts, m.DeadLetteredAt.Format(time.RFC3339), strings.Join(strings.Fields(m.Reason), " "))
+		t.Row(m.Hop, m.ID, m.Group, m.Attempts, m.DeadLetteredAt.Format(time.RFC3339),
+			strings.Join(strings.Fields(m.Reason), " "))
 	}
+
 	if len(list.DeadLetters) >= list.Limit {
 		fmt.Fprintf(t, "… more may exist: the list is limited to %d per hop\n", list.Limit)
 	}
+
 	return t.Flush()
 }
 
@@ -109,6 +120,7 @@ func (f *findCommand) Run(ctx context.Context, c *Command, out cli.Output) error
 		}
 		Limit int
 	}
+
 	text, err := c.callJSON(ctx, http.MethodGet, "/operator/payments?q="+url.QueryEscape(f.Name), nil, &list)
 	if err != nil || f.Format == "json" {
 		return errors.Join(err, writeJSON(out, text))
@@ -117,18 +129,23 @@ func (f *findCommand) Run(ctx context.Context, c *Command, out cli.Output) error
 		fmt.Fprintln(out.Stdout, "no matching payments")
 		return nil
 	}
+
 	currencies, err := c.currencies(ctx)
 	if err != nil {
 		return err
 	}
+
 	t := cli.NewTable(out.Stdout)
 	t.Row("payment", "state", "amount", "merchant", "order", "buyer", "since", "found by")
 	for _, p := range list.Found {
-		t.Row(p.ID, p.State, currencies.Format(p.Amount, p.Currency), p.MerchantID, p.OrderID, p.Caller, p.CreatedAt.Format(time.RFC3339), p.By)
+		t.Row(p.ID, p.State, currencies.Format(p.Amount, p.Currency), p.MerchantID, p.OrderID,
+			p.Caller, p.CreatedAt.Format(time.RFC3339), p.By)
 	}
+
 	if len(list.Found) >= list.Limit {
 		fmt.Fprintf(t, "… more may exist: the list is limited to %d per matched field\n", list.Limit)
 	}
+
 	return t.Flush()
 }
 

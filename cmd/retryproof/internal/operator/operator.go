@@ -43,15 +43,19 @@ const TokenVariable = "RETRYPROOF_OPERATOR_TOKEN"
 func (c *Command) call(ctx context.Context, method, path string, body any) ([]byte, error) {
 	token := os.Getenv(TokenVariable)
 	if token == "" {
-		return nil, cli.Misusef("%s is not set: set it to an operator's bearer token (demo-operator for the demo)", TokenVariable)
+		return nil, cli.Misusef("%s is not set: set it to an operator's bearer token (demo-operator for the demo)",
+			TokenVariable)
 	}
+
 	base, err := cli.WebURL("api", c.API)
 	if err != nil {
 		return nil, err
 	}
 	if base.Scheme == "http" && !cli.Loopback(base.Hostname()) {
-		return nil, cli.Misusef("--api %s would send the operator's token over the network in plain text: use https, or a tunnel to 127.0.0.1", c.API)
+		return nil, cli.Misusef("--api %s would send the operator's token over the network in plain text: use https, or a tunnel to 127.0.0.1",
+			c.API)
 	}
+
 	var payload io.Reader
 	if body != nil {
 		text, err := json.Marshal(body)
@@ -60,25 +64,35 @@ func (c *Command) call(ctx context.Context, method, path string, body any) ([]by
 		}
 		payload = bytes.NewReader(text)
 	}
+
 	r, err := http.NewRequestWithContext(ctx, method, strings.TrimSuffix(c.API, "/")+path, payload)
 	if err != nil {
 		return nil, cli.Misuse(err)
 	}
+
 	r.Header.Set("Authorization", "Bearer "+token)
 	r.Header.Set("Content-Type", "application/json")
-	client := http.Client{Timeout: 5 * time.Minute, CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}
+	client := http.Client{
+		Timeout:       5 * time.Minute,
+		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
+	}
+
 	resp, err := client.Do(r)
 	if err != nil {
 		return nil, fmt.Errorf("operator: %w (check that the server is running, or set --api)", err)
 	}
 	defer func() { _ = resp.Body.Close() }()
+
 	if to := resp.Header.Get("Location"); to != "" && resp.StatusCode/100 == 3 {
-		return nil, fmt.Errorf("operator: the server returned %s, redirecting to %s; the token is only sent to --api, so set that to the correct URL", resp.Status, to)
+		return nil, fmt.Errorf("operator: the server returned %s, redirecting to %s; the token is only sent to --api, so set that to the correct URL",
+			resp.Status, to)
 	}
+
 	text, err := io.ReadAll(io.LimitReader(resp.Body, 64<<20))
 	if err != nil || resp.StatusCode == http.StatusOK {
 		return text, err
 	}
+
 	var p idempotency.Problem
 	if json.Unmarshal(text, &p) != nil || p.Code == "" {
 		return nil, fmt.Errorf("operator: the server returned %s", resp.Status)
@@ -86,6 +100,7 @@ func (c *Command) call(ctx context.Context, method, path string, body any) ([]by
 	if resp.StatusCode == http.StatusUnauthorized {
 		return nil, fmt.Errorf("operator: the server rejected the token in %s (%s)", TokenVariable, p.Detail)
 	}
+
 	return nil, fmt.Errorf("operator: %s: %s", p.Code, p.Detail)
 }
 

@@ -41,6 +41,7 @@ func (r *periodFlags) period() (from, to time.Time, err error) {
 	if r.From == "" || r.To == "" {
 		return from, to, errors.New("set either --day YYYY-MM-DD, or both --from and --to")
 	}
+
 	if from, err = time.Parse(time.RFC3339, r.From); err != nil {
 		return from, to, fmt.Errorf("--from %q: expected RFC 3339, such as 2026-11-30T00:00:00Z", r.From)
 	}
@@ -50,6 +51,7 @@ func (r *periodFlags) period() (from, to time.Time, err error) {
 	if !from.Before(to) {
 		err = fmt.Errorf("--from %s must be before --to %s", r.From, r.To)
 	}
+
 	return from, to, err
 }
 
@@ -59,19 +61,24 @@ func (r *reconcileCommand) Run(ctx context.Context, c *Command, out cli.Output) 
 	if err != nil {
 		return cli.Misuse(err)
 	}
+
 	var report payments.Reconciliation
-	text, err := c.callJSON(ctx, http.MethodPost, "/operator/reconciliations", map[string]any{"from": from, "to": to, "settle": r.Settle}, &report)
+	text, err := c.callJSON(ctx, http.MethodPost, "/operator/reconciliations",
+		map[string]any{"from": from, "to": to, "settle": r.Settle}, &report)
 	if err != nil {
 		return err
 	}
 	if r.Format == "json" {
 		err = indented(out, text)
 	} else {
-		err = errors.Join(writeReconciled(out.Stdout, "payments", report.Payments), writeReconciled(out.Stdout, "refunds", report.Refunds))
+		err = errors.Join(writeReconciled(out.Stdout, "payments", report.Payments),
+			writeReconciled(out.Stdout, "refunds", report.Refunds))
 	}
+
 	if err == nil && (report.Payments.Open() || report.Refunds.Open()) {
 		err = errors.New("reconcile: some differences require manual resolution")
 	}
+
 	return err
 }
 
@@ -88,7 +95,8 @@ func (r *replayCommand) Run(ctx context.Context, c *Command, out cli.Output) err
 	if _, err := c.callJSON(ctx, http.MethodPost, "/operator/replays", map[string]any{"from": from, "to": to}, &replayed); err != nil {
 		return err
 	}
-	fmt.Fprintf(out.Stdout, "checked %d events; applied %d that were missing\n", replayed.Events, replayed.Applied)
+	fmt.Fprintf(out.Stdout, "checked %d events; applied %d that were missing\n",
+		replayed.Events, replayed.Applied)
 	return nil
 }
 

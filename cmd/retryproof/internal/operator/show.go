@@ -28,10 +28,12 @@ func (s *showCommand) Run(ctx context.Context, c *Command, out cli.Output) error
 	if s.Format == "json" {
 		return indented(out, text)
 	}
+
 	currencies, err := c.currencies(ctx)
 	if err != nil {
 		return err
 	}
+
 	return p.print(out.Stdout, currencies)
 }
 
@@ -66,20 +68,30 @@ type evidenceView struct {
 func (p paymentView) print(w io.Writer, currencies psp.Currencies) error {
 	t := cli.NewTable(w)
 	for _, row := range [][2]string{
-		{"payment", p.ID}, {"state", p.State}, {"amount", currencies.Format(p.Amount, p.Currency)}, {"refunded", currencies.Format(p.Refunded, p.Currency)},
-		{"order", p.OrderID}, {"merchant", p.MerchantID}, {"caller", p.Caller}, {"provider charge ID", p.ChargeID}, {"declined", p.DeclineCode},
-		{"created", p.CreatedAt.Format(time.RFC3339)}, {"updated", p.UpdatedAt.Format(time.RFC3339)},
+		{"payment", p.ID},
+		{"state", p.State},
+		{"amount", currencies.Format(p.Amount, p.Currency)},
+		{"refunded", currencies.Format(p.Refunded, p.Currency)},
+		{"order", p.OrderID},
+		{"merchant", p.MerchantID},
+		{"caller", p.Caller},
+		{"provider charge ID", p.ChargeID},
+		{"declined", p.DeclineCode},
+		{"created", p.CreatedAt.Format(time.RFC3339)},
+		{"updated", p.UpdatedAt.Format(time.RFC3339)},
 	} {
 		if row[1] != "" {
 			t.Row(row[0], row[1])
 		}
 	}
+
 	if err := t.Flush(); err != nil {
 		return err
 	}
 	if err := printEvidence(w, "evidence", p.Evidence); err != nil {
 		return err
 	}
+
 	for _, f := range p.Refunds {
 		line := fmt.Sprintf("refund %s: %s, %s", f.ID, f.State, currencies.Format(f.Amount, f.Currency))
 		if f.RefundID != "" {
@@ -93,6 +105,7 @@ func (p paymentView) print(w io.Writer, currencies psp.Currencies) error {
 			return err
 		}
 	}
+
 	return nil
 }
 

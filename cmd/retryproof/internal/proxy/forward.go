@@ -55,19 +55,28 @@ func (k *forwarder) add(r route, db store.DB, times effect.Config, optional bool
 			err = fmt.Errorf("--route %q: %v", r.pattern, bad)
 		}
 	}()
+
 	k.match.Handle(r.pattern, http.NotFoundHandler())
 	if r.rerun || r.question != nil {
 		times.Rerun = effect.RerunAlways
 	}
+
 	engine, err := effect.New(effect.In(db), times)
 	if err != nil {
 		return err
 	}
+
 	method, _, _ := strings.Cut(r.pattern, " ")
-	keys, err := idempotency.NewMiddleware(engine, idempotency.Config{Caller: k.caller, Methods: []string{method}, Optional: optional, Classify: classify})
+	keys, err := idempotency.NewMiddleware(engine, idempotency.Config{
+		Caller:   k.caller,
+		Methods:  []string{method},
+		Optional: optional,
+		Classify: classify,
+	})
 	if err != nil {
 		return err
 	}
+
 	k.routes[r.pattern] = keys.Handler(http.HandlerFunc(func(w http.ResponseWriter, in *http.Request) { k.forward(r, w, in) }))
 	return nil
 }
@@ -85,6 +94,7 @@ func (k *forwarder) caller(r *http.Request) (string, error) {
 		}
 		fmt.Fprintf(digest, "%q", values)
 	}
+
 	return hex.EncodeToString(digest.Sum(nil)), nil
 }
 
@@ -106,6 +116,7 @@ func (k *forwarder) forward(r route, w http.ResponseWriter, in *http.Request) {
 		k.plain.ServeHTTP(w, in)
 		return
 	}
+
 	a.MarkSideEffect()
 	if r.question != nil && a.TookOver() {
 		if found, err := k.ask(in, r.question, a); err != nil || found != nil {
@@ -113,8 +124,10 @@ func (k *forwarder) forward(r route, w http.ResponseWriter, in *http.Request) {
 			return
 		}
 	}
+
 	// Without Flush the answer is held until it is recorded.
-	k.plain.ServeHTTP(struct{ http.ResponseWriter }{w}, in.WithContext(context.WithValue(in.Context(), routeKey{}, r)))
+	k.plain.ServeHTTP(struct{ http.ResponseWriter }{w},
+		in.WithContext(context.WithValue(in.Context(), routeKey{}, r)))
 }
 
 // rewrite makes the request that the service gets.
@@ -126,6 +139,7 @@ func (k *forwarder) rewrite(p *httputil.ProxyRequest) {
 		p.Out.Header.Del(idempotency.HeaderKey)
 		p.Out.Header.Set(k.keyHeader, a.Key())
 	}
+
 	// http.Transport sends a request without a body again by itself when it sees one of these
 	// headers. The service behind does not know what they mean. In lower case it does not see them.
 	for _, name := range []string{"Idempotency-Key", "X-Idempotency-Key"} {
@@ -142,7 +156,8 @@ var errGaveUp = errors.New("a gateway on the way has given up")
 // checkAnswer takes the answer of a gateway for none where the service can be asked.
 func checkAnswer(resp *http.Response) error {
 	r, _ := resp.Request.Context().Value(routeKey{}).(route)
-	if r.question != nil && (resp.StatusCode == http.StatusBadGateway || resp.StatusCode == http.StatusGatewayTimeout) {
+	if r.question != nil && (resp.StatusCode == http.StatusBadGateway ||
+		resp.StatusCode == http.StatusGatewayTimeout) {
 		return errGaveUp
 	}
 	return nil
@@ -156,6 +171,7 @@ func (k *forwarder) noAnswer(w http.ResponseWriter, r *http.Request, err error) 
 		cli.Reject(w, retryproof.CodeUnavailable, "the service cannot be reached; nothing was done")
 		return
 	}
+
 	a := effect.FromContext(r.Context())
 	if a == nil {
 		w.WriteHeader(http.StatusBadGateway)
@@ -164,18 +180,21 @@ func (k *forwarder) noAnswer(w http.ResponseWriter, r *http.Request, err error) 
 	// It may still be at work, so that only what it has done is an answer before the lease ends.
 	if route, _ := r.Context().Value(routeKey{}).(route); route.question != nil {
 		var found []byte
-		for pause := 50 * time.Millisecond; found == nil && r.Context().Err() == nil; pause = min(2*pause, 2*time.Second) {
+		for pause := 50 * time.Millisecond; found == nil &&
+			r.Context().Err() == nil; pause = min(2*pause, 2*time.Second) {
 			select {
 			case <-time.After(pause):
 			case <-r.Context().Done():
 			}
 			found, _ = k.ask(r, route.question, a)
 		}
+
 		if found != nil {
 			k.resp(w, a, found, nil)
 			return
 		}
 	}
+
 	k.resp(w, a, nil, err)
 }
 
@@ -183,7 +202,8 @@ func (k *forwarder) noAnswer(w http.ResponseWriter, r *http.Request, err error) 
 func (k *forwarder) resp(w http.ResponseWriter, a *effect.Attempt, found []byte, err error) {
 	if err != nil {
 		k.log.Warn("the service's answer was lost", "effect", a.ID(), "error", err)
-		cli.Reject(w, retryproof.CodeUnknown, "the service's answer was lost; send the request again with the same key")
+		cli.Reject(w, retryproof.CodeUnknown,
+			"the service's answer was lost; send the request again with the same key")
 		return
 	}
 	w.Header().Set("Content-Type", "application/json")

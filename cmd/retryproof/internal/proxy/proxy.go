@@ -50,39 +50,56 @@ func (c *RunCommand) Run(ctx context.Context, out cli.Output) error {
 	if _, err := cli.WebURL("upstream", c.Upstream); err != nil {
 		return err
 	}
+
 	log := slog.New(slog.NewTextHandler(out.Stderr, nil))
 	stores, err := open.Store(ctx, c.Store, effect.Tables(), open.MigrateSchema)
 	if err != nil {
 		return err
 	}
 	defer func() { _ = stores.Close() }()
+
 	if stores.Kind == "memory" {
 		log.Warn("--store memory forgets its keys when the process ends: a repeat then runs again")
 	}
+
 	handler, err := c.Handler(stores.DB, log)
 	if err != nil {
 		return cli.Misuse(cli.InFlags(err))
 	}
+
 	listener, err := cli.Listen("listen", c.Listen)
 	if err != nil {
 		return err
 	}
+
 	prune := store.Pruner{DB: stores.DB, Tables: effect.Tables(), Clock: clock.System()}
-	stop := cli.Background(ctx, worker.Config{Log: log}, worker.Loop{Name: "clean-up", Idle: time.Minute, Step: prune.RunOnce})
+	stop := cli.Background(ctx, worker.Config{Log: log}, worker.Loop{
+		Name: "clean-up",
+		Idle: time.Minute,
+		Step: prune.RunOnce,
+	})
 	defer stop()
+
 	// No limits on bodies and answers: uploads and streams may take as long as they like.
-	server := &http.Server{Handler: handler, ReadHeaderTimeout: 10 * time.Second, IdleTimeout: 2 * time.Minute,
-		ErrorLog: slog.NewLogLogger(log.Handler(), slog.LevelWarn)}
+	server := &http.Server{
+		Handler:           handler,
+		ReadHeaderTimeout: 10 * time.Second,
+		IdleTimeout:       2 * time.Minute,
+		ErrorLog:          slog.NewLogLogger(log.Handler(), slog.LevelWarn),
+	}
+
 	drained := make(chan error, 1)
 	context.AfterFunc(ctx, func() {
 		drain, cancel := context.WithTimeout(context.WithoutCancel(ctx), c.Deadline)
 		defer cancel()
 		drained <- server.Shutdown(drain)
 	})
+
 	fmt.Fprintf(out.Stdout, "retryproof proxy is ready: http://%s → %s\n", listener.Addr(), c.Upstream)
 	if err := server.Serve(listener); !errors.Is(err, http.ErrServerClosed) {
 		return err
 	}
+
 	return <-drained
 }
 
@@ -92,20 +109,42 @@ func (c *RunCommand) Handler(db store.DB, log *slog.Logger) (http.Handler, error
 	if err != nil {
 		return nil, err
 	}
+
 	transport := http.DefaultTransport.(*http.Transport).Clone()
 	transport.Proxy, transport.DisableCompression = nil, true
 	transport.MaxIdleConns, transport.MaxIdleConnsPerHost = 0, 256
-	k := &forwarder{upstream: upstream, transport: transport, keyHeader: c.KeyHeader, callers: c.Caller, log: log, routes: map[string]http.Handler{}}
-	k.plain = &httputil.ReverseProxy{Rewrite: k.rewrite, Transport: transport, ErrorHandler: k.noAnswer, ModifyResponse: checkAnswer,
-		ErrorLog: slog.NewLogLogger(log.Handler(), slog.LevelWarn)}
+	k := &forwarder{
+		upstream:  upstream,
+		transport: transport,
+		keyHeader: c.KeyHeader,
+		callers:   c.Caller,
+		log:       log,
+		routes:    map[string]http.Handler{},
+	}
+
+	k.plain = &httputil.ReverseProxy{
+		Rewrite:        k.rewrite,
+		Transport:      transport,
+		ErrorHandler:   k.noAnswer,
+		ModifyResponse: checkAnswer,
+		ErrorLog:       slog.NewLogLogger(log.Handler(), slog.LevelWarn),
+	}
+
 	for _, text := range c.Route {
 		r, err := parseRoute(text)
 		if err == nil {
-			err = k.add(r, db, effect.Config{Deadline: c.Deadline, Margin: c.Margin, ResponseTTL: c.ResponseTTL, Observe: k.observe}, c.Optional)
+			err = k.add(r, db, effect.Config{
+				Deadline:    c.Deadline,
+				Margin:      c.Margin,
+				ResponseTTL: c.ResponseTTL,
+				Observe:     k.observe,
+			}, c.Optional)
 		}
+
 		if err != nil {
 			return nil, err
 		}
 	}
+
 	return k, nil
 }

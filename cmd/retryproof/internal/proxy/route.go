@@ -32,9 +32,11 @@ type lookup struct {
 func parseRoute(text string) (route, error) {
 	pattern, policy, _ := strings.Cut(text, "=>")
 	r := route{pattern: strings.TrimSpace(pattern)}
-	if method, path, ok := strings.Cut(r.pattern, " "); !ok || method != strings.ToUpper(method) || !strings.HasPrefix(path, "/") {
+	if method, path, ok := strings.Cut(r.pattern, " "); !ok || method != strings.ToUpper(method) ||
+		!strings.HasPrefix(path, "/") {
 		return r, fmt.Errorf("--route %q: expected a method and a path, such as 'POST /orders'", text)
 	}
+
 	switch policy = strings.TrimSpace(policy); {
 	case policy == "":
 		return r, nil
@@ -42,10 +44,12 @@ func parseRoute(text string) (route, error) {
 		r.rerun = true
 		return r, nil
 	}
+
 	target, find, _ := strings.Cut(strings.TrimPrefix(policy, "GET "), " ")
 	r.lookup = &lookup{target: target}
 	if !strings.HasPrefix(policy, "GET /") || !strings.Contains(target, "{key}") {
-		return r, fmt.Errorf("--route %q: after => expected rerun or a lookup with {key}, such as 'GET /orders?key={key}'", text)
+		return r, fmt.Errorf("--route %q: after => expected rerun or a lookup with {key}, such as 'GET /orders?key={key}'",
+			text)
 	}
 	if find = strings.TrimSpace(find); find != "" {
 		var err error
@@ -53,6 +57,7 @@ func parseRoute(text string) (route, error) {
 			return r, fmt.Errorf("--route %q: %w", text, err)
 		}
 	}
+
 	return r, nil
 }
 
@@ -62,22 +67,26 @@ const maxLookupBody = 1 << 20
 // lookUp queries the upstream for the derived key, using the caller's credentials. It returns nil if
 // there is no such record, and an error if the outcome is still unknown.
 func (k *forwarder) lookUp(first *http.Request, q *lookup, a *effect.Attempt) ([]byte, error) {
-	address := strings.TrimSuffix(k.upstream.String(), "/") + strings.ReplaceAll(q.target, "{key}", url.QueryEscape(a.Key()))
+	address := strings.TrimSuffix(k.upstream.String(), "/") + strings.ReplaceAll(q.target,
+		"{key}", url.QueryEscape(a.Key()))
 	r, err := http.NewRequestWithContext(first.Context(), http.MethodGet, address, nil)
 	if err != nil {
 		return nil, err
 	}
+
 	for _, name := range append([]string{"Authorization", "Cookie"}, k.callers...) {
 		if values := first.Header.Values(name); len(values) > 0 {
 			r.Header[http.CanonicalHeaderKey(name)] = values
 		}
 	}
+
 	r.Header.Set("Accept", "application/json")
 	resp, err := k.transport.RoundTrip(r)
 	if err != nil {
 		return nil, err
 	}
 	defer func() { _ = resp.Body.Close() }()
+
 	body, err := io.ReadAll(io.LimitReader(resp.Body, maxLookupBody))
 	switch {
 	case err != nil:
@@ -87,6 +96,7 @@ func (k *forwarder) lookUp(first *http.Request, q *lookup, a *effect.Attempt) ([
 	case resp.StatusCode != http.StatusOK:
 		return nil, fmt.Errorf("lookup %s returned %s", q.target, resp.Status)
 	}
+
 	return q.record(body)
 }
 
@@ -105,6 +115,7 @@ func (q *lookup) record(body []byte) ([]byte, error) {
 		}
 		return json.Marshal(nodes[0])
 	}
+
 	switch v := value.(type) {
 	case nil:
 		return nil, nil
@@ -112,6 +123,7 @@ func (q *lookup) record(body []byte) ([]byte, error) {
 		if len(v) == 0 {
 			return nil, nil
 		}
+
 	case map[string]any:
 		for _, member := range v { // order: independent
 			if list, ok := member.([]any); ok && len(list) == 0 {
@@ -119,5 +131,6 @@ func (q *lookup) record(body []byte) ([]byte, error) {
 			}
 		}
 	}
+
 	return json.Marshal(value)
 }

@@ -29,14 +29,21 @@ func (c *unknownCommand) Run(ctx context.Context, out cli.Output) error {
 		return err
 	}
 	defer func() { _ = stores.Close() }()
+
 	engine, err := effect.New(effect.In(stores.DB), effect.Config{})
 	if err != nil {
 		return err
 	}
-	due, err := resolve.In(stores.DB).Due(ctx, resolve.Due{Now: clock.System().Now(), Margin: engine.Config().Margin, Limit: maxUnknown})
+
+	due, err := resolve.In(stores.DB).Due(ctx, resolve.Due{
+		Now:    clock.System().Now(),
+		Margin: engine.Config().Margin,
+		Limit:  maxUnknown,
+	})
 	if err != nil {
 		return err
 	}
+
 	t := cli.NewTable(out.Stdout)
 	t.Row("id", "request", "key at the service", "since")
 	for _, g := range due {
@@ -47,6 +54,7 @@ func (c *unknownCommand) Run(ctx context.Context, out cli.Output) error {
 		}
 		t.Row(string(g.ID), g.Scope.Endpoint, g.Key(), g.CreatedAt.Format(time.RFC3339))
 	}
+
 	return t.Flush()
 }
 
@@ -66,21 +74,32 @@ func (c *verdictCommand) Run(ctx context.Context, out cli.Output) error {
 		return err
 	}
 	defer func() { _ = stores.Close() }()
+
 	engine, err := effect.New(effect.In(stores.DB), effect.Config{})
 	if err != nil {
 		return err
 	}
+
 	nobody := func(context.Context, effect.Guard) (effect.Finish, error) {
 		return effect.Finish{}, errors.New("nobody is asked")
 	}
+
 	// Without a status, repeats get the state.
-	resolver, err := resolve.New(engine, resolve.In(stores.DB), nobody, func(effect.Guard) effect.Response { return effect.Response{} }, resolve.Config{})
+	resolver, err := resolve.New(engine, resolve.In(stores.DB), nobody,
+		func(effect.Guard) effect.Response { return effect.Response{} }, resolve.Config{})
 	if err != nil {
 		return err
 	}
-	g, err := resolver.Decide(ctx, resolve.Verdict{ID: retryproof.ID(c.ID), Finish: effect.Finish{State: effect.State(c.State)}, By: c.By, Reason: c.Reason})
+
+	g, err := resolver.Decide(ctx, resolve.Verdict{
+		ID:     retryproof.ID(c.ID),
+		Finish: effect.Finish{State: effect.State(c.State)},
+		By:     c.By,
+		Reason: c.Reason,
+	})
 	if err == nil {
 		fmt.Fprintf(out.Stdout, "%s is %s\n", g.ID, g.State)
 	}
+
 	return err
 }

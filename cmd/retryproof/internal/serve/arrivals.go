@@ -27,27 +27,32 @@ func (s *service) openArrivals(context.Context) error {
 		}
 		return nil
 	}
+
 	c := deadline.Config{ClockSkew: f.Margin, Observe: s.countArrival}
 	for _, text := range f.TrustedProxies {
 		prefix, err := netip.ParsePrefix(text)
 		if err != nil {
 			addr, addrErr := netip.ParseAddr(text)
 			if addrErr != nil {
-				return cli.Misusef("--trusted-proxies %q: expected an IP address or a CIDR range such as 10.0.0.0/8", text)
+				return cli.Misusef("--trusted-proxies %q: expected an IP address or a CIDR range such as 10.0.0.0/8",
+					text)
 			}
 			prefix = netip.PrefixFrom(addr, addr.BitLen())
 		}
 		c.TrustedProxies = append(c.TrustedProxies, prefix)
 	}
+
 	for name := range strings.SplitSeq(f.ArrivalHeader, ",") {
 		if name = strings.TrimSpace(name); name != "" {
 			c.Headers = append(c.Headers, deadline.Header{Name: name})
 		}
 	}
+
 	a, err := deadline.New(c)
 	if err != nil {
 		return cli.Misuse(cli.InFlags(err))
 	}
+
 	s.arrivals, s.deps.Arrived = a, a.Arrived
 	return nil
 }
@@ -62,11 +67,16 @@ func (s *service) shed(next http.Handler) (http.Handler, error) {
 		return next, nil
 	}
 	if s.flags.MaxWait > 0 {
-		g, err := deadline.NewGate(deadline.GateConfig{MaxWait: s.flags.MaxWait, Arrived: s.arrivals.Arrived, Observe: s.countArrival})
+		g, err := deadline.NewGate(deadline.GateConfig{
+			MaxWait: s.flags.MaxWait,
+			Arrived: s.arrivals.Arrived,
+			Observe: s.countArrival,
+		})
 		if err != nil {
 			return nil, cli.Misuse(cli.InFlags(err))
 		}
 		next = g.Handler(next)
 	}
+
 	return s.arrivals.Handler(next), nil
 }

@@ -63,13 +63,16 @@ func (l *connLimiter) evict() {
 			from[info.host]++
 		}
 	}
+
 	var out net.Conn
 	var worst *connInfo
 	for c, info := range l.open {
-		if info.anonymous && (out == nil || from[info.host] > from[worst.host] || from[info.host] == from[worst.host] && info.order < worst.order) {
+		if info.anonymous && (out == nil || from[info.host] > from[worst.host] ||
+			from[info.host] == from[worst.host] && info.order < worst.order) {
 			out, worst = c, info
 		}
 	}
+
 	l.remove(out)
 	_ = out.Close()
 }
@@ -115,6 +118,7 @@ func (l *connLimiter) authenticate(tokens *tokens, buyers, others time.Duration,
 			_ = controller.SetReadDeadline(until) // fails only on a closed connection
 			_ = controller.SetWriteDeadline(until)
 		}
+
 		next.ServeHTTP(w, r)
 	})
 }

@@ -25,6 +25,7 @@ func TestConnLimiter_EvictsBusiestAddress(t *testing.T) {
 		one, _ := g.accept(t.Context(), c).Value(connKey{}).(*connInfo)
 		return c, one
 	}
+
 	buyer, known := connect("10.0.0.9")
 	g.markAuthenticated(known)
 	quiet, _ := connect("10.0.0.1")
@@ -33,18 +34,22 @@ func TestConnLimiter_EvictsBusiestAddress(t *testing.T) {
 		c, _ := connect("10.0.0.2")
 		loud = append(loud, c)
 	}
+
 	if buyer.closed || quiet.closed {
 		t.Errorf("closed: the buyer %v, the quiet one %v, want neither", buyer.closed, quiet.closed)
 	}
+
 	for i, c := range loud {
 		if want := i < len(loud)-3; c.closed != want {
 			t.Errorf("connection %d: closed %v, want %v", i, c.closed, want)
 		}
 	}
+
 	for c := range g.open {
 		g.changed(c, http.StateClosed)
 		g.changed(c, http.StateClosed)
 	}
+
 	if g.anonymousCount != 0 || len(g.open) != 0 {
 		t.Errorf("left: got %d of %d, want none", g.anonymousCount, len(g.open))
 	}

@@ -19,7 +19,10 @@ import (
 // slot returns the replication slot's configuration. The name includes the installation ID because
 // slot names are global to a PostgreSQL server.
 func (s *service) slot() pglog.Config {
-	return pglog.Config{URL: cmp.Or(s.flags.DecodingURL, s.flags.Store), Slot: "retryproof_" + string(s.store.DB.ID())}
+	return pglog.Config{
+		URL:  cmp.Or(s.flags.DecodingURL, s.flags.Store),
+		Slot: "retryproof_" + string(s.store.DB.ID()),
+	}
 }
 
 // openDecoding feeds the daily totals from logical decoding. Every process monitors the slot,
@@ -33,13 +36,23 @@ func (s *service) openDecoding(ctx context.Context) error {
 	if err == nil {
 		err = slot.Prepare(ctx, ledgerSchema, ledger.ChangesTable)
 	}
+
 	if err != nil {
 		return fmt.Errorf("--totals decoding: %w", err)
 	}
+
 	s.closers = append(s.closers, func() error { source.Close(); return nil })
-	s.deps.Movements = &walSource{source: source, list: ledger.NewFeed(s.store.DB), log: s.log, clock: clock.System()}
+	s.deps.Movements = &walSource{
+		source: source,
+		list:   ledger.NewFeed(s.store.DB),
+		log:    s.log,
+		clock:  clock.System(),
+	}
+
 	s.loops = append(s.loops, worker.Loop{Name: "replication slot", Step: slot.Watch(s.log), Idle: time.Minute})
-	gauge(s.metrics, "retryproof_totals_slot_bytes", slot.Look, func(s pglog.Slot) float64 { return float64(s.Held) })
+	gauge(s.metrics, "retryproof_totals_slot_bytes", slot.Look,
+		func(s pglog.Slot) float64 { return float64(s.Held) })
+
 	return nil
 }
 
@@ -50,7 +63,8 @@ func sameDatabase(ctx context.Context, slot, store pglog.Config) error {
 	if err := cmp.Or(err, storeErr); err != nil || got == want {
 		return err
 	}
-	return fmt.Errorf("--decoding-url connects to %s but --store connects to %s: both must use the same database", got, want)
+	return fmt.Errorf("--decoding-url connects to %s but --store connects to %s: both must use the same database",
+		got, want)
 }
 
 // warnUnusedSlot logs a warning if a replication slot remains after decoding was turned off.
@@ -95,10 +109,12 @@ func (d *walSource) Seek(ctx context.Context, at stream.Position) error {
 	if err == nil || retryproof.CodeOf(err) != retryproof.CodePermanent {
 		return err
 	}
+
 	d.log.Warn("replication slot no longer has the required WAL; recreating it and catching up from the ledger", "from", at)
 	if err := d.source.Renew(ctx); err != nil {
 		return err
 	}
+
 	d.at, d.lost = "", at
 	return d.source.Seek(ctx, d.at)
 }
@@ -111,7 +127,11 @@ func (d *walSource) rescan() {
 // Read implements stream.Source.
 func (d *walSource) Read(ctx context.Context, limit int) (out []stream.Event[payments.Movement], _ stream.Position, _ error) {
 	add := func(c *ledger.Change) {
-		out = append(out, stream.Event[payments.Movement]{ID: c.Ref, At: c.At, Data: payments.Movement{Posting: c.Posting, At: c.At}})
+		out = append(out, stream.Event[payments.Movement]{
+			ID:   c.Ref,
+			At:   c.At,
+			Data: payments.Movement{Posting: c.Posting, At: c.At},
+		})
 	}
 	if d.listing {
 		changes, err := d.list.Read(ctx, limit)
@@ -121,6 +141,7 @@ func (d *walSource) Read(ctx context.Context, limit int) (out []stream.Event[pay
 		d.listing = err != nil || len(changes) == limit
 		return out, d.at, err
 	}
+
 	rows, at, err := d.source.Read(ctx, limit)
 	d.at = at
 	for _, row := range rows {
@@ -136,6 +157,7 @@ func (d *walSource) Read(ctx context.Context, limit int) (out []stream.Event[pay
 		}
 		add(c)
 	}
+
 	return out, at, err
 }
 

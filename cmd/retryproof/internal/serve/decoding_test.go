@@ -22,8 +22,14 @@ func TestDecoding_StaleRecordsUseChangesTable(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	s := &service{flags: &Command{Store: clitest.FreshDatabase(t)}, metrics: newPromMetrics(), log: slog.New(slog.DiscardHandler)}
+
+	s := &service{
+		flags:   &Command{Store: clitest.FreshDatabase(t)},
+		metrics: newPromMetrics(),
+		log:     slog.New(slog.DiscardHandler),
+	}
 	defer s.close()
+
 	must(s.openStore(t.Context()))
 	must(s.openDecoding(t.Context()))
 	d := s.deps.Movements.(*walSource)
@@ -31,10 +37,15 @@ func TestDecoding_StaleRecordsUseChangesTable(t *testing.T) {
 	d.clock = times
 	at := time.Date(2026, 3, 4, 5, 6, 7, 0, time.UTC)
 	post := func(ref string) payments.Movement {
-		list := []ledger.Posting{{Account: payments.MerchantAccount("m 1"), Currency: "USD", Amount: -5, Ref: ref}, {Account: "transit", Currency: "USD", Amount: 5, Ref: ref}}
-		must(s.store.DB.Update(t.Context(), store.Op{Decide: func(tx *store.Tx) error { return ledger.Post(tx, list, at) }}))
+		list := []ledger.Posting{
+			{Account: payments.MerchantAccount("m 1"), Currency: "USD", Amount: -5, Ref: ref},
+			{Account: "transit", Currency: "USD", Amount: 5, Ref: ref},
+		}
+		must(s.store.DB.Update(t.Context(),
+			store.Op{Decide: func(tx *store.Tx) error { return ledger.Post(tx, list, at) }}))
 		return payments.Movement{Posting: list[0], At: at}
 	}
+
 	comesNext := func(want payments.Movement) {
 		t.Helper()
 		var got []payments.Movement
@@ -47,10 +58,12 @@ func TestDecoding_StaleRecordsUseChangesTable(t *testing.T) {
 				}
 			}
 		}
+
 		if len(got) != 1 || got[0] != want {
 			t.Fatalf("got %+v, want %+v", got, want)
 		}
 	}
+
 	must(d.Seek(t.Context(), ""))
 	_, _, err := d.Read(t.Context(), 10) // initial scan of the empty table
 	must(err)

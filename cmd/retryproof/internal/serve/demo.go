@@ -29,6 +29,7 @@ func (s *service) mountDemo(mux *http.ServeMux, regions *region.Router) {
 	mux.HandleFunc("GET /phone/push-key", func(w http.ResponseWriter, _ *http.Request) { // VAPID key
 		sendJSON(w, http.StatusOK, map[string]string{"key": o.webPushKey})
 	})
+
 	if o.phones != nil {
 		screens := o.phones.handler((*pushemulator.Emulator).ScreenHandler, stillLoading)
 		mux.Handle("GET /phone/screen", regions.Handler(s.tokens.ownScreen(screens)))
@@ -48,7 +49,8 @@ func (s *service) mountDemo(mux *http.ServeMux, regions *region.Router) {
 func requireSameOrigin(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if !cli.Loopback((&url.URL{Host: r.Host}).Hostname()) || isCrossSite(r) {
-			cli.Reject(w, retryproof.CodeForbidden, "the demo accepts only same-origin requests on a loopback address")
+			cli.Reject(w, retryproof.CodeForbidden,
+				"the demo accepts only same-origin requests on a loopback address")
 			return
 		}
 		next.ServeHTTP(w, r)
@@ -103,14 +105,17 @@ func (s *service) serveFaults(core *pspemulator.Core) http.Handler {
 			body.DisallowUnknownFields()
 			err := body.Decode(&f)
 			if _, more := body.Token(); err != nil || !errors.Is(more, io.EOF) {
-				cli.Reject(w, retryproof.CodeInvalid, "expected a JSON object with the boolean fields lose_psp_reply and slow")
+				cli.Reject(w, retryproof.CodeInvalid,
+					"expected a JSON object with the boolean fields lose_psp_reply and slow")
 				return
 			}
+
 			if err := setFaults(core, f, s.flags.Deadline); err != nil {
 				cli.Reject(w, retryproof.CodeInvalid, err.Error())
 				return
 			}
 		}
+
 		sendJSON(w, http.StatusOK, faultsOf(core))
 	})
 }
@@ -123,8 +128,15 @@ func setFaults(core *pspemulator.Core, f phoneFaults, deadline time.Duration) er
 		faults = append(faults, pspemulator.Fault{Operation: "charge", Do: pspemulator.LoseReply, Always: true})
 	}
 	if f.Slow {
-		faults = append(faults, pspemulator.Fault{Operation: "charge", Do: pspemulator.Delay, By: deadline + time.Second, Always: true, When: "after"})
+		faults = append(faults, pspemulator.Fault{
+			Operation: "charge",
+			Do:        pspemulator.Delay,
+			By:        deadline + time.Second,
+			Always:    true,
+			When:      "after",
+		})
 	}
+
 	return core.AddFaults(faults...)
 }
 

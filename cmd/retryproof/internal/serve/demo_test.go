@@ -14,6 +14,7 @@ func TestPhoneScreen_OwnerOnly(t *testing.T) {
 	h := demoTokens().ownScreen(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		_, _ = io.WriteString(w, "screen of "+r.URL.Query().Get("to"))
 	}))
+
 	for _, c := range []struct {
 		auth, to string
 		status   int
@@ -33,7 +34,8 @@ func TestPhoneScreen_OwnerOnly(t *testing.T) {
 		got := httptest.NewRecorder()
 		h.ServeHTTP(got, r)
 		if got.Code != c.status || !strings.Contains(got.Body.String(), c.want) {
-			t.Errorf("%q requesting %q: got %d %s, want %d with %s", c.auth, c.to, got.Code, got.Body, c.status, c.want)
+			t.Errorf("%q requesting %q: got %d %s, want %d with %s",
+				c.auth, c.to, got.Code, got.Body, c.status, c.want)
 		}
 		if challenge := got.Header().Get("WWW-Authenticate"); (challenge != "") != (c.status == http.StatusUnauthorized) {
 			t.Errorf("%q requesting %q: got challenge %q with status %d", c.auth, c.to, challenge, got.Code)

@@ -112,8 +112,12 @@ func (c *loader[T]) handler(newHandler func(T) http.Handler, fallback http.Handl
 
 // stillLoading responds with a retryable problem+json error.
 func stillLoading(w http.ResponseWriter, _ *http.Request) {
-	idempotency.ProblemOf(&retryproof.Error{Outcome: retryproof.NotDone, Code: retryproof.CodeUnavailable, RetryAfter: time.Second,
-		Message: "the provider emulator is still loading its journal"}).Write(w)
+	idempotency.ProblemOf(&retryproof.Error{
+		Outcome:    retryproof.NotDone,
+		Code:       retryproof.CodeUnavailable,
+		RetryAfter: time.Second,
+		Message:    "the provider emulator is still loading its journal",
+	}).Write(w)
 }
 
 // stillLoadingStripe responds with Stripe's rate limit error, which guarantees that the request was

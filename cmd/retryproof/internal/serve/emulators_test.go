@@ -28,21 +28,25 @@ func TestEmulator_RejectsRequestsWhileLoading(t *testing.T) {
 			return "", ctx.Err()
 		}
 	})
+
 	serving := func(fallback http.HandlerFunc) http.Handler {
 		return c.handler(func(text string) http.Handler {
 			return http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write([]byte(text)) })
 		}, fallback)
 	}
+
 	get := func(h http.Handler) *httptest.ResponseRecorder {
 		w := httptest.NewRecorder()
 		h.ServeHTTP(w, httptest.NewRequest(http.MethodGet, "/", nil))
 		return w
 	}
+
 	over, cancel := context.WithCancel(t.Context())
 	cancel()
 	if err := c.wait(over); err != nil {
 		t.Errorf("got %v, want nil", err)
 	}
+
 	ours, theirs := serving(stillLoading), serving(stillLoadingStripe)
 	if got := get(ours); got.Code != http.StatusServiceUnavailable || got.Header().Get("Retry-After") == "" {
 		t.Errorf("got %d %v, want 503 with Retry-After", got.Code, got.Header())
@@ -50,6 +54,7 @@ func TestEmulator_RejectsRequestsWhileLoading(t *testing.T) {
 	if got := get(theirs); got.Code != http.StatusTooManyRequests || !json.Valid(got.Body.Bytes()) {
 		t.Errorf("got %d %s, want Stripe's 429", got.Code, got.Body)
 	}
+
 	read <- nil
 	if err := c.wait(t.Context()); err != nil {
 		t.Error(err)
@@ -60,13 +65,16 @@ func TestEmulator_RejectsRequestsWhileLoading(t *testing.T) {
 	if err := c.stop(); err != nil {
 		t.Error(err)
 	}
-	broken := startLoader(t.Context(), func(context.Context) (string, error) { return "", errors.New("a broken record") })
+
+	broken := startLoader(t.Context(),
+		func(context.Context) (string, error) { return "", errors.New("a broken record") })
 	if err := broken.wait(t.Context()); err == nil {
 		t.Error("a broken file: got no error")
 	}
 	if broken.loaded() {
 		t.Error("a broken file: reported as loaded")
 	}
+
 	if err := broken.stop(); err != nil {
 		t.Error(err)
 	}
@@ -81,7 +89,14 @@ func TestEmulator_LoadingIsNotDone(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, err = client.Charge(t.Context(), psp.ChargeRequest{Key: "k", Reference: "r", Amount: 5, Currency: "USD", Method: "pm_1"})
+
+	_, err = client.Charge(t.Context(), psp.ChargeRequest{
+		Key:       "k",
+		Reference: "r",
+		Amount:    5,
+		Currency:  "USD",
+		Method:    "pm_1",
+	})
 	if got := retryproof.OutcomeOf(err); err == nil || got != retryproof.NotDone {
 		t.Errorf("got %v (%v), want NotDone", got, err)
 	}
@@ -90,7 +105,10 @@ func TestEmulator_LoadingIsNotDone(t *testing.T) {
 func TestEmulators_ShareStartupWait(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		s := &service{emulators: emulators{core: &loader[*pspemulator.Core]{}, phones: &loader[*pushemulator.Emulator]{}}} // never ready
+		s := &service{emulators: emulators{
+			core:   &loader[*pspemulator.Core]{},
+			phones: &loader[*pushemulator.Emulator]{},
+		}} // never ready
 		began := time.Now()
 		if err := s.awaitEmulators(t.Context()); err != nil || time.Since(began) != loadTimeout {
 			t.Errorf("got %v after %v, want nil after %v", err, time.Since(began), loadTimeout)

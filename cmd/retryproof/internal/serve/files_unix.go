@@ -14,10 +14,12 @@ import (
 func warnReadable(log *slog.Logger, paths ...string) {
 	for _, path := range paths {
 		info, err := os.Stat(path)
-		if path == "" || err != nil || private(info.Mode(), int(info.Sys().(*syscall.Stat_t).Uid) == os.Geteuid()) {
+		if path == "" || err != nil ||
+			private(info.Mode(), int(info.Sys().(*syscall.Stat_t).Uid) == os.Geteuid()) {
 			continue
 		}
-		log.Warn("sensitive path is accessible to other local users; restrict it with: chmod go= "+path, "mode", fmt.Sprintf("%04o", info.Mode().Perm()))
+		log.Warn("sensitive path is accessible to other local users; restrict it with: chmod go= "+path, "mode", fmt.Sprintf("%04o",
+			info.Mode().Perm()))
 	}
 }
 
@@ -34,11 +36,13 @@ const reservedFiles = 100
 // authenticated clients too.
 func connectionLimit(maxConns int, log *slog.Logger) int {
 	var limit syscall.Rlimit
-	if err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &limit); err != nil || uint64(limit.Cur) >= uint64(maxConns)+reservedFiles { //nolint:unconvert // positive, and signed on some systems
+	if err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &limit); err != nil ||
+		uint64(limit.Cur) >= uint64(maxConns)+reservedFiles { //nolint:unconvert // positive, and signed on some systems
 		return maxConns
 	}
 	room := max(int(limit.Cur)-reservedFiles, 2*anonymousShare)
-	log.Warn("open file limit is too low for --max-connections; raise it with ulimit -n", "limit", limit.Cur, "connections", room)
+	log.Warn("open file limit is too low for --max-connections; raise it with ulimit -n",
+		"limit", limit.Cur, "connections", room)
 	return room
 }
 
@@ -51,7 +55,8 @@ func lockDir(dir string) (func() error, error) {
 	}
 	if err := syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB); err != nil {
 		_ = f.Close()
-		return nil, fmt.Errorf("--data %s is in use by another retryproof process: stop it or use a different directory", dir)
+		return nil, fmt.Errorf("--data %s is in use by another retryproof process: stop it or use a different directory",
+			dir)
 	}
 	return f.Close, nil
 }

@@ -37,21 +37,29 @@ func watchStore(m *promMetrics, db store.DB, times clock.Clock) {
 		}
 		return max(0, times.Now().Sub(at).Seconds())
 	}
+
 	stores := payments.In(db)
-	gauge(m, "retryproof_outbox_waiting", stores.Outbox.Stats, func(s outbox.Stats) float64 { return float64(s.Waiting) })
-	gauge(m, "retryproof_outbox_dead_letters", stores.Outbox.Stats, func(s outbox.Stats) float64 { return float64(s.Parked) })
-	gauge(m, "retryproof_outbox_oldest_event_age_seconds", stores.Outbox.Stats, func(s outbox.Stats) float64 { return age(s.OldestAt) })
+	gauge(m, "retryproof_outbox_waiting", stores.Outbox.Stats,
+		func(s outbox.Stats) float64 { return float64(s.Waiting) })
+
+	gauge(m, "retryproof_outbox_dead_letters", stores.Outbox.Stats,
+		func(s outbox.Stats) float64 { return float64(s.Parked) })
+	gauge(m, "retryproof_outbox_oldest_event_age_seconds", stores.Outbox.Stats,
+		func(s outbox.Stats) float64 { return age(s.OldestAt) })
+
 	parked := func(ctx context.Context) (int64, error) { return stores.ParkedMessages.CountDeadLetters(ctx, "") }
 	gauge(m, "retryproof_inbox_dead_letters", parked, func(n int64) float64 { return float64(n) })
 	gauge(m, "retryproof_totals_lag_seconds", ledger.NewFeed(db).Waiting, age)
 	checkpoint := func(ctx context.Context) (stream.Checkpoint, error) { return stream.Last(ctx, db, payments.TotalsJob) }
-	gauge(m, "retryproof_totals_checkpoint_age_seconds", checkpoint, func(c stream.Checkpoint) float64 { return age(c.SavedAt) })
+	gauge(m, "retryproof_totals_checkpoint_age_seconds", checkpoint,
+		func(c stream.Checkpoint) float64 { return age(c.SavedAt) })
 }
 
 // watchQueue registers queue size gauges if the driver supports them.
 func watchQueue(m *promMetrics, q open.OpenedQueue) {
 	if q.Stored != nil {
-		gauge(m, "retryproof_queue_messages", q.Stored, func(s open.QueueSize) float64 { return float64(s.Messages) })
+		gauge(m, "retryproof_queue_messages", q.Stored,
+			func(s open.QueueSize) float64 { return float64(s.Messages) })
 		gauge(m, "retryproof_queue_bytes", q.Stored, func(s open.QueueSize) float64 { return float64(s.Bytes) })
 	}
 }

@@ -24,7 +24,11 @@ const inProcessURL = "http://localhost"
 func (s *service) serveInProcess(h http.Handler) *http.Client {
 	l := &memoryListener{calls: make(chan net.Conn), closed: make(chan struct{})}
 	l.close = sync.OnceFunc(func() { close(l.closed) })
-	s.serveUntilClosed(l, &http.Server{Handler: h, ReadHeaderTimeout: 5 * time.Second, ErrorLog: slog.NewLogLogger(s.log.Handler(), slog.LevelDebug)})
+	s.serveUntilClosed(l, &http.Server{
+		Handler:           h,
+		ReadHeaderTimeout: 5 * time.Second,
+		ErrorLog:          slog.NewLogLogger(s.log.Handler(), slog.LevelDebug),
+	})
 	return l.client()
 }
 
@@ -49,15 +53,21 @@ func (l *memoryListener) Addr() net.Addr { return &net.UnixAddr{Name: "inside", 
 
 // client returns an HTTP client that dials this listener for every host.
 func (l *memoryListener) client() *http.Client {
-	return &http.Client{Timeout: time.Minute, Transport: &http.Transport{MaxIdleConnsPerHost: 64, DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
-		here, there := net.Pipe()
-		select {
-		case l.calls <- there:
-			return here, nil
-		case <-ctx.Done():
-			return nil, &net.OpError{Op: "dial", Net: "inside", Err: context.Cause(ctx)}
-		case <-l.closed:
-			return nil, &net.OpError{Op: "dial", Net: "inside", Err: net.ErrClosed}
-		}
-	}}}
+	return &http.Client{
+		Timeout: time.Minute,
+		Transport: &http.Transport{
+			MaxIdleConnsPerHost: 64,
+			DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
+				here, there := net.Pipe()
+				select {
+				case l.calls <- there:
+					return here, nil
+				case <-ctx.Done():
+					return nil, &net.OpError{Op: "dial", Net: "inside", Err: context.Cause(ctx)}
+				case <-l.closed:
+					return nil, &net.OpError{Op: "dial", Net: "inside", Err: net.ErrClosed}
+				}
+			},
+		},
+	}
 }

@@ -19,7 +19,8 @@ type promMetrics struct {
 
 func newPromMetrics() *promMetrics {
 	m := &promMetrics{registry: prometheus.NewRegistry(), counters: map[string]*prometheus.CounterVec{}}
-	m.registry.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
+	m.registry.MustRegister(collectors.NewGoCollector(),
+		collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	for _, name := range fromZero { // increase() misses a series that first appears at 1
 		m.Add(name, 0)
 	}
@@ -27,7 +28,10 @@ func newPromMetrics() *promMetrics {
 }
 
 // fromZero lists the unlabelled counters whose first increment must be visible to alerts.
-var fromZero = []string{"retryproof_unknown_alerts_total", "retryproof_psp_conflicts_total", "retryproof_duplicate_orders_total", "retryproof_unauthorized_total"}
+var fromZero = []string{
+	"retryproof_unknown_alerts_total", "retryproof_psp_conflicts_total",
+	"retryproof_duplicate_orders_total", "retryproof_unauthorized_total",
+}
 
 // Add increments a counter by n. Labels are alternating names and values.
 func (m *promMetrics) Add(name string, n float64, labels ...string) {

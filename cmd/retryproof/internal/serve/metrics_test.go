@@ -22,6 +22,7 @@ func TestMetrics_AllHaveHelp(t *testing.T) {
 		if err != nil || len(files) == 0 {
 			t.Fatalf("%s: got %d files, %v", pattern, len(files), err)
 		}
+
 		for _, file := range files {
 			if strings.HasSuffix(file, "_test.go") || file == "metrics.go" {
 				continue
@@ -35,6 +36,7 @@ func TestMetrics_AllHaveHelp(t *testing.T) {
 			}
 		}
 	}
+
 	got, want := slices.Sorted(maps.Keys(metricHelp)), slices.Sorted(maps.Keys(used))
 	if !slices.Equal(got, want) {
 		t.Errorf("metrics with a help text:\n%v\nmetrics in use:\n%v", got, want)
@@ -43,7 +45,8 @@ func TestMetrics_AllHaveHelp(t *testing.T) {
 
 func TestAlerts_PassPromtoolTests(t *testing.T) {
 	t.Parallel()
-	test := exec.CommandContext(t.Context(), testservice.Tool(t, "promtool"), "test", "rules", "alerts_test.yml")
+	test := exec.CommandContext(t.Context(), testservice.Tool(t, "promtool"), "test", "rules",
+		"alerts_test.yml")
 	test.Dir = "../../../../deploy/monitoring"
 	if out, err := test.CombinedOutput(); err != nil {
 		t.Errorf("promtool: %v\n%s", err, out)
@@ -57,16 +60,19 @@ func TestMonitoring_ReferencesExistingMetricsAndRunbooks(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		names := regexp.MustCompile(`retryproof_[a-z_]+`).FindAllString(string(text), -1)
 		for _, name := range names {
 			if _, ok := metricHelp[name]; !ok {
 				t.Errorf("%s: there is no metric %s", file, name)
 			}
 		}
+
 		pages := regexp.MustCompile(`docs/runbooks/\w+\.md`).FindAllString(string(text), -1)
 		if alerts := strings.Count(string(text), "- alert:"); len(names) == 0 || len(pages) != alerts {
 			t.Errorf("%s: got %d metrics, %d alerts and %d pages", file, len(names), alerts, len(pages))
 		}
+
 		for _, page := range pages {
 			if _, err := os.Stat("../../../../" + page); err != nil {
 				t.Error(err)

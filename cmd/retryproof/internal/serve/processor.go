@@ -21,7 +21,12 @@ import (
 
 // openProcessor connects to the Stripe-compatible API in --psp, or starts the emulator.
 func (s *service) openProcessor(ctx context.Context) error {
-	config := stripe.Config{BaseURL: s.flags.PSP, APIKey: os.Getenv("STRIPE_API_KEY"), WebhookSecret: os.Getenv("STRIPE_WEBHOOK_SECRET")}
+	config := stripe.Config{
+		BaseURL:       s.flags.PSP,
+		APIKey:        os.Getenv("STRIPE_API_KEY"),
+		WebhookSecret: os.Getenv("STRIPE_WEBHOOK_SECRET"),
+	}
+
 	switch {
 	case s.flags.PSP == "" || s.flags.PSP == emulated:
 		if err := s.emulateProcessor(ctx, &config); err != nil {
@@ -32,10 +37,12 @@ func (s *service) openProcessor(ctx context.Context) error {
 	default:
 		config.Account = os.Getenv("STRIPE_ACCOUNT")
 	}
+
 	client, err := stripe.New(config)
 	if err != nil {
 		return cli.Misusef("invalid --psp or STRIPE_API_KEY: %w", err)
 	}
+
 	s.deps.PSP, s.deps.Lister = client, client
 	return nil
 }
@@ -45,10 +52,12 @@ func (s *service) emulateProcessor(ctx context.Context, client *stripe.Config) e
 	if !s.tokens.demo {
 		s.log.Warn("--psp emulator: payments report success, but no card is charged")
 	}
+
 	journal, err := sqlite.OpenJournal(ctx, filepath.Join(s.flags.Data, "psp.db"))
 	if err != nil {
 		return fmt.Errorf("open payment emulator journal: %w", err)
 	}
+
 	o := &s.emulators
 	// Secrets can change on each start because pending webhooks are signed at delivery. Setting
 	// them in the environment lets other processes share this emulator.
@@ -56,25 +65,36 @@ func (s *service) emulateProcessor(ctx context.Context, client *stripe.Config) e
 	client.APIKey = cmp.Or(client.APIKey, "sk_test_"+entropy.Token(entropy.System()))
 	client.WebhookSecret = cmp.Or(client.WebhookSecret, "whsec_"+entropy.Token(entropy.System()))
 	o.core = startLoader(ctx, func(ctx context.Context) (*pspemulator.Core, error) {
-		core, err := pspemulator.New(ctx, pspemulator.Config{Clock: clock.System(), Journal: journal, WebhookSecret: client.WebhookSecret,
-			Deliverer: pspemulator.HTTPDeliverer{URL: o.webhooks}})
+		core, err := pspemulator.New(ctx, pspemulator.Config{
+			Clock:         clock.System(),
+			Journal:       journal,
+			WebhookSecret: client.WebhookSecret,
+			Deliverer:     pspemulator.HTTPDeliverer{URL: o.webhooks},
+		})
 		if err != nil {
 			return nil, fmt.Errorf("load payment emulator journal: %w", err)
 		}
 		return core, checkEmulatorAccount(ctx, s.deps.Store.Identity, core, s.flags.Data)
 	})
+
 	s.closers = append(s.closers, journal.Close, o.core.stop)
 	serving := func(config pspemulator.HandlerConfig) http.Handler {
 		return o.core.handler(func(c *pspemulator.Core) http.Handler { return pspemulator.NewHandler(c, config) }, stillLoadingStripe)
 	}
+
 	o.pspAPI = serving(pspemulator.HandlerConfig{APIKey: client.APIKey})
 	o.pspControl = serving(pspemulator.HandlerConfig{APIKey: client.APIKey, ControlWithoutKey: true})
-	o.loops = append(o.loops, worker.Loop{Name: "emulator webhooks", Idle: 50 * time.Millisecond, Step: func(ctx context.Context) (int, error) {
-		if !o.core.loaded() {
-			return 0, nil
-		}
-		return o.core.value.RunOnce(ctx)
-	}})
+	o.loops = append(o.loops, worker.Loop{
+		Name: "emulator webhooks",
+		Idle: 50 * time.Millisecond,
+		Step: func(ctx context.Context) (int, error) {
+			if !o.core.loaded() {
+				return 0, nil
+			}
+			return o.core.value.RunOnce(ctx)
+		},
+	})
+
 	client.BaseURL, client.HTTPClient = inProcessURL, s.serveInProcess(o.pspAPI)
 	s.config.HopsQueryPSP = true
 	return nil
@@ -89,12 +109,15 @@ func checkEmulatorAccount(ctx context.Context, ledger payments.Identity, core *p
 			return fmt.Errorf("write payment emulator journal: %w", err)
 		}
 	}
+
 	known, err := ledger.Processor(ctx, core.Account())
 	if err != nil {
 		return fmt.Errorf("--store: %w", err)
 	}
 	if known != core.Account() {
-		return cli.Misusef("this database was used with a different payment emulator than the one in --data %s: use the original directory; if psp.db was lost, restore it to avoid duplicate charges; if another server runs the emulator, set --psp http://HOST:PORT", dir)
+		return cli.Misusef("this database was used with a different payment emulator than the one in --data %s: use the original directory; if psp.db was lost, restore it to avoid duplicate charges; if another server runs the emulator, set --psp http://HOST:PORT",
+			dir)
 	}
+
 	return nil
 }

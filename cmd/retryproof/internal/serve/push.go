@@ -28,7 +28,13 @@ import (
 // duplicate receipt is better than none.
 var pushProviders = map[string]func(o *emulators, s *secrets) (delivery.Channel, error){
 	"apns": func(_ *emulators, s *secrets) (delivery.Channel, error) {
-		c, err := apns.New(apns.Config{Key: []byte(s.need("APNS_KEY")), KeyID: s.need("APNS_KEY_ID"), TeamID: s.need("APNS_TEAM_ID"), Topic: s.need("APNS_TOPIC"), URL: s.get("APNS_URL")})
+		c, err := apns.New(apns.Config{
+			Key:    []byte(s.need("APNS_KEY")),
+			KeyID:  s.need("APNS_KEY_ID"),
+			TeamID: s.need("APNS_TEAM_ID"),
+			Topic:  s.need("APNS_TOPIC"),
+			URL:    s.get("APNS_URL"),
+		})
 		return delivery.Channel{Provider: c}, err
 	},
 	"fcm": func(_ *emulators, s *secrets) (delivery.Channel, error) {
@@ -37,8 +43,12 @@ var pushProviders = map[string]func(o *emulators, s *secrets) (delivery.Channel,
 	},
 	"webpush": func(o *emulators, s *secrets) (delivery.Channel, error) {
 		o.webPushKey = s.need("VAPID_PUBLIC_KEY")
-		c, err := webpush.New(webpush.Config{PublicKey: o.webPushKey, PrivateKey: s.need("VAPID_PRIVATE_KEY"), Contact: s.need("VAPID_CONTACT"),
-			Hosts: append(strings.Fields(strings.ReplaceAll(s.get("WEBPUSH_HOSTS"), ",", " ")), webpush.Browsers...)})
+		c, err := webpush.New(webpush.Config{
+			PublicKey:  o.webPushKey,
+			PrivateKey: s.need("VAPID_PRIVATE_KEY"),
+			Contact:    s.need("VAPID_CONTACT"),
+			Hosts:      append(strings.Fields(strings.ReplaceAll(s.get("WEBPUSH_HOSTS"), ",", " ")), webpush.Browsers...),
+		})
 		return delivery.Channel{Provider: c}, err
 	},
 	"smtp": func(_ *emulators, s *secrets) (delivery.Channel, error) {
@@ -89,6 +99,7 @@ func checkPush(names []string) error {
 			errs = append(errs, fmt.Errorf("%w, or one of apns, fcm, webpush, smtp, gateway, emulator", err))
 		}
 	}
+
 	return errors.Join(errs...)
 }
 
@@ -99,6 +110,7 @@ func (s *service) openPush(ctx context.Context) error {
 	if len(names) == 0 {
 		names = []string{emulated}
 	}
+
 	channels := map[string]delivery.Channel{}
 	for _, name := range names {
 		if open := pushProviders[name]; open != nil {
@@ -113,20 +125,30 @@ func (s *service) openPush(ctx context.Context) error {
 			channels[name] = channel
 			continue
 		}
+
 		s.deps.Push = &pushemulator.Client{BaseURL: name}
 		if name == emulated {
 			if err := s.emulatePush(ctx); err != nil {
 				return err
 			}
 		}
+
 		channels[name] = delivery.Channel{Provider: userProvider{s.deps.Push}, Direct: true}
 	}
+
 	if len(names) == 1 && s.deps.Push != nil {
 		return nil
 	}
-	sender, err := delivery.New(delivery.Config{DB: s.store.DB, Channels: channels, Observe: func(d delivery.Send) {
-		s.log.Info("notification", "provider", d.Provider, "device", d.Device, "state", d.State, "message", d.MessageID, "replaces", d.Replaces, "reason", d.Reason)
-	}})
+
+	sender, err := delivery.New(delivery.Config{
+		DB:       s.store.DB,
+		Channels: channels,
+		Observe: func(d delivery.Send) {
+			s.log.Info("notification", "provider", d.Provider, "device", d.Device, "state",
+				d.State, "message", d.MessageID, "replaces", d.Replaces, "reason", d.Reason)
+		},
+	})
+
 	s.deps.Push = sender
 	return err
 }
@@ -144,6 +166,7 @@ func (s *service) emulatePush(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("open push emulator journal: %w", err)
 	}
+
 	s.emulators.phones = startLoader(ctx, func(ctx context.Context) (*pushemulator.Emulator, error) {
 		phones, err := pushemulator.New(ctx, pushemulator.Config{Clock: clock.System(), Journal: journal})
 		if err != nil {
@@ -151,6 +174,7 @@ func (s *service) emulatePush(ctx context.Context) error {
 		}
 		return phones, nil
 	})
+
 	s.closers = append(s.closers, journal.Close, s.emulators.phones.stop)
 	s.deps.Push = &pushemulator.Client{BaseURL: inProcessURL, HTTP: s.serveInProcess(s.emulators.pushAPI())}
 	return nil

@@ -24,21 +24,30 @@ func (f regionFlags) router(arrived func(*http.Request) time.Time, tokens *token
 	if f.Region == "" && (f.Home != "" || len(f.Regions) > 0) || f.Home != "" && len(f.Regions) == 0 {
 		return nil, cli.Misusef("--regions requires --region, and --home requires both")
 	}
+
 	homes := region.Homes{Regions: slices.Sorted(maps.Keys(f.Regions))}
 	if f.Home != "" {
 		homes.Regions = []string{f.Home}
 	}
+
 	how := map[string]region.Routing{"redirect": region.Redirect, "reject": region.Reject}
-	router, err := region.New(region.Config{Here: f.Region, Regions: f.Regions, Homes: homes, Routing: how[f.Routing], Arrived: arrived,
+	router, err := region.New(region.Config{
+		Here:    f.Region,
+		Regions: f.Regions,
+		Homes:   homes,
+		Routing: how[f.Routing],
+		Arrived: arrived,
 		Caller: func(r *http.Request) (string, error) {
 			who, known := tokens.bearer(r)
 			if !known || who.role == operator || who.role == merchant && f.Home == "" { // with --home, merchants are routed too
 				return "", errors.New("caller has no home region")
 			}
 			return who.name, nil
-		}})
+		},
+	})
 	if err != nil {
 		return nil, cli.Misuse(err)
 	}
+
 	return router, nil
 }

@@ -19,6 +19,7 @@ func (s *service) routes() (http.Handler, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	api, err := measured(s.metrics, s.traces, s.system.Handler())
 	if err != nil {
 		return nil, err
@@ -28,9 +29,15 @@ func (s *service) routes() (http.Handler, error) {
 		if err != nil {
 			return nil, err
 		}
-		s.serveUntilClosed(listener, &http.Server{Handler: s.guarded(s.admin(api)),
-			ReadHeaderTimeout: 5 * time.Second, ReadTimeout: 30 * time.Second, IdleTimeout: 2 * time.Minute, MaxHeaderBytes: 32 << 10})
+		s.serveUntilClosed(listener, &http.Server{
+			Handler:           s.guarded(s.admin(api)),
+			ReadHeaderTimeout: 5 * time.Second,
+			ReadTimeout:       30 * time.Second,
+			IdleTimeout:       2 * time.Minute,
+			MaxHeaderBytes:    32 << 10,
+		})
 	}
+
 	return s.shed(s.guarded(s.public(api, regions)))
 }
 
@@ -57,9 +64,13 @@ func (s *service) admin(api http.Handler) http.Handler {
 // routed to their home region.
 func (s *service) public(api http.Handler, regions *region.Router) http.Handler {
 	mux, rest := http.NewServeMux(), http.NewServeMux()
-	for _, pattern := range []string{"/payments", "/payments/", "/merchants/", "/webhooks/", "/devices/", "/currencies", "/openapi.yaml", "/healthz", "/readyz"} {
+	for _, pattern := range []string{
+		"/payments", "/payments/", "/merchants/", "/webhooks/", "/devices/", "/currencies",
+		"/openapi.yaml", "/healthz", "/readyz",
+	} {
 		mux.Handle(pattern, regions.Handler(api))
 	}
+
 	pages := web.Handler(web.Config{ConsoleOnly: !s.tokens.demo})
 	switch {
 	case s.flags.AdminListen == "":
@@ -70,6 +81,7 @@ func (s *service) public(api http.Handler, regions *region.Router) http.Handler 
 	default:
 		pages = http.NotFoundHandler()
 	}
+
 	mux.Handle("/", withProblemErrors(either(rest, pages)))
 	if s.tokens.demo {
 		s.mountDemo(rest, regions)
@@ -77,6 +89,7 @@ func (s *service) public(api http.Handler, regions *region.Router) http.Handler 
 		rest.Handle("/v1/", s.emulators.pspAPI)
 		rest.Handle("/outside/psp/v1/", http.StripPrefix("/outside/psp", s.emulators.pspAPI))
 	}
+
 	return mux
 }
 
@@ -84,7 +97,8 @@ func (s *service) public(api http.Handler, regions *region.Router) http.Handler 
 // not expect redirects.
 func onlyCleanPaths(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if p := r.URL.Path; p != "/" && (!strings.HasPrefix(p, "/") || path.Clean(p) != strings.TrimSuffix(p, "/")) {
+		if p := r.URL.Path; p != "/" &&
+			(!strings.HasPrefix(p, "/") || path.Clean(p) != strings.TrimSuffix(p, "/")) {
 			cli.Reject(w, retryproof.CodeNotFound, "endpoint not found")
 			return
 		}
@@ -130,6 +144,7 @@ func (p *problemWriter) WriteHeader(status int) {
 		p.ResponseWriter.WriteHeader(status)
 		return
 	}
+
 	p.begun = true
 	h := p.Header()
 	plain := strings.HasPrefix(h.Get("Content-Type"), "text/plain")
@@ -138,11 +153,18 @@ func (p *problemWriter) WriteHeader(status int) {
 		p.replaced = true
 		h.Del("Location")
 		cli.Reject(p.ResponseWriter, retryproof.CodeNotFound, "endpoint not found")
+
 	case status == http.StatusMethodNotAllowed && plain:
 		p.replaced = true
 		code := retryproof.Code("method-not-allowed")
-		idempotency.Problem{Type: idempotency.ProblemBase + string(code), Title: "Method not allowed", Status: status, Code: code,
-			Detail: "use " + strings.ReplaceAll(h.Get("Allow"), ", ", " or ")}.Write(p.ResponseWriter)
+		idempotency.Problem{
+			Type:   idempotency.ProblemBase + string(code),
+			Title:  "Method not allowed",
+			Status: status,
+			Code:   code,
+			Detail: "use " + strings.ReplaceAll(h.Get("Allow"), ", ", " or "),
+		}.Write(p.ResponseWriter)
+
 	default:
 		p.ResponseWriter.WriteHeader(status)
 	}

@@ -70,12 +70,14 @@ func (c *Command) Run(ctx context.Context, out cli.Output) error {
 	if !tokens.demo {
 		signal.Ignore(syscall.SIGHUP) // token files are reloaded automatically
 	}
+
 	var level slog.Level
 	_ = level.UnmarshalText([]byte(c.LogLevel)) // validated by the flag parser
 	log := slog.New(slog.NewTextHandler(out.Stderr, &slog.HandlerOptions{Level: level}))
 	if err := os.MkdirAll(c.Data, 0o700); err != nil {
 		return fmt.Errorf("--data: %w", err)
 	}
+
 	warnReadable(log, c.Data, filepath.Join(c.Data, "ledger.db"), c.Tokens, c.Merchants, c.Operators)
 	c.warnOpen(log)
 	unlock, err := lockDir(c.Data)
@@ -83,21 +85,26 @@ func (c *Command) Run(ctx context.Context, out cli.Output) error {
 		return err
 	}
 	defer func() { _ = unlock() }()
+
 	listener, err := cli.Listen("listen", c.Listen)
 	if err != nil {
 		return err
 	}
 	defer func() { _ = listener.Close() }()
+
 	s := &service{flags: c, log: log, tokens: tokens, metrics: newPromMetrics()}
 	defer s.close()
 	if err := s.compose(ctx, "http://"+listener.Addr().String()); err != nil {
 		return err
 	}
+
 	handler, err := s.routes()
 	if err != nil {
 		return err
 	}
-	fmt.Fprintf(out.Stdout, "retryproof is ready: http://%s  (data in %s; Ctrl-C stops it)\n", listener.Addr(), c.Data)
+
+	fmt.Fprintf(out.Stdout, "retryproof is ready: http://%s  (data in %s; Ctrl-C stops it)\n",
+		listener.Addr(), c.Data)
 	return s.run(ctx, listener, handler)
 }
 
@@ -115,11 +122,17 @@ func (c *Command) check() error {
 			errs = append(errs, fmt.Errorf("--%s must be at least %v, got %v", f.name, minDuration, f.value))
 		}
 	}
+
 	if len(errs) == 0 {
-		if err := (payments.Config{Deadline: c.Deadline, Margin: c.Margin, ResponseTTL: c.ResponseTTL}).Validate(); err != nil {
+		if err := (payments.Config{
+			Deadline:    c.Deadline,
+			Margin:      c.Margin,
+			ResponseTTL: c.ResponseTTL,
+		}).Validate(); err != nil {
 			errs = append(errs, cli.InFlags(err))
 		}
 	}
+
 	for _, n := range []struct {
 		name  string
 		value int
@@ -128,26 +141,34 @@ func (c *Command) check() error {
 			errs = append(errs, fmt.Errorf("--%s %d must be 1 to %d", n.name, n.value, maxLoops))
 		}
 	}
+
 	if c.MaxConnections < 2*anonymousShare {
-		errs = append(errs, fmt.Errorf("--max-connections %d must be %d or more", c.MaxConnections, 2*anonymousShare))
+		errs = append(errs,
+			fmt.Errorf("--max-connections %d must be %d or more", c.MaxConnections, 2*anonymousShare))
 	}
 	if c.Totals == "decoding" && !open.IsPostgres(c.Store) {
 		errs = append(errs, errors.New("--totals decoding requires --store postgres://…"))
 	}
 	if c.Queue == "memory" && c.Store != "memory" {
-		errs = append(errs, errors.New("--queue memory would lose events on exit that a durable --store has marked as sent: set --store memory too, or use a durable queue"))
+		errs = append(errs,
+			errors.New("--queue memory would lose events on exit that a durable --store has marked as sent: set --store memory too, or use a durable queue"))
 	}
+
 	if c.Store == "memory" && c.Queue != "memory" {
-		errs = append(errs, errors.New("--store memory loses payments on exit, and a durable --queue would drop later events as duplicates: set --queue memory too, or use a durable store"))
+		errs = append(errs,
+			errors.New("--store memory loses payments on exit, and a durable --queue would drop later events as duplicates: set --queue memory too, or use a durable store"))
 	}
 	if err := open.NATSConfig(c.Stream, nil).Validate(); err != nil && c.Stream != "" {
 		errs = append(errs, fmt.Errorf("--stream %q: %w", c.Stream, err))
 	}
+
 	for _, raw := range []string{c.Store, c.Queue, c.DecodingURL} {
 		if _, err := url.Parse(raw); err != nil {
-			errs = append(errs, errors.New("--store, --queue or --decoding-url is not a valid URL: percent-encode special characters in the password"))
+			errs = append(errs,
+				errors.New("--store, --queue or --decoding-url is not a valid URL: percent-encode special characters in the password"))
 		}
 	}
+
 	return errors.Join(append(errs, c.checkProviders())...)
 }
 
@@ -159,20 +180,26 @@ const emulated = "emulator"
 func (c *Command) checkProviders() error {
 	var errs []error
 	for _, o := range []struct{ flag, value, real, fake string }{
-		{"psp", c.PSP, "https://api.stripe.com", "no card is charged"}, {"push", strings.Join(c.Push, ","), "fcm, apns or webpush", "no notification is delivered"},
+		{"psp", c.PSP, "https://api.stripe.com", "no card is charged"},
+		{"push", strings.Join(c.Push, ","), "fcm, apns or webpush", "no notification is delivered"},
 	} {
 		switch {
 		case o.value == "" && c.Tokens != "":
-			errs = append(errs, fmt.Errorf("--tokens enables real buyers, but without --%s %s: set --%s %s, or --%s %s if that is intended", o.flag, o.fake, o.flag, o.real, o.flag, emulated))
+			errs = append(errs,
+				fmt.Errorf("--tokens enables real buyers, but without --%s %s: set --%s %s, or --%s %s if that is intended",
+					o.flag, o.fake, o.flag, o.real, o.flag, emulated))
 		case o.flag == "psp" && o.value != "" && o.value != emulated:
 			_, err := cli.WebURL(o.flag, o.value)
 			errs = append(errs, err)
 		}
 	}
+
 	errs = append(errs, checkPush(c.Push))
 	if c.Tokens == "" && strings.Contains(os.Getenv("STRIPE_API_KEY"), "_live_") {
-		errs = append(errs, errors.New("STRIPE_API_KEY is a live key, and any local user can pay with the demo tokens: set --tokens FILE or use a test key"))
+		errs = append(errs,
+			errors.New("STRIPE_API_KEY is a live key, and any local user can pay with the demo tokens: set --tokens FILE or use a test key"))
 	}
+
 	return errors.Join(errs...)
 }
 

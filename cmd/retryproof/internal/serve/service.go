@@ -53,29 +53,53 @@ type service struct {
 func (s *service) compose(ctx context.Context, address string) (err error) {
 	c := s.flags
 	s.emulators.webhooks = address + "/webhooks/psp"
-	s.deps = payments.Deps{Authenticate: s.tokens.as(buyer), Merchant: s.tokens.as(merchant), Operator: s.tokens.as(operator), Log: s.log, Metrics: s.metrics,
-		Currencies: psp.StripeCurrencies()} // every --psp is Stripe-compatible
-	s.config = payments.Config{Deadline: c.Deadline, Margin: c.Margin, ResponseTTL: c.ResponseTTL, Workers: c.Workers, Relays: c.Relays, BuyerRefunds: c.BuyerRefunds}
+	s.deps = payments.Deps{
+		Authenticate: s.tokens.as(buyer),
+		Merchant:     s.tokens.as(merchant),
+		Operator:     s.tokens.as(operator),
+		Log:          s.log,
+		Metrics:      s.metrics,
+		Currencies:   psp.StripeCurrencies(),
+	} // every --psp is Stripe-compatible
+
+	s.config = payments.Config{
+		Deadline:     c.Deadline,
+		Margin:       c.Margin,
+		ResponseTTL:  c.ResponseTTL,
+		Workers:      c.Workers,
+		Relays:       c.Relays,
+		BuyerRefunds: c.BuyerRefunds,
+	}
 	if s.tokens.demo {
 		s.config.Merchants, s.config.BuyerRefunds = slices.Sorted(maps.Keys(demoOpening)), cmp.Or(c.BuyerRefunds, 24*time.Hour)
 	}
+
 	for _, part := range []func(context.Context) error{
-		s.openStore, s.openWindow, s.openKeys, s.openQueue, s.openPush, s.openProcessor, s.awaitEmulators, s.openArrivals, s.openTraces, s.openTotals,
+		s.openStore, s.openWindow, s.openKeys, s.openQueue, s.openPush, s.openProcessor,
+		s.awaitEmulators, s.openArrivals, s.openTraces, s.openTotals,
 	} {
 		if err := part(ctx); err != nil {
 			return err
 		}
 	}
+
 	if s.system, err = payments.New(s.deps, s.config); err != nil {
 		return cli.Misuse(cli.InFlags(err))
 	}
+
 	for _, m := range s.config.Merchants {
 		if err := s.system.OpenMerchant(ctx, m, "USD", demoOpening[m]); err != nil {
 			return fmt.Errorf("opening balances: %w", err)
 		}
 	}
+
 	s.loops = append(s.loops, s.system.Loops()...)
-	s.loops = append(s.loops, worker.Loop{Name: "tokens", Step: s.tokens.reloader(s.log), Idle: 2 * time.Second})
+	s.loops = append(s.loops, worker.Loop{
+		Name: "tokens",
+		Step: s.tokens.reloader(s.log),
+		Idle: 2 * time.Second,
+	})
+
 	return nil
 }
 
@@ -85,12 +109,14 @@ func (s *service) openStore(ctx context.Context) (err error) {
 	if s.store, err = open.Store(ctx, url, payments.Tables(), open.MigrateSchema); err != nil {
 		return err
 	}
+
 	s.closers = append(s.closers, s.store.Close)
 	s.deps.Store = payments.In(s.store.DB)
 	s.config.Alone = s.flags.Store == "" || s.store.Kind == "memory" // the data directory is locked
 	if s.store.Kind == "dynamodb" {
 		s.config.RelayEvery, s.config.TotalsEvery = 250*time.Millisecond, 2*time.Second // each poll is billed
 	}
+
 	watchStore(s.metrics, s.store.DB, clock.System())
 	return nil
 }
@@ -122,14 +148,17 @@ func (s *service) openKeys(ctx context.Context) error {
 	if s.flags.Keys == "" {
 		return nil
 	}
+
 	dial, join := s.openValkey, effect.Split
 	if strings.HasPrefix(s.flags.Keys, "etcd") {
 		dial, join = s.openEtcd, effect.Strong
 	}
+
 	db, err := dial(ctx, "keys", s.flags.Keys)
 	if err != nil {
 		return err
 	}
+
 	s.deps.Store.Effects = join(effect.In(db), payments.Charges(s.store.DB))
 	s.deps.Store.Refunds = join(effect.In(db), payments.RefundRecords(s.store.DB))
 	return nil
@@ -153,15 +182,20 @@ func (s *service) openEtcd(ctx context.Context, flag, url string) (store.DB, err
 // openValkey connects to Valkey. Payments work without it, so an outage is only a warning.
 func (s *service) openValkey(ctx context.Context, flag, url string) (store.DB, error) {
 	logging.Disable() // the client logs every failed connection
-	db, err := valkey.Open(valkey.Config{URL: url, Prefix: s.prefix(),
-		OnError: func(error) { s.metrics.Add("retryproof_valkey_errors_total", 1, "flag", flag) }})
+	db, err := valkey.Open(valkey.Config{
+		URL:     url,
+		Prefix:  s.prefix(),
+		OnError: func(error) { s.metrics.Add("retryproof_valkey_errors_total", 1, "flag", flag) },
+	})
 	if err != nil {
 		return nil, cli.Misusef("--%s %q: %w", flag, cli.Redacted(url), err)
 	}
+
 	s.closers = append(s.closers, db.Close)
 	if err := db.CheckMemory(ctx); err != nil {
 		s.log.Warn("--"+flag+": Valkey is unavailable or may evict keys; payments continue without it", "error", err)
 	}
+
 	return db, nil
 }
 
@@ -173,10 +207,18 @@ func (s *service) run(ctx context.Context, listener net.Listener, handler http.H
 	stopEmulators := cli.Background(ctx, worker.Config{Log: s.log, Grace: time.Second}, s.emulators.loops...)
 	connLimiter := newConnLimiter(connectionLimit(s.flags.MaxConnections, s.log))
 	server := &http.Server{
-		Handler: connLimiter.authenticate(s.tokens, s.flags.Deadline+time.Minute, 10*time.Minute, handler), ConnContext: connLimiter.accept, ConnState: connLimiter.changed,
-		ReadHeaderTimeout: 5 * time.Second, ReadTimeout: anonymousReadTimeout, WriteTimeout: anonymousWriteTimeout, IdleTimeout: 2 * time.Minute,
-		MaxHeaderBytes: 32 << 10, ErrorLog: slog.NewLogLogger(s.log.Handler(), slog.LevelWarn),
+		Handler: connLimiter.authenticate(s.tokens, s.flags.Deadline+time.Minute,
+			10*time.Minute, handler),
+		ConnContext:       connLimiter.accept,
+		ConnState:         connLimiter.changed,
+		ReadHeaderTimeout: 5 * time.Second,
+		ReadTimeout:       anonymousReadTimeout,
+		WriteTimeout:      anonymousWriteTimeout,
+		IdleTimeout:       2 * time.Minute,
+		MaxHeaderBytes:    32 << 10,
+		ErrorLog:          slog.NewLogLogger(s.log.Handler(), slog.LevelWarn),
 	}
+
 	failed := make(chan error, 2)
 	go func() { failed <- server.Serve(listener) }()
 	go func() {
@@ -184,18 +226,22 @@ func (s *service) run(ctx context.Context, listener net.Listener, handler http.H
 			failed <- err
 		}
 	}()
+
 	select {
 	case err = <-failed:
 	case <-ctx.Done():
 	}
+
 	stopEmulators()
 	s.log.Info("stopping: draining requests and background tasks")
 	drain, cancel := context.WithTimeout(context.WithoutCancel(ctx), 15*time.Second)
 	defer cancel()
+
 	err = errors.Join(err, server.Shutdown(drain))
 	stopLoops()
 	flush, cancel := context.WithTimeout(context.WithoutCancel(ctx), 2*time.Second)
 	defer cancel()
+
 	_ = s.system.Flush(flush)
 	return err
 }

@@ -28,15 +28,23 @@ func TestOpenKeys_OutageWarnsAndBadURLFails(t *testing.T) {
 		{"http://u:secret@h", `--keys "…@h": valkey:`, ""},
 	} {
 		var log bytes.Buffer
-		s := &service{flags: &Command{Keys: c.url}, store: open.OpenedStore{DB: memory.New()}, metrics: newPromMetrics(), log: slog.New(slog.NewTextHandler(&log, nil))}
+		s := &service{
+			flags:   &Command{Keys: c.url},
+			store:   open.OpenedStore{DB: memory.New()},
+			metrics: newPromMetrics(),
+			log:     slog.New(slog.NewTextHandler(&log, nil)),
+		}
+
 		err := s.openKeys(t.Context())
 		output := log.String()
 		if err != nil {
 			output += err.Error()
 		}
-		if (err != nil) != (c.err != "") || !strings.Contains(output, c.err+c.log) || strings.Contains(output, "secret") {
+		if (err != nil) != (c.err != "") || !strings.Contains(output, c.err+c.log) ||
+			strings.Contains(output, "secret") {
 			t.Errorf("%s: got error %v and log %s, want %q and %q", c.url, err, log.String(), c.err, c.log)
 		}
+
 		s.close()
 	}
 }
@@ -51,6 +59,7 @@ func TestOpenQueue_WarnsAboutUnverifiedFsync(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	t.Cleanup(func() { _ = q.Close() })
 	if got := strings.Count(log.String(), "sync_interval: always"); got != 1 {
 		t.Errorf("got %d warnings, want 1, in: %s", got, log.String())
@@ -64,22 +73,32 @@ func TestGauges_ReportQueueSizeAndOldestEvent(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	t.Cleanup(func() { _ = q.Close() })
 	if err := q.Send(t.Context(), queue.Message{ID: "e", Group: "m", Body: make([]byte, 1000)}); err != nil {
 		t.Fatal(err)
 	}
+
 	s := memory.New()
 	if err := s.Transact(context.Background(), store.TxOptions{}, func(_ context.Context, tx store.DB) error {
-		return outbox.In(tx).Publish(t.Context(), retryproof.Event{ID: "e", Group: "m", At: now.Add(-90 * time.Second)})
+		return outbox.In(tx).Publish(t.Context(), retryproof.Event{
+			ID:    "e",
+			Group: "m",
+			At:    now.Add(-90 * time.Second),
+		})
 	}); err != nil {
 		t.Fatal(err)
 	}
+
 	m := newPromMetrics()
 	watchQueue(m, q)
 	watchStore(m, s, clocktest.New(now))
 	page := httptest.NewRecorder()
 	m.handler().ServeHTTP(page, httptest.NewRequest("GET", "/metrics", nil))
-	for _, want := range []string{"\nretryproof_queue_messages 1\n", "\nretryproof_queue_bytes 11", "\nretryproof_outbox_oldest_event_age_seconds 90\n", "\nretryproof_outbox_waiting 1\n"} {
+	for _, want := range []string{
+		"\nretryproof_queue_messages 1\n", "\nretryproof_queue_bytes 11",
+		"\nretryproof_outbox_oldest_event_age_seconds 90\n", "\nretryproof_outbox_waiting 1\n",
+	} {
 		if !strings.Contains(page.Body.String(), want) {
 			t.Errorf("got no line %q in:\n%s", want, page.Body)
 		}

@@ -67,6 +67,7 @@ func (v *storyView) run(w http.ResponseWriter, r *http.Request) {
 		writeStoryError(w, http.StatusRequestURITooLong, "the query is longer than 2048 bytes")
 		return
 	}
+
 	id, settings, problem := storySettings(r.URL.RawQuery)
 	if name, longest, err := story.Longest(settings...); problem == "" && err == nil && longest > maxStoryTime {
 		problem = name + " is more than the 100000 s limit: use retryproof story run for longer durations"
@@ -75,6 +76,7 @@ func (v *storyView) run(w http.ResponseWriter, r *http.Request) {
 		writeStoryError(w, http.StatusBadRequest, problem)
 		return
 	}
+
 	select {
 	case v.turn <- struct{}{}:
 		defer func() { <-v.turn }()
@@ -84,6 +86,7 @@ func (v *storyView) run(w http.ResponseWriter, r *http.Request) {
 	case <-r.Context().Done():
 		return // the client disconnected
 	}
+
 	result, err := story.Run(id, settings...)
 	var wrong *story.MisuseError
 	switch {
@@ -104,6 +107,7 @@ func storySettings(query string) (id string, settings []string, problem string) 
 	if err != nil {
 		return "", nil, "malformed query: expected a branch and parameters, such as id=main&amount=4200"
 	}
+
 	id = "main"
 	for name, given := range values { // order: sorted below
 		switch {
@@ -117,10 +121,12 @@ func storySettings(query string) (id string, settings []string, problem string) 
 			settings = append(settings, name+"="+given[0])
 		}
 	}
+
 	slices.Sort(settings)
 	if !slices.ContainsFunc(story.List(), func(b story.Branch) bool { return b.ID == id }) {
 		return "", nil, "unknown branch"
 	}
+
 	return id, settings, ""
 }
 
@@ -137,6 +143,7 @@ func storyBranches() []storyBranch {
 		}
 		out = append(out, line)
 	}
+
 	return out
 }
 
@@ -146,13 +153,16 @@ func writeStoryError(w http.ResponseWriter, status int, detail string) {
 	if status >= http.StatusInternalServerError {
 		code = retryproof.CodePermanent
 	}
+
 	p := storyProblem{Problem: idempotency.ProblemOf(retryproof.Reject(code, detail, nil))}
 	p.Status = status
 	for _, b := range story.List() {
 		p.Branches = append(p.Branches, b.ID)
 	}
+
 	for _, parameter := range story.Parameters() {
 		p.Parameters = append(p.Parameters, parameter.Name)
 	}
+
 	sendJSON(w, status, p)
 }

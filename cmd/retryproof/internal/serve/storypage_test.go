@@ -38,13 +38,18 @@ func TestStoryPage_ReturnsTimeline(t *testing.T) {
 		{"id=naive", "naive", 2, 6000},
 	} {
 		got, body := getStory(t, v, c.query)
-		if got.StatusCode != http.StatusOK || got.Header.Get("Content-Type") != "application/json" || got.Header.Get("Content-Security-Policy") != web.Policy {
+		if got.StatusCode != http.StatusOK || got.Header.Get("Content-Type") != "application/json" ||
+			got.Header.Get("Content-Security-Policy") != web.Policy {
 			t.Errorf("%s: got %d and %v", c.query, got.StatusCode, got.Header)
 		}
+
 		charges, _ := body["charges"].([]any)
-		if body["id"] != c.id || body["ok"] != true || len(charges) != c.charges || body["charged_total"] != c.total {
-			t.Errorf("%s: got %v, %v, %d charges, %v, want %s, true, %d, %v", c.query, body["id"], body["ok"], len(charges), body["charged_total"], c.id, c.charges, c.total)
+		if body["id"] != c.id || body["ok"] != true || len(charges) != c.charges ||
+			body["charged_total"] != c.total {
+			t.Errorf("%s: got %v, %v, %d charges, %v, want %s, true, %d, %v",
+				c.query, body["id"], body["ok"], len(charges), body["charged_total"], c.id, c.charges, c.total)
 		}
+
 		lines, _ := body["lines"].([]any)
 		actors, _ := body["actors"].([]any)
 		if len(lines) == 0 || !slices.Contains(actors, any("phone")) {
@@ -78,9 +83,13 @@ func TestStoryPage_BadQueryListsValidValues(t *testing.T) {
 	} {
 		got, body := getStory(t, v, c.query)
 		detail, _ := body["detail"].(string)
-		if got.StatusCode != c.status || got.Header.Get("Content-Type") != "application/problem+json" || body["status"] != float64(c.status) || !strings.Contains(detail, c.detail) {
-			t.Errorf("%.40s: got %d, %s, %q, want %d and %q", c.query, got.StatusCode, got.Header.Get("Content-Type"), detail, c.status, c.detail)
+		if got.StatusCode != c.status ||
+			got.Header.Get("Content-Type") != "application/problem+json" ||
+			body["status"] != float64(c.status) || !strings.Contains(detail, c.detail) {
+			t.Errorf("%.40s: got %d, %s, %q, want %d and %q",
+				c.query, got.StatusCode, got.Header.Get("Content-Type"), detail, c.status, c.detail)
 		}
+
 		branches, _ := body["branches"].([]any)
 		parameters, _ := body["parameters"].([]any)
 		if !slices.Contains(branches, any("main")) || !slices.Contains(parameters, any("retry_at")) {
@@ -95,9 +104,11 @@ func TestStoryPage_SerializesRuns(t *testing.T) {
 	v.turn <- struct{}{} // occupy the only slot
 	v.timeout = time.Nanosecond
 	got, body := getStory(t, v, "id=main")
-	if got.StatusCode != http.StatusTooManyRequests || got.Header.Get("Retry-After") == "" || body["code"] != "rate-limited" {
+	if got.StatusCode != http.StatusTooManyRequests || got.Header.Get("Retry-After") == "" ||
+		body["code"] != "rate-limited" {
 		t.Errorf("while another runs: got %d, %v", got.StatusCode, body)
 	}
+
 	v.timeout = time.Hour
 	ctx, leave := context.WithCancel(t.Context())
 	leave()
@@ -106,6 +117,7 @@ func TestStoryPage_SerializesRuns(t *testing.T) {
 	if w.Body.Len() > 0 {
 		t.Errorf("disconnected client received %q", w.Body)
 	}
+
 	<-v.turn
 	for range 2 {
 		if got, _ := getStory(t, v, "id=main"); got.StatusCode != http.StatusOK {

@@ -60,9 +60,16 @@ type tokens struct {
 // demoTokens returns the demo's public tokens: two buyers, two merchants and one operator.
 func demoTokens() *tokens {
 	t, list := &tokens{demo: true}, tokenList{}
-	for token, who := range map[string]identity{"demo-u1": {buyer, "u1"}, "demo-u2": {buyer, "u2"}, "demo-m1": {merchant, "m1"}, "demo-m2": {merchant, "m2"}, "demo-operator": {operator, "demo"}} {
+	for token, who := range map[string]identity{
+		"demo-u1":       {buyer, "u1"},
+		"demo-u2":       {buyer, "u2"},
+		"demo-m1":       {merchant, "m1"},
+		"demo-m2":       {merchant, "m2"},
+		"demo-operator": {operator, "demo"},
+	} {
 		list[sha256.Sum256([]byte(token))] = who
 	}
+
 	t.now.Store(&list)
 	return t
 }
@@ -76,12 +83,18 @@ func openTokens(buyers, merchants, operators string) (*tokens, error) {
 		}
 		return demoTokens(), nil
 	}
+
 	t := &tokens{}
-	for _, f := range []tokenFile{{"tokens", buyers, buyer, "caller"}, {"merchants", merchants, merchant, "merchant"}, {"operators", operators, operator, "name"}} {
+	for _, f := range []tokenFile{
+		{"tokens", buyers, buyer, "caller"},
+		{"merchants", merchants, merchant, "merchant"},
+		{"operators", operators, operator, "name"},
+	} {
 		if f.path != "" {
 			t.files = append(t.files, f)
 		}
 	}
+
 	t.read = t.state()
 	return t, t.load()
 }
@@ -110,7 +123,9 @@ func (t *tokens) load() error {
 		for digest, who := range list {
 			if other, twice := seen[digest]; twice {
 				delete(all, digest)
-				errs = append(errs, cli.Misusef("--%s %s: the token of %q is also assigned to %q in another file: a token may have only one role", f.flag, f.path, who.name, other.name))
+				errs = append(errs,
+					cli.Misusef("--%s %s: the token of %q is also assigned to %q in another file: a token may have only one role",
+						f.flag, f.path, who.name, other.name))
 				continue
 			}
 			all[digest], seen[digest] = who, who
@@ -148,6 +163,7 @@ func (t *tokens) reloader(log *slog.Logger) func(context.Context) (int, error) {
 			t.failed = err.Error() + now
 			return 0, nil
 		}
+
 		t.read, t.failed = now, ""
 		log.Info("reloaded token files", "tokens", len(*t.now.Load()))
 		return 0, nil
@@ -166,25 +182,31 @@ func parseTokens(text []byte, role role, name string) (tokenList, error) {
 	if len(bytes.TrimSpace(text)) == 0 {
 		return tokenList{}, nil // emptying a file revokes all of its tokens
 	}
+
 	members, err := idempotency.ObjectMembers(text)
 	if err != nil {
 		return nil, fmt.Errorf(`not a JSON object of "token": "%s" pairs with unique tokens`, name)
 	}
+
 	list := tokenList{}
 	for i, m := range members {
 		caller, ok := m.Text()
 		switch {
 		case !ok:
-			return nil, fmt.Errorf(`not a JSON object of "token": "%s" pairs: value %d is not a string`, name, i+1)
+			return nil, fmt.Errorf(`not a JSON object of "token": "%s" pairs: value %d is not a string`,
+				name, i+1)
 		case len(m.Name) < minToken:
 			return nil, fmt.Errorf("token %d is shorter than %d bytes", i+1, minToken)
 		case strings.ContainsFunc(m.Name, func(r rune) bool { return r <= ' ' || r >= 0x7f }):
 			return nil, fmt.Errorf("token %d must contain only visible ASCII characters, without spaces", i+1)
 		case caller == "" || len(caller) > maxName || strings.ContainsFunc(caller, unicode.IsControl):
-			return nil, fmt.Errorf("token %d requires a %s of 1 to %d bytes without control characters", i+1, name, maxName)
+			return nil, fmt.Errorf("token %d requires a %s of 1 to %d bytes without control characters",
+				i+1, name, maxName)
 		}
+
 		list[sha256.Sum256([]byte(m.Name))] = identity{role, caller}
 	}
+
 	return list, nil
 }
 
@@ -214,7 +236,9 @@ func (t *tokens) checkListen(flag, address string) error {
 		return cli.Misusef("--%s %q: the port must be between 0 and 65535", flag, address)
 	}
 	if t.demo && !cli.Loopback(host) {
-		return cli.Misusef("--%s %s is not loopback, and the demo's tokens are public: set --tokens FILE, or listen on 127.0.0.1", flag, address)
+		return cli.Misusef("--%s %s is not loopback, and the demo's tokens are public: set --tokens FILE, or listen on 127.0.0.1",
+			flag, address)
 	}
+
 	return nil
 }

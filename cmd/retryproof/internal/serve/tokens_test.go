@@ -17,8 +17,11 @@ func TestParseTokens_RejectsInvalidFiles(t *testing.T) {
 	t.Parallel()
 	const token = "0123456789abcdef"
 	for what, c := range map[string]struct{ text, hint string }{
-		"a token twice":         {`{"` + token + `":"u1","` + token + `":"u2"}`, "unique tokens"},
-		"twice, once escaped":   {`{"` + token + `":"u1","\u00300123456789abcde":"u3","\u0030123456789abcdef":"u2"}`, "unique tokens"},
+		"a token twice": {`{"` + token + `":"u1","` + token + `":"u2"}`, "unique tokens"},
+		"twice, once escaped": {
+			`{"` + token + `":"u1","\u00300123456789abcde":"u3","\u0030123456789abcdef":"u2"}`,
+			"unique tokens",
+		},
 		"trailing space":        {`{"` + token + ` ":"u1"}`, "without spaces"},
 		"a blank inside":        {`inner space`, "without spaces"},
 		"not ASCII":             {`{"0123456789abcdeé":"u1"}`, "visible ASCII"},
@@ -33,10 +36,12 @@ func TestParseTokens_RejectsInvalidFiles(t *testing.T) {
 		"two objects":           {`{"` + token + `":"u1"} {}`, "not a JSON object"},
 	} {
 		_, err := parseTokens([]byte(c.text), buyer, "caller")
-		if err == nil || !strings.Contains(err.Error(), c.hint) || strings.Contains(err.Error(), "0123") || strings.Contains(err.Error(), "hunter2") {
+		if err == nil || !strings.Contains(err.Error(), c.hint) ||
+			strings.Contains(err.Error(), "0123") || strings.Contains(err.Error(), "hunter2") {
 			t.Errorf("%s: got %v, want %q and no token", what, err, c.hint)
 		}
 	}
+
 	list, err := parseTokens([]byte(`{"`+token+`":"`+strings.Repeat("ü", 64)+`","`+token+`2":"u 2"}`), buyer, "caller")
 	if err != nil {
 		t.Fatal(err)
@@ -56,7 +61,8 @@ func FuzzParseTokens(f *testing.F) {
 			return
 		}
 		for _, who := range list {
-			if who.name == "" || len(who.name) > 128 || !utf8.ValidString(who.name) || strings.Contains(who.name, "\x00") {
+			if who.name == "" || len(who.name) > 128 || !utf8.ValidString(who.name) ||
+				strings.Contains(who.name, "\x00") {
 				t.Errorf("got %+v", who)
 			}
 		}
@@ -74,6 +80,7 @@ func TestTokens_ReloadOnChange(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	log := &strings.Builder{}
 	again := known.reloader(slog.New(slog.NewTextHandler(log, nil)))
 	is := func(role role, token, want string) {
@@ -85,6 +92,7 @@ func TestTokens_ReloadOnChange(t *testing.T) {
 			t.Errorf("%s: got %q, %v, want %q", token, name, ok, want)
 		}
 	}
+
 	is(buyer, "token-of-ann-0001", "ann")
 	is(operator, "token-of-ann-0001", "")
 	is(operator, "token-of-olga-001", "olga")
@@ -110,6 +118,7 @@ func TestTokens_FailedLoadIsRetried(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	log := &strings.Builder{}
 	again := known.reloader(slog.New(slog.NewTextHandler(log, nil)))
 	for _, text := range []string{`{"token-of-ben-00002":"ben"?`, `{"token-of-ben-00002":"ben"}`} {
@@ -123,6 +132,7 @@ func TestTokens_FailedLoadIsRetried(t *testing.T) {
 			}
 		}
 	}
+
 	if _, ok := known.as(buyer)("token-of-ann-0001"); ok {
 		t.Error("revoked token is still accepted")
 	}
@@ -138,9 +148,11 @@ func TestTokens_RejectsTokenWithTwoRoles(t *testing.T) {
 	one, two := filepath.Join(folder, "one.json"), filepath.Join(folder, "two.json")
 	clitest.WriteFile(t, one, `{"0123456789abcdef":"ann"}`)
 	clitest.WriteFile(t, two, `{"0123456789abcdef":"olga"}`)
-	if _, err := openTokens(one, "", two); err == nil || !strings.Contains(err.Error(), `the token of "olga" is also assigned to "ann"`) {
+	if _, err := openTokens(one, "", two); err == nil ||
+		!strings.Contains(err.Error(), `the token of "olga" is also assigned to "ann"`) {
 		t.Errorf("got %v, want an error", err)
 	}
+
 	if _, err := openTokens("", "", two); err == nil || !strings.Contains(err.Error(), "--tokens") {
 		t.Errorf("operators without buyers: got %v, want an error", err)
 	}

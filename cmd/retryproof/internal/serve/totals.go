@@ -30,10 +30,13 @@ func readZones(names map[string]string) (func(merchant string) *time.Location, e
 	for _, merchant := range slices.Sorted(maps.Keys(names)) {
 		zone, err := time.LoadLocation(names[merchant])
 		if err != nil || names[merchant] == "Local" {
-			errs = append(errs, fmt.Errorf("--time-zones: %s: unknown time zone %q: use an IANA name such as Europe/Berlin", merchant, names[merchant]))
+			errs = append(errs,
+				fmt.Errorf("--time-zones: %s: unknown time zone %q: use an IANA name such as Europe/Berlin",
+					merchant, names[merchant]))
 		}
 		zones[merchant] = zone
 	}
+
 	return func(merchant string) *time.Location { return cmp.Or(zones[merchant], zones[allMerchants]) }, errors.Join(errs...)
 }
 

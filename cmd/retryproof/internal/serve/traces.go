@@ -39,10 +39,12 @@ func (s *service) openTraces(ctx context.Context) error {
 	if os.Getenv("OTEL_SERVICE_NAME") == "" {
 		_ = os.Setenv("OTEL_SERVICE_NAME", "retryproof") // read by the SDK
 	}
+
 	exporter, err := otlptracehttp.New(ctx)
 	if err != nil {
 		return cli.Misuse(err)
 	}
+
 	otel.SetErrorHandler(otel.ErrorHandlerFunc(func(err error) { s.log.Warn("telemetry", "error", err) }))
 	provider := sdk.NewTracerProvider(sdk.WithBatcher(exporter))
 	s.traces = &traces{provider: provider, tracer: provider.Tracer("retryproof")}
@@ -63,12 +65,14 @@ func (t *traces) Start(ctx context.Context, name, parent string) (context.Contex
 	if !trace.SpanContextFromContext(ctx).IsValid() && parent != "" {
 		ctx = t.context.Extract(ctx, propagation.MapCarrier{"traceparent": parent})
 	}
+
 	kind := trace.SpanKindClient
 	if before, _, _ := strings.Cut(name, " "); before == "send" {
 		kind = trace.SpanKindProducer
 	} else if before == "process" {
 		kind = trace.SpanKindConsumer
 	}
+
 	ctx, span := t.tracer.Start(ctx, name, trace.WithSpanKind(kind))
 	return ctx, func(err error) {
 		if err != nil {
@@ -87,19 +91,27 @@ func (t *traces) Parent(ctx context.Context) string {
 
 // measured adds server spans and request duration metrics, by route and status, to next.
 func measured(m *promMetrics, t *traces, next http.Handler) (http.Handler, error) {
-	exporter, err := otelprometheus.New(otelprometheus.WithRegisterer(m.registry), otelprometheus.WithoutScopeInfo(), otelprometheus.WithoutTargetInfo())
+	exporter, err := otelprometheus.New(otelprometheus.WithRegisterer(m.registry),
+		otelprometheus.WithoutScopeInfo(), otelprometheus.WithoutTargetInfo())
 	if err != nil {
 		return nil, errors.Join(errors.New("create request metrics exporter"), err)
 	}
+
 	// Other attributes, such as the host, are client-controlled and have unbounded cardinality.
 	kept := attribute.NewAllowKeysFilter("http.request.method", "http.route", "http.response.status_code")
 	provider := metric.NewMeterProvider(metric.WithReader(exporter),
 		metric.WithView(metric.NewView(metric.Instrument{Name: "http.server.request.duration"}, metric.Stream{AttributeFilter: kept})),
-		metric.WithView(metric.NewView(metric.Instrument{Name: "http.server.*.body.size"}, metric.Stream{Aggregation: metric.AggregationDrop{}})))
-	options := []otelhttp.Option{otelhttp.WithMeterProvider(provider), otelhttp.WithPropagators(propagation.TraceContext{}),
-		otelhttp.WithSpanNameFormatter(func(operation string, r *http.Request) string { return cmp.Or(r.Pattern, operation) })}
+		metric.WithView(metric.NewView(metric.Instrument{Name: "http.server.*.body.size"},
+			metric.Stream{Aggregation: metric.AggregationDrop{}})))
+
+	options := []otelhttp.Option{
+		otelhttp.WithMeterProvider(provider),
+		otelhttp.WithPropagators(propagation.TraceContext{}),
+		otelhttp.WithSpanNameFormatter(func(operation string, r *http.Request) string { return cmp.Or(r.Pattern, operation) }),
+	}
 	if t != nil {
 		options = append(options, otelhttp.WithTracerProvider(t.provider))
 	}
+
 	return otelhttp.NewHandler(next, "request", options...), nil
 }
