@@ -6,7 +6,7 @@ import { Client, IndexedDBJournal, MemoryJournal, RetryproofError, newKey, syste
 
 const tick = () => new Promise(setImmediate);
 
-// withGlobal hands a global to work, and takes it away again.
+// withGlobal replaces a global while work runs.
 async function withGlobal(name, descriptor, work) {
   const before = Object.getOwnPropertyDescriptor(globalThis, name);
   Object.defineProperty(globalThis, name, { configurable: true, ...descriptor });
@@ -15,7 +15,7 @@ async function withGlobal(name, descriptor, work) {
   }
 }
 
-test('a key that another caller used is refused, and nothing of its answer is told', async () => {
+test('send rejects a key used by another caller and does not expose its response', async () => {
   const { client, sent } = setup([{ status: 200, body: { secret: 'of u1' } }]);
   await client.send({ ...request, key: K1 });
   await assert.rejects(client.send({ ...request, key: K1, caller: 'u2' }), (e) => e.code === 'intent-invalid' && e.outcome === 'not-done' && e.entry === undefined);
@@ -23,7 +23,7 @@ test('a key that another caller used is refused, and nothing of its answer is to
   assert.equal((await client.send({ ...request, key: K1 })).body.secret, 'of u1');
 });
 
-test('what is no plain JSON is refused instead of being sent as {}', async () => {
+test('send rejects values that JSON cannot represent', async () => {
   const form = new FormData();
   form.append('amount', '3000');
   const circle = {};
@@ -33,7 +33,7 @@ test('what is no plain JSON is refused instead of being sent as {}', async () =>
   const { client, sent, journal } = setup([paid]);
   for (const body of bad) {
     await assert.rejects(client.send({ ...request, body }), { code: 'intent-invalid', outcome: 'not-done' });
-    await assert.rejects(client.send({ ...request, meaning: body }), { code: 'intent-invalid', outcome: 'not-done' });
+    await assert.rejects(client.send({ ...request, fingerprint: body }), { code: 'intent-invalid', outcome: 'not-done' });
   }
   await assert.rejects(client.send({ ...request, headers: new Headers({ 'x-a': '1' }) }), { code: 'intent-invalid' });
   assert.equal(sent.length + (await journal.list()).length, 0);
@@ -42,7 +42,7 @@ test('what is no plain JSON is refused instead of being sent as {}', async () =>
   assert.equal(sent[6].body, '{"at":"1970-01-01T00:00:00.000Z","url":"https://a.example/"}');
 });
 
-test('without IndexedDB every call says that the journal is missing, and nothing is sent', async () => {
+test('all methods throw a journal error without IndexedDB', async () => {
   const insecure = { get() { throw new DOMException('The operation is insecure.', 'SecurityError'); } };
   for (const where of [{ value: undefined }, insecure]) {
     await withGlobal('indexedDB', where, async () => {
@@ -55,23 +55,23 @@ test('without IndexedDB every call says that the journal is missing, and nothing
   }
 });
 
-test('IndexedDB is asked for durable writes', async () => {
-  const asked = [];
+test('IndexedDBJournal uses strict durability', async () => {
+  const calls = [];
   const later = (fill) => { const request = {}; setImmediate(() => { fill(request); }); return request; };
   const store = { put() {}, get: () => later((r) => { r.result = undefined; r.onsuccess(); }), index: () => store, add: () => later((r) => r.onsuccess()) };
-  const db = { transaction: (...args) => { asked.push(args); const tx = { objectStore: () => store }; setTimeout(() => tx.oncomplete(), 5); return tx; } };
+  const db = { transaction: (...args) => { calls.push(args); const tx = { objectStore: () => store }; setTimeout(() => tx.oncomplete(), 5); return tx; } };
   const journal = new IndexedDBJournal({ indexedDB: { open: () => later((r) => { r.result = db; r.onsuccess(); }) } });
   await journal.claim({ key: K1, slot: 's' });
-  assert.deepEqual(asked, [['intents', 'readwrite', { durability: 'strict' }]]);
+  assert.deepEqual(calls, [['intents', 'readwrite', { durability: 'strict' }]]);
 });
 
-test('a send waits for the other tab, also while a resume gives way to it', async () => {
+test('send waits for another tab even when a concurrent resume yields to it', async () => {
   const journal = new MemoryJournal();
   const locks = new FakeLocks();
-  let answer;
-  const a = setup([() => new Promise((resolve) => { answer = () => resolve(paid); })], { journal, locks });
+  let respond;
+  const a = setup([() => new Promise((resolve) => { respond = () => resolve(paid); })], { journal, locks });
   let tap;
-  const tapped = { // the user taps while the resume asks for the lock
+  const tapped = { // calls send while resume is requesting the lock
     async request(name, options, work) {
       if (!tap) {
         tap = b.client.send(request);
@@ -82,33 +82,33 @@ test('a send waits for the other tab, also while a resume gives way to it', asyn
   };
   const b = setup([problem(400, 'invalid')], { journal, locks: tapped });
   const first = a.client.send(request);
-  while (!answer) await tick();
+  while (!respond) await tick();
   const resumed = b.client.resume();
-  assert.equal((await resumed)[0].reason, 'elsewhere');
-  answer();
+  assert.equal((await resumed)[0].reason, 'other-tab');
+  respond();
   assert.deepEqual([(await first).outcome, (await tap).outcome, b.sent.length], ['done', 'done', 0]);
 });
 
-test('a tap joins a resume that sends, and a resume a tap', async () => {
+test('concurrent send and resume share one request', async () => {
   const journal = new MemoryJournal();
-  await setup([network()], { journal, maxTries: 1 }).client.send(request);
+  await setup([network()], { journal, maxAttempts: 1 }).client.send(request);
   for (const order of ['resume first', 'tap first']) {
-    let answer;
-    const { client, sent } = setup([() => new Promise((resolve) => { answer = () => resolve(problem(429, 'x')); })], { journal, maxTries: 1 });
+    let respond;
+    const { client, sent } = setup([() => new Promise((resolve) => { respond = () => resolve(problem(429, 'x')); })], { journal, maxAttempts: 1 });
     const [first, second] = [() => client.resume(), () => client.send(request)][order === 'tap first' ? 'reverse' : 'slice']();
     const calls = [first()];
-    while (!answer) await tick();
+    while (!respond) await tick();
     calls.push(second());
     for (let i = 0; i < 5; i++) await tick();
-    answer();
+    respond();
     const got = (await Promise.all(calls)).flat();
     assert.deepEqual([got.map((r) => r.reason), sent.length], [['x', 'x'], 1], order);
   }
 });
 
-test('one entry that the journal fails at does not stop the others of a resume', async () => {
+test('resume continues after a journal error on one entry', async () => {
   const journal = new MemoryJournal();
-  const before = setup([network()], { journal, maxTries: 1 });
+  const before = setup([network()], { journal, maxAttempts: 1 });
   const keys = [];
   for (const intent of ['a', 'b', 'c']) keys.push((await before.client.send({ ...request, intent })).key);
   const update = journal.update.bind(journal);
@@ -119,15 +119,15 @@ test('one entry that the journal fails at does not stop the others of a resume',
   assert.equal(sent.length, 2);
 });
 
-test('unsafe bounds of one call are refused before anything is journaled', async () => {
+test('invalid per-call limits throw before anything is journaled', async () => {
   const { client, sent, journal } = setup([paid], { resolveUrl: () => 'https://shop.example/resolve' });
-  for (const bounds of [{ maxTries: NaN }, { tryTimeout: 0 }, { budget: -1 }]) {
+  for (const bounds of [{ maxAttempts: NaN }, { attemptTimeout: 0 }, { budget: -1 }]) {
     for (const call of [client.send(request, bounds), client.retry(K1, bounds), client.resolve(K1, bounds), client.resume(bounds)]) await assert.rejects(call, RangeError);
   }
   assert.equal(sent.length + (await journal.list()).length, 0);
 });
 
-test('credentials that never come are a passing trouble, and an abort ends the wait', async () => {
+test('a hung authorize times out and is retried, or can be aborted', async () => {
   let n = 0;
   const { client, clock, sent } = setup([paid], { authorize: () => { if (n++ > 0) return {}; setImmediate(() => clock.expire()); return new Promise(() => {}); } });
   assert.equal((await client.send(request)).outcome, 'done');
@@ -138,15 +138,15 @@ test('credentials that never come are a passing trouble, and an abort ends the w
   assert.equal(stuck.sent.length, 0);
 });
 
-test('a wait without an end does not end at once', async () => {
+test('systemClock clamps sleeps to the largest timer value', async () => {
   for (const [ms, want] of [[Infinity, 2 ** 31 - 1], [2 ** 31, 2 ** 31 - 1], [10_000, 10_000]]) {
-    const asked = [];
-    await withGlobal('setTimeout', { value: (done, got) => { asked.push(got); done(); } }, () => systemClock.sleep(ms));
-    assert.deepEqual(asked, [want]);
+    const calls = [];
+    await withGlobal('setTimeout', { value: (done, got) => { calls.push(got); done(); } }, () => systemClock.sleep(ms));
+    assert.deepEqual(calls, [want]);
   }
 });
 
-test('a sign-in that nobody waits for any more is told so before the next try asks', async () => {
+test('a timed-out authorize is aborted before the next attempt', async () => {
   const signals = [];
   const { client, clock } = setup([paid], {
     authorize: (_, { signal }) => {
@@ -161,43 +161,43 @@ test('a sign-in that nobody waits for any more is told so before the next try as
   assert.equal(signals.length, 4);
 });
 
-test('credentials change nothing of the key, and may be Headers', async () => {
+test('authorize can return Headers but cannot override the key', async () => {
   const { client, sent } = setup([paid], { authorize: () => new Headers({ 'Idempotency-Key': 'another', Authorization: 'Bearer t' }) });
   await client.send({ ...request, key: K1 });
   assert.deepEqual([sent[0].key, sent[0].auth], [K1, 'Bearer t']);
 });
 
-test('no cache answers, and a try that is over lets go of its connection', async () => {
+test('requests bypass the cache and are aborted when the attempt ends', async () => {
   const { client, sent } = setup(['hang', paid]);
   await client.send(request);
   assert.deepEqual(sent.map((s) => [s.init.cache, s.init.signal.aborted]), Array(2).fill(['no-store', true]));
 });
 
-test('a relative URL is journaled as the address that it is', async () => {
+test('a relative URL is journaled as an absolute URL', async () => {
   await withGlobal('location', { value: { href: 'https://shop.example/cart/42' } }, async () => {
-    const { client, journal } = setup([network()], { maxTries: 1 });
+    const { client, journal } = setup([network()], { maxAttempts: 1 });
     await client.send({ ...request, url: '/payments' });
     assert.equal((await journal.list())[0].url, 'https://shop.example/payments');
   });
 });
 
-test('a run that fails under its lock is not done again without it', async () => {
+test('a call that throws under the lock is not rerun without it', async () => {
   let n = 0;
   const { client } = setup([paid], { locks: new FakeLocks(), classify: () => { n++; throw new Error('a bug'); } });
   await assert.rejects(client.send(request), /a bug/);
   assert.equal(n, 1);
 });
 
-test('a judge cannot refuse a key by a question, also without any doubt', async () => {
-  const { client } = setup([problem(429, 'x'), problem(404, 'x')], { maxTries: 1, resolveUrl: () => 'https://shop.example/resolve', classifyResolve: () => ({ verdict: 'refused', then: 'stop' }) });
+test('classifyResolve cannot reject an intent that has no uncertain attempts', async () => {
+  const { client } = setup([problem(429, 'x'), problem(404, 'x')], { maxAttempts: 1, resolveUrl: () => 'https://shop.example/resolve', classifyResolve: () => ({ disposition: 'rejected', then: 'stop' }) });
   const { key } = await client.send(request);
   const got = await client.resolve(key);
-  assert.deepEqual([got.outcome, got.entry.doubtful], ['pending', 0]);
+  assert.deepEqual([got.outcome, got.entry.uncertainAttempts], ['pending', 0]);
   assert.match(newKey(), /-/);
 });
 
-test('what another tab settles just before a send is not sent', async () => {
-  const { client, journal, sent } = setup([network(), paid], { maxTries: 1 });
+test('retry sends nothing if another tab has just settled the intent', async () => {
+  const { client, journal, sent } = setup([network(), paid], { maxAttempts: 1 });
   const { key } = await client.send(request);
   const get = journal.get.bind(journal);
   journal.get = async (k) => {
@@ -209,13 +209,13 @@ test('what another tab settles just before a send is not sent', async () => {
   assert.equal(sent.length, 1);
 });
 
-test('a judge cannot refuse a key that is in doubt, also by a marked answer', async () => {
-  const classify = () => ({ verdict: 'refused', doubt: false, then: 'stop' });
+test('classify cannot reject an uncertain intent, even with a stored response', async () => {
+  const classify = () => ({ disposition: 'rejected', uncertain: false, then: 'stop' });
   const { client } = setup([network(), problem(400, 'x', { 'idempotency-replayed': 'true' })], { classify });
   assert.equal((await client.send(request)).outcome, 'pending');
 });
 
-test('a tap right after an abort starts anew', async () => {
+test('retry immediately after an abort starts a new run', async () => {
   const stop = new AbortController();
   const { client, sent } = setup([() => new Promise(() => {}), paid]);
   const left = client.send(request, { signal: stop.signal });
@@ -226,41 +226,41 @@ test('a tap right after an abort starts anew', async () => {
   assert.equal((await again).outcome, 'done');
 });
 
-test('a question waits for a resume that is under way', async () => {
-  let answer;
-  const script = [network(), () => new Promise((resolve) => { answer = () => resolve(paid); }), problem(409, 'void')];
-  const { client, sent } = setup(script, { maxTries: 1, resolveUrl: () => 'https://shop.example/resolve' });
+test('resolve waits for a resume in progress', async () => {
+  let respond;
+  const script = [network(), () => new Promise((resolve) => { respond = () => resolve(paid); }), problem(409, 'void')];
+  const { client, sent } = setup(script, { maxAttempts: 1, resolveUrl: () => 'https://shop.example/resolve' });
   const { key } = await client.send(request);
   const resumed = client.resume();
-  while (!answer) await tick();
-  const asked = client.resolve(key);
+  while (!respond) await tick();
+  const calls = client.resolve(key);
   for (let i = 0; i < 5; i++) await tick();
   assert.equal(sent.length, 2);
-  answer();
-  assert.deepEqual([(await resumed)[0].outcome, (await asked).outcome, sent.length], ['done', 'done', 2]);
+  respond();
+  assert.deepEqual([(await resumed)[0].outcome, (await calls).outcome, sent.length], ['done', 'done', 2]);
 });
 
-test('a database that could not be opened is opened at the next call', async () => {
+test('IndexedDBJournal retries a failed open on the next call', async () => {
   let opened = 0;
   const open = () => {
-    const asked = { error: new Error('busy') };
+    const calls = { error: new Error('busy') };
     opened++;
-    setImmediate(() => asked.onerror());
-    return asked;
+    setImmediate(() => calls.onerror());
+    return calls;
   };
   const journal = new IndexedDBJournal({ indexedDB: { open } });
   for (let i = 0; i < 2; i++) await assert.rejects(journal.get(K1), /busy/);
   assert.equal(opened, 2);
 });
 
-test('only a send after one in doubt asks the server to wait for it, and only at the page\'s own origin', async () => { // case 96
+test('Prefer: wait is sent only to the same origin after an uncertain attempt', async () => {
   const prefers = ({ sent }) => sent.map((s) => s.init.headers.prefer);
   const lost = setup([network(), problem(409, 'in-progress'), paid]);
   await lost.client.send(request);
   assert.deepEqual(prefers(lost), [undefined, 'wait=5', 'wait=5']);
-  const refused = setup([problem(429, 'rate-limited'), paid]);
-  await refused.client.send(request);
-  assert.deepEqual(prefers(refused), [undefined, undefined]);
+  const rejected = setup([problem(429, 'rate-limited'), paid]);
+  await rejected.client.send(request);
+  assert.deepEqual(prefers(rejected), [undefined, undefined]);
   const patient = setup([network(), paid]);
   await patient.client.send({ ...request, headers: { Prefer: 'wait=3' } });
   assert.deepEqual(prefers(patient), ['wait=3', 'wait=3']);

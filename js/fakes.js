@@ -1,4 +1,4 @@
-// What the tests put in the place of time, of a server and of Web Locks.
+// Test doubles for the clock, the server and Web Locks.
 
 import { Client, MemoryJournal } from './retryproof.js';
 
@@ -6,8 +6,8 @@ export const K1 = '0192f0c4-5b7e-7c1a-9d3e-2f4b8a6c1e07';
 export const request = { caller: 'u1', intent: 'pay order 42', url: 'https://shop.example/payments', body: { order_id: '42', amount: 3000 } };
 export const paid = { status: 201, body: { id: 'pay_7', state: 'SUCCEEDED' } };
 
-// Virtual time: sleep advances it at once, except for the timeouts of tries,
-// which end only when a fetch hangs.
+// A virtual clock. sleep advances it immediately, except for attempt timeouts, which fire only
+// when expire is called.
 class FakeClock {
   time = 0;
   sleeps = [];
@@ -27,17 +27,17 @@ class FakeClock {
   expire() { for (const t of this.timeouts.splice(0)) t(); }
 }
 
-// A server that answers by script, in short or with a Response; 'hang' never answers, an Error is thrown.
+// A scripted server. Each item is a Response, its shorthand, an Error to throw, or 'hang'.
 function server(script, clock) {
   const sent = [];
   const fetch = async (url, init) => {
     sent.push({ url, key: init.headers['idempotency-key'], auth: init.headers.authorization, body: init.body, init });
     const next = script.length > 1 ? script.shift() : script[0];
-    const answer = typeof next === 'function' ? await next(init) : next;
-    if (answer === 'hang') { setImmediate(() => clock.expire()); return new Promise(() => {}); }
-    if (answer instanceof Error) throw answer;
-    if (answer instanceof Response) return answer;
-    const { status, body, headers = {}, type = body?.code ? 'application/problem+json' : 'application/json' } = answer;
+    const response = typeof next === 'function' ? await next(init) : next;
+    if (response === 'hang') { setImmediate(() => clock.expire()); return new Promise(() => {}); }
+    if (response instanceof Error) throw response;
+    if (response instanceof Response) return response;
+    const { status, body, headers = {}, type = body?.code ? 'application/problem+json' : 'application/json' } = response;
     const text = typeof body === 'string' ? body : body === undefined ? '' : JSON.stringify(body);
     return new Response([204, 304].includes(status) ? null : text, { status, headers: { 'content-type': type, ...headers } });
   };
@@ -56,7 +56,7 @@ export function setup(script, options = {}) {
 export const problem = (status, code, headers) => ({ status, body: { code }, headers });
 export const network = () => new TypeError('fetch failed');
 
-// Web Locks, as far as the client uses them.
+// The subset of the Web Locks API that the client uses.
 export class FakeLocks {
   #held = new Map();
   names = [];

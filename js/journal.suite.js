@@ -1,28 +1,28 @@
-// What every journal must do. node:test runs it on the in-memory journal, the
-// browser test on IndexedDB in a real browser.
+// Conformance tests for journals. They run on MemoryJournal in Node.js and on IndexedDBJournal
+// in the browser tests.
 
 function expect(ok, message) { if (!ok) throw new Error(message); }
 
 function entry(key, slot, createdAt = 1) {
-  return { v: 1, key, slot, caller: 'u1', intent: slot, meaning: 'm', method: 'POST', url: '/', headers: {}, state: 'pending', tries: 0, doubtful: 0, createdAt, updatedAt: createdAt };
+  return { v: 1, key, slot, caller: 'u1', intent: slot, fingerprint: 'm', method: 'POST', url: '/', headers: {}, state: 'pending', attempts: 0, uncertainAttempts: 0, createdAt, updatedAt: createdAt };
 }
 
 function free({ slot: _slot, ...rest }) { return { ...rest, state: 'done' }; }
 
 /** [name, check(journal)] pairs; each check gets an empty journal. */
 export const journalSuite = [
-  ['claim adds once and returns the entry that stands', async (j) => {
+  ['claim returns the existing entry for an occupied slot', async (j) => {
     const first = await j.claim(entry('k1', 's1'));
     const second = await j.claim(entry('k2', 's1'));
     expect(first.added && first.entry.key === 'k1', 'the first claim was not added');
     expect(!second.added && second.entry.key === 'k1', 'a second key got the slot of a pending intent');
   }],
-  ['of many claims at once exactly one is added', async (j) => {
+  ['exactly one concurrent claim succeeds', async (j) => {
     const all = await Promise.all(Array.from({ length: 20 }, (_, i) => j.claim(entry(`k${i}`, 's1'))));
     expect(all.filter((c) => c.added).length === 1, 'more or fewer than one claim was added');
     expect(new Set(all.map((c) => c.entry.key)).size === 1, 'two claims saw different keys');
   }],
-  ['a key that is there is returned, whatever its slot and state', async (j) => {
+  ['claim returns the existing entry for a known key', async (j) => {
     await j.claim(entry('k1', 's1'));
     await j.update('k1', free);
     const again = await j.claim(entry('k1', 's2'));
@@ -33,39 +33,39 @@ export const journalSuite = [
     await j.update('k1', free);
     expect((await j.claim(entry('k2', 's1'))).added, 'the slot is still held');
   }],
-  ['a done entry that keeps its slot holds it', async (j) => {
+  ['a done entry that keeps its slot blocks new claims', async (j) => {
     await j.claim(entry('k1', 's1'));
     await j.update('k1', (e) => ({ ...e, state: 'done' }));
     const all = await Promise.all(['k2', 'k3'].map((key) => j.claim(entry(key, 's1'))));
-    expect(all.every((c) => !c.added && c.entry.key === 'k1' && c.entry.state === 'done'), 'a second key got the slot of what is done');
+    expect(all.every((c) => !c.added && c.entry.key === 'k1' && c.entry.state === 'done'), 'a second key got the slot of a done intent');
   }],
   ['update is atomic', async (j) => {
     await j.claim(entry('k1', 's1'));
-    await Promise.all(Array.from({ length: 20 }, () => j.update('k1', (e) => ({ ...e, tries: e.tries + 1 }))));
-    const { tries } = await j.get('k1');
-    expect(tries === 20, `20 updates left tries at ${tries}`);
+    await Promise.all(Array.from({ length: 20 }, () => j.update('k1', (e) => ({ ...e, attempts: e.attempts + 1 }))));
+    const { attempts } = await j.get('k1');
+    expect(attempts === 20, `20 updates left attempts at ${attempts}`);
   }],
-  ['update without a change returns the entry and leaves it', async (j) => {
+  ['update leaves the entry unchanged if the callback returns undefined', async (j) => {
     await j.claim(entry('k1', 's1'));
-    const stands = await j.update('k1', (e) => { e.tries = 99; return undefined; });
-    expect(stands.tries === 0 && (await j.get('k1')).tries === 0, 'the entry changed');
-    expect(await j.update('nobody', (e) => e) === undefined, 'an absent key was updated');
+    const stands = await j.update('k1', (e) => { e.attempts = 99; return undefined; });
+    expect(stands.attempts === 0 && (await j.get('k1')).attempts === 0, 'the entry changed');
+    expect(await j.update('missing', (e) => e) === undefined, 'an absent key was updated');
   }],
-  ['a change that throws changes nothing', async (j) => {
+  ['update rolls back if the callback throws', async (j) => {
     await j.claim(entry('k1', 's1'));
     let thrown;
     await j.update('k1', () => { throw new Error('no'); }).catch((e) => { thrown = e; });
     expect(thrown?.message === 'no', 'the error was swallowed');
-    expect((await j.get('k1')).tries === 0, 'the entry changed');
+    expect((await j.get('k1')).attempts === 0, 'the entry changed');
   }],
-  ['list is in order of age, then key', async (j) => {
+  ['list orders by age and then key', async (j) => {
     await j.claim(entry('b', 's1', 2));
     await j.claim(entry('c', 's2', 1));
     await j.claim(entry('a', 's3', 2));
     const keys = (await j.list()).map((e) => e.key).join('');
     expect(keys === 'cab', `order ${keys}`);
   }],
-  ['remove forgets, also twice', async (j) => {
+  ['remove is idempotent', async (j) => {
     await j.claim(entry('k1', 's1'));
     await j.remove('k1');
     await j.remove('k1');

@@ -1,5 +1,4 @@
-// Package js embeds the browser client, so that a server can hand out the very
-// file that is published.
+// Package js embeds the browser client so that a Go server can serve it.
 package js
 
 import "embed"

@@ -1,55 +1,55 @@
-/** What is known of an intent. 'pending': nobody knows yet, and the key is kept. */
-export type State = 'pending' | 'done' | 'declined' | 'void' | 'refused';
+/** The outcome of an intent. 'pending' means that it is unknown and the key is kept. */
+export type State = 'pending' | 'done' | 'declined' | 'void' | 'rejected';
 
-/** The last answer of a server to an intent, as the journal keeps it. */
-export interface Answer {
+/** The latest response to an intent, as stored in the journal. */
+export interface JournaledResponse {
   status: number;
   /** The `code` member of a problem document. */
   code?: string;
-  /** The answer came from the server's record (`Idempotency-Replayed: true`). */
+  /** Whether the response had `Idempotency-Replayed: true`. */
   replayed: boolean;
-  /** Parsed JSON; absent when it was no JSON or longer than 64 Ki characters. */
+  /** The parsed body. Absent if it is not JSON or exceeds 65,536 characters. */
   body?: unknown;
 }
 
-/** One intent in the journal. Times are milliseconds of the client's clock. */
+/** The journal record of an intent. Timestamps are in milliseconds from the client's clock. */
 export interface Entry {
   v: 1;
   key: string;
   caller: string;
   intent: string;
-  /** Held while pending and when done: one key per caller and intent. */
+  /** Unique per caller and intent. Set only in the pending and done states. */
   slot?: string;
-  meaning: string;
+  fingerprint: string;
   method: string;
   url: string;
   headers: Record<string, string>;
   body?: string;
   state: State;
-  /** Sends that were started. */
-  tries: number;
-  /** Sends of which nobody knows whether they had an effect. */
-  doubtful: number;
+  /** The number of attempts started. */
+  attempts: number;
+  /** The number of attempts whose outcome is unknown. */
+  uncertainAttempts: number;
   createdAt: number;
   updatedAt: number;
   location?: string;
   last?: { status?: number; code?: string; reason?: string; at: number };
-  answer?: Answer;
+  response?: JournaledResponse;
 }
 
-/** Where intents are kept. Every promise means: durable, or not at all. */
+/** Storage for intents. Writes must be atomic, and durable before their promise resolves. */
 export interface Journal {
-  /** Adds the entry unless its key, or an entry of its slot, is there; returns the one that stands. */
+  /** Adds the entry unless one with the same key or slot exists. Returns the stored entry. */
   claim(entry: Entry): Promise<{ entry: Entry; added: boolean }>;
-  /** Replaces the entry by change(entry), atomically; change may return undefined to leave it. Returns the one that stands. */
+  /** Atomically stores change(entry), unless that is undefined. Returns the stored entry. */
   update(key: string, change: (entry: Entry) => Entry | undefined): Promise<Entry | undefined>;
   get(key: string): Promise<Entry | undefined>;
-  /** All entries, oldest first; ties by key. */
+  /** Returns all entries, ordered by createdAt and then key. */
   list(): Promise<Entry[]>;
   remove(key: string): Promise<void>;
 }
 
-/** Forgets on restart: for tests and for Node. */
+/** An in-memory journal for tests and Node.js. Entries are lost on restart. */
 export class MemoryJournal implements Journal {
   claim(entry: Entry): Promise<{ entry: Entry; added: boolean }>;
   update(key: string, change: (entry: Entry) => Entry | undefined): Promise<Entry | undefined>;
@@ -58,7 +58,7 @@ export class MemoryJournal implements Journal {
   remove(key: string): Promise<void>;
 }
 
-/** Survives restarts; writes with durability 'strict'. */
+/** A journal in IndexedDB that survives restarts. Writes use 'strict' durability. */
 export class IndexedDBJournal implements Journal {
   /** @param options.name name of the database. Defaults to 'retryproof'. */
   constructor(options?: { name?: string; indexedDB?: IDBFactory });
@@ -77,44 +77,52 @@ export interface Clock {
 }
 export const systemClock: Clock;
 
-export type Verdict = 'done' | 'declined' | 'void' | 'refused' | 'keep';
-export interface Judgement {
-  verdict: Verdict;
-  /** This try may have had, or may yet have, an effect. */
-  doubt: boolean;
+/** The state to settle an intent in, or 'keep' to leave it pending. */
+export type Disposition = 'done' | 'declined' | 'void' | 'rejected' | 'keep';
+export interface Classification {
+  disposition: Disposition;
+  /** Whether this attempt may have taken effect or still could. */
+  uncertain: boolean;
+  /** The next step: retry, refresh credentials and retry, or stop. */
   then: 'retry' | 'authorize' | 'stop';
 }
-export interface JudgedAnswer {
-  /** 0 for a redirect in a browser, which shows no more of it. */
+export interface ParsedResponse {
+  /** The HTTP status, or 0 for an opaque redirect in a browser. */
   status: number;
   /** The `code` member of a problem document. */
   code?: string;
   /** The `state` member of a JSON object. */
   state?: string;
-  /** false for HTML and for broken JSON. */
+  /** false for HTML and malformed JSON. */
   readable?: boolean;
-  /** Marked as the server's record of the key: Idempotency-Replayed, Idempotency-Key-Expires or Idempotent-Replayed. */
+  /**
+   * Whether this is the server's stored response for the key, as shown by an
+   * Idempotency-Replayed, Idempotency-Key-Expires or Idempotent-Replayed header.
+   */
   stored?: boolean;
   body?: unknown;
 }
 
 /**
- * Judges one answer. While another try is in doubt, 'refused' never lets the key go, and
- * 'declined' and 'void' do for a marked answer or the code 'void' only.
+ * Classifies a response. While another attempt is uncertain, 'rejected' never releases the key,
+ * and 'declined' and 'void' release it only for a stored response or the codes 'void' and
+ * 'key-reused'.
  */
-export function classify(answer: JudgedAnswer): Judgement;
-
-/** classify, but an unmarked 2xx without a final state is asked for again. For servers that mark every final answer. */
-export function classifyStrict(answer: JudgedAnswer): Judgement;
+export function classify(response: ParsedResponse): Classification;
 
 /**
- * Judges the answer to "what became of my key?": a final state settles the intent,
- * everything else is 'keep'.
+ * Like classify, but retries a 2xx that has neither an idempotency header nor a final state.
+ * Use it only with servers that send one of the two in every final response.
  */
-export function classifyResolve(answer: JudgedAnswer): { verdict: 'done' | 'declined' | 'void' | 'keep'; then: 'retry' | 'authorize' | 'stop' };
+export function classifyStrict(response: ParsedResponse): Classification;
+
+/**
+ * Classifies the response to a status check. Only a final state settles the intent.
+ */
+export function classifyResolve(response: ParsedResponse): { disposition: 'done' | 'declined' | 'void' | 'keep'; then: 'retry' | 'authorize' | 'stop' };
 
 export interface Event {
-  type: 'journaled' | 'reused' | 'sending' | 'asking' | 'answer' | 'waiting' | 'paused' | 'settled' | 'journal-failed';
+  type: 'journaled' | 'reused' | 'sending' | 'resolving' | 'response' | 'waiting' | 'paused' | 'settled' | 'journal-failed';
   key: string;
   entry: Entry;
   at: number;
@@ -122,60 +130,63 @@ export interface Event {
   code?: string;
   replayed?: boolean;
   reason?: string;
-  /** 'answer': the Region that gave it, when it has a Retryproof-Region. */
+  /** For 'response' events, the Retryproof-Region header, if present. */
   region?: string;
-  /** 'waiting': milliseconds until the next try. */
+  /** For 'waiting' events, the milliseconds until the next attempt. */
   wait?: number;
   error?: unknown;
 }
 
-/** Bounds of one run; an intent outlives any number of runs. */
-export interface Bounds {
-  /** Tries in one run. Defaults to 8. */
-  maxTries?: number;
-  /** Milliseconds until a try without an answer, or a wait for authorize, ends. Defaults to 10000. */
-  tryTimeout?: number;
-  /** Milliseconds; the n-th pause is random in [0, baseDelay * 2^(n-1)). Defaults to 500. */
+/** Retry limits for one call. An intent that reaches them stays pending and can be retried. */
+export interface RetryLimits {
+  /** Maximum number of attempts. Defaults to 8. */
+  maxAttempts?: number;
+  /** Timeout for each request and each call to authorize, in milliseconds. Defaults to 10000. */
+  attemptTimeout?: number;
+  /** Backoff base in milliseconds: delay n is random in [0, baseDelay * 2^(n-1)). Defaults to 500. */
   baseDelay?: number;
-  /** Milliseconds; the longest pause that the client chooses itself. Defaults to 30000. */
+  /** Maximum backoff in milliseconds. Does not limit Retry-After. Defaults to 30000. */
   maxDelay?: number;
-  /** Milliseconds; no pause goes past it, not even a Retry-After. Defaults to 120000. */
+  /** Milliseconds after which no retry is scheduled, even for Retry-After. Defaults to 120000. */
   budget?: number;
 }
 
-export interface ClientOptions extends Bounds {
+export interface ClientOptions extends RetryLimits {
   /** Defaults to a new IndexedDBJournal. */
   journal?: Journal;
   /** Defaults to the global fetch. */
   fetch?: (url: string, init: RequestInit) => Promise<Response>;
   /** Defaults to systemClock. */
   clock?: Clock;
-  /** In [0, 1). Defaults to Math.random. */
+  /** Source of jitter in [0, 1). Defaults to Math.random. */
   random?: () => number;
   /** Defaults to navigator.locks; null for none. */
   locks?: Pick<LockManager, 'request'> | null;
-  /** Whether a send can leave at all. Defaults to navigator.onLine. */
+  /** Reports whether the device is online. Defaults to navigator.onLine. */
   online?: () => boolean;
   /**
-   * Headers with the credentials of entry.caller, asked before every send and
-   * never journaled; null when that caller is not signed in. `refused` is true
-   * after a 401. `signal` aborts when nobody waits for them any more, after tryTimeout for one: close
-   * a sign-in dialog then, since the next try asks anew. Defaults to none.
+   * Returns credential headers for entry.caller, or null if that user is signed out. It is called
+   * before every attempt, and the result is never journaled. `rejected` is true after a 401.
+   * `signal` aborts when the result is no longer needed, for example after attemptTimeout; close any
+   * sign-in dialog then, because the next attempt calls authorize again. Defaults to no headers.
    */
-  authorize?: (entry: Entry, state: { refused: boolean; signal: AbortSignal }) => Record<string, string> | Headers | null | Promise<Record<string, string> | Headers | null>;
+  authorize?: (
+    entry: Entry,
+    state: { rejected: boolean; signal: AbortSignal },
+  ) => Record<string, string> | Headers | null | Promise<Record<string, string> | Headers | null>;
   /** For example classifyStrict. Defaults to classify. */
   classify?: typeof classify;
   /** Defaults to classifyResolve. */
   classifyResolve?: typeof classifyResolve;
-  /** Where to ask what became of an entry's key, by POST. No default: resolve needs it. */
+  /** Returns the URL to POST status checks to. Required by resolve. */
   resolveUrl?: (entry: Entry) => string;
   /**
-   * Addresses of a service that has several Regions: https://…, or http://localhost. A request that one of them
-   * sends to another, with a 307, a 308 or a 409 "other-region", is sent there at once, with its key and its
-   * credentials. Other origins must allow that (CORS). Defaults to none.
+   * Base URLs of a multi-region service, using HTTPS or localhost. A 307, 308 or 409
+   * "other-region" that points to one of them is followed immediately with the same key and
+   * credentials. Other origins must allow this through CORS. Defaults to none.
    */
   regions?: string[];
-  /** Told of every step. Defaults to nothing. */
+  /** Receives progress events. */
   onEvent?: (event: Event) => void;
   /** Defaults to newKey. */
   newKey?: () => string;
@@ -185,53 +196,54 @@ export interface IntentRequest {
   url: string;
   /** Defaults to 'POST'. */
   method?: string;
-  /** Journaled; credentials are refused here. Defaults to none. */
+  /** Extra headers. They are journaled, so credentials are rejected; use authorize for those. */
   headers?: Record<string, string>;
   /**
-   * Plain JSON, or a string that is sent as it is. Written once, so that all sends are alike.
-   * Forms, files, maps, NaN and the like are refused: JSON would write something else.
+   * A JSON value, or a string to send verbatim. It is serialized once, so all attempts are
+   * identical. Values that JSON cannot represent, such as forms, files, maps and NaN, are rejected.
    */
   body?: unknown;
   /** The signed-in user: a key belongs to one caller. Defaults to ''. */
   caller?: string;
   /**
-   * What the user wants, named after the thing, for example 'pay order 42'. Once done, the same name
-   * means the same effect until it is pruned. Defaults to the key, if one is given, and else to the method,
-   * the URL and the meaning: without a name, whoever buys the same thing twice pays once.
+   * A name for the user's action, such as 'pay order 42'. After success, the name refers to the
+   * same operation until it is pruned. Defaults to key if given, and otherwise to the method, URL
+   * and fingerprint, in which case two identical purchases are treated as one.
    */
   intent?: string;
-  /** What must be equal for a send to be a repeat; plain JSON. Defaults to the body. */
-  meaning?: unknown;
-  /** A key of the application's own, never one that another caller used. Defaults to a new one. */
+  /** A JSON value that must be equal in all requests for this intent. Defaults to the body. */
+  fingerprint?: unknown;
+  /** An explicit idempotency key, which no other caller may have used. Defaults to a new key. */
   key?: string;
 }
 
-export interface SendOptions extends Bounds {
-  /** Ends the run; the intent stays pending. */
+export interface SendOptions extends RetryLimits {
+  /** Cancels the call. The intent stays pending. */
   signal?: AbortSignal;
-  /** false: do not wait for another run of the same intent. Safe: both carry the key. Defaults to true. */
+  /** If false, sends concurrently with other calls for the intent, using the same key. Defaults to true. */
   exclusive?: boolean;
 }
 
-export interface ResolveOptions extends Bounds {
-  /** Defaults to the client's. */
+export interface ResolveOptions extends RetryLimits {
+  /** Overrides ClientOptions.resolveUrl. */
   resolveUrl?: (entry: Entry) => string;
-  /** Ends the run; the intent stays pending. */
+  /** Cancels the call. The intent stays pending. */
   signal?: AbortSignal;
 }
 
 export interface Result {
   outcome: State;
   key: string;
-  tries: number;
+  attempts: number;
   status?: number;
   code?: string;
   body?: unknown;
   replayed: boolean;
   location?: string;
   /**
-   * Why it is still pending: 'timeout', 'network', 'redirect', 'not-sent', 'offline', 'authorize' (it failed),
-   * 'unauthorized', 'elsewhere', 'journal' (of a resume), a code or a status.
+   * Why the intent is pending: 'timeout', 'network', 'redirect', 'not-sent', 'offline',
+   * 'authorize' (the callback failed), 'unauthorized', 'other-tab', 'journal' (from resume),
+   * a problem code, or a status such as 'status 500'.
    */
   reason?: string;
   entry: Entry;
@@ -239,20 +251,23 @@ export interface Result {
 
 export class Client {
   constructor(options?: ClientOptions);
+  /** Journals a request and sends it until it settles or reaches the retry limits. */
   send(request: IntentRequest, options?: SendOptions): Promise<Result>;
+  /** Retries the journaled request with the given key. */
   retry(key: string, options?: SendOptions): Promise<Result>;
   /**
-   * Asks what became of a journaled intent, instead of sending it again. 'void': the
-   * server knew nothing of the key and never will run it; the next send makes a new
-   * one. Rejected with code 'no-resolve-url' when there is nowhere to ask.
+   * Checks the outcome of an intent without resending it. 'void' means that the server never
+   * received the key and will reject it from now on; the next send uses a new key.
+   * Throws 'no-resolve-url' if resolveUrl is not set.
    */
   resolve(key: string, options?: ResolveOptions): Promise<Result>;
   pending(filter?: { caller?: string }): Promise<Entry[]>;
   entries(): Promise<Entry[]>;
-  /** Rejected only when the journal cannot be read, or the signal aborts. */
+  /** Retries all pending intents. Throws only if the journal cannot be read or the signal aborts. */
   resume(options?: SendOptions & { caller?: string }): Promise<Result[]>;
+  /** Settles an intent manually. Confirm the outcome first, or the next send may be a duplicate. */
   release(key: string, state: Exclude<State, 'pending'>): Promise<Entry | undefined>;
-  /** Forgets settled intents except the newest `keep` (50). An intent that is forgotten is new: its next send makes a new key. */
+  /** Deletes all but the newest `keep` (default 50) settled intents. A deleted intent gets a new key. */
   prune(options?: { keep?: number }): Promise<number>;
 }
 
@@ -260,12 +275,12 @@ export class Client {
 export class RetryproofError extends Error {
   constructor(code: string, message: string, about?: { outcome?: 'not-done' | 'unknown'; entry?: Entry; cause?: unknown });
   code: string;
-  /** What is known of the effect. */
+  /** Whether the request definitely did not run, or may have. */
   outcome: 'not-done' | 'unknown';
   entry?: Entry;
 }
 
-/** Thrown by a fetch of the application's own: the request certainly never left. */
+/** Throw this from a custom fetch when the request was definitely not sent. */
 export class NotSentError extends Error {
   constructor(message?: string);
   notSent: true;

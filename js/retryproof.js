@@ -1,27 +1,22 @@
-// Browser client for requests that may be repeated. No dependencies, no build.
+// A browser HTTP client with idempotent retries. It has no dependencies or build step.
 //
-// Promises: an intent gets one key. The key is in the journal, durably, before
-// the first byte of the request leaves, and every later send of that intent
-// carries it, even when the intent is done. The key is let go only on an answer that
-// says for good that nothing was done, so a timeout, a crash or a second tap, early
-// or late, can never turn into a second key.
+// Each intent (a user action such as "pay order 42") gets one idempotency key. The key is written
+// to a durable journal before the request is sent, and every later attempt reuses it, even after
+// success. Only a definitive failure releases the key, so a timeout, crash or double click never
+// creates a second one. The server is responsible for deduplicating requests by that key.
 //
-// Does not promise: that one intent has one effect. The server's guard does
-// that; this client only makes sure that the guard can recognise a repeat.
-//
-// A crash leaves behind:
-//   before the journal write    nothing; nothing was sent
-//   before or during a send     a pending entry whose open try counts as doubtful
-//   after the answer            the same; the next send is answered from the
-//                               server's record
-//   after the journal has it    a done entry; the next send carries its key
-// pending() finds such entries after a restart and resume() sends them again.
+// State after a crash:
+//   before the journal write    no entry, and nothing was sent
+//   before or during a request  a pending entry with an uncertain attempt
+//   after the response          the same; the server replays its response to the next attempt
+//   after recording success     a done entry, whose key the next attempt reuses
+// After a restart, pending() lists the pending entries and resume() retries them.
 
 const JOURNAL_VERSION = 1;
-const MAX_KEPT_BODY = 64 * 1024; // characters of an answer that the journal keeps
+const MAX_KEPT_BODY = 64 * 1024; // longest response body that is journaled, in characters
 const SECRET_HEADERS = ['authorization', 'cookie', 'proxy-authorization', 'idempotency-key'];
 
-/** An error that says what is known of the effect: 'not-done' or 'unknown'. */
+/** An error with a stable code and the outcome of the operation: 'not-done' or 'unknown'. */
 export class RetryproofError extends Error {
   constructor(code, message, { outcome = 'unknown', entry, cause } = {}) {
     super(message, cause === undefined ? undefined : { cause });
@@ -32,7 +27,7 @@ export class RetryproofError extends Error {
   }
 }
 
-/** What a fetch may throw to say that the request certainly never left. */
+/** Throw this from a custom fetch when the request was definitely not sent. */
 export class NotSentError extends Error {
   constructor(message = 'the request did not leave this device') {
     super(message);
@@ -41,7 +36,7 @@ export class NotSentError extends Error {
   }
 }
 
-/** Makes a key: a random UUID, also where crypto.randomUUID is missing (plain HTTP). */
+/** Returns a random UUID. Works on plain HTTP pages, which lack crypto.randomUUID. */
 export function newKey(source = globalThis.crypto) {
   if (typeof source.randomUUID === 'function') return source.randomUUID();
   const b = source.getRandomValues(new Uint8Array(16));
@@ -51,22 +46,17 @@ export function newKey(source = globalThis.crypto) {
   return [hex.slice(0, 8), hex.slice(8, 12), hex.slice(12, 16), hex.slice(16, 20), hex.slice(20)].join('-');
 }
 
-const BOUNDS = ['maxTries', 'tryTimeout', 'baseDelay', 'maxDelay', 'budget'];
+const LIMITS = ['maxAttempts', 'attemptTimeout', 'baseDelay', 'maxDelay', 'budget'];
 const NOT_FINAL = new Set(['PROCESSING', 'PENDING', 'UNKNOWN', 'IN_PROGRESS']);
 const FAILED = new Set(['FAILED', 'DECLINED']);
 
 /**
- * Judges one answer, as the table in README.md and the Go client do.
- *
- * verdict: 'done' and 'void' settle the intent. 'declined' does when the answer is
- * marked as the server's record (`stored`), and 'refused' and an unmarked 'declined'
- * only when no other try of it is in doubt. 'keep' keeps the key.
- * doubt: this try may have had, or may yet have, an effect.
- * then: what helps, 'retry', 'authorize' or 'stop'.
+ * Classifies a response using the table in README.md, which the Go client also implements.
+ * See Classification in retryproof.d.ts for the result.
  */
 export function classify({ status, code = '', state = '', readable = true, stored = false }) {
-  const keep = (doubt, then = 'retry') => ({ verdict: 'keep', doubt, then });
-  const settle = (verdict) => ({ verdict, doubt: false, then: 'stop' });
+  const keep = (uncertain, then = 'retry') => ({ disposition: 'keep', uncertain, then });
+  const settle = (disposition) => ({ disposition, uncertain: false, then: 'stop' });
   if (status >= 200 && status < 300 && status !== 202) {
     if (FAILED.has(state)) return settle('declined');
     if (state === 'VOID') return settle('void');
@@ -74,9 +64,10 @@ export function classify({ status, code = '', state = '', readable = true, store
     return NOT_FINAL.has(state) || !readable ? keep(true) : settle('done');
   }
   if (status === 409 && code === 'void') return settle('void');
-  if (status === 422 && code === 'key-reused' && FAILED.has(state)) return settle('declined'); // another request had the key, and failed for ever
-  // A 5xx never proves that nothing ran, whatever its code says: a server that cannot
-  // reach its records may not know that it has claimed the key.
+  // Another request used this key and failed permanently.
+  if (status === 422 && code === 'key-reused' && FAILED.has(state)) return settle('declined');
+  // A 5xx never proves that nothing ran: a server that has lost its database connection may not
+  // know whether it claimed the key.
   if (!(status >= 300 && status < 500) || (status === 409 && code === 'in-progress')) return keep(true);
   if (stored) return settle(status < 400 ? 'done' : 'declined');
   switch (status) {
@@ -85,30 +76,27 @@ export function classify({ status, code = '', state = '', readable = true, store
     case 402: return settle('declined');
     case 408: case 409: return keep(true);
   }
-  return status < 400 ? keep(true) : settle('refused'); // a redirect's other place is another request, or a login page
+  // A redirect may lead to a result or to a login page, so it proves nothing.
+  return status < 400 ? keep(true) : settle('rejected');
 }
 
 /**
- * classify for servers whose every final answer says that it is one: an unmarked 2xx
- * without a final state is asked for again, so that no page of a hotel's network, of
- * whatever type, settles an intent. A server without marks and states would be asked in
- * vain.
+ * Like classify, but retries a 2xx that has neither an idempotency header nor a final state, so
+ * that a captive portal cannot settle an intent. The server must send one of the two.
  */
-export function classifyStrict(answer) {
-  const judged = classify(answer);
-  const told = answer.stored || answer.state === 'SUCCEEDED';
-  return judged.verdict !== 'done' || told ? judged : { verdict: 'keep', doubt: true, then: 'retry' };
+export function classifyStrict(response) {
+  const classified = classify(response);
+  const confirmed = response.stored || response.state === 'SUCCEEDED';
+  return classified.disposition !== 'done' || confirmed ? classified : { disposition: 'keep', uncertain: true, then: 'retry' };
 }
 
 /**
- * Judges the answer to "what became of my key?". Only a final state settles the
- * intent: 'done', 'declined', or 'void', which says that the key never ran and never
- * will. What is not understood is 'keep', and so is a refusal: it is about the
- * question, not about the key.
+ * Classifies the response to a status check. Only a final state settles the intent. Anything else
+ * keeps the key, including a 4xx, which rejects the status check and not the original request.
  */
 export function classifyResolve({ status, code = '', state = '', readable = true }) {
-  const keep = (then = 'retry') => ({ verdict: 'keep', then });
-  const settle = (verdict) => ({ verdict, then: 'stop' });
+  const keep = (then = 'retry') => ({ disposition: 'keep', then });
+  const settle = (disposition) => ({ disposition, then: 'stop' });
   if (status >= 200 && status < 300) {
     if (status === 202 || !readable) return keep();
     if (state === 'SUCCEEDED') return settle('done');
@@ -117,13 +105,13 @@ export function classifyResolve({ status, code = '', state = '', readable = true
   }
   if (status === 409 && code === 'void') return settle('void');
   if (status === 401) return keep('authorize');
-  const passing = status < 400 || status >= 500 || [408, 409, 425, 429].includes(status);
-  return keep(passing ? 'retry' : 'stop');
+  const transient = status < 400 || status >= 500 || [408, 409, 425, 429].includes(status);
+  return keep(transient ? 'retry' : 'stop');
 }
 
-const LONGEST_SLEEP = 2 ** 31 - 1; // a timer that is set for longer ends at once
+const LONGEST_SLEEP = 2 ** 31 - 1; // setTimeout fires immediately for larger values
 
-/** Time for production; tests hand in their own. Milliseconds. */
+/** The real clock, in milliseconds. */
 export const systemClock = {
   now: () => Date.now(),
   sleep: (ms, signal) => new Promise((resolve, reject) => {
@@ -134,22 +122,22 @@ export const systemClock = {
   }),
 };
 
-/** A journal that forgets on restart: for tests and for Node. */
+/** An in-memory journal for tests and Node.js. Entries are lost on restart. */
 export class MemoryJournal {
   #entries = new Map();
 
   async claim(entry) {
     const all = [...this.#entries.values()];
-    const standing = this.#entries.get(entry.key) ?? all.find((e) => e.slot === entry.slot);
-    if (standing) return { entry: structuredClone(standing), added: false };
+    const existing = this.#entries.get(entry.key) ?? all.find((e) => e.slot === entry.slot);
+    if (existing) return { entry: structuredClone(existing), added: false };
     this.#entries.set(entry.key, structuredClone(entry));
     return { entry: structuredClone(entry), added: true };
   }
 
   async update(key, change) {
-    const standing = this.#entries.get(key);
-    if (!standing) return undefined;
-    const next = change(structuredClone(standing)) ?? standing;
+    const existing = this.#entries.get(key);
+    if (!existing) return undefined;
+    const next = change(structuredClone(existing)) ?? existing;
     this.#entries.set(key, structuredClone(next));
     return structuredClone(next);
   }
@@ -162,10 +150,9 @@ export class MemoryJournal {
 }
 
 /**
- * The durable journal. Every write is one transaction with durability 'strict'
- * and counts only once the transaction is complete. A pending entry holds a slot
- * (caller and intent) in a unique index, and a done one goes on holding it, so that
- * two tabs cannot both make a key for one intent.
+ * A durable journal. Each write is a transaction with 'strict' durability and resolves after
+ * commit. Pending and done entries hold a slot (caller and intent) in a unique index, so two tabs
+ * cannot create different keys for one intent.
  */
 export class IndexedDBJournal {
   #name;
@@ -178,51 +165,52 @@ export class IndexedDBJournal {
   }
 
   claim(entry) {
-    return this.#within('readwrite', async (store) => {
-      const standing = await answered(store.get(entry.key)) ?? await answered(store.index('slot').get(entry.slot));
-      if (standing) return { entry: standing, added: false };
-      await answered(store.add(entry));
+    return this.#transact('readwrite', async (store) => {
+      const existing = await promisify(store.get(entry.key)) ?? await promisify(store.index('slot').get(entry.slot));
+      if (existing) return { entry: existing, added: false };
+      await promisify(store.add(entry));
       return { entry, added: true };
     });
   }
 
   update(key, change) {
-    return this.#within('readwrite', async (store) => {
-      const standing = await answered(store.get(key));
-      if (!standing) return undefined;
-      const next = change(structuredClone(standing));
-      if (!next) return standing;
-      await answered(store.put(next));
+    return this.#transact('readwrite', async (store) => {
+      const existing = await promisify(store.get(key));
+      if (!existing) return undefined;
+      const next = change(structuredClone(existing));
+      if (!next) return existing;
+      await promisify(store.put(next));
       return next;
     });
   }
 
-  get(key) { return this.#within('readonly', (store) => answered(store.get(key))); }
+  get(key) { return this.#transact('readonly', (store) => promisify(store.get(key))); }
 
-  async list() { return (await this.#within('readonly', (store) => answered(store.getAll()))).sort(byAge); }
+  async list() { return (await this.#transact('readonly', (store) => promisify(store.getAll()))).sort(byAge); }
 
-  remove(key) { return this.#within('readwrite', (store) => answered(store.delete(key))); }
+  remove(key) { return this.#transact('readwrite', (store) => promisify(store.delete(key))); }
 
-  /** Lets go of the database, so that it can be deleted or upgraded. */
+  /** Closes the database so that it can be deleted or upgraded. */
   async close() {
     const db = await this.#db?.catch(() => undefined);
     this.#db = undefined;
     db?.close();
   }
 
-  async #within(mode, work) {
+  async #transact(mode, work) {
     const db = await this.#open();
     const tx = db.transaction('intents', mode, mode === 'readwrite' ? { durability: 'strict' } : undefined);
     const complete = new Promise((resolve, reject) => {
       tx.oncomplete = resolve;
       tx.onabort = () => reject(tx.error ?? new Error('the journal transaction was aborted'));
     });
-    complete.catch(() => {}); // whoever waits for it below sees it
+    complete.catch(() => {}); // avoid an unhandled rejection; it is awaited below
+
     let result;
     try {
       result = await work(tx.objectStore('intents'));
     } catch (error) {
-      try { tx.abort(); } catch { /* it has ended already */ }
+      try { tx.abort(); } catch { /* already finished */ }
       throw error;
     }
     await complete;
@@ -231,27 +219,28 @@ export class IndexedDBJournal {
 
   #open() {
     this.#db ??= new Promise((resolve, reject) => {
-      const factory = this.#factory ?? globalThis.indexedDB; // where it is forbidden, reading it throws
-      if (!factory) throw new Error('there is no IndexedDB here: hand in another journal');
+      const factory = this.#factory ?? globalThis.indexedDB; // throws if storage is blocked
+      if (!factory) throw new Error('IndexedDB is unavailable: set the journal option');
+
       const request = factory.open(this.#name, JOURNAL_VERSION);
       request.onupgradeneeded = () => {
         request.result.createObjectStore('intents', { keyPath: 'key' }).createIndex('slot', 'slot', { unique: true });
       };
       request.onsuccess = () => {
         const db = request.result;
-        const forget = () => { this.#db = undefined; };
-        db.onclose = forget;
-        db.onversionchange = () => { db.close(); forget(); };
+        const reset = () => { this.#db = undefined; };
+        db.onclose = reset;
+        db.onversionchange = () => { db.close(); reset(); };
         resolve(db);
       };
       request.onerror = () => reject(request.error);
     });
-    this.#db.catch(() => { this.#db = undefined; }); // the next call tries again
+    this.#db.catch(() => { this.#db = undefined; }); // the next call retries
     return this.#db;
   }
 }
 
-/** Sends intents. See README.md for the options. */
+/** Sends requests with journaled idempotency keys. See retryproof.d.ts for the options. */
 export class Client {
   #options;
   #running = new Map();
@@ -271,76 +260,76 @@ export class Client {
       regions: [],
       onEvent: () => {},
       newKey: () => newKey(),
-      maxTries: 8,
-      tryTimeout: 10_000,
+      maxAttempts: 8,
+      attemptTimeout: 10_000,
       baseDelay: 500,
       maxDelay: 30_000,
       budget: 120_000,
     };
     this.#options = { ...defaults, ...definedOnly(options) };
     this.#options.journal ??= new IndexedDBJournal();
-    checkBounds(this.#options);
+    checkLimits(this.#options);
     for (const address of this.#options.regions) {
-      if (!mayHaveCredentials(new URL(address))) throw new RangeError('retryproof: credentials go to regions: each begins with https://, or is http://localhost');
+      if (!isSecure(new URL(address))) {
+        throw new RangeError('retryproof: regions receive credentials and must use HTTPS or localhost');
+      }
     }
   }
 
   /**
-   * Sends one intent until it is settled or this run's bounds are reached. A
-   * pending or done intent of the same caller and name is taken up with its own
-   * key. What is done is sent once more, and stays done whatever comes of that.
-   * The promise is rejected only when nothing could be journaled, when the same
-   * intent is there with another meaning, or when the signal aborts.
+   * Sends a request until it settles or reaches the retry limits. A pending or done intent with
+   * the same caller and name reuses its key; a done one is sent once more and stays done.
+   * Throws only on invalid input, a journal error, a fingerprint mismatch or an abort.
    */
   async send(request, options = {}) {
     options.signal?.throwIfAborted();
-    checkBounds(options);
+    checkLimits(options);
     const draft = this.#draft(request);
     const { entry, added } = await this.#journal('claim', draft);
-    if (!added && entry.caller !== draft.caller) { // its answer is another's too
-      throw new RetryproofError('intent-invalid', 'the key is another caller\'s', { outcome: 'not-done' });
+    if (!added && entry.caller !== draft.caller) { // do not expose another user's response
+      throw new RetryproofError('intent-invalid', 'the key belongs to another caller', { outcome: 'not-done' });
     }
     if (!added && request.key !== undefined && entry.key !== request.key) {
       throw new RetryproofError(`intent-${entry.state}`, `this intent is ${entry.state} under another key`, { outcome: 'not-done', entry });
     }
-    if (!added && entry.meaning !== draft.meaning) {
-      const way = entry.state === 'done' ? 'give another payment another name' : 'settle it first';
-      throw new RetryproofError('intent-changed', `this intent is ${entry.state} with another meaning: ${way}`, { outcome: 'not-done', entry });
+    if (!added && entry.fingerprint !== draft.fingerprint) {
+      const hint = entry.state === 'done' ? 'use a new intent name' : 'settle it first';
+      const message = `this intent is ${entry.state} with a different fingerprint: ${hint}`;
+      throw new RetryproofError('intent-changed', message, { outcome: 'not-done', entry });
     }
+
     this.#emit(added ? 'journaled' : 'reused', entry);
     return this.#work(entry.key, { ...options, again: entry.state === 'done' });
   }
 
-  /** Sends a journaled intent again, with its key. */
+  /** Retries the journaled request with the given key. */
   async retry(key, options = {}) { return this.#work(key, options); }
 
   /**
-   * Asks the server what became of a journaled intent, instead of sending it again.
-   * A key that the server knows nothing of is voided there forever: the intent is
-   * settled as 'void', a send that is still on its way runs nothing, and the next
-   * send of the intent makes a new key. Waits for a send that is under way in this
-   * tab or in another one.
+   * Checks the outcome of an intent without resending it, after waiting for any attempt in this
+   * or another tab. The server permanently voids a key it has not seen: the intent settles as
+   * 'void', a request still in flight is rejected, and the next send uses a new key.
    */
   async resolve(key, { resolveUrl = this.#options.resolveUrl, ...options } = {}) {
-    if (typeof resolveUrl !== 'function') throw nowhereToAsk();
-    return this.#work(key, { ...options, exclusive: true, ask: resolveUrl });
+    if (typeof resolveUrl !== 'function') throw missingResolveUrl();
+    return this.#work(key, { ...options, exclusive: true, statusUrl: resolveUrl });
   }
 
-  /** The intents that nobody knows the end of, oldest first. */
+  /** Returns the intents whose outcome is unknown, oldest first. */
   async pending({ caller } = {}) {
     const all = await this.entries();
     return all.filter((e) => e.state === 'pending' && (caller === undefined || e.caller === caller));
   }
 
-  /** Everything in the journal, oldest first. */
+  /** Returns all journal entries, oldest first. */
   entries() { return this.#journal('list'); }
 
   /**
-   * Sends every pending intent again, a few at a time. Another tab's are left to it, and
-   * one that the journal fails at stays pending with reason 'journal'.
+   * Retries pending intents, four at a time, skipping those that another tab is sending.
+   * An intent that hits a journal error stays pending with reason 'journal'.
    */
   async resume({ caller, ...options } = {}) {
-    checkBounds(options);
+    checkLimits(options);
     const todo = await this.pending({ caller });
     const results = new Array(todo.length);
     let next = 0;
@@ -358,18 +347,20 @@ export class Client {
   }
 
   /**
-   * Settles an intent by hand, after the server was asked in another way (a call
-   * that voids the key, or a person). Without such proof it opens the door to a
-   * second effect.
+   * Settles an intent manually. Call it only after confirming the outcome with the server or an
+   * operator: releasing a key whose request succeeded allows a duplicate.
    */
   async release(key, state) {
-    if (!['done', 'declined', 'void', 'refused'].includes(state)) throw new RangeError(`retryproof: no such state: ${state}`);
-    const entry = await this.#journal('update', key, (e) => (e.state === 'pending' ? settled(e, state, this.#options.clock.now()) : undefined));
+    if (!['done', 'declined', 'void', 'rejected'].includes(state)) {
+      throw new RangeError(`retryproof: invalid final state: ${state}`);
+    }
+    const settle = (e) => (e.state === 'pending' ? settled(e, state, this.#options.clock.now()) : undefined);
+    const entry = await this.#journal('update', key, settle);
     if (entry) this.#emit('settled', entry);
     return entry;
   }
 
-  /** Forgets settled intents except the newest `keep`. Pending ones always stay. */
+  /** Deletes all but the newest `keep` settled intents. Pending intents are never deleted. */
   async prune({ keep = 50 } = {}) {
     const done = (await this.entries()).filter((e) => e.state !== 'pending');
     const old = done.slice(0, Math.max(0, done.length - keep));
@@ -377,66 +368,74 @@ export class Client {
     return old.length;
   }
 
-  #draft({ key, caller = '', intent, url, method = 'POST', headers = {}, body, meaning = body }) {
+  #draft({ key, caller = '', intent, url, method = 'POST', headers = {}, body, fingerprint = body }) {
     const invalid = (message) => new RetryproofError('intent-invalid', message, { outcome: 'not-done' });
-    if (!url) throw invalid('the request has no url');
-    if (key !== undefined && !/^[\x21-\x7e]{1,255}$/.test(key)) throw invalid('a key is 1 to 255 visible ASCII characters');
-    for (const [name, value] of [['headers', headers], ['body', body], ['meaning', meaning]]) {
-      if (value !== undefined && !isJSON(value)) throw invalid(`${name} must be plain JSON${name === 'body' ? ' or a string' : ''}: other things would be journaled and sent as something else`);
+    if (!url) throw invalid('url is required');
+    if (key !== undefined && !/^[\x21-\x7e]{1,255}$/.test(key)) {
+      throw invalid('key must be 1 to 255 visible ASCII characters');
+    }
+    for (const [name, value] of [['headers', headers], ['body', body], ['fingerprint', fingerprint]]) {
+      if (value !== undefined && !isJSON(value)) {
+        throw invalid(`${name} must be plain JSON${name === 'body' ? ' or a string' : ''}`);
+      }
     }
     for (const name of Object.keys(headers)) {
-      if (SECRET_HEADERS.includes(name.toLowerCase())) throw invalid(`${name} must not be journaled: return it from authorize`);
+      if (SECRET_HEADERS.includes(name.toLowerCase())) {
+        throw invalid(`${name} must not be journaled: return it from authorize`);
+      }
     }
+
     const address = globalThis.location ? new URL(url, globalThis.location.href).href : String(url);
-    const what = stable([method, address, meaning ?? null]);
+    const canonical = canonicalJSON([method, address, fingerprint ?? null]);
     const now = this.#options.clock.now();
     return {
       v: JOURNAL_VERSION,
       key: key ?? this.#options.newKey(),
       caller,
-      intent: intent ?? what,
-      // A key of the application's own is a name: two of them are two intents.
-      slot: stable([caller, intent ?? (key === undefined ? what : { key })]),
-      meaning: what,
+      intent: intent ?? canonical,
+      // An explicit key identifies the intent, so different keys are different intents.
+      slot: canonicalJSON([caller, intent ?? (key === undefined ? canonical : { key })]),
+      fingerprint: canonical,
       method,
       url: address,
       headers,
       body: body === undefined || typeof body === 'string' ? body : JSON.stringify(body),
       state: 'pending',
-      tries: 0,
-      doubtful: 0,
+      attempts: 0,
+      uncertainAttempts: 0,
       createdAt: now,
       updatedAt: now,
     };
   }
 
-  // One run per key in this tab; later callers join it, and a question waits for a
-  // send, as a send does for a question. Between tabs a Web Lock does the same, and
-  // without one two tabs merely send the same key twice. A run that gives way to
-  // another tab (resume) is joined too, but whoever would wait for that tab still does.
-  async #work(key, { signal, exclusive = true, ifFree = false, ...bounds }) {
+  // Coalesces concurrent calls for a key into one run, and serializes sends with status checks.
+  // A Web Lock does this across tabs; without one, both tabs safely send the same key. A send
+  // can join a resume, but still waits for the lock if that resume yields to another tab.
+  async #work(key, { signal, exclusive = true, ifFree = false, ...limits }) {
     signal?.throwIfAborted();
-    checkBounds(bounds);
-    if (!exclusive) return this.#run(key, signal, bounds);
+    checkLimits(limits);
+    if (!exclusive) return this.#run(key, signal, limits);
+
     const running = (kind) => this.#running.get(`${kind} ${key}`);
-    const kind = bounds.ask ? 'ask' : ifFree && !running('send') ? 'resume' : 'send';
+    const kind = limits.statusUrl ? 'resolve' : ifFree && !running('send') ? 'resume' : 'send';
     const name = `${kind} ${key}`;
     let run = this.#running.get(name);
     if (!run) {
       run = { users: 0, stop: new AbortController() };
-      const before = (bounds.ask ? ['send', 'resume'] : ['ask']).map(running).filter(Boolean).map((r) => r.done);
+      const before = (limits.statusUrl ? ['send', 'resume'] : ['resolve']).map(running).filter(Boolean).map((r) => r.done);
       const resuming = kind === 'send' ? running('resume')?.done : undefined;
       this.#running.set(name, run);
       run.over = () => { if (this.#running.get(name) === run) this.#running.delete(name); };
-      const start = () => this.#locked(key, ifFree, run.stop.signal, () => this.#run(key, run.stop.signal, bounds));
+      const start = () => this.#locked(key, ifFree, run.stop.signal, () => this.#run(key, run.stop.signal, limits));
       const first = async () => {
         if (before.length > 0) await Promise.allSettled(before);
         const got = await resuming?.catch(() => undefined);
-        return got && got.reason !== 'elsewhere' ? got : start();
+        return got && got.reason !== 'other-tab' ? got : start();
       };
       run.done = (before.length > 0 || resuming ? first() : start()).finally(run.over);
       run.done.catch(() => {});
     }
+
     run.users++;
     return new Promise((resolve, reject) => {
       const leave = () => {
@@ -455,32 +454,34 @@ export class Client {
     try {
       return await locks.request(`retryproof:${key}`, ifFree ? { ifAvailable: true } : { signal }, async (lock) => {
         entered = true;
-        if (!lock) return this.#elsewhere(key);
+        if (!lock) return this.#busyResult(key);
         return work();
       });
     } catch (error) {
       if (entered || signal.aborted) throw error;
-      return work(); // locks are refused here (an opaque origin); the key is what keeps it safe
+      return work(); // locks are unavailable in opaque origins; the key still prevents duplicates
     }
   }
 
-  async #elsewhere(key) {
+  async #busyResult(key) {
     const entry = await this.#journal('get', key);
-    return result(entry ?? { key, state: 'pending', tries: 0 }, 'elsewhere');
+    return result(entry ?? { key, state: 'pending', attempts: 0 }, 'other-tab');
   }
 
-  async #run(key, signal, bounds) {
-    const o = { ...this.#options, ...definedOnly(bounds) };
+  async #run(key, signal, limits) {
+    const o = { ...this.#options, ...definedOnly(limits) };
     const end = o.clock.now() + o.budget;
-    let refusals = 0; // of the credentials, in this run
+    let authFailures = 0;
     for (let n = 1; ; n++) {
       signal?.throwIfAborted();
-      const step = await this.#attempt(key, o, signal, refusals > 0);
+      const step = await this.#attempt(key, o, signal, authFailures > 0);
       if (step.entry.state !== 'pending') return result(step.entry);
-      let wait = step.retryAfter + o.random() * (step.retryAfter > 0 ? o.baseDelay : Math.min(o.maxDelay, o.baseDelay * 2 ** (n - 1)));
-      if (step.then === 'authorize') wait = 0;
-      const pointless = step.then === 'stop' || (step.then === 'authorize' && ++refusals > 1);
-      if (pointless || n >= o.maxTries || o.clock.now() + wait > end) {
+
+      const backoff = Math.min(o.maxDelay, o.baseDelay * 2 ** (n - 1));
+      const jitter = o.random() * (step.retryAfter > 0 ? o.baseDelay : backoff);
+      const wait = step.then === 'authorize' ? 0 : step.retryAfter + jitter;
+      const giveUp = step.then === 'stop' || (step.then === 'authorize' && ++authFailures > 1);
+      if (giveUp || n >= o.maxAttempts || o.clock.now() + wait > end) {
         this.#emit('paused', step.entry, { reason: step.reason });
         return result(step.entry, step.reason);
       }
@@ -489,80 +490,106 @@ export class Client {
     }
   }
 
-  // One try: journal that it starts, send, journal what came of it. A question sends
-  // nothing that could have the effect, so it starts no try and leaves every doubt.
-  async #attempt(key, o, signal, refused) {
-    const standing = await this.#journal('get', key);
-    if (!standing) throw new RetryproofError('not-journaled', 'the journal does not hold this key', { outcome: 'not-done' });
+  // Journals an attempt, sends it and journals the result. A status check cannot run the
+  // operation, so it leaves the attempt counters unchanged.
+  async #attempt(key, o, signal, rejected) {
+    const existing = await this.#journal('get', key);
+    if (!existing) throw new RetryproofError('not-journaled', 'key not found in the journal', { outcome: 'not-done' });
     const sendable = (e) => e.state === 'pending' || (e.state === 'done' && o.again === true);
-    if (!sendable(standing)) return { entry: standing };
-    if (!o.online()) return { entry: standing, then: 'retry', reason: 'offline', retryAfter: 0 };
+    if (!sendable(existing)) return { entry: existing };
+    if (!o.online()) return { entry: existing, then: 'retry', reason: 'offline', retryAfter: 0 };
+
     let credentials;
     try {
-      credentials = await within(o, signal, async (stop) => o.authorize(standing, { refused, signal: stop }));
+      credentials = await withTimeout(o, signal, async (stop) => o.authorize(existing, { rejected, signal: stop }));
     } catch (error) {
       if (signal?.aborted) throw error;
-      return { entry: standing, then: 'retry', reason: 'authorize', retryAfter: 0 };
+      return { entry: existing, then: 'retry', reason: 'authorize', retryAfter: 0 };
     }
-    if (!credentials) return { entry: standing, then: 'stop', reason: 'unauthorized', retryAfter: 0 };
+    if (!credentials) return { entry: existing, then: 'stop', reason: 'unauthorized', retryAfter: 0 };
 
-    const { ask } = o;
-    const opened = ask ? standing : await this.#journal('update', key, (e) => (sendable(e)
-      ? { ...e, tries: e.tries + 1, doubtful: e.doubtful + (e.state === 'pending' ? 1 : 0), updatedAt: o.clock.now() } : undefined));
-    if (!opened || !sendable(opened)) return { entry: opened ?? standing };
-    const outgoing = ask ? { key, url: ask(structuredClone(opened)), method: 'POST', headers: {} } : opened;
-    if (!outgoing.url) throw nowhereToAsk();
-    this.#emit(ask ? 'asking' : 'sending', opened);
+    const { statusUrl } = o;
+    const begin = (e) => (sendable(e) ? {
+      ...e,
+      attempts: e.attempts + 1,
+      uncertainAttempts: e.uncertainAttempts + (e.state === 'pending' ? 1 : 0),
+      updatedAt: o.clock.now(),
+    } : undefined);
+    const opened = statusUrl ? existing : await this.#journal('update', key, begin);
+    if (!opened || !sendable(opened)) return { entry: opened ?? existing };
+    const outgoing = statusUrl ? { key, url: statusUrl(structuredClone(opened)), method: 'POST', headers: {} } : opened;
+    if (!outgoing.url) throw missingResolveUrl();
+    this.#emit(statusUrl ? 'resolving' : 'sending', opened);
 
-    const answer = await this.#exchange(outgoing, credentials, o, signal);
-    answer.proven = ask !== undefined || answer.stored; // the answer speaks of the key, not of this send
-    let judged = answer.status === undefined
-      ? { verdict: 'keep', doubt: !answer.notSent, then: 'retry' } : (ask ? o.classifyResolve : o.classify)(answer);
-    if (ask) judged = { ...judged, verdict: judged.verdict === 'refused' ? 'keep' : judged.verdict, doubt: true };
-    const step = { then: judged.then, reason: answer.reason ?? answer.code ?? `status ${answer.status}`, retryAfter: answer.retryAfter ?? 0 };
+    const response = await this.#exchange(outgoing, credentials, o, signal);
+    response.authoritative = statusUrl !== undefined || response.stored; // covers every attempt with this key
+    let classified = response.status === undefined
+      ? { disposition: 'keep', uncertain: !response.notSent, then: 'retry' } : (statusUrl ? o.classifyResolve : o.classify)(response);
+    if (statusUrl) classified = { ...classified, disposition: classified.disposition === 'rejected' ? 'keep' : classified.disposition, uncertain: true };
+
+    const step = {
+      then: classified.then,
+      reason: response.reason ?? response.code ?? `status ${response.status}`,
+      retryAfter: response.retryAfter ?? 0,
+    };
     const close = (e) => {
-      if (e.state === 'pending') return closed(e, answer, judged, o.clock.now());
-      return e.state === 'done' && judged.verdict === 'done' ? noted(e, answer, o.clock.now()) : undefined; // done is never left
+      if (e.state === 'pending') return applyResponse(e, response, classified, o.clock.now());
+      // A done entry never changes state.
+      return e.state === 'done' && classified.disposition === 'done' ? withResponse(e, response, o.clock.now()) : undefined;
     };
     try {
       step.entry = await this.#journal('update', key, close) ?? opened;
     } catch (error) {
-      // The answer counts even when it cannot be written down: the entry stays
-      // pending, and the server will answer its next send the same way.
+      // Report the result anyway. The stored entry stays pending, and a retry gets a replay.
       step.entry = close(opened) ?? opened;
       this.#emit('journal-failed', step.entry, { error });
     }
-    this.#emit('answer', step.entry, { status: answer.status, code: answer.code, replayed: answer.replayed, reason: answer.reason, region: answer.region });
-    if (step.entry.state !== 'pending') { if (opened.state === 'pending') this.#emit('settled', step.entry); }
-    else if (judged.verdict === 'refused') step.then = 'stop'; // only a person, or a call that voids the key, gets further
+
+    const { status, code, replayed, reason, region } = response;
+    this.#emit('response', step.entry, { status, code, replayed, reason, region });
+    if (step.entry.state !== 'pending') {
+      if (opened.state === 'pending') this.#emit('settled', step.entry);
+    } else if (classified.disposition === 'rejected') {
+      step.then = 'stop'; // retrying cannot help; use resolve() or release()
+    }
     return step;
   }
 
   async #exchange(entry, credentials, o, signal) {
-    const { fetch, ask } = o; // not called as a method: the browser's own refuses that
-    // While an earlier send is in doubt, the server is asked to wait for it. Another origin may
-    // not allow the header, and the browser would then send nothing.
-    const here = globalThis.location?.origin;
-    const seconds = entry.doubtful > 1 && (here === undefined || new URL(entry.url).origin === here) ? Math.floor(o.tryTimeout / 2000) : 0;
+    const { fetch, statusUrl } = o; // the browser's fetch throws if called as a method of o
+    // After an uncertain attempt, have the server wait for it to finish. Skip this cross-origin,
+    // where the Prefer header could fail the CORS preflight.
+    const origin = globalThis.location?.origin;
+    const shouldWait = entry.uncertainAttempts > 1 && (origin === undefined || new URL(entry.url).origin === origin);
+    const seconds = shouldWait ? Math.floor(o.attemptTimeout / 2000) : 0;
     const wait = seconds > 0 ? { prefer: `wait=${seconds}` } : {};
     try {
-      return await within(o, signal, async (stop) => {
+      return await withTimeout(o, signal, async (stop) => {
         const send = (url) => fetch(url, {
           method: entry.method,
-          headers: { 'content-type': 'application/json', accept: 'application/json', ...wait, ...lowerCase(entry.headers), ...lowerCase(credentials), 'idempotency-key': /^"|,/.test(entry.key) ? JSON.stringify(entry.key) : entry.key }, // quoted where a bare one would be read as a list
+          headers: {
+            'content-type': 'application/json',
+            accept: 'application/json',
+            ...wait,
+            ...lowerCase(entry.headers),
+            ...lowerCase(credentials),
+            // Quote a key that would otherwise parse as a list.
+            'idempotency-key': /^"|,/.test(entry.key) ? JSON.stringify(entry.key) : entry.key,
+          },
           body: entry.body,
           cache: 'no-store',
-          redirect: 'manual', // followed, a POST becomes a GET whose answer says nothing of it
+          redirect: 'manual', // following would turn the POST into a GET and hide its outcome
           signal: stop,
         });
-        const read = async (response) => readAnswer(response, o.clock.now(), ask !== undefined);
-        const answer = await read(await send(entry.url));
-        const home = homeOf(answer, o.regions);
-        return home ? await read(await send(home)) : answer;
+        const read = async (response) => parseResponse(response, o.clock.now(), statusUrl !== undefined);
+        const response = await read(await send(entry.url));
+        const home = homeRegionUrl(response, o.regions);
+        return home ? await read(await send(home)) : response;
       });
     } catch (error) {
       if (signal?.aborted) throw signal.reason;
-      return { reason: error?.notSent ? 'not-sent' : error?.name === 'TimeoutError' ? 'timeout' : 'network', notSent: error?.notSent === true };
+      if (error?.notSent) return { reason: 'not-sent', notSent: error.notSent === true };
+      return { reason: error?.name === 'TimeoutError' ? 'timeout' : 'network', notSent: false };
     }
   }
 
@@ -570,10 +597,9 @@ export class Client {
     try {
       return await this.#options.journal[method](...args);
     } catch (cause) {
-      // Without a durable key nothing leaves. An intent that was never sent is
-      // not done; what became of earlier sends nobody knows.
+      // A failed claim precedes any request. After that, an earlier attempt may have run.
       const outcome = method === 'claim' ? 'not-done' : 'unknown';
-      throw new RetryproofError('journal', 'the journal could not be used, so nothing more was sent', { outcome, cause });
+      throw new RetryproofError('journal', 'journal unavailable; no further request was sent', { outcome, cause });
     }
   }
 
@@ -581,25 +607,27 @@ export class Client {
     try {
       this.#options.onEvent({ type, key: entry.key, entry: structuredClone(entry), at: this.#options.clock.now(), ...extra });
     } catch (error) {
-      globalThis.reportError?.(error); // a faulty display must not stop a payment
+      globalThis.reportError?.(error); // a listener error must not interrupt the request
     }
   }
 }
 
-// Waits for work up to tryTimeout and the signal, and tells it when nobody waits any
-// more: work of others, an app's sign-in or a fetch, may never end.
-async function within(o, signal, work) {
+// Runs work until it finishes, attemptTimeout elapses or signal aborts, and then aborts the signal
+// given to work. Application callbacks such as authorize and fetch may never settle.
+async function withTimeout(o, signal, work) {
   signal?.throwIfAborted();
   const stop = new AbortController();
   const timer = new AbortController();
-  const late = o.clock.sleep(o.tryTimeout, timer.signal).then(() => { throw new DOMException('no answer in time', 'TimeoutError'); });
+  const late = o.clock.sleep(o.attemptTimeout, timer.signal).then(() => {
+    throw new DOMException('attempt timed out', 'TimeoutError');
+  });
   let leave;
   const aborted = new Promise((_, reject) => {
     leave = () => reject(signal.reason);
     signal?.addEventListener('abort', leave, { once: true });
   });
   const result = work(stop.signal);
-  for (const p of [result, late, aborted]) p.catch(() => {}); // the losers of the race
+  for (const p of [result, late, aborted]) p.catch(() => {}); // avoid unhandled rejections
   try {
     return await Promise.race([result, late, aborted]);
   } finally {
@@ -609,90 +637,90 @@ async function within(o, signal, work) {
   }
 }
 
-function checkBounds(options) {
-  for (const name of BOUNDS) {
+function checkLimits(options) {
+  for (const name of LIMITS) {
     if (options[name] !== undefined && !(options[name] > 0)) throw new RangeError(`retryproof: ${name} must be greater than 0`);
   }
 }
 
-function nowhereToAsk() {
-  return new RetryproofError('no-resolve-url', 'nobody was asked: hand in resolveUrl, a function from an entry to the URL that answers what became of its key');
+function missingResolveUrl() {
+  return new RetryproofError('no-resolve-url', 'resolveUrl must be a function that returns the status check URL');
 }
 
-// What is done keeps its slot, and with it the intent's name: whoever asks for it once
-// more means the same. Of all others the next send makes a new key.
+// A done entry keeps its slot so that duplicates reuse its key. Other states free the slot.
 function settled(entry, state, now) {
   const { slot, ...rest } = entry;
   return { ...rest, ...(state === 'done' ? { slot } : {}), state, updatedAt: now };
 }
 
-// The entry with what its last answer was.
-function noted(entry, answer, now) {
+// Returns a copy of entry with its latest response recorded.
+function withResponse(entry, response, now) {
   const next = { ...entry, updatedAt: now };
-  next.last = { status: answer.status, code: answer.code, reason: answer.reason, at: now };
-  if (answer.location) next.location = answer.location;
-  if (answer.status !== undefined) {
-    next.answer = { status: answer.status, code: answer.code, replayed: answer.replayed, body: answer.size <= MAX_KEPT_BODY ? answer.body : undefined };
+  next.last = { status: response.status, code: response.code, reason: response.reason, at: now };
+  if (response.location) next.location = response.location;
+  if (response.status !== undefined) {
+    const { status, code, replayed, size, body } = response;
+    next.response = { status, code, replayed, body: size <= MAX_KEPT_BODY ? body : undefined };
   }
   return next;
 }
 
-// Applies an answer to a pending entry. A refusal proves only that its own try
-// ran nothing; while another try is in doubt, a new key could mean a second effect.
-// A decline that is not marked as the server's record may be some proxy's, and counts
-// like a refusal.
-function closed(entry, answer, judged, now) {
-  const next = { ...noted(entry, answer, now), doubtful: entry.doubtful - (judged.doubt ? 0 : 1) };
-  const proven = answer.proven || judged.verdict === 'done' || (judged.verdict === 'void' && answer.code === 'void')
-    || (judged.verdict === 'declined' && answer.code === 'key-reused');
-  const definite = judged.verdict !== 'keep' && (next.doubtful === 0 || (proven && judged.verdict !== 'refused'));
-  return definite ? settled(next, judged.verdict, now) : next;
+// Applies a response to a pending entry. A rejection covers only its own attempt, so the key is
+// kept while another attempt is uncertain. The same applies to a decline without an idempotency
+// header, which may come from a proxy.
+function applyResponse(entry, response, classified, now) {
+  const next = { ...withResponse(entry, response, now), uncertainAttempts: entry.uncertainAttempts - (classified.uncertain ? 0 : 1) };
+  const authoritative = response.authoritative || classified.disposition === 'done' || (classified.disposition === 'void' && response.code === 'void')
+    || (classified.disposition === 'declined' && response.code === 'key-reused');
+  const definite = classified.disposition !== 'keep' && (next.uncertainAttempts === 0 || (authoritative && classified.disposition !== 'rejected'));
+  return definite ? settled(next, classified.disposition, now) : next;
 }
 
 function result(entry, reason) {
   return {
     outcome: entry.state,
     key: entry.key,
-    tries: entry.tries,
-    status: entry.answer?.status,
-    code: entry.answer?.code,
-    body: entry.answer?.body,
-    replayed: entry.answer?.replayed ?? false,
+    attempts: entry.attempts,
+    status: entry.response?.status,
+    code: entry.response?.code,
+    body: entry.response?.body,
+    replayed: entry.response?.replayed ?? false,
     location: entry.location,
     reason: entry.state === 'pending' ? reason : undefined,
     entry,
   };
 }
 
-const mayHaveCredentials = ({ protocol, hostname }) => protocol === 'https:' || (protocol === 'http:' && /^(localhost|127\.\d+\.\d+\.\d+|\[::1\])$/.test(hostname));
+const isSecure = ({ protocol, hostname }) => protocol === 'https:'
+  || (protocol === 'http:' && /^(localhost|127\.\d+\.\d+\.\d+|\[::1\])$/.test(hostname));
 
-// Where an answer sends the request, in a Region that the options name: nothing ran, since its caller is at
-// home there.
-function homeOf({ status, code, body, location }, regions) {
+// Returns the URL in the caller's home region that a response redirects to, if regions allows it.
+// Such a response means that the request did not run.
+function homeRegionUrl({ status, code, body, location }, regions) {
   const to = status === 307 || status === 308 ? location : (status === 409 && code === 'other-region' ? body.home : undefined);
-  let there;
-  try { there = new URL(to); } catch { return undefined; }
-  const known = regions.map((address) => new URL(address)).some(({ origin, pathname }) => there.origin === origin
-    && `${there.pathname}/`.startsWith(pathname.endsWith('/') ? pathname : `${pathname}/`));
-  return known ? there.href : undefined;
+  let target;
+  try { target = new URL(to); } catch { return undefined; }
+  const known = regions.map((address) => new URL(address)).some(({ origin, pathname }) => target.origin === origin
+    && `${target.pathname}/`.startsWith(pathname.endsWith('/') ? pathname : `${pathname}/`));
+  return known ? target.href : undefined;
 }
 
-// What counts of an answer. Its code is a problem document's, for a question any JSON's.
-async function readAnswer(response, now, asked) {
+// Parses a response. `code` comes from a problem document, or from any JSON for a status check.
+async function parseResponse(response, now, isStatusCheck) {
   const { headers } = response;
   const media = (headers.get('content-type') ?? '').split(';')[0].trim().toLowerCase();
   const text = await response.text();
   let body;
-  // A page of HTML is a proxy's or a hotel network's, whatever its status says.
+  // Assume that HTML comes from a proxy or captive portal, regardless of the status.
   let readable = media !== 'text/html' && media !== 'application/xhtml+xml';
   if ((/^(application|text)\/json$/.test(media) || media.endsWith('+json')) && text !== '') {
     try { body = JSON.parse(text); } catch { readable = false; }
   }
   const members = body !== null && typeof body === 'object' ? body : {};
-  const coded = asked || media === 'application/problem+json';
+  const coded = isStatusCheck || media === 'application/problem+json';
   const replayed = headers.get('idempotency-replayed') === 'true';
   const stored = replayed || headers.has('idempotency-key-expires') || headers.get('idempotent-replayed') === 'true';
-  // A browser shows nothing of a redirect but that it is one.
+  // Browsers hide the status and headers of a manual redirect.
   const redirect = response.type === 'opaqueredirect' || (response.status >= 300 && response.status < 400 && !stored);
   return {
     status: response.status,
@@ -710,9 +738,9 @@ async function readAnswer(response, now, asked) {
   };
 }
 
-// What JSON.stringify writes as what it is: no Map, form, file or NaN, which it would
-// write as {} or null; what says itself how it is written, as a Date does, is plain.
-function isJSON(value, above = []) {
+// Reports whether JSON.stringify preserves value. Maps, forms, files and NaN would become {} or
+// null. Objects with toJSON, such as dates, are allowed.
+function isJSON(value, ancestors = []) {
   switch (typeof value) {
     case 'string': case 'boolean': return true;
     case 'number': return Number.isFinite(value);
@@ -720,17 +748,18 @@ function isJSON(value, above = []) {
     default: return false;
   }
   if (value === null) return true;
-  if (above.includes(value) || ArrayBuffer.isView(value)) return false;
-  const here = [...above, value];
+  if (ancestors.includes(value) || ArrayBuffer.isView(value)) return false;
+  const here = [...ancestors, value];
   if (Array.isArray(value)) return value.every((v) => isJSON(v, here));
-  if (typeof value.toJSON === 'function') return isJSON(value.toJSON() ?? undefined, here); // null: no date
+  // toJSON returns null for an invalid Date.
+  if (typeof value.toJSON === 'function') return isJSON(value.toJSON() ?? undefined, here);
   const proto = Object.getPrototypeOf(value);
   if (proto !== null && Object.getPrototypeOf(proto) !== null) return false;
   return Object.values(value).every((v) => v === undefined || isJSON(v, here));
 }
 
-// RFC 9110 section 10.2.3: seconds, or a date, which is read against the sender's
-// own Date where there is one, since the clocks of phones are set by hand.
+// Parses Retry-After (RFC 9110, section 10.2.3) as milliseconds. A date is measured from the
+// response's Date header if present, because device clocks are unreliable.
 function retryAfter(headers, now) {
   const value = headers.get('retry-after')?.trim() ?? '';
   if (/^\d+$/.test(value)) return Number(value) * 1000;
@@ -739,13 +768,13 @@ function retryAfter(headers, now) {
   return Number.isNaN(at) ? 0 : Math.max(0, at - (Number.isNaN(sent) ? now : sent));
 }
 
-// JSON with sorted members, so that two spellings of one meaning compare equal.
-function stable(value) {
+// Serializes value with sorted keys, so that property order does not affect comparisons.
+function canonicalJSON(value) {
   return JSON.stringify(value, (_, v) => (v !== null && typeof v === 'object' && !Array.isArray(v)
     ? Object.fromEntries(Object.keys(v).sort().map((k) => [k, v[k]])) : v));
 }
 
-function answered(request) {
+function promisify(request) {
   return new Promise((resolve, reject) => {
     request.onsuccess = () => resolve(request.result);
     request.onerror = () => reject(request.error);

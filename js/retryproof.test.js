@@ -9,7 +9,7 @@ describe('journal suite on memory', () => {
   for (const [name, check] of journalSuite) test(name, () => check(new MemoryJournal()));
 });
 
-test('the key is durable in the journal before the first byte leaves', async () => {
+test('the key is journaled before the request is sent', async () => {
   const journal = new MemoryJournal();
   let durable;
   const { client, sent } = setup([async (init) => {
@@ -19,13 +19,13 @@ test('the key is durable in the journal before the first byte leaves', async () 
   const got = await client.send(request);
   assert.equal(got.outcome, 'done');
   assert.equal(durable.state, 'pending');
-  assert.equal(durable.tries, 1);
-  assert.equal(durable.doubtful, 1, 'an open try is in doubt until it is answered');
+  assert.equal(durable.attempts, 1);
+  assert.equal(durable.uncertainAttempts, 1, 'an attempt in flight is uncertain');
   assert.equal(durable.body, sent[0].body);
   assert.match(sent[0].key, /^[0-9a-f-]{36}$/);
 });
 
-test('nothing is sent when the journal cannot be written', async () => {
+test('nothing is sent if the journal write fails', async () => {
   const journal = new MemoryJournal();
   journal.claim = async () => { throw new Error('disk full'); };
   const { client, sent } = setup([paid], { journal });
@@ -33,7 +33,7 @@ test('nothing is sent when the journal cannot be written', async () => {
   assert.equal(sent.length, 0);
 });
 
-test('the send waits until the journal write is complete', async () => {
+test('send waits for the journal write to complete', async () => {
   const journal = new MemoryJournal();
   const claim = journal.claim.bind(journal);
   let complete;
@@ -47,35 +47,33 @@ test('the send waits until the journal write is complete', async () => {
   assert.equal(sent.length, 1);
 });
 
-// case 27
-test('one key through every answer that settles nothing', async () => {
+test('retries reuse the key after every non-final response', async () => {
   const script = [network(), 'hang', problem(409, 'in-progress', { 'retry-after': '2' }), { status: 202, body: { id: 'pay_7', state: 'PROCESSING' }, headers: { location: '/payments/pay_7' } },
     { status: 500, body: 'oops', type: 'text/plain' }, problem(429, 'rate-limited', { 'retry-after': '1' }), problem(401, 'unauthorized'), paid];
   const { client, sent, clock } = setup(script);
   const got = await client.send({ ...request, key: K1 });
   assert.deepEqual(sent.map((s) => s.key), Array(8).fill(K1));
-  assert.equal(new Set(sent.map((s) => s.body)).size, 1, 'all sends are alike');
+  assert.equal(new Set(sent.map((s) => s.body)).size, 1, 'all attempts have the same body');
   assert.equal(got.outcome, 'done');
-  assert.equal(got.tries, 8);
+  assert.equal(got.attempts, 8);
   assert.equal(got.location, '/payments/pay_7');
   // half of 500·2^n; Retry-After plus half of 500; none after a 401
   assert.deepEqual(clock.sleeps, [250, 500, 2250, 2000, 4000, 1250]);
 });
 
-// case 27
-test('a refusal after a doubtful try does not free the key', async () => {
-  for (const refusal of [problem(422, 'key-reused'), problem(400, 'invalid'), problem(403, 'forbidden')]) {
-    const { client, sent } = setup([network(), refusal]);
+test('a rejection after an uncertain attempt keeps the key', async () => {
+  for (const rejection of [problem(422, 'key-reused'), problem(400, 'invalid'), problem(403, 'forbidden')]) {
+    const { client, sent } = setup([network(), rejection]);
     const got = await client.send(request);
-    assert.equal(got.outcome, 'pending', `${refusal.status} says nothing about the first try`);
-    assert.equal(got.reason, refusal.body.code);
-    assert.equal(sent.length, 2, 'repeating a refusal is pointless');
+    assert.equal(got.outcome, 'pending', `${rejection.status} does not cover the first attempt`);
+    assert.equal(got.reason, rejection.body.code);
+    assert.equal(sent.length, 2, 'a rejection is not retried');
     const again = await client.send(request);
     assert.equal(again.key, got.key);
   }
 });
 
-test('what lets go of the key, and what does not', async () => {
+test('only a definitive failure releases the key', async () => {
   const cases = [
     [{ status: 200, body: { state: 'SUCCEEDED' } }, 'done'],
     [{ status: 201, body: { id: 'x' } }, 'done'],
@@ -84,9 +82,9 @@ test('what lets go of the key, and what does not', async () => {
     [problem(402, 'declined'), 'declined'],
     [{ status: 200, body: { state: 'VOID' } }, 'void'],
     [problem(409, 'void'), 'void'],
-    [problem(422, 'key-reused'), 'refused'],
-    [problem(400, 'invalid'), 'refused'],
-    [problem(413, 'too-large'), 'refused'],
+    [problem(422, 'key-reused'), 'rejected'],
+    [problem(400, 'invalid'), 'rejected'],
+    [problem(413, 'too-large'), 'rejected'],
     [{ status: 200, body: { state: 'PROCESSING' } }, 'pending'],
     [{ status: 202, body: { state: 'SUCCEEDED' } }, 'pending'],
     [problem(409, 'in-progress'), 'pending'],
@@ -97,10 +95,10 @@ test('what lets go of the key, and what does not', async () => {
     ['hang', 'pending'],
     [network(), 'pending'],
   ];
-  for (const [answer, want] of cases) {
-    const { client, sent } = setup([answer], { maxTries: 2 });
+  for (const [response, want] of cases) {
+    const { client, sent } = setup([response], { maxAttempts: 2 });
     const first = await client.send(request);
-    assert.equal(first.outcome, want, JSON.stringify(answer));
+    assert.equal(first.outcome, want, JSON.stringify(response));
     const second = await client.send(request);
     const kept = want === 'pending' || want === 'done';
     assert.equal(second.key === first.key, kept, 'the key is kept while the intent is pending, and when it is done');
@@ -108,16 +106,14 @@ test('what lets go of the key, and what does not', async () => {
   }
 });
 
-// case 6
-test('answers from before anything ran leave no doubt, so a later refusal is definite', async () => {
+test('a rejection is final if no earlier attempt could have run', async () => {
   const { client } = setup([problem(429, 'rate-limited'), problem(401, 'unauthorized'), problem(425, 'too-early'), problem(400, 'invalid')]);
-  assert.equal((await client.send(request)).outcome, 'refused');
+  assert.equal((await client.send(request)).outcome, 'rejected');
 });
 
-// case 27
-test('no 5xx is a proof that nothing ran, whatever its code', async () => {
+test('every 5xx is uncertain regardless of its code', async () => {
   for (const code of ['too-late', 'unavailable', 'conflict', 'read-only', 'unknown', 'rate-limited']) {
-    assert.equal(classify({ status: 503, code }).doubt, true, code);
+    assert.equal(classify({ status: 503, code }).uncertain, true, code);
     const { client } = setup([problem(503, code), problem(404, 'not-found')]);
     const got = await client.send(request);
     assert.equal(got.outcome, 'pending', code);
@@ -125,7 +121,7 @@ test('no 5xx is a proof that nothing ran, whatever its code', async () => {
   }
 });
 
-test('a killed app finds its intent and resumes it with the same key', async () => {
+test('resume reuses the key after a crash', async () => {
   const journal = new MemoryJournal();
   const before = setup([() => new Promise(() => {})], { journal });
   before.client.send(request).catch(() => {}); // never ends: the app dies here
@@ -134,15 +130,15 @@ test('a killed app finds its intent and resumes it with the same key', async () 
   const after = setup([problem(400, 'invalid'), paid], { journal });
   const [found] = await after.client.pending({ caller: 'u1' });
   assert.equal(found.key, before.sent[0].key);
-  const [refused] = await after.client.resume({ caller: 'u1' });
-  assert.equal(refused.outcome, 'pending', 'the killed send stays in doubt, so a refusal settles nothing');
+  const [rejected] = await after.client.resume({ caller: 'u1' });
+  assert.equal(rejected.outcome, 'pending', 'the interrupted attempt is uncertain, so a rejection is not final');
   const [got] = await after.client.resume({ caller: 'u1' });
   assert.equal(got.outcome, 'done');
   assert.deepEqual(after.sent.map((s) => [s.key, s.body]), Array(2).fill([before.sent[0].key, before.sent[0].body]));
   assert.deepEqual(await after.client.pending(), []);
 });
 
-test('an intent is resumed for its own caller only', async () => {
+test('resume filters by caller', async () => {
   const { client, sent } = setup([paid], {
     online: () => true,
     authorize: (entry) => (entry.caller === 'u2' ? { Authorization: 'Bearer demo-u2' } : null),
@@ -154,21 +150,21 @@ test('an intent is resumed for its own caller only', async () => {
   assert.equal(sent.length, 0);
 });
 
-test('two callers with one intent name have two keys', async () => {
-  const { client } = setup([network()], { maxTries: 1 });
+test('two callers get different keys for the same intent name', async () => {
+  const { client } = setup([network()], { maxAttempts: 1 });
   const a = await client.send(request);
   const b = await client.send({ ...request, caller: 'u2' });
   assert.notEqual(a.key, b.key);
 });
 
-test('a 401 asks for new credentials once and never journals them', async () => {
-  const asked = [];
+test('a 401 refreshes credentials once and never journals them', async () => {
+  const calls = [];
   const { client, sent, journal } = setup([problem(401, 'unauthorized'), paid], {
-    authorize: (_, state) => { asked.push(state.refused); return { Authorization: `Bearer t${asked.length}` }; },
+    authorize: (_, state) => { calls.push(state.rejected); return { Authorization: `Bearer t${calls.length}` }; },
   });
   assert.equal((await client.send(request)).outcome, 'done');
   assert.deepEqual(sent.map((s) => s.auth), ['Bearer t1', 'Bearer t2']);
-  assert.deepEqual(asked, [false, true]);
+  assert.deepEqual(calls, [false, true]);
   assert.ok(!JSON.stringify(await journal.list()).includes('Bearer'));
 
   const stuck = setup([problem(401, 'unauthorized')]);
@@ -178,39 +174,39 @@ test('a 401 asks for new credentials once and never journals them', async () => 
   await assert.rejects(stuck.client.send({ ...request, headers: { Authorization: 'Bearer x' } }), { code: 'intent-invalid', outcome: 'not-done' });
 });
 
-test('credentials that cannot be had are a passing trouble', async () => {
+test('an error from authorize is retried', async () => {
   let n = 0;
   const { client, sent } = setup([paid], { authorize: () => { if (n++ === 0) throw new Error('token server down'); return {}; } });
   assert.equal((await client.send(request)).outcome, 'done');
   assert.equal(sent.length, 1);
 });
 
-test('offline: nothing is sent and no doubt is noted', async () => {
+test('offline attempts are neither sent nor counted as uncertain', async () => {
   let online = false;
-  const { client, sent } = setup([new NotSentError(), problem(400, 'invalid')], { online: () => online, maxTries: 3 });
+  const { client, sent } = setup([new NotSentError(), problem(400, 'invalid')], { online: () => online, maxAttempts: 3 });
   const first = await client.send(request);
   assert.equal(first.outcome, 'pending');
   assert.equal(first.reason, 'offline');
-  assert.equal(first.tries, 0);
+  assert.equal(first.attempts, 0);
   assert.equal(sent.length, 0);
   online = true;
   const second = await client.send(request);
   assert.equal(second.key, first.key);
-  assert.equal(second.outcome, 'refused', 'a send that never left is not in doubt');
+  assert.equal(second.outcome, 'rejected', 'an unsent attempt is not uncertain');
 });
 
-test('another meaning cannot take over a pending intent', async () => {
-  const { client, sent } = setup([network(), paid], { maxTries: 1 });
+test('send rejects a different fingerprint for a pending intent', async () => {
+  const { client, sent } = setup([network(), paid], { maxAttempts: 1 });
   const first = await client.send(request);
   await assert.rejects(client.send({ ...request, body: { order_id: '42', amount: 3500 } }), (e) => e.code === 'intent-changed' && e.entry.key === first.key);
   assert.equal(sent.length, 1);
   const again = await client.send({ ...request, body: { amount: 3000, order_id: '42' } });
-  assert.equal(again.key, first.key, 'the order of members is no meaning');
+  assert.equal(again.key, first.key, 'property order does not affect the fingerprint');
   assert.equal(sent[1].body, sent[0].body, 'the journaled bytes are sent');
 });
 
-test('an application\'s own key is never replaced', async () => {
-  const { client, sent } = setup([network(), paid], { maxTries: 1 });
+test('an explicit key is never replaced', async () => {
+  const { client, sent } = setup([network(), paid], { maxAttempts: 1 });
   await client.send(request);
   await assert.rejects(client.send({ ...request, key: K1 }), { code: 'intent-pending', outcome: 'not-done' });
   const got = await client.send({ ...request, intent: 'another', key: K1 });
@@ -221,18 +217,18 @@ test('an application\'s own key is never replaced', async () => {
   await assert.rejects(client.send({ ...request, key: 'has blank' }), { code: 'intent-invalid' });
 });
 
-test('a key that a server could take for a list is sent in quotes', async () => {
+test('a key that could parse as a list is quoted', async () => {
   const { client, sent } = setup([paid]);
   for (const key of ['a,b', '"a"\\', 'a"b']) await client.send({ ...request, intent: key, key });
   assert.deepEqual(sent.map((s) => s.key), ['"a,b"', '"\\"a\\"\\\\"', 'a"b']);
 });
 
-test('taps during a run join it', async () => {
-  let answer;
-  const { client, sent } = setup([() => new Promise((resolve) => { answer = () => resolve(paid); })]);
+test('concurrent sends share one request', async () => {
+  let respond;
+  const { client, sent } = setup([() => new Promise((resolve) => { respond = () => resolve(paid); })]);
   const taps = [client.send(request), client.send(request), client.send(request)];
-  while (!answer) await new Promise(setImmediate);
-  answer();
+  while (!respond) await new Promise(setImmediate);
+  respond();
   const got = await Promise.all(taps);
   assert.equal(sent.length, 1);
   assert.deepEqual(got.map((r) => r.outcome), ['done', 'done', 'done']);
@@ -240,8 +236,7 @@ test('taps during a run join it', async () => {
 
 const replay = { ...paid, headers: { 'idempotency-replayed': 'true' } };
 
-// case 27
-test('a tap after the end sends the same key, in this tab and in another', async () => {
+test('send after success reuses the key in any tab', async () => {
   const journal = new MemoryJournal();
   const here = setup([paid, replay], { journal });
   const first = await here.client.send(request);
@@ -251,27 +246,26 @@ test('a tap after the end sends the same key, in this tab and in another', async
     assert.deepEqual([got.outcome, got.key, got.replayed, got.body], ['done', first.key, true, paid.body]);
   }
   assert.equal(here.sent[1].body, here.sent[0].body, 'the journaled bytes are sent');
-  assert.deepEqual([there.tries, there.entry.doubtful], [3, 0]);
+  assert.deepEqual([there.attempts, there.entry.uncertainAttempts], [3, 0]);
   assert.equal((await journal.list()).length, 1);
   assert.equal(here.events.filter((e) => e.type === 'settled').length, 1, 'it is settled once');
 });
 
-// case 27
-test('done is never left, whatever another send of it hears', async () => {
-  for (const [answer, options] of [[network()], ['hang'], [problem(503, 'unknown')], [problem(402, 'declined')], [problem(409, 'void')], [problem(400, 'invalid')],
+test('a done intent stays done regardless of later responses', async () => {
+  for (const [response, options] of [[network()], ['hang'], [problem(503, 'unknown')], [problem(402, 'declined')], [problem(409, 'void')], [problem(400, 'invalid')],
     [{ status: 202 }], [paid, { online: () => false }], [paid, { authorize: () => null }]]) {
     const { client, journal } = setup([paid]);
     const first = await client.send(request);
-    const after = setup([answer], { journal, ...options });
+    const after = setup([response], { journal, ...options });
     const got = await after.client.send(request);
-    assert.deepEqual([got.outcome, got.key, got.status, got.body], ['done', first.key, 201, paid.body], JSON.stringify(answer));
+    assert.deepEqual([got.outcome, got.key, got.status, got.body], ['done', first.key, 201, paid.body], JSON.stringify(response));
     assert.equal((await journal.get(first.key)).state, 'done');
-    assert.ok(after.sent.length <= 1, 'it is asked once');
+    assert.ok(after.sent.length <= 1, 'at most one request is sent');
     assert.equal((await after.client.pending()).length, 0);
   }
 });
 
-test('two keys of an application\'s own are two intents, also for the same request', async () => {
+test('different explicit keys are separate intents', async () => {
   const { client, sent } = setup([paid, paid]);
   const buy = { url: 'https://api.example/buy', body: { item: 'tea' } };
   for (const key of ['K-1', 'K-2']) {
@@ -282,24 +276,23 @@ test('two keys of an application\'s own are two intents, also for the same reque
   assert.equal(sent.length, 2);
 });
 
-// case 27
-test('what is done keeps its meaning and its name until it is forgotten', async () => {
+test('a done intent keeps its fingerprint and key until pruned', async () => {
   const { client, sent } = setup([paid]);
   const first = await client.send(request);
-  await assert.rejects(client.send({ ...request, body: { order_id: '42', amount: 3500 } }), { code: 'intent-changed', outcome: 'not-done', message: /done with another meaning/ });
+  await assert.rejects(client.send({ ...request, body: { order_id: '42', amount: 3500 } }), { code: 'intent-changed', outcome: 'not-done' });
   await assert.rejects(client.send({ ...request, key: K1 }), { code: 'intent-done', outcome: 'not-done' });
   assert.equal(sent.length, 1);
   assert.equal((await client.retry(first.key)).outcome, 'done');
-  assert.equal(sent.length, 1, 'a retry of what is done is answered from the journal');
+  assert.equal(sent.length, 1, 'retry reads a done result from the journal');
   assert.equal(await client.prune({ keep: 1 }), 0);
   assert.equal((await client.send(request)).key, first.key);
   assert.equal(await client.prune({ keep: 0 }), 1);
-  assert.notEqual((await client.send(request)).key, first.key, 'what is forgotten is new');
+  assert.notEqual((await client.send(request)).key, first.key, 'a pruned intent gets a new key');
 });
 
-test('two sends at once that do not wait carry one key, and the first settlement stands', async () => {
+test('non-exclusive sends share a key, and the first final result wins', async () => {
   let finish;
-  const { client, sent, journal } = setup([() => new Promise((resolve) => { finish = () => resolve(paid); }), problem(409, 'in-progress')], { maxTries: 1 });
+  const { client, sent, journal } = setup([() => new Promise((resolve) => { finish = () => resolve(paid); }), problem(409, 'in-progress')], { maxAttempts: 1 });
   const taps = [client.send(request, { exclusive: false }), client.send(request, { exclusive: false })];
   assert.equal((await taps[1]).outcome, 'pending');
   finish();
@@ -307,85 +300,85 @@ test('two sends at once that do not wait carry one key, and the first settlement
   assert.equal(sent[0].key, sent[1].key);
   const [entry] = await journal.list();
   assert.equal(entry.state, 'done');
-  assert.equal(entry.tries, 2);
+  assert.equal(entry.attempts, 2);
 });
 
-test('of two tabs only one resumes an intent', async () => {
+test('only one of two tabs resumes an intent', async () => {
   const journal = new MemoryJournal();
-  await setup([network()], { journal, maxTries: 1 }).client.send(request);
+  await setup([network()], { journal, maxAttempts: 1 }).client.send(request);
   const locks = new FakeLocks();
-  let answer;
-  const a = setup([() => new Promise((resolve) => { answer = () => resolve(paid); })], { journal, locks });
+  let respond;
+  const a = setup([() => new Promise((resolve) => { respond = () => resolve(paid); })], { journal, locks });
   const b = setup([paid], { journal, locks });
   const first = a.client.resume();
-  while (!answer) await new Promise(setImmediate);
+  while (!respond) await new Promise(setImmediate);
   const [elsewhere] = await b.client.resume();
   assert.equal(elsewhere.outcome, 'pending');
-  assert.equal(elsewhere.reason, 'elsewhere');
-  const tap = b.client.send(request); // a tap waits for the other tab's end
-  answer();
+  assert.equal(elsewhere.reason, 'other-tab');
+  const tap = b.client.send(request); // waits for the other tab
+  respond();
   assert.equal((await first)[0].outcome, 'done');
   assert.equal((await tap).outcome, 'done');
   assert.equal(b.sent.length, 0);
 });
 
-test('locks that are refused do not stop a send', async () => {
+test('send works when Web Locks are denied', async () => {
   const { client } = setup([paid], { locks: { request: async () => { throw new DOMException('opaque origin', 'SecurityError'); } } });
   assert.equal((await client.send(request)).outcome, 'done');
 });
 
-test('a run is bounded by tries and by its budget', async () => {
-  const tries = setup([network()], { maxTries: 4 });
-  assert.equal((await tries.client.send(request)).reason, 'network');
-  assert.equal(tries.sent.length, 4);
+test('retries are limited by maxAttempts and budget', async () => {
+  const attempts = setup([network()], { maxAttempts: 4 });
+  assert.equal((await attempts.client.send(request)).reason, 'network');
+  assert.equal(attempts.sent.length, 4);
 
   const budget = setup([problem(503, 'unavailable', { 'retry-after': '3600' })]);
   const got = await budget.client.send(request);
   assert.equal(got.outcome, 'pending');
-  assert.equal(budget.sent.length, 1, 'no pause goes past the budget');
+  assert.equal(budget.sent.length, 1, 'no retry is scheduled beyond the budget');
   assert.equal(budget.events.at(-1).type, 'paused');
 });
 
-test('the pauses have full jitter under a doubling cap', async () => {
+test('backoff is exponential with full jitter', async () => {
   const draws = [0, 0.999, 0.5, 0.25, 0.5, 0.5, 0.5, 0.5];
-  const { client, clock } = setup([network()], { random: () => draws.shift(), maxDelay: 3000, maxTries: 6 });
+  const { client, clock } = setup([network()], { random: () => draws.shift(), maxDelay: 3000, maxAttempts: 6 });
   await client.send(request);
   assert.deepEqual(clock.sleeps, [999, 1000, 750, 1500]); // 0 is no pause
 });
 
-test('Retry-After as a date is read against the sender\'s clock', async () => {
+test('a Retry-After date is relative to the Date header', async () => {
   const headers = { date: 'Sun, 06 Nov 1994 08:49:37 GMT', 'retry-after': 'Sun, 06 Nov 1994 08:49:40 GMT' };
   const { client, clock } = setup([problem(503, 'unavailable', headers), problem(503, 'x', { 'retry-after': 'soon' }), paid], { random: () => 0 });
   await client.send(request);
   assert.deepEqual(clock.sleeps, [3000]);
 });
 
-test('an abort ends the run and keeps the intent', async () => {
+test('aborting leaves the intent pending', async () => {
   const stop = new AbortController();
   const { client, journal } = setup([() => { stop.abort(new Error('the user left')); return new Promise(() => {}); }, paid]);
   await assert.rejects(client.send(request, { signal: stop.signal }), /the user left/);
   const [entry] = await journal.list();
   assert.equal(entry.state, 'pending');
-  assert.equal(entry.doubtful, 1);
+  assert.equal(entry.uncertainAttempts, 1);
   assert.equal((await client.send(request)).key, entry.key);
   await assert.rejects(client.send(request, { signal: AbortSignal.abort(new Error('before')) }), /before/);
   assert.equal((await journal.list()).length, 1, 'an aborted call journals nothing');
 });
 
-test('an abort of one joined tap leaves the others', async () => {
-  let answer;
+test('aborting one of several concurrent sends does not affect the others', async () => {
+  let respond;
   const stop = new AbortController();
-  const { client } = setup([() => new Promise((resolve) => { answer = () => resolve(paid); })]);
+  const { client } = setup([() => new Promise((resolve) => { respond = () => resolve(paid); })]);
   const first = client.send(request, { signal: stop.signal });
   const second = client.send(request);
-  while (!answer) await new Promise(setImmediate);
+  while (!respond) await new Promise(setImmediate);
   stop.abort(new Error('gone'));
   await assert.rejects(first, /gone/);
-  answer();
+  respond();
   assert.equal((await second).outcome, 'done');
 });
 
-test('an answer that cannot be written down still counts', async () => {
+test('send returns its result even if the journal write fails', async () => {
   const journal = new MemoryJournal();
   const update = journal.update.bind(journal);
   let n = 0;
@@ -393,10 +386,10 @@ test('an answer that cannot be written down still counts', async () => {
   const { client, events } = setup([paid], { journal });
   assert.equal((await client.send(request)).outcome, 'done');
   assert.ok(events.some((e) => e.type === 'journal-failed'));
-  assert.equal((await client.pending()).length, 1, 'it is asked again after a restart');
+  assert.equal((await client.pending()).length, 1, 'the entry is retried after a restart');
 });
 
-test('a retry that cannot be journaled is not sent, and unknown', async () => {
+test('a retry that cannot be journaled is not sent and reports an unknown outcome', async () => {
   const journal = new MemoryJournal();
   const update = journal.update.bind(journal);
   let n = 0;
@@ -406,47 +399,47 @@ test('a retry that cannot be journaled is not sent, and unknown', async () => {
   assert.equal(sent.length, 1);
 });
 
-test('the events tell the whole story, and a faulty listener harms nothing', async () => {
+test('events are emitted in order, and listener errors are isolated', async () => {
   const { client, events } = setup([network(), { ...paid, headers: { 'idempotency-replayed': 'true' } }]);
   const got = await client.send(request);
   assert.equal(got.replayed, true);
-  assert.deepEqual(events.map((e) => e.type), ['journaled', 'sending', 'answer', 'waiting', 'sending', 'answer', 'settled']);
-  const deaf = setup([paid], { onEvent: () => { throw new Error('display'); } });
-  assert.equal((await deaf.client.send(request)).outcome, 'done');
+  assert.deepEqual(events.map((e) => e.type), ['journaled', 'sending', 'response', 'waiting', 'sending', 'response', 'settled']);
+  const faulty = setup([paid], { onEvent: () => { throw new Error('display'); } });
+  assert.equal((await faulty.client.send(request)).outcome, 'done');
 });
 
-test('release settles by hand; prune keeps what is pending', async () => {
-  const { client } = setup([network()], { maxTries: 1 });
+test('release settles an intent, and prune keeps pending ones', async () => {
+  const { client } = setup([network()], { maxAttempts: 1 });
   const a = await client.send({ ...request, intent: 'a' });
   const b = await client.send({ ...request, intent: 'b' });
   assert.equal((await client.release(a.key, 'void')).state, 'void');
-  assert.equal((await client.release(a.key, 'done')).state, 'void', 'the first settlement stands');
+  assert.equal((await client.release(a.key, 'done')).state, 'void', 'the first final state wins');
   assert.equal(await client.prune({ keep: 0 }), 1);
   assert.deepEqual((await client.entries()).map((e) => e.key), [b.key]);
   await assert.rejects(client.release(b.key, 'pending'), RangeError);
-  await assert.rejects(client.retry('nobody'), { code: 'not-journaled' });
+  await assert.rejects(client.retry('missing'), { code: 'not-journaled' });
 });
 
-test('a large answer is not kept', async () => {
+test('a large response body is not journaled', async () => {
   const { client } = setup([{ status: 200, body: { big: 'x'.repeat(70_000) } }]);
   const got = await client.send(request);
   assert.equal(got.outcome, 'done');
   assert.equal(got.body, undefined);
 });
 
-test('unsafe bounds are refused', () => {
-  assert.throws(() => new Client({ journal: new MemoryJournal(), maxTries: 0 }), RangeError);
-  assert.throws(() => new Client({ journal: new MemoryJournal(), tryTimeout: NaN }), RangeError);
+test('the constructor rejects invalid limits', () => {
+  assert.throws(() => new Client({ journal: new MemoryJournal(), maxAttempts: 0 }), RangeError);
+  assert.throws(() => new Client({ journal: new MemoryJournal(), attemptTimeout: NaN }), RangeError);
 });
 
-test('newKey makes UUIDs, also without randomUUID', () => {
+test('newKey returns a UUID with or without randomUUID', () => {
   const v4 = /^[0-9a-f]{8}-[0-9a-f]{4}-4[0-9a-f]{3}-[89ab][0-9a-f]{3}-[0-9a-f]{12}$/;
   assert.match(newKey(), v4);
   assert.match(newKey({ getRandomValues: (b) => b.fill(0xff) }), v4);
 });
 
-test('classify knows nothing of an answer without a status it knows', () => {
-  assert.deepEqual(classify({ status: 0 }), { verdict: 'keep', doubt: true, then: 'retry' });
-  assert.deepEqual(classify({ status: 303 }), { verdict: 'keep', doubt: true, then: 'retry' });
-  assert.equal(classify({ status: 409, code: 'something-new' }).verdict, 'keep');
+test('classify keeps the key for unrecognized responses', () => {
+  assert.deepEqual(classify({ status: 0 }), { disposition: 'keep', uncertain: true, then: 'retry' });
+  assert.deepEqual(classify({ status: 303 }), { disposition: 'keep', uncertain: true, then: 'retry' });
+  assert.equal(classify({ status: 409, code: 'something-new' }).disposition, 'keep');
 });

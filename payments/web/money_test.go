@@ -8,10 +8,9 @@ import (
 	"github.com/retryproof/retryproof/payments/web"
 )
 
-// case 60: the page has no table of its own. Its processor speaks Stripe's API, so this is
-// Stripe's, less what is the same for most currencies; after a change the failure shows the
-// file as it has to be.
-func TestThePageCountsMoneyAsTheProcessorDoes(t *testing.T) {
+// static/currencies.js must match psp.StripeCurrencies. On failure, the test prints the
+// expected contents of the file.
+func TestCurrencies_MatchStripe(t *testing.T) {
 	t.Parallel()
 	decimals := map[string]int{}
 	money := psp.StripeCurrencies()
@@ -20,6 +19,7 @@ func TestThePageCountsMoneyAsTheProcessorDoes(t *testing.T) {
 			decimals[code] = c.Decimals
 		}
 	}
+
 	text := func(v any) string {
 		b, err := json.Marshal(v)
 		if err != nil {
@@ -27,9 +27,10 @@ func TestThePageCountsMoneyAsTheProcessorDoes(t *testing.T) {
 		}
 		return string(b)
 	}
+
 	want := "// Made from psp.StripeCurrencies by money_test.go. Currencies that are not listed have two decimals.\n" +
 		"export const decimals = " + text(decimals) + ";\nexport const dollar = " + text(money["USD"]) + ";\n"
-	if _, got := ask(t, web.Handler(web.Config{}), "GET", "/currencies.js", nil); got != want {
+	if _, got := request(t, web.Handler(web.Config{}), "GET", "/currencies.js", nil); got != want {
 		t.Errorf("static/currencies.js is\n%s\nand must be\n%s", got, want)
 	}
 }

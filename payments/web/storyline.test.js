@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 
-import { clock, count, grouped, holdings, label, layout, placeSnapshots, queryOf, readQuery, route, SIZE, span, steps } from './static/storyline.js';
+import { clock, count, grouped, snapshotRows, label, layout, placeSnapshots, queryOf, readQuery, route, SIZE, span, steps } from './static/storyline.js';
 
 const ACTORS = ['phone', 'network', 'api-1', 'api-2', 'keys', 'ledger', 'PSP', 'resolver', 'webhook', 'relay', 'queue', 'w1', 'screen'];
 
@@ -29,10 +29,10 @@ const LOST = `
   10|11.26|PSP||replay|knows the key
   11|11.52|ledger|resolver|settle|pay_7 UNKNOWN → SUCCEEDED`;
 
-test('every message goes from who sends it to who gets it', () => {
+test('route draws each message from sender to receiver', () => {
   assert.deepEqual(arrows(LOST), [
-    'phone>api-1 call', 'api-1>keys call', 'api-1>ledger call', 'api-1>PSP charge', 'network>api-2 call', 'api-2>network answer', 'PSP>api-1 lost',
-    'api-1>api-1 note', 'api-1>phone lost', 'phone>api-2 call', 'api-2>ledger call', 'api-2>phone answer', 'resolver>ledger call', 'resolver>PSP call', 'resolver>ledger call']);
+    'phone>api-1 call', 'api-1>keys call', 'api-1>ledger call', 'api-1>PSP charge', 'network>api-2 call', 'api-2>network response', 'PSP>api-1 lost',
+    'api-1>api-1 note', 'api-1>phone lost', 'phone>api-2 call', 'api-2>ledger call', 'api-2>phone response', 'resolver>ledger call', 'resolver>PSP call', 'resolver>ledger call']);
   assert.deepEqual(arrows(`
     1|12|relay|relay 1|send|sends ev_7
     2|12|queue|relay 1|stored|a new message
@@ -47,10 +47,10 @@ test('every message goes from who sends it to who gets it', () => {
     11|15|relay|relay 2|delete|deletes the outbox row
     12|15|w1|work 2|intent|the intent is SENT`), [
     'relay>queue call', 'queue>queue note', 'relay>relay crash', 'PSP>webhook call', 'webhook>ledger call', 'queue>w1 call', 'w1>ledger call', 'w1>screen call',
-    'screen>screen note', 'w1>queue call', 'relay>ledger call', 'ledger>w1 answer']);
+    'screen>screen note', 'w1>queue call', 'relay>ledger call', 'ledger>w1 response']);
 });
 
-test('the processor is asked by who has come to the call, or gave up on it', () => {
+test('route attributes processor calls to the pending or timed-out request', () => {
   const late = arrows(`
     1|0|phone|A1|tap|sends A1
     2|0|ledger|A1|row|pay_7 PENDING, before any call
@@ -74,25 +74,25 @@ test('the processor is asked by who has come to the call, or gave up on it', () 
   assert.deepEqual([naive[3], naive[5], naive[6]], ['api-2>PSP charge', 'api-1>PSP charge', 'api-1>phone lost']);
 });
 
-test('a line of a kind that is not known is shown where it is', () => {
-  assert.deepEqual(arrows('1|0|ledger|nobody|audit|looks\n2|0|moon|x|tap|sends', ['phone', 'ledger']), ['ledger>ledger note', 'moon>moon note']);
+test('route draws an unrecognized line as a note', () => {
+  assert.deepEqual(arrows('1|0|ledger|other|audit|looks\n2|0|moon|x|tap|sends', ['phone', 'ledger']), ['ledger>ledger note', 'moon>moon note']);
   assert.deepEqual(route([], []), []);
 });
 
-test('lines of one event are one step', () => {
+test('steps groups the lines of one event', () => {
   const got = steps(route(ACTORS, lines(LOST)));
   assert.deepEqual(got.map((s) => s.n), [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11]);
   assert.deepEqual(got[4], { n: 5, at: 0.45, words: 'network: delivers a copy of A1 to api-2; api-2: answers A1′: 409 in-progress, nothing runs' });
 });
 
-test('a snapshot stands after the request that was under way', () => {
+test('placeSnapshots places a snapshot after the request in progress', () => {
   const rows = route(ACTORS, lines(LOST));
   const got = placeSnapshots({ P2: { at: 10 }, P1: { at: 0.45 }, P0: { at: -1 }, end: { at: 99 } }, rows);
   assert.deepEqual(got.map((s) => [s.name, s.row]), [['P0', -1], ['P1', 5], ['P2', 11], ['end', 14]]);
   assert.deepEqual(placeSnapshots(undefined, rows), []);
 });
 
-test('everything is drawn inside the drawing, in order', () => {
+test('layout keeps rows ordered and within bounds', () => {
   for (const room of [0, 300, 1400]) {
     const plan = layout(ACTORS, route(ACTORS, lines(LOST)), room);
     assert.ok(plan.width > room - ACTORS.length || room < 900, `${plan.width} of ${room}`);
@@ -105,7 +105,7 @@ test('everything is drawn inside the drawing, in order', () => {
   assert.equal(layout(['phone'], route(['phone'], lines('1|0|phone|A1|ask|asks')), 500).rows.length, 1);
 });
 
-test('a long pause is said, and who dies has no line until it starts again', () => {
+test('layout labels long pauses and breaks lifelines during downtime', () => {
   const { rows, dead } = layout(['api-1', 'relay'], route(['api-1', 'relay'], lines(`
     1|0|relay|r1|crash|dies
     2|400|relay|r2|boot|starts again
@@ -114,7 +114,7 @@ test('a long pause is said, and who dies has no line until it starts again', () 
   assert.deepEqual(dead, [{ actor: 'api-1', y1: rows[2].y, y2: Infinity }, { actor: 'relay', y1: rows[0].y, y2: rows[1].y }]);
 });
 
-test('numbers, times and labels', () => {
+test('numbers, times and labels are formatted', () => {
   for (const [n, want] of [[3000, '3,000'], [0, '0'], [-12_345, '-12,345'], [undefined, '–']]) assert.equal(grouped(n), want);
   for (const [s, want] of [[0.45, '0.45'], [14, '14.00'], [7200.02, '7,200.02'], [0.000001, '0.000001'], [NaN, '–']]) assert.equal(clock(s), want);
   for (const [s, want] of [[30, '30 s'], [356, '5 min 56 s'], [7200, '2 h'], [90_000, '1 d 1 h']]) assert.equal(span(s), want);
@@ -124,18 +124,18 @@ test('numbers, times and labels', () => {
   for (const long of ['x'.repeat(99), 'one two three four five six seven eight', '→'.repeat(40)]) assert.ok(label(long).length <= 33, long);
 });
 
-test('a query is read as it was written', () => {
+test('readQuery reverses queryOf', () => {
   const changed = new Map([['amount', '4200'], ['retry_at', '2 h&x']]);
   assert.deepEqual(readQuery(`?${queryOf('3c-called', changed)}`), { id: '3c-called', changed });
   assert.deepEqual(readQuery(''), { id: 'main', changed: new Map() });
 });
 
-test('a snapshot is read out whole', () => {
+test('snapshots are formatted as rows', () => {
   const s = { ledger: 'UNKNOWN', key_record: { state: 'COMPLETE', holds: 'pointer', expires_at: 3605.02 }, charges: 1, charged_total: 3000, psp_requests: 2, outbox_rows: 0,
     queue: { sends: 2, stored: 1 }, balances: { m2: 1, m1: 12_000 }, intent: 'none', notifications: { shown: 1, alerts: 2 }, phone_knows: 'nothing' };
-  const got = holdings(s);
+  const got = snapshotRows(s);
   assert.deepEqual(got[1], ['key record', 'COMPLETE, pointer, expires 3,605.02']);
   assert.deepEqual(got.filter(([name]) => name.startsWith('balance')), [['balance of m1', '12,000'], ['balance of m2', '1']]);
   assert.deepEqual(got.at(-2), ['shown, alerts', '1, 2']);
-  assert.equal(holdings({ ...s, key_record: { state: 'IN_PROGRESS', owner: 'A1', in_progress_until: 5.02 } })[1][1], 'IN_PROGRESS, owner A1, until 5.02');
+  assert.equal(snapshotRows({ ...s, key_record: { state: 'IN_PROGRESS', owner: 'A1', in_progress_until: 5.02 } })[1][1], 'IN_PROGRESS, owner A1, until 5.02');
 });

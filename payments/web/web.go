@@ -1,10 +1,9 @@
-// Package web serves three pages. The phone: a phone that pays, its journal, the
-// troubles that a network can have, and the hops of the last payment as they see
-// it. The story: one payment, retried at every hop, as a sequence diagram to step
-// through. The operators' console. Everything is embedded; the pages load nothing from elsewhere.
+// Package web serves the payment service's pages: a phone demo with fault injection, an
+// interactive sequence diagram of one payment (the story), and the operator console. All assets
+// are embedded, and nothing is loaded from other origins.
 //
-// The pages hold no secret: the phone's buyers are demonstration users, and an operator brings
-// their own token. They expect their API on the same origin; README.md lists what they call.
+// The pages contain no secrets: the demo uses sample accounts, and operators enter their own
+// tokens. The API must be on the same origin; README.md lists the endpoints used.
 package web
 
 import (
@@ -24,41 +23,46 @@ import (
 	"github.com/retryproof/retryproof/js"
 )
 
-// Policy is the Content-Security-Policy of every answer: nothing inline, nothing
-// from elsewhere, no frame around the page and no form that leaves it.
+// Policy is the Content-Security-Policy of every response. It blocks inline code, other origins,
+// framing and form submission.
 const Policy = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src 'self' data:; " +
 	"base-uri 'none'; form-action 'none'; frame-ancestors 'none'"
 
-// policyOfConsole also forbids scripts to make markup of texts, where browsers can: those of buyers are shown there.
-const policyOfConsole = Policy + "; require-trusted-types-for 'script'; trusted-types 'none'"
+// consolePolicy also enforces Trusted Types, because the console displays buyer-supplied text.
+const consolePolicy = Policy + "; require-trusted-types-for 'script'; trusted-types 'none'"
 
 //go:embed static
 var static embed.FS
 
-// Config sets up the handler; the zero value works.
+// Config configures [Handler]. The zero value is valid.
 type Config struct {
-	// MaxAge is for how long a browser may use a file without asking again. After
-	// it, and always with 0, the browser asks with the file's ETag. Defaults to 0.
+	// MaxAge is how long browsers may cache a file before revalidating its ETag.
+	// With the default of 0, they revalidate on every use.
 	MaxAge time.Duration
-	// ConsoleOnly leaves out the phone and the story, which are for demonstrations. Defaults to false.
+	// ConsoleOnly disables the demo pages and serves only the operator console.
 	ConsoleOnly bool
 }
 
-// consoleFiles are what the operators' console needs.
-var consoleFiles = []string{"/ops", "/ops.js", "/ops.css", "/opsview.js", "/page.css", "/plain.js", "/money.js", "/currencies.js", "/icon.svg"}
+// consoleFiles lists the paths served when ConsoleOnly is set.
+var consoleFiles = []string{
+	"/ops", "/ops.js", "/ops.css", "/opsview.js", "/page.css",
+	"/plain.js", "/money.js", "/currencies.js", "/icon.svg",
+}
 
 type file struct {
 	name, etag, kind string
 	data             []byte
 }
 
-// Handler serves the phone at "/", the story at "/story", the operators' console at "/ops", their files beside them,
-// and the browser client at "/js/retryproof.js". Any other path is 404, any method but GET and HEAD 405.
+// Handler serves the phone demo at "/", the story at "/story", the operator console at "/ops",
+// their assets, and the browser client at "/js/retryproof.js". It returns 404 for other paths
+// and 405 for methods other than GET and HEAD.
 func Handler(config Config) http.Handler {
 	files := load()
 	if config.ConsoleOnly {
 		maps.DeleteFunc(files, func(at string, _ file) bool { return !slices.Contains(consoleFiles, at) })
 	}
+
 	cache := "no-cache"
 	if seconds := int64(config.MaxAge / time.Second); seconds > 0 {
 		cache = "max-age=" + strconv.FormatInt(seconds, 10)
@@ -71,16 +75,16 @@ func Handler(config Config) http.Handler {
 		h.Set("Cross-Origin-Opener-Policy", "same-origin")
 		h.Set("Cross-Origin-Resource-Policy", "same-origin")
 		if r.URL.Path == "/ops" {
-			h.Set("Content-Security-Policy", policyOfConsole)
+			h.Set("Content-Security-Policy", consolePolicy)
 		}
 		f, ok := files[r.URL.Path]
 		switch {
 		case !ok:
-			http.Error(w, "404 there is no such page", http.StatusNotFound)
+			http.NotFound(w, r)
 			return
 		case r.Method != http.MethodGet && r.Method != http.MethodHead:
 			h.Set("Allow", "GET, HEAD")
-			http.Error(w, "405 only GET is allowed here", http.StatusMethodNotAllowed)
+			http.Error(w, "405 method not allowed", http.StatusMethodNotAllowed)
 			return
 		}
 		h.Set("Content-Type", f.kind)
@@ -90,7 +94,7 @@ func Handler(config Config) http.Handler {
 	})
 }
 
-// load reads the embedded files by the path under which they are served.
+// load returns the embedded files, keyed by URL path.
 func load() map[string]file {
 	files := map[string]file{}
 	add := func(at string, from fs.FS, name string) {
@@ -99,12 +103,19 @@ func load() map[string]file {
 			panic("web: an embedded file is missing: " + err.Error()) // the build embeds it
 		}
 		sum := sha256.Sum256(data)
-		files[at] = file{name: path.Base(name), etag: `"` + hex.EncodeToString(sum[:16]) + `"`, kind: kindOf(name), data: data}
+		files[at] = file{
+			name: path.Base(name),
+			etag: `"` + hex.EncodeToString(sum[:16]) + `"`,
+			kind: contentType(name),
+			data: data,
+		}
 	}
+
 	entries, err := static.ReadDir("static")
 	if err != nil {
 		panic("web: " + err.Error())
 	}
+
 	for _, e := range entries {
 		at := "/" + e.Name()
 		switch e.Name() {
@@ -119,8 +130,8 @@ func load() map[string]file {
 	return files
 }
 
-// kindOf does not ask the machine's own table of types, which differs.
-func kindOf(name string) string {
+// contentType returns a file's media type. It avoids package mime, whose results vary by host.
+func contentType(name string) string {
 	switch path.Ext(name) {
 	case ".html":
 		return "text/html; charset=utf-8"

@@ -26,11 +26,11 @@ var served = map[string]string{
 	"/story.css":        "text/css; charset=utf-8",
 	"/phone.js":         "text/javascript; charset=utf-8",
 	"/view.js":          "text/javascript; charset=utf-8",
-	"/words.js":         "text/javascript; charset=utf-8",
+	"/messages.js":      "text/javascript; charset=utf-8",
 	"/money.js":         "text/javascript; charset=utf-8",
 	"/plain.js":         "text/javascript; charset=utf-8",
 	"/currencies.js":    "text/javascript; charset=utf-8",
-	"/trouble.js":       "text/javascript; charset=utf-8",
+	"/faults.js":        "text/javascript; charset=utf-8",
 	"/story.js":         "text/javascript; charset=utf-8",
 	"/storyline.js":     "text/javascript; charset=utf-8",
 	"/diagram.js":       "text/javascript; charset=utf-8",
@@ -39,7 +39,7 @@ var served = map[string]string{
 	"/js/retryproof.js": "text/javascript; charset=utf-8",
 }
 
-func ask(t *testing.T, h http.Handler, method, path string, header http.Header) (*http.Response, string) {
+func request(t *testing.T, h http.Handler, method, path string, header http.Header) (*http.Response, string) {
 	t.Helper()
 	r := httptest.NewRequestWithContext(t.Context(), method, path, nil)
 	r.Header = header
@@ -52,11 +52,11 @@ func ask(t *testing.T, h http.Handler, method, path string, header http.Header) 
 	return w.Result(), string(data)
 }
 
-func TestEveryFileHasItsTypeAndTheStrictPolicy(t *testing.T) {
+func TestHandler_SetsContentTypeAndSecurityHeaders(t *testing.T) {
 	t.Parallel()
 	h := web.Handler(web.Config{})
 	for path, kind := range served {
-		got, body := ask(t, h, "GET", path, nil)
+		got, body := request(t, h, "GET", path, nil)
 		if got.StatusCode != 200 || body == "" || got.Header.Get("Content-Type") != kind {
 			t.Errorf("%s: %d %s, want 200 %s", path, got.StatusCode, got.Header.Get("Content-Type"), kind)
 		}
@@ -64,8 +64,9 @@ func TestEveryFileHasItsTypeAndTheStrictPolicy(t *testing.T) {
 			t.Errorf("%s: Cache-Control %q", path, got.Header.Get("Cache-Control"))
 		}
 	}
+
 	for _, path := range []string{"/", "/phone.js", "/nothing", "/static/", "/../web.go", "/js/"} {
-		got, _ := ask(t, h, "GET", path, nil)
+		got, _ := request(t, h, "GET", path, nil)
 		for name, want := range map[string]string{
 			"Content-Security-Policy": "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src 'self' data:; base-uri 'none'; form-action 'none'; frame-ancestors 'none'",
 			"X-Content-Type-Options":  "nosniff",
@@ -81,46 +82,46 @@ func TestEveryFileHasItsTypeAndTheStrictPolicy(t *testing.T) {
 	}
 }
 
-func TestAFileIsSentAgainOnlyWhenItChanged(t *testing.T) {
+func TestHandler_RevalidatesWithETag(t *testing.T) {
 	t.Parallel()
 	h := web.Handler(web.Config{MaxAge: time.Minute})
-	got, _ := ask(t, h, "GET", "/phone.js", nil)
+	got, _ := request(t, h, "GET", "/phone.js", nil)
 	etag := got.Header.Get("ETag")
 	if etag == "" || got.Header.Get("Cache-Control") != "max-age=60" {
 		t.Fatalf("headers = %v, want an ETag and max-age=60", got.Header)
 	}
-	got, body := ask(t, h, "GET", "/phone.js", http.Header{"If-None-Match": {etag}})
+	got, body := request(t, h, "GET", "/phone.js", http.Header{"If-None-Match": {etag}})
 	if got.StatusCode != 304 || body != "" {
 		t.Errorf("with the ETag: %d and %d bytes, want 304 and none", got.StatusCode, len(body))
 	}
-	if got, _ := ask(t, h, "GET", "/view.js", http.Header{"If-None-Match": {etag}}); got.StatusCode != 200 {
+	if got, _ := request(t, h, "GET", "/view.js", http.Header{"If-None-Match": {etag}}); got.StatusCode != 200 {
 		t.Errorf("another file with that ETag: %d, want 200", got.StatusCode)
 	}
 }
 
-func TestOnlyReadingIsAllowed(t *testing.T) {
+func TestHandler_AllowsOnlyGetAndHead(t *testing.T) {
 	t.Parallel()
 	h := web.Handler(web.Config{})
-	got, _ := ask(t, h, "POST", "/", nil)
+	got, _ := request(t, h, "POST", "/", nil)
 	if got.StatusCode != 405 || got.Header.Get("Allow") != "GET, HEAD" {
 		t.Errorf("POST: %d, Allow %q", got.StatusCode, got.Header.Get("Allow"))
 	}
-	if got, body := ask(t, h, "HEAD", "/", nil); got.StatusCode != 200 || body != "" {
+	if got, body := request(t, h, "HEAD", "/", nil); got.StatusCode != 200 || body != "" {
 		t.Errorf("HEAD: %d with %d bytes, want 200 and none", got.StatusCode, len(body))
 	}
 }
 
-// pages are what each page loads, itself included, and the bytes that it may have.
+// pages lists each page's assets and its total size limit in bytes.
 var pages = map[string]struct {
-	most  int
-	loads []string
+	maxBytes int
+	loads    []string
 }{
-	"/":      {94_000, []string{"/page.css", "/phone.css", "/phone.js", "/view.js", "/words.js", "/money.js", "/plain.js", "/currencies.js", "/trouble.js", "/notice.js", "/icon.svg", "/js/retryproof.js"}},
+	"/":      {94_000, []string{"/page.css", "/phone.css", "/phone.js", "/view.js", "/messages.js", "/money.js", "/plain.js", "/currencies.js", "/faults.js", "/push.js", "/icon.svg", "/js/retryproof.js"}},
 	"/story": {46_000, []string{"/page.css", "/story.css", "/story.js", "/storyline.js", "/diagram.js", "/tables.js", "/money.js", "/plain.js", "/currencies.js", "/icon.svg"}},
 	"/ops":   {34_000, []string{"/page.css", "/ops.css", "/ops.js", "/opsview.js", "/money.js", "/plain.js", "/currencies.js", "/icon.svg"}},
 }
 
-func TestThePagesAreSmallAndLoadNothingFromElsewhere(t *testing.T) {
+func TestPages_StayWithinSizeLimits(t *testing.T) {
 	t.Parallel()
 	h := web.Handler(web.Config{})
 	loads := regexp.MustCompile(`(?:(?:href|src)="|from '|import ')\.?(/[a-z/]*[a-z]\.[a-z]+)["']`)
@@ -133,7 +134,7 @@ func TestThePagesAreSmallAndLoadNothingFromElsewhere(t *testing.T) {
 			if _, ok := seen[path]; ok {
 				continue
 			}
-			_, seen[path] = ask(t, h, "GET", path, nil)
+			_, seen[path] = request(t, h, "GET", path, nil)
 			for _, m := range loads.FindAllStringSubmatch(seen[path], -1) {
 				queue = append(queue, m[1])
 			}
@@ -142,8 +143,8 @@ func TestThePagesAreSmallAndLoadNothingFromElsewhere(t *testing.T) {
 		for _, body := range seen {
 			total += len(body)
 		}
-		if total >= want.most {
-			t.Errorf("%s is %d bytes in all, want less than %d", page, total, want.most)
+		if total >= want.maxBytes {
+			t.Errorf("%s is %d bytes in all, want less than %d", page, total, want.maxBytes)
 		}
 		got := slices.DeleteFunc(slices.Sorted(maps.Keys(seen)), func(path string) bool { return path == page })
 		if slices.Sort(want.loads); !slices.Equal(got, want.loads) {
@@ -152,13 +153,13 @@ func TestThePagesAreSmallAndLoadNothingFromElsewhere(t *testing.T) {
 	}
 }
 
-func TestNothingIsInlineOrNamesAnotherSite(t *testing.T) {
+func TestPages_HaveNoInlineCodeOrExternalURLs(t *testing.T) {
 	t.Parallel()
 	h := web.Handler(web.Config{})
 	outside := regexp.MustCompile(`(?i)(https?:)?//[a-z0-9-]+\.[a-z]`)
 	inline := regexp.MustCompile(`(?i)<style|\sstyle=|\son[a-z]+=|<script(?:[^>]*)>[^<]`)
 	for path, kind := range served {
-		_, body := ask(t, h, "GET", path, nil)
+		_, body := request(t, h, "GET", path, nil)
 		if found := outside.FindString(strings.ReplaceAll(body, "http://www.w3.org/2000/svg", "")); found != "" {
 			t.Errorf("%s names another site: %q", path, found)
 		}

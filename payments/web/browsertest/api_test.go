@@ -14,22 +14,21 @@ import (
 	"github.com/retryproof/retryproof/payments/web"
 )
 
-// fakeAPI is as much of a payments API as the page needs: it charges once per
-// caller and key, and remembers every send.
+// fakeAPI is a minimal payments API. It charges once per caller and key and records every request.
 type fakeAPI struct {
 	URL   string
 	phone *emulator.Emulator
 
-	mu       sync.Mutex
-	changed  chan struct{} // closed and replaced on every change
-	sends    []sent
-	asked    []sent // questions what became of a key
-	cancels  []sent
-	payments map[string]*payment // by caller and key
-	order    []*payment
-	held     chan struct{} // not nil: charges wait until it is closed
-	pending  bool          // answer 202 and leave the payment PROCESSING
-	faults   map[string]bool
+	mu           sync.Mutex
+	changed      chan struct{} // closed and replaced on every change
+	sends        []sent
+	statusChecks []sent // status checks
+	cancels      []sent
+	payments     map[string]*payment // by caller and key
+	order        []*payment
+	held         chan struct{} // if non-nil, charges block until it is closed
+	pending      bool          // return 202 and leave the payment PROCESSING
+	faults       map[string]bool
 }
 
 type sent struct{ key, caller, body string }
@@ -47,11 +46,13 @@ func newAPI(t *testing.T) *fakeAPI {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	a := &fakeAPI{phone: phone, changed: make(chan struct{}), payments: map[string]*payment{}, faults: map[string]bool{}}
 	mux := http.NewServeMux()
 	mux.Handle("/", web.Handler(web.Config{}))
 	mux.Handle("GET /phone/screen", phone.ScreenHandler())
-	mux.HandleFunc("GET /phone/push-key", func(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write([]byte(`{"key":""}`)) })
+	mux.HandleFunc("GET /phone/push-key",
+		func(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write([]byte(`{"key":""}`)) })
 	mux.HandleFunc("GET /phone/faults", a.serveFaults)
 	mux.HandleFunc("POST /phone/faults", a.serveFaults)
 	mux.HandleFunc("POST /payments", a.pay)
@@ -73,13 +74,13 @@ func newAPI(t *testing.T) *fakeAPI {
 	return a
 }
 
-// notify tells waiters that something changed; a.mu is held.
+// notify wakes the callers of until. a.mu must be held.
 func (a *fakeAPI) notify() {
 	close(a.changed)
 	a.changed = make(chan struct{})
 }
 
-// until waits for a condition, which is asked with a.mu held.
+// until waits for a condition, which it evaluates with a.mu held.
 func (a *fakeAPI) until(ctx context.Context, t *testing.T, what string, is func() bool) {
 	t.Helper()
 	for {
@@ -92,12 +93,12 @@ func (a *fakeAPI) until(ctx context.Context, t *testing.T, what string, is func(
 		select {
 		case <-changed:
 		case <-ctx.Done():
-			t.Fatalf("it never came: %s", what)
+			t.Fatalf("timed out waiting for %s", what)
 		}
 	}
 }
 
-// awaitSends waits until n sends arrived and returns all of them.
+// awaitSends waits for at least n payment requests and returns all that have arrived.
 func (a *fakeAPI) awaitSends(ctx context.Context, t *testing.T, n int) []sent {
 	t.Helper()
 	var got []sent
@@ -135,7 +136,7 @@ func (a *fakeAPI) charges() int {
 	return len(a.order)
 }
 
-// settle makes every open payment final.
+// settle marks every payment as succeeded.
 func (a *fakeAPI) settle() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -156,6 +157,7 @@ func (a *fakeAPI) pay(w http.ResponseWriter, r *http.Request) {
 		PaymentMethod string `json:"payment_method"`
 		MerchantID    string `json:"merchant_id"`
 	}
+
 	d := json.NewDecoder(r.Body)
 	d.DisallowUnknownFields()
 	who, key := caller(r), r.Header.Get("Idempotency-Key")
@@ -163,6 +165,7 @@ func (a *fakeAPI) pay(w http.ResponseWriter, r *http.Request) {
 		problem(w, 400, "invalid")
 		return
 	}
+
 	a.mu.Lock()
 	a.sends = append(a.sends, sent{key, who, fmt.Sprint(in)})
 	a.notify()
@@ -191,27 +194,30 @@ func (a *fakeAPI) pay(w http.ResponseWriter, r *http.Request) {
 		state := p.state
 		a.mu.Unlock()
 		w.Header().Set("Idempotency-Replayed", "true")
-		answer(w, p, state)
+		writePayment(w, p, state)
 		return
 	}
+
 	held, pending := a.held, a.pending
 	a.mu.Unlock()
 	if held != nil {
 		<-held
 	}
+
 	state := "SUCCEEDED"
 	if pending {
 		state = "PROCESSING"
 	}
+
 	a.mu.Lock()
 	p.running, p.state = false, state
 	a.mu.Unlock()
 	n := push.Notification{To: who, ReplaceID: p.id, Title: "Payment received", Body: fmt.Sprintf("$%d.%02d for order %s", in.Amount/100, in.Amount%100, in.OrderID)}
-	_ = a.phone.Send(context.WithoutCancel(r.Context()), n) // a memory-only emulator refuses nothing here
-	answer(w, p, state)
+	_ = a.phone.Send(context.WithoutCancel(r.Context()), n) // cannot fail without a journal or faults
+	writePayment(w, p, state)
 }
 
-func answer(w http.ResponseWriter, p *payment, state string) {
+func writePayment(w http.ResponseWriter, p *payment, state string) {
 	status := 201
 	if state == "PROCESSING" {
 		status = 202
@@ -247,12 +253,14 @@ func (a *fakeAPI) hops(w http.ResponseWriter, r *http.Request) {
 	if !ok {
 		return
 	}
-	hop := func(name, id, guard, memory string, saw map[string]int) map[string]any {
-		return map[string]any{"hop": name, "id": id, "guard": guard, "memory": memory, "saw": saw}
+
+	hop := func(name, id, guard, retention string, counts map[string]int) map[string]any {
+		return map[string]any{"hop": name, "id": id, "guard": guard, "retention": retention, "counts": counts}
 	}
 	reply(w, 200, map[string]any{"payment_id": p.id, "hops": []map[string]any{
 		hop("phone", "key:4f7c2a9d", "journal", "until settled", nil),
-		hop("key store", "scope_9d2v7k1m0q4x8r3w5t6y2z7b1c0f4g8h", "claim", "1 h after completion", map[string]int{"requests": p.requests, "replayed": p.replayed}),
+		hop("key store", "scope_9d2v7k1m0q4x8r3w5t6y2z7b1c0f4g8h", "claim", "1 h after completion",
+			map[string]int{"requests": p.requests, "replayed": p.replayed}),
 		hop("ledger", p.id, "unique (caller, key)", "as long as the row", map[string]int{"rows": 1}),
 		hop("card processor", p.id+":charge", "PSP key", "24 h", map[string]int{"charges": 1}),
 		hop("queue", p.id+":SUCCEEDED", "dedup window", "300 s", map[string]int{"sends": 1}),
@@ -300,11 +308,11 @@ func (a *fakeAPI) serveFaults(w http.ResponseWriter, r *http.Request) {
 func problem(w http.ResponseWriter, status int, code string) {
 	w.Header().Set("Content-Type", "application/problem+json")
 	w.WriteHeader(status)
-	_ = json.NewEncoder(w).Encode(map[string]any{"status": status, "code": code}) // a reader that left is no error
+	_ = json.NewEncoder(w).Encode(map[string]any{"status": status, "code": code}) // the client may have disconnected
 }
 
 func reply(w http.ResponseWriter, status int, v any) {
 	w.Header().Set("Content-Type", "application/json")
 	w.WriteHeader(status)
-	_ = json.NewEncoder(w).Encode(v) // a reader that left is no error
+	_ = json.NewEncoder(w).Encode(v) // the client may have disconnected
 }

@@ -20,11 +20,10 @@ import (
 	"github.com/retryproof/retryproof/internal/testservice"
 )
 
-// patience is for all that a test does in one tab, on a machine that has much else to do.
-const patience = 5 * time.Minute
+// tabTimeout limits a tab's lifetime. It is generous to allow for busy CI machines.
+const tabTimeout = 5 * time.Minute
 
-// browser is one Chromium for all tests; each test has pages of an origin of its
-// own, and so a journal of its own.
+// browser is shared by all tests. Each test uses a separate origin and thus a separate journal.
 var browser struct {
 	once   sync.Once
 	ctx    context.Context
@@ -77,15 +76,15 @@ func start(t *testing.T) context.Context {
 	return browser.ctx
 }
 
-// tab is one page; what it complains of fails the test.
+// tab is a browser tab. Console errors, warnings and uncaught exceptions fail the test.
 type tab struct {
 	ctx context.Context
 	t   *testing.T
 
-	mu         sync.Mutex
-	complaints []string
-	expected   bool
-	// serverDies: the browser's own complaints about lost connections are expected.
+	mu       sync.Mutex
+	logged   []string
+	expected bool
+	// serverDies suppresses network errors in tests that kill the server.
 	serverDies bool
 }
 
@@ -97,73 +96,73 @@ func openTab(t *testing.T, url string, actions ...action) *tab {
 	if err := chromedp.Do(own); err != nil { // without the timeout, which would end the browser
 		t.Fatal(err)
 	}
-	ctx, stop := context.WithTimeout(own, patience)
+
+	ctx, stop := context.WithTimeout(own, tabTimeout)
 	p := &tab{ctx: ctx, t: t}
 	t.Cleanup(func() {
 		stop()
 		cancel()
 		p.mu.Lock()
 		defer p.mu.Unlock()
-		if len(p.complaints) > 0 && !p.expected {
-			t.Errorf("the page complained: %s", strings.Join(p.complaints, "; "))
+		if len(p.logged) > 0 && !p.expected {
+			t.Errorf("browser errors: %s", strings.Join(p.logged, "; "))
 		}
 	})
-	if err := chromedp.Listen(ctx, p.hear); err != nil {
+	if err := chromedp.Listen(ctx, p.onEvent); err != nil {
 		t.Fatal(err)
 	}
 	p.do(append(append([]action{chromedp.EmulateViewport(1280, 900)}, actions...), chromedp.Navigate(url))...)
 	return p
 }
 
-func (p *tab) hear(event any) {
-	complaint := ""
+func (p *tab) onEvent(event any) {
+	message := ""
 	switch e := event.(type) {
 	case *runtime.EventExceptionThrown:
-		complaint = e.ExceptionDetails.Text
+		message = e.ExceptionDetails.Text
 		if e.ExceptionDetails.Exception != nil {
-			complaint += " " + e.ExceptionDetails.Exception.Description
+			message += " " + e.ExceptionDetails.Exception.Description
 		}
 	case *runtime.EventConsoleAPICalled:
 		if e.Type == runtime.ConsoleAPICalledTypeError || e.Type == runtime.ConsoleAPICalledTypeWarning || e.Type == runtime.ConsoleAPICalledTypeAssert {
-			complaint = fmt.Sprintf("console.%s", e.Type)
+			message = fmt.Sprintf("console.%s", e.Type)
 			for _, arg := range e.Args {
-				complaint += fmt.Sprintf(" %s%s", arg.Value, arg.Description)
+				message += fmt.Sprintf(" %s%s", arg.Value, arg.Description)
 			}
 		}
 	case *cdplog.EventEntryAdded:
-		// An answer such as 409 is the server's, and the page shows it.
+		// Chromium logs statuses such as 409 as errors, but the page handles them.
 		p.mu.Lock()
-		refusal := e.Entry.Source == cdplog.EntrySourceNetwork && (p.serverDies || strings.Contains(e.Entry.URL, "/payments") || strings.Contains(e.Entry.URL, "/story/run"))
+		ignored := e.Entry.Source == cdplog.EntrySourceNetwork && (p.serverDies || strings.Contains(e.Entry.URL, "/payments") || strings.Contains(e.Entry.URL, "/story/run"))
 		p.mu.Unlock()
-		if !refusal && (e.Entry.Level == cdplog.EntryLevelError || e.Entry.Level == cdplog.EntryLevelWarning) {
-			complaint = fmt.Sprintf("%s: %s %s", e.Entry.Source, e.Entry.Text, e.Entry.URL)
+		if !ignored && (e.Entry.Level == cdplog.EntryLevelError || e.Entry.Level == cdplog.EntryLevelWarning) {
+			message = fmt.Sprintf("%s: %s %s", e.Entry.Source, e.Entry.Text, e.Entry.URL)
 		}
 	case *page.EventJavascriptDialogOpening:
-		complaint = "dialog: " + e.Message
+		message = "dialog: " + e.Message
 	}
-	if complaint != "" {
+	if message != "" {
 		p.mu.Lock()
 		defer p.mu.Unlock()
-		p.complaints = append(p.complaints, complaint)
+		p.logged = append(p.logged, message)
 	}
 }
 
 func (p *tab) do(actions ...action) {
 	p.t.Helper()
 	if err := chromedp.Do(p.ctx, actions...); err != nil {
-		p.t.Fatalf("browser: %v; the page says %q", err, p.said())
+		p.t.Fatalf("browser: %v; status line: %q", err, p.status())
 	}
 }
 
-// said is for messages: empty when the page cannot be asked.
-func (p *tab) said() string {
-	said, _ := evaluate[string](p, `document.getElementById('said')?.textContent ?? ''`)
-	return said
+// status returns the page's status line for failure messages, or "" if it is unavailable.
+func (p *tab) status() string {
+	status, _ := evaluate[string](p, `document.getElementById('status')?.textContent ?? ''`)
+	return status
 }
 
-// click clicks one element after another, each as soon as it can be: the page
-// enables a button only after it has read its journal, and a click on a disabled one
-// is nothing.
+// click clicks each element in turn once it is visible and enabled. The page enables some
+// buttons only after reading its journal.
 func (p *tab) click(ids ...string) {
 	p.t.Helper()
 	for _, id := range ids {
@@ -172,13 +171,13 @@ func (p *tab) click(ids ...string) {
 	}
 }
 
-// evaluate returns the value of an expression, or of the promise that it is.
+// evaluate returns the value of a JavaScript expression, awaiting it if it is a promise.
 func evaluate[T any](p *tab, expression string) (T, error) {
 	return chromedp.Run(p.ctx, chromedp.Evaluate[T](expression, chromedp.EvalAwaitPromise))
 }
 
-// await waits until a condition holds in the page, through reloads. (chromedp's
-// own Poll compiles code inside the page, which the page's policy forbids.)
+// await waits for a JavaScript condition, across reloads. chromedp.Poll cannot be used because
+// the Content-Security-Policy blocks its use of eval.
 func (p *tab) await(condition string) {
 	p.t.Helper()
 	wait := `new Promise((ok) => { const look = () => { let is; try { is = ` + condition + ` } catch {} if (is) { ok(true); return true } }; if (!look()) { const i = setInterval(() => { if (look()) clearInterval(i) }, 20) } })`
@@ -187,14 +186,14 @@ func (p *tab) await(condition string) {
 			return
 		}
 		if p.ctx.Err() != nil { // otherwise the page was reloaded meanwhile
-			p.t.Fatalf("never true: %s; the page says %q", condition, p.said())
+			p.t.Fatalf("timed out waiting for %s; status line: %q", condition, p.status())
 		}
 	}
 }
 
-func (p *tab) awaitSaid(words string) {
+func (p *tab) awaitStatus(words string) {
 	p.t.Helper()
-	p.await(fmt.Sprintf(`document.getElementById('said').textContent.includes(%q)`, words))
+	p.await(fmt.Sprintf(`document.getElementById('status').textContent.includes(%q)`, words))
 }
 
 // awaitJournal waits until the journal shows entries in these states, newest first.
@@ -212,7 +211,7 @@ func (p *tab) text(id string) string {
 	return strings.TrimSpace(got)
 }
 
-// screenshot writes a picture when RETRYPROOF_TEST_SCREENSHOTS names a folder.
+// screenshot saves a screenshot in the directory RETRYPROOF_TEST_SCREENSHOTS, if that is set.
 func (p *tab) screenshot(name string) {
 	p.t.Helper()
 	folder := os.Getenv("RETRYPROOF_TEST_SCREENSHOTS")

@@ -1,3 +1,3 @@
-// Package browsertest drives the phone page in a headless Chromium. It is a
-// module of its own, so that the root module needs the standard library only.
+// Package browsertest tests the web pages in headless Chromium. It is a separate module to keep
+// the root module free of dependencies.
 package browsertest

@@ -21,18 +21,19 @@ func sameKey(t *testing.T, sends []sent, n int) {
 	}
 }
 
-func TestLostReplyThenTapAgainSendsTheSameKey(t *testing.T) {
+func TestPhone_RetryAfterLostResponseReusesKey(t *testing.T) {
 	t.Parallel()
 	api := newAPI(t)
 	p := openTab(t, api.URL)
 	p.click("lose", "tap")
-	p.awaitSaid("Tap again")
+	p.awaitStatus("Tap again")
 	p.awaitJournal("pending")
 	if got := p.text("tap"); got != "Tap again $30.00" {
 		t.Errorf("button = %q", got)
 	}
+
 	p.click("tap")
-	p.awaitSaid("paid already")
+	p.awaitStatus("paid already")
 	p.awaitJournal("done")
 	sameKey(t, api.awaitSends(p.ctx, t, 2), 2)
 	if got := api.charges(); got != 1 {
@@ -41,7 +42,8 @@ func TestLostReplyThenTapAgainSendsTheSameKey(t *testing.T) {
 	if got := p.text("a-replayed"); got != "true" {
 		t.Errorf("Idempotency-Replayed = %q, want true", got)
 	}
-	p.await(`document.querySelector('#journal .tries').textContent === '2 sends'`)
+
+	p.await(`document.querySelector('#journal .attempts').textContent === '2 attempts'`)
 	p.await(`document.querySelectorAll('#hops tbody tr').length === 7`)
 	p.await(`document.getElementById('balance').textContent === '$150.00 (m1)'`)
 	p.await(`document.getElementById('today').textContent === '$30.00'`)
@@ -49,7 +51,7 @@ func TestLostReplyThenTapAgainSendsTheSameKey(t *testing.T) {
 	p.screenshot("wide")
 }
 
-func TestDoubleTapSendsOneKeyTwice(t *testing.T) {
+func TestPhone_DoubleTapSendsSameKey(t *testing.T) {
 	t.Parallel()
 	api := newAPI(t)
 	api.hold()
@@ -58,13 +60,13 @@ func TestDoubleTapSendsOneKeyTwice(t *testing.T) {
 	sameKey(t, api.awaitSends(p.ctx, t, 2), 2)
 	api.release()
 	p.awaitJournal("done")
-	p.awaitSaid("Two sends, one key, one payment")
+	p.awaitStatus("Two requests, one key, one payment")
 	if got := api.charges(); got != 1 {
 		t.Errorf("%d charges, want 1", got)
 	}
 }
 
-func TestImpatientTapsJoinTheFirst(t *testing.T) {
+func TestPhone_TapsDuringRequestAreIgnored(t *testing.T) {
 	t.Parallel()
 	api := newAPI(t)
 	api.hold()
@@ -76,7 +78,7 @@ func TestImpatientTapsJoinTheFirst(t *testing.T) {
 	sameKey(t, api.awaitSends(p.ctx, t, 1), 1)
 }
 
-func TestAKilledAppResumesWithTheSameKey(t *testing.T) {
+func TestPhone_ResumesAfterCrash(t *testing.T) {
 	t.Parallel()
 	api := newAPI(t)
 	api.hold()
@@ -84,11 +86,11 @@ func TestAKilledAppResumesWithTheSameKey(t *testing.T) {
 	p.await(`(window.born = 'before')`)
 	p.click("kill", "tap")
 	api.awaitSends(p.ctx, t, 1)
-	p.await(`window.born === undefined && document.getElementById('said').textContent.includes('closed in mid-send')`)
+	p.await(`window.born === undefined && document.getElementById('status').textContent.includes('closed during a request')`)
 	api.awaitSends(p.ctx, t, 2)
 	api.release()
 	p.awaitJournal("done")
-	p.awaitSaid("Back after a restart")
+	p.awaitStatus("Resumed after a restart")
 	sends := api.awaitSends(p.ctx, t, 2)
 	sameKey(t, sends, len(sends))
 	if got := api.charges(); got != 1 {
@@ -96,17 +98,18 @@ func TestAKilledAppResumesWithTheSameKey(t *testing.T) {
 	}
 }
 
-func TestOfflineSendsNothingUntilOnline(t *testing.T) {
+func TestPhone_OfflineSendsNothing(t *testing.T) {
 	t.Parallel()
 	api := newAPI(t)
 	p := openTab(t, api.URL)
 	p.click("offline", "tap")
-	p.awaitSaid("nothing left the phone")
+	p.awaitStatus("the request was not sent")
 	p.awaitJournal("pending")
 	key := p.text("journal")
 	if got := api.awaitSends(p.ctx, t, 0); len(got) != 0 {
 		t.Fatalf("%d sends arrived from an offline phone", len(got))
 	}
+
 	p.click("offline", "tap")
 	p.awaitJournal("done")
 	sends := api.awaitSends(p.ctx, t, 1)
@@ -116,13 +119,13 @@ func TestOfflineSendsNothingUntilOnline(t *testing.T) {
 	}
 }
 
-func TestTheEndOfAnUnfinishedPaymentReachesTheJournal(t *testing.T) {
+func TestPhone_PollingSettlesPendingPayment(t *testing.T) {
 	t.Parallel()
 	api := newAPI(t)
 	api.setPending(true)
 	p := openTab(t, api.URL)
 	p.click("tap")
-	p.awaitSaid("still finding out")
+	p.awaitStatus("still confirming")
 	p.awaitJournal("pending")
 	p.await(`document.getElementById('state').textContent === 'PROCESSING'`)
 	api.settle()
@@ -131,30 +134,30 @@ func TestTheEndOfAnUnfinishedPaymentReachesTheJournal(t *testing.T) {
 	sameKey(t, api.awaitSends(p.ctx, t, 2), 2)
 }
 
-func TestAnotherAmountCannotTakeOverAnUnfinishedPayment(t *testing.T) {
+func TestPhone_RejectsAmountChangeWhilePending(t *testing.T) {
 	t.Parallel()
 	api := newAPI(t)
 	p := openTab(t, api.URL)
 	p.click("lose", "tap")
-	p.awaitSaid("Tap again")
+	p.awaitStatus("Tap again")
 	p.do(chromedp.SetValue(chromedp.CSS("#amount"), "35.00"))
 	p.click("tap")
-	p.awaitSaid("unfinished payment of $30.00")
+	p.awaitStatus("pending payment of $30.00")
 	if got := len(api.awaitSends(p.ctx, t, 1)); got != 1 {
 		t.Errorf("%d sends, want 1", got)
 	}
 	p.do(chromedp.SetValue(chromedp.CSS("#amount"), "0"), chromedp.SendKeys(chromedp.CSS("#order"), kb.Enter))
-	p.awaitSaid("An amount is dollars and cents")
+	p.awaitStatus("Enter an amount")
 	p.await(`document.activeElement.id === 'amount'`)
 }
 
-func TestANewOrderIsANewKey(t *testing.T) {
+func TestPhone_NewOrderUsesNewKey(t *testing.T) {
 	t.Parallel()
 	api := newAPI(t)
 	p := openTab(t, api.URL)
 	p.order("42")
 	p.do(chromedp.SendKeys(chromedp.CSS("#amount"), kb.Enter)) // by keyboard
-	p.awaitSaid("Paid $30.00 to m1, once")
+	p.awaitStatus("Paid $30.00 to m1, once")
 	p.await(`document.getElementById('tap').disabled`)
 	p.click("next")
 	p.await(`document.getElementById('next').hidden`) // the form has been laid out again
@@ -168,23 +171,23 @@ func TestANewOrderIsANewKey(t *testing.T) {
 	p.awaitJournal()
 }
 
-func TestOfTwoTabsOneResumes(t *testing.T) {
+func TestPhone_OnlyOneTabResumes(t *testing.T) {
 	t.Parallel()
 	api := newAPI(t)
 	first := openTab(t, api.URL)
 	first.click("offline", "tap")
-	first.awaitSaid("nothing left the phone")
+	first.awaitStatus("the request was not sent")
 	api.hold()
 	second := openTab(t, api.URL)
 	api.awaitSends(second.ctx, t, 1)
 	third := openTab(t, api.URL)
-	third.awaitSaid("Another tab")
+	third.awaitStatus("Another tab")
 	api.release()
-	second.awaitSaid("Paid $30.00")
+	second.awaitStatus("Paid $30.00")
 	sameKey(t, api.awaitSends(second.ctx, t, 1), 1)
 }
 
-func TestTheServersSwitchesTellTheTruthAfterAReload(t *testing.T) {
+func TestFaultSwitches_SurviveReload(t *testing.T) {
 	t.Parallel()
 	api := newAPI(t)
 	p := openTab(t, api.URL)
@@ -194,19 +197,20 @@ func TestTheServersSwitchesTellTheTruthAfterAReload(t *testing.T) {
 	p.await(`document.getElementById('psp').checked && !document.getElementById('slow').checked`)
 }
 
-func TestNarrowScreensDoNotScrollSideways(t *testing.T) {
+func TestPhone_NoHorizontalScroll(t *testing.T) {
 	t.Parallel()
 	api := newAPI(t)
 	p := openTab(t, api.URL, dark())
 	p.click("lose", "tap")
-	p.awaitSaid("Tap again")
+	p.awaitStatus("Tap again")
 	p.screenshot("wide-dark")
 	p.click("tap", "refund")
 	p.await(`document.querySelectorAll('#hops tbody tr').length === 7 && document.querySelectorAll('#refunds li').length === 1`)
 	p.await(`document.querySelectorAll('#notes li').length === 1`)
 	for _, width := range []int64{320, 360, 720, 821, 1280} {
 		p.do(chromedp.EmulateViewport(width, 740))
-		got, err := evaluate[[]string](p, `[...document.querySelectorAll('body *')].filter((e) => e.getBoundingClientRect().right > innerWidth + 0.5 || e.scrollWidth > e.clientWidth + 1 && getComputedStyle(e).overflowX === 'auto').map((e) => e.tagName + '#' + e.id).concat(document.documentElement.scrollWidth > innerWidth ? ['the page itself'] : [])`)
+		got, err := evaluate[[]string](p,
+			`[...document.querySelectorAll('body *')].filter((e) => e.getBoundingClientRect().right > innerWidth + 0.5 || e.scrollWidth > e.clientWidth + 1 && getComputedStyle(e).overflowX === 'auto').map((e) => e.tagName + '#' + e.id).concat(document.documentElement.scrollWidth > innerWidth ? ['the page itself'] : [])`)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -217,8 +221,8 @@ func TestNarrowScreensDoNotScrollSideways(t *testing.T) {
 	}
 }
 
-// What is known and what can be done are in view together, on a phone too.
-func TestThePhoneShowsTheTruthTheButtonAndTheSwitchesWithoutScrolling(t *testing.T) {
+// The outcome and controls must be visible together, even on a small screen.
+func TestPhone_MainControlsFitViewport(t *testing.T) {
 	t.Parallel()
 	api := newAPI(t)
 	for _, size := range [][2]int64{{390, 844}, {1280, 900}} {
@@ -226,9 +230,10 @@ func TestThePhoneShowsTheTruthTheButtonAndTheSwitchesWithoutScrolling(t *testing
 		p.order(fmt.Sprint("width-", size[0]))
 		p.await(`['charged', 'credited', 'notified'].every((id) => document.getElementById(id).textContent === 'not yet')`)
 		p.click("lose", "tap")
-		p.awaitSaid("No answer")
-		p.await(`['charged', 'credited', 'notified'].every((id) => document.getElementById(id).textContent === 'once')`) // the phone does not know it
-		got, err := evaluate[[]string](p, `[...document.querySelectorAll('#proof dd, #tap, #said, #ask, .switch')].filter((e) => { const r = e.getBoundingClientRect(); return r.top < 0 || r.bottom > innerHeight || r.height === 0 }).map((e) => e.id + e.textContent)`)
+		p.awaitStatus("No response")
+		p.await(`['charged', 'credited', 'notified'].every((id) => document.getElementById(id).textContent === 'once')`) // although the client is still pending
+		got, err := evaluate[[]string](p,
+			`[...document.querySelectorAll('#proof dd, #tap, #status, #check, .switch')].filter((e) => { const r = e.getBoundingClientRect(); return r.top < 0 || r.bottom > innerHeight || r.height === 0 }).map((e) => e.id + e.textContent)`)
 		if err != nil || len(got) > 0 {
 			t.Errorf("%v: out of view: %v, %v", size, got, err)
 		}
@@ -238,7 +243,7 @@ func TestThePhoneShowsTheTruthTheButtonAndTheSwitchesWithoutScrolling(t *testing
 	}
 }
 
-func TestEveryControlHasANameAndReadableColours(t *testing.T) {
+func TestPhone_AccessibleNamesAndContrast(t *testing.T) {
 	t.Parallel()
 	api := newAPI(t)
 	for _, scheme := range [][]action{nil, {dark()}} {
@@ -254,7 +259,7 @@ func TestEveryControlHasANameAndReadableColours(t *testing.T) {
 			}
 		}
 		p.click("lose", "tap")
-		p.awaitSaid("Tap again")
+		p.awaitStatus("Tap again")
 		check()
 		p.click("tap", "refund")
 		p.await(`document.querySelectorAll('#hops tbody tr').length === 7 && document.querySelectorAll('#notes li').length > 0 && document.querySelectorAll('#refunds li').length > 0`)
@@ -291,7 +296,7 @@ const accessibility = `(() => {
   return out;
 })()`
 
-func TestTheDurableJournalKeepsTheContract(t *testing.T) {
+func TestIndexedDBJournal_Conformance(t *testing.T) {
 	t.Parallel()
 	api := newAPI(t)
 	p := openTab(t, api.URL)
@@ -314,12 +319,13 @@ func TestTheDurableJournalKeepsTheContract(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for _, failure := range got {
 		t.Error(failure)
 	}
 }
 
-func TestAViolationOfThePolicyIsNoticed(t *testing.T) {
+func TestTab_DetectsPolicyViolations(t *testing.T) {
 	t.Parallel()
 	api := newAPI(t)
 	p := openTab(t, api.URL)
@@ -328,7 +334,7 @@ func TestAViolationOfThePolicyIsNoticed(t *testing.T) {
 	p.await(`(console.error('seen'), true)`)
 	for {
 		p.mu.Lock()
-		got := strings.Join(p.complaints, "; ")
+		got := strings.Join(p.logged, "; ")
 		p.mu.Unlock()
 		if strings.Contains(got, "Content Security Policy") && strings.Contains(got, "seen") {
 			return

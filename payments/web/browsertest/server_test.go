@@ -42,7 +42,7 @@ func buildServer(t *testing.T) string {
 	return filepath.Join(binary.folder, "retryproof")
 }
 
-// server is one life after another of a real server, on one address and one folder.
+// server is a real server process that keeps its address and data directory across restarts.
 type server struct {
 	t       *testing.T
 	URL     string
@@ -51,7 +51,7 @@ type server struct {
 	flags   []string
 	env     []string
 	process *exec.Cmd
-	// errors are the lines that the server has logged; to be read when it is dead.
+	// errors holds the server's stderr. Read it only after the process has exited.
 	errors bytes.Buffer
 }
 
@@ -69,10 +69,11 @@ func startServerWith(t *testing.T, env []string, flags ...string) *server {
 	return s
 }
 
-// start begins a life and waits until the server says that it is ready.
+// start launches the process and waits until it is ready.
 func (s *server) start() {
 	s.t.Helper()
-	s.process = exec.Command(buildServer(s.t), append([]string{"serve", "--listen", s.listen, "--data", s.data, "--log-level", "error"}, s.flags...)...)
+	s.process = exec.Command(buildServer(s.t),
+		append([]string{"serve", "--listen", s.listen, "--data", s.data, "--log-level", "error"}, s.flags...)...)
 	s.process.Env, s.process.Stderr = s.env, io.MultiWriter(os.Stderr, &s.errors)
 	out, err := s.process.StdoutPipe()
 	if err != nil {
@@ -81,16 +82,18 @@ func (s *server) start() {
 	if err := s.process.Start(); err != nil {
 		s.t.Fatal(err)
 	}
+
 	line, err := bufio.NewReader(out).ReadString('\n')
 	if err != nil {
 		s.t.Fatalf("the server did not start: %v", err)
 	}
+
 	_, address, _ := strings.Cut(line, "http://")
 	s.listen, _, _ = strings.Cut(address, " ")
 	s.URL = "http://" + s.listen
 }
 
-// kill ends the life with SIGKILL: nothing is flushed, nobody is told.
+// kill stops the process with SIGKILL.
 func (s *server) kill() {
 	if s.process == nil {
 		return
@@ -100,7 +103,7 @@ func (s *server) kill() {
 	s.process = nil
 }
 
-// get asks the server as buyer u1, and for a merchant's money as m1.
+// get fetches JSON as buyer u1, or as merchant m1 for /merchants/ paths.
 func get[T any](ctx context.Context, t *testing.T, s *server, path string) T {
 	t.Helper()
 	var got T
@@ -108,51 +111,53 @@ func get[T any](ctx context.Context, t *testing.T, s *server, path string) T {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	token := "demo-u1"
 	if strings.HasPrefix(path, "/merchants/") {
 		token = "demo-m1"
 	}
+
 	r.Header.Set("Authorization", "Bearer "+token)
-	answer, err := http.DefaultClient.Do(r)
+	response, err := http.DefaultClient.Do(r)
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer func() { _ = answer.Body.Close() }()
-	if answer.StatusCode != http.StatusOK {
-		t.Fatalf("GET %s: %s", path, answer.Status)
+	defer func() { _ = response.Body.Close() }()
+	if response.StatusCode != http.StatusOK {
+		t.Fatalf("GET %s: %s", path, response.Status)
 	}
-	if err := json.NewDecoder(answer.Body).Decode(&got); err != nil {
+	if err := json.NewDecoder(response.Body).Decode(&got); err != nil {
 		t.Fatal(err)
 	}
 	return got
 }
 
-// await asks the server until a condition holds.
+// await polls until a condition holds.
 func await(ctx context.Context, t *testing.T, what string, is func() bool) {
 	t.Helper()
-	look := time.NewTicker(20 * time.Millisecond)
-	defer look.Stop()
+	ticker := time.NewTicker(20 * time.Millisecond)
+	defer ticker.Stop()
 	for !is() {
 		select {
-		case <-look.C:
+		case <-ticker.C:
 		case <-ctx.Done():
-			t.Fatalf("it never came: %s", what)
+			t.Fatalf("timed out waiting for %s", what)
 		}
 	}
 }
 
-// charges counts what the card processor's own book holds.
+// charges returns the number of charges recorded by the card processor.
 func (s *server) charges(ctx context.Context) int {
 	s.t.Helper()
 	return len(get[struct{ Charges []struct{ ID string } }](ctx, s.t, s, "/outside/psp/_emulator/charges").Charges)
 }
 
-// ended checks what n payments of $30.00 to m1 must leave behind: n charges, n
-// credits on the opening balance, n notifications.
-func (s *server) ended(ctx context.Context, n int) {
+// assertPayments checks that n payments of $30.00 to m1 produced n charges, credits and notifications.
+func (s *server) assertPayments(ctx context.Context, n int) {
 	s.t.Helper()
 	type screen struct{ Shown int }
-	await(ctx, s.t, fmt.Sprintf("%d notifications", n), func() bool { return get[screen](ctx, s.t, s, "/phone/screen?to=u1").Shown >= n })
+	await(ctx, s.t, fmt.Sprintf("%d notifications", n),
+		func() bool { return get[screen](ctx, s.t, s, "/phone/screen?to=u1").Shown >= n })
 	if got := get[screen](ctx, s.t, s, "/phone/screen?to=u1").Shown; got != n {
 		s.t.Errorf("%d notifications are shown, want %d", got, n)
 	}
@@ -165,19 +170,20 @@ func (s *server) ended(ctx context.Context, n int) {
 	}
 }
 
-// hopCount is what one hop saw of the payment that the page shows.
+// hopCount returns one hop's counter for the displayed payment.
 func (s *server) hopCount(p *tab, hop, what string) int {
 	s.t.Helper()
 	id := p.paymentID()
 	type table struct {
 		Hops []struct {
-			Hop string
-			Saw map[string]int
+			Hop    string
+			Counts map[string]int
 		}
 	}
+
 	for _, h := range get[table](p.ctx, s.t, s, "/payments/"+id+"/hops").Hops {
 		if h.Hop == hop {
-			return h.Saw[what]
+			return h.Counts[what]
 		}
 	}
 	s.t.Fatalf("the hop table of %s has no %q", id, hop)

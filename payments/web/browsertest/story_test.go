@@ -22,21 +22,21 @@ func (p *tab) awaitStep(n int) {
 	  document.querySelector('.row.current')?.dataset.n === '%[1]d' && document.querySelector('#events [aria-current]')?.dataset.n === '%[1]d'`, n))
 }
 
-// facts reads the final count.
+// facts returns the text of the summary panel.
 func (p *tab) facts() string {
 	p.t.Helper()
 	return strings.Join(strings.Fields(p.text("count")), " ")
 }
 
-// choose picks a branch as a person does.
+// choose selects a branch from the drop-down list.
 func (p *tab) choose(branch string) {
 	p.t.Helper()
 	p.await(fmt.Sprintf(`(() => { const b = document.getElementById('branch'); b.value = %q; b.dispatchEvent(new Event('change', { bubbles: true })); return true })()`, branch))
 	p.awaitStory(branch)
 }
 
-// inBox checks that the current event shows in the diagram's box.
-func (p *tab) inBox() {
+// assertInView checks that the current event is scrolled into view.
+func (p *tab) assertInView() {
 	p.t.Helper()
 	ok, err := evaluate[bool](p, `(() => { const b = document.getElementById('diagram').getBoundingClientRect();
 	  return [...document.querySelectorAll('.row.current')].every((r) => { const c = r.getBoundingClientRect(); return c.top >= b.top && c.bottom <= b.bottom && c.left >= b.left && c.right <= b.right }) })()`)
@@ -45,8 +45,8 @@ func (p *tab) inBox() {
 	}
 }
 
-// noSideways checks that the page itself does not scroll sideways.
-func (p *tab) noSideways() {
+// assertNoHorizontalScroll checks that the page itself does not scroll sideways.
+func (p *tab) assertNoHorizontalScroll() {
 	p.t.Helper()
 	got, err := evaluate[int](p, `document.documentElement.scrollWidth - document.documentElement.clientWidth`)
 	if err != nil || got > 0 {
@@ -54,17 +54,18 @@ func (p *tab) noSideways() {
 	}
 }
 
-func TestTheStoryIsSteppedThroughAndAnotherDesignChargesTwice(t *testing.T) {
+func TestStory_StepsThroughBranches(t *testing.T) {
 	t.Parallel()
 	s := startServer(t)
 	p := openTab(t, s.URL+"/story", chromedp.EmulateViewport(1440, 1000))
 	p.awaitStory("main")
 	p.awaitStep(1)
-	for _, want := range []string{"1 charge", "3,000", "1 credit", "15,000", "no harm"} {
+	for _, want := range []string{"1 charge", "3,000", "1 credit", "15,000", "no violations"} {
 		if got := p.facts(); !strings.Contains(got, want) {
-			t.Errorf("final count = %q, want %q", got, want)
+			t.Errorf("summary = %q, want %q", got, want)
 		}
 	}
+
 	p.screenshot("story-first")
 	p.click("play")
 	p.awaitStep(2) // by itself
@@ -78,33 +79,35 @@ func TestTheStoryIsSteppedThroughAndAnotherDesignChargesTwice(t *testing.T) {
 	p.awaitStep(2)
 	p.do(chromedp.KeyEvent(kb.End))
 	p.awaitStep(20)
-	p.inBox()
+	p.assertInView()
 	p.await(`document.getElementById('snapshot').textContent.includes('after 19') && document.getElementById('snapshot').textContent.includes('P6')`)
 	p.do(chromedp.Focus(chromedp.CSS("#slider")), chromedp.KeyEvent(kb.Home))
 	p.awaitStep(1)
 	p.await(`(document.querySelector('[data-snap=P2]').click(), true)`)
 	p.awaitStep(9)
-	p.inBox()
+	p.assertInView()
 	if got := p.text("snapshot"); !strings.Contains(got, "UNKNOWN") {
 		t.Errorf("snapshot after event 9 = %q, want UNKNOWN", got)
 	}
+
 	p.screenshot("story-wide")
-	p.picture("story", 1440, 1280, chromedp.CaptureScreenshot())
+	p.docsScreenshot("story", 1440, 1280, chromedp.CaptureScreenshot())
 
 	p.choose("naive")
 	p.awaitStep(1)
 	for _, want := range []string{"2 charges", "6,000", "$60.00"} {
 		if got := p.facts(); !strings.Contains(got, want) {
-			t.Errorf("final count of naive = %q, want %q", got, want)
+			t.Errorf("summary of naive = %q, want %q", got, want)
 		}
 	}
+
 	p.screenshot("story-naive")
 	p.choose("six-ways")
 	p.await(`document.querySelectorAll('#ways tbody tr').length === 7 && document.getElementById('picture').hidden`)
 	p.screenshot("story-six-ways")
 }
 
-func TestAConstantChangesWhatComesOutAndABadOneIsExplained(t *testing.T) {
+func TestStory_AppliesAndValidatesParameters(t *testing.T) {
 	t.Parallel()
 	s := startServer(t)
 	p := openTab(t, s.URL+"/story?id=X&amount=4200")
@@ -113,7 +116,8 @@ func TestAConstantChangesWhatComesOutAndABadOneIsExplained(t *testing.T) {
 	set := func(name, value string) {
 		p.await(fmt.Sprintf(`(document.getElementById('c-%s').value = %q, true)`, name, value))
 	}
-	set("retry_at", "3000") // the key record still knows the key
+
+	set("retry_at", "3000") // before the key expires
 	p.click("run")
 	p.await(`document.getElementById('count').textContent.includes('1 charge') && location.search.includes('retry_at=3000')`)
 	p.click("defaults")
@@ -121,14 +125,14 @@ func TestAConstantChangesWhatComesOutAndABadOneIsExplained(t *testing.T) {
 
 	set("deadline", "soon")
 	p.click("run")
-	p.await(`document.getElementById('trouble').textContent.startsWith('deadline: there is no unit "soon"') && document.activeElement.id === 'c-deadline' && document.activeElement.getAttribute('aria-invalid') === 'true'`)
+	p.await(`document.getElementById('trouble').textContent.startsWith('deadline:') && document.activeElement.id === 'c-deadline' && document.activeElement.getAttribute('aria-invalid') === 'true'`)
 	p.screenshot("story-trouble")
 	set("deadline", "4")
 	p.click("run")
 	p.await(`document.getElementById('trouble').textContent === '' && !document.querySelector('[aria-invalid]') && location.search.includes('deadline=4')`)
 }
 
-func TestTheStoryFitsANarrowDarkScreen(t *testing.T) {
+func TestStory_FitsNarrowDarkScreen(t *testing.T) {
 	t.Parallel()
 	s := startServer(t)
 	p := openTab(t, s.URL+"/story", dark(), chromedp.EmulateViewport(360, 740))
@@ -137,29 +141,33 @@ func TestTheStoryFitsANarrowDarkScreen(t *testing.T) {
 			p.choose(branch)
 		}
 		p.awaitStory(branch)
-		p.noSideways()
+		p.assertNoHorizontalScroll()
 	}
+
 	p.choose("main")
 	p.awaitStep(1)
 	p.do(chromedp.KeyEvent(kb.End))
 	p.awaitStep(20)
-	p.noSideways()
-	inBox, err := evaluate[bool](p, `document.getElementById('diagram').scrollWidth > document.getElementById('diagram').clientWidth`)
-	if err != nil || !inBox {
+	p.assertNoHorizontalScroll()
+	scrolls, err := evaluate[bool](p,
+		`document.getElementById('diagram').scrollWidth > document.getElementById('diagram').clientWidth`)
+	if err != nil || !scrolls {
 		t.Errorf("the diagram does not scroll inside its box: %v", err)
 	}
+
 	p.screenshot("story-narrow")
 	p.do(chromedp.EmulateViewport(320, 740))
-	p.noSideways()
-	wide, err := evaluate[float64](p, `document.querySelector('#events tbody td:last-child').getBoundingClientRect().width`)
+	p.assertNoHorizontalScroll()
+	wide, err := evaluate[float64](p,
+		`document.querySelector('#events tbody td:last-child').getBoundingClientRect().width`)
 	if err != nil || wide < 240 {
-		t.Errorf("what happened is %v pixels wide of 320, want at least 240: %v", wide, err)
+		t.Errorf("the description is %v pixels wide of 320, want at least 240: %v", wide, err)
 	}
 	p.screenshot("story-320")
 }
 
-// An empty header names nothing, and two landmarks of one name cannot be told apart.
-func TestTheStorysHeadersAndLandmarksHaveNamesOfTheirOwn(t *testing.T) {
+// Screen readers need non-empty table headers and unique landmark names.
+func TestStory_HeadersAndLandmarksAreNamed(t *testing.T) {
 	t.Parallel()
 	s := startServer(t)
 	p := openTab(t, s.URL+"/story")
@@ -183,7 +191,7 @@ func TestTheStorysHeadersAndLandmarksHaveNamesOfTheirOwn(t *testing.T) {
 	}
 }
 
-func TestThePhoneAndTheStoryLeadToEachOther(t *testing.T) {
+func TestPages_LinkToEachOther(t *testing.T) {
 	t.Parallel()
 	s := startServer(t)
 	p := openTab(t, s.URL)

@@ -13,11 +13,11 @@ import (
 	"github.com/chromedp/chromedp/kb"
 )
 
-// orders is how many orders each kind of impatience pays. A gap of a few
-// milliseconds is met in some of them, not in each.
+// orders is the number of orders per test. The race windows last a few milliseconds, so a single
+// order could miss them.
 const orders = 10
 
-// middle returns the middle of the button that pays.
+// middle returns the center of the Pay button.
 func (p *tab) middle() (x, y float64) {
 	p.t.Helper()
 	at, err := evaluate[[]float64](p, `(() => { const e = document.getElementById('tap'); e.scrollIntoView({ block: 'center' });
@@ -28,7 +28,7 @@ func (p *tab) middle() (x, y float64) {
 	return at[0], at[1]
 }
 
-// order puts an order on the form.
+// order enters an order number.
 func (p *tab) order(name string) {
 	p.t.Helper()
 	p.await(fmt.Sprintf(`((e) => { e.value = %q; e.dispatchEvent(new Event('input', { bubbles: true })); return true })(document.getElementById('order'))`, name))
@@ -37,11 +37,12 @@ func (p *tab) order(name string) {
 
 const settled = `document.getElementById('tap').textContent === 'Paid' && document.querySelector('#journal li').dataset.state === 'done' && !document.querySelector('#journal li[data-state=pending], [aria-busy]')`
 
-// finger touches a place for a moment.
-func finger(x, y float64) action {
+// touchAt taps the touch screen at (x, y).
+func touchAt(x, y float64) action {
 	return chromedp.Func(func(ctx context.Context, t *chromedp.Target) error {
 		touch := func(kind input.DispatchTouchEventType, at ...*input.TouchPoint) error {
-			_, err := cdp.Call(ctx, t, input.DispatchTouchEvent, input.DispatchTouchEventParams{Type: kind, TouchPoints: append([]*input.TouchPoint{}, at...)})
+			_, err := cdp.Call(ctx, t, input.DispatchTouchEvent,
+				input.DispatchTouchEventParams{Type: kind, TouchPoints: append([]*input.TouchPoint{}, at...)})
 			return err
 		}
 		if err := touch("touchStart", &input.TouchPoint{X: x, Y: y}); err != nil {
@@ -53,17 +54,14 @@ func finger(x, y float64) action {
 
 func touchScreen() action {
 	return chromedp.Func(func(ctx context.Context, t *chromedp.Target) error {
-		_, err := cdp.Call(ctx, t, emulation.SetTouchEmulationEnabled, emulation.SetTouchEmulationEnabledParams{Enabled: true})
+		_, err := cdp.Call(ctx, t, emulation.SetTouchEmulationEnabled,
+			emulation.SetTouchEmulationEnabledParams{Enabled: true})
 		return err
 	})
 }
 
-// Somebody taps until the page says "Paid", and some taps come after that. The real
-// server answers as fast as it can, so taps meet every moment of a send and of what
-// comes after it.
-//
-// case 27
-func TestAnOrderThatIsTappedUntilItIsPaidIsChargedOnce(t *testing.T) {
+// Tapping continuously until after the page shows "Paid" hits every phase of the request.
+func TestPhone_RapidTapsChargeOnce(t *testing.T) {
 	t.Parallel()
 	for _, way := range []struct {
 		name  string
@@ -71,7 +69,7 @@ func TestAnOrderThatIsTappedUntilItIsPaidIsChargedOnce(t *testing.T) {
 		tap   func(p *tab) action
 	}{
 		{"mouse", nil, func(p *tab) action { return chromedp.MouseClickXY(p.middle()) }},
-		{"touch", []action{chromedp.EmulateViewport(360, 900), touchScreen()}, func(p *tab) action { return finger(p.middle()) }},
+		{"touch", []action{chromedp.EmulateViewport(360, 900), touchScreen()}, func(p *tab) action { return touchAt(p.middle()) }},
 		{"enter", nil, func(p *tab) action {
 			p.do(chromedp.Focus(chromedp.CSS("#order")))
 			return chromedp.KeyEvent(kb.Enter)
@@ -101,13 +99,13 @@ func TestAnOrderThatIsTappedUntilItIsPaidIsChargedOnce(t *testing.T) {
 					t.Fatalf("order %d: got %d charges, want %d", n, got, want)
 				}
 			}
-			s.ended(p.ctx, orders)
+			s.assertPayments(p.ctx, orders)
 		})
 	}
 }
 
-// deaf is a tab that does not hear the others.
-func deaf() action {
+// isolated stops a tab from receiving BroadcastChannel messages.
+func isolated() action {
 	return channelIs(`class { postMessage() {} }`)
 }
 
@@ -120,13 +118,11 @@ func channelIs(what string) action {
 	})
 }
 
-// The idle tab has not heard yet that the order is paid: its tap sends the same key.
-//
-// case 27
-func TestATapInAnotherTabOfAPaidOrderChargesNothingMore(t *testing.T) {
+// The idle tab still shows the order as unpaid, but its tap must reuse the key.
+func TestTabs_StaleTabDoesNotChargeAgain(t *testing.T) {
 	t.Parallel()
 	s := startServer(t)
-	paying, idle := openTab(t, s.URL), openTab(t, s.URL, deaf())
+	paying, idle := openTab(t, s.URL), openTab(t, s.URL, isolated())
 	for n := range orders {
 		order := fmt.Sprintf("tabs-%d", n)
 		paying.order(order)
@@ -140,14 +136,11 @@ func TestATapInAnotherTabOfAPaidOrderChargesNothingMore(t *testing.T) {
 			t.Fatalf("order %d: got %d charges, want %d", n, got, want)
 		}
 	}
-	idle.awaitSaid("paid already")
-	s.ended(idle.ctx, orders)
+	idle.awaitStatus("paid already")
+	s.assertPayments(idle.ctx, orders)
 }
 
-// Two people at one till: both tap the same order at the same time.
-//
-// case 27
-func TestTapsInTwoTabsAtOnceChargeOnce(t *testing.T) {
+func TestTabs_ConcurrentTapsChargeOnce(t *testing.T) {
 	t.Parallel()
 	s := startServer(t)
 	tabs := []*tab{openTab(t, s.URL), openTab(t, s.URL)}
@@ -169,40 +162,39 @@ func TestTapsInTwoTabsAtOnceChargeOnce(t *testing.T) {
 			t.Fatalf("order %d: got %d charges, want %d", n, got, want)
 		}
 	}
-	s.ended(tabs[0].ctx, orders)
+	s.assertPayments(tabs[0].ctx, orders)
 }
 
-// What is paid in one tab shows in the other, without a tap there.
-func TestAnotherTabShowsWhatWasPaid(t *testing.T) {
+func TestTabs_ShareResults(t *testing.T) {
 	t.Parallel()
 	api := newAPI(t)
 	p, other := openTab(t, api.URL), openTab(t, api.URL)
 	p.order("42")
 	other.order("42")
 	p.click("tap")
-	p.awaitSaid("Paid $30.00")
+	p.awaitStatus("Paid $30.00")
 	other.await(settled)
 	p.click("next", "offline", "tap")
-	p.awaitSaid("nothing left the phone")
+	p.awaitStatus("the request was not sent")
 	other.order("7")
 	p.click("offline", "prune")
-	other.awaitJournal("pending") // the other, paid one is forgotten there too
+	other.awaitJournal("pending") // the paid entry is pruned in both tabs
 }
 
-// What is forgotten would be a new order, and a tap that comes late a second charge.
-//
-// case 27
-func TestAPaidOrderThatIsForgottenIsNotOfferedAgainInAnyTab(t *testing.T) {
+// A pruned order would get a new key, so a late tap would charge it again.
+func TestTabs_PrunedOrderIsNotOfferedAgain(t *testing.T) {
 	t.Parallel()
 	s := startServer(t)
-	tabs := []*tab{openTab(t, s.URL), openTab(t, s.URL), openTab(t, s.URL, deaf())}
+	tabs := []*tab{openTab(t, s.URL), openTab(t, s.URL), openTab(t, s.URL, isolated())}
 	for _, p := range tabs {
 		p.order("42")
 	}
+
 	tabs[0].click("tap")
 	for _, p := range tabs {
 		p.await(settled)
 	}
+
 	tabs[0].click("prune")
 	for _, p := range tabs {
 		p.await(`document.getElementById('order').value === '43' && document.getElementById('tap').textContent === 'Pay $30.00'`)
@@ -212,36 +204,37 @@ func TestAPaidOrderThatIsForgottenIsNotOfferedAgainInAnyTab(t *testing.T) {
 	}
 }
 
-// Old browsers have no channel between tabs, and some pages may not open one.
-func TestThePagePaysWithoutAChannelBetweenTabs(t *testing.T) {
+// BroadcastChannel is missing in old browsers and blocked in some contexts.
+func TestPhone_WorksWithoutBroadcastChannel(t *testing.T) {
 	t.Parallel()
 	for _, channel := range []string{`undefined`, `class { constructor() { throw new DOMException('no', 'SecurityError') } }`} {
 		p := openTab(t, newAPI(t).URL, channelIs(channel))
 		p.click("tap")
-		p.awaitSaid("Paid $30.00")
+		p.awaitStatus("Paid $30.00")
 	}
 }
 
-// A key that is held down is one press, and a press too many after the payment
-// is none.
-func TestEnterHeldDownPaysOneOrder(t *testing.T) {
+// Neither auto-repeat nor an extra Enter after the payment may start another order.
+func TestPhone_HeldEnterPaysOneOrder(t *testing.T) {
 	t.Parallel()
 	api := newAPI(t)
 	p := openTab(t, api.URL)
 	p.order("42")
 	p.do(chromedp.Focus(chromedp.CSS("#tap")))
 	held := chromedp.Func(func(ctx context.Context, t *chromedp.Target) error {
-		_, err := cdp.Call(ctx, t, input.DispatchKeyEvent, input.DispatchKeyEventParams{Type: "keyDown", Key: "Enter", Code: "Enter", Text: "\r", WindowsVirtualKeyCode: 13, AutoRepeat: new(true)})
+		_, err := cdp.Call(ctx, t, input.DispatchKeyEvent,
+			input.DispatchKeyEventParams{Type: "keyDown", Key: "Enter", Code: "Enter", Text: "\r", WindowsVirtualKeyCode: 13, AutoRepeat: new(true)})
 		return err
 	})
 	p.do(chromedp.KeyEvent(kb.Enter))
-	p.await(`document.activeElement.id === 'said'`)
+	p.await(`document.activeElement.id === 'status'`)
 	p.do(chromedp.KeyEvent(kb.Enter), chromedp.KeyEvent(kb.Enter), chromedp.Focus(chromedp.CSS("#next")))
 	for range 10 {
 		p.do(held)
 	}
+
 	p.await(settled + ` && document.getElementById('order').value === '42'`)
 	p.do(chromedp.KeyEvent(kb.Enter)) // one new press
-	p.await(`document.getElementById('order').value === '43' && document.activeElement.id === 'said'`)
+	p.await(`document.getElementById('order').value === '43' && document.activeElement.id === 'status'`)
 	sameKey(t, api.awaitSends(p.ctx, t, 1), 1)
 }

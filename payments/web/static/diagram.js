@@ -1,5 +1,4 @@
-// Draws the sequence diagram. Four drawings share a box: actors and times stay at
-// its edges while the arrows scroll.
+// Renders the sequence diagram as four SVGs, so that the headers stay fixed while arrows scroll.
 
 import { clock, layout, SIZE } from '/storyline.js';
 import { plain } from '/plain.js';
@@ -22,12 +21,12 @@ const cross = (x, y, r) => shape('path', { class: 'cross', d: `M${x - r} ${y - r
 
 function arrow({ x1, x2, y, kind }) {
   const way = Math.sign(x2 - x1);
-  if (kind === 'lost') { // broken off on its way
+  if (kind === 'lost') { // stops short of the receiver
     const end = x1 + (x2 - x1) * 0.62;
     return [line('line', x1, y, end - way * 5, y), cross(end, y, 5)];
   }
   const head = `M${x2 - way * 8} ${y - 4.5}L${x2 - way} ${y}L${x2 - way * 8} ${y + 4.5}`;
-  return [shape('circle', { class: 'from', cx: x1, cy: y, r: 2.5 }), line('line', x1, y, x2 - way * 2, y), shape('path', { class: 'head', d: kind === 'answer' ? head : `${head}Z` })];
+  return [shape('circle', { class: 'from', cx: x1, cy: y, r: 2.5 }), line('line', x1, y, x2 - way * 2, y), shape('path', { class: 'head', d: kind === 'response' ? head : `${head}Z` })];
 }
 
 function mark({ x1, y, kind, op }) {
@@ -46,7 +45,7 @@ function drawRow(r, pick) {
   return group;
 }
 
-// A lifeline, broken where its process is dead.
+// Draws a lifeline, with gaps while the process is down.
 function lifeline(actor, x, plan) {
   const parts = [];
   let from = 0;
@@ -59,12 +58,12 @@ function lifeline(actor, x, plan) {
   return parts;
 }
 
-// What marks a step: the band behind its rows.
+// Background bands that highlight the current step.
 const bands = (plan, width) => plan.rows.map((r) => shape('rect', { class: 'band', 'data-n': r.n, x: 0, y: r.top, width, height: SIZE.row }));
 
 /**
- * Draws actors and routed rows into a box. pick is called with the step that was
- * clicked. Returns show(n), which draws step n as the current one.
+ * Renders the diagram into box and returns show(n), which highlights step n.
+ * Clicking a step calls pick with its number.
  */
 export function draw(box, actors, rows, snapshots, pick) {
   const plan = layout(actors, rows, box.clientWidth - GUTTER);
@@ -95,7 +94,7 @@ export function draw(box, actors, rows, snapshots, pick) {
   };
 }
 
-// Scrolls the box, never the page, to the rows of a step.
+// Scrolls rows into view within box, without scrolling the page.
 function follow(box, rows) {
   if (rows.length === 0) return;
   const [top, bottom] = [rows[0].top, rows.at(-1).top + SIZE.row];

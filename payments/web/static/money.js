@@ -1,19 +1,19 @@
-// Amounts as the card processor counts them, read and shown without floating point.
+// Parses and formats amounts in minor units, without floating-point rounding.
 
 import { decimals, dollar } from './currencies.js';
 
-/** The fewest and the most cents that one payment may have. */
-export const { min: LEAST, max: MOST } = dollar;
+/** The minimum and maximum payment, in cents. */
+export const { min: MIN, max: MAX } = dollar;
 
-/** Reads dollars as whole cents; undefined when it is no amount that can be charged. */
+/** Parses dollars into cents. Returns undefined if the text is invalid or out of range. */
 export function cents(text) {
   const m = /^\s*\$?\s*(\d{1,7})(?:[.,](\d{1,2}))?\s*$/.exec(text);
   if (!m) return undefined;
   const value = Number(m[1]) * 100 + Number((m[2] ?? '').padEnd(2, '0'));
-  return value >= LEAST && value <= MOST ? value : undefined;
+  return value >= MIN && value <= MAX ? value : undefined;
 }
 
-/** Shows an amount in the processor's unit of its currency. */
+/** Formats an amount given in minor units. */
 export function dollars(amount, currency = 'USD') {
   if (!Number.isSafeInteger(amount)) return '–';
   const places = decimals[currency] ?? 2;

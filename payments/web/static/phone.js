@@ -1,46 +1,44 @@
-// The phone: taps become intents, intents are sent by the journaled client, and
-// everything that shows is read back from the journal or from the server.
+// The phone demo. It pays through the browser client and renders journal and server state.
 
 import { Client, IndexedDBJournal } from '/js/retryproof.js';
-import { offer } from '/notice.js';
-import { cents, dollars, LEAST, MOST } from '/money.js';
-import { bodyOf, isRefund, paymentOf, proof, say, sayLate, sayResolved } from '/words.js';
-import { on, serverTrouble, take, troubledFetch, whenLate, whenLost } from '/trouble.js';
+import { offer } from '/push.js';
+import { cents, dollars, MIN, MAX } from '/money.js';
+import { bodyOf, isRefund, paymentOf, proof, describe, describeLate, describeResolved } from '/messages.js';
+import { on, bindServerFaults, take, faultyFetch, whenLate, whenLost } from '/faults.js';
 import * as view from '/view.js';
 
 const FINAL = new Set(['SUCCEEDED', 'FAILED', 'VOID']);
-const BUSY_MS = 1000; // between looks while something is going on
-const CALM_MS = 5000;
-const LINGER_MS = 20_000; // events and notifications come after the answer
+const BUSY_MS = 1000; // polling interval during activity
+const IDLE_MS = 5000;
+const LINGER_MS = 20_000; // keep polling fast for events that follow the response
 const JOURNAL = 'retryproof-phone';
 
 const field = (id) => document.getElementById(id);
 const bearer = (user) => ({ Authorization: `Bearer demo-${user}` });
-const said = (line) => view.text('said', line);
+const setStatus = (line) => view.text('status', line);
 
 let entries = [];
-let last; // the payment that is watched: {id, caller, payee, state, key}
-let notes = []; // on the buyer's screen
+let last; // the displayed payment: {id, caller, payee, state, key}
+let notes = []; // the buyer's notifications
 let busyUntil = 0;
-let lookNow = () => {};
-let speaking = 0; // runs that will say themselves what came of them
-let unsaid = []; // keys on the form whose end has not been said
+let pollNow = () => {};
+let reporting = 0; // actions in progress that report their own result
+let unreported = []; // pending keys whose outcome has not been shown
 
-// An order that no other browser has paid, so that the server has no reason to call a person.
+// Start from a time-based order number to avoid duplicate-order conflicts with other browsers.
 field('order').value = String(10_000 + (Math.floor(Date.now() / 1000) % 90_000));
 
 const otherTabs = channel(); // they share the journal
 
 const client = new Client({
   journal: new IndexedDBJournal({ name: JOURNAL }),
-  fetch: troubledFetch,
+  fetch: faultyFetch,
   authorize: (entry) => bearer(entry.caller),
   resolveUrl: () => '/payments/resolve',
-  onEvent: heard,
+  onEvent: onClientEvent,
 });
 
-// The other tabs are told at once what changes. Where a browser has no channel, or lets
-// none be opened, they find it at their next look.
+// Notifies other tabs of changes. Without BroadcastChannel they catch up by polling.
 function channel() {
   try {
     return new BroadcastChannel(JOURNAL);
@@ -49,39 +47,41 @@ function channel() {
   }
 }
 
-function heard(event) {
+function onClientEvent(event) {
   busyUntil = Date.now() + LINGER_MS;
-  if (event.type === 'answer') view.answer(event);
-  if (event.type === 'waiting') said(`No final answer (${event.reason}). The phone tries again in ${(event.wait / 1000).toFixed(1)} s, with the same key.`);
+  if (event.type === 'response') view.response(event);
+  if (event.type === 'waiting') {
+    setStatus(`No final response (${event.reason}). Retrying with the same key in ${(event.wait / 1000).toFixed(1)} s.`);
+  }
   watch(event.entry);
   redraw();
   otherTabs.postMessage(event.type);
 }
 
-// The entry that paid what an entry is about.
-function paying(entry) {
+// Returns the original payment's entry for a refund, or entry itself otherwise.
+function paymentEntry(entry) {
   return isRefund(entry) ? entries.findLast((e) => !isRefund(e) && paymentOf(e) === paymentOf(entry)) : entry;
 }
 
 function watch(about) {
-  const entry = paying(about);
+  const entry = paymentEntry(about);
   const id = entry && paymentOf(entry);
-  if (id && entry.state !== 'void') follow(id, entry); // no payment ever was under a voided key
+  if (id && entry.state !== 'void') follow(id, entry); // a voided key has no payment
 }
 
 function follow(id, entry) {
   const isNew = last?.id !== id;
   if (isNew) last = { id, caller: entry.caller, payee: bodyOf(entry).merchant_id };
   last.key = entry.key;
-  if (isNew) lookNow();
+  if (isNew) pollNow();
 }
 
-// Reads the journal. A paid order that it has forgotten, by whatever tab, would be new:
-// the form leaves it first.
+// Reloads the journal. If any tab pruned the current paid order, moves to the next order so
+// that it cannot be paid again with a new key.
 async function read() {
   const now = await client.entries();
-  const of = standing();
-  if (of?.state === 'done' && !now.some((e) => e.key === of.key)) leavePaid();
+  const of = currentEntry();
+  if (of?.state === 'done' && !now.some((e) => e.key === of.key)) skipPaid();
   entries = now;
 }
 
@@ -90,47 +90,47 @@ async function redraw() {
   draw();
 }
 
-// The form is about another order, or another tab has paid this one.
-async function turn() {
+// Handles a change in the form or in another tab.
+async function onChange() {
   await redraw();
-  if (standing()) watch(standing());
+  if (currentEntry()) watch(currentEntry());
 }
 
 function draw() {
   view.journal(entries);
   const amount = cents(field('amount').value);
-  const of = standing();
+  const of = currentEntry();
   const paid = of?.state === 'done';
   field('tap').disabled = paid;
   field('next').hidden = !paid;
-  field('ask').hidden = of?.state !== 'pending' || busy('tap');
+  field('check').hidden = of?.state !== 'pending' || busy('tap');
   const back = paid ? refundOf(paymentOf(of)) : undefined;
   view.proof(field('order').value, of && last?.key === of.key ? last.proof : undefined);
-  sayEnds([of, back]);
+  reportSettled([of, back]);
   field('refund').hidden = !paid || !paymentOf(of);
   field('refund').disabled = back?.state === 'done' || back?.state === 'declined';
   view.text('refund', { done: 'Refunded', declined: 'Not refunded', pending: 'Refund again' }[back?.state] ?? `Refund ${dollars(bodyOf(of ?? {}).amount)}`);
   view.text('tap', paid ? 'Paid' : `${of?.state === 'pending' ? 'Tap again' : 'Pay'}${amount ? ` ${dollars(amount)}` : ''}`);
 }
 
-// What another tab, or a send that nobody waits for, has settled is said here.
-function sayEnds(shown) {
-  const ended = unsaid.map((key) => entries.find((e) => e.key === key && e.state !== 'pending')).filter(Boolean).at(-1);
-  unsaid = shown.filter((e) => e?.state === 'pending').map((e) => e.key);
-  if (!ended || speaking > 0) return;
-  const { status, code, body, replayed } = ended.answer ?? {};
-  said(say({ outcome: ended.state, status, code, body, replayed, entry: ended }));
+// Shows outcomes that another tab or a background request recorded.
+function reportSettled(shown) {
+  const ended = unreported.map((key) => entries.find((e) => e.key === key && e.state !== 'pending')).filter(Boolean).at(-1);
+  unreported = shown.filter((e) => e?.state === 'pending').map((e) => e.key);
+  if (!ended || reporting > 0) return;
+  const { status, code, body, replayed } = ended.response ?? {};
+  setStatus(describe({ outcome: ended.state, status, code, body, replayed, entry: ended }));
 }
 
 const busy = (id) => field(id).hasAttribute('aria-busy');
 const intent = () => `pay order ${field('order').value.trim()}`;
 
-// The newest entry of the order and buyer on the form.
-function standing() {
+// Returns the newest entry for the selected order and buyer.
+function currentEntry() {
   return entries.findLast((e) => e.caller === field('buyer').value && e.intent === intent());
 }
 
-// The newest refund that was asked for of a payment.
+// Returns the newest refund entry for a payment.
 function refundOf(id) {
   return entries.findLast((e) => isRefund(e) && paymentOf(e) === id);
 }
@@ -139,8 +139,10 @@ function request() {
   const amount = cents(field('amount').value);
   const order = field('order').value.trim();
   for (const [id, ok] of [['amount', amount !== undefined], ['order', order !== '']]) field(id).setAttribute('aria-invalid', String(!ok));
-  if (amount === undefined) return { problem: `An amount is dollars and cents, such as 30.00, at least ${dollars(LEAST)} and at most ${dollars(MOST)}.`, at: 'amount' };
-  if (order === '') return { problem: 'Which order? Give it a number.', at: 'order' };
+  if (amount === undefined) {
+    return { problem: `Enter an amount of at least ${dollars(MIN)} and at most ${dollars(MAX)}.`, at: 'amount' };
+  }
+  if (order === '') return { problem: 'Enter an order number.', at: 'order' };
   return {
     caller: field('buyer').value,
     intent: intent(),
@@ -149,117 +151,113 @@ function request() {
   };
 }
 
-// A tap while the one before is at work is the same tap. "Double tap" is there to
-// send such a tap all the same.
+// Taps during a request are ignored unless "Double tap" is on.
 async function tap() {
   if (busy('tap') && !on('double')) return;
   const wanted = request();
   if (wanted.problem) {
-    said(wanted.problem);
+    setStatus(wanted.problem);
     field(wanted.at).focus();
     return;
   }
   const twice = take('double');
-  const options = { ...tries(), exclusive: !twice };
-  said(standing()?.state === 'pending' ? 'Sending again, with the same key…' : 'The key is in the journal. Sending…');
-  await during('tap', async () => tell(await Promise.all((twice ? [1, 2] : [1]).map(() => client.send(wanted, options)))));
+  const options = { ...attempts(), exclusive: !twice };
+  setStatus(currentEntry()?.state === 'pending' ? 'Sending again, with the same key…' : 'The key is in the journal. Sending…');
+  await whileBusy('tap', async () => describeBest(await Promise.all((twice ? [1, 2] : [1]).map(() => client.send(wanted, options)))));
 }
 
-const tries = () => ({ maxTries: on('auto') ? 8 : 1 });
+const attempts = () => ({ maxAttempts: on('auto') ? 8 : 1 });
 
-// Says what came of some work and shows what the journal says now, in one go, so
-// that no tap falls between. `over` is told before.
-async function speak(work, over = () => {}) {
-  speaking++;
-  const line = await work().catch(trouble);
-  await read().catch(() => {}); // what was known still shows
-  over();
-  said(line);
+// Runs work, then calls onDone and updates the status and form synchronously, so that no tap
+// sees a partial update.
+async function report(work, onDone = () => {}) {
+  reporting++;
+  const line = await work().catch(describeError);
+  await read().catch(() => {}); // keep the previous entries
+  onDone();
+  setStatus(line);
   draw();
-  speaking--;
+  reporting--;
 }
 
-// Nothing may scroll away under a finger.
-const focusOnSaid = () => field('said').focus({ preventScroll: true });
+// Scrolling could move a button just as it is tapped.
+const focusStatus = () => field('status').focus({ preventScroll: true });
 
-// Shows that a button's work is going on, then what came of it. A button that goes
-// away or is done hands its focus to that, where Enter does nothing: somebody who
-// presses it once more means this button, not the next one.
-async function during(id, work) {
+// Marks a button busy while work runs. If it ends up hidden or disabled, focus moves to the
+// status line so that an extra Enter cannot activate another button.
+async function whileBusy(id, work) {
   const focused = document.activeElement === field(id);
   field(id).setAttribute('aria-busy', 'true');
-  await speak(work, () => field(id).removeAttribute('aria-busy'));
+  await report(work, () => field(id).removeAttribute('aria-busy'));
   const lost = focused && [document.body, field(id)].includes(document.activeElement);
-  if (lost && (field(id).hidden || field(id).disabled)) focusOnSaid();
+  if (lost && (field(id).hidden || field(id).disabled)) focusStatus();
 }
 
-// "Did it go through?" sends nothing: it asks, and a key that the server knows
-// nothing of is closed there for ever.
-async function ask() {
-  const of = standing();
-  if (of?.state !== 'pending' || busy('ask')) return;
-  said('Asking what became of the key…');
-  await during('ask', async () => sayResolved(await client.resolve(of.key, tries())));
+// Checks the outcome without resending the payment. The server voids a key it has not seen.
+async function checkStatus() {
+  const of = currentEntry();
+  if (of?.state !== 'pending' || busy('check')) return;
+  setStatus('Checking the payment status…');
+  await whileBusy('check', async () => describeResolved(await client.resolve(of.key, attempts())));
 }
 
-// Gives the whole payment back. What names a cancel is the payment, so however often
-// it is sent, it is done once.
+// Refunds the full payment. The server deduplicates cancellations by payment ID.
 async function refund() {
-  const of = standing();
+  const of = currentEntry();
   const id = of && paymentOf(of);
   if (of?.state !== 'done' || !id || busy('refund')) return;
-  said('The refund is in the journal. Sending…');
-  await during('refund', async () => say(await client.send({
+  setStatus('The refund is in the journal. Sending…');
+  await whileBusy('refund', async () => describe(await client.send({
     caller: of.caller, intent: `refund order ${bodyOf(of).order_id}`, url: `/payments/${encodeURIComponent(id)}/cancel`,
-  }, tries())));
+  }, attempts())));
 }
 
-// Of two sends the one that settled the intent has the last word.
-function tell(results) {
+// Describes concurrent results, preferring a final one.
+function describeBest(results) {
   const best = results.find((r) => r.outcome !== 'pending') ?? results[0];
   return results.length > 1 && best.outcome === 'done'
-    ? `Two sends, one key, one payment. ${say({ ...best, replayed: false })}` : say(best);
+    ? `Two requests, one key, one payment. ${describe({ ...best, replayed: false })}` : describe(best);
 }
 
-function trouble(error) {
+function describeError(error) {
   if (error.code === 'intent-changed') {
     const { amount, merchant_id: payee } = bodyOf(error.entry);
-    if (error.entry.state === 'done') return `This order is paid: ${dollars(amount)} to ${payee}. Another payment is another order.`;
-    return `This order has an unfinished payment of ${dollars(amount)} to ${payee}. Settle that one first: put those back and tap again.`;
+    if (error.entry.state === 'done') return `This order is paid: ${dollars(amount)} to ${payee}. Start a new order to pay again.`;
+    return `This order has a pending payment of ${dollars(amount)} to ${payee}. Restore those values and tap again.`;
   }
-  if (error.code === 'journal') return 'The journal could not be written, so nothing was sent. Is this a private window, or the disk full?';
-  return `The page failed: ${error.message}`;
+  if (error.code === 'journal') return 'The journal could not be written, so nothing was sent. Check for private browsing or a full disk.';
+  return `Unexpected error: ${error.message}`;
 }
 
 async function get(path, caller) {
-  const answer = await fetch(path, { headers: bearer(caller), cache: 'no-store', signal: AbortSignal.timeout(5000) });
-  if (!answer.ok) throw Object.assign(new Error(`status ${answer.status}`), { status: answer.status });
-  return answer.json();
+  const response = await fetch(path, { headers: bearer(caller), cache: 'no-store', signal: AbortSignal.timeout(5000) });
+  if (!response.ok) throw Object.assign(new Error(`status ${response.status}`), { status: response.status });
+  return response.json();
 }
 
-// Each look is apart: one that fails leaves what it showed, and the next comes.
-async function look() {
+// Refreshes panels independently. One that fails keeps its content until the next poll.
+async function refresh() {
   const buyer = field('buyer').value;
   const payee = last?.payee ?? field('payee').value;
   await Promise.allSettled([
     redraw(), // another tab writes to the same journal
-    lookAtSwitches(),
+    refreshFaults(),
     get(`/phone/screen?to=${encodeURIComponent(buyer)}`, buyer).then((screen) => { notes = screen.notifications; view.screen(screen); }),
     get(`/merchants/${encodeURIComponent(payee)}/balance`, payee).then((b) => view.text('balance', `${dollars(b.balance, b.currency)} (${payee})`)),
     get(`/merchants/${encodeURIComponent(payee)}/totals`, payee).then((t) => view.text('today',
       t.totals.filter((day) => day.day === t.today).map((day) => dollars(day.total, day.currency)).join(', ') || '–')),
-    lookAtPayment().catch((error) => { if (error.status === 404) forget(); }),
+    refreshPayment().catch((error) => { if (error.status === 404) clearPayment(); }),
   ]);
 }
 
-// The payment is one of another, older server.
-function forget() {
+// Clears a payment that the server no longer has, for example after a data reset.
+function clearPayment() {
   last = undefined;
   view.payment('', []);
   view.refunds([]);
 }
 
-async function lookAtPayment() {
+async function refreshPayment() {
   if (!last) return;
   const watched = last;
   const path = `/payments/${encodeURIComponent(watched.id)}`;
@@ -269,45 +267,48 @@ async function lookAtPayment() {
   const { refunds } = payment.refunded || back ? await get(`${path}/refunds`, watched.caller) : { refunds: [] };
   if (watched !== last) return;
   const entry = entries.find((e) => e.key === watched.key);
-  view.payment(payment.state, hops.hops ?? [], entry?.tries);
+  view.payment(payment.state, hops.hops ?? [], entry?.attempts);
   last.proof = proof(watched.id, hops.hops ?? [], notes);
   draw();
   view.refunds(refunds);
-  // The page saw the end; the phone hears it by sending its key once more.
-  if (FINAL.has(payment.state) && entry?.state === 'pending' && paymentOf(entry)) await speak(async () => say(await client.retry(watched.key, { maxTries: 1 })));
+
+  // Polling found a final state. Retry once so that the journal records the replayed response.
+  const retry = (key) => report(async () => describe(await client.retry(key, { maxAttempts: 1 })));
+  if (FINAL.has(payment.state) && entry?.state === 'pending' && paymentOf(entry)) await retry(watched.key);
   const cancelled = refunds.find((r) => r.id === `${watched.id}:cancel`);
-  if (FINAL.has(cancelled?.state) && back?.state === 'pending' && back.answer?.status === 202) await speak(async () => say(await client.retry(back.key, { maxTries: 1 })));
+  if (FINAL.has(cancelled?.state) && back?.state === 'pending' && back.response?.status === 202) await retry(back.key);
 }
 
-async function keepLooking() {
+async function poll() {
   for (;;) {
-    if (!document.hidden) await look();
+    if (!document.hidden) await refresh();
     const going = Date.now() < busyUntil || (last?.state && !FINAL.has(last.state));
-    await new Promise((resolve) => { lookNow = resolve; setTimeout(resolve, going ? BUSY_MS : CALM_MS); });
+    await new Promise((resolve) => { pollNow = resolve; setTimeout(resolve, going ? BUSY_MS : IDLE_MS); });
   }
 }
 
-// What the last run of the app left unfinished is asked again, with its key.
-async function wake() {
+// Resumes the requests left pending by the previous page load.
+async function start() {
   await redraw();
   const open = entries.filter((e) => e.state === 'pending');
   const newest = open.at(-1) ?? entries.findLast((e) => paymentOf(e));
   if (newest) watch(newest);
   if (open.length === 0) {
-    leavePaid();
+    skipPaid();
     await redraw();
     return;
   }
-  const shown = paying(open.at(-1));
+  const shown = paymentEntry(open.at(-1));
   if (shown) fill(shown);
   await redraw();
-  said(`The app was closed in mid-send. Its journal holds ${open.length === 1 ? 'one unfinished request' : `${open.length} unfinished requests`}; sending again with the same ${open.length === 1 ? 'key' : 'keys'}…`);
-  await resume('Back after a restart.');
+  const requests = open.length === 1 ? 'it with the same key' : `${open.length} requests with the same keys`;
+  setStatus(`The app closed whileBusy a request. Retrying ${requests}…`);
+  await resume('Resumed after a restart.');
 }
 
-const resume = (lead) => speak(async () => {
-  const results = await client.resume({ maxTries: 3 });
-  return results.length > 0 ? `${lead} ${say(results.at(-1))}` : field('said').textContent;
+const resume = (lead) => report(async () => {
+  const results = await client.resume({ maxAttempts: 3 });
+  return results.length > 0 ? `${lead} ${describe(results.at(-1))}` : field('status').textContent;
 });
 
 function fill(entry) {
@@ -318,9 +319,9 @@ function fill(entry) {
   field('amount').value = dollars(amount).replace(/[$,]/g, '');
 }
 
-// The form goes on to an order that is not paid.
-function leavePaid() {
-  while (standing()?.state === 'done') nextOrder();
+// Advances the form to the next unpaid order.
+function skipPaid() {
+  while (currentEntry()?.state === 'done') nextOrder();
 }
 
 function nextOrder() {
@@ -330,14 +331,14 @@ function nextOrder() {
 }
 
 field('pay').addEventListener('submit', (e) => { e.preventDefault(); tap(); });
-for (const type of ['input', 'change']) field('pay').addEventListener(type, turn);
-field('ask').addEventListener('click', ask);
+for (const type of ['input', 'change']) field('pay').addEventListener(type, onChange);
+field('check').addEventListener('click', checkStatus);
 field('refund').addEventListener('click', refund);
 field('next').addEventListener('click', async () => {
-  leavePaid();
-  said('A new order is a new intent: the next tap makes a new key.');
+  skipPaid();
+  setStatus('New order: the next tap uses a new key.');
   await redraw();
-  focusOnSaid();
+  focusStatus();
 });
 field('prune').addEventListener('click', async () => {
   await client.prune({ keep: 0 });
@@ -345,22 +346,22 @@ field('prune').addEventListener('click', async () => {
   await redraw();
   field('journal-title').focus();
 });
-// A key that is held down is one press.
+// Ignore keyboard auto-repeat.
 document.addEventListener('keydown', (e) => { if (e.repeat && e.key === 'Enter') e.preventDefault(); });
 document.addEventListener('visibilitychange', redraw);
-otherTabs.onmessage = turn;
+otherTabs.onmessage = onChange;
 addEventListener('online', () => resume('Online again.'));
 
-// The page knows what the phone does not: it shows it, and tells the phone nothing.
+// Show the server's state for a dropped response, without updating the client.
 whenLost((key, { id }) => {
   const entry = entries.find((e) => e.key === key);
   if (entry && id && !isRefund(entry)) follow(id, entry);
 });
-whenLate((answer) => {
-  view.answer({ ...answer, reason: 'lost' });
-  said(`${field('said').textContent} ${sayLate(answer)}`);
+whenLate((response) => {
+  view.response({ ...response, reason: 'lost' });
+  setStatus(`${field('status').textContent} ${describeLate(response)}`);
 });
-offer(field('notify'), (line) => view.text('notify-said', line), () => bearer(field('buyer').value))
-  .then((changed) => field('buyer').addEventListener('change', changed), () => {}); // without it the phone pays all the same
-const lookAtSwitches = serverTrouble((line) => view.text('trouble-said', line));
-wake().catch((error) => said(trouble(error))).then(keepLooking);
+offer(field('notify'), (line) => view.text('notify-status', line), () => bearer(field('buyer').value))
+  .then((changed) => field('buyer').addEventListener('change', changed), () => {}); // push is optional
+const refreshFaults = bindServerFaults((line) => view.text('fault-status', line));
+start().catch((error) => setStatus(describeError(error))).then(poll);

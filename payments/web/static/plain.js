@@ -1,7 +1,10 @@
-/** A text of others as a person may see it: without the characters that Unicode calls controls and formats, which turn the words around them. */
-export function plain(text) { return typeof text === 'string' ? text.replace(/[\t-\r\u0085]/gu, ' ').replace(/[\p{Cc}\p{Cf}]/gu, '') : text; }
+/** Strips Unicode control and format characters, which can reorder the surrounding text. */
+export function plain(text) {
+  if (typeof text !== 'string') return text;
+  return text.replace(/[\t-\r\u0085]/gu, ' ').replace(/[\p{Cc}\p{Cf}]/gu, '');
+}
 
-/** An element with attributes, those that are not undefined, and with texts as a person may see them. */
+/** Creates an element, skipping undefined attributes and sanitizing text children. */
 export function element(tag, attributes = {}, ...children) {
   const e = document.createElement(tag);
   for (const [name, value] of Object.entries(attributes)) if (value !== undefined) e.setAttribute(name, value);

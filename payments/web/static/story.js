@@ -1,4 +1,4 @@
-// The page of the story: chooses, plays on the server, and steps.
+// The story page: runs a branch on the server and steps through its events.
 
 import { clock, placeSnapshots, queryOf, readQuery, route, steps } from '/storyline.js';
 import { draw } from '/diagram.js';
@@ -7,7 +7,7 @@ import { element, plain } from '/plain.js';
 
 const at = (id) => document.getElementById(id);
 
-// These constants change most.
+// Commonly changed parameters, listed first.
 const FIRST = ['amount', 'copy_at', 'client_timeout', 'deadline', 'psp_latency', 'retry_at'];
 
 let branches = [];
@@ -15,15 +15,15 @@ let parameters = [];
 let { id, changed } = readQuery(location.search);
 let played; // {rows, steps, snapshots, show} of the run that is shown
 let step = 1;
-let asking;
-let next; // the timer of the next event while the story plays
+let inFlight;
+let next; // playback timer
 
-class Refused extends Error {}
+class ApiError extends Error {}
 
-async function ask(path, signal) {
-  const answer = await fetch(path, { signal, cache: 'no-store' });
-  const body = await answer.json().catch(() => ({}));
-  if (!answer.ok) throw new Refused(body.detail || `The server answered ${answer.status}.`);
+async function getJSON(path, signal) {
+  const response = await fetch(path, { signal, cache: 'no-store' });
+  const body = await response.json().catch(() => ({}));
+  if (!response.ok) throw new ApiError(body.detail || `The server returned ${response.status}.`);
   return body;
 }
 
@@ -66,9 +66,9 @@ function readForm() {
   }
 }
 
-// Marks the field that the server's words begin with.
-function complain(error) {
-  at('trouble').textContent = error instanceof Refused ? plain(error.message) : 'The server cannot be reached.';
+// Shows an error and focuses the parameter that its message starts with.
+function showError(error) {
+  at('trouble').textContent = error instanceof ApiError ? plain(error.message) : 'The server cannot be reached.';
   const wrong = parameters.find((p) => error.message.startsWith(`${p.name} `) || error.message.startsWith(`${p.name}:`));
   if (!wrong) return;
   const input = at(`c-${wrong.name}`);
@@ -78,23 +78,23 @@ function complain(error) {
 }
 
 async function run() {
-  asking?.abort();
+  inFlight?.abort();
   const mine = new AbortController();
-  asking = mine;
+  inFlight = mine;
   at('story').setAttribute('aria-busy', 'true');
   at('trouble').textContent = '';
   for (const input of document.querySelectorAll('[aria-invalid]')) input.removeAttribute('aria-invalid');
   const query = queryOf(id, changed);
   try {
-    const result = await ask(`/story/run?${query}`, mine.signal);
+    const result = await getJSON(`/story/run?${query}`, mine.signal);
     history.replaceState(null, '', `?${query}`);
     fill();
     show(result);
   } catch (error) {
     if (mine.signal.aborted) return;
-    complain(error);
+    showError(error);
   }
-  if (asking === mine) at('story').setAttribute('aria-busy', 'false');
+  if (inFlight === mine) at('story').setAttribute('aria-busy', 'false');
 }
 
 function show(r) {
@@ -105,7 +105,7 @@ function show(r) {
   at('verdict').textContent = r.ok ? 'as expected' : 'not as expected';
   at('verdict').className = `badge ${r.ok ? 'done' : 'failed'}`;
   tables.finalCount(r);
-  tables.answers(r.answers);
+  tables.responses(r.answers);
   tables.checks(r.checks);
   tables.ways(r.ways);
   const rows = route(r.actors, r.lines);
@@ -136,7 +136,7 @@ function stepTo(n) {
   tables.snapshot(played.snapshots, played.rows, s.n);
 }
 
-// Each event stays for as long as its words take to read.
+// Advances automatically, allowing more time for longer descriptions.
 function play() {
   const { length } = at('now').textContent;
   at('play').textContent = 'Pause';
@@ -156,7 +156,7 @@ function pause() {
 const KEYS = { ArrowLeft: () => step - 1, ArrowRight: () => step + 1, Home: () => 1, End: () => Infinity };
 
 function listen() {
-  for (const box of document.querySelectorAll('.wide')) { // scrolled with the keyboard
+  for (const box of document.querySelectorAll('.wide')) { // allow keyboard scrolling
     box.tabIndex = 0;
     box.role = 'group'; // the section around it is the landmark
     box.ariaLabel = box.parentElement.querySelector('h2').textContent;
@@ -169,7 +169,7 @@ function listen() {
     if (step === played?.steps.length) stepTo(1);
     play();
   });
-  for (const type of ['input', 'click', 'keydown']) { // whoever steps has taken over
+  for (const type of ['input', 'click', 'keydown']) { // any interaction pauses playback
     document.addEventListener(type, (e) => { if (e.target !== at('play')) pause(); }, { capture: true });
   }
   at('slider').addEventListener('input', () => stepTo(Number(at('slider').value)));
@@ -185,13 +185,13 @@ function listen() {
 }
 
 try {
-  ({ branches, parameters } = await ask('/story/branches'));
+  ({ branches, parameters } = await getJSON('/story/branches'));
   drawBranches();
   drawConstants();
   fill();
   listen();
   await run();
 } catch (error) {
-  complain(error);
+  showError(error);
   at('story').setAttribute('aria-busy', 'false');
 }

@@ -1,18 +1,17 @@
-// The story as a sequence: who sends what to whom, which lines make a step, and
-// where everything is drawn. Pure functions.
+// Pure functions that turn story events into the arrows, steps and layout of a sequence diagram.
 
-// A line at one of these was caused by whoever works on its step.
-const SPOKEN_TO = new Set(['phone', 'network', 'keys', 'ledger', 'PSP', 'queue', 'screen']);
+// Passive actors: their events are caused by the process that handles the step.
+const PASSIVE = new Set(['phone', 'network', 'keys', 'ledger', 'PSP', 'queue', 'screen']);
 
 const written = (n, digits) => (Number.isFinite(n) ? n.toLocaleString('en-US', { minimumFractionDigits: digits, maximumFractionDigits: 6 }) : '–');
 
 /** Groups the digits of a whole number: 15,000. */
 export const grouped = (n) => written(n, 0);
 
-/** A time as the story writes it: 0.45, 14.00, 7,200.02. */
+/** Formats a time in seconds: 0.45, 14.00, 7,200.02. */
 export const clock = (seconds) => written(seconds, 2);
 
-/** A pause in words, of its two largest units: "1 h 53 min". */
+/** Formats a duration using its two largest units: "1 h 53 min". */
 export function span(seconds) {
   let rest = Math.round(seconds);
   return [['d', 86_400], ['h', 3600], ['min', 60], ['s', 1]].flatMap(([unit, n]) => {
@@ -25,20 +24,20 @@ export function span(seconds) {
 /** "1 charge", "2 charges". */
 export const count = (n, word) => `${grouped(n)} ${word}${n === 1 ? '' : 's'}`;
 
-// Who works on a step: its own name, or the first of its lines that is a worker's.
+// Maps each tag to its process: the actor of that name, or the first active actor in its lines.
 function workers(lines, actors) {
   const by = new Map();
   for (const { tag, where } of lines) {
     if (!tag || by.has(tag)) continue;
     if (actors.includes(tag)) by.set(tag, tag);
-    else if (!SPOKEN_TO.has(where)) by.set(tag, where);
+    else if (!PASSIVE.has(where)) by.set(tag, where);
   }
   return by;
 }
 
-// The processor does not say who asked. It is the newest of those who have come to
-// the call, or gave up on it; one that was answered without a call is not.
-function askers(lines, by) {
+// Processor events have no sender. Attributes each to the latest request that is about to call
+// or has timed out, excluding requests that completed without a call.
+function callers(lines, by) {
   let coming = [];
   const gaveUp = new Set();
   return lines.map(({ tag, op, what }) => {
@@ -52,12 +51,12 @@ function askers(lines, by) {
 }
 
 /**
- * Gives every line its arrow: from, to and a kind of "call", "answer", "lost",
- * "charge" or "crash". A line without both ends is a note at its place.
+ * Adds from, to and kind ("call", "response", "lost", "charge" or "crash") to each line.
+ * A line without two endpoints becomes a "note".
  */
 export function route(actors, lines) {
   const by = workers(lines, actors);
-  const asked = askers(lines, by);
+  const senders = callers(lines, by);
   let caller;
   return lines.map((line, i) => {
     const { where, tag, op, what } = line;
@@ -70,10 +69,10 @@ export function route(actors, lines) {
       case 'copy': [from, to] = ['network', worker]; break;
       case 'answer':
         [from, to] = [where, tag.endsWith('′') ? 'network' : 'phone'];
-        kind = /\b(lost|nobody listens)$/.test(what) ? 'lost' : 'answer';
+        kind = /\b(lost|nobody listens)$/.test(what) ? 'lost' : 'response';
         break;
       case 'charge': case 'replay':
-        [from, caller] = [asked[i], asked[i]];
+        [from, caller] = [senders[i], senders[i]];
         if (op === 'charge') kind = 'charge';
         break;
       case 'lost': [from, to, kind] = ['PSP', caller, 'lost']; break;
@@ -82,11 +81,11 @@ export function route(actors, lines) {
       case 'receive': [from, to] = ['queue', where]; break;
       case 'push': [from, to] = [where, 'screen']; break;
       case 'delete': [from, to] = [where, 'ledger']; break;
-      case 'intent': [from, to, kind] = ['ledger', where, 'answer']; break;
+      case 'intent': [from, to, kind] = ['ledger', where, 'response']; break;
       case 'stored': case 'dropped': case 'screen': from = where; break;
       case 'crash': [from, kind] = [where, 'crash']; break;
       case 'refused': [from, to, kind] = ['phone', worker, 'lost']; break;
-      default: if (/^(adopt|settle)$/.test(op) && !SPOKEN_TO.has(where)) [from, to] = [where, 'ledger'];
+      default: if (/^(adopt|settle)$/.test(op) && !PASSIVE.has(where)) [from, to] = [where, 'ledger'];
     }
     const arrow = from !== to && actors.includes(from) && actors.includes(to);
     if (!arrow && kind !== 'crash') kind = 'note';
@@ -94,7 +93,7 @@ export function route(actors, lines) {
   });
 }
 
-/** The steps in their order: the story's events, each with its rows as words. */
+/** Groups rows by event number into ordered steps with a description. */
 export function steps(rows) {
   const found = new Map();
   for (const r of rows) {
@@ -107,8 +106,8 @@ export function steps(rows) {
 }
 
 /**
- * After which row each snapshot was taken, in the order of time: after all lines of
- * its moment, and after the request that was under way then.
+ * Sorts snapshots by time and places each after the last row at that time, or after the
+ * request that was then in progress.
  */
 export function placeSnapshots(snapshots, rows) {
   return Object.entries(snapshots ?? {}).map(([name, snapshot]) => {
@@ -118,7 +117,7 @@ export function placeSnapshots(snapshots, rows) {
   }).sort((a, b) => a.snapshot.at - b.snapshot.at || a.row - b.row);
 }
 
-/** A line's label: short enough to stand on an arrow. */
+/** Shortens a description to fit on an arrow. */
 export function label(what, most = 32) {
   const text = what.replace(/^(payments:u1:|answers |one transaction: )/, '');
   if (text.length <= most) return text;
@@ -130,7 +129,7 @@ export function label(what, most = 32) {
 /** Sizes of the drawing in pixels. */
 export const SIZE = { lane: 62, row: 34, pause: 22, margin: 44, letter: 6.7, longPause: 30 };
 
-/** Where everything is drawn; the lanes share the room. */
+/** Computes coordinates, spreading lanes across the available width. */
 export function layout(actors, rows, room = 0, size = SIZE) {
   const lane = Math.max(size.lane, Math.min(6 * size.lane, Math.floor((room - 2 * size.margin) / Math.max(1, actors.length - 1))));
   const width = (actors.length - 1) * lane + 2 * size.margin;
@@ -145,11 +144,10 @@ export function layout(actors, rows, room = 0, size = SIZE) {
     const [x1, x2] = [x.get(r.from), x.get(r.to)];
     return { ...r, x1, x2, top, y: top + size.row * 0.7, pause, text: write(label(r.what, Math.round(lane / 1.9)), x1, x2, width, size), timed: since > 0 || i === 0 };
   });
-  return { width, height: y + size.margin / 4, x, rows: drawn, dead: deaths(actors, drawn) };
+  return { width, height: y + size.margin / 4, x, rows: drawn, dead: downtimes(actors, drawn) };
 }
 
-// A label begins at its left end and stays within the drawing; that of a note
-// stands on the other side of its dot, when it must.
+// Left-aligns a label within the diagram. A note's label moves left of its dot if needed.
 function write(text, x1, x2, width, size) {
   const long = text.length * size.letter;
   const start = Math.min(x1, x2) + 8;
@@ -157,8 +155,8 @@ function write(text, x1, x2, width, size) {
   return { text, x: Math.max(4, start <= end ? start : Math.min(end, x1 === x2 ? x1 - 8 - long : end)) };
 }
 
-// From a crash until the process starts again its line is broken.
-function deaths(actors, rows) {
+// Returns the intervals between each crash and restart.
+function downtimes(actors, rows) {
   return actors.flatMap((actor) => rows.flatMap((r, i) => {
     if (r.kind !== 'crash' || r.where !== actor) return [];
     const back = rows.slice(i).find((later) => later.where === actor && later.op !== 'crash');
@@ -166,14 +164,14 @@ function deaths(actors, rows) {
   }));
 }
 
-/** The query of a run: the branch, and the constants that were changed. */
+/** Encodes a branch and parameter overrides as a query string. */
 export function queryOf(id, changed) {
   const q = new URLSearchParams({ id });
   for (const [name, value] of changed) q.set(name, value);
   return q.toString();
 }
 
-/** Reads what queryOf wrote; anything else in it is left to the server to refuse. */
+/** Decodes the output of queryOf. The server validates the parameters. */
 export function readQuery(search) {
   const q = new URLSearchParams(search);
   const id = q.get('id') || 'main';
@@ -181,8 +179,8 @@ export function readQuery(search) {
   return { id, changed: new Map(q) };
 }
 
-/** A snapshot as rows of name and text. */
-export function holdings(s) {
+/** Formats a snapshot as [label, value] rows. */
+export function snapshotRows(s) {
   const k = s.key_record ?? {};
   const ends = k.state === 'IN_PROGRESS' ? `owner ${k.owner}, until ${clock(k.in_progress_until)}` : k.state === 'COMPLETE' ? `${k.holds}, expires ${clock(k.expires_at)}` : '';
   return [
@@ -190,6 +188,6 @@ export function holdings(s) {
     ['charges', `${s.charges}, ${grouped(s.charged_total)}`], ['requests at the PSP', grouped(s.psp_requests)],
     ['outbox rows', grouped(s.outbox_rows)], ['sends, messages', `${s.queue?.sends}, ${s.queue?.stored}`],
     ...Object.entries(s.balances ?? {}).sort(([a], [b]) => (a < b ? -1 : 1)).map(([who, n]) => [`balance of ${who}`, grouped(n)]),
-    ['notification', s.intent], ['shown, alerts', `${s.notifications?.shown}, ${s.notifications?.alerts}`], ['the phone knows', s.phone_knows],
+    ['notification', s.intent], ['shown, alerts', `${s.notifications?.shown}, ${s.notifications?.alerts}`], ['client state', s.phone_knows],
   ].map(([name, value]) => [name, value || '–']);
 }

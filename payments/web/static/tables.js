@@ -1,7 +1,7 @@
-// Draws the tables and lists of a run. Text goes in as text, never as markup.
+// Renders the story's tables. Strings are inserted as text, never as markup.
 
 import { dollars } from '/money.js';
-import { clock, count, grouped, holdings } from '/storyline.js';
+import { clock, count, grouped, snapshotRows } from '/storyline.js';
 import { element } from '/plain.js';
 
 const at = (id) => document.getElementById(id);
@@ -12,26 +12,26 @@ const body = (id) => at(id).querySelector('tbody');
 export function finalCount(r) {
   const several = (r.ways ?? []).length > 0;
   const balances = Object.entries(r.balances ?? {}).map(([who, n]) => [`Balance of ${who}`, grouped(n)]);
-  const odd = (is) => (is && !r.ok ? 'bad' : ''); // what was expected is no error, in whatever design
+  const odd = (is) => (is && !r.ok ? 'bad' : ''); // highlight only unexpected results
   const facts = several ? [['Designs', grouped(r.ways.length)], ['Charged once', grouped(r.ways.filter((w) => w.charges.length === 1).length)]] : [
     ['Charges', count(r.charges.length, 'charge'), odd(r.charges.length > 1)],
     ['Charged', grouped(r.charged_total), '', dollars(r.charged_total)],
     ['Credits', count(r.credits.length, 'credit')], ...balances,
-    ['On the screen', grouped(r.notifications.shown), '', count(r.notifications.alerts, 'alert')],
-    ...(r.payments.length === 0 ? [] : [['The auditor saw', r.harm === 'none' ? 'no harm' : r.harm, odd(r.harm !== 'none')]]), // other designs have no ledger to audit
+    ['Notifications', grouped(r.notifications.shown), '', count(r.notifications.alerts, 'alert')],
+    ...(r.payments.length === 0 ? [] : [['Audit', r.harm === 'none' ? 'no violations' : r.harm, odd(r.harm !== 'none')]]), // other designs have no ledger to audit
   ];
   at('count').replaceChildren(...facts.map(([name, value, kind, beside]) => element('div', {},
     element('dt', {}, name), element('dd', { class: kind || undefined }, value, ...(beside ? [' ', element('small', {}, beside)] : [])))));
 }
 
-export function answers(list) {
-  body('answers').replaceChildren(...(list.length === 0 ? [row('none')] : []), ...list.map((a) => row(a.request, clock(a.at),
-    [a.status, a.code, a.body_state].filter(Boolean).join(' ') + (a.lost ? ', lost on its way' : ''), a.from || '–')));
+export function responses(list) {
+  body('responses').replaceChildren(...(list.length === 0 ? [row('none')] : []), ...list.map((a) => row(a.request, clock(a.at),
+    [a.status, a.code, a.body_state].filter(Boolean).join(' ') + (a.lost ? ', lost in transit' : ''), a.from || '–')));
 }
 
 export function checks(list) {
   const met = list.filter((c) => c.ok).length;
-  at('checked').textContent = `${met} of ${list.length} came out`;
+  at('checked').textContent = `${met} of ${list.length} passed`;
   at('checked').className = `badge ${met === list.length ? 'done' : 'failed'}`;
   at('checks').replaceChildren(...list.map((c) => element('li', { class: c.ok ? 'ok' : 'failed' },
     element('b', {}, c.ok ? '✓ ' : '✗ '),
@@ -43,7 +43,7 @@ export function ways(list = []) {
   body('ways').replaceChildren(...list.map((w) => row(w.approach, grouped(w.charges.length), dollars(w.charged_total), w.told, w.order ? 'yes' : 'no', w.why)));
 }
 
-/** The events in words, each with a button that steps to it. */
+/** Renders the event log, with a button to jump to each event. */
 export function events(rows, pick) {
   at('events').hidden = rows.length === 0;
   body('events').replaceChildren(...rows.map((r, i) => {
@@ -63,7 +63,7 @@ export function currentEvent(n) {
   }
 }
 
-/** A button for each snapshot, which steps to the event before it. */
+/** Renders a button per snapshot that jumps to the preceding event. */
 export function snapshotButtons(placed, rows, pick) {
   at('snaps').replaceChildren(...placed.map(({ name, row: r }) => {
     const n = rows[r]?.n ?? 1;
@@ -73,7 +73,7 @@ export function snapshotButtons(placed, rows, pick) {
   }));
 }
 
-/** The latest snapshot of step n beside the one before it. */
+/** Renders the latest snapshot as of step n next to the previous one. */
 export function snapshot(placed, rows, n) {
   const taken = placed.filter(({ row: r }) => r < 0 || rows[r].n <= n);
   const [before, last] = [taken.at(-2), taken.at(-1)];
@@ -83,8 +83,8 @@ export function snapshot(placed, rows, n) {
   if (!last) return;
   const heads = [before, last].filter(Boolean).map((s) => element('th', { scope: 'col' }, `${s.name}, at ${clock(s.snapshot.at)}`));
   at('snapshot').tHead.replaceChildren(element('tr', {}, element('td', {}), ...heads));
-  const was = before && new Map(holdings(before.snapshot));
-  body('snapshot').replaceChildren(...holdings(last.snapshot).map(([name, value]) => {
+  const was = before && new Map(snapshotRows(before.snapshot));
+  body('snapshot').replaceChildren(...snapshotRows(last.snapshot).map(([name, value]) => {
     const tr = row(name, ...(was ? [was.get(name) ?? '–'] : []), value);
     if (was && was.get(name) !== value) tr.lastChild.className = 'changed';
     return tr;

@@ -1,9 +1,9 @@
-// Draws. Text goes in as text, never as markup, and only when it changed, so that
-// a screen reader hears each thing once.
+// Renders the phone demo. Strings are inserted as text, never as markup, and only when they
+// change, so screen readers announce them once.
 
 import { dollars } from '/money.js';
 import { element, plain } from '/plain.js';
-import { bodyOf, isRefund, often, saw, shortKey } from '/words.js';
+import { bodyOf, isRefund, formatTimes, formatActivity, shortKey } from '/messages.js';
 
 const at = (id) => document.getElementById(id);
 const drawn = new Map();
@@ -22,7 +22,7 @@ function write(e, value) {
   if (e.textContent !== shown) e.textContent = shown;
 }
 
-const STATES = { pending: 'unfinished', done: 'paid', declined: 'declined', void: 'void', refused: 'refused' };
+const STATES = { pending: 'pending', done: 'paid', declined: 'declined', void: 'void', rejected: 'rejected' };
 const REFUND_STATES = { ...STATES, done: 'refunded', declined: 'not refunded' };
 
 export function journal(entries) {
@@ -35,14 +35,14 @@ export function journal(entries) {
       element('code', {}, shortKey(e.key)),
       element('span', { class: `badge ${e.state}` }, (isRefund(e) ? REFUND_STATES : STATES)[e.state]),
       element('span', { class: 'what' }, isRefund(e) ? `${e.intent} · ${e.caller}` : `order ${order} · ${dollars(amount)} · ${e.caller} → ${payee}`),
-      element('span', { class: 'tries' }, `${e.tries} ${e.tries === 1 ? 'send' : 'sends'}`));
+      element('span', { class: 'attempts' }, `${e.attempts} ${e.attempts === 1 ? 'attempt' : 'attempts'}`));
     return item;
   }));
 }
 
-const NOTES = 3; // that fit on the phone
+const NOTES = 3; // notifications that fit on the screen
 
-/** What a buyer's phone shows. Another buyer's notes are old news, not read aloud. */
+/** Renders notifications. Switching buyers does not announce existing ones to screen readers. */
 export function screen({ to, notifications = [], alerts = 0, shown = notifications.length }) {
   if (!changed('screen', { to, notifications, alerts, shown })) return;
   const list = at('notes');
@@ -65,14 +65,14 @@ export function screen({ to, notifications = [], alerts = 0, shown = notificatio
   for (const [i, li] of now.entries()) if (list.children[i] !== li) list.insertBefore(li, list.children[i] ?? null);
 }
 
-// An id may break after each of its parts.
+// Allows line breaks after each colon in an ID.
 function breakable(id) {
   return element('code', {}, ...id.split(/(?<=:)/).flatMap((part) => [part, element('wbr')]));
 }
 
 const FINAL = { SUCCEEDED: 'done', FAILED: 'declined', VOID: 'void' };
 
-/** The payment's state and its hops; sends is how often this phone sent it, by its journal. */
+/** Renders the payment's state and hops. sends is the attempt count from the journal. */
 export function payment(state, rows, sends) {
   if (!changed('payment', { state, rows, sends })) return;
   at('state').hidden = !state;
@@ -80,26 +80,26 @@ export function payment(state, rows, sends) {
   at('state').className = `badge ${FINAL[state] ?? 'pending'}`;
   at('hops').hidden = rows.length === 0;
   at('hops-none').hidden = rows.length > 0;
-  const labels = ['Hop', 'Id', 'Guard', 'Memory', 'What it saw'];
+  const labels = ['Hop', 'ID', 'Guard', 'Retention', 'Activity'];
   at('hops').tBodies[0].replaceChildren(...rows.map((r) => {
-    const counts = r.hop === 'phone' && sends > 0 ? { sends, ...r.saw } : r.saw;
-    const cells = [r.hop, r.id, r.guard, r.memory, saw(counts, r.messages)].map((v) => String(v || '–'));
+    const counts = r.hop === 'phone' && sends > 0 ? { sends, ...r.counts } : r.counts;
+    const cells = [r.hop, r.id, r.guard, r.retention, formatActivity(counts, r.messages)].map((v) => String(v || '–'));
     return element('tr', { role: 'row' }, ...cells.map((v, i) => (i === 0
       ? element('th', { scope: 'row', role: 'rowheader' }, v)
       : element('td', { role: 'cell', 'data-label': labels[i] }, i === 1 ? breakable(v) : v))));
   }));
 }
 
-/** What really happened to an order: how often, by the id of its line. */
+/** Renders how often an order was charged, credited and notified. Keys are element IDs. */
 export function proof(order, counts = { charged: 0, credited: 0, notified: 0 }) {
-  text('proof-title', `What really happened to order ${order}`);
+  text('proof-title', `Actual outcome of order ${order}`);
   for (const [id, n] of Object.entries(counts)) {
-    text(id, often(n));
+    text(id, formatTimes(n));
     at(id).className = ['', 'once'][n] ?? 'more';
   }
 }
 
-/** The refunds of the payment that is shown. */
+/** Renders the displayed payment's refunds. */
 export function refunds(list) {
   if (!changed('refunds', list)) return;
   at('refunds').hidden = list.length === 0;
@@ -109,7 +109,7 @@ export function refunds(list) {
     breakable(r.id))));
 }
 
-export function answer({ status, code, replayed, reason, region }) {
+export function response({ status, code, replayed, reason, region }) {
   text('a-status', status === undefined ? `none (${reason})` : String(status));
   text('a-code', code ?? '–');
   text('a-replayed', status === undefined ? '–' : String(replayed === true));

@@ -1,5 +1,5 @@
-// Shows what the server pushes, also while no page is open. The tag is the payment's: a
-// message that comes twice takes the first one's place.
+// Displays push notifications, even when no page is open. The tag identifies the payment, so a
+// duplicate replaces the original.
 
 self.addEventListener('push', (event) => event.waitUntil(show(event.data.json())));
 

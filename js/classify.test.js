@@ -5,54 +5,51 @@ import { test } from 'node:test';
 import { network, request, setup } from './fakes.js';
 import { classifyStrict } from './retryproof.js';
 
-// What each answer means: marked as the server's record, unmarked, and unmarked after a
-// send whose end nobody knows. The Go client is held to the same list.
+// Expected outcomes for each response: when stored, when not stored, and when not stored after an
+// uncertain attempt. The Go client is tested against the same file.
 const cases = JSON.parse(readFileSync(new URL('fate.cases.json', import.meta.url), 'utf8'));
 const marks = [{ 'idempotency-replayed': 'true' }, { 'idempotency-key-expires': 'Wed, 04 Mar 2026 05:06:07 GMT' }, { 'idempotent-replayed': 'true' }];
 
-// Bytes, so that no content type is guessed.
-const answer = ({ status, type, headers, body = '' }, mark = {}) => (status === undefined ? network()
+// The body is passed as bytes so that Response does not add a content type.
+const response = ({ status, type, headers, body = '' }, mark = {}) => (status === undefined ? network()
   : new Response([204, 304].includes(status) ? null : new TextEncoder().encode(body), { status, headers: { ...(type && { 'content-type': type }), ...headers, ...mark } }));
 
 async function outcome(script, options) {
-  const { client } = setup(script, { maxTries: script.length, ...options });
+  const { client } = setup(script, { maxAttempts: script.length, ...options });
   return client.send(request);
 }
 
-// case 27
-test('both clients judge every answer alike', async () => {
+test('classification matches the cases shared with the Go client', async () => {
   assert.ok(cases.length > 50);
   for (const c of cases) {
-    const clean = await outcome([answer(c)]);
+    const clean = await outcome([response(c)]);
     assert.equal(clean.outcome, c.clean, c.name);
-    if (c.clean === 'pending') assert.equal(clean.entry.doubtful > 0, c.leavesDoubt, `${c.name}: doubt`);
-    assert.equal((await outcome([network(), answer(c)])).outcome, c.doubt, `${c.name} after a lost send`);
-    assert.equal((await outcome([answer(c)], { classify: classifyStrict })).outcome, c.strict ?? c.clean, `${c.name} strictly`);
+    if (c.clean === 'pending') assert.equal(clean.entry.uncertainAttempts > 0, c.leavesDoubt, `${c.name}: uncertain`);
+    assert.equal((await outcome([network(), response(c)])).outcome, c.doubt, `${c.name} after a lost send`);
+    assert.equal((await outcome([response(c)], { classify: classifyStrict })).outcome, c.strict ?? c.clean, `${c.name} strictly`);
     for (const mark of c.status ? marks : []) {
       for (const options of [{}, { classify: classifyStrict }]) {
-        assert.equal((await outcome([network(), answer(c, mark)], options)).outcome, c.marked, `${c.name} with ${Object.keys(mark)}`);
+        assert.equal((await outcome([network(), response(c, mark)], options)).outcome, c.marked, `${c.name} with ${Object.keys(mark)}`);
       }
     }
   }
 });
 
-// case 27
 test('a redirect is not followed and keeps the key', async () => {
   const opaque = Object.defineProperties(new Response(), { type: { value: 'opaqueredirect' }, status: { value: 0 } }); // what a browser shows
   for (const redirect of [opaque, new Response(null, { status: 302, headers: { location: '/login' } })]) {
-    const { client, sent } = setup([redirect, { status: 201, body: { state: 'SUCCEEDED' } }], { maxTries: 1 });
+    const { client, sent } = setup([redirect, { status: 201, body: { state: 'SUCCEEDED' } }], { maxAttempts: 1 });
     const got = await client.send(request);
-    assert.deepEqual([got.outcome, got.reason, got.entry.doubtful], ['pending', 'redirect', 1]);
+    assert.deepEqual([got.outcome, got.reason, got.entry.uncertainAttempts], ['pending', 'redirect', 1]);
     assert.equal(sent[0].init.redirect, 'manual');
     assert.deepEqual([(await client.send(request)).outcome, sent[1].key], ['done', sent[0].key]);
   }
 });
 
-// case 27
-test('a gateway\'s 402 after a lost send keeps the key, and the server\'s own lets it go', async () => {
+test('after a lost response, only a stored 402 releases the key', async () => {
   const quota = { status: 402, body: 'your quota is used up', type: 'text/plain' };
   const own = { status: 402, body: { state: 'FAILED' }, headers: { 'idempotency-replayed': 'true' } };
-  const { client, sent } = setup([{ status: 504 }, quota, own, { status: 201, body: {} }], { maxTries: 2 });
+  const { client, sent } = setup([{ status: 504 }, quota, own, { status: 201, body: {} }], { maxAttempts: 2 });
   assert.equal((await client.send(request)).outcome, 'pending');
   assert.equal((await client.send(request)).outcome, 'declined');
   assert.equal((await client.send(request)).outcome, 'done');
@@ -61,8 +58,7 @@ test('a gateway\'s 402 after a lost send keeps the key, and the server\'s own le
   assert.notEqual(keys[3], keys[0]);
 });
 
-// case 27
-test('a stored refusal is a decline, whatever was lost before', async () => {
+test('a stored 4xx is a decline even after a lost response', async () => {
   for (const status of [404, 409, 410, 422]) {
     const { client, sent } = setup([network(), { status, body: { state: 'FAILED', reason: 'no funds' }, headers: { 'idempotency-replayed': 'true' } }]);
     const got = await client.send(request);

@@ -14,29 +14,30 @@ import (
 	"github.com/retryproof/retryproof/patterns/push"
 )
 
-// offline takes the tab's network away, or gives it back.
+// offline sets the tab's emulated network state.
 func offline(is bool) action {
 	return chromedp.Func(func(ctx context.Context, t *chromedp.Target) error {
-		_, err := cdp.Call(ctx, t, network.OverrideNetworkState, network.OverrideNetworkStateParams{Offline: is, DownloadThroughput: -1, UploadThroughput: -1})
+		_, err := cdp.Call(ctx, t, network.OverrideNetworkState,
+			network.OverrideNetworkStateParams{Offline: is, DownloadThroughput: -1, UploadThroughput: -1})
 		return err
 	})
 }
 
-func TestOnlineAgainSaysWhatBecameOfThePayment(t *testing.T) {
+func TestPhone_ResumesWhenBackOnline(t *testing.T) {
 	t.Parallel()
 	api := newAPI(t)
 	p := openTab(t, api.URL)
 	p.do(offline(true))
 	p.click("tap")
-	p.awaitSaid("nothing left the phone")
+	p.awaitStatus("the request was not sent")
 	p.awaitJournal("pending")
 	p.do(offline(false))
 	p.awaitJournal("done")
-	p.awaitSaid("Online again. Paid $30.00 to m1, once")
+	p.awaitStatus("Online again. Paid $30.00 to m1, once")
 	p.await(settled)
 }
 
-func TestTheServersSwitchesTellTheTruthAfterKill9(t *testing.T) {
+func TestFaultSwitches_ResetAfterServerRestart(t *testing.T) {
 	t.Parallel()
 	s := startServer(t)
 	p, other := openTab(t, s.URL), openTab(t, s.URL)
@@ -46,13 +47,14 @@ func TestTheServersSwitchesTellTheTruthAfterKill9(t *testing.T) {
 	other.await(`document.getElementById('slow').checked && !document.getElementById('psp').checked`) // set elsewhere
 	s.kill()
 	p.click("psp")
-	p.await(`document.getElementById('trouble-said').textContent.includes('did not take the switch')`)
-	p.await(`document.getElementById('slow').checked && !document.getElementById('psp').checked`) // as far as anybody knows
+	p.await(`document.getElementById('fault-status').textContent.includes('Could not update the fault')`)
+	p.await(`document.getElementById('slow').checked && !document.getElementById('psp').checked`) // last known state
 	s.start()
-	for _, tab := range []*tab{p, other} { // the switches die with the server
+	for _, tab := range []*tab{p, other} { // faults are not persisted
 		tab.await(`['psp', 'slow'].every((id) => !document.getElementById(id).checked && !document.getElementById(id).disabled)`)
 	}
-	p.await(`document.getElementById('trouble-said').textContent === ''`)
+
+	p.await(`document.getElementById('fault-status').textContent === ''`)
 	p.click("psp")
 	await(p.ctx, t, "the switch", func() bool {
 		return get[struct {
@@ -61,18 +63,18 @@ func TestTheServersSwitchesTellTheTruthAfterKill9(t *testing.T) {
 	})
 }
 
-func TestSwitchesThatTheServerDoesNotHaveAreOff(t *testing.T) {
+func TestFaultSwitches_DisabledWhenUnsupported(t *testing.T) {
 	t.Parallel()
 	api := newAPI(t)
 	api.mu.Lock()
-	api.faults = nil // as with a processor that is not ours
+	api.faults = nil // as with a real processor
 	api.mu.Unlock()
 	p := openTab(t, api.URL)
 	p.expected = true // the browser notes the 404
-	p.await(`['psp', 'slow'].every((id) => document.getElementById(id).disabled) && document.getElementById('trouble-said').textContent.includes('cannot be switched here')`)
+	p.await(`['psp', 'slow'].every((id) => document.getElementById(id).disabled) && document.getElementById('fault-status').textContent.includes('not available on this server')`)
 }
 
-func TestThePhoneShowsTheNewestNotesAndCountsTheOthers(t *testing.T) {
+func TestPhone_ShowsNewestNotifications(t *testing.T) {
 	t.Parallel()
 	api := newAPI(t)
 	send := func(to, replace, body string) {
@@ -81,6 +83,7 @@ func TestThePhoneShowsTheNewestNotesAndCountsTheOthers(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	for i := range 5 {
 		send("u1", fmt.Sprintf("pay_%d", i), fmt.Sprintf("order %d", i))
 	}
@@ -89,16 +92,18 @@ func TestThePhoneShowsTheNewestNotesAndCountsTheOthers(t *testing.T) {
 		t.Helper()
 		p.await(fmt.Sprintf(`[...document.querySelectorAll('#notes span')].map((e) => e.textContent).join() === %q`, want))
 	}
+
 	more := func(want, counts string) {
 		t.Helper()
 		p.await(fmt.Sprintf(`((e) => (e.hidden ? '' : e.textContent) === %q)(document.getElementById('notes-more')) && document.getElementById('alerts').textContent === %q`, want, counts))
 	}
+
 	notes("order 4,order 3,order 2")
 	more("2 more", "5 shown, 5 alerts")
 	p.await(`document.getElementById('notes').ariaLive === 'off'`) // they were there already
 	p.await(`(document.querySelectorAll('#notes li')[2].born = 'before')`)
 
-	send("u1", "pay_2", "order 2, refunded") // the same line of the screen, with new words
+	send("u1", "pay_2", "order 2, refunded") // replaces the earlier notification
 	notes("order 2, refunded,order 4,order 3")
 	more("2 more", "5 shown, 6 alerts")
 	p.await(`((li) => li.born === 'before' && li.textContent.includes('replaced, 2 alerts'))(document.querySelector('#notes li')) && document.getElementById('notes').ariaLive === 'polite'`)
@@ -108,11 +113,11 @@ func TestThePhoneShowsTheNewestNotesAndCountsTheOthers(t *testing.T) {
 	p.do(chromedp.SetValue(chromedp.CSS("#buyer"), "u2"))
 	notes("order 9")
 	more("", "1 shown, 1 alert")
-	p.await(`document.getElementById('notes').ariaLive === 'off'`) // another phone: nothing new to be read
+	p.await(`document.getElementById('notes').ariaLive === 'off'`) // switching buyers announces nothing
 }
 
-// The server's data is gone, the journal stays.
-func TestAPaymentThatTheServerDoesNotKnowLeavesTheHopTable(t *testing.T) {
+// The server's data is reset while the browser keeps its journal.
+func TestPhone_ClearsPaymentMissingFromServer(t *testing.T) {
 	t.Parallel()
 	api := newAPI(t)
 	p := openTab(t, api.URL)
@@ -125,32 +130,31 @@ func TestAPaymentThatTheServerDoesNotKnowLeavesTheHopTable(t *testing.T) {
 	p.awaitJournal("done")
 }
 
-func TestAnAmountIsRefusedWhereItIsTyped(t *testing.T) {
+func TestPhone_ValidatesAmount(t *testing.T) {
 	t.Parallel()
 	s := startServer(t)
 	p := openTab(t, s.URL)
 	p.do(chromedp.SetValue(chromedp.CSS("#amount"), "1000000.00"))
 	p.click("tap")
-	p.awaitSaid("at most $999,999.99")
+	p.awaitStatus("at most $999,999.99")
 	p.do(chromedp.SetValue(chromedp.CSS("#amount"), "999999.99"))
 	p.click("tap")
-	p.awaitSaid("Paid $999,999.99")
+	p.awaitStatus("Paid $999,999.99")
 }
 
-// case 23
-func TestAnOrderAfterAVoidedKeyIsPaidAndRefundedOnce(t *testing.T) {
+func TestPhone_PaysAndRefundsAfterVoid(t *testing.T) {
 	t.Parallel()
 	s := startServer(t)
 	p := openTab(t, s.URL)
 	p.click("hold", "tap")
-	p.awaitSaid("No answer")
-	p.click("ask")
+	p.awaitStatus("No response")
+	p.click("check")
 	p.awaitJournal("void")
-	p.awaitSaid("too late: 409 void")
+	p.awaitStatus("too late: 409 void")
 	p.click("tap")
-	p.awaitSaid("Paid $30.00")
+	p.awaitStatus("Paid $30.00")
 	p.click("refund")
-	p.awaitSaid("Refunded $30.00, once")
+	p.awaitStatus("Refunded $30.00, once")
 	p.awaitJournal("done", "done", "void")
 	p.await(`document.getElementById('refund').disabled && document.getElementById('refund').textContent === 'Refunded'`)
 	p.await(`document.getElementById('balance').textContent === '$120.00 (m1)' && document.querySelector('#refunds li').dataset.state === 'SUCCEEDED'`)
@@ -159,7 +163,7 @@ func TestAnOrderAfterAVoidedKeyIsPaidAndRefundedOnce(t *testing.T) {
 	}
 }
 
-// faultsOff answers as a server whose processor is not ours.
+// faultsOff returns 404 if fault injection is disabled, as it is with a real processor.
 func (a *fakeAPI) faultsOff(w http.ResponseWriter) bool {
 	if a.faults != nil {
 		return false
@@ -168,16 +172,16 @@ func (a *fakeAPI) faultsOff(w http.ResponseWriter) bool {
 	return true
 }
 
-// The page moves nothing under a finger: what comes after a tap would else lie where
-// the next one goes.
-func TestTheButtonStaysWhereItIs(t *testing.T) {
+// A layout shift could make a second tap hit a different control.
+func TestPhone_PayButtonDoesNotMove(t *testing.T) {
 	t.Parallel()
 	api := newAPI(t)
 	for _, width := range []int64{320, 1280} {
 		p := openTab(t, api.URL, chromedp.EmulateViewport(width, 900))
 		place := func() string {
 			t.Helper()
-			got, err := evaluate[string](p, `((r) => [r.x, r.y + scrollY, r.width, r.height].join())(document.getElementById('tap').getBoundingClientRect())`)
+			got, err := evaluate[string](p,
+				`((r) => [r.x, r.y + scrollY, r.width, r.height].join())(document.getElementById('tap').getBoundingClientRect())`)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -192,12 +196,12 @@ func TestTheButtonStaysWhereItIs(t *testing.T) {
 			}
 		}
 		p.click("lose", "tap")
-		p.awaitSaid("Tap again")
-		see("no answer")
+		p.awaitStatus("Tap again")
+		see("no response")
 		p.click("tap")
 		p.await(settled)
 		see("paid")
-		_, before := p.middle() // as a finger sees it
+		_, before := p.middle() // in viewport coordinates
 		for i := range 6 {
 			n := push.Notification{To: "u1", ReplaceID: fmt.Sprint(width, i), Title: "A title that goes on " + strings.Repeat("and on ", 9), Body: strings.Repeat("words ", 20)}
 			if err := api.phone.Send(t.Context(), n); err != nil {
@@ -210,7 +214,7 @@ func TestTheButtonStaysWhereItIs(t *testing.T) {
 			t.Errorf("%d pixels: with new notes the button is at %v on the screen, want %v (%v)", width, at, before, err)
 		}
 		p.click("refund")
-		p.awaitSaid("Refunded")
+		p.awaitStatus("Refunded")
 		see("refunded")
 	}
 }

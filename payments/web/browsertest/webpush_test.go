@@ -13,7 +13,7 @@ import (
 	"github.com/retryproof/retryproof/patterns/push/pushtest"
 )
 
-// call is a command of the browser's protocol.
+// call returns an action that runs a DevTools protocol command.
 func call[P, R any](command cdp.Command[P, R], params P) action {
 	return chromedp.Func(func(ctx context.Context, t *chromedp.Target) error {
 		_, err := cdp.Call(ctx, t, command, params)
@@ -21,9 +21,9 @@ func call[P, R any](command cdp.Command[P, R], params P) action {
 	})
 }
 
-// pushes hands messages to the service worker of the page, as a push service would, in the form
-// in which push/webpush sends them: a headless browser has none. It returns when the browser
-// shows what is wanted, as "tag body" of each notification.
+// pushes stands in for the push service that headless Chromium lacks. The returned function
+// delivers a push/webpush payload to the service worker and waits until the displayed
+// notifications match want, a comma-separated list of "tag body".
 func (p *tab) pushes(origin string) func(message, want string) {
 	p.t.Helper()
 	var mu sync.Mutex
@@ -42,27 +42,31 @@ func (p *tab) pushes(origin string) func(message, want string) {
 	if err != nil {
 		p.t.Fatal(err)
 	}
-	p.do(call(permissions.SetPermission, permissions.SetPermissionParams{Permission: &permissions.PermissionDescriptor{Name: "notifications"}, Setting: permissions.PermissionSettingGranted, Origin: origin}),
+
+	p.do(call(permissions.SetPermission,
+		permissions.SetPermissionParams{Permission: &permissions.PermissionDescriptor{Name: "notifications"}, Setting: permissions.PermissionSettingGranted, Origin: origin}),
 		call(serviceworker.Enable, cdp.Empty{}))
 	await(p.ctx, p.t, "the page's worker", func() bool { mu.Lock(); defer mu.Unlock(); return worker != "" })
 	if _, err := evaluate[bool](p, `navigator.serviceWorker.ready.then(() => true)`); err != nil {
 		p.t.Fatal(err)
 	}
-	// A worker that is being stopped loses what it is handed: it comes again, as pushes do.
+	// A service worker that is shutting down drops messages, so redeliver periodically.
 	return func(message, want string) {
 		p.t.Helper()
-		looks := 0
+		polls := 0
 		await(p.ctx, p.t, want, func() bool {
-			if looks++; looks%100 == 1 {
-				p.do(call(serviceworker.DeliverPushMessage, serviceworker.DeliverPushMessageParams{Origin: origin, RegistrationID: worker, Data: message}))
+			if polls++; polls%100 == 1 {
+				p.do(call(serviceworker.DeliverPushMessage,
+					serviceworker.DeliverPushMessageParams{Origin: origin, RegistrationID: worker, Data: message}))
 			}
-			got, err := evaluate[string](p, `navigator.serviceWorker.ready.then((r) => r.getNotifications()).then((all) => all.map((n) => n.tag + ' ' + n.body).sort().join())`)
+			got, err := evaluate[string](p,
+				`navigator.serviceWorker.ready.then((r) => r.getNotifications()).then((all) => all.map((n) => n.tag + ' ' + n.body).sort().join())`)
 			return err == nil && got == want
 		})
 	}
 }
 
-func TestAPushThatComesTwiceShowsOneNotification(t *testing.T) {
+func TestWebPush_DuplicateReplacesOriginal(t *testing.T) {
 	t.Parallel()
 	public, private := pushtest.VAPIDKeys(t)
 	s := startServerWith(t, []string{"VAPID_PUBLIC_KEY=" + public, "VAPID_PRIVATE_KEY=" + private, "VAPID_CONTACT=" + pushtest.Contact}, "--push", "emulator,webpush")
@@ -72,8 +76,10 @@ func TestAPushThatComesTwiceShowsOneNotification(t *testing.T) {
 
 	loseThenTapAgain(p)
 	deliver(`{"title":"Payment received","body":"30.00 USD for order 42","tag":"pay_7"}`, "pay_7 30.00 USD for order 42")
-	deliver(`{"title":"Payment received","body":"30.00 USD for order 42, again","tag":"pay_7"}`, "pay_7 30.00 USD for order 42, again")
-	deliver(`{"title":"Refund sent","body":"30.00 USD for order 42","tag":"ref_7"}`, "pay_7 30.00 USD for order 42, again,ref_7 30.00 USD for order 42")
-	p.await(`document.getElementById('notify-said').textContent.includes('Refund sent')`)
+	deliver(`{"title":"Payment received","body":"30.00 USD for order 42, again","tag":"pay_7"}`,
+		"pay_7 30.00 USD for order 42, again")
+	deliver(`{"title":"Refund sent","body":"30.00 USD for order 42","tag":"ref_7"}`,
+		"pay_7 30.00 USD for order 42, again,ref_7 30.00 USD for order 42")
+	p.await(`document.getElementById('notify-status').textContent.includes('Refund sent')`)
 	p.screenshot("notification")
 }

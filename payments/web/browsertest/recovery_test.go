@@ -8,39 +8,42 @@ import (
 	"github.com/chromedp/chromedp/kb"
 )
 
-// resolve voids a key that nothing is known of.
+// resolve returns the state of a key, voiding it if it has not been seen.
 func (a *fakeAPI) resolve(w http.ResponseWriter, r *http.Request) {
 	who, key := caller(r), r.Header.Get("Idempotency-Key")
 	if who == "" || key == "" {
 		problem(w, 400, "invalid")
 		return
 	}
+
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.asked = append(a.asked, sent{key: key, caller: who})
+	a.statusChecks = append(a.statusChecks, sent{key: key, caller: who})
 	a.notify()
 	p := a.payments[who+":"+key]
 	if p == nil {
 		p = &payment{id: "pay_void" + key[:4], caller: who, state: "VOID"}
 		a.payments[who+":"+key] = p
 	}
+
 	switch {
 	case p.running:
 		w.Header().Set("Retry-After", "1")
 		problem(w, 409, "in-progress")
 	case p.state == "PROCESSING":
-		answer(w, p, p.state)
+		writePayment(w, p, p.state)
 	default:
 		reply(w, 200, map[string]any{"id": p.id, "state": p.state, "amount": p.amount, "currency": "USD"})
 	}
 }
 
-// cancel gives the whole payment back, once.
+// cancel refunds the full payment idempotently.
 func (a *fakeAPI) cancel(w http.ResponseWriter, r *http.Request) {
 	found, ok := a.find(w, r)
 	if !ok {
 		return
 	}
+
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.cancels = append(a.cancels, sent{key: r.Header.Get("Idempotency-Key"), caller: found.caller})
@@ -83,30 +86,31 @@ func refundOf(p *payment, pending bool) map[string]any {
 	return map[string]any{"id": p.id + ":cancel", "payment_id": p.id, "state": state, "amount": p.refunded, "currency": "USD"}
 }
 
-// count is how many of something the API has seen.
+// count returns the length of one of the request logs.
 func (a *fakeAPI) count(of *[]sent) int {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return len(*of)
 }
 
-func TestALateOriginalIsRefusedAfterTheQuestion(t *testing.T) {
+func TestStatusCheck_VoidsLateRequest(t *testing.T) {
 	t.Parallel()
 	api := newAPI(t)
 	p := openTab(t, api.URL)
 	p.click("hold", "tap")
-	p.awaitSaid("Or ask whether it went through")
+	p.awaitStatus("check whether it went through")
 	p.awaitJournal("pending")
 	if got := len(api.awaitSends(p.ctx, t, 0)); got != 0 {
 		t.Fatalf("%d sends arrived, want the request held", got)
 	}
+
 	p.screenshot("held")
-	p.click("ask")
-	p.awaitSaid("not paid and never will be")
+	p.click("check")
+	p.awaitStatus("the key is now void")
 	p.awaitJournal("void")
-	p.await(`document.getElementById('ask').hidden && document.getElementById('tap').textContent === 'Pay $30.00'`)
-	p.await(`document.activeElement.id === 'said'`)
-	p.awaitSaid("too late: 409 void")
+	p.await(`document.getElementById('check').hidden && document.getElementById('tap').textContent === 'Pay $30.00'`)
+	p.await(`document.activeElement.id === 'status'`)
+	p.awaitStatus("too late: 409 void")
 	p.screenshot("void")
 	if got := p.text("a-code"); got != "void" {
 		t.Errorf("code = %q, want void", got)
@@ -114,8 +118,9 @@ func TestALateOriginalIsRefusedAfterTheQuestion(t *testing.T) {
 	if got := api.charges(); got != 0 {
 		t.Errorf("%d charges, want none", got)
 	}
+
 	p.click("tap")
-	p.awaitSaid("Paid $30.00")
+	p.awaitStatus("Paid $30.00")
 	p.awaitJournal("done", "void")
 	sends := api.awaitSends(p.ctx, t, 2)
 	if len(sends) != 2 || sends[0].key == sends[1].key || api.charges() != 1 {
@@ -123,14 +128,14 @@ func TestALateOriginalIsRefusedAfterTheQuestion(t *testing.T) {
 	}
 }
 
-func TestAHeldRequestThatComesAfterTheNextTapChargesNothingMore(t *testing.T) {
+func TestPhone_HeldRequestIsReplayed(t *testing.T) {
 	t.Parallel()
 	api := newAPI(t)
 	p := openTab(t, api.URL)
 	p.click("hold", "tap")
-	p.awaitSaid("No answer")
+	p.awaitStatus("No response")
 	p.click("tap")
-	p.awaitSaid("Nothing was done twice")
+	p.awaitStatus("Nothing was done twice")
 	p.awaitJournal("done")
 	sameKey(t, api.awaitSends(p.ctx, t, 2), 2)
 	if got := api.charges(); got != 1 {
@@ -138,28 +143,28 @@ func TestAHeldRequestThatComesAfterTheNextTapChargesNothingMore(t *testing.T) {
 	}
 }
 
-func TestTheQuestionTellsAPaymentWhoseReplyWasLost(t *testing.T) {
+func TestStatusCheck_FindsPaymentAfterLostResponse(t *testing.T) {
 	t.Parallel()
 	api := newAPI(t)
 	p := openTab(t, api.URL)
 	p.click("lose", "tap")
-	p.awaitSaid("No answer")
-	p.click("lose", "ask") // this answer is lost too
-	p.awaitSaid("No answer to the question")
+	p.awaitStatus("No response")
+	p.click("lose", "check") // this response is lost too
+	p.awaitStatus("No response to the status check")
 	p.awaitJournal("pending")
-	p.click("offline", "ask")
-	p.awaitSaid("the question did not leave the phone")
-	p.click("offline", "ask")
-	p.awaitSaid("Yes: $30.00 was paid to m1, once")
+	p.click("offline", "check")
+	p.awaitStatus("the status check was not sent")
+	p.click("offline", "check")
+	p.awaitStatus("Yes: $30.00 was paid to m1, once")
 	p.awaitJournal("done")
 	sameKey(t, api.awaitSends(p.ctx, t, 1), 1)
-	if got := api.count(&api.asked); got != 2 {
-		t.Errorf("%d questions arrived, want 2", got)
+	if got := api.count(&api.statusChecks); got != 2 {
+		t.Errorf("%d status checks arrived, want 2", got)
 	}
 	p.await(`document.getElementById('tap').disabled && document.querySelectorAll('#hops tbody tr').length === 7`)
 }
 
-func TestTheQuestionWaitsForASendAndKeepsTheKeyWhileNobodyKnows(t *testing.T) {
+func TestStatusCheck_WaitsForSendAndKeepsPendingKey(t *testing.T) {
 	t.Parallel()
 	api := newAPI(t)
 	api.hold()
@@ -167,74 +172,77 @@ func TestTheQuestionWaitsForASendAndKeepsTheKeyWhileNobodyKnows(t *testing.T) {
 	p.click("lose", "tap")
 	api.awaitSends(p.ctx, t, 1)
 	other := openTab(t, api.URL)
-	other.awaitSaid("Another tab is sending")
-	other.click("ask")
-	other.awaitSaid("Asking what became of the key")
-	if got := api.count(&api.asked); got != 0 {
-		t.Errorf("%d questions while the first tab's send is under way, want none", got)
+	other.awaitStatus("Another tab is sending")
+	other.click("check")
+	other.awaitStatus("Checking the payment status")
+	if got := api.count(&api.statusChecks); got != 0 {
+		t.Errorf("%d status checks while the first tab's send is under way, want none", got)
 	}
+
 	api.release()
-	other.awaitSaid("Yes: $30.00 was paid")
+	other.awaitStatus("Yes: $30.00 was paid")
 	other.awaitJournal("done")
-	p.awaitSaid("Paid $30.00 to m1, once") // what the question found shows in both tabs
+	p.awaitStatus("Paid $30.00 to m1, once") // both tabs show the result
 	sameKey(t, api.awaitSends(p.ctx, t, 1), 1)
 
 	api.setPending(true)
 	other.click("next", "tap")
-	other.awaitSaid("still finding out")
-	other.click("ask")
-	other.awaitSaid("still being worked on")
+	other.awaitStatus("still confirming")
+	other.click("check")
+	other.awaitStatus("still in progress")
 	other.awaitJournal("pending", "done")
 	api.settle()
-	other.click("ask")
+	other.click("check")
 	other.awaitJournal("done", "done")
 }
 
-func TestARefundWhoseReplyIsLostIsDoneOnce(t *testing.T) {
+func TestRefund_LostResponseRefundsOnce(t *testing.T) {
 	t.Parallel()
 	api := newAPI(t)
 	p := openTab(t, api.URL)
 	p.click("tap")
-	p.awaitSaid("Paid $30.00")
+	p.awaitStatus("Paid $30.00")
 	p.await(`document.querySelectorAll('#hops tbody tr').length === 7`)
 	if got := p.text("refund"); got != "Refund $30.00" {
 		t.Errorf("button = %q", got)
 	}
+
 	p.click("lose")
 	p.do(chromedp.Focus(chromedp.CSS("#refund")), chromedp.SendKeys(chromedp.CSS("#refund"), kb.Enter)) // by keyboard
-	p.awaitSaid("The refund may be done, or not")
+	p.awaitStatus("The refund may have succeeded")
 	p.awaitJournal("pending", "done")
 	p.await(`document.getElementById('refund').textContent === 'Refund again'`)
 	p.click("refund")
-	p.awaitSaid("$30.00 was done already")
+	p.awaitStatus("already refunded $30.00")
 	p.awaitJournal("done", "done")
 	p.await(`document.getElementById('refund').disabled && document.getElementById('refund').textContent === 'Refunded'`)
-	p.await(`document.activeElement.id === 'said'`)
+	p.await(`document.activeElement.id === 'status'`)
 	p.await(`document.querySelector('#refunds li').textContent.startsWith('Refund $30.00SUCCEEDED')`)
 	p.await(`[...document.querySelectorAll('#journal .badge')].map((b) => b.textContent).join() === 'refunded,paid'`)
 	if got, err := evaluate[int](p, `document.querySelectorAll('#hops tbody tr').length`); got != 7 || err != nil {
 		t.Errorf("%d hops, want 7 (%v)", got, err)
 	}
+
 	api.mu.Lock()
 	sameKey(t, api.cancels, 2)
 	api.mu.Unlock()
 	p.screenshot("refunded")
 }
 
-func TestARefundThatIsNotKnownIsFollowedToItsEnd(t *testing.T) {
+func TestRefund_PendingSettlesAfterReload(t *testing.T) {
 	t.Parallel()
 	api := newAPI(t)
 	p := openTab(t, api.URL)
 	p.order("42")
 	p.click("tap")
-	p.awaitSaid("Paid $30.00")
+	p.awaitStatus("Paid $30.00")
 	api.setPending(true)
 	p.click("refund")
-	p.awaitSaid("still finding out whether $30.00 went back")
+	p.awaitStatus("still confirming the refund of $30.00")
 	p.await(`document.querySelector('#refunds .badge').textContent === 'PROCESSING'`)
 	p.await(`(window.born = 'before')`)
 	p.do(chromedp.Reload())
-	p.await(`window.born === undefined && document.getElementById('said').textContent.includes('Back after a restart')`)
+	p.await(`window.born === undefined && document.getElementById('status').textContent.includes('Resumed after a restart')`)
 	p.await(`document.getElementById('refund').textContent === 'Refund again' && document.getElementById('order').value === '42'`)
 	api.setPending(false)
 	p.awaitJournal("done", "done")

@@ -1,0 +1,119 @@
+// Fault injection for the phone demo: a fetch wrapper and two server-side switches.
+
+import { NotSentError } from '/js/retryproof.js';
+
+const box = (id) => document.getElementById(id);
+
+/** `on` reads a switch. `take` reads and resets a single-use switch. */
+export const on = (id) => box(id).checked;
+export function take(id) {
+  const was = on(id);
+  box(id).checked = false;
+  return was;
+}
+
+const LATE_MS = 1500; // time to read the previous result
+const held = []; // delayed requests
+let onLate = () => {};
+let onLost = () => {};
+
+/** Sets the listener for a held request's response: {status, code, replayed}, or {} on error. */
+export function whenLate(report) { onLate = report; }
+
+/** Sets the listener for dropped responses, called with the key and body. */
+export function whenLost(report) { onLost = report; }
+
+/** Calls fetch with the selected faults. A held request is sent after the next one completes. */
+export async function faultyFetch(url, init) {
+  if (on('offline')) throw new NotSentError();
+  if (!url.endsWith('/resolve') && take('hold')) {
+    held.push(() => fetch(url, { ...init, signal: undefined }));
+    throw new DOMException('request held by fault injection', 'TimeoutError');
+  }
+  try {
+    return await sent(url, init);
+  } finally {
+    for (const late of held.splice(0)) setTimeout(arrive, LATE_MS, late);
+  }
+}
+
+async function arrive(late) {
+  try {
+    const response = await late();
+    const { code } = await response.json();
+    onLate({ status: response.status, code, replayed: response.headers.get('idempotency-replayed') === 'true' });
+  } catch {
+    onLate({});
+  }
+}
+
+async function sent(url, init) {
+  const kill = take('kill');
+  const lose = take('lose');
+  if (!kill && !lose) return fetch(url, init);
+  // The request must arrive even if the client times out or the page reloads.
+  const leaving = fetch(url, { ...init, signal: undefined, keepalive: true });
+  if (kill) {
+    setTimeout(() => location.reload(), 250);
+    return new Promise(() => {});
+  }
+  const response = await leaving;
+  onLost(init.headers['idempotency-key'], await response.json().catch(() => ({})));
+  throw new DOMException('response dropped by fault injection', 'TimeoutError');
+}
+
+/**
+ * Binds the "psp" and "slow" switches to the server. Returns a refresh function that picks up
+ * server restarts and changes from other tabs.
+ */
+export function bindServerFaults(report) {
+  const ids = ['psp', 'slow'];
+  let changes = 0; // incremented when an update starts or ends, to detect stale reads
+  let changing = 0;
+  let known = {};
+  let absent = false;
+  const show = (state) => {
+    known = state;
+    box('psp').checked = state.lose_psp_reply === true;
+    box('slow').checked = state.slow === true;
+  };
+  const request = async (init) => {
+    const response = await fetch('/phone/faults', { ...init, cache: 'no-store', signal: AbortSignal.timeout(5000) });
+    if (!response.ok) throw Object.assign(new Error(`status ${response.status}`), { status: response.status });
+    return response.json();
+  };
+  const change = async () => {
+    changes++;
+    changing++;
+    try {
+      known = await request({
+        method: 'POST',
+        headers: { 'content-type': 'application/json' },
+        body: JSON.stringify({ lose_psp_reply: on('psp'), slow: on('slow') }),
+      });
+      report('');
+    } catch (error) {
+      report(`Could not update the fault (${error.message}).`);
+    }
+    changes++;
+    changing--;
+    if (changing === 0) show(known);
+  };
+  const refresh = async () => {
+    if (absent || changing > 0) return;
+    const before = changes;
+    try {
+      const state = await request();
+      if (changes !== before) return;
+      show(state);
+      report('');
+    } catch (error) {
+      if (error.status !== 404) return; // keep the last known state during an outage
+      absent = true;
+      for (const id of ids) { box(id).checked = false; box(id).disabled = true; }
+      report('Processor faults are not available on this server.');
+    }
+  };
+  for (const id of ids) box(id).addEventListener('change', change);
+  return refresh;
+}

@@ -1,0 +1,123 @@
+// Pure functions that build the phone demo's status messages.
+
+import { dollars } from './money.js';
+
+/** Abbreviates a key for display. */
+export function shortKey(key) { return key.length > 9 ? `${key.slice(0, 8)}…` : key; }
+
+/** Returns an entry's parsed request body, or {}. */
+export function bodyOf(entry) {
+  try { return JSON.parse(entry.body) ?? {}; } catch { return {}; }
+}
+
+const CANCEL = /\/payments\/([^/?#]+)\/cancel$/;
+
+/** Reports whether an entry is a refund request. */
+export function isRefund(entry) { return CANCEL.test(entry.url ?? ''); }
+
+/** Returns the ID of the payment that an entry created or refunds, if known. */
+export function paymentOf(entry) {
+  if (isRefund(entry)) return decodeURIComponent(CANCEL.exec(entry.url)[1]);
+  const id = entry.response?.body?.id ?? entry.response?.body?.payment_id;
+  if (typeof id === 'string') return id;
+  const m = /\/payments\/([^/?#]+)$/.exec(entry.location ?? '');
+  return m ? decodeURIComponent(m[1]) : undefined;
+}
+
+const OFFLINE = 'Offline: the request was not sent. The key is kept. Go online and tap again.';
+const REASONS = {
+  'not-sent': OFFLINE,
+  offline: OFFLINE,
+  'in-progress': 'The first attempt is still in progress. The key is kept. Tap again in a moment.',
+  'rate-limited': 'Rate limited: the request did not run. The key is kept. Tap again in a moment.',
+  unavailable: 'The key store is unavailable. The key is kept. Tap again.',
+  'too-late': 'The request missed its deadline and did not run. The key is kept. Tap again.',
+  unauthorized: 'Authentication failed. The key is kept for a later retry.',
+  'other-tab': 'Another tab is sending this payment.',
+};
+
+// Returns the most specific reason that the server gave.
+const why = ({ body, code, status }) => body?.detail ?? code ?? status;
+
+/** Describes the result of a payment or refund. */
+export function describe(result) {
+  if (isRefund(result.entry)) return describeRefund(result);
+  const { amount, merchant_id: payee } = bodyOf(result.entry);
+  const money = dollars(amount);
+  switch (result.outcome) {
+    case 'done': return result.replayed
+      ? `${money} was paid already. The server replayed its stored response, so nothing was charged twice.`
+      : `Paid ${money} to ${payee}, once. Any retry for this order reuses the same key.`;
+    case 'declined': return 'Declined: the card was not charged. The next tap uses a new key.';
+    case 'void': return 'The key was voided and nothing was charged. The next tap uses a new key.';
+    case 'rejected': return `The server rejected the request (${why(result)}). Correct it and pay again.`;
+  }
+  if (REASONS[result.reason]) return REASONS[result.reason];
+  if (result.status === 202 && result.reason === 'status 202') {
+    return `The server is still confirming the charge of ${money}. The key is kept, and this page will update.`;
+  }
+  if (result.reason === 'timeout' || result.reason === 'network') {
+    return `No response. ${money} may have been paid. Tap again to retry safely with the same key, or check whether it went through.`;
+  }
+  return `No final response (${result.reason}). The key is kept. Tap again to retry safely.`;
+}
+
+function describeRefund({ outcome, body, replayed, reason, code, status }) {
+  const money = Number.isSafeInteger(body?.amount) ? dollars(body.amount) : 'the money';
+  switch (outcome) {
+    case 'done': return replayed
+      ? `The server already refunded ${money} and replayed its response, so nothing was refunded twice.`
+      : `Refunded ${money}, once.`;
+    case 'declined': return 'The card processor declined the refund.';
+    case 'void': case 'rejected': return `The server rejected the refund (${why({ body, code, status })}).`;
+  }
+  if (reason === 'not-sent' || reason === 'offline') return 'Offline: the refund was not sent. Go online and tap Refund again.';
+  if (status === 202 && reason === 'status 202') return `The server is still confirming the refund of ${money}. This page will update.`;
+  if (reason === 'in-progress') return 'The refund is still in progress. Tap Refund again in a moment.';
+  return `No final response (${reason}). The refund may have succeeded. Tap Refund again to retry safely.`;
+}
+
+/** Describes the result of a status check. */
+export function describeResolved(result) {
+  const { amount, merchant_id: payee } = bodyOf(result.entry);
+  switch (result.outcome) {
+    case 'done': return `Yes: ${dollars(amount)} was paid to ${payee}, once. Any retry for this order reuses the same key.`;
+    case 'declined': return 'No: the card was declined and not charged. Tap Pay to use a new key.';
+    case 'void': return 'No: the key is now void, so even a late request cannot be charged. Tap Pay to use a new key.';
+  }
+  switch (result.reason) {
+    case 'status 202': case 'in-progress': return 'The payment is still in progress. The key is kept. Check again in a moment.';
+    case 'not-sent': case 'offline': return 'Offline: the status check was not sent. The key is kept. Go online and check again.';
+    case 'timeout': case 'network': return 'No response to the status check. The key is kept, so it is safe to check or tap again.';
+  }
+  return `No final response (${result.reason}). The key is kept, so it is safe to check or tap again.`;
+}
+
+/** Describes the response to a held request. */
+export function describeLate({ status, code, replayed }) {
+  if (status === undefined) return 'The held request was lost.';
+  if (code === 'void') return `The held request arrived too late: ${status} void. Nothing was charged.`;
+  if (replayed) return `The held request arrived: ${status}, replayed. Nothing was done twice.`;
+  return `The held request arrived: ${status}${code ? ` ${code}` : ''}.`;
+}
+
+/** Formats a hop's counters and message states: "requests 3 · duplicates dropped 1". */
+export function formatActivity(counts, messages = []) {
+  const lines = messages.map((m) => [`${m.provider} ${m.state.toLowerCase()}`, m.message_id, m.replaces && `replaces ${m.replaces}`].filter(Boolean).join(', '));
+  return [...Object.entries(counts ?? {}).map(([name, n]) => `${name.replaceAll('_', ' ')} ${n}`), ...lines].join(' · ') || '–';
+}
+
+/** Counts a payment's charges, credits and notifications. */
+export function proof(id, hops, notes) {
+  const of = (hop) => hops.find((h) => h.hop === hop)?.counts ?? {};
+  const worker = of('worker');
+  return {
+    charged: of('card processor').charges ?? 0,
+    // A crash can lose the counter, but a dropped duplicate proves that the credit committed.
+    credited: worker.credits ?? (worker['duplicates dropped'] ? 1 : 0),
+    notified: notes.filter((n) => n.replace_id.endsWith(id)).length,
+  };
+}
+
+/** 0, 1, 3 as "not yet", "once", "3 times". */
+export const formatTimes = (n) => ['not yet', 'once'][n] ?? `${n} times`;
