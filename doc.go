@@ -1,19 +1,33 @@
-// Package retryproof holds the nouns that every hop of a repeatable request
-// shares: the client's [Key], its [Scope], the [Fingerprint] of what was asked,
-// the derived [ID], the [Outcome] of an attempt, the [Event] that announces an
-// effect, and [Error].
+// Package retryproof makes retries safe with idempotency keys, recoverable external calls, and a
+// transactional outbox and inbox, all in the application's own database.
 //
-// One effect, one name, one record. A network hides outcomes: after a timeout
-// nobody knows whether a request was lost, done, or is still running, so it is
-// sent again. Every package of this module makes one hop of that path safe to
-// repeat and can be adopted alone:
+// Create one [Client] with [New] and start [Client.Run]. There is one way to do each job:
 //
-//   - effect: claim, record, run, answer; the heart
-//   - idempotency: Idempotency-Key for net/http servers and clients
-//   - outbox, inbox, notify: events and notifications, once each
-//   - resolve: settles effects whose outcome nobody knows
+//   - An HTTP handler that writes to the database: package idempotency.
+//   - Any other function that writes to the database, such as a scheduled job: [Once].
+//   - A call to an external service: [Define] an [Operation] and call [Runner.Do].
+//   - Sending events: [Client.Publish].
+//   - Handling events: [Client.Subscribe].
 //
-// This package imports the standard library only, reads no clock and makes
-// nothing random: the same input gives the same ids in every process, Region
-// and version.
+// # Guarantees
+//
+// A key, the application's writes, its events and the stored result commit in one transaction. A
+// crash before the commit leaves nothing, and a retry runs normally. After the commit, a retry
+// receives the stored result. A nil error always means that the result is committed.
+//
+// An external call cannot be rolled back, so its input is committed first. After a crash or timeout
+// its outcome is unknown until there is evidence: a repeated call with the same key, a lookup, a
+// webhook or an operator's decision.
+//
+// Every error has an [Outcome]. If [OutcomeOf] returns [Unknown], retry with the same key.
+//
+// # Stored values
+//
+// Inputs and results are stored as JSON, up to 16 MiB or the database's limit. A []byte is stored
+// unchanged, and a type that implements both [encoding.BinaryMarshaler] and
+// [encoding.BinaryUnmarshaler] encodes itself. A struct with an unexported field is rejected unless
+// the field is tagged `json:"-"`, because it would be lost on replay.
+//
+// An input is fingerprinted by its encoding, unless it implements [Fingerprinter]. Tag a new field
+// `json:",omitzero"` so that retries across a deployment keep their fingerprint.
 package retryproof

@@ -42,6 +42,8 @@ const (
 	CodeVoid          = core.CodeVoid          // "void", 409: the key was voided and can never run
 	CodeStateChanged  = core.CodeStateChanged  // "state-changed", 409: not allowed in this state
 	CodeOtherRegion   = core.CodeOtherRegion   // "other-region", 409: use the home Region
+	CodeResultExpired = core.CodeResultExpired // "result-expired", 410: done, but the result is gone
+	CodeFailed        = core.CodeFailed        // "failed", 422: see [Failure]
 	CodeTooLarge      = core.CodeTooLarge      // "too-large", 413
 	CodeKeyReused     = core.CodeKeyReused     // "key-reused", 422: same key, different input
 	CodeLimitExceeded = core.CodeLimitExceeded // "limit-exceeded", 422: more than is available

@@ -33,7 +33,7 @@ func Retry(ctx context.Context, c clock.Clock, r entropy.Source, retries int, at
 				Code:    core.CodeUnknown,
 				Message: "an earlier attempt may have committed",
 				Hint:    "retry with the same key",
-				Err:     fmt.Errorf("%w; then: %w", unknown, err),
+				Err:     fmt.Errorf("%w; then: %s", unknown, err.Error()),
 			}
 		}
 		if !retryable || try > retries {

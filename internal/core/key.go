@@ -164,8 +164,6 @@ func (s Scope) Valid() error {
 	switch {
 	case s.Endpoint == "":
 		return &Error{Outcome: NotDone, Code: CodeInvalid, Message: "the scope has no endpoint"}
-	case s.Caller == "":
-		return &Error{Outcome: NotDone, Code: CodeInvalid, Message: "the scope has no caller"}
 	case s.Key == "":
 		return keyError(CodeKeyMissing, "the scope has no key", "")
 	case len(s.Endpoint) > MaxEndpointBytes:

@@ -44,6 +44,8 @@ const (
 	CodeNotFound      Code = "not-found"      // 404
 	CodeInProgress    Code = "in-progress"    // 409 with Retry-After
 	CodeVoid          Code = "void"           // 409, forever
+	CodeResultExpired Code = "result-expired" // 410
+	CodeFailed        Code = "failed"         // 422
 	CodeTooLarge      Code = "too-large"      // 413
 	CodeKeyReused     Code = "key-reused"     // 422
 	CodeLimitExceeded Code = "limit-exceeded" // 422: more than what is left

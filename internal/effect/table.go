@@ -26,7 +26,7 @@ type claimRow struct {
 	prune time.Time
 }
 
-var claims = store.NewTable("idempotency_keys", func(r *claimRow, c *store.Columns) {
+var claims = store.NewTable("legacy_keys", func(r *claimRow, c *store.Columns) {
 	store.Text(c, "scope_id", &r.scope)
 	c.Key()
 	store.Text(c, "endpoint", &r.claim.Scope.Endpoint)

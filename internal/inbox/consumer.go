@@ -134,11 +134,11 @@ type Config struct {
 
 // What a consumer reports to Config.Observe.
 const (
-	ObservedApplied = "applied" // a message had its effect
-	ObservedRepeat  = "repeat"  // a message had had it before, and nothing was written
-	ObservedFailed  = "failed"  // a message had no effect, or what follows it failed
-	ObservedParked  = "parked"  // a message was parked for a person
-	ObservedLate    = "late"    // a delivery ended before its message could be deleted
+	ObservedApplied = "applied"       // a message had its effect
+	ObservedRepeat  = "duplicate"     // a message had had it before, and nothing was written
+	ObservedFailed  = "failed"        // a message had no effect, or what follows it failed
+	ObservedParked  = "dead_lettered" // a message was parked for a person
+	ObservedLate    = "late"          // a delivery ended before its message could be deleted
 )
 
 // Consumer applies the messages of a source. Safe for concurrent use when the

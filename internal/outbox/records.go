@@ -114,7 +114,7 @@ func (r Records) Publish(ctx context.Context, list ...core.Event) error {
 			now = e.At
 		}
 	}
-	return r.db.Update(ctx, store.Op{Now: now, Decide: func(tx *store.Tx) error {
+	return r.db.Update(ctx, store.Op{Name: "outbox.publish", Deferred: true, Now: now, Decide: func(tx *store.Tx) error {
 		Publish(tx, list...)
 		return nil
 	}})

@@ -91,10 +91,10 @@ type Config struct {
 
 // What a relay reports to Config.Observe.
 const (
-	ObservedSent   = "sent"   // the queue has the event
-	ObservedFailed = "failed" // the queue did not take it, or nobody knows
-	ObservedParked = "parked" // its row waits for a person
-	ObservedFenced = "fenced" // it was sent, and its row is another relay's by now
+	ObservedSent   = "sent"          // the queue has the event
+	ObservedFailed = "failed"        // the queue did not take it, or nobody knows
+	ObservedParked = "dead_lettered" // its row waits for a person
+	ObservedFenced = "fenced"        // it was sent, and its row is another relay's by now
 )
 
 func (c Config) withDefaults() Config {

@@ -1,0 +1,143 @@
+package retryproof
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/retryproof/retryproof/internal/engine"
+	"github.com/retryproof/retryproof/internal/inbox"
+	"github.com/retryproof/retryproof/internal/outbox"
+	"github.com/retryproof/retryproof/internal/worker"
+	"github.com/retryproof/retryproof/store"
+)
+
+// Client runs idempotent work in the application's database. Tx is the driver's transaction type,
+// such as pgx.Tx or *sql.Tx.
+//
+// A Client is safe for concurrent use, and any number of processes may share one database.
+type Client[Tx any] struct {
+	db     store.Transactor[Tx]
+	config Config
+	tasks  worker.Group
+
+	// running holds the IDs of the Once calls in progress in this process, so that a burst of
+	// duplicates does not exhaust the connection pool.
+	running sync.Map
+
+	mu         sync.Mutex
+	operations map[string]bool
+	consumers  map[string]*inbox.Consumer
+}
+
+// New returns a client on db, which comes from a driver such as store/postgres or store/sqlite.
+// It performs no I/O. The error names every invalid field of config.
+func New[Tx any](db store.Transactor[Tx], config Config) (*Client[Tx], error) {
+	config = config.withDefaults()
+	if err := errors.Join(require(db != nil, "db is required"), config.validate()); err != nil {
+		return nil, err
+	}
+
+	c := &Client[Tx]{
+		db:         db,
+		config:     config,
+		operations: map[string]bool{},
+		consumers:  map[string]*inbox.Consumer{},
+	}
+	c.tasks.Add(worker.Loop{Name: "prune", Idle: time.Minute, Step: c.prune})
+	if err := c.addRelays(); err != nil {
+		return nil, err
+	}
+	return c, nil
+}
+
+// Tables returns the schemas of the library's tables. Drivers use it to create and check them.
+func Tables() []*store.Schema {
+	return slices.Concat([]*store.Schema{onceKeys.Schema}, engine.Tables(), outbox.Tables(), inbox.Tables())
+}
+
+// Config returns the client's configuration with defaults applied.
+func (c *Client[Tx]) Config() Config { return c.config }
+
+// Run performs the client's background work until ctx is canceled: it relays events, handles
+// subscriptions, recovers operations and deletes expired rows. Operations and subscriptions may be
+// added before or after it starts. Call it in every replica.
+//
+// Failed steps are logged and retried. On cancellation, running steps get 10 seconds to finish,
+// and Run returns nil. It returns an error if it is already running.
+func (c *Client[Tx]) Run(ctx context.Context) error {
+	return c.tasks.Run(ctx, worker.Config{Clock: c.config.Clock, Rand: c.config.Rand, Log: c.config.Logger})
+}
+
+// Task is background work that [Client.Run] repeats.
+type Task struct {
+	// Name identifies the task in logs. The client's own tasks are "prune", "relay",
+	// "recover:<operation>" and "consume:<subscription>".
+	Name string
+
+	// RunOnce does a bounded amount of work and returns the number of items processed. If that is
+	// not zero, it is called again immediately. Every replica calls it.
+	RunOnce func(ctx context.Context) (int, error)
+
+	// Interval is the pause after a call that found no work. Defaults to 1 second.
+	Interval time.Duration
+
+	// Concurrency is the maximum number of concurrent calls while there is work. Defaults to 1.
+	Concurrency int
+}
+
+// AddTask adds the application's own background work to [Client.Run].
+func (c *Client[Tx]) AddTask(t Task) error {
+	err := errors.Join(
+		require(t.Name != "", "Task.Name is required"),
+		require(t.RunOnce != nil, "Task.RunOnce is required"),
+		notNegative("Task.Interval", t.Interval),
+		notNegative("Task.Concurrency", t.Concurrency),
+	)
+	if err != nil {
+		return err
+	}
+
+	c.tasks.Add(worker.Loop{Name: t.Name, Step: t.RunOnce, Idle: cmp.Or(t.Interval, time.Second), Most: t.Concurrency})
+	return nil
+}
+
+// Tasks returns the tasks behind [Client.Run]. Programs without a long-running process, such as
+// tests and AWS Lambda functions, call their RunOnce functions instead of Run.
+func (c *Client[Tx]) Tasks() []Task {
+	var tasks []Task
+	for _, l := range c.tasks.Loops() {
+		tasks = append(tasks, Task{Name: l.Name, RunOnce: l.Step, Interval: l.Idle, Concurrency: max(l.Most, 1)})
+	}
+	return tasks
+}
+
+func (c *Client[Tx]) prune(ctx context.Context) (int, error) {
+	ctx, cancel := c.config.Clock.WithTimeout(ctx, time.Minute)
+	defer cancel()
+
+	pruner := store.Pruner{
+		DB:     c.db,
+		Tables: Tables(),
+		Keep:   map[string]time.Duration{"inbox": c.config.InboxRetention},
+		Clock:  c.config.Clock,
+	}
+	return pruner.RunOnce(ctx)
+}
+
+// bound applies Config.Timeout to a context that has no deadline.
+func (c *Client[Tx]) bound(ctx context.Context) (context.Context, context.CancelFunc) {
+	if _, ok := ctx.Deadline(); ok {
+		return ctx, func() {}
+	}
+	return c.config.Clock.WithTimeout(ctx, c.config.Timeout)
+}
+
+func (c *Client[Tx]) observe(component, name, event, id string) {
+	if c.config.Observer != nil {
+		c.config.Observer.Observe(Observation{Component: component, Name: name, Event: event, ID: id})
+	}
+}

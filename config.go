@@ -1,0 +1,151 @@
+package retryproof
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"log/slog"
+	"math/rand/v2"
+	"regexp"
+	"time"
+
+	"github.com/retryproof/retryproof/clock"
+	"github.com/retryproof/retryproof/internal/entropy"
+	"github.com/retryproof/retryproof/queue"
+	"github.com/retryproof/retryproof/store"
+)
+
+// Config configures a [Client]. Only Service is required.
+type Config struct {
+	// Service names the application, such as "orders": 1 to 64 letters, digits, '.', '_' or '-'.
+	// Replicas use the same name, and services that share a database use different ones. It is part
+	// of every key, so changing it forgets all earlier requests.
+	Service string
+
+	// Queue is the broker that events are sent to and received from. Without one, published events
+	// stay in the outbox.
+	Queue queue.Queue
+
+	// Retention is how long results are stored. After it, a key of [Once] runs again, so it must
+	// exceed the longest time for which clients retry. An [Operation] never runs again.
+	// Defaults to 30 days.
+	Retention time.Duration
+
+	// InboxRetention is how long the IDs of handled messages are stored. It must exceed the time for
+	// which the broker may redeliver them. Defaults to 30 days.
+	InboxRetention time.Duration
+
+	// Timeout limits each external call, and each transaction whose context has no deadline.
+	// Defaults to 10 seconds.
+	Timeout time.Duration
+
+	// ClockSkew is the largest expected difference between the clocks of two replicas. An expired
+	// lease is taken over only after this much more time. Defaults to 1 second.
+	ClockSkew time.Duration
+
+	// KeyStore is a separate database, such as Valkey, for the claims and cached results of
+	// operations. If it is down or loses data, the main database decides alone. Optional.
+	KeyStore store.DB
+
+	// StrongClaims makes KeyStore authoritative, for Regions that each write to their own replica of
+	// the main database. KeyStore must then be linearizable across Regions, as etcd is, and no
+	// operation runs while it is down.
+	StrongClaims bool
+
+	// Outbox tunes how events are sent to Queue.
+	Outbox OutboxConfig
+
+	// Observer receives an [Observation] for each notable step. Optional.
+	Observer Observer
+
+	// Logger defaults to [slog.Default].
+	Logger *slog.Logger
+
+	// Clock defaults to the system clock.
+	Clock clock.Clock
+
+	// Rand generates event IDs, lease tokens and jitter. It must be safe for concurrent use and
+	// differ between processes. Defaults to crypto/rand.
+	Rand rand.Source
+}
+
+const defaultRetention = 30 * 24 * time.Hour
+
+func (c Config) withDefaults() Config {
+	c.Retention = cmp.Or(c.Retention, defaultRetention)
+	c.InboxRetention = cmp.Or(c.InboxRetention, defaultRetention)
+	c.Timeout = cmp.Or(c.Timeout, 10*time.Second)
+	c.ClockSkew = cmp.Or(c.ClockSkew, time.Second)
+	c.Logger = cmp.Or(c.Logger, slog.Default())
+	c.Clock = cmp.Or(c.Clock, clock.System())
+	c.Rand = cmp.Or[rand.Source](c.Rand, entropy.System())
+	return c
+}
+
+func (c Config) validate() error {
+	return errors.Join(
+		checkName("Config.Service", c.Service),
+		notNegative("Config.InboxRetention", c.InboxRetention),
+		notNegative("Config.Timeout", c.Timeout),
+		notNegative("Config.ClockSkew", c.ClockSkew),
+		require(c.Retention >= c.Timeout+c.ClockSkew, "Config.Retention must be at least Timeout + ClockSkew"),
+		require(!c.StrongClaims || c.KeyStore != nil, "Config.StrongClaims requires Config.KeyStore"),
+		require(c.Outbox == OutboxConfig{} || c.Queue != nil, "Config.Outbox requires Config.Queue"),
+		c.Outbox.validate(),
+	)
+}
+
+// Observer receives telemetry. Observe is called concurrently and must not block.
+type Observer interface {
+	Observe(Observation)
+}
+
+// Observation describes one step of the client's work. Component, Name and Event have few distinct
+// values and are suitable as metric labels.
+type Observation struct {
+	// Component is "once", "operation", "outbox" or "inbox".
+	Component string
+
+	// Name is the name of the operation or subscription, if any.
+	Name string
+
+	// Event is what happened:
+	//
+	//	once       first, replay, in_progress, mismatch, void, pending, lost_commit
+	//	operation  the same, and takeover, committed, released, unknown, fenced, abandoned, voided,
+	//	           too_late, conflict; from recovery: recovery_attempt, recovered, still_unknown,
+	//	           superseded, stuck; from an operator: resolved
+	//	outbox     sent, failed, fenced, dead_lettered
+	//	inbox      applied, duplicate, failed, late, dead_lettered
+	Event string
+
+	// ID identifies the request, event or message.
+	ID string
+}
+
+var namePattern = regexp.MustCompile(`^[A-Za-z0-9._-]{1,64}$`)
+
+func checkName(field, name string) error {
+	if namePattern.MatchString(name) {
+		return nil
+	}
+	return invalid("%s is %q; use 1 to 64 letters, digits, '.', '_' or '-'", field, name)
+}
+
+func notNegative[T int | float64 | time.Duration](field string, value T) error {
+	if value >= 0 {
+		return nil
+	}
+	return invalid("%s is %v; it must not be negative", field, value)
+}
+
+func require(ok bool, message string) error {
+	if ok {
+		return nil
+	}
+	return invalid("%s", message)
+}
+
+func invalid(format string, args ...any) error {
+	return Reject(CodeInvalid, "retryproof: "+fmt.Sprintf(format, args...), nil)
+}

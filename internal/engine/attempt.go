@@ -1,0 +1,271 @@
+package engine
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/retryproof/retryproof/clock"
+	"github.com/retryproof/retryproof/internal/core"
+)
+
+// attempt is one request's try to own and run an operation.
+type attempt struct {
+	request Request
+	owner   string
+	until   time.Time // end of the lease
+
+	// unconfirmed is set when a write of this attempt was not acknowledged and may still commit.
+	unconfirmed bool
+	// inherited is set when an earlier owner may have made the call. The guard must then never be
+	// released.
+	inherited bool
+}
+
+// Call makes the external call. repeat reports that an earlier attempt may already have made it.
+type Call func(ctx context.Context, g Guard, repeat bool) (Finding, error)
+
+// Do claims the operation, makes the call if this request owns it, and records the outcome.
+// Otherwise it returns the decision for a duplicate.
+//
+// If the first call fails with NotDone, the key is released and that error is returned. Any other
+// error, or a panic, leaves the operation UNKNOWN; the error is then Decision.Cause.
+func (e *Engine) Do(ctx context.Context, r Request, call Call) (Decision, error) {
+	d, a, err := e.begin(ctx, r)
+	if err != nil || a == nil {
+		return d, err
+	}
+
+	f, err := e.call(ctx, a, *d.Guard, call)
+	if err != nil {
+		d, err = e.fail(ctx, a, err)
+	} else {
+		d, err = e.finish(ctx, a, f)
+	}
+	d.Ran = true
+	return d, err
+}
+
+// call runs until the lease ends, even if ctx is canceled: aborting would only turn a result into
+// an unknown outcome.
+func (e *Engine) call(ctx context.Context, a *attempt, g Guard, call Call) (Finding, error) {
+	returned := false
+	defer func() {
+		if !returned {
+			_, _ = e.end(ctx, a, e.unknown(a)) // on failure, recovery finds the expired lease
+		}
+	}()
+
+	c := e.config.Clock
+	callCtx, cancel := c.WithTimeout(context.WithoutCancel(ctx), a.until.Sub(c.Now()))
+	defer cancel()
+
+	f, err := call(callCtx, g, a.inherited)
+	returned = true
+	return f, err
+}
+
+// fail ends an attempt whose call returned no result.
+func (e *Engine) fail(ctx context.Context, a *attempt, cause error) (Decision, error) {
+	if core.OutcomeOf(cause) == core.NotDone && !a.inherited {
+		gone, err := e.release(ctx, a)
+		if err != nil || gone && a.unconfirmed {
+			return Decision{}, perhapsRecorded(err)
+		}
+		if gone {
+			e.saw(ObservedReleased, a.request.GuardID)
+			return Decision{}, cause
+		}
+		// Another owner took over, or there is evidence that something did happen.
+	}
+
+	d, err := e.end(ctx, a, e.unknown(a))
+	d.Cause = cause
+	return d, err
+}
+
+// finish ends an attempt with the provider's result.
+func (e *Engine) finish(ctx context.Context, a *attempt, f Finding) (Decision, error) {
+	unknown := e.unknown(a)
+	unknown.Note = f.conflict(a.owner, unknown.Now)
+	if !f.decisive() {
+		return e.end(ctx, a, unknown)
+	}
+
+	s := f.transition(a.request.GuardID, a.owner, unknown.Now)
+	s.Fenced, s.Complete, s.Evidence = true, unknown.Complete, nil
+	d, err := e.end(ctx, a, s)
+
+	if _, failed := errors.AsType[*HookError](err); failed {
+		// Keep the reply, so that recovery can repeat the commit step without the provider.
+		e.config.Logger.Error("operation's commit step failed; recovery will retry it", "id", s.ID, "error", err)
+		cause := err
+		unknown.SavedReply = f.Save()
+		d, err = e.end(ctx, a, unknown)
+		d.Cause = cause
+		return d, err
+	}
+	if err != nil || d.State != Unknown {
+		return d, err
+	}
+
+	// A later owner also ended without a result. This one is late, but still evidence.
+	late := f.transition(s.ID, a.owner, e.config.Clock.Now())
+	late.From = []State{Unknown}
+	out, err := e.Transition(ctx, late)
+	if err != nil || !out.Moved {
+		return d, err
+	}
+	_ = e.cacheResult(ctx, *out.Guard) // on failure, retries read the guard
+	return replayOf(out.Guard), nil
+}
+
+// unknown returns the transition that marks the attempt's outcome unknown and due for recovery.
+func (e *Engine) unknown(a *attempt) TransitionParams {
+	now := e.config.Clock.Now()
+	return TransitionParams{
+		ID:     a.request.GuardID,
+		From:   []State{Pending, Unknown},
+		To:     Unknown,
+		By:     a.owner,
+		Fenced: true,
+		Now:    now,
+		NextAt: now,
+		Complete: &Completion{
+			Scope:     a.request.Scope,
+			Owner:     a.owner,
+			ExpiresAt: now.Add(e.config.ResponseTTL),
+		},
+	}
+}
+
+// end applies an attempt's last transition. If the attempt was superseded, it decides from the
+// stored records instead.
+func (e *Engine) end(ctx context.Context, a *attempt, s TransitionParams) (Decision, error) {
+	out, err := e.Transition(ctx, s)
+	switch {
+	case err != nil:
+		return Decision{}, err
+	case !out.Moved:
+		e.saw(ObservedFenced, s.ID)
+		return e.fromRecord(ctx, a)
+	case s.To == Unknown:
+		e.saw(ObservedUnknown, s.ID)
+		return Decision{Verdict: NotFinal, State: Unknown, Guard: out.Guard}, nil
+	}
+	e.saw(ObservedSettled, s.ID)
+	return replayOf(out.Guard), nil
+}
+
+func replayOf(g *Guard) Decision { return Decision{Verdict: Replay, State: g.State, Guard: g} }
+
+func (e *Engine) fromRecord(ctx context.Context, a *attempt) (Decision, error) {
+	var seen Seen
+	if err := e.look(ctx, a, &seen); err != nil {
+		return Decision{}, notRecorded(err)
+	}
+
+	d := Next(seen, a.owner, a.request.Fingerprint, e.config.Clock.Now(), e.policy)
+	switch d.Verdict {
+	case Run, Takeover, Abandon, Broken: // another owner is between two writes
+		d.Verdict, d.RetryAfter, d.CompleteKey = Busy, time.Second, false
+	}
+	e.tidyClaim(ctx, a, d)
+	return d, nil
+}
+
+// Transition applies s with retries. If a COMMIT is not acknowledged, the retry recognizes its own
+// write by Guard.ChangedBy and still reports Moved. Errors are Unknown.
+func (e *Engine) Transition(ctx context.Context, s TransitionParams) (TransitionResult, error) {
+	s.Keep = e.config.ResponseTTL
+
+	var out TransitionResult
+	unconfirmed := false
+	err := e.retry(ctx, s.ID, func(ctx context.Context) (err error) {
+		out, err = e.store.Transition(ctx, s)
+		unconfirmed = unconfirmed || core.OutcomeOf(err) == core.Unknown
+		return err
+	})
+	if err != nil {
+		return TransitionResult{}, notRecorded(err)
+	}
+
+	out.Moved = out.Moved || unconfirmed && s.landed(out.Guard)
+	if out.Note != nil && (out.Noted || unconfirmed) {
+		e.announce(s.ID, out.Note)
+	}
+	return out, nil
+}
+
+// announce logs and counts evidence that needs an operator.
+func (e *Engine) announce(id core.ID, note *Evidence) {
+	switch note.Kind {
+	case EvidenceConflict:
+		e.saw(ObservedConflict, id)
+		e.config.Logger.Error("provider's record conflicts with the operation; review it", "id", id, "detail", note.Detail)
+	case EvidenceAlert:
+		e.saw(ObservedStuck, id)
+		e.config.Logger.Error("outcome still unknown; manual resolution required", "id", id, "detail", note.Detail)
+	}
+}
+
+func notRecorded(err error) error {
+	return &core.Error{
+		Code:       core.CodeUnknown,
+		Message:    "the outcome could not be recorded",
+		Hint:       "retry with the same key",
+		RetryAfter: time.Second,
+		Err:        err,
+	}
+}
+
+// lease marks a guard whose lease has expired UNKNOWN and leases it to owner. It returns the
+// current guard, which has another owner if the race was lost.
+func (e *Engine) lease(ctx context.Context, g Guard, owner string, d time.Duration) (*Guard, error) {
+	var seen Seen
+	err := e.retry(ctx, g.ID, func(ctx context.Context) (err error) {
+		now := e.config.Clock.Now()
+		seen, err = e.store.TakeOver(ctx, TakeOverParams{
+			Scope:     g.Scope,
+			GuardID:   g.ID,
+			GuardFrom: g.Owner,
+			Owner:     owner,
+			Now:       now,
+			Until:     now.Add(d),
+			Margin:    e.config.Margin,
+			To:        Unknown,
+			GuardOnly: true,
+		})
+		return err
+	})
+	return seen.Guard, err
+}
+
+// cacheResult copies the result of a final guard to its claim, unless a live owner will do so.
+func (e *Engine) cacheResult(ctx context.Context, g Guard) error {
+	ctx, cancel := e.writeContext(ctx)
+	defer cancel()
+
+	now := e.config.Clock.Now()
+	seen, err := e.store.Get(ctx, GetParams{Scope: g.Scope, GuardID: g.ID, Now: now})
+	c := seen.Key
+	if err != nil || c == nil || !c.Fingerprint.Same(g.Fingerprint) {
+		return err
+	}
+
+	done := Completion{Scope: g.Scope, Owner: c.Owner, ExpiresAt: c.ExpiresAt}
+	switch {
+	case c.State == Complete && (c.Response == nil || c.Response.Body == nil):
+	case c.State == InProgress && clock.Stale(c.Until, now, e.config.Margin):
+		done.ExpiresAt = now.Add(e.config.ResponseTTL)
+	default:
+		return nil
+	}
+	_, err = e.store.Complete(ctx, done.from(&g))
+	return err
+}
+
+// writeContext lets a store call outlive its caller, for a bounded time.
+func (e *Engine) writeContext(ctx context.Context) (context.Context, context.CancelFunc) {
+	return e.config.Clock.WithTimeout(context.WithoutCancel(ctx), e.config.WriteTimeout)
+}

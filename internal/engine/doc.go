@@ -1,0 +1,27 @@
+// Package engine implements operations: external calls that take effect once however often they
+// are requested. The root package adds types and defaults on top of it.
+//
+// Two records back each operation. The claim caches the current owner and the result, and
+// expires. The durable guard is written before the call, holds its input, and never expires.
+// Claims make duplicates cheap; guards make them safe. [Next] decides what to do about the two,
+// and [Engine] performs the I/O.
+//
+// Guarantees:
+//   - The call starts only after the guard has committed, and only under a live lease.
+//   - Every write by an owner is conditional on its token, so a superseded owner changes nothing.
+//   - A retry with another fingerprint runs nothing.
+//   - The application's commit step and the final state are one transaction, which commits once.
+//   - An unknown outcome stays UNKNOWN until there is evidence. A final state never changes;
+//     evidence that contradicts it is recorded as a conflict.
+//   - If a separate key store is down, the guard alone decides, except under [Strong]. If the
+//     guard's database is down, nothing runs.
+//
+// The call itself may be repeated, with the same derived key, where [Config.Rerun] allows it.
+//
+// Crash points:
+//   - After the claim and before the guard (separate key store only): nothing has run, and a retry
+//     takes over when the lease expires.
+//   - After the guard, until the final transaction: the guard is PENDING. When the lease expires, a
+//     retry takes over or the [Resolver] marks it UNKNOWN and queries the provider.
+//   - After the final transaction: retries receive the stored result.
+package engine

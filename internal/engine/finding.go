@@ -1,0 +1,85 @@
+package engine
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/retryproof/retryproof/internal/core"
+)
+
+// Finding is a statement about an operation's outcome, from a call, a lookup, a webhook or an
+// operator.
+type Finding struct {
+	Source    string // where it came from, such as "lookup"
+	State     State  // Unknown if the provider has not decided yet
+	Reference string // the provider's ID, if known
+	Mismatch  string // how the provider's record differs from the input; such a finding decides nothing
+
+	// Result is stored with the final state, unless Commit is set and computes it.
+	Result []byte
+	Commit func(ctx context.Context, g Guard) ([]byte, error)
+
+	// Save encodes the finding for Guard.SavedReply, or returns nil. It is required with Commit.
+	Save func() []byte
+}
+
+func (f Finding) decisive() bool { return f.State.Final() && f.Mismatch == "" }
+
+func (f Finding) String() string {
+	return fmt.Sprintf("%s reported %s as %s", f.Source, cmp.Or(f.Reference, "the call"), f.State)
+}
+
+// transition returns the unfenced transition that applies the finding or records it as a conflict.
+func (f Finding) transition(id core.ID, by string, now time.Time) TransitionParams {
+	s := TransitionParams{ID: id, By: by, Now: now, Note: f.conflict(by, now)}
+	if f.decisive() {
+		s.From, s.To = []State{Pending, Unknown}, f.State
+		s.Reference, s.Result, s.Commit = f.Reference, f.Result, f.Commit
+		s.Evidence = NewEvidence(EvidenceResolution, "", by, f.String(), now)
+	}
+	return s
+}
+
+// conflict returns a TransitionParams.Note that yields evidence if f contradicts the guard.
+func (f Finding) conflict(by string, now time.Time) func(*Guard) *Evidence {
+	return func(g *Guard) *Evidence {
+		name, detail := f.contradiction(g)
+		if detail == "" {
+			return nil
+		}
+		return NewEvidence(EvidenceConflict, name, by, detail, now)
+	}
+}
+
+// contradiction describes how f disagrees with g, if it does. The name is the same whichever
+// source reports the disagreement, so that it is recorded once.
+func (f Finding) contradiction(g *Guard) (name, detail string) {
+	ours, theirs := g.State == Succeeded, f.State == Succeeded
+	switch {
+	case g.State.Final() && f.State.Final() && ours != theirs:
+		return f.Reference + " " + string(f.State), fmt.Sprintf("%s, but the operation is %s", f, g.State)
+	case f.Mismatch != "":
+		return f.Reference, fmt.Sprintf("%s reported %s: %s", f.Source, cmp.Or(f.Reference, "a mismatch"), f.Mismatch)
+	case ours && theirs && g.Reference != "" && f.Reference != "" && f.Reference != g.Reference:
+		return f.Reference + " duplicate", fmt.Sprintf("%s, but the operation succeeded as %s", f, g.Reference)
+	}
+	return "", ""
+}
+
+// Report applies a finding that the provider sent on its own initiative. If message is not nil, it
+// is recorded in the inbox in the same transaction, and a redelivery changes nothing.
+func (e *Engine) Report(ctx context.Context, id core.ID, f Finding, by string, message *core.InboxKey) (TransitionResult, error) {
+	s := f.transition(id, by, e.config.Clock.Now())
+	s.Inbox = message
+
+	out, err := e.Transition(ctx, s)
+	if err == nil && out.Guard == nil {
+		err = ErrNotFound
+	}
+	return out, err
+}
+
+// ErrNotFound reports that no operation has the given ID.
+var ErrNotFound = core.Reject(core.CodeNotFound, "operation not found", nil)

@@ -1,0 +1,282 @@
+package engine
+
+import (
+	"bytes"
+	"time"
+
+	"github.com/retryproof/retryproof/internal/core"
+	"github.com/retryproof/retryproof/internal/inbox"
+	"github.com/retryproof/retryproof/store"
+)
+
+// pair is the claim and guard of one operation within a row transaction. Each is read on first use.
+type pair struct {
+	tx      *store.Tx
+	records Records
+	name    string // primary key of the claim
+	id      core.ID
+	now     time.Time
+
+	row        *claimRow
+	rowKnown   bool
+	guard      *guardRow
+	guardKnown bool
+
+	hooked *Guard // the guard that this transaction inserted or deleted
+}
+
+func (p *pair) getRow() *claimRow {
+	if !p.rowKnown {
+		p.row, p.rowKnown = claims.GetFresh(p.tx, store.S(p.name)), true
+	}
+	return p.row
+}
+
+func (p *pair) getGuard() *guardRow {
+	if p.guardKnown {
+		return p.guard
+	}
+
+	if p.name != "" && p.getRow() == nil {
+		// A scope without a claim row is almost certainly new, so skip the read.
+		p.guard = guards.GetFresh(p.tx, store.S(p.id))
+	} else {
+		p.guard = guards.Get(p.tx, store.S(p.id))
+	}
+	p.guardKnown = true
+	return p.guard
+}
+
+// claim returns nil if the claim is absent or expired.
+func (p *pair) claim() *KeyRecord { return p.getRow().live(p.now) }
+
+func (r *claimRow) live(now time.Time) *KeyRecord {
+	if r == nil || r.claim.State == "" || r.claim.Expired(now) {
+		return nil
+	}
+	c := r.claim
+	if r.response.State != "" {
+		c.Response = new(r.response)
+	}
+	return &c
+}
+
+// end removes the claim. The row itself remains if it links the scope to a guard.
+func (r *claimRow) end(tx *store.Tx, t *store.Table[claimRow]) {
+	if !r.guarded {
+		t.Delete(tx, store.S(r.scope))
+		return
+	}
+	r.claim = KeyRecord{Scope: r.claim.Scope, GuardID: r.claim.GuardID}
+	r.response, r.prune = Response{}, time.Time{}
+	t.Put(tx, r)
+}
+
+func (g *guardRow) out() *Guard {
+	if g == nil {
+		return nil
+	}
+	return new(g.guard)
+}
+
+// seen returns both records, or only the claim if it holds the result of the same request.
+func (p *pair) seen(fingerprint core.Fingerprint) Seen {
+	c := p.claim()
+	if c != nil && c.Response != nil && c.GuardID == p.id && c.Fingerprint.Same(fingerprint) {
+		return Seen{Key: c}
+	}
+	return Seen{Key: c, Guard: p.getGuard().out()}
+}
+
+// putClaim writes a claim without a result, keeping the scope's link to its guard.
+func (p *pair) putClaim(c KeyRecord, keep time.Duration) {
+	row := &claimRow{scope: p.name, claim: c, prune: c.ExpiresAt}
+	if c.State == InProgress {
+		row.prune = c.Until.Add(keep)
+	}
+	if old := p.getRow(); old != nil && old.guarded {
+		row.guarded, row.claim.GuardID = true, old.claim.GuardID
+	}
+	p.row = row
+	claims.Put(p.tx, row)
+}
+
+var (
+	errOtherID = store.Invalid("this key is recorded under another operation ID; Operation.ID must never change")
+	errIDTaken = store.Invalid("this ID belongs to another operation; Operation.ID must be unique in the database")
+)
+
+// ensureGuard inserts the guard unless it exists.
+func (p *pair) ensureGuard(b BeginParams) error {
+	if existing := p.getGuard(); existing != nil {
+		if !p.records.owns(existing) {
+			return errIDTaken
+		}
+		return nil
+	}
+
+	switch row := p.getRow(); {
+	case row == nil:
+		p.row = &claimRow{scope: p.name, claim: KeyRecord{Scope: b.Scope}}
+	case row.guarded && row.claim.GuardID != p.id:
+		return errOtherID
+	}
+	p.row.guarded, p.row.claim.GuardID = true, p.id
+	claims.Put(p.tx, p.row)
+
+	g := newGuard(b)
+	g.Installation, g.Service, g.Name = p.records.DB.ID(), p.records.Service, p.records.Name
+	p.putGuard(&guardRow{guard: g})
+	p.hooked = &p.guard.guard
+	return nil
+}
+
+// putGuard writes a guard and maintains its position in the recovery queue.
+func (p *pair) putGuard(row *guardRow) {
+	row.queue, row.due = nil, time.Time{}
+	if g := &row.guard; !g.State.Final() {
+		row.queue, row.due = []byte(p.records.queue()), g.Until
+		if g.NextAt.After(g.Until) {
+			row.due = g.NextAt
+		}
+	}
+	p.guard = row
+	guards.Put(p.tx, row)
+}
+
+// takeOver applies the guard's part of a takeover.
+func (p *pair) takeOver(a TakeOverParams) (allowed bool, err error) {
+	row := p.getGuard()
+	if row == nil {
+		if !a.Insert {
+			return false, nil
+		}
+		return true, p.ensureGuard(a.begin())
+	}
+
+	next, allowed := takeOverGuard(row.guard, a)
+	if next != nil {
+		p.putGuard(&guardRow{guard: *next, noted: row.noted})
+	}
+	return allowed, nil
+}
+
+func (p *pair) transition(s TransitionParams) (out TransitionResult) {
+	row := p.getGuard()
+	if !p.records.owns(row) {
+		// The message is not recorded either, so that a redelivery can still apply it.
+		return out
+	}
+
+	out.Repeat = s.Inbox != nil && !inbox.Once(p.tx, *s.Inbox, s.Now)
+	out.Moved = !out.Repeat && s.Moves(&row.guard)
+	if s.Note != nil {
+		out.Note = s.Note(&row.guard)
+		out.Noted = p.note(out.Note)
+	}
+
+	if out.Moved {
+		p.note(s.Evidence)
+		row.guard.move(s)
+		if len(row.guard.Result) > maxPermanentResult {
+			row.prune = s.Now.Add(s.Keep)
+		}
+		if s.Complete != nil {
+			p.complete(s.Complete.from(&row.guard))
+		}
+	}
+	if out.Moved || out.Noted {
+		p.putGuard(row)
+	}
+
+	out.Guard = row.out()
+	return out
+}
+
+// note adds evidence to the guard and reports whether it is new. New conflict evidence opens a
+// conflict in the same transaction, so that a crash cannot hide it from operators.
+func (p *pair) note(e *Evidence) bool {
+	if !addEvidence(p.tx, p.id, e) {
+		return false
+	}
+
+	p.guard.noted = true
+	if e.Kind == EvidenceConflict {
+		conflicts.Put(p.tx, &Conflict{
+			Service:   p.records.Service,
+			Operation: p.records.Name,
+			ID:        p.id,
+			Detail:    e.Detail,
+			At:        e.At,
+		})
+	}
+	return true
+}
+
+// complete applies c and reports whether the claim now reflects it.
+func (p *pair) complete(c Completion) bool {
+	row := p.getRow()
+	if row == nil || row.claim.Owner != c.Owner || row.claim.State != InProgress && row.claim.State != Complete {
+		return false
+	}
+
+	var next Response
+	if c.Response != nil {
+		next = *c.Response
+	}
+	if row.response.State != "" && row.response.State != next.State {
+		return false
+	}
+	if row.response.Body != nil {
+		// Already final, possibly by an earlier try of this call that was not acknowledged.
+		return next.Body == nil || bytes.Equal(row.response.Body, next.Body)
+	}
+
+	row.claim.State, row.claim.ExpiresAt, row.response = Complete, c.ExpiresAt, next
+	claims.Put(p.tx, row)
+	return true
+}
+
+// releaseGuard deletes the guard if l.Owner holds it, and reports whether it is now absent.
+func (p *pair) releaseGuard(l ReleaseParams) bool {
+	g := p.getGuard()
+	if g == nil || g.guard.State != Pending || g.guard.Owner != l.Owner || g.noted {
+		return g == nil
+	}
+	guards.Delete(p.tx, store.S(p.id))
+	p.hooked = &g.guard
+
+	row := claims.Get(p.tx, store.S(p.records.claimID(g.guard.Scope)))
+	if row != nil && row.guarded && row.claim.GuardID == p.id {
+		row.guarded = false
+		claims.Put(p.tx, row)
+		if row.claim.State == "" {
+			row.end(p.tx, claims)
+		}
+	}
+	p.rowKnown = false
+	return true
+}
+
+// releaseClaim removes the claim if l.Owner holds it. If l.Until is set and no other request holds
+// the key, it leaves a RELEASED tombstone that fences the owner's delayed writes.
+func (p *pair) releaseClaim(l ReleaseParams) {
+	row := p.getRow()
+	own := row != nil && mine(&row.claim, l.Owner)
+	if l.Until.IsZero() {
+		if own {
+			row.end(p.tx, claims)
+		}
+		return
+	}
+
+	if c := p.claim(); c == nil || c.State == Released || own {
+		p.putClaim(KeyRecord{
+			Scope:     l.Scope,
+			GuardID:   l.GuardID,
+			State:     Released,
+			Owner:     l.Owner,
+			ExpiresAt: micro(l.Until),
+		}, 0)
+	}
+}

@@ -1,0 +1,273 @@
+package engine
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/retryproof/retryproof/internal/core"
+	"github.com/retryproof/retryproof/store"
+)
+
+// Records stores the claims and guards of one operation. It implements [Store], [Keys] and [Guards].
+type Records struct {
+	DB      store.DB
+	Service string
+	Name    string
+
+	// Transact runs f in an application transaction, which f's context carries to the hooks. db is
+	// DB within that transaction. It is required only for updates that have a hook.
+	Transact func(ctx context.Context, opts store.TxOptions, f func(ctx context.Context, db store.DB) error) error
+}
+
+// Hook is application code that runs in the transaction that inserts or deletes a guard.
+type Hook func(ctx context.Context, g Guard) error
+
+// HookError wraps the error of a hook. Its transaction was rolled back.
+type HookError struct{ Err error }
+
+// Error returns the message of the hook's error.
+func (e *HookError) Error() string { return e.Err.Error() }
+
+// Unwrap returns the hook's error.
+func (e *HookError) Unwrap() error { return e.Err }
+
+func hookFailed(err error) error {
+	if err == nil {
+		return nil
+	}
+	return core.Reject(core.CodeInvalid, "transaction rolled back", &HookError{err})
+}
+
+// target names an update and the records that it concerns.
+type target struct {
+	op       string
+	claim    string // empty if the update does not use the claim
+	id       core.ID
+	now      time.Time
+	existing bool // the guard is expected to exist, so it is read up front
+	hook     Hook
+}
+
+func (t target) reads() []store.Key {
+	keys := make([]store.Key, 0, 2)
+	if t.claim != "" {
+		keys = append(keys, claims.At(store.S(t.claim)))
+	}
+	if t.existing {
+		keys = append(keys, guards.At(store.S(t.id)))
+	}
+	return keys
+}
+
+// claimID includes the service and operation, which may share the table with others.
+func (r Records) claimID(s core.Scope) string {
+	return string(core.Derive("scope", r.Service, r.Name, s.Endpoint, s.Caller, string(s.Key)))
+}
+
+// update runs decide in one transaction, followed by t.hook if a guard was inserted or deleted.
+func update[T any](ctx context.Context, r Records, t target, decide func(*pair) (T, error)) (T, error) {
+	// Read only on success: after an error, decide may still be running in a group commit.
+	var result T
+	var hooked *Guard
+
+	op := store.Op{
+		Name:  t.op,
+		Now:   t.now,
+		Reads: t.reads(),
+		Decide: func(tx *store.Tx) (err error) {
+			p := &pair{tx: tx, records: r, name: t.claim, id: t.id, now: micro(t.now)}
+			result, err = decide(p)
+			hooked = p.hooked
+			return err
+		},
+	}
+
+	var err error
+	if t.hook == nil {
+		err = r.DB.Update(ctx, op)
+	} else {
+		opts := store.TxOptions{Name: op.Name, Now: op.Now, Reads: op.Reads}
+		err = r.Transact(ctx, opts, func(ctx context.Context, db store.DB) error {
+			if err := db.Update(ctx, op); err != nil || hooked == nil {
+				return err
+			}
+			return hookFailed(t.hook(ctx, *hooked))
+		})
+	}
+	if err != nil {
+		var zero T
+		return zero, err
+	}
+	return result, nil
+}
+
+func (r Records) beginTarget(op string, b BeginParams) target {
+	return target{op: op, claim: r.claimID(b.Scope), id: b.GuardID, now: b.Now, hook: b.Prepare}
+}
+
+func (r Records) takeOverTarget(a TakeOverParams) target {
+	t := target{op: "operation.takeover", claim: r.claimID(a.Scope), id: a.GuardID, now: a.Now, existing: true}
+	if a.Insert {
+		t.hook = a.Prepare
+	}
+	return t
+}
+
+func (r Records) releaseTarget(l ReleaseParams) target {
+	return target{op: "operation.release", claim: r.claimID(l.Scope), id: l.GuardID, now: l.Now, existing: true, hook: l.Abort}
+}
+
+// Begin implements [Store].
+func (r Records) Begin(ctx context.Context, b BeginParams) (Seen, error) {
+	return update(ctx, r, r.beginTarget("operation.begin", b), func(p *pair) (Seen, error) {
+		claim := p.claim()
+		if claim != nil && !b.Void && !mine(claim, b.Owner) {
+			return p.seen(b.Fingerprint), nil
+		}
+
+		if err := p.ensureGuard(b); err != nil {
+			return Seen{}, err
+		}
+		if claim == nil && (!b.Void || p.guard.guard.State == Void) {
+			p.putClaim(newClaim(b), b.Keep)
+		}
+		return p.seen(b.Fingerprint), nil
+	})
+}
+
+// TakeOver implements [Store].
+func (r Records) TakeOver(ctx context.Context, a TakeOverParams) (Seen, error) {
+	return update(ctx, r, r.takeOverTarget(a), func(p *pair) (Seen, error) {
+		var claim *KeyRecord
+		if !a.GuardOnly {
+			var allowed bool
+			if claim, allowed = takeOverClaim(p.claim(), a); !allowed {
+				return p.seen(a.Fingerprint), nil
+			}
+		}
+
+		allowed, err := p.takeOver(a)
+		if err != nil {
+			return Seen{}, err
+		}
+		if allowed && claim != nil {
+			p.putClaim(*claim, a.Keep)
+		}
+		return p.seen(a.Fingerprint), nil
+	})
+}
+
+// errNotMoved rolls back a commit step whose transition then failed its condition.
+var errNotMoved = core.Reject(core.CodeStateChanged, "the operation changed concurrently", nil)
+
+// Transition implements [Store].
+func (r Records) Transition(ctx context.Context, s TransitionParams) (TransitionResult, error) {
+	t := target{op: "operation.transition", id: s.ID, now: s.Now, existing: true}
+	if s.Complete != nil {
+		t.claim = r.claimID(s.Complete.Scope)
+	}
+	if s.Commit == nil {
+		return r.transition(ctx, t, s)
+	}
+
+	var result TransitionResult
+	opts := store.TxOptions{Name: t.op, Lock: string(s.ID), Now: s.Now, Reads: t.reads()}
+	err := r.Transact(ctx, opts, func(ctx context.Context, db store.DB) (err error) {
+		within := r
+		within.DB = db
+		result, err = within.commit(ctx, t, s)
+		return err
+	})
+
+	switch {
+	case errors.Is(err, errNotMoved):
+		return r.transition(ctx, t, s.withoutMove())
+	case core.CodeOf(err) == core.CodeInProgress:
+		return TransitionResult{}, store.Conflict(err)
+	case err != nil:
+		return TransitionResult{}, err
+	}
+	return result, nil
+}
+
+// commit runs the application's commit step and stores its result with the transition.
+func (r Records) commit(ctx context.Context, t target, s TransitionParams) (TransitionResult, error) {
+	guard, err := r.Find(ctx, s.ID)
+	if err != nil {
+		return TransitionResult{}, err
+	}
+	if guard == nil || !s.Moves(guard) {
+		return r.transition(ctx, t, s.withoutMove())
+	}
+
+	if s.Result, err = s.Commit(ctx, *guard); err != nil {
+		return TransitionResult{}, hookFailed(err)
+	}
+	result, err := r.transition(ctx, t, s)
+	if err == nil && !result.Moved {
+		err = errNotMoved
+	}
+	return result, err
+}
+
+func (r Records) transition(ctx context.Context, t target, s TransitionParams) (TransitionResult, error) {
+	return update(ctx, r, t, func(p *pair) (TransitionResult, error) { return p.transition(s), nil })
+}
+
+// Complete implements [Store] and [Keys].
+func (r Records) Complete(ctx context.Context, c Completion) (bool, error) {
+	t := target{op: "claim.complete", claim: r.claimID(c.Scope)}
+	return update(ctx, r, t, func(p *pair) (bool, error) { return p.complete(c), nil })
+}
+
+// Release implements [Store].
+func (r Records) Release(ctx context.Context, l ReleaseParams) (bool, error) {
+	return update(ctx, r, r.releaseTarget(l), func(p *pair) (bool, error) {
+		claim := l
+		gone := p.releaseGuard(l)
+		if !gone {
+			claim.Until = time.Time{}
+		}
+		p.releaseClaim(claim)
+		return gone, nil
+	})
+}
+
+// Get implements [Store].
+func (r Records) Get(ctx context.Context, l GetParams) (Seen, error) {
+	rows, err := r.DB.Read(ctx, target{claim: r.claimID(l.Scope), id: l.GuardID, existing: true}.reads()...)
+	if err != nil {
+		return Seen{}, err
+	}
+	return Seen{
+		Key:   claims.Decode(r.DB.ID(), rows[0]).live(micro(l.Now)),
+		Guard: guards.Decode(r.DB.ID(), rows[1]).out(),
+	}, nil
+}
+
+// Find implements [Guards].
+func (r Records) Find(ctx context.Context, id core.ID) (*Guard, error) {
+	row, err := guards.Find(ctx, r.DB, store.S(id))
+	if err != nil || !r.owns(row) {
+		return nil, err
+	}
+	return row.out(), nil
+}
+
+func (r Records) owns(row *guardRow) bool {
+	return row != nil && row.guard.Service == r.Service && row.guard.Name == r.Name
+}
+
+func (r Records) queue() string { return r.Service + "/" + r.Name }
+
+// Unresolved calls f for each guard that is not final, with the time at which recovery is due,
+// earliest first, until f returns false.
+func (r Records) Unresolved(ctx context.Context, f func(g Guard, due time.Time) bool) error {
+	list := store.List{
+		Index:  "due",
+		Prefix: []store.Value{{Kind: store.Blob, Text: r.queue()}},
+		Limit:  100,
+	}
+	return guards.Each(ctx, r.DB, list, func(row *guardRow) bool { return f(row.guard, row.due) })
+}

@@ -1,0 +1,238 @@
+package engine
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/retryproof/retryproof/clock"
+	"github.com/retryproof/retryproof/internal/backoff"
+	"github.com/retryproof/retryproof/internal/clip"
+	"github.com/retryproof/retryproof/internal/core"
+	"github.com/retryproof/retryproof/internal/entropy"
+)
+
+// Resolver finishes operations whose outcome is unknown or whose owner has crashed. It acts only
+// on evidence, so an operation may stay UNKNOWN until an operator resolves it.
+//
+// If it crashes, its lease expires and another resolver repeats the query. Any number of resolvers
+// may share a database, but RunOnce of one resolver must not be called concurrently.
+type Resolver struct {
+	Engine  *Engine
+	Records Records
+
+	// Query determines the outcome at the provider. An error means that it is still unknown.
+	Query func(ctx context.Context, g Guard) (Finding, error)
+
+	Rate        float64       // queries per second
+	Lease       time.Duration // bounds one query
+	Backoff     backoff.Doubling
+	AlertAfter  int  // failed queries before an operator is alerted
+	SkipPending bool // leave crashed PENDING operations to their clients' retries
+
+	nextQuery time.Time
+}
+
+const resolverBatch = 20
+
+// RunOnce queries one batch of due operations and returns how many it resolved.
+func (r *Resolver) RunOnce(ctx context.Context) (int, error) {
+	c := r.Engine.config.Clock
+	if c.Now().Before(r.nextQuery) {
+		return 0, nil
+	}
+	due, err := r.due(ctx)
+	if err != nil {
+		return 0, err
+	}
+
+	resolved := 0
+	var errs []error
+	for _, g := range due {
+		wait := r.nextQuery.Sub(c.Now())
+		if ctx.Err() != nil || wait > 0 && c.Sleep(ctx, wait) != nil {
+			break
+		}
+
+		done, err := r.resolve(ctx, g)
+		if done {
+			resolved++
+		}
+		errs = append(errs, err)
+	}
+	return resolved, errors.Join(errs...)
+}
+
+func (r *Resolver) due(ctx context.Context) (due []Guard, err error) {
+	ctx, cancel := r.Engine.writeContext(ctx)
+	defer cancel()
+
+	now := r.Engine.config.Clock.Now()
+	err = r.Records.Unresolved(ctx, func(g Guard, at time.Time) bool {
+		if at.After(now) {
+			return false
+		}
+		if clock.Stale(g.Until, now, r.Engine.config.Margin) && (g.State == Unknown || !r.SkipPending) {
+			due = append(due, g)
+		}
+		return len(due) < resolverBatch
+	})
+	return due, err
+}
+
+// resolve leases one operation, queries the provider and records the result.
+func (r *Resolver) resolve(ctx context.Context, listed Guard) (bool, error) {
+	e := r.Engine
+	owner := "resolver-" + entropy.Token(e.config.Rand)
+	g, err := e.lease(ctx, listed, owner, r.Lease)
+	if err != nil {
+		return false, err
+	}
+	if g == nil || g.Owner != owner {
+		e.saw(ObservedSuperseded, listed.ID)
+		return false, nil
+	}
+
+	r.nextQuery = e.config.Clock.Now().Add(time.Duration(float64(time.Second) / r.Rate))
+	e.saw(ObservedRecoveryAttempt, g.ID)
+	f, err := r.query(ctx, *g)
+	if err != nil || !f.decisive() {
+		return false, r.reschedule(ctx, *g, f, err)
+	}
+
+	// Not fenced: the finding is evidence even if the lease has expired in the meantime.
+	out, err := e.Transition(ctx, f.transition(g.ID, owner, e.config.Clock.Now()))
+	if _, failed := errors.AsType[*HookError](err); failed {
+		return false, errors.Join(err, r.reschedule(ctx, *g, f, err))
+	}
+	if err != nil {
+		return false, err
+	}
+	if !out.Moved {
+		e.saw(ObservedSuperseded, g.ID)
+		return false, nil
+	}
+
+	e.saw(ObservedRecovered, g.ID)
+	return true, e.cacheResult(ctx, *out.Guard)
+}
+
+// query converts a panic to an error. The input is stored, so the panic would recur on every restart.
+func (r *Resolver) query(ctx context.Context, g Guard) (f Finding, err error) {
+	ctx, cancel := r.Engine.config.Clock.WithTimeout(ctx, r.Lease)
+	defer cancel()
+	defer func() {
+		if value := recover(); value != nil {
+			err = errors.New("panic: " + clip.Panic(value))
+		}
+	}()
+	return r.Query(ctx, g)
+}
+
+// reschedule releases the lease and sets the time of the next query.
+func (r *Resolver) reschedule(ctx context.Context, g Guard, f Finding, cause error) error {
+	e := r.Engine
+	e.saw(ObservedStillUnknown, g.ID)
+
+	now := e.config.Clock.Now()
+	s := requeue(g.ID, g.Owner, now)
+	s.NextAt = now.Add(r.Backoff.Drawn(g.Tries, e.config.Rand))
+	if f.Save != nil {
+		s.SavedReply = f.Save()
+	}
+
+	switch {
+	case f.Mismatch != "":
+		s.Note = f.conflict(g.Owner, now)
+	case g.Tries >= r.AlertAfter:
+		detail := fmt.Sprintf("unresolved after %d recovery attempts; last error: %v", g.Tries, cause)
+		s.Note = func(current *Guard) *Evidence {
+			if current.State.Final() {
+				return nil
+			}
+			return NewEvidence(EvidenceAlert, "", g.Owner, detail, now)
+		}
+	}
+	_, err := e.Transition(ctx, s)
+	return err
+}
+
+// requeue returns the transition that releases owner's lease on an UNKNOWN operation.
+func requeue(id core.ID, owner string, now time.Time) TransitionParams {
+	return TransitionParams{ID: id, From: []State{Unknown}, To: Unknown, By: owner, Fenced: true, Now: now, NextAt: now}
+}
+
+// Resolve records a manual resolution of an UNKNOWN operation. Repeating it is not an error.
+//
+// FAILED and VOID first take the lease, because a query in flight may be repeating the call.
+func (r *Resolver) Resolve(ctx context.Context, id core.ID, f Finding, by, reason string) error {
+	e := r.Engine
+	if f.State != Succeeded {
+		if err := r.leaseFor(ctx, id, by); err != nil {
+			return err
+		}
+	}
+
+	s := f.transition(id, by, e.config.Clock.Now())
+	s.From, s.Fenced, s.Note = []State{Unknown}, f.State != Succeeded, nil
+	s.Evidence = NewEvidence(EvidenceResolution, "", by, reason, s.Now)
+	out, err := e.Transition(ctx, s)
+	if err != nil {
+		return err
+	}
+	if !s.landed(out.Guard) {
+		return notUnknown(out.Guard)
+	}
+
+	if out.Moved {
+		e.saw(ObservedResolved, id)
+	}
+	_ = e.cacheResult(ctx, *out.Guard) // on failure, retries read the guard
+	return nil
+}
+
+// RetryNow makes an UNKNOWN operation due immediately.
+func (r *Resolver) RetryNow(ctx context.Context, id core.ID, by string) error {
+	if err := r.leaseFor(ctx, id, by); err != nil {
+		return err
+	}
+
+	s := requeue(id, by, r.Engine.config.Clock.Now())
+	s.Evidence = NewAction(by, "requested a recovery attempt", s.Now)
+	out, err := r.Engine.Transition(ctx, s)
+	if err == nil && !out.Moved {
+		err = notUnknown(out.Guard)
+	}
+	return err
+}
+
+// leaseFor leases an UNKNOWN operation to an operator. Other states are left for the following
+// transition to reject.
+func (r *Resolver) leaseFor(ctx context.Context, id core.ID, by string) error {
+	e := r.Engine
+	ctx, cancel := e.writeContext(ctx)
+	defer cancel()
+
+	g, err := r.Records.Find(ctx, id)
+	if err == nil && g != nil && g.State == Unknown {
+		g, err = e.lease(ctx, *g, by, r.Lease)
+	}
+	if err != nil || g == nil || g.State != Unknown || g.Owner == by {
+		return err
+	}
+	return &core.Error{
+		Outcome:    core.NotDone,
+		Code:       core.CodeInProgress,
+		Message:    "a recovery attempt for this operation is in progress",
+		Hint:       "nothing was changed; try again",
+		RetryAfter: AskAgain(g.Until, e.config.Clock.Now(), r.Lease, e.config.Margin),
+	}
+}
+
+func notUnknown(g *Guard) error {
+	if g == nil {
+		return ErrNotFound
+	}
+	return core.Reject(core.CodeStateChanged, fmt.Sprintf("the operation is %s, not UNKNOWN; nothing was changed", g.State), nil)
+}

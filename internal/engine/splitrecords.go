@@ -1,0 +1,70 @@
+package engine
+
+import (
+	"context"
+
+	"github.com/retryproof/retryproof/store"
+)
+
+// ClaimKey implements [Keys].
+func (r Records) ClaimKey(ctx context.Context, b BeginParams) (*KeyRecord, error) {
+	b.Prepare = nil
+	return update(ctx, r, r.beginTarget("claim.begin", b), func(p *pair) (*KeyRecord, error) {
+		if c := p.claim(); c != nil && (!b.Void || c.State != Released) {
+			return c, nil
+		}
+		claim := newClaim(b)
+		p.putClaim(claim, b.Keep)
+		return &claim, nil
+	})
+}
+
+// TakeOverKey implements [Keys].
+func (r Records) TakeOverKey(ctx context.Context, a TakeOverParams) (*KeyRecord, error) {
+	t := target{op: "claim.takeover", claim: r.claimID(a.Scope), now: a.Now}
+	return update(ctx, r, t, func(p *pair) (*KeyRecord, error) {
+		next, _ := takeOverClaim(p.claim(), a)
+		if next == nil {
+			return p.claim(), nil
+		}
+		p.putClaim(*next, a.Keep)
+		return next, nil
+	})
+}
+
+// ReleaseKey implements [Keys].
+func (r Records) ReleaseKey(ctx context.Context, l ReleaseParams) error {
+	t := target{op: "claim.release", claim: r.claimID(l.Scope), now: l.Now}
+	_, err := update(ctx, r, t, func(p *pair) (struct{}, error) {
+		p.releaseClaim(l)
+		return struct{}{}, nil
+	})
+	return err
+}
+
+// LookKey implements [Keys].
+func (r Records) LookKey(ctx context.Context, l GetParams) (*KeyRecord, error) {
+	row, err := claims.Find(ctx, r.DB, store.S(r.claimID(l.Scope)))
+	return row.live(micro(l.Now)), err
+}
+
+// RecordGuard implements [Guards].
+func (r Records) RecordGuard(ctx context.Context, b BeginParams) (*Guard, error) {
+	return update(ctx, r, r.beginTarget("operation.begin", b), func(p *pair) (*Guard, error) {
+		err := p.ensureGuard(b)
+		return p.guard.out(), err
+	})
+}
+
+// TakeOverGuard implements [Guards].
+func (r Records) TakeOverGuard(ctx context.Context, a TakeOverParams) (*Guard, error) {
+	return update(ctx, r, r.takeOverTarget(a), func(p *pair) (*Guard, error) {
+		_, err := p.takeOver(a)
+		return p.guard.out(), err
+	})
+}
+
+// ReleaseGuard implements [Guards].
+func (r Records) ReleaseGuard(ctx context.Context, l ReleaseParams) (bool, error) {
+	return update(ctx, r, r.releaseTarget(l), func(p *pair) (bool, error) { return p.releaseGuard(l), nil })
+}

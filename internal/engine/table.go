@@ -1,0 +1,137 @@
+package engine
+
+import (
+	"time"
+
+	"github.com/retryproof/retryproof/store"
+)
+
+// Tables returns the tables that operations use.
+func Tables() []*store.Schema {
+	return []*store.Schema{claims.Schema, guards.Schema, evidences.Schema, conflicts.Schema}
+}
+
+// claimRow stores a claim. After the claim expires the row remains, emptied, for as long as the
+// scope has a guard. That enforces one guard per scope.
+type claimRow struct {
+	scope    string
+	claim    KeyRecord // absent if State is empty; Response is kept in the next field
+	response Response  // absent if State is empty
+	guarded  bool      // the guard claim.GuardID exists in this database
+
+	// prune approximates the expiry. Completing the claim leaves it unchanged, which saves an
+	// index update.
+	prune time.Time
+}
+
+var claims = store.NewTable("operation_claims", claimColumns, store.Index{Name: "prune", By: []string{"prune_at"}}).
+	Expires(store.Expiry{Index: "prune"}).
+	EndedBy(pruneClaim)
+
+func claimColumns(r *claimRow, c *store.Columns) {
+	store.Text(c, "scope_id", &r.scope)
+	c.Key()
+	store.Text(c, "endpoint", &r.claim.Scope.Endpoint)
+	store.Text(c, "caller", &r.claim.Scope.Caller)
+	store.Text(c, "idempotency_key", &r.claim.Scope.Key)
+
+	c.Changes()
+	store.Text(c, "operation_id", &r.claim.GuardID)
+	store.Text(c, "fingerprint", &r.claim.Fingerprint)
+	store.Text(c, "state", &r.claim.State)
+	store.Text(c, "lease_owner", &r.claim.Owner)
+	c.Time("lease_expires_at", &r.claim.Until)
+	c.Time("expires_at", &r.claim.ExpiresAt)
+	store.Text(c, "result_state", &r.response.State)
+	c.Bytes("result", &r.response.Body)
+	c.Bool("guarded", &r.guarded)
+	c.Time("prune_at", &r.prune)
+}
+
+func pruneClaim(tx *store.Tx, t *store.Table[claimRow], r *claimRow, now time.Time) bool {
+	if r.claim.State == "" || r.claim.State != InProgress && !r.claim.Expired(now) {
+		return false
+	}
+	r.end(tx, t)
+	return true
+}
+
+// guardRow stores a guard.
+type guardRow struct {
+	guard Guard
+
+	// queue and due index unresolved guards by operation, so that a resolver never scans those of
+	// another operation or service. Both are NULL once the guard is final.
+	queue []byte
+	due   time.Time
+
+	noted bool      // evidence exists, so the guard must not be released
+	prune time.Time // when to drop a result larger than maxPermanentResult
+}
+
+// maxPermanentResult is the size in bytes of the largest result that outlives the retention.
+const maxPermanentResult = 8 << 10
+
+var guards = store.NewTable("operations", guardColumns,
+	store.Index{Name: "due", By: []string{"recovery_queue", "due_at"}},
+	store.Index{Name: "prune", By: []string{"prune_at"}},
+).Expires(store.Expiry{Index: "prune"}).EndedBy(pruneResult)
+
+func guardColumns(r *guardRow, c *store.Columns) {
+	g := &r.guard
+	store.Text(c, "id", &g.ID)
+	c.Key()
+	c.Installation(&g.Installation)
+	store.Text(c, "service", &g.Service)
+	store.Text(c, "name", &g.Name)
+	store.Text(c, "endpoint", &g.Scope.Endpoint)
+	store.Text(c, "caller", &g.Scope.Caller)
+	store.Text(c, "idempotency_key", &g.Scope.Key)
+	store.Text(c, "fingerprint", &g.Fingerprint)
+	c.Time("created_at", &g.CreatedAt)
+
+	c.Changes()
+	c.Bytes("input", &g.Input)
+	store.Text(c, "state", &g.State)
+	store.Text(c, "lease_owner", &g.Owner)
+	c.Time("lease_expires_at", &g.Until)
+	store.Text(c, "ran_by", &g.RanBy)
+	store.Text(c, "changed_by", &g.ChangedBy)
+	store.Int(c, "attempts", &g.Tries)
+	c.Time("next_attempt_at", &g.NextAt)
+	c.Time("updated_at", &g.UpdatedAt)
+	c.Bytes("recovery_queue", &r.queue)
+	c.Time("due_at", &r.due)
+	c.Bool("has_evidence", &r.noted)
+	store.Text(c, "reference", &g.Reference)
+	c.Bytes("saved_reply", &g.SavedReply)
+	c.Bytes("result", &g.Result)
+	c.Time("prune_at", &r.prune)
+}
+
+func pruneResult(tx *store.Tx, t *store.Table[guardRow], r *guardRow, _ time.Time) bool {
+	r.guard.Result, r.prune = nil, time.Time{}
+	t.Put(tx, r)
+	return true
+}
+
+var evidences = store.NewTable("operation_evidence", func(e *Evidence, c *store.Columns) {
+	store.Text(c, "operation_id", &e.GuardID)
+	store.Text(c, "name", &e.Name)
+	c.Key()
+	store.Text(c, "kind", &e.Kind)
+	store.Text(c, "actor", &e.Actor)
+	store.Text(c, "detail", &e.Detail)
+	c.Time("created_at", &e.At)
+})
+
+var conflicts = store.NewTable("conflicts", func(r *Conflict, c *store.Columns) {
+	store.Text(c, "service", &r.Service)
+	store.Text(c, "operation_id", &r.ID)
+	c.Key()
+	store.Text(c, "operation", &r.Operation)
+	c.Time("created_at", &r.At)
+
+	c.Changes()
+	store.Text(c, "detail", &r.Detail)
+})

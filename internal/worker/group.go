@@ -1,0 +1,63 @@
+package worker
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync"
+)
+
+// Group is a set of loops that may grow while it runs. The zero value is ready to use.
+type Group struct {
+	mu      sync.Mutex
+	loops   []Loop
+	running bool
+	start   func(Loop) // nil unless the group is running and not yet draining
+}
+
+// Add adds a loop, and starts it if the group is running.
+func (g *Group) Add(l Loop) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+
+	g.loops = append(g.loops, l)
+	if g.start != nil {
+		g.start(l)
+	}
+}
+
+// Loops returns the loops in the order in which they were added.
+func (g *Group) Loops() []Loop {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return slices.Clone(g.loops)
+}
+
+// Run runs the loops until ctx is canceled and all of them have returned.
+func (g *Group) Run(ctx context.Context, config Config) error {
+	var loops sync.WaitGroup
+
+	g.mu.Lock()
+	if g.running {
+		g.mu.Unlock()
+		return errors.New("retryproof: Run is already running on this client; call it once")
+	}
+	g.running = true
+	g.start = func(l Loop) { loops.Go(func() { Run(ctx, config, l) }) }
+	for _, l := range g.loops {
+		g.start(l)
+	}
+	g.mu.Unlock()
+
+	<-ctx.Done()
+
+	g.mu.Lock()
+	g.start = nil
+	g.mu.Unlock()
+	loops.Wait()
+
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.running = false
+	return nil
+}

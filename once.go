@@ -1,0 +1,319 @@
+package retryproof
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"time"
+
+	"github.com/retryproof/retryproof/clock"
+	"github.com/retryproof/retryproof/internal/engine"
+	"github.com/retryproof/retryproof/store"
+)
+
+// Once runs fn in a transaction, at most once per scope. The key, fn's writes, its events and its
+// result commit together, and a duplicate returns the stored result without running fn.
+//
+// scope.Endpoint and scope.Key are required. in is only fingerprinted, to detect a key that is
+// reused for another request; pass struct{}{} if the key says everything. The package
+// documentation describes how values are encoded.
+//
+// If fn returns an error, the transaction rolls back, the key stays free and Once returns that
+// error. fn runs again after a serialization failure, so it must have no effect outside tx, and it
+// must not commit or roll back tx. If ctx has no deadline, Config.Timeout applies. If ctx carries
+// a transaction, Once joins it as [Client.Transact] does.
+//
+// Other errors have these codes:
+//   - [CodeInProgress]: another attempt is running. Retry later.
+//   - [CodeKeyReused]: the key was used with a different input.
+//   - [CodeVoid]: the key was voided with [VoidOnce].
+//   - [CodeUnknown]: the transaction may have committed. Retry with the same key.
+func Once[Tx, In, Out any](
+	ctx context.Context, c *Client[Tx], scope Scope, in In,
+	fn func(ctx context.Context, tx Tx) (Out, error), opts ...OnceOption,
+) (Out, error) {
+	var zero Out
+	call := c.newOnceCall(scope)
+	for _, opt := range opts {
+		opt.applyOnce(&call.callOptions)
+	}
+	*call.info = Info{ID: call.id}
+
+	fingerprint, err := fingerprintOf(in)
+	if err = cmp.Or(scope.Valid(), err, checkType[Out]("result"), require(fn != nil, "Once requires a function")); err != nil {
+		return zero, err
+	}
+	call.fingerprint = fingerprint
+
+	row, err := call.runOrWait(ctx, func(ctx context.Context, tx Tx) ([]byte, error) {
+		out, err := fn(ctx, tx)
+		if err != nil {
+			return nil, err
+		}
+		return encode("result", out)
+	})
+	if err == nil {
+		err = call.check(row)
+	}
+	if err != nil {
+		return zero, err
+	}
+	return decodeResult[Out](row.result)
+}
+
+// VoidOnce returns the stored result of a [Once] call. If there is none, it voids the key and
+// returns [CodeVoid]: a delayed request with that key can then never run, so the client may safely
+// start over. It is only meaningful within Config.Retention of the first attempt.
+func VoidOnce[Out, Tx any](ctx context.Context, c *Client[Tx], scope Scope) (Out, Info, error) {
+	var out Out
+	call := c.newOnceCall(scope)
+	if err := cmp.Or(scope.Valid(), CheckExternalCall(ctx)); err != nil {
+		return out, *call.info, err
+	}
+
+	row, err := call.block(ctx, StateVoid)
+	if err != nil {
+		return out, *call.info, &Error{Code: CodeUnknown, Message: "the key's status could not be determined", Hint: "retry", Err: err}
+	}
+
+	call.fingerprint, call.duplicate = row.fingerprint, true
+	if err = call.check(row); err == nil {
+		out, err = decodeResult[Out](row.result)
+	}
+	return out, *call.info, err
+}
+
+// onceRow is the record of a Once call. It is immutable and kept small, since there is one per request.
+type onceRow struct {
+	id          ID
+	caller      string
+	fingerprint Fingerprint
+	state       State
+	result      []byte
+	expiresAt   time.Time // zero for VOID and UNKNOWN, which must never run
+}
+
+var onceKeys = store.NewTable("idempotency_keys", func(r *onceRow, c *store.Columns) {
+	store.Text(c, "id", &r.id)
+	c.Key()
+	store.Text(c, "caller", &r.caller)
+	store.Text(c, "fingerprint", &r.fingerprint)
+	store.Text(c, "state", &r.state)
+	c.Bytes("result", &r.result)
+	c.Time("expires_at", &r.expiresAt)
+}, store.Index{Name: "expiry", By: []string{"expires_at"}}).Expires(store.Expiry{Index: "expiry"})
+
+func (r *onceRow) expired(now time.Time) bool {
+	return !r.expiresAt.IsZero() && clock.Expired(r.expiresAt, now)
+}
+
+// keyExists ends a transaction that has found its key already recorded.
+type keyExists struct{ row *onceRow }
+
+func (*keyExists) Error() string { return "retryproof: the idempotency key is already recorded" }
+
+// onceCall is one call of Once.
+type onceCall[Tx any] struct {
+	callOptions
+	client      *Client[Tx]
+	id          ID
+	caller      string
+	fingerprint Fingerprint
+	duplicate   bool // the row was read rather than written
+}
+
+// onceIDLength keeps 130 bits of the digest. The ID is stored in the row and in two indexes.
+const onceIDLength = len("key_") + 26
+
+func (c *Client[Tx]) newOnceCall(s Scope) *onceCall[Tx] {
+	id := Derive("key", c.config.Service, s.Endpoint, s.Caller, string(s.Key))[:onceIDLength]
+	return &onceCall[Tx]{
+		callOptions: callOptions{info: &Info{ID: id}},
+		client:      c,
+		id:          id,
+		caller:      s.Caller,
+	}
+}
+
+// onceFunc is the caller's function with its result encoded.
+type onceFunc[Tx any] func(context.Context, Tx) ([]byte, error)
+
+var errInProgress = engine.Decision{Verdict: engine.Busy, RetryAfter: time.Second}.Err()
+
+const oncePollInterval = 50 * time.Millisecond
+
+func (o *onceCall[Tx]) runOrWait(ctx context.Context, fn onceFunc[Tx]) (*onceRow, error) {
+	c := o.client.config.Clock
+	waitUntil := c.Now().Add(o.wait)
+	for {
+		row, err := o.run(ctx, fn)
+		if !errors.Is(err, errInProgress) {
+			return row, err
+		}
+		if !c.Now().Before(waitUntil) || c.Sleep(ctx, oncePollInterval) != nil {
+			o.observe(engine.ObservedBusy)
+			return nil, err
+		}
+	}
+}
+
+// run returns the key's committed row, running fn if there is none.
+func (o *onceCall[Tx]) run(ctx context.Context, fn onceFunc[Tx]) (*onceRow, error) {
+	ctx, cancel := o.client.bound(ctx)
+	defer cancel()
+
+	if _, nested := o.client.Tx(ctx); nested {
+		return o.transact(ctx, fn)
+	}
+	if _, busy := o.client.running.LoadOrStore(o.id, nil); busy {
+		return o.readBack(ctx, errInProgress)
+	}
+	defer o.client.running.Delete(o.id)
+
+	row, err := o.transact(ctx, fn)
+	switch {
+	case errors.Is(err, store.ErrEnded):
+		// fn ended the transaction itself, so its writes may have committed without the key.
+		if _, blockErr := o.block(ctx, StateUnknown); blockErr != nil {
+			o.client.config.Logger.Error("cannot record an unknown outcome; a retry may run twice", "id", o.id, "error", blockErr)
+		}
+	case CodeOf(err) == CodeInProgress:
+		// The lock may be held by a mere duplicate of a request that has already committed.
+		return o.readBack(ctx, errInProgress)
+	case CodeOf(err) == CodeUnknown:
+		o.observe(engine.ObservedLostCommit)
+		return o.readBack(ctx, err)
+	}
+	return row, err
+}
+
+func (o *onceCall[Tx]) transact(ctx context.Context, fn onceFunc[Tx]) (*onceRow, error) {
+	c, now := o.client, o.client.config.Clock.Now()
+	opts := store.TxOptions{
+		Name:      "once",
+		Lock:      string(o.id),
+		Isolation: o.isolation,
+		Reads:     []store.Key{onceKeys.At(store.S(o.id))},
+	}
+	row := o.newRow(StateSucceeded)
+	row.expiresAt = now.Add(c.config.Retention)
+
+	attempt := func(ctx context.Context, tx Tx) error {
+		db := c.db.Within(tx)
+		existing, err := onceKeys.Find(ctx, db, store.S(o.id))
+		if err != nil {
+			return err
+		}
+		if existing != nil {
+			return &keyExists{existing}
+		}
+
+		if row.result, err = fn(ctx, tx); err != nil {
+			return err
+		}
+		return insertKey(ctx, db, row)
+	}
+
+	err := c.transactWithRetry(ctx, opts, attempt)
+	if found, ok := errors.AsType[*keyExists](err); ok && found.row.expired(now) {
+		if err = o.deleteExpired(ctx, now); err == nil {
+			err = c.transactWithRetry(ctx, opts, attempt)
+		}
+	}
+	if found, ok := errors.AsType[*keyExists](err); ok {
+		o.duplicate = true
+		return found.row, nil
+	}
+	return row, err
+}
+
+// insertKey is what makes Once safe: of two transactions with one key, only one can insert it.
+func insertKey(ctx context.Context, db store.DB, row *onceRow) error {
+	return db.Update(ctx, store.Op{
+		Name:     "once.insert",
+		Deferred: true,
+		Decide: func(tx *store.Tx) error {
+			if onceKeys.GetFresh(tx, store.S(row.id)) != nil {
+				return store.Conflict(nil)
+			}
+			onceKeys.Put(tx, row)
+			return nil
+		},
+	})
+}
+
+// deleteExpired frees a key that pruning has not reached yet.
+func (o *onceCall[Tx]) deleteExpired(ctx context.Context, now time.Time) error {
+	var db store.DB = o.client.db
+	if tx, nested := o.client.Tx(ctx); nested {
+		db = o.client.db.Within(tx)
+	}
+	return db.Update(ctx, store.Op{
+		Name: "once.expire",
+		Decide: func(tx *store.Tx) error {
+			if row := onceKeys.Get(tx, store.S(o.id)); row != nil && row.expired(now) {
+				onceKeys.Delete(tx, store.S(o.id))
+			}
+			return nil
+		},
+	})
+}
+
+// readBack returns the key's row if it has committed. Otherwise it returns cause unchanged: a
+// missing row or a failed read says nothing about a transaction that may still commit.
+func (o *onceCall[Tx]) readBack(ctx context.Context, cause error) (*onceRow, error) {
+	row, err := onceKeys.Find(ctx, o.client.db, store.S(o.id))
+	if err != nil || row == nil || row.expired(o.client.config.Clock.Now()) {
+		return nil, cause
+	}
+	o.duplicate = true
+	return row, nil
+}
+
+// block records the key in a state that never runs, unless it has a row. It returns the key's row.
+func (o *onceCall[Tx]) block(ctx context.Context, state State) (*onceRow, error) {
+	ctx, cancel := o.client.bound(context.WithoutCancel(ctx))
+	defer cancel()
+
+	var row *onceRow
+	err := o.client.db.Update(ctx, store.Op{
+		Name: "once.block",
+		Decide: func(tx *store.Tx) error {
+			if row = onceKeys.Get(tx, store.S(o.id)); row == nil {
+				row = o.newRow(state)
+				onceKeys.Put(tx, row)
+			}
+			return nil
+		},
+	})
+	if err != nil {
+		return nil, err
+	}
+	return row, nil
+}
+
+func (o *onceCall[Tx]) newRow(state State) *onceRow {
+	return &onceRow{id: o.id, caller: o.caller, fingerprint: o.fingerprint, state: state}
+}
+
+// check fills in Info and returns an error unless row holds the result of this request.
+func (o *onceCall[Tx]) check(row *onceRow) error {
+	o.info.State, o.info.Fingerprint, o.info.ExpiresAt = row.state, row.fingerprint, row.expiresAt
+
+	verdict, event := engine.Run, engine.ObservedFirst
+	switch {
+	case row.state == StateVoid:
+		verdict, event = engine.Voided, engine.ObservedVoid
+	case !row.fingerprint.Same(o.fingerprint):
+		verdict, event = engine.Mismatch, engine.ObservedMismatch
+	case row.state != StateSucceeded:
+		verdict, event = engine.NotFinal, engine.ObservedNotFinal
+	case o.duplicate:
+		o.info.Replayed, event = true, engine.ObservedReplay
+	}
+
+	o.observe(event)
+	return engine.Decision{Verdict: verdict}.Err()
+}
+
+func (o *onceCall[Tx]) observe(event string) { o.client.observe("once", "", event, string(o.id)) }

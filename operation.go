@@ -1,0 +1,192 @@
+package retryproof
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"time"
+
+	"github.com/retryproof/retryproof/internal/engine"
+)
+
+// Operation describes one call to an external service and the transaction that records its result.
+// In is the input, Reply is what the provider returns, and Out is the result that callers receive.
+// Only Call is required.
+//
+// The input is stored before the call, so [Client.Run] can finish the operation after a crash
+// without the original request. Every function can use [AttemptFromContext].
+type Operation[Tx, In, Reply, Out any] struct {
+	// Call calls the provider. key is the same for every attempt: send it as the provider's
+	// idempotency key, and as the reference that Lookup searches for. The error decides what
+	// happens next:
+	//
+	//	nil             it succeeded; Commit runs
+	//	*Failure        it failed permanently; the failure is stored and replayed
+	//	Reject(...)     the provider did nothing; on a first attempt the key is freed
+	//	*MismatchError  the provider's record differs from the input; a conflict is recorded
+	//	anything else   the outcome is unknown; recovery takes over
+	Call func(ctx context.Context, key string, in In) (Reply, error)
+
+	// RetryFor is how long after the first attempt Call may be repeated. Set it somewhat below the
+	// provider's idempotency window: 23 hours for Stripe's 24. Zero means never call twice.
+	RetryFor time.Duration
+
+	// Lookup finds the outcome of an earlier call without side effects. Recovery uses it when Call
+	// may not be repeated or fails again. It returns what Call would have returned. If it finds
+	// nothing, it must return an ordinary error, not a Failure: the call may still be in flight.
+	// Without Lookup, such an operation stays unknown until it is reported or resolved manually.
+	Lookup func(ctx context.Context, key string, in In) (Reply, error)
+
+	// Commit writes the application's rows and events for a successful call. Its transaction also
+	// stores the result, and commits exactly once. If it fails, recovery runs it again. It may be
+	// nil if Reply and Out are the same type.
+	Commit func(ctx context.Context, tx Tx, in In, reply Reply) (Out, error)
+
+	// Prepare runs in the transaction that stores the input, for example to reserve funds. If it
+	// returns an error, nothing is stored or called, and Do returns that error.
+	Prepare func(ctx context.Context, tx Tx, in In) error
+
+	// Abort runs instead of Commit when the operation ends without success, for example to undo
+	// Prepare. failure is nil if the call never took effect and the key is being freed or voided.
+	Abort func(ctx context.Context, tx Tx, in In, failure *Failure) error
+
+	// Reference returns the provider's ID in a reply, such as a charge ID. With it, a second success
+	// under another ID is detected and recorded as a conflict.
+	Reference func(Reply) string
+
+	// ID derives the ID of a request. It must be deterministic, unique in the database, and never
+	// change. The default is a digest of the service, the operation's name and the scope.
+	ID func(Scope) ID
+
+	// Timeout limits Call, and is the length of an attempt's lease. Defaults to Config.Timeout.
+	Timeout time.Duration
+
+	// Recovery tunes the background recovery.
+	Recovery RecoveryConfig
+}
+
+// RecoveryConfig tunes how [Client.Run] resolves the unknown outcomes of one [Operation]. Attempts
+// back off from 2 seconds to 15 minutes and never stop.
+type RecoveryConfig struct {
+	// Interval is the pause between checks for due operations. Defaults to 1 second.
+	Interval time.Duration
+
+	// Rate limits attempts per second in each process, to leave most of the provider's rate limit to
+	// live requests. One attempt may use both Call and Lookup. Defaults to 5.
+	Rate float64
+
+	// Timeout limits one attempt. Call may use just under half of it, which leaves time for Lookup.
+	// Defaults to three times the operation's timeout.
+	Timeout time.Duration
+
+	// AlertAfter is the number of failed attempts after which an error is logged and observed as
+	// "stuck". Defaults to 10, or to 1 if recovery can use neither Call nor Lookup.
+	AlertAfter int
+
+	// RetryInline is for a Call that needs the live request, as in a reverse proxy. An unknown outcome
+	// is then retried by the client's next Do, and recovery uses only Lookup. It requires RetryFor.
+	RetryInline bool
+
+	// SkipPending leaves operations that a crash interrupted to their clients' retries. Such an
+	// operation stays PENDING if its client never returns.
+	SkipPending bool
+}
+
+func (o *Operation[Tx, In, Reply, Out]) validate() error {
+	_, replyIsResult := any((*Reply)(nil)).(*Out)
+	return errors.Join(
+		require(o.Call != nil, "Operation.Call is required"),
+		require(o.Commit != nil || replyIsResult, "Operation.Commit is required unless Reply and Out are the same type"),
+		require(!o.Recovery.RetryInline || o.RetryFor > 0, "Operation.Recovery.RetryInline requires RetryFor"),
+		notNegative("Operation.RetryFor", o.RetryFor),
+		notNegative("Operation.Timeout", o.Timeout),
+		notNegative("Operation.Recovery.Interval", o.Recovery.Interval),
+		notNegative("Operation.Recovery.Rate", o.Recovery.Rate),
+		notNegative("Operation.Recovery.Timeout", o.Recovery.Timeout),
+		notNegative("Operation.Recovery.AlertAfter", o.Recovery.AlertAfter),
+		checkType[In]("input"),
+		checkType[Out]("result"),
+	)
+}
+
+func (o *Operation[Tx, In, Reply, Out]) applyDefaults(config Config) {
+	o.Timeout = cmp.Or(o.Timeout, config.Timeout)
+
+	r := &o.Recovery
+	r.Interval = cmp.Or(r.Interval, time.Second)
+	r.Rate = cmp.Or(r.Rate, 5)
+	r.Timeout = cmp.Or(r.Timeout, 3*o.Timeout)
+	if o.Lookup == nil && o.rerun() != engine.RerunPending {
+		r.AlertAfter = cmp.Or(r.AlertAfter, 1)
+	}
+	r.AlertAfter = cmp.Or(r.AlertAfter, 10)
+}
+
+func (o *Operation[Tx, In, Reply, Out]) rerun() engine.Rerun {
+	switch {
+	case o.RetryFor == 0:
+		return engine.RerunNever
+	case o.Recovery.RetryInline:
+		return engine.RerunAlways
+	}
+	return engine.RerunPending
+}
+
+// Failure is a provider's final rejection, such as a declined card. It is stored, and every retry
+// with the same key returns it. Its outcome is NotDone and its [CodeOf] is [CodeFailed].
+type Failure struct {
+	Code      string `json:"code,omitempty"`      // the provider's reason, such as "insufficient_funds"
+	Message   string `json:"message,omitempty"`   // safe to show to the client
+	Reference string `json:"reference,omitempty"` // the provider's ID, if it assigned one
+	Data      []byte `json:"data,omitempty"`      // anything else that retries need
+}
+
+// Error returns the message, or the code if there is none.
+func (f *Failure) Error() string { return cmp.Or(f.Message, f.Code, "the operation failed") }
+
+// Unwrap classifies the failure for [OutcomeOf] and [CodeOf].
+func (f *Failure) Unwrap() error { return Reject(CodeFailed, f.Error(), nil) }
+
+// MismatchError reports that the provider's record disagrees with the input: it has another amount,
+// for example, or there are two. The operation keeps its state, and a [Conflict] is recorded.
+type MismatchError struct {
+	Reference string // the provider's ID; one conflict is recorded per reference
+	Detail    string
+}
+
+// Error returns the detail.
+func (e *MismatchError) Error() string {
+	return cmp.Or(e.Detail, "the provider's record differs from the input")
+}
+
+// Attempt describes the request for which a function of an [Operation] is running.
+type Attempt struct {
+	ID        ID
+	Scope     Scope
+	CreatedAt time.Time // when the input was stored
+
+	// Repeat reports, in Call and Lookup, that an earlier attempt may have reached the provider.
+	Repeat bool
+
+	// State is the state being stored in Prepare, Commit and Abort; it is empty when the key is being
+	// freed. In Call and Lookup it is the current state.
+	State State
+}
+
+type attemptKey struct{}
+
+// AttemptFromContext returns the current attempt. It reports false outside an [Operation].
+func AttemptFromContext(ctx context.Context) (Attempt, bool) {
+	a, ok := ctx.Value(attemptKey{}).(Attempt)
+	return a, ok
+}
+
+func withAttempt(ctx context.Context, g engine.Guard, state engine.State, repeat bool) context.Context {
+	return context.WithValue(ctx, attemptKey{}, Attempt{
+		ID:        g.ID,
+		Scope:     g.Scope,
+		CreatedAt: g.CreatedAt,
+		Repeat:    repeat,
+		State:     State(state),
+	})
+}

@@ -1,0 +1,97 @@
+package retryproof
+
+import (
+	"time"
+
+	"github.com/retryproof/retryproof/internal/engine"
+	"github.com/retryproof/retryproof/store"
+)
+
+// State is the stored state of a request.
+type State string
+
+// The states of a request. PENDING can become UNKNOWN; the other three are final.
+const (
+	StatePending   State = "PENDING"   // recorded; the call may be in progress
+	StateUnknown   State = "UNKNOWN"   // the call may or may not have taken effect
+	StateSucceeded State = "SUCCEEDED" // it took effect and the result is committed
+	StateFailed    State = "FAILED"    // the provider rejected it permanently
+	StateVoid      State = "VOID"      // it never ran and never will
+)
+
+// Final reports whether the state can no longer change.
+func (s State) Final() bool { return engine.State(s).Final() }
+
+// Info describes how a request was handled. See [WithInfo].
+type Info struct {
+	// ID identifies the request in logs and operator tools.
+	ID ID
+
+	// State and Fingerprint are those of the first request with the key, also when this one fails
+	// with [CodeKeyReused]. They are empty if no record was read or written.
+	State       State
+	Fingerprint Fingerprint
+
+	// Replayed reports that the result was read from storage rather than produced by this call.
+	Replayed bool
+
+	// ExpiresAt is the time until which the result is certain to be stored.
+	ExpiresAt time.Time
+}
+
+// OnceOption is an option of [Once].
+type OnceOption interface{ applyOnce(*callOptions) }
+
+// DoOption is an option of [Runner.Do].
+type DoOption interface{ applyDo(*callOptions) }
+
+// Option is an option of both [Once] and [Runner.Do].
+type Option interface {
+	OnceOption
+	DoOption
+}
+
+type callOptions struct {
+	info      *Info
+	isolation store.Isolation
+	arrived   time.Time
+	wait      time.Duration
+}
+
+type option func(*callOptions)
+
+func (o option) applyOnce(to *callOptions) { o(to) }
+func (o option) applyDo(to *callOptions)   { o(to) }
+
+// The isolation levels for [WithIsolation].
+const (
+	ReadCommitted  = store.ReadCommitted
+	RepeatableRead = store.RepeatableRead
+	Serializable   = store.Serializable
+)
+
+// WithIsolation sets the isolation level of the transaction. The default is the connection's.
+func WithIsolation(level store.Isolation) OnceOption {
+	return option(func(o *callOptions) { o.isolation = level })
+}
+
+// WithInfo fills in *info before the call returns, whether or not it succeeds.
+func WithInfo(info *Info) Option {
+	return option(func(o *callOptions) {
+		if info != nil {
+			o.info = info
+		}
+	})
+}
+
+// WithWait makes a duplicate wait up to d for the running attempt, instead of failing immediately
+// with [CodeInProgress].
+func WithWait(d time.Duration) Option {
+	return option(func(o *callOptions) { o.wait = d })
+}
+
+// WithArrival counts the operation's timeout from t, the time at which a trusted load balancer
+// received the request. A request that was queued for longer fails with [CodeTooLate].
+func WithArrival(t time.Time) DoOption {
+	return option(func(o *callOptions) { o.arrived = t })
+}

@@ -1,0 +1,208 @@
+package retryproof
+
+// This file adapts the typed functions of an Operation to the engine.
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+
+	"github.com/retryproof/retryproof/clock"
+	"github.com/retryproof/retryproof/internal/codec"
+	"github.com/retryproof/retryproof/internal/engine"
+)
+
+// storedInput caches the decoded input of the current request. It is nil outside a request.
+type storedInput[In any] struct {
+	data  []byte
+	value In
+}
+
+// of returns the input stored with g. That of a retry may differ in fields outside the fingerprint,
+// and providers reject a key that is repeated with other parameters.
+func (s *storedInput[In]) of(g engine.Guard) (In, error) {
+	if s != nil && bytes.Equal(s.data, g.Input) {
+		return s.value, nil
+	}
+	return decodeInput[In](g.Input)
+}
+
+func decodeInput[In any](data []byte) (In, error) {
+	in, err := codec.Decode[In](data)
+	if err != nil {
+		err = fmt.Errorf("retryproof: decode the stored input: %w", err)
+	}
+	return in, err
+}
+
+var errNoRepeat = errors.New("the call may not be repeated (see Operation.RetryFor)")
+
+// call runs Operation.Call, unless its reply is already stored or the provider may have forgotten the key.
+func (r *Runner[Tx, In, Reply, Out]) call(ctx context.Context, g engine.Guard, input *storedInput[In], repeat bool) (engine.Finding, error) {
+	if g.SavedReply != nil {
+		return r.restore(g.SavedReply)
+	}
+	if repeat && (r.op.RetryFor == 0 || clock.TooLate(g.CreatedAt.Add(r.op.RetryFor), r.client.config.Clock.Now())) {
+		return engine.Finding{}, errNoRepeat
+	}
+
+	in, err := input.of(g)
+	if err != nil {
+		return engine.Finding{}, err
+	}
+	reply, err := r.op.Call(withAttempt(ctx, g, g.State, repeat), g.Key(r.name), in)
+	return r.finding("call", input, reply, err)
+}
+
+// query is one recovery attempt: it repeats the call if that is safe, and falls back to a lookup.
+func (r *Runner[Tx, In, Reply, Out]) query(ctx context.Context, g engine.Guard) (engine.Finding, error) {
+	callErr := errNoRepeat
+	if !r.op.Recovery.RetryInline || g.SavedReply != nil {
+		callCtx, cancel := r.client.config.Clock.WithTimeout(ctx, r.op.Recovery.Timeout/15*7)
+		defer cancel()
+
+		f, err := r.call(callCtx, g, nil, true)
+		if err == nil {
+			return f, nil
+		}
+		callErr = err
+	}
+	if r.op.Lookup == nil {
+		return engine.Finding{}, fmt.Errorf("%w; Operation.Lookup is not set", callErr)
+	}
+
+	in, err := decodeInput[In](g.Input)
+	if err != nil {
+		return engine.Finding{}, err
+	}
+	reply, err := r.op.Lookup(withAttempt(ctx, g, g.State, true), g.Key(r.name), in)
+	f, err := r.finding("lookup", nil, reply, err)
+	if err != nil {
+		return f, fmt.Errorf("%w; lookup: %w", callErr, err)
+	}
+	return f, nil
+}
+
+// finding classifies what Call or Lookup returned. An error that is not evidence is passed on.
+func (r *Runner[Tx, In, Reply, Out]) finding(source string, input *storedInput[In], reply Reply, err error) (engine.Finding, error) {
+	f := engine.Finding{Source: source, State: engine.Unknown}
+	if mismatch, ok := errors.AsType[*MismatchError](err); ok {
+		f.Reference, f.Mismatch = EscapeID(mismatch.Reference), mismatch.Error()
+		return f, nil
+	}
+
+	// The outcome is checked so that a Failure joined with an unknown error decides nothing.
+	if failure, ok := errors.AsType[*Failure](err); ok && OutcomeOf(err) == NotDone {
+		f.State, f.Reference = engine.Failed, EscapeID(failure.Reference)
+		f.Result = mustJSON(failure)
+		f.Commit = withResult(r.abortHook(input, engine.Failed, failure), f.Result)
+		f.Save = func() []byte { return mustJSON(savedReply{Failure: failure}) }
+		return f, nil
+	}
+	if err != nil {
+		return f, err
+	}
+
+	f.State = engine.Succeeded
+	if r.op.Reference != nil {
+		f.Reference = EscapeID(r.op.Reference(reply))
+	}
+	if r.op.Commit == nil {
+		if f.Result, err = encode("result", reply); err != nil {
+			return engine.Finding{}, &Error{Code: CodeUnknown, Message: "the call succeeded, but its reply cannot be stored", Err: err}
+		}
+		return f, nil
+	}
+	f.Commit = r.commitStep(input, reply)
+	f.Save = func() []byte { return saveReply(reply) }
+	return f, nil
+}
+
+type commitFunc = func(context.Context, engine.Guard) ([]byte, error)
+
+func (r *Runner[Tx, In, Reply, Out]) commitStep(input *storedInput[In], reply Reply) commitFunc {
+	return func(ctx context.Context, g engine.Guard) ([]byte, error) {
+		var out Out
+		commit := r.hook(input, engine.Succeeded, func(ctx context.Context, tx Tx, in In) (err error) {
+			out, err = r.op.Commit(ctx, tx, in, reply)
+			return err
+		})
+		if err := commit(ctx, g); err != nil {
+			return nil, err
+		}
+		return encode("result", out)
+	}
+}
+
+func (r *Runner[Tx, In, Reply, Out]) prepareHook(input *storedInput[In]) engine.Hook {
+	if r.op.Prepare == nil {
+		return nil
+	}
+	return r.hook(input, engine.Pending, r.op.Prepare)
+}
+
+func (r *Runner[Tx, In, Reply, Out]) abortHook(input *storedInput[In], state engine.State, failure *Failure) engine.Hook {
+	if r.op.Abort == nil {
+		return nil
+	}
+	return r.hook(input, state, func(ctx context.Context, tx Tx, in In) error {
+		return r.op.Abort(ctx, tx, in, failure)
+	})
+}
+
+// hook supplies fn with the transaction, the stored input and the attempt.
+func (r *Runner[Tx, In, Reply, Out]) hook(input *storedInput[In], state engine.State, fn func(context.Context, Tx, In) error) engine.Hook {
+	return func(ctx context.Context, g engine.Guard) error {
+		in, err := input.of(g)
+		if err != nil {
+			return err
+		}
+		tx, _ := r.client.Tx(ctx)
+		return fn(withAttempt(ctx, g, state, false), tx, in)
+	}
+}
+
+// withResult turns an optional hook into a commit step with a fixed result.
+func withResult(hook engine.Hook, result []byte) commitFunc {
+	if hook == nil {
+		return nil
+	}
+	return func(ctx context.Context, g engine.Guard) ([]byte, error) { return result, hook(ctx, g) }
+}
+
+// savedReply is a provider's reply whose commit step has failed.
+type savedReply struct {
+	Reply   []byte   `json:"reply,omitempty"`
+	Failure *Failure `json:"failure,omitempty"`
+}
+
+// saveReply returns nil for a reply that cannot be stored faithfully, as is common for the types of
+// an SDK. Recovery then has to query the provider.
+func saveReply[Reply any](reply Reply) []byte {
+	data, err := encode("reply", reply)
+	if err != nil || codec.Check[Reply]() != nil {
+		return nil
+	}
+	return mustJSON(savedReply{Reply: data})
+}
+
+func (r *Runner[Tx, In, Reply, Out]) restore(data []byte) (engine.Finding, error) {
+	var reply Reply
+	saved, err := codec.Decode[savedReply](data)
+	switch {
+	case err != nil:
+	case saved.Failure != nil:
+		err = saved.Failure
+	default:
+		reply, err = codec.Decode[Reply](saved.Reply)
+	}
+	return r.finding("saved reply", nil, reply, err)
+}
+
+// mustJSON encodes a value that holds only strings and bytes, which cannot fail.
+func mustJSON(v any) []byte {
+	data, _ := json.Marshal(v)
+	return data
+}

@@ -1,0 +1,280 @@
+package retryproof
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"strings"
+	"time"
+	"unicode"
+
+	"github.com/retryproof/retryproof/internal/core"
+	"github.com/retryproof/retryproof/internal/engine"
+)
+
+// Record is the stored state of one request of an [Operation].
+type Record[In any] struct {
+	ID        ID
+	Scope     Scope
+	State     State
+	Input     In     // zero if the key was voided before any request arrived
+	Reference string // the provider's ID, once the state is final
+	Attempts  int    // takeovers and recovery attempts so far
+	CreatedAt time.Time
+	UpdatedAt time.Time
+}
+
+func newRecord[In any](g *engine.Guard) (record Record[In], err error) {
+	record = Record[In]{
+		ID:        g.ID,
+		Scope:     g.Scope,
+		State:     State(g.State),
+		Reference: g.Reference,
+		Attempts:  g.Tries,
+		CreatedAt: g.CreatedAt,
+		UpdatedAt: g.UpdatedAt,
+	}
+	if g.Input != nil {
+		record.Input, err = decodeInput[In](g.Input)
+	}
+	return record, err
+}
+
+// Get returns the record with the given ID, or [CodeNotFound]. A missing record does not prove that
+// the request will not arrive later; use [Runner.Void] for that.
+func (r *Runner[Tx, In, Reply, Out]) Get(ctx context.Context, id ID) (Record[In], error) {
+	g, err := r.find(ctx, id)
+	if g == nil {
+		return Record[In]{}, cmp.Or(err, engine.ErrNotFound)
+	}
+	return newRecord[In](g)
+}
+
+// Unresolved returns up to limit PENDING and UNKNOWN records, in the order in which recovery is due.
+// A record whose input cannot be decoded is returned without it, along with an error.
+func (r *Runner[Tx, In, Reply, Out]) Unresolved(ctx context.Context, limit int) ([]Record[In], error) {
+	if err := checkLimit(limit); err != nil {
+		return nil, err
+	}
+	ctx, cancel := r.client.bound(ctx)
+	defer cancel()
+
+	var records []Record[In]
+	var decodeErr error
+	err := r.records.Unresolved(ctx, func(g engine.Guard, _ time.Time) bool {
+		record, err := newRecord[In](&g)
+		records, decodeErr = append(records, record), cmp.Or(decodeErr, err)
+		return len(records) < limit
+	})
+	return records, cmp.Or(err, decodeErr)
+}
+
+// Report is an outcome that the provider announced, in a verified webhook for example.
+type Report[Reply any] struct {
+	// Source names the channel in the audit trail, such as "webhook". Required.
+	Source string
+
+	// EventID is the provider's ID of the message. If it is set, redeliveries are recognized.
+	EventID string
+
+	// Reply and Err are what Operation.Call would have returned.
+	Reply Reply
+	Err   error
+}
+
+// ReportResult is the effect of a [Report].
+type ReportResult string
+
+// The effects of a report.
+const (
+	ReportApplied   ReportResult = "applied"   // it decided the outcome
+	ReportDuplicate ReportResult = "duplicate" // its EventID was seen before
+	ReportConflict  ReportResult = "conflict"  // it contradicts the record; see [Conflict]
+	ReportIgnored   ReportResult = "ignored"   // it agrees with the record, or is not final
+)
+
+// Report finishes a PENDING or UNKNOWN operation with the provider's word, running Commit or Abort
+// as usual. It returns [CodeNotFound], and records nothing, if there is no such operation.
+func (r *Runner[Tx, In, Reply, Out]) Report(ctx context.Context, id ID, report Report[Reply]) (ReportResult, error) {
+	if err := cmp.Or(CheckExternalCall(ctx), checkName("Report.Source", report.Source)); err != nil {
+		return "", err
+	}
+	f, err := r.finding(report.Source, nil, report.Reply, report.Err)
+	if err != nil && report.Err == nil {
+		return "", err
+	}
+
+	actor := report.Source
+	var message *core.InboxKey
+	if report.EventID != "" {
+		message = &core.InboxKey{Consumer: string(id), Source: report.Source, EventID: EscapeID(report.EventID)}
+		actor += "-" + message.EventID
+	}
+
+	out, err := r.engine.Report(ctx, id, f, actor, message)
+	switch {
+	case err != nil:
+		return "", err
+	case out.Moved:
+		return ReportApplied, nil
+	case out.Repeat:
+		return ReportDuplicate, nil
+	case out.Note != nil:
+		return ReportConflict, nil
+	}
+	return ReportIgnored, nil
+}
+
+// Resolution is an operator's decision about an unknown outcome.
+type Resolution[Reply any] struct {
+	// State is StateSucceeded, StateFailed, or StateVoid if the call never reached the provider.
+	State State
+
+	Reply   Reply    // passed to Commit with StateSucceeded
+	Failure *Failure // returned to retries with StateFailed; optional
+
+	Actor  string // who decided; required, at most 200 bytes
+	Reason string // the evidence; required, at most 1,000 bytes
+}
+
+// Resolve records a manual resolution of an UNKNOWN operation, running Commit or Abort as usual.
+// If the provider contradicts it later, a [Conflict] is recorded. Repeating a resolution is harmless.
+//
+// It returns [CodeNotFound], [CodeStateChanged] if the operation is not UNKNOWN, or [CodeInProgress]
+// if it would fail or void an operation while recovery is calling the provider.
+func (r *Runner[Tx, In, Reply, Out]) Resolve(ctx context.Context, id ID, resolution Resolution[Reply]) error {
+	err := errors.Join(
+		CheckExternalCall(ctx),
+		require(resolution.State.Final(), "Resolution.State must be SUCCEEDED, FAILED or VOID"),
+		require(resolution.Failure == nil || resolution.State == StateFailed, "Resolution.Failure requires the state FAILED"),
+		checkAudit(resolution.Actor, resolution.Reason),
+	)
+	if err != nil {
+		return err
+	}
+
+	var f engine.Finding
+	switch resolution.State {
+	case StateSucceeded:
+		f, err = r.finding("operator", nil, resolution.Reply, nil)
+	case StateFailed:
+		f, err = r.finding("operator", nil, resolution.Reply, cmp.Or(resolution.Failure, &Failure{}))
+	default:
+		f = engine.Finding{State: engine.Void, Commit: withResult(r.abortHook(nil, engine.Void, nil), nil)}
+	}
+	if err != nil {
+		return err
+	}
+	return r.resolver.Resolve(ctx, id, f, resolution.Actor, resolution.Reason)
+}
+
+// RetryNow makes recovery attempt an UNKNOWN operation without waiting for its backoff, and records
+// who requested it. Its errors are those of [Runner.Resolve].
+func (r *Runner[Tx, In, Reply, Out]) RetryNow(ctx context.Context, id ID, actor string) error {
+	if err := cmp.Or(CheckExternalCall(ctx), checkAuditText("the actor", actor, maxActorBytes)); err != nil {
+		return err
+	}
+	return r.resolver.RetryNow(ctx, id, actor)
+}
+
+// Annotate adds an operator's action to the audit trail of an operation, or returns [CodeNotFound].
+func (r *Runner[Tx, In, Reply, Out]) Annotate(ctx context.Context, id ID, actor, detail string) error {
+	if err := cmp.Or(CheckExternalCall(ctx), checkAudit(actor, detail)); err != nil {
+		return err
+	}
+
+	action := engine.NewAction(actor, detail, r.client.config.Clock.Now())
+	out, err := r.engine.Transition(ctx, engine.TransitionParams{
+		ID:   id,
+		Now:  action.At,
+		Note: func(*engine.Guard) *engine.Evidence { return action },
+	})
+	if err == nil && out.Guard == nil {
+		err = engine.ErrNotFound
+	}
+	return err
+}
+
+// Evidence is an entry in the audit trail of an operation. An operation that its first attempt
+// finished has none.
+type Evidence struct {
+	Kind   string // "resolution", "conflict", "alert" or "action"
+	Actor  string // the operator, recovery attempt or report
+	Detail string
+	At     time.Time
+}
+
+// Evidence returns the audit trail of an operation, oldest first.
+func (c *Client[Tx]) Evidence(ctx context.Context, id ID) ([]Evidence, error) {
+	ctx, cancel := c.bound(ctx)
+	defer cancel()
+
+	rows, err := engine.ListEvidence(ctx, c.db, id)
+	var trail []Evidence
+	for _, e := range rows {
+		trail = append(trail, Evidence{Kind: e.Kind, Actor: e.Actor, Detail: e.Detail, At: e.At})
+	}
+	return trail, err
+}
+
+// Conflict reports that a provider contradicted an operation: for example, a call succeeded after
+// it had been recorded as failed. The stored state does not change. An operator corrects the
+// difference and then calls [Client.DismissConflict].
+type Conflict struct {
+	ID        ID
+	Operation string
+	Detail    string
+	At        time.Time
+}
+
+// Conflicts returns up to limit open conflicts in order of ID. To get the next page, pass the last
+// ID as after.
+func (c *Client[Tx]) Conflicts(ctx context.Context, after ID, limit int) ([]Conflict, error) {
+	if err := checkLimit(limit); err != nil {
+		return nil, err
+	}
+	ctx, cancel := c.bound(ctx)
+	defer cancel()
+
+	rows, err := engine.ListConflicts(ctx, c.db, c.config.Service, after, limit)
+	var page []Conflict
+	for _, row := range rows {
+		page = append(page, Conflict{ID: row.ID, Operation: row.Operation, Detail: row.Detail, At: row.At})
+	}
+	return page, err
+}
+
+// DismissConflict closes the conflict of an operation and adds the reason to its audit trail. It
+// returns [CodeNotFound] if there is no open conflict.
+func (c *Client[Tx]) DismissConflict(ctx context.Context, id ID, actor, reason string) error {
+	if err := checkAudit(actor, reason); err != nil {
+		return err
+	}
+	ctx, cancel := c.bound(ctx)
+	defer cancel()
+
+	action := engine.NewAction(actor, "dismissed the conflict: "+reason, c.config.Clock.Now())
+	return engine.DismissConflict(ctx, c.db, c.config.Service, id, action)
+}
+
+const (
+	maxActorBytes  = 200
+	maxReasonBytes = 1000
+)
+
+func checkAudit(actor, reason string) error {
+	return errors.Join(
+		checkAuditText("the actor", actor, maxActorBytes),
+		checkAuditText("the reason", reason, maxReasonBytes),
+	)
+}
+
+func checkAuditText(field, text string, limit int) error {
+	control := func(r rune) bool { return unicode.IsControl(r) && r != '\n' }
+	if text == "" || len(text) > limit || !core.IsText(text) || strings.ContainsFunc(text, control) {
+		return invalid("%s must be 1 to %d bytes of text without control characters", field, limit)
+	}
+	return nil
+}
+
+func checkLimit(limit int) error { return require(limit > 0, "the limit must be positive") }

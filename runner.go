@@ -1,0 +1,243 @@
+package retryproof
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"time"
+
+	"github.com/retryproof/retryproof/internal/backoff"
+	"github.com/retryproof/retryproof/internal/engine"
+	"github.com/retryproof/retryproof/internal/worker"
+	"github.com/retryproof/retryproof/store"
+)
+
+// Runner runs the requests of one [Operation]. It is safe for concurrent use.
+type Runner[Tx, In, Reply, Out any] struct {
+	client   *Client[Tx]
+	name     string
+	op       Operation[Tx, In, Reply, Out]
+	records  engine.Records
+	engine   *engine.Engine
+	resolver *engine.Resolver
+}
+
+// Define registers an operation and adds its recovery to [Client.Run]. Call it at start-up in every
+// replica. name has the same syntax as Config.Service. It is part of the key that the provider
+// receives, so it must never change. The error names every invalid field.
+func Define[Tx, In, Reply, Out any](c *Client[Tx], name string, op Operation[Tx, In, Reply, Out]) (*Runner[Tx, In, Reply, Out], error) {
+	if err := errors.Join(require(c != nil, "Define requires a client"), checkName("the operation's name", name), op.validate()); err != nil {
+		return nil, err
+	}
+	op.applyDefaults(c.config)
+
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.operations[name] {
+		return nil, invalid("operation %q is already defined; define it once and reuse its Runner", name)
+	}
+	c.operations[name] = true
+
+	r := &Runner[Tx, In, Reply, Out]{client: c, name: name, op: op, records: c.records(name)}
+	r.engine = engine.New(c.withKeyStore(r.records), engine.Config{
+		Deadline:     op.Timeout,
+		Margin:       c.config.ClockSkew,
+		ResponseTTL:  c.config.Retention,
+		WriteTimeout: max(c.config.Timeout, minWriteTimeout),
+		Rerun:        op.rerun(),
+		Clock:        c.config.Clock,
+		Rand:         c.config.Rand,
+		Logger:       c.config.Logger.With("operation", name),
+		Observe:      func(event string, id ID) { c.observe("operation", name, event, string(id)) },
+	})
+	r.resolver = &engine.Resolver{
+		Engine:      r.engine,
+		Records:     r.records,
+		Query:       r.query,
+		Rate:        op.Recovery.Rate,
+		Lease:       op.Recovery.Timeout,
+		Backoff:     backoff.Doubling{Min: 2 * time.Second, Max: 15 * time.Minute},
+		AlertAfter:  op.Recovery.AlertAfter,
+		SkipPending: op.Recovery.SkipPending,
+	}
+
+	c.tasks.Add(worker.Loop{Name: "recover:" + name, Idle: op.Recovery.Interval, Step: r.resolver.RunOnce})
+	return r, nil
+}
+
+// minWriteTimeout keeps a short Config.Timeout from discarding the result of a completed call.
+const minWriteTimeout = 5 * time.Second
+
+func (c *Client[Tx]) records(operation string) engine.Records {
+	return engine.Records{
+		DB:      c.db,
+		Service: c.config.Service,
+		Name:    operation,
+		Transact: func(ctx context.Context, opts store.TxOptions, f func(context.Context, store.DB) error) error {
+			return c.transact(ctx, opts, func(ctx context.Context, tx Tx) error {
+				return f(store.ContextWithTx(ctx, c.db, tx), c.db.Within(tx))
+			})
+		},
+	}
+}
+
+func (c *Client[Tx]) withKeyStore(guards engine.Records) engine.Store {
+	keys := engine.Records{DB: c.config.KeyStore, Service: guards.Service, Name: guards.Name}
+	switch {
+	case c.config.KeyStore == nil:
+		return guards
+	case c.config.StrongClaims:
+		return engine.Strong(keys, guards)
+	}
+	return engine.Split(keys, guards)
+}
+
+// Do runs the operation once per scope and returns its result, which is the same whether this
+// call, an earlier one or recovery produced it. scope.Key is required, and scope.Endpoint defaults
+// to the operation's name. Do must not be called inside a transaction. Once the input is stored,
+// canceling ctx no longer stops the call.
+//
+// The error is nil only if the result is committed. Otherwise it is the error of Prepare, a
+// rejection from Call, or has one of these codes:
+//   - [CodeFailed]: the error is a [*Failure].
+//   - [CodeInProgress], [CodeUnknown], [CodeUnavailable], [CodeTooLate]: the operation may still
+//     succeed. Retry with the same key.
+//   - [CodeKeyReused]: the key was used with a different input.
+//   - [CodeVoid]: the key was voided.
+//   - [CodeResultExpired]: it succeeded more than Config.Retention ago, with a result over 8 KiB.
+func (r *Runner[Tx, In, Reply, Out]) Do(ctx context.Context, scope Scope, in In, opts ...DoOption) (Out, error) {
+	var zero Out
+	options := callOptions{info: new(Info)}
+	for _, opt := range opts {
+		opt.applyDo(&options)
+	}
+
+	request, err := r.newRequest(ctx, scope)
+	*options.info = Info{ID: request.GuardID}
+	if err != nil {
+		return zero, err
+	}
+	if request.Fingerprint, err = fingerprintOf(in); err != nil {
+		return zero, err
+	}
+	if request.Input, err = encode("input", in); err != nil {
+		return zero, err
+	}
+	request.Arrived, request.Wait = options.arrived, options.wait
+
+	// Every function receives the stored form of the input, exactly as it would after a crash.
+	input := &storedInput[In]{data: request.Input}
+	if input.value, err = decodeInput[In](request.Input); err != nil {
+		return zero, Reject(CodeInvalid, "retryproof: the input does not survive encoding", err)
+	}
+	request.Prepare, request.Abort = r.prepareHook(input), r.abortHook(input, "", nil)
+
+	d, err := r.engine.Do(ctx, request, func(ctx context.Context, g engine.Guard, repeat bool) (engine.Finding, error) {
+		return r.call(ctx, g, input, repeat)
+	})
+	if hook, ok := errors.AsType[*engine.HookError](err); ok && !d.Ran && OutcomeOf(err) == NotDone {
+		return zero, hook.Err
+	}
+	if err != nil {
+		return zero, err
+	}
+	return r.result(ctx, d, options.info)
+}
+
+// Void returns what [Runner.Do] would return to a duplicate. If the key has no record, it voids the
+// key and returns [CodeVoid]: a delayed request with that key can then never run, so the client may
+// safely start over. It never cancels an operation that has begun.
+func (r *Runner[Tx, In, Reply, Out]) Void(ctx context.Context, scope Scope) (out Out, info Info, err error) {
+	request, err := r.newRequest(ctx, scope)
+	info.ID = request.GuardID
+	if err != nil {
+		return out, info, err
+	}
+
+	d, err := r.engine.Void(ctx, request)
+	if err == nil {
+		out, err = r.result(ctx, d, &info)
+	}
+	return out, info, err
+}
+
+// ID returns the ID that a request with the given scope has, or will have.
+func (r *Runner[Tx, In, Reply, Out]) ID(scope Scope) ID {
+	scope.Endpoint = cmp.Or(scope.Endpoint, r.name)
+	if r.op.ID != nil {
+		return r.op.ID(scope)
+	}
+	return Derive("op", r.client.config.Service, r.name, scope.Endpoint, scope.Caller, string(scope.Key))
+}
+
+func (r *Runner[Tx, In, Reply, Out]) newRequest(ctx context.Context, scope Scope) (engine.Request, error) {
+	scope.Endpoint = cmp.Or(scope.Endpoint, r.name)
+	request := engine.Request{Scope: scope, GuardID: r.ID(scope)}
+	if ctx.Err() != nil {
+		// Unknown, because an earlier request with this key may have run.
+		return request, &Error{Code: CodeUnavailable, Message: "the request was canceled", Err: context.Cause(ctx)}
+	}
+	return request, cmp.Or(
+		CheckExternalCall(ctx),
+		scope.Valid(),
+		require(request.GuardID != "", "Operation.ID returned an empty ID"),
+		CheckIDs("the operation's ID", string(request.GuardID)),
+	)
+}
+
+// result converts a decision to the return values of Do, and fills in info.
+func (r *Runner[Tx, In, Reply, Out]) result(ctx context.Context, d engine.Decision, info *Info) (Out, error) {
+	var zero Out
+	var stored []byte
+	if d.Key != nil {
+		info.Fingerprint, info.ExpiresAt = d.Key.Fingerprint, d.Key.ExpiresAt
+		if cached := d.Key.Response; cached != nil && cached.Body != nil {
+			info.State, stored = State(cached.State), cached.Body
+		}
+	}
+
+	if d.Verdict == engine.Replay && stored == nil && d.Guard == nil {
+		// If the guard cannot be read, or has not reached this Region, the result is pending.
+		d.Guard, d.Cause = r.find(ctx, info.ID)
+	}
+	if g := d.Guard; g != nil && (stored == nil || d.Response == nil) {
+		info.State, info.Fingerprint, stored = State(g.State), g.Fingerprint, g.Result
+	}
+
+	switch {
+	case d.Verdict == engine.Voided || info.State == StateVoid:
+		d.Verdict, info.State = engine.Voided, StateVoid
+	case d.Verdict == engine.Replay && !info.State.Final():
+		d.Verdict = engine.NotFinal
+	}
+	if err := d.Err(); err != nil {
+		return zero, err
+	}
+
+	info.Replayed = !d.Ran
+	if config := &r.client.config; info.ExpiresAt.IsZero() && d.Guard != nil {
+		info.ExpiresAt = d.Guard.UpdatedAt.Add(config.Retention)
+		if d.CompleteKey {
+			info.ExpiresAt = config.Clock.Now().Add(config.Retention)
+		}
+	}
+	if info.State == StateFailed {
+		return zero, decodeFailure(stored)
+	}
+	return decodeResult[Out](stored)
+}
+
+func (r *Runner[Tx, In, Reply, Out]) find(ctx context.Context, id ID) (*engine.Guard, error) {
+	ctx, cancel := r.client.bound(ctx)
+	defer cancel()
+	return r.records.Find(ctx, id)
+}
+
+func decodeFailure(data []byte) *Failure {
+	failure := new(Failure)
+	if json.Unmarshal(data, failure) != nil {
+		return &Failure{Message: "the operation failed; the details are no longer stored"}
+	}
+	return failure
+}

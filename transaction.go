@@ -1,0 +1,89 @@
+package retryproof
+
+import (
+	"context"
+	"errors"
+	"sync/atomic"
+	"time"
+
+	"github.com/retryproof/retryproof/internal/backoff"
+	"github.com/retryproof/retryproof/store"
+)
+
+// Transact runs fn in a transaction without an idempotency key, and commits if fn returns nil.
+// After a serialization failure or deadlock it runs fn again, up to 16 times in total.
+//
+// If ctx already carries a transaction of this client, fn joins it. An error from fn then makes
+// the whole transaction roll back, even if the caller ignores the error.
+func (c *Client[Tx]) Transact(ctx context.Context, fn func(ctx context.Context, tx Tx) error) error {
+	ctx, cancel := c.bound(ctx)
+	defer cancel()
+	return c.transactWithRetry(ctx, store.TxOptions{Name: "transact"}, fn)
+}
+
+// Tx returns the transaction that ctx carries, for handlers that do not receive it as an argument.
+func (c *Client[Tx]) Tx(ctx context.Context) (Tx, bool) { return store.TxFromContext[Tx](ctx, c.db) }
+
+// maxTxAttempts bounds the runs of a transaction that keeps conflicting with others.
+const maxTxAttempts = 16
+
+func (c *Client[Tx]) transactWithRetry(ctx context.Context, opts store.TxOptions, fn func(context.Context, Tx) error) error {
+	if tx, ok := c.Tx(ctx); ok {
+		return c.join(ctx, tx, opts, fn)
+	}
+
+	delays := backoff.Doubling{Min: 2 * time.Millisecond, Max: 250 * time.Millisecond}
+	for attempt := 1; ; attempt++ {
+		opts.Now = c.config.Clock.Now()
+		err := c.transact(ctx, opts, fn)
+		if CodeOf(err) != CodeConflict || OutcomeOf(err) != NotDone || attempt == maxTxAttempts {
+			return err
+		}
+		if c.config.Clock.Sleep(ctx, delays.Drawn(attempt, c.config.Rand)) != nil {
+			return err
+		}
+	}
+}
+
+// txState is shared by a transaction and the calls that join it.
+type txState struct {
+	isolation store.Isolation
+	failed    atomic.Pointer[error] // the first error of a joined call
+	ended     atomic.Bool
+}
+
+type txStateKey struct{ installation InstallationID }
+
+// transact runs fn in a new transaction that nested calls can join.
+func (c *Client[Tx]) transact(ctx context.Context, opts store.TxOptions, fn func(context.Context, Tx) error) error {
+	return c.db.Transact(ctx, opts, func(ctx context.Context, tx Tx) error {
+		state := &txState{isolation: opts.Isolation}
+		defer state.ended.Store(true)
+
+		if err := fn(context.WithValue(ctx, txStateKey{c.db.ID()}, state), tx); err != nil {
+			return err
+		}
+		if err := state.failed.Load(); err != nil {
+			return Reject(CodeUnavailable, "the transaction was rolled back because a nested call failed", *err)
+		}
+		return nil
+	})
+}
+
+func (c *Client[Tx]) join(ctx context.Context, tx Tx, opts store.TxOptions, fn func(context.Context, Tx) error) error {
+	state, _ := ctx.Value(txStateKey{c.db.ID()}).(*txState)
+	switch {
+	case state == nil:
+		return invalid("cannot join a transaction that the driver started; start it with Client.Transact")
+	case state.ended.Load():
+		return invalid("the transaction in the context has ended; use a context from outside it")
+	case opts.Isolation > max(state.isolation, store.ReadCommitted):
+		return invalid("a nested call cannot raise the isolation level; set it on the outer transaction")
+	}
+
+	err := fn(ctx, tx)
+	if _, duplicate := errors.AsType[*keyExists](err); err != nil && !duplicate {
+		state.failed.CompareAndSwap(nil, &err)
+	}
+	return err
+}

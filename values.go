@@ -1,0 +1,72 @@
+package retryproof
+
+import (
+	"fmt"
+
+	"github.com/retryproof/retryproof/internal/codec"
+)
+
+// Fingerprinter is implemented by inputs that choose which of their fields identify a request, for
+// example to ignore a client timestamp. Other inputs are fingerprinted by their whole encoding.
+type Fingerprinter interface {
+	Fingerprint() Fingerprint
+}
+
+func fingerprintOf[In any](in In) (Fingerprint, error) {
+	custom, ok := any(in).(Fingerprinter)
+	if !ok {
+		custom, ok = any(&in).(Fingerprinter)
+	}
+	if ok {
+		f := custom.Fingerprint()
+		return f, require(f.Version() > 0, "the input's Fingerprint method must return a result of FingerprintOf")
+	}
+
+	if err := checkType[In]("input"); err != nil {
+		return "", err
+	}
+	data, err := encode("input", in)
+	return FingerprintOf(Text("input", string(data))), err
+}
+
+func checkType[T any](what string) error {
+	if err := codec.Check[T](); err != nil {
+		return invalid("the %s type cannot be stored: %v", what, err)
+	}
+	return nil
+}
+
+// maxValueBytes bounds an encoded input or result.
+const maxValueBytes = 16 << 20
+
+func encode[T any](what string, v T) ([]byte, error) {
+	data, err := codec.Encode(v)
+	switch {
+	case err != nil:
+		return nil, Reject(CodeInvalid, "retryproof: cannot encode the "+what, err)
+	case len(data) > maxValueBytes:
+		return nil, Reject(CodeTooLarge, fmt.Sprintf("retryproof: the %s exceeds 16 MiB; store a reference instead", what), nil)
+	}
+	return data, nil
+}
+
+// decodeResult decodes the result of a request that has succeeded, so its errors are Done.
+func decodeResult[Out any](data []byte) (out Out, err error) {
+	if data == nil {
+		return out, &Error{
+			Outcome: Done,
+			Code:    CodeResultExpired,
+			Message: "the request succeeded, but its result is no longer stored",
+		}
+	}
+	if out, err = codec.Decode[Out](data); err != nil {
+		return out, &Error{
+			Outcome: Done,
+			Code:    CodePermanent,
+			Message: "the request succeeded, but its stored result cannot be decoded",
+			Hint:    "keep the result type compatible with earlier releases",
+			Err:     err,
+		}
+	}
+	return out, nil
+}
