@@ -93,7 +93,7 @@ func (r Records) Apply(ctx context.Context, a Apply) (bool, error) {
 	if err := a.Check(); err != nil {
 		return false, err
 	}
-	return store.UpdateResult(ctx, r.db, a.Now, func(tx *store.Tx) (bool, error) {
+	return store.UpdateResult(ctx, store.Named(r.db, "inbox.apply"), a.Now, func(tx *store.Tx) (bool, error) {
 		if !Once(tx, a.Key, a.Now) {
 			return false, nil
 		}
@@ -113,7 +113,7 @@ func (r Records) Park(ctx context.Context, p Parked) (bool, error) {
 		return false, err
 	}
 	id := digest(p.Key())
-	return store.UpdateResult(ctx, r.db, p.DeadLetteredAt, func(tx *store.Tx) (bool, error) {
+	return store.UpdateResult(ctx, store.Named(r.db, "inbox.dead_letter"), p.DeadLetteredAt, func(tx *store.Tx) (bool, error) {
 		if parked.GetFresh(tx, store.S(id)) != nil {
 			return false, nil
 		}
@@ -168,7 +168,7 @@ func (r Records) CountDeadLetters(ctx context.Context, consumer string) (n int64
 // Unpark implements DeadLetterStore.
 func (r Records) Unpark(ctx context.Context, k DeadLetterKey) (bool, error) {
 	id := store.S(digest(k))
-	return store.UpdateResult(ctx, r.db, time.Time{}, func(tx *store.Tx) (bool, error) {
+	return store.UpdateResult(ctx, store.Named(r.db, "inbox.discard"), time.Time{}, func(tx *store.Tx) (bool, error) {
 		if parked.Get(tx, id) == nil {
 			return false, nil
 		}

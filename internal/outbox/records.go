@@ -169,7 +169,7 @@ func (r Records) lease(ctx context.Context, c ClaimParams, slots []int) ([]int, 
 	for i, slot := range slots {
 		keys[i] = leases.At(store.N(slot))
 	}
-	return store.UpdateResult(ctx, r.db, c.Now, func(tx *store.Tx) (mine []int, _ error) {
+	return store.UpdateResult(ctx, store.Named(r.db, "outbox.claim"), c.Now, func(tx *store.Tx) (mine []int, _ error) {
 		for _, slot := range slots {
 			l := leases.Get(tx, store.N(slot))
 			if l != nil && l.relay != "" && !l.until.Before(c.Now) {
@@ -266,7 +266,7 @@ func (r Records) finish(ctx context.Context, f FinishParams) ([]Row, error) {
 	for _, d := range slices.Concat(f.Failed, f.Parked) {
 		reads = append(reads, events.At(d.key()...))
 	}
-	return store.UpdateResult(ctx, r.db, f.Now, func(tx *store.Tx) (lost []Row, _ error) {
+	return store.UpdateResult(ctx, store.Named(r.db, "outbox.finish"), f.Now, func(tx *store.Tx) (lost []Row, _ error) {
 		var mine []int
 		for _, slot := range slots {
 			if l := leases.Get(tx, store.N(slot)); l != nil && l.relay == f.Relay {
@@ -315,7 +315,7 @@ func (f FinishParams) write(tx *store.Tx, mine func(Row) bool) {
 
 // Redrive implements Store.
 func (r Records) Redrive(ctx context.Context, d Redrive) (bool, error) {
-	return store.UpdateResult(ctx, r.db, d.Now, func(tx *store.Tx) (bool, error) {
+	return store.UpdateResult(ctx, store.Named(r.db, "outbox.redrive"), d.Now, func(tx *store.Tx) (bool, error) {
 		p := parked.Get(tx, store.S(d.EventID))
 		if p == nil {
 			return false, nil
