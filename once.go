@@ -138,7 +138,7 @@ func (c *Client[Tx]) newOnceCall(s Scope) *onceCall[Tx] {
 // onceFunc is the caller's function with its result encoded.
 type onceFunc[Tx any] func(context.Context, Tx) ([]byte, error)
 
-var errInProgress = engine.Decision{Verdict: engine.Busy, RetryAfter: time.Second}.Err()
+var errInProgress = engine.Decision{Action: engine.Busy, RetryAfter: time.Second}.Err()
 
 const oncePollInterval = 50 * time.Millisecond
 
@@ -300,20 +300,20 @@ func (o *onceCall[Tx]) newRow(state State) *onceRow {
 func (o *onceCall[Tx]) check(row *onceRow) error {
 	o.info.State, o.info.Fingerprint, o.info.ExpiresAt = row.state, row.fingerprint, row.expiresAt
 
-	verdict, event := engine.Run, engine.ObservedFirst
+	action, event := engine.Run, engine.ObservedFirst
 	switch {
 	case row.state == StateVoid:
-		verdict, event = engine.Voided, engine.ObservedVoid
+		action, event = engine.Voided, engine.ObservedVoid
 	case !row.fingerprint.Same(o.fingerprint):
-		verdict, event = engine.Mismatch, engine.ObservedMismatch
+		action, event = engine.Mismatch, engine.ObservedMismatch
 	case row.state != StateSucceeded:
-		verdict, event = engine.NotFinal, engine.ObservedNotFinal
+		action, event = engine.NotFinal, engine.ObservedNotFinal
 	case o.duplicate:
 		o.info.Replayed, event = true, engine.ObservedReplay
 	}
 
 	o.observe(event)
-	return engine.Decision{Verdict: verdict}.Err()
+	return engine.Decision{Action: action}.Err()
 }
 
 func (o *onceCall[Tx]) observe(event string) { o.client.observe("once", "", event, string(o.id)) }

@@ -197,7 +197,7 @@ func (r *Runner[Tx, In, Reply, Out]) result(ctx context.Context, d engine.Decisi
 		}
 	}
 
-	if d.Verdict == engine.Replay && stored == nil && d.Guard == nil {
+	if d.Action == engine.Replay && stored == nil && d.Guard == nil {
 		// If the guard cannot be read, or has not reached this Region, the result is pending.
 		d.Guard, d.Cause = r.find(ctx, info.ID)
 	}
@@ -206,10 +206,10 @@ func (r *Runner[Tx, In, Reply, Out]) result(ctx context.Context, d engine.Decisi
 	}
 
 	switch {
-	case d.Verdict == engine.Voided || info.State == StateVoid:
-		d.Verdict, info.State = engine.Voided, StateVoid
-	case d.Verdict == engine.Replay && !info.State.Final():
-		d.Verdict = engine.NotFinal
+	case d.Action == engine.Voided || info.State == StateVoid:
+		d.Action, info.State = engine.Voided, StateVoid
+	case d.Action == engine.Replay && !info.State.Final():
+		d.Action = engine.NotFinal
 	}
 	if err := d.Err(); err != nil {
 		return zero, err

@@ -73,7 +73,7 @@ func (e *Engine) fail(ctx context.Context, a *attempt, cause error) (Decision, e
 			return Decision{}, perhapsRecorded(err)
 		}
 		if gone {
-			e.saw(ObservedReleased, a.request.GuardID)
+			e.observe(ObservedReleased, a.request.GuardID)
 			return Decision{}, cause
 		}
 		// Another owner took over, or there is evidence that something did happen.
@@ -147,30 +147,30 @@ func (e *Engine) end(ctx context.Context, a *attempt, s TransitionParams) (Decis
 	case err != nil:
 		return Decision{}, err
 	case !out.Moved:
-		e.saw(ObservedFenced, s.ID)
+		e.observe(ObservedFenced, s.ID)
 		return e.fromRecord(ctx, a)
 	case s.To == Unknown:
-		e.saw(ObservedUnknown, s.ID)
-		return Decision{Verdict: NotFinal, State: Unknown, Guard: out.Guard}, nil
+		e.observe(ObservedUnknown, s.ID)
+		return Decision{Action: NotFinal, State: Unknown, Guard: out.Guard}, nil
 	}
-	e.saw(ObservedSettled, s.ID)
+	e.observe(ObservedCommitted, s.ID)
 	return replayOf(out.Guard), nil
 }
 
-func replayOf(g *Guard) Decision { return Decision{Verdict: Replay, State: g.State, Guard: g} }
+func replayOf(g *Guard) Decision { return Decision{Action: Replay, State: g.State, Guard: g} }
 
 func (e *Engine) fromRecord(ctx context.Context, a *attempt) (Decision, error) {
-	var seen Seen
-	if err := e.look(ctx, a, &seen); err != nil {
+	var snapshot Snapshot
+	if err := e.read(ctx, a, &snapshot); err != nil {
 		return Decision{}, notRecorded(err)
 	}
 
-	d := Next(seen, a.owner, a.request.Fingerprint, e.config.Clock.Now(), e.policy)
-	switch d.Verdict {
+	d := Next(snapshot, a.owner, a.request.Fingerprint, e.config.Clock.Now(), e.policy)
+	switch d.Action {
 	case Run, Takeover, Abandon, Broken: // another owner is between two writes
-		d.Verdict, d.RetryAfter, d.CompleteKey = Busy, time.Second, false
+		d.Action, d.RetryAfter, d.CompleteKey = Busy, time.Second, false
 	}
-	e.tidyClaim(ctx, a, d)
+	e.finishClaim(ctx, a, d)
 	return d, nil
 }
 
@@ -201,44 +201,36 @@ func (e *Engine) Transition(ctx context.Context, s TransitionParams) (Transition
 func (e *Engine) announce(id core.ID, note *Evidence) {
 	switch note.Kind {
 	case EvidenceConflict:
-		e.saw(ObservedConflict, id)
+		e.observe(ObservedConflict, id)
 		e.config.Logger.Error("provider's record conflicts with the operation; review it", "id", id, "detail", note.Detail)
 	case EvidenceAlert:
-		e.saw(ObservedStuck, id)
+		e.observe(ObservedStuck, id)
 		e.config.Logger.Error("outcome still unknown; manual resolution required", "id", id, "detail", note.Detail)
-	}
-}
-
-func notRecorded(err error) error {
-	return &core.Error{
-		Code:       core.CodeUnknown,
-		Message:    "the outcome could not be recorded",
-		Hint:       "retry with the same key",
-		RetryAfter: time.Second,
-		Err:        err,
 	}
 }
 
 // lease marks a guard whose lease has expired UNKNOWN and leases it to owner. It returns the
 // current guard, which has another owner if the race was lost.
 func (e *Engine) lease(ctx context.Context, g Guard, owner string, d time.Duration) (*Guard, error) {
-	var seen Seen
+	var snapshot Snapshot
 	err := e.retry(ctx, g.ID, func(ctx context.Context) (err error) {
 		now := e.config.Clock.Now()
-		seen, err = e.store.TakeOver(ctx, TakeOverParams{
-			Scope:     g.Scope,
-			GuardID:   g.ID,
+		snapshot, err = e.store.TakeOver(ctx, TakeOverParams{
+			BeginParams: BeginParams{
+				Scope:   g.Scope,
+				GuardID: g.ID,
+				Owner:   owner,
+				Now:     now,
+				Until:   now.Add(d),
+			},
 			GuardFrom: g.Owner,
-			Owner:     owner,
-			Now:       now,
-			Until:     now.Add(d),
 			Margin:    e.config.Margin,
 			To:        Unknown,
 			GuardOnly: true,
 		})
 		return err
 	})
-	return seen.Guard, err
+	return snapshot.Guard, err
 }
 
 // cacheResult copies the result of a final guard to its claim, unless a live owner will do so.
@@ -247,8 +239,8 @@ func (e *Engine) cacheResult(ctx context.Context, g Guard) error {
 	defer cancel()
 
 	now := e.config.Clock.Now()
-	seen, err := e.store.Get(ctx, GetParams{Scope: g.Scope, GuardID: g.ID, Now: now})
-	c := seen.Key
+	snapshot, err := e.store.Get(ctx, GetParams{Scope: g.Scope, GuardID: g.ID, Now: now})
+	c := snapshot.Key
 	if err != nil || c == nil || !c.Fingerprint.Same(g.Fingerprint) {
 		return err
 	}

@@ -6,9 +6,7 @@ import (
 	"github.com/retryproof/retryproof/clock"
 )
 
-// What an operation may do to a record that is there. All of it is pure.
-
-// micro is a time as it is read back.
+// micro rounds a time to the precision of the stores.
 func micro(t time.Time) time.Time {
 	if t.IsZero() {
 		return time.Time{}
@@ -16,15 +14,13 @@ func micro(t time.Time) time.Time {
 	return time.UnixMicro(t.UnixMicro()).UTC()
 }
 
-// newClaim is the claim that b asks for.
-func newClaim(b BeginParams) KeyRecord {
+func newClaim(b BeginParams) Claim {
 	if b.Void {
-		return KeyRecord{Scope: b.Scope, GuardID: b.GuardID, State: ClaimVoid, Owner: b.Owner, ExpiresAt: micro(b.Until)}
+		return Claim{Scope: b.Scope, GuardID: b.GuardID, State: ClaimVoid, Owner: b.Owner, ExpiresAt: micro(b.Until)}
 	}
-	return KeyRecord{Scope: b.Scope, GuardID: b.GuardID, Fingerprint: b.Fingerprint, State: InProgress, Owner: b.Owner, Until: micro(b.Until)}
+	return Claim{Scope: b.Scope, GuardID: b.GuardID, Fingerprint: b.Fingerprint, State: InProgress, Owner: b.Owner, Until: micro(b.Until)}
 }
 
-// newGuard is the guard that b asks for, without its row.
 func newGuard(b BeginParams) Guard {
 	g := Guard{ID: b.GuardID, Scope: b.Scope, CreatedAt: micro(b.Now), UpdatedAt: micro(b.Now)}
 	if b.Void {
@@ -36,33 +32,28 @@ func newGuard(b BeginParams) Guard {
 	return g
 }
 
-// mine reports whether the claim is the owner's and in progress.
-func mine(c *KeyRecord, owner string) bool {
+// heldBy reports whether the claim is in progress and belongs to owner.
+func heldBy(c *Claim, owner string) bool {
 	return c != nil && c.State == InProgress && c.Owner == owner
 }
 
-// begin is what a takeover stands for when there is nothing to adopt.
-func (a TakeOverParams) begin() BeginParams {
-	return BeginParams{Scope: a.Scope, GuardID: a.GuardID, Fingerprint: a.Fingerprint, Owner: a.Owner, Now: a.Now, Until: a.Until, Keep: a.Keep, Input: a.Input}
-}
-
-// takeOverClaim is the claim's part of a takeover. When it is allowed, next is the claim to write,
-// nil when it is the adopter's already.
-func takeOverClaim(c *KeyRecord, a TakeOverParams) (next *KeyRecord, allowed bool) {
+// takeOverClaim reports whether the claim allows the takeover. next is the claim to write, or nil
+// if the new owner already holds it.
+func takeOverClaim(c *Claim, a TakeOverParams) (next *Claim, allowed bool) {
 	if c == nil || c.State == Released && c.Owner == a.ClaimFrom {
-		n := newClaim(a.begin())
+		n := newClaim(a.BeginParams)
 		return &n, true
 	}
 	stale := c.State == InProgress && clock.Stale(c.Until, a.Now, a.Margin)
-	if c.Owner != a.ClaimFrom || !stale && !pointer(c) {
-		return nil, mine(c, a.Owner)
+	if c.Owner != a.ClaimFrom || !stale && !awaitsResult(c) {
+		return nil, heldBy(c, a.Owner)
 	}
 	n := *c
 	n.State, n.Owner, n.Until, n.ExpiresAt = InProgress, a.Owner, micro(a.Until), time.Time{}
 	return &n, true
 }
 
-// takeOverGuard is the guard's part of a takeover, as takeOverClaim.
+// takeOverGuard is like takeOverClaim, for the guard.
 func takeOverGuard(g Guard, a TakeOverParams) (next *Guard, allowed bool) {
 	if g.State != Pending && g.State != Unknown {
 		return nil, false
@@ -81,7 +72,7 @@ func takeOverGuard(g Guard, a TakeOverParams) (next *Guard, allowed bool) {
 	return &g, true
 }
 
-// move makes the transition.
+// move applies the transition without checking its conditions.
 func (g *Guard) move(s TransitionParams) {
 	g.State, g.Owner, g.Until, g.ChangedBy = s.To, "", time.Time{}, s.By
 	g.UpdatedAt, g.NextAt = micro(s.Now), time.Time{}

@@ -41,7 +41,7 @@ const (
 	ObservedLostCommit = "lost_commit"
 	ObservedUnknown    = "unknown"
 	ObservedReleased   = "released"
-	ObservedSettled    = "committed"
+	ObservedCommitted  = "committed"
 	ObservedTooLate    = "too_late"
 	ObservedConflict   = "conflict"
 

@@ -48,9 +48,9 @@ func (p *pair) getGuard() *guardRow {
 }
 
 // claim returns nil if the claim is absent or expired.
-func (p *pair) claim() *KeyRecord { return p.getRow().live(p.now) }
+func (p *pair) claim() *Claim { return p.getRow().live(p.now) }
 
-func (r *claimRow) live(now time.Time) *KeyRecord {
+func (r *claimRow) live(now time.Time) *Claim {
 	if r == nil || r.claim.State == "" || r.claim.Expired(now) {
 		return nil
 	}
@@ -67,7 +67,7 @@ func (r *claimRow) end(tx *store.Tx, t *store.Table[claimRow]) {
 		t.Delete(tx, store.S(r.scope))
 		return
 	}
-	r.claim = KeyRecord{Scope: r.claim.Scope, GuardID: r.claim.GuardID}
+	r.claim = Claim{Scope: r.claim.Scope, GuardID: r.claim.GuardID}
 	r.response, r.prune = Response{}, time.Time{}
 	t.Put(tx, r)
 }
@@ -79,17 +79,17 @@ func (g *guardRow) out() *Guard {
 	return new(g.guard)
 }
 
-// seen returns both records, or only the claim if it holds the result of the same request.
-func (p *pair) seen(fingerprint core.Fingerprint) Seen {
+// snapshot returns both records, or only the claim if it holds the result of the same request.
+func (p *pair) snapshot(fingerprint core.Fingerprint) Snapshot {
 	c := p.claim()
 	if c != nil && c.Response != nil && c.GuardID == p.id && c.Fingerprint.Same(fingerprint) {
-		return Seen{Key: c}
+		return Snapshot{Key: c}
 	}
-	return Seen{Key: c, Guard: p.getGuard().out()}
+	return Snapshot{Key: c, Guard: p.getGuard().out()}
 }
 
 // putClaim writes a claim without a result, keeping the scope's link to its guard.
-func (p *pair) putClaim(c KeyRecord, keep time.Duration) {
+func (p *pair) putClaim(c Claim, keep time.Duration) {
 	row := &claimRow{scope: p.name, claim: c, prune: c.ExpiresAt}
 	if c.State == InProgress {
 		row.prune = c.Until.Add(keep)
@@ -117,7 +117,7 @@ func (p *pair) ensureGuard(b BeginParams) error {
 
 	switch row := p.getRow(); {
 	case row == nil:
-		p.row = &claimRow{scope: p.name, claim: KeyRecord{Scope: b.Scope}}
+		p.row = &claimRow{scope: p.name, claim: Claim{Scope: b.Scope}}
 	case row.guarded && row.claim.GuardID != p.id:
 		return errOtherID
 	}
@@ -151,7 +151,7 @@ func (p *pair) takeOver(a TakeOverParams) (allowed bool, err error) {
 		if !a.Insert {
 			return false, nil
 		}
-		return true, p.ensureGuard(a.begin())
+		return true, p.ensureGuard(a.BeginParams)
 	}
 
 	next, allowed := takeOverGuard(row.guard, a)
@@ -262,7 +262,7 @@ func (p *pair) releaseGuard(l ReleaseParams) bool {
 // the key, it leaves a RELEASED tombstone that fences the owner's delayed writes.
 func (p *pair) releaseClaim(l ReleaseParams) {
 	row := p.getRow()
-	own := row != nil && mine(&row.claim, l.Owner)
+	own := row != nil && heldBy(&row.claim, l.Owner)
 	if l.Until.IsZero() {
 		if own {
 			row.end(p.tx, claims)
@@ -271,7 +271,7 @@ func (p *pair) releaseClaim(l ReleaseParams) {
 	}
 
 	if c := p.claim(); c == nil || c.State == Released || own {
-		p.putClaim(KeyRecord{
+		p.putClaim(Claim{
 			Scope:     l.Scope,
 			GuardID:   l.GuardID,
 			State:     Released,

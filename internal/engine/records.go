@@ -119,42 +119,42 @@ func (r Records) releaseTarget(l ReleaseParams) target {
 }
 
 // Begin implements [Store].
-func (r Records) Begin(ctx context.Context, b BeginParams) (Seen, error) {
-	return update(ctx, r, r.beginTarget("operation.begin", b), func(p *pair) (Seen, error) {
+func (r Records) Begin(ctx context.Context, b BeginParams) (Snapshot, error) {
+	return update(ctx, r, r.beginTarget("operation.begin", b), func(p *pair) (Snapshot, error) {
 		claim := p.claim()
-		if claim != nil && !b.Void && !mine(claim, b.Owner) {
-			return p.seen(b.Fingerprint), nil
+		if claim != nil && !b.Void && !heldBy(claim, b.Owner) {
+			return p.snapshot(b.Fingerprint), nil
 		}
 
 		if err := p.ensureGuard(b); err != nil {
-			return Seen{}, err
+			return Snapshot{}, err
 		}
 		if claim == nil && (!b.Void || p.guard.guard.State == Void) {
 			p.putClaim(newClaim(b), b.Keep)
 		}
-		return p.seen(b.Fingerprint), nil
+		return p.snapshot(b.Fingerprint), nil
 	})
 }
 
 // TakeOver implements [Store].
-func (r Records) TakeOver(ctx context.Context, a TakeOverParams) (Seen, error) {
-	return update(ctx, r, r.takeOverTarget(a), func(p *pair) (Seen, error) {
-		var claim *KeyRecord
+func (r Records) TakeOver(ctx context.Context, a TakeOverParams) (Snapshot, error) {
+	return update(ctx, r, r.takeOverTarget(a), func(p *pair) (Snapshot, error) {
+		var claim *Claim
 		if !a.GuardOnly {
 			var allowed bool
 			if claim, allowed = takeOverClaim(p.claim(), a); !allowed {
-				return p.seen(a.Fingerprint), nil
+				return p.snapshot(a.Fingerprint), nil
 			}
 		}
 
 		allowed, err := p.takeOver(a)
 		if err != nil {
-			return Seen{}, err
+			return Snapshot{}, err
 		}
 		if allowed && claim != nil {
 			p.putClaim(*claim, a.Keep)
 		}
-		return p.seen(a.Fingerprint), nil
+		return p.snapshot(a.Fingerprint), nil
 	})
 }
 
@@ -235,12 +235,12 @@ func (r Records) Release(ctx context.Context, l ReleaseParams) (bool, error) {
 }
 
 // Get implements [Store].
-func (r Records) Get(ctx context.Context, l GetParams) (Seen, error) {
+func (r Records) Get(ctx context.Context, l GetParams) (Snapshot, error) {
 	rows, err := r.DB.Read(ctx, target{claim: r.claimID(l.Scope), id: l.GuardID, existing: true}.reads()...)
 	if err != nil {
-		return Seen{}, err
+		return Snapshot{}, err
 	}
-	return Seen{
+	return Snapshot{
 		Key:   claims.Decode(r.DB.ID(), rows[0]).live(micro(l.Now)),
 		Guard: guards.Decode(r.DB.ID(), rows[1]).out(),
 	}, nil

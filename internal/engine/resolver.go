@@ -90,12 +90,12 @@ func (r *Resolver) resolve(ctx context.Context, listed Guard) (bool, error) {
 		return false, err
 	}
 	if g == nil || g.Owner != owner {
-		e.saw(ObservedSuperseded, listed.ID)
+		e.observe(ObservedSuperseded, listed.ID)
 		return false, nil
 	}
 
 	r.nextQuery = e.config.Clock.Now().Add(time.Duration(float64(time.Second) / r.Rate))
-	e.saw(ObservedRecoveryAttempt, g.ID)
+	e.observe(ObservedRecoveryAttempt, g.ID)
 	f, err := r.query(ctx, *g)
 	if err != nil || !f.decisive() {
 		return false, r.reschedule(ctx, *g, f, err)
@@ -110,11 +110,11 @@ func (r *Resolver) resolve(ctx context.Context, listed Guard) (bool, error) {
 		return false, err
 	}
 	if !out.Moved {
-		e.saw(ObservedSuperseded, g.ID)
+		e.observe(ObservedSuperseded, g.ID)
 		return false, nil
 	}
 
-	e.saw(ObservedRecovered, g.ID)
+	e.observe(ObservedRecovered, g.ID)
 	return true, e.cacheResult(ctx, *out.Guard)
 }
 
@@ -133,7 +133,7 @@ func (r *Resolver) query(ctx context.Context, g Guard) (f Finding, err error) {
 // reschedule releases the lease and sets the time of the next query.
 func (r *Resolver) reschedule(ctx context.Context, g Guard, f Finding, cause error) error {
 	e := r.Engine
-	e.saw(ObservedStillUnknown, g.ID)
+	e.observe(ObservedStillUnknown, g.ID)
 
 	now := e.config.Clock.Now()
 	s := requeue(g.ID, g.Owner, now)
@@ -186,7 +186,7 @@ func (r *Resolver) Resolve(ctx context.Context, id core.ID, f Finding, by, reaso
 	}
 
 	if out.Moved {
-		e.saw(ObservedResolved, id)
+		e.observe(ObservedResolved, id)
 	}
 	_ = e.cacheResult(ctx, *out.Guard) // on failure, retries read the guard
 	return nil
@@ -226,7 +226,7 @@ func (r *Resolver) leaseFor(ctx context.Context, id core.ID, by string) error {
 		Code:       core.CodeInProgress,
 		Message:    "a recovery attempt for this operation is in progress",
 		Hint:       "nothing was changed; try again",
-		RetryAfter: AskAgain(g.Until, e.config.Clock.Now(), r.Lease, e.config.Margin),
+		RetryAfter: retryDelay(g.Until, e.config.Clock.Now(), r.Lease, e.config.Margin),
 	}
 }
 

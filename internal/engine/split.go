@@ -7,16 +7,14 @@ import (
 	"github.com/retryproof/retryproof/internal/core"
 )
 
-// Split joins a key store and a guard store that are two databases. The guard decides: when the
-// key store does not answer, requests are answered from the guard alone and the claim is left
-// for a later repeat.
+// Split returns a Store that keeps claims in a separate database, as a cache. The guard is
+// authoritative, and requests are served from it alone while the key store is down.
 //
-// Crash points: after the claim and before the guard nothing has run, and the
-// claim goes stale; after a settlement and before the claim's completion the
-// guard is final, and repeats are answered from it.
+// A crash between the claim and the guard leaves a lease that expires. A crash between the final
+// transition and the claim's completion leaves a final guard, from which retries are served.
 //
-// The mark of a release is in the key store. It does not hold up a guard whose insertion
-// had no answer and is committed later: that guard is swept, or run by a repeat.
+// The tombstone of a release is in the key store, so it cannot stop a delayed insert of the guard.
+// Recovery or a retry runs such an operation.
 func Split(keys Keys, guards Guards) Store { return split{keys, guards} }
 
 type split struct {
@@ -24,94 +22,91 @@ type split struct {
 	guards Guards
 }
 
-// Begin claims, then records. A guard that cannot be recorded gives the claim
-// back, so that no claim blocks the retry (case 28); when the guard is there after
-// all, it decides.
-func (s split) Begin(ctx context.Context, b BeginParams) (Seen, error) {
+// Begin writes the claim and then the guard.
+func (s split) Begin(ctx context.Context, b BeginParams) (Snapshot, error) {
 	if b.Void {
 		return s.void(ctx, b)
 	}
 	claim, keyErr := s.keys.ClaimKey(ctx, b)
 	if core.CodeOf(keyErr) == core.CodeConflict {
-		return Seen{}, keyErr // the key store is there and busy: ask it again
+		return Snapshot{}, keyErr // the key store is up, so a retry will succeed
 	}
 	return s.record(ctx, b, orNone(claim, keyErr))
 }
 
-// orNone takes a key store that does not answer for one without the claim: the guard decides.
-func orNone(claim *KeyRecord, err error) *KeyRecord {
+// orNone treats an unavailable key store as empty.
+func orNone(claim *Claim, err error) *Claim {
 	if err != nil {
 		return nil
 	}
 	return claim
 }
 
-// record records the guard of a claim, which is nil without a key store, unless it is another's.
-func (s split) record(ctx context.Context, b BeginParams, claim *KeyRecord) (Seen, error) {
-	if claim != nil && !mine(claim, b.Owner) {
-		return s.withGuard(ctx, claim, GetParams{Scope: b.Scope, GuardID: b.GuardID, Now: b.Now})
+// record inserts the guard unless another request holds the claim. If that fails, it deletes the
+// claim so that the retry is not blocked.
+func (s split) record(ctx context.Context, b BeginParams, claim *Claim) (Snapshot, error) {
+	if claim != nil && !heldBy(claim, b.Owner) {
+		return s.withGuard(ctx, claim, b.get())
 	}
 	guard, err := s.guards.RecordGuard(ctx, b)
 	if err == nil {
-		return Seen{Key: claim, Guard: guard}, nil
+		return Snapshot{Key: claim, Guard: guard}, nil
 	}
 	if claim != nil {
-		_ = s.keys.ReleaseKey(ctx, ReleaseParams{Scope: b.Scope, GuardID: b.GuardID, Owner: b.Owner, Now: b.Now})
+		_ = s.keys.ReleaseKey(ctx, b.release(b.Owner))
 	}
-	return Seen{}, err
+	return Snapshot{}, err
 }
 
-// void asks the guard first: its unique row decides against an original. A key store
-// that does not answer is left as it is; a late original meets the guard.
-func (s split) void(ctx context.Context, b BeginParams) (Seen, error) {
+// void writes the guard first, because its primary key decides the race with a delayed request.
+func (s split) void(ctx context.Context, b BeginParams) (Snapshot, error) {
 	guard, err := s.guards.RecordGuard(ctx, b)
 	if err != nil {
-		return Seen{}, err
+		return Snapshot{}, err
 	}
 	if guard == nil || guard.State != Void {
-		return Seen{Key: orNone(s.keys.LookKey(ctx, GetParams{Scope: b.Scope, GuardID: b.GuardID, Now: b.Now})), Guard: guard}, nil
+		return Snapshot{Key: orNone(s.keys.FindClaim(ctx, b.get())), Guard: guard}, nil
 	}
-	return Seen{Key: orNone(s.keys.ClaimKey(ctx, b)), Guard: guard}, nil
+	return Snapshot{Key: orNone(s.keys.ClaimKey(ctx, b)), Guard: guard}, nil
 }
 
-// withGuard reads the guard unless the claim has the final answer already.
-func (s split) withGuard(ctx context.Context, claim *KeyRecord, l GetParams) (Seen, error) {
+// withGuard reads the guard unless the claim holds a response.
+func (s split) withGuard(ctx context.Context, claim *Claim, l GetParams) (Snapshot, error) {
 	if claim != nil && claim.State == Complete && claim.Response != nil {
-		return Seen{Key: claim}, nil
+		return Snapshot{Key: claim}, nil
 	}
 	guard, err := s.guards.Find(ctx, l.GuardID)
-	return Seen{Key: claim, Guard: guard}, err
+	return Snapshot{Key: claim, Guard: guard}, err
 }
 
-// TakeOver takes the guard over, which is the fence, and then the claim. The claim
-// of a guard that is not the adopter's is never touched.
-func (s split) TakeOver(ctx context.Context, a TakeOverParams) (Seen, error) {
-	look := GetParams{Scope: a.Scope, GuardID: a.GuardID, Now: a.Now}
+// TakeOver acquires the guard, which is the fence, and only then the claim.
+func (s split) TakeOver(ctx context.Context, a TakeOverParams) (Snapshot, error) {
+	read := a.get()
 	if a.Insert {
 		// Without a guard the claim decides who may insert it.
 		claim, err := s.keys.TakeOverKey(ctx, a)
 		if err != nil {
-			return Seen{}, err
+			return Snapshot{}, err
 		}
 		if claim == nil || claim.Owner != a.Owner {
-			return s.withGuard(ctx, claim, look)
+			return s.withGuard(ctx, claim, read)
 		}
 	}
 	guard, err := s.guards.TakeOverGuard(ctx, a)
 	if err != nil {
 		if a.Insert && core.OutcomeOf(err) == core.NotDone {
-			_ = s.keys.ReleaseKey(ctx, ReleaseParams{Scope: a.Scope, GuardID: a.GuardID, Owner: a.Owner, Now: a.Now})
+			_ = s.keys.ReleaseKey(ctx, a.release(a.Owner))
 		}
-		return Seen{}, err
+		return Snapshot{}, err
 	}
 	if a.GuardOnly {
-		return Seen{Guard: guard}, nil
+		return Snapshot{Guard: guard}, nil
 	}
-	claim, err := s.keys.LookKey(ctx, look)
+	claim, err := s.keys.FindClaim(ctx, read)
 	if err == nil && !a.Insert && guard != nil && guard.Owner == a.Owner {
 		claim, err = s.keys.TakeOverKey(ctx, a)
 	}
-	return Seen{Key: orNone(claim, err), Guard: guard}, nil
+	return Snapshot{Key: orNone(claim, err), Guard: guard}, nil
 }
 
 func (s split) Transition(ctx context.Context, set TransitionParams) (TransitionResult, error) {
@@ -122,7 +117,7 @@ func (s split) Transition(ctx context.Context, set TransitionParams) (Transition
 		return out, err
 	}
 	if out.Moved || set.landed(out.Guard) {
-		// A claim that cannot be completed goes stale; the guard answers.
+		// On failure, retries are served from the guard.
 		_, _ = s.keys.Complete(ctx, done.from(out.Guard))
 	}
 	return out, nil
@@ -132,8 +127,7 @@ func (s split) Complete(ctx context.Context, c Completion) (bool, error) {
 	return s.keys.Complete(ctx, c)
 }
 
-// Release frees the guard first: while it is there, nobody else may run. The claim
-// goes even when the guard is another owner's, as in Store.Release.
+// Release deletes the guard first, since it blocks other requests for as long as it exists.
 func (s split) Release(ctx context.Context, r ReleaseParams) (bool, error) {
 	gone, err := s.guards.ReleaseGuard(ctx, r)
 	if err != nil {
@@ -142,10 +136,10 @@ func (s split) Release(ctx context.Context, r ReleaseParams) (bool, error) {
 	if !gone {
 		r.Until = time.Time{}
 	}
-	_ = s.keys.ReleaseKey(ctx, r) // else it goes stale
+	_ = s.keys.ReleaseKey(ctx, r) // on failure, the lease expires
 	return gone, nil
 }
 
-func (s split) Get(ctx context.Context, l GetParams) (Seen, error) {
-	return s.withGuard(ctx, orNone(s.keys.LookKey(ctx, l)), l)
+func (s split) Get(ctx context.Context, l GetParams) (Snapshot, error) {
+	return s.withGuard(ctx, orNone(s.keys.FindClaim(ctx, l)), l)
 }

@@ -7,9 +7,9 @@ import (
 )
 
 // ClaimKey implements [Keys].
-func (r Records) ClaimKey(ctx context.Context, b BeginParams) (*KeyRecord, error) {
+func (r Records) ClaimKey(ctx context.Context, b BeginParams) (*Claim, error) {
 	b.Prepare = nil
-	return update(ctx, r, r.beginTarget("claim.begin", b), func(p *pair) (*KeyRecord, error) {
+	return update(ctx, r, r.beginTarget("claim.begin", b), func(p *pair) (*Claim, error) {
 		if c := p.claim(); c != nil && (!b.Void || c.State != Released) {
 			return c, nil
 		}
@@ -20,9 +20,9 @@ func (r Records) ClaimKey(ctx context.Context, b BeginParams) (*KeyRecord, error
 }
 
 // TakeOverKey implements [Keys].
-func (r Records) TakeOverKey(ctx context.Context, a TakeOverParams) (*KeyRecord, error) {
+func (r Records) TakeOverKey(ctx context.Context, a TakeOverParams) (*Claim, error) {
 	t := target{op: "claim.takeover", claim: r.claimID(a.Scope), now: a.Now}
-	return update(ctx, r, t, func(p *pair) (*KeyRecord, error) {
+	return update(ctx, r, t, func(p *pair) (*Claim, error) {
 		next, _ := takeOverClaim(p.claim(), a)
 		if next == nil {
 			return p.claim(), nil
@@ -42,8 +42,8 @@ func (r Records) ReleaseKey(ctx context.Context, l ReleaseParams) error {
 	return err
 }
 
-// LookKey implements [Keys].
-func (r Records) LookKey(ctx context.Context, l GetParams) (*KeyRecord, error) {
+// FindClaim implements [Keys].
+func (r Records) FindClaim(ctx context.Context, l GetParams) (*Claim, error) {
 	row, err := claims.Find(ctx, r.DB, store.S(r.claimID(l.Scope)))
 	return row.live(micro(l.Now)), err
 }

@@ -15,9 +15,9 @@ func Tables() []*store.Schema {
 // scope has a guard. That enforces one guard per scope.
 type claimRow struct {
 	scope    string
-	claim    KeyRecord // absent if State is empty; Response is kept in the next field
-	response Response  // absent if State is empty
-	guarded  bool      // the guard claim.GuardID exists in this database
+	claim    Claim    // absent if State is empty; Response is kept in the next field
+	response Response // absent if State is empty
+	guarded  bool     // the guard claim.GuardID exists in this database
 
 	// prune approximates the expiry. Completing the claim leaves it unchanged, which saves an
 	// index update.
