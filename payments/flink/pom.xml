@@ -1,5 +1,5 @@
 <?xml version="1.0" encoding="UTF-8"?>
-<!-- The Flink job that adds up merchants' totals: README.md. -->
+<!-- Flink job that computes daily merchant totals. See README.md. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
   <groupId>com.github.retryproof</groupId>
@@ -14,14 +14,14 @@
   </properties>
 
   <dependencies>
-    <!-- A cluster has these. -->
+    <!-- Provided by the cluster. -->
     <dependency>
       <groupId>org.apache.flink</groupId>
       <artifactId>flink-clients</artifactId>
       <version>${flink.version}</version>
       <scope>provided</scope>
     </dependency>
-    <!-- These go into the jar of the job. -->
+    <!-- Bundled in the job's jar. -->
     <dependency>
       <groupId>org.apache.flink</groupId>
       <artifactId>flink-connector-kafka</artifactId>
@@ -76,7 +76,7 @@
         <artifactId>maven-surefire-plugin</artifactId>
         <version>3.5.4</version>
         <configuration>
-          <!-- Flink's serialisers look into these. -->
+          <!-- Flink's serializers use reflection on these packages. -->
           <argLine>-Xmx768m --add-opens=java.base/java.util=ALL-UNNAMED --add-opens=java.base/java.lang=ALL-UNNAMED</argLine>
         </configuration>
       </plugin>

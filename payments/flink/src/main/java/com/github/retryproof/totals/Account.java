@@ -3,14 +3,14 @@ package com.github.retryproof.totals;
 import java.util.Objects;
 
 /**
- * What a total is kept for.
+ * The aggregation key of a total.
  *
- * @param merchant the merchant's id
- * @param day a date as text, 2026-12-22, in the merchant's time zone
- * @param currency ISO 4217
+ * @param merchant the merchant ID
+ * @param day an ISO date such as 2026-12-22, in the merchant's time zone
+ * @param currency the ISO 4217 code
  */
 public record Account(String merchant, String day, String currency) {
-    /** A record's own hash may differ between Java versions, and Flink finds state by it. */
+    /** Flink partitions state by this hash, and a record's default may change between Java versions. */
     @Override
     public int hashCode() {
         return Objects.hash(merchant, day, currency);

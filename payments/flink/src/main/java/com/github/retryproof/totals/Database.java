@@ -13,10 +13,10 @@ import java.util.Properties;
 import org.postgresql.Driver;
 
 /**
- * Where PostgreSQL is.
+ * PostgreSQL connection settings.
  *
  * @param url postgres://USER:PASSWORD@HOST:PORT/NAME?sslmode=…, as for {@code retryproof serve}, or
- *     file:PATH of a file with it on each task manager, so that the password is in no job's settings
+ *     file:PATH to read the URL on each task manager and keep the password out of the job's settings
  */
 record Database(String url) implements Serializable {
     Connection connect() throws IOException, SQLException {
@@ -25,13 +25,15 @@ record Database(String url) implements Serializable {
         try {
             uri = URI.create(text);
         } catch (IllegalArgumentException e) {
-            throw new IllegalArgumentException("--store cannot be read as a URL"); // the cause would show a password
+            // Omit the cause, whose message would include the password.
+            throw new IllegalArgumentException("--store is not a valid URL");
         }
         if (uri.getHost() == null || !uri.getScheme().startsWith("postgres")) {
             throw new IllegalArgumentException("--store must be postgres://USER:PASSWORD@HOST:PORT/NAME or file:PATH");
         }
+
         Properties settings = new Properties();
-        // A server that is gone without a word must not hold the job for ever.
+        // An unresponsive server must not block the job indefinitely.
         settings.setProperty("connectTimeout", "10");
         settings.setProperty("socketTimeout", "60");
         String[] user = uri.getRawUserInfo() == null ? new String[0] : uri.getRawUserInfo().split(":", 2);
@@ -41,6 +43,7 @@ record Database(String url) implements Serializable {
         if (user.length > 1) {
             settings.setProperty("password", URLDecoder.decode(user[1], StandardCharsets.UTF_8));
         }
+
         String port = uri.getPort() < 0 ? "" : ":" + uri.getPort();
         String query = uri.getRawQuery() == null ? "" : "?" + uri.getRawQuery();
         return new Driver().connect("jdbc:postgresql://" + uri.getHost() + port + uri.getRawPath() + query, settings);

@@ -16,9 +16,9 @@ import org.apache.flink.util.Collector;
 import org.apache.flink.util.OutputTag;
 
 /**
- * Lets each event id through once. An id is remembered until the watermark has passed its event
- * time by the horizon; from then on a copy is late, and a person's recount decides. Both use one
- * boundary, so a copy that is accepted always finds its original.
+ * Drops duplicate events. An ID is kept until the watermark reaches its event time plus the horizon.
+ * Later arrivals are dead-lettered for an operator to recount. Expiry and lateness use the same
+ * boundary, so every duplicate is either recognized or rejected as late.
  */
 final class Dedup extends KeyedProcessFunction<String, Event, Event> implements CheckpointedFunction {
     /** Events that were not counted, with the reason in {@link Event#problem}. */
@@ -27,7 +27,7 @@ final class Dedup extends KeyedProcessFunction<String, Event, Event> implements 
     private final long horizon;
     private transient ValueState<Integer> seen;
     private transient ListState<Long> savedFloor;
-    /** Flink saves no watermarks: after a restore this one holds until the sources have spoken. */
+    /** The highest watermark seen. It is checkpointed here because Flink does not restore watermarks. */
     private transient long floor;
 
     Dedup(Duration horizon) {
@@ -36,7 +36,7 @@ final class Dedup extends KeyedProcessFunction<String, Event, Event> implements 
 
     @Override
     public void initializeState(FunctionInitializationContext context) throws Exception {
-        // A union, since ids move between subtasks when the parallelism changes.
+        // Use union state because IDs move between subtasks on rescaling.
         savedFloor = context.getOperatorStateStore().getUnionListState(new ListStateDescriptor<>("floor", Types.LONG));
         floor = Long.MIN_VALUE;
         for (long one : savedFloor.get()) {
@@ -62,16 +62,17 @@ final class Dedup extends KeyedProcessFunction<String, Event, Event> implements 
             return;
         }
         if (event.at() + horizon <= floor) {
-            context.output(UNCOUNTED, event.because("late"));
+            context.output(UNCOUNTED, event.withProblem("late"));
             return;
         }
+
         Integer before = seen.value();
         if (before == null) {
-            seen.update(event.meaning());
+            seen.update(event.fingerprint());
             context.timerService().registerEventTimeTimer(event.at() + horizon);
             out.collect(event);
-        } else if (before != event.meaning()) {
-            context.output(UNCOUNTED, event.because("conflict"));
+        } else if (before != event.fingerprint()) {
+            context.output(UNCOUNTED, event.withProblem("conflict"));
         }
     }
 

@@ -3,21 +3,21 @@ package com.github.retryproof.totals;
 import java.util.Objects;
 
 /**
- * A payment or a refund that has succeeded, or a record that could not be read as one.
+ * A successful payment or refund, or a record that failed to parse as one.
  *
- * @param id the event's id: the same in every copy
- * @param account what it counts for; empty texts where they could not be read
- * @param amount minor units, negative for a refund
- * @param at when it happened, in milliseconds since 1970: the same in every copy
- * @param problem why it cannot be counted, or ""
+ * @param id the event ID, which is identical in duplicates
+ * @param account the aggregation key; fields that failed to parse are empty
+ * @param amount the amount in minor units, negative for a refund
+ * @param at the event time in epoch milliseconds, which is identical in duplicates
+ * @param problem the reason the event cannot be counted, or ""
  */
 public record Event(String id, Account account, long amount, long at, String problem) {
-    /** Tells another event under the same id from a copy. */
-    int meaning() {
+    /** Distinguishes a duplicate from a different event with the same ID. */
+    int fingerprint() {
         return Objects.hash(account.merchant(), account.currency(), amount);
     }
 
-    Event because(String why) {
-        return new Event(id, account, amount, at, why);
+    Event withProblem(String reason) {
+        return new Event(id, account, amount, at, reason);
     }
 }

@@ -14,9 +14,8 @@ import org.apache.kafka.clients.consumer.ConsumerRecord;
 import org.apache.kafka.common.header.Header;
 
 /**
- * Reads the events that the outbox sends to Kafka. Types that move no money are left out. One that
- * does, and cannot be read, is passed on with its problem: it must neither stop the job nor be lost
- * in silence.
+ * Parses outbox events from Kafka, skipping types that do not affect totals. A malformed event is
+ * emitted with {@link Event#problem} set, so that it neither stops the job nor disappears silently.
  */
 class EventReader implements KafkaRecordDeserializationSchema<Event> {
     private static final JsonFactory JSON = new JsonFactory();
@@ -27,7 +26,7 @@ class EventReader implements KafkaRecordDeserializationSchema<Event> {
         this.zones = zones;
     }
 
-    /** 1 for what a type adds, -1 for what it takes away, 0 for what does not count. */
+    /** Returns 1 if the event type adds to the total, -1 if it subtracts, and 0 if it is ignored. */
     int sign(String type) {
         return switch (type) {
             case "payment.succeeded" -> 1;
@@ -64,12 +63,13 @@ class EventReader implements KafkaRecordDeserializationSchema<Event> {
                 }
                 json.skipChildren();
             }
+
             Instant time = Instant.parse(at);
             Account account = new Account(merchant, zones.day(merchant, time), currency);
-            boolean whole = !id.isEmpty() && !merchant.isEmpty() && !currency.isEmpty() && amount > 0;
-            return new Event(id, account, sign * amount, time.toEpochMilli(), whole ? "" : unreadable(body));
+            boolean valid = !id.isEmpty() && !merchant.isEmpty() && !currency.isEmpty() && amount > 0;
+            return new Event(id, account, sign * amount, time.toEpochMilli(), valid ? "" : unreadable(body));
         } catch (IOException | DateTimeException | ArithmeticException e) {
-            // Without a time it does not move the watermark.
+            // Long.MIN_VALUE keeps the event from advancing the watermark.
             return new Event(id, new Account(merchant, "", currency), sign * amount, Long.MIN_VALUE, unreadable(body));
         }
     }

@@ -7,11 +7,11 @@ import org.apache.flink.api.common.eventtime.WatermarkGenerator;
 import org.apache.flink.api.common.eventtime.WatermarkOutput;
 
 /**
- * The watermark of one partition: the newest event time in it. An event from the future does
- * not move it, or one wrong clock would make everybody else's events late.
+ * Generates a partition's watermark from its newest event time. Future timestamps are ignored, so
+ * that one producer's bad clock cannot make all other events late.
  */
 final class EventTime implements WatermarkGenerator<Event> {
-    /** How far a clock may be ahead of this machine's. */
+    /** The maximum amount by which a producer's clock may be ahead. */
     static final Duration TOLERANCE = Duration.ofMinutes(1);
 
     private final Clock clock;

@@ -14,17 +14,17 @@ import java.util.Map;
 import java.util.function.Predicate;
 
 /**
- * The table of results as one writer sees it. Every write carries the tag of the last barrier
- * that the writer has passed, and lands only while the writer's generation is the job's.
+ * A fenced writer for the results table. Each write is tagged with the writer's last checkpoint
+ * barrier and succeeds only while the writer holds the job's current generation.
  *
- * <p>A write may be repeated, since values are absolute. After an {@link SQLException} nobody knows
- * whether the last call was written: start again from a checkpoint.
+ * <p>Writes are idempotent because they store absolute values. After an {@link SQLException} the
+ * outcome of the last call is unknown, and the job must restart from a checkpoint.
  */
 final class Results implements AutoCloseable {
-    /** A tag is the generation, then this many bits for the checkpoint's id. */
+    /** A tag holds the checkpoint ID in this many low bits, and the generation above them. */
     private static final int CHECKPOINT_BITS = 40;
 
-    private static final long CHECKPOINTS = (1L << CHECKPOINT_BITS) - 1;
+    private static final long CHECKPOINT_MASK = (1L << CHECKPOINT_BITS) - 1;
 
     private static final int BATCH = 1000;
 
@@ -42,30 +42,30 @@ final class Results implements AutoCloseable {
         this.clock = clock;
     }
 
-    /** The tag that writes carry now. */
+    /** Returns the tag for current writes. */
     long tag() {
         return tag;
     }
 
-    /** The tag that writes carry after the barrier of a checkpoint. */
+    /** Returns the tag for writes after the given checkpoint's barrier. */
     long tagAfter(long checkpoint) {
-        return generation << CHECKPOINT_BITS | checkpoint & CHECKPOINTS;
+        return generation << CHECKPOINT_BITS | checkpoint & CHECKPOINT_MASK;
     }
 
     /**
-     * Whether the table had all results up to a tag at the start, and went on from no other checkpoint than the
-     * restored one. Otherwise it may lack some of them.
+     * Reports whether, at startup, the table held all results up to {@code published} and no
+     * generation newer than {@code restored} had passed a barrier. If not, results may be missing.
      */
     boolean follows(long restored, long published) {
         return barrier >= published && barrier >> CHECKPOINT_BITS <= restored >> CHECKPOINT_BITS;
     }
 
     /**
-     * Makes this writer's run the job's only one, for good. Writers of one run and attempt share a
-     * generation.
+     * Takes ownership of the job and permanently fences off earlier runs. Writers in the same run
+     * and attempt share a generation.
      *
      * @param restored the tag of the restored checkpoint, or 0 without one
-     * @throws Replaced if another run, or a later attempt, has taken over
+     * @throws FencedException if another run, or a later attempt, has taken over
      */
     void start(String run, int attempt, long restored) throws SQLException {
         long now = micros();
@@ -79,12 +79,14 @@ final class Results implements AutoCloseable {
             current = row.getString(2);
             barrier = row.getLong(3);
         }
+
         int known = attemptOf(run);
         if (known >= 0 && !run.equals(current) || attempt < known) {
             db.rollback();
-            throw new Replaced(job);
+            throw new FencedException(job);
         }
-        // In a new table, or one from a backup, the checkpoint can be of a later generation.
+
+        // The checkpoint's generation can be ahead if the table is new or restored from a backup.
         long checkpoint = restored >> CHECKPOINT_BITS;
         if (attempt > known || checkpoint >= generation) {
             generation = Math.max(generation, checkpoint) + 1;
@@ -98,8 +100,8 @@ final class Results implements AutoCloseable {
         tag = tagAfter(restored);
     }
 
-    /** The run that writes the results, or "" while none of its checkpoints is known. */
-    String runBefore() throws SQLException {
+    /** Returns the run that owns the results, or "" if no barrier has been recorded. */
+    String previousRun() throws SQLException {
         try (PreparedStatement s = prepare(
                         "SELECT run FROM retryproof.stream_jobs WHERE job = ? AND barrier > 0", job);
                 ResultSet row = s.executeQuery()) {
@@ -107,7 +109,7 @@ final class Results implements AutoCloseable {
         }
     }
 
-    /** The last attempt of a run, or -1 when it is new. */
+    /** Returns the latest attempt number of a run, or -1 for a new run. */
     private int attemptOf(String run) throws SQLException {
         try (PreparedStatement s = prepare(
                         "SELECT attempt FROM retryproof.stream_runs WHERE job = ? AND run = ?", job, run);
@@ -126,7 +128,7 @@ final class Results implements AutoCloseable {
         db.commit();
     }
 
-    /** Notes that all results up to a tag are in the table. */
+    /** Records that all results up to the tag have been written. */
     void complete(long tag) throws SQLException {
         fence("UPDATE");
         update("UPDATE retryproof.stream_jobs SET barrier = greatest(barrier, ?), row_version = greatest(row_version + 1, ?)"
@@ -134,35 +136,36 @@ final class Results implements AutoCloseable {
         db.commit();
     }
 
-    /** Writes carry the tag of this checkpoint from now on. */
+    /** Uses this checkpoint's tag for subsequent writes. */
     void passBarrier(long checkpoint) {
         tag = tagAfter(checkpoint);
     }
 
-    /** What the restored state holds for an account, or null. */
+    /** Looks up an account in the restored state, returning null if it is absent. */
     interface State {
         Total of(Account account) throws Exception;
     }
 
     /**
-     * Puts right what was written after the restored checkpoint: an account that the state holds
-     * gets its value, another one is deleted.
+     * Undoes writes made after the restored checkpoint. Each affected row is reset to its value
+     * in the state, or deleted if the state has none.
      *
-     * @param mine tells the accounts of this writer from those of its siblings
+     * @param owns selects the accounts assigned to this subtask
      */
-    void putRight(long restored, Predicate<Account> mine, State state) throws Exception {
+    void repair(long restored, Predicate<Account> owns, State state) throws Exception {
         List<Account> page = new ArrayList<>();
         for (long from = restored; (from = nextPage(from, page)) >= 0; ) {
             Map<Account, Total> held = new HashMap<>();
             List<Account> gone = new ArrayList<>();
             for (Account account : page) {
-                Total total = mine.test(account) ? state.of(account) : null;
+                Total total = owns.test(account) ? state.of(account) : null;
                 if (total != null) {
                     held.put(account, total);
-                } else if (mine.test(account)) {
+                } else if (owns.test(account)) {
                     gone.add(account);
                 }
             }
+
             fence("SHARE");
             upsert(held, tag);
             delete(gone);
@@ -171,8 +174,8 @@ final class Results implements AutoCloseable {
     }
 
     /**
-     * Replaces a page of accounts by the next one, in the order of their tags, and gives the last tag in
-     * it, or -1 when there are no more. Whoever waits for this job's row waits for one page at most.
+     * Replaces {@code page} with the next page of accounts in tag order. Returns its last tag, or
+     * -1 at the end. Paging limits how long the job's row stays locked.
      */
     private long nextPage(long from, List<Account> page) throws SQLException {
         Account last = page.isEmpty() ? new Account("", "", "") : page.get(page.size() - 1);
@@ -198,7 +201,7 @@ final class Results implements AutoCloseable {
                 ResultSet row = s.executeQuery()) {
             if (!row.next()) {
                 db.rollback();
-                throw new Replaced(job);
+                throw new FencedException(job);
             }
         }
     }

@@ -17,53 +17,61 @@ import java.util.TreeSet;
 import org.apache.flink.util.ParameterTool;
 
 /**
- * What the job is told on its command line.
+ * The job's command-line settings.
  *
  * @param queue kafka://HOST:PORT,…/TOPIC
- * @param kafka settings of the Kafka client, for TLS and passwords
- * @param job the name under which the results are kept
- * @param horizon how long after a later event a copy may come
- * @param fromStart whether results that are there may go when there is no checkpoint
+ * @param kafka Kafka client properties, such as TLS settings and credentials
+ * @param job the name under which results are stored
+ * @param horizon the deduplication window, in event time
+ * @param fromStart whether to delete existing results when starting without a checkpoint
  */
 record Settings(String queue, Properties kafka, Database store, String job, Totals.Publish publish, Duration horizon,
         Zones zones, boolean fromStart) {
     static final String USAGE = """
             usage: --queue kafka://HOST:PORT/TOPIC --store postgres://USER:PASSWORD@HOST/NAME|file:PATH
-              [--job totals]                  name of the results; two jobs need two
-              [--publish at-once]             or on-checkpoint: totals of completed checkpoints only
-              [--horizon-seconds 7200]        how late a copy may come and still be known
-              [--time-zones "m1=Europe/Berlin;*=UTC"]  where merchants' days begin; * is all others
-              [--kafka FILE]                  client.properties for TLS and passwords
-              [--from-start]                  without a checkpoint: drop the results, count what the topic has""";
+              [--job totals]                  name to store results under; must be unique per job
+              [--publish immediate]           when to write totals: immediate or on-checkpoint
+              [--horizon-seconds 7200]        deduplication window; older events are dead-lettered
+              [--time-zones "m1=Europe/Berlin;*=UTC"]  time zone per merchant; * sets the default
+              [--kafka FILE]                  client.properties with TLS settings and credentials
+              [--from-start]                  with no checkpoint, delete results and reprocess the topic""";
 
     static Settings parse(String[] args) throws IOException {
         ParameterTool flags = ParameterTool.fromArgs(args);
         List<String> problems = new ArrayList<>();
         Set<String> unknown = new TreeSet<>(flags.toMap().keySet());
         unknown.removeAll(Set.of("queue", "store", "job", "publish", "horizon-seconds", "time-zones", "kafka", "from-start"));
-        unknown.forEach(name -> problems.add("--" + name + " is not known"));
+        unknown.forEach(name -> problems.add("--" + name + " is not a recognized flag"));
+
         String queue = flags.get("queue", "");
         if (!queue.matches("kafka://[^/]+/[\\w.-]+")) {
-            problems.add("--queue must be kafka://HOST:PORT/TOPIC, is \"" + queue + "\"");
+            problems.add("--queue must be kafka://HOST:PORT/TOPIC, got \"" + queue + "\"");
         }
         if (!flags.get("store", "").matches("(postgres(ql)?://|file:).+")) {
             problems.add("--store must be postgres://… or file:PATH");
         }
-        String publish = flags.get("publish", "at-once");
-        if (!publish.equals("at-once") && !publish.equals("on-checkpoint")) {
-            problems.add("--publish must be at-once or on-checkpoint, is \"" + publish + "\"");
+        String publish = flags.get("publish", "immediate");
+        if (!publish.equals("immediate") && !publish.equals("on-checkpoint")) {
+            problems.add("--publish must be immediate or on-checkpoint, got \"" + publish + "\"");
         }
         String horizon = flags.get("horizon-seconds", "7200");
         if (!horizon.matches("[1-9]\\d{0,8}")) {
-            problems.add("--horizon-seconds must be a number from 1, is \"" + horizon + "\"");
+            problems.add("--horizon-seconds must be a positive integer, got \"" + horizon + "\"");
         }
         Zones zones = zones(flags.get("time-zones", ""), problems);
         if (!problems.isEmpty()) {
             throw new IllegalArgumentException(String.join("\n", problems) + "\n" + USAGE);
         }
-        return new Settings(queue, properties(flags.get("kafka")), new Database(flags.get("store")), flags.get("job", "totals"),
-                publish.equals("at-once") ? Totals.Publish.AT_ONCE : Totals.Publish.ON_CHECKPOINT,
-                Duration.ofSeconds(Long.parseLong(horizon)), zones, flags.has("from-start"));
+
+        return new Settings(
+                queue,
+                properties(flags.get("kafka")),
+                new Database(flags.get("store")),
+                flags.get("job", "totals"),
+                publish.equals("immediate") ? Totals.Publish.IMMEDIATE : Totals.Publish.ON_CHECKPOINT,
+                Duration.ofSeconds(Long.parseLong(horizon)),
+                zones,
+                flags.has("from-start"));
     }
 
     private static Zones zones(String text, List<String> problems) {
@@ -73,7 +81,7 @@ record Settings(String queue, Properties kafka, Database store, String job, Tota
             try {
                 of.put(pair[0], ZoneId.of(pair[pair.length - 1]));
             } catch (DateTimeException e) {
-                problems.add("--time-zones: \"" + one + "\" is not like m1=Europe/Berlin");
+                problems.add("--time-zones: \"" + one + "\" is invalid; use the form m1=Europe/Berlin");
             }
         }
         return new Zones(of, of.get("*"));

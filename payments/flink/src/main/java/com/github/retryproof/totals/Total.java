@@ -1,10 +1,10 @@
 package com.github.retryproof.totals;
 
 /**
- * The result for an account.
+ * The running total of an account.
  *
- * @param total payments less refunds, in minor units
- * @param count how many events are in it
+ * @param total payments minus refunds, in minor units
+ * @param count the number of events included
  */
 public record Total(long total, long count) {
     Total plus(long amount) {

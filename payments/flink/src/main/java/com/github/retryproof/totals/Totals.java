@@ -29,36 +29,36 @@ import org.apache.flink.streaming.api.operators.Triggerable;
 import org.apache.flink.streaming.runtime.streamrecord.StreamRecord;
 
 /**
- * Adds events up and writes the results. The state and its writer are one operator, since after a
- * restore the table is put right from the state before anything new is written.
+ * Aggregates events and writes the totals. One operator does both because, after a restore, it must
+ * repair the table from its state before writing anything new.
  *
- * <p>{@link Publish#AT_ONCE} shows a total within {@link #PAUSE}; after a crash it may go back for
- * as long as the replay takes. {@link Publish#ON_CHECKPOINT} shows what a completed checkpoint
- * holds, and so never takes anything back by itself, but is as old as the last checkpoint.
+ * <p>{@link Publish#IMMEDIATE} writes a total within {@link #FLUSH_INTERVAL}, but after a crash the value can
+ * revert until replay catches up. {@link Publish#ON_CHECKPOINT} writes only completed checkpoints,
+ * so automatic recovery never reverts a value, but totals lag by up to one checkpoint interval.
  */
 final class Totals extends AbstractStreamOperator<Void>
         implements OneInputStreamOperator<Event, Void>, Triggerable<Account, VoidNamespace> {
     /** When results are written. */
     enum Publish {
-        AT_ONCE,
+        IMMEDIATE,
         ON_CHECKPOINT
     }
 
-    /** A result that waits for a checkpoint to complete. */
+    /** A result to write when its checkpoint completes. */
     public record Pending(Account account, Total total) {}
 
     /**
-     * What a checkpoint knows of the table.
+     * The writer's progress at a checkpoint.
      *
-     * @param tag that of its barrier
-     * @param published the table has all results up to this one
+     * @param tag the tag of the checkpoint's barrier
+     * @param published the tag up to which all results have been written
      */
     public record Mark(long tag, long published) {}
 
-    /** How long changes are gathered, so that a busy account is written once for many events. */
-    static final Duration PAUSE = Duration.ofMillis(200);
+    /** How long changes are buffered, so that one write covers many events for a busy account. */
+    static final Duration FLUSH_INTERVAL = Duration.ofMillis(200);
 
-    private static final int MOST_CHANGES = 10_000;
+    private static final int MAX_BUFFERED = 10_000;
 
     private final Database database;
     private final String job;
@@ -71,10 +71,10 @@ final class Totals extends AbstractStreamOperator<Void>
     private transient ListState<Mark> savedMark;
     private transient ListState<Pending> savedPending;
     private transient InternalTimerService<VoidNamespace> timers;
-    /** What changed and was not written, by the tag under which it changed. */
+    /** Unwritten changes, grouped by the tag that was current when they were made. */
     private transient TreeMap<Long, Map<Account, Total>> changes;
     private transient long published;
-    private transient boolean waiting;
+    private transient boolean flushScheduled;
 
     Totals(Settings settings) {
         database = settings.store();
@@ -87,14 +87,14 @@ final class Totals extends AbstractStreamOperator<Void>
     @Override
     public void initializeState(StateInitializationContext context) throws Exception {
         super.initializeState(context);
-        // Unions: accounts move between subtasks when the parallelism changes.
+        // Use union state because accounts move between subtasks on rescaling.
         savedMark = context.getOperatorStateStore()
                 .getUnionListState(new ListStateDescriptor<>("mark", TypeInformation.of(Mark.class)));
         savedPending = context.getOperatorStateStore()
                 .getUnionListState(new ListStateDescriptor<>("pending", TypeInformation.of(Pending.class)));
     }
 
-    /** Takes over, and puts the table right, before the first event. */
+    /** Fences off earlier runs and repairs the table before the first event. */
     @Override
     public void open() throws Exception {
         super.open();
@@ -106,29 +106,33 @@ final class Totals extends AbstractStreamOperator<Void>
             restored = Math.max(restored, mark.tag());
             published = Math.max(published, mark.published());
         }
+
         results = new Results(database.connect(), job, Clock.systemUTC());
         if (restored == 0 && !fromStart) {
-            refuseToForget();
+            requireNoResults();
         }
         results.start(run(), getRuntimeContext().getTaskInfo().getAttemptNumber(), restored);
         for (Pending p : savedPending.get()) {
-            if (mine(p.account())) {
+            if (owns(p.account())) {
                 changed(p.account(), p.total());
             }
         }
-        write(); // a checkpoint that can be restored is complete
-        results.putRight(restored, this::mine, this::held);
+        write(); // safe to publish: only completed checkpoints can be restored
+
+        results.repair(restored, this::owns, this::savedTotal);
         if (!results.follows(restored, published)) {
-            writeAll(); // an empty table, one from a backup, or one that another job has put right for itself
+            writeAll(); // the table is empty, restored from a backup, or repaired by another run
         }
     }
 
-    /** A start without a checkpoint removes all results, and the topic does not keep what they came from. */
-    private void refuseToForget() throws SQLException {
-        String before = results.runBefore();
+    /** Fails if starting without a checkpoint would delete results whose events may have expired. */
+    private void requireNoResults() throws SQLException {
+        String before = results.previousRun();
         if (!before.isEmpty() && !before.startsWith(jobId())) {
-            throw new SuppressRestartsException(new IllegalStateException("results of job " + job + " are there, and this start has"
-                    + " no checkpoint: start from the last one, choose another --job, or count again what the topic has with --from-start"));
+            String message = "job " + job + " has existing results but was started without a checkpoint:"
+                    + " restore the latest checkpoint, choose another --job,"
+                    + " or pass --from-start to delete the results and reprocess the topic";
+            throw new SuppressRestartsException(new IllegalStateException(message));
         }
     }
 
@@ -137,21 +141,21 @@ final class Totals extends AbstractStreamOperator<Void>
     }
 
     /**
-     * One execution of the job: its subtasks share it, and no other has it. The job's id alone would
-     * not do, because attempts count from 0 again when a job manager has failed over.
+     * Returns an ID that is unique to this execution and shared by its subtasks. The job ID is not
+     * enough, because attempt numbers restart at 0 after a job manager failover.
      */
     private String run() {
         String execution = getContainingTask().getEnvironment().getExecutionId().toString();
         return jobId() + "/" + execution.substring(0, execution.indexOf('_'));
     }
 
-    private boolean mine(Account account) {
+    private boolean owns(Account account) {
         TaskInfo me = getRuntimeContext().getTaskInfo();
         return me.getIndexOfThisSubtask() == KeyGroupRangeAssignment.assignKeyToParallelOperator(
                 account, me.getMaxNumberOfParallelSubtasks(), me.getNumberOfParallelSubtasks());
     }
 
-    private Total held(Account account) throws Exception {
+    private Total savedTotal(Account account) throws Exception {
         setCurrentKey(account);
         return total.value();
     }
@@ -171,30 +175,31 @@ final class Totals extends AbstractStreamOperator<Void>
             before = new Total(0, 0);
             timers.registerEventTimeTimer(VoidNamespace.INSTANCE, closes(event.account().day()));
         }
+
         Total after = before.plus(event.amount());
         total.update(after);
         changed(event.account(), after);
-        if (publish == Publish.AT_ONCE && !waiting) {
-            waiting = true;
+        if (publish == Publish.IMMEDIATE && !flushScheduled) {
+            flushScheduled = true;
             var clock = getProcessingTimeService();
-            clock.registerTimer(clock.getCurrentProcessingTime() + PAUSE.toMillis(), now -> write());
+            clock.registerTimer(clock.getCurrentProcessingTime() + FLUSH_INTERVAL.toMillis(), now -> write());
         }
     }
 
     private void changed(Account account, Total after) throws SQLException {
         Map<Account, Total> current = changes.computeIfAbsent(results.tag(), tag -> new HashMap<>());
         current.put(account, after);
-        if (publish == Publish.AT_ONCE && current.size() >= MOST_CHANGES) {
+        if (publish == Publish.IMMEDIATE && current.size() >= MAX_BUFFERED) {
             write();
         }
     }
 
-    /** When no event of a day can be accepted any more, wherever on earth its merchant is. */
+    /** Returns the event time after which all events for the day are late, in every time zone. */
     private long closes(String day) {
         return LocalDate.parse(day).plusDays(2).atStartOfDay(ZoneOffset.UTC).toInstant().toEpochMilli() + horizon.toMillis();
     }
 
-    /** Forgets a day that is over. Its result stays in the table. */
+    /** Clears the state of a closed day. Its total stays in the table. */
     @Override
     public void onEventTime(InternalTimer<Account, VoidNamespace> timer) {
         total.clear();
@@ -205,7 +210,7 @@ final class Totals extends AbstractStreamOperator<Void>
 
     private void write() throws SQLException {
         writeBefore(Long.MAX_VALUE);
-        waiting = false;
+        flushScheduled = false;
     }
 
     private void writeBefore(long tag) throws SQLException {
@@ -220,13 +225,14 @@ final class Totals extends AbstractStreamOperator<Void>
     public void snapshotState(StateSnapshotContext context) throws Exception {
         super.snapshotState(context);
         long tag = results.tagAfter(context.getCheckpointId());
-        if (publish == Publish.AT_ONCE) {
+        if (publish == Publish.IMMEDIATE) {
             publishBefore(tag);
         }
         results.passBarrier(context.getCheckpointId());
         savedMark.update(List.of(new Mark(tag, published)));
+
         Map<Account, Total> pending = new HashMap<>();
-        changes.values().forEach(pending::putAll); // the latest is last
+        changes.values().forEach(pending::putAll); // newer tags overwrite older ones
         savedPending.clear();
         for (var change : pending.entrySet()) {
             savedPending.add(new Pending(change.getKey(), change.getValue()));
@@ -251,7 +257,7 @@ final class Totals extends AbstractStreamOperator<Void>
     @Override
     public void finish() throws Exception {
         super.finish();
-        if (publish == Publish.AT_ONCE) {
+        if (publish == Publish.IMMEDIATE) {
             write();
         }
     }

@@ -11,7 +11,7 @@ import org.apache.flink.connector.kafka.source.enumerator.initializer.OffsetsIni
 import org.apache.flink.streaming.api.datastream.SingleOutputStreamOperator;
 import org.apache.flink.streaming.api.environment.StreamExecutionEnvironment;
 
-/** The job: events from Kafka, each merchant's totals per day to PostgreSQL. */
+/** Reads payment events from Kafka and writes daily merchant totals to PostgreSQL. */
 public final class TotalsJob {
     static final TypeInformation<Event> EVENT = TypeInformation.of(Event.class);
 
@@ -27,7 +27,7 @@ public final class TotalsJob {
         env.execute("retryproof " + settings.job());
     }
 
-    /** Every operator has a uid: a checkpoint's state is found by it, also by a later version of the job. */
+    /** Builds the job graph. Keep operator UIDs stable: they map checkpointed state across versions. */
     static void build(StreamExecutionEnvironment env, Settings settings, EventReader reader) {
         URI queue = URI.create(settings.queue());
         KafkaSource<Event> source = KafkaSource.<Event>builder()
@@ -40,7 +40,8 @@ public final class TotalsJob {
                 .build();
         WatermarkStrategy<Event> time = WatermarkStrategy.<Event>forGenerator(context -> new EventTime(Clock.systemUTC()))
                 .withTimestampAssigner((event, sent) -> event.at())
-                .withIdleness(Duration.ofMinutes(1)); // a partition without events must not hold the others' time
+                .withIdleness(Duration.ofMinutes(1)); // an idle partition must not stall the watermark
+
         SingleOutputStreamOperator<Event> once = env.fromSource(source, time, "events", EVENT)
                 .uid("events")
                 .keyBy(Event::id)
@@ -48,7 +49,7 @@ public final class TotalsJob {
                 .uid("dedup")
                 .name("dedup");
         once.getSideOutput(Dedup.UNCOUNTED)
-                .sinkTo(new Uncounted(settings.store(), settings.job()))
+                .sinkTo(new DeadLetterSink(settings.store(), settings.job()))
                 .uid("uncounted")
                 .name("uncounted");
         once.keyBy(Event::account, TypeInformation.of(Account.class))

@@ -6,10 +6,10 @@ import java.time.ZoneId;
 import java.util.Map;
 
 /**
- * Where merchants are, and so when their days begin.
+ * The time zones that define merchants' day boundaries.
  *
- * @param of the zones by merchant
- * @param others the zone of all others
+ * @param of time zones by merchant ID
+ * @param others the default time zone
  */
 record Zones(Map<String, ZoneId> of, ZoneId others) implements Serializable {
     String day(String merchant, Instant at) {

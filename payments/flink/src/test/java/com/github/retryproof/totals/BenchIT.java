@@ -15,7 +15,7 @@ import org.apache.flink.test.junit5.MiniClusterExtension;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.extension.RegisterExtension;
 
-/** Measures, and judges nothing: scripts/flink.sh bench. */
+/** Benchmarks without assertions. Run them with scripts/flink.sh bench. */
 class BenchIT {
     @RegisterExtension
     static final MiniClusterExtension CLUSTER = new MiniClusterExtension(new MiniClusterResourceConfiguration.Builder()
@@ -23,7 +23,7 @@ class BenchIT {
             .setNumberSlotsPerTaskManager(4)
             .build());
 
-    /** CPU time in nanoseconds by step of the job. */
+    /** Returns CPU time in nanoseconds per operator. */
     private static Map<String, Long> cpu() {
         var threads = ManagementFactory.getThreadMXBean();
         Map<String, Long> out = new TreeMap<>();
@@ -36,7 +36,7 @@ class BenchIT {
     }
 
     @Test
-    void eventsASecond() throws Exception {
+    void throughput() throws Exception {
         int events = Integer.getInteger("events", 1_000_000);
         for (boolean one : new boolean[] {false, true}) {
             try (Services on = new Services(2)) {
@@ -61,17 +61,17 @@ class BenchIT {
                 for (String step : after.keySet()) {
                     long used = (after.get(step) - before.get(step)) / counted;
                     all += used;
-                    System.out.printf("  %-16s %5d ns of CPU an event%n", step, used);
+                    System.out.printf("  %-16s %5d ns of CPU per event%n", step, used);
                 }
-                System.out.printf("  so two free cores take %.0f events/s%n", 2e9 / all);
+                System.out.printf("  extrapolated to two idle cores: %.0f events/s%n", 2e9 / all);
                 job.cancel().get();
             }
         }
     }
 
     @Test
-    void freshness() throws Exception {
-        for (String publish : new String[] {"at-once", "on-checkpoint"}) {
+    void publishLatency() throws Exception {
+        for (String publish : new String[] {"immediate", "on-checkpoint"}) {
             try (Services on = new Services(2)) {
                 JobClient job = TotalsJobTest.start(on, 1, 10_000, null, TotalsJobTest.reader(), "--publish", publish);
                 Load load = new Load(on, new Random());
@@ -91,7 +91,7 @@ class BenchIT {
                     }
                 }
                 long[] ms = took.stream().mapToLong(Long::longValue).sorted().toArray();
-                System.out.printf("%s, a checkpoint every 10 s: a payment is in the table after %d ms (median), %d ms (99 of 100)%n",
+                System.out.printf("%s, 10 s checkpoints: publish latency p50 %d ms, p99 %d ms%n",
                         publish, ms[ms.length / 2], ms[ms.length * 99 / 100]);
                 job.cancel().get();
             }

@@ -11,9 +11,9 @@ import java.util.List;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.locks.LockSupport;
 
-/** A Flink cluster of processes: a job manager, and task managers that can be killed. */
+/** A multi-process Flink cluster whose task managers can be killed. */
 final class Cluster implements AutoCloseable {
-    /** What Flink's start scripts compute, for small processes. */
+    /** Settings that Flink's start scripts normally compute, sized for small processes. */
     private static final String SETTINGS = """
             jobmanager.rpc.address: 127.0.0.1
             jobmanager.rpc.port: %d
@@ -52,7 +52,7 @@ final class Cluster implements AutoCloseable {
     private final Process[] taskManagers;
     private boolean closed;
 
-    /** @param jars the folder with Flink's own */
+    /** @param jars the directory containing Flink's jars */
     Cluster(Path folder, Path jars, int size) throws Exception {
         this.folder = folder;
         this.jars = jars + "/*";
@@ -71,7 +71,7 @@ final class Cluster implements AutoCloseable {
         jobManager = java("jobmanager", "256m", "org.apache.flink.runtime.entrypoint.StandaloneSessionClusterEntrypoint",
                 "--configDir", folder.toString());
         taskManagers = new Process[size];
-        while (!answers(port)) {
+        while (!isListening(port)) {
             if (!jobManager.isAlive()) {
                 throw new IllegalStateException("the job manager did not start: see " + folder);
             }
@@ -82,7 +82,7 @@ final class Cluster implements AutoCloseable {
         }
     }
 
-    private static boolean answers(int port) {
+    private static boolean isListening(int port) {
         try {
             new Socket("127.0.0.1", port).close();
             return true;
@@ -102,7 +102,7 @@ final class Cluster implements AutoCloseable {
                 "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1",
                 "--add-opens=java.base/java.util=ALL-UNNAMED", "--add-opens=java.base/java.lang=ALL-UNNAMED",
                 "-Dlog4j.configurationFile=" + folder.resolve("log4j2.properties"),
-                "-Dpekko.remote.classic.startup-timeout=180s", // Flink's own setting does not reach it, and a busy machine needs more than 10 s
+                "-Dpekko.remote.classic.startup-timeout=180s", // not settable through Flink; 10 s is too short under load
                 "-Dlevel=" + (name.equals("flink") ? "OFF" : "INFO"), "-cp", jars));
         all.addAll(List.of(command));
         ProcessBuilder b = new ProcessBuilder(all).directory(folder.toFile()).redirectErrorStream(true)
@@ -111,7 +111,7 @@ final class Cluster implements AutoCloseable {
         return b.start();
     }
 
-    /** Starts a task manager, and another one whenever it has ended, as a supervisor would. */
+    /** Starts a task manager and restarts it whenever it exits. */
     private synchronized void startTaskManager(int i) {
         if (closed) {
             return;
@@ -125,12 +125,12 @@ final class Cluster implements AutoCloseable {
         taskManagers[i].onExit().thenRun(() -> startTaskManager(i));
     }
 
-    /** SIGKILL: it gets no time to say anything. */
+    /** Kills a task manager with SIGKILL. */
     synchronized void killTaskManager(int i) {
         taskManagers[i].destroyForcibly();
     }
 
-    /** Runs {@code flink ARGUMENTS} and gives what it says. */
+    /** Runs {@code flink ARGUMENTS} and returns its output. */
     String flink(String... arguments) throws Exception {
         List<String> command = new ArrayList<>(List.of("org.apache.flink.client.cli.CliFrontend"));
         command.addAll(List.of(arguments));

@@ -14,12 +14,12 @@ import java.util.regex.Matcher;
 import java.util.regex.Pattern;
 import org.junit.jupiter.api.Test;
 
-/** The packed job on a cluster of processes. It takes minutes: scripts/flink.sh runs it. */
+/** Tests the packaged jar on a multi-process cluster. Takes minutes; run with scripts/flink.sh. */
 class ClusterIT {
     private static final Path JAR = Path.of("target/totals.jar").toAbsolutePath();
     private static final Path FLINK = Path.of(System.getProperty("flink.jars", "../../bin/flink-2.3.0")).toAbsolutePath();
 
-    /** Logs stay there. */
+    /** Holds the cluster's logs, which are kept after the test. */
     private final Path folder = Files.createTempDirectory(Files.createDirectories(JAR.resolveSibling("clusters")), "");
 
     ClusterIT() throws IOException {}
@@ -38,9 +38,9 @@ class ClusterIT {
         return find("JobID (\\w+)", cluster.flink(command.toArray(String[]::new)));
     }
 
-    /** The steps of README.md. */
+    /** Follows the procedure in README.md. */
     @Test
-    void isSubmittedUpgradedAndRolledBack() throws Exception {
+    void submitUpgradeAndRollBack() throws Exception {
         try (Services on = new Services(2); Cluster cluster = new Cluster(folder, FLINK, 2)) {
             String first = submit(cluster, on, 2);
             on.send("payment.succeeded", "pay_1", "m1", 12_000, NOON);
@@ -59,7 +59,7 @@ class ClusterIT {
     }
 
     @Test
-    void totalsAreWhatWasSentHoweverOftenATaskManagerIsKilled() throws Exception {
+    void totalsSurviveTaskManagerKills() throws Exception {
         int kills = Integer.getInteger("kills", 30);
         long seed = Long.getLong("seed", System.nanoTime());
         System.out.println("kills=" + kills + " seed=" + seed);
@@ -74,7 +74,7 @@ class ClusterIT {
                 Thread.sleep(random.nextInt(4000)); // anywhere between two barriers
                 long counted = load.counted();
                 cluster.killTaskManager(random.nextInt(3));
-                load.awaitCounted(counted + 1); // it works again
+                load.awaitCounted(counted + 1); // wait for recovery
                 System.out.println("kill " + i + ": " + load.counted() + " of " + load.sent() + " events counted");
             }
             load.stop();

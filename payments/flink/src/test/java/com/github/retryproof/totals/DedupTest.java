@@ -24,7 +24,7 @@ class DedupTest {
             open();
         }
 
-        /** What becomes of an event: "counted", a reason, or "" for a repeat. */
+        /** Processes an event and returns "counted", its dead-letter reason, or "" for a duplicate. */
         String see(String id, long amount, long at) throws Exception {
             getOutput().clear();
             processElement(new Event(id, new Account("m1", "", "USD"), amount, at, ""), at);
@@ -42,7 +42,7 @@ class DedupTest {
     }
 
     @Test
-    void anIdCountsOnceAndAnotherMeaningUnderItIsReported() throws Exception {
+    void dropsDuplicatesAndReportsConflicts() throws Exception {
         try (Run run = new Run(null)) {
             assertEquals("counted", run.see("ev_7", 3000, 0));
             assertEquals("", run.see("ev_7", 3000, 0));
@@ -52,26 +52,26 @@ class DedupTest {
     }
 
     @Test
-    void aCopyIsKnownUntilTheMomentFromWhichItIsLate() throws Exception {
+    void keepsIdUntilDuplicatesAreLate() throws Exception {
         try (Run run = new Run(null)) {
             assertEquals("counted", run.see("ev_7", 3000, 100));
             run.processWatermark(7299);
             assertEquals("", run.see("ev_7", 3000, 100));
             run.processWatermark(7300);
             assertEquals("late", run.see("ev_7", 3000, 100));
-            assertEquals(0, run.numKeyedStateEntries(), "ids that are remembered");
+            assertEquals(0, run.numKeyedStateEntries(), "IDs left in state");
         }
     }
 
     @Test
-    void aCopyThatWasLateBeforeARestoreIsLateAfterIt() throws Exception {
+    void lateCutoffSurvivesRestore() throws Exception {
         OperatorSubtaskState checkpoint;
         try (Run run = new Run(null)) {
             assertEquals("counted", run.see("ev_7", 3000, 100));
             run.processWatermark(7300);
             checkpoint = run.snapshot(1, 0);
         }
-        try (Run run = new Run(checkpoint)) { // no source has spoken yet
+        try (Run run = new Run(checkpoint)) { // no watermark has arrived yet
             assertEquals("late", run.see("ev_7", 3000, 100));
             assertEquals("counted", run.see("ev_9", 3000, 101));
         }

@@ -41,7 +41,7 @@ class EventReaderTest {
     }
 
     @Test
-    void aPaymentAddsAndARefundTakesAwayOnTheMerchantsOwnDay() {
+    void parsesSignedAmountInMerchantTimeZone() {
         Account account = new Account("m1", "2026-12-23", "USD");
         long at = Instant.parse("2026-12-22T23:30:00Z").toEpochMilli();
         assertEquals(List.of(new Event("ins_1:pay_7:SUCCEEDED", account, 3000, at, "")), read("payment.succeeded", BODY));
@@ -49,7 +49,7 @@ class EventReaderTest {
     }
 
     @Test
-    void aTypeThatMovesNoMoneyIsLeftOut() {
+    void skipsOtherEventTypes() {
         assertEquals(List.of(), read("payment.declined", BODY));
     }
 
@@ -65,17 +65,17 @@ class EventReaderTest {
         "{\"merchant_id\":\"m1\",\"amount\":5,\"currency\":\"USD\",\"at\":\"yesterday\"}",
         "{\"merchant_id\":\"m1\",\"amount\":5,\"currency\":\"USD\",\"at\":\"+999999999-01-01T00:00:00Z\"}",
     })
-    void aBodyThatCannotBeReadIsPassedOnAsThat(String body) {
+    void flagsMalformedBody(String body) {
         assertEquals(List.of("unreadable: " + body), read("payment.succeeded", body).stream().map(Event::problem).toList());
     }
 
     @Test
-    void aRecordWithoutAValueIsUnreadableToo() {
+    void flagsNullBody() {
         assertEquals("unreadable: ", read("payment.succeeded", null).get(0).problem());
     }
 
     @Test
-    void anEventFromTheFutureDoesNotMoveTheWatermark() {
+    void futureEventDoesNotAdvanceWatermark() {
         Instant now = Instant.parse("2026-12-22T12:00:00Z");
         EventTime time = new EventTime(Clock.fixed(now, ZoneOffset.UTC));
         assertEquals(Long.MIN_VALUE, watermark(time));

@@ -7,7 +7,7 @@ import java.util.Random;
 import java.util.TreeMap;
 import java.util.concurrent.locks.LockSupport;
 
-/** Sends payments, refunds and copies of both, and knows what the totals must be. */
+/** Sends payments, refunds and duplicates, and tracks the expected totals. */
 final class Load implements Runnable {
     private static final int MERCHANTS = 500;
 
@@ -29,7 +29,7 @@ final class Load implements Runnable {
             for (int i = 0; i < 20; i++) {
                 String id = "pay_" + sent;
                 boolean refund = random.nextInt(10) == 0;
-                String merchant = "m" + random.nextInt(random.nextInt(MERCHANTS) + 1); // some are busy
+                String merchant = "m" + random.nextInt(random.nextInt(MERCHANTS) + 1); // skewed distribution
                 long amount = random.nextInt(10_000) + 1;
                 totals.merge(merchant, new Total(refund ? -amount : amount, 1), (a, b) -> a.plus(b.total()));
                 for (int copies = random.nextInt(5) == 0 ? 2 : 1; copies > 0; copies--) {
@@ -50,7 +50,7 @@ final class Load implements Runnable {
         return sent;
     }
 
-    /** How many events the results have. */
+    /** Returns the number of events included in the results table. */
     long counted() throws Exception {
         try (var s = on.db.prepareStatement("SELECT coalesce(sum(count), 0) FROM retryproof.stream_totals WHERE job = ?")) {
             s.setString(1, on.job);
@@ -70,7 +70,7 @@ final class Load implements Runnable {
         }
     }
 
-    /** The results that must be there when everything was read. */
+    /** Returns the expected results once all events are processed. */
     Map<String, String> totals() {
         Map<String, String> out = new TreeMap<>();
         totals.forEach((merchant, t) -> out.put(merchant, t.total() + "/" + t.count()));

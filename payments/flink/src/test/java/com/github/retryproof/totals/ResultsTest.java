@@ -18,14 +18,14 @@ import java.util.stream.Stream;
 import org.junit.jupiter.api.DynamicTest;
 import org.junit.jupiter.api.TestFactory;
 
-/** Plays the crashes that every writer of results has to withstand. The embedded job plays them too. */
+/** Runs the crash scenarios shared with the embedded Go job. */
 class ResultsTest {
     record Case(String name, List<Step> steps) {}
 
     record Step(String writer, @JsonProperty("do") String what, String run, String checkpoint, int attempt, long id,
             List<String> rows, List<String> state, boolean replaced) {}
 
-    /** A process that writes. */
+    /** A simulated writer process. */
     private record Writer(Results results, String[] run, int[] attempt) {}
 
     private final Database database = new Database(Services.service("RETRYPROOF_TEST_POSTGRES"));
@@ -59,10 +59,10 @@ class ResultsTest {
                 boolean replaced = false;
                 try {
                     act(writers.get(s.writer()), s, checkpoints);
-                } catch (Replaced e) {
+                } catch (FencedException e) {
                     replaced = true;
                 }
-                assertEquals(s.replaced(), replaced, step + ": was it refused as replaced");
+                assertEquals(s.replaced(), replaced, step + ": fenced");
             }
         } finally {
             for (Writer w : writers.values()) {
@@ -80,9 +80,9 @@ class ResultsTest {
             }
             case "restore" -> {
                 long tag = checkpoints.getOrDefault(s.checkpoint(), 0L);
-                w.results().start(w.run()[0], w.attempt()[0], tag); // it may be repeated, and here knows the checkpoint
+                w.results().start(w.run()[0], w.attempt()[0], tag); // idempotent; this call adds the checkpoint
                 Map<Account, Total> state = totals(s.state());
-                w.results().putRight(tag, account -> true, state::get);
+                w.results().repair(tag, account -> true, state::get);
                 if (!w.results().follows(tag, tag)) {
                     w.results().write(state, w.results().tag());
                 }
@@ -94,7 +94,7 @@ class ResultsTest {
                 w.results().passBarrier(s.id());
                 checkpoints.put(s.checkpoint(), tag);
             }
-            default -> throw new IllegalArgumentException("there is no step " + s.what());
+            default -> throw new IllegalArgumentException("unknown step " + s.what());
         }
     }
 

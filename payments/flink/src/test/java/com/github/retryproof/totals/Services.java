@@ -25,7 +25,7 @@ import org.apache.kafka.clients.producer.KafkaProducer;
 import org.apache.kafka.clients.producer.ProducerRecord;
 import org.apache.kafka.common.serialization.ByteArraySerializer;
 
-/** A topic and a name for results of one test's own, on servers that all tests share. */
+/** Gives each test a separate topic and job name on the shared Kafka and PostgreSQL servers. */
 final class Services implements AutoCloseable {
     static final Instant NOON = Instant.parse("2026-12-22T12:00:00Z");
 
@@ -53,7 +53,7 @@ final class Services implements AutoCloseable {
         return url;
     }
 
-    /** The job's flags for this test, and more. */
+    /** Returns this test's job flags followed by {@code more}. */
     String[] flags(String... more) {
         Stream<String> flags = Stream.of("--queue", "kafka://" + kafka + "/" + job, "--store", database.url(), "--job", job);
         return Stream.concat(flags, Stream.of(more)).toArray(String[]::new);
@@ -63,8 +63,8 @@ final class Services implements AutoCloseable {
         return Settings.parse(flags(more));
     }
 
-    /** Loses the results, and who wrote them. */
-    void forget() throws SQLException {
+    /** Deletes the job's results and ownership records. */
+    void deleteResults() throws SQLException {
         for (String table : List.of("stream_jobs", "stream_runs", "stream_totals")) {
             try (var s = db.prepareStatement("DELETE FROM retryproof." + table + " WHERE job = ?")) {
                 s.setString(1, job);
@@ -73,7 +73,7 @@ final class Services implements AutoCloseable {
         }
     }
 
-    /** Sends an event as the outbox does. Its id is derived, as there. */
+    /** Sends an event in the outbox's format, with a derived ID. */
     Future<?> send(String type, String id, String merchant, long amount, Instant at) {
         String body = "{\"payment_id\":\"%s\",\"caller\":\"u1\",\"order_id\":\"42\",\"merchant_id\":\"%s\",\"amount\":%d,\"currency\":\"USD\",\"at\":\"%s\"}"
                 .formatted(id, merchant, amount, at);
@@ -91,7 +91,7 @@ final class Services implements AutoCloseable {
         producer.flush();
     }
 
-    /** The results, such as m1=15000/2, by merchant. */
+    /** Returns total/count by merchant, such as m1=15000/2. */
     Map<String, String> totals(String job) throws Exception {
         Map<String, String> out = new TreeMap<>();
         try (var s = db.prepareStatement("SELECT merchant, total, count FROM retryproof.stream_totals WHERE job = ?")) {
@@ -104,17 +104,17 @@ final class Services implements AutoCloseable {
         return out;
     }
 
-    /** Waits for results; when they do not come, the test fails with what is there. */
+    /** Waits for the expected totals, failing with the actual ones on timeout. */
     void await(String job, Map<String, String> want) throws Exception {
         await(want, () -> totals(job));
     }
 
-    /** Waits for the reasons of what was not counted. */
-    void awaitParked(String... reasons) throws Exception {
+    /** Waits for dead letters with exactly these reasons. */
+    void awaitDeadLetters(String... reasons) throws Exception {
         await(new TreeSet<>(List.of(reasons)), () -> {
             Set<String> out = new TreeSet<>();
             try (var s = db.prepareStatement("SELECT convert_from(reason, 'UTF8') FROM retryproof.stream_dead_letters WHERE job = ?")) {
-                s.setString(1, job + Uncounted.SUFFIX);
+                s.setString(1, job + DeadLetterSink.SUFFIX);
                 var row = s.executeQuery();
                 while (row.next()) {
                     out.add(row.getString(1));
@@ -124,9 +124,9 @@ final class Services implements AutoCloseable {
         });
     }
 
-    private static <T> void await(T want, Callable<T> look) throws Exception {
-        T got = look.call();
-        for (long end = System.nanoTime() + 180_000_000_000L; !got.equals(want) && System.nanoTime() < end; got = look.call()) {
+    private static <T> void await(T want, Callable<T> poll) throws Exception {
+        T got = poll.call();
+        for (long end = System.nanoTime() + 180_000_000_000L; !got.equals(want) && System.nanoTime() < end; got = poll.call()) {
             LockSupport.parkNanos(50_000_000);
         }
         assertEquals(want, got);

@@ -9,7 +9,7 @@ import org.junit.jupiter.api.Test;
 
 class SettingsTest {
     @Test
-    void namesEverythingThatIsWrongAtOnce() {
+    void reportsAllInvalidFlags() {
         String[] args = {"--queue", "nats://h", "--publish", "now", "--horizon-seconds", "2h", "--time-zones", "m1=Mars", "--stor", "x"};
         String message = assertThrows(IllegalArgumentException.class, () -> Settings.parse(args)).getMessage();
         for (String flag : new String[] {"--stor ", "--queue", "--store", "--publish", "--horizon-seconds", "Mars", "usage"}) {
@@ -18,7 +18,7 @@ class SettingsTest {
     }
 
     @Test
-    void needsTheTwoServersOnly() throws Exception {
+    void requiresOnlyQueueAndStore() throws Exception {
         Settings s = Settings.parse(new String[] {"--queue", "kafka://a:1,b:2/events", "--store", "postgres://u@h/d"});
         assertEquals("totals", s.job());
         assertEquals(7200, s.horizon().toSeconds());
@@ -26,7 +26,7 @@ class SettingsTest {
     }
 
     @Test
-    void daysBeginWhereTheMerchantIs() throws Exception {
+    void parsesTimeZones() throws Exception {
         Settings s = Settings.parse(new String[] {
             "--queue", "kafka://a:1/events", "--store", "file:/x", "--time-zones", "m1=Europe/Berlin;*=America/New_York"
         });

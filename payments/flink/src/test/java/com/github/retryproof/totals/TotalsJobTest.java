@@ -19,7 +19,7 @@ import org.apache.flink.test.junit5.MiniClusterExtension;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.extension.RegisterExtension;
 
-/** The whole job, on a Kafka broker, PostgreSQL and a small cluster. */
+/** Tests the whole job with Kafka, PostgreSQL and an in-process cluster. */
 class TotalsJobTest {
     @RegisterExtension
     static final MiniClusterExtension CLUSTER = new MiniClusterExtension(new MiniClusterResourceConfiguration.Builder()
@@ -43,7 +43,7 @@ class TotalsJobTest {
     }
 
     private static JobClient start(Services on, int parallelism, String from, EventReader reader) throws Exception {
-        return start(on, parallelism, 3_600_000, from, reader); // tests ask for their checkpoints
+        return start(on, parallelism, 3_600_000, from, reader); // tests trigger checkpoints manually
     }
 
     static JobClient start(Services on, int parallelism, long checkpointMillis, String from, EventReader reader, String... more)
@@ -69,7 +69,7 @@ class TotalsJobTest {
     }
 
     @Test
-    void anotherVersionPutsRightWhatTheOldOneWroteAfterTheCheckpoint(@InjectMiniCluster MiniCluster cluster) throws Exception {
+    void upgradeUndoesWritesAfterCheckpoint(@InjectMiniCluster MiniCluster cluster) throws Exception {
         try (Services on = new Services(3)) {
             JobClient v1 = start(on, 2, null, new DeclinedToo(new Zones(Map.of(), java.time.ZoneOffset.UTC)));
             on.send("payment.succeeded", "pay_1", "m1", 12_000, NOON);
@@ -87,7 +87,7 @@ class TotalsJobTest {
     }
 
     @Test
-    void killedBetweenBarriersItCountsEachEventOnceAndParksWhatItCannotCount(@InjectMiniCluster MiniCluster cluster) throws Exception {
+    void deduplicatesAndDeadLettersAfterCrash(@InjectMiniCluster MiniCluster cluster) throws Exception {
         try (Services on = new Services(3)) {
             JobClient job = start(on, 2, null, reader());
             on.send("payment.succeeded", "pay_1", "m1", 12_000, NOON);
@@ -98,19 +98,19 @@ class TotalsJobTest {
 
             cluster.startTaskManager();
             cluster.terminateTaskManager(firstTaskManager++).get();
-            on.send("payment.succeeded", "pay_7", "m1", 3000, NOON); // a copy
-            on.send("payment.succeeded", "pay_1", "m1", 9999, NOON); // another payment under a known id
+            on.send("payment.succeeded", "pay_7", "m1", 3000, NOON); // duplicate
+            on.send("payment.succeeded", "pay_1", "m1", 9999, NOON); // same ID, different amount
             on.send("payment.succeeded", "pay_8:SUCCEEDED", "m1", "{\"amount\":\"many\"}");
             on.send("refund.succeeded", "ref_1", "m1", 1000, NOON);
             on.await(on.job, Map.of("m1", "14000/3"));
-            on.awaitParked("conflict", "unreadable: {\"amount\":\"many\"}");
+            on.awaitDeadLetters("conflict", "unreadable: {\"amount\":\"many\"}");
             job.cancel().get();
         }
     }
 
-    /** More of them: -Dkills=30. */
+    /** Pass -Dkills=30 for a longer run. */
     @Test
-    void totalsAreWhatWasSentHoweverOftenATaskManagerDies(@InjectMiniCluster MiniCluster cluster) throws Exception {
+    void totalsSurviveTaskManagerFailures(@InjectMiniCluster MiniCluster cluster) throws Exception {
         try (Services on = new Services(4)) {
             JobClient job = start(on, 2, 500, null, reader());
             Load load = new Load(on, new Random());

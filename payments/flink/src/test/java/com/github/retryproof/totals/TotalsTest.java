@@ -15,7 +15,7 @@ import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.ValueSource;
 
-/** The operator that adds up and writes, stopped and restored at chosen places. Each run has a job id of its own. */
+/** Stops and restores the Totals operator at specific points. Each run has a new Flink job ID. */
 class TotalsTest {
     private static final int GROUPS = 128;
 
@@ -40,14 +40,14 @@ class TotalsTest {
             processElement(new Event("", new Account(merchant, "2026-12-22", "USD"), amount, 0, ""), 0);
         }
 
-        /** A checkpoint that nobody has heard of as complete yet. */
+        /** Takes a checkpoint without sending the completion notification. */
         OperatorSubtaskState barrier(long id) throws Exception {
             return snapshot(id, 0);
         }
     }
 
     @Test
-    void commitsOnceWhateverBecameOfTheNewsAndAppliesNewOutputAfterAnOlderCheckpoint() throws Exception {
+    void commitsOnceAcrossRestoresOfNewerAndOlderCheckpoints() throws Exception {
         String[] flags = {"--publish", "on-checkpoint"};
         OperatorSubtaskState four;
         OperatorSubtaskState seven;
@@ -60,7 +60,7 @@ class TotalsTest {
             first.pay("m1", 1000);
             seven = first.barrier(7);
             assertEquals(Map.of("m1", "12000/1"), on.totals(on.job), "two commits are pending");
-            first.notifyOfCompletedCheckpoint(7); // lands, and nobody hears of it
+            first.notifyOfCompletedCheckpoint(7); // commits, but no checkpoint records that
         }
         try (Run second = new Run(seven, flags)) {
             assertEquals(Map.of("m1", "14000/3"), on.totals(on.job), "both are there, once");
@@ -69,7 +69,7 @@ class TotalsTest {
             second.notifyOfCompletedCheckpoint(8);
         }
         try (Run third = new Run(four, flags)) {
-            assertEquals(Map.of("m1", "12000/1"), on.totals(on.job), "what the checkpoint has");
+            assertEquals(Map.of("m1", "12000/1"), on.totals(on.job), "reverted to the checkpoint");
             third.pay("m1", 3000);
             third.barrier(5);
             third.notifyOfCompletedCheckpoint(5); // 7 and 8 were committed before
@@ -78,7 +78,7 @@ class TotalsTest {
     }
 
     @Test
-    void commitsWhatWasPendingWhenTheProcessDied() throws Exception {
+    void commitsPendingResultsAfterCrash() throws Exception {
         String[] flags = {"--publish", "on-checkpoint"};
         OperatorSubtaskState seven;
         try (Run first = new Run(null, flags)) {
@@ -98,7 +98,7 @@ class TotalsTest {
     }
 
     @Test
-    void putsRightMoreThanAPageAndLeavesTheRest() throws Exception {
+    void repairsMultiplePages() throws Exception {
         OperatorSubtaskState checkpoint;
         try (Run first = new Run(null)) {
             first.pay("before", 7);
@@ -114,7 +114,7 @@ class TotalsTest {
     }
 
     @Test
-    void writesEverythingToATableThatHasLostItAndCanDoSoAgain() throws Exception {
+    void rebuildsEmptiedTable() throws Exception {
         OperatorSubtaskState checkpoint;
         try (Run first = new Run(null)) {
             first.pay("m1", 1000);
@@ -124,7 +124,7 @@ class TotalsTest {
         try (Run third = new Run(checkpoint)) {
             checkpoint = third.barrier(2);
         }
-        on.forget();
+        on.deleteResults();
         try (Run fourth = new Run(checkpoint)) {
             assertEquals(Map.of("m1", "1000/1"), on.totals(on.job));
             fourth.pay("m9", 500);
@@ -134,21 +134,21 @@ class TotalsTest {
         assertEquals(Map.of("m1", "1000/1"), on.totals(on.job));
     }
 
-    /** Otherwise a later version of the job could add no field to what it has saved. */
+    /** POJO serialization lets later versions add fields to checkpointed types. */
     @ParameterizedTest
     @ValueSource(classes = {Event.class, Account.class, Total.class, Totals.Mark.class, Totals.Pending.class})
-    void whatIsSavedCanGetNewFields(Class<?> saved) {
+    void stateTypesSupportSchemaEvolution(Class<?> saved) {
         PojoTestUtils.assertSerializedAsPojoWithoutKryo(saved);
     }
 
     @Test
-    void dropsResultsWithoutACheckpointOnlyWhenToldTo() throws Exception {
+    void requiresFromStartToDeleteResults() throws Exception {
         try (Run first = new Run(null)) {
             first.pay("m1", 1000);
             first.barrier(1);
         }
-        var refused = assertThrows(SuppressRestartsException.class, () -> new Run(null));
-        assertTrue(refused.getCause().getMessage().contains("--from-start"), refused.getCause().getMessage());
+        var error = assertThrows(SuppressRestartsException.class, () -> new Run(null));
+        assertTrue(error.getCause().getMessage().contains("--from-start"), error.getCause().getMessage());
         assertEquals(Map.of("m1", "1000/1"), on.totals(on.job));
         new Run(null, "--from-start").close();
         assertEquals(Map.of(), on.totals(on.job));

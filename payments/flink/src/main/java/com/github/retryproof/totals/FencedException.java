@@ -4,11 +4,11 @@ import java.sql.SQLException;
 import org.apache.flink.runtime.throwable.ThrowableAnnotation;
 import org.apache.flink.runtime.throwable.ThrowableType;
 
-/** Another run writes the job's results by now, so this one must not, and must not be restarted. */
+/** Thrown when a newer run has taken over the job's results. Flink must not restart this run. */
 @ThrowableAnnotation(ThrowableType.NonRecoverableError)
-final class Replaced extends SQLException {
-    Replaced(String job) {
-        super("another run has taken over the results of job " + job + ": this one writes nothing any more;"
+final class FencedException extends SQLException {
+    FencedException(String job) {
+        super("another run has taken over the results of job " + job + ", so this run is stopping;"
                 + " to run both, give them different names with --job");
     }
 }

@@ -15,11 +15,11 @@ import org.apache.flink.api.connector.sink2.SinkWriter;
 import org.apache.flink.api.connector.sink2.WriterInitContext;
 
 /**
- * Parks the events that were not counted, each once, for whoever recounts the day. After a crash a
- * row may be there whose event was counted in the end: it asks for a look, and adds nothing.
+ * Writes uncounted events to the dead-letter table, once per ID, for an operator to review. After a
+ * crash, a row may refer to an event that was counted on replay. Rows never affect totals.
  */
-record Uncounted(Database database, String job) implements Sink<Event> {
-    /** The embedded job takes up again what is parked under its own name, and would count a late copy twice. */
+record DeadLetterSink(Database database, String job) implements Sink<Event> {
+    /** Keeps the embedded Go job from redriving these rows, which could count a late duplicate twice. */
     static final String SUFFIX = "/uncounted";
 
     @Override
@@ -57,7 +57,7 @@ record Uncounted(Database database, String job) implements Sink<Event> {
             try {
                 return HexFormat.of().formatHex(MessageDigest.getInstance("SHA-256").digest(id));
             } catch (NoSuchAlgorithmException e) {
-                throw new IllegalStateException(e); // every Java has it
+                throw new IllegalStateException(e); // every JVM must support SHA-256
             }
         }
 
