@@ -6,8 +6,8 @@ import { network, request, setup } from './fakes.js';
 import { classifyStrict } from './retryproof.js';
 
 // Expected outcomes for each response: when stored, when not stored, and when not stored after an
-// uncertain attempt. The Go client is tested against the same file.
-const cases = JSON.parse(readFileSync(new URL('fate.cases.json', import.meta.url), 'utf8'));
+// in-doubt attempt. The Go client is tested against the same file.
+const cases = JSON.parse(readFileSync(new URL('disposition.cases.json', import.meta.url), 'utf8'));
 const marks = [{ 'idempotency-replayed': 'true' }, { 'idempotency-key-expires': 'Wed, 04 Mar 2026 05:06:07 GMT' }, { 'idempotent-replayed': 'true' }];
 
 // The body is passed as bytes so that Response does not add a content type.
@@ -24,7 +24,7 @@ test('classification matches the cases shared with the Go client', async () => {
   for (const c of cases) {
     const clean = await outcome([response(c)]);
     assert.equal(clean.outcome, c.clean, c.name);
-    if (c.clean === 'pending') assert.equal(clean.entry.uncertainAttempts > 0, c.leavesDoubt, `${c.name}: uncertain`);
+    if (c.clean === 'pending') assert.equal(clean.entry.inDoubt > 0, c.leavesDoubt, `${c.name}: inDoubt`);
     assert.equal((await outcome([network(), response(c)])).outcome, c.doubt, `${c.name} after a lost send`);
     assert.equal((await outcome([response(c)], { classify: classifyStrict })).outcome, c.strict ?? c.clean, `${c.name} strictly`);
     for (const mark of c.status ? marks : []) {
@@ -40,7 +40,7 @@ test('a redirect is not followed and keeps the key', async () => {
   for (const redirect of [opaque, new Response(null, { status: 302, headers: { location: '/login' } })]) {
     const { client, sent } = setup([redirect, { status: 201, body: { state: 'SUCCEEDED' } }], { maxAttempts: 1 });
     const got = await client.send(request);
-    assert.deepEqual([got.outcome, got.reason, got.entry.uncertainAttempts], ['pending', 'redirect', 1]);
+    assert.deepEqual([got.outcome, got.reason, got.entry.inDoubt], ['pending', 'redirect', 1]);
     assert.equal(sent[0].init.redirect, 'manual');
     assert.deepEqual([(await client.send(request)).outcome, sent[1].key], ['done', sent[0].key]);
   }

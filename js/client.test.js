@@ -188,11 +188,11 @@ test('a call that throws under the lock is not rerun without it', async () => {
   assert.equal(n, 1);
 });
 
-test('classifyResolve cannot reject an intent that has no uncertain attempts', async () => {
+test('classifyResolve cannot reject an intent that has no in-doubt attempts', async () => {
   const { client } = setup([problem(429, 'x'), problem(404, 'x')], { maxAttempts: 1, resolveUrl: () => 'https://shop.example/resolve', classifyResolve: () => ({ disposition: 'rejected', then: 'stop' }) });
   const { key } = await client.send(request);
   const got = await client.resolve(key);
-  assert.deepEqual([got.outcome, got.entry.uncertainAttempts], ['pending', 0]);
+  assert.deepEqual([got.outcome, got.entry.inDoubt], ['pending', 0]);
   assert.match(newKey(), /-/);
 });
 
@@ -209,8 +209,8 @@ test('retry sends nothing if another tab has just settled the intent', async () 
   assert.equal(sent.length, 1);
 });
 
-test('classify cannot reject an uncertain intent, even with a stored response', async () => {
-  const classify = () => ({ disposition: 'rejected', uncertain: false, then: 'stop' });
+test('classify cannot reject an in-doubt intent, even with a stored response', async () => {
+  const classify = () => ({ disposition: 'rejected', inDoubt: false, then: 'stop' });
   const { client } = setup([network(), problem(400, 'x', { 'idempotency-replayed': 'true' })], { classify });
   assert.equal((await client.send(request)).outcome, 'pending');
 });
@@ -253,7 +253,7 @@ test('IndexedDBJournal retries a failed open on the next call', async () => {
   assert.equal(opened, 2);
 });
 
-test('Prefer: wait is sent only to the same origin after an uncertain attempt', async () => {
+test('Prefer: wait is sent only to the same origin after an in-doubt attempt', async () => {
   const prefers = ({ sent }) => sent.map((s) => s.init.headers.prefer);
   const lost = setup([network(), problem(409, 'in-progress'), paid]);
   await lost.client.send(request);

@@ -4,7 +4,7 @@
 function expect(ok, message) { if (!ok) throw new Error(message); }
 
 function entry(key, slot, createdAt = 1) {
-  return { v: 1, key, slot, caller: 'u1', intent: slot, fingerprint: 'm', method: 'POST', url: '/', headers: {}, state: 'pending', attempts: 0, uncertainAttempts: 0, createdAt, updatedAt: createdAt };
+  return { v: 1, key, slot, caller: 'u1', intent: slot, fingerprint: 'm', method: 'POST', url: '/', headers: {}, state: 'pending', attempts: 0, inDoubt: 0, createdAt, updatedAt: createdAt };
 }
 
 function free({ slot: _slot, ...rest }) { return { ...rest, state: 'done' }; }

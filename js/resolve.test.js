@@ -9,14 +9,14 @@ const voided = { status: 200, body: { id: 'pay_7', state: 'VOID' } };
 const tick = () => new Promise(setImmediate);
 
 // A client with one intent whose only send was lost.
-async function setupUncertain(script, options = {}) {
+async function setupInDoubt(script, options = {}) {
   const s = setup([network(), ...script], { resolveUrl: statusUrl, maxAttempts: 1, ...options });
   const { key } = await s.client.send(request);
   return { ...s, key };
 }
 
 test('resolve voids an unseen key, and the next send uses a new one', async () => {
-  const { client, sent, key } = await setupUncertain([voided, paid]);
+  const { client, sent, key } = await setupInDoubt([voided, paid]);
   const got = await client.resolve(key);
   assert.equal(got.outcome, 'void');
   assert.equal(got.entry.slot, undefined);
@@ -28,12 +28,12 @@ test('resolve voids an unseen key, and the next send uses a new one', async () =
 });
 
 test('resolve posts the key without a body and does not count as an attempt', async () => {
-  const { client, sent, key, events } = await setupUncertain([{ status: 202, body: { state: 'PROCESSING' }, headers: { location: '/payments/pay_7' } }], {
+  const { client, sent, key, events } = await setupInDoubt([{ status: 202, body: { state: 'PROCESSING' }, headers: { location: '/payments/pay_7' } }], {
     authorize: (entry) => ({ Authorization: `Bearer ${entry.caller}` }),
   });
   const got = await client.resolve(key);
   assert.deepEqual([got.outcome, got.reason, got.location], ['pending', 'status 202', '/payments/pay_7']);
-  assert.deepEqual([got.entry.attempts, got.entry.uncertainAttempts], [1, 1]);
+  assert.deepEqual([got.entry.attempts, got.entry.inDoubt], [1, 1]);
   const check = sent.at(-1);
   assert.deepEqual([check.url, check.init.method, check.key, check.body, check.auth], [statusUrl(), 'POST', key, undefined, 'Bearer u1']);
   assert.deepEqual(events.slice(-3).map((e) => e.type), ['resolving', 'response', 'paused']);
@@ -66,33 +66,33 @@ test('resolve settles an intent only on a final state', async () => {
     [new NotSentError(), 'pending'],
   ];
   for (const [response, want] of cases) {
-    const { client, key } = await setupUncertain([response], { maxAttempts: 1 });
+    const { client, key } = await setupInDoubt([response], { maxAttempts: 1 });
     const got = await client.resolve(key);
     assert.equal(got.outcome, want, JSON.stringify(response));
-    assert.equal(got.entry.uncertainAttempts, 1, 'a status check does not clear uncertain attempts');
+    assert.equal(got.entry.inDoubt, 1, 'a status check does not clear in-doubt attempts');
     assert.equal((await client.pending()).length, want === 'pending' ? 1 : 0);
   }
 });
 
 test('resolve retries until the response is final', async () => {
-  const { client, key, sent, clock } = await setupUncertain([problem(409, 'in-progress', { 'retry-after': '2' }), problem(503, 'unavailable'), { status: 200, body: { state: 'SUCCEEDED' } }]);
+  const { client, key, sent, clock } = await setupInDoubt([problem(409, 'in-progress', { 'retry-after': '2' }), problem(503, 'unavailable'), { status: 200, body: { state: 'SUCCEEDED' } }]);
   assert.equal((await client.resolve(key, { maxAttempts: 5 })).outcome, 'done');
   assert.deepEqual(sent.map((s) => s.key), Array(4).fill(key));
   assert.deepEqual(clock.sleeps, [2250, 500]);
 });
 
 test('resolve stops on a 4xx and refreshes credentials once on a 401', async () => {
-  const stopped = await setupUncertain([problem(404, 'not-found')]);
+  const stopped = await setupInDoubt([problem(404, 'not-found')]);
   assert.equal((await stopped.client.resolve(stopped.key, { maxAttempts: 5 })).reason, 'not-found');
   assert.equal(stopped.sent.length, 2);
   const calls = [];
-  const again = await setupUncertain([problem(401, 'unauthorized'), voided], { authorize: (_, s) => { calls.push(s.rejected); return {}; } });
+  const again = await setupInDoubt([problem(401, 'unauthorized'), voided], { authorize: (_, s) => { calls.push(s.rejected); return {}; } });
   assert.equal((await again.client.resolve(again.key, { maxAttempts: 5 })).outcome, 'void');
   assert.deepEqual(calls, [false, false, true]);
 });
 
 test('resolve throws no-resolve-url without a URL', async () => {
-  const { client, key, sent } = await setupUncertain([voided], { resolveUrl: undefined });
+  const { client, key, sent } = await setupInDoubt([voided], { resolveUrl: undefined });
   for (const resolveUrl of [undefined, () => '', 'https://shop.example/payments/resolve']) {
     await assert.rejects(client.resolve(key, { resolveUrl }), (e) => e instanceof RetryproofError && e.code === 'no-resolve-url' && e.outcome === 'unknown');
   }
@@ -132,7 +132,7 @@ for (const [where, locks] of [['in one tab', null], ['in another tab', new FakeL
 
 test('send waits for resolve and does not use a voided key', async () => {
   let respond;
-  const { client, sent, key } = await setupUncertain([() => new Promise((resolve) => { respond = () => resolve(voided); })]);
+  const { client, sent, key } = await setupInDoubt([() => new Promise((resolve) => { respond = () => resolve(voided); })]);
   const check = client.resolve(key);
   while (!respond) await tick();
   const tap = client.send(request);
@@ -155,13 +155,13 @@ test('a late response cannot change the state that resolve recorded', async () =
 
 test('aborting resolve leaves the intent pending', async () => {
   const stop = new AbortController();
-  const { client, key, journal } = await setupUncertain([() => { stop.abort(new Error('the user left')); return new Promise(() => {}); }]);
+  const { client, key, journal } = await setupInDoubt([() => { stop.abort(new Error('the user left')); return new Promise(() => {}); }]);
   await assert.rejects(client.resolve(key, { signal: stop.signal }), /the user left/);
   assert.equal((await journal.get(key)).state, 'pending');
 });
 
 test('resolve returns its result even if the journal write fails', async () => {
-  const { client, key, journal, events } = await setupUncertain([voided, problem(409, 'void')]);
+  const { client, key, journal, events } = await setupInDoubt([voided, problem(409, 'void')]);
   const update = journal.update.bind(journal);
   journal.update = () => { throw new Error('disk full'); };
   assert.equal((await client.resolve(key)).outcome, 'void');
@@ -171,7 +171,7 @@ test('resolve returns its result even if the journal write fails', async () => {
 });
 
 test('a custom classifyResolve cannot reject an intent', async () => {
-  const { client, key } = await setupUncertain([problem(404, 'x')], { online: () => true, classifyResolve: () => ({ disposition: 'rejected', then: 'stop' }) });
+  const { client, key } = await setupInDoubt([problem(404, 'x')], { online: () => true, classifyResolve: () => ({ disposition: 'rejected', then: 'stop' }) });
   assert.equal((await client.resolve(key)).outcome, 'pending');
   assert.deepEqual(classifyResolve({ status: 0 }), { disposition: 'keep', then: 'retry' });
 });

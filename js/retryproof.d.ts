@@ -29,7 +29,7 @@ export interface Entry {
   /** The number of attempts started. */
   attempts: number;
   /** The number of attempts whose outcome is unknown. */
-  uncertainAttempts: number;
+  inDoubt: number;
   createdAt: number;
   updatedAt: number;
   location?: string;
@@ -82,7 +82,7 @@ export type Disposition = 'done' | 'declined' | 'void' | 'rejected' | 'keep';
 export interface Classification {
   disposition: Disposition;
   /** Whether this attempt may have taken effect or still could. */
-  uncertain: boolean;
+  inDoubt: boolean;
   /** The next step: retry, refresh credentials and retry, or stop. */
   then: 'retry' | 'authorize' | 'stop';
 }
@@ -104,7 +104,7 @@ export interface ParsedResponse {
 }
 
 /**
- * Classifies a response. While another attempt is uncertain, 'rejected' never releases the key,
+ * Classifies a response. While another attempt is in doubt, 'rejected' never releases the key,
  * and 'declined' and 'void' release it only for a stored response or the codes 'void' and
  * 'key-reused'.
  */

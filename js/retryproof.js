@@ -7,7 +7,7 @@
 //
 // State after a crash:
 //   before the journal write    no entry, and nothing was sent
-//   before or during a request  a pending entry with an uncertain attempt
+//   before or during a request  a pending entry with an in-doubt attempt
 //   after the response          the same; the server replays its response to the next attempt
 //   after recording success     a done entry, whose key the next attempt reuses
 // After a restart, pending() lists the pending entries and resume() retries them.
@@ -55,8 +55,8 @@ const FAILED = new Set(['FAILED', 'DECLINED']);
  * See Classification in retryproof.d.ts for the result.
  */
 export function classify({ status, code = '', state = '', readable = true, stored = false }) {
-  const keep = (uncertain, then = 'retry') => ({ disposition: 'keep', uncertain, then });
-  const settle = (disposition) => ({ disposition, uncertain: false, then: 'stop' });
+  const keep = (inDoubt, then = 'retry') => ({ disposition: 'keep', inDoubt, then });
+  const settle = (disposition) => ({ disposition, inDoubt: false, then: 'stop' });
   if (status >= 200 && status < 300 && status !== 202) {
     if (FAILED.has(state)) return settle('declined');
     if (state === 'VOID') return settle('void');
@@ -87,7 +87,7 @@ export function classify({ status, code = '', state = '', readable = true, store
 export function classifyStrict(response) {
   const classified = classify(response);
   const confirmed = response.stored || response.state === 'SUCCEEDED';
-  return classified.disposition !== 'done' || confirmed ? classified : { disposition: 'keep', uncertain: true, then: 'retry' };
+  return classified.disposition !== 'done' || confirmed ? classified : { disposition: 'keep', inDoubt: true, then: 'retry' };
 }
 
 /**
@@ -402,7 +402,7 @@ export class Client {
       body: body === undefined || typeof body === 'string' ? body : JSON.stringify(body),
       state: 'pending',
       attempts: 0,
-      uncertainAttempts: 0,
+      inDoubt: 0,
       createdAt: now,
       updatedAt: now,
     };
@@ -512,7 +512,7 @@ export class Client {
     const begin = (e) => (sendable(e) ? {
       ...e,
       attempts: e.attempts + 1,
-      uncertainAttempts: e.uncertainAttempts + (e.state === 'pending' ? 1 : 0),
+      inDoubt: e.inDoubt + (e.state === 'pending' ? 1 : 0),
       updatedAt: o.clock.now(),
     } : undefined);
     const opened = statusUrl ? existing : await this.#journal('update', key, begin);
@@ -524,8 +524,8 @@ export class Client {
     const response = await this.#exchange(outgoing, credentials, o, signal);
     response.authoritative = statusUrl !== undefined || response.stored; // covers every attempt with this key
     let classified = response.status === undefined
-      ? { disposition: 'keep', uncertain: !response.notSent, then: 'retry' } : (statusUrl ? o.classifyResolve : o.classify)(response);
-    if (statusUrl) classified = { ...classified, disposition: classified.disposition === 'rejected' ? 'keep' : classified.disposition, uncertain: true };
+      ? { disposition: 'keep', inDoubt: !response.notSent, then: 'retry' } : (statusUrl ? o.classifyResolve : o.classify)(response);
+    if (statusUrl) classified = { ...classified, disposition: classified.disposition === 'rejected' ? 'keep' : classified.disposition, inDoubt: true };
 
     const step = {
       then: classified.then,
@@ -557,10 +557,10 @@ export class Client {
 
   async #exchange(entry, credentials, o, signal) {
     const { fetch, statusUrl } = o; // the browser's fetch throws if called as a method of o
-    // After an uncertain attempt, have the server wait for it to finish. Skip this cross-origin,
+    // After an in-doubt attempt, have the server wait for it to finish. Skip this cross-origin,
     // where the Prefer header could fail the CORS preflight.
     const origin = globalThis.location?.origin;
-    const shouldWait = entry.uncertainAttempts > 1 && (origin === undefined || new URL(entry.url).origin === origin);
+    const shouldWait = entry.inDoubt > 1 && (origin === undefined || new URL(entry.url).origin === origin);
     const seconds = shouldWait ? Math.floor(o.attemptTimeout / 2000) : 0;
     const wait = seconds > 0 ? { prefer: `wait=${seconds}` } : {};
     try {
@@ -666,13 +666,13 @@ function withResponse(entry, response, now) {
 }
 
 // Applies a response to a pending entry. A rejection covers only its own attempt, so the key is
-// kept while another attempt is uncertain. The same applies to a decline without an idempotency
+// kept while another attempt is in doubt. The same applies to a decline without an idempotency
 // header, which may come from a proxy.
 function applyResponse(entry, response, classified, now) {
-  const next = { ...withResponse(entry, response, now), uncertainAttempts: entry.uncertainAttempts - (classified.uncertain ? 0 : 1) };
+  const next = { ...withResponse(entry, response, now), inDoubt: entry.inDoubt - (classified.inDoubt ? 0 : 1) };
   const authoritative = response.authoritative || classified.disposition === 'done' || (classified.disposition === 'void' && response.code === 'void')
     || (classified.disposition === 'declined' && response.code === 'key-reused');
-  const definite = classified.disposition !== 'keep' && (next.uncertainAttempts === 0 || (authoritative && classified.disposition !== 'rejected'));
+  const definite = classified.disposition !== 'keep' && (next.inDoubt === 0 || (authoritative && classified.disposition !== 'rejected'));
   return definite ? settled(next, classified.disposition, now) : next;
 }
 

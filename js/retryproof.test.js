@@ -20,7 +20,7 @@ test('the key is journaled before the request is sent', async () => {
   assert.equal(got.outcome, 'done');
   assert.equal(durable.state, 'pending');
   assert.equal(durable.attempts, 1);
-  assert.equal(durable.uncertainAttempts, 1, 'an attempt in flight is uncertain');
+  assert.equal(durable.inDoubt, 1, 'an attempt in flight is in doubt');
   assert.equal(durable.body, sent[0].body);
   assert.match(sent[0].key, /^[0-9a-f-]{36}$/);
 });
@@ -61,7 +61,7 @@ test('retries reuse the key after every non-final response', async () => {
   assert.deepEqual(clock.sleeps, [250, 500, 2250, 2000, 4000, 1250]);
 });
 
-test('a rejection after an uncertain attempt keeps the key', async () => {
+test('a rejection after an in-doubt attempt keeps the key', async () => {
   for (const rejection of [problem(422, 'key-reused'), problem(400, 'invalid'), problem(403, 'forbidden')]) {
     const { client, sent } = setup([network(), rejection]);
     const got = await client.send(request);
@@ -111,9 +111,9 @@ test('a rejection is final if no earlier attempt could have run', async () => {
   assert.equal((await client.send(request)).outcome, 'rejected');
 });
 
-test('every 5xx is uncertain regardless of its code', async () => {
+test('every 5xx is in doubt regardless of its code', async () => {
   for (const code of ['too-late', 'unavailable', 'conflict', 'read-only', 'unknown', 'rate-limited']) {
-    assert.equal(classify({ status: 503, code }).uncertain, true, code);
+    assert.equal(classify({ status: 503, code }).inDoubt, true, code);
     const { client } = setup([problem(503, code), problem(404, 'not-found')]);
     const got = await client.send(request);
     assert.equal(got.outcome, 'pending', code);
@@ -131,7 +131,7 @@ test('resume reuses the key after a crash', async () => {
   const [found] = await after.client.pending({ caller: 'u1' });
   assert.equal(found.key, before.sent[0].key);
   const [rejected] = await after.client.resume({ caller: 'u1' });
-  assert.equal(rejected.outcome, 'pending', 'the interrupted attempt is uncertain, so a rejection is not final');
+  assert.equal(rejected.outcome, 'pending', 'the interrupted attempt is in doubt, so a rejection is not final');
   const [got] = await after.client.resume({ caller: 'u1' });
   assert.equal(got.outcome, 'done');
   assert.deepEqual(after.sent.map((s) => [s.key, s.body]), Array(2).fill([before.sent[0].key, before.sent[0].body]));
@@ -181,7 +181,7 @@ test('an error from authorize is retried', async () => {
   assert.equal(sent.length, 1);
 });
 
-test('offline attempts are neither sent nor counted as uncertain', async () => {
+test('offline attempts are neither sent nor counted as in doubt', async () => {
   let online = false;
   const { client, sent } = setup([new NotSentError(), problem(400, 'invalid')], { online: () => online, maxAttempts: 3 });
   const first = await client.send(request);
@@ -192,7 +192,7 @@ test('offline attempts are neither sent nor counted as uncertain', async () => {
   online = true;
   const second = await client.send(request);
   assert.equal(second.key, first.key);
-  assert.equal(second.outcome, 'rejected', 'an unsent attempt is not uncertain');
+  assert.equal(second.outcome, 'rejected', 'an unsent attempt is not in doubt');
 });
 
 test('send rejects a different fingerprint for a pending intent', async () => {
@@ -246,7 +246,7 @@ test('send after success reuses the key in any tab', async () => {
     assert.deepEqual([got.outcome, got.key, got.replayed, got.body], ['done', first.key, true, paid.body]);
   }
   assert.equal(here.sent[1].body, here.sent[0].body, 'the journaled bytes are sent');
-  assert.deepEqual([there.attempts, there.entry.uncertainAttempts], [3, 0]);
+  assert.deepEqual([there.attempts, there.entry.inDoubt], [3, 0]);
   assert.equal((await journal.list()).length, 1);
   assert.equal(here.events.filter((e) => e.type === 'settled').length, 1, 'it is settled once');
 });
@@ -359,7 +359,7 @@ test('aborting leaves the intent pending', async () => {
   await assert.rejects(client.send(request, { signal: stop.signal }), /the user left/);
   const [entry] = await journal.list();
   assert.equal(entry.state, 'pending');
-  assert.equal(entry.uncertainAttempts, 1);
+  assert.equal(entry.inDoubt, 1);
   assert.equal((await client.send(request)).key, entry.key);
   await assert.rejects(client.send(request, { signal: AbortSignal.abort(new Error('before')) }), /before/);
   assert.equal((await journal.list()).length, 1, 'an aborted call journals nothing');
@@ -439,7 +439,7 @@ test('newKey returns a UUID with or without randomUUID', () => {
 });
 
 test('classify keeps the key for unrecognized responses', () => {
-  assert.deepEqual(classify({ status: 0 }), { disposition: 'keep', uncertain: true, then: 'retry' });
-  assert.deepEqual(classify({ status: 303 }), { disposition: 'keep', uncertain: true, then: 'retry' });
+  assert.deepEqual(classify({ status: 0 }), { disposition: 'keep', inDoubt: true, then: 'retry' });
+  assert.deepEqual(classify({ status: 303 }), { disposition: 'keep', inDoubt: true, then: 'retry' });
   assert.equal(classify({ status: 409, code: 'something-new' }).disposition, 'keep');
 });

@@ -26,7 +26,7 @@ type dispositionCase struct {
 
 func dispositionCases(t *testing.T) []dispositionCase {
 	t.Helper()
-	text, err := os.ReadFile("../../js/fate.cases.json")
+	text, err := os.ReadFile("../../js/disposition.cases.json")
 	if err != nil {
 		t.Fatal(err)
 	}

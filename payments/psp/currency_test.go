@@ -7,8 +7,8 @@ import (
 	"github.com/retryproof/retryproof/payments/psp"
 )
 
-// case 60: these are the examples of docs.stripe.com/currencies, and its special cases.
-func TestAmountsAreShownAsStripeCountsThem(t *testing.T) {
+// The examples and special cases come from docs.stripe.com/currencies.
+func TestFormat_UsesStripeUnits(t *testing.T) {
 	t.Parallel()
 	money := psp.StripeCurrencies()
 	for _, c := range []struct {
@@ -25,13 +25,12 @@ func TestAmountsAreShownAsStripeCountsThem(t *testing.T) {
 	}
 }
 
-// case 60
-func TestEveryCurrencyHasLimitsAndNothingBeyondThemIsTaken(t *testing.T) {
+func TestCheckCharge_EnforcesCurrencyLimits(t *testing.T) {
 	t.Parallel()
 	for name, all := range map[string]psp.Currencies{"Stripe": psp.StripeCurrencies(), "common": psp.CommonCurrencies()} {
 		for code, c := range all {
 			if c.Step < 1 || c.Min < c.Step || c.Max < c.Min || c.Min%c.Step != 0 || c.Max%c.Step != 0 {
-				t.Errorf("%s, %s: %+v cannot be", name, code, c)
+				t.Errorf("%s, %s: inconsistent limits %+v", name, code, c)
 			}
 			for amount, ok := range map[int64]bool{
 				c.Min - 1: false, c.Min: true, c.Min + 1: c.Step == 1, c.Min + c.Step: true,
@@ -39,15 +38,16 @@ func TestEveryCurrencyHasLimitsAndNothingBeyondThemIsTaken(t *testing.T) {
 			} {
 				err := all.CheckCharge(amount, code)
 				if (err == nil) != ok || err != nil && (retryproof.CodeOf(err) != retryproof.CodeInvalid || retryproof.OutcomeOf(err) != retryproof.NotDone) {
-					t.Errorf("%s, %d %s: got %v, want it taken: %v", name, amount, code, err, ok)
+					t.Errorf("%s, %d %s: got %v, want accepted = %v", name, amount, code, err, ok)
 				}
 			}
 		}
 	}
+
 	money := psp.StripeCurrencies()
 	for _, code := range []string{"ZZZ", "usd", "", "US", "XAU"} {
 		if money.CheckCharge(3000, code) == nil {
-			t.Errorf("%q is taken", code)
+			t.Errorf("%q was accepted", code)
 		}
 	}
 	if err := money.CheckCharge(150_000_000, "IDR"); err != nil { // about 90 USD
@@ -55,8 +55,8 @@ func TestEveryCurrencyHasLimitsAndNothingBeyondThemIsTaken(t *testing.T) {
 	}
 }
 
-// case 60: a refund may be smaller than any charge, never a part that cannot be paid out.
-func TestARefundIsAPartThatCanBeGivenBack(t *testing.T) {
+// A refund may be below the minimum charge but must be a multiple of the currency's step.
+func TestCheckRefund_EnforcesStepButNotMinimum(t *testing.T) {
 	t.Parallel()
 	money := psp.StripeCurrencies()
 	for _, c := range []struct {
@@ -65,7 +65,7 @@ func TestARefundIsAPartThatCanBeGivenBack(t *testing.T) {
 		ok       bool
 	}{{1, "USD", true}, {0, "USD", false}, {-1, "USD", false}, {100_000_000, "USD", false}, {100, "ISK", true}, {150, "ISK", false}, {10, "KWD", true}, {5, "KWD", false}, {7, "DEM", true}} {
 		if err := money.CheckRefund(c.amount, c.currency); (err == nil) != c.ok {
-			t.Errorf("%d %s: got %v, want it taken: %v", c.amount, c.currency, err, c.ok)
+			t.Errorf("%d %s: got %v, want accepted = %v", c.amount, c.currency, err, c.ok)
 		}
 	}
 }

@@ -18,13 +18,13 @@ const LOST = `
   3|0.02|ledger|A1|row|pay_7 PENDING, before any call
   4|0.28|PSP||charge|charges ch_1
   5|0.45|network|A1′|copy|delivers a copy of A1 to api-2
-  5|0.45|api-2|A1′|answer|answers A1′: 409 in-progress, nothing runs
+  5|0.45|api-2|A1′|answer|responds to A1′: 409 in-progress, nothing runs
   6|0.54|network||lost|the PSP's reply, due now, is lost
   7|5.02|api-1|A1|deadline|the deadline comes before the PSP's reply
-  8|5.02|api-1|A1|answer|answers A1: 202 PROCESSING; the answer is lost
+  8|5.02|api-1|A1|answer|responds to A1: 202 PROCESSING; the response is lost
   9|10|phone|A2|tap|sends A2
   9|10.02|ledger|A2|row|pay_7 is UNKNOWN
-  9|10.02|api-2|A2|answer|answers A2: 202 PROCESSING
+  9|10.02|api-2|A2|answer|responds to A2: 202 PROCESSING
   10|11|resolver|resolve|adopt|picks up pay_7
   10|11.26|PSP||replay|knows the key
   11|11.52|ledger|resolver|settle|pay_7 UNKNOWN → SUCCEEDED`;
@@ -58,9 +58,9 @@ test('route attributes processor calls to the pending or timed-out request', () 
     4|10|phone|A2|tap|sends A2
     5|10|ledger|A2|adopt|A2 takes over
     6|10.2|PSP||charge|charges ch_1
-    7|10.5|api-2|A2|answer|answers A2: 201
+    7|10.5|api-2|A2|answer|responds to A2: 201
     8|12|api-1|A1|deadline|the deadline comes
-    9|12|api-1|A1|answer|answers A1: 201
+    9|12|api-1|A1|answer|responds to A1: 201
     10|12.2|PSP||replay|knows the key`);
   assert.deepEqual([late[5], late[9]], ['api-2>PSP charge', 'api-1>PSP call']);
   const naive = arrows(`
@@ -68,9 +68,9 @@ test('route attributes processor calls to the pending or timed-out request', () 
     2|0|api-1|A1|wait|A1 waits
     3|10|phone|B1|tap|sends B1
     4|10.2|PSP||charge|charges ch_1
-    5|10.5|api-2|B1|answer|answers B1: 201
+    5|10.5|api-2|B1|answer|responds to B1: 201
     6|12.2|PSP||charge|charges ch_2
-    7|12.5|api-1|A1|answer|answers A1: 201; nobody listens`, ['phone', 'api-1', 'api-2', 'PSP']);
+    7|12.5|api-1|A1|answer|responds to A1: 201; the response is lost`, ['phone', 'api-1', 'api-2', 'PSP']);
   assert.deepEqual([naive[3], naive[5], naive[6]], ['api-2>PSP charge', 'api-1>PSP charge', 'api-1>phone lost']);
 });
 
@@ -82,7 +82,7 @@ test('route draws an unrecognized line as a note', () => {
 test('steps groups the lines of one event', () => {
   const got = steps(route(ACTORS, lines(LOST)));
   assert.deepEqual(got.map((s) => s.n), [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11]);
-  assert.deepEqual(got[4], { n: 5, at: 0.45, words: 'network: delivers a copy of A1 to api-2; api-2: answers A1′: 409 in-progress, nothing runs' });
+  assert.deepEqual(got[4], { n: 5, at: 0.45, words: 'network: delivers a copy of A1 to api-2; api-2: responds to A1′: 409 in-progress, nothing runs' });
 });
 
 test('placeSnapshots places a snapshot after the request in progress', () => {
@@ -119,7 +119,7 @@ test('numbers, times and labels are formatted', () => {
   for (const [s, want] of [[0.45, '0.45'], [14, '14.00'], [7200.02, '7,200.02'], [0.000001, '0.000001'], [NaN, '–']]) assert.equal(clock(s), want);
   for (const [s, want] of [[30, '30 s'], [356, '5 min 56 s'], [7200, '2 h'], [90_000, '1 d 1 h']]) assert.equal(span(s), want);
   assert.deepEqual([count(1, 'charge'), count(2, 'charge'), count(0, 'alert')], ['1 charge', '2 charges', '0 alerts']);
-  assert.equal(label('answers A2: 201'), 'A2: 201');
+  assert.equal(label('responds to A2: 201'), 'A2: 201');
   assert.equal(label('payments:u1:K1 was absent: IN_PROGRESS, H1, owner A1'), 'K1 was absent: IN_PROGRESS, H1…');
   for (const long of ['x'.repeat(99), 'one two three four five six seven eight', '→'.repeat(40)]) assert.ok(label(long).length <= 33, long);
 });

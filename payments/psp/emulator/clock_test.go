@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// testClock stands still until it is moved. Sleep moves it, after the hook ran.
+// testClock is a manual clock. Sleep runs the hook and then advances the time.
 type testClock struct {
 	mu      sync.Mutex
 	now     time.Time

@@ -12,7 +12,7 @@ import (
 	"github.com/retryproof/retryproof/payments/psp/emulator"
 )
 
-// world is a company with everything around it that a test moves.
+// world is an emulator with a controllable clock, journal and webhook receiver.
 type world struct {
 	t       *testing.T
 	clock   *testClock
@@ -30,7 +30,7 @@ func newWorld(t *testing.T) *world {
 	return w
 }
 
-// restart kills the company and starts it from its journal.
+// restart simulates a crash by rebuilding the emulator from its journal.
 func (w *world) restart() {
 	w.t.Helper()
 	core, err := emulator.New(context.Background(), w.cfg)
@@ -56,7 +56,7 @@ func (w *world) do(r emulator.Request) emulator.Response {
 	return resp
 }
 
-// failingJournal fails on demand, with or without having kept the record.
+// failingJournal returns errors on demand, optionally after storing the record.
 type failingJournal struct {
 	emulator.MemoryJournal
 	fail, keep bool
@@ -114,7 +114,7 @@ func get(path string, params ...string) emulator.Request {
 	return emulator.Request{Method: "GET", Path: path, Form: form}
 }
 
-// object is the part of any answer that the tests look at.
+// object holds the response fields that the tests check.
 type object struct {
 	ID, Status string
 	Error      struct {
@@ -137,7 +137,7 @@ func read(t *testing.T, r emulator.Response) object {
 	return o
 }
 
-func TestOneKeyChargesOnceAndAnswersTheSameBytes(t *testing.T) {
+func TestKey_ChargesOnceAndReplaysExactBytes(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	first := w.do(charge("k"))
@@ -154,7 +154,7 @@ func TestOneKeyChargesOnceAndAnswersTheSameBytes(t *testing.T) {
 	}
 }
 
-func TestRequestCountsTellReplaysApart(t *testing.T) {
+func TestCharges_CountRequestsAndReplays(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	for range 3 {
@@ -167,7 +167,7 @@ func TestRequestCountsTellReplaysApart(t *testing.T) {
 	}
 }
 
-func TestAKeyWithOtherParametersIsRefused(t *testing.T) {
+func TestKey_RejectsDifferentParameters(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	w.do(charge("k"))
@@ -190,7 +190,7 @@ func TestAKeyWithOtherParametersIsRefused(t *testing.T) {
 	}
 }
 
-func TestASaved500ComesBackForItsKey(t *testing.T) {
+func TestKey_Replays500(t *testing.T) {
 	t.Parallel()
 	for when, charges := range map[emulator.When]int{emulator.BeforeEffect: 0, emulator.AfterEffect: 1} {
 		w := newWorld(t)
@@ -199,7 +199,8 @@ func TestASaved500ComesBackForItsKey(t *testing.T) {
 		w.restart()
 		again := w.do(charge("k"))
 		if first.Status != 500 || again.Status != 500 || !again.Replayed || string(first.Body) != string(again.Body) {
-			t.Errorf("%s: got %d then %d replayed %v, want the same 500 twice", when, first.Status, again.Status, again.Replayed)
+			t.Errorf("%s: got %d then %d replayed %v, want the same 500 twice", when, first.Status,
+				again.Status, again.Replayed)
 		}
 		if got := len(w.core.Charges()); got != charges {
 			t.Errorf("%s: charges: got %d, want %d", when, got, charges)
@@ -211,8 +212,7 @@ func TestASaved500ComesBackForItsKey(t *testing.T) {
 	}
 }
 
-// case 7
-func TestADeclineKeepsItsAnswerWhenFundsArrive(t *testing.T) {
+func TestKey_ReplaysDeclineAfterFundsArrive(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	first := w.do(charge("k1", "payment_method", "pm_insufficient_funds"))
@@ -223,6 +223,7 @@ func TestADeclineKeepsItsAnswerWhenFundsArrive(t *testing.T) {
 	if err := w.core.SetMethod(context.Background(), "pm_insufficient_funds", ""); err != nil {
 		t.Fatal(err)
 	}
+
 	w.restart()
 	again := w.do(charge("k1", "payment_method", "pm_insufficient_funds"))
 	if got, want := string(again.Body), string(first.Body); got != want || again.Status != 402 {
@@ -236,7 +237,7 @@ func TestADeclineKeepsItsAnswerWhenFundsArrive(t *testing.T) {
 	}
 }
 
-func TestAKeyIsForgottenExactlyWhenItsMemoryEnds(t *testing.T) {
+func TestKey_ExpiresAtRetentionBoundary(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	first := read(t, w.do(charge("k")))
@@ -245,6 +246,7 @@ func TestAKeyIsForgottenExactlyWhenItsMemoryEnds(t *testing.T) {
 	if resp := w.do(charge("k")); !resp.Replayed {
 		t.Error("just before 24 h: not replayed")
 	}
+
 	w.clock.advance(time.Microsecond)
 	w.restart()
 	resp := w.do(charge("k"))
@@ -252,15 +254,16 @@ func TestAKeyIsForgottenExactlyWhenItsMemoryEnds(t *testing.T) {
 		t.Errorf("at 24 h: got %s replayed %v, want a new charge", second.ID, resp.Replayed)
 	}
 	if got := len(w.core.Charges()); got != 2 {
-		t.Errorf("charges: got %d, want 2: they are remembered for ever", got)
+		t.Errorf("charges: got %d, want 2: charges never expire", got)
 	}
+
 	found := read(t, w.do(get("/v1/payment_intents/search", "query", `metadata["payment_id"]:"pay_7"`)))
 	if got := len(found.Data); got != 2 {
 		t.Errorf("found %d, want 2", got)
 	}
 }
 
-func TestARepeatDuringTheExecutionIsRefused(t *testing.T) {
+func TestKey_RejectsConcurrentRetry(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	w.faults(emulator.Fault{Operation: emulator.OperationCharge, Do: emulator.Delay, By: time.Second})
@@ -269,6 +272,7 @@ func TestARepeatDuringTheExecutionIsRefused(t *testing.T) {
 		same = w.do(charge("k"))
 		other = w.do(charge("k", "amount", "1"))
 	}
+
 	first := w.do(charge("k"))
 	if got := read(t, same).Error.Code; same.Status != 409 || got != "idempotency_key_in_use" {
 		t.Errorf("same: got %d %s, want 409 idempotency_key_in_use", same.Status, got)
@@ -281,8 +285,7 @@ func TestARepeatDuringTheExecutionIsRefused(t *testing.T) {
 	}
 }
 
-// case 6
-func TestRefusalsBeforeTheExecutionAreNotSaved(t *testing.T) {
+func TestKey_DoesNotStoreErrorsBeforeExecution(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	w.faults(emulator.Fault{Operation: emulator.OperationCharge, Do: emulator.RateLimited})
@@ -297,7 +300,7 @@ func TestRefusalsBeforeTheExecutionAreNotSaved(t *testing.T) {
 	}
 }
 
-func TestEveryParameterIsChecked(t *testing.T) {
+func TestIntent_ValidatesParameters(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	for _, c := range []struct {
@@ -330,6 +333,7 @@ func TestEveryParameterIsChecked(t *testing.T) {
 	if got := w.do(charge(strings.Repeat("k", 256))).Status; got != 400 {
 		t.Errorf("a key of 256 bytes: got %d, want 400", got)
 	}
+
 	for _, r := range []emulator.Request{get("/v1/charges"), get("/v2/core"), get("/v1/payment_intents/"), {Method: "DELETE", Path: "/v1/payment_intents"}} {
 		if resp := w.do(r); resp.Status != 404 || read(t, resp).Error.Type != "invalid_request_error" {
 			t.Errorf("%s %s: got %d, want 404", r.Method, r.Path, resp.Status)
@@ -340,7 +344,7 @@ func TestEveryParameterIsChecked(t *testing.T) {
 	}
 }
 
-func TestMethodsAnswerByTheirNames(t *testing.T) {
+func TestPaymentMethod_NameSelectsDeclineCode(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	for method, want := range map[string]string{
@@ -354,8 +358,8 @@ func TestMethodsAnswerByTheirNames(t *testing.T) {
 	}
 }
 
-// case 60: what Stripe refuses about an amount or a currency is refused here, in its words.
-func TestAmountsAreTakenAsStripeTakesThem(t *testing.T) {
+// Invalid amounts and currencies must produce Stripe's error codes.
+func TestIntent_EnforcesStripeAmountLimits(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	for _, c := range []struct{ currency, amount, code, param string }{
@@ -370,7 +374,7 @@ func TestAmountsAreTakenAsStripeTakesThem(t *testing.T) {
 	}
 }
 
-func TestCreateThenConfirmChargesOnce(t *testing.T) {
+func TestIntent_CreateThenConfirmChargesOnce(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	form := charge("").Form
@@ -379,6 +383,7 @@ func TestCreateThenConfirmChargesOnce(t *testing.T) {
 	if made.Status != "requires_confirmation" || len(w.core.Charges()) != 0 {
 		t.Fatalf("got %s, want requires_confirmation and no charge", made.Status)
 	}
+
 	confirm := emulator.Request{Method: "POST", Path: "/v1/payment_intents/" + made.ID + "/confirm", Key: "confirm", Form: url.Values{}}
 	for range 2 {
 		if got := read(t, w.do(confirm)); got.Status != "succeeded" || got.ID != made.ID {
@@ -386,6 +391,7 @@ func TestCreateThenConfirmChargesOnce(t *testing.T) {
 		}
 		w.restart()
 	}
+
 	confirm.Key = "again"
 	if got := read(t, w.do(confirm)).Error.Code; got != "payment_intent_unexpected_state" {
 		t.Errorf("got %q, want payment_intent_unexpected_state", got)
@@ -395,14 +401,14 @@ func TestCreateThenConfirmChargesOnce(t *testing.T) {
 	}
 }
 
-// case 24
-func TestRefundsNeverExceedTheCharge(t *testing.T) {
+func TestRefund_NeverExceedsCharge(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	intent := read(t, w.do(charge("k"))).ID
 	refund := func(key, amount string) emulator.Response {
 		return w.do(emulator.Request{Method: "POST", Path: "/v1/refunds", Key: key, Form: url.Values{"payment_intent": {intent}, "amount": {amount}}})
 	}
+
 	var during emulator.Response
 	w.journal.onAppend = func() { during = refund("k4", "2000") }
 	if got := refund("k3", "2000").Status; got != 200 {
@@ -414,10 +420,12 @@ func TestRefundsNeverExceedTheCharge(t *testing.T) {
 	if got := refund("k4", "2000").Status; got != 400 {
 		t.Errorf("second: got %d, want 400", got)
 	}
+
 	w.restart()
 	if resp := refund("k3", "2000"); resp.Status != 200 || !resp.Replayed {
 		t.Errorf("retry of the first: got %d replayed %v, want its saved 200", resp.Status, resp.Replayed)
 	}
+
 	refund("k5", "1000")
 	if got := read(t, refund("k6", "1")).Error.Code; got != "charge_already_refunded" {
 		t.Errorf("got %q, want charge_already_refunded", got)
@@ -430,17 +438,17 @@ func TestRefundsNeverExceedTheCharge(t *testing.T) {
 	}
 }
 
-func TestConfigRefusesWhatCannotWorkAndHidesItsSecret(t *testing.T) {
+func TestConfig_ValidatesAndRedactsSecret(t *testing.T) {
 	t.Parallel()
 	bad := emulator.Config{KeyRetention: -1, SearchLag: -1}
 	err := bad.Validate()
 	for _, want := range []string{"KeyRetention", "SearchLag"} {
 		if err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("got %v, want a word about %s", err, want)
+			t.Errorf("got %v, want a mention of %s", err, want)
 		}
 	}
 	if _, err := emulator.New(context.Background(), bad); err == nil {
-		t.Error("New took a bad configuration")
+		t.Error("New accepted a bad configuration")
 	}
 	if got := (emulator.Config{WebhookSecret: "hush"}).String(); strings.Contains(got, "hush") {
 		t.Errorf("got %s with the secret", got)

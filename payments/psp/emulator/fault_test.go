@@ -13,7 +13,7 @@ import (
 	"github.com/retryproof/retryproof/payments/psp/emulator"
 )
 
-func TestALostRequestDoesNothingAndALostReplyEverything(t *testing.T) {
+func TestFault_LostRequestAndLostReply(t *testing.T) {
 	t.Parallel()
 	for do, c := range map[emulator.Action]struct {
 		err     error
@@ -34,12 +34,12 @@ func TestALostRequestDoesNothingAndALostReplyEverything(t *testing.T) {
 		}
 		w.restart()
 		if resp := w.do(charge("k")); resp.Status != 200 || len(w.core.Charges()) != 1 {
-			t.Errorf("%s: repeat: got %d and %d charges, want 200 and 1", do, resp.Status, len(w.core.Charges()))
+			t.Errorf("%s: retry: got %d and %d charges, want 200 and 1", do, resp.Status, len(w.core.Charges()))
 		}
 	}
 }
 
-func TestAReplayDoesNotUseUpAnEffectFault(t *testing.T) {
+func TestFault_NotConsumedByReplay(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	w.do(charge("k"))
@@ -52,11 +52,11 @@ func TestAReplayDoesNotUseUpAnEffectFault(t *testing.T) {
 		t.Errorf("got %q, want lost_card", got)
 	}
 	if got := w.do(charge("k3")).Status; got != 200 {
-		t.Errorf("after the script: got %d, want 200", got)
+		t.Errorf("after the fault was consumed: got %d, want 200", got)
 	}
 }
 
-func TestADelayMovesTheEffectOrOnlyTheAnswer(t *testing.T) {
+func TestFault_DelayBeforeOrAfterEffect(t *testing.T) {
 	t.Parallel()
 	for when, shift := range map[emulator.When]time.Duration{emulator.BeforeEffect: time.Minute, emulator.AfterEffect: 0} {
 		w := newWorld(t)
@@ -67,12 +67,12 @@ func TestADelayMovesTheEffectOrOnlyTheAnswer(t *testing.T) {
 			t.Errorf("%s: charged after %s, want %s", when, got, want)
 		}
 		if got := w.clock.Now().Sub(start); got != time.Minute {
-			t.Errorf("%s: answered after %s, want 1 min", when, got)
+			t.Errorf("%s: responded after %s, want 1 min", when, got)
 		}
 	}
 }
 
-func TestAProcessingChargeSettlesLaterAndItsSavedAnswerDoesNot(t *testing.T) {
+func TestFault_ProcessingSettlesButReplayIsStale(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	w.faults(emulator.Fault{Operation: emulator.OperationCharge, Do: emulator.Processing, By: time.Hour})
@@ -82,6 +82,7 @@ func TestAProcessingChargeSettlesLaterAndItsSavedAnswerDoesNot(t *testing.T) {
 	if err != nil || made.State != psp.Processing || len(w.core.Charges()) != 0 {
 		t.Fatalf("got %+v %v, want processing and no charge yet", made, err)
 	}
+
 	w.clock.advance(time.Hour)
 	w.restart()
 	d.Core = w.core
@@ -98,9 +99,9 @@ func TestAProcessingChargeSettlesLaterAndItsSavedAnswerDoesNot(t *testing.T) {
 	}
 }
 
-func TestWebhookFaultsMoveRepeatAndDropThem(t *testing.T) {
+func TestFault_DelaysDuplicatesAndDropsWebhooks(t *testing.T) {
 	t.Parallel()
-	for do, want := range map[emulator.Action][]int{ // deliveries: before the answer, at once, after 1 min, after 2 min
+	for do, want := range map[emulator.Action][]int{ // deliveries: before the response, immediately, after 1 min, after 2 min
 		"":                    {0, 1, 1, 1},
 		emulator.WebhookEarly: {1, 1, 1, 1},
 		emulator.WebhookLate:  {0, 0, 1, 1},
@@ -118,7 +119,7 @@ func TestWebhookFaultsMoveRepeatAndDropThem(t *testing.T) {
 		w.do(charge("k"))
 		got := []int{len(w.mail.got)}
 		for range 3 {
-			w.restart() // nothing that is owed may depend on the process
+			w.restart() // pending webhooks must survive a restart
 			if _, err := w.core.RunOnce(context.Background()); err != nil {
 				t.Fatal(err)
 			}
@@ -131,7 +132,7 @@ func TestWebhookFaultsMoveRepeatAndDropThem(t *testing.T) {
 	}
 }
 
-func TestAWebhookIsRetriedWithBackoffUntilItIsReceived(t *testing.T) {
+func TestWebhook_RetriedWithBackoff(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	w.mail.fail = 3
@@ -141,7 +142,7 @@ func TestAWebhookIsRetriedWithBackoffUntilItIsReceived(t *testing.T) {
 	for len(w.mail.got) == 0 && len(at) < 9 {
 		next, owed := w.core.NextWebhook()
 		if !owed {
-			t.Fatal("the webhook is no longer owed")
+			t.Fatal("the webhook is no longer pending")
 		}
 		w.clock.advance(next.Sub(w.clock.Now()))
 		at = append(at, next.Sub(start))
@@ -158,7 +159,7 @@ func TestAWebhookIsRetriedWithBackoffUntilItIsReceived(t *testing.T) {
 	}
 }
 
-func TestAWebhookWhoseReceiptIsNotRecordedIsSentAgain(t *testing.T) {
+func TestWebhook_ResentIfDeliveryNotRecorded(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	w.do(charge("k"))
@@ -173,7 +174,7 @@ func TestAWebhookWhoseReceiptIsNotRecordedIsSentAgain(t *testing.T) {
 	}
 }
 
-func TestAFailingJournalMeansThatNothingHappened(t *testing.T) {
+func TestJournal_FailedAppendHasNoEffect(t *testing.T) {
 	t.Parallel()
 	for _, keep := range []bool{false, true} {
 		w := newWorld(t)
@@ -193,7 +194,7 @@ func TestAFailingJournalMeansThatNothingHappened(t *testing.T) {
 	}
 }
 
-func TestARestartForgetsNothing(t *testing.T) {
+func TestJournal_RestoresStateAfterRestart(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	w.do(charge("a"))
@@ -204,6 +205,7 @@ func TestARestartForgetsNothing(t *testing.T) {
 	if _, err := w.core.RunOnce(context.Background()); err != nil {
 		t.Fatal(err)
 	}
+
 	state := func() string {
 		charges := w.core.Charges()
 		for i := range charges {
@@ -215,6 +217,7 @@ func TestARestartForgetsNothing(t *testing.T) {
 		}
 		return string(b)
 	}
+
 	want := state()
 	w.restart()
 	if got := state(); got != want {
@@ -222,18 +225,18 @@ func TestARestartForgetsNothing(t *testing.T) {
 	}
 }
 
-func TestABrokenJournalStopsTheStart(t *testing.T) {
+func TestNew_RejectsCorruptJournal(t *testing.T) {
 	t.Parallel()
 	for _, record := range []string{"nonsense", "{}", `{"v":99,"write":{}}`, `{"v":1}`} {
 		j := &emulator.MemoryJournal{}
 		_ = j.Append(context.Background(), []byte(record))
 		if _, err := emulator.New(context.Background(), emulator.Config{Clock: newClock(), Journal: j}); err == nil {
-			t.Errorf("%s: New took it", record)
+			t.Errorf("%s: New accepted it", record)
 		}
 	}
 }
 
-func TestWebhooksAreReadByTheirSignature(t *testing.T) {
+func TestDirect_VerifiesWebhookSignature(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	d := emulator.Direct{Core: w.core}
@@ -245,6 +248,7 @@ func TestWebhooksAreReadByTheirSignature(t *testing.T) {
 	if err != nil || got.Charge.State != psp.Succeeded || got.Charge.Reference != "pay_7" || got.ID != "evt_1" {
 		t.Errorf("got %+v %v, want pay_7 succeeded", got, err)
 	}
+
 	for name, c := range map[string]struct {
 		header http.Header
 		now    time.Time
@@ -256,7 +260,7 @@ func TestWebhooksAreReadByTheirSignature(t *testing.T) {
 		"none":         {http.Header{}, now},
 	} {
 		if _, err := d.Webhook(payload, c.header, c.now); err == nil {
-			t.Errorf("%s: it was taken", name)
+			t.Errorf("%s: it was accepted", name)
 		}
 	}
 }

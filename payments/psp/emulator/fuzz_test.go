@@ -39,7 +39,7 @@ func FuzzParseForm(f *testing.F) {
 		first, fail := parseForm(in, createParams...)
 		if fail != nil {
 			if fail.status != 400 || fail.Message == "" {
-				t.Errorf("got %+v, want a 400 that says why", fail)
+				t.Errorf("got %+v, want a 400 with a message", fail)
 			}
 			return
 		}
@@ -59,9 +59,9 @@ func FuzzParseQuery(f *testing.F) {
 	f.Fuzz(func(t *testing.T, q string) {
 		clauses, err := parseQuery(q)
 		if err == nil && len(clauses) == 0 {
-			t.Error("a query without clauses was taken")
+			t.Error("a query without clauses was accepted")
 		}
-		// Whatever is quoted is read back exactly.
+		// Quoting and parsing must round-trip.
 		back, err := parseQuery("metadata['a']:" + QuoteSearch(q))
 		if err != nil || len(back) != 1 || back[0].value != q {
 			t.Errorf("got %v %v, want %q", back, err, q)
@@ -95,7 +95,7 @@ func FuzzVerifySignature(f *testing.F) {
 	f.Add(Sign("wrong", []byte("x"), now), []byte("x"))
 	f.Fuzz(func(t *testing.T, header string, payload []byte) {
 		if verify("the secret", payload, header, now) == nil {
-			t.Errorf("%q was taken", header)
+			t.Errorf("%q was accepted", header)
 		}
 		if err := verify("the secret", payload, Sign("the secret", payload, now), now); err != nil {
 			t.Errorf("a good signature: %v", err)
@@ -103,7 +103,7 @@ func FuzzVerifySignature(f *testing.F) {
 	})
 }
 
-// FuzzReads: no question breaks the company, and no answer is outside its words.
+// FuzzReads checks that every read request gets a well-formed response.
 func FuzzReads(f *testing.F) {
 	f.Add("refunds", "payment_intent=pi_1&created[gte]=1&created[lt]=9&limit=3&starting_after=re_1")
 	f.Add("payment_intents", "created[gte]=-1&created[lt]=99999999999999999999&ending_before=x")
@@ -125,7 +125,7 @@ func FuzzReads(f *testing.F) {
 	})
 }
 
-// FuzzRefund: whatever is asked, no more is given back than was charged.
+// FuzzRefund checks that refunds never total more than the charge.
 func FuzzRefund(f *testing.F) {
 	f.Add("amount=1000&metadata[refund_id]=r", "amount=2001")
 	f.Add("", "amount=1")
@@ -159,13 +159,13 @@ func FuzzRefund(f *testing.F) {
 			}
 		}
 		if total > 3000 || total != c.Charges()[0].Refunded {
-			t.Errorf("given back %d, in the book %d, charged 3000", total, c.Charges()[0].Refunded)
+			t.Errorf("refunded %d, recorded %d, charged 3000", total, c.Charges()[0].Refunded)
 		}
 	})
 }
 
-// FuzzDirectWebhook: a signed message of any form is read or refused, and a refund
-// always has an id.
+// FuzzDirectWebhook checks that any signed payload is parsed or rejected, and that a parsed
+// refund has an ID.
 func FuzzDirectWebhook(f *testing.F) {
 	f.Add([]byte(`{"id":"evt_1","type":"refund.created","data":{"object":{"id":"re_1","payment_intent":"pi_1","status":"pending"}}}`))
 	f.Add([]byte(`{"id":"evt_1","type":"refund.failed","data":{"object":{}}}`))
@@ -174,6 +174,7 @@ func FuzzDirectWebhook(f *testing.F) {
 	if err != nil {
 		f.Fatal(err)
 	}
+
 	now := time.Unix(1_700_000_000, 0)
 	f.Fuzz(func(t *testing.T, body []byte) {
 		header := http.Header{SignatureHeader: {Sign(DefaultWebhookSecret, body, now)}}

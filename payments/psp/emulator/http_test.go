@@ -14,7 +14,7 @@ import (
 
 const secretKey = "sk_test_do_not_tell"
 
-// serve puts a world behind HTTP.
+// serve starts an HTTP server for the emulator and returns its URL.
 func serve(t *testing.T, w *world, cfg emulator.HandlerConfig) string {
 	t.Helper()
 	cfg.APIKey = secretKey
@@ -30,12 +30,14 @@ func send(t *testing.T, method, url, body string, header ...string) (int, string
 	if err != nil {
 		t.Fatal(err)
 	}
-	req.GetBody = nil // no silent repeats by net/http
+
+	req.GetBody = nil // disable automatic retries
 	req.SetBasicAuth(secretKey, "")
 	for i := 0; i < len(header); i += 2 {
 		req.Header.Set(header[i], header[i+1])
 	}
-	resp, err := ownClient.Do(req)
+
+	resp, err := isolatedClient.Do(req)
 	if err != nil {
 		return 0, err.Error()
 	}
@@ -49,7 +51,7 @@ func send(t *testing.T, method, url, body string, header ...string) (int, string
 
 const formType = "application/x-www-form-urlencoded"
 
-func TestOnlyTheKeyOpensTheDoorAndNobodyRepeatsIt(t *testing.T) {
+func TestHandler_RequiresAndNeverEchoesAPIKey(t *testing.T) {
 	t.Parallel()
 	url := serve(t, newWorld(t), emulator.HandlerConfig{})
 	for _, path := range []string{"/v1/payment_intents", "/_emulator/charges"} {
@@ -63,6 +65,7 @@ func TestOnlyTheKeyOpensTheDoorAndNobodyRepeatsIt(t *testing.T) {
 			t.Errorf("%s with Basic: got %d, want 200", path, got)
 		}
 	}
+
 	open := serve(t, newWorld(t), emulator.HandlerConfig{ControlWithoutKey: true})
 	if got, _ := send(t, "GET", open+"/_emulator/charges", "", "Authorization", ""); got != 200 {
 		t.Errorf("open control: got %d, want 200", got)
@@ -72,15 +75,17 @@ func TestOnlyTheKeyOpensTheDoorAndNobodyRepeatsIt(t *testing.T) {
 	}
 }
 
-func TestTheScriptIsSetShownAndClearedOverHTTP(t *testing.T) {
+func TestHandler_AddsListsAndClearsFaults(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	url := serve(t, w, emulator.HandlerConfig{}) + "/_emulator/faults"
-	got, body := send(t, "POST", url, `[{"operation":"charge","do":"lose_reply","count":2},{"operation":"refund","do":"delay","by":"1.5s","when":"after","always":true}]`)
+	got, body := send(t, "POST", url,
+		`[{"operation":"charge","do":"lose_reply","count":2},{"operation":"refund","do":"delay","by":"1.5s","when":"after","always":true}]`)
 	want := `{"faults":[{"operation":"charge","do":"lose_reply","count":2},{"operation":"refund","do":"delay","always":true,"by":"1.5s","when":"after"}]}`
 	if got != 200 || body != want {
 		t.Errorf("got %d %s, want %s", got, body, want)
 	}
+
 	for _, bad := range []string{
 		`{}`, `[{"operation":"charge"}]`, `[{"operation":"pay","do":"delay","by":"1s"}]`, `[{"operation":"charge","do":"explode"}]`,
 		`[{"operation":"charge","do":"lose_reply","cuont":2}]`, `[{"operation":"charge","do":"lose_reply","count":0}]`,
@@ -90,7 +95,7 @@ func TestTheScriptIsSetShownAndClearedOverHTTP(t *testing.T) {
 		`[{"operation":"charge","do":"lose_reply"},{"operation":"charge","do":"explode"}]`, `[] []`, ``,
 	} {
 		if got, body := send(t, "POST", url, bad); got != 400 || !strings.Contains(body, "emulator: ") {
-			t.Errorf("%s: got %d %s, want a 400 that says why", bad, got, body)
+			t.Errorf("%s: got %d %s, want a 400 with a message", bad, got, body)
 		}
 	}
 	if got := len(w.core.Faults()); got != 2 {
@@ -101,7 +106,7 @@ func TestTheScriptIsSetShownAndClearedOverHTTP(t *testing.T) {
 	}
 }
 
-func TestALostReplyCutsTheConnectionAndTheChargeIsInTheBook(t *testing.T) {
+func TestHandler_LostReplyAbortsAfterCharging(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	url := serve(t, w, emulator.HandlerConfig{})
@@ -113,10 +118,11 @@ func TestALostReplyCutsTheConnectionAndTheChargeIsInTheBook(t *testing.T) {
 	if got, _ := send(t, "POST", url+"/v1/payment_intents", body, "Idempotency-Key", "k", "Content-Type", formType); got != 200 {
 		t.Errorf("got %d, want 200", got)
 	}
-	_, book := send(t, "GET", url+"/_emulator/charges", "")
+
+	_, records := send(t, "GET", url+"/_emulator/charges", "")
 	for _, want := range []string{`"key":"k"`, `"amount":3000`, `"requests":2`, `"replays":1`, `"reference":"pay_7"`} {
-		if !strings.Contains(book, want) || strings.Count(book, `"id"`) != 1 {
-			t.Errorf("got %s, want one charge with %s", book, want)
+		if !strings.Contains(records, want) || strings.Count(records, `"id"`) != 1 {
+			t.Errorf("got %s, want one charge with %s", records, want)
 		}
 	}
 	if _, hooks := send(t, "GET", url+"/_emulator/webhooks", ""); !strings.Contains(hooks, `"type":"payment_intent.succeeded"`) {
@@ -124,7 +130,7 @@ func TestALostReplyCutsTheConnectionAndTheChargeIsInTheBook(t *testing.T) {
 	}
 }
 
-func TestBadHTTPIsRefusedClearly(t *testing.T) {
+func TestHandler_RejectsMalformedRequests(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	url := serve(t, w, emulator.HandlerConfig{})
@@ -149,7 +155,7 @@ func TestBadHTTPIsRefusedClearly(t *testing.T) {
 	}
 }
 
-func TestFundsArriveOverHTTP(t *testing.T) {
+func TestHandler_SetsPaymentMethod(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	url := serve(t, w, emulator.HandlerConfig{})
@@ -166,7 +172,7 @@ func TestFundsArriveOverHTTP(t *testing.T) {
 	}
 }
 
-func TestAWebhookGoesOverHTTPUntilTheReceiverSaysYes(t *testing.T) {
+func TestHTTPDeliverer_RetriedUntil2xx(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	var status, calls int
@@ -194,8 +200,7 @@ func TestAWebhookGoesOverHTTPUntilTheReceiverSaysYes(t *testing.T) {
 	}
 }
 
-// case 16
-func TestFiftyAtOnceWithOneKeyChargeOnce(t *testing.T) {
+func TestHandler_ConcurrentDuplicatesChargeOnce(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	url := serve(t, w, emulator.HandlerConfig{})
@@ -207,6 +212,7 @@ func TestFiftyAtOnceWithOneKeyChargeOnce(t *testing.T) {
 			status[i], _ = send(t, "POST", url+"/v1/payment_intents", body, "Idempotency-Key", "k", "Content-Type", formType)
 		})
 	}
+
 	all.Wait()
 	paid := 0
 	for _, s := range status {
@@ -221,5 +227,5 @@ func TestFiftyAtOnceWithOneKeyChargeOnce(t *testing.T) {
 	}
 }
 
-// ownClient does not use the default transport, whose connections every test server closes when it ends.
-var ownClient = &http.Client{Transport: &http.Transport{DisableKeepAlives: true}}
+// isolatedClient avoids the default transport, whose connections any httptest.Server.Close drops.
+var isolatedClient = &http.Client{Transport: &http.Transport{DisableKeepAlives: true}}

@@ -25,10 +25,9 @@ func hardest() []lineartest.Case {
 	}
 }
 
-// case 81
-func TestARequestTakesMemoryInProportionToItsLength(t *testing.T) {
+func TestRequest_MemoryIsLinearInSize(t *testing.T) {
 	lineartest.Memory(t, 100, hardest()...)
 }
 
-// BenchmarkHardestInputs is case 81 in time: x/linear is about 1.
+// BenchmarkHardestInputs measures worst-case parsing time. The x/linear ratio should be about 1.
 func BenchmarkHardestInputs(b *testing.B) { lineartest.Time(b, hardest()...) }

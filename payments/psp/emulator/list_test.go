@@ -12,7 +12,7 @@ import (
 	"github.com/retryproof/retryproof/payments/psp/emulator"
 )
 
-func TestWindowsThatMeetListEveryChargeOnceNewestFirst(t *testing.T) {
+func TestList_AdjacentWindowsReturnEachChargeOnce(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	start := w.clock.Now()
@@ -21,6 +21,7 @@ func TestWindowsThatMeetListEveryChargeOnceNewestFirst(t *testing.T) {
 		want = append(want, read(t, w.do(charge("k"+strconv.Itoa(i)))).ID)
 		w.clock.advance(time.Second / 3)
 	}
+
 	slices.Reverse(want)
 	w.restart()
 	d := emulator.Direct{Core: w.core}
@@ -46,7 +47,7 @@ func TestWindowsThatMeetListEveryChargeOnceNewestFirst(t *testing.T) {
 	}
 }
 
-func TestAListingThatCannotBeIsEmptyOrAnErrorAndNeverEverything(t *testing.T) {
+func TestList_InvalidRangeIsEmptyOrError(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	w.do(charge("k"))
@@ -59,6 +60,7 @@ func TestAListingThatCannotBeIsEmptyOrAnErrorAndNeverEverything(t *testing.T) {
 	if got, _, err := d.List(context.Background(), time.Time{}, now.Add(time.Hour), "", 0); len(got) != 1 || err != nil {
 		t.Errorf("from the beginning of time: got %v %v, want the charge", got, err)
 	}
+
 	_, _, err := d.List(context.Background(), now, now.Add(time.Hour), "pi_none", 0)
 	if retryproof.CodeOf(err) != retryproof.CodeNotFound || retryproof.OutcomeOf(err) != retryproof.Unknown {
 		t.Errorf("got %v, want Unknown not-found", err)
@@ -68,7 +70,7 @@ func TestAListingThatCannotBeIsEmptyOrAnErrorAndNeverEverything(t *testing.T) {
 	}
 }
 
-func TestRefundsByHandAreListedToo(t *testing.T) {
+func TestListRefunds_IncludesManualRefunds(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	start := w.clock.Now()
@@ -79,10 +81,12 @@ func TestRefundsByHandAreListedToo(t *testing.T) {
 	byHand.Form.Del("metadata[refund_id]")
 	byHand.Form.Del("metadata[payment_id]")
 	w.do(byHand)
-	got, next, err := emulator.Direct{Core: w.core}.ListRefunds(context.Background(), start, start.Add(time.Minute), "", 0)
+	got, next, err := emulator.Direct{Core: w.core}.ListRefunds(context.Background(), start,
+		start.Add(time.Minute), "", 0)
 	if err != nil || next != "" || len(got) != 2 {
 		t.Fatalf("got %v %q %v, want two refunds", got, next, err)
 	}
+
 	for i, want := range []psp.Refund{
 		{ChargeID: intent, Amount: 500, Currency: "USD", State: psp.Succeeded, Created: start.Add(time.Second)},
 		{Reference: "ref_r", Payment: "pay_7", ChargeID: intent, Amount: 1000, Currency: "USD", State: psp.Succeeded, Created: start},

@@ -12,7 +12,7 @@ import (
 	"github.com/retryproof/retryproof/payments/psp/emulator"
 )
 
-func TestListingsAndSearchesPageThroughEverythingNewestFirst(t *testing.T) {
+func TestListAndSearch_PaginateNewestFirst(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	var want []string
@@ -20,6 +20,7 @@ func TestListingsAndSearchesPageThroughEverythingNewestFirst(t *testing.T) {
 		want = append(want, read(t, w.do(charge(""))).ID)
 		w.clock.advance(time.Second)
 	}
+
 	slices.Reverse(want)
 	w.restart()
 	var listed, searched []string
@@ -36,6 +37,7 @@ func TestListingsAndSearchesPageThroughEverythingNewestFirst(t *testing.T) {
 			break
 		}
 	}
+
 	r := get("/v1/payment_intents/search", "query", "status:'succeeded' AND metadata['payment_id']:'pay_7'")
 	for {
 		o := read(t, w.do(r))
@@ -50,22 +52,25 @@ func TestListingsAndSearchesPageThroughEverythingNewestFirst(t *testing.T) {
 	if !slices.Equal(listed, want) || !slices.Equal(searched, want) {
 		t.Errorf("got %d listed, %d searched, want the same %d", len(listed), len(searched), len(want))
 	}
+
 	before := read(t, w.do(get("/v1/payment_intents", "ending_before", want[5], "limit", "3")))
 	if got := before.Data; len(got) != 3 || got[0].ID != want[2] || !before.HasMore {
 		t.Errorf("ending_before: got %v, want %v", got, want[2:5])
 	}
 }
 
-func TestSearchLagsBehindAndRetrieveDoesNot(t *testing.T) {
+func TestSearch_LagsBehindRetrieve(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	w.cfg.SearchLag = time.Minute
 	w.restart()
 	d := emulator.Direct{Core: w.core}
-	made, err := d.Charge(context.Background(), psp.ChargeRequest{Key: "k", Reference: "it's \\ 7", Amount: 100, Currency: "USD", Method: "pm_1"})
+	made, err := d.Charge(context.Background(),
+		psp.ChargeRequest{Key: "k", Reference: "it's \\ 7", Amount: 100, Currency: "USD", Method: "pm_1"})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for _, want := range []int{0, 1} {
 		found, err := d.Find(context.Background(), "it's \\ 7")
 		if err != nil || len(found) != want {
@@ -78,7 +83,7 @@ func TestSearchLagsBehindAndRetrieveDoesNot(t *testing.T) {
 	}
 }
 
-func TestDirectCallsSayWhatIsKnown(t *testing.T) {
+func TestDirect_ClassifiesErrors(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	d := emulator.Direct{Core: w.core}
@@ -98,10 +103,12 @@ func TestDirectCallsSayWhatIsKnown(t *testing.T) {
 			t.Errorf("%s: got %v %s, want %v %s", c.do, retryproof.OutcomeOf(err), retryproof.CodeOf(err), c.out, c.code)
 		}
 	}
+
 	got, err := d.Charge(context.Background(), ask)
 	if err != nil || !got.Replayed || got.State != psp.Succeeded || got.Currency != "USD" || got.Reference != "pay_7" {
 		t.Errorf("got %+v %v, want a replayed success", got, err)
 	}
+
 	ask.Amount = 1
 	if _, err := d.Charge(context.Background(), ask); retryproof.OutcomeOf(err) != retryproof.Unknown || retryproof.CodeOf(err) != retryproof.CodeKeyReused {
 		t.Errorf("other amount: got %v, want Unknown key-reused", err)

@@ -8,13 +8,13 @@ import (
 	"github.com/retryproof/retryproof/payments/psp/emulator"
 )
 
-// Two requests at once may reach the journal in another order than they were numbered:
-// listings, before a restart and after it, show the order of the numbers.
-func TestListingsDoNotShowTheOrderOfTheJournal(t *testing.T) {
+// Concurrent requests can reach the journal out of sequence. Lists must use sequence order,
+// both before and after a restart.
+func TestList_IgnoresJournalOrder(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	var second object
-	w.journal.onAppend = func() { second = read(t, w.do(charge("k2"))) } // numbered later, kept first
+	w.journal.onAppend = func() { second = read(t, w.do(charge("k2"))) } // sequenced second, journaled first
 	first := read(t, w.do(charge("k1")))
 	for range 2 {
 		for _, path := range []string{"/v1/payment_intents", "/v1/payment_intents/search"} {
@@ -31,8 +31,8 @@ func TestListingsDoNotShowTheOrderOfTheJournal(t *testing.T) {
 	}
 }
 
-// A cursor may lie outside the range that is listed: what is behind it counts.
-func TestACursorMayBeOutsideTheRange(t *testing.T) {
+// A cursor outside the filtered range still marks a position in the list.
+func TestList_AcceptsCursorOutsideRange(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	var ids []string
@@ -40,6 +40,7 @@ func TestACursorMayBeOutsideTheRange(t *testing.T) {
 		ids = append(ids, read(t, w.do(charge("k"+strconv.Itoa(i)))).ID)
 		w.clock.advance(time.Minute)
 	}
+
 	early := strconv.FormatInt(w.clock.Now().Add(-3*time.Minute).Unix(), 10) // the first two are not after it
 	for _, c := range []struct {
 		name, cursor string
@@ -65,11 +66,11 @@ func TestACursorMayBeOutsideTheRange(t *testing.T) {
 	}
 }
 
-func TestNoListOfFaultsIsRefused(t *testing.T) {
+func TestParseFaults_RejectsNonList(t *testing.T) {
 	t.Parallel()
 	for _, text := range []string{"null", "{}", "7", "[] []"} {
 		if got, err := emulator.ParseFaults([]byte(text)); err == nil {
-			t.Errorf("%s: got %v, want a refusal", text, got)
+			t.Errorf("%s: got %v, want an error", text, got)
 		}
 	}
 }

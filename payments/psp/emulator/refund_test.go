@@ -19,8 +19,7 @@ func refundOf(intent, key, amount string) emulator.Request {
 	}}
 }
 
-// case 23
-func TestARefundsRetryUnderItsOwnKeyGivesNothingTwice(t *testing.T) {
+func TestRefund_RetryRefundsOnce(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	intent := read(t, w.do(charge("k"))).ID
@@ -28,6 +27,7 @@ func TestARefundsRetryUnderItsOwnKeyGivesNothingTwice(t *testing.T) {
 	if _, err := w.core.Do(context.Background(), refundOf(intent, "a", "1000")); err == nil {
 		t.Fatal("the reply was not lost")
 	}
+
 	w.do(refundOf(intent, "b", "1000"))
 	w.restart()
 	if got := w.do(refundOf(intent, "a", "1000")); got.Status != 200 || !got.Replayed {
@@ -39,21 +39,22 @@ func TestARefundsRetryUnderItsOwnKeyGivesNothingTwice(t *testing.T) {
 	if got := w.core.Charges()[0].Refunded; got != 2000 {
 		t.Errorf("refunded: got %d, want 2000", got)
 	}
-	book := w.core.Refunds()
-	if len(book) != 2 || book[0].Key != "a" || book[0].Reference != "ref_a" || book[0].Payment != "pay_7" || book[0].Amount != 1000 ||
-		book[0].Requests != 2 || book[0].Replays != 1 || book[0].Status != "succeeded" {
-		t.Errorf("got %+v, want the refunds a and b", book)
+
+	records := w.core.Refunds()
+	if len(records) != 2 || records[0].Key != "a" || records[0].Reference != "ref_a" || records[0].Payment != "pay_7" || records[0].Amount != 1000 ||
+		records[0].Requests != 2 || records[0].Replays != 1 || records[0].Status != "succeeded" {
+		t.Errorf("got %+v, want the refunds a and b", records)
 	}
 	if got := w.core.RefundsAfter(1); len(got) != 1 || got[0].Key != "b" {
 		t.Errorf("after the first: got %+v, want b", got)
 	}
 }
 
-func TestARefundSettlesLaterAndAFailedOneGivesNothing(t *testing.T) {
+func TestRefund_SettlesOrFailsLater(t *testing.T) {
 	t.Parallel()
 	for do, want := range map[emulator.Action]struct {
 		first, last, failure string
-		refunded             []int64 // at once, and after the settling
+		refunded             []int64 // before and after settlement
 		events               []string
 	}{
 		emulator.Processing:  {"pending", "succeeded", "", []int64{1000, 1000}, []string{"refund.created", "charge.refunded", "refund.updated"}},
@@ -86,7 +87,7 @@ func TestARefundSettlesLaterAndAFailedOneGivesNothing(t *testing.T) {
 			t.Errorf("%s: got %v and %v, want %v and %v", do, got, w.mail.got[1:], want.refunded, want.events)
 		}
 		if again := read(t, w.do(refundOf(intent, "r", "1000"))); again.Status != want.first {
-			t.Errorf("%s: a repeat: got %s, want the saved %s", do, again.Status, want.first)
+			t.Errorf("%s: a retry: got %s, want the saved %s", do, again.Status, want.first)
 		}
 		body := string(w.do(get("/v1/refunds/" + made.ID)).Body)
 		if strings.Contains(body, `"failure_reason":"`+want.failure+`"`) != (want.failure != "") {
@@ -95,7 +96,7 @@ func TestARefundSettlesLaterAndAFailedOneGivesNothing(t *testing.T) {
 	}
 }
 
-func TestWhatFailedCanBeRefundedOnceMore(t *testing.T) {
+func TestRefund_AllowedAgainAfterFailure(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	intent := read(t, w.do(charge("k"))).ID
@@ -104,6 +105,7 @@ func TestWhatFailedCanBeRefundedOnceMore(t *testing.T) {
 	if got := read(t, w.do(refundOf(intent, "b", "1"))).Error.Code; got != "charge_already_refunded" {
 		t.Errorf("before it failed: got %q, want charge_already_refunded", got)
 	}
+
 	w.clock.advance(time.Hour)
 	w.restart()
 	if got := w.do(refundOf(intent, "c", "3000")).Status; got != 200 {
@@ -117,7 +119,7 @@ func TestWhatFailedCanBeRefundedOnceMore(t *testing.T) {
 	}
 }
 
-func TestARefusedRefundAndASaved500ComeBackForTheirKeys(t *testing.T) {
+func TestRefund_ReplaysRejectionAnd500(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		fault   emulator.Fault
@@ -125,7 +127,7 @@ func TestARefusedRefundAndASaved500ComeBackForTheirKeys(t *testing.T) {
 		code    string
 		refunds int
 	}{
-		"refused":    {emulator.Fault{Do: emulator.Decline}, 400, "charge_disputed", 0},
+		"rejected":   {emulator.Fault{Do: emulator.Decline}, 400, "charge_disputed", 0},
 		"other code": {emulator.Fault{Do: emulator.Decline, DeclineCode: "charge_not_refundable"}, 400, "charge_not_refundable", 0},
 		"500 before": {emulator.Fault{Do: emulator.Error500}, 500, "", 0},
 		"500 after":  {emulator.Fault{Do: emulator.Error500, When: emulator.AfterEffect}, 500, "", 1},
@@ -147,7 +149,7 @@ func TestARefusedRefundAndASaved500ComeBackForTheirKeys(t *testing.T) {
 	}
 }
 
-func TestAWebhookFaultMeetsTheMessageThatNamesTheRefund(t *testing.T) {
+func TestRefund_WebhookFaultAppliesToRefundEvent(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	intent := read(t, w.do(charge("k"))).ID
@@ -161,7 +163,7 @@ func TestAWebhookFaultMeetsTheMessageThatNamesTheRefund(t *testing.T) {
 	}
 }
 
-func TestFaultsOfRefundsAreChecked(t *testing.T) {
+func TestRefund_ValidatesFaults(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	for _, bad := range []emulator.Fault{
@@ -170,14 +172,14 @@ func TestFaultsOfRefundsAreChecked(t *testing.T) {
 		{Operation: emulator.OperationRefund, Do: emulator.Processing, By: time.Second, DeclineCode: "x"},
 	} {
 		if err := w.core.AddFaults(bad); err == nil {
-			t.Errorf("%+v was taken", bad)
+			t.Errorf("%+v was accepted", bad)
 		}
 	}
 	w.faults(emulator.Fault{Operation: emulator.OperationRefund, Do: emulator.FailLater, By: time.Second, DeclineCode: "lost_or_stolen_card"})
 }
 
-// A record of the first version of this program has none of the newer fields.
-func TestARefundInAnOldJournalHasSucceeded(t *testing.T) {
+// Early journal records lack the settlement fields.
+func TestRefund_OldJournalRecordIsSucceeded(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	for _, record := range []string{
@@ -188,6 +190,7 @@ func TestARefundInAnOldJournalHasSucceeded(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	w.restart()
 	if got := read(t, w.do(get("/v1/refunds", "payment_intent", "pi_1"))).Data; len(got) != 1 || got[0].ID != "re_1" {
 		t.Errorf("got %v, want re_1", got)
@@ -197,7 +200,7 @@ func TestARefundInAnOldJournalHasSucceeded(t *testing.T) {
 	}
 }
 
-func TestARestartForgetsNoRefund(t *testing.T) {
+func TestRefund_SurvivesRestart(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	intent := read(t, w.do(charge("k"))).ID
@@ -206,16 +209,17 @@ func TestARestartForgetsNoRefund(t *testing.T) {
 	w.do(refundOf(intent, "b", "500"))
 	w.clock.advance(time.Hour)
 	state := func() string {
-		book := w.core.Refunds()
-		for i := range book {
-			book[i].Requests, book[i].Replays = 0, 0
+		records := w.core.Refunds()
+		for i := range records {
+			records[i].Requests, records[i].Replays = 0, 0
 		}
-		b, err := json.Marshal([]any{book, w.core.Charges()[0].Refunded, w.core.Webhooks(), string(w.do(get("/v1/refunds")).Body)})
+		b, err := json.Marshal([]any{records, w.core.Charges()[0].Refunded, w.core.Webhooks(), string(w.do(get("/v1/refunds")).Body)})
 		if err != nil {
 			t.Fatal(err)
 		}
 		return string(b)
 	}
+
 	want := state()
 	w.restart()
 	if got := state(); got != want || !strings.Contains(got, "lost_or_stolen_card") {
@@ -223,7 +227,7 @@ func TestARestartForgetsNoRefund(t *testing.T) {
 	}
 }
 
-func TestRefundsOfWhatIsNotThereAreAnErrorAndNotAnEmptyList(t *testing.T) {
+func TestListRefunds_MissingChargeIsError(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	for _, param := range []string{"payment_intent", "charge"} {
@@ -231,10 +235,11 @@ func TestRefundsOfWhatIsNotThereAreAnErrorAndNotAnEmptyList(t *testing.T) {
 			t.Errorf("%s: got %d, want 404", param, got)
 		}
 	}
+
 	d := emulator.Direct{Core: w.core}
-	for _, ask := range [][2]string{{"", "pi_1"}, {"ref", ""}, {"ref", "pi_1"}} {
-		if found, err := d.FindRefunds(context.Background(), ask[0], ask[1]); err == nil || found != nil {
-			t.Errorf("%v: got %v %v, want an error", ask, found, err)
+	for _, args := range [][2]string{{"", "pi_1"}, {"ref", ""}, {"ref", "pi_1"}} {
+		if found, err := d.FindRefunds(context.Background(), args[0], args[1]); err == nil || found != nil {
+			t.Errorf("%v: got %v %v, want an error", args, found, err)
 		}
 	}
 	if _, err := d.RetrieveRefund(context.Background(), ""); err == nil {
@@ -245,15 +250,15 @@ func TestRefundsOfWhatIsNotThereAreAnErrorAndNotAnEmptyList(t *testing.T) {
 	}
 }
 
-func TestTheBookOfRefundsIsShownOverHTTP(t *testing.T) {
+func TestHandler_ListsRefunds(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	address := serve(t, w, emulator.HandlerConfig{})
 	w.do(refundOf(read(t, w.do(charge("k"))).ID, "r", "1000"))
-	status, book := send(t, "GET", address+"/_emulator/refunds", "")
+	status, records := send(t, "GET", address+"/_emulator/refunds", "")
 	for _, want := range []string{`"key":"r"`, `"amount":1000`, `"reference":"ref_r"`, `"payment":"pay_7"`, `"requests":1`, `"status":"succeeded"`} {
-		if status != 200 || !strings.Contains(book, want) {
-			t.Errorf("got %d %s, want %s", status, book, want)
+		if status != 200 || !strings.Contains(records, want) {
+			t.Errorf("got %d %s, want %s", status, records, want)
 		}
 	}
 }

@@ -25,7 +25,8 @@ func wantError(t *testing.T, what string, err error, outcome retryproof.Outcome,
 	t.Helper()
 	var e *retryproof.Error
 	if !errors.As(err, &e) || e.Outcome != outcome || e.Code != code {
-		t.Errorf("%s: got %v %q (%v), want %v %q", what, retryproof.OutcomeOf(err), retryproof.CodeOf(err), err, outcome, code)
+		t.Errorf("%s: got %v %q (%v), want %v %q", what, retryproof.OutcomeOf(err),
+			retryproof.CodeOf(err), err, outcome, code)
 	}
 	for _, text := range []string{fmt.Sprint(err), fmt.Sprintf("%+v", err), fmt.Sprintf("%#v", err)} {
 		if strings.Contains(text, "do_not_tell") || strings.Contains(text, "_secret_") {
@@ -34,19 +35,21 @@ func wantError(t *testing.T, what string, err error, outcome retryproof.Outcome,
 	}
 }
 
-func TestOneKeyIsOneChargeAcrossARestart(t *testing.T) {
+func TestCharge_IdempotentAcrossRestart(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	first, err := w.adapter().Charge(context.Background(), request("k"))
 	if err != nil || first.State != psp.Succeeded || first.Replayed || first.Reference != "pay_7" || first.Amount != 3000 || first.Currency != "USD" || !first.Created.Equal(w.clock.Now()) {
 		t.Fatalf("got %+v %v, want a success", first, err)
 	}
+
 	w.restart()
 	again, err := w.adapter().Charge(context.Background(), request("k"))
 	first.Replayed = true
 	if err != nil || again != first {
 		t.Errorf("got %+v %v, want %+v", again, err, first)
 	}
+
 	back, err := w.adapter().Retrieve(context.Background(), first.ID)
 	first.Replayed = false
 	if err != nil || back != first {
@@ -54,7 +57,7 @@ func TestOneKeyIsOneChargeAcrossARestart(t *testing.T) {
 	}
 }
 
-func TestAfterALostReplyTheSameKeyGetsTheSameCharge(t *testing.T) {
+func TestCharge_RetryAfterLostReplyIsReplayed(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	w.faults(emulator.Fault{Operation: emulator.OperationCharge, Do: emulator.LoseReply})
@@ -68,7 +71,7 @@ func TestAfterALostReplyTheSameKeyGetsTheSameCharge(t *testing.T) {
 	}
 }
 
-func TestAnAPIBelowAPathIsCalledAndItsAnswersAreRead(t *testing.T) {
+func TestClient_SupportsBaseURLWithPath(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct{ base, sent string }{
 		{"", "/v1/"}, {"/", "/v1/"}, {"/v1", "/v1/"},
@@ -80,7 +83,8 @@ func TestAnAPIBelowAPathIsCalledAndItsAnswersAreRead(t *testing.T) {
 			if !strings.HasPrefix(r.URL.EscapedPath(), c.sent) {
 				t.Errorf("%s: got a request of %s, want it below %s", c.base, r.URL.EscapedPath(), c.sent)
 			}
-			r.URL = &url.URL{Path: strings.TrimPrefix(r.URL.EscapedPath(), strings.TrimSuffix(c.sent, "/v1/")), RawQuery: r.URL.RawQuery}
+			r.URL = &url.URL{Path: strings.TrimPrefix(r.URL.EscapedPath(),
+				strings.TrimSuffix(c.sent, "/v1/")), RawQuery: r.URL.RawQuery}
 			w.handler.ServeHTTP(rw, r)
 		}))
 		t.Cleanup(front.Close)
@@ -107,7 +111,7 @@ func TestAnAPIBelowAPathIsCalledAndItsAnswersAreRead(t *testing.T) {
 	}
 }
 
-func TestAPaymentOfAnotherReferenceIsNotFound(t *testing.T) {
+func TestFind_FiltersInexactMatches(t *testing.T) {
 	t.Parallel()
 	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		_, _ = io.WriteString(w, `{"object":"search_result","data":[
@@ -120,27 +124,29 @@ func TestAPaymentOfAnotherReferenceIsNotFound(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	got, err := client.Find(context.Background(), "pay_7")
 	if err != nil || len(got) != 1 || got[0].ID != "pi_2" {
 		t.Errorf("got %+v %v, want pi_2 alone", got, err)
 	}
 }
 
-// case 27
-func TestNothingBelowSendsARequestTwice(t *testing.T) {
+func TestCharge_NoAutomaticRetries(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	c := w.adapter()
-	// A first call leaves a connection open: net/http repeats on reused ones only.
+	// Open a connection first, because net/http retries only on reused connections.
 	if _, err := c.Charge(context.Background(), request("warm")); err != nil {
 		t.Fatal(err)
 	}
+
 	w.faults(emulator.Fault{Operation: emulator.OperationCharge, Do: emulator.LoseReply})
 	_, err := c.Charge(context.Background(), request("k"))
 	wantError(t, "cut on a reused connection", err, retryproof.Unknown, stripe.CodeNoResponse)
 	if got := w.charges()[1].Requests; got != 1 {
 		t.Errorf("requests with the key: got %d, want 1", got)
 	}
+
 	w.faults(emulator.Fault{Operation: emulator.OperationCharge, Do: emulator.Error500})
 	_, err = c.Charge(context.Background(), request("k5"))
 	wantError(t, "500", err, retryproof.Unknown, retryproof.CodeUnknown)
@@ -152,8 +158,7 @@ func TestNothingBelowSendsARequestTwice(t *testing.T) {
 	}
 }
 
-// case 7
-func TestADeclineIsAnAnswerAndStaysOne(t *testing.T) {
+func TestCharge_DeclineIsReplayedResult(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	r := request("k1")
@@ -165,16 +170,19 @@ func TestADeclineIsAnAnswerAndStaysOne(t *testing.T) {
 	if err := w.core.SetMethod(context.Background(), r.Method, ""); err != nil {
 		t.Fatal(err)
 	}
+
 	w.restart()
 	again, err := w.adapter().Charge(context.Background(), r)
 	first.Replayed = true
 	if err != nil || again != first {
 		t.Errorf("k1 again: got %+v %v, want %+v", again, err, first)
 	}
+
 	found, err := w.adapter().Find(context.Background(), "pay_7")
 	if err != nil || len(found) != 1 || found[0].State != psp.Declined {
 		t.Errorf("found %+v %v, want the decline", found, err)
 	}
+
 	r.Key = "k2"
 	if got, err := w.adapter().Charge(context.Background(), r); err != nil || got.State != psp.Succeeded {
 		t.Errorf("k2: got %+v %v, want a success", got, err)
@@ -184,7 +192,7 @@ func TestADeclineIsAnAnswerAndStaysOne(t *testing.T) {
 	}
 }
 
-func TestASaved500IsSettledByLookingUp(t *testing.T) {
+func TestCharge_Stored500IsResolvedByLookup(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	w.faults(emulator.Fault{Operation: emulator.OperationCharge, Do: emulator.Error500, When: emulator.AfterEffect})
@@ -200,7 +208,7 @@ func TestASaved500IsSettledByLookingUp(t *testing.T) {
 	}
 }
 
-func TestAForgottenKeyChargesAgainAndFindSeesBoth(t *testing.T) {
+func TestCharge_ExpiredKeyChargesAgain(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	c := w.adapter()
@@ -208,19 +216,21 @@ func TestAForgottenKeyChargesAgainAndFindSeesBoth(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	w.clock.advance(24 * time.Hour)
 	w.restart()
 	second, err := c.Charge(context.Background(), request("k"))
 	if err != nil || second.Replayed || second.ID == first.ID {
-		t.Errorf("got %+v %v, want a new charge: the key is forgotten", second, err)
+		t.Errorf("got %+v %v, want a new charge: the key has expired", second, err)
 	}
+
 	found, err := c.Find(context.Background(), "pay_7")
 	if err != nil || len(found) != 2 || found[1].ID != first.ID {
 		t.Errorf("got %+v %v, want both, newest first", found, err)
 	}
 }
 
-func TestOtherParametersAndAKeyInUseAreUnknown(t *testing.T) {
+func TestCharge_ReusedOrBusyKeyIsUnknown(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	c := w.adapter()
@@ -230,6 +240,7 @@ func TestOtherParametersAndAKeyInUseAreUnknown(t *testing.T) {
 	if _, err := c.Charge(context.Background(), request("k")); err != nil {
 		t.Fatal(err)
 	}
+
 	wantError(t, "in use", during, retryproof.Unknown, retryproof.CodeInProgress)
 	r := request("k")
 	r.Amount = 3500
@@ -240,13 +251,13 @@ func TestOtherParametersAndAKeyInUseAreUnknown(t *testing.T) {
 	}
 }
 
-func TestNotDoneIsSaidOnlyWhenNothingWasSent(t *testing.T) {
+func TestCharge_NotDoneWhenNotSent(t *testing.T) {
 	t.Parallel()
 	noHost := &http.Client{Transport: &http.Transport{DialContext: func(context.Context, string, string) (net.Conn, error) {
 		return nil, &net.DNSError{Err: "no such host", IsNotFound: true}
 	}}}
-	for what, client := range map[string]*http.Client{"refused": nil, "no such host": noHost} {
-		c, err := stripe.New(stripe.Config{BaseURL: "http://127.0.0.1:1", APIKey: apiKey, HTTPClient: client}) // a port that no test is given
+	for what, client := range map[string]*http.Client{"closed port": nil, "no such host": noHost} {
+		c, err := stripe.New(stripe.Config{BaseURL: "http://127.0.0.1:1", APIKey: apiKey, HTTPClient: client}) // never assigned to a test server
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -255,6 +266,7 @@ func TestNotDoneIsSaidOnlyWhenNothingWasSent(t *testing.T) {
 		_, err = c.Retrieve(context.Background(), "pi_1")
 		wantError(t, what+", lookup", err, retryproof.Unknown, retryproof.CodeUnavailable)
 	}
+
 	w := newWorld(t)
 	dead, cancel := context.WithCancelCause(context.Background())
 	cancel(errors.New("shutting down"))
@@ -281,11 +293,11 @@ func TestNotDoneIsSaidOnlyWhenNothingWasSent(t *testing.T) {
 	}
 }
 
-func TestTheDeadlinesCauseIsTold(t *testing.T) {
+func TestCharge_WrapsContextCause(t *testing.T) {
 	t.Parallel()
 	arrived := make(chan struct{})
 	s := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
-		_, _ = io.Copy(io.Discard, r.Body) // the server notices a hang-up behind the body only
+		_, _ = io.Copy(io.Discard, r.Body) // drain the body so that a disconnect is detected
 		close(arrived)
 		<-r.Context().Done()
 	}))
@@ -294,6 +306,7 @@ func TestTheDeadlinesCauseIsTold(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	ctx, cancel := context.WithCancelCause(context.Background())
 	late := errors.New("the deadline of the payment")
 	go func() { <-arrived; cancel(late) }()
@@ -304,11 +317,12 @@ func TestTheDeadlinesCauseIsTold(t *testing.T) {
 	}
 }
 
-func TestEveryAnswerIsClassified(t *testing.T) {
+func TestCharge_ClassifiesResponses(t *testing.T) {
 	t.Parallel()
 	problem := func(kind, code string) string {
 		return `{"error":{"type":"` + kind + `","code":"` + code + `","message":"m","payment_intent":{"id":"pi_1","client_secret":"pi_1_secret_x"}}}`
 	}
+
 	for _, c := range []struct {
 		status  int
 		body    string
@@ -360,7 +374,7 @@ func TestEveryAnswerIsClassified(t *testing.T) {
 	}
 }
 
-func TestThePaymentIntentInsideADeclineHasTheLastWord(t *testing.T) {
+func TestCharge_PaymentIntentOverridesDecline(t *testing.T) {
 	t.Parallel()
 	for status, want := range map[string]psp.State{
 		"requires_payment_method": psp.Declined, "requires_action": psp.Declined, "canceled": psp.Declined,
@@ -381,26 +395,28 @@ func TestThePaymentIntentInsideADeclineHasTheLastWord(t *testing.T) {
 	}
 }
 
-func TestConfigNamesEveryProblemAndNoSecret(t *testing.T) {
+func TestConfig_ValidatesAndRedactsSecrets(t *testing.T) {
 	t.Parallel()
 	for what, cfg := range map[string]stripe.Config{
 		"APIKey is required": {},
-		"a blank":            {APIKey: "sk_test x"},
+		"whitespace":         {APIKey: "sk_test x"},
 		"Tolerance":          {APIKey: apiKey, Tolerance: -1},
 		"http or https":      {APIKey: apiKey, BaseURL: "ftp://x"},
 		"no user":            {APIKey: apiKey, BaseURL: "https://u:p@x"},
-		"needs https":        {APIKey: "sk_live_do_not_tell", BaseURL: "http://x"},
+		"use https":          {APIKey: "sk_live_do_not_tell", BaseURL: "http://x"},
 	} {
 		_, err := stripe.New(cfg)
 		if err == nil || !strings.Contains(err.Error(), what) || strings.Contains(err.Error(), "do_not_tell") {
-			t.Errorf("got %v, want a word about %q and no secret", err, what)
+			t.Errorf("got %v, want a mention of %q and no secret", err, what)
 		}
 	}
+
 	cfg := stripe.Config{APIKey: apiKey, WebhookSecret: webhookSecret}
 	c, err := stripe.New(cfg)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for _, text := range []string{fmt.Sprintf("%v %+v %#v", cfg, cfg, cfg), fmt.Sprintf("%v %+v %#v", c, c, c), cfg.LogValue().String()} {
 		if strings.Contains(text, "do_not_tell") {
 			t.Errorf("a secret is printed: %s", text)
@@ -408,9 +424,8 @@ func TestConfigNamesEveryProblemAndNoSecret(t *testing.T) {
 	}
 }
 
-// case 68: a refusal that comes from the memory of the key is the first request's own answer; a
-// fresh one speaks of this request only.
-func TestASavedRefusalIsFinalAndAFreshOneIsNot(t *testing.T) {
+// A replayed rejection is the result of the first request. A fresh one covers only this attempt.
+func TestClient_OnlyReplayedRejectionIsFinal(t *testing.T) {
 	t.Parallel()
 	for _, saved := range []bool{true, false} {
 		s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
@@ -425,11 +440,11 @@ func TestASavedRefusalIsFinalAndAFreshOneIsNot(t *testing.T) {
 		charge, chargeErr := client.Charge(t.Context(), request("k"))
 		refund, refundErr := client.Refund(t.Context(), refundRequest("pi_1", "k"))
 		if !saved {
-			wantError(t, "a fresh refusal", chargeErr, retryproof.NotDone, retryproof.CodeInvalid)
-			wantError(t, "a fresh refusal", refundErr, retryproof.NotDone, retryproof.CodeInvalid)
+			wantError(t, "a fresh rejection", chargeErr, retryproof.NotDone, retryproof.CodeInvalid)
+			wantError(t, "a fresh rejection", refundErr, retryproof.NotDone, retryproof.CodeInvalid)
 		} else if chargeErr != nil || charge.State != psp.Declined || charge.DeclineCode != "payment_method_unactivated" || charge.Reference != "pay_7" ||
 			refundErr != nil || refund.State != psp.Failed || refund.FailureCode != "payment_method_unactivated" || refund.Payment != "pay_7" {
-			t.Errorf("got %+v, %v and %+v, %v, want them refused for good", charge, chargeErr, refund, refundErr)
+			t.Errorf("got %+v, %v and %+v, %v, want final failures", charge, chargeErr, refund, refundErr)
 		}
 		s.Close()
 	}

@@ -10,7 +10,7 @@ import (
 	"github.com/retryproof/retryproof"
 )
 
-func TestWindowsThatMeetListEveryChargeOnceNewestFirst(t *testing.T) {
+func TestList_AdjacentWindowsReturnEachChargeOnce(t *testing.T) {
 	t.Parallel()
 	w, ctx := newWorld(t), context.Background()
 	c, start := w.adapter(), w.clock.Now()
@@ -23,6 +23,7 @@ func TestWindowsThatMeetListEveryChargeOnceNewestFirst(t *testing.T) {
 		want = append(want, made.ID)
 		w.clock.advance(time.Second / 2)
 	}
+
 	slices.Reverse(want)
 	var got []string
 	pages := 0
@@ -46,7 +47,7 @@ func TestWindowsThatMeetListEveryChargeOnceNewestFirst(t *testing.T) {
 	}
 }
 
-func TestAListingThatCannotBeIsEmptyOrAnErrorAndNeverEverything(t *testing.T) {
+func TestList_InvalidRangeIsEmptyOrError(t *testing.T) {
 	t.Parallel()
 	w, ctx := newWorld(t), context.Background()
 	c, now := w.adapter(), w.clock.Now()
@@ -59,6 +60,7 @@ func TestAListingThatCannotBeIsEmptyOrAnErrorAndNeverEverything(t *testing.T) {
 	if got, _, err := c.List(ctx, time.Time{}, now.Add(time.Hour), "", 1000); len(got) != 1 || err != nil {
 		t.Errorf("from the beginning of time: got %v %v, want the charge", got, err)
 	}
+
 	_, _, err := c.List(ctx, now, now.Add(time.Hour), "pi_none", 0)
 	wantError(t, "no such cursor", err, retryproof.Unknown, retryproof.CodeNotFound)
 	_, _, err = c.ListRefunds(ctx, now, now.Add(time.Hour), "", -1)

@@ -24,6 +24,7 @@ func TestCharge_SendsExplicitPaymentMethodTypes(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	_, _ = client.Charge(t.Context(), request("k"))
 
 	form := <-forms

@@ -12,7 +12,7 @@ import (
 	"github.com/retryproof/retryproof/payments/psp/stripe"
 )
 
-// caller is what the simulator's direct calls and the adapter share.
+// caller is the API shared by emulator.Direct and stripe.Client.
 type caller interface {
 	Charge(ctx context.Context, r psp.ChargeRequest) (psp.Charge, error)
 	Find(ctx context.Context, reference string) ([]psp.Charge, error)
@@ -25,22 +25,22 @@ type caller interface {
 	ListRefunds(ctx context.Context, from, to time.Time, after string, limit int) ([]psp.Refund, string, error)
 }
 
-// The simulator proves something about production only if both say the same.
-func TestDirectCallsAndTheAdapterSayTheSame(t *testing.T) {
+// Simulations apply to production only if both clients return the same results.
+func TestParity_Charges(t *testing.T) {
 	t.Parallel()
 	run := func(pick func(*world) caller) []any {
 		w := newWorld(t)
 		c := pick(w)
-		var said []any
+		var results []any
 		note := func(charge psp.Charge, err error) {
-			said = append(said, charge, retryproof.OutcomeOf(err), retryproof.CodeOf(err))
+			results = append(results, charge, retryproof.OutcomeOf(err), retryproof.CodeOf(err))
 		}
-		ask := func(key, method string) { // a key, a method, and a look at what is there
+		call := func(key, method string) { // charges, then looks up the result
 			r := request(key)
 			r.Method = method
 			note(c.Charge(context.Background(), r))
 			found, err := c.Find(context.Background(), "pay_7")
-			said = append(said, len(found), retryproof.CodeOf(err))
+			results = append(results, len(found), retryproof.CodeOf(err))
 		}
 		for _, f := range []emulator.Fault{
 			{Do: emulator.LoseRequest}, {Do: emulator.LoseReply}, {Do: emulator.RateLimited}, {Do: emulator.Error500},
@@ -50,41 +50,42 @@ func TestDirectCallsAndTheAdapterSayTheSame(t *testing.T) {
 			f.Operation = emulator.OperationCharge
 			w.faults(f)
 			key := string(f.Do) + string(f.When)
-			ask(key, "pm_1")
-			ask(key, "pm_1")
-			ask(key, "pm_2")
+			call(key, "pm_1")
+			call(key, "pm_1")
+			call(key, "pm_2")
 		}
-		ask("declined", "pm_declined")
-		ask("nonsense", "nonsense")
+		call("declined", "pm_declined")
+		call("nonsense", "nonsense")
 		note(c.Retrieve(context.Background(), "pi_none"))
 		for _, do := range []emulator.Action{emulator.LoseReply, emulator.RateLimited, emulator.Error500} {
-			w.faults(emulator.Fault{Operation: emulator.OperationRetrieve, Do: do}, emulator.Fault{Operation: emulator.OperationSearch, Do: do})
+			w.faults(emulator.Fault{Operation: emulator.OperationRetrieve, Do: do},
+				emulator.Fault{Operation: emulator.OperationSearch, Do: do})
 			note(c.Retrieve(context.Background(), "pi_none"))
 			found, err := c.Find(context.Background(), "pay_7")
-			said = append(said, len(found), retryproof.OutcomeOf(err), retryproof.CodeOf(err))
+			results = append(results, len(found), retryproof.OutcomeOf(err), retryproof.CodeOf(err))
 		}
 		for _, made := range w.charges() {
 			note(c.Retrieve(context.Background(), made.Intent))
 		}
-		return said
+		return results
 	}
-	sameWords(t, run)
+
+	assertParity(t, run)
 	if got, want := emulator.CodeNoResponse, stripe.CodeNoResponse; got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}
 }
 
-// sameWords runs the same calls directly and through the adapter and compares what
-// was said.
-func sameWords(t *testing.T, run func(pick func(*world) caller) []any) {
+// assertParity runs the same calls through emulator.Direct and stripe.Client and compares the results.
+func assertParity(t *testing.T, run func(pick func(*world) caller) []any) {
 	t.Helper()
 	direct := run(func(w *world) caller { return emulator.Direct{Core: w.core} })
 	adapter := run(func(w *world) caller {
-		// Without reused connections, on which net/http repeats a broken lookup.
+		// Disable connection reuse, which would let net/http retry a failed lookup.
 		return w.adapterWith(&http.Client{Transport: &http.Transport{DisableKeepAlives: true}})
 	})
 	if len(direct) != len(adapter) {
-		t.Fatalf("got %d and %d answers", len(direct), len(adapter))
+		t.Fatalf("got %d and %d results", len(direct), len(adapter))
 	}
 	for i := range direct {
 		if got, want := direct[i], adapter[i]; got != want {
@@ -93,19 +94,19 @@ func sameWords(t *testing.T, run func(pick func(*world) caller) []any) {
 	}
 }
 
-func TestRefundsListingsAndTheirWebhooksAreTheSameDirectlyAndThroughTheAdapter(t *testing.T) {
+func TestParity_RefundsListsAndWebhooks(t *testing.T) {
 	t.Parallel()
 	ctx := context.Background()
-	sameWords(t, func(pick func(*world) caller) []any {
+	assertParity(t, func(pick func(*world) caller) []any {
 		w := newWorld(t)
 		c, start := pick(w), w.clock.Now()
-		var said []any
+		var results []any
 		say := func(err error, what ...any) {
-			said = append(append(said, what...), retryproof.OutcomeOf(err), retryproof.CodeOf(err))
+			results = append(append(results, what...), retryproof.OutcomeOf(err), retryproof.CodeOf(err))
 		}
 		many := func(got []psp.Refund, err error) {
 			for _, r := range got {
-				said = append(said, r)
+				results = append(results, r)
 			}
 			say(err, len(got))
 		}
@@ -135,7 +136,7 @@ func TestRefundsListingsAndTheirWebhooksAreTheSameDirectlyAndThroughTheAdapter(t
 		got, err := c.Refund(ctx, foreign)
 		say(err, got)
 		for _, do := range []emulator.Action{"", emulator.LoseReply, emulator.RateLimited, emulator.Error500} {
-			for _, ask := range []func(){
+			for _, call := range []func(){
 				func() { many(c.FindRefunds(ctx, "ref_none", charge.ID)) },
 				func() { many(c.FindRefunds(ctx, "ref_none", "pi_none")) },
 				func() { many(c.FindRefunds(ctx, "", charge.ID)) },
@@ -149,7 +150,7 @@ func TestRefundsListingsAndTheirWebhooksAreTheSameDirectlyAndThroughTheAdapter(t
 					w.core.ClearFaults()
 					w.faults(emulator.Fault{Operation: emulator.OperationRetrieve, Do: do})
 				}
-				ask()
+				call()
 			}
 			w.core.ClearFaults()
 		}
@@ -157,7 +158,7 @@ func TestRefundsListingsAndTheirWebhooksAreTheSameDirectlyAndThroughTheAdapter(t
 		for range 9 {
 			page, next, err := c.ListRefunds(ctx, start.Add(time.Second), start.Add(40*time.Second), after, 3)
 			many(page, err)
-			said = append(said, next)
+			results = append(results, next)
 			if after = next; after == "" {
 				break
 			}
@@ -179,7 +180,7 @@ func TestRefundsListingsAndTheirWebhooksAreTheSameDirectlyAndThroughTheAdapter(t
 		if len(w.hooks.payloads) < 20 {
 			t.Errorf("webhooks: got %d, want more: the test compares little", len(w.hooks.payloads))
 		}
-		return said
+		return results
 	})
 }
 

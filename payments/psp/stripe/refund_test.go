@@ -29,8 +29,7 @@ func paid(t *testing.T, c *stripe.Client) psp.Charge {
 	return charge
 }
 
-// case 23
-func TestARefundAndItsRepeatsAreOneRefund(t *testing.T) {
+func TestRefund_RetryRefundsOnce(t *testing.T) {
 	t.Parallel()
 	w, ctx := newWorld(t), context.Background()
 	c := w.adapter()
@@ -42,6 +41,7 @@ func TestARefundAndItsRepeatsAreOneRefund(t *testing.T) {
 	if err != nil || other.Replayed {
 		t.Fatalf("another refund: got %+v %v", other, err)
 	}
+
 	w.restart()
 	got, err := c.Refund(ctx, refundRequest(charge.ID, "a"))
 	want := psp.Refund{
@@ -49,8 +49,9 @@ func TestARefundAndItsRepeatsAreOneRefund(t *testing.T) {
 		State: psp.Succeeded, Created: w.clock.Now(), Replayed: true,
 	}
 	if err != nil || got != want || got.ID == "" || got.ID == other.ID {
-		t.Errorf("repeat: got %+v %v, want %+v", got, err, want)
+		t.Errorf("retry: got %+v %v, want %+v", got, err, want)
 	}
+
 	want.Replayed = false
 	if back, err := c.RetrieveRefund(ctx, got.ID); err != nil || back != want {
 		t.Errorf("retrieve: got %+v %v, want %+v", back, err, want)
@@ -63,23 +64,25 @@ func TestARefundAndItsRepeatsAreOneRefund(t *testing.T) {
 	}
 }
 
-func TestARefundIsDefinitelyRefusedOnlyByStripe(t *testing.T) {
+func TestRefund_ClassifiesRejections(t *testing.T) {
 	t.Parallel()
 	w, ctx := newWorld(t), context.Background()
 	c := w.adapter()
 	charge := paid(t, c)
-	ask := func(key string, amount int64) error {
+	call := func(key string, amount int64) error {
 		r := refundRequest(charge.ID, key)
 		r.Amount = amount
 		_, err := c.Refund(ctx, r)
 		return err
 	}
-	wantError(t, "more than is left", ask("a", 3001), retryproof.NotDone, retryproof.CodePermanent)
-	if err := ask("b", 3000); err != nil {
+
+	wantError(t, "more than is left", call("a", 3001), retryproof.NotDone, retryproof.CodePermanent)
+	if err := call("b", 3000); err != nil {
 		t.Fatal(err)
 	}
-	wantError(t, "all refunded", ask("c", 1), retryproof.NotDone, retryproof.CodePermanent)
-	wantError(t, "the key with another amount", ask("b", 2000), retryproof.Unknown, retryproof.CodeKeyReused)
+
+	wantError(t, "all refunded", call("c", 1), retryproof.NotDone, retryproof.CodePermanent)
+	wantError(t, "the key with another amount", call("b", 2000), retryproof.Unknown, retryproof.CodeKeyReused)
 	_, err := c.Refund(ctx, refundRequest("pi_none", "d"))
 	wantError(t, "no such charge", err, retryproof.NotDone, retryproof.CodeNotFound)
 	for do, want := range map[emulator.Action]struct {
@@ -91,8 +94,9 @@ func TestARefundIsDefinitelyRefusedOnlyByStripe(t *testing.T) {
 		emulator.LoseRequest: {retryproof.Unknown, stripe.CodeNoResponse},
 	} {
 		w.faults(emulator.Fault{Operation: emulator.OperationRefund, Do: do})
-		wantError(t, string(do), ask("e"+string(do), 1), want.outcome, want.code)
+		wantError(t, string(do), call("e"+string(do), 1), want.outcome, want.code)
 	}
+
 	dead, cancel := context.WithCancelCause(ctx)
 	cancel(errors.New("shutting down"))
 	_, err = c.Refund(dead, refundRequest(charge.ID, "f"))
@@ -108,7 +112,7 @@ func TestARefundIsDefinitelyRefusedOnlyByStripe(t *testing.T) {
 	}
 }
 
-func TestARefundUnderWayIsNotTakenForARefusal(t *testing.T) {
+func TestRefund_InProgressIsUnknown(t *testing.T) {
 	t.Parallel()
 	w, ctx := newWorld(t), context.Background()
 	c := w.adapter()
@@ -125,7 +129,7 @@ func TestARefundUnderWayIsNotTakenForARefusal(t *testing.T) {
 	}
 }
 
-func TestARefundsRepeatKeepsTheFirstAnswerAndRetrieveTellsTheLast(t *testing.T) {
+func TestRefund_ReplayIsStaleAndRetrieveIsCurrent(t *testing.T) {
 	t.Parallel()
 	w, ctx := newWorld(t), context.Background()
 	c := w.adapter()
@@ -143,7 +147,7 @@ func TestARefundsRepeatKeepsTheFirstAnswerAndRetrieveTellsTheLast(t *testing.T) 
 		w.clock.advance(time.Hour)
 		again, err := c.Refund(ctx, refundRequest(charge.ID, string(do)))
 		if err != nil || again.State != want[0] || !again.Replayed {
-			t.Errorf("%s, repeat: got %+v %v, want %s", do, again, err, want[0])
+			t.Errorf("%s, retry: got %+v %v, want %s", do, again, err, want[0])
 		}
 		now, err := c.RetrieveRefund(ctx, first.ID)
 		if err != nil || now.State != want[1] || (now.FailureCode != "") != (want[1] == psp.Failed) {
@@ -152,11 +156,12 @@ func TestARefundsRepeatKeepsTheFirstAnswerAndRetrieveTellsTheLast(t *testing.T) 
 	}
 }
 
-func TestEveryRefundAnswerIsClassified(t *testing.T) {
+func TestRefund_ClassifiesResponses(t *testing.T) {
 	t.Parallel()
 	problem := func(code, param string) string {
 		return fmt.Sprintf(`{"error":{"type":"invalid_request_error","code":%q,"param":%q,"message":"m"}}`, code, param)
 	}
+
 	for _, c := range []struct {
 		status  int
 		body    string
@@ -189,7 +194,7 @@ func TestEveryRefundAnswerIsClassified(t *testing.T) {
 		if got := sends.Load(); got != 1 {
 			t.Errorf("%s: sends: got %d, want 1", c.body, got)
 		}
-		for what, ask := range map[string]func() error{
+		for what, call := range map[string]func() error{
 			"retrieve": func() error { _, err := client.RetrieveRefund(context.Background(), "re_1"); return err },
 			"find":     func() error { _, err := client.FindRefunds(context.Background(), "ref", "pi_1"); return err },
 			"list": func() error {
@@ -197,7 +202,7 @@ func TestEveryRefundAnswerIsClassified(t *testing.T) {
 				return err
 			},
 		} {
-			if err := ask(); err == nil || retryproof.OutcomeOf(err) != retryproof.Unknown {
+			if err := call(); err == nil || retryproof.OutcomeOf(err) != retryproof.Unknown {
 				t.Errorf("%s, %s: got %v, want Unknown", c.body, what, err)
 			}
 		}
@@ -205,7 +210,7 @@ func TestEveryRefundAnswerIsClassified(t *testing.T) {
 	}
 }
 
-func TestEveryRefundStatusIsRead(t *testing.T) {
+func TestRefund_MapsStatuses(t *testing.T) {
 	t.Parallel()
 	for status, want := range map[string]psp.Refund{
 		`"succeeded"`: {State: psp.Succeeded},

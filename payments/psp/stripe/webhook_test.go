@@ -16,7 +16,7 @@ import (
 	"github.com/retryproof/retryproof/payments/psp/stripe"
 )
 
-func TestWebhooksSurviveARestartAndAreRead(t *testing.T) {
+func TestWebhook_DeliveredAfterRestart(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	c := w.adapter()
@@ -24,15 +24,18 @@ func TestWebhooksSurviveARestartAndAreRead(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	r := request("k2")
 	r.Method, r.Reference = "pm_declined", "pay_8"
 	if _, err := c.Charge(context.Background(), r); err != nil {
 		t.Fatal(err)
 	}
+
 	w.restart()
 	if n, err := w.core.RunOnce(context.Background()); n != 2 || err != nil {
 		t.Fatalf("got %d %v, want two deliveries", n, err)
 	}
+
 	for i, want := range []psp.Charge{
 		paid,
 		{Reference: "pay_8", Amount: 3000, Currency: "USD", State: psp.Declined, DeclineCode: "generic_decline", Created: paid.Created},
@@ -45,12 +48,13 @@ func TestWebhooksSurviveARestartAndAreRead(t *testing.T) {
 			t.Errorf("%d: got %+v %v, want %+v", i, got, err, want)
 		}
 	}
+
 	later := w.clock.Now().Add(5*time.Minute + time.Second)
 	_, err = c.Webhook(w.hooks.payloads[0], w.hooks.headers[0], later)
 	wantError(t, "too old", err, retryproof.NotDone, retryproof.CodeUnauthorized)
 }
 
-func TestOnlyAGoodSignatureOpensAWebhook(t *testing.T) {
+func TestWebhook_RequiresValidSignature(t *testing.T) {
 	t.Parallel()
 	c := newWorld(t).adapter()
 	now := time.Unix(1_700_000_000, 0)
@@ -60,6 +64,7 @@ func TestOnlyAGoodSignatureOpensAWebhook(t *testing.T) {
 		_, err := c.Webhook(body, h, at)
 		return err == nil
 	}
+
 	for what, c := range map[string]struct {
 		header http.Header
 		at     time.Time
@@ -79,6 +84,7 @@ func TestOnlyAGoodSignatureOpensAWebhook(t *testing.T) {
 			t.Errorf("%s: got %v, want %v", what, got, c.want)
 		}
 	}
+
 	none, err := stripe.New(stripe.Config{APIKey: apiKey})
 	if err != nil {
 		t.Fatal(err)
@@ -87,13 +93,14 @@ func TestOnlyAGoodSignatureOpensAWebhook(t *testing.T) {
 	wantError(t, "no secret configured", err, retryproof.NotDone, retryproof.CodeUnauthorized)
 }
 
-func TestWhatIsNotOursIsIgnoredAndNeverAnError(t *testing.T) {
+func TestWebhook_IgnoresUnrelatedEvents(t *testing.T) {
 	t.Parallel()
 	c := newWorld(t).adapter()
 	now := time.Unix(1_700_000_000, 0)
 	intent := func(kind, status, metadata string) string {
 		return fmt.Sprintf(`{"id":"evt_1","object":"event","type":%q,"created":1,"data":{"object":{"id":"pi_1","status":%q,"metadata":{%s}}}}`, kind, status, metadata)
 	}
+
 	for body, want := range map[string]psp.State{
 		intent("payment_intent.succeeded", "succeeded", `"payment_id":"pay_7"`):                    psp.Succeeded,
 		intent("payment_intent.processing", "processing", `"payment_id":"pay_7"`):                  psp.Processing,
@@ -109,6 +116,7 @@ func TestWhatIsNotOursIsIgnoredAndNeverAnError(t *testing.T) {
 			t.Errorf("%s: got %+v %v, want %q", body, got, err, want)
 		}
 	}
+
 	for _, body := range []string{``, `{}`, `x`, `{"id":"evt_1","type":"payment_intent.succeeded"}`} {
 		header := http.Header{"Stripe-Signature": {emulator.Sign(webhookSecret, []byte(body), now)}}
 		_, err := c.Webhook([]byte(body), header, now)
@@ -116,7 +124,7 @@ func TestWhatIsNotOursIsIgnoredAndNeverAnError(t *testing.T) {
 	}
 }
 
-func TestAWebhookAboutARefundNamesItAndACharge(t *testing.T) {
+func TestWebhook_ParsesRefundEvents(t *testing.T) {
 	t.Parallel()
 	w, ctx := newWorld(t), context.Background()
 	c := w.adapter()
@@ -126,10 +134,12 @@ func TestAWebhookAboutARefundNamesItAndACharge(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	w.clock.advance(time.Minute)
 	if _, err := w.core.RunOnce(ctx); err != nil {
 		t.Fatal(err)
 	}
+
 	failed := made
 	failed.State, failed.FailureCode = psp.Failed, "expired_or_canceled_card"
 	for i, want := range []psp.WebhookEvent{
@@ -144,7 +154,7 @@ func TestAWebhookAboutARefundNamesItAndACharge(t *testing.T) {
 	}
 }
 
-func TestARefundByHandIsToldWithoutAReferenceOfOurs(t *testing.T) {
+func TestWebhook_ManualRefundHasNoReference(t *testing.T) {
 	t.Parallel()
 	c := newWorld(t).adapter()
 	now := time.Unix(1_700_000_000, 0)
@@ -152,32 +162,35 @@ func TestARefundByHandIsToldWithoutAReferenceOfOurs(t *testing.T) {
 		header := http.Header{"Stripe-Signature": {emulator.Sign(webhookSecret, []byte(body), now)}}
 		return c.Webhook([]byte(body), header, now)
 	}
+
 	for _, kind := range []string{"refund.created", "refund.updated", "refund.failed", "charge.refund.updated"} {
 		got, err := read(fmt.Sprintf(`{"id":"evt_1","type":%q,"created":1,"data":{"object":{"id":"re_1","amount":5,"currency":"usd","payment_intent":"pi_1","status":"succeeded","metadata":{}}}}`, kind))
 		if err != nil || got.Refund.ID != "re_1" || got.Refund.Reference != "" || got.Refund.ChargeID != "pi_1" || got.Charge != (psp.Charge{}) || stripe.Ignored(got) {
 			t.Errorf("%s: got %+v %v, want re_1 of pi_1 without a reference", kind, got, err)
 		}
 	}
+
 	for _, body := range []string{`{"id":"evt_1","type":"refund.created"}`, `{"id":"evt_1","type":"refund.failed","data":{"object":{}}}`, `{"id":"evt_1","type":"refund.failed","data":{"object":7}}`} {
 		_, err := read(body)
 		wantError(t, body, err, retryproof.NotDone, retryproof.CodeInvalid)
 	}
 }
 
-// FuzzWebhook: what our reading of the signature takes, Stripe's takes too, and
-// nothing without the secret.
+// FuzzWebhook checks that Webhook accepts only signatures that are made with the secret and that
+// stripe-go also accepts.
 func FuzzWebhook(f *testing.F) {
 	now := time.Unix(1_700_000_000, 0)
 	c, err := stripe.New(stripe.Config{APIKey: apiKey, WebhookSecret: webhookSecret})
 	if err != nil {
 		f.Fatal(err)
 	}
+
 	f.Add("t=1700000000,v1=00", []byte(`{"id":"evt_1","type":"a"}`))
 	f.Add("v1=00", []byte(`{"id":"evt_1","type":"refund.failed","data":{"object":{"id":"re_1","payment_intent":"pi_1","status":"failed"}}}`))
 	f.Add("t=1700000000,t=1,v1=", []byte(`{"id":"evt_1","type":"payment_intent.succeeded","data":{"object":{"id":"pi_1"}}}`))
 	f.Fuzz(func(t *testing.T, extra string, body []byte) {
 		if _, err := c.Webhook(body, http.Header{"Stripe-Signature": {extra}}, now); err == nil {
-			t.Errorf("%q was taken", extra)
+			t.Errorf("%q was accepted", extra)
 		}
 		signed := emulator.Sign(webhookSecret, body, now)
 		e, err := c.Webhook(body, http.Header{"Stripe-Signature": {signed}}, now)
@@ -185,19 +198,19 @@ func FuzzWebhook(f *testing.F) {
 			t.Errorf("a good signature: %v", err)
 		}
 		if (e.Refund.ID == "") != (e.Refund.State == "") || (e.Charge.State != "" && e.Charge.Reference == "") {
-			t.Errorf("half an event: %+v", e)
+			t.Errorf("incomplete event: %+v", e)
 		}
 		both := signed + "," + extra
 		_, err = c.Webhook(body, http.Header{"Stripe-Signature": {both}}, now)
 		theirs := stripesdk.ValidatePayload(body, both, webhookSecret, stripesdk.WithIgnoreTolerance())
 		if retryproof.CodeOf(err) != retryproof.CodeUnauthorized && theirs != nil {
-			t.Errorf("%q: taken here, refused by the library: %v", both, theirs)
+			t.Errorf("%q: accepted, but stripe-go rejects it: %v", both, theirs)
 		}
 	})
 }
 
-// case 64: a signature proves who sends, not whose event it is.
-func TestAnEventOfAnotherAccountOrModeSaysNothingAboutOurs(t *testing.T) {
+// A signature authenticates the sender but not the account that the event belongs to.
+func TestWebhook_OtherAccountOrModeIsForeign(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	now := time.Unix(1_700_000_000, 0)
@@ -209,11 +222,12 @@ func TestAnEventOfAnotherAccountOrModeSaysNothingAboutOurs(t *testing.T) {
 		}
 		return made
 	}
+
 	test, live := client(stripe.Config{APIKey: "rk_test_1"}), client(stripe.Config{APIKey: "sk_live_1"})
 	connected := client(stripe.Config{APIKey: "sk_test_1", Account: "acct_2"})
 	for _, c := range []struct {
 		whose string
-		ours  []caller // the others take it for foreign
+		ours  []caller // all other clients must report Foreign
 	}{
 		{`"livemode":false`, []caller{test, emulator.Direct{Core: w.core}}},
 		{`"livemode":false,"account":null`, []caller{test, emulator.Direct{Core: w.core}}},
@@ -227,24 +241,24 @@ func TestAnEventOfAnotherAccountOrModeSaysNothingAboutOurs(t *testing.T) {
 			`"type":"refund.failed","data":{"object":{"id":"re_1","status":"failed","metadata":{"payment_id":"pay_7","refund_id":"ref_7"}}}`,
 		} {
 			body := []byte(`{"id":"evt_1","object":"event","created":1,` + c.whose + "," + object + "}")
-			for _, asked := range []caller{test, live, connected, emulator.Direct{Core: w.core}} {
+			for _, client := range []caller{test, live, connected, emulator.Direct{Core: w.core}} {
 				header := http.Header{"Stripe-Signature": {emulator.Sign(webhookSecret, body, now)}}
-				got, err := asked.Webhook(body, header, now)
-				if ours := slices.Contains(c.ours, asked); err != nil || got.Foreign == ours || stripe.Ignored(got) == ours || got.ID != "evt_1" {
-					t.Errorf("%s: %T got %+v, %v, want it ours: %v", body, asked, got, err, ours)
+				got, err := client.Webhook(body, header, now)
+				if ours := slices.Contains(c.ours, client); err != nil || got.Foreign == ours || stripe.Ignored(got) == ours || got.ID != "evt_1" {
+					t.Errorf("%s: %T got %+v, %v, want it ours: %v", body, client, got, err, ours)
 				}
 			}
 		}
 	}
 }
 
-// case 83
-func TestAHeaderAloneTellsWhatCannotBeSigned(t *testing.T) {
+func TestVerifyHeader_RejectsWithoutBody(t *testing.T) {
 	t.Parallel()
 	c, err := stripe.New(stripe.Config{APIKey: "sk_test_1", WebhookSecret: "whsec_1"})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	now := time.Date(2026, 3, 4, 5, 6, 7, 0, time.UTC)
 	signed := emulator.Sign("whsec_1", []byte("{}"), now)
 	for _, w := range []struct {

@@ -11,15 +11,15 @@ import (
 	"github.com/retryproof/retryproof/payments/psp/emulator"
 )
 
-// keyMemory is how long Stripe is known to remember a key.
-const keyMemory = 24 * time.Hour
+// keyRetention is Stripe's documented minimum retention for idempotency keys.
+const keyRetention = 24 * time.Hour
 
 func wasReplayed(r *stripesdk.APIResponse) bool {
 	return r != nil && r.Header.Get("Idempotent-Replayed") == "true"
 }
 
-// Stripe's own client, unmodified: repeat inside the window, look up after it.
-func TestALostChargeIsRepeatedInsideTheWindowAndLookedUpAfterIt(t *testing.T) {
+// Uses unmodified stripe-go.
+func TestKeyExpiry_ChargeRequiresLookup(t *testing.T) {
 	t.Parallel()
 	w, ctx := newWorld(t), context.Background()
 	sdk, start := w.sdk(0), w.clock.Now()
@@ -28,7 +28,7 @@ func TestALostChargeIsRepeatedInsideTheWindowAndLookedUpAfterIt(t *testing.T) {
 		t.Fatalf("the reply was not lost: %+v", got)
 	}
 
-	w.clock.advance(keyMemory - time.Second)
+	w.clock.advance(keyRetention - time.Second)
 	w.restart()
 	again, err := sdk.V1PaymentIntents.Create(ctx, create("pay_7:charge", nil))
 	if err != nil || !wasReplayed(again.LastResponse) || len(w.charges()) != 1 || again.ID != w.charges()[0].Intent {
@@ -41,6 +41,7 @@ func TestALostChargeIsRepeatedInsideTheWindowAndLookedUpAfterIt(t *testing.T) {
 	if err != nil || len(found) != 1 || found[0].ID != again.ID || found[0].State != psp.Succeeded || found[0].Amount != 3000 {
 		t.Errorf("searched after the window: got %+v %v, want the one charge", found, err)
 	}
+
 	search := &stripesdk.PaymentIntentSearchParams{}
 	search.Query = "metadata['payment_id']:'pay_7'"
 	var searched []string
@@ -50,22 +51,23 @@ func TestALostChargeIsRepeatedInsideTheWindowAndLookedUpAfterIt(t *testing.T) {
 		}
 		searched = append(searched, i.ID)
 	}
+
 	listed, _, err := w.adapter().List(ctx, start, start.Add(time.Minute), "", 0)
 	if err != nil || len(searched) != 1 || searched[0] != again.ID || len(listed) != 1 || listed[0].ID != again.ID {
 		t.Errorf("by Stripe's client: %v, listed: %v %v; want the one charge", searched, listed, err)
 	}
 	if got := len(w.charges()); got != 1 {
-		t.Errorf("charges: got %d, want 1: a look changes nothing", got)
+		t.Errorf("charges: got %d, want 1: lookups have no side effects", got)
 	}
 
-	// What the look-up is for: a repeat now is a new request.
+	// This is why the lookup is needed: a retry now creates a second charge.
 	second, err := sdk.V1PaymentIntents.Create(ctx, create("pay_7:charge", nil))
 	if err != nil || wasReplayed(second.LastResponse) || second.ID == again.ID || len(w.charges()) != 2 {
-		t.Errorf("repeated after the window: got %+v %v and %d charges, want a second charge", second, err, len(w.charges()))
+		t.Errorf("retry after the window: got %+v %v and %d charges, want a second charge", second, err, len(w.charges()))
 	}
 }
 
-func TestALostRefundIsRepeatedInsideTheWindowAndLookedUpAfterIt(t *testing.T) {
+func TestKeyExpiry_RefundRequiresLookup(t *testing.T) {
 	t.Parallel()
 	w, ctx := newWorld(t), context.Background()
 	sdk := w.sdk(0)
@@ -78,12 +80,13 @@ func TestALostRefundIsRepeatedInsideTheWindowAndLookedUpAfterIt(t *testing.T) {
 		p.SetIdempotencyKey("pay_7:cancel:refund")
 		return sdk.V1Refunds.Create(ctx, p)
 	}
+
 	w.faults(emulator.Fault{Operation: emulator.OperationRefund, Do: emulator.LoseReply})
 	if got, err := repeat(); err == nil {
 		t.Fatalf("the reply was not lost: %+v", got)
 	}
 
-	w.clock.advance(keyMemory - time.Second)
+	w.clock.advance(keyRetention - time.Second)
 	w.restart()
 	again, err := repeat()
 	if err != nil || !wasReplayed(again.LastResponse) || len(w.core.Refunds()) != 1 || again.ID != w.core.Refunds()[0].ID {
@@ -100,18 +103,19 @@ func TestALostRefundIsRepeatedInsideTheWindowAndLookedUpAfterIt(t *testing.T) {
 		t.Errorf("another refund of ours: got %+v %v, want none", other, err)
 	}
 	if got := w.charges()[0].Refunded; got != 1000 {
-		t.Errorf("refunded: got %d, want 1000: a look changes nothing", got)
+		t.Errorf("refunded: got %d, want 1000: lookups have no side effects", got)
 	}
 
-	// What the look-up is for: a repeat now gives the money a second time.
+	// This is why the lookup is needed: a retry now creates a second refund.
 	second, err := repeat()
 	if err != nil || wasReplayed(second.LastResponse) || second.ID == again.ID || w.charges()[0].Refunded != 2000 {
-		t.Errorf("repeated after the window: got %+v %v and %d refunded, want a second refund", second, err, w.charges()[0].Refunded)
+		t.Errorf("retry after the window: got %+v %v and %d refunded, want a second refund", second,
+			err, w.charges()[0].Refunded)
 	}
 }
 
-// A repeat after the window may also be refused, as if the refund had never been.
-func TestAfterTheWindowARefusalMayBeTheEchoOfTheRefundItself(t *testing.T) {
+// After the key expires, a retry can be rejected precisely because the first attempt succeeded.
+func TestKeyExpiry_RejectionCanFollowSuccessfulRefund(t *testing.T) {
 	t.Parallel()
 	w, ctx := newWorld(t), context.Background()
 	c := w.adapter()
@@ -122,18 +126,19 @@ func TestAfterTheWindowARefusalMayBeTheEchoOfTheRefundItself(t *testing.T) {
 	if _, err := c.Refund(ctx, all); err == nil {
 		t.Fatal("the reply was not lost")
 	}
-	w.clock.advance(keyMemory)
+
+	w.clock.advance(keyRetention)
 	if got, err := c.Refund(ctx, all); err == nil {
-		t.Fatalf("got %+v, want a refusal: nothing is left", got)
+		t.Fatalf("got %+v, want an error: nothing is left", got)
 	}
+
 	found, err := c.FindRefunds(ctx, all.Reference, charge.ID)
 	if err != nil || len(found) != 1 || found[0].State != psp.Succeeded || found[0].Amount != 3000 {
 		t.Errorf("got %+v %v, want the refund that was made", found, err)
 	}
 }
 
-// A refund with a lost reply is found although there are more than a page of others.
-func TestARefundIsFoundBehindAPageOfOthers(t *testing.T) {
+func TestFindRefunds_Paginates(t *testing.T) {
 	t.Parallel()
 	w, ctx := newWorld(t), context.Background()
 	c := w.adapter()
@@ -149,6 +154,7 @@ func TestARefundIsFoundBehindAPageOfOthers(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	for name, find := range map[string]func(context.Context, string, string) ([]psp.Refund, error){"adapter": c.FindRefunds, "direct": direct.FindRefunds} {
 		if got, err := find(ctx, "ref_first", charge.ID); err != nil || len(got) != 1 {
 			t.Errorf("%s: got %v %v, want the first refund", name, got, err)

@@ -20,7 +20,7 @@ const (
 	webhookSecret = "whsec_do_not_tell"
 )
 
-// testClock stands still until it is moved; Sleep moves it, after the hook ran.
+// testClock is a manual clock. Sleep runs the hook and then advances the time.
 type testClock struct {
 	mu      sync.Mutex
 	now     time.Time
@@ -55,7 +55,7 @@ func (c *testClock) WithTimeout(ctx context.Context, _ time.Duration) (context.C
 	return context.WithCancel(ctx)
 }
 
-// world is the emulator behind HTTP, with what a test moves.
+// world is an emulator served over HTTP, with a controllable clock and webhook receiver.
 type world struct {
 	t       *testing.T
 	clock   *testClock
@@ -68,7 +68,7 @@ type world struct {
 	handler http.Handler
 }
 
-// mailbox keeps webhooks as they were sent.
+// mailbox records delivered webhooks.
 type mailbox struct {
 	payloads [][]byte
 	headers  []http.Header
@@ -97,7 +97,7 @@ func newWorld(t *testing.T) *world {
 	return w
 }
 
-// restart kills the company and rebuilds it from its journal.
+// restart simulates a crash by rebuilding the emulator from its journal.
 func (w *world) restart() {
 	w.t.Helper()
 	core, err := emulator.New(context.Background(), emulator.Config{
@@ -132,7 +132,7 @@ func (w *world) adapterWith(hc *http.Client) *stripe.Client {
 	return c
 }
 
-// sdk is Stripe's own client; only its address is set.
+// sdk returns an unmodified stripe-go client that points at the emulator.
 func (w *world) sdk(retries int64) *stripesdk.Client {
 	return stripesdk.NewClient(apiKey, stripesdk.WithBackends(stripesdk.NewBackendsWithConfig(&stripesdk.BackendConfig{
 		URL: stripesdk.String(w.server.URL), MaxNetworkRetries: stripesdk.Int64(retries),

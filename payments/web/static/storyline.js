@@ -69,7 +69,7 @@ export function route(actors, lines) {
       case 'copy': [from, to] = ['network', worker]; break;
       case 'answer':
         [from, to] = [where, tag.endsWith('′') ? 'network' : 'phone'];
-        kind = /\b(lost|nobody listens)$/.test(what) ? 'lost' : 'response';
+        kind = /\blost$/.test(what) ? 'lost' : 'response';
         break;
       case 'charge': case 'replay':
         [from, caller] = [senders[i], senders[i]];
@@ -119,7 +119,7 @@ export function placeSnapshots(snapshots, rows) {
 
 /** Shortens a description to fit on an arrow. */
 export function label(what, most = 32) {
-  const text = what.replace(/^(payments:u1:|answers |one transaction: )/, '');
+  const text = what.replace(/^(payments:u1:|responds to |one transaction: )/, '');
   if (text.length <= most) return text;
   const cut = text.slice(0, most);
   const at = cut.lastIndexOf(' ');

@@ -23,27 +23,33 @@ func create(key string, change func(*stripesdk.PaymentIntentCreateParams)) *stri
 	return p
 }
 
-func TestStripesOwnClientPaysLooksUpAndRefunds(t *testing.T) {
+func TestSDK_ChargesLooksUpAndRefunds(t *testing.T) {
 	t.Parallel()
 	w, ctx := newWorld(t), context.Background()
 	sdk := w.sdk(0)
-	paid, err := sdk.V1PaymentIntents.Create(ctx, create("k", func(p *stripesdk.PaymentIntentCreateParams) { p.AddExpand("latest_charge") }))
+	paid, err := sdk.V1PaymentIntents.Create(ctx,
+		create("k", func(p *stripesdk.PaymentIntentCreateParams) { p.AddExpand("latest_charge") }))
 	if err != nil || paid.Status != stripesdk.PaymentIntentStatusSucceeded || paid.LatestCharge == nil || !paid.LatestCharge.Paid || paid.LatestCharge.Amount != 3000 {
 		t.Fatalf("create and confirm: got %+v %v", paid, err)
 	}
-	made, err := sdk.V1PaymentIntents.Create(ctx, create("k2", func(p *stripesdk.PaymentIntentCreateParams) { p.Confirm = nil }))
+
+	made, err := sdk.V1PaymentIntents.Create(ctx,
+		create("k2", func(p *stripesdk.PaymentIntentCreateParams) { p.Confirm = nil }))
 	if err != nil || made.Status != stripesdk.PaymentIntentStatusRequiresConfirmation {
 		t.Fatalf("create: got %+v %v", made, err)
 	}
+
 	confirmed, err := sdk.V1PaymentIntents.Confirm(ctx, made.ID, nil)
 	if err != nil || confirmed.Status != stripesdk.PaymentIntentStatusSucceeded || confirmed.ID != made.ID {
 		t.Errorf("confirm: got %+v %v", confirmed, err)
 	}
+
 	w.restart()
 	back, err := sdk.V1PaymentIntents.Retrieve(ctx, paid.ID, nil)
 	if err != nil || back.Amount != 3000 || back.Metadata["payment_id"] != "pay_7" || back.LatestCharge.ID != paid.LatestCharge.ID {
 		t.Errorf("retrieve: got %+v %v", back, err)
 	}
+
 	search := &stripesdk.PaymentIntentSearchParams{}
 	search.Query, search.Limit = "metadata['payment_id']:'pay_7'", stripesdk.Int64(1)
 	var found, listed []string
@@ -53,6 +59,7 @@ func TestStripesOwnClientPaysLooksUpAndRefunds(t *testing.T) {
 		}
 		found = append(found, i.ID)
 	}
+
 	list := &stripesdk.PaymentIntentListParams{}
 	list.Limit = stripesdk.Int64(1)
 	for i, err := range sdk.V1PaymentIntents.List(ctx, list).All(ctx) {
@@ -76,15 +83,18 @@ func refunds(t *testing.T, w *world, paid *stripesdk.PaymentIntent) {
 	if err != nil || made.Amount != 1000 || made.Status != stripesdk.RefundStatusSucceeded || made.PaymentIntent.ID != paid.ID {
 		t.Fatalf("refund: got %+v %v", made, err)
 	}
+
 	w.restart()
 	again, err := sdk.V1Refunds.Create(ctx, p)
 	if err != nil || again.ID != made.ID || again.LastResponse.Header.Get("Idempotent-Replayed") != "true" {
 		t.Errorf("refund again: got %+v %v, want %s replayed", again, err, made.ID)
 	}
+
 	back, err := sdk.V1Refunds.Retrieve(ctx, made.ID, nil)
 	if err != nil || back.Amount != 1000 {
 		t.Errorf("retrieve the refund: got %+v %v", back, err)
 	}
+
 	n := 0
 	for r, err := range sdk.V1Refunds.List(ctx, &stripesdk.RefundListParams{PaymentIntent: stripesdk.String(paid.ID)}).All(ctx) {
 		if err != nil || r.ID != made.ID {
@@ -97,7 +107,7 @@ func refunds(t *testing.T, w *world, paid *stripesdk.PaymentIntent) {
 	}
 }
 
-func TestStripesOwnRetryAfterALostReplyGetsTheSameCharge(t *testing.T) {
+func TestSDK_RetryAfterLostReplyChargesOnce(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	w.faults(emulator.Fault{Operation: emulator.OperationCharge, Do: emulator.LoseReply})
@@ -111,13 +121,14 @@ func TestStripesOwnRetryAfterALostReplyGetsTheSameCharge(t *testing.T) {
 	}
 }
 
-func TestStripesOwnClientReadsEveryError(t *testing.T) {
+func TestSDK_ParsesErrors(t *testing.T) {
 	t.Parallel()
 	w, ctx := newWorld(t), context.Background()
 	sdk := w.sdk(0)
 	if _, err := sdk.V1PaymentIntents.Create(ctx, create("k", nil)); err != nil {
 		t.Fatal(err)
 	}
+
 	wrong := stripesdk.NewClient("sk_wrong", stripesdk.WithBackends(stripesdk.NewBackendsWithConfig(&stripesdk.BackendConfig{
 		URL: stripesdk.String(w.server.URL), MaxNetworkRetries: stripesdk.Int64(0), LeveledLogger: &stripesdk.LeveledLogger{},
 	})))
@@ -128,19 +139,23 @@ func TestStripesOwnClientReadsEveryError(t *testing.T) {
 		code   stripesdk.ErrorCode
 	}{
 		"other parameters": {func() error {
-			_, err := sdk.V1PaymentIntents.Create(ctx, create("k", func(p *stripesdk.PaymentIntentCreateParams) { p.Amount = stripesdk.Int64(3500) }))
+			_, err := sdk.V1PaymentIntents.Create(ctx,
+				create("k", func(p *stripesdk.PaymentIntentCreateParams) { p.Amount = stripesdk.Int64(3500) }))
 			return err
 		}, 400, stripesdk.ErrorTypeIdempotency, ""},
 		"no amount": {func() error {
-			_, err := sdk.V1PaymentIntents.Create(ctx, create("", func(p *stripesdk.PaymentIntentCreateParams) { p.Amount = nil }))
+			_, err := sdk.V1PaymentIntents.Create(ctx,
+				create("", func(p *stripesdk.PaymentIntentCreateParams) { p.Amount = nil }))
 			return err
 		}, 400, stripesdk.ErrorTypeInvalidRequest, stripesdk.ErrorCodeParameterMissing},
 		"decline": {func() error {
-			_, err := sdk.V1PaymentIntents.Create(ctx, create("", func(p *stripesdk.PaymentIntentCreateParams) { p.PaymentMethod = stripesdk.String("pm_declined") }))
+			_, err := sdk.V1PaymentIntents.Create(ctx,
+				create("", func(p *stripesdk.PaymentIntentCreateParams) { p.PaymentMethod = stripesdk.String("pm_declined") }))
 			return err
 		}, 402, stripesdk.ErrorTypeCard, stripesdk.ErrorCodeCardDeclined},
 		"unknown method": {func() error {
-			_, err := sdk.V1PaymentIntents.Create(ctx, create("", func(p *stripesdk.PaymentIntentCreateParams) { p.PaymentMethod = stripesdk.String("x") }))
+			_, err := sdk.V1PaymentIntents.Create(ctx,
+				create("", func(p *stripesdk.PaymentIntentCreateParams) { p.PaymentMethod = stripesdk.String("x") }))
 			return err
 		}, 400, stripesdk.ErrorTypeInvalidRequest, stripesdk.ErrorCodeResourceMissing},
 		"unknown id": {func() error {
@@ -163,10 +178,10 @@ func TestStripesOwnClientReadsEveryError(t *testing.T) {
 	}
 }
 
-func TestStripesOwnClientVerifiesTheWebhooks(t *testing.T) {
+func TestSDK_VerifiesWebhooks(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
-	w.clock.now = time.Now() // the library asks the machine's clock
+	w.clock.now = time.Now() // stripe-go uses the system clock
 	paid, err := w.sdk(0).V1PaymentIntents.Create(context.Background(), create("k", nil))
 	if err != nil {
 		t.Fatal(err)
@@ -174,6 +189,7 @@ func TestStripesOwnClientVerifiesTheWebhooks(t *testing.T) {
 	if n, err := w.core.RunOnce(context.Background()); n != 1 || err != nil {
 		t.Fatalf("got %d %v, want one delivery", n, err)
 	}
+
 	e, err := stripesdk.ConstructEvent(w.hooks.payloads[0], w.hooks.headers[0].Get("Stripe-Signature"), webhookSecret)
 	if err != nil || e.Type != stripesdk.EventTypePaymentIntentSucceeded || e.GetObjectValue("id") != paid.ID || e.Request.IdempotencyKey != "k" {
 		t.Errorf("got %+v %v, want payment_intent.succeeded about %s", e, err, paid.ID)
