@@ -225,7 +225,8 @@ func (p *pair) complete(c Completion) bool {
 		next = *c.Response
 	}
 	if row.response.State != "" && row.response.State != next.State {
-		return false
+		// Under [Strong] an owner stores the state first, and falls back to unknown if its commit fails.
+		return next.State == "" && row.response.Body == nil
 	}
 	if row.response.Body != nil {
 		// Already final, possibly by an earlier try of this call that was not acknowledged.

@@ -1,0 +1,199 @@
+package retryproof_test
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/clock/clocktest"
+	"github.com/retryproof/retryproof/store"
+	"github.com/retryproof/retryproof/store/memory"
+)
+
+var (
+	start = time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
+	scope = retryproof.Scope{Endpoint: "top-up", Caller: "ann", Key: "k1"}
+
+	errBoom = errors.New("boom")
+)
+
+const month = 30 * 24 * time.Hour
+
+// account is the application's own table.
+type account struct {
+	name    string
+	balance int
+}
+
+var accounts = store.NewTable("accounts", func(a *account, c *store.Columns) {
+	store.Text(c, "name", &a.name)
+	c.Key()
+	c.Sums()
+	store.Int(c, "balance", &a.balance)
+})
+
+func credit(ctx context.Context, db store.DB, name string, amount int) error {
+	return db.Update(ctx, store.Op{Decide: func(tx *store.Tx) error {
+		accounts.Add(tx, &account{name, amount})
+		return nil
+	}})
+}
+
+// faultyDB passes every store call, by name, through an optional interceptor.
+type faultyDB struct {
+	*memory.Store
+	intercept func(name string, call func() error) error
+	lastTx    store.TxOptions
+}
+
+func (f *faultyDB) call(name string, call func() error) error {
+	if f.intercept == nil {
+		return call()
+	}
+	return f.intercept(name, call)
+}
+
+func (f *faultyDB) Update(ctx context.Context, op store.Op) error {
+	return f.call(op.Name, func() error { return f.Store.Update(ctx, op) })
+}
+
+func (f *faultyDB) Read(ctx context.Context, keys ...store.Key) (rows []store.Row, err error) {
+	err = f.call("read", func() error {
+		rows, err = f.Store.Read(ctx, keys...)
+		return err
+	})
+	return rows, err
+}
+
+func (f *faultyDB) Transact(ctx context.Context, opts store.TxOptions, fn func(context.Context, store.DB) error) error {
+	f.lastTx = opts
+	return f.call(opts.Name, func() error { return f.Store.Transact(ctx, opts, fn) })
+}
+
+// loseAck commits the next call with the given name but reports it as unconfirmed. With outage,
+// every later call fails.
+func (f *faultyDB) loseAck(name string, outage bool) {
+	f.intercept = func(called string, call func() error) error {
+		if err := call(); err != nil || called != name {
+			return err
+		}
+		f.intercept = nil
+		if outage {
+			f.fail()
+		}
+		return store.Unconfirmed(errBoom)
+	}
+}
+
+func (f *faultyDB) fail() {
+	f.intercept = func(string, func() error) error { return store.Unavailable(errBoom) }
+}
+
+// app is one process of an application, with default settings and a manual clock.
+type app struct {
+	*testing.T
+	*retryproof.Client[store.DB]
+	db    *faultyDB
+	clock *clocktest.Clock
+	log   strings.Builder
+
+	mu     sync.Mutex
+	events []string
+}
+
+func newApp(t *testing.T, configure ...func(*retryproof.Config)) *app {
+	t.Helper()
+	first := &app{T: t, db: &faultyDB{Store: memory.New()}, clock: clocktest.New(start)}
+	return first.replica(configure...)
+}
+
+// replica returns another process on the same database.
+func (a *app) replica(configure ...func(*retryproof.Config)) *app {
+	a.Helper()
+	b := &app{T: a.T, db: &faultyDB{Store: a.db.Store}, clock: a.clock}
+	config := retryproof.Config{
+		Service:  "shop",
+		Clock:    a.clock,
+		Observer: b,
+		Logger:   slog.New(slog.NewTextHandler(&b.log, nil)),
+	}
+	for _, f := range configure {
+		f(&config)
+	}
+
+	var err error
+	b.Client, err = retryproof.New(b.db, config)
+	a.must(err)
+	return b
+}
+
+func (a *app) Observe(o retryproof.Observation) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.events = append(a.events, o.Component+" "+o.Event)
+}
+
+// step runs one background task once.
+func (a *app) step(name string) (int, error) {
+	a.Helper()
+	for _, task := range a.Tasks() {
+		if task.Name == name {
+			return task.RunOnce(a.Context())
+		}
+	}
+	a.Fatalf("no task named %q", name)
+	return 0, nil
+}
+
+func (a *app) wantStep(name string, want int) {
+	a.Helper()
+	if got, err := a.step(name); got != want || err != nil {
+		a.Fatalf("task %s: got %d, %v; want %d", name, got, err, want)
+	}
+}
+
+func (a *app) must(err error) {
+	a.Helper()
+	if err != nil {
+		a.Fatal(err)
+	}
+}
+
+func (a *app) wantBalance(name string, want int) {
+	a.Helper()
+	row, err := accounts.Find(a.Context(), a.db.Store, store.S(name))
+	a.must(err)
+	if row == nil {
+		row = &account{}
+	}
+	equal(a, "balance of "+name, row.balance, want)
+}
+
+func (a *app) wantError(err error, outcome retryproof.Outcome, code retryproof.Code) {
+	a.Helper()
+	if retryproof.OutcomeOf(err) != outcome || retryproof.CodeOf(err) != code {
+		a.Errorf("got %v, %q (%v); want %v, %q", retryproof.OutcomeOf(err), retryproof.CodeOf(err), err, outcome, code)
+	}
+}
+
+func (a *app) wantEvent(event string) {
+	a.Helper()
+	if !slices.Contains(a.events, event) {
+		a.Errorf("observed %q, want %q among them", a.events, event)
+	}
+}
+
+func equal[T comparable](t testing.TB, what string, got, want T) {
+	t.Helper()
+	if got != want {
+		t.Errorf("%s: got %+v, want %+v", what, got, want)
+	}
+}
+
+func errOf[T any](_ T, err error) error { return err }

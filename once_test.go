@@ -1,0 +1,224 @@
+package retryproof_test
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/store"
+)
+
+// deposit credits ann once per scope. during runs inside the transaction and may be nil.
+func (a *app) deposit(ctx context.Context, s retryproof.Scope, amount int, during func(context.Context) error, opts ...retryproof.OnceOption) (int, error) {
+	return retryproof.Once(ctx, a.Client, s, amount, func(ctx context.Context, tx store.DB) (int, error) {
+		err := credit(ctx, tx, "ann", amount)
+		if err == nil && during != nil {
+			err = during(ctx)
+		}
+		return amount, err
+	}, opts...)
+}
+
+func (a *app) deposit10() error { return errOf(a.deposit(a.Context(), scope, 10, nil)) }
+
+func TestOnce_DuplicateReturnsStoredResult(t *testing.T) {
+	t.Parallel()
+	a := newApp(t)
+
+	for i, process := range []*app{a, a, a.replica()} {
+		var info retryproof.Info
+		got, err := process.deposit(t.Context(), scope, 10, nil, retryproof.WithInfo(&info))
+		a.must(err)
+		equal(t, "result", got, 10)
+		equal(t, "replayed", info.Replayed, i > 0)
+		equal(t, "state", info.State, retryproof.StateSucceeded)
+		equal(t, "expiry", info.ExpiresAt, start.Add(month))
+	}
+
+	a.wantError(errOf(a.deposit(t.Context(), scope, 11, nil)), retryproof.NotDone, retryproof.CodeKeyReused)
+	a.wantBalance("ann", 10)
+}
+
+func TestOnce_ScopeAndServiceSeparateKeys(t *testing.T) {
+	t.Parallel()
+	a := newApp(t)
+	for _, s := range []retryproof.Scope{
+		scope,
+		{Endpoint: "other", Caller: "ann", Key: "k1"},
+		{Endpoint: "top-up", Caller: "bob", Key: "k1"},
+		{Endpoint: "top-up", Key: "k1"},
+		{Endpoint: "top-up", Caller: "ann", Key: "k2"},
+	} {
+		a.must(errOf(a.deposit(t.Context(), s, 10, nil)))
+	}
+	a.must(a.replica(func(c *retryproof.Config) { c.Service = "billing" }).deposit10())
+	a.wantBalance("ann", 60)
+}
+
+func TestOnce_ErrorRollsBackAndFreesKey(t *testing.T) {
+	t.Parallel()
+	a := newApp(t)
+
+	_, err := a.deposit(t.Context(), scope, 7, func(context.Context) error { return errBoom })
+	equal(t, "error", err, errBoom)
+	a.must(a.deposit10())
+	a.wantBalance("ann", 10)
+}
+
+func TestOnce_DefaultRetentionIs30Days(t *testing.T) {
+	t.Parallel()
+	for _, prune := range []bool{false, true} {
+		a := newApp(t)
+		a.must(a.deposit10())
+
+		a.clock.Advance(month)
+		a.wantStep("prune", 0)
+		a.must(a.deposit10())
+		a.wantBalance("ann", 10)
+
+		a.clock.Advance(time.Second)
+		if prune {
+			a.wantStep("prune", 1)
+		}
+		a.must(a.deposit10())
+		a.must(a.deposit10())
+		a.wantBalance("ann", 20)
+	}
+}
+
+func TestOnce_ConcurrentDuplicateCommitsOnce(t *testing.T) {
+	t.Parallel()
+	a := newApp(t)
+
+	var info retryproof.Info
+	_, err := a.deposit(t.Context(), scope, 10, func(context.Context) error {
+		_, err := a.deposit(t.Context(), scope, 10, nil, retryproof.WithWait(time.Second))
+		a.wantError(err, retryproof.Unknown, retryproof.CodeInProgress)
+		equal(t, "waited", a.clock.Now().Sub(start), time.Second)
+
+		// This store has no advisory locks, so another process overtakes the first.
+		return a.replica().deposit10()
+	}, retryproof.WithInfo(&info))
+
+	a.must(err)
+	equal(t, "replayed", info.Replayed, true)
+	a.wantBalance("ann", 10)
+}
+
+func TestOnce_UnacknowledgedCommit(t *testing.T) {
+	t.Parallel()
+	for _, outage := range []bool{false, true} {
+		a := newApp(t)
+		a.db.loseAck("once", outage)
+
+		if err := a.deposit10(); outage {
+			a.wantError(err, retryproof.Unknown, retryproof.CodeUnknown)
+		} else {
+			a.must(err)
+		}
+		a.must(a.replica().deposit10())
+		a.wantBalance("ann", 10)
+	}
+}
+
+func TestOnce_MissingRowDoesNotResolveUnknown(t *testing.T) {
+	t.Parallel()
+	a := newApp(t)
+	a.db.intercept = func(string, func() error) error {
+		a.db.intercept = nil
+		return store.Unconfirmed(errBoom)
+	}
+	a.wantError(a.deposit10(), retryproof.Unknown, retryproof.CodeUnknown)
+}
+
+func TestOnce_FunctionThatEndsTransactionNeverRunsAgain(t *testing.T) {
+	t.Parallel()
+	a := newApp(t)
+
+	_, err := a.deposit(t.Context(), scope, 10, func(context.Context) error { return store.ErrEnded })
+	equal(t, "outcome", retryproof.OutcomeOf(err), retryproof.Unknown)
+
+	a.clock.Advance(2 * month)
+	a.wantError(a.deposit10(), retryproof.Unknown, retryproof.CodeUnknown)
+}
+
+func TestOnce_ConflictRetriesAreBounded(t *testing.T) {
+	t.Parallel()
+	a := newApp(t)
+
+	runs := 0
+	_, err := a.deposit(t.Context(), scope, 10, func(context.Context) error {
+		runs++
+		return store.Conflict(errBoom)
+	}, retryproof.WithIsolation(retryproof.Serializable))
+
+	a.wantError(err, retryproof.NotDone, retryproof.CodeConflict)
+	equal(t, "runs", runs, 16)
+	equal(t, "isolation", a.db.lastTx.Isolation, retryproof.Serializable)
+}
+
+func TestOnce_NestedCallSharesTheOuterTransaction(t *testing.T) {
+	t.Parallel()
+	a := newApp(t)
+	twice := func(result error) error {
+		return a.Transact(t.Context(), func(ctx context.Context, _ store.DB) error {
+			return errors.Join(errOf(a.deposit(ctx, scope, 10, nil)), errOf(a.deposit(ctx, scope, 10, nil)), result)
+		})
+	}
+
+	equal(t, "rolled back", errors.Is(twice(errBoom), errBoom), true)
+	a.wantBalance("ann", 0)
+	a.must(twice(nil))
+	a.wantBalance("ann", 10)
+}
+
+func TestOnce_IgnoredNestedErrorRollsBack(t *testing.T) {
+	t.Parallel()
+	a := newApp(t)
+
+	var stale context.Context
+	err := a.Transact(t.Context(), func(ctx context.Context, _ store.DB) error {
+		stale = context.WithoutCancel(ctx)
+		_, err := a.deposit(ctx, scope, 10, nil, retryproof.WithIsolation(retryproof.RepeatableRead))
+		a.wantError(err, retryproof.NotDone, retryproof.CodeInvalid)
+
+		_, _ = a.deposit(ctx, scope, 10, func(context.Context) error { return errBoom })
+		return nil
+	})
+
+	equal(t, "cause", errors.Is(err, errBoom), true)
+	a.wantError(errOf(a.deposit(stale, scope, 10, nil)), retryproof.NotDone, retryproof.CodeInvalid)
+	a.wantBalance("ann", 0)
+}
+
+func TestOnce_RejectsValuesThatWouldLoseFields(t *testing.T) {
+	t.Parallel()
+	a := newApp(t)
+
+	_, err := retryproof.Once(t.Context(), a.Client, scope, account{}, func(context.Context, store.DB) (int, error) { return 0, nil })
+	a.wantError(err, retryproof.NotDone, retryproof.CodeInvalid)
+
+	_, err = retryproof.Once(t.Context(), a.Client, scope, 1, func(context.Context, store.DB) ([]*account, error) { return nil, nil })
+	a.wantError(err, retryproof.NotDone, retryproof.CodeInvalid)
+}
+
+func TestVoidOnce_BlocksLateRequestOrReturnsResult(t *testing.T) {
+	t.Parallel()
+	a := newApp(t)
+	_, _, err := retryproof.VoidOnce[int](t.Context(), a.Client, scope)
+	a.wantError(err, retryproof.NotDone, retryproof.CodeVoid)
+	a.clock.Advance(2 * month)
+	a.wantError(a.deposit10(), retryproof.NotDone, retryproof.CodeVoid)
+
+	b := newApp(t)
+	b.must(b.deposit10())
+	got, _, err := retryproof.VoidOnce[int](t.Context(), b.Client, scope)
+	b.must(err)
+	equal(t, "result", got, 10)
+
+	b.db.fail()
+	_, _, err = retryproof.VoidOnce[int](t.Context(), b.Client, scope)
+	b.wantError(err, retryproof.Unknown, retryproof.CodeUnknown)
+}
