@@ -19,8 +19,10 @@ type Access struct {
 
 // Accesses returns the rows that the transaction has read or written so far, in key order.
 func (tx *Tx) Accesses() []Access {
+	slices.SortFunc(tx.cells, compareCells)
+
 	accesses := make([]Access, 0, len(tx.cells))
-	for _, c := range tx.cells { // order: sorted below
+	for _, c := range tx.cells {
 		access := Access{Key: c.key, New: c.current, Written: c.dirty}
 		if blindDelete := c.stored != nil && len(c.stored) == 0; c.known && !blindDelete {
 			access.Old, access.Read = c.stored, true
@@ -32,8 +34,6 @@ func (tx *Tx) Accesses() []Access {
 			accesses = append(accesses, access)
 		}
 	}
-
-	slices.SortFunc(accesses, func(a, b Access) int { return CompareKeys(a.Key, b.Key) })
 	return accesses
 }
 

@@ -32,6 +32,7 @@ func (b *batch) decide(tx *Tx) error {
 	if misses != nil {
 		panic(misses)
 	}
+	tx.retained = true
 	b.tx, tx.invalid = tx, nil // An invalid write in the last update must not fail the batch.
 	return nil
 }
@@ -57,7 +58,7 @@ func (tx *Tx) tryRecover(op Op) (misses readMiss, err error) {
 // Speculate runs the batch against cached rows without reading the database. It includes an update
 // only if it succeeds and writes every row it read, so that the writes verify all assumptions.
 func (b *batch) Speculate(instance *Instance, recent *rowCache) (writes []Write, included []bool) {
-	tx := &Tx{cells: map[Key]*cell{}, instance: instance, assumeAbsent: true, cached: recent.row}
+	tx := &Tx{instance: instance, assumeAbsent: true, cached: recent.row}
 	included = make([]bool, len(b.ops))
 	for i, op := range b.ops {
 		decide := op.Decide

@@ -46,19 +46,17 @@ func Run(ctx context.Context, instance *Instance, op Op, begin func(context.Cont
 			return err
 		}
 
-		tx := &Tx{
-			cells:        make(map[Key]*cell, 2*len(op.Reads)+2),
-			instance:     instance,
-			assumeAbsent: attempt == 0,
-		}
+		spare := bufferPool.Get().(*buffers)
+		tx := &Tx{buffers: *spare, instance: instance, assumeAbsent: attempt == 0}
 		if err = tx.run(ctx, s, op); !raced(err) {
+			tx.recycle(spare)
 			return err
 		}
 
 		// The next attempt fetches everything that this one touched.
 		op.Reads = slices.Clip(op.Reads)
-		for k := range tx.cells { // order: sorted before reading
-			op.Reads = append(op.Reads, k)
+		for _, c := range tx.cells {
+			op.Reads = append(op.Reads, c.key)
 		}
 	}
 	return Conflict(ErrRaced)
@@ -97,7 +95,7 @@ func (tx *Tx) run(ctx context.Context, s Session, op Op) error {
 
 func (tx *Tx) read(ctx context.Context, s Session, keys []Key) error {
 	keys = slices.DeleteFunc(slices.Clone(keys), func(k Key) bool {
-		c := tx.cells[k]
+		c := tx.lookup(&k)
 		return c != nil && c.known && !c.assumed || !k.valid()
 	})
 	if len(keys) == 0 {

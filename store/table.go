@@ -52,7 +52,7 @@ func (s *Schema) version(r Row) int64 { return r[len(r)-1].Int }
 // Order returns the positions of the columns that an index sorts by, including the primary key
 // columns that break ties. An empty name selects the primary key.
 func (s *Schema) Order(index string) []int {
-	var out []int
+	out := make([]int, 0, maxKeyColumns)
 	if i := slices.IndexFunc(s.Indexes, func(ix Index) bool { return ix.Name == index }); i >= 0 {
 		for _, name := range s.Indexes[i].By {
 			out = append(out, slices.IndexFunc(s.Columns, func(c Column) bool { return c.Name == name }))
@@ -320,7 +320,6 @@ func (t *Table[T]) Rows(ctx context.Context, db DB, l List) ([]*T, error) {
 func (t *Table[T]) Each(ctx context.Context, db DB, l List, f func(*T) bool) error {
 	l.Table = t.Schema
 	l.Limit = cmp.Or(l.Limit, 500)
-	order := t.Order(l.Index)
 	for {
 		rows, err := l.rows(ctx, db)
 		if err != nil {
@@ -334,7 +333,7 @@ func (t *Table[T]) Each(ctx context.Context, db DB, l List, f func(*T) bool) err
 		if len(rows) < l.Limit {
 			return nil
 		}
-		l.After = rows[len(rows)-1].Pick(order)
+		l.After = rows[len(rows)-1].Pick(t.Order(l.Index))
 	}
 }
 

@@ -12,10 +12,9 @@ import (
 // Tx is a row transaction: a cache of fetched rows plus buffered writes. Access it through the
 // methods of [Table]. It is valid only during [Op.Decide] and is not safe for concurrent use.
 type Tx struct {
+	buffers
 	instance *Instance
-	cells    map[Key]*cell
-	changed  []*cell
-	undo     []undoEntry
+	retained bool  // group commit reads the buffers after the update
 	invalid  error // first invalid write of the current function
 	newest   int64 // highest version, stamp or time seen
 
@@ -33,6 +32,8 @@ type cell struct {
 	key Key
 	state
 }
+
+func compareCells(a, b *cell) int { return CompareKeys(a.key, b.key) }
 
 // state is the part of a cell that a rollback restores.
 type state struct {
@@ -93,15 +94,15 @@ func (tx *Tx) Stamp() int64 {
 func (tx *Tx) get(k Key) Row { return tx.cell(k).current }
 
 func (tx *Tx) fresh(k Key) Row {
-	if tx.cells[k] == nil && tx.assumeAbsent && k.valid() && (tx.cached == nil || tx.cached(k) == nil) {
-		tx.cells[k] = &cell{key: k, state: state{known: true, assumed: true}}
+	if tx.lookup(&k) == nil && tx.assumeAbsent && k.valid() && (tx.cached == nil || tx.cached(k) == nil) {
+		tx.newCell(&k, state{known: true, assumed: true})
 	}
 	return tx.get(k)
 }
 
 // cell returns the cached row for k, or panics with a read miss.
 func (tx *Tx) cell(k Key) *cell {
-	c := tx.cells[k]
+	c := tx.lookup(&k)
 	if c == nil || !c.known {
 		var row Row
 		if k.valid() {
@@ -125,10 +126,9 @@ func (tx *Tx) cell(k Key) *cell {
 
 // at returns the cell for k without requiring that its row was fetched.
 func (tx *Tx) at(k Key) *cell {
-	c := tx.cells[k]
+	c := tx.lookup(&k)
 	if c == nil {
-		c = &cell{key: k}
-		tx.cells[k] = c
+		c = tx.newCell(&k, state{})
 	}
 	return c
 }
@@ -167,13 +167,13 @@ func (tx *Tx) put(k Key, row Row) {
 
 // insert buffers a new row. Decide never observed its absence, so a failure needs no read.
 func (tx *Tx) insert(k Key, row Row) {
-	if tx.cells[k] != nil {
+	if tx.lookup(&k) != nil {
 		tx.put(k, row)
 		return
 	}
 	if !tx.rejectInvalid(k, row) {
-		tx.cells[k] = &cell{key: k, state: state{known: true, assumed: true}}
-		tx.change(tx.cells[k]).current = row
+		c := tx.newCell(&k, state{known: true, assumed: true})
+		tx.change(c).current = row
 	}
 }
 
@@ -314,6 +314,8 @@ func (w Write) OldVersion() int64 {
 
 // writes returns the buffered changes in lock order and assigns their version.
 func (tx *Tx) writes() []Write {
+	slices.SortFunc(tx.changed, compareCells)
+
 	out := make([]Write, 0, len(tx.changed))
 	version := tx.Stamp()
 	for _, c := range tx.changed {
@@ -332,6 +334,5 @@ func (tx *Tx) writes() []Write {
 			out = append(out, w)
 		}
 	}
-	slices.SortFunc(out, func(a, b Write) int { return CompareKeys(a.Key, b.Key) })
 	return out
 }

@@ -37,7 +37,13 @@ func N[T ~int | ~int64](number T) Value { return Value{Kind: Integer, Int: int64
 
 // Compare orders values of one column: NULL first, integers numerically, strings bytewise.
 func Compare(a, b Value) int {
-	return cmp.Or(cmp.Compare(a.Kind, b.Kind), cmp.Compare(a.Int, b.Int), strings.Compare(a.Text, b.Text))
+	switch {
+	case a.Kind != b.Kind:
+		return cmp.Compare(a.Kind, b.Kind)
+	case a.Int != b.Int:
+		return cmp.Compare(a.Int, b.Int)
+	}
+	return strings.Compare(a.Text, b.Text)
 }
 
 // Row holds one value per column. A row passed to or returned by a driver must not be modified.
@@ -78,7 +84,7 @@ func CompareKeys(a, b Key) int {
 }
 
 // storable reports whether every driver can store v.
-func (v Value) storable() bool { return v.Kind != String || core.IsText(v.Text) }
+func (v Value) storable() bool { return v.Kind != String || v.Text == "" || core.IsText(v.Text) }
 
 // valid reports whether a row with this key could be stored.
 func (k Key) valid() bool {

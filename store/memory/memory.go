@@ -21,16 +21,8 @@ import (
 // Store is an in-memory database. Tables are created on first use. It is safe for concurrent use.
 type Store struct {
 	store.Instance
-	mu   sync.Mutex
-	rows map[store.Key]store.Row
-	// lists holds the sorted rows of every primary key and secondary index.
-	lists map[indexID]*index[store.Row]
-}
-
-// indexID identifies an index. An empty name means the primary key.
-type indexID struct {
-	table *store.Schema
-	index string
+	mu     sync.Mutex
+	tables map[*store.Schema]*table
 }
 
 // New returns an empty database.
@@ -38,7 +30,7 @@ func New() *Store { return NewFrom(entropy.System()) }
 
 // NewFrom returns an empty database whose installation ID is generated from r.
 func NewFrom(r rand.Source) *Store {
-	d := &Store{rows: map[store.Key]store.Row{}, lists: map[indexID]*index[store.Row]{}}
+	d := &Store{tables: map[*store.Schema]*table{}}
 	d.SetID(core.NewInstallationID(entropy.Token(r)))
 	return d
 }
@@ -70,9 +62,11 @@ func (d *Store) List(ctx context.Context, l store.List) ([]store.Row, error) {
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	order := l.Table.Order(l.Index)
+
+	x := d.table(l.Table).index(l.Index)
+	order := x.order
 	var out []store.Row
-	for row := range d.list(l.Table, l.Index).from(func(row store.Row) bool { return !before(row, l, order) }) {
+	for row := range x.from(func(row store.Row) bool { return !before(row, l, order) }) {
 		if len(out) >= l.Limit || rowsort.ComparePrefix(row, l.Prefix, order) != 0 {
 			break
 		}
@@ -89,39 +83,17 @@ func before(row store.Row, l store.List, order []int) bool {
 	return rowsort.ComparePrefix(row, l.Prefix, order) < 0
 }
 
-// list returns the named index, creating it on first use.
-func (d *Store) list(t *store.Schema, name string) *index[store.Row] {
-	x := d.lists[indexID{t, name}]
-	if x == nil {
-		x = &index[store.Row]{compare: rowsort.By(t.Order(name))}
-		d.lists[indexID{t, name}] = x
+// table returns the table for a schema, creating it on first use.
+func (d *Store) table(schema *store.Schema) *table {
+	t := d.tables[schema]
+	if t == nil {
+		t = &table{schema: schema}
+		d.tables[schema] = t
 	}
-	return x
+	return t
 }
 
-// write replaces a row, or deletes it if row is nil, and updates the indexes.
-func (d *Store) write(k store.Key, row store.Row) {
-	old := d.rows[k]
-	if row == nil {
-		delete(d.rows, k)
-	} else {
-		d.rows[k] = row
-	}
-	d.reindex(k.Table, "", 0, old, row)
-	for _, ix := range k.Table.Indexes {
-		d.reindex(k.Table, ix.Name, k.Table.Order(ix.Name)[0], old, row)
-	}
-}
-
-func (d *Store) reindex(t *store.Schema, name string, first int, old, row store.Row) {
-	x := d.list(t, name)
-	if old != nil && old[first].Kind != store.Null {
-		x.remove(old)
-	}
-	if row != nil && row[first].Kind != store.Null {
-		x.add(row)
-	}
-}
+func (d *Store) row(key *store.Key) store.Row { return d.table(key.Table).get(key) }
 
 // Session returns direct access to the rows, for drivers built on this one. It bypasses the store's
 // lock, so only one goroutine at a time may use the store.
@@ -132,8 +104,8 @@ type session struct{ d *Store }
 
 func (s session) Read(_ context.Context, keys []store.Key) ([]store.Row, error) {
 	out := make([]store.Row, len(keys))
-	for i, k := range keys {
-		out[i] = s.d.rows[k]
+	for i := range keys {
+		out[i] = s.d.row(&keys[i])
 	}
 	return out, nil
 }
@@ -141,12 +113,12 @@ func (s session) Read(_ context.Context, keys []store.Key) ([]store.Row, error) 
 func (s session) Write(_ context.Context, writes []store.Write) (err error) {
 	rows := make([]store.Row, len(writes))
 	for i, w := range writes {
-		if rows[i], err = w.Apply(s.d.rows[w.Key]); err != nil {
+		if rows[i], err = w.Apply(s.d.row(&writes[i].Key)); err != nil {
 			return err
 		}
 	}
 	for i, w := range writes {
-		s.d.write(w.Key, rows[i])
+		s.d.table(w.Key.Table).put(&writes[i].Key, rows[i])
 	}
 	return nil
 }
@@ -180,7 +152,7 @@ func (d *Store) Transact(ctx context.Context, _ store.TxOptions, fn func(ctx con
 		d.mu.Lock()
 		defer d.mu.Unlock()
 		for k, was := range read { // order: any difference is a conflict
-			if !slices.Equal(d.rows[k], was) {
+			if !slices.Equal(d.row(&k), was) {
 				return store.ErrRaced
 			}
 		}
