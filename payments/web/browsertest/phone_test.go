@@ -82,11 +82,16 @@ func TestPhone_ResumesAfterCrash(t *testing.T) {
 	t.Parallel()
 	api := newAPI(t)
 	api.hold()
-	p := openTab(t, api.URL)
+
+	// The restart message lasts only until the first response, so polling could miss it.
+	recordStatus := onLoad(`window.statuses = '';
+	  new MutationObserver(() => { statuses += document.getElementById('status')?.textContent })
+	    .observe(document, { childList: true, subtree: true })`)
+	p := openTab(t, api.URL, recordStatus)
 	p.await(`(window.born = 'before')`)
 	p.click("kill", "tap")
 	api.awaitSends(p.ctx, t, 1)
-	p.await(`window.born === undefined && document.getElementById('status').textContent.includes('closed during a request')`)
+	p.await(`window.born === undefined && statuses.includes('closed during a request')`)
 	api.awaitSends(p.ctx, t, 2)
 	api.release()
 	p.awaitJournal("done")

@@ -110,9 +110,14 @@ func isolated() action {
 }
 
 func channelIs(what string) action {
+	return onLoad(`globalThis.BroadcastChannel = ` + what)
+}
+
+// onLoad runs a script in every new document, before the page's own scripts.
+func onLoad(script string) action {
 	return chromedp.Func(func(ctx context.Context, t *chromedp.Target) error {
 		_, err := cdp.Call(ctx, t, page.AddScriptToEvaluateOnNewDocument, page.AddScriptToEvaluateOnNewDocumentParams{
-			Source: `globalThis.BroadcastChannel = ` + what,
+			Source: script,
 		})
 		return err
 	})
