@@ -15,65 +15,62 @@ import (
 	"github.com/retryproof/retryproof/clock"
 )
 
-// Config says whose stamps are believed. The zero value believes nobody: every
-// request arrives when it is accepted.
+// Config selects which proxy timestamps to trust. The zero value trusts none, so the arrival time
+// of a request is the time at which this server accepted it.
 type Config struct {
-	// TrustedProxies are the addresses of the proxies whose stamps count: of the
-	// other end of the connection (Request.RemoteAddr), never of a header. An IPv4
-	// address inside an IPv6 one is compared as IPv4; a Unix socket has none and is not
-	// trusted. Defaults to none.
+	// TrustedProxies lists the networks whose timestamps are used. They are matched against
+	// Request.RemoteAddr, never against a header. IPv4-mapped IPv6 addresses are compared as IPv4.
+	// Unix sockets are never trusted. Defaults to none.
 	TrustedProxies []netip.Prefix
-	// Headers are the headers that these proxies write, and no others: a header that
-	// the proxy hands through is the client's. Required with TrustedProxies.
-	// Defaults to none.
+	// Headers lists the timestamp headers that the proxies set. Do not list a header that they
+	// only pass through: the client controls its value. Required with TrustedProxies.
 	Headers []Header
-	// ClockSkew is how far a proxy's clock may be ahead of ours before its stamps are
-	// counted as "future" and not as "ahead". It changes no arrival. Use the Margin
-	// of the effect.Config. Defaults to 1 s.
+	// ClockSkew is how far a timestamp may be ahead of the local clock before it is reported as
+	// "future" instead of "ahead". It only affects metrics. Use the same value as in
+	// retryproof.Config. Defaults to 1 s.
 	ClockSkew time.Duration
-	// MaxAge is the age from which a stamp is counted as "old". It counts all the
-	// same. Defaults to 1 h.
+	// MaxAge is the age above which a timestamp is reported as "old". The timestamp is still used.
+	// Defaults to 1 h.
 	MaxAge time.Duration
-	// Clock is the time. Defaults to clock.System().
+	// Clock is the time source. Defaults to clock.System().
 	Clock clock.Clock
-	// Observe is told about the stamps of each request, for metrics; it must not
-	// block. Defaults to nothing.
+	// Observe receives the status of each request's timestamps, for metrics. It must not block.
+	// Optional.
 	Observe func(Observation)
 }
 
-// Header is a header with a stamp.
+// Header describes an HTTP header that carries an arrival timestamp.
 type Header struct {
-	// Name is the header's.
+	// Name is the case-insensitive header name.
 	Name string
-	// Parse reads one line of it. Defaults to ParseTraceID for X-Amzn-Trace-Id, which is
-	// no list and keeps its commas, and to ParseRequestStart for any other, on each
-	// member of a comma-separated list.
+	// Parse parses one header line. Defaults to [ParseTraceID] for X-Amzn-Trace-Id. For any other
+	// header, the default splits the line at commas and applies [ParseRequestStart] to each value.
 	Parse func(value string) (time.Time, error)
 }
 
-// Observation is something worth counting.
+// Observation is an event reported for metrics.
 type Observation struct {
-	// What is one of the Observed… constants.
+	// What is one of the Observed constants.
 	What string
-	// Header is the one that was read; empty when there was none.
+	// Header is the name of the header that was read, or empty.
 	Header string
-	// Age is how long before the moment of asking the stamp, the arrival or the first
-	// send was; negative when it is ahead.
+	// Age is the time elapsed since the timestamp, the arrival or the first send, depending on
+	// What. It is negative for a time in the future.
 	Age time.Duration
 }
 
-// What this package reports to the Observe functions. Each request has one of the
-// first six; "malformed" comes once per unreadable value, beside the one that counts or alone.
+// Values of [Observation.What]. A request produces at most one of the first six, plus one
+// "malformed" for each value that cannot be parsed.
 const (
-	ObservedUsed      = "used"      // the stamp is the arrival
+	ObservedUsed      = "used"      // the timestamp is the arrival time
 	ObservedMissing   = "missing"   // a trusted proxy sent none of the headers
-	ObservedUntrusted = "untrusted" // somebody else sent one; ignored
-	ObservedAhead     = "ahead"     // up to Margin after accept; accept counts
-	ObservedFuture    = "future"    // later than that; accept counts
-	ObservedOld       = "old"       // more than MaxAge before accept; it counts
-	ObservedMalformed = "malformed" // a value that cannot be read; ignored
-	ObservedShed      = "shed"      // a Gate refused: waited longer than MaxWait
-	ObservedExpired   = "expired"   // a Gate refused: first sent longer ago than Memory
+	ObservedUntrusted = "untrusted" // sent by an untrusted peer; ignored
+	ObservedAhead     = "ahead"     // at most ClockSkew in the future; ignored
+	ObservedFuture    = "future"    // more than ClockSkew in the future; ignored
+	ObservedOld       = "old"       // older than MaxAge; still used
+	ObservedMalformed = "malformed" // cannot be parsed; ignored
+	ObservedShed      = "shed"      // rejected by a Gate: queued for MaxWait or longer
+	ObservedExpired   = "expired"   // rejected by a Gate: first send older than Retention
 )
 
 func (c Config) withDefaults() Config {
@@ -91,31 +88,31 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
-// Validate returns everything that is wrong with the configuration at once.
+// Validate reports all problems with the configuration.
 func (c Config) Validate() error {
 	c = c.withDefaults()
 	var errs []error
 	if c.ClockSkew < 0 || c.MaxAge < 0 {
-		errs = append(errs, fmt.Errorf("deadline: Margin is %v and MaxAge %v, must not be negative", c.ClockSkew, c.MaxAge))
+		errs = append(errs, fmt.Errorf("deadline: ClockSkew (%v) and MaxAge (%v) must not be negative", c.ClockSkew, c.MaxAge))
 	}
 	for _, p := range c.TrustedProxies {
 		switch {
 		case !p.IsValid():
 			errs = append(errs, errors.New("deadline: TrustedProxies has an invalid prefix; use netip.MustParsePrefix(\"10.0.0.0/8\")"))
 		case p.Addr().Is4In6():
-			errs = append(errs, fmt.Errorf("deadline: TrustedProxies has %v: write it as IPv4, since addresses are compared so", p))
+			errs = append(errs, fmt.Errorf("deadline: TrustedProxies has the IPv4-mapped prefix %v; write it as IPv4", p))
 		}
 	}
 	if len(c.TrustedProxies) > 0 && len(c.Headers) == 0 {
-		errs = append(errs, errors.New("deadline: TrustedProxies without Headers: name the headers that these proxies write, for example X-Request-Start"))
+		errs = append(errs, errors.New("deadline: Headers is required with TrustedProxies, for example X-Request-Start"))
 	}
 	if len(c.Headers) > 0 && len(c.TrustedProxies) == 0 {
-		errs = append(errs, errors.New("deadline: Headers without TrustedProxies: nobody's stamp would be believed; name the proxies"))
+		errs = append(errs, errors.New("deadline: TrustedProxies is required with Headers"))
 	}
 	seen := map[string]bool{}
 	for _, h := range c.Headers {
 		if h.Name == "" {
-			errs = append(errs, errors.New("deadline: Headers has one without a name"))
+			errs = append(errs, errors.New("deadline: Header.Name is required"))
 		}
 		if seen[h.Name] {
 			errs = append(errs, fmt.Errorf("deadline: Headers has %s twice", h.Name))
@@ -125,11 +122,10 @@ func (c Config) Validate() error {
 	return errors.Join(errs...)
 }
 
-// Arrivals says when requests arrived. Safe for concurrent use.
+// Arrivals determines the arrival time of requests. It is safe for concurrent use.
 type Arrivals struct{ config Config }
 
-// New returns the arrivals of a server, or everything that is wrong with the
-// configuration.
+// New validates c and returns an Arrivals.
 func New(c Config) (*Arrivals, error) {
 	if err := c.Validate(); err != nil {
 		return nil, err
@@ -139,9 +135,9 @@ func New(c Config) (*Arrivals, error) {
 
 type arrivalKey struct{ of *Arrivals }
 
-// Handler takes the moment of accept and judges the request's stamps once, for
-// everything inside of it. Make it the outermost handler: outside of a limiter that
-// lets requests wait, and of anything that rewrites RemoteAddr.
+// Handler computes the arrival time once and stores it in the request context. Make it the
+// outermost middleware, ahead of any limiter that queues requests and anything that rewrites
+// RemoteAddr.
 func (a *Arrivals) Handler(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		at := a.evaluate(r)
@@ -149,9 +145,8 @@ func (a *Arrivals) Handler(next http.Handler) http.Handler {
 	})
 }
 
-// Arrived is when the request arrived, never later than now. Inside of Handler it is
-// what that found; without it the moment of accept is the moment of this call. Use it
-// as the Arrived of an idempotency.Config.
+// Arrived returns the arrival time of r, which is never in the future. Without [Arrivals.Handler],
+// the current time stands in for the accept time. Use it as idempotency.Config.Arrived.
 func (a *Arrivals) Arrived(r *http.Request) time.Time {
 	if at, ok := r.Context().Value(arrivalKey{a}).(time.Time); ok {
 		return at
@@ -159,7 +154,7 @@ func (a *Arrivals) Arrived(r *http.Request) time.Time {
 	return a.evaluate(r)
 }
 
-// evaluate follows the rule in the package's comment.
+// evaluate applies the table in the package documentation.
 func (a *Arrivals) evaluate(r *http.Request) time.Time {
 	accepted := a.config.Clock.Now()
 	if !a.trusts(r.RemoteAddr) {
@@ -195,7 +190,7 @@ func (a *Arrivals) evaluate(r *http.Request) time.Time {
 	return stamp
 }
 
-// earliest finds the earliest readable stamp and the header that it stands in.
+// earliest returns the earliest valid timestamp and the name of its header.
 func (a *Arrivals) earliest(header http.Header) (stamp time.Time, in string, malformed bool) {
 	for _, h := range a.config.Headers {
 		for _, line := range header.Values(h.Name) {
@@ -214,21 +209,21 @@ func (a *Arrivals) earliest(header http.Header) (stamp time.Time, in string, mal
 	return stamp, in, malformed
 }
 
-// values are the stamps in one line, and how each is read.
+// values returns the timestamps in one header line and their parser.
 func (h Header) values(line string) ([]string, func(string) (time.Time, error)) {
 	switch {
 	case h.Parse != nil:
 		return []string{line}, h.Parse
-	case h.Name == HeaderTraceID: // split, a client's Root with a comma in it would lose the Self before it
+	case h.Name == HeaderTraceID: // splitting at commas would let a client's Root override Self
 		return []string{line}, ParseTraceID
 	}
 	return strings.Split(line, ","), ParseRequestStart
 }
 
-// trusts judges the other end of the connection.
+// trusts reports whether the peer address belongs to a trusted proxy.
 func (a *Arrivals) trusts(remote string) bool {
 	peer, err := netip.ParseAddrPort(remote)
-	if err != nil { // a Unix socket, or rewritten
+	if err != nil { // a Unix socket, or an address rewritten by middleware
 		return false
 	}
 	addr := peer.Addr().Unmap().WithZone("")

@@ -1,59 +1,54 @@
-// Package deadline bounds a request in time: when it arrived, how long it may still
-// start something, when it is too old to begin, and whether the settings of a path
-// fit together. It serves any net/http server or client.
+// Package deadline measures request deadlines from the time of arrival, sheds requests that were
+// queued for too long, and propagates the remaining time to outgoing calls. It works with any
+// net/http server or client.
 //
-// A late original is the danger. A request waits in a queue, its client gives up and
-// starts again under a new key, and then the first one runs too. A deadline that is
-// counted from the arrival, and not from the moment a thread picks the request up,
-// closes that gap: when [Formula2] holds, every copy of a request has claimed its key
-// or never will by the time its client gives up.
+// It prevents this failure: a request waits in a queue, the client times out and starts over with
+// a new idempotency key, and then the first request also runs. If the deadline starts at arrival
+// instead of when a handler picks the request up, and [CheckTimeouts] passes, then by the time the
+// client gives up the request has either claimed its key or never will.
 //
-// The package promises:
-//   - an arrival is never later than the moment of accept, whatever a header says:
-//     a stamp can make a request older but never younger, so it shortens a lease and
-//     never stretches one;
-//   - only a proxy that the configuration trusts is believed, judged by the address of
-//     the connection's other end; what others send is ignored and counted;
-//   - a [Gate] refuses before anything runs, with an answer that says so;
-//   - a [Transport] sends nothing once the budget is used up (NotDone); a call that it
-//     has handed on when the budget ends is Unknown, never NotDone.
+// Guarantees:
+//   - The arrival time is never later than the accept time. A header can shorten a lease but
+//     cannot extend it.
+//   - Only timestamps from trusted proxies are used, based on the peer address. Others are ignored
+//     and reported.
+//   - A [Gate] rejects a request before the handler runs, and the response states this.
+//   - A [Transport] sends nothing after the budget expires (NotDone). A call in flight at that
+//     time is Unknown, never NotDone.
 //
-// It does not promise that the proxies' clocks are right: one that is ahead makes
-// requests look younger by its offset. [Formula2] therefore takes the largest offset
-// that you allow as one of its terms. Nor does it see the time before the stamp: the
-// way to the proxy, or, without a stamp, the proxy's own queue and the time that a
-// slow client takes for its headers. Nor does it stop what was sent: it only stops
-// waiting for it.
+// Limitations:
+//   - A proxy whose clock is ahead makes requests look newer. [CheckTimeouts] therefore takes the
+//     maximum clock offset as a parameter.
+//   - Time spent before the timestamp is not measured: the network path to the proxy and, without
+//     a timestamp, the proxy's queue and slow request headers.
+//   - A request that was already sent may still complete after its budget expires.
 //
-// A crash leaves nothing behind: the package keeps no state. A request that is sent
-// again gets a stamp of its own; its key is what ties the two together.
+// The package keeps no state, so a crash needs no recovery. Each retry gets a new timestamp; only
+// the idempotency key links it to the original.
 //
-// # Which moment counts
+// # Choosing the arrival time
 //
-// One rule, for every header, line and list:
+//	Timestamp                       Arrival time    Observation
+//	none, from a trusted proxy      accept time     "missing"
+//	from an untrusted peer          accept time     "untrusted"
+//	cannot be parsed                value ignored   "malformed"
+//	up to ClockSkew after accept    accept time     "ahead"
+//	later than that                 accept time     "future"
+//	up to MaxAge before accept      timestamp       "used"
+//	older than that                 timestamp       "old"
 //
-//	no stamp from a trusted proxy       the moment of accept        "missing"
-//	a stamp from anybody else           the moment of accept        "untrusted"
-//	a value that cannot be read         as if it were not there     "malformed"
-//	up to Margin after accept           the moment of accept        "ahead"
-//	later than that                     the moment of accept        "future"
-//	up to MaxAge before accept          the stamp                   "used"
-//	older than that                     the stamp                   "old"
+// If a request has several timestamps, the earliest valid one is used, so a client that adds its
+// own can only make its request older. An X-Amzn-Trace-Id line is a single value, and its Self
+// field takes precedence.
 //
-// Where a request carries several stamps, in several headers, lines or list members,
-// the earliest readable one counts: what a client slips in beside the proxy's own
-// can only make its own request older. X-Amzn-Trace-Id is no list: a line of it is one
-// value, whose Self, where it has one, is all that counts. A stamp older than MaxAge counts too, so the
-// request is refused as too late. It is counted apart since it rarely means that a
-// request waited so long; more often a proxy's clock is wrong, or a header is listed
-// that the proxy does not write and the client does. List only what your proxies write.
+// A timestamp older than MaxAge is still used, so the request is rejected as too late. It is
+// reported separately because the usual cause is a wrong proxy clock, or a configured header that
+// the client sets instead of the proxy.
 //
-// # Where stamps come from
+// # Supported proxies
 //
-//	AWS Application Load Balancer  X-Amzn-Trace-Id, see ParseTraceID
-//	nginx, Apache, HAProxy, F5, Heroku, Render, Envoy with %START_TIME% in a header
-//	of your own                    X-Request-Start, see ParseRequestStart
-//
-// Envoy's own x-envoy-expected-rq-timeout-ms is a budget and not a moment, so it is
-// no stamp.
+// AWS Application Load Balancers set X-Amzn-Trace-Id; see [ParseTraceID]. nginx, Apache, HAProxy,
+// F5, Heroku, Render and Envoy (with %START_TIME%) can set X-Request-Start; see
+// [ParseRequestStart]. Envoy's x-envoy-expected-rq-timeout-ms is a duration and cannot serve as a
+// timestamp.
 package deadline

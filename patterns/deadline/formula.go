@@ -6,63 +6,65 @@ import (
 	"time"
 )
 
-// Forever is the memory of a guard that is kept as long as the effect's own row.
+// Forever is the retention of a durable guard, which lasts as long as the operation's row.
 const Forever time.Duration = math.MaxInt64
 
-// ConstraintError says which formula fails, and by which numbers.
+// ConstraintError reports settings that violate a timing constraint.
 type ConstraintError struct {
-	// Constraint is the formula in words.
+	// Constraint is the inequality that must hold.
 	Constraint string
-	// Values are the same words as numbers, with the relation that holds instead.
+	// Values shows the configured durations and their actual relation.
 	Values string
-	// Risk is what can happen.
+	// Risk describes the possible consequence.
 	Risk string
 }
 
-// Error returns all three.
+// Error implements the error interface.
 func (e *ConstraintError) Error() string {
-	return "deadline: " + e.Constraint + " fails: " + e.Values + ": " + e.Risk
+	return "deadline: " + e.Constraint + " does not hold: " + e.Values + ": " + e.Risk
 }
 
-// CheckRetention checks that a guard remembers a key at least as long as a retry may still
-// come: memory ≥ horizon. The horizon is counted from the first send to the last
-// retry, a person's own tap included. The memory of a durable row is Forever. The
-// error is a *ConstraintError.
-func CheckRetention(memory, horizon time.Duration) error {
-	e := &ConstraintError{Constraint: "formula 1, how long the guard remembers a key ≥ retry horizon"}
+// CheckRetention checks that keys are stored for as long as retries can arrive: retention ≥
+// horizon. The horizon runs from the first send to the last retry, including manual retries by the
+// user. Pass [Forever] for a durable guard. The error is a [*ConstraintError].
+func CheckRetention(retention, horizon time.Duration) error {
+	e := &ConstraintError{Constraint: "key retention ≥ retry horizon"}
 	switch {
-	case memory < 0 || horizon <= 0:
-		e.Values, e.Risk = fmt.Sprintf("%s and %s", FormatDuration(memory), FormatDuration(horizon)), "the memory must not be negative and the horizon must be positive"
-	case memory < horizon:
-		e.Values, e.Risk = fmt.Sprintf("%s < %s", FormatDuration(memory), FormatDuration(horizon)), "a later retry looks new and runs again"
+	case retention < 0 || horizon <= 0:
+		e.Values = fmt.Sprintf("%s and %s", FormatDuration(retention), FormatDuration(horizon))
+		e.Risk = "the retention must not be negative and the horizon must be positive"
+	case retention < horizon:
+		e.Values = fmt.Sprintf("%s < %s", FormatDuration(retention), FormatDuration(horizon))
+		e.Risk = "a late retry is treated as a new request and runs again"
 	default:
 		return nil
 	}
 	return e
 }
 
-// CheckTimeouts checks that a request has begun, or never will, when its client gives up:
-// deadline + wait + offset < clientTimeout. The wait is the longest time between the
-// client's send and the arrival stamp; the offset is how far the stamping clock may be
-// ahead of the one that reads the stamp, 0 when they are one. The error is a
-// *ConstraintError.
+// CheckTimeouts checks that a request cannot start after its client has timed out: deadline + wait
+// + offset < clientTimeout.
+//
+// The wait is the longest time between the client's send and the arrival timestamp. The offset is
+// how far the proxy's clock may be ahead of the server's, or 0 if they share a clock. The error is
+// a [*ConstraintError].
 func CheckTimeouts(deadline, wait, offset, clientTimeout time.Duration) error {
-	e := &ConstraintError{Constraint: "formula 2, server deadline + longest wait before the arrival stamp + clock offset < client timeout"}
+	e := &ConstraintError{Constraint: "server deadline + wait before arrival + clock offset < client timeout"}
 	total := sum(deadline, wait, offset)
 	switch {
 	case deadline <= 0 || wait < 0 || offset < 0 || clientTimeout <= 0:
 		e.Values = fmt.Sprintf("%s, %s, %s and %s", FormatDuration(deadline), FormatDuration(wait), FormatDuration(offset), FormatDuration(clientTimeout))
-		e.Risk = "the deadline and the timeout must be positive, the others must not be negative"
+		e.Risk = "deadline and clientTimeout must be positive; wait and offset must not be negative"
 	case total >= clientTimeout:
 		e.Values = fmt.Sprintf("%s + %s + %s = %s ≥ %s", FormatDuration(deadline), FormatDuration(wait), FormatDuration(offset), FormatDuration(total), FormatDuration(clientTimeout))
-		e.Risk = "a request can still begin after its client has given up and started again with a new key"
+		e.Risk = "a request can start after its client has timed out and retried with a new key"
 	default:
 		return nil
 	}
 	return e
 }
 
-// sum adds and stays at Forever instead of overflowing.
+// sum adds durations, saturating at Forever.
 func sum(parts ...time.Duration) time.Duration {
 	var total time.Duration
 	for _, d := range parts {
@@ -74,7 +76,7 @@ func sum(parts ...time.Duration) time.Duration {
 	return total
 }
 
-// FormatDuration prints a duration as people write it: 5s, 24h, 30d, forever.
+// FormatDuration formats d compactly: 5s, 24h, 30d, forever.
 func FormatDuration(d time.Duration) string {
 	const day = 24 * time.Hour
 	switch {

@@ -12,33 +12,31 @@ import (
 	"github.com/retryproof/retryproof/idempotency"
 )
 
-// CodeKeyExpired is the code of a request that was sent first so long ago that its key
-// may have been forgotten. Over HTTP it is a 412, as OASIS "Repeatable Requests" has it.
-// The client must keep its key: the refusal says nothing of its earlier sends.
+// CodeKeyExpired reports a request that was first sent so long ago that its idempotency key may
+// have expired. The HTTP status is 412, following OASIS "Repeatable Requests". The client must
+// keep the key, because an earlier attempt may have succeeded.
 const CodeKeyExpired retryproof.Code = "key-expired"
 
-// GateConfig says what a Gate refuses. It needs Arrived or Memory; the rest works as
-// zero values.
+// GateConfig configures a [Gate]. At least one of Arrived and Retention is required.
 type GateConfig struct {
-	// MaxWait is when a request has waited too long since it arrived; it is refused with
-	// 503 too-late. Defaults to 2 s.
+	// MaxWait is the time since arrival at which a request is rejected with 503 too-late. Defaults
+	// to 2 s.
 	MaxWait time.Duration
-	// Arrived returns when the request arrived: the Arrived of an Arrivals whose Handler
-	// stands outside of the queue. Defaults to none: nothing is shed.
+	// Arrived returns the arrival time of a request. Use [Arrivals.Arrived], and install
+	// [Arrivals.Handler] ahead of the queue. If nil, no request is shed.
 	Arrived func(*http.Request) time.Time
-	// RetryAfter is what a refused client is told to wait. Defaults to 1 s.
+	// RetryAfter is the Retry-After value sent with a shed request. Defaults to 1 s.
 	RetryAfter time.Duration
-	// Retention is how long keys are remembered here. When it is set, a request whose
-	// Repeatability-First-Sent is older is refused with 412, since its retries can no
-	// longer be told from new requests, and one whose header cannot be read with 400.
-	// Right where the guard is a window; a durable guard needs none. A client that
-	// sends no such header, or a moment in the future, is let through. Defaults to 0:
-	// the header is not looked at.
+	// Retention is how long the service stores idempotency keys. A request with an older
+	// Repeatability-First-Sent header is rejected with 412, because a retry can no longer be
+	// distinguished from a new request. A malformed header gets 400; a missing or future one is
+	// allowed. Services with a durable guard do not need this. Defaults to 0, which ignores the
+	// header.
 	Retention time.Duration
-	// Clock is the time. Defaults to clock.System().
+	// Clock is the time source. Defaults to clock.System().
 	Clock clock.Clock
-	// Observe is told ObservedShed, ObservedExpired and ObservedMalformed; it must not block. Defaults to
-	// nothing.
+	// Observe receives ObservedShed, ObservedExpired and ObservedMalformed. It must not block.
+	// Optional.
 	Observe func(Observation)
 }
 
@@ -52,25 +50,24 @@ func (c GateConfig) withDefaults() GateConfig {
 	return c
 }
 
-// Validate returns everything that is wrong with the configuration at once.
+// Validate reports all problems with the configuration.
 func (c GateConfig) Validate() error {
 	c = c.withDefaults()
 	var errs []error
 	if c.MaxWait < 0 || c.RetryAfter < 0 || c.Retention < 0 {
-		errs = append(errs, fmt.Errorf("deadline: MaxWait is %v, RetryAfter %v and Memory %v, must not be negative", c.MaxWait, c.RetryAfter, c.Retention))
+		errs = append(errs, fmt.Errorf("deadline: MaxWait (%v), RetryAfter (%v) and Retention (%v) must not be negative", c.MaxWait, c.RetryAfter, c.Retention))
 	}
 	if c.Arrived == nil && c.Retention == 0 {
-		errs = append(errs, errors.New("deadline: a Gate with neither Arrived nor Memory refuses nothing; give it the Arrived of an Arrivals"))
+		errs = append(errs, errors.New("deadline: GateConfig requires Arrived or Retention"))
 	}
 	return errors.Join(errs...)
 }
 
-// Gate refuses requests that are too old to begin, before anything runs. It has no
-// queue: it stands behind whatever lets requests wait, a limiter for example. Safe for
-// concurrent use.
+// Gate is middleware that rejects requests that are too old to start. It has no queue; install it
+// after the limiter or other component that queues requests. It is safe for concurrent use.
 type Gate struct{ config GateConfig }
 
-// NewGate returns a gate, or everything that is wrong with the configuration.
+// NewGate validates c and returns a Gate.
 func NewGate(c GateConfig) (*Gate, error) {
 	if err := c.Validate(); err != nil {
 		return nil, err
@@ -78,7 +75,7 @@ func NewGate(c GateConfig) (*Gate, error) {
 	return &Gate{config: c.withDefaults()}, nil
 }
 
-// Handler refuses, or calls next. A refusal is a problem document (RFC 9457).
+// Handler calls next or rejects the request with a problem document (RFC 9457).
 func (g *Gate) Handler(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if p, rejected := g.evaluate(r); rejected {
@@ -99,7 +96,7 @@ func (g *Gate) evaluate(r *http.Request) (idempotency.Problem, bool) {
 			wait := now.Sub(arrived)
 			g.config.Observe(Observation{What: ObservedShed, Age: wait})
 			return idempotency.ProblemOf(&retryproof.Error{Outcome: retryproof.NotDone, Code: retryproof.CodeTooLate, RetryAfter: g.config.RetryAfter,
-				Message: fmt.Sprintf("the request has waited for %v", g.config.MaxWait), Hint: "keep the key and send it again"}), true
+				Message: fmt.Sprintf("the request was queued for at least %v", g.config.MaxWait), Hint: "retry with the same key"}), true
 		}
 	}
 	if g.config.Retention == 0 {
@@ -115,7 +112,8 @@ func (g *Gate) evaluate(r *http.Request) (idempotency.Problem, bool) {
 		return idempotency.Problem{}, false
 	}
 	g.config.Observe(Observation{What: ObservedExpired, Header: HeaderFirstSent, Age: age})
-	return idempotency.Problem{Type: idempotency.ProblemBase + string(CodeKeyExpired), Title: "The request was first sent longer ago than keys are remembered",
+	return idempotency.Problem{Type: idempotency.ProblemBase + string(CodeKeyExpired), Title: "The idempotency key may have expired",
 		Status: http.StatusPreconditionFailed, Code: CodeKeyExpired,
-		Detail: fmt.Sprintf("keys are remembered for %v; this send ran nothing, and says nothing of earlier ones (ask what became of the request before starting another)", g.config.Retention)}, true
+		Detail: fmt.Sprintf("keys expire after %v; this attempt did not run, but an earlier one "+
+			"may have (check its status before using a new key)", g.config.Retention)}, true
 }

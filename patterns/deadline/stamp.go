@@ -9,7 +9,7 @@ import (
 	"github.com/retryproof/retryproof/clock"
 )
 
-// The headers in which proxies say when a request reached them.
+// Headers in which proxies record when they received a request.
 const (
 	// HeaderTraceID is written by AWS Application Load Balancers; see ParseTraceID.
 	HeaderTraceID = "X-Amzn-Trace-Id"
@@ -18,29 +18,27 @@ const (
 )
 
 var (
-	errTraceID      = errors.New("deadline: not Self=1-<8 hexadecimal digits>-<hexadecimal id>, nor Root")
-	errRequestStart = errors.New("deadline: not seconds (10 digits), milliseconds (13) or microseconds (16) since 1970, with or without t=, nor an RFC 3339 time")
+	errTraceID      = errors.New("deadline: invalid trace ID: want Self or Root=1-<8 hex digits>-<hex ID>")
+	errRequestStart = errors.New("deadline: invalid request start: want an RFC 3339 time, or " +
+		"Unix seconds, milliseconds or microseconds with an optional t= prefix")
 )
 
-// Stamps outside of these bounds are taken for junk and not for very old or very far
-// away: they are what a wrong unit looks like.
+// Timestamps outside this range are treated as malformed, because they indicate a wrong unit.
 const (
 	firstSecond = 1_000_000_000  // 2001-09-09
 	endSecond   = 10_000_000_000 // 2286-11-20
 )
 
-// ParseTraceID reads the moment in one X-Amzn-Trace-Id value of an Application Load
-// Balancer, for example
+// ParseTraceID returns the time in an X-Amzn-Trace-Id value set by an AWS Application Load
+// Balancer, for example:
 //
 //	Self=1-67891233-12456789abcdef0123456780;Root=1-67891200-abcdef012345678912345678
 //
-// The eight hexadecimal digits are seconds since 1970, cut off, so the moment may be
-// up to 1 s early. Self is the balancer's own field, which it adds, or overwrites,
-// when the request already came with a Root; so where there is a Self the Root is the
-// client's and is not read, not even when the Self cannot be. A Root alone is the
-// balancer's. Of two Self fields, or two Roots, the earlier counts. Other fields are
-// anybody's and are skipped; the id is hexadecimal and not looked at further. Fields
-// are divided by semicolons alone: a comma belongs to the field that it stands in.
+// The eight hex digits are Unix seconds, so the result may be up to 1 s early. The load balancer
+// sets Self if the request already has a Root, and sets Root otherwise. If Self is present, even
+// malformed, Root came from the client and is ignored. If a field occurs twice, the earlier time
+// is used. Other fields are skipped, and the ID only has to be hexadecimal. Fields are separated
+// by semicolons, never by commas.
 //
 // Source: Elastic Load Balancing, "Request tracing for your Application Load
 // Balancer".
@@ -62,7 +60,7 @@ func ParseTraceID(value string) (time.Time, error) {
 	return earliest, nil
 }
 
-// traceTime reads 1-67891233-abcdef….
+// traceTime parses an ID of the form 1-67891233-abcdef.
 func traceTime(id string) (time.Time, bool) {
 	version, rest, _ := strings.Cut(id, "-")
 	stamp, unique, _ := strings.Cut(rest, "-")
@@ -76,17 +74,17 @@ func traceTime(id string) (time.Time, bool) {
 	return time.Unix(seconds, 0).UTC(), true
 }
 
-// ParseRequestStart reads the moment in one X-Request-Start or X-Queue-Start value. A
-// leading "t=" may be there or not, and the unit follows from the number of digits
-// before the point: 10 are seconds, 13 milliseconds, 16 microseconds.
+// ParseRequestStart returns the time in an X-Request-Start or X-Queue-Start value. The "t=" prefix
+// is optional. The number of integer digits selects the unit: 10 for seconds, 13 for milliseconds
+// and 16 for microseconds.
 //
 //	t=1512379167.574         nginx ("t=${msec}")
 //	1512379167574            Heroku
 //	t=1512379167574          HAProxy ("t=%Ts%ms")
 //	t=1512379167574321       Apache ("%t" of mod_headers), Render
-//	2017-12-04T09:19:27.574Z Envoy (%START_TIME% as it comes)
+//	2017-12-04T09:19:27.574Z Envoy (%START_TIME%, default format)
 //
-// What is finer than a microsecond is cut off, so the moment is never late.
+// The result is truncated to microseconds, never rounded up.
 //
 // Sources: New Relic, "Request queue server configuration examples" and "Configuring
 // request queue reporting" (forms and units by magnitude); Apache mod_headers; Heroku,
@@ -104,7 +102,7 @@ func ParseRequestStart(value string) (time.Time, error) {
 	if !digits(whole) || whole[0] == '0' || point && !digits(fraction) {
 		return time.Time{}, errRequestStart
 	}
-	missing := 16 - len(whole) // digits to a microsecond
+	missing := 16 - len(whole) // digits needed for microsecond precision
 	if missing != 0 && missing != 3 && missing != 6 {
 		return time.Time{}, errRequestStart
 	}
@@ -115,5 +113,5 @@ func ParseRequestStart(value string) (time.Time, error) {
 	return time.UnixMicro(micros).UTC(), nil
 }
 
-// digits reports whether s is one decimal digit or more.
+// digits reports whether s consists of one or more decimal digits.
 func digits(s string) bool { return s != "" && strings.Trim(s, "0123456789") == "" }

@@ -13,46 +13,44 @@ import (
 	"github.com/retryproof/retryproof/clock"
 )
 
-// HeaderEnvoyTimeout tells an Envoy proxy on the way how many milliseconds the call
-// may take; Envoy hands the number on as x-envoy-expected-rq-timeout-ms (source: Envoy,
-// "Router", HTTP headers). See Transport.Header.
+// HeaderEnvoyTimeout sets the timeout of an Envoy proxy, in milliseconds. Envoy forwards the value
+// as x-envoy-expected-rq-timeout-ms (source: Envoy, "Router", HTTP headers). See
+// [Transport.Header].
 const HeaderEnvoyTimeout = "X-Envoy-Upstream-Rq-Timeout-Ms"
 
-// Transport sends requests inside of the budget of their context (see Budget). A
-// request without one is sent as it is. The zero value works, and it is safe for
-// concurrent use.
+// Transport is an http.RoundTripper that limits each request to the [Budget] of its context and
+// rejects requests made inside a database transaction. Requests without a budget are sent
+// unchanged. The zero value is ready to use, and it is safe for concurrent use.
 type Transport struct {
-	// Base sends. Defaults to http.DefaultTransport.
+	// Base sends the requests. Defaults to http.DefaultTransport.
 	Base http.RoundTripper
-	// Need is the least time that a call is worth trying with; with less left it is
-	// not sent. Defaults to 1 ms.
+	// Need is the minimum remaining budget required to send a request. Defaults to 1 ms.
 	Need time.Duration
-	// Header carries what is left of the budget to the callee, in whole milliseconds,
-	// in place of anything that the request has there. There is no standard name:
-	// HeaderEnvoyTimeout where an Envoy stands on the way. Defaults to none.
+	// Header names a request header to overwrite with the remaining budget in milliseconds. There
+	// is no standard name; use [HeaderEnvoyTimeout] with Envoy. Defaults to none.
 	Header string
-	// Clock is the time. Defaults to clock.System().
+	// Clock is the time source. Defaults to clock.System().
 	Clock clock.Clock
 }
 
-// RoundTrip sends the request unless the budget is used up, and ends the waiting, for
-// the answer or for its body, with the budget. Nothing sent is NotDone with
-// CodeTooLate; sent and not answered in time is Unknown, whatever Base says. Other
-// errors and answers are Base's.
+// RoundTrip implements http.RoundTripper. If the budget has expired, nothing is sent and the error
+// is NotDone with CodeTooLate. If it expires while waiting for the response or its body, the error
+// is Unknown regardless of what Base returned. Other results are passed through.
 func (t *Transport) RoundTrip(r *http.Request) (*http.Response, error) {
 	base, c, need := cmp.Or(t.Base, http.DefaultTransport), cmp.Or(t.Clock, clock.System()), t.Need
 	if need <= 0 {
 		need = time.Millisecond
 	}
+	if err := Allow(r.Context(), c, need); err != nil {
+		if r.Body != nil {
+			_ = r.Body.Close() // required of a RoundTripper, even on errors
+		}
+		return nil, err
+	}
+
 	until, ok := Budget(r.Context())
 	if !ok {
 		return base.RoundTrip(r)
-	}
-	if err := Allow(r.Context(), c, need); err != nil {
-		if r.Body != nil {
-			_ = r.Body.Close() // a RoundTripper must, also on errors
-		}
-		return nil, err
 	}
 	left := until.Sub(c.Now())
 	ctx, cancel := c.WithTimeout(r.Context(), left)
@@ -76,14 +74,14 @@ func timedOut(ctx context.Context) bool {
 	return errors.Is(context.Cause(ctx), context.DeadlineExceeded)
 }
 
-// errInFlight is the error of a call that was under way when the budget ended. The cause
-// may call itself NotDone; nobody can know that any more.
+// errInFlight reports a call that was in flight when the budget expired. It is Unknown even if
+// cause claims NotDone.
 func errInFlight(cause error) error {
 	return &retryproof.Error{Outcome: retryproof.Unknown, Code: retryproof.CodeUnknown, Err: cause,
-		Message: "the budget ended while the call was under way", Hint: "ask again with the same key"}
+		Message: "deadline: the budget expired during the call", Hint: "retry with the same key"}
 }
 
-// body ends the bound when it was read to its end or closed.
+// body releases the timeout context at EOF, on error or on Close.
 type body struct {
 	io.ReadCloser
 	ctx    context.Context
@@ -107,7 +105,7 @@ func (b *body) Close() error {
 	return b.ReadCloser.Close()
 }
 
-// writableBody is the body of a 101, which is a connection.
+// writableBody is the body of a 101 response, which is also writable.
 type writableBody struct {
 	*body
 	io.Writer

@@ -1,21 +1,20 @@
-// Package locator keeps a repeat from creating again what has since been moved or
-// deleted. A condition protects only as long as the record that it stands
-// on, so the condition stands on a locator: a record with a name of its own that never
-// moves, beside the item, whose place may change. Deleting the item leaves the locator
-// as a tombstone.
+// Package locator prevents a duplicate request from recreating an item that has since been moved
+// or deleted.
 //
-// Promises:
-//   - Put creates an item once per name, whatever became of it since: moved, deleted,
-//     or neither;
-//   - Move and Delete are compare-and-sets and answer their own repeats;
-//   - tombstones never expire.
+// An "insert if absent" condition stops working once the row moves or is removed. A locator is a
+// separate record with a stable name that points to the item's current place. Deleting the item
+// turns the locator into a tombstone.
 //
-// Does not promise: that a late copy of a Move finds what its sender saw. An item that
-// came back to its old place looks the same, unless the mover names the revision that
-// it saw (case 26).
+// Guarantees:
+//   - Put creates at most one item per name, even if that item was later moved or deleted.
+//   - Move and Delete are idempotent compare-and-set operations.
+//   - Tombstones never expire.
 //
-// Crash points: before the commit nothing happened; after it a repeat is told what is
-// there, and changes nothing.
+// Limitations: a delayed duplicate of a Move applies again if the item has returned to its old
+// place, unless [Move.Revision] is set.
+//
+// Crash points: before the commit nothing has changed. After it, a retry returns the current
+// record and changes nothing.
 package locator
 
 import (
@@ -27,13 +26,11 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// MaxValueBytes is the most that Put.Value holds: a locator lives long, so it stays
-// small.
+// MaxValueBytes is the maximum size of [Put.Value]. It is small because locators are long-lived.
 const MaxValueBytes = 8 << 10
 
-// Name is what an item is called forever: kind "mail", owner "u1", id "m9". The id
-// comes from what made the item, such as the message's own id, so that whoever makes
-// it again uses the same name.
+// Name identifies an item permanently, for example kind "mail", owner "u1", ID "m9". Derive the ID
+// from the item's source, such as a message ID, so that duplicates use the same name.
 type Name struct {
 	Kind  string
 	Owner string
@@ -44,9 +41,9 @@ type Name struct {
 type State string
 
 const (
-	// Present: the item is at Record.Place.
+	// Present means that the item is at Record.Place.
 	Present State = "PRESENT"
-	// Tombstone: it was deleted. Nothing leaves this state.
+	// Tombstone means that the item was deleted. This state is final.
 	Tombstone State = "TOMBSTONE"
 )
 
@@ -54,185 +51,183 @@ const (
 type Record struct {
 	Name
 	State State
-	// Place is where the item is; empty for a tombstone.
+	// Place is the item's current location. It is empty in a tombstone.
 	Place string
-	// Revision is 1 when the item is created, and one more with every change.
+	// Revision starts at 1 and increases with every change.
 	Revision int64
-	// Fingerprint is what the item is. A tombstone keeps it.
+	// Fingerprint identifies the item's content. It is kept in a tombstone.
 	Fingerprint retryproof.Fingerprint
-	// Value is what Put carried; nil when that was empty, and in a tombstone.
+	// Value is Put.Value. It is nil if that was empty, and in a tombstone.
 	Value     []byte
 	CreatedAt time.Time
 	ChangedAt time.Time
 }
 
-// Put asks for an item.
+// Put is a request to create an item.
 type Put struct {
 	Name
-	// Place is where the item is created: "Inbox".
+	// Place is the initial location, such as "Inbox".
 	Place string
-	// Fingerprint is what the item is. Defaults to the fingerprint of Value.
+	// Fingerprint identifies the item's content. Defaults to the fingerprint of Value.
 	Fingerprint retryproof.Fingerprint
-	// Value is the item, or where its content lies, at most MaxValueBytes.
+	// Value is the content or a reference to it, at most MaxValueBytes.
 	Value []byte
 	Now   time.Time
 }
 
-// Move asks for another place.
+// Move is a request to change an item's place.
 type Move struct {
 	Name
-	// From is the place that the mover saw, To another one.
+	// From is the expected current place and To is the destination. They must differ.
 	From, To string
-	// Revision, when set, must be the record's, so that a late copy of the move does
-	// not act again after the item came back. Defaults to any.
+	// Revision, if nonzero, must match Record.Revision. This stops a delayed duplicate from
+	// applying again after the item has returned to From.
 	Revision int64
 	Now      time.Time
 }
 
-// Delete asks for a tombstone.
+// Delete is a request to replace an item with a tombstone.
 type Delete struct {
 	Name
 	Now time.Time
 }
 
-// List asks for the items at a place.
+// List selects a page of the items at one place.
 type List struct {
 	Kind, Owner, Place string
-	// After is the last id of the page before. Defaults to the first page.
+	// After is the last ID of the previous page, or empty for the first page.
 	After string
-	// Limit is how many to return at most.
+	// Limit is the maximum number of items to return.
 	Limit int
 }
 
-// Status is what became of a request.
+// Status is the outcome of a request. Only Created, Moved and Deleted change the record.
 type Status string
 
 const (
-	// Created: this call created the item.
+	// Created means that this call created the item.
 	Created Status = "created"
-	// Exists: a Put found the item, where Record.Place says, and changed nothing.
+	// Exists means that Put found the same item, now at Record.Place.
 	Exists Status = "exists"
-	// Moved: this call moved it.
+	// Moved means that this call moved the item.
 	Moved Status = "moved"
-	// AlreadyMoved: a Move found it at its goal and changed nothing.
+	// AlreadyMoved means that Move found the item at its destination.
 	AlreadyMoved Status = "already_moved"
-	// Conflict: a Move found it at a third place, or at another revision, and
-	// changed nothing.
+	// Conflict means that Move found the item at a different place or revision.
 	Conflict Status = "conflict"
-	// Deleted: this call deleted it.
+	// Deleted means that this call deleted the item.
 	Deleted Status = "deleted"
-	// Gone: there is a tombstone. Nothing changed.
+	// Gone means that the item was deleted earlier.
 	Gone Status = "gone"
-	// NotFound: the name was never used. Nothing changed.
+	// NotFound means that the name was never used.
 	NotFound Status = "not_found"
-	// Mismatch: a Put found another item of this name. Nothing changed.
+	// Mismatch means that Put found an item with the same name and a different fingerprint.
 	Mismatch Status = "mismatch"
 )
 
-// Result is what stands afterwards.
+// Result is the outcome of a request and the resulting record.
 type Result struct {
 	Status Status
-	// Record is the locator now, nil when Absent.
+	// Record is the current locator, or nil if Status is NotFound.
 	Record *Record
 }
 
-// Next decides about a Put that Check accepted, from the record that is there, nil for
-// none.
-func (p Put) Next(have *Record) Result {
+// Next computes the result of a Put that passed Check, given the current record or nil.
+func (p Put) Next(current *Record) Result {
 	switch {
-	case have == nil:
+	case current == nil:
 		r := Record{Name: p.Name, State: Present, Place: p.Place, Revision: 1, Fingerprint: p.Fingerprint, CreatedAt: p.Now, ChangedAt: p.Now}
 		if len(p.Value) > 0 {
 			r.Value = bytes.Clone(p.Value)
 		}
 		return Result{Created, &r}
-	case have.State == Tombstone:
-		return Result{Gone, have}
-	case !have.Fingerprint.Same(p.Fingerprint):
-		return Result{Mismatch, have}
+	case current.State == Tombstone:
+		return Result{Gone, current}
+	case !current.Fingerprint.Same(p.Fingerprint):
+		return Result{Mismatch, current}
 	}
-	return Result{Exists, have}
+	return Result{Exists, current}
 }
 
-// Next decides about a Move that Check accepted.
-func (m Move) Next(have *Record) Result {
+// Next computes the result of a Move that passed Check, given the current record or nil.
+func (m Move) Next(current *Record) Result {
 	switch {
-	case have == nil:
+	case current == nil:
 		return Result{Status: NotFound}
-	case have.State == Tombstone:
-		return Result{Gone, have}
-	case have.Place == m.To:
-		return Result{AlreadyMoved, have}
-	case have.Place != m.From, m.Revision != 0 && m.Revision != have.Revision:
-		return Result{Conflict, have}
+	case current.State == Tombstone:
+		return Result{Gone, current}
+	case current.Place == m.To:
+		return Result{AlreadyMoved, current}
+	case current.Place != m.From, m.Revision != 0 && m.Revision != current.Revision:
+		return Result{Conflict, current}
 	}
-	r := *have
-	r.Place, r.Revision, r.ChangedAt = m.To, have.Revision+1, m.Now
+	r := *current
+	r.Place, r.Revision, r.ChangedAt = m.To, current.Revision+1, m.Now
 	return Result{Moved, &r}
 }
 
-// Next decides about a Delete.
-func (d Delete) Next(have *Record) Result {
+// Next computes the result of a Delete, given the current record or nil.
+func (d Delete) Next(current *Record) Result {
 	switch {
-	case have == nil:
+	case current == nil:
 		return Result{Status: NotFound}
-	case have.State == Tombstone:
-		return Result{Gone, have}
+	case current.State == Tombstone:
+		return Result{Gone, current}
 	}
-	r := *have
-	r.State, r.Place, r.Value, r.Revision, r.ChangedAt = Tombstone, "", nil, have.Revision+1, d.Now
+	r := *current
+	r.State, r.Place, r.Value, r.Revision, r.ChangedAt = Tombstone, "", nil, current.Revision+1, d.Now
 	return Result{Deleted, &r}
 }
 
-// Check fills what has a default and refuses what can never be written, NotDone with
-// CodeInvalid. Records call it before anything else.
+// Check validates p and applies defaults. Errors are NotDone with CodeInvalid. [Records.Put] calls
+// it first.
 func (p Put) Check() (Put, error) {
 	if err := p.Name.Validate(); err != nil {
 		return Put{}, err
 	}
 	switch {
 	case p.Place == "":
-		return Put{}, store.Invalid("the item has no place")
+		return Put{}, store.Invalid("locator: Put.Place is required")
 	case len(p.Value) > MaxValueBytes:
-		return Put{}, store.Invalid("the value is longer than 8 KiB")
+		return Put{}, store.Invalid("locator: Put.Value exceeds 8 KiB")
 	}
-	if err := errors.Join(retryproof.CheckIDs("the place", p.Place), retryproof.CheckText("the fingerprint", string(p.Fingerprint))); err != nil {
+	if err := errors.Join(retryproof.CheckIDs("locator: Put.Place", p.Place), retryproof.CheckText("locator: Put.Fingerprint", string(p.Fingerprint))); err != nil {
 		return Put{}, err
 	}
 	if p.Fingerprint == "" {
 		p.Fingerprint = retryproof.FingerprintOf(retryproof.Text("value", string(p.Value)))
 	}
 	if p.Fingerprint.Version() == 0 {
-		return Put{}, store.Invalid("the item's fingerprint is broken")
+		return Put{}, store.Invalid("locator: Put.Fingerprint is malformed; use retryproof.FingerprintOf")
 	}
 	return p, nil
 }
 
-// Check refuses what can never be written, NotDone with CodeInvalid.
+// Check validates m. Errors are NotDone with CodeInvalid.
 func (m Move) Check() error {
 	if err := m.Name.Validate(); err != nil {
 		return err
 	}
 	switch {
 	case m.From == "" || m.To == "":
-		return store.Invalid("the move lacks a place")
+		return store.Invalid("locator: Move.From and Move.To are required")
 	case m.From == m.To:
-		return store.Invalid("From and To are equal")
+		return store.Invalid("locator: Move.From and Move.To must differ")
 	case m.Revision < 0:
-		return store.Invalid("a revision is 1 or more")
+		return store.Invalid("locator: Move.Revision must not be negative")
 	}
-	return retryproof.CheckIDs("a place", m.From, m.To)
+	return retryproof.CheckIDs("locator: Move.From or Move.To", m.From, m.To)
 }
 
-// Validate reports the first thing that is missing from the name, or too long in it.
+// Validate returns an error if a field is empty or too long.
 func (n Name) Validate() error {
 	switch "" {
 	case n.Kind:
-		return store.Invalid("the name has no kind")
+		return store.Invalid("locator: Name.Kind is required")
 	case n.Owner:
-		return store.Invalid("the name has no owner")
+		return store.Invalid("locator: Name.Owner is required")
 	case n.ID:
-		return store.Invalid("the name has no id")
+		return store.Invalid("locator: Name.ID is required")
 	}
-	return retryproof.CheckIDs("a part of the name", n.Kind, n.Owner, n.ID)
+	return retryproof.CheckIDs("locator: a field of Name", n.Kind, n.Owner, n.ID)
 }

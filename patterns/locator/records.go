@@ -22,22 +22,23 @@ var locators = store.NewTable("locators", func(r *Record, c *store.Columns) {
 	c.Time("changed_at", &r.ChangedAt)
 }, store.Index{Name: "place", By: []string{"kind", "owner", "place"}})
 
-// Tables are those of locators.
+// Tables returns the schemas of the tables that this package needs.
 func Tables() []*store.Schema { return []*store.Schema{locators.Schema} }
 
 func (n Name) at() []store.Value {
 	return []store.Value{store.S(n.Kind), store.S(n.Owner), store.S(n.ID)}
 }
 
-// Records keep locators in a database, or in a transaction of yours. Each method is one transaction.
-// Errors are as in effect.Store; a condition that does not hold is a verdict. Every method may be
-// repeated with the same arguments and then changes nothing more.
+// Records stores locators. Each method is one transaction and is safe to retry with the same
+// arguments. A NotDone error means that nothing was written; any other error is Unknown. A failed
+// condition is reported as a [Status], not as an error.
 type Records struct{ db store.DB }
 
-// In gives the locators of a database, or of a transaction of yours.
+// In returns the Records in db. To join a transaction, pass the result of Transactor.Within.
 func In(db store.DB) Records { return Records{db} }
 
-// Put creates the item at p.Place if its name was never used: Created, Exists, Gone or Mismatch.
+// Put creates the item if its name was never used. The status is Created, Exists, Gone or
+// Mismatch.
 func (r Records) Put(ctx context.Context, p Put) (Result, error) {
 	p, err := p.Check()
 	if err != nil {
@@ -46,7 +47,8 @@ func (r Records) Put(ctx context.Context, p Put) (Result, error) {
 	return r.change(ctx, "locator.put", p.Name, p.Now, p.Next)
 }
 
-// Move moves the item from m.From to m.To: Moved, There, Elsewhere, Gone or Absent.
+// Move moves the item from m.From to m.To. The status is Moved, AlreadyMoved, Conflict, Gone or
+// NotFound.
 func (r Records) Move(ctx context.Context, m Move) (Result, error) {
 	if err := m.Check(); err != nil {
 		return Result{}, err
@@ -54,7 +56,8 @@ func (r Records) Move(ctx context.Context, m Move) (Result, error) {
 	return r.change(ctx, "locator.move", m.Name, m.Now, m.Next)
 }
 
-// Delete makes the locator a tombstone, wherever the item is: Deleted, Gone or Absent.
+// Delete replaces the item with a tombstone, regardless of its place. The status is Deleted, Gone
+// or NotFound.
 func (r Records) Delete(ctx context.Context, d Delete) (Result, error) {
 	if err := d.Validate(); err != nil {
 		return Result{}, err
@@ -72,14 +75,14 @@ func (r Records) change(ctx context.Context, name string, n Name, now time.Time,
 	}, locators.At(n.at()...))
 }
 
-// Get is the locator, nil when there is none.
+// Get returns a locator, or nil if it does not exist.
 func (r Records) Get(ctx context.Context, n Name) (*Record, error) {
 	return locators.Find(ctx, r.db, n.at()...)
 }
 
-// List lists the items at a place, ordered by id, byte by byte.
+// List returns the items at a place, in byte order of their IDs.
 func (r Records) List(ctx context.Context, l List) ([]Record, error) {
-	if l.Place == "" { // that of tombstones
+	if l.Place == "" { // would match tombstones
 		return nil, nil
 	}
 	q := store.List{Index: "place", Prefix: []store.Value{store.S(l.Kind), store.S(l.Owner), store.S(l.Place)}, Limit: l.Limit}

@@ -1,22 +1,23 @@
-// Package notify sends a message to a person once: the notification is
-// recorded in the transaction of the effect that it announces, sent after the
-// commit, and marked as sent. Whoever meets a PENDING notification finishes it: the
-// redelivery of its event, and RunOnce, a step that looks for what is left.
+// Package notify sends notifications reliably. A notification is stored in the same transaction as
+// the change that it announces, sent after the commit, and then marked as sent. [Notifier.Finish]
+// sends it when its event is delivered or redelivered; [Notifier.RunOnce] handles retries and
+// overdue notifications.
 //
-// Promises: a notification that is SENT or REJECTED is not sent again; a PENDING one is
-// tried until the provider takes it, until the provider says that it never will, or
-// until it has failed for Config.GiveUpAfter. A failed try holds up nobody: it is
-// recorded beside the notification, and Finish is done with the message.
+// Guarantees:
+//   - A SENT or REJECTED notification is never sent again.
+//   - A PENDING notification is retried until the provider accepts it, rejects it permanently, or
+//     has failed for Config.GiveUpAfter.
+//   - A failed attempt does not block the queue: it is recorded and Finish returns nil.
 //
-// Does not promise: one send. A crash between the send and the mark sends twice, and
-// so may two processes that try at once, as a redelivery and RunOnce can; the replace
-// id makes the second copy take the first one's place. It does not promise order,
-// either.
+// Limitations: delivery is unordered and at least once. A crash before the result is stored, or
+// Finish racing with RunOnce, sends a duplicate. It has the same replace ID and so replaces the
+// first copy on screen.
 //
-// Crash points: before the send, PENDING, the redelivery sends; after the send,
-// PENDING, the redelivery sends again with the same replace id; after the mark,
-// SENT; after a failed try was recorded, PENDING with NextAt, RunOnce sends; after
-// RunOnce's claim, the same once the claim's minute is over.
+// Crash points:
+//   - Before the result is stored: PENDING; the redelivered event sends it, possibly again.
+//   - After a failure is stored: PENDING with NextAt; RunOnce retries it.
+//   - After RunOnce claims it: retried when the one-minute lease expires.
+//   - After success is stored: SENT.
 package notify
 
 import (
@@ -24,71 +25,72 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"sync"
 	"time"
 
+	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/internal/backoff"
 	"github.com/retryproof/retryproof/internal/clip"
-	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/entropy"
 	"github.com/retryproof/retryproof/patterns/push"
 )
 
-// Sender is a push provider.
+// Sender submits notifications to a provider.
 type Sender interface {
-	// Send hands the notification to the provider; nil means it was taken. An error
-	// that is NotDone with CodePermanent or CodeInvalid is about this notification or
-	// this person, and no try can help. What is wrong with the provider or with our
-	// account there must not look like that.
+	// Send returns nil if the provider accepted the notification. A NotDone error with
+	// CodePermanent or CodeInvalid stops retries. Use those codes only for problems with this
+	// notification or recipient, never for outages or account problems. See also [ErrNoRetry].
 	Send(ctx context.Context, n push.Notification) error
 }
 
-// Config sets a notifier. The zero value works.
+// ErrNoRetry can be wrapped by a [Sender] to stop retries although the outcome is unknown.
+var ErrNoRetry = errors.New("not retried, to avoid a duplicate")
+
+// Config configures a [Notifier]. The zero value is valid.
 type Config struct {
-	// Overdue is the age from which RunOnce takes a notification that nobody has tried:
-	// longer than a redelivery takes, so that it does not send what a worker is about
-	// to send. Defaults to 5 min.
+	// Overdue is the age at which RunOnce picks up a notification that was never attempted. It
+	// should exceed the queue's redelivery delay, so that RunOnce does not race with a consumer.
+	// Defaults to 5 min.
 	Overdue time.Duration
-	// GiveUpAfter ends a notification that has failed for so long: a provider that never
-	// takes it must not be asked forever. The time is told by the number of tries, as
-	// the shortest that they can have taken, so that none is ended for having waited
-	// while nothing ran: it ends within two GiveUpAfter. Defaults to 24 h.
+	// GiveUpAfter limits how long a failing notification is retried. Elapsed time is estimated
+	// from the attempt count and the minimum backoff, so downtime does not count and retries can
+	// last up to twice as long. Defaults to 24 h.
 	GiveUpAfter time.Duration
-	// Outdated reports that a notification is not true any more: it is not sent, and becomes
-	// REJECTED. It is asked before each try. Defaults to false.
-	Outdated func(ctx context.Context, i Record) bool
-	// Clock is the time. Defaults to clock.System().
+	// Outdated is called before each attempt. If it returns true, the notification becomes
+	// REJECTED without being sent. Optional.
+	Outdated func(ctx context.Context, rec Record) bool
+	// Clock is the time source. Defaults to clock.System().
 	Clock clock.Clock
-	// Rand makes the jitter. Defaults to entropy.System().
-	Rand entropy.Source
-	// Observe is told "sent", "skipped" (nothing to send, or not now), "failed" and
-	// "rejected", once, with the notification. Defaults to nothing.
-	Observe func(what string, i Record)
+	// Rand is the source of retry jitter. Defaults to crypto/rand.
+	Rand rand.Source
+	// Observe receives "sent", "skipped" (finished or not yet due), "failed" and, once per
+	// notification, "rejected". Optional.
+	Observe func(what string, rec Record)
 }
 
-// A batch fits its lease: batch × sendTimeout < lease, so that a claim does not end
-// under a step that works on it.
+// batch × sendTimeout must be less than lease, so that a lease outlasts its batch.
 const (
 	batch       = 10
 	sendTimeout = 5 * time.Second
 	lease       = time.Minute
 )
 
-// retryBackoff are those between two tries of one notification.
+// retryBackoff is the delay between attempts for one notification.
 var retryBackoff = backoff.Doubling{Min: 2 * time.Second, Max: 5 * time.Minute}
 
-// maxRetryAfter bounds the wait that a provider asks for.
+// maxRetryAfter caps a provider's Retry-After.
 const maxRetryAfter = time.Hour
 
-// A provider that has failed so often in a row is not asked by Finish for a while: one
-// that does not answer would take sendTimeout of every message.
+// breakerThreshold is the number of consecutive failures that opens the circuit breaker. Without
+// it, an unresponsive provider would delay every message by sendTimeout.
 const breakerThreshold = 3
 
-// breakerBackoff are how long it is not asked.
+// breakerBackoff is how long the circuit breaker stays open.
 var breakerBackoff = backoff.Doubling{Min: time.Second, Max: time.Minute}
 
-// Notifier finishes notifications of one channel. Safe for concurrent use.
+// Notifier sends the notifications of one channel. It is safe for concurrent use.
 type Notifier struct {
 	store   Store
 	sender  Sender
@@ -96,7 +98,7 @@ type Notifier struct {
 	config  Config
 
 	mu sync.Mutex
-	// failures in a row, of whatever notification, and until when Finish leaves what is new.
+	// Circuit breaker state: consecutive failures, and the time until which Finish skips sending.
 	failures  int
 	openUntil time.Time
 }
@@ -113,38 +115,37 @@ func New(store Store, channel string, sender Sender, config Config) *Notifier {
 		config.Outdated = func(context.Context, Record) bool { return false }
 	}
 	config.Clock = cmp.Or(config.Clock, clock.System())
-	config.Rand = cmp.Or(config.Rand, entropy.System())
+	config.Rand = cmp.Or[rand.Source](config.Rand, entropy.System())
 	if config.Observe == nil {
 		config.Observe = func(string, Record) {}
 	}
 	return &Notifier{store: store, sender: sender, channel: channel, config: config}
 }
 
-// Finish sends what the event's notification still has to send. An event without an
-// notification has nothing to finish. Nil means that the message is done with: the
-// provider took it, or the notification is left to RunOnce, as it is after a try that failed
-// and while the provider is in trouble. An error means that nobody could write down
-// what happened: call again.
+// Finish sends the pending notification of an event, if there is one. It returns nil when the
+// event can be acknowledged: the provider accepted the notification, or RunOnce will handle it
+// because the attempt failed or the circuit breaker is open. An error means that the store failed;
+// call Finish again.
 func (n *Notifier) Finish(ctx context.Context, eventID string) error {
 	notification, err := n.store.Get(ctx, Key{EventID: eventID, Channel: n.channel})
 	if err != nil || notification == nil {
 		return err
 	}
-	if notification.State != Pending || !notification.NextAt.IsZero() || n.circuitOpen() { // one with NextAt is RunOnce's
+	scheduled := !notification.NextAt.IsZero() // RunOnce handles retries
+	if notification.State != Pending || scheduled || n.circuitOpen() {
 		n.config.Observe("skipped", *notification)
 		return nil
 	}
-	_, cause, err := n.try(ctx, *notification)
+	_, cause, err := n.attempt(ctx, *notification)
 	if err != nil {
 		return errors.Join(err, cause)
 	}
 	return nil
 }
 
-// RunOnce finishes notifications of the channel that are due: those whose time for another
-// try has come, and those that nobody has tried within Config.Overdue. It returns how
-// many need nobody any more, and an error when a try failed. Any number of processes
-// may call it: what one has claimed, no other is given for a minute.
+// RunOnce sends one batch of notifications that are due for a retry or were not attempted within
+// Config.Overdue. It returns how many reached a final state, and the errors of failed attempts.
+// Several processes may call it concurrently; each batch is leased for one minute.
 func (n *Notifier) RunOnce(ctx context.Context) (int, error) {
 	now := n.config.Clock.Now()
 	until := now.Add(lease)
@@ -156,62 +157,67 @@ func (n *Notifier) RunOnce(ctx context.Context) (int, error) {
 	var errs []error
 	for _, notification := range due {
 		if ctx.Err() != nil || clock.Stale(until, n.config.Clock.Now().Add(sendTimeout), 0) {
-			break // the rest is due again when the lease is over
+			break // the rest become due again when the lease expires
 		}
-		finished, cause, err := n.try(ctx, notification)
+		finished, cause, err := n.attempt(ctx, notification)
 		if finished {
 			done++
 			continue
 		}
-		errs = append(errs, fmt.Errorf("notify: the notification of %s: %w", notification.EventID, errors.Join(cause, err)))
+		errs = append(errs, fmt.Errorf("notify: event %s: %w", notification.EventID, errors.Join(cause, err)))
 	}
 	return done, errors.Join(errs...)
 }
 
-// try sends a notification once and writes down how that ended: over says that the notification
-// needs nobody any more, cause why the provider did not take it, and err why that could
-// not be written down.
-func (n *Notifier) try(ctx context.Context, i Record) (finished bool, cause, err error) {
-	replaceID := i.ReplaceID
-	if replaceID != "" { // else it replaces nothing
-		replaceID = i.Installation.Name(replaceID)
+// attempt makes one attempt and records its outcome. It returns whether the notification reached a
+// final state, the provider's error (cause) and the store's error (err).
+func (n *Notifier) attempt(ctx context.Context, rec Record) (finished bool, cause, err error) {
+	replaceID := rec.ReplaceID
+	if replaceID != "" { // an empty ID replaces nothing
+		replaceID = rec.Installation.Name(replaceID)
 	}
-	if cause = errOutdated; !n.config.Outdated(ctx, i) {
-		timed, cancel := n.config.Clock.WithTimeout(ctx, sendTimeout) // leaves the caller time to write
-		cause = n.sender.Send(timed, push.Notification{ID: i.Installation.Name(i.EventID), To: i.To, ReplaceID: replaceID, Title: i.Title, Body: i.Body})
+	if cause = errOutdated; !n.config.Outdated(ctx, rec) {
+		timed, cancel := n.config.Clock.WithTimeout(ctx, sendTimeout) // leaves time to store the result
+		cause = n.sender.Send(timed, push.Notification{ID: rec.Installation.Name(rec.EventID), To: rec.To, ReplaceID: replaceID, Title: rec.Title, Body: rec.Body})
 		cancel()
 	}
 	now := n.config.Clock.Now()
 	n.recordResult(cause, now)
 	if cause == nil {
-		n.config.Observe("sent", i)
-		_, err = n.store.MarkSent(ctx, i.Key, now)
-		return err == nil, nil, err
+		n.config.Observe("sent", rec)
+		if _, err := n.store.MarkSent(ctx, rec.Key, now); err != nil {
+			// The store's error may be NotDone, which would hide the send.
+			return false, nil, &retryproof.Error{Code: retryproof.CodeUnknown, Message: "notify: the notification was sent but could not be marked as sent", Err: err}
+		}
+		return true, nil, nil
 	}
-	wait := retryBackoff.Drawn(i.Attempts+1, n.config.Rand)
-	if e := (*core.Error)(nil); errors.As(cause, &e) {
+	wait := retryBackoff.Drawn(rec.Attempts+1, n.config.Rand)
+	if e := (*retryproof.Error)(nil); errors.As(cause, &e) {
 		wait = max(wait, min(e.RetryAfter, maxRetryAfter))
 	}
-	f := Failure{Key: i.Key, Attempts: i.Attempts, NextAt: now.Add(wait), Reason: clip.Text(cause.Error(), clip.Reason)}
-	f.Rejected = isPermanent(cause) || retryBackoff.AtLeast(i.Attempts+1, retryBackoff.Max) >= n.config.GiveUpAfter
+	f := Failure{Key: rec.Key, Attempts: rec.Attempts, NextAt: now.Add(wait), Reason: clip.Text(cause.Error(), clip.Reason)}
+	f.Rejected = isPermanent(cause) || retryBackoff.AtLeast(rec.Attempts+1, retryBackoff.Max) >= n.config.GiveUpAfter
 	recorded, err := n.store.Fail(ctx, f)
-	i.Reason = f.Reason
-	n.config.Observe("failed", i)
+	rec.Reason = f.Reason
+	n.config.Observe("failed", rec)
 	if f.Rejected && recorded && err == nil {
-		n.config.Observe("rejected", i)
+		n.config.Observe("rejected", rec)
 	}
 	return f.Rejected && err == nil, cause, err
 }
 
-var errOutdated = core.Reject(core.CodePermanent, "it is not true any more", nil)
+var errOutdated = retryproof.Reject(retryproof.CodePermanent, "the notification is outdated", nil)
 
-// isPermanent reports that no other try can help.
+// isPermanent reports whether err rules out further attempts.
 func isPermanent(err error) bool {
-	code := core.CodeOf(err)
-	return core.OutcomeOf(err) == core.NotDone && (code == core.CodePermanent || code == core.CodeInvalid)
+	if errors.Is(err, ErrNoRetry) {
+		return true
+	}
+	code := retryproof.CodeOf(err)
+	return retryproof.OutcomeOf(err) == retryproof.NotDone && (code == retryproof.CodePermanent || code == retryproof.CodeInvalid)
 }
 
-// recordResult counts failures in a row that are not about one person.
+// recordResult updates the circuit breaker. Errors specific to one recipient do not count.
 func (n *Notifier) recordResult(cause error, now time.Time) {
 	n.mu.Lock()
 	defer n.mu.Unlock()

@@ -7,12 +7,12 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// row is a notification as it is kept. due is when it is worth a look, as long as it is PENDING: its
-// NextAt, or CreatedAt of one that nobody has tried.
+// row is the stored form of a notification. While it is PENDING, due is NextAt, or CreatedAt
+// before the first attempt.
 type row struct {
 	Record
 	due time.Time
-	// ended is when it became final.
+	// ended starts the retention period of a final notification.
 	ended time.Time
 }
 
@@ -37,7 +37,7 @@ var notifications = store.NewTable("notifications", func(r *row, c *store.Column
 }, store.Index{Name: "due", By: []string{"due_at"}}, store.Index{Name: "ended", By: []string{"ended_at"}}).
 	Expires(store.Expiry{Index: "ended", After: 90 * 24 * time.Hour})
 
-// Tables are those of notifications.
+// Tables returns the schemas of the tables that this package needs.
 func Tables() []*store.Schema { return []*store.Schema{notifications.Schema} }
 
 func (k Key) at() []store.Value { return []store.Value{store.S(k.EventID), store.S(k.Channel)} }
@@ -57,33 +57,33 @@ func (r *row) put(tx *store.Tx) {
 	notifications.Put(tx, r)
 }
 
-// Add stores notifications as PENDING in a decision, created now unless they say when; one that is
-// there is left. Check them first.
+// Add inserts PENDING notifications in a row transaction and skips those that already exist.
+// CreatedAt defaults to now. Call [Record.Check] on each first.
 func Add(tx *store.Tx, now time.Time, list ...Record) {
-	for _, i := range list {
-		if notifications.GetFresh(tx, i.at()...) != nil {
+	for _, rec := range list {
+		if notifications.GetFresh(tx, rec.at()...) != nil {
 			continue
 		}
-		i.State, i.Attempts, i.SentAt, i.NextAt, i.Reason = Pending, 0, time.Time{}, time.Time{}, ""
-		if i.CreatedAt.IsZero() {
-			i.CreatedAt = now
+		rec.State, rec.Attempts, rec.SentAt, rec.NextAt, rec.Reason = Pending, 0, time.Time{}, time.Time{}, ""
+		if rec.CreatedAt.IsZero() {
+			rec.CreatedAt = now
 		}
-		(&row{Record: i}).put(tx)
+		(&row{Record: rec}).put(tx)
 	}
 }
 
-// Records are the Store of notifications in a database, or in a transaction of yours.
+// Records implements [Store] on a store.DB.
 type Records struct{ db store.DB }
 
 var _ Store = Records{}
 
-// In gives the notifications of a database, or of a transaction of yours.
+// In returns the Records in db. To join a transaction, pass the result of Transactor.Within.
 func In(db store.DB) Records { return Records{db} }
 
-// Add records notifications, which Finish and RunOnce send once they are committed.
+// Add validates and inserts notifications. A [Notifier] sends them after the commit.
 func (r Records) Add(ctx context.Context, now time.Time, list ...Record) error {
-	for _, i := range list {
-		if err := i.Check(); err != nil {
+	for _, rec := range list {
+		if err := rec.Check(); err != nil {
 			return err
 		}
 	}
@@ -102,36 +102,36 @@ func (r Records) Get(ctx context.Context, k Key) (*Record, error) {
 	return &row.Record, nil
 }
 
-// change moves a notification that is PENDING, and reports whether it was.
+// change applies move to a PENDING notification and reports whether it was updated.
 func (r Records) change(ctx context.Context, name string, k Key, move func(*Record) bool) (bool, error) {
 	return store.UpdateResult(ctx, store.Named(r.db, name), time.Time{}, func(tx *store.Tx) (bool, error) {
-		i := notifications.Get(tx, k.at()...)
-		if i == nil || i.State != Pending || !move(&i.Record) {
+		rec := notifications.Get(tx, k.at()...)
+		if rec == nil || rec.State != Pending || !move(&rec.Record) {
 			return false, nil
 		}
-		i.put(tx)
+		rec.put(tx)
 		return true, nil
 	}, notifications.At(k.at()...))
 }
 
 // MarkSent implements Store.
 func (r Records) MarkSent(ctx context.Context, k Key, now time.Time) (bool, error) {
-	return r.change(ctx, "notify.mark_sent", k, func(i *Record) bool {
-		i.State, i.SentAt, i.NextAt = Sent, now, time.Time{}
-		i.Attempts++
+	return r.change(ctx, "notify.mark_sent", k, func(rec *Record) bool {
+		rec.State, rec.SentAt, rec.NextAt = Sent, now, time.Time{}
+		rec.Attempts++
 		return true
 	})
 }
 
 // Fail implements Store.
 func (r Records) Fail(ctx context.Context, f Failure) (bool, error) {
-	return r.change(ctx, "notify.fail", f.Key, func(i *Record) bool {
-		if i.Attempts != f.Attempts {
+	return r.change(ctx, "notify.fail", f.Key, func(rec *Record) bool {
+		if rec.Attempts != f.Attempts {
 			return false
 		}
-		i.Attempts++
-		if i.Reason, i.NextAt = f.Reason, f.NextAt; f.Rejected {
-			i.State, i.NextAt = Rejected, time.Time{}
+		rec.Attempts++
+		if rec.Reason, rec.NextAt = f.Reason, f.NextAt; f.Rejected {
+			rec.State, rec.NextAt = Rejected, time.Time{}
 		}
 		return true
 	})
@@ -139,29 +139,29 @@ func (r Records) Fail(ctx context.Context, f Failure) (bool, error) {
 
 // Claim implements Store.
 func (r Records) Claim(ctx context.Context, c ClaimParams) ([]Record, error) {
-	due := func(i *row) bool {
-		untried := i.NextAt.IsZero() && !i.CreatedAt.After(c.OverdueAt)
-		return i.Channel == c.Channel && i.State == Pending && (untried || !i.NextAt.IsZero() && !i.NextAt.After(c.Now))
+	due := func(rec *row) bool {
+		untried := rec.NextAt.IsZero() && !rec.CreatedAt.After(c.OverdueAt)
+		return rec.Channel == c.Channel && rec.State == Pending && (untried || !rec.NextAt.IsZero() && !rec.NextAt.After(c.Now))
 	}
 	var keys []store.Key
-	err := notifications.Each(ctx, r.db, store.List{Index: "due", Limit: 100}, func(i *row) bool {
-		if due(i) && len(keys) < c.Limit {
-			keys = append(keys, notifications.At(i.at()...))
+	err := notifications.Each(ctx, r.db, store.List{Index: "due", Limit: 100}, func(rec *row) bool {
+		if due(rec) && len(keys) < c.Limit {
+			keys = append(keys, notifications.At(rec.at()...))
 		}
-		return len(keys) < c.Limit && !i.due.After(c.Now)
+		return len(keys) < c.Limit && !rec.due.After(c.Now)
 	})
 	if err != nil {
 		return nil, err
 	}
 	found := map[store.Key]Record{}
 	claimed, err := store.Sweep(ctx, store.Named(r.db, "notify.claim"), c.Now, keys, func(tx *store.Tx, k store.Key) bool {
-		i := notifications.Get(tx, k.Values()...)
-		if i == nil || !due(i) {
+		rec := notifications.Get(tx, k.Values()...)
+		if rec == nil || !due(rec) {
 			return false
 		}
-		found[k] = i.Record
-		i.NextAt = c.Until
-		i.put(tx)
+		found[k] = rec.Record
+		rec.NextAt = c.Until
+		rec.put(tx)
 		return true
 	})
 	var out []Record
@@ -174,5 +174,5 @@ func (r Records) Claim(ctx context.Context, c ClaimParams) ([]Record, error) {
 // Count counts notifications by state.
 func (r Records) Count(ctx context.Context) (map[State]int64, error) {
 	out := map[State]int64{}
-	return out, notifications.Each(ctx, r.db, store.List{}, func(i *row) bool { out[i.State]++; return true })
+	return out, notifications.Each(ctx, r.db, store.List{}, func(rec *row) bool { out[rec.State]++; return true })
 }

@@ -4,106 +4,103 @@ import (
 	"context"
 	"time"
 
-	"github.com/retryproof/retryproof/internal/core"
+	"github.com/retryproof/retryproof"
 )
 
 // State is the state of a notification.
 type State string
 
 const (
-	// Pending: recorded with the effect; it may or may not have been sent.
+	// Pending means that the notification is stored. It may or may not have been sent.
 	Pending State = "PENDING"
-	// Sent: the provider took it.
+	// Sent means that the provider accepted the notification.
 	Sent State = "SENT"
-	// Rejected: it is not sent any more, and Record.Reason says why.
+	// Rejected means that retries have stopped; see Record.Reason. An attempt with an unknown
+	// outcome may still have reached the recipient.
 	Rejected State = "REJECTED"
 )
 
-// Key names one notification: one event, announced on one channel.
+// Key identifies the notification for one event on one channel.
 type Key struct {
 	EventID string
 	Channel string
 }
 
-// Record is the durable wish to notify somebody, inserted in the transaction of
-// the effect that it announces; inserting one that is there changes
-// nothing.
+// Record is a stored notification. Insert it in the same transaction as the change that it
+// announces. Inserting a duplicate has no effect.
 type Record struct {
 	Key
-	// Installation is the id of the ledger that holds it: the store gives it with every notification.
-	Installation core.InstallationID
-	// ReplaceID is what is announced, for example the payment id: a repeat with
-	// the same one takes the first one's place on the screen.
+	// Installation identifies the database. The store sets it.
+	Installation retryproof.InstallationID
+	// ReplaceID identifies the subject, such as a payment ID. A notification replaces an earlier
+	// one with the same ReplaceID on screen.
 	ReplaceID string
-	// To is the person.
+	// To is the recipient's ID.
 	To    string
 	Title string
 	Body  string
 	State State
-	// Attempts counts tries, as far as they were recorded: one whose process died
-	// before it wrote down how the try ended is not among them.
+	// Attempts counts recorded attempts. It excludes attempts interrupted by a crash.
 	Attempts  int
 	CreatedAt time.Time
 	SentAt    time.Time
-	// NextAt is when a PENDING notification is due; zero until somebody has failed to send
-	// it, or has claimed it.
+	// NextAt is when a PENDING notification is due. It is zero until the first failure or claim.
 	NextAt time.Time
-	// Reason is why the last recorded try failed; empty when none did.
+	// Reason is the error of the last failed attempt, or empty.
 	Reason string
 }
 
-// Check refuses a notification that nobody could name, and texts that no store can keep, NotDone
-// with CodeInvalid. Stores call it.
-func (i Record) Check() error {
-	if i.EventID == "" || i.Channel == "" {
-		return core.Reject(core.CodeInvalid, "a notification lacks its event or its channel", nil)
+// Check verifies that the key is complete and that all text can be stored. Errors are NotDone with
+// CodeInvalid.
+func (rec Record) Check() error {
+	if rec.EventID == "" || rec.Channel == "" {
+		return retryproof.Reject(retryproof.CodeInvalid, "notify: Record.EventID and Record.Channel are required", nil)
 	}
-	if err := core.CheckIDs("the event or the channel of a notification", i.EventID, i.Channel); err != nil {
+	if err := retryproof.CheckIDs("notify: Record.EventID or Record.Channel", rec.EventID, rec.Channel); err != nil {
 		return err
 	}
-	return core.CheckText("a text of a notification", i.ReplaceID, i.To, i.Title, i.Body)
+	return retryproof.CheckText("notify: a text field of Record", rec.ReplaceID, rec.To, rec.Title, rec.Body)
 }
 
-// ClaimParams ask for notifications that are due, and leases them.
+// ClaimParams selects the notifications that [Store.Claim] leases.
 type ClaimParams struct {
 	Channel string
-	// Now is the time by which it is judged what is due: NextAt at or before it.
+	// Now selects notifications with NextAt at or before it.
 	Now time.Time
-	// OverdueAt makes those due that have no NextAt and were created at or before it.
+	// OverdueAt selects notifications without NextAt that were created at or before it.
 	OverdueAt time.Time
-	// Until becomes NextAt of what is claimed: nobody else is given it before.
+	// Until is the end of the lease. It is stored as NextAt.
 	Until time.Time
-	// Limit is how many at most. 0 and less are none.
+	// Limit is the maximum number to claim. Zero or less claims none.
 	Limit int
 }
 
-// Failure is a try that did not succeed.
+// Failure describes a failed attempt.
 type Failure struct {
 	Key
-	// Attempts is Record.Sends as whoever tried has read it: of two tries at once one is
-	// recorded.
+	// Attempts is the value of Record.Attempts before the attempt. It ensures that only one of two
+	// concurrent attempts is recorded.
 	Attempts int
 	// NextAt is when to try again.
 	NextAt time.Time
-	// Rejected ends it: the notification is REJECTED.
+	// Rejected moves the notification to REJECTED.
 	Rejected bool
-	// Reason says why, in UTF-8 without zero bytes.
+	// Reason is the error text. It must be UTF-8 without NUL bytes.
 	Reason string
 }
 
-// Store keeps notifications.
+// Store persists notifications.
 type Store interface {
-	// Get reads one; nil when there is none.
+	// Get returns a notification, or nil if it does not exist.
 	Get(ctx context.Context, k Key) (*Record, error)
-	// MarkSent moves PENDING to SENT at now and raises Sends; false when it was
-	// not PENDING.
+	// MarkSent moves a notification from PENDING to SENT and increments Attempts. It returns false
+	// if the notification was not PENDING.
 	MarkSent(ctx context.Context, k Key, now time.Time) (bool, error)
-	// Claim leases PENDING notifications that are due and returns them as they were before,
-	// ordered by (NextAt, or CreatedAt of those that have none; then EventID). It
-	// leaves out what another claim holds at that moment.
+	// Claim leases due PENDING notifications and returns their state before the lease, ordered by
+	// NextAt (or CreatedAt if unset) and then EventID. It skips rows held by a concurrent claim.
 	Claim(ctx context.Context, c ClaimParams) ([]Record, error)
-	// Fail raises Sends of a notification that is PENDING and was tried f.Tried times, and
-	// notes the reason; it is due again at NextAt, or REJECTED. False when it was not
-	// so.
+	// Fail records a failed attempt and either schedules a retry or moves the notification to
+	// REJECTED. It returns false unless the notification is PENDING with exactly f.Attempts
+	// attempts.
 	Fail(ctx context.Context, f Failure) (bool, error)
 }

@@ -9,29 +9,28 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/retryproof/retryproof/internal/core"
+	"github.com/retryproof/retryproof"
 )
 
-// TransportError sorts the error of a request that has no answer: a connection that was never
-// made carried nothing; after that nobody knows. It leaves out the URL, which can hold
-// the address of a phone.
+// TransportError classifies the error of a request that got no response. DNS and dial errors are
+// NotDone; all others are Unknown. It removes the URL, which may contain a device address.
 func TransportError(err error) error {
 	if u, ok := errors.AsType[*url.Error](err); ok {
 		err = u.Err
 	}
 	var op *net.OpError
 	if _, ok := errors.AsType[*net.DNSError](err); ok || errors.As(err, &op) && op.Op == "dial" {
-		return core.Reject(core.CodeUnavailable, "the push provider cannot be reached", err)
+		return retryproof.Reject(retryproof.CodeUnavailable, "the push provider cannot be reached", err)
 	}
-	return &core.Error{Outcome: core.Unknown, Code: core.CodeUnknown, Message: "the push provider did not answer", Err: err}
+	return &retryproof.Error{Outcome: retryproof.Unknown, Code: retryproof.CodeUnknown, Message: "no response from the push provider", Err: err}
 }
 
-// StatusError sorts an answer that is no success. What is about the notification is
-// CodeInvalid, and a provider that asks for patience CodeRateLimited: NotDone both, like a
-// refusal of our account or our credentials, which somebody mends one day. After anything
-// else nobody knows. said is the provider's reason, without secrets.
-func StatusError(status int, header http.Header, reason string) *core.Error {
-	out := &core.Error{Outcome: core.NotDone, Code: core.CodeUnavailable, Message: "the push provider answered " + strconv.Itoa(status)}
+// StatusError classifies an unsuccessful HTTP response. A 4xx status other than 408 is NotDone:
+// CodeInvalid for a bad notification, CodeRateLimited for 429, [ErrGone] for 410, and a retryable
+// code for account or credential problems, which an operator can fix. Any other status is Unknown.
+// The reason comes from the provider and must not contain secrets.
+func StatusError(status int, header http.Header, reason string) *retryproof.Error {
+	out := &retryproof.Error{Outcome: retryproof.NotDone, Code: retryproof.CodeUnavailable, Message: "the push provider returned status " + strconv.Itoa(status)}
 	if reason != "" {
 		out.Message += ": " + reason
 	}
@@ -40,31 +39,34 @@ func StatusError(status int, header http.Header, reason string) *core.Error {
 	}
 	switch {
 	case status == http.StatusTooManyRequests:
-		out.Code = core.CodeRateLimited
+		out.Code = retryproof.CodeRateLimited
 	case status == http.StatusBadRequest, status == http.StatusRequestEntityTooLarge, status == http.StatusUnprocessableEntity:
-		out.Code = core.CodeInvalid
+		out.Code = retryproof.CodeInvalid
 	case status == http.StatusGone:
 		return gone(out)
 	case status == http.StatusUnauthorized:
-		out.Code = core.CodeUnauthorized
+		out.Code = retryproof.CodeUnauthorized
 	case status < 400 || status >= 500 || status == http.StatusRequestTimeout:
-		out.Outcome, out.Code = core.Unknown, core.CodeUnknown
+		out.Outcome, out.Code = retryproof.Unknown, retryproof.CodeUnknown
 	}
 	return out
 }
 
-// GoneError is a refusal that says, in whatever words, that the address leads to nobody.
-func GoneError(status int, reason string) *core.Error { return gone(StatusError(status, nil, reason)) }
+// GoneError returns the error for a provider-specific response that marks the address as no longer
+// valid. It is NotDone with CodePermanent and wraps [ErrGone].
+func GoneError(status int, reason string) *retryproof.Error {
+	return gone(StatusError(status, nil, reason))
+}
 
-func gone(e *core.Error) *core.Error {
-	e.Outcome, e.Code, e.Err = core.NotDone, core.CodePermanent, ErrGone
+func gone(e *retryproof.Error) *retryproof.Error {
+	e.Outcome, e.Code, e.Err = retryproof.NotDone, retryproof.CodePermanent, ErrGone
 	return e
 }
 
-// WithoutRedirects is a copy of a client, or a new one for nil, that follows no redirect: a notification
-// and its credentials go to the provider and to nobody else.
+// WithoutRedirects returns a copy of c that does not follow redirects, so that notifications and
+// credentials reach only the provider. If c is nil, it returns a new client.
 func WithoutRedirects(c *http.Client) *http.Client {
-	own := *cmp.Or(c, &http.Client{})
-	own.CheckRedirect = func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
-	return &own
+	client := *cmp.Or(c, &http.Client{})
+	client.CheckRedirect = func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
+	return &client
 }

@@ -1,45 +1,42 @@
-// Package push holds the nouns of a push provider, the outside company that
-// shows a notification on a phone, and what all drivers say about its answers.
+// Package push defines the types and error classification shared by notification provider drivers.
 package push
 
 import (
 	"errors"
 	"sort"
 
+	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/internal/clip"
-	"github.com/retryproof/retryproof/internal/core"
 )
 
-// Notification is one message for one person. Providers take no idempotency
-// key; a repeat with the same ReplaceID takes the place of the first on the
-// screen instead of stacking up.
+// Notification is a message for one recipient. Push providers have no idempotency keys; instead, a
+// duplicate with the same ReplaceID replaces the original on screen.
 type Notification struct {
-	// ID names the message, the same for each try: for providers that can be asked for it.
+	// ID identifies the message across attempts, for providers that support lookups.
 	ID string
-	// To is the person, for example the buyer's id. For a driver it is where the
-	// provider reaches one device of theirs: a token, a subscription, a mailbox.
+	// To is the recipient's ID. When passed to a driver, it is a device token, push subscription
+	// or email address.
 	To string
-	// ReplaceID names the thing that is announced, for example the payment id.
+	// ReplaceID identifies the subject of the notification, such as a payment ID.
 	ReplaceID string
 	Title     string
 	Body      string
 }
 
-// Receipt is what a provider said when it took a notification.
+// Receipt is a provider's acknowledgement of a notification.
 type Receipt struct {
-	// MessageID is the provider's name of the message; empty when it gives none.
+	// MessageID is the ID assigned by the provider, if any.
 	MessageID string
-	// Replaces is what the message replaces on the screen, as it was told to the
-	// provider; empty when it stacks.
+	// Replaces is the replace ID as sent to the provider, or empty.
 	Replaces string
 }
 
-// ErrGone is the cause of a refusal that says that the address leads to nobody any more.
-var ErrGone = errors.New("the address is gone")
+// ErrGone is wrapped by errors that mark a device address as permanently invalid.
+var ErrGone = errors.New("the address is no longer valid")
 
-// ShortID is a replace id for a provider that takes so many bytes: itself, or its digest
-// when it is longer or has other characters than letters, digits, '-' and '_'. The digest
-// has 32 bytes, which all providers take.
+// ShortID adapts a replace ID to a provider's limits. It returns id if that fits in maxBytes and
+// contains only ASCII letters, digits, '-' and '_'. Otherwise it returns a 32-byte digest, which
+// all providers accept.
 func ShortID(id string, maxBytes int) string {
 	plain := len(id) <= maxBytes
 	for _, r := range id {
@@ -49,12 +46,11 @@ func ShortID(id string, maxBytes int) string {
 		return id
 	}
 	const prefix = "r_"
-	return string(core.Derive("r", id))[len(prefix):]
+	return string(retryproof.Derive("r", id))[len(prefix):]
 }
 
-// Fit encodes a notification in most bytes. One that is longer loses the end of its body,
-// between two characters, and shows that with an ellipsis. What cannot be made to fit is
-// refused, NotDone with CodeInvalid.
+// Fit encodes n in at most maxBytes. If necessary, it truncates the body at a character boundary
+// and appends an ellipsis. If n still does not fit, the error is NotDone with CodeInvalid.
 func Fit(n Notification, maxBytes int, encode func(Notification) ([]byte, error)) ([]byte, error) {
 	data, err := encode(n)
 	if err == nil && len(data) > maxBytes {
@@ -69,9 +65,9 @@ func Fit(n Notification, maxBytes int, encode func(Notification) ([]byte, error)
 	}
 	switch {
 	case err != nil:
-		return nil, core.Reject(core.CodeInvalid, "the notification cannot be encoded", err)
+		return nil, retryproof.Reject(retryproof.CodeInvalid, "the notification cannot be encoded", err)
 	case len(data) > maxBytes:
-		return nil, core.Reject(core.CodeInvalid, "the notification is too long for the provider, even without its body", nil)
+		return nil, retryproof.Reject(retryproof.CodeInvalid, "the notification is too long for the provider, even without its body", nil)
 	}
 	return data, nil
 }

@@ -1,12 +1,12 @@
-// Package region gives each caller one home Region, where all of their requests run. Two Regions that copy
-// their records to each other some time later could otherwise both run one request.
+// Package region assigns each caller a home Region that executes all of its requests. Without
+// this, two asynchronously replicated Regions could both execute the same request.
 //
 //	homes := region.Homes{Regions: []string{"R1", "R2"}}
 //	router, err := region.New(region.Config{Here: "R1", Homes: homes, Regions: addresses, Caller: signedIn})
 //	http.Handle("/orders", router.Handler(orders))
 //
-// [Homes] says where a caller is at home, [Router] brings requests there, and [Fence] moves a caller from one
-// Region to another without a moment in which two accept their requests.
+// [Homes] maps callers to Regions and [Router] routes requests accordingly. [Fence] moves a caller
+// so that two Regions never accept its requests at the same time.
 //
-// A crash leaves nothing behind but a caller on the move, whom no Region accepts until the move is finished.
+// After a crash during a move, no Region accepts the caller until the move is completed.
 package region

@@ -8,33 +8,37 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// Fence is a Region's copy of a database, in which a caller's requests change something only while the
-// caller is at home here. The caller's home is a row of that database, and each decision made for the
-// caller rests on it. Only one Region at a time may change that row, so no two accept a caller at once,
-// whatever their clocks say:
+// Fence wraps one Region's replica of a database and rejects writes for callers whose home is
+// another Region. The home is stored in a row, and every update for the caller is conditional on
+// that row. Only one Region at a time may change it, so safety does not depend on clocks.
 //
-//  1. Leave, in the old home: from that commit on it accepts the caller no more;
-//  2. the row travels to the new home behind all that was committed before it;
-//  3. Enter, in the new home, which finds the row: from that commit on it accepts the caller.
+// A move has three steps:
 //
-// In between nobody does, and requests are told to come again. What was under way in the old home cannot be
-// settled there any more: the new home takes it over when its lease has ended, with the same derived names.
+//  1. [Fence.Leave] commits in the old home, which stops accepting the caller.
+//  2. The row replicates to the new home after all earlier commits.
+//  3. [Fence.Enter] commits in the new home, which starts accepting the caller.
 //
-// It binds what is done under [WithCaller], as [Router] calls its handler. Loops have no caller: let those
-// that settle effects run in one Region.
+// During the move, requests fail with a retryable error. Operations in flight in the old home can
+// no longer commit there. The new home takes them over, with the same derived keys, when their
+// leases expire.
+//
+// The fence applies to contexts marked by [WithCaller], which [Router] does for each request.
+// Background tasks have no caller, so run operation recovery in only one Region. Use [NewFenced]
+// to pass a fenced database to retryproof.New.
 type Fence struct {
 	store.DB
-	// Here is this Region.
+	// Here is the name of this Region.
 	Here string
-	// Homes says where callers begin. Once a caller has been here the row decides, and Homes may change.
+	// Homes assigns initial homes. After a caller's first write, the stored row takes precedence
+	// and Homes may change.
 	Homes Homes
-	// Replicated reports whether all that the other Region wrote before a caller left it has come. Defaults to
-	// yes, which is right where a copy shows commits in their order, as PostgreSQL's do. DynamoDB's global
-	// tables do not: wait for longer than their lag there.
+	// Replicated reports whether everything that the old home wrote before Leave has been
+	// replicated here. If nil, commits are assumed to replicate in order, as in PostgreSQL.
+	// DynamoDB global tables are unordered: wait longer than their replication lag.
 	Replicated func(ctx context.Context, from string) (bool, error)
 }
 
-// homeRow is where a caller is at home, and on the way to.
+// homeRow holds a caller's home and, during a move, its destination.
 type homeRow struct {
 	caller, home, next string
 }
@@ -47,12 +51,12 @@ var callerHomes = store.NewTable("caller_homes", func(p *homeRow, c *store.Colum
 	store.Text(c, "next_home", &p.next)
 })
 
-// Tables are those of a Fence.
+// Tables returns the schemas of the tables that this package needs.
 func Tables() []*store.Schema { return []*store.Schema{callerHomes.Schema} }
 
 type callerKey struct{}
 
-// WithCaller says for whom the work under ctx is done.
+// WithCaller returns a context whose writes a [Fence] attributes to caller.
 func WithCaller(ctx context.Context, caller string) context.Context {
 	return context.WithValue(ctx, callerKey{}, caller)
 }
@@ -61,8 +65,8 @@ func errMoving() error {
 	return retryproof.Reject(retryproof.CodeUnavailable, "the caller is moving to another Region", nil)
 }
 
-// Home is the caller's home as far as this Region knows. The error has CodeUnavailable while the caller is
-// on the move.
+// Home returns the caller's home according to this Region's replica. During a move, it returns an
+// error with CodeUnavailable.
 func (f Fence) Home(ctx context.Context, caller string) (string, error) {
 	p, err := callerHomes.Find(ctx, f.DB, store.S(caller))
 	switch {
@@ -76,8 +80,8 @@ func (f Fence) Home(ctx context.Context, caller string) (string, error) {
 	return p.home, nil
 }
 
-// Update is DB's. A decision for a caller who is not at home here is refused with CodeOtherRegion, or with
-// CodeUnavailable while the caller is on the move; nothing is written.
+// Update implements store.DB. It writes nothing and returns CodeOtherRegion if the caller's home
+// is another Region, or CodeUnavailable during a move.
 func (f Fence) Update(ctx context.Context, op store.Op) error {
 	caller, ok := ctx.Value(callerKey{}).(string)
 	if !ok {
@@ -94,8 +98,9 @@ func (f Fence) Update(ctx context.Context, op store.Op) error {
 	return f.DB.Update(ctx, op)
 }
 
-// checkHome gives the place of a caller who is at home here. Its row is made when it is missing: databases do not
-// lock what is absent, and Leave would not see those who are at work.
+// checkHome returns the caller's row, and an error unless the home is this Region. It inserts a
+// missing row because databases cannot lock absent rows, so Leave would not conflict with
+// concurrent writers.
 func (f Fence) checkHome(tx *store.Tx, caller string) (*homeRow, error) {
 	p := callerHomes.Get(tx, store.S(caller))
 	if p == nil {
@@ -113,16 +118,17 @@ func (f Fence) checkHome(tx *store.Tx, caller string) (*homeRow, error) {
 	return p, nil
 }
 
-// Leave ends the caller's time in this Region. It may be repeated. The error is NotDone with CodeOtherRegion
-// when the caller is not at home here, and with CodeUnavailable when they are on the way to a third Region.
+// Leave starts moving a caller out of this Region. It is idempotent. The error is NotDone with
+// CodeOtherRegion if this is not the caller's home, and with CodeUnavailable if the caller is
+// already moving to a different Region.
 func (f Fence) Leave(ctx context.Context, caller, to string) error {
 	if to == "" || to == f.Here {
-		return retryproof.Reject(retryproof.CodeInvalid, "a caller leaves for another Region", nil)
+		return retryproof.Reject(retryproof.CodeInvalid, "region: the destination must be another Region", nil)
 	}
 	return f.DB.Update(ctx, store.Op{Name: "region.leave", Reads: []store.Key{callerHomes.At(store.S(caller))}, Decide: func(tx *store.Tx) error {
 		p, err := f.checkHome(tx, caller)
 		if p.home == f.Here && p.next == to {
-			return nil // the answer was lost
+			return nil // a retry of a committed Leave
 		}
 		if err == nil {
 			p.next = to
@@ -132,8 +138,8 @@ func (f Fence) Leave(ctx context.Context, caller, to string) error {
 	}})
 }
 
-// Enter begins the caller's time in this Region. It may be repeated. The error is NotDone with CodeConflict
-// as long as the old home's Leave, or what that one wrote before it, has not come: try again.
+// Enter completes a move into this Region. It is idempotent. Until Leave and all earlier writes
+// have been replicated here, the error is NotDone with CodeConflict; retry later.
 func (f Fence) Enter(ctx context.Context, caller string) error {
 	seen, err := callerHomes.Find(ctx, f.DB, store.S(caller))
 	if err != nil {
@@ -149,8 +155,8 @@ func (f Fence) Enter(ctx context.Context, caller string) error {
 		switch {
 		case p != nil && p.home == f.Here && p.next == "":
 			return nil
-		case p == nil || p.next != f.Here, seen == nil || *p != *seen: // Replicated was asked about what was seen
-			return retryproof.Reject(retryproof.CodeConflict, "the caller's old home has not let go, or its word has not come yet", nil)
+		case p == nil || p.next != f.Here, seen == nil || *p != *seen: // Replicated only covered seen
+			return retryproof.Reject(retryproof.CodeConflict, "region: Leave was not called in the old home or has not replicated yet", nil)
 		}
 		p.home, p.next = f.Here, ""
 		callerHomes.Put(tx, p)
@@ -158,26 +164,26 @@ func (f Fence) Enter(ctx context.Context, caller string) error {
 	}})
 }
 
-// Fenced is a Fence around a database in which a service has tables of its own.
+// Fenced is a [Fence] that implements store.Transactor.
 type Fenced[T any] struct {
 	Fence
 	db store.Transactor[T]
 }
 
-// NewFenced gives the fence of a database that others write to in transactions; f.DB is not used.
+// NewFenced wraps db with the fence f. It ignores f.DB.
 func NewFenced[T any](db store.Transactor[T], f Fence) Fenced[T] {
 	f.DB = db
 	return Fenced[T]{f, db}
 }
 
-// Within is Transactor's.
+// Within implements store.Transactor.
 func (f Fenced[T]) Within(tx T) store.DB {
 	in := f.Fence
 	in.DB = f.db.Within(tx)
 	return in
 }
 
-// Transact is Transactor's.
+// Transact implements store.Transactor.
 func (f Fenced[T]) Transact(ctx context.Context, opts store.TxOptions, do func(ctx context.Context, tx T) error) error {
 	return f.db.Transact(ctx, opts, do)
 }

@@ -5,19 +5,20 @@ import (
 	"encoding/binary"
 )
 
-// Homes says which Region is whose home. It is pure: all processes with equal Homes say the same. The zero
-// value names none, and everybody is at home everywhere.
+// Homes maps callers to home Regions deterministically, so all processes with equal values agree.
+// With the zero value, every Region serves every caller.
 type Homes struct {
-	// Regions are the names over which callers are spread. A list that changes moves callers, without the
-	// care of a [Fence]: give a new Region its callers through Table, or move them. Defaults to none.
+	// Regions lists the Regions across which callers are hashed. Changing the list moves callers
+	// without the protection of a [Fence]; populate a new Region through Table or by moving
+	// callers instead. Defaults to none.
 	Regions []string
-	// Table names the homes of some callers. Defaults to none.
+	// Table pins individual callers to Regions. Defaults to none.
 	Table map[string]string
 }
 
-// Of is the caller's home: what Table says, else the Region that scores highest for the caller (rendezvous
-// hashing), so that one more Region takes callers from all others and moves nobody between them. The score
-// is the SHA-256 of the Region's name, a zero byte and the caller.
+// Of returns the caller's home: its entry in Table, or else the Region with the highest rendezvous
+// hash. Adding a Region therefore moves no callers between existing Regions. The hash is the
+// SHA-256 of the Region name, a zero byte and the caller.
 func (h Homes) Of(caller string) string {
 	if home := h.Table[caller]; home != "" {
 		return home

@@ -23,51 +23,53 @@ import (
 	"github.com/retryproof/retryproof/patterns/deadline"
 )
 
-// Headers of this package.
+// HTTP headers set by [Router].
 const (
-	// HeaderRegion is in every answer: the Region that gave it.
+	// HeaderRegion names the Region that produced a response.
 	HeaderRegion = "Retryproof-Region"
-	// HeaderForwarded is in a forwarded request: the Region that forwarded it. One that has it is not
-	// forwarded again.
+	// HeaderForwarded names the Region that forwarded a request. Such a request is never forwarded
+	// again.
 	HeaderForwarded = "Retryproof-Forwarded"
 )
 
-// Routing says what becomes of a request whose caller is at home in another Region. Nothing runs here.
+// Routing selects how to handle a request whose caller has another home Region. The local handler
+// never runs for such a request.
 type Routing int
 
 const (
-	// Forward asks the home Region and answers with its answer.
+	// Forward proxies the request to the home Region.
 	Forward Routing = iota
-	// Redirect answers 307 with the address there, which clients follow with the same method, body and key.
-	// A browser's page is not shown where it leads: use Refuse for pages.
+	// Redirect responds with 307, which clients follow with the same method, body and key. Browser
+	// scripts cannot read the redirect target, so use Reject for web clients.
 	Redirect
-	// Reject answers 409 with the code other-region, and its address there as home.
+	// Reject responds with 409, the code other-region and the target URL in the "home" field.
 	Reject
 )
 
-// Config says who is at home where. The zero value has one Region, this one.
+// Config configures a [Router]. The zero value serves every request locally.
 type Config struct {
-	// Here is the name of this Region. Defaults to none: answers do not name one.
+	// Here is the name of this Region. If empty, responses have no HeaderRegion.
 	Here string
-	// Regions are the addresses of all Regions by their names, this one's too: https://…, or http://… on
-	// this machine, since credentials go there. Defaults to none.
+	// Regions maps each Region, including this one, to its base URL. Credentials are forwarded, so
+	// URLs must use https except on loopback. Defaults to none.
 	Regions map[string]string
-	// Homes says where callers are at home. Defaults to everywhere.
+	// Homes maps callers to Regions. Defaults to serving every caller locally.
 	Homes Homes
-	// Home is asked instead of Homes when callers move: a Fence's Home. Defaults to Homes.Of.
+	// Home overrides Homes. Use [Fence.Home] if callers can move. Defaults to Homes.Of.
 	Home func(ctx context.Context, caller string) (string, error)
-	// Caller says who asks, as in idempotency.Config. A request without a caller is served here, as is one
-	// whose Caller fails: the handler refuses it. Required with Regions. Defaults to nobody.
+	// Caller returns the authenticated caller, as in idempotency.Config. If it fails, the request
+	// goes to the local handler, which is expected to reject it. Required with Regions.
 	Caller func(*http.Request) (string, error)
-	// Routing says what becomes of others' requests. Defaults to Forward.
+	// Routing handles requests that belong to another Region. Defaults to Forward.
 	Routing Routing
-	// Arrived is when a request arrived, from a deadline.Arrivals; the home Region is told. Defaults to now.
+	// Arrived returns the arrival time to forward to the home Region; see [deadline.Arrivals].
+	// Defaults to the current time.
 	Arrived func(*http.Request) time.Time
-	// Timeout is how long after its arrival a forwarded request may wait for its answer. Defaults to 30 s.
+	// Timeout limits a forwarded request, measured from its arrival. Defaults to 30 s.
 	Timeout time.Duration
-	// Transport sends what is forwarded. Defaults to http.DefaultTransport.
+	// Transport sends forwarded requests. Defaults to http.DefaultTransport.
 	Transport http.RoundTripper
-	// Clock is the time. Defaults to clock.System().
+	// Clock is the time source. Defaults to clock.System().
 	Clock clock.Clock
 }
 
@@ -81,24 +83,24 @@ func (c Config) withDefaults() Config {
 		c.Home = func(_ context.Context, caller string) (string, error) { return homes.Of(caller), nil }
 	}
 	if c.Caller == nil {
-		c.Caller = func(*http.Request) (string, error) { return "", errors.New("region: there are no callers") }
+		c.Caller = func(*http.Request) (string, error) { return "", errors.New("region: Config.Caller is not set") }
 	}
 	c.Timeout = cmp.Or(c.Timeout, 30*time.Second)
 	return c
 }
 
-// Router brings requests to their callers' home Regions. Safe for concurrent use.
+// Router routes each request to its caller's home Region. It is safe for concurrent use.
 type Router struct {
 	config  Config
 	regions map[string]*url.URL
 	forward httputil.ReverseProxy
 }
 
-// New returns a router, or everything that is wrong with the configuration.
+// New validates c and returns a Router.
 func New(c Config) (*Router, error) {
 	r := &Router{config: c.withDefaults(), regions: map[string]*url.URL{}}
 	var errs []error
-	for name, address := range c.Regions { // order: the errors are few
+	for name, address := range c.Regions { // order: every error is reported
 		u, err := retryclient.ParseRegion(address)
 		if err != nil {
 			errs = append(errs, fmt.Errorf("region: %s: %w", name, err))
@@ -113,12 +115,12 @@ func New(c Config) (*Router, error) {
 	for _, name := range c.Homes.Regions {
 		known("Homes", name)
 	}
-	for _, name := range c.Homes.Table { // order: the errors are few
+	for _, name := range c.Homes.Table { // order: every error is reported
 		known("Homes", name)
 	}
 	if len(c.Regions) > 0 {
 		if known("Here", c.Here); c.Caller == nil {
-			errs = append(errs, errors.New("region: Regions without Caller: nobody would be at home in another one"))
+			errs = append(errs, errors.New("region: Caller is required with Regions"))
 		}
 	}
 	if c.Timeout < 0 {
@@ -127,12 +129,12 @@ func New(c Config) (*Router, error) {
 	if err := errors.Join(errs...); err != nil {
 		return nil, err
 	}
-	// An answer that is cut on its way is cut for the client, too: that is all there is to say.
+	// The error log is discarded because the client already sees a truncated response.
 	r.forward = httputil.ReverseProxy{Rewrite: r.rewrite, ErrorHandler: forwardError, Transport: c.Transport, ErrorLog: log.New(io.Discard, "", 0)}
 	return r, nil
 }
 
-// Handler serves callers who are at home here, and brings the others' requests to their homes.
+// Handler calls next for callers whose home is this Region and routes all other requests.
 func (r *Router) Handler(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, in *http.Request) {
 		if r.config.Here != "" {
@@ -147,7 +149,7 @@ func (r *Router) Handler(next http.Handler) http.Handler {
 		switch {
 		case err != nil:
 			idempotency.ProblemOf(&retryproof.Error{Code: retryproof.CodeUnavailable, RetryAfter: time.Second, Err: err,
-				Message: "the caller's home Region is not known now; this request did not run", Hint: "keep the key and send it again"}).Write(w)
+				Message: "cannot determine the caller's home Region; this request did not run", Hint: "retry with the same key"}).Write(w)
 		case home == "" || home == r.config.Here:
 			next.ServeHTTP(w, in.WithContext(WithCaller(in.Context(), caller)))
 		default:
@@ -158,27 +160,29 @@ func (r *Router) Handler(next http.Handler) http.Handler {
 
 type tripKey struct{}
 
-// trip is a request's way to its home Region.
+// trip holds the state of one forwarded request.
 type trip struct {
 	to *url.URL
-	// connected says that there was a connection, so that the request may have run. http.Transport sends one with
-	// a key and without a body again by itself, and then shows the error of the last try only.
+	// connected records that a connection was obtained, so the request may have run.
+	// http.Transport retries bodyless requests that have an idempotency key and returns only the
+	// last error.
 	connected atomic.Bool
 }
 
 func (r *Router) routeToHome(w http.ResponseWriter, in *http.Request, home string) {
 	to := r.regions[home]
 	if to == nil {
-		writeProblem(w, retryproof.CodeUnavailable, "the caller's home is the Region "+strconv.Quote(home)+", which has no address here; this request did not run")
+		writeProblem(w, retryproof.CodeUnavailable, "the caller's home Region "+strconv.Quote(home)+" has no configured address; this request did not run")
 		return
 	}
 	if r.config.Routing == Forward && in.Header.Get(HeaderForwarded) == "" {
 		until := r.config.Arrived(in).Add(r.config.Timeout)
 		target := &trip{to: to}
-		ctx := httptrace.WithClientTrace(context.WithValue(in.Context(), tripKey{}, target), &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { target.connected.Store(true) }})
+		ctx := context.WithValue(in.Context(), tripKey{}, target)
+		ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { target.connected.Store(true) }})
 		ctx, cancel := r.config.Clock.WithTimeout(ctx, until.Sub(r.config.Clock.Now()))
 		defer cancel()
-		w.Header().Del(HeaderRegion) // the other's comes with its answer
+		w.Header().Del(HeaderRegion) // set by the home Region
 		r.forward.ServeHTTP(w, in.WithContext(ctx))
 		return
 	}
@@ -192,7 +196,8 @@ func (r *Router) routeToHome(w http.ResponseWriter, in *http.Request, home strin
 	p.Write(w)
 }
 
-// rewrite makes the request that the home Region gets. What a browser says of its page was for this one.
+// rewrite builds the forwarded request. It drops the browser's origin headers, which apply only to
+// this Region.
 func (r *Router) rewrite(p *httputil.ProxyRequest) {
 	target, _ := p.In.Context().Value(tripKey{}).(*trip)
 	p.SetURL(target.to)
@@ -202,11 +207,13 @@ func (r *Router) rewrite(p *httputil.ProxyRequest) {
 		p.Out.Header.Del(name)
 	}
 	p.Out.Header.Set(HeaderForwarded, r.config.Here)
-	p.Out.Header.Set(deadline.HeaderRequestStart, // the client's own would count as this Region's word
-		fmt.Sprintf("t=%d", r.config.Arrived(p.In).UnixMicro()))
+
+	// Overwrite any client value, because the home Region trusts timestamps from this one.
+	arrived := r.config.Arrived(p.In)
+	p.Out.Header.Set(deadline.HeaderRequestStart, fmt.Sprintf("t=%d", arrived.UnixMicro()))
 }
 
-// forwardError answers when the home Region did not.
+// forwardError writes the error for a request that got no response from the home Region.
 func forwardError(w http.ResponseWriter, out *http.Request, err error) {
 	var dial *net.OpError
 	target, _ := out.Context().Value(tripKey{}).(*trip)
@@ -214,7 +221,7 @@ func forwardError(w http.ResponseWriter, out *http.Request, err error) {
 		writeProblem(w, retryproof.CodeUnavailable, "the caller's home Region cannot be reached; this request did not run")
 		return
 	}
-	writeProblem(w, retryproof.CodeUnknown, "the answer of the caller's home Region was lost; keep the key and send the request again")
+	writeProblem(w, retryproof.CodeUnknown, "no response from the caller's home Region; retry with the same key")
 }
 
 func writeProblem(w http.ResponseWriter, code retryproof.Code, why string) {

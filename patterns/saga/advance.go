@@ -1,13 +1,8 @@
 package saga
 
-// The steps of one leased saga, each recorded before it is tried.
-//
-// It promises that a call is made only after STARTED is in the log, under the lease, with
-// the key that every try of it has. It does not promise one try: the participants' keys and
-// barriers make repeats harmless.
-//
-// A crash after STARTED, before the answer is recorded, leaves a try whose outcome is not
-// known: the next runner goes on from there, with the same keys.
+// This file executes the steps of a leased saga. Each attempt is logged as STARTED, under the
+// lease, before the call is made. After a crash, the next runner retries with the same key;
+// participants deduplicate by key or barrier.
 
 import (
 	"context"
@@ -19,15 +14,15 @@ import (
 	"github.com/retryproof/retryproof/internal/backoff"
 )
 
-// advance drives a leased saga until it is final, must wait, or is another's. It
-// reports whether the saga got on.
+// advance runs a leased saga until it is final, must wait, or loses its lease. It reports whether
+// the saga made progress.
 func (r *Runner) advance(ctx context.Context, rec Record) (Record, bool, error) {
 	d := r.definitions[rec.Name]
 	moved := false
 	for rec.Owner != "" {
 		now := r.config.Clock.Now()
 		next := Next(d, rec, now)
-		if ctx.Err() != nil && next.Command == Act { // told to stop: begin nothing
+		if ctx.Err() != nil && next.Command == Act { // shutting down: start no new call
 			next = Decision{Command: Wait, Until: rec.NextAt}
 		}
 		var held, got bool
@@ -41,7 +36,7 @@ func (r *Runner) advance(ctx context.Context, rec Record) (Record, bool, error) 
 		case Wait:
 			rec, held, err = r.release(ctx, rec, next.Until)
 		default:
-			rec, held, err = r.broken(ctx, rec, next, now)
+			rec, held, err = r.incompatible(ctx, rec, next, now)
 		}
 		moved = moved || got
 		if err != nil || !held {
@@ -51,7 +46,7 @@ func (r *Runner) advance(ctx context.Context, rec Record) (Record, bool, error) 
 	return rec, moved, nil
 }
 
-// move records another state of the saga.
+// move records a state transition.
 func (r *Runner) move(ctx context.Context, rec Record, d Decision, now time.Time) (Record, bool, error) {
 	next := rec
 	next.State, next.NextAt, next.Until = d.To, now, now.Add(r.config.Lease)
@@ -60,7 +55,8 @@ func (r *Runner) move(ctx context.Context, rec Record, d Decision, now time.Time
 	}
 	after, held, err := r.save(ctx, rec, next)
 	if held {
-		r.observe(map[State]string{Compensating: ObservedCompensating, Completed: ObservedCompleted, Compensated: ObservedCompensated}[d.To], after, Entry{})
+		events := map[State]string{Compensating: ObservedCompensating, Completed: ObservedCompleted, Compensated: ObservedCompensated}
+		r.observe(events[d.To], after, Entry{})
 	}
 	return after, held, err
 }
@@ -71,22 +67,23 @@ func (r *Runner) release(ctx context.Context, rec Record, nextAt time.Time) (Rec
 	return r.save(ctx, rec, next)
 }
 
-// broken tells a person and looks again later: a newer program may know the log.
-func (r *Runner) broken(ctx context.Context, rec Record, d Decision, now time.Time) (Record, bool, error) {
+// incompatible alerts an operator and reschedules the saga, because a later deployment may have a
+// matching definition.
+func (r *Runner) incompatible(ctx context.Context, rec Record, d Decision, now time.Time) (Record, bool, error) {
 	r.observe(ObservedIncompatible, rec, Entry{})
 	r.config.Alert(ctx, Alarm{Saga: rec, Cause: errors.New(d.Problem)})
 	return r.release(ctx, rec, now.Add(r.config.MaxBackoff))
 }
 
-// act records one try, makes it, and records what it told. held is false when
-// another owner has the saga, before the call or after it.
+// act logs an attempt, makes the call and logs the outcome. held is false if another runner took
+// over before or after the call.
 func (r *Runner) act(ctx context.Context, d Definition, rec Record, next Decision) (after Record, held, definite bool, err error) {
 	now := r.config.Clock.Now()
 	started, i := begin(d, rec, next, now)
 	if before, again := rec.Entry(started.Log[i].Step, next.Cancel); again && before.State == Started {
-		// Whoever began this try ended before recording it, and told nobody.
+		// The previous runner stopped before it could record an outcome or raise an alert.
 		r.observe(ObservedInterrupted, rec, before)
-		started.Log[i].Alerted = r.alert(ctx, rec, before, errors.New("the try was interrupted"))
+		started.Log[i].Alerted = r.alert(ctx, rec, before, errors.New("the attempt was interrupted"))
 	}
 	started.Until = now.Add(r.config.Lease)
 	rec, held, err = r.save(ctx, rec, started)
@@ -111,18 +108,18 @@ func (r *Runner) act(ctx context.Context, d Definition, rec Record, next Decisio
 	return after, held, definite && held, err
 }
 
-// call makes one try. A panic in it is an outcome that is not known, like an error of no
-// class; a runtime.Goexit goes on, and leaves the call STARTED.
+// call makes one attempt. A panic is an unknown outcome. runtime.Goexit is not intercepted and
+// leaves the entry STARTED.
 func (r *Runner) call(ctx context.Context, s Step, rec Record, e Entry) (result []byte, err error) {
-	shown := rec.Clone() // the call may change what it gets
+	clone := rec.Clone() // the call may modify its arguments
 	c := Call{Key: rec.Installation.Name(e.Key), OriginalKey: rec.Installation.Name(s.ActionKey(rec.ID)), SagaID: rec.ID, Saga: rec.Name, Step: s.Name, Cancel: e.Cancel,
-		Input: shown.Input, Attempt: e.Attempts, StartedAt: e.StartedAt, log: shown.Log}
+		Input: clone.Input, Attempt: e.Attempts, StartedAt: e.StartedAt, log: clone.Log}
 	ctx, cancel := r.config.Clock.WithTimeout(ctx, r.config.CallTimeout)
 	defer cancel()
 	defer func() {
 		if value := recover(); value != nil {
 			r.observe(ObservedPanicked, rec, e)
-			result, err = nil, &retryproof.Error{Code: retryproof.CodeUnknown, Message: "the call's outcome is not known", Err: &Panic{Value: value, Stack: debug.Stack()}}
+			result, err = nil, &retryproof.Error{Code: retryproof.CodeUnknown, Message: "saga: unknown outcome", Err: &Panic{Value: value, Stack: debug.Stack()}}
 		}
 	}()
 	if e.Cancel {
@@ -133,13 +130,14 @@ func (r *Runner) call(ctx context.Context, s Step, rec Record, e Entry) (result 
 
 func (r *Runner) observeEnd(rec Record, i int) {
 	e := rec.Log[i]
-	r.observe(map[EntryState]string{Done: ObservedDone, Rejected: ObservedRejected, NotDone: ObservedNotDone, Unknown: ObservedUnknown}[e.State], rec, e)
+	events := map[EntryState]string{Done: ObservedDone, Rejected: ObservedRejected, NotDone: ObservedNotDone, Unknown: ObservedUnknown}
+	r.observe(events[e.State], rec, e)
 	if e.ResultDropped {
 		r.observe(ObservedDropped, rec, e)
 	}
 }
 
-// alert tells a person if it is time, and returns what to record of it.
+// alert calls Config.Alert if an alert is due and returns the new value of Entry.Alerted.
 func (r *Runner) alert(ctx context.Context, rec Record, e Entry, cause error) int {
 	if !alertDue(e, r.config.AlertAfter) {
 		return e.Alerted
@@ -148,10 +146,10 @@ func (r *Runner) alert(ctx context.Context, rec Record, e Entry, cause error) in
 	return e.Attempts
 }
 
-// wait is the backoff after so many tries, with jitter, and at least what the
-// callee asked for, as far as that is not beyond MaxBackoff.
+// wait returns the jittered backoff. It honors the error's RetryAfter up to MaxBackoff.
 func (r *Runner) wait(attempts int, err error) time.Duration {
-	wait := backoff.Doubling{Min: r.config.MinBackoff, Max: r.config.MaxBackoff}.Drawn(attempts, r.config.Rand)
+	policy := backoff.Doubling{Min: r.config.MinBackoff, Max: r.config.MaxBackoff}
+	wait := policy.Drawn(attempts, r.config.Rand)
 	var e *retryproof.Error
 	if errors.As(err, &e) {
 		wait = max(wait, min(e.RetryAfter, r.config.MaxBackoff))

@@ -10,11 +10,11 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// BarrierState is what a participant knows of one action.
+// BarrierState is the state of an action at a participant.
 type BarrierState string
 
-// The states of a barrier and the moves between them: STARTED → DONE → CANCELLED, and
-// STARTED → CANCELLED. A cancellation that comes first inserts CANCELLED.
+// Barrier states. The transitions are STARTED → DONE → CANCELLED and STARTED → CANCELLED. A
+// compensation that arrives before its action inserts CANCELLED.
 const (
 	BarrierStarted   BarrierState = "STARTED"
 	BarrierDone      BarrierState = "DONE"
@@ -23,7 +23,7 @@ const (
 
 // Barrier is a participant's record of one action, unique by the action's key.
 type Barrier struct {
-	// Key is the action's: Call.OriginalKey.
+	// Key is the action's idempotency key, Call.OriginalKey.
 	Key   string
 	State BarrierState
 	// Result is what the action returned, at most MaxResultBytes.
@@ -32,15 +32,15 @@ type Barrier struct {
 	UpdatedAt time.Time
 }
 
-// Barriers keeps barriers in the participant's own database. Errors are as for [Store];
-// both methods may be repeated with the same arguments.
+// Barriers stores barriers in the participant's database. Errors follow the rules of [Store]. Both
+// methods are safe to retry with the same arguments.
 type Barriers interface {
-	// Mark inserts m if its key is not there and returns what is there then. m's
-	// CreatedAt is when; first reports whether this call inserted it. The repeat of
-	// a call whose answer was lost is told false.
+	// Mark inserts m, timestamped m.CreatedAt, unless its key exists, and returns the stored
+	// barrier. first reports whether this call inserted it, so it is false on a retry after a lost
+	// response.
 	Mark(ctx context.Context, m Barrier) (existing Barrier, first bool, err error)
-	// Move sets the state and result of a barrier that is in the state from, and
-	// UpdatedAt; it reports false when it was not.
+	// Move updates the state, result and UpdatedAt of a barrier. It returns false unless the
+	// barrier was in state m.From.
 	Move(ctx context.Context, m BarrierMove) (bool, error)
 }
 
@@ -52,66 +52,63 @@ type BarrierMove struct {
 	Now      time.Time
 }
 
-// Check returns why no store can take it, as NotDone.
+// Check validates the fields. Errors are NotDone with CodeInvalid.
 func (m Barrier) Check() error {
 	switch {
 	case m.Key == "":
-		return store.Invalid("the barrier has no key")
+		return store.Invalid("saga: Barrier.Key is required")
 	case len(m.Result) > MaxResultBytes:
-		return store.Invalid("the result is larger than saga.MaxResultBytes")
+		return store.Invalid("saga: Barrier.Result exceeds MaxResultBytes")
 	case m.State != BarrierStarted && m.State != BarrierDone && m.State != BarrierCancelled:
-		return store.Invalid("this is no state of a barrier")
+		return store.Invalid("saga: invalid Barrier.State")
 	}
-	return retryproof.CheckIDs("the barrier's key", m.Key)
+	return retryproof.CheckIDs("saga: Barrier.Key", m.Key)
 }
 
-// Check returns why no store can take it, as NotDone.
+// Check validates the fields. Errors are NotDone with CodeInvalid.
 func (m BarrierMove) Check() error {
 	allowed := m.From == BarrierStarted && (m.To == BarrierDone || m.To == BarrierCancelled) || m.From == BarrierDone && m.To == BarrierCancelled
 	if !allowed {
-		return store.Invalid("this transition of a barrier is not allowed")
+		return store.Invalid("saga: invalid barrier transition")
 	}
 	return Barrier{Key: m.Key, State: m.To, Result: m.Result}.Check()
 }
 
-// Participant keeps the contract of [Step.Cancel] for an action whose callee has no
-// such memory of its own: a compensation that comes before the original leaves a
-// barrier, and the original that meets it is refused.
+// Participant implements the contract of [Step.Cancel] for a service that cannot do so itself. A
+// compensation that arrives before its action stores a barrier, which rejects the delayed action.
 //
-// Promises: the action is not run once the barrier is CANCELLED; Cancel returns nil
-// only when the action never ran or was undone, and then it never runs.
+// Guarantees: an action does not start once its barrier is CANCELLED. Cancel returns nil only if
+// the action never ran or was undone, and can no longer run.
 //
-// Does not promise: that the action runs once. A try that ended without a record is
-// repeated, so what the action calls must honour the key. A participant whose
-// effect is rows of the same database needs no STARTED: it inserts the barrier and the
-// rows in one transaction.
+// Limitations: an attempt without a recorded outcome is retried, so the called service must honor
+// the idempotency key. If an action only writes to the same database, skip STARTED and insert the
+// barrier in the same transaction as the rows.
 //
-// Crash points: after STARTED, the next try runs again with the same key, and a
-// compensation settles it first by asking; after the undoing, before CANCELLED, the
-// next try undoes again with the same key.
+// Crash points: after STARTED, the action is retried with the same key, and a compensation first
+// resolves its outcome. Between the undo and CANCELLED, the undo is retried with the same key.
 type Participant struct {
 	barriers Barriers
 	clock    clock.Clock
 }
 
-// NewParticipant returns a participant over barriers. c defaults to clock.System().
+// NewParticipant returns a Participant that uses barriers. If c is nil, it uses clock.System().
 func NewParticipant(barriers Barriers, c clock.Clock) *Participant {
 	c = cmp.Or(c, clock.System())
 	return &Participant{barriers: barriers, clock: c}
 }
 
-// Do runs the action of key c.OriginalKey unless it is DONE, which returns the first
-// result, or CANCELLED, which is refused forever: NotDone with CodeVoid.
+// Do runs the action identified by c.OriginalKey. If the action is already DONE, Do returns the
+// stored result. If it is CANCELLED, the error is NotDone with CodeVoid.
 func (p *Participant) Do(ctx context.Context, c Call, run func(ctx context.Context) ([]byte, error)) ([]byte, error) {
 	m, _, err := p.barriers.Mark(ctx, Barrier{Key: c.OriginalKey, State: BarrierStarted, CreatedAt: p.clock.Now()})
 	if err != nil {
-		return nil, err // nothing outside was asked yet
+		return nil, err // no external call was made yet
 	}
 	switch m.State {
 	case BarrierDone:
 		return m.Result, nil
 	case BarrierCancelled:
-		return nil, retryproof.Reject(retryproof.CodeVoid, "the action was compensated before it arrived; it will not run", nil)
+		return nil, retryproof.Reject(retryproof.CodeVoid, "saga: the action was compensated before it arrived and will not run", nil)
 	}
 	result, err := run(ctx)
 	if retryproof.OutcomeOf(err) != retryproof.Done {
@@ -121,13 +118,13 @@ func (p *Participant) Do(ctx context.Context, c Call, run func(ctx context.Conte
 	if err != nil {
 		return nil, unknownOutcome(err)
 	}
-	if !moved { // another try was faster, or a compensation
+	if !moved { // lost a race with another attempt or a compensation
 		return p.settled(ctx, c.OriginalKey)
 	}
 	return result, nil
 }
 
-// settled answers a try whose barrier was moved by somebody else.
+// settled returns the result of an attempt whose barrier was changed concurrently.
 func (p *Participant) settled(ctx context.Context, key string) ([]byte, error) {
 	m, _, err := p.barriers.Mark(ctx, Barrier{Key: key, State: BarrierStarted, CreatedAt: p.clock.Now()})
 	if err != nil {
@@ -136,18 +133,17 @@ func (p *Participant) settled(ctx context.Context, key string) ([]byte, error) {
 	if m.State == BarrierDone {
 		return m.Result, nil
 	}
-	// The compensation asked for the outcome and undid it: the callee gave this
-	// try what it gave that question, so nothing new stands.
-	return nil, retryproof.Reject(retryproof.CodeVoid, "the action was cancelled while it ran", nil)
+	// The compensation resolved the outcome and undid it. This attempt used the same key, so it
+	// had no additional effect.
+	return nil, retryproof.Reject(retryproof.CodeVoid, "saga: the action was compensated while it ran", nil)
 }
 
-// Cancel refuses the action forever, undoing it first when it ran.
+// Cancel undoes the action if it ran and permanently blocks further attempts.
 //
-// When a try of it is on record without an outcome, settle finds that out: by
-// running the action again with its key, or by a look-up. It returns nil or Done
-// when it happened, and NotDone with a [Permanent] code only when it never did and
-// the callee would not do it any more, so that a copy that is still on its way does
-// nothing. Anything else leaves the compensation to be tried again.
+// If an attempt has no recorded outcome, Cancel calls settle, which must retry the action with its
+// key or look it up. settle returns nil or Done if the action happened. It returns a [Permanent]
+// error only if the action did not happen and a delayed request can no longer take effect. After
+// any other error, the compensation must be retried.
 func (p *Participant) Cancel(ctx context.Context, c Call, settle, undo func(ctx context.Context) ([]byte, error)) error {
 	m, first, err := p.barriers.Mark(ctx, Barrier{Key: c.OriginalKey, State: BarrierCancelled, CreatedAt: p.clock.Now()})
 	if err != nil {
@@ -181,9 +177,9 @@ func (p *Participant) Cancel(ctx context.Context, c Call, settle, undo func(ctx 
 	if moved {
 		return nil
 	}
-	// Another try of this compensation was faster, or the original's owner recorded
-	// DONE in between: the next try finds out which.
-	return &retryproof.Error{Code: retryproof.CodeConflict, Message: "the barrier was moved meanwhile"}
+	// A concurrent compensation finished first, or the action was recorded as DONE in the
+	// meantime. A retry handles both cases.
+	return &retryproof.Error{Code: retryproof.CodeConflict, Message: "saga: the barrier changed concurrently; retry the compensation"}
 }
 
 func (p *Participant) move(ctx context.Context, key string, from, to BarrierState, result []byte) (bool, error) {
@@ -193,7 +189,8 @@ func (p *Participant) move(ctx context.Context, key string, from, to BarrierStat
 	return p.barriers.Move(ctx, BarrierMove{Key: key, From: from, To: to, Result: result, Now: p.clock.Now()})
 }
 
-// unknownOutcome says Unknown after an outside call, whatever the store knows of its write.
+// unknownOutcome wraps a store error that follows an external call. The result is Unknown even if
+// the write was NotDone.
 func unknownOutcome(err error) error {
-	return &retryproof.Error{Code: retryproof.CodeUnknown, Message: "the barrier could not be moved", Err: err}
+	return &retryproof.Error{Code: retryproof.CodeUnknown, Message: "saga: cannot update the barrier", Err: err}
 }

@@ -5,67 +5,65 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"time"
 
 	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/internal/entropy"
 )
 
-// Config sets a runner. The zero value works.
+// Config configures a [Runner]. The zero value is valid.
 type Config struct {
 	// Batch is how many sagas one RunOnce advances. Defaults to 20.
 	Batch int
 	// CallTimeout bounds one call. Defaults to 20 s.
 	CallTimeout time.Duration
-	// WriteTimeout bounds one record, which is finished even when the runner is
-	// told to stop. Defaults to 5 s.
+	// WriteTimeout limits one store write. Writes complete even during shutdown. Defaults to 5 s.
 	WriteTimeout time.Duration
-	// Lease is how long a saga belongs to a runner, counted afresh before every call:
-	// CallTimeout + WriteTimeout ≤ Lease. Defaults to 30 s.
+	// Lease is how long a runner owns a saga. It is renewed before every call and must be at least
+	// CallTimeout + WriteTimeout. Defaults to 30 s.
 	Lease time.Duration
-	// ClockSkew is added to a lease before another runner takes the saga over.
-	// Defaults to 1 s.
+	// ClockSkew is the extra time after a lease expires before another runner takes over. Defaults
+	// to 1 s.
 	ClockSkew time.Duration
-	// MinBackoff is the wait after a call's first try without a definite answer; it
-	// doubles, and its second half is random. Defaults to 2 s.
+	// MinBackoff is the delay before the first retry of a call. It doubles with each attempt and
+	// is jittered to between 50% and 100%. Defaults to 2 s.
 	MinBackoff time.Duration
-	// MaxBackoff is the longest wait. Defaults to 15 min.
+	// MaxBackoff is the maximum delay between attempts. Defaults to 15 min.
 	MaxBackoff time.Duration
-	// AlertAfter is how many tries of one call are made before Alert is called; the
-	// call goes on being tried. Defaults to 10.
+	// AlertAfter is the number of attempts after which Alert is called. Retries continue. Defaults
+	// to 10.
 	AlertAfter int
-	// Alert tells a person about a call that stays without a definite answer, or
-	// about a log that does not fit its definition. It is told at AlertAfter tries,
-	// and again each time that they have doubled. A crash may repeat it and never
-	// loses it: that it was told is recorded after it returned. Defaults to nothing.
+	// Alert notifies an operator of a call that keeps failing or a log that does not match its
+	// definition. It is called after AlertAfter attempts and each time the count doubles. An alert
+	// is recorded after Alert returns, so a crash can duplicate it but not lose it. Optional.
 	Alert func(ctx context.Context, a Alarm)
-	// Clock is the time. Defaults to clock.System().
+	// Clock is the time source. Defaults to clock.System().
 	Clock clock.Clock
-	// Rand makes tokens and jitter. Defaults to entropy.System().
-	Rand entropy.Source
-	// Observe is told what happens; see the Observed… constants. Defaults to nothing.
+	// Rand is the source of lease tokens and jitter. Defaults to crypto/rand.
+	Rand rand.Source
+	// Observe receives events for metrics and logs. Optional.
 	Observe func(Observation)
 }
 
-// Alarm is what a person is told.
+// Alarm describes a saga that needs an operator's attention.
 type Alarm struct {
 	Saga Record
-	// Entry is the call that has no definite answer; empty when the log does not
-	// fit the definition.
+	// Entry is the failing call. It is zero if the log does not match the definition.
 	Entry Entry
-	// Cause is the last error. A [*Panic] is in it when the last try panicked.
+	// Cause is the last error. It wraps a [*Panic] if the last attempt panicked.
 	Cause error
 }
 
-// Panic is the error of a try that panicked.
+// Panic is the error of an attempt that panicked.
 type Panic struct {
-	// Value is what it panicked with.
+	// Value is the argument of panic.
 	Value any
-	// Stack is where, as debug.Stack shows it.
+	// Stack is the trace from debug.Stack.
 	Stack []byte
 }
 
-// Error shows the value.
+// Error implements the error interface.
 func (p *Panic) Error() string { return fmt.Sprintf("the call panicked: %v", p.Value) }
 
 // Unwrap returns the value when it is an error.
@@ -74,33 +72,33 @@ func (p *Panic) Unwrap() error {
 	return err
 }
 
-// What an Observation can say.
+// Values of [Observation.What].
 const (
-	ObservedCalled       = "called"       // a call was recorded and is made now
-	ObservedDone         = "done"         // it is DONE
-	ObservedRejected     = "rejected"     // it is REJECTED: the saga turns
-	ObservedNotDone      = "not_done"     // it was not done and is tried again
-	ObservedUnknown      = "unknown"      // its outcome is UNKNOWN and it is tried again
+	ObservedCalled       = "called"       // an attempt was logged and is starting
+	ObservedDone         = "done"         // the call succeeded
+	ObservedRejected     = "rejected"     // the action failed permanently
+	ObservedNotDone      = "not_done"     // the call had no effect and will be retried
+	ObservedUnknown      = "unknown"      // the outcome is unknown; the call will be retried
 	ObservedCompensating = "compensating" // compensation begins
-	ObservedCompleted    = "completed"    // final
-	ObservedCompensated  = "compensated"  // final
-	ObservedFenced       = "fenced"       // another owner has the saga: this one changed nothing
-	ObservedIncompatible = "incompatible" // the log does not fit the definition
-	ObservedLostCommit   = "lost_commit"  // the answer to a write was lost and it is asked again
-	ObservedReadBack     = "read_back"    // a write whose answer was lost was found to have landed
-	ObservedDropped      = "dropped"      // a result was too large to keep
+	ObservedCompleted    = "completed"    // all actions succeeded
+	ObservedCompensated  = "compensated"  // all compensations succeeded
+	ObservedFenced       = "fenced"       // another runner took over the saga
+	ObservedIncompatible = "incompatible" // the log does not match the definition
+	ObservedLostCommit   = "lost_commit"  // a write was not acknowledged and is retried
+	ObservedReadBack     = "read_back"    // an unacknowledged write had committed
+	ObservedDropped      = "dropped"      // a result exceeded MaxResultBytes
 	ObservedInterrupted  = "interrupted"  // an earlier runner left this call STARTED
-	ObservedPanicked     = "panicked"     // a try panicked; its outcome is UNKNOWN
+	ObservedPanicked     = "panicked"     // an attempt panicked; its outcome is unknown
 )
 
-// Observation is one thing that a runner saw.
+// Observation is an event reported to Config.Observe.
 type Observation struct {
-	// What is one of the Observed… constants.
+	// What is one of the Observed constants.
 	What string
-	// ID is the saga's, Saga its definition's name; "" where it is not known.
+	// ID and Saga are the saga's ID and definition name. Either may be empty.
 	ID   string
 	Saga string
-	// Step is the step's name, "" for what concerns the saga; Cancel: its cancel call.
+	// Step is the step name, or empty for saga-level events. Cancel marks a compensation.
 	Step   string
 	Cancel bool
 }
@@ -118,14 +116,14 @@ func (c Config) withDefaults() Config {
 		c.Alert = func(context.Context, Alarm) {}
 	}
 	c.Clock = cmp.Or(c.Clock, clock.System())
-	c.Rand = cmp.Or(c.Rand, entropy.System())
+	c.Rand = cmp.Or[rand.Source](c.Rand, entropy.System())
 	if c.Observe == nil {
 		c.Observe = func(Observation) {}
 	}
 	return c
 }
 
-// Validate returns everything that is wrong with the configuration at once.
+// Validate reports all problems with the configuration.
 func (c Config) Validate() error {
 	c = c.withDefaults()
 	var errs []error
@@ -133,13 +131,13 @@ func (c Config) Validate() error {
 		errs = append(errs, fmt.Errorf("saga: Batch %d and AlertAfter %d must not be negative", c.Batch, c.AlertAfter))
 	}
 	if c.CallTimeout < 0 || c.WriteTimeout < 0 || c.Lease < c.CallTimeout+c.WriteTimeout {
-		errs = append(errs, fmt.Errorf("saga: 0 ≤ CallTimeout, 0 ≤ WriteTimeout and CallTimeout + WriteTimeout ≤ Lease fails: %v + %v, %v", c.CallTimeout, c.WriteTimeout, c.Lease))
+		errs = append(errs, fmt.Errorf("saga: CallTimeout (%v) and WriteTimeout (%v) must not be negative or add up to more than Lease (%v)", c.CallTimeout, c.WriteTimeout, c.Lease))
 	}
 	if c.ClockSkew < 0 {
-		errs = append(errs, fmt.Errorf("saga: Margin %v must not be negative", c.ClockSkew))
+		errs = append(errs, fmt.Errorf("saga: ClockSkew %v must not be negative", c.ClockSkew))
 	}
 	if c.MinBackoff < 0 || c.MaxBackoff < c.MinBackoff {
-		errs = append(errs, fmt.Errorf("saga: 0 ≤ MinBackoff ≤ MaxBackoff fails: %v, %v", c.MinBackoff, c.MaxBackoff))
+		errs = append(errs, fmt.Errorf("saga: MinBackoff (%v) must be between 0 and MaxBackoff (%v)", c.MinBackoff, c.MaxBackoff))
 	}
 	return errors.Join(errs...)
 }

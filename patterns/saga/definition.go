@@ -18,50 +18,47 @@ const cancelPart = "cancel"
 // MaxNameBytes is the longest name of a saga, a step or a compensation.
 const MaxNameBytes = 64
 
-// Func makes one call of a saga. It must hand c.Key to whatever it calls, since it
-// may run again, in another process, also while an earlier run has not ended.
+// Func is an action or a compensation. It must pass c.Key to the service that it calls, because it
+// may run again, even concurrently in another process.
 //
-// What it returns is classified by retryproof.OutcomeOf:
-//   - nil or Done: it happened; the result is kept for later steps;
-//   - NotDone, and [Permanent]: it was refused; an action makes the saga turn, a
-//     compensation is tried again, since a refusal is no evidence that it was undone;
-//   - NotDone otherwise: it is tried again;
-//   - anything else, and a panic: UNKNOWN, tried again with the same key. A panic does
-//     not go on; the alarm's cause has it as a [*Panic].
+// Its error is classified by [retryproof.OutcomeOf]:
+//   - nil or Done: the call succeeded, and its result is stored for later steps.
+//   - NotDone and [Permanent]: a rejected action starts compensation. A rejected compensation is
+//     retried, because a rejection does not prove that the action was undone.
+//   - Any other NotDone: the call is retried.
+//   - Anything else: the outcome is UNKNOWN, and the call is retried with the same key. A panic is
+//     recovered, treated the same way and reported as a [*Panic] in Alarm.Cause.
 //
-// An error after an outside call is Unknown, whatever a database says of its own
-// transaction.
+// Any error after an external call must be Unknown, even if a local transaction rolled back.
 type Func func(ctx context.Context, c Call) (result []byte, err error)
 
-// Call is what a Func is told.
+// Call holds the arguments of a [Func].
 type Call struct {
-	// Key names the call, the same on every try: the idempotency key for whoever
-	// is called.
+	// Key is the idempotency key for the called service. It is the same on every attempt.
 	Key string
-	// OriginalKey is the action's key. A compensation undoes, or refuses forever,
-	// what carries it; for an action it is Key.
+	// OriginalKey is the key of the action that a compensation must undo or block. In an action it
+	// equals Key.
 	OriginalKey string
-	// SagaID and Saga are the saga's id and its definition's name.
+	// SagaID and Saga are the saga's ID and definition name.
 	SagaID retryproof.ID
 	Saga   string
-	// Step is the step's name, also in its compensation.
+	// Step is the step name, for both the action and its compensation.
 	Step string
-	// Cancel says that it is the compensation.
+	// Cancel is true for a compensation.
 	Cancel bool
-	// Input is the saga's, as it was started.
+	// Input is the input with which the saga was started.
 	Input []byte
-	// Attempt counts from 1 and includes tries that a crash cut short.
+	// Attempt starts at 1 and includes attempts interrupted by a crash.
 	Attempt int
-	// StartedAt is when the first try was recorded. A callee forgets keys after its
-	// window (often 24 h): afterwards look it up instead of sending the key again.
+	// StartedAt is the time of the first attempt. Once the provider's idempotency window (often 24
+	// h) has passed, look up the outcome instead of sending the key again.
 	StartedAt time.Time
 
 	log []Entry
 }
 
-// Result is what the action of an earlier step, or of the step that is being
-// compensated, returned. It is false when that is not DONE, or the result was too
-// large to keep.
+// Result returns the action result of an earlier step or of the step being compensated. It returns
+// false if that action is not DONE or its result exceeded MaxResultBytes.
 func (c Call) Result(step string) ([]byte, bool) {
 	e, _ := Record{Log: c.log}.Entry(step, false)
 	return slices.Clone(e.Result), e.State == Done && !e.ResultDropped
@@ -69,57 +66,54 @@ func (c Call) Result(step string) ([]byte, bool) {
 
 // Step is one action with its compensation.
 type Step struct {
-	// Name is the step's word, for example "charge": the action's key is
-	// id.Sub(Name). Up to MaxNameBytes of printable ASCII without spaces and ':', and
-	// not "cancel".
+	// Name identifies the step, for example "charge". The action's key is id.Sub(Name). It must be
+	// at most MaxNameBytes of printable ASCII without spaces or ':'. The name "cancel" is
+	// reserved.
 	Name string
-	// Action does it.
+	// Action performs the step. Required.
 	Action Func
-	// Cancel undoes the action. It is called whether the action is DONE, was
-	// refused, or is in doubt, and must be right in all three: undo what happened,
-	// and where nothing did, leave a barrier that refuses a late original. It returns
-	// nil only when the action's effect is gone and cannot come any more. Nil when
-	// existing is nothing to undo, as for a step that only reads.
+	// Cancel compensates the action. It is called whether the action succeeded, was rejected or
+	// has an unknown outcome. It must undo any effect and otherwise leave a barrier that rejects a
+	// delayed action. It may return nil only when the effect is gone and can no longer occur.
+	// Leave Cancel unset if there is nothing to undo, as for a read-only step.
 	Cancel Func
-	// CancelName is the compensation's word, for example "refund": its key is
-	// id.Sub("cancel", CancelName). Made of the same bytes as Name. Defaults to Name.
+	// CancelName identifies the compensation, for example "refund". Its key is id.Sub("cancel",
+	// CancelName). The same characters are allowed as in Name. Defaults to Name.
 	CancelName string
-	// MaxAttempts makes the saga turn when the action is not DONE after so many tries.
-	// It needs Cancel, since the action is then in doubt. Defaults to 0: never.
+	// MaxAttempts starts compensation if the action is not DONE after this many attempts. It
+	// requires Cancel, because the outcome may be unknown. Defaults to 0, which retries forever.
 	MaxAttempts int
 }
 
-// ActionKey is the key of the step's action in a saga. A call carries it behind the
-// ledger's id; see [retryproof.InstallationID.Name].
+// ActionKey returns the key of the step's action in a saga. Call.Key prefixes it with the
+// installation ID; see [retryproof.InstallationID.Name].
 func (s Step) ActionKey(id retryproof.ID) string { return id.Sub(s.Name) }
 
-// CancelKey is the key of the step's compensation in a saga, as [Step.ActionKey] is the
-// action's.
+// CancelKey returns the key of the step's compensation; see [Step.ActionKey].
 func (s Step) CancelKey(id retryproof.ID) string { return id.Sub(cancelPart, s.cancelName()) }
 
 func (s Step) cancelName() string { return cmp.Or(s.CancelName, s.Name) }
 
-// Definition is a kind of saga: what to do, in order. While sagas of it are
-// running, steps may be added behind the last one, but none may be renamed, moved
-// or taken away: their keys would change. A runner that meets a log that does not
-// fit stops there and tells a person.
+// Definition lists the steps of one kind of saga. While sagas are running, steps may be appended
+// but not renamed, reordered or removed, because their keys would change. If a log does not match
+// the definition, the runner pauses that saga and calls Config.Alert.
 type Definition struct {
 	// Name is stored with every saga.
 	Name string
-	// Steps are done in order and undone in reverse.
+	// Steps run in order and are compensated in reverse order.
 	Steps []Step
 }
 
-// Validate returns everything that is wrong with the definition at once.
+// Validate reports all problems with the definition.
 func (d Definition) Validate() error {
 	errs := []error{checkName("the saga", d.Name)}
 	if len(d.Steps) == 0 {
-		errs = append(errs, errors.New("it has no steps"))
+		errs = append(errs, errors.New("Steps is required"))
 	}
-	used := map[string]string{} // key → what has it
+	used := map[string]string{} // key → description of its first use
 	claim := func(key, what string) {
 		if other, taken := used[key]; taken {
-			errs = append(errs, fmt.Errorf("%s has the key of %s: %s", what, other, key))
+			errs = append(errs, fmt.Errorf("%s has the same key as %s: %s", what, other, key))
 		}
 		used[key] = what
 	}
@@ -128,7 +122,7 @@ func (d Definition) Validate() error {
 		nameErr := checkName(what, s.Name)
 		errs = append(errs, nameErr)
 		if s.Name == cancelPart {
-			errs = append(errs, fmt.Errorf("%s: this word is the compensations'", what))
+			errs = append(errs, fmt.Errorf("%s: the name is reserved", what))
 		}
 		if nameErr == nil {
 			claim(s.ActionKey("id"), "the action of "+what)
@@ -137,11 +131,11 @@ func (d Definition) Validate() error {
 			errs = append(errs, fmt.Errorf("%s has no action", what))
 		}
 		if s.MaxAttempts < 0 {
-			errs = append(errs, fmt.Errorf("%s: MaxTries %d must not be negative", what, s.MaxAttempts))
+			errs = append(errs, fmt.Errorf("%s: MaxAttempts %d must not be negative", what, s.MaxAttempts))
 		}
 		if s.Cancel == nil {
 			if s.CancelName != "" || s.MaxAttempts > 0 {
-				errs = append(errs, fmt.Errorf("%s has a CancelName or MaxTries and no Cancel", what))
+				errs = append(errs, fmt.Errorf("%s: CancelName and MaxAttempts require Cancel", what))
 			}
 			continue
 		}
@@ -149,7 +143,7 @@ func (d Definition) Validate() error {
 		if cancelErr == nil {
 			claim(s.CancelKey("id"), "the compensation of "+what)
 		}
-		if s.CancelName != "" { // else it was said above
+		if s.CancelName != "" { // otherwise already reported for Name
 			errs = append(errs, cancelErr)
 		}
 	}
@@ -159,7 +153,7 @@ func (d Definition) Validate() error {
 	return nil
 }
 
-// checkName keeps names such that they are parts of keys, and keys fit a header.
+// checkName ensures that a name can be part of a key sent in an HTTP header.
 func checkName(what, name string) error {
 	switch {
 	case name == "":
@@ -167,25 +161,25 @@ func checkName(what, name string) error {
 	case len(name) > MaxNameBytes:
 		return fmt.Errorf("%s: the name has more than %d bytes", what, MaxNameBytes)
 	case strings.ContainsFunc(name, func(r rune) bool { return r <= ' ' || r >= 0x7f || r == ':' }):
-		return fmt.Errorf("%s: a name is printable ASCII without spaces and ':'", what)
+		return fmt.Errorf("%s: the name must be printable ASCII without spaces or ':'", what)
 	}
 	return nil
 }
 
-// mismatch returns what keeps the definition from going on with a log, or "".
+// mismatch describes why a log is incompatible with the definition, or returns "".
 func (d Definition) mismatch(id retryproof.ID, log []Entry) string {
 	actions := 0
 	for _, e := range log {
 		i := slices.IndexFunc(d.Steps, func(s Step) bool { return s.Name == e.Step })
 		switch {
 		case i < 0:
-			return fmt.Sprintf("the log has step %q, which the definition lacks", e.Step)
+			return fmt.Sprintf("step %q is in the log but not in the definition", e.Step)
 		case !e.Cancel && i != actions:
 			return fmt.Sprintf("step %q is number %d in the definition and %d in the log", e.Step, i+1, actions+1)
 		case e.Cancel && d.Steps[i].Cancel == nil:
-			return fmt.Sprintf("the compensation of step %q was begun, and the definition lacks it", e.Step)
+			return fmt.Sprintf("the compensation of step %q is in the log but not in the definition", e.Step)
 		case !e.Cancel && e.Key != d.Steps[i].ActionKey(id), e.Cancel && e.Key != d.Steps[i].CancelKey(id):
-			return fmt.Sprintf("step %q was begun with the key %s, which is not the definition's", e.Step, e.Key)
+			return fmt.Sprintf("step %q started with key %s, which does not match the definition", e.Step, e.Key)
 		}
 		if !e.Cancel {
 			actions++

@@ -8,41 +8,41 @@ import (
 	"github.com/retryproof/retryproof/internal/clip"
 )
 
-// Command is what is to be done about a saga.
+// Command is the next thing that a runner must do for a saga.
 type Command int
 
 const (
-	// Nothing: it is final.
+	// Nothing means that the saga is final.
 	Nothing Command = iota + 1
-	// Wait: nothing before Decision.Until.
+	// Wait means that the saga is not due until Decision.Until.
 	Wait
-	// Act: make the call of Decision.Step, once it is recorded.
+	// Act logs and then calls Decision.Step.
 	Act
-	// Compensate: undo what was begun.
+	// Compensate starts undoing the started actions.
 	Compensate
-	// Finish: record the final state Decision.To.
+	// Finish records the final state Decision.To.
 	Finish
-	// Incompatible: the log does not fit the definition; a person must look.
+	// Incompatible means that the log does not match the definition and needs an operator.
 	Incompatible
 )
 
-// Decision is the machine's output.
+// Decision is the result of [Next].
 type Decision struct {
 	Command Command
-	// Step is the step to call, by its place in the definition (Act).
+	// Step is the index in Definition.Steps of the step to call (Act).
 	Step int
-	// Cancel says that its compensation is to be called (Act).
+	// Cancel selects the step's compensation instead of its action (Act).
 	Cancel bool
-	// To is the state to record (Turn, Finish).
+	// To is the state to record (Compensate, Finish).
 	To State
-	// Until is when to look again (Wait).
+	// Until is when the saga is due (Wait).
 	Until time.Time
-	// Problem says what does not fit, or why the saga turns (Broken, Turn).
+	// Problem describes the mismatch (Incompatible) or the failure (Compensate).
 	Problem string
 }
 
-// Next decides what to do about a saga. It is pure: the runner, the simulator and
-// the tests call the same function.
+// Next is the saga state machine. It is a pure function shared by the runner, the simulator and
+// the tests.
 func Next(d Definition, r Record, now time.Time) Decision {
 	if r.State.Final() {
 		return Decision{Command: Nothing}
@@ -57,7 +57,7 @@ func Next(d Definition, r Record, now time.Time) Decision {
 	case Compensating:
 		next = backward(d, r)
 	default:
-		return Decision{Command: Incompatible, Problem: "this is no state of a saga"}
+		return Decision{Command: Incompatible, Problem: "invalid saga state"}
 	}
 	if next.Command == Act && r.NextAt.After(now) {
 		return Decision{Command: Wait, Until: r.NextAt}
@@ -65,7 +65,7 @@ func Next(d Definition, r Record, now time.Time) Decision {
 	return next
 }
 
-// forward finds the action that is not DONE yet.
+// forward finds the first action that is not DONE.
 func forward(d Definition, r Record) Decision {
 	for i, s := range d.Steps {
 		e, begun := r.Entry(s.Name, false)
@@ -77,15 +77,15 @@ func forward(d Definition, r Record) Decision {
 		case e.State == Rejected:
 			return Decision{Command: Compensate, To: Compensating, Problem: reasonOf(e)}
 		case s.MaxAttempts > 0 && e.Attempts >= s.MaxAttempts:
-			return Decision{Command: Compensate, To: Compensating, Problem: reasonOf(e) + " after the last try"}
+			return Decision{Command: Compensate, To: Compensating, Problem: reasonOf(e) + " after the last attempt"}
 		}
 		return Decision{Command: Act, Step: i}
 	}
 	return Decision{Command: Finish, To: Completed}
 }
 
-// backward finds the compensation that is not DONE yet, latest step first. That a
-// step's action was begun is all that matters: see the package's comment.
+// backward finds the last step whose compensation is not DONE. Every started action is compensated
+// regardless of its outcome; see the package documentation.
 func backward(d Definition, r Record) Decision {
 	for i, s := range slices.Backward(d.Steps) {
 		if _, begun := r.Entry(s.Name, false); !begun || s.Cancel == nil {
@@ -98,8 +98,8 @@ func backward(d Definition, r Record) Decision {
 	return Decision{Command: Finish, To: Compensated}
 }
 
-// inDoubt returns the step whose action may have happened and has no compensation:
-// a saga cannot be turned before that is settled. Empty when there is none.
+// inDoubt returns the name of a step that has neither a known outcome nor a compensation, or "".
+// Such a step blocks cancellation.
 func inDoubt(d Definition, r Record) string {
 	for _, s := range d.Steps {
 		e, begun := r.Entry(s.Name, false)
@@ -114,7 +114,7 @@ func reasonOf(e Entry) string {
 	return clip.Text("step "+e.Step+" is "+string(e.State)+" ("+string(e.Code)+"): "+e.Message, clip.Reason)
 }
 
-// begin returns the record with one more try of the call, STARTED.
+// begin returns a copy of r with a new STARTED attempt, and the index of its log entry.
 func begin(d Definition, r Record, next Decision, now time.Time) (Record, int) {
 	r = r.Clone()
 	s := d.Steps[next.Step]
@@ -133,14 +133,15 @@ func begin(d Definition, r Record, next Decision, now time.Time) (Record, int) {
 	return r, i
 }
 
-// conclude returns the record with what the call's last try told. The saga goes on
-// at once when that is definite.
+// conclude returns a copy of r with the outcome of the last attempt. If the outcome is definite,
+// the saga continues without backoff.
 func conclude(r Record, i int, result []byte, err error, now time.Time) (after Record, definite bool) {
 	r = r.Clone()
 	e := &r.Log[i]
 	e.UpdatedAt, e.Code, e.Message = now, "", ""
 	if err != nil {
-		e.Code, e.Message = retryproof.Code(clip.Text(string(retryproof.CodeOf(err)), clip.Reason)), clip.Text(err.Error(), clip.Reason)
+		e.Code = retryproof.Code(clip.Text(string(retryproof.CodeOf(err)), clip.Reason))
+		e.Message = clip.Text(err.Error(), clip.Reason)
 	}
 	switch retryproof.OutcomeOf(err) {
 	case retryproof.Done:
@@ -161,23 +162,21 @@ func conclude(r Record, i int, result []byte, err error, now time.Time) (after R
 	return r, false
 }
 
-// alertDue reports whether a person must be told: at so many tries, and again each
-// time that their number has doubled since. It hangs on what is stored, so that a
-// crash at exactly that try loses nothing.
+// alertDue reports whether the attempt count has reached after or doubled since the last alert. It
+// uses stored counts, so a crash during that attempt does not lose the alert.
 func alertDue(e Entry, after int) bool {
 	return e.State != Done && e.State != Rejected && e.Attempts >= after && (e.Alerted == 0 || e.Attempts/2 >= e.Alerted)
 }
 
-// transientCodes are the codes with which NotDone means "not now".
+// transientCodes are the codes of NotDone errors that are worth retrying.
 var transientCodes = []retryproof.Code{
 	"", retryproof.CodeConflict, retryproof.CodeInProgress, retryproof.CodeReadOnly, retryproof.CodeTooLate,
 	retryproof.CodeRateLimited, retryproof.CodeUnavailable, retryproof.CodeUnknown,
 }
 
-// Permanent reports whether an error says that trying again cannot help: it is
-// NotDone, and its code is there and none of conflict, in-progress, read-only,
-// too-late, rate-limited, unavailable and unknown. A code of your own, for example
-// "card-declined", is permanent.
+// Permanent reports whether a retry cannot succeed: err is NotDone and has a code other than
+// conflict, in-progress, read-only, too-late, rate-limited, unavailable or unknown. Application
+// codes such as "card-declined" are permanent.
 func Permanent(err error) bool {
 	return retryproof.OutcomeOf(err) == retryproof.NotDone && !slices.Contains(transientCodes, retryproof.CodeOf(err))
 }

@@ -11,12 +11,12 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// sagaRow is a saga as it is kept. due is NextAt until it is final.
+// sagaRow is the stored form of a saga. due equals NextAt until the saga is final.
 type sagaRow struct {
 	Record
 	log []byte
 	due time.Time
-	// ended is when it became final.
+	// ended is when the saga reached a final state.
 	ended time.Time
 }
 
@@ -53,7 +53,7 @@ var barriers = store.NewTable("saga_barriers", func(m *Barrier, c *store.Columns
 	c.Time("updated_at", &m.UpdatedAt)
 })
 
-// Tables are those of sagas and of their participants.
+// Tables returns the schemas of the tables that this package needs.
 func Tables() []*store.Schema { return []*store.Schema{sagas.Schema, barriers.Schema} }
 
 func (r *sagaRow) put(tx *store.Tx) error {
@@ -75,8 +75,7 @@ func (r *sagaRow) record() (*Record, error) {
 	return &r.Record, err
 }
 
-// Records are the Store of sagas, and the Barriers of a participant, in a database or in a
-// transaction of yours.
+// Records implements [Store] and [Barriers] on a store.DB.
 type Records struct{ db store.DB }
 
 var (
@@ -84,7 +83,7 @@ var (
 	_ Barriers = Records{}
 )
 
-// In gives the sagas of a database, or of a transaction of yours.
+// In returns the Records in db. To join a transaction, pass the result of Transactor.Within.
 func In(db store.DB) Records { return Records{db} }
 
 // Start implements Store.
@@ -128,7 +127,7 @@ func (r Records) Lease(ctx context.Context, l Lease) (*Record, error) {
 			return nil, err
 		}
 	}
-	for _, id := range ids { // another may have been faster with the first
+	for _, id := range ids { // another runner may lease a candidate first
 		rec, err := store.UpdateResult(ctx, store.Named(r.db, "saga.lease"), l.Now, func(tx *store.Tx) (*Record, error) {
 			row := sagas.Get(tx, store.S(id))
 			if !free(row) {
@@ -186,19 +185,19 @@ func (r Records) List(ctx context.Context, q Query) ([]Record, error) {
 		l.After = []store.Value{store.N(q.After.CreatedAt.UnixMicro()), store.S(q.After.ID)}
 	}
 	var out []Record
-	var broken error
+	var decodeErr error
 	err := sagas.Each(ctx, r.db, l, func(row *sagaRow) bool {
 		if len(out) < q.Limit && (row.State == q.State || q.State == "" && !row.State.Final()) {
 			rec, err := row.record()
 			if err != nil {
-				broken = err
+				decodeErr = err
 				return false
 			}
 			out = append(out, *rec)
 		}
 		return len(out) < q.Limit
 	})
-	return out, cmp.Or(err, broken)
+	return out, cmp.Or(err, decodeErr)
 }
 
 // Mark implements Barriers.

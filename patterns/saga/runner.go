@@ -21,7 +21,7 @@ import (
 // idempotency key (docs.stripe.com/api/idempotent_requests).
 const maxKeyBytes = 255
 
-// Runner advances sagas. Safe for concurrent use; several runners may share a store.
+// Runner advances sagas. It is safe for concurrent use; several runners may share a store.
 type Runner struct {
 	store       Store
 	config      Config
@@ -29,9 +29,9 @@ type Runner struct {
 	names       []string
 }
 
-// New returns a runner for some kinds of saga. It refuses definitions that are not
-// valid or share a name, and says all that is wrong at once. Every process that
-// shares the store may know other kinds: a runner leases only its own.
+// New validates the configuration and definitions, whose names must be unique, and returns a
+// Runner. Runners that share a store may have different definitions; each leases only the sagas
+// that it can run.
 func New(records Store, config Config, definitions ...Definition) (*Runner, error) {
 	errs := []error{config.Validate()}
 	r := &Runner{store: records, config: config.withDefaults(), definitions: map[string]Definition{}}
@@ -45,7 +45,7 @@ func New(records Store, config Config, definitions ...Definition) (*Runner, erro
 		r.names = append(r.names, d.Name)
 	}
 	if len(definitions) == 0 {
-		errs = append(errs, errors.New("saga: a runner needs a definition"))
+		errs = append(errs, errors.New("saga: at least one definition is required"))
 	}
 	if err := errors.Join(errs...); err != nil {
 		return nil, err
@@ -53,18 +53,19 @@ func New(records Store, config Config, definitions ...Definition) (*Runner, erro
 	return r, nil
 }
 
-// Start records a saga; a runner does the rest. A repeat with the same id, name and
-// meaning returns what is there, so that whoever lost the answer asks again; one
-// with another meaning is refused with CodeKeyReused and changes nothing.
-// s.Fingerprint defaults to a hash of the input's bytes: give the fields that
-// matter when two inputs can mean the same. s.Now defaults to now.
+// Start stores a new saga for a runner to execute. A retry with the same ID, name and fingerprint
+// returns the existing saga. A different name or fingerprint is rejected with CodeKeyReused. After
+// an Unknown error the saga may run; retry with the same ID.
 //
-// An id with a ':' is refused (NotDone, CodeInvalid): the step "refund" of a saga
-// "pay_7:cancel" would have the key of the compensation "refund" of "pay_7".
+// s.Fingerprint defaults to a hash of the input; set it if equivalent inputs can have different
+// bytes. s.Now defaults to the current time.
+//
+// An ID that contains ':' is rejected as NotDone with CodeInvalid, because step "refund" of saga
+// "pay_7:cancel" would share its key with compensation "refund" of saga "pay_7".
 func (r *Runner) Start(ctx context.Context, s Start) (Record, error) {
 	d, known := r.definitions[s.Name]
 	if !known {
-		return Record{}, store.Invalid(fmt.Sprintf("the runner has no definition %q", s.Name))
+		return Record{}, store.Invalid(fmt.Sprintf("saga: no definition named %q; pass it to New", s.Name))
 	}
 	if s.Fingerprint == "" {
 		s.Fingerprint = retryproof.FingerprintOf(retryproof.Text("input", string(s.Input)))
@@ -76,11 +77,11 @@ func (r *Runner) Start(ctx context.Context, s Start) (Record, error) {
 		return Record{}, err
 	}
 	if strings.Contains(string(s.ID), ":") {
-		return Record{}, store.Invalid("a saga's id has no ':', which divides the parts of a key")
+		return Record{}, store.Invalid("saga: Start.ID must not contain ':', the key separator")
 	}
 	for _, step := range d.Steps {
 		if room := maxKeyBytes - core.InstallationPrefixBytes; len(step.ActionKey(s.ID)) > room || step.Cancel != nil && len(step.CancelKey(s.ID)) > room {
-			return Record{}, store.Invalid(fmt.Sprintf("the id is so long that the key of step %q has more than %d bytes", step.Name, maxKeyBytes))
+			return Record{}, store.Invalid(fmt.Sprintf("saga: Start.ID is too long: the key of step %q exceeds %d bytes", step.Name, maxKeyBytes))
 		}
 	}
 	var rec Record
@@ -92,18 +93,19 @@ func (r *Runner) Start(ctx context.Context, s Start) (Record, error) {
 		return Record{}, err
 	}
 	if rec.Name != s.Name || !rec.Fingerprint.Same(s.Fingerprint) {
-		return Record{}, retryproof.Reject(retryproof.CodeKeyReused, "the saga's id was used for something else", nil)
+		return Record{}, retryproof.Reject(retryproof.CodeKeyReused, "saga: the ID was already used with a different name or input", nil)
 	}
 	return rec, nil
 }
 
-// Read reads a saga. Readers that act on what its steps wrote ask State.Final first.
+// Read returns a saga, or nil if it does not exist. Check [State.Final] before relying on the
+// effects of its steps.
 func (r *Runner) Read(ctx context.Context, id retryproof.ID) (*Record, error) {
 	return r.store.Read(ctx, id)
 }
 
-// RunOnce advances up to Config.Batch sagas, each as far as it goes. It returns how
-// many of them got on: a call with a definite answer, or another state.
+// RunOnce advances up to Config.Batch sagas as far as possible. It returns the number that made
+// progress, meaning a definite call outcome or a state change.
 func (r *Runner) RunOnce(ctx context.Context) (int, error) {
 	moved := 0
 	for n := 0; n < r.config.Batch && ctx.Err() == nil; n++ {
@@ -115,16 +117,15 @@ func (r *Runner) RunOnce(ctx context.Context) (int, error) {
 		if got {
 			moved++
 		}
-		if err != nil { // the store's: other sagas would fare alike
+		if err != nil { // a store error would affect the other sagas too
 			return moved, err
 		}
 	}
 	return moved, nil
 }
 
-// Advance drives one saga as far as it goes now, for a caller that waits: for
-// example after Start. It returns the record as it is then, even when another
-// runner has the saga or it must wait; ask its State.
+// Advance runs one saga synchronously as far as possible, for example after Start. It returns the
+// current record even if the saga is backing off or leased by another runner, so check its State.
 func (r *Runner) Advance(ctx context.Context, id retryproof.ID) (Record, error) {
 	rec, err := r.lease(ctx, id)
 	if err != nil {
@@ -134,16 +135,18 @@ func (r *Runner) Advance(ctx context.Context, id retryproof.ID) (Record, error) 
 		return r.found(ctx, id)
 	}
 	after, _, err := r.advance(ctx, *rec)
-	if err == nil && after.Owner != "" { // overtaken
+	if err == nil && after.Owner != "" { // another runner took over
 		return r.found(ctx, id)
 	}
 	return after, err
 }
 
-// Cancel turns a running saga, for a person or a deadline. It is refused while
-// another runner has the saga, and while a step that has no compensation is in
-// doubt (NotDone, CodeInProgress: ask again); a COMPLETED one is refused for good
-// (CodePermanent). One that has turned already is returned as it is.
+// Cancel starts compensation of a running saga, for example on an operator's request or a timeout.
+// A saga that is already compensating or compensated is returned unchanged.
+//
+// The error is NotDone with CodeInProgress while another runner holds the lease, or while a step
+// without a compensation has an unknown outcome; retry later. It has CodePermanent if the saga is
+// COMPLETED.
 func (r *Runner) Cancel(ctx context.Context, id retryproof.ID, reason string) (Record, error) {
 	leased, err := r.lease(ctx, id)
 	if err != nil {
@@ -151,20 +154,17 @@ func (r *Runner) Cancel(ctx context.Context, id retryproof.ID, reason string) (R
 	}
 	if leased == nil {
 		rec, err := r.found(ctx, id)
-		switch {
-		case err != nil || rec.State == Compensating || rec.State == Compensated:
+		if err != nil {
 			return rec, err
-		case rec.State == Completed:
-			return rec, retryproof.Reject(retryproof.CodePermanent, "the saga is COMPLETED", nil)
 		}
-		return rec, inProgress("another runner has the saga")
+		return rec, cancelError(rec)
 	}
 	rec := *leased
 	next := rec
 	var rejection error
 	if rec.State == Running {
 		if step := inDoubt(r.definitions[rec.Name], rec); step != "" {
-			rejection = inProgress("step " + step + " is in doubt and has no compensation")
+			rejection = inProgress("saga: step " + step + " has an unknown outcome and no compensation")
 		} else {
 			next.State, next.Reason, next.NextAt = Compensating, clip.Text(reason, clip.Reason), r.config.Clock.Now()
 		}
@@ -175,12 +175,30 @@ func (r *Runner) Cancel(ctx context.Context, id retryproof.ID, reason string) (R
 		return after, errors.Join(err, rejection)
 	}
 	if !held {
-		return rec, inProgress("another runner has the saga")
+		// An unacknowledged write may have committed before another runner took over, so only
+		// the stored state shows whether the saga was canceled.
+		current, err := r.found(ctx, id)
+		if err != nil {
+			return rec, &retryproof.Error{Code: retryproof.CodeUnknown, Message: "saga: the cancellation may have committed", Hint: "call Cancel again", Err: err}
+		}
+		return current, cancelError(current)
 	}
 	if rec.State == Running {
 		r.observe(ObservedCompensating, after, Entry{})
 	}
 	return after, nil
+}
+
+// cancelError returns the result of Cancel for a saga that this runner does not hold.
+func cancelError(rec Record) error {
+	switch rec.State {
+	case Compensating, Compensated:
+		return nil
+	case Completed:
+		return retryproof.Reject(retryproof.CodePermanent, "saga: cannot cancel a completed saga", nil)
+	default:
+		return inProgress("saga: another runner holds the lease")
+	}
 }
 
 func inProgress(message string) error {
@@ -193,13 +211,13 @@ func (r *Runner) found(ctx context.Context, id retryproof.ID) (Record, error) {
 		return Record{}, err
 	}
 	if rec == nil {
-		return Record{}, retryproof.Reject(retryproof.CodeNotFound, "there is no such saga", nil)
+		return Record{}, retryproof.Reject(retryproof.CodeNotFound, "saga: not found", nil)
 	}
 	return *rec, nil
 }
 
-// lease takes a saga with a token of its own, so that two leases never look alike.
-// When its answer is lost nothing runs: the lease goes stale.
+// lease acquires a saga with a new unique token. If the response is lost, nothing runs and the
+// lease expires.
 func (r *Runner) lease(ctx context.Context, id retryproof.ID) (*Record, error) {
 	now := r.config.Clock.Now()
 	l := Lease{Names: r.names, ID: id, Owner: "saga-" + entropy.Token(r.config.Rand), Now: now, Until: now.Add(r.config.Lease), ClockSkew: r.config.ClockSkew}
@@ -208,13 +226,15 @@ func (r *Runner) lease(ctx context.Context, id retryproof.ID) (*Record, error) {
 	return r.store.Lease(ctx, l)
 }
 
-// save writes next over rec, with a read-back: after a lost COMMIT answer it is
-// asked again, and SavedBy tells whether the first one landed. held is false when
-// another owner has the saga; then nothing was written and nothing else may run.
+// save replaces rec with next. It retries an unacknowledged COMMIT and uses SavedBy to detect
+// whether the first write committed. held is false if another runner owns the saga; the caller
+// must then stop.
 func (r *Runner) save(ctx context.Context, rec, next Record) (after Record, held bool, err error) {
 	ctx, cancel := r.config.Clock.WithTimeout(context.WithoutCancel(ctx), r.config.WriteTimeout)
 	defer cancel()
-	next.NextAt, next.Until = next.NextAt.Truncate(clock.Precision), next.Until.Truncate(clock.Precision)
+
+	next.NextAt = next.NextAt.Truncate(clock.Precision)
+	next.Until = next.Until.Truncate(clock.Precision)
 	s := Save{ID: rec.ID, Owner: rec.Owner, Version: rec.Version, Now: r.config.Clock.Now(),
 		State: next.State, Log: next.Log, Reason: next.Reason, NextAt: next.NextAt, Until: next.Until}
 	var moved bool
@@ -227,7 +247,7 @@ func (r *Runner) save(ctx context.Context, rec, next Record) (after Record, held
 	}
 	if err != nil {
 		return rec, false, &retryproof.Error{Code: retryproof.CodeUnknown, RetryAfter: time.Second,
-			Message: "a saga's progress could not be recorded", Hint: "its lease ends, and a runner goes on from its log", Err: err}
+			Message: "saga: cannot record progress", Hint: "a runner resumes from the log when the lease expires", Err: err}
 	}
 	if !moved {
 		r.observe(ObservedFenced, rec, Entry{})
@@ -240,7 +260,7 @@ func (r *Runner) save(ctx context.Context, rec, next Record) (after Record, held
 	return next, true, nil
 }
 
-// committed reads back whether a Save with a lost answer was the last write.
+// committed reports whether an unacknowledged Save is the saga's latest write.
 func (r *Runner) committed(ctx context.Context, s Save) (bool, error) {
 	var found *Record
 	_, err := r.retry(ctx, func() (err error) {
@@ -254,7 +274,8 @@ func (r *Runner) committed(ctx context.Context, s Save) (bool, error) {
 	return true, nil
 }
 
-// retry asks again after conflicts and lost answers, and reports whether one was lost.
+// retry retries attempt after conflicts and unknown outcomes. lost reports whether any outcome was
+// unknown.
 func (r *Runner) retry(ctx context.Context, attempt func() error) (lost bool, err error) {
 	const retries = 4
 	err = backoff.Retry(ctx, r.config.Clock, r.config.Rand, retries, attempt, func() {

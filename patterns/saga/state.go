@@ -12,8 +12,7 @@ import (
 // State is the state of a saga.
 type State string
 
-// The states of a saga and the moves between them: RUNNING → COMPLETED, or
-// RUNNING → COMPENSATING → COMPENSATED. COMPLETED and COMPENSATED are final.
+// Saga states. The transitions are RUNNING → COMPLETED and RUNNING → COMPENSATING → COMPENSATED.
 const (
 	Running      State = "RUNNING"
 	Compensating State = "COMPENSATING"
@@ -21,23 +20,23 @@ const (
 	Compensated  State = "COMPENSATED"
 )
 
-// Final reports whether the saga is at its end. Until then readers must take what
-// its steps wrote as not final: it may be undone.
+// Final reports whether the saga has finished. Until then, the effects of its steps may still be
+// undone.
 func (s State) Final() bool { return s == Completed || s == Compensated }
 
-// EntryState is what is known of one call.
+// EntryState is the state of the latest attempt of a call.
 type EntryState string
 
 const (
-	// Started: it is recorded and may have been made; a crash leaves it so.
+	// Started means that the attempt is in progress or was interrupted by a crash.
 	Started EntryState = "STARTED"
-	// Unknown: its last try ended without a definite answer.
+	// Unknown means that the attempt may or may not have taken effect.
 	Unknown EntryState = "UNKNOWN"
-	// NotDone: its last try was not done and is made again.
+	// NotDone means that the attempt had no effect and will be retried.
 	NotDone EntryState = "NOT_DONE"
-	// Rejected: an action's last try was not done, and trying again cannot help.
+	// Rejected means that the attempt had no effect and retrying the action cannot succeed.
 	Rejected EntryState = "REJECTED"
-	// Done: it happened, on evidence.
+	// Done means that the call succeeded.
 	Done EntryState = "DONE"
 )
 
@@ -45,18 +44,18 @@ const (
 type Entry struct {
 	Step   string `json:"step"`
 	Cancel bool   `json:"cancel,omitempty"`
-	// Key is the key that its tries carry, without the ledger's id.
+	// Key is the call's idempotency key without the installation prefix.
 	Key   string     `json:"key"`
 	State EntryState `json:"state"`
-	// Attempts counts tries that were recorded, each before it was made.
+	// Attempts counts attempts. Each is counted before it starts.
 	Attempts int `json:"attempts"`
-	// Alerted is Tries when a person was last told; 0 when nobody was.
+	// Alerted is the value of Attempts at the last alert, or 0.
 	Alerted int `json:"alerted,omitempty"`
-	// Result is what a call that is DONE returned, at most MaxResultBytes.
+	// Result is the return value of a DONE call, at most MaxResultBytes.
 	Result []byte `json:"result,omitempty"`
-	// ResultDropped says that the result was too large to keep.
+	// ResultDropped is true if the result exceeded MaxResultBytes.
 	ResultDropped bool `json:"result_dropped,omitempty"`
-	// Code and Message are those of the last error.
+	// Code and Message describe the last error.
 	Code      retryproof.Code `json:"code,omitempty"`
 	Message   string          `json:"message,omitempty"`
 	StartedAt time.Time       `json:"started_at"`
@@ -64,44 +63,43 @@ type Entry struct {
 	UpdatedAt time.Time `json:"updated_at"`
 }
 
-// MaxResultBytes is the most that Entry.Result holds; a larger one is dropped.
+// MaxResultBytes is the maximum size of Entry.Result. Larger results are dropped.
 const MaxResultBytes = 8 << 10
 
-// MaxInputBytes is the most that Record.Input holds: the record is written twice
-// per call. Keep large things elsewhere and put their ids in.
+// MaxInputBytes is the maximum size of Record.Input. The record is written twice per call, so
+// store large values elsewhere and pass their IDs.
 const MaxInputBytes = 64 << 10
 
-// Record is one saga as a store holds it.
+// Record is a stored saga.
 type Record struct {
 	ID retryproof.ID
-	// Installation is the id of the ledger that holds it: the store gives it with every saga.
+	// Installation identifies the database. The store sets it.
 	Installation retryproof.InstallationID
-	// Name is the definition's.
+	// Name is the name of the saga's definition.
 	Name        string
 	Fingerprint retryproof.Fingerprint
 	Input       []byte
 	State       State
-	// Log has the actions in order, and the compensations in theirs.
+	// Log lists actions and compensations in the order in which they started.
 	Log []Entry
-	// Reason says why the saga turned; empty while it did not.
+	// Reason explains why compensation started, or is empty.
 	Reason string
-	// Version is raised by one with every write, leases too. A record that was
-	// just started has version 1.
+	// Version starts at 1 and increases with every write, including leases.
 	Version int64
-	// Owner is the token of the runner that advances it; empty without one.
+	// Owner is the lease token of the current runner, or empty.
 	Owner string
 	// Until is the end of the owner's lease; zero without an owner.
 	Until time.Time
-	// SavedBy is the owner that made the last Save, when nothing was written
-	// since; a Save whose answer was lost is recognised by it.
+	// SavedBy is the owner whose Save was the latest write, or empty. It identifies a Save that
+	// committed without an acknowledgement.
 	SavedBy string
-	// NextAt is when it is due.
+	// NextAt is when the saga is next due.
 	NextAt    time.Time
 	CreatedAt time.Time
 	UpdatedAt time.Time
 }
 
-// Entry returns the call of a step; false when it was not begun.
+// Entry returns the log entry of a step's action or compensation, and false if it has not started.
 func (r Record) Entry(step string, cancel bool) (Entry, bool) {
 	if i := r.index(step, cancel); i >= 0 {
 		return r.Log[i], true
@@ -113,7 +111,7 @@ func (r Record) index(step string, cancel bool) int {
 	return slices.IndexFunc(r.Log, func(e Entry) bool { return e.Step == step && e.Cancel == cancel })
 }
 
-// Clone returns a copy that shares nothing with r.
+// Clone returns a deep copy of r.
 func (r Record) Clone() Record {
 	r.Input, r.Log = slices.Clone(r.Input), slices.Clone(r.Log)
 	for i := range r.Log {
@@ -122,24 +120,23 @@ func (r Record) Clone() Record {
 	return r
 }
 
-// EncodeLog is the form in which a log is kept: JSON, the same bytes for the
-// same log.
+// EncodeLog encodes a log in its stored form, deterministic JSON.
 func EncodeLog(log []Entry) ([]byte, error) {
 	if log == nil {
 		log = []Entry{}
 	}
 	b, err := json.Marshal(log)
 	if err != nil {
-		return nil, retryproof.Reject(retryproof.CodeInvalid, "the log cannot be stored as JSON", err)
+		return nil, retryproof.Reject(retryproof.CodeInvalid, "saga: cannot encode the log as JSON", err)
 	}
 	return b, nil
 }
 
-// DecodeLog reads EncodeLog's form.
+// DecodeLog decodes the output of [EncodeLog].
 func DecodeLog(b []byte) ([]Entry, error) {
 	var log []Entry
 	if err := json.Unmarshal(b, &log); err != nil {
-		return nil, fmt.Errorf("a stored log is broken: %w", err)
+		return nil, fmt.Errorf("saga: corrupt stored log: %w", err)
 	}
 	return log, nil
 }

@@ -9,31 +9,29 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// Store keeps sagas. Each method is one transaction.
+// Store persists sagas. Each method is one transaction.
 //
-// Errors: NotDone means that nothing was written; anything else is Unknown, as is a
-// COMMIT without an answer. A condition that does not hold is not an error: the
-// result says so. Start and Save may be repeated with the same arguments and then
-// change nothing more. Stores read the primary only, and judge with the times that
-// they are given.
+// A NotDone error means that nothing was written. Any other error, including an unacknowledged
+// COMMIT, is Unknown. A failed condition is reported in the result, not as an error. Start and
+// Save are safe to retry with the same arguments. Implementations must read from the primary and
+// use the times passed in instead of their own clock.
 type Store interface {
-	// Start inserts a RUNNING saga if its id is not there, due at once, with
-	// version 1 and nobody's. It returns what is now there, which may have another
-	// fingerprint or name.
+	// Start inserts an unleased, immediately due RUNNING saga with version 1, unless the ID
+	// exists. It returns the stored saga, whose name or fingerprint may differ.
 	Start(ctx context.Context, s Start) (Record, error)
-	// Lease gives one due saga to an owner; see Lease. Nil when none is due.
+	// Lease acquires one due saga, or returns nil if there is none; see [Lease].
 	Lease(ctx context.Context, l Lease) (*Record, error)
-	// Save writes a saga's progress; see Save. It reports whether it did.
+	// Save writes a saga's progress and reports whether its conditions held; see [Save].
 	Save(ctx context.Context, s Save) (bool, error)
-	// Read reads one saga; nil when there is none.
+	// Read returns a saga, or nil if it does not exist.
 	Read(ctx context.Context, id retryproof.ID) (*Record, error)
 	// List lists sagas ordered by (CreatedAt, ID).
 	List(ctx context.Context, q Query) ([]Record, error)
 }
 
-// Start asks for a saga.
+// Start is a request to create a saga.
 type Start struct {
-	// ID is the saga's. Runner.Start refuses one with a ':'.
+	// ID identifies the saga. It must not contain ':'.
 	ID          retryproof.ID
 	Name        string
 	Fingerprint retryproof.Fingerprint
@@ -41,94 +39,92 @@ type Start struct {
 	Now         time.Time
 }
 
-// Lease asks for the saga that is first in the order of (NextAt, ID) among those
-//   - that are not final and whose name is one of Names;
-//   - that are nobody's, or whose lease is stale: Until + Margin < Now;
-//   - that are due: NextAt ≤ Now. With ID it is only this one, due or not.
+// Lease is a request to acquire the first saga, ordered by (NextAt, ID), that:
+//   - is not final and has one of Names;
+//   - is unleased or has an expired lease (Until + ClockSkew < Now);
+//   - is due (NextAt ≤ Now) or, if ID is set, has that ID.
 //
-// It then is Owner's until Until; Version is raised and SavedBy empty. An alive
-// lease holds back its own owner too, since the answer to it may have been lost.
+// Acquiring a saga sets Owner and Until, increments Version and clears SavedBy. An active lease
+// also blocks its own owner, which may not have received the response.
 type Lease struct {
-	// Names are the sagas that the owner knows.
+	// Names lists the definitions that the owner can run.
 	Names []string
-	// ID asks for one saga; "" for whichever is first.
+	// ID selects one saga. If empty, the first due saga is selected.
 	ID retryproof.ID
 	// Owner is the new owner's token, Until the end of its lease.
 	Owner string
 	Now   time.Time
 	Until time.Time
-	// ClockSkew is how long after its end a lease is not yet stale.
+	// ClockSkew is the grace period before an expired lease can be taken over.
 	ClockSkew time.Duration
 }
 
-// Save writes State, Log, Reason and NextAt when the saga is not final, is Owner's
-// and has Version; else nothing. Then Version is raised, SavedBy is Owner, and
-// UpdatedAt is Now. Until renews the lease; zero, or a final State, gives it back.
-// Whether the lease is stale does not matter while nobody took it.
+// Save is a request to write a saga's progress. It applies only if the saga is not final and Owner
+// and Version match, even if the lease has expired. It increments Version and sets SavedBy and
+// UpdatedAt.
 type Save struct {
 	ID retryproof.ID
-	// Owner and Version are those of the record that was leased or saved last.
+	// Owner and Version come from the most recently leased or saved record.
 	Owner   string
 	Version int64
 	Now     time.Time
-	// State, Log, Reason and NextAt are written as they are, the whole log.
+	// State, Log, Reason and NextAt replace the stored values.
 	State  State
 	Log    []Entry
 	Reason string
 	NextAt time.Time
-	// Until is the new end of the lease; zero gives it back.
+	// Until renews the lease. A zero value or a final State releases it.
 	Until time.Time
 }
 
-// KeepsLease reports whether the owner stays the owner.
+// KeepsLease reports whether the owner still holds the lease after s.
 func (s Save) KeepsLease() bool { return !s.State.Final() && !s.Until.IsZero() }
 
-// Query says what to list.
+// Query selects a page of sagas.
 type Query struct {
 	// State lists sagas in that state. Empty lists all that are not final.
 	State State
-	// After lists only what comes behind this one in the order: the last of the
-	// page before. Its CreatedAt and ID count.
+	// After is the last record of the previous page. Only its CreatedAt and ID are used.
 	After *Record
 	Limit int
 }
 
-// Check returns why no store can take it, as NotDone.
+// Check validates the fields. Errors are NotDone with CodeInvalid.
 func (s Start) Check() error {
 	if s.ID == "" || s.Name == "" || s.Fingerprint == "" {
-		return store.Invalid("a saga needs an id, a name and a fingerprint")
+		return store.Invalid("saga: Start.ID, Start.Name and Start.Fingerprint are required")
 	}
 	if len(s.Input) > MaxInputBytes {
-		return store.Invalid("the input is larger than saga.MaxInputBytes")
+		return store.Invalid("saga: Start.Input exceeds MaxInputBytes")
 	}
-	return errors.Join(retryproof.CheckIDs("the id or the name of a saga", string(s.ID), s.Name), retryproof.CheckText("the fingerprint", string(s.Fingerprint)))
+	return errors.Join(retryproof.CheckIDs("saga: Start.ID or Start.Name", string(s.ID), s.Name), retryproof.CheckText("saga: Start.Fingerprint", string(s.Fingerprint)))
 }
 
-// Check returns why no store can take it, as NotDone.
+// Check validates the fields. Errors are NotDone with CodeInvalid.
 func (l Lease) Check() error {
 	if l.Owner == "" {
-		return store.Invalid("a lease needs an owner")
+		return store.Invalid("saga: Lease.Owner is required")
 	}
 	if l.Until.Before(l.Now) {
-		return store.Invalid("the lease would end before it begins")
+		return store.Invalid("saga: Lease.Until must not be before Lease.Now")
 	}
-	return retryproof.CheckText("the owner", l.Owner)
+	return retryproof.CheckText("saga: Lease.Owner", l.Owner)
 }
 
-// Check returns why no store can take it, as NotDone.
+// Check validates the fields. Errors are NotDone with CodeInvalid.
 func (s Save) Check() error {
 	if s.ID == "" || s.Owner == "" {
-		return store.Invalid("a record of progress needs the saga's id and its owner")
+		return store.Invalid("saga: Save.ID and Save.Owner are required")
 	}
 	switch s.State {
 	case Running, Compensating, Completed, Compensated:
 	default:
-		return store.Invalid("this is no state of a saga")
+		return store.Invalid("saga: invalid Save.State")
 	}
 	for _, e := range s.Log {
-		if err := retryproof.CheckText("a text of the log", e.Step, e.Key, string(e.Code), e.Message); err != nil {
+		if err := retryproof.CheckText("saga: a text field of Save.Log", e.Step, e.Key, string(e.Code), e.Message); err != nil {
 			return err
 		}
 	}
-	return retryproof.CheckText("the owner or the reason", s.Owner, s.Reason)
+	return retryproof.CheckText("saga: Save.Owner or Save.Reason", s.Owner, s.Reason)
 }

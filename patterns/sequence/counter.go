@@ -8,74 +8,72 @@ import (
 	"github.com/retryproof/retryproof"
 )
 
-// Journal is where a device keeps its counters, so that a process that was killed
-// goes on behind the last number that it took.
+// Journal persists a device's counters so that they continue after a restart.
 type Journal interface {
-	// Load is the highest number that was taken of the line, 0 when none was.
-	Load(ctx context.Context, l CounterID) (int64, error)
-	// Advance replaces from by to, which is higher, and reports whether it did: false
-	// when the line's number is not from any more. When it returns true the number is
-	// on the disk. After an error a number may have been taken for nothing.
-	Advance(ctx context.Context, l CounterID, from, to int64) (bool, error)
+	// Load returns the highest number issued by a counter, or 0.
+	Load(ctx context.Context, id CounterID) (int64, error)
+	// Advance raises a counter from one value to a higher one. It returns true once the new value
+	// is durable, and false if the counter is no longer at from. After an error, the number may
+	// current been consumed.
+	Advance(ctx context.Context, id CounterID, from, to int64) (bool, error)
 }
 
-// Counter hands out the versions of one line on a device. Safe for concurrent use,
-// and by several processes when their journal is.
+// Counter issues version numbers on a device. It is safe for concurrent use, also across processes
+// if its journal is.
 //
-// An action takes its number once, before its first send; the app keeps the number
-// with the action's key and repeats both on every retry.
+// Take one number per action, before the first send. Store it with the idempotency key and send
+// both on every retry.
 type Counter struct {
 	journal Journal
-	line    CounterID
+	id      CounterID
 }
 
-// NewCounter counts the line in the journal.
-func NewCounter(journal Journal, line CounterID) (*Counter, error) {
-	if err := line.Validate(); err != nil {
+// NewCounter returns the counter with the given ID, stored in journal.
+func NewCounter(journal Journal, id CounterID) (*Counter, error) {
+	if err := id.Validate(); err != nil {
 		return nil, err
 	}
-	return &Counter{journal: journal, line: line}, nil
+	return &Counter{journal: journal, id: id}, nil
 }
 
-// Next takes the next number. It is in the journal when Next returns, and is never
-// handed out again.
+// Next returns the next number. The number is journaled first and is never issued again.
 func (c *Counter) Next(ctx context.Context) (int64, error) {
 	for {
-		have, err := c.journal.Load(ctx, c.line)
+		current, err := c.journal.Load(ctx, c.id)
 		if err != nil {
 			return 0, err
 		}
-		if have == math.MaxInt64 {
-			return 0, retryproof.Reject(retryproof.CodePermanent, "the counter is used up", nil)
+		if current == math.MaxInt64 {
+			return 0, retryproof.Reject(retryproof.CodePermanent, "sequence: the counter has reached its maximum value", nil)
 		}
-		took, err := c.journal.Advance(ctx, c.line, have, have+1)
+		took, err := c.journal.Advance(ctx, c.id, current, current+1)
 		if err != nil {
 			return 0, err
 		}
 		if took {
-			return have + 1, nil
+			return current + 1, nil
 		}
 	}
 }
 
-// Restore makes the counter go on behind accepted, the version of [Store].Last, after
-// the app lost its journal. It never takes the counter back. Call it before the first
-// action of a new installation, and when a fresh action is answered Stale or Mismatch.
+// Restore raises the counter to at least accepted, the version returned by [Store.Last], after the
+// app has lost its journal. Call it before the first action of a new installation, and when a new
+// action gets Stale or Mismatch.
 func (c *Counter) Restore(ctx context.Context, accepted int64) error {
 	for {
-		have, err := c.journal.Load(ctx, c.line)
-		if err != nil || have >= accepted {
+		current, err := c.journal.Load(ctx, c.id)
+		if err != nil || current >= accepted {
 			return err
 		}
-		done, err := c.journal.Advance(ctx, c.line, have, accepted)
+		done, err := c.journal.Advance(ctx, c.id, current, accepted)
 		if err != nil || done {
 			return err
 		}
 	}
 }
 
-// MemoryJournal forgets with its process: for tests, and for apps that ask the server
-// for their last action whenever they start. The zero value is ready.
+// MemoryJournal is an in-memory [Journal] for tests and for apps that restore their counter from
+// the server on every start. The zero value is ready to use.
 type MemoryJournal struct {
 	mu    sync.Mutex
 	taken map[CounterID]int64
@@ -84,22 +82,22 @@ type MemoryJournal struct {
 var _ Journal = (*MemoryJournal)(nil)
 
 // Load implements Journal.
-func (j *MemoryJournal) Load(_ context.Context, l CounterID) (int64, error) {
+func (j *MemoryJournal) Load(_ context.Context, id CounterID) (int64, error) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	return j.taken[l], nil
+	return j.taken[id], nil
 }
 
 // Advance implements Journal.
-func (j *MemoryJournal) Advance(_ context.Context, l CounterID, from, to int64) (bool, error) {
+func (j *MemoryJournal) Advance(_ context.Context, id CounterID, from, to int64) (bool, error) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	if j.taken[l] != from || to <= from {
+	if j.taken[id] != from || to <= from {
 		return false, nil
 	}
 	if j.taken == nil {
 		j.taken = map[CounterID]int64{}
 	}
-	j.taken[l] = to
+	j.taken[id] = to
 	return true, nil
 }

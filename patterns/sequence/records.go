@@ -6,8 +6,8 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// markRow is a mark as it is kept. rank is the version below zero, so that the highest comes
-// first.
+// markRow is the stored form of a mark. rank is the negated version, so that the index lists the
+// highest version first.
 type markRow struct {
 	Mark
 	rank int64
@@ -28,19 +28,19 @@ var marks = store.NewTable("sequence_marks", func(m *markRow, c *store.Columns) 
 	c.Time("at", &m.At)
 }, store.Index{Name: "newest", By: []string{"stream", "caller", "device", "rank"}})
 
-// Tables are those of versions.
+// Tables returns the schemas of the tables that this package needs.
 func Tables() []*store.Schema { return []*store.Schema{marks.Schema} }
 
-func (l CounterID) at() []store.Value {
-	return []store.Value{store.S(l.Stream), store.S(l.Caller), store.S(l.Device)}
+func (id CounterID) at() []store.Value {
+	return []store.Value{store.S(id.Stream), store.S(id.Caller), store.S(id.Device)}
 }
 
-// Records are the Store of versions in a database, or in a transaction of yours.
+// Records implements [Store] on a store.DB.
 type Records struct{ db store.DB }
 
 var _ Store = Records{}
 
-// In gives the versions of a database, or of a transaction of yours.
+// In returns the Records in db. To join a transaction, pass the result of Transactor.Within.
 func In(db store.DB) Records { return Records{db} }
 
 // Apply implements Store.
@@ -51,11 +51,11 @@ func (r Records) Apply(ctx context.Context, w Write) (Result, error) {
 	}
 	key := append(w.at(), store.S(w.Subject))
 	return store.UpdateResult(ctx, store.Named(r.db, "sequence.apply"), w.Now, func(tx *store.Tx) (Result, error) {
-		var have *Mark
+		var current *Mark
 		if m := marks.Get(tx, key...); m != nil {
-			have = &m.Mark
+			current = &m.Mark
 		}
-		out := Next(have, w)
+		out := Next(current, w)
 		if out.Status == Applied {
 			marks.Put(tx, &markRow{out.Mark, -out.Mark.Version})
 		}
@@ -64,8 +64,8 @@ func (r Records) Apply(ctx context.Context, w Write) (Result, error) {
 }
 
 // Last implements Store.
-func (r Records) Last(ctx context.Context, l CounterID) (*Mark, error) {
-	last, err := r.Recent(ctx, l, Mark{}, 1)
+func (r Records) Last(ctx context.Context, id CounterID) (*Mark, error) {
+	last, err := r.Recent(ctx, id, Mark{}, 1)
 	if err != nil || len(last) == 0 {
 		return nil, err
 	}
@@ -73,10 +73,10 @@ func (r Records) Last(ctx context.Context, l CounterID) (*Mark, error) {
 }
 
 // Recent implements Store.
-func (r Records) Recent(ctx context.Context, l CounterID, after Mark, limit int) ([]Mark, error) {
-	q := store.List{Index: "newest", Prefix: l.at(), Limit: limit}
+func (r Records) Recent(ctx context.Context, id CounterID, after Mark, limit int) ([]Mark, error) {
+	q := store.List{Index: "newest", Prefix: id.at(), Limit: limit}
 	if after.Version > 0 {
-		q.After = append(l.at(), store.N(-after.Version), store.S(after.Subject))
+		q.After = append(id.at(), store.N(-after.Version), store.S(after.Subject))
 	}
 	rows, err := marks.Rows(ctx, r.db, q)
 	out := make([]Mark, len(rows))
@@ -87,8 +87,8 @@ func (r Records) Recent(ctx context.Context, l CounterID, after Mark, limit int)
 }
 
 // Get implements Store.
-func (r Records) Get(ctx context.Context, l CounterID, subject string) (*Mark, error) {
-	row, err := marks.Find(ctx, r.db, append(l.at(), store.S(subject))...)
+func (r Records) Get(ctx context.Context, id CounterID, subject string) (*Mark, error) {
+	row, err := marks.Find(ctx, r.db, append(id.at(), store.S(subject))...)
 	if err != nil || row == nil {
 		return nil, err
 	}

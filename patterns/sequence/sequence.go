@@ -1,28 +1,26 @@
-// Package sequence keeps late copies from undoing newer actions: a
-// device numbers its actions with one counter, and the server compares that number
-// when it writes. Repeats are harmless by their shape; this package adds order.
+// Package sequence prevents a delayed request from overwriting a newer one. Each device numbers
+// its actions with a counter, and the server keeps a high-water mark per subject. Writes that set
+// absolute state are already idempotent; this package adds ordering.
 //
-// Promises:
-//   - a write is applied only when its version is higher than the last one that was
-//     applied to its subject, in one transaction, as a compare-and-set;
-//   - a copy of the last write is answered with what was recorded of it, an older one
-//     with what stands now, and neither changes anything;
-//   - one version with two meanings is refused;
-//   - the high-water marks never expire, and [Store].Last tells an app that lost its
-//     journal what the server accepted last; where an action can come to
-//     nothing after its mark, [Store].Recent leads back to one that did not.
+// Guarantees:
+//   - A write is applied, by compare-and-set, only if its version is higher than the subject's
+//     mark.
+//   - A duplicate of the latest write gets its stored result, and an older write gets the current
+//     state. Neither changes anything.
+//   - Reusing the latest version with different content is rejected.
+//   - Marks never expire. An app that lost its journal can get its last accepted action from
+//     [Store.Last] or, if that action later failed, earlier ones from [Store.Recent].
 //
-// Does not promise: order between two devices, since each counts for itself; the own
-// outcome of a copy that is older than the last write. Whoever needs that keeps the
-// outcome under the action's key: an effect's guard answers for the action, the
-// version decides whether it is applied, and both commit together (case 26).
+// Limitations: writes from different devices are not ordered. The original result of an older
+// write is not stored. To replay it, call Apply inside retryproof.Once, so that the mark and the
+// stored result commit together.
 //
-// Never order by a time that a device made: users, carriers and time daemons set
-// those clocks, and they jump. Times are kept here for people and compared nowhere.
+// Never order writes by device timestamps: users, carriers and time daemons change those clocks.
+// Times are stored for information only.
 //
-// Crash points: before the commit nothing happened and the action is sent again with
-// its version; after it a copy is a repeat. A device that dies between taking a number
-// and using it leaves a gap, and gaps mean nothing.
+// Crash points: before the commit nothing has changed, and the action is retried with the same
+// version. After it, a retry is a duplicate. A device that crashes after taking a number leaves a
+// harmless gap.
 package sequence
 
 import (
@@ -35,62 +33,56 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// MaxValueBytes is the most that Write.Value holds: a mark lives forever, so it
-// stays small.
+// MaxValueBytes is the maximum size of [Write.Value]. It is small because marks never expire.
 const MaxValueBytes = 8 << 10
 
-// Store keeps the high-water marks. Each method is one transaction, closed: it
-// carries all it needs.
+// Store persists high-water marks. Each method is one self-contained transaction.
 //
-// Errors are as in effect.Store: NotDone means that nothing was written, anything
-// else is Unknown. After a lost answer the same write is sent again: it is then a
-// Duplicate, which says that the first one landed.
+// A NotDone error means that nothing was written; any other error is Unknown. After an Unknown
+// error, retry the same write: [Duplicate] means that the first attempt committed.
 type Store interface {
-	// Apply writes w if its version is higher than its subject's mark, and says what
-	// stands now; see Write and Result.
+	// Apply stores w if its version is higher than the subject's mark, and returns the current
+	// mark.
 	Apply(ctx context.Context, w Write) (Result, error)
-	// Last is the mark with the highest version of the line, nil when the line has
-	// none: the last action of the device that was accepted. Should a broken device
-	// have used one version for two subjects, the lesser subject is last.
-	Last(ctx context.Context, l CounterID) (*Mark, error)
-	// Recent lists the line's marks from the highest Version down, and by Subject among equal
-	// ones: those behind after, the last one of the page before; the zero Mark begins at
-	// the top. Of a subject there is only its mark, so whoever needs every action back
-	// gives each a subject of its own. Limit is how many to return at most.
-	Recent(ctx context.Context, l CounterID, after Mark, limit int) ([]Mark, error)
-	// Get is the subject's mark, nil when there is none.
-	Get(ctx context.Context, l CounterID, subject string) (*Mark, error)
+	// Last returns the counter's mark with the highest version, or nil. If a faulty device used
+	// one version for two subjects, it returns the subject that sorts first.
+	Last(ctx context.Context, id CounterID) (*Mark, error)
+	// Recent returns up to limit marks of a counter, ordered by descending Version and then by
+	// Subject. Pass the last mark of the previous page as after, or the zero Mark for the first
+	// page. Each subject has one mark, so use a separate subject per action to keep a full
+	// history.
+	Recent(ctx context.Context, id CounterID, after Mark, limit int) ([]Mark, error)
+	// Get returns the subject's mark, or nil if it has none.
+	Get(ctx context.Context, id CounterID, subject string) (*Mark, error)
 }
 
-// CounterID names one counter.
+// CounterID identifies a counter.
 type CounterID struct {
-	// Stream is the kind of action that the counter numbers: "likes".
+	// Stream is the kind of action being numbered, such as "likes".
 	Stream string
-	// Caller is the authenticated caller, never something a request claims.
+	// Caller is the authenticated caller. Never take it from unverified request data.
 	Caller string
-	// Device is who counts: an installation of the app, or the source of a stream of
-	// events. Two that count must have two names.
+	// Device identifies the app installation or event producer. Independent counters must use
+	// different values.
 	Device string
 }
 
-// Write is one action of a device. The caller's part of it comes from the program:
-// Value is what the action leads to, whole, and never a change to what is there.
+// Write is one action of a device. Its Value must be the complete resulting state, never a delta.
 type Write struct {
 	CounterID
-	// Subject is what the action is about. Actions on two subjects do not overtake
-	// each other, although one counter numbers both. Empty is a subject as well: when
-	// all writes of a line have it, every older action is stale.
+	// Subject identifies the object being changed. Subjects are ordered independently, although
+	// they share a counter. It may be empty; if all writes use one subject, every older action is
+	// stale.
 	Subject string
-	// Version is the counter's number, 1 or more.
+	// Version is the number from [Counter.Next], at least 1.
 	Version int64
-	// Action is the action's id, such as an effect's. It is not a secret.
+	// Action identifies the action, for example by operation ID. It is not secret.
 	Action string
-	// Fingerprint is what the action means. Defaults to the fingerprint of Value.
+	// Fingerprint identifies the action's content. Defaults to the fingerprint of Value.
 	Fingerprint retryproof.Fingerprint
-	// Value is the state that the action sets, or the outcome to remember, at most
-	// MaxValueBytes.
+	// Value is the new state or the result to store, at most MaxValueBytes.
 	Value []byte
-	// Now is kept with the mark and compared with nothing.
+	// Now is stored with the mark. It does not affect ordering.
 	Now time.Time
 }
 
@@ -102,46 +94,45 @@ type Mark struct {
 	Version     int64
 	Action      string
 	Fingerprint retryproof.Fingerprint
-	// Value is what the write carried; nil when that was empty.
+	// Value is Write.Value, or nil if that was empty.
 	Value []byte
-	// At is the write's Now.
+	// At is Write.Now.
 	At time.Time
 }
 
-// Status is what became of a write.
+// Status is the outcome of a write. Only Applied changes the mark.
 type Status string
 
 const (
-	// Applied: this call wrote it.
+	// Applied means that this call stored the write.
 	Applied Status = "applied"
-	// Duplicate: it is the last write, and was there. Its outcome is Result.Mark.
+	// Duplicate means that the same write was already stored; see Result.Mark.
 	Duplicate Status = "duplicate"
-	// Stale: a later write was applied, and nothing changed. Result.Mark is that one.
+	// Stale means that a newer write was already applied; see Result.Mark.
 	Stale Status = "stale"
-	// Mismatch: the version is that of the last write, and that one meant something
-	// else. Nothing changed. The device counts wrongly: see [Counter].Restore.
+	// Mismatch means that the latest write has the same version but different content. The
+	// device's counter is wrong; see [Counter.Restore].
 	Mismatch Status = "mismatch"
 )
 
-// Result is what stands after Apply.
+// Result is the outcome of [Store.Apply].
 type Result struct {
 	Status Status
-	// Mark is the subject's mark now.
+	// Mark is the subject's current mark.
 	Mark Mark
 }
 
-// Next decides about a write that [Check] accepted, from the subject's mark, nil when
-// there is none.
-func Next(have *Mark, w Write) Result {
+// Next computes the result of a write that passed [Check], given the subject's mark or nil.
+func Next(current *Mark, w Write) Result {
 	switch {
-	case have == nil || have.Version < w.Version:
+	case current == nil || current.Version < w.Version:
 		return Result{Applied, w.mark()}
-	case have.Version > w.Version:
-		return Result{Stale, *have}
-	case have.Action == w.Action && have.Fingerprint.Same(w.Fingerprint):
-		return Result{Duplicate, *have}
+	case current.Version > w.Version:
+		return Result{Stale, *current}
+	case current.Action == w.Action && current.Fingerprint.Same(w.Fingerprint):
+		return Result{Duplicate, *current}
 	}
-	return Result{Mismatch, *have}
+	return Result{Mismatch, *current}
 }
 
 func (w Write) mark() Mark {
@@ -152,41 +143,41 @@ func (w Write) mark() Mark {
 	return m
 }
 
-// Check fills what has a default and refuses what can never be written, NotDone with
-// CodeInvalid. Apply calls it before anything else.
+// Check validates w and applies defaults. Errors are NotDone with CodeInvalid. [Records.Apply]
+// calls it first.
 func Check(w Write) (Write, error) {
 	if err := w.CounterID.Validate(); err != nil {
 		return Write{}, err
 	}
 	switch {
 	case w.Version < 1:
-		return Write{}, store.Invalid("a version is 1 or more: it comes from a counter")
+		return Write{}, store.Invalid("sequence: Write.Version must be at least 1; use Counter.Next")
 	case w.Action == "":
-		return Write{}, store.Invalid("the write has no action")
+		return Write{}, store.Invalid("sequence: Write.Action is required")
 	case len(w.Value) > MaxValueBytes:
-		return Write{}, store.Invalid("the value is longer than 8 KiB")
+		return Write{}, store.Invalid("sequence: Write.Value exceeds 8 KiB")
 	}
-	if err := errors.Join(retryproof.CheckIDs("the subject or the action", w.Subject, w.Action), retryproof.CheckText("the fingerprint", string(w.Fingerprint))); err != nil {
+	if err := errors.Join(retryproof.CheckIDs("sequence: Write.Subject or Write.Action", w.Subject, w.Action), retryproof.CheckText("sequence: Write.Fingerprint", string(w.Fingerprint))); err != nil {
 		return Write{}, err
 	}
 	if w.Fingerprint == "" {
 		w.Fingerprint = retryproof.FingerprintOf(retryproof.Text("value", string(w.Value)))
 	}
 	if w.Fingerprint.Version() == 0 {
-		return Write{}, store.Invalid("the write's fingerprint is broken")
+		return Write{}, store.Invalid("sequence: Write.Fingerprint is malformed; use retryproof.FingerprintOf")
 	}
 	return w, nil
 }
 
-// Validate reports the first thing that is missing from the line, or too long in it.
-func (l CounterID) Validate() error {
+// Validate returns an error if a field is empty or too long.
+func (id CounterID) Validate() error {
 	switch "" {
-	case l.Stream:
-		return store.Invalid("the line has no stream")
-	case l.Caller:
-		return store.Invalid("the line has no caller")
-	case l.Device:
-		return store.Invalid("the line has no device")
+	case id.Stream:
+		return store.Invalid("sequence: CounterID.Stream is required")
+	case id.Caller:
+		return store.Invalid("sequence: CounterID.Caller is required")
+	case id.Device:
+		return store.Invalid("sequence: CounterID.Device is required")
 	}
-	return retryproof.CheckIDs("a part of the line", l.Stream, l.Caller, l.Device)
+	return retryproof.CheckIDs("sequence: a field of CounterID", id.Stream, id.Caller, id.Device)
 }

@@ -12,17 +12,17 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// checkpoint is the last of a job. The results, the ids and what is parked are in tables of their own, of which each
-// checkpoint writes what has changed.
+// checkpoint is the header row of a job's latest checkpoint. Results, event IDs and dead letters
+// are in separate tables, which each checkpoint updates incrementally.
 type checkpoint struct {
 	job string
-	// generation is that of the run that holds the job.
+	// generation is the fencing token of the run that owns the job.
 	generation int64
-	// tag is the barrier behind which the checkpoint begins.
+	// tag is the checkpoint's barrier.
 	tag       Tag
 	watermark time.Time
 	position  Position
-	// chunks counts those of the ids.
+	// chunks is the number of the next ID chunk.
 	chunks            int
 	savedAt, leasedTo time.Time
 }
@@ -40,11 +40,11 @@ var checkpoints = store.NewTable("stream_checkpoints", func(p *checkpoint, c *st
 	c.Time("lease_expires_at", &p.leasedTo)
 })
 
-// chunk is a part of the ids that were counted.
+// chunk is a batch of processed event IDs.
 type chunk struct {
 	job string
 	n   int
-	// newest is when the latest of its events happened.
+	// newest is the latest event time in the chunk.
 	newest time.Time
 	ids    []byte
 }
@@ -57,10 +57,10 @@ var chunks = store.NewTable("stream_ids", func(k *chunk, c *store.Columns) {
 	c.Bytes("ids", &k.ids)
 })
 
-// chunkSize is below the 400 KB that DynamoDB takes in one item.
+// chunkSize stays below DynamoDB's item limit of 400 KB.
 const chunkSize = 12_000 * recordSize
 
-// deadLetter is an event that no program could read yet.
+// deadLetter is an event for which Program.Row failed.
 type deadLetter struct {
 	job, digest string
 	id          string
@@ -91,15 +91,15 @@ func (e *Event[E]) deadLetter(job string, reason error, now time.Time) *deadLett
 	return &deadLetter{job: job, digest: hex.EncodeToString(id[:]), id: e.ID, at: e.At, data: data, reason: reason.Error(), failedAt: now}
 }
 
-// Checkpoint is how far a job is.
+// Checkpoint describes the progress of a job.
 type Checkpoint struct {
 	// SavedAt is when the last checkpoint was written; zero before the first.
 	SavedAt time.Time
-	// Watermark is the time of the latest event in it.
+	// Watermark is the latest event time included in the checkpoint.
 	Watermark time.Time
 }
 
-// Last reads the last checkpoint of a job, whoever runs it.
+// Last returns the latest checkpoint of a job. Any process may call it.
 func Last(ctx context.Context, db store.DB, job string) (Checkpoint, error) {
 	p, err := checkpoints.Find(ctx, db, store.S(job))
 	if err != nil || p == nil {
@@ -108,7 +108,7 @@ func Last(ctx context.Context, db store.DB, job string) (Checkpoint, error) {
 	return Checkpoint{p.savedAt, p.watermark}, nil
 }
 
-// start takes the job over, unless another process works at it, and continues from its checkpoint.
+// start takes over the job, unless another process holds its lease, and restores the checkpoint.
 func (j *Job[R, E]) start(ctx context.Context, now time.Time) (bool, error) {
 	job := store.S(j.config.Job)
 	current, err := checkpoints.Find(ctx, j.db, job)
@@ -134,8 +134,12 @@ func (j *Job[R, E]) start(ctx context.Context, now time.Time) (bool, error) {
 	if err != nil {
 		return false, err
 	}
-	j.last, j.position, j.watermark, j.events, j.writtenAt, j.confirmed = last, last.position, last.watermark, 0, time.Time{}, false
-	j.rows, j.unwritten, j.unsaved, j.deadLetters, j.redriven = map[R]*cell[R]{}, nil, nil, nil, nil
+
+	j.last, j.position, j.watermark = last, last.position, last.watermark
+	j.events, j.writtenAt, j.confirmed = 0, time.Time{}, false
+	j.rows, j.unwritten, j.unsaved = map[R]*cell[R]{}, nil, nil
+	j.deadLetters, j.redriven = nil, nil
+
 	if err := j.loadIDs(ctx); err != nil {
 		return false, err
 	}
@@ -152,8 +156,8 @@ func (j *Job[R, E]) start(ctx context.Context, now time.Time) (bool, error) {
 	return true, nil
 }
 
-// renewLease keeps the lease, also while a start or a recount takes longer than it: otherwise two processes would take over from
-// each other, and neither would get anywhere.
+// renewLease extends the lease once half of it has elapsed. Long restores and recounts call it
+// too; otherwise two processes would keep taking over from each other.
 func (j *Job[R, E]) renewLease(ctx context.Context) error {
 	now := j.config.Clock.Now()
 	if j.last.leasedTo.Sub(now) > j.config.Lease/2 {
@@ -162,7 +166,7 @@ func (j *Job[R, E]) renewLease(ctx context.Context) error {
 	return j.lease(ctx, now.Add(j.config.Lease), now)
 }
 
-// lease sets the end of the lease, and nothing else: what was counted since belongs to the next checkpoint.
+// lease updates only the lease expiry. Progress since the last checkpoint is not saved.
 func (j *Job[R, E]) lease(ctx context.Context, to, now time.Time) error {
 	next := j.last
 	next.leasedTo = to
@@ -173,7 +177,7 @@ func (j *Job[R, E]) lease(ctx context.Context, to, now time.Time) error {
 	return err
 }
 
-// put writes the checkpoint's own row, if its run still holds the job.
+// put writes the header row if this run still owns the job.
 func (p checkpoint) put(tx *store.Tx) error {
 	if current := checkpoints.Get(tx, store.S(p.job)); current == nil || current.generation != p.generation {
 		return errReplaced
@@ -182,8 +186,8 @@ func (p checkpoint) put(tx *store.Tx) error {
 	return nil
 }
 
-// isHeld reports whether another process has the lease. One that was not renewed for as long as it lasts is over, also when
-// the clock of who had it was hours ahead.
+// isHeld reports whether another process holds the lease. A lease that stays unchanged for
+// Config.Lease has expired, even if its holder's clock was far ahead.
 func (j *Job[R, E]) isHeld(to, now time.Time) bool {
 	if !to.Equal(j.foreignLease) {
 		j.foreignLease, j.foreignLeaseSeenAt = to, now
@@ -229,10 +233,11 @@ func (j *Job[R, E]) Each(ctx context.Context, f func(R) bool) (err error) {
 	return errors.Join(eachErr, err)
 }
 
-// redriveBatch bounds the events of one checkpoint that were parked: each changes two rows, and DynamoDB takes 100.
+// redriveBatch limits the dead letters redriven per checkpoint. Each changes two rows, and
+// DynamoDB allows 100 per transaction.
 const redriveBatch = 40
 
-// redrive counts what this program can read and the one that parked it could not.
+// redrive processes the dead letters that the current program can decode.
 func (j *Job[R, E]) redrive(ctx context.Context, now time.Time) error {
 	var events []Event[E]
 	var rows []*deadLetter
@@ -257,7 +262,7 @@ func (j *Job[R, E]) redrive(ctx context.Context, now time.Time) error {
 	return err
 }
 
-// write sets the results that have changed.
+// write publishes the changed results.
 func (j *Job[R, E]) write(ctx context.Context, now time.Time) error {
 	if len(j.unwritten) == 0 {
 		return nil
@@ -276,7 +281,8 @@ func (j *Job[R, E]) write(ctx context.Context, now time.Time) error {
 	return nil
 }
 
-// Save writes a checkpoint now, with everything that was read. It does nothing where the job does not run.
+// Save writes a checkpoint that includes every event read so far. It does nothing unless this
+// process is running the job.
 func (j *Job[R, E]) Save(ctx context.Context) error {
 	if !j.running {
 		return nil
@@ -286,7 +292,8 @@ func (j *Job[R, E]) Save(ctx context.Context) error {
 	return err
 }
 
-// Close writes a checkpoint and lets another process take over at once. It does nothing where the job does not run.
+// Close writes a checkpoint and releases the lease, so that another process can take over
+// immediately. It does nothing unless this process is running the job.
 func (j *Job[R, E]) Close(ctx context.Context) error {
 	if !j.running {
 		return nil
@@ -299,7 +306,7 @@ func (j *Job[R, E]) Close(ctx context.Context) error {
 	return err
 }
 
-// save writes a checkpoint: what has changed since the last. Without a change it only keeps the lease.
+// save writes an incremental checkpoint. If nothing has changed, it only renews the lease.
 func (j *Job[R, E]) save(ctx context.Context, now time.Time) error {
 	if j.events == 0 && len(j.unsaved) == 0 && len(j.redriven) == 0 {
 		if err := j.renewLease(ctx); err != nil {
@@ -315,7 +322,8 @@ func (j *Job[R, E]) save(ctx context.Context, now time.Time) error {
 		return err
 	}
 	next := j.last
-	next.tag, next.watermark, next.position, next.savedAt, next.leasedTo = tag, j.watermark, j.position, now, now.Add(j.config.Lease)
+	next.tag, next.watermark, next.position = tag, j.watermark, j.position
+	next.savedAt, next.leasedTo = now, now.Add(j.config.Lease)
 	added := j.newChunks(&next)
 	if err := j.commit(ctx, next, added, now); err != nil {
 		return err
@@ -324,7 +332,7 @@ func (j *Job[R, E]) save(ctx context.Context, now time.Time) error {
 	return j.confirm(ctx)
 }
 
-// confirm tells the source what is saved.
+// confirm reports the checkpointed position to the source.
 func (j *Job[R, E]) confirm(ctx context.Context) error {
 	if j.confirmed {
 		return nil
@@ -344,7 +352,7 @@ func (j *Job[R, E]) newChunks(next *checkpoint) (out []*chunk) {
 	return out
 }
 
-// commit writes the checkpoint, all or nothing.
+// commit writes the checkpoint atomically.
 func (j *Job[R, E]) commit(ctx context.Context, next checkpoint, added []*chunk, now time.Time) error {
 	t := j.program.Tables
 	reads := []store.Key{checkpoints.At(store.S(j.config.Job))}
@@ -374,10 +382,10 @@ func (j *Job[R, E]) commit(ctx context.Context, next checkpoint, added []*chunk,
 	}})
 }
 
-// maxRows bounds the results in memory. What a checkpoint has can be read again.
+// maxRows limits the results cached in memory. Evicted results are reloaded from the checkpoint.
 const maxRows = 100_000
 
-// saved notes that the checkpoint is there.
+// saved updates the in-memory state after a checkpoint commits.
 func (j *Job[R, E]) saved(next checkpoint, added []*chunk) {
 	for _, c := range j.unsaved {
 		c.unsaved = false
@@ -395,7 +403,7 @@ func (j *Job[R, E]) saved(next checkpoint, added []*chunk) {
 	}
 }
 
-// prune forgets the ids of events that would be late now. What a crash leaves is taken by the next one.
+// prune deletes event IDs older than the horizon. After a crash, the next call finishes the work.
 func (j *Job[R, E]) prune(ctx context.Context) error {
 	if !j.seen.expire(j.watermark, j.config.Horizon) {
 		return nil

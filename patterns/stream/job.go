@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"time"
 
 	"github.com/retryproof/retryproof"
@@ -13,82 +14,86 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// Event is one change. A source may give it more than once.
+// Event is one input of a job. A source may deliver it more than once.
 type Event[E any] struct {
-	// ID is the same in every copy, and no other event's. One without an id is a heartbeat: it only says how
-	// late it is.
+	// ID identifies the event across redeliveries. An event without an ID is a heartbeat that only
+	// advances the watermark.
 	ID string
-	// At is when it happened, the same in every copy.
+	// At is the event time. It must be the same in every redelivery.
 	At time.Time
-	// Data is what the program counts. Where it cannot be read it is kept as JSON.
+	// Data is the payload. It is stored as JSON if the event is dead-lettered.
 	Data E
 }
 
-// Position is a place in a source, in the source's own words. The empty one is the beginning.
+// Position is an opaque offset defined by a source. The empty position is the beginning.
 type Position string
 
-// Source gives events, roughly in the order of their times: one that comes more than Config.Horizon after a
-// later one is left to a recount.
+// Source delivers events roughly in event-time order. An event more than Config.Horizon older than
+// the newest one is late and requires a recount.
 type Source[E any] interface {
-	// Seek goes to the position of a checkpoint; everything that was given behind it is given again.
+	// Seek moves to a checkpointed position. All later events are delivered again.
 	Seek(ctx context.Context, at Position) error
-	// Read gives the next events, none when there are none now, and the position behind them.
+	// Read returns up to limit events, possibly none, and the position after them.
 	Read(ctx context.Context, limit int) ([]Event[E], Position, error)
-	// Confirm says that nothing before the position is sought any more: the source may forget it.
+	// Confirm reports that the job will not seek before at, so the source may discard earlier
+	// events.
 	Confirm(ctx context.Context, at Position) error
 }
 
-// Program is what a job computes. Its functions are pure: the same events give the same results again.
+// Program defines what a job computes. Its functions must be pure, so that reprocessing the same
+// events produces the same results.
 type Program[R comparable, E any] struct {
 	Tables *Tables[R]
-	// Row gives the result that an event changes, with its key only. ErrIgnored leaves the event out; any other error
-	// parks it for a program that can read it.
+	// Row returns the result that an event affects, with only its key fields set. [ErrIgnored]
+	// skips the event; any other error dead-letters it.
 	Row func(E) (R, error)
-	// Step gives the result after an event.
+	// Step applies an event to a result.
 	Step func(R, E) R
-	// Fingerprint is the same for all copies of an event, and most likely another for an event that says something else, so that
-	// an id which is used again is noticed. Defaults to no such look.
+	// Fingerprint hashes an event's content to detect an ID that is reused for a different event.
+	// If nil, reuse is not detected.
 	Fingerprint func(E) uint32
 }
 
-// ErrIgnored is how Program.Row leaves an event out.
-var ErrIgnored = errors.New("stream: the event counts nowhere")
+// ErrIgnored is returned by Program.Row to skip an event.
+var ErrIgnored = errors.New("stream: event ignored")
 
-// Config sets a job. The zero value works.
+// Config configures a [Job]. The zero value is valid.
 type Config struct {
-	// Job is the name under which tables keep the results. Defaults to "main".
+	// Job is the name under which results are stored. Defaults to "main".
 	Job string
-	// Horizon is how much earlier than the latest an event may have happened. Ids are remembered for as
-	// long. Defaults to 2 h.
+	// Horizon is the allowed lateness relative to the newest event, and the retention of event
+	// IDs. Defaults to 2 h.
 	Horizon time.Duration
-	// ClockSkew is how much later than now an event may have happened. One from beyond counts, and says nothing of
-	// the time: a wrong clock must not make everybody else late. Defaults to 1 min.
+	// ClockSkew is how far an event time may be in the future. Events beyond it are counted but do
+	// not advance the watermark, so one wrong clock cannot make all other events late. Defaults to
+	// 1 min.
 	ClockSkew time.Duration
-	// Batch is how many events are read at once. Defaults to 1,000.
+	// Batch is the maximum number of events per read. Defaults to 1,000.
 	Batch int
-	// WriteEvery is how often results are written at most. Defaults to 500 ms.
+	// WriteEvery is the minimum interval between result writes. Defaults to 500 ms.
 	WriteEvery time.Duration
-	// CheckpointEvery is how often a checkpoint is written at most, while events come. Defaults to 2 s.
+	// CheckpointEvery is the minimum interval between checkpoints. Defaults to 2 s.
 	CheckpointEvery time.Duration
-	// Lease is how long a process that says nothing keeps others from taking over. Safety does not rest on it. Defaults to 6 s.
+	// Lease is how long other processes wait before taking over from an unresponsive one. Safety
+	// does not depend on it. Defaults to 6 s.
 	Lease time.Duration
-	// SingleProcess says that no other process can have the job, so that a start waits for nobody's lease. Defaults to
-	// others being there.
+	// SingleProcess declares that no other process runs the job, so a restart does not wait for
+	// the previous lease. Defaults to false.
 	SingleProcess bool
-	// Clock is the time. Defaults to clock.System().
+	// Clock is the time source. Defaults to clock.System().
 	Clock clock.Clock
-	// Rand makes the names of runs. Defaults to entropy.System().
-	Rand entropy.Source
-	// Observe is told one of the Observed… constants, with the event's id. Defaults to nothing.
+	// Rand is the source of run IDs. Defaults to crypto/rand.
+	Rand rand.Source
+	// Observe receives one of the Observed constants and the event ID. Optional.
 	Observe func(what, id string)
 }
 
-// What a job reports to Config.Observe.
+// Events reported to Config.Observe.
 const (
-	ObservedDuplicate  = "duplicate"   // its id was counted before
-	ObservedReused     = "reused"      // its id was counted for something else: its result waits for a recount
-	ObservedLate       = "late"        // it came behind the horizon: its result waits for a recount
-	ObservedDeadLetter = "dead_letter" // the program cannot read it
+	ObservedDuplicate  = "duplicate"   // the ID was already counted
+	ObservedReused     = "reused"      // same ID, different content; needs a recount
+	ObservedLate       = "late"        // older than the horizon; needs a recount
+	ObservedDeadLetter = "dead_letter" // Program.Row returned an error
 )
 
 func (c Config) withDefaults() Config {
@@ -100,57 +105,60 @@ func (c Config) withDefaults() Config {
 	c.CheckpointEvery = cmp.Or(c.CheckpointEvery, 2*time.Second)
 	c.Lease = cmp.Or(c.Lease, 6*time.Second)
 	c.Clock = cmp.Or(c.Clock, clock.System())
-	c.Rand = cmp.Or(c.Rand, entropy.System())
+	c.Rand = cmp.Or[rand.Source](c.Rand, entropy.System())
 	if c.Observe == nil {
 		c.Observe = func(string, string) {}
 	}
 	return c
 }
 
-// Validate returns everything that is wrong with the configuration at once.
+// Validate reports all problems with the configuration.
 func (c Config) Validate() error {
 	c = c.withDefaults()
 	var errs []error
 	if c.Horizon < 0 || c.ClockSkew < 0 || c.Batch < 0 || c.WriteEvery < 0 || c.CheckpointEvery < 0 {
-		errs = append(errs, fmt.Errorf("stream: Horizon %v, Ahead %v, Batch %d, WriteEvery %v and CheckpointEvery %v must not be negative",
+		errs = append(errs, fmt.Errorf("stream: Horizon %v, ClockSkew %v, Batch %d, WriteEvery %v and CheckpointEvery %v must not be negative",
 			c.Horizon, c.ClockSkew, c.Batch, c.WriteEvery, c.CheckpointEvery))
 	}
 	if c.Lease < 2*c.CheckpointEvery {
-		errs = append(errs, fmt.Errorf("stream: Lease ≥ 2 · CheckpointEvery fails: %v < 2 · %v: processes would take over from each other", c.Lease, c.CheckpointEvery))
+		errs = append(errs, fmt.Errorf("stream: Lease (%v) must be at least twice CheckpointEvery (%v) to avoid takeovers", c.Lease, c.CheckpointEvery))
 	}
 	return errors.Join(errs...)
 }
 
-// Job computes results. Its methods must not run at the same time. Any number of processes may have one: the one
-// that holds the lease works, and the others wait.
+// Job computes results from a source. It is not safe for concurrent use. Several processes may run
+// the same job: one holds the lease and the others stand by.
 type Job[R comparable, E any] struct {
 	db      store.DB
 	source  Source[E]
 	program Program[R, E]
 	config  Config
 	results *Results[R]
-	// maxEvents bounds the events between two checkpoints, where the database has a limit for one transaction; 0 for none.
+	// maxEvents limits the events per checkpoint to fit the database's transaction size. Zero
+	// means no limit.
 	maxEvents int
 
 	running bool
 	last    checkpoint
-	// foreignLease is the last that was met of another process, and foreignLeaseSeenAt is when.
+	// foreignLease is the last observed lease expiry of another process, first seen at
+	// foreignLeaseSeenAt.
 	foreignLease, foreignLeaseSeenAt time.Time
-	// position and watermark are those behind the last event.
+	// position and watermark include the last event read.
 	position  Position
 	watermark time.Time
 	seen      seen
-	chunks    []*chunk // of the ids, without them
-	// confirmed says that the source knows of the last checkpoint.
+	chunks    []*chunk // metadata only; the IDs are in seen
+	// confirmed is true once the last checkpoint was confirmed to the source.
 	confirmed bool
 	rows      map[R]*cell[R]
-	// unwritten and unsaved are the cells that the table, or the checkpoint, does not have.
+	// unwritten and unsaved hold changes missing from the results table and the checkpoint,
+	// respectively.
 	unwritten, unsaved    []*cell[R]
 	deadLetters, redriven []*deadLetter
-	// events is how many came since the checkpoint.
+	// events counts the events read since the last checkpoint.
 	events    int
 	writtenAt time.Time
-	// touched is what each event of the batch changes.
+	// touched holds the affected result for each event of the current batch.
 	touched []touched[R]
 }
 
@@ -160,13 +168,13 @@ type cell[R any] struct {
 	unwritten, unsaved bool
 }
 
-// New returns a job. db has the Schemas of the program's tables.
+// New returns a Job. db must contain program.Tables.Schemas().
 func New[R comparable, E any](db store.DB, source Source[E], program Program[R, E], config Config) (*Job[R, E], error) {
 	if err := config.Validate(); err != nil {
 		return nil, err
 	}
 	if program.Tables == nil || program.Row == nil || program.Step == nil {
-		return nil, errors.New("stream: a program needs Tables, Row and Step")
+		return nil, errors.New("stream: Program.Tables, Program.Row and Program.Step are required")
 	}
 	if program.Fingerprint == nil {
 		program.Fingerprint = func(E) uint32 { return 0 }
@@ -175,8 +183,8 @@ func New[R comparable, E any](db store.DB, source Source[E], program Program[R, 
 	return &Job[R, E]{db: db, source: source, program: program, config: config}, nil
 }
 
-// RunOnce reads a batch of events, and writes results and a checkpoint when it is time. It returns how many events
-// current were. While another process holds the lease it does nothing.
+// RunOnce processes one batch of events and writes results and a checkpoint if they are due. It
+// returns the number of events. It does nothing while another process holds the lease.
 func (j *Job[R, E]) RunOnce(ctx context.Context) (int, error) {
 	now := j.config.Clock.Now()
 	if !j.running {
@@ -199,10 +207,11 @@ func (j *Job[R, E]) RunOnce(ctx context.Context) (int, error) {
 // Running reports whether this process runs the job.
 func (j *Job[R, E]) Running() bool { return j.running }
 
-// TrackedIDs is how many ids of events are in memory.
+// TrackedIDs returns the number of event IDs held in memory for deduplication.
 func (j *Job[R, E]) TrackedIDs() int { return len(j.seen.marks) }
 
-// handleError goes on after an error that has written nothing, and otherwise begins again with the checkpoint that is there.
+// handleError forces a restore from the checkpoint unless err left the stored state unchanged and
+// a plain retry can succeed.
 func (j *Job[R, E]) handleError(err error) {
 	switch {
 	case err == nil:
@@ -227,7 +236,7 @@ func (j *Job[R, E]) read(ctx context.Context, now time.Time) (int, error) {
 		return 0, err
 	}
 	if err := j.count(ctx, now, events, false); err != nil {
-		j.running = false // the source has given them
+		j.running = false // the source has moved past these events
 		return 0, err
 	}
 	j.position = next
@@ -235,7 +244,8 @@ func (j *Job[R, E]) read(ctx context.Context, now time.Time) (int, error) {
 	return len(events), nil
 }
 
-// count takes events into the state. Those that are tried again were parked, and so never counted.
+// count applies events to the state. again marks redriven dead letters, which skip deduplication
+// because they were never counted.
 func (j *Job[R, E]) count(ctx context.Context, now time.Time, events []Event[E], again bool) error {
 	if err := j.touch(ctx, events); err != nil {
 		return err
@@ -252,7 +262,7 @@ func (j *Job[R, E]) count(ctx context.Context, now time.Time, events []Event[E],
 			case t.unreadable != nil && (what == "" || what == ObservedLate):
 				what = ObservedDeadLetter
 				j.deadLetters = append(j.deadLetters, e.deadLetter(j.config.Job, t.unreadable, now))
-			case t.cell == nil: // it counts nowhere
+			case t.cell == nil: // ignored by the program
 			case what == "":
 				t.cell.row = j.program.Step(t.cell.row, e.Data)
 				j.changed(t.cell)
@@ -271,7 +281,8 @@ func (j *Job[R, E]) count(ctx context.Context, now time.Time, events []Event[E],
 	return nil
 }
 
-// classify remembers an event that comes for the first time, and in time: "". Otherwise it says what it is.
+// classify records the ID of a new, on-time event and returns "". For any other event it returns
+// an Observed constant.
 func (j *Job[R, E]) classify(e *Event[E], late time.Time) string {
 	id, fingerprint := digestOf(e.ID), j.program.Fingerprint(e.Data)
 	switch was, known := j.seen.marks[id]; {
@@ -286,13 +297,13 @@ func (j *Job[R, E]) classify(e *Event[E], late time.Time) string {
 	return ""
 }
 
-// touched is what an event changes: a result, or none, with the reason where the program cannot read the event.
+// touched holds the result that an event affects, or the error from Program.Row.
 type touched[R any] struct {
 	cell       *cell[R]
 	unreadable error
 }
 
-// touch finds the results of the events, and reads those that are not in memory.
+// touch finds the result for each event and loads those that are not cached.
 func (j *Job[R, E]) touch(ctx context.Context, events []Event[E]) error {
 	j.touched = j.touched[:0]
 	var missing []*cell[R]
@@ -311,7 +322,7 @@ func (j *Job[R, E]) touch(ctx context.Context, events []Event[E]) error {
 	return j.load(ctx, missing)
 }
 
-// cell gives the result with a key. A new one joins those that must be loaded.
+// cell returns the cached result for key. A new cell is appended to missing.
 func (j *Job[R, E]) cell(key R, missing []*cell[R]) (*cell[R], []*cell[R]) {
 	c := j.rows[key]
 	if c == nil {
@@ -322,7 +333,7 @@ func (j *Job[R, E]) cell(key R, missing []*cell[R]) (*cell[R], []*cell[R]) {
 	return c, missing
 }
 
-// load gives cells what the checkpoint has for them. After an error the memory is of no use.
+// load fills cells from the checkpoint. An error invalidates the in-memory state.
 func (j *Job[R, E]) load(ctx context.Context, cells []*cell[R]) error {
 	if len(cells) == 0 {
 		return nil

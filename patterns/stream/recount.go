@@ -7,10 +7,11 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// indexLag is after what time a list of events has what was written before: an index may lag.
+// indexLag is the time allowed for an eventually consistent index to include an event.
 const indexLag = time.Minute
 
-// Recounts gives results that wait for a recount for a minute, those that wait longest first, as the last checkpoint has them.
+// Recounts returns checkpointed results that were marked for a recount at least one minute ago,
+// oldest first.
 func (j *Job[R, E]) Recounts(ctx context.Context, limit int) ([]R, error) {
 	var out []R
 	until := j.config.Clock.Now().Add(-indexLag)
@@ -26,9 +27,12 @@ func (j *Job[R, E]) Recounts(ctx context.Context, limit int) ([]R, error) {
 	return out, err
 }
 
-// Correct sets results that somebody has counted anew from all events up to the last checkpoint, and ends their wait.
-// Save before the recount; an event that comes during it would count twice, or not at all: leave its result for later.
-// It leaves what Recounts does not give yet, and does nothing in a process that does not run the job.
+// Correct replaces results with values recomputed from all events up to the last checkpoint, and
+// clears their recount marks.
+//
+// Call Save before recomputing. If an event arrives in the meantime, postpone its result;
+// otherwise the event could be counted twice or not at all. Correct skips results marked less than
+// a minute ago, and does nothing unless this process is running the job.
 func (j *Job[R, E]) Correct(ctx context.Context, rows []R) error {
 	if !j.running {
 		return nil
@@ -45,7 +49,7 @@ func (j *Job[R, E]) Correct(ctx context.Context, rows []R) error {
 	until := j.config.Clock.Now().Add(-indexLag)
 	for i, c := range cells {
 		if c.recount.After(until) {
-			continue // what was counted may lack the event that is waited for
+			continue // the recount may have missed the late event
 		}
 		if c.row != rows[i] || !c.recount.IsZero() {
 			c.row, c.recount = rows[i], time.Time{}

@@ -10,21 +10,21 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// Tag says when a result was written: in which generation of the job's writers, and behind which of its barriers,
-// which are the beginnings of checkpoints. Later is greater, also when the numbers of checkpoints go back after a restore.
+// Tag orders result writes. It combines the writer's generation with its latest checkpoint
+// barrier, so it keeps increasing even if checkpoint numbers go back after a restore.
 type Tag int64
 
-// barrierBits are those of a tag that hold the barrier.
+// barrierBits is the number of low bits of a Tag that hold the barrier.
 const barrierBits = 40
 
 func (t Tag) barrier() int64 { return int64(t) & (1<<barrierBits - 1) }
 
-// jobRow is the fence of a job: each write checks that the generation is its own.
+// jobRow holds a job's fencing token. Every write checks the generation.
 type jobRow struct {
 	job        string
 	generation int64
 	run        string
-	// barrier is the last that the table has seen.
+	// barrier is the latest barrier recorded for the results table.
 	barrier Tag
 }
 
@@ -37,7 +37,7 @@ var jobs = store.NewTable("stream_jobs", func(j *jobRow, c *store.Columns) {
 	store.Int(c, "barrier", &j.barrier)
 })
 
-// runRow is a run that has written once. One that was replaced is known by it, forever.
+// runRow permanently records a run, so that a replaced run cannot start again.
 type runRow struct {
 	job, run string
 	attempt  int
@@ -51,8 +51,9 @@ var runs = store.NewTable("stream_runs", func(r *runRow, c *store.Columns) {
 	store.Int(c, "attempt", &r.attempt)
 })
 
-// Results writes the table of results of one job. Whoever else writes it, in whatever language, does the same:
-// begins with Start and Restore, checks the generation in each transaction, and tags each row.
+// Results writes the results table of one job. Other writers, in any language, must follow the
+// same protocol: call Start and Restore first, check the generation in every transaction, and tag
+// every row.
 type Results[R comparable] struct {
 	db         store.DB
 	tables     *Tables[R]
@@ -66,14 +67,14 @@ func NewResults[R comparable](db store.DB, tables *Tables[R], job string) *Resul
 	return &Results[R]{db: db, tables: tables, job: job}
 }
 
-// Replaced reports whether an error says that a later run writes the results now. Nothing was written.
+// Replaced reports whether err means that a newer run has taken over. Nothing was written.
 func Replaced(err error) bool { return retryproof.CodeOf(err) == retryproof.CodeStateChanged }
 
-var errReplaced = retryproof.Reject(retryproof.CodeStateChanged, "a later run of the job writes its results now", nil)
+var errReplaced = retryproof.Reject(retryproof.CodeStateChanged, "stream: a newer run has taken over the job", nil)
 
-// Start makes this the writer. A run that is not known yet replaces the one before for good; a higher attempt
-// of the present run replaces the lower ones, and the same attempt joins its other writers. Whoever was
-// replaced gets an error; see Replaced. It may be repeated with the same arguments.
+// Start registers the writer. A new run permanently replaces the previous one. Within a run, a
+// higher attempt replaces lower ones, and writers of the same attempt share the table. A replaced
+// writer gets an error; see [Replaced]. Start is idempotent.
 func (w *Results[R]) Start(ctx context.Context, run string, attempt int, now time.Time) error {
 	generation, err := store.UpdateResult(ctx, store.Named(w.db, "stream.start"), now, func(tx *store.Tx) (int64, error) {
 		j, r := jobs.Get(tx, store.S(w.job)), runs.Get(tx, store.S(w.job), store.S(run))
@@ -97,7 +98,7 @@ func (w *Results[R]) Start(ctx context.Context, run string, attempt int, now tim
 	return err
 }
 
-// checkGeneration is the job's row in a decision, if this is still the writer.
+// checkGeneration returns the job's row, or an error if this writer was replaced.
 func (w *Results[R]) checkGeneration(tx *store.Tx) (*jobRow, error) {
 	if j := jobs.Get(tx, store.S(w.job)); j != nil && j.generation == w.generation {
 		return j, nil
@@ -105,8 +106,8 @@ func (w *Results[R]) checkGeneration(tx *store.Tx) (*jobRow, error) {
 	return nil, errReplaced
 }
 
-// Barrier begins a checkpoint: what is written from now on may not be in it. The checkpoint stores the tag.
-// id is greater than that of every barrier before it in this generation.
+// Barrier starts a checkpoint and returns the tag to store in it. Later writes may not be part of
+// the checkpoint. id must increase within a generation.
 func (w *Results[R]) Barrier(ctx context.Context, id int64, now time.Time) (Tag, error) {
 	tag := Tag(w.generation<<barrierBits + id)
 	err := w.db.Update(ctx, store.Op{Name: "stream.barrier", Now: now, Reads: []store.Key{jobs.At(store.S(w.job))}, Decide: func(tx *store.Tx) error {
@@ -123,15 +124,15 @@ func (w *Results[R]) Barrier(ctx context.Context, id int64, now time.Time) (Tag,
 	return tag, err
 }
 
-// Write sets results. After an error some of them may be there: write them again.
+// Write stores results. After an error, some may have been written; retry all of them.
 func (w *Results[R]) Write(ctx context.Context, rows []R, now time.Time) error {
 	return w.change(ctx, rows, nil, now)
 }
 
-// writeBatch bounds the rows of one transaction, which others may wait for.
+// writeBatch limits the rows per transaction, to keep lock times short.
 const writeBatch = 500
 
-// change sets rows, and deletes those of them that are gone.
+// change writes rows, except that it deletes those listed in gone.
 func (w *Results[R]) change(ctx context.Context, rows []R, gone map[R]bool, now time.Time) error {
 	t := w.tables.results
 	for part := range slices.Chunk(rows, writeBatch) {
@@ -161,19 +162,21 @@ func (w *Results[R]) change(ctx context.Context, rows []R, gone map[R]bool, now 
 	return nil
 }
 
-// State is what a restored checkpoint holds.
+// State provides the results of a restored checkpoint.
 type State[R comparable] interface {
-	// Get gives the results that it has for these keys, which are rows with nothing computed.
+	// Get returns the results that exist for keys, which are rows with only key fields set.
 	Get(ctx context.Context, keys []R) ([]R, error)
-	// Each gives all of them, until f returns false.
+	// Each calls f for every result until f returns false.
 	Each(ctx context.Context, f func(R) bool) error
 }
 
-// Restore puts the table right after Start, before anything else is written: results that were written behind the
-// checkpoint's barrier get the value that the checkpoint has for them, or go. The zero Tag is a start without
-// a checkpoint. Its work follows what was written since; only a table that has not seen the barrier, such as an empty
-// one, or that went on from another checkpoint, and may have lost rows to that, gets everything. It returns how many rows it has changed. After an error begin
-// with Restore again.
+// Restore rolls the table back to a checkpoint and returns the number of rows changed. Results
+// written after the checkpoint's barrier are reset or deleted. Call it after Start and before any
+// write, and again after an error. The zero Tag means that there is no checkpoint.
+//
+// The cost is proportional to the writes since the barrier. All rows are rewritten only if the
+// table never saw the barrier, for example because it is empty, or has since continued from
+// another checkpoint and may have lost rows.
 func (w *Results[R]) Restore(ctx context.Context, checkpoint Tag, state State[R], now time.Time) (n int, err error) {
 	w.tag = Tag(w.generation<<barrierBits + checkpoint.barrier())
 	j, err := jobs.Find(ctx, w.db, store.S(w.job))

@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// digest stands for the id of an event. It is the same in every process and version, since checkpoints hold it.
+// digest is the hash of an event ID. Checkpoints store it, so the algorithm must never change.
 type digest [16]byte
 
 func digestOf(id string) digest {
@@ -14,20 +14,20 @@ func digestOf(id string) digest {
 	return digest(sum[:16])
 }
 
-// mark is what is remembered of an event.
+// mark is the deduplication state of one event.
 type mark struct {
 	at          uint32 // seconds since 1970
 	fingerprint uint32
 }
 
-// seen are the events that were counted and could come again without being late.
+// seen is the set of counted events that are still within the horizon.
 type seen struct {
 	marks map[digest]mark
-	// added are those that no checkpoint has, as recordSize bytes each.
+	// added holds the entries since the last checkpoint, recordSize bytes each.
 	added []byte
-	// newest is the latest time among them.
+	// newest is the latest event time in added.
 	newest uint32
-	// swept is how far the watermark was when the map was last cleaned.
+	// swept is the watermark at the last expiry scan.
 	swept time.Time
 }
 
@@ -44,7 +44,7 @@ func (s *seen) add(id digest, at time.Time, fingerprint uint32) {
 	s.added = binary.BigEndian.AppendUint32(s.added, m.fingerprint)
 }
 
-// load takes what a checkpoint holds, but for events before a time.
+// load adds checkpointed entries, skipping events older than late.
 func (s *seen) load(records []byte, late uint32) {
 	for ; len(records) >= recordSize; records = records[recordSize:] {
 		at := len(digest{})
@@ -54,15 +54,15 @@ func (s *seen) load(records []byte, late uint32) {
 	}
 }
 
-// expire drops the ids of events that would be late now. It looks at all of them, so it runs an eighth of the
-// horizon after the last time: until then they only take room. It reports whether it did.
+// expire removes IDs older than the horizon and reports whether it ran. It scans the whole map, so
+// it runs at most once per eighth of the horizon.
 func (s *seen) expire(watermark time.Time, horizon time.Duration) bool {
 	if watermark.Sub(s.swept) < horizon/8 {
 		return false
 	}
 	s.swept = watermark
 	late := secondsOf(watermark.Add(-horizon))
-	for id, m := range s.marks { // order: each goes or stays for itself
+	for id, m := range s.marks { // order: entries are independent
 		if m.at < late {
 			delete(s.marks, id)
 		}

@@ -8,13 +8,13 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// Tables keep the results R of a kind of job: as others see them, and as the last checkpoint has them.
+// Tables stores results of type R in two tables: the published results and the checkpointed state.
 type Tables[R comparable] struct {
 	results *store.Table[result[R]]
 	state   *store.Table[saved[R]]
 }
 
-// result is a row that others see.
+// result is a published row.
 type result[R any] struct {
 	job string
 	row R
@@ -25,12 +25,13 @@ type result[R any] struct {
 type saved[R any] struct {
 	job string
 	row R
-	// recount is since when the row waits for one.
+	// recount is when the row was marked for a recount, or zero.
 	recount time.Time
 }
 
-// NewTables declares the tables stream_NAME and stream_NAME_state. columns maps every field of an R, as in
-// [store.NewTable]: its key of three columns at most, Key, Changes, and what is computed.
+// NewTables declares the tables stream_NAME and stream_NAME_state. As in [store.NewTable], columns
+// must map every field of R: up to three key columns, then calls to Key and Changes, then the
+// computed columns.
 func NewTables[R comparable](name string, columns func(*R, *store.Columns)) *Tables[R] {
 	return &Tables[R]{
 		results: store.NewTable("stream_"+name, func(r *result[R], c *store.Columns) {
@@ -46,25 +47,25 @@ func NewTables[R comparable](name string, columns func(*R, *store.Columns)) *Tab
 	}
 }
 
-// Schemas are all tables that a job of this kind needs.
+// Schemas returns the schemas of all tables that the job needs.
 func (t *Tables[R]) Schemas() []*store.Schema {
 	return []*store.Schema{t.results.Schema, t.state.Schema, jobs.Schema, runs.Schema, checkpoints.Schema, chunks.Schema, deadLetters.Schema}
 }
 
-// key is that of a row in both tables.
+// key returns a row's primary key, which is the same in both tables.
 func (t *Tables[R]) key(job string, row R) []store.Value {
 	return t.results.Encode(&result[R]{job: job, row: row})[:t.results.Key]
 }
 
-// empty is the row with the same key and nothing computed.
+// empty returns row with only its key fields set.
 func (t *Tables[R]) empty(row R) R {
 	r := t.results.Encode(&result[R]{row: row})
 	clear(r[t.results.Key:])
 	return t.results.Decode("", r).row
 }
 
-// Each reads the results of a job as others see them, in the order of their keys, until f returns false.
-// prefix are the values of the first columns of their key, after the position behind which to begin; both may be left out.
+// Each calls f for a job's published results in key order until f returns false. prefix restricts
+// the leading key columns, and after is an exclusive start key. Both may be nil.
 func (t *Tables[R]) Each(ctx context.Context, db store.DB, job string, prefix, after []store.Value, f func(R) bool) error {
 	l := store.List{Prefix: append([]store.Value{store.S(job)}, prefix...)}
 	if after != nil {
@@ -73,8 +74,8 @@ func (t *Tables[R]) Each(ctx context.Context, db store.DB, job string, prefix, a
 	return t.results.Each(ctx, db, l, func(r *result[R]) bool { return f(r.row) })
 }
 
-// Get reads results of a job as others see them, in the order of the keys, which are rows with nothing computed. For
-// one that is not there it gives the key.
+// Get returns the published result for each key, a row with only key fields set. For a missing
+// result it returns the key itself.
 func (t *Tables[R]) Get(ctx context.Context, db store.DB, job string, keys []R) ([]R, error) {
 	found, err := t.read(ctx, db, t.results.Schema, job, keys)
 	if err != nil {
@@ -89,7 +90,7 @@ func (t *Tables[R]) Get(ctx context.Context, db store.DB, job string, keys []R) 
 	return out, nil
 }
 
-// read gives the rows of one of the two tables, in as many parts as the database needs.
+// read reads rows from either table, in batches if the database requires it.
 func (t *Tables[R]) read(ctx context.Context, db store.DB, from *store.Schema, job string, keys []R) (out []store.Row, err error) {
 	at := make([]store.Key, len(keys))
 	for i, k := range keys {

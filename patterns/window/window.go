@@ -1,18 +1,19 @@
-// Package window recognises requests that mean the same although each has a key of its own: the same
-// buyer pays the same order twice, or a producer makes a new event id for the same content. It also counts:
-// at most 3 codes an hour to one person.
+// Package window detects likely duplicates that have different idempotency keys, such as a buyer
+// paying one order twice or a producer resending content under a new event ID. It also works as a
+// sliding-window rate limit, such as three codes per recipient per hour:
 //
 //	codes := window.Window{DB: db}
-//	if others := codes.Enter(ctx, window.Entry{Key: "codes to u1", Request: "code_7", Limit: 3, Length: time.Hour}); others != nil {
+//	entry := window.Entry{Key: "codes to u1", Request: "code_7", Limit: 3, Length: time.Hour}
+//	if others := codes.Enter(ctx, entry); others != nil {
 //		return tooMany
 //	}
 //
-// It is a convenience and guards nothing: it forgets after a while, and when its database is away, full or
-// slow, everybody passes, which is counted. What must not happen twice needs a key and a guard (package
-// effect) besides.
+// The check is best effort. Entries expire, and if the database is unavailable, full or slow, the
+// window fails open and reports it. Work that must not happen twice also needs an idempotency key;
+// see retryproof.Once.
 //
-// A request is counted when it enters, once, however often it comes. A crash afterwards leaves its place
-// taken, and its repeat has it.
+// A request is counted once, however often it is retried. After a crash its slot stays reserved
+// for the retry.
 package window
 
 import (
@@ -27,49 +28,49 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// Window lets requests in. The zero value lets everybody in.
+// Window admits a limited number of requests per key. The zero value admits every request.
 type Window struct {
-	// DB keeps who is in; window/valkey is made for it, and any other database with Tables works.
-	// Defaults to none.
+	// DB stores the slots. The store/valkey driver is a good fit, but any database with [Tables]
+	// works. If nil, every request is admitted.
 	DB store.DB
-	// Timeout bounds how long a request waits for DB before it passes. Defaults to 100 ms.
+	// Timeout is how long to wait for DB before failing open. Defaults to 100 ms.
 	Timeout time.Duration
-	// Clock is the time. Defaults to clock.System().
+	// Clock is the time source. Defaults to clock.System().
 	Clock clock.Clock
-	// Observe is told one of the Observed… constants for every entry, and the error of
-	// ObservedFailedOpen; it must not block. Defaults to nothing.
+	// Observe receives one of the Observed constants for every call to Enter, and the error for
+	// ObservedFailedOpen. It must not block. Optional.
 	Observe func(what string, err error)
 }
 
-// What a Window reports.
+// Events reported to Window.Observe.
 const (
-	ObservedEntered    = "entered"     // the request has a place
-	ObservedRejected   = "rejected"    // others have all places
-	ObservedFailedOpen = "failed_open" // nobody could say, and it passed
+	ObservedEntered    = "entered"     // the request holds a slot
+	ObservedRejected   = "rejected"    // other requests hold all slots
+	ObservedFailedOpen = "failed_open" // the database failed and the request was admitted
 )
 
-// Entry asks for a place.
+// Entry is a request for a slot.
 type Entry struct {
-	// Key is what the requests have in common, such as the buyer and the order.
+	// Key groups the requests that share a limit, for example by buyer and order.
 	Key string
-	// Request names the request: the same for each repeat of it, another for any other.
+	// Request identifies the request. It must be unique and stable across retries.
 	Request string
-	// Limit is how many requests have a place at a time. Defaults to 1.
+	// Limit is the number of slots for Key. Defaults to 1.
 	Limit int
-	// Length is how long a request keeps its place. Defaults to 10 min.
+	// Length is how long a request holds its slot. Defaults to 10 min.
 	Length time.Duration
 }
 
-// slot is one request's.
+// slot is the reservation of one request.
 type slot struct {
 	Request string    `json:"request"`
 	Until   time.Time `json:"until"`
 }
 
-// windowRow are those of one key.
+// windowRow holds the slots of one key.
 type windowRow struct {
 	key   string
-	in    []byte // []place as JSON
+	in    []byte // []slot as JSON
 	until time.Time
 }
 
@@ -81,11 +82,11 @@ var windows = store.NewTable("windows", func(p *windowRow, c *store.Columns) {
 	c.Time("until", &p.until)
 }, store.Index{Name: "until", By: []string{"until"}}).Expires(store.Expiry{Index: "until"})
 
-// Tables are those of windows.
+// Tables returns the schemas of the tables that this package needs.
 func Tables() []*store.Schema { return []*store.Schema{windows.Schema} }
 
-// Enter gives the request a place, unless others have all of them: then it returns their names, the
-// earliest first. A request that has a place keeps it, and is not counted again.
+// Enter reserves a slot for the request and returns nil. If all slots are taken, it returns the
+// requests that hold them, oldest first. A request that already holds a slot is not counted again.
 func (w Window) Enter(ctx context.Context, e Entry) (others []string) {
 	err := w.change(ctx, "window.enter", e.Key, func(in []slot, now time.Time) []slot {
 		others = nil
@@ -113,15 +114,15 @@ func (w Window) Enter(ctx context.Context, e Entry) (others []string) {
 	return others
 }
 
-// Leave gives a request's place back, because the request came to nothing. When DB cannot be asked
-// the place is free at its end.
+// Leave releases the slot of a request that had no effect. If the database fails, the slot expires
+// normally.
 func (w Window) Leave(ctx context.Context, key, request string) {
 	_ = w.change(ctx, "window.leave", key, func(in []slot, _ time.Time) []slot {
 		return slices.DeleteFunc(in, func(p slot) bool { return p.Request == request })
 	})
 }
 
-// change lets next say who is in from now on; nil leaves it. Places that are over are not shown to it.
+// change replaces the unexpired slots of key with the result of next, unless that is nil.
 func (w Window) change(ctx context.Context, name, key string, next func(in []slot, now time.Time) []slot) error {
 	if w.DB == nil {
 		return nil

@@ -1,17 +1,18 @@
-// Package delivery sends a notification to every device of a person, and keeps for each
-// what became of it. It is the notify.Sender of those who have real providers.
+// Package delivery sends a notification to all devices of a recipient and records the outcome per
+// device. Its [Sender] connects package notify to real providers.
 //
-// Promises: a device that has a message is left out when others need another try, so one
-// that fails repeats nothing for the rest. An address that the provider calls gone is
-// forgotten, unless the device has a new one by then. What a try without an answer means is
-// chosen per provider: see Policy.
+// Guarantees:
+//   - A retry skips devices that already received the message.
+//   - An address that the provider reports as gone is removed, unless the device has registered a
+//     new one in the meantime.
+//   - Unknown outcomes are handled according to each provider's [Policy].
 //
-// Does not promise: one send, with AtLeastOnce. A replace id hides the second copy on
-// phones and in browsers; a mailbox shows both.
+// Limitations: AtLeastOnce can send duplicates. Phones and browsers collapse them by replace ID; a
+// mailbox shows both.
 //
-// Crash points: before the send, AtLeastOnce has written nothing and sends; the others have
-// SENDING, which is left alone for a minute and then judged like a try without an answer.
-// After the send, the same; after the record, SENT.
+// Crash points: until the outcome is recorded, AtLeastOnce has written nothing and sends again.
+// The other policies leave SENDING, which is treated as an unknown outcome after one minute. Once
+// recorded, the state is SENT.
 package delivery
 
 import (
@@ -25,83 +26,84 @@ import (
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/internal/clip"
+	"github.com/retryproof/retryproof/patterns/notify"
 	"github.com/retryproof/retryproof/patterns/push"
 	"github.com/retryproof/retryproof/store"
 )
 
-// Provider reaches devices of one kind.
+// Provider sends notifications to one kind of device.
 type Provider interface {
-	// Send hands a notification to the provider for the address n.To. An error that is NotDone
-	// with CodePermanent or CodeInvalid says that no other try can help, and one that wraps
-	// push.ErrGone that the address leads to nobody.
+	// Send submits a notification for the address n.To. A NotDone error with CodePermanent or
+	// CodeInvalid is not retried. An error that wraps push.ErrGone removes the address.
 	Send(ctx context.Context, n push.Notification) (push.Receipt, error)
 }
 
-// Finder is a provider that can be asked.
+// Finder is implemented by providers that support status lookups.
 type Finder interface {
-	// Find looks for the message with our id, which it was sent with; false when it certainly
-	// was not taken, and an error while that cannot be said.
+	// Find looks up a message by its Notification.ID. It returns false only if the provider
+	// definitely did not accept the message, and an error if that cannot be determined yet.
 	Find(ctx context.Context, id string) (push.Receipt, bool, error)
 }
 
-// Policy is what happens after a try of which nobody knows how it ended.
+// Policy determines what happens after an attempt with an unknown outcome.
 type Policy int
 
 const (
-	// AtLeastOnce sends again: one message or two. For providers with a replace id, and for
-	// what must not be missed, such as a receipt.
+	// AtLeastOnce sends again and risks a duplicate. Use it for providers that support replace IDs
+	// and for messages that must arrive, such as receipts.
 	AtLeastOnce Policy = iota
-	// AtMostOnce leaves it: no message or one. For what somebody asks for again when it does
-	// not come, such as a password, and for what nobody misses, such as an advertisement.
+	// AtMostOnce does not send again and risks a loss. Use it for messages that the recipient can
+	// request again, such as one-time passwords, and for marketing.
 	AtMostOnce
-	// Lookup asks the provider, which has to be a Finder, and sends again when it has nothing.
+	// Lookup queries the provider, which must implement [Finder], and sends again only if the
+	// message is not found.
 	Lookup
 )
 
-// Channel is a provider, and how it is used.
+// Channel is a provider with its delivery settings.
 type Channel struct {
 	Provider
 	// Policy defaults to AtLeastOnce.
 	Policy Policy
-	// Direct says that the provider reaches every person by our name for them, so that
-	// nobody registers a device there. Defaults to false.
+	// Direct means that the provider uses the recipient's ID as the address, so devices are not
+	// registered. Defaults to false.
 	Direct bool
 }
 
-// Config sets a sender.
+// Config configures a [Sender].
 type Config struct {
-	// DB has the tables of Tables. Required.
+	// DB is the database. It must contain [Tables]. Required.
 	DB store.DB
 	// Channels are the providers by name. Required.
 	Channels map[string]Channel
-	// Timeout is for all devices of one notification together, in equal parts of at least a
-	// second. Those that had no turn get it at the next try. Defaults to 4 s, so that the last
-	// one ends within the notifier's 5 s.
+	// Timeout limits one notification across all devices. Each device gets an equal share, at
+	// least 1 s; devices not reached in time wait for the next attempt. Defaults to 4 s, so that
+	// the last send ends within the notifier's 5 s limit.
 	Timeout time.Duration
-	// Clock is the time. Defaults to clock.System().
+	// Clock is the time source. Defaults to clock.System().
 	Clock clock.Clock
-	// Observe is told what became of each try. Defaults to nothing.
+	// Observe receives each recorded outcome. Optional.
 	Observe func(Send)
 }
 
-// Sender sends to people's devices. Safe for concurrent use.
+// Sender sends notifications to registered devices. It is safe for concurrent use.
 type Sender struct{ Config }
 
-// minTimeout is the least time that a provider gets.
+// minTimeout is the minimum timeout of a provider call.
 const minTimeout = time.Second
 
-// lease is how long a message that is being sent is left alone.
+// lease is how long a SENDING record blocks other attempts.
 const lease = time.Minute
 
-// New returns a sender, or everything that is wrong with the configuration.
+// New validates c and returns a Sender.
 func New(c Config) (*Sender, error) {
 	var errs []error
 	if c.DB == nil || len(c.Channels) == 0 {
 		errs = append(errs, errors.New("delivery: DB and Channels are required"))
 	}
-	for name, channel := range c.Channels { // order: all are told
+	for name, channel := range c.Channels { // order: every error is reported
 		if _, canFind := channel.Provider.(Finder); channel.Policy == Lookup && !canFind {
-			errs = append(errs, errors.New("delivery: "+name+" cannot be asked, which LookUp needs"))
+			errs = append(errs, errors.New("delivery: channel "+name+" uses the Lookup policy but its provider is not a Finder"))
 		}
 	}
 	if c.Timeout <= 0 {
@@ -114,9 +116,9 @@ func New(c Config) (*Sender, error) {
 	return &Sender{c}, errors.Join(errs...)
 }
 
-// Register keeps where a device is reached, in place of what it had. An address that another
-// device or person had is theirs no more. It refuses a provider that is not configured and
-// an address that the provider never could send to, NotDone with CodeInvalid.
+// Register stores or replaces the address of a device and removes that address from any other
+// device or recipient. An unconfigured provider or an invalid address is rejected as NotDone with
+// CodeInvalid.
 func (s *Sender) Register(ctx context.Context, d Device) error {
 	d.SeenAt = s.Clock.Now()
 	if err := d.Check(); err != nil {
@@ -124,17 +126,17 @@ func (s *Sender) Register(ctx context.Context, d Device) error {
 	}
 	channel, ok := s.Channels[d.Provider]
 	if !ok || channel.Direct {
-		return retryproof.Reject(retryproof.CodeInvalid, "there is no such provider of notifications", nil)
+		return retryproof.Reject(retryproof.CodeInvalid, "the notification provider is not configured for device registration", nil)
 	}
 	if checker, ok := channel.Provider.(interface{ Check(address string) error }); ok {
 		if err := checker.Check(d.Address); err != nil {
-			return retryproof.Reject(retryproof.CodeInvalid, "the address is none of the provider's", err)
+			return retryproof.Reject(retryproof.CodeInvalid, "the device address is not valid for this provider", err)
 		}
 	}
 	return register(ctx, s.DB, d)
 }
 
-// Unregister ends the sending to a device, as when somebody signs out.
+// Unregister removes a device, for example when its user signs out.
 func (s *Sender) Unregister(ctx context.Context, recipient, device string) error {
 	return s.DB.Update(ctx, store.Op{Name: "delivery.unregister", Now: s.Clock.Now(), Decide: func(tx *store.Tx) error {
 		devices.Delete(tx, store.S(recipient), store.S(device))
@@ -142,7 +144,7 @@ func (s *Sender) Unregister(ctx context.Context, recipient, device string) error
 	}})
 }
 
-// Sends tells what became of a message, by device.
+// Sends returns the delivery record of a message for each device.
 func (s *Sender) Sends(ctx context.Context, message string) ([]Send, error) {
 	rows, err := sends.Rows(ctx, s.DB, store.List{Prefix: []store.Value{store.S(message)}, Limit: 2 * maxDevices})
 	out := make([]Send, len(rows))
@@ -152,11 +154,13 @@ func (s *Sender) Sends(ctx context.Context, message string) ([]Send, error) {
 	return out, err
 }
 
-// Send implements notify.Sender: nil when a device has the message and none needs another try.
+// Send implements [notify.Sender]. It returns nil if at least one device received the message and
+// none needs a retry. If only an AtMostOnce attempt may have delivered it, the error is Unknown
+// and wraps [notify.ErrNoRetry].
 func (s *Sender) Send(ctx context.Context, n push.Notification) error {
 	to, err := devicesOf(ctx, s.DB, n.To)
 	if err != nil {
-		return retryproof.Reject(retryproof.CodeUnavailable, "the person's devices cannot be read", err)
+		return retryproof.Reject(retryproof.CodeUnavailable, "delivery: cannot read the recipient's devices", err)
 	}
 	for _, name := range slices.Sorted(maps.Keys(s.Channels)) {
 		if s.Channels[name].Direct {
@@ -165,18 +169,18 @@ func (s *Sender) Send(ctx context.Context, n push.Notification) error {
 	}
 	before, err := s.Sends(ctx, n.ID)
 	if err != nil {
-		return retryproof.Reject(retryproof.CodeUnavailable, "what was sent cannot be read", err)
+		return retryproof.Reject(retryproof.CodeUnavailable, "delivery: cannot read earlier deliveries", err)
 	}
-	known, reached := map[string]Send{}, false
+	known, states := map[string]Send{}, map[State]bool{}
 	for _, b := range before {
 		known[b.Device] = b
-		reached = reached || b.State == Sent
+		states[b.State] = true
 	}
 	left := slices.DeleteFunc(to, func(d Device) bool { return s.finished(known[d.ID], d) })
 	now := s.Clock.Now()
-	until, turn := now.Add(s.Timeout), 0
-	if time.Duration(len(left))*minTimeout > s.Timeout { // those that do not answer are not always first
-		turn = int(now.Unix() % int64(len(left)))
+	until, offset := now.Add(s.Timeout), 0
+	if time.Duration(len(left))*minTimeout > s.Timeout { // rotate, so slow devices cannot starve others
+		offset = int(now.Unix() % int64(len(left)))
 	}
 	var errs []error
 	for i := range left {
@@ -184,112 +188,157 @@ func (s *Sender) Send(ctx context.Context, n push.Notification) error {
 			errs = append(errs, errOutOfTime)
 			break
 		}
-		d := left[(turn+i)%len(left)]
-		sent, err := s.deliver(ctx, n, d, known[d.ID], max(minTimeout, s.Timeout/time.Duration(len(left))))
-		reached = reached || sent
+		d := left[(offset+i)%len(left)]
+		timeout := max(minTimeout, s.Timeout/time.Duration(len(left)))
+		state, err := s.deliver(ctx, n, d, known[d.ID], timeout)
+		states[state] = true
 		if err != nil {
 			errs = append(errs, err)
 		}
 	}
-	if len(errs) == 0 && !reached {
-		return retryproof.Reject(retryproof.CodePermanent, "no device of the person takes the notification", nil)
+	switch {
+	case len(errs) > 0 || states[Sent]:
+		return errors.Join(errs...)
+	case states[Unknown]:
+		return maybeSent(notify.ErrNoRetry)
 	}
-	return errors.Join(errs...)
+	return retryproof.Reject(retryproof.CodePermanent, "delivery: no device of the recipient accepted the notification", nil)
 }
 
-var errOutOfTime = retryproof.Reject(retryproof.CodeUnavailable, "others took all the time: the rest is tried later", nil)
+var (
+	errOutOfTime   = retryproof.Reject(retryproof.CodeUnavailable, "delivery: timed out; the remaining devices will be retried", nil)
+	errNewAddress  = retryproof.Reject(retryproof.CodeUnavailable, "delivery: the device address changed during the send", nil)
+	errInterrupted = errors.New("the sender stopped before recording the outcome")
+	errInProgress  = &retryproof.Error{Outcome: retryproof.NotDone, Code: retryproof.CodeInProgress, RetryAfter: lease, Message: "delivery: another process is sending the message"}
+)
 
-// finished reports that a device needs no other try.
+// maybeSent wraps an error that occurred after the provider may have accepted the message. Such an
+// error is Unknown even if the failed step itself did nothing. It returns nil if err is nil.
+func maybeSent(err error) error {
+	if err == nil {
+		return nil
+	}
+	return &retryproof.Error{Code: retryproof.CodeUnknown, Message: "delivery: the message may have been sent", Err: err}
+}
+
+// finished reports whether a device needs no further attempt.
 func (s *Sender) finished(b Send, d Device) bool {
-	return b.State == Sent || b.State == Rejected || b.State == Unknown && s.Channels[d.Provider].Policy == AtMostOnce
+	if b.State == Unknown {
+		return s.Channels[d.Provider].Policy == AtMostOnce
+	}
+	return b.State == Sent || b.State == Rejected
 }
 
-// deliver tries one device. An error asks for another try.
-func (s *Sender) deliver(ctx context.Context, n push.Notification, d Device, before Send, timeout time.Duration) (sent bool, err error) {
+// deliver makes one attempt for one device and returns its state, which is empty if nothing was
+// sent. An error means that the device needs a retry.
+func (s *Sender) deliver(ctx context.Context, n push.Notification, d Device, before Send, timeout time.Duration) (State, error) {
 	channel, ok := s.Channels[d.Provider]
 	if !ok {
-		return false, nil // a provider that is not used any more
+		return "", nil // the provider is no longer configured
 	}
+
 	r := Send{Message: n.ID, Device: d.ID, Provider: d.Provider}
 	if channel.Policy != AtLeastOnce {
-		if claimed, err := s.begin(ctx, r, before); !claimed {
-			return false, err
+		if before.State == Sending && !clock.Stale(before.At, s.Clock.Now(), lease) {
+			return "", errInProgress
+		}
+		if before.State == Sending && channel.Policy == AtMostOnce {
+			return Unknown, maybeSent(s.record(ctx, r, Unknown, errInterrupted))
+		}
+		if err := s.begin(ctx, r, before); err != nil {
+			return "", err
 		}
 	}
+
 	timed, cancel := s.Clock.WithTimeout(ctx, timeout)
 	defer cancel()
-	var receipt push.Receipt
-	found := false
+
+	var (
+		receipt push.Receipt
+		found   bool
+		err     error
+	)
 	if before.State != "" && channel.Policy == Lookup {
 		if receipt, found, err = channel.Provider.(Finder).Find(timed, n.ID); err != nil {
-			return false, errors.Join(s.record(ctx, r, Unknown, err), err)
+			return Unknown, maybeSent(errors.Join(s.record(ctx, r, Unknown, err), err))
 		}
 	}
 	if !found {
 		n.To = d.Address
 		receipt, err = channel.Send(timed, n)
 	}
-	r.MessageID, r.Replaces = clip.Text(receipt.MessageID, retryproof.MaxIDBytes), receipt.Replaces
+
+	r.MessageID = clip.Text(receipt.MessageID, retryproof.MaxIDBytes)
+	r.Replaces = receipt.Replaces
 	return s.recordOutcome(ctx, r, d, channel.Policy, err)
 }
 
-// begin records that a message is being sent, before it is. It is false when somebody else
-// is sending it, or when it must not be sent again.
-func (s *Sender) begin(ctx context.Context, r, before Send) (bool, error) {
-	now := s.Clock.Now()
-	busy := before.State == Sending && !clock.Stale(before.At, now, lease)
-	if !busy && before.State == Sending && s.Channels[r.Provider].Policy == AtMostOnce { // whoever sent it died
-		return false, s.record(ctx, r, Unknown, errors.New("whoever sent it has not said how that ended"))
-	}
-	if !busy {
-		claimed, err := store.UpdateResult(ctx, store.Named(s.DB, "delivery.begin"), now, func(tx *store.Tx) (bool, error) {
-			current := sends.Get(tx, store.S(r.Message), store.S(r.Device))
-			if current != nil && (current.State != before.State || !current.At.Equal(before.At)) {
-				return false, nil
-			}
-			r.State, r.At = Sending, now
-			sends.Put(tx, &r)
-			return true, nil
-		})
-		if claimed || err != nil {
-			return claimed, err
+// begin records SENDING ahead of the provider call. It fails if another process has changed the
+// record since before was read.
+func (s *Sender) begin(ctx context.Context, r, before Send) error {
+	r.State, r.At = Sending, s.Clock.Now()
+	return s.DB.Update(ctx, store.Op{Name: "delivery.begin", Now: r.At, Decide: func(tx *store.Tx) error {
+		current := sends.Get(tx, store.S(r.Message), store.S(r.Device))
+		if current != nil && (current.State != before.State || !current.At.Equal(before.At)) {
+			return errInProgress
 		}
-	}
-	return false, &retryproof.Error{Outcome: retryproof.NotDone, Code: retryproof.CodeInProgress, RetryAfter: lease, Message: "somebody else is sending the message"}
+		sends.Put(tx, &r)
+		return nil
+	}})
 }
 
-// recordOutcome writes down how a try ended.
-func (s *Sender) recordOutcome(ctx context.Context, r Send, d Device, policy Policy, cause error) (sent bool, err error) {
+// recordOutcome stores the outcome of a provider call that returned cause.
+func (s *Sender) recordOutcome(ctx context.Context, r Send, d Device, policy Policy, cause error) (State, error) {
 	code := retryproof.CodeOf(cause)
-	switch notDone := retryproof.OutcomeOf(cause) == retryproof.NotDone; {
+	notDone := retryproof.OutcomeOf(cause) == retryproof.NotDone
+
+	switch {
 	case cause == nil:
-		return true, s.record(ctx, r, Sent, nil)
+		return Sent, maybeSent(s.record(ctx, r, Sent, nil))
 	case errors.Is(cause, push.ErrGone):
-		moved, err := store.UpdateResult(ctx, store.Named(s.DB, "delivery.remove_device"), s.Clock.Now(), func(tx *store.Tx) (bool, error) {
-			sends.Delete(tx, store.S(r.Message), store.S(r.Device))
-			return !removeDevice(tx, d), nil
-		})
-		if r.State, r.Reason = Rejected, "the address is gone"; err == nil && !moved {
-			s.Observe(r)
-			return false, nil
-		}
-		return false, errors.Join(err, retryproof.Reject(retryproof.CodeUnavailable, "the device has a new address", nil))
+		return Rejected, s.removeGone(ctx, r, d)
 	case notDone && (code == retryproof.CodePermanent || code == retryproof.CodeInvalid):
-		return false, s.record(ctx, r, Rejected, cause)
-	case notDone && policy != AtLeastOnce: // as if it had not begun
-		return false, errors.Join(cause, s.DB.Update(ctx, store.Op{Name: "delivery.release", Now: s.Clock.Now(), Decide: func(tx *store.Tx) error {
-			sends.Delete(tx, store.S(r.Message), store.S(r.Device))
-			return nil
-		}}))
+		return Rejected, s.record(ctx, r, Rejected, cause)
+	case notDone && policy == AtLeastOnce:
+		return "", cause
+	case notDone:
+		return "", errors.Join(cause, s.release(ctx, r))
 	case policy == AtLeastOnce:
-		return false, cause
+		return Unknown, cause
 	case policy == AtMostOnce:
-		return false, s.record(ctx, r, Unknown, cause)
+		return Unknown, maybeSent(s.record(ctx, r, Unknown, cause))
 	}
-	return false, errors.Join(cause, s.record(ctx, r, Unknown, cause))
+	return Unknown, errors.Join(cause, s.record(ctx, r, Unknown, cause))
 }
 
-// record writes a state. What is SENT stays so, whoever else has tried.
+// release deletes the SENDING record of an attempt that sent nothing.
+func (s *Sender) release(ctx context.Context, r Send) error {
+	return s.DB.Update(ctx, store.Op{Name: "delivery.release", Now: s.Clock.Now(), Decide: func(tx *store.Tx) error {
+		sends.Delete(tx, store.S(r.Message), store.S(r.Device))
+		return nil
+	}})
+}
+
+// removeGone removes a device whose address is no longer valid. If the device has registered a new
+// address in the meantime, it returns an error so that the message is retried.
+func (s *Sender) removeGone(ctx context.Context, r Send, d Device) error {
+	removed, err := store.UpdateResult(ctx, store.Named(s.DB, "delivery.remove_device"), s.Clock.Now(), func(tx *store.Tx) (bool, error) {
+		sends.Delete(tx, store.S(r.Message), store.S(r.Device))
+		return removeDevice(tx, d), nil
+	})
+	if err != nil {
+		return err
+	}
+	if !removed {
+		return errNewAddress
+	}
+
+	r.State, r.Reason = Rejected, push.ErrGone.Error()
+	s.Observe(r)
+	return nil
+}
+
+// record stores a state. It never overwrites SENT.
 func (s *Sender) record(ctx context.Context, r Send, state State, cause error) error {
 	if r.State, r.At = state, s.Clock.Now(); cause != nil {
 		r.Reason = clip.Text(cause.Error(), clip.Reason)

@@ -9,44 +9,43 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// Device is where a provider reaches one phone, browser or mailbox of a person.
+// Device is a phone, browser or mailbox of a recipient.
 type Device struct {
 	Recipient string
-	// ID is the installation's own name, the same for as long as the app is there. A new
-	// address of it replaces the old one.
+	// ID identifies the app installation for its lifetime. Registering the same ID again replaces
+	// the address.
 	ID string
 	// Provider is a name in Config.Channels.
 	Provider string
-	// Address is what the provider calls it: a token, a subscription, a mail address. Whoever
-	// current it can send to the device, so it never reaches a log.
+	// Address is the device token, push subscription or email address. It grants the ability to
+	// send to the device, so it is never logged.
 	Address string
-	// SeenAt is when it was registered last.
+	// SeenAt is the time of the latest registration.
 	SeenAt time.Time
 }
 
-// State is how far the sending of a message to one device has come.
+// State is the delivery state of one message for one device.
 type State string
 
 const (
-	// Sending: somebody is sending, or died while doing it.
+	// Sending means that an attempt is in progress or its process crashed.
 	Sending State = "SENDING"
-	// Unknown: a try ended, and nobody knows whether the provider took the message.
+	// Unknown means that the provider may or may not have accepted the message.
 	Unknown State = "UNKNOWN"
-	// Sent: the provider took it.
+	// Sent means that the provider accepted the message.
 	Sent State = "SENT"
-	// Rejected: the provider never will, and Send.Reason says why.
+	// Rejected means that the provider permanently rejected the last attempt; see Send.Reason.
 	Rejected State = "REJECTED"
 )
 
 // Send is the record of one message to one device.
 type Send struct {
-	// Message is the notification's id.
+	// Message is the notification ID.
 	Message  string
 	Device   string
 	Provider string
 	State    State
-	// MessageID is the provider's name of the message, and Replaces what it took the place of;
-	// see push.Receipt.
+	// MessageID and Replaces are copied from the provider's [push.Receipt].
 	MessageID, Replaces string
 	Reason              string
 	// At is when the state was written.
@@ -54,19 +53,19 @@ type Send struct {
 }
 
 const (
-	// maxDevices is how many a person has: another one takes the place of that which was
-	// registered longest ago.
+	// maxDevices is the limit per recipient. A new device evicts the least recently registered
+	// one.
 	maxDevices = 20
 	maxAddress = 4096
 )
 
 type deviceRow struct {
 	Device
-	// digest finds an address, which may be long, and whose it was before.
+	// digest is a short, indexed hash of the address, used to find its previous owner.
 	digest string
 }
 
-// Firebase calls a token stale after 270 days without a sign of life
+// Devices expire after 270 days, when Firebase considers an inactive token stale
 // (firebase.google.com/docs/cloud-messaging/manage-tokens).
 var devices = store.NewTable("devices", func(d *deviceRow, c *store.Columns) {
 	store.Text(c, "recipient", &d.Recipient)
@@ -93,24 +92,24 @@ var sends = store.NewTable("deliveries", func(s *Send, c *store.Columns) {
 	c.Time("at", &s.At)
 }, store.Index{Name: "at", By: []string{"at"}}).Expires(store.Expiry{Index: "at", After: 90 * 24 * time.Hour})
 
-// Tables are those of devices and of what was sent to them.
+// Tables returns the schemas of the tables that this package needs.
 func Tables() []*store.Schema { return []*store.Schema{devices.Schema, sends.Schema} }
 
 func (d Device) at() store.Key { return devices.At(store.S(d.Recipient), store.S(d.ID)) }
 
-// Check refuses what no store can keep, NotDone with CodeInvalid.
+// Check validates d. Errors are NotDone with CodeInvalid.
 func (d Device) Check() error {
 	if d.Recipient == "" || d.ID == "" || d.Provider == "" || d.Address == "" || len(d.Address) > maxAddress {
-		return retryproof.Reject(retryproof.CodeInvalid, "a device has an id, a provider and an address of at most 4096 bytes", nil)
+		return retryproof.Reject(retryproof.CodeInvalid, "a device requires a recipient, an ID, a provider and an address of at most 4096 bytes", nil)
 	}
-	if err := retryproof.CheckIDs("the id or the provider of a device", d.Recipient, d.ID, d.Provider); err != nil {
+	if err := retryproof.CheckIDs("device recipient, ID or provider", d.Recipient, d.ID, d.Provider); err != nil {
 		return err
 	}
-	return retryproof.CheckText("the address of a device", d.Address)
+	return retryproof.CheckText("device address", d.Address)
 }
 
-// register keeps a device. Whoever had its address before has given the phone away, or signed
-// out: messages for them must not show on it.
+// register stores a device and removes earlier registrations of its address, so that a previous
+// user's messages do not appear on it.
 func register(ctx context.Context, db store.DB, d Device) error {
 	digest := string(retryproof.Derive("address", d.Provider, d.Address))
 	evicted, err := devices.Rows(ctx, db, store.List{Index: "addresses", Prefix: []store.Value{store.S(digest)}, Limit: 100})
@@ -133,7 +132,7 @@ func register(ctx context.Context, db store.DB, d Device) error {
 	}})
 }
 
-// removeDevice removes a device, unless it has another address by now; then it is false.
+// removeDevice deletes a device. If its address has changed, it does nothing and returns false.
 func removeDevice(tx *store.Tx, d Device) bool {
 	current := devices.Get(tx, d.at().Values()...)
 	if current != nil && (current.Provider != d.Provider || current.Address != d.Address) {

@@ -1,6 +1,6 @@
-// Package apns sends notifications to Apple's devices through the Apple Push Notification
-// service. It sends once per call and never retries by itself: a repeat with the same
-// replace id takes the first one's place on the screen (apns-collapse-id).
+// Package apns sends notifications through the Apple Push Notification service. It makes one
+// attempt per call. A duplicate with the same replace ID replaces the original on screen
+// (apns-collapse-id).
 package apns
 
 import (
@@ -18,40 +18,40 @@ import (
 	"github.com/retryproof/retryproof/patterns/push"
 )
 
-// Limits of Apple's, in bytes
+// APNs limits, in bytes
 // (developer.apple.com/documentation/usernotifications/sending-notification-requests-to-apns).
 const (
 	maxCollapseID = 64
 	maxPayload    = 4096
 )
 
-// Config is an account with Apple.
+// Config holds the APNs credentials and endpoint.
 type Config struct {
 	// Key is the content of the .p8 file of an authentication key. Required.
 	Key []byte
-	// KeyID and TeamID are the key's id and the team's, ten characters each. Required.
+	// KeyID and TeamID are the ten-character IDs from the Apple developer account. Required.
 	KeyID, TeamID string
-	// Topic is the app's bundle id. Required.
+	// Topic is the app's bundle ID. Required.
 	Topic string
-	// URL is the server. Defaults to Apple's for production; apps from Xcode need
+	// URL is the APNs endpoint. Defaults to production; development builds need
 	// https://api.sandbox.push.apple.com.
 	URL string
 	// HTTP sends the requests. Defaults to a client for HTTP/2.
 	HTTP *http.Client
 }
 
-// Client sends notifications to the devices of one app. Safe for concurrent use.
+// Client sends notifications to the devices of one app. It is safe for concurrent use.
 type Client struct {
 	apns  *apns2.Client
 	topic string
 }
 
-// New returns a client, or everything that is wrong with the configuration.
+// New validates c and returns a Client.
 func New(c Config) (*Client, error) {
 	var errs []error
 	for _, f := range []struct{ name, value string }{{"KeyID", c.KeyID}, {"TeamID", c.TeamID}, {"Topic", c.Topic}} {
 		if f.value == "" {
-			errs = append(errs, errors.New("apns: "+f.name+" is missing"))
+			errs = append(errs, errors.New("apns: "+f.name+" is required"))
 		}
 	}
 	key, err := token.AuthKeyFromBytes(c.Key)
@@ -62,18 +62,18 @@ func New(c Config) (*Client, error) {
 		return nil, errors.Join(errs...)
 	}
 	client := apns2.NewTokenClient(&token.Token{AuthKey: key, KeyID: c.KeyID, TeamID: c.TeamID})
-	client.Host = cmp.Or(c.URL, apns2.HostProduction) // the library's own default is the sandbox
+	client.Host = cmp.Or(c.URL, apns2.HostProduction) // apns2 defaults to the sandbox
 	if c.HTTP != nil {
 		client.HTTPClient = c.HTTP
 	}
 	return &Client{client, c.Topic}, nil
 }
 
-// Check refuses what is no device token, NotDone with CodePermanent: it becomes a part of the
-// request's path.
+// Check verifies that address is a device token, because it becomes part of the request path.
+// Errors are NotDone with CodePermanent.
 func (*Client) Check(address string) error {
 	if _, err := hex.DecodeString(address); err != nil || address == "" {
-		return retryproof.Reject(retryproof.CodePermanent, "the address is no device token of Apple's", push.ErrGone)
+		return retryproof.Reject(retryproof.CodePermanent, "apns: the address is not a hexadecimal device token", push.ErrGone)
 	}
 	return nil
 }
@@ -102,7 +102,7 @@ func (c *Client) Send(ctx context.Context, n push.Notification) (push.Receipt, e
 	return push.Receipt{}, c.classify(resp)
 }
 
-// classify sorts Apple's reasons: of those with status 400 only some are about the message.
+// classify maps an APNs reason to an error. Status 400 does not always mean a bad message.
 func (c *Client) classify(resp *apns2.Response) error {
 	out := push.StatusError(resp.StatusCode, nil, resp.Reason)
 	switch resp.Reason {
@@ -110,7 +110,7 @@ func (c *Client) classify(resp *apns2.Response) error {
 		return push.GoneError(resp.StatusCode, resp.Reason)
 	case apns2.ReasonBadTopic, apns2.ReasonMissingTopic, apns2.ReasonTopicDisallowed, apns2.ReasonIdleTimeout:
 		out.Outcome, out.Code = retryproof.NotDone, retryproof.CodeUnavailable
-	case apns2.ReasonExpiredProviderToken: // by Apple's clock: the next try makes a new one
+	case apns2.ReasonExpiredProviderToken: // force a new token for the next attempt
 		out.Code = retryproof.CodeUnauthorized
 		c.apns.Token.Lock()
 		c.apns.Token.IssuedAt = 0

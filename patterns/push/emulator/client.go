@@ -16,14 +16,12 @@ import (
 	"github.com/retryproof/retryproof/patterns/push"
 )
 
-// Client sends notifications to an emulator over HTTP. It sends once per call and
-// never retries by itself.
+// Client sends notifications to an emulator over HTTP. It makes one attempt per call.
 type Client struct {
 	// BaseURL is where the emulator's Handler is served, without the "/send".
 	// Required.
 	BaseURL string
-	// HTTP is the client that sends; redirects are not followed. Defaults to one
-	// without settings.
+	// HTTP sends the requests. Redirects are not followed. Defaults to a zero http.Client.
 	HTTP *http.Client
 	// Clock measures the timeout. Defaults to the machine's clock.
 	Clock clock.Clock
@@ -31,20 +29,20 @@ type Client struct {
 	Timeout time.Duration
 }
 
-// Send sends one notification. The error is NotDone when the request certainly
-// never reached the provider or was refused by it, otherwise Unknown.
+// Send sends one notification. The error is NotDone if the request definitely did not reach the
+// provider or was rejected, and Unknown otherwise.
 func (c *Client) Send(ctx context.Context, n push.Notification) error {
 	if err := Validate(n); err != nil {
 		return err
 	}
 	if ctx.Err() != nil {
-		return retryproof.Reject(retryproof.CodeUnavailable, "the context had ended before the send", context.Cause(ctx))
+		return retryproof.Reject(retryproof.CodeUnavailable, "context done before the notification was sent", context.Cause(ctx))
 	}
 	timed, cancel := cmp.Or(c.Clock, clock.System()).WithTimeout(ctx, cmp.Or(c.Timeout, 5*time.Second))
 	defer cancel()
 	request, err := c.request(timed, n)
 	if err != nil {
-		return retryproof.Reject(retryproof.CodeUnavailable, "the push provider's address is invalid", err)
+		return retryproof.Reject(retryproof.CodeUnavailable, "push emulator: invalid Client.BaseURL", err)
 	}
 	response, err := push.WithoutRedirects(c.HTTP).Do(request)
 	if err != nil {
@@ -63,7 +61,7 @@ func (c *Client) request(ctx context.Context, n push.Notification) (*http.Reques
 		return nil, err
 	}
 	if (address.Scheme != "http" && address.Scheme != "https") || address.Host == "" {
-		return nil, errors.New("the base URL is not http://host or https://host")
+		return nil, errors.New("want http://host or https://host")
 	}
 	body, err := json.Marshal(sendRequest{To: n.To, ReplaceID: n.ReplaceID, Title: n.Title, Body: n.Body})
 	if err != nil {
@@ -77,8 +75,8 @@ func (c *Client) request(ctx context.Context, n push.Notification) (*http.Reques
 	return request, nil
 }
 
-// responseError reads the problem document of a refusal. One that says that the provider was
-// not there comes from before the effect.
+// responseError classifies an error response. The emulator returns 503 with the code "unavailable"
+// only before accepting a notification, so that response is NotDone.
 func responseError(response *http.Response) error {
 	var problem struct {
 		Code   retryproof.Code `json:"code"`
@@ -86,7 +84,7 @@ func responseError(response *http.Response) error {
 	}
 	data, err := io.ReadAll(io.LimitReader(response.Body, maxRequestBytes))
 	if err == nil {
-		_ = json.Unmarshal(data, &problem) // an answer that is no problem document has no code
+		_ = json.Unmarshal(data, &problem) // any other body leaves the code empty
 	}
 	out := push.StatusError(response.StatusCode, response.Header, problem.Detail)
 	if response.StatusCode == http.StatusServiceUnavailable && problem.Code == retryproof.CodeUnavailable {

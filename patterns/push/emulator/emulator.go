@@ -1,14 +1,13 @@
-// Package emulator is a push provider and the phones' screens, as an outside
-// company would run them: for the demonstration, the simulator and tests.
+// Package emulator emulates a push provider and the screens of its devices, for the demo, the
+// simulator and tests.
 //
-// It promises what providers promise and no more. It takes no idempotency key:
-// every accepted send alerts once. On the screen a notification with a replace id
-// takes the place of the one that shows under the same id; without a replace id
-// it stacks.
+// Like real providers, it has no idempotency keys: every accepted send causes an alert. A
+// notification replaces one with the same replace ID on screen; without a replace ID,
+// notifications stack.
 //
-// A crash leaves behind: before the journal's Append returns, nothing or one
-// notification that the sender must count as unknown; after it, everything.
-// Killing the process forgets only the fault script.
+// Crash points: before the journal's Append returns, the notification may or may not be stored,
+// and the sender must treat it as unknown. Afterwards it is durable. A restart loses only the
+// scripted faults.
 package emulator
 
 import (
@@ -34,38 +33,35 @@ const (
 	MaxBodyBytes      = 2048
 )
 
-// Journal keeps the emulator's records over a restart.
+// Journal persists the emulator's state across restarts.
 type Journal interface {
-	// Append adds a record; it is durable when Append returns nil. After an error
-	// the record may or may not be there.
+	// Append stores a record durably. After an error, the record may or may not be stored.
 	Append(ctx context.Context, record []byte) error
-	// Replay hands out all records in the order in which they were appended and
-	// ends at the first error of its argument.
+	// Replay calls apply for each record in append order and stops at the first error.
 	Replay(ctx context.Context, apply func(record []byte) error) error
 }
 
-// Config sets up an emulator; the zero value works.
+// Config configures an [Emulator]. The zero value is valid.
 type Config struct {
-	// Clock tells when a notification arrived and waits out delays. Defaults to
-	// the machine's clock.
+	// Clock provides timestamps and delays. Defaults to clock.System().
 	Clock clock.Clock
-	// Journal keeps what was sent. Defaults to nil: memory only.
+	// Journal persists accepted notifications. If nil, they are kept in memory only.
 	Journal Journal
 }
 
-// Shown is one notification as it shows on a screen.
+// Shown is a notification displayed on a screen.
 type Shown struct {
 	// ReplaceID is empty for a notification that stacks.
 	ReplaceID string `json:"replace_id"`
 	Title     string `json:"title"`
 	Body      string `json:"body"`
-	// At is when the text that shows arrived.
+	// At is the arrival time of the displayed text.
 	At time.Time `json:"at"`
-	// Alerts is how often the phone made a sound for it, replacements included.
+	// Alerts is the number of alerts, including those for replacements.
 	Alerts int64 `json:"alerts"`
 }
 
-// Totals counts over all phones.
+// Totals holds counts across all devices.
 type Totals struct {
 	// Shown is the number of notifications on the screens.
 	Shown int64
@@ -73,32 +69,32 @@ type Totals struct {
 	Alerts int64
 }
 
-// Emulator is one push provider with its phones. It is safe for concurrent use,
-// starts no goroutine, and holds no lock while it waits or writes.
+// Emulator is a push provider and its devices. It is safe for concurrent use, starts no
+// goroutines, and holds no lock during delays or journal writes.
 type Emulator struct {
 	clock   clock.Clock
 	journal Journal
 
 	mu      sync.Mutex
-	seq     int64 // of the last send, accepted or not
+	seq     int64 // sequence number of the last send, even if it failed
 	screens map[string]map[slot]*line
 	totals  Totals
 	faults  []Fault
 }
 
-// slot is a place on a screen: a replace id, or the send itself when it stacks.
+// slot identifies an entry on a screen by replace ID or, without one, by sequence number.
 type slot struct {
 	replaceID string
-	seq       int64 // 0 with a replace id
+	seq       int64 // 0 if replaceID is set
 }
 
 type line struct {
 	Shown
-	seq int64 // of the text that shows
+	seq int64 // sequence number of the displayed text
 }
 
-// New returns an emulator that remembers what its journal holds. The error is
-// the journal's, or Unknown when a record cannot be read.
+// New returns an emulator restored from its journal. Journal errors are returned unchanged; a
+// corrupt record is an Unknown error.
 func New(ctx context.Context, config Config) (*Emulator, error) {
 	e := &Emulator{clock: config.Clock, journal: config.Journal, screens: map[string]map[slot]*line{}}
 	e.clock = cmp.Or(e.clock, clock.System())
@@ -119,25 +115,24 @@ func New(ctx context.Context, config Config) (*Emulator, error) {
 	return e, nil
 }
 
-// Send accepts a notification for the phone of n.To. A refusal ([FaultReject], bad
-// input, an ended context) is NotDone; a lost reply and a journal error are
-// Unknown.
+// Send accepts a notification for n.To. [FaultReject], invalid input and a canceled context are
+// NotDone. A lost response and a journal error are Unknown.
 func (e *Emulator) Send(ctx context.Context, n push.Notification) error {
 	if err := Validate(n); err != nil {
 		return err
 	}
 	if ctx.Err() != nil {
-		return retryproof.Reject(retryproof.CodeUnavailable, "the context had ended before the send", context.Cause(ctx))
+		return retryproof.Reject(retryproof.CodeUnavailable, "context done before the notification was sent", context.Cause(ctx))
 	}
 	fault := e.takeFault(n.To)
 	if fault.Delay > 0 {
 		if err := e.clock.Sleep(ctx, fault.Delay); err != nil {
-			return retryproof.Reject(retryproof.CodeUnavailable, "the sender left before the provider took the notification", err)
+			return retryproof.Reject(retryproof.CodeUnavailable, "context done before the provider accepted the notification", err)
 		}
 	}
 	if fault.Kind == FaultReject {
 		return &retryproof.Error{Outcome: retryproof.NotDone, Code: retryproof.CodeUnavailable,
-			Message: "the push provider refused", Hint: "try again", RetryAfter: time.Second}
+			Message: "the push provider rejected the request", Hint: "try again", RetryAfter: time.Second}
 	}
 	if err := e.accept(ctx, n); err != nil {
 		return err
@@ -148,7 +143,7 @@ func (e *Emulator) Send(ctx context.Context, n push.Notification) error {
 	return nil
 }
 
-// errReplyLost is what the sender of a notification sees whose reply was lost.
+// errReplyLost is the error injected by FaultLoseReply.
 var errReplyLost = &retryproof.Error{Outcome: retryproof.Unknown, Code: retryproof.CodeUnknown, Message: "the push provider's reply was lost"}
 
 func (e *Emulator) accept(ctx context.Context, n push.Notification) error {
@@ -167,8 +162,8 @@ func (e *Emulator) accept(ctx context.Context, n push.Notification) error {
 	return nil
 }
 
-// apply gives the same screen in whatever order two sends are applied, since they
-// may be appended in the other order than they were numbered.
+// apply updates a screen. The result is independent of order, because concurrent sends may be
+// journaled out of sequence.
 func (e *Emulator) apply(r record) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -196,8 +191,7 @@ func (e *Emulator) apply(r record) {
 	}
 }
 
-// Screen returns what the phone of a person shows, newest first. The order is
-// total: by the number of the send whose text shows.
+// Screen returns the notifications displayed for a recipient, most recently sent first.
 func (e *Emulator) Screen(to string) []Shown {
 	e.mu.Lock()
 	lines := make([]line, 0, len(e.screens[to]))
@@ -213,15 +207,14 @@ func (e *Emulator) Screen(to string) []Shown {
 	return out
 }
 
-// Totals counts over all phones.
+// Totals returns the counts across all devices.
 func (e *Emulator) Totals() Totals {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	return e.totals
 }
 
-// Validate reports everything that is wrong with a notification, as one NotDone
-// error with code [retryproof.CodeInvalid].
+// Validate reports all problems with n in one NotDone error with [retryproof.CodeInvalid].
 func Validate(n push.Notification) error {
 	var problems []error
 	text := func(name, value string, limit int, required bool) {

@@ -8,35 +8,34 @@ import (
 	"github.com/retryproof/retryproof"
 )
 
-// FaultKind is what goes wrong with a send.
+// FaultKind is the type of an injected fault.
 type FaultKind string
 
 const (
-	// FaultLoseReply accepts the send, then loses the answer.
+	// FaultLoseReply accepts the notification and drops the response.
 	FaultLoseReply FaultKind = "lose_reply"
-	// FaultReject refuses the send; nothing is shown.
+	// FaultReject rejects the notification.
 	FaultReject FaultKind = "reject"
-	// FaultDelay only waits, before the send is taken.
+	// FaultDelay accepts the notification after a delay.
 	FaultDelay FaultKind = "delay"
 )
 
-// maxDelay bounds a delay, so that a typing error does not stop a phone for a day.
+// maxDelay keeps a mistyped delay from blocking a device indefinitely.
 const maxDelay = 10 * time.Minute
 
-// Fault goes wrong with the next sends. Faults are used up in the order in which
-// they were added, one per send; a restart forgets them.
+// Fault is a failure injected into upcoming sends. Faults are consumed in the order added, one per
+// send, and do not survive a restart.
 type Fault struct {
 	Kind FaultKind
-	// Next is for how many sends it holds. Defaults to 1.
+	// Next is the number of sends affected. Defaults to 1.
 	Next int
-	// Delay is how long the send waits first; required for FaultDelay, at most ten
-	// minutes. Defaults to 0.
+	// Delay postpones the send by up to ten minutes. Required for FaultDelay.
 	Delay time.Duration
-	// To limits the fault to the phone of one person. Defaults to every phone.
+	// To limits the fault to one recipient. Defaults to all recipients.
 	To string
 }
 
-// Validate reports everything that is wrong with the fault.
+// Validate reports all invalid fields of f.
 func (f Fault) Validate() error {
 	var problems []error
 	if f.Kind != FaultLoseReply && f.Kind != FaultReject && f.Kind != FaultDelay {
@@ -60,7 +59,7 @@ func (f Fault) Validate() error {
 	return retryproof.Reject(retryproof.CodeInvalid, "the fault is invalid", errors.Join(problems...))
 }
 
-// AddFault puts a fault at the end of the script.
+// AddFault appends a fault to the script.
 func (e *Emulator) AddFault(f Fault) error {
 	if err := f.Validate(); err != nil {
 		return err
@@ -72,7 +71,7 @@ func (e *Emulator) AddFault(f Fault) error {
 	return nil
 }
 
-// Faults returns what is left of the script.
+// Faults returns the faults that have not been consumed.
 func (e *Emulator) Faults() []Fault {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -86,8 +85,8 @@ func (e *Emulator) ClearFaults() {
 	e.faults = nil
 }
 
-// takeFault uses up one send of the first fault that holds for the person; the
-// zero Fault is none.
+// takeFault consumes one use of the first fault that matches the recipient. It returns the zero
+// Fault if none matches.
 func (e *Emulator) takeFault(to string) Fault {
 	e.mu.Lock()
 	defer e.mu.Unlock()

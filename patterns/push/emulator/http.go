@@ -14,10 +14,10 @@ import (
 	"github.com/retryproof/retryproof/patterns/push"
 )
 
-// maxRequestBytes bounds a request's body. JSON may spend six bytes on one.
+// maxRequestBytes limits a request body. JSON escaping can expand one byte to six.
 const maxRequestBytes = 16 << 10
 
-// screenLimit bounds one answer about a screen; the counts cover all of it.
+// screenLimit caps the notifications in one response. The counts still cover the whole screen.
 const screenLimit = 100
 
 type sendRequest struct {
@@ -44,14 +44,13 @@ type faultJSON struct {
 // Handler serves the provider over HTTP:
 //
 //	POST   /send               {"to","replace_id","title","body"} → 204
-//	GET    /screen/{to}        what one phone shows
+//	GET    /screen/{to}        the notifications on one device
 //	GET    /totals             {"shown","alerts"}
 //	POST   /_emulator/faults   {"kind","next","delay_ms","to"} → 201
 //	GET    /_emulator/faults   {"faults":[…]}
 //	DELETE /_emulator/faults   → 204
 //
-// Errors are problem documents (RFC 9457) with a "code". A lost reply cuts the
-// connection.
+// Errors are problem documents (RFC 9457) with a "code". [FaultLoseReply] closes the connection.
 func (e *Emulator) Handler() http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("POST /send", e.serveSend)
@@ -73,9 +72,8 @@ func (e *Emulator) Handler() http.Handler {
 	return mux
 }
 
-// ScreenHandler serves what one phone shows, named by the query parameter "to",
-// in the shape of GET /screen/{to}. It is for a page that must reach the screens
-// and nothing else of the provider.
+// ScreenHandler serves the same response as GET /screen/{to}, taking the recipient from the query
+// parameter "to". Use it to expose screens without the other endpoints.
 func (e *Emulator) ScreenHandler() http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Method != http.MethodGet && r.Method != http.MethodHead {
@@ -94,7 +92,7 @@ func (e *Emulator) serveSend(w http.ResponseWriter, r *http.Request) {
 	}
 	err := e.Send(r.Context(), push.Notification{To: in.To, ReplaceID: in.ReplaceID, Title: in.Title, Body: in.Body})
 	if errors.Is(err, errReplyLost) {
-		panic(http.ErrAbortHandler) // net/http's way to cut the connection
+		panic(http.ErrAbortHandler) // makes net/http close the connection
 	}
 	if err != nil {
 		writeError(w, err)
@@ -141,8 +139,8 @@ func faultsJSON(faults []Fault) []faultJSON {
 	return out
 }
 
-// readJSON reads exactly one JSON object without unknown members, whatever its
-// Content-Type. On false it has answered with a problem.
+// readJSON decodes exactly one JSON object without unknown fields, ignoring Content-Type. On
+// failure it writes an error response and returns false.
 func readJSON(w http.ResponseWriter, r *http.Request, into any) bool {
 	d := json.NewDecoder(http.MaxBytesReader(w, r.Body, maxRequestBytes))
 	d.DisallowUnknownFields()
@@ -151,7 +149,7 @@ func readJSON(w http.ResponseWriter, r *http.Request, into any) bool {
 		if _, err = d.Token(); errors.Is(err, io.EOF) {
 			return true
 		}
-		err = errors.Join(errors.New("there is something after the JSON object"), err)
+		err = errors.Join(errors.New("unexpected data after the JSON object"), err)
 	}
 	if _, tooLarge := errors.AsType[*http.MaxBytesError](err); tooLarge {
 		writeProblem(w, http.StatusRequestEntityTooLarge, retryproof.CodeTooLarge, "the body is longer than 16 KiB")
@@ -179,8 +177,8 @@ func writeError(w http.ResponseWriter, err error) {
 	writeProblem(w, status, e.Code, e.Error())
 }
 
-// writeProblem answers with a problem document. A code that the problems of this module
-// do not have gets the status' own words for a title.
+// writeProblem writes a problem document. For an unregistered code, the title is the HTTP status
+// text.
 func writeProblem(w http.ResponseWriter, status int, code retryproof.Code, detail string) {
 	p := idempotency.ProblemOf(retryproof.Reject(code, detail, nil))
 	if p.Code != code {
@@ -199,5 +197,5 @@ func writeJSON(w http.ResponseWriter, status int, v any) {
 	w.Header().Set("Cache-Control", "no-store")
 	w.Header().Set("X-Content-Type-Options", "nosniff")
 	w.WriteHeader(status)
-	_ = json.NewEncoder(w).Encode(v) // the status is out; a reader that left is not our error
+	_ = json.NewEncoder(w).Encode(v) // the status is already sent, so an error cannot be reported
 }

@@ -24,7 +24,8 @@ type record struct {
 func (r record) encode() []byte {
 	data, err := json.Marshal(r)
 	if err != nil {
-		panic("push emulator: a record of plain fields did not marshal: " + err.Error()) // unreachable: At is between the years 0 and 9999
+		// Unreachable while At is between the years 0 and 9999.
+		panic("push emulator: cannot marshal record: " + err.Error())
 	}
 	return data
 }
@@ -32,22 +33,22 @@ func (r record) encode() []byte {
 func parseRecord(data []byte) (record, error) {
 	var r record
 	if err := json.Unmarshal(data, &r); err != nil {
-		return record{}, badRecord("it is not JSON of the expected shape", err)
+		return record{}, badRecord("invalid JSON", err)
 	}
 	if r.Version != recordVersion {
-		return record{}, badRecord("another version wrote it", nil)
+		return record{}, badRecord("unsupported version", nil)
 	}
 	if r.Seq < 1 {
-		return record{}, badRecord("it has no number", nil)
+		return record{}, badRecord("missing sequence number", nil)
 	}
 	if err := Validate(push.Notification{To: r.To, ReplaceID: r.ReplaceID, Title: r.Title, Body: r.Body}); err != nil {
-		return record{}, badRecord("its notification is invalid", err)
+		return record{}, badRecord("invalid notification", err)
 	}
 	return r, nil
 }
 
 func badRecord(why string, cause error) error {
 	return &retryproof.Error{Outcome: retryproof.Unknown, Code: retryproof.CodeUnknown,
-		Message: "a record of the push journal cannot be read: " + why,
+		Message: "push emulator: cannot read journal record: " + why,
 		Hint:    "start with the version that wrote it, or with an empty journal", Err: cause}
 }

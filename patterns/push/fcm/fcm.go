@@ -1,10 +1,8 @@
-// Package fcm sends notifications to Android phones, and to whatever else an app has
-// registered with Firebase Cloud Messaging, over its HTTP v1 API. It sends once per call
-// and never retries by itself.
+// Package fcm sends notifications to Android and other devices through the Firebase Cloud
+// Messaging HTTP v1 API. It makes one attempt per call.
 //
-// A repeat with the same replace id takes the first one's place by the notification's tag.
-// The collapse key is sent too, but is not enough: it only replaces what still waits at
-// Google for a phone that is off, and what shows already would get a second one beside it
+// The replace ID is sent as both the notification tag and the collapse key. The collapse key only
+// replaces messages queued for an offline device; the tag replaces those already displayed
 // (firebase.google.com/docs/cloud-messaging/customize-messages/collapsible-message-types).
 package fcm
 
@@ -29,39 +27,39 @@ import (
 	"github.com/retryproof/retryproof/patterns/push"
 )
 
-// Google's limit for a message, in bytes; replace ids are as long as Apple takes them, since
-// FCM hands them on to iPhones.
+// Limits in bytes. Replace IDs use the APNs limit because FCM forwards them to iOS devices.
 const (
 	maxMessage   = 4096
 	maxReplaceID = 64
 )
 
-// Config is a Firebase project.
+// Config holds the credentials and endpoint of a Firebase project.
 type Config struct {
 	// Credentials is the content of a service account's JSON file. Required.
 	Credentials []byte
-	// URL is the server. Defaults to https://fcm.googleapis.com.
+	// URL is the FCM endpoint. Defaults to https://fcm.googleapis.com.
 	URL string
-	// HTTP sends the requests, those for access tokens too. Defaults to a client that
-	// waits 5 s.
+	// HTTP sends all requests, including those for access tokens. Defaults to a client with a 5 s
+	// timeout.
 	HTTP *http.Client
 }
 
-// Client sends notifications to the devices of one project. Safe for concurrent use.
+// Client sends notifications to the devices of one project. It is safe for concurrent use.
 type Client struct {
 	project string
 	connect func() (*fcmapi.Service, error)
 	service atomic.Pointer[fcmapi.Service]
 }
 
-// New returns a client. It asks for no access token yet.
+// New returns a Client. The first send fetches an access token.
 func New(c Config) (*Client, error) {
 	var account struct {
 		Project string `json:"project_id"`
 	}
 	keys, err := google.JWTConfigFromJSON(c.Credentials, fcmapi.FirebaseMessagingScope)
 	if err != nil || json.Unmarshal(c.Credentials, &account) != nil || account.Project == "" {
-		return nil, errors.New("fcm: Credentials is not the JSON of a service account with its project") // the cause can quote the key
+		// The cause is omitted because it may contain the private key.
+		return nil, errors.New("fcm: Credentials must be service account JSON with a project_id")
 	}
 	c.HTTP = cmp.Or(c.HTTP, &http.Client{Timeout: 5 * time.Second})
 	out := &Client{project: "projects/" + account.Project}
@@ -98,7 +96,7 @@ func (c *Client) Send(ctx context.Context, n push.Notification) (push.Receipt, e
 	case err != nil:
 		return push.Receipt{}, c.classify(err, service)
 	case got.Name == "":
-		return push.Receipt{}, push.StatusError(http.StatusOK, nil, "no name of the message")
+		return push.Receipt{}, push.StatusError(http.StatusOK, nil, "the response has no message name")
 	}
 	return push.Receipt{MessageID: got.Name[strings.LastIndexByte(got.Name, '/')+1:], Replaces: replaces}, nil
 }
@@ -112,11 +110,11 @@ func messageOf(n push.Notification, replaces string) *fcmapi.SendMessageRequest 
 	return &fcmapi.SendMessageRequest{Message: m}
 }
 
-// classify sorts what went wrong by Google's error codes
+// classify maps FCM error codes to outcomes
 // (firebase.google.com/docs/reference/fcm/rest/v1/ErrorCode).
 func (c *Client) classify(err error, service *fcmapi.Service) error {
 	if rejected, ok := errors.AsType[*oauth2.RetrieveError](err); ok { // the message was never sent
-		return retryproof.Reject(retryproof.CodeUnauthorized, "Google gives the service account no access token: "+rejected.ErrorCode, nil)
+		return retryproof.Reject(retryproof.CodeUnauthorized, "fcm: cannot get an access token for the service account: "+rejected.ErrorCode, nil)
 	}
 	var e *googleapi.Error
 	if !errors.As(err, &e) {
@@ -127,7 +125,7 @@ func (c *Client) classify(err error, service *fcmapi.Service) error {
 	switch {
 	case code == "UNREGISTERED", code == "SENDER_ID_MISMATCH":
 		return push.GoneError(e.Code, code)
-	case e.Code == http.StatusUnauthorized: // an access token that ended early: the next try gets a new one
+	case e.Code == http.StatusUnauthorized: // the token expired early; refresh it for the next attempt
 		if fresh, err := c.connect(); err == nil {
 			c.service.CompareAndSwap(service, fresh)
 		}

@@ -1,10 +1,10 @@
-// Package gateway hands notifications to an HTTP service that sends them on, as e-mail, SMS
-// or whatever it does, and that can be asked by our id what became of one.
+// Package gateway sends notifications through a generic HTTP email or SMS gateway that supports
+// status lookups by notification ID:
 //
-//	POST URL        {"id","to","title","body"}, Idempotency-Key: ID → 2xx {"id":"its own name"}
-//	GET  URL/{id}   200 with the same when it has the message, 404 when it certainly has not
+//	POST URL        {"id","to","title","body"}, Idempotency-Key: ID → 2xx {"id":"MESSAGE_ID"}
+//	GET  URL/{id}   200 {"id":"MESSAGE_ID"}, or 404 if the message was definitely not accepted
 //
-// Most providers' APIs are close to it: write their names into a copy of this file.
+// Most provider APIs are similar. To support one, copy this file and adjust the field names.
 package gateway
 
 import (
@@ -20,18 +20,17 @@ import (
 	"github.com/retryproof/retryproof/patterns/push"
 )
 
-// Client sends through a gateway. Safe for concurrent use.
+// Client sends through a gateway. It is safe for concurrent use.
 type Client struct {
 	// URL is where messages are posted. Required.
 	URL string
 	// Token is the bearer token. Defaults to none.
 	Token string
-	// HTTP sends the requests; redirects are not followed. Defaults to one without settings.
+	// HTTP sends the requests. Redirects are not followed. Defaults to a zero http.Client.
 	HTTP *http.Client
 }
 
-// Send hands a notification over. An answer that says success and names no message is no
-// success, and nobody knows what it was.
+// Send submits a notification. A 2xx response without a message ID is an unknown outcome.
 func (c *Client) Send(ctx context.Context, n push.Notification) (push.Receipt, error) {
 	body, err := json.Marshal(map[string]string{"id": n.ID, "to": n.To, "title": n.Title, "body": n.Body})
 	if err != nil {
@@ -47,7 +46,7 @@ func (c *Client) Send(ctx context.Context, n push.Notification) (push.Receipt, e
 	return push.Receipt{}, push.StatusError(status, header, "")
 }
 
-// Find asks what became of the message with our id.
+// Find looks up a message by its Notification.ID. It implements delivery.Finder.
 func (c *Client) Find(ctx context.Context, id string) (push.Receipt, bool, error) {
 	receipt, status, header, err := c.do(ctx, http.MethodGet, strings.TrimSuffix(c.URL, "/")+"/"+url.PathEscape(id), id, nil)
 	switch {
@@ -59,17 +58,17 @@ func (c *Client) Find(ctx context.Context, id string) (push.Receipt, bool, error
 	default:
 		err = push.StatusError(status, header, "")
 	}
-	// A question that was refused says nothing of the message.
-	return push.Receipt{}, false, &retryproof.Error{Outcome: retryproof.Unknown, Code: retryproof.CodeUnknown, Message: "the gateway does not say what became of the message", Err: err}
+	// A failed lookup is not evidence about the message.
+	return push.Receipt{}, false, &retryproof.Error{Outcome: retryproof.Unknown, Code: retryproof.CodeUnknown, Message: "gateway: message status lookup failed", Err: err}
 }
 
 func (c *Client) do(ctx context.Context, method, address, id string, body []byte) (push.Receipt, int, http.Header, error) {
 	request, err := http.NewRequestWithContext(ctx, method, address, bytes.NewReader(body))
 	if err != nil {
-		return push.Receipt{}, 0, nil, retryproof.Reject(retryproof.CodeUnavailable, "the gateway's address is invalid", nil)
+		return push.Receipt{}, 0, nil, retryproof.Reject(retryproof.CodeUnavailable, "gateway: invalid Client.URL", nil)
 	}
 	if method == http.MethodPost {
-		request.GetBody = nil // else net/http sends a POST with such a key again by itself
+		request.GetBody = nil // otherwise net/http retries requests that have an Idempotency-Key
 	}
 	request.Header.Set("Content-Type", "application/json")
 	request.Header.Set("Idempotency-Key", id)

@@ -15,13 +15,13 @@ import (
 	"testing"
 )
 
-// What ReadAPNs knows: one iPhone, and the app on it.
+// The device token and bundle ID that [ReadAPNs] expects.
 const (
 	IPhone = "00fc13adff785122b4ad28809a3420982341241421348097878e577c991de8f0"
 	App    = "com.example.shop"
 )
 
-// AppleKey makes the .p8 file of an authentication key.
+// AppleKey generates an authentication key in .p8 format.
 func AppleKey(t testing.TB) []byte {
 	t.Helper()
 	k, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
@@ -42,7 +42,7 @@ func pemOf(t testing.TB, key any) []byte {
 
 var bearer = regexp.MustCompile(`^bearer [\w-]+\.[\w-]+\.[\w-]+$`)
 
-// ReadAPNs reads a request and refuses what Apple does.
+// ReadAPNs decodes a request and validates it against the APNs requirements.
 func ReadAPNs(r *http.Request) (Message, error) {
 	data, err := io.ReadAll(r.Body)
 	var body struct {
@@ -52,18 +52,18 @@ func ReadAPNs(r *http.Request) (Message, error) {
 	}
 	err = errors.Join(err, json.Unmarshal(data, &body))
 	return Message{Tag: r.Header.Get("Apns-Collapse-Id"), Title: body.APS.Alert.Title, Body: body.APS.Alert.Body}, errors.Join(err, checkRules(map[string]bool{
-		"HTTP/2": r.ProtoMajor == 2, "a device's path": r.Method == "POST" && r.URL.Path == "/3/device/"+IPhone, "a token": bearer.MatchString(r.Header.Get("Authorization")),
+		"HTTP/2": r.ProtoMajor == 2, "the device path": r.Method == "POST" && r.URL.Path == "/3/device/"+IPhone, "a token": bearer.MatchString(r.Header.Get("Authorization")),
 		"the topic": r.Header.Get("Apns-Topic") == App, "the push type": r.Header.Get("Apns-Push-Type") == "alert",
 		"at most 64 bytes of collapse id": len(r.Header.Get("Apns-Collapse-Id")) <= 64, "at most 4096 bytes of payload": len(data) <= 4096,
 	}))
 }
 
-// checkRules are the rules of a provider that a request breaks.
+// checkRules returns an error for each provider requirement that is not met.
 func checkRules(rules map[string]bool) error {
 	var errs []error
-	for what, ok := range rules { // order: all are told
+	for what, ok := range rules { // order: every error is reported
 		if !ok {
-			errs = append(errs, fmt.Errorf("it needs %s", what))
+			errs = append(errs, fmt.Errorf("the provider requires %s", what))
 		}
 	}
 	return errors.Join(errs...)

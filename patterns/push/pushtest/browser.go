@@ -25,7 +25,7 @@ type Browser struct {
 	auth []byte
 }
 
-// NewBrowser makes the keys.
+// NewBrowser generates the keys of a subscription.
 func NewBrowser(t testing.TB) *Browser {
 	t.Helper()
 	b := &Browser{newKey(t), make([]byte, 16)}
@@ -44,19 +44,19 @@ func newKey(t testing.TB) *ecdh.PrivateKey {
 
 var base64url = base64.RawURLEncoding
 
-// VAPIDKeys makes the key pair of a server that sends, as web-push generate-vapid-keys does.
+// VAPIDKeys generates a sender key pair in the format of "web-push generate-vapid-keys".
 func VAPIDKeys(t testing.TB) (public, private string) {
 	t.Helper()
 	key := newKey(t)
 	return base64url.EncodeToString(key.PublicKey().Bytes()), base64url.EncodeToString(key.Bytes())
 }
 
-// Subscription is the browser's at a push service, as JSON.
+// Subscription returns the browser's PushSubscription JSON for an endpoint.
 func (b *Browser) Subscription(endpoint string) string {
 	return fmt.Sprintf(`{"endpoint":%q,"expirationTime":null,"keys":{"p256dh":%q,"auth":%q}}`, endpoint, base64url.EncodeToString(b.key.PublicKey().Bytes()), base64url.EncodeToString(b.auth))
 }
 
-// decrypt reads a message as RFC 8291 has it.
+// decrypt decrypts a message according to RFC 8291.
 func (b *Browser) decrypt(body []byte) ([]byte, error) {
 	if len(body) < 86 {
 		return nil, errors.New("the body is too short")
@@ -85,7 +85,7 @@ func (b *Browser) decrypt(body []byte) ([]byte, error) {
 	return []byte(strings.TrimRight(string(plain), "\x00\x02")), err
 }
 
-// Contact is whom ReadWebPush wants to be told.
+// Contact is the VAPID contact that [Browser.ReadWebPush] expects.
 const Contact = "ops@example.com"
 
 var (
@@ -93,7 +93,7 @@ var (
 	topic = regexp.MustCompile(`^[\w-]{0,32}$`)
 )
 
-// ReadWebPush reads a request, refuses what a push service does, and decrypts the message.
+// ReadWebPush validates a request against the Web Push requirements and decrypts its message.
 func (b *Browser) ReadWebPush(r *http.Request) (Message, error) {
 	data, err := io.ReadAll(r.Body)
 	errs := []error{err}
@@ -109,7 +109,7 @@ func (b *Browser) ReadWebPush(r *http.Request) (Message, error) {
 		errs = append(errs, json.Unmarshal(text, &claims))
 	}
 	return m, errors.Join(append(errs, checkRules(map[string]bool{
-		"its own origin as audience": claims.Aud == "https://"+r.Host, "a contact": claims.Sub == "mailto:"+Contact, "an end within a day": time.Until(time.Unix(claims.Exp, 0)) < 24*time.Hour,
+		"its own origin as audience": claims.Aud == "https://"+r.Host, "a contact": claims.Sub == "mailto:"+Contact, "an expiry within 24 hours": time.Until(time.Unix(claims.Exp, 0)) < 24*time.Hour,
 		"the encoding": r.Header.Get("Content-Encoding") == "aes128gcm", "a TTL": r.Header.Get("TTL") != "", "a topic of 32 characters": topic.MatchString(r.Header.Get("Topic")),
 		"the topic as tag": r.Header.Get("Topic") == m.Tag, "at most 4096 bytes": len(data) <= 4096,
 	}))...)

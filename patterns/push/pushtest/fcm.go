@@ -14,18 +14,18 @@ import (
 	"testing"
 )
 
-// Android is the registration token of the one phone that ReadFCM knows.
+// Android is the registration token that [ReadFCM] expects.
 const Android = "bk3RNwTe3H0:CI2k_HHwgIpoDKCIZvvDMExUdFQ3P1"
 
-// Google gives access tokens to service accounts of the project "shop".
+// Google is a fake OAuth token server for service accounts of the project "shop".
 type Google struct {
 	*httptest.Server
-	// Issued counts the tokens; while Refuses is set there are none.
+	// Issued counts issued tokens. While Rejects is set, token requests fail.
 	Issued  atomic.Int64
 	Rejects atomic.Bool
 }
 
-// NewGoogle starts a server of access tokens.
+// NewGoogle starts a token server.
 func NewGoogle(t testing.TB) *Google {
 	s := &Google{}
 	s.Server = httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
@@ -41,7 +41,7 @@ func NewGoogle(t testing.TB) *Google {
 	return s
 }
 
-// Account makes the JSON of a service account.
+// Account generates service account credentials in JSON format.
 func (s *Google) Account(t testing.TB) []byte {
 	t.Helper()
 	k, err := rsa.GenerateKey(rand.Reader, 2048)
@@ -57,7 +57,7 @@ func (s *Google) Account(t testing.TB) []byte {
 	return account
 }
 
-// ReadFCM reads a request and refuses what Google does.
+// ReadFCM decodes a request and validates it against the FCM requirements.
 func ReadFCM(r *http.Request) (Message, error) {
 	data, err := io.ReadAll(r.Body)
 	var body struct {
@@ -75,7 +75,7 @@ func ReadFCM(r *http.Request) (Message, error) {
 	m := body.Message
 	return Message{Tag: m.Android.Notification.Tag, Title: m.Notification.Title, Body: m.Notification.Body}, errors.Join(err, checkRules(map[string]bool{
 		"the project's path": r.Method == "POST" && r.URL.Path == "/v1/projects/shop/messages:send", "an access token": strings.HasPrefix(r.Header.Get("Authorization"), "Bearer t"),
-		"the device's token": m.Token == Android, "at most 4096 bytes": len(data) <= 4097, // and the end of the line
+		"the device's token": m.Token == Android, "at most 4096 bytes": len(data) <= 4097, // plus a newline
 		"one replace id": m.Android.CollapseKey == m.Android.Notification.Tag && m.Apns.Headers["apns-collapse-id"] == m.Android.Notification.Tag,
 	}))
 }

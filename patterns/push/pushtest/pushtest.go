@@ -1,5 +1,5 @@
-// Package pushtest judges drivers of push providers against a local server that checks
-// what is sent and misbehaves on script.
+// Package pushtest is a conformance suite for push drivers. It runs them against a local server
+// that validates requests and injects faults.
 package pushtest
 
 import (
@@ -18,28 +18,28 @@ import (
 	"github.com/retryproof/retryproof/patterns/push"
 )
 
-// Driver is what a driver does.
+// Driver is the push driver under test.
 type Driver interface {
-	// Send hands a notification for one address to the provider.
+	// Send submits a notification for one address.
 	Send(ctx context.Context, n push.Notification) (push.Receipt, error)
 }
 
-// Message is what a server has read of a request.
+// Message is a notification decoded from a request.
 type Message struct {
-	// Tag is what it replaces on the screen.
+	// Tag is the replace ID.
 	Tag   string `json:"tag"`
 	Title string `json:"title"`
 	Body  string `json:"body"`
 }
 
-// Response is what a server says.
+// Response is a scripted HTTP response.
 type Response struct {
 	Status int
 	Header map[string]string
 	Body   string
 }
 
-// Rejection is an answer that takes nothing, and what the driver must make of it.
+// Rejection is an error response and the classification expected from the driver.
 type Rejection struct {
 	Response
 	Outcome    retryproof.Outcome
@@ -48,19 +48,19 @@ type Rejection struct {
 	RetryAfter time.Duration
 }
 
-// Provider is what one provider's server and driver are like.
+// Provider describes a provider's protocol and its driver.
 type Provider struct {
-	// Open returns a driver that sends to the server, and an address there.
+	// Open returns a driver connected to s and a valid device address.
 	Open func(t *testing.T, s *httptest.Server) (d Driver, to string)
-	// Read reads a request and returns everything that the provider would refuse in it.
+	// Read decodes a request and reports every violation of the provider's requirements.
 	Read func(r *http.Request) (Message, error)
-	// Accepted is the answer to a message that was taken.
+	// Accepted is the success response.
 	Accepted Response
-	// Rejections are the others.
+	// Rejections lists the error responses to test.
 	Rejections []Rejection
 }
 
-// Server is a provider with one phone.
+// Server is a fake provider with one device.
 type Server struct {
 	*httptest.Server
 	provider Provider
@@ -71,13 +71,13 @@ type Server struct {
 	alerts int
 }
 
-// NewServer starts a provider over HTTP/2, as the real ones are.
+// NewServer starts a fake provider. Like real providers, it uses HTTP/2.
 func NewServer(t *testing.T, p Provider) *Server {
 	s := &Server{provider: p, screen: map[string]Message{}}
 	s.Server = httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		m, err := p.Read(r)
 		if err != nil {
-			t.Errorf("the provider would refuse the request: %v", err)
+			t.Errorf("invalid provider request: %v", err)
 		}
 		s.mu.Lock()
 		var fault func(http.ResponseWriter, *http.Request) bool
@@ -90,7 +90,7 @@ func NewServer(t *testing.T, p Provider) *Server {
 		}
 		s.show(m)
 		if fault != nil {
-			panic(http.ErrAbortHandler) // taken, and the answer is lost
+			panic(http.ErrAbortHandler) // accepted, but the response is lost
 		}
 		p.Accepted.write(w)
 	}))
@@ -101,7 +101,7 @@ func NewServer(t *testing.T, p Provider) *Server {
 }
 
 func (a Response) write(w http.ResponseWriter) {
-	for name, value := range a.Header { // order: a header has none
+	for name, value := range a.Header { // order: headers are unordered
 		w.Header().Set(name, value)
 	}
 	w.WriteHeader(a.Status)
@@ -115,17 +115,17 @@ func (s *Server) show(m Message) {
 	s.alerts++
 }
 
-// Reject gives the next request an answer that takes nothing.
+// Reject responds to the next request with a, without accepting the message.
 func (s *Server) Reject(a Response) {
 	s.script(func(w http.ResponseWriter, _ *http.Request) bool { a.write(w); return false })
 }
 
-// DropResponse takes the next message and cuts the connection.
+// DropResponse accepts the next message and closes the connection without responding.
 func (s *Server) DropResponse() {
 	s.script(func(http.ResponseWriter, *http.Request) bool { return true })
 }
 
-// Hang calls arrived with the next request and never answers it.
+// Hang calls arrived on the next request and never responds.
 func (s *Server) Hang(arrived func()) {
 	s.script(func(_ http.ResponseWriter, r *http.Request) bool {
 		arrived()
@@ -140,7 +140,7 @@ func (s *Server) script(f func(http.ResponseWriter, *http.Request) bool) {
 	s.next = append(s.next, f)
 }
 
-// Want checks how many notifications the phone shows and how often it made a sound.
+// Want checks the number of displayed notifications and alerts.
 func (s *Server) Want(t *testing.T, shown, alerts int) {
 	t.Helper()
 	s.mu.Lock()
@@ -150,27 +150,27 @@ func (s *Server) Want(t *testing.T, shown, alerts int) {
 	}
 }
 
-// Screen is what the phone shows.
+// Screen returns the displayed notifications in no particular order.
 func (s *Server) Screen() []Message {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	var out []Message
-	for _, m := range s.screen { // order: for screens of one
+	for _, m := range s.screen { // order: unspecified
 		out = append(out, m)
 	}
 	return out
 }
 
-// Run judges a driver.
+// Run runs the conformance suite for a driver.
 func Run(t *testing.T, p Provider) {
 	for name, test := range map[string]func(*testing.T, *Server, Driver, push.Notification){ // order: parallel
-		"a repeat takes the first one's place":         duplicate,
-		"a lost answer is unknown":                     lostResponse,
-		"a provider that never answers is unknown":     hangs,
-		"a provider that is not there took nothing":    unreachable,
-		"every answer means what the provider says":    rejections,
-		"a long text is shortened at a character":      longText,
-		"a long replace id still names one thing only": longIDs,
+		"duplicate replaces the original":  duplicate,
+		"lost response is unknown":         lostResponse,
+		"timeout is unknown":               hangs,
+		"unreachable provider is not done": unreachable,
+		"error responses are classified":   rejections,
+		"long body is truncated":           longText,
+		"long replace IDs stay distinct":   longIDs,
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -185,7 +185,7 @@ func send(t *testing.T, d Driver, n push.Notification) push.Receipt {
 	t.Helper()
 	got, err := d.Send(t.Context(), n)
 	if err != nil {
-		t.Fatalf("got %v, want it taken", err)
+		t.Fatalf("Send: %v", err)
 	}
 	return got
 }
@@ -193,7 +193,7 @@ func send(t *testing.T, d Driver, n push.Notification) push.Receipt {
 func duplicate(t *testing.T, s *Server, d Driver, n push.Notification) {
 	got := send(t, d, n)
 	if got.MessageID == "" || got.Replaces == "" {
-		t.Errorf("got %+v, want the provider's id and what is replaced", got)
+		t.Errorf("got %+v, want MessageID and Replaces", got)
 	}
 	send(t, d, n)
 	s.Want(t, 1, 2)
@@ -211,7 +211,7 @@ func wantUnknown(t *testing.T, err error, address string) {
 		t.Errorf("got %v, want an unknown outcome", err)
 	}
 	if err != nil && strings.Contains(err.Error(), address) {
-		t.Errorf("the error shows the phone's address: %v", err)
+		t.Errorf("the error leaks the device address: %v", err)
 	}
 }
 
@@ -231,7 +231,7 @@ func hangs(t *testing.T, s *Server, d Driver, n push.Notification) {
 }
 
 func unreachable(t *testing.T, s *Server, d Driver, n push.Notification) {
-	// The server stays: the port of one that is closed may be given to another test's.
+	// Keep the server open, or another test could be assigned its port.
 	s.Client().Transport.(*http.Transport).DialContext = func(ctx context.Context, network, address string) (net.Conn, error) {
 		if address == s.Listener.Addr().String() {
 			address = "127.0.0.1:1"
@@ -239,7 +239,7 @@ func unreachable(t *testing.T, s *Server, d Driver, n push.Notification) {
 		return new(net.Dialer).DialContext(ctx, network, address)
 	}
 	if _, err := d.Send(t.Context(), n); retryproof.OutcomeOf(err) != retryproof.NotDone || errors.Is(err, push.ErrGone) || retryproof.CodeOf(err) != retryproof.CodeUnavailable {
-		t.Errorf("got %v, want that nothing was sent, for now", err)
+		t.Errorf("got %v, want NotDone with CodeUnavailable", err)
 	}
 }
 
@@ -251,11 +251,11 @@ func rejections(t *testing.T, s *Server, d Driver, n push.Notification) {
 			t.Errorf("%d %s: got %v (%v, %s), want %v, %s, gone %v", r.Status, r.Body, err, got, retryproof.CodeOf(err), r.Outcome, r.Code, r.Gone)
 		}
 		if e, ok := errors.AsType[*retryproof.Error](err); ok && e.RetryAfter != r.RetryAfter {
-			t.Errorf("%d %s: got a wait of %v, want %v", r.Status, r.Body, e.RetryAfter, r.RetryAfter)
+			t.Errorf("%d %s: got RetryAfter %v, want %v", r.Status, r.Body, e.RetryAfter, r.RetryAfter)
 		}
 	}
 	s.Want(t, 0, 0)
-	send(t, d, n) // and goes on afterwards
+	send(t, d, n) // the driver still works
 }
 
 func longText(t *testing.T, s *Server, d Driver, n push.Notification) {

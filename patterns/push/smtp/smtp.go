@@ -1,6 +1,6 @@
-// Package smtp sends notifications as e-mail. A mailbox replaces nothing and SMTP has no
-// idempotency key: what a lost answer means is up to the policy of notify/delivery. Each try
-// of a message has the same Message-ID, by which some mailboxes show it once.
+// Package smtp sends notifications as email. SMTP has neither idempotency keys nor replace IDs, so
+// the delivery.Policy determines how unknown outcomes are handled. All attempts use the same
+// Message-ID, which some mailboxes deduplicate.
 package smtp
 
 import (
@@ -20,31 +20,31 @@ import (
 	"github.com/retryproof/retryproof/patterns/push"
 )
 
-// Config is a mail server and who sends.
+// Config holds the mail server and sender address.
 type Config struct {
-	// URL is smtps://USER:PASSWORD@HOST:PORT with TLS from the start (port 465 by default), or
-	// smtp://… with STARTTLS (587). Without TLS it only talks to this machine. Required.
+	// URL is smtps://USER:PASSWORD@HOST:PORT for implicit TLS (default port 465) or smtp://… for
+	// STARTTLS (587). Plaintext is allowed only on loopback. Required.
 	URL string
 	// From is the sender, as "Shop <shop@example.com>". Required.
 	From string
 }
 
-// Client sends mails, each over a connection of its own. Safe for concurrent use.
+// Client sends each email over a new connection. It is safe for concurrent use.
 type Client struct {
 	from    *mail.Address
 	host    string
 	options []gomail.Option
 }
 
-// timeout is for a mail when the caller's context has no deadline.
+// timeout applies to one email if the context has no deadline.
 const timeout = 30 * time.Second
 
-// New returns a client. Its errors show no password.
+// New validates c and returns a Client. Errors never include the password.
 func New(c Config) (*Client, error) {
 	out := &Client{}
 	u, err := url.Parse(c.URL)
 	if err != nil || u.Hostname() == "" || u.Scheme != "smtp" && u.Scheme != "smtps" || u.Path != "" && u.Path != "/" {
-		return nil, errors.New("smtp: URL is not smtp://USER:PASSWORD@HOST:PORT or smtps://…")
+		return nil, errors.New("smtp: URL must be smtp://USER:PASSWORD@HOST:PORT or smtps://…")
 	}
 	if out.from, err = mail.ParseAddress(c.From); err != nil {
 		return nil, fmt.Errorf("smtp: From %q: %w", c.From, err)
@@ -59,7 +59,7 @@ func New(c Config) (*Client, error) {
 		out.options = append(out.options, gomail.WithSSL())
 	}
 	if u.Port() != "" {
-		port, _ = strconv.Atoi(u.Port()) // url.Parse takes digits only
+		port, _ = strconv.Atoi(u.Port()) // validated by url.Parse
 	}
 	out.options = append(out.options, gomail.WithPort(port), gomail.WithTLSPolicy(policy), gomail.WithoutNoop())
 	if password, has := u.User.Password(); has {
@@ -69,10 +69,10 @@ func New(c Config) (*Client, error) {
 	return out, err
 }
 
-// Check refuses what is no mail address, NotDone with CodePermanent.
+// Check verifies that address is a bare email address. Errors are NotDone with CodePermanent.
 func (*Client) Check(address string) error {
 	if a, err := mail.ParseAddress(address); err != nil || a.Address != address {
-		return retryproof.Reject(retryproof.CodePermanent, "the person has no mail address", nil)
+		return retryproof.Reject(retryproof.CodePermanent, "smtp: the recipient is not a valid email address", nil)
 	}
 	return nil
 }
@@ -87,7 +87,7 @@ func (c *Client) Send(ctx context.Context, n push.Notification) (push.Receipt, e
 	message.FromMailAddress(c.from)
 	message.ToMailAddress(&mail.Address{Address: n.To})
 	message.Subject(strings.Join(strings.Fields(n.Title), " "))
-	message.SetGenHeader("Auto-Submitted", "auto-generated") // no vacation notes back (RFC 3834)
+	message.SetGenHeader("Auto-Submitted", "auto-generated") // suppresses auto-replies (RFC 3834)
 	if n.ID != "" {
 		message.SetMessageIDWithValue(id)
 	}
@@ -99,33 +99,34 @@ func (c *Client) Send(ctx context.Context, n push.Notification) (push.Receipt, e
 	}
 	client, err := gomail.NewClient(c.host, append(c.options[:len(c.options):len(c.options)], gomail.WithTimeout(left))...)
 	if err != nil {
-		return push.Receipt{}, retryproof.Reject(retryproof.CodeUnavailable, "the mail client cannot be set up", err)
+		return push.Receipt{}, retryproof.Reject(retryproof.CodeUnavailable, "smtp: cannot create the mail client", err)
 	}
 	connection, err := client.DialToSMTPClientWithContext(ctx)
 	if err != nil {
-		return push.Receipt{}, retryproof.Reject(retryproof.CodeUnavailable, "the mail server cannot be reached, or refuses to let us in", err)
+		return push.Receipt{}, retryproof.Reject(retryproof.CodeUnavailable, "smtp: cannot connect or authenticate to the mail server", err)
 	}
 	err = client.SendWithSMTPClient(connection, message)
-	_ = client.CloseWithSMTPClient(connection) // after the answer to the mail nothing counts
+	_ = client.CloseWithSMTPClient(connection) // does not affect the outcome
 	if message.IsDelivered() {
 		return push.Receipt{MessageID: id}, nil
 	}
 	return push.Receipt{}, classify(err)
 }
 
-// messageID is the same for each try of a notification, and has no more of it than a digest.
+// messageID derives a stable Message-ID that reveals only a digest of the notification ID.
 func messageID(id, from string) string {
 	return push.ShortID(id+" ", 64) + from[strings.LastIndexByte(from, '@'):]
 }
 
-// classify says what an error tells about the mail. The server has it when it has answered the
-// end of the text; until then a refusal is one, and a silence is none only before the text.
+// classify maps an SMTP error to an outcome. The server accepts a message by acknowledging the end
+// of DATA. An explicit rejection is NotDone; a missing response is NotDone only before the content
+// is sent.
 func classify(err error) error {
 	var e *gomail.SendError
 	if !errors.As(err, &e) {
-		return &retryproof.Error{Outcome: retryproof.Unknown, Code: retryproof.CodeUnknown, Message: "the mail server did not answer", Err: err}
+		return &retryproof.Error{Outcome: retryproof.Unknown, Code: retryproof.CodeUnknown, Message: "smtp: no response from the server", Err: err}
 	}
-	out := &retryproof.Error{Outcome: retryproof.NotDone, Code: retryproof.CodeUnavailable, Message: "the mail server refused", Err: reason(e)}
+	out := &retryproof.Error{Outcome: retryproof.NotDone, Code: retryproof.CodeUnavailable, Message: "smtp: the server did not accept the message", Err: reason(e)}
 	rejected := e.ErrorCode() >= 500
 	switch e.Reason {
 	case gomail.ErrSMTPRcptTo:
@@ -140,13 +141,14 @@ func classify(err error) error {
 		case rejected:
 			out.Code = retryproof.CodePermanent
 		case e.ErrorCode() == 0:
-			out.Outcome, out.Code, out.Message = retryproof.Unknown, retryproof.CodeUnknown, "the mail server did not answer"
+			out.Outcome, out.Code = retryproof.Unknown, retryproof.CodeUnknown
+			out.Message = "smtp: no response from the server"
 		}
 	}
 	return out
 }
 
-// reason leaves out the server's words, which often repeat the address.
+// reason omits the server's text, which often contains the recipient's address.
 func reason(e *gomail.SendError) error {
 	if e.ErrorCode() == 0 {
 		return errors.New(e.Reason.String())

@@ -1,9 +1,9 @@
-// Package webpush sends notifications to browsers (RFC 8030, RFC 8291, VAPID of RFC 8292).
-// It sends once per call and never retries by itself.
+// Package webpush sends notifications to browsers (RFC 8030, RFC 8291 and RFC 8292). It makes one
+// attempt per call.
 //
-// A message is JSON with title, body and tag for the page's service worker, which shows it.
-// The Topic replaces what still waits for a browser that is off, and the tag what shows
-// already: both come from the replace id.
+// The payload is JSON with title, body and tag, for a service worker to display. The replace ID is
+// sent as both the Topic header, which replaces messages queued for an offline browser, and the
+// tag, which replaces those already displayed.
 package webpush
 
 import (
@@ -25,43 +25,42 @@ import (
 )
 
 const (
-	// maxTopic is that of RFC 8030, section 5.4, in base64url characters.
+	// maxTopic is the Topic limit in base64url characters (RFC 8030 §5.4).
 	maxTopic = 32
-	// maxMessage is what fits a record of 4096 bytes with its header, tag and delimiter.
+	// maxMessage is a 4096-byte record minus its header, tag and delimiter.
 	maxMessage = 4096 - 86 - 16 - 1
-	// ttl is how long a push service keeps a message for a browser that is off.
+	// ttl is how long a push service queues a message for an offline browser.
 	ttl = 24 * time.Hour
 )
 
 // Browsers are the push services of Chrome, Firefox, Safari and Edge.
 var Browsers = []string{"fcm.googleapis.com", ".push.services.mozilla.com", ".push.apple.com", ".notify.windows.com"}
 
-// Config is who sends. Make the keys once and keep them: subscriptions belong to them.
+// Config identifies the sender. Generate the keys once: subscriptions are bound to them.
 type Config struct {
 	// PublicKey and PrivateKey are the VAPID key pair, in base64url. Required.
 	PublicKey, PrivateKey string
-	// Contact is where the push service's people reach yours: an e-mail address or an https
-	// URL. Required.
+	// Contact is an email address or https URL at which the push service can reach you. Required.
 	Contact string
-	// Hosts are the push services that subscriptions may name: anybody can register one, and
-	// this server would send to any address inside your network. Each is a host, with a port
-	// unless that is 443; one that begins with a dot stands for all below it. Defaults to Browsers.
+	// Hosts is the allowlist of push services. Subscriptions come from users, so the list prevents
+	// server-side request forgery. Each entry is a host, with a port unless that is 443; a leading
+	// dot matches all subdomains. Defaults to [Browsers].
 	Hosts []string
-	// HTTP sends the requests; redirects are not followed. Defaults to one without settings.
+	// HTTP sends the requests. Redirects are not followed. Defaults to a zero http.Client.
 	HTTP *http.Client
 }
 
-// Client sends notifications to browsers. Safe for concurrent use.
+// Client sends notifications to browsers. It is safe for concurrent use.
 type Client struct {
 	config Config
 }
 
-// New returns a client, or everything that is missing.
+// New validates c and returns a Client.
 func New(c Config) (*Client, error) {
 	var errs []error
 	for _, f := range []struct{ name, value string }{{"PublicKey", c.PublicKey}, {"PrivateKey", c.PrivateKey}, {"Contact", c.Contact}} {
 		if f.value == "" {
-			errs = append(errs, errors.New("webpush: "+f.name+" is missing"))
+			errs = append(errs, errors.New("webpush: "+f.name+" is required"))
 		}
 	}
 	if c.Hosts == nil {
@@ -69,15 +68,15 @@ func New(c Config) (*Client, error) {
 	}
 	for _, host := range c.Hosts {
 		if u, err := url.Parse("https://" + strings.TrimPrefix(host, ".")); err != nil || u.Hostname() == "" || "https://"+u.Host != u.String() || strings.ContainsAny(host, "*%") {
-			errs = append(errs, fmt.Errorf("webpush: Hosts are like push.example.com, push.example.com:8443 or .push.example.com, not %q", host))
+			errs = append(errs, fmt.Errorf("webpush: invalid Hosts entry %q: want HOST, HOST:PORT or .DOMAIN", host))
 		}
 	}
 	c.HTTP = push.WithoutRedirects(c.HTTP)
 	return &Client{c}, errors.Join(errs...)
 }
 
-// Check refuses what is no subscription with a push service that we send to, NotDone with
-// CodePermanent and push.ErrGone.
+// Check verifies that a subscription is well formed and uses an allowed host. Errors are NotDone
+// with CodePermanent and wrap push.ErrGone.
 func (c *Client) Check(subscription string) error {
 	_, err := c.read(subscription)
 	return err
@@ -87,11 +86,11 @@ func (c *Client) read(text string) (*webpushlib.Subscription, error) {
 	rejected := func(why string) error { return retryproof.Reject(retryproof.CodePermanent, why, push.ErrGone) }
 	s := &webpushlib.Subscription{}
 	if json.Unmarshal([]byte(text), s) != nil || s.Keys.Auth == "" || s.Keys.P256dh == "" {
-		return nil, rejected("the subscription is not the JSON of a browser's")
+		return nil, rejected("webpush: the subscription is not valid PushSubscription JSON")
 	}
 	u, err := url.Parse(s.Endpoint)
 	if err != nil || u.Scheme != "https" || u.User != nil {
-		return nil, rejected("the subscription's endpoint is no https URL")
+		return nil, rejected("webpush: the subscription endpoint is not an https URL")
 	}
 	to := strings.TrimSuffix(u.Host, ":443")
 	for _, host := range c.config.Hosts {
@@ -99,7 +98,7 @@ func (c *Client) read(text string) (*webpushlib.Subscription, error) {
 			return s, nil
 		}
 	}
-	return nil, rejected("the subscription's push service is none that we send to")
+	return nil, rejected("webpush: the subscription endpoint is not an allowed push service")
 }
 
 // Send sends a notification to the browser whose subscription, as JSON, is n.To.
@@ -115,7 +114,7 @@ func (c *Client) Send(ctx context.Context, n push.Notification) (push.Receipt, e
 	if err != nil {
 		return push.Receipt{}, err
 	}
-	// The library's errors before the request are about the subscription's keys.
+	// An error before the request is sent means that the subscription's keys are invalid.
 	sent := &trackingClient{client: c.config.HTTP}
 	resp, err := webpushlib.SendNotificationWithContext(ctx, message, to, &webpushlib.Options{
 		HTTPClient: sent, Subscriber: c.config.Contact, VAPIDPublicKey: c.config.PublicKey, VAPIDPrivateKey: c.config.PrivateKey,
@@ -128,7 +127,7 @@ func (c *Client) Send(ctx context.Context, n push.Notification) (push.Receipt, e
 		return push.Receipt{}, push.TransportError(err)
 	}
 	defer func() { _ = resp.Body.Close() }()
-	_, _ = io.Copy(io.Discard, io.LimitReader(resp.Body, 64<<10)) // so that the connection is used again
+	_, _ = io.Copy(io.Discard, io.LimitReader(resp.Body, 64<<10)) // allows connection reuse
 	switch resp.StatusCode {
 	case http.StatusCreated, http.StatusAccepted, http.StatusNoContent, http.StatusOK:
 		return push.Receipt{MessageID: messageID(resp.Header.Get("Location")), Replaces: replaces}, nil
@@ -138,7 +137,7 @@ func (c *Client) Send(ctx context.Context, n push.Notification) (push.Receipt, e
 	return push.Receipt{}, push.StatusError(resp.StatusCode, resp.Header, "")
 }
 
-// messageID is the last part of the message's address at the push service.
+// messageID returns the last path segment of the Location header.
 func messageID(location string) string {
 	if location == "" {
 		return ""
@@ -146,7 +145,7 @@ func messageID(location string) string {
 	return path.Base(location)
 }
 
-// trackingClient notes that a request was sent.
+// trackingClient records whether a request was attempted.
 type trackingClient struct {
 	client *http.Client
 	tried  bool

@@ -1,3 +1,4 @@
+// Package kafka reads a Kafka topic as a source for package stream.
 package kafka
 
 import (
@@ -16,62 +17,68 @@ import (
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/patterns/stream"
 	"github.com/retryproof/retryproof/queue"
-	"github.com/retryproof/retryproof/queue/internal/broker"
+	queuekafka "github.com/retryproof/retryproof/queue/kafka"
 )
 
-// Source reads a topic for a job of package stream, by positions that the job's checkpoints hold: it needs no consumer
-// group. Of all partitions the earliest event comes first, and a partition that has more waits for one that is
-// behind: otherwise, after an outage, the events of the slower ones would be late.
+// Source implements [stream.Source]. Offsets are stored in the job's checkpoints, so it needs no
+// consumer group. Partitions are merged in event-time order, and reading waits for a lagging
+// partition; otherwise its events would be late after an outage.
 type Source[E any] struct {
 	topic   string
 	options []kgo.Opt
 	decode  func(queue.Message) stream.Event[E]
 	admin   *kgo.Client
 	client  *kgo.Client
-	parts   map[int32]*part[E]
-	// looked is when the partitions were last listed.
-	looked time.Time
+	parts   map[int32]*partition[E]
+	// refreshedAt is when the partitions were last listed.
+	refreshedAt time.Time
 }
 
-// part is a partition.
-type part[E any] struct {
-	// next is behind the last event that was given, fetched behind the last that was received, and end behind the last
-	// that the broker has.
+// partition is the read state of one partition.
+type partition[E any] struct {
+	// The offsets after the last delivered event, the last fetched record and the broker's last
+	// committed record.
 	next, fetched, end int64
-	isRead             bool
-	heads              []stream.Event[E]
+	assigned           bool
+	buffered           []stream.Event[E]
 	offsets            []int64
 }
 
-func (p *part[E]) isBehind() bool { return len(p.heads) == 0 && p.fetched < p.end }
+func (p *partition[E]) isBehind() bool { return len(p.buffered) == 0 && p.fetched < p.end }
 
 const (
-	lookEvery = time.Minute
+	// refreshInterval is the interval between checks for new partitions.
+	refreshInterval = time.Minute
+	// metadataTimeout limits one such check.
+	metadataTimeout = 5 * time.Second
+	// maxBatch limits a decompressed record batch, in bytes.
+	maxBatch = 64 << 20
 	// sourceWait is how long Read waits for the broker.
 	sourceWait = 250 * time.Millisecond
-	// maxHeads is how many events of a partition wait for the others at most, and one fetch more.
-	maxHeads = 10_000
+	// maxBuffered is the number of buffered events at which a partition is paused.
+	maxBuffered = 10_000
 )
 
-// NewSource returns a source that reads the topic of the URL, which is as for [Open]. decode makes an event of each
-// message. Further options of the client are applied last.
+// NewSource returns a source for the topic in url, which has the format of [queuekafka.Open].
+// decode converts each message to an event. options override the client's defaults.
 func NewSource[E any](url string, decode func(queue.Message) stream.Event[E], options ...kgo.Opt) (*Source[E], error) {
-	topic, connect, err := parseURL(url)
-	if err == nil && !validTopic(topic) {
-		err = errors.New("the URL names no topic to read")
+	topic, connect, err := queuekafka.ParseURL(url)
+	if err == nil && topic == "" {
+		err = errors.New("the URL has no topic; use kafka://HOST:PORT/TOPIC")
 	}
 	if err != nil {
-		return nil, fmt.Errorf("queue/kafka: %w", err)
+		return nil, fmt.Errorf("stream/kafka: %w", err)
 	}
-	return &Source[E]{topic: topic, decode: decode, options: append(append([]kgo.Opt{
+	defaults := []kgo.Opt{
 		kgo.FetchIsolationLevel(kgo.ReadCommitted()),
-		kgo.KeepControlRecords(), // they count as read
+		kgo.KeepControlRecords(), // they occupy offsets
 		kgo.ConsumeResetOffset(kgo.NoResetOffset()),
 		kgo.MaxDecompressBatchBytes(maxBatch),
-	}, connect...), options...)}, nil
+	}
+	return &Source[E]{topic: topic, decode: decode, options: slices.Concat(defaults, connect, options)}, nil
 }
 
-// Close ends the connections. Seek opens new ones.
+// Close closes the connections. Seek reconnects.
 func (s *Source[E]) Close() {
 	for _, c := range []*kgo.Client{s.admin, s.client} {
 		if c != nil {
@@ -81,22 +88,22 @@ func (s *Source[E]) Close() {
 	s.admin, s.client = nil, nil
 }
 
-// Seek implements [stream.Source]. A position that the topic does not have any more is an error with CodePermanent: the events in between are
-// lost to the job.
+// Seek implements [stream.Source]. If the topic no longer retains the position, events were lost
+// and the error has CodePermanent.
 func (s *Source[E]) Seek(ctx context.Context, at stream.Position) (err error) {
 	s.Close()
 	if s.parts, err = readPosition[E](at); err != nil {
 		return err
 	}
 	if s.admin, err = kgo.NewClient(s.options...); err != nil {
-		return broker.Unavailable("no client", err)
+		return unavailable("cannot create the admin client", err)
 	}
-	return s.look(ctx)
+	return s.refresh(ctx)
 }
 
-// readPosition reads "0:12,1:7": the next offset of each partition.
-func readPosition[E any](at stream.Position) (map[int32]*part[E], error) {
-	parts := map[int32]*part[E]{}
+// readPosition parses the next offset of each partition, formatted as "0:12,1:7".
+func readPosition[E any](at stream.Position) (map[int32]*partition[E], error) {
+	parts := map[int32]*partition[E]{}
 	for one := range strings.SplitSeq(string(at), ",") {
 		if one == "" {
 			continue
@@ -105,9 +112,9 @@ func readPosition[E any](at stream.Position) (map[int32]*part[E], error) {
 		n, err := strconv.ParseInt(number, 10, 32)
 		next, offsetErr := strconv.ParseInt(offset, 10, 64)
 		if err != nil || offsetErr != nil || n < 0 || next < 0 {
-			return nil, retryproof.Reject(retryproof.CodeInvalid, "the position "+strconv.Quote(string(at))+" is not that of a topic", nil)
+			return nil, retryproof.Reject(retryproof.CodeInvalid, "stream/kafka: invalid position "+strconv.Quote(string(at))+"; want PARTITION:OFFSET pairs", nil)
 		}
-		parts[int32(n)] = &part[E]{next: next, fetched: next}
+		parts[int32(n)] = &partition[E]{next: next, fetched: next}
 	}
 	return parts, nil
 }
@@ -120,47 +127,47 @@ func (s *Source[E]) position() stream.Position {
 	return stream.Position(strings.Join(out, ","))
 }
 
-// look begins with the partitions that are not read yet.
-func (s *Source[E]) look(ctx context.Context) error {
-	ctx, cancel := broker.Bounded(ctx, answerTimeout)
+// refresh lists the partitions and starts consuming new ones.
+func (s *Source[E]) refresh(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, metadataTimeout)
 	defer cancel()
 	admin := kadm.NewClient(s.admin)
 	starts, err := admin.ListStartOffsets(ctx, s.topic)
 	ends, endErr := admin.ListCommittedOffsets(ctx, s.topic)
 	if err := errors.Join(err, starts.Error(), endErr, ends.Error()); err != nil {
-		return broker.Unavailable("the partitions of the topic cannot be listed", err)
+		return unavailable("cannot list the topic's partitions", err)
 	}
 	begin := map[int32]kgo.Offset{}
 	for n, start := range starts[s.topic] {
 		p := s.parts[n]
 		if p == nil {
-			p = &part[E]{next: start.Offset, fetched: start.Offset}
+			p = &partition[E]{next: start.Offset, fetched: start.Offset}
 			s.parts[n] = p
 		}
 		if p.next < start.Offset {
-			return broker.Permanent(fmt.Sprintf("partition %d of the topic begins at %d by now, and %d was not read: recount, and begin anew", n, start.Offset, p.next), nil)
+			return &retryproof.Error{Outcome: retryproof.NotDone, Code: retryproof.CodePermanent, Message: fmt.Sprintf("stream/kafka: partition %d starts at offset %d, after unread offset %d", n, start.Offset, p.next), Hint: "recount the results and restart the job without its checkpoint"}
 		}
-		if !p.isRead {
-			begin[n], p.isRead = kgo.NewOffset().At(p.next), true
+		if !p.assigned {
+			begin[n], p.assigned = kgo.NewOffset().At(p.next), true
 		}
 		p.end = max(p.end, ends[s.topic][n].Offset)
 	}
 	more := map[string]map[int32]kgo.Offset{s.topic: begin}
-	s.looked = time.Now()
+	s.refreshedAt = time.Now()
 	if s.client != nil {
 		s.client.AddConsumePartitions(more)
 		return nil
 	}
 	if s.client, err = kgo.NewClient(append([]kgo.Opt{kgo.ConsumePartitions(more)}, s.options...)...); err != nil {
-		return broker.Unavailable("no consumer", err)
+		return unavailable("cannot create the consumer", err)
 	}
 	return nil
 }
 
 // Read implements [stream.Source].
 func (s *Source[E]) Read(ctx context.Context, limit int) ([]stream.Event[E], stream.Position, error) {
-	if time.Since(s.looked) > lookEvery {
-		if err := s.look(ctx); err != nil {
+	if time.Since(s.refreshedAt) > refreshInterval {
+		if err := s.refresh(ctx); err != nil {
 			return nil, "", err
 		}
 	}
@@ -177,32 +184,33 @@ func (s *Source[E]) Read(ctx context.Context, limit int) ([]stream.Event[E], str
 		if p == nil {
 			break
 		}
-		out = append(out, p.heads[0])
+		out = append(out, p.buffered[0])
 		p.next = p.offsets[0] + 1
-		p.heads, p.offsets = p.heads[1:], p.offsets[1:]
+		p.buffered, p.offsets = p.buffered[1:], p.offsets[1:]
 	}
 	return out, s.position(), nil
 }
 
-// earliest is the partition whose next event happened first; nil while one that is behind has none to compare.
-func (s *Source[E]) earliest() (first *part[E]) {
+// earliest returns the partition with the oldest buffered event. It returns nil while a lagging
+// partition has nothing buffered.
+func (s *Source[E]) earliest() (first *partition[E]) {
 	for _, n := range slices.Sorted(maps.Keys(s.parts)) {
 		p := s.parts[n]
 		if p.isBehind() {
 			return nil
 		}
-		if len(p.heads) > 0 && (first == nil || p.heads[0].At.Before(first.heads[0].At)) {
+		if len(p.buffered) > 0 && (first == nil || p.buffered[0].At.Before(first.buffered[0].At)) {
 			first = p
 		}
 	}
 	return first
 }
 
-// fetch receives some of what the broker has. It only waits when there is nothing to give.
+// fetch buffers more records. It blocks only if no event is ready for delivery.
 func (s *Source[E]) fetch(ctx context.Context, limit int) error {
 	var full []int32
 	for n, p := range s.parts {
-		if len(p.heads) >= maxHeads {
+		if len(p.buffered) >= maxBuffered {
 			full = append(full, n)
 		}
 	}
@@ -211,7 +219,7 @@ func (s *Source[E]) fetch(ctx context.Context, limit int) error {
 	if s.earliest() != nil {
 		ended, cancel := context.WithCancel(ctx)
 		cancel()
-		ctx = ended // only what was received already
+		ctx = ended // do not wait for the broker
 	}
 	fetches := s.client.PollRecords(ctx, limit)
 	var errs []error
@@ -227,16 +235,20 @@ func (s *Source[E]) fetch(ctx context.Context, limit int) error {
 		for _, r := range f.Records {
 			p.fetched = r.Offset + 1
 			if !r.Attrs.IsControl() {
-				m, _ := read(r)
-				p.heads, p.offsets = append(p.heads, s.decode(m)), append(p.offsets, r.Offset)
+				m, _ := queuekafka.DecodeRecord(r)
+				p.buffered, p.offsets = append(p.buffered, s.decode(m)), append(p.offsets, r.Offset)
 			}
 		}
 	})
 	if err := errors.Join(errs...); err != nil {
-		return broker.Unavailable("the topic cannot be read", err)
+		return unavailable("cannot read the topic", err)
 	}
 	return nil
 }
 
-// Confirm implements [stream.Source]. The topic keeps events by its own settings.
+// Confirm implements [stream.Source]. It does nothing; the topic's retention settings apply.
 func (*Source[E]) Confirm(context.Context, stream.Position) error { return nil }
+
+func unavailable(message string, cause error) error {
+	return retryproof.Reject(retryproof.CodeUnavailable, "stream/kafka: "+message, cause)
+}

@@ -15,15 +15,15 @@ import (
 	"github.com/retryproof/retryproof"
 )
 
-// Config names what a source reads.
+// Config selects the database, publication and replication slot of a [Source].
 type Config struct {
-	// URL is a postgres:// URL or a libpq keyword string of the primary, not of a pooler, with a role that has
-	// REPLICATION. Defaults to libpq's environment variables.
+	// URL is a postgres:// URL or libpq connection string. It must point to the primary, not to a
+	// pooler, and use a role with REPLICATION. Defaults to libpq's environment variables.
 	URL string
-	// Publication names the tables. It must be there before the slot. Defaults to "retryproof".
+	// Publication selects the tables. It must exist before the slot. Defaults to "retryproof".
 	Publication string
-	// Slot is the replication slot, which Seek makes where there is none. Each job has its own:
-	// who starts ends the connection of who reads it. Defaults to "retryproof".
+	// Slot is the replication slot, which Seek creates if necessary. Use one per job, because a
+	// starting source disconnects the slot's current reader. Defaults to "retryproof".
 	Slot string
 }
 
@@ -34,64 +34,66 @@ func (c Config) withDefaults() Config {
 
 var plainName = regexp.MustCompile(`^[a-z0-9_]{1,63}$`)
 
-// Validate returns everything that is wrong with the configuration at once.
+// Validate reports all problems with the configuration.
 func (c Config) Validate() error {
 	c = c.withDefaults()
 	_, err := c.parseURL()
 	errs := []error{err}
 	for _, name := range []string{c.Publication, c.Slot} {
 		if !plainName.MatchString(name) {
-			errs = append(errs, fmt.Errorf("stream/postgres: the name %q must have lower-case letters, digits and _, at most 63", name))
+			errs = append(errs, fmt.Errorf("stream/postgres: name %q must be 1 to 63 lowercase letters, digits or underscores", name))
 		}
 	}
 	return errors.Join(errs...)
 }
 
-// parseURL takes the URL of a pool too, whose settings the server would refuse.
+// parseURL parses URL and strips pgxpool settings, which the server would reject.
 func (c Config) parseURL() (*pgx.ConnConfig, error) {
 	pool, err := pgxpool.ParseConfig(c.URL)
-	if err != nil { // it may quote the password
+	if err != nil { // omitted because it may contain the password
 		return nil, errors.New("stream/postgres: the database URL cannot be parsed")
 	}
 	return pool.ConnConfig, nil
 }
 
-// Slot is what the server says of a replication slot.
+// Slot is the status of a replication slot.
 type Slot struct {
-	// Status is reserved, extended, unreserved or lost, as in pg_replication_slots.wal_status. Empty where there is no slot.
+	// Status is pg_replication_slots.wal_status: reserved, extended, unreserved or lost. It is
+	// empty if the slot does not exist.
 	Status string
-	// Active says that somebody reads it.
+	// Active is true while a reader is connected.
 	Active bool
-	// RetainedBytes is how many bytes of its log the server keeps for the slot.
+	// RetainedBytes is the amount of WAL that the server retains for the slot.
 	RetainedBytes int64
-	// RemainingBytes is how many bytes may still be written before the server gives the slot up; -1 for no bound.
+	// RemainingBytes is how much more WAL can be written before the slot is invalidated, or -1 if
+	// there is no limit.
 	RemainingBytes int64
 
 	confirmed, end pglogrepl.LSN
 }
 
-// warnRetainedBytes is from where on a slot is worth a warning: it is also PostgreSQL's default max_wal_size.
+// warnRetainedBytes is the warning threshold. It equals PostgreSQL's default max_wal_size.
 const warnRetainedBytes = 1 << 30
 
-// Warning says what is wrong with the slot, and what to do; "" for nothing.
+// Warning describes a problem with the slot and how to fix it, or returns "".
 func (s Slot) Warning() string {
 	switch {
 	case s.Status == "":
-		return "there is no replication slot: nothing is kept for the job until it starts"
+		return "the replication slot does not exist; no WAL is retained until the job starts"
 	case s.Status == "lost":
-		return "the server gave the replication slot up: the job has lost events (see Source.Renew)"
+		return "the replication slot was invalidated and the job has lost events; see Source.Renew"
 	case s.Status != "unreserved" && s.RetainedBytes < warnRetainedBytes:
 		return ""
 	}
-	left := "until its disk is full"
+	left := "can fill the disk"
 	if s.RemainingBytes >= 0 {
-		left = fmt.Sprintf("and gives the slot up after %d MB more", s.RemainingBytes>>20)
+		left = fmt.Sprintf("will be invalidated after %d MB more", s.RemainingBytes>>20)
 	}
-	return fmt.Sprintf("the server keeps %d MB of its log for the replication slot, %s: start the job, or drop the slot", s.RetainedBytes>>20, left)
+	return fmt.Sprintf("the replication slot retains %d MB of WAL and %s; start the job or drop the slot", s.RetainedBytes>>20, left)
 }
 
-// Inspect asks the server for the slot, on a connection of its own. A slot fills the disk when nobody reads it, so ask from
-// a process that does not depend on the job.
+// Inspect queries the slot's status on a new connection. An unread slot can fill the disk, so
+// monitor it from a process that does not depend on the job.
 func (c Config) Inspect(ctx context.Context) (s Slot, err error) {
 	err = c.withConn(ctx, func(conn *pgx.Conn) error {
 		s, err = c.withDefaults().inspect(ctx, conn)
@@ -100,7 +102,8 @@ func (c Config) Inspect(ctx context.Context) (s Slot, err error) {
 	return s, err
 }
 
-// Database names the database that URL leads to, the same by whichever address, pooler or role.
+// Database returns an identifier of the database that is independent of the address, pooler and
+// role in URL.
 func (c Config) Database(ctx context.Context) (name string, err error) {
 	err = c.withConn(ctx, func(conn *pgx.Conn) error {
 		return conn.QueryRow(ctx, "SELECT current_database() || ' of cluster ' || system_identifier FROM pg_control_system()", pgx.QueryExecModeExec).Scan(&name)
@@ -108,7 +111,7 @@ func (c Config) Database(ctx context.Context) (name string, err error) {
 	return name, err
 }
 
-// Watch returns a step for a loop beside the job: it logs the slot's Warning, if there is one.
+// Watch returns a background task step that logs [Slot.Warning] if there is one.
 func (c Config) Watch(log *slog.Logger) func(context.Context) (int, error) {
 	return func(ctx context.Context) (int, error) {
 		slot, err := c.Inspect(ctx)
@@ -119,15 +122,16 @@ func (c Config) Watch(log *slog.Logger) func(context.Context) (int, error) {
 	}
 }
 
-// Prepare makes what the server lacks for reading the inserts into a table: the publication, for which the role must own
-// the table, and the slot. Several processes may call it at once.
+// Prepare creates the publication and slot needed to read inserts into a table, if they are
+// missing. The role must own the table to publish it. Several processes may call Prepare
+// concurrently.
 func (c Config) Prepare(ctx context.Context, schema, table string) error {
 	c = c.withDefaults()
 	return c.withConn(ctx, func(conn *pgx.Conn) error {
 		if err := c.withLock(ctx, conn, func() error { return c.publish(ctx, conn, schema, table) }); err != nil {
 			return err
 		}
-		return c.withLock(ctx, conn, func() error { // a transaction that has written cannot make a slot
+		return c.withLock(ctx, conn, func() error { // a transaction with writes cannot create a slot
 			slot, err := c.inspect(ctx, conn)
 			if err == nil && slot.Status == "" {
 				_, err = c.create(ctx, conn)
@@ -137,8 +141,8 @@ func (c Config) Prepare(ctx context.Context, schema, table string) error {
 	})
 }
 
-// withLock runs f in a transaction of conn, for one process at a time. A session's lock would stay for good where the URL is
-// a pooler's by mistake (case 20).
+// withLock runs f under a transaction-level advisory lock. A session-level lock would leak if URL
+// pointed to a pooler by mistake.
 func (c Config) withLock(ctx context.Context, conn *pgx.Conn, f func() error) error {
 	err := pgx.BeginTxFunc(ctx, conn, pgx.TxOptions{IsoLevel: pgx.ReadCommitted}, func(tx pgx.Tx) error {
 		if _, err := tx.Exec(ctx, "SELECT pg_advisory_xact_lock(hashtext($1))", c.Publication); err != nil {
@@ -147,7 +151,7 @@ func (c Config) withLock(ctx context.Context, conn *pgx.Conn, f func() error) er
 		return f()
 	})
 	if err != nil && retryproof.CodeOf(err) == "" {
-		return unavailable("the database does not answer", err)
+		return unavailable("the replication setup transaction failed", err)
 	}
 	return err
 }
@@ -165,12 +169,12 @@ func (c Config) publish(ctx context.Context, conn *pgx.Conn, schema, table strin
 		_, err = conn.Exec(ctx, statement)
 	}
 	if err != nil {
-		return unavailable("the table is not published; its owner can: "+statement, err)
+		return unavailable("cannot publish the table; run as its owner: "+statement, err)
 	}
 	return nil
 }
 
-// withConn calls f with a connection of its own.
+// withConn calls f with a new connection.
 func (c Config) withConn(ctx context.Context, f func(*pgx.Conn) error) error {
 	config, err := c.parseURL()
 	if err != nil {
@@ -178,9 +182,9 @@ func (c Config) withConn(ctx context.Context, f func(*pgx.Conn) error) error {
 	}
 	conn, err := pgx.ConnectConfig(ctx, config)
 	if err != nil {
-		return unavailable("the database does not answer", err)
+		return unavailable("cannot connect to the database", err)
 	}
-	defer conn.Close(context.WithoutCancel(ctx)) //nolint:errcheck // it has answered
+	defer conn.Close(context.WithoutCancel(ctx)) //nolint:errcheck // f has already finished
 	return f(conn)
 }
 
@@ -194,36 +198,37 @@ func (c Config) inspect(ctx context.Context, conn *pgx.Conn) (s Slot, err error)
 		Scan(&s.Status, &s.Active, &s.RemainingBytes, &s.RetainedBytes, &confirmed, &end, &other)
 	s.confirmed, s.end = pglogrepl.LSN(confirmed), pglogrepl.LSN(end)
 	if err != nil {
-		return Slot{}, unavailable("the replication slot cannot be looked at", err)
+		return Slot{}, unavailable("cannot query the replication slot", err)
 	}
-	if other != "" { // names of slots are those of a whole server: to go on would end its reader's connection
+	if other != "" { // slot names are cluster-wide; do not disconnect another database's reader
 		return Slot{}, unavailable("the replication slot "+c.Slot+" belongs to the database "+other+" of this server", nil)
 	}
 	return s, nil
 }
 
-// create makes the slot. Without the publication it could never be read: the server looks for it as of the row's commit.
+// create creates the slot. The publication must exist first, because PostgreSQL looks it up as of
+// each row's commit.
 func (c Config) create(ctx context.Context, conn *pgx.Conn) (Slot, error) {
 	var exists bool
 	err := conn.QueryRow(ctx, "SELECT EXISTS (SELECT FROM pg_publication WHERE pubname = $1)", c.Publication).Scan(&exists)
 	if err == nil && !exists {
-		return Slot{}, &retryproof.Error{Outcome: retryproof.NotDone, Code: retryproof.CodePermanent, Message: "there is no publication " + c.Publication,
+		return Slot{}, &retryproof.Error{Outcome: retryproof.NotDone, Code: retryproof.CodePermanent, Message: "missing publication " + c.Publication,
 			Hint: "CREATE PUBLICATION " + c.Publication + " FOR TABLE … WITH (publish = 'insert')"}
 	}
 	if err == nil {
 		_, err = conn.Exec(ctx, "SELECT pg_create_logical_replication_slot($1, 'pgoutput')", c.Slot)
 	}
 	if err != nil {
-		return Slot{}, unavailable("the replication slot cannot be made; it needs wal_level = logical and a role with REPLICATION", err)
+		return Slot{}, unavailable("cannot create the replication slot; check wal_level = logical and the REPLICATION role attribute", err)
 	}
 	return c.inspect(ctx, conn)
 }
 
-// terminateReader ends the connection of whoever reads the slot: the job has been taken over, and the process that had it may hang.
+// terminateReader disconnects the slot's current reader, which may be hanging after a takeover.
 func (c Config) terminateReader(ctx context.Context, conn *pgx.Conn) error {
 	_, err := conn.Exec(ctx, "SELECT pg_terminate_backend(active_pid, 5000) FROM pg_replication_slots WHERE slot_name = $1 AND active", c.Slot)
 	if err != nil {
-		return unavailable("another process reads the replication slot, as a role that this one may not end", err)
+		return unavailable("cannot disconnect the current reader of the replication slot; use the same role for both", err)
 	}
 	return nil
 }

@@ -1,13 +1,14 @@
-// Package postgres reads what is inserted into tables of a PostgreSQL database, by logical decoding, for a job of
-// package stream. The program that inserts knows nothing of it, and writes nothing more.
+// Package postgres is a change data capture source for package stream. It reads inserted rows
+// through PostgreSQL logical decoding and requires no changes to the writing application.
 //
-// Promises: each committed row is given, in the order of the commits, under an id of its own, and none that was rolled
-// back; the server keeps its log from the job's last checkpoint on; where it did not, that is an error and no gap.
+// Guarantees: every committed insert is delivered in commit order with a unique ID, and
+// rolled-back rows never are. The server retains WAL from the job's last checkpoint; missing WAL
+// is an error, never a silent gap.
 //
-// Does not promise: changed and deleted rows, which are passed over; nor a bound for the server's disk, where its log is
-// kept while the job stands still (see [Config.Watch]).
+// Limitations: updates and deletes are skipped. WAL accumulates on the server while the job is
+// stopped; see [Config.Watch].
 //
-// Crash points: what was read behind the last checkpoint is given again, with the same ids.
+// Crash points: rows after the last checkpoint are redelivered with the same IDs.
 package postgres
 
 import (
@@ -25,36 +26,37 @@ import (
 	"github.com/retryproof/retryproof/patterns/stream"
 )
 
-// Row is a row that was inserted. A program that cannot read it, since the table was changed, returns an error from
-// Program.Row, and the row waits for a later version; [stream.ErrIgnored] leaves out other tables.
+// Row is an inserted row. If Program.Row cannot decode it, for example after a schema change, it
+// is dead-lettered until a later version can. Return [stream.ErrIgnored] to skip other tables.
 type Row struct {
 	Schema, Table string
-	// Columns are in PostgreSQL's text form. One that is NULL is not there.
+	// Columns holds values in PostgreSQL's text format. NULL columns are omitted.
 	Columns map[string]string
 }
 
-// Source implements [stream.Source]. An event happened when its row was committed, by the server's clock. Its methods
-// must not run at the same time.
+// Source implements [stream.Source]. The event time is the server's commit time. A Source is not
+// safe for concurrent use.
 type Source struct {
 	config Config
-	// queries and log are connections; the server sends its log on the second.
+	// queries is a regular connection and log is the replication connection.
 	queries *pgx.Conn
 	log     *pgconn.PgConn
 	tables  map[uint32]*pglogrepl.RelationMessage
-	// next is behind the last commit that was given whole, and confirmed behind the last that the checkpoint has.
+	// next is the end of the last fully delivered transaction, and confirmed is the end of the
+	// last checkpointed one.
 	next, confirmed pglogrepl.LSN
-	// begun is the commit whose rows come, and rows is how many came.
+	// begun is the transaction being received, and rows counts its rows so far.
 	begun       pglogrepl.BeginMessage
 	rows        int
 	heartbeatAt time.Time
-	// renewed is where the slot begins that Renew has made.
+	// renewed is the start of the slot created by Renew.
 	renewed pglogrepl.LSN
 }
 
 const (
-	// readWait is for how long Read gathers.
+	// readWait is how long Read waits to fill a batch.
 	readWait = 100 * time.Millisecond
-	// heartbeatInterval is how often a mark is written into the log while nothing comes, so that the job knows the time.
+	// heartbeatInterval is how often an idle source writes a WAL message to advance the watermark.
 	heartbeatInterval = 10 * time.Second
 )
 
@@ -66,7 +68,7 @@ func NewSource(config Config) (*Source, error) {
 	return &Source{config: config.withDefaults()}, nil
 }
 
-// Close ends the connections. The slot stays, and with it the server's log. Seek opens new connections.
+// Close closes the connections. The slot remains and keeps retaining WAL. Seek reconnects.
 func (s *Source) Close() {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
@@ -79,8 +81,9 @@ func (s *Source) Close() {
 	s.queries, s.log = nil, nil
 }
 
-// Seek implements [stream.Source]. The empty position is where the slot begins, which is made where there is none. A
-// position from which on the server has not kept its log is an error with CodePermanent: see Renew.
+// Seek implements [stream.Source]. The empty position is the start of the slot, which is created
+// if necessary. If the WAL at a position is no longer available, the error has CodePermanent; see
+// [Source.Renew].
 func (s *Source) Seek(ctx context.Context, at stream.Position) (err error) {
 	s.Close()
 	defer func() {
@@ -96,7 +99,7 @@ func (s *Source) Seek(ctx context.Context, at stream.Position) (err error) {
 		s.queries, err = pgx.ConnectConfig(ctx, config)
 	}
 	if err != nil {
-		return unavailable("the database does not answer", err)
+		return unavailable("cannot connect to the database", err)
 	}
 	slot, err := s.slot(ctx)
 	if err != nil {
@@ -115,7 +118,7 @@ func (s *Source) Seek(ctx context.Context, at stream.Position) (err error) {
 		})
 	}
 	if err != nil {
-		return unavailable("the server does not send its log", err)
+		return unavailable("cannot start logical replication", err)
 	}
 	s.tables, s.rows, s.heartbeatAt = map[uint32]*pglogrepl.RelationMessage{}, 0, time.Time{}
 	return nil
@@ -127,12 +130,12 @@ func parse(at stream.Position) (pglogrepl.LSN, error) {
 	}
 	lsn, err := pglogrepl.ParseLSN(string(at))
 	if err != nil {
-		return 0, retryproof.Reject(retryproof.CodeInvalid, "the position is none in a PostgreSQL log", err)
+		return 0, retryproof.Reject(retryproof.CodeInvalid, "stream/postgres: the position is not a valid LSN", err)
 	}
 	return lsn, nil
 }
 
-// slot finds the slot, and makes it for a job that begins.
+// slot returns the slot's status, creating the slot for a new job.
 func (s *Source) slot(ctx context.Context) (Slot, error) {
 	slot, err := s.config.inspect(ctx, s.queries)
 	if err == nil && slot.Status == "" && s.next == 0 {
@@ -144,18 +147,18 @@ func (s *Source) slot(ctx context.Context) (Slot, error) {
 	passed := s.next != 0 && s.next < slot.confirmed && slot.confirmed != s.renewed
 	if passed || slot.Status == "" || slot.Status == "lost" || s.next > slot.end {
 		return slot, &retryproof.Error{Outcome: retryproof.NotDone, Code: retryproof.CodePermanent,
-			Message: fmt.Sprintf("the server has not kept its log from %s on for the replication slot %s", s.next, s.config.Slot),
-			Hint:    "call Renew, start the job, and recount what was committed since its last checkpoint"}
+			Message: fmt.Sprintf("WAL from %s is no longer available for replication slot %s", s.next, s.config.Slot),
+			Hint:    "call Renew, start the job, and recount the rows committed since its last checkpoint"}
 	}
 	return slot, nil
 }
 
-// Renew replaces the slot by one that begins now, where the job then goes on. What was committed since its last checkpoint
-// and before the call is not given any more: recount it.
+// Renew recreates the slot at the current WAL position, where the job then resumes. Rows committed
+// between the last checkpoint and this call are skipped and must be recounted.
 func (s *Source) Renew(ctx context.Context) error {
 	s.Close()
 	return s.config.withConn(ctx, func(conn *pgx.Conn) error {
-		if _, err := s.config.inspect(ctx, conn); err != nil { // it may be another database's
+		if _, err := s.config.inspect(ctx, conn); err != nil { // the slot may belong to another database
 			return err
 		}
 		if err := s.config.terminateReader(ctx, conn); err != nil {
@@ -170,13 +173,14 @@ func (s *Source) Renew(ctx context.Context) error {
 	})
 }
 
-// Read implements [stream.Source]. After an error that is not NotDone only Seek helps.
+// Read implements [stream.Source]. After an error, call Seek before reading again.
 func (s *Source) Read(ctx context.Context, limit int) ([]stream.Event[Row], stream.Position, error) {
 	out, err := s.read(ctx, limit)
 	if err != nil {
 		s.Close()
-		// What was received is lost with the connection, so the job has to begin again with its checkpoint.
-		return nil, "", &retryproof.Error{Outcome: retryproof.Unknown, Code: retryproof.CodeUnavailable, Message: "the server's log was interrupted", Err: err}
+		// Received rows are lost with the connection. Unknown makes the job restore its
+		// checkpoint.
+		return nil, "", &retryproof.Error{Outcome: retryproof.Unknown, Code: retryproof.CodeUnavailable, Message: "the replication stream was interrupted", Err: err}
 	}
 	return out, stream.Position(s.next.String()), nil
 }
@@ -185,7 +189,7 @@ func (s *Source) read(ctx context.Context, limit int) (out []stream.Event[Row], 
 	if s.log == nil {
 		return nil, errors.New("the source is closed")
 	}
-	// This is what the checkpoint has, and never more. It also tells the server that somebody is there.
+	// Never confirm more than the checkpoint contains. The update also serves as a keepalive.
 	if err := pglogrepl.SendStandbyStatusUpdate(ctx, s.log, pglogrepl.StandbyStatusUpdate{WALWritePosition: s.confirmed}); err != nil {
 		return nil, err
 	}
@@ -218,7 +222,7 @@ func (s *Source) read(ctx context.Context, limit int) (out []stream.Event[Row], 
 	return out, err
 }
 
-// take adds the event of a message, if it is one. A commit without rows, such as that of a mark, only tells the time.
+// take appends the event in a WAL message, if any. A commit without rows becomes a heartbeat.
 func (s *Source) take(out []stream.Event[Row], data []byte) ([]stream.Event[Row], error) {
 	x, err := pglogrepl.ParseXLogData(data)
 	if err != nil {
@@ -247,7 +251,7 @@ func (s *Source) take(out []stream.Event[Row], data []byte) ([]stream.Event[Row]
 }
 
 func (s *Source) row(m *pglogrepl.InsertMessage) Row {
-	table := s.tables[m.RelationID] // the server sends it before the first row, and after a change
+	table := s.tables[m.RelationID] // sent before the first row and after schema changes
 	row := Row{Schema: table.Namespace, Table: table.RelationName, Columns: map[string]string{}}
 	for i, c := range m.Tuple.Columns {
 		if c.DataType == pglogrepl.TupleDataTypeText {
@@ -257,7 +261,8 @@ func (s *Source) row(m *pglogrepl.InsertMessage) Row {
 	return row
 }
 
-// Confirm implements [stream.Source]: the server may remove its log before the position. The next Read, or Seek, tells it.
+// Confirm implements [stream.Source]. The next Read or Seek reports the position to the server,
+// which may then discard earlier WAL.
 func (s *Source) Confirm(_ context.Context, at stream.Position) error {
 	confirmed, err := parse(at)
 	s.confirmed = max(s.confirmed, confirmed)

@@ -1,9 +1,10 @@
-// Package streamtest judges who writes a table of results. The crashes that it plays are in results.json, so that
-// a writer in another language can play the same: flink/ does.
+// Package streamtest is a conformance suite for writers of a results table. Its crash scenarios
+// are in results.json, so that writers in other languages, such as payments/flink, can run them
+// too.
 package streamtest
 
 import (
-	_ "embed" // the script
+	_ "embed" // for results.json
 	"encoding/json"
 	"slices"
 	"testing"
@@ -12,27 +13,28 @@ import (
 //go:embed results.json
 var script []byte
 
-// Writer is one process that writes results. A row is a text: merchant, day, currency, total, count. Errors of
-// one that was replaced say so.
+// Writer is a process that writes results. A row is formatted as "merchant day currency total
+// count". Errors of a replaced writer must satisfy Table.Replaced.
 type Writer interface {
-	// Start takes the results over.
+	// Start takes over the results table.
 	Start(run string, attempt int) error
-	// Restore puts them right: checkpoint is what Barrier gave, 0 for none, and state are all rows that it has.
+	// Restore rolls the table back. checkpoint is a result of Barrier, or 0 for none, and state
+	// holds all of its rows.
 	Restore(checkpoint int64, state []string) error
 	Write(rows []string) error
-	// Barrier begins a checkpoint, and gives the tag that it stores.
+	// Barrier starts a checkpoint and returns its tag.
 	Barrier(id int64) (checkpoint int64, err error)
 }
 
 // Table is a table of results.
 type Table interface {
-	// Writer gives a process that has not begun yet.
+	// Writer returns a new writer that has not started.
 	Writer() Writer
-	// Rows are those that others see, sorted.
+	// Rows returns the published rows, sorted.
 	Rows() []string
-	// Empty loses everything: the results, and who wrote them.
+	// Empty deletes all results and writer registrations.
 	Empty()
-	// Replaced reports whether an error says that a later run writes the results now.
+	// Replaced reports whether err means that a newer run has taken over.
 	Replaced(err error) bool
 }
 
@@ -45,7 +47,7 @@ type step struct {
 	Replaced                    bool
 }
 
-// Run plays every script on a table of its own.
+// Run runs each scenario on a separate table.
 func Run(t *testing.T, open func(t *testing.T) Table) {
 	var cases []struct {
 		Name  string
@@ -96,10 +98,10 @@ func (p play) step(n int, s step) {
 			p.Errorf("step %d: the table has\n%q, want\n%q", n, got, s.Rows)
 		}
 	default:
-		p.Fatalf("step %d: there is no step %q", n, s.Do)
+		p.Fatalf("step %d: unknown action %q", n, s.Do)
 	}
 	if s.Replaced && !p.table.Replaced(err) {
-		p.Errorf("step %d: %s %s: got %v, want an error that it was replaced", n, s.Writer, s.Do, err)
+		p.Errorf("step %d: %s %s: got %v, want a Replaced error", n, s.Writer, s.Do, err)
 	}
 	if !s.Replaced && err != nil {
 		p.Fatalf("step %d: %s %s: %v", n, s.Writer, s.Do, err)
