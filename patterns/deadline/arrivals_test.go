@@ -51,12 +51,12 @@ func request(remote string, headers ...string) *http.Request {
 	return r
 }
 
-// stamp is an X-Request-Start so much before start.
+// stamp returns an X-Request-Start value for a time before start.
 func stamp(before time.Duration) string {
 	return fmt.Sprintf("t=%.3f", float64(start.Add(-before).UnixMilli())/1000)
 }
 
-// trace is a field of an X-Amzn-Trace-Id so much before start.
+// trace returns an X-Amzn-Trace-Id field for a time before start.
 func trace(field string, before time.Duration) string {
 	return fmt.Sprintf("%s=1-%08x-abcdef012345678912345678", field, start.Add(-before).Unix())
 }
@@ -67,7 +67,7 @@ const (
 	proxy        = "10.1.2.3:4567"
 )
 
-func TestOneRuleSaysWhichMomentCounts(t *testing.T) {
+func TestArrived_SelectsTimestamp(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		remote  string
@@ -87,14 +87,14 @@ func TestOneRuleSaysWhichMomentCounts(t *testing.T) {
 		"Unix socket":             {"@", []string{requestStart, stamp(time.Second)}, 0, "untrusted"},
 		"direct":                  {"192.0.2.1:80", nil, 0, ""},
 		"forwarded address":       {"192.0.2.1:80", []string{"X-Forwarded-For", "10.1.2.3", requestStart, stamp(time.Second)}, 0, "untrusted"},
-		"malformed":               {proxy, []string{requestStart, "yesterday"}, 0, "junk"},
+		"malformed":               {proxy, []string{requestStart, "yesterday"}, 0, "malformed"},
 		"empty":                   {proxy, []string{requestStart, ""}, 0, "malformed"},
 		"1 s ahead":               {proxy, []string{requestStart, stamp(-time.Second)}, 0, "ahead"},
 		"1 ms further":            {proxy, []string{requestStart, stamp(-time.Second - time.Millisecond)}, 0, "future"},
 		"an hour old":             {proxy, []string{requestStart, stamp(time.Hour)}, time.Hour, "used"},
 		"older":                   {proxy, []string{requestStart, stamp(time.Hour + time.Millisecond)}, time.Hour + time.Millisecond, "old"},
-		"junk line":               {proxy, []string{requestStart, "x", requestStart, stamp(time.Second)}, time.Second, "junk used"},
-		"junk member":             {proxy, []string{requestStart, "x, " + stamp(time.Second) + ",y"}, time.Second, "junk junk used"},
+		"malformed line":               {proxy, []string{requestStart, "x", requestStart, stamp(time.Second)}, time.Second, "malformed used"},
+		"malformed member":             {proxy, []string{requestStart, "x, " + stamp(time.Second) + ",y"}, time.Second, "malformed malformed used"},
 		"client's line is later":  {proxy, []string{requestStart, stamp(-time.Minute), requestStart, stamp(2 * time.Second)}, 2 * time.Second, "used"},
 		"client's list is later":  {proxy, []string{requestStart, stamp(time.Second) + "," + stamp(2*time.Second)}, 2 * time.Second, "used"},
 		"client's header later":   {proxy, []string{traceID, trace("Root", -time.Minute), requestStart, stamp(2 * time.Second)}, 2 * time.Second, "used"},
@@ -113,17 +113,17 @@ func TestOneRuleSaysWhichMomentCounts(t *testing.T) {
 				t.Errorf("got %v, want %v", got, want)
 			}
 			if status := strings.Join(l.seen, " "); status != c.status {
-				t.Errorf("saw %q, want %q", status, c.status)
+				t.Errorf("observed %q, want %q", status, c.status)
 			}
 		})
 	}
 }
 
-func TestTheMomentOfAcceptIsTakenOutsideOfTheQueue(t *testing.T) {
+func TestArrivalsHandler_RecordsArrivalBeforeQueueing(t *testing.T) {
 	l := newLab(t)
 	var got time.Time
 	handler := l.arrivals.Handler(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
-		l.clock.Advance(3 * time.Second) // it waits
+		l.clock.Advance(3 * time.Second) // queueing delay
 		got = l.arrivals.Arrived(r)
 		r.RemoteAddr = proxy // rewritten too late to matter
 		l.arrivals.Arrived(r)
@@ -133,11 +133,11 @@ func TestTheMomentOfAcceptIsTakenOutsideOfTheQueue(t *testing.T) {
 		t.Errorf("got %v, want %v", got, start)
 	}
 	if want := []string{"untrusted"}; !slices.Equal(l.seen, want) {
-		t.Errorf("saw %v, want %v: once a request", l.seen, want)
+		t.Errorf("observed %v, want %v once per request", l.seen, want)
 	}
 }
 
-func TestNobodyIsBelievedByDefault(t *testing.T) {
+func TestArrived_TrustsNoProxyByDefault(t *testing.T) {
 	t.Parallel()
 	c := clocktest.New(start)
 	a, err := deadline.New(deadline.Config{Clock: c})
@@ -149,7 +149,7 @@ func TestNobodyIsBelievedByDefault(t *testing.T) {
 	}
 }
 
-func TestACustomHeaderIsReadByItsParser(t *testing.T) {
+func TestArrived_UsesCustomParser(t *testing.T) {
 	t.Parallel()
 	a, err := deadline.New(deadline.Config{
 		TrustedProxies: []netip.Prefix{netip.MustParsePrefix("10.0.0.0/8")},
@@ -171,29 +171,29 @@ func TestACustomHeaderIsReadByItsParser(t *testing.T) {
 	}
 }
 
-func TestArrivalsRefuseAllThatIsWrongAtOnce(t *testing.T) {
+func TestNew_ReportsAllConfigErrors(t *testing.T) {
 	t.Parallel()
 	_, err := deadline.New(deadline.Config{
 		TrustedProxies: []netip.Prefix{{}, netip.MustParsePrefix("::ffff:10.0.0.0/104")},
 		Headers:        []deadline.Header{{}, {Name: "x-request-start"}, {Name: "X-Request-Start"}},
 		ClockSkew:      -1,
 	})
-	for _, want := range []string{"Margin", "invalid prefix", "write it as IPv4", "without a name", "X-Request-Start twice"} {
+	for _, want := range []string{"ClockSkew", "netip.MustParsePrefix", "::ffff:10.0.0.0/104", "Header.Name", "X-Request-Start"} {
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, want %q", err, want)
 		}
 	}
 	_, err = deadline.New(deadline.Config{Headers: []deadline.Header{{Name: "X-Request-Start"}}})
-	if err == nil || !strings.Contains(err.Error(), "nobody's stamp") {
-		t.Errorf("got %v, want headers without proxies refused", err)
+	if err == nil || !strings.Contains(err.Error(), "TrustedProxies") {
+		t.Errorf("got %v, want an error about TrustedProxies", err)
 	}
 	_, err = deadline.New(deadline.Config{TrustedProxies: []netip.Prefix{netip.MustParsePrefix("10.0.0.0/8")}})
-	if err == nil || !strings.Contains(err.Error(), "name the headers") {
-		t.Errorf("got %v, want proxies without headers refused", err)
+	if err == nil || !strings.Contains(err.Error(), "Headers") {
+		t.Errorf("got %v, want an error about Headers", err)
 	}
 }
 
-func FuzzNoHeaderMakesARequestYounger(f *testing.F) {
+func FuzzArrived_ClientCannotExtendDeadline(f *testing.F) {
 	f.Add("t=1512379167.574", "Self=1-67891233-12456789abcdef012345678")
 	f.Add("t=9512379167,1772359200", "Root=1-ffffffff-0")
 	c := clocktest.New(start)

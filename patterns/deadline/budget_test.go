@@ -18,7 +18,7 @@ import (
 	"github.com/retryproof/retryproof/store/memory"
 )
 
-func TestABudgetOnlyShrinks(t *testing.T) {
+func TestWithBudget_NeverExtends(t *testing.T) {
 	t.Parallel()
 	ctx := context.Background()
 	if _, ok := deadline.Budget(ctx); ok {
@@ -34,7 +34,7 @@ func TestABudgetOnlyShrinks(t *testing.T) {
 	}
 }
 
-func TestNoSideEffectStartsWithoutTheTimeForIt(t *testing.T) {
+func TestAllow_RequiresRemainingTime(t *testing.T) {
 	t.Parallel()
 	ctx := deadline.WithBudget(context.Background(), start.Add(5*time.Second))
 	for _, c := range []struct {
@@ -42,7 +42,7 @@ func TestNoSideEffectStartsWithoutTheTimeForIt(t *testing.T) {
 		ok       bool
 	}{
 		{0, 5 * time.Second, true}, {0, 5*time.Second + 1, false},
-		{5*time.Second - time.Microsecond, 0, true}, {5 * time.Second, 0, false}, {5*time.Second + time.Microsecond, 0, false}, // case 69
+		{5*time.Second - time.Microsecond, 0, true}, {5 * time.Second, 0, false}, {5*time.Second + time.Microsecond, 0, false},
 		{time.Hour, 0, false},
 	} {
 		err := deadline.Allow(ctx, clocktest.New(start.Add(c.at)), c.need)
@@ -55,7 +55,7 @@ func TestNoSideEffectStartsWithoutTheTimeForIt(t *testing.T) {
 	}
 }
 
-func TestAnAttemptsLeaseIsTheBudget(t *testing.T) {
+func TestBudget_FollowsOperationDeadline(t *testing.T) {
 	t.Parallel()
 	c := clocktest.New(start)
 	engine, err := effect.New(effect.In(memory.New()), effect.Config{Clock: c})
@@ -77,7 +77,7 @@ func TestAnAttemptsLeaseIsTheBudget(t *testing.T) {
 	}
 }
 
-// base is a callee in virtual time.
+// base adapts a function to http.RoundTripper.
 type base func(*http.Request) (*http.Response, error)
 
 func (b base) RoundTrip(r *http.Request) (*http.Response, error) { return b(r) }
@@ -96,12 +96,12 @@ func answer(body io.Reader) *http.Response {
 	return &http.Response{StatusCode: http.StatusOK, Body: io.NopCloser(body)}
 }
 
-func TestNothingIsSentAfterTheBudget(t *testing.T) {
+func TestTransport_ExpiredBudgetSendsNothing(t *testing.T) {
 	t.Parallel()
 	c := clocktest.New(start)
 	ctx := deadline.WithBudget(context.Background(), start.Add(999*time.Microsecond))
 	_, err := call(ctx, t, c, func(*http.Request) (*http.Response, error) {
-		t.Error("it was sent")
+		t.Error("the request was sent")
 		return answer(http.NoBody), nil
 	})
 	if retryproof.OutcomeOf(err) != retryproof.NotDone || retryproof.CodeOf(err) != retryproof.CodeTooLate {
@@ -109,11 +109,11 @@ func TestNothingIsSentAfterTheBudget(t *testing.T) {
 	}
 }
 
-func TestWhatWasSentWhenTheBudgetEndsIsUnknown(t *testing.T) {
+func TestTransport_ExpiryInFlightIsUnknown(t *testing.T) {
 	t.Parallel()
 	for name, claim := range map[string]error{
-		"timeout":       context.DeadlineExceeded,
-		"says not done": retryproof.Reject(retryproof.CodeUnavailable, "no connection", nil),
+		"timeout":        context.DeadlineExceeded,
+		"claims NotDone": retryproof.Reject(retryproof.CodeUnavailable, "no connection", nil),
 	} {
 		c := clocktest.New(start)
 		ctx := deadline.WithBudget(context.Background(), start.Add(5*time.Second))
@@ -135,7 +135,7 @@ func TestWhatWasSentWhenTheBudgetEndsIsUnknown(t *testing.T) {
 	}
 }
 
-func TestAnErrorInsideOfTheBudgetIsTheCallees(t *testing.T) {
+func TestTransport_PassesThroughEarlyErrors(t *testing.T) {
 	t.Parallel()
 	rejected := retryproof.Reject(retryproof.CodeUnavailable, "no connection", nil)
 	ctx := deadline.WithBudget(context.Background(), start.Add(5*time.Second))
@@ -145,7 +145,7 @@ func TestAnErrorInsideOfTheBudgetIsTheCallees(t *testing.T) {
 	}
 }
 
-// slowBody ends with the request's context.
+// slowBody blocks until the request's context is done.
 type slowBody struct {
 	clock *clocktest.Clock
 	ctx   context.Context
@@ -155,7 +155,7 @@ func (b slowBody) Read([]byte) (int, error) {
 	return 0, b.clock.Sleep(b.ctx, time.Minute)
 }
 
-func TestABodyThatOutlastsTheBudgetIsUnknown(t *testing.T) {
+func TestTransport_ExpiryDuringBodyIsUnknown(t *testing.T) {
 	t.Parallel()
 	c := clocktest.New(start)
 	ctx := deadline.WithBudget(context.Background(), start.Add(5*time.Second))
@@ -174,7 +174,7 @@ func TestABodyThatOutlastsTheBudgetIsUnknown(t *testing.T) {
 	}
 }
 
-func TestAnAnswerInTimeIsReadWhole(t *testing.T) {
+func TestTransport_ReadsTimelyResponse(t *testing.T) {
 	t.Parallel()
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		_, _ = io.Copy(w, r.Body)
@@ -201,13 +201,13 @@ func TestAnAnswerInTimeIsReadWhole(t *testing.T) {
 	}
 }
 
-// pipe is what a 101 has for a body.
+// pipe is the writable body of a 101 response.
 type pipe struct{ strings.Builder }
 
 func (*pipe) Read([]byte) (int, error) { return 0, io.EOF }
 func (*pipe) Close() error             { return nil }
 
-func TestAnUpgradedConnectionCanBeWritten(t *testing.T) {
+func TestTransport_UpgradedBodyIsWritable(t *testing.T) {
 	t.Parallel()
 	var p pipe
 	ctx := deadline.WithBudget(context.Background(), start.Add(time.Second))

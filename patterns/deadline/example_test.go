@@ -23,7 +23,7 @@ func Example() {
 	})
 	gate, _ := deadline.NewGate(deadline.GateConfig{MaxWait: 2 * time.Second, Arrived: arrivals.Arrived, Clock: now})
 	handler := arrivals.Handler(gate.Handler(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
-		fmt.Println("ran", arrivals.Arrived(r).Unix()) // also the Arrived of an idempotency.Config
+		fmt.Println("ran", arrivals.Arrived(r).Unix()) // also usable as idempotency.Config.Arrived
 	})))
 	for _, stamp := range []string{"t=1772359209.250", "t=1772359205.000"} {
 		r := httptest.NewRequest(http.MethodPost, "/", nil)
@@ -48,19 +48,19 @@ func ExampleAllow() {
 		if err := deadline.Allow(ctx, now, 2*time.Second); err != nil {
 			fmt.Println(retryproof.OutcomeOf(err), retryproof.CodeOf(err))
 		} else {
-			fmt.Println("go on")
+			fmt.Println("allowed")
 		}
 		now.Advance(4 * time.Second)
 	}
 	// Output:
-	// go on
+	// allowed
 	// not done too-late
 }
 
-func ExampleFormula2() {
+func ExampleCheckTimeouts() {
 	fmt.Println(deadline.CheckTimeouts(5*time.Second, 20*time.Millisecond, 0, 10*time.Second))
 	fmt.Println(deadline.CheckTimeouts(5*time.Second, 11980*time.Millisecond, 0, 10*time.Second))
 	// Output:
 	// <nil>
-	// deadline: formula 2, server deadline + longest wait before the arrival stamp + clock offset < client timeout fails: 5s + 11.98s + 0s = 16.98s ≥ 10s: a request can still begin after its client has given up and started again with a new key
+	// deadline: server deadline + wait before arrival + clock offset < client timeout does not hold: 5s + 11.98s + 0s = 16.98s ≥ 10s: a request can start after its client has timed out and retried with a new key
 }

@@ -14,7 +14,7 @@ import (
 	"github.com/retryproof/retryproof/store/memory"
 )
 
-// through sends a request that waits between the arrivals and the gate.
+// through sends a request that is queued for wait before it reaches the gate.
 func (l *lab) through(g deadline.GateConfig, wait time.Duration, r *http.Request) (answer *httptest.ResponseRecorder, ran bool) {
 	l.t.Helper()
 	g.Clock = l.clock
@@ -33,18 +33,18 @@ func (l *lab) through(g deadline.GateConfig, wait time.Duration, r *http.Request
 	return answer, ran
 }
 
-func TestARequestThatWaitedTooLongIsShedBeforeAnythingRuns(t *testing.T) {
+func TestGate_ShedsQueuedRequests(t *testing.T) {
 	for name, c := range map[string]struct {
 		wait   time.Duration
 		stamp  time.Duration
 		passes bool
 	}{
-		"at once":              {0, 0, true},
-		"almost MaxWait":       {2*time.Second - time.Microsecond, 0, true},
-		"exactly MaxWait":      {2 * time.Second, 0, false}, // case 69
-		"longer":               {2*time.Second + time.Microsecond, 0, false},
-		"waited at the proxy":  {0, 2001 * time.Millisecond, false},
-		"half here half there": {1500 * time.Millisecond, 1500 * time.Millisecond, false},
+		"no wait":             {0, 0, true},
+		"almost MaxWait":      {2*time.Second - time.Microsecond, 0, true},
+		"exactly MaxWait":     {2 * time.Second, 0, false},
+		"longer":              {2*time.Second + time.Microsecond, 0, false},
+		"waited at the proxy": {0, 2001 * time.Millisecond, false},
+		"waited at both":      {1500 * time.Millisecond, 1500 * time.Millisecond, false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			l := newLab(t)
@@ -60,25 +60,25 @@ func TestARequestThatWaitedTooLongIsShedBeforeAnythingRuns(t *testing.T) {
 				t.Errorf("got %d, %+v, Retry-After %q, want 503 too-late", w.Code, p, w.Header().Get("Retry-After"))
 			}
 			if got := strings.Join(l.seen, " "); got != "used shed" {
-				t.Errorf("saw %q, want used shed", got)
+				t.Errorf("observed %q, want used shed", got)
 			}
 		})
 	}
 }
 
-func TestARetryOfAForgottenKeyIsRefused(t *testing.T) {
+func TestGate_RejectsExpiredKeys(t *testing.T) {
 	for name, c := range map[string]struct {
-		memory time.Duration
-		first  string
-		status int
-		status string
+		memory   time.Duration
+		first    string
+		status   int
+		observed string
 	}{
 		"off by default":  {0, "Sun, 01 Mar 2020 10:00:00 GMT", 200, "missing"},
 		"no header":       {time.Hour, "", 200, "missing"},
 		"inside":          {time.Hour, "Sun, 01 Mar 2026 09:00:00 GMT", 200, "missing"},
-		"outside":         {time.Hour, "Sun, 01 Mar 2026 08:59:59 GMT", 412, "missing forgotten"},
+		"outside":         {time.Hour, "Sun, 01 Mar 2026 08:59:59 GMT", 412, "missing expired"},
 		"in the future":   {time.Hour, "Sun, 01 Mar 2026 11:00:00 GMT", 200, "missing"},
-		"cannot be read":  {time.Hour, "an hour ago", 400, "missing junk"},
+		"cannot be read":  {time.Hour, "an hour ago", 400, "missing malformed"},
 		"not read if off": {0, "an hour ago", 200, "missing"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -91,43 +91,44 @@ func TestARetryOfAForgottenKeyIsRefused(t *testing.T) {
 			if w.Code != c.status || ran != (c.status == 200) {
 				t.Errorf("got %d, ran %v, want %d", w.Code, ran, c.status)
 			}
-			if got := strings.Join(l.seen, " "); got != c.status {
-				t.Errorf("saw %q, want %q", got, c.status)
+			if got := strings.Join(l.seen, " "); got != c.observed {
+				t.Errorf("observed %q, want %q", got, c.observed)
 			}
 			if c.status != 200 && w.Header().Get("Repeatability-Result") != "rejected" {
-				t.Error("the answer does not say rejected")
+				t.Error("missing Repeatability-Result: rejected")
 			}
 		})
 	}
 }
 
-// The client may not take the refusal of a forgotten key for a proof: an earlier send
-// may have had its effect.
-func TestAForgottenKeyIsNoProofForTheClient(t *testing.T) {
+// An earlier attempt may have succeeded, so the response must not look like a stored result.
+func TestGate_ExpiredKeyIsNotAFinalResult(t *testing.T) {
 	l := newLab(t)
 	r := request(proxy, deadline.HeaderFirstSent, "Sun, 01 Mar 2020 10:00:00 GMT")
 	w, _ := l.through(deadline.GateConfig{Retention: time.Hour}, 0, r)
 	p, ok := idempotency.ParseProblem(w.Body.Bytes())
 	if !ok || p.Code != deadline.CodeKeyExpired {
-		t.Errorf("got %+v, want forgotten", p)
+		t.Errorf("got %+v, want CodeKeyExpired", p)
 	}
-	if got := idempotency.DefaultDisposition(w.Result(), p); got != idempotency.DispositionRefused { // which keeps a key whose other sends are in doubt
-		t.Errorf("got fate %v, want %v", got, idempotency.DispositionRefused)
+	for _, header := range []string{idempotency.HeaderReplayed, idempotency.HeaderExpires} {
+		if got := w.Header().Get(header); got != "" {
+			t.Errorf("got %s: %s, want no such header", header, got)
+		}
 	}
 }
 
-func TestAGateThatWouldRefuseNothingIsRefused(t *testing.T) {
+func TestNewGate_ReportsAllConfigErrors(t *testing.T) {
 	t.Parallel()
 	_, err := deadline.NewGate(deadline.GateConfig{MaxWait: -1})
-	for _, want := range []string{"must not be negative", "refuses nothing"} {
+	for _, want := range []string{"MaxWait", "Arrived"} {
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, want %q", err, want)
 		}
 	}
 }
 
-// The story's D-deadline: A1 was stamped by the balancer and waited until 12.00.
-func TestALateOriginalIsRefusedBeforeAnyClaim(t *testing.T) {
+// The request waits 12 s after the load balancer timestamps it.
+func TestArrived_LateRequestDoesNotRun(t *testing.T) {
 	l := newLab(t)
 	store := memory.New()
 	engine, err := effect.New(effect.In(store), effect.Config{Clock: l.clock})
@@ -150,6 +151,6 @@ func TestALateOriginalIsRefusedBeforeAnyClaim(t *testing.T) {
 		t.Errorf("got %d and %d runs, want 503 and none", got, runs)
 	}
 	if got := strings.Join(l.seen, " "); got != "used" {
-		t.Errorf("saw %q, want used", got)
+		t.Errorf("observed %q, want used", got)
 	}
 }

@@ -35,10 +35,9 @@ func hardest(tb testing.TB) []lineartest.Case {
 	}
 }
 
-// case 81
-func TestAStampTakesMemoryInProportionToItsLength(t *testing.T) {
-	lineartest.Retention(t, 100, hardest(t)...)
+func TestParse_UsesLinearMemory(t *testing.T) {
+	lineartest.Memory(t, 100, hardest(t)...)
 }
 
-// BenchmarkHardestInputs is case 81 in time: x/linear is about 1.
+// BenchmarkHardestInputs checks that parsing takes linear time: x/linear should be about 1.
 func BenchmarkHardestInputs(b *testing.B) { lineartest.Time(b, hardest(b)...) }

@@ -8,8 +8,7 @@ import (
 	"github.com/retryproof/retryproof/store/memory"
 )
 
-// A queue delivers the parse of message m9 again after the user has archived it, and
-// again after it was deleted.
+// A queue redelivers message m9 after the user has archived it, and again after it was deleted.
 func Example() {
 	ctx := context.Background()
 

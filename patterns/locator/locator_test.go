@@ -21,7 +21,7 @@ func must(t *testing.T) func(locator.Result, error) locator.Result {
 	}
 }
 
-// folders is the naive twin: its condition stands on the item in the folder.
+// folders is a naive implementation that only checks whether the item is in the target folder.
 type folders map[string]string // folder and id to content
 
 func (f folders) put(folder, id, content string) {
@@ -35,8 +35,7 @@ func (f folders) move(id, from, to string) {
 	delete(f, from+"/"+id)
 }
 
-// Branch M: m9 is delivered again after its move to Archive, and after its deletion.
-func TestMessageStaysWhereItIsOnlyWithALocator(t *testing.T) {
+func TestPut_DoesNotRecreateMovedOrDeletedItem(t *testing.T) {
 	t.Parallel()
 	ctx, store, naive, ok := t.Context(), locator.In(memory.New()), folders{}, must(t)
 	parse := func() locator.Status {
@@ -59,7 +58,7 @@ func TestMessageStaysWhereItIsOnlyWithALocator(t *testing.T) {
 		t.Errorf("after the move: got %v and %d in Inbox, want exists and 0", got, inInbox())
 	}
 	if len(naive) != 2 {
-		t.Errorf("after the move: got %v, want the naive twin to have the message twice", naive)
+		t.Errorf("after the move: got %v, want a duplicate in the naive version", naive)
 	}
 	ok(store.Delete(ctx, locator.Delete{Name: m9}))
 	clear(naive)
@@ -67,12 +66,11 @@ func TestMessageStaysWhereItIsOnlyWithALocator(t *testing.T) {
 		t.Errorf("after the deletion: got %v and %d in Inbox, want gone and 0", got, inInbox())
 	}
 	if len(naive) != 1 {
-		t.Errorf("after the deletion: got %v, want the naive twin to have the message again", naive)
+		t.Errorf("after the deletion: got %v, want the naive version to recreate the item", naive)
 	}
 }
 
-// case 26: whoever gives the revision that it saw cannot act on an item that came back.
-func TestLateMoveOfAnItemThatCameBack(t *testing.T) {
+func TestMove_RevisionRejectsDelayedDuplicate(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		revision int64
@@ -90,20 +88,20 @@ func TestLateMoveOfAnItemThatCameBack(t *testing.T) {
 	}
 }
 
-func TestWhatCannotBeIsRefused(t *testing.T) {
+func TestCheck_RejectsInvalidRequests(t *testing.T) {
 	t.Parallel()
 	_, long := locator.Put{Name: m9, Place: "Inbox", Value: []byte(strings.Repeat("x", locator.MaxValueBytes+1))}.Check()
 	_, nowhere := locator.Put{Name: m9}.Check()
 	_, nobody := locator.Put{Place: "Inbox"}.Check()
 	for what, err := range map[string]error{
 		"a value too long": long, "no place": nowhere, "no name": nobody,
-		"a move to where it is": locator.Move{Name: m9, From: "Inbox", To: "Inbox"}.Check(),
-		"a move from nowhere":   locator.Move{Name: m9, To: "Inbox"}.Check(),
-		"revision -1":           locator.Move{Name: m9, From: "Inbox", To: "Archive", Revision: -1}.Check(),
-		"a deletion of nothing": locator.Delete{Name: locator.Name{Kind: "mail", Owner: "u1"}}.Validate(),
+		"From equals To": locator.Move{Name: m9, From: "Inbox", To: "Inbox"}.Check(),
+		"no From":        locator.Move{Name: m9, To: "Inbox"}.Check(),
+		"revision -1":    locator.Move{Name: m9, From: "Inbox", To: "Archive", Revision: -1}.Check(),
+		"no ID":          locator.Delete{Name: locator.Name{Kind: "mail", Owner: "u1"}}.Validate(),
 	} {
 		if retryproof.CodeOf(err) != retryproof.CodeInvalid || retryproof.OutcomeOf(err) != retryproof.NotDone {
-			t.Errorf("%s: got error %v, want one that is invalid and NotDone", what, err)
+			t.Errorf("%s: got %v, want NotDone with CodeInvalid", what, err)
 		}
 	}
 }

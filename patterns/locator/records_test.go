@@ -12,7 +12,7 @@ import (
 	"github.com/retryproof/retryproof/store/memory"
 )
 
-// items are the mail of u1. Each call gives in a line what became of it and what is there then.
+// items is the mailbox of u1. Its helpers return the status and the stored record as one line.
 type items struct {
 	*testing.T
 	locator.Records
@@ -38,7 +38,7 @@ func (i items) told(n locator.Name, r locator.Result, err error) string {
 	i.Helper()
 	there, lookErr := i.Get(i.Context(), n)
 	if lookErr != nil || err == nil && !reflect.DeepEqual(there, r.Record) || there != nil && there.Value != nil && len(there.Value) == 0 {
-		i.Errorf("told %+v, and there is %+v, %v", r.Record, there, lookErr)
+		i.Errorf("returned %+v, but stored %+v, %v", r.Record, there, lookErr)
 	}
 	said := string(r.Status)
 	if err != nil {
@@ -68,22 +68,21 @@ func (i items) delete(id string, now int64) string {
 	return i.told(mail(id), r, err)
 }
 
-// case 26: each call is a compare-and-set that answers its own repeats.
-func TestItemIsCreatedMovedAndDeletedOnce(t *testing.T) {
+func TestRecords_OperationsAreIdempotent(t *testing.T) {
 	i := newItems(t)
-	i.is(i.move("m9", "Inbox", "Archive", 0, 1), "absent")
-	i.is(i.delete("m9", 1), "absent")
+	i.is(i.move("m9", "Inbox", "Archive", 0, 1), "not_found")
+	i.is(i.delete("m9", 1), "not_found")
 	i.is(i.put("m9", "", "blob", 1), "invalid")
 	inbox := `PRESENT "Inbox" "blob", revision 1, 1 to 1`
 	i.is(i.put("m9", "Inbox", "blob", 1), "created: "+inbox)
 	i.is(i.put("m9", "Spam", "blob", 2), "exists: "+inbox)
 	i.is(i.put("m9", "Inbox", "another", 2), "mismatch: "+inbox)
-	i.is(i.move("m9", "Spam", "Archive", 0, 3), "elsewhere: "+inbox)
-	i.is(i.move("m9", "Inbox", "Archive", 2, 3), "elsewhere: "+inbox)
+	i.is(i.move("m9", "Spam", "Archive", 0, 3), "conflict: "+inbox)
+	i.is(i.move("m9", "Inbox", "Archive", 2, 3), "conflict: "+inbox)
 	i.is(i.move("m9", "Inbox", "", 0, 3), "invalid: "+inbox)
 	archive := `PRESENT "Archive" "blob", revision 2, 1 to 4`
 	i.is(i.move("m9", "Inbox", "Archive", 1, 4), "moved: "+archive)
-	i.is(i.move("m9", "Inbox", "Archive", 1, 5), "there: "+archive)
+	i.is(i.move("m9", "Inbox", "Archive", 1, 5), "already_moved: "+archive)
 	i.is(i.put("m9", "Inbox", "blob", 5), "exists: "+archive)
 	grave := `TOMBSTONE "" "", revision 3, 1 to 6`
 	i.is(i.delete("m9", 6), "deleted: "+grave)
@@ -94,7 +93,7 @@ func TestItemIsCreatedMovedAndDeletedOnce(t *testing.T) {
 	i.is(i.put("m1", "Inbox", strings.Repeat("x", locator.MaxValueBytes), 1)[:17], "created: PRESENT ")
 }
 
-func TestFingerprintSaysWhatAnItemIs(t *testing.T) {
+func TestPut_ComparesCustomFingerprint(t *testing.T) {
 	i := newItems(t)
 	for value, want := range []string{"created", "exists"} {
 		r, err := i.Put(t.Context(), locator.Put{Name: mail("m9"), Place: "Inbox", Fingerprint: retryproof.FingerprintOf(retryproof.Text("message", "m9")), Value: fmt.Append(nil, value)})
@@ -104,7 +103,7 @@ func TestFingerprintSaysWhatAnItemIs(t *testing.T) {
 	i.is(retryproof.CodeOf(err), retryproof.CodeInvalid)
 }
 
-func TestPlaceIsListedInTheOrderOfIDs(t *testing.T) {
+func TestList_PagesInIDOrder(t *testing.T) {
 	i := newItems(t)
 	for _, id := range []string{"m3", "m1", "m2", "m10", "M1", "é", "m4"} {
 		i.put(id, "Inbox", id, 1)

@@ -13,7 +13,7 @@ import (
 	"github.com/retryproof/retryproof/store/memory"
 )
 
-// crowd counts what each person got. Once, u57 is refused and the process dies after u80.
+// crowd counts notifications per recipient. It rejects u57 once and crashes once after u80.
 type crowd struct {
 	got          map[string]int
 	failed, died bool
@@ -22,18 +22,17 @@ type crowd struct {
 func (c *crowd) Send(_ context.Context, n push.Notification) error {
 	if n.To == "u57" && !c.failed {
 		c.failed = true
-		return retryproof.Reject(retryproof.CodeUnavailable, "not now", nil)
+		return retryproof.Reject(retryproof.CodeUnavailable, "unavailable", nil)
 	}
 	c.got[n.To]++
 	if n.To == "u80" && !c.died {
 		c.died = true
-		panic("the process dies")
+		panic("crash")
 	}
 	return nil
 }
 
-// case 39
-func TestOfAHundredOnlyTheOneInHandIsSentTwice(t *testing.T) {
+func TestRunOnce_CrashDuplicatesOnlyTheCurrentNotification(t *testing.T) {
 	t.Parallel()
 	now, db, people := clocktest.New(start), memory.New(), &crowd{got: map[string]int{}}
 	for i := range 100 {

@@ -10,8 +10,6 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/clock/clocktest"
-	"github.com/retryproof/retryproof/internal/core"
-	"github.com/retryproof/retryproof/internal/inbox"
 	"github.com/retryproof/retryproof/patterns/notify"
 	"github.com/retryproof/retryproof/patterns/push"
 	"github.com/retryproof/retryproof/store/memory"
@@ -20,14 +18,14 @@ import (
 var (
 	start  = time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)
 	key    = notify.Key{EventID: "ev_7", Channel: "push"}
-	errCut = errors.New("no answer from the provider")
+	errCut = errors.New("no response from the provider")
 )
 
-// provider is a push provider: what it took, and what it does next.
+// provider is a scripted push provider that records accepted notifications.
 type provider struct {
 	took []push.Notification
 	err  error
-	// asked counts what it was asked; of refuses one person only.
+	// asked counts calls to Send. errFor holds errors for individual recipients.
 	asked int
 	of    map[string]error
 	// during runs in the middle of a send.
@@ -50,7 +48,7 @@ func (p *provider) Send(ctx context.Context, n push.Notification) error {
 	return err
 }
 
-// crashing ends before or after what it is told to do.
+// crashing is a Store whose methods return the configured errors.
 type crashing struct {
 	notify.Store
 	readErr, markErr, failErr, claimErr error
@@ -93,7 +91,7 @@ type bench struct {
 	seen     []string
 }
 
-// newBench has the notification of ev_7, PENDING.
+// newBench returns a fixture with one PENDING notification for ev_7.
 func newBench(t *testing.T) *bench {
 	t.Helper()
 	t.Parallel()
@@ -104,22 +102,21 @@ func newBench(t *testing.T) *bench {
 	return b
 }
 
-// process is the notifier of one more process.
+// process returns a notifier that represents another process.
 func (b *bench) process() *notify.Notifier {
 	return notify.New(b.store, "push", b.provider, notify.Config{Clock: b.clock, Rand: half{}, Observe: func(what string, _ notify.Record) { b.seen = append(b.seen, what) }})
 }
 
-// half is randomness in the middle: a wait is three quarters of the whole.
+// half always returns the middle of the range, so a jittered delay is 75% of its maximum.
 type half struct{}
 
 func (half) Uint64() uint64 { return 1 << 63 }
 
-// add records a notification at the start.
+// add inserts a notification created at start.
 func (b *bench) add(t *testing.T, event, to string) {
 	t.Helper()
-	apply := inbox.Apply{Key: core.InboxKey{Consumer: "w", Source: "q", EventID: event}, Now: start,
-		Notifications: []notify.Record{{Key: notify.Key{EventID: event, Channel: "push"}, ReplaceID: "pay_7", To: to, Title: "Paid", Body: "$30.00"}}}
-	if _, err := inbox.In(b.memory).Apply(context.Background(), apply); err != nil {
+	rec := notify.Record{Key: notify.Key{EventID: event, Channel: "push"}, ReplaceID: "pay_7", To: to, Title: "Paid", Body: "$30.00"}
+	if err := notify.In(b.memory).Add(t.Context(), start, rec); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -146,7 +143,7 @@ func (b *bench) want(t *testing.T, state notify.State, sends int) {
 	}
 }
 
-func TestAPendingNotificationIsSentOnceAndMarked(t *testing.T) {
+func TestFinish_SendsOnce(t *testing.T) {
 	b := newBench(t)
 	for range 3 {
 		if err := b.notifier.Finish(context.Background(), "ev_7"); err != nil {
@@ -166,11 +163,21 @@ func TestAPendingNotificationIsSentOnceAndMarked(t *testing.T) {
 	}
 }
 
-func TestACrashBetweenSendAndMarkSendsAgainInThePlaceOfTheFirst(t *testing.T) {
+func TestFinish_StoreErrorAfterSendIsUnknown(t *testing.T) {
+	b := newBench(t)
+	b.store.markErr = retryproof.Reject(retryproof.CodeUnavailable, "store unavailable", nil)
+
+	err := b.notifier.Finish(t.Context(), "ev_7")
+	if got := retryproof.OutcomeOf(err); got != retryproof.Unknown {
+		t.Errorf("got %v (%v), want Unknown", got, err)
+	}
+}
+
+func TestFinish_ResendsWithSameReplaceID(t *testing.T) {
 	b := newBench(t)
 	b.store.markErr = errCut
 	if err := b.notifier.Finish(context.Background(), "ev_7"); !errors.Is(err, errCut) {
-		t.Errorf("got %v, want %v: the message must come again", err, errCut)
+		t.Errorf("got %v, want %v so that the event is redelivered", err, errCut)
 	}
 	b.want(t, notify.Pending, 0)
 	b.store.markErr = nil
@@ -178,12 +185,12 @@ func TestACrashBetweenSendAndMarkSendsAgainInThePlaceOfTheFirst(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got := b.provider.took; len(got) != 2 || got[0] != got[1] || got[1].ReplaceID != "pay_7" {
-		t.Errorf("got %v, want two alike with one replace id", got)
+		t.Errorf("got %v, want two identical notifications", got)
 	}
 	b.want(t, notify.Sent, 1)
 }
 
-func TestAnEventWithoutANotificationHasNothingToFinish(t *testing.T) {
+func TestFinish_IgnoresEventWithoutNotification(t *testing.T) {
 	b := newBench(t)
 	if err := b.notifier.Finish(context.Background(), "ev_8"); err != nil {
 		t.Errorf("got %v, want nil", err)
@@ -197,7 +204,7 @@ func TestAnEventWithoutANotificationHasNothingToFinish(t *testing.T) {
 	}
 }
 
-func TestNothingIsSentUnlessTheNotificationCanBeRead(t *testing.T) {
+func TestFinish_ReadErrorSendsNothing(t *testing.T) {
 	b := newBench(t)
 	b.store.readErr = errCut
 	if err := b.notifier.Finish(context.Background(), "ev_7"); !errors.Is(err, errCut) || len(b.provider.took) != 0 {

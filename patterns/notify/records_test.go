@@ -12,7 +12,7 @@ import (
 	"github.com/retryproof/retryproof/store/memory"
 )
 
-// records are notifications as processes share them. Times are in seconds.
+// records wraps notify.Records with helpers that take times in seconds.
 type records struct {
 	*testing.T
 	notify.Records
@@ -34,12 +34,12 @@ func (r records) is(got, want any) {
 	}
 }
 
-// adds records what "push" is to say of an event.
+// adds inserts a push notification for each event.
 func (r records) adds(now float64, events ...string) {
 	r.Helper()
 	for _, e := range events {
 		i := notify.Record{Key: notify.Key{EventID: e, Channel: "push"}, ReplaceID: "pay_7", To: "u1", Title: "Paid", Body: "USD 30.00",
-			State: notify.Rejected, Attempts: 7, SentAt: at(1), NextAt: at(2), Reason: "says its writer"} // which does not count
+			State: notify.Rejected, Attempts: 7, SentAt: at(1), NextAt: at(2), Reason: "ignored"} // Add must reset these
 		if err := r.Add(r.Context(), at(now), i); err != nil {
 			r.Fatal(err)
 		}
@@ -91,7 +91,7 @@ func (r records) claims(channel string, now, untried, until float64, limit int) 
 	return strings.Join(out, " ")
 }
 
-func TestNotificationIsRecordedUntriedAndOnce(t *testing.T) {
+func TestAdd_InsertsPendingOnce(t *testing.T) {
 	r := newRecords(t)
 	r.is(r.sent("e1", 1), false)
 	r.is(r.fails("e1", 0, 1, false), false)
@@ -111,12 +111,12 @@ func TestNotificationIsRecordedUntriedAndOnce(t *testing.T) {
 	r.is(r.there("e2"), "PENDING 0 created 3 ")
 }
 
-func TestEachTryIsNotedOnceAndMovesTheNext(t *testing.T) {
+func TestFail_RecordsEachAttemptOnce(t *testing.T) {
 	r := newRecords(t)
 	r.adds(5, "e1", "e2")
-	r.is(r.fails("e1", 1, 60, false), false) // a try that nobody made
+	r.is(r.fails("e1", 1, 60, false), false) // wrong attempt count
 	r.is(r.fails("e1", 0, 60, false), true)
-	r.is(r.fails("e1", 0, 30, true), false) // the same try, by another process
+	r.is(r.fails("e1", 0, 30, true), false) // a concurrent duplicate
 	r.is(r.there("e1"), "PENDING 1 created 5 next 60 cut")
 	r.is(r.claims("push", 60, 0, 90, 0), "")
 	r.is(r.claims("push", 60, 0, 90, 9), "e1")
@@ -132,19 +132,19 @@ func TestEachTryIsNotedOnceAndMovesTheNext(t *testing.T) {
 	r.is(fmt.Sprint(count, err), "map[REJECTED:1 SENT:1] <nil>")
 }
 
-func TestWhatIsDueForLongestIsClaimedFirst(t *testing.T) {
+func TestClaim_ReturnsOldestDueFirst(t *testing.T) {
 	r := newRecords(t)
 	r.adds(5, "e2", "e1")
 	r.adds(1, "e9")
 	r.adds(7, "e0")
 	r.adds(2, "e8")
-	r.fails("e8", 0, 6, false) // due later than its age says
+	r.fails("e8", 0, 6, false) // NextAt takes precedence over CreatedAt
 	mail := notify.Record{Key: notify.Key{EventID: "e1", Channel: "mail"}}
 	if err := r.Add(t.Context(), at(0), mail); err != nil {
 		t.Fatal(err)
 	}
 	r.is(r.claims("push", 100, 100, 200, 0), "")
-	r.is(r.claims("push", 5.999999, 0.999999, 200, 9), "") // neither tried nor old enough
+	r.is(r.claims("push", 5.999999, 0.999999, 200, 9), "") // nothing is due yet
 	r.is(r.claims("push", 100, 1, 200, 1), "e9")
 	r.is(r.claims("push", 100, 100, 200, 2), "e1 e2")
 	r.is(r.claims("push", 6, 5, 200, 9), "e8")
@@ -159,7 +159,7 @@ func TestWhatIsDueForLongestIsClaimedFirst(t *testing.T) {
 	r.is(strings.Count(r.claims("push", 500, 500, 600, 999), "many"), 130)
 }
 
-func TestPrunerDeletesFinishedNotificationsOnly(t *testing.T) {
+func TestPruner_DeletesOnlyFinalNotifications(t *testing.T) {
 	db := memory.New()
 	r := records{t, notify.In(db)}
 	t.Parallel()

@@ -11,7 +11,7 @@ import (
 	"github.com/retryproof/retryproof/patterns/push"
 )
 
-func TestShortIDsStayApart(t *testing.T) {
+func TestShortID_IsStableAndDistinct(t *testing.T) {
 	t.Parallel()
 	long := strings.Repeat("x", 70)
 	seen := map[string]string{}
@@ -21,21 +21,21 @@ func TestShortIDsStayApart(t *testing.T) {
 			t.Errorf("%q and %q are both %q", id, other, got)
 		}
 		if seen[got] = id; len(got) > 32 || got != push.ShortID(id, 32) {
-			t.Errorf("%q: got %q, want the same 32 bytes at most", id, got)
+			t.Errorf("%q: got %q, want a stable ID of at most 32 bytes", id, got)
 		}
 	}
 	if got := push.ShortID("pay_7", 32); got != "pay_7" {
-		t.Errorf("got %q, want what fits as it is", got)
+		t.Errorf("got %q, want the ID unchanged", got)
 	}
 }
 
 func encoded(n push.Notification) ([]byte, error) { return json.Marshal(n) }
 
-func TestWhatNeverFitsIsRefused(t *testing.T) {
+func TestFit_RejectsOversizedTitle(t *testing.T) {
 	t.Parallel()
 	_, err := push.Fit(push.Notification{Title: strings.Repeat("x", 300), Body: "y"}, 200, encoded)
 	if retryproof.OutcomeOf(err) != retryproof.NotDone || retryproof.CodeOf(err) != retryproof.CodeInvalid || errors.Is(err, push.ErrGone) {
-		t.Errorf("got %v, want a refusal", err)
+		t.Errorf("got %v, want NotDone with CodeInvalid", err)
 	}
 }
 

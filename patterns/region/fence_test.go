@@ -11,16 +11,16 @@ import (
 	"github.com/retryproof/retryproof/store/memory"
 )
 
-// order is what a request of the caller writes.
+// order is an application row.
 type order struct{ id string }
 
 var orders = store.NewTable("orders", func(o *order, c *store.Columns) { store.Text(c, "id", &o.id) })
 
-// copies are Regions that apply each other's writes later, in the order of their commits.
+// copies simulates Regions that replicate asynchronously in commit order.
 type copies struct {
 	*testing.T
 	fences []Fence
-	// log is what Regions committed, and seen how much of it each has applied.
+	// log holds all commits, and seen counts those applied in each Region.
 	log  []func(*store.Tx)
 	seen []int
 }
@@ -45,7 +45,7 @@ func (c *copies) arrive(at, commits int) {
 	}
 }
 
-// homeRow is the caller's in one Region.
+// homeRow returns the caller's row in one Region.
 func (c *copies) homeRow(at int) homeRow {
 	p, err := callerHomes.Find(c.Context(), c.fences[at].DB, store.S("ann"))
 	if err != nil {
@@ -57,7 +57,7 @@ func (c *copies) homeRow(at int) homeRow {
 	return *p
 }
 
-// move lets a Region do its step of a move, which others hear of when it has written something.
+// move runs Leave or Enter in one Region and replicates any change.
 func (c *copies) move(at int, step func(Fence) error) {
 	before := c.homeRow(at)
 	if step(c.fences[at]) == nil && c.homeRow(at) != before {
@@ -65,7 +65,7 @@ func (c *copies) move(at int, step func(Fence) error) {
 	}
 }
 
-// committed notes what a Region wrote: its place of the caller, and an order.
+// committed appends a Region's home row and an optional order to the replication log.
 func (c *copies) committed(at int, o *order) {
 	p := c.homeRow(at)
 	if c.seen[at] == len(c.log) {
@@ -78,7 +78,7 @@ func (c *copies) committed(at int, o *order) {
 	})
 }
 
-// order lets the caller order in one Region, and reports whether it accepts.
+// order writes an order in one Region and reports whether the fence allowed it.
 func (c *copies) order(at int, id string) bool {
 	o := &order{id}
 	err := c.fences[at].Update(WithCaller(c.Context(), "ann"), store.Op{Decide: func(tx *store.Tx) error { orders.Put(tx, o); return nil }})
@@ -86,13 +86,13 @@ func (c *copies) order(at int, id string) bool {
 	case err == nil:
 		c.committed(at, o)
 	case retryproof.OutcomeOf(err) != retryproof.NotDone || code != retryproof.CodeOtherRegion && code != retryproof.CodeUnavailable:
-		c.Fatalf("got %v, want a refusal", err)
+		c.Fatalf("got %v, want a rejection", err)
 	}
 	return err == nil
 }
 
-// TestNoTwoRegionsAcceptACallerAtOnceAndTheNewHomeKnowsEveryOrder moves a caller around while commits arrive whenever they like.
-func TestNoTwoRegionsAcceptACallerAtOnceAndTheNewHomeKnowsEveryOrder(t *testing.T) {
+// Moves a caller under random replication lag. The new home must have every earlier order.
+func TestFence_OnlyOneRegionAcceptsCaller(t *testing.T) {
 	t.Parallel()
 	moves := 0
 	for seed := range uint64(20) {
@@ -134,7 +134,7 @@ func TestNoTwoRegionsAcceptACallerAtOnceAndTheNewHomeKnowsEveryOrder(t *testing.
 	}
 }
 
-func TestCallerOnTheMoveIsToldToComeAgain(t *testing.T) {
+func TestFence_MoveReturnsRetryableErrors(t *testing.T) {
 	t.Parallel()
 	c := newCopies(t, "R1", "R2")
 	home := 0
@@ -152,12 +152,12 @@ func TestCallerOnTheMoveIsToldToComeAgain(t *testing.T) {
 	code(retryproof.CodeOtherRegion, next.Leave(t.Context(), "ann", old.Here))
 	code(retryproof.CodeInvalid, old.Leave(t.Context(), "ann", old.Here))
 	code(retryproof.CodeConflict, next.Enter(t.Context(), "ann"))
-	for range 2 { // the first answer may be lost
+	for range 2 { // Leave is idempotent
 		code("", old.Leave(t.Context(), "ann", next.Here))
 	}
 	code(retryproof.CodeUnavailable, old.Leave(t.Context(), "ann", "R3"))
 	code(retryproof.CodeUnavailable, homeIn(old))
-	code(retryproof.CodeConflict, next.Enter(t.Context(), "ann")) // the lag
+	code(retryproof.CodeConflict, next.Enter(t.Context(), "ann")) // not replicated yet
 	c.committed(home, nil)
 	c.arrive(1-home, 1)
 	drained := false
@@ -172,7 +172,7 @@ func TestCallerOnTheMoveIsToldToComeAgain(t *testing.T) {
 	}
 }
 
-func TestTransactionOfAServiceIsFencedToo(t *testing.T) {
+func TestFenced_AppliesInsideTransactions(t *testing.T) {
 	t.Parallel()
 	db := memory.New()
 	var homes = Homes{Regions: []string{"R1"}}
@@ -191,7 +191,7 @@ func TestTransactionOfAServiceIsFencedToo(t *testing.T) {
 	}
 }
 
-// afterRead lets something happen behind each read outside a decision.
+// afterRead calls then after each Read.
 type afterRead struct {
 	store.DB
 	then func()
@@ -202,7 +202,7 @@ func (db afterRead) Read(ctx context.Context, keys ...store.Key) ([]store.Row, e
 	return db.DB.Read(ctx, keys...)
 }
 
-func TestLeaveThatComesDuringEnterDoesNotSkipTheWaitForTheRest(t *testing.T) {
+func TestEnter_ConcurrentLeaveStillWaitsForReplication(t *testing.T) {
 	t.Parallel()
 	db, homes := memory.New(), Homes{Regions: []string{"R1"}}
 	leave := func() {

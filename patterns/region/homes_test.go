@@ -7,7 +7,7 @@ import (
 	"github.com/retryproof/retryproof/patterns/region"
 )
 
-func TestCallersAreSpreadOverAllRegionsAndANewOneMovesNobodyBetweenTheOthers(t *testing.T) {
+func TestHomes_SpreadEvenlyAndMoveMinimally(t *testing.T) {
 	t.Parallel()
 	two, three := region.Homes{Regions: []string{"R1", "R2"}}, region.Homes{Regions: []string{"R3", "R2", "R1"}}
 	at := map[string]int{}
@@ -26,8 +26,8 @@ func TestCallersAreSpreadOverAllRegionsAndANewOneMovesNobodyBetweenTheOthers(t *
 	}
 }
 
-// A program in another language, such as the router at the edge, has to say the same.
-func TestHomesStayWhereTheyAre(t *testing.T) {
+// Implementations in other languages, such as an edge router, depend on these values.
+func TestHomes_HashIsStable(t *testing.T) {
 	t.Parallel()
 	homes := region.Homes{Regions: []string{"R1", "R2"}, Table: map[string]string{"u3": "R9"}}
 	for caller, want := range map[string]string{"u1": "R2", "u2": "R1", "u3": "R9", "": "R2"} {
@@ -36,6 +36,6 @@ func TestHomesStayWhereTheyAre(t *testing.T) {
 		}
 	}
 	if got := (region.Homes{}).Of("u1"); got != "" {
-		t.Errorf("without Regions: got %q, want everywhere", got)
+		t.Errorf("without Regions: got %q, want no home", got)
 	}
 }

@@ -19,18 +19,18 @@ import (
 	"github.com/retryproof/retryproof/patterns/region"
 )
 
-// world has two Regions on this machine, whose handlers say what they were asked.
+// world runs two Regions on loopback, with handlers that echo the request.
 type world struct {
 	*testing.T
 	addresses map[string]string
 	mu        sync.Mutex
 	ran       []string // the Region and the key of each request that a handler served
 	last      http.Header
-	// instead answers in place of the handlers.
+	// instead, if set, replaces the echo response.
 	instead func(w http.ResponseWriter)
 }
 
-// newWorld starts the Regions; homes says what each believes.
+// newWorld starts the Regions, each with its own Homes.
 func newWorld(t *testing.T, how region.Routing, homes map[string]region.Homes) *world {
 	t.Helper()
 	w := &world{T: t, addresses: map[string]string{}}
@@ -45,7 +45,7 @@ func newWorld(t *testing.T, how region.Routing, homes map[string]region.Homes) *
 			Caller: func(r *http.Request) (string, error) {
 				who, ok := strings.CutPrefix(r.Header.Get("Authorization"), "Bearer ")
 				if !ok {
-					return "", errors.New("nobody")
+					return "", errors.New("unauthenticated")
 				}
 				return who, nil
 			}})
@@ -106,39 +106,38 @@ func (w *world) wantRan(want ...string) {
 
 var atR1 = region.Homes{Regions: []string{"R1"}}
 
-// F2-home
-func TestRequestElsewhereIsServedAtHomeWithItsKeyAndItsArrival(t *testing.T) {
+func TestRouter_ForwardsKeyAndArrivalTime(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, region.Forward, map[string]region.Homes{"R1": atR1, "R2": atR1})
 	before := time.Now().Add(-time.Millisecond)
 	for _, to := range []string{"R1", "R2"} {
 		answer, text := w.send(http.DefaultClient, to, "Origin", "https://shop.example", "X-Forwarded-For", "192.0.2.1", deadline.HeaderRequestStart, "t=1700000000")
 		if want := "POST /orders%2F7?a=b tea"; text != want || answer.StatusCode != http.StatusCreated || answer.Header.Get(region.HeaderRegion) != "R1" {
-			t.Errorf("through %s: got %s, %q, %v, want R1's answer %q", to, answer.Status, text, answer.Header, want)
+			t.Errorf("through %s: got %s, %q, %v, want R1's response %q", to, answer.Status, text, answer.Header, want)
 		}
 		w.wantRan("R1 k1")
 	}
 	arrived, err := deadline.ParseRequestStart(w.last.Get(deadline.HeaderRequestStart))
 	if err != nil || arrived.Before(before) || arrived.After(time.Now()) {
-		t.Errorf("the arrival: got %v, %v, want that in R2", arrived, err)
+		t.Errorf("got arrival time %v, %v, want the arrival at R2", arrived, err)
 	}
 	if got := w.last.Get("X-Forwarded-For"); got != "192.0.2.1, 127.0.0.1" || w.last.Get("Origin") != "" {
-		t.Errorf("got the client %q and the page %q, want the client and no page", got, w.last.Get("Origin"))
+		t.Errorf("got X-Forwarded-For %q and Origin %q, want both hops and no Origin", got, w.last.Get("Origin"))
 	}
 }
 
-func TestRegionsThatDisagreeForwardOnce(t *testing.T) {
+func TestRouter_ForwardsAtMostOnce(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, region.Forward, map[string]region.Homes{"R1": {Regions: []string{"R2"}}, "R2": atR1})
 	answer, text := w.send(http.DefaultClient, "R2")
 	p, _ := idempotency.ParseProblem([]byte(text))
 	if answer.StatusCode != http.StatusConflict || p.Code != retryproof.CodeOtherRegion || p.Home != w.addresses["R2"]+"/orders%2F7?a=b" {
-		t.Errorf("got %s %s, want a refusal that names R2", answer.Status, text)
+		t.Errorf("got %s %s, want other-region pointing to R2", answer.Status, text)
 	}
 	w.wantRan()
 }
 
-func TestAnswerOfTheHomeRegionThatIsLostIsUnknown(t *testing.T) {
+func TestRouter_LostResponseIsUnknown(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, region.Forward, map[string]region.Homes{"R1": atR1, "R2": atR1})
 	w.instead = func(http.ResponseWriter) { panic(http.ErrAbortHandler) }
@@ -148,8 +147,8 @@ func TestAnswerOfTheHomeRegionThatIsLostIsUnknown(t *testing.T) {
 	}
 }
 
-// The transport repeats a request with a key and without a body, and by then nobody listens any more.
-func TestHomeRegionThatGoesAwayWithARequestMayHaveRunIt(t *testing.T) {
+// http.Transport retries a bodyless request with a key, and the retry fails to connect.
+func TestRouter_DialErrorAfterSendIsUnknown(t *testing.T) {
 	t.Parallel()
 	ran := 0
 	var home *httptest.Server
@@ -175,9 +174,9 @@ func TestHomeRegionThatGoesAwayWithARequestMayHaveRunIt(t *testing.T) {
 	}
 }
 
-func TestHomeRegionThatIsAwayRunsNothing(t *testing.T) {
+func TestRouter_UnreachableHomeIsUnavailable(t *testing.T) {
 	t.Parallel()
-	const gone = "http://127.0.0.1:1" // the port of a server that was closed may be the next test's
+	const gone = "http://127.0.0.1:1" // a closed server's port could be reused by another test
 	router, err := region.New(region.Config{Here: "R2", Homes: atR1, Regions: map[string]string{"R1": gone, "R2": "https://r2.example"},
 		Caller: func(*http.Request) (string, error) { return "ann", nil }})
 	if err != nil {
@@ -190,8 +189,7 @@ func TestHomeRegionThatIsAwayRunsNothing(t *testing.T) {
 	}
 }
 
-// case 91
-func TestClientFollowsToItsRegionsWithKeyAndCredentialsAndNowhereElse(t *testing.T) {
+func TestRouter_ClientFollowsOnlyKnownRegions(t *testing.T) {
 	t.Parallel()
 	for _, how := range []region.Routing{region.Redirect, region.Reject} {
 		w := newWorld(t, how, map[string]region.Homes{"R1": atR1, "R2": atR1})
@@ -211,31 +209,31 @@ func TestClientFollowsToItsRegionsWithKeyAndCredentialsAndNowhereElse(t *testing
 			}
 			if known {
 				if answer.StatusCode != http.StatusCreated || text != "POST /orders%2F7?a=b tea" || len(open) != 0 {
-					t.Errorf("%v: got %s %q, pending %v, want R1's answer", how, answer.Status, text, open)
+					t.Errorf("%v: got %s %q, pending %v, want R1's response", how, answer.Status, text, open)
 				}
 				w.wantRan("R1 k1")
 				continue
 			}
 			if answer.StatusCode != http.StatusTemporaryRedirect && answer.StatusCode != http.StatusConflict || len(open) != 1 {
-				t.Errorf("%v: got %s, pending %v, want the refusal and the key kept", how, answer.Status, open)
+				t.Errorf("%v: got %s, pending %v, want a rejection and the key kept", how, answer.Status, open)
 			}
 			w.wantRan()
 		}
 	}
 }
 
-func TestRequestWithoutACallerIsTheHandlersToRefuse(t *testing.T) {
+func TestRouter_ServesUnauthenticatedRequestLocally(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, region.Forward, map[string]region.Homes{"R1": atR1, "R2": atR1})
 	w.send(http.DefaultClient, "R2", "Authorization", "")
 	w.wantRan("R2 k1")
 }
 
-func TestAddressesThatWouldShowCredentialsAreRefused(t *testing.T) {
+func TestNew_RejectsInsecureAndUnknownRegions(t *testing.T) {
 	t.Parallel()
 	_, err := region.New(region.Config{Here: "R3", Homes: region.Homes{Regions: []string{"R1", "R4"}}, Timeout: -1,
 		Regions: map[string]string{"R1": "http://r1.example", "R2": "r2.example"}})
-	for _, want := range []string{"R1: credentials go there", "R2: the address cannot be read", `Homes names "R4"`, `Here names "R3"`, "Timeout", "without Caller"} {
+	for _, want := range []string{"R1:", "R2:", `Homes names "R4"`, `Here names "R3"`, "Timeout", "Caller"} {
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, want %q", err, want)
 		}

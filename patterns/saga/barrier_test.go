@@ -9,7 +9,7 @@ import (
 	"github.com/retryproof/retryproof/patterns/saga"
 )
 
-func TestParticipantRepeatsTheFirstResult(t *testing.T) {
+func TestParticipant_ReplaysFirstResult(t *testing.T) {
 	t.Parallel()
 	l := newLab(t)
 	p := saga.NewParticipant(saga.In(l.memory), l.clock)
@@ -24,7 +24,7 @@ func TestParticipantRepeatsTheFirstResult(t *testing.T) {
 	check(t, "runs", runs, 1)
 }
 
-func TestCancellationThatComesFirstRefusesTheOriginal(t *testing.T) {
+func TestParticipant_EarlyCancelBlocksAction(t *testing.T) {
 	t.Parallel()
 	l := newLab(t)
 	p := saga.NewParticipant(saga.In(l.memory), l.clock)
@@ -37,14 +37,14 @@ func TestCancellationThatComesFirstRefusesTheOriginal(t *testing.T) {
 	}
 	_, err := p.Do(t.Context(), c, never)
 	check(t, "the original", retryproof.CodeOf(err), retryproof.CodeVoid)
-	check(t, "it makes the saga turn", saga.Permanent(err), true)
+	check(t, "the error is permanent", saga.Permanent(err), true)
 }
 
-func TestCancellationIsDoneOnEvidenceOnly(t *testing.T) {
+func TestParticipant_CancelRequiresEvidence(t *testing.T) {
 	t.Parallel()
 	fails := func(context.Context) ([]byte, error) { return nil, errors.New("timeout") }
 	busy := func(context.Context) ([]byte, error) {
-		return nil, retryproof.Reject(retryproof.CodeUnavailable, "not now", nil)
+		return nil, retryproof.Reject(retryproof.CodeUnavailable, "unavailable", nil)
 	}
 	never := func(context.Context) ([]byte, error) {
 		return nil, retryproof.Reject("never-charged", "there is no such charge, and the key is void", nil)
@@ -54,14 +54,14 @@ func TestCancellationIsDoneOnEvidenceOnly(t *testing.T) {
 		original, settle, undo func(context.Context) ([]byte, error)
 		done                   bool
 	}{
-		"the original is DONE and the undoing is not": {fine, nil, fails, false},
-		"the original is DONE and is undone":          {fine, nil, fine, true},
-		"the undoing is refused":                      {fine, nil, never, false},
-		"the outcome stays unknown":                   {fails, fails, nil, false},
-		"the question is not answered now":            {fails, busy, nil, false},
-		"it happened after all, and is undone":        {fails, fine, fine, true},
-		"it happened after all, and is not undone":    {fails, fine, fails, false},
-		"it never happened":                           {fails, never, nil, true},
+		"undo fails":                     {fine, nil, fails, false},
+		"undo succeeds":                  {fine, nil, fine, true},
+		"undo is rejected":               {fine, nil, never, false},
+		"the outcome stays unknown":      {fails, fails, nil, false},
+		"lookup is unavailable":          {fails, busy, nil, false},
+		"lookup finds it, undo succeeds": {fails, fine, fine, true},
+		"lookup finds it, undo fails":    {fails, fine, fails, false},
+		"the action never ran":           {fails, never, nil, true},
 	}
 	for name, test := range tests { // order: parallel
 		t.Run(name, func(t *testing.T) {
@@ -73,9 +73,9 @@ func TestCancellationIsDoneOnEvidenceOnly(t *testing.T) {
 			err := p.Cancel(t.Context(), c, test.settle, test.undo)
 			check(t, "done", err == nil, test.done)
 			_, err = p.Do(t.Context(), c, fine)
-			check(t, "the original is refused", retryproof.CodeOf(err) == retryproof.CodeVoid, test.done)
+			check(t, "the action is rejected", retryproof.CodeOf(err) == retryproof.CodeVoid, test.done)
 			if err := p.Cancel(t.Context(), c, fine, fine); err != nil {
-				t.Errorf("when all answers: got %v, want it undone", err)
+				t.Errorf("retry without faults: got %v, want nil", err)
 			}
 		})
 	}

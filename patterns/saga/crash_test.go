@@ -11,20 +11,19 @@ import (
 	"github.com/retryproof/retryproof/patterns/saga"
 )
 
-// fault is what happens at one point: a call of the store, of a participant's barriers,
-// of the outside, or of a person.
+// fault is a failure injected at a call to the store, the barriers or an external service.
 type fault int
 
 const (
 	none        fault = iota
-	crashBefore       // the process ends, nothing was done
-	crashAfter        // the process ends, it was done
-	lostBefore        // an error that says nothing, nothing was done
-	lostAfter         // an error that says nothing, it was done
+	crashBefore       // crash before the call
+	crashAfter        // crash after the call
+	lostBefore        // the request is lost
+	lostAfter         // the response is lost
 	lastFault
 )
 
-// faults counts points and strikes at those of its plan.
+// faults counts calls and injects the planned fault at each.
 type faults struct {
 	n    int
 	plan map[int]fault
@@ -38,19 +37,19 @@ func through[T any](f *faults, do func() (T, error)) (T, error) {
 		die()
 	}
 	if planned == lostBefore {
-		return zero, errors.New("no answer")
+		return zero, errors.New("no response")
 	}
 	v, err := do()
 	if planned == crashAfter {
 		die()
 	}
 	if planned == lostAfter {
-		return zero, errors.New("no answer")
+		return zero, errors.New("no response")
 	}
 	return v, err
 }
 
-// faultyStore is a store behind faults.
+// faultyStore injects faults into a Store.
 type faultyStore struct {
 	saga.Store
 	f *faults
@@ -72,7 +71,7 @@ func (s faultyStore) Read(ctx context.Context, id retryproof.ID) (*saga.Record, 
 	return through(s.f, func() (*saga.Record, error) { return s.Store.Read(ctx, id) })
 }
 
-// faultyMarks are barriers behind faults.
+// faultyMarks injects faults into Barriers.
 type faultyMarks struct {
 	saga.Barriers
 	f *faults
@@ -95,7 +94,7 @@ func (s faultyMarks) Move(ctx context.Context, a saga.BarrierMove) (bool, error)
 	return through(s.f, func() (bool, error) { return s.Barriers.Move(ctx, a) })
 }
 
-// scenario is a saga with the end that it must come to.
+// scenario is a saga and its expected final state.
 type scenario struct {
 	name    string
 	plan    func(l *lab, s *shop, f *faults) saga.Definition
@@ -110,7 +109,7 @@ func behind(f *faults, fn saga.Func) saga.Func {
 	}
 }
 
-// plain puts every call of the shop behind faults.
+// plain injects faults into every call of the shop.
 func plain(s *shop, f *faults) saga.Definition {
 	d := s.definition()
 	for i := range d.Steps {
@@ -119,7 +118,7 @@ func plain(s *shop, f *faults) saga.Definition {
 	return d
 }
 
-// marking charges through a participant's barriers, whose calls are points too.
+// marking charges through a Participant and also injects faults into its barriers.
 func marking(l *lab, s *shop, f *faults) saga.Definition {
 	d := plain(s, f)
 	p := saga.NewParticipant(faultyMarks{saga.In(l.memory), f}, l.clock)
@@ -137,8 +136,8 @@ func marking(l *lab, s *shop, f *faults) saga.Definition {
 
 func scenarios() []scenario {
 	return []scenario{
-		{"all is well", func(_ *lab, s *shop, f *faults) saga.Definition { return plain(s, f) }, saga.Completed, 3000, 1},
-		{"the charge is refused", func(_ *lab, s *shop, f *faults) saga.Definition {
+		{"success", func(_ *lab, s *shop, f *faults) saga.Definition { return plain(s, f) }, saga.Completed, 3000, 1},
+		{"the charge is rejected", func(_ *lab, s *shop, f *faults) saga.Definition {
 			s.before = func(c saga.Call) error {
 				if c.Step == "charge" {
 					return declined()
@@ -151,12 +150,12 @@ func scenarios() []scenario {
 			s.charge = func(saga.Call) error { return declined() }
 			return plain(s, f)
 		}, saga.Compensated, 0, 0},
-		{"marked, and the step after it is refused", func(l *lab, s *shop, f *faults) saga.Definition {
+		{"with a barrier, the next step is rejected", func(l *lab, s *shop, f *faults) saga.Definition {
 			d := marking(l, s, f)
 			d.Steps = append(d.Steps, saga.Step{Name: "ticket", Action: func(context.Context, saga.Call) ([]byte, error) { return nil, declined() }})
 			return d
 		}, saga.Compensated, 0, 0},
-		{"marked, with one try", func(l *lab, s *shop, f *faults) saga.Definition {
+		{"with a barrier and one attempt", func(l *lab, s *shop, f *faults) saga.Definition {
 			d := marking(l, s, f)
 			d.Steps[1].MaxAttempts = 1
 			return d
@@ -164,14 +163,14 @@ func scenarios() []scenario {
 	}
 }
 
-// play runs a scenario to its end under a plan and checks what stands outside. It
-// returns how many points there were.
+// play runs a scenario to completion under a fault plan and checks its external effects. It
+// returns the number of injection points.
 func play(t *testing.T, sc scenario, plan map[int]fault) int {
 	t.Helper()
 	l, s, f := newLab(t), newShop(), &faults{plan: plan}
 	l.store = faultyStore{saga.In(l.memory), f}
 	d := sc.plan(l, s, f)
-	for attempts := 0; ; attempts++ { // whoever lost the answer to Start asks again
+	for attempts := 0; ; attempts++ { // retry Start, as a caller would
 		if attempts > 5 {
 			t.Fatal("the saga does not start")
 		}
@@ -213,7 +212,7 @@ func started(l *lab, d saga.Definition) (ok bool) {
 	return ok && !died
 }
 
-func TestCrashAndLostAnswerAtEveryPoint(t *testing.T) {
+func TestRunner_SurvivesAnySingleFault(t *testing.T) {
 	t.Parallel()
 	for _, sc := range scenarios() {
 		t.Run(sc.name, func(t *testing.T) {
@@ -231,7 +230,7 @@ func TestCrashAndLostAnswerAtEveryPoint(t *testing.T) {
 	}
 }
 
-func TestTwoFaultsAtEveryPairOfPoints(t *testing.T) {
+func TestRunner_SurvivesFaultPairs(t *testing.T) {
 	t.Parallel()
 	for _, sc := range scenarios() {
 		t.Run(sc.name, func(t *testing.T) {
@@ -248,9 +247,8 @@ func TestTwoFaultsAtEveryPairOfPoints(t *testing.T) {
 	}
 }
 
-// The original is slower than its lease: another runner turns the saga and
-// compensates, and then the original arrives.
-func TestLateOriginalMeetsTheMarkOfItsCompensation(t *testing.T) {
+// The action outlives its lease and arrives after another runner has compensated it.
+func TestParticipant_RejectsDelayedAction(t *testing.T) {
 	t.Parallel()
 	for _, where := range []string{"before the barrier", "between the barrier and the charge"} {
 		t.Run(where, func(t *testing.T) {
@@ -261,7 +259,7 @@ func TestLateOriginalMeetsTheMarkOfItsCompensation(t *testing.T) {
 			definition := func(slow func(at string)) saga.Definition {
 				return saga.Definition{Name: "order", Steps: []saga.Step{{Name: "charge", CancelName: "refund",
 					Action: func(ctx context.Context, c saga.Call) ([]byte, error) {
-						ctx = context.WithoutCancel(ctx) // nothing stops it at its deadline
+						ctx = context.WithoutCancel(ctx) // ignore the deadline
 						slow("before the barrier")
 						result, err := p.Do(ctx, c, func(context.Context) ([]byte, error) {
 							slow("between the barrier and the charge")
@@ -290,7 +288,7 @@ func TestLateOriginalMeetsTheMarkOfItsCompensation(t *testing.T) {
 			}))
 			l.start(r, "order", "o_1")
 			l.once(r)
-			check(t, "what the original is told", retryproof.CodeOf(late), retryproof.CodeVoid)
+			check(t, "the action's error code", retryproof.CodeOf(late), retryproof.CodeVoid)
 			check(t, "charged", psp.net["charged"], 0)
 			check(t, "the state", l.read("o_1").State, saga.Compensated)
 		})

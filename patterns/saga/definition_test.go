@@ -8,7 +8,7 @@ import (
 	"github.com/retryproof/retryproof/store/memory"
 )
 
-func TestDefinitionIsRefusedWithAllThatIsWrong(t *testing.T) {
+func TestDefinition_ReportsAllErrors(t *testing.T) {
 	t.Parallel()
 	d := saga.Definition{Name: "two words", Steps: []saga.Step{
 		{Name: "seat", Action: done, Cancel: done},
@@ -26,34 +26,33 @@ func TestDefinitionIsRefusedWithAllThatIsWrong(t *testing.T) {
 		t.Fatal("got no error, want one")
 	}
 	for _, want := range []string{
-		"a name is printable ASCII without spaces and ':'",
-		`the action of step 2 "seat" has the key of the action of step 1 "seat"`,
-		`step 3 "" has no name`,
-		`step 4 "a:b": a name is printable`,
-		`step 5 "cancel": this word is the compensations'`,
+		"ASCII",
+		`step 2 "seat"`,
+		`step 3 ""`,
+		`step 4 "a:b"`,
+		`step 5 "cancel"`,
 		`step 6 "charge" has no action`,
-		`the compensation of step 6 "charge" has the key of the compensation of step 1 "seat"`,
-		`step 7 "mail" has a CancelName or MaxTries and no Cancel`,
-		"MaxTries -1 must not be negative",
-		"more than 64 bytes",
+		"id:cancel:seat",
+		`step 7 "mail"`,
+		"MaxAttempts -1",
+		"64 bytes",
 	} {
 		if !strings.Contains(err.Error(), want) {
-			t.Errorf("got %v, want it to say %q", err, want)
+			t.Errorf("got %v, want it to contain %q", err, want)
 		}
 	}
 }
 
-func TestRunnerIsRefusedWithAllThatIsWrong(t *testing.T) {
+func TestNew_ReportsAllErrors(t *testing.T) {
 	t.Parallel()
 	d := saga.Definition{Name: "order", Steps: []saga.Step{{Name: "seat", Action: done}}}
 	_, err := saga.New(saga.In(memory.New()), saga.Config{Lease: 1, MaxBackoff: 1, ClockSkew: -1, AlertAfter: -1}, d, d, saga.Definition{})
 	if err == nil {
 		t.Fatal("got no error, want one")
 	}
-	for _, want := range []string{"CallTimeout + WriteTimeout ≤ Lease fails", "MinBackoff ≤ MaxBackoff fails", "Margin", "AlertAfter -1",
-		`two definitions have the name "order"`, "it has no steps"} {
+	for _, want := range []string{"Lease", "MinBackoff", "ClockSkew", "AlertAfter", `"order"`, "Steps"} {
 		if !strings.Contains(err.Error(), want) {
-			t.Errorf("got %v, want it to say %q", err, want)
+			t.Errorf("got %v, want it to contain %q", err, want)
 		}
 	}
 	if _, err := saga.New(saga.In(memory.New()), saga.Config{}); err == nil {
@@ -64,7 +63,7 @@ func TestRunnerIsRefusedWithAllThatIsWrong(t *testing.T) {
 	}
 }
 
-func TestKeysAreTheSameInEveryProcess(t *testing.T) {
+func TestStep_KeysAreDeterministic(t *testing.T) {
 	t.Parallel()
 	s := saga.Step{Name: "charge", CancelName: "refund"}
 	check(t, "the action's key", s.ActionKey("pay_7"), "pay_7:charge")

@@ -12,8 +12,8 @@ import (
 	"github.com/retryproof/retryproof/store/memory"
 )
 
-// airline keeps one seat: FREE, HELD by a booking that is not final, or SOLD. HELD
-// is what other readers see of a saga in the middle, and they do not count on it.
+// airline has one seat: FREE, HELD or SOLD. HELD is a semantic lock that marks a booking as
+// provisional for other readers.
 type airline struct {
 	seat, heldBy string
 	sold         func()
@@ -45,7 +45,7 @@ func (a *airline) sell(context.Context, saga.Call) ([]byte, error) {
 	return nil, nil
 }
 
-// bank honours keys. It loses its first answer, or declines.
+// bank honors idempotency keys. It either declines or loses its first response.
 type bank struct {
 	charges map[string]int64
 	calls   int
@@ -60,21 +60,21 @@ func (b *bank) charge(_ context.Context, c saga.Call) ([]byte, error) {
 	b.calls++
 	b.charges[c.Key] = 3000
 	if b.calls == 1 {
-		fmt.Println("  charge: no answer")
+		fmt.Println("  charge: no response")
 		return nil, errors.New("timeout")
 	}
-	fmt.Println("  charge answered")
+	fmt.Println("  charge succeeded")
 	return nil, nil
 }
 
 func (b *bank) refund(_ context.Context, c saga.Call) ([]byte, error) {
 	delete(b.charges, c.OriginalKey)
-	fmt.Println("  nothing is charged, nor will be")
+	fmt.Println("  charge voided")
 	return nil, nil
 }
 
-// A booking is a seat and a charge at two companies. A definite refusal of the
-// charge releases the seat; a lost answer is asked for again with the same key.
+// A booking reserves a seat and charges a card at two providers. A decline releases the seat; a
+// lost response is retried with the same key.
 func Example() {
 	ctx := context.Background()
 	c := clocktest.New(start)
@@ -83,7 +83,7 @@ func Example() {
 		booking := saga.Definition{Name: "booking", Steps: []saga.Step{
 			{Name: "seat", Action: a.hold, Cancel: a.release, CancelName: "release"},
 			{Name: "charge", Action: b.charge, Cancel: b.refund, CancelName: "refund"},
-			{Name: "ticket", Action: a.sell}, // nothing can refuse it any more
+			{Name: "ticket", Action: a.sell}, // cannot be rejected, so it needs no Cancel
 		}}
 		runner, err := saga.New(saga.In(memory.New()), saga.Config{Clock: c}, booking)
 		if err != nil {
@@ -94,7 +94,7 @@ func Example() {
 		for err == nil && !rec.State.Final() {
 			fmt.Println(rec.State)
 			rec, err = runner.Advance(ctx, "book_7")
-			c.Advance(5e9) // worker.Run and RunOnce do this in a program
+			c.Advance(5e9) // skip the backoff
 		}
 		fmt.Println(rec.State, "seat", a.seat, "charges", len(b.charges), err)
 	}
@@ -102,19 +102,19 @@ func Example() {
 	// RUNNING
 	//   seat HELD
 	//   charge declined
-	//   nothing is charged, nor will be
+	//   charge voided
 	//   seat FREE
 	// COMPENSATED seat FREE charges 0 <nil>
 	// RUNNING
 	//   seat HELD
-	//   charge: no answer
+	//   charge: no response
 	// RUNNING
-	//   charge answered
+	//   charge succeeded
 	//   seat SOLD
 	// COMPLETED seat SOLD charges 1 <nil>
 }
 
-// The same in a program: whoever wants a booking records it, a loop does the rest.
+// In a service, a request handler starts the saga and a background task runs it.
 func ExampleRunner() {
 	ctx, stop := context.WithCancel(context.Background())
 	a, b := &airline{seat: "FREE", sold: stop}, &bank{charges: map[string]int64{}, calls: 1}
@@ -122,18 +122,18 @@ func ExampleRunner() {
 
 	booking := saga.Definition{Name: "booking", Steps: []saga.Step{
 		{Name: "seat", Action: a.hold, Cancel: a.release},
-		{Name: "charge", Action: b.charge, Cancel: b.refund, CancelName: "refund"}, // ins_…:book_7:charge, ins_…:book_7:cancel:refund
-		{Name: "ticket", Action: a.sell},                                           // HELD becomes SOLD
+		{Name: "charge", Action: b.charge, Cancel: b.refund, CancelName: "refund"},
+		{Name: "ticket", Action: a.sell},
 	}}
-	page := func(_ context.Context, alarm saga.Alarm) { // a call stays without an answer: tell a person
-		fmt.Println("look at", alarm.Saga.ID, alarm.Cause)
+	page := func(_ context.Context, alarm saga.Alarm) { // notify an operator
+		fmt.Println("needs attention:", alarm.Saga.ID, alarm.Cause)
 	}
 	runner, err := saga.New(saga.In(store), saga.Config{Alert: page}, booking)
 	if err != nil {
 		fmt.Println(err)
 		return
 	}
-	id := retryproof.ID("book_7") // from your own record of the booking; no ':' in it
+	id := retryproof.ID("book_7") // must not contain ':'
 	rec, err := runner.Start(ctx, saga.Start{ID: id, Name: "booking", Input: []byte(`{"seat":"12A"}`)})
 	fmt.Println(rec.State, err)
 	worker.Run(ctx, worker.Config{}, worker.Loop{Name: "sagas", Step: runner.RunOnce}) // blocks until ctx ends
@@ -143,7 +143,7 @@ func ExampleRunner() {
 	// Output:
 	// RUNNING <nil>
 	//   seat HELD
-	//   charge answered
+	//   charge succeeded
 	//   seat SOLD
 	// COMPLETED true <nil>
 }

@@ -7,11 +7,13 @@ import (
 	"testing"
 	"time"
 
+	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/patterns/saga"
+	"github.com/retryproof/retryproof/store"
 )
 
-// hookedStore calls before in front of every Save; an error is its answer. It calls
-// leased, when set, behind every Lease.
+// hookedStore calls before ahead of every Save and returns its error, if any. It calls leased, if
+// set, after every Lease.
 type hookedStore struct {
 	saga.Store
 	before func(s saga.Save) error
@@ -33,20 +35,19 @@ func (h hookedStore) Save(ctx context.Context, s saga.Save) (bool, error) {
 	return h.Store.Save(ctx, s)
 }
 
-// The owner is slower than its lease between the lease and its first record, and
-// the answer to that record may be lost too: it must not make the call.
-func TestOwnerThatWasOvertakenBeforeItsRecordMakesNoCall(t *testing.T) {
+// The lease expires before the owner's first write, whose response may also be lost.
+func TestRunner_FencedOwnerMakesNoCall(t *testing.T) {
 	t.Parallel()
-	lost := errors.New("no answer")
+	lost := errors.New("no response")
 	tests := map[string]struct {
 		answer error
-		// meanwhile is what another process does.
+		// meanwhile runs in another process.
 		meanwhile func(l *lab, other *saga.Runner)
 		state     saga.State
 	}{
-		"another has finished it":                         {nil, func(l *lab, other *saga.Runner) { l.once(other) }, saga.Completed},
-		"another has finished it, and an answer was lost": {lost, func(l *lab, other *saga.Runner) { l.once(other) }, saga.Completed},
-		"another has leased it, and an answer was lost": {lost, func(l *lab, _ *saga.Runner) {
+		"completed elsewhere":                {nil, func(l *lab, other *saga.Runner) { l.once(other) }, saga.Completed},
+		"completed elsewhere, response lost": {lost, func(l *lab, other *saga.Runner) { l.once(other) }, saga.Completed},
+		"leased elsewhere, response lost": {lost, func(l *lab, _ *saga.Runner) {
 			_, _ = saga.In(l.memory).Lease(l.t.Context(), saga.Lease{Names: []string{"order"}, Owner: "B", Now: l.clock.Now(),
 				Until: l.clock.Now().Add(time.Minute)})
 		}, saga.Running},
@@ -73,7 +74,7 @@ func TestOwnerThatWasOvertakenBeforeItsRecordMakesNoCall(t *testing.T) {
 			d := s.definition()
 			for i := range d.Steps {
 				d.Steps[i].Action = func(context.Context, saga.Call) ([]byte, error) {
-					t.Error("the owner that was overtaken makes a call")
+					t.Error("the fenced owner made a call")
 					return nil, nil
 				}
 			}
@@ -82,15 +83,14 @@ func TestOwnerThatWasOvertakenBeforeItsRecordMakesNoCall(t *testing.T) {
 			if n, err := r.RunOnce(t.Context()); n != 0 || err != nil {
 				t.Errorf("got %d, %v, want nothing done", n, err)
 			}
-			check(t, "it saw that it was fenced", slices.Contains(l.seen, "fenced"), true)
+			check(t, "fencing was observed", slices.Contains(l.seen, "fenced"), true)
 			check(t, "the state", l.read("o_1").State, test.state)
 		})
 	}
 }
 
-// A record whose answer was lost is found to have landed, and the saga goes on
-// under the same lease.
-func TestLostAnswerIsReadBackBeforeAnythingElseRuns(t *testing.T) {
+// The runner finds that the write committed and continues under the same lease.
+func TestRunner_ReadsBackUnacknowledgedWrite(t *testing.T) {
 	t.Parallel()
 	l, s := newLab(t), newShop()
 	saves := 0
@@ -100,12 +100,12 @@ func TestLostAnswerIsReadBackBeforeAnythingElseRuns(t *testing.T) {
 			return nil
 		}
 		_, _ = right.Save(t.Context(), a)
-		return errors.New("no answer")
+		return errors.New("no response")
 	}}
 	r := l.runner(s.definition())
 	l.start(r, "order", "o_1")
 	if n, err := r.RunOnce(t.Context()); n != 1 || err != nil {
-		t.Errorf("got %d, %v, want a saga that got on", n, err)
+		t.Errorf("got %d, %v, want 1, nil", n, err)
 	}
 	check(t, "the state", l.read("o_1").State, saga.Completed)
 	check(t, "calls", s.seat.count("o_1:seat"), 1)
@@ -116,24 +116,72 @@ func TestLostAnswerIsReadBackBeforeAnythingElseRuns(t *testing.T) {
 	}
 }
 
-// A store that stays away before the record: nothing is called, and nothing is lost.
-func TestCallIsNotMadeWhenItCannotBeRecorded(t *testing.T) {
+func TestRunner_MakesNoCallWithoutLogging(t *testing.T) {
 	t.Parallel()
 	l, s := newLab(t), newShop()
 	away := true
 	l.store = hookedStore{Store: l.store, before: func(saga.Save) error {
 		if away {
-			return errors.New("no answer")
+			return errors.New("no response")
 		}
 		return nil
 	}}
 	r := l.runner(s.definition())
 	l.start(r, "order", "o_1")
 	if _, err := r.RunOnce(t.Context()); err == nil {
-		t.Error("got no error, want the store's")
+		t.Error("got nil, want a store error")
 	}
 	check(t, "calls", len(s.seat.calls), 0)
 	away = false
 	check(t, "the state", l.settle("o_1", s.definition()).State, saga.Completed)
 	check(t, "calls of the seat", s.seat.count("o_1:seat"), 1)
+}
+
+// lostCommitDB commits the first update with the given name, calls meanwhile, and drops the
+// acknowledgement. While down is set, updates fail with NotDone.
+type lostCommitDB struct {
+	store.DB
+	name       string
+	meanwhile  func()
+	lost, down bool
+}
+
+func (db *lostCommitDB) Update(ctx context.Context, op store.Op) error {
+	if db.down {
+		return store.Unavailable(nil)
+	}
+	if err := db.DB.Update(ctx, op); err != nil || db.lost || op.Name != db.name {
+		return err
+	}
+
+	db.lost = true
+	db.meanwhile()
+	return store.Unconfirmed(errors.New("connection reset"))
+}
+
+func TestStart_LostCommitThenOutageIsUnknown(t *testing.T) {
+	t.Parallel()
+	l, s := newLab(t), newShop()
+	db := &lostCommitDB{DB: l.memory, name: "saga.start"}
+	db.meanwhile = func() { db.down = true }
+	l.store = saga.In(db)
+
+	_, err := l.runner(s.definition()).Start(t.Context(), saga.Start{ID: "o_1", Name: "order"})
+	check(t, "the outcome", retryproof.OutcomeOf(err), retryproof.Unknown)
+
+	// The saga does run, so NotDone would have been wrong.
+	db.down = false
+	check(t, "the state", l.settle("o_1", s.definition()).State, saga.Completed)
+}
+
+func TestCancel_LostCommitThenTakeoverSucceeds(t *testing.T) {
+	t.Parallel()
+	l, s := newLab(t), newShop()
+	other := l.runner(s.definition())
+	l.start(other, "order", "o_1")
+	l.store = saga.In(&lostCommitDB{DB: l.memory, name: "saga.save", meanwhile: func() { l.once(other) }})
+
+	rec, err := l.runner(s.definition()).Cancel(t.Context(), "o_1", "the buyer left")
+	check(t, "the error", err, nil)
+	check(t, "the state", rec.State, saga.Compensated)
 }

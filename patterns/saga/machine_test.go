@@ -26,7 +26,7 @@ func undo(step, name string, state saga.EntryState) saga.Entry {
 	return saga.Entry{Step: step, Cancel: true, Key: "o_1:cancel:" + name, State: state, Attempts: 1}
 }
 
-func TestNext(t *testing.T) {
+func TestNext_Decisions(t *testing.T) {
 	t.Parallel()
 	type want struct {
 		verdict saga.Command
@@ -40,30 +40,30 @@ func TestNext(t *testing.T) {
 		log   []saga.Entry
 		want  want
 	}{
-		"a new saga begins with its first step":       {saga.Running, nil, want{verdict: saga.Act}},
-		"what is DONE is not called again":            {saga.Running, []saga.Entry{seat}, want{verdict: saga.Act, step: 1}},
-		"STARTED is called again":                     {saga.Running, []saga.Entry{seat, entry("look", saga.Started, 9)}, want{verdict: saga.Act, step: 1}},
-		"UNKNOWN is called again":                     {saga.Running, []saga.Entry{seat, entry("look", saga.Unknown, 9)}, want{verdict: saga.Act, step: 1}},
-		"a refusal turns":                             {saga.Running, []saga.Entry{seat, look, entry("charge", saga.Rejected, 1)}, want{verdict: saga.Compensate, to: saga.Compensating}},
-		"a step in doubt has its tries":               {saga.Running, []saga.Entry{seat, look, entry("charge", saga.Unknown, 2)}, want{verdict: saga.Act, step: 2}},
-		"the last try without an answer turns":        {saga.Running, []saga.Entry{seat, look, entry("charge", saga.Unknown, 3)}, want{verdict: saga.Compensate, to: saga.Compensating}},
-		"a last try that a crash cut short turns":     {saga.Running, []saga.Entry{seat, look, entry("charge", saga.Started, 3)}, want{verdict: saga.Compensate, to: saga.Compensating}},
-		"a last try that is DONE goes on":             {saga.Running, []saga.Entry{seat, look, entry("charge", saga.Done, 3)}, want{verdict: saga.Act, step: 3}},
-		"all DONE is COMPLETED":                       {saga.Running, []saga.Entry{seat, look, entry("charge", saga.Done, 1), entry("ticket", saga.Done, 1)}, want{verdict: saga.Finish, to: saga.Completed}},
-		"the refused step is compensated first":       {saga.Compensating, []saga.Entry{seat, look, entry("charge", saga.Rejected, 1)}, want{verdict: saga.Act, step: 2, cancel: true}},
-		"a step in doubt is compensated as if it was": {saga.Compensating, []saga.Entry{seat, look, entry("charge", saga.Unknown, 3)}, want{verdict: saga.Act, step: 2, cancel: true}},
-		"a refused compensation is no evidence":       {saga.Compensating, []saga.Entry{seat, look, entry("charge", saga.Done, 1), undo("charge", "refund", saga.NotDone)}, want{verdict: saga.Act, step: 2, cancel: true}},
-		"an UNKNOWN compensation is called again":     {saga.Compensating, []saga.Entry{seat, look, entry("charge", saga.Done, 1), undo("charge", "refund", saga.Unknown)}, want{verdict: saga.Act, step: 2, cancel: true}},
-		"a step without compensation is passed":       {saga.Compensating, []saga.Entry{seat, look, entry("charge", saga.Done, 1), undo("charge", "refund", saga.Done)}, want{verdict: saga.Act, cancel: true}},
-		"all undone is COMPENSATED":                   {saga.Compensating, []saga.Entry{seat, look, undo("seat", "seat", saga.Done)}, want{verdict: saga.Finish, to: saga.Compensated}},
-		"nothing begun is COMPENSATED":                {saga.Compensating, nil, want{verdict: saga.Finish, to: saga.Compensated}},
-		"COMPLETED is final":                          {saga.Completed, []saga.Entry{seat}, want{verdict: saga.Nothing}},
-		"COMPENSATED is final":                        {saga.Compensated, nil, want{verdict: saga.Nothing}},
-		"a step that the definition lacks":            {saga.Running, []saga.Entry{entry("hotel", saga.Done, 1)}, want{verdict: saga.Incompatible}},
-		"steps in another order":                      {saga.Running, []saga.Entry{look, seat}, want{verdict: saga.Incompatible}},
-		"a compensation with another key":             {saga.Compensating, []saga.Entry{seat, undo("seat", "release", saga.Unknown)}, want{verdict: saga.Incompatible}},
-		"a compensation that the definition lacks":    {saga.Compensating, []saga.Entry{seat, look, undo("look", "look", saga.Unknown)}, want{verdict: saga.Incompatible}},
-		"a state that is none":                        {"LOST", nil, want{verdict: saga.Incompatible}},
+		"a new saga begins with its first step":    {saga.Running, nil, want{verdict: saga.Act}},
+		"DONE is not called again":                 {saga.Running, []saga.Entry{seat}, want{verdict: saga.Act, step: 1}},
+		"STARTED is called again":                  {saga.Running, []saga.Entry{seat, entry("look", saga.Started, 9)}, want{verdict: saga.Act, step: 1}},
+		"UNKNOWN is called again":                  {saga.Running, []saga.Entry{seat, entry("look", saga.Unknown, 9)}, want{verdict: saga.Act, step: 1}},
+		"a rejection starts compensation":          {saga.Running, []saga.Entry{seat, look, entry("charge", saga.Rejected, 1)}, want{verdict: saga.Compensate, to: saga.Compensating}},
+		"UNKNOWN is retried below MaxAttempts":     {saga.Running, []saga.Entry{seat, look, entry("charge", saga.Unknown, 2)}, want{verdict: saga.Act, step: 2}},
+		"UNKNOWN at MaxAttempts compensates":       {saga.Running, []saga.Entry{seat, look, entry("charge", saga.Unknown, 3)}, want{verdict: saga.Compensate, to: saga.Compensating}},
+		"STARTED at MaxAttempts compensates":       {saga.Running, []saga.Entry{seat, look, entry("charge", saga.Started, 3)}, want{verdict: saga.Compensate, to: saga.Compensating}},
+		"DONE at MaxAttempts continues":            {saga.Running, []saga.Entry{seat, look, entry("charge", saga.Done, 3)}, want{verdict: saga.Act, step: 3}},
+		"all DONE is COMPLETED":                    {saga.Running, []saga.Entry{seat, look, entry("charge", saga.Done, 1), entry("ticket", saga.Done, 1)}, want{verdict: saga.Finish, to: saga.Completed}},
+		"the rejected step is compensated first":   {saga.Compensating, []saga.Entry{seat, look, entry("charge", saga.Rejected, 1)}, want{verdict: saga.Act, step: 2, cancel: true}},
+		"an UNKNOWN step is compensated":           {saga.Compensating, []saga.Entry{seat, look, entry("charge", saga.Unknown, 3)}, want{verdict: saga.Act, step: 2, cancel: true}},
+		"a rejected compensation is retried":       {saga.Compensating, []saga.Entry{seat, look, entry("charge", saga.Done, 1), undo("charge", "refund", saga.NotDone)}, want{verdict: saga.Act, step: 2, cancel: true}},
+		"an UNKNOWN compensation is called again":  {saga.Compensating, []saga.Entry{seat, look, entry("charge", saga.Done, 1), undo("charge", "refund", saga.Unknown)}, want{verdict: saga.Act, step: 2, cancel: true}},
+		"a step without compensation is skipped":   {saga.Compensating, []saga.Entry{seat, look, entry("charge", saga.Done, 1), undo("charge", "refund", saga.Done)}, want{verdict: saga.Act, cancel: true}},
+		"all undone is COMPENSATED":                {saga.Compensating, []saga.Entry{seat, look, undo("seat", "seat", saga.Done)}, want{verdict: saga.Finish, to: saga.Compensated}},
+		"nothing begun is COMPENSATED":             {saga.Compensating, nil, want{verdict: saga.Finish, to: saga.Compensated}},
+		"COMPLETED is final":                       {saga.Completed, []saga.Entry{seat}, want{verdict: saga.Nothing}},
+		"COMPENSATED is final":                     {saga.Compensated, nil, want{verdict: saga.Nothing}},
+		"a step that the definition lacks":         {saga.Running, []saga.Entry{entry("hotel", saga.Done, 1)}, want{verdict: saga.Incompatible}},
+		"steps in another order":                   {saga.Running, []saga.Entry{look, seat}, want{verdict: saga.Incompatible}},
+		"a compensation with another key":          {saga.Compensating, []saga.Entry{seat, undo("seat", "release", saga.Unknown)}, want{verdict: saga.Incompatible}},
+		"a compensation that the definition lacks": {saga.Compensating, []saga.Entry{seat, look, undo("look", "look", saga.Unknown)}, want{verdict: saga.Incompatible}},
+		"an invalid state":                         {"LOST", nil, want{verdict: saga.Incompatible}},
 	}
 	for name, test := range tests { // order: parallel
 		t.Run(name, func(t *testing.T) {
@@ -81,14 +81,14 @@ func TestNext(t *testing.T) {
 	}
 }
 
-func TestOnlyTheTwoEndsAreFinal(t *testing.T) {
+func TestState_Final(t *testing.T) {
 	t.Parallel()
 	for _, from := range []saga.State{saga.Running, saga.Compensating, saga.Completed, saga.Compensated} {
 		check(t, string(from)+" is final", from.Final(), from == saga.Completed || from == saga.Compensated)
 	}
 }
 
-func TestPermanentIsARefusalThatNamesItsReason(t *testing.T) {
+func TestPermanent_RequiresNotDoneAndFinalCode(t *testing.T) {
 	t.Parallel()
 	for code, want := range map[retryproof.Code]bool{
 		"": false, retryproof.CodeUnavailable: false, retryproof.CodeConflict: false, retryproof.CodeRateLimited: false, retryproof.CodeTooLate: false,
@@ -99,5 +99,5 @@ func TestPermanentIsARefusalThatNamesItsReason(t *testing.T) {
 		check(t, "Unknown "+string(code), saga.Permanent(&retryproof.Error{Code: code}), false)
 	}
 	check(t, "no error", saga.Permanent(nil), false)
-	check(t, "an error that nobody classified", saga.Permanent(errors.New("?")), false)
+	check(t, "an unclassified error", saga.Permanent(errors.New("?")), false)
 }

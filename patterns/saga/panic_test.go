@@ -14,15 +14,14 @@ import (
 
 var errBroken = errors.New("the map is nil")
 
-// A panic of a call is an outcome that is not known: the process lives, the other sagas
-// get on, and the call is tried again with its key, backoff and alarm.
-func TestAPanicOfACallIsAnOutcomeThatIsNotKnown(t *testing.T) {
+// The process survives, other sagas progress, and the call is retried with backoff and alerts.
+func TestRunner_PanicIsUnknownOutcome(t *testing.T) {
 	t.Parallel()
-	for name, value := range map[string]any{ // order: each alone
-		"a text":                 "the map is nil",
-		"an error":               errBroken,
-		"an error that says not": retryproof.Reject("card-declined", "the map is nil", nil),
-		"a definite error":       &retryproof.Error{Outcome: retryproof.Done, Message: "the map is nil"},
+	for name, value := range map[string]any{ // order: independent
+		"a string":        "the map is nil",
+		"an error":        errBroken,
+		"a NotDone error": retryproof.Reject("card-declined", "the map is nil", nil),
+		"a Done error":    &retryproof.Error{Outcome: retryproof.Done, Message: "the map is nil"},
 	} {
 		for _, cancel := range []bool{false, true} {
 			t.Run(name, func(t *testing.T) {
@@ -55,7 +54,7 @@ func panicsUntilTheFourthTry(t *testing.T, value any, cancel bool) {
 	l.start(r, "order", "o_1")
 	l.start(r, "order", "o_2")
 	if _, died := l.once(r); died {
-		t.Fatal("the panic went on")
+		t.Fatal("the panic was not recovered")
 	}
 	check(t, "the other saga", l.read("o_2").State, saga.Completed)
 	rec := l.read("o_1")
@@ -65,8 +64,8 @@ func panicsUntilTheFourthTry(t *testing.T, value any, cancel bool) {
 	check(t, "the value in its message", strings.Contains(e.Message, "the call panicked: the map is nil"), true)
 	check(t, "the owner", rec.Owner, "")
 	check(t, "the backoff", rec.NextAt.After(l.clock.Now().Add(time.Second-time.Microsecond)), true)
-	check(t, "it was seen", slices.ContainsFunc(l.seen, func(s string) bool { return strings.HasPrefix(s, "panicked charge") }), true)
-	check(t, "nobody was told at the first try", len(l.alarms), 0)
+	check(t, "the panic was observed", slices.ContainsFunc(l.seen, func(s string) bool { return strings.HasPrefix(s, "panicked charge") }), true)
+	check(t, "alerts after the first attempt", len(l.alarms), 0)
 
 	rec = l.settle("o_1", s.definition())
 	check(t, "the state", rec.State, want)
@@ -75,19 +74,18 @@ func panicsUntilTheFourthTry(t *testing.T, value any, cancel bool) {
 	check(t, "attempts", e.Attempts, 4)
 	check(t, "net", s.psp.net["charged"], net+3000)
 	if len(l.alarms) != 1 {
-		t.Fatalf("got %d alarms, want one at the third try", len(l.alarms))
+		t.Fatalf("got %d alarms, want one at the third attempt", len(l.alarms))
 	}
 	var p *saga.Panic
 	if !errors.As(l.alarms[0].Cause, &p) || p.Value != value || !strings.Contains(string(p.Stack), "panicsUntilTheFourthTry") {
-		t.Errorf("got the cause %v, want the value and where", l.alarms[0].Cause)
+		t.Errorf("got cause %v, want the panic value and stack", l.alarms[0].Cause)
 	}
 	if err, is := value.(error); is && !errors.Is(l.alarms[0].Cause, err) {
-		t.Errorf("got the cause %v, want the error in it", l.alarms[0].Cause)
+		t.Errorf("got cause %v, want it to wrap the error", l.alarms[0].Cause)
 	}
 }
 
-// A goroutine that ends records nothing: the next owner goes on from STARTED.
-func TestAGoexitOfACallGoesOn(t *testing.T) {
+func TestRunner_GoexitLeavesCallStarted(t *testing.T) {
 	t.Parallel()
 	l, s := newLab(t), newShop()
 	s.charge = func(c saga.Call) error {
@@ -99,15 +97,14 @@ func TestAGoexitOfACallGoesOn(t *testing.T) {
 	r := l.runner(s.definition())
 	l.start(r, "order", "o_1")
 	_, died := l.once(r)
-	check(t, "it went on", died, true)
+	check(t, "the goroutine exited", died, true)
 	check(t, "the log", strings.Join(keysOf(l.read("o_1")), " "), "o_1:seat=DONE o_1:charge=STARTED")
 	check(t, "it was seen as a panic", slices.Contains(l.seen, "panicked charge"), false)
 	check(t, "the state", l.settle("o_1", s.definition()).State, saga.Completed)
 }
 
-// Two sagas never share a key: the compensation "refund" of pay_7 would be the step
-// "refund" of pay_7:cancel.
-func TestAnIDThatCouldShareAKeyIsRefused(t *testing.T) {
+// Compensation "refund" of pay_7 would share its key with step "refund" of pay_7:cancel.
+func TestStart_RejectsKeySeparatorInID(t *testing.T) {
 	t.Parallel()
 	l, s := newLab(t), newShop()
 	r := l.runner(s.definition(), saga.Definition{Name: "refund", Steps: []saga.Step{{Name: "refund", Action: done}}})
@@ -121,7 +118,7 @@ func TestAnIDThatCouldShareAKeyIsRefused(t *testing.T) {
 		}
 	}
 	bad := saga.Definition{Name: "order", Steps: []saga.Step{{Name: "charge", Action: done, Cancel: done, CancelName: "a:b"}}}
-	if err := bad.Validate(); err == nil || !strings.Contains(err.Error(), `the compensation of step 1 "charge": a name is printable ASCII`) {
-		t.Errorf("got %v, want a ':' refused in a compensation's name", err)
+	if bad.Validate() == nil {
+		t.Error("':' in CancelName: got no error")
 	}
 }

@@ -12,8 +12,8 @@ import (
 	"github.com/retryproof/retryproof/store/memory"
 )
 
-// records are sagas as runners share them. Each call gives in a line what it was told and what is there
-// then. Times are in seconds.
+// records wraps saga.Records. Its helpers take times in seconds and return the result and the
+// stored state as one line.
 type records struct {
 	*testing.T
 	saga.Records
@@ -58,12 +58,12 @@ func (r records) begins(id string, now float64) string {
 	got, err := r.Start(r.Context(), saga.Start{ID: retryproof.ID(id), Name: "order", Fingerprint: "1=a", Input: []byte("in"), Now: at(now)})
 	existing, readErr := r.Read(r.Context(), retryproof.ID(id))
 	if err != nil || readErr != nil || !reflect.DeepEqual(got, *existing) {
-		r.Errorf("told %+v, %v, and there is %+v, %v", got, err, existing, readErr)
+		r.Errorf("returned %+v, %v, but stored %+v, %v", got, err, existing, readErr)
 	}
 	return r.read(id)
 }
 
-// leases takes what is due, for 5 s and a margin of one.
+// leases acquires a due saga for 5 s with a clock skew of 1 s.
 func (r records) leases(owner string, now float64, change ...func(*saga.Lease)) string {
 	r.Helper()
 	l := saga.Lease{Names: []string{"other", "order"}, Owner: owner, Now: at(now), Until: at(now + 5), ClockSkew: time.Second}
@@ -78,14 +78,14 @@ func (r records) leases(owner string, now float64, change ...func(*saga.Lease)) 
 		return "none"
 	}
 	if existing, err := r.Read(r.Context(), got.ID); err != nil || !reflect.DeepEqual(existing, got) {
-		r.Errorf("told %+v, and there is %+v, %v", got, existing, err)
+		r.Errorf("returned %+v, but stored %+v, %v", got, existing, err)
 	}
 	return string(got.ID)
 }
 
 func one(id string) func(*saga.Lease) { return func(l *saga.Lease) { l.ID = retryproof.ID(id) } }
 
-// saves adds a step to the log and gives the lease back.
+// saves logs a step and releases the lease.
 func (r records) saves(id, owner string, version int64, now float64, change ...func(*saga.Save)) string {
 	r.Helper()
 	s := saga.Save{ID: retryproof.ID(id), Owner: owner, Version: version, Now: at(now), State: saga.Running, NextAt: at(now), Log: []saga.Entry{{Step: "s1"}}}
@@ -96,7 +96,7 @@ func (r records) saves(id, owner string, version int64, now float64, change ...f
 	return said(ok, err) + ": " + r.read(id)
 }
 
-// said is what a call has said, or the code of its refusal.
+// said formats a result, or the code of its error.
 func said(ok bool, err error) string {
 	if err != nil {
 		return string(retryproof.CodeOf(err))
@@ -106,7 +106,7 @@ func said(ok bool, err error) string {
 
 func to(state saga.State) func(*saga.Save) { return func(s *saga.Save) { s.State = state } }
 
-func TestSagaIsTheFirstOneOfItsID(t *testing.T) {
+func TestRecordsStart_KeepsFirstSaga(t *testing.T) {
 	r := newRecords(t)
 	r.is(r.begins("o_1", 1), "RUNNING v1 next 1")
 	r.is(r.begins("o_1", 9), "RUNNING v1 next 1")
@@ -119,7 +119,7 @@ func TestSagaIsTheFirstOneOfItsID(t *testing.T) {
 	r.is(r.read("o_2"), "none <nil>")
 }
 
-func TestLeaseTakesWhatIsDueInOrder(t *testing.T) {
+func TestLease_TakesDueSagasInOrder(t *testing.T) {
 	r := newRecords(t)
 	for _, id := range []string{"o_c", "o_B", "o_a"} {
 		r.begins(id, 1)
@@ -127,15 +127,15 @@ func TestLeaseTakesWhatIsDueInOrder(t *testing.T) {
 	r.begins("o_z", 0.5)
 	r.begins("o_later", 100)
 	r.is(r.leases("A", 0.4), "none")
-	for _, want := range []string{"o_z", "o_B", "o_a", "o_c", "none"} { // bytes, not a dictionary
+	for _, want := range []string{"o_z", "o_B", "o_a", "o_c", "none"} { // byte order
 		r.is(r.leases("A", 1), want)
 	}
-	r.is(r.leases("B", 7), "none") // until 6, and a margin of 1
+	r.is(r.leases("B", 7), "none") // expires at 6, plus 1 s of skew
 	r.is(r.leases("B", 7.000001), "o_z")
 	r.is(r.read("o_z"), "RUNNING v3 B until 12.000001 next 0.5")
-	r.is(r.leases("A", 2, one("o_B")), "none") // its own too: the answer may have been lost
+	r.is(r.leases("A", 2, one("o_B")), "none") // a lease also blocks its own owner
 	r.is(r.leases("A", 2, one("o_none")), "none")
-	r.is(r.leases("A", 2, one("o_later")), "o_later") // asked for by name, due or not
+	r.is(r.leases("A", 2, one("o_later")), "o_later") // by ID, even if not due
 	for _, names := range [][]string{nil, {"other"}, {"Order"}} {
 		r.is(r.leases("C", 99, func(l *saga.Lease) { l.Names = names }), "none")
 	}
@@ -145,10 +145,10 @@ func TestLeaseTakesWhatIsDueInOrder(t *testing.T) {
 		r.begins(fmt.Sprint("other", i), 0)
 		r.leases("A", 200, one(fmt.Sprint("other", i)))
 	}
-	r.is(r.leases("C", 201), "o_z") // behind more than a page that others have
+	r.is(r.leases("C", 201), "o_z") // after more than a page of leased sagas
 }
 
-func TestSaveNeedsItsOwnerAndItsVersion(t *testing.T) {
+func TestSave_RequiresOwnerAndVersion(t *testing.T) {
 	r := newRecords(t)
 	r.begins("o_1", 1)
 	r.is(r.saves("o_1", "A", 1, 2), "false: RUNNING v1 next 1")
@@ -165,17 +165,17 @@ func TestSaveNeedsItsOwnerAndItsVersion(t *testing.T) {
 	keeps := func(s *saga.Save) {
 		s.Until, s.State, s.Reason, s.NextAt = at(99), saga.Compensating, "no seat", at(50)
 	}
-	r.is(r.saves("o_1", "A", 2, 30, keeps), "true: COMPENSATING v3 A saved by A since no seat +s1 until 99 next 50") // stale, and nobody took it
+	r.is(r.saves("o_1", "A", 2, 30, keeps), "true: COMPENSATING v3 A saved by A since no seat +s1 until 99 next 50") // expired but not taken over
 	r.is(r.saves("o_1", "A", 2, 30, keeps), "false: COMPENSATING v3 A saved by A since no seat +s1 until 99 next 50")
 	r.is(r.leases("B", 101), "o_1")
-	r.is(r.read("o_1"), "COMPENSATING v4 B since no seat +s1 until 106 next 50") // A must not take the lease for its own write
+	r.is(r.read("o_1"), "COMPENSATING v4 B since no seat +s1 until 106 next 50") // SavedBy is cleared
 	r.is(r.saves("o_1", "A", 4, 102), "false: COMPENSATING v4 B since no seat +s1 until 106 next 50")
 	r.is(r.saves("o_1", "B", 4, 102), "true: RUNNING v5 saved by B +s1 next 102")
 	got, err := r.Read(t.Context(), "o_1")
 	r.is(fmt.Sprint(moment("updated", got.UpdatedAt), err), " updated 102<nil>")
 }
 
-func TestFinalSagaNeverChanges(t *testing.T) {
+func TestSave_NeverChangesFinalSaga(t *testing.T) {
 	for _, state := range []saga.State{saga.Completed, saga.Compensated} {
 		t.Run(string(state), func(t *testing.T) {
 			r := newRecords(t)
@@ -190,13 +190,13 @@ func TestFinalSagaNeverChanges(t *testing.T) {
 	}
 }
 
-func TestSagasAreListedByTheirBeginning(t *testing.T) {
+func TestList_OrdersByCreation(t *testing.T) {
 	r := newRecords(t)
 	for id, now := range map[string]float64{"o_c": 2, "o_B": 2, "o_a": 2, "o_z": 1, "o_y": 3} {
 		r.begins(id, now)
 		r.leases("A", 5, one(id))
 	}
-	r.saves("o_y", "A", 2, 6, func(s *saga.Save) { s.NextAt = at(0) }) // due first, and not listed first
+	r.saves("o_y", "A", 2, 6, func(s *saga.Save) { s.NextAt = at(0) }) // NextAt does not affect the order
 	r.saves("o_a", "A", 2, 6, to(saga.Completed))
 	r.saves("o_c", "A", 2, 6, to(saga.Compensating))
 	for state, want := range map[saga.State]string{"": "o_z o_B o_c o_y", saga.Running: "o_z o_B o_y", saga.Compensating: "o_c", saga.Completed: "o_a", saga.Compensated: ""} {
@@ -226,8 +226,8 @@ func (r records) is(got, want any) {
 	}
 }
 
-// case 40: of an original and its compensation that meet, the first barrier stays.
-func TestMarkIsTheFirstOneAndMovesFromItsStateOnly(t *testing.T) {
+// When an action races with its compensation, the first barrier wins.
+func TestBarriers_InsertOnceAndCompareAndSet(t *testing.T) {
 	r := newRecords(t)
 	mark := func(key string, state saga.BarrierState, now float64) string {
 		m, first, err := r.Mark(t.Context(), saga.Barrier{Key: key, State: state, Result: []byte(state), CreatedAt: at(now)})

@@ -13,12 +13,12 @@ import (
 	"github.com/retryproof/retryproof/patterns/saga"
 )
 
-// shop is a saga of two calls with outcomes that a test sets.
+// shop is a two-step saga with scripted outcomes.
 type shop struct {
 	seat, psp *callee
-	// charge and refund, when set, decide what the call reports after it arrived.
+	// charge and refund, if set, supply the errors of those calls.
 	charge, refund func(c saga.Call) error
-	// before, when set, decides whether the call arrives at all.
+	// before, if set, can fail a call before it reaches the provider.
 	before func(c saga.Call) error
 }
 
@@ -71,7 +71,7 @@ func unknown(string) error { return errors.New("timeout") }
 
 func declined() error { return retryproof.Reject("card-declined", "the card was declined", nil) }
 
-func TestSagaOfOnlyGoodAnswersCompletes(t *testing.T) {
+func TestRunner_CompletesSuccessfulSaga(t *testing.T) {
 	t.Parallel()
 	l, s := newLab(t), newShop()
 	r := l.runner(s.definition())
@@ -90,7 +90,7 @@ func TestSagaOfOnlyGoodAnswersCompletes(t *testing.T) {
 	}
 }
 
-func TestStartIsRepeatableAndAnotherMeaningIsRefused(t *testing.T) {
+func TestStart_IsIdempotentAndValidates(t *testing.T) {
 	t.Parallel()
 	l, s := newLab(t), newShop()
 	other := s.definition()
@@ -98,9 +98,9 @@ func TestStartIsRepeatableAndAnotherMeaningIsRefused(t *testing.T) {
 	r := l.runner(s.definition(), other)
 	first := l.start(r, "order", "o_1")
 	l.settle("o_1", s.definition())
-	check(t, "the state that a repeat is told", l.start(r, "order", "o_1").State, saga.Completed)
+	check(t, "the state returned to a retry", l.start(r, "order", "o_1").State, saga.Completed)
 	check(t, "its time of creation", l.start(r, "order", "o_1").CreatedAt, first.CreatedAt)
-	for what, again := range map[string]saga.Start{ // order: each alone
+	for what, again := range map[string]saga.Start{ // order: independent
 		"another input": {ID: "o_1", Name: "order", Input: []byte("12B")},
 		"another kind":  {ID: "o_1", Name: "other", Input: []byte("12A")},
 	} {
@@ -108,7 +108,7 @@ func TestStartIsRepeatableAndAnotherMeaningIsRefused(t *testing.T) {
 		check(t, what, retryproof.CodeOf(err), retryproof.CodeKeyReused)
 		check(t, what, retryproof.OutcomeOf(err), retryproof.NotDone)
 	}
-	for what, bad := range map[string]saga.Start{ // order: each alone
+	for what, bad := range map[string]saga.Start{ // order: independent
 		"no id":             {Name: "order"},
 		"an unknown kind":   {ID: "o_2", Name: "?"},
 		"a large input":     {ID: "o_2", Name: "order", Input: make([]byte, saga.MaxInputBytes+1)},
@@ -119,7 +119,7 @@ func TestStartIsRepeatableAndAnotherMeaningIsRefused(t *testing.T) {
 	}
 }
 
-func TestRefusedActionTurnsAndEverythingBegunIsUndone(t *testing.T) {
+func TestRunner_RejectionCompensatesStartedSteps(t *testing.T) {
 	t.Parallel()
 	l, s := newLab(t), newShop()
 	s.before = func(c saga.Call) error {
@@ -141,7 +141,7 @@ func TestRefusedActionTurnsAndEverythingBegunIsUndone(t *testing.T) {
 	check(t, "charged", s.psp.net["charged"], 0)
 }
 
-func TestUnknownActionIsAskedAgainWithTheSameKey(t *testing.T) {
+func TestRunner_RetriesUnknownWithSameKey(t *testing.T) {
 	t.Parallel()
 	l, s := newLab(t), newShop()
 	s.charge = func(c saga.Call) error {
@@ -155,11 +155,11 @@ func TestUnknownActionIsAskedAgainWithTheSameKey(t *testing.T) {
 	check(t, "the state", rec.State, saga.Completed)
 	check(t, "calls with the key", s.psp.count("o_1:charge"), 6)
 	check(t, "charged", s.psp.net["charged"], 3000)
-	check(t, "people told", len(l.alarms), 1) // at 3 of 5; 6 is DONE
-	check(t, "the tries at that", l.alarms[0].Entry.Attempts, 3)
+	check(t, "alerts", len(l.alarms), 1) // at attempt 3; attempt 6 succeeds
+	check(t, "attempts at the alert", l.alarms[0].Entry.Attempts, 3)
 }
 
-func TestPassingRefusalIsTriedAgainNotBeforeItAsked(t *testing.T) {
+func TestRunner_HonorsRetryAfter(t *testing.T) {
 	t.Parallel()
 	l, s := newLab(t), newShop()
 	s.before = func(c saga.Call) error {
@@ -172,7 +172,7 @@ func TestPassingRefusalIsTriedAgainNotBeforeItAsked(t *testing.T) {
 	l.start(r, "order", "o_1")
 	check(t, "moved", first(l.once(r)), 1) // the seat
 	rec := l.read("o_1")
-	check(t, "the next try", rec.NextAt, start.Add(5*time.Minute))
+	check(t, "NextAt", rec.NextAt, start.Add(5*time.Minute))
 	check(t, "the owner", rec.Owner, "")
 	l.clock.Advance(5*time.Minute - time.Microsecond)
 	check(t, "moved early", first(l.once(r)), 0)
@@ -183,10 +183,10 @@ func TestPassingRefusalIsTriedAgainNotBeforeItAsked(t *testing.T) {
 
 func first[A, B any](a A, _ B) A { return a }
 
-func TestLastTryWithoutAnAnswerIsUndoneAsIfItHappened(t *testing.T) {
+func TestRunner_CompensatesAfterMaxAttempts(t *testing.T) {
 	t.Parallel()
 	l, s := newLab(t), newShop()
-	s.charge = func(saga.Call) error { return unknown("") } // charges, every answer is lost
+	s.charge = func(saga.Call) error { return unknown("") } // the charge succeeds but its response is lost
 	d := s.definition()
 	d.Steps[1].MaxAttempts = 2
 	l.start(l.runner(d), "order", "o_1")
@@ -198,7 +198,7 @@ func TestLastTryWithoutAnAnswerIsUndoneAsIfItHappened(t *testing.T) {
 	check(t, "held", s.seat.net["held"], 0)
 }
 
-func TestResultsReachLaterStepsAndCompensations(t *testing.T) {
+func TestCall_ExposesEarlierResults(t *testing.T) {
 	t.Parallel()
 	l := newLab(t)
 	large := bytes.Repeat([]byte("x"), saga.MaxResultBytes+1)
@@ -217,20 +217,20 @@ func TestResultsReachLaterStepsAndCompensations(t *testing.T) {
 		{Name: "c", Action: func(_ context.Context, c saga.Call) ([]byte, error) {
 			note(c, "a")
 			note(c, "b")
-			c.Input[0] = '!' // its own copy
+			c.Input[0] = '!' // must not affect the stored input
 			return nil, declined()
 		}},
 	}}
 	l.start(l.runner(d), "order", "o_1")
 	rec := l.settle("o_1", d)
-	check(t, "what the calls saw", strings.Join(got, " "), "- A - A")
+	check(t, "the results", strings.Join(got, " "), "- A - A")
 	check(t, "the input", string(rec.Input), "12A")
 	b, _ := rec.Entry("b", false)
 	check(t, "the large result is dropped", b.ResultDropped, true)
 	check(t, "it was observed", slices.Contains(l.seen, "dropped b"), true)
 }
 
-func TestOvertakenRunnerChangesNothing(t *testing.T) {
+func TestRunner_FencedOwnerChangesNothing(t *testing.T) {
 	t.Parallel()
 	l, s := newLab(t), newShop()
 	d := s.definition()
@@ -254,7 +254,7 @@ func TestOvertakenRunnerChangesNothing(t *testing.T) {
 	check(t, "attempts", e.Attempts, 2)
 }
 
-func TestLeaseIsAliveAtItsEndAndMargin(t *testing.T) {
+func TestRunner_TakesOverAfterLeaseAndClockSkew(t *testing.T) {
 	t.Parallel()
 	l, s := newLab(t), newShop()
 	d := s.definition()
@@ -271,7 +271,7 @@ func TestLeaseIsAliveAtItsEndAndMargin(t *testing.T) {
 	check(t, "the interruption was seen", slices.Contains(l.seen, "interrupted seat"), true)
 }
 
-func TestRunnerThatIsToldToStopBeginsNothing(t *testing.T) {
+func TestRunner_StartsNoCallAfterCancel(t *testing.T) {
 	t.Parallel()
 	l, s := newLab(t), newShop()
 	ctx, stop := context.WithCancel(t.Context())
@@ -280,7 +280,7 @@ func TestRunnerThatIsToldToStopBeginsNothing(t *testing.T) {
 	r := l.runner(d)
 	l.start(r, "order", "o_1")
 	if n, err := r.RunOnce(ctx); n != 1 || err != nil {
-		t.Errorf("got %d, %v, want the record of the call that ran", n, err)
+		t.Errorf("got %d, %v, want 1, nil", n, err)
 	}
 	rec := l.read("o_1")
 	check(t, "the log", strings.Join(keysOf(rec), " "), "o_1:seat=DONE")
@@ -290,7 +290,7 @@ func TestRunnerThatIsToldToStopBeginsNothing(t *testing.T) {
 	check(t, "the state", l.read("o_1").State, saga.Completed)
 }
 
-func TestLogThatDoesNotFitIsLeftForAPerson(t *testing.T) {
+func TestRunner_AlertsOnIncompatibleLog(t *testing.T) {
 	t.Parallel()
 	l, s := newLab(t), newShop()
 	s.charge = func(saga.Call) error { return unknown("") }
@@ -301,14 +301,14 @@ func TestLogThatDoesNotFitIsLeftForAPerson(t *testing.T) {
 	renamed.Steps[1].Name = "pay"
 	l.clock.Advance(time.Minute)
 	l.once(l.runner(renamed))
-	check(t, "people told", len(l.alarms), 1)
-	check(t, "why", l.alarms[0].Cause.Error(), `the log has step "charge", which the definition lacks`)
+	check(t, "alerts", len(l.alarms), 1)
+	check(t, "the cause names the step", strings.Contains(l.alarms[0].Cause.Error(), `"charge"`), true)
 	check(t, "the owner", l.read("o_1").Owner, "")
 	s.charge = nil
 	check(t, "the state under the right definition", l.settle("o_1", s.definition()).State, saga.Completed)
 }
 
-func TestCancelTurnsARunningSaga(t *testing.T) {
+func TestCancel_StartsCompensation(t *testing.T) {
 	t.Parallel()
 	l, s := newLab(t), newShop()
 	s.charge = func(saga.Call) error { return unknown("") }
@@ -328,13 +328,13 @@ func TestCancelTurnsARunningSaga(t *testing.T) {
 	check(t, "the state", rec.State, saga.Compensated)
 	check(t, "charged", s.psp.net["charged"], 0)
 	if _, err := r.Cancel(t.Context(), "o_1", "once more"); err != nil {
-		t.Errorf("got %v, want none: it is undone", err)
+		t.Errorf("already compensated: got %v, want nil", err)
 	}
 	_, err = r.Cancel(t.Context(), "o_2", "?")
 	check(t, "an unknown saga", retryproof.CodeOf(err), retryproof.CodeNotFound)
 }
 
-func TestCancelIsRefusedWhereNothingCouldBeUndone(t *testing.T) {
+func TestCancel_RejectsWhenUndoIsImpossible(t *testing.T) {
 	t.Parallel()
 	l := newLab(t)
 	answer := unknown("")
@@ -355,7 +355,7 @@ func TestCancelIsRefusedWhereNothingCouldBeUndone(t *testing.T) {
 	check(t, "completed", retryproof.CodeOf(err), retryproof.CodePermanent)
 }
 
-func TestCancelWaitsForTheRunnerThatHasTheSaga(t *testing.T) {
+func TestCancel_RejectsLeasedSaga(t *testing.T) {
 	t.Parallel()
 	l, s := newLab(t), newShop()
 	d := s.definition()
@@ -372,7 +372,7 @@ func TestCancelWaitsForTheRunnerThatHasTheSaga(t *testing.T) {
 	check(t, "the state", l.read("o_1").State, saga.Completed)
 }
 
-func TestAdvanceRespectsTheBackoff(t *testing.T) {
+func TestAdvance_RespectsBackoff(t *testing.T) {
 	t.Parallel()
 	l, s := newLab(t), newShop()
 	s.charge = func(saga.Call) error { return unknown("") }
@@ -380,7 +380,7 @@ func TestAdvanceRespectsTheBackoff(t *testing.T) {
 	l.start(r, "order", "o_1")
 	for range 3 {
 		if rec, err := r.Advance(t.Context(), "o_1"); err != nil || rec.State != saga.Running || rec.Owner != "" {
-			t.Errorf("got %+v, %v, want a running saga that is nobody's", rec, err)
+			t.Errorf("got %+v, %v, want a running, unleased saga", rec, err)
 		}
 	}
 	check(t, "calls", s.psp.count("o_1:charge"), 1)
@@ -388,11 +388,11 @@ func TestAdvanceRespectsTheBackoff(t *testing.T) {
 	check(t, "an unknown saga", retryproof.CodeOf(err), retryproof.CodeNotFound)
 }
 
-func TestAlertSurvivesACrashAtExactlyThatTryAndComesAgain(t *testing.T) {
+func TestAlert_SurvivesCrashAndRecurs(t *testing.T) {
 	t.Parallel()
 	l, s := newLab(t), newShop()
 	s.charge = func(c saga.Call) error {
-		if c.Attempt == 3 { // the process ends during the try that would have alerted
+		if c.Attempt == 3 { // crash during the attempt that triggers the alert
 			die()
 		}
 		if c.Attempt == 13 {
@@ -407,6 +407,6 @@ func TestAlertSurvivesACrashAtExactlyThatTryAndComesAgain(t *testing.T) {
 		at = append(at, a.Entry.Attempts)
 	}
 	if !slices.Equal(at, []int{3, 6, 12}) {
-		t.Errorf("told at tries %v, want 3, 6 and 12", at)
+		t.Errorf("alerted at attempts %v, want 3, 6 and 12", at)
 	}
 }

@@ -14,7 +14,7 @@ import (
 	"github.com/retryproof/retryproof/patterns/sequence"
 )
 
-// journals are empty journals, with a second one on the same data.
+// journals returns, for each implementation, a function that opens the same empty journal.
 func journals(t *testing.T) map[string]func() sequence.Journal {
 	t.Helper()
 	memory, dir := &sequence.MemoryJournal{}, filepath.Join(t.TempDir(), "journal")
@@ -48,13 +48,13 @@ func next(t *testing.T, c *sequence.Counter) int64 {
 	return n
 }
 
-func TestCounterGoesOnAfterARestart(t *testing.T) {
+func TestCounter_ContinuesAfterRestart(t *testing.T) {
 	t.Parallel()
 	other := phone
 	other.Device = "D2"
 	for name, open := range journals(t) {
 		var got []int64
-		for range 3 { // three lives of the app
+		for range 3 { // restarts
 			c := counter(t, open(), phone)
 			got = append(got, next(t, c), next(t, c))
 		}
@@ -65,7 +65,7 @@ func TestCounterGoesOnAfterARestart(t *testing.T) {
 	}
 }
 
-func TestCounterNeverGivesANumberTwice(t *testing.T) {
+func TestCounter_ConcurrentNumbersAreUnique(t *testing.T) {
 	t.Parallel()
 	for name, open := range journals(t) {
 		const callers, each = 6, 12
@@ -73,7 +73,7 @@ func TestCounterNeverGivesANumberTwice(t *testing.T) {
 		var got []int64
 		var wg sync.WaitGroup
 		for range callers {
-			c := counter(t, open(), phone) // a process of its own
+			c := counter(t, open(), phone) // a separate process
 			wg.Go(func() {
 				for range each {
 					n, err := c.Next(context.Background())
@@ -95,8 +95,7 @@ func TestCounterNeverGivesANumberTwice(t *testing.T) {
 	}
 }
 
-// A reinstalled app goes on behind what the server accepted, and is never taken back.
-func TestRestoreOnlyGoesForward(t *testing.T) {
+func TestRestore_NeverDecreases(t *testing.T) {
 	t.Parallel()
 	for name, open := range journals(t) {
 		c := counter(t, open(), phone)
@@ -112,21 +111,20 @@ func TestRestoreOnlyGoesForward(t *testing.T) {
 			t.Fatal(err)
 		}
 		if _, err := c.Next(t.Context()); retryproof.OutcomeOf(err) != retryproof.NotDone {
-			t.Errorf("%s: behind the largest number: got error %v, want one that is NotDone", name, err)
+			t.Errorf("%s: on overflow: got %v, want NotDone", name, err)
 		}
 	}
 }
 
-func TestCounterOfNoLineIsRefused(t *testing.T) {
+func TestNewCounter_RejectsEmptyID(t *testing.T) {
 	t.Parallel()
 	if _, err := sequence.NewCounter(&sequence.MemoryJournal{}, sequence.CounterID{}); retryproof.CodeOf(err) != retryproof.CodeInvalid {
 		t.Errorf("got error %v, want CodeInvalid", err)
 	}
 }
 
-// A number that was removed by whoever went on, and created again by a latecomer, is
-// nobody's.
-func TestLatecomerDoesNotGetAnOldNumber(t *testing.T) {
+// A slow process may recreate the file of a number that was already issued and removed.
+func TestFileJournal_NeverReissuesOldNumber(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	j, err := sequence.OpenFileJournal(dir)
@@ -143,7 +141,7 @@ func TestLatecomerDoesNotGetAnOldNumber(t *testing.T) {
 	}
 	for _, from := range []int64{0, 2, 4} {
 		if took, err := j.Advance(t.Context(), phone, from, from+1); took || err != nil {
-			t.Errorf("from %d: got %v and error %v, want a refusal", from, took, err)
+			t.Errorf("from %d: got %v, %v, want false, nil", from, took, err)
 		}
 	}
 	if err := os.WriteFile(names[0][:len(names[0])-1]+"3", nil, 0o600); err != nil {
@@ -154,7 +152,7 @@ func TestLatecomerDoesNotGetAnOldNumber(t *testing.T) {
 	}
 }
 
-func TestJournalThatFailsGivesNoNumber(t *testing.T) {
+func TestCounter_ReturnsJournalError(t *testing.T) {
 	t.Parallel()
 	dir := filepath.Join(t.TempDir(), "journal")
 	j, err := sequence.OpenFileJournal(dir)
@@ -166,9 +164,9 @@ func TestJournalThatFailsGivesNoNumber(t *testing.T) {
 	}
 	c := counter(t, j, phone)
 	if n, err := c.Next(t.Context()); n != 0 || !errors.Is(err, os.ErrNotExist) {
-		t.Errorf("got %d and error %v, want the file system's error", n, err)
+		t.Errorf("got %d, %v, want ErrNotExist", n, err)
 	}
 	if err := c.Restore(t.Context(), 5); !errors.Is(err, os.ErrNotExist) {
-		t.Errorf("got error %v, want the file system's", err)
+		t.Errorf("got %v, want ErrNotExist", err)
 	}
 }

@@ -9,7 +9,7 @@ import (
 	"github.com/retryproof/retryproof/store/memory"
 )
 
-// A phone likes a post, takes it back, and the first message comes once more, last.
+// A user likes a post and then unlikes it. A delayed duplicate of the first request arrives last.
 func Example() {
 	ctx := context.Background()
 	store := sequence.In(memory.New())
@@ -27,7 +27,7 @@ func Example() {
 	// 41 liked: stale, now unliked <nil>
 }
 
-// A device counts its actions. A late copy of the first one does not undo the second.
+// A device numbers its actions, so a delayed duplicate of the first does not undo the second.
 func ExampleCounter() {
 	ctx := context.Background()
 
@@ -36,15 +36,15 @@ func ExampleCounter() {
 	counter, _ := sequence.NewCounter(&sequence.MemoryJournal{}, phone) // OpenFileJournal(dir) on a device
 	var sent []sequence.Write
 	for _, state := range []string{"liked", "unliked"} {
-		n, _ := counter.Next(ctx) // once per action, kept with its key
+		n, _ := counter.Next(ctx) // once per action; store it with the idempotency key
 		sent = append(sent, sequence.Write{CounterID: phone, Subject: "post 7", Version: n,
 			Action: fmt.Sprint("act_", n), Value: []byte(state), Now: clock.System().Now()})
 	}
-	for _, w := range append(sent, sent[0]) { // the first once more, last
+	for _, w := range append(sent, sent[0]) { // a duplicate of the first arrives last
 		r, err := marks.Apply(ctx, w)
-		fmt.Println(r.Status, string(r.Mark.Value), err) // applied, repeat, stale or mismatch; what stands
+		fmt.Println(r.Status, string(r.Mark.Value), err)
 	}
-	last, _ := marks.Last(ctx, phone) // reinstalled? nil when there is none
+	last, _ := marks.Last(ctx, phone) // nil if the device has no accepted action
 	fmt.Println(last.Version, last.Action)
 	// Output:
 	// applied liked <nil>
@@ -53,8 +53,8 @@ func ExampleCounter() {
 	// 2 act_2
 }
 
-// An app was installed again and has lost its journal. It asks for its last action
-// before it lets the user act, and goes on counting behind it.
+// A reinstalled app has lost its journal. It fetches its last action and restores its counter
+// before accepting user input.
 func ExampleCounter_Restore() {
 	ctx := context.Background()
 	store := sequence.In(memory.New())

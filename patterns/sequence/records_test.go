@@ -12,8 +12,7 @@ import (
 	"github.com/retryproof/retryproof/store/memory"
 )
 
-// marks are those of the phone and others. Each call gives in a line what became of a write and what
-// stands then.
+// marks wraps sequence.Records. Its helpers return the status and the current mark as one line.
 type marks struct {
 	*testing.T
 	sequence.Records
@@ -40,26 +39,24 @@ func (m marks) apply(subject string, n int64, value string) string {
 		return string(retryproof.CodeOf(err))
 	}
 	if there, err := m.Get(m.Context(), phone, subject); err != nil || !reflect.DeepEqual(*there, r.Mark) || !there.At.Equal(start) || there.Value != nil && len(there.Value) == 0 {
-		m.Errorf("told %+v, and there is %+v, %v", r.Mark, there, err)
+		m.Errorf("returned %+v, but stored %+v, %v", r.Mark, there, err)
 	}
 	return fmt.Sprintf("%s: %s by %s", r.Status, r.Mark.Value, r.Mark.Action)
 }
 
-// Branch V: LIKE(41), UNLIKE(42), and the LIKE again, last.
-func TestLateCopyChangesNothing(t *testing.T) {
+func TestApply_IgnoresDelayedDuplicate(t *testing.T) {
 	m := newMarks(t)
 	m.is(m.apply("post_7", 0, "liked"), "invalid")
 	m.is(m.apply("post_7", 41, "liked"), "applied: liked by act_41")
-	m.is(m.apply("post_7", 41, "liked"), "repeat: liked by act_41")
+	m.is(m.apply("post_7", 41, "liked"), "duplicate: liked by act_41")
 	m.is(m.apply("post_7", 41, "unliked"), "mismatch: liked by act_41")
 	m.is(m.apply("post_7", 42, "unliked"), "applied: unliked by act_42")
 	m.is(m.apply("post_7", 41, "liked"), "stale: unliked by act_42")
-	m.is(m.apply("post_8", 41, "liked"), "applied: liked by act_41") // subjects do not overtake each other
-	m.is(m.apply("post_9", 1, strings.Duplicate("x", sequence.MaxValueBytes))[:9], "applied: ")
+	m.is(m.apply("post_8", 41, "liked"), "applied: liked by act_41") // subjects are independent
+	m.is(m.apply("post_9", 1, strings.Repeat("x", sequence.MaxValueBytes))[:9], "applied: ")
 }
 
-// Where an action came to nothing after its mark, the one before it is needed.
-func TestRecentMarksOfALineGoFromTheHighestDown(t *testing.T) {
+func TestRecent_PagesByDescendingVersion(t *testing.T) {
 	m := newMarks(t)
 	last := func() string {
 		got, err := m.Last(t.Context(), phone)

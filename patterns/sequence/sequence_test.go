@@ -25,7 +25,7 @@ func checked(t *testing.T, w sequence.Write) sequence.Write {
 	return w
 }
 
-func TestOnlyAHigherVersionIsApplied(t *testing.T) {
+func TestNext_AppliesOnlyHigherVersions(t *testing.T) {
 	t.Parallel()
 	stands := sequence.Next(nil, checked(t, write(41, "liked"))).Mark
 	otherAction := write(41, "liked")
@@ -35,13 +35,13 @@ func TestOnlyAHigherVersionIsApplied(t *testing.T) {
 		want  sequence.Status
 		value string
 	}{
-		"the next":               {write(42, "unliked"), sequence.Applied, "unliked"},
-		"the largest":            {write(math.MaxInt64, "unliked"), sequence.Applied, "unliked"},
-		"the same":               {write(41, "liked"), sequence.Duplicate, "liked"},
-		"the same, another":      {write(41, "unliked"), sequence.Mismatch, "liked"},
-		"the same of another id": {otherAction, sequence.Mismatch, "liked"},
-		"the one before":         {write(40, "unliked"), sequence.Stale, "liked"},
-		"the first":              {write(1, "unliked"), sequence.Stale, "liked"},
+		"next version":     {write(42, "unliked"), sequence.Applied, "unliked"},
+		"maximum version":  {write(math.MaxInt64, "unliked"), sequence.Applied, "unliked"},
+		"duplicate":        {write(41, "liked"), sequence.Duplicate, "liked"},
+		"different value":  {write(41, "unliked"), sequence.Mismatch, "liked"},
+		"different action": {otherAction, sequence.Mismatch, "liked"},
+		"previous version": {write(40, "unliked"), sequence.Stale, "liked"},
+		"first version":    {write(1, "unliked"), sequence.Stale, "liked"},
 	} {
 		got := sequence.Next(&stands, checked(t, c.write))
 		if got.Status != c.want || string(got.Mark.Value) != c.value {
@@ -50,9 +50,8 @@ func TestOnlyAHigherVersionIsApplied(t *testing.T) {
 	}
 }
 
-// A release that adds a field to an action's meaning must not turn a copy into another
-// action.
-func TestFingerprintsOfTwoReleasesAreCompared(t *testing.T) {
+// Adding a fingerprinted field in a new release must not turn a duplicate into a mismatch.
+func TestNext_ComparesFingerprintsAcrossReleases(t *testing.T) {
 	t.Parallel()
 	before := write(41, "liked")
 	before.Fingerprint = retryproof.FingerprintOf(retryproof.Text("post", "7"))
@@ -66,7 +65,7 @@ func TestFingerprintsOfTwoReleasesAreCompared(t *testing.T) {
 	}
 }
 
-func TestWritesThatNobodyCouldNumberAreRefused(t *testing.T) {
+func TestCheck_RejectsInvalidWrites(t *testing.T) {
 	t.Parallel()
 	for what, spoil := range map[string]func(*sequence.Write){
 		"version 0":       func(w *sequence.Write) { w.Version = 0 },
@@ -75,14 +74,14 @@ func TestWritesThatNobodyCouldNumberAreRefused(t *testing.T) {
 		"no caller":       func(w *sequence.Write) { w.Caller = "" },
 		"no device":       func(w *sequence.Write) { w.Device = "" },
 		"no action":       func(w *sequence.Write) { w.Action = "" },
-		"value too long":  func(w *sequence.Write) { w.Value = []byte(strings.Duplicate("x", sequence.MaxValueBytes+1)) },
+		"value too long":  func(w *sequence.Write) { w.Value = []byte(strings.Repeat("x", sequence.MaxValueBytes+1)) },
 		"bad fingerprint": func(w *sequence.Write) { w.Fingerprint = "x" },
 	} {
 		w := write(41, "liked")
 		spoil(&w)
 		_, err := sequence.Check(w)
 		if retryproof.CodeOf(err) != retryproof.CodeInvalid || retryproof.OutcomeOf(err) != retryproof.NotDone {
-			t.Errorf("%s: got error %v, want one that is invalid and NotDone", what, err)
+			t.Errorf("%s: got %v, want NotDone with CodeInvalid", what, err)
 		}
 	}
 }

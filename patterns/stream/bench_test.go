@@ -10,7 +10,7 @@ import (
 	"github.com/retryproof/retryproof/store/memory"
 )
 
-// endless gives sales of a thousand merchants, 7 ms apart.
+// endless generates sales for a thousand merchants, 7 ms apart.
 type endless struct{ n int }
 
 func (*endless) Seek(context.Context, stream.Position) error    { return nil }

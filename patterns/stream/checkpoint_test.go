@@ -9,7 +9,7 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// narrow is a database that reads 100 rows at once, as DynamoDB does.
+// narrow limits reads to 100 rows, like DynamoDB.
 type narrow struct{ store.DB }
 
 func (n narrow) Read(ctx context.Context, keys ...store.Key) ([]store.Row, error) {
@@ -19,7 +19,7 @@ func (n narrow) Read(ctx context.Context, keys ...store.Key) ([]store.Row, error
 	return n.DB.Read(ctx, keys...)
 }
 
-func TestARestoreOfMoreResultsThanOneReadTakesStopsNothing(t *testing.T) {
+func TestJob_RestoreSplitsLargeReads(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	w.db = narrow{w.db}
@@ -37,13 +37,13 @@ func TestARestoreOfMoreResultsThanOneReadTakesStopsNothing(t *testing.T) {
 	w.want(want...)
 }
 
-func TestKeepingTheLeaseSavesNoResultWithoutItsPosition(t *testing.T) {
+func TestJob_LeaseRenewalSavesNoProgress(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	w.sold("e1", "m1", 1)
 	w.run(100 * time.Millisecond)
 	w.sold("e2", "m1", 1)
-	w.run(100 * time.Millisecond) // counted, and in no checkpoint
+	w.run(100 * time.Millisecond) // counted but not checkpointed
 	w.clock.Advance(4 * time.Second)
 	if err := w.job.Each(t.Context(), func(total) bool { return true }); err != nil {
 		t.Fatal(err)

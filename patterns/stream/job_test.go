@@ -17,7 +17,7 @@ import (
 	"github.com/retryproof/retryproof/store/memory"
 )
 
-// sale is what the job of these tests counts.
+// sale is the event type of these tests.
 type sale struct {
 	Merchant string
 	Amount   int64
@@ -49,13 +49,13 @@ var program = stream.Program[total, sale]{
 	},
 }
 
-// topic is a log whose positions count events.
+// topic is a log whose positions are event indexes.
 type topic struct {
 	events    []event
 	confirmed int
 }
 
-// reader is one process's place in it.
+// reader is one process's cursor in a topic.
 type reader struct {
 	*topic
 	at int
@@ -64,7 +64,7 @@ type reader struct {
 func (l *reader) Seek(_ context.Context, at stream.Position) error {
 	l.at, _ = strconv.Atoi(string(at))
 	if l.at < l.confirmed {
-		return errors.New("what was confirmed is sought again")
+		return errors.New("seek before the confirmed position")
 	}
 	return nil
 }
@@ -100,7 +100,7 @@ func newWorld(t *testing.T) *world {
 	return w
 }
 
-// restart is a crash, and another process that need not wait.
+// restart simulates a crash and starts a process that does not wait for the lease.
 func (w *world) restart() {
 	w.Helper()
 	w.config.SingleProcess = true
@@ -115,12 +115,12 @@ func (w *world) start() {
 	}
 }
 
-// sold appends an event that has just happened.
+// sold appends an event with the current time.
 func (w *world) sold(id, merchant string, amount int64) {
 	w.log.events = append(w.log.events, event{id, w.clock.Now(), sale{Merchant: merchant, Amount: amount}})
 }
 
-// run lets the job work for a while, in steps of 100 ms.
+// run calls RunOnce every 100 ms for the duration d.
 func (w *world) run(d time.Duration) {
 	w.Helper()
 	for end := w.clock.Now().Add(d); w.clock.Now().Before(end); w.clock.Advance(100 * time.Millisecond) {
@@ -144,7 +144,7 @@ func (w *world) wantObserved(what string, n int) {
 	}
 }
 
-func TestACopyCountsOnceAlsoAfterACrash(t *testing.T) {
+func TestJob_DeduplicatesAcrossCrashes(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	w.sold("e1", "m1", 3000)
@@ -161,14 +161,14 @@ func TestACopyCountsOnceAlsoAfterACrash(t *testing.T) {
 	w.want("m1 2026-12-22 USD 3000 1")
 }
 
-// TestOtherCodePutsRightWhatTheOldOneWrote is the restore with a new version, which leaves declined payments out.
-func TestOtherCodePutsRightWhatTheOldOneWrote(t *testing.T) {
+// The new version of the program ignores declined payments.
+func TestJob_RestoreRollsBackOldProgramResults(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	w.program.Row = func(s sale) (total, error) { s.Kind = ""; return program.Row(s) }
 	w.restart()
 	w.sold("opening", "m1", 12_000)
-	w.run(time.Second) // and a checkpoint, since it is the first
+	w.run(time.Second) // the first step also checkpoints
 	w.sold("pay_7", "m1", 3000)
 	w.log.events = append(w.log.events, event{"pay_8", w.clock.Now(), sale{"m2", 500, "declined"}})
 	w.run(time.Second)
@@ -179,7 +179,7 @@ func TestOtherCodePutsRightWhatTheOldOneWrote(t *testing.T) {
 	w.want("m1 2026-12-22 USD 15000 2")
 }
 
-func TestAnEventBehindTheHorizonIsLeftToARecount(t *testing.T) {
+func TestJob_LateEventMarksRecount(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	w.sold("e1", "m1", 1)
@@ -192,7 +192,7 @@ func TestAnEventBehindTheHorizonIsLeftToARecount(t *testing.T) {
 	w.restart() // the watermark is in the checkpoint
 	w.run(10 * time.Second)
 	w.wantObserved(stream.ObservedLate, 1)
-	if err := w.job.Correct(t.Context(), []total{{"m1", "2026-12-22", "USD", 13, 3}}); err != nil { // it did not find the late one yet
+	if err := w.job.Correct(t.Context(), []total{{"m1", "2026-12-22", "USD", 13, 3}}); err != nil { // misses the late event
 		t.Fatal(err)
 	}
 	w.run(10 * time.Second)
@@ -201,7 +201,7 @@ func TestAnEventBehindTheHorizonIsLeftToARecount(t *testing.T) {
 	early.ID = "later"
 	w.log.events = append(w.log.events, early)
 	w.run(10 * time.Second)
-	if err := w.job.Correct(t.Context(), []total{{"m1", "2026-12-22", "USD", 13, 3}}); err != nil { // nor the second one
+	if err := w.job.Correct(t.Context(), []total{{"m1", "2026-12-22", "USD", 13, 3}}); err != nil { // misses the second late event
 		t.Fatal(err)
 	}
 	w.run(10 * time.Second)
@@ -216,14 +216,14 @@ func TestAnEventBehindTheHorizonIsLeftToARecount(t *testing.T) {
 
 func (w *world) wantRecounts(rows ...string) {
 	w.Helper()
-	w.clock.Advance(time.Minute) // until then an index may lack them
+	w.clock.Advance(time.Minute) // index lag
 	list, err := w.job.Recounts(w.Context(), 10)
 	if got := fmt.Sprint(list); err != nil || got != fmt.Sprint(rows) {
 		w.Errorf("got %v, %v, want %v", got, err, rows)
 	}
 }
 
-func TestAnIDThatIsUsedAgainForAnotherAmountCountsOnceAndIsReported(t *testing.T) {
+func TestJob_ReusedIDMarksRecount(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	w.sold("e1", "m1", 3000)
@@ -236,7 +236,7 @@ func TestAnIDThatIsUsedAgainForAnotherAmountCountsOnceAndIsReported(t *testing.T
 	w.wantRecounts("m1 2026-12-22 USD 3000 1", "m2 2026-12-22 USD 0 0")
 }
 
-func TestAnEventFromTomorrowMakesNobodyLate(t *testing.T) {
+func TestJob_FutureEventDoesNotAdvanceWatermark(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	w.log.events = append(w.log.events, event{"e0", now.Add(24 * time.Hour), sale{Merchant: "m1", Amount: 1}})
@@ -248,7 +248,7 @@ func TestAnEventFromTomorrowMakesNobodyLate(t *testing.T) {
 	w.wantObserved(stream.ObservedLate, 0)
 }
 
-func TestWhatTheProgramCannotReadStopsNothingAndIsCountedByTheNext(t *testing.T) {
+func TestJob_DeadLettersAndRedrivesEvents(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	w.sold("e1", "m1", 1)
@@ -271,7 +271,7 @@ func TestWhatTheProgramCannotReadStopsNothingAndIsCountedByTheNext(t *testing.T)
 	}
 }
 
-// small is a database that takes 100 rows at once, as DynamoDB does.
+// small limits transactions to 100 rows, like DynamoDB.
 type small struct{ store.DB }
 
 func (s small) Update(ctx context.Context, op store.Op) error {
@@ -281,7 +281,7 @@ func (s small) Update(ctx context.Context, op store.Op) error {
 	return s.DB.Update(ctx, op)
 }
 
-func TestMoreParkedEventsThanATransactionTakesStopNothing(t *testing.T) {
+func TestJob_RedrivesInBatches(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	w.db = small{w.db}
@@ -298,7 +298,7 @@ func TestMoreParkedEventsThanATransactionTakesStopNothing(t *testing.T) {
 	w.want("m1 2026-12-22 USD 150 150")
 }
 
-func TestAProcessWaitsForTheLeaseAndAReplacedOneChangesNothing(t *testing.T) {
+func TestJob_WaitsForLeaseAndFencesOldOwner(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	w.config.SingleProcess = false
@@ -309,15 +309,15 @@ func TestAProcessWaitsForTheLeaseAndAReplacedOneChangesNothing(t *testing.T) {
 	w.start()
 	other := w.job
 	if n, err := other.RunOnce(t.Context()); n != 0 || err != nil {
-		t.Errorf("got %d, %v, want nothing while the first one works", n, err)
+		t.Errorf("got %d, %v, want 0, nil while the lease is held", n, err)
 	}
 	w.clock.Advance(time.Minute)
-	if n, err := other.RunOnce(t.Context()); n != 0 || err != nil { // what was counted is in the checkpoint
+	if n, err := other.RunOnce(t.Context()); n != 0 || err != nil { // e1 is already checkpointed
 		t.Errorf("got %d, %v, want it to take over", n, err)
 	}
 	w.sold("e2", "m1", 2)
 	if _, err := first.RunOnce(t.Context()); !stream.Replaced(err) {
-		t.Errorf("got %v, want an error that it was replaced", err)
+		t.Errorf("got %v, want a Replaced error", err)
 	}
 	w.want("m1 2026-12-22 USD 1 1")
 	if n, err := first.RunOnce(t.Context()); n != 0 || err != nil {
@@ -326,12 +326,12 @@ func TestAProcessWaitsForTheLeaseAndAReplacedOneChangesNothing(t *testing.T) {
 	if err := other.Close(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	w.job = first // which need not wait for the lease
+	w.job = first // Close released the lease
 	w.run(time.Second)
 	w.want("m1 2026-12-22 USD 3 2")
 }
 
-func TestALeaseOfAClockThatWasADayAheadEnds(t *testing.T) {
+func TestJob_LeaseFromFastClockExpires(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	w.config.SingleProcess = false
@@ -339,7 +339,7 @@ func TestALeaseOfAClockThatWasADayAheadEnds(t *testing.T) {
 	w.start()
 	w.run(time.Second)
 	w.config.Clock = w.clock
-	w.start() // the first one is dead
+	w.start() // the first process has crashed
 	w.sold("e1", "m1", 1)
 	w.run(5 * time.Second)
 	w.want()
@@ -347,7 +347,7 @@ func TestALeaseOfAClockThatWasADayAheadEnds(t *testing.T) {
 	w.want("m1 2026-12-22 USD 1 1")
 }
 
-// slow is a database whose answers about ids take a while.
+// slow delays each listing of event IDs.
 type slow struct {
 	store.DB
 	wait func()
@@ -360,10 +360,10 @@ func (s slow) List(ctx context.Context, l store.List) ([]store.Row, error) {
 	return s.DB.List(ctx, l)
 }
 
-func TestAStartThatTakesLongerThanTheLeaseKeepsIt(t *testing.T) {
+func TestJob_RenewsLeaseDuringSlowStart(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
-	for i := range 120 { // a part of the ids for each
+	for i := range 120 { // one ID chunk per checkpoint
 		w.sold(fmt.Sprint("e", i), "m1", 1)
 		w.run(100 * time.Millisecond)
 		if err := w.job.Save(t.Context()); err != nil {
@@ -385,11 +385,11 @@ func TestAStartThatTakesLongerThanTheLeaseKeepsIt(t *testing.T) {
 	w.start()
 	w.run(time.Second)
 	if !w.job.Running() {
-		t.Error("the first one does not run")
+		t.Error("the slow process lost the job")
 	}
 }
 
-// shaky is a database that fails: before it writes, after it, or with a limit for one transaction.
+// shaky fails randomly before or after a commit and limits the transaction size.
 type shaky struct {
 	store.DB
 	rand *rand.Rand
@@ -404,7 +404,7 @@ func (s *shaky) Update(ctx context.Context, op store.Op) error {
 	}
 	lost := s.fails(15)
 	if lost && s.fails(2) {
-		return store.Unconfirmed(errors.New("lost before it landed"))
+		return store.Unconfirmed(errors.New("request lost"))
 	}
 	if !s.off && len(op.Reads) > 12 {
 		return store.TooLarge("12 rows at most")
@@ -412,24 +412,24 @@ func (s *shaky) Update(ctx context.Context, op store.Op) error {
 	if err := s.DB.Update(ctx, op); err != nil || !lost {
 		return err
 	}
-	return store.Unconfirmed(errors.New("lost after it landed"))
+	return store.Unconfirmed(errors.New("response lost"))
 }
 
 func (s *shaky) Read(ctx context.Context, keys ...store.Key) ([]store.Row, error) {
 	if s.fails(20) {
-		return nil, store.Unavailable(errors.New("away"))
+		return nil, store.Unavailable(errors.New("unavailable"))
 	}
 	return s.DB.Read(ctx, keys...)
 }
 
 func (s *shaky) List(ctx context.Context, l store.List) ([]store.Row, error) {
 	if s.fails(30) {
-		return nil, store.Unavailable(errors.New("away"))
+		return nil, store.Unavailable(errors.New("unavailable"))
 	}
 	return s.DB.List(ctx, l)
 }
 
-func TestResultsAreTheSumOfTheEventsWhateverFails(t *testing.T) {
+func TestJob_ResultsAreExactUnderRandomFaults(t *testing.T) {
 	t.Parallel()
 	for seed := range uint64(100) {
 		r := rand.New(rand.NewPCG(seed, 1))
@@ -445,10 +445,10 @@ func TestResultsAreTheSumOfTheEventsWhateverFails(t *testing.T) {
 			case 0:
 				w.restart()
 				others = append(others, w.job)
-			case 1: // one that was thought dead
+			case 1: // a replaced process resumes
 				_, _ = others[r.IntN(len(others))].RunOnce(t.Context())
 			case 2:
-				if n := len(w.log.events); n > 0 { // a copy, late or not
+				if n := len(w.log.events); n > 0 { // a duplicate, possibly late
 					w.log.events = append(w.log.events, w.log.events[max(0, n-1-r.IntN(50))])
 				}
 			case 3, 4, 5:

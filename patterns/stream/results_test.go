@@ -13,7 +13,7 @@ import (
 	"github.com/retryproof/retryproof/store/memory"
 )
 
-// total is a result of these tests.
+// total is the result type of these tests.
 type total struct {
 	Merchant, Day, Currency string
 	Total, Count            int64
@@ -44,7 +44,7 @@ func parse(rows []string) []total {
 	return out
 }
 
-// table is one in a database of its own.
+// table implements streamtest.Table.
 type table struct {
 	*testing.T
 	db store.DB
@@ -95,7 +95,7 @@ func (w writer) Restore(checkpoint int64, state []string) error {
 	return err
 }
 
-// held is a restored state.
+// held implements stream.State.
 type held []total
 
 func (h held) Get(_ context.Context, keys []total) (out []total, _ error) {
@@ -116,7 +116,7 @@ func (h held) Each(_ context.Context, f func(total) bool) error {
 	return nil
 }
 
-func TestResultsAreRightAfterEveryCrash(t *testing.T) {
+func TestResults_Conformance(t *testing.T) {
 	t.Parallel()
 	streamtest.Run(t, func(t *testing.T) streamtest.Table { return table{t, memory.New()} })
 }

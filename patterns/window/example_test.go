@@ -9,10 +9,9 @@ import (
 	"github.com/retryproof/retryproof/store/memory"
 )
 
-// At most three codes an hour to one person. A code that is sent again, because its sender had no answer,
-// counts once.
+// This limits a recipient to three codes per hour. A retried code counts once.
 func Example() {
-	codes := window.Window{DB: memory.New(), Timeout: time.Minute} // in production a valkey.DB, and the default timeout
+	codes := window.Window{DB: memory.New(), Timeout: time.Minute} // in production: Valkey and the default timeout
 	for _, code := range []string{"code-1", "code-2", "code-2", "code-3", "code-4"} {
 		others := codes.Enter(context.Background(), window.Entry{Key: "codes to ann", Request: code, Limit: 3, Length: time.Hour})
 		fmt.Println(code, "may be sent:", others == nil)

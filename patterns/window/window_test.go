@@ -14,7 +14,7 @@ import (
 	"github.com/retryproof/retryproof/store/memory"
 )
 
-// room is a window in virtual time, and what it reported.
+// room is a Window with a fake clock and counts of its observations.
 type room struct {
 	window.Window
 	clock *clocktest.Clock
@@ -31,11 +31,11 @@ func newRoom(t *testing.T, db store.DB) *room {
 func (r *room) want(t *testing.T, e window.Entry, others ...string) {
 	t.Helper()
 	if got, want := r.Enter(t.Context(), e), others; fmt.Sprint(got) != fmt.Sprint(want) {
-		t.Errorf("%s at %v: got %q in its way, want %q", e.Request, r.clock.Now().Format("05.000000"), got, want)
+		t.Errorf("%s at %v: got blockers %q, want %q", e.Request, r.clock.Now().Format("05.000000"), got, want)
 	}
 }
 
-func TestSecondRequestOfTheSameMeaningIsRefusedUntilTheWindowEnds(t *testing.T) {
+func TestEnter_RejectsUntilSlotExpires(t *testing.T) {
 	r := newRoom(t, memory.New())
 	first := window.Entry{Key: "u1 pays order 42", Request: "pay_1", Length: time.Minute}
 	second := window.Entry{Key: first.Key, Request: "pay_2", Length: time.Minute}
@@ -44,16 +44,16 @@ func TestSecondRequestOfTheSameMeaningIsRefusedUntilTheWindowEnds(t *testing.T) 
 	r.want(t, window.Entry{Key: "u1 pays order 43", Request: "pay_3"})
 	r.clock.Advance(time.Minute)
 	r.want(t, second, "pay_1")
-	r.want(t, first) // a repeat does not make the window longer
+	r.want(t, first) // a retry does not extend the slot
 	r.clock.Advance(time.Microsecond)
 	r.want(t, second)
 	r.want(t, first, "pay_2")
-	if got, want := fmt.Sprint(r.seen), "map[entered:4 refused:3]"; got != want {
+	if got, want := fmt.Sprint(r.seen), "map[entered:4 rejected:3]"; got != want {
 		t.Errorf("observed: got %s, want %s", got, want)
 	}
 }
 
-func TestCapCountsARequestOnceHoweverOftenItComes(t *testing.T) {
+func TestEnter_CountsRetriesOnce(t *testing.T) {
 	r := newRoom(t, memory.New())
 	code := func(n int) window.Entry {
 		return window.Entry{Key: "codes to u1", Request: fmt.Sprint("code_", n), Limit: 3, Length: time.Hour}
@@ -67,12 +67,12 @@ func TestCapCountsARequestOnceHoweverOftenItComes(t *testing.T) {
 	r.want(t, code(3), "code_0", "code_1", "code_2")
 	r.Leave(t.Context(), "codes to u1", "code_1") // it was not sent
 	r.want(t, code(3))
-	r.clock.Advance(time.Hour - 3*time.Minute + time.Microsecond) // only the first is an hour ago
+	r.clock.Advance(time.Hour - 3*time.Minute + time.Microsecond) // only the first slot expires
 	r.want(t, code(4))
 	r.want(t, code(5), "code_2", "code_3", "code_4")
 }
 
-func TestCapHoldsWhenAllComeAtOnce(t *testing.T) {
+func TestEnter_LimitHoldsConcurrently(t *testing.T) {
 	t.Parallel()
 	w := window.Window{DB: memory.New(), Timeout: time.Minute}
 	var mu sync.Mutex
@@ -89,16 +89,16 @@ func TestCapHoldsWhenAllComeAtOnce(t *testing.T) {
 	}
 	all.Wait()
 	if in != 7 {
-		t.Errorf("got %d requests in, want 7", in)
+		t.Errorf("admitted %d requests, want 7", in)
 	}
 }
 
-// away is a database that cannot be asked.
+// away is a database whose updates always fail.
 type away struct{ store.DB }
 
 func (away) Update(context.Context, store.Op) error { return store.Unavailable(errors.New("OOM")) }
 
-func TestWithoutItsDatabaseEverybodyPassesAndIsCounted(t *testing.T) {
+func TestEnter_FailsOpen(t *testing.T) {
 	r := newRoom(t, away{})
 	r.want(t, window.Entry{Key: "k", Request: "a"})
 	r.want(t, window.Entry{Key: "k", Request: "b"})
@@ -107,16 +107,16 @@ func TestWithoutItsDatabaseEverybodyPassesAndIsCounted(t *testing.T) {
 		t.Errorf("observed: got %s, want %s", got, want)
 	}
 	if others := (window.Window{}).Enter(t.Context(), window.Entry{}); others != nil {
-		t.Errorf("the zero value: got %q in the way, want nobody", others)
+		t.Errorf("zero value: got %q, want nil", others)
 	}
 }
 
-func TestPlacesThatAreOverFreeTheirRow(t *testing.T) {
+func TestPruner_DeletesExpiredRows(t *testing.T) {
 	db := memory.New()
 	r := newRoom(t, db)
 	r.want(t, window.Entry{Key: "left", Request: "a"})
 	r.Leave(t.Context(), "left", "a")
-	r.Leave(t.Context(), "nobody", "a")
+	r.Leave(t.Context(), "missing", "a")
 	r.want(t, window.Entry{Key: "over", Request: "a", Length: time.Minute})
 	pruner := store.Pruner{DB: db, Tables: window.Tables()}
 	for _, want := range []int{0, 1, 0} {

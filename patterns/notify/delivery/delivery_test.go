@@ -11,8 +11,10 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/clock/clocktest"
+	"github.com/retryproof/retryproof/patterns/notify"
 	"github.com/retryproof/retryproof/patterns/notify/delivery"
 	"github.com/retryproof/retryproof/patterns/push"
+	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/memory"
 )
 
@@ -20,19 +22,18 @@ var (
 	start   = time.Date(2026, 7, 1, 12, 0, 0, 0, time.UTC)
 	errGone = retryproof.Reject(retryproof.CodePermanent, "unregistered", push.ErrGone)
 	errBusy = retryproof.Reject(retryproof.CodeRateLimited, "slow down", nil)
-	errLost = &retryproof.Error{Outcome: retryproof.Unknown, Message: "no answer"}
+	errLost = &retryproof.Error{Outcome: retryproof.Unknown, Message: "no response"}
 	note    = push.Notification{ID: "pay_7:SUCCEEDED", To: "u1", ReplaceID: "pay_7", Title: "Paid"}
 )
 
-// provider takes what has no error, and remembers what arrived: also what it answered with
-// errLost.
+// provider records every accepted message, including those for which it returns errLost.
 type provider struct {
 	errs map[string]error
 	got  []string
-	// hidden is what a look-up does not find yet.
+	// findErr is returned by Find.
 	findErr error
 	before  func()
-	// silent takes a second and does not answer, for these addresses.
+	// silent selects the addresses for which Send times out.
 	silent func(address string) bool
 }
 
@@ -61,7 +62,7 @@ type bench struct {
 	seen     []delivery.Send
 }
 
-// newBench has a person with as many devices, whose addresses are t1, t2 and so on.
+// newBench registers devices for u1 with the addresses t1, t2 and so on.
 func newBench(t *testing.T, policy delivery.Policy, phones int) *bench {
 	t.Helper()
 	b := &bench{provider: &provider{errs: map[string]error{}}, clock: clocktest.New(start)}
@@ -84,7 +85,7 @@ func (b *bench) register(t *testing.T, recipient, device, address string) {
 	}
 }
 
-// send sends and checks the outcome, and what the provider has got by now.
+// send calls Send and checks its outcome and all messages accepted so far.
 func (b *bench) send(t *testing.T, want retryproof.Outcome, got ...string) retryproof.Code {
 	t.Helper()
 	err := b.Send(t.Context(), note)
@@ -97,8 +98,7 @@ func (b *bench) send(t *testing.T, want retryproof.Outcome, got ...string) retry
 	return retryproof.CodeOf(err)
 }
 
-// case 39
-func TestADeviceThatFailsRepeatsNothingForTheOthers(t *testing.T) {
+func TestSend_RetriesOnlyFailedDevices(t *testing.T) {
 	t.Parallel()
 	b := newBench(t, delivery.AtLeastOnce, 3)
 	b.provider.errs["t2"] = errBusy
@@ -110,15 +110,15 @@ func TestADeviceThatFailsRepeatsNothingForTheOthers(t *testing.T) {
 	b.send(t, retryproof.Done, "t1", "t3", "t2")
 	sends, err := b.Sends(t.Context(), note.ID)
 	if err != nil || len(sends) != 3 || sends[1].MessageID != "m-t2" || sends[1].Replaces != "pay_7" || sends[1].Provider != "fcm" || sends[1].State != delivery.Sent {
-		t.Errorf("got %+v, %v, want what each provider said", sends, err)
+		t.Errorf("got %+v, %v, want a receipt for each device", sends, err)
 	}
 }
 
-func TestDevicesThatNeverAnswerKeepTheOthersWaitingForAWhileOnly(t *testing.T) {
+func TestSend_SlowDevicesDoNotStarveOthers(t *testing.T) {
 	t.Parallel()
 	b := newBench(t, delivery.AtLeastOnce, 12)
 	b.provider.silent = func(address string) bool {
-		silent := address < "t2" // t1, t10, t11 and t12: more than one try has time for
+		silent := address < "t2" // t1, t10, t11 and t12 exhaust one attempt's timeout
 		if silent {
 			b.clock.Advance(time.Second)
 		}
@@ -133,7 +133,7 @@ func TestDevicesThatNeverAnswerKeepTheOthersWaitingForAWhileOnly(t *testing.T) {
 	}
 }
 
-func TestAnAddressThatIsGoneIsForgotten(t *testing.T) {
+func TestSend_RemovesInvalidAddress(t *testing.T) {
 	t.Parallel()
 	b := newBench(t, delivery.AtLeastOnce, 2)
 	b.provider.errs["t1"] = errGone
@@ -146,11 +146,11 @@ func TestAnAddressThatIsGoneIsForgotten(t *testing.T) {
 	}
 }
 
-func TestANewAddressOfAPhoneReplacesTheOldOne(t *testing.T) {
+func TestSend_KeepsConcurrentlyRegisteredAddress(t *testing.T) {
 	t.Parallel()
 	b := newBench(t, delivery.AtLeastOnce, 1)
 	b.provider.errs["t1"] = errGone
-	b.provider.before = func() { // while the old one is asked
+	b.provider.before = func() { // during the send to the old address
 		b.provider.before = nil
 		b.register(t, "u1", "d1", "new")
 	}
@@ -158,22 +158,22 @@ func TestANewAddressOfAPhoneReplacesTheOldOne(t *testing.T) {
 	b.send(t, retryproof.Done, "new")
 }
 
-func TestAPhoneThatSomebodyElseSignsInOnIsNoMoreTheFirstOnes(t *testing.T) {
+func TestRegister_TransfersAddressToNewRecipient(t *testing.T) {
 	t.Parallel()
 	b := newBench(t, delivery.AtLeastOnce, 1)
 	b.register(t, "u2", "d1", "t1")
 	if code := b.send(t, retryproof.NotDone); code != retryproof.CodePermanent {
-		t.Errorf("got %s, want that nobody is reached", code)
+		t.Errorf("got %s, want CodePermanent", code)
 	}
 	if err := b.Unregister(t.Context(), "u2", "d1"); err != nil {
 		t.Error(err)
 	}
 	if err := b.Send(t.Context(), push.Notification{ID: "x", To: "u2"}); retryproof.CodeOf(err) != retryproof.CodePermanent {
-		t.Errorf("got %v after signing out, want that nobody is reached", err)
+		t.Errorf("after Unregister: got %v, want CodePermanent", err)
 	}
 }
 
-func TestAPersonHasTwentyDevicesAtMost(t *testing.T) {
+func TestRegister_EvictsOldestDevice(t *testing.T) {
 	t.Parallel()
 	b := newBench(t, delivery.AtLeastOnce, 0)
 	for i := range 23 {
@@ -185,7 +185,7 @@ func TestAPersonHasTwentyDevicesAtMost(t *testing.T) {
 	}
 }
 
-func TestWhatAnUnknownOutcomeMeansIsThePolicys(t *testing.T) {
+func TestSend_UnknownOutcomeFollowsPolicy(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		name   string
@@ -194,7 +194,7 @@ func TestWhatAnUnknownOutcomeMeansIsThePolicys(t *testing.T) {
 		got    []string
 	}{
 		{"at least once", delivery.AtLeastOnce, retryproof.Unknown, []string{"t1", "t1"}},
-		{"at most once", delivery.AtMostOnce, retryproof.NotDone, []string{"t1"}},
+		{"at most once", delivery.AtMostOnce, retryproof.Unknown, []string{"t1"}},
 		{"look up", delivery.Lookup, retryproof.Unknown, []string{"t1"}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -211,7 +211,7 @@ func TestWhatAnUnknownOutcomeMeansIsThePolicys(t *testing.T) {
 	}
 }
 
-func TestARefusalThatPassesIsTriedAgainUnderEveryPolicy(t *testing.T) {
+func TestSend_RetriesTransientRejection(t *testing.T) {
 	t.Parallel()
 	for _, policy := range []delivery.Policy{delivery.AtLeastOnce, delivery.AtMostOnce, delivery.Lookup} {
 		b := newBench(t, policy, 1)
@@ -222,8 +222,8 @@ func TestARefusalThatPassesIsTriedAgainUnderEveryPolicy(t *testing.T) {
 	}
 }
 
-// A process dies between its record and the mark: nobody knows whether it had sent.
-func TestAfterACrashThePolicyDecidesToo(t *testing.T) {
+// The process crashes after sending but before recording the outcome.
+func TestSend_CrashFollowsPolicy(t *testing.T) {
 	t.Parallel()
 	for policy, want := range map[delivery.Policy]int{delivery.AtLeastOnce: 2, delivery.AtMostOnce: 1, delivery.Lookup: 1} {
 		b := newBench(t, policy, 1)
@@ -233,7 +233,7 @@ func TestAfterACrashThePolicyDecidesToo(t *testing.T) {
 			_ = b.Send(t.Context(), note)
 		}()
 		if err := b.Send(t.Context(), note); policy != delivery.AtLeastOnce && retryproof.CodeOf(err) != retryproof.CodeInProgress {
-			t.Errorf("policy %v: got %v, want that another may still send", policy, err)
+			t.Errorf("policy %v: got %v, want CodeInProgress", policy, err)
 		}
 		b.clock.Advance(time.Minute + time.Second)
 		_ = b.Send(t.Context(), note)
@@ -244,17 +244,54 @@ func TestAfterACrashThePolicyDecidesToo(t *testing.T) {
 	}
 }
 
-func TestAProviderThatCannotSayYetIsAskedAgain(t *testing.T) {
+func TestSend_FailedLookupStaysUnknown(t *testing.T) {
 	t.Parallel()
 	b := newBench(t, delivery.Lookup, 1)
 	b.provider.errs["t1"], b.provider.findErr = errLost, errors.New("the search lags")
 	b.send(t, retryproof.Unknown, "t1")
 	b.send(t, retryproof.Unknown, "t1")
+	b.provider.findErr = errBusy // NotDone describes the lookup, not the message
+	b.send(t, retryproof.Unknown, "t1")
 	b.provider.findErr = nil
 	b.send(t, retryproof.Done, "t1")
 }
 
-func TestWhatCannotBeSentToIsRefusedAtTheDoor(t *testing.T) {
+// failingRecord is a database that cannot store the outcome of a send.
+type failingRecord struct{ store.DB }
+
+func (db failingRecord) Update(ctx context.Context, op store.Op) error {
+	if op.Name == "delivery.record" {
+		return store.Unavailable(nil)
+	}
+	return db.DB.Update(ctx, op)
+}
+
+func TestSend_StoreErrorAfterSendIsUnknown(t *testing.T) {
+	t.Parallel()
+	for _, policy := range []delivery.Policy{delivery.AtLeastOnce, delivery.AtMostOnce, delivery.Lookup} {
+		for _, providerErr := range []error{nil, errLost} {
+			b := newBench(t, policy, 1)
+			b.DB = failingRecord{b.DB}
+			b.provider.errs["t1"] = providerErr
+			b.send(t, retryproof.Unknown, "t1")
+		}
+	}
+}
+
+func TestSend_AtMostOnceStaysUnknownAndStopsRetries(t *testing.T) {
+	t.Parallel()
+	b := newBench(t, delivery.AtMostOnce, 1)
+	b.provider.errs["t1"] = errLost
+
+	for range 2 {
+		err := b.Send(t.Context(), note)
+		if retryproof.OutcomeOf(err) != retryproof.Unknown || !errors.Is(err, notify.ErrNoRetry) {
+			t.Errorf("got %v, want Unknown wrapping ErrNoRetry", err)
+		}
+	}
+}
+
+func TestSender_RejectsInvalidDevicesAndConfig(t *testing.T) {
 	t.Parallel()
 	b := newBench(t, delivery.AtLeastOnce, 0)
 	for _, d := range []delivery.Device{
@@ -262,10 +299,10 @@ func TestWhatCannotBeSentToIsRefusedAtTheDoor(t *testing.T) {
 		{Recipient: "u1", ID: "d1", Provider: "fcm", Address: "\x00"}, {Recipient: "u1", ID: "d1", Provider: "fcm", Address: strings.Repeat("x", 5000)},
 	} {
 		if err := b.Register(t.Context(), d); retryproof.CodeOf(err) != retryproof.CodeInvalid || retryproof.OutcomeOf(err) != retryproof.NotDone {
-			t.Errorf("%.80v: got %v, want it refused", d, err)
+			t.Errorf("%.80v: got %v, want CodeInvalid", d, err)
 		}
 	}
 	if _, err := delivery.New(delivery.Config{DB: memory.New(), Channels: map[string]delivery.Channel{"x": {Policy: delivery.Lookup}}}); err == nil {
-		t.Error("got a provider that cannot be asked under LookUp, want an error")
+		t.Error("Lookup policy without a Finder: got no error")
 	}
 }

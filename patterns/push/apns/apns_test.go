@@ -39,15 +39,15 @@ func provider() pushtest.Provider {
 			classify(429, "TooManyRequests", retryproof.NotDone, retryproof.CodeRateLimited),
 			classify(500, "InternalServerError", retryproof.Unknown, retryproof.CodeUnknown),
 			classify(503, "ServiceUnavailable", retryproof.Unknown, retryproof.CodeUnknown),
-			classify(200, "InternalServerError", retryproof.Unknown, retryproof.CodeUnknown), // an error inside a success
+			classify(200, "InternalServerError", retryproof.Unknown, retryproof.CodeUnknown), // an error body with status 200
 			{Response: pushtest.Response{Status: 502, Body: "<html>"}, Outcome: retryproof.Unknown, Code: retryproof.CodeUnknown},
 		},
 	}
 }
 
-func TestAPNs(t *testing.T) { pushtest.Run(t, provider()) }
+func TestClient_Conformance(t *testing.T) { pushtest.Run(t, provider()) }
 
-func TestATokenThatAppleCallsExpiredIsMadeAnew(t *testing.T) {
+func TestSend_RefreshesExpiredToken(t *testing.T) {
 	t.Parallel()
 	var seen []string
 	p := provider()
@@ -60,7 +60,7 @@ func TestATokenThatAppleCallsExpiredIsMadeAnew(t *testing.T) {
 	n := push.Notification{To: pushtest.IPhone, ReplaceID: "pay_7", Title: "Paid"}
 	s.Reject(pushtest.Response{Status: 403, Body: `{"reason":"ExpiredProviderToken"}`})
 	if _, err := c.Send(t.Context(), n); retryproof.OutcomeOf(err) != retryproof.NotDone || retryproof.CodeOf(err) != retryproof.CodeUnauthorized {
-		t.Errorf("got %v, want a refusal for now", err)
+		t.Errorf("got %v, want NotDone with CodeUnauthorized", err)
 	}
 	for range 2 {
 		if _, err := c.Send(t.Context(), n); err != nil {
@@ -68,11 +68,11 @@ func TestATokenThatAppleCallsExpiredIsMadeAnew(t *testing.T) {
 		}
 	}
 	if seen[0] == seen[1] || seen[1] != seen[2] {
-		t.Error("want a new token after the refusal, and the same one from then on")
+		t.Error("want exactly one token refresh")
 	}
 }
 
-func TestNewSaysEverythingThatIsWrong(t *testing.T) {
+func TestNew_ReportsAllConfigErrors(t *testing.T) {
 	t.Parallel()
 	_, err := apns.New(apns.Config{Key: []byte("secret")})
 	for _, want := range []string{"KeyID", "TeamID", "Topic", ".p8"} {
@@ -82,17 +82,17 @@ func TestNewSaysEverythingThatIsWrong(t *testing.T) {
 	}
 }
 
-func TestATokenIsNeverAnotherPath(t *testing.T) {
+func TestSend_RejectsPathInjection(t *testing.T) {
 	t.Parallel()
-	s := pushtest.NewServer(t, provider()) // which refuses another path
+	s := pushtest.NewServer(t, provider()) // fails the test on any other path
 	for _, to := range []string{"", "../../x", "00fc?x=1", "zz"} {
 		if _, err := open(t, s.Server).Send(t.Context(), push.Notification{To: to, Title: "x"}); !errors.Is(err, push.ErrGone) {
-			t.Errorf("%q: got %v, want it refused", to, err)
+			t.Errorf("%q: got %v, want ErrGone", to, err)
 		}
 	}
 }
 
-// unsent notes where a request would have gone.
+// unsent records the host of a request without sending it.
 type unsent struct{ host string }
 
 func (u *unsent) RoundTrip(r *http.Request) (*http.Response, error) {
@@ -100,8 +100,8 @@ func (u *unsent) RoundTrip(r *http.Request) (*http.Response, error) {
 	return nil, errors.New("not sent")
 }
 
-// The sandbox calls the tokens of released apps bad, and their devices would be forgotten.
-func TestWithoutAURLItSendsToProduction(t *testing.T) {
+// The sandbox rejects production tokens, which would unregister their devices.
+func TestNew_DefaultsToProduction(t *testing.T) {
 	t.Parallel()
 	got := &unsent{}
 	c, err := apns.New(apns.Config{Key: pushtest.AppleKey(t), KeyID: "ABC123DEFG", TeamID: "DEF123GHIJ", Topic: pushtest.App, HTTP: &http.Client{Transport: got}})

@@ -13,7 +13,7 @@ import (
 	"github.com/retryproof/retryproof/patterns/push/emulator"
 )
 
-// fakeClock stands still until someone sleeps.
+// fakeClock advances only in Sleep.
 type fakeClock struct {
 	mu     sync.Mutex
 	now    time.Time
@@ -43,8 +43,7 @@ func (c *fakeClock) WithTimeout(ctx context.Context, _ time.Duration) (context.C
 	return context.WithCancel(ctx)
 }
 
-// memoryJournal outlives an emulator; fail makes Append fail, before or after it
-// has kept the record.
+// memoryJournal survives an emulator restart. Append can fail before or after storing a record.
 type memoryJournal struct {
 	mu         sync.Mutex
 	records    [][]byte
@@ -99,7 +98,7 @@ func note(replaceID, body string) push.Notification {
 	return push.Notification{To: "u1", ReplaceID: replaceID, Title: "Paid", Body: body}
 }
 
-func TestSameReplaceIDTakesThePlaceAndAlertsAgain(t *testing.T) {
+func TestSend_SameReplaceIDReplacesAndAlerts(t *testing.T) {
 	t.Parallel()
 	e := open(t, emulator.Config{})
 	send(t, e, note("pay_7", "first"))
@@ -117,7 +116,7 @@ func TestSameReplaceIDTakesThePlaceAndAlertsAgain(t *testing.T) {
 	}
 }
 
-func TestWithoutReplaceIDNotificationsStack(t *testing.T) {
+func TestSend_StacksWithoutReplaceID(t *testing.T) {
 	t.Parallel()
 	e := open(t, emulator.Config{})
 	for range 3 {
@@ -128,7 +127,7 @@ func TestWithoutReplaceIDNotificationsStack(t *testing.T) {
 	}
 }
 
-func TestARestartForgetsNothing(t *testing.T) {
+func TestNew_RestoresFromJournal(t *testing.T) {
 	t.Parallel()
 	j := &memoryJournal{}
 	clock := newClock()
@@ -153,7 +152,7 @@ func TestARestartForgetsNothing(t *testing.T) {
 	}
 }
 
-func TestTheOrderOfTheJournalDoesNotChangeTheScreen(t *testing.T) {
+func TestNew_IgnoresJournalOrder(t *testing.T) {
 	t.Parallel()
 	j := &memoryJournal{}
 	e := open(t, emulator.Config{Journal: j})
@@ -167,7 +166,7 @@ func TestTheOrderOfTheJournalDoesNotChangeTheScreen(t *testing.T) {
 	}
 }
 
-func TestManySendersAtOnceAreAllCounted(t *testing.T) {
+func TestSend_CountsConcurrentCalls(t *testing.T) {
 	t.Parallel()
 	j := &memoryJournal{}
 	e := open(t, emulator.Config{Journal: j})
@@ -189,7 +188,7 @@ func TestManySendersAtOnceAreAllCounted(t *testing.T) {
 	}
 }
 
-func TestAJournalErrorIsUnknown(t *testing.T) {
+func TestSend_JournalErrorIsUnknown(t *testing.T) {
 	t.Parallel()
 	for name, kept := range map[string]int{"before": 0, "after": 1} {
 		j := &memoryJournal{failBefore: kept == 0, failAfter: kept == 1}
@@ -205,7 +204,7 @@ func TestAJournalErrorIsUnknown(t *testing.T) {
 	}
 }
 
-func TestABrokenRecordStopsTheStart(t *testing.T) {
+func TestNew_RejectsCorruptRecord(t *testing.T) {
 	t.Parallel()
 	for _, record := range []string{``, `{}`, `{"v":2,"seq":1,"to":"u1","title":"x"}`, `{"v":1,"seq":0,"to":"u1","title":"x"}`, `{"v":1,"seq":1}`} {
 		_, err := emulator.New(t.Context(), emulator.Config{Journal: &memoryJournal{records: [][]byte{[]byte(record)}}})
@@ -215,7 +214,7 @@ func TestABrokenRecordStopsTheStart(t *testing.T) {
 	}
 }
 
-func TestFaultsAreUsedUpInOrder(t *testing.T) {
+func TestFaults_AreConsumedInOrder(t *testing.T) {
 	t.Parallel()
 	clock := newClock()
 	e := open(t, emulator.Config{Clock: clock})
@@ -249,7 +248,7 @@ func TestFaultsAreUsedUpInOrder(t *testing.T) {
 	}
 }
 
-func TestASenderThatLeavesDuringADelayIsNotDone(t *testing.T) {
+func TestSend_CanceledContextIsNotDone(t *testing.T) {
 	t.Parallel()
 	e := open(t, emulator.Config{})
 	ctx, cancel := context.WithCancel(t.Context())
@@ -260,7 +259,7 @@ func TestASenderThatLeavesDuringADelayIsNotDone(t *testing.T) {
 	}
 }
 
-func TestBadInputIsRefused(t *testing.T) {
+func TestEmulator_RejectsInvalidInput(t *testing.T) {
 	t.Parallel()
 	e := open(t, emulator.Config{})
 	long := string(make([]byte, 4096))

@@ -44,7 +44,7 @@ func call(t *testing.T, method, url, body string) (int, string, http.Header) {
 	return response.StatusCode, string(data), response.Header
 }
 
-func TestTheScreenOverHTTP(t *testing.T) {
+func TestHandler_ServesScreen(t *testing.T) {
 	t.Parallel()
 	e := open(t, emulator.Config{})
 	s := serve(t, e)
@@ -90,7 +90,7 @@ func httptestScreen(t *testing.T, e *emulator.Emulator) string {
 	return s.URL
 }
 
-func TestNoContentTypeIsNeeded(t *testing.T) {
+func TestHandler_IgnoresContentType(t *testing.T) {
 	t.Parallel()
 	e := open(t, emulator.Config{})
 	s := serve(t, e)
@@ -108,7 +108,7 @@ func TestNoContentTypeIsNeeded(t *testing.T) {
 	}
 }
 
-func TestBadRequestsGetAProblemAndShowNothing(t *testing.T) {
+func TestHandler_RejectsBadRequests(t *testing.T) {
 	t.Parallel()
 	e := open(t, emulator.Config{})
 	s := serve(t, e)
@@ -139,14 +139,14 @@ func TestBadRequestsGetAProblemAndShowNothing(t *testing.T) {
 		t.Errorf("totals = %+v, want none", got)
 	}
 	if status, _, _ := call(t, "GET", httptestScreen(t, e), ""); status != 400 {
-		t.Errorf("screen of nobody: %d, want 400", status)
+		t.Errorf("screen without a recipient: %d, want 400", status)
 	}
 	if status, _, _ := call(t, "POST", httptestScreen(t, e)+"?to=u1", ""); status != 405 {
 		t.Errorf("POST on a screen: %d, want 405", status)
 	}
 }
 
-func TestTheFaultScriptOverHTTP(t *testing.T) {
+func TestHandler_ManagesFaults(t *testing.T) {
 	t.Parallel()
 	s := serve(t, open(t, emulator.Config{}))
 	url := s.URL + "/_emulator/faults"
@@ -170,7 +170,7 @@ func TestTheFaultScriptOverHTTP(t *testing.T) {
 	}
 }
 
-func TestClientSaysWhatItKnows(t *testing.T) {
+func TestClient_ClassifiesFaults(t *testing.T) {
 	t.Parallel()
 	e := open(t, emulator.Config{})
 	s := serve(t, e)
@@ -200,17 +200,17 @@ func TestClientSaysWhatItKnows(t *testing.T) {
 		}
 		if c.name == "rejected" {
 			if re := new(retryproof.Error); !errors.As(err, &re) || re.RetryAfter != time.Second || re.Code != retryproof.CodeUnavailable {
-				t.Errorf("refusal = %#v, want unavailable with a RetryAfter of 1 s", err)
+				t.Errorf("got %#v, want CodeUnavailable with a RetryAfter of 1 s", err)
 			}
 		}
 	}
-	client.BaseURL = "http://127.0.0.1:1" // a port that no test is given
+	client.BaseURL = "http://127.0.0.1:1" // never assigned to a test server
 	if err := client.Send(t.Context(), note("pay_7", "x")); retryproof.OutcomeOf(err) != retryproof.NotDone {
-		t.Errorf("nobody listens: %v, want NotDone", err)
+		t.Errorf("closed port: %v, want NotDone", err)
 	}
 }
 
-func TestClientClassifiesAnswers(t *testing.T) {
+func TestClient_ClassifiesResponses(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		status int
@@ -253,7 +253,7 @@ func TestClientClassifiesAnswers(t *testing.T) {
 	}
 }
 
-func TestASendThatEndsAfterItLeftIsUnknown(t *testing.T) {
+func TestClient_CancelInFlightIsUnknown(t *testing.T) {
 	t.Parallel()
 	ctx, cancel := context.WithCancel(t.Context())
 	release := make(chan struct{})
@@ -265,10 +265,10 @@ func TestASendThatEndsAfterItLeftIsUnknown(t *testing.T) {
 	t.Cleanup(func() { close(release) })
 	client := &emulator.Client{BaseURL: s.URL, HTTP: s.Client()}
 	if err := client.Send(ctx, note("pay_7", "x")); err == nil || retryproof.OutcomeOf(err) != retryproof.Unknown {
-		t.Errorf("left during the send: %v, want Unknown", err)
+		t.Errorf("canceled during the send: %v, want Unknown", err)
 	}
 	if err := client.Send(ctx, note("pay_7", "x")); retryproof.OutcomeOf(err) != retryproof.NotDone {
-		t.Errorf("left before the send: %v, want NotDone", err)
+		t.Errorf("canceled before the send: %v, want NotDone", err)
 	}
 }
 
@@ -289,5 +289,5 @@ func FuzzHandler(f *testing.F) {
 	})
 }
 
-// ownClient does not use the default transport, whose connections every test server closes when it ends.
+// ownClient avoids the default transport, whose idle connections every httptest.Server closes.
 var ownClient = &http.Client{Transport: &http.Transport{DisableKeepAlives: true}}

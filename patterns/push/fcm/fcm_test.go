@@ -43,14 +43,14 @@ func provider(from *pushtest.Google) pushtest.Provider {
 			busy,
 			classify(500, "INTERNAL", retryproof.Unknown, retryproof.CodeUnknown),
 			classify(503, "UNAVAILABLE", retryproof.Unknown, retryproof.CodeUnknown),
-			classify(200, "INTERNAL", retryproof.Unknown, retryproof.CodeUnknown), // an error inside a success
+			classify(200, "INTERNAL", retryproof.Unknown, retryproof.CodeUnknown), // an error body with status 200
 		},
 	}
 }
 
-func TestFCM(t *testing.T) { pushtest.Run(t, provider(pushtest.NewGoogle(t))) }
+func TestClient_Conformance(t *testing.T) { pushtest.Run(t, provider(pushtest.NewGoogle(t))) }
 
-func TestAnAccessTokenThatEndsEarlyIsReplaced(t *testing.T) {
+func TestSend_RefreshesExpiredToken(t *testing.T) {
 	t.Parallel()
 	from := pushtest.NewGoogle(t)
 	s := pushtest.NewServer(t, provider(from))
@@ -58,7 +58,7 @@ func TestAnAccessTokenThatEndsEarlyIsReplaced(t *testing.T) {
 	n := push.Notification{To: pushtest.Android, Title: "Paid"}
 	s.Reject(classify(401, "", retryproof.NotDone, "").Response)
 	if _, err := c.Send(t.Context(), n); retryproof.OutcomeOf(err) != retryproof.NotDone {
-		t.Errorf("got %v, want a refusal", err)
+		t.Errorf("got %v, want NotDone", err)
 	}
 	for range 2 {
 		if _, err := c.Send(t.Context(), n); err != nil {
@@ -70,19 +70,19 @@ func TestAnAccessTokenThatEndsEarlyIsReplaced(t *testing.T) {
 	}
 }
 
-func TestAServiceAccountThatIsRefusedSendsNothing(t *testing.T) {
+func TestSend_RejectedCredentialsAreNotDone(t *testing.T) {
 	t.Parallel()
 	from := pushtest.NewGoogle(t)
 	from.Rejects.Store(true)
 	s := pushtest.NewServer(t, provider(from))
 	_, err := open(t, s.Server, from).Send(t.Context(), push.Notification{To: pushtest.Android, Title: "Paid"})
 	if retryproof.OutcomeOf(err) != retryproof.NotDone || retryproof.CodeOf(err) != retryproof.CodeUnauthorized {
-		t.Errorf("got %v, want a refusal of the account", err)
+		t.Errorf("got %v, want NotDone with CodeUnauthorized", err)
 	}
 	s.Want(t, 0, 0)
 }
 
-func TestNewRefusesWhatIsNoServiceAccount(t *testing.T) {
+func TestNew_RejectsInvalidCredentials(t *testing.T) {
 	t.Parallel()
 	for _, text := range []string{"", "{}", `{"type":"service_account","private_key":"secret"}`} {
 		if _, err := fcm.New(fcm.Config{Credentials: []byte(text)}); err == nil || strings.Contains(err.Error(), "secret") {

@@ -18,15 +18,15 @@ import (
 	"github.com/retryproof/retryproof/store/memory"
 )
 
-// service sends on what it is given. It ignores the Idempotency-Key, as many do.
+// service is a fake gateway. Like many real ones, it ignores Idempotency-Key.
 type service struct {
 	*httptest.Server
-	mu   sync.Mutex // of all below
+	mu   sync.Mutex // guards the fields below
 	sent map[string]int
-	// next is what it does with the next message: "" takes it, "lose" takes it and cuts the
-	// connection, "drop" cuts it before; a status refuses, and "200" has an error inside.
+	// next scripts the next request: "" accepts it, "lose" accepts it and closes the connection,
+	// "drop" closes the connection first, and a status code responds with an error body.
 	next string
-	// blind does not answer questions.
+	// blind makes lookups fail.
 	blind bool
 }
 
@@ -75,7 +75,7 @@ func newService(t *testing.T) *service {
 	return s
 }
 
-// does says what the service does from now on.
+// does sets the service's behavior.
 func (s *service) does(next string, blind bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -88,7 +88,7 @@ func (s *service) client() *gateway.Client {
 
 var note = push.Notification{ID: "ins_1:pay_7:SUCCEEDED", To: "ann", Title: "Receipt"}
 
-func TestWhatAGatewaySaysIsSorted(t *testing.T) {
+func TestSend_ClassifiesResponses(t *testing.T) {
 	t.Parallel()
 	s := newService(t)
 	for next, want := range map[string]retryproof.Outcome{
@@ -101,8 +101,8 @@ func TestWhatAGatewaySaysIsSorted(t *testing.T) {
 	}
 }
 
-// Whatever is lost, before the message was taken or after it, one is sent.
-func TestAGatewayThatIsAskedSendsOnce(t *testing.T) {
+// Exactly one message is sent, whether the request or the response is lost.
+func TestFind_PreventsDuplicates(t *testing.T) {
 	t.Parallel()
 	for _, next := range []string{"", "lose", "drop", "429", "200"} {
 		s, now := newService(t), clocktest.New(time.Date(2026, 7, 1, 12, 0, 0, 0, time.UTC))
@@ -113,12 +113,12 @@ func TestAGatewayThatIsAskedSendsOnce(t *testing.T) {
 		}
 		s.does(next, true)
 		_ = sender.Send(context.Background(), note)
-		_ = sender.Send(context.Background(), note) // the service does not say yet
+		_ = sender.Send(context.Background(), note) // the lookup still fails
 		s.does("", false)
 		for range 3 {
 			err = sender.Send(context.Background(), note)
 		}
-		s.Close() // it has ended its last answer then
+		s.Close() // waits for running handlers
 		if err != nil || s.sent[note.ID] != 1 {
 			t.Errorf("%q: got %d messages, %v, want 1", next, s.sent[note.ID], err)
 		}

@@ -17,12 +17,13 @@ import (
 	"github.com/retryproof/retryproof/patterns/push/smtp"
 )
 
-// server is a real mail server whose mailbox is a list. The next session does what is set.
+// server is a real SMTP server with an in-memory mailbox and scripted faults.
 type server struct {
 	url string
 	mu  sync.Mutex
 	got []*mail.Message
-	// onRcpt and onData are answers; lost takes the mail and cuts the connection.
+	// onRcpt and onData are the responses to RCPT and DATA. lost accepts the message and closes
+	// the connection.
 	onRcpt, onData error
 	lost           bool
 }
@@ -84,7 +85,7 @@ func open(t *testing.T, url string) *smtp.Client {
 
 var receipt = push.Notification{ID: "ins_1:pay_7:SUCCEEDED", To: "ann@example.com", Title: "Payment\r\nBcc: x@evil.example", Body: "30,00 € for order 42"}
 
-func TestAMailArrivesAndEachTryHasTheSameMessageID(t *testing.T) {
+func TestSend_UsesStableMessageID(t *testing.T) {
 	t.Parallel()
 	s := newServer(t)
 	c := open(t, s.url)
@@ -95,7 +96,7 @@ func TestAMailArrivesAndEachTryHasTheSameMessageID(t *testing.T) {
 	}
 	first, second := s.got[0].Header, s.got[1].Header
 	if first.Get("Message-ID") == "" || first.Get("Message-ID") != second.Get("Message-ID") || first.Get("Bcc") != "" || first.Get("To") != "<ann@example.com>" {
-		t.Errorf("got %v and %v, want one name and no header from the title", first, second)
+		t.Errorf("got %v and %v, want one Message-ID and no injected header", first, second)
 	}
 	text, _ := io.ReadAll(s.got[0].Body)
 	if !strings.Contains(string(text), "30,00 =E2=82=AC for order 42") {
@@ -103,7 +104,7 @@ func TestAMailArrivesAndEachTryHasTheSameMessageID(t *testing.T) {
 	}
 }
 
-func TestWhatAServerSaysIsSorted(t *testing.T) {
+func TestSend_ClassifiesResponses(t *testing.T) {
 	t.Parallel()
 	refuse := func(code int, class smtpserver.EnhancedCode) error {
 		return &smtpserver.SMTPError{Code: code, EnhancedCode: class, Message: "no ann@example.com"}
@@ -114,12 +115,12 @@ func TestWhatAServerSaysIsSorted(t *testing.T) {
 		code    retryproof.Code
 		gone    bool
 	}{
-		"nobody there":            {func(s *server) { s.onRcpt = refuse(550, smtpserver.EnhancedCode{5, 1, 1}) }, retryproof.NotDone, retryproof.CodePermanent, true},
-		"we are not let":          {func(s *server) { s.onRcpt = refuse(550, smtpserver.EnhancedCode{5, 7, 1}) }, retryproof.NotDone, retryproof.CodePermanent, false},
-		"greylisted":              {func(s *server) { s.onRcpt = refuse(451, smtpserver.EnhancedCode{4, 7, 1}) }, retryproof.NotDone, retryproof.CodeUnavailable, false},
-		"the text is refused":     {func(s *server) { s.onData = refuse(554, smtpserver.EnhancedCode{5, 6, 0}) }, retryproof.NotDone, retryproof.CodePermanent, false},
-		"full":                    {func(s *server) { s.onData = refuse(452, smtpserver.EnhancedCode{4, 2, 2}) }, retryproof.NotDone, retryproof.CodeUnavailable, false},
-		"taken, and then silence": {func(s *server) { s.lost = true }, retryproof.Unknown, retryproof.CodeUnknown, false},
+		"unknown mailbox":  {func(s *server) { s.onRcpt = refuse(550, smtpserver.EnhancedCode{5, 1, 1}) }, retryproof.NotDone, retryproof.CodePermanent, true},
+		"policy rejection": {func(s *server) { s.onRcpt = refuse(550, smtpserver.EnhancedCode{5, 7, 1}) }, retryproof.NotDone, retryproof.CodePermanent, false},
+		"greylisted":       {func(s *server) { s.onRcpt = refuse(451, smtpserver.EnhancedCode{4, 7, 1}) }, retryproof.NotDone, retryproof.CodeUnavailable, false},
+		"content rejected": {func(s *server) { s.onData = refuse(554, smtpserver.EnhancedCode{5, 6, 0}) }, retryproof.NotDone, retryproof.CodePermanent, false},
+		"full":             {func(s *server) { s.onData = refuse(452, smtpserver.EnhancedCode{4, 2, 2}) }, retryproof.NotDone, retryproof.CodeUnavailable, false},
+		"response lost":    {func(s *server) { s.lost = true }, retryproof.Unknown, retryproof.CodeUnknown, false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -136,18 +137,18 @@ func TestWhatAServerSaysIsSorted(t *testing.T) {
 	}
 }
 
-func TestNothingIsSentWithoutAServerOrAnAddress(t *testing.T) {
+func TestClient_RejectsBadServerOrAddress(t *testing.T) {
 	t.Parallel()
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()
 	if _, err := open(t, "smtp://127.0.0.1:1").Send(ended, receipt); retryproof.OutcomeOf(err) != retryproof.NotDone || retryproof.CodeOf(err) != retryproof.CodeUnavailable {
-		t.Errorf("got %v, want that nothing was sent", err)
+		t.Errorf("got %v, want NotDone with CodeUnavailable", err)
 	}
 	for _, to := range []string{"", "u1", "Ann <ann@example.com>", "a@b\r\nRCPT TO:<c@d>"} {
 		n := receipt
 		n.To = to
 		if _, err := open(t, "smtp://127.0.0.1:1").Send(t.Context(), n); retryproof.CodeOf(err) != retryproof.CodePermanent {
-			t.Errorf("%q: got %v, want it refused", to, err)
+			t.Errorf("%q: got %v, want CodePermanent", to, err)
 		}
 	}
 	for _, c := range []smtp.Config{{}, {URL: "smtp://u:hunter2@", From: "a@b"}, {URL: "http://u:hunter2@x", From: "a@b"}, {URL: "smtp://x"}} {

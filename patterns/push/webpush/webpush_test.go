@@ -26,7 +26,7 @@ func classify(status int, outcome retryproof.Outcome, code retryproof.Code) push
 	return pushtest.Rejection{Response: pushtest.Response{Status: status, Header: map[string]string{}}, Outcome: outcome, Code: code, Gone: code == retryproof.CodePermanent}
 }
 
-func TestWebPush(t *testing.T) {
+func TestClient_Conformance(t *testing.T) {
 	b := pushtest.NewBrowser(t)
 	busy := classify(429, retryproof.NotDone, retryproof.CodeRateLimited)
 	busy.Header["Retry-After"], busy.RetryAfter = "120", 2*time.Minute
@@ -47,7 +47,7 @@ func TestWebPush(t *testing.T) {
 	})
 }
 
-func TestOnlyPushServicesAreSentTo(t *testing.T) {
+func TestCheck_EnforcesHostAllowlist(t *testing.T) {
 	t.Parallel()
 	b, c := pushtest.NewBrowser(t), open(t, &httptest.Server{})
 	for endpoint, want := range map[string]bool{
@@ -57,21 +57,21 @@ func TestOnlyPushServicesAreSentTo(t *testing.T) {
 		"https://fcm.googleapis.com@evil.example/": false, "https://evilpush.apple.com/": false,
 	} {
 		if got := c.Check(b.Subscription(endpoint)); (got == nil) != want {
-			t.Errorf("%s: got %v, want it taken %v", endpoint, got, want)
+			t.Errorf("%s: got %v, want allowed = %v", endpoint, got, want)
 		}
 	}
 	for _, text := range []string{"", "{}", "null", `{"endpoint":"https://fcm.googleapis.com/x"}`} {
 		if _, err := c.Send(t.Context(), push.Notification{To: text, Title: "x"}); !errors.Is(err, push.ErrGone) {
-			t.Errorf("%q: got %v, want it gone", text, err)
+			t.Errorf("%q: got %v, want ErrGone", text, err)
 		}
 	}
 }
 
-func TestAPushServiceIsAHostAndNothingMore(t *testing.T) {
+func TestNew_ValidatesHosts(t *testing.T) {
 	t.Parallel()
 	for _, host := range []string{"", ".", "*", "*.example.com", "https://push.example.com", "push.example.com/", "push.example.com?x", "u@push.example.com", "push.example.com, x", ":443"} {
 		if _, err := webpush.New(webpush.Config{PublicKey: "x", PrivateKey: "x", Contact: "x", Hosts: []string{host}}); err == nil {
-			t.Errorf("%q: got no error, want it refused", host)
+			t.Errorf("%q: got no error", host)
 		}
 	}
 	b := pushtest.NewBrowser(t)
@@ -80,7 +80,7 @@ func TestAPushServiceIsAHostAndNothingMore(t *testing.T) {
 		"https://push.example.com:8443/x": true, "https://push.example.com/x": false, "https://a.up.example.org/x": true, "https://up.example.org/x": false, "https://a.up.example.org:22/x": false,
 	} {
 		if got := c.Check(b.Subscription(endpoint)); (got == nil) != want {
-			t.Errorf("%s: got %v, want it taken %v", endpoint, got, want)
+			t.Errorf("%s: got %v, want allowed = %v", endpoint, got, want)
 		}
 	}
 }

@@ -1,21 +1,28 @@
 package kafka_test
 
 import (
-	"fmt"
+	"context"
+"crypto/rand"
+"fmt"
+"strings"
 	"strconv"
 	"testing"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
+"github.com/twmb/franz-go/pkg/kadm"
+"github.com/twmb/franz-go/pkg/kfake"
 
 	"github.com/retryproof/retryproof/patterns/stream"
 	"github.com/retryproof/retryproof/queue"
-	"github.com/retryproof/retryproof/queue/kafka"
+	"github.com/retryproof/retryproof/patterns/stream/kafka"
+"github.com/retryproof/retryproof"
+"github.com/retryproof/retryproof/internal/testservice"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/memory"
 )
 
-// tally is a sum of the job in these tests.
+// tally is the result type of these tests.
 type tally struct {
 	Name       string
 	Sum, Count int64
@@ -29,31 +36,67 @@ var tallies = stream.NewTables("tallies", func(t *tally, c *store.Columns) {
 	store.Int(c, "count", &t.Count)
 })
 
-// number reads a message whose body is its time in seconds and whose amount is 1.
+// number decodes a message whose body is its event time in Unix seconds.
 func number(m queue.Message) stream.Event[string] {
 	seconds, _ := strconv.ParseInt(string(m.Body), 10, 64)
 	return stream.Event[string]{ID: m.ID, At: time.Unix(seconds, 0), Data: m.Group}
 }
 
-// TestAJobCountsEachMessageOnce has partitions of different length, whose events are days apart, a copy of each, and crashes.
-func TestAJobCountsEachMessageOnce(t *testing.T) {
-	t.Parallel()
-	onBoth(t, func(t *testing.T, url string) {
-		cfg := fresh(4)
-		open(t, url, cfg)
-		const groups, days = 6, 60
-		client := client(t, url)
-		for day := range days {
-			for g := range groups {
-				if g > 0 && day%g != 0 { // some are long and some are short
-					continue
-				}
-				m := message(fmt.Sprint("e-", g, "-", day), fmt.Sprint("g", g))
-				r := &kgo.Record{Topic: cfg.Topic, Key: []byte(m.Group), Value: strconv.AppendInt(nil, int64(day)*86400, 10),
-					Headers: []kgo.RecordHeader{{Key: "retryproof-id", Value: []byte(m.ID)}, {Key: "retryproof-type", Value: []byte("t")}}}
-				produce(t, client, r, &kgo.Record{Topic: cfg.Topic, Key: r.Key, Value: r.Value, Headers: r.Headers})
-			}
-		}
+func fakeBroker(t *testing.T) string {
+t.Helper()
+cluster, err := kfake.NewCluster(kfake.NumBrokers(1))
+if err != nil { t.Fatal(err) }
+t.Cleanup(cluster.Close)
+return "kafka://" + cluster.ListenAddrs()[0]
+}
+
+// newTopic creates a topic and returns its name and a client that produces to it.
+func newTopic(t *testing.T, url string, partitions int32) (string, *kgo.Client) {
+t.Helper()
+topic := "test-" + rand.Text()
+client, err := kgo.NewClient(kgo.SeedBrokers(strings.TrimPrefix(url, "kafka://")), kgo.DefaultProduceTopic(topic), kgo.MetadataMinAge(100*time.Millisecond))
+if err != nil { t.Fatal(err) }
+t.Cleanup(client.Close)
+
+admin := kadm.NewClient(client)
+if _, err := admin.CreateTopic(t.Context(), partitions, 1, nil, topic); err != nil { t.Fatal(err) }
+t.Cleanup(func() { _, _ = admin.DeleteTopic(context.Background(), topic) })
+return topic, client
+}
+
+// produceEvents writes events that are days apart, each twice, to partitions of unequal length.
+// It returns the number of distinct events.
+func produceEvents(t *testing.T, client *kgo.Client) int64 {
+t.Helper()
+var records []*kgo.Record
+for day := range 60 {
+for group := range 6 {
+if group > 0 && day%group != 0 { continue }
+record := kgo.Record{Key: fmt.Append(nil, "g", group), Value: fmt.Append(nil, day*86400), Headers: []kgo.RecordHeader{{Key: "retryproof-id", Value: fmt.Append(nil, "e-", group, "-", day)}}}
+duplicate := record
+records = append(records, &record, &duplicate)
+}
+}
+if err := client.ProduceSync(t.Context(), records...).FirstErr(); err != nil { t.Fatal(err) }
+return int64(len(records) / 2)
+}
+
+func TestSource_CountsEachMessageOnceAcrossCrashes(t *testing.T) {
+t.Parallel()
+t.Run("queue=kafka", func(t *testing.T) {
+t.Parallel()
+testCountsOnce(t, fakeBroker(t))
+})
+t.Run("queue=kafka-server", func(t *testing.T) {
+t.Parallel()
+testCountsOnce(t, testservice.Kafka(t))
+})
+}
+
+func testCountsOnce(t *testing.T, url string) {
+topic, client := newTopic(t, url, 4)
+want := produceEvents(t, client)
+
 		db := memory.New()
 		program := stream.Program[tally, string]{
 			Tables: tallies,
@@ -66,17 +109,9 @@ func TestAJobCountsEachMessageOnce(t *testing.T) {
 			}
 			return n
 		}
-		want := int64(0)
-		for day := range days {
-			for g := range groups {
-				if g == 0 || day%g == 0 {
-					want++
-				}
-			}
-		}
 		late := 0
-		for life := 0; life < 500 && total() != want; life++ {
-			source, err := kafka.NewSource(url+"/"+cfg.Topic, number)
+		for run := 0; run < 500 && total() != want; run++ {
+			source, err := kafka.NewSource(url+"/"+topic, number)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -88,12 +123,12 @@ func TestAJobCountsEachMessageOnce(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			for range life%5 + 1 { // the first call of each life writes a checkpoint
+			for range run%5 + 1 { // the first call of each run writes a checkpoint
 				if _, err := job.RunOnce(t.Context()); err != nil {
 					t.Fatal(err)
 				}
 			}
-			if life%3 == 0 {
+			if run%3 == 0 {
 				if err := job.Save(t.Context()); err != nil {
 					t.Fatal(err)
 				}
@@ -103,15 +138,13 @@ func TestAJobCountsEachMessageOnce(t *testing.T) {
 		if got := total(); got != want || late != 0 {
 			t.Errorf("got %d events and %d late ones, want %d and none", got, late, want)
 		}
-	})
 }
 
-func TestAPositionThatTheTopicHasDroppedIsAnError(t *testing.T) {
-	t.Parallel()
-	url, _ := fake(t)
-	cfg := fresh(1)
-	open(t, url, cfg)
-	source, err := kafka.NewSource(url+"/"+cfg.Topic, number)
+func TestSeek_RejectsInvalidAndDeletedPositions(t *testing.T) {
+t.Parallel()
+url := fakeBroker(t)
+topic, client := newTopic(t, url, 1)
+	source, err := kafka.NewSource(url+"/"+topic, number)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -127,4 +160,12 @@ func TestAPositionThatTheTopicHasDroppedIsAnError(t *testing.T) {
 	if err := source.Seek(t.Context(), "0:0"); err != nil {
 		t.Error(err)
 	}
+
+produceEvents(t, client)
+var before kadm.Offsets
+before.Add(kadm.Offset{Topic: topic, At: 1})
+if _, err := kadm.NewClient(client).DeleteRecords(t.Context(), before); err != nil { t.Fatal(err) }
+if err := source.Seek(t.Context(), "0:0"); retryproof.CodeOf(err) != retryproof.CodePermanent {
+t.Errorf("deleted offset: got %v, want CodePermanent", err)
+}
 }

@@ -18,7 +18,7 @@ import (
 	database "github.com/retryproof/retryproof/store/postgres"
 )
 
-// movement reads a row of the ledger's postings.
+// movement decodes a row of the ledger's postings table.
 func movement(r postgres.Row) (m payments.Movement, err error) {
 	if r.Table != "postings" {
 		return m, stream.ErrIgnored
@@ -30,7 +30,7 @@ func movement(r postgres.Row) (m payments.Movement, err error) {
 	return m, errors.Join(err, timeErr)
 }
 
-// totals is the program of merchants' daily totals, over rows.
+// totals adapts the daily merchant totals program to replicated rows.
 func totals() stream.Program[payments.Total, postgres.Row] {
 	p := payments.TotalsProgram(func(string) *time.Location { return time.UTC })
 	return stream.Program[payments.Total, postgres.Row]{
@@ -49,8 +49,10 @@ func totals() stream.Program[payments.Total, postgres.Row] {
 	}
 }
 
-// The totals go into the database of serve --totals external, which shows them. First, once:
-// CREATE PUBLICATION totals FOR TABLE retryproof.postings WITH (publish = 'insert').
+// This job computes merchant totals outside the payment service and writes them to its database.
+// Create the publication first:
+//
+//	CREATE PUBLICATION totals FOR TABLE retryproof.postings WITH (publish = 'insert')
 func ExampleSource() {
 	config := postgres.Config{URL: "postgres://replicator@db/shop", Publication: "totals", Slot: "totals"}
 	source, err := postgres.NewSource(config)
@@ -70,7 +72,7 @@ func ExampleSource() {
 	worker.Run(ctx, worker.Config{},
 		worker.Loop{Name: "totals", Step: job.RunOnce, Idle: 100 * time.Millisecond},
 		worker.Loop{Name: "slot", Idle: time.Minute, Step: config.Watch(slog.Default())})
-	if err := job.Close(context.WithoutCancel(ctx)); err != nil { // another process may go on at once
+	if err := job.Close(context.WithoutCancel(ctx)); err != nil { // releases the lease
 		log.Print(err)
 	}
 }

@@ -24,7 +24,7 @@ import (
 	database "github.com/retryproof/retryproof/store/postgres"
 )
 
-// tally is a sum of the job in these tests.
+// tally is the result type of these tests.
 type tally struct {
 	Name  string
 	Count int64
@@ -37,7 +37,7 @@ var tallies = stream.NewTables("tallies", func(t *tally, c *store.Columns) {
 	store.Int(c, "count", &t.Count)
 })
 
-// byName counts rows by their column name, and cannot read those without one.
+// byName counts rows by their "name" column and dead-letters rows without it.
 var byName = stream.Program[tally, postgres.Row]{
 	Tables: tallies,
 	Row: func(r postgres.Row) (tally, error) {
@@ -49,7 +49,7 @@ var byName = stream.Program[tally, postgres.Row]{
 	Step: func(t tally, _ postgres.Row) tally { t.Count++; return t },
 }
 
-// world is a table of its own in a database, its publication and slot, and what the job keeps.
+// world holds a test's table, publication, slot and job state.
 type world struct {
 	*testing.T
 	config postgres.Config
@@ -93,7 +93,7 @@ func (w *world) exec(sql string) {
 	}
 }
 
-// watched notes what the checkpoint has, and may crash before the source is told.
+// watched records the checkpointed position and can crash before confirming it.
 type watched struct {
 	*postgres.Source
 	world   *world
@@ -110,17 +110,18 @@ func (s watched) Confirm(ctx context.Context, at stream.Position) error {
 	return s.Source.Confirm(ctx, at)
 }
 
-// live starts a job that reads n times, and ends without a word.
+// live runs a job for n steps and abandons it without calling Close.
 func (w *world) live(source *postgres.Source, n int, crashes bool) error {
 	w.Helper()
 	return w.liveUntil(source, crashes, func() bool { n--; return n == 0 })
 }
 
-// liveUntil reads until done, for a minute at most: how much one read brings depends on the machine.
+// liveUntil runs a job until done returns true, for at most 600 steps, because batch sizes depend
+// on timing.
 func (w *world) liveUntil(source *postgres.Source, crashes bool, done func() bool) error {
 	w.Helper()
 	if crashes {
-		w.Cleanup(source.Close) // until then it hangs, with the slot
+		w.Cleanup(source.Close) // holds the slot like a hung process
 	} else {
 		defer source.Close()
 	}
@@ -170,11 +171,11 @@ func (w *world) count(name string) int64 {
 	return rows[0].Count
 }
 
-// TestEachCommittedRowCountsOnceWhateverCrashes has commits of several rows, which are read in parts.
-func TestEachCommittedRowCountsOnceWhateverCrashes(t *testing.T) {
+// Transactions have several rows and span batches.
+func TestSource_CountsCommittedRowsOnceAcrossCrashes(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, testservice.Postgres(t))
-	if err := w.live(w.source(), 1, false); err != nil { // makes the slot
+	if err := w.live(w.source(), 1, false); err != nil { // creates the slot
 		t.Fatal(err)
 	}
 	want := int64(0)
@@ -196,11 +197,11 @@ func TestEachCommittedRowCountsOnceWhateverCrashes(t *testing.T) {
 	w.want("kept", want)
 	w.want("rolled back", 0)
 	if len(w.observed) == 0 || strings.ReplaceAll(strings.Join(w.observed, ""), stream.ObservedDuplicate, "") != "" {
-		t.Errorf("got %q, want repeats only, and some", w.observed)
+		t.Errorf("got %q, want one or more duplicates and nothing else", w.observed)
 	}
 }
 
-func TestTheWatermarkMovesWhileNothingIsSold(t *testing.T) {
+func TestSource_HeartbeatAdvancesWatermark(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, testservice.Postgres(t))
 	var began time.Time
@@ -216,7 +217,7 @@ func TestTheWatermarkMovesWhileNothingIsSold(t *testing.T) {
 	}
 }
 
-func TestRowsOfAChangedTableWaitAndOthersCount(t *testing.T) {
+func TestSource_SchemaChangeDeadLettersRows(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, testservice.Postgres(t))
 	if err := w.live(w.source(), 1, false); err != nil {
@@ -231,12 +232,11 @@ func TestRowsOfAChangedTableWaitAndOthersCount(t *testing.T) {
 	w.want("a", 2)
 	w.want("b", 0)
 	if got := strings.Join(w.observed, " "); got != stream.ObservedDeadLetter {
-		t.Errorf("got %q, want one parked row", got)
+		t.Errorf("got %q, want one dead letter", got)
 	}
 }
 
-// TestALostSlotIsAnErrorUntilItIsRenewed has a server that keeps no more of its log than it must.
-func TestALostSlotIsAnErrorUntilItIsRenewed(t *testing.T) {
+func TestSource_LostSlotFailsUntilRenewed(t *testing.T) {
 	t.Parallel()
 	url, _ := testservice.PostgresPair(t)
 	w := newWorld(t, url)
@@ -263,7 +263,7 @@ func TestALostSlotIsAnErrorUntilItIsRenewed(t *testing.T) {
 	}
 	source := w.source()
 	if err := w.live(source, 1, false); retryproof.CodeOf(err) != retryproof.CodePermanent {
-		t.Fatalf("got %v, want that the log is gone", err)
+		t.Fatalf("got %v, want CodePermanent", err)
 	}
 	if err := source.Renew(t.Context()); err != nil {
 		t.Fatal(err)
@@ -281,15 +281,15 @@ func TestALostSlotIsAnErrorUntilItIsRenewed(t *testing.T) {
 	}
 }
 
-func TestASlotThatHoldsTheLogBackIsWarnedOf(t *testing.T) {
+func TestSlot_Warning(t *testing.T) {
 	t.Parallel()
 	for want, slot := range map[string]postgres.Slot{
-		"":                      {Status: "reserved", RetainedBytes: 5 << 20, RemainingBytes: -1},
-		"2048 MB":               {Status: "extended", RetainedBytes: 2 << 30, RemainingBytes: -1},
-		"up after 3 MB more":    {Status: "reserved", RetainedBytes: 2 << 30, RemainingBytes: 3 << 20},
-		"keeps 5 MB":            {Status: "unreserved", RetainedBytes: 5 << 20},
-		"there is no":           {},
-		"the job has lost even": {Status: "lost"},
+		"":               {Status: "reserved", RetainedBytes: 5 << 20, RemainingBytes: -1},
+		"2048 MB":        {Status: "extended", RetainedBytes: 2 << 30, RemainingBytes: -1},
+		"3 MB":           {Status: "reserved", RetainedBytes: 2 << 30, RemainingBytes: 3 << 20},
+		"5 MB":           {Status: "unreserved", RetainedBytes: 5 << 20},
+		"does not exist": {},
+		"Source.Renew":   {Status: "lost"},
 	} {
 		if got := slot.Warning(); !strings.Contains(got, want) || (want == "") != (got == "") {
 			t.Errorf("%+v: got %q, want %q", slot, got, want)
@@ -297,7 +297,7 @@ func TestASlotThatHoldsTheLogBackIsWarnedOf(t *testing.T) {
 	}
 }
 
-func TestTheTotalsOfMerchantsComeFromThePostingsAlone(t *testing.T) {
+func TestSource_ComputesTotalsFromPostings(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, testservice.Postgres(t))
 	db, err := database.Open(t.Context(), database.Config{URL: w.config.URL, Schema: w.config.Slot, Tables: payments.Tables(), Migrate: true})
@@ -316,7 +316,7 @@ func TestTheTotalsOfMerchantsComeFromThePostingsAlone(t *testing.T) {
 	at := time.Date(2026, 12, 22, 23, 59, 0, 0, time.UTC)
 	got := ""
 	for n := range 5 {
-		if _, err := job.RunOnce(t.Context()); err != nil { // the first makes the slot
+		if _, err := job.RunOnce(t.Context()); err != nil { // the first call creates the slot
 			t.Fatal(err)
 		}
 		list := []ledger.Posting{{Account: "transit", Currency: "USD", Amount: -5, Ref: fmt.Sprint("pay_", n)},
@@ -339,24 +339,24 @@ func TestTheTotalsOfMerchantsComeFromThePostingsAlone(t *testing.T) {
 	}
 }
 
-func TestWhatCannotWorkIsSaidAtOnce(t *testing.T) {
+func TestSource_RejectsBadConfigAndPositions(t *testing.T) {
 	t.Parallel()
 	if _, err := postgres.NewSource(postgres.Config{Slot: "x y", Publication: "'"}); err == nil || strings.Count(err.Error(), "\n") != 1 {
 		t.Errorf("got %v, want two errors", err)
 	}
 	w := newWorld(t, testservice.Postgres(t))
-	for _, at := range []stream.Position{"x", "1/", "0/1"} { // no slot has kept the last
+	for _, at := range []stream.Position{"x", "1/", "0/1"} { // the last is valid but not retained
 		if err := w.source().Seek(t.Context(), at); err == nil {
 			t.Errorf("%s: got no error", at)
 		}
 	}
-	w.config.Publication = "nobodys"
+	w.config.Publication = "missing"
 	if err := w.source().Seek(t.Context(), ""); err == nil || !strings.Contains(err.Error(), "CREATE PUBLICATION") {
-		t.Errorf("got %v, want how to make the publication", err)
+		t.Errorf("got %v, want a CREATE PUBLICATION hint", err)
 	}
 }
 
-func TestSeveralProcessesPrepareAtOnce(t *testing.T) {
+func TestPrepare_IsSafeConcurrently(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, testservice.Postgres(t))
 	for _, lacking := range []string{"DROP PUBLICATION $t", "ALTER PUBLICATION $t DROP TABLE $t"} {
@@ -376,12 +376,12 @@ func TestSeveralProcessesPrepareAtOnce(t *testing.T) {
 	w.want("a", 2)
 }
 
-// A pooler keeps the server's session when its client has gone, and with it a session's lock (case 20).
-func TestPrepareLeavesNoLockBehindAPooler(t *testing.T) {
+// A pooler keeps the server session, and any session-level lock, after its client disconnects.
+func TestPrepare_LeaksNoLockThroughPooler(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, testservice.Postgres(t))
 	pooled := w.config
-	pooled.URL = testservice.PgBouncer(t) + "&default_query_exec_mode=exec" // its sessions keep prepared statements too
+	pooled.URL = testservice.PgBouncer(t) + "&default_query_exec_mode=exec" // avoids prepared statements
 	if err := pooled.Prepare(t.Context(), "public", pooled.Slot); err != nil {
 		t.Fatal(err)
 	}
@@ -391,7 +391,7 @@ func TestPrepareLeavesNoLockBehindAPooler(t *testing.T) {
 	}
 }
 
-func TestTheURLOfAPoolWillDo(t *testing.T) {
+func TestConfig_AcceptsPoolURL(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, testservice.Postgres(t))
 	u, err := url.Parse(w.config.URL)
@@ -413,7 +413,7 @@ func TestTheURLOfAPoolWillDo(t *testing.T) {
 	}
 }
 
-func TestAWrongURLIsRefusedWithoutItsPassword(t *testing.T) {
+func TestConfig_ErrorOmitsPassword(t *testing.T) {
 	t.Parallel()
 	for _, wrong := range []string{"postgres://u@db/d?password=hunter2&sslmode=no", "postgre://u:hunter2@db/d", "host=db password = hunter2 sslmode=no"} {
 		if err := (postgres.Config{URL: wrong}).Validate(); err == nil || strings.Contains(err.Error(), "hunter2") {
@@ -422,7 +422,7 @@ func TestAWrongURLIsRefusedWithoutItsPassword(t *testing.T) {
 	}
 }
 
-func TestRenewLeavesTheSlotOfAnotherDatabaseAlone(t *testing.T) {
+func TestRenew_PreservesSlotOfOtherDatabase(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, testservice.Postgres(t))
 	w.exec("SELECT pg_create_logical_replication_slot('$t', 'pgoutput')")
@@ -437,6 +437,6 @@ func TestRenewLeavesTheSlotOfAnotherDatabaseAlone(t *testing.T) {
 	}
 	refusal := other.Renew(t.Context())
 	if got, err := w.config.Inspect(t.Context()); refusal == nil || err != nil || got.Status == "" {
-		t.Errorf("got %v and the slot %+v, %v, want a refusal and the slot still there", refusal, got, err)
+		t.Errorf("got %v and slot %+v, %v, want an error and the slot intact", refusal, got, err)
 	}
 }

@@ -13,7 +13,7 @@ import (
 )
 
 var (
-	gone     = retryproof.Reject(retryproof.CodePermanent, "the person is gone", nil)
+	gone     = retryproof.Reject(retryproof.CodePermanent, "unknown recipient", nil)
 	tooLong  = retryproof.Reject(retryproof.CodeInvalid, "the text is too long", nil)
 	slowDown = retryproof.Reject(retryproof.CodeRateLimited, "slow down", nil)
 )
@@ -27,7 +27,7 @@ func (b *bench) notification(t *testing.T, event string) notify.Record {
 	return *got
 }
 
-func TestAFailedTryIsRecordedAndFinishesTheMessage(t *testing.T) {
+func TestFinish_FailureSchedulesRetry(t *testing.T) {
 	for _, cause := range []error{errCut, slowDown} {
 		t.Run(cause.Error(), func(t *testing.T) {
 			b := newBench(t)
@@ -38,11 +38,11 @@ func TestAFailedTryIsRecordedAndFinishesTheMessage(t *testing.T) {
 			if want := b.clock.Now().Add(1500 * time.Millisecond); !got.NextAt.Equal(want) || got.Reason != cause.Error() {
 				t.Errorf("got next %v, reason %q, want %v and %q", got.NextAt, got.Reason, want, cause)
 			}
-			b.finish(t, "ev_7") // a redelivery leaves it to its time
+			b.finish(t, "ev_7") // a redelivery respects the backoff
 			b.provider.err = nil
 			b.finish(t, "ev_7")
 			if b.provider.asked != 1 {
-				t.Errorf("got %d tries, want 1", b.provider.asked)
+				t.Errorf("got %d attempts, want 1", b.provider.asked)
 			}
 			if want := []string{"failed", "skipped", "skipped"}; !slices.Equal(b.seen, want) {
 				t.Errorf("got %v, want %v", b.seen, want)
@@ -57,7 +57,7 @@ func TestAFailedTryIsRecordedAndFinishesTheMessage(t *testing.T) {
 	}
 }
 
-func TestAProviderThatAsksForPatienceGetsIt(t *testing.T) {
+func TestFinish_HonorsRetryAfter(t *testing.T) {
 	for asked, want := range map[time.Duration]time.Duration{time.Minute: time.Minute, 30 * 24 * time.Hour: time.Hour} {
 		t.Run(asked.String(), func(t *testing.T) {
 			b := newBench(t)
@@ -70,9 +70,9 @@ func TestAProviderThatAsksForPatienceGetsIt(t *testing.T) {
 	}
 }
 
-func TestAFailureThatNobodyCouldWriteDownLeavesTheMessage(t *testing.T) {
+func TestFinish_UnrecordedFailureReturnsError(t *testing.T) {
 	b := newBench(t)
-	b.provider.err, b.store.failErr = slowDown, errors.New("the store is away")
+	b.provider.err, b.store.failErr = slowDown, errors.New("store unavailable")
 	if err := b.notifier.Finish(context.Background(), "ev_7"); !errors.Is(err, b.store.failErr) || !errors.Is(err, slowDown) {
 		t.Errorf("got %v, want both %v and %v", err, b.store.failErr, slowDown)
 	}
@@ -82,8 +82,8 @@ func TestAFailureThatNobodyCouldWriteDownLeavesTheMessage(t *testing.T) {
 	b.want(t, notify.Sent, 1)
 }
 
-func TestAPersonWhoIsGoneIsToldOnceAndNotTriedAgain(t *testing.T) {
-	for _, cause := range []error{gone, tooLong} {
+func TestFinish_PermanentErrorRejectsOnce(t *testing.T) {
+	for _, cause := range []error{gone, tooLong, notify.ErrNoRetry} {
 		t.Run(cause.Error(), func(t *testing.T) {
 			b := newBench(t)
 			b.provider.err = cause
@@ -97,21 +97,21 @@ func TestAPersonWhoIsGoneIsToldOnceAndNotTriedAgain(t *testing.T) {
 				t.Errorf("got %q, want %q", got, cause)
 			}
 			if want := []string{"failed", "rejected", "skipped", "skipped"}; !slices.Equal(b.seen, want) || b.provider.asked != 1 {
-				t.Errorf("got %v and %d tries, want %v and 1", b.seen, b.provider.asked, want)
+				t.Errorf("got %v and %d attempts, want %v and 1", b.seen, b.provider.asked, want)
 			}
 		})
 	}
 }
 
-// An error that says permanent and not that nothing was done may have been shown.
-func TestOnlyWhatWasCertainlyNotDoneIsRefused(t *testing.T) {
+// CodePermanent alone does not prove that the notification was not displayed.
+func TestFinish_UnknownOutcomeStaysPending(t *testing.T) {
 	b := newBench(t)
 	b.provider.err = &retryproof.Error{Outcome: retryproof.Unknown, Code: retryproof.CodePermanent, Message: "cut"}
 	b.finish(t, "ev_7")
 	b.want(t, notify.Pending, 1)
 }
 
-func TestWhatNobodyTriedIsDueWhenItIsOverdue(t *testing.T) {
+func TestRunOnce_SendsOverdueNotifications(t *testing.T) {
 	b := newBench(t)
 	b.clock.Advance(4*time.Minute - time.Microsecond)
 	b.runs(t, b.notifier, 0)
@@ -123,7 +123,7 @@ func TestWhatNobodyTriedIsDueWhenItIsOverdue(t *testing.T) {
 	}
 }
 
-func TestANotificationIsGivenUpAfterADayOfFailing(t *testing.T) {
+func TestRunOnce_GivesUpAfterOneDay(t *testing.T) {
 	b := newBench(t)
 	b.provider.err = errCut
 	begin := b.clock.Now()
@@ -133,16 +133,14 @@ func TestANotificationIsGivenUpAfterADayOfFailing(t *testing.T) {
 	}
 	i := b.notification(t, "ev_7")
 	if took := b.clock.Now().Sub(begin); i.State != notify.Rejected || took < 24*time.Hour || took > 48*time.Hour {
-		t.Errorf("got %s after %v and %d tries, want REJECTED after one to two days", i.State, took, i.Attempts)
+		t.Errorf("got %s after %v and %d attempts, want REJECTED after one to two days", i.State, took, i.Attempts)
 	}
 	if last := b.seen[len(b.seen)-1]; last != "rejected" || slices.Index(b.seen, "rejected") != len(b.seen)-1 || i.Attempts != len(b.seen)-1 {
-		t.Errorf("got %d tries, the last seen as %q, want it refused once, at the end", i.Attempts, last)
+		t.Errorf("got %d attempts ending in %q, want one final rejection", i.Attempts, last)
 	}
 }
 
-// What waited while nothing ran, through a weekend's stop for example, has not failed
-// for so long.
-func TestANotificationIsNotGivenUpForTheTimeInWhichNothingRan(t *testing.T) {
+func TestRunOnce_DowntimeDoesNotCountAsFailure(t *testing.T) {
 	b := newBench(t)
 	b.provider.err = errCut
 	b.finish(t, "ev_7")
@@ -159,7 +157,7 @@ func TestANotificationIsNotGivenUpForTheTimeInWhichNothingRan(t *testing.T) {
 	b.want(t, notify.Sent, 5)
 }
 
-func TestWaitsGrowToFiveMinutes(t *testing.T) {
+func TestRunOnce_BackoffIsCapped(t *testing.T) {
 	b := newBench(t)
 	b.provider.err = errCut
 	b.finish(t, "ev_7")
@@ -167,16 +165,14 @@ func TestWaitsGrowToFiveMinutes(t *testing.T) {
 		got := b.notification(t, "ev_7")
 		want := min(2*time.Second<<(tries-1), 5*time.Minute) / 4 * 3
 		if wait := got.NextAt.Sub(b.clock.Now()); got.Attempts != tries || wait != want {
-			t.Errorf("after %d tries: got %d and a wait of %v, want %v", tries, got.Attempts, wait, want)
+			t.Errorf("after %d attempts: got %d and a wait of %v, want %v", tries, got.Attempts, wait, want)
 		}
 		b.clock.Advance(want)
 		_, _ = b.notifier.RunOnce(context.Background())
 	}
 }
 
-// Of one that fails and one that does not, the second is not held up, and the step says
-// what failed.
-func TestOneThatFailsHoldsUpNoOther(t *testing.T) {
+func TestRunOnce_FailureDoesNotBlockOthers(t *testing.T) {
 	b := newBench(t)
 	for i := range 30 {
 		b.add(t, fmt.Sprintf("ev_8%02d", i), "u2")
@@ -195,7 +191,7 @@ func TestOneThatFailsHoldsUpNoOther(t *testing.T) {
 	}
 }
 
-func TestWhatOneProcessHasClaimedNoOtherSends(t *testing.T) {
+func TestRunOnce_SkipsLeasedNotifications(t *testing.T) {
 	b := newBench(t)
 	b.clock.Advance(time.Hour)
 	other := b.process()
@@ -209,7 +205,7 @@ func TestWhatOneProcessHasClaimedNoOtherSends(t *testing.T) {
 	}
 }
 
-func TestWhatADeadProcessHasClaimedIsSentAfterAMinute(t *testing.T) {
+func TestRunOnce_TakesOverExpiredLease(t *testing.T) {
 	b := newBench(t)
 	b.clock.Advance(time.Hour)
 	b.provider.during = func() { panic("power") }
@@ -226,29 +222,29 @@ func TestWhatADeadProcessHasClaimedIsSentAfterAMinute(t *testing.T) {
 	b.want(t, notify.Sent, 1)
 }
 
-func TestAStepSendsNothingOnALeaseThatMayHaveEnded(t *testing.T) {
+func TestRunOnce_StopsBeforeLeaseExpires(t *testing.T) {
 	b := newBench(t)
 	for i := range 5 {
 		b.add(t, fmt.Sprintf("ev_8%d", i), "u2")
 	}
 	b.clock.Advance(time.Hour)
-	b.provider.during = func() { b.clock.Advance(30 * time.Second) } // standing still
+	b.provider.during = func() { b.clock.Advance(30 * time.Second) } // a process pause
 	if _, err := b.notifier.RunOnce(context.Background()); err == nil {
-		t.Error("got no error, want those that took too long")
+		t.Error("got no error, want timeouts")
 	}
 	if b.provider.asked != 2 {
 		t.Errorf("got %d sends, want 2 within the minute", b.provider.asked)
 	}
 }
 
-func TestASlowProviderLeavesTimeToWriteThatDown(t *testing.T) {
+func TestFinish_RecordsProviderTimeout(t *testing.T) {
 	b := newBench(t)
 	b.provider.during = func() { b.clock.Advance(5 * time.Second) }
 	b.finish(t, "ev_7")
 	b.want(t, notify.Pending, 1)
 }
 
-func TestAProviderInTroubleIsNotAskedForEveryMessage(t *testing.T) {
+func TestFinish_OpensCircuitBreaker(t *testing.T) {
 	b := newBench(t)
 	b.provider.err = errCut
 	for i := range 20 {
@@ -256,29 +252,28 @@ func TestAProviderInTroubleIsNotAskedForEveryMessage(t *testing.T) {
 		b.finish(t, fmt.Sprintf("ev_8%02d", i))
 	}
 	if b.provider.asked != 3 {
-		t.Errorf("got %d tries, want 3", b.provider.asked)
+		t.Errorf("got %d attempts, want 3", b.provider.asked)
 	}
 	b.clock.Advance(time.Second)
 	b.finish(t, "ev_803")
 	if b.provider.asked != 4 {
-		t.Errorf("after a second: got %d tries, want 4", b.provider.asked)
+		t.Errorf("after a second: got %d attempts, want 4", b.provider.asked)
 	}
 	b.provider.err = nil
 	b.clock.Advance(2*time.Second - time.Microsecond)
 	b.finish(t, "ev_804")
 	if b.provider.asked != 4 {
-		t.Errorf("before two seconds: got %d tries, want 4", b.provider.asked)
+		t.Errorf("before two seconds: got %d attempts, want 4", b.provider.asked)
 	}
 	b.clock.Advance(time.Microsecond)
 	b.finish(t, "ev_804")
 	b.finish(t, "ev_805")
 	if len(b.provider.took) != 2 {
-		t.Errorf("got %d sends, want 2: it works again", len(b.provider.took))
+		t.Errorf("got %d sends, want 2 after recovery", len(b.provider.took))
 	}
 }
 
-// People who are gone say nothing about the provider.
-func TestAProviderThatRefusesPersonsIsInNoTrouble(t *testing.T) {
+func TestFinish_RecipientErrorsDoNotOpenBreaker(t *testing.T) {
 	b := newBench(t)
 	b.provider.err = gone
 	for i := range 20 {
@@ -286,11 +281,11 @@ func TestAProviderThatRefusesPersonsIsInNoTrouble(t *testing.T) {
 		b.finish(t, fmt.Sprintf("ev_8%02d", i))
 	}
 	if b.provider.asked != 20 {
-		t.Errorf("got %d tries, want 20", b.provider.asked)
+		t.Errorf("got %d attempts, want 20", b.provider.asked)
 	}
 }
 
-func TestAStepThatCannotClaimSaysSo(t *testing.T) {
+func TestRunOnce_ReturnsClaimError(t *testing.T) {
 	b := newBench(t)
 	b.clock.Advance(time.Hour)
 	b.store.claimErr = errCut
@@ -299,7 +294,7 @@ func TestAStepThatCannotClaimSaysSo(t *testing.T) {
 	}
 }
 
-func TestAStepThatIsToldToStopSendsNothingMore(t *testing.T) {
+func TestRunOnce_StopsOnCancel(t *testing.T) {
 	b := newBench(t)
 	b.add(t, "ev_8", "u2")
 	b.clock.Advance(time.Hour)

@@ -7,8 +7,8 @@ import (
 	"github.com/retryproof/retryproof/store/memory"
 )
 
-// Branch V: with versions the post ends unliked, without them it ends liked.
-func TestTheLateLikeOnlyWinsWithoutVersions(t *testing.T) {
+// With versions the post ends up unliked; without them it ends up liked.
+func TestApply_PreventsLostUpdate(t *testing.T) {
 	t.Parallel()
 	store, unversioned := sequence.In(memory.New()), ""
 	var versioned sequence.Mark
@@ -24,9 +24,8 @@ func TestTheLateLikeOnlyWinsWithoutVersions(t *testing.T) {
 	}
 }
 
-// An app that was installed again and does not ask is never taken for its old self: its
-// numbers are old, so they are refused, and Restore puts it right.
-func TestReinstalledAppThatDidNotAskIsTold(t *testing.T) {
+// A reinstalled app reuses old numbers, which are rejected until it calls Restore.
+func TestRestore_RecoversAfterReinstall(t *testing.T) {
 	t.Parallel()
 	store := sequence.In(memory.New())
 	send := func(n int64, value string) sequence.Result {

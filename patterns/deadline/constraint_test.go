@@ -13,16 +13,15 @@ func seconds(s float64) time.Duration {
 	return time.Duration(s * float64(time.Second)).Round(time.Millisecond)
 }
 
-// The numbers of the story's rows formula-1 and formula-2.
-func TestTheStorysNumbersComeOutOfTheFormulas(t *testing.T) {
+func TestConstraints_ReportViolations(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		name string
 		got  error
 		want string
 	}{
-		{"stamp at the balancer", deadline.CheckTimeouts(seconds(5), seconds(0.02), 0, seconds(10)), ""},
-		{"stamp at the thread", deadline.CheckTimeouts(seconds(5), seconds(11.98), 0, seconds(10)), "5s + 11.98s + 0s = 16.98s ≥ 10s"},
+		{"timestamp at the load balancer", deadline.CheckTimeouts(seconds(5), seconds(0.02), 0, seconds(10)), ""},
+		{"timestamp at the handler", deadline.CheckTimeouts(seconds(5), seconds(11.98), 0, seconds(10)), "5s + 11.98s + 0s = 16.98s ≥ 10s"},
 		{"shed after 2 s", deadline.CheckTimeouts(seconds(5), seconds(2), 0, seconds(10)), ""},
 		{"two clocks", deadline.CheckTimeouts(seconds(5), seconds(0.02), seconds(1), seconds(10)), ""},
 		{"equal is too late", deadline.CheckTimeouts(seconds(5), seconds(4), seconds(1), seconds(10)), "5s + 4s + 1s = 10s ≥ 10s"},
@@ -37,14 +36,14 @@ func TestTheStorysNumbersComeOutOfTheFormulas(t *testing.T) {
 		var e *deadline.ConstraintError
 		switch {
 		case c.want == "" && c.got != nil:
-			t.Errorf("%s: got %v, want that it holds", c.name, c.got)
+			t.Errorf("%s: got %v, want nil", c.name, c.got)
 		case c.want != "" && (!errors.As(c.got, &e) || !strings.Contains(c.got.Error(), c.want)):
 			t.Errorf("%s: got %v, want %q", c.name, c.got, c.want)
 		}
 	}
 }
 
-func TestDurationsAreShownAsPeopleWriteThem(t *testing.T) {
+func TestFormatDuration_UsesCompactUnits(t *testing.T) {
 	t.Parallel()
 	for d, want := range map[time.Duration]string{
 		0: "0s", seconds(0.02): "20ms", seconds(90): "1m30s", seconds(60): "1m", seconds(7200): "2h", 24 * time.Hour: "24h",

@@ -8,17 +8,14 @@ import (
 	"github.com/retryproof/retryproof/patterns/saga"
 )
 
-// case 40: the step charges at the processor, its local transaction rolls back and
-// so does its own guard row, and the order fails. The step reports, wrongly, that
-// nothing was done. The refund fails three times, the process ends, and another one
-// goes on from the log alone.
-func TestCompensationIsDoneOnEvidenceAndSurvivesARestart(t *testing.T) {
+// The step charges the card, its local transaction rolls back, and it wrongly reports NotDone. The
+// refund fails three times, the process crashes, and another process resumes from the log.
+func TestCompensation_RetriesAcrossRestarts(t *testing.T) {
 	t.Parallel()
 	l, psp := newLab(t), newCallee()
 	var refunds []string
 	down, ends := true, true
-	// definition is what each process builds again: it shares nothing but the
-	// processor.
+	// Each process builds its own definition and shares only the provider.
 	definition := func() saga.Definition {
 		return saga.Definition{Name: "order", Steps: []saga.Step{{
 			Name: "charge", CancelName: "refund",
@@ -29,11 +26,11 @@ func TestCompensationIsDoneOnEvidenceAndSurvivesARestart(t *testing.T) {
 			Cancel: func(_ context.Context, c saga.Call) ([]byte, error) {
 				refunds = append(refunds, inside(c.Key))
 				switch {
-				case down && c.Attempt == 2: // a refusal is no evidence either
+				case down && c.Attempt == 2: // a rejection does not prove the refund
 					return nil, retryproof.Reject(retryproof.CodePermanent, "no such charge", nil)
 				case down:
 					return nil, unknown("")
-				case ends: // refunded, and nobody records it
+				case ends: // crash after the refund, before recording it
 					ends = false
 					psp.do(c.Key, "charged", -3000)
 					die()
@@ -50,25 +47,25 @@ func TestCompensationIsDoneOnEvidenceAndSurvivesARestart(t *testing.T) {
 		rec := l.read("pay_7")
 		check(t, "the state without evidence", rec.State, saga.Compensating)
 		e, _ := rec.Entry("charge", true)
-		check(t, "recorded tries", e.Attempts, try)
+		check(t, "recorded attempts", e.Attempts, try)
 		check(t, "the refund's state", e.State, []saga.EntryState{saga.Unknown, saga.NotDone, saga.Unknown}[try-1])
 		l.clock.Advance(20 * 60e9)
 	}
-	check(t, "people told", len(l.alarms), 1)
-	check(t, "of which call", l.alarms[0].Entry.Key, "pay_7:cancel:refund")
+	check(t, "alerts", len(l.alarms), 1)
+	check(t, "the alert's key", l.alarms[0].Entry.Key, "pay_7:cancel:refund")
 	check(t, "charged", psp.net["charged"], 3000)
 
 	down = false
 	r = l.runner(definition()) // a restart
 	_, crashed := l.once(r)
-	check(t, "the process ended in the refund", crashed, true)
-	check(t, "the state without a record of it", l.read("pay_7").State, saga.Compensating)
+	check(t, "crashed during the refund", crashed, true)
+	check(t, "the state after the crash", l.read("pay_7").State, saga.Compensating)
 
 	rec := l.settle("pay_7", definition())
 	check(t, "the state", rec.State, saga.Compensated)
 	check(t, "net", psp.net["charged"], 0)
 	check(t, "refunds tried", len(refunds), 5)
 	for _, key := range refunds {
-		check(t, "every try's key", key, "pay_7:cancel:refund")
+		check(t, "the key of every attempt", key, "pay_7:cancel:refund")
 	}
 }

@@ -9,7 +9,7 @@ import (
 	"github.com/retryproof/retryproof/patterns/deadline"
 )
 
-func TestTraceIDReadsTheBalancersOwnField(t *testing.T) {
+func TestParseTraceID_UsesLoadBalancerField(t *testing.T) {
 	t.Parallel()
 	const id = "-abcdef012345678912345678"
 	at := time.Unix(0x67891233, 0)
@@ -17,15 +17,15 @@ func TestTraceIDReadsTheBalancersOwnField(t *testing.T) {
 		"Root=1-67891233" + id:                                         at,
 		"Self=1-67891233" + id + ";Root=1-67891200" + id:               at,
 		"Root=1-7fffffff" + id + "; Self=1-67891233" + id:              at, // the client's Root is in the future
-		"Self=1-67891233" + id + ";Root=1-60000000" + id + ";Called=x": at, // … or old
+		"Self=1-67891233" + id + ";Root=1-60000000" + id + ";Called=x": at, // or in the past
 		"Self=1-67891233-12456789abcdef012345678":                      at, // AWS's own example is a digit short
 		"Self=1-67891299" + id + ";Self=1-67891233" + id:               at,
 		"Root=1-67891299" + id + ";Root=1-67891233" + id:               at,
-		"Self=1-67891233" + id + ";Root=junk":                          at,
+		"Self=1-67891233" + id + ";Root=malformed":                          at,
 		"Lineage=a:1;Parent=53995c3f42cd8ad8;Root=1-67891233" + id:     at,
 		"":                                  {},
 		"Self=;Root=1-67891233" + id:        {}, // there is a Self, so the Root is the client's
-		"Self=junk;Root=1-67891233" + id:    {},
+		"Self=malformed;Root=1-67891233" + id:    {},
 		"root=1-67891233" + id:              {},
 		"Root=2-67891233" + id:              {},
 		"Root=1-6789123" + id:               {},
@@ -46,7 +46,7 @@ func TestTraceIDReadsTheBalancersOwnField(t *testing.T) {
 	}
 }
 
-func TestRequestStartReadsEveryCustomaryUnit(t *testing.T) {
+func TestParseRequestStart_SupportsCommonFormats(t *testing.T) {
 	t.Parallel()
 	s := time.Unix(1512379167, 0)
 	ms := s.Add(574 * time.Millisecond)
@@ -59,7 +59,7 @@ func TestRequestStartReadsEveryCustomaryUnit(t *testing.T) {
 		"2017-12-04T09:19:27.574Z":  ms, // Envoy
 		"2017-12-04T10:19:27+01:00": s,
 		"1512379167":                s,
-		"1512379167.574321999":      us, // cut off, never late
+		"1512379167.574321999":      us, // truncated, not rounded
 		"1512379167574.3219":        us,
 		" t=1512379167.5 ":          s.Add(500 * time.Millisecond),
 		"9999999999":                time.Unix(9999999999, 0),
@@ -75,7 +75,7 @@ func TestRequestStartReadsEveryCustomaryUnit(t *testing.T) {
 		"1512379167,574":            {},
 		"1.512379167e9":             {},
 		"0x5a2515df00":              {},
-		"1512379167574321000":       {}, // nanoseconds: nobody's convention
+		"1512379167574321000":       {}, // no proxy sends nanoseconds
 		"1970-01-01T00:00:00Z":      {},
 		"9999-01-01T00:00:00Z":      {},
 		"D=12 t=1512379167574321":   {},
@@ -88,7 +88,7 @@ func TestRequestStartReadsEveryCustomaryUnit(t *testing.T) {
 	}
 }
 
-func TestFirstSentIsOneHTTPDate(t *testing.T) {
+func TestParseFirstSent_RequiresOneHTTPDate(t *testing.T) {
 	t.Parallel()
 	at := time.Date(2026, 3, 1, 10, 0, 0, 0, time.UTC)
 	const good = "Sun, 01 Mar 2026 10:00:00 GMT"
@@ -101,7 +101,7 @@ func TestFirstSentIsOneHTTPDate(t *testing.T) {
 		{[]string{good}, at, false},
 		{[]string{good, good}, time.Time{}, true},
 		{[]string{""}, time.Time{}, true},
-		{[]string{"Mon, 01 Mar 2026 10:00:00 GMT"}, time.Time{}, true}, // it was a Sunday
+		{[]string{"Mon, 01 Mar 2026 10:00:00 GMT"}, time.Time{}, true}, // wrong weekday
 		{[]string{"Sunday, 01-Mar-26 10:00:00 GMT"}, time.Time{}, true},
 		{[]string{"Sun, 1 Mar 2026 10:00:00 GMT"}, time.Time{}, true},
 		{[]string{"2026-03-01T10:00:00Z"}, time.Time{}, true},
@@ -113,7 +113,7 @@ func TestFirstSentIsOneHTTPDate(t *testing.T) {
 	}
 }
 
-func TestARetryKeepsTheFirstSend(t *testing.T) {
+func TestSetFirstSent_KeepsExistingValue(t *testing.T) {
 	t.Parallel()
 	h := http.Header{}
 	deadline.SetFirstSent(h, time.Date(2026, 3, 1, 12, 0, 0, 999, time.FixedZone("", 7200)))
@@ -146,7 +146,7 @@ func FuzzParseFirstSent(f *testing.F) {
 	})
 }
 
-// sane: a moment in this century or the next, no finer than stores keep, or an error.
+// sane checks that parse returns either an error or a plausible UTC time at store precision.
 func sane(t *testing.T, value string, parse func(string) (time.Time, error)) {
 	t.Helper()
 	at, err := parse(value)

@@ -25,10 +25,10 @@ func (c *counter) Uint64() uint64 {
 	return c.n * 0x9e3779b97f4a7c15
 }
 
-// die ends the process in the middle of a call: nothing of it runs any more.
+// die simulates a crash by ending the goroutine.
 func die() { runtime.Goexit() }
 
-// dies runs a step of a process and reports whether the process ended in it.
+// dies runs step and reports whether it crashed.
 func dies(step func()) (died bool) {
 	died = true
 	var wait sync.WaitGroup
@@ -40,7 +40,7 @@ func dies(step func()) (died bool) {
 	return died
 }
 
-// lab is a world with one store, a clock and runners that come and go.
+// lab holds the store and clock shared by a test's runners.
 type lab struct {
 	t      *testing.T
 	clock  *clocktest.Clock
@@ -72,7 +72,7 @@ func (l *lab) config() saga.Config {
 	}
 }
 
-// runner is a new process: it knows nothing but the store.
+// runner returns a runner that represents a new process.
 func (l *lab) runner(d ...saga.Definition) *saga.Runner {
 	l.t.Helper()
 	r, err := saga.New(l.store, l.config(), d...)
@@ -100,14 +100,13 @@ func (l *lab) read(id retryproof.ID) saga.Record {
 	return *rec
 }
 
-// once runs one step; a planted crash is reported, and other errors are not looked at.
+// once calls RunOnce and reports an injected crash. It ignores errors.
 func (l *lab) once(r *saga.Runner) (n int, crashed bool) {
 	crashed = dies(func() { n, _ = r.RunOnce(l.t.Context()) })
 	return n, crashed
 }
 
-// settle runs steps, with pauses longer than any lease and backoff, until the saga
-// is final.
+// settle calls RunOnce until the saga is final, skipping leases and backoff between calls.
 func (l *lab) settle(id retryproof.ID, d saga.Definition) saga.Record {
 	l.t.Helper()
 	r := l.runner(d)
@@ -124,21 +123,20 @@ func (l *lab) settle(id retryproof.ID, d saga.Definition) saga.Record {
 	return saga.Record{}
 }
 
-// inside is a key of a call without its ledger's id, which every call has to carry.
+// inside strips the installation prefix that every key must have.
 func inside(key string) string {
 	_, key, ok := retryproof.CutInstallation(key)
 	if !ok {
-		panic("a call's key lacks the ledger's id")
+		panic("the key has no installation prefix")
 	}
 	return key
 }
 
-// callee is a service that honours keys, as a processor does: the first outcome of a
-// key is its outcome forever.
+// callee is a provider that honors idempotency keys and never expires them.
 type callee struct {
 	outcomes map[string]string // key → result
 	calls    []string          // every call that arrived, by key
-	net      map[string]int64  // what stands, by kind
+	net      map[string]int64  // net amount by kind
 }
 
 func newCallee() *callee { return &callee{outcomes: map[string]string{}, net: map[string]int64{}} }
