@@ -22,18 +22,23 @@ type Config struct {
 	// Request.RemoteAddr, never against a header. IPv4-mapped IPv6 addresses are compared as IPv4.
 	// Unix sockets are never trusted. Defaults to none.
 	TrustedProxies []netip.Prefix
+
 	// Headers lists the timestamp headers that the proxies set. Do not list a header that they
 	// only pass through: the client controls its value. Required with TrustedProxies.
 	Headers []Header
+
 	// ClockSkew is how far a timestamp may be ahead of the local clock before it is reported as
 	// "future" instead of "ahead". It only affects metrics. Use the same value as in
 	// retryproof.Config. Defaults to 1 s.
 	ClockSkew time.Duration
+
 	// MaxAge is the age above which a timestamp is reported as "old". The timestamp is still used.
 	// Defaults to 1 h.
 	MaxAge time.Duration
+
 	// Clock is the time source. Defaults to clock.System().
 	Clock clock.Clock
+
 	// Observe receives the status of each request's timestamps, for metrics. It must not block.
 	// Optional.
 	Observe func(Observation)
@@ -80,6 +85,7 @@ func (c Config) withDefaults() Config {
 	if c.Observe == nil {
 		c.Observe = func(Observation) {}
 	}
+
 	c.TrustedProxies = slices.Clone(c.TrustedProxies)
 	c.Headers = slices.Clone(c.Headers)
 	for i := range c.Headers {
@@ -93,22 +99,28 @@ func (c Config) Validate() error {
 	c = c.withDefaults()
 	var errs []error
 	if c.ClockSkew < 0 || c.MaxAge < 0 {
-		errs = append(errs, fmt.Errorf("deadline: ClockSkew (%v) and MaxAge (%v) must not be negative", c.ClockSkew, c.MaxAge))
+		errs = append(errs, fmt.Errorf("deadline: ClockSkew (%v) and MaxAge (%v) must not be negative",
+			c.ClockSkew, c.MaxAge))
 	}
+
 	for _, p := range c.TrustedProxies {
 		switch {
 		case !p.IsValid():
 			errs = append(errs, errors.New("deadline: TrustedProxies has an invalid prefix; use netip.MustParsePrefix(\"10.0.0.0/8\")"))
 		case p.Addr().Is4In6():
-			errs = append(errs, fmt.Errorf("deadline: TrustedProxies has the IPv4-mapped prefix %v; write it as IPv4", p))
+			errs = append(errs, fmt.Errorf(
+				"deadline: TrustedProxies has the IPv4-mapped prefix %v; write it as IPv4",
+				p))
 		}
 	}
+
 	if len(c.TrustedProxies) > 0 && len(c.Headers) == 0 {
 		errs = append(errs, errors.New("deadline: Headers is required with TrustedProxies, for example X-Request-Start"))
 	}
 	if len(c.Headers) > 0 && len(c.TrustedProxies) == 0 {
 		errs = append(errs, errors.New("deadline: TrustedProxies is required with Headers"))
 	}
+
 	seen := map[string]bool{}
 	for _, h := range c.Headers {
 		if h.Name == "" {
@@ -166,6 +178,7 @@ func (a *Arrivals) evaluate(r *http.Request) time.Time {
 		}
 		return accepted
 	}
+
 	stamp, header, malformed := a.earliest(r.Header)
 	if header == "" {
 		if !malformed {
@@ -173,6 +186,7 @@ func (a *Arrivals) evaluate(r *http.Request) time.Time {
 		}
 		return accepted
 	}
+
 	age := accepted.Sub(stamp)
 	status := ObservedUsed
 	switch {
@@ -183,6 +197,7 @@ func (a *Arrivals) evaluate(r *http.Request) time.Time {
 	case age > a.config.MaxAge:
 		status = ObservedOld
 	}
+
 	a.config.Observe(Observation{What: status, Header: header, Age: age})
 	if age < 0 {
 		return accepted
@@ -227,5 +242,7 @@ func (a *Arrivals) trusts(remote string) bool {
 		return false
 	}
 	addr := peer.Addr().Unmap().WithZone("")
-	return slices.ContainsFunc(a.config.TrustedProxies, func(p netip.Prefix) bool { return p.Contains(addr) })
+	return slices.ContainsFunc(a.config.TrustedProxies, func(p netip.Prefix) bool {
+		return p.Contains(addr)
+	})
 }

@@ -17,18 +17,18 @@ import (
 
 var start = time.Date(2026, 3, 1, 10, 0, 0, 0, time.UTC)
 
-// lab is a server behind proxies in 10.0.0.0/8.
-type lab struct {
+// fixture is a server behind proxies in 10.0.0.0/8.
+type fixture struct {
 	t        *testing.T
 	clock    *clocktest.Clock
 	arrivals *deadline.Arrivals
 	seen     []string
 }
 
-func newLab(t *testing.T) *lab {
+func newFixture(t *testing.T) *fixture {
 	t.Helper()
 	t.Parallel()
-	l := &lab{t: t, clock: clocktest.New(start)}
+	l := &fixture{t: t, clock: clocktest.New(start)}
 	var err error
 	l.arrivals, err = deadline.New(deadline.Config{
 		TrustedProxies: []netip.Prefix{netip.MustParsePrefix("10.0.0.0/8"), netip.MustParsePrefix("fd00::/8")},
@@ -75,39 +75,145 @@ func TestArrived_SelectsTimestamp(t *testing.T) {
 		want    time.Duration // before accept
 		status  string
 	}{
-		"used":                    {proxy, []string{requestStart, stamp(3 * time.Second)}, 3 * time.Second, "used"},
-		"now":                     {proxy, []string{requestStart, stamp(0)}, 0, "used"},
-		"IPv6":                    {"[fd00::1]:80", []string{requestStart, stamp(time.Second)}, time.Second, "used"},
-		"IPv4 in IPv6":            {"[::ffff:10.1.2.3]:80", []string{requestStart, stamp(time.Second)}, time.Second, "used"},
-		"zone":                    {"[fd00::1%eth0]:80", []string{requestStart, stamp(time.Second)}, time.Second, "used"},
-		"missing":                 {proxy, nil, 0, "missing"},
-		"another header":          {proxy, []string{"X-Queue-Start", stamp(time.Second)}, 0, "missing"},
-		"untrusted":               {"192.0.2.1:80", []string{requestStart, stamp(time.Second)}, 0, "untrusted"},
-		"untrusted, both":         {"192.0.2.1:80", []string{requestStart, stamp(time.Second), traceID, "x"}, 0, "untrusted"},
-		"Unix socket":             {"@", []string{requestStart, stamp(time.Second)}, 0, "untrusted"},
-		"direct":                  {"192.0.2.1:80", nil, 0, ""},
-		"forwarded address":       {"192.0.2.1:80", []string{"X-Forwarded-For", "10.1.2.3", requestStart, stamp(time.Second)}, 0, "untrusted"},
-		"malformed":               {proxy, []string{requestStart, "yesterday"}, 0, "malformed"},
-		"empty":                   {proxy, []string{requestStart, ""}, 0, "malformed"},
-		"1 s ahead":               {proxy, []string{requestStart, stamp(-time.Second)}, 0, "ahead"},
-		"1 ms further":            {proxy, []string{requestStart, stamp(-time.Second - time.Millisecond)}, 0, "future"},
-		"an hour old":             {proxy, []string{requestStart, stamp(time.Hour)}, time.Hour, "used"},
-		"older":                   {proxy, []string{requestStart, stamp(time.Hour + time.Millisecond)}, time.Hour + time.Millisecond, "old"},
-		"malformed line":               {proxy, []string{requestStart, "x", requestStart, stamp(time.Second)}, time.Second, "malformed used"},
-		"malformed member":             {proxy, []string{requestStart, "x, " + stamp(time.Second) + ",y"}, time.Second, "malformed malformed used"},
-		"client's line is later":  {proxy, []string{requestStart, stamp(-time.Minute), requestStart, stamp(2 * time.Second)}, 2 * time.Second, "used"},
-		"client's list is later":  {proxy, []string{requestStart, stamp(time.Second) + "," + stamp(2*time.Second)}, 2 * time.Second, "used"},
-		"client's header later":   {proxy, []string{traceID, trace("Root", -time.Minute), requestStart, stamp(2 * time.Second)}, 2 * time.Second, "used"},
-		"client's header earlier": {proxy, []string{traceID, trace("Root", 2*time.Hour), requestStart, stamp(2 * time.Second)}, 2 * time.Hour, "old"},
-		"balancer's Self":         {proxy, []string{traceID, trace("Self", 4*time.Second) + ";" + trace("Root", time.Hour)}, 4 * time.Second, "used"},
-		"client's list of Roots":  {proxy, []string{traceID, trace("Self", 4*time.Second) + ";" + trace("Root", time.Hour) + "," + trace("Root", 2*time.Hour)}, 4 * time.Second, "used"},
-		"client's Self in a list": {proxy, []string{traceID, trace("Self", 4*time.Second) + ";" + trace("Root", time.Hour) + "," + trace("Self", 2*time.Hour)}, 4 * time.Second, "used"},
-		"a list without a Self":   {proxy, []string{traceID, trace("Root", time.Second) + "," + trace("Root", 2*time.Hour)}, 0, "malformed"},
-		"client's line of Roots":  {proxy, []string{traceID, trace("Root", 2*time.Second), traceID, trace("Self", 4*time.Second) + ";" + trace("Root", time.Hour)}, 4 * time.Second, "used"},
-		"client's Root is later":  {proxy, []string{traceID, trace("Self", 4*time.Second) + ";" + trace("Root", -time.Hour)}, 4 * time.Second, "used"},
+		"used": {proxy, []string{requestStart, stamp(3 * time.Second)}, 3 * time.Second, "used"},
+		"now":  {proxy, []string{requestStart, stamp(0)}, 0, "used"},
+		"IPv6": {
+			"[fd00::1]:80",
+			[]string{requestStart, stamp(time.Second)},
+			time.Second,
+			"used",
+		},
+		"IPv4 in IPv6": {
+			"[::ffff:10.1.2.3]:80",
+			[]string{requestStart, stamp(time.Second)},
+			time.Second,
+			"used",
+		},
+		"zone": {
+			"[fd00::1%eth0]:80",
+			[]string{requestStart, stamp(time.Second)},
+			time.Second,
+			"used",
+		},
+		"missing":        {proxy, nil, 0, "missing"},
+		"another header": {proxy, []string{"X-Queue-Start", stamp(time.Second)}, 0, "missing"},
+		"untrusted":      {"192.0.2.1:80", []string{requestStart, stamp(time.Second)}, 0, "untrusted"},
+		"untrusted, both": {
+			"192.0.2.1:80",
+			[]string{requestStart, stamp(time.Second), traceID, "x"},
+			0,
+			"untrusted",
+		},
+		"Unix socket": {"@", []string{requestStart, stamp(time.Second)}, 0, "untrusted"},
+		"direct":      {"192.0.2.1:80", nil, 0, ""},
+		"forwarded address": {
+			"192.0.2.1:80",
+			[]string{"X-Forwarded-For", "10.1.2.3", requestStart, stamp(time.Second)},
+			0,
+			"untrusted",
+		},
+		"malformed": {proxy, []string{requestStart, "yesterday"}, 0, "malformed"},
+		"empty":     {proxy, []string{requestStart, ""}, 0, "malformed"},
+		"1 s ahead": {proxy, []string{requestStart, stamp(-time.Second)}, 0, "ahead"},
+		"1 ms further": {
+			proxy,
+			[]string{requestStart, stamp(-time.Second - time.Millisecond)},
+			0,
+			"future",
+		},
+		"an hour old": {proxy, []string{requestStart, stamp(time.Hour)}, time.Hour, "used"},
+		"older": {
+			proxy,
+			[]string{requestStart, stamp(time.Hour + time.Millisecond)},
+			time.Hour + time.Millisecond,
+			"old",
+		},
+		"malformed line": {
+			proxy,
+			[]string{requestStart, "x", requestStart, stamp(time.Second)},
+			time.Second,
+			"malformed used",
+		},
+		"malformed member": {
+			proxy,
+			[]string{requestStart, "x, " + stamp(time.Second) + ",y"},
+			time.Second,
+			"malformed malformed used",
+		},
+		"client's line is later": {
+			proxy,
+			[]string{requestStart, stamp(-time.Minute), requestStart, stamp(2 * time.Second)},
+			2 * time.Second,
+			"used",
+		},
+		"client's list is later": {
+			proxy,
+			[]string{requestStart, stamp(time.Second) + "," + stamp(2*time.Second)},
+			2 * time.Second,
+			"used",
+		},
+		"client's header later": {
+			proxy,
+			[]string{traceID, trace("Root", -time.Minute), requestStart, stamp(2 * time.Second)},
+			2 * time.Second,
+			"used",
+		},
+		"client's header earlier": {
+			proxy,
+			[]string{traceID, trace("Root", 2*time.Hour), requestStart, stamp(2 * time.Second)},
+			2 * time.Hour,
+			"old",
+		},
+		"balancer's Self": {
+			proxy,
+			[]string{traceID, trace("Self", 4*time.Second) + ";" + trace("Root", time.Hour)},
+			4 * time.Second,
+			"used",
+		},
+		"client's list of Roots": {
+			proxy,
+			[]string{
+				traceID,
+				trace("Self", 4*time.Second) + ";" + trace("Root", time.Hour) + "," + trace("Root", 2*time.Hour),
+			},
+			4 * time.Second,
+			"used",
+		},
+		"client's Self in a list": {
+			proxy,
+			[]string{
+				traceID,
+				trace("Self", 4*time.Second) + ";" + trace("Root", time.Hour) + "," + trace("Self", 2*time.Hour),
+			},
+			4 * time.Second,
+			"used",
+		},
+		"a list without a Self": {
+			proxy,
+			[]string{traceID, trace("Root", time.Second) + "," + trace("Root", 2*time.Hour)},
+			0,
+			"malformed",
+		},
+		"client's line of Roots": {
+			proxy,
+			[]string{
+				traceID,
+				trace("Root", 2*time.Second),
+				traceID,
+				trace("Self", 4*time.Second) + ";" + trace("Root", time.Hour),
+			},
+			4 * time.Second,
+			"used",
+		},
+		"client's Root is later": {
+			proxy,
+			[]string{traceID, trace("Self", 4*time.Second) + ";" + trace("Root", -time.Hour)},
+			4 * time.Second,
+			"used",
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			l := newLab(t)
+			l := newFixture(t)
 			got := l.arrivals.Arrived(request(c.remote, c.headers...))
 			if want := start.Add(-c.want); !got.Equal(want) {
 				t.Errorf("got %v, want %v", got, want)
@@ -120,7 +226,7 @@ func TestArrived_SelectsTimestamp(t *testing.T) {
 }
 
 func TestArrivalsHandler_RecordsArrivalBeforeQueueing(t *testing.T) {
-	l := newLab(t)
+	l := newFixture(t)
 	var got time.Time
 	handler := l.arrivals.Handler(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
 		l.clock.Advance(3 * time.Second) // queueing delay
@@ -128,6 +234,7 @@ func TestArrivalsHandler_RecordsArrivalBeforeQueueing(t *testing.T) {
 		r.RemoteAddr = proxy // rewritten too late to matter
 		l.arrivals.Arrived(r)
 	}))
+
 	handler.ServeHTTP(httptest.NewRecorder(), request("192.0.2.1:80", requestStart, stamp(time.Minute)))
 	if !got.Equal(start) {
 		t.Errorf("got %v, want %v", got, start)
@@ -165,6 +272,7 @@ func TestArrived_UsesCustomParser(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	line := fmt.Sprintf("S%d.250000,VS0", start.Add(-2*time.Second).Unix())
 	if got, want := a.Arrived(request(proxy, "X-Timer", line)), start.Add(-1750*time.Millisecond); !got.Equal(want) {
 		t.Errorf("got %v, want %v", got, want)
@@ -178,15 +286,24 @@ func TestNew_ReportsAllConfigErrors(t *testing.T) {
 		Headers:        []deadline.Header{{}, {Name: "x-request-start"}, {Name: "X-Request-Start"}},
 		ClockSkew:      -1,
 	})
-	for _, want := range []string{"ClockSkew", "netip.MustParsePrefix", "::ffff:10.0.0.0/104", "Header.Name", "X-Request-Start"} {
+
+	for _, want := range []string{
+		"ClockSkew",
+		"netip.MustParsePrefix",
+		"::ffff:10.0.0.0/104",
+		"Header.Name",
+		"X-Request-Start",
+	} {
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, want %q", err, want)
 		}
 	}
+
 	_, err = deadline.New(deadline.Config{Headers: []deadline.Header{{Name: "X-Request-Start"}}})
 	if err == nil || !strings.Contains(err.Error(), "TrustedProxies") {
 		t.Errorf("got %v, want an error about TrustedProxies", err)
 	}
+
 	_, err = deadline.New(deadline.Config{TrustedProxies: []netip.Prefix{netip.MustParsePrefix("10.0.0.0/8")}})
 	if err == nil || !strings.Contains(err.Error(), "Headers") {
 		t.Errorf("got %v, want an error about Headers", err)
@@ -205,6 +322,7 @@ func FuzzArrived_ClientCannotExtendDeadline(f *testing.F) {
 	if err != nil {
 		f.Fatal(err)
 	}
+
 	f.Fuzz(func(t *testing.T, one, two string) {
 		proxys := stamp(2 * time.Second)
 		got := a.Arrived(request(proxy, requestStart, one, traceID, two, requestStart, proxys))

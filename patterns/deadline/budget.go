@@ -42,15 +42,20 @@ func Allow(ctx context.Context, c clock.Clock, need time.Duration) error {
 	if err := retryproof.CheckExternalCall(ctx); err != nil {
 		return err
 	}
+
 	until, ok := Budget(ctx)
 	if !ok {
 		return nil
 	}
+
 	now := c.Now()
 	if left := until.Sub(now); clock.TooLate(until, now) || left < need {
-		return &retryproof.Error{Outcome: retryproof.NotDone, Code: retryproof.CodeTooLate,
+		return &retryproof.Error{
+			Outcome: retryproof.NotDone,
+			Code:    retryproof.CodeTooLate,
 			Message: fmt.Sprintf("deadline: the call needs %v but only %v remains", need, max(left, 0)),
-			Hint:    "the call was not started; retry with the same key"}
+			Hint:    "the call was not started; retry with the same key",
+		}
 	}
 	return nil
 }

@@ -13,8 +13,8 @@ import (
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/clock/clocktest"
-	"github.com/retryproof/retryproof/internal/effect"
 	"github.com/retryproof/retryproof/patterns/deadline"
+	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/memory"
 )
 
@@ -24,6 +24,7 @@ func TestWithBudget_NeverExtends(t *testing.T) {
 	if _, ok := deadline.Budget(ctx); ok {
 		t.Error("got a budget, want none")
 	}
+
 	ctx = deadline.WithBudget(ctx, start.Add(5*time.Second))
 	ctx = deadline.WithBudget(ctx, start.Add(9*time.Second))
 	if got, ok := deadline.Budget(ctx); !ok || !got.Equal(start.Add(5*time.Second)) {
@@ -41,15 +42,22 @@ func TestAllow_RequiresRemainingTime(t *testing.T) {
 		at, need time.Duration
 		ok       bool
 	}{
-		{0, 5 * time.Second, true}, {0, 5*time.Second + 1, false},
-		{5*time.Second - time.Microsecond, 0, true}, {5 * time.Second, 0, false}, {5*time.Second + time.Microsecond, 0, false},
+		{0, 5 * time.Second, true},
+		{0, 5*time.Second + 1, false},
+		{5*time.Second - time.Microsecond, 0, true},
+		{5 * time.Second, 0, false},
+		{5*time.Second + time.Microsecond, 0, false},
 		{time.Hour, 0, false},
 	} {
 		err := deadline.Allow(ctx, clocktest.New(start.Add(c.at)), c.need)
-		if (err == nil) != c.ok || err != nil && (retryproof.OutcomeOf(err) != retryproof.NotDone || retryproof.CodeOf(err) != retryproof.CodeTooLate) {
+		if (err == nil) != c.ok ||
+			err != nil &&
+				(retryproof.OutcomeOf(err) != retryproof.NotDone ||
+					retryproof.CodeOf(err) != retryproof.CodeTooLate) {
 			t.Errorf("at %v, need %v: got %v, want %v", c.at, c.need, err, c.ok)
 		}
 	}
+
 	if err := deadline.Allow(context.Background(), clocktest.New(start), time.Hour); err != nil {
 		t.Errorf("without a budget: got %v, want nil", err)
 	}
@@ -58,22 +66,45 @@ func TestAllow_RequiresRemainingTime(t *testing.T) {
 func TestBudget_FollowsOperationDeadline(t *testing.T) {
 	t.Parallel()
 	c := clocktest.New(start)
-	engine, err := effect.New(effect.In(memory.New()), effect.Config{Clock: c})
+	client, err := retryproof.New(memory.New(), retryproof.Config{Service: "shop", Clock: c})
 	if err != nil {
 		t.Fatal(err)
 	}
-	ask := effect.Request{Scope: retryproof.Scope{Endpoint: "e", Caller: "c", Key: "k"}, Fingerprint: retryproof.FingerprintOf(retryproof.Text("a", "b")),
-		Arrived: start.Add(-2 * time.Second)}
-	_, err = engine.Do(context.Background(), ask, func(ctx context.Context, _ *effect.Attempt) (effect.Finish, error) {
-		for add, want := range map[time.Duration]time.Duration{time.Second: time.Second, time.Minute: 3 * time.Second} {
-			if got, ok := deadline.Budget(deadline.WithBudget(ctx, start.Add(add))); !ok || !got.Equal(start.Add(want)) {
-				t.Errorf("got %v, %v, want %v", got, ok, want)
-			}
-		}
-		return effect.Finish{State: effect.Succeeded}, nil
+
+	op, err := retryproof.Define(client, "charge", retryproof.Operation[store.DB, time.Duration, time.Duration, time.Duration]{
+		Timeout: 5 * time.Second,
+		Call: func(ctx context.Context, _ string, budget time.Duration) (time.Duration, error) {
+			until, _ := deadline.Budget(deadline.WithBudget(ctx, start.Add(budget)))
+			return until.Sub(start), nil
+		},
 	})
 	if err != nil {
 		t.Fatal(err)
+	}
+
+	arrival := retryproof.WithArrival(start.Add(-2 * time.Second))
+	for budget, want := range map[time.Duration]time.Duration{
+		time.Second: time.Second,
+		time.Minute: 3 * time.Second,
+	} {
+		scope := retryproof.Scope{Key: retryproof.Key(budget.String())}
+		if got, err := op.Do(t.Context(), scope, budget, arrival); got != want || err != nil {
+			t.Errorf("budget %v: got %v, %v, want %v", budget, got, err, want)
+		}
+	}
+}
+
+func TestTransport_RejectsCallInsideTransaction(t *testing.T) {
+	t.Parallel()
+	err := memory.New().Transact(t.Context(), store.TxOptions{}, func(ctx context.Context, _ store.DB) error {
+		_, err := call(ctx, t, clocktest.New(start), func(*http.Request) (*http.Response, error) {
+			t.Error("the request was sent")
+			return response(http.NoBody), nil
+		})
+		return err
+	})
+	if retryproof.CodeOf(err) != retryproof.CodePermanent {
+		t.Errorf("got %v, want CodePermanent", err)
 	}
 }
 
@@ -84,15 +115,23 @@ func (b base) RoundTrip(r *http.Request) (*http.Response, error) { return b(r) }
 
 func call(ctx context.Context, t *testing.T, c clock.Clock, b base) (*http.Response, error) {
 	t.Helper()
-	r, err := http.NewRequestWithContext(ctx, http.MethodPost, "https://psp.example/charges", strings.NewReader("{}"))
+	r, err := http.NewRequestWithContext(
+		ctx,
+		http.MethodPost,
+		"https://psp.example/charges",
+		strings.NewReader("{}"),
+	)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	r.Header.Set(deadline.HeaderEnvoyTimeout, "999999")
-	return (&http.Client{Transport: &deadline.Transport{Base: b, Clock: c, Header: deadline.HeaderEnvoyTimeout}}).Do(r)
+	return (&http.Client{
+		Transport: &deadline.Transport{Base: b, Clock: c, Header: deadline.HeaderEnvoyTimeout},
+	}).Do(r)
 }
 
-func answer(body io.Reader) *http.Response {
+func response(body io.Reader) *http.Response {
 	return &http.Response{StatusCode: http.StatusOK, Body: io.NopCloser(body)}
 }
 
@@ -102,7 +141,7 @@ func TestTransport_ExpiredBudgetSendsNothing(t *testing.T) {
 	ctx := deadline.WithBudget(context.Background(), start.Add(999*time.Microsecond))
 	_, err := call(ctx, t, c, func(*http.Request) (*http.Response, error) {
 		t.Error("the request was sent")
-		return answer(http.NoBody), nil
+		return response(http.NoBody), nil
 	})
 	if retryproof.OutcomeOf(err) != retryproof.NotDone || retryproof.CodeOf(err) != retryproof.CodeTooLate {
 		t.Errorf("got %v, want not done, too late", err)
@@ -126,9 +165,11 @@ func TestTransport_ExpiryInFlightIsUnknown(t *testing.T) {
 			}
 			return nil, claim
 		})
-		if retryproof.OutcomeOf(err) != retryproof.Unknown || retryproof.CodeOf(err) != retryproof.CodeUnknown || !errors.Is(err, claim) {
+		if retryproof.OutcomeOf(err) != retryproof.Unknown ||
+			retryproof.CodeOf(err) != retryproof.CodeUnknown || !errors.Is(err, claim) {
 			t.Errorf("%s: got %v, want unknown with its cause", name, err)
 		}
+
 		if got, want := c.Now(), start.Add(5*time.Second); !got.Equal(want) {
 			t.Errorf("%s: got %v, want %v", name, got, want)
 		}
@@ -139,7 +180,9 @@ func TestTransport_PassesThroughEarlyErrors(t *testing.T) {
 	t.Parallel()
 	rejected := retryproof.Reject(retryproof.CodeUnavailable, "no connection", nil)
 	ctx := deadline.WithBudget(context.Background(), start.Add(5*time.Second))
-	_, err := call(ctx, t, clocktest.New(start), func(*http.Request) (*http.Response, error) { return nil, rejected })
+	_, err := call(ctx, t, clocktest.New(start), func(*http.Request) (*http.Response, error) {
+		return nil, rejected
+	})
 	if retryproof.OutcomeOf(err) != retryproof.NotDone || !errors.Is(err, rejected) {
 		t.Errorf("got %v, want %v", err, rejected)
 	}
@@ -160,11 +203,12 @@ func TestTransport_ExpiryDuringBodyIsUnknown(t *testing.T) {
 	c := clocktest.New(start)
 	ctx := deadline.WithBudget(context.Background(), start.Add(5*time.Second))
 	resp, err := call(ctx, t, c, func(r *http.Request) (*http.Response, error) {
-		return answer(slowBody{c, r.Context()}), nil
+		return response(slowBody{c, r.Context()}), nil
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	_, err = io.ReadAll(resp.Body)
 	if err := resp.Body.Close(); err != nil {
 		t.Error(err)
@@ -180,6 +224,7 @@ func TestTransport_ReadsTimelyResponse(t *testing.T) {
 		_, _ = io.Copy(w, r.Body)
 	}))
 	defer server.Close()
+
 	for name, ctx := range map[string]context.Context{
 		"budget": deadline.WithBudget(t.Context(), clock.System().Now().Add(time.Minute)), "none": t.Context(),
 	} {
@@ -187,10 +232,12 @@ func TestTransport_ReadsTimelyResponse(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		resp, err := (&http.Client{Transport: &deadline.Transport{}}).Do(r)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		got, err := io.ReadAll(resp.Body)
 		if err != nil || string(got) != "hello" {
 			t.Errorf("%s: got %q, %v, want hello", name, got, err)
@@ -217,6 +264,7 @@ func TestTransport_UpgradedBodyIsWritable(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	w, ok := resp.Body.(io.Writer)
 	if !ok {
 		t.Fatal("the body cannot be written")

@@ -49,14 +49,19 @@ func CheckRetention(retention, horizon time.Duration) error {
 // how far the proxy's clock may be ahead of the server's, or 0 if they share a clock. The error is
 // a [*ConstraintError].
 func CheckTimeouts(deadline, wait, offset, clientTimeout time.Duration) error {
-	e := &ConstraintError{Constraint: "server deadline + wait before arrival + clock offset < client timeout"}
+	e := &ConstraintError{
+		Constraint: "server deadline + wait before arrival + clock offset < client timeout",
+	}
+
 	total := sum(deadline, wait, offset)
 	switch {
 	case deadline <= 0 || wait < 0 || offset < 0 || clientTimeout <= 0:
-		e.Values = fmt.Sprintf("%s, %s, %s and %s", FormatDuration(deadline), FormatDuration(wait), FormatDuration(offset), FormatDuration(clientTimeout))
+		e.Values = fmt.Sprintf("%s, %s, %s and %s",
+			FormatDuration(deadline), FormatDuration(wait), FormatDuration(offset), FormatDuration(clientTimeout))
 		e.Risk = "deadline and clientTimeout must be positive; wait and offset must not be negative"
 	case total >= clientTimeout:
-		e.Values = fmt.Sprintf("%s + %s + %s = %s ≥ %s", FormatDuration(deadline), FormatDuration(wait), FormatDuration(offset), FormatDuration(total), FormatDuration(clientTimeout))
+		e.Values = fmt.Sprintf("%s + %s + %s = %s ≥ %s",
+			FormatDuration(deadline), FormatDuration(wait), FormatDuration(offset), FormatDuration(total), FormatDuration(clientTimeout))
 		e.Risk = "a request can start after its client has timed out and retried with a new key"
 	default:
 		return nil

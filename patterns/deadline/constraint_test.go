@@ -21,16 +21,28 @@ func TestConstraints_ReportViolations(t *testing.T) {
 		want string
 	}{
 		{"timestamp at the load balancer", deadline.CheckTimeouts(seconds(5), seconds(0.02), 0, seconds(10)), ""},
-		{"timestamp at the handler", deadline.CheckTimeouts(seconds(5), seconds(11.98), 0, seconds(10)), "5s + 11.98s + 0s = 16.98s ≥ 10s"},
+		{
+			"timestamp at the handler",
+			deadline.CheckTimeouts(seconds(5), seconds(11.98), 0, seconds(10)),
+			"5s + 11.98s + 0s = 16.98s ≥ 10s",
+		},
 		{"shed after 2 s", deadline.CheckTimeouts(seconds(5), seconds(2), 0, seconds(10)), ""},
 		{"two clocks", deadline.CheckTimeouts(seconds(5), seconds(0.02), seconds(1), seconds(10)), ""},
-		{"equal is too late", deadline.CheckTimeouts(seconds(5), seconds(4), seconds(1), seconds(10)), "5s + 4s + 1s = 10s ≥ 10s"},
+		{
+			"equal is too late",
+			deadline.CheckTimeouts(seconds(5), seconds(4), seconds(1), seconds(10)),
+			"5s + 4s + 1s = 10s ≥ 10s",
+		},
 		{"the key record", deadline.CheckRetention(seconds(3600), seconds(7200)), "1h < 2h"},
 		{"the durable row", deadline.CheckRetention(deadline.Forever, seconds(7200)), ""},
 		{"equal is enough", deadline.CheckRetention(seconds(7200), seconds(7200)), ""},
 		{"no guard", deadline.CheckRetention(0, seconds(7200)), "0s < 2h"},
 		{"no horizon", deadline.CheckRetention(deadline.Forever, 0), "forever and 0s"},
-		{"no overflow", deadline.CheckTimeouts(deadline.Forever, seconds(1), deadline.Forever, deadline.Forever), "= forever ≥ forever"},
+		{
+			"no overflow",
+			deadline.CheckTimeouts(deadline.Forever, seconds(1), deadline.Forever, deadline.Forever),
+			"= forever ≥ forever",
+		},
 		{"no deadline", deadline.CheckTimeouts(0, 0, 0, seconds(10)), "must be positive"},
 	} {
 		var e *deadline.ConstraintError
@@ -46,8 +58,15 @@ func TestConstraints_ReportViolations(t *testing.T) {
 func TestFormatDuration_UsesCompactUnits(t *testing.T) {
 	t.Parallel()
 	for d, want := range map[time.Duration]string{
-		0: "0s", seconds(0.02): "20ms", seconds(90): "1m30s", seconds(60): "1m", seconds(7200): "2h", 24 * time.Hour: "24h",
-		720 * time.Hour: "30d", deadline.Forever: "forever", -72 * time.Hour: "-3d",
+		0:                "0s",
+		seconds(0.02):    "20ms",
+		seconds(90):      "1m30s",
+		seconds(60):      "1m",
+		seconds(7200):    "2h",
+		24 * time.Hour:   "24h",
+		720 * time.Hour:  "30d",
+		deadline.Forever: "forever",
+		-72 * time.Hour:  "-3d",
 	} {
 		if got := deadline.FormatDuration(d); got != want {
 			t.Errorf("got %q, want %q", got, want)

@@ -21,10 +21,17 @@ func Example() {
 		Clock:          now,
 		Observe:        func(o deadline.Observation) { fmt.Println(o.What, o.Age) },
 	})
-	gate, _ := deadline.NewGate(deadline.GateConfig{MaxWait: 2 * time.Second, Arrived: arrivals.Arrived, Clock: now})
+
+	gate, _ := deadline.NewGate(deadline.GateConfig{
+		MaxWait: 2 * time.Second,
+		Arrived: arrivals.Arrived,
+		Clock:   now,
+	})
+
 	handler := arrivals.Handler(gate.Handler(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
 		fmt.Println("ran", arrivals.Arrived(r).Unix()) // also usable as idempotency.Config.Arrived
 	})))
+
 	for _, stamp := range []string{"t=1772359209.250", "t=1772359205.000"} {
 		r := httptest.NewRequest(http.MethodPost, "/", nil)
 		r.RemoteAddr = "10.0.0.1:1234"

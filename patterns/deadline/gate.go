@@ -22,19 +22,24 @@ type GateConfig struct {
 	// MaxWait is the time since arrival at which a request is rejected with 503 too-late. Defaults
 	// to 2 s.
 	MaxWait time.Duration
+
 	// Arrived returns the arrival time of a request. Use [Arrivals.Arrived], and install
 	// [Arrivals.Handler] ahead of the queue. If nil, no request is shed.
 	Arrived func(*http.Request) time.Time
+
 	// RetryAfter is the Retry-After value sent with a shed request. Defaults to 1 s.
 	RetryAfter time.Duration
+
 	// Retention is how long the service stores idempotency keys. A request with an older
 	// Repeatability-First-Sent header is rejected with 412, because a retry can no longer be
 	// distinguished from a new request. A malformed header gets 400; a missing or future one is
 	// allowed. Services with a durable guard do not need this. Defaults to 0, which ignores the
 	// header.
 	Retention time.Duration
+
 	// Clock is the time source. Defaults to clock.System().
 	Clock clock.Clock
+
 	// Observe receives ObservedShed, ObservedExpired and ObservedMalformed. It must not block.
 	// Optional.
 	Observe func(Observation)
@@ -55,7 +60,9 @@ func (c GateConfig) Validate() error {
 	c = c.withDefaults()
 	var errs []error
 	if c.MaxWait < 0 || c.RetryAfter < 0 || c.Retention < 0 {
-		errs = append(errs, fmt.Errorf("deadline: MaxWait (%v), RetryAfter (%v) and Retention (%v) must not be negative", c.MaxWait, c.RetryAfter, c.Retention))
+		errs = append(errs, fmt.Errorf(
+			"deadline: MaxWait (%v), RetryAfter (%v) and Retention (%v) must not be negative",
+			c.MaxWait, c.RetryAfter, c.Retention))
 	}
 	if c.Arrived == nil && c.Retention == 0 {
 		errs = append(errs, errors.New("deadline: GateConfig requires Arrived or Retention"))
@@ -95,25 +102,39 @@ func (g *Gate) evaluate(r *http.Request) (idempotency.Problem, bool) {
 		if arrived := g.config.Arrived(r); clock.TooLate(arrived.Add(g.config.MaxWait), now) {
 			wait := now.Sub(arrived)
 			g.config.Observe(Observation{What: ObservedShed, Age: wait})
-			return idempotency.ProblemOf(&retryproof.Error{Outcome: retryproof.NotDone, Code: retryproof.CodeTooLate, RetryAfter: g.config.RetryAfter,
-				Message: fmt.Sprintf("the request was queued for at least %v", g.config.MaxWait), Hint: "retry with the same key"}), true
+			return idempotency.ProblemOf(&retryproof.Error{
+				Outcome:    retryproof.NotDone,
+				Code:       retryproof.CodeTooLate,
+				RetryAfter: g.config.RetryAfter,
+				Message:    fmt.Sprintf("the request was queued for at least %v", g.config.MaxWait),
+				Hint:       "retry with the same key",
+			}), true
 		}
 	}
+
 	if g.config.Retention == 0 {
 		return idempotency.Problem{}, false
 	}
+
 	first, err := ParseFirstSent(r.Header.Values(HeaderFirstSent))
 	if err != nil {
 		g.config.Observe(Observation{What: ObservedMalformed, Header: HeaderFirstSent})
-		return idempotency.ProblemOf(retryproof.Reject(retryproof.CodeInvalid, HeaderFirstSent+" must be one HTTP date; this request did not run", err)), true
+		return idempotency.ProblemOf(retryproof.Reject(retryproof.CodeInvalid,
+			HeaderFirstSent+" must be one HTTP date; this request did not run", err)), true
 	}
+
 	age := now.Sub(first)
 	if first.IsZero() || !clock.Expired(first.Add(g.config.Retention), now) {
 		return idempotency.Problem{}, false
 	}
+
 	g.config.Observe(Observation{What: ObservedExpired, Header: HeaderFirstSent, Age: age})
-	return idempotency.Problem{Type: idempotency.ProblemBase + string(CodeKeyExpired), Title: "The idempotency key may have expired",
-		Status: http.StatusPreconditionFailed, Code: CodeKeyExpired,
+	return idempotency.Problem{
+		Type:   idempotency.ProblemBase + string(CodeKeyExpired),
+		Title:  "The idempotency key may have expired",
+		Status: http.StatusPreconditionFailed,
+		Code:   CodeKeyExpired,
 		Detail: fmt.Sprintf("keys expire after %v; this attempt did not run, but an earlier one "+
-			"may have (check its status before using a new key)", g.config.Retention)}, true
+			"may have (check its status before using a new key)", g.config.Retention),
+	}, true
 }

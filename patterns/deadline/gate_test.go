@@ -1,6 +1,7 @@
 package deadline_test
 
 import (
+	"context"
 	"net/http"
 	"net/http/httptest"
 	"strings"
@@ -9,13 +10,17 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/idempotency"
-	"github.com/retryproof/retryproof/internal/effect"
 	"github.com/retryproof/retryproof/patterns/deadline"
+	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/memory"
 )
 
 // through sends a request that is queued for wait before it reaches the gate.
-func (l *lab) through(g deadline.GateConfig, wait time.Duration, r *http.Request) (answer *httptest.ResponseRecorder, ran bool) {
+func (l *fixture) through(
+	g deadline.GateConfig,
+	wait time.Duration,
+	r *http.Request,
+) (response *httptest.ResponseRecorder, ran bool) {
 	l.t.Helper()
 	g.Clock = l.clock
 	g.Observe = func(o deadline.Observation) { l.seen = append(l.seen, o.What) }
@@ -23,14 +28,16 @@ func (l *lab) through(g deadline.GateConfig, wait time.Duration, r *http.Request
 	if err != nil {
 		l.t.Fatal(err)
 	}
+
 	inner := gate.Handler(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { ran = true }))
 	queue := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		l.clock.Advance(wait)
 		inner.ServeHTTP(w, r)
 	})
-	answer = httptest.NewRecorder()
-	l.arrivals.Handler(queue).ServeHTTP(answer, r)
-	return answer, ran
+
+	response = httptest.NewRecorder()
+	l.arrivals.Handler(queue).ServeHTTP(response, r)
+	return response, ran
 }
 
 func TestGate_ShedsQueuedRequests(t *testing.T) {
@@ -47,16 +54,21 @@ func TestGate_ShedsQueuedRequests(t *testing.T) {
 		"waited at both":      {1500 * time.Millisecond, 1500 * time.Millisecond, false},
 	} {
 		t.Run(name, func(t *testing.T) {
-			l := newLab(t)
-			w, ran := l.through(deadline.GateConfig{Arrived: l.arrivals.Arrived, RetryAfter: 3 * time.Second}, c.wait, request(proxy, requestStart, stamp(c.stamp)))
+			l := newFixture(t)
+			w, ran := l.through(deadline.GateConfig{
+				Arrived:    l.arrivals.Arrived,
+				RetryAfter: 3 * time.Second,
+			}, c.wait, request(proxy, requestStart, stamp(c.stamp)))
 			if ran != c.passes {
 				t.Fatalf("got ran %v, want %v", ran, c.passes)
 			}
 			if c.passes {
 				return
 			}
+
 			p, ok := idempotency.ParseProblem(w.Body.Bytes())
-			if w.Code != http.StatusServiceUnavailable || !ok || p.Code != retryproof.CodeTooLate || w.Header().Get("Retry-After") != "3" {
+			if w.Code != http.StatusServiceUnavailable || !ok || p.Code != retryproof.CodeTooLate ||
+				w.Header().Get("Retry-After") != "3" {
 				t.Errorf("got %d, %+v, Retry-After %q, want 503 too-late", w.Code, p, w.Header().Get("Retry-After"))
 			}
 			if got := strings.Join(l.seen, " "); got != "used shed" {
@@ -82,11 +94,12 @@ func TestGate_RejectsExpiredKeys(t *testing.T) {
 		"not read if off": {0, "an hour ago", 200, "missing"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			l := newLab(t)
+			l := newFixture(t)
 			r := request(proxy)
 			if c.first != "" {
 				r.Header.Set(deadline.HeaderFirstSent, c.first)
 			}
+
 			w, ran := l.through(deadline.GateConfig{Retention: c.memory, Arrived: l.arrivals.Arrived}, 0, r)
 			if w.Code != c.status || ran != (c.status == 200) {
 				t.Errorf("got %d, ran %v, want %d", w.Code, ran, c.status)
@@ -103,13 +116,14 @@ func TestGate_RejectsExpiredKeys(t *testing.T) {
 
 // An earlier attempt may have succeeded, so the response must not look like a stored result.
 func TestGate_ExpiredKeyIsNotAFinalResult(t *testing.T) {
-	l := newLab(t)
+	l := newFixture(t)
 	r := request(proxy, deadline.HeaderFirstSent, "Sun, 01 Mar 2020 10:00:00 GMT")
 	w, _ := l.through(deadline.GateConfig{Retention: time.Hour}, 0, r)
 	p, ok := idempotency.ParseProblem(w.Body.Bytes())
 	if !ok || p.Code != deadline.CodeKeyExpired {
 		t.Errorf("got %+v, want CodeKeyExpired", p)
 	}
+
 	for _, header := range []string{idempotency.HeaderReplayed, idempotency.HeaderExpires} {
 		if got := w.Header().Get(header); got != "" {
 			t.Errorf("got %s: %s, want no such header", header, got)
@@ -129,26 +143,27 @@ func TestNewGate_ReportsAllConfigErrors(t *testing.T) {
 
 // The request waits 12 s after the load balancer timestamps it.
 func TestArrived_LateRequestDoesNotRun(t *testing.T) {
-	l := newLab(t)
-	store := memory.New()
-	engine, err := effect.New(effect.In(store), effect.Config{Clock: l.clock})
+	l := newFixture(t)
+	client, err := retryproof.New(memory.New(), retryproof.Config{Service: "shop", Clock: l.clock})
 	if err != nil {
 		t.Fatal(err)
 	}
-	keyed, err := idempotency.NewMiddleware(engine, idempotency.Config{Caller: func(*http.Request) (string, error) { return "u1", nil }, Arrived: l.arrivals.Arrived})
+
+	op, err := retryproof.Define(client, "charge", retryproof.Operation[store.DB, int, int, int]{
+		Call: func(context.Context, string, int) (int, error) {
+			t.Error("the provider was called")
+			return 0, nil
+		},
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
-	runs := 0
-	handler := keyed.Handler(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { runs++ }))
-	send := func() int {
-		w := httptest.NewRecorder()
-		handler.ServeHTTP(w, request(proxy, idempotency.HeaderKey, "K1", requestStart, stamp(-20*time.Millisecond)))
-		return w.Code
-	}
+
 	l.clock.Advance(12 * time.Second)
-	if got := send(); got != http.StatusServiceUnavailable || runs != 0 {
-		t.Errorf("got %d and %d runs, want 503 and none", got, runs)
+	arrived := l.arrivals.Arrived(request(proxy, requestStart, stamp(-20*time.Millisecond)))
+	_, err = op.Do(t.Context(), retryproof.Scope{Key: "K1"}, 3000, retryproof.WithArrival(arrived))
+	if retryproof.CodeOf(err) != retryproof.CodeTooLate {
+		t.Errorf("got %v, want CodeTooLate", err)
 	}
 	if got := strings.Join(l.seen, " "); got != "used" {
 		t.Errorf("observed %q, want used", got)

@@ -10,7 +10,7 @@ import (
 	"github.com/retryproof/retryproof/patterns/deadline"
 )
 
-func hardest(tb testing.TB) []lineartest.Case {
+func worstCases(tb testing.TB) []lineartest.Case {
 	tb.Helper()
 	arrivals, err := deadline.New(deadline.Config{
 		TrustedProxies: []netip.Prefix{netip.MustParsePrefix("192.0.2.0/24")},
@@ -19,6 +19,7 @@ func hardest(tb testing.TB) []lineartest.Case {
 	if err != nil {
 		tb.Fatal(err)
 	}
+
 	arrived := func(header string) func(string) {
 		return func(text string) {
 			r := httptest.NewRequest(http.MethodPost, "/", nil)
@@ -26,18 +27,35 @@ func hardest(tb testing.TB) []lineartest.Case {
 			arrivals.Arrived(r)
 		}
 	}
+
 	return []lineartest.Case{
-		{Name: "trace id", Parse: arrived(deadline.HeaderTraceID), Input: lineartest.Repeat("", "Self=1-67891233-1;", "")},
-		{Name: "request start", Parse: arrived(deadline.HeaderRequestStart), Input: lineartest.Repeat("", "t=1512379167.574,", "")},
-		{Name: "digits", Parse: arrived(deadline.HeaderRequestStart), Input: lineartest.Repeat("t=1512379167.", "5", "")},
+		{
+			Name:  "trace id",
+			Parse: arrived(deadline.HeaderTraceID),
+			Input: lineartest.Repeat("", "Self=1-67891233-1;", ""),
+		},
+		{
+			Name:  "request start",
+			Parse: arrived(deadline.HeaderRequestStart),
+			Input: lineartest.Repeat("", "t=1512379167.574,", ""),
+		},
+		{
+			Name:  "digits",
+			Parse: arrived(deadline.HeaderRequestStart),
+			Input: lineartest.Repeat("t=1512379167.", "5", ""),
+		},
 		{Name: "commas", Parse: arrived(deadline.HeaderRequestStart), Input: lineartest.Repeat("", ",", "")},
-		{Name: "first sent", Parse: func(text string) { _, _ = deadline.ParseFirstSent([]string{text}) }, Input: lineartest.Repeat("Tue, 15 Nov 1994", " ", "")},
+		{
+			Name:  "first sent",
+			Parse: func(text string) { _, _ = deadline.ParseFirstSent([]string{text}) },
+			Input: lineartest.Repeat("Tue, 15 Nov 1994", " ", ""),
+		},
 	}
 }
 
 func TestParse_UsesLinearMemory(t *testing.T) {
-	lineartest.Memory(t, 100, hardest(t)...)
+	lineartest.Memory(t, 100, worstCases(t)...)
 }
 
 // BenchmarkHardestInputs checks that parsing takes linear time: x/linear should be about 1.
-func BenchmarkHardestInputs(b *testing.B) { lineartest.Time(b, hardest(b)...) }
+func BenchmarkHardestInputs(b *testing.B) { lineartest.Time(b, worstCases(b)...) }

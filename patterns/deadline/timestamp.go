@@ -54,6 +54,7 @@ func ParseTraceID(value string) (time.Time, error) {
 			earliest = at
 		}
 	}
+
 	if earliest.IsZero() {
 		return time.Time{}, errTraceID
 	}
@@ -64,7 +65,8 @@ func ParseTraceID(value string) (time.Time, error) {
 func traceTime(id string) (time.Time, bool) {
 	version, rest, _ := strings.Cut(id, "-")
 	stamp, unique, _ := strings.Cut(rest, "-")
-	if version != "1" || len(stamp) != 8 || unique == "" || strings.Trim(stamp+unique, "0123456789abcdefABCDEF") != "" {
+	if version != "1" || len(stamp) != 8 || unique == "" ||
+		strings.Trim(stamp+unique, "0123456789abcdefABCDEF") != "" {
 		return time.Time{}, false
 	}
 	seconds, err := strconv.ParseInt(stamp, 16, 64)
@@ -98,14 +100,17 @@ func ParseRequestStart(value string) (time.Time, error) {
 		}
 		return at.UTC().Truncate(clock.Precision), nil
 	}
+
 	whole, fraction, point := strings.Cut(strings.TrimPrefix(value, "t="), ".")
 	if !digits(whole) || whole[0] == '0' || point && !digits(fraction) {
 		return time.Time{}, errRequestStart
 	}
+
 	missing := 16 - len(whole) // digits needed for microsecond precision
 	if missing != 0 && missing != 3 && missing != 6 {
 		return time.Time{}, errRequestStart
 	}
+
 	micros, err := strconv.ParseInt(whole+(fraction + "000000")[:missing], 10, 64)
 	if err != nil {
 		return time.Time{}, errRequestStart

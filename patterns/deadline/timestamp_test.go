@@ -21,23 +21,23 @@ func TestParseTraceID_UsesLoadBalancerField(t *testing.T) {
 		"Self=1-67891233-12456789abcdef012345678":                      at, // AWS's own example is a digit short
 		"Self=1-67891299" + id + ";Self=1-67891233" + id:               at,
 		"Root=1-67891299" + id + ";Root=1-67891233" + id:               at,
-		"Self=1-67891233" + id + ";Root=malformed":                          at,
+		"Self=1-67891233" + id + ";Root=malformed":                     at,
 		"Lineage=a:1;Parent=53995c3f42cd8ad8;Root=1-67891233" + id:     at,
-		"":                                  {},
-		"Self=;Root=1-67891233" + id:        {}, // there is a Self, so the Root is the client's
-		"Self=malformed;Root=1-67891233" + id:    {},
-		"root=1-67891233" + id:              {},
-		"Root=2-67891233" + id:              {},
-		"Root=1-6789123" + id:               {},
-		"Root=1-678912333" + id:             {},
-		"Root=1-6789123g" + id:              {},
-		"Root=1-00000001" + id:              {}, // 1970
-		"Root=1-67891233":                   {},
-		"Root=1-67891233-":                  {},
-		"Root=1-67891233-abc-def":           {},
-		"Root=1-+7891233" + id:              {},
-		"1-67891233" + id:                   {},
-		"Root=1-67891233" + id + "\x00junk": {},
+		"":                                    {},
+		"Self=;Root=1-67891233" + id:          {}, // stored is a Self, so the Root is the client's
+		"Self=malformed;Root=1-67891233" + id: {},
+		"root=1-67891233" + id:                {},
+		"Root=2-67891233" + id:                {},
+		"Root=1-6789123" + id:                 {},
+		"Root=1-678912333" + id:               {},
+		"Root=1-6789123g" + id:                {},
+		"Root=1-00000001" + id:                {}, // 1970
+		"Root=1-67891233":                     {},
+		"Root=1-67891233-":                    {},
+		"Root=1-67891233-abc-def":             {},
+		"Root=1-+7891233" + id:                {},
+		"1-67891233" + id:                     {},
+		"Root=1-67891233" + id + "\x00junk":   {},
 	} {
 		got, err := deadline.ParseTraceID(value)
 		if !got.Equal(want) || (err == nil) == want.IsZero() {
@@ -126,14 +126,14 @@ func TestSetFirstSent_KeepsExistingValue(t *testing.T) {
 func FuzzParseTraceID(f *testing.F) {
 	f.Add("Self=1-67891233-12456789abcdef012345678;Root=1-67891233-abcdef012345678912345678")
 	f.Add("Root=1-")
-	f.Fuzz(func(t *testing.T, value string) { sane(t, value, deadline.ParseTraceID) })
+	f.Fuzz(func(t *testing.T, value string) { checkParser(t, value, deadline.ParseTraceID) })
 }
 
 func FuzzParseRequestStart(f *testing.F) {
 	f.Add("t=1512379167.574")
 	f.Add("1512379167574321")
 	f.Add("2017-12-04T09:19:27.574Z")
-	f.Fuzz(func(t *testing.T, value string) { sane(t, value, deadline.ParseRequestStart) })
+	f.Fuzz(func(t *testing.T, value string) { checkParser(t, value, deadline.ParseRequestStart) })
 }
 
 func FuzzParseFirstSent(f *testing.F) {
@@ -146,8 +146,8 @@ func FuzzParseFirstSent(f *testing.F) {
 	})
 }
 
-// sane checks that parse returns either an error or a plausible UTC time at store precision.
-func sane(t *testing.T, value string, parse func(string) (time.Time, error)) {
+// checkParser checks that parse returns either an error or a plausible UTC time at store precision.
+func checkParser(t *testing.T, value string, parse func(string) (time.Time, error)) {
 	t.Helper()
 	at, err := parse(value)
 	if err != nil {
@@ -156,7 +156,8 @@ func sane(t *testing.T, value string, parse func(string) (time.Time, error)) {
 		}
 		return
 	}
-	if at.Year() < 2001 || at.Year() > 2286 || !at.Equal(at.Truncate(clock.Precision)) || at.Location() != time.UTC {
+	if at.Year() < 2001 || at.Year() > 2286 || !at.Equal(at.Truncate(clock.Precision)) ||
+		at.Location() != time.UTC {
 		t.Errorf("%q: got %v", value, at)
 	}
 }

@@ -52,12 +52,14 @@ func (t *Transport) RoundTrip(r *http.Request) (*http.Response, error) {
 	if !ok {
 		return base.RoundTrip(r)
 	}
+
 	left := until.Sub(c.Now())
 	ctx, cancel := c.WithTimeout(r.Context(), left)
 	bounded := r.Clone(ctx)
 	if t.Header != "" {
 		bounded.Header.Set(t.Header, strconv.FormatInt(max(left.Milliseconds(), 0), 10))
 	}
+
 	resp, err := base.RoundTrip(bounded)
 	if err != nil {
 		if timedOut(ctx) {
@@ -66,6 +68,7 @@ func (t *Transport) RoundTrip(r *http.Request) (*http.Response, error) {
 		cancel()
 		return nil, err
 	}
+
 	resp.Body = boundedBody(ctx, cancel, resp.Body)
 	return resp, nil
 }
@@ -77,8 +80,13 @@ func timedOut(ctx context.Context) bool {
 // errInFlight reports a call that was in flight when the budget expired. It is Unknown even if
 // cause claims NotDone.
 func errInFlight(cause error) error {
-	return &retryproof.Error{Outcome: retryproof.Unknown, Code: retryproof.CodeUnknown, Err: cause,
-		Message: "deadline: the budget expired during the call", Hint: "retry with the same key"}
+	return &retryproof.Error{
+		Outcome: retryproof.Unknown,
+		Code:    retryproof.CodeUnknown,
+		Err:     cause,
+		Message: "deadline: the budget expired during the call",
+		Hint:    "retry with the same key",
+	}
 }
 
 // body releases the timeout context at EOF, on error or on Close.

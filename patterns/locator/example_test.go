@@ -18,6 +18,7 @@ func Example() {
 		r, err := items.Put(ctx, locator.Put{Name: m9, Place: "Inbox", Value: []byte("blob 9")})
 		fmt.Printf("%v at %q, %v\n", r.Status, r.Record.Place, err)
 	}
+
 	parse() // created
 	_, _ = items.Move(ctx, locator.Move{Name: m9, From: "Inbox", To: "Archive", Revision: 1})
 	parse() // exists, at Archive

@@ -136,11 +136,20 @@ type Result struct {
 func (p Put) Next(current *Record) Result {
 	switch {
 	case current == nil:
-		r := Record{Name: p.Name, State: Present, Place: p.Place, Revision: 1, Fingerprint: p.Fingerprint, CreatedAt: p.Now, ChangedAt: p.Now}
+		r := Record{
+			Name:        p.Name,
+			State:       Present,
+			Place:       p.Place,
+			Revision:    1,
+			Fingerprint: p.Fingerprint,
+			CreatedAt:   p.Now,
+			ChangedAt:   p.Now,
+		}
 		if len(p.Value) > 0 {
 			r.Value = bytes.Clone(p.Value)
 		}
 		return Result{Created, &r}
+
 	case current.State == Tombstone:
 		return Result{Gone, current}
 	case !current.Fingerprint.Same(p.Fingerprint):
@@ -161,6 +170,7 @@ func (m Move) Next(current *Record) Result {
 	case current.Place != m.From, m.Revision != 0 && m.Revision != current.Revision:
 		return Result{Conflict, current}
 	}
+
 	r := *current
 	r.Place, r.Revision, r.ChangedAt = m.To, current.Revision+1, m.Now
 	return Result{Moved, &r}
@@ -185,13 +195,17 @@ func (p Put) Check() (Put, error) {
 	if err := p.Name.Validate(); err != nil {
 		return Put{}, err
 	}
+
 	switch {
 	case p.Place == "":
 		return Put{}, store.Invalid("locator: Put.Place is required")
 	case len(p.Value) > MaxValueBytes:
 		return Put{}, store.Invalid("locator: Put.Value exceeds 8 KiB")
 	}
-	if err := errors.Join(retryproof.CheckIDs("locator: Put.Place", p.Place), retryproof.CheckText("locator: Put.Fingerprint", string(p.Fingerprint))); err != nil {
+
+	if err := errors.Join(retryproof.CheckIDs("locator: Put.Place", p.Place), retryproof.CheckText(
+		"locator: Put.Fingerprint",
+		string(p.Fingerprint))); err != nil {
 		return Put{}, err
 	}
 	if p.Fingerprint == "" {
@@ -208,6 +222,7 @@ func (m Move) Check() error {
 	if err := m.Name.Validate(); err != nil {
 		return err
 	}
+
 	switch {
 	case m.From == "" || m.To == "":
 		return store.Invalid("locator: Move.From and Move.To are required")

@@ -25,7 +25,7 @@ func must(t *testing.T) func(locator.Result, error) locator.Result {
 type folders map[string]string // folder and id to content
 
 func (f folders) put(folder, id, content string) {
-	if _, there := f[folder+"/"+id]; !there {
+	if _, stored := f[folder+"/"+id]; !stored {
 		f[folder+"/"+id] = content
 	}
 }
@@ -42,6 +42,7 @@ func TestPut_DoesNotRecreateMovedOrDeletedItem(t *testing.T) {
 		naive.put("Inbox", "m9", "blob 9")
 		return ok(store.Put(ctx, locator.Put{Name: m9, Place: "Inbox", Value: []byte("blob 9")})).Status
 	}
+
 	inInbox := func() int {
 		items, err := store.List(ctx, locator.List{Kind: "mail", Owner: "u1", Place: "Inbox", Limit: 10})
 		if err != nil {
@@ -52,6 +53,7 @@ func TestPut_DoesNotRecreateMovedOrDeletedItem(t *testing.T) {
 	if got := parse(); got != locator.Created || inInbox() != 1 {
 		t.Errorf("got %v and %d in Inbox, want created and 1", got, inInbox())
 	}
+
 	ok(store.Move(ctx, locator.Move{Name: m9, From: "Inbox", To: "Archive"}))
 	naive.move("m9", "Inbox", "Archive")
 	if got := parse(); got != locator.Exists || inInbox() != 0 {
@@ -60,6 +62,7 @@ func TestPut_DoesNotRecreateMovedOrDeletedItem(t *testing.T) {
 	if len(naive) != 2 {
 		t.Errorf("after the move: got %v, want a duplicate in the naive version", naive)
 	}
+
 	ok(store.Delete(ctx, locator.Delete{Name: m9}))
 	clear(naive)
 	if got := parse(); got != locator.Gone || inInbox() != 0 {
@@ -83,22 +86,30 @@ func TestMove_RevisionRejectsDelayedDuplicate(t *testing.T) {
 		ok(store.Move(ctx, archive))
 		ok(store.Move(ctx, locator.Move{Name: m9, From: "Archive", To: "Inbox"}))
 		if got := ok(store.Move(ctx, archive)); got.Status != c.want || got.Record.Place != c.place {
-			t.Errorf("revision %d: got %v at %q, want %v at %q", c.revision, got.Status, got.Record.Place, c.want, c.place)
+			t.Errorf("revision %d: got %v at %q, want %v at %q",
+				c.revision, got.Status, got.Record.Place, c.want, c.place)
 		}
 	}
 }
 
 func TestCheck_RejectsInvalidRequests(t *testing.T) {
 	t.Parallel()
-	_, long := locator.Put{Name: m9, Place: "Inbox", Value: []byte(strings.Repeat("x", locator.MaxValueBytes+1))}.Check()
-	_, nowhere := locator.Put{Name: m9}.Check()
-	_, nobody := locator.Put{Place: "Inbox"}.Check()
+	_, long := locator.Put{
+		Name:  m9,
+		Place: "Inbox",
+		Value: []byte(strings.Repeat("x", locator.MaxValueBytes+1)),
+	}.Check()
+
+	_, noPlace := locator.Put{Name: m9}.Check()
+	_, noName := locator.Put{Place: "Inbox"}.Check()
 	for what, err := range map[string]error{
-		"a value too long": long, "no place": nowhere, "no name": nobody,
-		"From equals To": locator.Move{Name: m9, From: "Inbox", To: "Inbox"}.Check(),
-		"no From":        locator.Move{Name: m9, To: "Inbox"}.Check(),
-		"revision -1":    locator.Move{Name: m9, From: "Inbox", To: "Archive", Revision: -1}.Check(),
-		"no ID":          locator.Delete{Name: locator.Name{Kind: "mail", Owner: "u1"}}.Validate(),
+		"a value too long": long,
+		"no place":         noPlace,
+		"no name":          noName,
+		"From equals To":   locator.Move{Name: m9, From: "Inbox", To: "Inbox"}.Check(),
+		"no From":          locator.Move{Name: m9, To: "Inbox"}.Check(),
+		"revision -1":      locator.Move{Name: m9, From: "Inbox", To: "Archive", Revision: -1}.Check(),
+		"no ID":            locator.Delete{Name: locator.Name{Kind: "mail", Owner: "u1"}}.Validate(),
 	} {
 		if retryproof.CodeOf(err) != retryproof.CodeInvalid || retryproof.OutcomeOf(err) != retryproof.NotDone {
 			t.Errorf("%s: got %v, want NotDone with CodeInvalid", what, err)

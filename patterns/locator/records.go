@@ -65,7 +65,13 @@ func (r Records) Delete(ctx context.Context, d Delete) (Result, error) {
 	return r.change(ctx, "locator.delete", d.Name, d.Now, d.Next)
 }
 
-func (r Records) change(ctx context.Context, name string, n Name, now time.Time, next func(*Record) Result) (Result, error) {
+func (r Records) change(
+	ctx context.Context,
+	name string,
+	n Name,
+	now time.Time,
+	next func(*Record) Result,
+) (Result, error) {
 	return store.UpdateResult(ctx, store.Named(r.db, name), now, func(tx *store.Tx) (Result, error) {
 		out := next(locators.Get(tx, n.at()...))
 		if out.Status == Created || out.Status == Moved || out.Status == Deleted {
@@ -85,10 +91,16 @@ func (r Records) List(ctx context.Context, l List) ([]Record, error) {
 	if l.Place == "" { // would match tombstones
 		return nil, nil
 	}
-	q := store.List{Index: "place", Prefix: []store.Value{store.S(l.Kind), store.S(l.Owner), store.S(l.Place)}, Limit: l.Limit}
+
+	q := store.List{
+		Index:  "place",
+		Prefix: []store.Value{store.S(l.Kind), store.S(l.Owner), store.S(l.Place)},
+		Limit:  l.Limit,
+	}
 	if l.After != "" {
 		q.After = append(q.Prefix, store.S(l.After))
 	}
+
 	rows, err := locators.Rows(ctx, r.db, q)
 	var out []Record
 	for _, row := range rows {

@@ -13,13 +13,13 @@ import (
 	"github.com/retryproof/retryproof/store/memory"
 )
 
-// crowd counts notifications per recipient. It rejects u57 once and crashes once after u80.
-type crowd struct {
+// countingProvider counts notifications per recipient. It rejects u57 once and crashes once after u80.
+type countingProvider struct {
 	got          map[string]int
 	failed, died bool
 }
 
-func (c *crowd) Send(_ context.Context, n push.Notification) error {
+func (c *countingProvider) Send(_ context.Context, n push.Notification) error {
 	if n.To == "u57" && !c.failed {
 		c.failed = true
 		return retryproof.Reject(retryproof.CodeUnavailable, "unavailable", nil)
@@ -34,30 +34,32 @@ func (c *crowd) Send(_ context.Context, n push.Notification) error {
 
 func TestRunOnce_CrashDuplicatesOnlyTheCurrentNotification(t *testing.T) {
 	t.Parallel()
-	now, db, people := clocktest.New(start), memory.New(), &crowd{got: map[string]int{}}
+	now, db, provider := clocktest.New(start), memory.New(), &countingProvider{got: map[string]int{}}
 	for i := range 100 {
 		who := fmt.Sprintf("u%d", i+1)
 		if err := notify.In(db).Add(t.Context(), start, notify.Record{Key: notify.Key{EventID: "news:" + who, Channel: "push"}, To: who, Title: "News"}); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	for range 30 {
 		now.Advance(10 * time.Minute)
 		func() {
 			defer func() { _ = recover() }()
-			process := notify.New(notify.In(db), "push", people, notify.Config{Clock: now, Rand: half{}})
+			process := notify.New(notify.In(db), "push", provider, notify.Config{Clock: now, Rand: half{}})
 			for n := 1; n > 0; {
 				n, _ = process.RunOnce(t.Context())
 			}
 		}()
 	}
+
 	for i := range 100 {
 		who, want := fmt.Sprintf("u%d", i+1), 1
 		if who == "u80" {
 			want = 2
 		}
-		if people.got[who] != want {
-			t.Errorf("%s: got %d notifications, want %d", who, people.got[who], want)
+		if provider.got[who] != want {
+			t.Errorf("%s: got %d notifications, want %d", who, provider.got[who], want)
 		}
 	}
 }

@@ -54,17 +54,22 @@ type Config struct {
 	// should exceed the queue's redelivery delay, so that RunOnce does not race with a consumer.
 	// Defaults to 5 min.
 	Overdue time.Duration
+
 	// GiveUpAfter limits how long a failing notification is retried. Elapsed time is estimated
 	// from the attempt count and the minimum backoff, so downtime does not count and retries can
 	// last up to twice as long. Defaults to 24 h.
 	GiveUpAfter time.Duration
+
 	// Outdated is called before each attempt. If it returns true, the notification becomes
 	// REJECTED without being sent. Optional.
 	Outdated func(ctx context.Context, rec Record) bool
+
 	// Clock is the time source. Defaults to clock.System().
 	Clock clock.Clock
+
 	// Rand is the source of retry jitter. Defaults to crypto/rand.
 	Rand rand.Source
+
 	// Observe receives "sent", "skipped" (finished or not yet due), "failed" and, once per
 	// notification, "rejected". Optional.
 	Observe func(what string, rec Record)
@@ -114,6 +119,7 @@ func New(store Store, channel string, sender Sender, config Config) *Notifier {
 	if config.Outdated == nil {
 		config.Outdated = func(context.Context, Record) bool { return false }
 	}
+
 	config.Clock = cmp.Or(config.Clock, clock.System())
 	config.Rand = cmp.Or[rand.Source](config.Rand, entropy.System())
 	if config.Observe == nil {
@@ -131,11 +137,13 @@ func (n *Notifier) Finish(ctx context.Context, eventID string) error {
 	if err != nil || notification == nil {
 		return err
 	}
+
 	scheduled := !notification.NextAt.IsZero() // RunOnce handles retries
 	if notification.State != Pending || scheduled || n.circuitOpen() {
 		n.config.Observe("skipped", *notification)
 		return nil
 	}
+
 	_, cause, err := n.attempt(ctx, *notification)
 	if err != nil {
 		return errors.Join(err, cause)
@@ -149,10 +157,17 @@ func (n *Notifier) Finish(ctx context.Context, eventID string) error {
 func (n *Notifier) RunOnce(ctx context.Context) (int, error) {
 	now := n.config.Clock.Now()
 	until := now.Add(lease)
-	due, err := n.store.Claim(ctx, ClaimParams{Channel: n.channel, Now: now, OverdueAt: now.Add(-n.config.Overdue), Until: until, Limit: batch})
+	due, err := n.store.Claim(ctx, ClaimParams{
+		Channel:   n.channel,
+		Now:       now,
+		OverdueAt: now.Add(-n.config.Overdue),
+		Until:     until,
+		Limit:     batch,
+	})
 	if err != nil {
 		return 0, err
 	}
+
 	done := 0
 	var errs []error
 	for _, notification := range due {
@@ -164,7 +179,8 @@ func (n *Notifier) RunOnce(ctx context.Context) (int, error) {
 			done++
 			continue
 		}
-		errs = append(errs, fmt.Errorf("notify: event %s: %w", notification.EventID, errors.Join(cause, err)))
+		errs = append(errs, fmt.Errorf("notify: event %s: %w",
+			notification.EventID, errors.Join(cause, err)))
 	}
 	return done, errors.Join(errs...)
 }
@@ -178,25 +194,45 @@ func (n *Notifier) attempt(ctx context.Context, rec Record) (finished bool, caus
 	}
 	if cause = errOutdated; !n.config.Outdated(ctx, rec) {
 		timed, cancel := n.config.Clock.WithTimeout(ctx, sendTimeout) // leaves time to store the result
-		cause = n.sender.Send(timed, push.Notification{ID: rec.Installation.Name(rec.EventID), To: rec.To, ReplaceID: replaceID, Title: rec.Title, Body: rec.Body})
+		cause = n.sender.Send(timed, push.Notification{
+			ID:        rec.Installation.Name(rec.EventID),
+			To:        rec.To,
+			ReplaceID: replaceID,
+			Title:     rec.Title,
+			Body:      rec.Body,
+		})
 		cancel()
 	}
+
 	now := n.config.Clock.Now()
 	n.recordResult(cause, now)
 	if cause == nil {
 		n.config.Observe("sent", rec)
 		if _, err := n.store.MarkSent(ctx, rec.Key, now); err != nil {
 			// The store's error may be NotDone, which would hide the send.
-			return false, nil, &retryproof.Error{Code: retryproof.CodeUnknown, Message: "notify: the notification was sent but could not be marked as sent", Err: err}
+			return false, nil, &retryproof.Error{
+				Code:    retryproof.CodeUnknown,
+				Message: "notify: the notification was sent but could not be marked as sent",
+				Err:     err,
+			}
 		}
 		return true, nil, nil
 	}
+
 	wait := retryBackoff.Drawn(rec.Attempts+1, n.config.Rand)
 	if e := (*retryproof.Error)(nil); errors.As(cause, &e) {
 		wait = max(wait, min(e.RetryAfter, maxRetryAfter))
 	}
-	f := Failure{Key: rec.Key, Attempts: rec.Attempts, NextAt: now.Add(wait), Reason: clip.Text(cause.Error(), clip.Reason)}
-	f.Rejected = isPermanent(cause) || retryBackoff.AtLeast(rec.Attempts+1, retryBackoff.Max) >= n.config.GiveUpAfter
+
+	f := Failure{
+		Key:      rec.Key,
+		Attempts: rec.Attempts,
+		NextAt:   now.Add(wait),
+		Reason:   clip.Text(cause.Error(), clip.Reason),
+	}
+
+	f.Rejected = isPermanent(cause) ||
+		retryBackoff.AtLeast(rec.Attempts+1, retryBackoff.Max) >= n.config.GiveUpAfter
 	recorded, err := n.store.Fail(ctx, f)
 	rec.Reason = f.Reason
 	n.config.Observe("failed", rec)
@@ -214,7 +250,8 @@ func isPermanent(err error) bool {
 		return true
 	}
 	code := retryproof.CodeOf(err)
-	return retryproof.OutcomeOf(err) == retryproof.NotDone && (code == retryproof.CodePermanent || code == retryproof.CodeInvalid)
+	return retryproof.OutcomeOf(err) == retryproof.NotDone &&
+		(code == retryproof.CodePermanent || code == retryproof.CodeInvalid)
 }
 
 // recordResult updates the circuit breaker. Errors specific to one recipient do not count.

@@ -16,95 +16,106 @@ import (
 )
 
 var (
-	start  = time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)
-	key    = notify.Key{EventID: "ev_7", Channel: "push"}
-	errCut = errors.New("no response from the provider")
+	start         = time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)
+	key           = notify.Key{EventID: "ev_7", Channel: "push"}
+	errNoResponse = errors.New("no response from the provider")
 )
 
 // provider is a scripted push provider that records accepted notifications.
 type provider struct {
-	took []push.Notification
-	err  error
-	// asked counts calls to Send. errFor holds errors for individual recipients.
-	asked int
-	of    map[string]error
+	accepted []push.Notification
+	err      error
+	// calls counts calls to Send. errFor holds errors for individual recipients.
+	calls  int
+	errFor map[string]error
 	// during runs in the middle of a send.
 	during func()
 }
 
 func (p *provider) Send(ctx context.Context, n push.Notification) error {
 	_, n.ReplaceID, _ = retryproof.CutInstallation(n.ReplaceID)
-	p.asked++
+	p.calls++
 	if p.during != nil {
 		p.during()
 	}
-	err := cmp.Or(p.of[n.To], p.err)
+
+	err := cmp.Or(p.errFor[n.To], p.err)
 	if ctx.Err() != nil {
 		err = context.Cause(ctx)
 	}
 	if err == nil {
-		p.took = append(p.took, n)
+		p.accepted = append(p.accepted, n)
 	}
 	return err
 }
 
-// crashing is a Store whose methods return the configured errors.
-type crashing struct {
+// faultyStore is a Store whose methods return the configured errors.
+type faultyStore struct {
 	notify.Store
 	readErr, markErr, failErr, claimErr error
 }
 
-func (c *crashing) Fail(ctx context.Context, f notify.Failure) (bool, error) {
+func (c *faultyStore) Fail(ctx context.Context, f notify.Failure) (bool, error) {
 	if c.failErr != nil {
 		return false, c.failErr
 	}
 	return c.Store.Fail(ctx, f)
 }
 
-func (c *crashing) Claim(ctx context.Context, q notify.ClaimParams) ([]notify.Record, error) {
+func (c *faultyStore) Claim(ctx context.Context, q notify.ClaimParams) ([]notify.Record, error) {
 	if c.claimErr != nil {
 		return nil, c.claimErr
 	}
 	return c.Store.Claim(ctx, q)
 }
 
-func (c *crashing) Get(ctx context.Context, k notify.Key) (*notify.Record, error) {
+func (c *faultyStore) Get(ctx context.Context, k notify.Key) (*notify.Record, error) {
 	if c.readErr != nil {
 		return nil, c.readErr
 	}
 	return c.Store.Get(ctx, k)
 }
 
-func (c *crashing) MarkSent(ctx context.Context, k notify.Key, now time.Time) (bool, error) {
+func (c *faultyStore) MarkSent(ctx context.Context, k notify.Key, now time.Time) (bool, error) {
 	if c.markErr != nil {
 		return false, c.markErr
 	}
 	return c.Store.MarkSent(ctx, k, now)
 }
 
-type bench struct {
+type fixture struct {
 	memory   *memory.Store
-	store    *crashing
+	store    *faultyStore
 	provider *provider
 	notifier *notify.Notifier
 	clock    *clocktest.Clock
 	seen     []string
 }
 
-// newBench returns a fixture with one PENDING notification for ev_7.
-func newBench(t *testing.T) *bench {
+// newFixture returns a fixture with one PENDING notification for ev_7.
+func newFixture(t *testing.T) *fixture {
 	t.Helper()
 	t.Parallel()
 	m := memory.New()
-	b := &bench{memory: m, store: &crashing{Store: notify.In(m)}, provider: &provider{}, clock: clocktest.New(start.Add(time.Minute))}
+	b := &fixture{
+		memory:   m,
+		store:    &faultyStore{Store: notify.In(m)},
+		provider: &provider{},
+		clock:    clocktest.New(start.Add(time.Minute)),
+	}
+
 	b.notifier = b.process()
 	b.add(t, "ev_7", "u1")
 	return b
 }
 
 // process returns a notifier that represents another process.
-func (b *bench) process() *notify.Notifier {
-	return notify.New(b.store, "push", b.provider, notify.Config{Clock: b.clock, Rand: half{}, Observe: func(what string, _ notify.Record) { b.seen = append(b.seen, what) }})
+func (b *fixture) process() *notify.Notifier {
+	return notify.New(b.store, "push", b.provider, notify.Config{
+		Clock:   b.clock,
+		Rand:    half{},
+		Observe: func(what string, _ notify.Record) { b.seen = append(b.seen, what) },
+	})
 }
 
 // half always returns the middle of the range, so a jittered delay is 75% of its maximum.
@@ -113,29 +124,35 @@ type half struct{}
 func (half) Uint64() uint64 { return 1 << 63 }
 
 // add inserts a notification created at start.
-func (b *bench) add(t *testing.T, event, to string) {
+func (b *fixture) add(t *testing.T, event, to string) {
 	t.Helper()
-	rec := notify.Record{Key: notify.Key{EventID: event, Channel: "push"}, ReplaceID: "pay_7", To: to, Title: "Paid", Body: "$30.00"}
+	rec := notify.Record{
+		Key:       notify.Key{EventID: event, Channel: "push"},
+		ReplaceID: "pay_7",
+		To:        to,
+		Title:     "Paid",
+		Body:      "$30.00",
+	}
 	if err := notify.In(b.memory).Add(t.Context(), start, rec); err != nil {
 		t.Fatal(err)
 	}
 }
 
-func (b *bench) finish(t *testing.T, event string) {
+func (b *fixture) finish(t *testing.T, event string) {
 	t.Helper()
 	if err := b.notifier.Finish(context.Background(), event); err != nil {
 		t.Errorf("finish %s: got %v, want nil", event, err)
 	}
 }
 
-func (b *bench) runs(t *testing.T, n *notify.Notifier, want int) {
+func (b *fixture) runs(t *testing.T, n *notify.Notifier, want int) {
 	t.Helper()
 	if got, err := n.RunOnce(context.Background()); got != want || err != nil {
 		t.Errorf("got %d, %v, want %d done", got, err, want)
 	}
 }
 
-func (b *bench) want(t *testing.T, state notify.State, sends int) {
+func (b *fixture) want(t *testing.T, state notify.State, sends int) {
 	t.Helper()
 	got, err := b.store.Store.Get(context.Background(), key)
 	if err != nil || got.State != state || got.Attempts != sends {
@@ -144,16 +161,20 @@ func (b *bench) want(t *testing.T, state notify.State, sends int) {
 }
 
 func TestFinish_SendsOnce(t *testing.T) {
-	b := newBench(t)
+	b := newFixture(t)
 	for range 3 {
 		if err := b.notifier.Finish(context.Background(), "ev_7"); err != nil {
 			t.Fatal(err)
 		}
 	}
-	want := []push.Notification{{ID: b.memory.ID().Name("ev_7"), To: "u1", ReplaceID: "pay_7", Title: "Paid", Body: "$30.00"}}
-	if !slices.Equal(b.provider.took, want) {
-		t.Errorf("got %v, want %v", b.provider.took, want)
+
+	want := []push.Notification{
+		{ID: b.memory.ID().Name("ev_7"), To: "u1", ReplaceID: "pay_7", Title: "Paid", Body: "$30.00"},
 	}
+	if !slices.Equal(b.provider.accepted, want) {
+		t.Errorf("got %v, want %v", b.provider.accepted, want)
+	}
+
 	b.want(t, notify.Sent, 1)
 	if got, _ := b.store.Get(context.Background(), key); !got.SentAt.Equal(b.clock.Now()) {
 		t.Errorf("sent at %v, want %v", got.SentAt, b.clock.Now())
@@ -164,7 +185,7 @@ func TestFinish_SendsOnce(t *testing.T) {
 }
 
 func TestFinish_StoreErrorAfterSendIsUnknown(t *testing.T) {
-	b := newBench(t)
+	b := newFixture(t)
 	b.store.markErr = retryproof.Reject(retryproof.CodeUnavailable, "store unavailable", nil)
 
 	err := b.notifier.Finish(t.Context(), "ev_7")
@@ -174,24 +195,25 @@ func TestFinish_StoreErrorAfterSendIsUnknown(t *testing.T) {
 }
 
 func TestFinish_ResendsWithSameReplaceID(t *testing.T) {
-	b := newBench(t)
-	b.store.markErr = errCut
-	if err := b.notifier.Finish(context.Background(), "ev_7"); !errors.Is(err, errCut) {
-		t.Errorf("got %v, want %v so that the event is redelivered", err, errCut)
+	b := newFixture(t)
+	b.store.markErr = errNoResponse
+	if err := b.notifier.Finish(context.Background(), "ev_7"); !errors.Is(err, errNoResponse) {
+		t.Errorf("got %v, want %v so that the event is redelivered", err, errNoResponse)
 	}
+
 	b.want(t, notify.Pending, 0)
 	b.store.markErr = nil
 	if err := b.notifier.Finish(context.Background(), "ev_7"); err != nil {
 		t.Fatal(err)
 	}
-	if got := b.provider.took; len(got) != 2 || got[0] != got[1] || got[1].ReplaceID != "pay_7" {
+	if got := b.provider.accepted; len(got) != 2 || got[0] != got[1] || got[1].ReplaceID != "pay_7" {
 		t.Errorf("got %v, want two identical notifications", got)
 	}
 	b.want(t, notify.Sent, 1)
 }
 
 func TestFinish_IgnoresEventWithoutNotification(t *testing.T) {
-	b := newBench(t)
+	b := newFixture(t)
 	if err := b.notifier.Finish(context.Background(), "ev_8"); err != nil {
 		t.Errorf("got %v, want nil", err)
 	}
@@ -199,15 +221,16 @@ func TestFinish_IgnoresEventWithoutNotification(t *testing.T) {
 	if err := other.Finish(context.Background(), "ev_7"); err != nil {
 		t.Errorf("another channel: got %v, want nil", err)
 	}
-	if len(b.provider.took) != 0 {
-		t.Errorf("got %v, want nothing sent", b.provider.took)
+	if len(b.provider.accepted) != 0 {
+		t.Errorf("got %v, want nothing sent", b.provider.accepted)
 	}
 }
 
 func TestFinish_ReadErrorSendsNothing(t *testing.T) {
-	b := newBench(t)
-	b.store.readErr = errCut
-	if err := b.notifier.Finish(context.Background(), "ev_7"); !errors.Is(err, errCut) || len(b.provider.took) != 0 {
-		t.Errorf("got %v and %v, want the error and nothing sent", err, b.provider.took)
+	b := newFixture(t)
+	b.store.readErr = errNoResponse
+	if err := b.notifier.Finish(context.Background(), "ev_7"); !errors.Is(err, errNoResponse) ||
+		len(b.provider.accepted) != 0 {
+		t.Errorf("got %v and %v, want the error and nothing sent", err, b.provider.accepted)
 	}
 }

@@ -141,8 +141,10 @@ func (r Records) Fail(ctx context.Context, f Failure) (bool, error) {
 func (r Records) Claim(ctx context.Context, c ClaimParams) ([]Record, error) {
 	due := func(rec *row) bool {
 		untried := rec.NextAt.IsZero() && !rec.CreatedAt.After(c.OverdueAt)
-		return rec.Channel == c.Channel && rec.State == Pending && (untried || !rec.NextAt.IsZero() && !rec.NextAt.After(c.Now))
+		return rec.Channel == c.Channel && rec.State == Pending &&
+			(untried || !rec.NextAt.IsZero() && !rec.NextAt.After(c.Now))
 	}
+
 	var keys []store.Key
 	err := notifications.Each(ctx, r.db, store.List{Index: "due", Limit: 100}, func(rec *row) bool {
 		if due(rec) && len(keys) < c.Limit {
@@ -153,6 +155,7 @@ func (r Records) Claim(ctx context.Context, c ClaimParams) ([]Record, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	found := map[store.Key]Record{}
 	claimed, err := store.Sweep(ctx, store.Named(r.db, "notify.claim"), c.Now, keys, func(tx *store.Tx, k store.Key) bool {
 		rec := notifications.Get(tx, k.Values()...)
@@ -164,6 +167,7 @@ func (r Records) Claim(ctx context.Context, c ClaimParams) ([]Record, error) {
 		rec.put(tx)
 		return true
 	})
+
 	var out []Record
 	for _, k := range claimed {
 		out = append(out, found[k])
@@ -174,5 +178,8 @@ func (r Records) Claim(ctx context.Context, c ClaimParams) ([]Record, error) {
 // Count counts notifications by state.
 func (r Records) Count(ctx context.Context) (map[State]int64, error) {
 	out := map[State]int64{}
-	return out, notifications.Each(ctx, r.db, store.List{}, func(rec *row) bool { out[rec.State]++; return true })
+	return out, notifications.Each(ctx, r.db, store.List{}, func(rec *row) bool {
+		out[rec.State]++
+		return true
+	})
 }

@@ -18,7 +18,7 @@ var (
 	slowDown = retryproof.Reject(retryproof.CodeRateLimited, "slow down", nil)
 )
 
-func (b *bench) notification(t *testing.T, event string) notify.Record {
+func (b *fixture) notification(t *testing.T, event string) notify.Record {
 	t.Helper()
 	got, err := b.store.Store.Get(context.Background(), notify.Key{EventID: event, Channel: "push"})
 	if err != nil || got == nil {
@@ -28,25 +28,28 @@ func (b *bench) notification(t *testing.T, event string) notify.Record {
 }
 
 func TestFinish_FailureSchedulesRetry(t *testing.T) {
-	for _, cause := range []error{errCut, slowDown} {
+	for _, cause := range []error{errNoResponse, slowDown} {
 		t.Run(cause.Error(), func(t *testing.T) {
-			b := newBench(t)
+			b := newFixture(t)
 			b.provider.err = cause
 			b.finish(t, "ev_7")
 			b.want(t, notify.Pending, 1)
 			got := b.notification(t, "ev_7")
-			if want := b.clock.Now().Add(1500 * time.Millisecond); !got.NextAt.Equal(want) || got.Reason != cause.Error() {
+			if want := b.clock.Now().Add(1500 * time.Millisecond); !got.NextAt.Equal(want) ||
+				got.Reason != cause.Error() {
 				t.Errorf("got next %v, reason %q, want %v and %q", got.NextAt, got.Reason, want, cause)
 			}
+
 			b.finish(t, "ev_7") // a redelivery respects the backoff
 			b.provider.err = nil
 			b.finish(t, "ev_7")
-			if b.provider.asked != 1 {
-				t.Errorf("got %d attempts, want 1", b.provider.asked)
+			if b.provider.calls != 1 {
+				t.Errorf("got %d attempts, want 1", b.provider.calls)
 			}
 			if want := []string{"failed", "skipped", "skipped"}; !slices.Equal(b.seen, want) {
 				t.Errorf("got %v, want %v", b.seen, want)
 			}
+
 			b.clock.Advance(1500*time.Millisecond - time.Microsecond)
 			b.runs(t, b.notifier, 0)
 			b.clock.Advance(time.Microsecond)
@@ -58,10 +61,17 @@ func TestFinish_FailureSchedulesRetry(t *testing.T) {
 }
 
 func TestFinish_HonorsRetryAfter(t *testing.T) {
-	for asked, want := range map[time.Duration]time.Duration{time.Minute: time.Minute, 30 * 24 * time.Hour: time.Hour} {
-		t.Run(asked.String(), func(t *testing.T) {
-			b := newBench(t)
-			b.provider.err = &retryproof.Error{Outcome: retryproof.NotDone, Code: retryproof.CodeRateLimited, RetryAfter: asked}
+	for retryAfter, want := range map[time.Duration]time.Duration{
+		time.Minute:         time.Minute,
+		30 * 24 * time.Hour: time.Hour,
+	} {
+		t.Run(retryAfter.String(), func(t *testing.T) {
+			b := newFixture(t)
+			b.provider.err = &retryproof.Error{
+				Outcome:    retryproof.NotDone,
+				Code:       retryproof.CodeRateLimited,
+				RetryAfter: retryAfter,
+			}
 			b.finish(t, "ev_7")
 			if got := b.notification(t, "ev_7").NextAt.Sub(b.clock.Now()); got != want {
 				t.Errorf("got a wait of %v, want %v", got, want)
@@ -71,9 +81,10 @@ func TestFinish_HonorsRetryAfter(t *testing.T) {
 }
 
 func TestFinish_UnrecordedFailureReturnsError(t *testing.T) {
-	b := newBench(t)
+	b := newFixture(t)
 	b.provider.err, b.store.failErr = slowDown, errors.New("store unavailable")
-	if err := b.notifier.Finish(context.Background(), "ev_7"); !errors.Is(err, b.store.failErr) || !errors.Is(err, slowDown) {
+	if err := b.notifier.Finish(context.Background(), "ev_7"); !errors.Is(err, b.store.failErr) ||
+		!errors.Is(err, slowDown) {
 		t.Errorf("got %v, want both %v and %v", err, b.store.failErr, slowDown)
 	}
 	b.want(t, notify.Pending, 0)
@@ -85,19 +96,20 @@ func TestFinish_UnrecordedFailureReturnsError(t *testing.T) {
 func TestFinish_PermanentErrorRejectsOnce(t *testing.T) {
 	for _, cause := range []error{gone, tooLong, notify.ErrNoRetry} {
 		t.Run(cause.Error(), func(t *testing.T) {
-			b := newBench(t)
+			b := newFixture(t)
 			b.provider.err = cause
 			for range 3 {
 				b.finish(t, "ev_7")
 			}
+
 			b.clock.Advance(48 * time.Hour)
 			b.runs(t, b.notifier, 0)
 			b.want(t, notify.Rejected, 1)
 			if got := b.notification(t, "ev_7").Reason; got != cause.Error() {
 				t.Errorf("got %q, want %q", got, cause)
 			}
-			if want := []string{"failed", "rejected", "skipped", "skipped"}; !slices.Equal(b.seen, want) || b.provider.asked != 1 {
-				t.Errorf("got %v and %d attempts, want %v and 1", b.seen, b.provider.asked, want)
+			if want := []string{"failed", "rejected", "skipped", "skipped"}; !slices.Equal(b.seen, want) || b.provider.calls != 1 {
+				t.Errorf("got %v and %d attempts, want %v and 1", b.seen, b.provider.calls, want)
 			}
 		})
 	}
@@ -105,14 +117,14 @@ func TestFinish_PermanentErrorRejectsOnce(t *testing.T) {
 
 // CodePermanent alone does not prove that the notification was not displayed.
 func TestFinish_UnknownOutcomeStaysPending(t *testing.T) {
-	b := newBench(t)
+	b := newFixture(t)
 	b.provider.err = &retryproof.Error{Outcome: retryproof.Unknown, Code: retryproof.CodePermanent, Message: "cut"}
 	b.finish(t, "ev_7")
 	b.want(t, notify.Pending, 1)
 }
 
 func TestRunOnce_SendsOverdueNotifications(t *testing.T) {
-	b := newBench(t)
+	b := newFixture(t)
 	b.clock.Advance(4*time.Minute - time.Microsecond)
 	b.runs(t, b.notifier, 0)
 	b.clock.Advance(time.Microsecond)
@@ -124,33 +136,38 @@ func TestRunOnce_SendsOverdueNotifications(t *testing.T) {
 }
 
 func TestRunOnce_GivesUpAfterOneDay(t *testing.T) {
-	b := newBench(t)
-	b.provider.err = errCut
+	b := newFixture(t)
+	b.provider.err = errNoResponse
 	begin := b.clock.Now()
 	for b.notification(t, "ev_7").State == notify.Pending && b.clock.Now().Sub(begin) < 72*time.Hour {
 		_, _ = b.notifier.RunOnce(context.Background())
 		b.clock.Advance(10 * time.Second)
 	}
+
 	i := b.notification(t, "ev_7")
-	if took := b.clock.Now().Sub(begin); i.State != notify.Rejected || took < 24*time.Hour || took > 48*time.Hour {
-		t.Errorf("got %s after %v and %d attempts, want REJECTED after one to two days", i.State, took, i.Attempts)
+	if elapsed := b.clock.Now().Sub(begin); i.State != notify.Rejected || elapsed < 24*time.Hour ||
+		elapsed > 48*time.Hour {
+		t.Errorf("got %s after %v and %d attempts, want REJECTED after one to two days",
+			i.State, elapsed, i.Attempts)
 	}
-	if last := b.seen[len(b.seen)-1]; last != "rejected" || slices.Index(b.seen, "rejected") != len(b.seen)-1 || i.Attempts != len(b.seen)-1 {
+	if last := b.seen[len(b.seen)-1]; last != "rejected" ||
+		slices.Index(b.seen, "rejected") != len(b.seen)-1 || i.Attempts != len(b.seen)-1 {
 		t.Errorf("got %d attempts ending in %q, want one final rejection", i.Attempts, last)
 	}
 }
 
 func TestRunOnce_DowntimeDoesNotCountAsFailure(t *testing.T) {
-	b := newBench(t)
-	b.provider.err = errCut
+	b := newFixture(t)
+	b.provider.err = errNoResponse
 	b.finish(t, "ev_7")
-	for tries := 2; tries <= 4; tries++ {
+	for attempts := 2; attempts <= 4; attempts++ {
 		b.clock.Advance(72 * time.Hour)
-		if _, err := b.notifier.RunOnce(context.Background()); !errors.Is(err, errCut) {
-			t.Errorf("got %v, want %v", err, errCut)
+		if _, err := b.notifier.RunOnce(context.Background()); !errors.Is(err, errNoResponse) {
+			t.Errorf("got %v, want %v", err, errNoResponse)
 		}
-		b.want(t, notify.Pending, tries)
+		b.want(t, notify.Pending, attempts)
 	}
+
 	b.provider.err = nil
 	b.clock.Advance(time.Hour)
 	b.runs(t, b.notifier, 1)
@@ -158,14 +175,14 @@ func TestRunOnce_DowntimeDoesNotCountAsFailure(t *testing.T) {
 }
 
 func TestRunOnce_BackoffIsCapped(t *testing.T) {
-	b := newBench(t)
-	b.provider.err = errCut
+	b := newFixture(t)
+	b.provider.err = errNoResponse
 	b.finish(t, "ev_7")
-	for tries := 1; tries <= 12; tries++ {
+	for attempts := 1; attempts <= 12; attempts++ {
 		got := b.notification(t, "ev_7")
-		want := min(2*time.Second<<(tries-1), 5*time.Minute) / 4 * 3
-		if wait := got.NextAt.Sub(b.clock.Now()); got.Attempts != tries || wait != want {
-			t.Errorf("after %d attempts: got %d and a wait of %v, want %v", tries, got.Attempts, wait, want)
+		want := min(2*time.Second<<(attempts-1), 5*time.Minute) / 4 * 3
+		if wait := got.NextAt.Sub(b.clock.Now()); got.Attempts != attempts || wait != want {
+			t.Errorf("after %d attempts: got %d and a wait of %v, want %v", attempts, got.Attempts, wait, want)
 		}
 		b.clock.Advance(want)
 		_, _ = b.notifier.RunOnce(context.Background())
@@ -173,26 +190,29 @@ func TestRunOnce_BackoffIsCapped(t *testing.T) {
 }
 
 func TestRunOnce_FailureDoesNotBlockOthers(t *testing.T) {
-	b := newBench(t)
+	b := newFixture(t)
 	for i := range 30 {
 		b.add(t, fmt.Sprintf("ev_8%02d", i), "u2")
 	}
-	b.provider.of = map[string]error{"u1": errCut}
+
+	b.provider.errFor = map[string]error{"u1": errNoResponse}
 	b.clock.Advance(time.Hour)
 	got, err := b.notifier.RunOnce(context.Background())
-	if got != 9 || !errors.Is(err, errCut) {
-		t.Errorf("got %d, %v, want 9 of a batch and %v", got, err, errCut)
+	if got != 9 || !errors.Is(err, errNoResponse) {
+		t.Errorf("got %d, %v, want 9 of a batch and %v", got, err, errNoResponse)
 	}
+
 	for _, want := range []int{10, 10, 1, 0} {
 		b.runs(t, b.notifier, want)
 	}
-	if len(b.provider.took) != 30 {
-		t.Errorf("got %d sends, want 30", len(b.provider.took))
+
+	if len(b.provider.accepted) != 30 {
+		t.Errorf("got %d sends, want 30", len(b.provider.accepted))
 	}
 }
 
 func TestRunOnce_SkipsLeasedNotifications(t *testing.T) {
-	b := newBench(t)
+	b := newFixture(t)
 	b.clock.Advance(time.Hour)
 	other := b.process()
 	b.provider.during = func() {
@@ -200,19 +220,20 @@ func TestRunOnce_SkipsLeasedNotifications(t *testing.T) {
 		b.runs(t, other, 0)
 	}
 	b.runs(t, b.notifier, 1)
-	if len(b.provider.took) != 1 {
-		t.Errorf("got %v, want one send", b.provider.took)
+	if len(b.provider.accepted) != 1 {
+		t.Errorf("got %v, want one send", b.provider.accepted)
 	}
 }
 
 func TestRunOnce_TakesOverExpiredLease(t *testing.T) {
-	b := newBench(t)
+	b := newFixture(t)
 	b.clock.Advance(time.Hour)
 	b.provider.during = func() { panic("power") }
 	func() {
 		defer func() { _ = recover() }()
 		_, _ = b.notifier.RunOnce(context.Background())
 	}()
+
 	b.provider.during = nil
 	other := b.process()
 	b.clock.Advance(time.Minute - time.Microsecond)
@@ -223,85 +244,91 @@ func TestRunOnce_TakesOverExpiredLease(t *testing.T) {
 }
 
 func TestRunOnce_StopsBeforeLeaseExpires(t *testing.T) {
-	b := newBench(t)
+	b := newFixture(t)
 	for i := range 5 {
 		b.add(t, fmt.Sprintf("ev_8%d", i), "u2")
 	}
+
 	b.clock.Advance(time.Hour)
 	b.provider.during = func() { b.clock.Advance(30 * time.Second) } // a process pause
 	if _, err := b.notifier.RunOnce(context.Background()); err == nil {
 		t.Error("got no error, want timeouts")
 	}
-	if b.provider.asked != 2 {
-		t.Errorf("got %d sends, want 2 within the minute", b.provider.asked)
+	if b.provider.calls != 2 {
+		t.Errorf("got %d sends, want 2 within the minute", b.provider.calls)
 	}
 }
 
 func TestFinish_RecordsProviderTimeout(t *testing.T) {
-	b := newBench(t)
+	b := newFixture(t)
 	b.provider.during = func() { b.clock.Advance(5 * time.Second) }
 	b.finish(t, "ev_7")
 	b.want(t, notify.Pending, 1)
 }
 
 func TestFinish_OpensCircuitBreaker(t *testing.T) {
-	b := newBench(t)
-	b.provider.err = errCut
+	b := newFixture(t)
+	b.provider.err = errNoResponse
 	for i := range 20 {
 		b.add(t, fmt.Sprintf("ev_8%02d", i), "u2")
 		b.finish(t, fmt.Sprintf("ev_8%02d", i))
 	}
-	if b.provider.asked != 3 {
-		t.Errorf("got %d attempts, want 3", b.provider.asked)
+
+	if b.provider.calls != 3 {
+		t.Errorf("got %d attempts, want 3", b.provider.calls)
 	}
+
 	b.clock.Advance(time.Second)
 	b.finish(t, "ev_803")
-	if b.provider.asked != 4 {
-		t.Errorf("after a second: got %d attempts, want 4", b.provider.asked)
+	if b.provider.calls != 4 {
+		t.Errorf("after a second: got %d attempts, want 4", b.provider.calls)
 	}
+
 	b.provider.err = nil
 	b.clock.Advance(2*time.Second - time.Microsecond)
 	b.finish(t, "ev_804")
-	if b.provider.asked != 4 {
-		t.Errorf("before two seconds: got %d attempts, want 4", b.provider.asked)
+	if b.provider.calls != 4 {
+		t.Errorf("before two seconds: got %d attempts, want 4", b.provider.calls)
 	}
+
 	b.clock.Advance(time.Microsecond)
 	b.finish(t, "ev_804")
 	b.finish(t, "ev_805")
-	if len(b.provider.took) != 2 {
-		t.Errorf("got %d sends, want 2 after recovery", len(b.provider.took))
+	if len(b.provider.accepted) != 2 {
+		t.Errorf("got %d sends, want 2 after recovery", len(b.provider.accepted))
 	}
 }
 
 func TestFinish_RecipientErrorsDoNotOpenBreaker(t *testing.T) {
-	b := newBench(t)
+	b := newFixture(t)
 	b.provider.err = gone
 	for i := range 20 {
 		b.add(t, fmt.Sprintf("ev_8%02d", i), "u2")
 		b.finish(t, fmt.Sprintf("ev_8%02d", i))
 	}
-	if b.provider.asked != 20 {
-		t.Errorf("got %d attempts, want 20", b.provider.asked)
+	if b.provider.calls != 20 {
+		t.Errorf("got %d attempts, want 20", b.provider.calls)
 	}
 }
 
 func TestRunOnce_ReturnsClaimError(t *testing.T) {
-	b := newBench(t)
+	b := newFixture(t)
 	b.clock.Advance(time.Hour)
-	b.store.claimErr = errCut
-	if n, err := b.notifier.RunOnce(context.Background()); n != 0 || !errors.Is(err, errCut) || b.provider.asked != 0 {
-		t.Errorf("got %d, %v and %d sends, want %v and none", n, err, b.provider.asked, errCut)
+	b.store.claimErr = errNoResponse
+	if n, err := b.notifier.RunOnce(context.Background()); n != 0 ||
+		!errors.Is(err, errNoResponse) || b.provider.calls != 0 {
+		t.Errorf("got %d, %v and %d sends, want %v and none", n, err, b.provider.calls, errNoResponse)
 	}
 }
 
 func TestRunOnce_StopsOnCancel(t *testing.T) {
-	b := newBench(t)
+	b := newFixture(t)
 	b.add(t, "ev_8", "u2")
 	b.clock.Advance(time.Hour)
 	ctx, cancel := context.WithCancel(context.Background())
 	b.provider.during = cancel
 	_, _ = b.notifier.RunOnce(ctx)
-	if b.provider.asked != 1 {
-		t.Errorf("got %d sends, want 1", b.provider.asked)
+	if b.provider.calls != 1 {
+		t.Errorf("got %d sends, want 1", b.provider.calls)
 	}
 }

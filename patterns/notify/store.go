@@ -30,22 +30,28 @@ type Key struct {
 // announces. Inserting a duplicate has no effect.
 type Record struct {
 	Key
+
 	// Installation identifies the database. The store sets it.
 	Installation retryproof.InstallationID
+
 	// ReplaceID identifies the subject, such as a payment ID. A notification replaces an earlier
 	// one with the same ReplaceID on screen.
 	ReplaceID string
+
 	// To is the recipient's ID.
 	To    string
 	Title string
 	Body  string
 	State State
+
 	// Attempts counts recorded attempts. It excludes attempts interrupted by a crash.
 	Attempts  int
 	CreatedAt time.Time
 	SentAt    time.Time
+
 	// NextAt is when a PENDING notification is due. It is zero until the first failure or claim.
 	NextAt time.Time
+
 	// Reason is the error of the last failed attempt, or empty.
 	Reason string
 }
@@ -54,12 +60,20 @@ type Record struct {
 // CodeInvalid.
 func (rec Record) Check() error {
 	if rec.EventID == "" || rec.Channel == "" {
-		return retryproof.Reject(retryproof.CodeInvalid, "notify: Record.EventID and Record.Channel are required", nil)
+		return retryproof.Reject(retryproof.CodeInvalid,
+			"notify: Record.EventID and Record.Channel are required", nil)
 	}
 	if err := retryproof.CheckIDs("notify: Record.EventID or Record.Channel", rec.EventID, rec.Channel); err != nil {
 		return err
 	}
-	return retryproof.CheckText("notify: a text field of Record", rec.ReplaceID, rec.To, rec.Title, rec.Body)
+
+	return retryproof.CheckText(
+		"notify: a text field of Record",
+		rec.ReplaceID,
+		rec.To,
+		rec.Title,
+		rec.Body,
+	)
 }
 
 // ClaimParams selects the notifications that [Store.Claim] leases.

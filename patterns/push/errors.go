@@ -18,11 +18,18 @@ func TransportError(err error) error {
 	if u, ok := errors.AsType[*url.Error](err); ok {
 		err = u.Err
 	}
+
 	var op *net.OpError
 	if _, ok := errors.AsType[*net.DNSError](err); ok || errors.As(err, &op) && op.Op == "dial" {
 		return retryproof.Reject(retryproof.CodeUnavailable, "the push provider cannot be reached", err)
 	}
-	return &retryproof.Error{Outcome: retryproof.Unknown, Code: retryproof.CodeUnknown, Message: "no response from the push provider", Err: err}
+
+	return &retryproof.Error{
+		Outcome: retryproof.Unknown,
+		Code:    retryproof.CodeUnknown,
+		Message: "no response from the push provider",
+		Err:     err,
+	}
 }
 
 // StatusError classifies an unsuccessful HTTP response. A 4xx status other than 408 is NotDone:
@@ -30,13 +37,18 @@ func TransportError(err error) error {
 // code for account or credential problems, which an operator can fix. Any other status is Unknown.
 // The reason comes from the provider and must not contain secrets.
 func StatusError(status int, header http.Header, reason string) *retryproof.Error {
-	out := &retryproof.Error{Outcome: retryproof.NotDone, Code: retryproof.CodeUnavailable, Message: "the push provider returned status " + strconv.Itoa(status)}
+	out := &retryproof.Error{
+		Outcome: retryproof.NotDone,
+		Code:    retryproof.CodeUnavailable,
+		Message: "the push provider returned status " + strconv.Itoa(status),
+	}
 	if reason != "" {
 		out.Message += ": " + reason
 	}
 	if seconds, err := strconv.ParseUint(header.Get("Retry-After"), 10, 31); err == nil {
 		out.RetryAfter = time.Duration(seconds) * time.Second
 	}
+
 	switch {
 	case status == http.StatusTooManyRequests:
 		out.Code = retryproof.CodeRateLimited

@@ -40,7 +40,8 @@ var ErrGone = errors.New("the address is no longer valid")
 func ShortID(id string, maxBytes int) string {
 	plain := len(id) <= maxBytes
 	for _, r := range id {
-		plain = plain && (r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9' || r == '-' || r == '_')
+		plain = plain &&
+			(r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9' || r == '-' || r == '_')
 	}
 	if plain {
 		return id
@@ -63,11 +64,13 @@ func Fit(n Notification, maxBytes int, encode func(Notification) ([]byte, error)
 		tooLong := sort.Search(len(whole), func(keep int) bool { return len(shortened(keep)) > maxBytes })
 		data = shortened(max(0, tooLong-1))
 	}
+
 	switch {
 	case err != nil:
 		return nil, retryproof.Reject(retryproof.CodeInvalid, "the notification cannot be encoded", err)
 	case len(data) > maxBytes:
-		return nil, retryproof.Reject(retryproof.CodeInvalid, "the notification is too long for the provider, even without its body", nil)
+		return nil, retryproof.Reject(retryproof.CodeInvalid,
+			"the notification is too long for the provider, even without its body", nil)
 	}
 	return data, nil
 }

@@ -24,6 +24,7 @@ func TestShortID_IsStableAndDistinct(t *testing.T) {
 			t.Errorf("%q: got %q, want a stable ID of at most 32 bytes", id, got)
 		}
 	}
+
 	if got := push.ShortID("pay_7", 32); got != "pay_7" {
 		t.Errorf("got %q, want the ID unchanged", got)
 	}
@@ -34,7 +35,8 @@ func encoded(n push.Notification) ([]byte, error) { return json.Marshal(n) }
 func TestFit_RejectsOversizedTitle(t *testing.T) {
 	t.Parallel()
 	_, err := push.Fit(push.Notification{Title: strings.Repeat("x", 300), Body: "y"}, 200, encoded)
-	if retryproof.OutcomeOf(err) != retryproof.NotDone || retryproof.CodeOf(err) != retryproof.CodeInvalid || errors.Is(err, push.ErrGone) {
+	if retryproof.OutcomeOf(err) != retryproof.NotDone ||
+		retryproof.CodeOf(err) != retryproof.CodeInvalid || errors.Is(err, push.ErrGone) {
 		t.Errorf("got %v, want NotDone with CodeInvalid", err)
 	}
 }
@@ -50,11 +52,13 @@ func FuzzFit(f *testing.F) {
 			}
 			return
 		}
+
 		var got push.Notification
 		if err := json.Unmarshal(data, &got); err != nil || len(data) > maxBytes || !utf8.ValidString(got.Body) {
 			t.Errorf("got %d bytes, %q, %v", len(data), data, err)
 		}
-		if kept, cut := strings.CutSuffix(got.Body, "…"); cut && utf8.ValidString(body) && got.Body != body && !strings.HasPrefix(strings.ReplaceAll(body, "\x00", ""), kept) {
+		if kept, cut := strings.CutSuffix(got.Body, "…"); cut && utf8.ValidString(body) &&
+			got.Body != body && !strings.HasPrefix(strings.ReplaceAll(body, "\x00", ""), kept) {
 			t.Errorf("got %q, want the beginning of %q", got.Body, body)
 		}
 	})

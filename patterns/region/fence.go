@@ -87,6 +87,7 @@ func (f Fence) Update(ctx context.Context, op store.Op) error {
 	if !ok {
 		return f.DB.Update(ctx, op)
 	}
+
 	decide := op.Decide
 	op.Reads = append(slices.Clip(op.Reads), callerHomes.At(store.S(caller)))
 	op.Decide = func(tx *store.Tx) error {
@@ -109,11 +110,13 @@ func (f Fence) checkHome(tx *store.Tx, caller string) (*homeRow, error) {
 			callerHomes.Put(tx, p)
 		}
 	}
+
 	switch {
 	case p.next != "":
 		return p, errMoving()
 	case p.home != f.Here:
-		return p, retryproof.Reject(retryproof.CodeOtherRegion, "the caller's home Region is "+p.home, nil)
+		return p, retryproof.Reject(retryproof.CodeOtherRegion,
+			"the caller's home Region is "+p.home, nil)
 	}
 	return p, nil
 }
@@ -123,19 +126,25 @@ func (f Fence) checkHome(tx *store.Tx, caller string) (*homeRow, error) {
 // already moving to a different Region.
 func (f Fence) Leave(ctx context.Context, caller, to string) error {
 	if to == "" || to == f.Here {
-		return retryproof.Reject(retryproof.CodeInvalid, "region: the destination must be another Region", nil)
+		return retryproof.Reject(retryproof.CodeInvalid,
+			"region: the destination must be another Region", nil)
 	}
-	return f.DB.Update(ctx, store.Op{Name: "region.leave", Reads: []store.Key{callerHomes.At(store.S(caller))}, Decide: func(tx *store.Tx) error {
-		p, err := f.checkHome(tx, caller)
-		if p.home == f.Here && p.next == to {
-			return nil // a retry of a committed Leave
-		}
-		if err == nil {
-			p.next = to
-			callerHomes.Put(tx, p)
-		}
-		return err
-	}})
+
+	return f.DB.Update(ctx, store.Op{
+		Name:  "region.leave",
+		Reads: []store.Key{callerHomes.At(store.S(caller))},
+		Decide: func(tx *store.Tx) error {
+			p, err := f.checkHome(tx, caller)
+			if p.home == f.Here && p.next == to {
+				return nil // a retry of a committed Leave
+			}
+			if err == nil {
+				p.next = to
+				callerHomes.Put(tx, p)
+			}
+			return err
+		},
+	})
 }
 
 // Enter completes a move into this Region. It is idempotent. Until Leave and all earlier writes
@@ -150,18 +159,24 @@ func (f Fence) Enter(ctx context.Context, caller string) error {
 			return store.Conflict(err)
 		}
 	}
-	return f.DB.Update(ctx, store.Op{Name: "region.enter", Reads: []store.Key{callerHomes.At(store.S(caller))}, Decide: func(tx *store.Tx) error {
-		p := callerHomes.Get(tx, store.S(caller))
-		switch {
-		case p != nil && p.home == f.Here && p.next == "":
+
+	return f.DB.Update(ctx, store.Op{
+		Name:  "region.enter",
+		Reads: []store.Key{callerHomes.At(store.S(caller))},
+		Decide: func(tx *store.Tx) error {
+			p := callerHomes.Get(tx, store.S(caller))
+			switch {
+			case p != nil && p.home == f.Here && p.next == "":
+				return nil
+			case p == nil || p.next != f.Here, seen == nil || *p != *seen: // Replicated only covered seen
+				return retryproof.Reject(retryproof.CodeConflict,
+					"region: Leave was not called in the old home or has not replicated yet", nil)
+			}
+			p.home, p.next = f.Here, ""
+			callerHomes.Put(tx, p)
 			return nil
-		case p == nil || p.next != f.Here, seen == nil || *p != *seen: // Replicated only covered seen
-			return retryproof.Reject(retryproof.CodeConflict, "region: Leave was not called in the old home or has not replicated yet", nil)
-		}
-		p.home, p.next = f.Here, ""
-		callerHomes.Put(tx, p)
-		return nil
-	}})
+		},
+	})
 }
 
 // Fenced is a [Fence] that implements store.Transactor.
@@ -183,7 +198,22 @@ func (f Fenced[T]) Within(tx T) store.DB {
 	return in
 }
 
-// Transact implements store.Transactor.
-func (f Fenced[T]) Transact(ctx context.Context, opts store.TxOptions, do func(ctx context.Context, tx T) error) error {
-	return f.db.Transact(ctx, opts, do)
+// Transact implements store.Transactor. It checks the caller's home before it runs do, so that
+// writes to the application's own tables are fenced too.
+func (f Fenced[T]) Transact(
+	ctx context.Context,
+	opts store.TxOptions,
+	do func(ctx context.Context, tx T) error,
+) error {
+	if ctx.Value(callerKey{}) == nil {
+		return f.db.Transact(ctx, opts, do)
+	}
+
+	check := store.Op{Name: "region.check", Decide: func(*store.Tx) error { return nil }}
+	return f.db.Transact(ctx, opts, func(ctx context.Context, tx T) error {
+		if err := f.Within(tx).Update(ctx, check); err != nil {
+			return err
+		}
+		return do(ctx, tx)
+	})
 }

@@ -16,8 +16,8 @@ type order struct{ id string }
 
 var orders = store.NewTable("orders", func(o *order, c *store.Columns) { store.Text(c, "id", &o.id) })
 
-// copies simulates Regions that replicate asynchronously in commit order.
-type copies struct {
+// replicas simulates Regions that replicate asynchronously in commit order.
+type replicas struct {
 	*testing.T
 	fences []Fence
 	// log holds all commits, and seen counts those applied in each Region.
@@ -25,17 +25,17 @@ type copies struct {
 	seen []int
 }
 
-func newCopies(t *testing.T, names ...string) *copies {
+func newReplicas(t *testing.T, names ...string) *replicas {
 	t.Helper()
-	c := &copies{T: t, seen: make([]int, len(names))}
+	c := &replicas{T: t, seen: make([]int, len(names))}
 	for _, name := range names {
 		c.fences = append(c.fences, Fence{DB: memory.New(), Here: name, Homes: Homes{Regions: names}})
 	}
 	return c
 }
 
-// arrive applies the next commits in one Region.
-func (c *copies) arrive(at, commits int) {
+// replicate applies the next commits in one Region.
+func (c *replicas) replicate(at, commits int) {
 	for ; commits > 0 && c.seen[at] < len(c.log); commits-- {
 		write := c.log[c.seen[at]]
 		c.seen[at]++
@@ -46,7 +46,7 @@ func (c *copies) arrive(at, commits int) {
 }
 
 // homeRow returns the caller's row in one Region.
-func (c *copies) homeRow(at int) homeRow {
+func (c *replicas) homeRow(at int) homeRow {
 	p, err := callerHomes.Find(c.Context(), c.fences[at].DB, store.S("ann"))
 	if err != nil {
 		c.Fatal(err)
@@ -58,7 +58,7 @@ func (c *copies) homeRow(at int) homeRow {
 }
 
 // move runs Leave or Enter in one Region and replicates any change.
-func (c *copies) move(at int, step func(Fence) error) {
+func (c *replicas) move(at int, step func(Fence) error) {
 	before := c.homeRow(at)
 	if step(c.fences[at]) == nil && c.homeRow(at) != before {
 		c.committed(at, nil)
@@ -66,7 +66,7 @@ func (c *copies) move(at int, step func(Fence) error) {
 }
 
 // committed appends a Region's home row and an optional order to the replication log.
-func (c *copies) committed(at int, o *order) {
+func (c *replicas) committed(at int, o *order) {
 	p := c.homeRow(at)
 	if c.seen[at] == len(c.log) {
 		c.seen[at]++
@@ -79,13 +79,17 @@ func (c *copies) committed(at int, o *order) {
 }
 
 // order writes an order in one Region and reports whether the fence allowed it.
-func (c *copies) order(at int, id string) bool {
+func (c *replicas) order(at int, id string) bool {
 	o := &order{id}
-	err := c.fences[at].Update(WithCaller(c.Context(), "ann"), store.Op{Decide: func(tx *store.Tx) error { orders.Put(tx, o); return nil }})
+	err := c.fences[at].Update(WithCaller(c.Context(), "ann"), store.Op{
+		Decide: func(tx *store.Tx) error { orders.Put(tx, o); return nil },
+	})
+
 	switch code := retryproof.CodeOf(err); {
 	case err == nil:
 		c.committed(at, o)
-	case retryproof.OutcomeOf(err) != retryproof.NotDone || code != retryproof.CodeOtherRegion && code != retryproof.CodeUnavailable:
+	case retryproof.OutcomeOf(err) != retryproof.NotDone ||
+		code != retryproof.CodeOtherRegion && code != retryproof.CodeUnavailable:
 		c.Fatalf("got %v, want a rejection", err)
 	}
 	return err == nil
@@ -97,19 +101,20 @@ func TestFence_OnlyOneRegionAcceptsCaller(t *testing.T) {
 	moves := 0
 	for seed := range uint64(20) {
 		r := rand.New(rand.NewPCG(seed, 1))
-		c := newCopies(t, "R1", "R2", "R3")
+		c := newReplicas(t, "R1", "R2", "R3")
 		ordered, last := 0, -1
 		for step := range 400 {
 			at := r.IntN(3)
 			switch r.IntN(5) {
 			case 0:
-				c.arrive(at, 1+r.IntN(300))
+				c.replicate(at, 1+r.IntN(300))
 			case 1:
 				to := c.fences[r.IntN(3)].Here
 				c.move(at, func(f Fence) error { return f.Leave(t.Context(), "ann", to) })
 			case 2:
 				c.move(at, func(f Fence) error { return f.Enter(t.Context(), "ann") })
 			}
+
 			accepted := 0
 			for at := range c.fences {
 				id := fmt.Sprint(step, "in", at)
@@ -119,16 +124,20 @@ func TestFence_OnlyOneRegionAcceptsCaller(t *testing.T) {
 				if accepted++; last != at {
 					moves, last = moves+1, at
 				}
+
 				ordered++
 				if all, err := c.fences[at].List(t.Context(), store.List{Table: orders.Schema, Limit: 1000}); err != nil || len(all) != ordered {
-					t.Fatalf("seed %d, step %d: %s accepts and knows %d orders of %d, %v", seed, step, c.fences[at].Here, len(all), ordered, err)
+					t.Fatalf("seed %d, step %d: %s accepts and knows %d orders of %d, %v",
+						seed, step, c.fences[at].Here, len(all), ordered, err)
 				}
 			}
+
 			if accepted > 1 {
 				t.Fatalf("seed %d, step %d: %d Regions accept the caller", seed, step, accepted)
 			}
 		}
 	}
+
 	if moves < 150 {
 		t.Errorf("got %d moves, want many", moves)
 	}
@@ -136,11 +145,12 @@ func TestFence_OnlyOneRegionAcceptsCaller(t *testing.T) {
 
 func TestFence_MoveReturnsRetryableErrors(t *testing.T) {
 	t.Parallel()
-	c := newCopies(t, "R1", "R2")
+	c := newReplicas(t, "R1", "R2")
 	home := 0
 	if c.fences[0].Homes.Of("ann") != "R1" {
 		home = 1
 	}
+
 	old, next := c.fences[home], c.fences[1-home]
 	code := func(want retryproof.Code, err error) {
 		t.Helper()
@@ -148,6 +158,7 @@ func TestFence_MoveReturnsRetryableErrors(t *testing.T) {
 			t.Errorf("got %v, want %q", err, want)
 		}
 	}
+
 	homeIn := func(f Fence) error { _, err := f.Home(t.Context(), "ann"); return err }
 	code(retryproof.CodeOtherRegion, next.Leave(t.Context(), "ann", old.Here))
 	code(retryproof.CodeInvalid, old.Leave(t.Context(), "ann", old.Here))
@@ -155,11 +166,12 @@ func TestFence_MoveReturnsRetryableErrors(t *testing.T) {
 	for range 2 { // Leave is idempotent
 		code("", old.Leave(t.Context(), "ann", next.Here))
 	}
+
 	code(retryproof.CodeUnavailable, old.Leave(t.Context(), "ann", "R3"))
 	code(retryproof.CodeUnavailable, homeIn(old))
 	code(retryproof.CodeConflict, next.Enter(t.Context(), "ann")) // not replicated yet
 	c.committed(home, nil)
-	c.arrive(1-home, 1)
+	c.replicate(1-home, 1)
 	drained := false
 	next.Replicated = func(_ context.Context, from string) (bool, error) { return drained && from == old.Here, nil }
 	code(retryproof.CodeConflict, next.Enter(t.Context(), "ann"))
@@ -167,6 +179,7 @@ func TestFence_MoveReturnsRetryableErrors(t *testing.T) {
 	for range 2 {
 		code("", next.Enter(t.Context(), "ann"))
 	}
+
 	if got, err := next.Home(t.Context(), "ann"); got != next.Here || err != nil {
 		t.Errorf("got %q, %v, want %s", got, err, next.Here)
 	}
@@ -183,7 +196,9 @@ func TestFenced_AppliesInsideTransactions(t *testing.T) {
 		var f store.Transactor[store.DB] = NewFenced(db, Fence{Here: c.here, Homes: homes})
 		ctx := WithCaller(t.Context(), "ann")
 		err := f.Transact(ctx, store.TxOptions{}, func(_ context.Context, tx store.DB) error {
-			return f.Within(tx).Update(ctx, store.Op{Decide: func(tx *store.Tx) error { orders.Put(tx, &order{c.here}); return nil }})
+			return f.Within(tx).Update(ctx, store.Op{
+				Decide: func(tx *store.Tx) error { orders.Put(tx, &order{c.here}); return nil },
+			})
 		})
 		if got := retryproof.CodeOf(err); got != c.want {
 			t.Errorf("%s: got %v, want %q", c.here, err, c.want)
@@ -210,7 +225,13 @@ func TestEnter_ConcurrentLeaveStillWaitsForReplication(t *testing.T) {
 			t.Error(err)
 		}
 	}
-	next := Fence{DB: afterRead{db, leave}, Here: "R2", Homes: homes, Replicated: func(context.Context, string) (bool, error) { return false, nil }}
+
+	next := Fence{
+		DB:         afterRead{db, leave},
+		Here:       "R2",
+		Homes:      homes,
+		Replicated: func(context.Context, string) (bool, error) { return false, nil },
+	}
 	if err := next.Enter(t.Context(), "ann"); retryproof.CodeOf(err) != retryproof.CodeConflict {
 		t.Errorf("got %v, want %q", err, retryproof.CodeConflict)
 	}

@@ -23,11 +23,13 @@ func (h Homes) Of(caller string) string {
 	if home := h.Table[caller]; home != "" {
 		return home
 	}
+
 	var home string
 	var best uint64
 	for _, name := range h.Regions {
 		sum := sha256.Sum256([]byte(name + "\x00" + caller))
-		if score := binary.BigEndian.Uint64(sum[:]); home == "" || score > best || score == best && name > home {
+		if score := binary.BigEndian.Uint64(sum[:]); home == "" || score > best ||
+			score == best && name > home {
 			home, best = name, score
 		}
 	}

@@ -19,6 +19,7 @@ func TestHomes_SpreadEvenlyAndMoveMinimally(t *testing.T) {
 			t.Fatalf("%s: got moved from %s to %s, want R3 or no move", caller, before, after)
 		}
 	}
+
 	for _, name := range three.Regions {
 		if got := at[name]; got < callers/3-500 || got > callers/3+500 { // six standard deviations
 			t.Errorf("%s: got %d callers, want about %d", name, got, callers/3)

@@ -50,25 +50,34 @@ const (
 type Config struct {
 	// Here is the name of this Region. If empty, responses have no HeaderRegion.
 	Here string
+
 	// Regions maps each Region, including this one, to its base URL. Credentials are forwarded, so
 	// URLs must use https except on loopback. Defaults to none.
 	Regions map[string]string
+
 	// Homes maps callers to Regions. Defaults to serving every caller locally.
 	Homes Homes
+
 	// Home overrides Homes. Use [Fence.Home] if callers can move. Defaults to Homes.Of.
 	Home func(ctx context.Context, caller string) (string, error)
+
 	// Caller returns the authenticated caller, as in idempotency.Config. If it fails, the request
 	// goes to the local handler, which is expected to reject it. Required with Regions.
 	Caller func(*http.Request) (string, error)
+
 	// Routing handles requests that belong to another Region. Defaults to Forward.
 	Routing Routing
+
 	// Arrived returns the arrival time to forward to the home Region; see [deadline.Arrivals].
 	// Defaults to the current time.
 	Arrived func(*http.Request) time.Time
+
 	// Timeout limits a forwarded request, measured from its arrival. Defaults to 30 s.
 	Timeout time.Duration
+
 	// Transport sends forwarded requests. Defaults to http.DefaultTransport.
 	Transport http.RoundTripper
+
 	// Clock is the time source. Defaults to clock.System().
 	Clock clock.Clock
 }
@@ -83,8 +92,11 @@ func (c Config) withDefaults() Config {
 		c.Home = func(_ context.Context, caller string) (string, error) { return homes.Of(caller), nil }
 	}
 	if c.Caller == nil {
-		c.Caller = func(*http.Request) (string, error) { return "", errors.New("region: Config.Caller is not set") }
+		c.Caller = func(*http.Request) (string, error) {
+			return "", errors.New("region: Config.Caller is not set")
+		}
 	}
+
 	c.Timeout = cmp.Or(c.Timeout, 30*time.Second)
 	return c
 }
@@ -107,17 +119,22 @@ func New(c Config) (*Router, error) {
 		}
 		r.regions[name] = u
 	}
+
 	known := func(what, name string) {
 		if r.regions[name] == nil {
-			errs = append(errs, fmt.Errorf("region: %s names %q, which has no address in Regions", what, name))
+			errs = append(errs, fmt.Errorf("region: %s names %q, which has no address in Regions",
+				what, name))
 		}
 	}
+
 	for _, name := range c.Homes.Regions {
 		known("Homes", name)
 	}
+
 	for _, name := range c.Homes.Table { // order: every error is reported
 		known("Homes", name)
 	}
+
 	if len(c.Regions) > 0 {
 		if known("Here", c.Here); c.Caller == nil {
 			errs = append(errs, errors.New("region: Caller is required with Regions"))
@@ -129,8 +146,14 @@ func New(c Config) (*Router, error) {
 	if err := errors.Join(errs...); err != nil {
 		return nil, err
 	}
+
 	// The error log is discarded because the client already sees a truncated response.
-	r.forward = httputil.ReverseProxy{Rewrite: r.rewrite, ErrorHandler: forwardError, Transport: c.Transport, ErrorLog: log.New(io.Discard, "", 0)}
+	r.forward = httputil.ReverseProxy{
+		Rewrite:      r.rewrite,
+		ErrorHandler: forwardError,
+		Transport:    c.Transport,
+		ErrorLog:     log.New(io.Discard, "", 0),
+	}
 	return r, nil
 }
 
@@ -140,16 +163,24 @@ func (r *Router) Handler(next http.Handler) http.Handler {
 		if r.config.Here != "" {
 			w.Header().Set(HeaderRegion, r.config.Here)
 		}
+
 		caller, err := r.config.Caller(in)
 		if err != nil {
 			next.ServeHTTP(w, in)
 			return
 		}
+
 		home, err := r.config.Home(in.Context(), caller)
 		switch {
 		case err != nil:
-			idempotency.ProblemOf(&retryproof.Error{Code: retryproof.CodeUnavailable, RetryAfter: time.Second, Err: err,
-				Message: "cannot determine the caller's home Region; this request did not run", Hint: "retry with the same key"}).Write(w)
+			idempotency.ProblemOf(&retryproof.Error{
+				Code:       retryproof.CodeUnavailable,
+				RetryAfter: time.Second,
+				Err:        err,
+				Message:    "cannot determine the caller's home Region; this request did not run",
+				Hint:       "retry with the same key",
+			}).Write(w)
+
 		case home == "" || home == r.config.Here:
 			next.ServeHTTP(w, in.WithContext(WithCaller(in.Context(), caller)))
 		default:
@@ -172,21 +203,29 @@ type trip struct {
 func (r *Router) routeToHome(w http.ResponseWriter, in *http.Request, home string) {
 	to := r.regions[home]
 	if to == nil {
-		writeProblem(w, retryproof.CodeUnavailable, "the caller's home Region "+strconv.Quote(home)+" has no configured address; this request did not run")
+		writeProblem(
+			w,
+			retryproof.CodeUnavailable,
+			"the caller's home Region "+strconv.Quote(home)+" has no configured address; this request did not run",
+		)
 		return
 	}
 	if r.config.Routing == Forward && in.Header.Get(HeaderForwarded) == "" {
 		until := r.config.Arrived(in).Add(r.config.Timeout)
 		target := &trip{to: to}
 		ctx := context.WithValue(in.Context(), tripKey{}, target)
-		ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { target.connected.Store(true) }})
+		ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
+			GotConn: func(httptrace.GotConnInfo) { target.connected.Store(true) },
+		})
 		ctx, cancel := r.config.Clock.WithTimeout(ctx, until.Sub(r.config.Clock.Now()))
 		defer cancel()
 		w.Header().Del(HeaderRegion) // set by the home Region
 		r.forward.ServeHTTP(w, in.WithContext(ctx))
 		return
 	}
-	p := idempotency.ProblemOf(retryproof.Reject(retryproof.CodeOtherRegion, "this request did not run: send it to "+home+" with the same key", nil))
+
+	p := idempotency.ProblemOf(retryproof.Reject(retryproof.CodeOtherRegion,
+		"this request did not run: send it to "+home+" with the same key", nil))
 	target := to.JoinPath(in.URL.EscapedPath())
 	target.RawQuery = in.URL.RawQuery
 	if p.Home = target.String(); r.config.Routing == Redirect {
@@ -203,9 +242,17 @@ func (r *Router) rewrite(p *httputil.ProxyRequest) {
 	p.SetURL(target.to)
 	p.Out.Header["X-Forwarded-For"] = p.In.Header["X-Forwarded-For"]
 	p.SetXForwarded()
-	for _, name := range []string{"Origin", "Referer", "Sec-Fetch-Dest", "Sec-Fetch-Mode", "Sec-Fetch-Site", "Sec-Fetch-User"} {
+	for _, name := range []string{
+		"Origin",
+		"Referer",
+		"Sec-Fetch-Dest",
+		"Sec-Fetch-Mode",
+		"Sec-Fetch-Site",
+		"Sec-Fetch-User",
+	} {
 		p.Out.Header.Del(name)
 	}
+
 	p.Out.Header.Set(HeaderForwarded, r.config.Here)
 
 	// Overwrite any client value, because the home Region trusts timestamps from this one.
@@ -218,10 +265,19 @@ func forwardError(w http.ResponseWriter, out *http.Request, err error) {
 	var dial *net.OpError
 	target, _ := out.Context().Value(tripKey{}).(*trip)
 	if errors.As(err, &dial) && dial.Op == "dial" && !target.connected.Load() {
-		writeProblem(w, retryproof.CodeUnavailable, "the caller's home Region cannot be reached; this request did not run")
+		writeProblem(
+			w,
+			retryproof.CodeUnavailable,
+			"the caller's home Region cannot be reached; this request did not run",
+		)
 		return
 	}
-	writeProblem(w, retryproof.CodeUnknown, "no response from the caller's home Region; retry with the same key")
+
+	writeProblem(
+		w,
+		retryproof.CodeUnknown,
+		"no response from the caller's home Region; retry with the same key",
+	)
 }
 
 func writeProblem(w http.ResponseWriter, code retryproof.Code, why string) {

@@ -19,8 +19,8 @@ import (
 	"github.com/retryproof/retryproof/patterns/region"
 )
 
-// world runs two Regions on loopback, with handlers that echo the request.
-type world struct {
+// fixture runs two Regions on loopback, with handlers that echo the request.
+type fixture struct {
 	*testing.T
 	addresses map[string]string
 	mu        sync.Mutex
@@ -30,34 +30,46 @@ type world struct {
 	instead func(w http.ResponseWriter)
 }
 
-// newWorld starts the Regions, each with its own Homes.
-func newWorld(t *testing.T, how region.Routing, homes map[string]region.Homes) *world {
+// newFixture starts the Regions, each with its own Homes.
+func newFixture(t *testing.T, how region.Routing, homes map[string]region.Homes) *fixture {
 	t.Helper()
-	w := &world{T: t, addresses: map[string]string{}}
+	w := &fixture{T: t, addresses: map[string]string{}}
 	handlers := map[string]http.Handler{}
 	for name := range homes {
-		server := httptest.NewServer(http.HandlerFunc(func(rw http.ResponseWriter, r *http.Request) { handlers[name].ServeHTTP(rw, r) }))
+		server := httptest.NewServer(http.HandlerFunc(func(rw http.ResponseWriter, r *http.Request) {
+			handlers[name].ServeHTTP(rw, r)
+		}))
 		t.Cleanup(server.Close)
 		w.addresses[name] = server.URL + "/api"
 	}
+
 	for name, believed := range homes {
-		router, err := region.New(region.Config{Here: name, Regions: w.addresses, Homes: believed, Routing: how, Timeout: 5 * time.Second,
+		router, err := region.New(region.Config{
+			Here:    name,
+			Regions: w.addresses,
+			Homes:   believed,
+			Routing: how,
+			Timeout: 5 * time.Second,
 			Caller: func(r *http.Request) (string, error) {
 				who, ok := strings.CutPrefix(r.Header.Get("Authorization"), "Bearer ")
 				if !ok {
 					return "", errors.New("unauthenticated")
 				}
 				return who, nil
-			}})
+			},
+		})
 		if err != nil {
 			t.Fatal(err)
 		}
-		handlers[name] = http.StripPrefix("/api", router.Handler(http.HandlerFunc(func(rw http.ResponseWriter, r *http.Request) { w.serve(name, rw, r) })))
+
+		handlers[name] = http.StripPrefix("/api", router.Handler(http.HandlerFunc(func(rw http.ResponseWriter, r *http.Request) {
+			w.serve(name, rw, r)
+		})))
 	}
 	return w
 }
 
-func (w *world) serve(name string, rw http.ResponseWriter, r *http.Request) {
+func (w *fixture) serve(name string, rw http.ResponseWriter, r *http.Request) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.ran, w.last = append(w.ran, name+" "+r.Header.Get(idempotency.HeaderKey)), r.Header.Clone()
@@ -71,30 +83,38 @@ func (w *world) serve(name string, rw http.ResponseWriter, r *http.Request) {
 }
 
 // send posts to a Region as ann.
-func (w *world) send(client *http.Client, to string, headers ...string) (*http.Response, string) {
+func (w *fixture) send(client *http.Client, to string, headers ...string) (*http.Response, string) {
 	w.Helper()
-	r, err := http.NewRequestWithContext(w.Context(), http.MethodPost, w.addresses[to]+"/orders%2F7?a=b", strings.NewReader("tea"))
+	r, err := http.NewRequestWithContext(
+		w.Context(),
+		http.MethodPost,
+		w.addresses[to]+"/orders%2F7?a=b",
+		strings.NewReader("tea"),
+	)
 	if err != nil {
 		w.Fatal(err)
 	}
+
 	r.Header.Set("Authorization", "Bearer ann")
 	r.Header.Set(idempotency.HeaderKey, "k1")
 	for i := 0; i < len(headers); i += 2 {
 		r.Header.Set(headers[i], headers[i+1])
 	}
-	answer, err := client.Do(r)
+
+	response, err := client.Do(r)
 	if err != nil {
 		w.Fatal(err)
 	}
-	defer func() { _ = answer.Body.Close() }()
-	text, err := io.ReadAll(answer.Body)
+	defer func() { _ = response.Body.Close() }()
+
+	text, err := io.ReadAll(response.Body)
 	if err != nil {
 		w.Fatal(err)
 	}
-	return answer, string(text)
+	return response, string(text)
 }
 
-func (w *world) wantRan(want ...string) {
+func (w *fixture) wantRan(want ...string) {
 	w.Helper()
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -108,15 +128,27 @@ var atR1 = region.Homes{Regions: []string{"R1"}}
 
 func TestRouter_ForwardsKeyAndArrivalTime(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t, region.Forward, map[string]region.Homes{"R1": atR1, "R2": atR1})
+	w := newFixture(t, region.Forward, map[string]region.Homes{"R1": atR1, "R2": atR1})
 	before := time.Now().Add(-time.Millisecond)
 	for _, to := range []string{"R1", "R2"} {
-		answer, text := w.send(http.DefaultClient, to, "Origin", "https://shop.example", "X-Forwarded-For", "192.0.2.1", deadline.HeaderRequestStart, "t=1700000000")
-		if want := "POST /orders%2F7?a=b tea"; text != want || answer.StatusCode != http.StatusCreated || answer.Header.Get(region.HeaderRegion) != "R1" {
-			t.Errorf("through %s: got %s, %q, %v, want R1's response %q", to, answer.Status, text, answer.Header, want)
+		response, text := w.send(
+			http.DefaultClient,
+			to,
+			"Origin",
+			"https://shop.example",
+			"X-Forwarded-For",
+			"192.0.2.1",
+			deadline.HeaderRequestStart,
+			"t=1700000000",
+		)
+		if want := "POST /orders%2F7?a=b tea"; text != want ||
+			response.StatusCode != http.StatusCreated || response.Header.Get(region.HeaderRegion) != "R1" {
+			t.Errorf("through %s: got %s, %q, %v, want R1's response %q",
+				to, response.Status, text, response.Header, want)
 		}
 		w.wantRan("R1 k1")
 	}
+
 	arrived, err := deadline.ParseRequestStart(w.last.Get(deadline.HeaderRequestStart))
 	if err != nil || arrived.Before(before) || arrived.After(time.Now()) {
 		t.Errorf("got arrival time %v, %v, want the arrival at R2", arrived, err)
@@ -128,22 +160,23 @@ func TestRouter_ForwardsKeyAndArrivalTime(t *testing.T) {
 
 func TestRouter_ForwardsAtMostOnce(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t, region.Forward, map[string]region.Homes{"R1": {Regions: []string{"R2"}}, "R2": atR1})
-	answer, text := w.send(http.DefaultClient, "R2")
+	w := newFixture(t, region.Forward, map[string]region.Homes{"R1": {Regions: []string{"R2"}}, "R2": atR1})
+	response, text := w.send(http.DefaultClient, "R2")
 	p, _ := idempotency.ParseProblem([]byte(text))
-	if answer.StatusCode != http.StatusConflict || p.Code != retryproof.CodeOtherRegion || p.Home != w.addresses["R2"]+"/orders%2F7?a=b" {
-		t.Errorf("got %s %s, want other-region pointing to R2", answer.Status, text)
+	if response.StatusCode != http.StatusConflict || p.Code != retryproof.CodeOtherRegion ||
+		p.Home != w.addresses["R2"]+"/orders%2F7?a=b" {
+		t.Errorf("got %s %s, want other-region pointing to R2", response.Status, text)
 	}
 	w.wantRan()
 }
 
 func TestRouter_LostResponseIsUnknown(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t, region.Forward, map[string]region.Homes{"R1": atR1, "R2": atR1})
+	w := newFixture(t, region.Forward, map[string]region.Homes{"R1": atR1, "R2": atR1})
 	w.instead = func(http.ResponseWriter) { panic(http.ErrAbortHandler) }
-	answer, text := w.send(&http.Client{Transport: &http.Transport{DisableKeepAlives: true}}, "R2")
-	if p, _ := idempotency.ParseProblem([]byte(text)); answer.StatusCode != http.StatusServiceUnavailable || p.Code != retryproof.CodeUnknown || p.RetryAfter == 0 {
-		t.Errorf("got %s %s, want unknown", answer.Status, text)
+	response, text := w.send(&http.Client{Transport: &http.Transport{DisableKeepAlives: true}}, "R2")
+	if p, _ := idempotency.ParseProblem([]byte(text)); response.StatusCode != http.StatusServiceUnavailable || p.Code != retryproof.CodeUnknown || p.RetryAfter == 0 {
+		t.Errorf("got %s %s, want unknown", response.Status, text)
 	}
 }
 
@@ -158,12 +191,19 @@ func TestRouter_DialErrorAfterSendIsUnknown(t *testing.T) {
 			panic(http.ErrAbortHandler)
 		}
 	}))
+
 	t.Cleanup(home.Close)
-	router, err := region.New(region.Config{Here: "R2", Homes: atR1, Regions: map[string]string{"R1": home.URL, "R2": "https://r2.example"},
-		Caller: func(*http.Request) (string, error) { return "ann", nil }, Transport: &http.Transport{}})
+	router, err := region.New(region.Config{
+		Here:      "R2",
+		Homes:     atR1,
+		Regions:   map[string]string{"R1": home.URL, "R2": "https://r2.example"},
+		Caller:    func(*http.Request) (string, error) { return "ann", nil },
+		Transport: &http.Transport{},
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for _, want := range []retryproof.Code{"", retryproof.CodeUnknown} {
 		w, r := httptest.NewRecorder(), httptest.NewRequest(http.MethodPost, "/", nil)
 		r.Header.Set(idempotency.HeaderKey, "k1")
@@ -177,14 +217,20 @@ func TestRouter_DialErrorAfterSendIsUnknown(t *testing.T) {
 func TestRouter_UnreachableHomeIsUnavailable(t *testing.T) {
 	t.Parallel()
 	const gone = "http://127.0.0.1:1" // a closed server's port could be reused by another test
-	router, err := region.New(region.Config{Here: "R2", Homes: atR1, Regions: map[string]string{"R1": gone, "R2": "https://r2.example"},
-		Caller: func(*http.Request) (string, error) { return "ann", nil }})
+	router, err := region.New(region.Config{
+		Here:    "R2",
+		Homes:   atR1,
+		Regions: map[string]string{"R1": gone, "R2": "https://r2.example"},
+		Caller:  func(*http.Request) (string, error) { return "ann", nil },
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	w := httptest.NewRecorder()
 	router.Handler(http.NotFoundHandler()).ServeHTTP(w, httptest.NewRequest(http.MethodPost, "/", nil))
-	if p, _ := idempotency.ParseProblem(w.Body.Bytes()); w.Code != http.StatusServiceUnavailable || p.Code != retryproof.CodeUnavailable {
+	if p, _ := idempotency.ParseProblem(w.Body.Bytes()); w.Code != http.StatusServiceUnavailable ||
+		p.Code != retryproof.CodeUnavailable {
 		t.Errorf("got %d %s, want unavailable", w.Code, w.Body)
 	}
 }
@@ -192,30 +238,39 @@ func TestRouter_UnreachableHomeIsUnavailable(t *testing.T) {
 func TestRouter_ClientFollowsOnlyKnownRegions(t *testing.T) {
 	t.Parallel()
 	for _, how := range []region.Routing{region.Redirect, region.Reject} {
-		w := newWorld(t, how, map[string]region.Homes{"R1": atR1, "R2": atR1})
+		w := newFixture(t, how, map[string]region.Homes{"R1": atR1, "R2": atR1})
 		for _, known := range []bool{true, false} {
 			c := retryclient.Config{MaxTries: 1}
 			if known {
 				c.Regions = []string{w.addresses["R1"], w.addresses["R2"]}
 			}
+
 			transport, err := retryclient.NewTransport(c)
 			if err != nil {
 				t.Fatal(err)
 			}
-			answer, text := w.send(&http.Client{Transport: transport, CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}, "R2")
+
+			response, text := w.send(&http.Client{
+				Transport:     transport,
+				CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
+			}, "R2")
+
 			open, err := transport.Pending(context.Background())
 			if err != nil {
 				t.Fatal(err)
 			}
 			if known {
-				if answer.StatusCode != http.StatusCreated || text != "POST /orders%2F7?a=b tea" || len(open) != 0 {
-					t.Errorf("%v: got %s %q, pending %v, want R1's response", how, answer.Status, text, open)
+				if response.StatusCode != http.StatusCreated || text != "POST /orders%2F7?a=b tea" ||
+					len(open) != 0 {
+					t.Errorf("%v: got %s %q, pending %v, want R1's response", how, response.Status, text, open)
 				}
 				w.wantRan("R1 k1")
 				continue
 			}
-			if answer.StatusCode != http.StatusTemporaryRedirect && answer.StatusCode != http.StatusConflict || len(open) != 1 {
-				t.Errorf("%v: got %s, pending %v, want a rejection and the key kept", how, answer.Status, open)
+
+			if response.StatusCode != http.StatusTemporaryRedirect &&
+				response.StatusCode != http.StatusConflict || len(open) != 1 {
+				t.Errorf("%v: got %s, pending %v, want a rejection and the key kept", how, response.Status, open)
 			}
 			w.wantRan()
 		}
@@ -224,20 +279,26 @@ func TestRouter_ClientFollowsOnlyKnownRegions(t *testing.T) {
 
 func TestRouter_ServesUnauthenticatedRequestLocally(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t, region.Forward, map[string]region.Homes{"R1": atR1, "R2": atR1})
+	w := newFixture(t, region.Forward, map[string]region.Homes{"R1": atR1, "R2": atR1})
 	w.send(http.DefaultClient, "R2", "Authorization", "")
 	w.wantRan("R2 k1")
 }
 
 func TestNew_RejectsInsecureAndUnknownRegions(t *testing.T) {
 	t.Parallel()
-	_, err := region.New(region.Config{Here: "R3", Homes: region.Homes{Regions: []string{"R1", "R4"}}, Timeout: -1,
-		Regions: map[string]string{"R1": "http://r1.example", "R2": "r2.example"}})
+	_, err := region.New(region.Config{
+		Here:    "R3",
+		Homes:   region.Homes{Regions: []string{"R1", "R4"}},
+		Timeout: -1,
+		Regions: map[string]string{"R1": "http://r1.example", "R2": "r2.example"},
+	})
+
 	for _, want := range []string{"R1:", "R2:", `Homes names "R4"`, `Here names "R3"`, "Timeout", "Caller"} {
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, want %q", err, want)
 		}
 	}
+
 	if _, err := retryclient.NewTransport(retryclient.Config{Regions: []string{"http://r1.example"}}); err == nil {
 		t.Error("the client: got no error, want one")
 	}

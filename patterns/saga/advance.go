@@ -25,6 +25,7 @@ func (r *Runner) advance(ctx context.Context, rec Record) (Record, bool, error) 
 		if ctx.Err() != nil && next.Command == Act { // shutting down: start no new call
 			next = Decision{Command: Wait, Until: rec.NextAt}
 		}
+
 		var held, got bool
 		var err error
 		switch next.Command {
@@ -38,6 +39,7 @@ func (r *Runner) advance(ctx context.Context, rec Record) (Record, bool, error) 
 		default:
 			rec, held, err = r.incompatible(ctx, rec, next, now)
 		}
+
 		moved = moved || got
 		if err != nil || !held {
 			return rec, moved, err
@@ -53,9 +55,14 @@ func (r *Runner) move(ctx context.Context, rec Record, d Decision, now time.Time
 	if d.Command == Compensate {
 		next.Reason = d.Problem
 	}
+
 	after, held, err := r.save(ctx, rec, next)
 	if held {
-		events := map[State]string{Compensating: ObservedCompensating, Completed: ObservedCompleted, Compensated: ObservedCompensated}
+		events := map[State]string{
+			Compensating: ObservedCompensating,
+			Completed:    ObservedCompleted,
+			Compensated:  ObservedCompensated,
+		}
 		r.observe(events[d.To], after, Entry{})
 	}
 	return after, held, err
@@ -69,7 +76,12 @@ func (r *Runner) release(ctx context.Context, rec Record, nextAt time.Time) (Rec
 
 // incompatible alerts an operator and reschedules the saga, because a later deployment may have a
 // matching definition.
-func (r *Runner) incompatible(ctx context.Context, rec Record, d Decision, now time.Time) (Record, bool, error) {
+func (r *Runner) incompatible(
+	ctx context.Context,
+	rec Record,
+	d Decision,
+	now time.Time,
+) (Record, bool, error) {
 	r.observe(ObservedIncompatible, rec, Entry{})
 	r.config.Alert(ctx, Alarm{Saga: rec, Cause: errors.New(d.Problem)})
 	return r.release(ctx, rec, now.Add(r.config.MaxBackoff))
@@ -77,7 +89,12 @@ func (r *Runner) incompatible(ctx context.Context, rec Record, d Decision, now t
 
 // act logs an attempt, makes the call and logs the outcome. held is false if another runner took
 // over before or after the call.
-func (r *Runner) act(ctx context.Context, d Definition, rec Record, next Decision) (after Record, held, definite bool, err error) {
+func (r *Runner) act(
+	ctx context.Context,
+	d Definition,
+	rec Record,
+	next Decision,
+) (after Record, held, definite bool, err error) {
 	now := r.config.Clock.Now()
 	started, i := begin(d, rec, next, now)
 	if before, again := rec.Entry(started.Log[i].Step, next.Cancel); again && before.State == Started {
@@ -85,11 +102,13 @@ func (r *Runner) act(ctx context.Context, d Definition, rec Record, next Decisio
 		r.observe(ObservedInterrupted, rec, before)
 		started.Log[i].Alerted = r.alert(ctx, rec, before, errors.New("the attempt was interrupted"))
 	}
+
 	started.Until = now.Add(r.config.Lease)
 	rec, held, err = r.save(ctx, rec, started)
 	if err != nil || !held {
 		return rec, held, false, err
 	}
+
 	e := rec.Log[i]
 	r.observe(ObservedCalled, rec, e)
 	result, callErr := r.call(ctx, d.Steps[next.Step], rec, e)
@@ -104,6 +123,7 @@ func (r *Runner) act(ctx context.Context, d Definition, rec Record, next Decisio
 			ended.NextAt, ended.Until = now.Add(r.wait(ended.Log[i].Attempts, callErr)), time.Time{}
 		}
 	}
+
 	after, held, err = r.save(ctx, rec, ended)
 	return after, held, definite && held, err
 }
@@ -112,16 +132,32 @@ func (r *Runner) act(ctx context.Context, d Definition, rec Record, next Decisio
 // leaves the entry STARTED.
 func (r *Runner) call(ctx context.Context, s Step, rec Record, e Entry) (result []byte, err error) {
 	clone := rec.Clone() // the call may modify its arguments
-	c := Call{Key: rec.Installation.Name(e.Key), OriginalKey: rec.Installation.Name(s.ActionKey(rec.ID)), SagaID: rec.ID, Saga: rec.Name, Step: s.Name, Cancel: e.Cancel,
-		Input: clone.Input, Attempt: e.Attempts, StartedAt: e.StartedAt, log: clone.Log}
+	c := Call{
+		Key:         rec.Installation.Name(e.Key),
+		OriginalKey: rec.Installation.Name(s.ActionKey(rec.ID)),
+		SagaID:      rec.ID,
+		Saga:        rec.Name,
+		Step:        s.Name,
+		Cancel:      e.Cancel,
+		Input:       clone.Input,
+		Attempt:     e.Attempts,
+		StartedAt:   e.StartedAt,
+		log:         clone.Log,
+	}
+
 	ctx, cancel := r.config.Clock.WithTimeout(ctx, r.config.CallTimeout)
 	defer cancel()
 	defer func() {
 		if value := recover(); value != nil {
 			r.observe(ObservedPanicked, rec, e)
-			result, err = nil, &retryproof.Error{Code: retryproof.CodeUnknown, Message: "saga: unknown outcome", Err: &Panic{Value: value, Stack: debug.Stack()}}
+			result, err = nil, &retryproof.Error{
+				Code:    retryproof.CodeUnknown,
+				Message: "saga: unknown outcome",
+				Err:     &Panic{Value: value, Stack: debug.Stack()},
+			}
 		}
 	}()
+
 	if e.Cancel {
 		return s.Cancel(ctx, c)
 	}
@@ -130,7 +166,12 @@ func (r *Runner) call(ctx context.Context, s Step, rec Record, e Entry) (result 
 
 func (r *Runner) observeEnd(rec Record, i int) {
 	e := rec.Log[i]
-	events := map[EntryState]string{Done: ObservedDone, Rejected: ObservedRejected, NotDone: ObservedNotDone, Unknown: ObservedUnknown}
+	events := map[EntryState]string{
+		Done:     ObservedDone,
+		Rejected: ObservedRejected,
+		NotDone:  ObservedNotDone,
+		Unknown:  ObservedUnknown,
+	}
 	r.observe(events[e.State], rec, e)
 	if e.ResultDropped {
 		r.observe(ObservedDropped, rec, e)

@@ -67,7 +67,8 @@ func (m Barrier) Check() error {
 
 // Check validates the fields. Errors are NotDone with CodeInvalid.
 func (m BarrierMove) Check() error {
-	allowed := m.From == BarrierStarted && (m.To == BarrierDone || m.To == BarrierCancelled) || m.From == BarrierDone && m.To == BarrierCancelled
+	allowed := m.From == BarrierStarted && (m.To == BarrierDone || m.To == BarrierCancelled) ||
+		m.From == BarrierDone && m.To == BarrierCancelled
 	if !allowed {
 		return store.Invalid("saga: invalid barrier transition")
 	}
@@ -99,21 +100,33 @@ func NewParticipant(barriers Barriers, c clock.Clock) *Participant {
 
 // Do runs the action identified by c.OriginalKey. If the action is already DONE, Do returns the
 // stored result. If it is CANCELLED, the error is NotDone with CodeVoid.
-func (p *Participant) Do(ctx context.Context, c Call, run func(ctx context.Context) ([]byte, error)) ([]byte, error) {
-	m, _, err := p.barriers.Mark(ctx, Barrier{Key: c.OriginalKey, State: BarrierStarted, CreatedAt: p.clock.Now()})
+func (p *Participant) Do(
+	ctx context.Context,
+	c Call,
+	run func(ctx context.Context) ([]byte, error),
+) ([]byte, error) {
+	m, _, err := p.barriers.Mark(ctx, Barrier{
+		Key:       c.OriginalKey,
+		State:     BarrierStarted,
+		CreatedAt: p.clock.Now(),
+	})
 	if err != nil {
 		return nil, err // no external call was made yet
 	}
+
 	switch m.State {
 	case BarrierDone:
 		return m.Result, nil
 	case BarrierCancelled:
-		return nil, retryproof.Reject(retryproof.CodeVoid, "saga: the action was compensated before it arrived and will not run", nil)
+		return nil, retryproof.Reject(retryproof.CodeVoid,
+			"saga: the action was compensated before it arrived and will not run", nil)
 	}
+
 	result, err := run(ctx)
 	if retryproof.OutcomeOf(err) != retryproof.Done {
 		return nil, err
 	}
+
 	moved, err := p.move(ctx, c.OriginalKey, BarrierStarted, BarrierDone, result)
 	if err != nil {
 		return nil, unknownOutcome(err)
@@ -135,7 +148,8 @@ func (p *Participant) settled(ctx context.Context, key string) ([]byte, error) {
 	}
 	// The compensation resolved the outcome and undid it. This attempt used the same key, so it
 	// had no additional effect.
-	return nil, retryproof.Reject(retryproof.CodeVoid, "saga: the action was compensated while it ran", nil)
+	return nil, retryproof.Reject(retryproof.CodeVoid,
+		"saga: the action was compensated while it ran", nil)
 }
 
 // Cancel undoes the action if it ran and permanently blocks further attempts.
@@ -144,14 +158,23 @@ func (p *Participant) settled(ctx context.Context, key string) ([]byte, error) {
 // key or look it up. settle returns nil or Done if the action happened. It returns a [Permanent]
 // error only if the action did not happen and a delayed request can no longer take effect. After
 // any other error, the compensation must be retried.
-func (p *Participant) Cancel(ctx context.Context, c Call, settle, undo func(ctx context.Context) ([]byte, error)) error {
-	m, first, err := p.barriers.Mark(ctx, Barrier{Key: c.OriginalKey, State: BarrierCancelled, CreatedAt: p.clock.Now()})
+func (p *Participant) Cancel(
+	ctx context.Context,
+	c Call,
+	settle, undo func(ctx context.Context) ([]byte, error),
+) error {
+	m, first, err := p.barriers.Mark(ctx, Barrier{
+		Key:       c.OriginalKey,
+		State:     BarrierCancelled,
+		CreatedAt: p.clock.Now(),
+	})
 	if err != nil {
 		return err
 	}
 	if first || m.State == BarrierCancelled {
 		return nil
 	}
+
 	from := m.State
 	if from == BarrierStarted {
 		result, err := settle(ctx)
@@ -165,11 +188,13 @@ func (p *Participant) Cancel(ctx context.Context, c Call, settle, undo func(ctx 
 			return err
 		}
 	}
+
 	if from == BarrierDone {
 		if _, err := undo(ctx); retryproof.OutcomeOf(err) != retryproof.Done {
 			return err
 		}
 	}
+
 	moved, err := p.move(ctx, m.Key, from, BarrierCancelled, m.Result)
 	if err != nil {
 		return unknownOutcome(err)
@@ -177,20 +202,39 @@ func (p *Participant) Cancel(ctx context.Context, c Call, settle, undo func(ctx 
 	if moved {
 		return nil
 	}
+
 	// A concurrent compensation finished first, or the action was recorded as DONE in the
 	// meantime. A retry handles both cases.
-	return &retryproof.Error{Code: retryproof.CodeConflict, Message: "saga: the barrier changed concurrently; retry the compensation"}
+	return &retryproof.Error{
+		Code:    retryproof.CodeConflict,
+		Message: "saga: the barrier changed concurrently; retry the compensation",
+	}
 }
 
-func (p *Participant) move(ctx context.Context, key string, from, to BarrierState, result []byte) (bool, error) {
+func (p *Participant) move(
+	ctx context.Context,
+	key string,
+	from, to BarrierState,
+	result []byte,
+) (bool, error) {
 	if len(result) > MaxResultBytes {
 		result = nil
 	}
-	return p.barriers.Move(ctx, BarrierMove{Key: key, From: from, To: to, Result: result, Now: p.clock.Now()})
+	return p.barriers.Move(ctx, BarrierMove{
+		Key:    key,
+		From:   from,
+		To:     to,
+		Result: result,
+		Now:    p.clock.Now(),
+	})
 }
 
 // unknownOutcome wraps a store error that follows an external call. The result is Unknown even if
 // the write was NotDone.
 func unknownOutcome(err error) error {
-	return &retryproof.Error{Code: retryproof.CodeUnknown, Message: "saga: cannot update the barrier", Err: err}
+	return &retryproof.Error{
+		Code:    retryproof.CodeUnknown,
+		Message: "saga: cannot update the barrier",
+		Err:     err,
+	}
 }

@@ -11,7 +11,7 @@ import (
 
 func TestParticipant_ReplaysFirstResult(t *testing.T) {
 	t.Parallel()
-	l := newLab(t)
+	l := newFixture(t)
 	p := saga.NewParticipant(saga.In(l.memory), l.clock)
 	runs := 0
 	run := func(context.Context) ([]byte, error) { runs++; return []byte{byte('0' + runs)}, nil }
@@ -26,7 +26,7 @@ func TestParticipant_ReplaysFirstResult(t *testing.T) {
 
 func TestParticipant_EarlyCancelBlocksAction(t *testing.T) {
 	t.Parallel()
-	l := newLab(t)
+	l := newFixture(t)
 	p := saga.NewParticipant(saga.In(l.memory), l.clock)
 	never := func(context.Context) ([]byte, error) { t.Error("it ran"); return nil, nil }
 	c := saga.Call{OriginalKey: "k"}
@@ -35,6 +35,7 @@ func TestParticipant_EarlyCancelBlocksAction(t *testing.T) {
 			t.Errorf("got %v, want nothing to undo", err)
 		}
 	}
+
 	_, err := p.Do(t.Context(), c, never)
 	check(t, "the original", retryproof.CodeOf(err), retryproof.CodeVoid)
 	check(t, "the error is permanent", saga.Permanent(err), true)
@@ -46,9 +47,11 @@ func TestParticipant_CancelRequiresEvidence(t *testing.T) {
 	busy := func(context.Context) ([]byte, error) {
 		return nil, retryproof.Reject(retryproof.CodeUnavailable, "unavailable", nil)
 	}
+
 	never := func(context.Context) ([]byte, error) {
 		return nil, retryproof.Reject("never-charged", "there is no such charge, and the key is void", nil)
 	}
+
 	fine := func(context.Context) ([]byte, error) { return []byte("r"), nil }
 	tests := map[string]struct {
 		original, settle, undo func(context.Context) ([]byte, error)
@@ -63,10 +66,11 @@ func TestParticipant_CancelRequiresEvidence(t *testing.T) {
 		"lookup finds it, undo fails":    {fails, fine, fails, false},
 		"the action never ran":           {fails, never, nil, true},
 	}
+
 	for name, test := range tests { // order: parallel
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			l := newLab(t)
+			l := newFixture(t)
 			p := saga.NewParticipant(saga.In(l.memory), l.clock)
 			c := saga.Call{OriginalKey: "k"}
 			_, _ = p.Do(t.Context(), c, test.original)

@@ -12,19 +12,20 @@ import (
 // refund fails three times, the process crashes, and another process resumes from the log.
 func TestCompensation_RetriesAcrossRestarts(t *testing.T) {
 	t.Parallel()
-	l, psp := newLab(t), newCallee()
+	l, psp := newFixture(t), newCallee()
 	var refunds []string
 	down, ends := true, true
 	// Each process builds its own definition and shares only the provider.
 	definition := func() saga.Definition {
 		return saga.Definition{Name: "order", Steps: []saga.Step{{
-			Name: "charge", CancelName: "refund",
+			Name:       "charge",
+			CancelName: "refund",
 			Action: func(_ context.Context, c saga.Call) ([]byte, error) {
 				psp.do(c.Key, "charged", 3000)
 				return nil, retryproof.Reject(retryproof.CodeInvalid, "the order could not be stored", nil)
 			},
 			Cancel: func(_ context.Context, c saga.Call) ([]byte, error) {
-				refunds = append(refunds, inside(c.Key))
+				refunds = append(refunds, stripInstallation(c.Key))
 				switch {
 				case down && c.Attempt == 2: // a rejection does not prove the refund
 					return nil, retryproof.Reject(retryproof.CodePermanent, "no such charge", nil)
@@ -35,11 +36,13 @@ func TestCompensation_RetriesAcrossRestarts(t *testing.T) {
 					psp.do(c.Key, "charged", -3000)
 					die()
 				}
+
 				psp.do(c.Key, "charged", -3000)
 				return nil, nil
 			},
 		}}}
 	}
+
 	r := l.runner(definition())
 	l.start(r, "order", "pay_7")
 	for try := 1; try <= 3; try++ {
@@ -51,6 +54,7 @@ func TestCompensation_RetriesAcrossRestarts(t *testing.T) {
 		check(t, "the refund's state", e.State, []saga.EntryState{saga.Unknown, saga.NotDone, saga.Unknown}[try-1])
 		l.clock.Advance(20 * 60e9)
 	}
+
 	check(t, "alerts", len(l.alarms), 1)
 	check(t, "the alert's key", l.alarms[0].Entry.Key, "pay_7:cancel:refund")
 	check(t, "charged", psp.net["charged"], 3000)

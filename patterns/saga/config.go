@@ -16,32 +16,43 @@ import (
 type Config struct {
 	// Batch is how many sagas one RunOnce advances. Defaults to 20.
 	Batch int
+
 	// CallTimeout bounds one call. Defaults to 20 s.
 	CallTimeout time.Duration
+
 	// WriteTimeout limits one store write. Writes complete even during shutdown. Defaults to 5 s.
 	WriteTimeout time.Duration
+
 	// Lease is how long a runner owns a saga. It is renewed before every call and must be at least
 	// CallTimeout + WriteTimeout. Defaults to 30 s.
 	Lease time.Duration
+
 	// ClockSkew is the extra time after a lease expires before another runner takes over. Defaults
 	// to 1 s.
 	ClockSkew time.Duration
+
 	// MinBackoff is the delay before the first retry of a call. It doubles with each attempt and
 	// is jittered to between 50% and 100%. Defaults to 2 s.
 	MinBackoff time.Duration
+
 	// MaxBackoff is the maximum delay between attempts. Defaults to 15 min.
 	MaxBackoff time.Duration
+
 	// AlertAfter is the number of attempts after which Alert is called. Retries continue. Defaults
 	// to 10.
 	AlertAfter int
+
 	// Alert notifies an operator of a call that keeps failing or a log that does not match its
 	// definition. It is called after AlertAfter attempts and each time the count doubles. An alert
 	// is recorded after Alert returns, so a crash can duplicate it but not lose it. Optional.
 	Alert func(ctx context.Context, a Alarm)
+
 	// Clock is the time source. Defaults to clock.System().
 	Clock clock.Clock
+
 	// Rand is the source of lease tokens and jitter. Defaults to crypto/rand.
 	Rand rand.Source
+
 	// Observe receives events for metrics and logs. Optional.
 	Observe func(Observation)
 }
@@ -115,6 +126,7 @@ func (c Config) withDefaults() Config {
 	if c.Alert == nil {
 		c.Alert = func(context.Context, Alarm) {}
 	}
+
 	c.Clock = cmp.Or(c.Clock, clock.System())
 	c.Rand = cmp.Or[rand.Source](c.Rand, entropy.System())
 	if c.Observe == nil {
@@ -128,16 +140,21 @@ func (c Config) Validate() error {
 	c = c.withDefaults()
 	var errs []error
 	if c.Batch < 0 || c.AlertAfter < 0 {
-		errs = append(errs, fmt.Errorf("saga: Batch %d and AlertAfter %d must not be negative", c.Batch, c.AlertAfter))
+		errs = append(errs, fmt.Errorf("saga: Batch %d and AlertAfter %d must not be negative",
+			c.Batch, c.AlertAfter))
 	}
 	if c.CallTimeout < 0 || c.WriteTimeout < 0 || c.Lease < c.CallTimeout+c.WriteTimeout {
-		errs = append(errs, fmt.Errorf("saga: CallTimeout (%v) and WriteTimeout (%v) must not be negative or add up to more than Lease (%v)", c.CallTimeout, c.WriteTimeout, c.Lease))
+		errs = append(errs, fmt.Errorf(
+			"saga: CallTimeout (%v) and WriteTimeout (%v) must not be negative or add up to more than Lease (%v)",
+			c.CallTimeout, c.WriteTimeout, c.Lease))
 	}
+
 	if c.ClockSkew < 0 {
 		errs = append(errs, fmt.Errorf("saga: ClockSkew %v must not be negative", c.ClockSkew))
 	}
 	if c.MinBackoff < 0 || c.MaxBackoff < c.MinBackoff {
-		errs = append(errs, fmt.Errorf("saga: MinBackoff (%v) must be between 0 and MaxBackoff (%v)", c.MinBackoff, c.MaxBackoff))
+		errs = append(errs, fmt.Errorf("saga: MinBackoff (%v) must be between 0 and MaxBackoff (%v)",
+			c.MinBackoff, c.MaxBackoff))
 	}
 	return errors.Join(errs...)
 }

@@ -39,6 +39,7 @@ func through[T any](f *faults, do func() (T, error)) (T, error) {
 	if planned == lostBefore {
 		return zero, errors.New("no response")
 	}
+
 	v, err := do()
 	if planned == crashAfter {
 		die()
@@ -97,7 +98,7 @@ func (s faultyMarks) Move(ctx context.Context, a saga.BarrierMove) (bool, error)
 // scenario is a saga and its expected final state.
 type scenario struct {
 	name    string
-	plan    func(l *lab, s *shop, f *faults) saga.Definition
+	plan    func(l *fixture, s *shop, f *faults) saga.Definition
 	state   saga.State // "" for either
 	charged int64
 	held    int64
@@ -119,7 +120,7 @@ func plain(s *shop, f *faults) saga.Definition {
 }
 
 // marking charges through a Participant and also injects faults into its barriers.
-func marking(l *lab, s *shop, f *faults) saga.Definition {
+func marking(l *fixture, s *shop, f *faults) saga.Definition {
 	d := plain(s, f)
 	p := saga.NewParticipant(faultyMarks{saga.In(l.memory), f}, l.clock)
 	call := func(key string, amount int64) func(context.Context) ([]byte, error) {
@@ -127,7 +128,11 @@ func marking(l *lab, s *shop, f *faults) saga.Definition {
 			return through(f, func() ([]byte, error) { return []byte(s.psp.do(key, "charged", amount)), nil })
 		}
 	}
-	d.Steps[1].Action = func(ctx context.Context, c saga.Call) ([]byte, error) { return p.Do(ctx, c, call(c.Key, 3000)) }
+
+	d.Steps[1].Action = func(ctx context.Context, c saga.Call) ([]byte, error) {
+		return p.Do(ctx, c, call(c.Key, 3000))
+	}
+
 	d.Steps[1].Cancel = func(ctx context.Context, c saga.Call) ([]byte, error) {
 		return nil, p.Cancel(ctx, c, call(c.OriginalKey, 3000), call(c.Key, -3000))
 	}
@@ -136,8 +141,14 @@ func marking(l *lab, s *shop, f *faults) saga.Definition {
 
 func scenarios() []scenario {
 	return []scenario{
-		{"success", func(_ *lab, s *shop, f *faults) saga.Definition { return plain(s, f) }, saga.Completed, 3000, 1},
-		{"the charge is rejected", func(_ *lab, s *shop, f *faults) saga.Definition {
+		{
+			"success",
+			func(_ *fixture, s *shop, f *faults) saga.Definition { return plain(s, f) },
+			saga.Completed,
+			3000,
+			1,
+		},
+		{"the charge is rejected", func(_ *fixture, s *shop, f *faults) saga.Definition {
 			s.before = func(c saga.Call) error {
 				if c.Step == "charge" {
 					return declined()
@@ -146,16 +157,19 @@ func scenarios() []scenario {
 			}
 			return plain(s, f)
 		}, saga.Compensated, 0, 0},
-		{"the step fails after its charge", func(_ *lab, s *shop, f *faults) saga.Definition {
+		{"the step fails after its charge", func(_ *fixture, s *shop, f *faults) saga.Definition {
 			s.charge = func(saga.Call) error { return declined() }
 			return plain(s, f)
 		}, saga.Compensated, 0, 0},
-		{"with a barrier, the next step is rejected", func(l *lab, s *shop, f *faults) saga.Definition {
+		{"with a barrier, the next step is rejected", func(l *fixture, s *shop, f *faults) saga.Definition {
 			d := marking(l, s, f)
-			d.Steps = append(d.Steps, saga.Step{Name: "ticket", Action: func(context.Context, saga.Call) ([]byte, error) { return nil, declined() }})
+			d.Steps = append(d.Steps, saga.Step{
+				Name:   "ticket",
+				Action: func(context.Context, saga.Call) ([]byte, error) { return nil, declined() },
+			})
 			return d
 		}, saga.Compensated, 0, 0},
-		{"with a barrier and one attempt", func(l *lab, s *shop, f *faults) saga.Definition {
+		{"with a barrier and one attempt", func(l *fixture, s *shop, f *faults) saga.Definition {
 			d := marking(l, s, f)
 			d.Steps[1].MaxAttempts = 1
 			return d
@@ -167,7 +181,7 @@ func scenarios() []scenario {
 // returns the number of injection points.
 func play(t *testing.T, sc scenario, plan map[int]fault) int {
 	t.Helper()
-	l, s, f := newLab(t), newShop(), &faults{plan: plan}
+	l, s, f := newFixture(t), newShop(), &faults{plan: plan}
 	l.store = faultyStore{saga.In(l.memory), f}
 	d := sc.plan(l, s, f)
 	for attempts := 0; ; attempts++ { // retry Start, as a caller would
@@ -178,6 +192,7 @@ func play(t *testing.T, sc scenario, plan map[int]fault) int {
 			break
 		}
 	}
+
 	rec := l.settle("o_1", d)
 	what := fmt.Sprintf("%s, plan %v", sc.name, plan)
 	want, charged, held := sc.state, sc.charged, sc.held
@@ -187,8 +202,10 @@ func play(t *testing.T, sc scenario, plan map[int]fault) int {
 		}
 	}
 	if rec.State != want || s.psp.net["charged"] != charged || s.seat.net["held"] != held {
-		t.Fatalf("%s: got %s, charged %d, held %d, want %s, %d, %d: %v", what, rec.State, s.psp.net["charged"], s.seat.net["held"], want, charged, held, rec.Log)
+		t.Fatalf("%s: got %s, charged %d, held %d, want %s, %d, %d: %v",
+			what, rec.State, s.psp.net["charged"], s.seat.net["held"], want, charged, held, rec.Log)
 	}
+
 	for _, key := range append(s.psp.calls, s.seat.calls...) {
 		switch key {
 		case "o_1:seat", "o_1:charge", "o_1:cancel:refund", "o_1:cancel:seat":
@@ -196,6 +213,7 @@ func play(t *testing.T, sc scenario, plan map[int]fault) int {
 			t.Fatalf("%s: got a call with the key %q", what, key)
 		}
 	}
+
 	for _, e := range rec.Log {
 		if rec.State == saga.Compensated && e.Cancel && e.State != saga.Done {
 			t.Fatalf("%s: COMPENSATED with %+v", what, e)
@@ -204,7 +222,7 @@ func play(t *testing.T, sc scenario, plan map[int]fault) int {
 	return f.n
 }
 
-func started(l *lab, d saga.Definition) (ok bool) {
+func started(l *fixture, d saga.Definition) (ok bool) {
 	died := dies(func() {
 		_, err := l.runner(d).Start(l.t.Context(), saga.Start{ID: "o_1", Name: "order", Input: []byte("12A")})
 		ok = err == nil
@@ -253,11 +271,13 @@ func TestParticipant_RejectsDelayedAction(t *testing.T) {
 	for _, where := range []string{"before the barrier", "between the barrier and the charge"} {
 		t.Run(where, func(t *testing.T) {
 			t.Parallel()
-			l, psp := newLab(t), newCallee()
+			l, psp := newFixture(t), newCallee()
 			p := saga.NewParticipant(saga.In(l.memory), l.clock)
 			var late error
 			definition := func(slow func(at string)) saga.Definition {
-				return saga.Definition{Name: "order", Steps: []saga.Step{{Name: "charge", CancelName: "refund",
+				return saga.Definition{Name: "order", Steps: []saga.Step{{
+					Name:       "charge",
+					CancelName: "refund",
 					Action: func(ctx context.Context, c saga.Call) ([]byte, error) {
 						ctx = context.WithoutCancel(ctx) // ignore the deadline
 						slow("before the barrier")
@@ -270,10 +290,16 @@ func TestParticipant_RejectsDelayedAction(t *testing.T) {
 					},
 					Cancel: func(ctx context.Context, c saga.Call) ([]byte, error) {
 						return nil, p.Cancel(ctx, c,
-							func(context.Context) ([]byte, error) { return []byte(psp.do(c.OriginalKey, "charged", 3000)), nil },
-							func(context.Context) ([]byte, error) { return []byte(psp.do(c.Key, "charged", -3000)), nil })
-					}}}}
+							func(context.Context) ([]byte, error) {
+								return []byte(psp.do(c.OriginalKey, "charged", 3000)), nil
+							},
+							func(context.Context) ([]byte, error) {
+								return []byte(psp.do(c.Key, "charged", -3000)), nil
+							})
+					},
+				}}}
 			}
+
 			fast := l.runner(definition(func(string) {}))
 			r := l.runner(definition(func(at string) {
 				if at != where || late != nil {
@@ -286,6 +312,7 @@ func TestParticipant_RejectsDelayedAction(t *testing.T) {
 				l.once(fast)
 				check(t, "the state before the original arrives", l.read("o_1").State, saga.Compensated)
 			}))
+
 			l.start(r, "order", "o_1")
 			l.once(r)
 			check(t, "the action's error code", retryproof.CodeOf(late), retryproof.CodeVoid)

@@ -36,20 +36,27 @@ type Func func(ctx context.Context, c Call) (result []byte, err error)
 type Call struct {
 	// Key is the idempotency key for the called service. It is the same on every attempt.
 	Key string
+
 	// OriginalKey is the key of the action that a compensation must undo or block. In an action it
 	// equals Key.
 	OriginalKey string
+
 	// SagaID and Saga are the saga's ID and definition name.
 	SagaID retryproof.ID
 	Saga   string
+
 	// Step is the step name, for both the action and its compensation.
 	Step string
+
 	// Cancel is true for a compensation.
 	Cancel bool
+
 	// Input is the input with which the saga was started.
 	Input []byte
+
 	// Attempt starts at 1 and includes attempts interrupted by a crash.
 	Attempt int
+
 	// StartedAt is the time of the first attempt. Once the provider's idempotency window (often 24
 	// h) has passed, look up the outcome instead of sending the key again.
 	StartedAt time.Time
@@ -70,16 +77,20 @@ type Step struct {
 	// at most MaxNameBytes of printable ASCII without spaces or ':'. The name "cancel" is
 	// reserved.
 	Name string
+
 	// Action performs the step. Required.
 	Action Func
+
 	// Cancel compensates the action. It is called whether the action succeeded, was rejected or
 	// has an unknown outcome. It must undo any effect and otherwise leave a barrier that rejects a
 	// delayed action. It may return nil only when the effect is gone and can no longer occur.
 	// Leave Cancel unset if there is nothing to undo, as for a read-only step.
 	Cancel Func
+
 	// CancelName identifies the compensation, for example "refund". Its key is id.Sub("cancel",
 	// CancelName). The same characters are allowed as in Name. Defaults to Name.
 	CancelName string
+
 	// MaxAttempts starts compensation if the action is not DONE after this many attempts. It
 	// requires Cancel, because the outcome may be unknown. Defaults to 0, which retries forever.
 	MaxAttempts int
@@ -110,6 +121,7 @@ func (d Definition) Validate() error {
 	if len(d.Steps) == 0 {
 		errs = append(errs, errors.New("Steps is required"))
 	}
+
 	used := map[string]string{} // key → description of its first use
 	claim := func(key, what string) {
 		if other, taken := used[key]; taken {
@@ -117,6 +129,7 @@ func (d Definition) Validate() error {
 		}
 		used[key] = what
 	}
+
 	for i, s := range d.Steps {
 		what := fmt.Sprintf("step %d %q", i+1, s.Name)
 		nameErr := checkName(what, s.Name)
@@ -130,8 +143,10 @@ func (d Definition) Validate() error {
 		if s.Action == nil {
 			errs = append(errs, fmt.Errorf("%s has no action", what))
 		}
+
 		if s.MaxAttempts < 0 {
-			errs = append(errs, fmt.Errorf("%s: MaxAttempts %d must not be negative", what, s.MaxAttempts))
+			errs = append(errs, fmt.Errorf("%s: MaxAttempts %d must not be negative",
+				what, s.MaxAttempts))
 		}
 		if s.Cancel == nil {
 			if s.CancelName != "" || s.MaxAttempts > 0 {
@@ -139,6 +154,7 @@ func (d Definition) Validate() error {
 			}
 			continue
 		}
+
 		cancelErr := checkName("the compensation of "+what, s.cancelName())
 		if cancelErr == nil {
 			claim(s.CancelKey("id"), "the compensation of "+what)
@@ -147,6 +163,7 @@ func (d Definition) Validate() error {
 			errs = append(errs, cancelErr)
 		}
 	}
+
 	if err := errors.Join(errs...); err != nil {
 		return fmt.Errorf("saga %q: %w", d.Name, err)
 	}
@@ -175,12 +192,19 @@ func (d Definition) mismatch(id retryproof.ID, log []Entry) string {
 		case i < 0:
 			return fmt.Sprintf("step %q is in the log but not in the definition", e.Step)
 		case !e.Cancel && i != actions:
-			return fmt.Sprintf("step %q is number %d in the definition and %d in the log", e.Step, i+1, actions+1)
+			return fmt.Sprintf("step %q is number %d in the definition and %d in the log",
+				e.Step, i+1, actions+1)
+
 		case e.Cancel && d.Steps[i].Cancel == nil:
-			return fmt.Sprintf("the compensation of step %q is in the log but not in the definition", e.Step)
-		case !e.Cancel && e.Key != d.Steps[i].ActionKey(id), e.Cancel && e.Key != d.Steps[i].CancelKey(id):
-			return fmt.Sprintf("step %q started with key %s, which does not match the definition", e.Step, e.Key)
+			return fmt.Sprintf("the compensation of step %q is in the log but not in the definition",
+				e.Step)
+
+		case !e.Cancel &&
+			e.Key != d.Steps[i].ActionKey(id), e.Cancel && e.Key != d.Steps[i].CancelKey(id):
+			return fmt.Sprintf("step %q started with key %s, which does not match the definition",
+				e.Step, e.Key)
 		}
+
 		if !e.Cancel {
 			actions++
 		}

@@ -21,10 +21,12 @@ func TestDefinition_ReportsAllErrors(t *testing.T) {
 		{Name: "wait", Action: done, Cancel: done, MaxAttempts: -1},
 		{Name: strings.Repeat("x", 65), Action: done},
 	}}
+
 	err := d.Validate()
 	if err == nil {
 		t.Fatal("got no error, want one")
 	}
+
 	for _, want := range []string{
 		"ASCII",
 		`step 2 "seat"`,
@@ -46,15 +48,22 @@ func TestDefinition_ReportsAllErrors(t *testing.T) {
 func TestNew_ReportsAllErrors(t *testing.T) {
 	t.Parallel()
 	d := saga.Definition{Name: "order", Steps: []saga.Step{{Name: "seat", Action: done}}}
-	_, err := saga.New(saga.In(memory.New()), saga.Config{Lease: 1, MaxBackoff: 1, ClockSkew: -1, AlertAfter: -1}, d, d, saga.Definition{})
+	_, err := saga.New(saga.In(memory.New()), saga.Config{
+		Lease:      1,
+		MaxBackoff: 1,
+		ClockSkew:  -1,
+		AlertAfter: -1,
+	}, d, d, saga.Definition{})
 	if err == nil {
 		t.Fatal("got no error, want one")
 	}
+
 	for _, want := range []string{"Lease", "MinBackoff", "ClockSkew", "AlertAfter", `"order"`, "Steps"} {
 		if !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, want it to contain %q", err, want)
 		}
 	}
+
 	if _, err := saga.New(saga.In(memory.New()), saga.Config{}); err == nil {
 		t.Error("no definition: got no error, want one")
 	}

@@ -4,10 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log"
+	"time"
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/clock/clocktest"
-	"github.com/retryproof/retryproof/internal/worker"
 	"github.com/retryproof/retryproof/patterns/saga"
 	"github.com/retryproof/retryproof/store/memory"
 )
@@ -57,12 +58,14 @@ func (b *bank) charge(_ context.Context, c saga.Call) ([]byte, error) {
 		fmt.Println("  charge declined")
 		return nil, retryproof.Reject("card-declined", "the card was declined", nil)
 	}
+
 	b.calls++
 	b.charges[c.Key] = 3000
 	if b.calls == 1 {
 		fmt.Println("  charge: no response")
 		return nil, errors.New("timeout")
 	}
+
 	fmt.Println("  charge succeeded")
 	return nil, nil
 }
@@ -85,16 +88,18 @@ func Example() {
 			{Name: "charge", Action: b.charge, Cancel: b.refund, CancelName: "refund"},
 			{Name: "ticket", Action: a.sell}, // cannot be rejected, so it needs no Cancel
 		}}
+
 		runner, err := saga.New(saga.In(memory.New()), saga.Config{Clock: c}, booking)
 		if err != nil {
 			fmt.Println(err)
 			return
 		}
+
 		rec, err := runner.Start(ctx, saga.Start{ID: "book_7", Name: "booking", Input: []byte(`{"seat":"12A"}`)})
 		for err == nil && !rec.State.Final() {
 			fmt.Println(rec.State)
 			rec, err = runner.Advance(ctx, "book_7")
-			c.Advance(5e9) // skip the backoff
+			c.Advance(5 * time.Second) // skip the backoff
 		}
 		fmt.Println(rec.State, "seat", a.seat, "charges", len(b.charges), err)
 	}
@@ -125,18 +130,31 @@ func ExampleRunner() {
 		{Name: "charge", Action: b.charge, Cancel: b.refund, CancelName: "refund"},
 		{Name: "ticket", Action: a.sell},
 	}}
+
 	page := func(_ context.Context, alarm saga.Alarm) { // notify an operator
 		fmt.Println("needs attention:", alarm.Saga.ID, alarm.Cause)
 	}
+
 	runner, err := saga.New(saga.In(store), saga.Config{Alert: page}, booking)
 	if err != nil {
 		fmt.Println(err)
 		return
 	}
+
 	id := retryproof.ID("book_7") // must not contain ':'
 	rec, err := runner.Start(ctx, saga.Start{ID: id, Name: "booking", Input: []byte(`{"seat":"12A"}`)})
 	fmt.Println(rec.State, err)
-	worker.Run(ctx, worker.Config{}, worker.Loop{Name: "sagas", Step: runner.RunOnce}) // blocks until ctx ends
+
+	client, err := retryproof.New(store, retryproof.Config{Service: "bookings"})
+	if err != nil {
+		log.Fatal(err)
+	}
+	if err := client.AddTask(retryproof.Task{Name: "sagas", RunOnce: runner.RunOnce}); err != nil {
+		log.Fatal(err)
+	}
+	if err := client.Run(ctx); err != nil { // blocks until ctx is canceled
+		log.Fatal(err)
+	}
 
 	last, err := runner.Read(context.Background(), id)
 	fmt.Println(last.State, last.State.Final(), err)

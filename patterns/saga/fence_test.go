@@ -40,37 +40,53 @@ func TestRunner_FencedOwnerMakesNoCall(t *testing.T) {
 	t.Parallel()
 	lost := errors.New("no response")
 	tests := map[string]struct {
-		answer error
+		response error
 		// meanwhile runs in another process.
-		meanwhile func(l *lab, other *saga.Runner)
+		meanwhile func(l *fixture, other *saga.Runner)
 		state     saga.State
 	}{
-		"completed elsewhere":                {nil, func(l *lab, other *saga.Runner) { l.once(other) }, saga.Completed},
-		"completed elsewhere, response lost": {lost, func(l *lab, other *saga.Runner) { l.once(other) }, saga.Completed},
-		"leased elsewhere, response lost": {lost, func(l *lab, _ *saga.Runner) {
-			_, _ = saga.In(l.memory).Lease(l.t.Context(), saga.Lease{Names: []string{"order"}, Owner: "B", Now: l.clock.Now(),
-				Until: l.clock.Now().Add(time.Minute)})
+		"completed elsewhere": {
+			nil,
+			func(l *fixture, other *saga.Runner) { l.once(other) },
+			saga.Completed,
+		},
+		"completed elsewhere, response lost": {
+			lost,
+			func(l *fixture, other *saga.Runner) { l.once(other) },
+			saga.Completed,
+		},
+		"leased elsewhere, response lost": {lost, func(l *fixture, _ *saga.Runner) {
+			_, _ = saga.In(l.memory).Lease(l.t.Context(), saga.Lease{
+				Names: []string{"order"},
+				Owner: "B",
+				Now:   l.clock.Now(),
+				Until: l.clock.Now().Add(time.Minute),
+			})
 		}, saga.Running},
 	}
+
 	for name, test := range tests { // order: parallel
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			l, s := newLab(t), newShop()
+			l, s := newFixture(t), newShop()
 			other := l.runner(s.definition())
 			saves, leases := 0, 0
-			l.store = hookedStore{Store: l.store,
+			l.store = hookedStore{
+				Store: l.store,
 				before: func(saga.Save) error {
 					if saves++; saves > 1 {
 						return nil
 					}
-					return test.answer
+					return test.response
 				},
 				leased: func() {
 					if leases++; leases == 1 {
 						l.clock.Advance(31*time.Second + time.Microsecond)
 						test.meanwhile(l, other)
 					}
-				}}
+				},
+			}
+
 			d := s.definition()
 			for i := range d.Steps {
 				d.Steps[i].Action = func(context.Context, saga.Call) ([]byte, error) {
@@ -78,11 +94,13 @@ func TestRunner_FencedOwnerMakesNoCall(t *testing.T) {
 					return nil, nil
 				}
 			}
+
 			r := l.runner(d)
 			l.start(r, "order", "o_1")
 			if n, err := r.RunOnce(t.Context()); n != 0 || err != nil {
 				t.Errorf("got %d, %v, want nothing done", n, err)
 			}
+
 			check(t, "fencing was observed", slices.Contains(l.seen, "fenced"), true)
 			check(t, "the state", l.read("o_1").State, test.state)
 		})
@@ -92,7 +110,7 @@ func TestRunner_FencedOwnerMakesNoCall(t *testing.T) {
 // The runner finds that the write committed and continues under the same lease.
 func TestRunner_ReadsBackUnacknowledgedWrite(t *testing.T) {
 	t.Parallel()
-	l, s := newLab(t), newShop()
+	l, s := newFixture(t), newShop()
 	saves := 0
 	right := saga.In(l.memory)
 	l.store = hookedStore{Store: right, before: func(a saga.Save) error {
@@ -102,11 +120,13 @@ func TestRunner_ReadsBackUnacknowledgedWrite(t *testing.T) {
 		_, _ = right.Save(t.Context(), a)
 		return errors.New("no response")
 	}}
+
 	r := l.runner(s.definition())
 	l.start(r, "order", "o_1")
 	if n, err := r.RunOnce(t.Context()); n != 1 || err != nil {
 		t.Errorf("got %d, %v, want 1, nil", n, err)
 	}
+
 	check(t, "the state", l.read("o_1").State, saga.Completed)
 	check(t, "calls", s.seat.count("o_1:seat"), 1)
 	check(t, "it was read back", slices.Index(l.seen, "read_back") < slices.Index(l.seen, "called seat"), true)
@@ -118,21 +138,23 @@ func TestRunner_ReadsBackUnacknowledgedWrite(t *testing.T) {
 
 func TestRunner_MakesNoCallWithoutLogging(t *testing.T) {
 	t.Parallel()
-	l, s := newLab(t), newShop()
-	away := true
+	l, s := newFixture(t), newShop()
+	unavailable := true
 	l.store = hookedStore{Store: l.store, before: func(saga.Save) error {
-		if away {
+		if unavailable {
 			return errors.New("no response")
 		}
 		return nil
 	}}
+
 	r := l.runner(s.definition())
 	l.start(r, "order", "o_1")
 	if _, err := r.RunOnce(t.Context()); err == nil {
 		t.Error("got nil, want a store error")
 	}
+
 	check(t, "calls", len(s.seat.calls), 0)
-	away = false
+	unavailable = false
 	check(t, "the state", l.settle("o_1", s.definition()).State, saga.Completed)
 	check(t, "calls of the seat", s.seat.count("o_1:seat"), 1)
 }
@@ -161,7 +183,7 @@ func (db *lostCommitDB) Update(ctx context.Context, op store.Op) error {
 
 func TestStart_LostCommitThenOutageIsUnknown(t *testing.T) {
 	t.Parallel()
-	l, s := newLab(t), newShop()
+	l, s := newFixture(t), newShop()
 	db := &lostCommitDB{DB: l.memory, name: "saga.start"}
 	db.meanwhile = func() { db.down = true }
 	l.store = saga.In(db)
@@ -176,7 +198,7 @@ func TestStart_LostCommitThenOutageIsUnknown(t *testing.T) {
 
 func TestCancel_LostCommitThenTakeoverSucceeds(t *testing.T) {
 	t.Parallel()
-	l, s := newLab(t), newShop()
+	l, s := newFixture(t), newShop()
 	other := l.runner(s.definition())
 	l.start(other, "order", "o_1")
 	l.store = saga.In(&lostCommitDB{DB: l.memory, name: "saga.save", meanwhile: func() { l.once(other) }})

@@ -40,8 +40,8 @@ func dies(step func()) (died bool) {
 	return died
 }
 
-// lab holds the store and clock shared by a test's runners.
-type lab struct {
+// fixture holds the store and clock shared by a test's runners.
+type fixture struct {
 	t      *testing.T
 	clock  *clocktest.Clock
 	memory *memory.Store
@@ -51,13 +51,16 @@ type lab struct {
 	alarms []saga.Alarm
 }
 
-func newLab(t *testing.T) *lab {
+func newFixture(t *testing.T) *fixture {
 	m := memory.New()
-	return &lab{t: t, clock: clocktest.New(start), memory: m, store: saga.In(m), rand: &counter{}}
+	return &fixture{t: t, clock: clocktest.New(start), memory: m, store: saga.In(m), rand: &counter{}}
 }
 
-func (l *lab) config() saga.Config {
-	return saga.Config{Clock: l.clock, Rand: l.rand, AlertAfter: 3,
+func (l *fixture) config() saga.Config {
+	return saga.Config{
+		Clock:      l.clock,
+		Rand:       l.rand,
+		AlertAfter: 3,
 		Observe: func(o saga.Observation) {
 			what := o.What
 			if o.Step != "" {
@@ -73,7 +76,7 @@ func (l *lab) config() saga.Config {
 }
 
 // runner returns a runner that represents a new process.
-func (l *lab) runner(d ...saga.Definition) *saga.Runner {
+func (l *fixture) runner(d ...saga.Definition) *saga.Runner {
 	l.t.Helper()
 	r, err := saga.New(l.store, l.config(), d...)
 	if err != nil {
@@ -82,7 +85,7 @@ func (l *lab) runner(d ...saga.Definition) *saga.Runner {
 	return r
 }
 
-func (l *lab) start(r *saga.Runner, name string, id retryproof.ID) saga.Record {
+func (l *fixture) start(r *saga.Runner, name string, id retryproof.ID) saga.Record {
 	l.t.Helper()
 	rec, err := r.Start(l.t.Context(), saga.Start{ID: id, Name: name, Input: []byte("12A")})
 	if err != nil {
@@ -91,7 +94,7 @@ func (l *lab) start(r *saga.Runner, name string, id retryproof.ID) saga.Record {
 	return rec
 }
 
-func (l *lab) read(id retryproof.ID) saga.Record {
+func (l *fixture) read(id retryproof.ID) saga.Record {
 	l.t.Helper()
 	rec, err := saga.In(l.memory).Read(l.t.Context(), id)
 	if err != nil || rec == nil {
@@ -101,13 +104,13 @@ func (l *lab) read(id retryproof.ID) saga.Record {
 }
 
 // once calls RunOnce and reports an injected crash. It ignores errors.
-func (l *lab) once(r *saga.Runner) (n int, crashed bool) {
+func (l *fixture) once(r *saga.Runner) (n int, crashed bool) {
 	crashed = dies(func() { n, _ = r.RunOnce(l.t.Context()) })
 	return n, crashed
 }
 
 // settle calls RunOnce until the saga is final, skipping leases and backoff between calls.
-func (l *lab) settle(id retryproof.ID, d saga.Definition) saga.Record {
+func (l *fixture) settle(id retryproof.ID, d saga.Definition) saga.Record {
 	l.t.Helper()
 	r := l.runner(d)
 	for range 60 {
@@ -119,12 +122,13 @@ func (l *lab) settle(id retryproof.ID, d saga.Definition) saga.Record {
 		}
 		l.clock.Advance(20 * time.Minute)
 	}
+
 	l.t.Fatalf("the saga does not end: %+v, alarms %v", l.read(id), len(l.alarms))
 	return saga.Record{}
 }
 
-// inside strips the installation prefix that every key must have.
-func inside(key string) string {
+// stripInstallation strips the installation prefix that every key must have.
+func stripInstallation(key string) string {
 	_, key, ok := retryproof.CutInstallation(key)
 	if !ok {
 		panic("the key has no installation prefix")
@@ -143,7 +147,7 @@ func newCallee() *callee { return &callee{outcomes: map[string]string{}, net: ma
 
 // do applies an effect once per key.
 func (c *callee) do(key, kind string, amount int64) string {
-	key = inside(key)
+	key = stripInstallation(key)
 	c.calls = append(c.calls, key)
 	if r, known := c.outcomes[key]; known {
 		return r

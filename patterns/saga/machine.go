@@ -50,6 +50,7 @@ func Next(d Definition, r Record, now time.Time) Decision {
 	if problem := d.mismatch(r.ID, r.Log); problem != "" {
 		return Decision{Command: Incompatible, Problem: problem}
 	}
+
 	var next Decision
 	switch r.State {
 	case Running:
@@ -59,6 +60,7 @@ func Next(d Definition, r Record, now time.Time) Decision {
 	default:
 		return Decision{Command: Incompatible, Problem: "invalid saga state"}
 	}
+
 	if next.Command == Act && r.NextAt.After(now) {
 		return Decision{Command: Wait, Until: r.NextAt}
 	}
@@ -74,10 +76,15 @@ func forward(d Definition, r Record) Decision {
 			return Decision{Command: Act, Step: i}
 		case e.State == Done:
 			continue
+
 		case e.State == Rejected:
 			return Decision{Command: Compensate, To: Compensating, Problem: reasonOf(e)}
 		case s.MaxAttempts > 0 && e.Attempts >= s.MaxAttempts:
-			return Decision{Command: Compensate, To: Compensating, Problem: reasonOf(e) + " after the last attempt"}
+			return Decision{
+				Command: Compensate,
+				To:      Compensating,
+				Problem: reasonOf(e) + " after the last attempt",
+			}
 		}
 		return Decision{Command: Act, Step: i}
 	}
@@ -111,7 +118,10 @@ func inDoubt(d Definition, r Record) string {
 }
 
 func reasonOf(e Entry) string {
-	return clip.Text("step "+e.Step+" is "+string(e.State)+" ("+string(e.Code)+"): "+e.Message, clip.Reason)
+	return clip.Text(
+		"step "+e.Step+" is "+string(e.State)+" ("+string(e.Code)+"): "+e.Message,
+		clip.Reason,
+	)
 }
 
 // begin returns a copy of r with a new STARTED attempt, and the index of its log entry.
@@ -127,6 +137,7 @@ func begin(d Definition, r Record, next Decision, now time.Time) (Record, int) {
 		i = len(r.Log)
 		r.Log = append(r.Log, Entry{Step: s.Name, Cancel: next.Cancel, Key: key, StartedAt: now})
 	}
+
 	e := &r.Log[i]
 	e.State, e.UpdatedAt = Started, now
 	e.Attempts++
@@ -143,6 +154,7 @@ func conclude(r Record, i int, result []byte, err error, now time.Time) (after R
 		e.Code = retryproof.Code(clip.Text(string(retryproof.CodeOf(err)), clip.Reason))
 		e.Message = clip.Text(err.Error(), clip.Reason)
 	}
+
 	switch retryproof.OutcomeOf(err) {
 	case retryproof.Done:
 		e.State = Done
@@ -150,12 +162,14 @@ func conclude(r Record, i int, result []byte, err error, now time.Time) (after R
 			e.Result = slices.Clone(result)
 		}
 		return r, true
+
 	case retryproof.NotDone:
 		e.State = NotDone
 		if !e.Cancel && Permanent(err) {
 			e.State = Rejected
 			return r, true
 		}
+
 	default:
 		e.State = Unknown
 	}
@@ -165,18 +179,26 @@ func conclude(r Record, i int, result []byte, err error, now time.Time) (after R
 // alertDue reports whether the attempt count has reached after or doubled since the last alert. It
 // uses stored counts, so a crash during that attempt does not lose the alert.
 func alertDue(e Entry, after int) bool {
-	return e.State != Done && e.State != Rejected && e.Attempts >= after && (e.Alerted == 0 || e.Attempts/2 >= e.Alerted)
+	return e.State != Done && e.State != Rejected && e.Attempts >= after &&
+		(e.Alerted == 0 || e.Attempts/2 >= e.Alerted)
 }
 
 // transientCodes are the codes of NotDone errors that are worth retrying.
 var transientCodes = []retryproof.Code{
-	"", retryproof.CodeConflict, retryproof.CodeInProgress, retryproof.CodeReadOnly, retryproof.CodeTooLate,
-	retryproof.CodeRateLimited, retryproof.CodeUnavailable, retryproof.CodeUnknown,
+	"",
+	retryproof.CodeConflict,
+	retryproof.CodeInProgress,
+	retryproof.CodeReadOnly,
+	retryproof.CodeTooLate,
+	retryproof.CodeRateLimited,
+	retryproof.CodeUnavailable,
+	retryproof.CodeUnknown,
 }
 
 // Permanent reports whether a retry cannot succeed: err is NotDone and has a code other than
 // conflict, in-progress, read-only, too-late, rate-limited, unavailable or unknown. Application
 // codes such as "card-declined" are permanent.
 func Permanent(err error) bool {
-	return retryproof.OutcomeOf(err) == retryproof.NotDone && !slices.Contains(transientCodes, retryproof.CodeOf(err))
+	return retryproof.OutcomeOf(err) == retryproof.NotDone &&
+		!slices.Contains(transientCodes, retryproof.CodeOf(err))
 }

@@ -29,42 +29,128 @@ func undo(step, name string, state saga.EntryState) saga.Entry {
 func TestNext_Decisions(t *testing.T) {
 	t.Parallel()
 	type want struct {
-		verdict saga.Command
+		command saga.Command
 		step    int
 		cancel  bool
 		to      saga.State
 	}
+
 	seat, look := entry("seat", saga.Done, 1), entry("look", saga.Done, 1)
 	tests := map[string]struct {
 		state saga.State
 		log   []saga.Entry
 		want  want
 	}{
-		"a new saga begins with its first step":    {saga.Running, nil, want{verdict: saga.Act}},
-		"DONE is not called again":                 {saga.Running, []saga.Entry{seat}, want{verdict: saga.Act, step: 1}},
-		"STARTED is called again":                  {saga.Running, []saga.Entry{seat, entry("look", saga.Started, 9)}, want{verdict: saga.Act, step: 1}},
-		"UNKNOWN is called again":                  {saga.Running, []saga.Entry{seat, entry("look", saga.Unknown, 9)}, want{verdict: saga.Act, step: 1}},
-		"a rejection starts compensation":          {saga.Running, []saga.Entry{seat, look, entry("charge", saga.Rejected, 1)}, want{verdict: saga.Compensate, to: saga.Compensating}},
-		"UNKNOWN is retried below MaxAttempts":     {saga.Running, []saga.Entry{seat, look, entry("charge", saga.Unknown, 2)}, want{verdict: saga.Act, step: 2}},
-		"UNKNOWN at MaxAttempts compensates":       {saga.Running, []saga.Entry{seat, look, entry("charge", saga.Unknown, 3)}, want{verdict: saga.Compensate, to: saga.Compensating}},
-		"STARTED at MaxAttempts compensates":       {saga.Running, []saga.Entry{seat, look, entry("charge", saga.Started, 3)}, want{verdict: saga.Compensate, to: saga.Compensating}},
-		"DONE at MaxAttempts continues":            {saga.Running, []saga.Entry{seat, look, entry("charge", saga.Done, 3)}, want{verdict: saga.Act, step: 3}},
-		"all DONE is COMPLETED":                    {saga.Running, []saga.Entry{seat, look, entry("charge", saga.Done, 1), entry("ticket", saga.Done, 1)}, want{verdict: saga.Finish, to: saga.Completed}},
-		"the rejected step is compensated first":   {saga.Compensating, []saga.Entry{seat, look, entry("charge", saga.Rejected, 1)}, want{verdict: saga.Act, step: 2, cancel: true}},
-		"an UNKNOWN step is compensated":           {saga.Compensating, []saga.Entry{seat, look, entry("charge", saga.Unknown, 3)}, want{verdict: saga.Act, step: 2, cancel: true}},
-		"a rejected compensation is retried":       {saga.Compensating, []saga.Entry{seat, look, entry("charge", saga.Done, 1), undo("charge", "refund", saga.NotDone)}, want{verdict: saga.Act, step: 2, cancel: true}},
-		"an UNKNOWN compensation is called again":  {saga.Compensating, []saga.Entry{seat, look, entry("charge", saga.Done, 1), undo("charge", "refund", saga.Unknown)}, want{verdict: saga.Act, step: 2, cancel: true}},
-		"a step without compensation is skipped":   {saga.Compensating, []saga.Entry{seat, look, entry("charge", saga.Done, 1), undo("charge", "refund", saga.Done)}, want{verdict: saga.Act, cancel: true}},
-		"all undone is COMPENSATED":                {saga.Compensating, []saga.Entry{seat, look, undo("seat", "seat", saga.Done)}, want{verdict: saga.Finish, to: saga.Compensated}},
-		"nothing begun is COMPENSATED":             {saga.Compensating, nil, want{verdict: saga.Finish, to: saga.Compensated}},
-		"COMPLETED is final":                       {saga.Completed, []saga.Entry{seat}, want{verdict: saga.Nothing}},
-		"COMPENSATED is final":                     {saga.Compensated, nil, want{verdict: saga.Nothing}},
-		"a step that the definition lacks":         {saga.Running, []saga.Entry{entry("hotel", saga.Done, 1)}, want{verdict: saga.Incompatible}},
-		"steps in another order":                   {saga.Running, []saga.Entry{look, seat}, want{verdict: saga.Incompatible}},
-		"a compensation with another key":          {saga.Compensating, []saga.Entry{seat, undo("seat", "release", saga.Unknown)}, want{verdict: saga.Incompatible}},
-		"a compensation that the definition lacks": {saga.Compensating, []saga.Entry{seat, look, undo("look", "look", saga.Unknown)}, want{verdict: saga.Incompatible}},
-		"an invalid state":                         {"LOST", nil, want{verdict: saga.Incompatible}},
+		"a new saga begins with its first step": {saga.Running, nil, want{command: saga.Act}},
+		"DONE is not called again": {
+			saga.Running,
+			[]saga.Entry{seat},
+			want{command: saga.Act, step: 1},
+		},
+		"STARTED is called again": {
+			saga.Running,
+			[]saga.Entry{seat, entry("look", saga.Started, 9)},
+			want{command: saga.Act, step: 1},
+		},
+		"UNKNOWN is called again": {
+			saga.Running,
+			[]saga.Entry{seat, entry("look", saga.Unknown, 9)},
+			want{command: saga.Act, step: 1},
+		},
+		"a rejection starts compensation": {
+			saga.Running,
+			[]saga.Entry{seat, look, entry("charge", saga.Rejected, 1)},
+			want{command: saga.Compensate, to: saga.Compensating},
+		},
+		"UNKNOWN is retried below MaxAttempts": {
+			saga.Running,
+			[]saga.Entry{seat, look, entry("charge", saga.Unknown, 2)},
+			want{command: saga.Act, step: 2},
+		},
+		"UNKNOWN at MaxAttempts compensates": {
+			saga.Running,
+			[]saga.Entry{seat, look, entry("charge", saga.Unknown, 3)},
+			want{command: saga.Compensate, to: saga.Compensating},
+		},
+		"STARTED at MaxAttempts compensates": {
+			saga.Running,
+			[]saga.Entry{seat, look, entry("charge", saga.Started, 3)},
+			want{command: saga.Compensate, to: saga.Compensating},
+		},
+		"DONE at MaxAttempts continues": {
+			saga.Running,
+			[]saga.Entry{seat, look, entry("charge", saga.Done, 3)},
+			want{command: saga.Act, step: 3},
+		},
+		"all DONE is COMPLETED": {
+			saga.Running,
+			[]saga.Entry{seat, look, entry("charge", saga.Done, 1), entry("ticket", saga.Done, 1)},
+			want{command: saga.Finish, to: saga.Completed},
+		},
+		"the rejected step is compensated first": {
+			saga.Compensating,
+			[]saga.Entry{seat, look, entry("charge", saga.Rejected, 1)},
+			want{command: saga.Act, step: 2, cancel: true},
+		},
+		"an UNKNOWN step is compensated": {
+			saga.Compensating,
+			[]saga.Entry{seat, look, entry("charge", saga.Unknown, 3)},
+			want{command: saga.Act, step: 2, cancel: true},
+		},
+		"a rejected compensation is retried": {
+			saga.Compensating,
+			[]saga.Entry{seat, look, entry("charge", saga.Done, 1), undo("charge", "refund", saga.NotDone)},
+			want{command: saga.Act, step: 2, cancel: true},
+		},
+		"an UNKNOWN compensation is called again": {
+			saga.Compensating,
+			[]saga.Entry{seat, look, entry("charge", saga.Done, 1), undo("charge", "refund", saga.Unknown)},
+			want{command: saga.Act, step: 2, cancel: true},
+		},
+		"a step without compensation is skipped": {
+			saga.Compensating,
+			[]saga.Entry{seat, look, entry("charge", saga.Done, 1), undo("charge", "refund", saga.Done)},
+			want{command: saga.Act, cancel: true},
+		},
+		"all undone is COMPENSATED": {
+			saga.Compensating,
+			[]saga.Entry{seat, look, undo("seat", "seat", saga.Done)},
+			want{command: saga.Finish, to: saga.Compensated},
+		},
+		"nothing begun is COMPENSATED": {
+			saga.Compensating,
+			nil,
+			want{command: saga.Finish, to: saga.Compensated},
+		},
+		"COMPLETED is final": {
+			saga.Completed,
+			[]saga.Entry{seat},
+			want{command: saga.Nothing},
+		},
+		"COMPENSATED is final": {saga.Compensated, nil, want{command: saga.Nothing}},
+		"a step that the definition lacks": {
+			saga.Running,
+			[]saga.Entry{entry("hotel", saga.Done, 1)},
+			want{command: saga.Incompatible},
+		},
+		"steps in another order": {
+			saga.Running,
+			[]saga.Entry{look, seat},
+			want{command: saga.Incompatible},
+		},
+		"a compensation with another key": {
+			saga.Compensating,
+			[]saga.Entry{seat, undo("seat", "release", saga.Unknown)},
+			want{command: saga.Incompatible},
+		},
+		"a compensation that the definition lacks": {
+			saga.Compensating,
+			[]saga.Entry{seat, look, undo("look", "look", saga.Unknown)},
+			want{command: saga.Incompatible},
+		},
+		"an invalid state": {"LOST", nil, want{command: saga.Incompatible}},
 	}
+
 	for name, test := range tests { // order: parallel
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -91,13 +177,23 @@ func TestState_Final(t *testing.T) {
 func TestPermanent_RequiresNotDoneAndFinalCode(t *testing.T) {
 	t.Parallel()
 	for code, want := range map[retryproof.Code]bool{
-		"": false, retryproof.CodeUnavailable: false, retryproof.CodeConflict: false, retryproof.CodeRateLimited: false, retryproof.CodeTooLate: false,
-		retryproof.CodeReadOnly: false, retryproof.CodeInProgress: false, retryproof.CodeUnknown: false,
-		retryproof.CodePermanent: true, retryproof.CodeInvalid: true, retryproof.CodeVoid: true, "card-declined": true,
+		"":                         false,
+		retryproof.CodeUnavailable: false,
+		retryproof.CodeConflict:    false,
+		retryproof.CodeRateLimited: false,
+		retryproof.CodeTooLate:     false,
+		retryproof.CodeReadOnly:    false,
+		retryproof.CodeInProgress:  false,
+		retryproof.CodeUnknown:     false,
+		retryproof.CodePermanent:   true,
+		retryproof.CodeInvalid:     true,
+		retryproof.CodeVoid:        true,
+		"card-declined":            true,
 	} {
 		check(t, "NotDone "+string(code), saga.Permanent(retryproof.Reject(code, "", nil)), want)
 		check(t, "Unknown "+string(code), saga.Permanent(&retryproof.Error{Code: code}), false)
 	}
+
 	check(t, "no error", saga.Permanent(nil), false)
 	check(t, "an unclassified error", saga.Permanent(errors.New("?")), false)
 }

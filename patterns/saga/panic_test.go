@@ -33,13 +33,14 @@ func TestRunner_PanicIsUnknownOutcome(t *testing.T) {
 }
 
 func panicsUntilTheFourthTry(t *testing.T, value any, cancel bool) {
-	l, s := newLab(t), newShop()
+	l, s := newFixture(t), newShop()
 	broken := func(c saga.Call) error {
 		if c.SagaID == "o_1" && c.Attempt < 4 {
 			panic(value)
 		}
 		return nil
 	}
+
 	want, net, key := saga.Completed, int64(3000), "o_1:charge"
 	if s.charge = broken; cancel {
 		want, net, key = saga.Compensated, 0, "o_1:cancel:refund"
@@ -50,12 +51,14 @@ func panicsUntilTheFourthTry(t *testing.T, value any, cancel bool) {
 			return nil
 		}, broken
 	}
+
 	r := l.runner(s.definition())
 	l.start(r, "order", "o_1")
 	l.start(r, "order", "o_2")
 	if _, died := l.once(r); died {
 		t.Fatal("the panic was not recovered")
 	}
+
 	check(t, "the other saga", l.read("o_2").State, saga.Completed)
 	rec := l.read("o_1")
 	e, _ := rec.Entry("charge", cancel)
@@ -64,7 +67,10 @@ func panicsUntilTheFourthTry(t *testing.T, value any, cancel bool) {
 	check(t, "the value in its message", strings.Contains(e.Message, "the call panicked: the map is nil"), true)
 	check(t, "the owner", rec.Owner, "")
 	check(t, "the backoff", rec.NextAt.After(l.clock.Now().Add(time.Second-time.Microsecond)), true)
-	check(t, "the panic was observed", slices.ContainsFunc(l.seen, func(s string) bool { return strings.HasPrefix(s, "panicked charge") }), true)
+	check(t, "the panic was observed", slices.ContainsFunc(l.seen, func(s string) bool {
+		return strings.HasPrefix(s, "panicked charge")
+	}), true)
+
 	check(t, "alerts after the first attempt", len(l.alarms), 0)
 
 	rec = l.settle("o_1", s.definition())
@@ -76,8 +82,10 @@ func panicsUntilTheFourthTry(t *testing.T, value any, cancel bool) {
 	if len(l.alarms) != 1 {
 		t.Fatalf("got %d alarms, want one at the third attempt", len(l.alarms))
 	}
+
 	var p *saga.Panic
-	if !errors.As(l.alarms[0].Cause, &p) || p.Value != value || !strings.Contains(string(p.Stack), "panicsUntilTheFourthTry") {
+	if !errors.As(l.alarms[0].Cause, &p) || p.Value != value ||
+		!strings.Contains(string(p.Stack), "panicsUntilTheFourthTry") {
 		t.Errorf("got cause %v, want the panic value and stack", l.alarms[0].Cause)
 	}
 	if err, is := value.(error); is && !errors.Is(l.alarms[0].Cause, err) {
@@ -87,13 +95,14 @@ func panicsUntilTheFourthTry(t *testing.T, value any, cancel bool) {
 
 func TestRunner_GoexitLeavesCallStarted(t *testing.T) {
 	t.Parallel()
-	l, s := newLab(t), newShop()
+	l, s := newFixture(t), newShop()
 	s.charge = func(c saga.Call) error {
 		if c.Attempt == 1 {
 			die()
 		}
 		return nil
 	}
+
 	r := l.runner(s.definition())
 	l.start(r, "order", "o_1")
 	_, died := l.once(r)
@@ -106,8 +115,12 @@ func TestRunner_GoexitLeavesCallStarted(t *testing.T) {
 // Compensation "refund" of pay_7 would share its key with step "refund" of pay_7:cancel.
 func TestStart_RejectsKeySeparatorInID(t *testing.T) {
 	t.Parallel()
-	l, s := newLab(t), newShop()
-	r := l.runner(s.definition(), saga.Definition{Name: "refund", Steps: []saga.Step{{Name: "refund", Action: done}}})
+	l, s := newFixture(t), newShop()
+	r := l.runner(s.definition(), saga.Definition{
+		Name:  "refund",
+		Steps: []saga.Step{{Name: "refund", Action: done}},
+	})
+
 	for _, id := range []retryproof.ID{"pay_7:cancel", ":", "pay_7:", ":pay_7"} {
 		_, err := r.Start(t.Context(), saga.Start{ID: id, Name: "refund"})
 		check(t, string(id), retryproof.CodeOf(err), retryproof.CodeInvalid)
@@ -117,7 +130,11 @@ func TestStart_RejectsKeySeparatorInID(t *testing.T) {
 			t.Errorf("%s: got %v, %v, want nothing stored", id, rec, err)
 		}
 	}
-	bad := saga.Definition{Name: "order", Steps: []saga.Step{{Name: "charge", Action: done, Cancel: done, CancelName: "a:b"}}}
+
+	bad := saga.Definition{
+		Name:  "order",
+		Steps: []saga.Step{{Name: "charge", Action: done, Cancel: done, CancelName: "a:b"}},
+	}
 	if bad.Validate() == nil {
 		t.Error("':' in CancelName: got no error")
 	}

@@ -91,15 +91,27 @@ func (r Records) Start(ctx context.Context, s Start) (Record, error) {
 	if err := s.Check(); err != nil {
 		return Record{}, err
 	}
+
 	return store.UpdateResult(ctx, store.Named(r.db, "saga.start"), s.Now, func(tx *store.Tx) (Record, error) {
 		row := sagas.GetFresh(tx, store.S(s.ID))
 		if row == nil {
-			row = &sagaRow{Record: Record{ID: s.ID, Installation: r.db.ID(), Name: s.Name, Fingerprint: s.Fingerprint, Input: s.Input, State: Running,
-				Version: 1, NextAt: s.Now, CreatedAt: s.Now, UpdatedAt: s.Now}}
+			row = &sagaRow{Record: Record{
+				ID:           s.ID,
+				Installation: r.db.ID(),
+				Name:         s.Name,
+				Fingerprint:  s.Fingerprint,
+				Input:        s.Input,
+				State:        Running,
+				Version:      1,
+				NextAt:       s.Now,
+				CreatedAt:    s.Now,
+				UpdatedAt:    s.Now,
+			}}
 			if err := row.put(tx); err != nil {
 				return Record{}, err
 			}
 		}
+
 		rec, err := sagas.Get(tx, store.S(s.ID)).record()
 		return *rec, err
 	})
@@ -110,10 +122,13 @@ func (r Records) Lease(ctx context.Context, l Lease) (*Record, error) {
 	if err := l.Check(); err != nil {
 		return nil, err
 	}
+
 	free := func(row *sagaRow) bool {
 		known := row != nil && !row.State.Final() && slices.Contains(l.Names, row.Name)
-		return known && (row.Owner == "" || clock.Stale(row.Until, l.Now, l.ClockSkew)) && (l.ID != "" || !row.NextAt.After(l.Now))
+		return known && (row.Owner == "" || clock.Stale(row.Until, l.Now, l.ClockSkew)) &&
+			(l.ID != "" || !row.NextAt.After(l.Now))
 	}
+
 	ids := []retryproof.ID{l.ID}
 	if l.ID == "" {
 		ids = nil
@@ -127,16 +142,19 @@ func (r Records) Lease(ctx context.Context, l Lease) (*Record, error) {
 			return nil, err
 		}
 	}
+
 	for _, id := range ids { // another runner may lease a candidate first
 		rec, err := store.UpdateResult(ctx, store.Named(r.db, "saga.lease"), l.Now, func(tx *store.Tx) (*Record, error) {
 			row := sagas.Get(tx, store.S(id))
 			if !free(row) {
 				return nil, nil
 			}
+
 			rec, err := row.record()
 			if err != nil {
 				return nil, err
 			}
+
 			rec.Owner, rec.Until, rec.SavedBy = l.Owner, l.Until, ""
 			rec.Version++
 			err = row.put(tx)
@@ -154,6 +172,7 @@ func (r Records) Save(ctx context.Context, s Save) (bool, error) {
 	if err := s.Check(); err != nil {
 		return false, err
 	}
+
 	return store.UpdateResult(ctx, store.Named(r.db, "saga.save"), s.Now, func(tx *store.Tx) (bool, error) {
 		row := sagas.Get(tx, store.S(s.ID))
 		if row == nil || row.State.Final() || row.Owner != s.Owner || row.Version != s.Version {
@@ -184,6 +203,7 @@ func (r Records) List(ctx context.Context, q Query) ([]Record, error) {
 	if q.After != nil {
 		l.After = []store.Value{store.N(q.After.CreatedAt.UnixMicro()), store.S(q.After.ID)}
 	}
+
 	var out []Record
 	var decodeErr error
 	err := sagas.Each(ctx, r.db, l, func(row *sagaRow) bool {
@@ -205,10 +225,12 @@ func (r Records) Mark(ctx context.Context, m Barrier) (Barrier, bool, error) {
 	if err := m.Check(); err != nil {
 		return Barrier{}, false, err
 	}
+
 	type found struct {
 		Barrier
 		first bool
 	}
+
 	existing, err := store.UpdateResult(ctx, store.Named(r.db, "saga.barrier_mark"), m.CreatedAt, func(tx *store.Tx) (found, error) {
 		first := barriers.GetFresh(tx, store.S(m.Key)) == nil
 		if first {
@@ -225,6 +247,7 @@ func (r Records) Move(ctx context.Context, m BarrierMove) (bool, error) {
 	if err := m.Check(); err != nil {
 		return false, err
 	}
+
 	return store.UpdateResult(ctx, store.Named(r.db, "saga.barrier_move"), m.Now, func(tx *store.Tx) (bool, error) {
 		existing := barriers.Get(tx, store.S(m.Key))
 		if existing == nil || existing.State != m.From {

@@ -41,12 +41,18 @@ func (r records) read(id string) string {
 	if err != nil || got == nil {
 		return fmt.Sprint("none ", err)
 	}
+
 	out := fmt.Sprintf("%s v%d", got.State, got.Version)
-	for _, s := range []struct{ what, value string }{{" ", got.Owner}, {" saved by ", got.SavedBy}, {" since ", got.Reason}} {
+	for _, s := range []struct{ what, value string }{
+		{" ", got.Owner},
+		{" saved by ", got.SavedBy},
+		{" since ", got.Reason},
+	} {
 		if s.value != "" {
 			out += s.what + s.value
 		}
 	}
+
 	for _, e := range got.Log {
 		out += " +" + e.Step
 	}
@@ -55,7 +61,14 @@ func (r records) read(id string) string {
 
 func (r records) begins(id string, now float64) string {
 	r.Helper()
-	got, err := r.Start(r.Context(), saga.Start{ID: retryproof.ID(id), Name: "order", Fingerprint: "1=a", Input: []byte("in"), Now: at(now)})
+	got, err := r.Start(r.Context(), saga.Start{
+		ID:          retryproof.ID(id),
+		Name:        "order",
+		Fingerprint: "1=a",
+		Input:       []byte("in"),
+		Now:         at(now),
+	})
+
 	existing, readErr := r.Read(r.Context(), retryproof.ID(id))
 	if err != nil || readErr != nil || !reflect.DeepEqual(got, *existing) {
 		r.Errorf("returned %+v, %v, but stored %+v, %v", got, err, existing, readErr)
@@ -66,10 +79,18 @@ func (r records) begins(id string, now float64) string {
 // leases acquires a due saga for 5 s with a clock skew of 1 s.
 func (r records) leases(owner string, now float64, change ...func(*saga.Lease)) string {
 	r.Helper()
-	l := saga.Lease{Names: []string{"other", "order"}, Owner: owner, Now: at(now), Until: at(now + 5), ClockSkew: time.Second}
+	l := saga.Lease{
+		Names:     []string{"other", "order"},
+		Owner:     owner,
+		Now:       at(now),
+		Until:     at(now + 5),
+		ClockSkew: time.Second,
+	}
+
 	for _, f := range change {
 		f(&l)
 	}
+
 	got, err := r.Lease(r.Context(), l)
 	switch {
 	case err != nil:
@@ -77,6 +98,7 @@ func (r records) leases(owner string, now float64, change ...func(*saga.Lease)) 
 	case got == nil:
 		return "none"
 	}
+
 	if existing, err := r.Read(r.Context(), got.ID); err != nil || !reflect.DeepEqual(existing, got) {
 		r.Errorf("returned %+v, but stored %+v, %v", got, existing, err)
 	}
@@ -88,16 +110,26 @@ func one(id string) func(*saga.Lease) { return func(l *saga.Lease) { l.ID = retr
 // saves logs a step and releases the lease.
 func (r records) saves(id, owner string, version int64, now float64, change ...func(*saga.Save)) string {
 	r.Helper()
-	s := saga.Save{ID: retryproof.ID(id), Owner: owner, Version: version, Now: at(now), State: saga.Running, NextAt: at(now), Log: []saga.Entry{{Step: "s1"}}}
+	s := saga.Save{
+		ID:      retryproof.ID(id),
+		Owner:   owner,
+		Version: version,
+		Now:     at(now),
+		State:   saga.Running,
+		NextAt:  at(now),
+		Log:     []saga.Entry{{Step: "s1"}},
+	}
+
 	for _, f := range change {
 		f(&s)
 	}
+
 	ok, err := r.Save(r.Context(), s)
-	return said(ok, err) + ": " + r.read(id)
+	return outcome(ok, err) + ": " + r.read(id)
 }
 
-// said formats a result, or the code of its error.
-func said(ok bool, err error) string {
+// outcome formats a result, or the code of its error.
+func outcome(ok bool, err error) string {
 	if err != nil {
 		return string(retryproof.CodeOf(err))
 	}
@@ -111,8 +143,19 @@ func TestRecordsStart_KeepsFirstSaga(t *testing.T) {
 	r.is(r.begins("o_1", 1), "RUNNING v1 next 1")
 	r.is(r.begins("o_1", 9), "RUNNING v1 next 1")
 	got, err := r.Read(t.Context(), "o_1")
-	want := &saga.Record{ID: "o_1", Installation: got.Installation, Name: "order", Fingerprint: "1=a", Input: []byte("in"), State: saga.Running, Log: []saga.Entry{},
-		Version: 1, NextAt: at(1).UTC(), CreatedAt: at(1).UTC(), UpdatedAt: at(1).UTC()}
+	want := &saga.Record{
+		ID:           "o_1",
+		Installation: got.Installation,
+		Name:         "order",
+		Fingerprint:  "1=a",
+		Input:        []byte("in"),
+		State:        saga.Running,
+		Log:          []saga.Entry{},
+		Version:      1,
+		NextAt:       at(1).UTC(),
+		CreatedAt:    at(1).UTC(),
+		UpdatedAt:    at(1).UTC(),
+	}
 	if err != nil || !got.Installation.Valid() || !reflect.DeepEqual(got, want) {
 		t.Errorf("got %+v, %v\nwant %+v", got, err, want)
 	}
@@ -124,12 +167,14 @@ func TestLease_TakesDueSagasInOrder(t *testing.T) {
 	for _, id := range []string{"o_c", "o_B", "o_a"} {
 		r.begins(id, 1)
 	}
+
 	r.begins("o_z", 0.5)
 	r.begins("o_later", 100)
 	r.is(r.leases("A", 0.4), "none")
 	for _, want := range []string{"o_z", "o_B", "o_a", "o_c", "none"} { // byte order
 		r.is(r.leases("A", 1), want)
 	}
+
 	r.is(r.leases("B", 7), "none") // expires at 6, plus 1 s of skew
 	r.is(r.leases("B", 7.000001), "o_z")
 	r.is(r.read("o_z"), "RUNNING v3 B until 12.000001 next 0.5")
@@ -139,6 +184,7 @@ func TestLease_TakesDueSagasInOrder(t *testing.T) {
 	for _, names := range [][]string{nil, {"other"}, {"Order"}} {
 		r.is(r.leases("C", 99, func(l *saga.Lease) { l.Names = names }), "none")
 	}
+
 	r.is(r.leases("", 99), retryproof.CodeInvalid)
 	r.is(r.leases("C", 99, func(l *saga.Lease) { l.Until = at(98) }), retryproof.CodeInvalid)
 	for i := range 60 {
@@ -165,8 +211,13 @@ func TestSave_RequiresOwnerAndVersion(t *testing.T) {
 	keeps := func(s *saga.Save) {
 		s.Until, s.State, s.Reason, s.NextAt = at(99), saga.Compensating, "no seat", at(50)
 	}
+
 	r.is(r.saves("o_1", "A", 2, 30, keeps), "true: COMPENSATING v3 A saved by A since no seat +s1 until 99 next 50") // expired but not taken over
-	r.is(r.saves("o_1", "A", 2, 30, keeps), "false: COMPENSATING v3 A saved by A since no seat +s1 until 99 next 50")
+	r.is(
+		r.saves("o_1", "A", 2, 30, keeps),
+		"false: COMPENSATING v3 A saved by A since no seat +s1 until 99 next 50",
+	)
+
 	r.is(r.leases("B", 101), "o_1")
 	r.is(r.read("o_1"), "COMPENSATING v4 B since no seat +s1 until 106 next 50") // SavedBy is cleared
 	r.is(r.saves("o_1", "A", 4, 102), "false: COMPENSATING v4 B since no seat +s1 until 106 next 50")
@@ -196,10 +247,17 @@ func TestList_OrdersByCreation(t *testing.T) {
 		r.begins(id, now)
 		r.leases("A", 5, one(id))
 	}
+
 	r.saves("o_y", "A", 2, 6, func(s *saga.Save) { s.NextAt = at(0) }) // NextAt does not affect the order
 	r.saves("o_a", "A", 2, 6, to(saga.Completed))
 	r.saves("o_c", "A", 2, 6, to(saga.Compensating))
-	for state, want := range map[saga.State]string{"": "o_z o_B o_c o_y", saga.Running: "o_z o_B o_y", saga.Compensating: "o_c", saga.Completed: "o_a", saga.Compensated: ""} {
+	for state, want := range map[saga.State]string{
+		"":                "o_z o_B o_c o_y",
+		saga.Running:      "o_z o_B o_y",
+		saga.Compensating: "o_c",
+		saga.Completed:    "o_a",
+		saga.Compensated:  "",
+	} {
 		for limit := 1; limit < 6; limit++ {
 			var got []string
 			for q := (saga.Query{State: state, Limit: limit}); ; {
@@ -215,6 +273,7 @@ func TestList_OrdersByCreation(t *testing.T) {
 			r.is(strings.Join(got, " "), want)
 		}
 	}
+
 	none, err := r.List(t.Context(), saga.Query{})
 	r.is(fmt.Sprint(len(none), err), "0 <nil>")
 }
@@ -230,13 +289,27 @@ func (r records) is(got, want any) {
 func TestBarriers_InsertOnceAndCompareAndSet(t *testing.T) {
 	r := newRecords(t)
 	mark := func(key string, state saga.BarrierState, now float64) string {
-		m, first, err := r.Mark(t.Context(), saga.Barrier{Key: key, State: state, Result: []byte(state), CreatedAt: at(now)})
-		return fmt.Sprintf("%s: %s %s%s%s", said(first, err), m.State, m.Result, moment("created", m.CreatedAt), moment("updated", m.UpdatedAt))
+		m, first, err := r.Mark(t.Context(), saga.Barrier{
+			Key:       key,
+			State:     state,
+			Result:    []byte(state),
+			CreatedAt: at(now),
+		})
+		return fmt.Sprintf("%s: %s %s%s%s",
+			outcome(first, err), m.State, m.Result, moment("created", m.CreatedAt), moment("updated", m.UpdatedAt))
 	}
+
 	move := func(from, to saga.BarrierState, now float64) string {
-		ok, err := r.Move(t.Context(), saga.BarrierMove{Key: "k", From: from, To: to, Result: []byte("r"), Now: at(now)})
-		return said(ok, err)
+		ok, err := r.Move(t.Context(), saga.BarrierMove{
+			Key:    "k",
+			From:   from,
+			To:     to,
+			Result: []byte("r"),
+			Now:    at(now),
+		})
+		return outcome(ok, err)
 	}
+
 	r.is(move(saga.BarrierStarted, saga.BarrierDone, 1), false)
 	r.is(mark("k", saga.BarrierStarted, 1), "true: STARTED STARTED created 1 updated 1")
 	r.is(mark("k", saga.BarrierCancelled, 2), "false: STARTED STARTED created 1 updated 1")
@@ -245,20 +318,39 @@ func TestBarriers_InsertOnceAndCompareAndSet(t *testing.T) {
 	r.is(move(saga.BarrierStarted, saga.BarrierCancelled, 4), false)
 	r.is(mark("k", saga.BarrierStarted, 5), "false: DONE r created 1 updated 3")
 	r.is(move(saga.BarrierDone, saga.BarrierCancelled, 6), true)
-	for _, back := range [][2]saga.BarrierState{{saga.BarrierCancelled, saga.BarrierStarted}, {saga.BarrierCancelled, saga.BarrierDone}, {saga.BarrierDone, saga.BarrierStarted}, {saga.BarrierStarted, saga.BarrierStarted}, {saga.BarrierCancelled, saga.BarrierCancelled}} {
+	for _, back := range [][2]saga.BarrierState{
+		{saga.BarrierCancelled, saga.BarrierStarted},
+		{saga.BarrierCancelled, saga.BarrierDone},
+		{saga.BarrierDone, saga.BarrierStarted},
+		{saga.BarrierStarted, saga.BarrierStarted},
+		{saga.BarrierCancelled, saga.BarrierCancelled},
+	} {
 		r.is(move(back[0], back[1], 7), "invalid")
 	}
+
 	r.is(mark("", saga.BarrierStarted, 1), "invalid:  ")
 	r.is(mark("other", "LOST", 1), "invalid:  ")
 	r.is(mark("done", saga.BarrierDone, 1), "true: DONE DONE created 1 updated 1")
 	large := make([]byte, saga.MaxResultBytes+1)
 	_, _, markErr := r.Mark(t.Context(), saga.Barrier{Key: "large", State: saga.BarrierDone, Result: large})
 	_, keylessErr := r.Move(t.Context(), saga.BarrierMove{From: saga.BarrierStarted, To: saga.BarrierDone})
-	_, moveErr := r.Move(t.Context(), saga.BarrierMove{Key: "k", From: saga.BarrierDone, To: saga.BarrierCancelled, Result: large})
-	_, startErr := r.Start(t.Context(), saga.Start{ID: "o_1", Name: "order", Fingerprint: "1=a", Input: make([]byte, saga.MaxInputBytes+1)})
+	_, moveErr := r.Move(t.Context(), saga.BarrierMove{
+		Key:    "k",
+		From:   saga.BarrierDone,
+		To:     saga.BarrierCancelled,
+		Result: large,
+	})
+
+	_, startErr := r.Start(t.Context(), saga.Start{
+		ID:          "o_1",
+		Name:        "order",
+		Fingerprint: "1=a",
+		Input:       make([]byte, saga.MaxInputBytes+1),
+	})
+
 	_, namelessErr := r.Start(t.Context(), saga.Start{ID: "o_1", Fingerprint: "1=a"})
-	_, meaninglessErr := r.Start(t.Context(), saga.Start{ID: "o_1", Name: "order"})
-	for _, err := range []error{markErr, keylessErr, moveErr, startErr, namelessErr, meaninglessErr} {
+	_, fingerprintErr := r.Start(t.Context(), saga.Start{ID: "o_1", Name: "order"})
+	for _, err := range []error{markErr, keylessErr, moveErr, startErr, namelessErr, fingerprintErr} {
 		r.is(retryproof.CodeOf(err), retryproof.CodeInvalid)
 	}
 }

@@ -44,6 +44,7 @@ func New(records Store, config Config, definitions ...Definition) (*Runner, erro
 		r.definitions[d.Name] = d
 		r.names = append(r.names, d.Name)
 	}
+
 	if len(definitions) == 0 {
 		errs = append(errs, errors.New("saga: at least one definition is required"))
 	}
@@ -65,7 +66,8 @@ func New(records Store, config Config, definitions ...Definition) (*Runner, erro
 func (r *Runner) Start(ctx context.Context, s Start) (Record, error) {
 	d, known := r.definitions[s.Name]
 	if !known {
-		return Record{}, store.Invalid(fmt.Sprintf("saga: no definition named %q; pass it to New", s.Name))
+		return Record{}, store.Invalid(fmt.Sprintf("saga: no definition named %q; pass it to New",
+			s.Name))
 	}
 	if s.Fingerprint == "" {
 		s.Fingerprint = retryproof.FingerprintOf(retryproof.Text("input", string(s.Input)))
@@ -73,17 +75,23 @@ func (r *Runner) Start(ctx context.Context, s Start) (Record, error) {
 	if s.Now.IsZero() {
 		s.Now = r.config.Clock.Now()
 	}
+
 	if err := s.Check(); err != nil {
 		return Record{}, err
 	}
 	if strings.Contains(string(s.ID), ":") {
 		return Record{}, store.Invalid("saga: Start.ID must not contain ':', the key separator")
 	}
+
 	for _, step := range d.Steps {
-		if room := maxKeyBytes - core.InstallationPrefixBytes; len(step.ActionKey(s.ID)) > room || step.Cancel != nil && len(step.CancelKey(s.ID)) > room {
-			return Record{}, store.Invalid(fmt.Sprintf("saga: Start.ID is too long: the key of step %q exceeds %d bytes", step.Name, maxKeyBytes))
+		if room := maxKeyBytes - core.InstallationPrefixBytes; len(step.ActionKey(s.ID)) > room ||
+			step.Cancel != nil && len(step.CancelKey(s.ID)) > room {
+			return Record{}, store.Invalid(fmt.Sprintf(
+				"saga: Start.ID is too long: the key of step %q exceeds %d bytes",
+				step.Name, maxKeyBytes))
 		}
 	}
+
 	var rec Record
 	_, err := r.retry(ctx, func() (err error) {
 		rec, err = r.store.Start(ctx, s)
@@ -93,7 +101,8 @@ func (r *Runner) Start(ctx context.Context, s Start) (Record, error) {
 		return Record{}, err
 	}
 	if rec.Name != s.Name || !rec.Fingerprint.Same(s.Fingerprint) {
-		return Record{}, retryproof.Reject(retryproof.CodeKeyReused, "saga: the ID was already used with a different name or input", nil)
+		return Record{}, retryproof.Reject(retryproof.CodeKeyReused,
+			"saga: the ID was already used with a different name or input", nil)
 	}
 	return rec, nil
 }
@@ -134,6 +143,7 @@ func (r *Runner) Advance(ctx context.Context, id retryproof.ID) (Record, error) 
 	if rec == nil {
 		return r.found(ctx, id)
 	}
+
 	after, _, err := r.advance(ctx, *rec)
 	if err == nil && after.Owner != "" { // another runner took over
 		return r.found(ctx, id)
@@ -159,6 +169,7 @@ func (r *Runner) Cancel(ctx context.Context, id retryproof.ID, reason string) (R
 		}
 		return rec, cancelError(rec)
 	}
+
 	rec := *leased
 	next := rec
 	var rejection error
@@ -169,6 +180,7 @@ func (r *Runner) Cancel(ctx context.Context, id retryproof.ID, reason string) (R
 			next.State, next.Reason, next.NextAt = Compensating, clip.Text(reason, clip.Reason), r.config.Clock.Now()
 		}
 	}
+
 	next.Until = time.Time{}
 	after, held, err := r.save(ctx, rec, next)
 	if err != nil || rejection != nil {
@@ -179,10 +191,16 @@ func (r *Runner) Cancel(ctx context.Context, id retryproof.ID, reason string) (R
 		// the stored state shows whether the saga was canceled.
 		current, err := r.found(ctx, id)
 		if err != nil {
-			return rec, &retryproof.Error{Code: retryproof.CodeUnknown, Message: "saga: the cancellation may have committed", Hint: "call Cancel again", Err: err}
+			return rec, &retryproof.Error{
+				Code:    retryproof.CodeUnknown,
+				Message: "saga: the cancellation may have committed",
+				Hint:    "call Cancel again",
+				Err:     err,
+			}
 		}
 		return current, cancelError(current)
 	}
+
 	if rec.State == Running {
 		r.observe(ObservedCompensating, after, Entry{})
 	}
@@ -202,7 +220,12 @@ func cancelError(rec Record) error {
 }
 
 func inProgress(message string) error {
-	return &retryproof.Error{Outcome: retryproof.NotDone, Code: retryproof.CodeInProgress, Message: message, RetryAfter: time.Second}
+	return &retryproof.Error{
+		Outcome:    retryproof.NotDone,
+		Code:       retryproof.CodeInProgress,
+		Message:    message,
+		RetryAfter: time.Second,
+	}
 }
 
 func (r *Runner) found(ctx context.Context, id retryproof.ID) (Record, error) {
@@ -220,7 +243,15 @@ func (r *Runner) found(ctx context.Context, id retryproof.ID) (Record, error) {
 // lease expires.
 func (r *Runner) lease(ctx context.Context, id retryproof.ID) (*Record, error) {
 	now := r.config.Clock.Now()
-	l := Lease{Names: r.names, ID: id, Owner: "saga-" + entropy.Token(r.config.Rand), Now: now, Until: now.Add(r.config.Lease), ClockSkew: r.config.ClockSkew}
+	l := Lease{
+		Names:     r.names,
+		ID:        id,
+		Owner:     "saga-" + entropy.Token(r.config.Rand),
+		Now:       now,
+		Until:     now.Add(r.config.Lease),
+		ClockSkew: r.config.ClockSkew,
+	}
+
 	ctx, cancel := r.config.Clock.WithTimeout(ctx, r.config.WriteTimeout)
 	defer cancel()
 	return r.store.Lease(ctx, l)
@@ -235,8 +266,18 @@ func (r *Runner) save(ctx context.Context, rec, next Record) (after Record, held
 
 	next.NextAt = next.NextAt.Truncate(clock.Precision)
 	next.Until = next.Until.Truncate(clock.Precision)
-	s := Save{ID: rec.ID, Owner: rec.Owner, Version: rec.Version, Now: r.config.Clock.Now(),
-		State: next.State, Log: next.Log, Reason: next.Reason, NextAt: next.NextAt, Until: next.Until}
+	s := Save{
+		ID:      rec.ID,
+		Owner:   rec.Owner,
+		Version: rec.Version,
+		Now:     r.config.Clock.Now(),
+		State:   next.State,
+		Log:     next.Log,
+		Reason:  next.Reason,
+		NextAt:  next.NextAt,
+		Until:   next.Until,
+	}
+
 	var moved bool
 	lost, err := r.retry(ctx, func() (err error) {
 		moved, err = r.store.Save(ctx, s)
@@ -246,13 +287,20 @@ func (r *Runner) save(ctx context.Context, rec, next Record) (after Record, held
 		moved, err = r.committed(ctx, s)
 	}
 	if err != nil {
-		return rec, false, &retryproof.Error{Code: retryproof.CodeUnknown, RetryAfter: time.Second,
-			Message: "saga: cannot record progress", Hint: "a runner resumes from the log when the lease expires", Err: err}
+		return rec, false, &retryproof.Error{
+			Code:       retryproof.CodeUnknown,
+			RetryAfter: time.Second,
+			Message:    "saga: cannot record progress",
+			Hint:       "a runner resumes from the log when the lease expires",
+			Err:        err,
+		}
 	}
+
 	if !moved {
 		r.observe(ObservedFenced, rec, Entry{})
 		return rec, false, nil
 	}
+
 	next.Version, next.SavedBy, next.UpdatedAt = rec.Version+1, rec.Owner, s.Now
 	if !s.KeepsLease() {
 		next.Owner, next.Until = "", time.Time{}
@@ -286,5 +334,11 @@ func (r *Runner) retry(ctx context.Context, attempt func() error) (lost bool, er
 }
 
 func (r *Runner) observe(what string, rec Record, e Entry) {
-	r.config.Observe(Observation{What: what, ID: string(rec.ID), Saga: rec.Name, Step: e.Step, Cancel: e.Cancel})
+	r.config.Observe(Observation{
+		What:   what,
+		ID:     string(rec.ID),
+		Saga:   rec.Name,
+		Step:   e.Step,
+		Cancel: e.Cancel,
+	})
 }

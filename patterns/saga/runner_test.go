@@ -31,18 +31,23 @@ func (s *shop) definition() saga.Definition {
 		}
 		return nil
 	}
+
 	return saga.Definition{Name: "order", Steps: []saga.Step{
-		{Name: "seat",
+		{
+			Name: "seat",
 			Action: func(_ context.Context, c saga.Call) ([]byte, error) {
 				return []byte(s.seat.do(c.Key, "held", 1)), arrives(c)
 			},
 			Cancel: func(_ context.Context, c saga.Call) ([]byte, error) {
-				if s.seat.outcomes[inside(c.OriginalKey)] != "" {
+				if s.seat.outcomes[stripInstallation(c.OriginalKey)] != "" {
 					s.seat.do(c.Key, "held", -1)
 				}
 				return nil, arrives(c)
-			}},
-		{Name: "charge", CancelName: "refund",
+			},
+		},
+		{
+			Name:       "charge",
+			CancelName: "refund",
 			Action: func(_ context.Context, c saga.Call) ([]byte, error) {
 				if err := arrives(c); err != nil {
 					return nil, err
@@ -59,11 +64,12 @@ func (s *shop) definition() saga.Definition {
 						return nil, err
 					}
 				}
-				if s.psp.outcomes[inside(c.OriginalKey)] != "" {
+				if s.psp.outcomes[stripInstallation(c.OriginalKey)] != "" {
 					s.psp.do(c.Key, "charged", -3000)
 				}
 				return nil, nil
-			}},
+			},
+		},
 	}}
 }
 
@@ -73,7 +79,7 @@ func declined() error { return retryproof.Reject("card-declined", "the card was 
 
 func TestRunner_CompletesSuccessfulSaga(t *testing.T) {
 	t.Parallel()
-	l, s := newLab(t), newShop()
+	l, s := newFixture(t), newShop()
 	r := l.runner(s.definition())
 	check(t, "the state at the start", l.start(r, "order", "o_1").State, saga.Running)
 	check(t, "a state that is not final", l.read("o_1").State.Final(), false)
@@ -81,6 +87,7 @@ func TestRunner_CompletesSuccessfulSaga(t *testing.T) {
 	if n != 1 || err != nil {
 		t.Errorf("got %d, %v, want 1 saga", n, err)
 	}
+
 	rec := l.read("o_1")
 	check(t, "the state", rec.State, saga.Completed)
 	check(t, "the log", strings.Join(keysOf(rec), " "), "o_1:seat=DONE o_1:charge=DONE")
@@ -92,7 +99,7 @@ func TestRunner_CompletesSuccessfulSaga(t *testing.T) {
 
 func TestStart_IsIdempotentAndValidates(t *testing.T) {
 	t.Parallel()
-	l, s := newLab(t), newShop()
+	l, s := newFixture(t), newShop()
 	other := s.definition()
 	other.Name = "other"
 	r := l.runner(s.definition(), other)
@@ -108,6 +115,7 @@ func TestStart_IsIdempotentAndValidates(t *testing.T) {
 		check(t, what, retryproof.CodeOf(err), retryproof.CodeKeyReused)
 		check(t, what, retryproof.OutcomeOf(err), retryproof.NotDone)
 	}
+
 	for what, bad := range map[string]saga.Start{ // order: independent
 		"no id":             {Name: "order"},
 		"an unknown kind":   {ID: "o_2", Name: "?"},
@@ -121,21 +129,29 @@ func TestStart_IsIdempotentAndValidates(t *testing.T) {
 
 func TestRunner_RejectionCompensatesStartedSteps(t *testing.T) {
 	t.Parallel()
-	l, s := newLab(t), newShop()
+	l, s := newFixture(t), newShop()
 	s.before = func(c saga.Call) error {
 		if c.Step == "charge" {
 			return declined()
 		}
 		return nil
 	}
+
 	r := l.runner(s.definition())
 	l.start(r, "order", "o_1")
 	rec, err := r.Advance(t.Context(), "o_1")
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	check(t, "the state", rec.State, saga.Compensated)
-	check(t, "the log", strings.Join(keysOf(rec), " "), "o_1:seat=DONE o_1:charge=REJECTED o_1:cancel:refund=DONE o_1:cancel:seat=DONE")
+	check(
+		t,
+		"the log",
+		strings.Join(keysOf(rec), " "),
+		"o_1:seat=DONE o_1:charge=REJECTED o_1:cancel:refund=DONE o_1:cancel:seat=DONE",
+	)
+
 	check(t, "the reason", rec.Reason, "step charge is REJECTED (card-declined): the card was declined")
 	check(t, "held", s.seat.net["held"], 0)
 	check(t, "charged", s.psp.net["charged"], 0)
@@ -143,13 +159,14 @@ func TestRunner_RejectionCompensatesStartedSteps(t *testing.T) {
 
 func TestRunner_RetriesUnknownWithSameKey(t *testing.T) {
 	t.Parallel()
-	l, s := newLab(t), newShop()
+	l, s := newFixture(t), newShop()
 	s.charge = func(c saga.Call) error {
 		if c.Attempt <= 5 {
 			return unknown("")
 		}
 		return nil
 	}
+
 	l.start(l.runner(s.definition()), "order", "o_1")
 	rec := l.settle("o_1", s.definition())
 	check(t, "the state", rec.State, saga.Completed)
@@ -161,13 +178,18 @@ func TestRunner_RetriesUnknownWithSameKey(t *testing.T) {
 
 func TestRunner_HonorsRetryAfter(t *testing.T) {
 	t.Parallel()
-	l, s := newLab(t), newShop()
+	l, s := newFixture(t), newShop()
 	s.before = func(c saga.Call) error {
 		if c.Step == "charge" && c.Attempt == 1 {
-			return &retryproof.Error{Outcome: retryproof.NotDone, Code: retryproof.CodeRateLimited, RetryAfter: 5 * time.Minute}
+			return &retryproof.Error{
+				Outcome:    retryproof.NotDone,
+				Code:       retryproof.CodeRateLimited,
+				RetryAfter: 5 * time.Minute,
+			}
 		}
 		return nil
 	}
+
 	r := l.runner(s.definition())
 	l.start(r, "order", "o_1")
 	check(t, "moved", first(l.once(r)), 1) // the seat
@@ -185,7 +207,7 @@ func first[A, B any](a A, _ B) A { return a }
 
 func TestRunner_CompensatesAfterMaxAttempts(t *testing.T) {
 	t.Parallel()
-	l, s := newLab(t), newShop()
+	l, s := newFixture(t), newShop()
 	s.charge = func(saga.Call) error { return unknown("") } // the charge succeeds but its response is lost
 	d := s.definition()
 	d.Steps[1].MaxAttempts = 2
@@ -200,7 +222,7 @@ func TestRunner_CompensatesAfterMaxAttempts(t *testing.T) {
 
 func TestCall_ExposesEarlierResults(t *testing.T) {
 	t.Parallel()
-	l := newLab(t)
+	l := newFixture(t)
 	large := bytes.Repeat([]byte("x"), saga.MaxResultBytes+1)
 	var got []string
 	note := func(c saga.Call, step string) {
@@ -210,9 +232,13 @@ func TestCall_ExposesEarlierResults(t *testing.T) {
 			got[len(got)-1] = "-"
 		}
 	}
+
 	d := saga.Definition{Name: "order", Steps: []saga.Step{
-		{Name: "a", Action: func(_ context.Context, c saga.Call) ([]byte, error) { note(c, "a"); return []byte("A"), nil },
-			Cancel: func(_ context.Context, c saga.Call) ([]byte, error) { note(c, "a"); return nil, nil }},
+		{
+			Name:   "a",
+			Action: func(_ context.Context, c saga.Call) ([]byte, error) { note(c, "a"); return []byte("A"), nil },
+			Cancel: func(_ context.Context, c saga.Call) ([]byte, error) { note(c, "a"); return nil, nil },
+		},
 		{Name: "b", Action: func(context.Context, saga.Call) ([]byte, error) { return large, nil }},
 		{Name: "c", Action: func(_ context.Context, c saga.Call) ([]byte, error) {
 			note(c, "a")
@@ -221,6 +247,7 @@ func TestCall_ExposesEarlierResults(t *testing.T) {
 			return nil, declined()
 		}},
 	}}
+
 	l.start(l.runner(d), "order", "o_1")
 	rec := l.settle("o_1", d)
 	check(t, "the results", strings.Join(got, " "), "- A - A")
@@ -232,7 +259,7 @@ func TestCall_ExposesEarlierResults(t *testing.T) {
 
 func TestRunner_FencedOwnerChangesNothing(t *testing.T) {
 	t.Parallel()
-	l, s := newLab(t), newShop()
+	l, s := newFixture(t), newShop()
 	d := s.definition()
 	other := l.runner(s.definition())
 	overtaken := false
@@ -244,6 +271,7 @@ func TestRunner_FencedOwnerChangesNothing(t *testing.T) {
 		}
 		return nil, declined()
 	}
+
 	r := l.runner(d)
 	l.start(r, "order", "o_1")
 	l.once(r)
@@ -256,7 +284,7 @@ func TestRunner_FencedOwnerChangesNothing(t *testing.T) {
 
 func TestRunner_TakesOverAfterLeaseAndClockSkew(t *testing.T) {
 	t.Parallel()
-	l, s := newLab(t), newShop()
+	l, s := newFixture(t), newShop()
 	d := s.definition()
 	d.Steps[0].Action = func(context.Context, saga.Call) ([]byte, error) { die(); return nil, nil }
 	r := l.runner(d)
@@ -273,7 +301,7 @@ func TestRunner_TakesOverAfterLeaseAndClockSkew(t *testing.T) {
 
 func TestRunner_StartsNoCallAfterCancel(t *testing.T) {
 	t.Parallel()
-	l, s := newLab(t), newShop()
+	l, s := newFixture(t), newShop()
 	ctx, stop := context.WithCancel(t.Context())
 	d := s.definition()
 	d.Steps[0].Action = func(context.Context, saga.Call) ([]byte, error) { stop(); return nil, nil }
@@ -282,6 +310,7 @@ func TestRunner_StartsNoCallAfterCancel(t *testing.T) {
 	if n, err := r.RunOnce(ctx); n != 1 || err != nil {
 		t.Errorf("got %d, %v, want 1, nil", n, err)
 	}
+
 	rec := l.read("o_1")
 	check(t, "the log", strings.Join(keysOf(rec), " "), "o_1:seat=DONE")
 	check(t, "the owner", rec.Owner, "")
@@ -292,7 +321,7 @@ func TestRunner_StartsNoCallAfterCancel(t *testing.T) {
 
 func TestRunner_AlertsOnIncompatibleLog(t *testing.T) {
 	t.Parallel()
-	l, s := newLab(t), newShop()
+	l, s := newFixture(t), newShop()
 	s.charge = func(saga.Call) error { return unknown("") }
 	r := l.runner(s.definition())
 	l.start(r, "order", "o_1")
@@ -310,7 +339,7 @@ func TestRunner_AlertsOnIncompatibleLog(t *testing.T) {
 
 func TestCancel_StartsCompensation(t *testing.T) {
 	t.Parallel()
-	l, s := newLab(t), newShop()
+	l, s := newFixture(t), newShop()
 	s.charge = func(saga.Call) error { return unknown("") }
 	r := l.runner(s.definition())
 	l.start(r, "order", "o_1")
@@ -319,29 +348,33 @@ func TestCancel_StartsCompensation(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	check(t, "the state", rec.State, saga.Compensating)
 	again, err := r.Cancel(t.Context(), "o_1", "again")
 	if err != nil || again.Reason != "the buyer left" {
 		t.Errorf("got %q, %v, want the first reason", again.Reason, err)
 	}
+
 	rec = l.settle("o_1", s.definition())
 	check(t, "the state", rec.State, saga.Compensated)
 	check(t, "charged", s.psp.net["charged"], 0)
 	if _, err := r.Cancel(t.Context(), "o_1", "once more"); err != nil {
 		t.Errorf("already compensated: got %v, want nil", err)
 	}
+
 	_, err = r.Cancel(t.Context(), "o_2", "?")
 	check(t, "an unknown saga", retryproof.CodeOf(err), retryproof.CodeNotFound)
 }
 
 func TestCancel_RejectsWhenUndoIsImpossible(t *testing.T) {
 	t.Parallel()
-	l := newLab(t)
-	answer := unknown("")
+	l := newFixture(t)
+	response := unknown("")
 	d := saga.Definition{Name: "order", Steps: []saga.Step{
-		{Name: "ship", Action: func(context.Context, saga.Call) ([]byte, error) { return nil, answer }},
+		{Name: "ship", Action: func(context.Context, saga.Call) ([]byte, error) { return nil, response }},
 		{Name: "mail", Action: done},
 	}}
+
 	r := l.runner(d)
 	l.start(r, "order", "o_1")
 	l.once(r)
@@ -349,7 +382,7 @@ func TestCancel_RejectsWhenUndoIsImpossible(t *testing.T) {
 	check(t, "in doubt", retryproof.CodeOf(err), retryproof.CodeInProgress)
 	check(t, "the state", l.read("o_1").State, saga.Running)
 	check(t, "the owner", l.read("o_1").Owner, "")
-	answer = nil
+	response = nil
 	l.settle("o_1", d)
 	_, err = r.Cancel(t.Context(), "o_1", "too late")
 	check(t, "completed", retryproof.CodeOf(err), retryproof.CodePermanent)
@@ -357,7 +390,7 @@ func TestCancel_RejectsWhenUndoIsImpossible(t *testing.T) {
 
 func TestCancel_RejectsLeasedSaga(t *testing.T) {
 	t.Parallel()
-	l, s := newLab(t), newShop()
+	l, s := newFixture(t), newShop()
 	d := s.definition()
 	r := l.runner(d)
 	var err error
@@ -365,6 +398,7 @@ func TestCancel_RejectsLeasedSaga(t *testing.T) {
 		_, err = r.Cancel(ctx, "o_1", "now")
 		return nil, nil
 	}
+
 	busy := l.runner(d)
 	l.start(busy, "order", "o_1")
 	l.once(busy)
@@ -374,7 +408,7 @@ func TestCancel_RejectsLeasedSaga(t *testing.T) {
 
 func TestAdvance_RespectsBackoff(t *testing.T) {
 	t.Parallel()
-	l, s := newLab(t), newShop()
+	l, s := newFixture(t), newShop()
 	s.charge = func(saga.Call) error { return unknown("") }
 	r := l.runner(s.definition())
 	l.start(r, "order", "o_1")
@@ -383,6 +417,7 @@ func TestAdvance_RespectsBackoff(t *testing.T) {
 			t.Errorf("got %+v, %v, want a running, unleased saga", rec, err)
 		}
 	}
+
 	check(t, "calls", s.psp.count("o_1:charge"), 1)
 	_, err := r.Advance(t.Context(), "o_2")
 	check(t, "an unknown saga", retryproof.CodeOf(err), retryproof.CodeNotFound)
@@ -390,7 +425,7 @@ func TestAdvance_RespectsBackoff(t *testing.T) {
 
 func TestAlert_SurvivesCrashAndRecurs(t *testing.T) {
 	t.Parallel()
-	l, s := newLab(t), newShop()
+	l, s := newFixture(t), newShop()
 	s.charge = func(c saga.Call) error {
 		if c.Attempt == 3 { // crash during the attempt that triggers the alert
 			die()
@@ -400,12 +435,14 @@ func TestAlert_SurvivesCrashAndRecurs(t *testing.T) {
 		}
 		return unknown("")
 	}
+
 	l.start(l.runner(s.definition()), "order", "o_1")
 	l.settle("o_1", s.definition())
 	var at []int
 	for _, a := range l.alarms {
 		at = append(at, a.Entry.Attempts)
 	}
+
 	if !slices.Equal(at, []int{3, 6, 12}) {
 		t.Errorf("alerted at attempts %v, want 3, 6 and 12", at)
 	}

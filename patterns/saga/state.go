@@ -44,21 +44,28 @@ const (
 type Entry struct {
 	Step   string `json:"step"`
 	Cancel bool   `json:"cancel,omitempty"`
+
 	// Key is the call's idempotency key without the installation prefix.
 	Key   string     `json:"key"`
 	State EntryState `json:"state"`
+
 	// Attempts counts attempts. Each is counted before it starts.
 	Attempts int `json:"attempts"`
+
 	// Alerted is the value of Attempts at the last alert, or 0.
 	Alerted int `json:"alerted,omitempty"`
+
 	// Result is the return value of a DONE call, at most MaxResultBytes.
 	Result []byte `json:"result,omitempty"`
+
 	// ResultDropped is true if the result exceeded MaxResultBytes.
 	ResultDropped bool `json:"result_dropped,omitempty"`
+
 	// Code and Message describe the last error.
 	Code      retryproof.Code `json:"code,omitempty"`
 	Message   string          `json:"message,omitempty"`
 	StartedAt time.Time       `json:"started_at"`
+
 	// UpdatedAt is when State was last recorded.
 	UpdatedAt time.Time `json:"updated_at"`
 }
@@ -73,26 +80,35 @@ const MaxInputBytes = 64 << 10
 // Record is a stored saga.
 type Record struct {
 	ID retryproof.ID
+
 	// Installation identifies the database. The store sets it.
 	Installation retryproof.InstallationID
+
 	// Name is the name of the saga's definition.
 	Name        string
 	Fingerprint retryproof.Fingerprint
 	Input       []byte
 	State       State
+
 	// Log lists actions and compensations in the order in which they started.
 	Log []Entry
+
 	// Reason explains why compensation started, or is empty.
 	Reason string
+
 	// Version starts at 1 and increases with every write, including leases.
 	Version int64
+
 	// Owner is the lease token of the current runner, or empty.
 	Owner string
+
 	// Until is the end of the owner's lease; zero without an owner.
 	Until time.Time
+
 	// SavedBy is the owner whose Save was the latest write, or empty. It identifies a Save that
 	// committed without an acknowledgement.
 	SavedBy string
+
 	// NextAt is when the saga is next due.
 	NextAt    time.Time
 	CreatedAt time.Time

@@ -97,7 +97,10 @@ func (s Start) Check() error {
 	if len(s.Input) > MaxInputBytes {
 		return store.Invalid("saga: Start.Input exceeds MaxInputBytes")
 	}
-	return errors.Join(retryproof.CheckIDs("saga: Start.ID or Start.Name", string(s.ID), s.Name), retryproof.CheckText("saga: Start.Fingerprint", string(s.Fingerprint)))
+	return errors.Join(
+		retryproof.CheckIDs("saga: Start.ID or Start.Name", string(s.ID), s.Name),
+		retryproof.CheckText("saga: Start.Fingerprint", string(s.Fingerprint)),
+	)
 }
 
 // Check validates the fields. Errors are NotDone with CodeInvalid.
@@ -116,11 +119,13 @@ func (s Save) Check() error {
 	if s.ID == "" || s.Owner == "" {
 		return store.Invalid("saga: Save.ID and Save.Owner are required")
 	}
+
 	switch s.State {
 	case Running, Compensating, Completed, Compensated:
 	default:
 		return store.Invalid("saga: invalid Save.State")
 	}
+
 	for _, e := range s.Log {
 		if err := retryproof.CheckText("saga: a text field of Save.Log", e.Step, e.Key, string(e.Code), e.Message); err != nil {
 			return err

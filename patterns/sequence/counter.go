@@ -44,8 +44,10 @@ func (c *Counter) Next(ctx context.Context) (int64, error) {
 			return 0, err
 		}
 		if current == math.MaxInt64 {
-			return 0, retryproof.Reject(retryproof.CodePermanent, "sequence: the counter has reached its maximum value", nil)
+			return 0, retryproof.Reject(retryproof.CodePermanent,
+				"sequence: the counter has reached its maximum value", nil)
 		}
+
 		took, err := c.journal.Advance(ctx, c.id, current, current+1)
 		if err != nil {
 			return 0, err

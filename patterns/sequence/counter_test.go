@@ -87,6 +87,7 @@ func TestCounter_ConcurrentNumbersAreUnique(t *testing.T) {
 				}
 			})
 		}
+
 		wg.Wait()
 		slices.Sort(got)
 		if unique := slices.Compact(slices.Clone(got)); len(unique) != callers*each {
@@ -107,6 +108,7 @@ func TestRestore_NeverDecreases(t *testing.T) {
 				t.Errorf("%s: after %d: got %d, want %d", name, step.accepted, got, step.want)
 			}
 		}
+
 		if err := c.Restore(t.Context(), math.MaxInt64); err != nil {
 			t.Fatal(err)
 		}
@@ -131,19 +133,23 @@ func TestFileJournal_NeverReissuesOldNumber(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	c := counter(t, j, phone)
 	for range 5 {
 		next(t, c)
 	}
+
 	names, err := filepath.Glob(filepath.Join(dir, "*"))
 	if err != nil || len(names) != 1 {
 		t.Fatalf("got files %v and error %v, want 1", names, err)
 	}
+
 	for _, from := range []int64{0, 2, 4} {
 		if took, err := j.Advance(t.Context(), phone, from, from+1); took || err != nil {
 			t.Errorf("from %d: got %v, %v, want false, nil", from, took, err)
 		}
 	}
+
 	if err := os.WriteFile(names[0][:len(names[0])-1]+"3", nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -162,6 +168,7 @@ func TestCounter_ReturnsJournalError(t *testing.T) {
 	if err := os.RemoveAll(dir); err != nil {
 		t.Fatal(err)
 	}
+
 	c := counter(t, j, phone)
 	if n, err := c.Next(t.Context()); n != 0 || !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("got %d, %v, want ErrNotExist", n, err)

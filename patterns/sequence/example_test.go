@@ -15,9 +15,16 @@ func Example() {
 	store := sequence.In(memory.New())
 	phone := sequence.CounterID{Stream: "likes", Caller: "u1", Device: "D1"}
 	send := func(n int64, state string) {
-		r, err := store.Apply(ctx, sequence.Write{CounterID: phone, Subject: "post 7", Version: n, Action: fmt.Sprint("act_", n), Value: []byte(state)})
+		r, err := store.Apply(ctx, sequence.Write{
+			CounterID: phone,
+			Subject:   "post 7",
+			Version:   n,
+			Action:    fmt.Sprint("act_", n),
+			Value:     []byte(state),
+		})
 		fmt.Printf("%d %s: %v, now %s %v\n", n, state, r.Status, r.Mark.Value, err)
 	}
+
 	send(41, "liked")
 	send(42, "unliked")
 	send(41, "liked")
@@ -37,13 +44,21 @@ func ExampleCounter() {
 	var sent []sequence.Write
 	for _, state := range []string{"liked", "unliked"} {
 		n, _ := counter.Next(ctx) // once per action; store it with the idempotency key
-		sent = append(sent, sequence.Write{CounterID: phone, Subject: "post 7", Version: n,
-			Action: fmt.Sprint("act_", n), Value: []byte(state), Now: clock.System().Now()})
+		sent = append(sent, sequence.Write{
+			CounterID: phone,
+			Subject:   "post 7",
+			Version:   n,
+			Action:    fmt.Sprint("act_", n),
+			Value:     []byte(state),
+			Now:       clock.System().Now(),
+		})
 	}
+
 	for _, w := range append(sent, sent[0]) { // a duplicate of the first arrives last
 		r, err := marks.Apply(ctx, w)
 		fmt.Println(r.Status, string(r.Mark.Value), err)
 	}
+
 	last, _ := marks.Last(ctx, phone) // nil if the device has no accepted action
 	fmt.Println(last.Version, last.Action)
 	// Output:
@@ -61,9 +76,15 @@ func ExampleCounter_Restore() {
 	line := sequence.CounterID{Stream: "orders", Caller: "u1", Device: "D1"}
 	order := func(c *sequence.Counter, what string) {
 		n, _ := c.Next(ctx)
-		r, _ := store.Apply(ctx, sequence.Write{CounterID: line, Version: n, Action: "order_" + what, Value: []byte("accepted " + what)})
+		r, _ := store.Apply(ctx, sequence.Write{
+			CounterID: line,
+			Version:   n,
+			Action:    "order_" + what,
+			Value:     []byte("accepted " + what),
+		})
 		fmt.Println(n, r.Status, string(r.Mark.Value))
 	}
+
 	before, _ := sequence.NewCounter(&sequence.MemoryJournal{}, line)
 	order(before, "A")
 	order(before, "B")

@@ -47,10 +47,12 @@ func (j *FileJournal) Advance(ctx context.Context, id CounterID, from, to int64)
 	if current, err := j.Load(ctx, id); err != nil || current != from || to <= from {
 		return false, err
 	}
+
 	created, err := j.create(j.path(id, to))
 	if err != nil || !created {
 		return false, err
 	}
+
 	taken, err := j.taken(id)
 	if err != nil {
 		return false, err
@@ -58,6 +60,7 @@ func (j *FileJournal) Advance(ctx context.Context, id CounterID, from, to int64)
 	if slices.Max(append(taken, 0)) > to { // another process may have issued this number already
 		return false, nil
 	}
+
 	for _, n := range taken {
 		if n < to { // a failed removal is retried on the next call
 			_ = os.Remove(j.path(id, n))
@@ -87,6 +90,7 @@ func (j *FileJournal) taken(id CounterID) ([]int64, error) {
 	if err != nil {
 		return nil, fmt.Errorf("sequence: journal: %w", err)
 	}
+
 	var out []int64
 	for _, e := range entries {
 		rest, ok := strings.CutPrefix(e.Name(), prefix(id))

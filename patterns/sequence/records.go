@@ -49,6 +49,7 @@ func (r Records) Apply(ctx context.Context, w Write) (Result, error) {
 	if err != nil {
 		return Result{}, err
 	}
+
 	key := append(w.at(), store.S(w.Subject))
 	return store.UpdateResult(ctx, store.Named(r.db, "sequence.apply"), w.Now, func(tx *store.Tx) (Result, error) {
 		var current *Mark

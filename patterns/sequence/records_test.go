@@ -38,8 +38,10 @@ func (m marks) apply(subject string, n int64, value string) string {
 	if err != nil {
 		return string(retryproof.CodeOf(err))
 	}
-	if there, err := m.Get(m.Context(), phone, subject); err != nil || !reflect.DeepEqual(*there, r.Mark) || !there.At.Equal(start) || there.Value != nil && len(there.Value) == 0 {
-		m.Errorf("returned %+v, but stored %+v, %v", r.Mark, there, err)
+	if stored, err := m.Get(m.Context(), phone, subject); err != nil ||
+		!reflect.DeepEqual(*stored, r.Mark) || !stored.At.Equal(start) ||
+		stored.Value != nil && len(stored.Value) == 0 {
+		m.Errorf("returned %+v, but stored %+v, %v", r.Mark, stored, err)
 	}
 	return fmt.Sprintf("%s: %s by %s", r.Status, r.Mark.Value, r.Mark.Action)
 }
@@ -65,12 +67,17 @@ func TestRecent_PagesByDescendingVersion(t *testing.T) {
 		}
 		return fmt.Sprint(got.Subject, got.Version)
 	}
+
 	m.is(last(), "none <nil>")
-	for _, line := range []sequence.CounterID{{Stream: "likes", Caller: "u1", Device: "D2"}, {Stream: "likes", Caller: "u1:D1", Device: "x"}} {
+	for _, line := range []sequence.CounterID{
+		{Stream: "likes", Caller: "u1", Device: "D2"},
+		{Stream: "likes", Caller: "u1:D1", Device: "x"},
+	} {
 		if _, err := m.Apply(t.Context(), sequence.Write{CounterID: line, Subject: "s", Version: 99, Action: "a"}); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	want := []string{}
 	for _, w := range []struct {
 		subject string
@@ -81,6 +88,7 @@ func TestRecent_PagesByDescendingVersion(t *testing.T) {
 		want = append([]string{fmt.Sprint(w.subject, w.n)}, want...)
 		m.is(last(), want[0])
 	}
+
 	for limit := range len(want) + 2 {
 		var got []string
 		var after sequence.Mark
@@ -93,10 +101,12 @@ func TestRecent_PagesByDescendingVersion(t *testing.T) {
 				got = append(got, fmt.Sprint(after.Subject, after.Version))
 			}
 		}
+
 		if limit > 0 {
 			m.is(strings.Join(got, " "), strings.Join(want, " "))
 		}
 	}
+
 	if none, err := m.Get(t.Context(), phone, "nothing"); none != nil || err != nil {
 		t.Errorf("got %v, %v, want no mark", none, err)
 	}

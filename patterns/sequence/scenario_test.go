@@ -19,6 +19,7 @@ func TestApply_PreventsLostUpdate(t *testing.T) {
 		}
 		versioned, unversioned = r.Mark, string(w.Value)
 	}
+
 	if string(versioned.Value) != "unliked" || unversioned != "liked" {
 		t.Errorf("got %q with versions and %q without, want unliked and liked", versioned.Value, unversioned)
 	}
@@ -35,6 +36,7 @@ func TestRestore_RecoversAfterReinstall(t *testing.T) {
 		}
 		return r
 	}
+
 	send(1, "liked")
 	send(2, "unliked")
 	c := counter(t, &sequence.MemoryJournal{}, phone)
@@ -44,6 +46,7 @@ func TestRestore_RecoversAfterReinstall(t *testing.T) {
 	if got := send(next(t, c), "liked").Status; got != sequence.Mismatch {
 		t.Errorf("got %v, want mismatch", got)
 	}
+
 	last, err := store.Last(t.Context(), phone)
 	if err != nil {
 		t.Fatal(err)

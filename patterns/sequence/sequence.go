@@ -70,18 +70,24 @@ type CounterID struct {
 // Write is one action of a device. Its Value must be the complete resulting state, never a delta.
 type Write struct {
 	CounterID
+
 	// Subject identifies the object being changed. Subjects are ordered independently, although
 	// they share a counter. It may be empty; if all writes use one subject, every older action is
 	// stale.
 	Subject string
+
 	// Version is the number from [Counter.Next], at least 1.
 	Version int64
+
 	// Action identifies the action, for example by operation ID. It is not secret.
 	Action string
+
 	// Fingerprint identifies the action's content. Defaults to the fingerprint of Value.
 	Fingerprint retryproof.Fingerprint
+
 	// Value is the new state or the result to store, at most MaxValueBytes.
 	Value []byte
+
 	// Now is stored with the mark. It does not affect ordering.
 	Now time.Time
 }
@@ -136,7 +142,14 @@ func Next(current *Mark, w Write) Result {
 }
 
 func (w Write) mark() Mark {
-	m := Mark{CounterID: w.CounterID, Subject: w.Subject, Version: w.Version, Action: w.Action, Fingerprint: w.Fingerprint, At: w.Now}
+	m := Mark{
+		CounterID:   w.CounterID,
+		Subject:     w.Subject,
+		Version:     w.Version,
+		Action:      w.Action,
+		Fingerprint: w.Fingerprint,
+		At:          w.Now,
+	}
 	if len(w.Value) > 0 {
 		m.Value = bytes.Clone(w.Value)
 	}
@@ -149,6 +162,7 @@ func Check(w Write) (Write, error) {
 	if err := w.CounterID.Validate(); err != nil {
 		return Write{}, err
 	}
+
 	switch {
 	case w.Version < 1:
 		return Write{}, store.Invalid("sequence: Write.Version must be at least 1; use Counter.Next")
@@ -157,7 +171,10 @@ func Check(w Write) (Write, error) {
 	case len(w.Value) > MaxValueBytes:
 		return Write{}, store.Invalid("sequence: Write.Value exceeds 8 KiB")
 	}
-	if err := errors.Join(retryproof.CheckIDs("sequence: Write.Subject or Write.Action", w.Subject, w.Action), retryproof.CheckText("sequence: Write.Fingerprint", string(w.Fingerprint))); err != nil {
+
+	if err := errors.Join(retryproof.CheckIDs("sequence: Write.Subject or Write.Action", w.Subject, w.Action), retryproof.CheckText(
+		"sequence: Write.Fingerprint",
+		string(w.Fingerprint))); err != nil {
 		return Write{}, err
 	}
 	if w.Fingerprint == "" {

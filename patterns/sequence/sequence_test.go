@@ -13,7 +13,13 @@ import (
 var phone = sequence.CounterID{Stream: "likes", Caller: "u1", Device: "D1"}
 
 func write(n int64, value string) sequence.Write {
-	return sequence.Write{CounterID: phone, Subject: "post_7", Version: n, Action: fmt.Sprint("act_", n), Value: []byte(value)}
+	return sequence.Write{
+		CounterID: phone,
+		Subject:   "post_7",
+		Version:   n,
+		Action:    fmt.Sprint("act_", n),
+		Value:     []byte(value),
+	}
 }
 
 func checked(t *testing.T, w sequence.Write) sequence.Write {
@@ -27,7 +33,7 @@ func checked(t *testing.T, w sequence.Write) sequence.Write {
 
 func TestNext_AppliesOnlyHigherVersions(t *testing.T) {
 	t.Parallel()
-	stands := sequence.Next(nil, checked(t, write(41, "liked"))).Mark
+	current := sequence.Next(nil, checked(t, write(41, "liked"))).Mark
 	otherAction := write(41, "liked")
 	otherAction.Action = "act_other"
 	for what, c := range map[string]struct {
@@ -43,7 +49,7 @@ func TestNext_AppliesOnlyHigherVersions(t *testing.T) {
 		"previous version": {write(40, "unliked"), sequence.Stale, "liked"},
 		"first version":    {write(1, "unliked"), sequence.Stale, "liked"},
 	} {
-		got := sequence.Next(&stands, checked(t, c.write))
+		got := sequence.Next(&current, checked(t, c.write))
 		if got.Status != c.want || string(got.Mark.Value) != c.value {
 			t.Errorf("%s: got %v with %q, want %v with %q", what, got.Status, got.Mark.Value, c.want, c.value)
 		}
@@ -67,18 +73,20 @@ func TestNext_ComparesFingerprintsAcrossReleases(t *testing.T) {
 
 func TestCheck_RejectsInvalidWrites(t *testing.T) {
 	t.Parallel()
-	for what, spoil := range map[string]func(*sequence.Write){
-		"version 0":       func(w *sequence.Write) { w.Version = 0 },
-		"version -1":      func(w *sequence.Write) { w.Version = -1 },
-		"no stream":       func(w *sequence.Write) { w.Stream = "" },
-		"no caller":       func(w *sequence.Write) { w.Caller = "" },
-		"no device":       func(w *sequence.Write) { w.Device = "" },
-		"no action":       func(w *sequence.Write) { w.Action = "" },
-		"value too long":  func(w *sequence.Write) { w.Value = []byte(strings.Repeat("x", sequence.MaxValueBytes+1)) },
+	for what, mutate := range map[string]func(*sequence.Write){
+		"version 0":  func(w *sequence.Write) { w.Version = 0 },
+		"version -1": func(w *sequence.Write) { w.Version = -1 },
+		"no stream":  func(w *sequence.Write) { w.Stream = "" },
+		"no caller":  func(w *sequence.Write) { w.Caller = "" },
+		"no device":  func(w *sequence.Write) { w.Device = "" },
+		"no action":  func(w *sequence.Write) { w.Action = "" },
+		"value too long": func(w *sequence.Write) {
+			w.Value = []byte(strings.Repeat("x", sequence.MaxValueBytes+1))
+		},
 		"bad fingerprint": func(w *sequence.Write) { w.Fingerprint = "x" },
 	} {
 		w := write(41, "liked")
-		spoil(&w)
+		mutate(&w)
 		_, err := sequence.Check(w)
 		if retryproof.CodeOf(err) != retryproof.CodeInvalid || retryproof.OutcomeOf(err) != retryproof.NotDone {
 			t.Errorf("%s: got %v, want NotDone with CodeInvalid", what, err)

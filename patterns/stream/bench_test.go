@@ -19,7 +19,11 @@ func (*endless) Confirm(context.Context, stream.Position) error { return nil }
 func (e *endless) Read(_ context.Context, limit int) ([]event, stream.Position, error) {
 	out := make([]event, limit)
 	for i := range out {
-		out[i] = event{"pay_" + strconv.Itoa(e.n), now.Add(time.Duration(e.n) * 7 * time.Millisecond), sale{Merchant: strconv.Itoa(e.n % 1000), Amount: 1}}
+		out[i] = event{
+			"pay_" + strconv.Itoa(e.n),
+			now.Add(time.Duration(e.n) * 7 * time.Millisecond),
+			sale{Merchant: strconv.Itoa(e.n % 1000), Amount: 1},
+		}
 		e.n++
 	}
 	return out, "", nil
@@ -32,6 +36,7 @@ func BenchmarkEvents(b *testing.B) {
 	if err != nil {
 		b.Fatal(err)
 	}
+
 	for n := 0; n < b.N; {
 		did, err := job.RunOnce(b.Context())
 		if err != nil {

@@ -87,8 +87,17 @@ func (e *Event[E]) deadLetter(job string, reason error, now time.Time) *deadLett
 	if err != nil {
 		reason = errors.Join(reason, err)
 	}
+
 	id := digestOf(e.ID)
-	return &deadLetter{job: job, digest: hex.EncodeToString(id[:]), id: e.ID, at: e.At, data: data, reason: reason.Error(), failedAt: now}
+	return &deadLetter{
+		job:      job,
+		digest:   hex.EncodeToString(id[:]),
+		id:       e.ID,
+		at:       e.At,
+		data:     data,
+		reason:   reason.Error(),
+		failedAt: now,
+	}
 }
 
 // Checkpoint describes the progress of a job.
@@ -112,13 +121,17 @@ func Last(ctx context.Context, db store.DB, job string) (Checkpoint, error) {
 func (j *Job[R, E]) start(ctx context.Context, now time.Time) (bool, error) {
 	job := store.S(j.config.Job)
 	current, err := checkpoints.Find(ctx, j.db, job)
-	if err != nil || current != nil && current.generation != j.last.generation && !j.config.SingleProcess && j.isHeld(current.leasedTo, now) {
+	if err != nil ||
+		current != nil && current.generation != j.last.generation && !j.config.SingleProcess &&
+			j.isHeld(current.leasedTo, now) {
 		return false, err
 	}
+
 	j.results = NewResults(j.db, j.program.Tables, j.config.Job)
 	if err := j.results.Start(ctx, "run-"+entropy.Token(j.config.Rand), 0, now); err != nil {
 		return false, err
 	}
+
 	last, err := store.UpdateResult(ctx, store.Named(j.db, "stream.takeover"), now, func(tx *store.Tx) (checkpoint, error) {
 		p := checkpoints.Get(tx, job)
 		if p == nil {
@@ -149,9 +162,11 @@ func (j *Job[R, E]) start(ctx context.Context, now time.Time) (bool, error) {
 	if err := j.source.Seek(ctx, last.position); err != nil {
 		return false, err
 	}
+
 	if err := j.redrive(ctx, now); err != nil {
 		return false, err
 	}
+
 	j.running = true
 	return true, nil
 }
@@ -170,7 +185,12 @@ func (j *Job[R, E]) renewLease(ctx context.Context) error {
 func (j *Job[R, E]) lease(ctx context.Context, to, now time.Time) error {
 	next := j.last
 	next.leasedTo = to
-	err := j.db.Update(ctx, store.Op{Name: "stream.lease", Now: now, Reads: []store.Key{checkpoints.At(store.S(next.job))}, Decide: next.put})
+	err := j.db.Update(ctx, store.Op{
+		Name:   "stream.lease",
+		Now:    now,
+		Reads:  []store.Key{checkpoints.At(store.S(next.job))},
+		Decide: next.put,
+	})
 	if err == nil {
 		j.last = next
 	}
@@ -179,7 +199,8 @@ func (j *Job[R, E]) lease(ctx context.Context, to, now time.Time) error {
 
 // put writes the header row if this run still owns the job.
 func (p checkpoint) put(tx *store.Tx) error {
-	if current := checkpoints.Get(tx, store.S(p.job)); current == nil || current.generation != p.generation {
+	if current := checkpoints.Get(tx, store.S(p.job)); current == nil ||
+		current.generation != p.generation {
 		return errReplaced
 	}
 	checkpoints.Put(tx, &p)
@@ -198,7 +219,10 @@ func (j *Job[R, E]) isHeld(to, now time.Time) bool {
 func (j *Job[R, E]) loadIDs(ctx context.Context) (err error) {
 	j.seen, j.chunks = newSeen(), nil
 	late := secondsOf(j.watermark.Add(-j.config.Horizon))
-	eachErr := chunks.Each(ctx, j.db, store.List{Prefix: []store.Value{store.S(j.config.Job)}, Limit: 50}, func(k *chunk) bool {
+	eachErr := chunks.Each(ctx, j.db, store.List{
+		Prefix: []store.Value{store.S(j.config.Job)},
+		Limit:  50,
+	}, func(k *chunk) bool {
 		j.seen.load(k.ids, late)
 		k.ids = nil
 		j.chunks = append(j.chunks, k)
@@ -213,6 +237,7 @@ func (j *Job[R, E]) Get(ctx context.Context, keys []R) ([]R, error) {
 	if err := j.renewLease(ctx); err != nil {
 		return nil, err
 	}
+
 	t := j.program.Tables
 	found, err := t.read(ctx, j.db, t.state.Schema, j.config.Job, keys)
 	var out []R
@@ -251,6 +276,7 @@ func (j *Job[R, E]) redrive(ctx context.Context, now time.Time) error {
 		}
 		return true
 	})
+
 	for err == nil && len(rows) > 0 {
 		n := min(len(rows), redriveBatch)
 		j.redriven = rows[:n]
@@ -267,16 +293,20 @@ func (j *Job[R, E]) write(ctx context.Context, now time.Time) error {
 	if len(j.unwritten) == 0 {
 		return nil
 	}
+
 	rows := make([]R, len(j.unwritten))
 	for i, c := range j.unwritten {
 		rows[i] = c.row
 	}
+
 	if err := j.results.Write(ctx, rows, now); err != nil {
 		return err
 	}
+
 	for _, c := range j.unwritten {
 		c.unwritten = false
 	}
+
 	j.unwritten, j.writtenAt = j.unwritten[:0], now
 	return nil
 }
@@ -317,10 +347,12 @@ func (j *Job[R, E]) save(ctx context.Context, now time.Time) error {
 	if err := j.write(ctx, now); err != nil {
 		return err
 	}
+
 	tag, err := j.results.Barrier(ctx, j.last.tag.barrier()+1, now)
 	if err != nil {
 		return err
 	}
+
 	next := j.last
 	next.tag, next.watermark, next.position = tag, j.watermark, j.position
 	next.savedAt, next.leasedTo = now, now.Add(j.config.Lease)
@@ -328,6 +360,7 @@ func (j *Job[R, E]) save(ctx context.Context, now time.Time) error {
 	if err := j.commit(ctx, next, added, now); err != nil {
 		return err
 	}
+
 	j.saved(next, added)
 	return j.confirm(ctx)
 }
@@ -346,7 +379,12 @@ func (j *Job[R, E]) confirm(ctx context.Context) error {
 
 func (j *Job[R, E]) newChunks(next *checkpoint) (out []*chunk) {
 	for part := range slices.Chunk(j.seen.added, chunkSize) {
-		out = append(out, &chunk{j.config.Job, next.chunks, time.Unix(int64(j.seen.newest), 0).UTC(), slices.Clone(part)})
+		out = append(out, &chunk{
+			j.config.Job,
+			next.chunks,
+			time.Unix(int64(j.seen.newest), 0).UTC(),
+			slices.Clone(part),
+		})
 		next.chunks++
 	}
 	return out
@@ -359,27 +397,38 @@ func (j *Job[R, E]) commit(ctx context.Context, next checkpoint, added []*chunk,
 	for _, c := range j.unsaved {
 		reads = append(reads, t.state.At(t.key(c.job, c.row)...))
 	}
+
 	for _, p := range slices.Concat(j.deadLetters, j.redriven) {
 		reads = append(reads, deadLetters.At(store.S(p.job), store.S(p.digest)))
 	}
-	return j.db.Update(ctx, store.Op{Name: "stream.checkpoint", Now: now, Reads: reads, Decide: func(tx *store.Tx) error {
-		if err := next.put(tx); err != nil {
-			return err
-		}
-		for _, c := range j.unsaved {
-			t.state.Put(tx, &c.saved)
-		}
-		for _, k := range added {
-			chunks.Insert(tx, k)
-		}
-		for _, p := range j.deadLetters {
-			deadLetters.Put(tx, p)
-		}
-		for _, p := range j.redriven {
-			deadLetters.Delete(tx, store.S(p.job), store.S(p.digest))
-		}
-		return nil
-	}})
+
+	return j.db.Update(ctx, store.Op{
+		Name:  "stream.checkpoint",
+		Now:   now,
+		Reads: reads,
+		Decide: func(tx *store.Tx) error {
+			if err := next.put(tx); err != nil {
+				return err
+			}
+
+			for _, c := range j.unsaved {
+				t.state.Put(tx, &c.saved)
+			}
+
+			for _, k := range added {
+				chunks.Insert(tx, k)
+			}
+
+			for _, p := range j.deadLetters {
+				deadLetters.Put(tx, p)
+			}
+
+			for _, p := range j.redriven {
+				deadLetters.Delete(tx, store.S(p.job), store.S(p.digest))
+			}
+			return nil
+		},
+	})
 }
 
 // maxRows limits the results cached in memory. Evicted results are reloaded from the checkpoint.
@@ -390,10 +439,12 @@ func (j *Job[R, E]) saved(next checkpoint, added []*chunk) {
 	for _, c := range j.unsaved {
 		c.unsaved = false
 	}
+
 	for _, k := range added {
 		k.ids = nil
 		j.chunks = append(j.chunks, k)
 	}
+
 	j.confirmed = false
 	j.last, j.events = next, 0
 	j.unsaved, j.deadLetters, j.redriven = j.unsaved[:0], nil, nil
@@ -408,6 +459,7 @@ func (j *Job[R, E]) prune(ctx context.Context) error {
 	if !j.seen.expire(j.watermark, j.config.Horizon) {
 		return nil
 	}
+
 	var old, kept []*chunk
 	for _, k := range j.chunks {
 		if secondsOf(k.newest) < secondsOf(j.watermark.Add(-j.config.Horizon)) {
@@ -416,9 +468,11 @@ func (j *Job[R, E]) prune(ctx context.Context) error {
 			kept = append(kept, k)
 		}
 	}
+
 	if len(old) == 0 {
 		return nil
 	}
+
 	err := store.InParts(old, func(part []*chunk) error {
 		return j.db.Update(ctx, store.Op{Name: "stream.prune", Decide: func(tx *store.Tx) error {
 			for _, k := range part {

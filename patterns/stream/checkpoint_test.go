@@ -9,10 +9,10 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// narrow limits reads to 100 rows, like DynamoDB.
-type narrow struct{ store.DB }
+// readLimitDB limits reads to 100 rows, like DynamoDB.
+type readLimitDB struct{ store.DB }
 
-func (n narrow) Read(ctx context.Context, keys ...store.Key) ([]store.Row, error) {
+func (n readLimitDB) Read(ctx context.Context, keys ...store.Key) ([]store.Row, error) {
 	if len(keys) > 100 {
 		return nil, store.TooLarge("100 rows at most")
 	}
@@ -21,8 +21,8 @@ func (n narrow) Read(ctx context.Context, keys ...store.Key) ([]store.Row, error
 
 func TestJob_RestoreSplitsLargeReads(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
-	w.db = narrow{w.db}
+	w := newFixture(t)
+	w.db = readLimitDB{w.db}
 	w.restart()
 	var want []string
 	for i := range 180 { // the first 60 are in a checkpoint
@@ -32,6 +32,7 @@ func TestJob_RestoreSplitsLargeReads(t *testing.T) {
 			w.run(500 * time.Millisecond)
 		}
 	}
+
 	w.restart()
 	w.run(3 * time.Second)
 	w.want(want...)
@@ -39,7 +40,7 @@ func TestJob_RestoreSplitsLargeReads(t *testing.T) {
 
 func TestJob_LeaseRenewalSavesNoProgress(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	w.sold("e1", "m1", 1)
 	w.run(100 * time.Millisecond)
 	w.sold("e2", "m1", 1)
@@ -48,6 +49,7 @@ func TestJob_LeaseRenewalSavesNoProgress(t *testing.T) {
 	if err := w.job.Each(t.Context(), func(total) bool { return true }); err != nil {
 		t.Fatal(err)
 	}
+
 	w.restart()
 	w.run(time.Second)
 	w.want("m1 2026-12-22 USD 2 2")

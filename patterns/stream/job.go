@@ -61,29 +61,39 @@ var ErrIgnored = errors.New("stream: event ignored")
 type Config struct {
 	// Job is the name under which results are stored. Defaults to "main".
 	Job string
+
 	// Horizon is the allowed lateness relative to the newest event, and the retention of event
 	// IDs. Defaults to 2 h.
 	Horizon time.Duration
+
 	// ClockSkew is how far an event time may be in the future. Events beyond it are counted but do
 	// not advance the watermark, so one wrong clock cannot make all other events late. Defaults to
 	// 1 min.
 	ClockSkew time.Duration
+
 	// Batch is the maximum number of events per read. Defaults to 1,000.
 	Batch int
+
 	// WriteEvery is the minimum interval between result writes. Defaults to 500 ms.
 	WriteEvery time.Duration
+
 	// CheckpointEvery is the minimum interval between checkpoints. Defaults to 2 s.
 	CheckpointEvery time.Duration
+
 	// Lease is how long other processes wait before taking over from an unresponsive one. Safety
 	// does not depend on it. Defaults to 6 s.
 	Lease time.Duration
+
 	// SingleProcess declares that no other process runs the job, so a restart does not wait for
 	// the previous lease. Defaults to false.
 	SingleProcess bool
+
 	// Clock is the time source. Defaults to clock.System().
 	Clock clock.Clock
+
 	// Rand is the source of run IDs. Defaults to crypto/rand.
 	Rand rand.Source
+
 	// Observe receives one of the Observed constants and the event ID. Optional.
 	Observe func(what, id string)
 }
@@ -121,7 +131,9 @@ func (c Config) Validate() error {
 			c.Horizon, c.ClockSkew, c.Batch, c.WriteEvery, c.CheckpointEvery))
 	}
 	if c.Lease < 2*c.CheckpointEvery {
-		errs = append(errs, fmt.Errorf("stream: Lease (%v) must be at least twice CheckpointEvery (%v) to avoid takeovers", c.Lease, c.CheckpointEvery))
+		errs = append(errs, fmt.Errorf(
+			"stream: Lease (%v) must be at least twice CheckpointEvery (%v) to avoid takeovers",
+			c.Lease, c.CheckpointEvery))
 	}
 	return errors.Join(errs...)
 }
@@ -134,30 +146,37 @@ type Job[R comparable, E any] struct {
 	program Program[R, E]
 	config  Config
 	results *Results[R]
+
 	// maxEvents limits the events per checkpoint to fit the database's transaction size. Zero
 	// means no limit.
 	maxEvents int
 
 	running bool
 	last    checkpoint
+
 	// foreignLease is the last observed lease expiry of another process, first seen at
 	// foreignLeaseSeenAt.
 	foreignLease, foreignLeaseSeenAt time.Time
+
 	// position and watermark include the last event read.
 	position  Position
 	watermark time.Time
 	seen      seen
 	chunks    []*chunk // metadata only; the IDs are in seen
+
 	// confirmed is true once the last checkpoint was confirmed to the source.
 	confirmed bool
 	rows      map[R]*cell[R]
+
 	// unwritten and unsaved hold changes missing from the results table and the checkpoint,
 	// respectively.
 	unwritten, unsaved    []*cell[R]
 	deadLetters, redriven []*deadLetter
+
 	// events counts the events read since the last checkpoint.
 	events    int
 	writtenAt time.Time
+
 	// touched holds the affected result for each event of the current batch.
 	touched []touched[R]
 }
@@ -169,7 +188,12 @@ type cell[R any] struct {
 }
 
 // New returns a Job. db must contain program.Tables.Schemas().
-func New[R comparable, E any](db store.DB, source Source[E], program Program[R, E], config Config) (*Job[R, E], error) {
+func New[R comparable, E any](
+	db store.DB,
+	source Source[E],
+	program Program[R, E],
+	config Config,
+) (*Job[R, E], error) {
 	if err := config.Validate(); err != nil {
 		return nil, err
 	}
@@ -192,14 +216,18 @@ func (j *Job[R, E]) RunOnce(ctx context.Context) (int, error) {
 			return 0, err
 		}
 	}
+
 	n, err := j.read(ctx, now)
 	now = j.config.Clock.Now()
 	if err == nil && now.Sub(j.writtenAt) >= j.config.WriteEvery {
 		err = j.write(ctx, now)
 	}
-	if err == nil && (now.Sub(j.last.savedAt) >= j.config.CheckpointEvery || j.maxEvents > 0 && j.events >= j.maxEvents) {
+	if err == nil &&
+		(now.Sub(j.last.savedAt) >= j.config.CheckpointEvery ||
+			j.maxEvents > 0 && j.events >= j.maxEvents) {
 		err = j.save(ctx, now)
 	}
+
 	j.handleError(err)
 	return n, err
 }
@@ -231,6 +259,7 @@ func (j *Job[R, E]) read(ctx context.Context, now time.Time) (int, error) {
 	if limit <= 0 {
 		return 0, nil
 	}
+
 	events, next, err := j.source.Read(ctx, limit)
 	if err != nil {
 		return 0, err
@@ -239,6 +268,7 @@ func (j *Job[R, E]) read(ctx context.Context, now time.Time) (int, error) {
 		j.running = false // the source has moved past these events
 		return 0, err
 	}
+
 	j.position = next
 	j.events += len(events)
 	return len(events), nil
@@ -250,6 +280,7 @@ func (j *Job[R, E]) count(ctx context.Context, now time.Time, events []Event[E],
 	if err := j.touch(ctx, events); err != nil {
 		return err
 	}
+
 	ahead, late := now.Add(j.config.ClockSkew), j.watermark.Add(-j.config.Horizon)
 	for i := range events {
 		e, t := &events[i], j.touched[i]
@@ -258,6 +289,7 @@ func (j *Job[R, E]) count(ctx context.Context, now time.Time, events []Event[E],
 			if !again {
 				what = j.classify(e, late)
 			}
+
 			switch {
 			case t.unreadable != nil && (what == "" || what == ObservedLate):
 				what = ObservedDeadLetter
@@ -270,10 +302,12 @@ func (j *Job[R, E]) count(ctx context.Context, now time.Time, events []Event[E],
 				t.cell.recount = now
 				j.markUnsaved(t.cell)
 			}
+
 			if what != "" {
 				j.config.Observe(what, e.ID)
 			}
 		}
+
 		if e.At.After(j.watermark) && !e.At.After(ahead) {
 			j.watermark, late = e.At, e.At.Add(-j.config.Horizon)
 		}
@@ -338,16 +372,19 @@ func (j *Job[R, E]) load(ctx context.Context, cells []*cell[R]) error {
 	if len(cells) == 0 {
 		return nil
 	}
+
 	t := j.program.Tables
 	keys := make([]R, len(cells))
 	for i, c := range cells {
 		keys[i] = c.row
 	}
+
 	found, err := t.read(ctx, j.db, t.state.Schema, j.config.Job, keys)
 	if err != nil {
 		j.running = false
 		return err
 	}
+
 	for i, r := range found {
 		if r != nil {
 			cells[i].saved = *t.state.Decode(j.db.ID(), r)

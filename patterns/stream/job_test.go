@@ -81,8 +81,8 @@ func (l *reader) Confirm(_ context.Context, at stream.Position) error {
 	return nil
 }
 
-// world is a job with its log and its clock.
-type world struct {
+// fixture is a job with its log and its clock.
+type fixture struct {
 	*testing.T
 	db       store.DB
 	log      *topic
@@ -93,21 +93,28 @@ type world struct {
 	observed map[string]int
 }
 
-func newWorld(t *testing.T) *world {
-	w := &world{T: t, db: memory.New(), log: &topic{}, clock: clocktest.New(now), program: program, observed: map[string]int{}}
+func newFixture(t *testing.T) *fixture {
+	w := &fixture{
+		T:        t,
+		db:       memory.New(),
+		log:      &topic{},
+		clock:    clocktest.New(now),
+		program:  program,
+		observed: map[string]int{},
+	}
 	w.config = stream.Config{Job: "totals", Clock: w.clock, Observe: func(what, _ string) { w.observed[what]++ }}
 	w.restart()
 	return w
 }
 
 // restart simulates a crash and starts a process that does not wait for the lease.
-func (w *world) restart() {
+func (w *fixture) restart() {
 	w.Helper()
 	w.config.SingleProcess = true
 	w.start()
 }
 
-func (w *world) start() {
+func (w *fixture) start() {
 	w.Helper()
 	var err error
 	if w.job, err = stream.New(w.db, &reader{topic: w.log}, w.program, w.config); err != nil {
@@ -116,12 +123,12 @@ func (w *world) start() {
 }
 
 // sold appends an event with the current time.
-func (w *world) sold(id, merchant string, amount int64) {
+func (w *fixture) sold(id, merchant string, amount int64) {
 	w.log.events = append(w.log.events, event{id, w.clock.Now(), sale{Merchant: merchant, Amount: amount}})
 }
 
 // run calls RunOnce every 100 ms for the duration d.
-func (w *world) run(d time.Duration) {
+func (w *fixture) run(d time.Duration) {
 	w.Helper()
 	for end := w.clock.Now().Add(d); w.clock.Now().Before(end); w.clock.Advance(100 * time.Millisecond) {
 		if _, err := w.job.RunOnce(w.Context()); err != nil {
@@ -130,14 +137,14 @@ func (w *world) run(d time.Duration) {
 	}
 }
 
-func (w *world) want(rows ...string) {
+func (w *fixture) want(rows ...string) {
 	w.Helper()
 	if got := (table{w.T, w.db}).Rows(); !slices.Equal(got, rows) {
 		w.Errorf("got %q, want %q", got, rows)
 	}
 }
 
-func (w *world) wantObserved(what string, n int) {
+func (w *fixture) wantObserved(what string, n int) {
 	w.Helper()
 	if w.observed[what] != n {
 		w.Errorf("%s: got %d, want %d", what, w.observed[what], n)
@@ -146,7 +153,7 @@ func (w *world) wantObserved(what string, n int) {
 
 func TestJob_DeduplicatesAcrossCrashes(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	w.sold("e1", "m1", 3000)
 	w.sold("e1", "m1", 3000)
 	w.run(time.Second)
@@ -164,7 +171,7 @@ func TestJob_DeduplicatesAcrossCrashes(t *testing.T) {
 // The new version of the program ignores declined payments.
 func TestJob_RestoreRollsBackOldProgramResults(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	w.program.Row = func(s sale) (total, error) { s.Kind = ""; return program.Row(s) }
 	w.restart()
 	w.sold("opening", "m1", 12_000)
@@ -181,7 +188,7 @@ func TestJob_RestoreRollsBackOldProgramResults(t *testing.T) {
 
 func TestJob_LateEventMarksRecount(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	w.sold("e1", "m1", 1)
 	early, edge := w.log.events[0], event{"edge", now.Add(time.Microsecond), sale{Merchant: "m1", Amount: 10}}
 	w.clock.Advance(2 * time.Hour)
@@ -195,6 +202,7 @@ func TestJob_LateEventMarksRecount(t *testing.T) {
 	if err := w.job.Correct(t.Context(), []total{{"m1", "2026-12-22", "USD", 13, 3}}); err != nil { // misses the late event
 		t.Fatal(err)
 	}
+
 	w.run(10 * time.Second)
 	w.want("m1 2026-12-22 USD 13 3")
 	w.wantRecounts("m1 2026-12-22 USD 13 3")
@@ -204,17 +212,19 @@ func TestJob_LateEventMarksRecount(t *testing.T) {
 	if err := w.job.Correct(t.Context(), []total{{"m1", "2026-12-22", "USD", 13, 3}}); err != nil { // misses the second late event
 		t.Fatal(err)
 	}
+
 	w.run(10 * time.Second)
 	w.wantRecounts("m1 2026-12-22 USD 13 3")
 	if err := w.job.Correct(t.Context(), []total{{"m1", "2026-12-22", "USD", 14, 4}}); err != nil {
 		t.Fatal(err)
 	}
+
 	w.run(10 * time.Second)
 	w.want("m1 2026-12-22 USD 14 4")
 	w.wantRecounts()
 }
 
-func (w *world) wantRecounts(rows ...string) {
+func (w *fixture) wantRecounts(rows ...string) {
 	w.Helper()
 	w.clock.Advance(time.Minute) // index lag
 	list, err := w.job.Recounts(w.Context(), 10)
@@ -225,7 +235,7 @@ func (w *world) wantRecounts(rows ...string) {
 
 func TestJob_ReusedIDMarksRecount(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	w.sold("e1", "m1", 3000)
 	w.clock.Advance(time.Minute)
 	w.sold("e1", "m1", 3500)
@@ -238,7 +248,7 @@ func TestJob_ReusedIDMarksRecount(t *testing.T) {
 
 func TestJob_FutureEventDoesNotAdvanceWatermark(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	w.log.events = append(w.log.events, event{"e0", now.Add(24 * time.Hour), sale{Merchant: "m1", Amount: 1}})
 	w.run(10 * time.Second)
 	w.sold("e1", "m1", 2)
@@ -250,7 +260,7 @@ func TestJob_FutureEventDoesNotAdvanceWatermark(t *testing.T) {
 
 func TestJob_DeadLettersAndRedrivesEvents(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	w.sold("e1", "m1", 1)
 	w.log.events = append(w.log.events, event{"new", w.clock.Now(), sale{"m1", 10, "tip"}}, event{"new", w.clock.Now(), sale{"m1", 10, "tip"}})
 	w.sold("e2", "m1", 2)
@@ -271,10 +281,10 @@ func TestJob_DeadLettersAndRedrivesEvents(t *testing.T) {
 	}
 }
 
-// small limits transactions to 100 rows, like DynamoDB.
-type small struct{ store.DB }
+// writeLimitDB limits transactions to 100 rows, like DynamoDB.
+type writeLimitDB struct{ store.DB }
 
-func (s small) Update(ctx context.Context, op store.Op) error {
+func (s writeLimitDB) Update(ctx context.Context, op store.Op) error {
 	if len(op.Reads) > 100 {
 		return store.TooLarge("100 rows at most")
 	}
@@ -283,8 +293,8 @@ func (s small) Update(ctx context.Context, op store.Op) error {
 
 func TestJob_RedrivesInBatches(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
-	w.db = small{w.db}
+	w := newFixture(t)
+	w.db = writeLimitDB{w.db}
 	w.restart()
 	for i := range 150 {
 		w.log.events = append(w.log.events, event{fmt.Sprint("e", i), w.clock.Now(), sale{"m1", 1, "tip"}})
@@ -292,6 +302,7 @@ func TestJob_RedrivesInBatches(t *testing.T) {
 			w.run(3 * time.Second)
 		}
 	}
+
 	w.program.Row = func(s sale) (total, error) { s.Kind = ""; return program.Row(s) }
 	w.restart()
 	w.run(3 * time.Second)
@@ -300,7 +311,7 @@ func TestJob_RedrivesInBatches(t *testing.T) {
 
 func TestJob_WaitsForLeaseAndFencesOldOwner(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	w.config.SingleProcess = false
 	w.start()
 	w.sold("e1", "m1", 1)
@@ -311,14 +322,17 @@ func TestJob_WaitsForLeaseAndFencesOldOwner(t *testing.T) {
 	if n, err := other.RunOnce(t.Context()); n != 0 || err != nil {
 		t.Errorf("got %d, %v, want 0, nil while the lease is held", n, err)
 	}
+
 	w.clock.Advance(time.Minute)
 	if n, err := other.RunOnce(t.Context()); n != 0 || err != nil { // e1 is already checkpointed
 		t.Errorf("got %d, %v, want it to take over", n, err)
 	}
+
 	w.sold("e2", "m1", 2)
 	if _, err := first.RunOnce(t.Context()); !stream.Replaced(err) {
 		t.Errorf("got %v, want a Replaced error", err)
 	}
+
 	w.want("m1 2026-12-22 USD 1 1")
 	if n, err := first.RunOnce(t.Context()); n != 0 || err != nil {
 		t.Errorf("got %d, %v, want it to wait", n, err)
@@ -326,6 +340,7 @@ func TestJob_WaitsForLeaseAndFencesOldOwner(t *testing.T) {
 	if err := other.Close(t.Context()); err != nil {
 		t.Fatal(err)
 	}
+
 	w.job = first // Close released the lease
 	w.run(time.Second)
 	w.want("m1 2026-12-22 USD 3 2")
@@ -333,7 +348,7 @@ func TestJob_WaitsForLeaseAndFencesOldOwner(t *testing.T) {
 
 func TestJob_LeaseFromFastClockExpires(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	w.config.SingleProcess = false
 	w.config.Clock = clocktest.New(now.Add(24 * time.Hour))
 	w.start()
@@ -362,7 +377,7 @@ func (s slow) List(ctx context.Context, l store.List) ([]store.Row, error) {
 
 func TestJob_RenewsLeaseDuringSlowStart(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	for i := range 120 { // one ID chunk per checkpoint
 		w.sold(fmt.Sprint("e", i), "m1", 1)
 		w.run(100 * time.Millisecond)
@@ -370,9 +385,11 @@ func TestJob_RenewsLeaseDuringSlowStart(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	if err := w.job.Close(t.Context()); err != nil {
 		t.Fatal(err)
 	}
+
 	w.config.SingleProcess = false
 	w.start()
 	other := w.job
@@ -382,6 +399,7 @@ func TestJob_RenewsLeaseDuringSlowStart(t *testing.T) {
 			t.Errorf("got %v, %v, want the other process to wait", other.Running(), err)
 		}
 	}}
+
 	w.start()
 	w.run(time.Second)
 	if !w.job.Running() {
@@ -389,19 +407,20 @@ func TestJob_RenewsLeaseDuringSlowStart(t *testing.T) {
 	}
 }
 
-// shaky fails randomly before or after a commit and limits the transaction size.
-type shaky struct {
+// flakyDB fails randomly before or after a commit and limits the transaction size.
+type flakyDB struct {
 	store.DB
 	rand *rand.Rand
 	off  bool
 }
 
-func (s *shaky) fails(n int) bool { return !s.off && s.rand.IntN(n) == 0 }
+func (s *flakyDB) fails(n int) bool { return !s.off && s.rand.IntN(n) == 0 }
 
-func (s *shaky) Update(ctx context.Context, op store.Op) error {
+func (s *flakyDB) Update(ctx context.Context, op store.Op) error {
 	if s.fails(15) {
 		return store.Conflict(errors.New("a lock"))
 	}
+
 	lost := s.fails(15)
 	if lost && s.fails(2) {
 		return store.Unconfirmed(errors.New("request lost"))
@@ -415,14 +434,14 @@ func (s *shaky) Update(ctx context.Context, op store.Op) error {
 	return store.Unconfirmed(errors.New("response lost"))
 }
 
-func (s *shaky) Read(ctx context.Context, keys ...store.Key) ([]store.Row, error) {
+func (s *flakyDB) Read(ctx context.Context, keys ...store.Key) ([]store.Row, error) {
 	if s.fails(20) {
 		return nil, store.Unavailable(errors.New("unavailable"))
 	}
 	return s.DB.Read(ctx, keys...)
 }
 
-func (s *shaky) List(ctx context.Context, l store.List) ([]store.Row, error) {
+func (s *flakyDB) List(ctx context.Context, l store.List) ([]store.Row, error) {
 	if s.fails(30) {
 		return nil, store.Unavailable(errors.New("unavailable"))
 	}
@@ -433,8 +452,8 @@ func TestJob_ResultsAreExactUnderRandomFaults(t *testing.T) {
 	t.Parallel()
 	for seed := range uint64(100) {
 		r := rand.New(rand.NewPCG(seed, 1))
-		w := newWorld(t)
-		db := &shaky{DB: w.db, rand: r}
+		w := newFixture(t)
+		db := &flakyDB{DB: w.db, rand: r}
 		w.db = db
 		w.config.Horizon = time.Minute
 		w.restart()
@@ -445,20 +464,30 @@ func TestJob_ResultsAreExactUnderRandomFaults(t *testing.T) {
 			case 0:
 				w.restart()
 				others = append(others, w.job)
+
 			case 1: // a replaced process resumes
 				_, _ = others[r.IntN(len(others))].RunOnce(t.Context())
 			case 2:
 				if n := len(w.log.events); n > 0 { // a duplicate, possibly late
 					w.log.events = append(w.log.events, w.log.events[max(0, n-1-r.IntN(50))])
 				}
+
 			case 3, 4, 5:
 				m, amount := fmt.Sprint("m", r.IntN(20)), int64(r.IntN(100)-20)
 				w.sold(fmt.Sprint("e", i), m, amount)
-				want[m] = program.Step(total{m, "2026-12-22", "USD", want[m].Total, want[m].Count}, sale{Amount: amount})
+				want[m] = program.Step(total{
+					m,
+					"2026-12-22",
+					"USD",
+					want[m].Total,
+					want[m].Count,
+				}, sale{Amount: amount})
+
 			default:
 				_, _ = w.job.RunOnce(t.Context())
 			}
 		}
+
 		db.off = true
 		w.restart()
 		w.run(20 * time.Second)
@@ -466,6 +495,7 @@ func TestJob_ResultsAreExactUnderRandomFaults(t *testing.T) {
 		for _, row := range want {
 			rows = append(rows, row.String())
 		}
+
 		slices.Sort(rows)
 		got := (table{t, db}).Rows()
 		slices.Sort(got)

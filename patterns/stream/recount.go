@@ -37,15 +37,18 @@ func (j *Job[R, E]) Correct(ctx context.Context, rows []R) error {
 	if !j.running {
 		return nil
 	}
+
 	var cells, missing []*cell[R]
 	for _, r := range rows {
 		var c *cell[R]
 		c, missing = j.cell(j.program.Tables.empty(r), missing)
 		cells = append(cells, c)
 	}
+
 	if err := j.load(ctx, missing); err != nil {
 		return err
 	}
+
 	until := j.config.Clock.Now().Add(-indexLag)
 	for i, c := range cells {
 		if c.recount.After(until) {

@@ -70,7 +70,8 @@ func NewResults[R comparable](db store.DB, tables *Tables[R], job string) *Resul
 // Replaced reports whether err means that a newer run has taken over. Nothing was written.
 func Replaced(err error) bool { return retryproof.CodeOf(err) == retryproof.CodeStateChanged }
 
-var errReplaced = retryproof.Reject(retryproof.CodeStateChanged, "stream: a newer run has taken over the job", nil)
+var errReplaced = retryproof.Reject(retryproof.CodeStateChanged,
+	"stream: a newer run has taken over the job", nil)
 
 // Start registers the writer. A new run permanently replaces the previous one. Within a run, a
 // higher attempt replaces lower ones, and writers of the same attempt share the table. A replaced
@@ -81,6 +82,7 @@ func (w *Results[R]) Start(ctx context.Context, run string, attempt int, now tim
 		if j == nil {
 			j = &jobRow{job: w.job}
 		}
+
 		switch {
 		case r != nil && (j.run != run || attempt < r.attempt):
 			return 0, errReplaced
@@ -110,14 +112,19 @@ func (w *Results[R]) checkGeneration(tx *store.Tx) (*jobRow, error) {
 // the checkpoint. id must increase within a generation.
 func (w *Results[R]) Barrier(ctx context.Context, id int64, now time.Time) (Tag, error) {
 	tag := Tag(w.generation<<barrierBits + id)
-	err := w.db.Update(ctx, store.Op{Name: "stream.barrier", Now: now, Reads: []store.Key{jobs.At(store.S(w.job))}, Decide: func(tx *store.Tx) error {
-		j, err := w.checkGeneration(tx)
-		if err == nil && j.barrier < tag {
-			j.barrier = tag
-			jobs.Put(tx, j)
-		}
-		return err
-	}})
+	err := w.db.Update(ctx, store.Op{
+		Name:  "stream.barrier",
+		Now:   now,
+		Reads: []store.Key{jobs.At(store.S(w.job))},
+		Decide: func(tx *store.Tx) error {
+			j, err := w.checkGeneration(tx)
+			if err == nil && j.barrier < tag {
+				j.barrier = tag
+				jobs.Put(tx, j)
+			}
+			return err
+		},
+	})
 	if err == nil {
 		w.tag = tag
 	}
@@ -141,19 +148,25 @@ func (w *Results[R]) change(ctx context.Context, rows []R, gone map[R]bool, now 
 			for _, r := range part {
 				reads = append(reads, t.At(w.tables.key(w.job, r)...))
 			}
-			return w.db.Update(ctx, store.Op{Name: "stream.write", Now: now, Reads: reads, Decide: func(tx *store.Tx) error {
-				if _, err := w.checkGeneration(tx); err != nil {
-					return err
-				}
-				for _, r := range part {
-					if gone[r] {
-						t.Delete(tx, w.tables.key(w.job, r)...)
-					} else {
-						t.Put(tx, &result[R]{w.job, r, w.tag})
+
+			return w.db.Update(ctx, store.Op{
+				Name:  "stream.write",
+				Now:   now,
+				Reads: reads,
+				Decide: func(tx *store.Tx) error {
+					if _, err := w.checkGeneration(tx); err != nil {
+						return err
 					}
-				}
-				return nil
-			}})
+					for _, r := range part {
+						if gone[r] {
+							t.Delete(tx, w.tables.key(w.job, r)...)
+						} else {
+							t.Put(tx, &result[R]{w.job, r, w.tag})
+						}
+					}
+					return nil
+				},
+			})
 		})
 		if err != nil {
 			return err
@@ -177,7 +190,12 @@ type State[R comparable] interface {
 // The cost is proportional to the writes since the barrier. All rows are rewritten only if the
 // table never saw the barrier, for example because it is empty, or has since continued from
 // another checkpoint and may have lost rows.
-func (w *Results[R]) Restore(ctx context.Context, checkpoint Tag, state State[R], now time.Time) (n int, err error) {
+func (w *Results[R]) Restore(
+	ctx context.Context,
+	checkpoint Tag,
+	state State[R],
+	now time.Time,
+) (n int, err error) {
 	w.tag = Tag(w.generation<<barrierBits + checkpoint.barrier())
 	j, err := jobs.Find(ctx, w.db, store.S(w.job))
 	if err != nil {
@@ -188,40 +206,54 @@ func (w *Results[R]) Restore(ctx context.Context, checkpoint Tag, state State[R]
 			return n, err
 		}
 	}
+
 	t := w.tables.results
-	l := store.List{Index: "tags", Prefix: []store.Value{store.S(w.job)}, After: []store.Value{store.S(w.job), store.N(checkpoint - 1)}, Limit: writeBatch}
+	l := store.List{
+		Index:  "tags",
+		Prefix: []store.Value{store.S(w.job)},
+		After:  []store.Value{store.S(w.job), store.N(checkpoint - 1)},
+		Limit:  writeBatch,
+	}
+
 	for mine := Tag(w.generation << barrierBits); ; {
 		page, err := t.Rows(ctx, w.db, l)
 		if err != nil {
 			return n, err
 		}
+
 		var keys []R
 		for _, r := range page {
 			if r.tag < mine {
 				keys = append(keys, w.tables.empty(r.row))
 			}
 		}
+
 		if len(keys) > 0 {
 			held, err := state.Get(ctx, keys)
 			if err != nil {
 				return n, err
 			}
+
 			n += len(keys)
 			gone := map[R]bool{}
 			for _, key := range keys {
 				gone[key] = true
 			}
+
 			for _, r := range held {
 				delete(gone, w.tables.empty(r))
 			}
+
 			keys = slices.DeleteFunc(keys, func(key R) bool { return !gone[key] })
 			if err := w.change(ctx, slices.Concat(held, keys), gone, now); err != nil {
 				return n, err
 			}
 		}
+
 		if len(page) < writeBatch || page[len(page)-1].tag >= mine {
 			return n, nil
 		}
+
 		last := page[len(page)-1]
 		l.After = append([]store.Value{store.S(w.job), store.N(last.tag)}, w.tables.key(w.job, last.row)[1:]...)
 	}
@@ -235,6 +267,7 @@ func (w *Results[R]) writeAll(ctx context.Context, state State[R], now time.Time
 		page = page[:0]
 		return err
 	}
+
 	eachErr := state.Each(ctx, func(r R) bool {
 		if page = append(page, r); len(page) == writeBatch {
 			err = write()

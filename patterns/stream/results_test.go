@@ -65,7 +65,10 @@ func (t table) Empty() {
 func (t table) Rows() []string {
 	t.Helper()
 	out := []string{}
-	err := totals.Each(t.Context(), t.db, "totals", nil, nil, func(r total) bool { out = append(out, r.String()); return true })
+	err := totals.Each(t.Context(), t.db, "totals", nil, nil, func(r total) bool {
+		out = append(out, r.String())
+		return true
+	})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -49,7 +49,15 @@ func NewTables[R comparable](name string, columns func(*R, *store.Columns)) *Tab
 
 // Schemas returns the schemas of all tables that the job needs.
 func (t *Tables[R]) Schemas() []*store.Schema {
-	return []*store.Schema{t.results.Schema, t.state.Schema, jobs.Schema, runs.Schema, checkpoints.Schema, chunks.Schema, deadLetters.Schema}
+	return []*store.Schema{
+		t.results.Schema,
+		t.state.Schema,
+		jobs.Schema,
+		runs.Schema,
+		checkpoints.Schema,
+		chunks.Schema,
+		deadLetters.Schema,
+	}
 }
 
 // key returns a row's primary key, which is the same in both tables.
@@ -66,7 +74,13 @@ func (t *Tables[R]) empty(row R) R {
 
 // Each calls f for a job's published results in key order until f returns false. prefix restricts
 // the leading key columns, and after is an exclusive start key. Both may be nil.
-func (t *Tables[R]) Each(ctx context.Context, db store.DB, job string, prefix, after []store.Value, f func(R) bool) error {
+func (t *Tables[R]) Each(
+	ctx context.Context,
+	db store.DB,
+	job string,
+	prefix, after []store.Value,
+	f func(R) bool,
+) error {
 	l := store.List{Prefix: append([]store.Value{store.S(job)}, prefix...)}
 	if after != nil {
 		l.After = append([]store.Value{store.S(job)}, after...)
@@ -91,7 +105,13 @@ func (t *Tables[R]) Get(ctx context.Context, db store.DB, job string, keys []R) 
 }
 
 // read reads rows from either table, in batches if the database requires it.
-func (t *Tables[R]) read(ctx context.Context, db store.DB, from *store.Schema, job string, keys []R) (out []store.Row, err error) {
+func (t *Tables[R]) read(
+	ctx context.Context,
+	db store.DB,
+	from *store.Schema,
+	job string,
+	keys []R,
+) (out []store.Row, err error) {
 	at := make([]store.Key, len(keys))
 	for i, k := range keys {
 		at[i] = from.At(t.key(job, k)...)

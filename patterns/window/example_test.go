@@ -13,7 +13,12 @@ import (
 func Example() {
 	codes := window.Window{DB: memory.New(), Timeout: time.Minute} // in production: Valkey and the default timeout
 	for _, code := range []string{"code-1", "code-2", "code-2", "code-3", "code-4"} {
-		others := codes.Enter(context.Background(), window.Entry{Key: "codes to ann", Request: code, Limit: 3, Length: time.Hour})
+		others := codes.Enter(context.Background(), window.Entry{
+			Key:     "codes to ann",
+			Request: code,
+			Limit:   3,
+			Length:  time.Hour,
+		})
 		fmt.Println(code, "may be sent:", others == nil)
 	}
 	// Output:

@@ -101,6 +101,7 @@ func (w Window) Enter(ctx context.Context, e Entry) (others []string) {
 		}
 		return nil
 	})
+
 	what := ObservedEntered
 	switch {
 	case err != nil:
@@ -108,6 +109,7 @@ func (w Window) Enter(ctx context.Context, e Entry) (others []string) {
 	case others != nil:
 		what = ObservedRejected
 	}
+
 	if w.Observe != nil {
 		w.Observe(what, err)
 	}
@@ -123,14 +125,20 @@ func (w Window) Leave(ctx context.Context, key, request string) {
 }
 
 // change replaces the unexpired slots of key with the result of next, unless that is nil.
-func (w Window) change(ctx context.Context, name, key string, next func(in []slot, now time.Time) []slot) error {
+func (w Window) change(
+	ctx context.Context,
+	name, key string,
+	next func(in []slot, now time.Time) []slot,
+) error {
 	if w.DB == nil {
 		return nil
 	}
+
 	w.Clock = cmp.Or(w.Clock, clock.System())
 	now := w.Clock.Now()
 	ctx, cancel := w.Clock.WithTimeout(ctx, cmp.Or(w.Timeout, 100*time.Millisecond))
 	defer cancel()
+
 	op := store.Op{Name: name, Now: now, Decide: func(tx *store.Tx) error {
 		in := []slot{}
 		if row := windows.GetFresh(tx, store.S(key)); row != nil {
@@ -138,6 +146,7 @@ func (w Window) change(ctx context.Context, name, key string, next func(in []slo
 				return err
 			}
 		}
+
 		in = next(slices.DeleteFunc(in, func(p slot) bool { return clock.Expired(p.Until, now) }), now)
 		if len(in) == 0 {
 			if in != nil {
@@ -145,6 +154,7 @@ func (w Window) change(ctx context.Context, name, key string, next func(in []slo
 			}
 			return nil
 		}
+
 		text, err := json.Marshal(in)
 		row := windowRow{key: key, in: text}
 		for _, p := range in {
@@ -152,9 +162,11 @@ func (w Window) change(ctx context.Context, name, key string, next func(in []slo
 				row.until = p.Until
 			}
 		}
+
 		windows.Put(tx, &row)
 		return err
 	}}
+
 	for {
 		err := w.DB.Update(ctx, op)
 		if retryproof.CodeOf(err) != retryproof.CodeConflict || ctx.Err() != nil {

@@ -14,21 +14,21 @@ import (
 	"github.com/retryproof/retryproof/store/memory"
 )
 
-// room is a Window with a fake clock and counts of its observations.
-type room struct {
+// fixture is a Window with a fake clock and counts of its observations.
+type fixture struct {
 	window.Window
 	clock *clocktest.Clock
 	seen  map[string]int
 }
 
-func newRoom(t *testing.T, db store.DB) *room {
+func newFixture(t *testing.T, db store.DB) *fixture {
 	t.Parallel()
-	r := &room{clock: clocktest.New(time.Date(2026, 3, 4, 5, 6, 7, 0, time.UTC)), seen: map[string]int{}}
+	r := &fixture{clock: clocktest.New(time.Date(2026, 3, 4, 5, 6, 7, 0, time.UTC)), seen: map[string]int{}}
 	r.Window = window.Window{DB: db, Clock: r.clock, Observe: func(what string, _ error) { r.seen[what]++ }}
 	return r
 }
 
-func (r *room) want(t *testing.T, e window.Entry, others ...string) {
+func (r *fixture) want(t *testing.T, e window.Entry, others ...string) {
 	t.Helper()
 	if got, want := r.Enter(t.Context(), e), others; fmt.Sprint(got) != fmt.Sprint(want) {
 		t.Errorf("%s at %v: got blockers %q, want %q", e.Request, r.clock.Now().Format("05.000000"), got, want)
@@ -36,7 +36,7 @@ func (r *room) want(t *testing.T, e window.Entry, others ...string) {
 }
 
 func TestEnter_RejectsUntilSlotExpires(t *testing.T) {
-	r := newRoom(t, memory.New())
+	r := newFixture(t, memory.New())
 	first := window.Entry{Key: "u1 pays order 42", Request: "pay_1", Length: time.Minute}
 	second := window.Entry{Key: first.Key, Request: "pay_2", Length: time.Minute}
 	r.want(t, first)
@@ -54,16 +54,18 @@ func TestEnter_RejectsUntilSlotExpires(t *testing.T) {
 }
 
 func TestEnter_CountsRetriesOnce(t *testing.T) {
-	r := newRoom(t, memory.New())
+	r := newFixture(t, memory.New())
 	code := func(n int) window.Entry {
 		return window.Entry{Key: "codes to u1", Request: fmt.Sprint("code_", n), Limit: 3, Length: time.Hour}
 	}
+
 	for n := range 3 {
 		for range 5 {
 			r.want(t, code(n))
 		}
 		r.clock.Advance(time.Minute)
 	}
+
 	r.want(t, code(3), "code_0", "code_1", "code_2")
 	r.Leave(t.Context(), "codes to u1", "code_1") // it was not sent
 	r.want(t, code(3))
@@ -87,19 +89,22 @@ func TestEnter_LimitHoldsConcurrently(t *testing.T) {
 			}
 		})
 	}
+
 	all.Wait()
 	if in != 7 {
 		t.Errorf("admitted %d requests, want 7", in)
 	}
 }
 
-// away is a database whose updates always fail.
-type away struct{ store.DB }
+// unavailable is a database whose updates always fail.
+type unavailable struct{ store.DB }
 
-func (away) Update(context.Context, store.Op) error { return store.Unavailable(errors.New("OOM")) }
+func (unavailable) Update(context.Context, store.Op) error {
+	return store.Unavailable(errors.New("OOM"))
+}
 
 func TestEnter_FailsOpen(t *testing.T) {
-	r := newRoom(t, away{})
+	r := newFixture(t, unavailable{})
 	r.want(t, window.Entry{Key: "k", Request: "a"})
 	r.want(t, window.Entry{Key: "k", Request: "b"})
 	r.Leave(t.Context(), "k", "a")
@@ -113,7 +118,7 @@ func TestEnter_FailsOpen(t *testing.T) {
 
 func TestPruner_DeletesExpiredRows(t *testing.T) {
 	db := memory.New()
-	r := newRoom(t, db)
+	r := newFixture(t, db)
 	r.want(t, window.Entry{Key: "left", Request: "a"})
 	r.Leave(t.Context(), "left", "a")
 	r.Leave(t.Context(), "missing", "a")

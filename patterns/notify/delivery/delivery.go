@@ -101,14 +101,17 @@ func New(c Config) (*Sender, error) {
 	if c.DB == nil || len(c.Channels) == 0 {
 		errs = append(errs, errors.New("delivery: DB and Channels are required"))
 	}
+
 	for name, channel := range c.Channels { // order: every error is reported
 		if _, canFind := channel.Provider.(Finder); channel.Policy == Lookup && !canFind {
 			errs = append(errs, errors.New("delivery: channel "+name+" uses the Lookup policy but its provider is not a Finder"))
 		}
 	}
+
 	if c.Timeout <= 0 {
 		c.Timeout = 4 * time.Second
 	}
+
 	c.Clock = cmp.Or(c.Clock, clock.System())
 	if c.Observe == nil {
 		c.Observe = func(Send) {}
@@ -124,13 +127,16 @@ func (s *Sender) Register(ctx context.Context, d Device) error {
 	if err := d.Check(); err != nil {
 		return err
 	}
+
 	channel, ok := s.Channels[d.Provider]
 	if !ok || channel.Direct {
-		return retryproof.Reject(retryproof.CodeInvalid, "the notification provider is not configured for device registration", nil)
+		return retryproof.Reject(retryproof.CodeInvalid,
+			"the notification provider is not configured for device registration", nil)
 	}
 	if checker, ok := channel.Provider.(interface{ Check(address string) error }); ok {
 		if err := checker.Check(d.Address); err != nil {
-			return retryproof.Reject(retryproof.CodeInvalid, "the device address is not valid for this provider", err)
+			return retryproof.Reject(retryproof.CodeInvalid,
+				"the device address is not valid for this provider", err)
 		}
 	}
 	return register(ctx, s.DB, d)
@@ -138,15 +144,22 @@ func (s *Sender) Register(ctx context.Context, d Device) error {
 
 // Unregister removes a device, for example when its user signs out.
 func (s *Sender) Unregister(ctx context.Context, recipient, device string) error {
-	return s.DB.Update(ctx, store.Op{Name: "delivery.unregister", Now: s.Clock.Now(), Decide: func(tx *store.Tx) error {
-		devices.Delete(tx, store.S(recipient), store.S(device))
-		return nil
-	}})
+	return s.DB.Update(ctx, store.Op{
+		Name: "delivery.unregister",
+		Now:  s.Clock.Now(),
+		Decide: func(tx *store.Tx) error {
+			devices.Delete(tx, store.S(recipient), store.S(device))
+			return nil
+		},
+	})
 }
 
 // Sends returns the delivery record of a message for each device.
 func (s *Sender) Sends(ctx context.Context, message string) ([]Send, error) {
-	rows, err := sends.Rows(ctx, s.DB, store.List{Prefix: []store.Value{store.S(message)}, Limit: 2 * maxDevices})
+	rows, err := sends.Rows(ctx, s.DB, store.List{
+		Prefix: []store.Value{store.S(message)},
+		Limit:  2 * maxDevices,
+	})
 	out := make([]Send, len(rows))
 	for i, r := range rows {
 		out[i] = *r
@@ -160,28 +173,35 @@ func (s *Sender) Sends(ctx context.Context, message string) ([]Send, error) {
 func (s *Sender) Send(ctx context.Context, n push.Notification) error {
 	to, err := devicesOf(ctx, s.DB, n.To)
 	if err != nil {
-		return retryproof.Reject(retryproof.CodeUnavailable, "delivery: cannot read the recipient's devices", err)
+		return retryproof.Reject(retryproof.CodeUnavailable,
+			"delivery: cannot read the recipient's devices", err)
 	}
+
 	for _, name := range slices.Sorted(maps.Keys(s.Channels)) {
 		if s.Channels[name].Direct {
 			to = append(to, Device{Recipient: n.To, ID: name, Provider: name, Address: n.To})
 		}
 	}
+
 	before, err := s.Sends(ctx, n.ID)
 	if err != nil {
-		return retryproof.Reject(retryproof.CodeUnavailable, "delivery: cannot read earlier deliveries", err)
+		return retryproof.Reject(retryproof.CodeUnavailable,
+			"delivery: cannot read earlier deliveries", err)
 	}
+
 	known, states := map[string]Send{}, map[State]bool{}
 	for _, b := range before {
 		known[b.Device] = b
 		states[b.State] = true
 	}
+
 	left := slices.DeleteFunc(to, func(d Device) bool { return s.finished(known[d.ID], d) })
 	now := s.Clock.Now()
 	until, offset := now.Add(s.Timeout), 0
 	if time.Duration(len(left))*minTimeout > s.Timeout { // rotate, so slow devices cannot starve others
 		offset = int(now.Unix() % int64(len(left)))
 	}
+
 	var errs []error
 	for i := range left {
 		if !s.Clock.Now().Before(until) {
@@ -196,20 +216,30 @@ func (s *Sender) Send(ctx context.Context, n push.Notification) error {
 			errs = append(errs, err)
 		}
 	}
+
 	switch {
 	case len(errs) > 0 || states[Sent]:
 		return errors.Join(errs...)
 	case states[Unknown]:
 		return maybeSent(notify.ErrNoRetry)
 	}
-	return retryproof.Reject(retryproof.CodePermanent, "delivery: no device of the recipient accepted the notification", nil)
+
+	return retryproof.Reject(retryproof.CodePermanent,
+		"delivery: no device of the recipient accepted the notification", nil)
 }
 
 var (
-	errOutOfTime   = retryproof.Reject(retryproof.CodeUnavailable, "delivery: timed out; the remaining devices will be retried", nil)
-	errNewAddress  = retryproof.Reject(retryproof.CodeUnavailable, "delivery: the device address changed during the send", nil)
+	errOutOfTime = retryproof.Reject(retryproof.CodeUnavailable,
+		"delivery: timed out; the remaining devices will be retried", nil)
+	errNewAddress = retryproof.Reject(retryproof.CodeUnavailable,
+		"delivery: the device address changed during the send", nil)
 	errInterrupted = errors.New("the sender stopped before recording the outcome")
-	errInProgress  = &retryproof.Error{Outcome: retryproof.NotDone, Code: retryproof.CodeInProgress, RetryAfter: lease, Message: "delivery: another process is sending the message"}
+	errInProgress  = &retryproof.Error{
+		Outcome:    retryproof.NotDone,
+		Code:       retryproof.CodeInProgress,
+		RetryAfter: lease,
+		Message:    "delivery: another process is sending the message",
+	}
 )
 
 // maybeSent wraps an error that occurred after the provider may have accepted the message. Such an
@@ -218,7 +248,11 @@ func maybeSent(err error) error {
 	if err == nil {
 		return nil
 	}
-	return &retryproof.Error{Code: retryproof.CodeUnknown, Message: "delivery: the message may have been sent", Err: err}
+	return &retryproof.Error{
+		Code:    retryproof.CodeUnknown,
+		Message: "delivery: the message may have been sent",
+		Err:     err,
+	}
 }
 
 // finished reports whether a device needs no further attempt.
@@ -231,7 +265,13 @@ func (s *Sender) finished(b Send, d Device) bool {
 
 // deliver makes one attempt for one device and returns its state, which is empty if nothing was
 // sent. An error means that the device needs a retry.
-func (s *Sender) deliver(ctx context.Context, n push.Notification, d Device, before Send, timeout time.Duration) (State, error) {
+func (s *Sender) deliver(
+	ctx context.Context,
+	n push.Notification,
+	d Device,
+	before Send,
+	timeout time.Duration,
+) (State, error) {
 	channel, ok := s.Channels[d.Provider]
 	if !ok {
 		return "", nil // the provider is no longer configured
@@ -258,6 +298,7 @@ func (s *Sender) deliver(ctx context.Context, n push.Notification, d Device, bef
 		found   bool
 		err     error
 	)
+
 	if before.State != "" && channel.Policy == Lookup {
 		if receipt, found, err = channel.Provider.(Finder).Find(timed, n.ID); err != nil {
 			return Unknown, maybeSent(errors.Join(s.record(ctx, r, Unknown, err), err))
@@ -288,7 +329,13 @@ func (s *Sender) begin(ctx context.Context, r, before Send) error {
 }
 
 // recordOutcome stores the outcome of a provider call that returned cause.
-func (s *Sender) recordOutcome(ctx context.Context, r Send, d Device, policy Policy, cause error) (State, error) {
+func (s *Sender) recordOutcome(
+	ctx context.Context,
+	r Send,
+	d Device,
+	policy Policy,
+	cause error,
+) (State, error) {
 	code := retryproof.CodeOf(cause)
 	notDone := retryproof.OutcomeOf(cause) == retryproof.NotDone
 
@@ -297,14 +344,17 @@ func (s *Sender) recordOutcome(ctx context.Context, r Send, d Device, policy Pol
 		return Sent, maybeSent(s.record(ctx, r, Sent, nil))
 	case errors.Is(cause, push.ErrGone):
 		return Rejected, s.removeGone(ctx, r, d)
+
 	case notDone && (code == retryproof.CodePermanent || code == retryproof.CodeInvalid):
 		return Rejected, s.record(ctx, r, Rejected, cause)
 	case notDone && policy == AtLeastOnce:
 		return "", cause
+
 	case notDone:
 		return "", errors.Join(cause, s.release(ctx, r))
 	case policy == AtLeastOnce:
 		return Unknown, cause
+
 	case policy == AtMostOnce:
 		return Unknown, maybeSent(s.record(ctx, r, Unknown, cause))
 	}
@@ -313,10 +363,14 @@ func (s *Sender) recordOutcome(ctx context.Context, r Send, d Device, policy Pol
 
 // release deletes the SENDING record of an attempt that sent nothing.
 func (s *Sender) release(ctx context.Context, r Send) error {
-	return s.DB.Update(ctx, store.Op{Name: "delivery.release", Now: s.Clock.Now(), Decide: func(tx *store.Tx) error {
-		sends.Delete(tx, store.S(r.Message), store.S(r.Device))
-		return nil
-	}})
+	return s.DB.Update(ctx, store.Op{
+		Name: "delivery.release",
+		Now:  s.Clock.Now(),
+		Decide: func(tx *store.Tx) error {
+			sends.Delete(tx, store.S(r.Message), store.S(r.Device))
+			return nil
+		},
+	})
 }
 
 // removeGone removes a device whose address is no longer valid. If the device has registered a new
@@ -343,11 +397,17 @@ func (s *Sender) record(ctx context.Context, r Send, state State, cause error) e
 	if r.State, r.At = state, s.Clock.Now(); cause != nil {
 		r.Reason = clip.Text(cause.Error(), clip.Reason)
 	}
+
 	s.Observe(r)
-	return s.DB.Update(ctx, store.Op{Name: "delivery.record", Now: r.At, Decide: func(tx *store.Tx) error {
-		if current := sends.GetFresh(tx, store.S(r.Message), store.S(r.Device)); current == nil || current.State != Sent {
-			sends.Put(tx, &r)
-		}
-		return nil
-	}})
+	return s.DB.Update(ctx, store.Op{
+		Name: "delivery.record",
+		Now:  r.At,
+		Decide: func(tx *store.Tx) error {
+			if current := sends.GetFresh(tx, store.S(r.Message), store.S(r.Device)); current == nil ||
+				current.State != Sent {
+				sends.Put(tx, &r)
+			}
+			return nil
+		},
+	})
 }

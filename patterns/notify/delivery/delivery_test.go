@@ -55,30 +55,35 @@ func (p *provider) Find(_ context.Context, id string) (push.Receipt, bool, error
 	return push.Receipt{MessageID: "found"}, len(p.got) > 0 && id == note.ID, p.findErr
 }
 
-type bench struct {
+type fixture struct {
 	*delivery.Sender
 	provider *provider
 	clock    *clocktest.Clock
 	seen     []delivery.Send
 }
 
-// newBench registers devices for u1 with the addresses t1, t2 and so on.
-func newBench(t *testing.T, policy delivery.Policy, phones int) *bench {
+// newFixture registers devices for u1 with the addresses t1, t2 and so on.
+func newFixture(t *testing.T, policy delivery.Policy, phones int) *fixture {
 	t.Helper()
-	b := &bench{provider: &provider{errs: map[string]error{}}, clock: clocktest.New(start)}
+	b := &fixture{provider: &provider{errs: map[string]error{}}, clock: clocktest.New(start)}
 	var err error
-	b.Sender, err = delivery.New(delivery.Config{DB: memory.New(), Clock: b.clock, Observe: func(s delivery.Send) { b.seen = append(b.seen, s) },
-		Channels: map[string]delivery.Channel{"fcm": {Provider: b.provider, Policy: policy}}})
+	b.Sender, err = delivery.New(delivery.Config{
+		DB:       memory.New(),
+		Clock:    b.clock,
+		Observe:  func(s delivery.Send) { b.seen = append(b.seen, s) },
+		Channels: map[string]delivery.Channel{"fcm": {Provider: b.provider, Policy: policy}},
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for i := range phones {
 		b.register(t, "u1", fmt.Sprintf("d%d", i+1), fmt.Sprintf("t%d", i+1))
 	}
 	return b
 }
 
-func (b *bench) register(t *testing.T, recipient, device, address string) {
+func (b *fixture) register(t *testing.T, recipient, device, address string) {
 	t.Helper()
 	if err := b.Register(t.Context(), delivery.Device{Recipient: recipient, ID: device, Provider: "fcm", Address: address}); err != nil {
 		t.Fatal(err)
@@ -86,7 +91,7 @@ func (b *bench) register(t *testing.T, recipient, device, address string) {
 }
 
 // send calls Send and checks its outcome and all messages accepted so far.
-func (b *bench) send(t *testing.T, want retryproof.Outcome, got ...string) retryproof.Code {
+func (b *fixture) send(t *testing.T, want retryproof.Outcome, got ...string) retryproof.Code {
 	t.Helper()
 	err := b.Send(t.Context(), note)
 	if retryproof.OutcomeOf(err) != want {
@@ -100,23 +105,25 @@ func (b *bench) send(t *testing.T, want retryproof.Outcome, got ...string) retry
 
 func TestSend_RetriesOnlyFailedDevices(t *testing.T) {
 	t.Parallel()
-	b := newBench(t, delivery.AtLeastOnce, 3)
+	b := newFixture(t, delivery.AtLeastOnce, 3)
 	b.provider.errs["t2"] = errBusy
 	for range 3 {
 		b.send(t, retryproof.NotDone, "t1", "t3")
 	}
+
 	delete(b.provider.errs, "t2")
 	b.send(t, retryproof.Done, "t1", "t3", "t2")
 	b.send(t, retryproof.Done, "t1", "t3", "t2")
 	sends, err := b.Sends(t.Context(), note.ID)
-	if err != nil || len(sends) != 3 || sends[1].MessageID != "m-t2" || sends[1].Replaces != "pay_7" || sends[1].Provider != "fcm" || sends[1].State != delivery.Sent {
+	if err != nil || len(sends) != 3 || sends[1].MessageID != "m-t2" ||
+		sends[1].Replaces != "pay_7" || sends[1].Provider != "fcm" || sends[1].State != delivery.Sent {
 		t.Errorf("got %+v, %v, want a receipt for each device", sends, err)
 	}
 }
 
 func TestSend_SlowDevicesDoNotStarveOthers(t *testing.T) {
 	t.Parallel()
-	b := newBench(t, delivery.AtLeastOnce, 12)
+	b := newFixture(t, delivery.AtLeastOnce, 12)
 	b.provider.silent = func(address string) bool {
 		silent := address < "t2" // t1, t10, t11 and t12 exhaust one attempt's timeout
 		if silent {
@@ -124,10 +131,12 @@ func TestSend_SlowDevicesDoNotStarveOthers(t *testing.T) {
 		}
 		return silent
 	}
+
 	for range 12 {
 		b.clock.Advance(3 * time.Second)
 		_ = b.Send(t.Context(), note)
 	}
+
 	if slices.Sort(b.provider.got); !slices.Equal(b.provider.got, []string{"t2", "t3", "t4", "t5", "t6", "t7", "t8", "t9"}) {
 		t.Errorf("got %v, want each of the others once", b.provider.got)
 	}
@@ -135,7 +144,7 @@ func TestSend_SlowDevicesDoNotStarveOthers(t *testing.T) {
 
 func TestSend_RemovesInvalidAddress(t *testing.T) {
 	t.Parallel()
-	b := newBench(t, delivery.AtLeastOnce, 2)
+	b := newFixture(t, delivery.AtLeastOnce, 2)
 	b.provider.errs["t1"] = errGone
 	b.send(t, retryproof.Done, "t2")
 	delete(b.provider.errs, "t1")
@@ -148,7 +157,7 @@ func TestSend_RemovesInvalidAddress(t *testing.T) {
 
 func TestSend_KeepsConcurrentlyRegisteredAddress(t *testing.T) {
 	t.Parallel()
-	b := newBench(t, delivery.AtLeastOnce, 1)
+	b := newFixture(t, delivery.AtLeastOnce, 1)
 	b.provider.errs["t1"] = errGone
 	b.provider.before = func() { // during the send to the old address
 		b.provider.before = nil
@@ -160,7 +169,7 @@ func TestSend_KeepsConcurrentlyRegisteredAddress(t *testing.T) {
 
 func TestRegister_TransfersAddressToNewRecipient(t *testing.T) {
 	t.Parallel()
-	b := newBench(t, delivery.AtLeastOnce, 1)
+	b := newFixture(t, delivery.AtLeastOnce, 1)
 	b.register(t, "u2", "d1", "t1")
 	if code := b.send(t, retryproof.NotDone); code != retryproof.CodePermanent {
 		t.Errorf("got %s, want CodePermanent", code)
@@ -175,12 +184,13 @@ func TestRegister_TransfersAddressToNewRecipient(t *testing.T) {
 
 func TestRegister_EvictsOldestDevice(t *testing.T) {
 	t.Parallel()
-	b := newBench(t, delivery.AtLeastOnce, 0)
+	b := newFixture(t, delivery.AtLeastOnce, 0)
 	for i := range 23 {
 		b.clock.Advance(time.Second)
 		b.register(t, "u1", fmt.Sprintf("d%d", i), fmt.Sprintf("t%d", i))
 	}
-	if err := b.Send(t.Context(), note); err != nil || len(b.provider.got) != 20 || slices.Contains(b.provider.got, "t2") || !slices.Contains(b.provider.got, "t3") {
+	if err := b.Send(t.Context(), note); err != nil || len(b.provider.got) != 20 ||
+		slices.Contains(b.provider.got, "t2") || !slices.Contains(b.provider.got, "t3") {
 		t.Errorf("got %v, %v, want the newest 20", b.provider.got, err)
 	}
 }
@@ -199,7 +209,7 @@ func TestSend_UnknownOutcomeFollowsPolicy(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
-			b := newBench(t, c.policy, 1)
+			b := newFixture(t, c.policy, 1)
 			b.provider.errs["t1"] = errLost
 			b.send(t, c.first, "t1")
 			delete(b.provider.errs, "t1")
@@ -214,7 +224,7 @@ func TestSend_UnknownOutcomeFollowsPolicy(t *testing.T) {
 func TestSend_RetriesTransientRejection(t *testing.T) {
 	t.Parallel()
 	for _, policy := range []delivery.Policy{delivery.AtLeastOnce, delivery.AtMostOnce, delivery.Lookup} {
-		b := newBench(t, policy, 1)
+		b := newFixture(t, policy, 1)
 		b.provider.errs["t1"] = errBusy
 		b.send(t, retryproof.NotDone)
 		delete(b.provider.errs, "t1")
@@ -225,16 +235,28 @@ func TestSend_RetriesTransientRejection(t *testing.T) {
 // The process crashes after sending but before recording the outcome.
 func TestSend_CrashFollowsPolicy(t *testing.T) {
 	t.Parallel()
-	for policy, want := range map[delivery.Policy]int{delivery.AtLeastOnce: 2, delivery.AtMostOnce: 1, delivery.Lookup: 1} {
-		b := newBench(t, policy, 1)
-		b.provider.before = func() { b.provider.before = nil; b.provider.got = append(b.provider.got, "t1"); panic("dies") }
+	for policy, want := range map[delivery.Policy]int{
+		delivery.AtLeastOnce: 2,
+		delivery.AtMostOnce:  1,
+		delivery.Lookup:      1,
+	} {
+		b := newFixture(t, policy, 1)
+		b.provider.before = func() {
+			b.provider.before = nil
+			b.provider.got = append(b.provider.got, "t1")
+			panic("dies")
+		}
+
 		func() {
 			defer func() { _ = recover() }()
 			_ = b.Send(t.Context(), note)
 		}()
-		if err := b.Send(t.Context(), note); policy != delivery.AtLeastOnce && retryproof.CodeOf(err) != retryproof.CodeInProgress {
+
+		if err := b.Send(t.Context(), note); policy != delivery.AtLeastOnce &&
+			retryproof.CodeOf(err) != retryproof.CodeInProgress {
 			t.Errorf("policy %v: got %v, want CodeInProgress", policy, err)
 		}
+
 		b.clock.Advance(time.Minute + time.Second)
 		_ = b.Send(t.Context(), note)
 		_ = b.Send(t.Context(), note)
@@ -246,7 +268,7 @@ func TestSend_CrashFollowsPolicy(t *testing.T) {
 
 func TestSend_FailedLookupStaysUnknown(t *testing.T) {
 	t.Parallel()
-	b := newBench(t, delivery.Lookup, 1)
+	b := newFixture(t, delivery.Lookup, 1)
 	b.provider.errs["t1"], b.provider.findErr = errLost, errors.New("the search lags")
 	b.send(t, retryproof.Unknown, "t1")
 	b.send(t, retryproof.Unknown, "t1")
@@ -270,7 +292,7 @@ func TestSend_StoreErrorAfterSendIsUnknown(t *testing.T) {
 	t.Parallel()
 	for _, policy := range []delivery.Policy{delivery.AtLeastOnce, delivery.AtMostOnce, delivery.Lookup} {
 		for _, providerErr := range []error{nil, errLost} {
-			b := newBench(t, policy, 1)
+			b := newFixture(t, policy, 1)
 			b.DB = failingRecord{b.DB}
 			b.provider.errs["t1"] = providerErr
 			b.send(t, retryproof.Unknown, "t1")
@@ -280,7 +302,7 @@ func TestSend_StoreErrorAfterSendIsUnknown(t *testing.T) {
 
 func TestSend_AtMostOnceStaysUnknownAndStopsRetries(t *testing.T) {
 	t.Parallel()
-	b := newBench(t, delivery.AtMostOnce, 1)
+	b := newFixture(t, delivery.AtMostOnce, 1)
 	b.provider.errs["t1"] = errLost
 
 	for range 2 {
@@ -293,15 +315,20 @@ func TestSend_AtMostOnceStaysUnknownAndStopsRetries(t *testing.T) {
 
 func TestSender_RejectsInvalidDevicesAndConfig(t *testing.T) {
 	t.Parallel()
-	b := newBench(t, delivery.AtLeastOnce, 0)
+	b := newFixture(t, delivery.AtLeastOnce, 0)
 	for _, d := range []delivery.Device{
-		{}, {Recipient: "u1", ID: "d1", Provider: "telex", Address: "x"}, {Recipient: "u1", ID: "d1", Provider: "fcm"},
-		{Recipient: "u1", ID: "d1", Provider: "fcm", Address: "\x00"}, {Recipient: "u1", ID: "d1", Provider: "fcm", Address: strings.Repeat("x", 5000)},
+		{},
+		{Recipient: "u1", ID: "d1", Provider: "telex", Address: "x"},
+		{Recipient: "u1", ID: "d1", Provider: "fcm"},
+		{Recipient: "u1", ID: "d1", Provider: "fcm", Address: "\x00"},
+		{Recipient: "u1", ID: "d1", Provider: "fcm", Address: strings.Repeat("x", 5000)},
 	} {
-		if err := b.Register(t.Context(), d); retryproof.CodeOf(err) != retryproof.CodeInvalid || retryproof.OutcomeOf(err) != retryproof.NotDone {
+		if err := b.Register(t.Context(), d); retryproof.CodeOf(err) != retryproof.CodeInvalid ||
+			retryproof.OutcomeOf(err) != retryproof.NotDone {
 			t.Errorf("%.80v: got %v, want CodeInvalid", d, err)
 		}
 	}
+
 	if _, err := delivery.New(delivery.Config{DB: memory.New(), Channels: map[string]delivery.Channel{"x": {Policy: delivery.Lookup}}}); err == nil {
 		t.Error("Lookup policy without a Finder: got no error")
 	}

@@ -99,8 +99,10 @@ func (d Device) at() store.Key { return devices.At(store.S(d.Recipient), store.S
 
 // Check validates d. Errors are NotDone with CodeInvalid.
 func (d Device) Check() error {
-	if d.Recipient == "" || d.ID == "" || d.Provider == "" || d.Address == "" || len(d.Address) > maxAddress {
-		return retryproof.Reject(retryproof.CodeInvalid, "a device requires a recipient, an ID, a provider and an address of at most 4096 bytes", nil)
+	if d.Recipient == "" || d.ID == "" || d.Provider == "" || d.Address == "" ||
+		len(d.Address) > maxAddress {
+		return retryproof.Reject(retryproof.CodeInvalid,
+			"a device requires a recipient, an ID, a provider and an address of at most 4096 bytes", nil)
 	}
 	if err := retryproof.CheckIDs("device recipient, ID or provider", d.Recipient, d.ID, d.Provider); err != nil {
 		return err
@@ -112,24 +114,40 @@ func (d Device) Check() error {
 // user's messages do not appear on it.
 func register(ctx context.Context, db store.DB, d Device) error {
 	digest := string(retryproof.Derive("address", d.Provider, d.Address))
-	evicted, err := devices.Rows(ctx, db, store.List{Index: "addresses", Prefix: []store.Value{store.S(digest)}, Limit: 100})
+	evicted, err := devices.Rows(ctx, db, store.List{
+		Index:  "addresses",
+		Prefix: []store.Value{store.S(digest)},
+		Limit:  100,
+	})
 	if err != nil {
 		return err
 	}
-	own, err := devices.Rows(ctx, db, store.List{Prefix: []store.Value{store.S(d.Recipient)}, Limit: maxDevices})
+
+	own, err := devices.Rows(ctx, db, store.List{
+		Prefix: []store.Value{store.S(d.Recipient)},
+		Limit:  maxDevices,
+	})
 	if err != nil {
 		return err
 	}
-	if len(own) == maxDevices && !slices.ContainsFunc(own, func(o *deviceRow) bool { return o.ID == d.ID }) {
-		evicted = append(evicted, slices.MinFunc(own, func(a, b *deviceRow) int { return a.SeenAt.Compare(b.SeenAt) }))
+	if len(own) == maxDevices &&
+		!slices.ContainsFunc(own, func(o *deviceRow) bool { return o.ID == d.ID }) {
+		evicted = append(evicted, slices.MinFunc(own, func(a, b *deviceRow) int {
+			return a.SeenAt.Compare(b.SeenAt)
+		}))
 	}
-	return db.Update(ctx, store.Op{Name: "delivery.register", Now: d.SeenAt, Decide: func(tx *store.Tx) error {
-		for _, old := range evicted {
-			removeDevice(tx, old.Device)
-		}
-		devices.Put(tx, &deviceRow{d, digest})
-		return nil
-	}})
+
+	return db.Update(ctx, store.Op{
+		Name: "delivery.register",
+		Now:  d.SeenAt,
+		Decide: func(tx *store.Tx) error {
+			for _, old := range evicted {
+				removeDevice(tx, old.Device)
+			}
+			devices.Put(tx, &deviceRow{d, digest})
+			return nil
+		},
+	})
 }
 
 // removeDevice deletes a device. If its address has changed, it does nothing and returns false.
@@ -143,7 +161,10 @@ func removeDevice(tx *store.Tx, d Device) bool {
 }
 
 func devicesOf(ctx context.Context, db store.DB, recipient string) ([]Device, error) {
-	rows, err := devices.Rows(ctx, db, store.List{Prefix: []store.Value{store.S(recipient)}, Limit: maxDevices})
+	rows, err := devices.Rows(ctx, db, store.List{
+		Prefix: []store.Value{store.S(recipient)},
+		Limit:  maxDevices,
+	})
 	out := make([]Device, len(rows))
 	for i, r := range rows {
 		out[i] = r.Device

@@ -49,11 +49,16 @@ type Client struct {
 // New validates c and returns a Client.
 func New(c Config) (*Client, error) {
 	var errs []error
-	for _, f := range []struct{ name, value string }{{"KeyID", c.KeyID}, {"TeamID", c.TeamID}, {"Topic", c.Topic}} {
+	for _, f := range []struct{ name, value string }{
+		{"KeyID", c.KeyID},
+		{"TeamID", c.TeamID},
+		{"Topic", c.Topic},
+	} {
 		if f.value == "" {
 			errs = append(errs, errors.New("apns: "+f.name+" is required"))
 		}
 	}
+
 	key, err := token.AuthKeyFromBytes(c.Key)
 	if err != nil {
 		errs = append(errs, errors.New("apns: Key is not the content of a .p8 file"))
@@ -61,6 +66,7 @@ func New(c Config) (*Client, error) {
 	if len(errs) > 0 {
 		return nil, errors.Join(errs...)
 	}
+
 	client := apns2.NewTokenClient(&token.Token{AuthKey: key, KeyID: c.KeyID, TeamID: c.TeamID})
 	client.Host = cmp.Or(c.URL, apns2.HostProduction) // apns2 defaults to the sandbox
 	if c.HTTP != nil {
@@ -73,7 +79,8 @@ func New(c Config) (*Client, error) {
 // Errors are NotDone with CodePermanent.
 func (*Client) Check(address string) error {
 	if _, err := hex.DecodeString(address); err != nil || address == "" {
-		return retryproof.Reject(retryproof.CodePermanent, "apns: the address is not a hexadecimal device token", push.ErrGone)
+		return retryproof.Reject(retryproof.CodePermanent,
+			"apns: the address is not a hexadecimal device token", push.ErrGone)
 	}
 	return nil
 }
@@ -83,16 +90,23 @@ func (c *Client) Send(ctx context.Context, n push.Notification) (push.Receipt, e
 	if err := c.Check(n.To); err != nil {
 		return push.Receipt{}, err
 	}
+
 	body, err := push.Fit(n, maxPayload, func(n push.Notification) ([]byte, error) {
 		return payload.NewPayload().AlertTitle(n.Title).AlertBody(n.Body).Sound("default").MarshalJSON()
 	})
 	if err != nil {
 		return push.Receipt{}, err
 	}
+
 	replaces := push.ShortID(n.ReplaceID, maxCollapseID)
 	resp, err := c.apns.PushWithContext(ctx, &apns2.Notification{
-		DeviceToken: n.To, Topic: c.topic, CollapseID: replaces, PushType: apns2.PushTypeAlert, Payload: body,
+		DeviceToken: n.To,
+		Topic:       c.topic,
+		CollapseID:  replaces,
+		PushType:    apns2.PushTypeAlert,
+		Payload:     body,
 	})
+
 	switch {
 	case err != nil:
 		return push.Receipt{}, push.TransportError(err)

@@ -15,32 +15,54 @@ import (
 
 func open(t *testing.T, s *httptest.Server) *apns.Client {
 	t.Helper()
-	c, err := apns.New(apns.Config{Key: pushtest.AppleKey(t), KeyID: "ABC123DEFG", TeamID: "DEF123GHIJ", Topic: pushtest.App, URL: s.URL, HTTP: s.Client()})
+	c, err := apns.New(apns.Config{
+		Key:    pushtest.AppleKey(t),
+		KeyID:  "ABC123DEFG",
+		TeamID: "DEF123GHIJ",
+		Topic:  pushtest.App,
+		URL:    s.URL,
+		HTTP:   s.Client(),
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
 	return c
 }
 
-func classify(status int, reason string, outcome retryproof.Outcome, code retryproof.Code) pushtest.Rejection {
-	return pushtest.Rejection{Response: pushtest.Response{Status: status, Body: `{"reason":"` + reason + `"}`}, Outcome: outcome, Code: code, Gone: code == retryproof.CodePermanent}
+func rejection(status int, reason string, outcome retryproof.Outcome, code retryproof.Code) pushtest.Rejection {
+	return pushtest.Rejection{
+		Response: pushtest.Response{Status: status, Body: `{"reason":"` + reason + `"}`},
+		Outcome:  outcome,
+		Code:     code,
+		Gone:     code == retryproof.CodePermanent,
+	}
 }
 
 func provider() pushtest.Provider {
 	return pushtest.Provider{
-		Open: func(t *testing.T, s *httptest.Server) (pushtest.Driver, string) { return open(t, s), pushtest.IPhone },
-		Read: pushtest.ReadAPNs, Accepted: pushtest.Response{Status: 200, Header: map[string]string{"Apns-Id": "eabeae54-14a8-11e5-b60b-1697f925ec7b"}},
+		Open: func(t *testing.T, s *httptest.Server) (pushtest.Driver, string) {
+			return open(t, s), pushtest.IPhone
+		},
+		Read: pushtest.ReadAPNs,
+		Accepted: pushtest.Response{
+			Status: 200,
+			Header: map[string]string{"Apns-Id": "eabeae54-14a8-11e5-b60b-1697f925ec7b"},
+		},
 		Rejections: []pushtest.Rejection{
-			classify(410, "Unregistered", retryproof.NotDone, retryproof.CodePermanent),
-			classify(400, "BadDeviceToken", retryproof.NotDone, retryproof.CodePermanent),
-			classify(400, "PayloadEmpty", retryproof.NotDone, retryproof.CodeInvalid),
-			classify(400, "TopicDisallowed", retryproof.NotDone, retryproof.CodeUnavailable),
-			classify(403, "InvalidProviderToken", retryproof.NotDone, retryproof.CodeUnavailable),
-			classify(429, "TooManyRequests", retryproof.NotDone, retryproof.CodeRateLimited),
-			classify(500, "InternalServerError", retryproof.Unknown, retryproof.CodeUnknown),
-			classify(503, "ServiceUnavailable", retryproof.Unknown, retryproof.CodeUnknown),
-			classify(200, "InternalServerError", retryproof.Unknown, retryproof.CodeUnknown), // an error body with status 200
-			{Response: pushtest.Response{Status: 502, Body: "<html>"}, Outcome: retryproof.Unknown, Code: retryproof.CodeUnknown},
+			rejection(410, "Unregistered", retryproof.NotDone, retryproof.CodePermanent),
+			rejection(400, "BadDeviceToken", retryproof.NotDone, retryproof.CodePermanent),
+			rejection(400, "PayloadEmpty", retryproof.NotDone, retryproof.CodeInvalid),
+			rejection(400, "TopicDisallowed", retryproof.NotDone, retryproof.CodeUnavailable),
+			rejection(403, "InvalidProviderToken", retryproof.NotDone, retryproof.CodeUnavailable),
+			rejection(429, "TooManyRequests", retryproof.NotDone, retryproof.CodeRateLimited),
+			rejection(500, "InternalServerError", retryproof.Unknown, retryproof.CodeUnknown),
+			rejection(503, "ServiceUnavailable", retryproof.Unknown, retryproof.CodeUnknown),
+			rejection(200, "InternalServerError", retryproof.Unknown, retryproof.CodeUnknown), // an error body with status 200
+			{
+				Response: pushtest.Response{Status: 502, Body: "<html>"},
+				Outcome:  retryproof.Unknown,
+				Code:     retryproof.CodeUnknown,
+			},
 		},
 	}
 }
@@ -55,18 +77,22 @@ func TestSend_RefreshesExpiredToken(t *testing.T) {
 		seen = append(seen, r.Header.Get("Authorization"))
 		return pushtest.ReadAPNs(r)
 	}
+
 	s := pushtest.NewServer(t, p)
 	c := open(t, s.Server)
 	n := push.Notification{To: pushtest.IPhone, ReplaceID: "pay_7", Title: "Paid"}
 	s.Reject(pushtest.Response{Status: 403, Body: `{"reason":"ExpiredProviderToken"}`})
-	if _, err := c.Send(t.Context(), n); retryproof.OutcomeOf(err) != retryproof.NotDone || retryproof.CodeOf(err) != retryproof.CodeUnauthorized {
+	if _, err := c.Send(t.Context(), n); retryproof.OutcomeOf(err) != retryproof.NotDone ||
+		retryproof.CodeOf(err) != retryproof.CodeUnauthorized {
 		t.Errorf("got %v, want NotDone with CodeUnauthorized", err)
 	}
+
 	for range 2 {
 		if _, err := c.Send(t.Context(), n); err != nil {
 			t.Error(err)
 		}
 	}
+
 	if seen[0] == seen[1] || seen[1] != seen[2] {
 		t.Error("want exactly one token refresh")
 	}
@@ -104,10 +130,17 @@ func (u *unsent) RoundTrip(r *http.Request) (*http.Response, error) {
 func TestNew_DefaultsToProduction(t *testing.T) {
 	t.Parallel()
 	got := &unsent{}
-	c, err := apns.New(apns.Config{Key: pushtest.AppleKey(t), KeyID: "ABC123DEFG", TeamID: "DEF123GHIJ", Topic: pushtest.App, HTTP: &http.Client{Transport: got}})
+	c, err := apns.New(apns.Config{
+		Key:    pushtest.AppleKey(t),
+		KeyID:  "ABC123DEFG",
+		TeamID: "DEF123GHIJ",
+		Topic:  pushtest.App,
+		HTTP:   &http.Client{Transport: got},
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	_, _ = c.Send(t.Context(), push.Notification{To: pushtest.IPhone, Title: "Paid"})
 	if want := "api.push.apple.com"; got.host != want {
 		t.Errorf("got %q, want %q", got.host, want)

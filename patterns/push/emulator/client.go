@@ -36,19 +36,23 @@ func (c *Client) Send(ctx context.Context, n push.Notification) error {
 		return err
 	}
 	if ctx.Err() != nil {
-		return retryproof.Reject(retryproof.CodeUnavailable, "context done before the notification was sent", context.Cause(ctx))
+		return retryproof.Reject(retryproof.CodeUnavailable,
+			"context done before the notification was sent", context.Cause(ctx))
 	}
+
 	timed, cancel := cmp.Or(c.Clock, clock.System()).WithTimeout(ctx, cmp.Or(c.Timeout, 5*time.Second))
 	defer cancel()
 	request, err := c.request(timed, n)
 	if err != nil {
 		return retryproof.Reject(retryproof.CodeUnavailable, "push emulator: invalid Client.BaseURL", err)
 	}
+
 	response, err := push.WithoutRedirects(c.HTTP).Do(request)
 	if err != nil {
 		return push.TransportError(err)
 	}
 	defer func() { _ = response.Body.Close() }()
+
 	if response.StatusCode >= 200 && response.StatusCode < 300 {
 		return nil
 	}
@@ -63,14 +67,22 @@ func (c *Client) request(ctx context.Context, n push.Notification) (*http.Reques
 	if (address.Scheme != "http" && address.Scheme != "https") || address.Host == "" {
 		return nil, errors.New("want http://host or https://host")
 	}
+
 	body, err := json.Marshal(sendRequest{To: n.To, ReplaceID: n.ReplaceID, Title: n.Title, Body: n.Body})
 	if err != nil {
 		return nil, err
 	}
-	request, err := http.NewRequestWithContext(ctx, http.MethodPost, address.JoinPath("send").String(), bytes.NewReader(body))
+
+	request, err := http.NewRequestWithContext(
+		ctx,
+		http.MethodPost,
+		address.JoinPath("send").String(),
+		bytes.NewReader(body),
+	)
 	if err != nil {
 		return nil, err
 	}
+
 	request.Header.Set("Content-Type", "application/json")
 	return request, nil
 }
@@ -82,12 +94,15 @@ func responseError(response *http.Response) error {
 		Code   retryproof.Code `json:"code"`
 		Detail string          `json:"detail"`
 	}
+
 	data, err := io.ReadAll(io.LimitReader(response.Body, maxRequestBytes))
 	if err == nil {
 		_ = json.Unmarshal(data, &problem) // any other body leaves the code empty
 	}
+
 	out := push.StatusError(response.StatusCode, response.Header, problem.Detail)
-	if response.StatusCode == http.StatusServiceUnavailable && problem.Code == retryproof.CodeUnavailable {
+	if response.StatusCode == http.StatusServiceUnavailable &&
+		problem.Code == retryproof.CodeUnavailable {
 		out.Outcome, out.Code = retryproof.NotDone, problem.Code
 	}
 	return out

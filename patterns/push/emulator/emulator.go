@@ -101,6 +101,7 @@ func New(ctx context.Context, config Config) (*Emulator, error) {
 	if e.journal == nil {
 		return e, nil
 	}
+
 	err := e.journal.Replay(ctx, func(data []byte) error {
 		r, err := parseRecord(data)
 		if err != nil {
@@ -122,18 +123,27 @@ func (e *Emulator) Send(ctx context.Context, n push.Notification) error {
 		return err
 	}
 	if ctx.Err() != nil {
-		return retryproof.Reject(retryproof.CodeUnavailable, "context done before the notification was sent", context.Cause(ctx))
+		return retryproof.Reject(retryproof.CodeUnavailable,
+			"context done before the notification was sent", context.Cause(ctx))
 	}
+
 	fault := e.takeFault(n.To)
 	if fault.Delay > 0 {
 		if err := e.clock.Sleep(ctx, fault.Delay); err != nil {
-			return retryproof.Reject(retryproof.CodeUnavailable, "context done before the provider accepted the notification", err)
+			return retryproof.Reject(retryproof.CodeUnavailable,
+				"context done before the provider accepted the notification", err)
 		}
 	}
 	if fault.Kind == FaultReject {
-		return &retryproof.Error{Outcome: retryproof.NotDone, Code: retryproof.CodeUnavailable,
-			Message: "the push provider rejected the request", Hint: "try again", RetryAfter: time.Second}
+		return &retryproof.Error{
+			Outcome:    retryproof.NotDone,
+			Code:       retryproof.CodeUnavailable,
+			Message:    "the push provider rejected the request",
+			Hint:       "try again",
+			RetryAfter: time.Second,
+		}
 	}
+
 	if err := e.accept(ctx, n); err != nil {
 		return err
 	}
@@ -144,20 +154,38 @@ func (e *Emulator) Send(ctx context.Context, n push.Notification) error {
 }
 
 // errReplyLost is the error injected by FaultLoseReply.
-var errReplyLost = &retryproof.Error{Outcome: retryproof.Unknown, Code: retryproof.CodeUnknown, Message: "the push provider's reply was lost"}
+var errReplyLost = &retryproof.Error{
+	Outcome: retryproof.Unknown,
+	Code:    retryproof.CodeUnknown,
+	Message: "the push provider's reply was lost",
+}
 
 func (e *Emulator) accept(ctx context.Context, n push.Notification) error {
 	now := e.clock.Now()
 	e.mu.Lock()
 	e.seq++
-	r := record{Version: recordVersion, Seq: e.seq, At: now, To: n.To, ReplaceID: n.ReplaceID, Title: n.Title, Body: n.Body}
+	r := record{
+		Version:   recordVersion,
+		Seq:       e.seq,
+		At:        now,
+		To:        n.To,
+		ReplaceID: n.ReplaceID,
+		Title:     n.Title,
+		Body:      n.Body,
+	}
+
 	e.mu.Unlock()
 	if e.journal != nil {
 		if err := e.journal.Append(ctx, r.encode()); err != nil {
-			return &retryproof.Error{Outcome: retryproof.Unknown, Code: retryproof.CodeUnknown,
-				Message: "the push provider's journal failed", Err: err}
+			return &retryproof.Error{
+				Outcome: retryproof.Unknown,
+				Code:    retryproof.CodeUnknown,
+				Message: "the push provider's journal failed",
+				Err:     err,
+			}
 		}
 	}
+
 	e.apply(r)
 	return nil
 }
@@ -173,16 +201,19 @@ func (e *Emulator) apply(r record) {
 		screen = map[slot]*line{}
 		e.screens[r.To] = screen
 	}
+
 	where := slot{replaceID: r.ReplaceID}
 	if r.ReplaceID == "" {
 		where.seq = r.Seq
 	}
+
 	l := screen[where]
 	if l == nil {
 		l = &line{}
 		screen[where] = l
 		e.totals.Shown++
 	}
+
 	l.Alerts++
 	e.totals.Alerts++
 	if r.Seq > l.seq {
@@ -198,6 +229,7 @@ func (e *Emulator) Screen(to string) []Shown {
 	for _, l := range e.screens[to] { // order: sorted below
 		lines = append(lines, *l)
 	}
+
 	e.mu.Unlock()
 	slices.SortFunc(lines, func(a, b line) int { return cmp.Compare(b.seq, a.seq) })
 	out := make([]Shown, len(lines))
@@ -227,6 +259,7 @@ func Validate(n push.Notification) error {
 			problems = append(problems, errors.New(name+" is not UTF-8"))
 		}
 	}
+
 	text("to", n.To, MaxToBytes, true)
 	text("replace_id", n.ReplaceID, MaxReplaceIDBytes, false)
 	text("title", n.Title, MaxTitleBytes, n.Body == "")
@@ -234,5 +267,7 @@ func Validate(n push.Notification) error {
 	if len(problems) == 0 {
 		return nil
 	}
-	return retryproof.Reject(retryproof.CodeInvalid, "the notification is invalid", errors.Join(problems...))
+
+	return retryproof.Reject(retryproof.CodeInvalid,
+		"the notification is invalid", errors.Join(problems...))
 }

@@ -111,6 +111,7 @@ func TestSend_SameReplaceIDReplacesAndAlerts(t *testing.T) {
 	if got, want := e.Totals(), (emulator.Totals{Shown: 2, Alerts: 3}); got != want {
 		t.Errorf("totals = %+v, want %+v", got, want)
 	}
+
 	if got := e.Screen("u2"); len(got) != 0 {
 		t.Errorf("another phone shows %+v", got)
 	}
@@ -137,12 +138,14 @@ func TestNew_RestoresFromJournal(t *testing.T) {
 	if err := clock.Sleep(t.Context(), time.Minute); err != nil {
 		t.Fatal(err)
 	}
+
 	send(t, e, note("pay_7", "second"))
 
 	again := open(t, emulator.Config{Clock: clock, Journal: j})
 	if got, want := again.Screen("u1"), e.Screen("u1"); !slices.Equal(got, want) {
 		t.Errorf("screen after the restart = %+v, want %+v", got, want)
 	}
+
 	send(t, again, note("", "third"))
 	if got := again.Screen("u1"); len(got) != 3 || got[0].Body != "third" {
 		t.Errorf("screen = %+v, want the newest first", got)
@@ -178,6 +181,7 @@ func TestSend_CountsConcurrentCalls(t *testing.T) {
 			}
 		})
 	}
+
 	wg.Wait()
 	want := emulator.Totals{Shown: 1, Alerts: 50}
 	if got := e.Totals(); got != want {
@@ -206,8 +210,16 @@ func TestSend_JournalErrorIsUnknown(t *testing.T) {
 
 func TestNew_RejectsCorruptRecord(t *testing.T) {
 	t.Parallel()
-	for _, record := range []string{``, `{}`, `{"v":2,"seq":1,"to":"u1","title":"x"}`, `{"v":1,"seq":0,"to":"u1","title":"x"}`, `{"v":1,"seq":1}`} {
-		_, err := emulator.New(t.Context(), emulator.Config{Journal: &memoryJournal{records: [][]byte{[]byte(record)}}})
+	for _, record := range []string{
+		``,
+		`{}`,
+		`{"v":2,"seq":1,"to":"u1","title":"x"}`,
+		`{"v":1,"seq":0,"to":"u1","title":"x"}`,
+		`{"v":1,"seq":1}`,
+	} {
+		_, err := emulator.New(t.Context(), emulator.Config{
+			Journal: &memoryJournal{records: [][]byte{[]byte(record)}},
+		})
 		if err == nil || retryproof.OutcomeOf(err) != retryproof.Unknown {
 			t.Errorf("record %q: %v, want an error", record, err)
 		}
@@ -228,7 +240,15 @@ func TestFaults_AreConsumedInOrder(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	want := []retryproof.Outcome{retryproof.NotDone, retryproof.NotDone, retryproof.Unknown, retryproof.Done, retryproof.Done}
+
+	want := []retryproof.Outcome{
+		retryproof.NotDone,
+		retryproof.NotDone,
+		retryproof.Unknown,
+		retryproof.Done,
+		retryproof.Done,
+	}
+
 	shown := []int64{0, 0, 1, 1, 1}
 	for i := range want {
 		err := e.Send(t.Context(), note("pay_7", "x"))
@@ -236,12 +256,14 @@ func TestFaults_AreConsumedInOrder(t *testing.T) {
 			t.Errorf("send %d: %v (%v), %d shown; want %v and %d", i, got, err, e.Totals().Shown, want[i], shown[i])
 		}
 	}
+
 	if want := []time.Duration{time.Second, time.Minute}; !slices.Equal(clock.sleeps, want) {
 		t.Errorf("sleeps = %v, want %v", clock.sleeps, want)
 	}
 	if got := e.Faults(); len(got) != 1 || got[0].To != "u2" {
 		t.Errorf("faults left = %+v, want the one for u2", got)
 	}
+
 	e.ClearFaults()
 	if got := e.Faults(); len(got) != 0 {
 		t.Errorf("faults left = %+v, want none", got)
@@ -263,12 +285,27 @@ func TestEmulator_RejectsInvalidInput(t *testing.T) {
 	t.Parallel()
 	e := open(t, emulator.Config{})
 	long := string(make([]byte, 4096))
-	for _, n := range []push.Notification{{}, {To: "u1"}, {To: long, Title: "x"}, {To: "u1", Title: "\xff"}, {To: "u1", Title: "x", Body: long}, {To: "u1", Title: "x", ReplaceID: long}} {
-		if err := e.Send(t.Context(), n); retryproof.CodeOf(err) != retryproof.CodeInvalid || retryproof.OutcomeOf(err) != retryproof.NotDone {
+	for _, n := range []push.Notification{
+		{},
+		{To: "u1"},
+		{To: long, Title: "x"},
+		{To: "u1", Title: "\xff"},
+		{To: "u1", Title: "x", Body: long},
+		{To: "u1", Title: "x", ReplaceID: long},
+	} {
+		if err := e.Send(t.Context(), n); retryproof.CodeOf(err) != retryproof.CodeInvalid ||
+			retryproof.OutcomeOf(err) != retryproof.NotDone {
 			t.Errorf("%.40v: %v, want NotDone and invalid", n, err)
 		}
 	}
-	for _, f := range []emulator.Fault{{}, {Kind: "x"}, {Kind: emulator.FaultDelay}, {Kind: emulator.FaultReject, Next: -1}, {Kind: emulator.FaultDelay, Delay: time.Hour}} {
+
+	for _, f := range []emulator.Fault{
+		{},
+		{Kind: "x"},
+		{Kind: emulator.FaultDelay},
+		{Kind: emulator.FaultReject, Next: -1},
+		{Kind: emulator.FaultDelay, Delay: time.Hour},
+	} {
 		if err := e.AddFault(f); retryproof.CodeOf(err) != retryproof.CodeInvalid {
 			t.Errorf("%+v: %v, want invalid", f, err)
 		}

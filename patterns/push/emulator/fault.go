@@ -47,6 +47,7 @@ func (f Fault) Validate() error {
 	if f.Delay < 0 || f.Delay > maxDelay {
 		problems = append(problems, errors.New("the delay is negative or longer than 10 minutes"))
 	}
+
 	if f.Kind == FaultDelay && f.Delay == 0 {
 		problems = append(problems, errors.New("a delay fault needs a delay"))
 	}

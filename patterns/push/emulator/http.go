@@ -57,14 +57,17 @@ func (e *Emulator) Handler() http.Handler {
 	mux.HandleFunc("GET /screen/{to}", func(w http.ResponseWriter, r *http.Request) {
 		e.serveScreen(w, r.PathValue("to"))
 	})
+
 	mux.HandleFunc("GET /totals", func(w http.ResponseWriter, _ *http.Request) {
 		t := e.Totals()
 		writeJSON(w, http.StatusOK, map[string]int64{"shown": t.Shown, "alerts": t.Alerts})
 	})
+
 	mux.HandleFunc("POST /_emulator/faults", e.serveAddFault)
 	mux.HandleFunc("GET /_emulator/faults", func(w http.ResponseWriter, _ *http.Request) {
 		writeJSON(w, http.StatusOK, map[string]any{"faults": faultsJSON(e.Faults())})
 	})
+
 	mux.HandleFunc("DELETE /_emulator/faults", func(w http.ResponseWriter, _ *http.Request) {
 		e.ClearFaults()
 		w.WriteHeader(http.StatusNoContent)
@@ -90,7 +93,13 @@ func (e *Emulator) serveSend(w http.ResponseWriter, r *http.Request) {
 	if !readJSON(w, r, &in) {
 		return
 	}
-	err := e.Send(r.Context(), push.Notification{To: in.To, ReplaceID: in.ReplaceID, Title: in.Title, Body: in.Body})
+
+	err := e.Send(r.Context(), push.Notification{
+		To:        in.To,
+		ReplaceID: in.ReplaceID,
+		Title:     in.Title,
+		Body:      in.Body,
+	})
 	if errors.Is(err, errReplyLost) {
 		panic(http.ErrAbortHandler) // makes net/http close the connection
 	}
@@ -120,10 +129,21 @@ func (e *Emulator) serveAddFault(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	if in.DelayMS < 0 || in.DelayMS > maxDelay.Milliseconds() {
-		writeProblem(w, http.StatusBadRequest, retryproof.CodeInvalid, "delay_ms is negative or longer than 10 minutes")
+		writeProblem(
+			w,
+			http.StatusBadRequest,
+			retryproof.CodeInvalid,
+			"delay_ms is negative or longer than 10 minutes",
+		)
 		return
 	}
-	f := Fault{Kind: in.Kind, Next: in.Next, Delay: time.Duration(in.DelayMS) * time.Millisecond, To: in.To}
+
+	f := Fault{
+		Kind:  in.Kind,
+		Next:  in.Next,
+		Delay: time.Duration(in.DelayMS) * time.Millisecond,
+		To:    in.To,
+	}
 	if err := e.AddFault(f); err != nil {
 		writeError(w, err)
 		return
@@ -134,7 +154,12 @@ func (e *Emulator) serveAddFault(w http.ResponseWriter, r *http.Request) {
 func faultsJSON(faults []Fault) []faultJSON {
 	out := []faultJSON{}
 	for _, f := range faults {
-		out = append(out, faultJSON{Kind: f.Kind, Next: f.Next, DelayMS: f.Delay.Milliseconds(), To: f.To})
+		out = append(out, faultJSON{
+			Kind:    f.Kind,
+			Next:    f.Next,
+			DelayMS: f.Delay.Milliseconds(),
+			To:      f.To,
+		})
 	}
 	return out
 }
@@ -152,7 +177,12 @@ func readJSON(w http.ResponseWriter, r *http.Request, into any) bool {
 		err = errors.Join(errors.New("unexpected data after the JSON object"), err)
 	}
 	if _, tooLarge := errors.AsType[*http.MaxBytesError](err); tooLarge {
-		writeProblem(w, http.StatusRequestEntityTooLarge, retryproof.CodeTooLarge, "the body is longer than 16 KiB")
+		writeProblem(
+			w,
+			http.StatusRequestEntityTooLarge,
+			retryproof.CodeTooLarge,
+			"the body is longer than 16 KiB",
+		)
 	} else {
 		writeProblem(w, http.StatusBadRequest, retryproof.CodeInvalid, err.Error())
 	}
@@ -164,6 +194,7 @@ func writeError(w http.ResponseWriter, err error) {
 	if !errors.As(err, &e) {
 		e = &retryproof.Error{Code: retryproof.CodeUnknown, Message: "the push provider failed"}
 	}
+
 	status := http.StatusInternalServerError
 	if e.Outcome == retryproof.NotDone {
 		status = http.StatusServiceUnavailable

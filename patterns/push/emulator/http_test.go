@@ -32,11 +32,13 @@ func call(t *testing.T, method, url, body string) (int, string, http.Header) {
 	if body != "" {
 		r.Header.Set("Content-Type", "application/json")
 	}
+
 	response, err := ownClient.Do(r)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer func() { _ = response.Body.Close() }()
+
 	data, err := io.ReadAll(response.Body)
 	if err != nil {
 		t.Fatal(err)
@@ -48,14 +50,17 @@ func TestHandler_ServesScreen(t *testing.T) {
 	t.Parallel()
 	e := open(t, emulator.Config{})
 	s := serve(t, e)
-	if status, body, _ := call(t, "GET", s.URL+"/screen/u1", ""); status != 200 || !strings.Contains(body, `"notifications":[]`) {
+	if status, body, _ := call(t, "GET", s.URL+"/screen/u1", ""); status != 200 ||
+		!strings.Contains(body, `"notifications":[]`) {
 		t.Errorf("empty screen: %d %s", status, body)
 	}
+
 	for range 2 {
 		if status, body, _ := call(t, "POST", s.URL+"/send", `{"to":"u1","replace_id":"pay_7","title":"Paid","body":"$30.00"}`); status != 204 {
 			t.Fatalf("send: %d %s", status, body)
 		}
 	}
+
 	for _, url := range []string{s.URL + "/screen/u1", httptestScreen(t, e) + "?to=u1"} {
 		_, body, header := call(t, "GET", url, "")
 		var got struct {
@@ -68,16 +73,20 @@ func TestHandler_ServesScreen(t *testing.T) {
 				Alerts      int
 			}
 		}
+
 		if err := json.Unmarshal([]byte(body), &got); err != nil {
 			t.Fatal(err)
 		}
-		if got.To != "u1" || got.Shown != 1 || got.Alerts != 2 || got.Notifications[0].ReplaceID != "pay_7" || got.Notifications[0].Alerts != 2 || got.Notifications[0].At.IsZero() {
+		if got.To != "u1" || got.Shown != 1 || got.Alerts != 2 ||
+			got.Notifications[0].ReplaceID != "pay_7" || got.Notifications[0].Alerts != 2 ||
+			got.Notifications[0].At.IsZero() {
 			t.Errorf("screen = %s", body)
 		}
 		if header.Get("Cache-Control") != "no-store" {
 			t.Errorf("the screen may be cached: %v", header)
 		}
 	}
+
 	if _, body, _ := call(t, "GET", s.URL+"/totals", ""); body != `{"alerts":2,"shown":1}`+"\n" {
 		t.Errorf("totals = %s", body)
 	}
@@ -94,14 +103,21 @@ func TestHandler_IgnoresContentType(t *testing.T) {
 	t.Parallel()
 	e := open(t, emulator.Config{})
 	s := serve(t, e)
-	r, err := http.NewRequestWithContext(t.Context(), "POST", s.URL+"/send", strings.NewReader(`{"to":"u1","title":"x"}`))
+	r, err := http.NewRequestWithContext(
+		t.Context(),
+		"POST",
+		s.URL+"/send",
+		strings.NewReader(`{"to":"u1","title":"x"}`),
+	)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	response, err := ownClient.Do(r)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	_ = response.Body.Close()
 	if got := e.Totals(); response.StatusCode != 204 || got.Alerts != 1 {
 		t.Errorf("got %d and %+v, want 204 and one alert", response.StatusCode, got)
@@ -131,10 +147,12 @@ func TestHandler_RejectsBadRequests(t *testing.T) {
 		if err := json.Unmarshal([]byte(body), &problem); err != nil {
 			t.Fatal(err)
 		}
-		if status != c.status || problem.Code != c.code || header.Get("Content-Type") != "application/problem+json" {
+		if status != c.status || problem.Code != c.code ||
+			header.Get("Content-Type") != "application/problem+json" {
 			t.Errorf("%.60s: %d %s, want %d %s", c.body, status, body, c.status, c.code)
 		}
 	}
+
 	if got := e.Totals(); got.Alerts != 0 {
 		t.Errorf("totals = %+v, want none", got)
 	}
@@ -153,15 +171,24 @@ func TestHandler_ManagesFaults(t *testing.T) {
 	if status, body, _ := call(t, "POST", url, `{"kind":"delay","next":2,"delay_ms":1500,"to":"u1"}`); status != 201 {
 		t.Fatalf("add: %d %s", status, body)
 	}
+
 	want := `{"faults":[{"kind":"delay","next":2,"delay_ms":1500,"to":"u1"}]}` + "\n"
 	if _, got, _ := call(t, "GET", url, ""); got != want {
 		t.Errorf("faults = %s, want %s", got, want)
 	}
-	for _, bad := range []string{`{"kind":"explode"}`, `{"kind":"delay"}`, `{"kind":"delay","delay_ms":9223372036854775807}`, `{"kind":"reject","next":-1}`, `{"knd":"reject"}`} {
+
+	for _, bad := range []string{
+		`{"kind":"explode"}`,
+		`{"kind":"delay"}`,
+		`{"kind":"delay","delay_ms":9223372036854775807}`,
+		`{"kind":"reject","next":-1}`,
+		`{"knd":"reject"}`,
+	} {
 		if status, body, _ := call(t, "POST", url, bad); status != 400 {
 			t.Errorf("%s: %d %s, want 400", bad, status, body)
 		}
 	}
+
 	if status, _, _ := call(t, "DELETE", url, ""); status != 204 {
 		t.Errorf("clear: %d, want 204", status)
 	}
@@ -182,6 +209,7 @@ func TestClient_ClassifiesFaults(t *testing.T) {
 			}
 		}
 	}
+
 	for _, c := range []struct {
 		name   string
 		before func()
@@ -196,14 +224,17 @@ func TestClient_ClassifiesFaults(t *testing.T) {
 		c.before()
 		err := client.Send(t.Context(), note("pay_7", "x"))
 		if got := retryproof.OutcomeOf(err); got != c.want || e.Totals().Alerts != c.alerts {
-			t.Errorf("%s: %v (%v) with %d alerts, want %v with %d", c.name, got, err, e.Totals().Alerts, c.want, c.alerts)
+			t.Errorf("%s: %v (%v) with %d alerts, want %v with %d",
+				c.name, got, err, e.Totals().Alerts, c.want, c.alerts)
 		}
 		if c.name == "rejected" {
-			if re := new(retryproof.Error); !errors.As(err, &re) || re.RetryAfter != time.Second || re.Code != retryproof.CodeUnavailable {
+			if re := new(retryproof.Error); !errors.As(err, &re) || re.RetryAfter != time.Second ||
+				re.Code != retryproof.CodeUnavailable {
 				t.Errorf("got %#v, want CodeUnavailable with a RetryAfter of 1 s", err)
 			}
 		}
 	}
+
 	client.BaseURL = "http://127.0.0.1:1" // never assigned to a test server
 	if err := client.Send(t.Context(), note("pay_7", "x")); retryproof.OutcomeOf(err) != retryproof.NotDone {
 		t.Errorf("closed port: %v, want NotDone", err)
@@ -246,6 +277,7 @@ func TestClient_ClassifiesResponses(t *testing.T) {
 			t.Errorf("%d %s: %v %s, want %v %s", c.status, c.body, got, retryproof.CodeOf(err), c.want, c.code)
 		}
 	}
+
 	for _, url := range []string{"", "ftp://x", "http://", "://"} {
 		if err := (&emulator.Client{BaseURL: url}).Send(t.Context(), push.Notification{To: "u1", Title: "x"}); retryproof.OutcomeOf(err) != retryproof.NotDone {
 			t.Errorf("base URL %q: %v, want NotDone", url, err)
@@ -261,6 +293,7 @@ func TestClient_CancelInFlightIsUnknown(t *testing.T) {
 		cancel()
 		<-release
 	}))
+
 	t.Cleanup(s.Close)
 	t.Cleanup(func() { close(release) })
 	client := &emulator.Client{BaseURL: s.URL, HTTP: s.Client()}

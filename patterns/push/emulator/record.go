@@ -41,6 +41,7 @@ func parseRecord(data []byte) (record, error) {
 	if r.Seq < 1 {
 		return record{}, badRecord("missing sequence number", nil)
 	}
+
 	if err := Validate(push.Notification{To: r.To, ReplaceID: r.ReplaceID, Title: r.Title, Body: r.Body}); err != nil {
 		return record{}, badRecord("invalid notification", err)
 	}
@@ -48,7 +49,11 @@ func parseRecord(data []byte) (record, error) {
 }
 
 func badRecord(why string, cause error) error {
-	return &retryproof.Error{Outcome: retryproof.Unknown, Code: retryproof.CodeUnknown,
+	return &retryproof.Error{
+		Outcome: retryproof.Unknown,
+		Code:    retryproof.CodeUnknown,
 		Message: "push emulator: cannot read journal record: " + why,
-		Hint:    "start with the version that wrote it, or with an empty journal", Err: cause}
+		Hint:    "start with the version that wrote it, or with an empty journal",
+		Err:     cause,
+	}
 }

@@ -56,11 +56,13 @@ func New(c Config) (*Client, error) {
 	var account struct {
 		Project string `json:"project_id"`
 	}
+
 	keys, err := google.JWTConfigFromJSON(c.Credentials, fcmapi.FirebaseMessagingScope)
 	if err != nil || json.Unmarshal(c.Credentials, &account) != nil || account.Project == "" {
 		// The cause is omitted because it may contain the private key.
 		return nil, errors.New("fcm: Credentials must be service account JSON with a project_id")
 	}
+
 	c.HTTP = cmp.Or(c.HTTP, &http.Client{Timeout: 5 * time.Second})
 	out := &Client{project: "projects/" + account.Project}
 	out.connect = func() (*fcmapi.Service, error) {
@@ -71,10 +73,12 @@ func New(c Config) (*Client, error) {
 		}
 		return fcmapi.NewService(ctx, options...)
 	}
+
 	service, err := out.connect()
 	if err != nil {
 		return nil, fmt.Errorf("fcm: %w", err)
 	}
+
 	out.service.Store(service)
 	return out, nil
 }
@@ -90,6 +94,7 @@ func (c *Client) Send(ctx context.Context, n push.Notification) (push.Receipt, e
 	if err != nil {
 		return push.Receipt{}, err
 	}
+
 	service := c.service.Load()
 	got, err := service.Projects.Messages.Send(c.project, request).Context(ctx).Do()
 	switch {
@@ -98,13 +103,20 @@ func (c *Client) Send(ctx context.Context, n push.Notification) (push.Receipt, e
 	case got.Name == "":
 		return push.Receipt{}, push.StatusError(http.StatusOK, nil, "the response has no message name")
 	}
-	return push.Receipt{MessageID: got.Name[strings.LastIndexByte(got.Name, '/')+1:], Replaces: replaces}, nil
+
+	return push.Receipt{
+		MessageID: got.Name[strings.LastIndexByte(got.Name, '/')+1:],
+		Replaces:  replaces,
+	}, nil
 }
 
 func messageOf(n push.Notification, replaces string) *fcmapi.SendMessageRequest {
 	m := &fcmapi.Message{Token: n.To, Notification: &fcmapi.Notification{Title: n.Title, Body: n.Body}}
 	if replaces != "" {
-		m.Android = &fcmapi.AndroidConfig{CollapseKey: replaces, Notification: &fcmapi.AndroidNotification{Tag: replaces}}
+		m.Android = &fcmapi.AndroidConfig{
+			CollapseKey:  replaces,
+			Notification: &fcmapi.AndroidNotification{Tag: replaces},
+		}
 		m.Apns = &fcmapi.ApnsConfig{Headers: map[string]string{"apns-collapse-id": replaces}}
 	}
 	return &fcmapi.SendMessageRequest{Message: m}
@@ -114,12 +126,15 @@ func messageOf(n push.Notification, replaces string) *fcmapi.SendMessageRequest 
 // (firebase.google.com/docs/reference/fcm/rest/v1/ErrorCode).
 func (c *Client) classify(err error, service *fcmapi.Service) error {
 	if rejected, ok := errors.AsType[*oauth2.RetrieveError](err); ok { // the message was never sent
-		return retryproof.Reject(retryproof.CodeUnauthorized, "fcm: cannot get an access token for the service account: "+rejected.ErrorCode, nil)
+		return retryproof.Reject(retryproof.CodeUnauthorized,
+			"fcm: cannot get an access token for the service account: "+rejected.ErrorCode, nil)
 	}
+
 	var e *googleapi.Error
 	if !errors.As(err, &e) {
 		return push.TransportError(err)
 	}
+
 	code := errorCode(e)
 	out := push.StatusError(e.Code, e.Header, code)
 	switch {

@@ -22,28 +22,39 @@ func open(t *testing.T, s *httptest.Server, from *pushtest.Google) *fcm.Client {
 	return c
 }
 
-func classify(status int, reason string, outcome retryproof.Outcome, code retryproof.Code) pushtest.Rejection {
-	return pushtest.Rejection{Outcome: outcome, Code: code, Gone: code == retryproof.CodePermanent, Response: pushtest.Response{Status: status, Header: map[string]string{"Content-Type": "application/json"},
-		Body: fmt.Sprintf(`{"error":{"code":%d,"message":"no","details":[{"@type":"type.googleapis.com/google.firebase.fcm.v1.FcmError","errorCode":"%s"}]}}`, status, reason)}}
+func rejection(status int, reason string, outcome retryproof.Outcome, code retryproof.Code) pushtest.Rejection {
+	return pushtest.Rejection{
+		Outcome: outcome,
+		Code:    code,
+		Gone:    code == retryproof.CodePermanent,
+		Response: pushtest.Response{
+			Status: status,
+			Header: map[string]string{"Content-Type": "application/json"},
+			Body: fmt.Sprintf(
+				`{"error":{"code":%d,"message":"no","details":[{"@type":"type.googleapis.com/google.firebase.fcm.v1.FcmError","errorCode":"%s"}]}}`,
+				status, reason),
+		},
+	}
 }
 
 func provider(from *pushtest.Google) pushtest.Provider {
-	busy := classify(429, "QUOTA_EXCEEDED", retryproof.NotDone, retryproof.CodeRateLimited)
+	busy := rejection(429, "QUOTA_EXCEEDED", retryproof.NotDone, retryproof.CodeRateLimited)
 	busy.Header["Retry-After"], busy.RetryAfter = "60", time.Minute
 	return pushtest.Provider{
 		Open: func(t *testing.T, s *httptest.Server) (pushtest.Driver, string) {
 			return open(t, s, from), pushtest.Android
 		},
-		Read: pushtest.ReadFCM, Accepted: pushtest.Response{Status: 200, Body: `{"name":"projects/shop/messages/0:150"}`},
+		Read:     pushtest.ReadFCM,
+		Accepted: pushtest.Response{Status: 200, Body: `{"name":"projects/shop/messages/0:150"}`},
 		Rejections: []pushtest.Rejection{
-			classify(404, "UNREGISTERED", retryproof.NotDone, retryproof.CodePermanent),
-			classify(403, "SENDER_ID_MISMATCH", retryproof.NotDone, retryproof.CodePermanent),
-			classify(400, "INVALID_ARGUMENT", retryproof.NotDone, retryproof.CodeInvalid),
-			classify(401, "THIRD_PARTY_AUTH_ERROR", retryproof.NotDone, retryproof.CodeUnauthorized),
+			rejection(404, "UNREGISTERED", retryproof.NotDone, retryproof.CodePermanent),
+			rejection(403, "SENDER_ID_MISMATCH", retryproof.NotDone, retryproof.CodePermanent),
+			rejection(400, "INVALID_ARGUMENT", retryproof.NotDone, retryproof.CodeInvalid),
+			rejection(401, "THIRD_PARTY_AUTH_ERROR", retryproof.NotDone, retryproof.CodeUnauthorized),
 			busy,
-			classify(500, "INTERNAL", retryproof.Unknown, retryproof.CodeUnknown),
-			classify(503, "UNAVAILABLE", retryproof.Unknown, retryproof.CodeUnknown),
-			classify(200, "INTERNAL", retryproof.Unknown, retryproof.CodeUnknown), // an error body with status 200
+			rejection(500, "INTERNAL", retryproof.Unknown, retryproof.CodeUnknown),
+			rejection(503, "UNAVAILABLE", retryproof.Unknown, retryproof.CodeUnknown),
+			rejection(200, "INTERNAL", retryproof.Unknown, retryproof.CodeUnknown), // an error body with status 200
 		},
 	}
 }
@@ -56,15 +67,17 @@ func TestSend_RefreshesExpiredToken(t *testing.T) {
 	s := pushtest.NewServer(t, provider(from))
 	c := open(t, s.Server, from)
 	n := push.Notification{To: pushtest.Android, Title: "Paid"}
-	s.Reject(classify(401, "", retryproof.NotDone, "").Response)
+	s.Reject(rejection(401, "", retryproof.NotDone, "").Response)
 	if _, err := c.Send(t.Context(), n); retryproof.OutcomeOf(err) != retryproof.NotDone {
 		t.Errorf("got %v, want NotDone", err)
 	}
+
 	for range 2 {
 		if _, err := c.Send(t.Context(), n); err != nil {
 			t.Error(err)
 		}
 	}
+
 	if got := from.Issued.Load(); got != 2 {
 		t.Errorf("got %d access tokens, want 2", got)
 	}
@@ -85,7 +98,8 @@ func TestSend_RejectedCredentialsAreNotDone(t *testing.T) {
 func TestNew_RejectsInvalidCredentials(t *testing.T) {
 	t.Parallel()
 	for _, text := range []string{"", "{}", `{"type":"service_account","private_key":"secret"}`} {
-		if _, err := fcm.New(fcm.Config{Credentials: []byte(text)}); err == nil || strings.Contains(err.Error(), "secret") {
+		if _, err := fcm.New(fcm.Config{Credentials: []byte(text)}); err == nil ||
+			strings.Contains(err.Error(), "secret") {
 			t.Errorf("%s: got %v, want an error without the key", text, err)
 		}
 	}

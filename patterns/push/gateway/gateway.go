@@ -34,8 +34,10 @@ type Client struct {
 func (c *Client) Send(ctx context.Context, n push.Notification) (push.Receipt, error) {
 	body, err := json.Marshal(map[string]string{"id": n.ID, "to": n.To, "title": n.Title, "body": n.Body})
 	if err != nil {
-		return push.Receipt{}, retryproof.Reject(retryproof.CodeInvalid, "the notification cannot be encoded", err)
+		return push.Receipt{}, retryproof.Reject(retryproof.CodeInvalid,
+			"the notification cannot be encoded", err)
 	}
+
 	receipt, status, header, err := c.do(ctx, http.MethodPost, c.URL, n.ID, body)
 	switch {
 	case err != nil:
@@ -48,7 +50,14 @@ func (c *Client) Send(ctx context.Context, n push.Notification) (push.Receipt, e
 
 // Find looks up a message by its Notification.ID. It implements delivery.Finder.
 func (c *Client) Find(ctx context.Context, id string) (push.Receipt, bool, error) {
-	receipt, status, header, err := c.do(ctx, http.MethodGet, strings.TrimSuffix(c.URL, "/")+"/"+url.PathEscape(id), id, nil)
+	receipt, status, header, err := c.do(
+		ctx,
+		http.MethodGet,
+		strings.TrimSuffix(c.URL, "/")+"/"+url.PathEscape(id),
+		id,
+		nil,
+	)
+
 	switch {
 	case err != nil:
 	case status == http.StatusNotFound:
@@ -58,28 +67,42 @@ func (c *Client) Find(ctx context.Context, id string) (push.Receipt, bool, error
 	default:
 		err = push.StatusError(status, header, "")
 	}
+
 	// A failed lookup is not evidence about the message.
-	return push.Receipt{}, false, &retryproof.Error{Outcome: retryproof.Unknown, Code: retryproof.CodeUnknown, Message: "gateway: message status lookup failed", Err: err}
+	return push.Receipt{}, false, &retryproof.Error{
+		Outcome: retryproof.Unknown,
+		Code:    retryproof.CodeUnknown,
+		Message: "gateway: message status lookup failed",
+		Err:     err,
+	}
 }
 
-func (c *Client) do(ctx context.Context, method, address, id string, body []byte) (push.Receipt, int, http.Header, error) {
+func (c *Client) do(
+	ctx context.Context,
+	method, address, id string,
+	body []byte,
+) (push.Receipt, int, http.Header, error) {
 	request, err := http.NewRequestWithContext(ctx, method, address, bytes.NewReader(body))
 	if err != nil {
-		return push.Receipt{}, 0, nil, retryproof.Reject(retryproof.CodeUnavailable, "gateway: invalid Client.URL", nil)
+		return push.Receipt{}, 0, nil, retryproof.Reject(retryproof.CodeUnavailable,
+			"gateway: invalid Client.URL", nil)
 	}
 	if method == http.MethodPost {
 		request.GetBody = nil // otherwise net/http retries requests that have an Idempotency-Key
 	}
+
 	request.Header.Set("Content-Type", "application/json")
 	request.Header.Set("Idempotency-Key", id)
 	if c.Token != "" {
 		request.Header.Set("Authorization", "Bearer "+c.Token)
 	}
+
 	resp, err := push.WithoutRedirects(c.HTTP).Do(request)
 	if err != nil {
 		return push.Receipt{}, 0, nil, push.TransportError(err)
 	}
 	defer func() { _ = resp.Body.Close() }()
+
 	var decoded struct{ ID string }
 	data, err := io.ReadAll(io.LimitReader(resp.Body, 64<<10))
 	if err != nil || json.Unmarshal(data, &decoded) != nil {

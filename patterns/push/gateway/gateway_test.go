@@ -26,8 +26,8 @@ type service struct {
 	// next scripts the next request: "" accepts it, "lose" accepts it and closes the connection,
 	// "drop" closes the connection first, and a status code responds with an error body.
 	next string
-	// blind makes lookups fail.
-	blind bool
+	// lookupsFail makes lookups fail.
+	lookupsFail bool
 }
 
 func newService(t *testing.T) *service {
@@ -36,9 +36,11 @@ func newService(t *testing.T) *service {
 	mux := http.NewServeMux()
 	mux.HandleFunc("POST /messages", func(w http.ResponseWriter, r *http.Request) {
 		var m struct{ ID string }
-		if err := json.NewDecoder(r.Body).Decode(&m); err != nil || r.Header.Get("Authorization") != "Bearer s3cret" || r.Header.Get("Idempotency-Key") != m.ID {
+		if err := json.NewDecoder(r.Body).Decode(&m); err != nil ||
+			r.Header.Get("Authorization") != "Bearer s3cret" || r.Header.Get("Idempotency-Key") != m.ID {
 			t.Errorf("got %+v with %v, %v", m, r.Header, err)
 		}
+
 		next := s.next
 		if s.next = ""; next != "" && next != "lose" && next != "drop" {
 			status := 0
@@ -51,14 +53,16 @@ func newService(t *testing.T) *service {
 		if next != "drop" {
 			s.sent[m.ID]++
 		}
+
 		if next != "" {
 			panic(http.ErrAbortHandler)
 		}
 		fmt.Fprint(w, `{"id":"m-1"}`)
 	})
+
 	mux.HandleFunc("GET /messages/{id}", func(w http.ResponseWriter, r *http.Request) {
 		switch {
-		case s.blind:
+		case s.lookupsFail:
 			w.WriteHeader(http.StatusForbidden)
 		case s.sent[r.PathValue("id")] == 0:
 			http.NotFound(w, r)
@@ -66,20 +70,22 @@ func newService(t *testing.T) *service {
 			fmt.Fprint(w, `{"id":"m-1"}`)
 		}
 	})
+
 	s.Server = httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		mux.ServeHTTP(w, r)
 	}))
+
 	t.Cleanup(s.Close)
 	return s
 }
 
-// does sets the service's behavior.
-func (s *service) does(next string, blind bool) {
+// script sets the service's behavior.
+func (s *service) script(next string, lookupsFail bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.next, s.blind = next, blind
+	s.next, s.lookupsFail = next, lookupsFail
 }
 
 func (s *service) client() *gateway.Client {
@@ -92,9 +98,14 @@ func TestSend_ClassifiesResponses(t *testing.T) {
 	t.Parallel()
 	s := newService(t)
 	for next, want := range map[string]retryproof.Outcome{
-		"": retryproof.Done, "lose": retryproof.Unknown, "400": retryproof.NotDone, "429": retryproof.NotDone, "503": retryproof.Unknown, "200": retryproof.Unknown,
+		"":     retryproof.Done,
+		"lose": retryproof.Unknown,
+		"400":  retryproof.NotDone,
+		"429":  retryproof.NotDone,
+		"503":  retryproof.Unknown,
+		"200":  retryproof.Unknown,
 	} {
-		s.does(next, false)
+		s.script(next, false)
 		if _, err := s.client().Send(t.Context(), note); retryproof.OutcomeOf(err) != want {
 			t.Errorf("%q: got %v, want %v", next, err, want)
 		}
@@ -106,18 +117,24 @@ func TestFind_PreventsDuplicates(t *testing.T) {
 	t.Parallel()
 	for _, next := range []string{"", "lose", "drop", "429", "200"} {
 		s, now := newService(t), clocktest.New(time.Date(2026, 7, 1, 12, 0, 0, 0, time.UTC))
-		sender, err := delivery.New(delivery.Config{DB: memory.New(), Clock: now, Channels: map[string]delivery.Channel{
-			"gateway": {Provider: s.client(), Policy: delivery.Lookup, Direct: true}}})
+		sender, err := delivery.New(delivery.Config{
+			DB:    memory.New(),
+			Clock: now,
+			Channels: map[string]delivery.Channel{
+				"gateway": {Provider: s.client(), Policy: delivery.Lookup, Direct: true}},
+		})
 		if err != nil {
 			t.Fatal(err)
 		}
-		s.does(next, true)
+
+		s.script(next, true)
 		_ = sender.Send(context.Background(), note)
 		_ = sender.Send(context.Background(), note) // the lookup still fails
-		s.does("", false)
+		s.script("", false)
 		for range 3 {
 			err = sender.Send(context.Background(), note)
 		}
+
 		s.Close() // waits for running handlers
 		if err != nil || s.sent[note.ID] != 1 {
 			t.Errorf("%q: got %d messages, %v, want 1", next, s.sent[note.ID], err)

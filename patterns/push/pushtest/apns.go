@@ -50,12 +50,22 @@ func ReadAPNs(r *http.Request) (Message, error) {
 			Alert struct{ Title, Body string }
 		} `json:"aps"`
 	}
+
 	err = errors.Join(err, json.Unmarshal(data, &body))
-	return Message{Tag: r.Header.Get("Apns-Collapse-Id"), Title: body.APS.Alert.Title, Body: body.APS.Alert.Body}, errors.Join(err, checkRules(map[string]bool{
-		"HTTP/2": r.ProtoMajor == 2, "the device path": r.Method == "POST" && r.URL.Path == "/3/device/"+IPhone, "a token": bearer.MatchString(r.Header.Get("Authorization")),
-		"the topic": r.Header.Get("Apns-Topic") == App, "the push type": r.Header.Get("Apns-Push-Type") == "alert",
-		"at most 64 bytes of collapse id": len(r.Header.Get("Apns-Collapse-Id")) <= 64, "at most 4096 bytes of payload": len(data) <= 4096,
-	}))
+	return Message{
+			Tag:   r.Header.Get("Apns-Collapse-Id"),
+			Title: body.APS.Alert.Title,
+			Body:  body.APS.Alert.Body,
+		}, errors.Join(err, checkRules(map[string]bool{
+			"HTTP/2": r.ProtoMajor == 2,
+			"the device path": r.Method == "POST" &&
+				r.URL.Path == "/3/device/"+IPhone,
+			"a token":                         bearer.MatchString(r.Header.Get("Authorization")),
+			"the topic":                       r.Header.Get("Apns-Topic") == App,
+			"the push type":                   r.Header.Get("Apns-Push-Type") == "alert",
+			"at most 64 bytes of collapse id": len(r.Header.Get("Apns-Collapse-Id")) <= 64,
+			"at most 4096 bytes of payload":   len(data) <= 4096,
+		}))
 }
 
 // checkRules returns an error for each provider requirement that is not met.

@@ -53,7 +53,8 @@ func VAPIDKeys(t testing.TB) (public, private string) {
 
 // Subscription returns the browser's PushSubscription JSON for an endpoint.
 func (b *Browser) Subscription(endpoint string) string {
-	return fmt.Sprintf(`{"endpoint":%q,"expirationTime":null,"keys":{"p256dh":%q,"auth":%q}}`, endpoint, base64url.EncodeToString(b.key.PublicKey().Bytes()), base64url.EncodeToString(b.auth))
+	return fmt.Sprintf(`{"endpoint":%q,"expirationTime":null,"keys":{"p256dh":%q,"auth":%q}}`,
+		endpoint, base64url.EncodeToString(b.key.PublicKey().Bytes()), base64url.EncodeToString(b.auth))
 }
 
 // decrypt decrypts a message according to RFC 8291.
@@ -61,26 +62,38 @@ func (b *Browser) decrypt(body []byte) ([]byte, error) {
 	if len(body) < 86 {
 		return nil, errors.New("the body is too short")
 	}
+
 	salt, sender, text := body[:16], body[21:86], body[86:]
 	public, err := ecdh.P256().NewPublicKey(sender)
 	if err != nil {
 		return nil, err
 	}
+
 	secret, err := b.key.ECDH(public)
 	if err != nil {
 		return nil, err
 	}
-	ikm, _ := hkdf.Key(sha256.New, secret, b.auth, "WebPush: info\x00"+string(b.key.PublicKey().Bytes())+string(sender), 32)
+
+	ikm, _ := hkdf.Key(
+		sha256.New,
+		secret,
+		b.auth,
+		"WebPush: info\x00"+string(b.key.PublicKey().Bytes())+string(sender),
+		32,
+	)
+
 	key, _ := hkdf.Key(sha256.New, ikm, salt, "Content-Encoding: aes128gcm\x00", 16)
 	nonce, _ := hkdf.Key(sha256.New, ikm, salt, "Content-Encoding: nonce\x00", 12)
 	block, err := aes.NewCipher(key)
 	if err != nil {
 		return nil, err
 	}
+
 	gcm, err := cipher.NewGCM(block)
 	if err != nil {
 		return nil, err
 	}
+
 	plain, err := gcm.Open(nil, nonce, text, nil)
 	return []byte(strings.TrimRight(string(plain), "\x00\x02")), err
 }
@@ -104,13 +117,20 @@ func (b *Browser) ReadWebPush(r *http.Request) (Message, error) {
 		Aud, Sub string
 		Exp      int64
 	}
+
 	if found := vapid.FindStringSubmatch(r.Header.Get("Authorization")); found != nil {
 		text, _ := base64url.DecodeString(found[1])
 		errs = append(errs, json.Unmarshal(text, &claims))
 	}
+
 	return m, errors.Join(append(errs, checkRules(map[string]bool{
-		"its own origin as audience": claims.Aud == "https://"+r.Host, "a contact": claims.Sub == "mailto:"+Contact, "an expiry within 24 hours": time.Until(time.Unix(claims.Exp, 0)) < 24*time.Hour,
-		"the encoding": r.Header.Get("Content-Encoding") == "aes128gcm", "a TTL": r.Header.Get("TTL") != "", "a topic of 32 characters": topic.MatchString(r.Header.Get("Topic")),
-		"the topic as tag": r.Header.Get("Topic") == m.Tag, "at most 4096 bytes": len(data) <= 4096,
+		"its own origin as audience": claims.Aud == "https://"+r.Host,
+		"a contact":                  claims.Sub == "mailto:"+Contact,
+		"an expiry within 24 hours":  time.Until(time.Unix(claims.Exp, 0)) < 24*time.Hour,
+		"the encoding":               r.Header.Get("Content-Encoding") == "aes128gcm",
+		"a TTL":                      r.Header.Get("TTL") != "",
+		"a topic of 32 characters":   topic.MatchString(r.Header.Get("Topic")),
+		"the topic as tag":           r.Header.Get("Topic") == m.Tag,
+		"at most 4096 bytes":         len(data) <= 4096,
 	}))...)
 }

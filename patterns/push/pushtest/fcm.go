@@ -35,8 +35,10 @@ func NewGoogle(t testing.TB) *Google {
 			_, _ = io.WriteString(w, `{"error":"invalid_grant"}`)
 			return
 		}
-		_, _ = fmt.Fprintf(w, `{"access_token":"t%d","token_type":"Bearer","expires_in":3600}`, s.Issued.Add(1))
+		_, _ = fmt.Fprintf(w,
+			`{"access_token":"t%d","token_type":"Bearer","expires_in":3600}`, s.Issued.Add(1))
 	}))
+
 	t.Cleanup(s.Close)
 	return s
 }
@@ -48,8 +50,13 @@ func (s *Google) Account(t testing.TB) []byte {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	account, err := json.Marshal(map[string]string{
-		"type": "service_account", "project_id": "shop", "client_email": "push@shop.iam.gserviceaccount.com", "token_uri": s.URL, "private_key": string(pemOf(t, k)),
+		"type":         "service_account",
+		"project_id":   "shop",
+		"client_email": "push@shop.iam.gserviceaccount.com",
+		"token_uri":    s.URL,
+		"private_key":  string(pemOf(t, k)),
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -71,11 +78,20 @@ func ReadFCM(r *http.Request) (Message, error) {
 			Apns struct{ Headers map[string]string }
 		}
 	}
+
 	err = errors.Join(err, json.Unmarshal(data, &body))
 	m := body.Message
-	return Message{Tag: m.Android.Notification.Tag, Title: m.Notification.Title, Body: m.Notification.Body}, errors.Join(err, checkRules(map[string]bool{
-		"the project's path": r.Method == "POST" && r.URL.Path == "/v1/projects/shop/messages:send", "an access token": strings.HasPrefix(r.Header.Get("Authorization"), "Bearer t"),
-		"the device's token": m.Token == Android, "at most 4096 bytes": len(data) <= 4097, // plus a newline
-		"one replace id": m.Android.CollapseKey == m.Android.Notification.Tag && m.Apns.Headers["apns-collapse-id"] == m.Android.Notification.Tag,
-	}))
+	return Message{
+			Tag:   m.Android.Notification.Tag,
+			Title: m.Notification.Title,
+			Body:  m.Notification.Body,
+		}, errors.Join(err, checkRules(map[string]bool{
+			"the project's path": r.Method == "POST" &&
+				r.URL.Path == "/v1/projects/shop/messages:send",
+			"an access token":    strings.HasPrefix(r.Header.Get("Authorization"), "Bearer t"),
+			"the device's token": m.Token == Android,
+			"at most 4096 bytes": len(data) <= 4097, // plus a newline
+			"one replace id": m.Android.CollapseKey == m.Android.Notification.Tag &&
+				m.Apns.Headers["apns-collapse-id"] == m.Android.Notification.Tag,
+		}))
 }

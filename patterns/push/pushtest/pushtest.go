@@ -79,21 +79,25 @@ func NewServer(t *testing.T, p Provider) *Server {
 		if err != nil {
 			t.Errorf("invalid provider request: %v", err)
 		}
+
 		s.mu.Lock()
 		var fault func(http.ResponseWriter, *http.Request) bool
 		if len(s.next) > 0 {
 			fault, s.next = s.next[0], s.next[1:]
 		}
+
 		s.mu.Unlock()
 		if fault != nil && !fault(w, r) {
 			return
 		}
+
 		s.show(m)
 		if fault != nil {
 			panic(http.ErrAbortHandler) // accepted, but the response is lost
 		}
 		p.Accepted.write(w)
 	}))
+
 	s.EnableHTTP2 = true
 	s.StartTLS()
 	t.Cleanup(s.Close)
@@ -146,7 +150,8 @@ func (s *Server) Want(t *testing.T, shown, alerts int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if len(s.screen) != shown || s.alerts != alerts {
-		t.Errorf("got %d notifications and %d alerts, want %d and %d", len(s.screen), s.alerts, shown, alerts)
+		t.Errorf("got %d notifications and %d alerts, want %d and %d",
+			len(s.screen), s.alerts, shown, alerts)
 	}
 }
 
@@ -176,7 +181,12 @@ func Run(t *testing.T, p Provider) {
 			t.Parallel()
 			s := NewServer(t, p)
 			d, to := p.Open(t, s.Server)
-			test(t, s, d, push.Notification{To: to, ReplaceID: "ins_1:pay_7", Title: "Payment received", Body: "30.00 USD for order 42"})
+			test(t, s, d, push.Notification{
+				To:        to,
+				ReplaceID: "ins_1:pay_7",
+				Title:     "Payment received",
+				Body:      "30.00 USD for order 42",
+			})
 		})
 	}
 }
@@ -195,11 +205,13 @@ func duplicate(t *testing.T, s *Server, d Driver, n push.Notification) {
 	if got.MessageID == "" || got.Replaces == "" {
 		t.Errorf("got %+v, want MessageID and Replaces", got)
 	}
+
 	send(t, d, n)
 	s.Want(t, 1, 2)
 	if got := s.Screen()[0]; got.Title != n.Title || got.Body != n.Body {
 		t.Errorf("got %q, %q, want %q, %q", got.Title, got.Body, n.Title, n.Body)
 	}
+
 	n.ReplaceID = "ins_1:pay_8"
 	send(t, d, n)
 	s.Want(t, 2, 3)
@@ -238,7 +250,8 @@ func unreachable(t *testing.T, s *Server, d Driver, n push.Notification) {
 		}
 		return new(net.Dialer).DialContext(ctx, network, address)
 	}
-	if _, err := d.Send(t.Context(), n); retryproof.OutcomeOf(err) != retryproof.NotDone || errors.Is(err, push.ErrGone) || retryproof.CodeOf(err) != retryproof.CodeUnavailable {
+	if _, err := d.Send(t.Context(), n); retryproof.OutcomeOf(err) != retryproof.NotDone ||
+		errors.Is(err, push.ErrGone) || retryproof.CodeOf(err) != retryproof.CodeUnavailable {
 		t.Errorf("got %v, want NotDone with CodeUnavailable", err)
 	}
 }
@@ -247,13 +260,16 @@ func rejections(t *testing.T, s *Server, d Driver, n push.Notification) {
 	for _, r := range s.provider.Rejections {
 		s.Reject(r.Response)
 		_, err := d.Send(t.Context(), n)
-		if got := retryproof.OutcomeOf(err); err == nil || got != r.Outcome || retryproof.CodeOf(err) != r.Code || errors.Is(err, push.ErrGone) != r.Gone {
-			t.Errorf("%d %s: got %v (%v, %s), want %v, %s, gone %v", r.Status, r.Body, err, got, retryproof.CodeOf(err), r.Outcome, r.Code, r.Gone)
+		if got := retryproof.OutcomeOf(err); err == nil || got != r.Outcome ||
+			retryproof.CodeOf(err) != r.Code || errors.Is(err, push.ErrGone) != r.Gone {
+			t.Errorf("%d %s: got %v (%v, %s), want %v, %s, gone %v",
+				r.Status, r.Body, err, got, retryproof.CodeOf(err), r.Outcome, r.Code, r.Gone)
 		}
 		if e, ok := errors.AsType[*retryproof.Error](err); ok && e.RetryAfter != r.RetryAfter {
 			t.Errorf("%d %s: got RetryAfter %v, want %v", r.Status, r.Body, e.RetryAfter, r.RetryAfter)
 		}
 	}
+
 	s.Want(t, 0, 0)
 	send(t, d, n) // the driver still works
 }
@@ -274,6 +290,7 @@ func longIDs(t *testing.T, s *Server, d Driver, n push.Notification) {
 		n.ReplaceID = id
 		send(t, d, n)
 	}
+
 	s.Want(t, 2, 3)
 	for _, id := range []string{"", ""} {
 		n.ReplaceID = id

@@ -43,12 +43,14 @@ const timeout = 30 * time.Second
 func New(c Config) (*Client, error) {
 	out := &Client{}
 	u, err := url.Parse(c.URL)
-	if err != nil || u.Hostname() == "" || u.Scheme != "smtp" && u.Scheme != "smtps" || u.Path != "" && u.Path != "/" {
+	if err != nil || u.Hostname() == "" || u.Scheme != "smtp" && u.Scheme != "smtps" ||
+		u.Path != "" && u.Path != "/" {
 		return nil, errors.New("smtp: URL must be smtp://USER:PASSWORD@HOST:PORT or smtps://…")
 	}
 	if out.from, err = mail.ParseAddress(c.From); err != nil {
 		return nil, fmt.Errorf("smtp: From %q: %w", c.From, err)
 	}
+
 	out.host = u.Hostname()
 	port, policy := 587, gomail.TLSMandatory
 	if ip := net.ParseIP(out.host); out.host == "localhost" || ip != nil && ip.IsLoopback() {
@@ -61,10 +63,12 @@ func New(c Config) (*Client, error) {
 	if u.Port() != "" {
 		port, _ = strconv.Atoi(u.Port()) // validated by url.Parse
 	}
+
 	out.options = append(out.options, gomail.WithPort(port), gomail.WithTLSPolicy(policy), gomail.WithoutNoop())
 	if password, has := u.User.Password(); has {
 		out.options = append(out.options, gomail.WithSMTPAuth(gomail.SMTPAuthAutoDiscover), gomail.WithUsername(u.User.Username()), gomail.WithPassword(password))
 	}
+
 	_, err = gomail.NewClient(out.host, out.options...)
 	return out, err
 }
@@ -72,7 +76,8 @@ func New(c Config) (*Client, error) {
 // Check verifies that address is a bare email address. Errors are NotDone with CodePermanent.
 func (*Client) Check(address string) error {
 	if a, err := mail.ParseAddress(address); err != nil || a.Address != address {
-		return retryproof.Reject(retryproof.CodePermanent, "smtp: the recipient is not a valid email address", nil)
+		return retryproof.Reject(retryproof.CodePermanent,
+			"smtp: the recipient is not a valid email address", nil)
 	}
 	return nil
 }
@@ -82,6 +87,7 @@ func (c *Client) Send(ctx context.Context, n push.Notification) (push.Receipt, e
 	if err := c.Check(n.To); err != nil {
 		return push.Receipt{}, err
 	}
+
 	id := messageID(n.ID, c.from.Address)
 	message := gomail.NewMsg(gomail.WithNoDefaultUserAgent())
 	message.FromMailAddress(c.from)
@@ -91,20 +97,26 @@ func (c *Client) Send(ctx context.Context, n push.Notification) (push.Receipt, e
 	if n.ID != "" {
 		message.SetMessageIDWithValue(id)
 	}
+
 	message.SetBodyString(gomail.TypeTextPlain, n.Body)
 
 	left := timeout
 	if until, bounded := ctx.Deadline(); bounded {
 		left = max(time.Until(until), time.Millisecond)
 	}
+
 	client, err := gomail.NewClient(c.host, append(c.options[:len(c.options):len(c.options)], gomail.WithTimeout(left))...)
 	if err != nil {
-		return push.Receipt{}, retryproof.Reject(retryproof.CodeUnavailable, "smtp: cannot create the mail client", err)
+		return push.Receipt{}, retryproof.Reject(retryproof.CodeUnavailable,
+			"smtp: cannot create the mail client", err)
 	}
+
 	connection, err := client.DialToSMTPClientWithContext(ctx)
 	if err != nil {
-		return push.Receipt{}, retryproof.Reject(retryproof.CodeUnavailable, "smtp: cannot connect or authenticate to the mail server", err)
+		return push.Receipt{}, retryproof.Reject(retryproof.CodeUnavailable,
+			"smtp: cannot connect or authenticate to the mail server", err)
 	}
+
 	err = client.SendWithSMTPClient(connection, message)
 	_ = client.CloseWithSMTPClient(connection) // does not affect the outcome
 	if message.IsDelivered() {
@@ -124,9 +136,21 @@ func messageID(id, from string) string {
 func classify(err error) error {
 	var e *gomail.SendError
 	if !errors.As(err, &e) {
-		return &retryproof.Error{Outcome: retryproof.Unknown, Code: retryproof.CodeUnknown, Message: "smtp: no response from the server", Err: err}
+		return &retryproof.Error{
+			Outcome: retryproof.Unknown,
+			Code:    retryproof.CodeUnknown,
+			Message: "smtp: no response from the server",
+			Err:     err,
+		}
 	}
-	out := &retryproof.Error{Outcome: retryproof.NotDone, Code: retryproof.CodeUnavailable, Message: "smtp: the server did not accept the message", Err: reason(e)}
+
+	out := &retryproof.Error{
+		Outcome: retryproof.NotDone,
+		Code:    retryproof.CodeUnavailable,
+		Message: "smtp: the server did not accept the message",
+		Err:     reason(e),
+	}
+
 	rejected := e.ErrorCode() >= 500
 	switch e.Reason {
 	case gomail.ErrSMTPRcptTo:
@@ -136,6 +160,7 @@ func classify(err error) error {
 		if rejected && strings.HasPrefix(e.EnhancedStatusCode(), "5.1.") { // RFC 3463: the address is bad
 			out.Err = push.ErrGone
 		}
+
 	case gomail.ErrSMTPDataClose, gomail.ErrWriteContent:
 		switch {
 		case rejected:

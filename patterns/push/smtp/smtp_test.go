@@ -35,7 +35,11 @@ func newServer(t *testing.T) *server {
 	if err != nil {
 		t.Fatal(err)
 	}
-	inner := smtpserver.NewServer(smtpserver.BackendFunc(func(c *smtpserver.Conn) (smtpserver.Session, error) { return &session{s, c}, nil }))
+
+	inner := smtpserver.NewServer(smtpserver.BackendFunc(func(c *smtpserver.Conn) (smtpserver.Session, error) {
+		return &session{s, c}, nil
+	}))
+
 	inner.Domain = "localhost"
 	go func() { _ = inner.Serve(listener) }()
 	t.Cleanup(func() { _ = inner.Close() })
@@ -60,13 +64,16 @@ func (s *session) Data(r io.Reader) error {
 	if err != nil {
 		return err
 	}
+
 	text, _ := io.ReadAll(m.Body)
 	m.Body = strings.NewReader(string(text))
 	s.s.mu.Lock()
 	defer s.s.mu.Unlock()
+
 	if s.s.onData != nil {
 		return s.s.onData
 	}
+
 	s.s.got = append(s.s.got, m)
 	if s.s.lost {
 		_ = s.c.Conn().Close()
@@ -83,7 +90,12 @@ func open(t *testing.T, url string) *smtp.Client {
 	return c
 }
 
-var receipt = push.Notification{ID: "ins_1:pay_7:SUCCEEDED", To: "ann@example.com", Title: "Payment\r\nBcc: x@evil.example", Body: "30,00 € for order 42"}
+var receipt = push.Notification{
+	ID:    "ins_1:pay_7:SUCCEEDED",
+	To:    "ann@example.com",
+	Title: "Payment\r\nBcc: x@evil.example",
+	Body:  "30,00 € for order 42",
+}
 
 func TestSend_UsesStableMessageID(t *testing.T) {
 	t.Parallel()
@@ -94,10 +106,13 @@ func TestSend_UsesStableMessageID(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	first, second := s.got[0].Header, s.got[1].Header
-	if first.Get("Message-ID") == "" || first.Get("Message-ID") != second.Get("Message-ID") || first.Get("Bcc") != "" || first.Get("To") != "<ann@example.com>" {
+	if first.Get("Message-ID") == "" || first.Get("Message-ID") != second.Get("Message-ID") ||
+		first.Get("Bcc") != "" || first.Get("To") != "<ann@example.com>" {
 		t.Errorf("got %v and %v, want one Message-ID and no injected header", first, second)
 	}
+
 	text, _ := io.ReadAll(s.got[0].Body)
 	if !strings.Contains(string(text), "30,00 =E2=82=AC for order 42") {
 		t.Errorf("got %s, want the text", text)
@@ -106,29 +121,57 @@ func TestSend_UsesStableMessageID(t *testing.T) {
 
 func TestSend_ClassifiesResponses(t *testing.T) {
 	t.Parallel()
-	refuse := func(code int, class smtpserver.EnhancedCode) error {
+	reject := func(code int, class smtpserver.EnhancedCode) error {
 		return &smtpserver.SMTPError{Code: code, EnhancedCode: class, Message: "no ann@example.com"}
 	}
+
 	for name, c := range map[string]struct {
 		set     func(*server)
 		outcome retryproof.Outcome
 		code    retryproof.Code
 		gone    bool
 	}{
-		"unknown mailbox":  {func(s *server) { s.onRcpt = refuse(550, smtpserver.EnhancedCode{5, 1, 1}) }, retryproof.NotDone, retryproof.CodePermanent, true},
-		"policy rejection": {func(s *server) { s.onRcpt = refuse(550, smtpserver.EnhancedCode{5, 7, 1}) }, retryproof.NotDone, retryproof.CodePermanent, false},
-		"greylisted":       {func(s *server) { s.onRcpt = refuse(451, smtpserver.EnhancedCode{4, 7, 1}) }, retryproof.NotDone, retryproof.CodeUnavailable, false},
-		"content rejected": {func(s *server) { s.onData = refuse(554, smtpserver.EnhancedCode{5, 6, 0}) }, retryproof.NotDone, retryproof.CodePermanent, false},
-		"full":             {func(s *server) { s.onData = refuse(452, smtpserver.EnhancedCode{4, 2, 2}) }, retryproof.NotDone, retryproof.CodeUnavailable, false},
-		"response lost":    {func(s *server) { s.lost = true }, retryproof.Unknown, retryproof.CodeUnknown, false},
+		"unknown mailbox": {
+			func(s *server) { s.onRcpt = reject(550, smtpserver.EnhancedCode{5, 1, 1}) },
+			retryproof.NotDone,
+			retryproof.CodePermanent,
+			true,
+		},
+		"policy rejection": {
+			func(s *server) { s.onRcpt = reject(550, smtpserver.EnhancedCode{5, 7, 1}) },
+			retryproof.NotDone,
+			retryproof.CodePermanent,
+			false,
+		},
+		"greylisted": {
+			func(s *server) { s.onRcpt = reject(451, smtpserver.EnhancedCode{4, 7, 1}) },
+			retryproof.NotDone,
+			retryproof.CodeUnavailable,
+			false,
+		},
+		"content rejected": {
+			func(s *server) { s.onData = reject(554, smtpserver.EnhancedCode{5, 6, 0}) },
+			retryproof.NotDone,
+			retryproof.CodePermanent,
+			false,
+		},
+		"full": {
+			func(s *server) { s.onData = reject(452, smtpserver.EnhancedCode{4, 2, 2}) },
+			retryproof.NotDone,
+			retryproof.CodeUnavailable,
+			false,
+		},
+		"response lost": {func(s *server) { s.lost = true }, retryproof.Unknown, retryproof.CodeUnknown, false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			s := newServer(t)
 			c.set(s)
 			_, err := open(t, s.url).Send(t.Context(), receipt)
-			if err == nil || retryproof.OutcomeOf(err) != c.outcome || retryproof.CodeOf(err) != c.code || errors.Is(err, push.ErrGone) != c.gone {
-				t.Errorf("got %v (%v, %s), want %v, %s, gone %v", err, retryproof.OutcomeOf(err), retryproof.CodeOf(err), c.outcome, c.code, c.gone)
+			if err == nil || retryproof.OutcomeOf(err) != c.outcome ||
+				retryproof.CodeOf(err) != c.code || errors.Is(err, push.ErrGone) != c.gone {
+				t.Errorf("got %v (%v, %s), want %v, %s, gone %v",
+					err, retryproof.OutcomeOf(err), retryproof.CodeOf(err), c.outcome, c.code, c.gone)
 			}
 			if err != nil && strings.Contains(err.Error(), "ann@") {
 				t.Errorf("got %v, want no address in it", err)
@@ -144,6 +187,7 @@ func TestClient_RejectsBadServerOrAddress(t *testing.T) {
 	if _, err := open(t, "smtp://127.0.0.1:1").Send(ended, receipt); retryproof.OutcomeOf(err) != retryproof.NotDone || retryproof.CodeOf(err) != retryproof.CodeUnavailable {
 		t.Errorf("got %v, want NotDone with CodeUnavailable", err)
 	}
+
 	for _, to := range []string{"", "u1", "Ann <ann@example.com>", "a@b\r\nRCPT TO:<c@d>"} {
 		n := receipt
 		n.To = to
@@ -151,7 +195,13 @@ func TestClient_RejectsBadServerOrAddress(t *testing.T) {
 			t.Errorf("%q: got %v, want CodePermanent", to, err)
 		}
 	}
-	for _, c := range []smtp.Config{{}, {URL: "smtp://u:hunter2@", From: "a@b"}, {URL: "http://u:hunter2@x", From: "a@b"}, {URL: "smtp://x"}} {
+
+	for _, c := range []smtp.Config{
+		{},
+		{URL: "smtp://u:hunter2@", From: "a@b"},
+		{URL: "http://u:hunter2@x", From: "a@b"},
+		{URL: "smtp://x"},
+	} {
 		if _, err := smtp.New(c); err == nil || strings.Contains(err.Error(), "hunter2") {
 			t.Errorf("%v: got %v, want an error without the password", c, err)
 		}

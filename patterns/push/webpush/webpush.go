@@ -34,7 +34,12 @@ const (
 )
 
 // Browsers are the push services of Chrome, Firefox, Safari and Edge.
-var Browsers = []string{"fcm.googleapis.com", ".push.services.mozilla.com", ".push.apple.com", ".notify.windows.com"}
+var Browsers = []string{
+	"fcm.googleapis.com",
+	".push.services.mozilla.com",
+	".push.apple.com",
+	".notify.windows.com",
+}
 
 // Config identifies the sender. Generate the keys once: subscriptions are bound to them.
 type Config struct {
@@ -58,19 +63,29 @@ type Client struct {
 // New validates c and returns a Client.
 func New(c Config) (*Client, error) {
 	var errs []error
-	for _, f := range []struct{ name, value string }{{"PublicKey", c.PublicKey}, {"PrivateKey", c.PrivateKey}, {"Contact", c.Contact}} {
+	for _, f := range []struct{ name, value string }{
+		{"PublicKey", c.PublicKey},
+		{"PrivateKey", c.PrivateKey},
+		{"Contact", c.Contact},
+	} {
 		if f.value == "" {
 			errs = append(errs, errors.New("webpush: "+f.name+" is required"))
 		}
 	}
+
 	if c.Hosts == nil {
 		c.Hosts = Browsers
 	}
+
 	for _, host := range c.Hosts {
-		if u, err := url.Parse("https://" + strings.TrimPrefix(host, ".")); err != nil || u.Hostname() == "" || "https://"+u.Host != u.String() || strings.ContainsAny(host, "*%") {
-			errs = append(errs, fmt.Errorf("webpush: invalid Hosts entry %q: want HOST, HOST:PORT or .DOMAIN", host))
+		if u, err := url.Parse("https://" + strings.TrimPrefix(host, ".")); err != nil ||
+			u.Hostname() == "" || "https://"+u.Host != u.String() || strings.ContainsAny(host, "*%") {
+			errs = append(errs, fmt.Errorf(
+				"webpush: invalid Hosts entry %q: want HOST, HOST:PORT or .DOMAIN",
+				host))
 		}
 	}
+
 	c.HTTP = push.WithoutRedirects(c.HTTP)
 	return &Client{c}, errors.Join(errs...)
 }
@@ -83,15 +98,20 @@ func (c *Client) Check(subscription string) error {
 }
 
 func (c *Client) read(text string) (*webpushlib.Subscription, error) {
-	rejected := func(why string) error { return retryproof.Reject(retryproof.CodePermanent, why, push.ErrGone) }
+	rejected := func(why string) error {
+		return retryproof.Reject(retryproof.CodePermanent, why, push.ErrGone)
+	}
+
 	s := &webpushlib.Subscription{}
 	if json.Unmarshal([]byte(text), s) != nil || s.Keys.Auth == "" || s.Keys.P256dh == "" {
 		return nil, rejected("webpush: the subscription is not valid PushSubscription JSON")
 	}
+
 	u, err := url.Parse(s.Endpoint)
 	if err != nil || u.Scheme != "https" || u.User != nil {
 		return nil, rejected("webpush: the subscription endpoint is not an https URL")
 	}
+
 	to := strings.TrimSuffix(u.Host, ":443")
 	for _, host := range c.config.Hosts {
 		if to == host || strings.HasPrefix(host, ".") && strings.HasSuffix(to, host) {
@@ -107,6 +127,7 @@ func (c *Client) Send(ctx context.Context, n push.Notification) (push.Receipt, e
 	if err != nil {
 		return push.Receipt{}, err
 	}
+
 	replaces := push.ShortID(n.ReplaceID, maxTopic)
 	message, err := push.Fit(n, maxMessage, func(n push.Notification) ([]byte, error) {
 		return json.Marshal(map[string]string{"title": n.Title, "body": n.Body, "tag": replaces})
@@ -114,19 +135,28 @@ func (c *Client) Send(ctx context.Context, n push.Notification) (push.Receipt, e
 	if err != nil {
 		return push.Receipt{}, err
 	}
+
 	// An error before the request is sent means that the subscription's keys are invalid.
 	sent := &trackingClient{client: c.config.HTTP}
 	resp, err := webpushlib.SendNotificationWithContext(ctx, message, to, &webpushlib.Options{
-		HTTPClient: sent, Subscriber: c.config.Contact, VAPIDPublicKey: c.config.PublicKey, VAPIDPrivateKey: c.config.PrivateKey,
-		Topic: replaces, TTL: int(ttl / time.Second), Urgency: webpushlib.UrgencyHigh,
+		HTTPClient:      sent,
+		Subscriber:      c.config.Contact,
+		VAPIDPublicKey:  c.config.PublicKey,
+		VAPIDPrivateKey: c.config.PrivateKey,
+		Topic:           replaces,
+		TTL:             int(ttl / time.Second),
+		Urgency:         webpushlib.UrgencyHigh,
 	})
+
 	switch {
 	case err != nil && !sent.tried:
-		return push.Receipt{}, retryproof.Reject(retryproof.CodeInvalid, "the message cannot be encrypted for the subscription", nil)
+		return push.Receipt{}, retryproof.Reject(retryproof.CodeInvalid,
+			"the message cannot be encrypted for the subscription", nil)
 	case err != nil:
 		return push.Receipt{}, push.TransportError(err)
 	}
 	defer func() { _ = resp.Body.Close() }()
+
 	_, _ = io.Copy(io.Discard, io.LimitReader(resp.Body, 64<<10)) // allows connection reuse
 	switch resp.StatusCode {
 	case http.StatusCreated, http.StatusAccepted, http.StatusNoContent, http.StatusOK:

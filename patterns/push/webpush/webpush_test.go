@@ -15,34 +15,46 @@ import (
 func open(t *testing.T, s *httptest.Server, hosts ...string) *webpush.Client {
 	t.Helper()
 	public, private := pushtest.VAPIDKeys(t)
-	c, err := webpush.New(webpush.Config{PublicKey: public, PrivateKey: private, Contact: pushtest.Contact, Hosts: hosts, HTTP: s.Client()})
+	c, err := webpush.New(webpush.Config{
+		PublicKey:  public,
+		PrivateKey: private,
+		Contact:    pushtest.Contact,
+		Hosts:      hosts,
+		HTTP:       s.Client(),
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
 	return c
 }
 
-func classify(status int, outcome retryproof.Outcome, code retryproof.Code) pushtest.Rejection {
-	return pushtest.Rejection{Response: pushtest.Response{Status: status, Header: map[string]string{}}, Outcome: outcome, Code: code, Gone: code == retryproof.CodePermanent}
+func rejection(status int, outcome retryproof.Outcome, code retryproof.Code) pushtest.Rejection {
+	return pushtest.Rejection{
+		Response: pushtest.Response{Status: status, Header: map[string]string{}},
+		Outcome:  outcome,
+		Code:     code,
+		Gone:     code == retryproof.CodePermanent,
+	}
 }
 
 func TestClient_Conformance(t *testing.T) {
 	b := pushtest.NewBrowser(t)
-	busy := classify(429, retryproof.NotDone, retryproof.CodeRateLimited)
+	busy := rejection(429, retryproof.NotDone, retryproof.CodeRateLimited)
 	busy.Header["Retry-After"], busy.RetryAfter = "120", 2*time.Minute
 	pushtest.Run(t, pushtest.Provider{
 		Open: func(t *testing.T, s *httptest.Server) (pushtest.Driver, string) {
 			return open(t, s, s.Listener.Addr().String()), b.Subscription(s.URL + "/wpush/secret")
 		},
-		Read: b.ReadWebPush, Accepted: pushtest.Response{Status: 201, Header: map[string]string{"Location": "https://push.example/m/7"}},
+		Read:     b.ReadWebPush,
+		Accepted: pushtest.Response{Status: 201, Header: map[string]string{"Location": "https://push.example/m/7"}},
 		Rejections: []pushtest.Rejection{
-			classify(410, retryproof.NotDone, retryproof.CodePermanent),
-			classify(404, retryproof.NotDone, retryproof.CodePermanent),
-			classify(413, retryproof.NotDone, retryproof.CodeInvalid),
-			classify(403, retryproof.NotDone, retryproof.CodeUnavailable),
+			rejection(410, retryproof.NotDone, retryproof.CodePermanent),
+			rejection(404, retryproof.NotDone, retryproof.CodePermanent),
+			rejection(413, retryproof.NotDone, retryproof.CodeInvalid),
+			rejection(403, retryproof.NotDone, retryproof.CodeUnavailable),
 			busy,
-			classify(307, retryproof.Unknown, retryproof.CodeUnknown),
-			classify(500, retryproof.Unknown, retryproof.CodeUnknown),
+			rejection(307, retryproof.Unknown, retryproof.CodeUnknown),
+			rejection(500, retryproof.Unknown, retryproof.CodeUnknown),
 		},
 	})
 }
@@ -51,15 +63,24 @@ func TestCheck_EnforcesHostAllowlist(t *testing.T) {
 	t.Parallel()
 	b, c := pushtest.NewBrowser(t), open(t, &httptest.Server{})
 	for endpoint, want := range map[string]bool{
-		"https://fcm.googleapis.com/fcm/send/x": true, "https://updates.push.services.mozilla.com/wpush/v2/x": true, "https://web.push.apple.com/x": true,
-		"https://fcm.googleapis.com:443/x": true, "https://fcm.googleapis.com:22/x": false, "https://web.push.apple.com:8443/x": false,
-		"http://fcm.googleapis.com/x": false, "https://169.254.169.254/latest": false, "https://localhost/x": false, "https://evil.example/?fcm.googleapis.com": false,
-		"https://fcm.googleapis.com@evil.example/": false, "https://evilpush.apple.com/": false,
+		"https://fcm.googleapis.com/fcm/send/x":                true,
+		"https://updates.push.services.mozilla.com/wpush/v2/x": true,
+		"https://web.push.apple.com/x":                         true,
+		"https://fcm.googleapis.com:443/x":                     true,
+		"https://fcm.googleapis.com:22/x":                      false,
+		"https://web.push.apple.com:8443/x":                    false,
+		"http://fcm.googleapis.com/x":                          false,
+		"https://169.254.169.254/latest":                       false,
+		"https://localhost/x":                                  false,
+		"https://evil.example/?fcm.googleapis.com":             false,
+		"https://fcm.googleapis.com@evil.example/":             false,
+		"https://evilpush.apple.com/":                          false,
 	} {
 		if got := c.Check(b.Subscription(endpoint)); (got == nil) != want {
 			t.Errorf("%s: got %v, want allowed = %v", endpoint, got, want)
 		}
 	}
+
 	for _, text := range []string{"", "{}", "null", `{"endpoint":"https://fcm.googleapis.com/x"}`} {
 		if _, err := c.Send(t.Context(), push.Notification{To: text, Title: "x"}); !errors.Is(err, push.ErrGone) {
 			t.Errorf("%q: got %v, want ErrGone", text, err)
@@ -69,15 +90,31 @@ func TestCheck_EnforcesHostAllowlist(t *testing.T) {
 
 func TestNew_ValidatesHosts(t *testing.T) {
 	t.Parallel()
-	for _, host := range []string{"", ".", "*", "*.example.com", "https://push.example.com", "push.example.com/", "push.example.com?x", "u@push.example.com", "push.example.com, x", ":443"} {
+	for _, host := range []string{
+		"",
+		".",
+		"*",
+		"*.example.com",
+		"https://push.example.com",
+		"push.example.com/",
+		"push.example.com?x",
+		"u@push.example.com",
+		"push.example.com, x",
+		":443",
+	} {
 		if _, err := webpush.New(webpush.Config{PublicKey: "x", PrivateKey: "x", Contact: "x", Hosts: []string{host}}); err == nil {
 			t.Errorf("%q: got no error", host)
 		}
 	}
+
 	b := pushtest.NewBrowser(t)
 	c := open(t, &httptest.Server{}, "push.example.com:8443", ".up.example.org")
 	for endpoint, want := range map[string]bool{
-		"https://push.example.com:8443/x": true, "https://push.example.com/x": false, "https://a.up.example.org/x": true, "https://up.example.org/x": false, "https://a.up.example.org:22/x": false,
+		"https://push.example.com:8443/x": true,
+		"https://push.example.com/x":      false,
+		"https://a.up.example.org/x":      true,
+		"https://up.example.org/x":        false,
+		"https://a.up.example.org:22/x":   false,
 	} {
 		if got := c.Check(b.Subscription(endpoint)); (got == nil) != want {
 			t.Errorf("%s: got %v, want allowed = %v", endpoint, got, want)

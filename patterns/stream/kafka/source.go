@@ -61,7 +61,11 @@ const (
 
 // NewSource returns a source for the topic in url, which has the format of [queuekafka.Open].
 // decode converts each message to an event. options override the client's defaults.
-func NewSource[E any](url string, decode func(queue.Message) stream.Event[E], options ...kgo.Opt) (*Source[E], error) {
+func NewSource[E any](
+	url string,
+	decode func(queue.Message) stream.Event[E],
+	options ...kgo.Opt,
+) (*Source[E], error) {
 	topic, connect, err := queuekafka.ParseURL(url)
 	if err == nil && topic == "" {
 		err = errors.New("the URL has no topic; use kafka://HOST:PORT/TOPIC")
@@ -69,13 +73,19 @@ func NewSource[E any](url string, decode func(queue.Message) stream.Event[E], op
 	if err != nil {
 		return nil, fmt.Errorf("stream/kafka: %w", err)
 	}
+
 	defaults := []kgo.Opt{
 		kgo.FetchIsolationLevel(kgo.ReadCommitted()),
 		kgo.KeepControlRecords(), // they occupy offsets
 		kgo.ConsumeResetOffset(kgo.NoResetOffset()),
 		kgo.MaxDecompressBatchBytes(maxBatch),
 	}
-	return &Source[E]{topic: topic, decode: decode, options: slices.Concat(defaults, connect, options)}, nil
+
+	return &Source[E]{
+		topic:   topic,
+		decode:  decode,
+		options: slices.Concat(defaults, connect, options),
+	}, nil
 }
 
 // Close closes the connections. Seek reconnects.
@@ -112,7 +122,8 @@ func readPosition[E any](at stream.Position) (map[int32]*partition[E], error) {
 		n, err := strconv.ParseInt(number, 10, 32)
 		next, offsetErr := strconv.ParseInt(offset, 10, 64)
 		if err != nil || offsetErr != nil || n < 0 || next < 0 {
-			return nil, retryproof.Reject(retryproof.CodeInvalid, "stream/kafka: invalid position "+strconv.Quote(string(at))+"; want PARTITION:OFFSET pairs", nil)
+			return nil, retryproof.Reject(retryproof.CodeInvalid,
+				"stream/kafka: invalid position "+strconv.Quote(string(at))+"; want PARTITION:OFFSET pairs", nil)
 		}
 		parts[int32(n)] = &partition[E]{next: next, fetched: next}
 	}
@@ -137,6 +148,7 @@ func (s *Source[E]) refresh(ctx context.Context) error {
 	if err := errors.Join(err, starts.Error(), endErr, ends.Error()); err != nil {
 		return unavailable("cannot list the topic's partitions", err)
 	}
+
 	begin := map[int32]kgo.Offset{}
 	for n, start := range starts[s.topic] {
 		p := s.parts[n]
@@ -145,13 +157,22 @@ func (s *Source[E]) refresh(ctx context.Context) error {
 			s.parts[n] = p
 		}
 		if p.next < start.Offset {
-			return &retryproof.Error{Outcome: retryproof.NotDone, Code: retryproof.CodePermanent, Message: fmt.Sprintf("stream/kafka: partition %d starts at offset %d, after unread offset %d", n, start.Offset, p.next), Hint: "recount the results and restart the job without its checkpoint"}
+			return &retryproof.Error{
+				Outcome: retryproof.NotDone,
+				Code:    retryproof.CodePermanent,
+				Message: fmt.Sprintf(
+					"stream/kafka: partition %d starts at offset %d, after unread offset %d",
+					n, start.Offset, p.next),
+				Hint: "recount the results and restart the job without its checkpoint",
+			}
 		}
+
 		if !p.assigned {
 			begin[n], p.assigned = kgo.NewOffset().At(p.next), true
 		}
 		p.end = max(p.end, ends[s.topic][n].Offset)
 	}
+
 	more := map[string]map[int32]kgo.Offset{s.topic: begin}
 	s.refreshedAt = time.Now()
 	if s.client != nil {
@@ -171,6 +192,7 @@ func (s *Source[E]) Read(ctx context.Context, limit int) ([]stream.Event[E], str
 			return nil, "", err
 		}
 	}
+
 	poll, cancel := context.WithTimeout(ctx, sourceWait)
 	defer cancel()
 	for first := true; first || s.earliest() == nil && poll.Err() == nil; first = false {
@@ -178,6 +200,7 @@ func (s *Source[E]) Read(ctx context.Context, limit int) ([]stream.Event[E], str
 			return nil, "", err
 		}
 	}
+
 	var out []stream.Event[E]
 	for len(out) < limit {
 		p := s.earliest()
@@ -214,6 +237,7 @@ func (s *Source[E]) fetch(ctx context.Context, limit int) error {
 			full = append(full, n)
 		}
 	}
+
 	s.client.ResumeFetchPartitions(s.client.PauseFetchPartitions(nil))
 	s.client.PauseFetchPartitions(map[string][]int32{s.topic: full})
 	if s.earliest() != nil {
@@ -221,16 +245,20 @@ func (s *Source[E]) fetch(ctx context.Context, limit int) error {
 		cancel()
 		ctx = ended // do not wait for the broker
 	}
+
 	fetches := s.client.PollRecords(ctx, limit)
 	var errs []error
 	fetches.EachPartition(func(f kgo.FetchTopicPartition) {
-		if f.Err != nil && !errors.Is(f.Err, context.DeadlineExceeded) && !errors.Is(f.Err, context.Canceled) {
+		if f.Err != nil && !errors.Is(f.Err, context.DeadlineExceeded) &&
+			!errors.Is(f.Err, context.Canceled) {
 			errs = append(errs, f.Err)
 		}
+
 		p := s.parts[f.Partition]
 		if p == nil {
 			return
 		}
+
 		p.end = max(p.end, f.LastStableOffset)
 		for _, r := range f.Records {
 			p.fetched = r.Offset + 1
@@ -240,6 +268,7 @@ func (s *Source[E]) fetch(ctx context.Context, limit int) error {
 			}
 		}
 	})
+
 	if err := errors.Join(errs...); err != nil {
 		return unavailable("cannot read the topic", err)
 	}

@@ -2,22 +2,22 @@ package kafka_test
 
 import (
 	"context"
-"crypto/rand"
-"fmt"
-"strings"
+	"crypto/rand"
+	"fmt"
 	"strconv"
+	"strings"
 	"testing"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kgo"
-"github.com/twmb/franz-go/pkg/kadm"
-"github.com/twmb/franz-go/pkg/kfake"
 
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/internal/testservice"
 	"github.com/retryproof/retryproof/patterns/stream"
-	"github.com/retryproof/retryproof/queue"
 	"github.com/retryproof/retryproof/patterns/stream/kafka"
-"github.com/retryproof/retryproof"
-"github.com/retryproof/retryproof/internal/testservice"
+	"github.com/retryproof/retryproof/queue"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/memory"
 )
@@ -43,117 +43,150 @@ func number(m queue.Message) stream.Event[string] {
 }
 
 func fakeBroker(t *testing.T) string {
-t.Helper()
-cluster, err := kfake.NewCluster(kfake.NumBrokers(1))
-if err != nil { t.Fatal(err) }
-t.Cleanup(cluster.Close)
-return "kafka://" + cluster.ListenAddrs()[0]
+	t.Helper()
+	cluster, err := kfake.NewCluster(kfake.NumBrokers(1))
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(cluster.Close)
+	return "kafka://" + cluster.ListenAddrs()[0]
 }
 
 // newTopic creates a topic and returns its name and a client that produces to it.
 func newTopic(t *testing.T, url string, partitions int32) (string, *kgo.Client) {
-t.Helper()
-topic := "test-" + rand.Text()
-client, err := kgo.NewClient(kgo.SeedBrokers(strings.TrimPrefix(url, "kafka://")), kgo.DefaultProduceTopic(topic), kgo.MetadataMinAge(100*time.Millisecond))
-if err != nil { t.Fatal(err) }
-t.Cleanup(client.Close)
+	t.Helper()
+	topic := "test-" + rand.Text()
+	client, err := kgo.NewClient(
+		kgo.SeedBrokers(strings.TrimPrefix(url, "kafka://")),
+		kgo.DefaultProduceTopic(topic),
+		kgo.MetadataMinAge(100*time.Millisecond),
+	)
+	if err != nil {
+		t.Fatal(err)
+	}
 
-admin := kadm.NewClient(client)
-if _, err := admin.CreateTopic(t.Context(), partitions, 1, nil, topic); err != nil { t.Fatal(err) }
-t.Cleanup(func() { _, _ = admin.DeleteTopic(context.Background(), topic) })
-return topic, client
+	t.Cleanup(client.Close)
+
+	admin := kadm.NewClient(client)
+	if _, err := admin.CreateTopic(t.Context(), partitions, 1, nil, topic); err != nil {
+		t.Fatal(err)
+	}
+
+	t.Cleanup(func() { _, _ = admin.DeleteTopic(context.Background(), topic) })
+	return topic, client
 }
 
 // produceEvents writes events that are days apart, each twice, to partitions of unequal length.
 // It returns the number of distinct events.
 func produceEvents(t *testing.T, client *kgo.Client) int64 {
-t.Helper()
-var records []*kgo.Record
-for day := range 60 {
-for group := range 6 {
-if group > 0 && day%group != 0 { continue }
-record := kgo.Record{Key: fmt.Append(nil, "g", group), Value: fmt.Append(nil, day*86400), Headers: []kgo.RecordHeader{{Key: "retryproof-id", Value: fmt.Append(nil, "e-", group, "-", day)}}}
-duplicate := record
-records = append(records, &record, &duplicate)
-}
-}
-if err := client.ProduceSync(t.Context(), records...).FirstErr(); err != nil { t.Fatal(err) }
-return int64(len(records) / 2)
+	t.Helper()
+	var records []*kgo.Record
+	for day := range 60 {
+		for group := range 6 {
+			if group > 0 && day%group != 0 {
+				continue
+			}
+			record := kgo.Record{
+				Key:     fmt.Append(nil, "g", group),
+				Value:   fmt.Append(nil, day*86400),
+				Headers: []kgo.RecordHeader{{Key: "retryproof-id", Value: fmt.Append(nil, "e-", group, "-", day)}},
+			}
+			duplicate := record
+			records = append(records, &record, &duplicate)
+		}
+	}
+
+	if err := client.ProduceSync(t.Context(), records...).FirstErr(); err != nil {
+		t.Fatal(err)
+	}
+	return int64(len(records) / 2)
 }
 
 func TestSource_CountsEachMessageOnceAcrossCrashes(t *testing.T) {
-t.Parallel()
-t.Run("queue=kafka", func(t *testing.T) {
-t.Parallel()
-testCountsOnce(t, fakeBroker(t))
-})
-t.Run("queue=kafka-server", func(t *testing.T) {
-t.Parallel()
-testCountsOnce(t, testservice.Kafka(t))
-})
+	t.Parallel()
+	t.Run("queue=kafka", func(t *testing.T) {
+		t.Parallel()
+		testCountsOnce(t, fakeBroker(t))
+	})
+	t.Run("queue=kafka-server", func(t *testing.T) {
+		t.Parallel()
+		testCountsOnce(t, testservice.Kafka(t))
+	})
 }
 
 func testCountsOnce(t *testing.T, url string) {
-topic, client := newTopic(t, url, 4)
-want := produceEvents(t, client)
+	topic, client := newTopic(t, url, 4)
+	want := produceEvents(t, client)
 
-		db := memory.New()
-		program := stream.Program[tally, string]{
-			Tables: tallies,
-			Row:    func(group string) (tally, error) { return tally{Name: group}, nil },
-			Step:   func(t tally, _ string) tally { t.Sum++; t.Count++; return t },
+	db := memory.New()
+	program := stream.Program[tally, string]{
+		Tables: tallies,
+		Row:    func(group string) (tally, error) { return tally{Name: group}, nil },
+		Step:   func(t tally, _ string) tally { t.Sum++; t.Count++; return t },
+	}
+
+	total := func() (n int64) {
+		if err := tallies.Each(t.Context(), db, "main", nil, nil, func(r tally) bool { n += r.Count; return true }); err != nil {
+			t.Fatal(err)
 		}
-		total := func() (n int64) {
-			if err := tallies.Each(t.Context(), db, "main", nil, nil, func(r tally) bool { n += r.Count; return true }); err != nil {
-				t.Fatal(err)
-			}
-			return n
+		return n
+	}
+
+	late := 0
+	for run := 0; run < 500 && total() != want; run++ {
+		source, err := kafka.NewSource(url+"/"+topic, number)
+		if err != nil {
+			t.Fatal(err)
 		}
-		late := 0
-		for run := 0; run < 500 && total() != want; run++ {
-			source, err := kafka.NewSource(url+"/"+topic, number)
-			if err != nil {
-				t.Fatal(err)
-			}
-			job, err := stream.New(db, source, program, stream.Config{SingleProcess: true, Batch: 20, Observe: func(what, _ string) {
+
+		job, err := stream.New(db, source, program, stream.Config{
+			SingleProcess: true,
+			Batch:         20,
+			Observe: func(what, _ string) {
 				if what != stream.ObservedDuplicate {
 					late++
 				}
-			}})
-			if err != nil {
+			},
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		for range run%5 + 1 { // the first call of each run writes a checkpoint
+			if _, err := job.RunOnce(t.Context()); err != nil {
 				t.Fatal(err)
 			}
-			for range run%5 + 1 { // the first call of each run writes a checkpoint
-				if _, err := job.RunOnce(t.Context()); err != nil {
-					t.Fatal(err)
-				}
-			}
-			if run%3 == 0 {
-				if err := job.Save(t.Context()); err != nil {
-					t.Fatal(err)
-				}
-			}
-			source.Close()
 		}
-		if got := total(); got != want || late != 0 {
-			t.Errorf("got %d events and %d late ones, want %d and none", got, late, want)
+
+		if run%3 == 0 {
+			if err := job.Save(t.Context()); err != nil {
+				t.Fatal(err)
+			}
 		}
+		source.Close()
+	}
+
+	if got := total(); got != want || late != 0 {
+		t.Errorf("got %d events and %d late ones, want %d and none", got, late, want)
+	}
 }
 
 func TestSeek_RejectsInvalidAndDeletedPositions(t *testing.T) {
-t.Parallel()
-url := fakeBroker(t)
-topic, client := newTopic(t, url, 1)
+	t.Parallel()
+	url := fakeBroker(t)
+	topic, client := newTopic(t, url, 1)
 	source, err := kafka.NewSource(url+"/"+topic, number)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer source.Close()
+
 	for _, wrong := range []stream.Position{"x", "0", "0:-1", "0:1:2", "-1:0"} {
 		if err := source.Seek(t.Context(), wrong); err == nil {
 			t.Errorf("%q: got no error", wrong)
 		}
 	}
+
 	if _, err := kafka.NewSource("kafka://x:1", number); err == nil {
 		t.Error("a URL without a topic: got no error")
 	}
@@ -161,11 +194,13 @@ topic, client := newTopic(t, url, 1)
 		t.Error(err)
 	}
 
-produceEvents(t, client)
-var before kadm.Offsets
-before.Add(kadm.Offset{Topic: topic, At: 1})
-if _, err := kadm.NewClient(client).DeleteRecords(t.Context(), before); err != nil { t.Fatal(err) }
-if err := source.Seek(t.Context(), "0:0"); retryproof.CodeOf(err) != retryproof.CodePermanent {
-t.Errorf("deleted offset: got %v, want CodePermanent", err)
-}
+	produceEvents(t, client)
+	var before kadm.Offsets
+	before.Add(kadm.Offset{Topic: topic, At: 1})
+	if _, err := kadm.NewClient(client).DeleteRecords(t.Context(), before); err != nil {
+		t.Fatal(err)
+	}
+	if err := source.Seek(t.Context(), "0:0"); retryproof.CodeOf(err) != retryproof.CodePermanent {
+		t.Errorf("deleted offset: got %v, want CodePermanent", err)
+	}
 }

@@ -10,7 +10,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/retryproof/retryproof/internal/worker"
+	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/patterns/stream"
 	"github.com/retryproof/retryproof/patterns/stream/postgres"
 	"github.com/retryproof/retryproof/payments"
@@ -23,9 +23,16 @@ func movement(r postgres.Row) (m payments.Movement, err error) {
 	if r.Table != "postings" {
 		return m, stream.ErrIgnored
 	}
+
 	amount, err := strconv.ParseInt(r.Columns["amount"], 10, 64)
 	at, timeErr := strconv.ParseInt(r.Columns["created_at"], 10, 64)
-	m.Posting = ledger.Posting{Account: r.Columns["account"], Currency: r.Columns["currency"], Amount: amount, Ref: r.Columns["ref"]}
+	m.Posting = ledger.Posting{
+		Account:  r.Columns["account"],
+		Currency: r.Columns["currency"],
+		Amount:   amount,
+		Ref:      r.Columns["ref"],
+	}
+
 	m.At = time.UnixMicro(at)
 	return m, errors.Join(err, timeErr)
 }
@@ -59,19 +66,39 @@ func ExampleSource() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	db, err := database.Open(context.Background(), database.Config{URL: config.URL, Tables: totals().Tables.Schemas()})
+
+	db, err := database.Open(context.Background(), database.Config{
+		URL:    config.URL,
+		Tables: totals().Tables.Schemas(),
+	})
 	if err != nil {
 		log.Fatal(err)
 	}
+
 	job, err := stream.New(db, source, totals(), stream.Config{Job: payments.TotalsJob})
 	if err != nil {
 		log.Fatal(err)
 	}
+
+	client, err := retryproof.New(db, retryproof.Config{Service: "totals"})
+	if err != nil {
+		log.Fatal(err)
+	}
+
+	err = errors.Join(
+		client.AddTask(retryproof.Task{Name: "totals", RunOnce: job.RunOnce, Interval: 100 * time.Millisecond}),
+		client.AddTask(retryproof.Task{Name: "slot", RunOnce: config.Watch(slog.Default()), Interval: time.Minute}),
+	)
+	if err != nil {
+		log.Fatal(err)
+	}
+
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
 	defer stop()
-	worker.Run(ctx, worker.Config{},
-		worker.Loop{Name: "totals", Step: job.RunOnce, Idle: 100 * time.Millisecond},
-		worker.Loop{Name: "slot", Idle: time.Minute, Step: config.Watch(slog.Default())})
+
+	if err := client.Run(ctx); err != nil {
+		log.Print(err)
+	}
 	if err := job.Close(context.WithoutCancel(ctx)); err != nil { // releases the lease
 		log.Print(err)
 	}

@@ -41,7 +41,9 @@ func (c Config) Validate() error {
 	errs := []error{err}
 	for _, name := range []string{c.Publication, c.Slot} {
 		if !plainName.MatchString(name) {
-			errs = append(errs, fmt.Errorf("stream/postgres: name %q must be 1 to 63 lowercase letters, digits or underscores", name))
+			errs = append(errs, fmt.Errorf(
+				"stream/postgres: name %q must be 1 to 63 lowercase letters, digits or underscores",
+				name))
 		}
 	}
 	return errors.Join(errs...)
@@ -85,11 +87,15 @@ func (s Slot) Warning() string {
 	case s.Status != "unreserved" && s.RetainedBytes < warnRetainedBytes:
 		return ""
 	}
+
 	left := "can fill the disk"
 	if s.RemainingBytes >= 0 {
 		left = fmt.Sprintf("will be invalidated after %d MB more", s.RemainingBytes>>20)
 	}
-	return fmt.Sprintf("the replication slot retains %d MB of WAL and %s; start the job or drop the slot", s.RetainedBytes>>20, left)
+
+	return fmt.Sprintf(
+		"the replication slot retains %d MB of WAL and %s; start the job or drop the slot",
+		s.RetainedBytes>>20, left)
 }
 
 // Inspect queries the slot's status on a new connection. An unread slot can fill the disk, so
@@ -106,7 +112,11 @@ func (c Config) Inspect(ctx context.Context) (s Slot, err error) {
 // role in URL.
 func (c Config) Database(ctx context.Context) (name string, err error) {
 	err = c.withConn(ctx, func(conn *pgx.Conn) error {
-		return conn.QueryRow(ctx, "SELECT current_database() || ' of cluster ' || system_identifier FROM pg_control_system()", pgx.QueryExecModeExec).Scan(&name)
+		return conn.QueryRow(
+			ctx,
+			"SELECT current_database() || ' of cluster ' || system_identifier FROM pg_control_system()",
+			pgx.QueryExecModeExec,
+		).Scan(&name)
 	})
 	return name, err
 }
@@ -159,12 +169,18 @@ func (c Config) withLock(ctx context.Context, conn *pgx.Conn, f func() error) er
 func (c Config) publish(ctx context.Context, conn *pgx.Conn, schema, table string) error {
 	var exists, hasTable bool
 	err := conn.QueryRow(ctx, `SELECT EXISTS (SELECT FROM pg_publication WHERE pubname = $1),
-		EXISTS (SELECT FROM pg_publication_tables WHERE pubname = $1 AND schemaname = $2 AND tablename = $3)`, c.Publication, schema, table).Scan(&exists, &hasTable)
+		EXISTS (SELECT FROM pg_publication_tables WHERE pubname = $1 AND schemaname = $2 AND tablename = $3)`, c.Publication, schema, table).Scan(
+		&exists,
+		&hasTable,
+	)
+
 	statement := "CREATE PUBLICATION %s FOR TABLE %s WITH (publish = 'insert')"
 	if exists {
 		statement = "ALTER PUBLICATION %s ADD TABLE %s"
 	}
-	statement = fmt.Sprintf(statement, pgx.Identifier{c.Publication}.Sanitize(), pgx.Identifier{schema, table}.Sanitize())
+
+	statement = fmt.Sprintf(statement,
+		pgx.Identifier{c.Publication}.Sanitize(), pgx.Identifier{schema, table}.Sanitize())
 	if err == nil && !hasTable {
 		_, err = conn.Exec(ctx, statement)
 	}
@@ -196,12 +212,16 @@ func (c Config) inspect(ctx context.Context, conn *pgx.Conn) (s Slot, err error)
 			coalesce(nullif(database, current_database()), '')
 		FROM pg_current_wal_insert_lsn() here LEFT JOIN pg_replication_slots ON slot_name = $1`, pgx.QueryExecModeExec, c.Slot).
 		Scan(&s.Status, &s.Active, &s.RemainingBytes, &s.RetainedBytes, &confirmed, &end, &other)
+
 	s.confirmed, s.end = pglogrepl.LSN(confirmed), pglogrepl.LSN(end)
 	if err != nil {
 		return Slot{}, unavailable("cannot query the replication slot", err)
 	}
 	if other != "" { // slot names are cluster-wide; do not disconnect another database's reader
-		return Slot{}, unavailable("the replication slot "+c.Slot+" belongs to the database "+other+" of this server", nil)
+		return Slot{}, unavailable(
+			"the replication slot "+c.Slot+" belongs to the database "+other+" of this server",
+			nil,
+		)
 	}
 	return s, nil
 }
@@ -210,25 +230,42 @@ func (c Config) inspect(ctx context.Context, conn *pgx.Conn) (s Slot, err error)
 // each row's commit.
 func (c Config) create(ctx context.Context, conn *pgx.Conn) (Slot, error) {
 	var exists bool
-	err := conn.QueryRow(ctx, "SELECT EXISTS (SELECT FROM pg_publication WHERE pubname = $1)", c.Publication).Scan(&exists)
+	err := conn.QueryRow(
+		ctx,
+		"SELECT EXISTS (SELECT FROM pg_publication WHERE pubname = $1)",
+		c.Publication,
+	).Scan(&exists)
 	if err == nil && !exists {
-		return Slot{}, &retryproof.Error{Outcome: retryproof.NotDone, Code: retryproof.CodePermanent, Message: "missing publication " + c.Publication,
-			Hint: "CREATE PUBLICATION " + c.Publication + " FOR TABLE … WITH (publish = 'insert')"}
+		return Slot{}, &retryproof.Error{
+			Outcome: retryproof.NotDone,
+			Code:    retryproof.CodePermanent,
+			Message: "missing publication " + c.Publication,
+			Hint:    "CREATE PUBLICATION " + c.Publication + " FOR TABLE … WITH (publish = 'insert')",
+		}
 	}
+
 	if err == nil {
 		_, err = conn.Exec(ctx, "SELECT pg_create_logical_replication_slot($1, 'pgoutput')", c.Slot)
 	}
 	if err != nil {
-		return Slot{}, unavailable("cannot create the replication slot; check wal_level = logical and the REPLICATION role attribute", err)
+		return Slot{}, unavailable(
+			"cannot create the replication slot; check wal_level = logical and the REPLICATION role attribute",
+			err)
 	}
 	return c.inspect(ctx, conn)
 }
 
 // terminateReader disconnects the slot's current reader, which may be hanging after a takeover.
 func (c Config) terminateReader(ctx context.Context, conn *pgx.Conn) error {
-	_, err := conn.Exec(ctx, "SELECT pg_terminate_backend(active_pid, 5000) FROM pg_replication_slots WHERE slot_name = $1 AND active", c.Slot)
+	_, err := conn.Exec(
+		ctx,
+		"SELECT pg_terminate_backend(active_pid, 5000) FROM pg_replication_slots WHERE slot_name = $1 AND active",
+		c.Slot,
+	)
 	if err != nil {
-		return unavailable("cannot disconnect the current reader of the replication slot; use the same role for both", err)
+		return unavailable(
+			"cannot disconnect the current reader of the replication slot; use the same role for both",
+			err)
 	}
 	return nil
 }

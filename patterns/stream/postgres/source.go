@@ -38,17 +38,21 @@ type Row struct {
 // safe for concurrent use.
 type Source struct {
 	config Config
+
 	// queries is a regular connection and log is the replication connection.
 	queries *pgx.Conn
 	log     *pgconn.PgConn
 	tables  map[uint32]*pglogrepl.RelationMessage
+
 	// next is the end of the last fully delivered transaction, and confirmed is the end of the
 	// last checkpointed one.
 	next, confirmed pglogrepl.LSN
+
 	// begun is the transaction being received, and rows counts its rows so far.
 	begun       pglogrepl.BeginMessage
 	rows        int
 	heartbeatAt time.Time
+
 	// renewed is the start of the slot created by Renew.
 	renewed pglogrepl.LSN
 }
@@ -91,9 +95,11 @@ func (s *Source) Seek(ctx context.Context, at stream.Position) (err error) {
 			s.Close()
 		}
 	}()
+
 	if s.next, err = parse(at); err != nil {
 		return err
 	}
+
 	config, err := s.config.parseURL()
 	if err == nil {
 		s.queries, err = pgx.ConnectConfig(ctx, config)
@@ -101,25 +107,34 @@ func (s *Source) Seek(ctx context.Context, at stream.Position) (err error) {
 	if err != nil {
 		return unavailable("cannot connect to the database", err)
 	}
+
 	slot, err := s.slot(ctx)
 	if err != nil {
 		return err
 	}
+
 	s.next = max(s.next, slot.confirmed)
 	s.confirmed = s.next
 	if err := s.config.terminateReader(ctx, s.queries); err != nil {
 		return err
 	}
+
 	logging := config.Config.Copy()
 	logging.RuntimeParams["replication"] = "database"
 	if s.log, err = pgconn.ConnectConfig(ctx, logging); err == nil {
 		err = pglogrepl.StartReplication(ctx, s.log, s.config.Slot, s.next, pglogrepl.StartReplicationOptions{
-			PluginArgs: []string{"proto_version '1'", "publication_names '" + s.config.Publication + "'", "messages 'true'"},
+			PluginArgs: []string{
+				"proto_version '1'",
+				"publication_names '" + s.config.Publication + "'",
+				"messages 'true'",
+			},
 		})
 	}
+
 	if err != nil {
 		return unavailable("cannot start logical replication", err)
 	}
+
 	s.tables, s.rows, s.heartbeatAt = map[uint32]*pglogrepl.RelationMessage{}, 0, time.Time{}
 	return nil
 }
@@ -130,7 +145,8 @@ func parse(at stream.Position) (pglogrepl.LSN, error) {
 	}
 	lsn, err := pglogrepl.ParseLSN(string(at))
 	if err != nil {
-		return 0, retryproof.Reject(retryproof.CodeInvalid, "stream/postgres: the position is not a valid LSN", err)
+		return 0, retryproof.Reject(retryproof.CodeInvalid,
+			"stream/postgres: the position is not a valid LSN", err)
 	}
 	return lsn, nil
 }
@@ -144,11 +160,16 @@ func (s *Source) slot(ctx context.Context) (Slot, error) {
 	if err != nil {
 		return slot, err
 	}
+
 	passed := s.next != 0 && s.next < slot.confirmed && slot.confirmed != s.renewed
 	if passed || slot.Status == "" || slot.Status == "lost" || s.next > slot.end {
-		return slot, &retryproof.Error{Outcome: retryproof.NotDone, Code: retryproof.CodePermanent,
-			Message: fmt.Sprintf("WAL from %s is no longer available for replication slot %s", s.next, s.config.Slot),
-			Hint:    "call Renew, start the job, and recount the rows committed since its last checkpoint"}
+		return slot, &retryproof.Error{
+			Outcome: retryproof.NotDone,
+			Code:    retryproof.CodePermanent,
+			Message: fmt.Sprintf("WAL from %s is no longer available for replication slot %s",
+				s.next, s.config.Slot),
+			Hint: "call Renew, start the job, and recount the rows committed since its last checkpoint",
+		}
 	}
 	return slot, nil
 }
@@ -167,6 +188,7 @@ func (s *Source) Renew(ctx context.Context) error {
 		if _, err := conn.Exec(ctx, "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE slot_name = $1", s.config.Slot); err != nil {
 			return unavailable("the replication slot cannot be dropped", err)
 		}
+
 		slot, err := s.config.create(ctx, conn)
 		s.renewed = slot.confirmed
 		return err
@@ -180,7 +202,12 @@ func (s *Source) Read(ctx context.Context, limit int) ([]stream.Event[Row], stre
 		s.Close()
 		// Received rows are lost with the connection. Unknown makes the job restore its
 		// checkpoint.
-		return nil, "", &retryproof.Error{Outcome: retryproof.Unknown, Code: retryproof.CodeUnavailable, Message: "the replication stream was interrupted", Err: err}
+		return nil, "", &retryproof.Error{
+			Outcome: retryproof.Unknown,
+			Code:    retryproof.CodeUnavailable,
+			Message: "the replication stream was interrupted",
+			Err:     err,
+		}
 	}
 	return out, stream.Position(s.next.String()), nil
 }
@@ -193,6 +220,7 @@ func (s *Source) read(ctx context.Context, limit int) (out []stream.Event[Row], 
 	if err := pglogrepl.SendStandbyStatusUpdate(ctx, s.log, pglogrepl.StandbyStatusUpdate{WALWritePosition: s.confirmed}); err != nil {
 		return nil, err
 	}
+
 	wait, cancel := context.WithTimeout(ctx, readWait)
 	defer cancel()
 	for len(out) < limit {
@@ -203,6 +231,7 @@ func (s *Source) read(ctx context.Context, limit int) (out []stream.Event[Row], 
 		if err != nil {
 			return nil, err
 		}
+
 		switch m := message.(type) {
 		case *pgproto3.ErrorResponse:
 			return nil, pgconn.ErrorResponseToPgError(m)
@@ -215,6 +244,7 @@ func (s *Source) read(ctx context.Context, limit int) (out []stream.Event[Row], 
 			}
 		}
 	}
+
 	if len(out) == 0 && time.Since(s.heartbeatAt) >= heartbeatInterval && ctx.Err() == nil {
 		s.heartbeatAt = time.Now()
 		_, err = s.queries.Exec(ctx, "SELECT pg_logical_emit_message(true, 'retryproof', '')")
@@ -228,19 +258,23 @@ func (s *Source) take(out []stream.Event[Row], data []byte) ([]stream.Event[Row]
 	if err != nil {
 		return nil, err
 	}
+
 	message, err := pglogrepl.Parse(x.WALData)
 	if err != nil {
 		return nil, err
 	}
+
 	switch m := message.(type) {
 	case *pglogrepl.RelationMessage:
 		s.tables[m.RelationID] = m
 	case *pglogrepl.BeginMessage:
 		s.begun, s.rows = *m, 0
+
 	case *pglogrepl.InsertMessage:
 		id := fmt.Sprintf("%s:%d", s.begun.FinalLSN, s.rows)
 		s.rows++
 		out = append(out, stream.Event[Row]{ID: id, At: s.begun.CommitTime, Data: s.row(m)})
+
 	case *pglogrepl.CommitMessage:
 		s.next = m.TransactionEndLSN
 		if s.rows == 0 {

@@ -53,9 +53,11 @@ func Run(t *testing.T, open func(t *testing.T) Table) {
 		Name  string
 		Steps []step
 	}
+
 	if err := json.Unmarshal(script, &cases); err != nil {
 		t.Fatal(err)
 	}
+
 	for _, c := range cases {
 		t.Run(c.Name, func(t *testing.T) {
 			t.Parallel()
@@ -81,25 +83,30 @@ func (p play) step(n int, s step) {
 		w = p.table.Writer()
 		p.writers[s.Writer] = w
 	}
+
 	var err error
 	switch s.Do {
 	case "start":
 		err = w.Start(s.Run, s.Attempt)
 	case "restore":
 		err = w.Restore(p.checkpoints[s.Checkpoint], s.State)
+
 	case "write":
 		err = w.Write(s.Rows)
 	case "barrier":
 		p.checkpoints[s.Checkpoint], err = w.Barrier(s.ID)
+
 	case "empty":
 		p.table.Empty()
 	case "table":
 		if got := p.table.Rows(); !slices.Equal(got, s.Rows) {
 			p.Errorf("step %d: the table has\n%q, want\n%q", n, got, s.Rows)
 		}
+
 	default:
 		p.Fatalf("step %d: unknown action %q", n, s.Do)
 	}
+
 	if s.Replaced && !p.table.Replaced(err) {
 		p.Errorf("step %d: %s %s: got %v, want a Replaced error", n, s.Writer, s.Do, err)
 	}

@@ -1,0 +1,128 @@
+package region_test
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/clock/clocktest"
+	"github.com/retryproof/retryproof/patterns/region"
+	"github.com/retryproof/retryproof/store"
+	"github.com/retryproof/retryproof/store/memory"
+)
+
+var order = retryproof.Scope{Endpoint: "orders", Caller: "ann", Key: "k1"}
+
+// site is the fence and client of one Region.
+type site struct {
+	fence  region.Fenced[store.DB]
+	client *retryproof.Client[store.DB]
+}
+
+// newSites returns two Regions that share a database, as if replication had no lag. Every caller
+// starts in the first.
+func newSites(t *testing.T) (r1, r2 site, now *clocktest.Clock) {
+	t.Helper()
+	db := memory.New()
+	now = clocktest.New(time.Date(2026, 3, 4, 5, 6, 7, 0, time.UTC))
+
+	open := func(name string) site {
+		fence := region.NewFenced(db, region.Fence{Here: name, Homes: atR1})
+		client, err := retryproof.New(fence, retryproof.Config{Service: "orders", Clock: now})
+		wantCode(t, "New", err, "")
+		return site{fence, client}
+	}
+	return open("R1"), open("R2"), now
+}
+
+// wantCode checks the code of err. The empty code expects success.
+func wantCode(t *testing.T, step string, err error, want retryproof.Code) {
+	t.Helper()
+	if got := retryproof.CodeOf(err); got != want || (err == nil) != (want == "") {
+		t.Fatalf("%s: got %q (%v), want %q", step, got, err, want)
+	}
+}
+
+func TestFenced_OnceRunsOnlyAtHome(t *testing.T) {
+	t.Parallel()
+	r1, r2, _ := newSites(t)
+	ctx := region.WithCaller(t.Context(), "ann")
+	runs := 0
+	place := func(s site) error {
+		_, err := retryproof.Once(ctx, s.client, order, "tea", func(context.Context, store.DB) (int, error) {
+			runs++
+			return runs, nil
+		})
+		return err
+	}
+
+	wantCode(t, "R2 before the move", place(r2), retryproof.CodeOtherRegion)
+	wantCode(t, "R1 before the move", place(r1), "")
+
+	wantCode(t, "Leave", r1.fence.Leave(ctx, "ann", "R2"), "")
+	wantCode(t, "R1 during the move", place(r1), retryproof.CodeUnavailable)
+	wantCode(t, "R2 during the move", place(r2), retryproof.CodeUnavailable)
+
+	wantCode(t, "Enter", r2.fence.Enter(ctx, "ann"), "")
+	wantCode(t, "R1 after the move", place(r1), retryproof.CodeOtherRegion)
+	wantCode(t, "R2 after the move", place(r2), "")
+	if runs != 1 {
+		t.Errorf("got %d runs, want 1", runs)
+	}
+}
+
+func TestFenced_RejectsTransactionWithoutKey(t *testing.T) {
+	t.Parallel()
+	_, r2, _ := newSites(t)
+	ctx := region.WithCaller(t.Context(), "ann")
+
+	err := r2.client.Transact(ctx, func(context.Context, store.DB) error { return nil })
+	wantCode(t, "Transact", err, retryproof.CodeOtherRegion)
+}
+
+func TestFenced_NewHomeFinishesOperationWithSameKey(t *testing.T) {
+	t.Parallel()
+	r1, r2, now := newSites(t)
+	ctx := region.WithCaller(t.Context(), "ann")
+
+	var keys []string
+	commits := 0
+	charge := retryproof.Operation[store.DB, string, string, string]{
+		RetryFor: time.Hour,
+		Call: func(ctx context.Context, key, _ string) (string, error) {
+			keys = append(keys, key)
+			if len(keys) == 1 { // the caller moves while the call is in flight
+				wantCode(t, "Leave", r1.fence.Leave(ctx, "ann", "R2"), "")
+			}
+			return "ch_1", nil
+		},
+		Commit: func(_ context.Context, _ store.DB, _, reply string) (string, error) {
+			commits++
+			return reply, nil
+		},
+	}
+
+	oldHome, err := retryproof.Define(r1.client, "charge", charge)
+	wantCode(t, "Define", err, "")
+	newHome, err := retryproof.Define(r2.client, "charge", charge)
+	wantCode(t, "Define", err, "")
+
+	if _, err = newHome.Do(ctx, order, "tea"); err == nil || len(keys) > 0 {
+		t.Fatalf("R2 before the move: got %v and %d calls, want an error and no call", err, len(keys))
+	}
+	if _, err = oldHome.Do(ctx, order, "tea"); retryproof.OutcomeOf(err) != retryproof.Unknown {
+		t.Fatalf("R1 during the move: got %v, want Unknown", err)
+	}
+
+	wantCode(t, "Enter", r2.fence.Enter(ctx, "ann"), "")
+	_, err = newHome.Do(ctx, order, "tea")
+	wantCode(t, "R2 during the lease", err, retryproof.CodeInProgress)
+
+	now.Advance(time.Minute)
+	got, err := newHome.Do(ctx, order, "tea")
+	wantCode(t, "R2 after the lease", err, "")
+	if got != "ch_1" || commits != 1 || len(keys) != 2 || keys[0] != keys[1] {
+		t.Errorf("got %q, %d commits and keys %q, want ch_1, 1 and one key twice", got, commits, keys)
+	}
+}
