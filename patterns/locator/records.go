@@ -72,7 +72,8 @@ func (r Records) change(
 	now time.Time,
 	next func(*Record) Result,
 ) (Result, error) {
-	return store.UpdateResult(ctx, store.Named(r.db, name), now, func(tx *store.Tx) (Result, error) {
+	db := store.Named(r.db, name)
+	return store.UpdateResult(ctx, db, now, func(tx *store.Tx) (Result, error) {
 		out := next(locators.Get(tx, n.at()...))
 		if out.Status == Created || out.Status == Moved || out.Status == Deleted {
 			locators.Put(tx, out.Record)

@@ -34,8 +34,10 @@ var notifications = store.NewTable("notifications", func(r *row, c *store.Column
 	store.Text(c, "reason", &r.Reason)
 	c.Time("due_at", &r.due)
 	c.Time("ended_at", &r.ended)
-}, store.Index{Name: "due", By: []string{"due_at"}}, store.Index{Name: "ended", By: []string{"ended_at"}}).
-	Expires(store.Expiry{Index: "ended", After: 90 * 24 * time.Hour})
+},
+	store.Index{Name: "due", By: []string{"due_at"}},
+	store.Index{Name: "ended", By: []string{"ended_at"}},
+).Expires(store.Expiry{Index: "ended", After: 90 * 24 * time.Hour})
 
 // Tables returns the schemas of the tables that this package needs.
 func Tables() []*store.Schema { return []*store.Schema{notifications.Schema} }
@@ -104,7 +106,8 @@ func (r Records) Get(ctx context.Context, k Key) (*Record, error) {
 
 // change applies move to a PENDING notification and reports whether it was updated.
 func (r Records) change(ctx context.Context, name string, k Key, move func(*Record) bool) (bool, error) {
-	return store.UpdateResult(ctx, store.Named(r.db, name), time.Time{}, func(tx *store.Tx) (bool, error) {
+	db := store.Named(r.db, name)
+	return store.UpdateResult(ctx, db, time.Time{}, func(tx *store.Tx) (bool, error) {
 		rec := notifications.Get(tx, k.at()...)
 		if rec == nil || rec.State != Pending || !move(&rec.Record) {
 			return false, nil
@@ -157,7 +160,8 @@ func (r Records) Claim(ctx context.Context, c ClaimParams) ([]Record, error) {
 	}
 
 	found := map[store.Key]Record{}
-	claimed, err := store.Sweep(ctx, store.Named(r.db, "notify.claim"), c.Now, keys, func(tx *store.Tx, k store.Key) bool {
+	db := store.Named(r.db, "notify.claim")
+	claimed, err := store.Sweep(ctx, db, c.Now, keys, func(tx *store.Tx, k store.Key) bool {
 		rec := notifications.Get(tx, k.Values()...)
 		if rec == nil || !due(rec) {
 			return false

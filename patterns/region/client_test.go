@@ -126,3 +126,15 @@ func TestFenced_NewHomeFinishesOperationWithSameKey(t *testing.T) {
 		t.Errorf("got %q, %d commits and keys %q, want ch_1, 1 and one key twice", got, commits, keys)
 	}
 }
+
+func TestFenced_LeaveDuringOnceRollsBack(t *testing.T) {
+	t.Parallel()
+	r1, _, _ := newSites(t)
+	leave := func(context.Context, store.DB) (int, error) {
+		wantCode(t, "Leave", r1.fence.Leave(t.Context(), "ann", "R2"), "")
+		return 1, nil
+	}
+
+	_, err := retryproof.Once(region.WithCaller(t.Context(), "ann"), r1.client, order, "tea", leave)
+	wantCode(t, "Once", err, retryproof.CodeUnavailable)
+}

@@ -61,6 +61,10 @@ func WithCaller(ctx context.Context, caller string) context.Context {
 	return context.WithValue(ctx, callerKey{}, caller)
 }
 
+func errOtherRegion(home string) error {
+	return retryproof.Reject(retryproof.CodeOtherRegion, "the caller's home Region is "+home, nil)
+}
+
 func errMoving() error {
 	return retryproof.Reject(retryproof.CodeUnavailable, "the caller is moving to another Region", nil)
 }
@@ -115,8 +119,7 @@ func (f Fence) checkHome(tx *store.Tx, caller string) (*homeRow, error) {
 	case p.next != "":
 		return p, errMoving()
 	case p.home != f.Here:
-		return p, retryproof.Reject(retryproof.CodeOtherRegion,
-			"the caller's home Region is "+p.home, nil)
+		return p, errOtherRegion(p.home)
 	}
 	return p, nil
 }
@@ -198,22 +201,38 @@ func (f Fenced[T]) Within(tx T) store.DB {
 	return in
 }
 
-// Transact implements store.Transactor. It checks the caller's home before it runs do, so that
-// writes to the application's own tables are fenced too.
+// Transact implements store.Transactor. It also fences writes to the application's own tables. The
+// caller's row is locked only just before the commit, so one caller's transactions can overlap.
 func (f Fenced[T]) Transact(
 	ctx context.Context,
 	opts store.TxOptions,
 	do func(ctx context.Context, tx T) error,
 ) error {
-	if ctx.Value(callerKey{}) == nil {
+	caller, ok := ctx.Value(callerKey{}).(string)
+	if !ok {
 		return f.db.Transact(ctx, opts, do)
 	}
 
-	check := store.Op{Name: "region.check", Decide: func(*store.Tx) error { return nil }}
+	opts.Reads = append(slices.Clip(opts.Reads), callerHomes.At(store.S(caller)))
 	return f.db.Transact(ctx, opts, func(ctx context.Context, tx T) error {
-		if err := f.Within(tx).Update(ctx, check); err != nil {
+		fence := f.Fence
+		fence.DB = f.db.Within(tx)
+
+		// This read only avoids wasted work. Safety comes from the update below.
+		home, err := fence.Home(ctx, caller)
+		if err != nil {
 			return err
 		}
-		return do(ctx, tx)
+		if home != f.Here {
+			return errOtherRegion(home)
+		}
+
+		if err := do(ctx, tx); err != nil {
+			return err
+		}
+		return fence.Update(ctx, store.Op{
+			Name:   "region.check",
+			Decide: func(*store.Tx) error { return nil },
+		})
 	})
 }

@@ -40,8 +40,11 @@ var sagas = store.NewTable("sagas", func(r *sagaRow, c *store.Columns) {
 	c.Time("updated_at", &r.UpdatedAt)
 	c.Time("due_at", &r.due)
 	c.Time("ended_at", &r.ended)
-}, store.Index{Name: "due", By: []string{"due_at"}}, store.Index{Name: "created", By: []string{"created_at"}}, store.Index{Name: "ended", By: []string{"ended_at"}}).
-	Expires(store.Expiry{Index: "ended", OptIn: true})
+},
+	store.Index{Name: "due", By: []string{"due_at"}},
+	store.Index{Name: "created", By: []string{"created_at"}},
+	store.Index{Name: "ended", By: []string{"ended_at"}},
+).Expires(store.Expiry{Index: "ended", OptIn: true})
 
 var barriers = store.NewTable("saga_barriers", func(m *Barrier, c *store.Columns) {
 	store.Text(c, "action_key", &m.Key)
@@ -92,7 +95,8 @@ func (r Records) Start(ctx context.Context, s Start) (Record, error) {
 		return Record{}, err
 	}
 
-	return store.UpdateResult(ctx, store.Named(r.db, "saga.start"), s.Now, func(tx *store.Tx) (Record, error) {
+	db := store.Named(r.db, "saga.start")
+	return store.UpdateResult(ctx, db, s.Now, func(tx *store.Tx) (Record, error) {
 		row := sagas.GetFresh(tx, store.S(s.ID))
 		if row == nil {
 			row = &sagaRow{Record: Record{
@@ -144,7 +148,8 @@ func (r Records) Lease(ctx context.Context, l Lease) (*Record, error) {
 	}
 
 	for _, id := range ids { // another runner may lease a candidate first
-		rec, err := store.UpdateResult(ctx, store.Named(r.db, "saga.lease"), l.Now, func(tx *store.Tx) (*Record, error) {
+		db := store.Named(r.db, "saga.lease")
+		rec, err := store.UpdateResult(ctx, db, l.Now, func(tx *store.Tx) (*Record, error) {
 			row := sagas.Get(tx, store.S(id))
 			if !free(row) {
 				return nil, nil
@@ -173,7 +178,8 @@ func (r Records) Save(ctx context.Context, s Save) (bool, error) {
 		return false, err
 	}
 
-	return store.UpdateResult(ctx, store.Named(r.db, "saga.save"), s.Now, func(tx *store.Tx) (bool, error) {
+	db := store.Named(r.db, "saga.save")
+	return store.UpdateResult(ctx, db, s.Now, func(tx *store.Tx) (bool, error) {
 		row := sagas.Get(tx, store.S(s.ID))
 		if row == nil || row.State.Final() || row.Owner != s.Owner || row.Version != s.Version {
 			return false, nil
@@ -231,7 +237,8 @@ func (r Records) Mark(ctx context.Context, m Barrier) (Barrier, bool, error) {
 		first bool
 	}
 
-	existing, err := store.UpdateResult(ctx, store.Named(r.db, "saga.barrier_mark"), m.CreatedAt, func(tx *store.Tx) (found, error) {
+	db := store.Named(r.db, "saga.barrier_mark")
+	existing, err := store.UpdateResult(ctx, db, m.CreatedAt, func(tx *store.Tx) (found, error) {
 		first := barriers.GetFresh(tx, store.S(m.Key)) == nil
 		if first {
 			m.UpdatedAt = m.CreatedAt
@@ -248,7 +255,8 @@ func (r Records) Move(ctx context.Context, m BarrierMove) (bool, error) {
 		return false, err
 	}
 
-	return store.UpdateResult(ctx, store.Named(r.db, "saga.barrier_move"), m.Now, func(tx *store.Tx) (bool, error) {
+	db := store.Named(r.db, "saga.barrier_move")
+	return store.UpdateResult(ctx, db, m.Now, func(tx *store.Tx) (bool, error) {
 		existing := barriers.Get(tx, store.S(m.Key))
 		if existing == nil || existing.State != m.From {
 			return false, nil

@@ -83,8 +83,9 @@ func (r *Runner) Start(ctx context.Context, s Start) (Record, error) {
 		return Record{}, store.Invalid("saga: Start.ID must not contain ':', the key separator")
 	}
 
+	room := maxKeyBytes - core.InstallationPrefixBytes
 	for _, step := range d.Steps {
-		if room := maxKeyBytes - core.InstallationPrefixBytes; len(step.ActionKey(s.ID)) > room ||
+		if len(step.ActionKey(s.ID)) > room ||
 			step.Cancel != nil && len(step.CancelKey(s.ID)) > room {
 			return Record{}, store.Invalid(fmt.Sprintf(
 				"saga: Start.ID is too long: the key of step %q exceeds %d bytes",
@@ -177,7 +178,8 @@ func (r *Runner) Cancel(ctx context.Context, id retryproof.ID, reason string) (R
 		if step := inDoubt(r.definitions[rec.Name], rec); step != "" {
 			rejection = inProgress("saga: step " + step + " has an unknown outcome and no compensation")
 		} else {
-			next.State, next.Reason, next.NextAt = Compensating, clip.Text(reason, clip.Reason), r.config.Clock.Now()
+			next.State, next.NextAt = Compensating, r.config.Clock.Now()
+			next.Reason = clip.Text(reason, clip.Reason)
 		}
 	}
 

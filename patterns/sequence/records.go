@@ -51,7 +51,8 @@ func (r Records) Apply(ctx context.Context, w Write) (Result, error) {
 	}
 
 	key := append(w.at(), store.S(w.Subject))
-	return store.UpdateResult(ctx, store.Named(r.db, "sequence.apply"), w.Now, func(tx *store.Tx) (Result, error) {
+	db := store.Named(r.db, "sequence.apply")
+	return store.UpdateResult(ctx, db, w.Now, func(tx *store.Tx) (Result, error) {
 		var current *Mark
 		if m := marks.Get(tx, key...); m != nil {
 			current = &m.Mark

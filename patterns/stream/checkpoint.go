@@ -132,7 +132,8 @@ func (j *Job[R, E]) start(ctx context.Context, now time.Time) (bool, error) {
 		return false, err
 	}
 
-	last, err := store.UpdateResult(ctx, store.Named(j.db, "stream.takeover"), now, func(tx *store.Tx) (checkpoint, error) {
+	db := store.Named(j.db, "stream.takeover")
+	last, err := store.UpdateResult(ctx, db, now, func(tx *store.Tx) (checkpoint, error) {
 		p := checkpoints.Get(tx, job)
 		if p == nil {
 			p = &checkpoint{job: j.config.Job}

@@ -77,7 +77,8 @@ var errReplaced = retryproof.Reject(retryproof.CodeStateChanged,
 // higher attempt replaces lower ones, and writers of the same attempt share the table. A replaced
 // writer gets an error; see [Replaced]. Start is idempotent.
 func (w *Results[R]) Start(ctx context.Context, run string, attempt int, now time.Time) error {
-	generation, err := store.UpdateResult(ctx, store.Named(w.db, "stream.start"), now, func(tx *store.Tx) (int64, error) {
+	db := store.Named(w.db, "stream.start")
+	generation, err := store.UpdateResult(ctx, db, now, func(tx *store.Tx) (int64, error) {
 		j, r := jobs.Get(tx, store.S(w.job)), runs.Get(tx, store.S(w.job), store.S(run))
 		if j == nil {
 			j = &jobRow{job: w.job}

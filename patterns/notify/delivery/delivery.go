@@ -376,7 +376,8 @@ func (s *Sender) release(ctx context.Context, r Send) error {
 // removeGone removes a device whose address is no longer valid. If the device has registered a new
 // address in the meantime, it returns an error so that the message is retried.
 func (s *Sender) removeGone(ctx context.Context, r Send, d Device) error {
-	removed, err := store.UpdateResult(ctx, store.Named(s.DB, "delivery.remove_device"), s.Clock.Now(), func(tx *store.Tx) (bool, error) {
+	db := store.Named(s.DB, "delivery.remove_device")
+	removed, err := store.UpdateResult(ctx, db, s.Clock.Now(), func(tx *store.Tx) (bool, error) {
 		sends.Delete(tx, store.S(r.Message), store.S(r.Device))
 		return removeDevice(tx, d), nil
 	})

@@ -76,8 +76,10 @@ var devices = store.NewTable("devices", func(d *deviceRow, c *store.Columns) {
 	store.Text(c, "address", &d.Address)
 	store.Text(c, "digest", &d.digest)
 	c.Time("seen_at", &d.SeenAt)
-}, store.Index{Name: "addresses", By: []string{"digest"}}, store.Index{Name: "seen", By: []string{"seen_at"}}).
-	Expires(store.Expiry{Index: "seen", After: 270 * 24 * time.Hour})
+},
+	store.Index{Name: "addresses", By: []string{"digest"}},
+	store.Index{Name: "seen", By: []string{"seen_at"}},
+).Expires(store.Expiry{Index: "seen", After: 270 * 24 * time.Hour})
 
 var sends = store.NewTable("deliveries", func(s *Send, c *store.Columns) {
 	store.Text(c, "message", &s.Message)
@@ -90,7 +92,9 @@ var sends = store.NewTable("deliveries", func(s *Send, c *store.Columns) {
 	store.Text(c, "replaces", &s.Replaces)
 	store.Text(c, "reason", &s.Reason)
 	c.Time("at", &s.At)
-}, store.Index{Name: "at", By: []string{"at"}}).Expires(store.Expiry{Index: "at", After: 90 * 24 * time.Hour})
+},
+	store.Index{Name: "at", By: []string{"at"}},
+).Expires(store.Expiry{Index: "at", After: 90 * 24 * time.Hour})
 
 // Tables returns the schemas of the tables that this package needs.
 func Tables() []*store.Schema { return []*store.Schema{devices.Schema, sends.Schema} }
