@@ -105,12 +105,16 @@ func Unconfirmed(cause error) error {
 	}
 }
 
+// ErrAborted is wrapped by the error of a transaction that cannot commit because its function
+// ignored a failed statement or rolled back. Nothing was written.
+var ErrAborted = errors.New("transaction aborted")
+
 // ErrEnded is wrapped by the errors that [Ended] returns.
 var ErrEnded = errors.New("the function ended its own transaction")
 
 // Ended reports that the function passed to [Transactor.Transact] ended the transaction in a way
-// that the driver could not intercept, such as a COMMIT statement. The outcome is Unknown. cause is
-// the function's error and may be nil.
+// that the driver could not intercept, such as a COMMIT on the underlying connection. The outcome
+// is Unknown. cause is the function's error and may be nil.
 func Ended(cause error) error {
 	return &core.Error{
 		Outcome: core.Unknown,

@@ -31,12 +31,14 @@ type TxOptions struct {
 
 	// Lock names an advisory lock. While one transaction holds it, another fails immediately with
 	// CodeInProgress. It only avoids wasted work, so a driver without locks may ignore it.
+	// It is also ignored if all rows in Reads exist, so that replays do not reject each other.
 	Lock string
 
 	// Isolation is the minimum isolation level.
 	Isolation Isolation
 
-	// Reads lists rows that the transaction will read. A driver may fetch them together with BEGIN.
+	// Reads lists rows that the transaction will read. A driver may fetch them together with BEGIN,
+	// or just before it, and serve later reads from that result.
 	Reads []Key
 
 	// Now is the time of the transaction; see [Op].
@@ -96,6 +98,10 @@ type rowTx struct{ tx *Tx }
 func (r rowTx) ID() core.InstallationID { return r.tx.instance.id }
 
 func (r rowTx) Update(_ context.Context, op Op) error {
+	if !op.Now.IsZero() {
+		r.tx.newest = max(r.tx.newest, op.Now.UnixMicro())
+	}
+
 	mark := len(r.tx.undo)
 	err := op.Decide(r.tx)
 	if err != nil {

@@ -4,58 +4,65 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"regexp"
-	"slices"
 	"time"
 
 	"github.com/retryproof/retryproof/clock"
-	"github.com/retryproof/retryproof/internal/entropy"
 	"github.com/retryproof/retryproof/store"
+	"github.com/retryproof/retryproof/store/internal/sqltable"
 )
 
-// Config says which database to open and how to behave in it. For [Open] only URL is
-// needed, for [New] nothing.
+// Config configures a store. The zero value is valid for a database that has been migrated.
 type Config struct {
-	// URL is a postgres:// URL or a libpq keyword string. [New] does not use it. Defaults to
-	// libpq's environment variables and defaults.
+	// URL is a postgres:// URL or libpq keyword string. For [Open] it defaults to the PG*
+	// environment variables. [NewSQL] may need it, and [New] rejects it.
 	URL string
-	// Tables are those that the program uses, such as payments.Tables(). Defaults to none: nothing
-	// is checked or made.
+
+	// Tables lists additional tables, such as saga.Tables(). The tables of package retryproof are
+	// always included.
 	Tables []*store.Schema
-	// Schema is where they are, apart from yours. Defaults to "retryproof".
+
+	// Schema is the PostgreSQL schema for the store's tables. It must differ from the application's
+	// default schema. Defaults to "retryproof".
 	Schema string
-	// Migrate makes what the database lacks of Tables. Defaults to false: one that lacks
-	// something is refused.
+
+	// Migrate creates missing tables, columns and indexes when the store is opened. By default,
+	// opening fails if any is missing.
 	Migrate bool
-	// SkipSchemaCheck opens a database that lacks something of Tables all the same, for Store.Tables and
-	// Store.Migrate. Defaults to false.
+
+	// SkipSchemaCheck opens a database whose schema may be incomplete. Such a store may only be
+	// used for [Store.Tables], [Store.Migrate] and [Store.Drop].
 	SkipSchemaCheck bool
-	// MaxConns bounds the store's own connections, beside those of your pool. Defaults to 8.
+
+	// MaxConns limits the store's private connections, which are opened in addition to the
+	// application's pool. It must exceed Lanes. Defaults to 8.
 	MaxConns int
-	// Lanes is how many commits may be on their way at once. Defaults to 2.
+
+	// Lanes is the maximum number of group commits in flight. Defaults to 2.
 	Lanes int
-	// Pooled says that a transaction pooler (pgbouncer) stands in between: then
-	// nothing is kept in a session, no statement is prepared by name, and every read
-	// checks that it is not on a replica. Open finds out by itself, so that setting
-	// it is needed for New only. Defaults to false.
-	Pooled bool
-	// LockTimeout bounds the wait for another transaction's lock; then nothing was written and the
-	// error is CodeConflict. Defaults to 10 s.
-	LockTimeout time.Duration
-	// MaxGroup is how many callers that wait at the same time share one commit at most. Defaults
-	// to 64.
+
+	// MaxGroup is the maximum number of updates per group commit. Defaults to 64.
 	MaxGroup int
-	// Clock says when the program began. Defaults to clock.System().
+
+	// Pooled forces the mode for transaction poolers such as PgBouncer, which is normally detected.
+	// In it, the private connections use no session state or named prepared statements, and every
+	// call verifies that it reached the primary.
+	Pooled bool
+
+	// LockTimeout limits how long Update waits for a row lock before failing with CodeConflict.
+	// Defaults to 10 seconds.
+	LockTimeout time.Duration
+
+	// Clock provides the initial row version. Defaults to the system clock.
 	Clock clock.Clock
-	// Rand makes the id of a new database. Defaults to entropy.System().
-	Rand entropy.Source
+
+	// Rand generates the installation ID of a new database. Defaults to crypto/rand.
+	Rand rand.Source
 }
 
 func (c Config) withDefaults() Config {
-	if len(c.Tables) > 0 {
-		c.Tables = append(slices.Clone(c.Tables), store.Identities)
-	}
-	c.Rand = cmp.Or(c.Rand, entropy.System())
+	c.Tables = sqltable.WithLibraryTables(c.Tables)
 	c.Schema = cmp.Or(c.Schema, "retryproof")
 	c.MaxConns = cmp.Or(c.MaxConns, 8)
 	c.LockTimeout = cmp.Or(c.LockTimeout, 10*time.Second)
@@ -67,18 +74,20 @@ func (c Config) withDefaults() Config {
 
 var schemaName = regexp.MustCompile(`^[a-z_][a-z0-9_]{0,40}$`)
 
-// validate returns everything that is wrong with the configuration at once.
+// validate reports all invalid fields.
 func (c Config) validate() error {
 	d := c.withDefaults()
 	var errs []error
 	if !schemaName.MatchString(d.Schema) {
-		errs = append(errs, fmt.Errorf("postgres: Schema %q must have lower-case letters, digits and _, at most 41", d.Schema))
+		errs = append(errs, fmt.Errorf("postgres: Config.Schema %q must match %s", d.Schema, schemaName))
 	}
 	if d.MaxConns <= d.Lanes || d.Lanes < 0 {
-		errs = append(errs, fmt.Errorf("postgres: 0 ≤ Lanes < MaxConns fails: %d, %d: what waits for a lock alone needs a connection, too", d.Lanes, d.MaxConns))
+		// One connection is reserved for updates that wait for a lock outside a group.
+		errs = append(errs, fmt.Errorf("postgres: Config.Lanes (%d) must be positive and less than MaxConns (%d)",
+			d.Lanes, d.MaxConns))
 	}
 	if c.LockTimeout < 0 || c.LockTimeout > 0 && c.LockTimeout < time.Millisecond {
-		errs = append(errs, fmt.Errorf("postgres: LockTimeout is %v, must be 0 or at least 1 ms", c.LockTimeout))
+		errs = append(errs, fmt.Errorf("postgres: Config.LockTimeout must be at least 1ms, got %v", c.LockTimeout))
 	}
 	return errors.Join(errs...)
 }

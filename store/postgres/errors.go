@@ -12,50 +12,46 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/store"
+	"github.com/retryproof/retryproof/store/internal/apptx"
 )
 
-// errReplica is how a connection to a server in recovery is refused.
-var errReplica = &retryproof.Error{Outcome: retryproof.NotDone, Code: retryproof.CodeReadOnly,
-	Message: "the server is a read replica", Hint: "give the primary's address, or promote it if the primary is gone for good"}
-
-// errReplaced is how a primary is refused after another was promoted.
-var errReplaced = &retryproof.Error{Outcome: retryproof.NotDone, Code: retryproof.CodeReadOnly,
-	Message: "the server is a primary that was replaced", Hint: "another of the hosts was promoted since: make this one its standby"}
-
-// stateError is what drivers' errors with an SQLSTATE have in common, even when
-// another driver wraps them.
-type stateError interface {
-	error
-	SQLState() string
-}
-
-func sqlState(err error) string {
-	var e stateError
-	if errors.As(err, &e) {
-		return e.SQLState()
+var (
+	errReplica = &retryproof.Error{
+		Outcome: retryproof.NotDone,
+		Code:    retryproof.CodeReadOnly,
+		Message: "postgres: the server is a read replica",
+		Hint:    "connect to the primary, or promote the replica if the primary is permanently lost",
 	}
-	return ""
-}
 
-// failedSQL hides the server's message, which can quote values; errors.As still
-// finds the driver's error.
-type failedSQL struct {
+	errFormerPrimary = &retryproof.Error{
+		Outcome: retryproof.NotDone,
+		Code:    retryproof.CodeReadOnly,
+		Message: "postgres: the server is a former primary; another host has been promoted",
+		Hint:    "rejoin it as a standby of the new primary",
+	}
+
+	errAborted = apptx.Aborted("an earlier statement failed; return its error or use a savepoint")
+)
+
+// redactedError omits the server's message, which can contain row values. The driver's error remains
+// available through errors.As.
+type redactedError struct {
 	state, message string
 	cause          error
 }
 
-func (f failedSQL) Error() string { return "SQLSTATE " + f.state + f.message }
-func (f failedSQL) Unwrap() error { return f.cause }
+func (f redactedError) Error() string { return "SQLSTATE " + f.state + f.message }
+func (f redactedError) Unwrap() error { return f.cause }
 
 func redactError(err error) error {
-	if state := sqlState(err); state != "" {
-		return failedSQL{state: state, cause: err}
+	if state := apptx.SQLState(err); state != "" {
+		return redactedError{state: state, cause: err}
 	}
 	return err
 }
 
-// withServerMessage shows the server's message after all, of statements that carry nobody's values:
-// those that connect and migrate.
+// withServerMessage restores the server's message. Use it for connection and migration errors,
+// which contain no row values.
 func withServerMessage(err error) error {
 	var known *retryproof.Error
 	var server *pgconn.PgError
@@ -63,34 +59,34 @@ func withServerMessage(err error) error {
 		return err
 	}
 	e := *known
-	e.Err = failedSQL{server.Code, ": " + server.Message, known.Err}
+	e.Err = redactedError{server.Code, ": " + server.Message, known.Err}
 	switch {
 	case e.Hint != "":
 	case server.Code == "3F000":
-		e.Hint = "no schema of the search_path exists: CREATE SCHEMA first, or correct the search_path"
+		e.Hint = "no schema in search_path exists; create one or correct search_path"
 	case server.Code == "42501":
-		e.Hint = "run retryproof migrate --store URL up as a role that may create tables, and give this one its rights"
+		e.Hint = `run "retryproof migrate --store URL up" as a role that can create tables, then grant this role access`
 	}
 	return &e
 }
 
-// missing are hints for what a program's setup lacks.
-var missing = map[string]string{
-	"42P01": "add the Tables() of each package that you use to Config.Tables, and set Migrate",
+// setupHints maps the SQLSTATEs of setup mistakes to their fixes.
+var setupHints = map[string]string{
+	"42P01": "add the table to Config.Tables and set Config.Migrate",
 	"42501": "GRANT the role USAGE on the schema, and SELECT, INSERT, UPDATE and DELETE on its tables",
 }
 
-// withNames shows the server's message, which in this class of errors names tables and no values.
+// withNames keeps the server's message, for errors that mention only object names.
 func withNames(err error) error {
 	var server *pgconn.PgError
 	if errors.As(err, &server) {
-		return failedSQL{server.Code, ": " + server.Message, err}
+		return redactedError{server.Code, ": " + server.Message, err}
 	}
 	return redactError(err)
 }
 
-// notDone classifies an error of a transaction whose COMMIT was not sent: whatever
-// happened, the server rolled it back.
+// notDone classifies an error of one of the store's statements. COMMIT was not executed, so nothing
+// was written.
 func notDone(err error) error {
 	if err == nil {
 		return nil
@@ -99,64 +95,83 @@ func notDone(err error) error {
 	if errors.As(err, &known) {
 		return known
 	}
-	code, message := retryproof.CodeUnavailable, "the database operation failed; nothing was written"
-	state := sqlState(err)
-	if hint := missing[state]; hint != "" {
-		return &retryproof.Error{Outcome: retryproof.NotDone, Code: code, Message: message, Hint: hint, Err: withNames(err)}
+
+	code, message := retryproof.CodeUnavailable, "database unavailable; nothing was written"
+	state := apptx.SQLState(err)
+	if hint := setupHints[state]; hint != "" {
+		return &retryproof.Error{
+			Outcome: retryproof.NotDone,
+			Code:    code,
+			Message: "postgres: cannot access the store's tables",
+			Hint:    hint,
+			Err:     withNames(err),
+		}
 	}
+
 	switch {
-	case errors.Is(err, store.ErrRaced), state == "23505", state == "22012": // the row is there; see forms.check
+	case errors.Is(err, store.ErrRaced), state == "23505", state == "22012": // duplicate key; forms.check
 		return store.ErrRaced
-	case state == "22P02":
+	case state == "22P02": // primaryOnly
 		return errReplica
+	case state == "25P02":
+		return errAborted
 	case state == "25006":
 		code, message = retryproof.CodeReadOnly, "the database is read-only"
-	case state == "25P02":
-		code, message = retryproof.CodeInvalid, "the transaction had failed before"
-	case state == "40001", state == "40P01", state == "55P03":
-		code, message = retryproof.CodeConflict, "another transaction holds the lock or was faster"
+	case apptx.IsConflict(err), state == "55P03":
+		code, message = retryproof.CodeConflict, "conflict with a concurrent transaction"
 	case strings.HasPrefix(state, "22"), strings.HasPrefix(state, "23"):
-		code, message = retryproof.CodeInvalid, "a value does not fit its column"
-	case state == "54000": // an index holds rows of about 2,700 bytes
+		code, message = retryproof.CodeInvalid, "a value is not valid for its column"
+	case state == "54000": // An index entry is limited to about 2,700 bytes.
 		code, message = retryproof.CodeInvalid, "a value is too long for an index"
 	case state == "53100":
-		message = "the database's disk is full"
+		message = "the server's disk is full"
 	case errors.Is(err, pgx.ErrTxClosed), errors.Is(err, sql.ErrTxDone):
-		code, message = retryproof.CodeInvalid, "the transaction is finished"
+		code, message = retryproof.CodeInvalid, "transaction has already ended"
 	case errors.Is(err, context.Canceled), errors.Is(err, context.DeadlineExceeded):
-		message = "the caller stopped waiting before anything was written"
+		message = "canceled before anything was written"
 	}
-	return retryproof.Reject(code, message, redactError(err))
+	return retryproof.Reject(code, "postgres: "+message, redactError(err))
 }
 
-// classifyCommitError classifies an error of a COMMIT, or of a statement that commits by itself.
-// The server's own ERROR means that it rolled back; without an answer, or with one
-// that says that the connection ended, nobody knows.
+// classifyCommitError classifies the error of a request that includes COMMIT or autocommits. The
+// outcome is Unknown unless the request was never sent or the server reported a rollback.
 func classifyCommitError(err error) error {
-	if _, known := errors.AsType[*retryproof.Error](err); err == nil || known || pgconn.SafeToRetry(err) || rolledBack(err) {
+	if err == nil || pgconn.SafeToRetry(err) || rolledBack(err) {
 		return notDone(err)
 	}
-	return &retryproof.Error{Outcome: retryproof.Unknown, Code: retryproof.CodeUnknown,
-		Message: "the answer to COMMIT was lost", Hint: "read it back", Err: redactError(err)}
+	return store.Unconfirmed(redactError(err))
 }
 
-// committed classifies an error of a COMMIT of your own rows, whose constraints the server may check
-// only then.
-func committed(err error) error {
-	if err != nil && (errors.Is(err, pgx.ErrTxCommitRollback) || rolledBack(err)) {
-		return retryproof.Reject(retryproof.CodeConflict, "the database refused to commit and rolled back", redactError(err))
+// classifyAppCommitError classifies an error of the application's COMMIT, which also runs its
+// deferred constraints and triggers. Their violations are not conflicts: a retry would fail again.
+func classifyAppCommitError(err error) error {
+	if rolledBack(err) && !hasClass(apptx.SQLState(err), "25", "40", "53", "55", "57", "58") {
+		const message = "postgres: a deferred constraint or trigger rejected the commit"
+		return retryproof.Reject(retryproof.CodePermanent, message, redactError(err))
 	}
 	return classifyCommitError(err)
 }
 
-// rolledBack reports whether the server said that it did not commit. FATAL, and the
-// classes 08, 57P and 40003, end the connection: a pooler says 08P01 when the
-// server's connection was lost in the middle.
+// rolledBack reports whether err proves that the transaction did not commit. Errors that close the
+// connection do not. For example, PgBouncer reports 08P01 when it loses the server during COMMIT.
 func rolledBack(err error) bool {
-	var e *pgconn.PgError
-	if !errors.As(err, &e) {
+	state := apptx.SQLState(err)
+	if hasClass(state, "08", "57P", "40003") {
 		return false
 	}
-	severity := cmp.Or(e.SeverityUnlocalized, e.Severity)
-	return severity == "ERROR" && !strings.HasPrefix(e.Code, "08") && !strings.HasPrefix(e.Code, "57P") && e.Code != "40003"
+	if e, ok := errors.AsType[*pgconn.PgError](err); ok {
+		return cmp.Or(e.SeverityUnlocalized, e.Severity) == "ERROR"
+	}
+
+	// Other drivers do not expose the severity, so accept only classes that are never fatal.
+	return hasClass(state, "22", "23", "40", "P0")
+}
+
+func hasClass(state string, prefixes ...string) bool {
+	for _, prefix := range prefixes {
+		if strings.HasPrefix(state, prefix) {
+			return true
+		}
+	}
+	return false
 }

@@ -2,11 +2,8 @@ package postgres
 
 import (
 	"context"
-	"encoding/binary"
-	"encoding/hex"
 	"fmt"
 	"slices"
-	"strconv"
 	"strings"
 
 	"github.com/jackc/pgx/v5"
@@ -17,17 +14,17 @@ import (
 
 var types = map[store.Kind]string{store.Integer: "bigint", store.String: "text", store.Blob: "bytea"}
 
-// statements of a table.
+// statements holds the SQL for one table.
 type statements struct {
-	// many take an array for each column, one takes a value for each: a row alone costs the server
-	// half as much so.
+	// many takes one array per column. one takes scalars, which is cheaper for a single row.
 	many, one forms
 }
 
 type forms struct {
-	look, lock, insert, update, remove, add string
-	// check is update that fails, with a division by zero, unless all rows are there with the
-	// versions of one more column; the last argument is their number.
+	read, lock, insert, update, remove, add string
+
+	// check is an update that also takes the expected versions and the row count. It fails with a
+	// division by zero unless every row matches, which stops the COMMIT pipelined after it.
 	check string
 }
 
@@ -36,8 +33,12 @@ func (d *database) statements(t *store.Schema) *statements {
 		return s.(*statements)
 	}
 	s := &statements{}
-	s.many = newForms(d.Name(t), t, func(columns []store.Column) string { return "unnest(" + arguments(columns, "[]") + ")" })
-	s.one = newForms(d.Name(t), t, func(columns []store.Column) string { return "(VALUES (" + arguments(columns, "") + "))" })
+	s.many = newForms(d.Name(t), t, func(columns []store.Column) string {
+		return "unnest(" + arguments(columns, "[]") + ")"
+	})
+	s.one = newForms(d.Name(t), t, func(columns []store.Column) string {
+		return "(VALUES (" + arguments(columns, "") + "))"
+	})
 	d.tables.Store(t, s)
 	return s
 }
@@ -50,12 +51,12 @@ func arguments(columns []store.Column, array string) string {
 	return strings.Join(out, ", ")
 }
 
-// changing are the columns that an update is given: the key, and those that can change.
-func changing(t *store.Schema) []store.Column {
+// updateColumns returns the columns that an update takes: the key and the mutable columns.
+func updateColumns(t *store.Schema) []store.Column {
 	return slices.Concat(t.Columns[:t.Key], t.Columns[t.Fixed:])
 }
 
-// newForms are the statements over rows that come from source.
+// newForms builds the statements for a table. source returns the FROM item for the arguments.
 func newForms(name string, t *store.Schema, source func([]store.Column) string) (f forms) {
 	var same, set, sum []string
 	for _, c := range sqltable.Names(t.Columns[:t.Key]) {
@@ -70,20 +71,27 @@ func newForms(name string, t *store.Schema, source func([]store.Column) string) 
 	}
 	names, keys, where := sqltable.Names(t.Columns), t.Columns[:t.Key], strings.Join(same, " AND ")
 	keyNames := sqltable.Names(keys)
-	f.look = fmt.Sprintf("SELECT t.%s FROM %s JOIN %s t ON %s", strings.Join(names, ", t."), from(keys), name, where)
-	f.lock = f.look + " ORDER BY t." + strings.Join(keyNames, ", t.") + " FOR UPDATE OF t"
-	f.insert = fmt.Sprintf("INSERT INTO %s AS t (%s) SELECT * FROM %s", name, strings.Join(names, ", "), from(t.Columns))
-	f.add = f.insert + fmt.Sprintf(" ON CONFLICT (%s) DO UPDATE SET %s", strings.Join(keyNames, ", "), strings.Join(sum, ", "))
-	f.update = fmt.Sprintf("UPDATE %s t SET %s FROM %s WHERE %s", name, strings.Join(set, ", "), from(changing(t)), where)
+
+	f.read = fmt.Sprintf("SELECT t.%s FROM %s JOIN %s t ON %s",
+		strings.Join(names, ", t."), from(keys), name, where)
+	f.lock = f.read + " ORDER BY t." + strings.Join(keyNames, ", t.") + " FOR UPDATE OF t"
+	f.insert = fmt.Sprintf("INSERT INTO %s AS t (%s) SELECT * FROM %s",
+		name, strings.Join(names, ", "), from(t.Columns))
+	f.add = f.insert + fmt.Sprintf(" ON CONFLICT (%s) DO UPDATE SET %s",
+		strings.Join(keyNames, ", "), strings.Join(sum, ", "))
+	f.update = fmt.Sprintf("UPDATE %s t SET %s FROM %s WHERE %s",
+		name, strings.Join(set, ", "), from(updateColumns(t)), where)
 	f.remove = fmt.Sprintf("DELETE FROM %s t USING %s WHERE %s", name, from(keys), where)
-	checked := append(changing(t), store.Column{Name: "was", Kind: store.Integer})
-	f.check = fmt.Sprintf("WITH w AS (UPDATE %s t SET %s FROM %s WHERE %s AND t.%s = u.was RETURNING 1) SELECT 1 / (count(*) = $%d)::int FROM w",
+
+	checked := append(updateColumns(t), store.Column{Name: "old_version", Kind: store.Integer})
+	f.check = fmt.Sprintf(`WITH w AS (UPDATE %s t SET %s FROM %s WHERE %s AND t.%s = u.old_version RETURNING 1)
+		SELECT 1 / (count(*) = $%d)::int FROM w`,
 		name, strings.Join(set, ", "), from(checked), where, names[len(names)-1], len(checked)+1)
 	return f
 }
 
-// queue adds the writes, which are sorted: one statement a table and kind.
-func (d *database) queue(b *pgx.Batch, writes []store.Write, guessed bool) {
+// queue adds sorted writes to b, using one statement per table and kind of write.
+func (d *database) queue(b *pgx.Batch, writes []store.Write, speculative bool) {
 	for i, end := 0, 0; i < len(writes); i = end { //nolint:wastedassign // it declares end
 		t := writes[i].Key.Table
 		var removed, inserted, updated, added []store.Row
@@ -97,7 +105,7 @@ func (d *database) queue(b *pgx.Batch, writes []store.Write, guessed bool) {
 				inserted = append(inserted, w.Row)
 			default:
 				row := slices.Concat(w.Row[:t.Key], w.Row[t.Fixed:])
-				if guessed {
+				if speculative {
 					row = append(row, store.N(w.OldVersion()))
 				}
 				updated = append(updated, row)
@@ -107,10 +115,13 @@ func (d *database) queue(b *pgx.Batch, writes []store.Write, guessed bool) {
 		s.queue(b, removed, t.Columns[:t.Key], func(f forms) string { return f.remove })
 		s.queue(b, inserted, t.Columns, func(f forms) string { return f.insert })
 		s.queue(b, added, t.Columns, func(f forms) string { return f.add })
-		if guessed {
-			s.queue(b, updated, append(changing(t), store.Column{Kind: store.Integer}), func(f forms) string { return f.check }, len(updated))
-		} else {
-			s.queue(b, updated, changing(t), func(f forms) string { return f.update })
+		switch {
+		case len(updated) == 0:
+		case speculative:
+			columns := append(updateColumns(t), store.Column{Kind: store.Integer})
+			s.queue(b, updated, columns, func(f forms) string { return f.check }, len(updated))
+		default:
+			s.queue(b, updated, updateColumns(t), func(f forms) string { return f.update })
 		}
 	}
 }
@@ -125,7 +136,7 @@ func (s *statements) queue(b *pgx.Batch, list []store.Row, columns []store.Colum
 	}
 }
 
-// arrays turns rows into an array for each column.
+// arrays transposes rows into one array per column.
 func arrays(columns []store.Column, list []store.Row) []any {
 	out := make([]any, len(columns))
 	for c := range out {
@@ -157,14 +168,20 @@ func arrays(columns []store.Column, list []store.Row) []any {
 	return out
 }
 
-// sender is a connection or somebody's transaction.
+// sender is a connection or a transaction.
 type sender interface {
 	SendBatch(ctx context.Context, b *pgx.Batch) pgx.BatchResults
 	Query(ctx context.Context, sql string, args ...any) (pgx.Rows, error)
 }
 
-// read sends b, and behind what it has a SELECT for each table of the keys, and then the statements of last.
-func (d *database) read(ctx context.Context, to sender, b *pgx.Batch, keys []store.Key, lock bool, last ...string) ([]store.Row, error) {
+// send executes a batch that does not commit any writes.
+func send(ctx context.Context, to sender, b *pgx.Batch) error {
+	return notDone(to.SendBatch(ctx, b).Close())
+}
+
+// queueRead adds one SELECT per table of the sorted keys to b. The returned rows are filled in when
+// b is sent.
+func (d *database) queueRead(b *pgx.Batch, keys []store.Key, lock bool) []store.Row {
 	out := make([]store.Row, len(keys))
 	for i, end := 0, 0; i < len(keys); i = end { //nolint:wastedassign // it declares end
 		t := keys[i].Table
@@ -176,11 +193,14 @@ func (d *database) read(ctx context.Context, to sender, b *pgx.Batch, keys []sto
 			if lock {
 				return f.lock
 			}
-			return f.look
+			return f.read
 		})
 		b.QueuedQueries[b.Len()-1].Query(func(got pgx.Rows) error {
 			for got.Next() {
-				row := decode(t, got)
+				row, err := decodeRow(t, got)
+				if err != nil {
+					return err
+				}
 				if i, found := slices.BinarySearchFunc(keys, t.Of(row), store.CompareKeys); found {
 					out[i] = row
 				}
@@ -188,43 +208,18 @@ func (d *database) read(ctx context.Context, to sender, b *pgx.Batch, keys []sto
 			return got.Err()
 		})
 	}
-	for _, statement := range last {
-		b.Queue(statement)
-	}
-	return out, notDone(to.SendBatch(ctx, b).Close())
+	return out
 }
 
 func (d *database) list(ctx context.Context, q sender, l store.List) ([]store.Row, error) {
-	statement, values := d.Dialect.List(l)
+	statement, values := d.Dialect.List(l, sqltable.Names(l.Table.Columns))
 	got, err := q.Query(ctx, statement, sqltable.Args(values)...)
 	if err != nil {
 		return nil, notDone(err)
 	}
-	var out []store.Row
-	for got.Next() {
-		out = append(out, decode(l.Table, got))
-	}
-	return out, notDone(got.Err())
-}
 
-// decode reads the current row; what was not prepared comes as text.
-func decode(t *store.Schema, got pgx.Rows) store.Row {
-	row, fields := make(store.Row, len(t.Columns)), got.FieldDescriptions()
-	for i, raw := range got.RawValues() {
-		isBinary := fields[i].Format == pgx.BinaryFormatCode
-		switch kind := t.Columns[i].Kind; {
-		case raw == nil:
-		case kind == store.Integer && isBinary:
-			row[i] = store.N(int64(binary.BigEndian.Uint64(raw)))
-		case kind == store.Integer:
-			n, _ := strconv.ParseInt(string(raw), 10, 64)
-			row[i] = store.N(n)
-		case kind == store.Blob && !isBinary:
-			raw, _ = hex.DecodeString(string(raw[2:])) // after \x
-			row[i] = store.Value{Kind: kind, Text: string(raw)}
-		default:
-			row[i] = store.Value{Kind: kind, Text: string(raw)}
-		}
-	}
-	return row
+	rows, err := pgx.CollectRows(got, func(row pgx.CollectableRow) (store.Row, error) {
+		return decodeRow(l.Table, row)
+	})
+	return rows, notDone(err)
 }

@@ -10,16 +10,27 @@ import (
 	"github.com/retryproof/retryproof/store/internal/sqltable"
 )
 
-// Step is a schema, a table, a column or an index that the database needs.
+// Step is a migration step. Its fields are Object (such as "table payments"), Applied and SQL.
 type Step = sqltable.Step
 
 func dialect(schema string) sqltable.Dialect {
-	return sqltable.Dialect{Types: map[store.Kind]string{store.Integer: "bigint", store.String: `text COLLATE "C"`, store.Blob: "bytea"},
-		Mark: "$", Prefix: schema + ".", Lock: " FOR UPDATE",
-		Changing: " WITH (fillfactor = 60)"} // room for a row's next version on its page: then no index has to know
+	return sqltable.Dialect{
+		Types: map[store.Kind]string{
+			store.Integer: "bigint",
+			store.String:  `text COLLATE "C"`,
+			store.Blob:    "bytea",
+		},
+		Mark:     "$",
+		Prefix:   schema + ".",
+		Lock:     " FOR UPDATE",
+		HexBlobs: true,
+
+		// Free space on each page allows HOT updates, which do not touch the indexes.
+		MutableOptions: " WITH (fillfactor = 60)",
+	}
 }
 
-// Tables shows what of Config.Tables the database has, and what it lacks.
+// Tables returns the migration steps for the store's tables and whether each has been applied.
 func (s *Store) Tables(ctx context.Context) (out []Step, err error) {
 	err = s.db.inTx(ctx, func(tx pgx.Tx) error {
 		out, err = s.db.steps(ctx, tx)
@@ -28,10 +39,10 @@ func (s *Store) Tables(ctx context.Context) (out []Step, err error) {
 	return out, err
 }
 
-// Migrate makes what the database lacks of Config.Tables, all of it or nothing. Programs that start
-// at the same time may all call it.
+// Migrate creates missing tables, columns and indexes in one transaction. Several processes may
+// call it concurrently.
 func (s *Store) Migrate(ctx context.Context) error {
-	// With nothing to do, a role needs no right to create anything.
+	// Check first, so that an up-to-date database requires no CREATE privilege.
 	if steps, err := s.Tables(ctx); err != nil || sqltable.Script(steps) == "" {
 		return err
 	}
@@ -47,7 +58,7 @@ func (s *Store) Migrate(ctx context.Context) error {
 	})
 }
 
-// Drop removes the tables of Config.Tables, with what is in them.
+// Drop deletes the store's tables and all their data.
 func (s *Store) Drop(ctx context.Context) error {
 	return s.db.inTx(ctx, func(tx pgx.Tx) error {
 		_, err := tx.Exec(ctx, s.db.Drop(s.db.config.Tables))
@@ -63,10 +74,11 @@ func (s *Store) checkTables(ctx context.Context) error {
 		return nil
 	}
 	steps, err := s.Tables(ctx)
-	return cmp.Or(err, sqltable.Missing(steps, "set Migrate: true, as a role that may create tables; serve needs: retryproof migrate --store URL up"))
+	const hint = `set Config.Migrate or run "retryproof migrate --store URL up"`
+	return cmp.Or(err, sqltable.Missing(steps, hint))
 }
 
-// inTx runs statements that may wait for others' locks: for an autovacuum, say.
+// inTx runs schema statements without a lock timeout, because they may have to wait for autovacuum.
 func (d *database) inTx(ctx context.Context, f func(tx pgx.Tx) error) error {
 	err := pgx.BeginTxFunc(ctx, d.pool, pgx.TxOptions{IsoLevel: pgx.ReadCommitted}, func(tx pgx.Tx) error {
 		if _, err := tx.Exec(ctx, "SET LOCAL lock_timeout = 0"); err != nil {
@@ -77,22 +89,28 @@ func (d *database) inTx(ctx context.Context, f func(tx pgx.Tx) error) error {
 	return withServerMessage(notDone(err))
 }
 
-// migrationLock is the key of the advisory lock that lets one migration run at a time.
-// It ends with its transaction, also behind a pooler.
+// migrationLock is the advisory lock that serializes migrations. It is transaction-scoped, so it
+// works through a pooler.
 const migrationLock int64 = 0x7265747279707266
 
-// steps compares the declared tables with those that are there.
+// steps compares the declared tables with the system catalog.
 func (d *database) steps(ctx context.Context, tx pgx.Tx) ([]Step, error) {
-	has := sqltable.Found{Columns: map[string][]string{}}
-	rows, err := tx.Query(ctx, `SELECT coalesce(c.relkind::text, ''), coalesce(c.relname::text, ''), coalesce(a.attname::text, '') FROM pg_namespace n
+	found := sqltable.Found{Columns: map[string][]string{}}
+	rows, err := tx.Query(ctx, `
+		SELECT coalesce(c.relkind::text, ''), coalesce(c.relname::text, ''), coalesce(a.attname::text, '')
+		FROM pg_namespace n
 		LEFT JOIN pg_class c ON c.relnamespace = n.oid AND c.relkind IN ('r', 'i')
 		LEFT JOIN pg_attribute a ON a.attrelid = c.oid AND a.attnum > 0 AND NOT a.attisdropped AND c.relkind = 'r'
 		WHERE n.nspname = $1 ORDER BY c.relname, a.attnum`, d.config.Schema)
 	if err != nil {
 		return nil, err
 	}
-	schema := Step{Object: "schema " + d.config.Schema, SQL: "CREATE SCHEMA IF NOT EXISTS " + d.config.Schema,
-		Applied: len(d.config.Tables) == 0} // nothing would be in it
+	defer rows.Close()
+
+	schema := Step{
+		Object: "schema " + d.config.Schema,
+		SQL:    "CREATE SCHEMA IF NOT EXISTS " + d.config.Schema,
+	}
 	for rows.Next() {
 		var kind, name, column string
 		if err := rows.Scan(&kind, &name, &column); err != nil {
@@ -101,10 +119,10 @@ func (d *database) steps(ctx context.Context, tx pgx.Tx) ([]Step, error) {
 		schema.Applied = true
 		switch kind {
 		case "i":
-			has.Indexes = append(has.Indexes, name)
+			found.Indexes = append(found.Indexes, name)
 		case "r":
-			has.Columns[name] = append(has.Columns[name], column)
+			found.Columns[name] = append(found.Columns[name], column)
 		}
 	}
-	return append([]Step{schema}, d.Steps(d.config.Tables, has)...), rows.Err()
+	return append([]Step{schema}, d.Steps(d.config.Tables, found)...), rows.Err()
 }

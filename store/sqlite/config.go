@@ -4,47 +4,50 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"net/url"
-	"slices"
 	"strings"
 	"time"
 
-	"github.com/retryproof/retryproof/internal/entropy"
 	"github.com/retryproof/retryproof/store"
+	"github.com/retryproof/retryproof/store/internal/sqltable"
 )
 
-// Config says which database to open. Only Path is needed.
+// Config configures a store.
 type Config struct {
-	// Path is the database file; "sqlite:" or "file:" before it is dropped. Its
-	// folder must exist. ":memory:" is a database of this process that ends with
-	// Close. Required.
+	// Path is the database file, optionally prefixed with "sqlite:" or "file:". Its directory must
+	// exist. ":memory:" is a private database that is discarded on Close. [Open] requires it, and
+	// [New] rejects it.
 	Path string
-	// Tables are those that the program uses, such as payments.Tables(). Defaults to none: nothing
-	// is checked or made.
+
+	// Tables lists additional tables, such as saga.Tables(). The tables of package retryproof are
+	// always included.
 	Tables []*store.Schema
-	// Prefix is put before their names in the file, so that they meet no table of yours. Defaults
-	// to "retryproof_".
+
+	// Prefix is prepended to the store's table names. Defaults to "retryproof_".
 	Prefix string
-	// Migrate makes what the database lacks of Tables. Defaults to false: one that lacks
-	// something is refused.
+
+	// Migrate creates missing tables, columns and indexes when the store is opened. By default,
+	// opening fails if any is missing.
 	Migrate bool
-	// SkipSchemaCheck opens a database that lacks something of Tables all the same, for Store.Tables and
-	// Store.Migrate. Defaults to false.
+
+	// SkipSchemaCheck opens a database whose schema may be incomplete. Such a store may only be
+	// used for [Store.Tables], [Store.Migrate] and [Store.Drop].
 	SkipSchemaCheck bool
-	// BusyTimeout is how long to wait for another process's lock before
-	// CodeConflict; negative does not wait. Defaults to 5 s.
+
+	// BusyTimeout limits the wait for the write lock, after which a call fails with CodeConflict.
+	// A negative value does not wait for other processes. Defaults to 5 seconds.
 	BusyTimeout time.Duration
-	// Readers is how many connections read beside the writer. Defaults to 4.
+
+	// Readers is the number of read-only connections that [Open] uses. Defaults to 4.
 	Readers int
-	// Rand makes the id of a new database. Defaults to entropy.System().
-	Rand entropy.Source
+
+	// Rand generates the installation ID of a new database. Defaults to crypto/rand.
+	Rand rand.Source
 }
 
 func (c Config) withDefaults() Config {
-	if len(c.Tables) > 0 {
-		c.Tables = append(slices.Clone(c.Tables), store.Identities)
-	}
-	c.Rand = cmp.Or(c.Rand, entropy.System())
+	c.Tables = sqltable.WithLibraryTables(c.Tables)
 	for _, scheme := range []string{"sqlite://", "sqlite:", "file:"} {
 		c.Path = strings.TrimPrefix(c.Path, scheme)
 	}
@@ -54,24 +57,23 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
-// validate returns everything that is wrong with the configuration at once.
+// validate reports all fields that are invalid for Open.
 func (c Config) validate() error {
 	var errs []error
 	if d := c.withDefaults(); d.Path == "" || strings.ContainsAny(d.Path, "?#") {
-		errs = append(errs, errors.New("sqlite: Path is empty or has a '?' or '#'"))
+		errs = append(errs, errors.New("sqlite: Config.Path is required and must not contain '?' or '#'"))
 	}
 	if c.Readers < 0 {
-		errs = append(errs, fmt.Errorf("sqlite: Readers is %d, must not be negative", c.Readers))
+		errs = append(errs, fmt.Errorf("sqlite: Config.Readers must not be negative, got %d", c.Readers))
 	}
 	return errors.Join(errs...)
 }
 
 func (c Config) inMemory() bool { return c.Path == ":memory:" }
 
-// DSN is the data source name of the same database for sql.Open("sqlite", …), with
-// the same settings: write-ahead log, a full sync on commit, and transactions that
-// take the write lock when they begin, so that they cannot fail on it later. Use it
-// for transactions of your own and [Store.Within].
+// DSN returns a data source name for sql.Open("sqlite", ...) with the settings that [Open] uses:
+// WAL mode, synchronous=FULL, foreign keys, a busy timeout, and BEGIN IMMEDIATE, which keeps a
+// transaction from failing on the write lock halfway through.
 func (c Config) DSN() string { return c.withDefaults().dsn("_txlock=immediate") }
 
 func (c Config) dsn(option string) string {

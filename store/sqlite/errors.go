@@ -5,6 +5,7 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
+	"strings"
 
 	driver "modernc.org/sqlite"
 	sqlite3 "modernc.org/sqlite/lib"
@@ -13,79 +14,102 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// failedSQL hides SQLite's message, which can quote values; errors.As still finds
-// the driver's error.
-type failedSQL struct{ cause *driver.Error }
+// redactedError omits SQLite's message, which can contain row values. The driver's error remains
+// available through errors.As.
+type redactedError struct{ cause error }
 
-func (f failedSQL) Error() string { return fmt.Sprintf("SQLite result code %d", f.cause.Code()) }
-func (f failedSQL) Unwrap() error { return f.cause }
+func (r redactedError) Error() string {
+	return fmt.Sprintf("SQLite result code %d", resultCode(r.cause))
+}
+func (r redactedError) Unwrap() error { return r.cause }
 
-// notDone classifies an error before any COMMIT was tried: nothing was written.
-func notDone(err error) error {
-	var known *retryproof.Error
-	if err == nil || errors.As(err, &known) || errors.Is(err, store.ErrRaced) {
+func redact(err error) error {
+	if resultCode(err) == 0 {
 		return err
 	}
-	if isTaken(err) {
-		return store.ErrRaced
-	}
-	code, message := retryproof.CodeUnavailable, "the database operation failed; nothing was written"
-	cause := err
-	var failed *driver.Error
-	switch {
-	case errors.As(err, &failed):
-		code, message = classify(failed.Code())
-		cause = failedSQL{failed}
-	case errors.Is(err, sql.ErrTxDone):
-		code, message = retryproof.CodeInvalid, "the transaction is finished"
-	case errors.Is(err, context.Canceled), errors.Is(err, context.DeadlineExceeded):
-		message = "the caller stopped waiting before anything was written"
-	}
-	return retryproof.Reject(code, message, cause)
+	return redactedError{err}
 }
 
-func classify(code int) (retryproof.Code, string) {
-	switch code & 0xff {
+// messages identifies the errors of other drivers, which have no common way to expose result codes.
+// SQLite does not localize its messages.
+var messages = []struct {
+	text string
+	code int
+}{
+	{"UNIQUE constraint failed", sqlite3.SQLITE_CONSTRAINT_UNIQUE},
+	{"constraint failed", sqlite3.SQLITE_CONSTRAINT},
+	{"cannot store", sqlite3.SQLITE_CONSTRAINT},
+	{"is locked", sqlite3.SQLITE_BUSY},
+	{"readonly database", sqlite3.SQLITE_READONLY},
+	{"disk is full", sqlite3.SQLITE_FULL},
+}
+
+// resultCode returns the extended result code of a non-nil error, or 0 if it has none.
+func resultCode(err error) int {
+	if e, ok := errors.AsType[*driver.Error](err); ok {
+		return e.Code()
+	}
+	for _, m := range messages {
+		if strings.Contains(err.Error(), m.text) {
+			return m.code
+		}
+	}
+	return 0
+}
+
+func primaryCode(err error) int { return resultCode(err) & 0xff }
+
+// notDone classifies an error that occurred before COMMIT, so nothing was written.
+func notDone(err error) error {
+	if err == nil || retryproof.CodeOf(err) != "" || errors.Is(err, store.ErrRaced) {
+		return err
+	}
+	if c := resultCode(err); c == sqlite3.SQLITE_CONSTRAINT_PRIMARYKEY || c == sqlite3.SQLITE_CONSTRAINT_UNIQUE {
+		return store.ErrRaced
+	}
+
+	code, message := classify(err)
+	return retryproof.Reject(code, "sqlite: "+message, redact(err))
+}
+
+func classify(err error) (retryproof.Code, string) {
+	switch primaryCode(err) {
 	case sqlite3.SQLITE_BUSY, sqlite3.SQLITE_LOCKED:
-		return retryproof.CodeConflict, "another connection holds the lock"
+		return retryproof.CodeConflict, "the database is locked by another connection"
 	case sqlite3.SQLITE_READONLY:
 		return retryproof.CodeReadOnly, "the database is read-only"
 	case sqlite3.SQLITE_FULL:
 		return retryproof.CodeUnavailable, "the disk is full"
 	case sqlite3.SQLITE_CANTOPEN:
-		return retryproof.CodeUnavailable, "the file cannot be opened; its folder must exist and be writable"
+		return retryproof.CodeUnavailable, "cannot open the file; its directory must exist and be writable"
 	case sqlite3.SQLITE_NOTADB, sqlite3.SQLITE_CORRUPT:
-		return retryproof.CodePermanent, "the file is not a sound SQLite database"
+		return retryproof.CodePermanent, "the file is corrupt or not an SQLite database"
 	case sqlite3.SQLITE_CONSTRAINT, sqlite3.SQLITE_MISMATCH, sqlite3.SQLITE_TOOBIG, sqlite3.SQLITE_RANGE:
-		return retryproof.CodeInvalid, "a value does not fit its column"
+		return retryproof.CodeInvalid, "a value is not valid for its column"
 	}
-	return retryproof.CodeUnavailable, "the database operation failed; nothing was written"
-}
 
-// notCommitted classifies an error of COMMIT. SQLite keeps the transaction open
-// when it was only busy or full, or when rows of yours break a constraint that it checks last; after another failure nobody knows what is on
-// the disk.
-func notCommitted(err error) error {
-	var failed *driver.Error
-	if errors.As(err, &failed) {
-		switch failed.Code() & 0xff {
-		case sqlite3.SQLITE_BUSY, sqlite3.SQLITE_LOCKED, sqlite3.SQLITE_FULL, sqlite3.SQLITE_READONLY, sqlite3.SQLITE_CONSTRAINT:
-			return notDone(err)
-		}
-		err = failedSQL{failed}
+	switch {
+	case errors.Is(err, sql.ErrTxDone):
+		return retryproof.CodeInvalid, "transaction has already ended"
+	case errors.Is(err, context.Canceled), errors.Is(err, context.DeadlineExceeded):
+		return retryproof.CodeUnavailable, "canceled before anything was written"
 	}
-	return &retryproof.Error{Outcome: retryproof.Unknown, Code: retryproof.CodeUnknown,
-		Message: "COMMIT failed", Hint: "read it back", Err: err}
+	return retryproof.CodeUnavailable, "database unavailable; nothing was written"
 }
 
-// isBusy reports that another connection has the lock.
-func isBusy(err error) bool {
-	var failed *driver.Error
-	return errors.As(err, &failed) && failed.Code()&0xff == sqlite3.SQLITE_BUSY
-}
+// classifyCommitError classifies an error of COMMIT. Only some result codes prove that nothing was
+// committed; after an I/O error, for example, the data may be on disk.
+func classifyCommitError(err error) error {
+	if err == nil {
+		return nil
+	}
 
-// isTaken reports that a row to insert is there.
-func isTaken(err error) bool {
-	var failed *driver.Error
-	return errors.As(err, &failed) && (failed.Code() == sqlite3.SQLITE_CONSTRAINT_PRIMARYKEY || failed.Code() == sqlite3.SQLITE_CONSTRAINT_UNIQUE)
+	switch primaryCode(err) {
+	case sqlite3.SQLITE_BUSY, sqlite3.SQLITE_LOCKED, sqlite3.SQLITE_FULL, sqlite3.SQLITE_READONLY:
+		return notDone(err)
+	case sqlite3.SQLITE_CONSTRAINT:
+		const message = "sqlite: a deferred constraint rejected the commit"
+		return retryproof.Reject(retryproof.CodePermanent, message, redact(err))
+	}
+	return store.Unconfirmed(redact(err))
 }

@@ -3,15 +3,14 @@ package sqlite
 import (
 	"cmp"
 	"context"
+	"errors"
 	"time"
 
 	"github.com/retryproof/retryproof/store"
 )
 
-// Journal is a durable append-only log in a file of its own. Records are given back
-// in the order in which they were appended. Safe for concurrent use.
-//
-// A crash during Append leaves the record whole or absent.
+// Journal is a durable append-only log in a separate SQLite file. It is safe for concurrent use.
+// After a crash during Append, the record is either complete or absent.
 type Journal struct{ s *Store }
 
 type entry struct {
@@ -25,20 +24,27 @@ var entries = store.NewTable("journal", func(e *entry, c *store.Columns) {
 	c.Bytes("record", &e.record)
 })
 
-// OpenJournal opens or creates the journal at path, as in [Config.Path].
+// OpenJournal opens or creates a journal. See [Config.Path] for the format of path.
 func OpenJournal(ctx context.Context, path string) (*Journal, error) {
 	s, err := Open(ctx, Config{Path: path, Migrate: true, Tables: []*store.Schema{entries.Schema}})
 	if err != nil {
 		return nil, err
 	}
+
 	last := int64(0)
-	err = entries.Each(ctx, s, store.List{}, func(e *entry) bool { last = e.seq; return true })
-	s.db.Start(time.UnixMicro(last)) // whatever the clock says since
-	return &Journal{s}, err
+	err = entries.Each(ctx, s, store.List{}, func(e *entry) bool {
+		last = e.seq
+		return true
+	})
+	if err != nil {
+		return nil, errors.Join(err, s.Close())
+	}
+
+	s.db.Start(time.UnixMicro(last)) // Continue the sequence without relying on the clock.
+	return &Journal{s}, nil
 }
 
-// Append returns nil when the record is on the disk. Concurrent appends share a
-// commit.
+// Append writes a record and returns once it is on disk. Concurrent calls share a commit.
 func (j *Journal) Append(ctx context.Context, record []byte) error {
 	return j.s.Update(ctx, store.Op{Decide: func(tx *store.Tx) error {
 		entries.Insert(tx, &entry{tx.Stamp(), append([]byte{}, record...)})
@@ -46,7 +52,7 @@ func (j *Journal) Append(ctx context.Context, record []byte) error {
 	}})
 }
 
-// Replay calls f with every record, and stops at the first error, which it returns as it is.
+// Replay calls f with each record in append order. It stops at the first error and returns it.
 func (j *Journal) Replay(ctx context.Context, f func(record []byte) error) error {
 	var stop error
 	err := entries.Each(ctx, j.s, store.List{}, func(e *entry) bool {

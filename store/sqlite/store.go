@@ -1,15 +1,13 @@
-// Package sqlite keeps rows in one SQLite file (modernc.org/sqlite, pure Go).
+// Package sqlite is the SQLite store. Use [Open] with a path, which uses the pure Go driver
+// modernc.org/sqlite, or [New] with your own database/sql handle.
 //
-// Promises: those of [store.DB]; a write that returned nil is on the disk (write-ahead log,
-// synchronous FULL); callers that wait at the same time share one commit, each with its own
-// verdict; a read sees the last commit; several processes may open one file on one machine.
+// The store implements [store.Transactor]. With Open, a successful write is on disk (WAL mode,
+// synchronous=FULL), and reads see the latest commit. Concurrent updates share commits. Several
+// processes on one machine may open the same file, but only one writes at a time. Network file
+// systems are not supported, because SQLite's locks are unreliable on them.
 //
-// Does not promise: anything on a network file system, where SQLite's locks do not
-// hold; more than one writer at a time.
-//
-// Crash points: before COMMIT nothing is there, after it everything is. A crash
-// during COMMIT leaves one or the other; SQLite decides when the file is opened
-// again.
+// A crash before COMMIT writes nothing. After a crash during COMMIT, SQLite recovers either the
+// whole transaction or none of it when the file is next opened.
 package sqlite
 
 import (
@@ -17,54 +15,106 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
-	"time"
+	"slices"
+	"sync"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/store"
+	"github.com/retryproof/retryproof/store/internal/apptx"
 	"github.com/retryproof/retryproof/store/internal/sqltable"
 
 	_ "modernc.org/sqlite" // registers the driver
 )
 
-// Store is an open database. Safe for concurrent use.
+// Store is an SQLite store. It is safe for concurrent use.
 type Store struct {
 	store.DB
-	db *database
+	db   *database
+	pool *apptx.SQLPool
+
+	closeOnce sync.Once
+	closers   []func() error // run in reverse order
 }
 
-// database is the file. One connection writes.
-type database struct {
-	sqltable.DB
-	config   Config
-	writerDB *sql.DB
-	readerDB *sql.DB // nil in memory
-	writer   *sql.Conn
-	lead     chan struct{}      // holds one token: the right to use writer
-	yours    transactions       // of the program's own, which hold it
-	on       *sqltable.Prepared // writer
-	reader   *sqltable.Prepared // nil in memory
-}
+var _ store.Transactor[*sql.Tx] = (*Store)(nil)
 
-// Open opens or creates the database. It refuses one that lacks something of Config.Tables,
-// unless Config.Migrate is set.
+// Open opens or creates the database at config.Path. It fails if tables are missing and
+// [Config.Migrate] is not set.
 func Open(ctx context.Context, config Config) (*Store, error) {
 	if err := config.validate(); err != nil {
 		return nil, err
 	}
-	d := &database{config: config.withDefaults(), lead: make(chan struct{}, 1)}
-	d.Dialect, d.Error, d.Committed = dialect(d.config.Prefix), notDone, notCommitted
-	s := &Store{DB: store.GroupCommit(d, store.GroupConfig{
+
+	s := newStore(config)
+	if err := s.connect(ctx); err != nil {
+		return nil, errors.Join(notDone(err), s.Close())
+	}
+	return s.initialize(ctx)
+}
+
+// New returns a store that uses db for everything and opens no connections of its own.
+//
+// Durability and concurrency depend on db's settings; see [Config.DSN] for the recommended ones.
+// New rejects settings with which a crash can corrupt the database. An in-memory database must be
+// limited to one connection.
+func New(ctx context.Context, db *sql.DB, config Config) (*Store, error) {
+	if db == nil || config.Path != "" || config.Readers != 0 {
+		return nil, store.Invalid("sqlite: New requires a handle; Config.Path and Config.Readers apply only to Open")
+	}
+
+	singleConn := db.Stats().MaxOpenConnections == 1
+	if err := checkHandle(ctx, db, singleConn); err != nil {
+		return nil, err
+	}
+
+	s := newStore(config)
+	s.db.app = db
+	if !singleConn {
+		s.db.readerDB, s.db.reader = db, db
+	}
+	return s.initialize(ctx)
+}
+
+func checkHandle(ctx context.Context, db *sql.DB, singleConn bool) error {
+	const query = `SELECT file = '', journal_mode, synchronous
+		FROM pragma_database_list, pragma_journal_mode, pragma_synchronous WHERE name = 'main'`
+
+	var (
+		inMemory    bool
+		journal     string
+		synchronous int
+	)
+	switch err := db.QueryRowContext(ctx, query).Scan(&inMemory, &journal, &synchronous); {
+	case err != nil:
+		return notDone(err)
+	case inMemory && !singleConn:
+		return store.Invalid("sqlite: an in-memory database requires db.SetMaxOpenConns(1)")
+	case journal == "off", !inMemory && (journal == "memory" || synchronous == 0):
+		return store.Invalid("sqlite: the handle is not crash-safe; use journal_mode=WAL and synchronous=FULL")
+	}
+	return nil
+}
+
+func newStore(config Config) *Store {
+	d := &database{config: config.withDefaults(), writeLock: make(chan struct{}, 1)}
+	d.Dialect = dialect(d.config.Prefix)
+	d.Error = notDone
+
+	s := &Store{db: d}
+	s.DB = store.GroupCommit(d, store.GroupConfig{
 		Max:              128,
 		Instance:         &d.Instance,
 		WriteSpeculative: d.writeSpeculative,
-	}), db: d}
-	d.lead <- struct{}{}
-	if err := d.connect(ctx); err != nil {
-		return nil, errors.Join(notDone(err), s.Close())
-	}
+	})
+	s.pool = apptx.NewSQLPool(s, &d.DB, d.acquireApp)
+	s.closers = append(s.closers, s.pool.DB.Close)
+	return s
+}
+
+// initialize checks the schema and loads the installation ID. It closes the store on failure.
+func (s *Store) initialize(ctx context.Context) (*Store, error) {
 	err := s.checkTables(ctx)
-	if err == nil && len(d.config.Tables) > 0 && !d.config.SkipSchemaCheck {
-		err = store.LoadID(ctx, d, &d.Instance, d.config.Rand)
+	if err == nil && !s.db.config.SkipSchemaCheck {
+		err = store.LoadID(ctx, s.db, &s.db.Instance, s.db.config.Rand)
 	}
 	if err != nil {
 		return nil, errors.Join(err, s.Close())
@@ -72,196 +122,64 @@ func Open(ctx context.Context, config Config) (*Store, error) {
 	return s, nil
 }
 
-// lockPause is how long SQLite waits for another process's lock at a time. It cannot
-// be interrupted meanwhile, so it is short.
-const lockPause = 50 * time.Millisecond
+// connect opens the connections for Open.
+func (s *Store) connect(ctx context.Context) error {
+	d := s.db
+	writerDB, err := s.openHandle("_txlock=immediate")
+	if err != nil {
+		return err
+	}
+	if d.writer, err = writerDB.Conn(ctx); err != nil {
+		return err
+	}
+	d.prepared = &sqltable.Prepared{On: d.writer}
+	s.closers = append(s.closers, d.closeWriter)
 
-func (d *database) connect(ctx context.Context) (err error) {
-	if d.writerDB, err = sql.Open("sqlite", d.config.dsn("_txlock=immediate")); err != nil {
+	pragma := fmt.Sprintf("PRAGMA busy_timeout = %d", min(d.config.BusyTimeout, busySlice).Milliseconds())
+	if _, err := d.writer.ExecContext(ctx, pragma); err != nil || d.config.inMemory() {
 		return err
 	}
-	d.writerDB.SetMaxOpenConns(1)
-	if d.writer, err = d.writerDB.Conn(ctx); err != nil {
-		return err
-	}
-	d.on = &sqltable.Prepared{On: d.writer}
-	if d.config.BusyTimeout > lockPause { // from here on begin itself waits, for whoever still wants to
-		if _, err := d.writer.ExecContext(ctx, fmt.Sprintf("PRAGMA busy_timeout = %d", lockPause.Milliseconds())); err != nil {
-			return err
-		}
-	}
-	if d.config.inMemory() {
-		return nil
-	}
-	if d.readerDB, err = sql.Open("sqlite", d.config.dsn("_query_only=1")); err != nil {
+
+	if d.readerDB, err = s.openHandle("_query_only=1"); err != nil {
 		return err
 	}
 	d.readerDB.SetMaxOpenConns(d.config.Readers)
 	d.readerDB.SetMaxIdleConns(d.config.Readers)
 	d.reader = &sqltable.Prepared{On: d.readerDB}
-	return nil
+
+	d.app, err = s.openHandle("_txlock=immediate")
+	return err
 }
 
-// Close waits for the running commit, moves the write-ahead log into the file, so that
-// a copy of the file alone is whole, and closes it. While another process has the file
-// open, its last Close does that.
-func (s *Store) Close() error {
-	d := s.db
-	var errs []error
-	if d.readerDB != nil {
-		errs = append(errs, d.readerDB.Close())
+func (s *Store) openHandle(option string) (*sql.DB, error) {
+	db, err := sql.Open("sqlite", s.db.config.dsn(option))
+	if err == nil {
+		s.closers = append(s.closers, db.Close)
 	}
-	if d.writer != nil {
-		_ = d.withWriterLock(context.Background(), func() error {
-			_, _ = d.writer.ExecContext(context.Background(), "PRAGMA wal_checkpoint(TRUNCATE)")
-			errs = append(errs, d.writer.Close())
-			return nil
-		})
-	}
-	if d.writerDB != nil {
-		errs = append(errs, d.writerDB.Close())
-	}
-	if err := errors.Join(errs...); err != nil && !errors.Is(err, sql.ErrConnDone) {
+	return db, err
+}
+
+// Close closes the store and [Store.Pool], but not a handle passed to [New].
+//
+// After [Open], it waits for the current commit and checkpoints the WAL, so that the main file alone
+// is a complete backup. If another process has the file open, the last one to close does that.
+func (s *Store) Close() (err error) {
+	s.closeOnce.Do(func() {
+		for _, closer := range slices.Backward(s.closers) {
+			err = errors.Join(err, closer())
+		}
+	})
+	if err != nil {
 		return fmt.Errorf("sqlite: close: %w", err)
 	}
 	return nil
 }
 
-// errHeld is how a wait for a transaction of the program's own ends.
-var errHeld = &retryproof.Error{Outcome: retryproof.NotDone, Code: retryproof.CodeConflict, Message: "a transaction of this program has held the database for too long",
-	Hint: "it must not wait for another call of the store"}
-
-// withWriterLock runs f while nobody else uses the writing connection, even when f panics. A transaction of
-// the program's own may hold it, and may wait for one of those who wait for it: so nobody waits
-// for longer than for another process.
-func (d *database) withWriterLock(ctx context.Context, f func() error) error {
-	if err := d.yours.refuse(); err != nil {
-		return err
-	}
-	select {
-	case <-d.lead:
-	case <-ctx.Done():
-		return notDone(context.Cause(ctx))
-	case <-time.After(max(lockPause, d.config.BusyTimeout)):
-		return errHeld
-	}
-	defer func() { d.lead <- struct{}{} }()
-	return f()
-}
-
-// begin asks for the write lock, again and again while another process holds it and ctx lives.
-func (d *database) begin(ctx context.Context, begin func() error) error {
-	for try := 1; ; try++ {
-		err := begin()
-		if err == nil || try >= int(d.config.BusyTimeout/lockPause) || ctx.Err() != nil || !isBusy(err) {
-			return notDone(err)
-		}
-	}
-}
-
-// Update implements [store.DB].
-func (d *database) Update(ctx context.Context, op store.Op) error {
-	return d.withWriterLock(ctx, func() error {
-		return store.Run(ctx, &d.Instance, op, func(ctx context.Context) (store.Session, error) { return d.session(ctx) })
-	})
-}
-
-// writeSpeculative commits writes without reading first; see [store.GroupConfig].
-func (d *database) writeSpeculative(ctx context.Context, writes []store.Write) error {
-	return d.withWriterLock(ctx, func() error {
-		s, err := d.session(ctx)
-		if err != nil {
-			return err
-		}
-		s.Guessed = true
-		return s.Write(ctx, writes)
-	})
-}
-
-// session begins a transaction. The caller has the writer.
-func (d *database) session(ctx context.Context) (sqltable.Session, error) {
-	s := sqltable.Session{DB: &d.DB, Q: d.on, Commit: "COMMIT", Revert: []string{"ROLLBACK"}}
-	return s, d.begin(ctx, func() error { return s.Exec(ctx, "BEGIN IMMEDIATE") })
-}
-
-// read runs f on a connection that reads the last commit, as it is at one moment.
-func (d *database) read(ctx context.Context, f func(q sqltable.Query) error) error {
-	if d.reader == nil {
-		return notDone(d.withWriterLock(ctx, func() error { return f(d.on) }))
-	}
-	return notDone(f(d.reader))
-}
-
-// Read implements [store.DB].
-func (d *database) Read(ctx context.Context, keys ...store.Key) ([]store.Row, error) {
-	return store.ReadSorted(keys, func(keys []store.Key) (out []store.Row, err error) {
-		if len(keys) == 1 || d.reader == nil {
-			err = d.read(ctx, func(q sqltable.Query) (err error) {
-				out, err = d.DB.Read(ctx, q, keys, false)
-				return err
-			})
-			return out, err
-		}
-		tx, err := d.readerDB.BeginTx(ctx, &sql.TxOptions{ReadOnly: true}) // one moment for all
-		if err != nil {
-			return nil, notDone(err)
-		}
-		defer func() { _ = tx.Rollback() }()
-		return d.DB.Read(ctx, tx, keys, false)
-	})
-}
-
 // Update implements [store.DB].
 func (s *Store) Update(ctx context.Context, op store.Op) error {
-	if err := s.db.yours.refuse(); err != nil { // here, since a group runs in a goroutine of its own
+	// Check here, because group commit runs the update on another goroutine.
+	if err := s.db.reentry.check(); err != nil {
 		return err
 	}
 	return s.DB.Update(ctx, op)
 }
-
-// List implements [store.DB].
-func (d *database) List(ctx context.Context, l store.List) (out []store.Row, err error) {
-	err = d.read(ctx, func(q sqltable.Query) (err error) {
-		out, err = d.Rows(ctx, q, l)
-		return err
-	})
-	return out, err
-}
-
-// Transact runs f in a transaction of the store's own writing connection, and commits
-// it when f returns nil. It is how rows of yours get into a database in memory, which
-// no other connection can reach: use [Store.Within] on tx for the store's part. Nobody else
-// writes meanwhile, whatever the name. A call of the store by f is refused, NotDone with
-// CodeInvalid: it would wait for itself. An error of f is returned as it is, and nothing was
-// written; one of COMMIT says what is known.
-func (s *Store) Transact(ctx context.Context, _ store.TxOptions, f func(ctx context.Context, tx *sql.Tx) error) error {
-	return s.db.withWriterLock(ctx, func() error {
-		defer s.db.yours.enter()()
-		return s.db.transact(ctx, func(tx *sql.Tx) error { return f(store.ContextWithTx(ctx, s, tx), tx) })
-	})
-}
-
-func (d *database) transact(ctx context.Context, f func(tx *sql.Tx) error) error {
-	var tx *sql.Tx
-	err := d.begin(ctx, func() (err error) {
-		tx, err = d.writer.BeginTx(ctx, nil)
-		return err
-	})
-	if err != nil {
-		return err
-	}
-	defer func() { _ = tx.Rollback() }() // does nothing when it has ended
-	if err := f(tx); err != nil {
-		return sqltable.RolledBack(ctx, tx, err)
-	}
-	if err := tx.Commit(); err != nil {
-		_, _ = d.writer.ExecContext(context.WithoutCancel(ctx), "ROLLBACK") // a refused COMMIT leaves it open
-		return notCommitted(err)
-	}
-	return nil
-}
-
-// Within gives the store inside your transaction, from [Store.Transact] or from
-// sql.Open("sqlite", [Config.DSN]) on the same file: what is written commits, or rolls back, with
-// your own rows. It never commits and never leaves the transaction unusable.
-func (s *Store) Within(tx *sql.Tx) store.DB { return s.db.Within(tx) }

@@ -10,15 +10,26 @@ import (
 	"github.com/retryproof/retryproof/store/internal/sqltable"
 )
 
-// Step is a table, a column or an index that the database needs.
+// Step is a migration step. Its fields are Object (such as "table payments"), Applied and SQL.
 type Step = sqltable.Step
 
 func dialect(prefix string) sqltable.Dialect {
-	return sqltable.Dialect{Types: map[store.Kind]string{store.Integer: "INTEGER", store.String: "TEXT", store.Blob: "BLOB"},
-		Mark: "?", Prefix: prefix, Options: " STRICT, WITHOUT ROWID"} // STRICT: a sum that overflows would become a REAL
+	return sqltable.Dialect{
+		Types: map[store.Kind]string{
+			store.Integer: "INTEGER",
+			store.String:  "TEXT",
+			store.Blob:    "BLOB",
+		},
+		Mark:            "?",
+		Prefix:          prefix,
+		Uninterruptible: true,
+
+		// Without STRICT, a sum that overflows would silently become a REAL.
+		Options: " STRICT, WITHOUT ROWID",
+	}
 }
 
-// Tables shows what of Config.Tables the database has, and what it lacks.
+// Tables returns the migration steps for the store's tables and whether each has been applied.
 func (s *Store) Tables(ctx context.Context) (out []Step, err error) {
 	err = s.db.read(ctx, func(q sqltable.Query) error {
 		out, err = s.db.steps(ctx, q)
@@ -27,8 +38,8 @@ func (s *Store) Tables(ctx context.Context) (out []Step, err error) {
 	return out, err
 }
 
-// Migrate makes what the database lacks of Config.Tables, all of it or nothing. Programs that start at
-// the same time may all call it: the write lock lets one through.
+// Migrate creates missing tables, columns and indexes in one transaction. Several processes may
+// call it concurrently.
 func (s *Store) Migrate(ctx context.Context) error {
 	return s.Transact(ctx, store.TxOptions{}, func(_ context.Context, tx *sql.Tx) error {
 		steps, err := s.db.steps(ctx, tx)
@@ -39,7 +50,7 @@ func (s *Store) Migrate(ctx context.Context) error {
 	})
 }
 
-// Drop removes the tables of Config.Tables, with what is in them.
+// Drop deletes the store's tables and all their data.
 func (s *Store) Drop(ctx context.Context) error {
 	return s.Transact(ctx, store.TxOptions{}, func(_ context.Context, tx *sql.Tx) error {
 		_, err := tx.ExecContext(ctx, s.db.Drop(s.db.config.Tables))
@@ -55,13 +66,17 @@ func (s *Store) checkTables(ctx context.Context) error {
 		return nil
 	}
 	steps, err := s.Tables(ctx)
-	return cmp.Or(err, sqltable.Missing(steps, "set Migrate: true; serve needs: retryproof migrate --store sqlite:"+s.db.config.Path+" up"))
+	path := cmp.Or(s.db.config.Path, "PATH")
+	hint := `set Config.Migrate or run "retryproof migrate --store sqlite:` + path + ` up"`
+	return cmp.Or(err, sqltable.Missing(steps, hint))
 }
 
-// steps compares the declared tables with those that are there.
+// steps compares the declared tables with sqlite_schema.
 func (d *database) steps(ctx context.Context, q sqltable.Query) ([]Step, error) {
 	has := sqltable.Found{Columns: map[string][]string{}}
-	rows, err := q.QueryContext(ctx, `SELECT m.type, m.name, coalesce(c.name, '') FROM sqlite_schema m LEFT JOIN pragma_table_info(m.name) c ON m.type = 'table'
+	rows, err := q.QueryContext(ctx, `
+		SELECT m.type, m.name, coalesce(c.name, '')
+		FROM sqlite_schema m LEFT JOIN pragma_table_info(m.name) c ON m.type = 'table'
 		WHERE m.type IN ('table', 'index') ORDER BY m.name, c.cid`)
 	if err != nil {
 		return nil, err

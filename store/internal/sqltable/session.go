@@ -3,97 +3,147 @@ package sqltable
 import (
 	"context"
 	"database/sql"
-	"errors"
+	"encoding/hex"
 	"fmt"
 	"strings"
 	"sync"
+	"time"
 
+	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/store"
 )
 
-// Query runs statements: on a connection, or in a transaction.
+// Query is implemented by *sql.DB, *sql.Conn and *sql.Tx.
 type Query interface {
 	ExecContext(ctx context.Context, statement string, args ...any) (sql.Result, error)
 	QueryContext(ctx context.Context, statement string, args ...any) (*sql.Rows, error)
 }
 
-// DB runs a driver's statements over database/sql, a row at a time.
+// DB reads and writes store tables through database/sql, one statement per row.
 type DB struct {
 	Dialect
 	store.Instance
-	// Error classifies an error of a statement: nothing was written. Committed does that for the
-	// statement that ends a session.
-	Error, Committed func(error) error
-	cache            sync.Map // of *statements by *store.Schema
+
+	// Error classifies the error of a statement other than COMMIT.
+	Error func(error) error
+
+	cache sync.Map // *store.Schema -> *statements
 }
 
-// RolledBack ends a transaction of yours that failed with cause. database/sql ends it by itself when
-// ctx does.
-func RolledBack(ctx context.Context, tx *sql.Tx, cause error) error {
-	if errors.Is(tx.Rollback(), sql.ErrTxDone) && ctx.Err() == nil {
-		return store.Ended(cause)
+// CleanupContext returns a context for a rollback, which must run even if ctx is canceled but must
+// not hang on a dead connection.
+func CleanupContext(ctx context.Context) (context.Context, context.CancelFunc) {
+	return context.WithTimeout(context.WithoutCancel(ctx), 5*time.Second)
+}
+
+// Tx accesses the tables in an open transaction.
+type Tx struct {
+	DB    *DB
+	Query Query
+
+	// Speculative makes updates conditional on the row version, for rows that were not read.
+	Speculative bool
+}
+
+func (t Tx) statementContext(ctx context.Context) context.Context {
+	if t.DB.Uninterruptible {
+		return context.WithoutCancel(ctx)
 	}
-	return cause
+	return ctx
 }
 
-// Session is one transaction, or a savepoint in one.
-type Session struct {
-	DB *DB
-	Q  Query
-	// Commit and Revert are the statements that end it.
-	Commit string
-	Revert []string
-	// Guessed: rows were not read, so that an update has to find the version that it rests on.
-	Guessed bool
-}
-
-// Exec runs a statement that outlives its caller: one that goes away must not interrupt those of
-// others that share the transaction.
-func (s Session) Exec(ctx context.Context, statement string, args ...any) error {
-	_, err := s.Q.ExecContext(context.WithoutCancel(ctx), statement, args...)
+// Exec runs a statement and returns the database's error unchanged.
+func (t Tx) Exec(ctx context.Context, statement string) error {
+	_, err := t.Query.ExecContext(t.statementContext(ctx), statement)
 	return err
 }
 
-// Abort implements store.Session.
-func (s Session) Abort(ctx context.Context) {
-	for _, statement := range s.Revert {
-		_ = s.Exec(ctx, statement)
-	}
+// Read reads rows by key without locking.
+func (t Tx) Read(ctx context.Context, keys []store.Key) ([]store.Row, error) {
+	return t.DB.Read(t.statementContext(ctx), t.Query, keys, false)
 }
 
-// Read implements store.Session.
-func (s Session) Read(ctx context.Context, keys []store.Key) ([]store.Row, error) {
-	return s.DB.Read(context.WithoutCancel(ctx), s.Q, keys, true)
+// List runs a range query.
+func (t Tx) List(ctx context.Context, l store.List) ([]store.Row, error) {
+	return t.DB.Rows(t.statementContext(ctx), t.Query, l)
 }
 
-// Write implements store.Session.
-func (s Session) Write(ctx context.Context, writes []store.Write) error {
+// Write applies the writes in order and stops at the first error.
+func (t Tx) Write(ctx context.Context, writes []store.Write) error {
 	for _, w := range writes {
-		statement, args := s.DB.of(w)
-		check := s.Guessed && w.OldVersion() != 0
+		statement, args := t.DB.statementFor(w)
+		check := t.Speculative && w.OldVersion() != 0
 		if check {
-			statement, args = s.DB.table(w.Key.Table).check, append(args, w.OldVersion())
+			statement, args = t.DB.table(w.Key.Table).check, append(args, w.OldVersion())
 		}
-		done, err := s.Q.ExecContext(context.WithoutCancel(ctx), statement, args...)
+
+		result, err := t.Query.ExecContext(t.statementContext(ctx), statement, args...)
 		if err == nil && check {
 			var n int64
-			if n, err = done.RowsAffected(); err == nil && n != 1 {
+			if n, err = result.RowsAffected(); err == nil && n != 1 {
 				err = store.ErrRaced
 			}
 		}
 		if err != nil {
-			s.Abort(ctx)
-			return s.DB.Error(err)
+			return t.DB.Error(err)
 		}
-	}
-	if err := s.Exec(ctx, s.Commit); err != nil {
-		s.Abort(ctx)
-		return s.DB.Committed(err)
 	}
 	return nil
 }
 
-// Read reads rows by key, and locks them.
+// Session begins an update under a savepoint.
+func (t Tx) Session(ctx context.Context) (store.Session, error) {
+	const release = "RELEASE SAVEPOINT retryproof"
+	s := Session{
+		Tx:          t,
+		Commit:      release,
+		Rollback:    []string{"ROLLBACK TO SAVEPOINT retryproof", release},
+		CommitError: t.DB.Error,
+	}
+	return s, t.DB.Error(t.Exec(ctx, "SAVEPOINT retryproof"))
+}
+
+// Session implements store.Session for a transaction or a savepoint.
+type Session struct {
+	Tx Tx
+
+	// Commit and Rollback are the statements that end the session.
+	Commit   string
+	Rollback []string
+
+	// CommitError classifies an error of the Commit statement.
+	CommitError func(error) error
+}
+
+// Read implements store.Session.
+func (s Session) Read(ctx context.Context, keys []store.Key) ([]store.Row, error) {
+	return s.Tx.DB.Read(s.Tx.statementContext(ctx), s.Tx.Query, keys, true)
+}
+
+// Write implements store.Session.
+func (s Session) Write(ctx context.Context, writes []store.Write) error {
+	if err := s.Tx.Write(ctx, writes); err != nil {
+		s.Abort(ctx)
+		return err
+	}
+	if err := s.Tx.Exec(ctx, s.Commit); err != nil {
+		s.Abort(ctx)
+		return s.CommitError(err)
+	}
+	return nil
+}
+
+// Abort implements store.Session.
+func (s Session) Abort(ctx context.Context) {
+	ctx, cancel := CleanupContext(ctx)
+	defer cancel()
+
+	for _, statement := range s.Rollback {
+		_ = s.Tx.Exec(ctx, statement) // Fails only if the transaction is already lost.
+	}
+}
+
+// Read reads rows by key and optionally locks them.
 func (d *DB) Read(ctx context.Context, q Query, keys []store.Key, lock bool) ([]store.Row, error) {
 	out := make([]store.Row, len(keys))
 	for i, k := range keys {
@@ -101,6 +151,7 @@ func (d *DB) Read(ctx context.Context, q Query, keys []store.Key, lock bool) ([]
 		if lock {
 			statement += d.Lock
 		}
+
 		rows, err := d.scan(ctx, q, k.Table, statement, k.Values())
 		if err != nil {
 			return nil, err
@@ -112,16 +163,26 @@ func (d *DB) Read(ctx context.Context, q Query, keys []store.Key, lock bool) ([]
 	return out, nil
 }
 
-// Rows lists rows.
+// Rows runs a range query.
 func (d *DB) Rows(ctx context.Context, q Query, l store.List) ([]store.Row, error) {
-	statement, args := d.List(l)
+	statement, args := d.List(l, d.selectList(l.Table))
 	return d.scan(ctx, q, l.Table, statement, args)
 }
 
-// statements of a table.
+func (d *DB) selectList(t *store.Schema) []string {
+	names := Names(t.Columns)
+	for i, c := range t.Columns {
+		if d.HexBlobs && c.Kind == store.Blob {
+			names[i] = "encode(" + c.Name + ", 'hex')"
+		}
+	}
+	return names
+}
+
+// statements holds the SQL for one table.
 type statements struct {
 	read, insert, update, remove, add string
-	check                             string // update, if the version is that of one more argument
+	check                             string // update, with the expected version as last argument
 }
 
 func (d *DB) table(t *store.Schema) *statements {
@@ -140,9 +201,15 @@ func (d *DB) table(t *store.Schema) *statements {
 		}
 		return strings.Join(same, " AND ")
 	}
-	s := &statements{remove: "DELETE FROM " + name + " WHERE " + equal(0),
-		insert: fmt.Sprintf("INSERT INTO %s AS t (%s) VALUES (%s)", name, strings.Join(names, ", "), strings.Join(marks, ", ")),
-		read:   fmt.Sprintf("SELECT %s FROM %s WHERE %s", strings.Join(names, ", "), name, equal(0))}
+
+	s := &statements{
+		remove: "DELETE FROM " + name + " WHERE " + equal(0),
+		insert: fmt.Sprintf("INSERT INTO %s AS t (%s) VALUES (%s)",
+			name, strings.Join(names, ", "), strings.Join(marks, ", ")),
+		read: fmt.Sprintf("SELECT %s FROM %s WHERE %s",
+			strings.Join(d.selectList(t), ", "), name, equal(0)),
+	}
+
 	var set, sums []string
 	for i, n := range names[t.Fixed:] {
 		set = append(set, n+" = "+marks[i])
@@ -150,13 +217,15 @@ func (d *DB) table(t *store.Schema) *statements {
 	}
 	s.update = fmt.Sprintf("UPDATE %s SET %s WHERE %s", name, strings.Join(set, ", "), equal(len(set)))
 	s.check = fmt.Sprintf("%s AND %s = %s%d", s.update, names[len(names)-1], d.Mark, len(set)+t.Key+1)
-	s.add = fmt.Sprintf("%s ON CONFLICT (%s) DO UPDATE SET %s", s.insert, strings.Join(names[:t.Key], ", "), strings.Join(sums, ", "))
+	s.add = fmt.Sprintf("%s ON CONFLICT (%s) DO UPDATE SET %s",
+		s.insert, strings.Join(names[:t.Key], ", "), strings.Join(sums, ", "))
+
 	d.cache.Store(t, s)
 	return s
 }
 
-// of is the statement of a write.
-func (d *DB) of(w store.Write) (string, []any) {
+// statementFor returns the statement and arguments for a write.
+func (d *DB) statementFor(w store.Write) (string, []any) {
 	s := d.table(w.Key.Table)
 	switch key := w.Key.Values(); {
 	case w.Row == nil:
@@ -170,7 +239,7 @@ func (d *DB) of(w store.Write) (string, []any) {
 	}
 }
 
-// Args are values as the arguments of a statement.
+// Args converts values to statement arguments.
 func Args(values []store.Value) []any {
 	out := make([]any, len(values))
 	for i, v := range values {
@@ -203,13 +272,9 @@ func (d *DB) scan(ctx context.Context, q Query, t *store.Schema, statement strin
 		}
 		row := make(store.Row, len(values))
 		for i, v := range values {
-			switch v := v.(type) {
-			case int64:
-				row[i] = store.N(v)
-			case string:
-				row[i] = store.S(v)
-			case []byte: // some drivers give texts so, too
-				row[i] = store.Value{Kind: t.Columns[i].Kind, Text: string(v)}
+			var ok bool
+			if row[i], ok = d.decode(t.Columns[i].Kind, v); !ok {
+				return nil, Undecodable(t, i)
 			}
 		}
 		out = append(out, row)
@@ -217,64 +282,60 @@ func (d *DB) scan(ctx context.Context, q Query, t *store.Schema, statement strin
 	return out, d.Error(rows.Err())
 }
 
-// ErrNoTx is the error of a store inside a transaction that is nil.
-var ErrNoTx = store.Invalid("there is no transaction")
-
-// Within gives the rows inside somebody's transaction. Each operation runs under a savepoint.
-func (d *DB) Within(tx *sql.Tx) store.DB { return within{d, tx} }
-
-type within struct {
-	*DB
-	tx *sql.Tx
-}
-
-func (w within) Update(ctx context.Context, op store.Op) error {
-	if w.tx == nil {
-		return ErrNoTx
+func (d *DB) decode(kind store.Kind, scanned any) (store.Value, bool) {
+	var text string
+	switch v := scanned.(type) {
+	case nil:
+		return store.Value{}, true
+	case int64:
+		return store.N(v), kind == store.Integer
+	case string:
+		text = v
+	case []byte: // Some drivers also return strings as bytes.
+		text = string(v)
+	default:
+		return store.Value{}, false
 	}
-	const release = "RELEASE SAVEPOINT retryproof"
-	return store.Run(ctx, &w.Instance, op, func(ctx context.Context) (store.Session, error) {
-		s := Session{DB: w.DB, Q: w.tx, Commit: release, Revert: []string{"ROLLBACK TO SAVEPOINT retryproof", release}}
-		return s, w.Error(s.Exec(ctx, "SAVEPOINT retryproof"))
-	})
-}
 
-func (w within) Read(ctx context.Context, keys ...store.Key) ([]store.Row, error) {
-	if w.tx == nil {
-		return nil, ErrNoTx
+	if d.HexBlobs && kind == store.Blob {
+		raw, err := hex.DecodeString(text)
+		return store.Value{Kind: kind, Text: string(raw)}, err == nil
 	}
-	return store.ReadSorted(keys, func(keys []store.Key) ([]store.Row, error) { return w.DB.Read(ctx, w.tx, keys, false) })
+	return store.Value{Kind: kind, Text: text}, kind != store.Integer
 }
 
-func (w within) List(ctx context.Context, l store.List) ([]store.Row, error) {
-	if w.tx == nil {
-		return nil, ErrNoTx
+// Undecodable reports a value that does not match the declared type of its column.
+func Undecodable(t *store.Schema, column int) error {
+	return &core.Error{
+		Outcome: core.NotDone,
+		Code:    core.CodePermanent,
+		Message: "store: cannot decode column " + t.Name + "." + t.Columns[column].Name,
+		Hint:    "check that the column still has the type it was created with",
 	}
-	return w.Rows(ctx, w.tx, l)
 }
 
-// Preparer is a *sql.Conn or *sql.DB.
+// Preparer is implemented by *sql.DB and *sql.Conn.
 type Preparer interface {
 	PrepareContext(ctx context.Context, statement string) (*sql.Stmt, error)
 }
 
-// Prepared is a Query that prepares each statement once. The set of statements is the program's,
-// so it is bounded.
+// Prepared is a Query that caches prepared statements. The cache is bounded because statements are
+// generated only from table declarations.
 type Prepared struct {
-	On Preparer
-	by sync.Map // of *sql.Stmt by statement
+	On    Preparer
+	cache sync.Map // statement text -> *sql.Stmt
 }
 
 func (p *Prepared) get(ctx context.Context, statement string) (*sql.Stmt, error) {
-	if s, ok := p.by.Load(statement); ok {
+	if s, ok := p.cache.Load(statement); ok {
 		return s.(*sql.Stmt), nil
 	}
 	s, err := p.On.PrepareContext(ctx, statement)
 	if err != nil {
 		return nil, err
 	}
-	if there, loaded := p.by.LoadOrStore(statement, s); loaded {
-		return there.(*sql.Stmt), s.Close() //nolint:sqlclosecheck // the other one is kept
+	if existing, loaded := p.cache.LoadOrStore(statement, s); loaded {
+		return existing.(*sql.Stmt), s.Close() //nolint:sqlclosecheck // the other one is kept
 	}
 	return s, nil
 }

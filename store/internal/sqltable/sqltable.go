@@ -1,5 +1,4 @@
-// Package sqltable writes the SQL that PostgreSQL and SQLite have in common: tables as they are
-// declared, what a database lacks of them, and lists.
+// Package sqltable generates and runs the SQL that the PostgreSQL and SQLite drivers share.
 package sqltable
 
 import (
@@ -11,28 +10,51 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// Dialect is what differs.
+// Dialect describes the differences between databases.
 type Dialect struct {
-	// Types are those of the columns, by kind.
+	// Types maps each kind to its column type.
 	Types map[store.Kind]string
-	// Mark begins a placeholder, before its number: "$" or "?".
+
+	// Mark is the prefix of a numbered placeholder: "$" or "?".
 	Mark string
-	// Prefix is put before the names of tables, such as "retryproof.".
+
+	// Prefix is prepended to table names, for example "retryproof.".
 	Prefix string
-	// Options end CREATE TABLE, Changing that of a table whose rows change, and Lock a SELECT that
-	// locks its rows.
-	Options, Changing, Lock string
+
+	// Options is appended to CREATE TABLE, followed by MutableOptions if rows are updated.
+	Options, MutableOptions string
+
+	// Lock is appended to a SELECT to lock its rows.
+	Lock string
+
+	// HexBlobs selects binary columns as hex, which makes them independent of bytea_output.
+	HexBlobs bool
+
+	// Uninterruptible ignores cancellation inside transactions. SQLite needs this because
+	// interrupting a statement can roll back the whole transaction.
+	Uninterruptible bool
 }
 
-// Name is the table's full name.
+// WithLibraryTables returns the tables that every store needs plus extra, without duplicates.
+func WithLibraryTables(extra []*store.Schema) []*store.Schema {
+	var tables []*store.Schema
+	for _, t := range slices.Concat(extra, []*store.Schema{store.Identities}) {
+		if !slices.Contains(tables, t) {
+			tables = append(tables, t)
+		}
+	}
+	return tables
+}
+
+// Name returns the qualified name of t.
 func (d Dialect) Name(t *store.Schema) string { return d.Prefix + t.Name }
 
-// indexName is unique in a schema. A name with a schema before it would not be taken there.
+// indexName returns a unique name without a dot, because CREATE INDEX rejects qualified names.
 func (d Dialect) indexName(t *store.Schema, ix store.Index) string {
 	return strings.ReplaceAll(d.Prefix, ".", "_") + t.Name + "_" + ix.Name
 }
 
-// Names are the names of columns.
+// Names returns the names of the columns.
 func Names(columns []store.Column) []string {
 	out := make([]string, len(columns))
 	for i, c := range columns {
@@ -41,7 +63,7 @@ func Names(columns []store.Column) []string {
 	return out
 }
 
-// Order are the names of the columns that an index sorts by.
+// Order returns the names of the columns that an index sorts by.
 func Order(t *store.Schema, index string) []string {
 	var out []string
 	for _, i := range t.Order(index) {
@@ -55,60 +77,73 @@ func (d Dialect) column(t *store.Schema, i int) string {
 	switch def := c.Name + " " + d.Types[c.Kind]; {
 	case i < t.Key || t.Sums:
 		return def + " NOT NULL"
-	case c.Kind == store.String: // a program that does not know the column yet leaves it empty
+	case c.Kind == store.String: // Older application versions omit the column when inserting.
 		return def + " NOT NULL DEFAULT ''"
 	default:
 		return def
 	}
 }
 
-// Step is one thing that a database needs for a table.
+// Step is one step of a schema migration.
 type Step struct {
-	// What is it, in words: "table payments", "column payments.note", "index payments_due".
+	// Object is what the step creates, such as "table payments" or "column payments.note".
 	Object string
-	// Applied says that the database has it.
+	// Applied reports whether the object exists.
 	Applied bool
-	// SQL makes it.
+	// SQL is the statement that creates it.
 	SQL string
 }
 
-// Found is what a database has: the columns of each table by its declared name, and indexes.
+// Found is the existing schema: column names by unprefixed table name, and index names.
 type Found struct {
 	Columns map[string][]string
 	Indexes []string
 }
 
-// Steps are all that the tables need. A table only ever grows: a program that does not know a
-// column writes the others, so that programs of two versions can share a database.
-func (d Dialect) Steps(tables []*store.Schema, has Found) []Step {
+// Steps returns the migration steps for tables. Migrations only add, so two application versions
+// can share a database during a rollout.
+func (d Dialect) Steps(tables []*store.Schema, found Found) []Step {
 	var out []Step
 	for _, t := range tables {
-		columns := has.Columns[t.Name]
+		columns := found.Columns[t.Name]
 		defs := make([]string, len(t.Columns))
 		for i := range t.Columns {
 			defs[i] = d.column(t, i)
 		}
 		options := d.Options
 		if t.Fixed < len(t.Columns) {
-			options += d.Changing
+			options += d.MutableOptions
 		}
-		out = append(out, Step{"table " + t.Name, columns != nil, fmt.Sprintf("CREATE TABLE IF NOT EXISTS %s (%s, PRIMARY KEY (%s))%s",
-			d.Name(t), strings.Join(defs, ", "), strings.Join(Names(t.Columns[:t.Key]), ", "), options)})
+		out = append(out, Step{
+			Object:  "table " + t.Name,
+			Applied: columns != nil,
+			SQL: fmt.Sprintf("CREATE TABLE IF NOT EXISTS %s (%s, PRIMARY KEY (%s))%s",
+				d.Name(t), strings.Join(defs, ", "), strings.Join(Names(t.Columns[:t.Key]), ", "), options),
+		})
+
 		for i, c := range t.Columns {
 			if columns != nil && !slices.Contains(columns, c.Name) {
-				out = append(out, Step{"column " + t.Name + "." + c.Name, false, fmt.Sprintf("ALTER TABLE %s ADD COLUMN %s", d.Name(t), defs[i])})
+				out = append(out, Step{
+					Object: "column " + t.Name + "." + c.Name,
+					SQL:    fmt.Sprintf("ALTER TABLE %s ADD COLUMN %s", d.Name(t), defs[i]),
+				})
 			}
 		}
+
 		for _, ix := range t.Indexes {
 			name, order := d.indexName(t, ix), Order(t, ix.Name)
-			out = append(out, Step{"index " + name, slices.Contains(has.Indexes, name), fmt.Sprintf("CREATE INDEX IF NOT EXISTS %s ON %s (%s) WHERE %s IS NOT NULL",
-				name, d.Name(t), strings.Join(order, ", "), order[0])})
+			out = append(out, Step{
+				Object:  "index " + name,
+				Applied: slices.Contains(found.Indexes, name),
+				SQL: fmt.Sprintf("CREATE INDEX IF NOT EXISTS %s ON %s (%s) WHERE %s IS NOT NULL",
+					name, d.Name(t), strings.Join(order, ", "), order[0]),
+			})
 		}
 	}
 	return out
 }
 
-// Script is the statements that make what the database lacks.
+// Script returns the SQL of the steps that have not been applied.
 func Script(steps []Step) (script string) {
 	for _, s := range steps {
 		if !s.Applied {
@@ -118,7 +153,7 @@ func Script(steps []Step) (script string) {
 	return script
 }
 
-// Drop is the statements that remove tables.
+// Drop returns the SQL that drops the tables.
 func (d Dialect) Drop(tables []*store.Schema) (script string) {
 	for _, t := range tables {
 		script += "DROP TABLE IF EXISTS " + d.Name(t) + ";\n"
@@ -126,18 +161,23 @@ func (d Dialect) Drop(tables []*store.Schema) (script string) {
 	return script
 }
 
-// Missing is the error of a database that lacks something; nil when it has all.
+// Missing returns an error for the first step that has not been applied, or nil.
 func Missing(steps []Step, hint string) error {
 	for _, s := range steps {
 		if !s.Applied {
-			return &retryproof.Error{Outcome: retryproof.NotDone, Code: retryproof.CodePermanent, Message: "the database lacks the " + s.Object, Hint: hint}
+			return &retryproof.Error{
+				Outcome: retryproof.NotDone,
+				Code:    retryproof.CodePermanent,
+				Message: "store: " + s.Object + " does not exist",
+				Hint:    hint,
+			}
 		}
 	}
 	return nil
 }
 
-// List is the SELECT of a list, with its arguments.
-func (d Dialect) List(l store.List) (sql string, args []store.Value) {
+// List returns the statement and arguments that select columns for a range query.
+func (d Dialect) List(l store.List, columns []string) (sql string, args []store.Value) {
 	order, where := Order(l.Table, l.Index), []string(nil)
 	if l.Index != "" {
 		where = append(where, order[0]+" IS NOT NULL")
@@ -146,18 +186,23 @@ func (d Dialect) List(l store.List) (sql string, args []store.Value) {
 		args = append(args, v)
 		where = append(where, fmt.Sprintf("%s = %s%d", order[i], d.Mark, len(args)))
 	}
-	if n := len(l.Prefix); len(l.After) > n { // the others are equal
+
+	if n := len(l.Prefix); len(l.After) > n { // The first n columns are fixed by the prefix.
 		marks := make([]string, 0, len(l.After))
 		for _, v := range l.After[n:] {
 			args = append(args, v)
 			marks = append(marks, fmt.Sprintf("%s%d", d.Mark, len(args)))
 		}
-		where = append(where, fmt.Sprintf("(%s) > (%s)", strings.Join(order[n:len(l.After)], ", "), strings.Join(marks, ", ")))
+		cursor := strings.Join(order[n:len(l.After)], ", ")
+		where = append(where, fmt.Sprintf("(%s) > (%s)", cursor, strings.Join(marks, ", ")))
 	}
 	if where == nil {
 		where = []string{"true"}
 	}
+
 	args = append(args, store.N(l.Limit))
-	return fmt.Sprintf("SELECT %s FROM %s WHERE %s ORDER BY %s LIMIT %s%d", strings.Join(Names(l.Table.Columns), ", "), d.Name(l.Table),
-		strings.Join(where, " AND "), strings.Join(order, ", "), d.Mark, len(args)), args
+	sql = fmt.Sprintf("SELECT %s FROM %s WHERE %s ORDER BY %s LIMIT %s%d",
+		strings.Join(columns, ", "), d.Name(l.Table), strings.Join(where, " AND "),
+		strings.Join(order, ", "), d.Mark, len(args))
+	return sql, args
 }

@@ -1,0 +1,241 @@
+package apptx
+
+import (
+	"context"
+	"slices"
+
+	"github.com/retryproof/retryproof/internal/core"
+	"github.com/retryproof/retryproof/store"
+)
+
+// maxDeferred bounds the number of rows held back until COMMIT.
+const maxDeferred = 256
+
+// Rows accesses the store's tables inside an SQL transaction.
+type Rows interface {
+	// Read reads sorted keys without locking.
+	Read(ctx context.Context, keys []store.Key) ([]store.Row, error)
+
+	List(ctx context.Context, l store.List) ([]store.Row, error)
+
+	// Session begins an update under a savepoint, so that a failure leaves the transaction usable.
+	Session(ctx context.Context) (store.Session, error)
+}
+
+// ID implements store.DB.
+func (s *Scope) ID() core.InstallationID { return s.tx.Instance.ID() }
+
+// Read implements store.DB.
+func (s *Scope) Read(ctx context.Context, keys ...store.Key) (rows []store.Row, err error) {
+	err = s.locked(ctx, func(t *transaction) error {
+		var ok bool
+		if rows, ok = t.cached(keys); ok {
+			return nil
+		}
+
+		return t.query(ctx, func() error {
+			rows, err = store.ReadSorted(keys, func(keys []store.Key) ([]store.Row, error) {
+				return t.Conn.Read(ctx, keys)
+			})
+			t.noteExisting(keys, rows)
+			return err
+		})
+	})
+	return rows, err
+}
+
+// List implements store.DB.
+func (s *Scope) List(ctx context.Context, l store.List) (rows []store.Row, err error) {
+	err = s.locked(ctx, func(t *transaction) error {
+		return t.query(ctx, func() error {
+			rows, err = t.Conn.List(ctx, l)
+			return err
+		})
+	})
+	return rows, err
+}
+
+// Update implements store.DB.
+func (s *Scope) Update(ctx context.Context, op store.Op) error {
+	if op.Now.IsZero() {
+		op.Now = s.tx.Now
+	}
+
+	return s.locked(ctx, func(t *transaction) error {
+		// Inside a savepoint, writes are sent immediately so that a rollback undoes them.
+		deferrable := op.Deferred && len(t.scopes) == 1 && !t.untracked && !t.roleSet
+
+		return t.asStoreRole(ctx, func() error {
+			return store.Run(ctx, t.Instance, op, func(context.Context) (store.Session, error) {
+				return &lazySession{tx: t, deferrable: deferrable}, t.failure
+			})
+		})
+	})
+}
+
+func (t *transaction) prefetch() {
+	t.prefetched = make(map[store.Key]store.Row, len(t.Keys))
+	for i, key := range t.Keys {
+		t.prefetched[key] = t.Rows[i]
+	}
+	t.noteExisting(t.Keys, t.Rows)
+}
+
+func (t *transaction) noteExisting(keys []store.Key, rows []store.Row) {
+	for i, row := range rows {
+		if row != nil {
+			t.existing = append(t.existing, keys[i])
+		}
+	}
+}
+
+// cached returns the rows for keys if all were prefetched and none has been written since.
+func (t *transaction) cached(keys []store.Key) (rows []store.Row, ok bool) {
+	rows = make([]store.Row, len(keys))
+	for i, key := range keys {
+		if rows[i], ok = t.prefetched[key]; !ok {
+			return nil, false
+		}
+	}
+	return rows, true
+}
+
+// query runs a read after sending the deferred writes, which it must see.
+func (t *transaction) query(ctx context.Context, read func() error) error {
+	if err := t.flush(ctx); err != nil {
+		return err
+	}
+	return t.asStoreRole(ctx, read)
+}
+
+// flush sends the deferred writes. Their updates have already reported success, so a failure dooms
+// the transaction.
+func (t *transaction) flush(ctx context.Context) error {
+	if len(t.deferred) == 0 {
+		return nil
+	}
+
+	err := t.asStoreRole(ctx, func() error { return t.Conn.Write(ctx, t.takeDeferred()) })
+	return t.fail(raceToConflict(err))
+}
+
+func (t *transaction) takeDeferred() []store.Write {
+	writes := t.deferred
+	t.deferred = nil
+	slices.SortFunc(writes, func(a, b store.Write) int { return store.CompareKeys(a.Key, b.Key) })
+	return writes
+}
+
+// canDefer reports whether writes only insert rows that are not known to exist.
+func (t *transaction) canDefer(writes []store.Write) bool {
+	if len(t.deferred)+len(writes) > maxDeferred {
+		return false
+	}
+	return !slices.ContainsFunc(writes, func(w store.Write) bool {
+		return !w.Insert || slices.Contains(t.existing, w.Key)
+	})
+}
+
+// lazySession is a store.Session that contacts the database only when it has to.
+type lazySession struct {
+	tx         *transaction
+	deferrable bool
+	session    store.Session // nil until opened
+}
+
+func (l *lazySession) open(ctx context.Context) error {
+	if l.session != nil {
+		return nil
+	}
+	if err := l.tx.flush(ctx); err != nil {
+		return err
+	}
+
+	session, err := l.tx.Conn.Session(ctx)
+	if err == nil {
+		l.session = session
+	}
+	return err
+}
+
+func (l *lazySession) Read(ctx context.Context, keys []store.Key) ([]store.Row, error) {
+	// Existing rows must be locked. Absent rows cannot be, so reading them again gains nothing.
+	rows, ok := l.tx.cached(keys)
+	if ok && !slices.ContainsFunc(rows, func(row store.Row) bool { return row != nil }) {
+		return rows, nil
+	}
+
+	if err := l.open(ctx); err != nil {
+		return nil, err
+	}
+	rows, err := l.session.Read(ctx, keys)
+	l.tx.noteExisting(keys, rows)
+	return rows, err
+}
+
+func (l *lazySession) Write(ctx context.Context, writes []store.Write) error {
+	t := l.tx
+	deferred := l.deferrable && l.session == nil && t.canDefer(writes)
+	for _, w := range writes {
+		delete(t.prefetched, w.Key)
+		t.existing = append(t.existing, w.Key)
+	}
+	if deferred {
+		t.deferred = append(t.deferred, writes...)
+		return nil
+	}
+
+	if err := l.open(ctx); err != nil {
+		return err
+	}
+	return l.session.Write(ctx, writes)
+}
+
+func (l *lazySession) Abort(ctx context.Context) {
+	if l.session != nil {
+		l.session.Abort(ctx)
+	}
+}
+
+// SortedKeys returns the valid keys, sorted and without duplicates.
+func SortedKeys(keys []store.Key) (sorted []store.Key) {
+	_, _ = store.ReadSorted(keys, func(keys []store.Key) ([]store.Row, error) {
+		sorted = keys
+		return make([]store.Row, len(keys)), nil
+	})
+	return sorted
+}
+
+// Unmanaged returns a store.DB for a transaction that the application began and will end itself.
+// Nothing is deferred. If rows is nil, every call fails.
+func Unmanaged(instance *store.Instance, rows Rows) store.DB { return unmanaged{instance, rows} }
+
+type unmanaged struct {
+	*store.Instance
+	rows Rows
+}
+
+var errNilTx = store.Invalid("store: the transaction is nil")
+
+func (u unmanaged) Update(ctx context.Context, op store.Op) error {
+	if u.rows == nil {
+		return errNilTx
+	}
+	return store.Run(ctx, u.Instance, op, u.rows.Session)
+}
+
+func (u unmanaged) Read(ctx context.Context, keys ...store.Key) ([]store.Row, error) {
+	if u.rows == nil {
+		return nil, errNilTx
+	}
+	return store.ReadSorted(keys, func(keys []store.Key) ([]store.Row, error) {
+		return u.rows.Read(ctx, keys)
+	})
+}
+
+func (u unmanaged) List(ctx context.Context, l store.List) ([]store.Row, error) {
+	if u.rows == nil {
+		return nil, errNilTx
+	}
+	return u.rows.List(ctx, l)
+}

@@ -1,0 +1,172 @@
+package apptx
+
+import (
+	"context"
+	"slices"
+	"strconv"
+
+	"github.com/retryproof/retryproof/store"
+	"github.com/retryproof/retryproof/store/internal/sqltable"
+)
+
+// Scope is the application's handle on a transaction or on a savepoint in it. It also implements
+// store.DB. It is safe for concurrent use; calls run one at a time.
+type Scope struct {
+	tx        *transaction
+	savepoint string // empty for the root
+	committed bool   // the application has called Commit on the root
+}
+
+// locked runs f with exclusive use of the connection, provided that the scope is still usable.
+func (s *Scope) locked(ctx context.Context, f func(t *transaction) error) error {
+	t := s.tx
+	if ctx.Err() != nil {
+		return store.Unavailable(context.Cause(ctx))
+	}
+	select {
+	case t.mutex <- struct{}{}:
+		defer t.unlock()
+	case <-ctx.Done():
+		return store.Unavailable(context.Cause(ctx))
+	}
+
+	if !slices.Contains(t.scopes, s) {
+		return ErrClosed
+	}
+	if t.check(ctx); t.failure != nil {
+		return t.failure
+	}
+	return t.observe(f(t))
+}
+
+// Do calls run, which sends the given application statements. It rejects statements that would end
+// the transaction.
+func (s *Scope) Do(ctx context.Context, run func() error, statements ...string) error {
+	return s.locked(ctx, func(t *transaction) error {
+		var found traits
+		for _, statement := range statements {
+			found |= inspect(statement)
+		}
+
+		if err := t.admit(ctx, found); err != nil {
+			return err
+		}
+		return run()
+	})
+}
+
+// Expose prepares for statements that bypass Do because the application has the raw connection.
+func (s *Scope) Expose(ctx context.Context) error {
+	return s.locked(ctx, func(t *transaction) error { return t.admit(ctx, setsSavepoint|setsRole) })
+}
+
+func (t *transaction) admit(ctx context.Context, found traits) error {
+	if found&endsTransaction != 0 {
+		return t.fail(Aborted("COMMIT and ROLLBACK statements are not allowed; return nil or an error"))
+	}
+
+	if found&setsSavepoint != 0 {
+		t.untracked = true
+		t.prefetched = nil
+		if err := t.flush(ctx); err != nil {
+			return err
+		}
+	}
+
+	t.roleSet = t.roleSet || found&setsRole != 0
+	return nil
+}
+
+// Observe records an error that a statement reported after Do returned, and returns it.
+func (s *Scope) Observe(err error) error {
+	if err != nil {
+		s.tx.mutex <- struct{}{}
+		defer s.tx.unlock()
+	}
+	return s.tx.observe(err)
+}
+
+// Begin sets a savepoint. It fails if the transaction's isolation is weaker than requested.
+func (s *Scope) Begin(ctx context.Context, isolation store.Isolation) (*Scope, error) {
+	if isolation > s.tx.Isolation {
+		return nil, misuse(
+			"store: a nested transaction cannot raise the isolation level",
+			"set the level on the route or call that begins the outer transaction",
+		)
+	}
+
+	nested := &Scope{tx: s.tx}
+	err := s.locked(ctx, func(t *transaction) error {
+		// Writes deferred so far must survive a rollback to the new savepoint.
+		if err := t.flush(ctx); err != nil {
+			return err
+		}
+
+		t.savepoints++
+		nested.savepoint = "retryproof_" + strconv.Itoa(t.savepoints)
+		if err := t.Conn.Exec(ctx, "SAVEPOINT "+nested.savepoint); err != nil {
+			return err
+		}
+		t.scopes = append(t.scopes, nested)
+		return nil
+	})
+	if err != nil {
+		return nil, err
+	}
+	return nested, nil
+}
+
+// Commit releases the savepoint, or rolls it back if that fails. On the root it only disarms
+// Rollback, because the store has more to write before the real COMMIT.
+func (s *Scope) Commit(ctx context.Context) error {
+	err := s.locked(ctx, func(t *transaction) error {
+		if s.savepoint == "" {
+			s.committed = true
+			return nil
+		}
+
+		last := len(t.scopes) - 1
+		if t.scopes[last] != s {
+			return t.fail(Aborted("nested transactions overlap; finish the inner one first"))
+		}
+		if err := t.Conn.Exec(ctx, "RELEASE SAVEPOINT "+s.savepoint); err != nil {
+			return err
+		}
+		t.scopes = t.scopes[:last]
+		return nil
+	})
+	if err != nil {
+		_ = s.Rollback(ctx)
+	}
+	return err
+}
+
+// Rollback rolls back to the savepoint. On the root it dooms the transaction.
+func (s *Scope) Rollback(ctx context.Context) error {
+	// A rollback must take effect even if ctx is canceled.
+	return s.locked(context.WithoutCancel(ctx), func(t *transaction) error {
+		if s.committed {
+			return ErrClosed
+		}
+		if s.savepoint == "" {
+			t.failure = Aborted("the function called Rollback")
+			return nil
+		}
+
+		ctx, cancel := sqltable.CleanupContext(ctx)
+		defer cancel()
+
+		t.scopes = t.scopes[:slices.Index(t.scopes, s)]
+		for _, command := range []string{"ROLLBACK TO SAVEPOINT ", "RELEASE SAVEPOINT "} {
+			if err := t.Conn.Exec(ctx, command+s.savepoint); err != nil {
+				return t.fail(store.Unavailable(err))
+			}
+		}
+		return nil
+	})
+}
+
+// abort dooms the whole transaction.
+func (s *Scope) abort(err error) error {
+	return s.locked(context.Background(), func(t *transaction) error { return t.fail(err) })
+}

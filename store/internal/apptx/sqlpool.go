@@ -1,0 +1,311 @@
+package apptx
+
+import (
+	"context"
+	"database/sql"
+	"database/sql/driver"
+	"errors"
+	"sync"
+
+	"github.com/retryproof/retryproof/store"
+	"github.com/retryproof/retryproof/store/internal/sqltable"
+)
+
+// Acquire returns a connection of the application's database and a function that releases it.
+type Acquire func(context.Context) (conn *sql.Conn, release func(), err error)
+
+// From returns an Acquire for db.
+func From(db *sql.DB) Acquire {
+	return func(ctx context.Context) (*sql.Conn, func(), error) {
+		conn, err := db.Conn(ctx)
+		return conn, func() { _ = conn.Close() }, err
+	}
+}
+
+// SQLPool provides a *sql.DB that joins the transaction in the context.
+//
+// sql.DB and sql.Tx are concrete types, so the only way to intercept their calls is to be their
+// driver. The connections of that driver are virtual: each call is forwarded either to a running
+// transaction or to a connection of the application's database.
+type SQLPool struct {
+	DB *sql.DB
+
+	owner   store.DB
+	tables  *sqltable.DB
+	acquire Acquire
+	running sync.Map // *sql.Tx passed to the application -> *joined
+}
+
+// joined is a scope and the connection that it runs on.
+type joined struct {
+	scope *Scope
+	conn  sqltable.Query
+}
+
+// rootKey is the context key with which Run passes the root scope to BeginTx.
+type rootKey struct{}
+
+// NewSQLPool returns a pool that joins the transactions of owner.
+func NewSQLPool(owner store.DB, tables *sqltable.DB, acquire Acquire) *SQLPool {
+	p := &SQLPool{owner: owner, tables: tables, acquire: acquire}
+	p.DB = sql.OpenDB(connector{p})
+	return p
+}
+
+// Run is like the package-level [Run], but passes f a *sql.Tx whose statements go to conn.
+func (p *SQLPool) Run(ctx context.Context, config Config, conn sqltable.Query, f func(context.Context, *sql.Tx) error) error {
+	var tx *sql.Tx
+	defer func() {
+		if tx != nil {
+			p.running.Delete(tx)
+			_ = tx.Rollback() // Frees the virtual connection; the real transaction has ended.
+		}
+	}()
+
+	return Run(ctx, config, func(scope *Scope) (err error) {
+		root := &joined{scope, conn}
+		if tx, err = p.DB.BeginTx(context.WithValue(ctx, rootKey{}, root), nil); err != nil {
+			return store.Unavailable(err)
+		}
+
+		p.running.Store(tx, root)
+		return f(store.ContextWithTx(ctx, p.owner, tx), tx)
+	})
+}
+
+// Within implements store.Transactor.
+func (p *SQLPool) Within(tx *sql.Tx) store.DB {
+	if tx == nil {
+		return Unmanaged(&p.tables.Instance, nil)
+	}
+	if root, ok := p.running.Load(tx); ok {
+		return root.(*joined).scope
+	}
+	return Unmanaged(&p.tables.Instance, sqltable.Tx{DB: p.tables, Query: tx})
+}
+
+// fromContext returns the transaction that ctx carries, or nil if there is none.
+func (p *SQLPool) fromContext(ctx context.Context) (*joined, error) {
+	carried, ok := store.TxFromContext[any](ctx, p.owner)
+	if !ok {
+		return nil, nil
+	}
+
+	tx, ok := carried.(*sql.Tx)
+	if !ok {
+		return nil, ErrForeign
+	}
+	root, ok := p.running.Load(tx)
+	if !ok {
+		return nil, ErrClosed
+	}
+	return root.(*joined), nil
+}
+
+type connector struct{ pool *SQLPool }
+
+func (c connector) Connect(context.Context) (driver.Conn, error) { return c.Open("") }
+func (c connector) Driver() driver.Driver                        { return c }
+func (c connector) Open(string) (driver.Conn, error)             { return &virtualConn{pool: c.pool}, nil }
+
+// virtualConn implements driver.Conn, and driver.Tx for the transaction that is open on it.
+type virtualConn struct {
+	pool *SQLPool
+
+	// A real connection is held from first use until this one is returned to the pool, so that
+	// sql.Conn keeps its session state.
+	conn    *sql.Conn
+	release func()
+
+	// At most one of these is set, between BeginTx and Commit or Rollback.
+	plain  *sql.Tx
+	joined *joined
+
+	txContext context.Context // passed to BeginTx
+}
+
+// route returns the destination of a call. The scope is nil outside a managed transaction.
+func (c *virtualConn) route(ctx context.Context) (*Scope, sqltable.Query, error) {
+	if c.joined != nil {
+		return c.joined.scope, c.joined.conn, nil
+	}
+
+	root, err := c.pool.fromContext(ctx)
+	switch {
+	case err != nil:
+		return nil, nil, err
+	case root != nil && c.plain != nil:
+		return nil, nil, misuse(
+			"store: this sql.Tx was begun outside the transaction in the context",
+			"call BeginTx with the handler's context instead of Begin",
+		)
+	case root != nil:
+		return root.scope, root.conn, nil
+	case c.plain != nil:
+		return nil, c.plain, nil
+	}
+
+	err = c.connect(ctx)
+	return nil, c.conn, err
+}
+
+func (c *virtualConn) connect(ctx context.Context) (err error) {
+	if c.conn == nil {
+		c.conn, c.release, err = c.pool.acquire(ctx)
+	}
+	return err
+}
+
+func (c *virtualConn) ExecContext(ctx context.Context, query string, args []driver.NamedValue) (driver.Result, error) {
+	scope, target, err := c.route(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if scope == nil {
+		return target.ExecContext(ctx, query, arguments(args)...)
+	}
+
+	var result sql.Result
+	err = scope.Do(ctx, func() error {
+		result, err = target.ExecContext(ctx, query, arguments(args)...)
+		return err
+	}, query)
+	return result, err
+}
+
+func (c *virtualConn) QueryContext(ctx context.Context, query string, args []driver.NamedValue) (driver.Rows, error) {
+	scope, target, err := c.route(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if scope == nil {
+		return queryRows(ctx, target, query, args)
+	}
+
+	// Code written for a pool may run a statement while it iterates over rows. A transaction has
+	// only one connection, so the result is read completely.
+	var rows *sqlRows
+	err = scope.Do(ctx, func() error {
+		if rows, err = queryRows(ctx, target, query, args); err != nil {
+			return err
+		}
+		return rows.buffer()
+	}, query)
+	return rows, err
+}
+
+func (c *virtualConn) BeginTx(ctx context.Context, opts driver.TxOptions) (driver.Tx, error) {
+	c.txContext = ctx
+	if root, ok := ctx.Value(rootKey{}).(*joined); ok {
+		c.joined = root
+		return c, nil
+	}
+
+	scope, target, err := c.route(ctx)
+	if err != nil {
+		return nil, err
+	}
+
+	level := sql.IsolationLevel(opts.Isolation)
+	if scope == nil {
+		c.plain, err = c.conn.BeginTx(ctx, &sql.TxOptions{Isolation: level, ReadOnly: opts.ReadOnly})
+		return c, err
+	}
+
+	nested, err := scope.Begin(ctx, isolationOf(level))
+	if err != nil {
+		return nil, err
+	}
+	c.joined = &joined{nested, target}
+	return c, nil
+}
+
+func isolationOf(level sql.IsolationLevel) store.Isolation {
+	switch {
+	case level >= sql.LevelSerializable:
+		return store.Serializable
+	case level >= sql.LevelRepeatableRead:
+		return store.RepeatableRead
+	}
+	return store.ReadCommitted
+}
+
+func (c *virtualConn) Commit() error {
+	defer c.endTx()
+	if c.plain != nil {
+		return c.plain.Commit()
+	}
+	return c.joined.scope.Commit(c.txContext)
+}
+
+func (c *virtualConn) Rollback() error {
+	defer c.endTx()
+	if c.plain != nil {
+		return c.plain.Rollback()
+	}
+
+	// After a cancellation, database/sql rolls back from another goroutine at an arbitrary time.
+	// Rolling back to the savepoint could then silently undo unrelated later statements.
+	if cause := context.Cause(c.txContext); cause != nil {
+		return c.joined.scope.abort(store.Unavailable(cause))
+	}
+	return c.joined.scope.Rollback(c.txContext)
+}
+
+func (c *virtualConn) endTx() { c.plain, c.joined, c.txContext = nil, nil, nil }
+
+func (c *virtualConn) Ping(ctx context.Context) error {
+	_, err := c.ExecContext(ctx, "SELECT 1", nil)
+	return err
+}
+
+// IsValid is called whenever the connection is returned to the pool.
+func (c *virtualConn) IsValid() bool { return c.Close() == nil }
+
+func (c *virtualConn) Close() error {
+	if c.conn != nil {
+		c.release()
+		c.conn = nil
+	}
+	return nil
+}
+
+// CheckNamedValue leaves argument conversion to the real driver.
+func (*virtualConn) CheckNamedValue(*driver.NamedValue) error { return nil }
+
+// Prepare only records the text, because each execution may go to a different connection.
+func (c *virtualConn) Prepare(query string) (driver.Stmt, error) { return virtualStmt{c, query}, nil }
+
+// Begin is required by driver.Conn, but database/sql calls BeginTx instead.
+func (*virtualConn) Begin() (driver.Tx, error) { return nil, errors.ErrUnsupported }
+
+type virtualStmt struct {
+	conn  *virtualConn
+	query string
+}
+
+func (s virtualStmt) ExecContext(ctx context.Context, args []driver.NamedValue) (driver.Result, error) {
+	return s.conn.ExecContext(ctx, s.query, args)
+}
+
+func (s virtualStmt) QueryContext(ctx context.Context, args []driver.NamedValue) (driver.Rows, error) {
+	return s.conn.QueryContext(ctx, s.query, args)
+}
+
+func (virtualStmt) Close() error  { return nil }
+func (virtualStmt) NumInput() int { return -1 }
+
+// Exec and Query are required by driver.Stmt, but database/sql calls the Context variants instead.
+func (virtualStmt) Exec([]driver.Value) (driver.Result, error) { return nil, errors.ErrUnsupported }
+func (virtualStmt) Query([]driver.Value) (driver.Rows, error)  { return nil, errors.ErrUnsupported }
+
+func arguments(values []driver.NamedValue) []any {
+	args := make([]any, len(values))
+	for i, v := range values {
+		args[i] = v.Value
+		if v.Name != "" {
+			args[i] = sql.Named(v.Name, v.Value)
+		}
+	}
+	return args
+}

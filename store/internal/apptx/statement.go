@@ -1,0 +1,108 @@
+package apptx
+
+import (
+	"slices"
+	"strings"
+)
+
+// traits is the set of ways in which SQL text affects the transaction around it.
+type traits uint8
+
+const (
+	endsTransaction traits = 1 << iota
+	setsSavepoint
+	setsRole
+)
+
+// inspect classifies PostgreSQL or SQLite text, which may hold several statements, by the leading
+// keywords of each. It guards against mistakes and is not a security boundary.
+func inspect(sql string) (found traits) {
+	if strings.Contains(sql, "set_config") && strings.Contains(sql, "'role'") {
+		found |= setsRole
+	}
+
+	afterCreate := false // The body of a trigger or function may end with "; END".
+	for sql != "" {
+		var words [3]string
+		words, sql = nextStatement(sql)
+		is := func(keyword string) bool { return strings.EqualFold(words[0], keyword) }
+		has := func(keyword string) bool {
+			return slices.ContainsFunc(words[1:], func(w string) bool { return strings.EqualFold(w, keyword) })
+		}
+
+		switch {
+		case is("create"):
+			afterCreate = true
+		case is("savepoint"):
+			found |= setsSavepoint
+		case is("set") && has("role"):
+			found |= setsRole
+		case is("commit"), is("abort"), is("end") && !afterCreate,
+			is("rollback") && !has("to"), is("prepare") && has("transaction"):
+			found |= endsTransaction
+		}
+	}
+	return found
+}
+
+// nextStatement returns the leading words of the first statement and the text after its semicolon.
+func nextStatement(sql string) (words [3]string, rest string) {
+	single := !strings.Contains(sql, ";")
+	for n := 0; sql != "" && (n < len(words) || !single); {
+		switch c := sql[0]; {
+		case c == ';':
+			return words, sql[1:]
+		case c == '\'' || c == '"':
+			_, sql, _ = strings.Cut(sql[1:], sql[:1])
+		case strings.HasPrefix(sql, "--"):
+			_, sql, _ = strings.Cut(sql, "\n")
+		case strings.HasPrefix(sql, "/*"):
+			_, sql, _ = strings.Cut(sql[2:], "*/")
+		case strings.HasPrefix(sql, "E'"), strings.HasPrefix(sql, "e'"):
+			sql = skipEscapeString(sql[2:])
+		case c == '$':
+			sql = skipDollar(sql)
+		default:
+			length := wordLength(sql)
+			if length > 0 && n < len(words) {
+				words[n] = sql[:length]
+				n++
+			}
+			sql = sql[max(length, 1):]
+		}
+	}
+	return words, ""
+}
+
+func wordLength(s string) int {
+	for i := range len(s) {
+		c := s[i]
+		letter := 'a' <= c && c <= 'z' || 'A' <= c && c <= 'Z' || c == '_' || c >= 0x80
+		if !letter && (c < '0' || c > '9') {
+			return i
+		}
+	}
+	return len(s)
+}
+
+// skipEscapeString skips the remainder of an E'...' literal.
+func skipEscapeString(s string) string {
+	for i := 0; i < len(s); i++ {
+		if s[i] == '\\' || strings.HasPrefix(s[i:], "''") {
+			i++
+		} else if s[i] == '\'' {
+			return s[i+1:]
+		}
+	}
+	return ""
+}
+
+// skipDollar skips a placeholder such as $1 or a literal such as $tag$...$tag$.
+func skipDollar(s string) string {
+	end := 1 + wordLength(s[1:])
+	if !strings.HasPrefix(s[end:], "$") {
+		return s[end:]
+	}
+	_, rest, _ := strings.Cut(s[end+1:], s[:end+1])
+	return rest
+}

@@ -1,0 +1,43 @@
+package apptx
+
+import (
+	"strings"
+	"testing"
+)
+
+func TestInspect_ClassifiesStatements(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		sql  string
+		want traits
+	}{
+		{"", 0},
+		{"UPDATE users SET role = $1", 0},
+		{`SELECT ';commit', ";end", E'\';commit' -- ;commit`, 0},
+		{"DO $x$ BEGIN PERFORM 1; END $x$", 0},
+		{"CREATE TRIGGER t AFTER INSERT ON a BEGIN SELECT 1; END", 0},
+		{"rollback transaction to a", 0},
+		{"-- name: Done\n/* x */ Commit", endsTransaction},
+		{"INSERT INTO a VALUES ($1, 'it''s');END;BEGIN", endsTransaction},
+		{"ROLLBACK AND CHAIN", endsTransaction},
+		{"PREPARE TRANSACTION 'x'", endsTransaction},
+		{"savepoint a; SET LOCAL ROLE b", setsSavepoint | setsRole},
+		{"SELECT set_config('role', $1, true)", setsRole},
+	} {
+		if got := inspect(c.sql); got != c.want {
+			t.Errorf("inspect(%q) = %03b, want %03b", c.sql, got, c.want)
+		}
+	}
+}
+
+func FuzzInspect(f *testing.F) {
+	f.Add(`'; COMMIT; $a$ /* E'\`)
+	f.Fuzz(func(t *testing.T, text string) {
+		inspect(text) // Must not panic or hang.
+
+		query := "SELECT '" + strings.ReplaceAll(text, "'", "''") + "'"
+		if inspect(query)&endsTransaction != 0 || inspect(query+"; COMMIT")&endsTransaction == 0 {
+			t.Errorf("string literal changed the classification of %q", query)
+		}
+	})
+}

@@ -1,0 +1,41 @@
+// Package postgres is the PostgreSQL store. Use [New] with a pgx pool, [NewSQL] with database/sql,
+// or [Open] with a URL.
+//
+// # Guarantees
+//
+// The store implements [store.Transactor]. Concurrent updates share commits, and an update takes one
+// or two round trips. It works through a transaction pooler such as PgBouncer and rejects read
+// replicas. An update that needs a locked row fails after [Config.LockTimeout] without delaying
+// unrelated updates.
+//
+// A crash before COMMIT writes nothing. If the process or connection fails during COMMIT, either
+// everything or nothing is written, and the error is Unknown.
+//
+// # Application transactions
+//
+// Transact runs on the application's pool. With pgx it adds no round trips to a plain transaction:
+// the advisory lock and the key lookup are pipelined with BEGIN, and events and the stored response
+// with COMMIT. The function that it runs may:
+//
+//   - Call Commit, which takes effect when the function returns nil. Rollback makes Transact fail.
+//     COMMIT and ROLLBACK statements are rejected before they are sent.
+//   - Use savepoints. Rolling one back also discards the events published inside it.
+//   - Use SET LOCAL ROLE or change search_path. The store's statements run under its original role.
+//     The first time a role switch is hidden in an SQL function, Transact fails with CodeConflict
+//     and the retry succeeds.
+//   - Run at any isolation level. Above READ COMMITTED, keys are looked up just before the
+//     transaction, so unrelated keys do not cause serialization failures.
+//
+// # Existing repositories
+//
+// Construct repositories with [Store.Pool] or [SQL.Pool] instead of the original pool. Calls whose
+// context carries a transaction then join it, and other calls go to the original pool. If that
+// transaction has ended, the call fails. Inside a transaction:
+//
+//   - Begin sets a savepoint. It cannot raise the isolation level, and read-only mode is not
+//     enforced. Savepoints must nest, and rolling one back undoes every statement since it was set.
+//   - Statements run one at a time, and query results are read into memory. Code may therefore query
+//     from several goroutines or while iterating over rows.
+//   - A failed statement aborts the transaction. To continue after an expected error, use
+//     ON CONFLICT or a savepoint.
+package postgres

@@ -1,0 +1,101 @@
+package postgres
+
+import (
+	"context"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/retryproof/retryproof/store"
+	"github.com/retryproof/retryproof/store/internal/apptx"
+)
+
+// Pool has the query methods of pgxpool.Pool, but joins the transaction in the context if there is
+// one. It satisfies the DBTX interface that sqlc generates. See the package documentation.
+type Pool struct{ store *Store }
+
+// Pool returns a wrapper of the application's pool that joins the transaction in the context.
+func (s *Store) Pool() *Pool { return &Pool{s} }
+
+// querier is a pgx pool, connection or transaction.
+type querier interface {
+	sender
+	Exec(ctx context.Context, sql string, args ...any) (pgconn.CommandTag, error)
+}
+
+// target is the application's pool or a managedTx.
+type target interface {
+	querier
+	QueryRow(ctx context.Context, sql string, args ...any) pgx.Row
+	CopyFrom(context.Context, pgx.Identifier, []string, pgx.CopyFromSource) (int64, error)
+	BeginTx(context.Context, pgx.TxOptions) (pgx.Tx, error)
+}
+
+func (p *Pool) route(ctx context.Context) (target, error) {
+	carried, ok := store.TxFromContext[any](ctx, p.store)
+	if !ok {
+		return p.store.app, nil
+	}
+	if tx, ok := carried.(*managedTx); ok {
+		return tx, nil
+	}
+	return nil, apptx.ErrForeign
+}
+
+// Exec executes a statement.
+func (p *Pool) Exec(ctx context.Context, sql string, args ...any) (pgconn.CommandTag, error) {
+	to, err := p.route(ctx)
+	if err != nil {
+		return pgconn.CommandTag{}, err
+	}
+	return to.Exec(ctx, sql, args...)
+}
+
+// Query executes a query. Inside a transaction, the result is read into memory.
+func (p *Pool) Query(ctx context.Context, sql string, args ...any) (pgx.Rows, error) {
+	to, err := p.route(ctx)
+	if err != nil {
+		return &bufferedRows{err: err}, err
+	}
+	return to.Query(ctx, sql, args...)
+}
+
+// QueryRow executes a query that returns at most one row. Errors are reported by Scan.
+func (p *Pool) QueryRow(ctx context.Context, sql string, args ...any) pgx.Row {
+	to, err := p.route(ctx)
+	if err != nil {
+		return firstRow{&bufferedRows{err: err}}
+	}
+	return to.QueryRow(ctx, sql, args...)
+}
+
+// SendBatch sends a batch. Inside a transaction, close the results before any other call.
+func (p *Pool) SendBatch(ctx context.Context, b *pgx.Batch) pgx.BatchResults {
+	to, err := p.route(ctx)
+	if err != nil {
+		return pgx.FailedBatchResults(b, err)
+	}
+	return to.SendBatch(ctx, b)
+}
+
+// CopyFrom inserts rows with the COPY protocol and returns their number. Inside a transaction,
+// source must not use that transaction or its query results.
+func (p *Pool) CopyFrom(ctx context.Context, table pgx.Identifier, columns []string, source pgx.CopyFromSource) (int64, error) {
+	to, err := p.route(ctx)
+	if err != nil {
+		return 0, err
+	}
+	return to.CopyFrom(ctx, table, columns, source)
+}
+
+// Begin starts a transaction, or sets a savepoint if ctx already carries one.
+func (p *Pool) Begin(ctx context.Context) (pgx.Tx, error) { return p.BeginTx(ctx, pgx.TxOptions{}) }
+
+// BeginTx is Begin with options. Inside a transaction, it fails if opts requires stronger isolation.
+func (p *Pool) BeginTx(ctx context.Context, opts pgx.TxOptions) (pgx.Tx, error) {
+	to, err := p.route(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return to.BeginTx(ctx, opts)
+}

@@ -1,0 +1,227 @@
+package postgres
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/retryproof/retryproof/store"
+	"github.com/retryproof/retryproof/store/internal/sqltable"
+)
+
+// primaryOnly fails with SQLSTATE 22P02 on a replica. Behind a pooler, any transaction may be
+// routed to a different server.
+const primaryOnly = "SELECT (CASE WHEN pg_is_in_recovery() THEN 'a replica' ELSE '1' END)::int"
+
+// durableCommit overrides synchronous_commit=off. A commit that precedes an external call or a
+// response must survive a server crash.
+const durableCommit = "SET LOCAL synchronous_commit = on"
+
+func (d *database) Update(ctx context.Context, op store.Op) error {
+	wait := cmp.Or(op.Wait, d.config.LockTimeout)
+	return store.Run(ctx, &d.Instance, op, func(ctx context.Context) (store.Session, error) {
+		return d.begin(ctx, wait)
+	})
+}
+
+// writeSpeculative commits writes in one round trip; see [store.GroupConfig].
+func (d *database) writeSpeculative(ctx context.Context, writes []store.Write) error {
+	s, err := d.begin(ctx, store.ShortWait)
+	if err != nil {
+		return err
+	}
+	s.speculative = true
+	return s.Write(ctx, writes)
+}
+
+func (d *database) Read(ctx context.Context, keys ...store.Key) ([]store.Row, error) {
+	return store.ReadSorted(keys, func(keys []store.Key) ([]store.Row, error) {
+		conn, err := d.acquire(ctx, d.pool)
+		if err != nil {
+			return nil, err
+		}
+		defer conn.Release()
+
+		// Each table has its own SELECT, and all must use the same snapshot.
+		snapshot := keys[0].Table != keys[len(keys)-1].Table
+
+		b := &pgx.Batch{}
+		if snapshot {
+			b.Queue("BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY")
+		}
+		if d.config.Pooled {
+			b.Queue(primaryOnly)
+		}
+		rows := d.queueRead(b, keys, false)
+		if snapshot {
+			b.Queue("COMMIT")
+		}
+		return rows, send(ctx, conn, b)
+	})
+}
+
+func (d *database) List(ctx context.Context, l store.List) ([]store.Row, error) {
+	conn, err := d.acquire(ctx, d.pool)
+	if err != nil {
+		return nil, err
+	}
+	defer conn.Release()
+
+	if d.config.Pooled {
+		if _, err := conn.Exec(ctx, primaryOnly); err != nil {
+			return nil, notDone(err)
+		}
+	}
+	return d.list(ctx, conn, l)
+}
+
+// acquire returns a connection from pool. Its errors are NotDone.
+func (d *database) acquire(ctx context.Context, pool *pgxpool.Pool) (*pgxpool.Conn, error) {
+	conn, err := pool.Acquire(ctx)
+	if err != nil {
+		return nil, notDone(fmt.Errorf("acquire connection: %w", redactError(err)))
+	}
+	if err := d.awaitReplication(ctx, conn); err != nil {
+		conn.Release()
+		return nil, err
+	}
+	return conn, nil
+}
+
+// session is a transaction on a private connection.
+type session struct {
+	db          *database
+	conn        *pgxpool.Conn
+	next        *pgx.Batch // statements for the next round trip
+	speculative bool       // rows were not read, so updates must check their versions
+}
+
+func (d *database) begin(ctx context.Context, wait time.Duration) (*session, error) {
+	conn, err := d.acquire(ctx, d.pool)
+	if err != nil {
+		return nil, err
+	}
+
+	b := &pgx.Batch{}
+	b.Queue("BEGIN ISOLATION LEVEL READ COMMITTED")
+	if d.config.Pooled || wait != store.ShortWait {
+		b.Queue(fmt.Sprintf("SET LOCAL lock_timeout = %d", max(wait.Milliseconds(), 1)))
+	}
+	if d.config.Pooled {
+		b.Queue(primaryOnly)
+	}
+	if d.settings.asyncCommit {
+		b.Queue(durableCommit)
+	}
+	return &session{db: d, conn: conn, next: b}, nil
+}
+
+func (s *session) Read(ctx context.Context, keys []store.Key) ([]store.Row, error) {
+	b := s.next
+	s.next = &pgx.Batch{}
+
+	rows := s.db.queueRead(b, keys, true)
+	return rows, send(ctx, s.conn, b)
+}
+
+func (s *session) Write(ctx context.Context, writes []store.Write) error {
+	defer s.Abort(ctx)
+
+	s.db.queue(s.next, writes, s.speculative)
+	s.next.Queue("COMMIT")
+	err := s.conn.SendBatch(ctx, s.next).Close()
+	return s.db.checkReplicated(s.conn.Conn(), classifyCommitError(err))
+}
+
+func (s *session) Abort(ctx context.Context) {
+	rollback(ctx, s.conn.Conn())
+	s.conn.Release()
+}
+
+// Transaction states reported by pgconn.PgConn.TxStatus.
+const (
+	txIdle   = 'I'
+	txActive = 'T'
+	txFailed = 'E'
+)
+
+// rollback ends the open transaction, if any. If that fails, the pool discards the connection.
+func rollback(ctx context.Context, conn *pgx.Conn) {
+	if conn.IsClosed() || conn.PgConn().TxStatus() == txIdle {
+		return
+	}
+
+	ctx, cancel := sqltable.CleanupContext(ctx)
+	defer cancel()
+	_, _ = conn.Exec(ctx, "ROLLBACK")
+}
+
+// txRows implements apptx.Rows for a pgx transaction.
+type txRows struct {
+	db *database
+	tx querier
+}
+
+func (r txRows) Read(ctx context.Context, keys []store.Key) ([]store.Row, error) {
+	b := &pgx.Batch{}
+	rows := r.db.queueRead(b, keys, false)
+	return rows, send(ctx, r.tx, b)
+}
+
+func (r txRows) List(ctx context.Context, l store.List) ([]store.Row, error) {
+	return r.db.list(ctx, r.tx, l)
+}
+
+func (r txRows) Session(context.Context) (store.Session, error) {
+	return &savepointSession{txRows: r}, nil
+}
+
+// savepointSession is an update in the application's transaction. Its first round trip sets a
+// savepoint and its last one releases it.
+type savepointSession struct {
+	txRows
+	open bool
+}
+
+func (s *savepointSession) batch() *pgx.Batch {
+	b := &pgx.Batch{}
+	if !s.open {
+		s.open = true
+		b.Queue("SAVEPOINT retryproof")
+	}
+	return b
+}
+
+func (s *savepointSession) Read(ctx context.Context, keys []store.Key) ([]store.Row, error) {
+	b := s.batch()
+	rows := s.db.queueRead(b, keys, true)
+	return rows, send(ctx, s.tx, b)
+}
+
+func (s *savepointSession) Write(ctx context.Context, writes []store.Write) error {
+	b := s.batch()
+	s.db.queue(b, writes, false)
+	b.Queue("RELEASE SAVEPOINT retryproof")
+
+	err := send(ctx, s.tx, b)
+	if err != nil {
+		s.Abort(ctx)
+	}
+	return err
+}
+
+func (s *savepointSession) Abort(ctx context.Context) {
+	if !s.open {
+		return
+	}
+
+	ctx, cancel := sqltable.CleanupContext(ctx)
+	defer cancel()
+
+	// If this fails, the transaction is aborted and cannot commit.
+	_, _ = s.tx.Exec(ctx, "ROLLBACK TO SAVEPOINT retryproof; RELEASE SAVEPOINT retryproof")
+}

@@ -1,0 +1,221 @@
+package postgres
+
+import (
+	"context"
+	"database/sql"
+	"database/sql/driver"
+	"errors"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/retryproof/retryproof/store"
+	"github.com/retryproof/retryproof/store/internal/apptx"
+	"github.com/retryproof/retryproof/store/internal/sqltable"
+)
+
+// SQL is a PostgreSQL store for applications that use database/sql, including sqlx and GORM. It
+// also has the Tables, Migrate and Drop methods of [Store]. It is safe for concurrent use.
+type SQL struct {
+	*base
+	handle *sql.DB
+	pool   *apptx.SQLPool
+}
+
+// base lets SQL embed a Store without exposing the pgx methods that it overrides.
+type base = Store
+
+var _ store.Transactor[*sql.Tx] = (*SQL)(nil)
+
+// NewSQL is like [New] for a database/sql handle.
+//
+// If db uses the pgx driver, the store's private connections copy its configuration. With another
+// driver such as lib/pq, or a wrapper around pgx, set config.URL to the same database.
+func NewSQL(ctx context.Context, db *sql.DB, config Config) (*SQL, error) {
+	if db == nil {
+		return nil, store.Invalid("postgres: NewSQL requires a database handle")
+	}
+
+	schema := config.withDefaults().Schema
+	if err := checkSeparateSchema(db.QueryRowContext(ctx, isDefaultSchema, schema), schema); err != nil {
+		return nil, err
+	}
+	parsed, err := poolConfig(ctx, db, config.URL)
+	if err != nil {
+		return nil, err
+	}
+
+	s := &SQL{handle: db}
+	if s.base, err = open(ctx, parsed, config); err != nil {
+		return nil, err
+	}
+	s.pool = apptx.NewSQLPool(s, &s.db.DB, apptx.From(db))
+
+	if err := s.inspectHandle(ctx); err != nil {
+		return nil, errors.Join(err, s.Close())
+	}
+	return s, nil
+}
+
+// poolConfig returns the configuration for the private connections.
+func poolConfig(ctx context.Context, db *sql.DB, url string) (*pgxpool.Config, error) {
+	parsed, err := parseURL(url)
+	if err != nil || url != "" {
+		return parsed, err
+	}
+
+	conn, err := db.Conn(ctx)
+	if err != nil {
+		return nil, withServerMessage(notDone(err))
+	}
+	defer func() { _ = conn.Close() }()
+
+	native := nativeConn(conn)
+	if native == nil {
+		return nil, store.Invalid("postgres: Config.URL is required because the handle does not use the pgx driver")
+	}
+	parsed.ConnConfig = native.Config()
+	parsed.ConnConfig.OnNotification = nil // pgx binds this callback to the original connection.
+	return parsed, nil
+}
+
+// nativeConn returns the pgx connection behind conn, or nil for other drivers.
+func nativeConn(conn *sql.Conn) (native *pgx.Conn) {
+	_ = conn.Raw(func(driverConn any) error {
+		if c, ok := driverConn.(interface{ Conn() *pgx.Conn }); ok {
+			native = c.Conn()
+		}
+		return nil
+	})
+	return native
+}
+
+// inspectHandle loads the handle's settings and verifies that it reaches the store's database.
+// Otherwise the relay would never see the events that transactions publish.
+func (s *SQL) inspectHandle(ctx context.Context) error {
+	err := s.db.settings.scan(s.handle.QueryRowContext(ctx, selectSettings))
+	if err != nil || s.db.config.SkipSchemaCheck {
+		return err
+	}
+
+	const undefinedTable = "42P01"
+	query := "SELECT EXISTS (SELECT FROM " + s.db.Name(store.Identities) + " WHERE value = $1)"
+	var same bool
+	err = s.handle.QueryRowContext(ctx, query, string(s.ID())).Scan(&same)
+	if err == nil && !same || apptx.SQLState(err) == undefinedTable {
+		return store.Invalid("postgres: Config.URL and the database handle refer to different databases")
+	}
+	return notDone(err)
+}
+
+// Pool returns a handle that joins the transaction in the context and otherwise uses the handle
+// passed to [NewSQL]. Pass it to sqlc, sqlx.NewDb or GORM. Only calls that receive the context can
+// join: use ExecContext, BeginTx, or GORM's WithContext. See the package documentation.
+//
+// Set connection limits on the original handle, not on this one. Prepared statements are sent as
+// ordinary queries, and only those prepared on this handle can be passed to Tx.StmtContext.
+func (s *SQL) Pool() *sql.DB { return s.pool.DB }
+
+// Close closes the store's private connections and [SQL.Pool], but not the original handle.
+func (s *SQL) Close() error { return errors.Join(s.pool.DB.Close(), s.base.Close()) }
+
+// Within is [Store.Within] for database/sql.
+func (s *SQL) Within(tx *sql.Tx) store.DB { return s.pool.Within(tx) }
+
+// Transact is [Store.Transact] for database/sql, which needs one round trip per statement.
+func (s *SQL) Transact(ctx context.Context, opts store.TxOptions, f func(ctx context.Context, tx *sql.Tx) error) error {
+	if s.db.unconfirmed.Load() > 0 {
+		private, err := s.db.acquire(ctx, s.db.pool) // Waits for replication.
+		if err != nil {
+			return err
+		}
+		private.Release()
+	}
+
+	raw, err := s.handle.Conn(ctx)
+	if err != nil {
+		return notDone(err)
+	}
+	defer func() { _ = raw.Close() }()
+
+	conn := &sqlConn{Tx: sqltable.Tx{DB: &s.db.DB, Query: raw}, db: s.db, conn: raw}
+	config := s.db.txConfig(conn, opts)
+	if config.Rows, err = conn.begin(ctx, config, opts.Lock); err != nil {
+		_, _ = conn.Rollback(ctx, nil)
+		return err
+	}
+	return s.pool.Run(ctx, config, raw, f)
+}
+
+// sqlConn implements apptx.Conn. It sends BEGIN and COMMIT as statements, because sql.Tx cannot put
+// a deadline on a rollback.
+type sqlConn struct {
+	sqltable.Tx
+	db   *database
+	conn *sql.Conn
+}
+
+// begin runs the same statements as pgxConn.begin.
+func (c *sqlConn) begin(ctx context.Context, config apptx.Config, lock string) (rows []store.Row, err error) {
+	if config.Stale {
+		if rows, err = c.Read(ctx, config.Keys); err != nil {
+			return nil, err
+		}
+	}
+	for _, statement := range c.db.beginStatements(config.Isolation) {
+		if err := c.Exec(ctx, statement); err != nil {
+			return nil, notDone(err)
+		}
+	}
+
+	acquired := true
+	if lock != "" {
+		if err := c.conn.QueryRowContext(ctx, tryLock, c.db.lockID(lock)).Scan(&acquired); err != nil {
+			return nil, notDone(err)
+		}
+	}
+	if !config.Stale {
+		if rows, err = c.Read(ctx, config.Keys); err != nil {
+			return nil, err
+		}
+	}
+	return rows, checkLock(acquired, rows)
+}
+
+func (c *sqlConn) Commit(ctx context.Context, writes []store.Write) error {
+	if err := c.Write(ctx, writes); err != nil {
+		return err
+	}
+
+	// In an aborted transaction, COMMIT would roll back without reporting an error. Any other
+	// statement fails there, so at least one must come first.
+	if len(writes) == 0 {
+		if err := c.Exec(ctx, "SELECT 1"); err != nil {
+			return notDone(err)
+		}
+	}
+
+	err := c.Exec(ctx, "COMMIT")
+	return c.db.checkReplicated(nativeConn(c.conn), classifyAppCommitError(err))
+}
+
+func (c *sqlConn) Rollback(ctx context.Context, keys []store.Key) ([]store.Row, error) {
+	ctx, cancel := sqltable.CleanupContext(ctx)
+	defer cancel()
+
+	if err := c.Exec(ctx, "ROLLBACK"); err != nil {
+		// The transaction may still be open, so the connection must not be reused.
+		_ = c.conn.Raw(func(any) error { return driver.ErrBadConn })
+		return nil, notDone(err)
+	}
+	return c.Read(ctx, keys)
+}
+
+// Check has nothing to detect: PostgreSQL never leaves a transaction by itself, and the application
+// found no access to the connection.
+func (*sqlConn) Check(context.Context, bool) error { return nil }
+
+func (c *sqlConn) AsStoreRole(ctx context.Context, f func() error) error {
+	swap := func(ctx context.Context, role string) pgx.Row { return c.conn.QueryRowContext(ctx, swapRole, role) }
+	return c.db.asStoreRole(ctx, swap, f)
+}

@@ -1,0 +1,254 @@
+package postgres
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"encoding/binary"
+	"slices"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/store"
+	"github.com/retryproof/retryproof/store/internal/apptx"
+	"github.com/retryproof/retryproof/store/internal/sqltable"
+)
+
+// Transact implements [store.Transactor]. The package documentation describes what f may do.
+func (s *Store) Transact(ctx context.Context, opts store.TxOptions, f func(ctx context.Context, tx pgx.Tx) error) error {
+	pooled, err := s.db.acquire(ctx, s.app)
+	if err != nil {
+		return err
+	}
+	defer pooled.Release()
+
+	conn := &pgxConn{txRows: txRows{s.db, pooled.Conn()}, conn: pooled.Conn()}
+	defer conn.closeLargeObjects(ctx)
+
+	config := s.db.txConfig(conn, opts)
+	if config.Rows, err = conn.begin(ctx, config, opts.Lock); err != nil {
+		rollback(ctx, conn.conn)
+		return err
+	}
+
+	return apptx.Run(ctx, config, func(scope *apptx.Scope) error {
+		var tx pgx.Tx = &managedTx{scope: scope, conn: conn}
+		return f(store.ContextWithTx(ctx, s, tx), tx)
+	})
+}
+
+// Within implements [store.Transactor]. tx may also be a transaction that you began yourself on the
+// same database; its current role must then have access to the store's tables. Updates that are not
+// deferred run under a savepoint, so a duplicate key does not abort tx.
+func (s *Store) Within(tx pgx.Tx) store.DB {
+	switch tx := tx.(type) {
+	case nil:
+		return apptx.Unmanaged(&s.db.Instance, nil)
+	case *managedTx:
+		if tx.conn.db == s.db {
+			return tx.scope
+		}
+	}
+	return apptx.Unmanaged(&s.db.Instance, txRows{s.db, tx})
+}
+
+func (d *database) txConfig(conn apptx.Conn, opts store.TxOptions) apptx.Config {
+	isolation := max(opts.Isolation, d.settings.isolation)
+	keys := apptx.SortedKeys(opts.Reads)
+	return apptx.Config{
+		Conn:        conn,
+		Instance:    &d.Instance,
+		Isolation:   isolation,
+		Now:         opts.Now,
+		Keys:        keys,
+		HiddenRoles: &d.hiddenRoles,
+
+		// Under SERIALIZABLE, looking up an absent key takes a predicate lock on a whole index page,
+		// which conflicts with inserts of unrelated keys. Under REPEATABLE READ, the snapshot
+		// predates the advisory lock, so a lookup inside the transaction could be stale as well.
+		Stale: isolation > store.ReadCommitted && len(keys) > 0,
+	}
+}
+
+func (d *database) beginStatements(isolation store.Isolation) []string {
+	begin := "BEGIN"
+	switch {
+	case isolation >= store.Serializable:
+		begin = "BEGIN ISOLATION LEVEL SERIALIZABLE"
+	case isolation == store.RepeatableRead:
+		begin = "BEGIN ISOLATION LEVEL REPEATABLE READ"
+	}
+
+	if d.settings.asyncCommit {
+		return []string{begin, durableCommit}
+	}
+	return []string{begin}
+}
+
+func isolationOf(level pgx.TxIsoLevel) store.Isolation {
+	switch level {
+	case pgx.Serializable:
+		return store.Serializable
+	case pgx.RepeatableRead:
+		return store.RepeatableRead
+	default:
+		return store.ReadCommitted
+	}
+}
+
+// tryLock never waits. The lock is transaction-scoped, so it works through a pooler.
+const tryLock = "SELECT pg_try_advisory_xact_lock($1::bigint)"
+
+// lockID hashes a lock name. A collision only causes a spurious CodeInProgress.
+func (d *database) lockID(name string) int64 {
+	sum := sha256.Sum256([]byte(d.config.Schema + ":" + name))
+	return int64(binary.BigEndian.Uint64(sum[:]))
+}
+
+// checkLock implements TxOptions.Lock, given the rows of TxOptions.Reads.
+func checkLock(acquired bool, rows []store.Row) error {
+	absent := func(row store.Row) bool { return row == nil }
+	if acquired || len(rows) > 0 && !slices.ContainsFunc(rows, absent) {
+		return nil
+	}
+	return &retryproof.Error{
+		Outcome:    retryproof.NotDone,
+		Code:       retryproof.CodeInProgress,
+		Message:    "another request with this key is in progress",
+		Hint:       "retry later with the same key",
+		RetryAfter: time.Second,
+	}
+}
+
+// swapRole sets the role for the rest of the transaction and selects the previous and new roles.
+const swapRole = `SELECT previous, set_config('role', $1, true)
+	FROM (SELECT current_setting('role') AS previous OFFSET 0) s`
+
+// asStoreRole runs f under the store's role and then restores the application's. swap runs swapRole.
+func (d *database) asStoreRole(ctx context.Context, swap func(context.Context, string) pgx.Row, f func() error) (err error) {
+	var previous, current string
+	if err := swap(ctx, d.settings.role).Scan(&previous, &current); err != nil {
+		return notDone(err)
+	}
+
+	if previous != current {
+		defer func() {
+			ctx, cancel := sqltable.CleanupContext(ctx)
+			defer cancel()
+			err = cmp.Or(err, notDone(swap(ctx, previous).Scan(&previous, &current)))
+		}()
+	}
+	return f()
+}
+
+// pgxConn implements apptx.Conn.
+type pgxConn struct {
+	txRows
+	conn         *pgx.Conn
+	largeObjects pgx.Tx // see managedTx.LargeObjects
+}
+
+// begin starts the transaction, takes the lock and reads config.Keys in one round trip.
+func (c *pgxConn) begin(ctx context.Context, config apptx.Config, lock string) (rows []store.Row, err error) {
+	b := &pgx.Batch{}
+	if config.Stale {
+		b.Queue("BEGIN ISOLATION LEVEL READ COMMITTED")
+		rows = c.db.queueRead(b, config.Keys, false)
+		b.Queue("COMMIT")
+	}
+	for _, statement := range c.db.beginStatements(config.Isolation) {
+		b.Queue(statement)
+	}
+
+	acquired := true
+	if lock != "" {
+		b.Queue(tryLock, c.db.lockID(lock)).QueryRow(func(row pgx.Row) error { return row.Scan(&acquired) })
+	}
+	if !config.Stale {
+		// A separate statement has a new snapshot, which includes the previous lock holder's commit.
+		rows = c.db.queueRead(b, config.Keys, false)
+	}
+
+	if err := send(ctx, c.conn, b); err != nil {
+		return nil, err
+	}
+	return rows, checkLock(acquired, rows)
+}
+
+func (c *pgxConn) Exec(ctx context.Context, statement string) error {
+	_, err := c.conn.Exec(ctx, statement)
+	return err
+}
+
+func (c *pgxConn) Write(ctx context.Context, writes []store.Write) error {
+	b := &pgx.Batch{}
+	c.db.queue(b, writes, false)
+	return send(ctx, c.conn, b)
+}
+
+func (c *pgxConn) Commit(ctx context.Context, writes []store.Write) error {
+	// In an aborted transaction, COMMIT would roll back without reporting an error.
+	if c.conn.PgConn().TxStatus() == txFailed {
+		return errAborted
+	}
+
+	b := &pgx.Batch{}
+	c.db.queue(b, writes, false)
+
+	// A unique violation is a lost race if the store's writes raise it, but the application's
+	// deferred constraint if COMMIT does.
+	written := b.Len() == 0
+	if !written {
+		b.QueuedQueries[b.Len()-1].Exec(func(pgconn.CommandTag) error {
+			written = true
+			return nil
+		})
+	}
+	b.Queue("COMMIT")
+
+	err := c.conn.SendBatch(ctx, b).Close()
+	if written {
+		return c.db.checkReplicated(c.conn, classifyAppCommitError(err))
+	}
+	return c.db.checkReplicated(c.conn, classifyCommitError(err))
+}
+
+func (c *pgxConn) Rollback(ctx context.Context, keys []store.Key) ([]store.Row, error) {
+	if len(keys) == 0 {
+		rollback(ctx, c.conn)
+		return nil, nil
+	}
+
+	ctx, cancel := sqltable.CleanupContext(ctx)
+	defer cancel()
+
+	b := &pgx.Batch{}
+	if c.conn.PgConn().TxStatus() == txActive {
+		b.Queue("ROLLBACK")
+	} else {
+		rollback(ctx, c.conn) // An aborted transaction cannot prepare the batch.
+	}
+	rows := c.db.queueRead(b, keys, false)
+	return rows, send(ctx, c.conn, b)
+}
+
+func (c *pgxConn) Check(context.Context, bool) error {
+	if c.conn.PgConn().TxStatus() == txIdle {
+		return store.Ended(nil)
+	}
+	return nil
+}
+
+func (c *pgxConn) AsStoreRole(ctx context.Context, f func() error) error {
+	swap := func(ctx context.Context, role string) pgx.Row { return c.conn.QueryRow(ctx, swapRole, role) }
+	return c.db.asStoreRole(ctx, swap, f)
+}
+
+func (c *pgxConn) closeLargeObjects(ctx context.Context) {
+	if c.largeObjects != nil {
+		_ = c.largeObjects.Commit(ctx) // Sends an empty statement and invalidates open objects.
+	}
+}

@@ -1,0 +1,167 @@
+package postgres
+
+import (
+	"context"
+	"errors"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/store"
+	"github.com/retryproof/retryproof/store/internal/apptx"
+	"github.com/retryproof/retryproof/store/internal/sqltable"
+)
+
+// managedTx is the pgx.Tx that Transact passes to the application, or a savepoint in it.
+type managedTx struct {
+	scope *apptx.Scope
+	conn  *pgxConn
+}
+
+func (t *managedTx) do(ctx context.Context, run func(*pgx.Conn) error, statements ...string) error {
+	err := t.scope.Do(ctx, func() error { return run(t.conn.conn) }, statements...)
+	if errors.Is(err, apptx.ErrClosed) {
+		return errTxClosed
+	}
+	return err
+}
+
+var errTxClosed = &retryproof.Error{
+	Outcome: retryproof.NotDone,
+	Code:    retryproof.CodePermanent,
+	Message: apptx.ErrClosed.Error(),
+	Err:     pgx.ErrTxClosed,
+}
+
+// endError returns pgx.ErrTxClosed unwrapped, because deferred rollbacks often compare it with ==.
+func endError(err error) error {
+	if errors.Is(err, apptx.ErrClosed) {
+		return pgx.ErrTxClosed
+	}
+	return err
+}
+
+func (t *managedTx) Commit(ctx context.Context) error   { return endError(t.scope.Commit(ctx)) }
+func (t *managedTx) Rollback(ctx context.Context) error { return endError(t.scope.Rollback(ctx)) }
+
+func (t *managedTx) Begin(ctx context.Context) (pgx.Tx, error) {
+	return t.BeginTx(ctx, pgx.TxOptions{})
+}
+
+func (t *managedTx) BeginTx(ctx context.Context, opts pgx.TxOptions) (pgx.Tx, error) {
+	if opts.BeginQuery != "" || opts.CommitQuery != "" {
+		return nil, store.Invalid("postgres: a nested transaction cannot use BeginQuery or CommitQuery")
+	}
+
+	nested, err := t.scope.Begin(ctx, isolationOf(opts.IsoLevel))
+	if err != nil {
+		return nil, err
+	}
+	return &managedTx{scope: nested, conn: t.conn}, nil
+}
+
+func (t *managedTx) Exec(ctx context.Context, sql string, args ...any) (tag pgconn.CommandTag, err error) {
+	err = t.do(ctx, func(conn *pgx.Conn) error {
+		tag, err = conn.Exec(ctx, sql, args...)
+		return err
+	}, sql)
+	return tag, err
+}
+
+func (t *managedTx) Query(ctx context.Context, sql string, args ...any) (pgx.Rows, error) {
+	buffered := &bufferedRows{tx: t, ctx: ctx}
+	buffered.err = t.do(ctx, func(conn *pgx.Conn) error {
+		rows, err := conn.Query(ctx, sql, args...)
+		if err != nil {
+			return err
+		}
+		return buffered.fill(rows)
+	}, sql)
+	return buffered, buffered.err
+}
+
+func (t *managedTx) QueryRow(ctx context.Context, sql string, args ...any) pgx.Row {
+	rows, _ := t.Query(ctx, sql, args...) //nolint:sqlclosecheck // Scan closes rows and reports the error
+	return firstRow{rows}
+}
+
+func (t *managedTx) CopyFrom(ctx context.Context, table pgx.Identifier, columns []string, source pgx.CopyFromSource) (n int64, err error) {
+	err = t.do(ctx, func(conn *pgx.Conn) error {
+		n, err = conn.CopyFrom(ctx, table, columns, source)
+		return err
+	})
+	return n, err
+}
+
+func (t *managedTx) Prepare(ctx context.Context, name, sql string) (prepared *pgconn.StatementDescription, err error) {
+	err = t.do(ctx, func(conn *pgx.Conn) error {
+		prepared, err = conn.Prepare(ctx, name, sql)
+		return err
+	}, sql)
+	return prepared, err
+}
+
+func (t *managedTx) SendBatch(ctx context.Context, b *pgx.Batch) pgx.BatchResults {
+	// The Tx of a batch that begins one would commit the real transaction.
+	if failed := pgx.FailedBatchResults(b, errBatchBegin); failed.Tx() != nil {
+		return failed
+	}
+
+	statements := make([]string, b.Len())
+	for i, query := range b.QueuedQueries {
+		statements[i] = query.SQL
+	}
+
+	var results pgx.BatchResults
+	err := t.do(ctx, func(conn *pgx.Conn) error {
+		results = conn.SendBatch(ctx, b)
+		return nil
+	}, statements...)
+	if err != nil {
+		return pgx.FailedBatchResults(b, err)
+	}
+	return observedBatch{results, t.scope}
+}
+
+var errBatchBegin = store.Invalid("postgres: Batch.BeginTx cannot be used inside a transaction; call Begin")
+
+// observedBatch records a batch's error, so that a conflict is detected even if it is discarded.
+type observedBatch struct {
+	pgx.BatchResults
+	scope *apptx.Scope
+}
+
+func (b observedBatch) Close() error { return b.scope.Observe(b.BatchResults.Close()) }
+
+func (t *managedTx) Conn() *pgx.Conn {
+	ctx, cancel := sqltable.CleanupContext(context.Background())
+	defer cancel()
+
+	_ = t.scope.Expose(ctx) // A failure is reported by Transact.
+	return t.conn.conn
+}
+
+// LargeObjects can only be obtained from a transaction that pgx created, so this begins one whose
+// BEGIN and COMMIT are empty statements.
+func (t *managedTx) LargeObjects() (objects pgx.LargeObjects) {
+	ctx, cancel := sqltable.CleanupContext(context.Background())
+	defer cancel()
+
+	err := t.do(ctx, func(conn *pgx.Conn) (err error) {
+		if t.conn.largeObjects == nil {
+			t.conn.largeObjects, err = conn.BeginTx(ctx, pgx.TxOptions{BeginQuery: ";", CommitQuery: ";"})
+		}
+		if err == nil {
+			objects = t.conn.largeObjects.LargeObjects()
+		}
+		return err
+	})
+	if err != nil {
+		// Use a closed transaction, so that every call fails.
+		b := &pgx.Batch{}
+		b.BeginTx(pgx.TxOptions{})
+		return pgx.FailedBatchResults(b, err).Tx().LargeObjects()
+	}
+	return objects
+}

@@ -1,0 +1,52 @@
+package sqlite
+
+import (
+	"runtime"
+	"strings"
+	"sync"
+	"sync/atomic"
+
+	"github.com/retryproof/retryproof"
+)
+
+// reentryGuard detects calls on the store from inside its own Transact. SQLite has a single writer,
+// so such a call would deadlock and block all other writers until it timed out.
+type reentryGuard struct {
+	count  atomic.Int64
+	inside sync.Map // IDs of the goroutines that are inside Transact
+}
+
+// enter marks the calling goroutine as inside a transaction until end is called.
+func (t *reentryGuard) enter() (end func()) {
+	id := goroutineID()
+	t.inside.Store(id, true)
+	t.count.Add(1)
+	return func() {
+		t.inside.Delete(id)
+		t.count.Add(-1)
+	}
+}
+
+// check returns an error if the calling goroutine is inside a transaction.
+func (t *reentryGuard) check() error {
+	if t.count.Load() == 0 {
+		return nil
+	}
+	if _, ok := t.inside.Load(goroutineID()); !ok {
+		return nil
+	}
+	return &retryproof.Error{
+		Outcome: retryproof.NotDone,
+		Code:    retryproof.CodeInvalid,
+		Message: "sqlite: calling the store inside its own transaction would deadlock",
+		Hint:    "use the transaction or its context, or make the call before or after it",
+	}
+}
+
+// goroutineID returns the current goroutine's ID, parsed from its stack trace. A context value would
+// miss the usual mistake, which is to pass the wrong context.
+func goroutineID() string {
+	var text [32]byte // "goroutine 18 [running]:"
+	id, _, _ := strings.Cut(strings.TrimPrefix(string(text[:runtime.Stack(text[:], false)]), "goroutine "), " ")
+	return id
+}

@@ -1,0 +1,89 @@
+package sqlite
+
+import (
+	"context"
+	"database/sql"
+
+	"github.com/retryproof/retryproof/store"
+	"github.com/retryproof/retryproof/store/internal/apptx"
+	"github.com/retryproof/retryproof/store/internal/sqltable"
+)
+
+// Transact implements [store.Transactor]. Transactions run one at a time, so they are always
+// serializable, and a duplicate waits for its turn regardless of TxOptions.Lock.
+//
+// If f calls tx.Commit, the commit takes effect when f returns nil. tx.Rollback makes Transact fail,
+// and COMMIT and ROLLBACK statements are rejected. Calling Update or Transact on the store from f
+// would deadlock and fails with CodeInvalid; use [Store.Within].
+func (s *Store) Transact(ctx context.Context, opts store.TxOptions, f func(ctx context.Context, tx *sql.Tx) error) error {
+	return s.db.withWriter(ctx, func(conn *sql.Conn, tx sqltable.Tx) error {
+		defer s.db.reentry.enter()()
+
+		session, err := s.db.begin(ctx, tx)
+		if err != nil {
+			return err
+		}
+
+		config := apptx.Config{
+			Conn:      txConn{tx, conn},
+			Instance:  &s.db.Instance,
+			Isolation: store.Serializable,
+			Now:       opts.Now,
+			Keys:      apptx.SortedKeys(opts.Reads),
+		}
+		if config.Rows, err = tx.Read(ctx, config.Keys); err != nil {
+			session.Abort(ctx)
+			return err
+		}
+		return s.pool.Run(ctx, config, conn, f)
+	})
+}
+
+// Within implements [store.Transactor]. tx may also be a transaction that you began yourself on the
+// same file. Updates that are not deferred run under a savepoint, so a failure leaves tx usable.
+func (s *Store) Within(tx *sql.Tx) store.DB { return s.pool.Within(tx) }
+
+// Pool returns a handle for the application's tables that joins the transaction in the context, if
+// there is one. Pass it to sqlc, sqlx.NewDb or GORM. Only calls that receive the context can join:
+// use ExecContext, BeginTx, or GORM's WithContext.
+//
+// Inside a transaction, BeginTx sets a savepoint, statements run one at a time, and query results
+// are read into memory. If the transaction has ended, the call fails.
+//
+// Do not set connection limits on this handle. Prepared statements are sent as ordinary queries,
+// and only those prepared on this handle can be passed to Tx.StmtContext.
+func (s *Store) Pool() *sql.DB { return s.pool.DB }
+
+// txConn implements apptx.Conn.
+type txConn struct {
+	sqltable.Tx
+	conn *sql.Conn
+}
+
+// Exec bypasses the statement cache, which savepoint names would grow without bound.
+func (c txConn) Exec(ctx context.Context, statement string) error {
+	_, err := c.conn.ExecContext(context.WithoutCancel(ctx), statement)
+	return err
+}
+
+func (c txConn) Commit(ctx context.Context, writes []store.Write) error {
+	if err := c.Write(ctx, writes); err != nil {
+		return err
+	}
+	return classifyCommitError(c.Exec(ctx, "COMMIT"))
+}
+
+func (c txConn) Rollback(ctx context.Context, _ []store.Key) ([]store.Row, error) {
+	return nil, c.Exec(ctx, "ROLLBACK")
+}
+
+// Check detects an automatic rollback. SQLite returns to autocommit mode after some errors, such as
+// an interrupted write or ON CONFLICT ROLLBACK, and only then does BEGIN succeed.
+func (c txConn) Check(ctx context.Context, afterError bool) error {
+	if afterError && c.Exec(ctx, "BEGIN") == nil {
+		return apptx.Aborted("SQLite rolled back after a failed statement")
+	}
+	return nil
+}
+
+func (txConn) AsStoreRole(_ context.Context, f func() error) error { return f() }
