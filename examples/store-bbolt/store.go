@@ -18,6 +18,7 @@ import (
 
 	"go.etcd.io/bbolt"
 
+	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -41,7 +42,7 @@ func Open(path string, tables []*store.Schema) (*Store, error) {
 		return nil, fmt.Errorf("open %s: %w", path, err)
 	}
 	err = db.Update(func(tx *bbolt.Tx) error {
-		for _, t := range append(slices.Clone(tables), store.Identities) {
+		for _, t := range slices.Concat(retryproof.Tables(), tables, []*store.Schema{store.Identities}) {
 			if err := prepare(tx, t); err != nil {
 				return fmt.Errorf("prepare %s: %w", t.Name, err)
 			}

@@ -74,6 +74,7 @@ func (s *Scope) Update(ctx context.Context, op store.Op) error {
 }
 
 func (t *transaction) prefetch() {
+	t.existing = map[store.Key]bool{}
 	t.prefetched = make(map[store.Key]store.Row, len(t.Keys))
 	for i, key := range t.Keys {
 		t.prefetched[key] = t.Rows[i]
@@ -84,7 +85,7 @@ func (t *transaction) prefetch() {
 func (t *transaction) noteExisting(keys []store.Key, rows []store.Row) {
 	for i, row := range rows {
 		if row != nil {
-			t.existing = append(t.existing, keys[i])
+			t.existing[keys[i]] = true
 		}
 	}
 }
@@ -132,7 +133,7 @@ func (t *transaction) canDefer(writes []store.Write) bool {
 		return false
 	}
 	return !slices.ContainsFunc(writes, func(w store.Write) bool {
-		return !w.Insert || slices.Contains(t.existing, w.Key)
+		return !w.Insert || t.existing[w.Key]
 	})
 }
 
@@ -178,7 +179,7 @@ func (l *lazySession) Write(ctx context.Context, writes []store.Write) error {
 	deferred := l.deferrable && l.session == nil && t.canDefer(writes)
 	for _, w := range writes {
 		delete(t.prefetched, w.Key)
-		t.existing = append(t.existing, w.Key)
+		t.existing[w.Key] = true
 	}
 	if deferred {
 		t.deferred = append(t.deferred, writes...)

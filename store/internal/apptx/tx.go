@@ -116,7 +116,7 @@ type transaction struct {
 
 	deferred   []store.Write
 	prefetched map[store.Key]store.Row
-	existing   []store.Key // rows known to exist, whose insert must not be deferred
+	existing   map[store.Key]bool // rows known to exist, whose insert must not be deferred
 }
 
 // Run calls f with the root scope, then commits or rolls back. It also rolls back if f panics.

@@ -38,7 +38,7 @@ type Dialect struct {
 // WithLibraryTables returns the tables that every store needs plus extra, without duplicates.
 func WithLibraryTables(extra []*store.Schema) []*store.Schema {
 	var tables []*store.Schema
-	for _, t := range slices.Concat(extra, []*store.Schema{store.Identities}) {
+	for _, t := range slices.Concat(retryproof.Tables(), extra, []*store.Schema{store.Identities}) {
 		if !slices.Contains(tables, t) {
 			tables = append(tables, t)
 		}
