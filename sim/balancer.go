@@ -9,19 +9,20 @@ import (
 	"github.com/retryproof/retryproof/patterns/deadline"
 )
 
-// The load balancer stands in front of the API: it says when a request arrived, by its
-// own clock, and may let it wait. Its stamps can be wrong, or be joined by somebody
-// else's.
+// The load balancer stamps each request with its arrival time, using its own clock, and may then
+// queue it. Faults corrupt the stamp or add one supplied by the client.
 
-// balancerAddress is where its connections come from; nodes trust its network.
+// balancerAddress is the source address of forwarded requests. It is inside trustedNetworks.
 const balancerAddress = "10.0.0.1:443"
 
 var trustedNetworks = []netip.Prefix{netip.MustParsePrefix("10.0.0.0/8")}
 
-// Arrivals reads when the balancer saw a request, by a process's clock.
+// Arrivals returns a function that reports when a request reached the load balancer, as seen by p.
 func (w *World) Arrivals(p *Process) (func(*http.Request) time.Time, error) {
 	a, err := deadline.New(deadline.Config{
-		TrustedProxies: trustedNetworks, Headers: []deadline.Header{{Name: deadline.HeaderRequestStart}}, Clock: p.Clock(),
+		TrustedProxies: trustedNetworks,
+		Headers:        []deadline.Header{{Name: deadline.HeaderRequestStart}},
+		Clock:          p.Clock(),
 		Observe: func(o deadline.Observation) {
 			switch o.What {
 			case deadline.ObservedMissing, deadline.ObservedUntrusted, deadline.ObservedFuture, deadline.ObservedMalformed:
@@ -37,7 +38,7 @@ func (w *World) Arrivals(p *Process) (func(*http.Request) time.Time, error) {
 
 func stampOf(at time.Time) string { return fmt.Sprintf("t=%d.%06d", at.Unix(), at.Nanosecond()/1000) }
 
-// stamp sets what the balancer adds to a message that it hands on.
+// stamp adds the load balancer's address and arrival time to m.
 func (w *World) stamp(m *Message) {
 	now := w.balancer.clockNow()
 	m.remote, m.stamps = balancerAddress, []string{stampOf(now)}
@@ -53,15 +54,15 @@ func (w *World) stampOddly(m *Message, now time.Time) {
 		func() { m.stamps = []string{stampOf(now.Add(time.Hour + by))} },
 		func() { m.stamps = nil },
 		func() { m.remote = "203.0.113.9:1024" },
-		// A client's own stamp, beside the balancer's.
+		// The client sent a stamp too.
 		func() { m.stamps = []string{stampOf(now.Add(-by)) + ", " + m.stamps[0]} },
 		func() { m.stamps = []string{stampOf(now.Add(by)), m.stamps[0]} },
 	}
 	kinds[w.pick(len(kinds))]()
-	w.note("lb", "stamp", "odd", m.Label)
+	w.note("lb", "stamp", "corrupted", m.Label)
 }
 
-// queued is how long a request waits behind the balancer.
+// queued draws how long a request waits in the load balancer's queue.
 func (w *World) queued(label string) time.Duration {
 	if !w.chance(w.chaos.Queue) {
 		return 0

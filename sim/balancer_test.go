@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// boot returns a world with one API node that nothing goes wrong in.
+// boot returns a fault-free world with one API node.
 func boot(t *testing.T, o Options) (*World, *Node) {
 	t.Helper()
 	w, err := NewWorld(o)
@@ -21,7 +21,7 @@ func boot(t *testing.T, o Options) (*World, *Node) {
 	return w, w.Node("api-1")
 }
 
-// send delivers one message and returns the answer.
+// send delivers one message and returns the response.
 func send(t *testing.T, w *World, n *Node, m Message) Reply {
 	t.Helper()
 	var reply Reply
@@ -45,13 +45,13 @@ func TestARequestThatWaitedPastItsDeadlineRunsNothing(t *testing.T) {
 	w, n := boot(t, Options{Seed: 1})
 	late := payment("A1")
 	late.Queued = 12 * time.Second
-	if got, want := send(t, w, n, late).Status, http.StatusServiceUnavailable; got != want || len(w.Core().Charges()) > 0 {
-		t.Errorf("status: got %d, want %d; charges %v", got, want, w.Core().Charges())
+	if got, want := send(t, w, n, late).Status, http.StatusServiceUnavailable; got != want || len(w.Processor().Charges()) > 0 {
+		t.Errorf("status: got %d, want %d; charges %v", got, want, w.Processor().Charges())
 	}
 	soon := payment("A2")
 	soon.Queued = 4 * time.Second
-	if got, want := send(t, w, n, soon).Status, http.StatusCreated; got != want || len(w.Core().Charges()) != 1 {
-		t.Errorf("status: got %d, want %d; charges %v", got, want, w.Core().Charges())
+	if got, want := send(t, w, n, soon).Status, http.StatusCreated; got != want || len(w.Processor().Charges()) != 1 {
+		t.Errorf("status: got %d, want %d; charges %v", got, want, w.Processor().Charges())
 	}
 }
 
@@ -114,7 +114,7 @@ func TestAKeyThatAQuestionVoidedNeverRuns(t *testing.T) {
 	if got := send(t, w, n, question); got.Status != http.StatusOK {
 		t.Errorf("question: got %d %s, want 200", got.Status, got.Body)
 	}
-	if got := send(t, w, n, payment("A1")); got.Status != http.StatusConflict || len(w.Core().Charges()) > 0 {
-		t.Errorf("original: got %d %s, want 409; charges %v", got.Status, got.Body, w.Core().Charges())
+	if got := send(t, w, n, payment("A1")); got.Status != http.StatusConflict || len(w.Processor().Charges()) > 0 {
+		t.Errorf("original: got %d %s, want 409; charges %v", got.Status, got.Body, w.Processor().Charges())
 	}
 }

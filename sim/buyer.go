@@ -9,63 +9,71 @@ import (
 	"github.com/retryproof/retryproof"
 )
 
-// Intent is one thing a buyer wants: pay this order.
+// Intent is an order that a buyer wants to pay exactly once.
 type Intent struct {
-	// Name is the intent's own; Buyer and Order are what the system is told. Two
-	// buyers may pay orders of one name.
+	// Name is unique within a run. Buyer, Order, Merchant and Amount are sent to the API. Different
+	// buyers may use the same order ID.
 	Name, Buyer, Order, Merchant string
 	Amount                       int64
-	// Edited is the amount that the buyer asks for from the try EditedFrom on,
-	// under the same key, by mistake. 0 is none.
+
+	// Edited, if not 0, is an amount that the buyer mistakenly sends under the same key, starting
+	// with attempt number EditedFrom.
 	Edited     int64
 	EditedFrom int
-	// Key is the key in the buyer's journal.
+
+	// Key is the current idempotency key.
 	Key string
-	// Done is the state of the definite answer: "SUCCEEDED", "FAILED" or "VOID"; empty
-	// while there is none. PaymentID is the payment of the last answer.
+
+	// Done is the final result, such as "SUCCEEDED", "FAILED" or "VOID", or empty if there is none
+	// yet. PaymentID comes from the latest response.
 	Done, PaymentID string
-	// Renewed counts the keys that were left behind; Left are those that are void.
+
+	// Renewed counts how often the buyer switched to a new key. Left lists the keys that were voided.
 	Renewed int
 	Left    []string
 }
 
-// Buyer pays one order after another and repeats what has no definite answer.
+// Buyer is a simulated client. It pays its orders in sequence and retries until it has a final
+// response.
 type Buyer struct {
 	Name    string
 	Intents []*Intent
-	// Timeout is how long one try waits, Pause at most until the next. Patience is
-	// how many tries an intent gets; the buyer comes back once after LateReturn, if
-	// that is set.
+
+	// Timeout limits one attempt, and Pause is the longest delay between attempts.
 	Timeout, Pause time.Duration
-	Patience       int
-	LateReturn     time.Duration
-	// ComesBack sends once more after LateReturn although the answer was definite:
-	// an app restored from a backup.
+	// Patience is the number of attempts per intent.
+	Patience int
+	// LateReturn, if set, is the delay after which the buyer retries unfinished intents once more.
+	LateReturn time.Duration
+	// ComesBack also resends finished intents after LateReturn, like an app restored from a backup.
 	ComesBack bool
-	// PaysAgain takes another key after a definite refusal.
+	// PaysAgain retries a declined payment with a new key.
 	PaysAgain bool
-	// Asks makes the buyer ask what became of a key that has no definite answer when
-	// patience ends, AsksBetween between two tries, AsksFirst before the first.
+
+	// These make the buyer check a key's status after the last attempt, between attempts and before
+	// the first attempt.
 	Asks, AsksBetween, AsksFirst bool
-	// Trusts makes the buyer trust that what has not begun by Trust after the send never
-	// will: who finds nothing then pays again. Right where formula 2 holds.
+	// Trusts makes the buyer pay with a new key if no payment exists once the server's deadline has
+	// passed. That is safe only if the server enforces the deadline from the time of arrival.
 	Trusts bool
-	// Refunds is what the buyer wants back of each payment.
-	Refunds Refunding
-	// Believes makes the buyer give up when told that nothing ran.
+	// Believes makes the buyer give up when a response states that the request was not executed.
 	Believes bool
-	// Question is how the buyer asks; the rule is POST /payments/resolve.
+	// Refunds selects the refunds that the buyer requests for each payment.
+	Refunds Refunding
+
+	// Question builds the status check. The default is POST /payments/resolve.
 	Question func(b *Buyer, i *Intent, key string) Message
-	// KeyOf makes the key of a try; the rule is the intent's own key every time.
+	// KeyOf returns the key for an attempt. The default is the intent's key.
 	KeyOf func(i *Intent, try int) string
 }
 
-// body is the request of an intent.
+// body returns the JSON body of the intent's payment request.
 func body(i *Intent, amount int64) []byte {
-	return fmt.Appendf(nil, `{"amount":%d,"currency":"USD","merchant_id":%q,"order_id":%q,"payment_method":"pm_1"}`, amount, i.Merchant, i.Order)
+	const format = `{"amount":%d,"currency":"USD","merchant_id":%q,"order_id":%q,"payment_method":"pm_1"}`
+	return fmt.Appendf(nil, format, amount, i.Merchant, i.Order)
 }
 
-// amount is what the buyer asks for in a try.
+// amount returns the amount that the buyer sends in the given attempt.
 func (i *Intent) amount(try int) int64 {
 	if i.Edited != 0 && try >= i.EditedFrom {
 		return i.Edited
@@ -73,8 +81,7 @@ func (i *Intent) amount(try int) int64 {
 	return i.Amount
 }
 
-// run pays the buyer's intents, one after another, and comes back late for those
-// without a definite answer.
+// run pays each intent in turn, then retries unfinished ones after LateReturn.
 func (b *Buyer) run(w *World, p *Process, done func()) {
 	for k, i := range b.Intents {
 		if k > 0 && k == len(b.Intents)-1 && w.options.Totals.LateOrders {
@@ -87,6 +94,7 @@ func (b *Buyer) run(w *World, p *Process, done func()) {
 		}
 		b.refund(w, p, i)
 	}
+
 	open := func(i *Intent) bool { return i.Done == "" || b.ComesBack }
 	if b.LateReturn > 0 && slices.ContainsFunc(b.Intents, open) {
 		w.sleep(b.LateReturn)
@@ -99,8 +107,7 @@ func (b *Buyer) run(w *World, p *Process, done func()) {
 	done()
 }
 
-// comeBack is one late return: an app restored from a backup sends keys that were left
-// behind, too.
+// comeBack makes the late retry. An app restored from a backup also resends voided keys.
 func (b *Buyer) comeBack(w *World, p *Process, i *Intent) {
 	if b.ComesBack {
 		for _, key := range i.Left {
@@ -116,12 +123,13 @@ func (b *Buyer) comeBack(w *World, p *Process, i *Intent) {
 	}
 }
 
-// pay tries until there is a definite answer or patience ends; a key that is void
-// makes room for another, with new patience.
+// pay retries until it has a final response or runs out of attempts. Switching to a new key resets
+// the attempt count.
 func (b *Buyer) pay(w *World, p *Process, i *Intent) {
 	if b.AsksFirst {
 		b.ask(w, p, i, 0)
 	}
+
 	renewed := i.Renewed
 	for try, left := 0, b.Patience; i.Done == "" && left > 0; try, left = try+1, left-1 {
 		if try > 0 {
@@ -149,13 +157,14 @@ func (b *Buyer) try(w *World, p *Process, i *Intent, try int) {
 	if !ok || i.Done != "" {
 		return
 	}
-	if b.Believes && saysNothingRan(r.Body) {
-		i.Done = "NOTHING RAN"
+	if b.Believes && reportsNotDone(r) {
+		i.Done = "NOT_EXECUTED"
 		return
 	}
+
 	switch r.Status {
 	case 201:
-		text, _ := readPayment(r.Body) // the auditor reads it too, and says so
+		text, _ := r.payment() // the auditor reports malformed bodies
 		i.Done, i.PaymentID = "SUCCEEDED", text.ID
 	case 402:
 		i.Done = "FAILED"
@@ -164,17 +173,17 @@ func (b *Buyer) try(w *World, p *Process, i *Intent, try int) {
 			i.leaveVoid()
 		}
 	case 422:
-		i.Done = "REFUSED"
+		i.Done = "REJECTED"
 	}
 }
 
-// leaveVoid takes another key, since the one at hand is void.
+// leaveVoid records that the current key is void and switches to a new one.
 func (i *Intent) leaveVoid() {
 	i.Left = append(i.Left, i.Key)
 	i.renew()
 }
 
-// renew takes another key. A buyer who has left many gives up.
+// renew switches to a new key. The buyer gives up after three.
 func (i *Intent) renew() {
 	if i.Renewed++; i.Renewed > 3 {
 		i.Done = "VOID"
@@ -185,16 +194,26 @@ func (i *Intent) renew() {
 
 // newBuyer returns a buyer with n intents.
 func newBuyer(w *World, name string, n int, h Habits) *Buyer {
-	b := &Buyer{Name: name, Timeout: 10 * time.Second, Pause: cmp.Or(h.Pause, 2*time.Second), Patience: 4 + w.rand.IntN(8), Question: resolveKey,
-		KeyOf: func(i *Intent, _ int) string { return i.Key }}
+	b := &Buyer{
+		Name:     name,
+		Timeout:  10 * time.Second,
+		Pause:    cmp.Or(h.Pause, 2*time.Second),
+		Patience: 4 + w.rand.IntN(8),
+		Question: resolveKey,
+		KeyOf:    func(i *Intent, _ int) string { return i.Key },
+	}
+
 	if w.rand.Float64() < h.Late {
 		b.LateReturn = 70 * time.Minute // after the key record has expired
 	}
-	b.ComesBack, b.PaysAgain = w.rand.Float64() < h.ComeBack, w.rand.Float64() < h.PayAgain
+	b.ComesBack = w.rand.Float64() < h.ComeBack
+	b.PaysAgain = w.rand.Float64() < h.PayAgain
 	if w.rand.Float64() < h.Hurry {
 		b.Timeout = time.Second + w.upTo(2*time.Second)
 	}
-	b.Asks, b.AsksBetween, b.AsksFirst = w.rand.Float64() < h.Ask, w.rand.Float64() < h.Ask/2, w.rand.Float64() < h.AskFirst
+	b.Asks = w.rand.Float64() < h.Ask
+	b.AsksBetween = w.rand.Float64() < h.Ask/2
+	b.AsksFirst = w.rand.Float64() < h.AskFirst
 	b.Believes = w.rand.Float64() < h.Believe
 	if h.Trust {
 		b.Timeout, b.Trusts = 10*time.Second, true
@@ -204,9 +223,15 @@ func newBuyer(w *World, name string, n int, h Habits) *Buyer {
 			b.Refunds = Refunding(1 + w.rand.IntN(4))
 		}
 	}
+
 	for k := range n {
-		i := &Intent{Name: fmt.Sprintf("%s-%d", name, k), Buyer: name, Merchant: fmt.Sprintf("m%d", 1+w.rand.IntN(2)),
-			Amount: 100 + w.rand.Int64N(9000), Key: fmt.Sprintf("key-%d-%s-%d", w.options.Seed, name, k)}
+		i := &Intent{
+			Name:     fmt.Sprintf("%s-%d", name, k),
+			Buyer:    name,
+			Merchant: fmt.Sprintf("m%d", 1+w.rand.IntN(2)),
+			Amount:   100 + w.rand.Int64N(9000),
+			Key:      fmt.Sprintf("key-%d-%s-%d", w.options.Seed, name, k),
+		}
 		i.Order = i.Name
 		if h.SameOrders {
 			i.Order, i.Merchant, i.Amount = fmt.Sprintf("month-%d", k), "m1", 999

@@ -7,26 +7,27 @@ import (
 	"github.com/retryproof/retryproof"
 )
 
-// What buyers ask, instead of paying once more.
-
-// derivedID is the name of the payment of a key, which its holder can compute.
+// derivedID returns the payment ID for a key. Clients can compute it without a response.
 func derivedID(caller, key string) retryproof.ID {
 	return retryproof.DeriveScoped("pay", retryproof.Scope{Endpoint: "payments", Caller: caller, Key: retryproof.Key(key)})
 }
 
-// resolveKey asks what became of a key, so that a key that nothing is known of is void
-// from then on.
+// resolveKey requests the status of a key. The server voids the key if it has no record of it.
 func resolveKey(b *Buyer, i *Intent, key string) Message {
-	return Message{Label: i.Name + " ask", Path: "/payments/resolve", Token: b.Name, Key: key}
+	return Message{Label: i.Name + " status", Path: "/payments/resolve", Token: b.Name, Key: key}
 }
 
-// lookAtKey reads the payment. Unlike resolveKey it voids nothing: a key that nothing
-// is known about stays usable.
+// lookAtKey reads the key's payment. Unlike resolveKey, it leaves an unused key usable.
 func lookAtKey(b *Buyer, i *Intent, key string) Message {
-	return Message{Label: i.Name + " look", Method: http.MethodGet, Path: "/payments/" + string(derivedID(b.Name, key)), Token: b.Name}
+	return Message{
+		Label:  i.Name + " get",
+		Method: http.MethodGet,
+		Path:   "/payments/" + string(derivedID(b.Name, key)),
+		Token:  b.Name,
+	}
 }
 
-// ask asks what became of the key of a try, and believes the answer.
+// ask checks the status of an attempt's key and acts on the response.
 func (b *Buyer) ask(w *World, p *Process, i *Intent, try int) {
 	w.counts.Questions++
 	b.believe(w, p, i, b.Question(b, i, b.KeyOf(i, try)))
@@ -39,7 +40,7 @@ func (b *Buyer) believe(w *World, p *Process, i *Intent, question Message) {
 	case r.Status == http.StatusNotFound:
 		i.renew()
 	case r.Status == http.StatusOK:
-		text, _ := readPayment(r.Body)
+		text, _ := r.payment()
 		switch text.State {
 		case "VOID":
 			i.leaveVoid()
@@ -49,7 +50,7 @@ func (b *Buyer) believe(w *World, p *Process, i *Intent, question Message) {
 	}
 }
 
-// says reports a 409 with a code.
+// says reports whether r is a 409 with the given error code.
 func says(r Reply, code retryproof.Code) bool {
 	return r.Status == http.StatusConflict && bytes.Contains(r.Body, []byte(`"code":"`+string(code)+`"`))
 }

@@ -5,26 +5,31 @@ import (
 	"time"
 )
 
-// Refunding is what a buyer wants back of a payment. The zero value is nothing.
+// Refunding selects the refunds that a buyer requests for a payment. The zero value is none.
 type Refunding int
 
-// The ways of wanting money back.
+// The refund patterns.
 const (
 	// RefundAll cancels the payment.
 	RefundAll Refunding = iota + 1
-	// RefundPart is one part of it.
+	// RefundPart requests one partial refund.
 	RefundPart
-	// RefundParts are two parts, one after the other.
+	// RefundParts requests two partial refunds in sequence.
 	RefundParts
-	// RefundTooMuch are two parts at the same time that exceed the payment together.
+	// RefundTooMuch requests two concurrent partial refunds whose sum exceeds the payment.
 	RefundTooMuch
 )
 
-// wishes are the refunds of a payment.
+// wishes returns the refund requests for a payment.
 func (b *Buyer) wishes(i *Intent) []Message {
 	part := func(n int, amount int64) Message {
-		return Message{Path: "/payments/" + i.PaymentID + "/refunds", Key: fmt.Sprintf("%s-back-%d", i.Key, n), Body: fmt.Appendf(nil, `{"amount":%d}`, amount)}
+		return Message{
+			Path: "/payments/" + i.PaymentID + "/refunds",
+			Key:  fmt.Sprintf("%s-refund-%d", i.Key, n),
+			Body: fmt.Appendf(nil, `{"amount":%d}`, amount),
+		}
 	}
+
 	amount := i.Amount
 	switch b.Refunds {
 	case RefundAll:
@@ -39,7 +44,7 @@ func (b *Buyer) wishes(i *Intent) []Message {
 	return nil
 }
 
-// refund asks for what the buyer wants back of a payment that was made.
+// refund sends the buyer's refund requests if the payment succeeded.
 func (b *Buyer) refund(w *World, p *Process, i *Intent) {
 	if b.Refunds == 0 || i.Done != "SUCCEEDED" || i.PaymentID == "" {
 		return
@@ -48,18 +53,18 @@ func (b *Buyer) refund(w *World, p *Process, i *Intent) {
 		if b.Refunds == RefundTooMuch && n == 0 {
 			other := &future{w: w}
 			w.Go(p, 0, func() {
-				b.want(w, p, i, x)
+				b.requestRefund(w, p, i, x)
 				other.resolve()
 			})
 			defer other.await(background, p, time.Hour)
 			continue
 		}
-		b.want(w, p, i, x)
+		b.requestRefund(w, p, i, x)
 	}
 }
 
-// want repeats one refund until there is a definite answer or patience ends.
-func (b *Buyer) want(w *World, p *Process, i *Intent, x Message) {
+// requestRefund retries one refund until it has a final response or runs out of attempts.
+func (b *Buyer) requestRefund(w *World, p *Process, i *Intent, x Message) {
 	x.Label, x.Token = i.Name+" refund", b.Name
 	for try := range b.Patience {
 		if try > 0 {
@@ -71,7 +76,7 @@ func (b *Buyer) want(w *World, p *Process, i *Intent, x Message) {
 		case r.Status == 422:
 			w.counts.RefundsRefused++
 			return
-		case r.Status == 201 || r.Status == 402, b.Believes && saysNothingRan(r.Body):
+		case r.Status == 201 || r.Status == 402, b.Believes && reportsNotDone(r):
 			return
 		}
 	}

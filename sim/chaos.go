@@ -5,73 +5,91 @@ import (
 	"time"
 )
 
-// Chaos are the probabilities, per call, of what goes wrong while faults are on.
-// The zero value is a world in which nothing does.
+// Chaos holds the probability of each fault, per call. The zero value injects no faults.
 type Chaos struct {
-	// Refuse: the call fails before it has an effect, and says so.
-	Refuse float64
-	// Lose: it has its effect and the answer is lost (a COMMIT without an answer,
-	// a cut connection).
+	// Reject fails the call with NotDone before it takes effect.
+	Reject float64
+	// Lose drops the response after the call has taken effect, like an unacknowledged COMMIT.
 	Lose float64
-	// Late: the caller is told "no answer", and the effect comes later, up to MaxLate. Half
-	// of these have begun their transaction: until it ends, others who write the same
-	// record are told that a lock is held.
+	// Late returns Unknown from a store call and commits it up to MaxLate afterwards. Some late
+	// transactions hold their row locks until then.
 	Late float64
-	// Slow: it takes up to MaxSlow longer.
+	// Slow delays the call by up to MaxSlow.
 	Slow float64
-	// Copy: the network delivers it twice (HTTP to the API and to the processor,
-	// sends to the queue).
-	Copy float64
-	// Crash: the process dies at this call, before or after its effect.
+	// Duplicate delivers an API request, a processor request or a queue message twice.
+	Duplicate float64
+	// Crash kills the calling process, before or after the call takes effect.
 	Crash float64
-	// Pause: the process stands still after this call, up to MaxPause.
+	// Pause suspends the calling process after the call, for up to MaxPause.
 	Pause float64
-	// Conflict: the store says that a lock is held.
+	// Conflict fails a store call with a lock conflict.
 	Conflict float64
-	// Decline: the processor declines the card, for this key forever.
+	// Outage makes a database reject all calls from the calling process for up to MaxOutage. It is
+	// drawn after each unacknowledged commit, when the process most needs to read the outcome back.
+	Outage float64
+
+	// Decline makes the processor decline the card, and replay that decline for the key.
 	Decline float64
-	// Error500: the processor answers 500 and keeps saying so for this key.
+	// Error500 makes the processor return status 500, and replay that error for the key.
 	Error500 float64
-	// WebhookOdd: the webhook comes early, late, twice or never.
+	// WebhookOdd delivers a webhook late, twice or not at all.
 	WebhookOdd float64
-	// Queue: a request waits up to MaxQueue behind the balancer's stamp. Stamp: the
-	// stamp is missing, wrong, of somebody whom nobody trusts, or joined by a client's.
-	Queue, Stamp float64
-	MaxQueue     time.Duration
-	// Skew is the largest clock offset, either way; Drift the largest drift.
-	Skew  time.Duration
+
+	// Queue delays a request by up to MaxQueue after the load balancer has stamped it.
+	Queue float64
+	// Stamp makes the arrival stamp missing, wrong or untrusted, or adds one from the client.
+	Stamp float64
+
+	// Skew is the largest clock offset in either direction.
+	Skew time.Duration
+	// Drift is the largest clock drift; 1e-5 is 10 ppm.
 	Drift float64
-	// MaxSlow, MaxLate and MaxPause bound slowness, late effects and pauses.
-	MaxSlow, MaxLate, MaxPause time.Duration
+
+	// These are the upper bounds of the delays above.
+	MaxSlow, MaxLate, MaxPause, MaxOutage, MaxQueue time.Duration
 }
 
-// swarm draws a Chaos: every kind of fault is either off or has an intensity of
-// its own, so that some runs meet one kind in earnest and others many at once.
+// swarm draws a Chaos for swarm testing. Each fault is either disabled or gets a random intensity,
+// so some runs concentrate on one fault and others combine many.
 func swarm(r *rand.Rand) Chaos {
-	draw := func(most float64) float64 {
+	draw := func(limit float64) float64 {
 		if r.IntN(2) == 0 {
 			return 0
 		}
-		return most * r.Float64() * r.Float64()
+		return limit * r.Float64() * r.Float64()
 	}
+	seconds := func(limit int) time.Duration { return time.Duration(1+r.IntN(limit)) * time.Second }
+
 	c := Chaos{
-		Refuse: draw(0.15), Lose: draw(0.15), Late: draw(0.08), Slow: draw(0.2), Copy: draw(0.25), Crash: draw(0.03), Pause: draw(0.02),
-		Conflict: draw(0.15), Decline: draw(0.2), Error500: draw(0.15), WebhookOdd: draw(1),
-		MaxSlow: time.Duration(1+r.IntN(8000)) * time.Millisecond, MaxPause: time.Duration(1+r.IntN(20)) * time.Second,
+		Reject:     draw(0.15),
+		Lose:       draw(0.15),
+		Late:       draw(0.08),
+		Slow:       draw(0.2),
+		Duplicate:  draw(0.25),
+		Crash:      draw(0.03),
+		Pause:      draw(0.02),
+		Conflict:   draw(0.15),
+		Outage:     draw(0.5),
+		Decline:    draw(0.2),
+		Error500:   draw(0.15),
+		WebhookOdd: draw(1),
+		Queue:      draw(0.3),
+		Stamp:      draw(0.3),
+		MaxSlow:    time.Duration(1+r.IntN(8000)) * time.Millisecond,
+		MaxLate:    seconds(30), // can outlast all of the library's retries
+		MaxPause:   seconds(20),
+		MaxOutage:  seconds(20),
+		MaxQueue:   seconds(20),
 	}
 	if r.IntN(2) == 0 {
 		c.Skew = time.Duration(r.IntN(450)) * time.Millisecond
 		c.Drift = 1e-5 * r.Float64()
 	}
-	c.MaxLate = time.Duration(1+r.IntN(30)) * time.Second // some outlast all patience of the engine
-	c.Queue, c.MaxQueue, c.Stamp = draw(0.3), time.Duration(1+r.IntN(20))*time.Second, draw(0.3)
 	return c
 }
 
-// The world's faults are decisions, numbered in the order in which they are asked
-// for. Each is decided by a hash of the seed and its number, not by a stream, so
-// that one can be taken back without changing any other: that is how a failing
-// run is made shorter.
+// Fault decisions are numbered in order. Each is a hash of the seed and its number rather than the
+// next value of a random stream, so Shrink can suppress one without changing the others.
 
 // splitmix64 is one round of Vigna's SplitMix64.
 func splitmix64(x uint64) uint64 {
@@ -81,7 +99,7 @@ func splitmix64(x uint64) uint64 {
 	return x ^ x>>31
 }
 
-// chance decides whether something goes wrong, with the given probability.
+// chance decides whether to inject a fault that has probability p.
 func (w *World) chance(p float64) bool {
 	if !w.faulty || p <= 0 {
 		return false
@@ -98,21 +116,21 @@ func (w *World) chance(p float64) bool {
 	return true
 }
 
-// extent draws how long the fault that was just decided lasts, up to d.
+// extent returns a duration of up to d for the latest fault decision.
 func (w *World) extent(d time.Duration) time.Duration {
 	return time.Duration(splitmix64(w.options.Seed+w.decisions*0x632be59bd9b4e019) % uint64(d+1))
 }
 
-// pick draws one of n for the fault that was just decided.
+// pick returns a number in [0, n) for the latest fault decision.
 func (w *World) pick(n int) int {
 	return int(splitmix64(w.options.Seed^w.decisions*0x9fb21c651e98df25) % uint64(n))
 }
 
-// copied decides whether the network delivers something twice.
+// copied decides whether the network delivers a message twice.
 func (w *World) copied() bool {
-	twice := w.chance(w.chaos.Copy)
+	twice := w.chance(w.chaos.Duplicate)
 	if twice {
-		w.counts.Copies++
+		w.counts.Duplicates++
 	}
 	return twice
 }

@@ -8,28 +8,27 @@ import (
 	"github.com/retryproof/retryproof/clock"
 )
 
-// simContext is a context whose deadline is virtual. It is found again through
-// Value, below any number of standard contexts, so that a parked task can be woken
-// in the scheduler's order and without a goroutine.
+// simContext is a context with a deadline in virtual time. Value finds it through any standard
+// contexts derived from it, so the scheduler can wake a waiting task without a goroutine.
 type simContext struct {
-	// Context is the parent. A standard one may end by itself.
+	// Context is the parent. A standard parent can be canceled without notifying the scheduler.
 	context.Context
 	above    *simContext
 	deadline time.Time
-	// at is the deadline in true time. A timer is set only when somebody may wait
-	// beyond it: most contexts are over long before.
+	// at is the deadline in scheduler time. Most contexts are canceled well before it, so the timer
+	// is only set when a task might wait that long.
 	at      time.Duration
 	timer   *timer
 	s       *Scheduler
 	waiting []waiter
 	over    bool
 	why     error
-	// standard is what standard children attach to, made when the first one asks.
+	// standard is the parent of standard child contexts. It is created on first use.
 	standard context.Context
 	stop     context.CancelCauseFunc
 }
 
-// waiter is who is told of the end of a context: a child, or a parked task.
+// waiter is a child context or a blocked task to notify when a context ends.
 type waiter struct {
 	child *simContext
 	task  *task
@@ -37,21 +36,21 @@ type waiter struct {
 
 type contextKey struct{}
 
-// Value finds the context itself.
+// Value returns c itself for contextKey.
 func (c *simContext) Value(key any) any {
 	if key == (contextKey{}) {
 		return c
 	}
-	if c.isOver() || c.standard != nil { // context.Cause asks this way, and must not find a parent's
+	if c.isOver() || c.standard != nil { // context.Cause uses Value and must not reach the parent
 		return c.std().Value(key)
 	}
 	return c.Context.Value(key)
 }
 
-// Deadline is in the clock of the process that set it.
+// Deadline returns the deadline on the clock of the process that set it.
 func (c *simContext) Deadline() (time.Time, bool) { return c.deadline, true }
 
-// Done is for standard children; whoever waits in the simulator is a waiter.
+// Done supports standard child contexts. Simulated tasks register a waiter instead.
 func (c *simContext) Done() <-chan struct{} { return c.std().Done() }
 
 func (c *simContext) std() context.Context {
@@ -66,7 +65,7 @@ func (c *simContext) std() context.Context {
 	return c.standard
 }
 
-// Err is the cause: a virtual deadline is DeadlineExceeded.
+// Err returns DeadlineExceeded once the virtual deadline has passed.
 func (c *simContext) Err() error {
 	switch {
 	case !c.isOver():
@@ -84,7 +83,7 @@ func (c *simContext) cause() error {
 	return context.Cause(c.Context)
 }
 
-// isOver reports whether the context has ended, which it may find out now.
+// isOver reports whether the context has ended, ending it first if its deadline has passed.
 func (c *simContext) isOver() bool {
 	if !c.over && c.s.now >= c.at {
 		c.end(context.DeadlineExceeded)
@@ -92,14 +91,14 @@ func (c *simContext) isOver() bool {
 	return c.over
 }
 
-// arm lets the context end by itself at its deadline.
+// arm schedules the end of the context at its deadline.
 func (c *simContext) arm() {
 	if c.timer == nil && !c.over {
 		c.timer = c.s.at(c.at, nil, func() { c.end(context.DeadlineExceeded) })
 	}
 }
 
-// armUntil arms what ends within a wait.
+// armUntil arms c and each ancestor whose deadline is at or before wake.
 func (c *simContext) armUntil(wake time.Duration) {
 	for ; c != nil; c = c.above {
 		if c.at <= wake {
@@ -115,7 +114,7 @@ func (c *simContext) end(cause error) {
 	if c.over {
 		return
 	}
-	if c.Context.Err() != nil { // the parent was faster
+	if c.Context.Err() != nil { // the parent ended first
 		cause = context.Cause(c.Context)
 	}
 	c.over, c.why = true, cause
@@ -126,9 +125,10 @@ func (c *simContext) end(cause error) {
 	if c.stop != nil {
 		c.stop(cause)
 	}
-	told := c.waiting
+
+	waiters := c.waiting
 	c.waiting = nil
-	for _, w := range told {
+	for _, w := range waiters {
 		if w.child != nil {
 			w.child.end(cause)
 		} else {
@@ -137,15 +137,15 @@ func (c *simContext) end(cause error) {
 	}
 }
 
-// processClock is the clock.Clock that a process is handed.
+// processClock implements clock.Clock with a process's offset and drift.
 type processClock struct{ p *Process }
 
-// Clock is the process's clock.
+// Clock returns the process's virtual clock.
 func (p *Process) Clock() clock.Clock { return processClock{p} }
 
 func (c processClock) Now() time.Time { return c.p.clockNow() }
 
-// real is how much true time passes while the process's clock counts d.
+// real converts a duration on the process's clock to scheduler time.
 func (c processClock) real(d time.Duration) time.Duration {
 	return time.Duration(float64(d) / (1 + c.p.drift))
 }
@@ -159,8 +159,8 @@ func (c processClock) Sleep(ctx context.Context, d time.Duration) error {
 	return err
 }
 
-// waitable is the nearest context of the simulator, nil when there is none or when it
-// cannot end this one: context.WithoutCancel hides deadlines, and every one of ours has one.
+// waitable returns the nearest simContext that can cancel ctx, or nil. Every simContext has a
+// deadline, so a missing deadline means that there is none or that WithoutCancel detached it.
 func waitable(ctx context.Context) *simContext {
 	if _, bounded := ctx.Deadline(); !bounded {
 		return nil

@@ -5,9 +5,8 @@ import (
 	"sync"
 )
 
-// coroutine runs one job after another. It is used again because a coroutine's
-// stack has grown by its first job, and growing it again for every request was a
-// sixth of all the time.
+// coroutine runs tasks in sequence. Coroutines are reused because growing a new stack for every
+// request is expensive.
 type coroutine struct {
 	next  func() (struct{}, bool)
 	stop  func()
@@ -15,7 +14,7 @@ type coroutine struct {
 	job   *task
 }
 
-// idle are the coroutines of all worlds that have no job, maxIdle at most.
+// idle is the pool of unused coroutines, shared by all worlds.
 var idle struct {
 	sync.Mutex
 	free []*coroutine
@@ -23,7 +22,7 @@ var idle struct {
 
 const maxIdle = 2048
 
-// idleCoroutine returns one that has no job, a new one if need be.
+// idleCoroutine takes a coroutine from the pool or creates one.
 func idleCoroutine() *coroutine {
 	idle.Lock()
 	defer idle.Unlock()
@@ -42,8 +41,8 @@ func idleCoroutine() *coroutine {
 	return c
 }
 
-// work runs the job to its end, or until its process is found dead. A panic of
-// the code under test goes on to whoever runs the scheduler.
+// work runs the task until it returns or its process is killed. Other panics propagate to the
+// caller of Scheduler.Run.
 func (c *coroutine) work() {
 	t := c.job
 	defer func() {
@@ -59,7 +58,7 @@ func (c *coroutine) work() {
 	t.run()
 }
 
-// retire keeps a coroutine whose job has ended for another one.
+// retire returns the coroutine to the pool, or stops it if the pool is full.
 func (c *coroutine) retire() {
 	idle.Lock()
 	defer idle.Unlock()

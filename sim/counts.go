@@ -2,8 +2,8 @@ package sim
 
 import "reflect"
 
-// Counts are what a batch of runs met; a batch that never met one of them has
-// proved less than it says.
+// Counts records how often each fault and recovery path occurred. A zero count over many seeds is
+// a gap in coverage.
 type Counts struct {
 	Crashes     int `json:"crashes"`
 	Pauses      int `json:"pauses"`
@@ -15,37 +15,38 @@ type Counts struct {
 	Replays     int `json:"replays"`
 	Resolved    int `json:"resolved"`
 	Webhooks    int `json:"webhooks"`
-	Copies      int `json:"copies"`
+	Duplicates  int `json:"copies"`
 	LostReplies int `json:"lost_replies"`
 	Repeats     int `json:"inbox_repeats"`
 	Declines    int `json:"declines"`
-	// Unprovable payments and refunds stayed UNKNOWN, since the processor keeps a 500
-	// for their key and holds nothing; a person was told of each.
+
+	// Unprovable counts payments and refunds that correctly stayed UNKNOWN and raised an alert: the
+	// processor has no record of them and replays an error for the key, or has expired the key.
 	Unprovable int `json:"unprovable"`
-	// Queued requests waited behind the balancer; TooLate ones were refused for it.
+	// Queued counts requests delayed by the load balancer, and TooLate those rejected as a result.
 	Queued  int `json:"queued"`
 	TooLate int `json:"too_late"`
-	// StampsIgnored were missing, unreadable, in the future or not the balancer's.
+	// StampsIgnored counts arrival stamps that were missing, malformed, in the future or untrusted.
 	StampsIgnored int `json:"stamps_ignored"`
-	// Questions are what buyers asked about their keys, Voids the keys that a question
-	// voided, VoidMet the requests that met such a key.
+	// Questions counts key status checks, Voids the keys that they voided, and VoidMet the later
+	// requests that used a voided key.
 	Questions int `json:"questions"`
 	Voids     int `json:"voids"`
 	VoidMet   int `json:"void_met"`
-	// Refunds were made by the processor, RefundsResolved settled by the resolver,
-	// RefundsRefused more than what was left.
+	// Refunds counts refunds made by the processor, RefundsResolved those settled by recovery, and
+	// RefundsRefused those rejected for exceeding the remaining amount.
 	Refunds         int `json:"refunds"`
 	RefundsResolved int `json:"refunds_resolved"`
 	RefundsRefused  int `json:"refunds_refused"`
-	// Verdicts were given by an operator, VerdictsMoved came too late to change
-	// anything.
+	// Verdicts counts an operator's manual resolutions, and VerdictsMoved those that arrived after
+	// the operation was already final.
 	Verdicts      int `json:"verdicts"`
 	VerdictsMoved int `json:"verdicts_moved"`
-	// LateNotices are notifications that were left to the loop of those that are due.
+	// LateNotices counts notifications claimed by the background notifier.
 	LateNotices int `json:"late_notices"`
-	// LogRepeats are batches that a log dropped by their sequence numbers.
+	// LogRepeats counts batches that the log deduplicated by sequence number.
 	LogRepeats int `json:"log_repeats"`
-	// RegionsFailed are home Regions that failed.
+	// RegionsFailed counts failures of the home Region.
 	RegionsFailed int `json:"regions_failed"`
 }
 
@@ -57,20 +58,36 @@ func (c *Counts) Add(o Counts) {
 	}
 }
 
-// Missing names what a batch never met although it should have: faults that no run
-// had prove nothing.
+// Missing returns the names of the expected faults and recovery paths that never occurred.
 func (c Counts) Missing() []string {
 	var out []string
 	for _, x := range []struct {
 		name string
 		n    int
 	}{
-		{"crashes", c.Crashes}, {"takeovers", c.Takeovers}, {"fenced writes", c.Fenced}, {"lost commits", c.LostCommits},
-		{"redeliveries", c.Redelivered}, {"replays", c.Replays}, {"pauses", c.Pauses}, {"resolved", c.Resolved}, {"inbox repeats", c.Repeats},
-		{"queued requests", c.Queued}, {"requests too late", c.TooLate}, {"stamps ignored", c.StampsIgnored}, {"questions", c.Questions}, {"voids", c.Voids},
-		{"void keys met", c.VoidMet}, {"refunds", c.Refunds}, {"refunds resolved", c.RefundsResolved}, {"refunds refused", c.RefundsRefused},
-		{"verdicts", c.Verdicts}, {"verdicts too late", c.VerdictsMoved}, {"late notices", c.LateNotices}, {"log repeats", c.LogRepeats},
-		{"failed Regions", c.RegionsFailed},
+		{"crashes", c.Crashes},
+		{"takeovers", c.Takeovers},
+		{"fenced writes", c.Fenced},
+		{"unacknowledged commits", c.LostCommits},
+		{"redeliveries", c.Redelivered},
+		{"replays", c.Replays},
+		{"pauses", c.Pauses},
+		{"recovered payments", c.Resolved},
+		{"inbox duplicates", c.Repeats},
+		{"queued requests", c.Queued},
+		{"expired requests", c.TooLate},
+		{"ignored arrival stamps", c.StampsIgnored},
+		{"status checks", c.Questions},
+		{"voids", c.Voids},
+		{"requests with a voided key", c.VoidMet},
+		{"refunds", c.Refunds},
+		{"recovered refunds", c.RefundsResolved},
+		{"rejected refunds", c.RefundsRefused},
+		{"manual resolutions", c.Verdicts},
+		{"late manual resolutions", c.VerdictsMoved},
+		{"late notifications", c.LateNotices},
+		{"log duplicates", c.LogRepeats},
+		{"Region failures", c.RegionsFailed},
 	} {
 		if x.n == 0 {
 			out = append(out, x.name)
@@ -79,7 +96,7 @@ func (c Counts) Missing() []string {
 	return out
 }
 
-// metrics counts what the production code reports.
+// metrics copies the payment service's metrics into Counts.
 type metrics struct{ w *World }
 
 func (m *metrics) Add(name string, _ float64, labels ...string) {

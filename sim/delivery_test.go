@@ -13,14 +13,14 @@ import (
 	"github.com/retryproof/retryproof/store/memory"
 )
 
-// device is a provider that reaches the world's phones by a token.
+// device adapts the world's push provider to a delivery channel.
 type device struct{ notify.Sender }
 
 func (d device) Send(ctx context.Context, n push.Notification) (push.Receipt, error) {
 	return push.Receipt{Replaces: n.ReplaceID}, d.Sender.Send(ctx, n)
 }
 
-// byDevice sends through notify/delivery, which keeps its records in a database of each world.
+// byDevice routes notifications through notify/delivery, with one database per world.
 func byDevice(policy devices.Policy) func(*Life) {
 	var mu sync.Mutex
 	records := map[*World]store.DB{}
@@ -46,7 +46,7 @@ func TestPaymentsAreAnnouncedOnceOnEachDevice(t *testing.T) {
 	}
 }
 
-// Without a replace id two copies stack, and a policy for advertisements leaves a buyer untold.
+// Duplicates stack without a replace ID, and at-most-once delivery can lose a notification.
 func TestAProviderWithoutItsRuleIsFoundOut(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {

@@ -9,16 +9,15 @@ import (
 
 var errConnection = errors.New("sim: connection refused")
 
-// Deliver hands the message to a node after the given time: the balancer stamps it, it
-// waits as long as it says, and then a task of that node serves it; answered is called
-// with the reply as the server wrote it. A node that is dead by then refuses; one that
-// dies meanwhile never answers.
+// Deliver sends m to a node. After the given delay, the load balancer stamps it and holds it for
+// m.Queued. The callback receives the response, or an error if the node is down. It is never called
+// if the node crashes while handling the request.
 func (w *World) Deliver(n *Node, after time.Duration, m Message, answered func(Reply, error)) {
 	w.within(after, func() {
 		w.stamp(&m)
 		w.within(m.Queued, func() {
 			if n.p.dead {
-				w.note(n.Name, "http "+m.Label, "refused", "")
+				w.note(n.Name, "http "+m.Label, OutcomeRejected, "")
 				answered(Reply{}, errConnection)
 				return
 			}
@@ -27,7 +26,7 @@ func (w *World) Deliver(n *Node, after time.Duration, m Message, answered func(R
 	})
 }
 
-// within is After, but nothing comes between when there is no time to wait.
+// within is like After, but calls run synchronously if d is 0.
 func (w *World) within(d time.Duration, run func()) {
 	if d > 0 {
 		w.After(d, run)
@@ -36,22 +35,24 @@ func (w *World) within(d time.Duration, run func()) {
 	}
 }
 
-// serve lets the node's present life answer the message.
+// serve runs the node's handler on m.
 func (w *World) serve(n *Node, m Message) Reply {
 	n.p.resumeAfterPause()
 	began, event, id := w.now, "http "+m.Label, requested(m)
-	w.note(n.Name, event, "arrives", "")
+	w.note(n.Name, event, OutcomeArrived, "")
 	w.audit.arrived(n.p, id)
+
 	r, err := m.answerBy(n.Handler)
-	must(err) // the paths are our own
+	must(err) // the simulator only builds valid URLs
 	r.Began, r.At = began, w.now
+
 	w.note(n.Name, event, strconv.Itoa(r.Status), "")
 	w.audit.served(n.p, id, r)
 	return r
 }
 
-// apiNode picks the API node that the load balancer sends a request to, of all Regions
-// when region is -1; nil when none is alive.
+// apiNode picks a running API node in a Region, or in any Region if region is -1. It returns nil
+// if there is none.
 func (w *World) apiNode(region int) *Node {
 	alive := make([]*Node, 0, 8)
 	for _, n := range w.nodes {
@@ -65,14 +66,14 @@ func (w *World) apiNode(region int) *Node {
 	return alive[w.rand.IntN(len(alive))]
 }
 
-// Exchange sends a message from a process that is not part of the system and waits
-// for the answer, up to the timeout. False is no answer: nobody knows.
+// Exchange sends m from the client process p through the faulty network and waits for the response.
+// If ok is false, there was no response within the timeout and the outcome is unknown.
 func (w *World) Exchange(p *Process, m Message, timeout time.Duration) (reply Reply, ok bool) {
 	answer := &future{w: w}
 	send := func(m Message, copied bool) {
 		n := w.apiNode(-1)
 		if n == nil || w.chance(w.chaos.Refuse) {
-			w.note("net", "http "+m.Label, "lost", "")
+			w.note("net", "http "+m.Label, OutcomeRequestLost, "")
 			return
 		}
 		m.Queued = w.queued(m.Label)
@@ -87,6 +88,7 @@ func (w *World) Exchange(p *Process, m Message, timeout time.Duration) (reply Re
 			w.After(w.oneWay(), func() { reply, ok = r, err == nil; answer.resolve() })
 		})
 	}
+
 	w.After(w.oneWay(), func() { send(m, false) })
 	if w.copied() {
 		w.After(w.oneWay()+w.extent(4*time.Second), func() { send(m, true) })
@@ -95,7 +97,7 @@ func (w *World) Exchange(p *Process, m Message, timeout time.Duration) (reply Re
 	return reply, ok
 }
 
-// oneWay is how long the network takes.
+// oneWay draws the one-way network latency.
 func (w *World) oneWay() time.Duration {
 	d := w.latency("net")
 	if w.chance(w.chaos.Slow) {
@@ -104,14 +106,14 @@ func (w *World) oneWay() time.Duration {
 	return d
 }
 
-// future is an answer on its way.
+// future lets one task wait for a response.
 type future struct {
 	w       *World
 	done    bool
 	waiting *task
 }
 
-// resolve brings the answer; whoever waits goes on now.
+// resolve completes the future and wakes the waiting task.
 func (f *future) resolve() {
 	if f.done {
 		return
@@ -122,10 +124,10 @@ func (f *future) resolve() {
 	}
 }
 
-var errAnswered = errors.New("sim: answered")
+var errAnswered = errors.New("sim: future resolved")
 
-// await parks until the answer is there, the context ends or patience does; it
-// reports whether the answer came.
+// await blocks until the future resolves, ctx ends or the timeout passes. It reports whether the
+// future resolved.
 func (f *future) await(ctx context.Context, p *Process, patience time.Duration) bool {
 	if !f.done {
 		f.waiting = f.w.current

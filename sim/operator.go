@@ -6,20 +6,19 @@ import (
 	"slices"
 	"time"
 
-	"github.com/retryproof/retryproof/internal/effect"
+	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/payments/psp/emulator"
 )
 
-// The operator is a person who looks at the processor's own records and gives right
-// verdicts: of what is charged at once, also while faults are on; of what nobody can
-// prove when all is quiet and somebody was told of it.
+// The simulated operator resolves unknown outcomes correctly from the processor's records. An
+// operation that the processor executed is resolved immediately. One without a record is resolved
+// only after it has raised an alert and no request can still be in flight.
 
 const operatorToken = "operator-alice"
 
 func operatorOf(token string) (string, bool) { return "alice", token == operatorToken }
 
-// quietAfter is when nothing of before the end of the faults can be on its way any
-// more.
+// quietAfter is how long after the fault phase a delayed request can still arrive.
 const quietAfter = 3 * time.Minute
 
 func (w *World) startOperator() {
@@ -27,7 +26,7 @@ func (w *World) startOperator() {
 	p := w.NewProcess("operator")
 	w.Go(p, w.upTo(10*time.Second), func() {
 		for {
-			if w.audit.anyUnknown() || w.rand.IntN(8) == 0 { // somebody tells them
+			if w.audit.anyUnknown() || w.rand.IntN(8) == 0 { // alerted, or a routine check
 				w.decideOpen(p)
 			}
 			pause := 3 * time.Second
@@ -48,13 +47,15 @@ type openItem struct {
 }
 
 func (w *World) decideOpen(p *Process) {
-	r, ok := w.Exchange(p, Message{Label: "operator list", Method: http.MethodGet, Path: "/operator/unknown", Token: operatorToken}, 10*time.Second)
+	request := Message{Label: "operator list", Method: http.MethodGet, Path: "/operator/unknown", Token: operatorToken}
+	r, ok := w.Exchange(p, request, 10*time.Second)
 	var list struct {
 		Unknown []openItem `json:"unknown"`
 	}
 	if !ok || r.Status != http.StatusOK || json.Unmarshal(r.Body, &list) != nil {
 		return
 	}
+
 	for _, o := range list.Unknown {
 		if o.State != effect.Unknown {
 			continue
@@ -67,47 +68,51 @@ func (w *World) decideOpen(p *Process) {
 		if !decided {
 			continue
 		}
+
 		body, err := json.Marshal(v)
-		must(err) // strings
-		r, ok := w.Exchange(p, Message{Label: "operator resolve", Path: path + "/resolution", Token: operatorToken, Body: body}, 10*time.Second)
+		must(err)
+		request := Message{Label: "operator resolution", Path: path + "/resolution", Token: operatorToken, Body: body}
+		r, ok := w.Exchange(p, request, 10*time.Second)
 		if ok && r.Status == http.StatusConflict {
 			w.counts.VerdictsMoved++
 		}
 	}
 }
 
-// verdictText is the body of a verdict.
+// verdictText is the request body of a manual resolution.
 type verdictText struct {
 	State     effect.State `json:"state"`
 	Reference string       `json:"reference,omitempty"`
 	Reason    string       `json:"reason"`
 }
 
-// verdict is what the processor's records say of an unknown, if anything.
+// verdict returns the resolution that the processor's records support, if any.
 func (w *World) verdict(o openItem) (verdictText, bool) {
 	if o.Kind == "refund" {
 		all := w.core.Refunds()
 		if at := slices.IndexFunc(all, func(r emulator.RefundRecord) bool { return inside(r.Reference) == o.ID }); at >= 0 {
 			switch all[at].Status {
 			case "succeeded":
-				return verdictText{effect.Succeeded, all[at].ID, "the processor's page shows it"}, true
+				return verdictText{effect.Succeeded, all[at].ID, "succeeded in the processor's dashboard"}, true
 			case "failed":
-				return verdictText{effect.Failed, all[at].ID, "the processor's page shows that it failed"}, true
+				return verdictText{effect.Failed, all[at].ID, "failed in the processor's dashboard"}, true
 			}
 			return verdictText{}, false
 		}
 	} else {
 		all := w.core.Charges()
 		if at := slices.IndexFunc(all, func(c emulator.ChargeRecord) bool { return inside(c.Reference) == o.ID }); at >= 0 {
-			return verdictText{effect.Succeeded, all[at].Intent, "the processor's page shows it"}, true
+			return verdictText{effect.Succeeded, all[at].Intent, "succeeded in the processor's dashboard"}, true
 		}
 	}
-	if !w.healed || w.now < w.healedAt+quietAfter || !w.audit.unprovable(w.audit.byID[o.ID]) || !w.audit.alerted(w.audit.byID[o.ID]) {
+
+	t := w.audit.byID[o.ID]
+	if !w.healed || w.now < w.healedAt+quietAfter || !w.audit.unprovable(t) || !t.alerted {
 		return verdictText{}, false
 	}
 	state := effect.Void
 	if w.rand.IntN(2) == 0 {
 		state = effect.Failed
 	}
-	return verdictText{State: state, Reason: "the processor keeps an error for it and holds nothing"}, true
+	return verdictText{State: state, Reason: "no record in the processor's dashboard"}, true
 }

@@ -7,25 +7,24 @@ import (
 	"github.com/retryproof/retryproof/clock"
 )
 
-// Process is one life of one process: it has a clock of its own, tasks, and an
-// end. A restart is a new Process.
+// Process is a simulated OS process with its own clock and tasks. A restart creates a new Process.
 type Process struct {
-	// Name is the actor's name: "api-1", "w2".
+	// Name identifies the process in traces, such as "api-1".
 	Name      string
 	scheduler *Scheduler
 	tasks     []*task
 	dead      bool
-	// Its clock reads the true time plus offset, and runs fast by drift (1e-5 is 10 ppm).
+	// The clock shows scheduler time plus offset, and runs fast by drift (1e-5 is 10 ppm).
 	offset time.Duration
 	drift  float64
-	// region is where it runs; alone says that it serves everybody there.
+	// region is where the process runs. If unrouted is set, it never forwards to the home Region.
 	region int
 	alone  bool
-	// pausedUntil is when a paused process goes on: no task of it runs before.
+	// pausedUntil is the earliest time at which its tasks may resume.
 	pausedUntil time.Duration
 }
 
-// NewProcess starts a life, with a clock that is right.
+// NewProcess creates a process with an accurate clock.
 func (s *Scheduler) NewProcess(name string) *Process {
 	p := &Process{Name: name, scheduler: s}
 	s.processes = append(slices.DeleteFunc(s.processes, (*Process).Dead), p)
@@ -35,8 +34,8 @@ func (s *Scheduler) NewProcess(name string) *Process {
 // Dead reports whether the process was killed.
 func (p *Process) Dead() bool { return p.dead }
 
-// Kill ends the process now: every task unwinds at the call at which it waits. When
-// the current task belongs to the process it unwinds at once.
+// Kill terminates the process by unwinding each of its tasks. It does not return if the calling
+// task belongs to p.
 func (p *Process) Kill() {
 	if p.dead {
 		return
@@ -49,25 +48,25 @@ func (p *Process) Kill() {
 		}
 		s.drop(t.wake)
 		t.wake = nil
-		if t.on == nil { // it had not begun
+		if t.on == nil { // not started yet
 			t.ended = true
 			continue
 		}
-		s.resume(t) // it finds itself dead
+		s.resume(t) // the task unwinds
 	}
 	if s.current != nil && s.current.process == p {
 		panic(killed{})
 	}
 }
 
-// Pause holds the process for d: a garbage collection, a virtual machine moved.
-// Its clock goes on; its tasks do not.
+// Pause suspends the process's tasks for d, like a long garbage collection or a VM migration. Its
+// clock keeps running.
 func (p *Process) Pause(d time.Duration) {
 	p.pausedUntil = max(p.pausedUntil, p.scheduler.now+d)
 }
 
-// resumeAfterPause parks the current task while its process is paused. A call that
-// was on its way when the pause began has had its effect.
+// resumeAfterPause blocks the current task while its process is paused. Calls already in flight
+// still take effect.
 func (p *Process) resumeAfterPause() {
 	if p.dead {
 		panic(killed{})
@@ -79,19 +78,19 @@ func (p *Process) resumeAfterPause() {
 	}
 }
 
-// Epoch is the beginning of virtual time as clocks show it.
+// Epoch is the wall-clock time at which every simulation starts.
 var Epoch = time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
 
-// trueTime is when the process's clock shows a time.
+// trueTime converts a time on the process's clock to scheduler time.
 func (p *Process) trueTime(shown time.Time) time.Duration {
 	return time.Duration(float64(shown.Sub(Epoch)-p.offset) / (1 + p.drift))
 }
 
-// clockNow is what the process's clock shows.
+// clockNow returns the time on the process's clock.
 func (p *Process) clockNow() time.Time {
 	if p.dead {
 		panic(killed{})
 	}
 	n := p.scheduler.now
-	return Epoch.Add(n + time.Duration(float64(n)*p.drift) + p.offset).Truncate(clock.Precision)
+	return Epoch.Add((n + time.Duration(float64(n)*p.drift) + p.offset).Truncate(clock.Precision))
 }

@@ -9,8 +9,8 @@ import (
 	queuememory "github.com/retryproof/retryproof/queue/memory"
 )
 
-// The inbox, the versions and the compare-and-sets protect a payment, and no feature of a
-// queue. The random worlds say so only while they have every kind of queue.
+// Safety must not depend on any queue feature. The random plans only show that if they cover every
+// kind of queue.
 func TestRandomWorldsHaveEveryKindOfQueue(t *testing.T) {
 	t.Parallel()
 	met := map[string]int{}
@@ -24,10 +24,18 @@ func TestRandomWorldsHaveEveryKindOfQueue(t *testing.T) {
 			continue
 		}
 		for kind, is := range map[string]bool{
-			"no window": f.DedupWindow == 0, "a window that is shorter than a lease": f.DedupWindow == 10*time.Second, "5 minutes": f.DedupWindow == 5*time.Minute,
-			"ids per group": f.DedupScope == queue.DedupPerGroup, "a window that repeats extend": f.DedupExtends, "a window that ends at acks": f.DedupEndsAtAck,
-			"no order": f.Order == queue.Unordered, "several in flight": f.Order == queue.Ordered, "one at a time": f.Order == queue.OneAtATime,
-			"no delay": f.MaxNackDelay == 0, "short deliveries": f.Visibility < 10*time.Second, "deliveries that cannot be extended": !f.ExtendsVisibility,
+			"no deduplication":              f.DedupWindow == 0,
+			"a window shorter than a lease": f.DedupWindow == 10*time.Second,
+			"a 5 minute window":             f.DedupWindow == 5*time.Minute,
+			"deduplication per group":       f.DedupScope == queue.DedupPerGroup,
+			"a sliding window":              f.DedupExtends,
+			"a window that ends at ack":     f.DedupEndsAtAck,
+			"no ordering":                   f.Order == queue.Unordered,
+			"several messages in flight":    f.Order == queue.Ordered,
+			"one message in flight":         f.Order == queue.OneAtATime,
+			"no nack delay":                 f.MaxNackDelay == 0,
+			"a short visibility timeout":    f.Visibility < 10*time.Second,
+			"a fixed visibility timeout":    !f.ExtendsVisibility,
 		} {
 			if is {
 				met[kind]++
@@ -44,15 +52,14 @@ func TestRandomWorldsHaveEveryKindOfQueue(t *testing.T) {
 	}
 }
 
-// The control of the rules about dedup: their worker is wrong about the queue, and about
-// nothing else.
+// This is the control for the dedup mutants: their only mistake is relying on the queue.
 func TestAWorkerThatTrustsAQueueIsSafeWhereTheQueueForgetsNothing(t *testing.T) {
 	t.Parallel()
 	twin, err := MutantOf("dedup-window")
 	if err != nil {
 		t.Fatal(err)
 	}
-	twin.World = onQueue(func(f *queue.Features) { f.DedupWindow = 1000 * time.Hour })
+	twin.Plan = onQueue(func(f *queue.Features) { f.DedupWindow = 1000 * time.Hour })
 	if seed, v := firstHarm(t, twin, 300); v != nil {
 		t.Errorf("seed %d: %v", seed, v)
 	}

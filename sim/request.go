@@ -12,32 +12,43 @@ import (
 	"github.com/retryproof/retryproof/patterns/deadline"
 )
 
-// Message is an HTTP request on its way to the API.
+// Message is a simulated HTTP request.
 type Message struct {
-	// Label names it in the trace: "A1".
+	// Label identifies the request in the trace, such as "A1".
 	Label string
-	// Path is the path with its query; Method defaults to POST, the Content-Type to JSON.
+	// Method defaults to POST, and Path includes the query. The Content-Type defaults to JSON.
 	Method, Path string
 	Token, Key   string
 	Header       http.Header
 	Body         []byte
-	// Queued is how long it waits between the balancer's stamp and the node.
+	// Queued is the delay between the load balancer's arrival stamp and the handler.
 	Queued time.Duration
-	// stamps and remote are the balancer's.
+	// stamps and remote are set by the load balancer.
 	stamps []string
 	remote string
 }
 
-// Reply is an answer of the API.
+// Reply is a simulated HTTP response.
 type Reply struct {
 	Status int
 	Header http.Header
 	Body   []byte
-	// At is when the server had written it, Began when it saw the request.
+	// Began is when the handler started, and At is when it returned.
 	At, Began time.Duration
+
+	// decoded caches the parsed body, which both the auditor and the buyer read.
+	decoded *paymentText
 }
 
-// recorder is the server's end of one exchange.
+// payment returns the payment or refund in the body, or false if there is none.
+func (r Reply) payment() (paymentText, bool) {
+	if r.decoded.ID == "" {
+		*r.decoded, _ = readPayment(r.Body)
+	}
+	return *r.decoded, r.decoded.ID != ""
+}
+
+// recorder is a minimal http.ResponseWriter.
 type recorder struct {
 	header http.Header
 	status int
@@ -58,12 +69,13 @@ func (r *recorder) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// answerBy lets a handler answer the message. The request's context never ends.
+// answerBy runs h on the message. The request's context is never canceled.
 func (m Message) answerBy(h http.Handler) (Reply, error) {
 	r, err := http.NewRequestWithContext(background, cmp.Or(m.Method, http.MethodPost), m.Path, bytes.NewReader(m.Body))
 	if err != nil {
 		return Reply{}, fmt.Errorf("sim: %w", err)
 	}
+
 	r.Host, r.RemoteAddr, r.RequestURI = "api", m.remote, m.Path
 	maps.Copy(r.Header, m.Header.Clone())
 	r.Header.Set("Content-Type", cmp.Or(r.Header.Get("Content-Type"), "application/json"))
@@ -73,24 +85,30 @@ func (m Message) answerBy(h http.Handler) (Reply, error) {
 	if m.Key != "" {
 		r.Header.Set("Idempotency-Key", m.Key)
 	}
-	for _, stamp := range m.stamps { // behind a router's
+	for _, stamp := range m.stamps { // appended after any stamp from a Region router
 		r.Header.Add(deadline.HeaderRequestStart, stamp)
 	}
+
 	rec := &recorder{header: http.Header{}}
 	h.ServeHTTP(rec, r)
-	return Reply{Status: cmp.Or(rec.status, http.StatusOK), Header: rec.header, Body: rec.body}, nil
+	return Reply{
+		Status:  cmp.Or(rec.status, http.StatusOK),
+		Header:  rec.header,
+		Body:    rec.body,
+		decoded: new(paymentText),
+	}, nil
 }
 
-// paymentText is what requests and answers say of a payment, and of a refund.
+// paymentText holds the audited JSON fields of a payment or refund.
 type paymentText struct {
-	ID, State string
+	ID        string `json:"id"`
+	State     string `json:"state"`
 	OrderID   string `json:"order_id"`
 	PaymentID string `json:"payment_id"`
-	Amount    int64
+	Amount    int64  `json:"amount"`
 }
 
-// readPayment reads a text about a payment or a refund; false when it is no object with
-// these members.
+// readPayment parses a payment or refund and reports whether the JSON was valid.
 func readPayment(text []byte) (p paymentText, ok bool) {
 	err := json.Unmarshal(text, &p)
 	return p, err == nil

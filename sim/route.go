@@ -14,7 +14,7 @@ import (
 	"github.com/retryproof/retryproof/payments"
 )
 
-// regionNames are the Regions' names; their addresses are made of them.
+// regionNames is indexed by Region number.
 var regionNames = []string{"R1", "R2"}
 
 func addressOf(name string) string { return "https://" + strings.ToLower(name) + ".example" }
@@ -29,15 +29,22 @@ func (w *World) route(n *Node, d payments.Deps) (http.Handler, error) {
 	if w.homeFailed {
 		home = 1
 	}
-	r, err := region.New(region.Config{Here: regionNames[n.region], Regions: addresses, Homes: region.Homes{Regions: regionNames[home : home+1]},
+
+	r, err := region.New(region.Config{
+		Here:    regionNames[n.region],
+		Regions: addresses,
+		Homes:   region.Homes{Regions: regionNames[home : home+1]},
 		Caller: func(r *http.Request) (string, error) {
 			caller, ok := d.Authenticate(bearer(r.Header))
 			if !ok {
-				return "", errors.New("sim: nobody asks")
+				return "", errors.New("sim: request has no bearer token")
 			}
 			return caller, nil
 		},
-		Arrived: d.Arrived, Transport: crossing{w, n.p}, Clock: d.Clock})
+		Arrived:   d.Arrived,
+		Transport: crossing{w, n.p},
+		Clock:     d.Clock,
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -46,7 +53,7 @@ func (w *World) route(n *Node, d payments.Deps) (http.Handler, error) {
 
 func bearer(h http.Header) string { return strings.TrimPrefix(h.Get("Authorization"), "Bearer ") }
 
-// crossing is the way from a process to the other Region's API.
+// crossing carries a process's requests to another Region's API.
 type crossing struct {
 	w *World
 	p *Process
@@ -60,7 +67,14 @@ func (c crossing) RoundTrip(r *http.Request) (*http.Response, error) {
 	if n == nil || w.chance(w.chaos.Refuse) {
 		return nil, &net.OpError{Op: "dial", Err: errConnection}
 	}
-	m := Message{Label: "from " + c.p.Name, Path: r.URL.RequestURI(), Token: bearer(r.Header), Key: r.Header.Get(idempotency.HeaderKey), Header: r.Header}
+
+	m := Message{
+		Label:  "from " + c.p.Name,
+		Path:   r.URL.RequestURI(),
+		Token:  bearer(r.Header),
+		Key:    r.Header.Get(idempotency.HeaderKey),
+		Header: r.Header,
+	}
 	if r.Method != http.MethodPost {
 		m.Method = r.Method
 	}
@@ -70,6 +84,7 @@ func (c crossing) RoundTrip(r *http.Request) (*http.Response, error) {
 			return nil, err
 		}
 	}
+
 	answer := &future{w: w}
 	var reply Reply
 	w.Deliver(n, w.oneWay(), m, func(got Reply, gotErr error) {
@@ -82,5 +97,12 @@ func (c crossing) RoundTrip(r *http.Request) (*http.Response, error) {
 	if !answer.await(r.Context(), c.p, pspPatience) || err != nil {
 		return nil, errors.Join(errConnection, err)
 	}
-	return &http.Response{StatusCode: reply.Status, Header: reply.Header, Body: io.NopCloser(bytes.NewReader(reply.Body)), ContentLength: int64(len(reply.Body)), Request: r}, nil
+
+	return &http.Response{
+		StatusCode:    reply.Status,
+		Header:        reply.Header,
+		Body:          io.NopCloser(bytes.NewReader(reply.Body)),
+		ContentLength: int64(len(reply.Body)),
+		Request:       r,
+	}, nil
 }

@@ -7,57 +7,72 @@ import (
 	"time"
 )
 
-// Result is one run of one world.
+// Result is the outcome of one run.
 type Result struct {
-	Seed  uint64
-	Hash  string
+	Seed uint64
+	// Hash is the hash of the trace. Equal plans produce equal hashes.
+	Hash string
+	// Steps counts task switches, and Calls counts calls to stores, queues and providers.
 	Steps uint64
 	Calls int
-	// FaultyCalls are those that were made while faults were on.
+	// FaultyCalls counts the calls made during the fault phase.
 	FaultyCalls int
 	Payments    int
 	Counts      Counts
-	// Hits are the numbers of the decisions that went wrong.
+	// Hits lists the numbers of the decisions that injected a fault. It is set only on a violation.
 	Hits []uint64
-	// Violation is nil when no harm was seen.
+	// Violation is the first violation, or nil.
 	Violation *Violation
-	// Trace is kept when Options.KeepTrace was set.
+	// Trace is nil unless Options.KeepTrace is set.
 	Trace *Trace
 }
 
-// Plan is what a run does, all of it drawn from the seed.
+// Plan describes the workload, topology and faults of a run.
 type Plan struct {
 	Options
-	// Buyers and IntentsEach say who pays how often.
+	// Buyers is the number of buyers, and IntentsEach the number of orders per buyer.
 	Buyers, IntentsEach int
-	// APIs, Relays and Workers are how many nodes there are.
+	// APIs, Relays and Workers are the numbers of nodes in each role.
 	APIs, Relays, Workers int
-	// FaultsFor is how long faults are on; HealFor is how long the system then has
-	// to settle everything.
+	// FaultsFor is the length of the fault phase. All work must finish within HealFor after it.
 	FaultsFor, HealFor time.Duration
-	// SameKeys lets all buyers use the same keys: scopes must keep them apart.
+	// SameKeys gives all buyers the same idempotency keys, to test scoping by caller.
 	SameKeys bool
 	// GrayFailure loses the processor's first reply to a charge and to a refund.
 	GrayFailure bool
-	// Habits are what buyers do.
+	// Habits configures the buyers.
 	Habits Habits
-	// Operator gives verdicts about what no machine can settle.
+	// Operator adds an operator who resolves unknown outcomes manually.
 	Operator bool
 }
 
-// PlanOf draws a plan from a seed: which faults, how often, how many nodes.
+// PlanOf returns the random plan for a seed.
 func PlanOf(seed uint64) Plan {
 	r := rand.New(rand.NewPCG(seed, 0x706c616e))
 	p := Plan{
-		Buyers: 1 + r.IntN(4), IntentsEach: 1 + r.IntN(4), APIs: 1 + r.IntN(3), Relays: 1 + r.IntN(2), Workers: 1 + r.IntN(3),
-		FaultsFor: time.Duration(20+r.IntN(100)) * time.Second, HealFor: 40 * time.Minute, SameKeys: r.IntN(3) == 0,
+		Buyers:      1 + r.IntN(4),
+		IntentsEach: 1 + r.IntN(4),
+		APIs:        1 + r.IntN(3),
+		Relays:      1 + r.IntN(2),
+		Workers:     1 + r.IntN(3),
+		FaultsFor:   time.Duration(20+r.IntN(100)) * time.Second,
+		HealFor:     40 * time.Minute,
+		SameKeys:    r.IntN(3) == 0,
 	}
-	p.Options = Options{Seed: seed, Chaos: swarm(r), Jitter: time.Duration(1+r.IntN(40)) * time.Millisecond,
-		Latency: map[string]time.Duration{"net": 20 * time.Millisecond, "psp": time.Duration(r.IntN(400)) * time.Millisecond}}
+	p.Options = Options{
+		Seed:   seed,
+		Chaos:  swarm(r),
+		Jitter: time.Duration(1+r.IntN(40)) * time.Millisecond,
+		Latency: map[string]time.Duration{
+			"net": 20 * time.Millisecond,
+			"psp": time.Duration(r.IntN(400)) * time.Millisecond,
+		},
+	}
 	p.Config.ResponseTTL, p.Config.Relays = time.Hour, 1
 	if r.IntN(3) == 0 {
 		p.Config.ResolveUnknownOnly = r.IntN(2) == 0
 	}
+
 	p.tempt(r)
 	p.drawQueue(r)
 	p.drawRegions(r)
@@ -65,22 +80,25 @@ func PlanOf(seed uint64) Plan {
 	return p
 }
 
-// Run runs one plan: faults on, safety audited at every event; then healed, and
-// within HealFor nothing may be left unsettled.
+// Run executes a plan. Safety is checked at every event. Liveness is checked after the fault phase:
+// all work must finish within HealFor. A failed check is reported in Result.Violation; the error is
+// for plans that cannot start.
 func Run(p Plan) (Result, error) {
-	for _, t := range p.Mutants {
-		if t.World != nil {
-			t.World(&p)
+	for _, m := range p.Mutants {
+		if m.Plan != nil {
+			m.Plan(&p)
 		}
 	}
-	if p.restsOnOneRegion() {
+	if p.needsSingleRegion() {
 		p.Regions = nil
 	}
+
 	w, err := NewWorld(p.Options)
 	if err != nil {
 		return Result{}, err
 	}
 	defer w.Close()
+
 	w.faulty = true
 	if p.GrayFailure {
 		w.losing["psp charge"], w.losing["psp refund"] = 1, 1
@@ -95,32 +113,25 @@ func Run(p Plan) (Result, error) {
 	if p.Totals.LateOrders {
 		w.restartTotals(left)
 	}
-	slice := 250 * time.Millisecond
+
 	for w.now < p.FaultsFor && *left > 0 && w.audit.violation == nil {
-		w.Run(w.now + slice)
+		w.Run(w.now + checkInterval)
 	}
-	w.heal()
 	faultyCalls := w.calls
-	deadline := w.now + p.HealFor
-	for w.audit.violation == nil && w.now < deadline {
-		w.Run(w.now + slice)
-		if *left == 0 && w.settled() {
-			if wrong, _, _ := w.wrongTotal(); wrong == "" {
-				break
-			}
-		}
-		slice = min(2*slice, 32*time.Second)
-		if *left > 0 { // a buyer who comes back hours later
-			deadline = w.now + p.HealFor
-		}
+	w.heal()
+	w.drain(p.HealFor, left)
+
+	r := Result{
+		Seed:        p.Seed,
+		Hash:        w.trace.Hash(),
+		Steps:       w.steps,
+		Calls:       w.calls,
+		FaultyCalls: faultyCalls,
+		Payments:    len(w.audit.intents),
+		Counts:      w.counts,
+		Violation:   w.audit.violation,
 	}
-	if w.audit.violation == nil {
-		w.audit.end()
-	}
-	r := Result{Seed: p.Seed, Hash: w.trace.Hash(), Steps: w.steps, Calls: w.calls, FaultyCalls: faultyCalls, Payments: len(w.audit.intents),
-		Counts: w.counts, Violation: w.audit.violation}
-	// A result outlives its world by far and must not hold on to it: a hundred
-	// thousand worlds are gigabytes.
+	// Callers keep many results, so a result must not retain its world.
 	if r.Violation != nil {
 		r.Hits = w.hits
 	}
@@ -131,8 +142,36 @@ func Run(p Plan) (Result, error) {
 	return r, nil
 }
 
+// checkInterval is how often a run checks whether its current phase is over.
+const checkInterval = 250 * time.Millisecond
+
+// drain runs until all work is finished, or until timeout has passed since the last active client
+// finished, and then makes the final checks.
+func (w *World) drain(timeout time.Duration, active *int) {
+	step, deadline := checkInterval, w.now+timeout
+	for w.audit.violation == nil && w.now < deadline {
+		w.Run(w.now + step)
+		step = min(2*step, 32*time.Second)
+
+		if *active > 0 {
+			deadline = w.now + timeout
+		} else if w.settled() {
+			break
+		}
+	}
+
+	if w.audit.violation == nil {
+		w.audit.checkFinal()
+	}
+}
+
 func (w *World) bootAll(p Plan) error {
-	names := slices.Concat(numbered("api", p.APIs), []string{"resolver-1", "notifier-1", "totals-1"}, numbered("relay", p.Relays), numbered("w", p.Workers))
+	names := slices.Concat(
+		numbered("api", p.APIs),
+		[]string{"resolver-1", "notifier-1", "totals-1"},
+		numbered("relay", p.Relays),
+		numbered("w", p.Workers),
+	)
 	if err := w.Boot(0, true, names...); err != nil || p.Regions == nil {
 		return err
 	}
@@ -142,7 +181,7 @@ func (w *World) bootAll(p Plan) error {
 	return w.Boot(1, true, "api R2", "relay R2", "w R2")
 }
 
-// numbered names n nodes: "api-1", "api-2".
+// numbered returns n node names, such as "api-1" and "api-2".
 func numbered(prefix string, n int) (names []string) {
 	for i := range n {
 		names = append(names, fmt.Sprintf("%s-%d", prefix, i+1))
@@ -150,7 +189,7 @@ func numbered(prefix string, n int) (names []string) {
 	return names
 }
 
-// sendBuyers lets the buyers begin; the counter is how many are not done.
+// sendBuyers starts the buyers and returns a counter of those still active.
 func (w *World) sendBuyers(p Plan) *int {
 	left := p.Buyers
 	for i := range p.Buyers {
@@ -161,18 +200,19 @@ func (w *World) sendBuyers(p Plan) *int {
 			}
 			w.audit.watch(intent)
 		}
-		for _, t := range w.options.Mutants {
-			if t.Phone != nil {
-				t.Phone(b)
+		for _, m := range w.options.Mutants {
+			if m.Buyer != nil {
+				m.Buyer(b)
 			}
 		}
+
 		phone := w.NewProcess("phone-" + b.Name)
 		w.Go(phone, w.upTo(3*time.Second), func() { b.run(w, phone, func() { left-- }) })
 	}
 	return &left
 }
 
-// heal ends the faults: what crashed comes back at once, what was lost stays lost.
+// heal ends the fault phase. Messages and commits that were lost stay lost.
 func (w *World) heal() {
 	w.faulty, w.healed, w.healedAt = false, true, w.now
 	w.balancer.offset, w.balancer.drift = 0, 0

@@ -9,15 +9,15 @@ import (
 	"github.com/retryproof/retryproof/clock"
 )
 
-// Scheduler hands the baton to one task at a time, in virtual time.
+// Scheduler runs one task at a time in virtual time.
 type Scheduler struct {
 	now  time.Duration
 	rand *rand.Rand
-	// timers are sorted: the one that is due first is the last. A world has a few dozen.
+	// timers is sorted with the earliest last. A world has only a few dozen, so a slice is enough.
 	timers    []*timer
 	processes []*Process
 	current   *task
-	// steps counts how often the baton was handed over.
+	// steps counts task switches.
 	steps uint64
 }
 
@@ -26,25 +26,25 @@ func NewScheduler(seed uint64) *Scheduler {
 	return &Scheduler{rand: rand.New(rand.NewPCG(seed, 0x7265747279))}
 }
 
-// Now is the virtual time since the beginning.
+// Now returns the virtual time since the start of the run.
 func (s *Scheduler) Now() time.Duration { return s.now }
 
-// task is one piece of work on a coroutine. It belongs to a process, which may die.
+// task is the simulated equivalent of a goroutine. It belongs to a process.
 type task struct {
 	process *Process
 	run     func()
 	on      *coroutine
 	ended   bool
-	// wake is the timer that will resume the task; nil when something else will.
+	// wake is the timer that will resume the task, if any.
 	wake *timer
 	// cause is why a wait ended early.
 	cause error
 }
 
-// killed unwinds a task of a dead process.
+// killed is the panic value that unwinds the tasks of a dead process.
 type killed struct{}
 
-// timer is something that happens at a time: a task goes on, or a function runs.
+// timer resumes a task or runs a function at a given time.
 type timer struct {
 	at       time.Duration
 	priority uint64
@@ -52,20 +52,27 @@ type timer struct {
 	run      func()
 }
 
-// at schedules. Things that are due at one moment happen in an order of the seed.
+// at adds a timer. The seed determines the order of timers with the same time.
 func (s *Scheduler) at(when time.Duration, t *task, run func()) *timer {
 	e := &timer{at: max(when, s.now), priority: s.rand.Uint64(), task: t, run: run}
 	i, _ := slices.BinarySearchFunc(s.timers, e, func(a, b *timer) int {
-		return cmp.Or(cmp.Compare(b.at, a.at), cmp.Compare(b.priority, a.priority))
+		if a.at != b.at {
+			return cmp.Compare(b.at, a.at)
+		}
+		return cmp.Compare(b.priority, a.priority)
 	})
 	s.timers = slices.Insert(s.timers, i, e)
 	return e
 }
 
-// drop takes a timer out, unless it has fired.
-func (s *Scheduler) drop(t *timer) { s.timers = remove(s.timers, t) }
+// drop cancels t if it is pending.
+func (s *Scheduler) drop(t *timer) {
+	if t != nil {
+		s.timers = remove(s.timers, t)
+	}
+}
 
-// remove takes the first x out of a list.
+// remove deletes the first occurrence of x.
 func remove[T comparable](list []T, x T) []T {
 	if i := slices.Index(list, x); i >= 0 {
 		return slices.Delete(list, i, i+1)
@@ -73,17 +80,17 @@ func remove[T comparable](list []T, x T) []T {
 	return list
 }
 
-// After runs a function of the world, not of a process, after d.
+// After calls run after d, outside any process. The function must not block.
 func (s *Scheduler) After(d time.Duration, run func()) { s.at(s.now+d, nil, run) }
 
-// Go starts a task of a process now, or after d.
+// Go starts a task in process p after d.
 func (s *Scheduler) Go(p *Process, d time.Duration, run func()) {
 	t := &task{process: p, run: run}
 	p.tasks = append(p.tasks, t)
 	t.wake = s.at(s.now+d, t, nil)
 }
 
-// resume hands the baton to the task until it parks or ends.
+// resume runs the task until it blocks or returns.
 func (s *Scheduler) resume(t *task) {
 	before := s.current
 	s.current = t
@@ -99,7 +106,7 @@ func (s *Scheduler) resume(t *task) {
 	}
 }
 
-// park gives the baton back until something wakes the task.
+// park yields to the scheduler until the task is resumed.
 func (s *Scheduler) park() {
 	t := s.current
 	t.on.yield(struct{}{})
@@ -108,8 +115,7 @@ func (s *Scheduler) park() {
 	}
 }
 
-// wait parks the current task for d; it returns early, with the cause, when the
-// context of the simulator that is given ends.
+// wait blocks the current task for d. If c is not nil and ends first, wait returns its cause.
 func (s *Scheduler) wait(c *simContext, d time.Duration) error {
 	t := s.current
 	if t.process.dead {
@@ -129,10 +135,10 @@ func (s *Scheduler) wait(c *simContext, d time.Duration) error {
 	return t.cause
 }
 
-// sleep parks the current task for d.
+// sleep blocks the current task for d.
 func (s *Scheduler) sleep(d time.Duration) { _ = s.wait(nil, d) }
 
-// wakeEarly lets a task that waits go on now, and tells it why.
+// wakeEarly interrupts the task's wait, which then returns cause.
 func (s *Scheduler) wakeEarly(t *task, cause error) {
 	if t.ended || t.cause != nil {
 		return
@@ -144,7 +150,7 @@ func (s *Scheduler) wakeEarly(t *task, cause error) {
 	}
 }
 
-// Run hands out the baton until nothing is due any more, or until the time is up.
+// Run fires timers in order until the given time, or until none is left.
 func (s *Scheduler) Run(until time.Duration) {
 	for len(s.timers) > 0 {
 		last := len(s.timers) - 1
@@ -163,15 +169,14 @@ func (s *Scheduler) Run(until time.Duration) {
 	}
 }
 
-// Close ends all tasks of all processes, so that no coroutine is left behind.
+// Close kills all processes to release their coroutines.
 func (s *Scheduler) Close() {
 	for _, p := range s.processes {
 		p.Kill()
 	}
 }
 
-// MeasureSwitches measures the scheduler alone: two tasks that give the baton to
-// each other n times. It returns switches per real second.
+// MeasureSwitches makes n switches between two tasks and returns the rate per wall-clock second.
 func MeasureSwitches(n int) float64 {
 	s := NewScheduler(1)
 	p := s.NewProcess("a")

@@ -13,53 +13,49 @@ import (
 	"github.com/retryproof/retryproof/sim/topic"
 )
 
-// What stories need of a world: faults at named calls, other programs at the seams, and
-// a look at what lies outside.
-
-// ScriptedFault is one fault at one named call of one process.
+// ScriptedFault is a fault at a specific call of a specific process.
 type ScriptedFault struct {
-	// Node is the process's name, Op the call as the trace names it: "psp charge", "queue
-	// send"; or "set deadline": the clock is asked for a deadline, which is no seam call
-	// and can only be paused at.
+	// Node is the name of the process. Op is the call's name in the trace, such as "psp charge" or
+	// "operation.begin". The special name "set deadline" matches Clock.WithTimeout and supports only
+	// PauseBefore.
 	Node, Op string
-	// Nth is which of the node's calls, from 1, counted from when the fault was
-	// added. Defaults to 1.
+	// Nth selects among the matching calls made after the fault is added. Defaults to 1.
 	Nth int
-	// Do is one of an Injection's, or "pause-before".
+	// Do is the fault, such as [CrashAfter].
 	Do string
-	// For is how long a pause lasts.
+	// For is the duration of a PauseBefore, CommitLate or Outage fault.
 	For time.Duration
 }
 
-// Script adds faults.
+// Script schedules faults.
 func (w *World) Script(faults ...ScriptedFault) { w.script = append(w.script, faults...) }
 
-// Unscript forgets the faults of a node that did not happen yet.
+// Unscript cancels a node's pending scripted faults.
 func (w *World) Unscript(node string) {
 	w.script = slices.DeleteFunc(w.script, func(f ScriptedFault) bool { return f.Node == node })
 }
 
-// scripted counts a call and says what the script does to it, "" for nothing. A pause is
-// over when it returns.
-func (x *seam) scripted(op string) string {
+// scripted counts a call and returns its scripted fault, if any. It performs PauseBefore itself.
+func (x *seam) scripted(op string) ScriptedFault {
 	w := x.w
 	i := slices.IndexFunc(w.script, func(f ScriptedFault) bool { return f.Node == x.p.Name && f.Op == op })
 	if i < 0 {
-		return ""
+		return ScriptedFault{}
 	}
 	if w.script[i].Nth--; w.script[i].Nth > 0 {
-		return ""
+		return ScriptedFault{}
 	}
+
 	f := w.script[i]
 	w.script = slices.Delete(w.script, i, i+1)
-	if f.Do == "pause-before" {
+	if f.Do == PauseBefore {
 		x.pause(f.For)
 		x.p.resumeAfterPause()
 	}
-	return f.Do
+	return f
 }
 
-// scriptedClock lets a process meet the script when it sets a deadline.
+// scriptedClock applies scripted "set deadline" faults.
 type scriptedClock struct {
 	clock.Clock
 	x *seam
@@ -70,17 +66,16 @@ func (c scriptedClock) WithTimeout(ctx context.Context, d time.Duration) (contex
 	return c.Clock.WithTimeout(ctx, d)
 }
 
-// Through runs one call of a process through its seam: it is an event of the trace,
-// and the process may die at it. kind is "store" or another kind of Options.Latency.
-// do must not wait.
+// Through runs do as a call from process p to an external system, with tracing and fault injection.
+// kind is a key of Options.Latency. The function must not block.
 func Through[T any](ctx context.Context, w *World, p *Process, kind, op, about string, do func() (T, error)) (T, error) {
 	return call(&seam{w, p}, ctx, kind, op, about, do)
 }
 
-// Calm makes restarts prompt and clocks right: a story's only faults are its own.
-func (w *World) Calm() { w.healed = true }
+// Calm disables random faults and clock skew, and makes restarts fast. Scripted faults still apply.
+func (w *World) Calm() { w.faulty, w.healed = false, true }
 
-// Running names the process that has the baton, "" when none has.
+// Running returns the name of the running process, or "" outside a task.
 func (w *World) Running() string {
 	if w.current == nil {
 		return ""
@@ -88,43 +83,43 @@ func (w *World) Running() string {
 	return w.current.process.Name
 }
 
-// RunningTask identifies the task that has the baton: one request, or one step of a loop.
+// RunningTask returns a comparable value that identifies the running task.
 func (w *World) RunningTask() any { return w.current }
 
-// KillRunning crashes the process that has the baton, in the middle of a call.
+// KillRunning crashes the running process and records op in the trace. It does not return.
 func (w *World) KillRunning(op string) {
 	w.crash(w.current.process, op, "")
 }
 
-// Enter adds a process that runs some other program than payments, and what a
-// node would be handed, for the naive programs that stories compare with.
+// Enter creates a process for a custom program and returns the dependencies that a node would get.
 func (w *World) Enter(name string) (*Process, payments.Deps) {
 	p := w.NewProcess(name)
 	return p, w.deps(p)
 }
 
-// LoseReplies loses the next n replies of the processor to an operation: "psp
-// charge".
+// LoseReplies drops the processor's next n responses to op, such as "psp charge".
 func (w *World) LoseReplies(op string, n int) { w.losing[op] += n }
 
-// Core is the processor.
-func (w *World) Core() *emulator.Core { return w.core }
+// Processor returns the payment processor emulator.
+func (w *World) Processor() *emulator.Core { return w.core }
 
-// Phones are the push provider and the screens.
+// Phones returns the push provider emulator.
 func (w *World) Phones() *pushemulator.Emulator { return w.phones }
 
-// QueueStats is what the queues in memory hold and have seen, one for each Region.
+// QueueStats returns queue statistics summed over all Regions.
 func (w *World) QueueStats() queuememory.Stats {
 	var all queuememory.Stats
 	for _, at := range w.places {
 		s := at.queue.Stats()
-		all.Sent, all.Dropped, all.Delivered, all.Depth = all.Sent+s.Sent, all.Dropped+s.Dropped, all.Delivered+s.Delivered, all.Depth+s.Depth
+		all.Sent += s.Sent
+		all.Dropped += s.Dropped
+		all.Delivered += s.Delivered
+		all.Depth += s.Depth
 	}
 	return all
 }
 
-// ReadLog returns what a new reader of the log sees now, partition by partition; nothing
-// without Options.Log.
+// ReadLog returns the records visible to a new consumer, by partition. It is nil without Options.Log.
 func (w *World) ReadLog(level topic.Isolation) []topic.Record {
 	var out []topic.Record
 	for i := range w.read {
@@ -136,5 +131,5 @@ func (w *World) ReadLog(level topic.Isolation) []topic.Record {
 	return out
 }
 
-// Harm is the first harm that the auditor saw, nil when there was none.
+// Harm returns the first violation, or nil.
 func (w *World) Harm() *Violation { return w.audit.violation }

@@ -10,13 +10,13 @@ import (
 	"github.com/retryproof/retryproof/sim/topic"
 )
 
-// Log lets processes send to a log, as Apache Kafka is one. What its readers see is handed
-// to the queue in memory, which delivers it and has no window then.
+// Log makes producers write to a model of an Apache Kafka topic. Records that become visible to
+// consumers are forwarded to the in-memory queue, which delivers them without deduplication.
 type Log struct {
-	// TransactionalID is the transactional.id of a process; "" is an idempotent producer
-	// without transactions. Defaults to that for all.
+	// TransactionalID returns a process's transactional.id. If it is nil or returns "", the
+	// producer is idempotent but not transactional.
 	TransactionalID func(process string) string
-	// Isolation is the readers' isolation level.
+	// Isolation is the consumers' isolation level.
 	Isolation topic.Isolation
 }
 
@@ -26,7 +26,7 @@ const (
 	logTimeout = time.Minute
 )
 
-// readLog hands on what readers see by now.
+// readLog forwards newly visible records to the queue.
 func (w *World) readLog() {
 	if w.log == nil {
 		return
@@ -43,7 +43,7 @@ func (w *World) readLog() {
 	}
 }
 
-// queueOf is the queue as a process reaches it.
+// queueOf returns a process's connection to its Region's queue.
 func (w *World) queueOf(x *seam) queue.Queue {
 	q := queueSeam{x, w.places[x.p.region].queue}
 	if w.log == nil {
@@ -57,8 +57,7 @@ func (w *World) queueOf(x *seam) queue.Queue {
 	return p
 }
 
-// logProducer is what a client library does for one process. Its session begins with the
-// process, and anew when nobody knows what became of a batch.
+// logProducer models a Kafka producer. It opens a session at startup and after each failed send.
 type logProducer struct {
 	queueSeam
 	transactionalID string
@@ -71,7 +70,7 @@ func (p *logProducer) open() {
 	p.session, p.next, p.lost = p.x.w.log.Open(p.transactionalID), [logPartitions]int{}, false
 }
 
-// Send appends the message, in a transaction of its own when there are any.
+// Send appends the message. A transactional producer uses one transaction per message.
 func (p *logProducer) Send(ctx context.Context, m queue.Message) error {
 	w := p.x.w
 	if p.lost {
@@ -88,16 +87,19 @@ func (p *logProducer) Send(ctx context.Context, m queue.Message) error {
 		}
 		return err
 	}
+
 	if w.copied() {
 		w.After(w.extent(2*time.Second), func() {
 			_ = reach()
 			w.readLog()
-			w.note(p.x.p.Name, "log append", "copy", m.ID)
+			w.note(p.x.p.Name, "log append", OutcomeDuplicate, m.ID)
 		})
 	}
 	if p.transactionalID != "" {
-		w.After(2*logTimeout, w.readLog) // what this one has held back, if it stays open
+		// An abandoned transaction blocks later records until it times out.
+		w.After(2*logTimeout, w.readLog)
 	}
+
 	err := p.insist(ctx, "log append", m.ID, reach)
 	if err == nil && p.transactionalID != "" {
 		err = p.insist(ctx, "log commit", m.ID, func() error { return w.log.Commit(s, w.outside.clockNow()) })
@@ -106,8 +108,7 @@ func (p *logProducer) Send(ctx context.Context, m queue.Message) error {
 	return err
 }
 
-// insist makes one call, and repeats it when it fails, as the client library does by
-// itself.
+// insist makes up to three attempts at a call, like a Kafka client's internal retries.
 func (p *logProducer) insist(ctx context.Context, op, about string, do func() error) error {
 	var err error
 	for range 3 {
@@ -123,7 +124,7 @@ func (p *logProducer) insist(ctx context.Context, op, about string, do func() er
 	return err
 }
 
-// unfiltered is a queue that takes whatever readers see.
+// unfiltered returns c with deduplication disabled.
 func unfiltered(c queuememory.Config) queuememory.Config {
 	f := queuememory.SQSFIFO()
 	if c.Features != nil {
@@ -134,7 +135,7 @@ func unfiltered(c queuememory.Config) queuememory.Config {
 	return c
 }
 
-// drawQueue draws what the queue does by itself: a payment needs none of it.
+// drawQueue draws the queue's features. Safety must not depend on any of them.
 func (p *Plan) drawQueue(r *rand.Rand) {
 	if r.IntN(2) == 0 {
 		return // an SQS FIFO queue

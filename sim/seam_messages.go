@@ -9,7 +9,7 @@ import (
 	"github.com/retryproof/retryproof/queue"
 )
 
-// queueSeam is the queue as a process reaches it.
+// queueSeam injects faults between a process and the queue.
 type queueSeam struct {
 	x  *seam
 	in queue.Queue
@@ -23,7 +23,7 @@ func (q queueSeam) Send(ctx context.Context, m queue.Message) error {
 		w.After(w.extent(2*time.Second), func() {
 			_ = q.in.Send(background, m)
 			w.stir("worker")
-			w.note(q.x.p.Name, "queue send", "copy", m.ID)
+			w.note(q.x.p.Name, "queue send", OutcomeDuplicate, m.ID)
 		})
 	}
 	return q.x.do(ctx, "queue", "queue send", m.ID, func() error {
@@ -52,7 +52,7 @@ func (q queueSeam) Receive(ctx context.Context, limit int) ([]queue.Delivery, er
 func (q queueSeam) Ack(ctx context.Context, d queue.Delivery) (bool, error) {
 	return call(q.x, ctx, "queue", "queue ack", d.ID, func() (bool, error) {
 		deleted, err := q.in.Ack(background, d)
-		q.x.w.stir("worker") // for the next of its group
+		q.x.w.stir("worker") // the group's next message is now deliverable
 		return deleted, err
 	})
 }
@@ -66,10 +66,12 @@ func (q queueSeam) Nack(ctx context.Context, d queue.Delivery, delay time.Durati
 }
 
 func (q queueSeam) Extend(ctx context.Context, d queue.Delivery) (bool, error) {
-	return call(q.x, ctx, "queue", "queue extend", d.ID, func() (bool, error) { return q.in.Extend(background, d) })
+	return call(q.x, ctx, "queue", "queue extend", d.ID, func() (bool, error) {
+		return q.in.Extend(background, d)
+	})
 }
 
-// pushSeam is the push provider as a worker reaches it.
+// pushSeam injects faults between a process and the push provider.
 type pushSeam struct {
 	x  *seam
 	in notify.Sender

@@ -12,8 +12,8 @@ import (
 	"github.com/retryproof/retryproof/payments/psp/emulator"
 )
 
-// pspSeam is the processor as a process reaches it: a message there and an answer
-// back. What was sent arrives even when its sender has died.
+// pspSeam injects faults between a process and the payment processor. A request that was sent
+// arrives even if its sender crashes.
 type pspSeam struct {
 	x  *seam
 	in payments.PSP
@@ -22,46 +22,48 @@ type pspSeam struct {
 // pspPatience is how long a caller without a deadline waits for the processor.
 const pspPatience = 30 * time.Second
 
-// ask sends one question to the processor and waits for the answer.
-func ask[T any](s pspSeam, ctx context.Context, op, about string, do func() (T, error)) (T, error) {
+// callPSP sends one request to the processor and waits for the response.
+func callPSP[T any](s pspSeam, ctx context.Context, op, about string, do func() (T, error)) (T, error) {
 	w, p := s.x.w, s.x.p
 	f := s.x.enter("psp", op, about)
 	var answer T
 	var err error
 	reply := &future{w: w}
-	there := w.latency("psp") + f.slow
+	latency := w.latency("psp") + f.slow
 	if f.refuse {
 		w.counts.Refusals++
-		w.note(p.Name, op, "refused", about)
-		_ = w.wait(waitable(ctx), there)
+		w.note(p.Name, op, OutcomeRejected, about)
+		_ = w.wait(waitable(ctx), latency)
 		return answer, refused(op)
 	}
+
 	deliver := func(after time.Duration, copied bool) {
 		w.Go(w.processor, after, func() {
 			got, gotErr := do()
 			w.note("psp", op, how(gotErr), about)
 			if copied || f.lose || w.unheard() || w.loseReply(op) {
 				w.counts.LostReplies++
-				w.note("psp", op, "answer lost", about)
+				w.note("psp", op, OutcomeResponseLost, about)
 				return
 			}
 			w.After(w.options.Latency["psp"], func() { answer, err = got, gotErr; reply.resolve() })
 		})
 	}
-	deliver(there, false)
+	deliver(latency, false)
 	if w.copied() {
-		deliver(there+w.extent(3*time.Second), true)
+		deliver(latency+w.extent(3*time.Second), true)
 	}
 	if f.crashAfter {
 		w.crash(p, op, about)
 	}
+
 	answered := reply.await(ctx, p, pspPatience)
 	if f.pause > 0 {
 		s.x.pause(f.pause)
 		p.resumeAfterPause()
 	}
 	if !answered {
-		w.note(p.Name, op, "gave up", about)
+		w.note(p.Name, op, OutcomeTimedOut, about)
 		return *new(T), noAnswer(op)
 	}
 	return answer, err
@@ -69,10 +71,11 @@ func ask[T any](s pspSeam, ctx context.Context, op, about string, do func() (T, 
 
 func (s pspSeam) Charge(ctx context.Context, r psp.ChargeRequest) (psp.Charge, error) {
 	w := s.x.w
-	return ask(s, ctx, "psp charge", r.Reference, func() (psp.Charge, error) {
+	return callPSP(s, ctx, "psp charge", r.Reference, func() (psp.Charge, error) {
 		w.spoilCharge()
 		c, err := s.in.Charge(background, r)
-		// What it charged, even when it then answered 500.
+
+		// The processor can charge the card and still return an error.
 		if err != nil || !c.Replayed {
 			for _, charge := range w.core.ChargesAfter(w.audit.counted) {
 				w.audit.counted++
@@ -91,19 +94,19 @@ func (s pspSeam) Charge(ctx context.Context, r psp.ChargeRequest) (psp.Charge, e
 }
 
 func (s pspSeam) Retrieve(ctx context.Context, id string) (psp.Charge, error) {
-	return ask(s, ctx, "psp retrieve", id, func() (psp.Charge, error) { return s.in.Retrieve(background, id) })
+	return callPSP(s, ctx, "psp retrieve", id, func() (psp.Charge, error) { return s.in.Retrieve(background, id) })
 }
 
 func (s pspSeam) Find(ctx context.Context, reference string) ([]psp.Charge, error) {
-	return ask(s, ctx, "psp find", reference, func() ([]psp.Charge, error) { return s.in.Find(background, reference) })
+	return callPSP(s, ctx, "psp find", reference, func() ([]psp.Charge, error) { return s.in.Find(background, reference) })
 }
 
 func (s pspSeam) Refund(ctx context.Context, r psp.RefundRequest) (psp.Refund, error) {
 	w := s.x.w
-	return ask(s, ctx, "psp refund", r.Reference, func() (psp.Refund, error) {
-		fate := w.spoilRefund()
+	return callPSP(s, ctx, "psp refund", r.Reference, func() (psp.Refund, error) {
+		action := w.spoilRefund()
 		got, err := s.in.Refund(background, r)
-		w.audit.gaveBack(fate)
+		w.audit.gaveBack(action)
 		if code := retryproof.CodeOf(err); code == retryproof.CodeUnknown || code == retryproof.CodePermanent || code == retryproof.CodeInvalid {
 			w.audit.ofRefund(r.Reference, r.Payment).saved500 = true
 		}
@@ -113,14 +116,16 @@ func (s pspSeam) Refund(ctx context.Context, r psp.RefundRequest) (psp.Refund, e
 }
 
 func (s pspSeam) FindRefunds(ctx context.Context, reference, chargeID string) ([]psp.Refund, error) {
-	return ask(s, ctx, "psp find refunds", reference, func() ([]psp.Refund, error) { return s.in.FindRefunds(background, reference, chargeID) })
+	return callPSP(s, ctx, "psp find refunds", reference, func() ([]psp.Refund, error) {
+		return s.in.FindRefunds(background, reference, chargeID)
+	})
 }
 
 func (s pspSeam) Webhook(payload []byte, header http.Header, now time.Time) (psp.WebhookEvent, error) {
 	return s.in.Webhook(payload, header, now)
 }
 
-// loseReply reports whether a story loses this reply of the processor.
+// loseReply reports whether LoseReplies applies to this response.
 func (w *World) loseReply(op string) bool {
 	if w.losing[op] > 0 {
 		w.losing[op]--
@@ -129,23 +134,28 @@ func (w *World) loseReply(op string) bool {
 	return false
 }
 
-// deliverer brings the processor's webhooks to the API.
+// deliverer sends the processor's webhooks to the API through the faulty network.
 type deliverer struct{ w *World }
 
 // Deliver implements emulator.Deliverer.
 func (d deliverer) Deliver(_ context.Context, payload []byte, signature string) error {
 	w := d.w
-	m := Message{Label: "webhook", Path: "/webhooks/psp", Body: payload, Header: http.Header{emulator.SignatureHeader: {signature}}}
+	m := Message{
+		Label:  "webhook",
+		Path:   "/webhooks/psp",
+		Body:   payload,
+		Header: http.Header{emulator.SignatureHeader: {signature}},
+	}
 	if w.unheard() && !w.options.Silence.WebhooksHeard {
 		return errConnection
 	}
 	if r, ok := w.Exchange(w.processor, m, 10*time.Second); ok && r.Status/100 == 2 {
 		return nil
 	}
-	return errors.New("sim: the webhook was not taken")
+	return errors.New("sim: webhook was not acknowledged")
 }
 
-// pumpWebhooks delivers what is due, as long as there is something.
+// pumpWebhooks starts a task that delivers webhooks until none is pending.
 func (w *World) pumpWebhooks() {
 	if w.pumping || w.options.NoWebhooks {
 		return
@@ -161,12 +171,12 @@ func (w *World) pumpWebhooks() {
 			if wait := next.Sub(w.processor.clockNow()); wait > 0 {
 				w.sleep(wait)
 			}
-			_, _ = w.core.RunOnce(background) // what failed is due again later
+			_, _ = w.core.RunOnce(background) // failed deliveries are rescheduled
 		}
 	})
 }
 
-// spoilCharge lets the processor misbehave with the charge that comes next.
+// spoilCharge draws the processor's faults for the next charge.
 func (w *World) spoilCharge() {
 	if !w.faulty {
 		return
@@ -174,26 +184,27 @@ func (w *World) spoilCharge() {
 	w.spoil(append(w.refusal(emulator.OperationCharge), w.oddWebhook(emulator.OperationCharge)...))
 }
 
-// spoilRefund does so with a refund, which may also be undecided for a while, or come
-// back from the bank. It says which of these the refund that comes next would meet.
+// spoilRefund draws the processor's faults for the next refund. If the refund will stay pending
+// for a while or be reversed by the bank, it returns that action.
 func (w *World) spoilRefund() emulator.Action {
 	if !w.faulty {
 		return ""
 	}
 	faults := w.refusal(emulator.OperationRefund)
-	var fate emulator.Action
+	var action emulator.Action
 	if w.chance(w.chaos.Error500) {
-		fates := []emulator.Action{emulator.Processing, emulator.FailPending, emulator.FailLater}
-		fate = fates[w.pick(len(fates))]
-		faults = append(faults, emulator.Fault{Operation: emulator.OperationRefund, Do: fate, By: time.Second + w.extent(40*time.Second)})
+		actions := []emulator.Action{emulator.Processing, emulator.FailPending, emulator.FailLater}
+		action = actions[w.pick(len(actions))]
+		delay := time.Second + w.extent(40*time.Second)
+		faults = append(faults, emulator.Fault{Operation: emulator.OperationRefund, Do: action, By: delay})
 	}
 	w.spoil(append(faults, w.oddWebhook(emulator.OperationRefund)...))
-	return fate
+	return action
 }
 
 func (w *World) spoil(faults []emulator.Fault) {
 	w.core.ClearFaults()
-	must(w.core.AddFaults(faults...)) // the faults are fixed
+	must(w.core.AddFaults(faults...))
 }
 
 func (w *World) refusal(op emulator.Operation) (faults []emulator.Fault) {

@@ -7,7 +7,7 @@ import (
 	"github.com/retryproof/retryproof/payments/psp"
 )
 
-// A server that has charged a card and then stands still is the one that fences are for.
+// A pause between the charge and its commit is the situation that fencing exists for.
 func TestAProcessMayStandStillAfterItsCallToTheProcessor(t *testing.T) {
 	t.Parallel()
 	w, _ := boot(t, Options{Seed: 1, Chaos: Chaos{Pause: 1, MaxPause: time.Minute}, NoWebhooks: true})
@@ -22,6 +22,6 @@ func TestAProcessMayStandStillAfterItsCallToTheProcessor(t *testing.T) {
 	})
 	w.Run(time.Hour)
 	if got := w.Counts().Pauses; got != 1 || back == 0 {
-		t.Errorf("got %d pauses and the answer after %v, want it after one pause", got, back)
+		t.Errorf("got %d pauses and a response after %v, want a response after one pause", got, back)
 	}
 }

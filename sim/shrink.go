@@ -4,22 +4,22 @@ import (
 	"cmp"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 )
 
-// Shrunk is a failing run with as few faults as were found to be enough.
+// Shrunk is a minimized failing run.
 type Shrunk struct {
 	Plan Plan
-	// Faults is how many decisions went wrong before and after.
+	// FaultsBefore and FaultsAfter count the injected faults before and after shrinking.
 	FaultsBefore, FaultsAfter int
-	// Runs is how many runs it took.
+	// Runs is the number of runs that shrinking took.
 	Runs   int
 	Result Result
 }
 
-// Shrink makes a failing run shorter: it takes back the faults that the harm does
-// not need, first in large pieces and then one by one (delta debugging), and then
-// the buyers and nodes that it does not need. At most maxRuns runs are made.
+// Shrink minimizes a failing run while preserving its kind of violation. It removes buyers and
+// nodes, then suppresses faults by delta debugging. It tries at most maxRuns candidates.
 func Shrink(p Plan, failed Result, maxRuns int) Shrunk {
 	s := Shrunk{Plan: p, Result: failed, FaultsBefore: len(failed.Hits)}
 	same := func(q Plan) bool {
@@ -34,15 +34,19 @@ func Shrink(p Plan, failed Result, maxRuns int) Shrunk {
 		s.Plan, s.Result = q, r
 		return true
 	}
-	// A run with fewer buyers is another run; the first that fails alike is taken.
+
 	for _, less := range []func(*Plan){
-		func(q *Plan) { q.Buyers = 1 }, func(q *Plan) { q.IntentsEach = 1 }, func(q *Plan) { q.Workers = 1 },
-		func(q *Plan) { q.Relays = 1 }, func(q *Plan) { q.APIs = 1 },
+		func(q *Plan) { q.Buyers = 1 },
+		func(q *Plan) { q.IntentsEach = 1 },
+		func(q *Plan) { q.Workers = 1 },
+		func(q *Plan) { q.Relays = 1 },
+		func(q *Plan) { q.APIs = 1 },
 	} {
 		q := s.Plan
 		less(&q)
 		same(q)
 	}
+
 	for piece := len(s.Result.Hits); piece >= 1; piece /= 2 {
 		for at := 0; at < len(s.Result.Hits); {
 			q := s.Plan
@@ -52,6 +56,7 @@ func Shrink(p Plan, failed Result, maxRuns int) Shrunk {
 			}
 		}
 	}
+
 	q := s.Plan
 	q.KeepTrace = true
 	if r, err := Run(q); err == nil {
@@ -61,7 +66,7 @@ func Shrink(p Plan, failed Result, maxRuns int) Shrunk {
 	return s
 }
 
-// with is a copy of the set with more in it.
+// with returns a copy of set that also contains more.
 func with(set map[uint64]bool, more []uint64) map[uint64]bool {
 	out := make(map[uint64]bool, len(set)+len(more))
 	maps.Copy(out, set)
@@ -71,19 +76,16 @@ func with(set map[uint64]bool, more []uint64) map[uint64]bool {
 	return out
 }
 
-// Fault is one thing that went wrong, as a trace shows it.
+// Fault locates an injected fault in a trace.
 type Fault struct {
-	// Event is the event in which it shows: an answer that is lost, a crash, a call
-	// that comes late.
+	// Event is the first event that the fault changed, such as a lost response or a crash.
 	Event Event
-	// Late is how much later the event comes than without the fault, for a call that
-	// is only slow.
+	// Late is the added delay, if the fault only slowed the call down.
 	Late time.Duration
 }
 
-// Faults finds in the trace of the shrunk run where its faults show, in their order: it
-// runs the plan once more for each, without that fault. Up to it the two runs are the
-// same.
+// Faults returns the remaining faults in trace order. It locates each by rerunning the plan
+// without it and finding where the traces diverge.
 func (s Shrunk) Faults() ([]Fault, error) {
 	if s.Result.Trace == nil {
 		return nil, nil
@@ -104,7 +106,7 @@ func (s Shrunk) Faults() ([]Fault, error) {
 	return out, nil
 }
 
-// firstDifference compares a trace with the one without one of its faults.
+// firstDifference compares a trace with that of the same plan with one fault suppressed.
 func firstDifference(faulty, without []Event) (Fault, bool) {
 	at := 0
 	for at < len(faulty) && at < len(without) && faulty[at] == without[at] {
@@ -114,20 +116,19 @@ func firstDifference(faulty, without []Event) (Fault, bool) {
 		return Fault{}, false
 	}
 	here := faulty[at]
-	if at == len(without) || here.How != "ok" && here.How != "arrives" {
+	if at == len(without) || here.Outcome != OutcomeOK && here.Outcome != OutcomeArrived {
 		return Fault{Event: here}, true
 	}
 	missed := without[at]
-	for _, e := range faulty[at:] { // it may come later
-		if e.Where == missed.Where && e.What == missed.What && e.How == missed.How && e.About == missed.About {
+	for _, e := range faulty[at:] { // the event may only have been delayed
+		if e.Process == missed.Process && e.Op == missed.Op && e.Outcome == missed.Outcome && e.Subject == missed.Subject {
 			return Fault{Event: e, Late: e.At - missed.At}, true
 		}
 	}
 	return Fault{Event: here}, true
 }
 
-// Timeline is what a person needs to see of a trace: everything but the questions that
-// found nothing. The events in which the faults show are always in it.
+// Timeline returns the trace without successful polls, except those affected by one of the faults.
 func (s Shrunk) Timeline(faults []Fault) []Event {
 	if s.Result.Trace == nil {
 		return nil
@@ -136,7 +137,8 @@ func (s Shrunk) Timeline(faults []Fault) []Event {
 	var out []Event
 	for _, e := range s.Result.Trace.Events {
 		shows := slices.ContainsFunc(faults, func(f Fault) bool { return f.Event.N == e.N })
-		if e.How == "ok" && slices.Contains(quiet, e.What) && !shows {
+		poll := e.Op == "queue receive" || strings.HasPrefix(e.Op, "list ")
+		if poll && e.Outcome == OutcomeOK && !shows {
 			continue
 		}
 		out = append(out, e)

@@ -21,7 +21,7 @@ func TestManySeedsShowNoHarm(t *testing.T) {
 	v := reflect.ValueOf(counts)
 	for i := range v.NumField() {
 		if v.Field(i).Int() == 0 {
-			t.Errorf("%s is 0 over the batch: it proves less than it says", v.Type().Field(i).Name)
+			t.Errorf("Counts.%s = 0, want every path covered", v.Type().Field(i).Name)
 		}
 	}
 }
@@ -52,11 +52,13 @@ func TestAFaultAtEverySingleCallOfTheMainLineDoesNoHarm(t *testing.T) {
 	for _, v := range e.Violations {
 		t.Error(v)
 	}
-	if got := e.Runs; got < 4*(e.Calls[0]+e.Calls[1]+e.Calls[2]+e.Calls[3])+e.Calls[4]+e.Calls[5] || e.Calls[0] < 10 || e.Calls[2] < e.Calls[0]+10 || e.Calls[4] < e.Calls[0] {
-		t.Errorf("runs: got %d for calls %v", got, e.Calls)
+
+	want := 4*(e.Calls[0]+e.Calls[1]+e.Calls[2]+e.Calls[3]) + e.Calls[4] + e.Calls[5]
+	if e.Runs != want || e.Calls[0] < 10 || e.Calls[2] < e.Calls[0]+10 || e.Calls[4] < e.Calls[0] {
+		t.Errorf("got %d runs for calls %v, want %d", e.Runs, e.Calls, want)
 	}
 	if c := e.Counts; c.Voids == 0 || c.Refunds == 0 || c.RefundsResolved == 0 || c.RegionsFailed != e.Calls[4]+e.Calls[5] {
-		t.Errorf("got %+v, want voids, refunds, and refunds that the resolver settled, and a Region that failed at each call", c)
+		t.Errorf("got %+v, want voids, recovered refunds and one Region failure per call", c)
 	}
 	t.Logf("%d calls, %d runs, %+v", e.Calls, e.Runs, e.Counts)
 }

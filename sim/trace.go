@@ -6,27 +6,44 @@ import (
 	"time"
 )
 
-// Event is one line of a trace: something that happened at a seam.
+// Event is one entry in a trace.
 type Event struct {
-	// N counts from 1, At is the true virtual time.
-	N  int
+	// N is the position in the trace, starting at 1.
+	N int
+	// At is the scheduler time.
 	At time.Duration
-	// Where is the actor, What the call and How it went: "ok", "lost", "crash".
-	Where, What, How string
-	// About names the payment, the message or the key's holder; may be empty.
-	About string
+	// Process is the name of the process, and Op the name of the call.
+	Process, Op string
+	// Outcome is one of the Outcome constants, an HTTP status or another short description.
+	Outcome string
+	// Subject is the ID of the affected payment, row or message. It may be empty.
+	Subject string
 }
 
-// String is the event as one line.
+// The common values of [Event.Outcome].
+const (
+	OutcomeOK           = "ok"
+	OutcomeArrived      = "arrived"       // an HTTP request reached its handler
+	OutcomeCrash        = "crash"         // the process was killed at this call
+	OutcomeRejected     = "rejected"      // the call failed without taking effect
+	OutcomeConflict     = "conflict"      // the store reported a lock conflict
+	OutcomeRequestLost  = "request lost"  // the request never arrived
+	OutcomeResponseLost = "response lost" // the call took effect, but the caller got Unknown
+	OutcomeNoResponse   = "no response"   // the caller got Unknown, and the call may commit later
+	OutcomeTimedOut     = "timed out"     // the caller stopped waiting
+	OutcomeDuplicate    = "duplicate"     // the network delivered a second copy
+)
+
+// String formats the event as one line.
 func (e Event) String() string {
-	return fmt.Sprintf("%6d %12.6f %-9s %-22s %-10s %s", e.N, e.At.Seconds(), e.Where, e.What, e.How, e.About)
+	return fmt.Sprintf("%6d %12.6f %-10s %-24s %-13s %s", e.N, e.At.Seconds(), e.Process, e.Op, e.Outcome, e.Subject)
 }
 
-// Trace hashes every event, and keeps them when asked to.
+// Trace is the history of a run.
 type Trace struct {
 	hash uint64
 	n    int
-	// Events are kept with Options.KeepTrace.
+	// Events is empty unless Options.KeepTrace is set.
 	Events []Event
 }
 
@@ -35,14 +52,14 @@ const (
 	fnvPrime  = 1099511628211
 )
 
-// word hashes a word: FNV-1a over eight bytes at a time, whose high bits are folded
-// down, since its multiplication only carries upwards.
+// word is FNV-1a applied to eight bytes at a time. Multiplication only carries upwards, so the high
+// bits are folded back down.
 func (t *Trace) word(w uint64) {
 	h := (t.hash ^ w) * fnvPrime
 	t.hash = h ^ h>>32
 }
 
-// mix hashes a string, its length before it.
+// mix hashes a length-prefixed string.
 func (t *Trace) mix(s string) {
 	t.word(uint64(len(s)))
 	for ; len(s) >= 8; s = s[8:] {
@@ -55,25 +72,27 @@ func (t *Trace) mix(s string) {
 	t.word(rest)
 }
 
-// note adds an event to the trace, now.
-func (w *World) note(where, what, how, about string) {
+// note appends an event to the trace.
+func (w *World) note(process, op, outcome, subject string) {
+	subject = inside(subject)
+
 	t := &w.trace
 	t.n++
 	t.word(uint64(w.now))
-	t.mix(where)
-	t.mix(what)
-	about = inside(about)
-	t.mix(how)
-	t.mix(about)
+	t.mix(process)
+	t.mix(op)
+	t.mix(outcome)
+	t.mix(subject)
+
 	if w.options.KeepTrace {
-		t.Events = append(t.Events, Event{N: t.n, At: w.now, Where: where, What: what, How: how, About: about})
+		t.Events = append(t.Events, Event{t.n, w.now, process, op, outcome, subject})
 	}
 }
 
-// Hash names the run: two runs of one seed have one hash.
+// Hash returns a hash of all events. Runs of the same plan have the same hash.
 func (t *Trace) Hash() string { return fmt.Sprintf("%016x", t.hash) }
 
-// Len is how many events there were.
+// Len returns the number of events.
 func (t *Trace) Len() int { return t.n }
 
 // Hash is a running hash over the hashes of several runs.
@@ -85,5 +104,5 @@ func NewHash() *Hash { return &Hash{t: Trace{hash: fnvOffset}} }
 // Add adds one run's hash.
 func (h *Hash) Add(hash string) { h.t.mix(hash) }
 
-// String is the hash.
+// String returns the hash as 16 hexadecimal digits.
 func (h *Hash) String() string { return h.t.Hash() }

@@ -15,36 +15,50 @@ import (
 	"github.com/retryproof/retryproof/store/sqlite"
 )
 
-// Worlds runs one world after another, each on an empty store.
+// Worlds runs simulations in sequence, each on an empty database.
 type Worlds struct {
-	// db is emptied between two worlds: opening one, with its tables and its statements, takes as long as a small
-	// world. It is nil for the simulator's own in memory.
+	// db is emptied and reused, because opening a database costs as much as a small simulation. It is
+	// nil for the in-memory store.
 	db interface {
 		store.DB
 		io.Closer
 	}
 }
 
-// OpenWorlds opens the store that explore's --store names. In a simulation a
-// driver must not wait: a held lock is a conflict.
+// OpenWorlds opens the database named by --store. A simulation must not block, so the drivers are
+// configured to report a held lock as a conflict.
 func OpenWorlds(ctx context.Context, url string) (w Worlds, err error) {
 	switch {
 	case url == "memory":
 		return w, nil
 	case url == "sqlite":
-		w.db, err = sqlite.Open(ctx, sqlite.Config{Path: ":memory:", Tables: payments.Tables(), Migrate: true, BusyTimeout: -1, Readers: 1})
+		w.db, err = sqlite.Open(ctx, sqlite.Config{
+			Path:        ":memory:",
+			Tables:      payments.Tables(),
+			Migrate:     true,
+			BusyTimeout: -1,
+			Readers:     1,
+		})
 	case open.IsPostgres(url):
-		w.db, err = postgres.Open(ctx, postgres.Config{URL: url, Tables: payments.Tables(), Migrate: true, LockTimeout: time.Millisecond, MaxGroup: 1})
+		w.db, err = postgres.Open(ctx, postgres.Config{
+			URL:         url,
+			Tables:      payments.Tables(),
+			Migrate:     true,
+			LockTimeout: time.Millisecond,
+			MaxGroup:    1,
+		})
 	default:
-		return w, cli.Misusef("--store %q: explore takes memory, sqlite or postgres://…", cli.Redacted(url))
+		return w, cli.Misusef("--store %q is not supported; use memory, sqlite or a postgres:// URL", cli.Redacted(url))
 	}
 	if err != nil {
 		return w, open.StoreError(err)
 	}
-	for _, t := range payments.Tables() { // a proxy, or a service with keys, has some of them and no payment
-		there, err := w.db.List(ctx, store.List{Table: t, Limit: 1})
-		if len(there) > 0 {
-			err = cli.Misusef("--store must be an empty database: explore deletes everything in it between two worlds")
+
+	// Check every table: a database used by the proxy or the library has rows but no payments.
+	for _, t := range payments.Tables() {
+		rows, err := w.db.List(ctx, store.List{Table: t, Limit: 1})
+		if len(rows) > 0 {
+			err = cli.Misusef("--store must be an empty database: explore deletes all rows after each seed")
 		}
 		if err != nil {
 			return w, errors.Join(err, w.db.Close())
@@ -53,14 +67,14 @@ func OpenWorlds(ctx context.Context, url string) (w Worlds, err error) {
 	return w, nil
 }
 
-// Run runs the world of a seed, and leaves the store empty.
-func (w Worlds) Run(ctx context.Context, seed uint64, twins []sim.Mutant) (sim.Result, error) {
+// Run simulates one seed and empties the database afterwards.
+func (w Worlds) Run(ctx context.Context, seed uint64, mutants []sim.Mutant) (sim.Result, error) {
 	p := sim.PlanOf(seed)
-	p.Mutants = twins
+	p.Mutants = mutants
 	if w.db == nil {
 		return sim.Run(p)
 	}
-	p.Stores = new(payments.In(w.db))
+	p.DB = w.db
 	r, err := sim.Run(p)
 	return r, errors.Join(err, store.Empty(context.WithoutCancel(ctx), w.db, payments.Tables()))
 }
@@ -68,6 +82,6 @@ func (w Worlds) Run(ctx context.Context, seed uint64, twins []sim.Mutant) (sim.R
 // Close closes the store.
 func (w Worlds) Close() {
 	if w.db != nil {
-		_ = w.db.Close() // nothing is in it
+		_ = w.db.Close() // the database is empty, so nothing can be lost
 	}
 }

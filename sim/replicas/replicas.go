@@ -1,0 +1,176 @@
+// Package replicas models an asynchronously replicated database with one replica per Region, such
+// as an Amazon DynamoDB global table in its default mode or, with a single writer, a PostgreSQL
+// standby.
+//
+// It provides only the documented guarantees. Each replica checks conditions against its local data.
+// Transactions reach the other replicas after a fixed lag. Concurrent writes to a row, including a
+// row of sums, are resolved silently by last writer wins.
+//
+// Source: docs.aws.amazon.com/amazondynamodb, "Global tables: how it works" (multi-Region eventual
+// consistency); postgresql.org/docs, "Log-Shipping Standby Servers" (asynchronous by default).
+package replicas
+
+import (
+	"context"
+	"errors"
+	"math/rand/v2"
+	"slices"
+	"time"
+
+	"github.com/retryproof/retryproof/store"
+	"github.com/retryproof/retryproof/store/memory"
+)
+
+// Database is a set of replicas. Create one with [New]. It is not safe for concurrent use.
+type Database struct {
+	lag      time.Duration
+	now      func() time.Duration
+	replicas []*Replica
+	writes   int // number of commits
+}
+
+// New returns an empty database with n replicas. now returns the virtual time. id must return
+// equivalent sources on each call, so that the replicas share an installation ID.
+func New(n int, lag time.Duration, now func() time.Duration, id func() rand.Source) *Database {
+	d := &Database{lag: lag, now: now}
+	for i := range n {
+		d.replicas = append(d.replicas, &Replica{
+			Store:  memory.NewFrom(id()),
+			of:     d,
+			region: i,
+			newest: map[store.Key]stamp{},
+		})
+	}
+	return d
+}
+
+// Replica returns the replica in a Region, numbered from 0.
+func (d *Database) Replica(region int) *Replica { return d.replicas[region] }
+
+// Replica is one Region's view of the database. It implements store.DB.
+type Replica struct {
+	*memory.Store
+	of     *Database
+	region int
+	failed bool
+	// newest holds the stamp of the latest write applied to each row.
+	newest map[store.Key]stamp
+	// pending holds the other replicas' unapplied transactions, oldest first.
+	pending []change
+}
+
+// stamp orders writes by time, with the commit number n breaking ties.
+type stamp struct {
+	at time.Duration
+	n  int
+}
+
+func (s stamp) before(o stamp) bool { return s.at < o.at || s.at == o.at && s.n < o.n }
+
+// change holds the rows written by one transaction. A nil row is a deletion.
+type change struct {
+	stamp
+	region int
+	keys   []store.Key
+	rows   []store.Row
+}
+
+var errFailed = errors.New("replicas: the Region has failed")
+
+// Sync applies all pending transactions without waiting for the lag.
+func (d *Database) Sync(ctx context.Context) error {
+	for _, c := range d.replicas {
+		if err := c.applyUntil(ctx, d.now()); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// catchUp applies the transactions whose lag has elapsed.
+func (c *Replica) catchUp(ctx context.Context) error { return c.applyUntil(ctx, c.of.now()-c.of.lag) }
+
+// applyUntil applies the other replicas' transactions that committed up to the given time.
+func (c *Replica) applyUntil(ctx context.Context, by time.Duration) error {
+	if c.failed {
+		return store.Unavailable(errFailed)
+	}
+	for len(c.pending) > 0 && c.pending[0].at <= by {
+		next := c.pending[0]
+		c.pending = c.pending[1:]
+		var writes []store.Write
+		for i, k := range next.keys {
+			if newest, written := c.newest[k]; !written || newest.before(next.stamp) {
+				c.newest[k] = next.stamp
+				writes = append(writes, store.Write{Key: k, Row: next.rows[i]})
+			}
+		}
+		if err := c.Store.Session().Write(ctx, writes); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// Update implements store.DB.
+func (c *Replica) Update(ctx context.Context, op store.Op) error {
+	if err := c.catchUp(ctx); err != nil {
+		return err
+	}
+	return store.Run(ctx, &c.Instance, op, func(context.Context) (store.Session, error) {
+		return session{c.Session(), c}, nil
+	})
+}
+
+// Read implements store.DB.
+func (c *Replica) Read(ctx context.Context, keys ...store.Key) ([]store.Row, error) {
+	if err := c.catchUp(ctx); err != nil {
+		return nil, err
+	}
+	return c.Store.Read(ctx, keys...)
+}
+
+// List implements store.DB.
+func (c *Replica) List(ctx context.Context, l store.List) ([]store.Row, error) {
+	if err := c.catchUp(ctx); err != nil {
+		return nil, err
+	}
+	return c.Store.List(ctx, l)
+}
+
+// Fail takes the replica down permanently. Its unreplicated transactions are lost.
+func (c *Replica) Fail() {
+	for _, other := range c.of.replicas {
+		other.pending = slices.DeleteFunc(other.pending, func(ch change) bool {
+			return ch.region == c.region && ch.at+c.of.lag > c.of.now()
+		})
+	}
+	c.failed = true
+}
+
+// session queues each commit for the other replicas.
+type session struct {
+	store.Session
+	c *Replica
+}
+
+func (s session) Write(ctx context.Context, writes []store.Write) error {
+	if err := s.Session.Write(ctx, writes); err != nil {
+		return err
+	}
+	c := s.c
+	c.of.writes++
+	ch := change{stamp: stamp{c.of.now(), c.of.writes}, region: c.region}
+	for _, w := range writes {
+		ch.keys = append(ch.keys, w.Key)
+		c.newest[w.Key] = ch.stamp
+	}
+	var err error
+	ch.rows, err = s.Read(ctx, ch.keys) // sums replicate as values, not increments
+	for _, other := range c.of.replicas {
+		if other != c && !other.failed {
+			other.pending = append(other.pending, ch)
+		}
+	}
+	return err
+}
