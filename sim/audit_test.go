@@ -3,56 +3,70 @@ package sim
 import (
 	"testing"
 
-	"github.com/retryproof/retryproof/internal/effect"
+	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/payments/psp/emulator"
 	"github.com/retryproof/retryproof/queue"
 )
 
-// What the auditor is there to see, shown to it.
-func TestTheAuditorSeesHarmOfVoidsAndRefunds(t *testing.T) {
+func TestAuditor_DetectsViolations(t *testing.T) {
 	t.Parallel()
-	key := Message{Label: "A1", Path: "/payments", Token: "u1", Key: "k1"}
 	id := string(derivedID("u1", "k1"))
-	charge := emulator.ChargeRecord{ID: "ch_1", Reference: id, Amount: 3000}
-	cancel := Message{Label: "A1 refund", Path: "/payments/" + id + "/cancel", Token: "u1"}
+
+	type step = func(*auditor)
+	report := func(state string) step {
+		return func(a *auditor) { a.checkConsistent(payment("A1"), id, state, 1) }
+	}
+	commit := func(state retryproof.State) step {
+		return func(a *auditor) { a.becomes(a.transfer(id), state) }
+	}
+	respond := func(route, request string, status int, response string) step {
+		m := Message{Path: "/payments/" + id + route, Token: "u1", Body: []byte(request)}
+		return func(a *auditor) {
+			a.responded(m, Reply{Status: status, Body: []byte(response), Began: 1, decoded: new(paymentJSON)})
+		}
+	}
+	postRefund := func(amount int64) step {
+		return func(a *auditor) {
+			refund := a.refund("ref_1", id)
+			refund.amount = 5000
+			a.credited(refund, amount)
+		}
+	}
+	charge := func(a *auditor) { a.charged(emulator.ChargeRecord{ID: "ch_1", Reference: id, Amount: 3000}) }
+	publish := func(a *auditor) { a.sent(queue.Message{ID: "ref_1:SUCCEEDED"}) }
+	refund := `{"id":"ref_1","payment_id":"` + id + `","state":"SUCCEEDED","amount":3000}`
+
 	for name, c := range map[string]struct {
-		want string
-		do   func(*auditor)
+		want  string
+		steps []step
 	}{
-		"charged after it was told void": {ViolationVoidedRan, func(a *auditor) { a.contradicts(key, id, "VOID", 0); a.charged(charge) }},
-		"told void after it was charged": {ViolationVoidedRan, func(a *auditor) { a.charged(charge); a.contradicts(key, id, "VOID", 0) }},
-		"void, then succeeded":           {ViolationContradictory, func(a *auditor) { a.contradicts(key, id, "VOID", 0); a.contradicts(key, id, "SUCCEEDED", 1) }},
-		"void, then processing":          {ViolationContradictory, func(a *auditor) { a.contradicts(key, id, "VOID", 0); a.contradicts(key, id, "PROCESSING", 1) }},
-		"void in the ledger, then settled": {ViolationContradictory, func(a *auditor) {
-			a.becomes(a.of(id), effect.Void)
-			a.becomes(a.of(id), effect.Succeeded)
-		}},
-		"a refund told and never made": {ViolationLostEffect, func(a *auditor) {
-			a.answered(cancel, Reply{Status: 201, Body: []byte(`{"id":"` + id + `:cancel","payment_id":"` + id + `","state":"SUCCEEDED","amount":3000}`)}, 0)
-		}},
-		"a refund of another amount": {ViolationWrongAmount, func(a *auditor) {
-			part := Message{Label: "A1 refund", Path: "/payments/" + id + "/refunds", Token: "u1", Key: "r1", Body: []byte(`{"amount":1000}`)}
-			a.answered(part, Reply{Status: 202, Body: []byte(`{"id":"ref_1","payment_id":"` + id + `","state":"PROCESSING","amount":1001}`)}, 0)
-		}},
-		"a merchant debited twice": {ViolationDoubleCredit, func(a *auditor) {
-			f := a.ofRefund("ref_1", id)
-			f.amount = 5000
-			a.credited(f, -1000)
-			a.credited(f, -1000)
-		}},
-		"a merchant credited by a refund":  {ViolationWrongAmount, func(a *auditor) { a.credited(a.ofRefund("ref_1", id), 1000) }},
-		"an event of a refund not settled": {ViolationContradictory, func(a *auditor) { a.sent(queue.Message{ID: "ref_1:SUCCEEDED"}) }},
-		"a refund of a payment not refundable": {ViolationContradictory, func(a *auditor) {
-			a.becomes(a.of(id), effect.Succeeded)
-			a.answered(cancel, Reply{Status: 409, Body: []byte(`{"code":"state-changed"}`)}, 1)
+		"charge after void":     {ViolationVoidedRan, []step{report("VOID"), charge}},
+		"void after charge":     {ViolationVoidedRan, []step{charge, report("VOID")}},
+		"void then succeeded":   {ViolationContradictory, []step{report("VOID"), report("SUCCEEDED")}},
+		"void then processing":  {ViolationContradictory, []step{report("VOID"), report("PROCESSING")}},
+		"final state replaced":  {ViolationContradictory, []step{commit("VOID"), commit("SUCCEEDED")}},
+		"final state reopened":  {ViolationContradictory, []step{commit("SUCCEEDED"), commit("UNKNOWN")}},
+		"charge without row":    {ViolationLostEffect, []step{charge, (*auditor).checkFinal}},
+		"refund never executed": {ViolationLostEffect, []step{respond("/cancel", "", 201, refund)}},
+		"wrong refund amount":   {ViolationWrongAmount, []step{respond("/refunds", `{"amount":1}`, 201, refund)}},
+		"double debit":          {ViolationDoubleCredit, []step{postRefund(-1000), postRefund(-1000)}},
+		"refund credited":       {ViolationWrongAmount, []step{postRefund(1000)}},
+		"event before commit":   {ViolationContradictory, []step{publish}},
+		"valid refund rejected": {ViolationContradictory, []step{
+			commit("SUCCEEDED"), respond("/cancel", "", 409, `{"code":"state-changed"}`),
 		}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			w, _ := boot(t, Options{Seed: 1})
-			c.do(w.audit)
-			if w.audit.violation == nil || w.audit.violation.Rule != c.want {
-				t.Errorf("got %v, want %s", w.audit.violation, c.want)
+			for _, step := range c.steps {
+				if v := w.Violation(); v != nil {
+					t.Fatalf("violation before the last step: %v", v)
+				}
+				step(w.audit)
+			}
+			if v := w.Violation(); v == nil || v.Rule != c.want {
+				t.Errorf("got %v, want %s", v, c.want)
 			}
 		})
 	}

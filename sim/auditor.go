@@ -7,146 +7,137 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/internal/effect"
-	"github.com/retryproof/retryproof/internal/inbox"
-	"github.com/retryproof/retryproof/patterns/notify"
 	"github.com/retryproof/retryproof/patterns/push"
-	"github.com/retryproof/retryproof/payments"
 	"github.com/retryproof/retryproof/payments/psp/emulator"
 	"github.com/retryproof/retryproof/queue"
 )
 
-// The harms, as the auditor names them.
+// The values of [Violation.Rule].
 const (
-	ViolationDoubleCharge   = "double-charge"
-	ViolationDoubleCredit   = "double-credit"
-	ViolationLostEffect     = "lost-effect"
-	ViolationWrongAmount    = "wrong-amount"
-	ViolationCrossCaller    = "cross-caller-answer"
-	ViolationContradictory  = "contradictory-answer"
-	ViolationVoidedRan      = "voided-ran"
-	ViolationStacked        = "stacked-notification"
-	ViolationMissingNotice  = "missing-notification"
-	ViolationLostEvent      = "lost-event"
-	ViolationStuck          = "stuck"
-	ViolationUnbalancedBook = "unbalanced"
-	ViolationSinkWrong      = "sink-wrong"
-	ViolationNoEvidence     = "no-evidence"
-	// ViolationToldNothingRan: somebody was told that nothing ran, sent nothing more, and it ran.
-	ViolationToldNothingRan = "told-nothing-ran"
+	ViolationDoubleCharge  = "double-charge"        // a payment or order was charged twice
+	ViolationDoubleCredit  = "double-credit"        // a merchant was credited or debited twice
+	ViolationLostEffect    = "lost-effect"          // the ledger and the processor disagree
+	ViolationWrongAmount   = "wrong-amount"         // the wrong amount was moved or reported
+	ViolationCrossCaller   = "cross-caller-answer"  // a caller received another caller's response
+	ViolationContradictory = "contradictory-answer" // a final result changed or was misreported
+	ViolationVoidedRan     = "voided-ran"           // an operation reported as void was executed
+	ViolationFalseNotDone  = "told-nothing-ran"     // a request reported as not executed was executed
+	ViolationStacked       = "stacked-notification" // a buyer was notified twice
+	ViolationMissingNotice = "missing-notification" // a buyer was never notified
+	ViolationLostEvent     = "lost-event"           // an event was never published
+	ViolationStuck         = "stuck"                // work was unfinished at the end of the run
+	ViolationUnbalanced    = "unbalanced"           // the ledger's entries or balances do not add up
+	ViolationSinkWrong     = "sink-wrong"           // daily totals differ from the ledger
+	ViolationNoEvidence    = "no-evidence"          // a resolution or conflict was not recorded
+	ViolationInvariant     = "invariant"            // Subject.Check failed
 )
 
-// Violation is a harm that was seen.
+// Violation is a failed invariant.
 type Violation struct {
 	Seed uint64 `json:"seed"`
-	// Rule is the harm's name.
+	// Rule is one of the Violation constants.
 	Rule string `json:"rule"`
-	// What says what happened, AtSeconds when.
+	// What describes the failure, and AtSeconds is its virtual time.
 	What      string  `json:"what"`
 	AtSeconds float64 `json:"at"`
 }
 
-// String is the violation as one line.
+// String formats the violation as one line.
 func (v Violation) String() string {
 	return fmt.Sprintf("seed %d: %s at %.6f s: %s", v.Seed, v.Rule, v.AtSeconds, v.What)
 }
 
-// facts are what is true of one payment, outside our databases; or of one refund: its
-// charges are then what the processor gave back, its credits what the merchant was
-// debited.
-type facts struct {
-	id string
-	// of is the payment of a refund, "" for a payment. returned is how much of a payment
-	// the processor gave back, but for what will fail.
-	of       string
-	returned int64
-	// failing: what the processor made of the refund is undecided and going to fail;
-	// reversed: it has succeeded, and the bank sends it back.
-	failing, reversed bool
-	// voided: somebody was told that it is void.
-	voided bool
-	// byOther: a final state was committed by somebody who acts on evidence.
-	byOther bool
-	// caller is whose payment it is, once the ledger was asked; order is the buyer and
-	// the order's name, once it was charged.
-	caller  string
-	order   string
-	charges []string
-	amount  int64
-	// attributed is how many of the charges were counted for the order.
-	attributed int
-	credits    int
-	credited   int64
-	creditedAt time.Duration
-	sent       int
-	pushes     int
-	// marked: that the provider took the push was recorded.
-	marked   bool
-	markedAt time.Duration
-	// settledAs is the first final state that was committed, settledAt when.
-	settledAs effect.State
-	settledAt time.Duration
-	// forgotten: the settlement was lost with a Region. Its event may be on its way.
-	forgotten bool
-	// state is the ledger's, due when a resolver may ask.
-	state effect.State
-	due   time.Time
-	// saved500: the processor keeps a 500, or a refund's refusal, for its key. Without
-	// a charge nobody can ever prove what became of it: it stays UNKNOWN, rightly.
-	saved500 bool
+// transfer is everything that the auditor has observed about one payment or refund.
+type transfer struct {
+	id        string
+	isRefund  bool
+	paymentID string // of a refund
+
+	// At the processor.
+	executions  []string // charge or refund IDs
+	amount      int64    // sum over executions
+	refunded    int64    // sum of a payment's refunds, except those that will fail
+	attributed  int      // executions already counted towards the order
+	failing     bool     // the refund is pending and will fail
+	reversed    bool     // the refund succeeded and the bank will return it
+	storedError bool     // the processor replays an error for the key
+
+	// In the database.
+	caller, order string
+	state         retryproof.State // empty without an operation row
+	createdAt     time.Time
+	due           time.Time        // when recovery may take over
+	evidence      []string         // kinds of evidence recorded
+	settledAs     retryproof.State // first final state
+	settledAt     time.Duration
+	needsEvidence bool // settled by recovery, a webhook or an operator
+	rolledBack    bool // the settlement was lost in a failover; its event may still arrive
+	credits       int  // merchant credits, or debits for a refund
+	credited      int64
+	creditedAt    time.Duration
+	markedSent    bool // the notification is recorded as sent
+
+	// In messages.
+	published, pushes int
+	reportedVoid      bool
 }
 
-// said is what a caller was told under a key.
-type said struct {
-	id      string
-	final   string
-	finalAt time.Duration
-}
-
-// auditor watches where the truth is. It is told of every effect as it happens and
-// stops the run at the first harm.
+// auditor checks the payment service's invariants and keeps the first violation.
 type auditor struct {
-	w        *World
-	payments []*facts
-	refunds  []*facts
-	// unfinished have no final state in the ledger.
-	unfinished []*facts
-	byID       map[string]*facts
-	intents    []*Intent
-	byName     map[string]*Intent
-	// byOrder and orders are by the buyer and the order's name; orders are the
-	// charges, over all payment ids.
-	byOrder map[string]*Intent
-	orders  map[string][]string
-	// counted is how many of the processor's charges were looked at, countedRefunds
-	// how many refunds.
-	counted, countedRefunds int
-	told                    map[string]*said
-	// late is the last payment whose event a process received when its push had
-	// been marked as sent before.
-	late map[*Process]*facts
-	// sends are the requests for an effect, by its id.
-	sends map[string]*sends
-	// blind: with a rule switched off the ledger is not believed. What it does is
-	// judged by what it leads to outside.
-	blind     bool
+	w         *World
 	violation *Violation
+
+	transfers  []*transfer
+	unfinished []*transfer // those whose operation is PENDING or UNKNOWN
+	byID       map[string]*transfer
+
+	intents []*Intent
+	byName  map[string]*Intent
+	byOrder map[string]*Intent
+	orders  map[string][]string // charge IDs by order, across payments
+
+	// seenCharges and seenRefunds are positions in the processor's records.
+	seenCharges, seenRefunds int
+
+	responses map[string]*keyHistory     // by caller and key
+	requests  map[string]*requestHistory // by operation ID
+
+	// alreadyNotified holds the transfer that each consumer is handling, if its notification was
+	// marked as sent before the message was received.
+	alreadyNotified map[*Process]*transfer
+
+	// externalOnly skips the checks on internal state. It is set for the built-in mutants, which
+	// must cause damage that a buyer or merchant would notice.
+	externalOnly bool
 }
 
 func newAuditor(w *World) *auditor {
-	a := &auditor{w: w, byID: map[string]*facts{}, byName: map[string]*Intent{}, byOrder: map[string]*Intent{}, orders: map[string][]string{},
-		told: map[string]*said{}, late: map[*Process]*facts{}, sends: map[string]*sends{}}
-	for _, t := range w.options.Mutants {
-		a.blind = a.blind || slices.Contains(Rules(), t.Rule)
+	return &auditor{
+		w:               w,
+		byID:            map[string]*transfer{},
+		byName:          map[string]*Intent{},
+		byOrder:         map[string]*Intent{},
+		orders:          map[string][]string{},
+		responses:       map[string]*keyHistory{},
+		requests:        map[string]*requestHistory{},
+		alreadyNotified: map[*Process]*transfer{},
+		externalOnly: slices.ContainsFunc(w.options.Mutants, func(m Mutant) bool {
+			return slices.Contains(MutantNames(), m.Name)
+		}),
 	}
-	return a
 }
 
-func (a *auditor) harm(rule, format string, args ...any) {
-	if a.violation == nil {
-		a.violation = &Violation{Seed: a.w.options.Seed, Rule: rule, What: fmt.Sprintf(format, args...), AtSeconds: a.w.now.Seconds()}
-		a.w.note("auditor", rule, "harm", a.violation.What)
+func (a *auditor) violate(rule, format string, args ...any) {
+	if a.violation != nil {
+		return
 	}
+	a.violation = &Violation{
+		Seed:      a.w.options.Seed,
+		Rule:      rule,
+		What:      fmt.Sprintf(format, args...),
+		AtSeconds: a.w.now.Seconds(),
+	}
+	a.w.record("auditor", rule, "violation", a.violation.What)
 }
 
 func (a *auditor) watch(i *Intent) {
@@ -155,216 +146,144 @@ func (a *auditor) watch(i *Intent) {
 	a.byOrder[i.order()] = i
 }
 
-// order names the intent's order over all buyers.
+// order identifies the intent's order across buyers.
 func (i *Intent) order() string { return i.Buyer + " " + i.Order }
 
-// inside is a name as the ledger knows it. A world has one ledger, and its id would make
-// the traces of two stores differ.
-func inside(name string) string {
+// localID strips the installation prefix, which would make traces differ between databases.
+func localID(name string) string {
 	if _, id, ok := retryproof.CutInstallation(name); ok {
 		return id
 	}
 	return name
 }
 
-func (a *auditor) of(id string) *facts {
-	id = inside(id)
-	f := a.byID[id]
-	if f == nil {
-		f = &facts{id: id}
-		a.byID[id] = f
-		a.payments = append(a.payments, f)
+// transfer returns the record for a payment, refund or event ID, creating it if necessary.
+func (a *auditor) transfer(id string) *transfer {
+	id, _, _ = strings.Cut(localID(id), ":SUCCEEDED")
+	t := a.byID[id]
+	if t == nil {
+		t = &transfer{id: id, isRefund: strings.HasPrefix(id, "ref_") || strings.HasSuffix(id, ":cancel")}
+		a.byID[id] = t
+		a.transfers = append(a.transfers, t)
 	}
-	return f
+	return t
 }
 
-// ofRefund is of for a refund; its payment may not be known yet.
-func (a *auditor) ofRefund(id, payment string) *facts {
-	id, payment = inside(id), inside(payment)
-	f := a.byID[id]
-	if f == nil {
-		f = &facts{id: id}
-		a.byID[id] = f
-		a.refunds = append(a.refunds, f)
+// refund is like transfer, and also links the refund to its payment.
+func (a *auditor) refund(id, paymentID string) *transfer {
+	t := a.transfer(id)
+	if t.paymentID == "" {
+		t.paymentID = localID(paymentID)
 	}
-	if f.of == "" {
-		f.of = payment
-	}
-	return f
+	return t
 }
 
-// about finds what an event is about: its id is the subject's, then ":SUCCEEDED".
-func (a *auditor) about(event string) *facts {
-	id, _, _ := strings.Cut(inside(event), ":SUCCEEDED")
-	if payment, cancel := strings.CutSuffix(id, ":cancel"); cancel {
-		return a.ofRefund(id, payment)
-	}
-	if strings.HasPrefix(id, "ref_") {
-		return a.ofRefund(id, "")
-	}
-	return a.of(id)
-}
-
-// charged: the processor charged a card.
+// charged audits a new charge at the processor.
 func (a *auditor) charged(r emulator.ChargeRecord) {
-	f := a.of(r.Reference)
-	f.charges = append(f.charges, r.ID)
-	f.amount += r.Amount
-	if len(f.charges) > 1 {
-		a.harm(ViolationDoubleCharge, "payment %s was charged %d times: %v", r.Reference, len(f.charges), f.charges)
+	t := a.transfer(r.Reference)
+	t.executions = append(t.executions, r.ID)
+	t.amount += r.Amount
+	if len(t.executions) > 1 {
+		a.violate(ViolationDoubleCharge, "payment %s was charged %d times: %v", t.id, len(t.executions), t.executions)
 	}
-	a.ranVoid(f)
-	a.ran(f.id)
-	a.attribute(f)
+
+	a.checkVoid(t)
+	a.executed(t.id)
+	a.attribute(t)
 }
 
-// ranVoid: what somebody was told is void never runs, before or after.
-func (a *auditor) ranVoid(f *facts) {
-	if f.voided && len(f.charges) > 0 {
-		a.harm(ViolationVoidedRan, "%s is void, as somebody was told, and ran: %v", f.id, f.charges)
+// checkVoid checks that an operation reported as void is not executed, before or afterwards.
+func (a *auditor) checkVoid(t *transfer) {
+	if t.reportedVoid && len(t.executions) > 0 {
+		a.violate(ViolationVoidedRan, "%s was reported as void but executed: %v", t.id, t.executions)
 	}
 }
 
-// attribute finds the orders of a payment's charges. A charge whose payment has no
-// row waits for one; if none comes, the charge is lost, which the end shows.
-func (a *auditor) attribute(f *facts) {
-	if len(f.charges) == f.attributed {
+// attribute counts a payment's new charges towards its order. If the payment has no row yet, that
+// happens when the row is written; if it never is, the final check reports a lost charge.
+func (a *auditor) attribute(t *transfer) {
+	if t.order == "" || len(t.executions) == t.attributed {
 		return
 	}
-	p, err := a.w.stores.Ledger.Payment(background, retryproof.ID(f.id), payments.AnyCaller)
-	if err != nil {
-		return
+	a.orders[t.order] = append(a.orders[t.order], t.executions[t.attributed:]...)
+	t.attributed = len(t.executions)
+
+	if charges := a.orders[t.order]; len(charges) > 1 {
+		a.violate(ViolationDoubleCharge, "order %s was charged %d times: %v", t.order, len(charges), charges)
 	}
-	f.caller, f.order = p.Caller, p.Caller+" "+p.OrderID
-	fresh := f.charges[f.attributed:]
-	f.attributed = len(f.charges)
-	a.orders[f.order] = append(a.orders[f.order], fresh...)
-	if len(a.orders[f.order]) > 1 {
-		a.harm(ViolationDoubleCharge, "order %s was charged %d times: %v", f.order, len(a.orders[f.order]), a.orders[f.order])
-	}
-	if i := a.byOrder[f.order]; i != nil && f.amount != i.Amount && f.amount != i.Edited {
-		a.harm(ViolationWrongAmount, "order %s of %d was charged %d", f.order, i.Amount, f.amount)
+	if i := a.byOrder[t.order]; i != nil && t.amount != i.Amount && t.amount != i.Edited {
+		a.violate(ViolationWrongAmount, "order %s for %d was charged %d", t.order, i.Amount, t.amount)
 	}
 }
 
-// gaveBack: the processor may have given money back. A refund of ours is made once,
-// whatever it is asked, and all refunds of a payment are at most its charge.
-func (a *auditor) gaveBack(fate emulator.Action) {
-	for _, r := range a.w.core.RefundsAfter(a.countedRefunds) {
-		a.countedRefunds++
+// checkRefunds audits the processor's new refunds. Each must execute once, and together they must
+// not exceed the charge. action is the fault that applied to them.
+func (a *auditor) checkRefunds(action emulator.Action) {
+	for _, r := range a.w.core.RefundsAfter(a.seenRefunds) {
+		a.seenRefunds++
 		a.w.counts.Refunds++
-		f, p := a.ofRefund(r.Reference, r.Payment), a.of(r.Payment)
-		f.charges = append(f.charges, r.ID)
-		f.amount += r.Amount
-		f.failing, f.reversed = fate == emulator.FailPending, fate == emulator.FailLater
-		if len(f.charges) > 1 {
-			a.harm(ViolationWrongAmount, "refund %s of %d was made %d times", r.Reference, r.Amount, len(f.charges))
+
+		t, payment := a.refund(r.Reference, r.Payment), a.transfer(r.Payment)
+		t.executions = append(t.executions, r.ID)
+		t.amount += r.Amount
+		t.failing, t.reversed = action == emulator.FailPending, action == emulator.FailLater
+		if !t.failing && !t.reversed {
+			payment.refunded += r.Amount
 		}
-		if !f.failing && !f.reversed {
-			p.returned += r.Amount
+
+		if len(t.executions) > 1 {
+			a.violate(ViolationWrongAmount, "refund %s of %d was executed %d times", t.id, r.Amount, len(t.executions))
 		}
-		if p.returned > p.amount {
-			a.harm(ViolationWrongAmount, "payment %s of %d was refunded %d", p.id, p.amount, p.returned)
+		if payment.refunded > payment.amount {
+			a.violate(ViolationWrongAmount, "payment %s of %d was refunded %d", payment.id, payment.amount, payment.refunded)
 		}
-		a.ranVoid(f)
-		a.ran(f.id)
+		a.checkVoid(t)
+		a.executed(t.id)
 	}
 }
 
-// settled: a settlement was committed.
-func (a *auditor) settled(f *facts, s effect.TransitionParams, out effect.TransitionResult) {
-	if f.of == "" {
-		a.attribute(f)
-	}
-	a.guarded(f, out.Guard)
-	if out.Moved {
-		a.w.stored(s)
-	}
-	switch {
-	case out.Moved && s.To.Final():
-		f.byOther = s.Complete == nil
-		a.becomes(f, s.To)
-	case out.Moved && f.settledAs != "" && !a.blind:
-		a.harm(ViolationContradictory, "%s was %s and became %s", s.ID, f.settledAs, s.To)
-	}
-}
-
-// becomes: a final state was committed.
-func (a *auditor) becomes(f *facts, state effect.State) {
-	switch {
-	case f.settledAs == "":
-		f.settledAs, f.settledAt = state, a.w.now
-	case f.settledAs != state && !a.blind:
-		a.harm(ViolationContradictory, "%s was %s and became %s", f.id, f.settledAs, state)
-	}
-}
-
-// factsOf are the facts of a guard.
-func (a *auditor) factsOf(g *effect.Guard, refund bool) *facts {
-	if !refund {
-		return a.of(string(g.ID))
-	}
-	r, _ := g.Row.(payments.Refund)
-	return a.ofRefund(string(g.ID), string(r.PaymentID))
-}
-
-// sent: an event was handed to the queue. What it is about must have been settled:
-// what is announced was committed before.
+// sent checks that an event is published only after its transaction has committed.
 func (a *auditor) sent(m queue.Message) {
-	f := a.about(m.ID)
-	f.sent++
-	if f.settledAs != effect.Succeeded && !f.forgotten {
-		a.harm(ViolationContradictory, "event %s was sent and what it is about is %q", m.ID, f.settledAs)
+	t := a.transfer(m.ID)
+	t.published++
+	if t.settledAs != retryproof.StateSucceeded && !t.rolledBack {
+		a.violate(ViolationContradictory, "event %s was published while its operation was %q", m.ID, t.state)
 	}
 }
 
-// applied: a worker's transaction was committed, for the first time.
-func (a *auditor) applied(in inbox.Apply) {
-	for _, p := range in.Postings {
-		if strings.HasPrefix(p.Account, "merchant:") {
-			a.credited(a.about(in.Key.EventID), p.Amount)
-		}
+// credited audits a posting to a merchant's account. The amount is negative for a refund.
+func (a *auditor) credited(t *transfer, amount int64) {
+	verb := "credited"
+	if t.isRefund {
+		verb, amount = "debited", -amount
+	}
+	t.credits++
+	t.credited, t.creditedAt = t.credited+amount, a.w.now
+
+	if t.credits > 1 {
+		a.violate(ViolationDoubleCredit, "%s was %s %d times", t.id, verb, t.credits)
+	}
+	if t.credited > t.amount || amount < 0 {
+		a.violate(ViolationWrongAmount, "%s was %s %d; the processor moved %d", t.id, verb, t.credited, t.amount)
 	}
 }
 
-// credited: the merchant got the money of a payment, or gave that of a refund.
-func (a *auditor) credited(f *facts, amount int64) {
-	how := "credited"
-	if f.of != "" {
-		how, amount = "debited", -amount
-	}
-	f.credits++
-	f.credited, f.creditedAt = f.credited+amount, a.w.now
-	if f.credits > 1 {
-		a.harm(ViolationDoubleCredit, "%s was %s %d times", f.id, how, f.credits)
-	}
-	if f.credited > f.amount || amount < 0 {
-		a.harm(ViolationWrongAmount, "%s was %s %d; the processor moved %d", f.id, how, f.credited, f.amount)
-	}
-}
-
-// received: a process received an event. One whose push was marked as sent before
-// leaves nothing to push.
+// received records that a consumer received an event.
 func (a *auditor) received(p *Process, d queue.Delivery) {
-	delete(a.late, p)
-	if f := a.about(d.ID); f.marked {
-		a.late[p] = f
+	delete(a.alreadyNotified, p)
+	if t := a.transfer(d.ID); t.markedSent {
+		a.alreadyNotified[p] = t
 	}
 }
 
-// marked: it was recorded that the provider took the push of an event.
-func (a *auditor) marked(k notify.Key) {
-	f := a.about(k.EventID)
-	f.marked, f.markedAt = true, a.w.now
-}
-
-// pushed: the provider took a notification of a process.
+// pushed audits a notification that the provider accepted from process p.
 func (a *auditor) pushed(p *Process, n push.Notification) {
-	f := a.announced(n)
-	f.pushes++
-	if a.late[p] == f {
-		a.harm(ViolationStacked, "payment %s alerted again for an event that came after its push was marked as sent", f.id)
+	t := a.notified(n)
+	t.pushes++
+	if a.alreadyNotified[p] == t {
+		a.violate(ViolationStacked, "%s was pushed again after its notification was marked as sent", t.id)
 	}
+
 	shown := 0
 	for _, s := range a.w.phones.Screen(n.To) {
 		if s.ReplaceID == n.ReplaceID && s.Title == n.Title && s.Body == n.Body {
@@ -372,39 +291,30 @@ func (a *auditor) pushed(p *Process, n push.Notification) {
 		}
 	}
 	if shown > 1 {
-		a.harm(ViolationStacked, "payment %s shows %d notifications", f.id, shown)
+		a.violate(ViolationStacked, "%s has %d notifications on screen", t.id, shown)
 	}
 }
 
-// announced finds the payment that a notification is about, as a person would: by
-// the order that it names. A notification without a replace id still names it.
-func (a *auditor) announced(n push.Notification) *facts {
+// notified returns the transfer that a notification refers to. Without a replace ID, it matches
+// the order in the text and prefers a transfer that has not been pushed yet.
+func (a *auditor) notified(n push.Notification) *transfer {
 	if n.ReplaceID != "" {
-		return a.about(n.ReplaceID)
+		return a.transfer(n.ReplaceID)
 	}
-	_, order, _ := strings.Cut(n.Body, " for order ")
-	order = n.To + " " + order
-	if strings.HasPrefix(n.Title, "Refund") {
-		return a.announcedRefund(order)
-	}
-	for _, f := range a.payments {
-		if len(f.charges) > 0 && f.order == order {
-			return f
-		}
-	}
-	return a.of("")
-}
 
-// announcedRefund finds a refund of an order, one that was not announced if there is one.
-func (a *auditor) announcedRefund(order string) *facts {
-	var found *facts
-	for _, f := range a.refunds {
-		if f.settledAs == effect.Succeeded && a.of(f.of).order == order && (found == nil || found.pushes > 0) {
-			found = f
+	_, order, _ := strings.Cut(n.Body, " for order ")
+	match := &transfer{pushes: 1}
+	for _, t := range a.transfers {
+		if t.settledAs != retryproof.StateSucceeded || t.isRefund != strings.HasPrefix(n.Title, "Refund") {
+			continue
+		}
+		payment := t
+		if t.isRefund {
+			payment = a.transfer(t.paymentID)
+		}
+		if payment.order == n.To+" "+order && match.pushes > 0 {
+			match = t
 		}
 	}
-	if found == nil {
-		return a.of("")
-	}
-	return found
+	return match
 }

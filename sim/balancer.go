@@ -43,11 +43,11 @@ func (w *World) stamp(m *Message) {
 	now := w.balancer.clockNow()
 	m.remote, m.stamps = balancerAddress, []string{stampOf(now)}
 	if w.chance(w.chaos.Stamp) {
-		w.stampOddly(m, now)
+		w.corruptStamp(m, now)
 	}
 }
 
-func (w *World) stampOddly(m *Message, now time.Time) {
+func (w *World) corruptStamp(m *Message, now time.Time) {
 	by := w.extent(20 * time.Second)
 	kinds := []func(){
 		func() { m.stamps = []string{"t=yesterday"} },
@@ -59,7 +59,7 @@ func (w *World) stampOddly(m *Message, now time.Time) {
 		func() { m.stamps = []string{stampOf(now.Add(by)), m.stamps[0]} },
 	}
 	kinds[w.pick(len(kinds))]()
-	w.note("lb", "stamp", "corrupted", m.Label)
+	w.record("lb", "stamp", "corrupted", m.Label)
 }
 
 // queued draws how long a request waits in the load balancer's queue.
@@ -69,6 +69,6 @@ func (w *World) queued(label string) time.Duration {
 	}
 	w.counts.Queued++
 	wait := w.extent(w.chaos.MaxQueue)
-	w.note("lb", "queue", wait.String(), label)
+	w.record("lb", "queue", wait.String(), label)
 	return wait
 }

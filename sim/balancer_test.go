@@ -14,7 +14,7 @@ func boot(t *testing.T, o Options) (*World, *Node) {
 		t.Fatal(err)
 	}
 	t.Cleanup(w.Close)
-	w.Calm()
+	w.DisableFaults()
 	if err := w.Boot(0, false, "api-1"); err != nil {
 		t.Fatal(err)
 	}
@@ -40,7 +40,7 @@ func payment(label string) Message {
 	return Message{Label: label, Path: "/payments", Token: "u1", Key: "k1", Body: body(i, i.Amount)}
 }
 
-func TestARequestThatWaitedPastItsDeadlineRunsNothing(t *testing.T) {
+func TestBalancer_ExpiredRequestIsNotExecuted(t *testing.T) {
 	t.Parallel()
 	w, n := boot(t, Options{Seed: 1})
 	late := payment("A1")
@@ -55,13 +55,13 @@ func TestARequestThatWaitedPastItsDeadlineRunsNothing(t *testing.T) {
 	}
 }
 
-func TestWithoutAStampALateRequestRuns(t *testing.T) {
+func TestBalancer_ExpiredRequestRunsWithoutStamp(t *testing.T) {
 	t.Parallel()
-	twin, err := MutantOf("deadline")
+	mutant, err := MutantOf("deadline")
 	if err != nil {
 		t.Fatal(err)
 	}
-	w, n := boot(t, Options{Seed: 1, Mutants: []Mutant{twin}})
+	w, n := boot(t, Options{Seed: 1, Mutants: []Mutant{mutant}})
 	late := payment("A1")
 	late.Queued = 12 * time.Second
 	if got, want := send(t, w, n, late).Status, http.StatusCreated; got != want {
@@ -69,7 +69,7 @@ func TestWithoutAStampALateRequestRuns(t *testing.T) {
 	}
 }
 
-func TestAStampIsTheBalancersOwn(t *testing.T) {
+func TestBalancer_InjectsEveryStampFault(t *testing.T) {
 	t.Parallel()
 	w, _ := boot(t, Options{Seed: 1})
 	var m Message
@@ -107,12 +107,12 @@ func TestAStampIsTheBalancersOwn(t *testing.T) {
 	}
 }
 
-func TestAKeyThatAQuestionVoidedNeverRuns(t *testing.T) {
+func TestStatusCheck_VoidedKeyIsNotExecuted(t *testing.T) {
 	t.Parallel()
 	w, n := boot(t, Options{Seed: 1})
-	question := Message{Label: "ask", Path: "/payments/resolve", Token: "u1", Key: "k1"}
-	if got := send(t, w, n, question); got.Status != http.StatusOK {
-		t.Errorf("question: got %d %s, want 200", got.Status, got.Body)
+	request := Message{Label: "ask", Path: "/payments/resolve", Token: "u1", Key: "k1"}
+	if got := send(t, w, n, request); got.Status != http.StatusOK {
+		t.Errorf("status check: got %d %s, want 200", got.Status, got.Body)
 	}
 	if got := send(t, w, n, payment("A1")); got.Status != http.StatusConflict || len(w.Processor().Charges()) > 0 {
 		t.Errorf("original: got %d %s, want 409; charges %v", got.Status, got.Body, w.Processor().Charges())

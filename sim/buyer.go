@@ -28,9 +28,9 @@ type Intent struct {
 	// yet. PaymentID comes from the latest response.
 	Done, PaymentID string
 
-	// Renewed counts how often the buyer switched to a new key. Left lists the keys that were voided.
-	Renewed int
-	Left    []string
+	// Renewed counts how often the buyer switched to a new key. VoidedKeys lists the keys that were voided.
+	Renewed    int
+	VoidedKeys []string
 }
 
 // Buyer is a simulated client. It pays its orders in sequence and retries until it has a final
@@ -41,28 +41,28 @@ type Buyer struct {
 
 	// Timeout limits one attempt, and Pause is the longest delay between attempts.
 	Timeout, Pause time.Duration
-	// Patience is the number of attempts per intent.
-	Patience int
-	// LateReturn, if set, is the delay after which the buyer retries unfinished intents once more.
-	LateReturn time.Duration
-	// ComesBack also resends finished intents after LateReturn, like an app restored from a backup.
-	ComesBack bool
+	// MaxAttempts is the number of attempts per intent.
+	MaxAttempts int
+	// LateRetry, if set, is the delay after which the buyer retries unfinished intents once more.
+	LateRetry time.Duration
+	// Restores also resends finished intents after LateRetry, like an app restored from a backup.
+	Restores bool
 	// PaysAgain retries a declined payment with a new key.
 	PaysAgain bool
 
 	// These make the buyer check a key's status after the last attempt, between attempts and before
 	// the first attempt.
-	Asks, AsksBetween, AsksFirst bool
-	// Trusts makes the buyer pay with a new key if no payment exists once the server's deadline has
+	ChecksLast, ChecksBetween, ChecksFirst bool
+	// TrustsDeadline makes the buyer pay with a new key if no payment exists once the server's deadline has
 	// passed. That is safe only if the server enforces the deadline from the time of arrival.
-	Trusts bool
-	// Believes makes the buyer give up when a response states that the request was not executed.
-	Believes bool
+	TrustsDeadline bool
+	// TrustsNotDone makes the buyer give up when a response states that the request was not executed.
+	TrustsNotDone bool
 	// Refunds selects the refunds that the buyer requests for each payment.
 	Refunds Refunding
 
-	// Question builds the status check. The default is POST /payments/resolve.
-	Question func(b *Buyer, i *Intent, key string) Message
+	// StatusRequest builds the status check. The default is POST /payments/resolve.
+	StatusRequest func(b *Buyer, i *Intent, key string) Message
 	// KeyOf returns the key for an attempt. The default is the intent's key.
 	KeyOf func(i *Intent, try int) string
 }
@@ -81,7 +81,7 @@ func (i *Intent) amount(try int) int64 {
 	return i.Amount
 }
 
-// run pays each intent in turn, then retries unfinished ones after LateReturn.
+// run pays each intent in turn, then retries unfinished ones after LateRetry.
 func (b *Buyer) run(w *World, p *Process, done func()) {
 	for k, i := range b.Intents {
 		if k > 0 && k == len(b.Intents)-1 && w.options.Totals.LateOrders {
@@ -95,43 +95,43 @@ func (b *Buyer) run(w *World, p *Process, done func()) {
 		b.refund(w, p, i)
 	}
 
-	open := func(i *Intent) bool { return i.Done == "" || b.ComesBack }
-	if b.LateReturn > 0 && slices.ContainsFunc(b.Intents, open) {
-		w.sleep(b.LateReturn)
+	open := func(i *Intent) bool { return i.Done == "" || b.Restores }
+	if b.LateRetry > 0 && slices.ContainsFunc(b.Intents, open) {
+		w.sleep(b.LateRetry)
 		for _, i := range b.Intents {
 			if open(i) {
-				b.comeBack(w, p, i)
+				b.retryLate(w, p, i)
 			}
 		}
 	}
 	done()
 }
 
-// comeBack makes the late retry. An app restored from a backup also resends voided keys.
-func (b *Buyer) comeBack(w *World, p *Process, i *Intent) {
-	if b.ComesBack {
-		for _, key := range i.Left {
-			m := Message{Label: i.Name, Path: "/payments", Token: b.Name, Key: key, Body: body(i, i.amount(b.Patience))}
+// retryLate makes the late retry. An app restored from a backup also resends voided keys.
+func (b *Buyer) retryLate(w *World, p *Process, i *Intent) {
+	if b.Restores {
+		for _, key := range i.VoidedKeys {
+			m := Message{Label: i.Name, Path: "/payments", Token: b.Name, Key: key, Body: body(i, i.amount(b.MaxAttempts))}
 			_, _ = w.Exchange(p, m, b.Timeout)
 		}
 	}
-	if b.Asks && w.rand.IntN(2) == 0 {
-		b.ask(w, p, i, b.Patience)
+	if b.ChecksLast && w.rand.IntN(2) == 0 {
+		b.checkStatus(w, p, i, b.MaxAttempts)
 	}
-	if i.Done == "" || b.ComesBack {
-		b.try(w, p, i, b.Patience)
+	if i.Done == "" || b.Restores {
+		b.try(w, p, i, b.MaxAttempts)
 	}
 }
 
 // pay retries until it has a final response or runs out of attempts. Switching to a new key resets
 // the attempt count.
 func (b *Buyer) pay(w *World, p *Process, i *Intent) {
-	if b.AsksFirst {
-		b.ask(w, p, i, 0)
+	if b.ChecksFirst {
+		b.checkStatus(w, p, i, 0)
 	}
 
 	renewed := i.Renewed
-	for try, left := 0, b.Patience; i.Done == "" && left > 0; try, left = try+1, left-1 {
+	for try, left := 0, b.MaxAttempts; i.Done == "" && left > 0; try, left = try+1, left-1 {
 		if try > 0 {
 			w.sleep(w.upTo(b.Pause) + 100*time.Millisecond)
 		}
@@ -139,14 +139,14 @@ func (b *Buyer) pay(w *World, p *Process, i *Intent) {
 		b.try(w, p, i, try)
 		switch {
 		case i.Done != "" || i.Renewed > renewed:
-		case b.Trusts:
+		case b.TrustsDeadline:
 			w.sleep(sent + trustAfter - w.now)
-			b.believe(w, p, i, lookAtKey(b, i, b.KeyOf(i, try)))
-		case b.AsksBetween && w.rand.IntN(2) == 0, b.Asks && left == 1:
-			b.ask(w, p, i, try)
+			b.applyStatus(w, p, i, getPayment(b, i, b.KeyOf(i, try)))
+		case b.ChecksBetween && w.rand.IntN(2) == 0, b.ChecksLast && left == 1:
+			b.checkStatus(w, p, i, try)
 		}
 		if i.Renewed > renewed {
-			renewed, left = i.Renewed, b.Patience
+			renewed, left = i.Renewed, b.MaxAttempts
 		}
 	}
 }
@@ -157,7 +157,7 @@ func (b *Buyer) try(w *World, p *Process, i *Intent, try int) {
 	if !ok || i.Done != "" {
 		return
 	}
-	if b.Believes && reportsNotDone(r) {
+	if b.TrustsNotDone && reportsNotDone(r) {
 		i.Done = "NOT_EXECUTED"
 		return
 	}
@@ -169,17 +169,17 @@ func (b *Buyer) try(w *World, p *Process, i *Intent, try int) {
 	case 402:
 		i.Done = "FAILED"
 	case 409:
-		if says(r, retryproof.CodeVoid) {
-			i.leaveVoid()
+		if hasCode(r, retryproof.CodeVoid) {
+			i.replaceVoidedKey()
 		}
 	case 422:
 		i.Done = "REJECTED"
 	}
 }
 
-// leaveVoid records that the current key is void and switches to a new one.
-func (i *Intent) leaveVoid() {
-	i.Left = append(i.Left, i.Key)
+// replaceVoidedKey records that the current key is void and switches to a new one.
+func (i *Intent) replaceVoidedKey() {
+	i.VoidedKeys = append(i.VoidedKeys, i.Key)
 	i.renew()
 }
 
@@ -193,30 +193,30 @@ func (i *Intent) renew() {
 }
 
 // newBuyer returns a buyer with n intents.
-func newBuyer(w *World, name string, n int, h Habits) *Buyer {
+func newBuyer(w *World, name string, n int, h Behavior) *Buyer {
 	b := &Buyer{
-		Name:     name,
-		Timeout:  10 * time.Second,
-		Pause:    cmp.Or(h.Pause, 2*time.Second),
-		Patience: 4 + w.rand.IntN(8),
-		Question: resolveKey,
-		KeyOf:    func(i *Intent, _ int) string { return i.Key },
+		Name:          name,
+		Timeout:       10 * time.Second,
+		Pause:         cmp.Or(h.Pause, 2*time.Second),
+		MaxAttempts:   4 + w.rand.IntN(8),
+		StatusRequest: resolveKey,
+		KeyOf:         func(i *Intent, _ int) string { return i.Key },
 	}
 
 	if w.rand.Float64() < h.Late {
-		b.LateReturn = 70 * time.Minute // after the key record has expired
+		b.LateRetry = 70 * time.Minute // after the key record has expired
 	}
-	b.ComesBack = w.rand.Float64() < h.ComeBack
+	b.Restores = w.rand.Float64() < h.Restore
 	b.PaysAgain = w.rand.Float64() < h.PayAgain
-	if w.rand.Float64() < h.Hurry {
+	if w.rand.Float64() < h.ShortTimeout {
 		b.Timeout = time.Second + w.upTo(2*time.Second)
 	}
-	b.Asks = w.rand.Float64() < h.Ask
-	b.AsksBetween = w.rand.Float64() < h.Ask/2
-	b.AsksFirst = w.rand.Float64() < h.AskFirst
-	b.Believes = w.rand.Float64() < h.Believe
-	if h.Trust {
-		b.Timeout, b.Trusts = 10*time.Second, true
+	b.ChecksLast = w.rand.Float64() < h.CheckStatus
+	b.ChecksBetween = w.rand.Float64() < h.CheckStatus/2
+	b.ChecksFirst = w.rand.Float64() < h.CheckStatusFirst
+	b.TrustsNotDone = w.rand.Float64() < h.TrustNotDone
+	if h.TrustDeadline {
+		b.Timeout, b.TrustsDeadline = 10*time.Second, true
 	}
 	if w.rand.Float64() < h.Refund {
 		if b.Refunds = h.Refunding; b.Refunds == 0 {

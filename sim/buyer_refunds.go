@@ -20,8 +20,8 @@ const (
 	RefundTooMuch
 )
 
-// wishes returns the refund requests for a payment.
-func (b *Buyer) wishes(i *Intent) []Message {
+// refundRequests returns the refund requests for a payment.
+func (b *Buyer) refundRequests(i *Intent) []Message {
 	part := func(n int, amount int64) Message {
 		return Message{
 			Path: "/payments/" + i.PaymentID + "/refunds",
@@ -49,7 +49,7 @@ func (b *Buyer) refund(w *World, p *Process, i *Intent) {
 	if b.Refunds == 0 || i.Done != "SUCCEEDED" || i.PaymentID == "" {
 		return
 	}
-	for n, x := range b.wishes(i) {
+	for n, x := range b.refundRequests(i) {
 		if b.Refunds == RefundTooMuch && n == 0 {
 			other := &future{w: w}
 			w.Go(p, 0, func() {
@@ -66,7 +66,7 @@ func (b *Buyer) refund(w *World, p *Process, i *Intent) {
 // requestRefund retries one refund until it has a final response or runs out of attempts.
 func (b *Buyer) requestRefund(w *World, p *Process, i *Intent, x Message) {
 	x.Label, x.Token = i.Name+" refund", b.Name
-	for try := range b.Patience {
+	for try := range b.MaxAttempts {
 		if try > 0 {
 			w.sleep(w.upTo(b.Pause) + 100*time.Millisecond)
 		}
@@ -74,9 +74,9 @@ func (b *Buyer) requestRefund(w *World, p *Process, i *Intent, x Message) {
 		switch {
 		case !ok:
 		case r.Status == 422:
-			w.counts.RefundsRefused++
+			w.counts.RefundsRejected++
 			return
-		case r.Status == 201 || r.Status == 402, b.Believes && reportsNotDone(r):
+		case r.Status == 201 || r.Status == 402, b.TrustsNotDone && reportsNotDone(r):
 			return
 		}
 	}

@@ -32,8 +32,8 @@ type Chaos struct {
 	Decline float64
 	// Error500 makes the processor return status 500, and replay that error for the key.
 	Error500 float64
-	// WebhookOdd delivers a webhook late, twice or not at all.
-	WebhookOdd float64
+	// WebhookFault delivers a webhook late, twice or not at all.
+	WebhookFault float64
 
 	// Queue delays a request by up to MaxQueue after the load balancer has stamped it.
 	Queue float64
@@ -61,25 +61,25 @@ func swarm(r *rand.Rand) Chaos {
 	seconds := func(limit int) time.Duration { return time.Duration(1+r.IntN(limit)) * time.Second }
 
 	c := Chaos{
-		Reject:     draw(0.15),
-		Lose:       draw(0.15),
-		Late:       draw(0.08),
-		Slow:       draw(0.2),
-		Duplicate:  draw(0.25),
-		Crash:      draw(0.03),
-		Pause:      draw(0.02),
-		Conflict:   draw(0.15),
-		Outage:     draw(0.5),
-		Decline:    draw(0.2),
-		Error500:   draw(0.15),
-		WebhookOdd: draw(1),
-		Queue:      draw(0.3),
-		Stamp:      draw(0.3),
-		MaxSlow:    time.Duration(1+r.IntN(8000)) * time.Millisecond,
-		MaxLate:    seconds(30), // can outlast all of the library's retries
-		MaxPause:   seconds(20),
-		MaxOutage:  seconds(20),
-		MaxQueue:   seconds(20),
+		Reject:       draw(0.15),
+		Lose:         draw(0.15),
+		Late:         draw(0.08),
+		Slow:         draw(0.2),
+		Duplicate:    draw(0.25),
+		Crash:        draw(0.03),
+		Pause:        draw(0.02),
+		Conflict:     draw(0.15),
+		Outage:       draw(0.5),
+		Decline:      draw(0.2),
+		Error500:     draw(0.15),
+		WebhookFault: draw(1),
+		Queue:        draw(0.3),
+		Stamp:        draw(0.3),
+		MaxSlow:      time.Duration(1+r.IntN(8000)) * time.Millisecond,
+		MaxLate:      seconds(30), // can outlast all of the library's retries
+		MaxPause:     seconds(20),
+		MaxOutage:    seconds(20),
+		MaxQueue:     seconds(20),
 	}
 	if r.IntN(2) == 0 {
 		c.Skew = time.Duration(r.IntN(450)) * time.Millisecond
@@ -126,8 +126,8 @@ func (w *World) pick(n int) int {
 	return int(splitmix64(w.options.Seed^w.decisions*0x9fb21c651e98df25) % uint64(n))
 }
 
-// copied decides whether the network delivers a message twice.
-func (w *World) copied() bool {
+// duplicated decides whether the network delivers a message twice.
+func (w *World) duplicated() bool {
 	twice := w.chance(w.chaos.Duplicate)
 	if twice {
 		w.counts.Duplicates++

@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-func TestAVirtualDeadlineEndsStandardChildrenAtItsTime(t *testing.T) {
+func TestContext_DeadlineCancelsStandardChildren(t *testing.T) {
 	t.Parallel()
 	s := NewScheduler(1)
 	p := s.NewProcess("p")
@@ -37,7 +37,7 @@ func TestAVirtualDeadlineEndsStandardChildrenAtItsTime(t *testing.T) {
 	}
 }
 
-func TestAContextEndsWithItsParentUnlessItIsCutOff(t *testing.T) {
+func TestContext_EndsWithParentUnlessDetached(t *testing.T) {
 	t.Parallel()
 	s := NewScheduler(1)
 	p := s.NewProcess("p")

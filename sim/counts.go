@@ -5,20 +5,20 @@ import "reflect"
 // Counts records how often each fault and recovery path occurred. A zero count over many seeds is
 // a gap in coverage.
 type Counts struct {
-	Crashes     int `json:"crashes"`
-	Pauses      int `json:"pauses"`
-	Takeovers   int `json:"takeovers"`
-	Fenced      int `json:"fenced_writes"`
-	LostCommits int `json:"lost_commits"`
-	Refusals    int `json:"refusals"`
-	Redelivered int `json:"redeliveries"`
-	Replays     int `json:"replays"`
-	Resolved    int `json:"resolved"`
-	Webhooks    int `json:"webhooks"`
-	Duplicates  int `json:"copies"`
-	LostReplies int `json:"lost_replies"`
-	Repeats     int `json:"inbox_repeats"`
-	Declines    int `json:"declines"`
+	Crashes         int `json:"crashes"`
+	Pauses          int `json:"pauses"`
+	Takeovers       int `json:"takeovers"`
+	Fenced          int `json:"fenced_writes"`
+	LostCommits     int `json:"lost_commits"`
+	Rejections      int `json:"refusals"`
+	Redelivered     int `json:"redeliveries"`
+	Replays         int `json:"replays"`
+	Resolved        int `json:"resolved"`
+	Webhooks        int `json:"webhooks"`
+	Duplicates      int `json:"copies"`
+	LostReplies     int `json:"lost_replies"`
+	InboxDuplicates int `json:"inbox_repeats"`
+	Declines        int `json:"declines"`
 
 	// Unprovable counts payments and refunds that correctly stayed UNKNOWN and raised an alert: the
 	// processor has no record of them and replays an error for the key, or has expired the key.
@@ -28,24 +28,24 @@ type Counts struct {
 	TooLate int `json:"too_late"`
 	// StampsIgnored counts arrival stamps that were missing, malformed, in the future or untrusted.
 	StampsIgnored int `json:"stamps_ignored"`
-	// Questions counts key status checks, Voids the keys that they voided, and VoidMet the later
+	// StatusChecks counts key status checks, Voids the keys that they voided, and VoidedKeyUses the later
 	// requests that used a voided key.
-	Questions int `json:"questions"`
-	Voids     int `json:"voids"`
-	VoidMet   int `json:"void_met"`
+	StatusChecks  int `json:"questions"`
+	Voids         int `json:"voids"`
+	VoidedKeyUses int `json:"void_met"`
 	// Refunds counts refunds made by the processor, RefundsResolved those settled by recovery, and
-	// RefundsRefused those rejected for exceeding the remaining amount.
+	// RefundsRejected those rejected for exceeding the remaining amount.
 	Refunds         int `json:"refunds"`
 	RefundsResolved int `json:"refunds_resolved"`
-	RefundsRefused  int `json:"refunds_refused"`
-	// Verdicts counts an operator's manual resolutions, and VerdictsMoved those that arrived after
+	RefundsRejected int `json:"refunds_refused"`
+	// Resolutions counts an operator's manual resolutions, and LateResolutions those that arrived after
 	// the operation was already final.
-	Verdicts      int `json:"verdicts"`
-	VerdictsMoved int `json:"verdicts_moved"`
-	// LateNotices counts notifications claimed by the background notifier.
-	LateNotices int `json:"late_notices"`
-	// LogRepeats counts batches that the log deduplicated by sequence number.
-	LogRepeats int `json:"log_repeats"`
+	Resolutions     int `json:"verdicts"`
+	LateResolutions int `json:"verdicts_moved"`
+	// LateNotifications counts notifications claimed by the background notifier.
+	LateNotifications int `json:"late_notices"`
+	// LogDuplicates counts batches that the log deduplicated by sequence number.
+	LogDuplicates int `json:"log_repeats"`
 	// RegionsFailed counts failures of the home Region.
 	RegionsFailed int `json:"regions_failed"`
 }
@@ -73,20 +73,20 @@ func (c Counts) Missing() []string {
 		{"replays", c.Replays},
 		{"pauses", c.Pauses},
 		{"recovered payments", c.Resolved},
-		{"inbox duplicates", c.Repeats},
+		{"inbox duplicates", c.InboxDuplicates},
 		{"queued requests", c.Queued},
 		{"expired requests", c.TooLate},
 		{"ignored arrival stamps", c.StampsIgnored},
-		{"status checks", c.Questions},
+		{"status checks", c.StatusChecks},
 		{"voids", c.Voids},
-		{"requests with a voided key", c.VoidMet},
+		{"requests with a voided key", c.VoidedKeyUses},
 		{"refunds", c.Refunds},
 		{"recovered refunds", c.RefundsResolved},
-		{"rejected refunds", c.RefundsRefused},
-		{"manual resolutions", c.Verdicts},
-		{"late manual resolutions", c.VerdictsMoved},
-		{"late notifications", c.LateNotices},
-		{"log duplicates", c.LogRepeats},
+		{"rejected refunds", c.RefundsRejected},
+		{"manual resolutions", c.Resolutions},
+		{"late manual resolutions", c.LateResolutions},
+		{"late notifications", c.LateNotifications},
+		{"log duplicates", c.LogDuplicates},
 		{"Region failures", c.RegionsFailed},
 	} {
 		if x.n == 0 {
@@ -116,7 +116,7 @@ func (m *metrics) Add(name string, _ float64, labels ...string) {
 	case "retryproof_webhooks_total moves":
 		c.Webhooks++
 	case "retryproof_inbox_messages_total repeat":
-		c.Repeats++
+		c.InboxDuplicates++
 	case "retryproof_payments_total too_late":
 		c.TooLate++
 	case "retryproof_payments_total voided":
@@ -124,6 +124,6 @@ func (m *metrics) Add(name string, _ float64, labels ...string) {
 	case "retryproof_refund_recovery_total settled":
 		c.RefundsResolved++
 	case "retryproof_manual_resolutions_total SUCCEEDED", "retryproof_manual_resolutions_total FAILED", "retryproof_manual_resolutions_total VOID":
-		c.Verdicts++
+		c.Resolutions++
 	}
 }

@@ -21,14 +21,14 @@ func (d device) Send(ctx context.Context, n push.Notification) (push.Receipt, er
 }
 
 // byDevice routes notifications through notify/delivery, with one database per world.
-func byDevice(policy devices.Policy) func(*Life) {
+func byDevice(policy devices.Policy) func(*Incarnation) {
 	var mu sync.Mutex
 	records := map[*World]store.DB{}
-	return func(l *Life) {
+	return func(l *Incarnation) {
 		mu.Lock()
 		defer mu.Unlock()
 		if records[l.w] == nil {
-			records[l.w] = memory.NewFrom(SameLedger{})
+			records[l.w] = memory.NewFrom(FixedRand{})
 		}
 		sender, err := devices.New(devices.Config{DB: records[l.w], Clock: l.Clock,
 			Channels: map[string]devices.Channel{"phone": {Provider: device{l.Push}, Policy: policy, Direct: true}}})
@@ -39,29 +39,29 @@ func byDevice(policy devices.Policy) func(*Life) {
 	}
 }
 
-func TestPaymentsAreAnnouncedOnceOnEachDevice(t *testing.T) {
+func TestDelivery_NotifiesEachDeviceOnce(t *testing.T) {
 	t.Parallel()
-	if seed, v := firstHarm(t, Mutant{Deps: byDevice(devices.AtLeastOnce)}, 200); v != nil {
+	if seed, v := firstViolation(t, Mutant{Deps: byDevice(devices.AtLeastOnce)}, 200); v != nil {
 		t.Errorf("seed %d: %v", seed, v)
 	}
 }
 
 // Duplicates stack without a replace ID, and at-most-once delivery can lose a notification.
-func TestAProviderWithoutItsRuleIsFoundOut(t *testing.T) {
+func TestDelivery_UnsafeConfigurationIsCaught(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		name   string
 		policy devices.Policy
-		naive  func(*Life)
+		naive  func(*Incarnation)
 		want   []string
 	}{
-		{"no tag", devices.AtLeastOnce, func(l *Life) { l.Push = stacking{l.Push} }, []string{ViolationStacked}},
-		{"at most once", devices.AtMostOnce, func(*Life) {}, []string{ViolationMissingNotice}},
+		{"no tag", devices.AtLeastOnce, func(l *Incarnation) { l.Push = withoutReplaceID{l.Push} }, []string{ViolationStacked}},
+		{"at most once", devices.AtMostOnce, func(*Incarnation) {}, []string{ViolationMissingNotice}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
 			through := byDevice(c.policy)
-			seed, v := firstHarm(t, Mutant{Deps: func(l *Life) { c.naive(l); through(l) }}, 1000)
+			seed, v := firstViolation(t, Mutant{Deps: func(l *Incarnation) { c.naive(l); through(l) }}, 1000)
 			if v == nil || !slices.Contains(c.want, v.Rule) {
 				t.Errorf("got seed %d: %v, want one of %v", seed, v, c.want)
 			}

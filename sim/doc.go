@@ -1,19 +1,24 @@
-// Package sim runs the payments system in virtual time: the same composition as
-// production, payments.New, in as many processes as a world wants, with other
-// Deps. It is deterministic: one seed gives one trace, on any machine.
+// Package sim is a deterministic simulator. It runs unmodified production code in virtual time,
+// injects faults and checks invariants. A seed produces the same trace on any machine.
 //
-// How: every request and every loop is a task, a coroutine of iter.Pull. Exactly
-// one task runs at a time. It gives the baton back at every call through a seam
-// (clock, store, queue, processor, push), where the scheduler may let time pass,
-// let others go first, lose the request or the answer, repeat it, or kill the
-// process. Tasks that are due at one moment go on in an order drawn from the seed.
+// [Run] simulates the payment service, and [ExploreHandler] simulates your own HTTP handler.
 //
-// A crash kills a process: its tasks end at the seam call at which they wait, and
-// every later call of that incarnation ends the task again, so that nothing of a
-// dead process reaches the world. What was committed stays; everything else is
-// gone.
+// # Scheduling
 //
-// What the world does wrong lives in wrappers around the seams; production code
-// knows nothing of it. The auditor sits where the truth is: at the processor, at
-// the queue, at the screens.
+// Each request and background loop is a task that runs on a coroutine. Only one task runs at a
+// time. It yields whenever it sleeps or calls a database, queue or provider. The seed determines
+// the order of tasks that are ready at the same time.
+//
+// # Faults
+//
+// Production code receives wrappers for its dependencies; the one for databases is [DB]. At each
+// call, a wrapper can add a delay, lose the request or the response, deliver a duplicate, or pause
+// or crash the process; see [Chaos]. A crash unwinds all tasks of the process, and any further call
+// from it unwinds again, so only committed state survives.
+//
+// # Invariants
+//
+// An auditor observes committed rows, processor charges, queue messages, push notifications and
+// HTTP responses. It stops the run at the first [Violation], which [Shrink] can minimize. To show
+// that the checks can fail, each [Mutant] disables one safeguard and must cause a violation.
 package sim

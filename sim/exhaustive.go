@@ -5,16 +5,16 @@ import (
 	"time"
 )
 
-// MainLine returns a plan with one payment and no random faults. With grayFailure, the processor's
+// paymentScenario returns a plan with one payment and no random faults. With grayFailure, the processor's
 // first response is lost, so recovery has to settle the payment.
-func MainLine(seed uint64, grayFailure bool) Plan {
+func paymentScenario(seed uint64, grayFailure bool) Plan {
 	p := Plan{
 		Options: Options{
 			Seed:       seed,
 			Jitter:     2 * time.Millisecond,
 			NoWebhooks: grayFailure,
 			Latency:    map[string]time.Duration{"net": 20 * time.Millisecond, "psp": 260 * time.Millisecond},
-			Restless:   2 * time.Second, // so that faults also hit polls that find no work
+			MaxIdle:    2 * time.Second, // so that faults also hit polls that find no work
 		},
 		Buyers:      1,
 		IntentsEach: 1,
@@ -29,24 +29,24 @@ func MainLine(seed uint64, grayFailure bool) Plan {
 	return p
 }
 
-// SideLine extends MainLine: the buyer voids the first key with a status check, pays with a new
+// refundScenario extends paymentScenario: the buyer voids the first key with a status check, pays with a new
 // key and requests a partial refund. With grayFailure, the first refund response is lost too.
-func SideLine(seed uint64, grayFailure bool) Plan {
-	p := MainLine(seed, grayFailure)
-	p.Habits = Habits{AskFirst: 1, Refund: 1, Refunding: RefundPart}
+func refundScenario(seed uint64, grayFailure bool) Plan {
+	p := paymentScenario(seed, grayFailure)
+	p.Behavior = Behavior{CheckStatusFirst: 1, Refund: 1, Refunding: RefundPart}
 	return p
 }
 
-// RegionLine is MainLine in two Regions with one second of replication lag and a late retry.
-func RegionLine(seed uint64, grayFailure bool) Plan {
-	p := MainLine(seed, grayFailure)
+// failoverScenario is paymentScenario in two Regions with one second of replication lag and a late retry.
+func failoverScenario(seed uint64, grayFailure bool) Plan {
+	p := paymentScenario(seed, grayFailure)
 	p.twoRegions(time.Second)
 	p.FaultsFor = 15 * time.Second // after the payment settles, before the late retry
 	return p
 }
 
-// Exhaustion is the result of [Exhaust].
-type Exhaustion struct {
+// ExhaustiveResult is the result of [Exhaust].
+type ExhaustiveResult struct {
 	// Calls holds the number of calls in the payment, refund and failover scenarios, each first
 	// without and then with a lost processor response.
 	Calls [6]int
@@ -65,8 +65,8 @@ var (
 // Exhaust runs fixed scenarios once for every combination of call and fault. The payment and refund
 // scenarios get a crash before the call, a crash after it, a lost response and a rejection. The
 // failover scenario loses its home Region. If stop is not nil, it can end the search after any run.
-func Exhaust(seed uint64, twins []Mutant, stop func(Exhaustion) bool) (Exhaustion, error) {
-	var e Exhaustion
+func Exhaust(seed uint64, mutants []Mutant, stop func(ExhaustiveResult) bool) (ExhaustiveResult, error) {
+	var e ExhaustiveResult
 	// finish records a run's violation and reports whether to stop.
 	finish := func(r Result, cause string) bool {
 		if v := r.Violation; v != nil {
@@ -76,22 +76,22 @@ func Exhaust(seed uint64, twins []Mutant, stop func(Exhaustion) bool) (Exhaustio
 		return stop != nil && stop(e)
 	}
 
-	for i, line := range []struct {
+	for i, scenario := range []struct {
 		name   string
 		plan   Plan
 		faults []string
 	}{
-		{"payment", MainLine(seed, false), exhaustiveFaults},
-		{"payment with a lost processor response", MainLine(seed, true), exhaustiveFaults},
-		{"refund", SideLine(seed, false), exhaustiveFaults},
-		{"refund with lost processor responses", SideLine(seed, true), exhaustiveFaults},
-		{"failover", RegionLine(seed, false), regionFaults},
-		{"failover with a lost processor response", RegionLine(seed, true), regionFaults},
+		{"payment", paymentScenario(seed, false), exhaustiveFaults},
+		{"payment with a lost processor response", paymentScenario(seed, true), exhaustiveFaults},
+		{"refund", refundScenario(seed, false), exhaustiveFaults},
+		{"refund with lost processor responses", refundScenario(seed, true), exhaustiveFaults},
+		{"failover", failoverScenario(seed, false), regionFaults},
+		{"failover with a lost processor response", failoverScenario(seed, true), regionFaults},
 	} {
-		plan := line.plan
-		plan.Mutants = twins
+		plan := scenario.plan
+		plan.Mutants = mutants
 		base, err := Run(plan)
-		if err != nil || finish(base, line.name+", without a fault") {
+		if err != nil || finish(base, scenario.name+", without a fault") {
 			return e, err
 		}
 		e.Calls[i] = base.Calls
@@ -100,7 +100,7 @@ func Exhaust(seed uint64, twins []Mutant, stop func(Exhaustion) bool) (Exhaustio
 		}
 
 		for n := 1; n <= e.Calls[i]; n++ {
-			for _, do := range line.faults {
+			for _, do := range scenario.faults {
 				plan.Inject = Injection{Call: n, Do: do}
 				r, err := Run(plan)
 				if err != nil {
@@ -108,7 +108,7 @@ func Exhaust(seed uint64, twins []Mutant, stop func(Exhaustion) bool) (Exhaustio
 				}
 				e.Runs++
 				e.Counts.Add(r.Counts)
-				if finish(r, fmt.Sprintf("%s, %s at call %d", line.name, do, n)) {
+				if finish(r, fmt.Sprintf("%s, %s at call %d", scenario.name, do, n)) {
 					return e, nil
 				}
 			}

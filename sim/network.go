@@ -12,16 +12,16 @@ var errConnection = errors.New("sim: connection refused")
 // Deliver sends m to a node. After the given delay, the load balancer stamps it and holds it for
 // m.Queued. The callback receives the response, or an error if the node is down. It is never called
 // if the node crashes while handling the request.
-func (w *World) Deliver(n *Node, after time.Duration, m Message, answered func(Reply, error)) {
+func (w *World) Deliver(n *Node, after time.Duration, m Message, responded func(Reply, error)) {
 	w.within(after, func() {
 		w.stamp(&m)
 		w.within(m.Queued, func() {
 			if n.p.dead {
-				w.note(n.Name, "http "+m.Label, OutcomeRejected, "")
-				answered(Reply{}, errConnection)
+				w.record(n.Name, "http "+m.Label, OutcomeRejected, "")
+				responded(Reply{}, errConnection)
 				return
 			}
-			w.Go(n.p, 0, func() { answered(w.serve(n, m), nil) })
+			w.Go(n.p, 0, func() { responded(w.serve(n, m), nil) })
 		})
 	})
 }
@@ -39,14 +39,14 @@ func (w *World) within(d time.Duration, run func()) {
 func (w *World) serve(n *Node, m Message) Reply {
 	n.p.resumeAfterPause()
 	began, event, id := w.now, "http "+m.Label, requested(m)
-	w.note(n.Name, event, OutcomeArrived, "")
+	w.record(n.Name, event, OutcomeArrived, "")
 	w.audit.arrived(n.p, id)
 
-	r, err := m.answerBy(n.Handler)
+	r, err := m.serveWith(n.Handler)
 	must(err) // the simulator only builds valid URLs
 	r.Began, r.At = began, w.now
 
-	w.note(n.Name, event, strconv.Itoa(r.Status), "")
+	w.record(n.Name, event, strconv.Itoa(r.Status), "")
 	w.audit.served(n.p, id, r)
 	return r
 }
@@ -69,31 +69,31 @@ func (w *World) apiNode(region int) *Node {
 // Exchange sends m from the client process p through the faulty network and waits for the response.
 // If ok is false, there was no response within the timeout and the outcome is unknown.
 func (w *World) Exchange(p *Process, m Message, timeout time.Duration) (reply Reply, ok bool) {
-	answer := &future{w: w}
-	send := func(m Message, copied bool) {
+	response := &future{w: w}
+	send := func(m Message, duplicated bool) {
 		n := w.apiNode(-1)
-		if n == nil || w.chance(w.chaos.Refuse) {
-			w.note("net", "http "+m.Label, OutcomeRequestLost, "")
+		if n == nil || w.chance(w.chaos.Reject) {
+			w.record("net", "http "+m.Label, OutcomeRequestLost, "")
 			return
 		}
 		m.Queued = w.queued(m.Label)
 		w.Deliver(n, 0, m, func(r Reply, err error) {
 			if err == nil {
-				w.audit.answered(m, r, r.Began)
+				w.audit.responded(m, r)
 			}
-			if copied || w.chance(w.chaos.Lose) {
+			if duplicated || w.chance(w.chaos.Lose) {
 				w.counts.LostReplies++
 				return
 			}
-			w.After(w.oneWay(), func() { reply, ok = r, err == nil; answer.resolve() })
+			w.After(w.oneWay(), func() { reply, ok = r, err == nil; response.resolve() })
 		})
 	}
 
 	w.After(w.oneWay(), func() { send(m, false) })
-	if w.copied() {
+	if w.duplicated() {
 		w.After(w.oneWay()+w.extent(4*time.Second), func() { send(m, true) })
 	}
-	answer.await(background, p, timeout)
+	response.await(background, p, timeout)
 	return reply, ok
 }
 
@@ -120,18 +120,18 @@ func (f *future) resolve() {
 	}
 	f.done = true
 	if f.waiting != nil {
-		f.w.wakeEarly(f.waiting, errAnswered)
+		f.w.wakeEarly(f.waiting, errResolved)
 	}
 }
 
-var errAnswered = errors.New("sim: future resolved")
+var errResolved = errors.New("sim: future resolved")
 
 // await blocks until the future resolves, ctx ends or the timeout passes. It reports whether the
 // future resolved.
-func (f *future) await(ctx context.Context, p *Process, patience time.Duration) bool {
+func (f *future) await(ctx context.Context, p *Process, timeout time.Duration) bool {
 	if !f.done {
 		f.waiting = f.w.current
-		_ = f.w.wait(waitable(ctx), patience)
+		_ = f.w.wait(waitable(ctx), timeout)
 		f.waiting = nil
 	}
 	p.resumeAfterPause()

@@ -22,12 +22,12 @@ func operatorOf(token string) (string, bool) { return "alice", token == operator
 const quietAfter = 3 * time.Minute
 
 func (w *World) startOperator() {
-	w.operated = true
+	w.hasOperator = true
 	p := w.NewProcess("operator")
 	w.Go(p, w.upTo(10*time.Second), func() {
 		for {
 			if w.audit.anyUnknown() || w.rand.IntN(8) == 0 { // alerted, or a routine check
-				w.decideOpen(p)
+				w.resolveUnknown(p)
 			}
 			pause := 3 * time.Second
 			if w.healed {
@@ -38,33 +38,33 @@ func (w *World) startOperator() {
 	})
 }
 
-// openItem is one entry of GET /operator/unknown.
-type openItem struct {
-	ID        string       `json:"id"`
-	PaymentID string       `json:"payment_id"`
-	Kind      string       `json:"kind"`
-	State     effect.State `json:"state"`
+// unknownItem is one entry of GET /operator/unknown.
+type unknownItem struct {
+	ID        string           `json:"id"`
+	PaymentID string           `json:"payment_id"`
+	Kind      string           `json:"kind"`
+	State     retryproof.State `json:"state"`
 }
 
-func (w *World) decideOpen(p *Process) {
+func (w *World) resolveUnknown(p *Process) {
 	request := Message{Label: "operator list", Method: http.MethodGet, Path: "/operator/unknown", Token: operatorToken}
 	r, ok := w.Exchange(p, request, 10*time.Second)
 	var list struct {
-		Unknown []openItem `json:"unknown"`
+		Unknown []unknownItem `json:"unknown"`
 	}
 	if !ok || r.Status != http.StatusOK || json.Unmarshal(r.Body, &list) != nil {
 		return
 	}
 
 	for _, o := range list.Unknown {
-		if o.State != effect.Unknown {
+		if o.State != retryproof.StateUnknown {
 			continue
 		}
 		path := "/operator/payments/" + o.PaymentID
 		if o.Kind == "refund" {
 			path += "/refunds/" + o.ID
 		}
-		v, decided := w.verdict(o)
+		v, decided := w.resolution(o)
 		if !decided {
 			continue
 		}
@@ -74,45 +74,45 @@ func (w *World) decideOpen(p *Process) {
 		request := Message{Label: "operator resolution", Path: path + "/resolution", Token: operatorToken, Body: body}
 		r, ok := w.Exchange(p, request, 10*time.Second)
 		if ok && r.Status == http.StatusConflict {
-			w.counts.VerdictsMoved++
+			w.counts.LateResolutions++
 		}
 	}
 }
 
-// verdictText is the request body of a manual resolution.
-type verdictText struct {
-	State     effect.State `json:"state"`
-	Reference string       `json:"reference,omitempty"`
-	Reason    string       `json:"reason"`
+// resolutionJSON is the request body of a manual resolution.
+type resolutionJSON struct {
+	State     retryproof.State `json:"state"`
+	Reference string           `json:"reference,omitempty"`
+	Reason    string           `json:"reason"`
 }
 
-// verdict returns the resolution that the processor's records support, if any.
-func (w *World) verdict(o openItem) (verdictText, bool) {
+// resolution returns the resolution that the processor's records support, if any.
+func (w *World) resolution(o unknownItem) (resolutionJSON, bool) {
 	if o.Kind == "refund" {
 		all := w.core.Refunds()
-		if at := slices.IndexFunc(all, func(r emulator.RefundRecord) bool { return inside(r.Reference) == o.ID }); at >= 0 {
+		if at := slices.IndexFunc(all, func(r emulator.RefundRecord) bool { return localID(r.Reference) == o.ID }); at >= 0 {
 			switch all[at].Status {
 			case "succeeded":
-				return verdictText{effect.Succeeded, all[at].ID, "succeeded in the processor's dashboard"}, true
+				return resolutionJSON{retryproof.StateSucceeded, all[at].ID, "succeeded in the processor's dashboard"}, true
 			case "failed":
-				return verdictText{effect.Failed, all[at].ID, "failed in the processor's dashboard"}, true
+				return resolutionJSON{retryproof.StateFailed, all[at].ID, "failed in the processor's dashboard"}, true
 			}
-			return verdictText{}, false
+			return resolutionJSON{}, false
 		}
 	} else {
 		all := w.core.Charges()
-		if at := slices.IndexFunc(all, func(c emulator.ChargeRecord) bool { return inside(c.Reference) == o.ID }); at >= 0 {
-			return verdictText{effect.Succeeded, all[at].Intent, "succeeded in the processor's dashboard"}, true
+		if at := slices.IndexFunc(all, func(c emulator.ChargeRecord) bool { return localID(c.Reference) == o.ID }); at >= 0 {
+			return resolutionJSON{retryproof.StateSucceeded, all[at].Intent, "succeeded in the processor's dashboard"}, true
 		}
 	}
 
 	t := w.audit.byID[o.ID]
-	if !w.healed || w.now < w.healedAt+quietAfter || !w.audit.unprovable(t) || !t.alerted {
-		return verdictText{}, false
+	if !w.healed || w.now < w.healedAt+quietAfter || !w.audit.unprovable(t) || !t.has(evidenceAlert) {
+		return resolutionJSON{}, false
 	}
-	state := effect.Void
+	state := retryproof.StateVoid
 	if w.rand.IntN(2) == 0 {
-		state = effect.Failed
+		state = retryproof.StateFailed
 	}
-	return verdictText{State: state, Reason: "no record in the processor's dashboard"}, true
+	return resolutionJSON{State: state, Reason: "no record in the processor's dashboard"}, true
 }

@@ -18,8 +18,8 @@ type Process struct {
 	offset time.Duration
 	drift  float64
 	// region is where the process runs. If unrouted is set, it never forwards to the home Region.
-	region int
-	alone  bool
+	region   int
+	unrouted bool
 	// pausedUntil is the earliest time at which its tasks may resume.
 	pausedUntil time.Duration
 }
@@ -74,7 +74,7 @@ func (p *Process) resumeAfterPause() {
 	for p.pausedUntil > p.scheduler.now {
 		s := p.scheduler
 		s.current.wake = s.at(p.pausedUntil, s.current, nil)
-		s.park()
+		s.suspend()
 	}
 }
 

@@ -11,16 +11,16 @@ import (
 
 // Safety must not depend on any queue feature. The random plans only show that if they cover every
 // kind of queue.
-func TestRandomWorldsHaveEveryKindOfQueue(t *testing.T) {
+func TestPlanOf_CoversEveryKindOfQueue(t *testing.T) {
 	t.Parallel()
-	met := map[string]int{}
+	counts := map[string]int{}
 	for seed := uint64(1); seed <= 1000; seed++ {
 		p, f := PlanOf(seed), queuememory.SQSFIFO()
 		if p.Queue.Features != nil {
 			f = *p.Queue.Features
 		}
 		if p.Log != nil {
-			met[fmt.Sprintf("log, transactions %v, isolation %d", p.Log.TransactionalID != nil, p.Log.Isolation)]++
+			counts[fmt.Sprintf("log, transactions %v, isolation %d", p.Log.TransactionalID != nil, p.Log.Isolation)]++
 			continue
 		}
 		for kind, is := range map[string]bool{
@@ -38,29 +38,29 @@ func TestRandomWorldsHaveEveryKindOfQueue(t *testing.T) {
 			"a fixed visibility timeout":    !f.ExtendsVisibility,
 		} {
 			if is {
-				met[kind]++
+				counts[kind]++
 			}
 		}
 	}
-	for kind, n := range met {
+	for kind, n := range counts {
 		if n < 15 {
 			t.Errorf("%d of 1,000 worlds have %s, want 15 or more", n, kind)
 		}
 	}
-	if len(met) != 16 {
-		t.Errorf("got %d kinds, want 16: %v", len(met), met)
+	if len(counts) != 16 {
+		t.Errorf("got %d kinds, want 16: %v", len(counts), counts)
 	}
 }
 
 // This is the control for the dedup mutants: their only mistake is relying on the queue.
-func TestAWorkerThatTrustsAQueueIsSafeWhereTheQueueForgetsNothing(t *testing.T) {
+func TestTrustQueue_SafeWithUnlimitedWindow(t *testing.T) {
 	t.Parallel()
-	twin, err := MutantOf("dedup-window")
+	mutant, err := MutantOf("dedup-window")
 	if err != nil {
 		t.Fatal(err)
 	}
-	twin.Plan = onQueue(func(f *queue.Features) { f.DedupWindow = 1000 * time.Hour })
-	if seed, v := firstHarm(t, twin, 300); v != nil {
+	mutant.Plan = onQueue(func(f *queue.Features) { f.DedupWindow = 1000 * time.Hour })
+	if seed, v := firstViolation(t, mutant, 300); v != nil {
 		t.Errorf("seed %d: %v", seed, v)
 	}
 }

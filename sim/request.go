@@ -37,11 +37,11 @@ type Reply struct {
 	At, Began time.Duration
 
 	// decoded caches the parsed body, which both the auditor and the buyer read.
-	decoded *paymentText
+	decoded *paymentJSON
 }
 
 // payment returns the payment or refund in the body, or false if there is none.
-func (r Reply) payment() (paymentText, bool) {
+func (r Reply) payment() (paymentJSON, bool) {
 	if r.decoded.ID == "" {
 		*r.decoded, _ = readPayment(r.Body)
 	}
@@ -69,8 +69,8 @@ func (r *recorder) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// answerBy runs h on the message. The request's context is never canceled.
-func (m Message) answerBy(h http.Handler) (Reply, error) {
+// serveWith runs h on the message. The request's context is never canceled.
+func (m Message) serveWith(h http.Handler) (Reply, error) {
 	r, err := http.NewRequestWithContext(background, cmp.Or(m.Method, http.MethodPost), m.Path, bytes.NewReader(m.Body))
 	if err != nil {
 		return Reply{}, fmt.Errorf("sim: %w", err)
@@ -95,12 +95,12 @@ func (m Message) answerBy(h http.Handler) (Reply, error) {
 		Status:  cmp.Or(rec.status, http.StatusOK),
 		Header:  rec.header,
 		Body:    rec.body,
-		decoded: new(paymentText),
+		decoded: new(paymentJSON),
 	}, nil
 }
 
-// paymentText holds the audited JSON fields of a payment or refund.
-type paymentText struct {
+// paymentJSON holds the audited JSON fields of a payment or refund.
+type paymentJSON struct {
 	ID        string `json:"id"`
 	State     string `json:"state"`
 	OrderID   string `json:"order_id"`
@@ -109,7 +109,7 @@ type paymentText struct {
 }
 
 // readPayment parses a payment or refund and reports whether the JSON was valid.
-func readPayment(text []byte) (p paymentText, ok bool) {
+func readPayment(text []byte) (p paymentJSON, ok bool) {
 	err := json.Unmarshal(text, &p)
 	return p, err == nil
 }

@@ -42,29 +42,29 @@ func (w *World) route(n *Node, d payments.Deps) (http.Handler, error) {
 			return caller, nil
 		},
 		Arrived:   d.Arrived,
-		Transport: crossing{w, n.p},
+		Transport: regionTransport{w, n.p},
 		Clock:     d.Clock,
 	})
 	if err != nil {
 		return nil, err
 	}
-	return r.Handler(n.System.Handler()), nil
+	return r.Handler(n.Handler), nil
 }
 
 func bearer(h http.Header) string { return strings.TrimPrefix(h.Get("Authorization"), "Bearer ") }
 
-// crossing carries a process's requests to another Region's API.
-type crossing struct {
+// regionTransport carries a process's requests to another Region's API.
+type regionTransport struct {
 	w *World
 	p *Process
 }
 
 // RoundTrip implements http.RoundTripper.
-func (c crossing) RoundTrip(r *http.Request) (*http.Response, error) {
+func (c regionTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	w := c.w
 	to := slices.IndexFunc(regionNames, func(name string) bool { return addressOf(name) == "https://"+r.URL.Host })
 	n := w.apiNode(to)
-	if n == nil || w.chance(w.chaos.Refuse) {
+	if n == nil || w.chance(w.chaos.Reject) {
 		return nil, &net.OpError{Op: "dial", Err: errConnection}
 	}
 
@@ -85,16 +85,16 @@ func (c crossing) RoundTrip(r *http.Request) (*http.Response, error) {
 		}
 	}
 
-	answer := &future{w: w}
+	response := &future{w: w}
 	var reply Reply
 	w.Deliver(n, w.oneWay(), m, func(got Reply, gotErr error) {
 		if w.chance(w.chaos.Lose) {
 			gotErr = errConnection
 		}
 		reply, err = got, gotErr
-		w.After(w.oneWay(), answer.resolve)
+		w.After(w.oneWay(), response.resolve)
 	})
-	if !answer.await(r.Context(), c.p, pspPatience) || err != nil {
+	if !response.await(r.Context(), c.p, pspTimeout) || err != nil {
 		return nil, errors.Join(errConnection, err)
 	}
 

@@ -40,8 +40,8 @@ type Plan struct {
 	SameKeys bool
 	// GrayFailure loses the processor's first reply to a charge and to a refund.
 	GrayFailure bool
-	// Habits configures the buyers.
-	Habits Habits
+	// Behavior configures the buyers.
+	Behavior Behavior
 	// Operator adds an operator who resolves unknown outcomes manually.
 	Operator bool
 }
@@ -73,7 +73,7 @@ func PlanOf(seed uint64) Plan {
 		p.Config.ResolveUnknownOnly = r.IntN(2) == 0
 	}
 
-	p.tempt(r)
+	p.drawConditions(r)
 	p.drawQueue(r)
 	p.drawRegions(r)
 	p.drawTotals(r)
@@ -193,7 +193,7 @@ func numbered(prefix string, n int) (names []string) {
 func (w *World) sendBuyers(p Plan) *int {
 	left := p.Buyers
 	for i := range p.Buyers {
-		b := newBuyer(w, "u"+string(rune('1'+i)), p.IntentsEach, p.Habits)
+		b := newBuyer(w, "u"+string(rune('1'+i)), p.IntentsEach, p.Behavior)
 		for k, intent := range b.Intents {
 			if p.SameKeys {
 				intent.Key = "same-key-" + string(rune('a'+k))

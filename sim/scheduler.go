@@ -106,8 +106,8 @@ func (s *Scheduler) resume(t *task) {
 	}
 }
 
-// park yields to the scheduler until the task is resumed.
-func (s *Scheduler) park() {
+// suspend yields to the scheduler until the task is resumed.
+func (s *Scheduler) suspend() {
 	t := s.current
 	t.on.yield(struct{}{})
 	if t.process.dead {
@@ -131,7 +131,7 @@ func (s *Scheduler) wait(c *simContext, d time.Duration) error {
 		c.waiting = append(c.waiting, waiter{task: t})
 		defer c.leave(waiter{task: t})
 	}
-	s.park()
+	s.suspend()
 	return t.cause
 }
 

@@ -36,7 +36,7 @@ func (w *World) Unscript(node string) {
 }
 
 // scripted counts a call and returns its scripted fault, if any. It performs PauseBefore itself.
-func (x *seam) scripted(op string) ScriptedFault {
+func (x *link) scripted(op string) ScriptedFault {
 	w := x.w
 	i := slices.IndexFunc(w.script, func(f ScriptedFault) bool { return f.Node == x.p.Name && f.Op == op })
 	if i < 0 {
@@ -58,7 +58,7 @@ func (x *seam) scripted(op string) ScriptedFault {
 // scriptedClock applies scripted "set deadline" faults.
 type scriptedClock struct {
 	clock.Clock
-	x *seam
+	x *link
 }
 
 func (c scriptedClock) WithTimeout(ctx context.Context, d time.Duration) (context.Context, context.CancelFunc) {
@@ -66,14 +66,14 @@ func (c scriptedClock) WithTimeout(ctx context.Context, d time.Duration) (contex
 	return c.Clock.WithTimeout(ctx, d)
 }
 
-// Through runs do as a call from process p to an external system, with tracing and fault injection.
+// Call runs do as a call from process p to an external system, with tracing and fault injection.
 // kind is a key of Options.Latency. The function must not block.
-func Through[T any](ctx context.Context, w *World, p *Process, kind, op, about string, do func() (T, error)) (T, error) {
-	return call(&seam{w, p}, ctx, kind, op, about, do)
+func Call[T any](ctx context.Context, w *World, p *Process, kind, op, subject string, do func() (T, error)) (T, error) {
+	return call(&link{w, p}, ctx, kind, op, subject, do)
 }
 
-// Calm disables random faults and clock skew, and makes restarts fast. Scripted faults still apply.
-func (w *World) Calm() { w.faulty, w.healed = false, true }
+// DisableFaults disables random faults and clock skew, and makes restarts fast. Scripted faults still apply.
+func (w *World) DisableFaults() { w.faulty, w.healed = false, true }
 
 // Running returns the name of the running process, or "" outside a task.
 func (w *World) Running() string {
@@ -91,10 +91,10 @@ func (w *World) KillRunning(op string) {
 	w.crash(w.current.process, op, "")
 }
 
-// Enter creates a process for a custom program and returns the dependencies that a node would get.
-func (w *World) Enter(name string) (*Process, payments.Deps) {
+// AddProcess creates a process for a custom program and returns the dependencies that a node would get.
+func (w *World) AddProcess(name string) (*Process, payments.Deps) {
 	p := w.NewProcess(name)
-	return p, w.deps(p)
+	return p, *w.incarnate(p).Deps
 }
 
 // LoseReplies drops the processor's next n responses to op, such as "psp charge".
@@ -103,13 +103,13 @@ func (w *World) LoseReplies(op string, n int) { w.losing[op] += n }
 // Processor returns the payment processor emulator.
 func (w *World) Processor() *emulator.Core { return w.core }
 
-// Phones returns the push provider emulator.
-func (w *World) Phones() *pushemulator.Emulator { return w.phones }
+// PushProvider returns the push provider emulator.
+func (w *World) PushProvider() *pushemulator.Emulator { return w.phones }
 
 // QueueStats returns queue statistics summed over all Regions.
 func (w *World) QueueStats() queuememory.Stats {
 	var all queuememory.Stats
-	for _, at := range w.places {
+	for _, at := range w.sites {
 		s := at.queue.Stats()
 		all.Sent += s.Sent
 		all.Dropped += s.Dropped
@@ -131,5 +131,5 @@ func (w *World) ReadLog(level topic.Isolation) []topic.Record {
 	return out
 }
 
-// Harm returns the first violation, or nil.
-func (w *World) Harm() *Violation { return w.audit.violation }
+// Violation returns the first violation, or nil.
+func (w *World) Violation() *Violation { return w.audit.violation }

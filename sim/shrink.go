@@ -133,7 +133,7 @@ func (s Shrunk) Timeline(faults []Fault) []Event {
 	if s.Result.Trace == nil {
 		return nil
 	}
-	quiet := []string{"outbox claim", "queue receive", "due", "outbox stats"}
+
 	var out []Event
 	for _, e := range s.Result.Trace.Events {
 		shows := slices.ContainsFunc(faults, func(f Fault) bool { return f.Event.N == e.N })

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestManySeedsShowNoHarm(t *testing.T) {
+func TestRun_NoViolations(t *testing.T) {
 	t.Parallel()
 	var counts Counts
 	for seed := uint64(1); seed <= 1000; seed++ {
@@ -26,7 +26,7 @@ func TestManySeedsShowNoHarm(t *testing.T) {
 	}
 }
 
-func TestOneSeedIsOneTrace(t *testing.T) {
+func TestRun_IsDeterministic(t *testing.T) {
 	t.Parallel()
 	for seed := uint64(1); seed <= 200; seed++ {
 		first, err := Run(PlanOf(seed))
@@ -43,7 +43,7 @@ func TestOneSeedIsOneTrace(t *testing.T) {
 	}
 }
 
-func TestAFaultAtEverySingleCallOfTheMainLineDoesNoHarm(t *testing.T) {
+func TestExhaust_NoViolations(t *testing.T) {
 	t.Parallel()
 	e, err := Exhaust(1, nil, nil)
 	if err != nil {

@@ -4,63 +4,71 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"math/rand/v2"
 	"net/http"
 	"time"
 
 	"github.com/retryproof/retryproof/clock"
-	"github.com/retryproof/retryproof/internal/effect"
-	"github.com/retryproof/retryproof/internal/entropy"
-	"github.com/retryproof/retryproof/store/memory"
+	"github.com/retryproof/retryproof/store"
 )
 
-// Subject is a handler of your own that ExploreHandler puts into faulty worlds.
+// Subject is an HTTP service to test with [ExploreHandler].
 type Subject struct {
-	// Handler builds what one life of one process serves; it is called again after
-	// every crash. What it keeps in memory is gone then; what must outlive it is
-	// the Subject's, as a database or a bank would be. It must not start goroutines
-	// and must take its time from env.Clock.
+	// Handler builds the handler for one process, and is called again after each crash. State that
+	// must survive a crash belongs in env.DB or outside this function. The handler must not start
+	// goroutines, and must use env.Clock for all timing.
 	Handler func(env Env) (http.Handler, error)
-	// Request is the request of the nth intent, without the key: ExploreHandler
-	// gives every intent a key and repeats it until there is a definite answer.
+
+	// Request returns the request for intent n. ExploreHandler adds an idempotency key and retries
+	// until it gets a final response, which is anything but 202, 409, 429 or 5xx.
 	Request func(n int) Message
-	// Check is the invariant, asked after every answer and at the end; done are the
-	// intents that were answered with 2xx.
+
+	// Check verifies the invariants after every response and at the end. done lists the intents that
+	// received a final 2xx or 3xx. Check for duplicated effects as well as missing ones.
 	Check func(done []int) error
-	// Intents is how many intents there are. Defaults to 5.
+
+	// Intents is the number of distinct requests. Defaults to 5.
 	Intents int
 }
 
-// Env is what a Subject's process is handed.
+// Env holds the simulated dependencies of one process of a [Subject].
 type Env struct {
-	// Store keeps claims and guards, through faults; it outlives crashes.
-	Store effect.Store
+	// DB is a connection, with faults, to a database shared by all processes.
+	DB    store.Transactor[store.DB]
 	Clock clock.Clock
-	Rand  entropy.Source
-	// Outside calls something outside through the world's faults: it may be refused
-	// before, lost after, slow, or the last thing that the process does. do must
-	// not wait.
-	Outside func(ctx context.Context, name string, do func() error) error
+	Rand  rand.Source
+
+	// External runs do as a call to an external service. The call may be rejected, delayed, lose its
+	// response or crash the process. The function must not block.
+	External func(ctx context.Context, name string, do func() error) error
+
+	// Poll runs step in the background of this process, waiting for interval between calls. Use it
+	// for the steps of retryproof.Client.Tasks, in place of Run.
+	Poll func(interval time.Duration, step func(context.Context) (int, error))
 }
 
-// lives are the processes that serve a Subject.
-type lives struct {
+// subjectRun is one simulation of a Subject on two processes.
+type subjectRun struct {
 	w       *World
 	subject Subject
-	store   effect.Store
 	process [2]*Process
 	handler [2]http.Handler
 	done    []int
-	left    int
-	failed  error
+	active  int   // intents without a final response
+	err     error // setup error, as opposed to a violation
 }
 
-// ExploreHandler runs seeds from, from+1, … of faulty worlds around the handlers
-// that build makes, one Subject per seed. It returns the first violation, nil when
-// there is none; its rule is "invariant" when Check failed and "stuck" when an
-// intent had no definite answer after the faults had ended.
+// ExploreHandler simulates the given number of seeds, starting at from, with a new Subject for each.
+// It returns the first violation, or nil. The rule is [ViolationInvariant] if Check failed, and
+// [ViolationStuck] if an intent had no final response 10 minutes after the faults stopped. The error
+// reports an invalid Subject.
 func ExploreHandler(from uint64, seeds int, build func() Subject) (*Violation, error) {
+	if seeds < 1 {
+		return nil, fmt.Errorf("sim: seeds is %d; it must be at least 1", seeds)
+	}
+
 	for seed := from; seed < from+uint64(seeds); seed++ {
-		v, err := exploreOne(seed, build())
+		v, err := exploreSeed(seed, build())
 		if v != nil || err != nil {
 			return v, err
 		}
@@ -68,78 +76,101 @@ func ExploreHandler(from uint64, seeds int, build func() Subject) (*Violation, e
 	return nil, nil
 }
 
-func exploreOne(seed uint64, s Subject) (*Violation, error) {
+func exploreSeed(seed uint64, s Subject) (*Violation, error) {
 	p := PlanOf(seed)
+	p.Regions = nil
 	w, err := NewWorld(p.Options)
 	if err != nil {
 		return nil, err
 	}
 	defer w.Close()
-	s.Intents = cmp.Or(s.Intents, 5)
-	l := &lives{w: w, subject: s, store: effect.In(memory.New()), left: s.Intents}
+
+	r := &subjectRun{w: w, subject: s, active: cmp.Or(s.Intents, 5)}
+	for n := range r.active {
+		r.startClient(n)
+	}
+
 	w.faulty = true
-	l.revive()
-	for n := range s.Intents {
-		l.send(n)
+	r.runUntil(p.FaultsFor)
+	w.heal()
+	r.runUntil(w.now + 10*time.Minute)
+	if r.err != nil {
+		return nil, r.err
 	}
-	for w.now < p.FaultsFor && l.left > 0 && l.failed == nil {
-		w.Run(w.now + 250*time.Millisecond)
-		l.revive()
+
+	// Delayed duplicates and late commits can still do damage after the last response.
+	w.Run(w.now + p.Chaos.MaxLate + p.Chaos.MaxPause + p.Chaos.MaxSlow)
+	r.check()
+	if r.active > 0 {
+		w.audit.violate(ViolationStuck, "%d intents have no final response", r.active)
 	}
-	w.faulty, w.healed = false, true
-	for deadline := w.now + 10*time.Minute; w.now < deadline && l.left > 0 && l.failed == nil; {
-		l.revive()
-		w.Run(w.now + time.Second)
-	}
-	violation := func(rule, what string) *Violation {
-		return &Violation{Seed: seed, Rule: rule, What: what, AtSeconds: w.now.Seconds()}
-	}
-	if l.failed == nil && l.left == 0 {
-		l.failed = s.Check(l.done)
-	}
-	switch {
-	case l.failed != nil:
-		return violation("invariant", l.failed.Error()), nil
-	case l.left > 0:
-		return violation(ViolationStuck, fmt.Sprintf("%d intents have no definite answer", l.left)), nil
-	}
-	return nil, nil
+	return w.Violation(), nil
 }
 
-// revive starts a new life where the old one is over.
-func (l *lives) revive() {
-	for i, name := range numbered("api", len(l.process)) {
-		if l.process[i] != nil && !l.process[i].dead {
+// runUntil runs until the deadline, a failure or the last final response.
+func (r *subjectRun) runUntil(deadline time.Duration) {
+	for r.w.now < deadline && r.active > 0 && r.err == nil && r.w.Violation() == nil {
+		if r.err = r.restartCrashed(); r.err == nil {
+			r.w.Run(r.w.now + checkInterval)
+		}
+	}
+}
+
+func (r *subjectRun) check() {
+	if err := r.subject.Check(r.done); err != nil {
+		r.w.audit.violate(ViolationInvariant, "%v", err)
+	}
+}
+
+// restartCrashed starts each process that is not running.
+func (r *subjectRun) restartCrashed() (err error) {
+	for i, p := range r.process {
+		if p != nil && !p.dead {
 			continue
 		}
-		p := l.w.NewProcess(name)
-		x := &seam{l.w, p}
-		h, err := l.subject.Handler(Env{Store: effectSeam{x: x, in: l.store}, Clock: p.Clock(), Rand: l.w.rand,
-			Outside: func(ctx context.Context, name string, do func() error) error {
-				return x.do(ctx, "outside", name, "", do)
-			}})
-		if err != nil {
-			l.failed = err
-			return
+
+		r.process[i] = r.w.NewProcess(fmt.Sprintf("api-%d", i+1))
+		if r.handler[i], err = r.subject.Handler(r.w.env(r.process[i])); err != nil {
+			return fmt.Errorf("sim: Subject.Handler: %w", err)
 		}
-		l.process[i], l.handler[i] = p, h
+	}
+	return nil
+}
+
+func (w *World) env(p *Process) Env {
+	db := w.Connect(p, w.home)
+	return Env{
+		DB:    db,
+		Clock: p.Clock(),
+		Rand:  w.rand,
+		External: func(ctx context.Context, name string, do func() error) error {
+			return db.link.do(ctx, "external", name, "", do)
+		},
+		Poll: func(interval time.Duration, step func(context.Context) (int, error)) {
+			w.Go(p, 0, func() {
+				for {
+					w.sleep(max(interval, time.Millisecond))
+					_, _ = step(background) // retried at the next interval
+				}
+			})
+		},
 	}
 }
 
-// send lets one intent be sent until it has a definite answer.
-func (l *lives) send(n int) {
-	w := l.w
-	phone := w.NewProcess("phone")
-	w.Go(phone, w.upTo(2*time.Second), func() {
+// startClient sends intent n until it gets a final response.
+func (r *subjectRun) startClient(n int) {
+	w := r.w
+	client := w.NewProcess("client")
+	w.Go(client, w.upTo(2*time.Second), func() {
 		for {
-			m := l.subject.Request(n)
+			m := r.subject.Request(n)
 			m.Key = fmt.Sprintf("intent-%d", n)
-			status := l.exchange(phone, m)
-			if status/100 == 2 && status != http.StatusAccepted {
-				l.done = append(l.done, n)
-			}
-			if status >= 200 && status < 500 && status != http.StatusAccepted && status != http.StatusConflict && status != http.StatusTooManyRequests {
-				l.left--
+
+			if status := r.exchange(client, m); isFinal(status) {
+				if status < 400 {
+					r.done = append(r.done, n)
+				}
+				r.active--
 				return
 			}
 			w.sleep(w.upTo(time.Second) + 50*time.Millisecond)
@@ -147,35 +178,46 @@ func (l *lives) send(n int) {
 	})
 }
 
-// exchange is one try: there, perhaps twice, and perhaps back. 0 is no answer.
-func (l *lives) exchange(phone *Process, m Message) int {
-	w := l.w
-	answer := &future{w: w}
-	status := 0
-	deliver := func(after time.Duration, copied bool) {
-		i := w.rand.IntN(len(l.process))
-		p, h := l.process[i], l.handler[i]
-		if p.dead || w.chance(w.chaos.Refuse) {
+func isFinal(status int) bool {
+	switch status {
+	case 0, http.StatusAccepted, http.StatusConflict, http.StatusTooManyRequests:
+		return false
+	}
+	return status < 500
+}
+
+// exchange makes one attempt over the faulty network. It returns the status, or 0 after a timeout.
+func (r *subjectRun) exchange(client *Process, m Message) (status int) {
+	w := r.w
+	response := &future{w: w}
+	deliver := func(after time.Duration, duplicate bool) {
+		i := w.rand.IntN(len(r.process))
+		p, h := r.process[i], r.handler[i]
+		if p.dead || w.chance(w.chaos.Reject) {
 			return
 		}
+
 		w.Go(p, after, func() {
-			r, err := m.answerBy(h)
+			reply, err := m.serveWith(h)
 			if err != nil {
-				l.failed = err
+				r.err = err
 				return
 			}
-			if err := l.subject.Check(l.done); err != nil && l.failed == nil {
-				l.failed = err
-			}
-			if !copied && !w.chance(w.chaos.Lose) {
-				w.After(20*time.Millisecond, func() { status = r.Status; answer.resolve() })
+
+			r.check()
+			if !duplicate && !w.chance(w.chaos.Lose) {
+				w.After(20*time.Millisecond, func() {
+					status = reply.Status
+					response.resolve()
+				})
 			}
 		})
 	}
+
 	deliver(w.upTo(50*time.Millisecond), false)
-	if w.chance(w.chaos.Copy) {
+	if w.duplicated() {
 		deliver(w.extent(3*time.Second), true)
 	}
-	answer.await(background, phone, 10*time.Second)
+	response.await(background, client, 10*time.Second)
 	return status
 }

@@ -72,9 +72,9 @@ func (t *Trace) mix(s string) {
 	t.word(rest)
 }
 
-// note appends an event to the trace.
-func (w *World) note(process, op, outcome, subject string) {
-	subject = inside(subject)
+// record appends an event to the trace.
+func (w *World) record(process, op, outcome, subject string) {
+	subject = localID(subject)
 
 	t := &w.trace
 	t.n++

@@ -1,7 +1,6 @@
 package sim
 
 import (
-	"cmp"
 	"fmt"
 	"log/slog"
 	"net/http"
@@ -13,149 +12,160 @@ import (
 	"github.com/retryproof/retryproof/payments"
 	"github.com/retryproof/retryproof/payments/psp/emulator"
 	queuememory "github.com/retryproof/retryproof/queue/memory"
-	"github.com/retryproof/retryproof/sim/copies"
+	"github.com/retryproof/retryproof/sim/replicas"
 	"github.com/retryproof/retryproof/sim/topic"
 	"github.com/retryproof/retryproof/store"
 )
 
-// Options make a world.
+// Options configures a [World]. The zero value has no faults and no latency.
 type Options struct {
-	// Seed decides everything that is left open.
+	// Seed determines every random choice.
 	Seed uint64
-	// Config is the system's configuration. Defaults to payments' defaults.
+	// Config configures the payment service.
 	Config payments.Config
-	// Latency is how long one way to a kind of seam takes: "store", "queue",
-	// "push", "psp", "net" (phone to load balancer). Defaults to 0.
+
+	// Latency is the one-way latency by kind of call: "store", "queue", "push", "psp", and "net"
+	// for the client's network.
 	Latency map[string]time.Duration
-	// Jitter is added to every way, up to it, and gives the baton away at every
-	// call. Defaults to 0: calls without a latency take no time.
+	// Jitter is the largest random addition to each latency. If it is set, every call yields.
 	Jitter time.Duration
-	// Restless is how long a node rests at most while faults are on, although it knows
-	// of nothing to do; ten times as long afterwards. Defaults to 1 minute.
-	Restless time.Duration
-	// Chaos is what goes wrong while faults are on. Defaults to nothing.
+	// MaxIdle is the longest time between polls of an idle node during the fault phase. Afterwards,
+	// polls are about ten times as far apart. Defaults to 1 minute.
+	MaxIdle time.Duration
+
+	// Chaos sets the probabilities of random faults.
 	Chaos Chaos
-	// Inject is a fault at a numbered call. Defaults to none.
+	// Inject adds one fault at a numbered call.
 	Inject Injection
-	// Suppress takes decisions back, by their numbers: see Shrink. Defaults to none.
+	// Suppress disables fault decisions by number; see [Shrink].
 	Suppress map[uint64]bool
-	// Stores are the databases. Defaults to a new store in memory.
-	Stores *payments.Stores
-	// Queue sets the queue in memory. Defaults to its defaults.
-	Queue queuememory.Config
-	// Log puts a log in front of the queue. Defaults to none.
-	Log *Log
-	// Totals is what happens to the job of the totals. Defaults to nothing.
-	Totals Totals
-	// Regions puts a second Region beside the first, with a database of their own instead of
-	// Stores and without a Log. Defaults to none.
-	Regions *Regions
-	// KeyMemory is how long the processor remembers a key. Defaults to 24 h.
-	KeyMemory time.Duration
-	// Silence is when nobody hears the processor. Defaults to never.
-	Silence Silence
-	// NoWebhooks keeps the processor silent. Defaults to false.
-	NoWebhooks bool
-	// Mutants replace rules by what somebody without them would do. Defaults to none.
+	// Mutants disable safeguards.
 	Mutants []Mutant
-	// KeepTrace keeps every event, for people. Defaults to false: only the hash.
+
+	// DB is the payment service's database. Defaults to a new in-memory store.
+	DB store.DB
+	// Queue configures the in-memory queue.
+	Queue queuememory.Config
+	// Log, if set, puts a Kafka-like log in front of the queue.
+	Log *Log
+	// Totals adds faults specific to the daily totals job.
+	Totals Totals
+	// Regions, if set, adds a second Region. It overrides DB and cannot be combined with Log.
+	Regions *Regions
+
+	// KeyRetention is how long the processor keeps idempotency keys. Defaults to 24 h.
+	KeyRetention time.Duration
+	// Partition cuts off the processor's responses for a period.
+	Partition Partition
+	// NoWebhooks disables the processor's webhooks.
+	NoWebhooks bool
+
+	// KeepTrace keeps the trace's events in addition to its hash.
 	KeepTrace bool
+	// Observe, if set, is called after each committed update and each read by key on a [DB], even if
+	// the caller never receives the response.
+	Observe func(StoreCall)
 }
 
-// World is everything: the processes of the system, and what lies outside.
+// World is one simulation: the service's processes and the external systems that they call.
 type World struct {
 	*Scheduler
 	options Options
 	trace   Trace
-	chaos   Chaos
-	// faulty says that faults are on.
-	faulty bool
-	calls  int
-	// decisions counts the questions whether something goes wrong; hits are those
-	// that were answered yes.
-	decisions uint64
-	hits      []uint64
-	counts    Counts
-	audit     *auditor
+	counts  Counts
+	audit   *auditor
 
-	// stores is the ledger that the auditor reads: that of the home Region.
-	stores payments.Stores
-	places []*place
-	copies *copies.Database
-	// homeFailed says that the second Region is everybody's home.
+	// Fault injection.
+	chaos     Chaos
+	faulty    bool // random faults are enabled
+	healed    bool // restarts are fast and new clocks are accurate
+	healedAt  time.Duration
+	calls     int
+	decisions uint64          // number of fault decisions so far
+	hits      []uint64        // decisions that injected a fault
+	script    []ScriptedFault // pending scripted faults
+	losing    map[string]int  // processor responses still to be dropped, by call
+	locks     []rowLock
+	filters   []RowFilter // from the mutants
+
+	// The service.
+	nodes       []*Node
+	backlog     backlog
+	seenChanges []store.Row // ledger changes that the totals job has read
+	hasOperator bool
+
+	// Databases and queues.
+	home       store.DB // the home Region's database, without faults
 	homeFailed bool
-	// log is nil without Options.Log; read are its readers' next offsets.
-	log    *topic.Topic
-	read   [logPartitions]int
-	core   *emulator.Core
-	phones *pushemulator.Emulator
-	// outside never dies: the processor, the push provider, the network. Nor does the
-	// load balancer, whose clock may be off.
+	sites      []*site // by Region
+	replicas   *replicas.Database
+	log        *topic.Topic       // nil without Options.Log
+	read       [logPartitions]int // the log consumers' next offsets
+
+	// Providers. Their processes never crash, and only the load balancer's clock can be skewed.
+	core                         *emulator.Core
+	phones                       *pushemulator.Emulator
 	processor, outside, balancer *Process
-	nodes                        []*Node
-	pumping                      bool
-	// given are the changes that the totals' job was given, naive its database when a twin stands before it;
-	// countUntil is until when it may have something to do.
-	given      []store.Row
-	naive      store.DB
-	countUntil time.Duration
-	// rows is what is in the outbox; margin is the system's.
-	rows rows
-	// notices are the notifications that are not sent yet.
-	notices []notice
-	margin  time.Duration
-	// locked counts the late transactions that hold an effect's record.
-	locked map[string]int
-	// losing are the numbers of replies of the processor that a story loses.
-	losing map[string]int
-	// script are the faults of a story that did not happen yet.
-	script []ScriptedFault
-	// healed says that restarts come at once and clocks are right.
-	healed   bool
-	healedAt time.Duration
-	// operated says that there is an operator.
-	operated bool
+	pumping                      bool // a task is delivering webhooks
 }
 
-// Node is one role of the system and its present life.
+// Node is an instance of the payment service that performs one role. It persists across restarts.
 type Node struct {
 	// Role is "api", "resolver", "relay", "worker", "notifier" or "totals".
-	Role   string
-	Name   string
+	Role string
+	Name string
+	// System is the service in the node's current process.
+	System *payments.System
+	// Handler serves the API. It is nil for other roles, and may be replaced until the next restart.
+	Handler http.Handler
+
 	region int
 	p      *Process
-	System *payments.System
-	// Handler serves the API; a story may put something in front of it.
-	Handler http.Handler
-	// resting is its loop's task while it rests: not before notBefore, until restless
-	// at the latest, and lag after something is due.
-	resting                  *task
-	notBefore, restless, lag time.Duration
-	// loops says that its loops run by themselves; lives counts them.
-	loops bool
-	lives int
+	loops  bool // the background loop runs automatically
+	starts int
+
+	// idle is the loop's task while it waits for work. It polls between notBefore and notAfter,
+	// delayed by lag.
+	idle                     *task
+	notBefore, notAfter, lag time.Duration
 }
 
-// Process is the node's present life.
+// Process returns the node's current process.
 func (n *Node) Process() *Process { return n.p }
 
-// NewWorld makes a world without nodes.
+// NewWorld returns a world without nodes. The caller must close it.
 func NewWorld(o Options) (*World, error) {
-	w := &World{Scheduler: NewScheduler(o.Seed), options: o, chaos: o.Chaos, losing: map[string]int{}, locked: map[string]int{}, margin: cmp.Or(o.Config.Margin, time.Second)}
-	w.trace.hash = fnvOffset
+	w := &World{
+		Scheduler: NewScheduler(o.Seed),
+		options:   o,
+		chaos:     o.Chaos,
+		trace:     Trace{hash: fnvOffset},
+		losing:    map[string]int{},
+	}
 	w.audit = newAuditor(w)
 	w.outside = w.NewProcess("outside")
 	w.processor = w.NewProcess("psp")
 	w.balancer = w.NewProcess("lb")
 	w.skew(w.balancer)
-	if o.Log != nil {
-		w.log, o.Queue = topic.New(logPartitions, logTimeout), unfiltered(o.Queue)
+
+	for _, m := range o.Mutants {
+		if m.Rows != nil {
+			w.filters = append(w.filters, m.Rows(w.outside.clockNow))
+		}
 	}
-	var err error
-	if err = w.found(o); err != nil {
+	if o.Log != nil {
+		w.log, o.Queue = topic.New(logPartitions, logTimeout), withoutDedup(o.Queue)
+	}
+	err := w.createSites(o)
+	if err != nil {
 		return nil, err
 	}
-	w.core, err = emulator.New(background, emulator.Config{Clock: w.processor.Clock(), KeyRetention: o.KeyMemory, Deliverer: deliverer{w}})
+
+	w.core, err = emulator.New(background, emulator.Config{
+		Clock:        w.processor.Clock(),
+		KeyRetention: o.KeyRetention,
+		Deliverer:    deliverer{w},
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -163,104 +173,124 @@ func NewWorld(o Options) (*World, error) {
 	return w, err
 }
 
-// SameLedger gives the ledger of every world one id.
-type SameLedger struct{}
+// FixedRand is a constant rand.Source. It gives every simulated database the same installation ID.
+type FixedRand struct{}
 
-// Uint64 implements entropy.Source.
-func (SameLedger) Uint64() uint64 { return 1 }
+// Uint64 implements rand.Source.
+func (FixedRand) Uint64() uint64 { return 1 }
 
 var silent = slog.New(slog.DiscardHandler)
 
-// deps is what a process is handed: the world, through its seam. A token is its caller's name.
-func (w *World) deps(p *Process) payments.Deps {
-	x := &seam{w, p}
-	return payments.Deps{
-		Store: x.stores(w.stores), Queue: w.queueOf(x), PSP: pspSeam{x, emulator.Direct{Core: w.core}}, Push: pushSeam{x, w.phones},
-		Authenticate: func(token string) (string, bool) { return token, token != "" }, Operator: operatorOf,
-		Clock: scriptedClock{p.Clock(), x}, Rand: w.rand, Log: silent, Metrics: &metrics{w},
+// incarnate connects a new process to its dependencies. A bearer token is simply the caller's name.
+func (w *World) incarnate(p *Process) *Incarnation {
+	conn := w.Connect(p, w.home)
+	conn.audit = w.audit.committed
+
+	x := &conn.link
+	deps := &payments.Deps{
+		DB:           conn,
+		Queue:        w.queueOf(x),
+		PSP:          faultyPSP{x, emulator.Direct{Core: w.core}},
+		Push:         faultyPush{x, w.phones},
+		Authenticate: func(token string) (string, bool) { return token, token != "" },
+		Operator:     operatorOf,
+		Clock:        scriptedClock{p.Clock(), x},
+		Rand:         w.rand,
+		Logger:       silent,
+		Metrics:      &metrics{w},
 	}
+	for _, filter := range w.filters {
+		deps.DB = filter.Wrap(deps.DB)
+	}
+	return &Incarnation{Deps: deps, link: x, conn: conn}
 }
 
-// Boot starts new nodes in a Region, counted from 0. A name begins with its node's role,
-// or with "w" for a worker: "api-1", "w2". With loops, their roles' loops run by themselves.
+// roleOf derives a node's role from its name.
+func roleOf(name string) string {
+	for _, role := range []string{"api", "resolver", "relay", "notifier", "totals"} {
+		if strings.HasPrefix(name, role) {
+			return role
+		}
+	}
+	return "worker"
+}
+
+// Boot starts nodes in a Region, numbered from 0. Each name starts with the node's role, or with "w"
+// for a worker: "api-1", "w2". If loops is false, the caller drives them with [Node.Step].
 func (w *World) Boot(region int, loops bool, names ...string) error {
 	for _, name := range names {
-		n := &Node{Role: "worker", Name: name, region: region, loops: loops}
-		for _, role := range []string{"api", "resolver", "relay", "notifier", "totals"} {
-			if strings.HasPrefix(name, role) {
-				n.Role = role
-			}
-		}
+		n := &Node{Role: roleOf(name), Name: name, region: region, loops: loops}
 		w.nodes = append(w.nodes, n)
-		if err := w.live(n); err != nil {
+		if err := w.startProcess(n); err != nil {
 			return fmt.Errorf("sim: %s: %w", name, err)
 		}
 	}
 	return nil
 }
 
-// Reboot ends a node's life, if it still has one, and starts the next.
+// Reboot kills the node's process, if it is running, and starts a new one.
 func (w *World) Reboot(n *Node) {
 	n.p.Kill()
-	must(w.live(n)) // the same configuration worked before
+	must(w.startProcess(n)) // the same configuration worked before
 }
 
-// must panics at what can only be a mistake of the simulator's own.
+// must panics on an error that can only be a bug in the simulator.
 func must(err error) {
 	if err != nil {
 		panic(err)
 	}
 }
 
-// live starts a life of the node.
-func (w *World) live(n *Node) error {
-	n.p, n.resting = w.NewProcess(n.Name), nil
+// startProcess starts a new process for the node.
+func (w *World) startProcess(n *Node) (err error) {
+	n.p, n.idle = w.NewProcess(n.Name), nil
 	n.p.region = n.region
-	n.lives++
+	n.starts++
 	w.skew(n.p)
-	x := &seam{w, n.p}
-	deps := w.deps(n.p)
-	var err error
-	if n.Role == "api" {
-		if deps.Arrived, err = w.Arrivals(n.p); err != nil {
+
+	in := w.incarnate(n.p)
+	config := w.options.Config
+	config.BuyerRefunds = 365 * 24 * time.Hour // simulated buyers request their own refunds
+	switch n.Role {
+	case "api":
+		if in.Arrived, err = w.Arrivals(n.p); err != nil {
 			return err
 		}
+	case "totals":
+		w.configureTotals(n, in.Deps, &config)
 	}
-	config := w.options.Config
-	if n.Role == "totals" {
-		deps.Store.Totals = w.totalsOf(x, deps.Store.Totals)
-		w.uncounted()
-		if w.options.Totals.Zones {
-			zone := zones[n.lives%2]
-			config.TimeZone = func(string) *time.Location { return zone }
+
+	for _, m := range w.options.Mutants {
+		if m.Deps != nil {
+			m.Deps(in)
+		}
+		if m.Config != nil {
+			m.Config(&config)
 		}
 	}
-	config.BuyerRefunds = 365 * 24 * time.Hour // the buyers of the worlds take payments back alone
-	for _, t := range w.options.Mutants {
-		if t.Deps != nil {
-			t.Deps(&Life{&deps, x})
-		}
-		if t.Config != nil {
-			t.Config(&config)
-		}
-	}
-	if n.System, err = payments.New(deps, config); err != nil {
+	if n.System, err = payments.New(*in.Deps, config); err != nil {
 		return err
 	}
-	n.Handler = n.System.Handler()
-	if r := w.options.Regions; r != nil && r.Route && n.Role == "api" && !n.p.alone {
-		if n.Handler, err = w.route(n, deps); err != nil {
-			return err
+	w.record(n.Name, "boot", OutcomeOK, "")
+
+	if n.Role != "api" {
+		if n.loops {
+			w.startLoop(n)
 		}
+		return nil
 	}
-	w.note(n.Name, "boot", "ok", "")
-	if n.loops && n.Role != "api" {
-		w.startLoop(n)
+
+	n.Handler = n.System.Handler()
+	if in.middleware != nil {
+		n.Handler = in.middleware(n.Handler)
 	}
-	return nil
+	if r := w.options.Regions; r != nil && r.Route && !n.p.unrouted {
+		n.Handler, err = w.route(n, *in.Deps)
+	}
+	return err
 }
 
-// skew sets a process's clock wrong, as far as the chaos goes.
+// skew gives a process's clock a random offset and drift.
 func (w *World) skew(p *Process) {
 	if w.chaos.Skew > 0 && !w.healed {
 		p.offset = w.upTo(2*w.chaos.Skew) - w.chaos.Skew
@@ -268,7 +298,7 @@ func (w *World) skew(p *Process) {
 	}
 }
 
-// restart boots the next life of a process's node, some time after a crash.
+// restart schedules a reboot of the node whose process crashed.
 func (w *World) restart(p *Process) {
 	i := slices.IndexFunc(w.nodes, func(n *Node) bool { return n.p == p })
 	if i < 0 {
@@ -280,19 +310,20 @@ func (w *World) restart(p *Process) {
 		delay += w.extent(5 * time.Second)
 	}
 	if !n.loops && n.Role != "api" {
-		return // a story boots its nodes itself
+		return // manually driven nodes are also rebooted manually
 	}
 	if n.Role == "totals" {
-		delay += w.options.Totals.Away
+		delay += w.options.Totals.Downtime
 	}
+
 	w.After(delay, func() {
-		if !w.places[n.region].failed && n.p.dead {
+		if !w.sites[n.region].failed && n.p.dead {
 			w.Reboot(n)
 		}
 	})
 }
 
-// Node returns a node by its name, nil when there is none.
+// Node returns the named node, or nil.
 func (w *World) Node(name string) *Node {
 	for _, n := range w.nodes {
 		if n.Name == name {
@@ -302,8 +333,8 @@ func (w *World) Node(name string) *Node {
 	return nil
 }
 
-// Trace returns what happened.
+// Trace returns the trace so far.
 func (w *World) Trace() *Trace { return &w.trace }
 
-// Counts returns what the world met.
+// Counts returns the coverage counters so far.
 func (w *World) Counts() Counts { return w.counts }

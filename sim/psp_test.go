@@ -8,11 +8,11 @@ import (
 )
 
 // A pause between the charge and its commit is the situation that fencing exists for.
-func TestAProcessMayStandStillAfterItsCallToTheProcessor(t *testing.T) {
+func TestPSP_PausesAfterCall(t *testing.T) {
 	t.Parallel()
 	w, _ := boot(t, Options{Seed: 1, Chaos: Chaos{Pause: 1, MaxPause: time.Minute}, NoWebhooks: true})
 	w.faulty = true
-	p, d := w.Enter("api-2")
+	p, d := w.AddProcess("api-2")
 	var back time.Duration
 	w.Go(p, 0, func() {
 		if _, err := d.PSP.Charge(background, psp.ChargeRequest{Key: "k1", Reference: "pay_1", Amount: 3000, Currency: "USD", Method: "pm_1"}); err != nil {

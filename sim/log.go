@@ -35,21 +35,21 @@ func (w *World) readLog() {
 		var records []topic.Record
 		records, w.read[i] = w.log.Read(i, w.read[i], w.options.Log.Isolation, w.outside.clockNow())
 		for _, r := range records {
-			_ = w.places[0].queue.Send(background, r.Message)
+			_ = w.sites[0].queue.Send(background, r.Message)
 		}
 		if len(records) > 0 {
-			w.stir("worker")
+			w.wakeRole("worker")
 		}
 	}
 }
 
 // queueOf returns a process's connection to its Region's queue.
-func (w *World) queueOf(x *seam) queue.Queue {
-	q := queueSeam{x, w.places[x.p.region].queue}
+func (w *World) queueOf(x *link) queue.Queue {
+	q := faultyQueue{x, w.sites[x.p.region].queue}
 	if w.log == nil {
 		return q
 	}
-	p := &logProducer{queueSeam: q}
+	p := &logProducer{faultyQueue: q}
 	if of := w.options.Log.TransactionalID; of != nil {
 		p.transactionalID = of(x.p.Name)
 	}
@@ -59,7 +59,7 @@ func (w *World) queueOf(x *seam) queue.Queue {
 
 // logProducer models a Kafka producer. It opens a session at startup and after each failed send.
 type logProducer struct {
-	queueSeam
+	faultyQueue
 	transactionalID string
 	session         topic.Session
 	next            [logPartitions]int // sequence number by partition
@@ -83,16 +83,16 @@ func (p *logProducer) Send(ctx context.Context, m queue.Message) error {
 		w.audit.sent(m)
 		written, err := w.log.Append(s, sequence, m, w.outside.clockNow())
 		if err == nil && !written {
-			w.counts.LogRepeats++
+			w.counts.LogDuplicates++
 		}
 		return err
 	}
 
-	if w.copied() {
+	if w.duplicated() {
 		w.After(w.extent(2*time.Second), func() {
 			_ = reach()
 			w.readLog()
-			w.note(p.x.p.Name, "log append", OutcomeDuplicate, m.ID)
+			w.record(p.x.p.Name, "log append", OutcomeDuplicate, m.ID)
 		})
 	}
 	if p.transactionalID != "" {
@@ -100,19 +100,19 @@ func (p *logProducer) Send(ctx context.Context, m queue.Message) error {
 		w.After(2*logTimeout, w.readLog)
 	}
 
-	err := p.insist(ctx, "log append", m.ID, reach)
+	err := p.retry(ctx, "log append", m.ID, reach)
 	if err == nil && p.transactionalID != "" {
-		err = p.insist(ctx, "log commit", m.ID, func() error { return w.log.Commit(s, w.outside.clockNow()) })
+		err = p.retry(ctx, "log commit", m.ID, func() error { return w.log.Commit(s, w.outside.clockNow()) })
 	}
 	p.lost = err != nil
 	return err
 }
 
-// insist makes up to three attempts at a call, like a Kafka client's internal retries.
-func (p *logProducer) insist(ctx context.Context, op, about string, do func() error) error {
+// retry makes up to three attempts at a call, like a Kafka client's internal retries.
+func (p *logProducer) retry(ctx context.Context, op, subject string, do func() error) error {
 	var err error
 	for range 3 {
-		err = p.x.do(ctx, "queue", op, about, func() error {
+		err = p.x.do(ctx, "queue", op, subject, func() error {
 			err := do()
 			p.x.w.readLog()
 			return err
@@ -124,8 +124,8 @@ func (p *logProducer) insist(ctx context.Context, op, about string, do func() er
 	return err
 }
 
-// unfiltered returns c with deduplication disabled.
-func unfiltered(c queuememory.Config) queuememory.Config {
+// withoutDedup returns c with deduplication disabled.
+func withoutDedup(c queuememory.Config) queuememory.Config {
 	f := queuememory.SQSFIFO()
 	if c.Features != nil {
 		f = *c.Features

@@ -12,78 +12,77 @@ import (
 	"github.com/retryproof/retryproof/payments/psp/emulator"
 )
 
-// pspSeam injects faults between a process and the payment processor. A request that was sent
+// faultyPSP injects faults between a process and the payment processor. A request that was sent
 // arrives even if its sender crashes.
-type pspSeam struct {
-	x  *seam
+type faultyPSP struct {
+	x  *link
 	in payments.PSP
 }
 
-// pspPatience is how long a caller without a deadline waits for the processor.
-const pspPatience = 30 * time.Second
+// pspTimeout is how long a caller without a deadline waits for the processor.
+const pspTimeout = 30 * time.Second
 
 // callPSP sends one request to the processor and waits for the response.
-func callPSP[T any](s pspSeam, ctx context.Context, op, about string, do func() (T, error)) (T, error) {
+func callPSP[T any](s faultyPSP, ctx context.Context, op, subject string, do func() (T, error)) (T, error) {
 	w, p := s.x.w, s.x.p
-	f := s.x.enter("psp", op, about)
-	var answer T
+	f := s.x.enter("psp", op, subject)
+	var response T
 	var err error
 	reply := &future{w: w}
 	latency := w.latency("psp") + f.slow
-	if f.refuse {
-		w.counts.Refusals++
-		w.note(p.Name, op, OutcomeRejected, about)
+	if f.reject {
+		err := s.x.reject(op, subject)
 		_ = w.wait(waitable(ctx), latency)
-		return answer, refused(op)
+		return response, err
 	}
 
-	deliver := func(after time.Duration, copied bool) {
+	deliver := func(after time.Duration, duplicated bool) {
 		w.Go(w.processor, after, func() {
 			got, gotErr := do()
-			w.note("psp", op, how(gotErr), about)
-			if copied || f.lose || w.unheard() || w.loseReply(op) {
+			w.record("psp", op, outcomeOf(gotErr), subject)
+			if duplicated || f.lose || w.partitioned() || w.loseReply(op) {
 				w.counts.LostReplies++
-				w.note("psp", op, OutcomeResponseLost, about)
+				w.record("psp", op, OutcomeResponseLost, subject)
 				return
 			}
-			w.After(w.options.Latency["psp"], func() { answer, err = got, gotErr; reply.resolve() })
+			w.After(w.options.Latency["psp"], func() { response, err = got, gotErr; reply.resolve() })
 		})
 	}
 	deliver(latency, false)
-	if w.copied() {
+	if w.duplicated() {
 		deliver(latency+w.extent(3*time.Second), true)
 	}
 	if f.crashAfter {
-		w.crash(p, op, about)
+		w.crash(p, op, subject)
 	}
 
-	answered := reply.await(ctx, p, pspPatience)
+	responded := reply.await(ctx, p, pspTimeout)
 	if f.pause > 0 {
 		s.x.pause(f.pause)
 		p.resumeAfterPause()
 	}
-	if !answered {
-		w.note(p.Name, op, OutcomeTimedOut, about)
-		return *new(T), noAnswer(op)
+	if !responded {
+		w.record(p.Name, op, OutcomeTimedOut, subject)
+		return *new(T), noResponseError(op)
 	}
-	return answer, err
+	return response, err
 }
 
-func (s pspSeam) Charge(ctx context.Context, r psp.ChargeRequest) (psp.Charge, error) {
+func (s faultyPSP) Charge(ctx context.Context, r psp.ChargeRequest) (psp.Charge, error) {
 	w := s.x.w
 	return callPSP(s, ctx, "psp charge", r.Reference, func() (psp.Charge, error) {
-		w.spoilCharge()
+		w.drawChargeFaults()
 		c, err := s.in.Charge(background, r)
 
 		// The processor can charge the card and still return an error.
 		if err != nil || !c.Replayed {
-			for _, charge := range w.core.ChargesAfter(w.audit.counted) {
-				w.audit.counted++
+			for _, charge := range w.core.ChargesAfter(w.audit.seenCharges) {
+				w.audit.seenCharges++
 				w.audit.charged(charge)
 			}
 		}
 		if retryproof.CodeOf(err) == retryproof.CodeUnknown {
-			w.audit.of(r.Reference).saved500 = true
+			w.audit.transfer(r.Reference).storedError = true
 		}
 		if err == nil && c.State == psp.Declined && !c.Replayed {
 			w.counts.Declines++
@@ -93,35 +92,35 @@ func (s pspSeam) Charge(ctx context.Context, r psp.ChargeRequest) (psp.Charge, e
 	})
 }
 
-func (s pspSeam) Retrieve(ctx context.Context, id string) (psp.Charge, error) {
+func (s faultyPSP) Retrieve(ctx context.Context, id string) (psp.Charge, error) {
 	return callPSP(s, ctx, "psp retrieve", id, func() (psp.Charge, error) { return s.in.Retrieve(background, id) })
 }
 
-func (s pspSeam) Find(ctx context.Context, reference string) ([]psp.Charge, error) {
+func (s faultyPSP) Find(ctx context.Context, reference string) ([]psp.Charge, error) {
 	return callPSP(s, ctx, "psp find", reference, func() ([]psp.Charge, error) { return s.in.Find(background, reference) })
 }
 
-func (s pspSeam) Refund(ctx context.Context, r psp.RefundRequest) (psp.Refund, error) {
+func (s faultyPSP) Refund(ctx context.Context, r psp.RefundRequest) (psp.Refund, error) {
 	w := s.x.w
 	return callPSP(s, ctx, "psp refund", r.Reference, func() (psp.Refund, error) {
-		action := w.spoilRefund()
+		action := w.drawRefundFaults()
 		got, err := s.in.Refund(background, r)
-		w.audit.gaveBack(action)
+		w.audit.checkRefunds(action)
 		if code := retryproof.CodeOf(err); code == retryproof.CodeUnknown || code == retryproof.CodePermanent || code == retryproof.CodeInvalid {
-			w.audit.ofRefund(r.Reference, r.Payment).saved500 = true
+			w.audit.refund(r.Reference, r.Payment).storedError = true
 		}
 		w.pumpWebhooks()
 		return got, err
 	})
 }
 
-func (s pspSeam) FindRefunds(ctx context.Context, reference, chargeID string) ([]psp.Refund, error) {
+func (s faultyPSP) FindRefunds(ctx context.Context, reference, chargeID string) ([]psp.Refund, error) {
 	return callPSP(s, ctx, "psp find refunds", reference, func() ([]psp.Refund, error) {
 		return s.in.FindRefunds(background, reference, chargeID)
 	})
 }
 
-func (s pspSeam) Webhook(payload []byte, header http.Header, now time.Time) (psp.WebhookEvent, error) {
+func (s faultyPSP) Webhook(payload []byte, header http.Header, now time.Time) (psp.WebhookEvent, error) {
 	return s.in.Webhook(payload, header, now)
 }
 
@@ -146,7 +145,7 @@ func (d deliverer) Deliver(_ context.Context, payload []byte, signature string) 
 		Body:   payload,
 		Header: http.Header{emulator.SignatureHeader: {signature}},
 	}
-	if w.unheard() && !w.options.Silence.WebhooksHeard {
+	if w.partitioned() && !w.options.Partition.DeliverWebhooks {
 		return errConnection
 	}
 	if r, ok := w.Exchange(w.processor, m, 10*time.Second); ok && r.Status/100 == 2 {
@@ -176,21 +175,21 @@ func (w *World) pumpWebhooks() {
 	})
 }
 
-// spoilCharge draws the processor's faults for the next charge.
-func (w *World) spoilCharge() {
+// drawChargeFaults draws the processor's faults for the next charge.
+func (w *World) drawChargeFaults() {
 	if !w.faulty {
 		return
 	}
-	w.spoil(append(w.refusal(emulator.OperationCharge), w.oddWebhook(emulator.OperationCharge)...))
+	w.setPSPFaults(append(w.drawFailure(emulator.OperationCharge), w.drawWebhookFault(emulator.OperationCharge)...))
 }
 
-// spoilRefund draws the processor's faults for the next refund. If the refund will stay pending
+// drawRefundFaults draws the processor's faults for the next refund. If the refund will stay pending
 // for a while or be reversed by the bank, it returns that action.
-func (w *World) spoilRefund() emulator.Action {
+func (w *World) drawRefundFaults() emulator.Action {
 	if !w.faulty {
 		return ""
 	}
-	faults := w.refusal(emulator.OperationRefund)
+	faults := w.drawFailure(emulator.OperationRefund)
 	var action emulator.Action
 	if w.chance(w.chaos.Error500) {
 		actions := []emulator.Action{emulator.Processing, emulator.FailPending, emulator.FailLater}
@@ -198,16 +197,16 @@ func (w *World) spoilRefund() emulator.Action {
 		delay := time.Second + w.extent(40*time.Second)
 		faults = append(faults, emulator.Fault{Operation: emulator.OperationRefund, Do: action, By: delay})
 	}
-	w.spoil(append(faults, w.oddWebhook(emulator.OperationRefund)...))
+	w.setPSPFaults(append(faults, w.drawWebhookFault(emulator.OperationRefund)...))
 	return action
 }
 
-func (w *World) spoil(faults []emulator.Fault) {
+func (w *World) setPSPFaults(faults []emulator.Fault) {
 	w.core.ClearFaults()
 	must(w.core.AddFaults(faults...))
 }
 
-func (w *World) refusal(op emulator.Operation) (faults []emulator.Fault) {
+func (w *World) drawFailure(op emulator.Operation) (faults []emulator.Fault) {
 	if w.chance(w.chaos.Decline) {
 		faults = append(faults, emulator.Fault{Operation: op, Do: emulator.Decline})
 	}
@@ -221,8 +220,8 @@ func (w *World) refusal(op emulator.Operation) (faults []emulator.Fault) {
 	return faults
 }
 
-func (w *World) oddWebhook(op emulator.Operation) []emulator.Fault {
-	if !w.chance(w.chaos.WebhookOdd) {
+func (w *World) drawWebhookFault(op emulator.Operation) []emulator.Fault {
+	if !w.chance(w.chaos.WebhookFault) {
 		return nil
 	}
 	odd := []emulator.Fault{

@@ -1,0 +1,170 @@
+package sim
+
+import (
+	"slices"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/payments"
+)
+
+// settled reports whether all background work is finished.
+func (w *World) settled() bool {
+	if len(w.backlog.events) > 0 || len(w.backlog.notifications) > 0 || w.QueueStats().Depth > 0 {
+		return false
+	}
+	if slices.ContainsFunc(w.audit.transfers, w.audit.inProgress) {
+		return false
+	}
+
+	merchant, _, _ := w.wrongTotal()
+	return merchant == ""
+}
+
+// inProgress reports whether the system still has work to do on t.
+func (a *auditor) inProgress(t *transfer) bool {
+	switch t.state {
+	case retryproof.StatePending:
+		return true
+	case retryproof.StateUnknown:
+		return a.w.hasOperator || !a.unprovable(t) || !t.has(evidenceAlert)
+	case retryproof.StateSucceeded:
+		return t.credits == 0 || t.unrecordedReversal()
+	}
+	return false
+}
+
+// has reports whether evidence of the given kind is recorded.
+func (t *transfer) has(kind string) bool { return slices.Contains(t.evidence, kind) }
+
+// unrecordedReversal reports whether the bank returned a successful refund and no conflict shows it.
+func (t *transfer) unrecordedReversal() bool {
+	return t.reversed && t.settledAs == retryproof.StateSucceeded && !t.has(evidenceConflict)
+}
+
+// unprovable reports whether t correctly stays UNKNOWN. That is so if the processor has no record
+// of it and either replays an error for its key or may have expired the key.
+func (a *auditor) unprovable(t *transfer) bool {
+	if t == nil || len(t.executions) > 0 || t.state != retryproof.StateUnknown {
+		return false
+	}
+
+	c := &a.w.options.Config
+	age := a.w.outside.clockNow().Sub(t.createdAt)
+	expired := c.PSPWindow > 0 && age > c.PSPWindow-c.PSPWindowMargin-2*a.w.chaos.Skew
+	return t.storedError || expired
+}
+
+// checkFinal checks the end state. It reads through the service's own queries, so it also detects
+// rows that disagree with their operation.
+func (a *auditor) checkFinal() {
+	for _, t := range a.transfers {
+		a.checkTransfer(t)
+	}
+	a.checkLedger()
+
+	if merchant, got, want := a.w.wrongTotal(); merchant != "" {
+		a.violate(ViolationSinkWrong, "daily totals of %s sum to %d, but its balance is %d", merchant, got, want)
+	}
+
+	for _, i := range a.intents {
+		charged := len(a.orders[i.order()]) > 0
+		if i.Done == "SUCCEEDED" && !charged {
+			a.violate(ViolationContradictory, "order %s was reported as SUCCEEDED but never charged", i.Order)
+		}
+		if i.Done == "FAILED" && charged {
+			a.violate(ViolationLostEffect, "order %s was reported as FAILED but charged", i.Order)
+		}
+	}
+}
+
+func (a *auditor) checkLedger() {
+	audit, err := payments.NewReader(a.w.home).Audit(background)
+	switch {
+	case err != nil:
+		a.violate(ViolationStuck, "auditing the ledger: %v", err)
+	case audit.Unbalanced > 0 || audit.WrongBalance > 0 || audit.WrongRefunded > 0:
+		a.violate(ViolationUnbalanced, "%d unbalanced entries, %d wrong balances, %d wrong refunded amounts",
+			audit.Unbalanced, audit.WrongBalance, audit.WrongRefunded)
+	case audit.DebitSum != audit.RefundedSum:
+		a.violate(ViolationUnbalanced, "debits sum to %d, but refunds to %d", audit.DebitSum, audit.RefundedSum)
+	case a.externalOnly:
+	case audit.OutboxWaiting > 0 || audit.NotificationsPending > 0:
+		a.violate(ViolationStuck, "%d events and %d notifications are still pending",
+			audit.OutboxWaiting, audit.NotificationsPending)
+	}
+}
+
+// stored returns t's state and amount according to the service. The state is empty without a row.
+func (a *auditor) stored(t *transfer) (retryproof.State, int64) {
+	reader := payments.NewReader(a.w.home)
+	if !t.isRefund {
+		p, err := reader.Payment(background, retryproof.ID(t.id), payments.AnyCaller)
+		if err != nil && retryproof.CodeOf(err) != retryproof.CodeNotFound {
+			a.violate(ViolationStuck, "reading %s: %v", t.id, err)
+		}
+		return p.State, p.Amount
+	}
+
+	refunds, err := reader.Refunds(background, retryproof.ID(t.paymentID))
+	if err != nil {
+		a.violate(ViolationStuck, "reading %s: %v", t.id, err)
+	}
+	for _, r := range refunds {
+		if string(r.ID) == t.id {
+			return r.State, r.Amount
+		}
+	}
+	return "", 0
+}
+
+func (a *auditor) checkTransfer(t *transfer) {
+	state, amount := a.stored(t)
+	executed := len(t.executions) > 0 && !t.failing && !t.reversed
+
+	switch {
+	case state == "" && executed:
+		a.violate(ViolationLostEffect, "%s was executed as %s but is not in the database", t.id, t.executions[0])
+	case state == "":
+	case (state == retryproof.StateFailed || state == retryproof.StateVoid) && executed:
+		a.violate(ViolationLostEffect, "%s is %s but was executed as %s", t.id, state, t.executions[0])
+	case a.unprovable(t) && !a.w.hasOperator:
+		a.w.counts.Unprovable++
+		if !t.has(evidenceAlert) {
+			a.violate(ViolationStuck, "%s is still UNKNOWN and raised no alert", t.id)
+		}
+	case !state.Final():
+		a.violate(ViolationStuck, "%s is still %s", t.id, state)
+	case t.needsEvidence && !a.externalOnly && !t.has(evidenceResolution):
+		a.violate(ViolationNoEvidence, "%s was resolved as %s without recorded evidence", t.id, state)
+	case t.unrecordedReversal():
+		a.violate(ViolationNoEvidence, "%s was returned by the bank, but no conflict is recorded", t.id)
+	case state == retryproof.StateSucceeded:
+		a.checkSucceeded(t, amount)
+	}
+}
+
+func (a *auditor) checkSucceeded(t *transfer, amount int64) {
+	switch {
+	case len(t.executions) == 0 || t.failing:
+		a.violate(ViolationContradictory, "%s is SUCCEEDED but the processor never executed it", t.id)
+	case t.credits == 0 && t.published == 0:
+		a.violate(ViolationLostEvent, "%s is SUCCEEDED but its event was never published", t.id)
+	case t.credits == 0:
+		a.violate(ViolationLostEffect, "%s is SUCCEEDED but missing from the merchant's account", t.id)
+	case t.credited != amount:
+		a.violate(ViolationWrongAmount, "%s of %d was posted to the merchant as %d", t.id, amount, t.credited)
+	case t.pushes == 0 && t.refunded < amount && a.notifiedRefunds(t) < amount:
+		// A fully refunded payment needs only the refund's notification.
+		a.violate(ViolationMissingNotice, "%s is SUCCEEDED but the buyer was not notified", t.id)
+	}
+}
+
+// notifiedRefunds sums a payment's notified refunds, including those that the bank later returned.
+func (a *auditor) notifiedRefunds(payment *transfer) (sum int64) {
+	for _, t := range a.transfers {
+		if t.paymentID == payment.id && t.pushes > 0 {
+			sum += t.amount
+		}
+	}
+	return sum
+}

@@ -1,0 +1,134 @@
+package sim
+
+import (
+	"net/http"
+	"strings"
+	"time"
+
+	"github.com/retryproof/retryproof"
+)
+
+// keyHistory summarizes the responses that one caller received for one key.
+type keyHistory struct {
+	id      string
+	final   string // first final state reported
+	finalAt time.Duration
+}
+
+// responded audits a response when the handler returns, before the network can reorder it.
+func (a *auditor) responded(m Message, r Reply) {
+	switch {
+	case m.Method == http.MethodGet:
+	case m.Path == "/payments" && hasCode(r, retryproof.CodeVoid):
+		a.w.counts.VoidedKeyUses++
+		a.checkConsistent(m, string(derivedID(m.Token, m.Key)), "VOID", r.Began)
+	case m.Path == "/payments" && carriesState(r.Status):
+		a.checkPaymentResponse(m, r)
+	case m.Path == "/payments/resolve" && (r.Status == http.StatusOK || r.Status == http.StatusAccepted):
+		a.checkPaymentResponse(m, r)
+	case strings.HasSuffix(m.Path, "/refunds"), strings.HasSuffix(m.Path, "/cancel"):
+		a.checkRefundResponse(m, r)
+	}
+}
+
+// carriesState reports whether a response with this status contains a payment or refund.
+func carriesState(status int) bool {
+	return status == http.StatusCreated || status == http.StatusAccepted || status == http.StatusPaymentRequired
+}
+
+func (a *auditor) checkPaymentResponse(m Message, r Reply) {
+	p, ok := r.payment()
+	if !ok {
+		a.violate(ViolationContradictory, "%s received status %d without a payment", m.Label, r.Status)
+		return
+	}
+
+	name, _, _ := strings.Cut(m.Label, " ")
+	if i := a.byName[name]; i != nil && p.OrderID != i.Order && p.OrderID != "" {
+		a.violate(ViolationCrossCaller, "%s requested order %s and received order %s", m.Token, i.Order, p.OrderID)
+	}
+	a.checkCaller(m, p.ID)
+	a.checkAmount(m, p)
+	a.checkConsistent(m, p.ID, p.State, r.Began)
+}
+
+func (a *auditor) checkRefundResponse(m Message, r Reply) {
+	paymentID, _, _ := strings.Cut(strings.TrimPrefix(m.Path, "/payments/"), "/")
+	t := a.byID[paymentID]
+	refundable := t != nil && t.settledAs == retryproof.StateSucceeded && t.settledAt < r.Began
+	if refundable && hasCode(r, retryproof.CodeStateChanged) {
+		a.violate(ViolationContradictory, "%s is SUCCEEDED, but its refund was rejected for its state", paymentID)
+	}
+	if !carriesState(r.Status) {
+		return
+	}
+
+	p, ok := r.payment()
+	if !ok || p.PaymentID == "" {
+		a.violate(ViolationContradictory, "%s received status %d without a refund", m.Label, r.Status)
+		return
+	}
+	a.checkCaller(m, p.PaymentID)
+	a.checkAmount(m, p)
+	if refund := a.refund(p.ID, p.PaymentID); p.State == "SUCCEEDED" && len(refund.executions) == 0 {
+		a.violate(ViolationLostEffect, "refund %s was reported as SUCCEEDED but never executed", p.ID)
+	}
+
+	m.Key = m.Path + " " + m.Key // refund keys are scoped to their payment
+	a.checkConsistent(m, p.ID, p.State, r.Began)
+}
+
+// checkCaller checks that the payment belongs to the sender of m.
+func (a *auditor) checkCaller(m Message, paymentID string) {
+	if t := a.byID[paymentID]; t != nil && t.caller != "" && t.caller != m.Token {
+		a.violate(ViolationCrossCaller, "%s received %s, which belongs to %s", m.Token, paymentID, t.caller)
+	}
+}
+
+// checkAmount checks that the response has the amount in the request, if the request has one.
+func (a *auditor) checkAmount(m Message, response paymentJSON) {
+	if len(m.Body) == 0 {
+		return
+	}
+
+	request, ok := readPayment(m.Body)
+	if !ok {
+		a.violate(ViolationContradictory, "%s was accepted with a malformed body", m.Label)
+	}
+	if request.Amount != response.Amount {
+		a.violate(ViolationWrongAmount, "%s requested %d and received %d", m.Label, request.Amount, response.Amount)
+	}
+}
+
+// checkConsistent checks a reported state against earlier responses for the same key, and against
+// the state that was committed when the handler began.
+func (a *auditor) checkConsistent(m Message, id, state string, began time.Duration) {
+	key := m.Token + " " + m.Key
+	history := a.responses[key]
+	if history == nil {
+		history = &keyHistory{id: id}
+		a.responses[key] = history
+	}
+	if history.id != id {
+		a.violate(ViolationContradictory, "%s received %s and then %s for one key", m.Token, history.id, id)
+	}
+
+	t := a.transfer(id)
+	switch {
+	case retryproof.State(state).Final():
+		if history.final == "" {
+			history.final, history.finalAt = state, a.w.now
+		}
+		if history.final != state {
+			a.violate(ViolationContradictory, "%s received %s and then %s", m.Token, history.final, state)
+		}
+		if state == "VOID" {
+			t.reportedVoid = true
+			a.checkVoid(t)
+		}
+	case history.final != "" && history.finalAt < began:
+		a.violate(ViolationContradictory, "%s received %s, retried and received %s", m.Token, history.final, state)
+	case t.settledAs != "" && t.settledAt < began:
+		a.violate(ViolationContradictory, "%s received %s for %s, which was already %s", m.Token, state, id, t.settledAs)
+	}
+}

@@ -1,0 +1,146 @@
+package sim
+
+import (
+	"cmp"
+	"math"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/store"
+)
+
+// committed audits one committed update of the payment service.
+func (a *auditor) committed(c StoreCall) {
+	for i := range c.Rows {
+		row := &c.Rows[i]
+		if !row.Written {
+			continue
+		}
+
+		a.mirror(row.Key, row.New)
+		switch {
+		case row.New == nil:
+		case row.Key.Table == operationsTable:
+			a.transitioned(c.Process, row)
+		case row.Key.Table == postingsTable:
+			a.posted(row.New)
+		case c.Name == opNotifyClaim:
+			a.w.counts.LateNotifications++
+		}
+	}
+}
+
+// mirror updates the auditor's copy of a row. A nil row was deleted.
+func (a *auditor) mirror(key store.Key, row store.Row) {
+	id := key.At[0].Text
+	switch table := key.Table; table {
+	case operationsTable:
+		a.mirrorOperation(a.transfer(id), row)
+	case paymentsTable:
+		if t := a.transfer(id); row != nil {
+			t.caller = Column(table, row, "caller").Text
+			t.order = t.caller + " " + Column(table, row, "order_id").Text
+			a.attribute(t)
+		}
+	case refundsTable:
+		a.refund(id, Column(table, row, "payment_id").Text)
+	case evidenceTable:
+		if row != nil {
+			t := a.transfer(Column(table, row, "operation_id").Text)
+			t.evidence = append(t.evidence, Column(table, row, "kind").Text)
+		}
+	case notificationsTable:
+		a.transfer(id).markedSent = stateOf(table, row) == "SENT"
+	}
+
+	a.w.track(key, row)
+}
+
+func (a *auditor) mirrorOperation(t *transfer, row store.Row) {
+	t.state = retryproof.State(stateOf(operationsTable, row))
+	t.createdAt = timeColumn(operationsTable, row, "created_at")
+
+	a.unfinished = remove(a.unfinished, t)
+	if row == nil || t.state.Final() {
+		return
+	}
+	a.unfinished = append(a.unfinished, t)
+
+	margin := cmp.Or(a.w.options.Config.Margin, time.Second)
+	t.due = timeColumn(operationsTable, row, "next_attempt_at")
+	if lease := timeColumn(operationsTable, row, "lease_expires_at").Add(margin); lease.After(t.due) {
+		t.due = lease
+	}
+}
+
+// transitioned audits a write to an operation.
+func (a *auditor) transitioned(by *Process, row *store.Access) {
+	t := a.transfer(row.Key.At[0].Text)
+	if t.state.Final() && t.settledAs == "" && row.Old != nil {
+		byOwner := Column(operationsTable, row.New, "changed_by") == Column(operationsTable, row.Old, "lease_owner")
+		t.needsEvidence = !byOwner || roleOf(by.Name) != "api"
+	}
+	a.becomes(t, t.state)
+}
+
+// becomes checks that a final state never changes.
+func (a *auditor) becomes(t *transfer, state retryproof.State) {
+	switch {
+	case t.settledAs == "":
+		if state.Final() {
+			t.settledAs, t.settledAt = state, a.w.now
+		}
+	case t.settledAs != state && !a.externalOnly:
+		a.violate(ViolationContradictory, "%s changed from %s to %s", t.id, t.settledAs, state)
+	}
+}
+
+// posted audits a new ledger posting.
+func (a *auditor) posted(row store.Row) {
+	ref := Column(postingsTable, row, "ref").Text
+	account := Column(postingsTable, row, "account").Text
+	if strings.HasPrefix(account, "merchant:") && !strings.HasPrefix(ref, "opening:") {
+		a.credited(a.transfer(ref), Column(postingsTable, row, "amount").Int)
+	}
+}
+
+// anyUnknown reports whether some operation is UNKNOWN.
+func (a *auditor) anyUnknown() bool {
+	return slices.ContainsFunc(a.unfinished, func(t *transfer) bool { return t.state == retryproof.StateUnknown })
+}
+
+// failover discards the commits made after the given time, which were not replicated. A payment
+// reported as final since then may be reported as processing again, but never with another result.
+func (a *auditor) failover(after time.Duration) {
+	for _, t := range a.transfers {
+		if t.settledAt > after {
+			t.settledAs, t.settledAt, t.needsEvidence, t.rolledBack = "", 0, false, true
+		}
+		if t.creditedAt > after {
+			t.credits, t.credited = 0, 0
+		}
+		t.state, t.evidence, t.markedSent = "", nil, false
+	}
+
+	clear(a.alreadyNotified)
+	a.unfinished, a.w.backlog = nil, backlog{}
+	for _, table := range []*store.Schema{operationsTable, evidenceTable, outboxTable, slotsTable, notificationsTable} {
+		rows, err := a.w.home.List(background, store.List{Table: table, Limit: math.MaxInt})
+		must(err)
+		for _, row := range rows {
+			a.mirror(table.Of(row), row)
+		}
+	}
+
+	for _, history := range a.responses { // order: entries are independent
+		if t := a.byID[history.id]; history.final != "" && (t == nil || t.settledAs == "") {
+			history.finalAt = math.MaxInt64
+		}
+	}
+	for id, r := range a.requests { // order: entries are independent
+		t := a.byID[id]
+		r.reportedNotDone, r.rowLost = false, t == nil || t.state == ""
+	}
+}

@@ -1,0 +1,294 @@
+package sim
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/internal/buffered"
+	"github.com/retryproof/retryproof/store"
+)
+
+// DB is one process's connection to a database, with fault injection. It works with any driver and
+// any tables. Besides the faults of every call, it injects lock conflicts, unacknowledged and late
+// commits, and outages. Create one with [World.Connect].
+type DB struct {
+	link
+	db        store.DB
+	instance  store.Instance // issues stamps inside Transact
+	downUntil time.Duration  // end of the current outage
+
+	// audit, if set, receives each committed update before Options.Observe does.
+	audit func(StoreCall)
+}
+
+var _ store.Transactor[store.DB] = (*DB)(nil)
+
+// StoreCall is a committed update or a completed read; see [Options].
+type StoreCall struct {
+	// Process made the call. After a late commit, it may be dead.
+	Process *Process
+	// Name is the name of the store.Op or transaction, or "read " followed by a table name.
+	Name string
+	// Rows lists the rows that were read or written.
+	Rows []store.Access
+}
+
+// Column returns the named column of a row, or NULL if the row is nil. It panics if the table has
+// no such column, so that a schema change cannot silently disable a check.
+func Column(table *store.Schema, row store.Row, name string) store.Value {
+	if i := columnIndex(table, name); row != nil {
+		return row[i]
+	}
+	return store.Value{}
+}
+
+func columnIndex(table *store.Schema, name string) int {
+	for i, column := range table.Columns {
+		if column.Name == name {
+			return i
+		}
+	}
+	panic("sim: table " + table.Name + " has no column " + name)
+}
+
+// Connect returns p's connection to db. The driver must not block on locks.
+func (w *World) Connect(p *Process, db store.DB) *DB {
+	d := &DB{link: link{w, p}, db: db}
+	d.instance.SetID(db.ID())
+	return d
+}
+
+// ID implements store.DB.
+func (d *DB) ID() retryproof.InstallationID { return d.db.ID() }
+
+// begin sends a call to the database. If it returns an error, the call must not be executed.
+func (d *DB) begin(ctx context.Context, name, subject string) (callFaults, error) {
+	f, err := d.request(ctx, "store", name, subject)
+	switch {
+	case err != nil:
+		return f, err
+	case d.w.now < d.downUntil:
+		return f, d.reject(name, subject)
+	case f.conflict:
+		d.w.record(d.p.Name, name, OutcomeConflict, subject)
+		return f, store.Conflict(nil)
+	}
+	return f, nil
+}
+
+// Read implements store.DB.
+func (d *DB) Read(ctx context.Context, keys ...store.Key) ([]store.Row, error) {
+	name := readName(keys)
+	return d.query(ctx, name, subjectOf(keys), func() ([]store.Row, error) {
+		rows, err := d.db.Read(background, keys...)
+		if observe := d.w.options.Observe; observe != nil && err == nil {
+			read := make([]store.Access, len(rows))
+			for i, row := range rows {
+				read[i] = store.Access{Key: keys[i], Old: row, New: row, Read: true}
+			}
+			observe(StoreCall{d.p, name, read})
+		}
+		return rows, err
+	})
+}
+
+// List implements store.DB.
+func (d *DB) List(ctx context.Context, l store.List) ([]store.Row, error) {
+	return d.query(ctx, "list "+l.Table.Name, "", func() ([]store.Row, error) {
+		return d.db.List(background, l)
+	})
+}
+
+func (d *DB) query(ctx context.Context, name, subject string, read func() ([]store.Row, error)) ([]store.Row, error) {
+	f, err := d.begin(ctx, name, subject)
+	if err != nil {
+		return nil, err
+	}
+
+	// To the caller, a late read is the same as a lost response.
+	if f.lose = f.lose || f.late > 0; f.lose {
+		d.w.counts.LostReplies++
+	}
+
+	rows, err := read()
+	if err := d.respond(f, name, subject, err); err != nil {
+		return nil, err
+	}
+	return rows, nil
+}
+
+func readName(keys []store.Key) string {
+	if len(keys) == 0 {
+		return "read"
+	}
+	return "read " + keys[0].Table.Name
+}
+
+// subjectOf identifies a call's first row for the trace.
+func subjectOf(keys []store.Key) string {
+	if len(keys) == 0 {
+		return ""
+	}
+	return keys[0].At[0].Text
+}
+
+// Update implements store.DB.
+func (d *DB) Update(ctx context.Context, op store.Op) error {
+	op.Name = cmp.Or(op.Name, "update")
+	subject := subjectOf(op.Reads)
+	f, err := d.begin(ctx, op.Name, subject)
+	if err != nil {
+		return err
+	}
+
+	if f.lose || f.late > 0 {
+		d.w.counts.LostCommits++
+		d.downUntil = d.w.now + f.outage
+	}
+	if f.late > 0 {
+		d.w.record(d.p.Name, op.Name, OutcomeNoResponse, subject)
+		d.commitLate(op, f)
+		return noResponseError(op.Name)
+	}
+	return d.respond(f, op.Name, subject, d.commit(op))
+}
+
+// commit executes op and reports its rows to the observers.
+func (d *DB) commit(op store.Op) error {
+	rows, err := d.execute(op, nil)
+	if err != nil {
+		return err
+	}
+
+	committed := StoreCall{d.p, op.Name, rows}
+	if d.audit != nil {
+		d.audit(committed)
+	}
+	if observe := d.w.options.Observe; observe != nil {
+		observe(committed)
+	}
+	return nil
+}
+
+// execute runs op on the driver and returns the rows that it accessed. It fails with a conflict if
+// one of them is locked. If abort is not nil, it rolls back and returns that error.
+func (d *DB) execute(op store.Op, abort error) (rows []store.Access, err error) {
+	decide := op.Decide
+	op.Decide = func(tx *store.Tx) error {
+		if err := decide(tx); err != nil {
+			return err
+		}
+
+		rows = tx.Accesses()
+		if len(d.w.locks) > 0 && slices.ContainsFunc(rows, d.locked) {
+			return store.Conflict(nil)
+		}
+		return abort
+	}
+
+	err = d.db.Update(background, op)
+	return rows, err
+}
+
+// lateMode is the mechanism that delays a commit.
+type lateMode int
+
+const (
+	// lateLocked is a COMMIT in transit. The transaction keeps its row locks, as in PostgreSQL.
+	lateLocked lateMode = iota
+	// lateConditional is a conditional write in transit, as in DynamoDB. It holds no locks and
+	// fails if a row that it read has changed.
+	lateConditional
+	// lateQueued is an update waiting for group commit. Its function runs after the caller has
+	// given up, and sees the rows as they are then.
+	lateQueued
+
+	lateModes
+)
+
+// rowLock is a lock held by a late transaction.
+type rowLock struct {
+	db  store.DB
+	key store.Key
+}
+
+func (d *DB) locked(row store.Access) bool { return slices.Contains(d.w.locks, rowLock{d.db, row.Key}) }
+
+var errPostponed = errors.New("sim: commit postponed")
+
+// commitLate runs op without committing, and schedules the commit.
+func (d *DB) commitLate(op store.Op, f callFaults) {
+	rows, err := d.execute(op, errPostponed)
+	if !errors.Is(err, errPostponed) {
+		return // the update failed, so there is nothing to commit
+	}
+
+	var locks []rowLock
+	for _, row := range rows {
+		if f.lateMode == lateLocked && (row.Written || row.Old != nil) {
+			locks = append(locks, rowLock{d.db, row.Key})
+		}
+	}
+	d.w.locks = append(d.w.locks, locks...)
+
+	d.w.After(f.late, func() {
+		for _, lock := range locks {
+			d.w.locks = remove(d.w.locks, lock)
+		}
+		if f.lateMode != lateQueued || d.p.dead {
+			op.Decide = applyIfUnchanged(rows)
+		}
+		d.w.record(d.p.Name, op.Name, "late "+outcomeOf(d.commit(op)), subjectOf(op.Reads))
+	})
+}
+
+// applyIfUnchanged returns an update that repeats a transaction's writes if its reads still hold.
+func applyIfUnchanged(rows []store.Access) func(*store.Tx) error {
+	return func(tx *store.Tx) error {
+		for _, row := range rows {
+			if row.Read && !slices.Equal(tx.Row(row.Key), row.Old) {
+				return store.Conflict(nil)
+			}
+		}
+		for _, row := range rows {
+			if row.Written {
+				tx.SetRow(row.Key, row.New)
+			}
+		}
+		return nil
+	}
+}
+
+// Within implements store.Transactor.
+func (d *DB) Within(tx store.DB) store.DB { return tx }
+
+// Transact implements store.Transactor with the optimistic transactions of package memory. Each
+// read is a separate call, so other tasks run while the transaction is open. The commit is an update
+// named opts.Name, or "commit", and is subject to the same faults as any other.
+func (d *DB) Transact(ctx context.Context, opts store.TxOptions, f func(context.Context, store.DB) error) error {
+	run := func(tx store.DB) error { return f(store.ContextWithTx(ctx, d, tx), tx) }
+
+	return buffered.Transact(d, &d.instance, run, func(read map[store.Key]store.Row, writes []store.Write) error {
+		keys := slices.SortedFunc(maps.Keys(read), store.CompareKeys)
+
+		var rows []store.Access
+		for _, key := range keys {
+			rows = append(rows, store.Access{Key: key, Old: read[key], Read: true})
+		}
+		for _, write := range writes {
+			rows = append(rows, store.Access{Key: write.Key, New: write.Row, Written: true})
+		}
+
+		return d.Update(ctx, store.Op{
+			Name:   cmp.Or(opts.Name, "commit"),
+			Now:    opts.Now,
+			Reads:  keys,
+			Decide: applyIfUnchanged(rows),
+		})
+	})
+}

@@ -1,0 +1,238 @@
+package sim
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/retryproof/retryproof"
+)
+
+// background is the context for calls that have reached their server. They run to completion even
+// if the caller gives up.
+var background = context.Background()
+
+// link connects a process to external systems. Each call over it is traced and can be faulted.
+type link struct {
+	w *World
+	p *Process
+}
+
+// The faults that an [Injection] or a [ScriptedFault] can request.
+const (
+	CrashBefore  = "crash-before" // kill the process before the call is sent
+	CrashAfter   = "crash-after"  // kill the process before it receives the response
+	LoseResponse = "lose"         // execute the call and return Unknown
+	Reject       = "reject"       // return NotDone without executing the call
+	FailRegion   = "fail-region"  // fail the home Region before the call
+
+	// These need a duration, so they are only available in a ScriptedFault.
+	PauseBefore = "pause-before" // suspend the process before the call
+	CommitLate  = "commit-late"  // return Unknown, hold the row locks and commit later
+	Outage      = "outage"       // commit, return Unknown, then reject the process's database calls
+)
+
+// Injection is a fault at a numbered call; see [Exhaust].
+type Injection struct {
+	// Call is the number of the call, counted from 1 across all processes.
+	Call int
+	// Do is the fault, such as [CrashBefore].
+	Do string
+}
+
+func rejectedError(op string) error {
+	return retryproof.Reject(retryproof.CodeUnavailable, op+": connection refused", nil)
+}
+
+func noResponseError(op string) error {
+	return &retryproof.Error{Outcome: retryproof.Unknown, Code: retryproof.CodeUnknown, Message: op + ": no response"}
+}
+
+// callFaults holds the faults drawn for one call.
+type callFaults struct {
+	reject, lose            bool
+	crashBefore, crashAfter bool
+	slow, pause             time.Duration
+
+	// The remaining faults apply only to databases.
+	conflict     bool
+	late, outage time.Duration
+	lateMode     lateMode
+}
+
+// drawFaults combines the scripted, injected and random faults for the next call.
+func (w *World) drawFaults(kind string, script ScriptedFault) callFaults {
+	w.calls++
+	if inject := w.options.Inject; inject.Call == w.calls {
+		script.Do = inject.Do
+	}
+
+	var f callFaults
+	switch script.Do {
+	case CrashBefore:
+		f.crashBefore = true
+	case CrashAfter:
+		f.crashAfter = true
+	case LoseResponse:
+		f.lose = true
+	case Reject:
+		f.reject = true
+	case CommitLate:
+		f.late = script.For
+	case Outage:
+		f.lose, f.outage = true, script.For
+	case FailRegion:
+		w.FailHome()
+	}
+
+	if w.faulty {
+		w.addRandomFaults(&f, kind == "store")
+	}
+	return f
+}
+
+func (w *World) addRandomFaults(f *callFaults, database bool) {
+	c := &w.chaos
+	switch {
+	case w.chance(c.Reject):
+		f.reject = true
+	case w.chance(c.Lose):
+		f.lose = true
+	case database && w.chance(c.Late):
+		f.late, f.lateMode = w.extent(c.MaxLate), lateMode(w.pick(int(lateModes)))
+	case database && w.chance(c.Conflict):
+		f.conflict = true
+	}
+
+	if database && (f.lose || f.late > 0) && w.chance(c.Outage) {
+		f.outage = w.extent(c.MaxOutage)
+	}
+	if w.chance(c.Slow) {
+		f.slow = w.extent(c.MaxSlow)
+	}
+	if w.chance(c.Crash) {
+		f.crashBefore = w.pick(2) == 0
+		f.crashAfter = !f.crashBefore
+	}
+	if w.chance(c.Pause) {
+		f.pause = w.extent(c.MaxPause)
+	}
+}
+
+// upTo returns a random duration in [0, d].
+func (w *World) upTo(d time.Duration) time.Duration {
+	return time.Duration(w.rand.Int64N(int64(d) + 1))
+}
+
+// enter draws a call's faults and applies those that precede sending it.
+func (x *link) enter(kind, op, subject string) callFaults {
+	x.p.resumeAfterPause()
+	f := x.w.drawFaults(kind, x.scripted(op))
+	if f.crashBefore {
+		x.w.crash(x.p, op, subject)
+	}
+	return f
+}
+
+// request simulates the way to the server. If it returns an error, the call must not be executed.
+func (x *link) request(ctx context.Context, kind, op, subject string) (callFaults, error) {
+	w := x.w
+	f := x.enter(kind, op, subject)
+
+	// With jitter, every call yields, so other tasks can run between any two calls.
+	if d := w.latency(kind) + f.slow; d > 0 || w.options.Jitter > 0 {
+		if err := w.wait(waitable(ctx), d); err != nil {
+			w.record(x.p.Name, op, OutcomeTimedOut, subject)
+			return f, errors.Join(noResponseError(op), err)
+		}
+	}
+
+	if f.reject {
+		return f, x.reject(op, subject)
+	}
+	return f, nil
+}
+
+func (x *link) reject(op, subject string) error {
+	x.w.counts.Rejections++
+	x.w.record(x.p.Name, op, OutcomeRejected, subject)
+	return rejectedError(op)
+}
+
+// respond simulates the way back for a call that returned err. It returns what the caller sees.
+func (x *link) respond(f callFaults, op, subject string, err error) error {
+	x.w.record(x.p.Name, op, outcomeOf(err), subject)
+	if f.crashAfter {
+		x.w.crash(x.p, op, subject)
+	}
+	if f.pause > 0 {
+		x.pause(f.pause)
+	}
+	if f.lose {
+		x.w.record(x.p.Name, op, OutcomeResponseLost, subject)
+		err = noResponseError(op)
+	}
+
+	x.p.resumeAfterPause()
+	return err
+}
+
+// pause suspends the process for d.
+func (x *link) pause(d time.Duration) {
+	x.w.counts.Pauses++
+	x.w.record(x.p.Name, "pause", d.String(), "")
+	x.p.Pause(d)
+}
+
+// do runs one call over the link. execute must not block.
+func (x *link) do(ctx context.Context, kind, op, subject string, execute func() error) error {
+	f, err := x.request(ctx, kind, op, subject)
+	if err != nil {
+		return err
+	}
+	if f.lose {
+		x.w.counts.LostReplies++
+	}
+	return x.respond(f, op, subject, execute())
+}
+
+// call is like [link.do] for a call with a result.
+func call[T any](x *link, ctx context.Context, kind, op, subject string, execute func() (T, error)) (T, error) {
+	var result, zero T
+	err := x.do(ctx, kind, op, subject, func() (err error) {
+		result, err = execute()
+		return err
+	})
+	if err != nil {
+		return zero, err
+	}
+	return result, nil
+}
+
+// outcomeOf describes a call's result for the trace.
+func outcomeOf(err error) string {
+	switch {
+	case err == nil:
+		return OutcomeOK
+	case retryproof.CodeOf(err) == retryproof.CodeConflict:
+		return OutcomeConflict
+	}
+	return retryproof.OutcomeOf(err).String()
+}
+
+// latency draws the one-way latency for a kind of call.
+func (w *World) latency(kind string) time.Duration {
+	d := w.options.Latency[kind]
+	if w.options.Jitter > 0 {
+		d += w.upTo(w.options.Jitter)
+	}
+	return d
+}
+
+// crash kills the process and schedules its restart.
+func (w *World) crash(p *Process, op, subject string) {
+	w.counts.Crashes++
+	w.record(p.Name, op, OutcomeCrash, subject)
+	w.restart(p)
+	p.Kill()
+}

@@ -1,0 +1,389 @@
+package sim
+
+import (
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/retryproof/retryproof/internal/entropy"
+	"github.com/retryproof/retryproof/payments"
+	"github.com/retryproof/retryproof/payments/psp"
+	"github.com/retryproof/retryproof/queue"
+	queuememory "github.com/retryproof/retryproof/queue/memory"
+)
+
+// Mutant disables one safeguard by changing the service's dependencies, configuration or clients.
+// Production code is never modified. The function fields are optional, and mutants can be combined.
+type Mutant struct {
+	// Name identifies the safeguard, as in "retryproof explore --without NAME".
+	Name string
+	// Description states what the system does without the safeguard.
+	Description string
+	// Violations lists the rules that the mutant is expected to violate. At least one must be found.
+	Violations []string
+
+	// Rows is called once per world. Its filter applies to all processes and keeps its state across
+	// restarts. The argument is an accurate clock.
+	Rows func(now func() time.Time) RowFilter
+	// Deps changes the dependencies of each process as it starts.
+	Deps func(*Incarnation)
+	// Config changes the service's configuration.
+	Config func(*payments.Config)
+	// Buyer changes each buyer.
+	Buyer func(*Buyer)
+	// Plan makes the relevant faults more likely. A correct system must tolerate the changed plan.
+	Plan func(*Plan)
+}
+
+// Incarnation is a node's process that is about to start, together with its dependencies.
+type Incarnation struct {
+	*payments.Deps
+	*link
+
+	conn       *DB
+	middleware func(http.Handler) http.Handler
+}
+
+// Process returns the process.
+func (in *Incarnation) Process() *Process { return in.p }
+
+// filter applies f to this process only.
+func (in *Incarnation) filter(f RowFilter) { in.DB = f.Wrap(in.DB) }
+
+// Mutants returns the built-in mutants, in the order in which a payment passes their safeguards.
+func Mutants() []Mutant { return slices.Clone(mutants) }
+
+// MutantNames returns the names of [Mutants].
+func MutantNames() []string {
+	var names []string
+	for _, m := range mutants {
+		names = append(names, m.Name)
+	}
+	return names
+}
+
+// MutantOf returns the named built-in mutant. The error lists the valid names.
+func MutantOf(name string) (Mutant, error) {
+	for _, m := range mutants {
+		if m.Name == name {
+			return m, nil
+		}
+	}
+	return Mutant{}, fmt.Errorf("unknown safeguard %q; valid safeguards: %s", name, strings.Join(MutantNames(), ", "))
+}
+
+var mutants = []Mutant{
+	{
+		Name:        "key-before-send",
+		Description: "the client generates a new key for every attempt",
+		Violations:  []string{ViolationDoubleCharge},
+		Buyer: func(b *Buyer) {
+			b.KeyOf = func(i *Intent, try int) string { return fmt.Sprintf("%s-try-%d", i.Key, try) }
+		},
+	},
+	{
+		Name:        "scope-caller",
+		Description: "keys are not scoped by caller",
+		Violations:  []string{ViolationCrossCaller},
+		Rows:        ignoreCaller,
+		Plan: func(p *Plan) {
+			p.SameKeys, p.Behavior.SameOrders, p.Buyers = true, true, max(p.Buyers, 2)
+		},
+	},
+	{
+		Name:        "fingerprint",
+		Description: "a known key is replayed even if the request differs",
+		Violations:  []string{ViolationWrongAmount},
+		Rows:        ignoreFingerprint,
+		Plan:        (*Plan).edit,
+	},
+	{
+		Name:        "guard",
+		Description: "only the expiring claim links a key to its payment",
+		Violations:  []string{ViolationDoubleCharge, ViolationContradictory, ViolationLostEffect},
+		Deps:        withoutDurableGuard,
+	},
+	{
+		Name:        "intent-first",
+		Description: "the payment is recorded only after the processor responds",
+		Violations:  []string{ViolationLostEffect, ViolationVoidedRan, ViolationStuck},
+		Deps:        recordAfterCall,
+		Plan:        func(p *Plan) { p.Chaos.Crash = max(p.Chaos.Crash, 0.02) },
+	},
+	{
+		Name:        "derived-psp-key",
+		Description: "each charge attempt uses a new processor key",
+		Violations:  []string{ViolationDoubleCharge, ViolationLostEffect},
+		Deps: func(in *Incarnation) {
+			in.PSP = rekeyedCharges{in.PSP, func(psp.ChargeRequest) string { return entropy.Token(in.Rand) }}
+		},
+	},
+	{
+		Name:        "unknown",
+		Description: "a processor timeout is recorded as FAILED",
+		Violations:  []string{ViolationLostEffect, ViolationDoubleCharge},
+		Deps:        func(in *Incarnation) { in.PSP = timeoutAsDecline{in.PSP} },
+		Plan:        func(p *Plan) { p.Behavior.PayAgain = 1 },
+	},
+	{
+		Name:        "pointer",
+		Description: "a 202 response is replayed like a final response",
+		Violations:  []string{ViolationContradictory},
+		Rows:        replayPendingResponse,
+	},
+	{
+		Name:        "owner-check",
+		Description: "an attempt stores its result without checking that it still holds the lease",
+		Violations:  []string{ViolationContradictory},
+		Deps:        withoutFencing("api"),
+	},
+	{
+		Name:        "takeover-reads-guard",
+		Description: "a takeover trusts the claim and recreates the payment",
+		Violations:  []string{ViolationContradictory, ViolationDoubleCharge, ViolationVoidedRan},
+		Deps:        trustClaimOnTakeover,
+		Plan: func(p *Plan) {
+			p.expireProcessorKeys(100 * time.Second)
+			p.Chaos.Crash, p.Behavior.Late = max(p.Chaos.Crash, 0.02), 1
+		},
+	},
+	{
+		Name:        "lease-margin",
+		Description: "a lease is used as a lock, without a clock skew margin or fencing",
+		Violations:  []string{ViolationContradictory},
+		Deps:        withoutFencing("api"),
+		Config:      func(c *payments.Config) { c.Margin = 1 },
+		Plan:        func(p *Plan) { p.Chaos.Skew = max(p.Chaos.Skew, 3*time.Second) },
+	},
+	{
+		Name:        "deadline",
+		Description: "the request deadline ignores time spent queued before the handler",
+		Violations:  []string{ViolationDoubleCharge, ViolationLostEffect},
+		Deps:        func(in *Incarnation) { in.Arrived = nil },
+		Plan: func(p *Plan) {
+			p.trustDeadline()
+			p.Chaos.Queue, p.Chaos.MaxQueue = max(p.Chaos.Queue, 0.2), 20*time.Second
+		},
+	},
+	{
+		Name:        "void",
+		Description: "a status check returns 404 for an unused key without voiding it",
+		Violations:  []string{ViolationDoubleCharge, ViolationLostEffect},
+		Buyer:       func(b *Buyer) { b.StatusRequest = getPayment },
+		Plan: func(p *Plan) {
+			p.Behavior.CheckStatus, p.Behavior.ShortTimeout = 1, 1
+			p.Chaos.Queue, p.Chaos.MaxQueue = max(p.Chaos.Queue, 0.3), 6*time.Second
+		},
+	},
+	{
+		Name:        "transitions",
+		Description: "recovery writes its result even if the state has changed",
+		Violations:  []string{ViolationContradictory},
+		Deps:        withoutFencing("resolver"),
+		Plan:        (*Plan).deliverWebhooksOnly,
+	},
+	{
+		Name:        "commit-readback",
+		Description: "an unacknowledged COMMIT is treated as a rollback and recorded as FAILED",
+		Violations:  []string{ViolationLostEffect, ViolationDoubleCharge, ViolationContradictory},
+		Deps:        assumeRollback,
+		Plan: func(p *Plan) {
+			p.Chaos.Late = max(p.Chaos.Late, 0.05)
+			p.Behavior.TrustDeadline = false // unsafe with late commits
+		},
+	},
+	{
+		Name:        "release-mark",
+		Description: "a released key is deleted, so a delayed write can claim it again",
+		Violations:  []string{ViolationFalseNotDone},
+		Rows:        deleteReleasedClaims,
+		Plan: func(p *Plan) {
+			p.Chaos.Late, p.Chaos.MaxLate, p.Chaos.Reject = 0.25, 30*time.Second, 0.25
+			p.Behavior.TrustNotDone, p.Behavior.TrustDeadline, p.Config.ResolveUnknownOnly = 1, false, false
+		},
+	},
+	{
+		Name:        "psp-window",
+		Description: "charges and refunds are retried after the processor has expired their key",
+		Violations:  []string{ViolationDoubleCharge, ViolationWrongAmount, ViolationLostEffect},
+		Config: func(c *payments.Config) {
+			c.PSPWindow, c.PSPWindowMargin = 10*365*24*time.Hour, time.Hour
+		},
+		Plan: func(p *Plan) {
+			p.expireProcessorKeys(100 * time.Second)
+			p.Partition = Partition{From: time.Second, For: 3 * time.Minute}
+		},
+	},
+	{
+		Name:        "refund-key",
+		Description: "each refund attempt uses a new processor key",
+		Violations:  []string{ViolationWrongAmount},
+		Deps:        func(in *Incarnation) { in.PSP = randomRefundKeys{in.PSP, in.Rand} },
+		Plan:        func(p *Plan) { p.Behavior.Refund, p.Config.ResolveUnknownOnly = 1, false },
+	},
+	{
+		Name:        "outbox-in-tx",
+		Description: "events are sent after the commit instead of through the outbox",
+		Violations:  []string{ViolationLostEvent, ViolationLostEffect},
+		Deps:        publishAfterCommit,
+	},
+	{
+		Name:        "stored-event-id",
+		Description: "the relay generates a new message ID for every send",
+		Violations:  []string{ViolationDoubleCredit},
+		Deps: func(in *Incarnation) {
+			in.Queue = queueHook{Queue: in.Queue, send: func(m *queue.Message) {
+				m.ID += ":" + entropy.Token(in.Rand)
+			}}
+			deduplicateBy(in, cutRandomSuffix)
+		},
+	},
+	{
+		Name:        "ack-before-delete",
+		Description: "the relay deletes an event even if its send failed",
+		Violations:  []string{ViolationLostEvent},
+		Deps:        func(in *Incarnation) { in.Queue = fireAndForget{in.Queue} },
+	},
+	{
+		Name:        "inbox",
+		Description: "every delivery of an event credits the merchant",
+		Violations:  []string{ViolationDoubleCredit},
+		Deps: func(in *Incarnation) {
+			deduplicateBy(in, func(*queue.Delivery) string { return ":" + entropy.Token(in.Rand) })
+		},
+	},
+	{
+		Name:        "inbox-in-tx",
+		Description: "the inbox row is committed separately, before the credit",
+		Violations:  []string{ViolationLostEffect, ViolationMissingNotice},
+		Deps:        markInboxSeparately,
+	},
+	{
+		Name:        "finish-unfinished",
+		Description: "an unsent notification is not retried, on redelivery or in the background",
+		Violations:  []string{ViolationMissingNotice},
+		Deps:        notifyOnFirstDeliveryOnly,
+	},
+	{
+		Name:        "intent-record",
+		Description: "every delivery of an event sends a notification",
+		Violations:  []string{ViolationStacked},
+		Rows:        ignoreSentState,
+	},
+	{
+		Name:        "replace-id",
+		Description: "notifications have no replace ID",
+		Violations:  []string{ViolationStacked},
+		Deps:        func(in *Incarnation) { in.Push = withoutReplaceID{in.Push} },
+	},
+	{
+		Name:        "primary-reads",
+		Description: "keys are looked up on a replica with 3 s of lag",
+		Violations:  []string{ViolationContradictory},
+		Rows:        readFromReplica,
+	},
+	{
+		Name:        "dedup-session",
+		Description: "the consumer relies on an idempotent producer, which deduplicates only within a session",
+		Violations:  []string{ViolationDoubleCredit},
+		Deps:        trustQueue,
+		Plan:        func(p *Plan) { p.Log, p.Regions = &Log{}, nil },
+	},
+	{
+		Name:        "dedup-window",
+		Description: "the consumer relies on a 10 s deduplication window, but a relay lease lasts 15 s",
+		Violations:  []string{ViolationDoubleCredit},
+		Deps:        trustQueue,
+		Plan:        onQueue(func(f *queue.Features) { f.DedupWindow = 10 * time.Second }),
+	},
+	{
+		Name:        "dedup-group",
+		Description: "the consumer relies on per-group deduplication, but each relay process uses new groups",
+		Violations:  []string{ViolationDoubleCredit},
+		Deps: func(in *Incarnation) {
+			suffix := fmt.Sprintf(" by %s since %v", in.p.Name, in.w.now)
+			in.Queue = queueHook{Queue: in.Queue, send: func(m *queue.Message) { m.Group += suffix }}
+			trustQueue(in)
+		},
+		Plan: onQueue(func(f *queue.Features) { f.DedupScope = queue.DedupPerGroup }),
+	},
+	{
+		Name:        "dedup-id",
+		Description: "the queue deduplicates by content, and the body has no ID",
+		Violations:  []string{ViolationLostEffect},
+		Deps:        omitIDsFromBody,
+		Plan: func(p *Plan) {
+			p.Queue, p.Log = queuememory.Config{ContentBasedDedup: true}, nil
+		},
+	},
+	{
+		Name:        "home-region",
+		Description: "each Region claims keys and writes in its local replica",
+		Violations:  []string{ViolationDoubleCredit, ViolationUnbalanced, ViolationContradictory},
+		Deps: func(in *Incarnation) {
+			in.p.unrouted = true
+			if in.p.region > 0 {
+				in.conn.db = in.w.Database(in.p.region)
+			}
+		},
+		Plan: func(p *Plan) {
+			p.twoRegions(3 * time.Second)
+			p.Regions.Route, p.Chaos.Duplicate = true, max(p.Chaos.Duplicate, 0.5)
+		},
+	},
+	{
+		Name:        "derived-event-id",
+		Description: "event IDs are random instead of derived from the payment",
+		Violations:  []string{ViolationDoubleCredit},
+		Deps:        randomEventIDs,
+		Plan:        failingHome,
+	},
+	{
+		Name:        "region-free-key",
+		Description: "the second Region includes its name in processor keys",
+		Violations:  []string{ViolationDoubleCharge},
+		Deps: func(in *Incarnation) {
+			if in.p.region > 0 {
+				in.PSP = rekeyedCharges{in.PSP, func(r psp.ChargeRequest) string { return r.Reference + ":R2:1" }}
+			}
+		},
+		Plan: failingHome,
+	},
+	{
+		Name:        "full-flush",
+		Description: "a restarted job rewrites only the totals that it recomputes",
+		Violations:  []string{ViolationSinkWrong},
+		Rows:        skipFlush,
+		Plan:        crashingTotals(Totals{Zones: true}),
+	},
+	{
+		Name:        "barrier-tag",
+		Description: "totals are tagged with the last completed checkpoint",
+		Violations:  []string{ViolationSinkWrong},
+		Rows:        tagByCompletion,
+		Plan:        crashingTotals(Totals{Zones: true}),
+	},
+	{
+		Name:        "checkpointed-dedup",
+		Description: "changes are deduplicated in a cache that is not restored with the checkpoint",
+		Violations:  []string{ViolationSinkWrong},
+		Rows:        deduplicateInCache,
+		Plan:        crashingTotals(Totals{}),
+	},
+	{
+		Name:        "watermark-floor",
+		Description: "the watermark restarts at zero",
+		Violations:  []string{ViolationSinkWrong},
+		Rows:        resetWatermark,
+		Plan:        lateOrders,
+	},
+	{
+		Name:        "event-time-expiry",
+		Description: "event IDs expire after 2 h of processing time instead of event time",
+		Violations:  []string{ViolationSinkWrong},
+		Rows:        expireByProcessingTime,
+		Plan:        crashingTotals(Totals{Redeliver: true, Downtime: 3 * time.Hour}),
+	},
+}

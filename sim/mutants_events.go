@@ -1,0 +1,234 @@
+package sim
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/retryproof/retryproof/internal/entropy"
+	"github.com/retryproof/retryproof/patterns/notify"
+	"github.com/retryproof/retryproof/patterns/push"
+	"github.com/retryproof/retryproof/queue"
+	queuememory "github.com/retryproof/retryproof/queue/memory"
+	"github.com/retryproof/retryproof/store"
+)
+
+// publishAfterCommit sends a transaction's events directly instead of writing them to the outbox.
+func publishAfterCommit(in *Incarnation) {
+	db := in.DB
+	in.DB = updateHook{db, opTransition, func(ctx context.Context, op store.Op) error {
+		var events []store.Row
+		intercept := RowFilter{
+			Begin: func(store.Op) { events = nil },
+			Write: func(_ string, writes []store.Write) (kept []store.Write) {
+				for _, w := range writes {
+					if w.Key.Table == outboxTable {
+						events = append(events, w.Row)
+					} else {
+						kept = append(kept, w)
+					}
+				}
+				return kept
+			},
+		}
+		if err := intercept.Wrap(db).Update(ctx, op); err != nil {
+			return err
+		}
+
+		for _, row := range events {
+			// The payment has committed, so a send error cannot fail it.
+			_ = in.Queue.Send(ctx, queue.Message{
+				ID:    db.ID().Name(Column(outboxTable, row, "event_id").Text),
+				Group: db.ID().Name(Column(outboxTable, row, "group_key").Text),
+				Type:  Column(outboxTable, row, "type").Text,
+				Body:  []byte(Column(outboxTable, row, "body").Text),
+			})
+		}
+		return nil
+	}}
+}
+
+// randomEventIDs appends a random suffix to each event ID as it is written to the outbox.
+func randomEventIDs(in *Incarnation) {
+	in.filter(RowFilter{Write: func(_ string, writes []store.Write) []store.Write {
+		for i, w := range writes {
+			if w.Key.Table == outboxTable && w.Insert {
+				writes[i].Key.At[columnIndex(outboxTable, "event_id")].Text += ":" + entropy.Token(in.Rand)
+			}
+		}
+		return writes
+	}})
+	deduplicateBy(in, cutRandomSuffix)
+}
+
+// queueHook edits messages as they are sent or received.
+type queueHook struct {
+	queue.Queue
+	send    func(*queue.Message)
+	receive func(*queue.Delivery)
+}
+
+func (q queueHook) Send(ctx context.Context, m queue.Message) error {
+	if q.send != nil {
+		q.send(&m)
+	}
+	return q.Queue.Send(ctx, m)
+}
+
+func (q queueHook) Receive(ctx context.Context, limit int) ([]queue.Delivery, error) {
+	deliveries, err := q.Queue.Receive(ctx, limit)
+	if q.receive != nil {
+		for i := range deliveries {
+			q.receive(&deliveries[i])
+		}
+	}
+	return deliveries, err
+}
+
+// deduplicateBy makes the consumer treat deliveries of one event as distinct if their suffixes
+// differ. The suffix goes into the inbox key, and into the ledger reference, which also deduplicates.
+func deduplicateBy(in *Incarnation, suffixOf func(*queue.Delivery) string) {
+	suffixes := map[string]string{} // by event ID, for its latest delivery
+	in.Queue = queueHook{Queue: in.Queue, receive: func(d *queue.Delivery) {
+		suffix := suffixOf(d)
+		suffixes[localID(d.ID)] = suffix
+	}}
+
+	in.filter(RowFilter{Key: func(op string, key store.Key) store.Key {
+		if op == opInboxApply && (key.Table == inboxTable || key.Table == postingsTable || key.Table == changesTable) {
+			for i, value := range key.At {
+				key.At[i].Text += suffixes[localID(value.Text)]
+			}
+		}
+		return key
+	}})
+}
+
+// cutRandomSuffix restores a delivery's event ID and returns the suffix that a mutant had added.
+func cutRandomSuffix(d *queue.Delivery) string {
+	subject, suffix, _ := strings.Cut(d.ID, ":SUCCEEDED")
+	d.ID = subject + ":SUCCEEDED"
+	return suffix
+}
+
+// trustQueue makes the consumer recognize redeliveries of a message, but rely on the queue to drop
+// duplicate sends of an event. That is safe only if the queue never expires an ID.
+func trustQueue(in *Incarnation) {
+	deduplicateBy(in, func(d *queue.Delivery) string { return fmt.Sprintf(":%d", d.SentAt.UnixMicro()) })
+}
+
+// onQueue returns a plan change that uses a single, modified SQS FIFO queue.
+func onQueue(change func(*queue.Features)) func(*Plan) {
+	return func(p *Plan) {
+		features := queuememory.SQSFIFO()
+		change(&features)
+		p.Queue, p.Log, p.Regions = queuememory.Config{Features: &features}, nil, nil
+	}
+}
+
+// omitIDsFromBody moves an event's IDs to message attributes, which content-based deduplication in
+// SQS ignores. The Type field stands in for the attributes.
+func omitIDsFromBody(in *Incarnation) {
+	in.Queue = queueHook{
+		Queue: in.Queue,
+		send: func(m *queue.Message) {
+			var event struct {
+				Caller     string `json:"caller"`
+				MerchantID string `json:"merchant_id"`
+				Amount     int64  `json:"amount"`
+			}
+			must(json.Unmarshal(m.Body, &event))
+
+			body := fmt.Appendf(nil, "%s: %s pays %s %d", m.Type, event.Caller, event.MerchantID, event.Amount)
+			m.Type, m.Body = m.Type+"\n"+string(m.Body), body
+		},
+		receive: func(d *queue.Delivery) {
+			kind, body, _ := strings.Cut(d.Type, "\n")
+			d.Type, d.Body = kind, []byte(body)
+		},
+	}
+}
+
+// fireAndForget reports every send as successful.
+type fireAndForget struct{ queue.Queue }
+
+func (f fireAndForget) Send(ctx context.Context, m queue.Message) error {
+	_ = f.Queue.Send(ctx, m)
+	return nil
+}
+
+// markInboxSeparately commits the inbox row first and the handler's writes in a second transaction.
+func markInboxSeparately(in *Incarnation) {
+	db := in.DB
+	in.DB = updateHook{db, opInboxApply, func(ctx context.Context, op store.Op) error {
+		var rest []store.Write
+		inboxOnly := RowFilter{
+			Begin: func(store.Op) { rest = nil },
+			Write: func(_ string, writes []store.Write) (inbox []store.Write) {
+				for _, w := range writes {
+					if w.Key.Table == inboxTable {
+						inbox = append(inbox, w)
+					} else {
+						rest = append(rest, w)
+					}
+				}
+				return inbox
+			},
+		}
+		if err := inboxOnly.Wrap(db).Update(ctx, op); err != nil || len(rest) == 0 {
+			return err
+		}
+
+		op.Decide = func(tx *store.Tx) error {
+			for _, w := range rest {
+				tx.SetRow(w.Key, w.Row)
+			}
+			return nil
+		}
+		return db.Update(ctx, op)
+	}}
+}
+
+// notifyOnFirstDeliveryOnly hides a notification from everything but the delivery that created it.
+func notifyOnFirstDeliveryOnly(in *Incarnation) {
+	var created store.Key
+	in.Queue = queueHook{Queue: in.Queue, receive: func(*queue.Delivery) { created = store.Key{} }}
+
+	in.filter(RowFilter{
+		Write: func(_ string, writes []store.Write) []store.Write {
+			for _, w := range writes {
+				if w.Key.Table == notificationsTable && w.Insert {
+					created = w.Key
+				}
+			}
+			return writes
+		},
+		Read: func(_ string, key store.Key, row store.Row) store.Row {
+			if key.Table == notificationsTable && key != created {
+				return nil
+			}
+			return row
+		},
+	})
+}
+
+// ignoreSentState shows every notification to the consumer as pending and due.
+func ignoreSentState(func() time.Time) RowFilter {
+	return RowFilter{Read: func(op string, key store.Key, row store.Row) store.Row {
+		if row == nil || op != "read "+notificationsTable.Name {
+			return row
+		}
+		row = withColumn(key.Table, row, "state", store.S(notify.Pending))
+		return withColumn(key.Table, row, "next_attempt_at", store.Value{})
+	}}
+}
+
+// withoutReplaceID sends notifications that stack instead of replacing each other.
+type withoutReplaceID struct{ notify.Sender }
+
+func (s withoutReplaceID) Send(ctx context.Context, n push.Notification) error {
+	n.ReplaceID = ""
+	return s.Sender.Send(ctx, n)
+}

@@ -1,0 +1,334 @@
+package sim
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/idempotency"
+	"github.com/retryproof/retryproof/internal/entropy"
+	"github.com/retryproof/retryproof/payments"
+	"github.com/retryproof/retryproof/payments/psp"
+	"github.com/retryproof/retryproof/store"
+	"github.com/retryproof/retryproof/store/memory"
+)
+
+// updateHook replaces a database's Update, for mutants that act between transactions.
+type updateHook struct {
+	store.DB
+	name   string
+	update func(context.Context, store.Op) error
+}
+
+func (h updateHook) Update(ctx context.Context, op store.Op) error {
+	if op.Name == h.name {
+		return h.update(ctx, op)
+	}
+	return h.DB.Update(ctx, op)
+}
+
+// newClaim returns the claim that op would write to an empty database, or nil.
+func newClaim(op store.Op) store.Row {
+	if op.Name != opBegin {
+		return nil
+	}
+
+	db := memory.NewFrom(FixedRand{})
+	updateErr := db.Update(background, op)
+	rows, err := db.List(background, store.List{Table: claimsTable, Limit: 1})
+	if errors.Join(updateErr, err) != nil || len(rows) == 0 {
+		return nil
+	}
+	return rows[0]
+}
+
+// isOperationRow reports whether key names a claim or an operation.
+func isOperationRow(key store.Key) bool {
+	return key.Table == claimsTable || key.Table == operationsTable
+}
+
+// ignoreCaller stores all claims with the same idempotency key in one row. Payment IDs still include
+// the caller.
+func ignoreCaller(func() time.Time) RowFilter {
+	shared := map[store.Key]store.Key{}
+	return RowFilter{
+		Begin: func(op store.Op) {
+			if claim := newClaim(op); claim != nil {
+				shared[claimsTable.Of(claim)] = claimsTable.At(Column(claimsTable, claim, "client_key"))
+			}
+		},
+		Key: func(_ string, key store.Key) store.Key {
+			if stored, ok := shared[key]; ok {
+				return stored
+			}
+			return key
+		},
+	}
+}
+
+// ignoreFingerprint makes every stored fingerprint match the incoming request.
+func ignoreFingerprint(func() time.Time) RowFilter {
+	var claim store.Row
+	return RowFilter{
+		Begin: func(op store.Op) { claim = newClaim(op) },
+		Read: func(op string, key store.Key, row store.Row) store.Row {
+			if op != opBegin || claim == nil || row == nil || !isOperationRow(key) {
+				return row
+			}
+			return withColumn(key.Table, row, "fingerprint", Column(claimsTable, claim, "fingerprint"))
+		},
+	}
+}
+
+// withoutDurableGuard gives a key a new payment ID each time its claim has expired.
+func withoutDurableGuard(in *Incarnation) {
+	expired := func(h http.Header) bool {
+		scope := paymentScope(bearer(h), h.Get(idempotency.HeaderKey))
+		rows, err := in.w.home.Read(background, claimKey(scope))
+		must(err)
+
+		expires := timeColumn(claimsTable, rows[0], "expires_at")
+		return !expires.IsZero() && !expires.After(in.p.clockNow())
+	}
+
+	in.middleware = func(next http.Handler) http.Handler {
+		return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			for r.URL.Path == "/payments" && expired(r.Header) {
+				r.Header.Set(idempotency.HeaderKey, r.Header.Get(idempotency.HeaderKey)+"-expired")
+			}
+			next.ServeHTTP(w, r)
+		})
+	}
+}
+
+// recordAfterCall keeps a new payment and its operation in memory until the processor responds.
+func recordAfterCall(in *Incarnation) {
+	unwritten := map[store.Key]store.Row{}
+	holdBack := func(w store.Write) bool {
+		table := w.Key.Table
+		if table != operationsTable && table != paymentsTable {
+			return false
+		}
+		if !w.Insert || stateOf(table, w.Row) != "PENDING" || !strings.HasPrefix(w.Key.At[0].Text, "pay_") {
+			return false
+		}
+		unwritten[w.Key] = w.Row
+		return true
+	}
+
+	in.filter(RowFilter{
+		Read: func(op string, key store.Key, row store.Row) store.Row {
+			if row == nil && op == opTransition {
+				return unwritten[key]
+			}
+			return row
+		},
+		Write: func(op string, writes []store.Write) []store.Write {
+			if op == opBegin {
+				return slices.DeleteFunc(writes, holdBack)
+			}
+
+			// A transition to UNKNOWN writes only the operation, so add its payment.
+			for _, w := range writes {
+				key := paymentsTable.At(w.Key.At[0])
+				if w.Key.Table == operationsTable && stateOf(operationsTable, w.Row) == "UNKNOWN" && unwritten[key] != nil {
+					return append(writes, store.Write{Key: key, Row: unwritten[key]})
+				}
+			}
+			return writes
+		},
+	})
+}
+
+// replayPendingResponse shows retries the claim and the operation as they were at the first 202.
+func replayPendingResponse(func() time.Time) RowFilter {
+	frozen := map[store.Key]store.Row{}
+	return RowFilter{
+		Write: func(op string, writes []store.Write) []store.Write {
+			pending := slices.ContainsFunc(writes, func(w store.Write) bool {
+				return w.Key.Table == operationsTable && stateOf(operationsTable, w.Row) == "UNKNOWN"
+			})
+			for _, w := range writes {
+				if op == opTransition && pending && isOperationRow(w.Key) {
+					frozen[w.Key] = w.Row
+				}
+			}
+			return writes
+		},
+		Read: func(op string, key store.Key, row store.Row) store.Row {
+			if old := frozen[key]; old != nil && op == opBegin {
+				return old
+			}
+			return row
+		},
+	}
+}
+
+// withoutFencing makes a role's transitions unconditional. Each task sees the rows as they were
+// when it acquired its lease, so its owner and state checks always pass.
+func withoutFencing(role string) func(*Incarnation) {
+	type lease struct {
+		task *task
+		key  store.Key
+	}
+
+	return func(in *Incarnation) {
+		if roleOf(in.p.Name) != role {
+			return
+		}
+
+		leased := map[lease]store.Row{}
+		in.filter(RowFilter{
+			Write: func(op string, writes []store.Write) []store.Write {
+				for _, w := range writes {
+					if (op == opBegin || op == opTakeover) && isOperationRow(w.Key) {
+						leased[lease{in.w.current, w.Key}] = w.Row
+					}
+				}
+				return writes
+			},
+			Read: func(op string, key store.Key, row store.Row) store.Row {
+				if old := leased[lease{in.w.current, key}]; old != nil && op == opTransition {
+					return old
+				}
+				return row
+			},
+		})
+	}
+}
+
+// trustClaimOnTakeover hides the payment and its operation from a retry whose claim is in progress.
+func trustClaimOnTakeover(in *Incarnation) {
+	if roleOf(in.p.Name) != "api" {
+		return
+	}
+
+	var hidden store.Value
+	in.filter(RowFilter{
+		Read: func(op string, key store.Key, row store.Row) store.Row {
+			switch {
+			case op != opBegin && op != opTakeover:
+			case key.Table == claimsTable: // always read before the other two
+				hidden = store.Value{}
+				if stateOf(claimsTable, row) == "IN_PROGRESS" && Column(claimsTable, row, "endpoint").Text == "payments" {
+					hidden = Column(claimsTable, row, "operation_id")
+				}
+			case (key.Table == operationsTable || key.Table == paymentsTable) && key.At[0] == hidden:
+				return nil
+			}
+			return row
+		},
+	})
+}
+
+// assumeRollback marks a payment as FAILED when the commit of its result is not acknowledged.
+func assumeRollback(in *Incarnation) {
+	db := in.DB
+	in.DB = updateHook{db, opTransition, func(ctx context.Context, op store.Op) error {
+		err := db.Update(ctx, op)
+		if retryproof.CodeOf(err) != retryproof.CodeUnknown {
+			return err
+		}
+
+		i := slices.IndexFunc(op.Reads, func(key store.Key) bool { return key.Table == operationsTable })
+		operation := op.Reads[i]
+		payment := paymentsTable.At(operation.At[0])
+		op.Decide = func(tx *store.Tx) error {
+			if tx.Row(payment) == nil || stateOf(operationsTable, tx.Row(operation)) != "PENDING" {
+				return nil
+			}
+			for _, key := range []store.Key{operation, payment} {
+				tx.SetRow(key, withColumn(key.Table, tx.Row(key), "state", store.S("FAILED")))
+			}
+			return nil
+		}
+		return errors.Join(err, db.Update(ctx, op))
+	}}
+}
+
+// deleteReleasedClaims drops the tombstone that fences a released attempt's delayed writes.
+func deleteReleasedClaims(func() time.Time) RowFilter {
+	return RowFilter{Write: func(_ string, writes []store.Write) []store.Write {
+		for i, w := range writes {
+			if w.Key.Table == claimsTable && stateOf(claimsTable, w.Row) == "RELEASED" {
+				writes[i].Row = nil
+			}
+		}
+		return writes
+	}}
+}
+
+// readFromReplica serves existing claims and operations to new requests with 3 s of lag.
+func readFromReplica(now func() time.Time) RowFilter {
+	type version struct {
+		visibleAt time.Time
+		row       store.Row
+	}
+
+	history := map[store.Key][]version{}
+	return RowFilter{
+		Write: func(_ string, writes []store.Write) []store.Write {
+			for _, w := range writes {
+				if isOperationRow(w.Key) {
+					history[w.Key] = append(history[w.Key], version{now().Add(3 * time.Second), w.Row})
+				}
+			}
+			return writes
+		},
+		Read: func(op string, key store.Key, row store.Row) store.Row {
+			if op != opBegin || row == nil {
+				return row
+			}
+			for _, v := range slices.Backward(history[key]) {
+				if !v.visibleAt.After(now()) && v.row != nil {
+					return v.row
+				}
+			}
+			return row
+		},
+	}
+}
+
+// rekeyedCharges replaces the idempotency key of each charge.
+type rekeyedCharges struct {
+	payments.PSP
+	key func(psp.ChargeRequest) string
+}
+
+func (c rekeyedCharges) Charge(ctx context.Context, r psp.ChargeRequest) (psp.Charge, error) {
+	r.Key = c.key(r)
+	return c.PSP.Charge(ctx, r)
+}
+
+// timeoutAsDecline reports a charge with an unknown outcome as declined.
+type timeoutAsDecline struct{ payments.PSP }
+
+func (t timeoutAsDecline) Charge(ctx context.Context, r psp.ChargeRequest) (psp.Charge, error) {
+	charge, err := t.PSP.Charge(ctx, r)
+	if err == nil || retryproof.OutcomeOf(err) != retryproof.Unknown {
+		return charge, err
+	}
+
+	return psp.Charge{
+		Reference:   r.Reference,
+		Amount:      r.Amount,
+		Currency:    r.Currency,
+		State:       psp.Declined,
+		DeclineCode: "timeout",
+	}, nil
+}
+
+// randomRefundKeys sends each refund attempt with a new idempotency key.
+type randomRefundKeys struct {
+	payments.PSP
+	rand entropy.Source
+}
+
+func (k randomRefundKeys) Refund(ctx context.Context, r psp.RefundRequest) (psp.Refund, error) {
+	r.Key = entropy.Token(k.rand)
+	return k.PSP.Refund(ctx, r)
+}

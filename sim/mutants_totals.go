@@ -1,0 +1,102 @@
+package sim
+
+import (
+	"slices"
+	"time"
+
+	"github.com/retryproof/retryproof/store"
+)
+
+// IDRetention is how long the "event-time-expiry" mutant keeps an event ID, in processing time.
+const IDRetention = 2 * time.Hour
+
+// crashingTotals returns a plan change that applies t and makes crashes frequent.
+func crashingTotals(t Totals) func(*Plan) {
+	return func(p *Plan) {
+		p.Totals, p.Regions = t, nil
+		p.Chaos.Crash = max(p.Chaos.Crash, 0.03)
+		p.HealFor += 2 * t.Downtime
+	}
+}
+
+// lateOrders advances event time until the first payments' IDs expire, then redelivers them.
+func lateOrders(p *Plan) {
+	p.Totals, p.Regions = Totals{Redeliver: true, LateOrders: true}, nil
+	p.IntentsEach = max(p.IntentsEach, 2)
+}
+
+// skipFlush hides the results written after the last checkpoint, so a restart does not reset them.
+func skipFlush(func() time.Time) RowFilter {
+	return RowFilter{List: func(l store.List, rows []store.Row) []store.Row {
+		if l.Index == "tags" {
+			return nil
+		}
+		return rows
+	}}
+}
+
+// tagByCompletion tags results with the last checkpoint known to be complete. A checkpoint's
+// completion becomes known when the next one starts.
+func tagByCompletion(func() time.Time) RowFilter {
+	var last, complete int64
+	return RowFilter{Write: func(_ string, writes []store.Write) []store.Write {
+		for i, w := range writes {
+			table := w.Key.Table
+			tag := slices.IndexFunc(table.Columns, func(c store.Column) bool { return c.Name == "tag" })
+			switch {
+			case tag < 0 || w.Row == nil:
+			case table != checkpointsTable:
+				writes[i].Row = withColumn(table, w.Row, "tag", store.N(min(w.Row[tag].Int, complete)))
+			case w.Row[tag].Int != last:
+				last, complete = w.Row[tag].Int, last
+			}
+		}
+		return writes
+	}}
+}
+
+// deduplicateInCache drops changes that were read before, even if a restart discarded their results.
+func deduplicateInCache(func() time.Time) RowFilter {
+	seen := map[store.Key]bool{}
+	return RowFilter{List: func(l store.List, rows []store.Row) []store.Row {
+		if l.Table != changesTable {
+			return rows
+		}
+		return slices.DeleteFunc(rows, func(row store.Row) bool {
+			key := l.Table.Of(row)
+			duplicate := seen[key]
+			seen[key] = true
+			return duplicate
+		})
+	}}
+}
+
+// resetWatermark reads each checkpoint's watermark as zero.
+func resetWatermark(func() time.Time) RowFilter {
+	return RowFilter{Read: func(_ string, key store.Key, row store.Row) store.Row {
+		if key.Table != checkpointsTable || row == nil {
+			return row
+		}
+		return withColumn(key.Table, row, "watermark", store.N(0))
+	}}
+}
+
+// expireByProcessingTime hides event IDs once IDRetention has passed since they were written.
+func expireByProcessingTime(now func() time.Time) RowFilter {
+	writtenAt := map[store.Key]time.Time{}
+	return RowFilter{
+		Write: func(_ string, writes []store.Write) []store.Write {
+			for _, w := range writes {
+				if w.Key.Table == streamIDsTable {
+					writtenAt[w.Key] = now()
+				}
+			}
+			return writes
+		},
+		List: func(l store.List, rows []store.Row) []store.Row {
+			return slices.DeleteFunc(rows, func(row store.Row) bool {
+				return l.Table == streamIDsTable && now().Sub(writtenAt[l.Table.Of(row)]) > IDRetention
+			})
+		},
+	}
+}

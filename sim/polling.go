@@ -1,0 +1,221 @@
+package sim
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"time"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/clock"
+	"github.com/retryproof/retryproof/store"
+)
+
+// In production, background loops poll frequently and usually find nothing. The simulator skips
+// most of those polls by deriving from committed rows when work becomes due. Loops still poll at
+// random times, so faults also hit idle polls and a wrong estimate only delays work.
+
+// backlog tracks the rows that background loops have yet to process.
+type backlog struct {
+	events        dueRows // outbox events, with the time of their next attempt
+	leases        dueRows // leased outbox slots, with their expiry
+	notifications dueRows // pending notifications
+
+	// totalsUntil is the time until which the totals job may have work.
+	totalsUntil time.Duration
+}
+
+// dueRows is a set of rows with a time for each, in key order.
+type dueRows []dueRow
+
+type dueRow struct {
+	key store.Key
+	at  time.Time
+}
+
+// set adds or updates a row if it is pending, and removes it otherwise.
+func (r *dueRows) set(key store.Key, at time.Time, pending bool) {
+	i, found := slices.BinarySearchFunc(*r, key, func(row dueRow, key store.Key) int {
+		return store.CompareKeys(row.key, key)
+	})
+	if found {
+		*r = slices.Delete(*r, i, i+1)
+	}
+	if pending {
+		*r = slices.Insert(*r, i, dueRow{key, at})
+	}
+}
+
+// notifierDelay is how long the notifier leaves a new notification to the consumer that created it.
+const notifierDelay = 5 * time.Minute
+
+// track updates the backlog after a row was written, and wakes the loop that processes it.
+func (w *World) track(key store.Key, row store.Row) {
+	switch table := key.Table; table {
+	case operationsTable:
+		w.wakeRole("resolver")
+	case outboxTable:
+		w.backlog.events.set(key, timeColumn(table, row, "next_attempt_at"), row != nil)
+		w.wakeRole("relay")
+	case slotsTable:
+		expires := timeColumn(table, row, "lease_expires_at")
+		w.backlog.leases.set(key, expires, !expires.IsZero())
+		w.wakeRole("relay")
+	case notificationsTable:
+		due := timeColumn(table, row, "next_attempt_at")
+		if due.IsZero() {
+			due = timeColumn(table, row, "created_at").Add(notifierDelay)
+		}
+		w.backlog.notifications.set(key, due, stateOf(table, row) == "PENDING")
+		w.wakeRole("notifier")
+	case changesTable:
+		if row != nil {
+			w.wakeTotals()
+		}
+	}
+}
+
+// eachSendable yields the time at which each outbox group's first event can be claimed.
+func (b *backlog) eachSendable(yield func(time.Time)) {
+	const slot, group = 0, 1 // columns of the key
+
+	for i := range b.events {
+		event := &b.events[i]
+		if i > 0 && b.events[i-1].key.At[group] == event.key.At[group] {
+			continue
+		}
+
+		at := event.at
+		for _, lease := range b.leases {
+			if lease.key.At[slot] == event.key.At[slot] && lease.at.After(at) {
+				at = lease.at
+			}
+		}
+		yield(at)
+	}
+}
+
+// due returns the scheduler time at which the node next has work, or false if none is known.
+func (w *World) due(n *Node) (time.Duration, bool) {
+	var earliest time.Time
+	var found bool
+	consider := func(t time.Time) {
+		if !found || t.Before(earliest) {
+			earliest, found = t, true
+		}
+	}
+
+	switch n.Role {
+	case "relay":
+		w.backlog.eachSendable(consider)
+	case "resolver":
+		for _, t := range w.audit.unfinished {
+			if t.state == retryproof.StateUnknown || !w.options.Config.ResolveUnknownOnly {
+				consider(t.due)
+			}
+		}
+	case "notifier":
+		for _, notification := range w.backlog.notifications {
+			consider(notification.at)
+		}
+	case "totals":
+		return w.now, w.now < w.backlog.totalsUntil
+	case "worker":
+		at, ok := w.sites[n.region].queue.NextDue()
+		return at.Sub(Epoch), ok // the queue's clock is accurate
+	}
+
+	if earliest.IsZero() {
+		return 0, found
+	}
+	return n.p.trueTime(earliest.Add(2 * clock.Precision)), true
+}
+
+// nextPoll returns the time at which an idle node should poll.
+func (w *World) nextPoll(n *Node) time.Duration {
+	at := n.notAfter
+	if due, ok := w.due(n); ok {
+		at = min(at, due)
+	}
+	return max(at, n.notBefore)
+}
+
+// wakeRole reschedules the idle nodes of a role if work is now due earlier.
+func (w *World) wakeRole(role string) {
+	for _, n := range w.nodes {
+		if n.Role != role || n.idle == nil || n.p.dead {
+			continue
+		}
+		if at := w.nextPoll(n) + n.lag; at < n.idle.wake.at {
+			w.drop(n.idle.wake)
+			n.idle.wake = w.at(at, n.idle, nil)
+		}
+	}
+}
+
+// awaitWork blocks a node's loop until its next poll, for at least pause.
+func (w *World) awaitWork(n *Node, p *Process, pause time.Duration) {
+	maxIdle := cmp.Or(w.options.MaxIdle, time.Minute)
+	n.notBefore, n.notAfter = w.now+pause, w.now+w.upTo(maxIdle)
+	if w.healed {
+		n.notAfter += 10 * maxIdle
+	}
+
+	// A random lag varies the winner of races between nodes, and between recovery and retries.
+	n.lag = 0
+	if w.rand.IntN(2) == 0 {
+		n.lag = w.upTo(time.Second)
+		if n.Role == "resolver" {
+			n.lag *= 20
+		}
+	}
+
+	for at := w.nextPoll(n); at > w.now; at = w.nextPoll(n) {
+		n.idle = w.current
+		w.sleep(at + n.lag - w.now)
+		n.idle = nil
+		p.resumeAfterPause()
+	}
+}
+
+// Step returns a function that runs one iteration of the node's background loop in its current
+// process. It returns nil for an API node.
+func (n *Node) Step() func(context.Context) (int, error) {
+	switch s := n.System; n.Role {
+	case "relay":
+		return func(ctx context.Context) (int, error) { return s.RelayOnce(ctx, 0) }
+	case "worker":
+		return s.WorkOnce
+	case "resolver":
+		return s.ResolveOnce
+	case "notifier":
+		return s.NotifyOnce
+	case "totals":
+		return s.TotalsOnce
+	}
+	return nil
+}
+
+// startLoop runs the node's step repeatedly until its process dies.
+func (w *World) startLoop(n *Node) {
+	const shortest, afterError, longest = 50 * time.Millisecond, time.Second, 2 * time.Minute
+
+	step, p := n.Step(), n.p
+	w.Go(p, w.upTo(shortest), func() {
+		pause := shortest
+		for {
+			w.awaitWork(n, p, pause)
+			done, err := step(background)
+
+			due, ok := w.due(n)
+			switch {
+			case done > 0 || !ok || due > w.now:
+				pause = shortest
+			case err != nil:
+				pause = min(16*pause, afterError)
+			default: // work was expected but the step found none
+				pause = min(16*pause, longest)
+			}
+		}
+	})
+}
