@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/internal/engine"
 	"github.com/retryproof/retryproof/payments"
 )
 
@@ -26,7 +27,7 @@ func (a *auditor) inProgress(t *transfer) bool {
 	case retryproof.StatePending:
 		return true
 	case retryproof.StateUnknown:
-		return a.w.hasOperator || !a.unprovable(t) || !t.has(evidenceAlert)
+		return a.w.hasOperator || !a.unprovable(t) || !t.has(engine.EvidenceAlert)
 	case retryproof.StateSucceeded:
 		return t.credits == 0 || t.unrecordedReversal()
 	}
@@ -38,7 +39,7 @@ func (t *transfer) has(kind string) bool { return slices.Contains(t.evidence, ki
 
 // unrecordedReversal reports whether the bank returned a successful refund and no conflict shows it.
 func (t *transfer) unrecordedReversal() bool {
-	return t.reversed && t.settledAs == retryproof.StateSucceeded && !t.has(evidenceConflict)
+	return t.reversed && t.settledAs == retryproof.StateSucceeded && !t.has(engine.EvidenceConflict)
 }
 
 // unprovable reports whether t correctly stays UNKNOWN. That is so if the processor has no record
@@ -129,12 +130,12 @@ func (a *auditor) checkTransfer(t *transfer) {
 		a.violate(ViolationLostEffect, "%s is %s but was executed as %s", t.id, state, t.executions[0])
 	case a.unprovable(t) && !a.w.hasOperator:
 		a.w.counts.Unprovable++
-		if !t.has(evidenceAlert) {
+		if !t.has(engine.EvidenceAlert) {
 			a.violate(ViolationStuck, "%s is still UNKNOWN and raised no alert", t.id)
 		}
 	case !state.Final():
 		a.violate(ViolationStuck, "%s is still %s", t.id, state)
-	case t.needsEvidence && !a.externalOnly && !t.has(evidenceResolution):
+	case t.needsEvidence && !a.externalOnly && !t.has(engine.EvidenceResolution):
 		a.violate(ViolationNoEvidence, "%s was resolved as %s without recorded evidence", t.id, state)
 	case t.unrecordedReversal():
 		a.violate(ViolationNoEvidence, "%s was returned by the bank, but no conflict is recorded", t.id)

@@ -180,7 +180,7 @@ func (x *link) respond(f callFaults, op, subject string, err error) error {
 // pause suspends the process for d.
 func (x *link) pause(d time.Duration) {
 	x.w.counts.Pauses++
-	x.w.record(x.p.Name, "pause", d.String(), "")
+	x.w.record(x.p.Name, OpPause, d.String(), "")
 	x.p.Pause(d)
 }
 

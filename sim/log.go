@@ -92,7 +92,7 @@ func (p *logProducer) Send(ctx context.Context, m queue.Message) error {
 		w.After(w.extent(2*time.Second), func() {
 			_ = reach()
 			w.readLog()
-			w.record(p.x.p.Name, "log append", OutcomeDuplicate, m.ID)
+			w.record(p.x.p.Name, OpLogAppend, OutcomeDuplicate, m.ID)
 		})
 	}
 	if p.transactionalID != "" {
@@ -100,9 +100,9 @@ func (p *logProducer) Send(ctx context.Context, m queue.Message) error {
 		w.After(2*logTimeout, w.readLog)
 	}
 
-	err := p.retry(ctx, "log append", m.ID, reach)
+	err := p.retry(ctx, OpLogAppend, m.ID, reach)
 	if err == nil && p.transactionalID != "" {
-		err = p.retry(ctx, "log commit", m.ID, func() error { return w.log.Commit(s, w.outside.clockNow()) })
+		err = p.retry(ctx, OpLogCommit, m.ID, func() error { return w.log.Commit(s, w.outside.clockNow()) })
 	}
 	p.lost = err != nil
 	return err

@@ -3,6 +3,7 @@ package sim
 import (
 	"context"
 	"errors"
+	"math"
 	"net/http"
 	"slices"
 	"strings"
@@ -58,7 +59,7 @@ func ignoreCaller(func() time.Time) RowFilter {
 	return RowFilter{
 		Begin: func(op store.Op) {
 			if claim := newClaim(op); claim != nil {
-				shared[claimsTable.Of(claim)] = claimsTable.At(Column(claimsTable, claim, "client_key"))
+				shared[claimsTable.Of(claim)] = claimsTable.At(Column(claimsTable, claim, "idempotency_key"))
 			}
 		},
 		Key: func(_ string, key store.Key) store.Key {
@@ -87,11 +88,14 @@ func ignoreFingerprint(func() time.Time) RowFilter {
 // withoutDurableGuard gives a key a new payment ID each time its claim has expired.
 func withoutDurableGuard(in *Incarnation) {
 	expired := func(h http.Header) bool {
-		scope := paymentScope(bearer(h), h.Get(idempotency.HeaderKey))
-		rows, err := in.w.home.Read(background, claimKey(scope))
-		must(err)
+		id := store.S(derivedID(bearer(h), h.Get(idempotency.HeaderKey)))
+		claims, _ := in.conn.db.List(background, store.List{Table: claimsTable, Limit: math.MaxInt})
+		i := slices.IndexFunc(claims, func(row store.Row) bool { return Column(claimsTable, row, "operation_id") == id })
+		if i < 0 {
+			return false
+		}
 
-		expires := timeColumn(claimsTable, rows[0], "expires_at")
+		expires := timeColumn(claimsTable, claims[i], "expires_at")
 		return !expires.IsZero() && !expires.After(in.p.clockNow())
 	}
 

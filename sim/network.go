@@ -17,7 +17,7 @@ func (w *World) Deliver(n *Node, after time.Duration, m Message, responded func(
 		w.stamp(&m)
 		w.within(m.Queued, func() {
 			if n.p.dead {
-				w.record(n.Name, "http "+m.Label, OutcomeRejected, "")
+				w.record(n.Name, OpHTTP+m.Label, OutcomeRejected, "")
 				responded(Reply{}, errConnection)
 				return
 			}
@@ -38,7 +38,7 @@ func (w *World) within(d time.Duration, run func()) {
 // serve runs the node's handler on m.
 func (w *World) serve(n *Node, m Message) Reply {
 	n.p.resumeAfterPause()
-	began, event, id := w.now, "http "+m.Label, requested(m)
+	began, event, id := w.now, OpHTTP+m.Label, requested(m)
 	w.record(n.Name, event, OutcomeArrived, "")
 	w.audit.arrived(n.p, id)
 
@@ -73,7 +73,7 @@ func (w *World) Exchange(p *Process, m Message, timeout time.Duration) (reply Re
 	send := func(m Message, duplicated bool) {
 		n := w.apiNode(-1)
 		if n == nil || w.chance(w.chaos.Reject) {
-			w.record("net", "http "+m.Label, OutcomeRequestLost, "")
+			w.record("net", OpHTTP+m.Label, OutcomeRequestLost, "")
 			return
 		}
 		m.Queued = w.queued(m.Label)

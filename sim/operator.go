@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/internal/engine"
 	"github.com/retryproof/retryproof/payments/psp/emulator"
 )
 
@@ -107,7 +108,7 @@ func (w *World) resolution(o unknownItem) (resolutionJSON, bool) {
 	}
 
 	t := w.audit.byID[o.ID]
-	if !w.healed || w.now < w.healedAt+quietAfter || !w.audit.unprovable(t) || !t.has(evidenceAlert) {
+	if !w.healed || w.now < w.healedAt+quietAfter || !w.audit.unprovable(t) || !t.has(engine.EvidenceAlert) {
 		return resolutionJSON{}, false
 	}
 	state := retryproof.StateVoid

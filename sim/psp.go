@@ -70,7 +70,7 @@ func callPSP[T any](s faultyPSP, ctx context.Context, op, subject string, do fun
 
 func (s faultyPSP) Charge(ctx context.Context, r psp.ChargeRequest) (psp.Charge, error) {
 	w := s.x.w
-	return callPSP(s, ctx, "psp charge", r.Reference, func() (psp.Charge, error) {
+	return callPSP(s, ctx, OpPSPCharge, r.Reference, func() (psp.Charge, error) {
 		w.drawChargeFaults()
 		c, err := s.in.Charge(background, r)
 
@@ -102,7 +102,7 @@ func (s faultyPSP) Find(ctx context.Context, reference string) ([]psp.Charge, er
 
 func (s faultyPSP) Refund(ctx context.Context, r psp.RefundRequest) (psp.Refund, error) {
 	w := s.x.w
-	return callPSP(s, ctx, "psp refund", r.Reference, func() (psp.Refund, error) {
+	return callPSP(s, ctx, OpPSPRefund, r.Reference, func() (psp.Refund, error) {
 		action := w.drawRefundFaults()
 		got, err := s.in.Refund(background, r)
 		w.audit.checkRefunds(action)
@@ -115,7 +115,7 @@ func (s faultyPSP) Refund(ctx context.Context, r psp.RefundRequest) (psp.Refund,
 }
 
 func (s faultyPSP) FindRefunds(ctx context.Context, reference, chargeID string) ([]psp.Refund, error) {
-	return callPSP(s, ctx, "psp find refunds", reference, func() ([]psp.Refund, error) {
+	return callPSP(s, ctx, OpPSPFindRefunds, reference, func() ([]psp.Refund, error) {
 		return s.in.FindRefunds(background, reference, chargeID)
 	})
 }

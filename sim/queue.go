@@ -23,10 +23,10 @@ func (q faultyQueue) Send(ctx context.Context, m queue.Message) error {
 		w.After(w.extent(2*time.Second), func() {
 			_ = q.in.Send(background, m)
 			w.wakeRole("worker")
-			w.record(q.x.p.Name, "queue send", OutcomeDuplicate, m.ID)
+			w.record(q.x.p.Name, OpQueueSend, OutcomeDuplicate, m.ID)
 		})
 	}
-	return q.x.do(ctx, "queue", "queue send", m.ID, func() error {
+	return q.x.do(ctx, "queue", OpQueueSend, m.ID, func() error {
 		w.audit.sent(m)
 		err := q.in.Send(background, m)
 		w.wakeRole("worker")
@@ -36,7 +36,7 @@ func (q faultyQueue) Send(ctx context.Context, m queue.Message) error {
 
 func (q faultyQueue) Receive(ctx context.Context, limit int) ([]queue.Delivery, error) {
 	w := q.x.w
-	return call(q.x, ctx, "queue", "queue receive", "", func() ([]queue.Delivery, error) {
+	return call(q.x, ctx, "queue", OpQueueReceive, "", func() ([]queue.Delivery, error) {
 		w.readLog()
 		got, err := q.in.Receive(background, limit)
 		for _, d := range got {
@@ -50,7 +50,7 @@ func (q faultyQueue) Receive(ctx context.Context, limit int) ([]queue.Delivery, 
 }
 
 func (q faultyQueue) Ack(ctx context.Context, d queue.Delivery) (bool, error) {
-	return call(q.x, ctx, "queue", "queue ack", d.ID, func() (bool, error) {
+	return call(q.x, ctx, "queue", OpQueueAck, d.ID, func() (bool, error) {
 		deleted, err := q.in.Ack(background, d)
 		q.x.w.wakeRole("worker") // the group's next message is now deliverable
 		return deleted, err
@@ -78,7 +78,7 @@ type faultyPush struct {
 }
 
 func (s faultyPush) Send(ctx context.Context, n push.Notification) error {
-	return s.x.do(ctx, "push", "push send", n.ReplaceID, func() error {
+	return s.x.do(ctx, "push", OpPushSend, n.ReplaceID, func() error {
 		err := s.in.Send(background, n)
 		if err == nil {
 			s.x.w.audit.pushed(s.x.p, n)

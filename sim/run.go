@@ -101,7 +101,7 @@ func Run(p Plan) (Result, error) {
 
 	w.faulty = true
 	if p.GrayFailure {
-		w.losing["psp charge"], w.losing["psp refund"] = 1, 1
+		w.losing[OpPSPCharge], w.losing[OpPSPRefund] = 1, 1
 	}
 	if err := w.bootAll(p); err != nil {
 		return Result{}, err

@@ -62,7 +62,7 @@ type scriptedClock struct {
 }
 
 func (c scriptedClock) WithTimeout(ctx context.Context, d time.Duration) (context.Context, context.CancelFunc) {
-	c.x.scripted("set deadline")
+	c.x.scripted(OpSetDeadline)
 	return c.Clock.WithTimeout(ctx, d)
 }
 

@@ -137,7 +137,7 @@ func (s Shrunk) Timeline(faults []Fault) []Event {
 	var out []Event
 	for _, e := range s.Result.Trace.Events {
 		shows := slices.ContainsFunc(faults, func(f Fault) bool { return f.Event.N == e.N })
-		poll := e.Op == "queue receive" || strings.HasPrefix(e.Op, "list ")
+		poll := e.Op == OpQueueReceive || strings.HasPrefix(e.Op, "list ")
 		if poll && e.Outcome == OutcomeOK && !shows {
 			continue
 		}

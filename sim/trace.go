@@ -20,6 +20,23 @@ type Event struct {
 	Subject string
 }
 
+// The common values of [Event.Op]. Database calls are named as in [StoreCall].
+const (
+	OpBoot           = "boot"
+	OpPause          = "pause" // the outcome is the duration
+	OpSetDeadline    = "set deadline"
+	OpPSPCharge      = "psp charge"
+	OpPSPRefund      = "psp refund"
+	OpPSPFindRefunds = "psp find refunds"
+	OpLogAppend      = "log append"
+	OpLogCommit      = "log commit"
+	OpQueueSend      = "queue send"
+	OpQueueReceive   = "queue receive"
+	OpQueueAck       = "queue ack"
+	OpPushSend       = "push send"
+	OpHTTP           = "http " // followed by Message.Label
+)
+
 // The common values of [Event.Outcome].
 const (
 	OutcomeOK           = "ok"

@@ -271,7 +271,7 @@ func (w *World) startProcess(n *Node) (err error) {
 	if n.System, err = payments.New(*in.Deps, config); err != nil {
 		return err
 	}
-	w.record(n.Name, "boot", OutcomeOK, "")
+	w.record(n.Name, OpBoot, OutcomeOK, "")
 
 	if n.Role != "api" {
 		if n.loops {
