@@ -22,7 +22,7 @@ func exploreJSON(t *testing.T, args ...string) (explore.Report, int) {
 	return r, code
 }
 
-func TestOneSeedIsOneTraceOnEveryStore(t *testing.T) {
+func TestExplore_SameTraceOnEveryStore(t *testing.T) {
 	t.Parallel()
 	want, code := exploreJSON(t, "--seeds", "20", "--twice")
 	if code != exitOK || len(want.Violations) > 0 || want.Payments == 0 {
@@ -44,7 +44,7 @@ func TestOneSeedIsOneTraceOnEveryStore(t *testing.T) {
 	})
 }
 
-func TestAViolationEndsWithTheCommandThatRepeatsIt(t *testing.T) {
+func TestExplore_PrintsReproductionCommand(t *testing.T) {
 	t.Parallel()
 	var stdout, stderr bytes.Buffer
 	code := run(t.Context(), []string{"explore", "--without", "inbox", "--seeds", "200"}, &stdout, &stderr)
@@ -52,14 +52,14 @@ func TestAViolationEndsWithTheCommandThatRepeatsIt(t *testing.T) {
 		t.Fatalf("exit code: got %d, want %d", code, exitFailure)
 	}
 	shown := stdout.String()
-	for _, want := range []string{"\nseed ", "\nenough: ", "\n   1. at ", "\nthe run, in virtual seconds", "\n  1. "} {
+	for _, want := range []string{"\nseed ", "\nminimized to ", "\n   1. at ", "\ntimeline in virtual seconds", "\n  1. "} {
 		at := strings.Index(shown, want)
 		if at < 0 {
-			t.Fatalf("%q is missing, or not where it belongs, in %s", want, stdout.String())
+			t.Fatalf("%q is missing or out of order in %s", want, stdout.String())
 		}
 		shown = shown[at:]
 	}
-	_, command, ok := strings.Cut(strings.TrimSpace(stderr.String()), "repeat it with: retryproof ")
+	_, command, ok := strings.Cut(strings.TrimSpace(stderr.String()), "reproduce with: retryproof ")
 	if !ok || !strings.Contains(stdout.String(), "double-credit") {
 		t.Fatalf("got %s\n%s", stdout.String(), stderr.String())
 	}
@@ -69,35 +69,35 @@ func TestAViolationEndsWithTheCommandThatRepeatsIt(t *testing.T) {
 	}
 }
 
-func TestAnUnknownRuleListsTheRules(t *testing.T) {
+func TestExplore_UnknownSafeguardListsValidNames(t *testing.T) {
 	t.Parallel()
 	var stdout, stderr bytes.Buffer
 	code := run(t.Context(), []string{"explore", "--without", "luck"}, &stdout, &stderr)
 	if got := stderr.String(); code != exitMisuse || strings.Count(got, "\n") != 1 || !strings.Contains(got, "derived-psp-key") {
-		t.Errorf("got exit %d and %q, want %d and one line that lists the rules", code, got, exitMisuse)
+		t.Errorf("got exit %d and %q, want %d and one line that lists the safeguards", code, got, exitMisuse)
 	}
 }
 
-func TestTheHeadlineIsTheHarmOfTheRunBelowIt(t *testing.T) {
+func TestExplore_HeadlineMatchesTimeline(t *testing.T) {
 	t.Parallel()
 	for _, rule := range []string{"void", "inbox"} {
 		_, stdout, _ := runHere(t, "explore", "--without", rule, "--seeds", "300")
 		_, shown, _ := strings.Cut(stdout, "\nseed ")
-		headline, trace, ok := strings.Cut(shown, "\nthe run, in virtual seconds, these lines marked:\n")
-		_, harm, found := strings.Cut(strings.SplitN(headline, "\n", 2)[0], " s: ")
-		if !ok || !found || !strings.Contains(trace, harm) {
-			t.Errorf("%s: got the headline %q over another run:\n%s", rule, headline, trace)
+		headline, trace, ok := strings.Cut(shown, "\ntimeline in virtual seconds, with the faults numbered:\n")
+		_, violation, found := strings.Cut(strings.SplitN(headline, "\n", 2)[0], " s: ")
+		if !ok || !found || !strings.Contains(trace, violation) {
+			t.Errorf("%s: headline %q does not match the timeline:\n%s", rule, headline, trace)
 		}
 	}
 }
 
-func TestNothingFoundIsSaid(t *testing.T) {
+func TestExplore_ReportsCleanRun(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct{ args, want string }{
-		{"explore --seeds 3", "no harm was found"},
-		{"explore --exhaustive", "no harm was found"},
-		{"explore --seeds 1 --without guard", "the harm was NOT found: without guard,"},
-		{"explore --exhaustive --without fingerprint", "the harm was NOT found: without fingerprint,"},
+		{"explore --seeds 3", "no violations found"},
+		{"explore --exhaustive", "no violations found"},
+		{"explore --seeds 1 --without guard", "expected violation NOT found without guard"},
+		{"explore --exhaustive --without fingerprint", "expected violation NOT found without fingerprint"},
 	} {
 		code, stdout, stderr := runHere(t, strings.Fields(c.args)...)
 		lines := strings.Split(strings.TrimSpace(stdout), "\n")
@@ -107,15 +107,15 @@ func TestNothingFoundIsSaid(t *testing.T) {
 	}
 }
 
-func TestExploreDeletesNobodysKeys(t *testing.T) {
+func TestExplore_RejectsNonEmptyDatabase(t *testing.T) {
 	t.Parallel()
 	database := clitest.FreshDatabase(t)
 	proxy, _ := startProxy(t, shopServer(t, &plainShop{}), "--route", "POST /orders", "--store", database)
 	_, first, _ := order(t, proxy, "k1", "tea")
 	if code, _, stderr := runHere(t, "explore", "--seeds", "1", "--store", database); code != exitMisuse || !strings.Contains(stderr, "empty database") {
-		t.Errorf("got %d, %q, want a refusal", code, stderr)
+		t.Errorf("got %d, %q, want a usage error", code, stderr)
 	}
 	if _, again, _ := order(t, proxy, "k1", "tea"); again != first {
-		t.Errorf("the repeat: got %s, want %s", again, first)
+		t.Errorf("replay: got %s, want %s", again, first)
 	}
 }

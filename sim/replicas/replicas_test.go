@@ -2,10 +2,10 @@ package replicas
 
 import (
 	"fmt"
-	"math/rand/v2"
 	"testing"
 	"time"
 
+	"github.com/retryproof/retryproof/internal/entropy"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -35,7 +35,7 @@ var (
 	})
 )
 
-// regions is a fixture of two replicas with one second of lag.
+// regions is a fixture with two replicas and a lag of one second.
 type regions struct {
 	*testing.T
 	now time.Duration
@@ -45,23 +45,25 @@ type regions struct {
 func newRegions(t *testing.T) *regions {
 	t.Parallel()
 	r := &regions{T: t}
-	r.db = New(2, time.Second, func() time.Duration { return r.now }, func() rand.Source { return source{} })
+	r.db = New(2, time.Second, func() time.Duration { return r.now },
+		func() entropy.Source { return source{} })
 	return r
 }
 
 func (r *regions) write(region int, do func(tx *store.Tx)) {
 	r.Helper()
-	if err := r.db.Replica(region).Update(r.Context(), store.Op{Decide: func(tx *store.Tx) error { do(tx); return nil }}); err != nil {
+	if err := r.db.Replica(region).Update(r.Context(),
+		store.Op{Decide: func(tx *store.Tx) error { do(tx); return nil }}); err != nil {
 		r.Error(err)
 	}
 }
 
-// check checks a row's value in both replicas.
-func (r *regions) check(of *store.Table[item], name, want string) {
+// expect checks a row's value in both replicas.
+func (r *regions) expect(table *store.Table[item], name, want string) {
 	r.Helper()
 	got := ""
 	for i := range 2 {
-		row, err := of.Find(r.Context(), r.db.Replica(i), store.S(name))
+		row, err := table.Find(r.Context(), r.db.Replica(i), store.S(name))
 		if err != nil {
 			r.Error(err)
 		}
@@ -77,20 +79,21 @@ func (r *regions) check(of *store.Table[item], name, want string) {
 
 func set(value int64) func(*store.Tx) { return func(tx *store.Tx) { items.Put(tx, &item{"a", value}) } }
 
-func TestReplica_AppliesWritesAfterLag(t *testing.T) {
+func TestReplica_ReplicatesAfterLag(t *testing.T) {
 	r := newRegions(t)
 	r.write(0, set(1))
 	r.write(0, set(2)) // same timestamp
 	r.now = time.Second - 1
-	r.check(items, "a", "2 none")
+	r.expect(items, "a", "2 none")
 	r.now++
-	r.check(items, "a", "2 2")
+	r.expect(items, "a", "2 2")
 	r.write(1, func(tx *store.Tx) { items.Delete(tx, store.S("a")) })
-	r.check(items, "a", "2 none")
+	r.expect(items, "a", "2 none")
 	if err := r.db.Sync(t.Context()); err != nil {
 		t.Error(err)
 	}
-	r.check(items, "a", "none none")
+
+	r.expect(items, "a", "none none")
 }
 
 func TestReplica_LastWriterWins(t *testing.T) {
@@ -103,22 +106,24 @@ func TestReplica_LastWriterWins(t *testing.T) {
 	r.now += time.Second / 2
 	r.write(1, set(2))
 	r.write(1, add(5))
-	r.check(sums, "s", "11 15")
+	r.expect(sums, "s", "11 15")
 	r.now += time.Second
-	r.check(items, "a", "2 2")
-	r.check(sums, "s", "15 15")
+	r.expect(items, "a", "2 2")
+	r.expect(sums, "s", "15 15")
 }
 
-func TestReplica_FailLosesUnreplicatedWrites(t *testing.T) {
+func TestFail_LosesUnreplicatedWrites(t *testing.T) {
 	r := newRegions(t)
 	r.write(0, set(1))
 	r.now = time.Second
 	r.write(0, set(2))
 	r.db.Replica(0).Fail()
 	r.now = time.Hour
-	if row, err := items.Find(t.Context(), r.db.Replica(1), store.S("a")); err != nil || row == nil || row.is != 1 {
+	if row, err := items.Find(t.Context(), r.db.Replica(1), store.S("a")); err != nil || row == nil ||
+		row.value != 1 {
 		t.Errorf("got %v, %v, want the replicated value 1", row, err)
 	}
+
 	if _, err := items.Find(t.Context(), r.db.Replica(0), store.S("a")); err == nil {
 		t.Error("read from the failed replica succeeded")
 	}
