@@ -177,7 +177,9 @@ func (f *flight) sell(tag string) error {
 	return f.setSeat(tag, "SOLD")
 }
 
-func (f *flight) hold(ctx context.Context, d payments.Deps, tag string, airline *saga.Participant, c saga.Call) ([]byte, error) {
+func (f *flight) hold(
+	ctx context.Context, d payments.Deps, tag string, airline *saga.Participant, c saga.Call,
+) ([]byte, error) {
 	hold := func(context.Context) ([]byte, error) { return nil, f.setSeat(tag, "HELD") }
 	if f.delayHold {
 		f.delayHold = false
@@ -202,7 +204,9 @@ func (f *flight) hold(ctx context.Context, d payments.Deps, tag string, airline 
 	return f.callAirline(ctx, d, func() ([]byte, error) { return airline.Do(background, c, hold) })
 }
 
-func (f *flight) release(ctx context.Context, d payments.Deps, tag string, airline *saga.Participant, c saga.Call) error {
+func (f *flight) release(
+	ctx context.Context, d payments.Deps, tag string, airline *saga.Participant, c saga.Call,
+) error {
 	free := func(context.Context) ([]byte, error) { return nil, f.setSeat(tag, "FREE") }
 	held := func(context.Context) ([]byte, error) { return nil, f.setSeat(tag, "HELD") }
 	_, err := f.callAirline(ctx, d, func() ([]byte, error) {

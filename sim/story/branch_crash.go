@@ -82,11 +82,8 @@ func pauseAt(p Params, op string, nth int) step {
 	}
 }
 
-// crashBranches covers servers that crash during a payment.
+// crashBranches covers a server that crashes before calling the provider.
 func crashBranches() []scenario {
-	crashAfterCall := step{
-		faults: []sim.ScriptedFault{{Node: "api-1", Op: "psp charge", Do: "crash-after"}},
-	}
 	return []scenario{{
 		id:    "3a",
 		title: "Server crashes between the claim and the ledger row",
@@ -117,14 +114,18 @@ func crashBranches() []scenario {
 			c.chosen("payment transitions", transitionList(r.payment("pay_7").Transitions),
 				transitionList([]Transition{
 					{At: Seconds(p.ClientTimeout + p.Network), To: "PENDING", By: "A2"},
-					{
-						At: Seconds(takeoverDoneAt(p)),
-						To: "SUCCEEDED",
-						By: "A2",
-					},
+					{At: Seconds(takeoverDoneAt(p)), To: "SUCCEEDED", By: "A2"},
 				}))
 		},
-	}, {
+	}}
+}
+
+// crashAfterCallBranches covers a server that crashes after calling the provider.
+func crashAfterCallBranches() []scenario {
+	crashAfterCall := step{
+		faults: []sim.ScriptedFault{{Node: "api-1", Op: "psp charge", Do: "crash-after"}},
+	}
+	return []scenario{{
 		id:    "3b",
 		title: "Server crashes after calling the PSP; recovery covers only UNKNOWN",
 		lesson: "The payment stays PENDING until the phone retries. The retry calls the " +
@@ -219,11 +220,7 @@ func expectTransitions(p Params, r *Result, check expectation, settled time.Dura
 	check("payment transitions", transitionList(r.payment("pay_7").Transitions),
 		transitionList([]Transition{
 			{At: Seconds(p.Network), To: "PENDING", By: "A1"},
-			{
-				At: Seconds(settled),
-				To: "SUCCEEDED",
-				By: by,
-			},
+			{At: Seconds(settled), To: "SUCCEEDED", By: by},
 		}))
 }
 

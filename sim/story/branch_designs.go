@@ -9,6 +9,8 @@ import (
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/internal/entropy"
 	"github.com/retryproof/retryproof/patterns/saga"
+	"github.com/retryproof/retryproof/queue"
+	"github.com/retryproof/retryproof/sim/topic"
 )
 
 // design is an alternative way to handle a charge whose response is lost. handle returns its
@@ -162,23 +164,24 @@ func (n *naive) saga(s server, id retryproof.ID, charge func(saga.Call) error) e
 
 // exactlyOnceLog publishes the payment to a log that deduplicates producer retries.
 func exactlyOnceLog(n *naive) func(server) error {
-	sequence := 0
+	log := topic.New(1, time.Minute)
+	session := log.Open("")
+
 	return func(s server) error {
 		if err := n.charge(s, ""); err != nil {
 			return err // nothing to publish
 		}
-		sequence++
-		for range 2 { // the producer retries once
-			n.publish(sequence)
-		}
-		return n.order(nil)
-	}
-}
 
-// publish appends a record unless its sequence number is a duplicate.
-func (n *naive) publish(sequence int) {
-	if sequence > n.records {
-		n.records = sequence
+		sequence, now := n.records, s.d.Clock.Now()
+		for range 2 { // the producer retries once
+			if _, err := log.Append(session, sequence, queue.Message{ID: order}, now); err != nil {
+				return err
+			}
+		}
+
+		records, _ := log.Read(0, 0, topic.ReadCommitted, now)
+		n.records = len(records)
+		return n.order(nil)
 	}
 }
 

@@ -104,7 +104,9 @@ func runLikes(st *stage) {
 }
 
 // react sends one action to the server, which applies it to both stores.
-func (st *stage) react(p *sim.Process, d payments.Deps, naiveStore lastWriter, tag, what string, n int64, value string, lost bool) {
+func (st *stage) react(
+	p *sim.Process, d payments.Deps, naiveStore lastWriter, tag, what string, n int64, value string, lost bool,
+) {
 	sent := st.w.Now()
 	st.addLine("phone", tag, "tap", fmt.Sprintf("sends %s(%d) about %s", what, n, post))
 	st.w.Go(p, st.p.Network, func() {

@@ -63,7 +63,12 @@ func storeBranches() []scenario {
 		},
 		steps:  mainSteps,
 		expect: expectNoGuard,
-	}, {
+	}}
+}
+
+// webhookBranches covers a webhook that arrives before recovery.
+func webhookBranches() []scenario {
+	return []scenario{{
 		id:    "W",
 		title: "The PSP's webhook arrives before recovery runs",
 		lesson: "The webhook settles the payment and the resolver finds nothing to do. " +
@@ -86,6 +91,7 @@ func storeBranches() []scenario {
 					shown: p.ResolveAt + stepGap,
 				})
 		},
+		world:  func(Params) environment { return environment{webhookTwice: true} },
 		expect: expectWebhookFirst,
 	}}
 }

@@ -159,7 +159,7 @@ func expectOriginal(p Params, r *Result, c *checks, runs bool) {
 		"201 SUCCEEDED at "+Seconds(p.ClientTimeout).String())
 	c.chosen("final balance of m1", r.Balances[merchant], p.Opening+p.Amount*n)
 	c.chosen("invariant violation", r.Violation,
-		map[bool]string{true: "double-charge", false: "none"}[runs])
+		choose(runs, "double-charge", "none"))
 }
 
 // lateSuccess returns the expected response to A1 if it executes.

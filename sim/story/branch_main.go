@@ -154,7 +154,7 @@ func mainBranches() []scenario {
 			expectSettlement(p, r, c, q)
 			expectKeys(p, r, c, q)
 			expectDelivery(p, r, c, q)
-			hook := map[bool]string{true: "late", false: "moves"}[q.settledBy == "resolver"]
+			hook := choose(q.settledBy == "resolver", "late", "moves")
 			c.given("the webhook", fmt.Sprint(r.Webhooks),
 				fmt.Sprint([]Webhook{{Seconds(p.WebhookAt), hook}}))
 			expectLate(p, r, c, q)
@@ -233,7 +233,7 @@ func expectDelivery(p Params, r *Result, c *checks, q prediction) {
 			fmt.Sprint(min(1, countUntil(q.alerts, work)), " ", countUntil(q.alerts, work)))
 		c.given("P4: outbox rows", p4.OutboxRows, outboxRows(q, work))
 		c.given("P4: the notification record", p4.Intent,
-			map[bool]string{true: "SENT", false: "none"}[credits(q, work) == 1])
+			choose(credits(q, work) == 1, "SENT", "none"))
 	}
 
 	c.given("after 19: sends and messages", fmt.Sprint(last.Queue.Sends, " ", last.Queue.Stored),

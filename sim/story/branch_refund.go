@@ -54,7 +54,9 @@ func (e recordedRefunds) TakeOver(ctx context.Context, a effect.TakeOverParams) 
 	return seen, err
 }
 
-func (e recordedRefunds) Transition(ctx context.Context, s effect.TransitionParams) (effect.TransitionResult, error) {
+func (e recordedRefunds) Transition(
+	ctx context.Context, s effect.TransitionParams,
+) (effect.TransitionResult, error) {
 	st := e.st
 	last := Transition{}
 	if transitions := st.transitions[s.ID]; len(transitions) > 0 {

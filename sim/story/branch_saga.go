@@ -121,7 +121,12 @@ func sagaBranches() []scenario {
 					"book_7:cancel:refund DONE, book_7:cancel:release DONE")
 			c.chosen("invariant violation", r.Violation, "none")
 		},
-	}, {
+	}}
+}
+
+// sagaFaultBranches covers lost responses, crashes and delayed calls.
+func sagaFaultBranches() []scenario {
+	return []scenario{{
 		id:    "saga-lost",
 		title: "Booking saga: the PSP's response is lost",
 		lesson: "The step is UNKNOWN, not failed. The retry resumes the same saga, which " +
@@ -184,7 +189,9 @@ func expectLateOriginal(p Params, r *Result, c *checks) {
 }
 
 // expectFlight checks the final state of the booking.
-func expectFlight(p Params, r *Result, c *checks, state, seat string, charged []time.Duration, attempts int, log string) {
+func expectFlight(
+	p Params, r *Result, c *checks, state, seat string, charged []time.Duration, attempts int, log string,
+) {
 	var charges []Charge
 	for _, at := range charged {
 		charges = append(charges, Charge{Key: "book_7:charge", At: Seconds(at), Amount: p.Amount})

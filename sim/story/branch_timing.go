@@ -49,7 +49,7 @@ func timeoutInequality(p Params, wait time.Duration) string {
 
 func inequality(left, relation, right string, holds bool) string {
 	return fmt.Sprintf("%s %s %s %s", left, relation, right,
-		map[bool]string{true: "holds", false: "fails"}[holds])
+		choose(holds, "holds", "fails"))
 }
 
 // runVariant runs a scenario and adds it as a row of the comparison.
@@ -160,7 +160,7 @@ func guarantee(holds bool, charges int) string {
 
 // observedGuarantee formats the observed outcome in the same way as guarantee.
 func (w Variant) observedGuarantee() string {
-	word := map[bool]string{true: "holds", false: "fails"}[strings.HasSuffix(w.Why, " holds")]
+	word := choose(strings.HasSuffix(w.Why, " holds"), "holds", "fails")
 	return fmt.Sprintf("%s; charges: %d", word, len(w.Charges))
 }
 

@@ -114,6 +114,14 @@ func mapSlice[T, U any](list []T, convert func(T) U) []U {
 	return out
 }
 
+// choose returns yes if cond is true, and no otherwise.
+func choose(cond bool, yes, no string) string {
+	if cond {
+		return yes
+	}
+	return no
+}
+
 // listOf formats a comma-separated list, or "none" if it is empty.
 func listOf[T any](list []T, text func(T) string) string {
 	return cmp.Or(strings.Join(mapSlice(list, text), ", "), "none")

@@ -83,7 +83,13 @@ var minCharge = psp.StripeCurrencies()[currency].Min
 
 // fields returns all parameters in display order.
 func (p *Params) fields() []field {
-	const given, chosen = true, false
+	return append(p.commonFields(), p.branchFields()...)
+}
+
+// Values of field.given.
+const given, chosen = true, false
+
+func (p *Params) commonFields() []field {
 	return []field{
 		{"amount", "3000", given, money(&p.Amount, minCharge), "payment amount"},
 		{"balance", "12000", given, money(&p.Opening, 0), "opening balance of merchant m1"},
@@ -124,6 +130,11 @@ func (p *Params) fields() []field {
 		{"stream_delay", "4", given, seconds(&p.StreamDelay),
 			"delay from a commit until the stream job reads it"},
 		{"horizon", "7200", given, seconds(&p.Horizon), "maximum event age that the stream job accepts"},
+	}
+}
+
+func (p *Params) branchFields() []field {
+	return []field{
 		{"shed_after", "2", given, seconds(&p.ShedAfter),
 			"maximum queue wait before a request is shed in formula-2"},
 		{"ask_at", "10", chosen, seconds(&p.StatusCheckAt),

@@ -89,8 +89,7 @@ func response(t *testing.T, r story.Result, request string) story.Response {
 	return story.Response{}
 }
 
-// Like TestRun_ReferenceTotals, for responses and for outcomes other than charges.
-func TestRun_ReferenceOutcomes(t *testing.T) {
+func TestRun_ReferenceResponses(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct{ id, request, want string }{
 		{"D-deadline", "A1", "503 too-late at 12.00"},
@@ -113,7 +112,10 @@ func TestRun_ReferenceOutcomes(t *testing.T) {
 	if got := response(t, run(t, "D-void-late"), "A1").From; got != "ledger row" {
 		t.Errorf("D-void-late: A1 was rejected by the %s, want the ledger row", got)
 	}
+}
 
+func TestRun_ReferenceOutcomes(t *testing.T) {
+	t.Parallel()
 	for _, c := range []struct{ id, of, want string }{
 		{"V", "post 7, with versions", "unliked"},
 		{"V", "post 7, without versions", "liked"},
@@ -225,7 +227,8 @@ func TestRun_OverridesChangeOutcome(t *testing.T) {
 			r.ChargedTotal, r.Violation)
 	}
 
-	if got := response(t, run(t, "D-race", "ask_at=9.5"), "A1"); got.String() != "409 void at 9.95" || got.From != "key record" {
+	got := response(t, run(t, "D-race", "ask_at=9.5"), "A1")
+	if got.String() != "409 void at 9.95" || got.From != "key record" {
 		t.Errorf("D-race with an early status check: got %s from the %s, want 409 void from the key record",
 			got, got.From)
 	}

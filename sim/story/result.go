@@ -192,7 +192,7 @@ type Send struct {
 // String formats the send as "ev_7 to m1 at 12.00, new".
 func (s Send) String() string {
 	return s.Event + " to " + s.Group + " at " + s.At.String() +
-		map[bool]string{true: ", new", false: ", known"}[s.New]
+		choose(s.New, ", new", ", known")
 }
 
 // Webhook is one webhook delivery. Result is "moves" if it changed the payment's state,

@@ -56,6 +56,8 @@ type environment struct {
 	twoKeys bool
 	// unstamped ignores the load balancer's arrival timestamp. sheds enables load shedding.
 	unstamped, sheds bool
+	// webhookTwice redelivers the charge webhook at webhook_again_at.
+	webhookTwice bool
 	// devices adds device sequence numbers to the phone's requests.
 	devices bool
 	// regions adds a second Region. multiWriter lets each Region write to its local replica.
@@ -132,14 +134,15 @@ func scenarios() []scenario {
 		}
 	}
 	group("Main line", mainBranches())
-	group("Request branches", naiveBranches(), crashBranches(), pauseBranches(), storeBranches(),
-		lateBranches(), formulaBranches(), deviceBranches(), mailBranches(), refundBranches())
+	group("Request branches", naiveBranches(), crashBranches(), crashAfterCallBranches(),
+		pauseBranches(), storeBranches(), webhookBranches(), lateBranches(), formulaBranches(),
+		deviceBranches(), mailBranches(), refundBranches())
 	group("Queue, log and notification branches", queueBranches(), logBranches(),
 		notificationBranches(), reminderBranches(), emailBranches())
 	group("Stream branches", streamBranches())
 	group("Region branches", failoverBranches(), doubleClaimBranches(), localWindowBranches())
 	group("Design comparison", designBranches())
-	group("Sagas", sagaBranches())
+	group("Sagas", sagaBranches(), sagaFaultBranches())
 	return all
 }
 

@@ -126,8 +126,8 @@ func (s scenario) run(p Params) (Result, error) {
 	if err := st.build(); err != nil {
 		return Result{}, err
 	}
-
 	defer st.w.Close()
+
 	if s.program != nil {
 		s.program(st)
 	} else {
@@ -201,8 +201,8 @@ func (st *stage) build() error {
 	return st.openRegion2()
 }
 
-// scheduleWebhooks delays the charge webhook until webhook_at. In branch W it is delivered
-// twice; the emulator measures the second delay from the response to the first delivery.
+// scheduleWebhooks delays the charge webhook until webhook_at. If it is delivered
+// twice, the emulator measures the second delay from the response to the first delivery.
 func (st *stage) scheduleWebhooks() error {
 	p := st.p
 	late := p.WebhookAt - p.Network - (p.Network + p.PSPLatency)
@@ -215,7 +215,7 @@ func (st *stage) scheduleWebhooks() error {
 		},
 		{Operation: emulator.OperationRefund, Do: emulator.WebhookNever, Always: true},
 	}
-	if again := p.WebhookAgainAt - p.WebhookAt - 2*p.Network; st.s.id == "W" {
+	if again := p.WebhookAgainAt - p.WebhookAt - 2*p.Network; st.env.webhookTwice {
 		faults = append(faults, emulator.Fault{
 			Operation: emulator.OperationCharge,
 			Do:        emulator.WebhookTwice,
@@ -421,7 +421,10 @@ func (st *stage) charges() []Charge {
 func (st *stage) result() Result {
 	if st.baseline != nil {
 		r := *st.baseline
-		r.ID, r.Title, r.Lesson, r.Variants, r.lines, r.Events, r.Snapshots = st.s.id, st.s.title, st.s.lesson, st.variants, nil, []Event{}, map[string]*Snapshot{}
+		r.ID, r.Title, r.Lesson = st.s.id, st.s.title, st.s.lesson
+		r.Variants = st.variants
+		r.lines, r.lanes = nil, nil
+		r.Events, r.Snapshots = []Event{}, map[string]*Snapshot{}
 		return r
 	}
 

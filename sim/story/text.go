@@ -97,7 +97,10 @@ func (r *Result) snapshots(w *writer) {
 		{"key record", func(s *Snapshot) string { return s.KeyRecord.State }},
 		{"  holds", func(s *Snapshot) string { return s.KeyRecord.Holds }},
 		{"  expires", func(s *Snapshot) string {
-			return map[bool]string{true: (s.KeyRecord.Until + s.KeyRecord.ExpiresAt).String()}[s.KeyRecord.Until+s.KeyRecord.ExpiresAt > 0]
+			if expires := cmp.Or(s.KeyRecord.Until, s.KeyRecord.ExpiresAt); expires > 0 {
+				return expires.String()
+			}
+			return ""
 		}},
 		{
 			"charges",
