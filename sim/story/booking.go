@@ -38,32 +38,10 @@ func newFlight(st *stage) *flight {
 	return &flight{st: st, seat: "FREE", barriers: saga.In(st.store)}
 }
 
-// loggedSagas is the log as a process reaches it.
-type loggedSagas struct {
-	saga.Store
-	st *stage
-	p  *sim.Process
-}
-
-func (l loggedSagas) Start(ctx context.Context, s saga.Start) (saga.Record, error) {
-	return sim.Through(ctx, l.st.w, l.p, "store", "saga start", string(s.ID),
-		func() (saga.Record, error) { return l.Store.Start(background, s) })
-}
-
-func (l loggedSagas) Lease(ctx context.Context, q saga.Lease) (*saga.Record, error) {
-	return sim.Through(ctx, l.st.w, l.p, "store", "saga lease", string(q.ID),
-		func() (*saga.Record, error) { return l.Store.Lease(background, q) })
-}
-
-func (l loggedSagas) Save(ctx context.Context, s saga.Save) (bool, error) {
-	return sim.Through(ctx, l.st.w, l.p, "store", "saga save", string(s.ID),
-		func() (bool, error) { return l.Store.Save(background, s) })
-}
-
 // runner starts a process that advances bookings.
 func (f *flight) runner(name, tag string) (*sim.Process, *saga.Runner) {
 	st := f.st
-	p, d := st.w.Enter(name)
+	p, d := st.w.AddProcess(name)
 	c := saga.Config{
 		CallTimeout:  st.p.Deadline,
 		WriteTimeout: sagaWriteTimeout,
@@ -74,7 +52,7 @@ func (f *flight) runner(name, tag string) (*sim.Process, *saga.Runner) {
 		Rand:         d.Rand,
 		Observe:      func(o saga.Observation) { f.observe(tag, o) },
 	}
-	r, err := saga.New(loggedSagas{saga.In(st.store), st, p}, c, f.definition(d, tag))
+	r, err := saga.New(saga.In(d.DB), c, f.definition(d, tag))
 	st.recordErr(err)
 	return p, r
 }
@@ -185,7 +163,7 @@ func (f *flight) hold(
 		f.delayHold = false
 		f.st.addLine("network", tag, "stuck",
 			"the reservation call is delayed until "+Seconds(f.st.p.LateAt).String())
-		p, there := f.st.w.Enter("airline")
+		p, there := f.st.w.AddProcess("airline")
 		f.st.w.Go(p, f.st.p.LateAt-f.st.w.Now(), func() {
 			f.st.addLine("airline", "late", "arrive",
 				"the delayed original arrives, key "+f.st.names.show(c.Key))
@@ -286,7 +264,7 @@ func (f *flight) recordFinals() {
 	}
 
 	var back []string
-	for _, r := range f.st.w.Core().Refunds() {
+	for _, r := range f.st.w.Processor().Refunds() {
 		back = append(back,
 			fmt.Sprintf("%s (%s) %s at %s", f.st.names.refund(r.ID), f.st.names.show(r.Key),
 				amount(r.Amount), at(r.At)))

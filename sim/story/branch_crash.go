@@ -77,7 +77,7 @@ func pauseAt(p Params, op string, nth int) step {
 	return step{
 		held: true,
 		faults: []sim.ScriptedFault{
-			{Node: "api-1", Op: op, Nth: nth, Do: "pause-before", For: p.WakeAt - p.Network},
+			{Node: "api-1", Op: op, Nth: nth, Do: sim.PauseBefore, For: p.WakeAt - p.Network},
 		},
 	}
 }
@@ -95,11 +95,10 @@ func crashBranches() []scenario {
 				"network < copy_at < network + deadline",
 			})
 		},
-		world: func(Params) environment {
-			return environment{afterClaim: func(st *stage) { st.w.KillRunning("record guard") }}
-		},
+		world: func(Params) environment { return environment{separateKeys: true} },
 		steps: func(p Params) []step {
-			return crashSteps(p, step{},
+			crash := sim.ScriptedFault{Node: "api-1", Op: opBegin, Do: sim.CrashBefore}
+			return crashSteps(p, step{faults: []sim.ScriptedFault{crash}},
 				step{at: p.CopyAt, do: doDuplicate, node: "api-2", tag: "A1′", amount: p.Amount},
 				step{at: p.CopyAt, do: doSnapshot, tag: "crashed", shown: p.CopyAt}, retryStep(p))
 		},
@@ -123,7 +122,7 @@ func crashBranches() []scenario {
 // crashAfterCallBranches covers a server that crashes after calling the provider.
 func crashAfterCallBranches() []scenario {
 	crashAfterCall := step{
-		faults: []sim.ScriptedFault{{Node: "api-1", Op: "psp charge", Do: "crash-after"}},
+		faults: []sim.ScriptedFault{{Node: "api-1", Op: sim.OpCharge, Do: sim.CrashAfter}},
 	}
 	return []scenario{{
 		id:    "3b",
@@ -178,7 +177,7 @@ func pauseBranches() []scenario {
 		constraints: wakeConstraints,
 		steps: func(p Params) []step {
 			// The first deadline is the claim's, the second the run's.
-			return crashSteps(p, pauseAt(p, "set deadline", 2), retryStep(p), resumedSnapshot(p))
+			return crashSteps(p, pauseAt(p, sim.OpSetDeadline, 2), retryStep(p), resumedSnapshot(p))
 		},
 		expect: func(p Params, r *Result, c *checks) { expectWake(p, r, c, 1) },
 	}, {
@@ -188,7 +187,7 @@ func pauseBranches() []scenario {
 			"is still one charge.",
 		constraints: wakeConstraints,
 		steps: func(p Params) []step {
-			return crashSteps(p, pauseAt(p, "psp charge", 1), retryStep(p), resumedSnapshot(p))
+			return crashSteps(p, pauseAt(p, sim.OpCharge, 1), retryStep(p), resumedSnapshot(p))
 		},
 		expect: func(p Params, r *Result, c *checks) { expectWake(p, r, c, 2) },
 	}}
@@ -229,9 +228,9 @@ func expectWake(p Params, r *Result, c *checks, requests int) {
 	expectCrash(p, r, c, c.given, takeoverDoneAt(p)-p.PSPLatency, requests)
 	expectTransitions(p, r, c.given, takeoverDoneAt(p), "A2")
 	c.given("A1, after resuming", r.response("A1"), fmt.Sprintf("201 SUCCEEDED at %s", Seconds(p.WakeAt)))
-	from := "key record"
+	from := fromKeyRecord
 	if takeoverDoneAt(p)+p.KeyWindow < p.WakeAt {
-		from = "ledger row"
+		from = fromLedgerRow
 	}
 	c.given("source of A1's response", r.response("A1").From, from)
 	c.given("writes rejected by fencing", r.Fenced, 1)

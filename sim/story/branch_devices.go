@@ -67,7 +67,7 @@ type lastWriter map[string]string
 
 // runLikes applies the same three messages to a versioned and an unversioned store.
 func runLikes(st *stage) {
-	p, d := st.w.Enter("api-1")
+	p, d := st.w.AddProcess("api-1")
 	naiveStore, counter := lastWriter{}, st.newCounter("likes", st.p.FirstNumber-1)
 	take := func() int64 {
 		n, err := counter.Next(background)
@@ -118,8 +118,7 @@ func (st *stage) react(
 			Value:     []byte(value),
 			Now:       d.Clock.Now(),
 		}
-		r, err := sim.Through(background, st.w, p, "store", "version", tag,
-			func() (sequence.Result, error) { return sequence.In(st.store).Apply(background, w) })
+		r, err := sequence.In(d.DB).Apply(background, w)
 		st.recordErr(err)
 		naiveStore[post] = value
 		st.addLine("api-1", tag, "apply", fmt.Sprintf("applies %s(%d)", what, n))

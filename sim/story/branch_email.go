@@ -31,7 +31,7 @@ var errMailTimeout = &retryproof.Error{
 
 // Send implements delivery.Provider.
 func (b *mailProvider) Send(ctx context.Context, n push.Notification) (push.Receipt, error) {
-	return sim.Through(ctx, b.st.w, b.p, "mail", "send", n.ID, func() (push.Receipt, error) {
+	return sim.Call(ctx, b.st.w, b.p, "mail", "send", n.ID, func() (push.Receipt, error) {
 		first := !b.called
 		b.called = true
 		if !first || b.acceptsFirst {
@@ -77,10 +77,10 @@ var mailCases = [2]string{"accepted", "not accepted"}
 func runEmails(st *stage) {
 	for _, row := range mailRows {
 		for i, first := range mailCases {
-			p, d := st.w.Enter("w1")
+			p, d := st.w.AddProcess("w1")
 			box := &mailProvider{st: st, p: p, acceptsFirst: i == 0}
 			sender, err := delivery.New(delivery.Config{
-				DB:    memory.NewFrom(sim.SameLedger{}),
+				DB:    memory.NewFrom(sim.FixedRand{}),
 				Clock: d.Clock,
 				Channels: map[string]delivery.Channel{
 					"mail": {Provider: box, Policy: row.policy, Direct: true},

@@ -49,7 +49,7 @@ func storeBranches() []scenario {
 			expectDelivery(p, r, c, q)
 			c.given("A3, hours later", r.response("A3"),
 				fmt.Sprintf("%s at %s", q.responseAt(p.RetryAt+p.Network), Seconds(p.RetryAt)))
-			c.given("source of A3's response", r.response("A3").From, "ledger row")
+			c.given("source of A3's response", r.response("A3").From, fromLedgerRow)
 			c.chosen("P6: the key record", r.snapshot("P6").KeyRecord, "unreachable")
 		},
 	}, {
@@ -113,7 +113,7 @@ func expectKeyReuse(p Params, r *Result, c *checks) {
 	c.given("A2b's fingerprint", r.response("A2b").Fingerprint, "H1")
 	if done := p.ClientTimeout + p.Network; done > q.leaseEnd && done < min(p.ResolveAt, p.WebhookAt) {
 		c.given("after A2: the key record", r.snapshot("P2").KeyRecord,
-			KeyRecord{State: "COMPLETE", Holds: "pending response", ExpiresAt: Seconds(q.expires)})
+			KeyRecord{State: "COMPLETE", Holds: holdsPending, ExpiresAt: Seconds(q.expires)})
 		c.given("after A2: requests at the PSP", r.snapshot("P2").PSPRequests, 1)
 	}
 
@@ -173,8 +173,8 @@ func expectWebhookFirst(p Params, r *Result, c *checks) {
 		fmt.Sprintf("%s at %s", q.responseAt(at+p.Network), Seconds(at)))
 	if q.settledBy == "webhook" && q.leaseEnd < min(p.WebhookAt, at) && q.keyRetained(at+p.Network) {
 		c.given("after 11: the key record, not rewritten", r.snapshot("after 11").KeyRecord,
-			KeyRecord{State: "COMPLETE", Holds: "pending response", ExpiresAt: Seconds(q.expires)})
-		c.given("source of A2b's response", r.response("A2b").From, "ledger row")
+			KeyRecord{State: "COMPLETE", Holds: holdsPending, ExpiresAt: Seconds(q.expires)})
+		c.given("source of A2b's response", r.response("A2b").From, fromLedgerRow)
 	}
 
 	expectDelivery(p, r, c, q)

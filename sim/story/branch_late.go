@@ -23,7 +23,7 @@ func lateSteps(p Params, statusCheck action) []step {
 			queued: p.QueuedUntil - p.Network,
 			held:   true,
 			faults: []sim.ScriptedFault{
-				{Node: "api-1", Op: "psp charge", Do: "pause-before", For: p.HandOver},
+				{Node: "api-1", Op: sim.OpCharge, Do: sim.PauseBefore, For: p.HandOver},
 			},
 		},
 		{at: p.ClientTimeout, do: statusCheck, node: "api-2", tag: "ask", ifUnused: &b1},
@@ -75,11 +75,8 @@ func tooLate(p Params) bool { return p.QueuedUntil > p.Network+p.Deadline }
 func lateBranches() []scenario {
 	void := func(p Params) []step { return lateSteps(p, doVoid) }
 	unstamped := func(Params) environment { return environment{twoKeys: true, unstamped: true} }
-	slowRow := func(st *stage) {
-		st.recordErr(st.w.Node("api-1").Process().Clock().Sleep(background, st.p.RowAfter))
-	}
 	race := func(Params) environment {
-		return environment{twoKeys: true, unstamped: true, afterClaim: slowRow}
+		return environment{twoKeys: true, unstamped: true, separateKeys: true}
 	}
 	return []scenario{{
 		id:    "D-deadline",
@@ -186,9 +183,9 @@ func expectDeadline(p Params, r *Result, c *checks) {
 
 func expectVoid(p Params, r *Result, c *checks) {
 	expires := p.ClientTimeout + p.KeyWindow
-	from := "key record"
+	from := fromKeyRecord
 	if expires < p.QueuedUntil {
-		from = "ledger row"
+		from = fromLedgerRow
 	}
 
 	c.given("the status check voids K1", r.response("ask"),
@@ -229,6 +226,7 @@ func raceSteps(p Params) []step {
 			amount: p.Amount,
 			queued: p.QueuedUntil - p.Network,
 			held:   true,
+			faults: []sim.ScriptedFault{{Node: "api-1", Op: opBegin, Do: sim.PauseBefore, For: p.RowAfter}},
 		},
 		{at: p.StatusCheckAt, do: doVoid, node: "api-2", tag: "ask", ifUnused: &again, ifPending: &keep},
 	}, deliverySteps(p, done)...)
@@ -282,11 +280,11 @@ func expectRace(p Params, r *Result, c *checks) {
 		c.chosen("A1", r.response("A1"), "201 SUCCEEDED at "+Seconds(settled).String())
 		c.chosen("payments in the ledger", stateList(r.Payments), "pay_7 SUCCEEDED")
 	} else {
-		rejectedAt, from := row, "ledger row"
+		rejectedAt, from := row, fromLedgerRow
 		if p.StatusCheckAt < claim {
-			rejectedAt, from = claim, "key record"
+			rejectedAt, from = claim, fromKeyRecord
 			if p.StatusCheckAt+p.KeyWindow < claim { // the VOID key record has expired
-				rejectedAt, from = row, "ledger row"
+				rejectedAt, from = row, fromLedgerRow
 			}
 		}
 

@@ -56,8 +56,8 @@ type mailbox struct {
 
 // runMailbox redelivers a parse job after its email is moved, and again after it is deleted.
 func runMailbox(st *stage) {
-	p, d := st.w.Enter("w1")
-	_, broker := st.w.Enter("queue") // the queue must survive worker crashes
+	p, d := st.w.AddProcess("w1")
+	_, broker := st.w.AddProcess("queue") // the queue must survive worker crashes
 	q, err := memory.New(broker.Clock, memory.Config{Features: st.p.queueFeatures(false)})
 	if err != nil {
 		st.recordErr(err)
@@ -79,7 +79,7 @@ func runMailbox(st *stage) {
 		default:
 			n++
 			if n > 1 {
-				p, d = st.w.Enter("w1")
+				p, d = st.w.AddProcess("w1")
 			}
 			st.runAt(at, func() { b.parse(p, d.Clock, n) })
 		}
@@ -121,11 +121,8 @@ func (b *mailbox) parse(p *sim.Process, c clock.Clock, n int) {
 
 		st.addLine("w1", tag, "receive",
 			fmt.Sprintf("receives the job to parse %s, delivery %d", got[0].ID, got[0].Attempt))
-		r, err := sim.Through(background, st.w, p, "store", "put item", mail,
-			func() (locator.Result, error) {
-				return locator.In(st.store).Put(background,
-					locator.Put{Name: mailName, Place: inboxFolder, Value: got[0].Body, Now: c.Now()})
-			})
+		put := locator.Put{Name: mailName, Place: inboxFolder, Value: got[0].Body, Now: c.Now()}
+		r, err := locator.In(st.w.Connect(p, st.store)).Put(background, put)
 		st.recordErr(err)
 		what := "already in " + inboxFolder + ": skipped"
 		if b.naiveStore.put(inboxFolder) {

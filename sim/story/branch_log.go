@@ -50,7 +50,7 @@ func logBranches() []scenario {
 		constraints: mainConstraints,
 		world:       func(Params) environment { return environment{log: &sim.Log{}} },
 		steps: func(p Params) []step {
-			return logSteps(p, sim.ScriptedFault{Node: "relay", Op: "log append", Do: "crash-after"})
+			return logSteps(p, sim.ScriptedFault{Node: "relay", Op: sim.OpLogAppend, Do: sim.CrashAfter})
 		},
 		expect: func(p Params, r *Result, c *checks) { expectLog(p, r, c, "session", false) },
 	}, {
@@ -61,7 +61,7 @@ func logBranches() []scenario {
 		constraints: mainConstraints,
 		world:       transactional,
 		steps: func(p Params) []step {
-			return logSteps(p, sim.ScriptedFault{Node: "relay", Op: "log commit", Do: "crash-after"})
+			return logSteps(p, sim.ScriptedFault{Node: "relay", Op: sim.OpLogCommit, Do: sim.CrashAfter})
 		},
 		expect: func(p Params, r *Result, c *checks) { expectLog(p, r, c, transactionalID, false) },
 	}, {
@@ -72,7 +72,7 @@ func logBranches() []scenario {
 		constraints: mainConstraints,
 		world:       transactional,
 		steps: func(p Params) []step {
-			return logSteps(p, sim.ScriptedFault{Node: "relay", Op: "log commit", Do: "crash-before"})
+			return logSteps(p, sim.ScriptedFault{Node: "relay", Op: sim.OpLogCommit, Do: sim.CrashBefore})
 		},
 		expect: func(p Params, r *Result, c *checks) { expectLog(p, r, c, transactionalID, true) },
 	}}

@@ -10,9 +10,9 @@ import (
 
 // Faults injected in the main branch.
 var (
-	loseReply   = sim.ScriptedFault{Node: "api-1", Op: "psp charge", Do: "lose"}
-	relayCrash  = sim.ScriptedFault{Node: "relay", Op: "queue send", Do: "crash-after"}
-	workerCrash = sim.ScriptedFault{Node: "w1", Op: "push send", Do: "crash-after"}
+	loseReply   = sim.ScriptedFault{Node: "api-1", Op: sim.OpCharge, Do: sim.LoseResponse}
+	relayCrash  = sim.ScriptedFault{Node: "relay", Op: sim.OpQueueSend, Do: sim.CrashAfter}
+	workerCrash = sim.ScriptedFault{Node: "w1", Op: sim.OpPushSend, Do: sim.CrashAfter}
 )
 
 // lostResponseSteps are timeline events 1 to 9: the provider charges the card and its
@@ -214,7 +214,7 @@ func expectKeys(p Params, r *Result, c *checks, q prediction) {
 	}
 	if done := p.ClientTimeout + p.Network; done > q.leaseEnd && done < min(p.ResolveAt, p.WebhookAt) {
 		c.given("P2: the key record", r.snapshot("P2").KeyRecord,
-			KeyRecord{State: "COMPLETE", Holds: "pending response", ExpiresAt: Seconds(q.expires)})
+			KeyRecord{State: "COMPLETE", Holds: holdsPending, ExpiresAt: Seconds(q.expires)})
 	}
 }
 
@@ -291,7 +291,7 @@ func expectLate(p Params, r *Result, c *checks, q prediction) {
 
 	if arrival >= q.settledAt && q.settledBy == "resolver" {
 		c.given("P6: the key record", r.snapshot("P6").KeyRecord,
-			KeyRecord{State: "COMPLETE", Holds: "final response", ExpiresAt: expires})
+			KeyRecord{State: "COMPLETE", Holds: holdsFinal, ExpiresAt: expires})
 	}
 
 	c.given("P6: requests at the PSP", r.snapshot("P6").PSPRequests, q.pspRequests)

@@ -8,7 +8,6 @@ import (
 
 	"github.com/retryproof/retryproof/internal/entropy"
 	"github.com/retryproof/retryproof/payments"
-	"github.com/retryproof/retryproof/payments/ledger"
 	"github.com/retryproof/retryproof/payments/psp"
 	"github.com/retryproof/retryproof/sim"
 )
@@ -36,23 +35,13 @@ type naive struct {
 func newNaive(st *stage) *naive {
 	n := &naive{st: st}
 	for _, name := range []string{"api-1", "api-2"} {
-		p, d := st.w.Enter(name)
+		p, d := st.w.AddProcess(name)
 		n.servers = append(n.servers, server{name, p, d})
 	}
 
-	if st.p.Opening == 0 {
-		return n
+	if st.p.Opening > 0 {
+		st.creditMerchant(st.store, "equity:opening", "opening", st.p.Opening)
 	}
-
-	st.recordErr(payments.In(st.store).Ledger.Post(background, []ledger.Posting{
-		{Account: "equity:opening", Currency: currency, Amount: -st.p.Opening, Ref: "opening"},
-		{
-			Account:  payments.MerchantAccount(merchant),
-			Currency: currency,
-			Amount:   st.p.Opening,
-			Ref:      "opening",
-		},
-	}, sim.Epoch))
 	return n
 }
 

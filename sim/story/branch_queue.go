@@ -71,7 +71,7 @@ func expectDuplicates(p Params, r *Result, c *checks, d dedup) {
 func notificationBranches() []scenario {
 	pushes := func(p Params) []step { return hopSteps(p, workerCrash) }
 	early := func(p Params) []step {
-		return hopSteps(p, sim.ScriptedFault{Node: "w1", Op: "push send", Do: "crash-before"})
+		return hopSteps(p, sim.ScriptedFault{Node: "w1", Op: sim.OpPushSend, Do: sim.CrashBefore})
 	}
 	return []scenario{{
 		id:          "N-none",
@@ -79,7 +79,7 @@ func notificationBranches() []scenario {
 		lesson:      "Every delivery adds another notification to the screen.",
 		constraints: mainConstraints,
 		world: func(Params) environment {
-			return environment{mutants: []sim.Mutant{unrecorded(), without("replace-id")}}
+			return environment{mutants: []sim.Mutant{without("intent-record"), without("replace-id")}}
 		},
 		steps: pushes,
 		expect: func(p Params, r *Result, c *checks) {
@@ -90,7 +90,7 @@ func notificationBranches() []scenario {
 		title:       "A replace ID but no notification record",
 		lesson:      "The screen shows one notification, but the phone alerts on every delivery.",
 		constraints: mainConstraints,
-		world:       func(Params) environment { return environment{mutants: []sim.Mutant{unrecorded()}} },
+		world:       func(Params) environment { return environment{mutants: []sim.Mutant{without("intent-record")}} },
 		steps:       pushes,
 		expect: func(p Params, r *Result, c *checks) {
 			expectPushes(p, r, c, func(deliveries int64) int64 { return min(deliveries, 1) })

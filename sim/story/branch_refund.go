@@ -4,11 +4,9 @@ import (
 	"context"
 	"fmt"
 	"math"
-	"slices"
 	"time"
 
 	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/internal/effect"
 	"github.com/retryproof/retryproof/patterns/reconcile"
 	"github.com/retryproof/retryproof/payments"
 	"github.com/retryproof/retryproof/sim"
@@ -22,76 +20,9 @@ const (
 	maxRetryBudget  = 8
 )
 
-// recordedRefunds notes what becomes of refunds.
-type recordedRefunds struct {
-	effect.Store
-	st *stage
-}
-
-func (e recordedRefunds) Begin(ctx context.Context, b effect.BeginParams) (effect.Seen, error) {
-	st := e.st
-	tag := st.tag()
-	st.owners[b.Owner] = tag
-	seen, err := e.Store.Begin(ctx, b)
-	if g := seen.Guard; err == nil && g != nil && g.Owner == b.Owner &&
-		!slices.Contains(st.refunds, g.ID) {
-		st.refunds = append(st.refunds, g.ID)
-		st.transitions[g.ID] = append(st.transitions[g.ID],
-			Transition{At: st.now(), To: string(g.State), By: tag})
-		st.addLine("ledger", tag, "row", st.names.show(string(g.ID))+" PENDING, before any call")
-	}
-	return seen, err
-}
-
-func (e recordedRefunds) TakeOver(ctx context.Context, a effect.TakeOverParams) (effect.Seen, error) {
-	st := e.st
-	seen, err := e.Store.TakeOver(ctx, a)
-	if g := seen.Guard; err == nil && g != nil && g.Owner == a.Owner {
-		name := st.names.show(string(g.ID))
-		st.addLine(st.w.Running(), st.tag(), "adopt",
-			"picks up "+name+", "+string(g.State)+", and asks the PSP again with "+name+":refund")
-	}
-	return seen, err
-}
-
-func (e recordedRefunds) Transition(
-	ctx context.Context, s effect.TransitionParams,
-) (effect.TransitionResult, error) {
-	st := e.st
-	last := Transition{}
-	if transitions := st.transitions[s.ID]; len(transitions) > 0 {
-		last = transitions[len(transitions)-1]
-	}
-
-	out, err := e.Store.Transition(ctx, s)
-	if err != nil || !out.Moved {
-		return out, err
-	}
-
-	tag, name := st.by(s.By), st.names.show(string(s.ID))
-	if last.To == string(s.To) {
-		st.addLine("ledger", st.tag(), "unknown", name+" stays "+string(s.To))
-		return out, nil
-	}
-
-	st.transitions[s.ID] = append(st.transitions[s.ID],
-		Transition{At: st.now(), From: last.To, To: string(s.To), By: tag})
-	what := fmt.Sprintf("%s %s → %s", name, last.To, s.To)
-	for _, event := range s.Events {
-		what += ", journal entries, outbox row " + st.names.show(event.ID)
-	}
-
-	if s.Evidence != nil {
-		what += "; evidence: " + st.names.show(s.Evidence.Seen)
-	}
-
-	st.addLine("ledger", st.tag(), "settle", what)
-	return out, nil
-}
-
 // describeRefund describes how the provider handled the refund request at the given time.
 func (st *stage) describeRefund(at time.Duration) (op, what string) {
-	for _, r := range st.w.Core().Refunds() {
+	for _, r := range st.w.Processor().Refunds() {
 		if r.At.Sub(sim.Epoch) == at {
 			return "charge", fmt.Sprintf("refunds %s, %s, key %s", st.names.refund(r.ID),
 				amount(r.Amount), st.names.show(r.Key))
@@ -109,7 +40,7 @@ func (st *stage) refundRows() []Refund {
 			State:       st.refundState(id),
 			Transitions: st.transitions[id],
 		}
-		for _, made := range st.w.Core().Refunds() {
+		for _, made := range st.w.Processor().Refunds() {
 			if made.Reference == st.names.prefix+string(id) {
 				r.PSPID, r.Key = st.names.refund(made.ID), st.names.show(made.Key)
 				r.Amount, r.At, r.Requests = made.Amount, at(made.At), made.Requests
@@ -123,7 +54,7 @@ func (st *stage) refundRows() []Refund {
 
 func (st *stage) refundState(id retryproof.ID) string {
 	for _, paid := range st.ids {
-		list, err := st.stores().Ledger.Refunds(background, paid)
+		list, err := st.reader().Refunds(background, paid)
 		st.recordErr(err)
 		for _, r := range list {
 			if r.ID == id {
@@ -165,7 +96,7 @@ func refundSteps(p Params) []step {
 			run: func(st *stage) { st.w.LoseReplies(op, math.MaxInt32) },
 		}
 	}
-	steps = append(steps, loseResponses("psp refund"), loseResponses("psp find refunds"),
+	steps = append(steps, loseResponses(sim.OpRefund), loseResponses(sim.OpFindRefunds),
 		step{at: p.CancelAt, do: doCancel, node: "api-1", tag: "C1"})
 	for i, t := range recoveryTimes(p) {
 		steps = append(steps,

@@ -5,9 +5,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/retryproof/retryproof/internal/effect"
 	"github.com/retryproof/retryproof/sim"
-	"github.com/retryproof/retryproof/store/memory"
 )
 
 // pollDelay is how long a continuously polling loop takes to notice new work.
@@ -206,11 +204,11 @@ func doubleClaimBranches() []scenario {
 		constraints: claimConstraints,
 		steps:       claimSteps,
 		world: func(p Params) environment {
-			shared := &sim.Regions{Lag: p.Lag, Keys: effect.In(memory.NewFrom(sim.SameLedger{}))}
 			return environment{
-				regions:     shared,
-				multiWriter: true,
-				mutants:     []sim.Mutant{without("home-region")},
+				regions:      &sim.Regions{Lag: p.Lag},
+				separateKeys: true,
+				multiWriter:  true,
+				mutants:      []sim.Mutant{without("home-region")},
 			}
 		},
 		expect: func(p Params, r *Result, c *checks) {

@@ -41,7 +41,7 @@ func (f *flight) finish(t time.Duration) {
 
 func runSagaDeclined(st *stage) {
 	f := newFlight(st)
-	st.recordErr(st.w.Core().AddFaults(emulator.Fault{
+	st.recordErr(st.w.Processor().AddFaults(emulator.Fault{
 		Operation: emulator.OperationCharge,
 		Do:        emulator.Decline,
 	}))
@@ -51,7 +51,7 @@ func runSagaDeclined(st *stage) {
 
 func runSagaLostResponse(st *stage) {
 	f := newFlight(st)
-	st.w.LoseReplies("psp charge", 1)
+	st.w.LoseReplies(sim.OpCharge, 1)
 	st.runAt(0, func() { f.book("A1", "api-1") })
 	st.runAt(st.p.ClientTimeout, func() { f.book("A2", "api-2") })
 	f.finish(st.p.ClientTimeout)
@@ -59,7 +59,7 @@ func runSagaLostResponse(st *stage) {
 
 func runSagaCrash(st *stage) {
 	f := newFlight(st)
-	st.w.Script(sim.ScriptedFault{Node: "api-1", Op: "psp charge", Do: "crash-after"})
+	st.w.Script(sim.ScriptedFault{Node: "api-1", Op: sim.OpCharge, Do: sim.CrashAfter})
 	st.runAt(0, func() { f.book("A1", "api-1") })
 	st.runAt(st.p.ResumeAt, func() {
 		p, r := f.runner("api-2", "resume")

@@ -66,7 +66,7 @@ func restoreSteps(p Params) []step {
 			do: doRun,
 			run: func(st *stage) {
 				st.declineNext = true
-				st.recordErr(st.w.Core().AddFaults(emulator.Fault{
+				st.recordErr(st.w.Processor().AddFaults(emulator.Fault{
 					Operation: emulator.OperationCharge,
 					Do:        emulator.Decline,
 				}))
@@ -291,10 +291,10 @@ func outageBranch() scenario {
 		},
 		expect: func(p Params, r *Result, c *checks) {
 			want := p.Opening + p.Amount
-			if p.RestoreAt-p.CheckpointAt > sim.IDLife {
+			if p.RestoreAt-p.CheckpointAt > sim.IDRetention {
 				want += p.Opening
 			}
-			if p.RestoreAt-saved(p) > sim.IDLife {
+			if p.RestoreAt-saved(p) > sim.IDRetention {
 				want += p.Amount
 			}
 			c.given("by processing time", r.final("old changes again, without event-time-expiry"),

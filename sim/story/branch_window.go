@@ -38,12 +38,12 @@ func (unreachableDB) List(context.Context, store.List) ([]store.Row, error) {
 // unreachable one. Frequency caps are kept in a separate database.
 func runReminders(st *stage) {
 	for _, name := range []string{"cache up", "cache down"} {
-		var cache store.DB = memory.NewFrom(sim.SameLedger{})
+		var cache store.DB = memory.NewFrom(sim.FixedRand{})
 		if name == "cache down" {
 			cache = unreachableDB{cache}
 		}
 
-		p, d := st.w.Enter("w1")
+		p, d := st.w.AddProcess("w1")
 		accept := window.Window{
 			DB:    cache,
 			Clock: d.Clock,
@@ -56,7 +56,7 @@ func runReminders(st *stage) {
 				}[what])
 			},
 		}
-		caps := window.Window{DB: memory.NewFrom(sim.SameLedger{}), Clock: d.Clock}
+		caps := window.Window{DB: memory.NewFrom(sim.FixedRand{}), Clock: d.Clock}
 		recipientCap := window.Entry{Key: "reminders to " + buyer, Length: capLength, Limit: 3}
 		sent, began := 0, st.w.Now()
 		for i, at := range []time.Duration{0, st.p.RemindAgainAt} {

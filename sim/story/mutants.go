@@ -3,11 +3,7 @@ package story
 import (
 	"context"
 	"fmt"
-	"time"
 
-	"github.com/retryproof/retryproof/internal/inbox"
-	"github.com/retryproof/retryproof/patterns/notify"
-	"github.com/retryproof/retryproof/payments"
 	"github.com/retryproof/retryproof/queue"
 	"github.com/retryproof/retryproof/sim"
 )
@@ -15,7 +11,7 @@ import (
 // sendMutant rewrites the relay's messages. n counts sends across restarts, from 1.
 func sendMutant(change func(m queue.Message, n int) queue.Message) sim.Mutant {
 	n := 0
-	return sim.Mutant{Deps: func(l *sim.Life) { l.Queue = changedSends{l.Queue, change, &n} }}
+	return sim.Mutant{Deps: func(l *sim.Incarnation) { l.Queue = changedSends{l.Queue, change, &n} }}
 }
 
 type changedSends struct {
@@ -46,47 +42,6 @@ func changedGroup() sim.Mutant {
 		return m
 	})
 }
-
-// unrecorded is a worker without a record of its notifications: it pushes on every
-// delivery.
-func unrecorded() sim.Mutant {
-	known := map[string]notify.Record{} // made of the message, every time again
-	return sim.Mutant{
-		Rule:    "intent-record",
-		Instead: "a push on every delivery",
-		Deps: func(l *sim.Life) {
-			l.Store.Inbox = withoutIntents{l.Store.Inbox, l.Store.Identity, known}
-			l.Store.Notify = alwaysPending{l.Store.Notify, known}
-		},
-	}
-}
-
-type withoutIntents struct {
-	inbox.Store
-	identity payments.Identity
-	known    map[string]notify.Record
-}
-
-func (w withoutIntents) Apply(ctx context.Context, a inbox.Apply) (bool, error) {
-	for _, i := range a.Notifications {
-		i.Installation, _ = w.identity.InstallationID(ctx)
-		w.known[i.EventID] = i
-	}
-	a.Notifications = nil
-	return w.Store.Apply(ctx, a)
-}
-
-type alwaysPending struct {
-	notify.Store
-	known map[string]notify.Record
-}
-
-func (a alwaysPending) Get(_ context.Context, k notify.Key) (*notify.Record, error) {
-	i := a.known[k.EventID]
-	return &i, nil
-}
-
-func (alwaysPending) MarkSent(context.Context, notify.Key, time.Time) (bool, error) { return true, nil }
 
 // without returns the simulator's mutant that disables the named safeguard.
 func without(rule string) sim.Mutant {

@@ -6,38 +6,26 @@ import (
 
 	"github.com/retryproof/retryproof/patterns/notify"
 	"github.com/retryproof/retryproof/patterns/push"
-	"github.com/retryproof/retryproof/payments"
 	"github.com/retryproof/retryproof/payments/psp/emulator"
 	"github.com/retryproof/retryproof/queue"
 	"github.com/retryproof/retryproof/sim"
 )
 
-// instrument adds a process's queue, push and alert activity to the timeline. Sends are
-// detected from the receivers' counters, because a process that crashes during a call never
-// sees its result.
-func (st *stage) instrument(l *sim.Life) {
+// instrument applies the branch's environment to a process and adds its queue and push calls to
+// the timeline. Sends are detected from the receivers' counters, because a process that crashes
+// during a call never sees its result.
+func (st *stage) instrument(l *sim.Incarnation) {
 	p := l.Process()
 	l.Queue = recordedQueue{l.Queue, st, p}
 	l.Push = recordedPush{l.Push, st, p}
-	l.Metrics = recordedAlerts{l.Metrics, st, p}
-	l.Lister = emulator.Direct{Core: st.w.Core()}
+	l.Lister = emulator.Direct{Core: st.w.Processor()}
+
+	if st.keyStore != nil {
+		l.KeyStore = st.w.Connect(p, st.keyStore)
+		l.StrongClaims = st.env.multiWriter
+	}
 	if st.env.unstamped {
 		l.Arrived = nil
-	}
-}
-
-// recordedAlerts records operator alerts.
-type recordedAlerts struct {
-	payments.Metrics
-	st *stage
-	p  *sim.Process
-}
-
-func (a recordedAlerts) Add(name string, n float64, labels ...string) {
-	a.Metrics.Add(name, n, labels...)
-	if name == "retryproof_unknown_alerts_total" {
-		a.st.addLine(a.p.Name, a.st.tags[a.p.Name], "alert",
-			"alerts an operator: the outcome is still UNKNOWN")
 	}
 }
 

@@ -1,40 +1,59 @@
 package story
 
 import (
-	"context"
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/internal/effect"
-	"github.com/retryproof/retryproof/internal/inbox"
-	"github.com/retryproof/retryproof/internal/outbox"
 	"github.com/retryproof/retryproof/patterns/notify"
 	"github.com/retryproof/retryproof/payments"
 	"github.com/retryproof/retryproof/sim"
 )
 
-// record notes what the stores of a Region do, below every seam, so that what is noted
-// here was committed, whether or not the caller lived to see it.
-func (st *stage) record(stores *payments.Stores) {
-	st.copies = append(st.copies, *stores)
-	switch {
-	case st.env.keysDown:
-		stores.Effects = effect.Split(deadKeys{}, payments.Charges(st.store))
-	case st.env.afterClaim != nil:
-		stores.Effects = effect.Split(effect.In(st.store), halfwayGuards{payments.Charges(st.store), st})
+// The store calls that appear in the timeline.
+const (
+	opClaim            = "claim.begin" // only with a separate key store
+	opCompleteClaim    = "claim.complete"
+	opBegin            = "operation.begin"
+	opTakeover         = "operation.takeover"
+	opTransition       = "operation.transition"
+	opFinishOutbox     = "outbox.finish"
+	opApplyMessage     = "inbox.apply"
+	opMarkSent         = "notify.mark_sent"
+	opReadClaim        = "read " + claimsTable
+	opReadOperation    = "read " + operationsTable
+	opReadNotification = "read " + notificationsTable
+)
+
+// observe records a store call. The simulator reports every committed call, including those whose
+// caller crashes before it sees the result.
+func (st *stage) observe(call sim.StoreCall) {
+	switch call.Name {
+	case opClaim:
+		st.recordClaim(accessTo(call, claimsTable))
+	case opCompleteClaim:
+		st.recordCompletion(accessTo(call, claimsTable))
+	case opBegin:
+		st.recordBegin(call)
+	case opTakeover:
+		st.recordTakeover(call)
+	case opTransition:
+		st.recordTransition(call)
+	case opReadClaim, opReadOperation:
+		st.recordSource(call)
+	case opFinishOutbox:
+		st.recordOutboxDeletes(call)
+	case opApplyMessage:
+		st.recordInbox(call)
+	case opMarkSent, opReadNotification:
+		st.recordNotification(call)
 	}
-	stores.Effects = recordedEffects{stores.Effects, st}
-	stores.Refunds = recordedRefunds{stores.Refunds, st}
-	stores.Outbox = recordedOutbox{stores.Outbox, st}
-	stores.Inbox = recordedInbox{stores.Inbox, st}
-	stores.Notify = recordedNotify{stores.Notify, st}
 }
 
-// tag is the step that the running task belongs to: a request that stood still
-// keeps its own, whatever arrived meanwhile.
+// tag returns the step that the running task belongs to. A paused request keeps its tag even if
+// its server has received other requests since.
 func (st *stage) tag() string {
 	task := st.w.RunningTask()
 	tag, known := st.tasks[task]
@@ -45,369 +64,270 @@ func (st *stage) tag() string {
 	return tag
 }
 
-// tagOf is the step that a process is in: for an API server the request that
-// arrived last.
-func (st *stage) tagOf(node string) string {
-	events := st.w.Trace().Events
-	for i := len(events) - 1; i >= 0; i-- {
-		if e := events[i]; e.Where == node && e.How == "arrives" {
-			return strings.TrimPrefix(e.What, "http ")
+// tagOf returns a process's current step. For an API server that is the latest request.
+func (st *stage) tagOf(process string) string {
+	for _, e := range slices.Backward(st.w.Trace().Events) {
+		if e.Process == process && e.Outcome == sim.OutcomeArrived {
+			return strings.TrimPrefix(e.Op, "http ")
 		}
 	}
-	return st.tags[node]
+	return st.tags[process]
 }
 
-// by names the holder of a token.
-func (st *stage) by(token string) string {
-	switch {
-	case st.owners[token] != "":
-		return st.owners[token]
-	case strings.HasPrefix(token, "webhook-"):
-		return "webhook"
-	case strings.HasPrefix(token, "resolver-"):
-		return "resolver"
+// actor returns the display name for a lease token: its request, or the token's prefix, such as
+// "resolver" or "webhook".
+func (st *stage) actor(token string) string {
+	prefix, _, _ := strings.Cut(token, "-")
+	return cmp.Or(st.owners[token], prefix)
+}
+
+// operationName returns the display name of a payment or refund.
+func (st *stage) operationName(op row) string {
+	if op.isRefund() {
+		return st.names.show(string(op.id()))
 	}
-	return token
+	return st.names.payment(string(op.id()))
 }
 
-func at(t time.Time) Seconds { return Seconds(t.Sub(sim.Epoch)) }
+// recordClaim records an attempt to claim or void an idempotency key.
+func (st *stage) recordClaim(claim access) {
+	if claim.text("endpoint") != scopeK1.Endpoint {
+		return
+	}
+	if claim.key() == keyK1 {
+		st.claimKey = claim.table.Of(claim.values)
+	}
 
-type recordedEffects struct {
-	effect.Store
-	st *stage
-}
-
-func (e recordedEffects) Begin(ctx context.Context, b effect.BeginParams) (effect.Seen, error) {
-	st := e.st
 	tag := st.tag()
-	st.owners[b.Owner] = tag
-	seen, err := e.Store.Begin(ctx, b)
-	if err != nil {
-		st.addLine(st.w.Running(), tag, "claim", "cannot record: "+err.Error())
-		return seen, err
+	scope := scopeK1.Endpoint + ":" + claim.text("caller") + ":" + keyName(claim.key())
+	owner := claim.text("lease_owner")
+	acquired := owner != claim.before.text("lease_owner")
+	if acquired {
+		st.owners[owner] = tag
 	}
 
-	if b.Void {
-		st.sawVoid(tag, b, seen)
-		return seen, nil
-	}
-
-	if st.afterClaim != b.Owner {
-		st.sawClaim(tag, b, seen)
-	}
-
-	st.sawRow(tag, b, seen)
-	return seen, nil
-}
-
-// sawVoid notes what became of the question for a key.
-func (st *stage) sawVoid(tag string, b effect.BeginParams, seen effect.Seen) {
-	g, c := seen.Guard, seen.Key
-	st.from[tag] = "ledger row"
-	if g == nil {
-		st.from[tag] = "key record"
-		return
-	}
-
-	name := st.names.payment(string(g.ID))
-	if g.ChangedBy != b.Owner {
-		st.addLine("ledger", tag, "row", name+" is "+string(g.State)+" already: the key stays as it is")
-		return
-	}
-
-	st.ids = append(st.ids, g.ID)
-	st.transitions[g.ID] = append(st.transitions[g.ID],
-		Transition{At: st.now(), To: string(g.State), By: tag})
-	st.addLine("ledger", tag, "void",
-		fmt.Sprintf("%s VOID under unique (%s, %s): it never ran and never will", name,
-			b.Scope.Caller, keyName(b.Scope.Key)))
-	scope := "payments:" + b.Scope.Caller + ":" + keyName(b.Scope.Key)
+	record := st.decodeClaim(claim.row)
 	switch {
-	case c == nil:
-	case c.Owner == b.Owner:
-		st.claimed[b.Scope.Key+"keys"] = true
-		st.addLine("keys", tag, "void", scope+" VOID, expires "+at(c.ExpiresAt).String())
+	case !acquired:
+		if record.final() {
+			st.from[tag] = fromKeyRecord
+		}
+		st.addLine("keys", tag, "claim", fmt.Sprintf("%s is %s", scope, record))
+	case record.State == keyVoid:
+		st.addLine("keys", tag, "void", fmt.Sprintf("%s %s", scope, record))
 	default:
-		st.addLine("keys", tag, "claim", scope+" is "+string(c.State)+", owner "+st.by(c.Owner)+": left")
+		was := choose(claim.before.exists(), "had expired", "was absent")
+		fingerprint := st.names.fingerprint(claim.text("fingerprint"))
+		st.addLine("keys", tag, "claim",
+			fmt.Sprintf("%s %s: %s, fingerprint %s", scope, was, record, fingerprint))
 	}
 }
 
-// sawClaim notes what became of the claim.
-func (st *stage) sawClaim(tag string, b effect.BeginParams, seen effect.Seen) {
-	c := seen.Key
-	scope := "payments:" + b.Scope.Caller + ":" + keyName(b.Scope.Key)
+// recordCompletion records that a response was stored in a payment's key record.
+func (st *stage) recordCompletion(claim access) {
+	if claim.written && claim.text("endpoint") == scopeK1.Endpoint {
+		st.addLine("keys", st.tag(), "complete", st.decodeClaim(claim.row).String())
+	}
+}
+
+// recordBegin records the transaction that inserts or finds an operation's durable row.
+func (st *stage) recordBegin(call sim.StoreCall) {
+	tag := st.tag()
 	switch {
 	case st.env.keysDown:
-		st.addLine("keys", tag, "claim", "the key store does not answer: the ledger alone decides")
-	case c == nil:
-		st.addLine("keys", tag, "claim", "no record")
-	case c.Owner == b.Owner && c.State == effect.InProgress:
-		known := b.Scope.Key + retryproof.Key(st.laneFor("keys"))
-		was := map[bool]string{true: "had expired, which is absent", false: "was absent"}[st.claimed[known]]
-		st.claimed[known] = true
-		st.addLine("keys", tag, "claim", fmt.Sprintf("%s %s: IN_PROGRESS, %s, owner %s, until %s",
-			scope, was,
-			st.names.fingerprint(string(b.Fingerprint)), tag, at(c.Until)))
-	case c.State == effect.InProgress:
-		st.addLine("keys", tag, "claim",
-			fmt.Sprintf("%s is IN_PROGRESS, owner %s, until %s", scope, st.by(c.Owner), at(c.Until)))
-	case c.State == effect.ClaimVoid:
-		st.from[tag] = "key record"
-		st.addLine("keys", tag, "claim", scope+" is VOID")
-	case c.Response != nil:
-		st.from[tag] = "key record"
-		st.addLine("keys", tag, "claim", scope+" is COMPLETE with the final answer")
+		st.addLine("keys", tag, "claim", "the key store is unreachable: the ledger row decides")
+	case st.keyStore == nil:
+		st.recordClaim(accessTo(call, claimsTable))
+	}
+
+	op := accessTo(call, operationsTable)
+	if !op.exists() {
+		return
+	}
+	name := st.operationName(op.row)
+	if op.state() != retryproof.StatePending {
+		st.from[tag] = cmp.Or(st.from[tag], fromLedgerRow)
+	}
+
+	switch {
+	case !op.written:
+		st.addLine("ledger", tag, "row", fmt.Sprintf("%s is %s", name, op.state()))
+	case op.state() == retryproof.StateVoid:
+		st.addOperation(op.row, tag)
+		st.addLine("ledger", tag, "void", name+" VOID: it has not run and never will")
 	default:
-		st.addLine("keys", tag, "claim",
-			scope+" is COMPLETE with a pointer to "+st.names.payment(string(c.GuardID)))
-	}
-}
-
-// sawRow notes what became of the ledger row.
-func (st *stage) sawRow(tag string, b effect.BeginParams, seen effect.Seen) {
-	g := seen.Guard
-	if g == nil {
-		return
-	}
-
-	name := st.names.payment(string(g.ID))
-	if g.Owner == b.Owner && g.State == effect.Pending && !slices.Contains(st.ids, g.ID) {
-		st.ids = append(st.ids, g.ID)
-		st.transitions[g.ID] = append(st.transitions[g.ID],
-			Transition{At: st.now(), To: string(g.State), By: tag})
+		st.owners[op.text("lease_owner")] = tag
+		st.addOperation(op.row, tag)
 		st.addLine("ledger", tag, "row", name+" PENDING, before any call")
+	}
+}
+
+// addOperation starts the history of a payment or refund, unless another Region already has.
+func (st *stage) addOperation(op row, by string) {
+	if len(st.transitions[op.id()]) > 0 {
+		return
+	}
+	st.transitions[op.id()] = []Transition{{At: st.now(), To: string(op.state()), By: by}}
+
+	if op.isRefund() {
+		st.refunds = append(st.refunds, op.id())
+	} else {
+		st.ids = append(st.ids, op.id())
+	}
+}
+
+// recordTakeover records that a retry or the resolver has acquired an expired lease.
+func (st *stage) recordTakeover(call sim.StoreCall) {
+	op := accessTo(call, operationsTable)
+	if !op.written {
+		return
+	}
+	tag, name := st.tag(), st.operationName(op.row)
+
+	// A retry keeps the operation PENDING. Recovery marks it UNKNOWN.
+	if op.state() == retryproof.StateUnknown {
+		st.addLine(call.Process.Name, tag, "adopt", fmt.Sprintf(
+			"takes over %s, UNKNOWN, and calls the PSP again with key %s:%s", name, name, op.text("name")))
 		return
 	}
 
-	if st.from[tag] == "" && g.State != effect.Pending {
-		st.from[tag] = "ledger row"
+	st.owners[op.text("lease_owner")] = tag
+	st.addOperation(op.row, tag)
+	st.addLine("ledger", tag, "adopt", fmt.Sprintf("%s takes over the expired lease and %s %s, %s",
+		tag, choose(op.before.exists(), "finds", "inserts"), name, op.state()))
+}
+
+// recordTransition records an attempt to change an operation's state.
+func (st *stage) recordTransition(call sim.StoreCall) {
+	op, webhook := accessTo(call, operationsTable), accessTo(call, inboxTable)
+	if !op.exists() {
+		return
 	}
-	if g.State != effect.Pending {
-		st.addLine("ledger", tag, "row", name+" is "+string(g.State))
+	tag, name := st.tag(), st.operationName(op.row)
+
+	var delivery string
+	switch {
+	case op.state() != op.before.state():
+		delivery = "moves"
+		st.recordStateChange(call, op)
+	case webhook.written:
+		delivery = "late"
+		st.addLine("webhook", tag, "settle",
+			fmt.Sprintf("evt_1 is recorded; %s is already %s", name, op.state()))
+	case webhook.exists():
+		delivery = "dropped"
+		st.addLine("webhook", tag, "settle", "evt_1 is a duplicate: dropped")
+	case op.written && op.state() == retryproof.StateUnknown:
+		st.addLine("ledger", tag, "unknown", name+" stays UNKNOWN")
+	default:
+		st.addLine("ledger", tag, "settle", "the write is rejected: "+name+" has a different owner")
+	}
+
+	if webhook.exists() {
+		st.hooks = append(st.hooks, Webhook{st.now(), delivery})
+	}
+	st.recordCompletion(accessTo(call, claimsTable))
+
+	if e := accessTo(call, evidenceTable); e.written && e.text("kind") == "alert" {
+		st.addLine(call.Process.Name, tag, "alert", "alerts an operator: the outcome is still UNKNOWN")
 	}
 }
 
-func (e recordedEffects) TakeOver(ctx context.Context, a effect.TakeOverParams) (effect.Seen, error) {
-	st := e.st
-	seen, err := e.Store.TakeOver(ctx, a)
-	if err != nil || seen.Guard == nil || seen.Guard.Owner != a.Owner {
-		return seen, err
-	}
+// recordStateChange records a transition and the rows that committed with it.
+func (st *stage) recordStateChange(call sim.StoreCall, op access) {
+	name, by := st.operationName(op.row), st.actor(op.text("changed_by"))
+	st.from[by] = choose(op.state().Final(), fromCharge, fromLedgerRow)
+	st.transitions[op.id()] = append(st.transitions[op.id()], Transition{
+		At:   st.now(),
+		From: string(op.before.state()),
+		To:   string(op.state()),
+		By:   by,
+	})
 
-	name := st.names.payment(string(seen.Guard.ID))
-	if a.GuardOnly {
-		st.addLine(st.w.Running(), st.tag(), "adopt",
-			"picks up "+name+", "+string(seen.Guard.State)+", and asks the PSP again with "+name+
-				":charge")
-		return seen, nil
-	}
-
-	tag := st.by(a.Owner)
-	what := tag + " takes over: the lease and its margin are over; "
-	if !slices.Contains(st.ids, seen.Guard.ID) {
-		st.ids = append(st.ids, seen.Guard.ID)
-		st.transitions[seen.Guard.ID] = append(st.transitions[seen.Guard.ID],
-			Transition{At: st.now(), To: string(seen.Guard.State), By: tag})
-		what += "no row yet: " + name + " PENDING"
-	} else {
-		what += name + " is " + string(seen.Guard.State)
-	}
-
-	st.addLine("ledger", tag, "adopt", what)
-	return seen, nil
-}
-
-func (e recordedEffects) Transition(ctx context.Context, s effect.TransitionParams) (effect.TransitionResult, error) {
-	st := e.st
-	before := st.look(s.ID).Guard // without the rule "guard" its id is not the one that is asked for
-	out, err := e.Store.Transition(ctx, s)
-	if err != nil {
-		return out, err
-	}
-
-	tag, name := st.by(s.By), st.names.payment(string(before.ID))
-	if s.Inbox != nil {
-		result := map[bool]string{true: "moves", false: "late"}[out.Moved]
-		if out.Repeat {
-			result = "dropped"
-		}
-		st.hooks = append(st.hooks, Webhook{st.now(), result})
-	}
-
-	if p, ok := out.Guard.Row.(payments.Payment); ok && out.Moved && s.To.Final() {
+	if r := accessTo(call, payments.PaymentsTable.Name); r.written && !op.isRefund() {
+		p := payments.PaymentsTable.Decode(st.store.ID(), r.values)
 		st.changes = append(st.changes, change{
-			ID:        name + " " + string(s.To),
+			ID:        name + " " + string(p.State),
 			Merchant:  p.MerchantID,
 			Amount:    p.Amount,
-			Succeeded: s.To == effect.Succeeded,
+			Succeeded: p.State == retryproof.StateSucceeded,
 			At:        st.w.Now(),
 		})
 	}
 
-	switch {
-	case out.Moved:
-		st.transitions[before.ID] = append(st.transitions[before.ID],
-			Transition{At: st.now(), From: string(before.State), To: string(s.To), By: tag})
-		what := fmt.Sprintf("%s %s → %s", name, before.State, s.To)
-		for _, event := range s.Events {
-			st.names.event(event.ID)
-			what += ", journal entries, outbox row " + st.names.show(event.ID)
-		}
-		st.from[tag] = map[bool]string{true: "charge", false: "ledger row"}[s.To.Final()]
-		st.addLine("ledger", tag, "settle", what)
-	case out.Repeat:
-		st.addLine("webhook", tag, "settle", "evt_1 was seen before: dropped")
-	case s.Inbox != nil:
-		st.addLine("webhook", tag, "settle",
-			"evt_1 is recorded; "+name+" is "+string(before.State)+" already: no move")
-	default:
-		st.addLine("ledger", tag, "settle",
-			fmt.Sprintf("%s's completion fails: %s has another owner", tag, name))
+	what := fmt.Sprintf("%s %s → %s", name, op.before.state(), op.state())
+	if accessTo(call, postingsTable).written {
+		what += ", journal entries"
 	}
-
-	if out.Completed {
-		st.addLine("keys", tag, "complete",
-			fmt.Sprintf("COMPLETE, %s, expires %s", holds(s.Complete.Response, name),
-				at(s.Complete.ExpiresAt)))
+	if event := accessTo(call, outboxTable); event.written {
+		st.names.event(event.text("event_id"))
+		what += ", outbox row " + st.names.show(event.text("event_id"))
 	}
-	return out, nil
+	if evidence := accessTo(call, evidenceTable); evidence.written {
+		what += "; evidence: " + st.names.show(evidence.text("detail"))
+	}
+	st.addLine("ledger", by, "settle", what)
 }
 
-func holds(a *effect.Response, name string) string {
-	if a == nil {
-		return "a pointer to " + name
+// recordSource records which of the rows that a request has read will supply its response.
+func (st *stage) recordSource(call sim.StoreCall) {
+	switch tag := st.tag(); {
+	case st.decodeClaim(accessTo(call, claimsTable).row).final():
+		st.from[tag] = fromKeyRecord
+	case accessTo(call, operationsTable).exists():
+		st.from[tag] = cmp.Or(st.from[tag], fromLedgerRow)
 	}
-	return fmt.Sprintf("the final answer %d", a.Status)
 }
 
-func (e recordedEffects) Complete(ctx context.Context, c effect.Completion) (bool, error) {
-	ok, err := e.Store.Complete(ctx, c)
-	if ok && err == nil {
-		tag := e.st.tag()
-		e.st.addLine("keys", tag, "complete",
-			fmt.Sprintf("rewritten: COMPLETE, %s, expires %s", holds(c.Response, "the row"),
-				at(c.ExpiresAt)))
-	}
-	return ok, err
-}
-
-func (e recordedEffects) Get(ctx context.Context, l effect.GetParams) (effect.Seen, error) {
-	seen, err := e.Store.Get(ctx, l)
-	if tag := e.st.tag(); err == nil && e.st.w.Running() != "resolver" {
-		e.st.from[tag] = "ledger row"
-		if seen.Key != nil && seen.Key.Response != nil {
-			e.st.from[tag] = "key record"
+func (st *stage) recordOutboxDeletes(call sim.StoreCall) {
+	for _, a := range call.Rows {
+		if a.Key.Table.Name == outboxTable && a.Written && a.New == nil {
+			// The delete may not have read the row, but the event ID is part of its key.
+			id := row{a.Key.Table, a.Key.Values()}.text("event_id")
+			st.addLine(call.Process.Name, st.tag(), "delete", "deletes outbox row "+st.names.show(id))
 		}
 	}
-	return seen, err
 }
 
-type recordedOutbox struct {
-	outbox.Store
-	st *stage
-}
+// recordInbox records a consumer's transaction: the inbox row, the credit and the notification.
+func (st *stage) recordInbox(call sim.StoreCall) {
+	message := accessTo(call, inboxTable)
+	event := st.names.show(message.text("event_id"))
+	if !message.written {
+		st.addLine("ledger", st.tag(), "inbox", "the inbox already has "+event+": no credit")
+		return
+	}
 
-func (o recordedOutbox) Finish(ctx context.Context, f outbox.FinishParams) ([]outbox.Row, error) {
-	lost, err := o.Store.Finish(ctx, f)
-	for _, row := range f.Sent {
-		if len(lost) == 0 && err == nil {
-			o.st.addLine(o.st.w.Running(), o.st.tag(), "delete",
-				"deletes the outbox row "+o.st.names.show(row.ID))
+	what := "one transaction: inbox row " + event
+	for _, posting := range accesses(call, postingsTable) {
+		to, isMerchant := strings.CutPrefix(posting.text("account"), payments.MerchantAccount(""))
+		if !posting.written || !isMerchant {
+			continue
 		}
-	}
-	return lost, err
-}
 
-type recordedInbox struct {
-	inbox.Store
-	st *stage
-}
-
-func (i recordedInbox) Apply(ctx context.Context, a inbox.Apply) (bool, error) {
-	st := i.st
-	before := st.balances()[merchant]
-	first, err := i.Store.Apply(ctx, a)
-	event := st.names.show(a.Key.EventID)
-	switch {
-	case err != nil:
-	case !first:
-		st.addLine("ledger", st.tag(), "inbox", "the inbox has "+event+": nothing is credited")
-	default:
-		what := "one transaction: inbox row " + event
-		for _, p := range a.Postings {
-			if to, ok := strings.CutPrefix(p.Account, payments.MerchantAccount("")); ok {
-				st.credits = append(st.credits,
-					Credit{Merchant: to, Amount: p.Amount, Event: event, At: st.now()})
-				do := "credit %s to"
-				if p.Amount < 0 {
-					do = "debit %s from"
-				}
-				what += fmt.Sprintf(", "+do+" %s (%s → %s)", amount(max(p.Amount, -p.Amount)), to,
-					amount(before), amount(st.balances()[merchant]))
-			}
-		}
-		for _, n := range a.Notifications {
-			what += fmt.Sprintf(", intent (%s, %s) %s", event, n.Channel, n.State)
-		}
-		st.addLine("ledger", st.tag(), "inbox", what)
+		n, balance := posting.column("amount").Int, st.balance(st.activeRegion(), to)
+		st.credits = append(st.credits, Credit{Merchant: to, Amount: n, Event: event, At: st.now()})
+		what += fmt.Sprintf(", %s %s %s (%s → %s)",
+			choose(n < 0, "debit", "credit"), to, amount(max(n, -n)), amount(balance-n), amount(balance))
 	}
 
-	return first, err
-}
-
-type recordedNotify struct {
-	notify.Store
-	st *stage
-}
-
-func (n recordedNotify) Get(ctx context.Context, k notify.Key) (*notify.Record, error) {
-	i, err := n.Store.Get(ctx, k)
-	if err == nil && i != nil && i.State == notify.Sent {
-		n.st.addLine(n.st.w.Running(), n.st.tag(), "intent", "the intent is SENT")
+	if n := accessTo(call, notificationsTable); n.written {
+		what += ", " + st.describeNotification(n.row)
 	}
-	return i, err
+	st.addLine("ledger", st.tag(), "inbox", what)
 }
 
-func (n recordedNotify) MarkSent(ctx context.Context, k notify.Key, now time.Time) (bool, error) {
-	ok, err := n.Store.MarkSent(ctx, k, now)
-	if ok {
-		n.st.addLine("ledger", n.st.tag(), "mark",
-			"intent ("+n.st.names.show(k.EventID)+", "+k.Channel+") SENT")
+// recordNotification records that a notification was marked as sent, or was found already sent.
+func (st *stage) recordNotification(call sim.StoreCall) {
+	switch n := accessTo(call, notificationsTable); {
+	case n.written:
+		st.addLine("ledger", st.tag(), "mark", st.describeNotification(n.row))
+	case notify.State(n.text("state")) == notify.Sent:
+		st.addLine(call.Process.Name, st.tag(), "intent", "the notification is already SENT")
 	}
-	return ok, err
 }
 
-// deadKeys is a key store that cannot be reached.
-type deadKeys struct{}
-
-var errKeysDown = retryproof.Reject(retryproof.CodeUnavailable, "the key store cannot be reached", nil)
-
-func (deadKeys) ClaimKey(context.Context, effect.BeginParams) (*effect.KeyRecord, error) {
-	return nil, errKeysDown
-}
-func (deadKeys) TakeOverKey(context.Context, effect.TakeOverParams) (*effect.KeyRecord, error) {
-	return nil, errKeysDown
-}
-func (deadKeys) CompleteKey(context.Context, effect.Completion) (bool, error) {
-	return false, errKeysDown
-}
-func (deadKeys) ReleaseKey(context.Context, effect.ReleaseParams) error { return errKeysDown }
-func (deadKeys) LookKey(context.Context, effect.GetParams) (*effect.KeyRecord, error) {
-	return nil, errKeysDown
-}
-
-// halfwayGuards lets something happen to A1 when it has claimed its key and comes to record
-// its row: between two databases there is such a moment.
-type halfwayGuards struct {
-	effect.Guards
-	st *stage
-}
-
-func (g halfwayGuards) RecordGuard(ctx context.Context, b effect.BeginParams) (*effect.Guard, error) {
-	if st := g.st; st.tag() == "A1" {
-		st.afterClaim = b.Owner
-		st.sawClaim("A1", b, effect.Seen{Key: st.look(b.GuardID).Key})
-		st.env.afterClaim(st)
-	}
-	return g.Guards.RecordGuard(ctx, b)
+func (st *stage) describeNotification(n row) string {
+	event := st.names.show(n.text("event_id"))
+	return fmt.Sprintf("notification (%s, %s) %s", event, n.text("channel"), n.text("state"))
 }

@@ -5,8 +5,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/internal/effect"
 	"github.com/retryproof/retryproof/patterns/window"
 	"github.com/retryproof/retryproof/payments"
 	"github.com/retryproof/retryproof/payments/ledger"
@@ -30,15 +28,12 @@ func (st *stage) activeRegion() int {
 	return 0
 }
 
-// stores are the databases of the running process, read without a note or a fault.
-func (st *stage) stores() payments.Stores { return st.copies[st.activeRegion()] }
-
 // laneFor maps the second Region's databases and queue to separate timeline columns.
 func (st *stage) laneFor(where string) string {
 	if st.env.regions == nil {
 		return where
 	}
-	inDatabase := where == "ledger" || where == "keys" && st.env.regions.Keys == nil
+	inDatabase := where == "ledger" || where == "keys" && st.keyStore == nil
 	if inDatabase && st.activeRegion() == 1 ||
 		where == "queue" && strings.HasSuffix(st.w.Running(), region2) {
 		return where + region2
@@ -55,7 +50,7 @@ func (st *stage) openRegion2() error {
 		return err
 	}
 	st.w.Run(0)
-	return st.w.Copies().Sync(background)
+	return st.w.Replicas().Sync(background)
 }
 
 // failHome fails the first Region and restarts the second Region's processes on their local
@@ -70,50 +65,42 @@ func (st *stage) failHome() {
 
 // postCorrection adds a manual correction to m1's balance in the home Region.
 func (st *stage) postCorrection() {
-	p, d := st.w.Enter("operator")
+	p, d := st.w.AddProcess("operator")
 	st.w.Go(p, 0, func() {
-		st.recordErr(d.Store.Ledger.Post(background, []ledger.Posting{
-			{
-				Account:  "equity:corrections",
-				Currency: currency,
-				Amount:   -st.p.OtherAmount,
-				Ref:      "correction:1",
-			},
-			{
-				Account:  payments.MerchantAccount(merchant),
-				Currency: currency,
-				Amount:   st.p.OtherAmount,
-				Ref:      "correction:1",
-			},
-		},
-			d.Clock.Now()))
+		st.creditMerchant(d.DB, "equity:corrections", "correction:1", st.p.OtherAmount)
 		st.addLine("operator", "correction", "post",
 			fmt.Sprintf("adds %s to m1's balance (now %s)", amount(st.p.OtherAmount),
 				amount(st.balances()[merchant])))
 	})
 }
 
+// creditMerchant posts n minor units from an account to m1, bypassing the payment service.
+func (st *stage) creditMerchant(db store.DB, from, ref string, n int64) {
+	now := sim.Epoch.Add(st.w.Now())
+	postings := []ledger.Posting{
+		{Account: from, Currency: currency, Amount: -n, Ref: ref},
+		{Account: payments.MerchantAccount(merchant), Currency: currency, Amount: n, Ref: ref},
+	}
+
+	st.recordErr(db.Update(background, store.Op{
+		Name:   "ledger.post",
+		Now:    now,
+		Decide: func(tx *store.Tx) error { return ledger.Post(tx, postings, now) },
+	}))
+}
+
 // recordReplicas waits for replication, then records m1's balance in both Regions and the
 // location of K1's record.
 func (st *stage) recordReplicas() {
 	st.runAt(st.w.Now()+st.p.Lag, func() {})
-	for i, name := range []string{"R1", "R2"} {
-		b, err := st.copies[i].Ledger.Balance(background, payments.MerchantAccount(merchant), currency)
-		if err == nil {
-			st.setFinal("m1 in "+name, amount(b))
-		}
+	if !st.w.HomeFailed() {
+		st.setFinal("m1 in R1", amount(st.balance(0, merchant)))
 	}
-	if shared := st.env.regions.Keys; shared != nil {
-		k, err := shared.LookKey(background, effect.GetParams{
-			Scope:   scopeK1,
-			GuardID: retryproof.DeriveScoped("pay", scopeK1),
-			Now:     sim.Epoch.Add(st.w.Now()),
-		})
-		if err == nil && k != nil {
-			st.setFinal("K1's record is in", "the shared key store")
-		}
-	} else if k := st.keyRecord(); k.State != "absent" {
-		st.setFinal("K1's record is in", "the ledger's database")
+	st.setFinal("m1 in R2", amount(st.balance(1, merchant)))
+
+	if st.keyRecord().State != keyAbsent {
+		location := choose(st.keyStore != nil, "the shared key store", "the ledger's database")
+		st.setFinal("K1's record is in", location)
 	}
 }
 
@@ -136,7 +123,7 @@ func offerReminder(node, tag string) func(*stage) {
 
 		at := st.localWindows[place]
 		if at == nil {
-			at = &localWindows{cache: memory.NewFrom(sim.SameLedger{}), log: topic.New(1, time.Minute)}
+			at = &localWindows{cache: memory.NewFrom(sim.FixedRand{}), log: topic.New(1, time.Minute)}
 			at.session = at.log.Open("")
 			st.localWindows[place] = at
 		}

@@ -252,14 +252,17 @@ type KeyRecord struct {
 	Holds string `json:"holds,omitempty"`
 }
 
+// final reports whether the record alone determines the response to a retry.
+func (k KeyRecord) final() bool { return k.State == keyVoid || k.Holds == holdsFinal }
+
 // String formats the record on one line.
 func (k KeyRecord) String() string {
 	switch k.State {
-	case "IN_PROGRESS":
+	case keyInProgress:
 		return fmt.Sprintf("IN_PROGRESS, owner %s, until %s", k.Owner, k.Until)
-	case "COMPLETE":
+	case keyComplete:
 		return fmt.Sprintf("COMPLETE, %s, expires %s", k.Holds, k.ExpiresAt)
-	case "VOID":
+	case keyVoid:
 		return fmt.Sprintf("VOID, expires %s", k.ExpiresAt)
 	}
 	return k.State

@@ -47,11 +47,11 @@ type environment struct {
 	config payments.Config
 	// perGroup limits the queue's deduplication to one message group.
 	perGroup bool
-	// Either of these moves key records to a separate database. keysDown makes it
-	// unreachable, and afterClaim runs between A1's claim and the insert of its ledger row.
-	keysDown   bool
-	afterClaim func(*stage)
-	mutants    []sim.Mutant
+	// separateKeys moves key records to a second database, which all Regions share. keysDown does
+	// the same with an unreachable database.
+	separateKeys, keysDown bool
+	// mutants disable safeguards.
+	mutants []sim.Mutant
 	// twoKeys allows the phone to abandon K1 and retry with a new key, K2.
 	twoKeys bool
 	// unstamped ignores the load balancer's arrival timestamp. sheds enables load shedding.

@@ -8,12 +8,10 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/internal/effect"
-	"github.com/retryproof/retryproof/patterns/notify"
 	"github.com/retryproof/retryproof/patterns/sequence"
-	"github.com/retryproof/retryproof/payments"
 	"github.com/retryproof/retryproof/payments/psp/emulator"
 	"github.com/retryproof/retryproof/sim"
+	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/memory"
 )
 
@@ -46,14 +44,16 @@ var background = context.Background()
 
 // stage holds the state of a running scenario.
 type stage struct {
-	p      Params
-	s      scenario
-	env    environment
-	w      *sim.World
-	store  *memory.Store
-	copies []payments.Stores // by Region
-	names  *names
-	lines  []Line
+	p     Params
+	s     scenario
+	env   environment
+	w     *sim.World
+	store *memory.Store
+	// keyStore is nil if key records are in the main database. claimKey locates K1's record.
+	keyStore store.DB
+	claimKey store.Key
+	names    *names
+	lines    []Line
 	// tags maps a process name to its current step.
 	tags        map[string]string
 	tasks       map[any]string    // task → step
@@ -72,11 +72,8 @@ type stage struct {
 	variants     []Variant
 	baseline     *Result
 	lastResponse string
-	claimed      map[retryproof.Key]bool // keys that have had a record
-	refunds      []retryproof.ID         // in order of creation
+	refunds      []retryproof.ID // in order of creation
 	finals       []Final
-	// halfway is the owner whose claim was told before its row was written.
-	afterClaim string
 	// declineNext is set while the provider is due to decline the next charge.
 	declineNext bool
 	// declined counts the provider's decline responses.
@@ -95,7 +92,7 @@ func (s scenario) run(p Params) (Result, error) {
 	st := &stage{
 		p:            p,
 		s:            s,
-		store:        memory.NewFrom(sim.SameLedger{}),
+		store:        memory.NewFrom(sim.FixedRand{}),
 		names:        &names{},
 		tags:         map[string]string{},
 		tasks:        map[any]string{},
@@ -108,7 +105,6 @@ func (s scenario) run(p Params) (Result, error) {
 		hooks:        []Webhook{},
 		sends:        []Send{},
 		lastResponse: "nothing",
-		claimed:      map[retryproof.Key]bool{},
 		localWindows: map[string]*localWindows{},
 	}
 	if s.world != nil {
@@ -154,30 +150,36 @@ func (st *stage) build() error {
 	c := st.env.config
 	c.Deadline, c.Margin, c.ResponseTTL, c.PSPWindow = p.Deadline, p.Margin, p.KeyWindow, p.KeyMemory
 	c.RelayLease = p.RelayLease
-	stores := payments.In(st.store)
-	// Instrumentation is applied first so that it records calls after mutants have changed
-	// them.
-	mutants := slices.Concat([]sim.Mutant{{Deps: st.instrument}}, st.env.mutants,
-		[]sim.Mutant{{Stores: st.record}})
+
+	switch {
+	case st.env.keysDown:
+		st.keyStore = unreachableDB{memory.NewFrom(sim.FixedRand{})}
+	case st.env.separateKeys:
+		st.keyStore = memory.NewFrom(sim.FixedRand{})
+	}
+
+	// Instrumentation is applied first so that it records calls after mutants have changed them.
+	mutants := append([]sim.Mutant{{Deps: st.instrument}}, st.env.mutants...)
 	w, err := sim.NewWorld(sim.Options{
-		Seed:       uint64(p.Seed),
-		Config:     c,
-		Queue:      q,
-		Log:        st.env.log,
-		KeyMemory:  p.KeyMemory,
-		Stores:     &stores,
-		Regions:    st.env.regions,
-		NoWebhooks: st.env.regions != nil,
-		KeepTrace:  true,
-		Latency:    map[string]time.Duration{"net": p.Network, "psp": p.PSPLatency},
-		Mutants:    mutants,
+		Seed:         uint64(p.Seed),
+		Config:       c,
+		Queue:        q,
+		Log:          st.env.log,
+		KeyRetention: p.KeyMemory,
+		DB:           st.store,
+		Observe:      st.observe,
+		Regions:      st.env.regions,
+		NoWebhooks:   st.env.regions != nil,
+		KeepTrace:    true,
+		Latency:      map[string]time.Duration{"net": p.Network, "psp": p.PSPLatency},
+		Mutants:      mutants,
 	})
 	if err != nil {
 		return err
 	}
 
 	st.w = w
-	w.Calm()
+	w.DisableFaults()
 	if err := st.scheduleWebhooks(); err != nil {
 		return err
 	}
@@ -223,7 +225,7 @@ func (st *stage) scheduleWebhooks() error {
 		})
 	}
 
-	return st.w.Core().AddFaults(faults...)
+	return st.w.Processor().AddFaults(faults...)
 }
 
 // recordErr keeps the first non-nil error, which fails the run.
@@ -306,181 +308,6 @@ func (st *stage) begin(s step) {
 		}
 		if total == 0 && len(st.lines) == linesBefore {
 			st.addLine(n.Name, s.tag, "nothing", "finds nothing to do")
-		}
-	})
-}
-
-// snapshot captures the current state of every component.
-func (st *stage) snapshot(shown time.Duration) *Snapshot {
-	out := &Snapshot{
-		At:            Seconds(shown),
-		Ledger:        "no row",
-		Credits:       len(st.credits),
-		Balances:      st.balances(),
-		Queue:         st.queue(),
-		Notifications: st.notifications(),
-		LastResponse:  st.lastResponse,
-		Intent:        "none",
-		KeyRecord:     st.keyRecord(),
-		Sends:         slices.Clone(st.sends),
-	}
-	for _, c := range st.charges() {
-		out.Charges++
-		out.ChargedTotal += c.Amount
-		out.PSPRequests += c.Requests
-	}
-
-	stores := st.stores()
-	if len(st.ids) > 0 {
-		out.Ledger = listOf(st.payments(), func(p Payment) string { return p.State })
-		if i, err := stores.Notify.Get(background,
-			notify.Key{EventID: st.ids[0].Sub("SUCCEEDED"), Channel: "push"}); err == nil && i != nil {
-			out.Intent = string(i.State)
-		}
-	}
-
-	a, err := stores.Ledger.Audit(background)
-	st.recordErr(err)
-	out.OutboxRows = a.OutboxWaiting
-	return out
-}
-
-// look reads K1's record and a payment's guard, now.
-func (st *stage) look(id retryproof.ID) effect.Seen {
-	seen, err := st.stores().Effects.Get(background,
-		effect.GetParams{Scope: scopeK1, GuardID: id, Now: sim.Epoch.Add(st.w.Now())})
-	st.recordErr(err)
-	return seen
-}
-
-// keyRecord returns K1's current record.
-func (st *stage) keyRecord() KeyRecord {
-	if st.env.keysDown {
-		return KeyRecord{State: "unreachable"}
-	}
-	c := st.look(retryproof.DeriveScoped("pay", scopeK1)).Key
-	if c == nil {
-		return KeyRecord{State: "absent"}
-	}
-
-	if c.State == effect.ClaimVoid {
-		return KeyRecord{State: string(c.State), ExpiresAt: at(c.ExpiresAt)}
-	}
-
-	k := KeyRecord{State: string(c.State), Owner: st.owners[c.Owner]}
-	if c.State == effect.InProgress {
-		k.Until = at(c.Until)
-		return k
-	}
-
-	k.ExpiresAt, k.Holds = at(c.ExpiresAt), "pending response"
-	if c.Response != nil {
-		k.Holds = "final response"
-	}
-	return k
-}
-
-func (st *stage) balances() map[string]int64 {
-	b, err := st.stores().Ledger.Balance(background, payments.MerchantAccount(merchant), currency)
-	st.recordErr(err)
-	return map[string]int64{merchant: b}
-}
-
-func (st *stage) notifications() Notifications {
-	t := st.w.Phones().Totals()
-	return Notifications{Shown: t.Shown, Alerts: t.Alerts}
-}
-
-func (st *stage) queue() Queue {
-	q := st.w.QueueStats()
-	return Queue{
-		Sends:     q.Sent + q.Dropped,
-		Stored:    q.Sent,
-		Dropped:   q.Dropped,
-		Delivered: q.Delivered,
-		Waiting:   q.Depth,
-	}
-}
-
-// charges returns the charges recorded by the provider.
-func (st *stage) charges() []Charge {
-	out := []Charge{}
-	for _, c := range st.w.Core().Charges() {
-		out = append(out, Charge{
-			ID:       st.names.charge(c.ID),
-			Key:      st.names.show(c.Key),
-			At:       at(c.At),
-			Amount:   c.Amount,
-			Requests: c.Requests,
-		})
-	}
-	return out
-}
-
-// result collects the outcome of the run.
-func (st *stage) result() Result {
-	if st.baseline != nil {
-		r := *st.baseline
-		r.ID, r.Title, r.Lesson = st.s.id, st.s.title, st.s.lesson
-		r.Variants = st.variants
-		r.lines, r.lanes = nil, nil
-		r.Events, r.Snapshots = []Event{}, map[string]*Snapshot{}
-		return r
-	}
-
-	r := Result{
-		ID:            st.s.id,
-		Title:         st.s.title,
-		Lesson:        st.s.lesson,
-		Charges:       st.charges(),
-		Credits:       st.credits,
-		Balances:      st.balances(),
-		Notifications: st.notifications(),
-		Responses:     st.responses,
-		Queue:         st.queue(),
-		Snapshots:     st.snaps,
-		params:        st.p,
-		Hash:          st.w.Trace().Hash(),
-		Payments:      st.payments(),
-		Screen:        []Shown{},
-		Fenced:        st.w.Counts().Fenced,
-		Webhooks:      st.hooks,
-		Sends:         st.sends,
-		Refunds:       st.refundRows(),
-		Finals:        st.finals,
-		Violation:     "none",
-	}
-	slices.SortStableFunc(r.Responses, func(a, b Response) int { return cmp.Compare(a.At, b.At) })
-	for _, c := range r.Charges {
-		r.ChargedTotal += c.Amount
-	}
-
-	if h := st.w.Harm(); h != nil {
-		r.Violation = h.Rule
-	}
-
-	for _, n := range st.w.Phones().Screen(buyer) {
-		r.Screen = append(r.Screen, Shown{ReplaceID: st.names.show(n.ReplaceID), Body: n.Body})
-	}
-
-	if n := len(st.totals); n > 0 {
-		r.Sink = st.totals[n-1].sink
-	}
-
-	st.narrate(&r)
-	r.IDs = st.names.list()
-	return r
-}
-
-// payments returns the payments in the ledger.
-func (st *stage) payments() []Payment {
-	return mapSlice(st.ids, func(id retryproof.ID) Payment {
-		p, err := st.stores().Ledger.Payment(background, id, payments.AnyCaller)
-		st.recordErr(err)
-		return Payment{
-			ID:          st.names.show(string(id)),
-			State:       string(p.State),
-			Transitions: st.transitions[id],
 		}
 	})
 }

@@ -80,9 +80,10 @@ func (st *stage) newTotals() {
 	}
 
 	for _, t := range st.totals {
-		mem := memory.NewFrom(sim.SameLedger{})
+		mem := memory.NewFrom(sim.FixedRand{})
 		if t.db = mem; t.rule != "" {
-			t.db = without(t.rule).Totals(mem, func() time.Time { return sim.Epoch.Add(st.w.Now()) })
+			now := func() time.Time { return sim.Epoch.Add(st.w.Now()) }
+			t.db = without(t.rule).Rows(now).Wrap(mem)
 		}
 		if t.rule == "checkpointed-dedup" {
 			t.seen = map[string]bool{}
@@ -93,7 +94,7 @@ func (st *stage) newTotals() {
 // start starts the next version of the job.
 func (t *totals) start() {
 	t.version++
-	p, d := t.st.w.Enter("stream job")
+	p, d := t.st.w.AddProcess("stream job")
 	var err error
 	t.job, err = stream.New(t.db, t, turnoversJob(t.version), stream.Config{
 		Horizon:         t.st.p.Horizon,

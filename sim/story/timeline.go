@@ -81,43 +81,61 @@ func (st *stage) collect() {
 	st.collected = len(events)
 }
 
-// fromTrace makes a line of a seam event, when the recorder cannot know it.
-func (st *stage) fromTrace(e sim.Event) (Line, bool) { //nolint:gocyclo // a case for each kind of event
-	l := Line{At: Seconds(e.At), place: 2 * e.N, Where: e.Where, Tag: st.tagOf(e.Where)}
+// fromTrace converts a trace event to a line, and reports whether the timeline shows it.
+func (st *stage) fromTrace(e sim.Event) (Line, bool) {
+	l := Line{At: Seconds(e.At), place: 2 * e.N, Where: e.Process, Tag: st.tagOf(e.Process)}
+
 	switch {
-	case e.What == "boot" && e.At > 0 && strings.HasPrefix(e.Where, "api"):
-		l.Op, l.What = "boot", "restarts"
-	case e.How == "crash":
+	case e.Op == sim.OpPause && !st.env.twoKeys: // with two keys, pauses only model latency
+		l.Op, l.What = "pause", "pauses for "+e.Subject
+	case e.Outcome == sim.OutcomeCrash:
 		l.Op, l.What = "crash", "crashes"
-	case e.What == "pause" && st.env.twoKeys:
-		return Line{}, false // A1 is handed over
-	case e.What == "pause":
-		l.Op, l.What = "pause", "stands still for "+e.How
-	case e.Where == "psp" && e.What == "psp charge" && e.How == "ok":
+	case e.Outcome == sim.OutcomeOK:
+		st.describeSuccess(e, &l)
+	case e.Outcome == sim.OutcomeTimedOut:
+		l.Op, l.What = describeTimeout(e)
+	case e.Outcome == sim.OutcomeResponseLost && e.Process == sim.ProcessorName:
+		l.At += Seconds(st.p.PSPLatency) // when it would have arrived
+		l.Where, l.Op, l.What = "network", "lost", "the PSP's response is lost"
+	case e.Outcome == sim.OutcomeArrived && e.Op == sim.OpWebhook:
+		l.Where, l.Tag = "webhook", "webhook"
+		l.Op, l.What = "arrive", "evt_1 arrives at "+e.Process
+	}
+	return l, l.Op != ""
+}
+
+// describeSuccess fills in l for the successful calls that the timeline shows.
+func (st *stage) describeSuccess(e sim.Event, l *Line) {
+	switch e.Op {
+	case sim.OpBoot:
+		// Other roles are restarted by their next step, which adds the line.
+		if e.At > 0 && st.w.Node(e.Process).Role == "api" {
+			l.Op, l.What = "boot", "restarts"
+		}
+	case sim.OpCharge:
 		l.Where = "PSP"
 		l.Op, l.What = st.describeCharge(e.At)
-	case e.Where == "psp" && e.What == "psp refund" && e.How == "ok":
+	case sim.OpRefund:
 		l.Where = "PSP"
 		l.Op, l.What = st.describeRefund(e.At)
-	case e.Where == "psp" && e.How == "answer lost":
-		l.Where, l.Op, l.At, l.What = "network", "lost", Seconds(e.At+st.p.PSPLatency), "the PSP's reply, due now, is lost"
-	case e.How == "gave up" && e.What == "psp find refunds":
-		l.Op, l.What = "silence", "a search for the refund by our reference has no answer either"
-	case e.How == "gave up" && e.What == "psp refund":
-		l.Op, l.What = "silence", "the PSP does not answer in time"
-	case e.What == "psp charge" && e.How == "gave up":
-		l.Op, l.What = "deadline", "the deadline comes before the PSP's reply"
-	case e.What == "log append" && e.How == "ok":
-		l.Where, l.Op, l.What = "log", "append", "appends "+st.names.show(e.About)
-	case e.What == "log commit" && e.How == "ok":
-		l.Where, l.Op, l.What = "log", "commit", "commits "+st.names.show(e.About)
-	case e.What == "http webhook" && e.How == "arrives":
-		l.Where, l.Tag, l.Op, l.What = "webhook", "webhook", "arrive", "evt_1 arrives at "+e.Where
-	default:
-		return Line{}, false
+	case sim.OpLogAppend:
+		l.Where, l.Op, l.What = "log", "append", "appends "+st.names.show(e.Subject)
+	case sim.OpLogCommit:
+		l.Where, l.Op, l.What = "log", "commit", "commits "+st.names.show(e.Subject)
 	}
+}
 
-	return l, true
+// describeTimeout describes a provider call that timed out.
+func describeTimeout(e sim.Event) (op, what string) {
+	switch e.Op {
+	case sim.OpCharge:
+		return "deadline", "the deadline expires before the PSP responds"
+	case sim.OpRefund:
+		return "silence", "the refund call times out"
+	case sim.OpFindRefunds:
+		return "silence", "the lookup by reference also times out"
+	}
+	return "", ""
 }
 
 // describeCharge describes how the provider handled the charge request at the given time.

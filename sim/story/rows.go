@@ -1,0 +1,90 @@
+package story
+
+import (
+	"time"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/sim"
+	"github.com/retryproof/retryproof/store"
+)
+
+// The tables that the timeline describes. They are read by column name, as an operator would with
+// SQL, so that the scenarios do not depend on the library's internals.
+const (
+	claimsTable        = "operation_claims"
+	operationsTable    = "operations"
+	evidenceTable      = "operation_evidence"
+	outboxTable        = "outbox_events"
+	inboxTable         = "inbox"
+	postingsTable      = "postings"
+	notificationsTable = "notifications"
+)
+
+// Values of KeyRecord.State and KeyRecord.Holds.
+const (
+	keyAbsent      = "absent"
+	keyUnreachable = "unreachable"
+	keyInProgress  = "IN_PROGRESS"
+	keyComplete    = "COMPLETE"
+	keyVoid        = "VOID"
+
+	holdsPending = "pending response"
+	holdsFinal   = "final response"
+)
+
+// Values of Response.From.
+const (
+	fromCharge    = "charge"
+	fromKeyRecord = "key record"
+	fromLedgerRow = "ledger row"
+)
+
+// row is a database row. Every column of an absent row is zero.
+type row struct {
+	table  *store.Schema
+	values store.Row
+}
+
+func (r row) exists() bool { return r.values != nil }
+
+func (r row) column(name string) store.Value {
+	if !r.exists() {
+		return store.Value{}
+	}
+	return sim.Column(r.table, r.values, name)
+}
+
+func (r row) text(column string) string  { return r.column(column).Text }
+func (r row) time(column string) Seconds { return at(time.UnixMicro(r.column(column).Int)) }
+
+// These apply to rows of the operations table; key also applies to claims.
+func (r row) id() retryproof.ID       { return retryproof.ID(r.text("id")) }
+func (r row) key() retryproof.Key     { return retryproof.Key(r.text("idempotency_key")) }
+func (r row) state() retryproof.State { return retryproof.State(r.text("state")) }
+func (r row) isRefund() bool          { return r.text("name") == "refund" }
+
+// access is a row that a store call read or wrote, as it was after the call.
+type access struct {
+	row
+	before  row
+	written bool
+}
+
+// accesses returns the rows of one table that a call read or wrote.
+func accesses(call sim.StoreCall, table string) []access {
+	var out []access
+	for _, a := range call.Rows {
+		if a.Key.Table.Name == table {
+			out = append(out, access{row{a.Key.Table, a.New}, row{a.Key.Table, a.Old}, a.Written})
+		}
+	}
+	return out
+}
+
+// accessTo returns the first existing row of a table that a call read or wrote, or an absent row.
+func accessTo(call sim.StoreCall, table string) access {
+	return first(accesses(call, table), access.exists)
+}
+
+// at converts a simulated clock reading to an offset from the first request.
+func at(t time.Time) Seconds { return Seconds(t.Sub(sim.Epoch)) }

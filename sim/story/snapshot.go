@@ -1,0 +1,198 @@
+package story
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/patterns/notify"
+	"github.com/retryproof/retryproof/payments"
+	"github.com/retryproof/retryproof/store"
+)
+
+// snapshot captures the current state of every component.
+func (st *stage) snapshot(shown time.Duration) *Snapshot {
+	out := &Snapshot{
+		At:            Seconds(shown),
+		Ledger:        "no row",
+		Credits:       len(st.credits),
+		Balances:      st.balances(),
+		Queue:         st.queue(),
+		Notifications: st.notifications(),
+		LastResponse:  st.lastResponse,
+		Intent:        "none",
+		KeyRecord:     st.keyRecord(),
+		Sends:         slices.Clone(st.sends),
+	}
+	for _, c := range st.charges() {
+		out.Charges++
+		out.ChargedTotal += c.Amount
+		out.PSPRequests += c.Requests
+	}
+
+	if len(st.ids) > 0 {
+		out.Ledger = listOf(st.payments(), func(p Payment) string { return p.State })
+
+		key := notify.Key{EventID: st.ids[0].Sub("SUCCEEDED"), Channel: "push"}
+		notification, err := notify.In(st.database()).Get(background, key)
+		st.recordErr(err)
+		if notification != nil {
+			out.Intent = string(notification.State)
+		}
+	}
+
+	a, err := st.reader().Audit(background)
+	st.recordErr(err)
+	out.OutboxRows = a.OutboxWaiting
+	return out
+}
+
+// database returns the running process's database, without faults or observation.
+func (st *stage) database() store.DB { return st.w.Database(st.activeRegion()) }
+
+func (st *stage) reader() payments.Reader { return payments.NewReader(st.database()) }
+
+// keyRecord returns K1's current record.
+func (st *stage) keyRecord() KeyRecord {
+	if st.env.keysDown {
+		return KeyRecord{State: keyUnreachable}
+	}
+	if st.claimKey.Table == nil {
+		return KeyRecord{State: keyAbsent} // no request has touched it
+	}
+
+	rows, err := cmp.Or(st.keyStore, st.database()).Read(background, st.claimKey)
+	if err != nil {
+		st.recordErr(err)
+		return KeyRecord{State: keyUnreachable}
+	}
+	return st.decodeClaim(row{st.claimKey.Table, rows[0]})
+}
+
+// decodeClaim converts a row of the claims table. An expired claim is absent.
+func (st *stage) decodeClaim(claim row) KeyRecord {
+	state, owner := claim.text("state"), st.owners[claim.text("lease_owner")]
+	expires := claim.time("expires_at")
+
+	switch {
+	case state == keyInProgress:
+		return KeyRecord{State: state, Owner: owner, Until: claim.time("lease_expires_at")}
+	case state == "" || expires < st.now():
+		return KeyRecord{State: keyAbsent}
+	case state == keyComplete:
+		holds := choose(claim.text("result_state") == "", holdsPending, holdsFinal)
+		return KeyRecord{State: state, Owner: owner, ExpiresAt: expires, Holds: holds}
+	}
+	return KeyRecord{State: state, ExpiresAt: expires}
+}
+
+func (st *stage) balances() map[string]int64 {
+	return map[string]int64{merchant: st.balance(st.activeRegion(), merchant)}
+}
+
+func (st *stage) balance(region int, merchantID string) int64 {
+	reader := payments.NewReader(st.w.Database(region))
+	balance, err := reader.Balance(background, payments.MerchantAccount(merchantID), currency)
+	st.recordErr(err)
+	return balance
+}
+
+func (st *stage) notifications() Notifications {
+	t := st.w.PushProvider().Totals()
+	return Notifications{Shown: t.Shown, Alerts: t.Alerts}
+}
+
+func (st *stage) queue() Queue {
+	q := st.w.QueueStats()
+	return Queue{
+		Sends:     q.Sent + q.Dropped,
+		Stored:    q.Sent,
+		Dropped:   q.Dropped,
+		Delivered: q.Delivered,
+		Waiting:   q.Depth,
+	}
+}
+
+// charges returns the charges recorded by the provider.
+func (st *stage) charges() []Charge {
+	out := []Charge{}
+	for _, c := range st.w.Processor().Charges() {
+		out = append(out, Charge{
+			ID:       st.names.charge(c.ID),
+			Key:      st.names.show(c.Key),
+			At:       at(c.At),
+			Amount:   c.Amount,
+			Requests: c.Requests,
+		})
+	}
+	return out
+}
+
+// result collects the outcome of the run.
+func (st *stage) result() Result {
+	if st.baseline != nil {
+		r := *st.baseline
+		r.ID, r.Title, r.Lesson = st.s.id, st.s.title, st.s.lesson
+		r.Variants = st.variants
+		r.lines, r.lanes = nil, nil
+		r.Events, r.Snapshots = []Event{}, map[string]*Snapshot{}
+		return r
+	}
+
+	r := Result{
+		ID:            st.s.id,
+		Title:         st.s.title,
+		Lesson:        st.s.lesson,
+		Charges:       st.charges(),
+		Credits:       st.credits,
+		Balances:      st.balances(),
+		Notifications: st.notifications(),
+		Responses:     st.responses,
+		Queue:         st.queue(),
+		Snapshots:     st.snaps,
+		params:        st.p,
+		Hash:          st.w.Trace().Hash(),
+		Payments:      st.payments(),
+		Screen:        []Shown{},
+		Fenced:        st.w.Counts().Fenced,
+		Webhooks:      st.hooks,
+		Sends:         st.sends,
+		Refunds:       st.refundRows(),
+		Finals:        st.finals,
+		Violation:     "none",
+	}
+	slices.SortStableFunc(r.Responses, func(a, b Response) int { return cmp.Compare(a.At, b.At) })
+	for _, c := range r.Charges {
+		r.ChargedTotal += c.Amount
+	}
+
+	if h := st.w.Violation(); h != nil {
+		r.Violation = h.Rule
+	}
+
+	for _, n := range st.w.PushProvider().Screen(buyer) {
+		r.Screen = append(r.Screen, Shown{ReplaceID: st.names.show(n.ReplaceID), Body: n.Body})
+	}
+
+	if n := len(st.totals); n > 0 {
+		r.Sink = st.totals[n-1].sink
+	}
+
+	st.narrate(&r)
+	r.IDs = st.names.list()
+	return r
+}
+
+// payments returns the payments in the ledger.
+func (st *stage) payments() []Payment {
+	return mapSlice(st.ids, func(id retryproof.ID) Payment {
+		p, err := st.reader().Payment(background, id, payments.AnyCaller)
+		st.recordErr(err)
+		return Payment{
+			ID:          st.names.show(string(id)),
+			State:       string(p.State),
+			Transitions: st.transitions[id],
+		}
+	})
+}
