@@ -39,10 +39,10 @@ func callPSP[T any](s faultyPSP, ctx context.Context, op, subject string, do fun
 	deliver := func(after time.Duration, duplicated bool) {
 		w.Go(w.processor, after, func() {
 			got, gotErr := do()
-			w.record("psp", op, outcomeOf(gotErr), subject)
+			w.record(ProcessorName, op, outcomeOf(gotErr), subject)
 			if duplicated || f.lose || w.partitioned() || w.loseReply(op) {
 				w.counts.LostReplies++
-				w.record("psp", op, OutcomeResponseLost, subject)
+				w.record(ProcessorName, op, OutcomeResponseLost, subject)
 				return
 			}
 			w.After(w.options.Latency["psp"], func() { response, err = got, gotErr; reply.resolve() })
@@ -140,7 +140,7 @@ type deliverer struct{ w *World }
 func (d deliverer) Deliver(_ context.Context, payload []byte, signature string) error {
 	w := d.w
 	m := Message{
-		Label:  "webhook",
+		Label:  webhookLabel,
 		Path:   "/webhooks/psp",
 		Body:   payload,
 		Header: http.Header{emulator.SignatureHeader: {signature}},

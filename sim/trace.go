@@ -35,7 +35,13 @@ const (
 	OpQueueAck       = "queue ack"
 	OpPushSend       = "push send"
 	OpHTTP           = "http " // followed by Message.Label
+	OpWebhook        = OpHTTP + webhookLabel
 )
+
+// ProcessorName is the [Event.Process] of events at the payment provider.
+const ProcessorName = "psp"
+
+const webhookLabel = "webhook"
 
 // The common values of [Event.Outcome].
 const (

@@ -144,7 +144,7 @@ func NewWorld(o Options) (*World, error) {
 	}
 	w.audit = newAuditor(w)
 	w.outside = w.NewProcess("outside")
-	w.processor = w.NewProcess("psp")
+	w.processor = w.NewProcess(ProcessorName)
 	w.balancer = w.NewProcess("lb")
 	w.skew(w.balancer)
 

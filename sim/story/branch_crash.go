@@ -122,7 +122,7 @@ func crashBranches() []scenario {
 // crashAfterCallBranches covers a server that crashes after calling the provider.
 func crashAfterCallBranches() []scenario {
 	crashAfterCall := step{
-		faults: []sim.ScriptedFault{{Node: "api-1", Op: sim.OpCharge, Do: sim.CrashAfter}},
+		faults: []sim.ScriptedFault{{Node: "api-1", Op: sim.OpPSPCharge, Do: sim.CrashAfter}},
 	}
 	return []scenario{{
 		id:    "3b",
@@ -187,7 +187,7 @@ func pauseBranches() []scenario {
 			"is still one charge.",
 		constraints: wakeConstraints,
 		steps: func(p Params) []step {
-			return crashSteps(p, pauseAt(p, sim.OpCharge, 1), retryStep(p), resumedSnapshot(p))
+			return crashSteps(p, pauseAt(p, sim.OpPSPCharge, 1), retryStep(p), resumedSnapshot(p))
 		},
 		expect: func(p Params, r *Result, c *checks) { expectWake(p, r, c, 2) },
 	}}

@@ -210,7 +210,7 @@ func compareDesigns(st *stage) {
 // run loses the first charge response under this design and adds the outcome to parent.
 func (w design) run(st, parent *stage) {
 	n, p := newNaive(st), st.p
-	st.w.LoseReplies(sim.OpCharge, 1)
+	st.w.LoseReplies(sim.OpPSPCharge, 1)
 	handle := w.handle(n)
 	st.runAt(0, func() { n.pay("A1", n.servers[0], 0, handle) })
 	st.runAt(p.ClientTimeout, func() {

@@ -23,7 +23,7 @@ func lateSteps(p Params, statusCheck action) []step {
 			queued: p.QueuedUntil - p.Network,
 			held:   true,
 			faults: []sim.ScriptedFault{
-				{Node: "api-1", Op: sim.OpCharge, Do: sim.PauseBefore, For: p.HandOver},
+				{Node: "api-1", Op: sim.OpPSPCharge, Do: sim.PauseBefore, For: p.HandOver},
 			},
 		},
 		{at: p.ClientTimeout, do: statusCheck, node: "api-2", tag: "ask", ifUnused: &b1},

@@ -10,7 +10,7 @@ import (
 
 // Faults injected in the main branch.
 var (
-	loseReply   = sim.ScriptedFault{Node: "api-1", Op: sim.OpCharge, Do: sim.LoseResponse}
+	loseReply   = sim.ScriptedFault{Node: "api-1", Op: sim.OpPSPCharge, Do: sim.LoseResponse}
 	relayCrash  = sim.ScriptedFault{Node: "relay", Op: sim.OpQueueSend, Do: sim.CrashAfter}
 	workerCrash = sim.ScriptedFault{Node: "w1", Op: sim.OpPushSend, Do: sim.CrashAfter}
 )

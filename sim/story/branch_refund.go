@@ -96,7 +96,7 @@ func refundSteps(p Params) []step {
 			run: func(st *stage) { st.w.LoseReplies(op, math.MaxInt32) },
 		}
 	}
-	steps = append(steps, loseResponses(sim.OpRefund), loseResponses(sim.OpFindRefunds),
+	steps = append(steps, loseResponses(sim.OpPSPRefund), loseResponses(sim.OpPSPFindRefunds),
 		step{at: p.CancelAt, do: doCancel, node: "api-1", tag: "C1"})
 	for i, t := range recoveryTimes(p) {
 		steps = append(steps,

@@ -51,7 +51,7 @@ func runSagaDeclined(st *stage) {
 
 func runSagaLostResponse(st *stage) {
 	f := newFlight(st)
-	st.w.LoseReplies(sim.OpCharge, 1)
+	st.w.LoseReplies(sim.OpPSPCharge, 1)
 	st.runAt(0, func() { f.book("A1", "api-1") })
 	st.runAt(st.p.ClientTimeout, func() { f.book("A2", "api-2") })
 	f.finish(st.p.ClientTimeout)
@@ -59,7 +59,7 @@ func runSagaLostResponse(st *stage) {
 
 func runSagaCrash(st *stage) {
 	f := newFlight(st)
-	st.w.Script(sim.ScriptedFault{Node: "api-1", Op: sim.OpCharge, Do: sim.CrashAfter})
+	st.w.Script(sim.ScriptedFault{Node: "api-1", Op: sim.OpPSPCharge, Do: sim.CrashAfter})
 	st.runAt(0, func() { f.book("A1", "api-1") })
 	st.runAt(st.p.ResumeAt, func() {
 		p, r := f.runner("api-2", "resume")

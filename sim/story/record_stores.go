@@ -68,7 +68,7 @@ func (st *stage) tag() string {
 func (st *stage) tagOf(process string) string {
 	for _, e := range slices.Backward(st.w.Trace().Events) {
 		if e.Process == process && e.Outcome == sim.OutcomeArrived {
-			return strings.TrimPrefix(e.Op, "http ")
+			return strings.TrimPrefix(e.Op, sim.OpHTTP)
 		}
 	}
 	return st.tags[process]

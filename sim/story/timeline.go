@@ -87,7 +87,7 @@ func (st *stage) fromTrace(e sim.Event) (Line, bool) {
 
 	switch {
 	case e.Op == sim.OpPause && !st.env.twoKeys: // with two keys, pauses only model latency
-		l.Op, l.What = "pause", "pauses for "+e.Subject
+		l.Op, l.What = "pause", "pauses for "+e.Outcome
 	case e.Outcome == sim.OutcomeCrash:
 		l.Op, l.What = "crash", "crashes"
 	case e.Outcome == sim.OutcomeOK:
@@ -112,10 +112,10 @@ func (st *stage) describeSuccess(e sim.Event, l *Line) {
 		if e.At > 0 && st.w.Node(e.Process).Role == "api" {
 			l.Op, l.What = "boot", "restarts"
 		}
-	case sim.OpCharge:
+	case sim.OpPSPCharge:
 		l.Where = "PSP"
 		l.Op, l.What = st.describeCharge(e.At)
-	case sim.OpRefund:
+	case sim.OpPSPRefund:
 		l.Where = "PSP"
 		l.Op, l.What = st.describeRefund(e.At)
 	case sim.OpLogAppend:
@@ -128,11 +128,11 @@ func (st *stage) describeSuccess(e sim.Event, l *Line) {
 // describeTimeout describes a provider call that timed out.
 func describeTimeout(e sim.Event) (op, what string) {
 	switch e.Op {
-	case sim.OpCharge:
+	case sim.OpPSPCharge:
 		return "deadline", "the deadline expires before the PSP responds"
-	case sim.OpRefund:
+	case sim.OpPSPRefund:
 		return "silence", "the refund call times out"
-	case sim.OpFindRefunds:
+	case sim.OpPSPFindRefunds:
 		return "silence", "the lookup by reference also times out"
 	}
 	return "", ""
