@@ -106,7 +106,8 @@ func (c Config) Validate() error {
 	for _, p := range c.TrustedProxies {
 		switch {
 		case !p.IsValid():
-			errs = append(errs, errors.New("deadline: TrustedProxies has an invalid prefix; use netip.MustParsePrefix(\"10.0.0.0/8\")"))
+			errs = append(errs, errors.New(
+				"deadline: TrustedProxies has an invalid prefix; use netip.MustParsePrefix(\"10.0.0.0/8\")"))
 		case p.Addr().Is4In6():
 			errs = append(errs, fmt.Errorf(
 				"deadline: TrustedProxies has the IPv4-mapped prefix %v; write it as IPv4",
@@ -115,7 +116,8 @@ func (c Config) Validate() error {
 	}
 
 	if len(c.TrustedProxies) > 0 && len(c.Headers) == 0 {
-		errs = append(errs, errors.New("deadline: Headers is required with TrustedProxies, for example X-Request-Start"))
+		errs = append(errs, errors.New(
+			"deadline: Headers is required with TrustedProxies, for example X-Request-Start"))
 	}
 	if len(c.Headers) > 0 && len(c.TrustedProxies) == 0 {
 		errs = append(errs, errors.New("deadline: TrustedProxies is required with Headers"))

@@ -57,11 +57,13 @@ func CheckTimeouts(deadline, wait, offset, clientTimeout time.Duration) error {
 	switch {
 	case deadline <= 0 || wait < 0 || offset < 0 || clientTimeout <= 0:
 		e.Values = fmt.Sprintf("%s, %s, %s and %s",
-			FormatDuration(deadline), FormatDuration(wait), FormatDuration(offset), FormatDuration(clientTimeout))
+			FormatDuration(deadline), FormatDuration(wait),
+			FormatDuration(offset), FormatDuration(clientTimeout))
 		e.Risk = "deadline and clientTimeout must be positive; wait and offset must not be negative"
 	case total >= clientTimeout:
 		e.Values = fmt.Sprintf("%s + %s + %s = %s ≥ %s",
-			FormatDuration(deadline), FormatDuration(wait), FormatDuration(offset), FormatDuration(total), FormatDuration(clientTimeout))
+			FormatDuration(deadline), FormatDuration(wait), FormatDuration(offset),
+			FormatDuration(total), FormatDuration(clientTimeout))
 		e.Risk = "a request can start after its client has timed out and retried with a new key"
 	default:
 		return nil

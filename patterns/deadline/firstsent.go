@@ -13,7 +13,8 @@ const HeaderFirstSent = "Repeatability-First-Sent"
 // headerRepeatable is the OASIS response header that reports whether the request was accepted.
 const headerRepeatable = "Repeatability-Result"
 
-var errFirstSent = errors.New("deadline: Repeatability-First-Sent must be one HTTP date, for example Tue, 15 Nov 1994 08:12:31 GMT")
+var errFirstSent = errors.New("deadline: Repeatability-First-Sent must be one HTTP date, " +
+	"for example Tue, 15 Nov 1994 08:12:31 GMT")
 
 // ParseFirstSent parses a Repeatability-First-Sent header, which must be a single IMF-fixdate (RFC
 // 9110 §5.6.7). It returns the zero time if lines is empty.

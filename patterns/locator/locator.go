@@ -203,9 +203,11 @@ func (p Put) Check() (Put, error) {
 		return Put{}, store.Invalid("locator: Put.Value exceeds 8 KiB")
 	}
 
-	if err := errors.Join(retryproof.CheckIDs("locator: Put.Place", p.Place), retryproof.CheckText(
-		"locator: Put.Fingerprint",
-		string(p.Fingerprint))); err != nil {
+	err := errors.Join(
+		retryproof.CheckIDs("locator: Put.Place", p.Place),
+		retryproof.CheckText("locator: Put.Fingerprint", string(p.Fingerprint)),
+	)
+	if err != nil {
 		return Put{}, err
 	}
 	if p.Fingerprint == "" {

@@ -52,7 +52,9 @@ func StatusError(status int, header http.Header, reason string) *core.Error {
 	switch {
 	case status == http.StatusTooManyRequests:
 		out.Code = core.CodeRateLimited
-	case status == http.StatusBadRequest, status == http.StatusRequestEntityTooLarge, status == http.StatusUnprocessableEntity:
+	case status == http.StatusBadRequest,
+		status == http.StatusRequestEntityTooLarge,
+		status == http.StatusUnprocessableEntity:
 		out.Code = core.CodeInvalid
 	case status == http.StatusGone:
 		return gone(out)

@@ -172,9 +172,11 @@ func Check(w Write) (Write, error) {
 		return Write{}, store.Invalid("sequence: Write.Value exceeds 8 KiB")
 	}
 
-	if err := errors.Join(retryproof.CheckIDs("sequence: Write.Subject or Write.Action", w.Subject, w.Action), retryproof.CheckText(
-		"sequence: Write.Fingerprint",
-		string(w.Fingerprint))); err != nil {
+	err := errors.Join(
+		retryproof.CheckIDs("sequence: Write.Subject or Write.Action", w.Subject, w.Action),
+		retryproof.CheckText("sequence: Write.Fingerprint", string(w.Fingerprint)),
+	)
+	if err != nil {
 		return Write{}, err
 	}
 	if w.Fingerprint == "" {

@@ -252,7 +252,8 @@ func (j *Job[R, E]) Get(ctx context.Context, keys []R) ([]R, error) {
 
 // Each implements State with the last checkpoint.
 func (j *Job[R, E]) Each(ctx context.Context, f func(R) bool) (err error) {
-	eachErr := j.program.Tables.state.Each(ctx, j.db, store.List{Prefix: []store.Value{store.S(j.config.Job)}}, func(s *saved[R]) bool {
+	list := store.List{Prefix: []store.Value{store.S(j.config.Job)}}
+	eachErr := j.program.Tables.state.Each(ctx, j.db, list, func(s *saved[R]) bool {
 		err = j.renewLease(ctx)
 		return err == nil && f(s.row)
 	})
@@ -267,7 +268,8 @@ const redriveBatch = 40
 func (j *Job[R, E]) redrive(ctx context.Context, now time.Time) error {
 	var events []Event[E]
 	var rows []*deadLetter
-	err := deadLetters.Each(ctx, j.db, store.List{Prefix: []store.Value{store.S(j.config.Job)}}, func(p *deadLetter) bool {
+	list := store.List{Prefix: []store.Value{store.S(j.config.Job)}}
+	err := deadLetters.Each(ctx, j.db, list, func(p *deadLetter) bool {
 		e := Event[E]{ID: p.id, At: p.at}
 		if json.Unmarshal(p.data, &e.Data) != nil {
 			return true

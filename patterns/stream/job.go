@@ -127,7 +127,8 @@ func (c Config) Validate() error {
 	c = c.withDefaults()
 	var errs []error
 	if c.Horizon < 0 || c.ClockSkew < 0 || c.Batch < 0 || c.WriteEvery < 0 || c.CheckpointEvery < 0 {
-		errs = append(errs, fmt.Errorf("stream: Horizon %v, ClockSkew %v, Batch %d, WriteEvery %v and CheckpointEvery %v must not be negative",
+		errs = append(errs, fmt.Errorf("stream: Horizon %v, ClockSkew %v, Batch %d, "+
+			"WriteEvery %v and CheckpointEvery %v must not be negative",
 			c.Horizon, c.ClockSkew, c.Batch, c.WriteEvery, c.CheckpointEvery))
 	}
 	if c.Lease < 2*c.CheckpointEvery {

@@ -48,7 +48,11 @@ func (s *seen) add(id digest, at time.Time, fingerprint uint32) {
 func (s *seen) load(records []byte, late uint32) {
 	for ; len(records) >= recordSize; records = records[recordSize:] {
 		at := len(digest{})
-		if m := (mark{binary.BigEndian.Uint32(records[at:]), binary.BigEndian.Uint32(records[at+4:])}); m.at >= late {
+		m := mark{
+			at:          binary.BigEndian.Uint32(records[at:]),
+			fingerprint: binary.BigEndian.Uint32(records[at+4:]),
+		}
+		if m.at >= late {
 			s.marks[digest(records)] = m
 		}
 	}

@@ -19,6 +19,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"maps"
 	"slices"
 	"time"
@@ -104,7 +105,7 @@ func New(c Config) (*Sender, error) {
 
 	for name, channel := range c.Channels { // order: every error is reported
 		if _, canFind := channel.Provider.(Finder); channel.Policy == Lookup && !canFind {
-			errs = append(errs, errors.New("delivery: channel "+name+" uses the Lookup policy but its provider is not a Finder"))
+			errs = append(errs, fmt.Errorf("delivery: channel %q: Lookup requires a Finder", name))
 		}
 	}
 

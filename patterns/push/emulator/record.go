@@ -42,7 +42,8 @@ func parseRecord(data []byte) (record, error) {
 		return record{}, badRecord("missing sequence number", nil)
 	}
 
-	if err := Validate(push.Notification{To: r.To, ReplaceID: r.ReplaceID, Title: r.Title, Body: r.Body}); err != nil {
+	n := push.Notification{To: r.To, ReplaceID: r.ReplaceID, Title: r.Title, Body: r.Body}
+	if err := Validate(n); err != nil {
 		return record{}, badRecord("invalid notification", err)
 	}
 	return r, nil

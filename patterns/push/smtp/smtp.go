@@ -10,6 +10,7 @@ import (
 	"net"
 	"net/mail"
 	"net/url"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -66,7 +67,10 @@ func New(c Config) (*Client, error) {
 
 	out.options = append(out.options, gomail.WithPort(port), gomail.WithTLSPolicy(policy), gomail.WithoutNoop())
 	if password, has := u.User.Password(); has {
-		out.options = append(out.options, gomail.WithSMTPAuth(gomail.SMTPAuthAutoDiscover), gomail.WithUsername(u.User.Username()), gomail.WithPassword(password))
+		out.options = append(out.options,
+			gomail.WithSMTPAuth(gomail.SMTPAuthAutoDiscover),
+			gomail.WithUsername(u.User.Username()),
+			gomail.WithPassword(password))
 	}
 
 	_, err = gomail.NewClient(out.host, out.options...)
@@ -105,7 +109,8 @@ func (c *Client) Send(ctx context.Context, n push.Notification) (push.Receipt, e
 		left = max(time.Until(until), time.Millisecond)
 	}
 
-	client, err := gomail.NewClient(c.host, append(c.options[:len(c.options):len(c.options)], gomail.WithTimeout(left))...)
+	options := append(slices.Clip(c.options), gomail.WithTimeout(left))
+	client, err := gomail.NewClient(c.host, options...)
 	if err != nil {
 		return push.Receipt{}, retryproof.Reject(retryproof.CodeUnavailable,
 			"smtp: cannot create the mail client", err)

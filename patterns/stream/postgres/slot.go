@@ -169,7 +169,8 @@ func (c Config) withLock(ctx context.Context, conn *pgx.Conn, f func() error) er
 func (c Config) publish(ctx context.Context, conn *pgx.Conn, schema, table string) error {
 	var exists, hasTable bool
 	err := conn.QueryRow(ctx, `SELECT EXISTS (SELECT FROM pg_publication WHERE pubname = $1),
-		EXISTS (SELECT FROM pg_publication_tables WHERE pubname = $1 AND schemaname = $2 AND tablename = $3)`, c.Publication, schema, table).Scan(
+		EXISTS (SELECT FROM pg_publication_tables WHERE pubname = $1 AND schemaname = $2 AND tablename = $3)`,
+		c.Publication, schema, table).Scan(
 		&exists,
 		&hasTable,
 	)
@@ -210,7 +211,8 @@ func (c Config) inspect(ctx context.Context, conn *pgx.Conn) (s Slot, err error)
 	err = conn.QueryRow(ctx, `SELECT coalesce(wal_status, ''), coalesce(active, false), coalesce(safe_wal_size, -1),
 			coalesce(here - restart_lsn, 0)::bigint, coalesce(confirmed_flush_lsn - '0/0', 0)::bigint, (here - '0/0')::bigint,
 			coalesce(nullif(database, current_database()), '')
-		FROM pg_current_wal_insert_lsn() here LEFT JOIN pg_replication_slots ON slot_name = $1`, pgx.QueryExecModeExec, c.Slot).
+		FROM pg_current_wal_insert_lsn() here LEFT JOIN pg_replication_slots ON slot_name = $1`,
+		pgx.QueryExecModeExec, c.Slot).
 		Scan(&s.Status, &s.Active, &s.RemainingBytes, &s.RetainedBytes, &confirmed, &end, &other)
 
 	s.confirmed, s.end = pglogrepl.LSN(confirmed), pglogrepl.LSN(end)

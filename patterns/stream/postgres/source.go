@@ -185,7 +185,9 @@ func (s *Source) Renew(ctx context.Context) error {
 		if err := s.config.terminateReader(ctx, conn); err != nil {
 			return err
 		}
-		if _, err := conn.Exec(ctx, "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE slot_name = $1", s.config.Slot); err != nil {
+		const drop = `SELECT pg_drop_replication_slot(slot_name)
+			FROM pg_replication_slots WHERE slot_name = $1`
+		if _, err := conn.Exec(ctx, drop, s.config.Slot); err != nil {
 			return unavailable("the replication slot cannot be dropped", err)
 		}
 
@@ -217,7 +219,8 @@ func (s *Source) read(ctx context.Context, limit int) (out []stream.Event[Row], 
 		return nil, errors.New("the source is closed")
 	}
 	// Never confirm more than the checkpoint contains. The update also serves as a keepalive.
-	if err := pglogrepl.SendStandbyStatusUpdate(ctx, s.log, pglogrepl.StandbyStatusUpdate{WALWritePosition: s.confirmed}); err != nil {
+	status := pglogrepl.StandbyStatusUpdate{WALWritePosition: s.confirmed}
+	if err := pglogrepl.SendStandbyStatusUpdate(ctx, s.log, status); err != nil {
 		return nil, err
 	}
 
