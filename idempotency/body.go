@@ -1,8 +1,6 @@
 package idempotency
 
 import (
-	"bytes"
-	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -11,24 +9,25 @@ import (
 	"github.com/retryproof/retryproof"
 )
 
-// readBody reads at most limit bytes, counted as they come (case 9). A body that an
-// outer handler has read already is refused, since requests that differ in it would
-// look alike.
+// readBody reads at most limit bytes, regardless of Content-Length. It fails if outer middleware has
+// consumed the body, because different requests would then have the same fingerprint.
 func readBody(r *http.Request, limit int64) ([]byte, error) {
-	if r.ContentLength > limit && r.Header.Get("Expect") != "" { // the client waits for a word before it sends all that
-		return nil, tooLarge(limit)
+	if r.ContentLength > limit && r.Header.Get("Expect") != "" {
+		return nil, tooLarge(limit) // reading would send 100 Continue and start the upload
 	}
+
 	body, err := readAll(r, limit)
 	if err != nil {
 		return nil, err
 	}
-	gone := int64(len(body)) < r.ContentLength
-	if r.ContentLength < 0 { // nobody said how long it was: forms are what is left of it
-		gone = r.MultipartForm != nil || len(body) == 0 && len(r.PostForm) > 0
+
+	consumed := int64(len(body)) < r.ContentLength
+	if r.ContentLength < 0 { // without a length, a parsed form is the only evidence
+		consumed = r.MultipartForm != nil || len(body) == 0 && len(r.PostForm) > 0
 	}
-	if gone {
-		return nil, retryproof.Reject(retryproof.CodePermanent, "the server read the body before the Idempotency-Key middleware could; this request did not run",
-			errors.New("idempotency: an outer handler has read the body, or changed it and not Request.ContentLength: put what reads forms inside the middleware"))
+	if consumed {
+		return nil, misconfigured("the request body was already consumed or does not match ContentLength; " +
+			"restore r.Body after reading it, or move that middleware inside the idempotent route")
 	}
 	return body, nil
 }
@@ -37,29 +36,21 @@ func readAll(r *http.Request, limit int64) ([]byte, error) {
 	if r.Body == nil || r.Body == http.NoBody {
 		return nil, nil
 	}
+
 	body, err := io.ReadAll(http.MaxBytesReader(nil, r.Body, limit))
 	var over *http.MaxBytesError
 	switch {
-	case errors.As(err, &over): // ours, or an outer handler's smaller one
+	case errors.As(err, &over): // this limit, or a smaller one set by outer middleware
 		return nil, tooLarge(over.Limit)
 	case r.ContentLength > limit:
 		return nil, tooLarge(limit)
 	case err != nil:
-		return nil, retryproof.Reject(retryproof.CodeInvalid, "the body could not be read to its end; this request did not run", err)
+		return nil, retryproof.Reject(retryproof.CodeInvalid, "the body is incomplete; this request did not run", err)
 	}
 	return body, nil
 }
 
 func tooLarge(limit int64) error {
-	return retryproof.Reject(retryproof.CodeTooLarge, fmt.Sprintf("the body is larger than %d bytes; this request did not run", limit), nil)
-}
-
-// forHandler is the request with its body put back.
-func (x *keyed) forHandler(ctx context.Context) *http.Request {
-	r := x.withScope(ctx)
-	r.Body, r.ContentLength, r.TransferEncoding = http.NoBody, int64(len(x.body)), nil
-	if len(x.body) > 0 {
-		r.Body = io.NopCloser(bytes.NewReader(x.body))
-	}
-	return r
+	message := fmt.Sprintf("the body is larger than %d bytes; this request did not run", limit)
+	return retryproof.Reject(retryproof.CodeTooLarge, message, nil)
 }

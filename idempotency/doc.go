@@ -1,84 +1,58 @@
-// Package idempotency makes HTTP requests safe to repeat: a middleware for any
-// net/http handler and router that runs a request once per Idempotency-Key, and a
-// client transport that makes the key, journals it before the first send and
-// sends it again until the answer is definite.
+// Package idempotency makes HTTP endpoints safe to retry. A request runs once per Idempotency-Key
+// header, and duplicates receive the stored response. It works with any net/http router.
 //
-// A service begins with [New]: [Keys.Tx] is for handlers whose whole effect is in its own
-// database, [Middleware.Handler] for those that ask somebody else, too. What follows is about
-// the latter.
+//	keys := idempotency.New(client, idempotency.Config{Caller: userID})
+//	mux.Handle("POST /orders", keys.Tx(createOrder))
 //
-// The server promises:
-//   - the caller is checked first, so that one whose rights were withdrawn never
-//     gets an old answer; then the key, then the body; a refusal up to here writes
-//     nothing;
-//   - the handler runs only after the effect is recorded, once per key as far as
-//     the effect.Engine promises it, and goes on when its client goes away;
-//   - an answer that is not streamed is sent after it is recorded; what the client
-//     got and what repeats get are then one answer;
-//   - an answer of the handler that leaves open what happened (5xx, 202, a panic,
-//     runtime.Goexit) frees nothing: repeats get a pointer to the record.
+// Choose by what the endpoint does:
 //
-// It does not promise that a handler which calls the outside without a derived
-// key (effect.FromContext(ctx).Key) and is run again by an engine that allows it
-// has one effect; nor that a streamed answer that was cut is recorded.
+//   - It only writes to your database: [Keys.Tx], or [Keys.TxMiddleware] for existing handlers.
+//   - It calls an external service: [Serve], with a [retryproof.Operation].
+//   - It calls an external service and cannot be restructured: [Keys.Middleware].
 //
-// A crash of the server leaves behind what effect lists under its crash points; one
-// after the record and before the answer is sent costs nothing, since the repeat
-// gets the record.
+// Package [github.com/retryproof/retryproof/idempotency/client] is the matching Go client.
 //
-// # Answers
+// # Guarantees
 //
-//	no caller                       401 or 403                  nothing written
-//	missing or malformed key        400 key-missing, key-malformed  nothing written
-//	body too large, unreadable      413 too-large, 400 invalid  nothing written
-//	body read by an outer handler   500 permanent               nothing written
-//	same key, another meaning       422 key-reused
-//	first one still running         409 in-progress, Retry-After (first waits when "Prefer: wait=N")
-//	key voided                      409 void
-//	not final                       202, Retry-After, Location if configured; made from the record at that moment
-//	final                           the recorded answer, Idempotency-Replayed: true
-//	too old at arrival              503 too-late
-//	records out of reach            503 unavailable, Retry-After
-//	effect done but not recorded    503 unknown, Retry-After
+//   - Every method except GET, HEAD, OPTIONS and TRACE requires a key. A key is scoped to the
+//     endpoint and the authenticated caller.
+//   - The caller is authenticated first, so a revoked caller never receives a replay.
+//   - A final response is stored before it is sent, unless a handler under [Keys.Middleware] streams
+//     it. A crash between the two is harmless, because the retry gets the replay.
+//   - A 2xx or 3xx response never follows a rollback.
+//   - An unknown outcome is reported as 503, unless the route opts in to 202.
+//   - Work that has started continues if the client disconnects, up to retryproof.Config.Timeout.
 //
-// All but the recorded answers and the 202 are problem documents (RFC 9457) whose
-// "type" is ProblemBase + code.
+// # Errors
 //
-// # What a handler's answer means
+// Errors are sent as a [Problem] and are never stored.
 //
-// [Config].Classify has the rule, status by status; a panic and runtime.Goexit leave the
-// outcome unknown. An attempt has begun when the
-// handler has asked for a derived key or called MarkSideEffect on effect.FromContext(ctx), or
-// when it took over from an owner that vanished. A handler that knows better says so
-// with Done, Failed, NotDone or Unknown: Done when its success is a 202 or a
-// redirect, NotDone when it sends its caller to a login page. One that settles in
-// its own transaction calls Finish on the attempt itself; the middleware then serves
-// what was settled.
+//	400 key-missing, key-malformed   the key is absent or invalid
+//	400 invalid, 413 too-large       the body is malformed, incomplete or too large
+//	401 unauthorized, 403 forbidden  Config.Caller rejected the request
+//	409 in-progress                  the first request is running; "Prefer: wait=N" waits for it
+//	409 void                         the key was voided; see [VoidHandler]
+//	422 key-reused                   the key was used for a different request
+//	500 permanent                    the route is misconfigured; the log has the details
+//	503 unavailable, conflict        this attempt had no effect; retry with the same key
+//	503 too-late                     the request was queued past its deadline; retry
+//	503 unknown                      the request may have taken effect; retry with the same key
 //
-// A gateway, such as httputil.ReverseProxy, calls MarkSideEffect before it forwards. When the
-// service behind it takes the same keys, effect.RerunAlways lets a repeat of what is
-// unknown ask that service again.
+// # Replays
 //
-// The client of an unknown run gets the handler's own 5xx, 202 or redirect, and the
-// pointer in place of anything else: a 400 after the effect has begun would tell it
-// to give up the key.
+// A replay has the original status and body, and the headers that the handler set or removed, except
+// those described at [Config].PrivateHeaders. A gzip or deflate body is decompressed for a client
+// that does not accept the coding.
 //
-// A route that is wrapped twice, around a router and again inside of it, runs once:
-// the inner middleware finds the run of the outer one, if both share an engine.
+// If the body is unavailable, the replay has [HeaderBody] and a short JSON body with the request's ID
+// and state. That happens if the body exceeded Config.MaxResponse, was shorter than its
+// Content-Length, or cannot be decompressed for this client. After retryproof.Config.Retention, an
+// operation keeps only results of up to 8 KiB; for larger ones the status is then 200 or 422.
 //
-// # Recorded headers
+// # Nesting
 //
-// What the handler set is recorded, values apart as they were, except for headers
-// that belong to one response or one client; see [NotRecorded]. A header that it took
-// away, or keeps net/http from guessing, stays away on a repeat.
-//
-// What must fit each request, such as CORS headers, belongs around the middleware: a
-// browser hides a replay, a 202 or a refusal that does not allow its page. Where it has to
-// run inside, Config.ForAsker sets it on those answers.
-//
-// A body larger than MaxResponse is sent but not kept, and one that ended before its
-// Content-Length is not kept either: a repeat then gets the same status and headers
-// with a short JSON body that names the effect, and [HeaderBody] says so. A client
-// that did not ask for the coding of a recorded body gets it unpacked (gzip,
-// deflate) to MaxResponse bytes at most; for other codings, and a longer body, that short one.
+// Any route may be inside [Keys.Middleware]; the inner route then decides the outcome. A
+// transactional route inside another joins its transaction, and cannot raise the isolation level or
+// change the fingerprint. [Serve] and [Keys.Middleware] respond with 500 inside a transaction, because
+// it could not roll back their external calls.
 package idempotency

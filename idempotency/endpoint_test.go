@@ -1,22 +1,21 @@
 package idempotency_test
 
 import (
+	"io"
 	"net/http"
 	"net/http/httptest"
 	"net/url"
+	"path"
 	"slices"
 	"strings"
 	"testing"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/idempotency"
-	"github.com/retryproof/retryproof/internal/effect"
-	"github.com/retryproof/retryproof/store/memory"
+	"github.com/retryproof/retryproof/idempotency/internal/fingerprint"
 )
 
-// routed is a middleware inside of a mux, around one handler per pattern; the handlers
-// answer with the pattern.
-func routed(w *world, patterns ...string) *http.ServeMux {
+// routed returns a mux with the middleware on each pattern.
+func routed(w *fixture, patterns ...string) *http.ServeMux {
 	mux := http.NewServeMux()
 	for _, p := range patterns {
 		mux.Handle(p, w.mw.Handler(http.HandlerFunc(func(rw http.ResponseWriter, _ *http.Request) {
@@ -24,68 +23,80 @@ func routed(w *world, patterns ...string) *http.ServeMux {
 			_, _ = rw.Write([]byte(p))
 		})))
 	}
+
 	return mux
 }
 
 // runsOf sends one key to all URLs and counts the handler's runs.
-func runsOf(t *testing.T, w *world, h http.Handler, urls ...string) int64 {
+func runsOf(t *testing.T, w *fixture, h http.Handler, urls ...string) int64 {
 	t.Helper()
 	before := w.runs.Load()
 	for _, url := range urls {
 		rec := httptest.NewRecorder()
-		h.ServeHTTP(rec, ask{key: "K1", url: url}.request())
+		h.ServeHTTP(rec, req{key: "K1", url: url}.request())
 		if rec.Code != http.StatusOK {
 			t.Errorf("%s: got %d", url, rec.Code)
 		}
 	}
+
 	return w.runs.Load() - before
 }
 
-// case 59
-func TestSpellingsOfOneResourceAreOneEffect(t *testing.T) {
+func TestEndpoint_EquivalentURLsRunOnce(t *testing.T) {
 	t.Parallel()
+
 	for name, urls := range map[string][]string{
-		"escapes":                            {"/orders/user:42~a/pay", "/orders/user%3A42~a/pay", "/orders/user%3a42~a/pay", "/orders/%75ser:42%7Ea/p%61y"},
-		"delimiters":                         {"/orders/a;b,(c)!/pay", "/orders/a%3Bb%2C%28c%29%21/pay", "/orders/a%3bb,%28c)!/pay"},
-		"letters":                            {"/orders/caf%C3%A9/pay", "/orders/caf%c3%a9/pay"},
-		"slash":                              {"/orders/a%2Fb/pay", "/orders/a%2fb/pay"},
-		"query":                              {"/orders/1/pay?b=%3a&a=1+2&b=", "/orders/1/pay?a=1%202&b=:&b", "/orders/1/pay?b=%3A&&b&a=1%202"},
-		"no query":                           {"/orders/1/pay", "/orders/1/pay?", "/orders/1/pay?&"},
-		"half a query that no handler reads": {"/orders/1/pay?x;y&a=%7E", "/orders/1/pay?a=~&x;y"},
+		"escapes":    {"/orders/user:42~a/pay", "/orders/user%3A42~a/pay", "/orders/user%3a42~a/pay", "/orders/%75ser:42%7Ea/p%61y"},
+		"delimiters": {"/orders/a;b,(c)!/pay", "/orders/a%3Bb%2C%28c%29%21/pay", "/orders/a%3bb,%28c)!/pay"},
+		"letters":    {"/orders/caf%C3%A9/pay", "/orders/caf%c3%a9/pay"},
+		"slash":      {"/orders/a%2Fb/pay", "/orders/a%2fb/pay"},
+		"query":      {"/orders/1/pay?b=%3a&a=1+2&b=", "/orders/1/pay?a=1%202&b=:&b", "/orders/1/pay?b=%3A&&b&a=1%202"},
+		"no query":   {"/orders/1/pay", "/orders/1/pay?", "/orders/1/pay?&"},
+		"bad query":  {"/orders/1/pay?x;y&a=%7E", "/orders/1/pay?a=~&x;y"},
 	} {
-		inside := newWorld(t, idempotency.Config{}, ok("paid"))
+		inside := newFixture(t, idempotency.Config{}, ok("paid"))
 		if got := runsOf(t, inside, routed(inside, "POST /orders/{id}/pay"), urls...); got != 1 {
 			t.Errorf("%s, inside of the router: got %d runs, want 1", name, got)
 		}
-		outside := newWorld(t, idempotency.Config{}, ok("paid"))
+		outside := newFixture(t, idempotency.Config{}, ok("paid"))
 		if got := runsOf(t, outside, outside.next, urls...); got != 1 {
 			t.Errorf("%s, outside of the router: got %d runs, want 1", name, got)
 		}
 	}
 }
 
-// case 59, case 11
-func TestTwoResourcesNeverShareAnEffect(t *testing.T) {
+func TestEndpoint_DifferentResourcesRunSeparately(t *testing.T) {
 	t.Parallel()
-	urls := []string{"/orders/a/b/pay", "/orders/a%2Fb/pay", "/orders/a%252Fb/pay", "/orders/A%2Fb/pay", "/orders/1/pay", "/orders/1/pay/", "/orders/1%3Fx=1/pay"}
-	w := newWorld(t, idempotency.Config{}, ok("paid"))
+	urls := []string{"/orders/a/b/pay", "/orders/a%2Fb/pay", "/orders/a%252Fb/pay", "/orders/A%2Fb/pay", "/orders/1/pay", "/orders/1%3Fx=1/pay"}
+	w := newFixture(t, idempotency.Config{}, ok("paid"))
 	if got, want := runsOf(t, w, routed(w, "POST /orders/{rest...}"), urls...), int64(len(urls)); got != want {
 		t.Errorf("got %d runs, want %d", got, want)
 	}
 }
 
-// case 11: a retry that counts itself must not pay again.
-func TestAnotherQueryIsAnotherMeaningAndRunsNothing(t *testing.T) {
+// Routers such as chi serve all of these from one route without a redirect.
+func TestEndpoint_IgnoresRedundantSlashes(t *testing.T) {
+	t.Parallel()
+	eachMode(t, func(t *testing.T, m mode) {
+		w := m.fixture(t, idempotency.Config{}, ok("paid"))
+		runsOf(t, w, w.next, "/orders", "/orders/", "/orders//", "//orders", "/./orders", "/x/../orders")
+		runsOf(t, w, http.StripPrefix("/orders", w.next), "/orders", "/orders/")
+		w.wantRuns(1)
+	})
+}
+
+// A retry that adds an attempt counter to the query must not run again.
+func TestEndpoint_DifferentQueryIsKeyReuse(t *testing.T) {
 	t.Parallel()
 	queries := []string{"", "?x=1", "?X=1", "?x=1&x=2", "?x=2&x=1", "?x=1%26x=2", "?x=a+b", "?x=a%2Bb"}
 	for _, first := range queries {
-		w := newWorld(t, idempotency.Config{}, ok("paid"))
+		w := newFixture(t, idempotency.Config{}, ok("paid"))
 		if got := runsOf(t, w, w.next, "/pay"+first); got != 1 {
 			t.Errorf("%q: got %d runs, want 1", first, got)
 		}
 		for _, query := range queries {
 			rec := httptest.NewRecorder()
-			w.next.ServeHTTP(rec, ask{key: "K1", url: "/pay" + query}.request())
+			w.next.ServeHTTP(rec, req{key: "K1", url: "/pay" + query}.request())
 			want := http.StatusUnprocessableEntity
 			if query == first {
 				want = http.StatusOK
@@ -97,10 +108,9 @@ func TestAnotherQueryIsAnotherMeaningAndRunsNothing(t *testing.T) {
 	}
 }
 
-// case 59: http.StripPrefix shows the handler the end of the path only.
-func TestAHandlerThatIsMountedTwiceIsTwoResources(t *testing.T) {
+func TestEndpoint_IncludesStrippedPrefix(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t, idempotency.Config{}, ok("paid"))
+	w := newFixture(t, idempotency.Config{}, ok("paid"))
 	root := http.NewServeMux()
 	for _, prefix := range []string{"/shop", "/bank", "/shop/shop"} {
 		root.Handle(prefix+"/", http.StripPrefix(prefix, routed(w, "POST /pay", "POST /shop/pay")))
@@ -110,30 +120,27 @@ func TestAHandlerThatIsMountedTwiceIsTwoResources(t *testing.T) {
 	}
 }
 
-// case 59: wrapped around a router and again inside of it, the handler runs once.
-func TestWrappedTwiceAroundAMountIsOneEffect(t *testing.T) {
+func TestEndpoint_SameInsideAndOutsideRouter(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t, idempotency.Config{}, ok(""))
+	w := newFixture(t, idempotency.Config{}, ok(""))
 	outer := w.mw.Handler(http.StripPrefix("/shop", routed(w, "POST /orders/{id}/pay")))
 	if got := runsOf(t, w, outer, "/shop/orders/a%3ab/pay", "/shop/orders/a:b/pay"); got != 1 {
 		t.Errorf("got %d runs, want 1", got)
 	}
-	if got := w.seen.of(effect.ObservedFirst); got != 1 {
-		t.Errorf("claims: got %d, want 1", got)
-	}
 }
 
-// Two URLs have one name exactly when a router reads the same values from them.
-func FuzzDefaultEndpoint(f *testing.F) {
+// Two clean paths have the same endpoint exactly if their decoded segments are equal.
+func FuzzEndpoint(f *testing.F) {
 	for _, s := range [][2]string{{"/a:b", "/a%3Ab"}, {"/a%2Fb", "/a/b"}, {"/a?b=1&a=2", "/a?a=%32&b=1"}, {"/a?b;c", "/a?b%3Bc"}, {"/%25", "/%"}, {"//a", "/a"}} {
 		f.Add(s[0], s[1])
 	}
+
 	f.Fuzz(func(t *testing.T, a, b string) {
 		var names [2]string
 		var read [2][]string
 		for i, text := range []string{a, b} {
 			u, err := url.ParseRequestURI(text)
-			if err != nil || u.Path == "" || u.Path[0] != '/' {
+			if err != nil || !path.IsAbs(u.Path) || path.Clean(u.Path) != u.Path {
 				return
 			}
 			for segment := range strings.SplitSeq(u.EscapedPath(), "/") {
@@ -143,7 +150,7 @@ func FuzzDefaultEndpoint(f *testing.F) {
 				}
 				read[i] = append(read[i], value)
 			}
-			names[i] = idempotency.DefaultEndpoint(&http.Request{Method: http.MethodPost, URL: u, RequestURI: text})
+			names[i] = fingerprint.Endpoint(&http.Request{Method: http.MethodPost, URL: u, RequestURI: text})
 		}
 		if got, want := names[0] == names[1], slices.Equal(read[0], read[1]); got != want {
 			t.Errorf("%q and %q: got %v for %q and %q, want %v", a, b, got, names[0], names[1], want)
@@ -151,10 +158,9 @@ func FuzzDefaultEndpoint(f *testing.F) {
 	})
 }
 
-// case 59: a router's redirect runs nothing, and the path that it leads to is one resource.
-func TestAPathThatTheRouterCleansIsTheResourceThatItLeadsTo(t *testing.T) {
+func TestEndpoint_RouterRedirectRunsOnce(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t, idempotency.Config{}, ok(""))
+	w := newFixture(t, idempotency.Config{}, ok(""))
 	mux := http.NewServeMux()
 	mux.HandleFunc("POST /orders/{id}/pay/", func(http.ResponseWriter, *http.Request) { w.runs.Add(1) })
 	server := httptest.NewServer(w.mw.Handler(mux))
@@ -175,61 +181,63 @@ func TestAPathThatTheRouterCleansIsTheResourceThatItLeadsTo(t *testing.T) {
 			t.Errorf("%s: got %d, want 200", path, resp.StatusCode)
 		}
 	}
+
 	w.wantRuns(1)
 }
 
-// case 59: who asks about a key must find the effect of the request that had it.
-func TestAQuestionFindsTheEffectWhateverItsSpelling(t *testing.T) {
+func TestEndpoint_IgnoresHostByDefault(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t, idempotency.Config{}, ok("paid"))
-	engine, err := effect.New(w.store, effect.Config{Clock: w.clock})
-	if err != nil {
-		t.Fatal(err)
-	}
-	mux := routed(w, "POST /orders/{id}/pay")
-	mux.HandleFunc("POST /orders/{id}/pay/resolve", func(rw http.ResponseWriter, r *http.Request) {
-		about, err := http.NewRequestWithContext(r.Context(), http.MethodPost, strings.TrimSuffix(r.URL.EscapedPath(), "/resolve"), nil)
-		if err != nil {
-			t.Fatal(err)
+	w := newFixture(t, idempotency.Config{}, ok("done"))
+	wantResponse(t, w.send(req{url: "https://api.example.com/payments", key: "K1"}), 200, "")
+	wantResponse(t, w.send(req{url: "https://eu.api.example.com:8443/payments", key: "K1"}), 200, "")
+	w.wantRuns(1)
+
+	perHost := idempotency.WithEndpoint(func(r *http.Request) string { return r.Host + r.URL.Path })
+	tenants := newFixture(t, idempotency.Config{}, ok("done"), perHost)
+	wantResponse(t, tenants.send(req{url: "https://a.example.com/payments", key: "K1"}), 200, "")
+	wantResponse(t, tenants.send(req{url: "https://b.example.com/payments", key: "K1"}), 200, "")
+	tenants.wantRuns(2)
+}
+
+func TestScope_SeparatesEndpointsAndCallers(t *testing.T) {
+	t.Parallel()
+	eachHandlerMode(t, func(t *testing.T, m mode) {
+		w := m.fixture(t, idempotency.Config{}, func(rw http.ResponseWriter, r *http.Request) {
+			caller, _ := bearer(r)
+			_, _ = io.WriteString(rw, caller+" "+r.Method+" "+r.URL.String())
+		})
+
+		requests := []req{
+			{url: "/payments"},
+			{url: "/payments/pay_7/refund"},
+			{url: "/orders/1/cancel"},
+			{url: "/orders/2/cancel"},
+			{url: "/orders/1%2Fcancel"},
+			{method: http.MethodPatch, url: "/payments"},
+			{user: "u2"},
+			{user: "u1:x", key: "k"},
+			{key: "x:k"},
 		}
-		scope := scopeOf(idempotency.DefaultEndpoint(about), "u1", "K1")
-		d, err := engine.Resolve(r.Context(), effect.Request{Scope: scope, GuardID: retryproof.DeriveScoped("effect", scope)})
-		if err != nil || d.Verdict != effect.Replay {
-			t.Errorf("%s: got %+v %v, want the recorded answer", r.URL, d, err)
+
+		for _, round := range []string{"first", "retry"} {
+			for _, a := range requests {
+				if a.key == "" {
+					a.key = "K"
+				}
+				r := a.request()
+				caller, _ := bearer(r)
+				want := caller + " " + r.Method + " " + r.URL.String()
+				if got := bodyOf(t, w.send(a)); got != want {
+					t.Errorf("%s: got %q, want %q", round, got, want)
+				}
+			}
 		}
-		_, _ = rw.Write([]byte("asked"))
+
+		w.wantRuns(int64(len(requests)))
+		resp := w.send(req{url: "/payments?b=2&a=1", key: "Q"})
+		again := w.send(req{url: "/payments?a=1&b=2", key: "Q"})
+		if got, want := bodyOf(t, again), bodyOf(t, resp); got != want {
+			t.Errorf("the order of query names counts: got %q, want %q", got, want)
+		}
 	})
-	runsOf(t, w, mux, "/orders/user:42~a/pay", "/orders/user%3a42~a/pay/resolve")
-	w.wantRuns(1)
-}
-
-// case 99
-func TestMethodsAreProtectedWhateverTheirCase(t *testing.T) {
-	t.Parallel()
-	w := newWorld(t, idempotency.Config{}, ok("done"))
-	for _, method := range []string{"patch", "PATCH", "Patch"} {
-		wantAnswer(t, w.send(ask{method: method}), 400, retryproof.CodeKeyMissing)
-		wantAnswer(t, w.send(ask{method: method, key: "K1"}), 200, "")
-	}
-	w.wantRuns(1)
-	w = newWorld(t, idempotency.Config{Methods: []string{"post"}}, ok("done"))
-	wantAnswer(t, w.send(ask{}), 400, retryproof.CodeKeyMissing)
-	wantAnswer(t, w.send(ask{method: http.MethodPut}), 200, "")
-}
-
-// case 99
-func TestAMethodThatNoRequestHasIsRefusedAtTheStart(t *testing.T) {
-	t.Parallel()
-	engine, err := effect.New(effect.In(memory.New()), effect.Config{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, bad := range []string{"", " POST", "POST,PATCH", "POST PATCH", "POST /payments", "*", "PÖST"} {
-		if _, err := idempotency.NewMiddleware(engine, idempotency.Config{Caller: bearer, Methods: []string{http.MethodPut, bad}}); err == nil {
-			t.Errorf("the middleware takes %q", bad)
-		}
-		if _, err := idempotency.NewTransport(idempotency.ClientConfig{Methods: []string{bad}}); err == nil {
-			t.Errorf("the client takes %q", bad)
-		}
-	}
 }

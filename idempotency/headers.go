@@ -1,125 +1,105 @@
 package idempotency
 
 import (
-	"maps"
 	"net/http"
 	"slices"
 	"strings"
 
-	"github.com/retryproof/retryproof/internal/effect"
+	"github.com/retryproof/retryproof/idempotency/internal/httpx"
 )
 
-// notRecorded are the response headers that are never stored, by kind. A "*" at an end
-// of a name stands for anything.
-var notRecorded = slices.Concat(
-	[]string{ // true of one connection (RFC 9110 §7.6.1)
-		"Alt-Svc", "Connection", "Keep-Alive", "Proxy-Connection", "TE", "Trailer", http.TrailerPrefix + "*", "Transfer-Encoding", "Upgrade",
-	},
-	[]string{ // true of one answer
-		"Age", "Content-Length", "Date", HeaderBody, HeaderExpires, HeaderReplayed, "Preference-Applied", "RateLimit*", "Retry-After",
-		"Server-Timing", "Traceparent", "Tracestate", "Via", "X-Rate-Limit*", "X-RateLimit*",
-	},
-	[]string{ // for one asker; of Vary, what a browser says of the page that asks
-		"Access-Control-*", "Clear-Site-Data", "Timing-Allow-Origin",
-	},
-	[]string{ // credentials, whatever they are called: Set-Cookie, Authentication-Info, X-Csrf-Token
-		"*Api-Key*", "*ApiKey*", "*Authentic*", "*Authoriz*", "*Cookie*", "*Credential*", "*Csrf*", "*Jwt*", "*Passw*", "*Secret*",
-		"*Session*", "*Token*", "*Xsrf*",
-	},
+// The HTTP headers of the protocol.
+const (
+	// HeaderKey is the request header that carries the idempotency key.
+	HeaderKey = "Idempotency-Key"
+
+	// HeaderReplayed is "true" on a response that was produced by an earlier request.
+	HeaderReplayed = "Idempotency-Replayed"
+
+	// HeaderExpires is set on every stored response, including the first. It is the HTTP date until
+	// which a retry gets the same response. A streamed response sends it as a trailer.
+	HeaderExpires = "Idempotency-Key-Expires"
+
+	// HeaderBody is "not-kept" on a replay whose original body is not available.
+	HeaderBody = "Idempotency-Body"
 )
 
-// NotRecorded lists the response headers that are never stored and never replayed:
-// credentials, what is for one asker, such as CORS headers, what is hop by hop, and what is
-// true of one answer only. A "*" at an end of a name stands for anything; case does
-// not count. Config.NotRecorded adds to it. Headers that Connection names are not stored
-// either, and neither are trailers. Content-Length is computed again, and Vary loses Origin.
-func NotRecorded() []string { return slices.Clone(notRecorded) }
+// defaultPrivateHeaders are never stored or replayed.
+var defaultPrivateHeaders = newHeaderSet(
+	// Specific to one connection (RFC 9110 §7.6.1).
+	"Alt-Svc", "Connection", "Keep-Alive", "Proxy-Connection", "TE", "Trailer",
+	http.TrailerPrefix+"*", "Transfer-Encoding", "Upgrade",
 
-// headerNames is a set of header names in lower case: whole ones, beginnings and parts.
-type headerNames struct {
-	whole         map[string]bool
-	begins, parts []string
+	// Specific to one response.
+	"Age", "Content-Length", "Date", HeaderBody, HeaderExpires, HeaderReplayed,
+	"Preference-Applied", "RateLimit*", "Retry-After", "Server-Timing", "Traceparent",
+	"Tracestate", "Via", "X-Rate-Limit*", "X-RateLimit*",
+
+	// Specific to one browser or origin.
+	"Access-Control-*", "Clear-Site-Data", "Timing-Allow-Origin",
+
+	// Credentials, such as Set-Cookie, Authentication-Info and X-Csrf-Token.
+	"*Api-Key*", "*ApiKey*", "*Authentic*", "*Authoriz*", "*Cookie*", "*Credential*", "*Csrf*",
+	"*Jwt*", "*Passw*", "*Secret*", "*Session*", "*Token*", "*Xsrf*",
+)
+
+// headerSet matches lowercase header names against the patterns of Config.PrivateHeaders.
+type headerSet struct {
+	exact, prefixes, substrings []string
 }
 
-func namesOf(patterns []string) headerNames {
-	s := headerNames{whole: map[string]bool{}}
-	for _, p := range patterns {
-		p = strings.ToLower(p)
-		if name := strings.Trim(p, "*"); strings.HasPrefix(p, "*") {
-			s.parts = append(s.parts, name)
-		} else if name != p {
-			s.begins = append(s.begins, name)
-		} else {
-			s.whole[p] = true
+func newHeaderSet(patterns ...string) headerSet {
+	var s headerSet
+	for _, pattern := range patterns {
+		name := strings.ToLower(strings.Trim(pattern, "*"))
+		switch {
+		case strings.HasPrefix(pattern, "*"):
+			s.substrings = append(s.substrings, name)
+		case strings.HasSuffix(pattern, "*"):
+			s.prefixes = append(s.prefixes, name)
+		default:
+			s.exact = append(s.exact, name)
 		}
 	}
 	return s
 }
 
-func (s headerNames) has(name string) bool {
-	name = strings.ToLower(name)
-	return s.whole[name] || slices.ContainsFunc(s.begins, func(b string) bool { return strings.HasPrefix(name, b) }) ||
-		slices.ContainsFunc(s.parts, func(p string) bool { return strings.Contains(name, p) })
+func (s headerSet) contains(name string) bool {
+	return slices.Contains(s.exact, name) ||
+		slices.ContainsFunc(s.prefixes, func(p string) bool { return strings.HasPrefix(name, p) }) ||
+		slices.ContainsFunc(s.substrings, func(p string) bool { return strings.Contains(name, p) })
 }
 
-// recordable is the part of a header that is stored. Names count however they are
-// spelled: net/http sends h["set-cookie"] as it is. A name without values is kept,
-// since it keeps a header away.
-func (m *Middleware) recordable(h http.Header) map[string][]string {
-	hops := fieldsOf(h, "Connection")
-	out := make(map[string][]string, len(h))
-	for name, values := range h { // order: each name by itself
-		if m.private.has(name) || containsFold(hops, name) {
+// storable returns the headers that may be stored and replayed. It ignores case, because net/http
+// also sends h["set-cookie"]. It keeps names without values, which suppress a header.
+func (s *server) storable(h http.Header) http.Header {
+	hopByHop := httpx.List(h, "Connection")
+
+	out := make(http.Header, len(h))
+	for name, values := range h {
+		lower := strings.ToLower(name)
+		private := defaultPrivateHeaders.contains(lower) || s.privateHeaders.contains(lower)
+		if private || httpx.ContainsFold(hopByHop, name) {
 			continue
 		}
-		if http.CanonicalHeaderKey(name) == "Vary" {
-			if values = withoutOrigin(values); len(values) == 0 {
+
+		if lower == "vary" {
+			if values = withoutCORS(values); len(values) == 0 {
 				continue
 			}
 		}
-		out[name] = slices.Clone(values)
+		out[name] = values
 	}
 	return out
 }
 
-// fields are the members of a header that is a list of names (RFC 9110 §5.6.1).
-func fields(lines []string) []string {
-	var out []string
-	for _, line := range lines {
-		for field := range strings.SplitSeq(line, ",") {
-			if field = trimOWS(field); field != "" {
-				out = append(out, field)
-			}
-		}
-	}
-	return out
-}
-
-// fieldsOf are the fields of a header, however its name is spelled.
-func fieldsOf(h http.Header, name string) (out []string) {
-	for spelled, lines := range h { // order: one name, whose lines are in order
-		if strings.EqualFold(spelled, name) {
-			out = append(out, fields(lines)...)
-		}
-	}
-	return out
-}
-
-// without is a copy of a header that lacks some names, however they are spelled.
-func without(h http.Header, names ...string) http.Header {
-	out := http.Header{}
-	maps.Copy(out, h.Clone())
-	maps.DeleteFunc(out, func(name string, _ []string) bool { return containsFold(names, name) })
-	return out
-}
-
-// withoutOrigin is Vary without what tells the origins of askers apart: whoever answers
-// each of them says that.
-func withoutOrigin(vary []string) []string {
+// withoutCORS removes the elements of Vary that CORS middleware adds to each response itself.
+func withoutCORS(vary []string) []string {
 	var out []string
 	for _, line := range vary {
-		rest := slices.DeleteFunc(fields([]string{line}), func(field string) bool {
-			return strings.EqualFold(field, "Origin") || strings.HasPrefix(strings.ToLower(field), "access-control-")
+		rest := slices.DeleteFunc(httpx.SplitList(line), func(name string) bool {
+			name = strings.ToLower(name)
+			return name == "origin" || strings.HasPrefix(name, "access-control-")
 		})
 		if len(rest) > 0 {
 			out = append(out, strings.Join(rest, ", "))
@@ -128,19 +108,18 @@ func withoutOrigin(vary []string) []string {
 	return out
 }
 
-// show adds the headers of a recorded or rendered answer to what outer handlers have set.
-func (m *Middleware) show(h http.Header, a effect.Response) {
-	for name, values := range a.Header { // order: each name by itself
-		switch {
-		case m.private.has(name): // another version may have stored more
-		case http.CanonicalHeaderKey(name) == "Vary":
-			for _, line := range values {
-				if !slices.Contains(h["Vary"], line) {
-					h.Add("Vary", line)
-				}
+// mergeHeader applies src over the headers that outer middleware has set. Vary is combined.
+func mergeHeader(dst, src http.Header) {
+	for name, values := range src {
+		if !strings.EqualFold(name, "Vary") {
+			dst[name] = slices.Clip(values) // a later Add must not write into a shared slice
+			continue
+		}
+
+		for _, line := range values {
+			if !slices.Contains(dst["Vary"], line) {
+				dst.Add("Vary", line)
 			}
-		default:
-			h[name] = slices.Clip(values) // none: suppressed; clipped, since somebody may add to it
 		}
 	}
 }

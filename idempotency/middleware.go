@@ -1,373 +1,293 @@
 package idempotency
 
-// One keyed request on the server, from its headers to its answer.
-//
-// It promises that nothing is written before the caller, the key and the meaning of the
-// request are known; that the handler runs only for the owner of the claim; and that a
-// client hears what repeats will hear, unless a part of the handler's own answer has left.
-// It does not promise that a handler runs in time: the lease bounds the calls outside, see
-// package deadline.
-//
-// A crash before the claim leaves nothing; one between the claim and the end leaves what
-// effect.Config.Rerun decides about; one after the end leaves the answer to repeats.
-
 import (
+	"bytes"
+	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"net/http"
-	"slices"
 	"strconv"
 	"time"
 
 	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/internal/effect"
 )
 
-// Middleware runs keyed requests once. Safe for concurrent use.
-type Middleware struct {
-	engine  *effect.Engine
-	config  Config
-	private headerNames // never stored
+// External configures how a [Middleware] handles unknown outcomes. With the zero value, the handler
+// never runs twice, and an unknown outcome needs a manual resolution.
+type External struct {
+	// RetryFor lets a client's retry run the handler again after a crash or an unknown outcome, for
+	// this long after the first attempt. Set it only if every side effect of the handler, including
+	// its database writes, is deduplicated by [Attempt.DerivedKey] for at least as long.
+	RetryFor time.Duration
+
+	// Lookup finds the outcome of an earlier attempt without side effects. [retryproof.Client.Run]
+	// calls it with the attempt's derived key and endpoint. It returns the response for retries, which
+	// is a final failure if the status is 4xx. The status defaults to 200.
+	//
+	// If it finds nothing, it must return nil, because the call may still be in flight. After nil, a
+	// 5xx or an error, it is called again later.
+	Lookup func(ctx context.Context, derivedKey, endpoint string) (*Response, error)
+
+	// Pending returns the response for an unknown outcome. The status defaults to 202. Set it only if
+	// all clients know that 202 is not success; webhook senders do not. By default they get 503.
+	Pending func(id retryproof.ID) Response
+
+	// TrustRejections lets 400, 401, 429 and similar statuses release the key even after the handler
+	// has called DerivedKey. Set it if the handler only forwards the request to a service that rejects
+	// requests before doing any work.
+	TrustRejections bool
 }
 
-// NewMiddleware returns a middleware on an engine of yours, or everything that is wrong with the
-// configuration. See New, which makes one.
-func NewMiddleware(engine *effect.Engine, c Config) (*Middleware, error) {
-	if engine == nil {
-		return nil, errors.New("idempotency: the engine is nil")
+// Middleware deduplicates requests to handlers that have side effects outside a transaction. It records
+// the key before the handler runs and the response afterwards. A crash or panic in between leaves the
+// outcome unknown; see [External]. It is safe for concurrent use.
+//
+// Unless the handler calls [Attempt.Report], the outcome is inferred from its status:
+//
+//	status                                 outcome          after DerivedKey, or on a rerun
+//	2xx 304                                succeeded        succeeded
+//	300 301 302 303                        unknown          succeeded
+//	402 404 409 410 412 416 422 423 451    failed           failed
+//	424                                    failed           unknown
+//	307 308 400 401 403 405 406 411 413
+//	414 415 417 421 425 426 428 429 431    key is released  unknown
+//	anything else, including 408 and 5xx   unknown          unknown
+//
+// A 202 or a failure is unknown if it has Retry-After or the problem code "in-progress". A redirect is
+// unknown because it may lead to a login page.
+//
+// For an unknown outcome, the first client gets the handler's 5xx or redirect. Any other response is
+// replaced, because a 2xx would claim success and a 4xx would make the client abandon its key.
+//
+// The handler may stream. Its response then reaches the client before it is stored.
+type Middleware struct {
+	server   *server
+	options  *options
+	external External
+	runner   handlerRunner
+}
+
+// handlerRunner is a retryproof.Runner without its transaction type, which a Middleware never uses.
+type handlerRunner interface {
+	Do(context.Context, retryproof.Scope, handlerInput, ...retryproof.DoOption) (storedResponse, error)
+	Void(context.Context, retryproof.Scope) (storedResponse, retryproof.Info, error)
+	Unresolved(context.Context, int) ([]retryproof.Record[handlerInput], error)
+	Resolve(context.Context, retryproof.ID, retryproof.Resolution[storedResponse]) error
+}
+
+// Middleware defines an operation whose call is an HTTP handler. name must be unique and must never
+// change. The errors are those of [retryproof.Define].
+//
+// Prefer [Keys.Tx] or [Serve] where possible: they recover from a crash without help.
+func (k *Keys[Tx]) Middleware(name string, external External, opts ...HandlerOption) (*Middleware, error) {
+	m := &Middleware{server: k.server, options: newOptions(opts), external: external}
+
+	op := retryproof.Operation[Tx, handlerInput, storedResponse, storedResponse]{
+		Call:     m.call,
+		RetryFor: external.RetryFor,
+		Recovery: retryproof.RecoveryConfig{RetryInline: external.RetryFor > 0},
 	}
-	if err := c.Validate(); err != nil {
+	if external.Lookup != nil {
+		op.Lookup = m.lookup
+	}
+
+	runner, err := retryproof.Define(k.client, name, op)
+	if err != nil {
 		return nil, err
 	}
-	return &Middleware{engine: engine, config: c.withDefaults(), private: namesOf(slices.Concat(notRecorded, c.NotRecorded))}, nil
+	m.runner = runner
+	return m, nil
 }
 
-// Handler wraps a handler: a whole router, or one route of it.
+// Handler wraps a route or a whole router. GET, HEAD, OPTIONS and TRACE pass through.
 func (m *Middleware) Handler(next http.Handler) http.Handler {
-	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if !containsFold(m.config.Methods, r.Method) || m.config.Optional && len(r.Header.Values(HeaderKey)) == 0 {
-			next.ServeHTTP(w, r)
-			return
+	return skipSafeMethods(next, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		request := &middlewareRequest{
+			exchange:   exchange{server: m.server, options: m.options, w: w, r: r},
+			middleware: m,
+			next:       next,
 		}
-		x := &keyed{Middleware: m, w: w, r: r, next: next}
-		if err := x.read(); err != nil {
-			x.refuse(err)
-			return
-		}
-		if same := running(r.Context(), m.engine, x.ask.Scope); same != nil { // wrapped twice: it is claimed already
-			inner := &exchange{value: x.meaning.Value, scope: x.ask.Scope, outer: exchangeFrom(r.Context()), same: same}
-			next.ServeHTTP(w, x.forHandler(context.WithValue(r.Context(), exchangeKey{}, inner)))
-			return
-		}
-		x.serve()
-	})
+		request.serve()
+	}))
 }
 
-// keyed is one request with a key.
-type keyed struct {
-	*Middleware
-	w    http.ResponseWriter
-	r    *http.Request
-	next http.Handler
+// middlewareRequest is one request of a Middleware.
+type middlewareRequest struct {
+	exchange
+	middleware *Middleware
+	next       http.Handler
 
-	// owner says that this request ran the effect: its own answer is no replay, also
-	// when somebody else, a webhook perhaps, recorded the outcome first.
-	owner   bool
-	asked   time.Time // when the record was asked last
-	ask     effect.Request
-	body    []byte
-	meaning Meaning
-	// failed is the error of a handler of Keys.Tx.
-	failed error
+	// These are set if the handler has run.
+	rec      *recorder
+	inferred bool           // the handler did not report its outcome
+	own      storedResponse // its response, if that is final
 }
 
-// read learns everything about the request before anything is written: the caller
-// first, since one without rights must not learn whether a key exists (case 10).
-func (x *keyed) read() error {
-	c := x.config
-	caller, err := x.caller(x.r)
-	if err != nil {
-		return err
-	}
-	key, err := retryproof.KeyFromHeader(x.r.Header.Values(HeaderKey))
-	if err != nil {
-		return err
-	}
-	now := x.engine.Config().Clock.Now()
-	if c.Arrived != nil {
-		x.ask.Arrived = c.Arrived(x.r)
-	}
-	if x.ask.Arrived.IsZero() || x.ask.Arrived.After(now) { // a stamp can shorten a lease, never stretch it
-		x.ask.Arrived = now
-	}
-	if x.body, err = readBody(x.r, c.MaxBody); err != nil {
-		return err
-	}
-	x.ask.Scope = retryproof.Scope{Endpoint: c.Endpoint(x.r), Caller: caller, Key: key}
-	x.meaning, err = c.Read(x.withScope(x.r.Context()), x.body)
-	if err != nil {
-		return asRefusal(err, retryproof.CodeInvalid, "the request could not be understood")
-	}
-	x.ask.Fingerprint, x.ask.GuardID, x.ask.Row = x.meaning.Fingerprint, x.meaning.GuardID, x.meaning.Row
-	if x.ask.GuardID == "" {
-		x.ask.GuardID = retryproof.DeriveScoped("effect", x.ask.Scope)
-	}
-	x.ask.Render = c.rendered
-	return nil
-}
+type middlewareRequestKey struct{}
 
-type scopeKey struct{}
+var (
+	errReleased     = retryproof.Reject(retryproof.CodeUnavailable, "the handler rejected the request", nil)
+	errInconclusive = errors.New("the handler's response does not show whether the request took effect")
+	errNoRequest    = errors.New("the handler can only run for a live request")
+	errNotFound     = errors.New("no result was found")
+)
 
-// withScope is the request under ctx, for ScopeFrom.
-func (x *keyed) withScope(ctx context.Context) *http.Request {
-	return x.r.WithContext(context.WithValue(ctx, scopeKey{}, x.ask.Scope))
-}
+func (x *middlewareRequest) serve() {
+	ctx := x.r.Context()
+	err := cmp.Or(x.readForHandler(), retryproof.CheckExternalCall(ctx))
 
-// ScopeFrom is the scope of the request that Config.Read or a handler is given: its endpoint, its
-// caller and its key.
-func ScopeFrom(ctx context.Context) retryproof.Scope {
-	s, _ := ctx.Value(scopeKey{}).(retryproof.Scope)
-	return s
-}
-
-func (x *keyed) caller(r *http.Request) (string, error) {
-	caller, err := x.config.Caller(r)
-	if err == nil && caller == "" {
-		err = errors.New("the caller is empty")
-	}
-	if err != nil {
-		return "", callerError(err)
-	}
-	return caller, nil
-}
-
-// callerError makes any error of Caller a refusal.
-func callerError(err error) error {
-	return asRefusal(err, retryproof.CodeUnauthorized, "the caller could not be authenticated")
-}
-
-// asRefusal gives a code to an error of the application's that has none of its own.
-func asRefusal(err error, code retryproof.Code, message string) error {
-	if own := retryproof.CodeOf(err); own != "" && own != retryproof.CodeUnknown {
-		return err
-	}
-	return retryproof.Reject(code, message, err)
-}
-
-// serve begins the effect and runs it, or answers from the record.
-func (x *keyed) serve() {
-	if x.r.Context().Err() != nil {
-		x.refuse(retryproof.Reject(retryproof.CodeUnavailable, "the client went away before anything ran", nil))
-		return
-	}
-	d, attempt, err := x.begin()
 	switch {
 	case err != nil:
-		x.refuse(err)
-	case attempt == nil:
-		x.replay(d)
+		x.fail(err)
+
+	case x.alreadyClaimed():
+		x.next.ServeHTTP(x.w, x.request(ctx))
+
+	case x.keyless():
+		attempt := &Attempt{key: string(x.randomKey()), request: x, outer: AttemptFrom(ctx)}
+		attempt.finished.Store(true) // it holds no claim
+		x.next.ServeHTTP(x.w, x.request(context.WithValue(ctx, attemptKey{}, attempt)))
+
 	default:
-		x.run(attempt)
+		defer x.reportToOuter()
+
+		var stored storedResponse
+		err := x.run(func(ctx context.Context) (err error) {
+			ctx = context.WithValue(ctx, middlewareRequestKey{}, x)
+			stored, err = x.middleware.runner.Do(ctx, x.scope, x.input,
+				retryproof.WithInfo(&x.info), retryproof.WithArrival(x.arrived))
+			return err
+		})
+		x.respond(finalResponse(stored, err))
 	}
 }
 
-// begin claims without the client's cancellation, so that one who goes away
-// between the claim and the run leaves no owner that never runs. Waiting ends
-// with the client.
-func (x *keyed) begin() (effect.Decision, *effect.Attempt, error) {
-	config := x.engine.Config()
-	ctx, cancel := config.Clock.WithTimeout(context.WithoutCancel(x.r.Context()), config.WriteTimeout)
-	defer cancel()
-	x.asked = config.Clock.Now()
-	d, attempt, err := x.engine.Begin(ctx, x.ask)
-	if err != nil || d.Verdict != effect.Busy {
-		return d, attempt, err
+// alreadyClaimed reports whether this Middleware also wraps the request further out. Claiming the key
+// again would find it in progress forever.
+func (x *middlewareRequest) alreadyClaimed() bool {
+	for a := AttemptFrom(x.r.Context()); a != nil; a = a.outer {
+		if a.request.middleware == x.middleware && a.request.scope == x.scope && !a.finished.Load() {
+			return true
+		}
 	}
-	wait, _ := PreferWait(x.r.Header.Values("Prefer"))
-	if wait = min(wait, config.MaxWait).Truncate(time.Second); wait <= 0 {
-		return d, nil, nil
-	}
-	x.w.Header().Set("Preference-Applied", "wait="+strconv.Itoa(int(wait/time.Second)))
-	again := x.ask
-	again.Wait = wait
-	x.asked = config.Clock.Now()
-	later, attempt, err := x.engine.Begin(x.r.Context(), again)
-	if refused := x.callerStays(); refused != nil {
-		return effect.Decision{}, nil, errors.Join(refused, giveUp(ctx, attempt))
-	}
-	if err != nil { // it was there a moment ago: that is still true
-		return d, nil, nil
-	}
-	return later, attempt, nil
+	return false
 }
 
-// callerStays asks for the caller once more after a wait: rights may have been
-// withdrawn meanwhile (case 10). The body is put back for it: a caller may be known by
-// a signature over it.
-func (x *keyed) callerStays() error {
-	caller, err := x.caller(x.forHandler(x.r.Context()))
-	if err == nil && caller != x.ask.Scope.Caller {
-		err = callerError(errors.New("the caller has changed"))
+// call is the operation's Call. It runs the handler of the request in ctx.
+func (m *Middleware) call(ctx context.Context, key string, _ handlerInput) (storedResponse, error) {
+	x, ok := ctx.Value(middlewareRequestKey{}).(*middlewareRequest)
+	if !ok || x.rec != nil {
+		return storedResponse{}, errNoRequest
 	}
-	return err
+
+	current, _ := retryproof.AttemptFromContext(ctx)
+	attempt := &Attempt{ID: current.ID, Rerun: current.Repeat, key: key, request: x, outer: AttemptFrom(ctx)}
+	defer attempt.finished.Store(true)
+	ctx = context.WithValue(ctx, attemptKey{}, attempt)
+
+	x.rec = newRecorder(x.w, x.config.MaxResponse)
+	x.rec.mayStream = true
+	x.rec.record(func(w http.ResponseWriter) { x.next.ServeHTTP(w, x.request(ctx)) })
+	x.inferred = attempt.reported.Load() == nil
+
+	result := attempt.outcome(x.rec, m.external.TrustRejections)
+	switch result {
+	case outcomeUnknown:
+		return storedResponse{}, errInconclusive
+	case outcomeNotDone:
+		return storedResponse{}, errReleased
+	}
+
+	x.own = x.toStore(x.rec.response(), result == outcomeFailed)
+	return x.own.asReply()
 }
 
-// giveUp ends an attempt that must not run.
-func giveUp(ctx context.Context, a *effect.Attempt) error {
-	if a == nil {
+// lookup is the operation's Lookup.
+func (m *Middleware) lookup(ctx context.Context, key string, _ handlerInput) (storedResponse, error) {
+	current, _ := retryproof.AttemptFromContext(ctx)
+	found, err := m.external.Lookup(ctx, key, current.Scope.Endpoint)
+	if err != nil || found == nil {
+		// The wrapper's outcome is Unknown, whatever the outcome of err.
+		return storedResponse{}, &retryproof.Error{Message: "External.Lookup", Err: cmp.Or(err, errNotFound)}
+	}
+
+	response := found.orStatus(http.StatusOK)
+	if err := checkFinalStatus(response.Status); err != nil {
+		return storedResponse{}, err
+	}
+	return m.server.toStore(storedResponse{Response: response}, response.Status >= http.StatusBadRequest).asReply()
+}
+
+func checkFinalStatus(status int) error {
+	if status >= http.StatusOK && status < http.StatusInternalServerError {
 		return nil
 	}
-	if !a.TookOver() {
-		if free, err := a.Release(ctx); err != nil || free {
-			return err
+	message := fmt.Sprintf("idempotency: Response.Status is %d; a final response needs 200 to 499", status)
+	return retryproof.Reject(retryproof.CodeInvalid, message, nil)
+}
+
+// asReply converts a final response to the results of Call. A failure travels in Failure.Data.
+func (s storedResponse) asReply() (storedResponse, error) {
+	if s.failed {
+		return storedResponse{}, s.asFailure()
+	}
+	return s, nil
+}
+
+func (s storedResponse) asFailure() *retryproof.Failure {
+	return &retryproof.Failure{Code: "http_" + strconv.Itoa(s.Status), Data: s.encode()}
+}
+
+// finalResponse reverses asReply. It returns an error only if there is no final outcome.
+func finalResponse(stored storedResponse, err error) (storedResponse, error) {
+	if failure := failureOf(err); failure != nil {
+		if stored.UnmarshalBinary(failure.Data) != nil { // expired, or resolved without a response
+			stored = storedResponse{bodyDropped: true, failed: true}
+			stored.Status = http.StatusUnprocessableEntity
 		}
+		return stored, nil
 	}
-	_, err := a.Unknown(ctx) // an earlier owner may have done it
-	return err
+
+	if retryproof.CodeOf(err) == retryproof.CodeResultExpired {
+		return storedResponse{Response: Response{Status: http.StatusOK}, bodyDropped: true}, nil
+	}
+	return stored, err
 }
 
-// run calls the handler as the effect's owner and ends the attempt, whatever way
-// the handler leaves.
-func (x *keyed) run(a *effect.Attempt) {
-	state := &exchange{value: x.meaning.Value, engine: x.engine, scope: x.ask.Scope, outer: exchangeFrom(x.r.Context())}
-	rec := newRecorder(x.w, x.config.MaxResponse)
-	rec.head = x.r.Method == http.MethodHead
-	ctx, cancel := a.Context(context.WithValue(x.r.Context(), exchangeKey{}, state))
-	defer cancel()
-	returned := false
-	defer func() {
-		rec.leave()
-		state.over.Store(true)
-		if _, ended := a.Ended(); !returned && !ended {
-			// A panic or runtime.Goexit, of the handler or of Classify: it goes on, and
-			// cuts the connection.
-			_, _ = a.Unknown(ctx)
+func (x *middlewareRequest) respond(stored storedResponse, err error) {
+	if x.rec != nil {
+		switch {
+		case err == nil && bytes.Equal(stored.encode(), x.own.encode()):
+			x.deliverStored(x.rec)
+			return
+		case x.rec.sent || x.responseAgreesWith(err):
+			x.rec.deliverUnstored()
+			return
 		}
-	}()
-	x.owner = true
-	x.next.ServeHTTP(rec, x.forHandler(effect.NewContext(ctx, a)))
-	defer rec.trailers()
-	rec.finish()
-	x.end(ctx, a, state, rec)
-	returned = true
-}
 
-// end settles what the handler left open and answers.
-func (x *keyed) end(ctx context.Context, a *effect.Attempt, state *exchange, rec *recorder) {
-	if d, ended := a.Ended(); ended {
-		x.answerSettled(d, rec)
-		return
+		// Another attempt decided the outcome, or the response claims more than is known.
+		x.rec.discard()
 	}
-	if x.ask.Transactional {
-		x.endTransactional(ctx, a, state, rec)
-		return
-	}
-	switch how := x.config.ending(state, a, rec.given()); how {
-	case EndSucceeded, EndFailed:
-		x.endFinal(ctx, a, x.final(how, rec.answer()), rec)
-	case EndNotDone:
-		x.endNotDone(ctx, a, rec)
+
+	switch pending := x.middleware.external.Pending; {
+	case err == nil:
+		x.replay(stored)
+	case pending != nil && x.pending(err):
+		x.writePending(pending(x.info.ID))
 	default:
-		x.endUnknown(ctx, a, rec)
+		x.fail(err)
 	}
 }
 
-// endFinal records the handler's answer as the last word, and sends it when it is what
-// repeats will hear.
-func (x *keyed) endFinal(ctx context.Context, a *effect.Attempt, f effect.Finish, rec *recorder) {
-	until := x.answerEnd(x.engine.Config().Clock.Now())
-	d, err := a.Finish(ctx, f)
-	switch {
-	case err != nil && x.ask.Transactional:
-		x.undo(err, rec)
-	case err == nil && a.Within():
-		x.answerSettled(d, rec) // the handler's transaction recorded the answer, if it committed
-	case err == nil && d.Response != nil && d.Key == nil:
-		x.expires(rec, until)
-		rec.send()
-	default:
-		x.respondFromRecord(d, err, rec)
+// responseAgreesWith reports whether the handler's response may be sent although it was not stored.
+func (x *middlewareRequest) responseAgreesWith(err error) bool {
+	if retryproof.OutcomeOf(err) == retryproof.NotDone {
+		return errors.Is(err, errReleased)
 	}
-}
 
-// endNotDone frees the key.
-func (x *keyed) endNotDone(ctx context.Context, a *effect.Attempt, rec *recorder) {
-	free, err := a.Release(ctx)
-	if free {
-		rec.send()
-		return
-	}
-	var d effect.Decision
-	if err == nil {
-		d, err = a.Unknown(ctx) // another owner was faster: nothing is written, the record says what is so
-	}
-	x.respondFromRecord(d, err, rec)
-}
-
-// endUnknown leaves a pointer. The handler's own answer goes out only if it does not say
-// more than is known.
-func (x *keyed) endUnknown(ctx context.Context, a *effect.Attempt, rec *recorder) {
-	d, err := a.Unknown(ctx)
-	if (err != nil || d.Verdict == effect.NotFinal) && leavesOpen(rec.status) {
-		rec.send()
-		return
-	}
-	x.respondFromRecord(d, err, rec)
-}
-
-// final is what is recorded of an answer that is the last word.
-func (x *keyed) final(how Ending, answer effect.Response) effect.Finish {
-	state, id := effect.Succeeded, x.ask.GuardID
-	if how == EndFailed {
-		state = effect.Failed
-	}
-	answer.Header = x.recordable(answer.Header)
-	if answer.BodyDropped {
-		answer = withoutBody(answer, id, state)
-	}
-	return effect.Finish{State: state, Response: answer, Result: x.config.keep(answer, id, state)}
-}
-
-// leavesOpen reports a status that tells the client no more than that it is not
-// known, or where to look.
-func leavesOpen(status int) bool {
-	return status >= 500 || status == http.StatusAccepted || status >= http.StatusMultipleChoices && status <= http.StatusSeeOther
-}
-
-// respondFromRecord answers with what the record says, since this attempt's own answer is
-// not what repeats will hear. Too late for a client that has been sent it already.
-func (x *keyed) respondFromRecord(d effect.Decision, err error, rec *recorder) {
-	switch {
-	case rec.sent:
-	case err != nil:
-		rec.withdraw()
-		x.refuse(err)
-	default:
-		rec.withdraw()
-		x.replay(d)
-	}
-}
-
-// answerSettled answers for a handler that ended the attempt itself: with what it
-// settled, since repeats get that too; else with what it wrote.
-func (x *keyed) answerSettled(d effect.Decision, rec *recorder) {
-	fresh := d.Verdict == effect.Replay && d.Response != nil && d.Key == nil // not somebody else's record
-	until := x.answerEnd(x.asked)
-	if fresh && (rec.sent || d.Response.Status == 0) {
-		x.expires(rec, until)
-	}
-	switch {
-	case rec.sent:
-	case fresh && d.Response.Status != 0:
-		rec.withdraw()
-		setExpires(x.w.Header(), until)
-		x.write(*d.Response)
-	case d.Verdict == "" && rec.silent:
-		x.refuse(retryproof.Reject(retryproof.CodeUnavailable, "the request was given up; nothing ran", nil))
-	case fresh, d.Verdict == "", d.Verdict == effect.NotFinal && !rec.silent && leavesOpen(rec.status):
-		rec.send()
-	default:
-		rec.withdraw()
-		x.replay(d)
-	}
+	status := x.rec.status
+	redirect := status >= http.StatusMultipleChoices && status <= http.StatusSeeOther
+	return retryproof.CodeOf(err) == retryproof.CodeUnknown &&
+		(status >= http.StatusInternalServerError || redirect && x.inferred && errors.Is(err, errInconclusive))
 }

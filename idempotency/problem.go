@@ -3,102 +3,109 @@ package idempotency
 import (
 	"encoding/json"
 	"errors"
-	"mime"
 	"net/http"
 	"strconv"
+	"time"
 
 	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/internal/effect"
 )
 
-// ProblemBase precedes a code in the "type" of every problem document of this
-// module. The URLs are stable names.
+// ProblemBase is the prefix of [Problem].Type. Followed by a code, it links to the error reference.
 const ProblemBase = "https://github.com/retryproof/retryproof/blob/main/docs/reference/errors.md#"
 
-// ProblemType is the media type of a problem document (RFC 9457).
+// ProblemType is the media type of a [Problem].
 const ProblemType = "application/problem+json"
 
-// Problem is a problem document (RFC 9457) with some members of our own.
+// Problem is an error response in the problem details format (RFC 9457).
 type Problem struct {
-	// Type is ProblemBase + Code.
-	Type string `json:"type"`
-	// Title is the same words for every problem of the type.
-	Title string `json:"title"`
-	// Status is the HTTP status.
-	Status int `json:"status"`
-	// Detail says what is wrong with this request.
-	Detail string `json:"detail,omitempty"`
-	// Code is what programs branch on.
-	Code retryproof.Code `json:"code"`
-	// Effect names the effect, when there is one.
-	Effect retryproof.ID `json:"effect,omitempty"`
-	// FirstState is how the first request with the key ended, when another one under it is
-	// refused: FAILED says that nothing was done and nothing will be under this key. It is not
-	// called state, which would read like the outcome of the request that was refused.
-	FirstState effect.State `json:"first_state,omitempty"`
-	// Home is where to send the request instead, with the code other-region.
+	Type   string          `json:"type"`             // ProblemBase followed by Code
+	Title  string          `json:"title"`            // a summary that depends only on Code
+	Status int             `json:"status"`           // the HTTP status
+	Detail string          `json:"detail,omitempty"` // what went wrong with this request
+	Code   retryproof.Code `json:"code"`             // stable; clients should branch on it
+
+	// Operation identifies the request that holds the key, if there is one.
+	Operation retryproof.ID `json:"operation,omitempty"`
+
+	// FirstState accompanies "key-reused". It is the final state of the original request, not of the
+	// rejected one. FAILED means that nothing has taken effect with this key, and nothing will.
+	FirstState retryproof.State `json:"first_state,omitempty"`
+
+	// Home accompanies "other-region". It is the URL to send the request to.
 	Home string `json:"home,omitempty"`
-	// RetryAfter is the Retry-After header again, in seconds; 0 says nothing.
+
+	// RetryAfter is the value of the Retry-After header in seconds, or zero for none.
 	RetryAfter int `json:"retry_after,omitempty"`
 }
 
-// problemKind is what each code looks like over HTTP.
-type problemKind struct {
+var problemKinds = map[retryproof.Code]struct {
 	status int
 	title  string
-}
-
-var problemKinds = map[retryproof.Code]problemKind{
-	retryproof.CodeKeyMissing:    {400, "An Idempotency-Key header is required"},
-	retryproof.CodeKeyMalformed:  {400, "The Idempotency-Key header is malformed"},
+}{
+	retryproof.CodeKeyMissing:    {400, "An idempotency key is required"},
+	retryproof.CodeKeyMalformed:  {400, "The idempotency key is malformed"},
 	retryproof.CodeInvalid:       {400, "The request is not valid"},
-	retryproof.CodeUnauthorized:  {401, "The caller is not known"},
-	retryproof.CodeForbidden:     {403, "The caller may not do this"},
+	retryproof.CodeUnauthorized:  {401, "Authentication is required"},
+	retryproof.CodeFailed:        {402, "The operation failed"},
+	retryproof.CodeForbidden:     {403, "Permission denied"},
 	retryproof.CodeNotFound:      {404, "Not found"},
 	retryproof.CodeInProgress:    {409, "The first request with this key is still in progress"},
-	retryproof.CodeVoid:          {409, "The key was voided: it never ran and never will"},
+	retryproof.CodeVoid:          {409, "The key was voided and can no longer be used"},
+	retryproof.CodeStateChanged:  {409, "The request is not allowed in the current state"},
+	retryproof.CodeOtherRegion:   {409, "The caller belongs to another Region"},
+	retryproof.CodeResultExpired: {410, "The request succeeded, but its result has expired"},
 	retryproof.CodeTooLarge:      {413, "The request body is too large"},
 	retryproof.CodeKeyReused:     {422, "The key was used for a different request"},
-	retryproof.CodeLimitExceeded: {422, "The amount exceeds what can be refunded"},
-	retryproof.CodeStateChanged:  {409, "The current state does not allow this; nothing was changed"},
-	retryproof.CodeOtherRegion:   {409, "The caller is at home in another Region"},
+	retryproof.CodeLimitExceeded: {422, "The amount exceeds what is available"},
 	retryproof.CodeRateLimited:   {429, "Too many requests"},
-	retryproof.CodeTooLate:       {503, "The request arrived too long ago"},
+	retryproof.CodePermanent:     {500, "Internal server error"},
+	retryproof.CodeTooLate:       {503, "The request was queued past its deadline"},
 	retryproof.CodeUnavailable:   {503, "Temporarily unavailable"},
-	retryproof.CodeConflict:      {503, "The records are locked"},
-	retryproof.CodeReadOnly:      {503, "The records are read-only"},
-	retryproof.CodePermanent:     {500, "The request cannot be served"},
-	retryproof.CodeUnknown:       {503, "It is not known whether the request took effect"},
+	retryproof.CodeConflict:      {503, "The request conflicted with a concurrent transaction"},
+	retryproof.CodeReadOnly:      {503, "The database is read-only"},
+	retryproof.CodeUnknown:       {503, "The outcome of the request is not known yet"},
 }
 
-// ProblemOf describes an error. An *retryproof.Error gives its code, its words
-// and its RetryAfter; its cause stays inside, since causes name hosts and
-// tables. Any other error is CodeUnknown. 503, 429 and "in progress" always carry
-// a Retry-After.
+// ProblemOf converts an error to a Problem. It uses the code, message, hint and delay of a
+// [retryproof.Error], but not its cause, which may reveal hosts or tables. Any other error has the
+// code "unknown". RetryAfter is always set for 503, 429 and "in-progress".
 func ProblemOf(err error) Problem {
-	var e *retryproof.Error
-	if !errors.As(err, &e) {
-		e = &retryproof.Error{Code: retryproof.CodeUnknown}
+	e, ok := errors.AsType[*retryproof.Error](err)
+	if !ok {
+		e = &retryproof.Error{}
 	}
+
 	code := e.Code
 	if _, known := problemKinds[code]; !known {
 		code = retryproof.CodeUnknown
 	}
-	k := problemKinds[code]
-	p := Problem{Type: ProblemBase + string(code), Title: k.title, Status: k.status, Code: code, Detail: e.Message}
+
+	kind := problemKinds[code]
+	p := Problem{
+		Type:   ProblemBase + string(code),
+		Title:  kind.title,
+		Status: kind.status,
+		Detail: e.Message,
+		Code:   code,
+	}
 	if e.Hint != "" {
 		p.Detail += " (" + e.Hint + ")"
 	}
-	if e.RetryAfter > 0 || k.status == http.StatusServiceUnavailable || k.status == http.StatusTooManyRequests || code == retryproof.CodeInProgress {
-		p.RetryAfter = retryAfterSeconds(e.RetryAfter)
+
+	retryable := p.Status == http.StatusServiceUnavailable ||
+		p.Status == http.StatusTooManyRequests ||
+		code == retryproof.CodeInProgress
+	if retryable || e.RetryAfter > 0 {
+		// Round up, and never send 0, which would cause a retry storm.
+		p.RetryAfter = max(int((e.RetryAfter+time.Second-1)/time.Second), 1)
 	}
 	return p
 }
 
-// Write answers with the problem. It never marks the answer as a stored one, and
-// forbids caches to keep it.
+// Write sends the problem as a response that caches must not store.
 func (p Problem) Write(w http.ResponseWriter) {
-	body, _ := json.Marshal(p) // strings and numbers only: it cannot fail
+	body, _ := json.Marshal(p) // only strings and numbers
+
 	h := w.Header()
 	h.Set("Content-Type", ProblemType)
 	h.Set("Content-Length", strconv.Itoa(len(body)))
@@ -108,21 +115,17 @@ func (p Problem) Write(w http.ResponseWriter) {
 	if p.RetryAfter > 0 {
 		h.Set("Retry-After", strconv.Itoa(p.RetryAfter))
 	}
+
 	w.WriteHeader(p.Status)
-	_, _ = w.Write(body) // the client is gone: nobody to tell
+	_, _ = w.Write(body) // fails only if the client has disconnected
 }
 
-// ParseProblem reads a problem document. Members of the wrong type make it no
-// problem document; unknown members are ignored (RFC 9457 §3.2).
+// ParseProblem decodes problem details, ignoring unknown members (RFC 9457 §3.2). It reports false
+// if body is malformed or has no type, title or code.
 func ParseProblem(body []byte) (Problem, bool) {
 	var p Problem
 	if json.Unmarshal(body, &p) != nil {
 		return Problem{}, false
 	}
 	return p, p.Type != "" || p.Title != "" || p.Code != ""
-}
-
-func isProblem(h http.Header) bool {
-	media, _, err := mime.ParseMediaType(h.Get("Content-Type"))
-	return err == nil && media == ProblemType
 }

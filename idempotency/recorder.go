@@ -7,49 +7,52 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
-	"github.com/retryproof/retryproof/internal/effect"
+	"github.com/retryproof/retryproof/idempotency/internal/httpx"
 )
 
-// recorder is the http.ResponseWriter of a keyed handler. It holds the answer
-// until it is recorded; when the handler flushes, or the body outgrows the cap, it
-// starts to send and goes on recording. Where the connection cannot flush, a flush
-// does nothing.
+// recorder is the http.ResponseWriter for one run of a handler. It buffers the response until the
+// outcome is stored.
 //
-// A client that went away does not show: writes succeed and are recorded, since
-// the effect is under way and its answer will be asked for again.
+// A recorder that may stream starts sending early if the handler flushes or the body exceeds the
+// limit. Writes succeed even after the client disconnects, because its retry needs the whole response.
 type recorder struct {
 	w         http.ResponseWriter
-	base      http.Header // what outer handlers had set before
-	shown     http.Header // what of the handler's is in the connection's header
-	header    http.Header // what the handler sees and changes
-	limit     int
-	head      bool        // the request is a HEAD: no body is expected
-	status    int         // 0 until the handler decided
-	decided   http.Header // header at that moment, for the client
-	length    int64       // the Content-Length that the handler set; negative without one
-	written   int64       // what it wrote of it
-	body      []byte
-	dropped   bool // the body outgrew the limit; body holds nothing any more
-	sent      bool // the header went to the client
-	silent    bool // the handler returned without an answer
+	limit     int // the largest body that is stored
+	mayStream bool
+
+	outer    http.Header // the headers that outer middleware had set
+	header   http.Header // the headers that the handler sees
+	snapshot http.Header // header at the time of WriteHeader
+	applied  http.Header // the headers last copied to w
+
+	status   int   // zero until WriteHeader
+	declared int64 // the handler's Content-Length, or -1
+	written  int64
+	body     []byte
+
+	dropped   bool // the body was sent to the client without being buffered
+	sent      bool // the status was sent to the client
 	clientErr error
-	returned  returned // see CloseNotify
+	returned  chan bool // see CloseNotify
 }
 
 func newRecorder(w http.ResponseWriter, limit int) *recorder {
-	base, header := http.Header(nil), http.Header{}
+	r := &recorder{w: w, limit: limit, header: http.Header{}, declared: -1}
 	if len(w.Header()) > 0 {
-		base, header = w.Header().Clone(), w.Header().Clone()
+		r.outer = w.Header().Clone()
+		r.header = w.Header().Clone()
+		r.applied = r.outer
 	}
-	return &recorder{w: w, base: base, shown: base, header: header, limit: limit, length: -1}
+	return r
 }
 
 // Header implements http.ResponseWriter.
 func (r *recorder) Header() http.Header { return r.header }
 
-// WriteHeader implements http.ResponseWriter. Informational answers go to the
-// client at once and are never recorded; a second status is ignored.
+// WriteHeader implements http.ResponseWriter. Informational (1xx) responses are never stored, and
+// are forwarded only if the recorder may stream.
 func (r *recorder) WriteHeader(status int) {
 	if status < 100 || status > 999 {
 		panic(fmt.Sprintf("idempotency: invalid WriteHeader code %d", status)) // as net/http does
@@ -57,164 +60,167 @@ func (r *recorder) WriteHeader(status int) {
 	if r.status != 0 {
 		return
 	}
+
 	if status < 200 && status != http.StatusSwitchingProtocols {
-		r.show(r.header.Clone())
-		r.w.WriteHeader(status)
+		if r.mayStream {
+			r.apply(r.header.Clone())
+			r.w.WriteHeader(status)
+		}
 		return
 	}
-	r.status, r.decided = status, r.header.Clone()
-	if text := r.decided.Get("Content-Length"); text != "" {
-		n, err := strconv.ParseInt(text, 10, 64)
-		if r.length = n; err != nil || n < 0 {
-			r.length = -1
-			r.decided.Del("Content-Length") // as net/http does
+
+	r.status, r.snapshot = status, r.header.Clone()
+	if text := r.snapshot.Get("Content-Length"); text != "" {
+		if n, err := strconv.ParseInt(text, 10, 64); err == nil && n >= 0 {
+			r.declared = n
+		} else {
+			r.snapshot.Del("Content-Length") // as net/http does
 		}
 	}
 }
 
 // Write implements http.ResponseWriter.
 func (r *recorder) Write(p []byte) (int, error) {
-	if err := r.record(p); err != nil {
-		return 0, err
+	r.WriteHeader(http.StatusOK)
+	if !bodyAllowed(r.status) {
+		return 0, http.ErrBodyNotAllowed
 	}
+	if r.declared >= 0 && int64(len(p)) > r.declared-r.written {
+		return 0, http.ErrContentLength
+	}
+	r.written += int64(len(p))
+
+	if r.mayStream && r.written > int64(r.limit) {
+		r.sniff(p)
+		r.send()
+		r.body, r.dropped = nil, true
+	} else {
+		r.body = append(r.body, p...)
+	}
+
 	if r.sent && r.clientErr == nil {
 		_, r.clientErr = r.w.Write(p)
 	}
 	return len(p), nil
 }
 
-// record keeps p unless the body is too large; then the header and what was held
-// go to the client, and nothing is kept.
-func (r *recorder) record(p []byte) error {
-	r.WriteHeader(http.StatusOK)
-	if !bodyAllowed(r.status) {
-		return http.ErrBodyNotAllowed
+// record runs a handler. As in net/http, a handler that writes nothing responds with 200.
+func (r *recorder) record(handle func(http.ResponseWriter)) {
+	defer func() {
+		if r.returned != nil {
+			close(r.returned)
+		}
+	}()
+
+	handle(r)
+	if r.status == 0 && !r.adoptBypassed() {
+		r.WriteHeader(http.StatusOK)
 	}
-	if r.length >= 0 && int64(len(p)) > r.length-r.written {
-		return http.ErrContentLength // as net/http does: the client could not read it
-	}
-	r.written += int64(len(p))
-	if r.dropped || len(p) == 0 {
-		return nil
-	}
-	if len(r.body)+len(p) <= r.limit {
-		r.body = append(r.body, p...)
-		return nil
-	}
-	r.sniff(p)
-	r.dropped = true
-	r.send()
-	r.body = nil
-	return nil
+	r.sniff(nil)
 }
 
-// send sends the header and what is held.
+// send writes the status, headers and buffered body to the client, once.
 func (r *recorder) send() {
 	if r.sent {
 		return
 	}
 	r.sent = true
-	r.show(r.decided)
+
+	r.apply(r.snapshot)
 	r.w.WriteHeader(r.status)
 	if len(r.body) > 0 {
 		_, r.clientErr = r.w.Write(r.body)
 	}
 }
 
-// finish settles the answer of a handler that has returned: a handler that wrote
-// nothing means 200 with an empty body, unless it has written past the recorder.
-func (r *recorder) finish() {
-	if r.status == 0 && !r.passedBy() {
-		r.silent = true
-		r.WriteHeader(http.StatusOK)
-	}
-	r.sniff(nil)
-}
+// deliver sends the rest of the response, including its trailers.
+func (r *recorder) deliver() {
+	r.send()
 
-// cut reports a body that is shorter than the handler said: the client's connection
-// is cut, and a repeat must not get for whole what is not.
-func (r *recorder) cut() bool {
-	return !r.head && bodyAllowed(r.status) && r.written < r.length
-}
-
-// answer is what the handler itself has answered.
-func (r *recorder) answer() effect.Response {
-	a := effect.Response{Status: r.status, Header: r.changed(), Body: r.body, BodyDropped: r.dropped || r.cut()}
-	if a.BodyDropped {
-		a.Body = nil
-	}
-	return a
-}
-
-// given is the answer as the handler gave it, with all of its headers.
-func (r *recorder) given() effect.Response {
-	return effect.Response{Status: r.status, Header: r.decided, Body: r.body, BodyDropped: r.dropped}
-}
-
-// trailers hands over what the handler set after the body for the end of the
-// answer.
-func (r *recorder) trailers() {
-	if !r.sent {
-		return
-	}
-	for name, values := range r.header { // order: each name by itself
-		if strings.HasPrefix(name, http.TrailerPrefix) || containsFold(fields(r.decided["Trailer"]), name) {
+	declared := httpx.SplitList(r.snapshot["Trailer"]...)
+	for name, values := range r.header {
+		if strings.HasPrefix(name, http.TrailerPrefix) || httpx.ContainsFold(declared, name) {
 			r.w.Header()[name] = values
 		}
 	}
 }
 
-// show makes the connection's header the handler's: what it removed goes, what it
-// set comes. What outer handlers add meanwhile stays.
-func (r *recorder) show(h http.Header) {
+// deliverUnstored is deliver for a response that was not stored. It removes the headers with which a
+// nested route or an upstream service may have marked the response as final.
+func (r *recorder) deliverUnstored() {
+	r.snapshot.Del(HeaderExpires)
+	r.snapshot.Del(HeaderReplayed)
+	r.deliver()
+}
+
+// setExpires marks the response as stored, in a trailer if the header was already sent.
+func (r *recorder) setExpires(at time.Time) {
+	if r.sent {
+		r.header.Set(http.TrailerPrefix+HeaderExpires, httpDate(at))
+	} else {
+		r.snapshot.Set(HeaderExpires, httpDate(at))
+	}
+}
+
+func httpDate(t time.Time) string { return t.UTC().Format(http.TimeFormat) }
+
+// discard undoes the header changes of informational responses before a different response is sent.
+func (r *recorder) discard() { r.apply(r.outer) }
+
+// apply copies h to the underlying writer and deletes the headers that the handler removed. Headers
+// that outer middleware has added in the meantime are left alone.
+func (r *recorder) apply(h http.Header) {
 	out := r.w.Header()
-	for name := range r.shown { // order: each name by itself
+	for name := range r.applied {
 		if _, kept := h[name]; !kept {
 			delete(out, name)
 		}
 	}
+
 	maps.Copy(out, h)
-	r.shown = h
+	r.applied = h
 }
 
-// withdraw takes back what an informational answer has shown, for an answer that
-// is not the handler's.
-func (r *recorder) withdraw() { r.show(r.base) }
-
-// sniff sets the Content-Type that net/http would guess, so that the first answer
-// and its repeats guess alike. more is what was written and is not held.
+// sniff sets the Content-Type that net/http would detect, so that it is stored with the response.
+// more is output that is not in the buffer.
 func (r *recorder) sniff(more []byte) {
 	if r.sent || len(r.body)+len(more) == 0 {
 		return
 	}
-	if _, set := r.decided["Content-Type"]; set || r.decided.Get("Content-Encoding") != "" || r.decided.Get("Transfer-Encoding") != "" {
+
+	_, set := r.snapshot["Content-Type"]
+	if set || r.snapshot.Get("Content-Encoding") != "" || r.snapshot.Get("Transfer-Encoding") != "" {
 		return
 	}
+
+	const sniffBytes = 512
 	head := r.body
-	if len(head) < 512 && len(more) > 0 {
-		head = slices.Concat(head, more[:min(len(more), 512)])
+	if len(head) < sniffBytes && len(more) > 0 {
+		head = slices.Concat(head, more[:min(len(more), sniffBytes)])
 	}
-	r.decided.Set("Content-Type", http.DetectContentType(head))
+	r.snapshot.Set("Content-Type", http.DetectContentType(head))
 }
 
-// changed is what the handler itself did to the header. A name without values is
-// one that it suppressed or removed.
-func (r *recorder) changed() http.Header {
-	out := http.Header{}
-	for name, values := range r.decided { // order: each name by itself
-		if before, had := r.base[name]; !had || !slices.Equal(values, before) {
-			out[name] = values
+// response returns the handler's response with only the headers that it changed. A name without
+// values is a header that it removed or suppressed.
+func (r *recorder) response() storedResponse {
+	changed := r.snapshot
+	if r.outer != nil {
+		changed = maps.Clone(changed)
+		for name, before := range r.outer {
+			if now, kept := changed[name]; !kept {
+				changed[name] = nil
+			} else if slices.Equal(now, before) {
+				delete(changed, name)
+			}
 		}
 	}
-	for name := range r.base { // order: each name by itself
-		if _, kept := r.decided[name]; !kept {
-			out[name] = nil
-		}
-	}
-	return out
-}
 
-// bodyAllowed reports whether a status has a body (RFC 9110 §6.4.1).
-func bodyAllowed(status int) bool {
-	return status >= 200 && status != http.StatusNoContent && status != http.StatusNotModified
+	// A body shorter than its Content-Length must not be replayed as if it were complete.
+	truncated := bodyAllowed(r.status) && r.written < r.declared
+
+	return storedResponse{
+		Response:    Response{Status: r.status, Header: changed, Body: r.body},
+		bodyDropped: r.dropped || truncated,
+	}
 }

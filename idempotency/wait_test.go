@@ -1,135 +1,123 @@
 package idempotency_test
 
 import (
-	"errors"
+	"bytes"
+	"fmt"
 	"io"
 	"net/http"
-	"net/http/httptest"
-	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
-	"github.com/retryproof/retryproof/clock"
+	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/idempotency"
-	"github.com/retryproof/retryproof/internal/effect"
-	"github.com/retryproof/retryproof/store/memory"
 )
 
-// roundTrip is a transport made of a function.
-type roundTrip func(*http.Request) (*http.Response, error)
-
-func (f roundTrip) RoundTrip(r *http.Request) (*http.Response, error) { return f(r) }
-
-// case 96: the connection breaks after 0.2 s, the first request works on.
-func TestARepeatHasItsAnswerAboutWhenItIsThere(t *testing.T) {
+func TestWait_DuplicateOfRunningRequest(t *testing.T) {
 	t.Parallel()
-	for name, c := range map[string]struct {
-		work, latest time.Duration
-		deaf         bool // somebody between the two drops what the client prefers
-	}{
-		"0.6 s":                     {600 * time.Millisecond, 700 * time.Millisecond, false},
-		"3 s":                       {3 * time.Second, 3500 * time.Millisecond, false},
-		"0.6 s, and nobody waits":   {600 * time.Millisecond, 1700 * time.Millisecond, true},
-		"done before it is noticed": {100 * time.Millisecond, 400 * time.Millisecond, false},
-	} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			synctest.Test(t, func(t *testing.T) {
-				engine, err := effect.New(effect.In(memory.New()), effect.Config{})
-				if err != nil {
-					t.Fatal(err)
+	var w *fixture
+	w = newFixture(t, idempotency.Config{}, func(http.ResponseWriter, *http.Request) {
+		busy := w.send(req{key: "K1"})
+		if got := busy.Header.Get("Retry-After"); got != "1" {
+			t.Errorf("Retry-After: got %q, want 1", got)
+		}
+		wantResponse(t, busy, 409, retryproof.CodeInProgress)
+		wantResponse(t, w.send(req{key: "K1", body: `{"order_id":"42","amount":3500}`}), 422, retryproof.CodeKeyReused)
+		at := w.clock.Now()
+		waited := w.send(req{key: "K1", header: http.Header{"Prefer": {"respond-async", `foo=","; bar, wait="2"`}}})
+		if got, want := w.clock.Now().Sub(at), 2*time.Second; got < want || got > want+100*time.Millisecond {
+			t.Errorf("waited %v, want %v", got, want)
+		}
+		if got := waited.Header.Get("Preference-Applied"); got != "wait=2" {
+			t.Errorf("Preference-Applied: got %q, want wait=2", got)
+		}
+		wantResponse(t, waited, 409, retryproof.CodeInProgress)
+	})
+
+	wantResponse(t, w.send(req{key: "K1"}), 200, "")
+	w.wantRuns(1)
+}
+
+func TestWait_LimitedByMaxWait(t *testing.T) {
+	t.Parallel()
+	eachMode(t, func(t *testing.T, m mode) {
+		var w *fixture
+		w = m.fixture(t, idempotency.Config{MaxWait: 2500 * time.Millisecond}, func(http.ResponseWriter, *http.Request) {
+			for wait, want := range map[string]string{"100": "wait=2", "1": "wait=1", "0": ""} {
+				at := w.clock.Now()
+				resp := w.send(req{key: "K1", header: http.Header{"Prefer": {"wait=" + wait}}})
+				if got := resp.Header.Get("Preference-Applied"); got != want {
+					t.Errorf("wait %s: Preference-Applied: got %q, want %q", wait, got, want)
 				}
-				keys, err := idempotency.NewMiddleware(engine, idempotency.Config{Caller: bearer})
-				if err != nil {
-					t.Fatal(err)
+				if got := w.clock.Now().Sub(at); got > 2100*time.Millisecond {
+					t.Errorf("wait %s: waited %v", wait, got)
 				}
-				runs := 0
-				server := keys.Handler(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-					runs++
-					time.Sleep(c.work)
-					w.WriteHeader(http.StatusCreated)
-				}))
-				first := true
-				client, err := idempotency.NewTransport(idempotency.ClientConfig{Base: roundTrip(func(r *http.Request) (*http.Response, error) {
-					if c.deaf {
-						r.Header.Del("Prefer")
-					}
-					answer := httptest.NewRecorder()
-					if first {
-						first = false
-						go server.ServeHTTP(answer, r)
-						time.Sleep(200 * time.Millisecond)
-						return nil, errors.New("connection reset")
-					}
-					server.ServeHTTP(answer, r)
-					return answer.Result(), nil
-				}), Clock: clock.System()})
-				if err != nil {
-					t.Fatal(err)
+			}
+		})
+
+		wantResponse(t, w.send(req{key: "K1"}), 200, "")
+	})
+}
+
+func TestWait_AuthenticatesAgain(t *testing.T) {
+	t.Parallel()
+	eachMode(t, func(t *testing.T, m mode) {
+		for token, want := range map[string]int{"revoked": 403, "u2": 401} {
+			var w *fixture
+			caller := func(r *http.Request) (string, error) {
+				if w.clock.Now().After(start) {
+					r = req{user: token}.request()
 				}
-				began := time.Now()
-				resp, err := client.RoundTrip(ask{}.request())
-				if err != nil {
-					t.Fatal(err)
-				}
-				took := time.Since(began)
-				t.Logf("%v after the tap", took)
-				if resp.Header.Get(idempotency.HeaderReplayed) != "true" {
-					t.Error("got no answer from the record")
-				}
-				if resp.StatusCode != http.StatusCreated || runs != 1 || took < c.work || took > c.latest {
-					t.Errorf("got %d after %v and %d runs, want 201 by %v, once", resp.StatusCode, took, runs, c.latest)
+				return bearer(r)
+			}
+
+			w = m.fixture(t, idempotency.Config{Caller: caller}, func(http.ResponseWriter, *http.Request) {
+				resp := w.send(req{key: "K1", header: http.Header{"Prefer": {"wait=1"}}})
+				if resp.StatusCode != want {
+					t.Errorf("%s: got %d, want %d", token, resp.StatusCode, want)
 				}
 			})
-		})
-	}
+			wantResponse(t, w.send(req{key: "K1"}), 200, "")
+			w.wantRuns(1)
+		}
+	})
 }
 
-// case 96
-func TestOnlyARepeatInDoubtAsksTheServerToWait(t *testing.T) {
+func TestWait_CallerCanVerifyBodySignature(t *testing.T) {
 	t.Parallel()
-	for name, c := range map[string]struct {
-		first  step
-		prefer string
-		tries  time.Duration
-		want   string
-	}{
-		"after a lost reply":         {broken, "", 0, "wait=15"},
-		"after a 429":                {status(429), "", 0, ""},
-		"with a wait of the program": {broken, "return=minimal, wait=3", 0, "return=minimal, wait=3"},
-		"with another preference":    {broken, "return=minimal", 0, "return=minimal|wait=15"},
-		"with no time for it":        {broken, "", 1500 * time.Millisecond, ""},
-	} {
-		var got []string
-		last := func(r *http.Request) (*http.Response, error) {
-			got = r.Header.Values("Prefer")
-			return status(201)(r)
+	const body = `{"amount":3000}`
+	calls := 0
+	signed := func(r *http.Request) (string, error) {
+		calls++
+		got, err := io.ReadAll(r.Body)
+		if err != nil || string(got) != body {
+			return "", fmt.Errorf("got %q: a bad signature: %w", got, err)
 		}
-		s := newSender(t, idempotency.ClientConfig{TryTimeout: c.tries}, func(r *http.Request) (*http.Response, error) {
-			if said := r.Header.Get("Prefer"); said != c.prefer {
-				t.Errorf("%s: the first send prefers %q, want %q", name, said, c.prefer)
-			}
-			return c.first(r)
-		}, last)
-		r := httptest.NewRequest(http.MethodPost, "https://api.example.com/", io.NopCloser(strings.NewReader(pay)))
-		if c.prefer != "" {
-			r.Header.Set("Prefer", c.prefer)
-		}
-		if _, err := s.transport.RoundTrip(r); err != nil || strings.Join(got, "|") != c.want {
-			t.Errorf("%s: got %q and %v, want %q", name, got, err, c.want)
-		}
+		r.Body = io.NopCloser(bytes.NewReader(got))
+		return "u1", nil
 	}
+
+	var w *fixture
+	w = newFixture(t, idempotency.Config{Caller: signed}, func(http.ResponseWriter, *http.Request) {
+		wantResponse(t, w.send(req{key: "K1", body: body, header: http.Header{"Prefer": {"wait=1"}}}), 409, retryproof.CodeInProgress)
+	})
+
+	wantResponse(t, w.send(req{key: "K1", body: body}), 200, "")
+	if calls < 3 {
+		t.Errorf("Caller ran %d times, want it to run again during the wait", calls)
+	}
+
+	w.wantRuns(1)
 }
 
-// case 96: what is UNKNOWN may stay so for long, so nobody waits for it.
-func TestARepeatDoesNotWaitForWhatIsUnknown(t *testing.T) {
+// An unknown outcome can take hours to resolve, so waiting for it is pointless.
+func TestWait_SkippedForUnknownOutcome(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t, idempotency.Config{}, func(_ http.ResponseWriter, r *http.Request) { idempotency.Unknown(r.Context()) })
-	wantAnswer(t, w.send(ask{key: "K1"}), 202, "")
-	resp := w.send(ask{key: "K1", header: http.Header{"Prefer": {"wait=20"}}})
+	w := newFixture(t, idempotency.Config{}, func(_ http.ResponseWriter, r *http.Request) { report(r, errUnknown) })
+	wantResponse(t, w.send(req{key: "K1"}), 503, retryproof.CodeUnknown)
+	resp := w.send(req{key: "K1", header: http.Header{"Prefer": {"wait=20"}}})
 	if got := w.clock.Now().Sub(start); got != 0 || resp.Header.Get("Preference-Applied") != "" {
-		t.Errorf("got an answer after %v, want it at once", got)
+		t.Errorf("got a response after %v, want it immediately", got)
 	}
-	wantAnswer(t, resp, 202, "")
+
+	wantResponse(t, resp, 503, retryproof.CodeUnknown)
 }

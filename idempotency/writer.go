@@ -1,9 +1,5 @@
 package idempotency
 
-// What the recorder offers beside http.ResponseWriter: all that net/http's own writers do,
-// by type assertion and through http.ResponseController, since frameworks ask for it either
-// way, and some panic when it is not there.
-
 import (
 	"bufio"
 	"errors"
@@ -15,11 +11,14 @@ import (
 	"time"
 )
 
-// reach finds what a writer offers, or one that it wraps.
-func reach[T any](w http.ResponseWriter) (T, bool) {
+// The recorder implements the same optional interfaces as the writers of net/http. Frameworks use
+// them through type assertions or http.ResponseController, and some panic if one is missing.
+
+// findWriter returns the first writer in the Unwrap chain of w that implements T.
+func findWriter[T any](w http.ResponseWriter) (T, bool) {
 	for {
-		if offered, ok := w.(T); ok {
-			return offered, true
+		if found, ok := w.(T); ok {
+			return found, true
 		}
 		outer, ok := w.(interface{ Unwrap() http.ResponseWriter })
 		if !ok {
@@ -30,7 +29,7 @@ func reach[T any](w http.ResponseWriter) (T, bool) {
 	}
 }
 
-// Unwrap lets http.ResponseController reach what is offered here by no method.
+// Unwrap returns the underlying writer, for http.ResponseController.
 func (r *recorder) Unwrap() http.ResponseWriter { return r.w }
 
 // WriteString implements io.StringWriter.
@@ -44,87 +43,83 @@ func (r *recorder) ReadFrom(src io.Reader) (int64, error) {
 // Flush implements http.Flusher.
 func (r *recorder) Flush() { _ = r.FlushError() }
 
-// FlushError is what http.ResponseController calls: from now on the answer is
-// streamed. It is http.ErrNotSupported, and the answer is held as before, when an
-// outer handler's writer cannot flush.
+// FlushError starts streaming the response. It returns http.ErrNotSupported and keeps buffering if
+// the handler runs in a transaction or the underlying writer cannot flush.
 func (r *recorder) FlushError() error {
-	_, flushes := reach[http.Flusher](r.w)
-	if _, says := reach[interface{ FlushError() error }](r.w); !flushes && !says {
-		return fmt.Errorf("idempotency: the writer of an outer handler cannot flush: %w", http.ErrNotSupported)
+	if !r.mayStream {
+		return fmt.Errorf("idempotency: cannot flush before the transaction commits: %w", http.ErrNotSupported)
 	}
+
+	_, hasFlush := findWriter[http.Flusher](r.w)
+	_, hasFlushError := findWriter[interface{ FlushError() error }](r.w)
+	if !hasFlush && !hasFlushError {
+		return fmt.Errorf("idempotency: the underlying writer cannot flush: %w", http.ErrNotSupported)
+	}
+
 	r.WriteHeader(http.StatusOK)
 	r.sniff(nil)
 	r.send()
 	if r.clientErr != nil {
-		return nil //nolint:nilerr // the client is gone; the handler goes on
+		return nil //nolint:nilerr // the handler continues after the client disconnects
 	}
+
 	err := http.NewResponseController(r.w).Flush()
-	if errors.Is(err, http.ErrNotSupported) { // further out: the client is still there
+	if errors.Is(err, http.ErrNotSupported) { // not a disconnect
 		return err
 	}
 	r.clientErr = err
 	return nil
 }
 
-// Hijack refuses: an answer that does not pass through here cannot be recorded.
+// Hijack always fails, because a response written to the raw connection cannot be stored.
 func (r *recorder) Hijack() (net.Conn, *bufio.ReadWriter, error) {
-	return nil, nil, fmt.Errorf("idempotency: a request with an Idempotency-Key cannot take over the connection, its answer could not be recorded; serve this route outside the middleware: %w", http.ErrNotSupported)
+	return nil, nil, fmt.Errorf("idempotency: cannot hijack the connection of an idempotent request; "+
+		"serve this route outside the middleware: %w", http.ErrNotSupported)
 }
 
-// returned is closed when the handler has returned; nil when nobody asks.
-type returned chan bool
-
-// CloseNotify implements the deprecated http.CloseNotifier, which gin asks for before it
-// streams. A client that goes away does not stop the effect that it has started, and its
-// repeat wants the whole answer: so this tells no more than that the handler has returned.
+// CloseNotify implements the deprecated http.CloseNotifier, which gin requires for streaming. The
+// channel is closed when the handler returns, because a client disconnect must not stop the handler.
 func (r *recorder) CloseNotify() <-chan bool {
 	if r.returned == nil {
-		r.returned = make(returned)
+		r.returned = make(chan bool)
 	}
 	return r.returned
 }
 
-// leave ends what waits for CloseNotify.
-func (r *recorder) leave() {
-	if r.returned != nil {
-		close(r.returned)
-	}
-}
-
-// Push implements http.Pusher. What is pushed is a request of its own.
+// Push implements http.Pusher. A pushed resource is a separate request.
 func (r *recorder) Push(target string, o *http.PushOptions) error {
-	if outer, ok := reach[http.Pusher](r.w); ok {
+	if outer, ok := findWriter[http.Pusher](r.w); ok {
 		return outer.Push(target, o)
 	}
 	return http.ErrNotSupported
 }
 
-// SetReadDeadline is http.ResponseController's.
+// SetReadDeadline forwards to the underlying writer.
 func (r *recorder) SetReadDeadline(t time.Time) error {
 	return http.NewResponseController(r.w).SetReadDeadline(t)
 }
 
-// SetWriteDeadline is http.ResponseController's.
+// SetWriteDeadline forwards to the underlying writer.
 func (r *recorder) SetWriteDeadline(t time.Time) error {
 	return http.NewResponseController(r.w).SetWriteDeadline(t)
 }
 
-// EnableFullDuplex is http.ResponseController's.
+// EnableFullDuplex forwards to the underlying writer.
 func (r *recorder) EnableFullDuplex() error {
 	return http.NewResponseController(r.w).EnableFullDuplex()
 }
 
-// passedBy reports a handler that has answered with an outer framework's writer instead of
-// this one, where that writer tells (gin's and negroni's do). Its status and headers count;
-// the body, if it has left, is gone, and repeats are told so.
-func (r *recorder) passedBy() bool {
-	outer, tells := r.w.(interface {
+// adoptBypassed reports whether the handler bypassed the recorder and used a framework's writer, which
+// can be detected for gin and negroni. If so, it records the status and headers. The body is lost.
+func (r *recorder) adoptBypassed() bool {
+	outer, ok := r.w.(interface {
 		Status() int
 		Written() bool
 	})
-	if !tells || outer.Status() < http.StatusOK || outer.Status() == http.StatusOK && !outer.Written() {
+	if !ok || outer.Status() < http.StatusOK || outer.Status() == http.StatusOK && !outer.Written() {
 		return false
 	}
+
 	maps.Copy(r.header, r.w.Header())
 	r.WriteHeader(outer.Status())
 	r.sent = outer.Written()

@@ -1,0 +1,111 @@
+package idempotency
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"sync/atomic"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/idempotency/internal/fingerprint"
+)
+
+// Attempt is one run of a handler under a [Middleware]. Its methods are safe for concurrent use.
+type Attempt struct {
+	// ID identifies the request, and is the same for all its attempts. It is empty for a request
+	// without a key, which [OptionalKey] allows and which is not recorded.
+	ID retryproof.ID
+
+	// Rerun reports that an earlier attempt may have taken effect; see [External].RetryFor.
+	Rerun bool
+
+	key     string
+	request *middlewareRequest
+	outer   *Attempt // the attempt of an enclosing Middleware
+
+	// These are atomic because a handler can outlive its request, as under http.TimeoutHandler.
+	keyUsed  atomic.Bool
+	finished atomic.Bool
+	reported atomic.Pointer[outcome] // by the handler
+	nested   atomic.Pointer[outcome] // by an idempotent route inside the handler
+}
+
+type attemptKey struct{}
+
+// AttemptFrom returns the attempt in a request's context. It returns nil outside a [Middleware], and
+// for GET, HEAD, OPTIONS and TRACE.
+func AttemptFrom(ctx context.Context) *Attempt {
+	a, _ := ctx.Value(attemptKey{}).(*Attempt)
+	return a
+}
+
+// DerivedKey returns the idempotency key to send to an external service. It is the same for every
+// attempt of the request. For several calls, append a different suffix for each.
+//
+// From then on the middleware assumes that a call was made, so a 400 no longer releases the key.
+func (a *Attempt) DerivedKey() string {
+	a.keyUsed.Store(true)
+	return a.key
+}
+
+// Report sets the outcome, instead of leaving it to be inferred from the response status. err follows
+// the convention of [retryproof.Operation].Call:
+//
+//	nil                     it succeeded; the response is stored
+//	*retryproof.Failure     it failed permanently; the response is stored
+//	retryproof.Reject(...)  nothing happened; the key is released, unless this is a rerun
+//	anything else           the outcome is unknown
+//
+// The last call before the handler returns applies. On a nil Attempt, Report does nothing.
+func (a *Attempt) Report(err error) {
+	if a == nil {
+		return
+	}
+
+	var result outcome
+	switch retryproof.OutcomeOf(err) {
+	case retryproof.Done:
+		result = outcomeSucceeded
+	case retryproof.NotDone:
+		result = outcomeNotDone
+		if errors.As(err, new(*retryproof.Failure)) {
+			result = outcomeFailed
+		}
+	}
+	a.reported.Store(&result)
+}
+
+// outcome decides what the finished run means for the key.
+func (a *Attempt) outcome(rec *recorder, trustRejections bool) outcome {
+	if reported := a.reported.Load(); reported != nil {
+		return *reported
+	}
+
+	sideEffect := a.Rerun || a.keyUsed.Load()
+	if nested := a.nested.Load(); nested != nil {
+		return unknownIf(sideEffect && !nested.final(), *nested)
+	}
+
+	trusted := trustRejections && !a.Rerun && rec.status >= http.StatusTemporaryRedirect
+	return classify(rec, sideEffect && !trusted)
+}
+
+// reportToOuter passes a route's outcome to a Middleware that wraps the same request.
+//
+// Without a final outcome, the outer key is released. This route's own record prevents duplicates, and
+// a retry must be able to reach it.
+func (x *exchange) reportToOuter() {
+	outer := AttemptFrom(x.r.Context())
+	if outer == nil || x.keyless() || fingerprint.Endpoint(outer.request.r) != fingerprint.Endpoint(x.r) {
+		return
+	}
+
+	result := outcomeNotDone
+	if x.final {
+		result = outcomeSucceeded
+		if x.info.State == retryproof.StateFailed {
+			result = outcomeFailed
+		}
+	}
+	outer.nested.Store(&result)
+}

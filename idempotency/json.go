@@ -1,0 +1,32 @@
+package idempotency
+
+import (
+	"github.com/retryproof/retryproof/idempotency/internal/fingerprint"
+)
+
+// Member is a top-level member of a JSON object.
+type Member struct {
+	Name  string // with escapes decoded
+	Value []byte // the raw JSON
+}
+
+// Text returns the value of a string member. It reports false for other types.
+func (m Member) Text() (string, bool) { return fingerprint.DecodeString(m.Value) }
+
+// ObjectMembers parses a JSON object strictly and returns its members in their original order.
+//
+// Use it in [Route].Decode when two different bodies must never decode to the same input. Unlike
+// encoding/json, it returns retryproof.CodeInvalid for duplicate names, invalid UTF-8 and lone
+// surrogates. It also rejects more than 128 levels of nesting and exponents beyond ±10⁹.
+func ObjectMembers(text []byte) ([]Member, error) {
+	parsed, err := fingerprint.ObjectMembers(text)
+	if err != nil {
+		return nil, err
+	}
+
+	members := make([]Member, len(parsed))
+	for i, m := range parsed {
+		members[i] = Member(m)
+	}
+	return members, nil
+}

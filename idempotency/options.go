@@ -1,0 +1,149 @@
+package idempotency
+
+import (
+	"net/http"
+	"slices"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/idempotency/internal/fingerprint"
+	"github.com/retryproof/retryproof/store"
+)
+
+// TxOption configures a route of [Keys.Tx] or [Keys.TxMiddleware]. Every [HandlerOption] and
+// [Option] is also a TxOption.
+type TxOption interface{ apply(*options) }
+
+// HandlerOption configures a route of [Keys.Tx], [Keys.TxMiddleware] or [Keys.Middleware].
+type HandlerOption interface {
+	TxOption
+	handlerOption()
+}
+
+// Option configures any route.
+type Option interface {
+	HandlerOption
+	routeOption()
+}
+
+type options struct {
+	endpoint    func(*http.Request) string
+	key         func(*http.Request, []byte) (string, error)
+	keyOptional bool
+	fingerprint func(*http.Request, []byte) (retryproof.Fingerprint, error)
+	ignore      []string
+	isolation   store.Isolation
+
+	given []string // the names of the options that were applied
+}
+
+// newOptions panics if one option would override another.
+func newOptions[O TxOption](list []O) *options {
+	o := &options{endpoint: fingerprint.Endpoint}
+	for _, opt := range list {
+		opt.apply(o)
+	}
+
+	require(o.fingerprint == nil || o.ignore == nil, "IgnoreFields cannot be combined with WithFingerprint")
+	return o
+}
+
+// withoutKey returns options under which no request has a key.
+func (o *options) withoutKey() *options {
+	keyless := *o
+	keyless.key = func(*http.Request, []byte) (string, error) { return "", nil }
+	keyless.keyOptional = true
+	return &keyless
+}
+
+func (o *options) setOnce(name string) {
+	require(!slices.Contains(o.given, name), name+" was given twice")
+	o.given = append(o.given, name)
+}
+
+// require panics on a programming error found at construction, as http.ServeMux does.
+func require(ok bool, problem string) {
+	if !ok {
+		panic("idempotency: " + problem)
+	}
+}
+
+type optionFunc func(*options)
+
+func (f optionFunc) apply(o *options) { f(o) }
+func (optionFunc) handlerOption()     {}
+func (optionFunc) routeOption()       {}
+
+type isolation store.Isolation
+
+// These options set the isolation level of a route's transaction. The default is the connection's
+// level. After a serialization failure, the handler runs again in a new transaction.
+const (
+	RepeatableRead = isolation(store.RepeatableRead)
+	Serializable   = isolation(store.Serializable)
+)
+
+func (level isolation) apply(o *options) {
+	o.setOnce("an isolation level")
+	o.isolation = store.Isolation(level)
+}
+
+// WithEndpoint sets the function that returns the endpoint in a request's scope. The same key on
+// two endpoints identifies two requests.
+//
+// The default is the method and path, such as "POST /orders/1/cancel", including any prefix removed
+// by http.StripPrefix. It ignores differences in percent-encoding, dot segments, and repeated or
+// trailing slashes. It also ignores the host, because a retry may use another host name.
+//
+// Set it if host names identify different tenants, or if the router has other aliases for a route,
+// such as case-insensitive paths. Include the path parameters, unless the fingerprint covers them.
+// If you change the endpoint of a live route, retries of earlier requests run again.
+func WithEndpoint(endpoint func(*http.Request) string) Option {
+	require(endpoint != nil, "WithEndpoint requires a function")
+	return optionFunc(func(o *options) {
+		o.setOnce("WithEndpoint")
+		o.endpoint = endpoint
+	})
+}
+
+// WithKey takes the key from somewhere other than the Idempotency-Key header, such as the delivery
+// ID header of a webhook or an event ID in its body. The key must satisfy [retryproof.ParseKey]. An
+// empty string means that the request has no key. An error results in 400, or the status for its
+// [retryproof.Code].
+//
+// If redeliveries differ, for example in an attempt counter, also use [IgnoreFields] or
+// [WithFingerprint].
+func WithKey(key func(r *http.Request, body []byte) (string, error)) Option {
+	require(key != nil, "WithKey requires a function")
+	return optionFunc(func(o *options) {
+		o.setOnce("WithKey")
+		o.key = key
+	})
+}
+
+// OptionalKey accepts requests without a key and runs each of them, with no deduplication.
+// Config.Caller and Config.MaxBody still apply, and an empty Idempotency-Key header is still an
+// error.
+func OptionalKey() Option {
+	return optionFunc(func(o *options) { o.keyOptional = true })
+}
+
+// IgnoreFields excludes members of a JSON body from the default fingerprint, so that they may differ
+// between retries. Each is a top-level name, or a JSON Pointer (RFC 6901) such as "/meta/sent_at"
+// that does not traverse an array.
+func IgnoreFields(names ...string) HandlerOption {
+	return optionFunc(func(o *options) { o.ignore = append(o.ignore, names...) })
+}
+
+// WithFingerprint sets the function that decides whether two requests with one key are the same;
+// see [retryproof.FingerprintOf]. An error results in 400, or the status for its [retryproof.Code].
+//
+// The default covers the query and the body. It compares JSON by value, with exact numbers and
+// case-sensitive names; forms by their fields; and anything else byte for byte. It first decompresses
+// gzip and deflate. A body that is declared as JSON but is malformed or ambiguous results in 400.
+func WithFingerprint(f func(r *http.Request, body []byte) (retryproof.Fingerprint, error)) HandlerOption {
+	require(f != nil, "WithFingerprint requires a function")
+	return optionFunc(func(o *options) {
+		o.setOnce("WithFingerprint")
+		o.fingerprint = f
+	})
+}

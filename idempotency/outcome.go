@@ -1,0 +1,79 @@
+package idempotency
+
+import (
+	"net/http"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/idempotency/internal/httpx"
+)
+
+// outcome is what a handler's response means for its key.
+type outcome int
+
+const (
+	outcomeUnknown   outcome = iota // it may have taken effect; the key stays claimed
+	outcomeNotDone                  // nothing happened; the key is released
+	outcomeSucceeded                // the response is stored
+	outcomeFailed                   // a final failure; the response is stored
+)
+
+func (o outcome) final() bool { return o == outcomeSucceeded || o == outcomeFailed }
+
+// classify infers an outcome from the response, as documented on [Middleware]. sideEffect reports
+// whether the handler may have called an external service.
+//
+// A 4xx about the request or the caller releases the key, so that a corrected request can run. A 4xx
+// about the resource is final, so that one key never has two outcomes.
+func classify(rec *recorder, sideEffect bool) outcome {
+	switch rec.status {
+	case http.StatusAccepted:
+		return unknownIf(temporary(rec), outcomeSucceeded)
+
+	case http.StatusNotModified:
+		return outcomeSucceeded
+
+	case http.StatusMultipleChoices, http.StatusMovedPermanently, http.StatusFound, http.StatusSeeOther:
+		return unknownIf(!sideEffect, outcomeSucceeded) // it may lead to a login page
+
+	case http.StatusPaymentRequired, http.StatusNotFound, http.StatusConflict, http.StatusGone,
+		http.StatusPreconditionFailed, http.StatusRequestedRangeNotSatisfiable,
+		http.StatusUnprocessableEntity, http.StatusLocked, http.StatusUnavailableForLegalReasons:
+		return unknownIf(temporary(rec), outcomeFailed)
+
+	case http.StatusFailedDependency: // the dependency may be the external call
+		return unknownIf(sideEffect || temporary(rec), outcomeFailed)
+
+	case http.StatusTemporaryRedirect, http.StatusPermanentRedirect, http.StatusBadRequest,
+		http.StatusUnauthorized, http.StatusForbidden, http.StatusMethodNotAllowed,
+		http.StatusNotAcceptable, http.StatusLengthRequired, http.StatusRequestEntityTooLarge,
+		http.StatusRequestURITooLong, http.StatusUnsupportedMediaType, http.StatusExpectationFailed,
+		http.StatusMisdirectedRequest, http.StatusTooEarly, http.StatusUpgradeRequired,
+		http.StatusPreconditionRequired, http.StatusTooManyRequests,
+		http.StatusRequestHeaderFieldsTooLarge:
+		return unknownIf(sideEffect, outcomeNotDone)
+	}
+
+	// An unrecognized 2xx is equivalent to 200 (RFC 9110 §15).
+	return unknownIf(rec.status/100 != 2, outcomeSucceeded)
+}
+
+func unknownIf(doubt bool, otherwise outcome) outcome {
+	if doubt {
+		return outcomeUnknown
+	}
+	return otherwise
+}
+
+// temporary reports whether a response invites a retry. An upstream "in-progress" may even
+// refer to an earlier copy of this request.
+func temporary(rec *recorder) bool {
+	if rec.snapshot.Get("Retry-After") != "" {
+		return true
+	}
+	if httpx.MediaType(rec.snapshot) != ProblemType {
+		return false
+	}
+
+	problem, _ := ParseProblem(rec.body)
+	return problem.Code == retryproof.CodeInProgress
+}

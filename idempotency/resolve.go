@@ -1,0 +1,139 @@
+package idempotency
+
+import (
+	"cmp"
+	"context"
+	"net/http"
+	"path"
+	"slices"
+	"strings"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/idempotency/internal/fingerprint"
+)
+
+// VoidHandler returns a handler that reports the outcome of a key, and voids the key if it was never
+// used. A delayed request with that key can then never run, so the client may safely start over. It is
+// the server side of Transport.Resolve in package client.
+//
+// void must belong to the original route: [Keys.Void], [Middleware.Void] or [retryproof.Runner.Void].
+// Mount the handler one path segment below that route, with the same method. If the route uses
+// [WithEndpoint], pass one that returns the same endpoint.
+//
+//	mux.Handle("POST /orders", keys.Tx(createOrder))
+//	mux.Handle("POST /orders/resolve", idempotency.VoidHandler(keys, keys.Void))
+//
+// The response is 200 with {"id": ..., "state": "SUCCEEDED", "FAILED" or "VOID"}, or else a [Problem]
+// such as 409 "in-progress" or 503 "unknown".
+func VoidHandler[Tx, Out any](
+	keys *Keys[Tx], void func(context.Context, retryproof.Scope) (Out, retryproof.Info, error), opts ...Option,
+) http.Handler {
+	require(keys != nil && void != nil, "VoidHandler requires keys and a function")
+
+	options := newOptions(opts)
+	require(!options.keyOptional, "OptionalKey does not apply to VoidHandler")
+	if !slices.Contains(options.given, "WithEndpoint") {
+		options.endpoint = parentEndpoint
+	}
+
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		x := &exchange{server: keys.server, options: options, w: w, r: r}
+		defer x.reportToOuter()
+
+		err := cmp.Or(x.read(), retryproof.CheckExternalCall(r.Context()))
+		if err == nil {
+			_, x.info, err = void(r.Context(), x.scope)
+		}
+		if !x.info.State.Final() {
+			x.fail(err)
+			return
+		}
+
+		w.Header().Set("Cache-Control", "no-store")
+		x.write(jsonResponse(http.StatusOK, summary{ID: x.info.ID, State: x.info.State}))
+	})
+}
+
+func parentEndpoint(r *http.Request) string {
+	method, target, _ := strings.Cut(fingerprint.Endpoint(r), " ")
+	return method + " " + path.Dir(target)
+}
+
+// Void is [retryproof.VoidOnce] for the routes of [Keys.Tx] and [Keys.TxMiddleware]. It returns the
+// stored response, or voids an unused key and returns retryproof.CodeVoid. For a stored 4xx, Info.State
+// is FAILED. It is only meaningful within retryproof.Config.Retention of the first attempt.
+func (k *Keys[Tx]) Void(ctx context.Context, scope retryproof.Scope) (Response, retryproof.Info, error) {
+	stored, info, err := retryproof.VoidOnce[storedResponse](ctx, k.client, scope)
+	if err == nil {
+		info.State = stored.state()
+	}
+	return stored.Response, info, err
+}
+
+// Void is [retryproof.Runner.Void] for the middleware's routes. It returns the stored response of a
+// success or failure, or voids an unused key and returns retryproof.CodeVoid.
+func (m *Middleware) Void(ctx context.Context, scope retryproof.Scope) (Response, retryproof.Info, error) {
+	stored, info, err := m.runner.Void(ctx, scope)
+	stored, err = finalResponse(stored, err)
+	return stored.Response, info, err
+}
+
+// Unresolved returns up to limit requests that are running or have an unknown outcome. The input of
+// each record is the request's fingerprint.
+func (m *Middleware) Unresolved(ctx context.Context, limit int) ([]retryproof.Record[retryproof.Fingerprint], error) {
+	found, err := m.runner.Unresolved(ctx, limit)
+
+	records := make([]retryproof.Record[retryproof.Fingerprint], len(found))
+	for i, r := range found {
+		records[i] = retryproof.Record[retryproof.Fingerprint]{
+			ID:        r.ID,
+			Scope:     r.Scope,
+			State:     r.State,
+			Input:     r.Input.Fingerprint(),
+			Attempts:  r.Attempts,
+			CreatedAt: r.CreatedAt,
+			UpdatedAt: r.UpdatedAt,
+		}
+	}
+	return records, err
+}
+
+// Resolve records a manual resolution of an unknown outcome; see [retryproof.Runner.Resolve].
+//
+// resolution.Reply is the response for retries. Its status must be 2xx or 3xx for SUCCEEDED (default
+// 200) and 4xx for FAILED (default 422). Without a body, retries get the request's ID and state as JSON.
+// Reply must be empty for VOID, and resolution.Failure must always be nil.
+func (m *Middleware) Resolve(ctx context.Context, id retryproof.ID, resolution retryproof.Resolution[Response]) error {
+	failed := resolution.State == retryproof.StateFailed
+	reply := resolution.Reply
+	hasReply := reply.Status != 0 || len(reply.Header) > 0 || len(reply.Body) > 0
+
+	if failed {
+		reply = reply.orStatus(http.StatusUnprocessableEntity)
+	}
+	reply = reply.orStatus(http.StatusOK)
+	if err := checkFinalStatus(reply.Status); err != nil {
+		return err
+	}
+
+	switch {
+	case resolution.Failure != nil:
+		return retryproof.Reject(retryproof.CodeInvalid, "idempotency: use Resolution.Reply instead of Failure", nil)
+	case failed != (reply.Status >= http.StatusBadRequest), hasReply && resolution.State == retryproof.StateVoid:
+		return retryproof.Reject(retryproof.CodeInvalid, "idempotency: Resolution.Reply contradicts State", nil)
+	}
+
+	stored := m.server.toStore(storedResponse{Response: reply, bodyDropped: len(reply.Body) == 0}, failed)
+	converted := retryproof.Resolution[storedResponse]{
+		State:  resolution.State,
+		Actor:  resolution.Actor,
+		Reason: resolution.Reason,
+	}
+	switch resolution.State {
+	case retryproof.StateSucceeded:
+		converted.Reply = stored
+	case retryproof.StateFailed:
+		converted.Failure = stored.asFailure()
+	}
+	return m.runner.Resolve(ctx, id, converted)
+}

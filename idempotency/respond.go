@@ -1,0 +1,146 @@
+package idempotency
+
+import (
+	"cmp"
+	"log/slog"
+	"net/http"
+	"strconv"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/idempotency/internal/fingerprint"
+)
+
+// toStore returns the part of a handler's response that is stored.
+func (s *server) toStore(response storedResponse, failed bool) storedResponse {
+	response.Header = s.storable(response.Header)
+	response.failed = failed
+	if response.bodyDropped || len(response.Body) > s.config.MaxResponse {
+		response.Body, response.bodyDropped = nil, true
+	}
+	return response
+}
+
+// deliverStored sends the handler's own response, with its private headers, once it has been stored.
+func (x *exchange) deliverStored(rec *recorder) {
+	x.final = true
+	if x.hasExpiry() {
+		rec.setExpires(x.info.ExpiresAt)
+	}
+	rec.deliver()
+}
+
+func (x *exchange) hasExpiry() bool { return !x.keyless() && !x.info.ExpiresAt.IsZero() }
+
+// replay sends a stored response of a handler.
+func (x *exchange) replay(stored storedResponse) {
+	stored.Header = x.storable(stored.Header) // an earlier release may have stored more
+
+	response, readable := stored.negotiate(x.r.Header, x.config.MaxResponse)
+	if (stored.bodyDropped || !readable) && bodyAllowed(response.Status) {
+		response = response.summarized(x.info.ID, stored.state())
+	}
+	x.writeFinal(response)
+}
+
+// writeFinal sends a response for a stored outcome.
+func (x *exchange) writeFinal(response Response) {
+	x.markFinal()
+	x.write(response)
+}
+
+func (x *exchange) markFinal() {
+	x.final = true
+	if x.info.Replayed {
+		x.w.Header().Set(HeaderReplayed, "true")
+	}
+	if x.hasExpiry() {
+		x.w.Header().Set(HeaderExpires, httpDate(x.info.ExpiresAt))
+	}
+}
+
+// pending reports whether err means that the operation is recorded and its outcome is unknown. An
+// error that leaves even the record in doubt must not become a 202.
+func (x *exchange) pending(err error) bool {
+	return retryproof.CodeOf(err) == retryproof.CodeUnknown && x.info.State != ""
+}
+
+func (x *exchange) writePending(response Response) {
+	x.w.Header().Set("Cache-Control", "no-store")
+	x.w.Header().Set("Retry-After", "1")
+	x.write(response.orStatus(http.StatusAccepted))
+}
+
+func (x *exchange) write(response Response) {
+	x.setPerRequestHeaders()
+	mergeHeader(x.w.Header(), response.Header)
+	if !bodyAllowed(response.Status) {
+		x.w.WriteHeader(response.Status)
+		return
+	}
+
+	x.w.Header().Set("Content-Length", strconv.Itoa(len(response.Body)))
+	x.w.WriteHeader(response.Status)
+	_, _ = x.w.Write(response.Body) // if the client has disconnected, its retry gets a replay
+}
+
+func (x *exchange) setPerRequestHeaders() {
+	if x.config.PerRequestHeaders != nil {
+		x.config.PerRequestHeaders.ServeHTTP(x.w, x.r)
+	}
+}
+
+// fail sends err as problem details. It logs server errors, because the client does not see their cause.
+func (x *exchange) fail(err error) {
+	p := ProblemOf(err)
+	switch p.Code {
+	case retryproof.CodeInProgress, retryproof.CodeUnknown:
+		p.Operation = x.info.ID
+	case retryproof.CodeKeyReused:
+		p = x.keyReused(err, "")
+	}
+
+	if p.Status >= http.StatusInternalServerError {
+		level := slog.LevelError
+		if x.pending(err) || p.Code == retryproof.CodeTooLate || x.r.Context().Err() != nil {
+			level = slog.LevelWarn
+		}
+		x.log(level, "idempotent request failed", err)
+	}
+	x.writeProblem(p)
+}
+
+// keyReused explains how the original request ended and what to do next, since a client that reuses a
+// key has probably lost track of it. description optionally replaces the generic wording.
+func (x *exchange) keyReused(err error, description string) Problem {
+	hint := "the first request has no outcome yet: retry it unchanged before using a new key"
+	switch x.info.State {
+	case retryproof.StateFailed:
+		hint = cmp.Or(description, "the first request failed") + ": a corrected request needs a new key"
+	case retryproof.StateSucceeded:
+		hint = cmp.Or(description, "the first request succeeded") + ": use a new key only if you want another"
+	}
+	if x.input != "" && x.options.fingerprint == nil {
+		hint += "; its body was fingerprinted as " + fingerprint.Format(x.info.Fingerprint)
+	}
+
+	p := ProblemOf(err)
+	p.Detail += " (" + hint + ")"
+	p.Operation = x.info.ID
+	if x.info.State.Final() {
+		p.FirstState = x.info.State
+	}
+	return p
+}
+
+func (x *exchange) writeProblem(p Problem) {
+	x.setPerRequestHeaders()
+	if p.Status == http.StatusUnauthorized && x.config.Challenge != "" {
+		x.w.Header().Set("WWW-Authenticate", x.config.Challenge)
+	}
+	p.Write(x.w)
+}
+
+func (x *exchange) log(level slog.Level, message string, err error) {
+	x.runtime.Logger.Log(x.r.Context(), level, message,
+		"method", x.r.Method, "path", x.r.URL.Path, "id", x.info.ID, "error", err)
+}

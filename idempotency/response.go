@@ -1,0 +1,98 @@
+package idempotency
+
+import (
+	"cmp"
+	"encoding/json"
+	"errors"
+	"maps"
+	"net/http"
+	"slices"
+	"strings"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/idempotency/internal/httpx"
+)
+
+// Response is a complete HTTP response.
+type Response struct {
+	Status int // zero selects the default of the function that returns the Response
+	Header http.Header
+	Body   []byte
+}
+
+// orStatus returns r with a default for a zero status.
+func (r Response) orStatus(status int) Response {
+	r.Status = cmp.Or(r.Status, status)
+	return r
+}
+
+// jsonResponse encodes a value that is known to be encodable.
+func jsonResponse(status int, value any) Response {
+	body, _ := json.Marshal(value)
+	return Response{
+		Status: status,
+		Header: http.Header{"Content-Type": {"application/json"}},
+		Body:   append(body, '\n'),
+	}
+}
+
+// summary is the body sent in place of a response body that is not available.
+type summary struct {
+	ID    retryproof.ID    `json:"id"`
+	State retryproof.State `json:"state"`
+	Body  string           `json:"body,omitempty"`
+}
+
+// bodyNotKept is the value of HeaderBody.
+const bodyNotKept = "not-kept"
+
+// bodyHeaders describe a body, so they are removed with it.
+var bodyHeaders = []string{
+	"Accept-Ranges", "Content-Digest", "Content-Disposition", "Content-Encoding",
+	"Content-Language", "Content-Location", "Content-Md5", "Content-Range", "Content-Type",
+	"Digest", "Etag", "Last-Modified", "Repr-Digest",
+}
+
+// summarized returns r with a summary in place of its body.
+func (r Response) summarized(id retryproof.ID, state retryproof.State) Response {
+	out := jsonResponse(r.Status, summary{ID: id, State: state, Body: bodyNotKept})
+	maps.Copy(out.Header, httpx.Without(r.Header, bodyHeaders...))
+	out.Header.Set(HeaderBody, bodyNotKept)
+	return out
+}
+
+// negotiate decompresses r, to at most limit bytes, if the request does not accept its content
+// codings. It reports false if that is necessary but not possible.
+func (r Response) negotiate(request http.Header, limit int) (Response, bool) {
+	codings := httpx.Codings(r.Header)
+	if len(r.Body) == 0 || httpx.AcceptsAll(request, codings) {
+		return r, true
+	}
+
+	body := r.Body
+	for _, coding := range slices.Backward(codings) {
+		plain, err := httpx.Decompress(body, coding, int64(limit))
+		if errors.Is(err, httpx.ErrCannotDecompress) {
+			return r, false
+		}
+		if plain == nil {
+			return r, true // the handler mislabeled the body; replay it unchanged
+		}
+		body = plain // a truncated stream yields a short body, as it did for the first client
+	}
+
+	// This is a different representation: digests no longer match and a strong ETag becomes weak.
+	h := httpx.Without(r.Header, "Content-Digest", "Content-Encoding", "Content-Md5", "Digest", "Repr-Digest")
+	if tag := h.Get("Etag"); tag != "" && !strings.HasPrefix(tag, "W/") {
+		h.Set("Etag", "W/"+tag)
+	}
+	if !httpx.ContainsFold(httpx.List(h, "Vary"), "Accept-Encoding") {
+		h.Add("Vary", "Accept-Encoding")
+	}
+	return Response{Status: r.Status, Header: h, Body: body}, true
+}
+
+// bodyAllowed reports whether a response with this status may have a body (RFC 9110 §6.4.1).
+func bodyAllowed(status int) bool {
+	return status >= 200 && status != http.StatusNoContent && status != http.StatusNotModified
+}

@@ -1,0 +1,129 @@
+package idempotency
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"log/slog"
+	"net/http"
+
+	"github.com/retryproof/retryproof"
+)
+
+// Route converts between HTTP and the input and result of an operation. Only Decode is required.
+//
+// The result is stored, not the response, so Render and Failed run for every retry and should be
+// deterministic. Their in is that of the current request, which has the same fingerprint as the first.
+type Route[In, Out any] struct {
+	// Decode validates the request and returns the operation's input, which is also what is
+	// fingerprinted. It runs after authentication and before anything is stored. An error results in
+	// 400, or the status for its [retryproof.Code].
+	Decode func(r *http.Request, scope retryproof.Scope, body []byte) (In, error)
+
+	// Render returns the response for a success. The status defaults to 200. By default the body is
+	// out as JSON.
+	Render func(in In, out Out) Response
+
+	// Failed returns the response for a final failure. The status defaults to 402. By default it is a
+	// [Problem] with the code "failed".
+	Failed func(in In, failure *retryproof.Failure) Response
+
+	// Pending returns the response for an unknown outcome. The status defaults to 202. Set it only if
+	// all clients know that 202 is not success; webhook senders do not. By default they get 503.
+	Pending func(in In, id retryproof.ID) Response
+
+	// Describe returns a phrase such as "the first payment was declined" for a finished operation. It
+	// appears in the error for a reused key. An empty string selects a generic phrase.
+	Describe func(ctx context.Context, id retryproof.ID) string
+}
+
+// Serve returns a handler that runs op once per key. The response is the same whether the first
+// request, a retry or background recovery completed the operation.
+//
+// The handler always runs op, so it requires a key for every method. An error from Operation.Prepare
+// or a rejection from Operation.Call is sent with [ProblemOf].
+func Serve[Tx, In, Reply, Out any](
+	keys *Keys[Tx], op *retryproof.Runner[Tx, In, Reply, Out], route Route[In, Out], opts ...Option,
+) http.Handler {
+	require(keys != nil && op != nil, "Serve requires keys and an operation")
+	require(route.Decode != nil, "Route.Decode is required")
+	options := newOptions(opts)
+
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		x := &exchange{server: keys.server, options: options, w: w, r: r}
+		if err := x.read(); err != nil {
+			x.fail(err)
+			return
+		}
+		defer x.reportToOuter()
+
+		scope := x.runScope()
+		in, err := route.Decode(x.request(r.Context()), scope, x.body)
+		if err != nil {
+			x.fail(withCode(err, retryproof.CodeInvalid, "the request could not be parsed"))
+			return
+		}
+
+		var out Out
+		err = x.run(func(ctx context.Context) (err error) {
+			out, err = op.Do(ctx, scope, in, retryproof.WithInfo(&x.info), retryproof.WithArrival(x.arrived))
+			return err
+		})
+		if err != nil {
+			route.respondToError(x, in, err)
+		} else {
+			route.respond(x, in, out)
+		}
+	})
+}
+
+func (route Route[In, Out]) respond(x *exchange, in In, out Out) {
+	if route.Render != nil {
+		x.writeFinal(route.Render(in, out).orStatus(http.StatusOK))
+		return
+	}
+
+	body, err := json.Marshal(out)
+	if err != nil {
+		x.log(slog.LevelError, "result cannot be encoded as JSON; set Route.Render", err)
+		x.writeSucceeded()
+		return
+	}
+	x.writeFinal(jsonResponse(http.StatusOK, json.RawMessage(body)))
+}
+
+func (route Route[In, Out]) respondToError(x *exchange, in In, err error) {
+	code, failure := retryproof.CodeOf(err), failureOf(err)
+	failed := failure != nil && x.info.State == retryproof.StateFailed // one from Prepare is not stored
+
+	switch {
+	case failed && route.Failed != nil:
+		x.writeFinal(route.Failed(in, failure).orStatus(http.StatusPaymentRequired))
+	case failed:
+		x.markFinal()
+		x.fail(err)
+	case code == retryproof.CodeResultExpired:
+		x.writeSucceeded()
+	case x.pending(err) && route.Pending != nil:
+		x.writePending(route.Pending(in, x.info.ID))
+	case code == retryproof.CodeKeyReused && x.info.State.Final() && route.Describe != nil:
+		x.writeProblem(x.keyReused(err, route.Describe(x.r.Context(), x.info.ID)))
+	default:
+		x.fail(err)
+	}
+}
+
+// writeSucceeded reports a success whose result is unavailable. An error status would invite the client
+// to repeat the request with a new key.
+func (x *exchange) writeSucceeded() {
+	x.writeFinal(Response{Status: http.StatusOK}.summarized(x.info.ID, retryproof.StateSucceeded))
+}
+
+// failureOf returns the Failure that err reports, or nil. It ignores one that is merely a cause.
+func failureOf(err error) *retryproof.Failure {
+	if retryproof.CodeOf(err) != retryproof.CodeFailed {
+		return nil
+	}
+	failure, _ := errors.AsType[*retryproof.Failure](err)
+	return failure
+}

@@ -1,0 +1,159 @@
+package idempotency
+
+import (
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"maps"
+	"net/http"
+	"slices"
+
+	"github.com/retryproof/retryproof"
+)
+
+// storedResponse is a handler's response as it is stored for replay.
+//
+// There is one per key, so the encoding is compact. All numbers are uvarints:
+//
+//	response = version flags status count *header body
+//	header   = string count *string
+//	string   = index into commonStrings | (len(commonStrings) + length) bytes
+type storedResponse struct {
+	Response
+	bodyDropped bool // the body was too large or incomplete, and was not stored
+	failed      bool // the response reports a final failure
+}
+
+const (
+	storedVersion = 1
+
+	flagBodyDropped = 1 << 0
+	flagFailed      = 1 << 1
+)
+
+// commonStrings are encoded as one byte. Any change to the list needs a new storedVersion.
+var commonStrings = [...]string{
+	"Cache-Control",
+	"Content-Type",
+	"Location",
+	"X-Content-Type-Options",
+	"application/json",
+	"application/json; charset=utf-8",
+	"application/problem+json",
+	"no-store",
+	"nosniff",
+	"text/html; charset=utf-8",
+	"text/plain; charset=utf-8",
+}
+
+var errCorruptResponse = errors.New("idempotency: stored response is corrupt or from a newer release")
+
+func (s storedResponse) state() retryproof.State {
+	if s.failed {
+		return retryproof.StateFailed
+	}
+	return retryproof.StateSucceeded
+}
+
+// MarshalBinary implements encoding.BinaryMarshaler.
+func (s storedResponse) MarshalBinary() ([]byte, error) { return s.encode(), nil }
+
+func (s storedResponse) encode() []byte {
+	var flags byte
+	if s.bodyDropped {
+		flags |= flagBodyDropped
+	}
+	if s.failed {
+		flags |= flagFailed
+	}
+
+	out := make([]byte, 0, 64+len(s.Body))
+	out = append(out, storedVersion, flags)
+	out = appendNumber(out, s.Status)
+	out = appendNumber(out, len(s.Header))
+
+	for _, name := range slices.Sorted(maps.Keys(s.Header)) {
+		out = appendString(out, name)
+		out = appendNumber(out, len(s.Header[name]))
+		for _, value := range s.Header[name] {
+			out = appendString(out, value)
+		}
+	}
+	return append(out, s.Body...)
+}
+
+func appendNumber(out []byte, n int) []byte {
+	return binary.AppendUvarint(out, uint64(n)) //nolint:gosec // a status or a length
+}
+
+func appendString(out []byte, s string) []byte {
+	if i := slices.Index(commonStrings[:], s); i >= 0 {
+		return appendNumber(out, i)
+	}
+	return append(appendNumber(out, len(commonStrings)+len(s)), s...)
+}
+
+// UnmarshalBinary implements encoding.BinaryUnmarshaler.
+func (s *storedResponse) UnmarshalBinary(data []byte) error {
+	if len(data) < 2 || data[0] != storedVersion {
+		return errCorruptResponse
+	}
+	flags := data[1]
+	d := decoder{rest: data[2:]}
+
+	status := d.number(999)
+	header := http.Header{}
+	for range d.number(len(d.rest)) {
+		name := d.string()
+
+		var values []string
+		for range d.number(len(d.rest)) {
+			values = append(values, d.string())
+		}
+		header[name] = values
+	}
+	if d.corrupt || status < 100 {
+		return errCorruptResponse
+	}
+
+	*s = storedResponse{
+		Response:    Response{Status: status, Header: header, Body: bytes.Clone(d.rest)},
+		bodyDropped: flags&flagBodyDropped != 0,
+		failed:      flags&flagFailed != 0,
+	}
+	return nil
+}
+
+// decoder reads a storedResponse. Its results are meaningless once corrupt is set.
+type decoder struct {
+	rest    []byte
+	corrupt bool
+}
+
+func (d *decoder) number(limit int) int {
+	n, size := binary.Uvarint(d.rest)
+	if size <= 0 || n > uint64(limit) { //nolint:gosec // limit is not negative
+		*d = decoder{corrupt: true}
+		return 0
+	}
+
+	d.rest = d.rest[size:]
+	return int(n) //nolint:gosec // at most limit
+}
+
+func (d *decoder) string() string {
+	n := d.number(len(commonStrings) + len(d.rest))
+	if n < len(commonStrings) {
+		return commonStrings[n]
+	}
+
+	length := n - len(commonStrings)
+	if length > len(d.rest) {
+		*d = decoder{corrupt: true}
+		return ""
+	}
+
+	s := string(d.rest[:length])
+	d.rest = d.rest[length:]
+	return s
+}

@@ -1,0 +1,280 @@
+package idempotency
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"net/http"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/idempotency/internal/httpx"
+)
+
+// Tx returns a handler that runs handle in a database transaction, once per key. Its writes, outbox
+// events and the stored response commit together, and only then is the response sent. After a crash,
+// either all of them exist or the retry runs from the start.
+//
+//	handle returns  status                       transaction  the client gets  a retry
+//	nil             2xx, 3xx                     commits      the response     is replayed
+//	nil             402 404 409 410 412 416
+//	                422 423 424 451              commits      the response     is replayed
+//	nil             other 4xx, 5xx, and any 4xx
+//	                with Retry-After             rolls back   the response     runs again
+//	an error        4xx, 5xx                     rolls back   the response     runs again
+//	an error        none, 2xx, 3xx               rolls back   503              runs again
+//
+// Errors are logged and never shown to the client. If a failed statement has aborted the transaction,
+// as a unique violation does in PostgreSQL, a 4xx is still sent, but it is not stored.
+//
+// handle runs again after a serialization failure or deadlock, so it must not call external services;
+// use [Serve] for that. It must not commit or roll back tx, and it cannot stream. The request's context
+// also carries tx. GET, HEAD, OPTIONS and TRACE get a transaction too, but are not deduplicated.
+func (k *Keys[Tx]) Tx(
+	handle func(w http.ResponseWriter, r *http.Request, tx Tx) error, opts ...TxOption,
+) http.Handler {
+	require(handle != nil, "Keys.Tx requires a handler")
+	return &txRoute[Tx]{keys: k, options: newOptions(opts), handle: handle, rerun: true}
+}
+
+// TxMiddleware is [Keys.Tx] as middleware for ordinary handlers, which count as returning nil. They
+// get the transaction from [retryproof.Client.Tx], or implicitly through the driver's pool wrapper.
+// GET, HEAD, OPTIONS and TRACE pass through without a transaction.
+//
+// Routers keep per-request state and cannot serve a request twice, so a conflict results in 503 rather
+// than a second run. With [Serializable] or [RepeatableRead], conflicts are routine and the handler
+// does run again: attach those to single routes, as with chi's With, not in front of a router.
+func (k *Keys[Tx]) TxMiddleware(opts ...TxOption) func(http.Handler) http.Handler {
+	options := newOptions(opts)
+
+	return func(next http.Handler) http.Handler {
+		return skipSafeMethods(next, &txRoute[Tx]{
+			keys:    k,
+			options: options,
+			rerun:   options.isolation != 0,
+			handle: func(w http.ResponseWriter, r *http.Request, _ Tx) error {
+				next.ServeHTTP(w, r)
+				return nil
+			},
+		})
+	}
+}
+
+func skipSafeMethods(next, protected http.Handler) http.Handler {
+	require(next != nil, "the middleware requires a handler")
+
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if httpx.SafeMethod(r.Method) {
+			next.ServeHTTP(w, r)
+		} else {
+			protected.ServeHTTP(w, r)
+		}
+	})
+}
+
+type txRoute[Tx any] struct {
+	keys    *Keys[Tx]
+	options *options
+	handle  func(http.ResponseWriter, *http.Request, Tx) error
+	rerun   bool // handle may run again after a conflict
+}
+
+// txRequest is one request of a txRoute.
+type txRequest[Tx any] struct {
+	exchange
+	route *txRoute[Tx]
+
+	rec        *recorder // the last completed run of the handler, if any
+	handlerErr error     // what that run returned
+	stored     storedResponse
+}
+
+// txRequestKey finds the exchange that holds a scope's key in the current transaction.
+type txRequestKey struct {
+	client any
+	scope  retryproof.Scope
+}
+
+var (
+	errRollback = errors.New("the handler's status requires a rollback")
+	errNoRerun  = errors.New("the transaction conflicted and the handler cannot run again")
+)
+
+func (route *txRoute[Tx]) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	t := &txRequest[Tx]{
+		exchange: exchange{server: route.keys.server, options: route.options, w: w, r: r},
+		route:    route,
+	}
+	if httpx.SafeMethod(r.Method) {
+		t.options = route.options.withoutKey()
+	}
+	if err := t.readForHandler(); err != nil {
+		t.fail(err)
+		return
+	}
+
+	if outer, nested := r.Context().Value(t.contextKey()).(*exchange); nested {
+		if outer.input != t.input {
+			t.fail(misconfigured("nested transactional routes must have the same fingerprint options"))
+			return
+		}
+		t.scope.Key = "" // the outer route holds the key; only join its transaction
+	}
+
+	defer t.reportToOuter()
+	t.respond(t.run(t.transact))
+}
+
+func (t *txRequest[Tx]) contextKey() txRequestKey { return txRequestKey{t.route.keys.client, t.scope} }
+
+// transact runs the handler in a transaction, or loads the stored response.
+func (t *txRequest[Tx]) transact(ctx context.Context) (err error) {
+	remaining := t.arrived.Add(t.runtime.Timeout).Sub(t.runtime.Clock.Now())
+	if remaining <= 0 {
+		return retryproof.Reject(retryproof.CodeTooLate, "the deadline passed before the request could run", nil)
+	}
+	ctx, cancel := t.runtime.Clock.WithTimeout(ctx, remaining)
+	defer cancel()
+
+	client := t.route.keys.client
+	if t.keyless() && t.options.isolation == 0 {
+		return client.Transact(ctx, func(ctx context.Context, tx Tx) error {
+			_, err := t.attempt(ctx, tx)
+			return err
+		})
+	}
+
+	t.stored, err = retryproof.Once(ctx, client, t.runScope(), t.input, t.attempt,
+		retryproof.WithInfo(&t.info), retryproof.WithIsolation(t.options.isolation))
+	switch {
+	case err == nil:
+		t.info.State = t.stored.state()
+	case retryproof.CodeOf(err) == retryproof.CodeKeyReused:
+		t.info.State = t.firstState(ctx)
+	}
+	return err
+}
+
+// attempt runs the handler once. It returns the response to store, or an error to roll back.
+func (t *txRequest[Tx]) attempt(ctx context.Context, tx Tx) (storedResponse, error) {
+	if t.rec != nil && (!t.route.rerun || t.rec.sent) {
+		return storedResponse{}, rollback(errNoRerun)
+	}
+	if !t.keyless() {
+		ctx = context.WithValue(ctx, t.contextKey(), &t.exchange)
+	}
+
+	rec := newRecorder(t.w, t.config.MaxResponse)
+	rec.record(func(w http.ResponseWriter) { t.handlerErr = t.route.handle(w, t.request(ctx), tx) })
+	t.rec = rec
+
+	// Clients treat every status below 400 as success, so none of them may roll back.
+	failed := rec.status >= http.StatusBadRequest
+	switch {
+	case t.handlerErr != nil:
+		return storedResponse{}, rollback(t.handlerErr)
+	case failed && classify(rec, false) != outcomeFailed:
+		return storedResponse{}, rollback(errRollback)
+	case t.keyless(): // it can never be replayed
+		return storedResponse{Response: Response{Status: rec.status}}, nil
+	}
+	return t.toStore(rec.response(), failed), nil
+}
+
+// rollback wraps the reason for a rollback, so that its code is not mistaken for the key's status.
+// Only a conflict keeps its code, which makes the transaction run again.
+func rollback(cause error) error {
+	code := retryproof.CodeUnavailable
+	if retryproof.CodeOf(cause) == retryproof.CodeConflict {
+		code = retryproof.CodeConflict
+	}
+	return retryproof.Reject(code, "rolled back", cause)
+}
+
+// firstState returns the state of the request that first used the key. To Once, a stored 4xx is a
+// success like any other, so this reads the response by presenting the original fingerprint.
+func (t *txRequest[Tx]) firstState(ctx context.Context) retryproof.State {
+	neverRun := func(context.Context, Tx) (storedResponse, error) { return storedResponse{}, errRollback }
+
+	first, err := retryproof.Once(ctx, t.route.keys.client, t.scope, handlerInput(t.info.Fingerprint), neverRun)
+	if err != nil {
+		return retryproof.StateUnknown
+	}
+	return first.state()
+}
+
+func (t *txRequest[Tx]) respond(err error) {
+	switch {
+	case err == nil && (!t.info.Replayed || t.keyless()):
+		t.deliverStored(t.rec)
+
+	case t.handlerRejected(err):
+		t.logRollback(err)
+		t.rec.deliverUnstored()
+
+	case t.rec != nil && t.rec.sent:
+		// The handler bypassed the recorder. Only a broken connection can still retract its response.
+		t.log(slog.LevelError, "handler responded before its transaction failed; aborting the connection", err)
+		panic(http.ErrAbortHandler)
+
+	case err == nil:
+		t.replay(t.stored)
+
+	default:
+		t.fail(t.publicError(err))
+	}
+}
+
+// handlerRejected reports whether the transaction rolled back and the handler's error response explains
+// why. After a conflict it does not: the handler may have mistaken the conflict for something else.
+func (t *txRequest[Tx]) handlerRejected(err error) bool {
+	return t.rec != nil && t.rec.status >= http.StatusBadRequest &&
+		retryproof.OutcomeOf(err) == retryproof.NotDone && !conflicted(err) && !aboutRequest(err)
+}
+
+func conflicted(err error) bool {
+	return retryproof.CodeOf(err) == retryproof.CodeConflict || errors.Is(err, errNoRerun)
+}
+
+// aboutRequest reports whether err concerns the request's key, caller or age rather than the database.
+func aboutRequest(err error) bool {
+	switch retryproof.CodeOf(err) {
+	case retryproof.CodeInProgress, retryproof.CodeKeyReused, retryproof.CodeVoid,
+		retryproof.CodeUnauthorized, retryproof.CodeForbidden, retryproof.CodeTooLate:
+		return true
+	}
+	return false
+}
+
+func (t *txRequest[Tx]) logRollback(err error) {
+	if errors.Is(err, errRollback) {
+		return
+	}
+
+	level := slog.LevelInfo
+	if t.rec.status >= http.StatusInternalServerError {
+		level = slog.LevelError
+	}
+	t.log(level, "handler responded with an error; transaction rolled back", err)
+}
+
+// publicError hides the message of a handler's or driver's error, and states only the outcome.
+func (t *txRequest[Tx]) publicError(err error) error {
+	public := &retryproof.Error{
+		Code:    retryproof.CodeUnavailable,
+		Message: "the request failed and its transaction was rolled back",
+		Hint:    "retry with the same key",
+		Err:     err,
+	}
+
+	switch {
+	case aboutRequest(err):
+		return err
+	case retryproof.OutcomeOf(err) != retryproof.NotDone:
+		public.Code, public.Message = retryproof.CodeUnknown, "the request may have been committed"
+	case conflicted(err):
+		public.Code = retryproof.CodeConflict
+	case t.rec == nil && retryproof.CodeOf(err) == retryproof.CodeInvalid:
+		return misconfigured(err.Error())
+	}
+	return public
+}
