@@ -46,7 +46,7 @@ var problemKinds = map[retryproof.Code]struct {
 	retryproof.CodeKeyMalformed:  {400, "The idempotency key is malformed"},
 	retryproof.CodeInvalid:       {400, "The request is not valid"},
 	retryproof.CodeUnauthorized:  {401, "Authentication is required"},
-	retryproof.CodeFailed:        {402, "The operation failed"},
+	retryproof.CodeFailed:        {422, "The operation failed"},
 	retryproof.CodeForbidden:     {403, "Permission denied"},
 	retryproof.CodeNotFound:      {404, "Not found"},
 	retryproof.CodeInProgress:    {409, "The first request with this key is still in progress"},

@@ -24,7 +24,7 @@ type Route[In, Out any] struct {
 	// out as JSON.
 	Render func(in In, out Out) Response
 
-	// Failed returns the response for a final failure. The status defaults to 402. By default it is a
+	// Failed returns the response for a final failure. The status defaults to 422. By default it is a
 	// [Problem] with the code "failed".
 	Failed func(in In, failure *retryproof.Failure) Response
 
@@ -98,7 +98,7 @@ func (route Route[In, Out]) respondToError(x *exchange, in In, err error) {
 
 	switch {
 	case failed && route.Failed != nil:
-		x.writeFinal(route.Failed(in, failure).orStatus(http.StatusPaymentRequired))
+		x.writeFinal(route.Failed(in, failure).orStatus(http.StatusUnprocessableEntity))
 	case failed:
 		x.markFinal()
 		x.fail(err)
