@@ -41,6 +41,8 @@ type Fence struct {
 // homeRow holds a caller's home and, during a move, its destination.
 type homeRow struct {
 	caller, home, next string
+	// commits counts fenced transactions, each of which locks the row by incrementing it.
+	commits int64
 }
 
 var callerHomes = store.NewTable("caller_homes", func(p *homeRow, c *store.Columns) {
@@ -49,6 +51,7 @@ var callerHomes = store.NewTable("caller_homes", func(p *homeRow, c *store.Colum
 	c.Changes()
 	store.Text(c, "home", &p.home)
 	store.Text(c, "next_home", &p.next)
+	store.Int(c, "commits", &p.commits)
 })
 
 // Tables returns the schemas of the tables that this package needs.
@@ -231,8 +234,14 @@ func (f Fenced[T]) Transact(
 			return err
 		}
 		return fence.Update(ctx, store.Op{
-			Name:   "region.check",
-			Decide: func(*store.Tx) error { return nil },
+			Name: "region.check",
+			Decide: func(tx *store.Tx) error {
+				// A driver may release the locks of an update that writes nothing.
+				row := callerHomes.Get(tx, store.S(caller))
+				row.commits++
+				callerHomes.Put(tx, row)
+				return nil
+			},
 		})
 	})
 }
