@@ -34,11 +34,12 @@ func forwarding(t *testing.T, service http.Handler) http.HandlerFunc {
 	}
 }
 
-func TestMiddleware_AcceptedIsNotFinal(t *testing.T) {
+func TestMiddleware_UpstreamPendingIsNotFinal(t *testing.T) {
 	t.Parallel()
 	calls := 0
 	service := http.HandlerFunc(func(rw http.ResponseWriter, _ *http.Request) {
 		if calls++; calls < 3 {
+			rw.Header().Set("Retry-After", "1")
 			rw.WriteHeader(http.StatusAccepted)
 			_, _ = io.WriteString(rw, `{"state":"UNKNOWN"}`)
 			return
@@ -58,13 +59,6 @@ func TestMiddleware_AcceptedIsNotFinal(t *testing.T) {
 	if calls != 3 {
 		t.Errorf("the service was called %d times, want 3", calls)
 	}
-
-	plain := newFixture(t, idempotency.Config{}, func(rw http.ResponseWriter, _ *http.Request) { rw.WriteHeader(http.StatusAccepted) })
-	for range 2 {
-		wantResponse(t, plain.send(req{key: "K1"}), 503, retryproof.CodeUnknown)
-	}
-	plain.wantState(retryproof.StateUnknown)
-	plain.wantRuns(1)
 }
 
 func TestMiddleware_TemporaryRejectionIsNotStored(t *testing.T) {
@@ -140,7 +134,6 @@ func TestMiddleware_RejectionReleasesKey(t *testing.T) {
 	wantResponse(t, w.send(req{key: "K1", header: http.Header{"Authorization": nil}}), 401, retryproof.CodeUnauthorized)
 	status = http.StatusBadRequest
 	wantResponse(t, w.send(req{key: "K1", body: `{"order_id":"42"}`}), 400, "")
-	w.wantState("")
 	status = http.StatusCreated
 	wantResponse(t, w.send(req{key: "K1"}), 201, "")
 	wantResponse(t, w.send(req{key: "K1"}), 201, "")

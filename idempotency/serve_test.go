@@ -1,0 +1,127 @@
+package idempotency_test
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/idempotency"
+	"github.com/retryproof/retryproof/store"
+)
+
+type (
+	charge  struct{ Amount int64 }
+	receipt struct{ Paid int64 }
+
+	chargeRunner = retryproof.Runner[store.DB, charge, receipt, receipt]
+	chargeRoute  = idempotency.Route[charge, receipt]
+)
+
+// newCharges serves an operation whose calls return errs in order, and then succeed.
+func newCharges(t *testing.T, route chargeRoute, errs ...error) (*fixture, *chargeRunner) {
+	t.Helper()
+	w := newBase(t, newDB(), idempotency.Config{})
+
+	op, err := retryproof.Define(w.rp, "charge", retryproof.Operation[store.DB, charge, receipt, receipt]{
+		RetryFor: time.Hour,
+		Prepare: func(_ context.Context, _ store.DB, in charge) error {
+			return pick[error](in.Amount == 0, errDeclined, nil)
+		},
+		Call: func(_ context.Context, _ string, in charge) (receipt, error) {
+			if n := int(w.runs.Add(1)); n <= len(errs) {
+				return receipt{}, errs[n-1]
+			}
+			return receipt{Paid: in.Amount}, nil
+		},
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	route.Decode = func(_ *http.Request, scope retryproof.Scope, body []byte) (in charge, err error) {
+		if scope != firstScope {
+			t.Errorf("Decode got scope %v, want %v", scope, firstScope)
+		}
+		err = json.Unmarshal(body, &in)
+		return in, err
+	}
+	w.next = idempotency.Serve(w.keys, op, route)
+	return w, op
+}
+
+func TestServe_RecoveryGivesSameResponse(t *testing.T) {
+	t.Parallel()
+	direct, _ := newCharges(t, chargeRoute{})
+	recovered, op := newCharges(t, chargeRoute{}, errUnknown)
+	nested, _ := newCharges(t, chargeRoute{}, errUnknown)
+	nested.next = modeMiddleware.wrap(nested, "outer", nested.next)
+
+	for _, w := range []*fixture{recovered, nested} {
+		p := problemOf(t, w.send(req{key: "K1"}))
+		if p.Status != 503 || p.Code != retryproof.CodeUnknown || p.Operation != op.ID(firstScope) {
+			t.Errorf("before recovery: got %+v, want 503 unknown with the operation's ID", p)
+		}
+		w.runTasks(time.Minute)
+	}
+
+	for _, w := range []*fixture{direct, recovered, nested} {
+		resp := w.send(req{key: "K1"})
+		wantStored(t, resp, 200, w != direct)
+		if got := bodyOf(t, resp); got != `{"Paid":3000}`+"\n" || resp.Header.Get("Content-Type") != "application/json" {
+			t.Errorf("got %q %v, want the receipt as JSON", got, resp.Header)
+		}
+	}
+}
+
+func TestServe_CustomPendingFailedAndDescribe(t *testing.T) {
+	t.Parallel()
+	w, op := newCharges(t, chargeRoute{
+		Pending: func(in charge, id retryproof.ID) idempotency.Response {
+			return idempotency.Response{Body: fmt.Append(nil, in.Amount, id)}
+		},
+		Failed: func(in charge, f *retryproof.Failure) idempotency.Response {
+			return idempotency.Response{Status: 402, Body: fmt.Append(nil, in.Amount, f.Code)}
+		},
+		Describe: func(_ context.Context, id retryproof.ID) string { return "about " + string(id) },
+	}, errUnknown, errDeclined)
+	id := string(op.ID(firstScope))
+
+	resp := w.send(req{key: "K1"})
+	if got := bodyOf(t, resp); resp.StatusCode != 202 || got != "3000"+id || resp.Header.Get(idempotency.HeaderExpires) != "" {
+		t.Errorf("pending: got %d %q %v", resp.StatusCode, got, resp.Header)
+	}
+
+	w.runTasks(time.Minute)
+	resp = w.send(req{key: "K1"})
+	wantStored(t, resp, 402, true)
+	if got := bodyOf(t, resp); got != "3000declined" {
+		t.Errorf("failed: got %q", got)
+	}
+
+	p := problemOf(t, w.send(req{key: "K1", body: `{"amount":1}`}))
+	if p.FirstState != failed || !strings.Contains(p.Detail, "about "+id) {
+		t.Errorf("key reused: got %+v", p)
+	}
+}
+
+func TestServe_OnlyProviderFailureIsStored(t *testing.T) {
+	t.Parallel()
+	w, _ := newCharges(t, chargeRoute{}, errNotDone, errDeclined)
+
+	wantResponse(t, w.send(req{key: "K1", body: "["}), 400, retryproof.CodeInvalid)
+	wantResponse(t, w.send(req{key: "K1", body: "{}"}), 422, retryproof.CodeFailed) // from Prepare
+	w.wantNothingStored()
+	wantResponse(t, w.send(req{key: "K1"}), 503, retryproof.CodeUnavailable)
+
+	for _, replayed := range []bool{false, true} {
+		resp := w.send(req{key: "K1"})
+		wantStored(t, resp, 422, replayed)
+		wantResponse(t, resp, 422, retryproof.CodeFailed)
+	}
+	w.wantRuns(2)
+}

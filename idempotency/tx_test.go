@@ -1,0 +1,239 @@
+package idempotency_test
+
+import (
+	"errors"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/idempotency"
+	"github.com/retryproof/retryproof/store"
+)
+
+func respondWith(status int, err error) txHandler {
+	return func(w http.ResponseWriter, _ *http.Request, _ store.DB) error {
+		w.WriteHeader(status)
+		return err
+	}
+}
+
+// failTimes returns err from its first n calls.
+func failTimes(n int, err error) func() error {
+	return func() error {
+		if n--; n >= 0 {
+			return err
+		}
+		return nil
+	}
+}
+
+func TestTx_EveryStatusCommitsOrRollsBack(t *testing.T) {
+	t.Parallel()
+	final := []int{402, 404, 409, 410, 412, 416, 422, 423, 424, 451}
+
+	for status := 200; status < 600 && !t.Failed(); status++ {
+		w := newTx(t, respondWith(status, nil))
+		first, retry := w.send(req{key: "K1"}), w.send(req{key: "K1"})
+
+		if status < 400 || slices.Contains(final, status) {
+			wantStored(t, first, status, false)
+			wantStored(t, retry, status, true)
+			w.wantEvents(1)
+			w.wantRuns(1)
+		} else {
+			wantResponse(t, first, status, "")
+			w.wantNothingStored()
+			w.wantRuns(2)
+		}
+	}
+}
+
+func TestTx_NoSuccessStatusAfterRollback(t *testing.T) {
+	t.Parallel()
+
+	// A failed statement makes PostgreSQL reject the rest of the transaction.
+	aborted := retryproof.Reject(retryproof.CodePermanent, "secret table", nil)
+
+	for status := 200; status < 600 && !t.Failed(); status++ {
+		handlerFails := newTx(t, respondWith(status, errors.New("secret table")))
+		commitFails := newTx(t, respondWith(status, nil))
+		commitFails.db.beforeCommit = func() error { return aborted }
+
+		for _, w := range []*fixture{handlerFails, commitFails} {
+			resp := w.send(req{key: "K1"})
+			if status < 400 {
+				wantResponse(t, resp, 503, retryproof.CodeUnavailable)
+				w.wantLog("ERROR", "secret table")
+			} else {
+				wantResponse(t, resp, status, "")
+			}
+
+			if resp.Header.Get(idempotency.HeaderExpires) != "" || strings.Contains(bodyOf(t, resp), "secret") {
+				t.Errorf("%d: the response is marked as stored or leaks the error", status)
+			}
+			w.wantNothingStored()
+		}
+		handlerFails.wantLog("secret table")
+	}
+}
+
+func TestTx_NothingIsSentBeforeCommit(t *testing.T) {
+	t.Parallel()
+	w := newTx(t, func(rw http.ResponseWriter, _ *http.Request, _ store.DB) error {
+		rw.Header().Set("Location", "/orders/1")
+		rw.WriteHeader(http.StatusEarlyHints)
+		_, _ = rw.Write(make([]byte, 2<<20))
+		return http.NewResponseController(rw).Flush()
+	})
+
+	resp := w.send(req{key: "K1"})
+	wantResponse(t, resp, 503, retryproof.CodeUnavailable)
+	if got := resp.Header.Get("Location"); got != "" {
+		t.Errorf("Location = %q, want none", got)
+	}
+}
+
+func TestTx_BypassedResponseIsAbortedOnRollback(t *testing.T) {
+	t.Parallel()
+	outer := frameworkWriter{httptest.NewRecorder()}
+	w := newTx(t, func(http.ResponseWriter, *http.Request, store.DB) error {
+		_, _ = outer.WriteString("created")
+		return store.Conflict(nil)
+	})
+
+	defer func() {
+		if err, _ := recover().(error); !errors.Is(err, http.ErrAbortHandler) {
+			t.Errorf("recovered %v, want http.ErrAbortHandler", err)
+		}
+		w.wantRuns(1)
+	}()
+	w.next.ServeHTTP(outer, req{key: "K1"}.request())
+}
+
+func TestTx_HandlerErrorCodeIsNotKeyStatus(t *testing.T) {
+	t.Parallel()
+	for _, code := range []retryproof.Code{retryproof.CodeVoid, retryproof.CodeKeyReused, retryproof.CodeInvalid} {
+		w := newTx(t, respondWith(200, retryproof.Reject(code, "from a nested call", nil)))
+		wantResponse(t, w.send(req{key: "K1"}), 503, retryproof.CodeUnavailable)
+	}
+}
+
+func TestTx_PanicRollsBack(t *testing.T) {
+	t.Parallel()
+	w := newTx(t, func(http.ResponseWriter, *http.Request, store.DB) error { panic("boom") })
+
+	for range 2 {
+		if got := w.sendAndRecover(req{key: "K1"}); got != "boom" {
+			t.Errorf("recovered %v, want the handler's panic", got)
+		}
+	}
+	w.wantNothingStored()
+}
+
+func TestTx_UnacknowledgedCommit(t *testing.T) {
+	t.Parallel()
+	lost := &retryproof.Error{Code: retryproof.CodeUnknown}
+
+	for _, status := range []int{201, 409} {
+		committed := newTx(t, respondWith(status, nil))
+		committed.db.afterCommit = lost
+		wantResponse(t, committed.send(req{key: "K1"}), status, "")
+		committed.wantEvents(1)
+
+		inDoubt := newTx(t, respondWith(status, nil))
+		inDoubt.db.beforeCommit = func() error { return lost }
+		wantResponse(t, inDoubt.send(req{key: "K1"}), 503, retryproof.CodeUnknown)
+	}
+}
+
+func TestTx_ConflictRerunsWithFreshRequestAndResponse(t *testing.T) {
+	t.Parallel()
+	inStatement := failTimes(1, store.Conflict(nil))
+	w := newTx(t, func(rw http.ResponseWriter, r *http.Request, _ store.DB) error {
+		rw.Header().Add("Link", "</a>")
+		_, _ = io.Copy(rw, r.Body)
+		return inStatement()
+	})
+	w.db.beforeCommit = failTimes(1, store.Conflict(nil))
+
+	resp := w.send(req{key: "K1", body: "[1]"})
+	if got := bodyOf(t, resp); got != "[1]" || len(resp.Header["Link"]) != 1 {
+		t.Errorf("got %q %v, want the output of one run", got, resp.Header)
+	}
+	w.wantRuns(3)
+	w.wantEvents(1)
+}
+
+func TestTx_PersistentConflictIs503(t *testing.T) {
+	t.Parallel()
+	for _, status := range []int{201, 404} {
+		w := newTx(t, respondWith(status, store.Conflict(nil)))
+		wantResponse(t, w.send(req{key: "K1"}), 503, retryproof.CodeConflict)
+	}
+}
+
+func TestTxMiddleware_RerunsOnlyWithIsolationLevel(t *testing.T) {
+	t.Parallel()
+	w := newBase(t, newDB(), idempotency.Config{})
+	handler := w.counted(func(_ http.ResponseWriter, r *http.Request) { w.publish(r) })
+
+	w.next, w.db.beforeCommit = w.keys.TxMiddleware()(handler), failTimes(1, store.Conflict(nil))
+	wantResponse(t, w.send(req{key: "K1"}), 503, retryproof.CodeConflict)
+	w.wantRuns(1)
+
+	w.next, w.db.beforeCommit = w.keys.TxMiddleware(idempotency.Serializable)(handler), failTimes(1, store.Conflict(nil))
+	wantStored(t, w.send(req{key: "K1"}), 200, false)
+	w.wantRuns(3)
+	w.wantEvents(1)
+}
+
+func TestTx_IsolationAppliesWithAndWithoutKey(t *testing.T) {
+	t.Parallel()
+	for want, opts := range map[store.Isolation][]idempotency.TxOption{
+		0:                    {idempotency.OptionalKey()},
+		store.RepeatableRead: {idempotency.OptionalKey(), idempotency.RepeatableRead},
+		store.Serializable:   {idempotency.Serializable, idempotency.OptionalKey()},
+	} {
+		w := newTx(t, respondWith(201, nil), opts...)
+		for _, r := range []req{{key: "K1"}, {}, {}, {method: http.MethodGet}} {
+			wantResponse(t, w.send(r), 201, "")
+			if got := store.Isolation(w.db.isolation.Load()); got != want {
+				t.Errorf("%+v: isolation = %v, want %v", r, got, want)
+			}
+		}
+		w.wantEvents(4)
+	}
+}
+
+func TestTx_RejectsExternalCalls(t *testing.T) {
+	t.Parallel()
+	w := newTx(t, func(_ http.ResponseWriter, r *http.Request, _ store.DB) error {
+		return retryproof.CheckExternalCall(r.Context())
+	})
+	wantResponse(t, w.send(req{key: "K1"}), 503, retryproof.CodeUnavailable)
+}
+
+func TestTx_KeyIsOneRowUntilPruned(t *testing.T) {
+	t.Parallel()
+	w := modeTx.fixture(t, idempotency.Config{}, ok("done"))
+
+	want := start.Add(retention).Format(http.TimeFormat)
+	if got := w.send(req{key: "K1"}).Header.Get(idempotency.HeaderExpires); got != want {
+		t.Errorf("%s = %q, want %q", idempotency.HeaderExpires, got, want)
+	}
+	if rows := w.dump(); strings.Count(rows, "\n") != 1 {
+		t.Errorf("want one row, got:\n%s", rows)
+	}
+
+	w.runTasks(retention - time.Minute)
+	wantStored(t, w.send(req{key: "K1"}), 200, true)
+
+	w.runTasks(24 * time.Hour)
+	w.wantNothingStored()
+	wantStored(t, w.send(req{key: "K1"}), 200, false)
+}
