@@ -64,6 +64,7 @@ export function classify({ status, code = '', state = '', readable = true, store
     return NOT_FINAL.has(state) || !readable ? keep(true) : settle('done');
   }
   if (status === 409 && code === 'void') return settle('void');
+  if (status === 410 && code === 'result-expired') return settle('done'); // succeeded long ago
   // Another request used this key and failed permanently.
   if (status === 422 && code === 'key-reused' && FAILED.has(state)) return settle('declined');
   // A 5xx never proves that nothing ran: a server that has lost its database connection may not
@@ -86,7 +87,7 @@ export function classify({ status, code = '', state = '', readable = true, store
  */
 export function classifyStrict(response) {
   const classified = classify(response);
-  const confirmed = response.stored || response.state === 'SUCCEEDED';
+  const confirmed = response.stored || response.state === 'SUCCEEDED' || response.code === 'result-expired';
   return classified.disposition !== 'done' || confirmed ? classified : { disposition: 'keep', inDoubt: true, then: 'retry' };
 }
 

@@ -47,6 +47,8 @@ func dispositionOf(resp *http.Response, p idempotency.Problem, strict bool) disp
 		return conflictDisposition(resp, p)
 	case status == http.StatusUnprocessableEntity && closesKey(p):
 		return dispositionDeclined
+	case status == http.StatusGone && p.Code == retryproof.CodeResultExpired:
+		return dispositionDone // it succeeded, so a new key would run it again
 	case status == http.StatusNetworkAuthenticationRequired:
 		return dispositionKeep
 	case status == http.StatusAccepted, status >= 500, status < 200:

@@ -13,6 +13,7 @@
 //
 //	                                       stored     not stored   not stored, in doubt
 //	202, 5xx, 409 "in-progress"            kept       kept         kept
+//	410 "result-expired"                   done       done         done
 //	409 "void", or 422 "key-reused"
 //	  with first_state FAILED              released   released     released
 //	2xx, state FAILED, DECLINED or VOID    released   released     kept

@@ -302,7 +302,7 @@ async function start() {
   if (shown) fill(shown);
   await redraw();
   const requests = open.length === 1 ? 'it with the same key' : `${open.length} requests with the same keys`;
-  setStatus(`The app closed whileBusy a request. Retrying ${requests}…`);
+  setStatus(`The app closed during a request. Retrying ${requests}…`);
   await resume('Resumed after a restart.');
 }
 
