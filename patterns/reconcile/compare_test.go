@@ -28,8 +28,8 @@ func (c comparison) remote() []reconcile.Entry {
 	return out
 }
 
-// comparison is one record of ours, known as ch_1 when it has succeeded, and what they
-// hold of it; change alters the last of theirs.
+// comparison is one local record (ch_1 if it succeeded) and its remote entries. change modifies
+// the last remote entry.
 type comparison struct {
 	name   string
 	local  effect.State
@@ -54,19 +54,19 @@ func late(e *reconcile.Entry)          { e.At = start.Add(time.Minute + time.Sec
 var comparisons = []comparison{
 	{name: "both succeeded", local: effect.Succeeded, theirs: states{effect.Succeeded}},
 	{name: "both failed", local: effect.Failed, theirs: states{effect.Failed}},
-	{name: "failed here, nothing there", local: effect.Failed},
-	{name: "void here, nothing there", local: effect.Void},
-	{name: "failed here, undecided there", local: effect.Failed, theirs: states{effect.Unknown}},
+	{name: "failed locally, nothing remotely", local: effect.Failed},
+	{name: "void locally, nothing remotely", local: effect.Void},
+	{name: "failed locally, undecided remotely", local: effect.Failed, theirs: states{effect.Unknown}},
 	{name: "a decline beside the success", local: effect.Succeeded, theirs: states{effect.Succeeded, effect.Failed}},
 
-	{name: "not there", local: effect.Succeeded, want: kinds{reconcile.MissingRemote}},
+	{name: "missing remotely", local: effect.Succeeded, want: kinds{reconcile.MissingRemote}},
 	{name: "two declines for one success", local: effect.Succeeded, theirs: states{effect.Failed, effect.Failed}, want: kinds{reconcile.MissingRemote}},
-	{name: "failed there", local: effect.Succeeded, theirs: states{effect.Failed}, want: kinds{reconcile.OutcomeMismatch}},
-	{name: "undecided there", local: effect.Succeeded, theirs: states{effect.Unknown}, want: kinds{reconcile.OutcomeMismatch}},
-	{name: "failed here", local: effect.Failed, theirs: states{effect.Succeeded}, want: kinds{reconcile.OutcomeMismatch}},
-	{name: "void here", local: effect.Void, theirs: states{effect.Succeeded}, want: kinds{reconcile.OutcomeMismatch}},
-	{name: "void here, another amount", local: effect.Void, theirs: states{effect.Succeeded}, change: changed(otherAmount), want: kinds{reconcile.OutcomeMismatch}},
-	{name: "failed here, another amount", local: effect.Failed, theirs: states{effect.Succeeded}, change: changed(otherAmount), want: kinds{reconcile.OutcomeMismatch}},
+	{name: "failed remotely", local: effect.Succeeded, theirs: states{effect.Failed}, want: kinds{reconcile.OutcomeMismatch}},
+	{name: "undecided remotely", local: effect.Succeeded, theirs: states{effect.Unknown}, want: kinds{reconcile.OutcomeMismatch}},
+	{name: "failed locally", local: effect.Failed, theirs: states{effect.Succeeded}, want: kinds{reconcile.OutcomeMismatch}},
+	{name: "void locally", local: effect.Void, theirs: states{effect.Succeeded}, want: kinds{reconcile.OutcomeMismatch}},
+	{name: "void locally, another amount", local: effect.Void, theirs: states{effect.Succeeded}, change: changed(otherAmount), want: kinds{reconcile.OutcomeMismatch}},
+	{name: "failed locally, another amount", local: effect.Failed, theirs: states{effect.Succeeded}, change: changed(otherAmount), want: kinds{reconcile.OutcomeMismatch}},
 
 	{name: "another amount", local: effect.Succeeded, theirs: states{effect.Succeeded}, change: changed(otherAmount), want: kinds{reconcile.AmountMismatch}},
 	{name: "another currency", local: effect.Succeeded, theirs: states{effect.Succeeded}, change: changed(otherCurrency), want: kinds{reconcile.AmountMismatch}},
@@ -75,29 +75,29 @@ var comparisons = []comparison{
 	{name: "twice", local: effect.Succeeded, theirs: states{effect.Succeeded, effect.Succeeded}, want: kinds{reconcile.Duplicate}},
 	{name: "twice, ours among them in any order", local: effect.Succeeded, theirs: states{effect.Failed, effect.Succeeded, effect.Succeeded},
 		change: changed(func(e *reconcile.Entry) { e.Ref = "ch_1" }), want: kinds{reconcile.Duplicate}},
-	{name: "twice, unknown here", local: effect.Unknown, theirs: states{effect.Succeeded, effect.Succeeded}, want: kinds{reconcile.Duplicate}},
-	{name: "twice, void here", local: effect.Void, theirs: states{effect.Succeeded, effect.Succeeded}, want: kinds{reconcile.OutcomeMismatch, reconcile.Duplicate}},
+	{name: "twice, unknown locally", local: effect.Unknown, theirs: states{effect.Succeeded, effect.Succeeded}, want: kinds{reconcile.Duplicate}},
+	{name: "twice, void locally", local: effect.Void, theirs: states{effect.Succeeded, effect.Succeeded}, want: kinds{reconcile.Duplicate, reconcile.OutcomeMismatch}},
 
 	{name: "a little later", local: effect.Succeeded, theirs: states{effect.Succeeded}, change: changed(inTime)},
 	{name: "late", local: effect.Succeeded, theirs: states{effect.Succeeded}, change: changed(late), want: kinds{reconcile.SettledLate}},
-	{name: "late, unknown here", local: effect.Unknown, theirs: states{effect.Succeeded}, change: changed(late), want: kinds{reconcile.Resolvable, reconcile.SettledLate}},
+	{name: "late, unknown locally", local: effect.Unknown, theirs: states{effect.Succeeded}, change: changed(late), want: kinds{reconcile.Resolvable, reconcile.SettledLate}},
 	{name: "a late decline", local: effect.Failed, theirs: states{effect.Failed}, change: changed(late)},
 
-	{name: "unknown here, succeeded there", local: effect.Unknown, theirs: states{effect.Succeeded}, want: kinds{reconcile.Resolvable}},
-	{name: "pending here, succeeded there", local: effect.Pending, theirs: states{effect.Succeeded}, want: kinds{reconcile.Resolvable}},
-	{name: "unknown here, declined there", local: effect.Unknown, theirs: states{effect.Failed}, want: kinds{reconcile.Resolvable}},
-	{name: "unknown here, success and decline there", local: effect.Unknown, theirs: states{effect.Failed, effect.Succeeded}, want: kinds{reconcile.Resolvable}},
-	{name: "unknown here, nothing there", local: effect.Unknown, want: kinds{reconcile.Unresolved}},
-	{name: "unknown here, undecided there", local: effect.Unknown, theirs: states{effect.Unknown}, want: kinds{reconcile.Unresolved}},
-	{name: "unknown here, undecided there with another amount", local: effect.Unknown, theirs: states{effect.Unknown}, change: changed(otherAmount), want: kinds{reconcile.Unresolved}},
-	{name: "unknown here, two declines there", local: effect.Unknown, theirs: states{effect.Failed, effect.Failed}, want: kinds{reconcile.Unresolved}},
-	{name: "unknown here, a decline beside what is undecided", local: effect.Unknown, theirs: states{effect.Failed, effect.Unknown}, want: kinds{reconcile.Unresolved}},
-	{name: "unknown here, another amount there", local: effect.Unknown, theirs: states{effect.Succeeded}, change: changed(otherAmount), want: kinds{reconcile.AmountMismatch}},
-	{name: "unknown here, a decline of another amount there", local: effect.Unknown, theirs: states{effect.Failed}, change: changed(otherAmount), want: kinds{reconcile.AmountMismatch}},
+	{name: "unknown locally, succeeded remotely", local: effect.Unknown, theirs: states{effect.Succeeded}, want: kinds{reconcile.Resolvable}},
+	{name: "pending locally, succeeded remotely", local: effect.Pending, theirs: states{effect.Succeeded}, want: kinds{reconcile.Resolvable}},
+	{name: "unknown locally, declined remotely", local: effect.Unknown, theirs: states{effect.Failed}, want: kinds{reconcile.Resolvable}},
+	{name: "unknown locally, success and decline remotely", local: effect.Unknown, theirs: states{effect.Failed, effect.Succeeded}, want: kinds{reconcile.Resolvable}},
+	{name: "unknown locally, nothing remotely", local: effect.Unknown, want: kinds{reconcile.Unresolved}},
+	{name: "unknown locally, undecided remotely", local: effect.Unknown, theirs: states{effect.Unknown}, want: kinds{reconcile.Unresolved}},
+	{name: "unknown locally, undecided remotely with another amount", local: effect.Unknown, theirs: states{effect.Unknown}, change: changed(otherAmount), want: kinds{reconcile.Unresolved}},
+	{name: "unknown locally, two declines remotely", local: effect.Unknown, theirs: states{effect.Failed, effect.Failed}, want: kinds{reconcile.Unresolved}},
+	{name: "unknown locally, a decline beside what is undecided", local: effect.Unknown, theirs: states{effect.Failed, effect.Unknown}, want: kinds{reconcile.Unresolved}},
+	{name: "unknown locally, another amount remotely", local: effect.Unknown, theirs: states{effect.Succeeded}, change: changed(otherAmount), want: kinds{reconcile.AmountMismatch}},
+	{name: "unknown locally, a decline of another amount remotely", local: effect.Unknown, theirs: states{effect.Failed}, change: changed(otherAmount), want: kinds{reconcile.AmountMismatch}},
 }
 
-// case 22: what closes an unknown is definite, alone and fits.
-func TestEveryDifferenceIsNamed(t *testing.T) {
+// Only a final, unambiguous entry with the same amount resolves an unknown outcome.
+func TestCompare_ClassifiesDifferences(t *testing.T) {
 	t.Parallel()
 	for _, c := range comparisons {
 		t.Run(c.name, func(t *testing.T) {
@@ -131,7 +131,7 @@ func wantKinds(t *testing.T, got []reconcile.Difference, want []reconcile.Kind) 
 	}
 }
 
-func TestWhatIsNotHereIsReportedWhenMoneyMoved(t *testing.T) {
+func TestCompare_MissingLocalOnlyForSuccess(t *testing.T) {
 	t.Parallel()
 	got := reconcile.Compare(nil, []reconcile.Entry{
 		entry("pay_2", "ch_2", 500, effect.Succeeded), entry("", "ch_1", 700, effect.Succeeded),
@@ -143,8 +143,7 @@ func TestWhatIsNotHereIsReportedWhenMoneyMoved(t *testing.T) {
 	}
 }
 
-// The order of either list changes nothing in the report.
-func TestTheReportDoesNotDependOnTheOrderOfTheLists(t *testing.T) {
+func TestCompare_IgnoresListOrder(t *testing.T) {
 	t.Parallel()
 	var local, remote []reconcile.Entry
 	for i, c := range comparisons {

@@ -10,9 +10,9 @@ import (
 	"github.com/retryproof/retryproof/patterns/reconcile"
 )
 
-// A record that another day made is compared with a cut list: a decline in it may have
-// a success beside it that was not listed. It closes nothing; a success does.
-func TestADeclineClosesOnlyARecordOfThePeriod(t *testing.T) {
+// A record from another period is compared with an incomplete list, so a listed decline may have
+// an unlisted success. Only a success resolves it.
+func TestRun_DeclineResolvesOnlyWithinPeriod(t *testing.T) {
 	t.Parallel()
 	const day = 24 * time.Hour
 	made := func(at time.Duration) (*books, *books) {
@@ -31,7 +31,7 @@ func TestADeclineClosesOnlyARecordOfThePeriod(t *testing.T) {
 	if got := r.Differences[0].Detail; !strings.Contains(got, "outside the period") || !strings.Contains(got, "2026-02-28T12:00:00Z") {
 		t.Errorf("got %q, want why it stays open and which period tells", got)
 	}
-	// Its own period has both.
+	// The record's own period lists both attempts.
 	r, err := reconcile.Run(t.Context(), ours, theirs, start.Add(-day), start, reconcile.Config{Settle: true})
 	if err != nil || strings.Join(ours.settled, ", ") != "pay_1 ch_1 SUCCEEDED" {
 		t.Errorf("got %v closed, %+v, %v, want the success", ours.settled, r, err)
@@ -58,9 +58,9 @@ func TestADeclineClosesOnlyARecordOfThePeriod(t *testing.T) {
 	}
 }
 
-// That a success of ours is not among theirs says nothing when only some of theirs were
-// listed; that it failed there, or succeeded once more, does.
-func TestARecordOfAnotherPeriodIsNotMissingThere(t *testing.T) {
+// In an incomplete list, a missing success is not a difference. A failure of the same charge or a
+// second success is.
+func TestRun_OtherPeriodIsNotMissingRemote(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		name   string
@@ -80,9 +80,9 @@ func TestARecordOfAnotherPeriodIsNotMissingThere(t *testing.T) {
 	}
 }
 
-// A charge that both days hold is closed by whichever is compared first, and the other
-// one is reported then.
-func TestASuccessOnEachOfTwoDaysIsReported(t *testing.T) {
+// With a success on each of two days, the first run resolves the record and the second reports
+// the other charge.
+func TestRun_ReportsDuplicateAcrossDays(t *testing.T) {
 	t.Parallel()
 	const day = 24 * time.Hour
 	for _, order := range [][]time.Duration{{-day, 0}, {0, -day}} {

@@ -14,30 +14,30 @@ import (
 	"github.com/retryproof/retryproof/patterns/reconcile"
 )
 
-// books is one side: entries in the order of the list, in pages of two.
+// books is a fake Ledger or Remote that lists its entries in pages of two.
 type books struct {
 	entries []reconcile.Entry
 	// failAt fails the page with this number, from 1; stuck repeats a cursor.
 	failAt int
 	stuck  bool
 	pages  int
-	looks  []string
+	gets   []string
 	// moved are references that are final by the time of a settlement.
 	moved   map[string]bool
 	settled []string
 	broken  error
-	// refused are references whose settlement fails, and why.
-	refused map[string]error
-	// onSettle is called before a settlement is judged.
+	// rejected are references whose settlement fails, and why.
+	rejected map[string]error
+	// onSettle is called at the start of Settle.
 	onSettle func()
 }
 
-var errAway = errors.New("away")
+var errUnavailable = errors.New("away")
 
 func (b *books) List(_ context.Context, from, to time.Time, after string) ([]reconcile.Entry, string, error) {
 	b.pages++
 	if b.pages == b.failAt {
-		return nil, "", errAway
+		return nil, "", errUnavailable
 	}
 	if b.stuck {
 		return nil, "again", nil
@@ -57,7 +57,7 @@ func (b *books) List(_ context.Context, from, to time.Time, after string) ([]rec
 }
 
 func (b *books) Get(_ context.Context, reference string) (reconcile.Entry, bool, error) {
-	b.looks = append(b.looks, reference)
+	b.gets = append(b.gets, reference)
 	if b.broken != nil {
 		return reconcile.Entry{}, false, b.broken
 	}
@@ -73,7 +73,7 @@ func (b *books) Settle(_ context.Context, reference string, remote reconcile.Ent
 	if b.onSettle != nil {
 		b.onSettle()
 	}
-	if err := b.refused[reference]; err != nil {
+	if err := b.rejected[reference]; err != nil {
 		return false, err
 	}
 	b.settled = append(b.settled, reference+" "+remote.Ref+" "+string(remote.State))
@@ -95,7 +95,7 @@ func run(t *testing.T, ours, theirs *books, c reconcile.Config) reconcile.Report
 	return r
 }
 
-func TestEveryPageIsRead(t *testing.T) {
+func TestRun_ReadsEveryPage(t *testing.T) {
 	t.Parallel()
 	ours, theirs := &books{}, &books{}
 	for i := range 7 {
@@ -105,14 +105,14 @@ func TestEveryPageIsRead(t *testing.T) {
 	ours.add("pay_7", "ch_7", effect.Succeeded, 8*time.Hour)
 	r := run(t, ours, theirs, reconcile.Config{})
 	wantKinds(t, r.Differences, kinds{reconcile.MissingRemote})
-	if r.Local != 8 || r.Remote != 7 || ours.pages != 4 || theirs.pages != 4 || !r.Open() || len(ours.looks) != 0 {
-		t.Errorf("got %d and %d entries in %d and %d pages, %d looks, want 8 and 7 in 4 each", r.Local, r.Remote, ours.pages, theirs.pages, len(ours.looks))
+	if r.Local != 8 || r.Remote != 7 || ours.pages != 4 || theirs.pages != 4 || !r.Open() || len(ours.gets) != 0 {
+		t.Errorf("got %d and %d entries in %d and %d pages, %d looks, want 8 and 7 in 4 each", r.Local, r.Remote, ours.pages, theirs.pages, len(ours.gets))
 	}
 }
 
-// Detail begins at the period's start is in it, what begins at its end is not; what one
-// side has in it is compared with the other side's, wherever that is.
-func TestThePeriodsBorders(t *testing.T) {
+// The period includes its start and excludes its end. An entry inside it is compared with its
+// counterpart even if that lies outside.
+func TestRun_PeriodBoundaries(t *testing.T) {
 	t.Parallel()
 	const day = 24 * time.Hour
 	ours, theirs := &books{}, &books{}
@@ -138,9 +138,8 @@ func TestThePeriodsBorders(t *testing.T) {
 	wantKinds(t, r.Differences, kinds{reconcile.MissingLocal, reconcile.Resolvable})
 }
 
-// Two of theirs for a record of another period: the one outside the period counts too,
-// in whichever order they are listed.
-func TestASecondOneOutsideThePeriodCounts(t *testing.T) {
+// A second remote entry outside the period counts too, in either listing order.
+func TestRun_CountsDuplicateOutsidePeriod(t *testing.T) {
 	t.Parallel()
 	for _, order := range [][2]time.Duration{{-time.Minute, time.Minute}, {time.Minute, -time.Minute}} {
 		ours, theirs := &books{}, &books{}
@@ -149,15 +148,14 @@ func TestASecondOneOutsideThePeriodCounts(t *testing.T) {
 		theirs.add("pay_1", "ch_2", effect.Succeeded, order[1])
 		r := run(t, ours, theirs, reconcile.Config{Settle: true, Late: time.Hour})
 		wantKinds(t, r.Differences, kinds{reconcile.Duplicate})
-		if len(ours.settled) != 0 || len(ours.looks) != 1 {
-			t.Errorf("settled %v after %d looks, want none after 1", ours.settled, len(ours.looks))
+		if len(ours.settled) != 0 || len(ours.gets) != 1 {
+			t.Errorf("settled %v after %d looks, want none after 1", ours.settled, len(ours.gets))
 		}
 	}
 }
 
-// case 22: only what is definite and fits closes an unknown; what somebody else was
-// faster with is not counted.
-func TestOnlyWhatIsClosableIsSettled(t *testing.T) {
+// An entry that became final concurrently is not counted as resolved.
+func TestRun_SettlesOnlyResolvable(t *testing.T) {
 	t.Parallel()
 	fill := func() (*books, *books) {
 		ours, theirs := &books{moved: map[string]bool{"pay_moved": true}}, &books{}
@@ -190,9 +188,9 @@ func TestOnlyWhatIsClosableIsSettled(t *testing.T) {
 	}
 }
 
-func TestOneThatCannotBeClosedKeepsNoOtherOpen(t *testing.T) {
+func TestRun_SettleErrorDoesNotBlockOthers(t *testing.T) {
 	t.Parallel()
-	ours, theirs := &books{refused: map[string]error{"pay_0": errors.Join(errAway, errors.New("for good"))}}, &books{}
+	ours, theirs := &books{rejected: map[string]error{"pay_0": errors.Join(errUnavailable, errors.New("permanently"))}}, &books{}
 	for i := range 3 {
 		reference := "pay_" + strconv.Itoa(i)
 		ours.add(reference, "", effect.Unknown, time.Hour)
@@ -202,14 +200,14 @@ func TestOneThatCannotBeClosedKeepsNoOtherOpen(t *testing.T) {
 	if r.Settled != 2 || r.Failed != 1 || !r.Open() || len(ours.settled) != 2 {
 		t.Errorf("got %d closed, %d failed, %v, want 2, 1 and the last two", r.Settled, r.Failed, ours.settled)
 	}
-	if len(r.Differences) != 3 || r.Differences[0].Settled || r.Differences[0].Error != "away\nfor good" || r.Differences[1].Error != "" {
+	if len(r.Differences) != 3 || r.Differences[0].Settled || r.Differences[0].Error != "away\npermanently" || r.Differences[1].Error != "" {
 		t.Fatalf("got %+v, want the first one's error", r.Differences)
 	}
 	var text, object bytes.Buffer
 	if err := errors.Join(r.WriteText(&text), json.NewEncoder(&object).Encode(r)); err != nil {
 		t.Fatal(err)
 	}
-	for _, want := range []string{"2 unknowns closed, 1 could not be\n", "; closing it failed: away for good\n"} {
+	for _, want := range []string{"2 resolved, 1 failed to resolve\n", "; failed to resolve: away permanently\n"} {
 		if !strings.Contains(text.String(), want) {
 			t.Errorf("got\n%s\nwant %q in it", text.String(), want)
 		}
@@ -217,7 +215,7 @@ func TestOneThatCannotBeClosedKeepsNoOtherOpen(t *testing.T) {
 	if got := strings.Count(text.String(), "\n"); got != 5 {
 		t.Errorf("got %d lines, want one for each difference:\n%s", got, text.String())
 	}
-	for _, want := range []string{`"failed":1`, `"error":"away\nfor good"`} {
+	for _, want := range []string{`"failed":1`, `"error":"away\npermanently"`} {
 		if !strings.Contains(object.String(), want) {
 			t.Errorf("got %s, want %s in it", object.String(), want)
 		}
@@ -227,7 +225,7 @@ func TestOneThatCannotBeClosedKeepsNoOtherOpen(t *testing.T) {
 	}
 }
 
-func TestARunThatIsToldToStopClosesNothingMoreAndReports(t *testing.T) {
+func TestRun_CancelStopsSettling(t *testing.T) {
 	t.Parallel()
 	ctx, stop := context.WithCancel(t.Context())
 	ours, theirs := &books{onSettle: stop}, &books{}
@@ -256,9 +254,8 @@ func (s *shifted) List(_ context.Context, _, _ time.Time, after string) ([]recon
 	return s.shown[at], strconv.Itoa(at + 1), nil
 }
 
-// A page that shifts while it is listed shows an entry twice: it is one entry, in its
-// later state.
-func TestAnEntryThatIsListedTwiceIsOne(t *testing.T) {
+// An entry that is listed twice because the pages shifted counts once, in its later state.
+func TestRun_DeduplicatesShiftedPages(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		name        string
@@ -268,8 +265,8 @@ func TestAnEntryThatIsListedTwiceIsOne(t *testing.T) {
 		settled     string
 	}{
 		{"a success", effect.Succeeded, effect.Succeeded, effect.Succeeded, nil, ""},
-		{"a success, unknown here", effect.Unknown, effect.Succeeded, effect.Succeeded, kinds{reconcile.Resolvable}, "pay_1 ch_1 SUCCEEDED"},
-		{"a decline, unknown here", effect.Unknown, effect.Failed, effect.Failed, kinds{reconcile.Resolvable}, "pay_1 ch_1 FAILED"},
+		{"a success, unknown locally", effect.Unknown, effect.Succeeded, effect.Succeeded, kinds{reconcile.Resolvable}, "pay_1 ch_1 SUCCEEDED"},
+		{"a decline, unknown locally", effect.Unknown, effect.Failed, effect.Failed, kinds{reconcile.Resolvable}, "pay_1 ch_1 FAILED"},
 		{"decided while it was listed", effect.Unknown, effect.Unknown, effect.Succeeded, kinds{reconcile.Resolvable}, "pay_1 ch_1 SUCCEEDED"},
 		{"sent back while it was listed", effect.Succeeded, effect.Succeeded, effect.Failed, kinds{reconcile.OutcomeMismatch}, ""},
 	} {
@@ -294,7 +291,7 @@ func TestAnEntryThatIsListedTwiceIsOne(t *testing.T) {
 	}
 }
 
-func TestAReportWithNothingOpen(t *testing.T) {
+func TestReport_NothingOpen(t *testing.T) {
 	t.Parallel()
 	ours, theirs := &books{}, &books{}
 	if r := run(t, ours, theirs, reconcile.Config{}); r.Open() || r.Differences == nil {
@@ -307,7 +304,7 @@ func TestAReportWithNothingOpen(t *testing.T) {
 	}
 }
 
-func TestARunThatCannotReadReportsNothing(t *testing.T) {
+func TestRun_ReadErrorReportsNothing(t *testing.T) {
 	t.Parallel()
 	five := func() *books {
 		b := &books{}
@@ -324,11 +321,11 @@ func TestARunThatCannotReadReportsNothing(t *testing.T) {
 		ours, theirs *books
 		want         string
 	}{
-		{"our first page", &books{failAt: 1}, five(), "our records"},
-		{"our second page", func() *books { b := five(); b.failAt = 2; return b }(), five(), "our records"},
-		{"their second page", five(), func() *books { b := five(); b.failAt = 2; return b }(), "their records"},
-		{"their list does not go on", five(), &books{stuck: true}, "did not go on"},
-		{"our look", broken(errAway), foreign, "our records"},
+		{"our first page", &books{failAt: 1}, five(), "local records"},
+		{"our second page", func() *books { b := five(); b.failAt = 2; return b }(), five(), "local records"},
+		{"their second page", five(), func() *books { b := five(); b.failAt = 2; return b }(), "remote records"},
+		{"their list does not advance", five(), &books{stuck: true}, "did not advance"},
+		{"local Get", broken(errUnavailable), foreign, "local records"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
@@ -340,7 +337,7 @@ func TestARunThatCannotReadReportsNothing(t *testing.T) {
 	}
 }
 
-func TestBadArgumentsAreRefused(t *testing.T) {
+func TestRun_RejectsInvalidArguments(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		from, to time.Time
@@ -356,7 +353,7 @@ func TestBadArgumentsAreRefused(t *testing.T) {
 	}
 }
 
-func TestTheReportInJSONIsTheReport(t *testing.T) {
+func TestReport_JSONRoundTrip(t *testing.T) {
 	t.Parallel()
 	ours, theirs := &books{}, &books{}
 	ours.add("pay_1", "", effect.Unknown, 0)
@@ -378,17 +375,17 @@ func TestTheReportInJSONIsTheReport(t *testing.T) {
 	}
 }
 
-// brokenWriter takes some bytes and no more.
+// brokenWriter fails after a fixed number of bytes.
 type brokenWriter struct{ left int }
 
 func (w *brokenWriter) Write(b []byte) (int, error) {
 	if w.left -= len(b); w.left < 0 {
-		return 0, errAway
+		return 0, errUnavailable
 	}
 	return len(b), nil
 }
 
-func TestAReportThatCannotBeWrittenIsAnError(t *testing.T) {
+func TestReport_ReturnsWriteError(t *testing.T) {
 	t.Parallel()
 	ours, theirs := &books{}, &books{}
 	theirs.add("", "ch_2", effect.Succeeded, 0)

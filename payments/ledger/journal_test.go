@@ -14,7 +14,7 @@ import (
 	"github.com/retryproof/retryproof/store/memory"
 )
 
-// journal is one in a database of its own.
+// journal is a test fixture with its own database.
 type journal struct {
 	*testing.T
 	db *memory.Store
@@ -37,7 +37,7 @@ func moves(ref, from, to string, amount int64) []ledger.Posting {
 	return []ledger.Posting{{Account: from, Currency: "USD", Amount: -amount, Ref: ref}, {Account: to, Currency: "USD", Amount: amount, Ref: ref}}
 }
 
-// posts writes entries and gives the code of a refusal, which has written nothing.
+// posts writes entries and returns the error code, if any. A rejected call writes nothing.
 func (j journal) posts(entries ...[]ledger.Posting) retryproof.Code {
 	j.Helper()
 	var all []ledger.Posting
@@ -68,8 +68,8 @@ func (j journal) balance(account, currency string) any {
 	return n
 }
 
-// case 35: an entry is written whole, left when exactly it is there, and refused when its ref has another.
-func TestRefHasOneEntry(t *testing.T) {
+// An identical entry is skipped, and a different entry with the same ref is rejected.
+func TestPost_OneEntryPerRef(t *testing.T) {
 	j := newJournal(t)
 	first := moves("r1", "transit", "merchant:m1", 100)
 	for range 3 {
@@ -92,15 +92,15 @@ func TestRefHasOneEntry(t *testing.T) {
 	j.is(j.lines(), 8)
 }
 
-func TestBalanceIsTheSumOfItsAccountAndCurrency(t *testing.T) {
+func TestBalance_SumsByAccountAndCurrency(t *testing.T) {
 	j := newJournal(t)
 	j.is(fmt.Sprint(j.balance("merchant:m1", "USD"), j.balance("a", "USD")), "0 0")
 	j.is(j.posts(moves("r1", "a", "merchant:m1", math.MaxInt64)), "")
-	j.is(j.posts(moves("r2", "b", "merchant:m1", 1)), retryproof.CodeInvalid) // a merchant's is kept, and never overflows
+	j.is(j.posts(moves("r2", "b", "merchant:m1", 1)), retryproof.CodeInvalid) // a running balance rejects an overflow when posting
 	j.is(j.posts(moves("r3", "a", "b", 1)), "")
 	j.is(j.balance("a", "USD"), math.MinInt64)
 	j.is(j.posts(moves("r4", "a", "b", 1)), "")
-	j.is(j.balance("a", "USD"), retryproof.CodeInvalid) // another one's is added up when somebody asks
+	j.is(j.balance("a", "USD"), retryproof.CodeInvalid) // other balances are summed when read
 	j.is(j.posts(moves("r5", "b", "a", 7)), "")
 	j.is(fmt.Sprint(j.balance("a", "USD"), j.balance("b", "USD"), j.balance("a", "EUR"), j.balance("A", "USD")), fmt.Sprint(math.MinInt64+6, -5, 0, 0))
 	kept := ""
@@ -108,8 +108,8 @@ func TestBalanceIsTheSumOfItsAccountAndCurrency(t *testing.T) {
 	j.is(fmt.Sprint(kept, err), fmt.Sprintf("merchant:m1 %d USD\n<nil>", math.MaxInt64))
 }
 
-// TestFeedGivesWhatIsCommittedLate is a reader whose place was ahead of a slow transaction.
-func TestFeedGivesWhatIsCommittedLate(t *testing.T) {
+// A slow transaction can commit behind the feed's cursor.
+func TestFeed_DeliversLateCommits(t *testing.T) {
 	j := newJournal(t)
 	feed := ledger.NewFeed(j.db)
 	read := func(want ...string) {
@@ -138,7 +138,7 @@ func TestFeedGivesWhatIsCommittedLate(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for range 2 { // whatever was not confirmed comes again
+	for range 2 { // unconfirmed changes are redelivered
 		feed.Restart()
 		read("slow", "fast")
 	}

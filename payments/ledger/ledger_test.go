@@ -13,7 +13,7 @@ func post(account, currency string, amount int64) ledger.Posting {
 	return ledger.Posting{Account: account, Currency: currency, Amount: amount, Ref: "ev_7"}
 }
 
-func TestPostingsThatDoNotSumToZeroAreRefused(t *testing.T) {
+func TestCheck_RejectsInvalidEntries(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		name     string
@@ -49,7 +49,7 @@ func TestPostingsThatDoNotSumToZeroAreRefused(t *testing.T) {
 	}
 }
 
-func FuzzCheckAcceptsOnlyWhatSumsToZero(f *testing.F) {
+func FuzzCheck_AcceptsOnlyBalancedEntries(f *testing.F) {
 	f.Add(int64(1), int64(-1), int64(5), int64(-5), false)
 	f.Add(int64(math.MinInt64), int64(math.MinInt64), int64(1), int64(-1), true)
 	f.Add(int64(math.MaxInt64), int64(1), int64(math.MinInt64), int64(0), true)
