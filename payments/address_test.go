@@ -17,10 +17,10 @@ import (
 	"github.com/retryproof/retryproof/store/memory"
 )
 
-// tokensOnly is a provider that knows addresses, not people.
-type tokensOnly struct{ got []string }
+// addressProvider is a push provider that sends to device addresses and records them.
+type addressProvider struct{ got []string }
 
-func (p *tokensOnly) Send(_ context.Context, n push.Notification) (push.Receipt, error) {
+func (p *addressProvider) Send(_ context.Context, n push.Notification) (push.Receipt, error) {
 	if n.To == "dead" {
 		return push.Receipt{}, retryproof.Reject(retryproof.CodePermanent, "410", push.ErrGone)
 	}
@@ -28,9 +28,9 @@ func (p *tokensOnly) Send(_ context.Context, n push.Notification) (push.Receipt,
 	return push.Receipt{MessageID: "m-" + n.To, Replaces: n.ReplaceID}, nil
 }
 
-func onDevices(t *testing.T) (*world, *tokensOnly) {
+func onDevices(t *testing.T) (*world, *addressProvider) {
 	t.Helper()
-	provider := &tokensOnly{}
+	provider := &addressProvider{}
 	return newWorld(t, func(w *world) {
 		sender, err := delivery.New(delivery.Config{DB: memory.New(), Channels: map[string]delivery.Channel{"fcm": {Provider: provider}}, Clock: w.clock})
 		if err != nil {
@@ -40,8 +40,8 @@ func onDevices(t *testing.T) (*world, *tokensOnly) {
 	}), provider
 }
 
-// address asks for a device's address as u1.
-func (w *world) address(method, device, body string) answer {
+// address calls a device's address endpoint as u1.
+func (w *world) address(method, device, body string) response {
 	w.t.Helper()
 	r := httptest.NewRequest(method, "/devices/"+device+"/address", strings.NewReader(body))
 	r.Header.Set("Authorization", "Bearer t-u1")
@@ -50,14 +50,14 @@ func (w *world) address(method, device, body string) answer {
 	return read(w.t, recorder.Result())
 }
 
-func TestEachOfTheBuyersPhonesShowsThePaymentOnce(t *testing.T) {
+func TestAddress_EachDeviceIsNotifiedOnce(t *testing.T) {
 	t.Parallel()
 	w, provider := onDevices(t)
 	for device, address := range map[string]string{"D1": "a1", "D2": "a2", "D3": "dead"} {
 		want(t, w.address("PUT", device, `{"provider":"fcm","address":"`+address+`"}`), http.StatusNoContent, "")
 	}
 	want(t, w.address("PUT", "D2", `{"provider":"fcm","address":"a2-new"}`), http.StatusNoContent, "")
-	want(t, w.send(ask{key: keyK1}), http.StatusCreated, "")
+	want(t, w.send(request{key: keyK1}), http.StatusCreated, "")
 	w.deliver()
 	w.notify(0)
 	if want := []string{"a1", "a2-new"}; !slices.Equal(provider.got, want) {
@@ -68,14 +68,14 @@ func TestEachOfTheBuyersPhonesShowsThePaymentOnce(t *testing.T) {
 		t.Errorf("got %+v, want %+v first", got, want)
 	}
 	want(t, w.address("DELETE", "D1", ""), http.StatusNoContent, "")
-	want(t, w.send(ask{key: keyK2}), http.StatusCreated, "")
+	want(t, w.send(request{key: keyK2}), http.StatusCreated, "")
 	w.deliver()
 	if want := []string{"a1", "a2-new", "a2-new"}; !slices.Equal(provider.got, want) {
 		t.Errorf("after signing out on D1: got %v, want %v", provider.got, want)
 	}
 }
 
-func TestAnAddressThatNobodyCouldSendToIsRefused(t *testing.T) {
+func TestAddress_RejectsInvalidInput(t *testing.T) {
 	t.Parallel()
 	w, _ := onDevices(t)
 	for _, body := range []string{"", "[]", `{"provider":"fcm"}`, `{"provider":"telex","address":"a"}`, `{"provider":"fcm","address":"a"} x`} {
@@ -85,13 +85,13 @@ func TestAnAddressThatNobodyCouldSendToIsRefused(t *testing.T) {
 	want(t, newWorld(t).address("PUT", "D1", `{"provider":"fcm","address":"a"}`), http.StatusNotFound, retryproof.CodeNotFound)
 }
 
-func TestAPaymentThatWasRefundedIsNotAnnouncedAnyMore(t *testing.T) {
+func TestNotification_SkippedAfterFullRefund(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	if err := w.phones.AddFault(pushemulator.Fault{Kind: pushemulator.FaultReject}); err != nil {
 		t.Fatal(err)
 	}
-	want(t, w.send(ask{key: keyK1}), http.StatusCreated, "")
+	want(t, w.send(request{key: keyK1}), http.StatusCreated, "")
 	w.deliver() // the first try fails
 	want(t, w.cancel(), http.StatusCreated, "")
 	w.deliver()

@@ -10,17 +10,15 @@ import (
 	pspemulator "github.com/retryproof/retryproof/payments/psp/emulator"
 )
 
-func (w *world) askRefund(key string) answer {
+func (w *world) resolveRefundKey(key string) response {
 	w.t.Helper()
-	return w.send(ask{path: refundsPath() + "/resolve", key: key, body: " "})
+	return w.send(request{path: refundsPath() + "/resolve", key: key, body: " "})
 }
 
-// The question about a refund's key tells the truth or makes sure that it never runs, as
-// the one about a payment's does.
-func TestTheKeyOfARefundIsToldOrVoided(t *testing.T) {
+func TestResolveRefund_ReturnsRefundOrVoidsKey(t *testing.T) {
 	t.Parallel()
 	w := paid(t)
-	voided := w.askRefund(keyRa)
+	voided := w.resolveRefundKey(keyRa)
 	want(t, voided, http.StatusOK, "")
 	if !strings.Contains(voided.body, `"state":"VOID"`) || strings.Contains(voided.body, "amount") {
 		t.Errorf("got %s, want VOID and nothing of an amount", voided.body)
@@ -30,34 +28,33 @@ func TestTheKeyOfARefundIsToldOrVoided(t *testing.T) {
 
 	w.refundFault(pspemulator.Fault{Do: pspemulator.LoseReply})
 	want(t, w.refund(keyRb, 1000), http.StatusAccepted, "")
-	unknown := w.askRefund(keyRb)
+	unknown := w.resolveRefundKey(keyRb)
 	want(t, unknown, http.StatusAccepted, "")
 	if unknown.header.Get("Retry-After") == "" || unknown.header.Get("Location") != refundsPath() {
 		t.Errorf("got %v, want Retry-After and a Location", unknown.header)
 	}
 	w.resolve(1)
-	told := w.askRefund(keyRb)
-	want(t, told, http.StatusOK, "")
-	if !strings.Contains(told.body, `"state":"SUCCEEDED"`) || !strings.Contains(told.body, `"amount":1000`) {
-		t.Errorf("got %s, want the refund", told.body)
+	final := w.resolveRefundKey(keyRb)
+	want(t, final, http.StatusOK, "")
+	if !strings.Contains(final.body, `"state":"SUCCEEDED"`) || !strings.Contains(final.body, `"amount":1000`) {
+		t.Errorf("got %s, want the refund", final.body)
 	}
-	want(t, w.send(ask{path: refundsPath() + "/resolve", body: " "}), http.StatusBadRequest, retryproof.CodeKeyMissing)
-	want(t, w.send(ask{path: refundsPath() + "/resolve", key: keyRb, body: " ", token: "t-u2"}), http.StatusNotFound, retryproof.CodeNotFound)
+	want(t, w.send(request{path: refundsPath() + "/resolve", body: " "}), http.StatusBadRequest, retryproof.CodeKeyMissing)
+	want(t, w.send(request{path: refundsPath() + "/resolve", key: keyRb, body: " ", token: "t-u2"}), http.StatusNotFound, retryproof.CodeNotFound)
 }
 
-// What a key became is told as it is now: with what went back.
-func TestTheQuestionAboutAPaymentShowsWhatWasRefunded(t *testing.T) {
+func TestResolve_ShowsRefundedAmount(t *testing.T) {
 	t.Parallel()
 	w := paid(t)
 	want(t, w.cancel(), http.StatusCreated, "")
-	got := w.send(ask{path: "/payments/resolve", key: keyK1, body: "{}"})
+	got := w.send(request{path: "/payments/resolve", key: keyK1, body: "{}"})
 	want(t, got, http.StatusOK, "")
 	if !strings.Contains(got.body, `"refunded":3000`) {
 		t.Errorf("got %s, want refunded 3000", got.body)
 	}
 	over := w.refund(keyRa, 1)
 	want(t, over, http.StatusUnprocessableEntity, retryproof.CodeLimitExceeded)
-	if !strings.Contains(over.body, "as another part") {
+	if !strings.Contains(over.body, "partial refund") {
 		t.Errorf("got %s, want a hint", over.body)
 	}
 }

@@ -9,14 +9,14 @@ import (
 	"github.com/retryproof/retryproof/payments"
 )
 
-func TestNewSaysEverythingThatIsWrongAtOnce(t *testing.T) {
+func TestNew_ReportsAllErrors(t *testing.T) {
 	t.Parallel()
 	_, err := payments.New(payments.Deps{}, payments.Config{PSPWindow: time.Hour, PSPWindowMargin: time.Hour, Workers: -1, InboxRetention: time.Hour,
 		ResponseTTL: time.Second, AlertAfter: -1})
 	if err == nil {
 		t.Fatal("got no error")
 	}
-	for _, want := range []string{"Deps.Store", "Deps.Queue", "Deps.PSP", "Deps.Push", "Deps.Authenticate", "PSPWindow > PSPWindowMargin", "Workers -1",
+	for _, want := range []string{"Deps.DB", "Deps.Queue", "Deps.PSP", "Deps.Push", "Deps.Authenticate", "PSPWindow", "Workers",
 		"InboxRetention", "ResponseTTL", "AlertAfter"} {
 		if !strings.Contains(err.Error(), want) {
 			t.Errorf("%q is not in: %v", want, err)
@@ -24,22 +24,22 @@ func TestNewSaysEverythingThatIsWrongAtOnce(t *testing.T) {
 	}
 }
 
-func TestTheZeroConfigIsValid(t *testing.T) {
+func TestConfig_ZeroValueIsValid(t *testing.T) {
 	t.Parallel()
 	if err := (payments.Config{}).Validate(); err != nil {
 		t.Error(err)
 	}
 }
 
-func TestUnsafeWindowsAreRefused(t *testing.T) {
+func TestConfig_RejectsUnsafeValues(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]payments.Config{
-		"the processor forgets while a request may run": {PSPWindow: time.Hour + 6*time.Second},
-		"negative deadline":                             {Deadline: -time.Second},
-		"negative margin":                               {Margin: -time.Second},
-		"the answer expires before its own lease":       {ResponseTTL: 5 * time.Second},
-		"no body at all":                                {MaxBody: -1},
-		"negative rate":                                 {ResolveRate: -1},
+		"processor key expires during a request":  {PSPWindow: time.Hour + 6*time.Second},
+		"negative deadline":                       {Deadline: -time.Second},
+		"negative margin":                         {Margin: -time.Second},
+		"the response expires before its own lease": {ResponseTTL: 5 * time.Second},
+		"no body at all":                          {MaxBody: -1},
+		"negative rate":                           {ResolveRate: -1},
 	} {
 		if err := c.Validate(); err == nil {
 			t.Errorf("%s: got no error", name)
@@ -50,53 +50,57 @@ func TestUnsafeWindowsAreRefused(t *testing.T) {
 	}
 }
 
-func TestDepsHaveDefaults(t *testing.T) {
+func TestDeps_OptionalFieldsHaveDefaults(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
-	s, err := payments.New(payments.Deps{Store: w.deps.Store, Queue: w.queue, PSP: w.psp, Push: w.phones, Authenticate: w.tokens.authenticate}, payments.Config{})
+	s, err := payments.New(payments.Deps{DB: w.store, Queue: w.queue, PSP: w.psp, Push: w.phones, Authenticate: w.tokens.authenticate}, payments.Config{})
 	if err != nil {
 		t.Fatal(err)
 	}
-	want(t, sendTo(t, s, ask{key: keyK1}), 201, "")
+	want(t, sendTo(t, s, request{key: keyK1}), 201, "")
 }
 
-func TestEveryLoopIsAStepOfTheSystem(t *testing.T) {
+// Run alone must take a payment with a lost response through recovery to its credit, notification
+// and total, and flush the hop counters when it stops.
+func TestRun_DrivesAllBackgroundWork(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t, func(w *world) { w.config.Relays, w.config.Workers = 3, 2 })
-	want(t, w.send(ask{key: keyK1}), 201, "")
-	var names []string
-	for _, l := range w.system.Loops() {
-		names = append(names, l.Name)
-		if l.Idle <= 0 {
-			t.Errorf("%s: idle %v, want a pause", l.Name, l.Idle)
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, func(w *world) { w.deps.Clock = clock.System() })
+		w.fault(pspemulator.Fault{Do: pspemulator.LoseReply})
+		if err := w.phones.AddFault(pushemulator.Fault{Kind: pushemulator.FaultReject}); err != nil {
+			t.Fatal(err)
 		}
-	}
-	for _, name := range []string{"resolver", "clean-up", "hop table", "relay 1", "relay 2", "relay 3", "workers"} {
-		if !strings.Contains(strings.Join(names, ","), name) {
-			t.Errorf("%q is not among %v", name, names)
+
+		ctx, stop := context.WithCancel(t.Context())
+		done := make(chan error)
+		go func() { done <- w.system.Run(ctx) }()
+
+		want(t, w.send(request{key: keyK1}), http.StatusAccepted, "")
+		_ = w.deps.Clock.Sleep(ctx, 20*time.Second) // virtual time
+		synctest.Wait()
+		want(t, w.send(request{key: keyK1}), http.StatusCreated, "")
+
+		stop()
+		if err := <-done; err != nil {
+			t.Errorf("Run: %v", err)
 		}
-	}
-	for _, l := range w.system.Loops() { // in this order: relays, then workers
-		if _, err := l.Step(t.Context()); err != nil {
-			t.Errorf("%s: %v", l.Name, err)
+
+		w.wantBalance(15_000)
+		w.wantScreen(1, 1)
+		if got := w.getAsOperator("/merchants/m1/totals"); !strings.Contains(got.body, `"total":3000`) {
+			t.Errorf("totals: got %s, want 3000", got.body)
 		}
-	}
-	w.wantBalance(15_000)
+		if got := hopsOf(t, w, keyK1)["payment API"].Counts["retries served"]; got != 1 {
+			t.Errorf("retries served: got %d, want 1", got)
+		}
+	})
 }
 
-// failingHops cannot keep sightings.
-type failingHops struct{ payments.Hops }
-
-func (failingHops) AddHopCounts(context.Context, []payments.HopCount) error {
-	return context.DeadlineExceeded
-}
-
-// The hop table explains and guards nothing: losing it harms no payment.
-func TestALostHopTableHarmsNothing(t *testing.T) {
+func TestHops_WriteFailureDoesNotAffectPayment(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t, func(w *world) { w.deps.Store.Hops = failingHops{w.deps.Store.Hops} })
-	want(t, w.send(ask{key: keyK1}), 201, "")
-	if err := w.system.Flush(t.Context()); err == nil {
+	w := newWorld(t, func(w *world) { w.deps.DB = failing(w.store, "payments.hops", errDatabase) })
+	want(t, w.send(request{key: keyK1}), 201, "")
+	if err := w.flushHops(); err == nil {
 		t.Error("flush: got no error")
 	}
 	want(t, w.get("/payments/"+string(idOf("u1", keyK1))+"/hops"), 200, "")

@@ -15,8 +15,8 @@ import (
 	pspemulator "github.com/retryproof/retryproof/payments/psp/emulator"
 )
 
-// about is a message of the processor with some words changed.
-func about(t *testing.T, payload []byte, fromTo ...string) []byte {
+// edited returns a webhook payload with the given old and new string pairs replaced.
+func edited(t *testing.T, payload []byte, fromTo ...string) []byte {
 	t.Helper()
 	for i := 0; i < len(fromTo); i += 2 {
 		changed := bytes.ReplaceAll(payload, []byte(fromTo[i]), []byte(fromTo[i+1]))
@@ -40,16 +40,12 @@ func eventID(t *testing.T, payload []byte) string {
 
 func (w *world) wantConflicts(want int) []effect.Evidence {
 	w.t.Helper()
-	kept, err := w.deps.Store.Due.Evidence(w.t.Context(), idOf("u1", keyK1))
-	if err != nil {
-		w.t.Fatal(err)
-	}
 	var conflicts []effect.Evidence
-	for _, e := range kept {
+	for _, e := range w.evidence(idOf("u1", keyK1)) {
 		if e.Kind == effect.EvidenceConflict {
 			conflicts = append(conflicts, e)
 		}
-		if strings.Contains(e.Name+e.By+e.Seen, keyK1) || strings.Contains(e.Name+e.By+e.Seen, "t-u1") {
+		if strings.Contains(e.Name+e.By+e.Detail, keyK1) || strings.Contains(e.Name+e.By+e.Detail, "t-u1") {
 			w.t.Errorf("evidence holds a key: %+v", e)
 		}
 	}
@@ -59,34 +55,34 @@ func (w *world) wantConflicts(want int) []effect.Evidence {
 	return conflicts
 }
 
-// case 25: a message says 2,900 for 3,000 and is delivered twice, in every state of the
-// payment: nothing moves, and exactly one evidence and one alert stay.
-func TestAConflictingMessageLeavesOneTrace(t *testing.T) {
+// A webhook reports 2,900 for a payment of 3,000 and is delivered twice. The payment must not
+// change, and there must be one conflict and one alert.
+func TestConflict_RecordedOnceInEveryState(t *testing.T) {
 	t.Parallel()
 	for _, state := range []effect.State{effect.Unknown, effect.Succeeded, effect.Failed} {
 		t.Run(string(state), func(t *testing.T) {
 			t.Parallel()
 			w := newWorld(t, withOperators)
 			w.fault(pspemulator.Fault{Do: pspemulator.LoseReply})
-			want(t, w.send(ask{key: keyK1}), http.StatusAccepted, "")
+			want(t, w.send(request{key: keyK1}), http.StatusAccepted, "")
 			payload := w.webhooks()[0]
 			if state != effect.Unknown {
 				reference := map[bool]string{true: chargeID(t, w)}[state == effect.Succeeded]
-				want(t, w.verdict("", string(state), reference, "seen"), http.StatusOK, "")
+				want(t, w.resolveManually("", string(state), reference, "seen"), http.StatusOK, "")
 			}
-			evt9 := about(t, payload, eventID(t, payload), "evt_9", `"amount":3000`, `"amount":2900`)
+			evt9 := edited(t, payload, eventID(t, payload), "evt_9", `"amount":3000`, `"amount":2900`)
 			before, balance := w.audit(), w.audit().OutboxWaiting
 			wantWebhook(t, w.post(evt9), "conflict")
-			wantWebhook(t, w.post(evt9), "duplicates dropped")
-			// Another message with the same words is the same contradiction.
-			wantWebhook(t, w.post(about(t, evt9, "evt_9", "evt_10")), "conflict")
+			wantWebhook(t, w.post(evt9), "duplicate")
+			// A different event with the same content is the same conflict.
+			wantWebhook(t, w.post(edited(t, evt9, "evt_9", "evt_10")), "conflict")
 			w.wantState(keyK1, state)
 			e := w.wantConflicts(1)[0]
-			if e.By != "webhook-evt_9" || !strings.Contains(e.Seen, chargeID(t, w)) {
-				t.Errorf("got %+v, want who and what", e)
+			if e.By != "webhook-evt_9" || !strings.Contains(e.Detail, chargeID(t, w)) {
+				t.Errorf("got %+v, want the actor and the charge", e)
 			}
 			w.wantMetric("retryproof_psp_conflicts_total ", 1)
-			if got := w.log.lines("does not match ours"); got != 1 {
+			if got := w.log.lines(logConflict); got != 1 {
 				t.Errorf("alerts: got %d, want 1", got)
 			}
 			if after := w.audit(); fmt.Sprint(after) != fmt.Sprint(before) || after.OutboxWaiting != balance {
@@ -105,37 +101,35 @@ func chargeID(t *testing.T, w *world) string {
 	return found[0].ID
 }
 
-// case 25: a second contradiction about the same charge is not hidden by the first.
-func TestAnotherContradictionIsAnotherTrace(t *testing.T) {
+func TestConflict_SecondOneIsRecordedSeparately(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, withOperators)
 	w.fault(pspemulator.Fault{Do: pspemulator.LoseReply})
-	want(t, w.send(ask{key: keyK1}), http.StatusAccepted, "")
+	want(t, w.send(request{key: keyK1}), http.StatusAccepted, "")
 	payload := w.webhooks()[0]
-	wantWebhook(t, w.post(about(t, payload, eventID(t, payload), "evt_9", `"amount":3000`, `"amount":2900`)), "conflict")
-	want(t, w.verdict("", "FAILED", "", "not found"), http.StatusOK, "")
-	wantWebhook(t, w.post(payload), "conflict") // it succeeded, and is FAILED here
+	wantWebhook(t, w.post(edited(t, payload, eventID(t, payload), "evt_9", `"amount":3000`, `"amount":2900`)), "conflict")
+	want(t, w.resolveManually("", "FAILED", "", "not found"), http.StatusOK, "")
+	wantWebhook(t, w.post(payload), "conflict") // succeeded at the processor, FAILED locally
 	w.wantConflicts(2)
 	w.wantMetric("retryproof_psp_conflicts_total ", 2)
-	if w.log.lines("it succeeded there and is FAILED here") != 1 {
-		t.Error("nobody was told that it succeeded")
+	if got := w.log.lines(logConflict); got != 2 {
+		t.Errorf("alerts: got %d, want 2", got)
 	}
 	w.wantState(keyK1, effect.Failed)
 	w.wantOutbox(0)
 }
 
-// What succeeded elsewhere under a voided key, or as another charge, is told.
-func TestASuccessThatIsNotOursToMoveIsTold(t *testing.T) {
+func TestConflict_UnexpectedSuccess(t *testing.T) {
 	t.Parallel()
 	t.Run("voided", func(t *testing.T) {
 		t.Parallel()
 		w := newWorld(t)
-		wantBodyState(t, w.ask(keyK1), http.StatusOK, "VOID")
+		wantBodyState(t, w.resolveKey(keyK1), http.StatusOK, "VOID")
 		if _, err := w.psp.Direct.Charge(t.Context(), psp.ChargeRequest{Key: "k", Reference: refOf("u1", keyK1), Amount: 3000, Currency: "USD", Method: "pm_1"}); err != nil {
 			t.Fatal(err)
 		}
 		wantWebhook(t, w.post(w.webhooks()[0]), "conflict")
-		if e := w.wantConflicts(1); !strings.Contains(e[0].Seen, "it succeeded there and is VOID here") {
+		if e := w.wantConflicts(1); !strings.Contains(e[0].Detail, "VOID") {
 			t.Errorf("got %+v", e)
 		}
 		w.wantState(keyK1, effect.Void)
@@ -152,45 +146,43 @@ func TestASuccessThatIsNotOursToMoveIsTold(t *testing.T) {
 	})
 }
 
-// case 25: when the COMMIT of the trace is not answered, the trace stays and is told;
-// a process that dies in between tells it again.
-func TestATraceSurvivesALostCommit(t *testing.T) {
+func TestConflict_SurvivesLostCommitAck(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	w.fault(pspemulator.Fault{Do: pspemulator.LoseReply})
-	want(t, w.send(ask{key: keyK1}), http.StatusAccepted, "")
+	want(t, w.send(request{key: keyK1}), http.StatusAccepted, "")
 	payload := w.webhooks()[0]
-	wrong := about(t, payload, `"amount":3000`, `"amount":2900`)
+	wrong := edited(t, payload, `"amount":3000`, `"amount":2900`)
 	lost := 1
 	deps := w.deps
-	deps.Store.Effects = effects{Store: deps.Store.Effects, after: func(op string) error {
-		if lost--; op == "settle" && lost >= 0 {
+	deps.DB = faultyDB{DB: w.store, after: func(op string) error {
+		if op == opTransition && lost > 0 {
+			lost--
 			return errors.New("connection reset after COMMIT")
 		}
 		return nil
 	}}
-	well := w.system
+	healthy := w.system
 	w.system = w.process(deps)
 	if got := w.post(wrong); got.status/100 != 2 {
 		t.Errorf("got %d %s, want 2xx", got.status, got.body)
 	}
 	w.wantConflicts(1)
 	w.wantMetric("retryproof_psp_conflicts_total ", 1)
-	w.system = well
-	wantWebhook(t, w.post(wrong), "duplicates dropped")
+	w.system = healthy
+	wantWebhook(t, w.post(wrong), "duplicate")
 	w.wantMetric("retryproof_psp_conflicts_total ", 1)
 }
 
-// case 24: one order paid under two keys: both charges stand, and a person is told,
-// once, with the payment's evidence.
-func TestAnOrderPaidTwiceIsFlaggedOnce(t *testing.T) {
+// Both charges remain, and the later payment gets a conflict that names the first.
+func TestDuplicateOrder_FlaggedOnce(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	const keyK5 = "0192f0c4-5b7e-7c1a-9d3e-2f4b8a6c1e11"
-	want(t, w.send(ask{key: keyK5}), http.StatusCreated, "")
+	want(t, w.send(request{key: keyK5}), http.StatusCreated, "")
 	w.clock.Advance(time.Second)
-	want(t, w.send(ask{key: keyK1}), http.StatusCreated, "")
-	for _, other := range []ask{ // none of these is a duplicate
+	want(t, w.send(request{key: keyK1}), http.StatusCreated, "")
+	for _, other := range []request{ // none of these is a duplicate
 		{key: "other-order", body: strings.Replace(order(3000), `"42"`, `"43"`, 1)},
 		{key: "other-merchant", body: strings.Replace(order(3000), `"m1"`, `"m2"`, 1)},
 		{key: "other-buyer", token: "t-u2"},
@@ -201,29 +193,28 @@ func TestAnOrderPaidTwiceIsFlaggedOnce(t *testing.T) {
 	w.clock.Advance(time.Hour)
 	w.deliver()
 	w.wantMetric("retryproof_duplicate_orders_total ", 1)
-	if got := w.log.lines("an order was paid twice"); got != 1 {
+	if got := w.log.lines(logConflict); got != 1 {
 		t.Errorf("alerts: got %d, want 1", got)
 	}
-	if e := w.wantConflicts(1); len(e) == 1 && (!strings.Contains(e[0].Seen, string(idOf("u1", keyK5))) || e[0].By != "ledger") {
+	if e := w.wantConflicts(1); len(e) == 1 && (!strings.Contains(e[0].Detail, string(idOf("u1", keyK5))) || e[0].By != "ledger") {
 		t.Errorf("got %+v, want the first payment named", e)
 	}
 	w.wantCharges(5)
-	want(t, w.cancel(), http.StatusCreated, "") // which is how it is repaired
+	want(t, w.cancel(), http.StatusCreated, "") // a refund corrects it
 }
 
-// case 24: however often the order was tried before, and whichever is settled last.
-func TestADuplicateIsFoundAmongManyAttempts(t *testing.T) {
+func TestDuplicateOrder_FoundAmongManyAttempts(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	w.fault(pspemulator.Fault{Do: pspemulator.LoseReply})
-	want(t, w.send(ask{key: "first"}), http.StatusAccepted, "") // settled at the end
+	want(t, w.send(request{key: "first"}), http.StatusAccepted, "") // settled at the end
 	w.clock.Advance(time.Millisecond)
 	for i := range 120 {
 		w.fault(pspemulator.Fault{Do: pspemulator.Decline})
-		want(t, w.send(ask{key: fmt.Sprintf("declined-%d", i)}), http.StatusPaymentRequired, "")
+		want(t, w.send(request{key: fmt.Sprintf("declined-%d", i)}), http.StatusPaymentRequired, "")
 		w.clock.Advance(time.Millisecond)
 	}
-	want(t, w.send(ask{key: keyK1}), http.StatusCreated, "")
+	want(t, w.send(request{key: keyK1}), http.StatusCreated, "")
 	w.deliver()
 	w.wantMetric("retryproof_duplicate_orders_total ", 0)
 	w.resolve(1)
@@ -232,55 +223,51 @@ func TestADuplicateIsFoundAmongManyAttempts(t *testing.T) {
 	w.wantConflicts(1)
 }
 
-// case 24: the flag's COMMIT without an answer: the person is told once, the event is
-// applied.
-func TestAFlagSurvivesALostCommit(t *testing.T) {
+func TestDuplicateOrder_SurvivesLostCommitAck(t *testing.T) {
 	t.Parallel()
 	lost := false
 	w := newWorld(t, func(w *world) {
-		w.deps.Store.Effects = effects{Store: w.deps.Store.Effects, after: func(op string) error {
-			if lost && op == "settle" {
+		w.deps.DB = faultyDB{DB: w.store, after: func(op string) error {
+			if lost && op == opTransition {
 				lost = false
 				return errors.New("connection reset after COMMIT")
 			}
 			return nil
 		}}
 	})
-	want(t, w.send(ask{key: keyK2}), http.StatusCreated, "")
+	want(t, w.send(request{key: keyK2}), http.StatusCreated, "")
 	w.deliver()
 	w.clock.Advance(time.Second)
-	want(t, w.send(ask{key: keyK1}), http.StatusCreated, "")
+	want(t, w.send(request{key: keyK1}), http.StatusCreated, "")
 	lost = true
 	w.deliver()
 	if lost {
-		t.Error("no answer was lost")
+		t.Error("no response was lost")
 	}
 	w.wantMetric("retryproof_duplicate_orders_total ", 1)
 	w.wantConflicts(1)
 	w.wantBalance(18_000)
 }
 
-// case 22: a definite decline that the resolver learns renders FAILED for its key, and
-// another key may start.
-func TestADeclineThatTheResolverLearnsReachesTheKey(t *testing.T) {
+func TestRecovery_DeclineIsReplayed(t *testing.T) {
 	t.Parallel()
-	for _, how := range []string{"by the repeat", "by a look-up"} {
+	for _, how := range []string{"by the retry", "by a lookup"} {
 		t.Run(how, func(t *testing.T) {
 			t.Parallel()
 			w := newWorld(t)
 			w.fault(pspemulator.Fault{Do: pspemulator.Decline, DeclineCode: "lost_card"})
 			w.fault(pspemulator.Fault{Do: pspemulator.LoseReply})
-			want(t, w.send(ask{key: keyK1}), http.StatusAccepted, "")
-			want(t, w.send(ask{key: keyK1}), http.StatusAccepted, "")
-			if how == "by a look-up" {
+			want(t, w.send(request{key: keyK1}), http.StatusAccepted, "")
+			want(t, w.send(request{key: keyK1}), http.StatusAccepted, "")
+			if how == "by a lookup" {
 				w.psp.set(func(context.Context, psp.ChargeRequest, charging) (psp.Charge, error) {
-					return psp.Charge{}, errNoAnswer
+					return psp.Charge{}, errNoResponse
 				})
 			}
 			w.resolve(1)
 			w.psp.set(nil)
 			for range 2 {
-				got := w.send(ask{key: keyK1})
+				got := w.send(request{key: keyK1})
 				want(t, got, http.StatusPaymentRequired, "")
 				if !strings.Contains(got.body, `"state":"FAILED"`) || !strings.Contains(got.body, "lost_card") {
 					t.Errorf("got %s, want FAILED, lost_card", got.body)
@@ -288,20 +275,19 @@ func TestADeclineThatTheResolverLearnsReachesTheKey(t *testing.T) {
 				w.clock.Advance(48 * time.Hour)
 			}
 			w.wantOutbox(0)
-			want(t, w.send(ask{key: keyK2}), http.StatusCreated, "")
+			want(t, w.send(request{key: keyK2}), http.StatusCreated, "")
 			w.wantCharges(1)
 		})
 	}
 }
 
-// A definite answer for another amount settles nothing: it is not about this payment.
-func TestADeclineOfAnotherAmountIsNoEvidence(t *testing.T) {
+func TestRecovery_DeclineWithOtherAmountIsNotEvidence(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	w.psp.set(func(_ context.Context, r psp.ChargeRequest, _ charging) (psp.Charge, error) {
 		return psp.Charge{ID: "ch_x", Reference: r.Reference, Amount: 2900, Currency: "USD", State: psp.Declined}, nil
 	})
-	want(t, w.send(ask{key: keyK1}), http.StatusAccepted, "")
+	want(t, w.send(request{key: keyK1}), http.StatusAccepted, "")
 	w.resolve(0)
 	w.wantState(keyK1, effect.Unknown)
 	w.wantConflicts(1)

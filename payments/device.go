@@ -11,40 +11,34 @@ import (
 	"github.com/retryproof/retryproof/patterns/sequence"
 )
 
-// A reinstalled app has lost its journal, and with it the keys of what it
-// sent. So each device may number its payments with one counter, and the server keeps
-// which payment had which number, forever: the app asks "what was my last action?"
-// before it lets its user act again. The number orders nothing and stops
-// nothing; the key does that.
+// Optional headers of POST /payments that number a device's payments.
 //
-// A number is kept before its payment is claimed, and a payment that was certainly not
-// charged is released, with its key, so that it can be sent again. Then its number leads
-// nowhere, and the last action is the one with the highest number that leads to a
-// payment. Numbers are read before payments, so an accepted payment that stays is never
-// passed over for an older one, whatever becomes of others meanwhile.
+// A reinstalled app has lost its journal of idempotency keys. If it numbers its payments with a
+// counter, it can call GET /devices/{device}/last-action before it lets the user pay again. The
+// numbers never expire. They neither order nor deduplicate requests; the idempotency key does.
 const (
-	// HeaderDevice names the installation that sends, up to 64 visible ASCII
-	// characters without a comma.
+	// HeaderDevice identifies the device: 1 to 64 visible ASCII characters, without a comma,
+	// slash, backslash or percent sign.
 	HeaderDevice = "Device-Id"
-	// HeaderDeviceAction is the number of the action, from the device's own counter.
+	// HeaderDeviceAction is the value of the device's counter, starting at 1.
 	HeaderDeviceAction = "Device-Action"
 )
 
 const (
 	maxDevice      = 64
 	streamPayments = "payments"
-	// actionsPage is how many actions one read lists; nearly always the first is it.
+	// actionsPage is the page size for listing actions. The first entry is usually the result.
 	actionsPage = 20
 )
 
-// deviceAction is one numbered action of a device; the zero value is none.
+// deviceAction is a numbered action of a device. The zero value means that no headers were sent.
 type deviceAction struct {
 	device string
 	number int64
 }
 
-// isDevice refuses a comma: a proxy may join two header lines, and the list would be
-// another device.
+// isDevice validates a device ID. Commas are rejected because a proxy may join two header lines
+// with one, which would produce a different ID.
 func isDevice(s string) bool {
 	for i := range len(s) {
 		if s[i] <= ' ' || s[i] > '~' || s[i] == ',' {
@@ -54,80 +48,89 @@ func isDevice(s string) bool {
 	return s != "" && len(s) <= maxDevice && isSegment(s)
 }
 
-// readDevice reads the device's headers: both or none, each once.
+// readDevice parses the device headers. Either both appear exactly once, or neither does.
 func readDevice(h http.Header) (deviceAction, error) {
 	device, number := h.Values(HeaderDevice), h.Values(HeaderDeviceAction)
 	if len(device) == 0 && len(number) == 0 {
 		return deviceAction{}, nil
 	}
 	if len(device) != 1 || len(number) != 1 || !isDevice(device[0]) {
-		return deviceAction{}, invalid(HeaderDevice + " and " + HeaderDeviceAction + " come together, once each; the id is 1 to 64 visible ASCII characters that can stand in a URL: no comma, slash, backslash or %")
+		return deviceAction{}, invalid("send " + HeaderDevice + " and " + HeaderDeviceAction +
+			" together, once each; " + deviceIDRule)
 	}
+
 	n, err := strconv.ParseInt(number[0], 10, 64)
 	if err != nil || n < 1 || strconv.FormatInt(n, 10) != number[0] {
-		return deviceAction{}, invalid(HeaderDeviceAction + " is the number of the action, from 1, written with digits only")
+		return deviceAction{}, invalid(HeaderDeviceAction + " must be a positive decimal integer")
 	}
 	return deviceAction{device[0], n}, nil
 }
 
-// acceptedAction is what is kept of an action.
+const deviceIDRule = "a device ID must have 1 to 64 visible ASCII characters and no comma, slash, backslash or %"
+
+// acceptedAction is the stored value of an action.
 type acceptedAction struct {
 	PaymentID retryproof.ID `json:"payment_id"`
 }
 
-// accept keeps which payment has the device's number, before anything is claimed. An
-// older number than the last runs like any other.
+// recordAction links the device's action number to a payment. A number below the latest one is
+// accepted too.
 //
-// The mark's subject is the number. So each number has a mark of its own, which nothing
-// replaces: a second payment under it meets the first one's mark, as a Mismatch. With one
-// subject for the whole line an action that came to nothing would hide those before it;
-// with the payment as subject one number could have two payments.
-func (s *System) accept(ctx context.Context, d deviceAction, scope retryproof.Scope, p Payment) error {
+// Each number is its own subject, so its mark is never replaced and a second payment with that
+// number is a Mismatch. With one subject per device, an action whose payment was released would
+// hide earlier ones. With the payment as the subject, one number could have two payments.
+func (s *System) recordAction(ctx context.Context, d deviceAction, id retryproof.ID, caller string) error {
 	if d.device == "" {
 		return nil
 	}
-	seen, err := s.deps.Store.Effects.Get(ctx, effect.GetParams{Scope: scope, GuardID: p.ID, Now: s.deps.Clock.Now()})
-	if err != nil {
-		return retryproof.Reject(retryproof.CodeUnavailable, "the payment's record cannot be read", err)
+
+	_, err := s.reader.Payment(ctx, id, caller)
+	if err == nil {
+		return nil // a retry or a reused key; the first request recorded its number
 	}
-	if seen.Guard != nil || seen.Key != nil && seen.Key.State != effect.Released {
-		return nil // a repeat, or a key used for something else: its number was kept when it was first used
+	if !isNotFound(err) {
+		return retryproof.Reject(retryproof.CodeUnavailable, "the payment could not be read", err)
 	}
-	got, err := s.deps.Store.Sequences.Apply(ctx, sequence.Write{
-		CounterID: sequence.CounterID{Stream: streamPayments, Caller: p.Caller, Device: d.device},
-		Subject:   strconv.FormatInt(d.number, 10), Version: d.number, Action: string(p.ID), Value: jsonOf(acceptedAction{p.ID}), Now: s.deps.Clock.Now(),
+
+	got, err := sequence.In(s.deps.DB).Apply(ctx, sequence.Write{
+		CounterID: sequence.CounterID{Stream: streamPayments, Caller: caller, Device: d.device},
+		Subject:   strconv.FormatInt(d.number, 10),
+		Version:   d.number,
+		Action:    string(id),
+		Value:     jsonOf(acceptedAction{id}),
+		Now:       s.deps.Clock.Now(),
 	})
 	switch {
 	case err != nil:
 		return retryproof.Reject(retryproof.CodeUnavailable, "the device's action could not be recorded", err)
 	case got.Status == sequence.Mismatch:
-		return invalid("the device has used this number for another payment: ask for its last action, and count on from there")
+		return invalid(HeaderDeviceAction + " was already used for another payment; " +
+			"continue from the counter in GET /devices/{device}/last-action")
 	}
 	return nil
 }
 
-// lastActionBody is the answer to "what was my last action?".
+// lastActionBody is the response of GET /devices/{device}/last-action.
 type lastActionBody struct {
 	Device string `json:"device"`
-	// Action, AcceptedAt and Payment are those of the last action that led to a payment,
-	// null when none did.
+	// Action, AcceptedAt and Payment describe the latest action that has a payment, or are null.
 	Action *int64 `json:"action"`
-	// Counter is the highest number that the device has used: it counts on behind it.
+	// Counter is the highest number that the device has used.
 	Counter    int64        `json:"counter"`
 	AcceptedAt *time.Time   `json:"accepted_at"`
 	Payment    *paymentBody `json:"payment"`
 }
 
-// ownDevice authenticates a buyer, and reads the device of the path.
+// ownDevice authenticates a buyer and validates the device ID in the path.
 func (s *System) ownDevice(r *http.Request) (caller, device string, err error) {
 	device = r.PathValue("device")
 	if caller, err = s.caller(r); err == nil && !isDevice(device) {
-		err = invalid("a device's id is 1 to 64 visible ASCII characters without a comma")
+		err = invalid(deviceIDRule)
 	}
 	return caller, device, err
 }
 
-// lastAction answers "what was my last action?" for one device of the caller.
+// lastAction serves GET /devices/{device}/last-action.
 func (s *System) lastAction(r *http.Request) (any, error) {
 	caller, device, err := s.ownDevice(r)
 	if err != nil {
@@ -136,23 +139,26 @@ func (s *System) lastAction(r *http.Request) (any, error) {
 	return s.lastOf(r.Context(), sequence.CounterID{Stream: streamPayments, Caller: caller, Device: device})
 }
 
-// lastOf walks from the line's highest number down to the first whose payment is there,
-// a page at a time; the walk ends with the request.
-func (s *System) lastOf(ctx context.Context, line sequence.CounterID) (lastActionBody, error) {
-	body := lastActionBody{Device: line.Device}
+// findLastAction scans from the highest number down to the first one that has a payment.
+//
+// A number is recorded before its payment, and a payment that never reached the processor is
+// deleted when its key is released, so some numbers have none. Numbers are read before payments,
+// so an accepted payment is never skipped in favour of an older one.
+func (s *System) lastOf(ctx context.Context, counter sequence.CounterID) (lastActionBody, error) {
+	body := lastActionBody{Device: counter.Device}
 	var after sequence.Mark
 	for {
-		marks, err := s.deps.Store.Sequences.Recent(ctx, line, after, actionsPage)
+		marks, err := s.deps.Store.Sequences.Recent(ctx, counter, after, actionsPage)
 		if err != nil {
 			return body, err
 		}
 		for _, m := range marks {
 			body.Counter = max(body.Counter, m.Version)
-			p, there, err := s.acceptedPayment(ctx, retryproof.ID(m.Action), line.Caller)
+			p, found, err := s.acceptedPayment(ctx, retryproof.ID(m.Action), counter.Caller)
 			if err != nil {
 				return body, err
 			}
-			if there {
+			if found {
 				shown := bodyOf(p)
 				body.Action, body.AcceptedAt, body.Payment = &m.Version, &m.At, &shown
 				return body, nil
@@ -162,16 +168,16 @@ func (s *System) lastOf(ctx context.Context, line sequence.CounterID) (lastActio
 		case len(marks) == actionsPage:
 			after = marks[actionsPage-1]
 		case body.Counter == 0:
-			return body, notFound("nothing of this device was accepted")
+			return body, notFound("no action is recorded for this device")
 		default:
 			return body, nil
 		}
 	}
 }
 
-// acceptedPayment reads the payment that an action led to. One that was released is not
-// there; of one that was voided after that only the refusal is left.
-func (s *System) acceptedPayment(ctx context.Context, id retryproof.ID, caller string) (p Payment, there bool, err error) {
+// acceptedPayment reads the payment of an action. It reports false if the key was released, even
+// if the key was voided afterwards.
+func (s *System) acceptedPayment(ctx context.Context, id retryproof.ID, caller string) (p Payment, found bool, err error) {
 	p, err = s.deps.Store.Ledger.Payment(ctx, id, caller)
 	if retryproof.CodeOf(err) == retryproof.CodeNotFound {
 		return Payment{}, false, nil

@@ -17,8 +17,8 @@ import (
 	pspemulator "github.com/retryproof/retryproof/payments/psp/emulator"
 )
 
-func numbered(key, device, action string) ask {
-	a := ask{key: key, header: http.Header{}}
+func numbered(key, device, action string) request {
+	a := request{key: key, header: http.Header{}}
 	if device != "" {
 		a.header.Set("Device-Id", device)
 	}
@@ -28,14 +28,12 @@ func numbered(key, device, action string) ask {
 	return a
 }
 
-func (w *world) lastAction(device, token string) answer {
+func (w *world) lastAction(device, token string) response {
 	w.t.Helper()
-	return w.send(ask{method: http.MethodGet, path: "/devices/" + device + "/last-action", token: token})
+	return w.send(request{method: http.MethodGet, path: "/devices/" + device + "/last-action", token: token})
 }
 
-// An app that lost its journal learns what it did last before it lets its user act
-// again.
-func TestAReinstalledAppLearnsItsLastAcceptedAction(t *testing.T) {
+func TestLastAction_ReturnsLatestPayment(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	want(t, w.lastAction("D1", ""), http.StatusNotFound, retryproof.CodeNotFound)
@@ -44,11 +42,10 @@ func TestAReinstalledAppLearnsItsLastAcceptedAction(t *testing.T) {
 	want(t, w.send(numbered(keyK1, "D1", "41")), http.StatusCreated, "") // a late copy
 	w.wantLast(42, 42, keyK2, "SUCCEEDED")
 	want(t, w.lastAction("D1", "t-u2"), http.StatusNotFound, retryproof.CodeNotFound) // another caller's D1
-	want(t, w.lastAction("D1", "nobody"), http.StatusUnauthorized, retryproof.CodeUnauthorized)
+	want(t, w.lastAction("D1", "missing"), http.StatusUnauthorized, retryproof.CodeUnauthorized)
 }
 
-// A late original with an older number still runs: its key decides, not its number.
-func TestAnOlderActionRunsAndIsNotTheLast(t *testing.T) {
+func TestLastAction_OlderNumberRunsButIsNotLast(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	want(t, w.send(numbered(keyK2, "D1", "42")), http.StatusCreated, "")
@@ -57,8 +54,7 @@ func TestAnOlderActionRunsAndIsNotTheLast(t *testing.T) {
 	w.wantLast(42, 42, keyK2, "SUCCEEDED")
 }
 
-// A number stays used, even when a later one was used since.
-func TestAnOlderNumberIsNotUsedTwice(t *testing.T) {
+func TestDeviceAction_OlderNumberCannotBeReused(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	want(t, w.send(numbered(keyK1, "D1", "41")), http.StatusCreated, "")
@@ -69,8 +65,8 @@ func TestAnOlderNumberIsNotUsedTwice(t *testing.T) {
 	w.wantLast(42, 42, keyK2, "SUCCEEDED")
 }
 
-// refuseAll lets the processor take no request whose payment is of one of the keys.
-func (w *world) refuseAll(keys ...string) {
+// rejectCharges makes the processor unreachable for the payments with the given keys.
+func (w *world) rejectCharges(keys ...string) {
 	w.psp.set(func(ctx context.Context, r psp.ChargeRequest, next charging) (psp.Charge, error) {
 		for _, key := range keys {
 			if r.Reference == refOf("u1", key) {
@@ -81,12 +77,11 @@ func (w *world) refuseAll(keys ...string) {
 	})
 }
 
-// An action that came to nothing does not hide the one before it.
-func TestAnActionThatWasNotSentIsNotTheLast(t *testing.T) {
+func TestLastAction_SkipsReleasedPayment(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	want(t, w.send(numbered(keyK1, "D1", "41")), http.StatusCreated, "")
-	w.refuseAll(keyK2)
+	w.rejectCharges(keyK2)
 	for range 2 {
 		want(t, w.send(numbered(keyK2, "D1", "42")), http.StatusServiceUnavailable, retryproof.CodeUnavailable)
 		w.wantLast(41, 42, keyK1, "SUCCEEDED")
@@ -99,14 +94,13 @@ func TestAnActionThatWasNotSentIsNotTheLast(t *testing.T) {
 	w.wantCharges(2)
 }
 
-// What was voided never happened and hides nothing; what was declined did.
-func TestAVoidedActionIsNotTheLast(t *testing.T) {
+func TestLastAction_SkipsVoidedButNotDeclined(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	want(t, w.send(numbered(keyK1, "D1", "41")), http.StatusCreated, "")
-	w.refuseAll(keyK2)
+	w.rejectCharges(keyK2)
 	want(t, w.send(numbered(keyK2, "D1", "42")), http.StatusServiceUnavailable, retryproof.CodeUnavailable)
-	wantBodyState(t, w.ask(keyK2), http.StatusOK, "VOID")
+	wantBodyState(t, w.resolveKey(keyK2), http.StatusOK, "VOID")
 	w.wantLast(41, 42, keyK1, "SUCCEEDED")
 	w.psp.set(nil)
 	w.fault(pspemulator.Fault{Do: pspemulator.Decline})
@@ -114,17 +108,15 @@ func TestAVoidedActionIsNotTheLast(t *testing.T) {
 	w.wantLast(43, 43, "another", "FAILED")
 }
 
-// However many actions came to nothing, the one before them is found; and where none
-// led to a payment the counter is known.
-func TestActionsThatCameToNothingLeaveTheCounter(t *testing.T) {
+func TestLastAction_PagesPastReleasedPayments(t *testing.T) {
 	t.Parallel()
 	for _, n := range []int{1, 19, 20, 21, 40, 41} {
 		w := newWorld(t)
 		var keys []string
 		for i := range n {
-			keys = append(keys, fmt.Sprint("refused-", i))
+			keys = append(keys, fmt.Sprint("rejected-", i))
 		}
-		w.refuseAll(keys...)
+		w.rejectCharges(keys...)
 		for i, key := range keys {
 			want(t, w.send(numbered(key, "D1", fmt.Sprint(5+i))), http.StatusServiceUnavailable, retryproof.CodeUnavailable)
 		}
@@ -140,23 +132,21 @@ func TestActionsThatCameToNothingLeaveTheCounter(t *testing.T) {
 	}
 }
 
-// Two actions of one device at once: whichever is refused, while the other is worked on
-// or after it, the other is the last.
-func TestOfTwoActionsAtOnceTheOneThatStaysIsTheLast(t *testing.T) {
+func TestLastAction_ConcurrentActionIsReleased(t *testing.T) {
 	t.Parallel()
-	for _, refused := range []string{keyK1, keyK2} {
+	for _, rejected := range []string{keyK1, keyK2} {
 		w := newWorld(t)
 		numbers := map[string]int64{keyK1: 41, keyK2: 42}
 		stays := keyK1
-		if refused == keyK1 {
+		if rejected == keyK1 {
 			stays = keyK2
 		}
 		w.psp.set(func(ctx context.Context, r psp.ChargeRequest, next charging) (psp.Charge, error) {
 			if r.Reference != refOf("u1", stays) {
 				return psp.Charge{}, retryproof.Reject(retryproof.CodeUnavailable, "connection refused", nil)
 			}
-			want(t, w.send(numbered(refused, "D1", fmt.Sprint(numbers[refused]))), http.StatusServiceUnavailable, retryproof.CodeUnavailable)
-			w.wantLast(numbers[stays], max(numbers[stays], numbers[refused]), stays, "PROCESSING")
+			want(t, w.send(numbered(rejected, "D1", fmt.Sprint(numbers[rejected]))), http.StatusServiceUnavailable, retryproof.CodeUnavailable)
+			w.wantLast(numbers[stays], max(numbers[stays], numbers[rejected]), stays, "PROCESSING")
 			return next(ctx, r)
 		})
 		want(t, w.send(numbered(stays, "D1", fmt.Sprint(numbers[stays]))), http.StatusCreated, "")
@@ -164,21 +154,21 @@ func TestOfTwoActionsAtOnceTheOneThatStaysIsTheLast(t *testing.T) {
 	}
 }
 
-// While many actions of one device come to nothing and many are paid, the answer is
-// never behind what was paid before the question.
-func TestLastActionNeverGoesBackUnderConcurrency(t *testing.T) {
+// Under concurrent successful and released payments, the result is never older than a payment that
+// succeeded before the request.
+func TestLastAction_NeverGoesBack(t *testing.T) {
 	t.Parallel()
 	const n = 24
 	w := newWorld(t)
-	var keys, refused []string
+	var keys, rejected []string
 	for i := range n {
 		keys = append(keys, fmt.Sprint("key-", i))
 		if i%3 != 0 {
-			refused = append(refused, keys[i])
+			rejected = append(rejected, keys[i])
 		}
 	}
-	w.refuseAll(refused...)
-	var paid atomic.Int64 // the highest number that was answered 201
+	w.rejectCharges(rejected...)
+	var paid atomic.Int64 // the highest number that received 201
 	var wg sync.WaitGroup
 	for sender := range 2 {
 		wg.Go(func() {
@@ -223,20 +213,20 @@ func (w *world) wantLast(action, counter int64, key, state string) {
 	}
 }
 
-func TestANumberUsedTwiceRunsNothing(t *testing.T) {
+func TestDeviceAction_ReusedNumberChargesNothing(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	want(t, w.send(numbered(keyK1, "D1", "41")), http.StatusCreated, "")
 	want(t, w.send(numbered(keyK2, "D1", "41")), http.StatusBadRequest, retryproof.CodeInvalid)
 	w.wantCharges(1)
-	want(t, w.send(numbered(keyK2, "D1", "42")), http.StatusCreated, "") // the key was let go
+	want(t, w.send(numbered(keyK2, "D1", "42")), http.StatusCreated, "") // the key is still unused
 	w.wantState(keyK2, effect.Succeeded)
 }
 
-func TestBrokenDeviceHeadersAreRefusedBeforeAnythingIsClaimed(t *testing.T) {
+func TestDeviceAction_InvalidHeadersClaimNothing(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
-	for _, bad := range []ask{numbered(keyK1, "D1", ""), numbered(keyK1, "", "41"), numbered(keyK1, "D1", "0"), numbered(keyK1, "D1", "-1"),
+	for _, bad := range []request{numbered(keyK1, "D1", ""), numbered(keyK1, "", "41"), numbered(keyK1, "D1", "0"), numbered(keyK1, "D1", "-1"),
 		numbered(keyK1, "D1", "041"), numbered(keyK1, "D1", "x"), numbered(keyK1, "D 1", "1"), numbered(keyK1, strings.Repeat("D", 65), "1"),
 		numbered(keyK1, "D1", "9223372036854775808")} {
 		want(t, w.send(bad), http.StatusBadRequest, retryproof.CodeInvalid)
@@ -246,9 +236,7 @@ func TestBrokenDeviceHeadersAreRefusedBeforeAnythingIsClaimed(t *testing.T) {
 	}
 }
 
-// A request that is refused for its key leaves no number behind it: the last action stays
-// the last, and the number can be used by the corrected request.
-func TestARefusedRequestUsesNoNumber(t *testing.T) {
+func TestDeviceAction_RejectedRequestUsesNoNumber(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	want(t, w.send(numbered(keyK1, "D1", "1")), http.StatusCreated, "")
@@ -256,7 +244,7 @@ func TestARefusedRequestUsesNoNumber(t *testing.T) {
 	reused := numbered(keyK1, "D1", "3")
 	reused.amount = 3500
 	want(t, w.send(reused), http.StatusUnprocessableEntity, retryproof.CodeKeyReused)
-	want(t, w.send(numbered(keyK1, "D1", "3")), http.StatusCreated, "") // a repeat under another number
+	want(t, w.send(numbered(keyK1, "D1", "3")), http.StatusCreated, "") // a retry with another number
 	if got := w.lastAction("D1", ""); !strings.Contains(got.body, `"action":2`) || !strings.Contains(got.body, string(idOf("u1", keyK2))) {
 		t.Errorf("got %s, want action 2", got.body)
 	}

@@ -1,21 +1,25 @@
-// Package payments is the system of this repository: a payment from the tap to
-// the notification, composed of the module's packages. The same composition runs
-// in production and in the simulator; they differ in [Deps] only.
+// Package payments is a payment service built on the public API of package retryproof. The same
+// code runs in production and in the simulator; only [Deps] differs.
 //
-// One payment: POST /payments claims the caller's key and records the payment
-// PENDING (idempotency, effect); the card is charged under a key derived from the
-// payment (psp); one transaction makes it SUCCEEDED with its journal entry and its
-// event (effect, ledger); a relay publishes the event (outbox); a worker credits
-// the merchant and records the notification, once per event (inbox), and sends it
-// (notify). What ends without an answer is UNKNOWN until the resolver or the
-// processor's webhook brings evidence (resolve).
+// A payment takes these steps:
 //
-// Promises, per payment: at most one charge, one credit, one notification on the
-// screen, whatever is repeated, lost, late or killed; and, once the faults end,
-// exactly one of each for a SUCCEEDED payment.
+//  1. POST /payments claims the idempotency key and records the payment as PENDING.
+//  2. The "charge" operation calls the card processor with a key derived from the payment ID.
+//  3. One transaction marks the payment SUCCEEDED, posts its journal entry and writes its event
+//     to the transactional outbox.
+//  4. A relay publishes the event to the queue.
+//  5. The "merchant-credit" subscription credits the merchant and records a notification, once
+//     per event, and then sends the notification.
 //
-// Does not promise: one send of anything. Charges, events and notifications are
-// sent again under the same name, and whoever receives them recognises it.
+// If the processor's response is lost, the payment is UNKNOWN until recovery, a webhook, a
+// reconciliation or an operator provides evidence. Refunds take the same steps.
 //
-// Crash points: see docs/FAILURES.md, which lists what each leaves behind.
+// Guarantees: each payment has at most one charge, one credit and one visible notification,
+// despite retries, lost or delayed messages and crashes. Once the faults stop, a SUCCEEDED payment
+// has exactly one of each.
+//
+// Delivery is at least once: charges, events and notifications may be sent again with the same ID,
+// and the receiver deduplicates them.
+//
+// docs/FAILURES.md lists the crash points and the state that each leaves.
 package payments

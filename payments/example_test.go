@@ -19,20 +19,20 @@ func Example() {
 	phones, _ := pushemulator.New(ctx, pushemulator.Config{})
 	queue, _ := queuememory.New(clock.System(), queuememory.Config{})
 	system, err := payments.New(payments.Deps{
-		Store: payments.In(memory.New()), Queue: queue, PSP: pspemulator.Direct{Core: core}, Push: phones,
+		DB: memory.New(), Queue: queue, PSP: pspemulator.Direct{Core: core}, Push: phones,
 		Authenticate: func(token string) (string, bool) { return "u1", token == "secret" },
 	}, payments.Config{})
 	if err != nil {
 		fmt.Println(err)
 		return
 	}
-	pay := ask{key: "one-key-per-tap", token: "secret"} // POST /payments, 30.00 USD for m1
+	pay := request{key: "one-key-per-tap", token: "secret"} // POST /payments, 30.00 USD for m1
 	for range 2 {
-		answer := httptest.NewRecorder()
-		system.Handler().ServeHTTP(answer, pay.request())
-		fmt.Println(answer.Code, "replayed:", answer.Header().Get("Idempotency-Replayed") == "true")
+		response := httptest.NewRecorder()
+		system.Handler().ServeHTTP(response, pay.request())
+		fmt.Println(response.Code, "replayed:", response.Header().Get("Idempotency-Replayed") == "true")
 	}
-	_, _ = system.RelayOnce(ctx, 0) // worker.Run does this forever
+	_, _ = system.RelayOnce(ctx, 0) // system.Run calls these steps in a loop
 	_, _ = system.WorkOnce(ctx)
 	fmt.Println(len(core.Charges()), "charge,", phones.Totals().Shown, "notification")
 	// Output:

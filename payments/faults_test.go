@@ -18,15 +18,14 @@ import (
 // charging runs a charge.
 type charging func(ctx context.Context, r psp.ChargeRequest) (psp.Charge, error)
 
-// processor is the way to the payment company: it counts what is asked, and a
-// test may put something around the charges.
+// processor wraps the emulator. It counts calls, and tests can intercept charges and refunds.
 type processor struct {
 	pspemulator.Direct
 	mu     sync.Mutex
 	calls  map[string]int
-	asked  []psp.ChargeRequest
+	sent  []psp.ChargeRequest
 	around func(ctx context.Context, r psp.ChargeRequest, next charging) (psp.Charge, error)
-	// refunds are the refund requests; aroundRefund is as around.
+	// refunds are the refund requests, and aroundRefund intercepts them.
 	refunds      []psp.RefundRequest
 	aroundRefund func(ctx context.Context, r psp.RefundRequest, next refunding) (psp.Refund, error)
 }
@@ -76,16 +75,16 @@ func (p *processor) count(call string) int {
 func (p *processor) requests() []psp.ChargeRequest {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return append([]psp.ChargeRequest(nil), p.asked...)
+	return append([]psp.ChargeRequest(nil), p.sent...)
 }
 
 func (p *processor) Charge(ctx context.Context, r psp.ChargeRequest) (psp.Charge, error) {
 	p.mu.Lock()
 	p.calls["charge"]++
-	p.asked = append(p.asked, r)
+	p.sent = append(p.sent, r)
 	around := p.around
 	p.mu.Unlock()
-	// A caller who hangs up does not stop a payment company.
+	// The processor completes a charge even if its caller disconnects.
 	next := func(ctx context.Context, r psp.ChargeRequest) (psp.Charge, error) {
 		return p.Direct.Charge(context.WithoutCancel(ctx), r)
 	}
@@ -109,9 +108,9 @@ func (p *processor) Find(ctx context.Context, reference string) ([]psp.Charge, e
 	return p.Direct.Find(ctx, reference)
 }
 
-var errNoAnswer = &retryproof.Error{Code: pspemulator.CodeNoResponse, Message: "nobody answered"}
+var errNoResponse = &retryproof.Error{Code: pspemulator.CodeNoAnswer, Message: "no response"}
 
-// silence charges and lets the caller wait for an answer until its deadline.
+// silence charges the card and never responds.
 func (w *world) silence(ctx context.Context, r psp.ChargeRequest, next charging) (psp.Charge, error) {
 	if _, err := next(ctx, r); err != nil {
 		return psp.Charge{}, err
@@ -122,114 +121,78 @@ func (w *world) silence(ctx context.Context, r psp.ChargeRequest, next charging)
 // hang waits until the caller gives up.
 func (w *world) hang(ctx context.Context) error {
 	_ = w.clock.Sleep(ctx, time.Hour)
-	return errNoAnswer
+	return errNoResponse
 }
 
-// effects is a store between two hooks: before may refuse, after may lose the
-// answer. A process that died has a before that refuses everything.
-type effects struct {
-	effect.Store
+// The names of the library's transactions that tests inject faults into.
+const (
+	opBegin      = "operation.begin"
+	opTransition = "operation.transition"
+	opRelease    = "operation.release"
+)
+
+var errDatabase = store.Unavailable(errors.New("injected database outage"))
+
+// faultyDB runs hooks around each database call. An error from before rejects the call, and an
+// error from after replaces its acknowledgement. op is the update's name, "read TABLE" or
+// "list TABLE".
+type faultyDB struct {
+	store.DB
 	before, after func(op string) error
 }
 
-func around[T any](e effects, op string, ask func() (T, error)) (T, error) {
-	var none T
-	if e.before != nil {
-		if err := e.before(op); err != nil {
-			return none, err
+// failing returns a database in which every call with the given name returns err.
+func failing(db store.DB, name string, err error) store.DB {
+	return faultyDB{DB: db, before: func(op string) error {
+		if op == name {
+			return err
+		}
+		return nil
+	}}
+}
+
+func (db faultyDB) call(op string, run func() ([]store.Row, error)) ([]store.Row, error) {
+	if db.before != nil {
+		if err := db.before(op); err != nil {
+			return nil, err
 		}
 	}
-	got, err := ask()
-	if err == nil && e.after != nil {
-		if err := e.after(op); err != nil {
-			return none, err
+
+	rows, err := run()
+	if err == nil && db.after != nil {
+		err = db.after(op)
+	}
+	return rows, err
+}
+
+func (db faultyDB) Update(ctx context.Context, op store.Op) error {
+	_, err := db.call(op.Name, func() ([]store.Row, error) { return nil, db.DB.Update(ctx, op) })
+	return err
+}
+
+func (db faultyDB) Read(ctx context.Context, keys ...store.Key) ([]store.Row, error) {
+	return db.call("read "+keys[0].Table.Name, func() ([]store.Row, error) { return db.DB.Read(ctx, keys...) })
+}
+
+func (db faultyDB) List(ctx context.Context, l store.List) ([]store.Row, error) {
+	return db.call("list "+l.Table.Name, func() ([]store.Row, error) { return db.DB.List(ctx, l) })
+}
+
+// useKeyStore moves the claims to a separate database, which is unavailable while *down is true.
+func (w *world) useKeyStore(down *bool) {
+	w.keyStore = memory.New()
+	w.deps.KeyStore = faultyDB{DB: w.keyStore, before: func(string) error {
+		if down != nil && *down {
+			return errDatabase
 		}
-	}
-	return got, err
+		return nil
+	}}
 }
 
-func (e effects) Begin(ctx context.Context, b effect.BeginParams) (effect.Seen, error) {
-	return around(e, "begin", func() (effect.Seen, error) { return e.Store.Begin(ctx, b) })
-}
-
-func (e effects) TakeOver(ctx context.Context, a effect.TakeOverParams) (effect.Seen, error) {
-	return around(e, "adopt", func() (effect.Seen, error) { return e.Store.TakeOver(ctx, a) })
-}
-
-func (e effects) Transition(ctx context.Context, s effect.TransitionParams) (effect.TransitionResult, error) {
-	return around(e, "settle", func() (effect.TransitionResult, error) { return e.Store.Transition(ctx, s) })
-}
-
-func (e effects) Complete(ctx context.Context, c effect.Completion) (bool, error) {
-	return around(e, "complete", func() (bool, error) { return e.Store.Complete(ctx, c) })
-}
-
-func (e effects) Release(ctx context.Context, r effect.ReleaseParams) (bool, error) {
-	return around(e, "release", func() (bool, error) { return e.Store.Release(ctx, r) })
-}
-
-func (e effects) Get(ctx context.Context, l effect.GetParams) (effect.Seen, error) {
-	return around(e, "look", func() (effect.Seen, error) { return e.Store.Get(ctx, l) })
-}
-
-// keys is a key store that may be away.
-type keys struct {
-	effect.Keys
-	away func() error
-}
-
-func (k keys) ClaimKey(ctx context.Context, b effect.BeginParams) (*effect.KeyRecord, error) {
-	if err := k.away(); err != nil {
-		return nil, err
-	}
-	return k.Keys.ClaimKey(ctx, b)
-}
-
-func (k keys) TakeOverKey(ctx context.Context, a effect.TakeOverParams) (*effect.KeyRecord, error) {
-	if err := k.away(); err != nil {
-		return nil, err
-	}
-	return k.Keys.TakeOverKey(ctx, a)
-}
-
-func (k keys) CompleteKey(ctx context.Context, c effect.Completion) (bool, error) {
-	if err := k.away(); err != nil {
-		return false, err
-	}
-	return k.Keys.CompleteKey(ctx, c)
-}
-
-func (k keys) ReleaseKey(ctx context.Context, r effect.ReleaseParams) error {
-	if err := k.away(); err != nil {
-		return err
-	}
-	return k.Keys.ReleaseKey(ctx, r)
-}
-
-func (k keys) LookKey(ctx context.Context, l effect.GetParams) (*effect.KeyRecord, error) {
-	if err := k.away(); err != nil {
-		return nil, err
-	}
-	return k.Keys.LookKey(ctx, l)
-}
-
-// guards is a guard store whose inserts may fail.
-type guards struct {
-	effect.Guards
-	record func() error
-}
-
-func (g guards) RecordGuard(ctx context.Context, b effect.BeginParams) (*effect.Guard, error) {
-	if err := g.record(); err != nil {
-		return nil, err
-	}
-	return g.Guards.RecordGuard(ctx, b)
-}
-
-// crash is the panic of a process that dies.
+// crash is the panic value that simulates a process crash.
 type crash struct{}
 
-// dies runs a step of a process that dies in it.
+// dies runs step and checks that it crashes.
 func dies(w *world, step func()) {
 	w.t.Helper()
 	defer func() {
@@ -240,21 +203,8 @@ func dies(w *world, step func()) {
 	step()
 }
 
-// diesBeforeDelete is an outbox whose process dies between the queue's answer and
-// the delete.
-type diesBeforeDelete struct{ outbox.Store }
-
-func (diesBeforeDelete) Finish(context.Context, outbox.FinishParams) ([]outbox.Row, error) {
-	panic(crash{})
-}
-
-// diesBeforeMark is a store whose process dies between a push and its mark.
-type diesBeforeMark struct{ notify.Store }
-
-func (diesBeforeMark) MarkSent(context.Context, notify.Key, time.Time) (bool, error) { panic(crash{}) }
-
-// dyingQueue is the queue of a process that has died in a follow-up: a panic there is
-// survived, a crash ends nothing any more.
+// dyingQueue is the queue of a crashed process. The consumer recovers a handler's panic, so the
+// crash is raised again when it tries to return the message.
 type dyingQueue struct{ queue.Queue }
 
 func (dyingQueue) Nack(context.Context, queue.Delivery, time.Duration) error { panic(crash{}) }
@@ -292,7 +242,7 @@ func (q *flakyQueue) Ack(ctx context.Context, d queue.Delivery) (bool, error) {
 	q.finishesToFail--
 	q.mu.Unlock()
 	if fail {
-		return false, errors.New("the queue did not answer the delete")
+		return false, errors.New("the acknowledgement timed out")
 	}
 	return q.Queue.Ack(ctx, d)
 }

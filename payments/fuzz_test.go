@@ -14,7 +14,7 @@ import (
 	"github.com/retryproof/retryproof/payments/psp"
 )
 
-// What is accepted is an amount in its bounds; the rest is the client's mistake.
+// An accepted amount is within the limits, and every error is CodeInvalid.
 func FuzzParseRefund(f *testing.F) {
 	for _, s := range []string{`{"amount":1000}`, `{"amount":1e3}`, `{"amount":-0}`, `{"amount":1,"amount":2}`, `{"amount":99999999}`, `{"amount":100000000}`, "[]", "", "\xff", `{"x":{"amount":1}}`} {
 		f.Add([]byte(s))
@@ -25,26 +25,26 @@ func FuzzParseRefund(f *testing.F) {
 		case err == nil && (amount < 1 || amount > 99_999_999 || !utf8.Valid(body)):
 			t.Errorf("%q: got %d", body, amount)
 		case err != nil && (retryproof.CodeOf(err) != retryproof.CodeInvalid || retryproof.OutcomeOf(err) != retryproof.NotDone):
-			t.Errorf("%q: got %v, want it refused", body, err)
+			t.Errorf("%q: got %v, want it rejected", body, err)
 		}
 	})
 }
 
-// A verdict that is accepted passes resolve's check and can be kept.
-func FuzzParseVerdict(f *testing.F) {
+// An accepted resolution has a final state and a reason that can be stored.
+func FuzzParseResolution(f *testing.F) {
 	for _, s := range []string{`{"state":"SUCCEEDED","reference":"ch_1","reason":"x"}`, `{"state":"VOID","reason":"a\nb"}`, `{"state":"FAILED","reason":"\u0000"}`, `{"state":1}`, `{}`, `{"a":1,"a":1}`, "null", "\xff"} {
 		f.Add([]byte(s))
 	}
 	f.Fuzz(func(t *testing.T, body []byte) {
-		v, err := parseVerdict(body)
+		v, err := parseResolution(body)
 		if err != nil {
 			if retryproof.CodeOf(err) != retryproof.CodeInvalid || retryproof.OutcomeOf(err) != retryproof.NotDone {
-				t.Errorf("%q: got %v, want it refused", body, err)
+				t.Errorf("%q: got %v, want it rejected", body, err)
 			}
 			return
 		}
-		if err := (resolve.Verdict{ID: "pay_1", By: "operator alice", Reason: v.Reason, Finish: effect.Finish{State: v.State}}).Check(); err != nil {
-			t.Errorf("%q: %v", body, err)
+		if !v.State.Final() || v.Reason == "" || len(v.Reason) > maxReason || retryproof.CheckText("reason", v.Reason) != nil {
+			t.Errorf("%q: accepted %+v", body, v)
 		}
 		if len(v.Reference) > MaxFieldBytes || (v.State == effect.Succeeded) && v.Reference == "" {
 			t.Errorf("%q: got the reference %q", body, v.Reference)
@@ -52,7 +52,7 @@ func FuzzParseVerdict(f *testing.F) {
 	})
 }
 
-// A cursor is read as it was written, whatever the id holds.
+// A cursor round-trips for any ID.
 func FuzzCursor(f *testing.F) {
 	f.Add("pay_1:cancel", int64(1_772_600_767_000_000))
 	f.Add("x", int64(-1))
@@ -74,7 +74,7 @@ func FuzzCursor(f *testing.F) {
 	})
 }
 
-func TestTheEventsOfRefundsAreOfNoPayment(t *testing.T) {
+func TestPaymentOf_IgnoresRefundEvents(t *testing.T) {
 	t.Parallel()
 	for event, want := range map[string]retryproof.ID{
 		"pay_1:SUCCEEDED": "pay_1", "pay_1:cancel:SUCCEEDED": "", "ref_1:SUCCEEDED": "", "pay_1": "", "": "", strings.Repeat(":", 3): "",
@@ -85,8 +85,7 @@ func TestTheEventsOfRefundsAreOfNoPayment(t *testing.T) {
 	}
 }
 
-// A device's number that is accepted is written as it was read; the rest is the client's
-// mistake.
+// An accepted action number is in canonical form, and every error is CodeInvalid.
 func FuzzReadDevice(f *testing.F) {
 	for _, s := range [][2]string{{"d1", "41"}, {"d1", "0"}, {"d 1", "1"}, {"", "1"}, {"d1", "+1"}, {"d1", "01"}, {"d1", "9223372036854775808"}, {"\xff", "1"}} {
 		f.Add(s[0], s[1])
@@ -97,7 +96,7 @@ func FuzzReadDevice(f *testing.F) {
 		case err == nil && (got.device != device || device == "" || len(device) > maxDevice || got.number < 1 || strconv.FormatInt(got.number, 10) != number):
 			t.Errorf("%q %q: got %+v", device, number, got)
 		case err != nil && (retryproof.CodeOf(err) != retryproof.CodeInvalid || retryproof.OutcomeOf(err) != retryproof.NotDone):
-			t.Errorf("%q %q: got %v, want it refused", device, number, err)
+			t.Errorf("%q %q: got %v, want it rejected", device, number, err)
 		}
 	})
 }

@@ -19,13 +19,13 @@ import (
 	"github.com/retryproof/retryproof/queue"
 )
 
-// The hops of the table, in the order of the path.
+// The hops that a payment passes through.
 const (
 	hopPhone    = "phone"
 	hopAPI      = "payment API"
 	hopPSP      = "card processor"
 	hopLedger   = "ledger"
-	hopResolver = "resolver"
+	hopRecovery = "recovery"
 	hopWebhook  = "webhook"
 	hopRelay    = "outbox relay"
 	hopQueue    = "queue"
@@ -33,50 +33,7 @@ const (
 	hopPush     = "push provider"
 )
 
-// maxSightings bounds what is kept in memory between two flushes; what comes on
-// top is not counted.
-const maxSightings = 100_000
-
-// sightings gathers counts in memory, so that counting costs the hot path no
-// write. A crash loses what was not flushed: the table explains, it guards
-// nothing.
-type sightings struct {
-	mu      sync.Mutex
-	entries []HopCount
-}
-
-// saw notes what a hop saw. The store adds up what is noted twice.
-func (s *System) saw(id retryproof.ID, hop, what string) {
-	if id == "" {
-		return
-	}
-	now := s.deps.Clock.Now()
-	t := &s.sightings
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if len(t.entries) < maxSightings {
-		t.entries = append(t.entries, HopCount{PaymentID: id, Hop: hop, What: what, N: 1, At: now})
-	}
-}
-
-// flushSightings writes the gathered counts. What cannot be written is dropped.
-func (s *System) flushSightings(ctx context.Context) (int, error) {
-	t := &s.sightings
-	t.mu.Lock()
-	entries := t.entries
-	t.entries = nil
-	t.mu.Unlock()
-	const batch = 500
-	for part := range slices.Chunk(entries, batch) {
-		if err := s.deps.Store.Hops.AddHopCounts(ctx, part); err != nil {
-			return 0, err
-		}
-	}
-	return 0, nil
-}
-
-// paymentOf is the payment that an event id was derived from; empty for the events of
-// refunds, which are no part of the payment's path.
+// paymentOf returns the payment ID in the ID of a payment.succeeded event, or "" for other events.
 func paymentOf(eventID string) retryproof.ID {
 	id, what, _ := strings.Cut(eventID, ":")
 	if what != "SUCCEEDED" || !strings.HasPrefix(id, "pay_") {
@@ -85,37 +42,37 @@ func paymentOf(eventID string) retryproof.ID {
 	return retryproof.ID(id)
 }
 
-// Hop is one line of the hop table of a payment.
+// Hop is one row of GET /payments/{id}/hops: what one component knows about a payment.
 type Hop struct {
-	// Hop is the hop's name.
+	// Hop is the component's name.
 	Hop string `json:"hop"`
-	// ID is what the hop knows the payment by.
+	// ID is the identifier that the component uses for the payment.
 	ID string `json:"id"`
-	// Guard says what stops a repeat there, and Memory for how long.
-	Guard  string `json:"guard"`
-	Memory string `json:"memory"`
-	// State is what the hop holds now; empty when it holds nothing.
+	// Guard describes how the component stops duplicates, and Retention for how long.
+	Guard     string `json:"guard"`
+	Retention string `json:"retention"`
+	// State is the component's current state for the payment, if it has one.
 	State string `json:"state,omitempty"`
-	// Saw counts what passed: requests, duplicates dropped.
-	Saw map[string]int64 `json:"saw"`
-	// LastAt is when it saw something last.
+	// Counts holds counters such as "first requests" and "duplicates dropped".
+	Counts map[string]int64 `json:"counts"`
+	// LastAt is when a counter last changed.
 	LastAt *time.Time `json:"last_at,omitempty"`
-	// Messages are what the push providers said, one for each device.
+	// Messages holds the push provider's result for each device.
 	Messages []HopMessage `json:"messages,omitempty"`
 }
 
-// HopMessage is the notification on one device.
+// HopMessage is the delivery status of a notification on one device.
 type HopMessage struct {
 	Device   string         `json:"device"`
 	Provider string         `json:"provider"`
 	State    delivery.State `json:"state"`
-	// MessageID is the provider's name of the message, and Replaces what it takes the place of
-	// on the screen.
+	// MessageID is the provider's ID for the message. Replaces is its collapse key: the message
+	// replaces any earlier one with that key on the device.
 	MessageID string `json:"message_id,omitempty"`
 	Replaces  string `json:"replaces,omitempty"`
 }
 
-// messages are what became of an event's notification on each device.
+// messages returns the delivery status of a notification on each device.
 func (s *System) messages(ctx context.Context, id string) ([]HopMessage, error) {
 	known, ok := s.deps.Push.(Devices)
 	if !ok {
@@ -129,59 +86,119 @@ func (s *System) messages(ctx context.Context, id string) ([]HopMessage, error) 
 	return out, err
 }
 
-// hops builds the table from the derived ids, the stored state and the sightings.
+// hops builds a payment's hop table from its derived IDs, stored state and counters.
 func (s *System) hops(ctx context.Context, p Payment) ([]Hop, error) {
-	seen, err := s.deps.Store.Hops.HopCounts(ctx, p.ID)
+	row, err := hopCounts.Find(ctx, s.deps.DB, store.S(p.ID))
 	if err != nil {
 		return nil, err
 	}
-	event := p.ID.Sub("SUCCEEDED")
-	intent, err := s.deps.Store.Notify.Get(ctx, notify.Key{EventID: event, Channel: channelPush})
+	counters, err := row.decode()
 	if err != nil {
 		return nil, err
 	}
-	notified := ""
-	if intent != nil {
-		notified = string(intent.State)
-	}
-	messages, err := s.messages(ctx, p.Key("SUCCEEDED"))
+	push, err := s.pushHop(ctx, p)
 	if err != nil {
 		return nil, err
 	}
-	queueGuard, queueMemory := guardOf(s.deps.Queue.Features())
-	table := []Hop{
-		{Hop: hopPhone, ID: "the key in the phone's journal", Guard: "one key per intent; only a definite no lets it go", Memory: "until it is forgotten there"},
-		{Hop: hopAPI, ID: string(p.ID), Guard: "claim on (endpoint, caller, key), fingerprint compared", Memory: spell(s.config.ResponseTTL) + " after the answer"},
-		{Hop: hopLedger, ID: string(p.ID), Guard: "payment row, unique on (endpoint, caller, key)", Memory: "as long as the payment", State: string(p.State)},
-		{Hop: hopPSP, ID: p.Key("charge"), Guard: "the PSP's idempotency key; its reference afterwards", Memory: spell(s.config.PSPWindow), State: p.ChargeID},
-		{Hop: hopResolver, ID: p.Key("charge"), Guard: "compare-and-set on state and lease", Memory: "as long as the payment"},
-		{Hop: hopWebhook, ID: "the PSP's event id", Guard: "inbox on (consumer, source, event id), allowed moves", Memory: spell(s.config.InboxRetention)},
-		{Hop: hopRelay, ID: event, Guard: "stored event id, deleted after the queue's answer", Memory: "until the queue has it"},
-		{Hop: hopQueue, ID: p.Key("SUCCEEDED"), Guard: queueGuard, Memory: queueMemory},
-		{Hop: hopWorker, ID: event, Guard: "inbox on (consumer, source, event id)", Memory: spell(s.config.InboxRetention)},
-		{Hop: hopPush, ID: p.Key(), Guard: "intent (event, channel); replace id on the screen", Memory: "as long as the intent", State: notified, Messages: messages},
-	}
+
+	table := append(s.describeHops(p), push)
 	for i := range table {
-		table[i].Saw = map[string]int64{}
-		for _, sighting := range seen {
-			if sighting.Hop == table[i].Hop {
-				table[i].Saw[sighting.What] = sighting.N
-				if last := table[i].LastAt; last == nil || sighting.At.After(*last) {
-					table[i].LastAt = &sighting.At
-				}
+		hop := &table[i]
+		hop.Counts = map[string]int64{}
+		for name, counter := range counters[hop.Hop] { // order: irrelevant to a maximum
+			hop.Counts[name] = counter[0]
+			if at := time.UnixMicro(counter[1]).UTC(); hop.LastAt == nil || at.After(*hop.LastAt) {
+				hop.LastAt = &at
 			}
 		}
-		if table[i].Hop == hopPSP {
+
+		if hop.Hop == hopPSP {
 			if n, known := s.chargesOf(ctx, p); known {
-				table[i].Saw["charges"] = n
+				hop.Counts["charges"] = n
 			}
 		}
 	}
 	return table, nil
 }
 
-// chargesOf counts the payment's charges: at the PSP, where the truth is, when the
-// configuration allows the question; else as the ledger knows them.
+// describeHops returns the rows before the push provider, without counters.
+func (s *System) describeHops(p Payment) []Hop {
+	const permanent = "as long as the payment"
+	event := p.ID.Sub("SUCCEEDED")
+	queueGuard, queueRetention := guardOf(s.deps.Queue.Features())
+
+	return []Hop{{
+		Hop:       hopPhone,
+		ID:        "the key in the phone's journal",
+		Guard:     "one key per payment, reused until the outcome is final",
+		Retention: "until the client deletes it",
+	}, {
+		Hop:       hopAPI,
+		ID:        string(p.ID),
+		Guard:     "claim on (endpoint, caller, key), with a fingerprint check",
+		Retention: spell(s.config.ResponseTTL) + " after the response",
+	}, {
+		Hop:       hopLedger,
+		ID:        string(p.ID),
+		Guard:     "payment row, unique on (endpoint, caller, key)",
+		Retention: permanent,
+		State:     string(p.State),
+	}, {
+		Hop:       hopPSP,
+		ID:        p.Key(operationCharge),
+		Guard:     "the processor's idempotency key, then lookup by reference",
+		Retention: spell(s.config.PSPWindow),
+		State:     p.ChargeID,
+	}, {
+		Hop:       hopRecovery,
+		ID:        p.Key(operationCharge),
+		Guard:     "compare-and-set on state and lease",
+		Retention: permanent,
+	}, {
+		Hop:       hopWebhook,
+		ID:        "the processor's event ID",
+		Guard:     "inbox on (consumer, source, event ID); valid state transitions only",
+		Retention: spell(s.config.InboxRetention),
+	}, {
+		Hop:       hopRelay,
+		ID:        event,
+		Guard:     "stored event ID, reused for every send",
+		Retention: "until the queue acknowledges it",
+	}, {
+		Hop:       hopQueue,
+		ID:        p.Key("SUCCEEDED"),
+		Guard:     queueGuard,
+		Retention: queueRetention,
+	}, {
+		Hop:       hopWorker,
+		ID:        event,
+		Guard:     "inbox on (consumer, source, event ID)",
+		Retention: spell(s.config.InboxRetention),
+	}}
+}
+
+func (s *System) pushHop(ctx context.Context, p Payment) (Hop, error) {
+	hop := Hop{
+		Hop:       hopPush,
+		ID:        p.Key(),
+		Guard:     "one notification per (event, channel); collapse key on the device",
+		Retention: spell(s.config.HistoryRetention),
+	}
+
+	notification, err := s.notification(ctx, p.ID.Sub("SUCCEEDED"))
+	if err != nil {
+		return Hop{}, err
+	}
+	if notification != nil {
+		hop.State = string(notification.State)
+	}
+
+	hop.Messages, err = s.messages(ctx, p.Key("SUCCEEDED"))
+	return hop, err
+}
+
+// chargesOf counts a payment's successful charges, at the processor if Config.HopsQueryPSP is set
+// and otherwise from the payment's state. It reports false if the count is unknown.
 func (s *System) chargesOf(ctx context.Context, p Payment) (int64, bool) {
 	if !s.config.HopsQueryPSP {
 		if p.State == effect.Succeeded {
@@ -189,12 +206,14 @@ func (s *System) chargesOf(ctx context.Context, p Payment) (int64, bool) {
 		}
 		return 0, p.State.Final()
 	}
+
 	ctx, cancel := s.deps.Clock.WithTimeout(ctx, time.Second)
 	defer cancel()
 	found, err := s.deps.PSP.Find(ctx, p.Key())
 	if err != nil {
 		return 0, false
 	}
+
 	n := int64(0)
 	for _, c := range found {
 		if c.State == psp.Succeeded {
@@ -204,7 +223,7 @@ func (s *System) chargesOf(ctx context.Context, p Payment) (int64, bool) {
 	return n, true
 }
 
-// spell writes a duration as people say it: "30 days", "24 h", "5 min".
+// formatDuration formats a duration for display: "30 days", "24 h", "5 min".
 func spell(d time.Duration) string {
 	switch {
 	case d >= 48*time.Hour && d%(24*time.Hour) == 0:
@@ -217,101 +236,16 @@ func spell(d time.Duration) string {
 	return d.String()
 }
 
-// guardOf is what a queue does about repeats and order by itself, and for how long it
-// remembers an id.
-func guardOf(f queue.Features) (guard, memory string) {
-	guard, memory = "none: the worker's inbox drops repeats", "none"
+// guardOf describes a queue's own deduplication and ordering, and its deduplication window.
+func guardOf(f queue.Features) (guard, retention string) {
+	guard, retention = "none: the worker's inbox drops duplicates", "none"
 	if f.DedupWindow > 0 {
-		guard, memory = "dedup id", spell(f.DedupWindow)
+		guard, retention = "deduplication ID", spell(f.DedupWindow)
 	}
 	if f.Order == queue.OneAtATime {
 		guard += ", one at a time per merchant"
 	}
-	return guard, memory
-}
-
-// What the parts report is counted, and noted for the table.
-
-func (s *System) sawEffect(o effect.Observation) {
-	s.deps.Metrics.Add("retryproof_payments_total", 1, "result", o.What)
-	id := retryproof.ID(o.GuardID)
-	switch o.What {
-	case effect.ObservedFirst:
-		s.saw(id, hopAPI, "first requests")
-	case effect.ObservedReplay, effect.ObservedNotFinal, effect.ObservedBusy:
-		s.saw(id, hopAPI, "retries served")
-	case effect.ObservedMismatch:
-		s.saw(id, hopAPI, "mismatches rejected")
-	case effect.ObservedTakeover:
-		s.saw(id, hopAPI, "takeovers")
-	case effect.ObservedFenced:
-		s.saw(id, hopLedger, "late writes fenced")
-	case effect.ObservedUnknown:
-		s.saw(id, hopPSP, "no definite answer")
-	}
-}
-
-func (s *System) sawRefund(o effect.Observation) {
-	s.deps.Metrics.Add("retryproof_refunds_total", 1, "result", o.What)
-}
-
-func (s *System) sawResolver(what string, g effect.Guard) {
-	s.deps.Metrics.Add("retryproof_payment_recovery_total", 1, "result", what)
-	s.saw(g.ID, hopResolver, what)
-}
-
-func (s *System) sawRefundResolver(what string, g effect.Guard) {
-	s.deps.Metrics.Add("retryproof_refund_recovery_total", 1, "result", what)
-	if r, ok := g.Row.(Refund); ok {
-		s.saw(r.PaymentID, hopResolver, "refund "+what)
-	}
-}
-
-func (s *System) sawRelay(what string, e retryproof.Event) {
-	s.deps.Metrics.Add("retryproof_outbox_events_total", 1, "result", what)
-	switch what {
-	case outbox.ObservedSent:
-		s.saw(paymentOf(e.ID), hopRelay, "sends")
-	case outbox.ObservedFailed:
-		s.saw(paymentOf(e.ID), hopRelay, "failed sends")
-	case outbox.ObservedParked:
-		s.setAside(hopRelay, e.ID)
-	}
-}
-
-// sawDelivery tells the hop table what the consumer did with a delivery.
-func (s *System) sawDelivery(what string, d queue.Delivery) {
-	s.deps.Metrics.Add("retryproof_inbox_messages_total", 1, "result", what)
-	if what == inbox.ObservedLate {
-		return // this delivery was counted
-	}
-	s.delivered.Store(&delivered{s.deps.Clock.Now(), d.SentAt})
-	id := paymentOf(d.ID)
-	s.saw(id, hopQueue, "deliveries")
-	switch what {
-	case inbox.ObservedApplied:
-		s.saw(id, hopWorker, "credits")
-	case inbox.ObservedRepeat:
-		s.saw(id, hopWorker, "duplicates dropped")
-	case inbox.ObservedParked:
-		s.setAside(hopWorker, d.ID)
-	}
-}
-
-func (s *System) sawIntent(what string, i notify.Record) {
-	s.deps.Metrics.Add("retryproof_notifications_total", 1, "result", what)
-	id := paymentOf(i.EventID)
-	switch what {
-	case "sent":
-		s.saw(id, hopPush, "sends")
-	case "skipped":
-		s.saw(id, hopPush, "duplicates dropped")
-	case "failed":
-		s.saw(id, hopPush, "failed sends")
-	case "rejected":
-		s.saw(id, hopPush, "rejected")
-		s.deps.Log.Warn("a notification is not sent any more; the reason is with its intent", "event", i.EventID)
-	}
+	return guard, retention
 }
 
 func (s *System) showHops(r *http.Request) (any, error) {

@@ -14,7 +14,7 @@ import (
 	pspemulator "github.com/retryproof/retryproof/payments/psp/emulator"
 )
 
-// traffic is a clock on which buyers pay while somebody else sleeps.
+// traffic is a clock that sends payments at a fixed interval while its caller sleeps.
 type traffic struct {
 	*clocktest.Clock
 	every time.Duration
@@ -37,20 +37,20 @@ func (c *traffic) Sleep(ctx context.Context, d time.Duration) error {
 	return c.Clock.Sleep(ctx, d)
 }
 
-// anHour is what is seen of an outage.
-type anHour struct {
+// outage records the requests made during a processor outage.
+type outage struct {
 	w        *world
 	clock    *traffic
 	down     bool
 	paid     int
 	statuses map[int]int
-	// live are calls of buyers' requests; asked is when the resolver asked.
+	// live counts calls made by buyers' requests; recoveries holds the times of recovery's calls.
 	live, calls int
-	asked       []time.Time
+	recoveries  []time.Time
 }
 
-func newHour(t *testing.T) *anHour {
-	h := &anHour{statuses: map[int]int{}}
+func newOutage(t *testing.T) *outage {
+	h := &outage{statuses: map[int]int{}}
 	h.w = newWorld(t, func(w *world) {
 		h.clock = &traffic{Clock: w.clock, every: 4 * time.Second, next: w.clock.Now()}
 		w.deps.Clock = h.clock
@@ -58,28 +58,28 @@ func newHour(t *testing.T) *anHour {
 	h.clock.pay = func() {
 		h.paid++
 		name := fmt.Sprintf("order-%d", h.paid)
-		h.statuses[h.w.send(ask{key: name, body: strings.Replace(order(3000), `"42"`, `"`+name+`"`, 1)}).status]++
+		h.statuses[h.w.send(request{key: name, body: strings.Replace(order(3000), `"42"`, `"`+name+`"`, 1)}).status]++
 	}
 	h.w.psp.set(func(ctx context.Context, r psp.ChargeRequest, next charging) (psp.Charge, error) {
 		if h.calls++; h.clock.live {
 			h.live++
 		} else {
-			h.asked = append(h.asked, h.clock.Now())
+			h.recoveries = append(h.recoveries, h.clock.Now())
 		}
 		switch {
 		case !h.down:
 			return next(ctx, r)
-		case h.calls%2 == 0: // the charge is made and nobody hears of it
+		case h.calls%2 == 0: // the charge succeeds and its response is lost
 			_, _ = next(ctx, r)
 		}
-		return psp.Charge{}, errNoAnswer
+		return psp.Charge{}, errNoResponse
 	})
 	return h
 }
 
-// pass lets time pass, with the resolver looking for work twice a second, and returns
-// what buyers were answered.
-func (h *anHour) pass(d time.Duration) map[int]int {
+// pass advances time, running recovery twice a second, and counts the statuses that buyers
+// received.
+func (h *outage) pass(d time.Duration) map[int]int {
 	h.w.t.Helper()
 	h.statuses = map[int]int{}
 	for until := h.clock.Now().Add(d); h.clock.Now().Before(until); {
@@ -98,12 +98,11 @@ func (h *anHour) pass(d time.Duration) map[int]int {
 	return h.statuses
 }
 
-// case 22: the processor is away for an hour while buyers pay. The resolver
-// keeps to its rate, guesses nothing, and takes no call from the buyers; afterwards
-// everything is settled, each by one charge.
-func TestAnHourWithoutTheProcessor(t *testing.T) {
+// During the outage, recovery keeps to its rate limit, guesses no outcome and delays no buyer.
+// Afterwards every payment succeeds with one charge.
+func TestRecovery_HourLongProcessorOutage(t *testing.T) {
 	t.Parallel()
-	h := newHour(t)
+	h := newOutage(t)
 	w := h.w
 	if got := h.pass(5 * time.Minute); got[http.StatusCreated] != h.paid {
 		t.Errorf("before: got %v of %d, want all 201", got, h.paid)
@@ -117,16 +116,16 @@ func TestAnHourWithoutTheProcessor(t *testing.T) {
 		t.Errorf("during: got %v of %d, want all 202", got, h.paid-before)
 	}
 	if n := h.paid - before; n < 895 || n > 905 {
-		t.Errorf("during: %d buyers paid, want 900: they waited for the resolver", n)
+		t.Errorf("during: %d buyers paid, want 900: they waited for recovery", n)
 	}
-	if a := w.audit(); a.ByState[effect.Unknown] != int64(h.paid-before) || len(h.asked) < 3600 {
-		t.Errorf("got %v after %d questions, want all of the hour UNKNOWN and asked about", a.ByState, len(h.asked))
+	if a := w.audit(); a.ByState[effect.Unknown] != int64(h.paid-before) || len(h.recoveries) < 3600 {
+		t.Errorf("got %v after %d recovery attempts, want every payment of the hour UNKNOWN", a.ByState, len(h.recoveries))
 	}
 	h.down = false
 	w.core.ClearFaults()
 	before = h.paid
 	if got := h.pass(time.Hour); got[http.StatusCreated] != h.paid-before || len(got) != 1 {
-		t.Errorf("after: got %v of %d, want all 201 at once", got, h.paid-before)
+		t.Errorf("after: got %v of %d, want all 201 immediately", got, h.paid-before)
 	}
 	h.checkRate(t)
 	if h.live != h.paid {
@@ -140,12 +139,12 @@ func TestAnHourWithoutTheProcessor(t *testing.T) {
 	w.wantBalance(12_000 + int64(h.paid)*3000)
 }
 
-// checkRate checks that any two questions are a fifth of a second apart, over all runs.
-func (h *anHour) checkRate(t *testing.T) {
+// checkRate verifies that all recovery attempts are at least 200 ms apart.
+func (h *outage) checkRate(t *testing.T) {
 	t.Helper()
-	for i := 1; i < len(h.asked); i++ {
-		if gap := h.asked[i].Sub(h.asked[i-1]); gap < 200*time.Millisecond {
-			t.Errorf("question %d came %v after another, want 200ms", i, gap)
+	for i := 1; i < len(h.recoveries); i++ {
+		if gap := h.recoveries[i].Sub(h.recoveries[i-1]); gap < 200*time.Millisecond {
+			t.Errorf("attempt %d came %v after another, want 200ms", i, gap)
 			return
 		}
 	}

@@ -12,9 +12,9 @@ import (
 	pspemulator "github.com/retryproof/retryproof/payments/psp/emulator"
 )
 
-// whileAsked lets something happen between the sending of the next charge and its
-// landing, when the lease of whoever sends it is long over.
-func (w *world) whileAsked(do func()) {
+// duringNextCharge delays the next charge until its caller's lease has expired, calls do, and then
+// lets the charge reach the processor.
+func (w *world) duringNextCharge(do func()) {
 	w.psp.set(func(_ context.Context, r psp.ChargeRequest, next charging) (psp.Charge, error) {
 		w.psp.set(nil)
 		w.clock.Advance(17 * time.Second)
@@ -23,77 +23,65 @@ func (w *world) whileAsked(do func()) {
 	})
 }
 
-// wantTold checks that a contradiction was kept and a person told, once.
-func (w *world) wantTold(got []string, name string) {
+// wantAlertedConflict checks that exactly one conflict was recorded and alerted, and that its
+// detail mentions each of the given values.
+func (w *world) wantAlertedConflict(values ...string) {
 	w.t.Helper()
-	found := 0
-	for _, n := range got {
-		if n == name {
-			found++
+	for _, conflict := range w.wantConflicts(1) {
+		for _, value := range values {
+			if !strings.Contains(conflict.Detail, value) {
+				w.t.Errorf("conflict: got %q, want it to mention %q", conflict.Detail, value)
+			}
 		}
 	}
-	if found != 1 {
-		w.t.Errorf("evidence: got %q, want %q among it", got, name)
-	}
+
 	w.wantMetric("retryproof_psp_conflicts_total ", 1)
-	if got := w.log.lines("a person must look"); got != 1 {
-		w.t.Errorf("told: got %d times, want once", got)
+	if got := w.log.lines(logConflict); got != 1 {
+		w.t.Errorf("alerts: got %d, want 1", got)
 	}
 }
 
-func (w *world) evidenceNames() []string {
-	var names []string
-	for _, e := range w.shownToOperator().Evidence {
-		names = append(names, e.Name)
-	}
-	return names
-}
-
-// A person has said that it never ran; the question that was under way makes it run. The
-// verdict stands, and the person is told (case 25).
-func TestAChargeThatLandsAfterAVerdictIsTold(t *testing.T) {
+// The operator's resolution stays in force, and the charge is recorded as a conflict.
+func TestConflict_RecoveryChargesAfterManualVoid(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, withOperators)
 	w.fault(pspemulator.Fault{Do: pspemulator.LoseRequest})
-	want(t, w.send(ask{key: keyK1}), http.StatusAccepted, "")
-	w.whileAsked(func() {
-		want(t, w.verdict("", "VOID", "", "they said so"), http.StatusOK, "")
+	want(t, w.send(request{key: keyK1}), http.StatusAccepted, "")
+	w.duringNextCharge(func() {
+		want(t, w.resolveManually("", "VOID", "", "confirmed by support"), http.StatusOK, "")
 	})
 	w.resolve(0)
 	w.wantState(keyK1, effect.Void)
 	w.wantCharges(1)
-	w.wantTold(w.evidenceNames(), "conflict "+w.core.Charges()[0].Intent+" succeeded although VOID")
-	want(t, w.send(ask{key: keyK1}), http.StatusConflict, retryproof.CodeVoid)
+	w.wantAlertedConflict(w.core.Charges()[0].Intent, "VOID")
+	want(t, w.send(request{key: keyK1}), http.StatusConflict, retryproof.CodeVoid)
 }
 
-// The same with the request itself: its server stood still, a resolver made the payment
-// UNKNOWN, and a person decided.
-func TestAnAttemptThatFindsAVerdictIsTold(t *testing.T) {
+func TestConflict_PausedRequestChargesAfterManualFailure(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, withOperators)
-	w.whileAsked(func() {
+	w.duringNextCharge(func() {
 		w.psp.set(func(context.Context, psp.ChargeRequest, charging) (psp.Charge, error) {
-			return psp.Charge{}, errNoAnswer
+			return psp.Charge{}, errNoResponse
 		})
 		w.resolve(0)
 		w.psp.set(nil)
-		want(t, w.verdict("", "FAILED", "", "they said so"), http.StatusOK, "")
+		want(t, w.resolveManually("", "FAILED", "", "confirmed by support"), http.StatusOK, "")
 	})
-	want(t, w.send(ask{key: keyK1}), http.StatusPaymentRequired, "")
+	want(t, w.send(request{key: keyK1}), http.StatusPaymentRequired, "")
 	w.wantState(keyK1, effect.Failed)
 	w.wantCharges(1)
-	w.wantTold(w.evidenceNames(), "conflict "+w.core.Charges()[0].Intent+" succeeded although FAILED")
+	w.wantAlertedConflict(w.core.Charges()[0].Intent, "FAILED")
 }
 
-// While somebody asks, only a success can be decided.
-func TestNobodyDecidesAgainstAQuestionThatIsUnderWay(t *testing.T) {
+func TestResolution_CannotFailPaymentDuringRecovery(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, withOperators)
 	w.fault(pspemulator.Fault{Do: pspemulator.LoseRequest})
-	want(t, w.send(ask{key: keyK1}), http.StatusAccepted, "")
+	want(t, w.send(request{key: keyK1}), http.StatusAccepted, "")
 	w.psp.set(func(ctx context.Context, r psp.ChargeRequest, next charging) (psp.Charge, error) {
 		for _, state := range []string{"VOID", "FAILED"} {
-			got := w.verdict("", state, "", "they said so")
+			got := w.resolveManually("", state, "", "confirmed by support")
 			want(t, got, http.StatusConflict, retryproof.CodeInProgress)
 			if got.header.Get("Retry-After") == "" {
 				t.Error("no Retry-After")
@@ -105,8 +93,8 @@ func TestNobodyDecidesAgainstAQuestionThatIsUnderWay(t *testing.T) {
 	w.wantState(keyK1, effect.Succeeded)
 }
 
-// Evidence says that something was done: a refusal that says otherwise frees no key.
-func TestEvidenceKeepsAKeyFromBeingFreed(t *testing.T) {
+// A webhook has shown that a charge exists, so a NotDone error must not free the key.
+func TestCharge_EvidencePreventsRelease(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, withOperators)
 	w.psp.set(func(ctx context.Context, r psp.ChargeRequest, next charging) (psp.Charge, error) {
@@ -118,68 +106,65 @@ func TestEvidenceKeepsAKeyFromBeingFreed(t *testing.T) {
 		wantWebhook(t, w.post(w.webhooks()[0]), "conflict")
 		return psp.Charge{}, retryproof.Reject(retryproof.CodeRateLimited, "slow down", nil)
 	})
-	if got := w.send(ask{key: keyK1}); got.status/100 == 2 && got.status != http.StatusAccepted {
+	if got := w.send(request{key: keyK1}); got.status/100 == 2 && got.status != http.StatusAccepted {
 		t.Errorf("got %d %s, want nothing final", got.status, got.body)
 	}
 	w.wantState(keyK1, effect.Unknown)
-	w.wantTold(w.evidenceNames(), "conflict "+w.core.Charges()[0].Intent)
-	want(t, w.send(ask{path: "/payments/resolve", key: keyK1, body: "{}"}), http.StatusAccepted, "")
+	w.wantAlertedConflict(w.core.Charges()[0].Intent)
+	want(t, w.send(request{path: "/payments/resolve", key: keyK1, body: "{}"}), http.StatusAccepted, "")
 }
 
-// A genuine message of money that was moved, about a payment that is not here, is for a
-// person.
-func TestMoneyThatNobodyHereKnowsOfIsTold(t *testing.T) {
+func TestWebhook_UnknownPaymentRaisesAlert(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, withOperators)
-	if _, err := w.psp.Direct.Charge(t.Context(), psp.ChargeRequest{Key: "by hand", Reference: idOne.Name("pay_nobody"), Amount: 3000, Currency: "USD", Method: "pm_1"}); err != nil {
+	if _, err := w.psp.Direct.Charge(t.Context(), psp.ChargeRequest{Key: "by hand", Reference: idOne.Name("pay_missing"), Amount: 3000, Currency: "USD", Method: "pm_1"}); err != nil {
 		t.Fatal(err)
 	}
-	wantWebhook(t, w.post(w.webhooks()[0]), "unknown payment")
+	wantWebhook(t, w.post(w.webhooks()[0]), "unknown_payment")
 	w.wantMetric("retryproof_psp_conflicts_total ", 1)
-	if w.log.lines("a person must look") != 1 {
-		t.Error("nobody was told")
+	if w.log.lines(logConflict) != 1 {
+		t.Error("no alert was logged")
 	}
 }
 
-// The server stood still with the answer in its hand, and a resolver that learned nothing
-// made the payment UNKNOWN meanwhile: the answer settles it.
-func TestALateAnswerSettlesWhatNobodyKnows(t *testing.T) {
+// The process pauses after receiving the response, and recovery marks the payment UNKNOWN in the
+// meantime.
+func TestCharge_LateResponseResolvesUnknown(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, withOperators)
 	w.psp.set(func(_ context.Context, r psp.ChargeRequest, next charging) (psp.Charge, error) {
 		c, err := next(context.Background(), r)
 		w.clock.Advance(17 * time.Second)
 		w.psp.set(func(context.Context, psp.ChargeRequest, charging) (psp.Charge, error) {
-			return psp.Charge{}, errNoAnswer
+			return psp.Charge{}, errNoResponse
 		})
 		w.fault(pspemulator.Fault{Operation: pspemulator.OperationSearch, Do: pspemulator.LoseReply})
 		w.resolve(0)
 		w.psp.set(nil)
 		return c, err
 	})
-	if got := w.send(ask{key: keyK1}); got.status/100 != 2 {
+	if got := w.send(request{key: keyK1}); got.status/100 != 2 {
 		t.Errorf("got %d %s, want 2xx", got.status, got.body)
 	}
 	w.wantState(keyK1, effect.Succeeded)
 	w.wantCharges(1)
 	if c := w.recorded("u1", keyK1).Key; c == nil || c.Response == nil || c.Response.Status != http.StatusCreated {
-		t.Errorf("the claim: got %+v, want the final answer", c)
+		t.Errorf("the claim: got %+v, want the final response", c)
 	}
-	want(t, w.send(ask{key: keyK1}), http.StatusCreated, "")
-	want(t, w.verdict("", "FAILED", "", "they said so"), http.StatusConflict, retryproof.CodeStateChanged)
+	want(t, w.send(request{key: keyK1}), http.StatusCreated, "")
+	want(t, w.resolveManually("", "FAILED", "", "confirmed by support"), http.StatusConflict, retryproof.CodeStateChanged)
 }
 
-// A person's typing error in the processor's id is noticed by the question that follows.
-func TestASuccessUnderAnotherNameIsTold(t *testing.T) {
+func TestConflict_MistypedManualReference(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, withOperators)
 	w.fault(pspemulator.Fault{Do: pspemulator.LoseRequest})
-	want(t, w.send(ask{key: keyK1}), http.StatusAccepted, "")
+	want(t, w.send(request{key: keyK1}), http.StatusAccepted, "")
 	w.psp.set(func(ctx context.Context, r psp.ChargeRequest, next charging) (psp.Charge, error) {
-		want(t, w.verdict("", "SUCCEEDED", "ch_typo", "seen in the dashboard"), http.StatusOK, "")
+		want(t, w.resolveManually("", "SUCCEEDED", "ch_typo", "seen in the dashboard"), http.StatusOK, "")
 		return next(ctx, r)
 	})
 	w.resolve(0)
 	w.wantState(keyK1, effect.Succeeded)
-	w.wantTold(w.evidenceNames(), "conflict "+w.core.Charges()[0].Intent+" beside ch_typo")
+	w.wantAlertedConflict(w.core.Charges()[0].Intent, "ch_typo")
 }

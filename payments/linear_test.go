@@ -13,7 +13,7 @@ func hardest() []lineartest.Case {
 	return []lineartest.Case{
 		{Name: "order", Parse: func(text string) { _, _ = ParseOrder([]byte(text), nil, psp.CommonCurrencies()) }, Input: members},
 		{Name: "refund", Parse: func(text string) { _, _ = parseRefund([]byte(text), psp.CommonCurrencies(), "USD") }, Input: members},
-		{Name: "verdict", Parse: func(text string) { _, _ = parseVerdict([]byte(text)) }, Input: members},
+		{Name: "resolution", Parse: func(text string) { _, _ = parseResolution([]byte(text)) }, Input: members},
 		{Name: "message", Parse: func(text string) { _ = readEvent([]byte(text), new(succeededEvent)) }, Input: members},
 		{Name: "cursor", Parse: func(text string) { _, _, _ = fromCursor(text) }, Input: lineartest.Repeat("", "1 ", "")},
 		{Name: "device", Parse: func(text string) {
@@ -22,10 +22,9 @@ func hardest() []lineartest.Case {
 	}
 }
 
-// case 81
-func TestWhatIsSentTakesMemoryInProportionToItsLength(t *testing.T) {
+func TestParsers_UseLinearMemory(t *testing.T) {
 	lineartest.Memory(t, 100, hardest()...)
 }
 
-// BenchmarkHardestInputs is case 81 in time: x/linear is about 1.
+// BenchmarkHardestInputs reports x/linear, which is about 1 if parsing takes linear time.
 func BenchmarkHardestInputs(b *testing.B) { lineartest.Time(b, hardest()...) }

@@ -11,9 +11,8 @@ import (
 	pspemulator "github.com/retryproof/retryproof/payments/psp/emulator"
 )
 
-// case 68: a no that was said once and lost is said again, from the processor's memory of
-// the key, and ends the refund in seconds.
-func TestARefusedRefundEndsAlthoughTheRefusalWasLost(t *testing.T) {
+// The processor replays the stored decline when recovery retries with the same key.
+func TestRefund_LostDeclineIsRecovered(t *testing.T) {
 	t.Parallel()
 	w := paid(t)
 	w.refundFault(pspemulator.Fault{Do: pspemulator.Decline})
@@ -27,14 +26,13 @@ func TestARefusedRefundEndsAlthoughTheRefusalWasLost(t *testing.T) {
 		t.Errorf("got %+v, want FAILED with the processor's reason", got)
 	}
 	want(t, w.refund(keyRa, 1000), http.StatusPaymentRequired, "")
-	want(t, w.refund("another-key", 3000), http.StatusCreated, "") // nothing is held back
-	w.wantRefundedThere(3000)
+	want(t, w.refund("another-key", 3000), http.StatusCreated, "") // nothing is reserved
+	w.wantProcessorRefunded(3000)
 	w.wantMetric("retryproof_unknown_alerts_total ", 0)
 }
 
-// case 68: where no answer is ever had, a refund and a charge are a person's within the hour,
-// and stay open: waiting proves nothing.
-func TestWhatIsNeverAnsweredIsAPersonsWithinTheHour(t *testing.T) {
+// Without any response, the operation raises an alert and stays UNKNOWN: a timeout is not evidence.
+func TestRecovery_AlertsWithinAnHour(t *testing.T) {
 	t.Parallel()
 	for name, open := range map[string]func(*world){
 		"refund": func(w *world) {
@@ -47,7 +45,7 @@ func TestWhatIsNeverAnsweredIsAPersonsWithinTheHour(t *testing.T) {
 			w.psp.set(func(context.Context, psp.ChargeRequest, charging) (psp.Charge, error) {
 				return psp.Charge{}, context.DeadlineExceeded
 			})
-			want(t, w.send(ask{key: keyK2}), http.StatusAccepted, "")
+			want(t, w.send(request{key: keyK2}), http.StatusAccepted, "")
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -55,13 +53,13 @@ func TestWhatIsNeverAnsweredIsAPersonsWithinTheHour(t *testing.T) {
 			w := paid(t)
 			open(w)
 			before := w.clock.Now()
-			for w.log.lines("stays UNKNOWN") == 0 && w.clock.Now().Sub(before) < 83*time.Hour {
+			for w.log.lines(logUnresolved) == 0 && w.clock.Now().Sub(before) < 83*time.Hour {
 				w.resolveFor(time.Minute)
 			}
 			if after := w.clock.Now().Sub(before); after < 5*time.Minute || after > time.Hour {
-				t.Errorf("a person is told after %v, want within the hour and not at the first hitch", after)
+				t.Errorf("alerted after %v, want between 5 minutes and 1 hour", after)
 			}
-			w.resolveFor(83 * time.Hour) // past the processor's memory of the key
+			w.resolveFor(83 * time.Hour) // past the processor's idempotency window
 			w.wantMetric("retryproof_unknown_alerts_total ", 1)
 			if a := w.audit(); a.RefundsByState[effect.Unknown]+a.ByState[effect.Unknown] != 1 {
 				t.Errorf("got %+v, want it open", a)

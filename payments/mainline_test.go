@@ -17,10 +17,10 @@ import (
 	queuememory "github.com/retryproof/retryproof/queue/memory"
 )
 
-func TestOneTapIsOneChargeOneCreditOneNotification(t *testing.T) {
+func TestPayment_OneChargeCreditAndNotification(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
-	first := w.send(ask{key: keyK1})
+	first := w.send(request{key: keyK1})
 	want(t, first, http.StatusCreated, "")
 	id := idOf("u1", keyK1)
 	wantBody := fmt.Sprintf(`{"id":%q,"state":"SUCCEEDED","amount":3000,"currency":"USD","order_id":"42","merchant_id":"m1","payment_method":"pm_1"}`+"\n", id)
@@ -31,7 +31,7 @@ func TestOneTapIsOneChargeOneCreditOneNotification(t *testing.T) {
 		t.Errorf("Location: got %q, want %q", got, want)
 	}
 	if got := first.header.Get(idempotency.HeaderReplayed); got != "" {
-		t.Errorf("%s on a first answer: got %q, want none", idempotency.HeaderReplayed, got)
+		t.Errorf("%s on a first response: got %q, want none", idempotency.HeaderReplayed, got)
 	}
 	w.wantOutbox(1)
 	w.wantBalance(12_000)
@@ -39,7 +39,7 @@ func TestOneTapIsOneChargeOneCreditOneNotification(t *testing.T) {
 	w.wantBalance(15_000)
 	w.wantOutbox(0)
 	for range 3 {
-		wantSame(t, w.send(ask{key: keyK1}), first)
+		wantSame(t, w.send(request{key: keyK1}), first)
 		w.deliver()
 	}
 	w.wantCalls(1)
@@ -52,38 +52,37 @@ func TestOneTapIsOneChargeOneCreditOneNotification(t *testing.T) {
 	a := w.audit()
 	if a.ByState[effect.Succeeded] != 1 || a.Credits != 1 || a.CreditSum != 3000 || a.SucceededSum != 3000 ||
 		a.NotificationsSent != 1 || a.NotificationsPending != 0 || a.Unbalanced != 0 || a.WrongBalance != 0 || a.ClaimsInProgress != 0 {
-		t.Errorf("the books do not agree: %+v", a)
+		t.Errorf("the audit does not balance: %+v", a)
 	}
 }
 
-func TestAKeyMeansOneRequestOfOneBuyer(t *testing.T) {
+func TestPayment_KeyIsScopedToBuyerAndOrder(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
-	first := w.send(ask{key: keyK1})
+	first := w.send(request{key: keyK1})
 	want(t, first, http.StatusCreated, "")
-	want(t, w.send(ask{key: keyK1, amount: 3500}), http.StatusUnprocessableEntity, retryproof.CodeKeyReused)
+	want(t, w.send(request{key: keyK1, amount: 3500}), http.StatusUnprocessableEntity, retryproof.CodeKeyReused)
 	w.wantCalls(1)
-	other := w.send(ask{key: keyK1, token: "t-u2", amount: 3500})
+	other := w.send(request{key: keyK1, token: "t-u2", amount: 3500})
 	want(t, other, http.StatusCreated, "")
 	if other.header.Get("Location") == first.header.Get("Location") {
 		t.Error("two buyers with one key share a payment")
 	}
-	wantSame(t, w.send(ask{key: keyK1}), first)
+	wantSame(t, w.send(request{key: keyK1}), first)
 	w.wantCharges(2)
 }
 
-// case 16: a crowd of copies is one winner and no server error.
-func TestFiftyCopiesAtOnceAreOneCharge(t *testing.T) {
+func TestPayment_ConcurrentDuplicatesChargeOnce(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
-	answers := make([]answer, 50)
+	responses := make([]response, 50)
 	var copies sync.WaitGroup
-	for i := range answers {
-		copies.Go(func() { answers[i] = w.send(ask{key: keyK1}) })
+	for i := range responses {
+		copies.Go(func() { responses[i] = w.send(request{key: keyK1}) })
 	}
 	copies.Wait()
 	fresh := 0
-	for _, a := range answers {
+	for _, a := range responses {
 		switch {
 		case a.status == http.StatusCreated && a.header.Get(idempotency.HeaderReplayed) == "":
 			fresh++
@@ -96,9 +95,9 @@ func TestFiftyCopiesAtOnceAreOneCharge(t *testing.T) {
 		}
 	}
 	if fresh != 1 {
-		t.Errorf("first answers: got %d, want 1", fresh)
+		t.Errorf("first responses: got %d, want 1", fresh)
 	}
-	want(t, w.send(ask{key: keyK1}), http.StatusCreated, "")
+	want(t, w.send(request{key: keyK1}), http.StatusCreated, "")
 	w.deliver()
 	w.wantCalls(1)
 	w.wantCharges(1)
@@ -125,30 +124,30 @@ func hopsOf(t *testing.T, w *world, key string) map[string]payments.Hop {
 	byName := map[string]payments.Hop{"": {State: table.State}}
 	for _, h := range table.Hops {
 		byName[h.Hop] = h
-		if h.ID == "" || h.Guard == "" || h.Memory == "" {
-			t.Errorf("hop %q lacks its id, guard or memory: %+v", h.Hop, h)
+		if h.ID == "" || h.Guard == "" || h.Retention == "" {
+			t.Errorf("hop %q lacks its id, guard or retention: %+v", h.Hop, h)
 		}
 	}
 	return byName
 }
 
-func TestTheHopTableCountsWhatEachHopSaw(t *testing.T) {
+func TestHops_CountsEachHop(t *testing.T) {
 	t.Parallel()
-	for _, askPSP := range []bool{false, true} {
-		t.Run(fmt.Sprintf("HopsQueryPSP=%v", askPSP), func(t *testing.T) {
+	for _, queryPSP := range []bool{false, true} {
+		t.Run(fmt.Sprintf("HopsQueryPSP=%v", queryPSP), func(t *testing.T) {
 			t.Parallel()
-			w := newWorld(t, func(w *world) { w.config.HopsQueryPSP = askPSP })
-			want(t, w.send(ask{key: keyK1}), http.StatusCreated, "")
-			want(t, w.send(ask{key: keyK1}), http.StatusCreated, "")
-			want(t, w.send(ask{key: keyK1, amount: 3500}), http.StatusUnprocessableEntity, retryproof.CodeKeyReused)
+			w := newWorld(t, func(w *world) { w.config.HopsQueryPSP = queryPSP })
+			want(t, w.send(request{key: keyK1}), http.StatusCreated, "")
+			want(t, w.send(request{key: keyK1}), http.StatusCreated, "")
+			want(t, w.send(request{key: keyK1, amount: 3500}), http.StatusUnprocessableEntity, retryproof.CodeKeyReused)
 			w.deliver()
 			for range 2 {
 				for _, payload := range w.webhooks() {
 					wantWebhook(t, w.post(payload), "late")
-					wantWebhook(t, w.post(payload), "duplicates dropped")
+					wantWebhook(t, w.post(payload), "duplicate")
 				}
 			}
-			if err := w.system.Flush(t.Context()); err != nil {
+			if err := w.flushHops(); err != nil {
 				t.Fatal(err)
 			}
 			hops := hopsOf(t, w, keyK1)
@@ -158,10 +157,10 @@ func TestTheHopTableCountsWhatEachHopSaw(t *testing.T) {
 				want      int64
 			}{
 				{"payment API", "first requests", 1}, {"payment API", "retries served", 1}, {"payment API", "mismatches rejected", 1},
-				{"card processor", "calls", 1}, {"card processor", "charges", 1}, {"webhook", "late", 1}, {"webhook", "duplicates dropped", 1},
+				{"card processor", "calls", 1}, {"card processor", "charges", 1}, {"webhook", "late", 1}, {"webhook", "duplicate", 1},
 				{"outbox relay", "sends", 1}, {"queue", "deliveries", 1}, {"worker", "credits", 1}, {"push provider", "sends", 1},
 			} {
-				if got := hops[c.hop].Saw[c.what]; got != c.want {
+				if got := hops[c.hop].Counts[c.what]; got != c.want {
 					t.Errorf("%s, %s: got %d, want %d", c.hop, c.what, got, c.want)
 				}
 			}
@@ -170,8 +169,8 @@ func TestTheHopTableCountsWhatEachHopSaw(t *testing.T) {
 					t.Errorf("%s: id %q, want %q", hop, got, want)
 				}
 			}
-			if got, want := hops["queue"].Memory, "5 min"; got != want {
-				t.Errorf("the queue's memory: got %q, want %q", got, want)
+			if got, want := hops["queue"].Retention, "5 min"; got != want {
+				t.Errorf("the queue's retention: got %q, want %q", got, want)
 			}
 			if len(hops) != 11 || hops["ledger"].State != "SUCCEEDED" || hops["push provider"].State != "SENT" || hops[""].State != "SUCCEEDED" {
 				t.Errorf("states: got %+v", hops)
@@ -180,31 +179,31 @@ func TestTheHopTableCountsWhatEachHopSaw(t *testing.T) {
 	}
 }
 
-func TestReadersSeeTheirOwnPaymentsOnly(t *testing.T) {
+func TestPayment_VisibleOnlyToItsBuyer(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, func(w *world) { w.config.Merchants = []string{"m1"} })
-	want(t, w.send(ask{key: keyK1}), http.StatusCreated, "")
+	want(t, w.send(request{key: keyK1}), http.StatusCreated, "")
 	path := "/payments/" + string(idOf("u1", keyK1))
 	got := w.get(path)
 	want(t, got, http.StatusOK, "")
 	if !strings.Contains(got.body, `"state":"SUCCEEDED"`) || got.header.Get("Cache-Control") != "no-store" {
 		t.Errorf("got %s %v", got.body, got.header)
 	}
-	resolve := ask{path: "/payments/resolve", key: keyK1, body: "{}"}
+	resolve := request{path: "/payments/resolve", key: keyK1, body: "{}"}
 	want(t, w.send(resolve), http.StatusOK, "")
 	resolve.key = ""
 	want(t, w.send(resolve), http.StatusBadRequest, retryproof.CodeKeyMissing)
 	for _, p := range []string{path, path + "/hops"} {
-		want(t, w.send(ask{method: http.MethodGet, path: p, token: "t-u2"}), http.StatusNotFound, retryproof.CodeNotFound)
-		want(t, w.send(ask{method: http.MethodGet, path: p, token: "nobody"}), http.StatusUnauthorized, retryproof.CodeUnauthorized)
+		want(t, w.send(request{method: http.MethodGet, path: p, token: "t-u2"}), http.StatusNotFound, retryproof.CodeNotFound)
+		want(t, w.send(request{method: http.MethodGet, path: p, token: "missing"}), http.StatusUnauthorized, retryproof.CodeUnauthorized)
 	}
 	want(t, w.get("/payments/pay_nothing"), http.StatusNotFound, retryproof.CodeNotFound)
-	other := w.send(ask{path: "/payments/resolve", key: keyK1, token: "t-u2", body: "{}"}) // a key of their own
+	other := w.send(request{path: "/payments/resolve", key: keyK1, token: "t-u2", body: "{}"}) // a separate scope
 	want(t, other, http.StatusOK, "")
 	if !strings.Contains(other.body, `"state":"VOID"`) || strings.Contains(other.body, string(idOf("u1", keyK1))) {
 		t.Errorf("another caller with the same key: got %s, want a VOID of their own", other.body)
 	}
-	want(t, w.send(ask{path: "/payments/resolve", key: keyK1, token: "nobody", body: "{}"}), http.StatusUnauthorized, retryproof.CodeUnauthorized)
+	want(t, w.send(request{path: "/payments/resolve", key: keyK1, token: "missing", body: "{}"}), http.StatusUnauthorized, retryproof.CodeUnauthorized)
 
 	for _, c := range []struct {
 		path   string
@@ -216,17 +215,17 @@ func TestReadersSeeTheirOwnPaymentsOnly(t *testing.T) {
 		{"/merchants/m1/balance?currency=usd", 400, retryproof.CodeInvalid, ""}, {"/merchants/m9/balance", 404, retryproof.CodeNotFound, ""},
 		{"/healthz", 200, "", "ok"}, {"/readyz", 200, "", "ready"},
 	} {
-		got := w.look(c.path)
+		got := w.getAsOperator(c.path)
 		want(t, got, c.status, c.code)
 		if !strings.Contains(got.body, c.body) {
 			t.Errorf("%s: got %s, want %s in it", c.path, got.body, c.body)
 		}
 	}
-	want(t, w.send(ask{method: http.MethodGet, path: "/merchants/m1/balance", token: "nobody"}), http.StatusUnauthorized, retryproof.CodeUnauthorized)
-	want(t, w.send(ask{key: keyK2, body: strings.Replace(order(1), "m1", "m9", 1)}), http.StatusBadRequest, retryproof.CodeInvalid)
+	want(t, w.send(request{method: http.MethodGet, path: "/merchants/m1/balance", token: "missing"}), http.StatusUnauthorized, retryproof.CodeUnauthorized)
+	want(t, w.send(request{key: keyK2, body: strings.Replace(order(1), "m1", "m9", 1)}), http.StatusBadRequest, retryproof.CodeInvalid)
 }
 
-func TestAMerchantOpensOnce(t *testing.T) {
+func TestOpenMerchant_IsIdempotent(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	for range 3 {
@@ -240,7 +239,7 @@ func TestAMerchantOpensOnce(t *testing.T) {
 	w.wantBalance(12_000)
 }
 
-func TestTheHopTableShowsWhatTheQueueDoes(t *testing.T) {
+func TestHops_DescribesQueueFeatures(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, func(w *world) {
 		var err error
@@ -249,9 +248,9 @@ func TestTheHopTableShowsWhatTheQueueDoes(t *testing.T) {
 		}
 		w.deps.Queue = w.queue
 	})
-	want(t, w.send(ask{key: keyK1}), http.StatusCreated, "")
+	want(t, w.send(request{key: keyK1}), http.StatusCreated, "")
 	w.deliver()
-	if got := hopsOf(t, w, keyK1)["queue"]; got.Memory != "none" || !strings.Contains(got.Guard, "inbox") {
-		t.Errorf("got %+v, want no memory, and who drops repeats instead", got)
+	if got := hopsOf(t, w, keyK1)["queue"]; got.Retention != "none" || !strings.Contains(got.Guard, "inbox") {
+		t.Errorf("got %+v, want no retention and the inbox as the guard", got)
 	}
 }

@@ -15,15 +15,13 @@ import (
 	pushemulator "github.com/retryproof/retryproof/patterns/push/emulator"
 )
 
-// case 36: the push provider refuses at first. The message is finished, and the loop of
-// notifications sends what is due.
-func TestANotificationThatFailsIsSentLater(t *testing.T) {
+func TestNotification_FailedSendIsRetried(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	if err := w.phones.AddFault(pushemulator.Fault{Kind: pushemulator.FaultReject}); err != nil {
 		t.Fatal(err)
 	}
-	want(t, w.send(ask{key: keyK1}), http.StatusCreated, "")
+	want(t, w.send(request{key: keyK1}), http.StatusCreated, "")
 	w.deliver()
 	w.wantBalance(15_000)
 	w.wantScreen(0, 0)
@@ -35,10 +33,10 @@ func TestANotificationThatFailsIsSentLater(t *testing.T) {
 	w.notify(1)
 	w.wantScreen(1, 1)
 	w.wantBalance(15_000)
-	if err := w.system.Flush(t.Context()); err != nil {
+	if err := w.flushHops(); err != nil {
 		t.Fatal(err)
 	}
-	if got := hopsOf(t, w, keyK1)["push provider"]; got.Saw["failed sends"] != 1 || got.Saw["sends"] != 1 || got.State != "SENT" {
+	if got := hopsOf(t, w, keyK1)["push provider"]; got.Counts["failed sends"] != 1 || got.Counts["sends"] != 1 || got.State != "SENT" {
 		t.Errorf("push provider: got %+v", got)
 	}
 }
@@ -51,21 +49,20 @@ func (w *world) notify(wantDone int) {
 	}
 }
 
-// case 36: a failed notification that nobody can write down leaves its message, and the
-// redelivery finishes it and credits nothing.
-func TestARedeliveryFinishesANotification(t *testing.T) {
+// If a failed send cannot be recorded, the message stays in the queue. Its redelivery sends the
+// notification without a second credit.
+func TestNotification_RedeliveryCompletesSend(t *testing.T) {
 	t.Parallel()
-	books := &noBooks{}
-	w := newWorld(t, func(w *world) { books.Store, w.deps.Store.Notify = w.deps.Store.Notify, books })
+	w := newWorld(t, func(w *world) { w.deps.DB = failing(w.store, "notify.fail", errDatabase) })
 	if err := w.phones.AddFault(pushemulator.Fault{Kind: pushemulator.FaultReject}); err != nil {
 		t.Fatal(err)
 	}
-	want(t, w.send(ask{key: keyK1}), http.StatusCreated, "")
+	want(t, w.send(request{key: keyK1}), http.StatusCreated, "")
 	if _, err := w.system.RelayOnce(t.Context(), 0); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := w.system.WorkOnce(t.Context()); !errors.Is(err, errNoBooks) {
-		t.Errorf("got %v, want %v", err, errNoBooks)
+	if _, err := w.system.WorkOnce(t.Context()); !errors.Is(err, errDatabase) {
+		t.Errorf("got %v, want %v", err, errDatabase)
 	}
 	w.wantBalance(15_000)
 	w.wantScreen(0, 0)
@@ -77,14 +74,7 @@ func TestARedeliveryFinishesANotification(t *testing.T) {
 	w.wantScreen(1, 1)
 }
 
-var errNoBooks = errors.New("no answer to a failure")
-
-// noBooks cannot write down that a notification failed.
-type noBooks struct{ notify.Store }
-
-func (*noBooks) Fail(context.Context, notify.Failure) (bool, error) { return false, errNoBooks }
-
-// gone is a push provider that knows no u1.
+// gone is a push provider for which u1 has unregistered.
 type gone struct{ notify.Sender }
 
 func (g gone) Send(ctx context.Context, n push.Notification) error {
@@ -94,10 +84,10 @@ func (g gone) Send(ctx context.Context, n push.Notification) error {
 	return g.Sender.Send(ctx, n)
 }
 
-func TestAPersonWhoIsGoneHoldsUpNobodysCredit(t *testing.T) {
+func TestNotification_UnregisteredRecipientBlocksNoCredit(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, func(w *world) { w.deps.Push = gone{w.phones} })
-	for _, a := range []ask{{key: keyK1, amount: 1000}, {key: keyK2, amount: 2000, token: "t-u2"}} {
+	for _, a := range []request{{key: keyK1, amount: 1000}, {key: keyK2, amount: 2000, token: "t-u2"}} {
 		want(t, w.send(a), http.StatusCreated, "")
 	}
 	w.deliver()
@@ -111,23 +101,23 @@ func TestAPersonWhoIsGoneHoldsUpNobodysCredit(t *testing.T) {
 	w.clock.Advance(time.Hour)
 	w.notify(0)
 	w.wantMetric("retryproof_notifications_total result=rejected", 1)
-	if got := w.log.lines("a notification is not sent any more"); got != 1 {
+	if got := w.log.lines("level=WARN"); got != 1 {
 		t.Errorf("got %d log lines, want 1", got)
 	}
 	if a := w.audit(); a.NotificationsRejected != 1 || a.NotificationsSent != 1 || a.NotificationsPending != 0 {
-		t.Errorf("got %+v, want one refused and one sent", a)
+		t.Errorf("got %+v, want one rejected and one sent", a)
 	}
 	if got := hopsOf(t, w, keyK1)["push provider"].State; got != "REJECTED" {
 		t.Errorf("push provider: got %q, want REJECTED", got)
 	}
 }
 
-// A caller's name may be longer than a push provider takes.
-func TestANotificationThatCannotBeSentHoldsUpNobodysCredit(t *testing.T) {
+// A buyer's name may exceed the push provider's limit.
+func TestNotification_InvalidRecipientBlocksNoCredit(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	w.tokens.caller["t-long"] = strings.Repeat("u", 200)
-	for _, a := range []ask{{key: keyK1, amount: 1000, token: "t-long"}, {key: keyK2, amount: 2000}} {
+	for _, a := range []request{{key: keyK1, amount: 1000, token: "t-long"}, {key: keyK2, amount: 2000}} {
 		want(t, w.send(a), http.StatusCreated, "")
 	}
 	w.deliver()
@@ -136,27 +126,27 @@ func TestANotificationThatCannotBeSentHoldsUpNobodysCredit(t *testing.T) {
 	w.wantMetric("retryproof_notifications_total result=rejected", 1)
 }
 
-// silent is a push provider that answers nobody.
+// silent is a push provider that always times out.
 type silent struct{ w *world }
 
 func (s silent) Send(context.Context, push.Notification) error {
 	s.w.clock.Advance(5 * time.Second)
-	return errors.New("no answer")
+	return errors.New("no response")
 }
 
-func TestAProviderThatDoesNotAnswerSlowsCreditsForAWhileOnly(t *testing.T) {
+func TestNotification_TimeoutsDelayCreditsOnlyBriefly(t *testing.T) {
 	t.Parallel()
 	const many = 40
 	w := newWorld(t, func(w *world) { w.deps.Push = silent{w} })
 	for i := range many {
 		key, body := fmt.Sprintf("%s%02d", keyK1[:34], i), strings.Replace(order(100), `"42"`, fmt.Sprintf(`"%d"`, i), 1)
-		want(t, w.send(ask{key: key, body: body}), http.StatusCreated, "")
+		want(t, w.send(request{key: key, body: body}), http.StatusCreated, "")
 	}
 	before := w.clock.Now()
 	w.deliver()
 	w.wantBalance(12_000 + many*100)
 	if took := w.clock.Now().Sub(before); took > 20*time.Second {
-		t.Errorf("%d credits waited %v for a provider that does not answer, want as much as three tries", many, took)
+		t.Errorf("%d credits took %v, want about three send timeouts", many, took)
 	}
 	w.deps.Push = w.phones
 	w.system = w.process(w.deps)
@@ -169,27 +159,12 @@ func TestAProviderThatDoesNotAnswerSlowsCreditsForAWhileOnly(t *testing.T) {
 	w.wantScreen(many, many)
 }
 
-func TestTheLoopOfNotificationsRunsWithTheOthers(t *testing.T) {
-	t.Parallel()
-	w := newWorld(t)
-	for _, l := range w.system.Loops() {
-		if l.Name == "notifications" {
-			if l.Idle != time.Second {
-				t.Errorf("idle: got %v, want 1 s", l.Idle)
-			}
-			return
-		}
-	}
-	t.Error("there is no loop of notifications")
-}
-
-// An intent whose message is gone, as after a queue that lost it, is sent all the same.
-func TestANotificationIsSentThoughItsMessageIsGone(t *testing.T) {
+func TestNotification_SentWithoutRedelivery(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	deps := w.deps
-	deps.Store.Notify = unreadable{deps.Store.Notify}
-	want(t, w.send(ask{key: keyK1}), http.StatusCreated, "")
+	deps.DB = failing(w.store, "read "+notify.Tables()[0].Name, errDatabase)
+	want(t, w.send(request{key: keyK1}), http.StatusCreated, "")
 	if _, err := w.system.RelayOnce(t.Context(), 0); err != nil {
 		t.Fatal(err)
 	}
@@ -202,10 +177,6 @@ func TestANotificationIsSentThoughItsMessageIsGone(t *testing.T) {
 	w.clock.Advance(time.Microsecond)
 	w.notify(1)
 	w.wantScreen(1, 1)
-	w.deliver() // the message was not gone after all
+	w.deliver() // a later redelivery sends nothing
 	w.wantScreen(1, 1)
 }
-
-type unreadable struct{ notify.Store }
-
-func (unreadable) Get(context.Context, notify.Key) (*notify.Record, error) { return nil, errNoBooks }

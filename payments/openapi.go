@@ -1,7 +1,7 @@
 package payments
 
 import (
-	_ "embed" // the document is served as it is written
+	_ "embed" // for openapi.yaml
 	"net/http"
 )
 

@@ -4,8 +4,8 @@ info:
   version: "1"
   license: {name: Apache-2.0, url: "https://www.apache.org/licenses/LICENSE-2.0"}
   description: >
-    Payments that may be sent again: one Idempotency-Key per intent, the same on every retry. Amounts are integers in the
-    unit that the card processor uses for the currency, which GET /currencies lists. docs/API.md says more about each answer.
+    A payment API that is safe to retry. Send one Idempotency-Key per payment or refund, and the same key with every
+    retry. Amounts are integers in the card processor's minor units; see GET /currencies. docs/API.md describes each response.
 servers: [{url: /}]
 security: [{buyer: []}]
 
@@ -24,7 +24,7 @@ paths:
   /payments/resolve:
     post:
       operationId: resolvePayment
-      summary: "What became of a key? Says it, or makes sure that the payment never happens"
+      summary: Return the payment for an idempotency key, or void the key if it has none
       parameters: [{$ref: "#/components/parameters/Key"}]
       responses:
         "200": {$ref: "#/components/responses/Payment"}
@@ -34,7 +34,7 @@ paths:
     parameters: [{$ref: "#/components/parameters/ID"}]
     get:
       operationId: showPayment
-      summary: A payment as it is now
+      summary: Retrieve a payment
       responses:
         "200": {$ref: "#/components/responses/Payment"}
         default: {$ref: "#/components/responses/Problem"}
@@ -42,7 +42,7 @@ paths:
     parameters: [{$ref: "#/components/parameters/ID"}]
     get:
       operationId: showHops
-      summary: What each hop knows of a payment
+      summary: Retrieve a payment's identifiers, state and counters at each hop
       responses:
         "200": {description: "Every hop, in order", content: {application/json: {schema: {$ref: "#/components/schemas/Hops"}}}}
         default: {$ref: "#/components/responses/Problem"}
@@ -50,13 +50,13 @@ paths:
     parameters: [{$ref: "#/components/parameters/ID"}]
     get:
       operationId: listRefunds
-      summary: What was given back, or is being
+      summary: List a payment's refunds
       responses:
         "200": {description: All refunds of the payment, content: {application/json: {schema: {$ref: "#/components/schemas/Refunds"}}}}
         default: {$ref: "#/components/responses/Problem"}
     post:
       operationId: refund
-      summary: Give a part back, once per key
+      summary: Refund part of a payment, once per key
       parameters: [{$ref: "#/components/parameters/Key"}, {$ref: "#/components/parameters/Prefer"}]
       requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/RefundOrder"}}}}
       responses:
@@ -68,7 +68,7 @@ paths:
     parameters: [{$ref: "#/components/parameters/ID"}]
     post:
       operationId: resolveRefund
-      summary: "What became of the key of a refund?"
+      summary: Return the refund for an idempotency key, or void the key if it has none
       parameters: [{$ref: "#/components/parameters/Key"}]
       responses:
         "200": {$ref: "#/components/responses/Refund"}
@@ -78,7 +78,7 @@ paths:
     parameters: [{$ref: "#/components/parameters/ID"}]
     post:
       operationId: cancelPayment
-      summary: "Give everything back, once; no key is needed"
+      summary: Refund a payment in full; idempotent without a key
       parameters: [{$ref: "#/components/parameters/Prefer"}]
       responses:
         "201": {$ref: "#/components/responses/Refund"}
@@ -89,30 +89,30 @@ paths:
     parameters: [{$ref: "#/components/parameters/Device"}]
     get:
       operationId: lastAction
-      summary: What an installation did last
+      summary: Retrieve a device's last payment and counter
       responses:
-        "200": {description: The highest number that it used, content: {application/json: {schema: {$ref: "#/components/schemas/LastAction"}}}}
+        "200": {description: The last action, content: {application/json: {schema: {$ref: "#/components/schemas/LastAction"}}}}
         default: {$ref: "#/components/responses/Problem"}
   /devices/{device}/address:
     parameters: [{$ref: "#/components/parameters/Device"}]
     put:
       operationId: registerDevice
-      summary: Where the notifications of a device go
+      summary: Register a device's push address
       requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/Address"}}}}
       responses:
-        "204": {description: It is kept}
+        "204": {description: The address was stored}
         default: {$ref: "#/components/responses/Problem"}
     delete:
-      operationId: forgetDevice
-      summary: No more notifications to this device
+      operationId: unregisterDevice
+      summary: Stop notifications to a device
       responses:
-        "204": {description: It is gone}
+        "204": {description: The address was removed}
         default: {$ref: "#/components/responses/Problem"}
   /merchants/{id}/balance:
     parameters: [{$ref: "#/components/parameters/ID"}]
     get:
       operationId: showBalance
-      summary: What a merchant has
+      summary: Retrieve a merchant's balance
       parameters: [{name: currency, in: query, schema: {type: string, default: USD}}]
       responses:
         "200": {description: The balance, content: {application/json: {schema: {$ref: "#/components/schemas/Balance"}}}}
@@ -121,52 +121,52 @@ paths:
     parameters: [{$ref: "#/components/parameters/ID"}]
     get:
       operationId: showTotals
-      summary: What a merchant took a day, in their time zone
+      summary: List a merchant's daily totals, in its time zone
       parameters:
         - {name: from, in: query, schema: {type: string, format: date}}
         - {name: to, in: query, schema: {type: string, format: date}}
       responses:
-        "200": {description: The days, content: {application/json: {schema: {type: object}}}}
+        "200": {description: One total per day and currency, content: {application/json: {schema: {type: object}}}}
         default: {$ref: "#/components/responses/Problem"}
   /currencies:
     get:
       operationId: listCurrencies
-      summary: What the card processor takes
+      summary: List the supported currencies and amount limits
       security: []
       responses:
         "200": {description: By ISO 4217 code, content: {application/json: {schema: {$ref: "#/components/schemas/Currencies"}}}}
         default: {$ref: "#/components/responses/Problem"}
   /webhooks/psp:
     post:
-      operationId: hearProcessor
-      summary: A signed message of the card processor
+      operationId: receiveWebhook
+      summary: Receive a signed webhook from the card processor
       security: []
       parameters: [{name: Stripe-Signature, in: header, required: true, schema: {type: string}}]
       requestBody: {required: true, content: {"*/*": {schema: {}}}}
       responses:
-        "200": {description: It was taken, content: {application/json: {schema: {type: object, properties: {result: {type: string}}}}}}
-        "204": {description: It is about nothing of this ledger}
+        "200": {description: The event was processed, content: {application/json: {schema: {type: object, properties: {result: {type: string}}}}}}
+        "204": {description: The event does not belong to this installation}
         default: {$ref: "#/components/responses/Problem"}
   /healthz:
     get:
       operationId: healthy
-      summary: Whether the process answers
+      summary: Liveness check
       security: []
       responses:
-        "200": {description: Yes, content: {application/json: {schema: {$ref: "#/components/schemas/Status"}}}}
+        "200": {description: The check passed, content: {application/json: {schema: {$ref: "#/components/schemas/Status"}}}}
         default: {$ref: "#/components/responses/Problem"}
   /readyz:
     get:
       operationId: ready
-      summary: Whether a payment could be recorded
+      summary: Readiness check; verifies that the database is writable
       security: []
       responses:
-        "200": {description: Yes, content: {application/json: {schema: {$ref: "#/components/schemas/Status"}}}}
+        "200": {description: The check passed, content: {application/json: {schema: {$ref: "#/components/schemas/Status"}}}}
         default: {$ref: "#/components/responses/Problem"}
   /operator/status:
     get:
       operationId: showStatus
-      summary: How far outbox and queue are
+      summary: Retrieve the outbox backlog and the queue delay
       security: [{operator: []}]
       responses:
         "200": {description: Backlogs, content: {application/json: {schema: {$ref: "#/components/schemas/OperatorStatus"}}}}
@@ -174,7 +174,7 @@ paths:
   /operator/totals:
     get:
       operationId: showTotalsJob
-      summary: How far the merchants' totals are
+      summary: Retrieve the progress of the totals job
       security: [{operator: []}]
       responses:
         "200": {description: The job, content: {application/json: {schema: {type: object}}}}
@@ -182,17 +182,17 @@ paths:
   /operator/payments:
     get:
       operationId: findPayments
-      summary: Payments by any name that somebody may have
+      summary: Search payments by payment, refund, order, key, buyer or charge ID
       security: [{operator: []}]
       parameters: [{name: q, in: query, required: true, schema: {type: string}}]
       responses:
-        "200": {description: The newest first, content: {application/json: {schema: {$ref: "#/components/schemas/Found"}}}}
+        "200": {description: "Matching payments, newest first", content: {application/json: {schema: {$ref: "#/components/schemas/Found"}}}}
         default: {$ref: "#/components/responses/Problem"}
   /operator/payments/{id}:
     parameters: [{$ref: "#/components/parameters/ID"}]
     get:
       operationId: showToOperator
-      summary: All that is known of a payment
+      summary: Retrieve a payment with its evidence, refunds and hops
       security: [{operator: []}]
       responses:
         "200": {$ref: "#/components/responses/OperatorPayment"}
@@ -200,8 +200,8 @@ paths:
   /operator/payments/{id}/recheck:
     parameters: [{$ref: "#/components/parameters/ID"}]
     post:
-      operationId: askAgain
-      summary: Have the processor asked about an UNKNOWN payment
+      operationId: recheckPayment
+      summary: Schedule an immediate recovery attempt for an UNKNOWN payment
       security: [{operator: []}]
       responses:
         "200": {$ref: "#/components/responses/OperatorPayment"}
@@ -209,18 +209,18 @@ paths:
   /operator/payments/{id}/resolution:
     parameters: [{$ref: "#/components/parameters/ID"}]
     post:
-      operationId: decidePayment
-      summary: Decide an UNKNOWN payment
+      operationId: resolvePaymentManually
+      summary: Record the outcome of an UNKNOWN payment
       security: [{operator: []}]
-      requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/Verdict"}}}}
+      requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/Resolution"}}}}
       responses:
         "200": {$ref: "#/components/responses/OperatorPayment"}
         default: {$ref: "#/components/responses/Problem"}
   /operator/payments/{id}/refunds/{refund}/recheck:
     parameters: [{$ref: "#/components/parameters/ID"}, {$ref: "#/components/parameters/RefundID"}]
     post:
-      operationId: askAboutRefund
-      summary: Have the processor asked about an UNKNOWN refund
+      operationId: recheckRefund
+      summary: Schedule an immediate recovery attempt for an UNKNOWN refund
       security: [{operator: []}]
       responses:
         "200": {$ref: "#/components/responses/OperatorPayment"}
@@ -228,37 +228,37 @@ paths:
   /operator/payments/{id}/refunds/{refund}/resolution:
     parameters: [{$ref: "#/components/parameters/ID"}, {$ref: "#/components/parameters/RefundID"}]
     post:
-      operationId: decideRefund
-      summary: Decide an UNKNOWN refund
+      operationId: resolveRefundManually
+      summary: Record the outcome of an UNKNOWN refund
       security: [{operator: []}]
-      requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/Verdict"}}}}
+      requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/Resolution"}}}}
       responses:
         "200": {$ref: "#/components/responses/OperatorPayment"}
         default: {$ref: "#/components/responses/Problem"}
   /operator/unknown:
     get:
       operationId: listUnknown
-      summary: Payments and refunds without an outcome
+      summary: List unresolved payments and refunds
       security: [{operator: []}]
       responses:
-        "200": {description: The longest untouched first, content: {application/json: {schema: {$ref: "#/components/schemas/Unknown"}}}}
+        "200": {description: Ordered by next recovery attempt, content: {application/json: {schema: {$ref: "#/components/schemas/Unknown"}}}}
         default: {$ref: "#/components/responses/Problem"}
   /operator/dead-letters:
     get:
-      operationId: listParked
-      summary: What waits for a person
+      operationId: listDeadLetters
+      summary: List dead letters and open conflicts
       security: [{operator: []}]
       responses:
-        "200": {description: The oldest first, content: {application/json: {schema: {$ref: "#/components/schemas/Parked"}}}}
+        "200": {description: Oldest first, content: {application/json: {schema: {$ref: "#/components/schemas/DeadLetters"}}}}
         default: {$ref: "#/components/responses/Problem"}
   /operator/dead-letters/{hop}/{id}/redrive:
     parameters: [{$ref: "#/components/parameters/Hop"}, {$ref: "#/components/parameters/ID"}]
     post:
       operationId: redrive
-      summary: "Put one back, once its cause is mended"
+      summary: Redrive a dead letter, or dismiss a conflict
       security: [{operator: []}]
       responses:
-        "200": {description: It is back, content: {application/json: {schema: {$ref: "#/components/schemas/Redriven"}}}}
+        "200": {description: The entry was removed from the list, content: {application/json: {schema: {$ref: "#/components/schemas/Redriven"}}}}
         default: {$ref: "#/components/responses/Problem"}
   /operator/reconciliations:
     post:
@@ -267,16 +267,16 @@ paths:
       security: [{operator: []}]
       requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/Period"}}}}
       responses:
-        "200": {description: Both sides and their differences, content: {application/json: {schema: {$ref: "#/components/schemas/Reconciliation"}}}}
+        "200": {description: The differences, content: {application/json: {schema: {$ref: "#/components/schemas/Reconciliation"}}}}
         default: {$ref: "#/components/responses/Problem"}
   /operator/replays:
     post:
       operationId: replay
-      summary: "Apply the events of a period again, for a queue that lost them"
+      summary: Rebuild and apply a period's events after the queue lost them
       security: [{operator: []}]
       requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/Period"}}}}
       responses:
-        "200": {description: How many had never been applied, content: {application/json: {schema: {$ref: "#/components/schemas/Replayed"}}}}
+        "200": {description: The number of events checked and newly applied, content: {application/json: {schema: {$ref: "#/components/schemas/Replayed"}}}}
         default: {$ref: "#/components/responses/Problem"}
 
 components:
@@ -289,39 +289,39 @@ components:
     RefundID: {name: refund, in: path, required: true, schema: {type: string}}
     Device: {name: device, in: path, required: true, schema: {type: string, maxLength: 64}}
     Hop: {name: hop, in: path, required: true, schema: {type: string, enum: [outbox, inbox, conflict, processor]}}
-    Key: {name: Idempotency-Key, in: header, required: true, description: "One per intent, the same on every retry", schema: {type: string, minLength: 1, maxLength: 257}}
-    Prefer: {name: Prefer, in: header, description: "wait=N: for a request with this key that is running, up to N seconds", schema: {type: string}}
+    Key: {name: Idempotency-Key, in: header, required: true, description: "Unique per payment or refund, and the same for every retry", schema: {type: string, minLength: 1, maxLength: 257}}
+    Prefer: {name: Prefer, in: header, description: "wait=N: wait up to N seconds for a running request with this key", schema: {type: string}}
     DeviceID: {name: Device-Id, in: header, schema: {type: string, maxLength: 64}}
     DeviceAction: {name: Device-Action, in: header, schema: {type: integer, minimum: 1}}
 
   headers:
-    Expires: {description: Until when a repeat gets this answer word for word, schema: {type: string}}
-    Replayed: {description: "true: the recorded answer; this request did not run", schema: {type: string, enum: ["true"]}}
-    RetryAfter: {description: Seconds to wait before the same request again, schema: {type: integer}}
-    Location: {description: Where to ask how it went, schema: {type: string}}
+    Expires: {description: When the stored response expires, schema: {type: string}}
+    Replayed: {description: "true: this is the stored response of an earlier request", schema: {type: string, enum: ["true"]}}
+    RetryAfter: {description: Seconds to wait before retrying, schema: {type: integer}}
+    Location: {description: The URL that returns the current state, schema: {type: string}}
 
   responses:
     Payment:
-      description: The payment; with 402 it was declined
+      description: The payment. Status 402 means that it was declined
       headers: {Idempotency-Key-Expires: {$ref: "#/components/headers/Expires"}, Idempotency-Replayed: {$ref: "#/components/headers/Replayed"}, Location: {$ref: "#/components/headers/Location"}}
       content: {application/json: {schema: {$ref: "#/components/schemas/Payment"}}}
     Pending:
-      description: Nobody knows yet. Send the same again, or look at Location
+      description: The outcome is not known yet. Retry with the same key, or poll Location
       headers: {Location: {$ref: "#/components/headers/Location"}, Retry-After: {$ref: "#/components/headers/RetryAfter"}}
       content: {application/json: {schema: {$ref: "#/components/schemas/Payment"}}}
     Refund:
-      description: The refund; with 402 it failed
+      description: The refund. Status 402 means that it failed
       headers: {Idempotency-Key-Expires: {$ref: "#/components/headers/Expires"}, Idempotency-Replayed: {$ref: "#/components/headers/Replayed"}, Location: {$ref: "#/components/headers/Location"}}
       content: {application/json: {schema: {$ref: "#/components/schemas/Refund"}}}
     PendingRefund:
-      description: Nobody knows yet. Send the same again, or look at Location
+      description: The outcome is not known yet. Retry with the same key, or poll Location
       headers: {Location: {$ref: "#/components/headers/Location"}, Retry-After: {$ref: "#/components/headers/RetryAfter"}}
       content: {application/json: {schema: {$ref: "#/components/schemas/Refund"}}}
     OperatorPayment:
       description: The payment with its evidence
       content: {application/json: {schema: {$ref: "#/components/schemas/OperatorPayment"}}}
     Problem:
-      description: "An error (RFC 9457). Programs look at its code. Whatever the 5xx, keep the key"
+      description: "Problem details (RFC 9457) with a stable code. After any 5xx status, retry with the same key"
       headers: {Retry-After: {$ref: "#/components/headers/RetryAfter"}}
       content: {application/problem+json: {schema: {$ref: "#/components/schemas/Problem"}}}
 
@@ -364,8 +364,8 @@ components:
     Hop:
       type: object
       additionalProperties: false
-      required: [hop, id, guard, memory, saw]
-      properties: {hop: {type: string}, id: {type: string}, guard: {type: string}, memory: {type: string}, state: {type: string}, saw: {type: object,
+      required: [hop, id, guard, retention, counts]
+      properties: {hop: {type: string}, id: {type: string}, guard: {type: string}, retention: {type: string}, state: {type: string}, counts: {type: object,
         additionalProperties: {type: integer}}, last_at: {type: string, format: date-time}, messages: {type: array,
         items: {$ref: "#/components/schemas/HopMessage"}}}
     HopMessage:
@@ -413,8 +413,8 @@ components:
     OutboxStatus:
       type: object
       additionalProperties: false
-      required: [waiting, parked, oldest_seconds]
-      properties: {waiting: {type: integer}, parked: {type: integer}, oldest_seconds: {type: number}}
+      required: [waiting, dead_letters, oldest_seconds]
+      properties: {waiting: {type: integer}, dead_letters: {type: integer}, oldest_seconds: {type: number}}
     QueueStatus:
       type: object
       additionalProperties: false
@@ -436,8 +436,8 @@ components:
     Evidence:
       type: object
       additionalProperties: false
-      required: [at, kind, name, by, seen]
-      properties: {at: {type: string, format: date-time}, kind: {type: string}, name: {type: string}, by: {type: string}, seen: {type: string}}
+      required: [at, kind, name, by, detail]
+      properties: {at: {type: string, format: date-time}, kind: {type: string}, name: {type: string}, by: {type: string}, detail: {type: string}}
     OperatorPayment:
       type: object
       additionalProperties: false
@@ -456,7 +456,7 @@ components:
         amount: {type: integer, format: int64}, currency: {type: string, pattern: "^[A-Z]{3}$"}, failure_code: {type: string}, caller: {type: string},
         refund_id: {type: string}, created_at: {type: string, format: date-time}, evidence: {type: array,
         items: {$ref: "#/components/schemas/Evidence"}}}
-    Verdict:
+    Resolution:
       type: object
       additionalProperties: false
       required: [state, reason]
@@ -466,25 +466,25 @@ components:
       type: object
       additionalProperties: false
       required: [limit, unknown]
-      properties: {limit: {type: integer}, unknown: {type: array, items: {$ref: "#/components/schemas/UnknownEffect"}}}
-    UnknownEffect:
+      properties: {limit: {type: integer}, unknown: {type: array, items: {$ref: "#/components/schemas/UnknownOperation"}}}
+    UnknownOperation:
       type: object
       additionalProperties: false
       required: [id, payment_id, kind, state]
       properties: {id: {type: string}, payment_id: {type: string}, kind: {type: string, enum: [payment, refund]}, state: {type: string, enum: [PENDING,
-        UNKNOWN]}, amount: {type: integer, format: int64}, currency: {type: string, pattern: "^[A-Z]{3}$"}, tries: {type: integer},
+        UNKNOWN]}, amount: {type: integer, format: int64}, currency: {type: string, pattern: "^[A-Z]{3}$"}, attempts: {type: integer},
         created_at: {type: string, format: date-time}, next_at: {type: string, format: date-time}}
-    Parked:
+    DeadLetters:
       type: object
       additionalProperties: false
-      required: [limit, parked]
-      properties: {limit: {type: integer}, parked: {type: array, items: {$ref: "#/components/schemas/ParkedMessage"}}}
-    ParkedMessage:
+      required: [limit, dead_letters]
+      properties: {limit: {type: integer}, dead_letters: {type: array, items: {$ref: "#/components/schemas/DeadLetter"}}}
+    DeadLetter:
       type: object
       additionalProperties: false
-      required: [hop, id, reason, parked_at]
+      required: [hop, id, reason, dead_lettered_at]
       properties: {hop: {type: string}, id: {type: string}, group: {type: string}, type: {type: string}, bytes: {type: integer},
-        attempts: {type: integer}, reason: {type: string}, parked_at: {type: string, format: date-time}}
+        attempts: {type: integer}, reason: {type: string}, dead_lettered_at: {type: string, format: date-time}}
     Redriven:
       type: object
       additionalProperties: false
@@ -498,13 +498,13 @@ components:
     Reconciliation:
       type: object
       additionalProperties: false
-      required: [payments, refunds, elsewhere]
-      properties: {payments: {$ref: "#/components/schemas/Report"}, refunds: {$ref: "#/components/schemas/Report"}, elsewhere: {type: integer}}
+      required: [payments, refunds, other_installations]
+      properties: {payments: {$ref: "#/components/schemas/Report"}, refunds: {$ref: "#/components/schemas/Report"}, other_installations: {type: integer}}
     Report:
       type: object
       additionalProperties: false
-      required: [from, to, here, there]
-      properties: {from: {type: string, format: date-time}, to: {type: string, format: date-time}, here: {type: integer}, there: {type: integer},
+      required: [from, to, local, remote]
+      properties: {from: {type: string, format: date-time}, to: {type: string, format: date-time}, local: {type: integer}, remote: {type: integer},
         settled: {type: integer}, failed: {type: integer}, differences: {type: array, nullable: true, items: {type: object}}}
     Replayed:
       type: object

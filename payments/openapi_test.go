@@ -8,8 +8,8 @@ import (
 	"testing"
 )
 
-// The tests of serve hold each answer to its description; this one finds endpoints that have none.
-func TestOpenAPIDocumentHasEveryEndpoint(t *testing.T) {
+// The tests of the serve command validate responses against the document.
+func TestOpenAPI_DescribesEveryRoute(t *testing.T) {
 	t.Parallel()
 	read := func(file string) string {
 		text, err := os.ReadFile(file)

@@ -8,11 +8,10 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/idempotency"
-	"github.com/retryproof/retryproof/internal/effect"
 	"github.com/retryproof/retryproof/payments/psp"
 )
 
-// Order is the meaning of a POST /payments body.
+// Order holds the fields of a POST /payments body. Amount is in minor units of Currency.
 type Order struct {
 	OrderID    string
 	MerchantID string
@@ -21,11 +20,11 @@ type Order struct {
 	Method     string
 }
 
-// MaxFieldBytes bounds the text fields of an order.
+// MaxFieldBytes is the maximum length of an order's string fields.
 const MaxFieldBytes = 200
 
-// Fingerprint hashes what the order means, in a fixed order. Fields
-// that join later carry Since, so that a rolling release changes no retry.
+// Fingerprint hashes the order's fields. A field added in a later release must be marked with
+// Since, so that retries still match during a rolling deployment.
 func (o Order) Fingerprint() retryproof.Fingerprint {
 	return retryproof.FingerprintOf(
 		retryproof.Text("order_id", o.OrderID),
@@ -36,14 +35,14 @@ func (o Order) Fingerprint() retryproof.Fingerprint {
 	)
 }
 
-// check reports the first field that cannot be right.
+// check returns an error for the first invalid field.
 func (o Order) check(merchants []string, currencies psp.Currencies) error {
 	if err := checkField("order_id", o.OrderID); err != nil {
 		return err
 	}
-	for part := range strings.SplitSeq(o.OrderID, "/") { // a shop's URLs may have an order in several segments
+	for part := range strings.SplitSeq(o.OrderID, "/") { // an order ID may span several URL segments
 		if part == "" || !isSegment(part) {
-			return invalid("order_id cannot stand in a URL: it must not have an empty part, a . or .. between slashes, a backslash or a %")
+			return invalid(`order_id must be usable in a URL path: no empty, "." or ".." segment, backslash or %`)
 		}
 	}
 	if err := checkMerchant(o.MerchantID, merchants); err != nil {
@@ -55,7 +54,7 @@ func (o Order) check(merchants []string, currencies psp.Currencies) error {
 	return currencies.CheckCharge(o.Amount, o.Currency)
 }
 
-// checkField refuses a text that is missing, too long or unprintable.
+// checkField rejects a value that is empty, too long or contains control characters.
 func checkField(name, value string) error {
 	switch {
 	case value == "":
@@ -68,49 +67,49 @@ func checkField(name, value string) error {
 	return nil
 }
 
-// checkMerchant refuses whom nobody can pay, also when anybody is a merchant.
+// checkMerchant validates the ID's syntax and, if merchants is not empty, that it is listed.
 func checkMerchant(id string, merchants []string) error {
 	if err := checkField("merchant_id", id); err != nil {
 		return err
 	}
 	if !isSegment(id) {
-		return invalid("merchant_id cannot stand in a URL, so its balance could not be read: it must not be . or .., or have a slash, a backslash or a %")
+		return invalid(`merchant_id must be usable as a URL segment: not "." or "..", and no slash, backslash or %`)
 	}
 	if len(merchants) > 0 && !slices.Contains(merchants, id) {
-		return invalid("merchant_id is not a merchant here")
+		return invalid("merchant_id is not a known merchant")
 	}
 	return nil
 }
 
-// isSegment reports whether a URL reaches a name as one segment of its path, whatever is in
-// between: clients and proxies resolve dot segments (RFC 3986, 5.2.4), also escaped ones,
-// decode %2F, some twice, and take a backslash for a slash.
+// isSegment reports whether name survives as one URL path segment. Clients and proxies resolve
+// dot segments even if escaped (RFC 3986 §5.2.4), decode %2F, sometimes twice, and treat a
+// backslash as a slash.
 func isSegment(name string) bool {
 	return name != "." && name != ".." && !strings.ContainsAny(name, `/\%`)
 }
 
-// payment is the row that is recorded before the card is charged.
-func (o Order) payment(id retryproof.ID, caller string) Payment {
-	return Payment{ID: id, Caller: caller, OrderID: o.OrderID, MerchantID: o.MerchantID, Amount: o.Amount,
-		Currency: o.Currency, Method: o.Method, State: effect.Pending}
-}
-
-// ParseOrder reads the body of POST /payments. Members that are not part of the
-// meaning, such as a client's timestamp, are ignored; what is part of it must be
-// there once, in its own type.
+// ParseOrder parses and validates the body of POST /payments. Unknown members, such as a client
+// timestamp, are ignored. Each known member must appear once and have the right type. An empty
+// merchants list allows any merchant. Errors have CodeInvalid.
 //
-// The amount is a JSON integer written with digits only: 3000.0, 3e3, "3000" and
-// -0 are refused, so that the amount that is compared is the amount that is sent.
+// The amount must consist of digits only. 3000.0, 3e3, "3000" and -0 are rejected, so that the
+// fingerprinted amount is exactly the amount sent to the processor.
 func ParseOrder(body []byte, merchants []string, currencies psp.Currencies) (Order, error) {
 	members, err := idempotency.ObjectMembers(body) // strict: UTF-8, surrogates, repeated members
 	if err != nil {
 		return Order{}, err
 	}
+
 	var o Order
 	for _, f := range []struct {
 		name string
 		to   *string
-	}{{"order_id", &o.OrderID}, {"merchant_id", &o.MerchantID}, {"currency", &o.Currency}, {"payment_method", &o.Method}} {
+	}{
+		{"order_id", &o.OrderID},
+		{"merchant_id", &o.MerchantID},
+		{"currency", &o.Currency},
+		{"payment_method", &o.Method},
+	} {
 		m, ok := memberNamed(members, f.name)
 		if !ok {
 			return Order{}, invalid(f.name + " is missing")
@@ -119,7 +118,8 @@ func ParseOrder(body []byte, merchants []string, currencies psp.Currencies) (Ord
 			return Order{}, invalid(f.name + " must be a string")
 		}
 	}
-	if o.Amount, err = readAmount(members, "amount is missing"); err != nil {
+
+	if o.Amount, err = readAmount(members); err != nil {
 		return Order{}, err
 	}
 	return o, o.check(merchants, currencies)
@@ -134,12 +134,13 @@ func memberNamed(members []idempotency.Member, name string) (idempotency.Member,
 	return idempotency.Member{}, false
 }
 
-// readAmount reads the member "amount"; missing is what to say when there is none.
-func readAmount(members []idempotency.Member, missing string) (int64, error) {
+// readAmount parses the "amount" member.
+func readAmount(members []idempotency.Member) (int64, error) {
 	m, ok := memberNamed(members, "amount")
 	if !ok {
-		return 0, invalid(missing)
+		return 0, invalid("amount is missing")
 	}
+
 	literal := string(m.Value)
 	if strings.Trim(literal, "0123456789") != "" {
 		return 0, invalid("amount must be an integer in the currency's smallest unit, written with digits only")

@@ -10,7 +10,7 @@ import (
 	"github.com/retryproof/retryproof/payments/psp"
 )
 
-func TestParseOrderReadsTheMeaning(t *testing.T) {
+func TestParseOrder_ReadsFields(t *testing.T) {
 	t.Parallel()
 	got, err := payments.ParseOrder([]byte(`{"client_time":1,"amount":3000,"currency":"USD","order_id":"4\u0032","payment_method":"pm_1","merchant_id":"m1"}`), []string{"m0", "m1"}, psp.StripeCurrencies())
 	want := payments.Order{OrderID: "42", MerchantID: "m1", Amount: 3000, Currency: "USD", Method: "pm_1"}
@@ -22,7 +22,7 @@ func TestParseOrderReadsTheMeaning(t *testing.T) {
 	}
 }
 
-func TestEveryFieldOfAnOrderCounts(t *testing.T) {
+func TestOrder_FingerprintCoversEveryField(t *testing.T) {
 	t.Parallel()
 	base := payments.Order{OrderID: "42", MerchantID: "m1", Amount: 3000, Currency: "USD", Method: "pm_1"}
 	for name, change := range map[string]func(*payments.Order){
@@ -43,8 +43,7 @@ func TestEveryFieldOfAnOrderCounts(t *testing.T) {
 	}
 }
 
-// case 12: whatever is accepted is exact, and reads the same when it is written
-// again.
+// An accepted order is valid and round-trips through JSON.
 func FuzzParseOrder(f *testing.F) {
 	for _, s := range []string{
 		order(3000), order(99_999_999), order(0), `{"amount":3e3}`, `{"amount":-0,"order_id":"x"}`, "null", "[]", `{"order_id":"\ud83d"}`,
@@ -58,7 +57,7 @@ func FuzzParseOrder(f *testing.F) {
 		if err != nil {
 			var e *retryproof.Error
 			if !errors.As(err, &e) || e.Outcome != retryproof.NotDone {
-				t.Errorf("got %v, want a refusal that says NotDone", err)
+				t.Errorf("got %v, want NotDone", err)
 			}
 			return
 		}

@@ -11,24 +11,18 @@ import (
 	"github.com/retryproof/retryproof/payments/psp"
 )
 
-// cases 6 and 28: the key store is away for the first tap and back for the second, and
-// the processor takes no request. The next tap pays.
-func TestADoubleTapWhileTheKeyStoreComesBackBlocksNoKey(t *testing.T) {
+// The key store is down for the first request and back for its duplicate, and the processor is
+// unreachable. The next retry must succeed.
+func TestKeyStore_RecoveryDuringDuplicateBlocksNoKey(t *testing.T) {
+	t.Parallel()
 	down := true
-	w := newWorld(t, func(w *world) {
-		w.deps.Store.Effects = effect.Split(keys{effect.In(w.store), func() error {
-			if down {
-				return retryproof.Reject(retryproof.CodeUnavailable, "the key store is away", nil)
-			}
-			return nil
-		}}, payments.Charges(w.store))
-	})
+	w := newWorld(t, func(w *world) { w.useKeyStore(&down) })
 	w.psp.set(func(context.Context, psp.ChargeRequest, charging) (psp.Charge, error) {
 		down = false
-		want(t, w.send(ask{key: keyK1}), http.StatusConflict, retryproof.CodeInProgress)
+		want(t, w.send(request{key: keyK1}), http.StatusConflict, retryproof.CodeInProgress)
 		return psp.Charge{}, retryproof.Reject(retryproof.CodeUnavailable, "connection refused", nil)
 	})
-	want(t, w.send(ask{key: keyK1}), http.StatusServiceUnavailable, retryproof.CodeUnavailable)
+	want(t, w.send(request{key: keyK1}), http.StatusServiceUnavailable, retryproof.CodeUnavailable)
 	w.psp.set(nil)
-	want(t, w.send(ask{key: keyK1}), http.StatusCreated, "")
+	want(t, w.send(request{key: keyK1}), http.StatusCreated, "")
 }

@@ -14,14 +14,13 @@ import (
 	pspemulator "github.com/retryproof/retryproof/payments/psp/emulator"
 )
 
-// case 7: a decline is final for its key, whatever changes later.
-func TestADeclineIsFinalForItsKey(t *testing.T) {
+func TestCharge_DeclineIsFinalForItsKey(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, storyConfig)
 	if err := w.core.SetMethod(t.Context(), "pm_1", "insufficient_funds"); err != nil {
 		t.Fatal(err)
 	}
-	first := w.send(ask{key: keyK1})
+	first := w.send(request{key: keyK1})
 	want(t, first, http.StatusPaymentRequired, "")
 	if !strings.Contains(first.body, `"state":"FAILED"`) || !strings.Contains(first.body, `"decline_code":"insufficient_funds"`) {
 		t.Errorf("got %s, want FAILED, insufficient_funds", first.body)
@@ -30,23 +29,22 @@ func TestADeclineIsFinalForItsKey(t *testing.T) {
 		t.Fatal(err)
 	}
 	w.at(20)
-	wantSame(t, w.send(ask{key: keyK1}), first)
-	w.at(7200) // the answer has expired; the payment answers
-	wantSame(t, w.send(ask{key: keyK1}), first)
+	wantSame(t, w.send(request{key: keyK1}), first)
+	w.at(7200) // the claim has expired, so the durable record is replayed
+	wantSame(t, w.send(request{key: keyK1}), first)
 	w.resolve(0)
 	w.wantCalls(1)
 	w.wantCharges(0)
 	w.wantOutbox(0)
-	want(t, w.send(ask{key: keyK2}), http.StatusCreated, "")
+	want(t, w.send(request{key: keyK2}), http.StatusCreated, "")
 	w.wantCalls(2)
 	w.wantCharges(1)
 }
 
-// TestWhatTheProcessorSaysDecides is the table of a first attempt's endings; what
-// is not definite is UNKNOWN and settled later.
-func TestWhatTheProcessorSaysDecides(t *testing.T) {
+// Any inconclusive result of a first attempt is UNKNOWN and is resolved by recovery.
+func TestCharge_ClassifiesProcessorResults(t *testing.T) {
 	t.Parallel()
-	answers := func(c psp.Charge, err error) func(*world) {
+	responses := func(c psp.Charge, err error) func(*world) {
 		return func(w *world) {
 			w.psp.set(func(context.Context, psp.ChargeRequest, charging) (psp.Charge, error) { return c, err })
 		}
@@ -54,19 +52,19 @@ func TestWhatTheProcessorSaysDecides(t *testing.T) {
 	fault := func(f pspemulator.Fault) func(*world) { return func(w *world) { w.fault(f) } }
 	for _, c := range []struct {
 		name   string
-		go_    func(*world)
+		setup  func(*world)
 		status int
 		state  effect.State
 	}{
-		{"invalid: it cannot ever be charged", answers(psp.Charge{}, retryproof.Reject(retryproof.CodeInvalid, "no", nil)), 402, effect.Failed},
-		{"permanent refusal", answers(psp.Charge{}, retryproof.Reject(retryproof.CodePermanent, "no", nil)), 402, effect.Failed},
-		{"invalid but unknown", answers(psp.Charge{}, &retryproof.Error{Code: retryproof.CodeInvalid, Message: "?"}), 202, effect.Unknown},
-		{"connection refused", answers(psp.Charge{}, retryproof.Reject(retryproof.CodeUnavailable, "refused", nil)), 503, ""},
-		{"unauthorized: our own key is wrong", answers(psp.Charge{}, retryproof.Reject(retryproof.CodeUnauthorized, "no", nil)), 503, ""},
-		{"an error without a class", answers(psp.Charge{}, errors.New("reset by peer")), 202, effect.Unknown},
-		{"a charge of another amount", answers(psp.Charge{ID: "x", Reference: refOf("u1", keyK1), Amount: 1, Currency: "USD", State: psp.Succeeded}, nil), 202, effect.Unknown},
-		{"a charge of somebody else", answers(psp.Charge{ID: "x", Reference: "pay_other", Amount: 3000, Currency: "USD", State: psp.Succeeded}, nil), 202, effect.Unknown},
-		{"a state nobody knows", answers(psp.Charge{ID: "x", State: "REVIEW"}, nil), 202, effect.Unknown},
+		{"invalid: it cannot ever be charged", responses(psp.Charge{}, retryproof.Reject(retryproof.CodeInvalid, "no", nil)), 402, effect.Failed},
+		{"permanent rejection", responses(psp.Charge{}, retryproof.Reject(retryproof.CodePermanent, "no", nil)), 402, effect.Failed},
+		{"invalid but unknown", responses(psp.Charge{}, &retryproof.Error{Code: retryproof.CodeInvalid, Message: "?"}), 202, effect.Unknown},
+		{"connection refused", responses(psp.Charge{}, retryproof.Reject(retryproof.CodeUnavailable, "refused", nil)), 503, ""},
+		{"unauthorized: our own key is wrong", responses(psp.Charge{}, retryproof.Reject(retryproof.CodeUnauthorized, "no", nil)), 503, ""},
+		{"an error without a class", responses(psp.Charge{}, errors.New("reset by peer")), 202, effect.Unknown},
+		{"a charge of another amount", responses(psp.Charge{ID: "x", Reference: refOf("u1", keyK1), Amount: 1, Currency: "USD", State: psp.Succeeded}, nil), 202, effect.Unknown},
+		{"a charge for another payment", responses(psp.Charge{ID: "x", Reference: "pay_other", Amount: 3000, Currency: "USD", State: psp.Succeeded}, nil), 202, effect.Unknown},
+		{"an unrecognized state", responses(psp.Charge{ID: "x", State: "REVIEW"}, nil), 202, effect.Unknown},
 		{"429", fault(pspemulator.Fault{Do: pspemulator.RateLimited}), 503, ""},
 		{"request lost", fault(pspemulator.Fault{Do: pspemulator.LoseRequest}), 202, effect.Unknown},
 		{"reply lost", fault(pspemulator.Fault{Do: pspemulator.LoseReply}), 202, effect.Unknown},
@@ -76,16 +74,16 @@ func TestWhatTheProcessorSaysDecides(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
 			w := newWorld(t)
-			c.go_(w)
-			first := w.send(ask{key: keyK1})
-			if c.state == "" { // certainly nothing happened: the key is free again
+			c.setup(w)
+			first := w.send(request{key: keyK1})
+			if c.state == "" { // NotDone releases the key
 				want(t, first, c.status, retryproof.CodeUnavailable)
 				if seen := w.recorded("u1", keyK1); seen.Key != nil || seen.Guard != nil {
 					t.Errorf("got %+v, want nothing recorded", seen)
 				}
 				w.psp.set(nil)
 				w.resolve(0)
-				want(t, w.send(ask{key: keyK1}), http.StatusCreated, "")
+				want(t, w.send(request{key: keyK1}), http.StatusCreated, "")
 				w.wantCharges(1)
 				return
 			}
@@ -96,10 +94,10 @@ func TestWhatTheProcessorSaysDecides(t *testing.T) {
 			if c.state == effect.Unknown {
 				w.wantState(keyK1, effect.Succeeded)
 				w.wantCharges(1)
-				want(t, w.send(ask{key: keyK1}), http.StatusCreated, "")
+				want(t, w.send(request{key: keyK1}), http.StatusCreated, "")
 				return
 			}
-			wantSame(t, w.send(ask{key: keyK1}), first)
+			wantSame(t, w.send(request{key: keyK1}), first)
 			w.wantCalls(1)
 			w.wantCharges(0)
 			w.wantOutbox(0)
@@ -107,73 +105,70 @@ func TestWhatTheProcessorSaysDecides(t *testing.T) {
 	}
 }
 
-// The emulator's own "no such payment method" takes the same way as the table's.
-func TestAPaymentMethodThatDoesNotExistFails(t *testing.T) {
+func TestCharge_UnknownPaymentMethodFails(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
-	got := w.send(ask{key: keyK1, body: strings.Replace(order(3000), "pm_1", "card of my aunt", 1)})
+	got := w.send(request{key: keyK1, body: strings.Replace(order(3000), "pm_1", "card of my aunt", 1)})
 	want(t, got, http.StatusPaymentRequired, "")
 	if !strings.Contains(got.body, `"decline_code":"invalid_request"`) {
 		t.Errorf("got %s, want invalid_request", got.body)
 	}
 }
 
-// The refusal of a repeat says nothing about the first charge: the card may have
-// been charged before the account was closed.
-func TestTheRefusalOfARepeatFailsNoPayment(t *testing.T) {
+// The first call may have charged the card before the account was closed.
+func TestCharge_RejectedRetryIsNotFailure(t *testing.T) {
 	t.Parallel()
-	refuse := func(context.Context, psp.ChargeRequest, charging) (psp.Charge, error) {
+	reject := func(context.Context, psp.ChargeRequest, charging) (psp.Charge, error) {
 		return psp.Charge{}, retryproof.Reject(retryproof.CodeInvalid, "the account is closed", nil)
 	}
-	t.Run("by the resolver, charged", func(t *testing.T) {
+	t.Run("by recovery, charged", func(t *testing.T) {
 		t.Parallel()
 		w := newWorld(t)
 		w.psp.set(w.silence)
-		want(t, w.send(ask{key: keyK1}), http.StatusAccepted, "")
-		w.psp.set(refuse)
+		want(t, w.send(request{key: keyK1}), http.StatusAccepted, "")
+		w.psp.set(reject)
 		w.resolve(1) // looked up
 		w.wantState(keyK1, effect.Succeeded)
 	})
-	t.Run("by the resolver, not found", func(t *testing.T) {
+	t.Run("by recovery, not found", func(t *testing.T) {
 		t.Parallel()
 		w := newWorld(t)
 		w.fault(pspemulator.Fault{Do: pspemulator.LoseRequest})
-		want(t, w.send(ask{key: keyK1}), http.StatusAccepted, "")
-		w.psp.set(refuse)
+		want(t, w.send(request{key: keyK1}), http.StatusAccepted, "")
+		w.psp.set(reject)
 		w.resolve(0)
 		w.wantState(keyK1, effect.Unknown)
 	})
 	t.Run("after a takeover", func(t *testing.T) {
 		t.Parallel()
 		w := newWorld(t)
-		process, die := w.mortal()
+		process, die := w.crashable()
 		w.psp.set(func(ctx context.Context, r psp.ChargeRequest, next charging) (psp.Charge, error) {
 			_, _ = next(ctx, r)
 			die()
 			return psp.Charge{}, nil
 		})
-		dies(w, func() { sendTo(t, process, ask{key: keyK1}) })
-		w.psp.set(refuse)
+		dies(w, func() { sendTo(t, process, request{key: keyK1}) })
+		w.psp.set(reject)
 		w.at(7)
-		want(t, w.send(ask{key: keyK1}), http.StatusAccepted, "")
+		want(t, w.send(request{key: keyK1}), http.StatusAccepted, "")
 		w.resolve(1)
 		w.wantState(keyK1, effect.Succeeded)
 		w.wantCharges(1)
 	})
 }
 
-// While the processor has not decided, its saved answer says "processing" for
-// ever: the charge itself is read.
-func TestAProcessingChargeIsReadUntilItIsDecided(t *testing.T) {
+// The processor replays "processing" for the key forever, so recovery must retrieve the charge.
+func TestRecovery_PollsProcessingCharge(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	w.fault(pspemulator.Fault{Do: pspemulator.Processing, By: time.Minute})
-	want(t, w.send(ask{key: keyK1}), http.StatusAccepted, "")
+	want(t, w.send(request{key: keyK1}), http.StatusAccepted, "")
 	w.resolve(0)
 	w.wantState(keyK1, effect.Unknown)
 	w.at(61)
 	w.fault(pspemulator.Fault{Operation: pspemulator.OperationRetrieve, Do: pspemulator.LoseReply})
-	w.resolve(1) // the reply is lost: it is looked up
+	w.resolve(1) // the response is lost, so recovery falls back to a lookup
 	w.wantState(keyK1, effect.Succeeded)
 	w.wantCharges(1)
 	if got := w.psp.count("retrieve"); got != 2 {
@@ -181,7 +176,7 @@ func TestAProcessingChargeIsReadUntilItIsDecided(t *testing.T) {
 	}
 }
 
-// resolveFor lets the resolver ask for a while, as often as it wants.
+// resolveFor runs recovery once a minute for the given duration.
 func (w *world) resolveFor(d time.Duration) {
 	w.t.Helper()
 	for until := w.clock.Now().Add(d); w.clock.Now().Before(until); w.clock.Advance(time.Minute) {
@@ -191,34 +186,34 @@ func (w *world) resolveFor(d time.Duration) {
 	}
 }
 
-// stuck makes a payment whose key answers 500 forever, without a charge.
+// stuck creates a payment without a charge for which the processor replays a 500 forever.
 func stuck(t *testing.T, w *world) {
 	t.Helper()
 	w.fault(pspemulator.Fault{Do: pspemulator.Error500, When: pspemulator.BeforeEffect})
-	want(t, w.send(ask{key: keyK1}), http.StatusAccepted, "")
+	want(t, w.send(request{key: keyK1}), http.StatusAccepted, "")
 }
 
-func TestNotFoundIsNoProof(t *testing.T) {
+func TestRecovery_NotFoundIsNotProof(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	stuck(t, w)
 	w.resolveFor(48 * time.Hour)
 	w.wantState(keyK1, effect.Unknown)
 	w.wantMetric("retryproof_unknown_alerts_total ", 1)
-	if got := w.log.lines("stays UNKNOWN"); got != 1 {
+	if got := w.log.lines(logUnresolved); got != 1 {
 		t.Errorf("alerts: got %d, want 1", got)
 	}
-	want(t, w.send(ask{key: keyK1}), http.StatusAccepted, "")
+	want(t, w.send(request{key: keyK1}), http.StatusAccepted, "")
 	// Late evidence still settles it.
 	if _, err := w.psp.Direct.Charge(t.Context(), psp.ChargeRequest{Key: "by hand", Reference: refOf("u1", keyK1), Amount: 3000, Currency: "USD", Method: "pm_1"}); err != nil {
 		t.Fatal(err)
 	}
 	w.resolveFor(time.Hour)
 	w.wantState(keyK1, effect.Succeeded)
-	want(t, w.send(ask{key: keyK1}), http.StatusCreated, "")
+	want(t, w.send(request{key: keyK1}), http.StatusCreated, "")
 }
 
-func TestTwoChargesAreForAPerson(t *testing.T) {
+func TestRecovery_TwoChargesAreAConflict(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	stuck(t, w)
@@ -229,13 +224,10 @@ func TestTwoChargesAreForAPerson(t *testing.T) {
 	}
 	w.resolveFor(12 * time.Hour)
 	w.wantState(keyK1, effect.Unknown)
-	w.wantMetric("retryproof_unknown_alerts_total ", 1)
-	if w.log.lines("holds 2 of them") == 0 {
-		t.Error("nobody was told of two charges")
-	}
+	w.wantAlertedConflict(w.core.Charges()[0].Intent, w.core.Charges()[1].Intent)
 }
 
-func TestAChargeThatIsFoundMustMatch(t *testing.T) {
+func TestRecovery_FoundChargeMustMatch(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	stuck(t, w)
@@ -247,9 +239,9 @@ func TestAChargeThatIsFoundMustMatch(t *testing.T) {
 	w.wantMetric("retryproof_psp_conflicts_total ", 1)
 }
 
-// The processor forgets keys after 24 h: from an hour before that the charge is
-// looked up, and its key never sent again.
-func TestAKeyIsNotRepeatedWhenTheProcessorMayHaveForgottenIt(t *testing.T) {
+// The processor's keys expire after 24 hours. From one hour earlier, recovery only looks the charge
+// up.
+func TestRecovery_RetriesOnlyWithinProcessorWindow(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		name  string
@@ -262,7 +254,7 @@ func TestAKeyIsNotRepeatedWhenTheProcessorMayHaveForgottenIt(t *testing.T) {
 			t.Parallel()
 			w := newWorld(t)
 			w.fault(pspemulator.Fault{Do: pspemulator.LoseReply})
-			want(t, w.send(ask{key: keyK1}), http.StatusAccepted, "")
+			want(t, w.send(request{key: keyK1}), http.StatusAccepted, "")
 			w.clock.Advance(c.after)
 			w.resolve(1)
 			w.wantState(keyK1, effect.Succeeded)
@@ -272,11 +264,11 @@ func TestAKeyIsNotRepeatedWhenTheProcessorMayHaveForgottenIt(t *testing.T) {
 	}
 }
 
-func TestOutsideTheWindowALookUpWithoutAResultProvesNothing(t *testing.T) {
+func TestRecovery_EmptyLookupAfterWindowStaysUnknown(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	w.fault(pspemulator.Fault{Do: pspemulator.LoseRequest})
-	want(t, w.send(ask{key: keyK1}), http.StatusAccepted, "")
+	want(t, w.send(request{key: keyK1}), http.StatusAccepted, "")
 	w.clock.Advance(25 * time.Hour)
 	w.fault(pspemulator.Fault{Operation: pspemulator.OperationSearch, Do: pspemulator.LoseReply})
 	w.resolveFor(24 * time.Hour)
@@ -285,28 +277,26 @@ func TestOutsideTheWindowALookUpWithoutAResultProvesNothing(t *testing.T) {
 	w.wantCharges(0)
 }
 
-// A takeover after the processor's memory of the key does not charge either.
-func TestATakeoverAfterTheWindowLooksTheChargeUp(t *testing.T) {
+func TestTakeover_AfterWindowOnlyLooksUp(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, func(w *world) { w.config.ResolveUnknownOnly = true })
-	process, die := w.mortal()
+	process, die := w.crashable()
 	w.psp.set(func(ctx context.Context, r psp.ChargeRequest, next charging) (psp.Charge, error) {
 		_, _ = next(ctx, r)
 		die()
 		return psp.Charge{}, nil
 	})
-	dies(w, func() { sendTo(t, process, ask{key: keyK1}) })
+	dies(w, func() { sendTo(t, process, request{key: keyK1}) })
 	w.psp.set(nil)
 	w.clock.Advance(25 * time.Hour)
-	want(t, w.send(ask{key: keyK1}), http.StatusAccepted, "")
+	want(t, w.send(request{key: keyK1}), http.StatusAccepted, "")
 	w.wantCalls(1)
 	w.resolve(1)
 	w.wantCharges(1)
 	w.wantState(keyK1, effect.Succeeded)
 }
 
-// A search that finds nothing yet, because it lags, is asked again.
-func TestAnOutageOfTheProcessorEndsInOneCharge(t *testing.T) {
+func TestRecovery_ProcessorOutageEndsInOneCharge(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	if err := w.core.AddFaults(
@@ -315,7 +305,7 @@ func TestAnOutageOfTheProcessorEndsInOneCharge(t *testing.T) {
 	); err != nil {
 		t.Fatal(err)
 	}
-	want(t, w.send(ask{key: keyK1}), http.StatusAccepted, "")
+	want(t, w.send(request{key: keyK1}), http.StatusAccepted, "")
 	w.resolveFor(6 * time.Hour)
 	w.wantState(keyK1, effect.Unknown)
 	w.wantMetric("retryproof_unknown_alerts_total ", 1)

@@ -18,21 +18,19 @@ import (
 	"github.com/retryproof/retryproof/payments/psp"
 )
 
-// case 15: fresh keys, each raced with two amounts: one charge a key, and the
-// losers are refused without a call.
-func TestTwoAmountsRaceForOneKey(t *testing.T) {
+func TestPayment_TwoAmountsRaceForOneKey(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	const keys = 50
 	var racers sync.WaitGroup
-	answers := make([][2]answer, keys)
+	responses := make([][2]response, keys)
 	for i := range keys {
 		for side, amount := range []int64{3000, 3500} {
-			racers.Go(func() { answers[i][side] = w.send(ask{key: fmt.Sprintf("race-%d", i), amount: amount}) })
+			racers.Go(func() { responses[i][side] = w.send(request{key: fmt.Sprintf("race-%d", i), amount: amount}) })
 		}
 	}
 	racers.Wait()
-	for i, pair := range answers {
+	for i, pair := range responses {
 		won := 0
 		for _, a := range pair {
 			switch {
@@ -53,8 +51,8 @@ func TestTwoAmountsRaceForOneKey(t *testing.T) {
 	}
 }
 
-// attempt serves one request in a goroutine of its own and reports how it ended.
-func attempt(w *world, a ask) (got answer, panicked any, exited bool) {
+// attempt serves one request on a separate goroutine and reports how it ended.
+func attempt(w *world, a request) (got response, panicked any, exited bool) {
 	done := make(chan struct{})
 	exited = true
 	go func() {
@@ -72,8 +70,7 @@ func attempt(w *world, a ask) (got answer, panicked any, exited bool) {
 	return got, panicked, exited
 }
 
-// case 5: what goes wrong after the charge frees no key.
-func TestWhatFailsAfterTheChargeNeverChargesAgain(t *testing.T) {
+func TestPayment_FailureAfterChargeKeepsKey(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		name string
@@ -93,7 +90,7 @@ func TestWhatFailsAfterTheChargeNeverChargesAgain(t *testing.T) {
 				}
 				return psp.Charge{}, c.fail()
 			})
-			got, panicked, exited := attempt(w, ask{key: keyK1})
+			got, panicked, exited := attempt(w, request{key: keyK1})
 			if cause, _ := panicked.(error); c.name == "an aborted handler" && !errors.Is(cause, http.ErrAbortHandler) {
 				t.Errorf("the abort was swallowed: got %v", panicked)
 			}
@@ -105,14 +102,14 @@ func TestWhatFailsAfterTheChargeNeverChargesAgain(t *testing.T) {
 			}
 			w.psp.set(nil)
 			w.at(1)
-			if got := w.send(ask{key: keyK1}); got.status != http.StatusAccepted && got.status != http.StatusConflict {
+			if got := w.send(request{key: keyK1}); got.status != http.StatusAccepted && got.status != http.StatusConflict {
 				t.Errorf("at 1 s: got %d %s, want 202 or 409", got.status, got.body)
 			}
 			w.at(7)
 			w.resolve(1)
-			want(t, w.send(ask{key: keyK1}), http.StatusCreated, "")
+			want(t, w.send(request{key: keyK1}), http.StatusCreated, "")
 			w.at(20)
-			want(t, w.send(ask{key: keyK1}), http.StatusCreated, "")
+			want(t, w.send(request{key: keyK1}), http.StatusCreated, "")
 			w.wantState(keyK1, effect.Succeeded)
 			w.wantCharges(1)
 			w.deliver()
@@ -121,54 +118,51 @@ func TestWhatFailsAfterTheChargeNeverChargesAgain(t *testing.T) {
 	}
 }
 
-// case 5: the ledger cannot take the outcome; the sweep settles it.
-func TestAnOutcomeThatCannotBeRecordedIsSwept(t *testing.T) {
+func TestRecovery_CommitsUnrecordedOutcome(t *testing.T) {
 	t.Parallel()
 	broken := true
 	w := newWorld(t, func(w *world) {
-		w.deps.Store.Effects = effects{Store: w.deps.Store.Effects, before: func(op string) error {
-			if broken && op == "settle" {
+		w.deps.DB = faultyDB{DB: w.store, before: func(op string) error {
+			if broken && op == opTransition {
 				return errors.New("connection reset")
 			}
 			return nil
 		}}
 	})
-	got := w.send(ask{key: keyK1})
+	got := w.send(request{key: keyK1})
 	want(t, got, http.StatusServiceUnavailable, retryproof.CodeUnknown)
 	if got.header.Get("Retry-After") == "" {
 		t.Error("503 without Retry-After")
 	}
 	broken = false
-	want(t, w.send(ask{key: keyK1}), http.StatusConflict, retryproof.CodeInProgress)
+	want(t, w.send(request{key: keyK1}), http.StatusConflict, retryproof.CodeInProgress)
 	w.at(7)
 	w.resolve(1)
-	want(t, w.send(ask{key: keyK1}), http.StatusCreated, "")
+	want(t, w.send(request{key: keyK1}), http.StatusCreated, "")
 	w.wantCharges(1)
 	w.wantOutbox(1)
 }
 
-// case 5: the COMMIT of the settlement landed and its answer was lost.
-func TestALostCommitAnswerSettlesOnce(t *testing.T) {
+func TestCommit_LostAckAppliesOnce(t *testing.T) {
 	t.Parallel()
 	lose := true
 	w := newWorld(t, func(w *world) {
-		w.deps.Store.Effects = effects{Store: w.deps.Store.Effects, after: func(op string) error {
-			if op == "settle" && lose {
+		w.deps.DB = faultyDB{DB: w.store, after: func(op string) error {
+			if op == opTransition && lose {
 				lose = false
 				return errors.New("connection reset")
 			}
 			return nil
 		}}
 	})
-	want(t, w.send(ask{key: keyK1}), http.StatusCreated, "")
+	want(t, w.send(request{key: keyK1}), http.StatusCreated, "")
 	w.wantMetric("retryproof_payments_total result=fenced", 0)
 	w.wantOutbox(1)
 	w.wantCharges(1)
 	w.wantMetric("retryproof_payments_total result=lost_commit", 1)
 }
 
-// case 8: the phone hangs up 0.1 s after it has sent; the payment goes on.
-func TestABuyerWhoHangsUpStopsNothing(t *testing.T) {
+func TestPayment_ContinuesAfterClientDisconnects(t *testing.T) {
 	t.Parallel()
 	for _, lost := range []bool{false, true} {
 		t.Run(fmt.Sprintf("reply lost=%v", lost), func(t *testing.T) {
@@ -183,7 +177,7 @@ func TestABuyerWhoHangsUpStopsNothing(t *testing.T) {
 				w.at(0.28)
 				c, err := next(ctx, r)
 				if ctx.Err() != nil {
-					t.Errorf("the call was given up with the buyer: %v", context.Cause(ctx))
+					t.Errorf("the disconnect cancelled the call: %v", context.Cause(ctx))
 				}
 				if lost {
 					return psp.Charge{}, w.hang(ctx)
@@ -191,7 +185,7 @@ func TestABuyerWhoHangsUpStopsNothing(t *testing.T) {
 				w.at(0.54)
 				return c, err
 			})
-			w.send(ask{key: keyK1, ctx: ctx})
+			w.send(request{key: keyK1, ctx: ctx})
 			w.psp.set(w.roundTrip)
 			if lost {
 				w.wantTime(5.02)
@@ -202,7 +196,7 @@ func TestABuyerWhoHangsUpStopsNothing(t *testing.T) {
 			}
 			w.wantState(keyK1, effect.Succeeded)
 			w.wantOutbox(1)
-			want(t, w.send(ask{key: keyK1}), http.StatusCreated, "")
+			want(t, w.send(request{key: keyK1}), http.StatusCreated, "")
 			w.wantCharges(1)
 			if a := w.audit(); a.ByState[effect.Pending] != 0 || a.ClaimsInProgress != 0 {
 				t.Errorf("got %+v, want nothing pending", a)
@@ -211,8 +205,7 @@ func TestABuyerWhoHangsUpStopsNothing(t *testing.T) {
 	}
 }
 
-// case 8: a server that is told to stop lets a payment finish.
-func TestShutdownWaitsForAPayment(t *testing.T) {
+func TestPayment_CompletesDuringShutdown(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	server := httptest.NewServer(w.system.Handler())
@@ -229,7 +222,7 @@ func TestShutdownWaitsForAPayment(t *testing.T) {
 		<-calling
 		stopped <- server.Config.Shutdown(context.WithoutCancel(t.Context()))
 	}()
-	a := ask{key: keyK1}.request()
+	a := request{key: keyK1}.request()
 	r, err := http.NewRequestWithContext(t.Context(), http.MethodPost, server.URL+"/payments", a.Body)
 	if err != nil {
 		t.Fatal(err)
@@ -248,7 +241,7 @@ func TestShutdownWaitsForAPayment(t *testing.T) {
 	w.wantOutbox(1)
 }
 
-// direct is a way to a handler without a network.
+// direct is an http.RoundTripper that calls a handler in process.
 type direct struct{ h http.Handler }
 
 func (d direct) RoundTrip(r *http.Request) (*http.Response, error) {
@@ -257,8 +250,7 @@ func (d direct) RoundTrip(r *http.Request) (*http.Response, error) {
 	return rec.Result(), nil
 }
 
-// case 27: the client keeps its key through 202 until the answer is definite.
-func TestOurClientKeepsItsKeyUntilTheAnswerIsDefinite(t *testing.T) {
+func TestClient_KeepsKeyThrough202(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	var keys []string
@@ -275,7 +267,7 @@ func TestOurClientKeepsItsKeyUntilTheAnswerIsDefinite(t *testing.T) {
 		t.Fatal(err)
 	}
 	w.psp.set(w.silence)
-	r := ask{}.request()
+	r := request{}.request()
 	r.RequestURI = ""
 	resp, err := (&http.Client{Transport: transport}).Do(r)
 	if err != nil {
@@ -289,16 +281,15 @@ func TestOurClientKeepsItsKeyUntilTheAnswerIsDefinite(t *testing.T) {
 	w.wantCharges(1)
 }
 
-// case 19: of two resolvers with one list, one acts.
-func TestTwoResolversWithOneListSettleOnce(t *testing.T) {
+func TestRecovery_TwoProcessesCommitOnce(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	w.psp.set(w.silence)
-	want(t, w.send(ask{key: keyK1}), http.StatusAccepted, "")
+	want(t, w.send(request{key: keyK1}), http.StatusAccepted, "")
 	second := w.process(w.deps)
 	w.psp.set(func(ctx context.Context, r psp.ChargeRequest, next charging) (psp.Charge, error) {
 		w.psp.set(nil)
-		w.clock.Advance(16*time.Second + time.Millisecond) // the first one's lease and the margin end meanwhile
+		w.clock.Advance(16*time.Second + time.Millisecond) // past the first process's lease and margin
 		if n, err := second.ResolveOnce(t.Context()); n != 1 || err != nil {
 			t.Errorf("the second resolver: got %d, %v, want 1", n, err)
 		}

@@ -9,11 +9,11 @@ import (
 	"github.com/retryproof/retryproof"
 )
 
-// readyEvery is how old an answer of GET /readyz may be. Whoever asks needs no token,
-// so asking must not cost a write each time.
+// readyEvery is how long the result of GET /readyz is cached. The endpoint is unauthenticated, so
+// it must not cause a write per request.
 const readyEvery = time.Second
 
-// readiness is the last answer.
+// readiness is the cached result of the last probe.
 type readiness struct {
 	mu  sync.Mutex
 	at  time.Time
@@ -27,19 +27,23 @@ func (s *System) ready(r *http.Request) (any, error) {
 	last.mu.Lock()
 	fresh, err := !last.at.IsZero() && now.Sub(last.at) < readyEvery && !now.Before(last.at), last.err
 	last.mu.Unlock()
+
 	if !fresh {
-		// An asker that hangs up must not make the answer of all others.
+		// The result is shared, so one client's disconnect must not cancel the probe.
 		ctx, cancel := s.deps.Clock.WithTimeout(context.WithoutCancel(r.Context()), 2*time.Second)
 		defer cancel()
-		// A row is written, since a ledger that can only be read is not ready.
-		probe := []HopCount{{PaymentID: "readyz", Hop: hopLedger, What: "probes", N: 1, At: now}}
-		err = s.deps.Store.Hops.AddHopCounts(ctx, probe)
+
+		// Probe with a write, because a read-only database cannot take payments.
+		probe := []hopEvent{{paymentID: "readyz", hop: hopLedger, counter: "probes", at: now}}
+		err = s.writeHopEvents(ctx, "payments.ready", probe)
+
 		last.mu.Lock()
 		last.at, last.err = now, err
 		last.mu.Unlock()
 	}
+
 	if err != nil {
-		return nil, retryproof.Reject(retryproof.CodeUnavailable, "the ledger cannot be written", err)
+		return nil, retryproof.Reject(retryproof.CodeUnavailable, "the database is not writable", err)
 	}
 	return map[string]string{"status": "ready"}, nil
 }

@@ -9,28 +9,29 @@ import (
 	"github.com/retryproof/retryproof/payments"
 )
 
-// Whoever asks for readiness needs no token: asking again and again must not write
-// again and again.
-func TestReadinessIsProbedOnceASecond(t *testing.T) {
+// The endpoint is unauthenticated, so it must not write on every request.
+func TestReady_ProbesOncePerSecond(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
+	system, calls := w.counting()
+	w.system = system
+
 	for range 20 {
 		want(t, w.get("/readyz"), http.StatusOK, "")
 	}
 	w.clock.Advance(time.Second)
 	want(t, w.get("/readyz"), http.StatusOK, "")
-	probes, err := payments.In(w.store).Hops.HopCounts(t.Context(), "readyz")
-	if err != nil || len(probes) != 1 || probes[0].N != 2 {
-		t.Errorf("probes: got %+v, %v, want 2", probes, err)
+
+	if got := calls.take(); got != "payments.ready payments.ready" {
+		t.Errorf("database calls: got %q, want two probes", got)
 	}
 }
 
-// An asker that hangs up makes no answer for others.
-func TestAnAskerThatHangsUpDoesNotMakeItUnready(t *testing.T) {
+func TestReady_IgnoresClientDisconnect(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	gone, cancel := context.WithCancel(t.Context())
 	cancel()
-	w.send(ask{method: http.MethodGet, path: "/readyz", ctx: gone})
+	w.send(request{method: http.MethodGet, path: "/readyz", ctx: gone})
 	want(t, w.get("/readyz"), http.StatusOK, "")
 }

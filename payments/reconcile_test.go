@@ -20,8 +20,8 @@ import (
 
 func withLister(w *world) { w.deps.Lister = w.psp.Direct }
 
-// byHand makes a charge at the processor that no request of ours made.
-func (w *world) byHand(reference retryproof.ID, amount int64) {
+// chargeDirectly creates a charge at the processor, bypassing the service.
+func (w *world) chargeDirectly(reference retryproof.ID, amount int64) {
 	w.t.Helper()
 	key, name := fmt.Sprintf("by hand %d", len(w.core.Charges())), idOne.Name(string(reference))
 	if _, err := w.psp.Direct.Charge(w.t.Context(), psp.ChargeRequest{Key: key, Reference: name, Amount: amount, Currency: "USD", Method: "pm_1"}); err != nil {
@@ -29,16 +29,15 @@ func (w *world) byHand(reference retryproof.ID, amount int64) {
 	}
 }
 
-// open leaves a payment of an order of its own UNKNOWN and without a charge.
+// open creates an UNKNOWN payment, for a separate order, that has no charge.
 func (w *world) open(key string) retryproof.ID {
 	w.t.Helper()
 	w.fault(pspemulator.Fault{Do: pspemulator.Error500, When: pspemulator.BeforeEffect})
-	want(w.t, w.send(ask{key: key, body: strings.Replace(order(3000), `"42"`, `"`+key+`"`, 1)}), http.StatusAccepted, "")
+	want(w.t, w.send(request{key: key, body: strings.Replace(order(3000), `"42"`, `"`+key+`"`, 1)}), http.StatusAccepted, "")
 	return idOf("u1", key)
 }
 
-// reconcile compares everything and returns the differences as "kind reference", the
-// closed ones with a "closed" behind.
+// reconcile returns all differences as "kind reference", followed by "closed" if resolved.
 func (w *world) reconcile(settle bool) (charges, refunds []string) {
 	w.t.Helper()
 	r, err := w.system.Reconcile(w.t.Context(), "reconciliation", start.Add(-time.Hour), w.clock.Now().Add(time.Hour), reconcile.Config{Settle: settle})
@@ -70,42 +69,40 @@ func wantList(t *testing.T, what string, got []string, want ...string) {
 	}
 }
 
-// case 22: reconciliation finds every difference, closes only what is
-// unknown here and definite there, and has the last word.
-func TestReconciliationHasTheLastWord(t *testing.T) {
+func TestReconcile_FindsEveryDifference(t *testing.T) {
 	t.Parallel()
 	w := paid(t, withOperators, withLister)
-	closable := w.open("closable")
-	w.byHand(closable, 3000)
-	unproved := w.open("unproved")
+	resolvable := w.open("resolvable")
+	w.chargeDirectly(resolvable, 3000)
+	unresolved := w.open("unresolved")
 	amount := w.open("amount")
-	w.byHand(amount, 2900)
+	w.chargeDirectly(amount, 2900)
 	twice := w.open("twice")
-	w.byHand(twice, 3000)
-	w.byHand(twice, 3000)
+	w.chargeDirectly(twice, 3000)
+	w.chargeDirectly(twice, 3000)
 	late := w.open("late")
 	w.fault(pspemulator.Fault{Do: pspemulator.Decline})
 	w.fault(pspemulator.Fault{Do: pspemulator.LoseReply})
-	want(t, w.send(ask{key: "declined"}), http.StatusAccepted, "")
+	want(t, w.send(request{key: "declined"}), http.StatusAccepted, "")
 	declined := idOf("u1", "declined")
 	missing := w.open("missing")
-	want(t, w.asOperator(ask{path: "/operator/payments/" + string(missing) + "/resolution", body: `{"state":"SUCCEEDED","reference":"ch_nobody","reason":"they said so"}`}), http.StatusOK, "")
-	w.byHand("pay_elsewhere", 700)
+	want(t, w.asOperator(request{path: "/operator/payments/" + string(missing) + "/resolution", body: `{"state":"SUCCEEDED","reference":"ch_missing","reason":"confirmed by support"}`}), http.StatusOK, "")
+	w.chargeDirectly("pay_elsewhere", 700)
 	void := idOf("u1", "void")
-	wantBodyState(t, w.ask("void"), http.StatusOK, "VOID")
-	w.byHand(void, 3000)
-	process, die := w.mortal()
+	wantBodyState(t, w.resolveKey("void"), http.StatusOK, "VOID")
+	w.chargeDirectly(void, 3000)
+	process, die := w.crashable()
 	w.psp.set(func(ctx context.Context, r psp.ChargeRequest, next charging) (psp.Charge, error) {
 		_, _ = next(ctx, r)
 		die()
 		return psp.Charge{}, nil
 	})
-	dies(w, func() { sendTo(t, process, ask{key: "pending"}) })
+	dies(w, func() { sendTo(t, process, request{key: "pending"}) })
 	w.psp.set(nil)
 	pending := idOf("u1", "pending")
 	w.clock.Advance(2 * time.Minute)
-	w.byHand(late, 3000)
-	// Refunds: one that is known there, one of which nothing is known, one by hand.
+	w.chargeDirectly(late, 3000)
+	// One refund reaches the processor and one does not.
 	w.refundFault(pspemulator.Fault{Do: pspemulator.LoseReply})
 	want(t, w.refund(keyRa, 1000), http.StatusAccepted, "")
 	w.refundFault(pspemulator.Fault{Do: pspemulator.LoseRequest})
@@ -120,99 +117,98 @@ func TestReconciliationHasTheLastWord(t *testing.T) {
 	}
 
 	open := []string{
-		"unproved " + string(unproved), "amount-mismatch " + string(amount), "several " + string(twice), "missing-remote " + string(missing),
-		"missing-local pay_elsewhere", "outcome-mismatch " + string(void), "closable " + string(pending), "settled-late " + string(late),
+		"unresolved " + string(unresolved), "amount-mismatch " + string(amount), "duplicate " + string(twice), "missing-remote " + string(missing),
+		"missing-local pay_elsewhere", "outcome-mismatch " + string(void), "resolvable " + string(pending), "settled-late " + string(late),
 	}
 	before := w.audit()
 	charges, refunds := w.reconcile(false)
-	wantList(t, "charges", charges, append(open, "closable "+string(closable), "closable "+string(late), "closable "+string(declined))...)
-	wantList(t, "refunds", refunds, "closable "+ra, "unproved "+rb)
+	wantList(t, "charges", charges, append(open, "resolvable "+string(resolvable), "resolvable "+string(late), "resolvable "+string(declined))...)
+	wantList(t, "refunds", refunds, "resolvable "+ra, "unresolved "+rb)
 	if after := w.audit(); fmt.Sprint(after) != fmt.Sprint(before) {
 		t.Errorf("comparing changed %+v to %+v", before, after)
 	}
 
 	charges, refunds = w.reconcile(true)
-	wantList(t, "charges", charges, append(open, "closable "+string(closable)+" closed", "closable "+string(late)+" closed", "closable "+string(declined)+" closed")...)
-	wantList(t, "refunds", refunds, "closable "+ra+" closed", "unproved "+rb)
-	want(t, w.send(ask{key: "closable", body: strings.Replace(order(3000), `"42"`, `"closable"`, 1)}), http.StatusCreated, "")
-	want(t, w.send(ask{key: "declined"}), http.StatusPaymentRequired, "")
+	wantList(t, "charges", charges, append(open, "resolvable "+string(resolvable)+" closed", "resolvable "+string(late)+" closed", "resolvable "+string(declined)+" closed")...)
+	wantList(t, "refunds", refunds, "resolvable "+ra+" closed", "unresolved "+rb)
+	want(t, w.send(request{key: "resolvable", body: strings.Replace(order(3000), `"42"`, `"resolvable"`, 1)}), http.StatusCreated, "")
+	want(t, w.send(request{key: "declined"}), http.StatusPaymentRequired, "")
 	want(t, w.refund(keyRa, 1000), http.StatusCreated, "")
 	charges, refunds = w.reconcile(true) // again: the closed ones agree now
 	wantList(t, "charges", charges, open...)
-	wantList(t, "refunds", refunds, "unproved "+rb)
+	wantList(t, "refunds", refunds, "unresolved "+rb)
 	w.deliver()
-	w.wantBalance(12_000 + 3000 + 3*3000 - 1000) // K1, closable, late, missing; the refund
-	kept, err := w.deps.Store.Due.Evidence(t.Context(), closable)
-	if err != nil || len(kept) != 1 || kept[0].By != "reconciliation" || !strings.Contains(kept[0].Seen, "the processor lists ") || !strings.Contains(kept[0].Seen, "SUCCEEDED, USD 30.00, made 2026-03-04T05:06:07Z") {
-		t.Errorf("got %+v, %v, want the listed entry as evidence", kept, err)
+	w.wantBalance(12_000 + 3000 + 3*3000 - 1000) // K1, resolvable, late, missing; the refund
+	kept := w.evidence(resolvable)
+	if len(kept) != 1 || kept[0].By != "reconciliation" || !strings.Contains(kept[0].Detail, "SUCCEEDED, USD 30.00, created 2026-03-04T05:06:07Z") {
+		t.Errorf("got %+v, want the listed entry as evidence", kept)
 	}
 	if a := w.audit(); a.Unbalanced != 0 || a.WrongBalance != 0 || a.WrongRefunded != 0 {
 		t.Errorf("got %+v", a)
 	}
 	w.clock.Advance(10 * time.Second)
-	w.resolve(2) // what was pending, and the unproved refund, whose repeat gives the money back at last
+	w.resolve(2) // the pending payment and the unresolved refund, whose retry now succeeds
 	w.wantState(keyK1, effect.Succeeded)
 }
 
-func TestReconciliationReadsMoreThanAPage(t *testing.T) {
+func TestReconcile_ReadsAllPages(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, withLister)
 	const many = 1100
 	for i := range many {
-		want(t, w.send(ask{key: fmt.Sprintf("key-%d", i), amount: int64(i + 50)}), http.StatusCreated, "")
+		want(t, w.send(request{key: fmt.Sprintf("key-%d", i), amount: int64(i + 50)}), http.StatusCreated, "")
 		if i%3 == 0 {
 			w.clock.Advance(time.Second)
 		}
 	}
-	last := w.open("last") // which no list of theirs leads to
+	last := w.open("last") // only the local listing can find it
 	r, err := w.system.Reconcile(t.Context(), "reconciliation", start, w.clock.Now().Add(time.Second), reconcile.Config{})
 	if err != nil || r.Payments.Local != many+1 || r.Payments.Remote != many || len(r.Payments.Differences) != 1 || r.Refunds.Open() {
 		t.Fatalf("got %d and %d, %d differences, %v, want %d each and the last", r.Payments.Local, r.Payments.Remote, len(r.Payments.Differences), err, many)
 	}
 	if d := r.Payments.Differences[0]; d.Kind != reconcile.Unresolved || d.Local.Reference != string(last) {
-		t.Errorf("got %+v, want the last one unproved", d)
+		t.Errorf("got %+v, want the last one unresolved", d)
 	}
 }
 
-func TestAnOperatorReconciles(t *testing.T) {
+func TestReconcile_OperatorEndpoint(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, withOperators, withLister)
-	id := w.open("closable")
-	w.byHand(id, 3000)
+	id := w.open("resolvable")
+	w.chargeDirectly(id, 3000)
 	const path = "/operator/reconciliations"
 	for _, body := range []string{
 		" ", "{}", `{"from":"2026-03-04T00:00:00Z"}`, `{"from":"2026-03-05T00:00:00Z","to":"2026-03-04T00:00:00Z"}`, `{"from":"2026-03-04T00:00:00Z","to":"2026-03-04T00:00:00Z"}`,
 		`{"from":"2026-03-01T00:00:00Z","to":"2026-05-01T00:00:00Z"}`, `{"from":"today","to":"2026-03-05T00:00:00Z"}`, `{"from":"2026-03-04T00:00:00Z","to":"2026-03-05T00:00:00Z","fix":true}`,
 	} {
-		want(t, w.asOperator(ask{path: path, body: body}), http.StatusBadRequest, retryproof.CodeInvalid)
+		want(t, w.asOperator(request{path: path, body: body}), http.StatusBadRequest, retryproof.CodeInvalid)
 	}
-	got := w.asOperator(ask{path: path, body: `{"from":"2026-03-04T00:00:00Z","to":"2026-03-05T00:00:00Z","settle":true}`})
+	got := w.asOperator(request{path: path, body: `{"from":"2026-03-04T00:00:00Z","to":"2026-03-05T00:00:00Z","settle":true}`})
 	want(t, got, http.StatusOK, "")
 	var r struct{ Payments, Refunds reconcile.Report }
 	if err := json.Unmarshal([]byte(got.body), &r); err != nil || r.Payments.Settled != 1 || r.Refunds.Settled != 0 || r.Payments.Open() {
 		t.Errorf("got %s, %v, want the unknown closed", got.body, err)
 	}
 	without := newWorld(t, withOperators)
-	want(t, without.asOperator(ask{path: path, body: `{"from":"2026-03-04T00:00:00Z","to":"2026-03-05T00:00:00Z"}`}), http.StatusBadRequest, retryproof.CodeInvalid)
+	want(t, without.asOperator(request{path: path, body: `{"from":"2026-03-04T00:00:00Z","to":"2026-03-05T00:00:00Z"}`}), http.StatusBadRequest, retryproof.CodeInvalid)
 }
 
-// One that is refused for good keeps no other open, and the operator reads which and why.
-func TestASettlementThatFailsReachesTheOperatorInTheReport(t *testing.T) {
+func TestReconcile_ReportsSettleErrors(t *testing.T) {
 	t.Parallel()
-	refuse := false
+	reject := false
 	w := newWorld(t, withOperators, withLister, func(w *world) {
-		w.deps.Store.Effects = effects{Store: w.deps.Store.Effects, before: func(op string) error {
-			if op == "settle" && refuse {
-				refuse = false
+		w.deps.DB = faultyDB{DB: w.store, before: func(op string) error {
+			if op == opTransition && reject {
+				reject = false
 				return retryproof.Reject(retryproof.CodeInvalid, "no row like this", nil)
 			}
 			return nil
 		}}
 	})
-	w.byHand(w.open("a"), 3000)
-	w.byHand(w.open("b"), 3000)
-	refuse = true
-	got := w.asOperator(ask{path: "/operator/reconciliations", body: `{"from":"2026-03-04T00:00:00Z","to":"2026-03-05T00:00:00Z","settle":true}`})
+	w.chargeDirectly(w.open("a"), 3000)
+	w.chargeDirectly(w.open("b"), 3000)
+	reject = true
+	got := w.asOperator(request{path: "/operator/reconciliations", body: `{"from":"2026-03-04T00:00:00Z","to":"2026-03-05T00:00:00Z","settle":true}`})
 	want(t, got, http.StatusOK, "")
 	var r payments.Reconciliation
 	if err := json.Unmarshal([]byte(got.body), &r); err != nil || r.Payments.Settled != 1 || r.Payments.Failed != 1 || !r.Payments.Open() {

@@ -39,7 +39,7 @@ func (b books) is(got, want any) {
 	}
 }
 
-// begins records a payment or a refund, with its row, and gives the code of a refusal. Its id is its key.
+// begins records a payment or a refund, with its row, and gives the code of a rejection. Its id is its key.
 func (b books) begins(s effect.Store, id, caller string, now float64, row any, change ...func(*effect.BeginParams)) retryproof.Code {
 	p := effect.BeginParams{Scope: retryproof.Scope{Endpoint: "e", Caller: caller, Key: retryproof.Key(id)}, GuardID: retryproof.ID(id), Fingerprint: "1=x",
 		Owner: "A", Now: second(now), Until: second(now + 5), Row: row}
@@ -109,7 +109,7 @@ func TestRefundsNeverExceedTheirPayment(t *testing.T) {
 		b.pays(string(state), state)
 		b.is(b.refunds("of "+string(state), string(state), 1), exceeds)
 	}
-	b.is(b.refunds("r3", "nobody", 1), exceeds)
+	b.is(b.refunds("r3", "missing", 1), exceeds)
 	b.pays("q", effect.Succeeded)
 	refund := payments.Refund{PaymentID: "q", Amount: 1, Currency: "EUR"}
 	b.is(b.begins(b.Refunds, "r3", "u1", 2, refund), exceeds)
@@ -162,13 +162,13 @@ func TestRowsHoldWhatWasAskedAndWhatBecameOfIt(t *testing.T) {
 	outcome := func(row any) func(*effect.TransitionParams) {
 		return func(p *effect.TransitionParams) { p.Row = row }
 	}
-	charged, refused := payments.Outcome{ChargeID: "ch_1", DeclineCode: "none"}, payments.RefundOutcome{RefundID: "re_1", FailureCode: "expired_card"}
+	charged, rejected := payments.Outcome{ChargeID: "ch_1", DeclineCode: "none"}, payments.RefundOutcome{RefundID: "re_1", FailureCode: "expired_card"}
 	b.is(b.begins(b.Effects, "q", "u1", 1, payments.Payment{Amount: 7, Refunded: 7}), "")
 	b.is(b.settles(b.Effects, "q", effect.Unknown, 2, outcome(charged)), true)
 	b.is(b.settles(b.Effects, "q", effect.Failed, 3), true) // an outcome that brings nothing leaves what is there
 	note := func(p *effect.TransitionParams) { p.Note = &effect.Evidence{Name: "n", Kind: effect.EvidenceAlert} }
 	b.is(b.settles(b.Effects, "q", effect.Succeeded, 4, note, outcome(payments.Outcome{ChargeID: "ch_2"})), false)
-	b.is(b.settles(b.Refunds, "r", effect.Failed, 3, outcome(refused)), true)
+	b.is(b.settles(b.Refunds, "r", effect.Failed, 3, outcome(rejected)), true)
 	id, err := b.Identity.InstallationID(t.Context())
 	payment, paymentErr := b.Ledger.Payment(t.Context(), "q", "u1")
 	refunds, refundsErr := b.Ledger.Refunds(t.Context(), "p")
@@ -183,7 +183,7 @@ func TestRowsHoldWhatWasAskedAndWhatBecameOfIt(t *testing.T) {
 	for _, row := range []any{nil, payments.Payment{Amount: 1}, payments.Refund{PaymentID: "p"}, payments.Refund{Amount: 1}} {
 		b.is(b.begins(b.Refunds, "bad", "u1", 1, row), retryproof.CodeInvalid)
 	}
-	b.is(b.settles(b.Effects, "p", effect.Failed, 1, outcome(refused)), retryproof.CodeInvalid)
+	b.is(b.settles(b.Effects, "p", effect.Failed, 1, outcome(rejected)), retryproof.CodeInvalid)
 	b.is(b.settles(b.Refunds, "r", effect.Failed, 1, outcome(charged)), retryproof.CodeInvalid)
 }
 

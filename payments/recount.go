@@ -15,7 +15,7 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// recount is the last daily comparison of the totals with the ledger.
+// recount records the latest daily comparison of the totals with the journal.
 type recount struct {
 	job, day        string
 	at              time.Time
@@ -32,39 +32,40 @@ var recounts = store.NewTable("totals_recounts", func(r *recount, c *store.Colum
 	store.Int(c, "differences", &r.wrong)
 })
 
-// atOnce bounds the corrections of one checkpoint, which DynamoDB writes with at most 100 rows.
+// correctionsPerCheckpoint keeps a checkpoint below DynamoDB's limit of 100 rows per transaction.
 const atOnce = 50
 
-// WrongTotal is a total that is not what the ledger has.
+// WrongTotal is a daily total that differs from the journal.
 type WrongTotal struct {
 	Total
-	// Ledger is what the postings of the day come to, and LedgerCount how many they are.
+	// Ledger is the sum of the day's postings, and LedgerCount is their number.
 	Ledger      int64 `json:"ledger"`
 	LedgerCount int64 `json:"ledger_count"`
 }
 
-// A day has ended everywhere dayEnds after it began in UTC, with two hours for what comes late.
+// A calendar day spans these offsets from its start in UTC, across all time zones.
 const (
-	dayEnds  = 38 * time.Hour
-	dayFirst = 14 * time.Hour // how much earlier it begins where it does first
+	dayEnds  = 38 * time.Hour // after: the end in UTC-12, plus two hours for late postings
+	dayFirst = 14 * time.Hour // before: the start in UTC+14
 )
 
-// recounter is under what name the comparisons are kept. Those of totals that are computed elsewhere are others: when the
-// system computes them again, it begins with its own last checkpoint, and corrects the days since.
+// recountKey identifies the recount's progress. Externally computed totals have a separate key, so
+// that the service resumes from its own last day if it takes the job back.
 func (s *System) recounter() string {
 	if s.config.ExternalTotals {
-		return TotalsJob + " elsewhere"
+		return TotalsJob + " external"
 	}
 	return TotalsJob
 }
 
-// recountDue compares the next day that has ended, and the days of what came too late, once a minute.
+// recountDue recounts the next finished day and any days with late postings, at most once a minute.
 func (s *System) recountDue(ctx context.Context) error {
 	now := s.deps.Clock.Now()
 	if now.Sub(s.recountedAt) < time.Minute || !s.totals.Running() && !s.config.ExternalTotals {
 		return nil
 	}
 	s.recountedAt = now
+
 	ended := now.Add(-dayEnds).Format(time.DateOnly)
 	last, err := recounts.Find(ctx, s.deps.Store.Totals, store.S(s.recounter()))
 	if err != nil {
@@ -75,20 +76,24 @@ func (s *System) recountDue(ctx context.Context) error {
 		d, _ := time.Parse(time.DateOnly, last.day)
 		day = d.AddDate(0, 0, 1).Format(time.DateOnly)
 	}
+
 	waiting, err := s.totals.Recounts(ctx, 100)
 	if err != nil || day > ended && len(waiting) == 0 {
 		return err
 	}
-	if moved, err := s.followZones(ctx); err != nil || moved {
+	if changed, err := s.followZones(ctx); err != nil || changed {
 		return err
 	}
+
 	if day <= ended {
 		compared, wrong, err := s.RecountTotals(ctx, day)
 		if err != nil {
 			return err
 		}
-		err = s.deps.Store.Totals.Update(ctx, store.Op{Now: now, Decide: func(tx *store.Tx) error {
-			if has := recounts.Get(tx, store.S(s.recounter())); has == nil || last != nil && has.day == last.day { // else another process has set it back
+		err = s.deps.DB.Update(ctx, store.Op{Name: "totals.recount", Now: now, Decide: func(tx *store.Tx) error {
+			// Do not advance if another process has rewound the recount.
+			current := recounts.Get(tx, store.S(s.recounter()))
+			if current == nil || last != nil && current.day == last.day {
 				recounts.Put(tx, &recount{s.recounter(), day, now, compared, len(wrong)})
 			}
 			return nil
@@ -97,6 +102,7 @@ func (s *System) recountDue(ctx context.Context) error {
 			return err
 		}
 	}
+
 	days := map[string]bool{}
 	for _, t := range waiting {
 		if !days[t.Day] && err == nil {
@@ -107,7 +113,7 @@ func (s *System) recountDue(ctx context.Context) error {
 	return err
 }
 
-// countedIn is the time zone in which a merchant's days were compared.
+// merchantZone is the time zone in which a merchant's days were last recounted.
 type countedIn struct{ merchant, zone string }
 
 var zones = store.NewTable("totals_zones", func(z *countedIn, c *store.Columns) {
@@ -117,32 +123,38 @@ var zones = store.NewTable("totals_zones", func(z *countedIn, c *store.Columns) 
 	store.Text(c, "zone", &z.zone)
 })
 
-// followZones notes each merchant's time zone before days are compared in it, and reports whether one has changed.
-func (s *System) followZones(ctx context.Context) (moved bool, err error) {
+// syncZones records each merchant's time zone before a recount and reports whether any changed.
+func (s *System) followZones(ctx context.Context) (changed bool, err error) {
 	if s.config.ExternalTotals { // nothing would be corrected
 		return false, nil
 	}
-	db, known := s.deps.Store.Totals, map[string]string{}
-	if err := zones.Each(ctx, db, store.List{}, func(z *countedIn) bool { known[z.merchant] = z.zone; return true }); err != nil {
+
+	db, known := s.deps.DB, map[string]string{}
+	err = zones.Each(ctx, db, store.List{}, func(z *countedIn) bool {
+		known[z.merchant] = z.zone
+		return true
+	})
+	if err != nil {
 		return false, err
 	}
+
 	var failed error
 	err = ledger.EachBalance(ctx, db, func(p ledger.Posting) {
 		merchant := strings.TrimPrefix(p.Account, accountMerchant)
-		was, noted := known[merchant]
-		if zone := s.config.TimeZone(merchant).String(); failed == nil && (!noted || zone != was) {
-			known[merchant], moved = zone, moved || noted
-			failed = s.noteZone(ctx, countedIn{merchant, zone}, noted)
+		was, recorded := known[merchant]
+		if zone := s.config.TimeZone(merchant).String(); failed == nil && (!recorded || zone != was) {
+			known[merchant], changed = zone, changed || recorded
+			failed = s.noteZone(ctx, countedIn{merchant, zone}, recorded)
 		}
 		if failed == nil {
-			failed = s.totals.Save(ctx) // keeps the job's lease
+			failed = s.totals.Save(ctx) // renews the job's lease
 		}
 	})
-	return moved, errors.Join(err, failed)
+	return changed, errors.Join(err, failed)
 }
 
-// noteZone keeps a merchant's zone. Days of two zones overlap or leave a gap, so a change sets the comparison back,
-// in the same transaction, to before the merchant's first day: all their days are counted anew.
+// saveZone stores a merchant's time zone. Days in two zones overlap or leave a gap, so a change
+// also rewinds the recount, in the same transaction, to before the merchant's first day.
 func (s *System) noteZone(ctx context.Context, z countedIn, changed bool) error {
 	db, back := s.deps.Store.Totals, ""
 	err := totals.Each(ctx, db, TotalsJob, []store.Value{store.S(z.merchant)}, nil, func(first Total) bool {
@@ -153,7 +165,8 @@ func (s *System) noteZone(ctx context.Context, z countedIn, changed bool) error 
 	if err != nil {
 		return err
 	}
-	return db.Update(ctx, store.Op{Now: s.deps.Clock.Now(), Decide: func(tx *store.Tx) error {
+
+	return db.Update(ctx, store.Op{Name: "totals.zone", Now: s.deps.Clock.Now(), Decide: func(tx *store.Tx) error {
 		if last := recounts.Get(tx, store.S(TotalsJob)); changed && back != "" && last != nil && back < last.day {
 			last.day = back
 			recounts.Put(tx, last)
@@ -163,9 +176,10 @@ func (s *System) noteZone(ctx context.Context, z countedIn, changed bool) error 
 	}})
 }
 
-// RecountTotals compares the totals of a day with the ledger's postings, and returns how many there are and those
-// that differ. Where this process computes the totals they are corrected. It leaves out those that are changing.
-// It must not run beside TotalsOnce.
+// RecountTotals compares the totals of a day, such as "2026-12-22", with the journal. It returns
+// the number of totals compared and those that differ, and corrects them if this process runs the
+// totals job. Totals with unprocessed postings are skipped. It must not run concurrently with
+// [System.TotalsOnce].
 func (s *System) RecountTotals(ctx context.Context, day string) (compared int, wrong []WrongTotal, err error) {
 	if err := s.totals.Save(ctx); err != nil {
 		return 0, nil, err
@@ -174,7 +188,9 @@ func (s *System) RecountTotals(ctx context.Context, day string) (compared int, w
 	if err != nil {
 		return 0, nil, err
 	}
-	changing, err := s.changing(ctx) // after the sums: what came before it is in both, or waits
+
+	// Read the feed after the sums: each summed posting is then in the totals or still in the feed.
+	changing, err := s.changing(ctx)
 	if err != nil {
 		return 0, nil, err
 	}
@@ -182,6 +198,7 @@ func (s *System) RecountTotals(ctx context.Context, day string) (compared int, w
 		return cmp.Or(strings.Compare(a.MerchantID, b.MerchantID), strings.Compare(a.Currency, b.Currency))
 	})
 	keys = slices.DeleteFunc(keys, func(key Total) bool { return changing[key] })
+
 	for part := range slices.Chunk(keys, pageOfRecords) {
 		shown, err := totals.Get(ctx, s.deps.Store.Totals, TotalsJob, part)
 		if err != nil {
@@ -193,9 +210,9 @@ func (s *System) RecountTotals(ctx context.Context, day string) (compared int, w
 				wrong = append(wrong, WrongTotal{shown[i], ours[i].Total, ours[i].Count})
 			}
 		}
-		for few := range slices.Chunk(ours, atOnce) {
-			err := s.totals.Correct(ctx, few)
-			if err == nil { // or a crash would undo it after the day was noted as compared
+		for batch := range slices.Chunk(ours, atOnce) {
+			err := s.totals.Correct(ctx, batch)
+			if err == nil { // checkpoint now, or a crash could undo the correction of a finished day
 				err = s.totals.Save(ctx)
 			}
 			if err != nil {
@@ -203,35 +220,41 @@ func (s *System) RecountTotals(ctx context.Context, day string) (compared int, w
 			}
 		}
 	}
+
 	for _, w := range wrong {
 		s.deps.Metrics.Add("retryproof_totals_differences_total", 1)
-		s.deps.Log.Warn("a total was not what the ledger has", "merchant", w.MerchantID, "day", w.Day, "currency", w.Currency, "total", w.Total.Total, "ledger", w.Ledger)
+		s.deps.Log.Warn("daily total differed from the journal",
+			"merchant", w.MerchantID, "day", w.Day, "currency", w.Currency,
+			"total", w.Total.Total, "ledger", w.Ledger)
 	}
 	return len(keys), wrong, nil
 }
 
-// sumOfDay adds up the postings of each merchant, also of those who have none that day.
+// sumOfDay sums each merchant's postings for a day. Merchants without postings get a zero total.
 func (s *System) sumOfDay(ctx context.Context, day string) (map[Total]Total, error) {
 	begins, err := time.Parse(time.DateOnly, day)
 	if err != nil {
-		return nil, invalid("a day is a date such as 2026-12-22")
+		return nil, invalid("day must be a date such as 2026-12-22")
 	}
+
 	sums, count := map[Total]Total{}, TotalsProgram(s.config.TimeZone)
-	var lost error
-	keep := func() { // a day may take longer to read than the job's lease
-		if lost == nil {
-			lost = s.totals.Save(ctx)
+	var leaseErr error
+	renewLease := func() { // a day may take longer to read than the job's lease
+		if leaseErr == nil {
+			leaseErr = s.totals.Save(ctx)
 		}
 	}
+
 	err = ledger.EachBalance(ctx, s.deps.Store.Totals, func(p ledger.Posting) {
 		merchant, _ := strings.CutPrefix(p.Account, accountMerchant)
 		key := Total{MerchantID: merchant, Day: day, Currency: p.Currency}
 		sums[key] = key
-		keep()
+		renewLease()
 	})
 	if err != nil {
 		return nil, err
 	}
+
 	err = ledger.MerchantsBetween(ctx, s.deps.Store.Totals, begins.Add(-dayFirst), begins.Add(dayEnds), func(p ledger.Posting, at time.Time) {
 		m := Movement{Posting: p, At: at}
 		if key, err := count.Row(m); err == nil && key.Day == day {
@@ -240,12 +263,12 @@ func (s *System) sumOfDay(ctx context.Context, day string) (map[Total]Total, err
 			}
 			sums[key] = count.Step(sums[key], m)
 		}
-		keep()
+		renewLease()
 	})
-	return sums, errors.Join(err, lost)
+	return sums, errors.Join(err, leaseErr)
 }
 
-// changing are the totals with postings that they do not have yet.
+// changing returns the totals that have unprocessed postings in the feed.
 func (s *System) changing(ctx context.Context) (map[Total]bool, error) {
 	out, row := map[Total]bool{}, TotalsProgram(s.config.TimeZone).Row
 	for waiting := (ledgerSource{ledger.NewFeed(s.deps.Store.Totals)}); ; {
@@ -261,7 +284,7 @@ func (s *System) changing(ctx context.Context) (map[Total]bool, error) {
 	}
 }
 
-// showTotalsJob answers GET /operator/totals.
+// showTotalsJob serves GET /operator/totals.
 func (s *System) showTotalsJob(r *http.Request, _ string) (any, error) {
 	db := s.deps.Store.Totals
 	saved, err := stream.Last(r.Context(), db, TotalsJob)
@@ -272,9 +295,19 @@ func (s *System) showTotalsJob(r *http.Request, _ string) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	body := map[string]any{"checkpoint_at": timeOrNil(saved.SavedAt), "newest_posting_at": timeOrNil(saved.Watermark), "last_recount": nil}
+
+	body := map[string]any{
+		"checkpoint_at":     timeOrNil(saved.SavedAt),
+		"newest_posting_at": timeOrNil(saved.Watermark),
+		"last_recount":      nil,
+	}
 	if last != nil {
-		body["last_recount"] = map[string]any{"day": last.day, "finished_at": last.at, "compared": last.compared, "differences": last.wrong}
+		body["last_recount"] = map[string]any{
+			"day":         last.day,
+			"finished_at": last.at,
+			"compared":    last.compared,
+			"differences": last.wrong,
+		}
 	}
 	return body, nil
 }

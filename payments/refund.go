@@ -35,7 +35,7 @@ func (s *System) composeRefunds() error {
 
 // refunder names who wants money back: a key of theirs is no one else's.
 func (s *System) refunder(r *http.Request) (string, error) {
-	who, err := s.person(r)
+	who, err := s.authenticate(r)
 	return who.String(), err
 }
 

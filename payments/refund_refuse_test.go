@@ -13,7 +13,7 @@ import (
 	pspemulator "github.com/retryproof/retryproof/payments/psp/emulator"
 )
 
-func TestOnlyASucceededPaymentIsRefunded(t *testing.T) {
+func TestRefund_RequiresSucceededPayment(t *testing.T) {
 	t.Parallel()
 	moved := func(w *world) {
 		w.t.Helper()
@@ -29,37 +29,36 @@ func TestOnlyASucceededPaymentIsRefunded(t *testing.T) {
 		w.psp.set(func(ctx context.Context, r psp.ChargeRequest, next charging) (psp.Charge, error) {
 			moved(w)
 			_, _ = next(ctx, r)
-			return psp.Charge{}, errNoAnswer
+			return psp.Charge{}, errNoResponse
 		})
-		want(t, w.send(ask{key: keyK1}), http.StatusAccepted, "")
+		want(t, w.send(request{key: keyK1}), http.StatusAccepted, "")
 		moved(w)
 		w.psp.set(nil)
 		w.resolve(1)
-		want(t, w.cancel(), http.StatusCreated, "") // the refusals were not stored
+		want(t, w.cancel(), http.StatusCreated, "") // the rejections were not stored
 	})
 	t.Run("FAILED", func(t *testing.T) {
 		t.Parallel()
 		w := newWorld(t)
 		w.fault(pspemulator.Fault{Do: pspemulator.Decline})
-		want(t, w.send(ask{key: keyK1}), http.StatusPaymentRequired, "")
+		want(t, w.send(request{key: keyK1}), http.StatusPaymentRequired, "")
 		moved(w)
 	})
 	t.Run("VOID", func(t *testing.T) {
 		t.Parallel()
 		w := newWorld(t)
-		want(t, w.ask(keyK1), http.StatusOK, "")
+		want(t, w.resolveKey(keyK1), http.StatusOK, "")
 		moved(w)
 	})
 }
 
-// case 59: the id in the path may come in several spellings.
-func TestARefundHasOneNameWhateverTheSpellingOfItsPath(t *testing.T) {
+func TestRefund_PathEncodingDoesNotChangeID(t *testing.T) {
 	t.Parallel()
 	w := paid(t)
 	id := string(idOf("u1", keyK1))
 	spelled := strings.Replace(id, "pay_", "%70a%79%5f", 1)
-	refund := func(id, tail string) answer {
-		return w.send(ask{path: "/payments/" + id + tail, key: keyRa, body: `{"amount":1000}`})
+	refund := func(id, tail string) response {
+		return w.send(request{path: "/payments/" + id + tail, key: keyRa, body: `{"amount":1000}`})
 	}
 	first := refund(id, "/refunds")
 	want(t, first, http.StatusCreated, "")
@@ -73,61 +72,53 @@ func TestARefundHasOneNameWhateverTheSpellingOfItsPath(t *testing.T) {
 	w.wantRefunds(3000, map[effect.State]int64{effect.Succeeded: 1})
 }
 
-func TestWhoMayRefundAndSee(t *testing.T) {
+func TestRefund_RequiresAuthorization(t *testing.T) {
 	t.Parallel()
 	w := paid(t)
 	for _, c := range []struct {
 		token  string
 		status int
 		code   retryproof.Code
-	}{{"t-u2", http.StatusNotFound, retryproof.CodeNotFound}, {"t-nobody", http.StatusUnauthorized, retryproof.CodeUnauthorized}} {
-		want(t, w.send(ask{path: refundsPath(), token: c.token, key: keyRa, body: `{"amount":1000}`}), c.status, c.code)
-		want(t, w.send(ask{path: cancelPath(), token: c.token, body: " "}), c.status, c.code)
-		want(t, w.send(ask{method: http.MethodGet, path: refundsPath(), token: c.token}), c.status, c.code)
+	}{{"t-u2", http.StatusNotFound, retryproof.CodeNotFound}, {"t-missing", http.StatusUnauthorized, retryproof.CodeUnauthorized}} {
+		want(t, w.send(request{path: refundsPath(), token: c.token, key: keyRa, body: `{"amount":1000}`}), c.status, c.code)
+		want(t, w.send(request{path: cancelPath(), token: c.token, body: " "}), c.status, c.code)
+		want(t, w.send(request{method: http.MethodGet, path: refundsPath(), token: c.token}), c.status, c.code)
 	}
-	want(t, w.send(ask{path: "/payments/pay_nobody/refunds", key: keyRa, body: `{"amount":1000}`}), http.StatusNotFound, retryproof.CodeNotFound)
-	want(t, w.send(ask{path: "/payments/pay_nobody/cancel", body: " "}), http.StatusNotFound, retryproof.CodeNotFound)
+	want(t, w.send(request{path: "/payments/pay_missing/refunds", key: keyRa, body: `{"amount":1000}`}), http.StatusNotFound, retryproof.CodeNotFound)
+	want(t, w.send(request{path: "/payments/pay_missing/cancel", body: " "}), http.StatusNotFound, retryproof.CodeNotFound)
 	w.wantRefunds(0, map[effect.State]int64{})
 	if got := w.shownRefunds(); got.Refunded != 0 || got.Refunds == nil || len(got.Refunds) != 0 {
 		t.Errorf("got %+v, want an empty list", got)
 	}
 }
 
-func TestBadRefundsAreRefused(t *testing.T) {
+func TestRefund_RejectsInvalidRequests(t *testing.T) {
 	t.Parallel()
 	w := paid(t)
 	for _, body := range []string{
 		" ", "null", "[]", "1000", "{}", `{"amount":0}`, `{"amount":-1}`, `{"amount":-0}`, `{"amount":"1000"}`, `{"amount":1e3}`, `{"amount":1000.0}`,
 		`{"amount":100000000}`, `{"amount":9223372036854775808}`, `{"amount":1000,"amount":1000}`, `{"amount":1000}x`, `{"amount":null}`, `{"amount":true}`, "{\"a\":\"\xff\",\"amount\":1}",
 	} {
-		want(t, w.send(ask{path: refundsPath(), key: keyRa, body: body}), http.StatusBadRequest, retryproof.CodeInvalid)
+		want(t, w.send(request{path: refundsPath(), key: keyRa, body: body}), http.StatusBadRequest, retryproof.CodeInvalid)
 	}
-	want(t, w.send(ask{path: refundsPath(), body: `{"amount":1000}`}), http.StatusBadRequest, retryproof.CodeKeyMissing)
-	want(t, w.send(ask{path: refundsPath() + "?dry=1", key: keyRa, body: `{"amount":1000}`}), http.StatusBadRequest, retryproof.CodeInvalid)
-	want(t, w.send(ask{path: cancelPath() + "?dry=1", body: " "}), http.StatusBadRequest, retryproof.CodeInvalid)
+	want(t, w.send(request{path: refundsPath(), body: `{"amount":1000}`}), http.StatusBadRequest, retryproof.CodeKeyMissing)
+	want(t, w.send(request{path: refundsPath() + "?dry=1", key: keyRa, body: `{"amount":1000}`}), http.StatusBadRequest, retryproof.CodeInvalid)
+	want(t, w.send(request{path: cancelPath() + "?dry=1", body: " "}), http.StatusBadRequest, retryproof.CodeInvalid)
 	want(t, w.refund(keyRa, 3001), http.StatusUnprocessableEntity, retryproof.CodeLimitExceeded)
 	w.wantRefunds(0, map[effect.State]int64{})
 	if got := w.psp.count("refund"); got != 0 {
 		t.Errorf("refund calls: got %d, want 0", got)
 	}
-	want(t, w.refund(keyRa, 3000), http.StatusCreated, "") // what was refused is not stored
+	want(t, w.refund(keyRa, 3000), http.StatusCreated, "") // the rejections were not stored
 }
 
-// ledgerAway cannot read payments.
-type ledgerAway struct{ payments.Ledger }
-
-func (ledgerAway) Payment(context.Context, retryproof.ID, string) (payments.Payment, error) {
-	return payments.Payment{}, context.DeadlineExceeded
-}
-
-// case 28: a ledger that cannot be read is not the client's mistake.
-func TestWithoutALedgerARefundIsUnavailable(t *testing.T) {
+func TestRefund_DatabaseErrorReturns503(t *testing.T) {
 	t.Parallel()
 	w := paid(t)
-	away := w.deps
-	away.Store.Ledger = ledgerAway{away.Store.Ledger}
-	s := w.process(away)
-	for _, a := range []ask{{path: refundsPath(), key: keyRa, body: `{"amount":1000}`}, {path: cancelPath(), body: " "}, {method: http.MethodGet, path: refundsPath()}} {
+	down := w.deps
+	down.DB = faultyDB{DB: w.store, before: func(string) error { return context.DeadlineExceeded }}
+	s := w.process(down)
+	for _, a := range []request{{path: refundsPath(), key: keyRa, body: `{"amount":1000}`}, {path: cancelPath(), body: " "}, {method: http.MethodGet, path: refundsPath()}} {
 		if got := sendTo(t, s, a); got.status != http.StatusServiceUnavailable || got.header.Get("Retry-After") == "" {
 			t.Errorf("%s: got %d %s, want 503 with Retry-After", a.path, got.status, got.body)
 		}

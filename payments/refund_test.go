@@ -22,7 +22,7 @@ const keyRa, keyRb = "refund-a-0001", "refund-b-0001"
 func paid(t testing.TB, tune ...func(*world)) *world {
 	t.Helper()
 	w := newWorld(t, tune...)
-	want(t, w.send(ask{key: keyK1}), http.StatusCreated, "")
+	want(t, w.send(request{key: keyK1}), http.StatusCreated, "")
 	w.deliver()
 	w.webhooks()
 	w.wantBalance(15_000)
@@ -33,19 +33,18 @@ func refundsPath() string { return "/payments/" + string(idOf("u1", keyK1)) + "/
 
 func cancelPath() string { return "/payments/" + string(idOf("u1", keyK1)) + "/cancel" }
 
-// refund asks for a refund of K1's payment; cancel cancels it, without a key.
-func (w *world) refund(key string, amount int64) answer {
+// refund requests a refund of K1's payment.
+func (w *world) refund(key string, amount int64) response {
 	w.t.Helper()
-	return w.send(ask{path: refundsPath(), key: key, body: fmt.Sprintf(`{"amount":%d}`, amount)})
+	return w.send(request{path: refundsPath(), key: key, body: fmt.Sprintf(`{"amount":%d}`, amount)})
 }
 
-func (w *world) cancel() answer {
+func (w *world) cancel() response {
 	w.t.Helper()
-	return w.send(ask{path: cancelPath(), body: " "})
+	return w.send(request{path: cancelPath(), body: " "})
 }
 
-// wantRefunds checks what is recorded: how much is refunded or on its way, and the
-// refunds in each state; the books must agree.
+// wantRefunds checks the reserved amount, the number of refunds in each state and the audit.
 func (w *world) wantRefunds(refunded int64, states map[effect.State]int64) {
 	w.t.Helper()
 	if p := w.wantState(keyK1, effect.Succeeded); p.Refunded != refunded {
@@ -57,8 +56,8 @@ func (w *world) wantRefunds(refunded int64, states map[effect.State]int64) {
 	}
 }
 
-// wantRefundedThere sums what the processor has given back.
-func (w *world) wantRefundedThere(want int64) {
+// wantProcessorRefunded checks the sum of successful refunds at the processor.
+func (w *world) wantProcessorRefunded(want int64) {
 	w.t.Helper()
 	list, _, err := w.psp.Direct.ListRefunds(w.t.Context(), start.Add(-time.Hour), w.clock.Now().Add(time.Hour), "", 0)
 	if err != nil {
@@ -81,7 +80,7 @@ func (w *world) refundFault(f pspemulator.Fault) {
 	w.fault(f)
 }
 
-func TestARefundGivesMoneyBackOnce(t *testing.T) {
+func TestRefund_AppliesOnce(t *testing.T) {
 	t.Parallel()
 	w := paid(t)
 	first := w.refund(keyRa, 1000)
@@ -90,11 +89,11 @@ func TestARefundGivesMoneyBackOnce(t *testing.T) {
 		t.Errorf("Location: got %q, want %q", got, refundsPath())
 	}
 	wantSame(t, w.refund(keyRa, 1000), first)
-	w.clock.Advance(48 * time.Hour) // the answer has expired; the refund answers
+	w.clock.Advance(48 * time.Hour) // the claim has expired, so the durable record is replayed
 	wantSame(t, w.refund(keyRa, 1000), first)
 	want(t, w.refund(keyRa, 1001), http.StatusUnprocessableEntity, retryproof.CodeKeyReused)
 	w.wantRefunds(1000, map[effect.State]int64{effect.Succeeded: 1})
-	w.wantRefundedThere(1000)
+	w.wantProcessorRefunded(1000)
 	if got := w.psp.count("refund"); got != 1 {
 		t.Errorf("refund calls: got %d, want 1", got)
 	}
@@ -112,14 +111,14 @@ func TestARefundGivesMoneyBackOnce(t *testing.T) {
 	if got := w.get("/payments/" + string(idOf("u1", keyK1))); !strings.Contains(got.body, `"refunded":1000`) {
 		t.Errorf("the payment: got %s, want refunded 1000", got.body)
 	}
-	// What K1 was answered never changes.
-	if got := w.send(ask{key: keyK1}); got.status != http.StatusCreated || strings.Contains(got.body, "refunded") {
-		t.Errorf("K1: got %d %s, want the first answer", got.status, got.body)
+	// The payment's stored response never changes.
+	if got := w.send(request{key: keyK1}); got.status != http.StatusCreated || strings.Contains(got.body, "refunded") {
+		t.Errorf("K1: got %d %s, want the first response", got.status, got.body)
 	}
-	if err := w.system.Flush(t.Context()); err != nil {
+	if err := w.flushHops(); err != nil {
 		t.Fatal(err)
 	}
-	if got := hopsOf(t, w, keyK1)["worker"].Saw["credits"]; got != 1 {
+	if got := hopsOf(t, w, keyK1)["worker"].Counts["credits"]; got != 1 {
 		t.Errorf("credits in the hop table: got %d, want 1", got)
 	}
 }
@@ -146,25 +145,24 @@ func (w *world) shownRefunds() shownRefunds {
 	return out
 }
 
-// case 23: a retry of a refund carries the first one's key, whatever other refunds were
-// made in between.
-func TestARefundsRetryCarriesItsFirstKey(t *testing.T) {
+// Refunds made in between must not change the key.
+func TestRefund_RetryUsesOriginalProcessorKey(t *testing.T) {
 	t.Parallel()
 	w := paid(t)
 	w.refundFault(pspemulator.Fault{Do: pspemulator.LoseReply})
 	want(t, w.refund(keyRa, 1000), http.StatusAccepted, "")
 	w.clock.Advance(time.Second)
 	want(t, w.refund(keyRb, 1000), http.StatusCreated, "")
-	want(t, w.refund(keyRa, 1000), http.StatusAccepted, "") // a repeat calls nobody
+	want(t, w.refund(keyRa, 1000), http.StatusAccepted, "") // the retry does not call the processor
 	w.wantRefunds(2000, map[effect.State]int64{effect.Succeeded: 1, effect.Unknown: 1})
 	w.resolve(1)
 	want(t, w.refund(keyRa, 1000), http.StatusCreated, "")
-	asked := w.psp.refundRequests()
-	if len(asked) != 3 || asked[2] != asked[0] || asked[1].Key == asked[0].Key {
-		t.Errorf("asked: got %+v, want the third to be the first", asked)
+	sent := w.psp.refundRequests()
+	if len(sent) != 3 || sent[2] != sent[0] || sent[1].Key == sent[0].Key {
+		t.Errorf("sent: got %+v, want the third to be the first", sent)
 	}
 	w.wantRefunds(2000, map[effect.State]int64{effect.Succeeded: 2})
-	w.wantRefundedThere(2000)
+	w.wantProcessorRefunded(2000)
 	if got := w.shownRefunds(); got.Refunded != 2000 || len(got.Refunds) != 2 || got.Refunds[0].State != "SUCCEEDED" || got.Refunds[0].Amount != 1000 {
 		t.Errorf("got %+v, want two refunds", got)
 	}
@@ -172,58 +170,41 @@ func TestARefundsRetryCarriesItsFirstKey(t *testing.T) {
 	w.wantBalance(13_000)
 }
 
-// case 23: the owner of a refund dies after the call; the retry takes over and carries
-// the same key.
-func TestARefundsTakeoverCarriesItsKey(t *testing.T) {
+func TestRefund_TakeoverUsesOriginalProcessorKey(t *testing.T) {
 	t.Parallel()
-	w := paid(t, func(w *world) { w.config.ResolveUnknownOnly = true })
-	w.psp.setRefund(func(ctx context.Context, r psp.RefundRequest, next refunding) (psp.Refund, error) {
-		_, _ = next(ctx, r)
-		panic(crash{})
-	})
-	deps := w.deps
-	deps.Store.Refunds = effects{Store: deps.Store.Refunds, before: func(op string) error {
-		if op == "settle" {
-			return retryproof.Reject(retryproof.CodeUnavailable, "this process is dead", nil)
-		}
-		return nil
-	}}
-	process := w.process(deps)
-	dies(w, func() { sendTo(t, process, ask{path: refundsPath(), key: keyRa, body: `{"amount":1000}`}) })
-	w.psp.setRefund(nil)
+	w := crashedAfterRefund(t)
 	want(t, w.refund(keyRa, 1000), http.StatusConflict, retryproof.CodeInProgress)
 	w.clock.Advance(7 * time.Second)
 	want(t, w.refund(keyRa, 1000), http.StatusCreated, "")
-	if asked := w.psp.refundRequests(); len(asked) != 2 || asked[0] != asked[1] {
-		t.Errorf("asked: got %+v, want the same twice", asked)
+	if sent := w.psp.refundRequests(); len(sent) != 2 || sent[0] != sent[1] {
+		t.Errorf("sent: got %+v, want the same twice", sent)
 	}
-	w.wantRefundedThere(1000)
+	w.wantProcessorRefunded(1000)
 }
 
-// case 24: two refunds at once, together more than was charged: one gets its money.
-func TestRefundsTogetherNeverExceedTheCharge(t *testing.T) {
+func TestRefund_ConcurrentRefundsNeverExceedCharge(t *testing.T) {
 	t.Parallel()
 	for round := range 50 {
 		w := paid(t)
-		answers := make([]answer, 2)
+		responses := make([]response, 2)
 		var both sync.WaitGroup
 		for i, key := range []string{keyRa, keyRb} {
-			both.Go(func() { answers[i] = w.refund(key, 2000) })
+			both.Go(func() { responses[i] = w.refund(key, 2000) })
 		}
 		both.Wait()
-		if answers[0].status > answers[1].status {
-			answers[0], answers[1] = answers[1], answers[0]
+		if responses[0].status > responses[1].status {
+			responses[0], responses[1] = responses[1], responses[0]
 		}
-		want(t, answers[0], http.StatusCreated, "")
-		want(t, answers[1], http.StatusUnprocessableEntity, retryproof.CodeLimitExceeded)
+		want(t, responses[0], http.StatusCreated, "")
+		want(t, responses[1], http.StatusUnprocessableEntity, retryproof.CodeLimitExceeded)
 		w.wantRefunds(2000, map[effect.State]int64{effect.Succeeded: 1})
-		w.wantRefundedThere(2000)
-		// The rest can still be refunded, under the refused key too: a refusal is not stored.
+		w.wantProcessorRefunded(2000)
+		// The rejected key can refund the remainder, because rejections are not stored.
 		for i, key := range []string{keyRa, keyRb} {
 			if got := w.refund(key, 1000); got.code != retryproof.CodeKeyReused {
 				want(t, got, http.StatusCreated, "")
 			} else if i == 1 && w.psp.count("refund") != 2 {
-				t.Errorf("round %d: nobody could refund the rest", round)
+				t.Errorf("round %d: the remainder could not be refunded", round)
 			}
 		}
 		w.wantRefunds(3000, map[effect.State]int64{effect.Succeeded: 2})
@@ -231,21 +212,19 @@ func TestRefundsTogetherNeverExceedTheCharge(t *testing.T) {
 	}
 }
 
-// A cancel refunds the whole payment once, however often and at once it is sent, and
-// with whatever key.
-func TestACancelIsOneRefund(t *testing.T) {
+func TestCancel_RefundsOnceWithAnyKey(t *testing.T) {
 	t.Parallel()
 	w := paid(t)
 	const many = 20
-	answers := make([]answer, many)
+	responses := make([]response, many)
 	var all sync.WaitGroup
 	for i := range many {
 		all.Go(func() {
-			answers[i] = w.send(ask{path: cancelPath(), key: map[bool]string{true: fmt.Sprintf("cancel-%d", i)}[i%2 == 0], body: " "})
+			responses[i] = w.send(request{path: cancelPath(), key: map[bool]string{true: fmt.Sprintf("cancel-%d", i)}[i%2 == 0], body: " "})
 		})
 	}
 	all.Wait()
-	for i, got := range answers {
+	for i, got := range responses {
 		if got.status != http.StatusCreated && got.code != retryproof.CodeInProgress {
 			t.Errorf("cancel %d: got %d %s, want 201 or in progress", i, got.status, got.body)
 		}
@@ -255,8 +234,8 @@ func TestACancelIsOneRefund(t *testing.T) {
 	w.clock.Advance(48 * time.Hour)
 	wantSame(t, w.cancel(), first)
 	id := refOf("u1", keyK1)
-	if asked := w.psp.refundRequests(); len(asked) != 1 || asked[0].Key != id+":cancel:refund" || asked[0].Amount != 3000 || asked[0].Reference != id+":cancel" {
-		t.Errorf("asked: got %+v, want one with the cancel's key", asked)
+	if sent := w.psp.refundRequests(); len(sent) != 1 || sent[0].Key != id+":cancel:refund" || sent[0].Amount != 3000 || sent[0].Reference != id+":cancel" {
+		t.Errorf("sent: got %+v, want one with the cancel's key", sent)
 	}
 	w.wantRefunds(3000, map[effect.State]int64{effect.Succeeded: 1})
 	w.deliver()
@@ -264,7 +243,7 @@ func TestACancelIsOneRefund(t *testing.T) {
 	want(t, w.refund(keyRa, 1), http.StatusUnprocessableEntity, retryproof.CodeLimitExceeded)
 }
 
-func TestACancelAfterAPartialRefundExceeds(t *testing.T) {
+func TestCancel_AfterPartialRefundExceedsLimit(t *testing.T) {
 	t.Parallel()
 	w := paid(t)
 	want(t, w.refund(keyRa, 1000), http.StatusCreated, "")
@@ -275,9 +254,7 @@ func TestACancelAfterAPartialRefundExceeds(t *testing.T) {
 	w.wantRefunds(3000, map[effect.State]int64{effect.Succeeded: 2})
 }
 
-// case 11: a client's key that reads "cancel" is a refund of its own, and does not
-// meet the cancel.
-func TestAKeyCalledCancelIsNoCancel(t *testing.T) {
+func TestRefund_KeyNamedCancelIsSeparate(t *testing.T) {
 	t.Parallel()
 	w := paid(t)
 	want(t, w.refund("cancel", 1000), http.StatusCreated, "")
@@ -290,9 +267,7 @@ func TestAKeyCalledCancelIsNoCancel(t *testing.T) {
 	w.wantRefunds(3000, map[effect.State]int64{effect.Succeeded: 1})
 }
 
-// story refund: the call times out; past the retry budget a person is told, once, and
-// the refund stays UNKNOWN; it is repeated with the cancel's key only.
-func TestAnUnknownRefundIsAskedAboutWithItsKey(t *testing.T) {
+func TestCancel_UnknownOutcomeAlertsOnceAndKeepsKey(t *testing.T) {
 	t.Parallel()
 	w := paid(t)
 	w.psp.setRefund(func(ctx context.Context, r psp.RefundRequest, next refunding) (psp.Refund, error) {
@@ -306,7 +281,7 @@ func TestAnUnknownRefundIsAskedAboutWithItsKey(t *testing.T) {
 	w.resolveFor(12 * time.Hour)
 	w.wantRefunds(3000, map[effect.State]int64{effect.Unknown: 1})
 	w.wantMetric("retryproof_unknown_alerts_total ", 1)
-	if got := w.log.lines("stays UNKNOWN"); got != 1 {
+	if got := w.log.lines(logUnresolved); got != 1 {
 		t.Errorf("alerts: got %d, want 1", got)
 	}
 	want(t, w.cancel(), http.StatusAccepted, "")
@@ -319,17 +294,15 @@ func TestAnUnknownRefundIsAskedAboutWithItsKey(t *testing.T) {
 			t.Errorf("key: got %s, want %s", r.Key, want)
 		}
 	}
-	w.wantRefundedThere(3000)
+	w.wantProcessorRefunded(3000)
 	w.wantRefunds(3000, map[effect.State]int64{effect.Succeeded: 1})
 	w.deliver()
 	w.wantBalance(12_000)
 }
 
-// What the processor says of a first refund decides; a definite refusal gives the
-// amount back, so that another refund can have it.
-func TestARefundThatDefinitelyFailedGivesItsAmountBack(t *testing.T) {
+func TestRefund_FailureReleasesReservation(t *testing.T) {
 	t.Parallel()
-	says := func(err error) func(*world) {
+	returns := func(err error) func(*world) {
 		return func(w *world) {
 			w.psp.setRefund(func(context.Context, psp.RefundRequest, refunding) (psp.Refund, error) { return psp.Refund{}, err })
 		}
@@ -342,12 +315,12 @@ func TestARefundThatDefinitelyFailedGivesItsAmountBack(t *testing.T) {
 		state  effect.State
 		code   string
 	}{
-		{"refused", fault(pspemulator.Fault{Do: pspemulator.Decline}), 402, effect.Failed, "refused"},
-		{"permanent", says(retryproof.Reject(retryproof.CodePermanent, "no", nil)), 402, effect.Failed, "refused"},
-		{"invalid", says(retryproof.Reject(retryproof.CodeInvalid, "no", nil)), 402, effect.Failed, "refused"},
+		{"rejected", fault(pspemulator.Fault{Do: pspemulator.Decline}), 402, effect.Failed, "rejected"},
+		{"permanent", returns(retryproof.Reject(retryproof.CodePermanent, "no", nil)), 402, effect.Failed, "rejected"},
+		{"invalid", returns(retryproof.Reject(retryproof.CodeInvalid, "no", nil)), 402, effect.Failed, "rejected"},
 		{"429", fault(pspemulator.Fault{Do: pspemulator.RateLimited}), 503, "", ""},
-		{"our own key is wrong", says(retryproof.Reject(retryproof.CodeUnauthorized, "no", nil)), 503, "", ""},
-		{"permanent but unknown", says(&retryproof.Error{Code: retryproof.CodePermanent}), 202, effect.Unknown, ""},
+		{"our own key is wrong", returns(retryproof.Reject(retryproof.CodeUnauthorized, "no", nil)), 503, "", ""},
+		{"permanent but unknown", returns(&retryproof.Error{Code: retryproof.CodePermanent}), 202, effect.Unknown, ""},
 		{"500", fault(pspemulator.Fault{Do: pspemulator.Error500}), 202, effect.Unknown, ""},
 		{"undecided", fault(pspemulator.Fault{Do: pspemulator.Processing, By: time.Hour}), 202, effect.Unknown, ""},
 	} {
@@ -356,7 +329,7 @@ func TestARefundThatDefinitelyFailedGivesItsAmountBack(t *testing.T) {
 			w := paid(t)
 			c.do(w)
 			first := w.refund(keyRa, 3000)
-			if c.state == "" { // certainly nothing happened: nothing is reserved, the key is free
+			if c.state == "" { // NotDone releases the key and the reservation
 				want(t, first, c.status, retryproof.CodeUnavailable)
 				w.wantRefunds(0, map[effect.State]int64{})
 				w.psp.setRefund(nil)
@@ -383,8 +356,8 @@ func TestARefundThatDefinitelyFailedGivesItsAmountBack(t *testing.T) {
 	}
 }
 
-// The refusal of a repeat fails no refund: what came before it may have been the refund.
-func TestTheRefusalOfARepeatFailsNoRefund(t *testing.T) {
+// An earlier call may have made the refund.
+func TestRefund_RejectedRetryIsNotFailure(t *testing.T) {
 	t.Parallel()
 	w := paid(t)
 	w.refundFault(pspemulator.Fault{Do: pspemulator.LoseRequest})
@@ -397,8 +370,7 @@ func TestTheRefusalOfARepeatFailsNoRefund(t *testing.T) {
 	w.wantMetric("retryproof_unknown_alerts_total ", 1)
 }
 
-// A refund that the processor is undecided about is looked at until it is decided.
-func TestAProcessingRefundIsReadUntilItIsDecided(t *testing.T) {
+func TestRecovery_PollsProcessingRefund(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		do       pspemulator.Action
@@ -424,9 +396,8 @@ func TestAProcessingRefundIsReadUntilItIsDecided(t *testing.T) {
 	}
 }
 
-// A webhook settles a refund, once; one about a refund that a bank has sent back
-// afterwards is for a person.
-func TestAWebhookSettlesARefund(t *testing.T) {
+// A later webhook, reporting that the bank returned the refund, is a conflict.
+func TestWebhook_ResolvesRefund(t *testing.T) {
 	t.Parallel()
 	w := paid(t)
 	w.refundFault(pspemulator.Fault{Do: pspemulator.FailLater, By: 48 * time.Hour})
@@ -445,7 +416,7 @@ func TestAWebhookSettlesARefund(t *testing.T) {
 				_ = json.Unmarshal([]byte(a.body), &body)
 				got = append(got, body.Result)
 			}
-			if again := w.post(payload); again.status/100 != 2 || a.status == http.StatusOK && !strings.Contains(again.body, "duplicates dropped") {
+			if again := w.post(payload); again.status/100 != 2 || a.status == http.StatusOK && !strings.Contains(again.body, "duplicate") {
 				t.Errorf("again: got %d %s", again.status, again.body)
 			}
 		}
@@ -453,7 +424,7 @@ func TestAWebhookSettlesARefund(t *testing.T) {
 			t.Errorf("webhooks: got %q, want %q", got, wants)
 		}
 	}
-	deliver("moves")
+	deliver("applied")
 	w.resolve(0)
 	w.wantRefunds(1000, map[effect.State]int64{effect.Succeeded: 1})
 	want(t, w.refund(keyRa, 1000), http.StatusCreated, "")
@@ -465,8 +436,7 @@ func TestAWebhookSettlesARefund(t *testing.T) {
 	w.wantRefunds(1000, map[effect.State]int64{effect.Succeeded: 1})
 }
 
-// A definite answer about another amount is no evidence of the refund: it is for a person.
-func TestARefundOfAnotherAmountIsForAPerson(t *testing.T) {
+func TestRefund_MismatchedResponseIsAConflict(t *testing.T) {
 	t.Parallel()
 	for _, state := range []psp.State{psp.Succeeded, psp.Failed} {
 		for name, change := range map[string]func(*psp.Refund){
@@ -483,7 +453,7 @@ func TestARefundOfAnotherAmountIsForAPerson(t *testing.T) {
 			w.wantRefunds(1000, map[effect.State]int64{effect.Unknown: 1})
 			w.wantMetric("retryproof_psp_conflicts_total ", 1)
 			if w.log.lines("re_x") == 0 {
-				t.Errorf("%s, %s: nobody was told of re_x", state, name)
+				t.Errorf("%s, %s: no alert for re_x", state, name)
 			}
 		}
 	}

@@ -19,23 +19,21 @@ import (
 	"github.com/retryproof/retryproof/payments"
 )
 
-// case 6: what is refused before anything ran is not stored.
-func TestACorrectedRequestSucceedsUnderItsKey(t *testing.T) {
+func TestValidation_CorrectedRequestReusesKey(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
-	want(t, w.send(ask{key: keyK1, token: "expired"}), http.StatusUnauthorized, retryproof.CodeUnauthorized)
-	want(t, w.send(ask{key: keyK1, body: `{"order_id":"42"}`}), http.StatusBadRequest, retryproof.CodeInvalid)
-	want(t, w.send(ask{key: keyK1, path: "/payments?dry=1"}), http.StatusBadRequest, retryproof.CodeInvalid)
+	want(t, w.send(request{key: keyK1, token: "expired"}), http.StatusUnauthorized, retryproof.CodeUnauthorized)
+	want(t, w.send(request{key: keyK1, body: `{"order_id":"42"}`}), http.StatusBadRequest, retryproof.CodeInvalid)
+	want(t, w.send(request{key: keyK1, path: "/payments?dry=1"}), http.StatusBadRequest, retryproof.CodeInvalid)
 	w.wantNothing()
 	if seen := w.recorded("u1", keyK1); seen.Key != nil || seen.Guard != nil {
 		t.Errorf("got %+v, want no record", seen)
 	}
-	want(t, w.send(ask{key: keyK1}), http.StatusCreated, "")
+	want(t, w.send(request{key: keyK1}), http.StatusCreated, "")
 	w.wantCharges(1)
 }
 
-// case 9, over HTTP: every malformed key is refused before anything is claimed.
-func TestBadKeysClaimNothing(t *testing.T) {
+func TestValidation_MalformedKeysClaimNothing(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	server := httptest.NewServer(w.system.Handler())
@@ -87,7 +85,7 @@ func TestBadKeysClaimNothing(t *testing.T) {
 	w.wantCharges(2) // 255 bytes, of two buyers
 }
 
-// counting counts what is read of an endless body.
+// counting is a large request body that counts the bytes read.
 type counting struct {
 	left, read int64
 }
@@ -101,8 +99,7 @@ func (c *counting) Read(b []byte) (int, error) {
 	return copy(b, bytes.Repeat([]byte(" "), int(n))), nil
 }
 
-// case 9: a body without a Content-Length is counted as it comes.
-func TestAHugeBodyIsRefusedBeforeAnyClaim(t *testing.T) {
+func TestValidation_LimitsBodyWithoutContentLength(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	body := &counting{left: 50 << 20}
@@ -119,8 +116,7 @@ func TestAHugeBodyIsRefusedBeforeAnyClaim(t *testing.T) {
 	w.wantNothing()
 }
 
-// case 9: the same over a connection, in chunks.
-func TestAHugeChunkedBodyIsRefused(t *testing.T) {
+func TestValidation_LimitsChunkedBody(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	server := httptest.NewServer(w.system.Handler())
@@ -147,99 +143,95 @@ func TestAHugeChunkedBodyIsRefused(t *testing.T) {
 	w.wantNothing()
 }
 
-// case 10: a stored answer is for callers who may still ask.
-func TestARevokedBuyerGetsNoStoredAnswer(t *testing.T) {
+func TestAuth_RevokedBuyerGetsNoReplay(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
-	first := w.send(ask{key: keyK1})
+	first := w.send(request{key: keyK1})
 	want(t, first, http.StatusCreated, "")
 	w.tokens.set("t-u1", "")
-	refused := w.send(ask{key: keyK1})
-	want(t, refused, http.StatusUnauthorized, retryproof.CodeUnauthorized)
-	if strings.Contains(refused.body, string(idOf("u1", keyK1))) {
-		t.Errorf("the refusal names the payment: %s", refused.body)
+	rejected := w.send(request{key: keyK1})
+	want(t, rejected, http.StatusUnauthorized, retryproof.CodeUnauthorized)
+	if strings.Contains(rejected.body, string(idOf("u1", keyK1))) {
+		t.Errorf("the rejection names the payment: %s", rejected.body)
 	}
 	w.tokens.set("t-u1", "u1")
-	wantSame(t, w.send(ask{key: keyK1}), first)
+	wantSame(t, w.send(request{key: keyK1}), first)
 	w.wantCalls(1)
 }
 
-// case 11: no two scopes share a name, and no other endpoint answers.
-func TestScopesDoNotMeet(t *testing.T) {
+func TestPayment_ScopesDoNotCollide(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
-	a := w.send(ask{key: "k", token: "t-u1:x"})
-	b := w.send(ask{key: "x:k", token: "t-u1"})
+	a := w.send(request{key: "k", token: "t-u1:x"})
+	b := w.send(request{key: "x:k", token: "t-u1"})
 	want(t, a, http.StatusCreated, "")
 	want(t, b, http.StatusCreated, "")
 	if a.header.Get("Location") == b.header.Get("Location") {
 		t.Error("two scopes share a payment")
 	}
-	if asked := w.psp.requests(); asked[0].Key == asked[1].Key {
+	if sent := w.psp.requests(); sent[0].Key == sent[1].Key {
 		t.Error("two scopes share a processor key")
 	}
 	w.wantCharges(2)
 	id := string(idOf("u1", "x:k"))
 	for _, path := range []string{"/payments/" + id + "/refund", "/orders/1/cancel", "/payments?dry=1"} {
-		if got := w.send(ask{key: "x:k", path: path}); got.status/100 != 4 || strings.Contains(got.body, id) {
-			t.Errorf("%s: got %d %s, want a refusal that names no payment", path, got.status, got.body)
+		if got := w.send(request{key: "x:k", path: path}); got.status/100 != 4 || strings.Contains(got.body, id) {
+			t.Errorf("%s: got %d %s, want a rejection that names no payment", path, got.status, got.body)
 		}
 	}
 	w.wantCalls(2)
 }
 
-// case 73: a proxy may send two header lines as one, or keep only one of them.
-func TestHeadersThatWereJoinedOnTheWayPayNothing(t *testing.T) {
+// A proxy may join two header lines or drop one of them.
+func TestValidation_RejectsJoinedHeaders(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
-	want(t, w.send(ask{key: keyK1}), http.StatusCreated, "")
+	want(t, w.send(request{key: keyK1}), http.StatusCreated, "")
 	for _, keys := range [][]string{{keyK1 + "," + keyK1}, {keyK1 + ", " + keyK1}, {keyK1, keyK1}, {keyK1, keyK2}, {keyK2 + ","}} {
 		h := http.Header{idempotency.HeaderKey: keys}
-		want(t, w.send(ask{header: h}), http.StatusBadRequest, retryproof.CodeKeyMalformed)
-		want(t, w.send(ask{path: "/payments/resolve", header: h}), http.StatusBadRequest, retryproof.CodeKeyMalformed)
-		want(t, w.send(ask{path: "/payments/" + string(idOf("u1", keyK1)) + "/refunds", body: `{"amount":1000}`, header: h}), http.StatusBadRequest, retryproof.CodeKeyMalformed)
+		want(t, w.send(request{header: h}), http.StatusBadRequest, retryproof.CodeKeyMalformed)
+		want(t, w.send(request{path: "/payments/resolve", header: h}), http.StatusBadRequest, retryproof.CodeKeyMalformed)
+		want(t, w.send(request{path: "/payments/" + string(idOf("u1", keyK1)) + "/refunds", body: `{"amount":1000}`, header: h}), http.StatusBadRequest, retryproof.CodeKeyMalformed)
 	}
 	for _, h := range []http.Header{
 		{payments.HeaderDevice: {"D1,D1"}, payments.HeaderDeviceAction: {"7"}}, {payments.HeaderDevice: {"D1"}, payments.HeaderDeviceAction: {"7,7"}},
 		{payments.HeaderDevice: {"D1", "D1"}, payments.HeaderDeviceAction: {"7"}},
 	} {
-		want(t, w.send(ask{key: keyK2, header: h}), http.StatusBadRequest, retryproof.CodeInvalid)
+		want(t, w.send(request{key: keyK2, header: h}), http.StatusBadRequest, retryproof.CodeInvalid)
 	}
 	for _, tokens := range [][]string{{"Bearer t-u1", "Bearer t-u2"}, {"Bearer t-u1, Bearer t-u2"}} {
-		want(t, w.send(ask{key: keyK2, header: http.Header{"Authorization": tokens}}), http.StatusUnauthorized, retryproof.CodeUnauthorized)
+		want(t, w.send(request{key: keyK2, header: http.Header{"Authorization": tokens}}), http.StatusUnauthorized, retryproof.CodeUnauthorized)
 	}
 	w.wantCharges(1)
 }
 
-// case 12: amounts are digits, exact, and the amount that is compared is sent.
-func TestAmountsAreExact(t *testing.T) {
+func TestValidation_AmountsAreExact(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	for _, amount := range []string{
 		"3000.0", "3e3", `"3000"`, "30.00", "-0", "-1", "0", "null", "[3000]", "true", "100000000", "9007199254740992", "9007199254740993",
 		"9223372036854775807", "9223372036854775808", "18446744073709551616", strings.Repeat("9", 400),
 	} {
-		want(t, w.send(ask{key: keyK1, body: strings.Replace(order(3000), "3000", amount, 1)}), http.StatusBadRequest, retryproof.CodeInvalid)
+		want(t, w.send(request{key: keyK1, body: strings.Replace(order(3000), "3000", amount, 1)}), http.StatusBadRequest, retryproof.CodeInvalid)
 	}
 	w.wantNothing()
-	want(t, w.send(ask{key: keyK1, amount: 99_999_999}), http.StatusCreated, "")
-	want(t, w.send(ask{key: keyK1, amount: 99_999_998}), http.StatusUnprocessableEntity, retryproof.CodeKeyReused)
-	want(t, w.send(ask{key: keyK2, amount: 50}), http.StatusCreated, "")
-	asked := w.psp.requests()
-	if len(asked) != 2 || asked[0].Amount != 99_999_999 || asked[1].Amount != 50 {
-		t.Errorf("sent to the processor: got %+v, want 99999999 and 50", asked)
+	want(t, w.send(request{key: keyK1, amount: 99_999_999}), http.StatusCreated, "")
+	want(t, w.send(request{key: keyK1, amount: 99_999_998}), http.StatusUnprocessableEntity, retryproof.CodeKeyReused)
+	want(t, w.send(request{key: keyK2, amount: 50}), http.StatusCreated, "")
+	sent := w.psp.requests()
+	if len(sent) != 2 || sent[0].Amount != 99_999_999 || sent[1].Amount != 50 {
+		t.Errorf("sent to the processor: got %+v, want 99999999 and 50", sent)
 	}
 }
 
-// case 13: text is compared by its bytes, and malformed text is refused.
-func TestTextIsComparedByItsBytes(t *testing.T) {
+func TestValidation_TextIsComparedByteForByte(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	orderID := func(text string) string { return strings.Replace(order(3000), `"42"`, `"`+text+`"`, 1) }
 	for _, bad := range []string{
 		"A\xff", "A\xfe", `\ude00\ud83d`, `\ud83d`, `a\u0000b`, strings.Repeat("x", 201), "",
 	} {
-		want(t, w.send(ask{key: keyK1, body: orderID(bad)}), http.StatusBadRequest, retryproof.CodeInvalid)
+		want(t, w.send(request{key: keyK1, body: orderID(bad)}), http.StatusBadRequest, retryproof.CodeInvalid)
 	}
 	for _, body := range []string{
 		"", "null", "[]", "3", "{}", order(3000) + "x", strings.Replace(order(3000), `"amount":3000`, `"amount":3000,"amount":3500`, 1),
@@ -249,58 +241,55 @@ func TestTextIsComparedByItsBytes(t *testing.T) {
 		if body == "" {
 			body = " "
 		}
-		want(t, w.send(ask{key: keyK1, body: body}), http.StatusBadRequest, retryproof.CodeInvalid)
+		want(t, w.send(request{key: keyK1, body: body}), http.StatusBadRequest, retryproof.CodeInvalid)
 	}
 	w.wantNothing()
 	const composed, decomposed = "caf\u00e9", "cafe\u0301"
-	want(t, w.send(ask{key: keyK1, body: orderID(composed)}), http.StatusCreated, "")
-	want(t, w.send(ask{key: keyK1, body: orderID(decomposed)}), http.StatusUnprocessableEntity, retryproof.CodeKeyReused)
-	want(t, w.send(ask{key: keyK1, body: orderID(`caf\u00e9`)}), http.StatusCreated, "") // the same text, escaped
-	want(t, w.send(ask{key: keyK2, body: orderID(decomposed)}), http.StatusCreated, "")
+	want(t, w.send(request{key: keyK1, body: orderID(composed)}), http.StatusCreated, "")
+	want(t, w.send(request{key: keyK1, body: orderID(decomposed)}), http.StatusUnprocessableEntity, retryproof.CodeKeyReused)
+	want(t, w.send(request{key: keyK1, body: orderID(`caf\u00e9`)}), http.StatusCreated, "") // the same text, escaped
+	want(t, w.send(request{key: keyK2, body: orderID(decomposed)}), http.StatusCreated, "")
 	w.wantCharges(2)
 }
 
-// nextRelease is the fingerprint of the next release, which counts one field more.
-func nextRelease(amount int64) retryproof.Fingerprint {
+// nextOrder is the input of a future release that fingerprints one more field.
+type nextOrder struct{ Amount int64 }
+
+func (o nextOrder) Fingerprint() retryproof.Fingerprint {
 	return retryproof.FingerprintOf(
-		retryproof.Text("order_id", "42"), retryproof.Int("amount", amount), retryproof.Text("currency", "USD"),
-		retryproof.Text("payment_method", "pm_1"), retryproof.Text("merchant_id", "m1"), retryproof.Text("capture", "now").Since(2))
+		retryproof.Text("order_id", "42"),
+		retryproof.Int("amount", o.Amount),
+		retryproof.Text("currency", "USD"),
+		retryproof.Text("payment_method", "pm_1"),
+		retryproof.Text("merchant_id", "m1"),
+		retryproof.Text("capture", "now").Since(2),
+	)
 }
 
-// case 14: a release that counts another field, or its roll-back, knows the
-// repeats of the other.
-func TestANewMeaningFieldChangesNoRetry(t *testing.T) {
+// Retries must match across a deployment, or a rollback, of a release with a new field.
+func TestFingerprint_NewFieldKeepsRetriesMatching(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
-	next, err := effect.New(w.deps.Store.Effects, effect.Config{Clock: w.clock, Rerun: effect.RerunPending})
-	if err != nil {
-		t.Fatal(err)
+	want(t, w.send(request{key: keyK1}), http.StatusCreated, "")
+
+	stored := w.recorded("u1", keyK1).Key.Fingerprint
+	if !stored.Same(nextOrder{3000}.Fingerprint()) || stored.Same(nextOrder{3500}.Fingerprint()) {
+		t.Errorf("the next release must match %s for the same amount only", stored)
 	}
-	begin := func(key string, amount int64) effect.Verdict {
-		t.Helper()
-		d, _, err := next.Begin(t.Context(), effect.Request{Scope: scopeOf("u1", key), GuardID: idOf("u1", key), Fingerprint: nextRelease(amount),
-			Row: w.wantState(keyK1, effect.Succeeded)})
-		if err != nil {
-			t.Fatal(err)
-		}
-		return d.Verdict
-	}
-	want(t, w.send(ask{key: keyK1}), http.StatusCreated, "")
-	if got := begin(keyK1, 3000); got != effect.Replay {
-		t.Errorf("the new release: got verdict %v, want Replay", got)
-	}
-	if got := begin(keyK1, 3500); got != effect.Mismatch {
-		t.Errorf("the new release, other amount: got verdict %v, want Mismatch", got)
-	}
-	// Roll-back: the new release claimed K2 and is gone; the old one answers.
-	row := w.wantState(keyK1, effect.Succeeded)
-	row.ID, row.State = idOf("u1", keyK2), effect.Pending
-	if _, _, err := next.Begin(t.Context(), effect.Request{Scope: scopeOf("u1", keyK2), GuardID: row.ID, Fingerprint: nextRelease(3000), Row: row}); err != nil {
-		t.Fatal(err)
-	}
-	want(t, w.send(ask{key: keyK2, amount: 3500}), http.StatusUnprocessableEntity, retryproof.CodeKeyReused)
-	want(t, w.send(ask{key: keyK2}), http.StatusConflict, retryproof.CodeInProgress)
+
+	// The next release claims K2, crashes and is rolled back.
+	process, die := w.crashable()
+	w.psp.set(func(context.Context, psp.ChargeRequest, charging) (psp.Charge, error) {
+		die()
+		return psp.Charge{}, nil
+	})
+	dies(w, func() { sendTo(t, process, request{key: keyK2}) })
+	w.psp.set(nil)
+	w.setFingerprint(keyK2, nextOrder{3000}.Fingerprint())
+
+	want(t, w.send(request{key: keyK2, amount: 3500}), http.StatusUnprocessableEntity, retryproof.CodeKeyReused)
+	want(t, w.send(request{key: keyK2}), http.StatusConflict, retryproof.CodeInProgress)
 	w.clock.Advance(6*time.Second + time.Millisecond)
-	want(t, w.send(ask{key: keyK2}), http.StatusCreated, "")
+	want(t, w.send(request{key: keyK2}), http.StatusCreated, "")
 	w.wantCharges(2)
 }

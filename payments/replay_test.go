@@ -9,15 +9,15 @@ import (
 	queuememory "github.com/retryproof/retryproof/queue/memory"
 )
 
-// A queue had accepted two events and was lost; their rows in the outbox are gone.
-func TestAReplayAppliesWhatALostQueueHeld(t *testing.T) {
+// The queue acknowledged the events, so they are no longer in the outbox.
+func TestReplay_AppliesEventsOfLostQueue(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, withOperators)
 	for _, key := range []string{keyK1, keyK2} {
-		want(t, w.send(ask{key: key, body: `{"order_id":"` + key + `","amount":3000,"currency":"USD","payment_method":"pm_1","merchant_id":"m1"}`}), http.StatusCreated, "")
+		want(t, w.send(request{key: key, body: `{"order_id":"` + key + `","amount":3000,"currency":"USD","payment_method":"pm_1","merchant_id":"m1"}`}), http.StatusCreated, "")
 	}
 	path := "/payments/" + string(idOf("u1", keyK1)) + "/refunds"
-	want(t, w.send(ask{path: path, key: "r1", body: `{"amount":1000}`}), http.StatusCreated, "")
+	want(t, w.send(request{path: path, key: "r1", body: `{"amount":1000}`}), http.StatusCreated, "")
 	for range 2 {
 		if _, err := w.system.RelayOnce(t.Context(), 0); err != nil {
 			t.Fatal(err)
@@ -34,7 +34,7 @@ func TestAReplayAppliesWhatALostQueueHeld(t *testing.T) {
 	w.deliver()
 	w.wantBalance(12_000)
 
-	replay := ask{path: "/operator/replays", body: `{"from":"2026-03-04T00:00:00Z","to":"2026-03-05T00:00:00Z"}`}
+	replay := request{path: "/operator/replays", body: `{"from":"2026-03-04T00:00:00Z","to":"2026-03-05T00:00:00Z"}`}
 	for _, applied := range []string{"3", "0"} {
 		got := w.asOperator(replay)
 		if want(t, got, http.StatusOK, ""); got.body != `{"events":3,"applied":`+applied+"}\n" {
@@ -43,7 +43,7 @@ func TestAReplayAppliesWhatALostQueueHeld(t *testing.T) {
 		w.wantBalance(17_000)
 		w.wantScreen(3, 3)
 	}
-	w.system = lost // its queue is found again
+	w.system = lost // the lost queue comes back
 	w.deliver()
 	w.wantBalance(17_000)
 	w.wantScreen(3, 3)
@@ -52,19 +52,18 @@ func TestAReplayAppliesWhatALostQueueHeld(t *testing.T) {
 	want(t, w.asOperator(replay), http.StatusBadRequest, retryproof.CodeInvalid)
 }
 
-// A ledger that was set back, beside a queue that was not: the queue drops the event of the payment that is
-// made again, and takes that for sent.
-func TestACreditWhoseEventWasDroppedIsMadeWithinTheHour(t *testing.T) {
+// After a database restore the payment is made again, and the queue drops its event as a duplicate.
+func TestReplay_CreditsDroppedEventWithinAnHour(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
-	want(t, w.send(ask{key: keyK1}), http.StatusCreated, "")
+	want(t, w.send(request{key: keyK1}), http.StatusCreated, "")
 	w.deliver()
 	w.wantBalance(15_000)
 	after := newWorld(t, func(after *world) {
 		after.clock, after.deps.Clock, after.deps.Queue = w.clock, w.clock, w.queue
 		after.deps.PSP, after.deps.Push = w.psp, w.phones
 	})
-	want(t, after.send(ask{key: keyK1}), http.StatusCreated, "")
+	want(t, after.send(request{key: keyK1}), http.StatusCreated, "")
 	after.deliver()
 	after.wantOutbox(0)
 	after.wantBalance(12_000)

@@ -11,11 +11,10 @@ import (
 	pspemulator "github.com/retryproof/retryproof/payments/psp/emulator"
 )
 
-// case 85: a merchant's money and what goes back are not any buyer's.
-func TestEachRoleMayDoItsPart(t *testing.T) {
+func TestAuth_PermissionsByRole(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, withOperators, func(w *world) { w.config.BuyerRefunds = time.Hour })
-	want(t, w.send(ask{key: keyK1}), http.StatusCreated, "")
+	want(t, w.send(request{key: keyK1}), http.StatusCreated, "")
 	paid := "/payments/" + string(idOf("u1", keyK1))
 	part := `{"amount":100}`
 	for _, c := range []struct {
@@ -28,72 +27,68 @@ func TestEachRoleMayDoItsPart(t *testing.T) {
 		{"t-u1", "POST", paid + "/refunds", 201}, {"t-m1", "POST", paid + "/refunds", 201}, {"op-alice", "POST", paid + "/refunds", 201},
 		{"t-m1", "POST", "/payments", 401}, {"op-alice", "POST", "/payments", 401}, {"t-m1", "GET", "/operator/unknown", 401},
 	} {
-		got := w.send(ask{method: c.method, path: c.path, token: c.who, key: keyRa, body: part})
+		got := w.send(request{method: c.method, path: c.path, token: c.who, key: keyRa, body: part})
 		if got.status != c.status {
 			t.Errorf("%s %s %s: got %d %s, want %d", c.who, c.method, c.path, got.status, got.body, c.status)
 		}
 	}
 	w.at(3600)
-	want(t, w.send(ask{path: paid + "/refunds", key: keyRa, body: part}), http.StatusCreated, "") // its first answer was lost
-	want(t, w.send(ask{path: paid + "/refunds", key: keyRb, body: part}), http.StatusForbidden, retryproof.CodeForbidden)
-	want(t, w.send(ask{path: paid + "/cancel"}), http.StatusForbidden, retryproof.CodeForbidden)
-	want(t, w.send(ask{path: paid + "/refunds", token: "t-m1", key: keyRb, body: part}), http.StatusCreated, "")
-	shown := w.asOperator(ask{method: http.MethodGet, path: "/operator" + paid}).body
+	want(t, w.send(request{path: paid + "/refunds", key: keyRa, body: part}), http.StatusCreated, "") // a retry after a lost response
+	want(t, w.send(request{path: paid + "/refunds", key: keyRb, body: part}), http.StatusForbidden, retryproof.CodeForbidden)
+	want(t, w.send(request{path: paid + "/cancel"}), http.StatusForbidden, retryproof.CodeForbidden)
+	want(t, w.send(request{path: paid + "/refunds", token: "t-m1", key: keyRb, body: part}), http.StatusCreated, "")
+	shown := w.asOperator(request{method: http.MethodGet, path: "/operator" + paid}).body
 	for _, who := range []string{`"caller":"u1"`, `"caller":"merchant m1"`, `"caller":"operator alice"`} {
 		if !strings.Contains(shown, who) {
-			t.Errorf("got %s, want %s among who gave money back", shown, who)
+			t.Errorf("got %s, want %s among the refund callers", shown, who)
 		}
 	}
 	w.deliver()
 	w.wantBalance(12_000 + 3000 - 4*100)
 }
 
-// A payment has one cancel, whoever asks for it.
-func TestAPaymentIsCancelledOnceByWhomever(t *testing.T) {
+func TestCancel_OncePerPaymentAcrossRoles(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
-	want(t, w.send(ask{key: keyK1}), http.StatusCreated, "")
+	want(t, w.send(request{key: keyK1}), http.StatusCreated, "")
 	path := "/payments/" + string(idOf("u1", keyK1)) + "/cancel"
 	for _, who := range []string{"t-u1", "t-m1", "t-olga", "t-m1", "t-u1"} {
-		want(t, w.send(ask{path: path, token: who}), http.StatusCreated, "")
+		want(t, w.send(request{path: path, token: who}), http.StatusCreated, "")
 	}
 	if got := len(w.core.Refunds()); got != 1 {
 		t.Errorf("got %d refunds at the processor, want 1", got)
 	}
 }
 
-// Without the setting a buyer takes nothing back alone.
-func TestBuyersRefundNothingByDefault(t *testing.T) {
+func TestAuth_BuyersCannotRefundByDefault(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, func(w *world) { w.config = payments.Config{} })
-	want(t, w.send(ask{key: keyK1}), http.StatusCreated, "")
-	want(t, w.send(ask{path: "/payments/" + string(idOf("u1", keyK1)) + "/cancel"}), http.StatusForbidden, retryproof.CodeForbidden)
+	want(t, w.send(request{key: keyK1}), http.StatusCreated, "")
+	want(t, w.send(request{path: "/payments/" + string(idOf("u1", keyK1)) + "/cancel"}), http.StatusForbidden, retryproof.CodeForbidden)
 }
 
-// case 88: who is not let in leaves a trace, which does not fill the disk.
-func TestUnknownTokensAreCountedAndLoggedNowAndThen(t *testing.T) {
+func TestAuth_FailuresAreCountedAndLogsRateLimited(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	for range 20 {
-		want(t, w.send(ask{key: keyK1, token: "guess"}), http.StatusUnauthorized, retryproof.CodeUnauthorized)
+		want(t, w.send(request{key: keyK1, token: "guess"}), http.StatusUnauthorized, retryproof.CodeUnauthorized)
 		w.clock.Advance(time.Second)
 	}
 	w.wantMetric("retryproof_unauthorized_total ", 20)
-	if got := w.log.lines("somebody was not let in"); got != 2 || w.log.lines("guess") != 0 {
+	if got := w.log.lines("level=WARN"); got != 2 || w.log.lines("guess") != 0 {
 		t.Errorf("got %d lines, want 2 in 20 s, and no token", got)
 	}
 }
 
-// case 88: what a person's reconciliation settles has their name.
-func TestAReconciliationKeepsWhoWantedIt(t *testing.T) {
+func TestReconcile_RecordsOperator(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, withOperators, func(w *world) { w.deps.Lister = w.psp })
 	w.fault(pspemulator.Fault{Do: pspemulator.LoseReply})
-	want(t, w.send(ask{key: keyK1}), http.StatusAccepted, "")
+	want(t, w.send(request{key: keyK1}), http.StatusAccepted, "")
 	w.at(60)
-	got := w.asOperator(ask{path: "/operator/reconciliations", body: `{"from":"2026-03-04T00:00:00Z","to":"2026-03-05T00:00:00Z","settle":true}`})
+	got := w.asOperator(request{path: "/operator/reconciliations", body: `{"from":"2026-03-04T00:00:00Z","to":"2026-03-05T00:00:00Z","settle":true}`})
 	want(t, got, http.StatusOK, "")
-	if e := w.shownToOperator().Evidence; len(e) != 1 || e[0].By != "operator alice" || !strings.Contains(e[0].Seen, "the processor lists") {
-		t.Errorf("got %+v, want who had it reconciled", e)
+	if e := w.operatorView().Evidence; len(e) != 1 || e[0].By != "operator alice" || !strings.Contains(e[0].Detail, "the processor lists") {
+		t.Errorf("got %+v, want the operator in the evidence", e)
 	}
 }

@@ -9,10 +9,10 @@ import (
 	"github.com/retryproof/retryproof/idempotency"
 )
 
-// routes are all patterns of the API.
+// routes builds the HTTP API.
 func (s *System) routes() http.Handler {
 	m := http.NewServeMux()
-	for pattern, serve := range map[string]http.Handler{ // order: the mux has its own
+	for pattern, serve := range map[string]http.Handler{ // order: irrelevant to the mux
 		"POST /payments":                      s.charges.handler,
 		"POST /webhooks/psp":                  endpoint(s.webhook),
 		"POST /payments/resolve":              endpoint(s.resolve),
@@ -52,7 +52,7 @@ func (s *System) routes() http.Handler {
 	return m
 }
 
-// nowhere answers what no other pattern takes, as a problem like every other refusal.
+// noRoute writes 404 or 405 as problem details, like every other error.
 func nowhere(m *http.ServeMux, w http.ResponseWriter, r *http.Request) {
 	var allow []string
 	for _, method := range []string{http.MethodGet, http.MethodPost, http.MethodPut, http.MethodDelete} {
@@ -60,25 +60,26 @@ func nowhere(m *http.ServeMux, w http.ResponseWriter, r *http.Request) {
 			allow = append(allow, method)
 		}
 	}
-	p := idempotency.ProblemOf(notFound("there is no such endpoint"))
+
+	p := idempotency.ProblemOf(notFound("endpoint not found"))
 	if len(allow) > 0 {
 		w.Header().Set("Allow", strings.Join(allow, ", "))
-		p.Status, p.Code, p.Title = http.StatusMethodNotAllowed, "method-not-allowed", "The endpoint does not take this method"
+		p.Status, p.Code, p.Title = http.StatusMethodNotAllowed, "method-not-allowed", "Method not allowed"
 		p.Type, p.Detail = idempotency.ProblemBase+string(p.Code), "use "+strings.Join(allow, " or ")
 	}
 	p.Write(w)
 }
 
-// anything is the pattern of nowhere.
+// catchAll is the pattern that noRoute handles.
 const anything = "/"
 
-// endpoint gives the body of an answer with 200, which is written as JSON, or an error, which is written as a problem.
+// endpoint returns a body to write as JSON with status 200, or an error to write as problem details.
 type endpoint func(*http.Request) (any, error)
 
-// noContent is the answer 204.
+// noContent makes an endpoint respond with 204.
 type noContent struct{}
 
-// notFinal is the answer 202 with a Location: nobody knows yet.
+// accepted makes an endpoint respond with 202 and a Location header, for an unknown outcome.
 type notFinal struct {
 	location string
 	body     any
@@ -88,24 +89,26 @@ func (e endpoint) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	body, err := e(r)
 	if err != nil {
 		if retryproof.CodeOf(err) == "" {
-			err = retryproof.Reject(retryproof.CodeUnavailable, "the records cannot be reached", err)
+			err = &retryproof.Error{Code: retryproof.CodeUnavailable, Message: "the database is unavailable", Err: err}
 		}
 		idempotency.ProblemOf(err).Write(w)
 		return
 	}
+
 	h, status := w.Header(), http.StatusOK
-	switch answer := body.(type) {
+	switch response := body.(type) {
 	case noContent:
 		w.WriteHeader(http.StatusNoContent)
 		return
 	case notFinal:
-		h.Set("Location", answer.location)
+		h.Set("Location", response.location)
 		h.Set("Retry-After", "1")
-		body, status = answer.body, http.StatusAccepted
+		body, status = response.body, http.StatusAccepted
 	}
+
 	h["Content-Type"], h["Cache-Control"] = jsonType, noStore
 	w.WriteHeader(status)
-	_ = json.NewEncoder(w).Encode(body) // the client is gone: nobody to tell
+	_ = json.NewEncoder(w).Encode(body) // fails only if the client has disconnected
 }
 
 func invalid(message string) error {
@@ -115,3 +118,5 @@ func invalid(message string) error {
 func notFound(message string) error {
 	return retryproof.Reject(retryproof.CodeNotFound, message, nil)
 }
+
+func isNotFound(err error) bool { return retryproof.CodeOf(err) == retryproof.CodeNotFound }

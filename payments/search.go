@@ -11,27 +11,27 @@ import (
 	"github.com/retryproof/retryproof/internal/effect"
 )
 
-// What an operator begins with: a name that somebody gave them.
-
-// maxFound bounds what a search gives by each kind of name.
+// maxFound limits the search results for each kind of identifier.
 const maxFound = 50
 
-// foundBody is a payment that has the name that was searched for.
+// foundBody is one search result.
 type foundBody struct {
 	paymentBody
 	State     effect.State `json:"state"`
 	Caller    string       `json:"caller"`
 	CreatedAt time.Time    `json:"created_at"`
-	// By is what the text is to the payment: payment, refund, order, key, buyer or charge.
+	// By is the identifier that matched: payment, refund, order, key, buyer or charge.
 	By string `json:"by"`
 }
 
-// searchPayments finds payments by any of their names, the newest first.
+// searchPayments serves GET /operator/payments. Results are ordered newest first.
 func (s *System) searchPayments(r *http.Request, _ string) (any, error) {
 	name := strings.TrimSpace(r.URL.Query().Get("q"))
 	if name == "" || len(name) > 3*MaxFieldBytes {
-		return nil, invalid("?q= is the name of a payment: its id, or that of a refund, its order, MERCHANT/ORDER, its key, its buyer, or the processor's id of its charge")
+		return nil, invalid("q must be a payment ID, refund ID, order ID, MERCHANT/ORDER, " +
+			"idempotency key, buyer or processor charge ID")
 	}
+
 	found := []foundBody{}
 	err := s.search(r.Context(), name, func(by string, list ...Payment) {
 		for _, p := range list {
@@ -44,22 +44,27 @@ func (s *System) searchPayments(r *http.Request, _ string) (any, error) {
 	return map[string]any{"found": found, "limit": maxFound}, err
 }
 
-// search gives what has the name. Only what is found nowhere is asked about at the processor, which also
-// knows the charges whose answer never came here.
+// search calls found with the payments that match name. If none matches locally it queries the
+// processor, which also has the charges whose response was lost.
 func (s *System) search(ctx context.Context, name string, found func(by string, list ...Payment)) error {
-	ledger, id, _ := retryproof.CutInstallation(name)
+	installation, id, _ := retryproof.CutInstallation(name)
 	if strings.HasPrefix(name, "pay_") || strings.HasPrefix(name, "ref_") {
 		id = name
 	}
 	if id != "" {
-		return s.searchID(ctx, ledger, id, found)
+		return s.searchID(ctx, installation, id, found)
 	}
-	some := false
+
+	matched := false
 	merchant, order, _ := strings.Cut(name, "/")
 	for _, of := range []struct {
 		by string
 		Query
-	}{{"order", Query{OrderID: name}}, {"order", Query{MerchantID: merchant, OrderID: order}}, {"key", Query{Key: name}}} {
+	}{
+		{"order", Query{OrderID: name}},
+		{"order", Query{MerchantID: merchant, OrderID: order}},
+		{"key", Query{Key: name}},
+	} {
 		if of.Limit = maxFound; of.OrderID == "" && of.Key == "" {
 			continue
 		}
@@ -68,50 +73,58 @@ func (s *System) search(ctx context.Context, name string, found func(by string, 
 			return err
 		}
 		found(of.by, list...)
-		some = some || len(list) > 0
+		matched = matched || len(list) > 0
 	}
+
 	list, err := s.newest(ctx, name)
 	found("buyer", list...)
-	if err != nil || some || len(list) > 0 {
+	if err != nil || matched || len(list) > 0 {
 		return err
 	}
+
 	charge, err := s.deps.PSP.Retrieve(ctx, name)
 	switch code := retryproof.CodeOf(err); {
 	case code == retryproof.CodeNotFound || code == retryproof.CodeInvalid || code == retryproof.CodePermanent:
 		return nil
 	case err != nil:
-		return retryproof.Reject(retryproof.CodeUnavailable, "nothing here has this name, and the processor cannot be asked whether a charge has it", err)
+		return retryproof.Reject(retryproof.CodeUnavailable, "no local match, and the charge lookup at the processor failed", err)
 	}
-	ledger, id, _ = retryproof.CutInstallation(charge.Reference)
-	return s.searchID(ctx, ledger, id, func(_ string, list ...Payment) { found("charge", list...) })
+	installation, id, _ = retryproof.CutInstallation(charge.Reference)
+	return s.searchID(ctx, installation, id, func(_ string, list ...Payment) { found("charge", list...) })
 }
 
-// searchID finds a payment by its id or that of a refund, or by anything that is named after them. Another ledger
-// with the same processor may have the same ids: what is named after it is not here.
-func (s *System) searchID(ctx context.Context, ledger retryproof.InstallationID, id string, found func(by string, list ...Payment)) error {
+// searchID finds a payment by its ID, a refund ID, or a key derived from either. A key from another
+// installation does not match, even though that installation may have derived the same ID.
+func (s *System) searchID(ctx context.Context, installation retryproof.InstallationID, id string, found func(by string, list ...Payment)) error {
 	id, _, _ = strings.Cut(id, ":")
 	by := "payment"
 	if strings.HasPrefix(id, "ref_") {
-		refund, there, err := s.refunds.get(ctx, retryproof.ID(id))
-		if err != nil || !there {
+		refund, err := s.reader.refund(ctx, retryproof.ID(id))
+		if isNotFound(err) {
+			return nil
+		}
+		if err != nil {
 			return err
 		}
-		by, id = "refund", string(refund.paymentID)
+		by, id = "refund", string(refund.PaymentID)
 	}
+
 	p, err := s.deps.Store.Ledger.Payment(ctx, retryproof.ID(id), AnyCaller)
 	switch {
 	case retryproof.CodeOf(err) == retryproof.CodeNotFound:
 		return nil
-	case err == nil && (ledger == "" || ledger == p.Installation):
+	case err == nil && (installation == "" || installation == p.Installation):
 		found(by, p)
 	}
 	return err
 }
 
-// newest are a buyer's last payments. Lists go forward only, so it looks back further until there are enough.
+// newest returns a buyer's most recent payments. Stores list in ascending order only, so it widens
+// the time range until it has enough.
 func (s *System) newest(ctx context.Context, buyer string) (last []Payment, err error) {
 	now := s.deps.Clock.Now()
-	for _, back := range []time.Duration{time.Hour, 24 * time.Hour, 30 * 24 * time.Hour, farFuture} {
+	const day = 24 * time.Hour
+	for _, back := range []time.Duration{time.Hour, day, 30 * day, 100 * 365 * day} {
 		if len(last) == maxFound {
 			break
 		}

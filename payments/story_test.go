@@ -14,7 +14,7 @@ import (
 	"github.com/retryproof/retryproof/payments/psp"
 )
 
-// oneWay is the network between the API and the processor.
+// oneWay is the network latency between the API and the processor.
 const oneWay = 260 * time.Millisecond
 
 // roundTrip charges over the network.
@@ -27,11 +27,11 @@ func (w *world) roundTrip(ctx context.Context, r psp.ChargeRequest, next chargin
 
 func storyConfig(w *world) { w.config.ResponseTTL = time.Hour }
 
-// seconds is a moment of the story.
+// seconds converts a time to seconds since the start of the test.
 func seconds(at time.Time) float64 { return at.Sub(start).Seconds() }
 
-// lostReply plays the story up to 5.02 s: the card is charged at 0.28, a network
-// copy is refused at 0.45, the reply never comes.
+// lostReply runs the first 5.02 s: the card is charged at 0.28 s, a duplicate request is rejected
+// at 0.45 s, and the processor's response never arrives.
 func lostReply(t *testing.T, w *world) {
 	t.Helper()
 	w.at(0.02)
@@ -42,21 +42,21 @@ func lostReply(t *testing.T, w *world) {
 		}
 		w.wantTime(0.28)
 		w.at(0.45)
-		busy := w.send(ask{key: keyK1})
+		busy := w.send(request{key: keyK1})
 		want(t, busy, http.StatusConflict, retryproof.CodeInProgress)
-		if got, want := busy.header.Get("Retry-After"), "1"; got != want { // as long again as it has worked, 0.43, rounded up
+		if got, want := busy.header.Get("Retry-After"), "1"; got != want { // the 0.43 s elapsed so far, rounded up
 			t.Errorf("Retry-After: got %s, want %s", got, want)
 		}
-		want(t, w.send(ask{key: keyK1, amount: 3500}), http.StatusUnprocessableEntity, retryproof.CodeKeyReused)
-		// P1: charged, PENDING, and the phone knows nothing.
+		want(t, w.send(request{key: keyK1, amount: 3500}), http.StatusUnprocessableEntity, retryproof.CodeKeyReused)
+		// The card is charged, but the payment is PENDING and the client has no response.
 		w.wantState(keyK1, effect.Pending)
 		w.wantCharges(1)
 		if c := w.recorded("u1", keyK1).Key; c == nil || c.State != effect.InProgress || seconds(c.Until) != 5.02 {
-			t.Errorf("claim at P1: got %+v, want IN_PROGRESS until 5.02", c)
+			t.Errorf("claim: got %+v, want IN_PROGRESS until 5.02", c)
 		}
 		return psp.Charge{}, w.hang(ctx)
 	})
-	first := w.send(ask{key: keyK1})
+	first := w.send(request{key: keyK1})
 	w.wantTime(5.02)
 	want(t, first, http.StatusAccepted, "")
 	if got, want := first.header.Get("Location"), "/payments/"+string(idOf("u1", keyK1)); got != want {
@@ -65,25 +65,25 @@ func lostReply(t *testing.T, w *world) {
 	w.psp.set(w.roundTrip)
 }
 
-func TestALostReplyIsSettledByAskingAgainWithTheSameKey(t *testing.T) {
+func TestRecovery_RetriesLostResponseWithSameKey(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, storyConfig)
 	lostReply(t, w)
 	w.at(10)
-	pointer := w.send(ask{key: keyK1})
-	want(t, pointer, http.StatusAccepted, "")
-	if got := pointer.header.Get(idempotency.HeaderReplayed); got != "" {
-		t.Errorf("%s on a pointer: got %q, want none", idempotency.HeaderReplayed, got)
+	pending := w.send(request{key: keyK1})
+	want(t, pending, http.StatusAccepted, "")
+	if got := pending.header.Get(idempotency.HeaderReplayed); got != "" {
+		t.Errorf("%s on a pending response: got %q, want none", idempotency.HeaderReplayed, got)
 	}
-	// case 15, 3d: another amount is refused in every state.
-	want(t, w.send(ask{key: keyK1, amount: 3500}), http.StatusUnprocessableEntity, retryproof.CodeKeyReused)
+	// A different amount is rejected in every state.
+	want(t, w.send(request{key: keyK1, amount: 3500}), http.StatusUnprocessableEntity, retryproof.CodeKeyReused)
 	reordered := `{"client_time":"10:00","merchant_id":"m1","payment_method":"pm_1","currency":"USD","amount":3000,"order_id":"42"}`
-	want(t, w.send(ask{key: keyK1, body: reordered}), http.StatusAccepted, "")
-	// P2
+	want(t, w.send(request{key: keyK1, body: reordered}), http.StatusAccepted, "")
+	// None of the retries called the processor.
 	w.wantCalls(1)
 	w.wantState(keyK1, effect.Unknown)
 	if c := w.recorded("u1", keyK1).Key; c == nil || c.State != effect.Complete || c.Response != nil || seconds(c.ExpiresAt) != 3605.02 {
-		t.Errorf("claim at P2: got %+v, want a pointer until 3605.02", c)
+		t.Errorf("claim: got %+v, want a pending response until 3605.02", c)
 	}
 
 	w.at(11)
@@ -93,15 +93,15 @@ func TestALostReplyIsSettledByAskingAgainWithTheSameKey(t *testing.T) {
 	w.wantCalls(2)
 	w.wantCharges(1)
 	w.wantOutbox(1)
-	if asked := w.psp.requests(); asked[0] != asked[1] {
-		t.Errorf("the repeat differs: %+v, then %+v", asked[0], asked[1])
+	if sent := w.psp.requests(); sent[0] != sent[1] {
+		t.Errorf("the retry differs: %+v, then %+v", sent[0], sent[1])
 	}
 	if c := w.recorded("u1", keyK1).Key; c == nil || c.Response == nil || c.Response.Status != http.StatusCreated || seconds(c.ExpiresAt) != 3605.02 {
 		t.Errorf("claim after the settlement: got %+v, want the final 201 until 3605.02", c)
 	}
-	final := w.send(ask{key: keyK1})
+	final := w.send(request{key: keyK1})
 	want(t, final, http.StatusCreated, "")
-	wantSame(t, w.send(ask{key: keyK1}), final)
+	wantSame(t, w.send(request{key: keyK1}), final)
 	w.at(60)
 	w.resolve(0)
 	w.deliver()
@@ -113,10 +113,9 @@ func TestALostReplyIsSettledByAskingAgainWithTheSameKey(t *testing.T) {
 	w.wantCalls(2)
 }
 
-// TestTheStory follows the relay, the webhook and the workers through their
-// crashes, at the story's times. The relay's lease is 15 s, so that its second
-// send is at 30 s.
-func TestTheStory(t *testing.T) {
+// The relay and the worker crash at the same times as in the simulator's story. The relay's lease
+// is 15 s, so its second send is at 30 s.
+func TestStory_RelayAndWorkerCrashes(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, storyConfig)
 	lostReply(t, w)
@@ -125,14 +124,18 @@ func TestTheStory(t *testing.T) {
 	evt := w.webhooks()
 
 	dying := w.deps
-	dying.Store.Outbox = diesBeforeDelete{w.deps.Store.Outbox}
-	dying.Store.Notify = diesBeforeMark{w.deps.Store.Notify}
+	dying.DB = faultyDB{DB: w.store, before: func(op string) error {
+		if op == "outbox.finish" || op == "notify.mark_sent" {
+			panic(crash{})
+		}
+		return nil
+	}}
 	dying.Queue = dyingQueue{w.deps.Queue}
 	w.at(12)
 	dies(w, func() { _, _ = w.process(dying).RelayOnce(t.Context(), 0) })
 	w.at(12.5)
 	wantWebhook(t, w.post(evt[0]), "late")
-	w.at(14) // the dead relay's lease is alive
+	w.at(14) // the crashed relay's lease has not expired
 	if n, err := w.process(w.deps).RelayOnce(t.Context(), 0); n != 0 || err != nil {
 		t.Errorf("relay at 14: got %d, %v, want nothing to do", n, err)
 	}
@@ -141,11 +144,11 @@ func TestTheStory(t *testing.T) {
 	w.wantBalance(15_000)
 	w.wantScreen(1, 1)
 	if a := w.audit(); a.NotificationsPending != 1 {
-		t.Errorf("intents: got %+v, want 1 pending", a)
+		t.Errorf("notifications: got %+v, want 1 pending", a)
 	}
 	w.at(30)
 	dies(w, func() { _, _ = w.process(dying).RelayOnce(t.Context(), 0) })
-	if q := w.queue.Stats(); q.Sent != 1 || q.Dropped != 1 { // P3
+	if q := w.queue.Stats(); q.Sent != 1 || q.Dropped != 1 { // the queue deduplicates the second send
 		t.Errorf("two sends: got %+v, want one message", q)
 	}
 	w.at(44.4)
@@ -156,7 +159,7 @@ func TestTheStory(t *testing.T) {
 	if n, err := w.system.WorkOnce(t.Context()); n != 1 || err != nil {
 		t.Errorf("redelivery: got %d, %v", n, err)
 	}
-	// P4: one credit, one on the screen, two alerts, the row waits for a third send.
+	// One credit and one visible notification, sent twice. The event awaits a third send.
 	w.wantBalance(15_000)
 	w.wantScreen(1, 2)
 	w.wantOutbox(1)
@@ -171,54 +174,53 @@ func TestTheStory(t *testing.T) {
 	w.wantOutbox(0)
 	w.wantBalance(15_000)
 	w.wantScreen(1, 2)
-	before := w.send(ask{key: keyK1})
+	before := w.send(request{key: keyK1})
 
-	w.at(7200) // P6: the key store forgot the key an hour ago
+	w.at(7200) // the claim expired an hour ago
 	if c := w.recorded("u1", keyK1).Key; c != nil {
 		t.Errorf("the claim: got %+v, want none", c)
 	}
 	calls := w.psp.count("charge")
-	wantSame(t, w.send(ask{key: keyK1}), before)
+	wantSame(t, w.send(request{key: keyK1}), before)
 	w.wantCalls(calls)
 	w.wantCharges(1)
 	if c := w.recorded("u1", keyK1).Key; c == nil || c.Response == nil || seconds(c.ExpiresAt) != 10800 {
-		t.Errorf("the claim at 7200: got %+v, want the answer until 10800", c)
+		t.Errorf("the claim at 7200: got %+v, want the response until 10800", c)
 	}
-	want(t, w.send(ask{key: keyK1, amount: 3500}), http.StatusUnprocessableEntity, retryproof.CodeKeyReused)
+	want(t, w.send(request{key: keyK1, amount: 3500}), http.StatusUnprocessableEntity, retryproof.CodeKeyReused)
 }
 
-// TestTheWebhookMayBeFaster is story branch W.
-func TestTheWebhookMayBeFaster(t *testing.T) {
+func TestWebhook_ResolvesBeforeRecovery(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, storyConfig)
 	lostReply(t, w)
 	evt := w.webhooks()
 	w.at(10.5)
-	wantWebhook(t, w.post(evt[0]), "moves")
+	wantWebhook(t, w.post(evt[0]), "applied")
 	w.wantState(keyK1, effect.Succeeded)
 	w.wantOutbox(1)
 	w.at(10.9)
-	wantWebhook(t, w.post(evt[0]), "duplicates dropped")
+	wantWebhook(t, w.post(evt[0]), "duplicate")
 	w.at(11)
 	w.resolve(0)
 	w.wantCalls(1)
 	if c := w.recorded("u1", keyK1).Key; c == nil || c.State != effect.Complete || c.Response != nil {
-		t.Errorf("the claim: got %+v, want a pointer still", c)
+		t.Errorf("the claim: got %+v, want a pending response still", c)
 	}
-	final := w.send(ask{key: keyK1})
+	final := w.send(request{key: keyK1})
 	want(t, final, http.StatusCreated, "")
-	wantSame(t, w.send(ask{key: keyK1}), final)
+	wantSame(t, w.send(request{key: keyK1}), final)
 	w.wantOutbox(1)
 	w.deliver()
 	w.wantBalance(15_000)
 	w.wantScreen(1, 1)
 }
 
-// mortal is a process that can die: from then on nothing of it is written.
-func (w *world) mortal() (*payments.System, func()) {
+// crashable returns a process and a function that crashes it. After that, its database calls fail.
+func (w *world) crashable() (*payments.System, func()) {
 	var dead atomic.Bool
 	deps := w.deps
-	deps.Store.Effects = effects{Store: deps.Store.Effects, before: func(string) error {
+	deps.DB = faultyDB{DB: w.store, before: func(string) error {
 		if dead.Load() {
 			return retryproof.Reject(retryproof.CodeUnavailable, "this process is dead", nil)
 		}
@@ -227,58 +229,57 @@ func (w *world) mortal() (*payments.System, func()) {
 	return w.process(deps), func() { dead.Store(true); panic(crash{}) }
 }
 
-// TestAClaimWithoutAPaymentIsTakenOver is story branch 3a, with two databases: the
-// only place where a claim can be without its payment.
-func TestAClaimWithoutAPaymentIsTakenOver(t *testing.T) {
+// This state is only possible with a separate key store.
+func TestTakeover_ClaimWithoutPayment(t *testing.T) {
 	t.Parallel()
 	crashing := false
 	w := newWorld(t, func(w *world) {
-		w.deps.Store.Effects = effect.Split(effect.In(w.store), guards{payments.Charges(w.store), func() error {
+		w.useKeyStore(nil)
+		w.deps.DB = faultyDB{DB: w.store, before: func(string) error {
 			if crashing {
 				panic(crash{})
 			}
 			return nil
-		}})
+		}}
 	})
 	w.at(0.02)
 	crashing = true
-	dies(w, func() { w.send(ask{key: keyK1}) })
+	dies(w, func() { w.send(request{key: keyK1}) })
 	crashing = false
 	w.wantCalls(0)
-	w.at(6.02) // case 19: at exactly lease + margin nobody takes over
-	want(t, w.send(ask{key: keyK1}), http.StatusConflict, retryproof.CodeInProgress)
+	w.at(6.02) // no takeover at exactly lease + margin
+	want(t, w.send(request{key: keyK1}), http.StatusConflict, retryproof.CodeInProgress)
 	w.clock.Advance(time.Microsecond)
-	want(t, w.send(ask{key: keyK1}), http.StatusCreated, "")
+	want(t, w.send(request{key: keyK1}), http.StatusCreated, "")
 	w.wantCalls(1)
 	w.wantCharges(1)
 }
 
-// TestAPendingPaymentOfADeadOwnerIsSettled is story branch 3b.
-func TestAPendingPaymentOfADeadOwnerIsSettled(t *testing.T) {
+func TestTakeover_PendingPaymentOfCrashedOwner(t *testing.T) {
 	t.Parallel()
 	for _, unknownOnly := range []bool{true, false} {
-		name := map[bool]string{true: "by the phone's retry", false: "by the sweep, though the phone never returns"}[unknownOnly]
+		name := map[bool]string{true: "by the phone's retry", false: "by recovery"}[unknownOnly]
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			w := newWorld(t, storyConfig, func(w *world) { w.config.ResolveUnknownOnly = unknownOnly })
 			w.at(0.02)
-			process, die := w.mortal()
+			process, die := w.crashable()
 			w.psp.set(func(ctx context.Context, r psp.ChargeRequest, next charging) (psp.Charge, error) {
 				_, _ = next(ctx, r)
 				die()
 				return psp.Charge{}, nil
 			})
-			dies(w, func() { sendTo(t, process, ask{key: keyK1}) })
+			dies(w, func() { sendTo(t, process, request{key: keyK1}) })
 			w.psp.set(w.roundTrip)
 			w.wantState(keyK1, effect.Pending)
-			w.at(6.02) // case 19: at exactly lease + margin it is not stale
+			w.at(6.02) // no takeover at exactly lease + margin
 			w.resolve(0)
-			want(t, w.send(ask{key: keyK1}), http.StatusConflict, retryproof.CodeInProgress)
+			want(t, w.send(request{key: keyK1}), http.StatusConflict, retryproof.CodeInProgress)
 			w.at(7)
 			if unknownOnly {
 				w.resolve(0)
 				w.at(10)
-				want(t, w.send(ask{key: keyK1}), http.StatusCreated, "")
+				want(t, w.send(request{key: keyK1}), http.StatusCreated, "")
 			} else {
 				w.resolve(1)
 			}
@@ -287,13 +288,12 @@ func TestAPendingPaymentOfADeadOwnerIsSettled(t *testing.T) {
 			w.wantCharges(1)
 			w.deliver()
 			w.wantBalance(15_000)
-			wantSame(t, w.send(ask{key: keyK1}), w.send(ask{key: keyK1}))
+			wantSame(t, w.send(request{key: keyK1}), w.send(request{key: keyK1}))
 		})
 	}
 }
 
-// TestAnOwnerThatWakesTooLateChangesNothing is story branch 3c. case 18
-func TestAnOwnerThatWakesTooLateChangesNothing(t *testing.T) {
+func TestTakeover_FencesPausedOwner(t *testing.T) {
 	t.Parallel()
 	for _, wakes := range []struct {
 		name string
@@ -302,10 +302,10 @@ func TestAnOwnerThatWakesTooLateChangesNothing(t *testing.T) {
 		{"with the processor's replay", func(ctx context.Context, r psp.ChargeRequest, next charging) (psp.Charge, error) {
 			return next(ctx, r)
 		}},
-		{"without an answer", func(context.Context, psp.ChargeRequest, charging) (psp.Charge, error) {
-			return psp.Charge{}, errNoAnswer
+		{"without a response", func(context.Context, psp.ChargeRequest, charging) (psp.Charge, error) {
+			return psp.Charge{}, errNoResponse
 		}},
-		{"refused", func(context.Context, psp.ChargeRequest, charging) (psp.Charge, error) {
+		{"rejected", func(context.Context, psp.ChargeRequest, charging) (psp.Charge, error) {
 			return psp.Charge{}, retryproof.Reject(retryproof.CodeInvalid, "no", nil)
 		}},
 	} {
@@ -313,16 +313,16 @@ func TestAnOwnerThatWakesTooLateChangesNothing(t *testing.T) {
 			t.Parallel()
 			w := newWorld(t, storyConfig)
 			w.at(0.02)
-			var second answer
+			var second response
 			w.psp.set(func(ctx context.Context, r psp.ChargeRequest, next charging) (psp.Charge, error) {
 				w.psp.set(nil)
 				w.at(6.03)
-				second = w.send(ask{key: keyK1})
+				second = w.send(request{key: keyK1})
 				want(t, second, http.StatusCreated, "")
 				return wakes.with(ctx, r, next)
 			})
-			// Its own answer is no replay, and says what the record says.
-			first := w.send(ask{key: keyK1})
+			// The paused owner responds with the stored outcome.
+			first := w.send(request{key: keyK1})
 			if first.status != second.status || first.body != second.body {
 				t.Errorf("the late owner: got %d %s, want %d %s", first.status, first.body, second.status, second.body)
 			}
@@ -330,26 +330,25 @@ func TestAnOwnerThatWakesTooLateChangesNothing(t *testing.T) {
 			w.wantCharges(1)
 			w.wantOutbox(1)
 			w.wantMetric("retryproof_payments_total result=fenced", 1)
-			wantSame(t, w.send(ask{key: keyK1}), second)
+			wantSame(t, w.send(request{key: keyK1}), second)
 		})
 	}
 }
 
-// case 18: while the one that took over is alive, everybody else is told to wait.
-func TestTheSecondOwnerKeepsItsClaim(t *testing.T) {
+func TestTakeover_NewOwnerKeepsClaim(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, storyConfig)
 	w.at(0.02)
 	w.psp.set(func(ctx context.Context, r psp.ChargeRequest, next charging) (psp.Charge, error) {
 		// B takes over; while it is at the processor, A wakes and fails.
 		w.psp.set(func(ctx context.Context, r psp.ChargeRequest, next charging) (psp.Charge, error) {
-			want(t, w.send(ask{key: keyK1}), http.StatusConflict, retryproof.CodeInProgress)
+			want(t, w.send(request{key: keyK1}), http.StatusConflict, retryproof.CodeInProgress)
 			return next(ctx, r)
 		})
 		w.at(6.03)
-		want(t, w.send(ask{key: keyK1}), http.StatusCreated, "")
-		return psp.Charge{}, errNoAnswer
+		want(t, w.send(request{key: keyK1}), http.StatusCreated, "")
+		return psp.Charge{}, errNoResponse
 	})
-	want(t, w.send(ask{key: keyK1}), http.StatusCreated, "")
+	want(t, w.send(request{key: keyK1}), http.StatusCreated, "")
 	w.wantCharges(1)
 }

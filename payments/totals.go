@@ -16,15 +16,15 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// Total is what a merchant's payments of one day come to.
+// Total is a merchant's net revenue for one day in one currency.
 type Total struct {
 	MerchantID string `json:"-"`
 	// Day is a date in the merchant's time zone, such as 2026-12-22.
 	Day      string `json:"day"`
 	Currency string `json:"currency"`
-	// Total is what was paid less what went back, in the unit of amounts.
+	// Total is the sum of payments minus refunds, in minor units.
 	Total int64 `json:"total"`
-	// Count is how many payments and refunds are in it.
+	// Count is the number of payments and refunds.
 	Count int64 `json:"count"`
 }
 
@@ -38,20 +38,20 @@ var totals = stream.NewTables("totals", func(t *Total, c *store.Columns) {
 	store.Int(c, "count", &t.Count)
 })
 
-// TotalsJob is the name under which the totals are kept, whoever computes them.
+// TotalsJob is the job name under which totals are stored, whichever program computes them.
 const TotalsJob = "totals"
 
-// Movement is money that a merchant got or gave back, as the totals count it: a posting of the ledger, or an event
-// from a log.
+// Movement is an input of the totals job: a merchant's credit or debit, given either as a journal
+// posting or as an event from a log.
 type Movement struct {
 	ledger.Posting
 	At time.Time
-	// Message is an event from a log; the posting is made from it.
+	// Message is an event that has not been decoded into the posting yet.
 	Message *queue.Message `json:",omitempty"`
 }
 
-// MovementOf is an event from a log, such as a Kafka topic, for a totals job. What it says is read by the program, so
-// that an event which a later version writes waits for that.
+// MovementOf converts a message from a log, such as a Kafka topic, to an input of the totals job.
+// A message that cannot be decoded is passed on as it is, so that a later release can process it.
 func MovementOf(m queue.Message) stream.Event[Movement] {
 	e := Movement{Message: &m}
 	if read, err := e.read(); err == nil {
@@ -72,15 +72,23 @@ func (m Movement) read() (Movement, error) {
 	default:
 		return m, stream.ErrIgnored
 	}
-	var e succeededEvent // a refund's has the same members
+
+	var e succeededEvent
 	if err := readEvent(m.Message.Body, &e, &e.MerchantID, &e.Currency); err != nil {
 		return m, err
 	}
+
 	_, id, _ := retryproof.CutInstallation(m.Message.ID)
-	return Movement{Posting: ledger.Posting{Account: MerchantAccount(e.MerchantID), Currency: e.Currency, Amount: sign * e.Amount, Ref: cmp.Or(id, m.Message.ID)}, At: e.At}, nil
+	posting := ledger.Posting{
+		Account:  MerchantAccount(e.MerchantID),
+		Currency: e.Currency,
+		Amount:   sign * e.Amount,
+		Ref:      cmp.Or(id, m.Message.ID),
+	}
+	return Movement{Posting: posting, At: e.At}, nil
 }
 
-// TotalsProgram counts movements by merchant, day and currency. zone is a merchant's time zone.
+// TotalsProgram sums movements by merchant, day and currency. zone returns a merchant's time zone.
 func TotalsProgram(zone func(merchantID string) *time.Location) stream.Program[Total, Movement] {
 	return stream.Program[Total, Movement]{
 		Tables: totals,
@@ -109,10 +117,11 @@ func TotalsProgram(zone func(merchantID string) *time.Location) stream.Program[T
 	}
 }
 
-// ledgerSource reads the postings of merchants that the totals do not have.
+// ledgerSource reads the merchant postings that are not in the totals yet.
 type ledgerSource struct{ *ledger.Feed }
 
-// Seek implements stream.Source. What is saved was removed, or is known by its ref.
+// Seek implements stream.Source. It needs no position: a checkpointed posting has either been
+// removed from the feed or is deduplicated by its ref.
 func (s ledgerSource) Seek(context.Context, stream.Position) error {
 	s.Restart()
 	return nil
@@ -140,11 +149,15 @@ func (s *System) composeTotals() (err error) {
 		source = ledgerSource{ledger.NewFeed(db)}
 	}
 	s.totals, err = stream.New(db, source, TotalsProgram(s.config.TimeZone), stream.Config{
-		Job: TotalsJob, SingleProcess: s.config.Alone, Clock: s.deps.Clock, Rand: s.deps.Rand,
+		Job:           TotalsJob,
+		SingleProcess: s.config.Alone,
+		Clock:         s.deps.Clock,
+		Rand:          s.deps.Rand,
 		Observe: func(what, id string) {
 			s.deps.Metrics.Add("retryproof_totals_events_total", 1, "result", what)
 			if what != stream.ObservedDuplicate {
-				s.deps.Log.Warn("a posting was not added to the totals; the recount of its day will", "posting", id, "reason", what)
+				s.deps.Log.Warn("posting not added to the totals; the daily recount will add it",
+					"posting", id, "reason", what)
 			}
 		},
 	})
@@ -164,7 +177,7 @@ func (s *System) TotalsOnce(ctx context.Context) (int, error) {
 	return n, err
 }
 
-// passOver removes the postings that wait for a totals job of this system.
+// discardFeed drains the journal's feed, which has no reader if the totals are computed externally.
 func (s *System) passOver(ctx context.Context) (int, error) {
 	waiting := ledger.NewFeed(s.deps.Store.Totals)
 	list, err := waiting.Read(ctx, pageOfRecords)
@@ -174,21 +187,23 @@ func (s *System) passOver(ctx context.Context) (int, error) {
 	return len(list), waiting.Confirm(ctx)
 }
 
-// maxDays bounds one answer about totals.
+// maxDays limits the date range of one totals request.
 const maxDays = 366
 
-// showTotals answers GET /merchants/{id}/totals.
+// showTotals serves GET /merchants/{id}/totals.
 func (s *System) showTotals(r *http.Request) (any, error) {
 	merchant := r.PathValue("id")
 	if err := s.forMerchant(r, merchant); err != nil {
 		return nil, err
 	}
+
 	zone := s.config.TimeZone(merchant)
 	today := s.deps.Clock.Now().In(zone)
 	from, to, err := readDays(r, today)
 	if err != nil {
 		return nil, err
 	}
+
 	list := []Total{}
 	before := from.AddDate(0, 0, -1).Format(time.DateOnly)
 	prefix := []store.Value{store.S(merchant)}
@@ -201,10 +216,16 @@ func (s *System) showTotals(r *http.Request) (any, error) {
 		}
 		return true
 	})
-	return map[string]any{"merchant_id": merchant, "time_zone": zone.String(), "today": today.Format(time.DateOnly), "totals": list}, err
+
+	return map[string]any{
+		"merchant_id": merchant,
+		"time_zone":   zone.String(),
+		"today":       today.Format(time.DateOnly),
+		"totals":      list,
+	}, err
 }
 
-// readDays reads from and to, both included: by default the last 30 days.
+// readDays parses the inclusive from and to query parameters. They default to the last 30 days.
 func readDays(r *http.Request, today time.Time) (from, to time.Time, err error) {
 	day := func(name, fallback string) (d time.Time) {
 		text := cmp.Or(r.URL.Query().Get(name), fallback)

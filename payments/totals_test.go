@@ -14,7 +14,7 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// count lets the totals job work until it has all.
+// count runs the totals job until it has caught up.
 func (w *world) count() {
 	w.t.Helper()
 	for n := 1; n > 0; {
@@ -27,7 +27,7 @@ func (w *world) count() {
 
 func (w *world) wantTotals(query, want string) {
 	w.t.Helper()
-	got := w.look("/merchants/m1/totals" + query)
+	got := w.getAsOperator("/merchants/m1/totals" + query)
 	if got.status != http.StatusOK || got.body != want+"\n" {
 		w.t.Errorf("got %d %s, want %s", got.status, got.body, want)
 	}
@@ -36,36 +36,39 @@ func (w *world) wantTotals(query, want string) {
 // moved posts money for m1 at a time.
 func (w *world) moved(ref string, amount int64, at time.Time) {
 	w.t.Helper()
-	err := w.deps.Store.Ledger.Post(w.t.Context(), []ledger.Posting{
+	entry := []ledger.Posting{
 		{Account: "payments:transit", Currency: "USD", Amount: -amount, Ref: ref},
 		{Account: payments.MerchantAccount("m1"), Currency: "USD", Amount: amount, Ref: ref},
-	}, at)
+	}
+	err := w.store.Update(w.t.Context(), store.Op{Now: at, Decide: func(tx *store.Tx) error {
+		return ledger.Post(tx, entry, at)
+	}})
 	if err != nil {
 		w.t.Fatal(err)
 	}
 }
 
-func TestTotalsHaveWhatWasPaidLessWhatWentBack(t *testing.T) {
+func TestTotals_PaymentsMinusRefunds(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, storyConfig)
-	first := w.send(ask{key: keyK1})
+	first := w.send(request{key: keyK1})
 	want(t, first, http.StatusCreated, "")
-	want(t, w.send(ask{key: "K2", amount: 500}), http.StatusCreated, "")
-	want(t, w.send(ask{key: "back", path: first.header.Get("Location") + "/refunds", body: `{"amount":1000}`}), http.StatusCreated, "")
+	want(t, w.send(request{key: "K2", amount: 500}), http.StatusCreated, "")
+	want(t, w.send(request{key: "back", path: first.header.Get("Location") + "/refunds", body: `{"amount":1000}`}), http.StatusCreated, "")
 	w.deliver()
 	w.count()
 	day := w.clock.Now().Format(time.DateOnly)
 	w.wantTotals("", fmt.Sprintf(`{"merchant_id":"m1","time_zone":"UTC","today":%q,"totals":[{"day":%[1]q,"currency":"USD","total":2500,"count":3}]}`, day))
 	w.wantTotals("?to=2020-01-01", fmt.Sprintf(`{"merchant_id":"m1","time_zone":"UTC","today":%q,"totals":[]}`, day))
 	for _, query := range []string{"?from=yesterday", "?from=2026-01-02&to=2026-01-01", "?from=2020-01-01&to=2026-01-01", "?to=2026-02-30"} {
-		want(t, w.look("/merchants/m1/totals"+query), http.StatusBadRequest, "invalid")
+		want(t, w.getAsOperator("/merchants/m1/totals"+query), http.StatusBadRequest, "invalid")
 	}
-	want(t, w.look("/merchants/..%2F/totals"), http.StatusNotFound, "not-found")
-	want(t, w.send(ask{method: http.MethodGet, path: "/merchants/m1/totals", token: "nobody"}), http.StatusUnauthorized, "unauthorized")
+	want(t, w.getAsOperator("/merchants/..%2F/totals"), http.StatusNotFound, "not-found")
+	want(t, w.send(request{method: http.MethodGet, path: "/merchants/m1/totals", token: "missing"}), http.StatusUnauthorized, "unauthorized")
 }
 
-// TestADayIsTheMerchants has the two days in Berlin on which clocks change: one has 25 hours, the other 23.
-func TestADayIsTheMerchants(t *testing.T) {
+// The test covers Berlin's two daylight saving changes: days of 23 and 25 hours.
+func TestTotals_UseMerchantTimeZone(t *testing.T) {
 	t.Parallel()
 	berlin, err := time.LoadLocation("Europe/Berlin")
 	if err != nil {
@@ -90,8 +93,7 @@ func TestADayIsTheMerchants(t *testing.T) {
 		today, row("2026-03-29", 2), row("2026-03-30", 1), row("2026-10-25", 2), row("2026-10-26", 1)))
 }
 
-// TestTheRecountFindsAndCorrectsWhatTheTotalsMissed loses a posting before the job has read it, and has one come three hours late.
-func TestTheRecountFindsAndCorrectsWhatTheTotalsMissed(t *testing.T) {
+func TestRecount_CorrectsLostAndLatePostings(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, storyConfig)
 	day := time.Date(2027, 1, 5, 12, 0, 0, 0, time.UTC)
@@ -124,14 +126,14 @@ func TestTheRecountFindsAndCorrectsWhatTheTotalsMissed(t *testing.T) {
 	w.wantTotals("", fmt.Sprintf(row, "2027-01-05", 132, 4))
 	w.clock.Advance(40 * time.Hour)
 	w.count()
-	got := w.look("/operator/totals")
+	got := w.getAsOperator("/operator/totals")
 	want(t, got, http.StatusOK, "")
 	if last := `"last_recount":{"compared":1,"day":"2027-01-05","differences":0,`; !strings.Contains(got.body, last) {
 		t.Errorf("got %s, want %s", got.body, last)
 	}
 }
 
-// busy is a database in which others do something while a day's postings are read.
+// busy is a database that calls meanwhile before each page of a day's postings.
 type busy struct {
 	store.DB
 	meanwhile func()
@@ -144,7 +146,7 @@ func (b busy) List(ctx context.Context, l store.List) ([]store.Row, error) {
 	return b.DB.List(ctx, l)
 }
 
-func TestARecountThatTakesLongerThanTheLeaseKeepsIt(t *testing.T) {
+func TestRecount_RenewsLease(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	day := w.clock.Now()
@@ -152,7 +154,7 @@ func TestARecountThatTakesLongerThanTheLeaseKeepsIt(t *testing.T) {
 		w.moved(fmt.Sprint("pay_", i), 1, day)
 	}
 	other, deps := w.system, w.deps
-	deps.Store.Totals = busy{w.store, func() {
+	deps.DB = busy{w.store, func() {
 		w.clock.Advance(4 * time.Second)
 		if _, err := other.TotalsOnce(t.Context()); err != nil {
 			t.Error(err)
@@ -161,12 +163,12 @@ func TestARecountThatTakesLongerThanTheLeaseKeepsIt(t *testing.T) {
 	w.system = w.process(deps)
 	w.count()
 	if _, _, err := w.system.RecountTotals(t.Context(), day.Format(time.DateOnly)); err != nil {
-		t.Errorf("got %v, want it to go on as the one that computes the totals", err)
+		t.Errorf("got %v, want the recount to keep its lease", err)
 	}
 }
 
-// TestTotalsThatWereComputedElsewhereAreCountedAgain has nobody elsewhere, so that only the ledger has the second day.
-func TestTotalsThatWereComputedElsewhereAreCountedAgain(t *testing.T) {
+// No external job runs, so only the journal has the second day.
+func TestRecount_CoversDaysComputedExternally(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	first := time.Date(2027, 1, 5, 12, 0, 0, 0, time.UTC)
@@ -189,18 +191,22 @@ func TestTotalsThatWereComputedElsewhereAreCountedAgain(t *testing.T) {
 	w.wantTotals("", `{"merchant_id":"m1","time_zone":"UTC","today":"2027-01-11","totals":[{"day":"2027-01-05","currency":"USD","total":100,"count":1},{"day":"2027-01-06","currency":"USD","total":7,"count":1}]}`)
 }
 
-func TestAMessageOfALogCountsAsThePostingThatItLeadsTo(t *testing.T) {
+func TestMovementOf_CountsLikeItsPosting(t *testing.T) {
 	t.Parallel()
 	program := payments.TotalsProgram(func(string) *time.Location { return time.UTC })
 	body := []byte(`{"payment_id":"pay_1","merchant_id":"m1","amount":3000,"currency":"USD","at":"2026-12-22T23:59:59.999999Z"}`)
 	for _, c := range []struct {
 		kind, want string
-	}{{payments.EventSucceeded, "{m1 2026-12-22 USD 3000 1}"}, {payments.EventRefunded, "{m1 2026-12-22 USD -3000 1}"}, {"payment.declined", "the event counts nowhere"}} {
+	}{
+		{payments.EventSucceeded, "{m1 2026-12-22 USD 3000 1}"},
+		{payments.EventRefunded, "{m1 2026-12-22 USD -3000 1}"},
+		{"payment.declined", "ignored"},
+	} {
 		e := payments.MovementOf(queue.Message{ID: "ins_1:pay_1:SUCCEEDED", Type: c.kind, Body: body})
 		row, err := program.Row(e.Data)
 		got := fmt.Sprint(program.Step(row, e.Data))
-		if err != nil {
-			got = err.Error()[len("stream: "):]
+		if errors.Is(err, stream.ErrIgnored) {
+			got = "ignored"
 		}
 		if got != c.want {
 			t.Errorf("%s: got %s, want %s", c.kind, got, c.want)
@@ -208,8 +214,9 @@ func TestAMessageOfALogCountsAsThePostingThatItLeadsTo(t *testing.T) {
 	}
 }
 
-// One payment a day at an hour that is of another day in the new zone; the first days were compared before the change.
-func TestAfterAChangeOfTheTimeZoneEveryPaymentIsInOneDay(t *testing.T) {
+// Each payment falls on a different date in the new zone, and the first days were recounted before
+// the change.
+func TestRecount_TimeZoneChangeCountsEachPaymentOnce(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct{ hour, offset, firstDay int }{{23, 2, 6}, {1, -2, 4}} {
 		w := newWorld(t)
@@ -228,7 +235,7 @@ func TestAfterAChangeOfTheTimeZoneEveryPaymentIsInOneDay(t *testing.T) {
 		}
 		zone := time.FixedZone("new", c.offset*3600)
 		w.config.TimeZone = func(string) *time.Location { return zone }
-		for range 12 { // and restarts while the days are counted anew
+		for range 12 { // restart repeatedly during the recount
 			w.system = w.process(w.deps)
 			pass(6)
 		}

@@ -10,14 +10,13 @@ import (
 	"github.com/retryproof/retryproof/queue"
 )
 
-// One request is followed through every hop, and across restarts: the payment keeps its traceparent, the event has it
-// from there, and the message carries it to the worker. Whoever goes on after a crash finds it in the row.
-
-// Tracer follows a request through the hops. A parent is a W3C traceparent.
+// Tracer creates spans for distributed tracing. The W3C traceparent of a request is stored with
+// its payment and travels with the event, so a trace continues across hops and restarts.
 type Tracer interface {
-	// Start begins a part of the work: below that of ctx, or below parent when ctx has none. end tells how it went.
+	// Start starts a span under the span in ctx or, if there is none, under the traceparent
+	// parent. Call end with the result of the work.
 	Start(ctx context.Context, name, parent string) (_ context.Context, end func(error))
-	// Parent names the part of the work that ctx is in, for what goes on elsewhere; "" when there is none.
+	// Parent returns the traceparent of the span in ctx, or "" if there is none.
 	Parent(ctx context.Context) string
 }
 
@@ -28,11 +27,7 @@ func (noTracer) Start(ctx context.Context, _, _ string) (context.Context, func(e
 }
 func (noTracer) Parent(context.Context) string { return "" }
 
-func (s *System) aroundMessage(ctx context.Context, d queue.Delivery) (context.Context, func(error)) {
-	return s.deps.Tracer.Start(ctx, "process "+d.Type, d.Trace)
-}
-
-// sender sends notifications, as parts of what is followed.
+// sender returns the push provider, wrapped for tracing if there is a Tracer.
 func (s *System) sender() notify.Sender {
 	if _, off := s.deps.Tracer.(noTracer); off {
 		return s.deps.Push
@@ -40,7 +35,7 @@ func (s *System) sender() notify.Sender {
 	return tracedPush{s.deps.Push, s.deps.Tracer, s.deps.Store.Ledger}
 }
 
-// tracedQueue gives each message the send as its parent.
+// tracedQueue creates a span for each send and makes it the message's parent.
 type tracedQueue struct {
 	queue.Queue
 	tracer Tracer
@@ -57,16 +52,16 @@ func (q tracedQueue) Send(ctx context.Context, m queue.Message) error {
 type tracedPush struct {
 	to     notify.Sender
 	tracer Tracer
-	ledger Ledger
+	reader Reader
 }
 
-// Send implements notify.Sender. A notification that is sent later than its message has its payment's trace.
+// Send implements notify.Sender. A retry has no span in ctx and joins the payment's trace instead.
 func (p tracedPush) Send(ctx context.Context, n push.Notification) error {
 	parent := ""
 	if p.tracer.Parent(ctx) == "" {
 		if _, id, _ := retryproof.CutInstallation(n.ID); paymentOf(id) != "" {
-			of, _ := p.ledger.Payment(ctx, paymentOf(id), AnyCaller) // without it the trace begins here
-			parent = of.Trace
+			payment, _ := p.reader.Payment(ctx, paymentOf(id), AnyCaller) // on error, start a new trace
+			parent = payment.Trace
 		}
 	}
 	ctx, end := p.tracer.Start(ctx, "push", parent)

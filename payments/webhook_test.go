@@ -20,46 +20,45 @@ import (
 	pspemulator "github.com/retryproof/retryproof/payments/psp/emulator"
 )
 
-// case 17: the webhook of a charge whose own call is still running settles it, and
-// the call answers from the record.
-func TestAWebhookBeforeTheAnswerSettles(t *testing.T) {
+// The webhook commits the payment, and the running request responds with the stored outcome.
+func TestWebhook_ArrivesBeforeResponse(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	w.psp.set(func(ctx context.Context, r psp.ChargeRequest, next charging) (psp.Charge, error) {
 		c, err := next(ctx, r)
 		for _, payload := range w.webhooks() {
-			wantWebhook(t, w.post(payload), "moves")
+			wantWebhook(t, w.post(payload), "applied")
 		}
 		return c, err
 	})
-	first := w.send(ask{key: keyK1})
+	first := w.send(request{key: keyK1})
 	want(t, first, http.StatusCreated, "")
-	wantSame(t, w.send(ask{key: keyK1}), first)
+	wantSame(t, w.send(request{key: keyK1}), first)
 	if c := w.recorded("u1", keyK1).Key; c == nil || c.Response == nil {
-		t.Errorf("the claim: got %+v, want the final answer", c)
+		t.Errorf("the claim: got %+v, want the final response", c)
 	}
 	w.wantOutbox(1)
 	w.deliver()
 	w.wantBalance(15_000)
 }
 
-func TestAWebhookOfADeclineIsFinalToo(t *testing.T) {
+func TestWebhook_DeclineIsFinal(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	w.fault(pspemulator.Fault{Do: pspemulator.Decline, DeclineCode: "lost_card"})
 	w.fault(pspemulator.Fault{Do: pspemulator.LoseReply})
-	want(t, w.send(ask{key: keyK1}), http.StatusAccepted, "")
+	want(t, w.send(request{key: keyK1}), http.StatusAccepted, "")
 	for _, payload := range w.webhooks() {
-		wantWebhook(t, w.post(payload), "moves")
+		wantWebhook(t, w.post(payload), "applied")
 	}
 	if p := w.wantState(keyK1, effect.Failed); p.DeclineCode != "lost_card" {
 		t.Errorf("decline code: got %q, want lost_card", p.DeclineCode)
 	}
-	want(t, w.send(ask{key: keyK1}), http.StatusPaymentRequired, "")
+	want(t, w.send(request{key: keyK1}), http.StatusPaymentRequired, "")
 	w.wantOutbox(0)
 }
 
-func TestAWebhookThatDisagreesMovesNothing(t *testing.T) {
+func TestWebhook_MismatchChangesNothing(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct{ name, from, to string }{
 		{"amount", `"amount":3000`, `"amount":2900`}, {"currency", `"currency":"usd"`, `"currency":"eur"`},
@@ -68,31 +67,31 @@ func TestAWebhookThatDisagreesMovesNothing(t *testing.T) {
 			t.Parallel()
 			w := newWorld(t)
 			w.fault(pspemulator.Fault{Do: pspemulator.LoseReply})
-			want(t, w.send(ask{key: keyK1}), http.StatusAccepted, "")
+			want(t, w.send(request{key: keyK1}), http.StatusAccepted, "")
 			payload := w.webhooks()[0]
 			wrong := bytes.Replace(payload, []byte(c.from), []byte(c.to), 1)
 			if bytes.Equal(wrong, payload) {
 				t.Fatalf("%s is not in %s", c.from, payload)
 			}
 			wantWebhook(t, w.post(wrong), "conflict")
-			wantWebhook(t, w.post(wrong), "duplicates dropped") // case 25: told once
+			wantWebhook(t, w.post(wrong), "duplicate") // no second alert
 			w.wantMetric("retryproof_psp_conflicts_total ", 1)
 			w.wantState(keyK1, effect.Unknown)
 			w.wantOutbox(0)
-			if w.log.lines("a person must look") == 0 {
-				t.Error("nobody was told")
+			if w.log.lines(logConflict) == 0 {
+				t.Error("no alert was logged")
 			}
-			w.resolve(1) // the processor's own word still counts
+			w.resolve(1) // recovery can still resolve it
 			w.wantState(keyK1, effect.Succeeded)
 		})
 	}
 }
 
-func TestOnlyTheProcessorIsBelieved(t *testing.T) {
+func TestWebhook_RequiresValidSignature(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	w.fault(pspemulator.Fault{Do: pspemulator.LoseReply})
-	want(t, w.send(ask{key: keyK1}), http.StatusAccepted, "")
+	want(t, w.send(request{key: keyK1}), http.StatusAccepted, "")
 	payload := w.webhooks()[0]
 	sign := func(secret string, at time.Time) string { return pspemulator.Sign(secret, payload, at) }
 	for name, signature := range map[string]string{
@@ -104,45 +103,40 @@ func TestOnlyTheProcessorIsBelieved(t *testing.T) {
 		}
 	}
 	w.wantState(keyK1, effect.Unknown)
-	w.wantMetric("retryproof_webhooks_total result=refused", 5)
+	w.wantMetric("retryproof_webhooks_total result=rejected", 5)
 	want(t, w.post(bytes.Repeat([]byte("x"), 1<<20+1)), http.StatusRequestEntityTooLarge, retryproof.CodeTooLarge)
-	wantWebhook(t, w.post(payload), "moves")
+	wantWebhook(t, w.post(payload), "applied")
 }
 
-// A message that is genuine and not ours ends 2xx, or it would come for days.
-func TestAGenuineWebhookIsNeverRefused(t *testing.T) {
+// Otherwise the processor would redeliver them for days.
+func TestWebhook_AcknowledgesUnrelatedEvents(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	if _, err := w.psp.Direct.Charge(t.Context(), psp.ChargeRequest{Key: "k", Reference: idOne.Name("pay_elsewhere"), Amount: 500, Currency: "USD", Method: "pm_1"}); err != nil {
 		t.Fatal(err)
 	}
-	wantWebhook(t, w.post(w.webhooks()[0]), "unknown payment")
+	wantWebhook(t, w.post(w.webhooks()[0]), "unknown_payment")
 	if got := w.post([]byte(`{"id":"evt_x","type":"customer.created","created":1,"data":{"object":{}}}`)); got.status != http.StatusNoContent {
 		t.Errorf("another kind of message: got %d, want 204", got.status)
 	}
 	w.wantNothing()
 }
 
-// brokenInbox fails to note anything.
-type brokenInbox struct{ inbox.Store }
-
-func (brokenInbox) Apply(context.Context, inbox.Apply) (bool, error) {
-	return false, errors.New("the inbox is away")
-}
-
-func TestAWebhookThatCannotBeRecordedComesAgain(t *testing.T) {
+func TestWebhook_WriteFailureReturns503(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	w.fault(pspemulator.Fault{Do: pspemulator.LoseReply})
 	w.fault(pspemulator.Fault{Do: pspemulator.Processing, By: time.Minute})
-	want(t, w.send(ask{key: keyK1}), http.StatusAccepted, "")
-	payload := w.webhooks()[0] // "processing": noted, moves nothing
+	want(t, w.send(request{key: keyK1}), http.StatusAccepted, "")
+	payload := w.webhooks()[0] // "processing" is recorded and changes no state
 	broken := w.deps
-	broken.Store.Inbox = brokenInbox{w.deps.Store.Inbox}
-	broken.Store.Effects = effects{Store: w.deps.Store.Effects, before: func(string) error {
+	broken.DB = faultyDB{DB: w.store, before: func(op string) error {
+		if strings.HasPrefix(op, "read ") {
+			return nil
+		}
 		return retryproof.Reject(retryproof.CodeReadOnly, "read-only", nil)
 	}}
-	well := w.system
+	healthy := w.system
 	w.system = w.process(broken)
 	if got := w.post(payload); got.status != http.StatusServiceUnavailable || got.header.Get("Retry-After") == "" {
 		t.Errorf("got %d %s, want 503 with Retry-After", got.status, got.body)
@@ -152,36 +146,35 @@ func TestAWebhookThatCannotBeRecordedComesAgain(t *testing.T) {
 	if got := w.post(final); got.status != http.StatusServiceUnavailable {
 		t.Errorf("got %d %s, want 503", got.status, got.body)
 	}
-	w.system = well
-	wantWebhook(t, w.post(payload), "no move")
-	wantWebhook(t, w.post(final), "moves")
+	w.system = healthy
+	wantWebhook(t, w.post(payload), "pending")
+	wantWebhook(t, w.post(final), "applied")
 	w.wantState(keyK1, effect.Succeeded)
 }
 
-// bodyThatBreaks is a request body whose sender goes away.
-type bodyThatBreaks struct{}
+// truncatedBody is the body of a request whose sender disconnects.
+type truncatedBody struct{}
 
-func (bodyThatBreaks) Read([]byte) (int, error) { return 0, io.ErrUnexpectedEOF }
+func (truncatedBody) Read([]byte) (int, error) { return 0, io.ErrUnexpectedEOF }
 
-func TestACutWebhookIsRefused(t *testing.T) {
+func TestWebhook_RejectsTruncatedBody(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	rec := httptest.NewRecorder()
-	w.system.Handler().ServeHTTP(rec, httptest.NewRequest(http.MethodPost, "/webhooks/psp", bodyThatBreaks{}))
+	w.system.Handler().ServeHTTP(rec, httptest.NewRequest(http.MethodPost, "/webhooks/psp", truncatedBody{}))
 	if rec.Code/100 != 4 {
 		t.Errorf("got %d, want 4xx", rec.Code)
 	}
 }
 
-// case 17: webhook twice, two resolvers and the API settle one payment at once,
-// 200 times; every delivery is 2xx, and there is one event.
-func TestManySettlersSettleOnce(t *testing.T) {
+// Two webhook deliveries, two recovery processes and the request race to commit each payment.
+func TestCommit_ConcurrentSourcesApplyOnce(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, func(w *world) { w.config.ResolveRate, w.config.PSPRate = 1e6, 1e7 })
 	other := w.process(w.deps)
 	const rounds = 200
 	for round := range rounds {
-		settleAtOnce(t, w, other, fmt.Sprintf("key-%d", round), round%2 == 0)
+		settleConcurrently(t, w, other, fmt.Sprintf("key-%d", round), round%2 == 0)
 	}
 	a := w.audit()
 	if a.ByState[effect.Succeeded] != rounds || len(a.ByState) != 1 || a.OutboxWaiting != rounds || a.SucceededSum != rounds*3000 {
@@ -195,9 +188,9 @@ func TestManySettlersSettleOnce(t *testing.T) {
 	}
 }
 
-// settleAtOnce lets everybody who can settle a payment do it at the same time:
-// while the first request still runs, or after its reply was lost.
-func settleAtOnce(t *testing.T, w *world, other *payments.System, key string, running bool) {
+// settleConcurrently starts the race, either while the first request is running or after its
+// response was lost.
+func settleConcurrently(t *testing.T, w *world, other *payments.System, key string, running bool) {
 	t.Helper()
 	var settlers sync.WaitGroup
 	launch := func() {
@@ -224,9 +217,9 @@ func settleAtOnce(t *testing.T, w *world, other *payments.System, key string, ru
 			launch()
 			return c, err
 		}
-		return psp.Charge{}, errNoAnswer
+		return psp.Charge{}, errNoResponse
 	})
-	first := w.send(ask{key: key})
+	first := w.send(request{key: key})
 	w.psp.set(nil)
 	if !running {
 		want(t, first, http.StatusAccepted, "")
@@ -235,33 +228,33 @@ func settleAtOnce(t *testing.T, w *world, other *payments.System, key string, ru
 		want(t, first, http.StatusCreated, "")
 	}
 	settlers.Go(func() {
-		if got := w.send(ask{key: key}); got.status != http.StatusCreated && got.status != http.StatusAccepted {
+		if got := w.send(request{key: key}); got.status != http.StatusCreated && got.status != http.StatusAccepted {
 			t.Errorf("the phone: got %d %s, want 201 or 202", got.status, got.body)
 		}
 	})
 	settlers.Wait()
-	want(t, w.send(ask{key: key}), http.StatusCreated, "")
+	want(t, w.send(request{key: key}), http.StatusCreated, "")
 	w.wantState(key, effect.Succeeded)
 	w.clock.Advance(time.Second)
 }
 
-// case 64: an event of another account or mode is acknowledged and counted, and changes
-// nothing, although its reference is that of a payment of ours.
-func TestAWebhookOfAnotherAccountOrModeChangesNothing(t *testing.T) {
+// The event is acknowledged and counted, but changes nothing even though its reference matches a
+// payment.
+func TestWebhook_IgnoresOtherAccountOrMode(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	w.fault(pspemulator.Fault{Do: pspemulator.LoseReply})
-	want(t, w.send(ask{key: keyK1}), http.StatusAccepted, "")
+	want(t, w.send(request{key: keyK1}), http.StatusAccepted, "")
 	payload := w.webhooks()[0]
 	for _, whose := range []string{`"livemode":true`, `"account":"acct_other","livemode":false`} {
-		foreign := about(t, payload, `"livemode":false`, whose)
+		foreign := edited(t, payload, `"livemode":false`, whose)
 		for range 2 {
-			wantWebhook(t, w.post(foreign), "another account or mode")
+			wantWebhook(t, w.post(foreign), "other_account")
 		}
 	}
 	w.wantState(keyK1, effect.Unknown)
 	w.wantOutbox(0)
-	w.wantMetric("retryproof_webhooks_total result=another account or mode", 4)
-	wantWebhook(t, w.post(payload), "moves") // the same event, ours: nothing was noted under its id
+	w.wantMetric("retryproof_webhooks_total result=other_account", 4)
+	wantWebhook(t, w.post(payload), "applied") // the foreign events did not use up this event ID
 	w.wantState(keyK1, effect.Succeeded)
 }

@@ -18,13 +18,13 @@ import (
 	pspemulator "github.com/retryproof/retryproof/payments/psp/emulator"
 )
 
-// telling runs something at the moment when a person is told of a contradiction.
-type telling struct {
+// alertHook calls then when the next conflict is counted.
+type alertHook struct {
 	*counts
 	then func()
 }
 
-func (m *telling) Add(name string, n float64, labels ...string) {
+func (m *alertHook) Add(name string, n float64, labels ...string) {
 	m.counts.Add(name, n, labels...)
 	if then := m.then; then != nil && name == "retryproof_psp_conflicts_total" {
 		m.then = nil
@@ -32,28 +32,17 @@ func (m *telling) Add(name string, n float64, labels ...string) {
 	}
 }
 
-// contradicted is a world whose payment of 3,000 is UNKNOWN, and a message about 2,900.
-func contradicted(t *testing.T) (*world, *telling, []byte) {
+// contradicted returns a world with an UNKNOWN payment of 3,000, and a webhook that reports 2,900.
+func contradicted(t *testing.T) (*world, *alertHook, []byte) {
 	t.Helper()
-	m := &telling{}
+	m := &alertHook{}
 	w := newWorld(t, withOperators, func(w *world) { m.counts = w.seen; w.deps.Metrics = m })
 	w.fault(pspemulator.Fault{Do: pspemulator.LoseReply})
-	want(t, w.send(ask{key: keyK1}), http.StatusAccepted, "")
-	return w, m, about(t, w.webhooks()[0], `"amount":3000`, `"amount":2900`)
+	want(t, w.send(request{key: keyK1}), http.StatusAccepted, "")
+	return w, m, edited(t, w.webhooks()[0], `"amount":3000`, `"amount":2900`)
 }
 
-func (w *world) wantToldOnce() {
-	w.t.Helper()
-	w.wantConflicts(1)
-	w.wantMetric("retryproof_psp_conflicts_total ", 1)
-	if got := w.log.lines("does not match ours"); got != 1 {
-		w.t.Errorf("alerts: got %d, want 1", got)
-	}
-}
-
-// case 25: two deliveries at the same time: one tells, the other comes again and finds
-// that it was told.
-func TestTwoDeliveriesAtOnceAlertOnce(t *testing.T) {
+func TestConflict_ConcurrentDeliveriesAlertOnce(t *testing.T) {
 	t.Parallel()
 	for _, other := range []string{"the same message", "another message"} {
 		t.Run(other, func(t *testing.T) {
@@ -61,28 +50,27 @@ func TestTwoDeliveriesAtOnceAlertOnce(t *testing.T) {
 			w, m, wrong := contradicted(t)
 			second := wrong
 			if other != "the same message" {
-				second = about(t, wrong, eventID(t, wrong), "evt_10")
+				second = edited(t, wrong, eventID(t, wrong), "evt_10")
 			}
 			m.then = func() {
 				w.clock.Advance(time.Millisecond)
 				want(t, w.post(second), http.StatusServiceUnavailable, retryproof.CodeUnavailable)
 			}
 			wantWebhook(t, w.post(wrong), "conflict")
-			w.wantToldOnce()
+			w.wantAlertedConflict()
 			for _, again := range [][]byte{second, wrong} {
-				wantWebhook(t, w.post(again), "duplicates dropped")
+				wantWebhook(t, w.post(again), "duplicate")
 			}
-			w.wantToldOnce()
+			w.wantAlertedConflict()
 			w.wantState(keyK1, effect.Unknown)
 		})
 	}
 }
 
-// case 25: a process that dies between the note and the alert: the message's repeat tells.
-func TestAContradictionThatWasKeptAndNotToldIsTold(t *testing.T) {
+func TestConflict_SurvivesCrashBeforeAlert(t *testing.T) {
 	t.Parallel()
 	w, _, wrong := contradicted(t)
-	deps, well := w.deps, w.system
+	deps, healthy := w.deps, w.system
 	deps.Metrics = payments.Metrics(&dying{counts: w.seen})
 	w.system = w.process(deps)
 	func() {
@@ -94,17 +82,17 @@ func TestAContradictionThatWasKeptAndNotToldIsTold(t *testing.T) {
 		w.post(wrong)
 	}()
 	w.wantConflicts(1)
-	w.system = well
+	w.system = healthy
 	w.clock.Advance(time.Second)
 	want(t, w.post(wrong), http.StatusServiceUnavailable, retryproof.CodeUnavailable) // it may still live
 	w.clock.Advance(6 * time.Second)
 	for range 2 {
-		wantWebhook(t, w.post(wrong), "duplicates dropped")
-		w.wantToldOnce()
+		wantWebhook(t, w.post(wrong), "duplicate")
+		w.wantAlertedConflict()
 	}
 }
 
-// dying is a process that ends when a person is to be told.
+// dying crashes the process when a conflict is counted.
 type dying struct{ *counts }
 
 func (m *dying) Add(name string, n float64, labels ...string) {
@@ -114,34 +102,29 @@ func (m *dying) Add(name string, n float64, labels ...string) {
 	m.counts.Add(name, n, labels...)
 }
 
-// case 25: the message was recorded when it said nothing definite, or by an earlier
-// version, and what it says is kept and told all the same.
-func TestARepeatWhoseContradictionWasNotKeptIsKept(t *testing.T) {
+// The event ID was first recorded with a payload that had no conflict.
+func TestConflict_RecordedForDuplicateEventID(t *testing.T) {
 	t.Parallel()
 	w, _, wrong := contradicted(t)
-	key := core.InboxKey{Consumer: "psp-webhook", Source: "psp", EventID: eventID(t, wrong)}
-	if first, err := w.deps.Store.Inbox.Apply(t.Context(), inbox.Apply{Key: key, Now: w.clock.Now()}); err != nil || !first {
-		t.Fatalf("got %v %v, want the first", first, err)
-	}
+	wantWebhook(t, w.post(edited(t, wrong, `"amount":2900`, `"amount":3000`)), "applied")
 	for range 2 {
-		wantWebhook(t, w.post(wrong), "duplicates dropped")
-		w.wantToldOnce()
+		wantWebhook(t, w.post(wrong), "duplicate")
+		w.wantAlertedConflict()
 	}
 }
 
-// case 25: the payment becomes FAILED between the message's look and its settlement.
-func TestAContradictionAfterARaceIsKeptAndTold(t *testing.T) {
+func TestConflict_PaymentFailsDuringWebhook(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, withOperators)
 	w.fault(pspemulator.Fault{Do: pspemulator.LoseReply})
-	want(t, w.send(ask{key: keyK1}), http.StatusAccepted, "")
-	payload, well := w.webhooks()[0], w.system
+	want(t, w.send(request{key: keyK1}), http.StatusAccepted, "")
+	payload, healthy := w.webhooks()[0], w.system
 	deps, raced := w.deps, false
-	deps.Store.Effects = effects{Store: deps.Store.Effects, before: func(op string) error {
-		if op == "settle" && !raced {
+	deps.DB = faultyDB{DB: w.store, before: func(op string) error {
+		if op == opTransition && !raced {
 			raced = true
-			w.system = well
-			want(t, w.verdict("", "FAILED", "", "the processor says that there is none"), http.StatusOK, "")
+			w.system = healthy
+			want(t, w.resolveManually("", "FAILED", "", "the processor says that there is none"), http.StatusOK, "")
 		}
 		return nil
 	}}
@@ -151,12 +134,11 @@ func TestAContradictionAfterARaceIsKeptAndTold(t *testing.T) {
 		t.Error("nothing came in between")
 	}
 	w.wantState(keyK1, effect.Failed)
-	w.wantToldOnce()
+	w.wantAlertedConflict()
 	w.wantOutbox(0)
 }
 
-// A message about money that we know nothing of is told once, however often it comes.
-func TestASuccessThatIsNotHereIsToldOnce(t *testing.T) {
+func TestWebhook_UnknownPaymentAlertsOnce(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	if _, err := w.psp.Direct.Charge(t.Context(), psp.ChargeRequest{Key: "k", Reference: idOne.Name("pay_elsewhere"), Amount: 500, Currency: "USD", Method: "pm_1"}); err != nil {
@@ -164,17 +146,16 @@ func TestASuccessThatIsNotHereIsToldOnce(t *testing.T) {
 	}
 	payload := w.webhooks()[0]
 	for range 3 {
-		wantWebhook(t, w.post(payload), "unknown payment")
+		wantWebhook(t, w.post(payload), "unknown_payment")
 		w.wantMetric("retryproof_psp_conflicts_total ", 1)
 	}
-	if got := w.log.lines("was the database restored"); got != 1 {
+	if got := w.log.lines(logConflict); got != 1 {
 		t.Errorf("alerts: got %d, want 1", got)
 	}
 }
 
-// A message that came before its payment was here, from a backup that was too old
-// perhaps, settles it when it comes again.
-func TestAMessageThatCameTooEarlyStillSettles(t *testing.T) {
+// An event can precede its payment after a restore from backup.
+func TestWebhook_EarlyEventAppliesOnRedelivery(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	id := refOf("u1", keyK1)
@@ -182,34 +163,31 @@ func TestAMessageThatCameTooEarlyStillSettles(t *testing.T) {
 		t.Fatal(err)
 	}
 	payload := w.webhooks()[0]
-	wantWebhook(t, w.post(payload), "unknown payment")
+	wantWebhook(t, w.post(payload), "unknown_payment")
 	w.fault(pspemulator.Fault{Do: pspemulator.LoseReply})
-	want(t, w.send(ask{key: keyK1}), http.StatusAccepted, "")
-	wantWebhook(t, w.post(payload), "moves")
+	want(t, w.send(request{key: keyK1}), http.StatusAccepted, "")
+	wantWebhook(t, w.post(payload), "applied")
 	w.wantState(keyK1, effect.Succeeded)
 }
 
-// A genuine message that cannot be read is not called a forgery.
-func TestASignedMessageThatCannotBeReadIsSaidToBe(t *testing.T) {
+func TestWebhook_SignedButMalformedReturns400(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	unreadable := []string{`[`, `{"id":"evt_1","type":"refund.created","created":1,"data":{"object":{}}}`}
 	for _, payload := range unreadable {
-		if got := w.post([]byte(payload)); got.status != http.StatusBadRequest || !strings.Contains(got.body, "signed by the processor and cannot be read") {
-			t.Errorf("%s: got %d %s, want 400 that says so", payload, got.status, got.body)
-		}
+		want(t, w.post([]byte(payload)), http.StatusBadRequest, retryproof.CodeInvalid)
 	}
-	w.wantMetric("retryproof_webhooks_total result=unreadable", float64(len(unreadable)))
-	w.wantMetric("retryproof_webhooks_total result=refused", 0)
-	if got := w.log.lines("has signed cannot be read"); got != len(unreadable) {
+	w.wantMetric("retryproof_webhooks_total result=malformed", float64(len(unreadable)))
+	w.wantMetric("retryproof_webhooks_total result=rejected", 0)
+	if got := w.log.lines("level=ERROR"); got != len(unreadable) {
 		t.Errorf("log: got %d lines, want one for each", got)
 	}
-	// Names that no store can keep are no reason to refuse it, or it would come for days.
+	// IDs that cannot be stored must not cause an error, or the event would be redelivered for days.
 	odd := `{"id":"evt_\u0000","type":"payment_intent.succeeded","created":1,"data":{"object":{"id":"pi_1","status":"succeeded","metadata":{"payment_id":"pay_\u0000"}}}}`
 	want(t, w.post([]byte(odd)), http.StatusNoContent, "")
 }
 
-func TestAMessageThatIsCutOffIsNotTooLarge(t *testing.T) {
+func TestWebhook_TruncatedBodyIsInvalid(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	rec := httptest.NewRecorder()

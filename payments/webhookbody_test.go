@@ -13,7 +13,7 @@ import (
 	"github.com/retryproof/retryproof/payments"
 )
 
-// strict is a PSP that knows its own messages by a header.
+// strict is a PSP that rejects webhooks without a signature header.
 type strict struct{ payments.PSP }
 
 func (strict) VerifyHeader(h http.Header, _ time.Time) error {
@@ -23,36 +23,34 @@ func (strict) VerifyHeader(h http.Header, _ time.Time) error {
 	return nil
 }
 
-// readFunc is a body that somebody else fills.
+// readFunc adapts a function to io.Reader.
 type readFunc func([]byte) (int, error)
 
 func (f readFunc) Read(b []byte) (int, error) { return f(b) }
 
-// case 83: what cannot be the processor's costs no memory.
-func TestAMessageWithoutASignatureIsNotRead(t *testing.T) {
+func TestWebhook_UnsignedBodyIsNotRead(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, func(w *world) { w.deps.PSP = strict{w.deps.PSP} })
 	r := httptest.NewRequestWithContext(t.Context(), http.MethodPost, "/webhooks/psp", readFunc(func([]byte) (int, error) {
 		t.Error("the body was read")
 		return 0, errors.New("no")
 	}))
-	answer := httptest.NewRecorder()
-	w.system.Handler().ServeHTTP(answer, r)
-	if answer.Code != http.StatusBadRequest {
-		t.Errorf("got %d %s, want 400", answer.Code, answer.Body)
+	response := httptest.NewRecorder()
+	w.system.Handler().ServeHTTP(response, r)
+	if response.Code != http.StatusBadRequest {
+		t.Errorf("got %d %s, want 400", response.Code, response.Body)
 	}
 }
 
-// case 83: large messages that nobody has judged take turns; the processor's own, which
-// are small, do not wait for them.
-func TestLargeMessagesTakeTurns(t *testing.T) {
+// Small bodies, like the processor's own, are not affected by the limit.
+func TestWebhook_LimitsConcurrentLargeBodies(t *testing.T) {
 	t.Parallel()
 	const most = 16
 	w := newWorld(t)
 	post := func(body io.Reader) int {
-		answer := httptest.NewRecorder()
-		w.system.Handler().ServeHTTP(answer, httptest.NewRequestWithContext(t.Context(), http.MethodPost, "/webhooks/psp", body))
-		return answer.Code
+		response := httptest.NewRecorder()
+		w.system.Handler().ServeHTTP(response, httptest.NewRequestWithContext(t.Context(), http.MethodPost, "/webhooks/psp", body))
+		return response.Code
 	}
 	held, release, ended := make(chan struct{}), make(chan struct{}), make(chan int)
 	for range most {

@@ -36,29 +36,30 @@ const (
 	keyK2 = "0192f0c4-5b7e-7c1a-9d3e-2f4b8a6c1e08"
 )
 
-// world is the system with everything around it, in memory and virtual time.
+// world is the service and its dependencies, in memory and in virtual time.
 type world struct {
-	t      testing.TB
-	clock  *clocktest.Clock
-	store  *memory.Store
-	core   *pspemulator.Core
-	psp    *processor
-	phones *pushemulator.Emulator
-	queue  *queuememory.Queue
-	mail   *mailbox
-	seen   *counts
-	log    *logText
-	tokens *tokens
-	deps   payments.Deps
-	config payments.Config
-	system *payments.System
+	t        testing.TB
+	clock    *clocktest.Clock
+	store    *memory.Store
+	keyStore *memory.Store // nil unless useKeyStore was called
+	core     *pspemulator.Core
+	psp      *processor
+	phones   *pushemulator.Emulator
+	queue    *queuememory.Queue
+	mail     *mailbox
+	seen     *counts
+	log      *logText
+	tokens   *tokens
+	deps     payments.Deps
+	config   payments.Config
+	system   *payments.System
 }
 
-// newWorld composes the system; tune may change what it is composed of. The
+// newWorld creates a world; tune can change its dependencies and configuration. The
 // merchant m1 opens with 12,000.
 func newWorld(t testing.TB, tune ...func(*world)) *world {
 	t.Helper()
-	w := &world{t: t, clock: clocktest.New(start), store: memory.NewFrom(ledgerOne), mail: &mailbox{}, seen: &counts{n: map[string]float64{}}, log: &logText{},
+	w := &world{t: t, clock: clocktest.New(start), store: memory.NewFrom(installationSeed), mail: &mailbox{}, seen: &counts{n: map[string]float64{}}, log: &logText{},
 		tokens: &tokens{caller: map[string]string{"t-u1": "u1", "t-u2": "u2", "t-u1:x": "u1:x"}}}
 	var err error
 	if w.core, err = pspemulator.New(t.Context(), pspemulator.Config{Clock: w.clock, Deliverer: w.mail}); err != nil {
@@ -72,8 +73,8 @@ func newWorld(t testing.TB, tune ...func(*world)) *world {
 	}
 	w.psp = &processor{Direct: pspemulator.Direct{Core: w.core}, calls: map[string]int{}}
 	w.config.BuyerRefunds = 1000 * time.Hour
-	w.deps = payments.Deps{Store: payments.In(w.store), Queue: w.queue, PSP: w.psp, Push: w.phones, Authenticate: w.tokens.authenticate, Merchant: merchantOf, Operator: olga,
-		Clock: w.clock, Log: slog.New(slog.NewTextHandler(w.log, nil)), Metrics: w.seen, Currencies: psp.StripeCurrencies()}
+	w.deps = payments.Deps{DB: w.store, Queue: w.queue, PSP: w.psp, Push: w.phones, Authenticate: w.tokens.authenticate, Merchant: merchantOf, Operator: olga,
+		Clock: w.clock, Logger: slog.New(slog.NewTextHandler(w.log, nil)), Metrics: w.seen, Currencies: psp.StripeCurrencies()}
 	for _, f := range tune {
 		f(w)
 	}
@@ -84,7 +85,7 @@ func newWorld(t testing.TB, tune ...func(*world)) *world {
 	return w
 }
 
-// process is one more process on the same stores and queue.
+// process creates another process with the given dependencies.
 func (w *world) process(deps payments.Deps) *payments.System {
 	w.t.Helper()
 	s, err := payments.New(deps, w.config)
@@ -94,7 +95,7 @@ func (w *world) process(deps payments.Deps) *payments.System {
 	return s
 }
 
-// at moves the clock to a second of the story; it never goes back.
+// at advances the clock to the given number of seconds after the start.
 func (w *world) at(seconds float64) {
 	w.t.Helper()
 	d := start.Add(time.Duration(seconds * float64(time.Second))).Sub(w.clock.Now())
@@ -111,7 +112,7 @@ func (w *world) wantTime(seconds float64) {
 	}
 }
 
-// tokens maps bearer tokens to callers, and can take one back.
+// tokens maps bearer tokens to callers, and can revoke them.
 type tokens struct {
 	mu     sync.Mutex
 	caller map[string]string
@@ -139,10 +140,10 @@ func merchantOf(token string) (string, bool) {
 	return "m" + name, ok
 }
 
-// olga is an operator, for what only looks.
+// olga authenticates the default operator.
 func olga(token string) (string, bool) { return "olga", token == "t-olga" }
 
-// counts is payments.Metrics.
+// counts implements payments.Metrics.
 type counts struct {
 	mu sync.Mutex
 	n  map[string]float64
@@ -163,7 +164,7 @@ func (w *world) wantMetric(name string, want float64) {
 	}
 }
 
-// logText keeps the log.
+// logText captures the log.
 type logText struct {
 	mu   sync.Mutex
 	text bytes.Buffer
@@ -181,8 +182,8 @@ func (l *logText) lines(with string) int {
 	return strings.Count(l.text.String(), with)
 }
 
-// ask is one request; empty fields get defaults: a payment of 3000 by u1.
-type ask struct {
+// request is one request; empty fields get defaults: a payment of 3000 by u1.
+type request struct {
 	method, path, token, key, body string
 	amount                         int64
 	ctx                            context.Context
@@ -193,7 +194,7 @@ func order(amount int64) string {
 	return fmt.Sprintf(`{"order_id":"42","amount":%d,"currency":"USD","payment_method":"pm_1","merchant_id":"m1"}`, amount)
 }
 
-func (a ask) request() *http.Request {
+func (a request) request() *http.Request {
 	body := cmp.Or(a.body, order(cmp.Or(a.amount, 3000)))
 	method := cmp.Or(a.method, http.MethodPost)
 	if method == http.MethodGet {
@@ -213,60 +214,60 @@ func (a ask) request() *http.Request {
 	return r
 }
 
-// answer is what came back.
-type answer struct {
+// response is a recorded HTTP response.
+type response struct {
 	status int
 	header http.Header
 	body   string
 	code   retryproof.Code
 }
 
-func (w *world) send(a ask) answer {
+func (w *world) send(a request) response {
 	w.t.Helper()
 	return sendTo(w.t, w.system, a)
 }
 
-func sendTo(t testing.TB, s *payments.System, a ask) answer {
+func sendTo(t testing.TB, s *payments.System, a request) response {
 	t.Helper()
 	rec := httptest.NewRecorder()
 	s.Handler().ServeHTTP(rec, a.request())
 	return read(t, rec.Result())
 }
 
-func read(t testing.TB, resp *http.Response) answer {
+func read(t testing.TB, resp *http.Response) response {
 	t.Helper()
 	problem, _ := idempotency.ReadProblem(resp)
 	text, err := io.ReadAll(resp.Body)
 	if err != nil {
 		t.Errorf("the body: %v", err)
 	}
-	return answer{status: resp.StatusCode, header: resp.Header, body: string(text), code: problem.Code}
+	return response{status: resp.StatusCode, header: resp.Header, body: string(text), code: problem.Code}
 }
 
-func (w *world) get(path string) answer {
+func (w *world) get(path string) response {
 	w.t.Helper()
-	return w.send(ask{method: http.MethodGet, path: path})
+	return w.send(request{method: http.MethodGet, path: path})
 }
 
-// look is get as an operator.
-func (w *world) look(path string) answer {
+// getAsOperator is get as an operator.
+func (w *world) getAsOperator(path string) response {
 	w.t.Helper()
-	return w.send(ask{method: http.MethodGet, path: path, token: "t-olga"})
+	return w.send(request{method: http.MethodGet, path: path, token: "t-olga"})
 }
 
 // want checks status and problem code.
-func want(t testing.TB, got answer, status int, code retryproof.Code) {
+func want(t testing.TB, got response, status int, code retryproof.Code) {
 	t.Helper()
 	if got.status != status || got.code != code {
 		t.Errorf("got %d %q, want %d %q: %s", got.status, got.code, status, code, got.body)
 	}
 }
 
-// wantSame checks that a repeat is the first answer again, marked.
-func wantSame(t testing.TB, got, first answer) {
+// wantSame checks that got replays first and has the replay header.
+func wantSame(t testing.TB, got, first response) {
 	t.Helper()
 	if got.status != first.status || got.body != first.body {
-		t.Errorf("the repeat: got %d %s, want %d %s", got.status, got.body, first.status, first.body)
+		t.Errorf("the retry: got %d %s, want %d %s", got.status, got.body, first.status, first.body)
 	}
 	if got := got.header.Get(idempotency.HeaderReplayed); got != "true" {
 		t.Errorf("%s: got %q, want true", idempotency.HeaderReplayed, got)
@@ -281,21 +282,21 @@ func idOf(caller, key string) retryproof.ID {
 	return retryproof.DeriveScoped("pay", scopeOf(caller, key))
 }
 
-// source is randomness that makes the same ledger's id again.
+// source is a constant random source.
 type source uint64
 
 func (s source) Uint64() uint64 { return uint64(s) }
 
-// ledgerOne makes the id of the world's ledger, as idOne has it.
-const ledgerOne = source(1)
+// installationSeed generates the world's installation ID, idOne.
+const installationSeed = source(1)
 
-var idOne = core.NewInstallationID(entropy.Token(ledgerOne))
+var idOne = core.NewInstallationID(entropy.Token(installationSeed))
 
-// refOf is what a payment is called outside.
+// refOf returns a payment's reference at the processor.
 func refOf(caller, key string) string { return idOne.Name(string(idOf(caller, key))) }
 
 // recorded is what the key store and the payments table hold.
-func (w *world) recorded(caller, key string) effect.Seen {
+func (w *world) recorded(caller, key string) effect.Detail {
 	w.t.Helper()
 	seen, err := payments.In(w.store).Effects.Get(w.t.Context(), effect.GetParams{Scope: scopeOf(caller, key), GuardID: idOf(caller, key), Now: w.clock.Now()})
 	if err != nil {
@@ -309,7 +310,7 @@ func (w *world) recorded(caller, key string) effect.Seen {
 
 func (w *world) wantState(key string, state effect.State) payments.Payment {
 	w.t.Helper()
-	p, err := payments.In(w.store).Ledger.Payment(w.t.Context(), idOf("u1", key), payments.AnyCaller)
+	p, err := payments.NewReader(w.store).Payment(w.t.Context(), idOf("u1", key), payments.AnyCaller)
 	if err != nil {
 		w.t.Fatal(err)
 	}
@@ -321,14 +322,14 @@ func (w *world) wantState(key string, state effect.State) payments.Payment {
 
 func (w *world) audit() payments.Audit {
 	w.t.Helper()
-	a, err := payments.In(w.store).Ledger.Audit(w.t.Context())
+	a, err := payments.NewReader(w.store).Audit(w.t.Context())
 	if err != nil {
 		w.t.Fatal(err)
 	}
 	return a
 }
 
-// wantNothing checks that no refusal left a claim or a payment.
+// wantNothing checks that there is no claim, payment, event or processor call.
 func (w *world) wantNothing() {
 	w.t.Helper()
 	if a := w.audit(); len(a.ByState) != 0 || a.ClaimsInProgress != 0 || a.OutboxWaiting != 0 {
@@ -337,7 +338,7 @@ func (w *world) wantNothing() {
 	w.wantCalls(0)
 }
 
-// wantCharges counts charges where the money is taken.
+// wantCharges checks the number of charges at the processor.
 func (w *world) wantCharges(want int) {
 	w.t.Helper()
 	if got := len(w.core.Charges()); got != want {
@@ -355,7 +356,7 @@ func (w *world) wantCalls(want int) {
 
 func (w *world) wantBalance(want int64) {
 	w.t.Helper()
-	got, err := payments.In(w.store).Ledger.Balance(w.t.Context(), payments.MerchantAccount("m1"), "USD")
+	got, err := payments.NewReader(w.store).Balance(w.t.Context(), payments.MerchantAccount("m1"), "USD")
 	if err != nil {
 		w.t.Fatal(err)
 	}
@@ -418,7 +419,7 @@ func (w *world) fault(f pspemulator.Fault) {
 	}
 }
 
-// webhooks are the messages that the processor has sent since the last call.
+// webhooks returns the payloads that the processor has sent since the last call.
 func (w *world) webhooks() [][]byte {
 	w.t.Helper()
 	if _, err := w.core.RunOnce(w.t.Context()); err != nil {
@@ -427,13 +428,13 @@ func (w *world) webhooks() [][]byte {
 	return w.mail.take()
 }
 
-// post delivers a message of the processor, signed now.
-func (w *world) post(payload []byte) answer {
+// post delivers a webhook with a fresh signature.
+func (w *world) post(payload []byte) response {
 	w.t.Helper()
 	return w.postSigned(payload, pspemulator.Sign(pspemulator.DefaultWebhookSecret, payload, w.clock.Now()))
 }
 
-func (w *world) postSigned(payload []byte, signature string) answer {
+func (w *world) postSigned(payload []byte, signature string) response {
 	w.t.Helper()
 	r := httptest.NewRequest(http.MethodPost, "/webhooks/psp", bytes.NewReader(payload))
 	r.Header.Set(pspemulator.SignatureHeader, signature)
@@ -442,15 +443,15 @@ func (w *world) postSigned(payload []byte, signature string) answer {
 	return read(w.t, rec.Result())
 }
 
-// wantWebhook checks a delivery's answer: 200 and what it did.
-func wantWebhook(t testing.TB, got answer, what string) {
+// wantWebhook checks for status 200 and the given result.
+func wantWebhook(t testing.TB, got response, what string) {
 	t.Helper()
 	if got.status != http.StatusOK || !strings.Contains(got.body, `"result":"`+what+`"`) {
 		t.Errorf("webhook: got %d %s, want 200 %q", got.status, got.body, what)
 	}
 }
 
-// mailbox keeps the processor's messages for the test to deliver.
+// mailbox holds the processor's webhooks for the test to deliver.
 type mailbox struct {
 	mu  sync.Mutex
 	got [][]byte

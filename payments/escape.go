@@ -9,12 +9,11 @@ import (
 	"github.com/retryproof/retryproof/payments/psp"
 )
 
-// heard is a PSP whose names every store can keep: what it says comes in here, escaped
-// where it must be, so that no payment is stuck with an answer that cannot be written
-// (case 65). What is asked about goes out as the PSP has called it.
+// escapingPSP escapes the identifiers that a PSP returns and unescapes those sent back to it.
+// Otherwise an ID that the database cannot store would leave a payment UNKNOWN forever.
 type heard struct{ PSP }
 
-// VerifyHeader implements HeaderVerifier for a PSP that does.
+// VerifyHeader implements HeaderVerifier if the wrapped PSP does.
 func (h heard) VerifyHeader(header http.Header, now time.Time) error {
 	if v, ok := h.PSP.(HeaderVerifier); ok {
 		return v.VerifyHeader(header, now)
@@ -23,22 +22,27 @@ func (h heard) VerifyHeader(header http.Header, now time.Time) error {
 }
 
 func heardCharge(c psp.Charge) psp.Charge {
-	c.ID, c.Reference, c.DeclineCode = retryproof.EscapeID(c.ID), retryproof.EscapeID(c.Reference), retryproof.EscapeID(c.DeclineCode)
+	c.ID = retryproof.EscapeID(c.ID)
+	c.Reference = retryproof.EscapeID(c.Reference)
+	c.DeclineCode = retryproof.EscapeID(c.DeclineCode)
 	return c
 }
 
 func heardRefund(r psp.Refund) psp.Refund {
-	r.ID, r.Reference, r.Payment = retryproof.EscapeID(r.ID), retryproof.EscapeID(r.Reference), retryproof.EscapeID(r.Payment)
-	r.ChargeID, r.FailureCode = retryproof.EscapeID(r.ChargeID), retryproof.EscapeID(r.FailureCode)
+	r.ID = retryproof.EscapeID(r.ID)
+	r.Reference = retryproof.EscapeID(r.Reference)
+	r.Payment = retryproof.EscapeID(r.Payment)
+	r.ChargeID = retryproof.EscapeID(r.ChargeID)
+	r.FailureCode = retryproof.EscapeID(r.FailureCode)
 	return r
 }
 
-// theirName is what the PSP calls a charge.
+// unescapeChargeID restores the processor's own form of a stored charge ID.
 func theirName(chargeID string) (string, error) {
 	if id, ok := retryproof.UnescapeID(chargeID); ok {
 		return id, nil
 	}
-	return "", retryproof.Reject(retryproof.CodeInvalid, "the processor's id of the charge was too long to be kept: ask the processor about it by our reference", nil)
+	return "", invalid("the processor's charge ID was too long to store; look the charge up by its payment reference")
 }
 
 func (h heard) Charge(ctx context.Context, r psp.ChargeRequest) (psp.Charge, error) {
@@ -84,7 +88,7 @@ func (h heard) Webhook(payload []byte, header http.Header, now time.Time) (psp.W
 	return e, err
 }
 
-// heardList is a Lister in the same way.
+// escapingLister is the equivalent of escapingPSP for a Lister.
 type heardList struct{ Lister }
 
 func (h heardList) List(ctx context.Context, from, to time.Time, after string, limit int) ([]psp.Charge, string, error) {

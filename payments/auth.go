@@ -1,0 +1,140 @@
+package payments
+
+import (
+	"context"
+	"net/http"
+	"strings"
+	"time"
+
+	"github.com/retryproof/retryproof"
+)
+
+// principal is an authenticated client. Exactly one field is set.
+//
+// A buyer can pay, view their payments and refund them within Config.BuyerRefunds. A merchant can
+// view its balance, and view and refund payments made to it. An operator can view and refund any
+// payment and resolve unknown outcomes.
+type principal struct{ buyer, merchant, operator string }
+
+// Stored caller names of merchants and operators have these prefixes. A buyer's name must not.
+const asMerchant, asOperator = "merchant ", "operator "
+
+// String returns the caller name that is stored with the principal's requests.
+func (p principal) String() string {
+	switch {
+	case p.merchant != "":
+		return asMerchant + p.merchant
+	case p.operator != "":
+		return asOperator + p.operator
+	}
+	return p.buyer
+}
+
+// bearer returns the request's bearer token. Multiple Authorization headers never yield a valid
+// token, because proxies disagree about which one applies.
+func bearer(r *http.Request) string {
+	scheme, token, _ := strings.Cut(strings.Join(r.Header.Values("Authorization"), ","), " ")
+	if !strings.EqualFold(scheme, "Bearer") {
+		return ""
+	}
+	return strings.TrimSpace(token)
+}
+
+// authenticate identifies a buyer, merchant or operator by bearer token.
+func (s *System) authenticate(r *http.Request) (principal, error) {
+	if token := bearer(r); token != "" {
+		if name, ok := s.deps.Operator(token); ok && name != "" {
+			return principal{operator: name}, nil
+		}
+		if name, ok := s.deps.Merchant(token); ok && name != "" {
+			return principal{merchant: name}, nil
+		}
+		if name, ok := s.deps.Authenticate(token); ok && isBuyerName(name) {
+			return principal{buyer: name}, nil
+		}
+	}
+	return principal{}, s.unauthorized(r, "a valid bearer token is required")
+}
+
+func isBuyerName(name string) bool {
+	return name != AnyCaller && !strings.HasPrefix(name, asMerchant) && !strings.HasPrefix(name, asOperator)
+}
+
+// caller authenticates a buyer.
+func (s *System) caller(r *http.Request) (string, error) {
+	p, err := s.authenticate(r)
+	if err == nil && p.buyer == "" {
+		err = s.unauthorized(r, "a buyer's bearer token is required")
+	}
+	return p.buyer, err
+}
+
+// forOperators restricts an endpoint to operators and passes it the operator's name.
+func (s *System) forOperators(e func(r *http.Request, name string) (any, error)) endpoint {
+	return func(r *http.Request) (any, error) {
+		p, err := s.authenticate(r)
+		if err != nil {
+			return nil, err
+		}
+		if p.operator == "" {
+			return nil, s.unauthorized(r, "an operator's bearer token is required")
+		}
+		return e(r, p.operator)
+	}
+}
+
+// forMerchant returns an error unless the client is the given merchant or an operator.
+func (s *System) forMerchant(r *http.Request, merchant string) error {
+	p, err := s.authenticate(r)
+	switch {
+	case err != nil:
+		return err
+	case p.operator == "" && p.merchant != merchant:
+		return retryproof.Reject(retryproof.CodeForbidden, "this merchant's token or an operator's token is required", nil)
+	case checkMerchant(merchant, s.config.Merchants) != nil, retryproof.CheckText("merchant", merchant) != nil:
+		return notFound("merchant not found")
+	}
+	return nil
+}
+
+// authorizedPayment reads the payment in the path. A payment that the client may not see is
+// reported as not found.
+func (s *System) own(r *http.Request) (Payment, principal, error) {
+	who, err := s.authenticate(r)
+	if err != nil {
+		return Payment{}, who, err
+	}
+
+	// For merchants and operators, who.buyer is empty, which equals AnyCaller.
+	p, err := s.reader.Payment(r.Context(), retryproof.ID(r.PathValue("id")), who.buyer)
+	if err == nil && who.merchant != "" && p.MerchantID != who.merchant {
+		return Payment{}, who, errPaymentNotFound
+	}
+	return p, who, err
+}
+
+// mayRefund rejects a buyer's refund after Config.BuyerRefunds. A retry of a recorded refund is
+// still allowed, because a rejection would wrongly imply that no money was returned.
+func (s *System) mayRefund(ctx context.Context, who principal, p Payment, id retryproof.ID) error {
+	if who.buyer == "" || s.deps.Clock.Now().Sub(p.CreatedAt) < s.config.BuyerRefunds {
+		return nil
+	}
+	if _, err := s.reader.refund(ctx, id); !isNotFound(err) {
+		return err
+	}
+	return retryproof.Reject(retryproof.CodeForbidden, "the buyer cannot refund this payment; contact the merchant", nil)
+}
+
+// unauthorizedLogInterval limits how often authentication failures are logged.
+const refusalEvery = 10 * time.Second
+
+// unauthorized counts an authentication failure and returns its error.
+func (s *System) unauthorized(r *http.Request, message string) error {
+	s.deps.Metrics.Add("retryproof_unauthorized_total", 1)
+	now, last := s.deps.Clock.Now().UnixNano(), s.refusedAt.Load()
+	if now-last >= int64(refusalEvery) && s.refusedAt.CompareAndSwap(last, now) {
+		s.deps.Log.Warn("request rejected: missing or invalid token (this log line is rate-limited)",
+			"from", r.RemoteAddr, "method", r.Method, "pattern", r.Pattern)
+	}
+	return retryproof.Reject(retryproof.CodeUnauthorized, message, nil)
+}

@@ -1,0 +1,169 @@
+package payments
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"time"
+)
+
+// Config configures a [System]. The zero value is valid.
+type Config struct {
+	// Deadline is how long a request may run after its arrival, and the length of its lease.
+	// Defaults to 5 seconds.
+	Deadline time.Duration
+	// Margin is the allowance for clock skew: how long after a lease expires another process may
+	// take over. Defaults to 1 second.
+	Margin time.Duration
+	// ResponseTTL is how long a key's claim is stored. Later retries are served from the
+	// operation's durable record. Defaults to 24 hours.
+	ResponseTTL time.Duration
+	// MaxBody is the maximum size of a request body in bytes. Defaults to 64 KiB.
+	MaxBody int64
+	// Merchants lists the merchants that can be paid. Defaults to any merchant.
+	Merchants []string
+	// OrderWindow is how long a second payment for the same order is declined, if Deps.Window is
+	// set. Defaults to 10 minutes.
+	OrderWindow time.Duration
+	// BuyerRefunds is how long after a payment its buyer can refund it, fully or in part.
+	// Defaults to 0: only the merchant and operators can.
+	BuyerRefunds time.Duration
+
+	// PSPWindow is how long the processor retains an idempotency key. Defaults to 24 hours, which
+	// is Stripe's minimum.
+	PSPWindow time.Duration
+	// PSPWindowMargin is how long before the end of PSPWindow the service stops retrying a call
+	// and only looks it up. Defaults to 1 hour.
+	PSPWindowMargin time.Duration
+	// PSPRate is the processor's rate limit per endpoint, in requests per second. It must exceed
+	// three times ResolveRate. Defaults to 25, as at Stripe (docs.stripe.com/rate-limits).
+	PSPRate float64
+	// HopsQueryPSP makes the hop table count charges at the processor rather than in the database.
+	// Each view then costs one search request.
+	HopsQueryPSP bool
+
+	// ResolveEvery is the interval at which recovery polls for unknown outcomes. Defaults to 500 ms.
+	ResolveEvery time.Duration
+	// ResolveRate limits recovery attempts per second. It applies separately to payments and
+	// refunds in each process, so three processes can make six times as many. Defaults to 5.
+	ResolveRate float64
+	// ResolveUnknownOnly makes recovery skip PENDING payments whose lease has expired, leaving them
+	// to the client's retry.
+	ResolveUnknownOnly bool
+	// AlertAfter is the number of inconclusive recovery attempts that raises an alert. Defaults to 10.
+	AlertAfter int
+
+	// Relays is the number of outbox relays. Defaults to 2.
+	Relays int
+	// RelayLease is how long a relay owns a batch of events. After a crash, the batch is sent again
+	// when the lease expires. Defaults to 15 seconds.
+	RelayLease time.Duration
+	// RelayEvery is the polling interval of an idle relay, which delays events by up to that long.
+	// Increase it where reads are billed, as on DynamoDB. Defaults to 20 ms.
+	RelayEvery time.Duration
+	// Workers is the maximum number of messages handled concurrently. Concurrent messages share
+	// commits. Defaults to 16.
+	Workers int
+	// InboxRetention is how long message IDs are stored for deduplication. It must exceed the
+	// queue's retention. Defaults to 30 days.
+	InboxRetention time.Duration
+	// HistoryRetention is how long finished notifications and hop counters are stored. Defaults
+	// to 90 days.
+	HistoryRetention time.Duration
+
+	// TimeZone returns the time zone of a merchant's daily totals. If the zone's name changes, the
+	// next daily recount recomputes all days, one per minute. Until it finishes, a payment can be
+	// counted on two days or on none. Defaults to UTC.
+	TimeZone func(merchantID string) *time.Location
+	// TotalsEvery is the polling interval of the totals job. Defaults to 250 ms.
+	TotalsEvery time.Duration
+	// ExternalTotals indicates that another program, such as the Flink job, writes the totals
+	// table. The service then only compares the totals with the journal.
+	ExternalTotals bool
+	// Alone indicates that no other process can open the database, so the totals job need not wait
+	// for a crashed process's lease.
+	Alone bool
+}
+
+func (c Config) withDefaults() Config {
+	c.Deadline = cmp.Or(c.Deadline, 5*time.Second)
+	c.Margin = cmp.Or(c.Margin, time.Second)
+	c.ResponseTTL = cmp.Or(c.ResponseTTL, 24*time.Hour)
+	c.MaxBody = cmp.Or(c.MaxBody, 64<<10)
+	c.OrderWindow = cmp.Or(c.OrderWindow, 10*time.Minute)
+
+	c.PSPWindow = cmp.Or(c.PSPWindow, 24*time.Hour)
+	c.PSPWindowMargin = cmp.Or(c.PSPWindowMargin, time.Hour)
+	c.PSPRate = cmp.Or(c.PSPRate, 25)
+
+	c.ResolveEvery = cmp.Or(c.ResolveEvery, 500*time.Millisecond)
+	c.ResolveRate = cmp.Or(c.ResolveRate, 5)
+	c.AlertAfter = cmp.Or(c.AlertAfter, 10)
+
+	c.Relays = cmp.Or(c.Relays, 2)
+	c.RelayLease = cmp.Or(c.RelayLease, 15*time.Second)
+	c.RelayEvery = cmp.Or(c.RelayEvery, 20*time.Millisecond)
+	c.Workers = cmp.Or(c.Workers, 16)
+	c.InboxRetention = cmp.Or(c.InboxRetention, 30*24*time.Hour)
+	c.HistoryRetention = cmp.Or(c.HistoryRetention, 90*24*time.Hour)
+
+	c.TotalsEvery = cmp.Or(c.TotalsEvery, 250*time.Millisecond)
+	if c.TimeZone == nil {
+		c.TimeZone = func(string) *time.Location { return time.UTC }
+	}
+	return c
+}
+
+// requestsPerRecovery is the most requests that one recovery attempt sends to the processor: the
+// retried call, a status check and a lookup.
+const requestsPerRecovery = 3
+
+// Validate returns an error that lists every invalid setting.
+func (c Config) Validate() error {
+	c = c.withDefaults()
+	var errs []error
+	reject := func(format string, args ...any) {
+		errs = append(errs, fmt.Errorf("payments: Config."+format, args...))
+	}
+
+	for _, field := range []struct {
+		name     string
+		negative bool
+	}{
+		{"Deadline", c.Deadline < 0},
+		{"Margin", c.Margin < 0},
+		{"MaxBody", c.MaxBody < 0},
+		{"PSPWindowMargin", c.PSPWindowMargin < 0},
+		{"ResolveRate", c.ResolveRate < 0},
+		{"AlertAfter", c.AlertAfter < 0},
+		{"Relays", c.Relays < 0},
+		{"RelayLease", c.RelayLease < 0},
+		{"Workers", c.Workers < 0},
+	} {
+		if field.negative {
+			reject("%s must not be negative", field.name)
+		}
+	}
+
+	if least := c.Deadline + c.Margin; c.ResponseTTL < least {
+		reject("ResponseTTL (%v) must be at least Deadline + Margin (%v), "+
+			"or a response could expire while its request can still be taken over", c.ResponseTTL, least)
+	}
+	if least := c.PSPWindowMargin + c.Deadline + c.Margin; c.PSPWindow <= least {
+		reject("PSPWindow (%v) must exceed PSPWindowMargin + Deadline + Margin (%v), "+
+			"or a charge could be retried after its key expired at the processor", c.PSPWindow, least)
+	}
+	if requestsPerRecovery*c.ResolveRate >= c.PSPRate {
+		reject("PSPRate (%g) must exceed %d × ResolveRate (%g), "+
+			"or recovery could use up the processor's rate limit", c.PSPRate, requestsPerRecovery, c.ResolveRate)
+	}
+	if c.InboxRetention < 24*time.Hour {
+		reject("InboxRetention (%v) must be at least 24h, "+
+			"or a redelivered message could be applied twice", c.InboxRetention)
+	}
+	if c.HistoryRetention < c.InboxRetention {
+		reject("HistoryRetention (%v) must be at least InboxRetention (%v), "+
+			"or a redelivered message could notify the buyer twice", c.HistoryRetention, c.InboxRetention)
+	}
+	return errors.Join(errs...)
+}

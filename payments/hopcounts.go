@@ -1,0 +1,134 @@
+package payments
+
+import (
+	"context"
+	"encoding/json"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/store"
+)
+
+// maxHopEvents limits the events buffered between two flushes. Further events are not counted.
+const maxHopEvents = 100_000
+
+// hopEvent increments one counter in a payment's hop table.
+type hopEvent struct {
+	paymentID    retryproof.ID
+	hop, counter string
+	at           time.Time
+}
+
+// hopBuffer holds hop events in memory, so that counting adds no write to the request path. A crash
+// loses unflushed events; the counters are diagnostics, and no guarantee depends on them.
+type hopBuffer struct {
+	mu     sync.Mutex
+	events []hopEvent
+}
+
+// countHop increments a counter of a payment. It ignores an empty ID.
+func (s *System) countHop(id retryproof.ID, hop, counter string) {
+	if id == "" {
+		return
+	}
+	now := s.deps.Clock.Now()
+
+	buffer := &s.hopBuffer
+	buffer.mu.Lock()
+	defer buffer.mu.Unlock()
+	if len(buffer.events) < maxHopEvents {
+		buffer.events = append(buffer.events, hopEvent{id, hop, counter, now})
+	}
+}
+
+// flushHops writes the buffered events. After an error, the unwritten ones are dropped.
+func (s *System) flushHops(ctx context.Context) (int, error) {
+	buffer := &s.hopBuffer
+	buffer.mu.Lock()
+	events := buffer.events
+	buffer.events = nil
+	buffer.mu.Unlock()
+
+	write := func(part []hopEvent) error { return s.writeHopEvents(ctx, "payments.hops", part) }
+	for batch := range slices.Chunk(events, pageOfRecords) {
+		if err := store.InParts(batch, write); err != nil {
+			return 0, err
+		}
+	}
+	return 0, nil
+}
+
+// hopRow stores all counters of a payment in one row, because they are always read together.
+type hopRow struct {
+	paymentID retryproof.ID
+	createdAt time.Time
+	counters  []byte // hopCounters as JSON
+}
+
+// hopCounters maps a hop and a counter name to the count and its last update in Unix microseconds.
+type hopCounters map[string]map[string][2]int64
+
+var hopCounts = store.NewTable("hop_counts", func(h *hopRow, c *store.Columns) {
+	store.Text(c, "payment_id", &h.paymentID)
+	c.Key()
+	c.Time("created_at", &h.createdAt)
+	c.Changes()
+	c.Bytes("counters", &h.counters)
+},
+	store.Index{Name: "created", By: []string{"created_at"}},
+).Expires(store.Expiry{Index: "created", After: 90 * 24 * time.Hour})
+
+// writeHopEvents adds events to the stored counters in one transaction with the given name.
+func (s *System) writeHopEvents(ctx context.Context, name string, events []hopEvent) error {
+	now := s.deps.Clock.Now()
+	byPayment := map[retryproof.ID][]hopEvent{}
+	for _, e := range events {
+		byPayment[e.paymentID] = append(byPayment[e.paymentID], e)
+	}
+
+	update := func(tx *store.Tx) error {
+		for _, id := range slices.Sorted(maps.Keys(byPayment)) {
+			row := hopCounts.GetFresh(tx, store.S(id))
+			if row == nil {
+				row = &hopRow{paymentID: id, createdAt: now}
+			}
+			if err := row.add(byPayment[id]); err != nil {
+				return err
+			}
+			hopCounts.Put(tx, row)
+		}
+		return nil
+	}
+	return s.deps.DB.Update(ctx, store.Op{Name: name, Now: now, Wait: store.ShortWait, Decide: update})
+}
+
+// decode returns the row's counters. A nil row has none.
+func (h *hopRow) decode() (hopCounters, error) {
+	counters := hopCounters{}
+	if h == nil || h.counters == nil {
+		return counters, nil
+	}
+	err := json.Unmarshal(h.counters, &counters)
+	return counters, err
+}
+
+func (h *hopRow) add(events []hopEvent) error {
+	counters, err := h.decode()
+	if err != nil {
+		return err
+	}
+
+	for _, e := range events {
+		if counters[e.hop] == nil {
+			counters[e.hop] = map[string][2]int64{}
+		}
+		old := counters[e.hop][e.counter]
+		counters[e.hop][e.counter] = [2]int64{old[0] + 1, max(old[1], e.at.UnixMicro())}
+	}
+
+	h.counters, err = json.Marshal(counters)
+	return err
+}
