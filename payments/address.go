@@ -44,7 +44,7 @@ func (s *System) registerDevice(r *http.Request) (any, error) {
 	return noContent{}, devices.Register(r.Context(), d)
 }
 
-func (s *System) forgetDevice(r *http.Request) (any, error) {
+func (s *System) unregisterDevice(r *http.Request) (any, error) {
 	d, devices, err := s.deviceOf(r)
 	if err != nil {
 		return nil, err

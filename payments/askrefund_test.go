@@ -6,7 +6,6 @@ import (
 	"testing"
 
 	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/internal/effect"
 	pspemulator "github.com/retryproof/retryproof/payments/psp/emulator"
 )
 
@@ -24,7 +23,7 @@ func TestResolveRefund_ReturnsRefundOrVoidsKey(t *testing.T) {
 		t.Errorf("got %s, want VOID and nothing of an amount", voided.body)
 	}
 	want(t, w.refund(keyRa, 1000), http.StatusConflict, retryproof.CodeVoid) // the late original
-	w.wantRefunds(0, map[effect.State]int64{effect.Void: 1})
+	w.wantRefunds(0, map[retryproof.State]int64{retryproof.StateVoid: 1})
 
 	w.refundFault(pspemulator.Fault{Do: pspemulator.LoseReply})
 	want(t, w.refund(keyRb, 1000), http.StatusAccepted, "")

@@ -99,7 +99,7 @@ func (s *System) forMerchant(r *http.Request, merchant string) error {
 
 // authorizedPayment reads the payment in the path. A payment that the client may not see is
 // reported as not found.
-func (s *System) own(r *http.Request) (Payment, principal, error) {
+func (s *System) authorizedPayment(r *http.Request) (Payment, principal, error) {
 	who, err := s.authenticate(r)
 	if err != nil {
 		return Payment{}, who, err
@@ -126,14 +126,14 @@ func (s *System) mayRefund(ctx context.Context, who principal, p Payment, id ret
 }
 
 // unauthorizedLogInterval limits how often authentication failures are logged.
-const refusalEvery = 10 * time.Second
+const unauthorizedLogInterval = 10 * time.Second
 
 // unauthorized counts an authentication failure and returns its error.
 func (s *System) unauthorized(r *http.Request, message string) error {
 	s.deps.Metrics.Add("retryproof_unauthorized_total", 1)
-	now, last := s.deps.Clock.Now().UnixNano(), s.refusedAt.Load()
-	if now-last >= int64(refusalEvery) && s.refusedAt.CompareAndSwap(last, now) {
-		s.deps.Log.Warn("request rejected: missing or invalid token (this log line is rate-limited)",
+	now, last := s.deps.Clock.Now().UnixNano(), s.unauthorizedAt.Load()
+	if now-last >= int64(unauthorizedLogInterval) && s.unauthorizedAt.CompareAndSwap(last, now) {
+		s.deps.Logger.Warn("request rejected: missing or invalid token (this log line is rate-limited)",
 			"from", r.RemoteAddr, "method", r.Method, "pattern", r.Pattern)
 	}
 	return retryproof.Reject(retryproof.CodeUnauthorized, message, nil)

@@ -1,106 +1,132 @@
 package payments
 
-// How a card is charged.
-
 import (
 	"context"
 	"net/http"
 	"time"
 
 	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/idempotency"
 	"github.com/retryproof/retryproof/payments/psp"
+	"github.com/retryproof/retryproof/store"
 )
 
-// The accounts of the journal. A payment moves its amount from the PSP to
-// transit when it is settled, and from transit to the merchant when it is
-// credited, so that what is settled and not yet credited can be seen. A refund goes
-// the other way through a transit of its own.
-const (
-	accountPSP      = "psp:clearing"
-	accountTransit  = "payments:transit"
-	accountRefunds  = "refunds:transit"
-	accountOpening  = "equity:opening"
-	accountMerchant = "merchant:"
-)
-
-// MerchantAccount names a merchant's account.
-func MerchantAccount(merchantID string) string { return accountMerchant + merchantID }
-
-// EventSucceeded is the type of the event that announces a settled payment.
-const EventSucceeded = "payment.succeeded"
-
-// composeCharges makes what charges cards.
-func (s *System) composeCharges() error {
-	s.charges = movement{direction: charging{s}, what: "payment", part: "charge", from: accountPSP, to: accountTransit, event: EventSucceeded,
-		evidence: s.deps.Store.Due, unwanted: s.paidBefore, refused: "invalid_request", merge: mergePayment, render: renderPayment,
-		outcome: func(ref, code string) any { return Outcome{ChargeID: ref, DeclineCode: code} }}
-	return s.compose(&s.charges, s.deps.Store.Effects, idempotency.Config{Caller: s.caller, Read: s.readOrder, Ended: paymentEnded,
-		Endpoint: func(*http.Request) string { return endpointPayments }}, s.sawEffect, s.sawResolver)
-}
-
-// endpointPayments is the endpoint part of a payment's scope.
+// endpointPayments is the endpoint in the scope of a payment's idempotency key.
 const endpointPayments = "payments"
 
-// readOrder turns a request into its meaning before anything is claimed.
-func (s *System) readOrder(r *http.Request, body []byte) (idempotency.Meaning, error) {
+func (s *System) defineCharge() error {
+	s.charges = operation{
+		direction:    charging{s},
+		kind:         "payment",
+		from:         accountPSP,
+		to:           accountTransit,
+		eventType:    EventSucceeded,
+		rejectedCode: "invalid_request",
+	}
+	return s.define(operationCharge, &s.charges)
+}
+
+// decodePayment validates a POST /payments request before its key is claimed.
+func (s *System) decodePayment(r *http.Request, body []byte, scope retryproof.Scope) (transfer, error) {
 	if r.URL.RawQuery != "" {
-		// A parameter that changed on a retry would make it another payment.
-		return idempotency.Meaning{}, invalid("POST /payments takes no query parameters")
+		// Query parameters are not fingerprinted, so a retry could change them unnoticed.
+		return transfer{}, invalid("POST /payments does not accept query parameters")
 	}
 	order, err := ParseOrder(body, s.config.Merchants, s.deps.Currencies)
 	if err != nil {
-		return idempotency.Meaning{}, err
+		return transfer{}, err
 	}
 	device, err := readDevice(r.Header)
 	if err != nil {
-		return idempotency.Meaning{}, err
+		return transfer{}, err
 	}
-	scope := idempotency.ScopeFrom(r.Context())
-	id := retryproof.DeriveScoped("pay", scope)
-	p := order.payment(id, scope.Caller)
-	p.Trace = s.deps.Tracer.Parent(r.Context())
-	// Before the claim: a payment without its mark could be charged by a sweep and then
-	// not be the device's last action. A mark without its payment says nothing.
-	if err := s.accept(r.Context(), device, scope, p); err != nil {
-		return idempotency.Meaning{}, err
+
+	// Record the action before the claim. Otherwise recovery could charge a payment that is not
+	// the device's last action. An action without a payment is harmless.
+	id := s.charges.id(scope)
+	if err := s.recordAction(r.Context(), device, id, scope.Caller); err != nil {
+		return transfer{}, err
 	}
-	return idempotency.Meaning{Fingerprint: order.Fingerprint(), GuardID: id, Row: p}, nil
+
+	return transfer{
+		PaymentID:  id,
+		Buyer:      scope.Caller,
+		OrderID:    order.OrderID,
+		MerchantID: order.MerchantID,
+		Amount:     order.Amount,
+		Currency:   order.Currency,
+		Method:     order.Method,
+		Trace:      s.deps.Tracer.Parent(r.Context()),
+	}, nil
 }
 
-// charging is the direction of payments.
+// payment returns the row of a charge, without its key and timestamps.
+func (t transfer) payment(o outcome) Payment {
+	return Payment{
+		ID:          t.PaymentID,
+		Caller:      t.Buyer,
+		OrderID:     t.OrderID,
+		MerchantID:  t.MerchantID,
+		Amount:      t.Amount,
+		Currency:    t.Currency,
+		Method:      t.Method,
+		State:       o.state,
+		ChargeID:    o.ref,
+		DeclineCode: o.code,
+		Trace:       t.Trace,
+	}
+}
+
+// charging implements direction for payments.
 type charging struct{ *System }
 
-func (s charging) call(ctx context.Context, key string, t transfer) (record, error) {
-	s.saw(t.id, hopPSP, "calls")
-	c, err := s.deps.PSP.Charge(ctx, psp.ChargeRequest{Key: key, Reference: t.key(), Amount: t.amount, Currency: t.currency, Method: t.payment.Method})
-	return chargeRecord(c), err
+func (charging) id(scope retryproof.Scope) retryproof.ID {
+	return retryproof.DeriveScoped("pay", scope)
+}
+
+func (s charging) save(tx *store.Tx, a retryproof.Attempt, t transfer, o outcome) error {
+	if o.state == "" {
+		PaymentsTable.Delete(tx, store.S(a.ID))
+		return nil
+	}
+
+	row := t.payment(o)
+	row.IdempotencyKey, row.CreatedAt, row.UpdatedAt = a.Scope.Key, a.CreatedAt, s.deps.Clock.Now()
+	if old := currentRow(tx, PaymentsTable, a.ID, o.state); old != nil {
+		row.Refunded = old.Refunded
+	}
+	PaymentsTable.Put(tx, &row)
+	return nil
+}
+
+func (s charging) send(ctx context.Context, key string, t transfer) (record, error) {
+	s.countHop(t.PaymentID, hopPSP, "calls")
+	charge, err := s.deps.PSP.Charge(ctx, psp.ChargeRequest{
+		Key:       key,
+		Reference: s.reference(t.PaymentID),
+		Amount:    t.Amount,
+		Currency:  t.Currency,
+		Method:    t.Method,
+	})
+	return chargeRecord(charge), err
+}
+
+func (s charging) refresh(ctx context.Context, _ transfer, r record) (record, error) {
+	charge, err := s.deps.PSP.Retrieve(ctx, r.ref)
+	return chargeRecord(charge), err
 }
 
 func (s charging) find(ctx context.Context, t transfer) ([]record, error) {
-	found, err := s.deps.PSP.Find(ctx, t.key())
+	found, err := s.deps.PSP.Find(ctx, s.reference(t.PaymentID))
 	return each(found, chargeRecord), err
 }
 
-func (s charging) latest(ctx context.Context, _ transfer, r record) (record, error) {
-	c, err := s.deps.PSP.Retrieve(ctx, r.ref)
-	return chargeRecord(c), err
-}
-
-func (s charging) theirs(ctx context.Context, from, to time.Time, after string) ([]record, string, error) {
+func (s charging) listRemote(ctx context.Context, from, to time.Time, after string) ([]record, string, error) {
 	page, next, err := s.deps.Lister.List(ctx, from, to, after, 0)
 	return each(page, chargeRecord), next, err
 }
 
-func (s charging) ours(ctx context.Context, from, to time.Time, after transfer) ([]transfer, error) {
-	page, err := s.deps.Store.Ledger.Payments(ctx, Query{From: from, To: to, After: Payment{ID: after.id, CreatedAt: after.createdAt}, Limit: pageOfRecords})
-	return each(page, Payment.transfer), err
-}
-
-func (s charging) get(ctx context.Context, id retryproof.ID) (transfer, bool, error) {
-	p, err := s.deps.Store.Ledger.Payment(ctx, id, AnyCaller)
-	if retryproof.CodeOf(err) == retryproof.CodeNotFound {
-		return transfer{}, false, nil
-	}
-	return p.transfer(), err == nil, err
+func (s charging) listLocal(ctx context.Context, from, to time.Time, after record) ([]record, error) {
+	last := Payment{ID: retryproof.ID(after.reference), CreatedAt: after.createdAt}
+	page, err := s.reader.Payments(ctx, Query{From: from, To: to, After: last, Limit: pageOfRecords})
+	return each(page, Payment.record), err
 }

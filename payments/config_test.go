@@ -2,11 +2,16 @@ package payments_test
 
 import (
 	"context"
+	"net/http"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
+	"github.com/retryproof/retryproof/clock"
+	pushemulator "github.com/retryproof/retryproof/patterns/push/emulator"
 	"github.com/retryproof/retryproof/payments"
+	pspemulator "github.com/retryproof/retryproof/payments/psp/emulator"
 )
 
 func TestNew_ReportsAllErrors(t *testing.T) {
@@ -34,12 +39,12 @@ func TestConfig_ZeroValueIsValid(t *testing.T) {
 func TestConfig_RejectsUnsafeValues(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]payments.Config{
-		"processor key expires during a request":  {PSPWindow: time.Hour + 6*time.Second},
-		"negative deadline":                       {Deadline: -time.Second},
-		"negative margin":                         {Margin: -time.Second},
+		"processor key expires during a request":    {PSPWindow: time.Hour + 6*time.Second},
+		"negative deadline":                         {Deadline: -time.Second},
+		"negative margin":                           {Margin: -time.Second},
 		"the response expires before its own lease": {ResponseTTL: 5 * time.Second},
-		"no body at all":                          {MaxBody: -1},
-		"negative rate":                           {ResolveRate: -1},
+		"no body at all":                            {MaxBody: -1},
+		"negative rate":                             {ResolveRate: -1},
 	} {
 		if err := c.Validate(); err == nil {
 			t.Errorf("%s: got no error", name)

@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/retryproof/retryproof/internal/effect"
+	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/payments/psp"
 	pspemulator "github.com/retryproof/retryproof/payments/psp/emulator"
 )
@@ -38,11 +38,11 @@ func eventID(t *testing.T, payload []byte) string {
 	return string(id)
 }
 
-func (w *world) wantConflicts(want int) []effect.Evidence {
+func (w *world) wantConflicts(want int) []retryproof.Evidence {
 	w.t.Helper()
-	var conflicts []effect.Evidence
+	var conflicts []retryproof.Evidence
 	for _, e := range w.evidence(idOf("u1", keyK1)) {
-		if e.Kind == effect.EvidenceConflict {
+		if e.Kind == "conflict" {
 			conflicts = append(conflicts, e)
 		}
 		if strings.Contains(e.Name+e.By+e.Detail, keyK1) || strings.Contains(e.Name+e.By+e.Detail, "t-u1") {
@@ -59,15 +59,15 @@ func (w *world) wantConflicts(want int) []effect.Evidence {
 // change, and there must be one conflict and one alert.
 func TestConflict_RecordedOnceInEveryState(t *testing.T) {
 	t.Parallel()
-	for _, state := range []effect.State{effect.Unknown, effect.Succeeded, effect.Failed} {
+	for _, state := range []retryproof.State{retryproof.StateUnknown, retryproof.StateSucceeded, retryproof.StateFailed} {
 		t.Run(string(state), func(t *testing.T) {
 			t.Parallel()
 			w := newWorld(t, withOperators)
 			w.fault(pspemulator.Fault{Do: pspemulator.LoseReply})
 			want(t, w.send(request{key: keyK1}), http.StatusAccepted, "")
 			payload := w.webhooks()[0]
-			if state != effect.Unknown {
-				reference := map[bool]string{true: chargeID(t, w)}[state == effect.Succeeded]
+			if state != retryproof.StateUnknown {
+				reference := map[bool]string{true: chargeID(t, w)}[state == retryproof.StateSucceeded]
 				want(t, w.resolveManually("", string(state), reference, "seen"), http.StatusOK, "")
 			}
 			evt9 := edited(t, payload, eventID(t, payload), "evt_9", `"amount":3000`, `"amount":2900`)
@@ -115,7 +115,7 @@ func TestConflict_SecondOneIsRecordedSeparately(t *testing.T) {
 	if got := w.log.lines(logConflict); got != 2 {
 		t.Errorf("alerts: got %d, want 2", got)
 	}
-	w.wantState(keyK1, effect.Failed)
+	w.wantState(keyK1, retryproof.StateFailed)
 	w.wantOutbox(0)
 }
 
@@ -132,7 +132,7 @@ func TestConflict_UnexpectedSuccess(t *testing.T) {
 		if e := w.wantConflicts(1); !strings.Contains(e[0].Detail, "VOID") {
 			t.Errorf("got %+v", e)
 		}
-		w.wantState(keyK1, effect.Void)
+		w.wantState(keyK1, retryproof.StateVoid)
 	})
 	t.Run("another charge", func(t *testing.T) {
 		t.Parallel()
@@ -289,6 +289,6 @@ func TestRecovery_DeclineWithOtherAmountIsNotEvidence(t *testing.T) {
 	})
 	want(t, w.send(request{key: keyK1}), http.StatusAccepted, "")
 	w.resolve(0)
-	w.wantState(keyK1, effect.Unknown)
+	w.wantState(keyK1, retryproof.StateUnknown)
 	w.wantConflicts(1)
 }

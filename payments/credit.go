@@ -1,111 +1,156 @@
 package payments
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
 	"slices"
+	"strings"
+	"unicode"
 
 	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/internal/clip"
-	"github.com/retryproof/retryproof/internal/core"
-	"github.com/retryproof/retryproof/internal/effect"
-	"github.com/retryproof/retryproof/internal/inbox"
 	"github.com/retryproof/retryproof/patterns/notify"
-	"github.com/retryproof/retryproof/queue"
+	"github.com/retryproof/retryproof/payments/ledger"
+	"github.com/retryproof/retryproof/store"
 )
 
-// The parts of the inbox keys.
 const (
-	consumerCredit  = "merchant-credit"
-	consumerWebhook = "psp-webhook"
-	sourcePayments  = "payments"
-	sourcePSP       = "psp"
-	channelPush     = "push"
-	// consumerLost keeps what the processor knows and the ledger does not.
-	consumerLost = "lost-records"
-	// consumerConflicts keeps what contradicts the ledger, until a person has looked.
-	consumerConflicts = "conflicts"
+	subscriptionCredit = "merchant-credit"
+	channelPush        = "push"
 )
 
-// apply is what an event does, once.
-func (s *System) apply(ctx context.Context, d queue.Delivery) (inbox.Apply, error) {
-	if _, _, elsewhere := retryproof.CutInstallation(d.ID); elsewhere {
-		return inbox.Apply{}, errElsewhere
+// errOtherInstallation leaves a message to the workers of the installation that published it.
+// CodeUnavailable keeps this consumer from dead-lettering it for a day.
+var errOtherInstallation = retryproof.Reject(retryproof.CodeUnavailable,
+	"payments: the message belongs to another installation that shares this queue", nil)
+
+// aroundCredit does the parts of a delivery that need I/O and so cannot run in its transaction.
+// It also runs for redeliveries, which completes a notification that a crash interrupted.
+func (s *System) aroundCredit(ctx context.Context, m retryproof.Message, apply func(context.Context) error) (err error) {
+	ctx, endSpan := s.deps.Tracer.Start(ctx, "process "+m.Type, m.Trace)
+	defer func() { endSpan(err) }()
+	s.lastDelivery.Store(&deliveryTimes{sentAt: m.SentAt, receivedAt: s.deps.Clock.Now()})
+
+	event, err := s.decodeMessage(m)
+	if err != nil {
+		return err
 	}
-	switch d.Type {
-	case EventSucceeded, EventRefunded:
-		return s.credit(ctx, d)
-	case "": // no release leaves it out
-		return inbox.Apply{}, unreadable("the message has no type", nil)
+	if err := s.flagDuplicateOrder(ctx, event); err != nil {
+		return err
 	}
-	return inbox.Apply{}, fmt.Errorf("payments: %w: %q", inbox.ErrUnknownType, d.Type)
+	if err := apply(context.WithValue(ctx, eventKey{}, event)); err != nil {
+		return err
+	}
+	return s.notifier.Finish(ctx, m.ID)
 }
 
-// unreadable is the error of a message that never can be applied.
-func unreadable(message string, cause error) error {
+// eventKey is the context key under which aroundCredit passes the decoded event to handleCredit.
+type eventKey struct{}
+
+func (s *System) handleCredit(ctx context.Context, tx *store.Tx, _ retryproof.Message) error {
+	return s.credit(tx, ctx.Value(eventKey{}).(succeededEvent))
+}
+
+func (s *System) decodeMessage(m retryproof.Message) (succeededEvent, error) {
+	var e succeededEvent
+	switch {
+	case m.Source != "" && m.Source != string(s.deps.DB.ID()):
+		return e, errOtherInstallation
+	case m.Type == "":
+		return e, malformed("the message has no type", nil)
+	case m.Type != EventSucceeded && m.Type != EventRefunded:
+		return e, fmt.Errorf("payments: %w: %q", retryproof.ErrUnknownType, m.Type)
+	}
+
+	if err := readEvent(m.Body, &e, &e.Caller, &e.OrderID, &e.MerchantID, &e.Currency); err != nil {
+		return e, err
+	}
+	if e.id() != m.ID || (e.RefundID != "") != (m.Type == EventRefunded) {
+		return e, malformed("the event's ID or type does not match its body", nil)
+	}
+	return e, nil
+}
+
+// malformed returns an error that dead-letters the message immediately.
+func malformed(message string, cause error) error {
 	return retryproof.Reject(retryproof.CodePermanent, "payments: "+message, cause)
 }
 
-// readEvent reads a body that this package wrote. Later versions may have added members; needed
-// are those that no version leaves out.
-func readEvent(body []byte, to any, needed ...*string) error {
+// readEvent decodes an event body and checks that the required fields are set. It ignores unknown
+// members, which a later release may have added.
+func readEvent(body []byte, to any, required ...*string) error {
 	if err := json.Unmarshal(body, to); err != nil {
-		return unreadable("the event's body is not its JSON", err)
+		return malformed("the event body is not valid JSON for its type", err)
 	}
-	if slices.ContainsFunc(needed, func(text *string) bool { return *text == "" }) {
-		return unreadable("the event's body lacks a member", nil)
+	if slices.ContainsFunc(required, func(field *string) bool { return *field == "" }) {
+		return malformed("the event body is missing a required member", nil)
 	}
 	return nil
 }
 
-// credit is what the event of a success does, once: the merchant is credited with a payment, or
-// debited with a refund, and the buyer's notification is recorded.
-func (s *System) credit(ctx context.Context, d queue.Delivery) (inbox.Apply, error) {
-	var e succeededEvent
-	if err := readEvent(d.Body, &e, &e.Caller, &e.OrderID, &e.MerchantID, &e.Currency); err != nil {
-		return inbox.Apply{}, err
+// credit credits the merchant for a payment, or debits it for a refund, and records the buyer's
+// notification. Both writes are keyed by the event ID, so repeating them changes nothing.
+func (s *System) credit(tx *store.Tx, e succeededEvent) error {
+	transit, amount, title := accountTransit, e.Amount, "Payment received"
+	if e.RefundID != "" {
+		transit, amount, title = accountRefunds, -e.Amount, "Refund sent"
 	}
-	what, id, transit, amount, title := "payment", e.PaymentID, accountTransit, e.Amount, "Payment received"
-	if d.Type == EventRefunded {
-		what, id, transit, amount, title = "refund", e.RefundID, accountRefunds, -e.Amount, "Refund sent"
+
+	id, now := e.id(), s.deps.Clock.Now()
+	notification := notify.Record{
+		Key:       notify.Key{EventID: id, Channel: channelPush},
+		ReplaceID: string(cmp.Or(e.RefundID, e.PaymentID)),
+		To:        e.Caller,
+		Title:     title,
+		Body:      s.deps.Currencies.Format(e.Amount, e.Currency) + " for order " + printable(e.OrderID),
+		State:     notify.Pending,
+		CreatedAt: now,
 	}
-	if id.Sub("SUCCEEDED") != d.ID {
-		return inbox.Apply{}, unreadable("the event's id is not that of its "+what, nil)
+	if err := notification.Check(); err != nil {
+		return err
 	}
-	if d.Type == EventSucceeded {
-		if err := s.flagDuplicate(ctx, e); err != nil {
-			return inbox.Apply{}, err
-		}
-	}
-	return inbox.Apply{
-		Key: core.InboxKey{Consumer: consumerCredit, Source: sourcePayments, EventID: d.ID},
-		Now: s.deps.Clock.Now(), At: e.At,
-		Postings: entry(d.ID, transit, MerchantAccount(e.MerchantID), amount, e.Currency),
-		Notifications: []notify.Record{{
-			Key: notify.Key{EventID: d.ID, Channel: channelPush}, ReplaceID: string(id), To: e.Caller,
-			Title: title, Body: s.deps.Currencies.Format(e.Amount, e.Currency) + " for order " + clip.Line(e.OrderID),
-			State: notify.Pending, CreatedAt: s.deps.Clock.Now(),
-		}},
-	}, nil
+	notify.Add(tx, now, notification)
+
+	postings := entry(id, transit, MerchantAccount(e.MerchantID), amount, e.Currency)
+	return ledger.Post(tx, postings, cmp.Or(e.At, now))
 }
 
-// outdated keeps quiet about a payment whose money has gone back since: its refund has a
-// notification of its own. When that cannot be read, one notification too many is better than
-// none.
-func (s *System) outdated(ctx context.Context, i notify.Record) bool {
-	id := paymentOf(i.EventID)
+// printable reduces untrusted text to one line without control and format characters, which could
+// reorder the text around it on the screen.
+func printable(text string) string {
+	return strings.Map(func(r rune) rune {
+		switch {
+		case unicode.IsSpace(r):
+			return ' '
+		case unicode.In(r, unicode.Cc, unicode.Cf):
+			return -1
+		}
+		return r
+	}, text)
+}
+
+// notification returns the notification of an event, or nil if the event has not been applied.
+func (s *System) notification(ctx context.Context, eventID string) (*notify.Record, error) {
+	return notify.In(s.deps.DB).Get(ctx, notify.Key{EventID: eventID, Channel: channelPush})
+}
+
+// outdated suppresses the notification of a payment that has since been fully refunded. If the
+// payment cannot be read it reports false, because an extra notification is better than none.
+func (s *System) outdated(ctx context.Context, n notify.Record) bool {
+	id := paymentOf(n.EventID)
 	if id == "" {
 		return false
 	}
-	p, err := s.deps.Store.Ledger.Payment(ctx, id, AnyCaller)
+	p, err := s.reader.Payment(ctx, id, AnyCaller)
 	if err != nil || p.Refunded < p.Amount {
 		return false
 	}
-	refunds, err := s.deps.Store.Ledger.Refunds(ctx, id)
+
+	refunds, err := s.reader.Refunds(ctx, id)
 	returned := int64(0)
 	for _, r := range refunds {
-		if r.State == effect.Succeeded {
+		if r.State == retryproof.StateSucceeded {
 			returned += r.Amount
 		}
 	}

@@ -6,14 +6,11 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"math/rand/v2"
 	"net/http"
 	"time"
 
 	"github.com/retryproof/retryproof/clock"
-	"github.com/retryproof/retryproof/internal/effect"
-	"github.com/retryproof/retryproof/internal/entropy"
-	"github.com/retryproof/retryproof/internal/outbox"
-	"github.com/retryproof/retryproof/internal/resolve"
 	"github.com/retryproof/retryproof/patterns/notify"
 	"github.com/retryproof/retryproof/patterns/stream"
 	"github.com/retryproof/retryproof/payments/psp"
@@ -60,7 +57,10 @@ type Metrics interface {
 type Deps struct {
 	// DB stores all state and must have the schemas returned by [Tables]. Required.
 	DB store.DB
-	//KEYSTORE
+	// KeyStore is a separate database for claims and cached responses, and StrongClaims makes it
+	// authoritative across Regions; see [retryproof.Config]. Optional.
+	KeyStore     store.DB
+	StrongClaims bool
 	// Queue carries events from the outbox to the workers. Required.
 	Queue queue.Queue
 	// PSP is the card processor. Required.
@@ -119,9 +119,9 @@ func (d Deps) withDefaults() Deps {
 	if d.Currencies == nil {
 		d.Currencies = psp.CommonCurrencies()
 	}
-	d.PSP = heard{d.PSP}
+	d.PSP = escapingPSP{d.PSP}
 	if d.Lister != nil {
-		d.Lister = heardList{d.Lister}
+		d.Lister = escapingLister{d.Lister}
 	}
 	d.Clock = cmp.Or(d.Clock, clock.System())
 	d.Logger = cmp.Or(d.Logger, slog.Default())

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/internal/effect"
 	"github.com/retryproof/retryproof/patterns/sequence"
 )
 
@@ -136,7 +135,7 @@ func (s *System) lastAction(r *http.Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	return s.lastOf(r.Context(), sequence.CounterID{Stream: streamPayments, Caller: caller, Device: device})
+	return s.findLastAction(r.Context(), sequence.CounterID{Stream: streamPayments, Caller: caller, Device: device})
 }
 
 // findLastAction scans from the highest number down to the first one that has a payment.
@@ -144,11 +143,11 @@ func (s *System) lastAction(r *http.Request) (any, error) {
 // A number is recorded before its payment, and a payment that never reached the processor is
 // deleted when its key is released, so some numbers have none. Numbers are read before payments,
 // so an accepted payment is never skipped in favour of an older one.
-func (s *System) lastOf(ctx context.Context, counter sequence.CounterID) (lastActionBody, error) {
+func (s *System) findLastAction(ctx context.Context, counter sequence.CounterID) (lastActionBody, error) {
 	body := lastActionBody{Device: counter.Device}
 	var after sequence.Mark
 	for {
-		marks, err := s.deps.Store.Sequences.Recent(ctx, counter, after, actionsPage)
+		marks, err := sequence.In(s.deps.DB).Recent(ctx, counter, after, actionsPage)
 		if err != nil {
 			return body, err
 		}
@@ -178,8 +177,8 @@ func (s *System) lastOf(ctx context.Context, counter sequence.CounterID) (lastAc
 // acceptedPayment reads the payment of an action. It reports false if the key was released, even
 // if the key was voided afterwards.
 func (s *System) acceptedPayment(ctx context.Context, id retryproof.ID, caller string) (p Payment, found bool, err error) {
-	p, err = s.deps.Store.Ledger.Payment(ctx, id, caller)
-	if retryproof.CodeOf(err) == retryproof.CodeNotFound {
+	p, err = s.reader.Payment(ctx, id, caller)
+	if isNotFound(err) {
 		return Payment{}, false, nil
 	}
 	return p, err == nil && !p.neverBegan(), err

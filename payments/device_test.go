@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/internal/effect"
 	"github.com/retryproof/retryproof/payments/psp"
 	pspemulator "github.com/retryproof/retryproof/payments/psp/emulator"
 )
@@ -220,7 +219,7 @@ func TestDeviceAction_ReusedNumberChargesNothing(t *testing.T) {
 	want(t, w.send(numbered(keyK2, "D1", "41")), http.StatusBadRequest, retryproof.CodeInvalid)
 	w.wantCharges(1)
 	want(t, w.send(numbered(keyK2, "D1", "42")), http.StatusCreated, "") // the key is still unused
-	w.wantState(keyK2, effect.Succeeded)
+	w.wantState(keyK2, retryproof.StateSucceeded)
 }
 
 func TestDeviceAction_InvalidHeadersClaimNothing(t *testing.T) {

@@ -11,24 +11,24 @@ import (
 
 // escapingPSP escapes the identifiers that a PSP returns and unescapes those sent back to it.
 // Otherwise an ID that the database cannot store would leave a payment UNKNOWN forever.
-type heard struct{ PSP }
+type escapingPSP struct{ PSP }
 
 // VerifyHeader implements HeaderVerifier if the wrapped PSP does.
-func (h heard) VerifyHeader(header http.Header, now time.Time) error {
+func (h escapingPSP) VerifyHeader(header http.Header, now time.Time) error {
 	if v, ok := h.PSP.(HeaderVerifier); ok {
 		return v.VerifyHeader(header, now)
 	}
 	return nil
 }
 
-func heardCharge(c psp.Charge) psp.Charge {
+func escapeCharge(c psp.Charge) psp.Charge {
 	c.ID = retryproof.EscapeID(c.ID)
 	c.Reference = retryproof.EscapeID(c.Reference)
 	c.DeclineCode = retryproof.EscapeID(c.DeclineCode)
 	return c
 }
 
-func heardRefund(r psp.Refund) psp.Refund {
+func escapeRefund(r psp.Refund) psp.Refund {
 	r.ID = retryproof.EscapeID(r.ID)
 	r.Reference = retryproof.EscapeID(r.Reference)
 	r.Payment = retryproof.EscapeID(r.Payment)
@@ -38,67 +38,67 @@ func heardRefund(r psp.Refund) psp.Refund {
 }
 
 // unescapeChargeID restores the processor's own form of a stored charge ID.
-func theirName(chargeID string) (string, error) {
+func unescapeChargeID(chargeID string) (string, error) {
 	if id, ok := retryproof.UnescapeID(chargeID); ok {
 		return id, nil
 	}
 	return "", invalid("the processor's charge ID was too long to store; look the charge up by its payment reference")
 }
 
-func (h heard) Charge(ctx context.Context, r psp.ChargeRequest) (psp.Charge, error) {
+func (h escapingPSP) Charge(ctx context.Context, r psp.ChargeRequest) (psp.Charge, error) {
 	c, err := h.PSP.Charge(ctx, r)
-	return heardCharge(c), err
+	return escapeCharge(c), err
 }
 
-func (h heard) Retrieve(ctx context.Context, id string) (psp.Charge, error) {
-	id, err := theirName(id)
+func (h escapingPSP) Retrieve(ctx context.Context, id string) (psp.Charge, error) {
+	id, err := unescapeChargeID(id)
 	if err != nil {
 		return psp.Charge{}, err
 	}
 	c, err := h.PSP.Retrieve(ctx, id)
-	return heardCharge(c), err
+	return escapeCharge(c), err
 }
 
-func (h heard) Find(ctx context.Context, reference string) ([]psp.Charge, error) {
+func (h escapingPSP) Find(ctx context.Context, reference string) ([]psp.Charge, error) {
 	found, err := h.PSP.Find(ctx, reference)
-	return each(found, heardCharge), err
+	return each(found, escapeCharge), err
 }
 
-func (h heard) Refund(ctx context.Context, r psp.RefundRequest) (psp.Refund, error) {
+func (h escapingPSP) Refund(ctx context.Context, r psp.RefundRequest) (psp.Refund, error) {
 	var err error
-	if r.ChargeID, err = theirName(r.ChargeID); err != nil {
+	if r.ChargeID, err = unescapeChargeID(r.ChargeID); err != nil {
 		return psp.Refund{}, err
 	}
 	got, err := h.PSP.Refund(ctx, r)
-	return heardRefund(got), err
+	return escapeRefund(got), err
 }
 
-func (h heard) FindRefunds(ctx context.Context, reference, chargeID string) ([]psp.Refund, error) {
-	chargeID, err := theirName(chargeID)
+func (h escapingPSP) FindRefunds(ctx context.Context, reference, chargeID string) ([]psp.Refund, error) {
+	chargeID, err := unescapeChargeID(chargeID)
 	if err != nil {
 		return nil, err
 	}
 	found, err := h.PSP.FindRefunds(ctx, reference, chargeID)
-	return each(found, heardRefund), err
+	return each(found, escapeRefund), err
 }
 
-func (h heard) Webhook(payload []byte, header http.Header, now time.Time) (psp.WebhookEvent, error) {
+func (h escapingPSP) Webhook(payload []byte, header http.Header, now time.Time) (psp.WebhookEvent, error) {
 	e, err := h.PSP.Webhook(payload, header, now)
-	e.ID, e.Charge, e.Refund = retryproof.EscapeID(e.ID), heardCharge(e.Charge), heardRefund(e.Refund)
+	e.ID, e.Charge, e.Refund = retryproof.EscapeID(e.ID), escapeCharge(e.Charge), escapeRefund(e.Refund)
 	return e, err
 }
 
 // escapingLister is the equivalent of escapingPSP for a Lister.
-type heardList struct{ Lister }
+type escapingLister struct{ Lister }
 
-func (h heardList) List(ctx context.Context, from, to time.Time, after string, limit int) ([]psp.Charge, string, error) {
+func (h escapingLister) List(ctx context.Context, from, to time.Time, after string, limit int) ([]psp.Charge, string, error) {
 	page, next, err := h.Lister.List(ctx, from, to, after, limit)
-	return each(page, heardCharge), next, err
+	return each(page, escapeCharge), next, err
 }
 
-func (h heardList) ListRefunds(ctx context.Context, from, to time.Time, after string, limit int) ([]psp.Refund, string, error) {
+func (h escapingLister) ListRefunds(ctx context.Context, from, to time.Time, after string, limit int) ([]psp.Refund, string, error) {
 	page, next, err := h.Lister.ListRefunds(ctx, from, to, after, limit)
-	return each(page, heardRefund), next, err
+	return each(page, escapeRefund), next, err
 }
 
 func each[T, U any](all []T, change func(T) U) []U {

@@ -7,12 +7,11 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/internal/effect"
-	"github.com/retryproof/retryproof/internal/outbox"
-	"github.com/retryproof/retryproof/patterns/notify"
 	"github.com/retryproof/retryproof/payments/psp"
 	pspemulator "github.com/retryproof/retryproof/payments/psp/emulator"
 	"github.com/retryproof/retryproof/queue"
+	"github.com/retryproof/retryproof/store"
+	"github.com/retryproof/retryproof/store/memory"
 )
 
 // charging runs a charge.
@@ -23,7 +22,7 @@ type processor struct {
 	pspemulator.Direct
 	mu     sync.Mutex
 	calls  map[string]int
-	sent  []psp.ChargeRequest
+	sent   []psp.ChargeRequest
 	around func(ctx context.Context, r psp.ChargeRequest, next charging) (psp.Charge, error)
 	// refunds are the refund requests, and aroundRefund intercepts them.
 	refunds      []psp.RefundRequest
@@ -108,7 +107,7 @@ func (p *processor) Find(ctx context.Context, reference string) ([]psp.Charge, e
 	return p.Direct.Find(ctx, reference)
 }
 
-var errNoResponse = &retryproof.Error{Code: pspemulator.CodeNoAnswer, Message: "no response"}
+var errNoResponse = &retryproof.Error{Code: pspemulator.CodeNoResponse, Message: "no response"}
 
 // silence charges the card and never responds.
 func (w *world) silence(ctx context.Context, r psp.ChargeRequest, next charging) (psp.Charge, error) {

@@ -9,8 +9,6 @@ import (
 	"unicode/utf8"
 
 	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/internal/effect"
-	"github.com/retryproof/retryproof/internal/resolve"
 	"github.com/retryproof/retryproof/payments/psp"
 )
 
@@ -46,7 +44,7 @@ func FuzzParseResolution(f *testing.F) {
 		if !v.State.Final() || v.Reason == "" || len(v.Reason) > maxReason || retryproof.CheckText("reason", v.Reason) != nil {
 			t.Errorf("%q: accepted %+v", body, v)
 		}
-		if len(v.Reference) > MaxFieldBytes || (v.State == effect.Succeeded) && v.Reference == "" {
+		if len(v.Reference) > MaxFieldBytes || (v.State == retryproof.StateSucceeded) && v.Reference == "" {
 			t.Errorf("%q: got the reference %q", body, v.Reference)
 		}
 	})

@@ -29,9 +29,9 @@ type hopBuffer struct {
 	events []hopEvent
 }
 
-// countHop increments a counter of a payment. It ignores an empty ID.
+// countHop increments a counter of a payment. It does nothing if id or counter is empty.
 func (s *System) countHop(id retryproof.ID, hop, counter string) {
-	if id == "" {
+	if id == "" || counter == "" {
 		return
 	}
 	now := s.deps.Clock.Now()

@@ -4,19 +4,14 @@ import (
 	"context"
 	"fmt"
 	"net/http"
-	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/internal/effect"
-	"github.com/retryproof/retryproof/internal/inbox"
-	"github.com/retryproof/retryproof/internal/outbox"
-	"github.com/retryproof/retryproof/patterns/notify"
 	"github.com/retryproof/retryproof/patterns/notify/delivery"
 	"github.com/retryproof/retryproof/payments/psp"
 	"github.com/retryproof/retryproof/queue"
+	"github.com/retryproof/retryproof/store"
 )
 
 // The hops that a payment passes through.
@@ -136,7 +131,7 @@ func (s *System) describeHops(p Payment) []Hop {
 		Hop:       hopAPI,
 		ID:        string(p.ID),
 		Guard:     "claim on (endpoint, caller, key), with a fingerprint check",
-		Retention: spell(s.config.ResponseTTL) + " after the response",
+		Retention: formatDuration(s.config.ResponseTTL) + " after the response",
 	}, {
 		Hop:       hopLedger,
 		ID:        string(p.ID),
@@ -147,7 +142,7 @@ func (s *System) describeHops(p Payment) []Hop {
 		Hop:       hopPSP,
 		ID:        p.Key(operationCharge),
 		Guard:     "the processor's idempotency key, then lookup by reference",
-		Retention: spell(s.config.PSPWindow),
+		Retention: formatDuration(s.config.PSPWindow),
 		State:     p.ChargeID,
 	}, {
 		Hop:       hopRecovery,
@@ -158,7 +153,7 @@ func (s *System) describeHops(p Payment) []Hop {
 		Hop:       hopWebhook,
 		ID:        "the processor's event ID",
 		Guard:     "inbox on (consumer, source, event ID); valid state transitions only",
-		Retention: spell(s.config.InboxRetention),
+		Retention: formatDuration(s.config.InboxRetention),
 	}, {
 		Hop:       hopRelay,
 		ID:        event,
@@ -173,7 +168,7 @@ func (s *System) describeHops(p Payment) []Hop {
 		Hop:       hopWorker,
 		ID:        event,
 		Guard:     "inbox on (consumer, source, event ID)",
-		Retention: spell(s.config.InboxRetention),
+		Retention: formatDuration(s.config.InboxRetention),
 	}}
 }
 
@@ -182,7 +177,7 @@ func (s *System) pushHop(ctx context.Context, p Payment) (Hop, error) {
 		Hop:       hopPush,
 		ID:        p.Key(),
 		Guard:     "one notification per (event, channel); collapse key on the device",
-		Retention: spell(s.config.HistoryRetention),
+		Retention: formatDuration(s.config.HistoryRetention),
 	}
 
 	notification, err := s.notification(ctx, p.ID.Sub("SUCCEEDED"))
@@ -201,7 +196,7 @@ func (s *System) pushHop(ctx context.Context, p Payment) (Hop, error) {
 // and otherwise from the payment's state. It reports false if the count is unknown.
 func (s *System) chargesOf(ctx context.Context, p Payment) (int64, bool) {
 	if !s.config.HopsQueryPSP {
-		if p.State == effect.Succeeded {
+		if p.State == retryproof.StateSucceeded {
 			return 1, true
 		}
 		return 0, p.State.Final()
@@ -224,7 +219,7 @@ func (s *System) chargesOf(ctx context.Context, p Payment) (int64, bool) {
 }
 
 // formatDuration formats a duration for display: "30 days", "24 h", "5 min".
-func spell(d time.Duration) string {
+func formatDuration(d time.Duration) string {
 	switch {
 	case d >= 48*time.Hour && d%(24*time.Hour) == 0:
 		return fmt.Sprintf("%d days", d/(24*time.Hour))
@@ -240,7 +235,7 @@ func spell(d time.Duration) string {
 func guardOf(f queue.Features) (guard, retention string) {
 	guard, retention = "none: the worker's inbox drops duplicates", "none"
 	if f.DedupWindow > 0 {
-		guard, retention = "deduplication ID", spell(f.DedupWindow)
+		guard, retention = "deduplication ID", formatDuration(f.DedupWindow)
 	}
 	if f.Order == queue.OneAtATime {
 		guard += ", one at a time per merchant"
@@ -249,7 +244,7 @@ func guardOf(f queue.Features) (guard, retention string) {
 }
 
 func (s *System) showHops(r *http.Request) (any, error) {
-	p, _, err := s.own(r)
+	p, _, err := s.authorizedPayment(r)
 	if err != nil {
 		return nil, err
 	}

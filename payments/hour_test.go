@@ -8,8 +8,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/clock/clocktest"
-	"github.com/retryproof/retryproof/internal/effect"
 	"github.com/retryproof/retryproof/payments/psp"
 	pspemulator "github.com/retryproof/retryproof/payments/psp/emulator"
 )
@@ -90,7 +90,7 @@ func (h *outage) pass(d time.Duration) map[int]int {
 			h.w.t.Fatal(err)
 		}
 		if h.paid%100 == 0 {
-			if a := h.w.audit(); a.ByState[effect.Failed]+a.ByState[effect.Void] != 0 {
+			if a := h.w.audit(); a.ByState[retryproof.StateFailed]+a.ByState[retryproof.StateVoid] != 0 {
 				h.w.t.Fatalf("at %v: got %v, want nothing guessed", h.clock.Now(), a.ByState)
 			}
 		}
@@ -118,7 +118,7 @@ func TestRecovery_HourLongProcessorOutage(t *testing.T) {
 	if n := h.paid - before; n < 895 || n > 905 {
 		t.Errorf("during: %d buyers paid, want 900: they waited for recovery", n)
 	}
-	if a := w.audit(); a.ByState[effect.Unknown] != int64(h.paid-before) || len(h.recoveries) < 3600 {
+	if a := w.audit(); a.ByState[retryproof.StateUnknown] != int64(h.paid-before) || len(h.recoveries) < 3600 {
 		t.Errorf("got %v after %d recovery attempts, want every payment of the hour UNKNOWN", a.ByState, len(h.recoveries))
 	}
 	h.down = false
@@ -131,7 +131,7 @@ func TestRecovery_HourLongProcessorOutage(t *testing.T) {
 	if h.live != h.paid {
 		t.Errorf("buyers' calls: got %d, want one for each of %d payments", h.live, h.paid)
 	}
-	if a := w.audit(); a.ByState[effect.Succeeded] != int64(h.paid) || len(a.ByState) != 1 || a.ClaimsInProgress != 0 {
+	if a := w.audit(); a.ByState[retryproof.StateSucceeded] != int64(h.paid) || len(a.ByState) != 1 || a.ClaimsInProgress != 0 {
 		t.Errorf("got %v, want %d SUCCEEDED", a.ByState, h.paid)
 	}
 	w.wantCharges(h.paid)

@@ -3,11 +3,11 @@ package payments_test
 import (
 	"context"
 	"net/http"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/internal/effect"
 	"github.com/retryproof/retryproof/payments/psp"
 	pspemulator "github.com/retryproof/retryproof/payments/psp/emulator"
 )
@@ -51,7 +51,7 @@ func TestConflict_RecoveryChargesAfterManualVoid(t *testing.T) {
 		want(t, w.resolveManually("", "VOID", "", "confirmed by support"), http.StatusOK, "")
 	})
 	w.resolve(0)
-	w.wantState(keyK1, effect.Void)
+	w.wantState(keyK1, retryproof.StateVoid)
 	w.wantCharges(1)
 	w.wantAlertedConflict(w.core.Charges()[0].Intent, "VOID")
 	want(t, w.send(request{key: keyK1}), http.StatusConflict, retryproof.CodeVoid)
@@ -69,7 +69,7 @@ func TestConflict_PausedRequestChargesAfterManualFailure(t *testing.T) {
 		want(t, w.resolveManually("", "FAILED", "", "confirmed by support"), http.StatusOK, "")
 	})
 	want(t, w.send(request{key: keyK1}), http.StatusPaymentRequired, "")
-	w.wantState(keyK1, effect.Failed)
+	w.wantState(keyK1, retryproof.StateFailed)
 	w.wantCharges(1)
 	w.wantAlertedConflict(w.core.Charges()[0].Intent, "FAILED")
 }
@@ -90,7 +90,7 @@ func TestResolution_CannotFailPaymentDuringRecovery(t *testing.T) {
 		return next(ctx, r)
 	})
 	w.resolve(1)
-	w.wantState(keyK1, effect.Succeeded)
+	w.wantState(keyK1, retryproof.StateSucceeded)
 }
 
 // A webhook has shown that a charge exists, so a NotDone error must not free the key.
@@ -109,7 +109,7 @@ func TestCharge_EvidencePreventsRelease(t *testing.T) {
 	if got := w.send(request{key: keyK1}); got.status/100 == 2 && got.status != http.StatusAccepted {
 		t.Errorf("got %d %s, want nothing final", got.status, got.body)
 	}
-	w.wantState(keyK1, effect.Unknown)
+	w.wantState(keyK1, retryproof.StateUnknown)
 	w.wantAlertedConflict(w.core.Charges()[0].Intent)
 	want(t, w.send(request{path: "/payments/resolve", key: keyK1, body: "{}"}), http.StatusAccepted, "")
 }
@@ -146,7 +146,7 @@ func TestCharge_LateResponseResolvesUnknown(t *testing.T) {
 	if got := w.send(request{key: keyK1}); got.status/100 != 2 {
 		t.Errorf("got %d %s, want 2xx", got.status, got.body)
 	}
-	w.wantState(keyK1, effect.Succeeded)
+	w.wantState(keyK1, retryproof.StateSucceeded)
 	w.wantCharges(1)
 	if c := w.recorded("u1", keyK1).Key; c == nil || c.Response == nil || c.Response.Status != http.StatusCreated {
 		t.Errorf("the claim: got %+v, want the final response", c)
@@ -165,6 +165,6 @@ func TestConflict_MistypedManualReference(t *testing.T) {
 		return next(ctx, r)
 	})
 	w.resolve(0)
-	w.wantState(keyK1, effect.Succeeded)
+	w.wantState(keyK1, retryproof.StateSucceeded)
 	w.wantAlertedConflict(w.core.Charges()[0].Intent, "ch_typo")
 }

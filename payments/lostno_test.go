@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/retryproof/retryproof/internal/effect"
+	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/payments/psp"
 	pspemulator "github.com/retryproof/retryproof/payments/psp/emulator"
 )
@@ -18,10 +18,10 @@ func TestRefund_LostDeclineIsRecovered(t *testing.T) {
 	w.refundFault(pspemulator.Fault{Do: pspemulator.Decline})
 	w.refundFault(pspemulator.Fault{Do: pspemulator.LoseReply})
 	want(t, w.refund(keyRa, 1000), http.StatusAccepted, "")
-	w.wantRefunds(1000, map[effect.State]int64{effect.Unknown: 1})
+	w.wantRefunds(1000, map[retryproof.State]int64{retryproof.StateUnknown: 1})
 	w.clock.Advance(10 * time.Second)
 	w.resolve(1)
-	w.wantRefunds(0, map[effect.State]int64{effect.Failed: 1})
+	w.wantRefunds(0, map[retryproof.State]int64{retryproof.StateFailed: 1})
 	if got := w.shownRefunds().Refunds[0]; got.State != "FAILED" || got.FailureCode != "charge_disputed" {
 		t.Errorf("got %+v, want FAILED with the processor's reason", got)
 	}
@@ -61,7 +61,7 @@ func TestRecovery_AlertsWithinAnHour(t *testing.T) {
 			}
 			w.resolveFor(83 * time.Hour) // past the processor's idempotency window
 			w.wantMetric("retryproof_unknown_alerts_total ", 1)
-			if a := w.audit(); a.RefundsByState[effect.Unknown]+a.ByState[effect.Unknown] != 1 {
+			if a := w.audit(); a.RefundsByState[retryproof.StateUnknown]+a.ByState[retryproof.StateUnknown] != 1 {
 				t.Errorf("got %+v, want it open", a)
 			}
 		})

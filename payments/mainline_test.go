@@ -11,7 +11,6 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/idempotency"
-	"github.com/retryproof/retryproof/internal/effect"
 	"github.com/retryproof/retryproof/payments"
 	"github.com/retryproof/retryproof/queue"
 	queuememory "github.com/retryproof/retryproof/queue/memory"
@@ -50,7 +49,7 @@ func TestPayment_OneChargeCreditAndNotification(t *testing.T) {
 		t.Errorf("notification: got %q, want %q", got, want)
 	}
 	a := w.audit()
-	if a.ByState[effect.Succeeded] != 1 || a.Credits != 1 || a.CreditSum != 3000 || a.SucceededSum != 3000 ||
+	if a.ByState[retryproof.StateSucceeded] != 1 || a.Credits != 1 || a.CreditSum != 3000 || a.SucceededSum != 3000 ||
 		a.NotificationsSent != 1 || a.NotificationsPending != 0 || a.Unbalanced != 0 || a.WrongBalance != 0 || a.ClaimsInProgress != 0 {
 		t.Errorf("the audit does not balance: %+v", a)
 	}

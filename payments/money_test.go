@@ -8,7 +8,6 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/clock/clocktest"
-	"github.com/retryproof/retryproof/internal/effect"
 	"github.com/retryproof/retryproof/payments/psp"
 )
 
@@ -92,7 +91,7 @@ func TestTakeover_RetriesOnlyWithinProcessorWindow(t *testing.T) {
 			w.wantCalls(c.calls)
 			w.resolveFor(time.Hour)
 			w.wantCharges(1)
-			w.wantState(keyK1, effect.Succeeded)
+			w.wantState(keyK1, retryproof.StateSucceeded)
 
 			w = crashedAfterRefund(t)
 			w.clock.Advance(c.after)
@@ -102,7 +101,7 @@ func TestTakeover_RetriesOnlyWithinProcessorWindow(t *testing.T) {
 			}
 			w.resolveFor(time.Hour)
 			w.wantProcessorRefunded(1000)
-			w.wantRefunds(1000, map[effect.State]int64{effect.Succeeded: 1})
+			w.wantRefunds(1000, map[retryproof.State]int64{retryproof.StateSucceeded: 1})
 		})
 	}
 }
@@ -140,12 +139,14 @@ func TestRefund_RejectionAfterTakeoverIsNotFailure(t *testing.T) {
 			t.Parallel()
 			w := crashedAfterRefund(t)
 			w.clock.Advance(7 * time.Second)
-			w.psp.setRefund(func(context.Context, psp.RefundRequest, refunding) (psp.Refund, error) { return psp.Refund{}, rejection })
+			w.psp.setRefund(func(context.Context, psp.RefundRequest, refunding) (psp.Refund, error) {
+				return psp.Refund{}, rejection
+			})
 			want(t, w.refund(keyRa, 1000), http.StatusAccepted, "")
-			w.wantRefunds(1000, map[effect.State]int64{effect.Unknown: 1})
+			w.wantRefunds(1000, map[retryproof.State]int64{retryproof.StateUnknown: 1})
 			w.psp.setRefund(nil)
 			w.resolveFor(time.Hour)
-			w.wantRefunds(1000, map[effect.State]int64{effect.Succeeded: 1})
+			w.wantRefunds(1000, map[retryproof.State]int64{retryproof.StateSucceeded: 1})
 			w.wantProcessorRefunded(1000)
 		})
 	}

@@ -436,8 +436,8 @@ components:
     Evidence:
       type: object
       additionalProperties: false
-      required: [at, kind, name, by, detail]
-      properties: {at: {type: string, format: date-time}, kind: {type: string}, name: {type: string}, by: {type: string}, detail: {type: string}}
+      required: [at, kind, by, detail]
+      properties: {at: {type: string, format: date-time}, kind: {type: string}, by: {type: string}, detail: {type: string}}
     OperatorPayment:
       type: object
       additionalProperties: false
@@ -516,4 +516,4 @@ components:
       additionalProperties: false
       required: [type, title, status, code]
       properties: {type: {type: string}, title: {type: string}, status: {type: integer}, detail: {type: string}, code: {type: string},
-        effect: {type: string}, first_state: {type: string}, home: {type: string}, retry_after: {type: integer}}
+        operation: {type: string}, first_state: {type: string}, home: {type: string}, retry_after: {type: integer}}

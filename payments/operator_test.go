@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/internal/effect"
 	pspemulator "github.com/retryproof/retryproof/payments/psp/emulator"
 )
 
@@ -105,7 +104,7 @@ func TestOperator_RequiresOperatorToken(t *testing.T) {
 		a.token = "op-alice"
 		want(t, unconfigured.send(a), http.StatusUnauthorized, retryproof.CodeUnauthorized)
 	}
-	w.wantState(keyK1, effect.Unknown)
+	w.wantState(keyK1, retryproof.StateUnknown)
 }
 
 func TestResolution_IsReplayedAndRecordedAsEvidence(t *testing.T) {
@@ -213,7 +212,7 @@ func TestResolution_ReportsEveryInvalidField(t *testing.T) {
 	}
 	huge := `{"state":"FAILED","reason":"` + strings.Repeat("x", 20<<10) + `"}`
 	want(t, w.asOperator(request{path: operatorPath() + "/resolution", body: huge}), http.StatusRequestEntityTooLarge, retryproof.CodeTooLarge)
-	w.wantState(keyK1, effect.Unknown)
+	w.wantState(keyK1, retryproof.StateUnknown)
 	if e := w.operatorView().Evidence; len(e) != 0 {
 		t.Errorf("got evidence %+v, want none", e)
 	}
@@ -233,7 +232,7 @@ func TestResolution_OfRefund(t *testing.T) {
 			for range 2 {
 				want(t, w.resolveManually(id, state, reference, "seen in the dashboard"), http.StatusOK, "")
 			}
-			w.wantRefunds(refunded, map[effect.State]int64{effect.State(state): 1})
+			w.wantRefunds(refunded, map[retryproof.State]int64{retryproof.State(state): 1})
 			shown := w.operatorView()
 			if len(shown.Refunds) != 1 || shown.Refunds[0].State != state || len(shown.Refunds[0].Evidence) != 1 || shown.Refunds[0].Evidence[0].By != "operator alice" || shown.Refunded != refunded {
 				t.Errorf("got %+v, want the refund with its evidence", shown)
@@ -296,7 +295,7 @@ func TestResolution_AfterRecoveryReturns409(t *testing.T) {
 	want(t, w.send(request{key: keyK1}), http.StatusAccepted, "")
 	w.resolve(1)
 	want(t, w.resolveManually("", "FAILED", "", "too late"), http.StatusConflict, retryproof.CodeStateChanged)
-	w.wantState(keyK1, effect.Succeeded)
+	w.wantState(keyK1, retryproof.StateSucceeded)
 	shown := w.operatorView()
 	if len(shown.Evidence) != 1 || !strings.HasPrefix(shown.Evidence[0].By, "recovery") || !strings.Contains(shown.Evidence[0].Detail, shown.ChargeID) {
 		t.Errorf("got %+v, want recovery's evidence", shown.Evidence)

@@ -5,15 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/internal/effect"
-	"github.com/retryproof/retryproof/internal/inbox"
-	"github.com/retryproof/retryproof/internal/outbox"
-	"github.com/retryproof/retryproof/payments"
-	"github.com/retryproof/retryproof/payments/ledger"
 	"github.com/retryproof/retryproof/payments/psp"
 	pspemulator "github.com/retryproof/retryproof/payments/psp/emulator"
 	"github.com/retryproof/retryproof/queue"
@@ -261,7 +257,7 @@ func TestCommit_RollbackPublishesNothing(t *testing.T) {
 	w.resolve(0)
 
 	w.wantCharges(1)
-	w.wantState(keyK1, effect.Unknown)
+	w.wantState(keyK1, retryproof.StateUnknown)
 	w.wantOutbox(0)
 }
 

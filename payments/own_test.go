@@ -2,13 +2,11 @@ package payments_test
 
 import (
 	"cmp"
-	"context"
 	"net/http"
 	"strings"
 	"testing"
 
 	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/payments"
 )
 
 // Neither the response nor the database calls, and therefore the timing, may reveal that the

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/retryproof/retryproof/internal/effect"
+	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/payments/psp"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/memory"
@@ -94,6 +94,6 @@ func TestDuplicateOrder_TakeoverIsNeverDeclined(t *testing.T) {
 	want(t, sendTo(t, second, request{key: keyK2}), 201, "")
 	w.clock.Advance(7 * time.Second)
 	want(t, sendTo(t, second, request{key: keyK1}), 201, "")
-	w.wantState(keyK1, effect.Succeeded)
+	w.wantState(keyK1, retryproof.StateSucceeded)
 	w.wantCharges(2)
 }

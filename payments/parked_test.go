@@ -9,8 +9,6 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/internal/effect"
-	"github.com/retryproof/retryproof/internal/inbox"
 	"github.com/retryproof/retryproof/payments"
 	"github.com/retryproof/retryproof/queue"
 )
@@ -111,7 +109,7 @@ func TestDeadLetter_PoisonMessageDoesNotBlockMerchant(t *testing.T) {
 	if len(got) != 1 || got[0].Hop != "inbox" || got[0].ID != "pay_x:SUCCEEDED" || got[0].Group != "m1" || got[0].Attempts != 1 || !strings.Contains(got[0].Reason, "JSON") {
 		t.Errorf("got %+v, want the message and why", got)
 	}
-	if a := w.audit(); a.InboxDeadLetters != 1 || a.ByState[effect.Succeeded] != 21 || a.Credits != 21 {
+	if a := w.audit(); a.InboxDeadLetters != 1 || a.ByState[retryproof.StateSucceeded] != 21 || a.Credits != 21 {
 		t.Errorf("got %+v, want one dead-lettered and every payment credited", a)
 	}
 	w.wantMetric("retryproof_inbox_messages_total result=dead_lettered", 1)

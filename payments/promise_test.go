@@ -4,12 +4,11 @@ import (
 	"context"
 	"errors"
 	"net/http"
-	"strings"
 	"testing"
 	"time"
 
 	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/internal/effect"
+	"github.com/retryproof/retryproof/store"
 )
 
 // slowCommits drops the connection during each claim and commits the claims when land is called.

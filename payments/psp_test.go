@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/internal/effect"
 	"github.com/retryproof/retryproof/payments/psp"
 	pspemulator "github.com/retryproof/retryproof/payments/psp/emulator"
 )
@@ -54,22 +53,22 @@ func TestCharge_ClassifiesProcessorResults(t *testing.T) {
 		name   string
 		setup  func(*world)
 		status int
-		state  effect.State
+		state  retryproof.State
 	}{
-		{"invalid: it cannot ever be charged", responses(psp.Charge{}, retryproof.Reject(retryproof.CodeInvalid, "no", nil)), 402, effect.Failed},
-		{"permanent rejection", responses(psp.Charge{}, retryproof.Reject(retryproof.CodePermanent, "no", nil)), 402, effect.Failed},
-		{"invalid but unknown", responses(psp.Charge{}, &retryproof.Error{Code: retryproof.CodeInvalid, Message: "?"}), 202, effect.Unknown},
+		{"invalid: it cannot ever be charged", responses(psp.Charge{}, retryproof.Reject(retryproof.CodeInvalid, "no", nil)), 402, retryproof.StateFailed},
+		{"permanent rejection", responses(psp.Charge{}, retryproof.Reject(retryproof.CodePermanent, "no", nil)), 402, retryproof.StateFailed},
+		{"invalid but unknown", responses(psp.Charge{}, &retryproof.Error{Code: retryproof.CodeInvalid, Message: "?"}), 202, retryproof.StateUnknown},
 		{"connection refused", responses(psp.Charge{}, retryproof.Reject(retryproof.CodeUnavailable, "refused", nil)), 503, ""},
 		{"unauthorized: our own key is wrong", responses(psp.Charge{}, retryproof.Reject(retryproof.CodeUnauthorized, "no", nil)), 503, ""},
-		{"an error without a class", responses(psp.Charge{}, errors.New("reset by peer")), 202, effect.Unknown},
-		{"a charge of another amount", responses(psp.Charge{ID: "x", Reference: refOf("u1", keyK1), Amount: 1, Currency: "USD", State: psp.Succeeded}, nil), 202, effect.Unknown},
-		{"a charge for another payment", responses(psp.Charge{ID: "x", Reference: "pay_other", Amount: 3000, Currency: "USD", State: psp.Succeeded}, nil), 202, effect.Unknown},
-		{"an unrecognized state", responses(psp.Charge{ID: "x", State: "REVIEW"}, nil), 202, effect.Unknown},
+		{"an error without a class", responses(psp.Charge{}, errors.New("reset by peer")), 202, retryproof.StateUnknown},
+		{"a charge of another amount", responses(psp.Charge{ID: "x", Reference: refOf("u1", keyK1), Amount: 1, Currency: "USD", State: psp.Succeeded}, nil), 202, retryproof.StateUnknown},
+		{"a charge for another payment", responses(psp.Charge{ID: "x", Reference: "pay_other", Amount: 3000, Currency: "USD", State: psp.Succeeded}, nil), 202, retryproof.StateUnknown},
+		{"an unrecognized state", responses(psp.Charge{ID: "x", State: "REVIEW"}, nil), 202, retryproof.StateUnknown},
 		{"429", fault(pspemulator.Fault{Do: pspemulator.RateLimited}), 503, ""},
-		{"request lost", fault(pspemulator.Fault{Do: pspemulator.LoseRequest}), 202, effect.Unknown},
-		{"reply lost", fault(pspemulator.Fault{Do: pspemulator.LoseReply}), 202, effect.Unknown},
-		{"500, saved, after the charge", fault(pspemulator.Fault{Do: pspemulator.Error500, When: pspemulator.AfterEffect}), 202, effect.Unknown},
-		{"declined", fault(pspemulator.Fault{Do: pspemulator.Decline}), 402, effect.Failed},
+		{"request lost", fault(pspemulator.Fault{Do: pspemulator.LoseRequest}), 202, retryproof.StateUnknown},
+		{"reply lost", fault(pspemulator.Fault{Do: pspemulator.LoseReply}), 202, retryproof.StateUnknown},
+		{"500, saved, after the charge", fault(pspemulator.Fault{Do: pspemulator.Error500, When: pspemulator.AfterEffect}), 202, retryproof.StateUnknown},
+		{"declined", fault(pspemulator.Fault{Do: pspemulator.Decline}), 402, retryproof.StateFailed},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
@@ -90,9 +89,9 @@ func TestCharge_ClassifiesProcessorResults(t *testing.T) {
 			want(t, first, c.status, "")
 			w.wantState(keyK1, c.state)
 			w.psp.set(nil)
-			w.resolve(map[effect.State]int{effect.Unknown: 1}[c.state])
-			if c.state == effect.Unknown {
-				w.wantState(keyK1, effect.Succeeded)
+			w.resolve(map[retryproof.State]int{retryproof.StateUnknown: 1}[c.state])
+			if c.state == retryproof.StateUnknown {
+				w.wantState(keyK1, retryproof.StateSucceeded)
 				w.wantCharges(1)
 				want(t, w.send(request{key: keyK1}), http.StatusCreated, "")
 				return
@@ -128,7 +127,7 @@ func TestCharge_RejectedRetryIsNotFailure(t *testing.T) {
 		want(t, w.send(request{key: keyK1}), http.StatusAccepted, "")
 		w.psp.set(reject)
 		w.resolve(1) // looked up
-		w.wantState(keyK1, effect.Succeeded)
+		w.wantState(keyK1, retryproof.StateSucceeded)
 	})
 	t.Run("by recovery, not found", func(t *testing.T) {
 		t.Parallel()
@@ -137,7 +136,7 @@ func TestCharge_RejectedRetryIsNotFailure(t *testing.T) {
 		want(t, w.send(request{key: keyK1}), http.StatusAccepted, "")
 		w.psp.set(reject)
 		w.resolve(0)
-		w.wantState(keyK1, effect.Unknown)
+		w.wantState(keyK1, retryproof.StateUnknown)
 	})
 	t.Run("after a takeover", func(t *testing.T) {
 		t.Parallel()
@@ -153,7 +152,7 @@ func TestCharge_RejectedRetryIsNotFailure(t *testing.T) {
 		w.at(7)
 		want(t, w.send(request{key: keyK1}), http.StatusAccepted, "")
 		w.resolve(1)
-		w.wantState(keyK1, effect.Succeeded)
+		w.wantState(keyK1, retryproof.StateSucceeded)
 		w.wantCharges(1)
 	})
 }
@@ -165,11 +164,11 @@ func TestRecovery_PollsProcessingCharge(t *testing.T) {
 	w.fault(pspemulator.Fault{Do: pspemulator.Processing, By: time.Minute})
 	want(t, w.send(request{key: keyK1}), http.StatusAccepted, "")
 	w.resolve(0)
-	w.wantState(keyK1, effect.Unknown)
+	w.wantState(keyK1, retryproof.StateUnknown)
 	w.at(61)
 	w.fault(pspemulator.Fault{Operation: pspemulator.OperationRetrieve, Do: pspemulator.LoseReply})
 	w.resolve(1) // the response is lost, so recovery falls back to a lookup
-	w.wantState(keyK1, effect.Succeeded)
+	w.wantState(keyK1, retryproof.StateSucceeded)
 	w.wantCharges(1)
 	if got := w.psp.count("retrieve"); got != 2 {
 		t.Errorf("retrieve calls: got %d, want 2", got)
@@ -198,7 +197,7 @@ func TestRecovery_NotFoundIsNotProof(t *testing.T) {
 	w := newWorld(t)
 	stuck(t, w)
 	w.resolveFor(48 * time.Hour)
-	w.wantState(keyK1, effect.Unknown)
+	w.wantState(keyK1, retryproof.StateUnknown)
 	w.wantMetric("retryproof_unknown_alerts_total ", 1)
 	if got := w.log.lines(logUnresolved); got != 1 {
 		t.Errorf("alerts: got %d, want 1", got)
@@ -209,7 +208,7 @@ func TestRecovery_NotFoundIsNotProof(t *testing.T) {
 		t.Fatal(err)
 	}
 	w.resolveFor(time.Hour)
-	w.wantState(keyK1, effect.Succeeded)
+	w.wantState(keyK1, retryproof.StateSucceeded)
 	want(t, w.send(request{key: keyK1}), http.StatusCreated, "")
 }
 
@@ -223,7 +222,7 @@ func TestRecovery_TwoChargesAreAConflict(t *testing.T) {
 		}
 	}
 	w.resolveFor(12 * time.Hour)
-	w.wantState(keyK1, effect.Unknown)
+	w.wantState(keyK1, retryproof.StateUnknown)
 	w.wantAlertedConflict(w.core.Charges()[0].Intent, w.core.Charges()[1].Intent)
 }
 
@@ -235,7 +234,7 @@ func TestRecovery_FoundChargeMustMatch(t *testing.T) {
 		t.Fatal(err)
 	}
 	w.resolve(0)
-	w.wantState(keyK1, effect.Unknown)
+	w.wantState(keyK1, retryproof.StateUnknown)
 	w.wantMetric("retryproof_psp_conflicts_total ", 1)
 }
 
@@ -257,7 +256,7 @@ func TestRecovery_RetriesOnlyWithinProcessorWindow(t *testing.T) {
 			want(t, w.send(request{key: keyK1}), http.StatusAccepted, "")
 			w.clock.Advance(c.after)
 			w.resolve(1)
-			w.wantState(keyK1, effect.Succeeded)
+			w.wantState(keyK1, retryproof.StateSucceeded)
 			w.wantCalls(c.calls)
 			w.wantCharges(1)
 		})
@@ -272,7 +271,7 @@ func TestRecovery_EmptyLookupAfterWindowStaysUnknown(t *testing.T) {
 	w.clock.Advance(25 * time.Hour)
 	w.fault(pspemulator.Fault{Operation: pspemulator.OperationSearch, Do: pspemulator.LoseReply})
 	w.resolveFor(24 * time.Hour)
-	w.wantState(keyK1, effect.Unknown)
+	w.wantState(keyK1, retryproof.StateUnknown)
 	w.wantCalls(1)
 	w.wantCharges(0)
 }
@@ -293,7 +292,7 @@ func TestTakeover_AfterWindowOnlyLooksUp(t *testing.T) {
 	w.wantCalls(1)
 	w.resolve(1)
 	w.wantCharges(1)
-	w.wantState(keyK1, effect.Succeeded)
+	w.wantState(keyK1, retryproof.StateSucceeded)
 }
 
 func TestRecovery_ProcessorOutageEndsInOneCharge(t *testing.T) {
@@ -307,11 +306,11 @@ func TestRecovery_ProcessorOutageEndsInOneCharge(t *testing.T) {
 	}
 	want(t, w.send(request{key: keyK1}), http.StatusAccepted, "")
 	w.resolveFor(6 * time.Hour)
-	w.wantState(keyK1, effect.Unknown)
+	w.wantState(keyK1, retryproof.StateUnknown)
 	w.wantMetric("retryproof_unknown_alerts_total ", 1)
 	w.core.ClearFaults()
 	w.resolveFor(time.Hour)
-	w.wantState(keyK1, effect.Succeeded)
+	w.wantState(keyK1, retryproof.StateSucceeded)
 	w.wantCharges(1)
 	w.deliver()
 	w.wantBalance(15_000)

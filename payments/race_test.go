@@ -13,8 +13,6 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/idempotency"
-	retryclient "github.com/retryproof/retryproof/idempotency/client"
-	"github.com/retryproof/retryproof/internal/effect"
 	"github.com/retryproof/retryproof/payments/psp"
 )
 
@@ -46,7 +44,7 @@ func TestPayment_TwoAmountsRaceForOneKey(t *testing.T) {
 	}
 	w.wantCharges(keys)
 	w.wantCalls(keys)
-	if a := w.audit(); a.ByState[effect.Succeeded] != keys || a.ClaimsInProgress != 0 {
+	if a := w.audit(); a.ByState[retryproof.StateSucceeded] != keys || a.ClaimsInProgress != 0 {
 		t.Errorf("got %+v, want %d payments", a, keys)
 	}
 }
@@ -110,7 +108,7 @@ func TestPayment_FailureAfterChargeKeepsKey(t *testing.T) {
 			want(t, w.send(request{key: keyK1}), http.StatusCreated, "")
 			w.at(20)
 			want(t, w.send(request{key: keyK1}), http.StatusCreated, "")
-			w.wantState(keyK1, effect.Succeeded)
+			w.wantState(keyK1, retryproof.StateSucceeded)
 			w.wantCharges(1)
 			w.deliver()
 			w.wantBalance(15_000)
@@ -189,16 +187,16 @@ func TestPayment_ContinuesAfterClientDisconnects(t *testing.T) {
 			w.psp.set(w.roundTrip)
 			if lost {
 				w.wantTime(5.02)
-				w.wantState(keyK1, effect.Unknown)
+				w.wantState(keyK1, retryproof.StateUnknown)
 				w.at(11)
 				w.resolve(1)
 				w.wantTime(11.52)
 			}
-			w.wantState(keyK1, effect.Succeeded)
+			w.wantState(keyK1, retryproof.StateSucceeded)
 			w.wantOutbox(1)
 			want(t, w.send(request{key: keyK1}), http.StatusCreated, "")
 			w.wantCharges(1)
-			if a := w.audit(); a.ByState[effect.Pending] != 0 || a.ClaimsInProgress != 0 {
+			if a := w.audit(); a.ByState[retryproof.StatePending] != 0 || a.ClaimsInProgress != 0 {
 				t.Errorf("got %+v, want nothing pending", a)
 			}
 		})
@@ -237,7 +235,7 @@ func TestPayment_CompletesDuringShutdown(t *testing.T) {
 	if err := <-stopped; err != nil {
 		t.Errorf("shutdown: %v", err)
 	}
-	w.wantState(keyK1, effect.Succeeded)
+	w.wantState(keyK1, retryproof.StateSucceeded)
 	w.wantOutbox(1)
 }
 

@@ -5,8 +5,6 @@ import (
 	"net/http"
 	"testing"
 	"time"
-
-	"github.com/retryproof/retryproof/payments"
 )
 
 // The endpoint is unauthenticated, so it must not write on every request.

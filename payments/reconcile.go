@@ -10,31 +10,27 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/internal/resolve"
 	"github.com/retryproof/retryproof/patterns/reconcile"
 )
 
-// Reconciliation is the comparison of a period, apart for payments and refunds.
+// Reconciliation is the result of [System.Reconcile].
 type Reconciliation struct {
 	Payments reconcile.Report `json:"payments"`
 	Refunds  reconcile.Report `json:"refunds"`
-	// Elsewhere counts what the PSP holds for other ledgers. It is left out.
-	Elsewhere int `json:"elsewhere"`
+	// OtherInstallations counts the processor's records that were skipped because they belong to
+	// another installation.
+	OtherInstallations int `json:"other_installations"`
 }
 
-// Reconcile compares the PSP's records of a period with the ledger's. by is who wants it: what it settles is kept with
-// that name.
-func (s *System) Reconcile(ctx context.Context, by string, from, to time.Time, c reconcile.Config) (Reconciliation, error) {
+// Reconcile compares the processor's charges and refunds created in [from, to) with the database.
+// Outcomes that it resolves have actor in their audit trail. It requires Deps.Lister.
+func (s *System) Reconcile(ctx context.Context, actor string, from, to time.Time, c reconcile.Config) (out Reconciliation, err error) {
 	if s.deps.Lister == nil {
-		return Reconciliation{}, retryproof.Reject(retryproof.CodeInvalid, "payments: Deps.Lister is missing: the PSP's records cannot be listed", nil)
+		return out, invalid("payments: reconciliation requires Deps.Lister")
 	}
-	var out Reconciliation
-	ledger, err := s.deps.Store.Identity.InstallationID(ctx)
-	if err != nil {
-		return out, err
-	}
-	compare := func(m *movement) (reconcile.Report, error) {
-		return reconcile.Run(ctx, ourBook{m, by}, theirBook{m, ledger, &out.Elsewhere}, from, to, c)
+
+	compare := func(op *operation) (reconcile.Report, error) {
+		return reconcile.Run(ctx, localBook{op, actor}, remoteBook{op, &out.OtherInstallations}, from, to, c)
 	}
 	if out.Payments, err = compare(&s.charges); err != nil {
 		return out, err
@@ -43,84 +39,97 @@ func (s *System) Reconcile(ctx context.Context, by string, from, to time.Time, c
 	return out, err
 }
 
-// byReconciliation is who settles what a reconciliation has found.
-const byReconciliation = "reconciliation"
-
-// pageOfRecords is how many of our payments are read at a time.
+// pageOfRecords is the page size for scans of the database.
 const pageOfRecords = 500
 
-// theirBook is what the PSP holds for this ledger, or for none. elsewhere counts what is another ledger's.
-type theirBook struct {
-	*movement
-	ledger    retryproof.InstallationID
-	elsewhere *int
+func (o *operation) entryOf(r record) reconcile.Entry {
+	return reconcile.Entry{
+		Reference: r.reference,
+		Ref:       r.ref,
+		Amount:    r.amount,
+		Currency:  r.currency,
+		Formatted: o.s.deps.Currencies.Format(r.amount, r.currency),
+		State:     r.state,
+		At:        r.createdAt,
+	}
+}
+
+// remoteBook lists the processor's records, except for those of other installations.
+type remoteBook struct {
+	*operation
+	skipped *int
 }
 
 // List implements reconcile.Remote.
-func (b theirBook) List(ctx context.Context, from, to time.Time, after string) ([]reconcile.Entry, string, error) {
-	page, next, err := b.theirs(ctx, from, to, after)
-	var out []reconcile.Entry
+func (b remoteBook) List(ctx context.Context, from, to time.Time, after string) ([]reconcile.Entry, string, error) {
+	page, next, err := b.listRemote(ctx, from, to, after)
+
+	var entries []reconcile.Entry
 	for _, r := range page {
-		ledger, id, named := retryproof.CutInstallation(r.key) // no id for what somebody made by hand
-		if named && ledger != b.ledger {
-			*b.elsewhere++
+		installation, id, ok := retryproof.CutInstallation(r.reference)
+		if ok && installation != b.s.deps.DB.ID() {
+			*b.skipped++
 			continue
 		}
-		out = append(out, reconcile.Entry{Reference: id, Ref: r.ref, Amount: r.amount, Currency: r.currency,
-			Formatted: b.s.deps.Currencies.Format(r.amount, r.currency), State: r.state, At: r.createdAt})
+		r.reference = id // empty for a record created outside the service, such as in the dashboard
+		entries = append(entries, b.entryOf(r))
 	}
-	return out, next, err
+	return entries, next, err
 }
 
-// ourBook is our payments, or our refunds. by is who settles.
-type ourBook struct {
-	*movement
-	by string
-}
-
-func (b ourBook) entryOf(t transfer) reconcile.Entry {
-	return reconcile.Entry{Reference: string(t.id), Ref: t.ref, Amount: t.amount, Currency: t.currency,
-		Formatted: b.s.deps.Currencies.Format(t.amount, t.currency), State: t.state, At: t.createdAt}
+// localBook lists and resolves the payments or the refunds in the database.
+type localBook struct {
+	*operation
+	actor string
 }
 
 // List implements reconcile.Ledger.
-func (b ourBook) List(ctx context.Context, from, to time.Time, after string) (_ []reconcile.Entry, next string, err error) {
+func (b localBook) List(ctx context.Context, from, to time.Time, after string) (_ []reconcile.Entry, next string, err error) {
 	id, at, err := fromCursor(after)
 	if err != nil {
 		return nil, "", err
 	}
-	page, err := b.ours(ctx, from, to, transfer{id: id, createdAt: at})
+
+	page, err := b.listLocal(ctx, from, to, record{reference: string(id), createdAt: at})
 	if len(page) == pageOfRecords {
 		last := page[pageOfRecords-1]
-		next = cursor(last.id, last.createdAt)
+		next = cursor(retryproof.ID(last.reference), last.createdAt)
 	}
 	return each(page, b.entryOf), next, err
 }
 
-// Get implements reconcile.Ledger.
-func (b ourBook) Get(ctx context.Context, reference string) (reconcile.Entry, bool, error) {
-	t, found, err := b.get(ctx, retryproof.ID(reference))
-	return b.entryOf(t), found, err
+// Get implements reconcile.Ledger. It reads the operation, so that it also finds voided keys.
+func (b localBook) Get(ctx context.Context, reference string) (reconcile.Entry, bool, error) {
+	stored, err := b.runner.Get(ctx, retryproof.ID(reference))
+	if isNotFound(err) {
+		return reconcile.Entry{}, false, nil
+	}
+
+	ref, _ := retryproof.UnescapeID(stored.Reference) // the library escapes it a second time
+	return b.entryOf(record{
+		outcome:   outcome{state: stored.State, ref: ref},
+		reference: reference,
+		amount:    stored.Input.Amount,
+		currency:  stored.Input.Currency,
+		createdAt: stored.CreatedAt,
+	}), err == nil, err
 }
 
-// Settle implements reconcile.Ledger: the entry of the PSP's list is the evidence.
-func (b ourBook) Settle(ctx context.Context, reference string, there reconcile.Entry) (bool, error) {
-	t, found, err := b.get(ctx, retryproof.ID(reference))
-	if err != nil || !found {
-		return false, err
-	}
-	if t, err = b.s.withPayment(ctx, t); err != nil {
-		return false, err
-	}
-	_, err = b.resolver.Decide(ctx, resolve.Verdict{ID: t.id, Finish: b.finish(t, there.State, there.Ref, byReconciliation), By: b.by,
-		Reason: fmt.Sprintf("the processor lists %s: %s, %s, made %s", there.Ref, there.State, there.Formatted, there.At.UTC().Format(time.RFC3339))})
-	if code := retryproof.CodeOf(err); code == retryproof.CodeStateChanged || code == retryproof.CodeInProgress {
-		return false, nil // somebody else was faster, or is about to be
+// Settle implements reconcile.Ledger. The processor's entry is the evidence.
+func (b localBook) Settle(ctx context.Context, reference string, remote reconcile.Entry) (bool, error) {
+	result := outcome{state: remote.State, ref: remote.Ref, code: "reconciliation"}
+	reason := fmt.Sprintf("the processor lists %s: %s, %s, created %s",
+		remote.Ref, remote.State, remote.Formatted, remote.At.UTC().Format(time.RFC3339))
+
+	err := b.resolve(ctx, retryproof.ID(reference), result, b.actor, printable(reason))
+	switch retryproof.CodeOf(err) {
+	case retryproof.CodeStateChanged, retryproof.CodeInProgress, retryproof.CodeNotFound:
+		return false, nil // a request or recovery is handling it, or already has
 	}
 	return err == nil, err
 }
 
-// cursor is a place in one of our lists, as text.
+// cursor encodes a position in a list of payments or refunds.
 func cursor(id retryproof.ID, created time.Time) string {
 	return strconv.FormatInt(created.UnixMicro(), 10) + ":" + string(id)
 }
@@ -132,19 +141,19 @@ func fromCursor(s string) (retryproof.ID, time.Time, error) {
 	micros, id, _ := strings.Cut(s, ":")
 	at, err := strconv.ParseInt(micros, 10, 64)
 	if err != nil || id == "" {
-		return "", time.Time{}, invalid("the cursor of a list is broken")
+		return "", time.Time{}, invalid("malformed list cursor")
 	}
 	return retryproof.ID(id), time.UnixMicro(at).UTC(), nil
 }
 
-// maxPeriod bounds a reconciliation over HTTP.
+// maxPeriod limits the period of a reconciliation or replay requested over HTTP.
 const maxPeriod = 31 * 24 * time.Hour
 
-// periodBody says what to reconcile.
+// periodBody is the request body of a reconciliation or replay.
 type periodBody struct {
 	From time.Time `json:"from"`
 	To   time.Time `json:"to"`
-	// Settle closes what is unknown here and definite at the processor.
+	// Settle resolves unknown outcomes that are final at the processor.
 	Settle bool `json:"settle"`
 }
 
@@ -152,13 +161,14 @@ func readPeriod(r *http.Request) (body periodBody, err error) {
 	d := json.NewDecoder(http.MaxBytesReader(nil, r.Body, 16<<10))
 	d.DisallowUnknownFields()
 	if d.Decode(&body) != nil || d.More() || !body.From.Before(body.To) || body.To.Sub(body.From) > maxPeriod {
-		err = invalid(`a period is {"from": "2026-03-01T00:00:00Z", "to": "2026-03-02T00:00:00Z", "settle": false}, of at most 31 days`)
+		err = invalid(`the body must be a period of at most 31 days, such as ` +
+			`{"from": "2026-03-01T00:00:00Z", "to": "2026-03-02T00:00:00Z", "settle": false}`)
 	}
 	return body, err
 }
 
-// reconcileForOperator compares a period with the processor's records. Unknowns that
-// could not be closed are in the report, each with its error: it is answered with 200.
+// reconcileForOperator serves POST /operator/reconciliations. It returns 200 even if some outcomes
+// could not be resolved; the report has their errors.
 func (s *System) reconcileForOperator(r *http.Request, name string) (any, error) {
 	body, err := readPeriod(r)
 	if err != nil {
@@ -168,8 +178,10 @@ func (s *System) reconcileForOperator(r *http.Request, name string) (any, error)
 	if err != nil {
 		return nil, err
 	}
-	s.deps.Log.Info("a period was reconciled", "by", name, "from", body.From, "to", body.To,
-		"differences", len(out.Payments.Differences)+len(out.Refunds.Differences), "settled", out.Payments.Settled+out.Refunds.Settled,
+
+	s.deps.Logger.Info("period reconciled", "by", name, "from", body.From, "to", body.To,
+		"differences", len(out.Payments.Differences)+len(out.Refunds.Differences),
+		"settled", out.Payments.Settled+out.Refunds.Settled,
 		"failed", out.Payments.Failed+out.Refunds.Failed)
 	return out, nil
 }

@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/internal/effect"
 	"github.com/retryproof/retryproof/patterns/reconcile"
 	"github.com/retryproof/retryproof/payments"
 	"github.com/retryproof/retryproof/payments/psp"
@@ -148,7 +147,7 @@ func TestReconcile_FindsEveryDifference(t *testing.T) {
 	}
 	w.clock.Advance(10 * time.Second)
 	w.resolve(2) // the pending payment and the unresolved refund, whose retry now succeeds
-	w.wantState(keyK1, effect.Succeeded)
+	w.wantState(keyK1, retryproof.StateSucceeded)
 }
 
 func TestReconcile_ReadsAllPages(t *testing.T) {

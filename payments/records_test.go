@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/internal/effect"
 	"github.com/retryproof/retryproof/payments"
 	"github.com/retryproof/retryproof/payments/ledger"
 	"github.com/retryproof/retryproof/store"
@@ -51,8 +50,8 @@ func (b books) begins(s effect.Store, id, caller string, now float64, row any, c
 }
 
 // settles moves one on evidence.
-func (b books) settles(s effect.Store, id string, to effect.State, now float64, change ...func(*effect.TransitionParams)) string {
-	p := effect.TransitionParams{ID: retryproof.ID(id), From: []effect.State{effect.Pending, effect.Unknown}, To: to, By: "W", Now: second(now), NextAt: second(now)}
+func (b books) settles(s effect.Store, id string, to retryproof.State, now float64, change ...func(*effect.TransitionParams)) string {
+	p := effect.TransitionParams{ID: retryproof.ID(id), From: []retryproof.State{retryproof.StatePending, retryproof.StateUnknown}, To: to, By: "W", Now: second(now), NextAt: second(now)}
 	for _, f := range change {
 		f(&p)
 	}
@@ -66,14 +65,14 @@ func (b books) settles(s effect.Store, id string, to effect.State, now float64, 
 func void(p *effect.BeginParams) { p.Void, p.Until = true, p.Now.Add(time.Hour) }
 
 // pays leaves a payment of 3000 of u1 in a state.
-func (b books) pays(id string, state effect.State) {
+func (b books) pays(id string, state retryproof.State) {
 	b.Helper()
-	if state == effect.Void {
+	if state == retryproof.StateVoid {
 		b.is(b.begins(b.Effects, id, "u1", 0, nil, void), "")
 		return
 	}
 	b.is(b.begins(b.Effects, id, "u1", 0, payments.Payment{OrderID: "42", MerchantID: "m1", Amount: 3000, Currency: "USD", Method: "pm_1"}), "")
-	if state != effect.Pending {
+	if state != retryproof.StatePending {
 		b.is(b.settles(b.Effects, id, state, 1), true)
 	}
 }
@@ -96,7 +95,7 @@ func (b books) refunded(of string) int64 {
 // case 24: what is refunded is taken off what is left, in one decision.
 func TestRefundsNeverExceedTheirPayment(t *testing.T) {
 	b := newBooks(t)
-	b.pays("p", effect.Succeeded)
+	b.pays("p", retryproof.StateSucceeded)
 	exceeds := retryproof.CodeLimitExceeded
 	b.is(b.refunds("r0", "p", math.MaxInt64), exceeds)
 	b.is(b.refunds("r1", "p", 1000), "")
@@ -105,12 +104,12 @@ func TestRefundsNeverExceedTheirPayment(t *testing.T) {
 	b.is(b.refunds("r0", "p", math.MaxInt64), exceeds)
 	b.is(b.refunds("r0", "p", 2000), "")
 	b.is(b.refunded("p"), 3000)
-	for _, state := range []effect.State{effect.Pending, effect.Unknown, effect.Failed, effect.Void} {
+	for _, state := range []retryproof.State{retryproof.StatePending, retryproof.StateUnknown, retryproof.StateFailed, retryproof.StateVoid} {
 		b.pays(string(state), state)
 		b.is(b.refunds("of "+string(state), string(state), 1), exceeds)
 	}
 	b.is(b.refunds("r3", "missing", 1), exceeds)
-	b.pays("q", effect.Succeeded)
+	b.pays("q", retryproof.StateSucceeded)
 	refund := payments.Refund{PaymentID: "q", Amount: 1, Currency: "EUR"}
 	b.is(b.begins(b.Refunds, "r3", "u1", 2, refund), exceeds)
 	b.is(b.refunded("q"), 0)
@@ -118,21 +117,21 @@ func TestRefundsNeverExceedTheirPayment(t *testing.T) {
 
 func TestRefundThatDoesNotHappenGivesBackOnce(t *testing.T) {
 	b := newBooks(t)
-	b.pays("p", effect.Succeeded)
+	b.pays("p", retryproof.StateSucceeded)
 	b.refunds("other", "p", 1000)
-	for _, to := range []effect.State{effect.Failed, effect.Void, effect.Succeeded} {
+	for _, to := range []retryproof.State{retryproof.StateFailed, retryproof.StateVoid, retryproof.StateSucceeded} {
 		id := "r " + string(to)
 		b.is(b.refunds(id, "p", 2000), "")
-		b.is(b.settles(b.Refunds, id, effect.Unknown, 3), true)
+		b.is(b.settles(b.Refunds, id, retryproof.StateUnknown, 3), true)
 		b.is(b.refunded("p"), 3000)
 		b.is(b.settles(b.Refunds, id, to, 4), true)
-		b.is(b.settles(b.Refunds, id, effect.Failed, 5), false)
-		if to != effect.Succeeded {
+		b.is(b.settles(b.Refunds, id, retryproof.StateFailed, 5), false)
+		if to != retryproof.StateSucceeded {
 			b.is(b.refunded("p"), 1000)
 		}
 	}
 	b.is(b.refunded("p"), 3000)
-	b.pays("q", effect.Succeeded)
+	b.pays("q", retryproof.StateSucceeded)
 	b.is(b.begins(b.Refunds, "void", "u1", 2, nil, void), "") // before it began: it is of no payment
 	b.is(b.refunds("void", "q", 2000), "")
 	b.is(b.refunded("q"), 0)
@@ -144,7 +143,7 @@ func TestRefundThatDoesNotHappenGivesBackOnce(t *testing.T) {
 		}
 		b.is(b.refunded("q"), 0)
 	}
-	takeover := effect.TakeOverParams{Scope: release.Scope, GuardID: "r", Owner: "B", Now: second(4), Until: second(9), To: effect.Pending, Insert: true,
+	takeover := effect.TakeOverParams{Scope: release.Scope, GuardID: "r", Owner: "B", Now: second(4), Until: second(9), To: retryproof.StatePending, Insert: true,
 		Row: payments.Refund{PaymentID: "q", Amount: 3001, Currency: "USD"}}
 	_, err := b.Refunds.TakeOver(t.Context(), takeover)
 	b.is(retryproof.CodeOf(err), retryproof.CodeLimitExceeded)
@@ -155,8 +154,8 @@ func TestRefundThatDoesNotHappenGivesBackOnce(t *testing.T) {
 
 func TestRowsHoldWhatWasAskedAndWhatBecameOfIt(t *testing.T) {
 	b := newBooks(t)
-	b.pays("p", effect.Succeeded)
-	b.pays("other", effect.Succeeded)
+	b.pays("p", retryproof.StateSucceeded)
+	b.pays("other", retryproof.StateSucceeded)
 	b.refunds("another's", "other", 1)
 	b.refunds("r", "p", 1000)
 	outcome := func(row any) func(*effect.TransitionParams) {
@@ -164,17 +163,17 @@ func TestRowsHoldWhatWasAskedAndWhatBecameOfIt(t *testing.T) {
 	}
 	charged, rejected := payments.Outcome{ChargeID: "ch_1", DeclineCode: "none"}, payments.RefundOutcome{RefundID: "re_1", FailureCode: "expired_card"}
 	b.is(b.begins(b.Effects, "q", "u1", 1, payments.Payment{Amount: 7, Refunded: 7}), "")
-	b.is(b.settles(b.Effects, "q", effect.Unknown, 2, outcome(charged)), true)
-	b.is(b.settles(b.Effects, "q", effect.Failed, 3), true) // an outcome that brings nothing leaves what is there
-	note := func(p *effect.TransitionParams) { p.Note = &effect.Evidence{Name: "n", Kind: effect.EvidenceAlert} }
-	b.is(b.settles(b.Effects, "q", effect.Succeeded, 4, note, outcome(payments.Outcome{ChargeID: "ch_2"})), false)
-	b.is(b.settles(b.Refunds, "r", effect.Failed, 3, outcome(rejected)), true)
+	b.is(b.settles(b.Effects, "q", retryproof.StateUnknown, 2, outcome(charged)), true)
+	b.is(b.settles(b.Effects, "q", retryproof.StateFailed, 3), true) // an outcome that brings nothing leaves what is there
+	note := func(p *effect.TransitionParams) { p.Note = &retryproof.Evidence{Name: "n", Kind: effect.EvidenceAlert} }
+	b.is(b.settles(b.Effects, "q", retryproof.StateSucceeded, 4, note, outcome(payments.Outcome{ChargeID: "ch_2"})), false)
+	b.is(b.settles(b.Refunds, "r", retryproof.StateFailed, 3, outcome(rejected)), true)
 	id, err := b.Identity.InstallationID(t.Context())
 	payment, paymentErr := b.Ledger.Payment(t.Context(), "q", "u1")
 	refunds, refundsErr := b.Ledger.Refunds(t.Context(), "p")
 	b.is(fmt.Sprint(payment, refunds, err, paymentErr, refundsErr), fmt.Sprint(
-		payments.Payment{ID: "q", Installation: id, Caller: "u1", Amount: 7, State: effect.Failed, ChargeID: "ch_1", DeclineCode: "none", CreatedAt: second(1), UpdatedAt: second(3)},
-		[]payments.Refund{{ID: "r", Installation: id, PaymentID: "p", Caller: "u1", Amount: 1000, Currency: "USD", State: effect.Failed, RefundID: "re_1",
+		payments.Payment{ID: "q", Installation: id, Caller: "u1", Amount: 7, State: retryproof.StateFailed, ChargeID: "ch_1", DeclineCode: "none", CreatedAt: second(1), UpdatedAt: second(3)},
+		[]payments.Refund{{ID: "r", Installation: id, PaymentID: "p", Caller: "u1", Amount: 1000, Currency: "USD", State: retryproof.StateFailed, RefundID: "re_1",
 			FailureCode: "expired_card", CreatedAt: second(2), UpdatedAt: second(3)}}, nil, nil, nil))
 
 	for _, row := range []any{nil, payments.Refund{PaymentID: "p", Amount: 1}, payments.Payment{Method: strings.Repeat("m", 600)}} {
@@ -183,8 +182,8 @@ func TestRowsHoldWhatWasAskedAndWhatBecameOfIt(t *testing.T) {
 	for _, row := range []any{nil, payments.Payment{Amount: 1}, payments.Refund{PaymentID: "p"}, payments.Refund{Amount: 1}} {
 		b.is(b.begins(b.Refunds, "bad", "u1", 1, row), retryproof.CodeInvalid)
 	}
-	b.is(b.settles(b.Effects, "p", effect.Failed, 1, outcome(rejected)), retryproof.CodeInvalid)
-	b.is(b.settles(b.Refunds, "r", effect.Failed, 1, outcome(charged)), retryproof.CodeInvalid)
+	b.is(b.settles(b.Effects, "p", retryproof.StateFailed, 1, outcome(rejected)), retryproof.CodeInvalid)
+	b.is(b.settles(b.Refunds, "r", retryproof.StateFailed, 1, outcome(charged)), retryproof.CodeInvalid)
 }
 
 // pages joins the ids of all pages.
@@ -201,7 +200,7 @@ func pages(next func() []retryproof.ID) string {
 // The lists go by when each began, then by id, with their beginning and without their end.
 func TestPaymentsAndRefundsAreListedByTheirBeginning(t *testing.T) {
 	b := newBooks(t)
-	b.pays("paid", effect.Succeeded)
+	b.pays("paid", retryproof.StateSucceeded)
 	order := func(caller, merchant, id string) payments.Query {
 		return payments.Query{Caller: caller, MerchantID: merchant, OrderID: id}
 	}
@@ -210,7 +209,7 @@ func TestPaymentsAndRefundsAreListedByTheirBeginning(t *testing.T) {
 		b.begins(b.Refunds, id, "u1", now, payments.Refund{PaymentID: "paid", Amount: 1, Currency: "USD"})
 	}
 	b.begins(b.Refunds, "void", "u1", 2, nil, void)
-	b.settles(b.Effects, "z", effect.Succeeded, 9) // which moves it, and not its place
+	b.settles(b.Effects, "z", retryproof.StateSucceeded, 9) // which moves it, and not its place
 	for _, other := range []payments.Query{order("u2", "m1", "7"), order("u1", "m2", "7"), order("u1", "m1", "8")} {
 		b.begins(b.Effects, other.Caller+other.MerchantID+other.OrderID, other.Caller, 5, payments.Payment{OrderID: other.OrderID, MerchantID: other.MerchantID, Amount: 1})
 	}
@@ -285,11 +284,11 @@ func TestAuditCountsWhatMustAgree(t *testing.T) {
 	b := newBooks(t)
 	db := memory.New()
 	b.Stores = payments.In(db)
-	b.pays("p", effect.Succeeded)
-	b.pays("q", effect.Unknown)
+	b.pays("p", retryproof.StateSucceeded)
+	b.pays("q", retryproof.StateUnknown)
 	b.refunds("r", "p", 1000)
 	b.refunds("s", "p", 500)
-	b.settles(b.Refunds, "r", effect.Succeeded, 3)
+	b.settles(b.Refunds, "r", retryproof.StateSucceeded, 3)
 	for ref, amount := range map[string]int64{"pay_p": 3000, "opening": 7, "re_r": -1000} {
 		line := ledger.Posting{Account: "merchant:m1", Currency: "USD", Amount: amount, Ref: ref}
 		other := line
@@ -298,7 +297,7 @@ func TestAuditCountsWhatMustAgree(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	want := payments.Audit{ByState: map[effect.State]int64{effect.Succeeded: 1, effect.Unknown: 1}, RefundsByState: map[effect.State]int64{effect.Succeeded: 1, effect.Pending: 1},
+	want := payments.Audit{ByState: map[retryproof.State]int64{retryproof.StateSucceeded: 1, retryproof.StateUnknown: 1}, RefundsByState: map[retryproof.State]int64{retryproof.StateSucceeded: 1, retryproof.StatePending: 1},
 		Credits: 1, CreditSum: 3000, Debits: 1, DebitSum: 1000, SucceededSum: 3000, RefundedSum: 1000, ClaimsInProgress: 4}
 	for _, c := range []struct {
 		table, column string

@@ -33,7 +33,7 @@ var recounts = store.NewTable("totals_recounts", func(r *recount, c *store.Colum
 })
 
 // correctionsPerCheckpoint keeps a checkpoint below DynamoDB's limit of 100 rows per transaction.
-const atOnce = 50
+const correctionsPerCheckpoint = 50
 
 // WrongTotal is a daily total that differs from the journal.
 type WrongTotal struct {
@@ -51,7 +51,7 @@ const (
 
 // recountKey identifies the recount's progress. Externally computed totals have a separate key, so
 // that the service resumes from its own last day if it takes the job back.
-func (s *System) recounter() string {
+func (s *System) recountKey() string {
 	if s.config.ExternalTotals {
 		return TotalsJob + " external"
 	}
@@ -67,7 +67,7 @@ func (s *System) recountDue(ctx context.Context) error {
 	s.recountedAt = now
 
 	ended := now.Add(-dayEnds).Format(time.DateOnly)
-	last, err := recounts.Find(ctx, s.deps.Store.Totals, store.S(s.recounter()))
+	last, err := recounts.Find(ctx, s.deps.DB, store.S(s.recountKey()))
 	if err != nil {
 		return err
 	}
@@ -81,7 +81,7 @@ func (s *System) recountDue(ctx context.Context) error {
 	if err != nil || day > ended && len(waiting) == 0 {
 		return err
 	}
-	if changed, err := s.followZones(ctx); err != nil || changed {
+	if changed, err := s.syncZones(ctx); err != nil || changed {
 		return err
 	}
 
@@ -92,9 +92,9 @@ func (s *System) recountDue(ctx context.Context) error {
 		}
 		err = s.deps.DB.Update(ctx, store.Op{Name: "totals.recount", Now: now, Decide: func(tx *store.Tx) error {
 			// Do not advance if another process has rewound the recount.
-			current := recounts.Get(tx, store.S(s.recounter()))
+			current := recounts.Get(tx, store.S(s.recountKey()))
 			if current == nil || last != nil && current.day == last.day {
-				recounts.Put(tx, &recount{s.recounter(), day, now, compared, len(wrong)})
+				recounts.Put(tx, &recount{s.recountKey(), day, now, compared, len(wrong)})
 			}
 			return nil
 		}})
@@ -114,9 +114,9 @@ func (s *System) recountDue(ctx context.Context) error {
 }
 
 // merchantZone is the time zone in which a merchant's days were last recounted.
-type countedIn struct{ merchant, zone string }
+type merchantZone struct{ merchant, zone string }
 
-var zones = store.NewTable("totals_zones", func(z *countedIn, c *store.Columns) {
+var zones = store.NewTable("totals_zones", func(z *merchantZone, c *store.Columns) {
 	store.Text(c, "merchant", &z.merchant)
 	c.Key()
 	c.Changes()
@@ -124,13 +124,13 @@ var zones = store.NewTable("totals_zones", func(z *countedIn, c *store.Columns) 
 })
 
 // syncZones records each merchant's time zone before a recount and reports whether any changed.
-func (s *System) followZones(ctx context.Context) (changed bool, err error) {
+func (s *System) syncZones(ctx context.Context) (changed bool, err error) {
 	if s.config.ExternalTotals { // nothing would be corrected
 		return false, nil
 	}
 
 	db, known := s.deps.DB, map[string]string{}
-	err = zones.Each(ctx, db, store.List{}, func(z *countedIn) bool {
+	err = zones.Each(ctx, db, store.List{}, func(z *merchantZone) bool {
 		known[z.merchant] = z.zone
 		return true
 	})
@@ -144,7 +144,7 @@ func (s *System) followZones(ctx context.Context) (changed bool, err error) {
 		was, recorded := known[merchant]
 		if zone := s.config.TimeZone(merchant).String(); failed == nil && (!recorded || zone != was) {
 			known[merchant], changed = zone, changed || recorded
-			failed = s.noteZone(ctx, countedIn{merchant, zone}, recorded)
+			failed = s.saveZone(ctx, merchantZone{merchant, zone}, recorded)
 		}
 		if failed == nil {
 			failed = s.totals.Save(ctx) // renews the job's lease
@@ -155,8 +155,8 @@ func (s *System) followZones(ctx context.Context) (changed bool, err error) {
 
 // saveZone stores a merchant's time zone. Days in two zones overlap or leave a gap, so a change
 // also rewinds the recount, in the same transaction, to before the merchant's first day.
-func (s *System) noteZone(ctx context.Context, z countedIn, changed bool) error {
-	db, back := s.deps.Store.Totals, ""
+func (s *System) saveZone(ctx context.Context, z merchantZone, changed bool) error {
+	db, back := s.deps.DB, ""
 	err := totals.Each(ctx, db, TotalsJob, []store.Value{store.S(z.merchant)}, nil, func(first Total) bool {
 		day, _ := time.Parse(time.DateOnly, first.Day)
 		back = day.AddDate(0, 0, -3).Format(time.DateOnly) // a posting moves by two days at most
@@ -200,7 +200,7 @@ func (s *System) RecountTotals(ctx context.Context, day string) (compared int, w
 	keys = slices.DeleteFunc(keys, func(key Total) bool { return changing[key] })
 
 	for part := range slices.Chunk(keys, pageOfRecords) {
-		shown, err := totals.Get(ctx, s.deps.Store.Totals, TotalsJob, part)
+		shown, err := totals.Get(ctx, s.deps.DB, TotalsJob, part)
 		if err != nil {
 			return 0, nil, err
 		}
@@ -210,7 +210,7 @@ func (s *System) RecountTotals(ctx context.Context, day string) (compared int, w
 				wrong = append(wrong, WrongTotal{shown[i], ours[i].Total, ours[i].Count})
 			}
 		}
-		for batch := range slices.Chunk(ours, atOnce) {
+		for batch := range slices.Chunk(ours, correctionsPerCheckpoint) {
 			err := s.totals.Correct(ctx, batch)
 			if err == nil { // checkpoint now, or a crash could undo the correction of a finished day
 				err = s.totals.Save(ctx)
@@ -223,7 +223,7 @@ func (s *System) RecountTotals(ctx context.Context, day string) (compared int, w
 
 	for _, w := range wrong {
 		s.deps.Metrics.Add("retryproof_totals_differences_total", 1)
-		s.deps.Log.Warn("daily total differed from the journal",
+		s.deps.Logger.Warn("daily total differed from the journal",
 			"merchant", w.MerchantID, "day", w.Day, "currency", w.Currency,
 			"total", w.Total.Total, "ledger", w.Ledger)
 	}
@@ -245,7 +245,7 @@ func (s *System) sumOfDay(ctx context.Context, day string) (map[Total]Total, err
 		}
 	}
 
-	err = ledger.EachBalance(ctx, s.deps.Store.Totals, func(p ledger.Posting) {
+	err = ledger.EachBalance(ctx, s.deps.DB, func(p ledger.Posting) {
 		merchant, _ := strings.CutPrefix(p.Account, accountMerchant)
 		key := Total{MerchantID: merchant, Day: day, Currency: p.Currency}
 		sums[key] = key
@@ -255,7 +255,7 @@ func (s *System) sumOfDay(ctx context.Context, day string) (map[Total]Total, err
 		return nil, err
 	}
 
-	err = ledger.MerchantsBetween(ctx, s.deps.Store.Totals, begins.Add(-dayFirst), begins.Add(dayEnds), func(p ledger.Posting, at time.Time) {
+	err = ledger.MerchantsBetween(ctx, s.deps.DB, begins.Add(-dayFirst), begins.Add(dayEnds), func(p ledger.Posting, at time.Time) {
 		m := Movement{Posting: p, At: at}
 		if key, err := count.Row(m); err == nil && key.Day == day {
 			if sums[key] == (Total{}) {
@@ -271,7 +271,7 @@ func (s *System) sumOfDay(ctx context.Context, day string) (map[Total]Total, err
 // changing returns the totals that have unprocessed postings in the feed.
 func (s *System) changing(ctx context.Context) (map[Total]bool, error) {
 	out, row := map[Total]bool{}, TotalsProgram(s.config.TimeZone).Row
-	for waiting := (ledgerSource{ledger.NewFeed(s.deps.Store.Totals)}); ; {
+	for waiting := (ledgerSource{ledger.NewFeed(s.deps.DB)}); ; {
 		page, _, err := waiting.Read(ctx, pageOfRecords)
 		for _, e := range page {
 			if key, err := row(e.Data); err == nil {
@@ -286,12 +286,12 @@ func (s *System) changing(ctx context.Context) (map[Total]bool, error) {
 
 // showTotalsJob serves GET /operator/totals.
 func (s *System) showTotalsJob(r *http.Request, _ string) (any, error) {
-	db := s.deps.Store.Totals
+	db := s.deps.DB
 	saved, err := stream.Last(r.Context(), db, TotalsJob)
 	if err != nil {
 		return nil, err
 	}
-	last, err := recounts.Find(r.Context(), db, store.S(s.recounter()))
+	last, err := recounts.Find(r.Context(), db, store.S(s.recountKey()))
 	if err != nil {
 		return nil, err
 	}

@@ -7,8 +7,6 @@ import (
 	"testing"
 
 	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/internal/effect"
-	"github.com/retryproof/retryproof/payments"
 	"github.com/retryproof/retryproof/payments/psp"
 	pspemulator "github.com/retryproof/retryproof/payments/psp/emulator"
 )
@@ -64,12 +62,12 @@ func TestRefund_PathEncodingDoesNotChangeID(t *testing.T) {
 	want(t, first, http.StatusCreated, "")
 	wantSame(t, refund(spelled, "/refunds"), first)
 	want(t, refund(spelled, "/refunds/resolve"), http.StatusOK, "")
-	w.wantRefunds(1000, map[effect.State]int64{effect.Succeeded: 1})
+	w.wantRefunds(1000, map[retryproof.State]int64{retryproof.StateSucceeded: 1})
 	w = paid(t)
 	first = w.cancel()
 	want(t, first, http.StatusCreated, "")
 	wantSame(t, refund(spelled, "/cancel"), first)
-	w.wantRefunds(3000, map[effect.State]int64{effect.Succeeded: 1})
+	w.wantRefunds(3000, map[retryproof.State]int64{retryproof.StateSucceeded: 1})
 }
 
 func TestRefund_RequiresAuthorization(t *testing.T) {
@@ -86,7 +84,7 @@ func TestRefund_RequiresAuthorization(t *testing.T) {
 	}
 	want(t, w.send(request{path: "/payments/pay_missing/refunds", key: keyRa, body: `{"amount":1000}`}), http.StatusNotFound, retryproof.CodeNotFound)
 	want(t, w.send(request{path: "/payments/pay_missing/cancel", body: " "}), http.StatusNotFound, retryproof.CodeNotFound)
-	w.wantRefunds(0, map[effect.State]int64{})
+	w.wantRefunds(0, map[retryproof.State]int64{})
 	if got := w.shownRefunds(); got.Refunded != 0 || got.Refunds == nil || len(got.Refunds) != 0 {
 		t.Errorf("got %+v, want an empty list", got)
 	}
@@ -105,7 +103,7 @@ func TestRefund_RejectsInvalidRequests(t *testing.T) {
 	want(t, w.send(request{path: refundsPath() + "?dry=1", key: keyRa, body: `{"amount":1000}`}), http.StatusBadRequest, retryproof.CodeInvalid)
 	want(t, w.send(request{path: cancelPath() + "?dry=1", body: " "}), http.StatusBadRequest, retryproof.CodeInvalid)
 	want(t, w.refund(keyRa, 3001), http.StatusUnprocessableEntity, retryproof.CodeLimitExceeded)
-	w.wantRefunds(0, map[effect.State]int64{})
+	w.wantRefunds(0, map[retryproof.State]int64{})
 	if got := w.psp.count("refund"); got != 0 {
 		t.Errorf("refund calls: got %d, want 0", got)
 	}

@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/internal/effect"
 	"github.com/retryproof/retryproof/payments/psp"
 	pspemulator "github.com/retryproof/retryproof/payments/psp/emulator"
 )
@@ -45,9 +44,9 @@ func (w *world) cancel() response {
 }
 
 // wantRefunds checks the reserved amount, the number of refunds in each state and the audit.
-func (w *world) wantRefunds(refunded int64, states map[effect.State]int64) {
+func (w *world) wantRefunds(refunded int64, states map[retryproof.State]int64) {
 	w.t.Helper()
-	if p := w.wantState(keyK1, effect.Succeeded); p.Refunded != refunded {
+	if p := w.wantState(keyK1, retryproof.StateSucceeded); p.Refunded != refunded {
 		w.t.Errorf("refunded: got %d, want %d", p.Refunded, refunded)
 	}
 	a := w.audit()
@@ -92,7 +91,7 @@ func TestRefund_AppliesOnce(t *testing.T) {
 	w.clock.Advance(48 * time.Hour) // the claim has expired, so the durable record is replayed
 	wantSame(t, w.refund(keyRa, 1000), first)
 	want(t, w.refund(keyRa, 1001), http.StatusUnprocessableEntity, retryproof.CodeKeyReused)
-	w.wantRefunds(1000, map[effect.State]int64{effect.Succeeded: 1})
+	w.wantRefunds(1000, map[retryproof.State]int64{retryproof.StateSucceeded: 1})
 	w.wantProcessorRefunded(1000)
 	if got := w.psp.count("refund"); got != 1 {
 		t.Errorf("refund calls: got %d, want 1", got)
@@ -154,14 +153,14 @@ func TestRefund_RetryUsesOriginalProcessorKey(t *testing.T) {
 	w.clock.Advance(time.Second)
 	want(t, w.refund(keyRb, 1000), http.StatusCreated, "")
 	want(t, w.refund(keyRa, 1000), http.StatusAccepted, "") // the retry does not call the processor
-	w.wantRefunds(2000, map[effect.State]int64{effect.Succeeded: 1, effect.Unknown: 1})
+	w.wantRefunds(2000, map[retryproof.State]int64{retryproof.StateSucceeded: 1, retryproof.StateUnknown: 1})
 	w.resolve(1)
 	want(t, w.refund(keyRa, 1000), http.StatusCreated, "")
 	sent := w.psp.refundRequests()
 	if len(sent) != 3 || sent[2] != sent[0] || sent[1].Key == sent[0].Key {
 		t.Errorf("sent: got %+v, want the third to be the first", sent)
 	}
-	w.wantRefunds(2000, map[effect.State]int64{effect.Succeeded: 2})
+	w.wantRefunds(2000, map[retryproof.State]int64{retryproof.StateSucceeded: 2})
 	w.wantProcessorRefunded(2000)
 	if got := w.shownRefunds(); got.Refunded != 2000 || len(got.Refunds) != 2 || got.Refunds[0].State != "SUCCEEDED" || got.Refunds[0].Amount != 1000 {
 		t.Errorf("got %+v, want two refunds", got)
@@ -197,7 +196,7 @@ func TestRefund_ConcurrentRefundsNeverExceedCharge(t *testing.T) {
 		}
 		want(t, responses[0], http.StatusCreated, "")
 		want(t, responses[1], http.StatusUnprocessableEntity, retryproof.CodeLimitExceeded)
-		w.wantRefunds(2000, map[effect.State]int64{effect.Succeeded: 1})
+		w.wantRefunds(2000, map[retryproof.State]int64{retryproof.StateSucceeded: 1})
 		w.wantProcessorRefunded(2000)
 		// The rejected key can refund the remainder, because rejections are not stored.
 		for i, key := range []string{keyRa, keyRb} {
@@ -207,7 +206,7 @@ func TestRefund_ConcurrentRefundsNeverExceedCharge(t *testing.T) {
 				t.Errorf("round %d: the remainder could not be refunded", round)
 			}
 		}
-		w.wantRefunds(3000, map[effect.State]int64{effect.Succeeded: 2})
+		w.wantRefunds(3000, map[retryproof.State]int64{retryproof.StateSucceeded: 2})
 		want(t, w.refund("refund-c-0001", 1), http.StatusUnprocessableEntity, retryproof.CodeLimitExceeded)
 	}
 }
@@ -237,7 +236,7 @@ func TestCancel_RefundsOnceWithAnyKey(t *testing.T) {
 	if sent := w.psp.refundRequests(); len(sent) != 1 || sent[0].Key != id+":cancel:refund" || sent[0].Amount != 3000 || sent[0].Reference != id+":cancel" {
 		t.Errorf("sent: got %+v, want one with the cancel's key", sent)
 	}
-	w.wantRefunds(3000, map[effect.State]int64{effect.Succeeded: 1})
+	w.wantRefunds(3000, map[retryproof.State]int64{retryproof.StateSucceeded: 1})
 	w.deliver()
 	w.wantBalance(12_000)
 	want(t, w.refund(keyRa, 1), http.StatusUnprocessableEntity, retryproof.CodeLimitExceeded)
@@ -251,7 +250,7 @@ func TestCancel_AfterPartialRefundExceedsLimit(t *testing.T) {
 		want(t, w.cancel(), http.StatusUnprocessableEntity, retryproof.CodeLimitExceeded)
 	}
 	want(t, w.refund(keyRb, 2000), http.StatusCreated, "")
-	w.wantRefunds(3000, map[effect.State]int64{effect.Succeeded: 2})
+	w.wantRefunds(3000, map[retryproof.State]int64{retryproof.StateSucceeded: 2})
 }
 
 func TestRefund_KeyNamedCancelIsSeparate(t *testing.T) {
@@ -264,7 +263,7 @@ func TestRefund_KeyNamedCancelIsSeparate(t *testing.T) {
 	want(t, first, http.StatusCreated, "")
 	want(t, w.refund("cancel", 3000), http.StatusUnprocessableEntity, retryproof.CodeLimitExceeded)
 	wantSame(t, w.cancel(), first)
-	w.wantRefunds(3000, map[effect.State]int64{effect.Succeeded: 1})
+	w.wantRefunds(3000, map[retryproof.State]int64{retryproof.StateSucceeded: 1})
 }
 
 func TestCancel_UnknownOutcomeAlertsOnceAndKeepsKey(t *testing.T) {
@@ -279,7 +278,7 @@ func TestCancel_UnknownOutcomeAlertsOnceAndKeepsKey(t *testing.T) {
 	w.fault(pspemulator.Fault{Operation: pspemulator.OperationRetrieve, Do: pspemulator.LoseRequest, Always: true})
 	want(t, w.cancel(), http.StatusAccepted, "")
 	w.resolveFor(12 * time.Hour)
-	w.wantRefunds(3000, map[effect.State]int64{effect.Unknown: 1})
+	w.wantRefunds(3000, map[retryproof.State]int64{retryproof.StateUnknown: 1})
 	w.wantMetric("retryproof_unknown_alerts_total ", 1)
 	if got := w.log.lines(logUnresolved); got != 1 {
 		t.Errorf("alerts: got %d, want 1", got)
@@ -295,7 +294,7 @@ func TestCancel_UnknownOutcomeAlertsOnceAndKeepsKey(t *testing.T) {
 		}
 	}
 	w.wantProcessorRefunded(3000)
-	w.wantRefunds(3000, map[effect.State]int64{effect.Succeeded: 1})
+	w.wantRefunds(3000, map[retryproof.State]int64{retryproof.StateSucceeded: 1})
 	w.deliver()
 	w.wantBalance(12_000)
 }
@@ -312,17 +311,17 @@ func TestRefund_FailureReleasesReservation(t *testing.T) {
 		name   string
 		do     func(*world)
 		status int
-		state  effect.State
+		state  retryproof.State
 		code   string
 	}{
-		{"rejected", fault(pspemulator.Fault{Do: pspemulator.Decline}), 402, effect.Failed, "rejected"},
-		{"permanent", returns(retryproof.Reject(retryproof.CodePermanent, "no", nil)), 402, effect.Failed, "rejected"},
-		{"invalid", returns(retryproof.Reject(retryproof.CodeInvalid, "no", nil)), 402, effect.Failed, "rejected"},
+		{"rejected", fault(pspemulator.Fault{Do: pspemulator.Decline}), 402, retryproof.StateFailed, "rejected"},
+		{"permanent", returns(retryproof.Reject(retryproof.CodePermanent, "no", nil)), 402, retryproof.StateFailed, "rejected"},
+		{"invalid", returns(retryproof.Reject(retryproof.CodeInvalid, "no", nil)), 402, retryproof.StateFailed, "rejected"},
 		{"429", fault(pspemulator.Fault{Do: pspemulator.RateLimited}), 503, "", ""},
 		{"our own key is wrong", returns(retryproof.Reject(retryproof.CodeUnauthorized, "no", nil)), 503, "", ""},
-		{"permanent but unknown", returns(&retryproof.Error{Code: retryproof.CodePermanent}), 202, effect.Unknown, ""},
-		{"500", fault(pspemulator.Fault{Do: pspemulator.Error500}), 202, effect.Unknown, ""},
-		{"undecided", fault(pspemulator.Fault{Do: pspemulator.Processing, By: time.Hour}), 202, effect.Unknown, ""},
+		{"permanent but unknown", returns(&retryproof.Error{Code: retryproof.CodePermanent}), 202, retryproof.StateUnknown, ""},
+		{"500", fault(pspemulator.Fault{Do: pspemulator.Error500}), 202, retryproof.StateUnknown, ""},
+		{"undecided", fault(pspemulator.Fault{Do: pspemulator.Processing, By: time.Hour}), 202, retryproof.StateUnknown, ""},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
@@ -331,20 +330,20 @@ func TestRefund_FailureReleasesReservation(t *testing.T) {
 			first := w.refund(keyRa, 3000)
 			if c.state == "" { // NotDone releases the key and the reservation
 				want(t, first, c.status, retryproof.CodeUnavailable)
-				w.wantRefunds(0, map[effect.State]int64{})
+				w.wantRefunds(0, map[retryproof.State]int64{})
 				w.psp.setRefund(nil)
 				want(t, w.refund(keyRa, 3000), http.StatusCreated, "")
 				return
 			}
 			want(t, first, c.status, "")
 			w.psp.setRefund(nil)
-			if c.state == effect.Unknown {
-				w.wantRefunds(3000, map[effect.State]int64{effect.Unknown: 1})
+			if c.state == retryproof.StateUnknown {
+				w.wantRefunds(3000, map[retryproof.State]int64{retryproof.StateUnknown: 1})
 				want(t, w.refund(keyRb, 1), http.StatusUnprocessableEntity, retryproof.CodeLimitExceeded)
 				w.wantOutbox(0)
 				return
 			}
-			w.wantRefunds(0, map[effect.State]int64{effect.Failed: 1})
+			w.wantRefunds(0, map[retryproof.State]int64{retryproof.StateFailed: 1})
 			wantSame(t, w.refund(keyRa, 3000), first)
 			if got := w.shownRefunds(); got.Refunds[0].FailureCode != c.code {
 				t.Errorf("got %+v, want %s", got, c.code)
@@ -366,7 +365,7 @@ func TestRefund_RejectedRetryIsNotFailure(t *testing.T) {
 		return psp.Refund{}, retryproof.Reject(retryproof.CodePermanent, "charge_already_refunded", nil)
 	})
 	w.resolveFor(48 * time.Hour) // inside the window and after it
-	w.wantRefunds(1000, map[effect.State]int64{effect.Unknown: 1})
+	w.wantRefunds(1000, map[retryproof.State]int64{retryproof.StateUnknown: 1})
 	w.wantMetric("retryproof_unknown_alerts_total ", 1)
 }
 
@@ -374,12 +373,12 @@ func TestRecovery_PollsProcessingRefund(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		do       pspemulator.Action
-		state    effect.State
+		state    retryproof.State
 		refunded int64
 		status   int
 	}{
-		"succeeds": {pspemulator.Processing, effect.Succeeded, 1000, http.StatusCreated},
-		"fails":    {pspemulator.FailPending, effect.Failed, 0, http.StatusPaymentRequired},
+		"succeeds": {pspemulator.Processing, retryproof.StateSucceeded, 1000, http.StatusCreated},
+		"fails":    {pspemulator.FailPending, retryproof.StateFailed, 0, http.StatusPaymentRequired},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -387,10 +386,10 @@ func TestRecovery_PollsProcessingRefund(t *testing.T) {
 			w.refundFault(pspemulator.Fault{Do: c.do, By: time.Hour})
 			want(t, w.refund(keyRa, 1000), http.StatusAccepted, "")
 			w.resolve(0)
-			w.wantRefunds(1000, map[effect.State]int64{effect.Unknown: 1})
+			w.wantRefunds(1000, map[retryproof.State]int64{retryproof.StateUnknown: 1})
 			w.clock.Advance(time.Hour + time.Second)
 			w.resolve(1)
-			w.wantRefunds(c.refunded, map[effect.State]int64{c.state: 1})
+			w.wantRefunds(c.refunded, map[retryproof.State]int64{c.state: 1})
 			want(t, w.refund(keyRa, 1000), c.status, "")
 		})
 	}
@@ -426,14 +425,14 @@ func TestWebhook_ResolvesRefund(t *testing.T) {
 	}
 	deliver("applied")
 	w.resolve(0)
-	w.wantRefunds(1000, map[effect.State]int64{effect.Succeeded: 1})
+	w.wantRefunds(1000, map[retryproof.State]int64{retryproof.StateSucceeded: 1})
 	want(t, w.refund(keyRa, 1000), http.StatusCreated, "")
 	w.deliver()
 	w.wantBalance(14_000)
 	w.clock.Advance(49 * time.Hour)
 	deliver("conflict")
 	w.wantMetric("retryproof_psp_conflicts_total ", 1)
-	w.wantRefunds(1000, map[effect.State]int64{effect.Succeeded: 1})
+	w.wantRefunds(1000, map[retryproof.State]int64{retryproof.StateSucceeded: 1})
 }
 
 func TestRefund_MismatchedResponseIsAConflict(t *testing.T) {
@@ -450,7 +449,7 @@ func TestRefund_MismatchedResponseIsAConflict(t *testing.T) {
 			})
 			want(t, w.refund(keyRa, 1000), http.StatusAccepted, "")
 			w.resolve(0)
-			w.wantRefunds(1000, map[effect.State]int64{effect.Unknown: 1})
+			w.wantRefunds(1000, map[retryproof.State]int64{retryproof.StateUnknown: 1})
 			w.wantMetric("retryproof_psp_conflicts_total ", 1)
 			if w.log.lines("re_x") == 0 {
 				t.Errorf("%s, %s: no alert for re_x", state, name)

@@ -3,6 +3,7 @@ package payments_test
 import (
 	"bufio"
 	"bytes"
+	"context"
 	"fmt"
 	"io"
 	"math/rand/v2"
@@ -15,8 +16,8 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/idempotency"
-	"github.com/retryproof/retryproof/internal/effect"
 	"github.com/retryproof/retryproof/payments"
+	"github.com/retryproof/retryproof/payments/psp"
 )
 
 func TestValidation_CorrectedRequestReusesKey(t *testing.T) {

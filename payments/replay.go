@@ -5,118 +5,132 @@ import (
 	"net/http"
 	"time"
 
-	"github.com/retryproof/retryproof/internal/effect"
+	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/patterns/notify"
-	"github.com/retryproof/retryproof/queue"
+	"github.com/retryproof/retryproof/store"
 )
 
-// A queue that is lost takes along what it had accepted: the events are gone from the outbox, and nobody
-// has applied them. One with a dedup window does the same to a ledger that was set back: it drops the events of
-// payments that were lost and made again. They all follow from the payments, names included, so that they can
-// be made again.
+// An event is deleted from the outbox once the queue acknowledges it, so a lost queue loses events.
+// After a database restore, a queue's deduplication window can also drop the events of payments that
+// are made again. Events are derived from payments and refunds, so a replay can rebuild them.
 
-// What ReplayOnce looks at: longer ago than an event usually takes, and not longer than a day.
+// ReplayOnce covers payments older than an event's normal delivery time and younger than a day.
 const (
-	replayAfter = 15 * time.Minute
-	replayFrom  = 24 * time.Hour
+	replayMinAge = 15 * time.Minute
+	replayMaxAge = 24 * time.Hour
 )
 
-// ReplayOnce replays what was made since the last time, and a while ago.
+// ReplayOnce calls [System.Replay] for the payments and refunds that are between 15 minutes and 24
+// hours old and that this process has not checked yet. The count is always 0.
 func (s *System) ReplayOnce(ctx context.Context) (int, error) {
 	now := s.deps.Clock.Now()
-	from, to := now.Add(-replayFrom), now.Add(-replayAfter)
-	if last := time.UnixMicro(s.replayed.Load()); last.After(from) {
+	from, to := now.Add(-replayMaxAge), now.Add(-replayMinAge)
+	if last := time.UnixMicro(s.replayedUntil.Load()); last.After(from) {
 		from = last
 	}
-	if to.Sub(from) < replayAfter {
+	if to.Sub(from) < replayMinAge {
 		return 0, nil
 	}
-	out, err := s.Replay(ctx, from, to)
-	if out.Applied > 0 {
-		s.deps.Metrics.Add("retryproof_replayed_events_total", float64(out.Applied))
-		s.deps.Log.Warn("settled payments had no credit, and have it now: did the queue lose their events?", "payments", out.Applied, "from", from, "to", to)
+
+	result, err := s.Replay(ctx, from, to)
+	if result.Applied > 0 {
+		s.deps.Metrics.Add("retryproof_replayed_events_total", float64(result.Applied))
+		s.deps.Logger.Warn("applied events that were never delivered; check whether the queue lost messages",
+			"events", result.Applied, "from", from, "to", to)
 	}
 	if err == nil {
-		s.replayed.Store(to.UnixMicro())
+		s.replayedUntil.Store(to.UnixMicro())
 	}
 	return 0, err
 }
 
-// Replayed is what a replay found.
+// Replayed is the result of [System.Replay].
 type Replayed struct {
-	// Events follow from what was settled.
+	// Events counts the successful payments and refunds in the period.
 	Events int `json:"events"`
-	// Applied are those of them that had never been applied, and are now.
+	// Applied counts those whose event had not been applied before.
 	Applied int `json:"applied"`
 }
 
-// Replay applies the events of the settled payments and refunds that were made in [from, to), without
-// the queue. What was applied before is left, and a copy that still comes is a repeat. A crash in the
-// middle leaves the rest: run it again. From must be younger than Config.HistoryRetention, after which it
-// is forgotten who was notified.
+// Replay applies the events of the successful payments and refunds created in [from, to), without
+// the queue. It skips events that were already applied, and a later delivery has no effect. If it is
+// interrupted, run it again.
+//
+// It returns CodeInvalid if from is older than Config.HistoryRetention, because the records that
+// prevent a second notification have then expired.
 func (s *System) Replay(ctx context.Context, from, to time.Time) (Replayed, error) {
-	var out Replayed
+	var result Replayed
 	if oldest := s.deps.Clock.Now().Add(-s.config.HistoryRetention); !from.After(oldest) {
-		return out, invalid("events are known to have been applied since " + oldest.UTC().Format(time.RFC3339) + ": begin later")
+		return result, invalid("from must be after " + oldest.UTC().Format(time.RFC3339) + "; older history has expired")
 	}
-	for _, m := range []*movement{&s.charges, &s.refunds} {
-		for after, more := (transfer{}), true; more; {
-			page, err := m.ours(ctx, from, to, after)
-			for _, t := range page {
-				if err == nil && t.state == effect.Succeeded {
-					err = s.replay(ctx, &out, m, t)
+
+	for _, op := range []*operation{&s.charges, &s.refunds} {
+		for after, more := (record{}), true; more; {
+			page, err := op.listLocal(ctx, from, to, after)
+			for _, r := range page {
+				if err == nil && r.state == retryproof.StateSucceeded {
+					err = s.replayEvent(ctx, op, retryproof.ID(r.reference), &result)
 				}
-				after = t
+				after = r
 			}
 			if err != nil {
-				return out, err
+				return result, err
 			}
 			more = len(page) == pageOfRecords
 		}
 	}
-	return out, nil
+	return result, nil
 }
 
-// replay does for one success what its event would have done. Each brings a notification, so that one whose
-// notification is recorded was applied.
-func (s *System) replay(ctx context.Context, out *Replayed, m *movement, t transfer) error {
-	t, err := s.withPayment(ctx, t)
+// replayEvent handles one success. Applying an event records a notification, so the notification
+// shows whether it was applied.
+func (s *System) replayEvent(ctx context.Context, op *operation, id retryproof.ID, result *Replayed) error {
+	result.Events++
+	eventID := id.Sub("SUCCEEDED")
+	notification, err := s.notification(ctx, eventID)
+	if err != nil || notification != nil && notification.State != notify.Pending {
+		return err
+	}
+
+	if notification == nil {
+		if err := s.applyLostEvent(ctx, op, id); err != nil {
+			return err
+		}
+		result.Applied++
+	}
+	return s.notifier.Finish(ctx, eventID)
+}
+
+func (s *System) applyLostEvent(ctx context.Context, op *operation, id retryproof.ID) error {
+	stored, err := op.runner.Get(ctx, id)
 	if err != nil {
 		return err
 	}
-	e := m.announce(t)
-	out.Events++
-	told, err := s.deps.Store.Notify.Get(ctx, notify.Key{EventID: e.ID, Channel: channelPush})
-	if err != nil || told != nil && told.State != notify.Pending {
+
+	event := stored.Input.succeededAt(stored.UpdatedAt)
+	if err := s.flagDuplicateOrder(ctx, event); err != nil {
 		return err
 	}
-	if told == nil {
-		a, err := s.apply(ctx, queue.Delivery{Message: queue.Message{ID: e.ID, Group: e.Group, Type: e.Type, Body: e.Body}})
-		if err != nil {
-			return err
-		}
-		a.At = t.updatedAt // when it was settled, or a refund since
-		first, err := s.deps.Store.Inbox.Apply(ctx, a)
-		if err != nil {
-			return err
-		}
-		if first {
-			out.Applied++
-		}
-	}
-	return s.notifier.Finish(ctx, e.ID)
+	return s.deps.DB.Update(ctx, store.Op{
+		Name:   "payments.replay",
+		Now:    s.deps.Clock.Now(),
+		Decide: func(tx *store.Tx) error { return s.credit(tx, event) },
+	})
 }
 
-// replayForOperator replays a period.
-func (s *System) replayForOperator(r *http.Request, name string) (any, error) {
+// replayForOperator serves POST /operator/replays.
+func (s *System) replayForOperator(r *http.Request, operator string) (any, error) {
 	period, err := readPeriod(r)
 	if err != nil {
 		return nil, err
 	}
-	out, err := s.Replay(r.Context(), period.From, period.To)
+	result, err := s.Replay(r.Context(), period.From, period.To)
 	if err != nil {
 		return nil, err
 	}
-	s.deps.Log.Info("a period's events were replayed", "by", name, "from", period.From, "to", period.To, "events", out.Events, "applied", out.Applied)
-	return out, nil
+
+	s.deps.Logger.Info("events replayed",
+		"by", operator, "from", period.From, "to", period.To,
+		"events", result.Events, "applied", result.Applied)
+	return result, nil
 }

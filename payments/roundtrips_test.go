@@ -1,19 +1,11 @@
 package payments_test
 
 import (
-	"context"
 	"net/http"
 	"strings"
 	"sync"
 	"testing"
-	"time"
 
-	"github.com/retryproof/retryproof/internal/effect"
-	"github.com/retryproof/retryproof/internal/inbox"
-	"github.com/retryproof/retryproof/internal/outbox"
-	"github.com/retryproof/retryproof/internal/resolve"
-	"github.com/retryproof/retryproof/patterns/notify"
-	"github.com/retryproof/retryproof/patterns/sequence"
 	"github.com/retryproof/retryproof/payments"
 )
 

@@ -15,17 +15,17 @@ func (s *System) routes() http.Handler {
 	for pattern, serve := range map[string]http.Handler{ // order: irrelevant to the mux
 		"POST /payments":                      s.charges.handler,
 		"POST /webhooks/psp":                  endpoint(s.webhook),
-		"POST /payments/resolve":              endpoint(s.resolve),
+		"POST /payments/resolve":              endpoint(s.resolvePayment),
 		"POST /payments/{id}/refunds":         s.refunds.handler,
 		"POST /payments/{id}/cancel":          http.HandlerFunc(s.cancel),
 		"POST /payments/{id}/refunds/resolve": endpoint(s.resolveRefund),
 		"GET /payments/{id}/refunds":          endpoint(s.showRefunds),
-		"GET /payments/{id}":                  endpoint(s.show),
+		"GET /payments/{id}":                  endpoint(s.showPayment),
 		"GET /payments/{id}/hops":             endpoint(s.showHops),
 		"GET /devices/{device}/last-action":   endpoint(s.lastAction),
 		"PUT /devices/{device}/address":       endpoint(s.registerDevice),
-		"DELETE /devices/{device}/address":    endpoint(s.forgetDevice),
-		"GET /merchants/{id}/balance":         endpoint(s.balance),
+		"DELETE /devices/{device}/address":    endpoint(s.unregisterDevice),
+		"GET /merchants/{id}/balance":         endpoint(s.showBalance),
 		"GET /merchants/{id}/totals":          endpoint(s.showTotals),
 		"GET /currencies":                     endpoint(s.showCurrencies),
 		"GET /openapi.yaml":                   http.HandlerFunc(s.describe),
@@ -36,27 +36,27 @@ func (s *System) routes() http.Handler {
 		"GET /operator/status":                                     s.forOperators(s.showStatus),
 		"GET /operator/payments":                                   s.forOperators(s.searchPayments),
 		"GET /operator/payments/{id}":                              s.forOperators(s.showToOperator),
-		"POST /operator/payments/{id}/recheck":                     s.forOperators(s.askAgain),
-		"POST /operator/payments/{id}/refunds/{refund}/recheck":    s.forOperators(s.askAgain),
-		"POST /operator/payments/{id}/resolution":                  s.forOperators(s.decide),
-		"POST /operator/payments/{id}/refunds/{refund}/resolution": s.forOperators(s.decide),
+		"POST /operator/payments/{id}/recheck":                     s.forOperators(s.recheck),
+		"POST /operator/payments/{id}/refunds/{refund}/recheck":    s.forOperators(s.recheck),
+		"POST /operator/payments/{id}/resolution":                  s.forOperators(s.resolveManually),
+		"POST /operator/payments/{id}/refunds/{refund}/resolution": s.forOperators(s.resolveManually),
 		"POST /operator/reconciliations":                           s.forOperators(s.reconcileForOperator),
 		"POST /operator/replays":                                   s.forOperators(s.replayForOperator),
 		"GET /operator/totals":                                     s.forOperators(s.showTotalsJob),
-		"GET /operator/dead-letters":                               s.forOperators(s.listParked),
+		"GET /operator/dead-letters":                               s.forOperators(s.listDeadLetters),
 		"POST /operator/dead-letters/{hop}/{id}/redrive":           s.forOperators(s.redrive),
 	} {
 		m.Handle(pattern, serve)
 	}
-	m.HandleFunc(anything, func(w http.ResponseWriter, r *http.Request) { nowhere(m, w, r) })
+	m.HandleFunc(catchAll, func(w http.ResponseWriter, r *http.Request) { noRoute(m, w, r) })
 	return m
 }
 
 // noRoute writes 404 or 405 as problem details, like every other error.
-func nowhere(m *http.ServeMux, w http.ResponseWriter, r *http.Request) {
+func noRoute(m *http.ServeMux, w http.ResponseWriter, r *http.Request) {
 	var allow []string
 	for _, method := range []string{http.MethodGet, http.MethodPost, http.MethodPut, http.MethodDelete} {
-		if _, pattern := m.Handler(&http.Request{Method: method, URL: r.URL, Host: r.Host}); pattern != anything && pattern != "" {
+		if _, pattern := m.Handler(&http.Request{Method: method, URL: r.URL, Host: r.Host}); pattern != catchAll && pattern != "" {
 			allow = append(allow, method)
 		}
 	}
@@ -71,7 +71,7 @@ func nowhere(m *http.ServeMux, w http.ResponseWriter, r *http.Request) {
 }
 
 // catchAll is the pattern that noRoute handles.
-const anything = "/"
+const catchAll = "/"
 
 // endpoint returns a body to write as JSON with status 200, or an error to write as problem details.
 type endpoint func(*http.Request) (any, error)
@@ -80,7 +80,7 @@ type endpoint func(*http.Request) (any, error)
 type noContent struct{}
 
 // accepted makes an endpoint respond with 202 and a Location header, for an unknown outcome.
-type notFinal struct {
+type accepted struct {
 	location string
 	body     any
 }
@@ -100,7 +100,7 @@ func (e endpoint) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case noContent:
 		w.WriteHeader(http.StatusNoContent)
 		return
-	case notFinal:
+	case accepted:
 		h.Set("Location", response.location)
 		h.Set("Retry-After", "1")
 		body, status = response.body, http.StatusAccepted

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/internal/effect"
 )
 
 // maxFound limits the search results for each kind of identifier.
@@ -17,9 +16,9 @@ const maxFound = 50
 // foundBody is one search result.
 type foundBody struct {
 	paymentBody
-	State     effect.State `json:"state"`
-	Caller    string       `json:"caller"`
-	CreatedAt time.Time    `json:"created_at"`
+	State     retryproof.State `json:"state"`
+	Caller    string           `json:"caller"`
+	CreatedAt time.Time        `json:"created_at"`
 	// By is the identifier that matched: payment, refund, order, key, buyer or charge.
 	By string `json:"by"`
 }
@@ -68,7 +67,7 @@ func (s *System) search(ctx context.Context, name string, found func(by string, 
 		if of.Limit = maxFound; of.OrderID == "" && of.Key == "" {
 			continue
 		}
-		list, err := s.deps.Store.Ledger.Payments(ctx, of.Query)
+		list, err := s.reader.Payments(ctx, of.Query)
 		if err != nil {
 			return err
 		}
@@ -109,9 +108,9 @@ func (s *System) searchID(ctx context.Context, installation retryproof.Installat
 		by, id = "refund", string(refund.PaymentID)
 	}
 
-	p, err := s.deps.Store.Ledger.Payment(ctx, retryproof.ID(id), AnyCaller)
+	p, err := s.reader.Payment(ctx, retryproof.ID(id), AnyCaller)
 	switch {
-	case retryproof.CodeOf(err) == retryproof.CodeNotFound:
+	case isNotFound(err):
 		return nil
 	case err == nil && (installation == "" || installation == p.Installation):
 		found(by, p)
@@ -130,7 +129,7 @@ func (s *System) newest(ctx context.Context, buyer string) (last []Payment, err 
 		}
 		last = last[:0]
 		for q := (Query{Caller: buyer, From: now.Add(-back), Limit: pageOfRecords}); ; {
-			page, err := s.deps.Store.Ledger.Payments(ctx, q)
+			page, err := s.reader.Payments(ctx, q)
 			if err != nil {
 				return nil, err
 			}

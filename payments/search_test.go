@@ -11,7 +11,6 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/internal/core"
-	"github.com/retryproof/retryproof/internal/effect"
 	"github.com/retryproof/retryproof/payments/psp"
 	pspemulator "github.com/retryproof/retryproof/payments/psp/emulator"
 )
@@ -89,7 +88,7 @@ func TestRecheck_SchedulesImmediateRecovery(t *testing.T) {
 	w.resolve(0)
 	want(t, w.asOperator(request{path: operatorPath() + "/recheck"}), http.StatusOK, "")
 	w.resolve(1)
-	w.wantState(keyK1, effect.Succeeded)
+	w.wantState(keyK1, retryproof.StateSucceeded)
 	p := w.operatorView()
 	if e := p.Evidence[0]; e.Kind != "action" || e.By != "operator alice" {
 		t.Errorf("got %+v, want the operator's action", p.Evidence)

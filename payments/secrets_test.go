@@ -9,8 +9,6 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/internal/effect"
-	"github.com/retryproof/retryproof/internal/resolve"
 	pspemulator "github.com/retryproof/retryproof/payments/psp/emulator"
 )
 
@@ -61,5 +59,5 @@ func TestSecrets_StayOutOfLogsMetricsAndEvidence(t *testing.T) {
 	if kept < 6 || w.log.lines("level=ERROR") < 4 {
 		t.Errorf("got %d evidence and %d alerts, want every kind of them", kept, w.log.lines("level=ERROR"))
 	}
-	w.wantState(keyK2, effect.Failed)
+	w.wantState(keyK2, retryproof.StateFailed)
 }

@@ -9,7 +9,6 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/idempotency"
-	"github.com/retryproof/retryproof/internal/effect"
 	"github.com/retryproof/retryproof/payments"
 	"github.com/retryproof/retryproof/payments/psp"
 )
@@ -49,7 +48,7 @@ func lostReply(t *testing.T, w *world) {
 		}
 		want(t, w.send(request{key: keyK1, amount: 3500}), http.StatusUnprocessableEntity, retryproof.CodeKeyReused)
 		// The card is charged, but the payment is PENDING and the client has no response.
-		w.wantState(keyK1, effect.Pending)
+		w.wantState(keyK1, retryproof.StatePending)
 		w.wantCharges(1)
 		if c := w.recorded("u1", keyK1).Key; c == nil || c.State != effect.InProgress || seconds(c.Until) != 5.02 {
 			t.Errorf("claim: got %+v, want IN_PROGRESS until 5.02", c)
@@ -81,7 +80,7 @@ func TestRecovery_RetriesLostResponseWithSameKey(t *testing.T) {
 	want(t, w.send(request{key: keyK1, body: reordered}), http.StatusAccepted, "")
 	// None of the retries called the processor.
 	w.wantCalls(1)
-	w.wantState(keyK1, effect.Unknown)
+	w.wantState(keyK1, retryproof.StateUnknown)
 	if c := w.recorded("u1", keyK1).Key; c == nil || c.State != effect.Complete || c.Response != nil || seconds(c.ExpiresAt) != 3605.02 {
 		t.Errorf("claim: got %+v, want a pending response until 3605.02", c)
 	}
@@ -89,7 +88,7 @@ func TestRecovery_RetriesLostResponseWithSameKey(t *testing.T) {
 	w.at(11)
 	w.resolve(1)
 	w.wantTime(11.52)
-	w.wantState(keyK1, effect.Succeeded)
+	w.wantState(keyK1, retryproof.StateSucceeded)
 	w.wantCalls(2)
 	w.wantCharges(1)
 	w.wantOutbox(1)
@@ -197,7 +196,7 @@ func TestWebhook_ResolvesBeforeRecovery(t *testing.T) {
 	evt := w.webhooks()
 	w.at(10.5)
 	wantWebhook(t, w.post(evt[0]), "applied")
-	w.wantState(keyK1, effect.Succeeded)
+	w.wantState(keyK1, retryproof.StateSucceeded)
 	w.wantOutbox(1)
 	w.at(10.9)
 	wantWebhook(t, w.post(evt[0]), "duplicate")
@@ -271,7 +270,7 @@ func TestTakeover_PendingPaymentOfCrashedOwner(t *testing.T) {
 			})
 			dies(w, func() { sendTo(t, process, request{key: keyK1}) })
 			w.psp.set(w.roundTrip)
-			w.wantState(keyK1, effect.Pending)
+			w.wantState(keyK1, retryproof.StatePending)
 			w.at(6.02) // no takeover at exactly lease + margin
 			w.resolve(0)
 			want(t, w.send(request{key: keyK1}), http.StatusConflict, retryproof.CodeInProgress)
@@ -283,7 +282,7 @@ func TestTakeover_PendingPaymentOfCrashedOwner(t *testing.T) {
 			} else {
 				w.resolve(1)
 			}
-			w.wantState(keyK1, effect.Succeeded)
+			w.wantState(keyK1, retryproof.StateSucceeded)
 			w.wantCalls(2)
 			w.wantCharges(1)
 			w.deliver()
@@ -326,7 +325,7 @@ func TestTakeover_FencesPausedOwner(t *testing.T) {
 			if first.status != second.status || first.body != second.body {
 				t.Errorf("the late owner: got %d %s, want %d %s", first.status, first.body, second.status, second.body)
 			}
-			w.wantState(keyK1, effect.Succeeded)
+			w.wantState(keyK1, retryproof.StateSucceeded)
 			w.wantCharges(1)
 			w.wantOutbox(1)
 			w.wantMetric("retryproof_payments_total result=fenced", 1)

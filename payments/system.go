@@ -3,139 +3,211 @@ package payments
 import (
 	"context"
 	"errors"
-	"fmt"
 	"net/http"
+	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
-	"github.com/retryproof/retryproof/internal/inbox"
-	"github.com/retryproof/retryproof/internal/outbox"
-	"github.com/retryproof/retryproof/internal/worker"
+	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/patterns/notify"
 	"github.com/retryproof/retryproof/patterns/stream"
-	"github.com/retryproof/retryproof/queue"
+	"github.com/retryproof/retryproof/payments/ledger"
+	"github.com/retryproof/retryproof/store"
 )
 
-// System is the composed payments system of one process. Any number of processes
-// may run on the same stores and queue.
+// serviceName is part of every stored key and must never change.
+const serviceName = "payments"
+
+// System is one process of the payment service. Any number of processes may share a database and a
+// queue. Serve [System.Handler] and call [System.Run] in each.
 type System struct {
-	deps      Deps
-	config    Config
-	handler   http.Handler
-	relays    []*outbox.Relay
-	consumer  *inbox.Consumer
-	notifier  *notify.Notifier
-	charges   movement
-	refunds   movement
-	readiness readiness
-	sightings sightings
-	delivered atomic.Pointer[delivered]
-	totals    *stream.Job[Total, Movement]
-	// recountedAt is when TotalsOnce last looked for days to recount.
-	recountedAt time.Time
-	// refusedAt is when it was last logged that somebody was not let in, in nanoseconds since 1970.
-	refusedAt atomic.Int64
-	// largeMessages counts webhooks that are being read and are not small.
-	largeMessages atomic.Int32
-	// replayed is up to where ReplayOnce has looked, in microseconds since 1970.
-	replayed atomic.Int64
+	deps     Deps
+	config   Config
+	client   *retryproof.Client[*store.Tx]
+	reader   Reader
+	charges  operation
+	refunds  operation
+	notifier *notify.Notifier
+	totals   *stream.Job[Total, Movement]
+	handler  func() http.Handler // built on first use
+	tasks    []retryproof.Task
+
+	readiness      readiness
+	hopBuffer      hopBuffer
+	lastDelivery   atomic.Pointer[deliveryTimes]
+	recountedAt    time.Time    // when TotalsOnce last checked for days to recount
+	unauthorizedAt atomic.Int64 // when an authentication failure was last logged, in Unix nanoseconds
+	largeWebhooks  atomic.Int32 // large webhook bodies being read
+	replayedUntil  atomic.Int64 // the end of the period that ReplayOnce has checked, in Unix microseconds
 }
 
-// New composes the system, or returns everything that is wrong at once.
+// New returns a System. It performs no I/O. The error lists every missing dependency and invalid
+// setting.
 func New(deps Deps, config Config) (*System, error) {
 	if err := errors.Join(deps.validate(), config.Validate()); err != nil {
 		return nil, err
 	}
+
 	s := &System{deps: deps.withDefaults(), config: config.withDefaults()}
-	if err := errors.Join(s.composeCharges(), s.composeRefunds(), s.composeLoops(), s.composeTotals()); err != nil {
+	if err := s.initClient(); err != nil {
 		return nil, err
 	}
-	s.handler = s.routes()
+	if err := errors.Join(s.defineCharge(), s.defineRefund(), s.subscribe(), s.initTotals(), s.addTasks()); err != nil {
+		return nil, err
+	}
+
+	s.tasks = s.client.Tasks()
+	s.handler = sync.OnceValue(s.routes)
 	return s, nil
 }
 
-func (s *System) composeLoops() error {
-	var err error
-	for range s.config.Relays {
-		settings := s.config.relay()
-		settings.Clock, settings.Rand, settings.Observe = s.deps.Clock, s.deps.Rand, s.sawRelay
-		r, err := outbox.NewRelay(s.deps.Store.Outbox, tracedQueue{s.deps.Queue, s.deps.Tracer}, settings)
-		if err != nil {
-			return err
-		}
-		s.relays = append(s.relays, r)
-	}
-	s.notifier = notify.New(s.deps.Store.Notify, channelPush, s.sender(), notify.Config{
-		Clock: s.deps.Clock, Rand: s.deps.Rand, Observe: s.sawIntent, Outdated: s.outdated})
-	s.consumer, err = inbox.NewConsumer(ownMessages{s.deps.Queue, s.deps.Store.Identity}, s.deps.Store.Inbox, s.apply, inbox.Config{
-		Clock: s.deps.Clock, Observe: s.sawDelivery, Around: s.aroundMessage, Parked: s.deps.Store.ParkedMessages, Consumer: consumerCredit, Log: s.deps.Log,
-		After: func(ctx context.Context, d queue.Delivery) error { return s.notifier.Finish(ctx, d.ID) },
+func (s *System) initClient() (err error) {
+	s.client, err = retryproof.New(store.Portable(s.deps.DB), retryproof.Config{
+		Service:        serviceName,
+		Queue:          tracedQueue{s.deps.Queue, s.deps.Tracer},
+		Retention:      s.config.ResponseTTL,
+		InboxRetention: s.config.InboxRetention,
+		Timeout:        s.config.Deadline,
+		ClockSkew:      s.config.Margin,
+		KeyStore:       s.deps.KeyStore,
+		StrongClaims:   s.deps.StrongClaims,
+		Outbox: retryproof.OutboxConfig{
+			Relays:       s.config.Relays,
+			PollInterval: s.config.RelayEvery,
+			Lease:        s.config.RelayLease,
+		},
+		Observer: observer{s},
+		Logger:   s.deps.Logger,
+		Clock:    s.deps.Clock,
+		Rand:     s.deps.Rand,
 	})
+	s.reader = Reader{s.deps.DB, s.client}
 	return err
 }
 
-// Handler serves the API.
-func (s *System) Handler() http.Handler { return s.handler }
+func (s *System) subscribe() error {
+	s.notifier = notify.New(notify.In(s.deps.DB), channelPush, s.sender(), notify.Config{
+		Clock:    s.deps.Clock,
+		Rand:     s.deps.Rand,
+		Observe:  s.observeNotification,
+		Outdated: s.outdated,
+	})
+	return s.client.Subscribe(subscriptionCredit, s.handleCredit,
+		retryproof.WithConcurrency(s.config.Workers),
+		retryproof.WithMiddleware(s.aroundCredit),
+	)
+}
 
-// RelayOnce publishes one batch of a relay, numbered from 0. Like WorkOnce,
-// NotifyOnce, ResolveOnce and PruneOnce it is a step behind Loops, for whoever runs them by
-// other means than worker.Run.
+func (s *System) addTasks() error {
+	tasks := []retryproof.Task{
+		{Name: "notify", RunOnce: s.NotifyOnce, Interval: time.Second},
+		{Name: "totals", RunOnce: s.TotalsOnce, Interval: s.config.TotalsEvery},
+		{Name: "hops", RunOnce: s.flushHops, Interval: 500 * time.Millisecond},
+		{Name: "replay", RunOnce: s.ReplayOnce, Interval: time.Minute},
+		{Name: "prune:payments", RunOnce: s.prune, Interval: time.Minute},
+		{Name: "compare", RunOnce: s.CompareOnce, Interval: 10 * time.Minute},
+	}
+	return errors.Join(each(tasks, s.client.AddTask)...)
+}
+
+// Handler returns the HTTP API, which is described in openapi.yaml.
+func (s *System) Handler() http.Handler { return s.handler() }
+
+// Client returns the library client that the service runs on, for adding tasks and reading statistics.
+func (s *System) Client() *retryproof.Client[*store.Tx] { return s.client }
+
+// flushTimeout limits the final writes of Run.
+const flushTimeout = 5 * time.Second
+
+// Run performs all background work until ctx is canceled; see [retryproof.Client.Run]. It then
+// writes the buffered hop counters and checkpoints the totals. A failure of those two writes loses
+// no money and is only logged.
+func (s *System) Run(ctx context.Context) error {
+	if err := s.client.Run(ctx); err != nil {
+		return err
+	}
+
+	ctx, cancel := s.deps.Clock.WithTimeout(context.WithoutCancel(ctx), flushTimeout)
+	defer cancel()
+
+	_, err := s.flushHops(ctx)
+	if err = errors.Join(err, s.totals.Close(ctx)); err != nil {
+		s.deps.Logger.Warn("hop counters or totals checkpoint not written at shutdown", "error", err)
+	}
+	return nil
+}
+
+// RelayOnce sends one batch of events with the given relay, numbered from 0, and returns how many it
+// finished. Like the other Once methods, it is a single step of [System.Run] for callers that do
+// their own scheduling.
 func (s *System) RelayOnce(ctx context.Context, relay int) (int, error) {
-	return s.relays[relay].RunOnce(ctx)
+	for _, task := range s.tasks {
+		if task.Name != "relay" {
+			continue
+		}
+		if relay == 0 {
+			return task.RunOnce(ctx)
+		}
+		relay--
+	}
+	return 0, invalid("payments: the relay number must be less than Config.Relays")
 }
 
 // WorkOnce receives and applies one message.
-func (s *System) WorkOnce(ctx context.Context) (int, error) { return s.consumer.RunOnce(ctx) }
+func (s *System) WorkOnce(ctx context.Context) (int, error) { return s.runTasks(ctx, "consume:") }
 
-// NotifyOnce sends a batch of the notifications that are due: those that failed before,
-// and those that nobody has sent although their message is gone.
+// ResolveOnce runs recovery for one batch of payments and one of refunds, and returns how many it
+// resolved.
+func (s *System) ResolveOnce(ctx context.Context) (int, error) { return s.runTasks(ctx, "recover:") }
+
+// PruneOnce deletes one batch of expired rows from each table.
+func (s *System) PruneOnce(ctx context.Context) (int, error) { return s.runTasks(ctx, "prune") }
+
+// NotifyOnce sends one batch of due notifications: retries, and those whose message was lost before
+// they were sent.
 func (s *System) NotifyOnce(ctx context.Context) (int, error) { return s.notifier.RunOnce(ctx) }
 
-// ResolveOnce asks about what is due: payments, then refunds.
-func (s *System) ResolveOnce(ctx context.Context) (int, error) {
-	payments, err := s.charges.resolver.RunOnce(ctx)
-	refunds, refundErr := s.refunds.resolver.RunOnce(ctx)
-	return payments + refunds, errors.Join(err, refundErr)
-}
-
-// PruneOnce deletes a batch of what has expired.
-func (s *System) PruneOnce(ctx context.Context) (int, error) {
-	return s.deps.Store.Prune(ctx, s.deps.Clock.Now(), map[string]time.Duration{
-		inbox.Tables()[0].Name: s.config.InboxRetention, notify.Tables()[0].Name: s.config.HistoryRetention, hopCounts.Name: s.config.HistoryRetention})
-}
-
-// Loops are the system's loops, for worker.Run.
-func (s *System) Loops() []worker.Loop {
-	loops := []worker.Loop{
-		{Name: "resolver", Step: s.ResolveOnce, Idle: s.config.ResolveEvery},
-		{Name: "clean-up", Step: s.PruneOnce, Idle: time.Minute},
-		{Name: "notifications", Step: s.NotifyOnce, Idle: time.Second},
-		{Name: "lost events", Step: s.ReplayOnce, Idle: time.Minute},
-		{Name: "hop table", Step: s.flushSightings, Idle: 500 * time.Millisecond},
-		{Name: "totals", Step: s.TotalsOnce, Idle: s.config.TotalsEvery},
+// runTasks runs one step of each task whose name has the prefix.
+func (s *System) runTasks(ctx context.Context, prefix string) (total int, err error) {
+	for _, task := range s.tasks {
+		if strings.HasPrefix(task.Name, prefix) {
+			n, taskErr := task.RunOnce(ctx)
+			total, err = total+n, errors.Join(err, taskErr)
+		}
 	}
-	if s.deps.Lister != nil {
-		loops = append(loops, worker.Loop{Name: "comparison with the processor", Step: s.CompareOnce, Idle: 10 * time.Minute})
-	}
-	for i := range s.relays {
-		loops = append(loops, worker.Loop{Name: fmt.Sprintf("relay %d", i+1), Step: s.relays[i].RunOnce, Idle: s.config.RelayEvery})
-	}
-	return append(loops, worker.Loop{Name: "workers", Step: s.WorkOnce, Idle: 20 * time.Millisecond, Most: s.config.Workers})
+	return total, err
 }
 
-// Flush writes what is only in memory; call it after the loops have ended.
-func (s *System) Flush(ctx context.Context) error {
-	_, err := s.flushSightings(ctx)
-	return errors.Join(err, s.totals.Close(ctx))
+// prune covers the service's own tables. The client prunes the library's.
+func (s *System) prune(ctx context.Context) (int, error) {
+	pruner := store.Pruner{
+		DB:     s.deps.DB,
+		Tables: serviceTables(),
+		Keep: map[string]time.Duration{
+			notify.Tables()[0].Name: s.config.HistoryRetention,
+			hopCounts.Name:          s.config.HistoryRetention,
+		},
+		Clock: s.deps.Clock,
+	}
+	return pruner.RunOnce(ctx)
 }
 
-// refOpening begins the ref of an opening balance.
+// refOpening is the prefix of the journal ref of an opening balance.
 const refOpening = "opening:"
 
-// OpenMerchant gives a merchant an opening balance, once.
+// OpenMerchant posts a merchant's opening balance, in minor units. Repeating the call has no effect,
+// and a different nonzero balance returns CodeInvalid.
 func (s *System) OpenMerchant(ctx context.Context, merchantID, currency string, balance int64) error {
 	if balance == 0 {
 		return nil
 	}
-	return s.deps.Store.Ledger.Post(ctx, entry(refOpening+merchantID, accountOpening, MerchantAccount(merchantID), balance, currency), s.deps.Clock.Now())
+
+	now := s.deps.Clock.Now()
+	postings := entry(refOpening+merchantID, accountOpening, MerchantAccount(merchantID), balance, currency)
+	return s.deps.DB.Update(ctx, store.Op{
+		Name:   "payments.open",
+		Now:    now,
+		Decide: func(tx *store.Tx) error { return ledger.Post(tx, postings, now) },
+	})
 }

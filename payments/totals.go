@@ -142,8 +142,8 @@ func (s ledgerSource) Confirm(ctx context.Context, _ stream.Position) error {
 	return s.Feed.Confirm(ctx)
 }
 
-func (s *System) composeTotals() (err error) {
-	db := s.deps.Store.Totals
+func (s *System) initTotals() (err error) {
+	db := s.deps.DB
 	source := s.deps.Movements
 	if source == nil {
 		source = ledgerSource{ledger.NewFeed(db)}
@@ -156,7 +156,7 @@ func (s *System) composeTotals() (err error) {
 		Observe: func(what, id string) {
 			s.deps.Metrics.Add("retryproof_totals_events_total", 1, "result", what)
 			if what != stream.ObservedDuplicate {
-				s.deps.Log.Warn("posting not added to the totals; the daily recount will add it",
+				s.deps.Logger.Warn("posting not added to the totals; the daily recount will add it",
 					"posting", id, "reason", what)
 			}
 		},
@@ -168,7 +168,7 @@ func (s *System) composeTotals() (err error) {
 func (s *System) TotalsOnce(ctx context.Context) (int, error) {
 	run := s.totals.RunOnce
 	if s.config.ExternalTotals {
-		run = s.passOver
+		run = s.discardFeed
 	}
 	n, err := run(ctx)
 	if err == nil {
@@ -178,8 +178,8 @@ func (s *System) TotalsOnce(ctx context.Context) (int, error) {
 }
 
 // discardFeed drains the journal's feed, which has no reader if the totals are computed externally.
-func (s *System) passOver(ctx context.Context) (int, error) {
-	waiting := ledger.NewFeed(s.deps.Store.Totals)
+func (s *System) discardFeed(ctx context.Context) (int, error) {
+	waiting := ledger.NewFeed(s.deps.DB)
 	list, err := waiting.Read(ctx, pageOfRecords)
 	if err != nil {
 		return 0, err
@@ -207,7 +207,7 @@ func (s *System) showTotals(r *http.Request) (any, error) {
 	list := []Total{}
 	before := from.AddDate(0, 0, -1).Format(time.DateOnly)
 	prefix := []store.Value{store.S(merchant)}
-	err = totals.Each(r.Context(), s.deps.Store.Totals, TotalsJob, prefix, append(prefix, store.S(before)), func(t Total) bool {
+	err = totals.Each(r.Context(), s.deps.DB, TotalsJob, prefix, append(prefix, store.S(before)), func(t Total) bool {
 		if t.Day > to.Format(time.DateOnly) {
 			return false
 		}

@@ -32,7 +32,7 @@ func (s *System) sender() notify.Sender {
 	if _, off := s.deps.Tracer.(noTracer); off {
 		return s.deps.Push
 	}
-	return tracedPush{s.deps.Push, s.deps.Tracer, s.deps.Store.Ledger}
+	return tracedPush{s.deps.Push, s.deps.Tracer, s.reader}
 }
 
 // tracedQueue creates a span for each send and makes it the message's parent.

@@ -2,6 +2,7 @@ package payments_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net/http"
 	"strings"
@@ -10,8 +11,8 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/internal/effect"
 	"github.com/retryproof/retryproof/payments/psp"
+	"github.com/retryproof/retryproof/store"
 )
 
 // resolveKey calls POST /payments/resolve.
@@ -45,7 +46,7 @@ func TestResolve_VoidedKeyRejectsLateRequestForever(t *testing.T) {
 	}
 	w.wantCalls(0)
 	w.wantOutbox(0)
-	if a := w.audit(); a.ByState[effect.Void] != 1 || len(a.ByState) != 1 || a.ClaimsInProgress != 0 {
+	if a := w.audit(); a.ByState[retryproof.StateVoid] != 1 || len(a.ByState) != 1 || a.ClaimsInProgress != 0 {
 		t.Errorf("got %+v, want one VOID", a)
 	}
 	want(t, w.send(request{key: keyK2}), http.StatusCreated, "") // a new key still works
@@ -134,7 +135,7 @@ func TestResolve_RacesWithOriginalRequest(t *testing.T) {
 	}
 	w.wantCharges(rounds - voided)
 	w.wantCalls(rounds - voided)
-	if a := w.audit(); a.ByState[effect.Void] != int64(voided) || a.ByState[effect.Succeeded] != int64(rounds-voided) || a.ClaimsInProgress != 0 {
+	if a := w.audit(); a.ByState[retryproof.StateVoid] != int64(voided) || a.ByState[retryproof.StateSucceeded] != int64(rounds-voided) || a.ClaimsInProgress != 0 {
 		t.Errorf("got %+v, want %d VOID of %d", a, voided, rounds)
 	}
 	t.Logf("%d of %d were voided", voided, rounds)

@@ -3,18 +3,16 @@ package payments_test
 import (
 	"bytes"
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"net/http"
 	"net/http/httptest"
+	"strings"
 	"sync"
 	"testing"
 	"time"
 
 	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/internal/effect"
-	"github.com/retryproof/retryproof/internal/inbox"
 	"github.com/retryproof/retryproof/payments"
 	"github.com/retryproof/retryproof/payments/psp"
 	pspemulator "github.com/retryproof/retryproof/payments/psp/emulator"
@@ -51,7 +49,7 @@ func TestWebhook_DeclineIsFinal(t *testing.T) {
 	for _, payload := range w.webhooks() {
 		wantWebhook(t, w.post(payload), "applied")
 	}
-	if p := w.wantState(keyK1, effect.Failed); p.DeclineCode != "lost_card" {
+	if p := w.wantState(keyK1, retryproof.StateFailed); p.DeclineCode != "lost_card" {
 		t.Errorf("decline code: got %q, want lost_card", p.DeclineCode)
 	}
 	want(t, w.send(request{key: keyK1}), http.StatusPaymentRequired, "")
@@ -76,13 +74,13 @@ func TestWebhook_MismatchChangesNothing(t *testing.T) {
 			wantWebhook(t, w.post(wrong), "conflict")
 			wantWebhook(t, w.post(wrong), "duplicate") // no second alert
 			w.wantMetric("retryproof_psp_conflicts_total ", 1)
-			w.wantState(keyK1, effect.Unknown)
+			w.wantState(keyK1, retryproof.StateUnknown)
 			w.wantOutbox(0)
 			if w.log.lines(logConflict) == 0 {
 				t.Error("no alert was logged")
 			}
 			w.resolve(1) // recovery can still resolve it
-			w.wantState(keyK1, effect.Succeeded)
+			w.wantState(keyK1, retryproof.StateSucceeded)
 		})
 	}
 }
@@ -102,7 +100,7 @@ func TestWebhook_RequiresValidSignature(t *testing.T) {
 			t.Errorf("%s: got %d %s, want 400", name, got.status, got.body)
 		}
 	}
-	w.wantState(keyK1, effect.Unknown)
+	w.wantState(keyK1, retryproof.StateUnknown)
 	w.wantMetric("retryproof_webhooks_total result=rejected", 5)
 	want(t, w.post(bytes.Repeat([]byte("x"), 1<<20+1)), http.StatusRequestEntityTooLarge, retryproof.CodeTooLarge)
 	wantWebhook(t, w.post(payload), "applied")
@@ -149,7 +147,7 @@ func TestWebhook_WriteFailureReturns503(t *testing.T) {
 	w.system = healthy
 	wantWebhook(t, w.post(payload), "pending")
 	wantWebhook(t, w.post(final), "applied")
-	w.wantState(keyK1, effect.Succeeded)
+	w.wantState(keyK1, retryproof.StateSucceeded)
 }
 
 // truncatedBody is the body of a request whose sender disconnects.
@@ -177,7 +175,7 @@ func TestCommit_ConcurrentSourcesApplyOnce(t *testing.T) {
 		settleConcurrently(t, w, other, fmt.Sprintf("key-%d", round), round%2 == 0)
 	}
 	a := w.audit()
-	if a.ByState[effect.Succeeded] != rounds || len(a.ByState) != 1 || a.OutboxWaiting != rounds || a.SucceededSum != rounds*3000 {
+	if a.ByState[retryproof.StateSucceeded] != rounds || len(a.ByState) != 1 || a.OutboxWaiting != rounds || a.SucceededSum != rounds*3000 {
 		t.Errorf("got %+v, want %d payments, each with one event", a, rounds)
 	}
 	w.wantCharges(rounds)
@@ -234,7 +232,7 @@ func settleConcurrently(t *testing.T, w *world, other *payments.System, key stri
 	})
 	settlers.Wait()
 	want(t, w.send(request{key: key}), http.StatusCreated, "")
-	w.wantState(key, effect.Succeeded)
+	w.wantState(key, retryproof.StateSucceeded)
 	w.clock.Advance(time.Second)
 }
 
@@ -252,9 +250,9 @@ func TestWebhook_IgnoresOtherAccountOrMode(t *testing.T) {
 			wantWebhook(t, w.post(foreign), "other_account")
 		}
 	}
-	w.wantState(keyK1, effect.Unknown)
+	w.wantState(keyK1, retryproof.StateUnknown)
 	w.wantOutbox(0)
 	w.wantMetric("retryproof_webhooks_total result=other_account", 4)
 	wantWebhook(t, w.post(payload), "applied") // the foreign events did not use up this event ID
-	w.wantState(keyK1, effect.Succeeded)
+	w.wantState(keyK1, retryproof.StateSucceeded)
 }

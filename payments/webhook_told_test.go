@@ -4,15 +4,11 @@ import (
 	"io"
 	"net/http"
 	"net/http/httptest"
-	"strings"
 	"testing"
 	"testing/iotest"
 	"time"
 
 	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/internal/core"
-	"github.com/retryproof/retryproof/internal/effect"
-	"github.com/retryproof/retryproof/internal/inbox"
 	"github.com/retryproof/retryproof/payments"
 	"github.com/retryproof/retryproof/payments/psp"
 	pspemulator "github.com/retryproof/retryproof/payments/psp/emulator"
@@ -62,7 +58,7 @@ func TestConflict_ConcurrentDeliveriesAlertOnce(t *testing.T) {
 				wantWebhook(t, w.post(again), "duplicate")
 			}
 			w.wantAlertedConflict()
-			w.wantState(keyK1, effect.Unknown)
+			w.wantState(keyK1, retryproof.StateUnknown)
 		})
 	}
 }
@@ -133,7 +129,7 @@ func TestConflict_PaymentFailsDuringWebhook(t *testing.T) {
 	if !raced {
 		t.Error("nothing came in between")
 	}
-	w.wantState(keyK1, effect.Failed)
+	w.wantState(keyK1, retryproof.StateFailed)
 	w.wantAlertedConflict()
 	w.wantOutbox(0)
 }
@@ -167,7 +163,7 @@ func TestWebhook_EarlyEventAppliesOnRedelivery(t *testing.T) {
 	w.fault(pspemulator.Fault{Do: pspemulator.LoseReply})
 	want(t, w.send(request{key: keyK1}), http.StatusAccepted, "")
 	wantWebhook(t, w.post(payload), "applied")
-	w.wantState(keyK1, effect.Succeeded)
+	w.wantState(keyK1, retryproof.StateSucceeded)
 }
 
 func TestWebhook_SignedButMalformedReturns400(t *testing.T) {

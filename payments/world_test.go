@@ -19,7 +19,6 @@ import (
 	"github.com/retryproof/retryproof/clock/clocktest"
 	"github.com/retryproof/retryproof/idempotency"
 	"github.com/retryproof/retryproof/internal/core"
-	"github.com/retryproof/retryproof/internal/effect"
 	"github.com/retryproof/retryproof/internal/entropy"
 	pushemulator "github.com/retryproof/retryproof/patterns/push/emulator"
 	"github.com/retryproof/retryproof/payments"
@@ -308,7 +307,7 @@ func (w *world) recorded(caller, key string) effect.Detail {
 	return seen
 }
 
-func (w *world) wantState(key string, state effect.State) payments.Payment {
+func (w *world) wantState(key string, state retryproof.State) payments.Payment {
 	w.t.Helper()
 	p, err := payments.NewReader(w.store).Payment(w.t.Context(), idOf("u1", key), payments.AnyCaller)
 	if err != nil {

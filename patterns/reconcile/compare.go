@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/retryproof/retryproof/internal/effect"
+	"github.com/retryproof/retryproof"
 )
 
 // Entry is one side's record of an operation.
@@ -22,7 +22,7 @@ type Entry struct {
 	// Formatted is the amount for display, such as "USD 30.00". Defaults to Amount and Currency.
 	Formatted string `json:"formatted,omitempty"`
 	// State is the outcome on this side. It need not be final.
-	State effect.State `json:"state"`
+	State retryproof.State `json:"state"`
 	// At is when this side created the entry.
 	At time.Time `json:"at"`
 }
@@ -88,7 +88,7 @@ func compare(local, remote []Entry, late time.Duration, complete func(*Entry) bo
 	for i := range remote {
 		r := &remote[i]
 		if r.Reference == "" || ours[r.Reference] == nil {
-			if r.State == effect.Succeeded {
+			if r.State == retryproof.StateSucceeded {
 				detail := fmt.Sprintf("%s for %s succeeded at the provider and has no local record", r.Ref, amount(r))
 				out = append(out, Difference{Kind: MissingLocal, Remote: r, Detail: detail})
 			}
@@ -146,7 +146,7 @@ func compareOne(l *Entry, theirs []*Entry, late time.Duration, complete bool) []
 		}
 	}
 
-	if r != nil && r.State == effect.Succeeded && r.At.Sub(l.At) > late {
+	if r != nil && r.State == retryproof.StateSucceeded && r.At.Sub(l.At) > late {
 		report(SettledLate, "created at the provider %v after the local record", r.At.Sub(l.At).Round(time.Second))
 	}
 	return out
@@ -155,7 +155,7 @@ func compareOne(l *Entry, theirs []*Entry, late time.Duration, complete bool) []
 // compareUnknown classifies a local entry that is not final. It returns no kind if the operation
 // succeeded more than once at the provider.
 func compareUnknown(l, r *Entry, successes int, complete bool) (Kind, string) {
-	switch failed := r != nil && r.State == effect.Failed; {
+	switch failed := r != nil && r.State == retryproof.StateFailed; {
 	case successes == 1 || failed && complete:
 		return Resolvable, fmt.Sprintf("%s locally, %s at the provider", l.State, r.State)
 	case failed:
@@ -170,11 +170,11 @@ func compareUnknown(l, r *Entry, successes int, complete bool) (Kind, string) {
 
 // compareFinal classifies a final local entry. It returns no kind if the two sides agree.
 func compareFinal(l, r *Entry, complete bool) (Kind, string) {
-	succeeded := r != nil && r.State == effect.Succeeded
+	succeeded := r != nil && r.State == retryproof.StateSucceeded
 	switch {
-	case l.State != effect.Succeeded && succeeded:
+	case l.State != retryproof.StateSucceeded && succeeded:
 		return OutcomeMismatch, fmt.Sprintf("%s locally, %s at the provider", l.State, formatState(r))
-	case l.State != effect.Succeeded:
+	case l.State != retryproof.StateSucceeded:
 		return "", ""
 	case !complete && (r == nil || !succeeded && r.Ref != l.Ref):
 		return "", "" // the success may lie outside the listed range
@@ -191,12 +191,12 @@ func compareFinal(l, r *Entry, complete bool) (Kind, string) {
 // amountMatters reports whether money moved on both sides or the remote entry would resolve an
 // unknown outcome. Otherwise a disagreement is an OutcomeMismatch, whatever the amounts.
 func amountMatters(l, r *Entry) bool {
-	return !l.State.Final() && r.State != effect.Unknown || l.State == effect.Succeeded && r.State == effect.Succeeded
+	return !l.State.Final() && r.State != retryproof.StateUnknown || l.State == retryproof.StateSucceeded && r.State == retryproof.StateSucceeded
 }
 
 // formatState returns the state for display. The provider's non-final state is not "unknown".
 func formatState(e *Entry) string {
-	if e.State == effect.Unknown && e.Ref != "" {
+	if e.State == retryproof.StateUnknown && e.Ref != "" {
 		return "undecided"
 	}
 	return string(e.State)
@@ -208,7 +208,7 @@ func pickRemote(theirs []*Entry, ref string) (*Entry, int) {
 	var picked *Entry
 	successes := 0
 	for _, r := range theirs {
-		if r.State == effect.Succeeded {
+		if r.State == retryproof.StateSucceeded {
 			if successes == 0 || ref != "" && r.Ref == ref {
 				picked = r
 			}

@@ -7,13 +7,13 @@ import (
 	"testing"
 	"time"
 
-	"github.com/retryproof/retryproof/internal/effect"
+	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/patterns/reconcile"
 )
 
 var start = time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)
 
-func entry(reference, ref string, amount int64, state effect.State) reconcile.Entry {
+func entry(reference, ref string, amount int64, state retryproof.State) reconcile.Entry {
 	return reconcile.Entry{Reference: reference, Ref: ref, Amount: amount, Currency: "USD", State: state, At: start}
 }
 
@@ -32,14 +32,14 @@ func (c comparison) remote() []reconcile.Entry {
 // the last remote entry.
 type comparison struct {
 	name   string
-	local  effect.State
-	theirs []effect.State
+	local  retryproof.State
+	theirs []retryproof.State
 	change []func(*reconcile.Entry)
 	want   []reconcile.Kind
 }
 
 type (
-	states = []effect.State
+	states = []retryproof.State
 	kinds  = []reconcile.Kind
 )
 
@@ -52,48 +52,48 @@ func inTime(e *reconcile.Entry)        { e.At = start.Add(time.Minute) }
 func late(e *reconcile.Entry)          { e.At = start.Add(time.Minute + time.Second) }
 
 var comparisons = []comparison{
-	{name: "both succeeded", local: effect.Succeeded, theirs: states{effect.Succeeded}},
-	{name: "both failed", local: effect.Failed, theirs: states{effect.Failed}},
-	{name: "failed locally, nothing remotely", local: effect.Failed},
-	{name: "void locally, nothing remotely", local: effect.Void},
-	{name: "failed locally, undecided remotely", local: effect.Failed, theirs: states{effect.Unknown}},
-	{name: "a decline beside the success", local: effect.Succeeded, theirs: states{effect.Succeeded, effect.Failed}},
+	{name: "both succeeded", local: retryproof.StateSucceeded, theirs: states{retryproof.StateSucceeded}},
+	{name: "both failed", local: retryproof.StateFailed, theirs: states{retryproof.StateFailed}},
+	{name: "failed locally, nothing remotely", local: retryproof.StateFailed},
+	{name: "void locally, nothing remotely", local: retryproof.StateVoid},
+	{name: "failed locally, undecided remotely", local: retryproof.StateFailed, theirs: states{retryproof.StateUnknown}},
+	{name: "a decline beside the success", local: retryproof.StateSucceeded, theirs: states{retryproof.StateSucceeded, retryproof.StateFailed}},
 
-	{name: "missing remotely", local: effect.Succeeded, want: kinds{reconcile.MissingRemote}},
-	{name: "two declines for one success", local: effect.Succeeded, theirs: states{effect.Failed, effect.Failed}, want: kinds{reconcile.MissingRemote}},
-	{name: "failed remotely", local: effect.Succeeded, theirs: states{effect.Failed}, want: kinds{reconcile.OutcomeMismatch}},
-	{name: "undecided remotely", local: effect.Succeeded, theirs: states{effect.Unknown}, want: kinds{reconcile.OutcomeMismatch}},
-	{name: "failed locally", local: effect.Failed, theirs: states{effect.Succeeded}, want: kinds{reconcile.OutcomeMismatch}},
-	{name: "void locally", local: effect.Void, theirs: states{effect.Succeeded}, want: kinds{reconcile.OutcomeMismatch}},
-	{name: "void locally, another amount", local: effect.Void, theirs: states{effect.Succeeded}, change: changed(otherAmount), want: kinds{reconcile.OutcomeMismatch}},
-	{name: "failed locally, another amount", local: effect.Failed, theirs: states{effect.Succeeded}, change: changed(otherAmount), want: kinds{reconcile.OutcomeMismatch}},
+	{name: "missing remotely", local: retryproof.StateSucceeded, want: kinds{reconcile.MissingRemote}},
+	{name: "two declines for one success", local: retryproof.StateSucceeded, theirs: states{retryproof.StateFailed, retryproof.StateFailed}, want: kinds{reconcile.MissingRemote}},
+	{name: "failed remotely", local: retryproof.StateSucceeded, theirs: states{retryproof.StateFailed}, want: kinds{reconcile.OutcomeMismatch}},
+	{name: "undecided remotely", local: retryproof.StateSucceeded, theirs: states{retryproof.StateUnknown}, want: kinds{reconcile.OutcomeMismatch}},
+	{name: "failed locally", local: retryproof.StateFailed, theirs: states{retryproof.StateSucceeded}, want: kinds{reconcile.OutcomeMismatch}},
+	{name: "void locally", local: retryproof.StateVoid, theirs: states{retryproof.StateSucceeded}, want: kinds{reconcile.OutcomeMismatch}},
+	{name: "void locally, another amount", local: retryproof.StateVoid, theirs: states{retryproof.StateSucceeded}, change: changed(otherAmount), want: kinds{reconcile.OutcomeMismatch}},
+	{name: "failed locally, another amount", local: retryproof.StateFailed, theirs: states{retryproof.StateSucceeded}, change: changed(otherAmount), want: kinds{reconcile.OutcomeMismatch}},
 
-	{name: "another amount", local: effect.Succeeded, theirs: states{effect.Succeeded}, change: changed(otherAmount), want: kinds{reconcile.AmountMismatch}},
-	{name: "another currency", local: effect.Succeeded, theirs: states{effect.Succeeded}, change: changed(otherCurrency), want: kinds{reconcile.AmountMismatch}},
-	{name: "another name", local: effect.Succeeded, theirs: states{effect.Succeeded}, change: changed(otherRef), want: kinds{reconcile.RefMismatch}},
+	{name: "another amount", local: retryproof.StateSucceeded, theirs: states{retryproof.StateSucceeded}, change: changed(otherAmount), want: kinds{reconcile.AmountMismatch}},
+	{name: "another currency", local: retryproof.StateSucceeded, theirs: states{retryproof.StateSucceeded}, change: changed(otherCurrency), want: kinds{reconcile.AmountMismatch}},
+	{name: "another name", local: retryproof.StateSucceeded, theirs: states{retryproof.StateSucceeded}, change: changed(otherRef), want: kinds{reconcile.RefMismatch}},
 
-	{name: "twice", local: effect.Succeeded, theirs: states{effect.Succeeded, effect.Succeeded}, want: kinds{reconcile.Duplicate}},
-	{name: "twice, ours among them in any order", local: effect.Succeeded, theirs: states{effect.Failed, effect.Succeeded, effect.Succeeded},
+	{name: "twice", local: retryproof.StateSucceeded, theirs: states{retryproof.StateSucceeded, retryproof.StateSucceeded}, want: kinds{reconcile.Duplicate}},
+	{name: "twice, ours among them in any order", local: retryproof.StateSucceeded, theirs: states{retryproof.StateFailed, retryproof.StateSucceeded, retryproof.StateSucceeded},
 		change: changed(func(e *reconcile.Entry) { e.Ref = "ch_1" }), want: kinds{reconcile.Duplicate}},
-	{name: "twice, unknown locally", local: effect.Unknown, theirs: states{effect.Succeeded, effect.Succeeded}, want: kinds{reconcile.Duplicate}},
-	{name: "twice, void locally", local: effect.Void, theirs: states{effect.Succeeded, effect.Succeeded}, want: kinds{reconcile.Duplicate, reconcile.OutcomeMismatch}},
+	{name: "twice, unknown locally", local: retryproof.StateUnknown, theirs: states{retryproof.StateSucceeded, retryproof.StateSucceeded}, want: kinds{reconcile.Duplicate}},
+	{name: "twice, void locally", local: retryproof.StateVoid, theirs: states{retryproof.StateSucceeded, retryproof.StateSucceeded}, want: kinds{reconcile.Duplicate, reconcile.OutcomeMismatch}},
 
-	{name: "a little later", local: effect.Succeeded, theirs: states{effect.Succeeded}, change: changed(inTime)},
-	{name: "late", local: effect.Succeeded, theirs: states{effect.Succeeded}, change: changed(late), want: kinds{reconcile.SettledLate}},
-	{name: "late, unknown locally", local: effect.Unknown, theirs: states{effect.Succeeded}, change: changed(late), want: kinds{reconcile.Resolvable, reconcile.SettledLate}},
-	{name: "a late decline", local: effect.Failed, theirs: states{effect.Failed}, change: changed(late)},
+	{name: "a little later", local: retryproof.StateSucceeded, theirs: states{retryproof.StateSucceeded}, change: changed(inTime)},
+	{name: "late", local: retryproof.StateSucceeded, theirs: states{retryproof.StateSucceeded}, change: changed(late), want: kinds{reconcile.SettledLate}},
+	{name: "late, unknown locally", local: retryproof.StateUnknown, theirs: states{retryproof.StateSucceeded}, change: changed(late), want: kinds{reconcile.Resolvable, reconcile.SettledLate}},
+	{name: "a late decline", local: retryproof.StateFailed, theirs: states{retryproof.StateFailed}, change: changed(late)},
 
-	{name: "unknown locally, succeeded remotely", local: effect.Unknown, theirs: states{effect.Succeeded}, want: kinds{reconcile.Resolvable}},
-	{name: "pending locally, succeeded remotely", local: effect.Pending, theirs: states{effect.Succeeded}, want: kinds{reconcile.Resolvable}},
-	{name: "unknown locally, declined remotely", local: effect.Unknown, theirs: states{effect.Failed}, want: kinds{reconcile.Resolvable}},
-	{name: "unknown locally, success and decline remotely", local: effect.Unknown, theirs: states{effect.Failed, effect.Succeeded}, want: kinds{reconcile.Resolvable}},
-	{name: "unknown locally, nothing remotely", local: effect.Unknown, want: kinds{reconcile.Unresolved}},
-	{name: "unknown locally, undecided remotely", local: effect.Unknown, theirs: states{effect.Unknown}, want: kinds{reconcile.Unresolved}},
-	{name: "unknown locally, undecided remotely with another amount", local: effect.Unknown, theirs: states{effect.Unknown}, change: changed(otherAmount), want: kinds{reconcile.Unresolved}},
-	{name: "unknown locally, two declines remotely", local: effect.Unknown, theirs: states{effect.Failed, effect.Failed}, want: kinds{reconcile.Unresolved}},
-	{name: "unknown locally, a decline beside what is undecided", local: effect.Unknown, theirs: states{effect.Failed, effect.Unknown}, want: kinds{reconcile.Unresolved}},
-	{name: "unknown locally, another amount remotely", local: effect.Unknown, theirs: states{effect.Succeeded}, change: changed(otherAmount), want: kinds{reconcile.AmountMismatch}},
-	{name: "unknown locally, a decline of another amount remotely", local: effect.Unknown, theirs: states{effect.Failed}, change: changed(otherAmount), want: kinds{reconcile.AmountMismatch}},
+	{name: "unknown locally, succeeded remotely", local: retryproof.StateUnknown, theirs: states{retryproof.StateSucceeded}, want: kinds{reconcile.Resolvable}},
+	{name: "pending locally, succeeded remotely", local: retryproof.StatePending, theirs: states{retryproof.StateSucceeded}, want: kinds{reconcile.Resolvable}},
+	{name: "unknown locally, declined remotely", local: retryproof.StateUnknown, theirs: states{retryproof.StateFailed}, want: kinds{reconcile.Resolvable}},
+	{name: "unknown locally, success and decline remotely", local: retryproof.StateUnknown, theirs: states{retryproof.StateFailed, retryproof.StateSucceeded}, want: kinds{reconcile.Resolvable}},
+	{name: "unknown locally, nothing remotely", local: retryproof.StateUnknown, want: kinds{reconcile.Unresolved}},
+	{name: "unknown locally, undecided remotely", local: retryproof.StateUnknown, theirs: states{retryproof.StateUnknown}, want: kinds{reconcile.Unresolved}},
+	{name: "unknown locally, undecided remotely with another amount", local: retryproof.StateUnknown, theirs: states{retryproof.StateUnknown}, change: changed(otherAmount), want: kinds{reconcile.Unresolved}},
+	{name: "unknown locally, two declines remotely", local: retryproof.StateUnknown, theirs: states{retryproof.StateFailed, retryproof.StateFailed}, want: kinds{reconcile.Unresolved}},
+	{name: "unknown locally, a decline beside what is undecided", local: retryproof.StateUnknown, theirs: states{retryproof.StateFailed, retryproof.StateUnknown}, want: kinds{reconcile.Unresolved}},
+	{name: "unknown locally, another amount remotely", local: retryproof.StateUnknown, theirs: states{retryproof.StateSucceeded}, change: changed(otherAmount), want: kinds{reconcile.AmountMismatch}},
+	{name: "unknown locally, a decline of another amount remotely", local: retryproof.StateUnknown, theirs: states{retryproof.StateFailed}, change: changed(otherAmount), want: kinds{reconcile.AmountMismatch}},
 }
 
 // Only a final, unambiguous entry with the same amount resolves an unknown outcome.
@@ -103,7 +103,7 @@ func TestCompare_ClassifiesDifferences(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
 			ref := ""
-			if c.local == effect.Succeeded {
+			if c.local == retryproof.StateSucceeded {
 				ref = "ch_1"
 			}
 			got := reconcile.Compare([]reconcile.Entry{entry("pay_1", ref, 3000, c.local)}, c.remote(), time.Minute)
@@ -134,8 +134,8 @@ func wantKinds(t *testing.T, got []reconcile.Difference, want []reconcile.Kind) 
 func TestCompare_MissingLocalOnlyForSuccess(t *testing.T) {
 	t.Parallel()
 	got := reconcile.Compare(nil, []reconcile.Entry{
-		entry("pay_2", "ch_2", 500, effect.Succeeded), entry("", "ch_1", 700, effect.Succeeded),
-		entry("pay_3", "ch_3", 900, effect.Failed), entry("", "ch_4", 900, effect.Unknown),
+		entry("pay_2", "ch_2", 500, retryproof.StateSucceeded), entry("", "ch_1", 700, retryproof.StateSucceeded),
+		entry("pay_3", "ch_3", 900, retryproof.StateFailed), entry("", "ch_4", 900, retryproof.StateUnknown),
 	}, time.Minute)
 	wantKinds(t, got, kinds{reconcile.MissingLocal, reconcile.MissingLocal})
 	if len(got) == 2 && (got[0].Remote.Ref != "ch_1" || got[1].Remote.Ref != "ch_2" || got[0].Local != nil || !strings.Contains(got[0].Detail, "700 USD")) {
@@ -149,7 +149,7 @@ func TestCompare_IgnoresListOrder(t *testing.T) {
 	for i, c := range comparisons {
 		name := fmt.Sprintf("pay_%02d", i)
 		h := entry(name, "", 3000, c.local)
-		if c.local == effect.Succeeded {
+		if c.local == retryproof.StateSucceeded {
 			h.Ref = "ch_1"
 		}
 		local = append(local, h)

@@ -6,19 +6,19 @@ import (
 	"os"
 	"time"
 
-	"github.com/retryproof/retryproof/internal/effect"
+	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/patterns/reconcile"
 )
 
 // Compare one day's records and resolve the unknown outcomes that are final at the provider.
 func ExampleRun() {
 	ours, theirs := &books{}, &books{}
-	ours.add("pay_1", "ch_1", effect.Succeeded, time.Hour)
-	theirs.add("pay_1", "ch_1", effect.Succeeded, time.Hour)
-	ours.add("pay_2", "", effect.Unknown, 2*time.Hour)
-	theirs.add("pay_2", "ch_2", effect.Succeeded, 2*time.Hour)
-	ours.add("pay_3", "", effect.Unknown, 3*time.Hour)
-	theirs.add("", "ch_4", effect.Succeeded, 4*time.Hour)
+	ours.add("pay_1", "ch_1", retryproof.StateSucceeded, time.Hour)
+	theirs.add("pay_1", "ch_1", retryproof.StateSucceeded, time.Hour)
+	ours.add("pay_2", "", retryproof.StateUnknown, 2*time.Hour)
+	theirs.add("pay_2", "ch_2", retryproof.StateSucceeded, 2*time.Hour)
+	ours.add("pay_3", "", retryproof.StateUnknown, 3*time.Hour)
+	theirs.add("", "ch_4", retryproof.StateSucceeded, 4*time.Hour)
 
 	r, err := reconcile.Run(context.Background(), ours, theirs, start, start.Add(24*time.Hour), reconcile.Config{Settle: true})
 	if err != nil {

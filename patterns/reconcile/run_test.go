@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/retryproof/retryproof/internal/effect"
+	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/patterns/reconcile"
 )
 
@@ -80,7 +80,7 @@ func (b *books) Settle(_ context.Context, reference string, remote reconcile.Ent
 	return !b.moved[reference], nil
 }
 
-func (b *books) add(reference, ref string, state effect.State, at time.Duration) {
+func (b *books) add(reference, ref string, state retryproof.State, at time.Duration) {
 	e := entry(reference, ref, 3000, state)
 	e.At = start.Add(at)
 	b.entries = append(b.entries, e)
@@ -99,10 +99,10 @@ func TestRun_ReadsEveryPage(t *testing.T) {
 	t.Parallel()
 	ours, theirs := &books{}, &books{}
 	for i := range 7 {
-		ours.add("pay_"+strconv.Itoa(i), "ch_"+strconv.Itoa(i), effect.Succeeded, time.Duration(i)*time.Hour)
-		theirs.add("pay_"+strconv.Itoa(i), "ch_"+strconv.Itoa(i), effect.Succeeded, time.Duration(i)*time.Hour)
+		ours.add("pay_"+strconv.Itoa(i), "ch_"+strconv.Itoa(i), retryproof.StateSucceeded, time.Duration(i)*time.Hour)
+		theirs.add("pay_"+strconv.Itoa(i), "ch_"+strconv.Itoa(i), retryproof.StateSucceeded, time.Duration(i)*time.Hour)
 	}
-	ours.add("pay_7", "ch_7", effect.Succeeded, 8*time.Hour)
+	ours.add("pay_7", "ch_7", retryproof.StateSucceeded, 8*time.Hour)
 	r := run(t, ours, theirs, reconcile.Config{})
 	wantKinds(t, r.Differences, kinds{reconcile.MissingRemote})
 	if r.Local != 8 || r.Remote != 7 || ours.pages != 4 || theirs.pages != 4 || !r.Open() || len(ours.gets) != 0 {
@@ -116,18 +116,18 @@ func TestRun_PeriodBoundaries(t *testing.T) {
 	t.Parallel()
 	const day = 24 * time.Hour
 	ours, theirs := &books{}, &books{}
-	ours.add("at the start", "a", effect.Succeeded, 0)
-	theirs.add("at the start", "a", effect.Succeeded, 0)
-	ours.add("charged after the end", "b", effect.Succeeded, day-time.Second)
-	theirs.add("charged after the end", "b", effect.Succeeded, day+10*time.Second)
-	ours.add("recorded before the start", "c", effect.Unknown, -time.Second)
-	theirs.add("recorded before the start", "c", effect.Succeeded, time.Second)
-	ours.add("of the next day", "d", effect.Succeeded, day)
-	theirs.add("of the next day, and not here", "e", effect.Succeeded, day)
-	theirs.add("of the day before, and not here", "f", effect.Succeeded, -time.Second)
-	theirs.add("not here", "g", effect.Succeeded, day-time.Second)
-	ours.add("charged long after", "h", effect.Succeeded, day-time.Second)
-	theirs.add("charged long after", "h", effect.Succeeded, day+time.Hour)
+	ours.add("at the start", "a", retryproof.StateSucceeded, 0)
+	theirs.add("at the start", "a", retryproof.StateSucceeded, 0)
+	ours.add("charged after the end", "b", retryproof.StateSucceeded, day-time.Second)
+	theirs.add("charged after the end", "b", retryproof.StateSucceeded, day+10*time.Second)
+	ours.add("recorded before the start", "c", retryproof.StateUnknown, -time.Second)
+	theirs.add("recorded before the start", "c", retryproof.StateSucceeded, time.Second)
+	ours.add("of the next day", "d", retryproof.StateSucceeded, day)
+	theirs.add("of the next day, and not here", "e", retryproof.StateSucceeded, day)
+	theirs.add("of the day before, and not here", "f", retryproof.StateSucceeded, -time.Second)
+	theirs.add("not here", "g", retryproof.StateSucceeded, day-time.Second)
+	ours.add("charged long after", "h", retryproof.StateSucceeded, day-time.Second)
+	theirs.add("charged long after", "h", retryproof.StateSucceeded, day+time.Hour)
 	r := run(t, ours, theirs, reconcile.Config{})
 	wantKinds(t, r.Differences, kinds{reconcile.MissingRemote, reconcile.MissingLocal, reconcile.Resolvable})
 	if r.Local != 4 || r.Remote != 4 {
@@ -143,9 +143,9 @@ func TestRun_CountsDuplicateOutsidePeriod(t *testing.T) {
 	t.Parallel()
 	for _, order := range [][2]time.Duration{{-time.Minute, time.Minute}, {time.Minute, -time.Minute}} {
 		ours, theirs := &books{}, &books{}
-		ours.add("pay_1", "", effect.Unknown, -2*time.Minute)
-		theirs.add("pay_1", "ch_1", effect.Succeeded, order[0])
-		theirs.add("pay_1", "ch_2", effect.Succeeded, order[1])
+		ours.add("pay_1", "", retryproof.StateUnknown, -2*time.Minute)
+		theirs.add("pay_1", "ch_1", retryproof.StateSucceeded, order[0])
+		theirs.add("pay_1", "ch_2", retryproof.StateSucceeded, order[1])
 		r := run(t, ours, theirs, reconcile.Config{Settle: true, Late: time.Hour})
 		wantKinds(t, r.Differences, kinds{reconcile.Duplicate})
 		if len(ours.settled) != 0 || len(ours.gets) != 1 {
@@ -159,14 +159,14 @@ func TestRun_SettlesOnlyResolvable(t *testing.T) {
 	t.Parallel()
 	fill := func() (*books, *books) {
 		ours, theirs := &books{moved: map[string]bool{"pay_moved": true}}, &books{}
-		for reference, state := range map[string]effect.State{"pay_yes": effect.Succeeded, "pay_no": effect.Failed, "pay_moved": effect.Succeeded, "pay_undecided": effect.Unknown} {
-			ours.add(reference, "", effect.Unknown, time.Minute)
+		for reference, state := range map[string]retryproof.State{"pay_yes": retryproof.StateSucceeded, "pay_no": retryproof.StateFailed, "pay_moved": retryproof.StateSucceeded, "pay_undecided": retryproof.StateUnknown} {
+			ours.add(reference, "", retryproof.StateUnknown, time.Minute)
 			theirs.add(reference, "ch of "+reference, state, time.Minute)
 		}
-		ours.add("pay_nothing", "", effect.Unknown, time.Minute)
-		ours.add("pay_failed", "", effect.Failed, time.Minute)
-		theirs.add("pay_failed", "ch", effect.Succeeded, time.Minute)
-		theirs.add("elsewhere", "ch", effect.Succeeded, time.Minute)
+		ours.add("pay_nothing", "", retryproof.StateUnknown, time.Minute)
+		ours.add("pay_failed", "", retryproof.StateFailed, time.Minute)
+		theirs.add("pay_failed", "ch", retryproof.StateSucceeded, time.Minute)
+		theirs.add("elsewhere", "ch", retryproof.StateSucceeded, time.Minute)
 		return ours, theirs
 	}
 	ours, theirs := fill()
@@ -193,8 +193,8 @@ func TestRun_SettleErrorDoesNotBlockOthers(t *testing.T) {
 	ours, theirs := &books{rejected: map[string]error{"pay_0": errors.Join(errUnavailable, errors.New("permanently"))}}, &books{}
 	for i := range 3 {
 		reference := "pay_" + strconv.Itoa(i)
-		ours.add(reference, "", effect.Unknown, time.Hour)
-		theirs.add(reference, "ch_"+strconv.Itoa(i), effect.Succeeded, time.Hour)
+		ours.add(reference, "", retryproof.StateUnknown, time.Hour)
+		theirs.add(reference, "ch_"+strconv.Itoa(i), retryproof.StateSucceeded, time.Hour)
 	}
 	r := run(t, ours, theirs, reconcile.Config{Settle: true})
 	if r.Settled != 2 || r.Failed != 1 || !r.Open() || len(ours.settled) != 2 {
@@ -231,8 +231,8 @@ func TestRun_CancelStopsSettling(t *testing.T) {
 	ours, theirs := &books{onSettle: stop}, &books{}
 	for i := range 3 {
 		reference := "pay_" + strconv.Itoa(i)
-		ours.add(reference, "", effect.Unknown, time.Hour)
-		theirs.add(reference, "ch_"+strconv.Itoa(i), effect.Succeeded, time.Hour)
+		ours.add(reference, "", retryproof.StateUnknown, time.Hour)
+		theirs.add(reference, "ch_"+strconv.Itoa(i), retryproof.StateSucceeded, time.Hour)
 	}
 	r, err := reconcile.Run(ctx, ours, theirs, start, start.Add(24*time.Hour), reconcile.Config{Settle: true})
 	if err != nil || r.Settled != 1 || r.Failed != 2 || len(ours.settled) != 1 || !strings.Contains(r.Differences[2].Error, "canceled") {
@@ -259,26 +259,26 @@ func TestRun_DeduplicatesShiftedPages(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		name        string
-		local       effect.State
-		first, last effect.State
+		local       retryproof.State
+		first, last retryproof.State
 		want        kinds
 		settled     string
 	}{
-		{"a success", effect.Succeeded, effect.Succeeded, effect.Succeeded, nil, ""},
-		{"a success, unknown locally", effect.Unknown, effect.Succeeded, effect.Succeeded, kinds{reconcile.Resolvable}, "pay_1 ch_1 SUCCEEDED"},
-		{"a decline, unknown locally", effect.Unknown, effect.Failed, effect.Failed, kinds{reconcile.Resolvable}, "pay_1 ch_1 FAILED"},
-		{"decided while it was listed", effect.Unknown, effect.Unknown, effect.Succeeded, kinds{reconcile.Resolvable}, "pay_1 ch_1 SUCCEEDED"},
-		{"sent back while it was listed", effect.Succeeded, effect.Succeeded, effect.Failed, kinds{reconcile.OutcomeMismatch}, ""},
+		{"a success", retryproof.StateSucceeded, retryproof.StateSucceeded, retryproof.StateSucceeded, nil, ""},
+		{"a success, unknown locally", retryproof.StateUnknown, retryproof.StateSucceeded, retryproof.StateSucceeded, kinds{reconcile.Resolvable}, "pay_1 ch_1 SUCCEEDED"},
+		{"a decline, unknown locally", retryproof.StateUnknown, retryproof.StateFailed, retryproof.StateFailed, kinds{reconcile.Resolvable}, "pay_1 ch_1 FAILED"},
+		{"decided while it was listed", retryproof.StateUnknown, retryproof.StateUnknown, retryproof.StateSucceeded, kinds{reconcile.Resolvable}, "pay_1 ch_1 SUCCEEDED"},
+		{"sent back while it was listed", retryproof.StateSucceeded, retryproof.StateSucceeded, retryproof.StateFailed, kinds{reconcile.OutcomeMismatch}, ""},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
 			ref := ""
-			if c.local == effect.Succeeded {
+			if c.local == retryproof.StateSucceeded {
 				ref = "ch_1"
 			}
 			ours := &shifted{shown: [][]reconcile.Entry{{entry("pay_1", ref, 3000, c.local)}, {entry("pay_1", ref, 3000, c.local)}}}
 			theirs := &shifted{shown: [][]reconcile.Entry{
-				{entry("pay_1", "ch_1", 3000, c.first)}, {entry("pay_1", "ch_1", 3000, c.last), entry("", "", 700, effect.Failed), entry("", "", 700, effect.Failed)}}}
+				{entry("pay_1", "ch_1", 3000, c.first)}, {entry("pay_1", "ch_1", 3000, c.last), entry("", "", 700, retryproof.StateFailed), entry("", "", 700, retryproof.StateFailed)}}}
 			r, err := reconcile.Run(t.Context(), ours, theirs, start, start.Add(time.Hour), reconcile.Config{Settle: true})
 			if err != nil {
 				t.Fatal(err)
@@ -297,8 +297,8 @@ func TestReport_NothingOpen(t *testing.T) {
 	if r := run(t, ours, theirs, reconcile.Config{}); r.Open() || r.Differences == nil {
 		t.Errorf("got %+v, want an empty list and nothing open", r)
 	}
-	ours.add("pay_1", "", effect.Unknown, 0)
-	theirs.add("pay_1", "ch_1", effect.Succeeded, 0)
+	ours.add("pay_1", "", retryproof.StateUnknown, 0)
+	theirs.add("pay_1", "ch_1", retryproof.StateSucceeded, 0)
 	if r := run(t, ours, theirs, reconcile.Config{Settle: true}); r.Open() || r.Settled != 1 {
 		t.Errorf("got %+v, want the unknown closed and nothing open", r)
 	}
@@ -309,12 +309,12 @@ func TestRun_ReadErrorReportsNothing(t *testing.T) {
 	five := func() *books {
 		b := &books{}
 		for i := range 5 {
-			b.add("pay_"+strconv.Itoa(i), "", effect.Unknown, time.Duration(i)*time.Hour)
+			b.add("pay_"+strconv.Itoa(i), "", retryproof.StateUnknown, time.Duration(i)*time.Hour)
 		}
 		return b
 	}
 	foreign := &books{}
-	foreign.add("pay_elsewhere", "ch_1", effect.Succeeded, time.Hour)
+	foreign.add("pay_elsewhere", "ch_1", retryproof.StateSucceeded, time.Hour)
 	broken := func(err error) *books { b := five(); b.broken = err; return b }
 	for _, c := range []struct {
 		name         string
@@ -356,9 +356,9 @@ func TestRun_RejectsInvalidArguments(t *testing.T) {
 func TestReport_JSONRoundTrip(t *testing.T) {
 	t.Parallel()
 	ours, theirs := &books{}, &books{}
-	ours.add("pay_1", "", effect.Unknown, 0)
-	theirs.add("pay_1", "ch_1", effect.Succeeded, 0)
-	theirs.add("", "ch_2", effect.Succeeded, 0)
+	ours.add("pay_1", "", retryproof.StateUnknown, 0)
+	theirs.add("pay_1", "ch_1", retryproof.StateSucceeded, 0)
+	theirs.add("", "ch_2", retryproof.StateSucceeded, 0)
 	want := run(t, ours, theirs, reconcile.Config{Settle: true})
 	b, err := json.Marshal(want)
 	if err != nil {
@@ -388,7 +388,7 @@ func (w *brokenWriter) Write(b []byte) (int, error) {
 func TestReport_ReturnsWriteError(t *testing.T) {
 	t.Parallel()
 	ours, theirs := &books{}, &books{}
-	theirs.add("", "ch_2", effect.Succeeded, 0)
+	theirs.add("", "ch_2", retryproof.StateSucceeded, 0)
 	r := run(t, ours, theirs, reconcile.Config{})
 	for _, room := range []int{0, 130} {
 		if r.WriteText(&brokenWriter{room}) == nil {

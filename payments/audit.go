@@ -1,0 +1,182 @@
+package payments
+
+import (
+	"context"
+	"strings"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/patterns/notify"
+	"github.com/retryproof/retryproof/payments/ledger"
+	"github.com/retryproof/retryproof/store"
+)
+
+// Audit holds counts and sums that must agree when no work is in flight. Sums are in minor units,
+// across all currencies.
+type Audit struct {
+	// ByState counts payments, including keys that were voided before their order arrived.
+	ByState map[retryproof.State]int64
+	// Credits and CreditSum are the number and sum of merchant credits for payments. Debits and
+	// DebitSum are the same for refunds, as positive numbers.
+	Credits, CreditSum, Debits, DebitSum int64
+	// SucceededSum is the sum of the SUCCEEDED payments.
+	SucceededSum int64
+	// RefundsByState counts refunds, and RefundedSum is the sum of the SUCCEEDED ones.
+	RefundsByState map[retryproof.State]int64
+	RefundedSum    int64
+
+	// WrongRefunded counts payments whose Refunded differs from their refunds or exceeds Amount.
+	WrongRefunded int64
+	// Unbalanced counts journal entries that do not sum to zero in each currency.
+	Unbalanced int64
+	// WrongBalance counts accounts whose running balance differs from the sum of their postings.
+	WrongBalance int64
+
+	// OutboxWaiting counts unsent events, and OutboxDeadLetters those that could not be sent.
+	OutboxWaiting, OutboxDeadLetters int64
+	// InboxDeadLetters counts messages that could not be applied, plus the charges and refunds that
+	// the processor reported and the database does not have.
+	InboxDeadLetters int64
+	// NotificationsPending, NotificationsSent and NotificationsRejected count notifications.
+	NotificationsPending, NotificationsSent, NotificationsRejected int64
+	// ClaimsInProgress counts the claims on idempotency keys that have not been completed.
+	ClaimsInProgress int64
+}
+
+// Audit scans every table and recomputes the sums. It is meant for operators and tests.
+func (r Reader) Audit(ctx context.Context) (Audit, error) {
+	a := Audit{ByState: map[retryproof.State]int64{}, RefundsByState: map[retryproof.State]int64{}}
+	for _, step := range []func(context.Context, *Audit) error{
+		r.auditStates, r.auditAmounts, r.auditJournal, r.auditBacklog, r.auditMissingRecords,
+	} {
+		if err := step(ctx, &a); err != nil {
+			return Audit{}, err
+		}
+	}
+	return a, nil
+}
+
+// auditStates counts operations rather than rows, to include UNKNOWN outcomes and voided keys.
+func (r Reader) auditStates(ctx context.Context, a *Audit) error {
+	for after := retryproof.ID(""); ; {
+		page, err := r.client.Records(ctx, after, pageOfRecords)
+		for _, op := range page {
+			switch op.Name {
+			case operationCharge:
+				a.ByState[op.State]++
+			case operationRefund:
+				a.RefundsByState[op.State]++
+			}
+			after = op.ID
+		}
+		if err != nil || len(page) < pageOfRecords {
+			return err
+		}
+	}
+}
+
+// auditAmounts sums payments and refunds, and recomputes each payment's reserved amount.
+func (r Reader) auditAmounts(ctx context.Context, a *Audit) error {
+	reserved := map[retryproof.ID]int64{}
+	err := RefundsTable.Each(ctx, r.db, store.List{}, func(refund *Refund) bool {
+		reserved[refund.PaymentID] += refund.reserved()
+		if refund.State == retryproof.StateSucceeded {
+			a.RefundedSum += refund.Amount
+		}
+		return true
+	})
+	if err != nil {
+		return err
+	}
+
+	return PaymentsTable.Each(ctx, r.db, store.List{}, func(p *Payment) bool {
+		if p.State == retryproof.StateSucceeded {
+			a.SucceededSum += p.Amount
+		}
+		if p.Refunded != reserved[p.ID] || p.Refunded > p.Amount {
+			a.WrongRefunded++
+		}
+		return true
+	})
+}
+
+// auditJournal checks that each entry balances and recomputes the merchants' balances.
+func (r Reader) auditJournal(ctx context.Context, a *Audit) error {
+	type account struct{ name, currency string }
+	balances := map[account]int64{}
+
+	ref, entrySums := "", map[string]int64{}
+	endEntry := func() {
+		for _, sum := range entrySums { // order: any nonzero sum is enough
+			if sum != 0 {
+				a.Unbalanced++
+				break
+			}
+		}
+		clear(entrySums)
+	}
+
+	err := ledger.Each(ctx, r.db, func(p ledger.Posting) {
+		if p.Ref != ref {
+			endEntry()
+			ref = p.Ref
+		}
+		entrySums[p.Currency] += p.Amount
+		if !strings.HasPrefix(p.Account, accountMerchant) {
+			return
+		}
+
+		balances[account{p.Account, p.Currency}] += p.Amount
+		if p.Amount < 0 {
+			a.Debits++
+			a.DebitSum -= p.Amount
+		} else if strings.HasPrefix(p.Ref, "pay_") {
+			a.Credits++
+			a.CreditSum += p.Amount
+		}
+	})
+	if err != nil {
+		return err
+	}
+	endEntry()
+
+	return ledger.EachBalance(ctx, r.db, func(p ledger.Posting) {
+		if balances[account{p.Account, p.Currency}] != p.Amount {
+			a.WrongBalance++
+		}
+	})
+}
+
+func (r Reader) auditBacklog(ctx context.Context, a *Audit) error {
+	stats, err := r.client.Stats(ctx)
+	if err != nil {
+		return err
+	}
+	a.OutboxWaiting = stats.OutboxEvents
+	a.OutboxDeadLetters = stats.OutboxDeadLetters
+	a.InboxDeadLetters += stats.InboxDeadLetters
+
+	if a.ClaimsInProgress, err = r.client.CountClaims(ctx); err != nil {
+		return err
+	}
+
+	counts, err := notify.In(r.db).Count(ctx)
+	a.NotificationsPending = counts[notify.Pending]
+	a.NotificationsSent = counts[notify.Sent]
+	a.NotificationsRejected = counts[notify.Rejected]
+	return err
+}
+
+func (r Reader) auditMissingRecords(ctx context.Context, a *Audit) error {
+	for after := retryproof.ID(""); ; {
+		page, err := r.client.Conflicts(ctx, after, pageOfRecords)
+		for _, conflict := range page {
+			if isMissingRecord(conflict) {
+				a.InboxDeadLetters++
+			}
+			after = conflict.ID
+		}
+		if err != nil || len(page) < pageOfRecords {
+			return err
+		}
+	}
+}

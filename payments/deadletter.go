@@ -1,0 +1,137 @@
+package payments
+
+import (
+	"context"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/retryproof/retryproof"
+)
+
+// The kinds of entries in GET /operator/dead-letters.
+const (
+	deadOutbox    = "outbox"    // an event that could not be sent
+	deadInbox     = "inbox"     // a message that could not be applied
+	deadProcessor = "processor" // a charge or refund that only the processor has
+	deadConflict  = "conflict"  // a payment or refund with an open conflict
+)
+
+// deadLetterBody is one entry of the list. It omits the message body, which can be large and
+// contains personal data.
+type deadLetterBody struct {
+	Hop            string    `json:"hop"`
+	ID             string    `json:"id"`    // escaped with retryproof.EscapeID
+	Group          string    `json:"group"` // the merchant
+	Type           string    `json:"type"`
+	Bytes          int       `json:"bytes"`
+	Attempts       int       `json:"attempts"`
+	Reason         string    `json:"reason"`
+	DeadLetteredAt time.Time `json:"dead_lettered_at"`
+}
+
+// maxDeadLetters limits the events, the messages and the conflicts in the list.
+const maxDeadLetters = 200
+
+// listDeadLetters serves GET /operator/dead-letters, oldest first.
+func (s *System) listDeadLetters(r *http.Request, _ string) (any, error) {
+	list := []deadLetterBody{}
+	for _, subscription := range []string{"", subscriptionCredit} {
+		page, err := s.client.DeadLetters(r.Context(), subscription, nil, maxDeadLetters)
+		if err != nil {
+			return nil, err
+		}
+		list = append(list, each(page, s.bodyOfDeadLetter)...)
+	}
+
+	conflicts, err := s.client.Conflicts(r.Context(), "", maxDeadLetters)
+	if err != nil {
+		return nil, err
+	}
+	list = append(list, each(conflicts, bodyOfConflict)...)
+
+	slices.SortStableFunc(list, func(a, b deadLetterBody) int { return a.DeadLetteredAt.Compare(b.DeadLetteredAt) })
+	return map[string]any{"dead_letters": list, "limit": maxDeadLetters}, nil
+}
+
+func (s *System) bodyOfDeadLetter(d retryproof.DeadLetter) deadLetterBody {
+	hop := deadInbox
+	if d.Subscription == "" {
+		hop = deadOutbox
+	}
+	return deadLetterBody{
+		Hop:            hop,
+		ID:             retryproof.EscapeID(strings.TrimPrefix(d.ID, s.reference(""))),
+		Group:          retryproof.EscapeID(d.Message.Group),
+		Type:           retryproof.EscapeID(d.Message.Type),
+		Bytes:          len(d.Message.Body),
+		Attempts:       d.Message.Attempt,
+		Reason:         d.Reason,
+		DeadLetteredAt: d.At,
+	}
+}
+
+func bodyOfConflict(c retryproof.Conflict) deadLetterBody {
+	hop := deadConflict
+	if isMissingRecord(c) {
+		hop = deadProcessor
+	}
+	return deadLetterBody{Hop: hop, ID: string(c.ID), Type: "conflict", Reason: c.Detail, DeadLetteredAt: c.At}
+}
+
+// redrive serves POST /operator/dead-letters/{hop}/{id}/redrive. It returns an event to the outbox,
+// applies a message immediately, or dismisses a conflict. Repeating it is safe and returns 404.
+func (s *System) redrive(r *http.Request, operator string) (any, error) {
+	ctx, hop, id := r.Context(), r.PathValue("hop"), r.PathValue("id")
+
+	var err error
+	switch hop {
+	case deadOutbox:
+		err = s.client.Redrive(ctx, "", id)
+	case deadInbox:
+		err = s.redriveMessage(ctx, id)
+	case deadProcessor, deadConflict:
+		err = s.client.DismissConflict(ctx, retryproof.ID(id), asOperator+operator, "reviewed")
+	default:
+		err = notFound(`hop must be "outbox", "inbox", "processor" or "conflict"`)
+	}
+	if err != nil {
+		return nil, err
+	}
+
+	if hop == deadOutbox || hop == deadInbox {
+		s.annotateRedrive(ctx, id, operator, hop)
+	}
+	s.deps.Metrics.Add("retryproof_redrives_total", 1, "hop", hop)
+	s.deps.Logger.Info("dead letter redriven or dismissed", "by", operator, "hop", hop, "id", id)
+	return map[string]string{"hop": hop, "id": id, "status": "redriven"}, nil
+}
+
+// redriveMessage takes an ID as the list shows it: escaped, and without this installation's prefix.
+func (s *System) redriveMessage(ctx context.Context, listedID string) error {
+	id, _ := retryproof.UnescapeID(listedID)
+	err := s.client.Redrive(ctx, subscriptionCredit, s.reference(retryproof.ID(id)))
+	if isNotFound(err) {
+		err = s.client.Redrive(ctx, subscriptionCredit, id)
+	}
+
+	if retryproof.CodeOf(err) == retryproof.CodeInvalid { // the message is invalid, not the request
+		return invalid("the message still cannot be applied and remains a dead letter: " + err.Error())
+	}
+	return err
+}
+
+// annotateRedrive adds the redrive to the audit trail of the event's payment or refund, if it exists.
+func (s *System) annotateRedrive(ctx context.Context, eventID, operator, hop string) {
+	op := &s.refunds
+	if paymentOf(eventID) != "" {
+		op = &s.charges
+	}
+
+	id := retryproof.ID(strings.TrimSuffix(eventID, ":SUCCEEDED"))
+	err := op.runner.Annotate(ctx, id, asOperator+operator, "redrove the "+hop+" dead letter")
+	if err != nil && !isNotFound(err) {
+		s.deps.Logger.Warn("redrive not added to the audit trail", "id", id, "error", err)
+	}
+}

@@ -1,0 +1,85 @@
+package payments
+
+import (
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/patterns/notify"
+)
+
+// observer converts the library's observations to metrics and hop counters.
+type observer struct{ *System }
+
+// Observe implements retryproof.Observer.
+func (s observer) Observe(o retryproof.Observation) {
+	switch o.Component {
+	case "operation":
+		s.observeOperation(o)
+	case "outbox":
+		s.deps.Metrics.Add("retryproof_outbox_events_total", 1, "result", o.Event)
+		s.countHop(paymentOf(o.ID), hopRelay, sendCounters[o.Event])
+	case "inbox":
+		s.deps.Metrics.Add("retryproof_inbox_messages_total", 1, "result", o.Event)
+		if o.Event != "late" { // a late delivery has already been counted
+			s.countHop(paymentOf(o.ID), hopQueue, "deliveries")
+			s.countHop(paymentOf(o.ID), hopWorker, workerCounters[o.Event])
+		}
+	}
+}
+
+// These map observed events to hop counters. Other events appear only in the metrics.
+var (
+	requestCounters = map[string]struct{ hop, counter string }{
+		"first":       {hopAPI, "first requests"},
+		"replay":      {hopAPI, "retries served"},
+		"pending":     {hopAPI, "retries served"},
+		"in_progress": {hopAPI, "retries served"},
+		"mismatch":    {hopAPI, "mismatches rejected"},
+		"takeover":    {hopAPI, "takeovers"},
+		"fenced":      {hopLedger, "late writes fenced"},
+		"unknown":     {hopPSP, "unknown outcomes"},
+	}
+	sendCounters = map[string]string{
+		"sent":     "sends",
+		"failed":   "failed sends",
+		"skipped":  "duplicates dropped",
+		"rejected": "rejected",
+	}
+	workerCounters = map[string]string{
+		"applied":   "credits",
+		"duplicate": "duplicates dropped",
+	}
+)
+
+func (s *System) observeOperation(o retryproof.Observation) {
+	payment := retryproof.ID(o.ID)
+	requests, recoveries := "retryproof_payments_total", "retryproof_payment_recovery_total"
+	if o.Name == operationRefund {
+		payment = "" // refunds have no hop table
+		requests, recoveries = "retryproof_refunds_total", "retryproof_refund_recovery_total"
+	}
+
+	switch o.Event {
+	case "conflict":
+		s.deps.Metrics.Add("retryproof_psp_conflicts_total", 1)
+	case "stuck":
+		s.deps.Metrics.Add("retryproof_unknown_alerts_total", 1)
+	case "recovery_attempt", "recovered", "still_unknown", "superseded", "resolved":
+		s.deps.Metrics.Add(recoveries, 1, "result", o.Event)
+		s.countHop(payment, hopRecovery, o.Event)
+	default:
+		s.deps.Metrics.Add(requests, 1, "result", o.Event)
+		c := requestCounters[o.Event]
+		s.countHop(payment, c.hop, c.counter)
+	}
+}
+
+func (s *System) observeNotification(event string, n notify.Record) {
+	s.deps.Metrics.Add("retryproof_notifications_total", 1, "result", event)
+	s.countHop(paymentOf(n.EventID), hopPush, sendCounters[event])
+	if event == "rejected" {
+		s.deps.Logger.Warn("notification will not be retried; its row has the reason", "event", n.EventID)
+	}
+}
+
+func (s *System) observeWindow(event string, _ error) {
+	s.deps.Metrics.Add("retryproof_order_window_total", 1, "result", event)
+}

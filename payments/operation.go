@@ -1,0 +1,252 @@
+package payments
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/payments/ledger"
+	"github.com/retryproof/retryproof/store"
+)
+
+// The operations' names are part of the processor's idempotency keys and must never change.
+const (
+	operationCharge = "charge"
+	operationRefund = "refund"
+)
+
+// operation moves money at the processor in one direction. Charges and refunds share this code.
+//
+// The library provides the guarantees: the processor is called only with the derived key, within
+// the lease and the processor's idempotency window, and the row, its postings and its event commit
+// together. A crash before the commit leaves the operation PENDING for a retry or for recovery.
+type operation struct {
+	direction
+	s *System
+
+	// runner's reply is the processor's ID, and its result is the response body.
+	runner *retryproof.Runner[*store.Tx, transfer, string, []byte]
+
+	kind         string // "payment" or "refund"
+	from, to     string // the accounts that a success is posted to
+	eventType    string
+	rejectedCode string // the failure code if the processor rejects the request as invalid
+}
+
+// direction is the part of an operation that differs between charges and refunds.
+type direction interface {
+	// id derives the ID of a request.
+	id(retryproof.Scope) retryproof.ID
+	// save writes the row with the given outcome, or deletes it if the state is empty.
+	save(tx *store.Tx, a retryproof.Attempt, t transfer, o outcome) error
+
+	// send asks the processor to move the money.
+	send(ctx context.Context, key string, t transfer) (record, error)
+	// refresh returns the current state of a record that was not final.
+	refresh(ctx context.Context, t transfer, r record) (record, error)
+	// find searches the processor by the transfer's reference.
+	find(ctx context.Context, t transfer) ([]record, error)
+
+	// listRemote and listLocal return one page of the records created in [from, to).
+	listRemote(ctx context.Context, from, to time.Time, after string) (page []record, next string, err error)
+	listLocal(ctx context.Context, from, to time.Time, after record) ([]record, error)
+}
+
+// recoveryTimeout limits one recovery attempt and is the length of its lease.
+const recoveryTimeout = 15 * time.Second
+
+func (s *System) define(name string, o *operation) (err error) {
+	o.s = s
+	o.runner, err = retryproof.Define(s.client, name, retryproof.Operation[*store.Tx, transfer, string, []byte]{
+		ID:        o.id,
+		Prepare:   o.prepare,
+		Call:      o.call,
+		RetryFor:  s.config.PSPWindow - s.config.PSPWindowMargin,
+		Lookup:    o.lookup,
+		Commit:    o.commit,
+		Abort:     o.abort,
+		Reference: func(ref string) string { return ref },
+		Recovery: retryproof.RecoveryConfig{
+			Interval:    s.config.ResolveEvery,
+			Rate:        s.config.ResolveRate,
+			Timeout:     recoveryTimeout,
+			AlertAfter:  s.config.AlertAfter,
+			SkipPending: s.config.ResolveUnknownOnly,
+		},
+	})
+	return err
+}
+
+func (o *operation) prepare(ctx context.Context, tx *store.Tx, t transfer) error {
+	attempt, _ := retryproof.AttemptFromContext(ctx)
+	return o.save(tx, attempt, t, outcome{state: retryproof.StatePending})
+}
+
+func (o *operation) call(ctx context.Context, key string, t transfer) (string, error) {
+	attempt, _ := retryproof.AttemptFromContext(ctx)
+	if !attempt.Repeat && t.RefundID == "" { // after an earlier attempt the card may be charged
+		if err := o.s.checkOrderWindow(ctx, t); err != nil {
+			return "", err
+		}
+	}
+
+	spanCtx, endSpan := o.s.deps.Tracer.Start(ctx, "processor "+o.kind, t.Trace)
+	r, err := o.send(spanCtx, key, t)
+	endSpan(err)
+	if err == nil && attempt.Repeat && !r.state.Final() {
+		// The processor replays its first response, "processing", whatever has happened since.
+		r, err = o.refresh(ctx, t, r)
+	}
+
+	switch {
+	case err == nil:
+		return o.verify(t, r)
+	case attempt.Repeat:
+		return "", err // a rejected retry proves nothing about the earlier call
+	}
+	return "", o.firstCallError(t, err)
+}
+
+// firstCallError classifies the error of the first call with a key.
+func (o *operation) firstCallError(t transfer, err error) error {
+	if retryproof.OutcomeOf(err) != retryproof.NotDone {
+		o.s.deps.Logger.Info("card processor call has an unknown outcome", o.kind, t.id(), "error", err)
+		return err
+	}
+
+	o.s.deps.Logger.Warn("card processor did not accept the request", o.kind, t.id(), "error", err)
+	if code := retryproof.CodeOf(err); code == retryproof.CodeInvalid || code == retryproof.CodePermanent {
+		return &retryproof.Failure{Code: o.rejectedCode}
+	}
+
+	// NotDone frees the key. Otherwise recovery could charge a buyer who has given up.
+	retryAfter := time.Second
+	if e, ok := errors.AsType[*retryproof.Error](err); ok && e.RetryAfter > 0 {
+		retryAfter = e.RetryAfter
+	}
+	return &retryproof.Error{
+		Outcome:    retryproof.NotDone,
+		Code:       retryproof.CodeUnavailable,
+		Message:    "the card processor is unavailable",
+		Hint:       "no money was moved; retry with the same key",
+		RetryAfter: retryAfter,
+		Err:        err,
+	}
+}
+
+// lookup decides from a search result that has exactly one success, or exactly one record.
+func (o *operation) lookup(ctx context.Context, _ string, t transfer) (string, error) {
+	found, err := o.find(ctx, t)
+	if err != nil {
+		return "", err
+	}
+	succeeded := slices.DeleteFunc(slices.Clone(found), func(r record) bool {
+		return r.state != retryproof.StateSucceeded
+	})
+
+	switch {
+	case len(succeeded) > 1:
+		refs := strings.Join(each(succeeded, func(r record) string { return r.ref }), ", ")
+		detail := fmt.Sprintf("the %s succeeded %d times at the processor: %s", o.kind, len(succeeded), refs)
+		return "", &retryproof.MismatchError{Detail: detail}
+	case len(succeeded) == 1:
+		return o.verify(t, succeeded[0])
+	case len(found) == 1:
+		return o.verify(t, found[0])
+	}
+	return "", fmt.Errorf("the processor lists %d records and no success, which is inconclusive", len(found))
+}
+
+// verify converts the processor's record to a reply, provided that it matches the transfer. It
+// decides what counts as evidence for calls, lookups and webhooks alike.
+func (o *operation) verify(t transfer, r record) (string, error) {
+	var detail string
+	switch format := o.s.deps.Currencies.Format; {
+	case r.reference != o.s.reference(t.id()):
+		detail = fmt.Sprintf("its reference %q does not match this %s", r.reference, o.kind)
+	case r.amount != t.Amount || r.currency != t.Currency:
+		detail = fmt.Sprintf("it is %s for %s, but the %s is for %s",
+			r.state, format(r.amount, r.currency), o.kind, format(t.Amount, t.Currency))
+	default:
+		return r.reply()
+	}
+	return "", &retryproof.MismatchError{Reference: r.ref, Detail: detail}
+}
+
+// reply converts an outcome to the return values of Operation.Call.
+func (o outcome) reply() (string, error) {
+	switch o.state {
+	case retryproof.StateSucceeded:
+		return o.ref, nil
+	case retryproof.StateFailed:
+		return "", &retryproof.Failure{Code: o.code, Reference: o.ref}
+	}
+	return "", fmt.Errorf("%s is still pending at the processor", o.ref)
+}
+
+// commit records a success with its journal entry and event, and returns the response body.
+func (o *operation) commit(ctx context.Context, tx *store.Tx, t transfer, ref string) ([]byte, error) {
+	attempt, _ := retryproof.AttemptFromContext(ctx)
+	success := outcome{state: retryproof.StateSucceeded, ref: ref}
+	if err := o.save(tx, attempt, t, success); err != nil {
+		return nil, err
+	}
+
+	now := o.s.deps.Clock.Now()
+	if err := ledger.Post(tx, entry(string(t.id()), o.from, o.to, t.Amount, t.Currency), now); err != nil {
+		return nil, err
+	}
+
+	event := t.succeededAt(now)
+	err := o.s.client.Publish(ctx, tx, retryproof.Event{
+		ID:    event.id(),
+		Type:  o.eventType,
+		Group: t.MerchantID,
+		Body:  jsonOf(event),
+		At:    now,
+		Trace: t.Trace,
+	})
+	return t.responseBody(success), err
+}
+
+// abort records a failure or a manual void, or deletes the row if the key is being freed.
+func (o *operation) abort(ctx context.Context, tx *store.Tx, t transfer, failure *retryproof.Failure) error {
+	attempt, _ := retryproof.AttemptFromContext(ctx)
+	result := outcome{state: attempt.State}
+	if failure != nil {
+		result.ref, result.code = failure.Reference, failure.Code
+	}
+	return o.save(tx, attempt, t, result)
+}
+
+// resolve records an outcome that an operator or a reconciliation has determined.
+func (o *operation) resolve(ctx context.Context, id retryproof.ID, result outcome, actor, reason string) error {
+	resolution := retryproof.Resolution[string]{
+		State:  result.state,
+		Actor:  actor,
+		Reason: reason,
+	}
+	switch result.state {
+	case retryproof.StateSucceeded:
+		resolution.Reply = result.ref
+	case retryproof.StateFailed:
+		resolution.Failure = &retryproof.Failure{Code: result.code, Reference: result.ref}
+	}
+	return o.runner.Resolve(ctx, id, resolution)
+}
+
+// reference returns the identifier of a payment or refund at the processor. The installation
+// prefix lets several databases share one processor account.
+func (s *System) reference(id retryproof.ID) string { return s.deps.DB.ID().Name(string(id)) }
+
+// currentRow reads the row that save is about to write. A PENDING row is new, so its read is skipped.
+func currentRow[T any](tx *store.Tx, table *store.Table[T], id retryproof.ID, next retryproof.State) *T {
+	if next == retryproof.StatePending {
+		return table.GetFresh(tx, store.S(id))
+	}
+	return table.Get(tx, store.S(id))
+}

@@ -1,0 +1,210 @@
+package payments
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"time"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/payments/ledger"
+	"github.com/retryproof/retryproof/store"
+)
+
+// Reader queries payments, refunds and balances. It needs only the database and never writes.
+type Reader struct {
+	db     store.DB
+	client *retryproof.Client[*store.Tx]
+}
+
+// NewReader returns a Reader for a database with the service's [Tables].
+func NewReader(db store.DB) Reader {
+	client, err := retryproof.New(store.Portable(db), retryproof.Config{Service: serviceName})
+	if err != nil {
+		panic(err) // unreachable: the configuration is constant
+	}
+	return Reader{db, client}
+}
+
+// AnyCaller makes [Reader.Payment] return a payment of any buyer.
+const AnyCaller = ""
+
+var (
+	errPaymentNotFound = notFound("payment not found")
+	errRefundNotFound  = notFound("refund not found")
+)
+
+// Payment returns a payment of the given buyer, or CodeNotFound. Another buyer's payment takes the
+// same reads as a missing one, so that timing does not reveal that it exists. For a key that was
+// voided before its order arrived, it returns a VOID payment without order fields.
+func (r Reader) Payment(ctx context.Context, id retryproof.ID, caller string) (Payment, error) {
+	p, err := PaymentsTable.Find(ctx, r.db, store.S(id))
+	if err != nil {
+		return Payment{}, err
+	}
+	if p == nil || caller != AnyCaller && p.Caller != caller {
+		return r.voidedPayment(ctx, id, caller)
+	}
+
+	p.State, err = r.currentState(ctx, id, p.State)
+	return *p, err
+}
+
+// voidedPayment represents a voided key, which has an operation record but no payments row.
+func (r Reader) voidedPayment(ctx context.Context, id retryproof.ID, caller string) (Payment, error) {
+	op, err := r.client.Record(ctx, id)
+	if err != nil && !isNotFound(err) {
+		return Payment{}, err
+	}
+
+	visible := caller == AnyCaller || op.Scope.Caller == caller
+	if !visible || op.Name != operationCharge || op.State != retryproof.StateVoid {
+		return Payment{}, errPaymentNotFound
+	}
+	return Payment{
+		ID:             id,
+		Installation:   r.db.ID(),
+		Caller:         op.Scope.Caller,
+		IdempotencyKey: op.Scope.Key,
+		State:          op.State,
+		CreatedAt:      op.CreatedAt,
+		UpdatedAt:      op.UpdatedAt,
+	}, nil
+}
+
+// currentState tells UNKNOWN from PENDING, which only the operation's record does. If the operation
+// has ended since the row was read, the state stays PENDING to match the row's other fields.
+func (r Reader) currentState(ctx context.Context, id retryproof.ID, stored retryproof.State) (retryproof.State, error) {
+	if stored.Final() {
+		return stored, nil
+	}
+
+	op, err := r.client.Record(ctx, id)
+	if err != nil && !isNotFound(err) {
+		return stored, err
+	}
+	if op.State == retryproof.StateUnknown {
+		return op.State, nil
+	}
+	return stored, nil
+}
+
+// Query selects payments. Zero fields do not filter.
+type Query struct {
+	// From and To select payments created in [From, To).
+	From, To time.Time
+	// Caller, MerchantID and OrderID together select one order, and Caller alone selects a buyer.
+	// OrderID without Caller, with or without MerchantID, may match several buyers. That result is
+	// a single page that ignores From and To and is not in time order.
+	Caller, MerchantID, OrderID string
+	// Key selects by idempotency key. It cannot be combined with the three fields above.
+	Key string
+	// After is the last payment of the previous page, or zero for the first page.
+	After Payment
+	// Limit is the page size. Required.
+	Limit int
+}
+
+// Payments returns one page of payments, ordered by CreatedAt and ID. Keys that were voided before
+// their order arrived are not listed.
+func (r Reader) Payments(ctx context.Context, q Query) ([]Payment, error) {
+	page, err := r.paymentRows(ctx, q)
+	for i := 0; i < len(page) && err == nil; i++ {
+		page[i].State, err = r.currentState(ctx, page[i].ID, page[i].State)
+	}
+	return page, err
+}
+
+// paymentRows is like Payments, but reports UNKNOWN as PENDING and so needs a single query.
+func (r Reader) paymentRows(ctx context.Context, q Query) ([]Payment, error) {
+	if q.Limit <= 0 {
+		return nil, invalid("payments: Query.Limit must be positive")
+	}
+
+	list := store.List{Index: "created", Limit: q.Limit}
+	switch {
+	case q.OrderID != "" && q.Caller != "":
+		list.Index, list.Prefix = "orders", []store.Value{store.S(q.OrderID), store.S(q.MerchantID), store.S(q.Caller)}
+	case q.OrderID != "":
+		list.Index, list.Prefix = "orders", []store.Value{store.S(q.OrderID)}
+		if q.MerchantID != "" {
+			list.Prefix = append(list.Prefix, store.S(q.MerchantID))
+		}
+		q = Query{} // this prefix is not followed by created_at
+	case q.Key != "":
+		list.Index, list.Prefix = "keys", []store.Value{store.S(q.Key)}
+	case q.Caller != "":
+		list.Index, list.Prefix = "buyers", []store.Value{store.S(q.Caller)}
+	}
+	list.After = position(list.Prefix, q.From, q.After.CreatedAt, q.After.ID)
+
+	rows, err := PaymentsTable.Rows(ctx, r.db, list)
+	var page []Payment
+	for _, p := range rows {
+		if q.To.IsZero() || p.CreatedAt.Before(q.To) {
+			page = append(page, *p)
+		}
+	}
+	return page, err
+}
+
+// position returns where a page starts in an index that ends with created_at: at from, or after
+// the given row if that is later.
+func position(prefix []store.Value, from, afterTime time.Time, afterID retryproof.ID) []store.Value {
+	switch {
+	case afterID != "" && !afterTime.Before(from):
+		return append(slices.Clip(prefix), store.N(afterTime.UnixMicro()), store.S(afterID))
+	case !from.IsZero():
+		return append(slices.Clip(prefix), store.N(from.UnixMicro()-1))
+	}
+	return nil
+}
+
+// refund returns the stored row of a refund, or CodeNotFound.
+func (r Reader) refund(ctx context.Context, id retryproof.ID) (Refund, error) {
+	row, err := RefundsTable.Find(ctx, r.db, store.S(id))
+	if row == nil {
+		return Refund{}, cmp.Or(err, errRefundNotFound)
+	}
+	return *row, nil
+}
+
+// Refunds returns up to 10,000 refunds of a payment, ordered by CreatedAt and ID.
+func (r Reader) Refunds(ctx context.Context, paymentID retryproof.ID) ([]Refund, error) {
+	list := store.List{Index: "payments", Prefix: []store.Value{store.S(paymentID)}, Limit: 10_000}
+	return r.listRefunds(ctx, list, time.Time{})
+}
+
+// RefundsBetween returns up to limit refunds created in [from, to), ordered by CreatedAt and ID.
+// after is the last refund of the previous page, or zero for the first page.
+func (r Reader) RefundsBetween(ctx context.Context, from, to time.Time, after Refund, limit int) ([]Refund, error) {
+	if limit <= 0 {
+		return nil, invalid("payments: the limit must be positive")
+	}
+	list := store.List{Index: "created", After: position(nil, from, after.CreatedAt, after.ID), Limit: limit}
+	return r.listRefunds(ctx, list, to)
+}
+
+func (r Reader) listRefunds(ctx context.Context, list store.List, to time.Time) ([]Refund, error) {
+	rows, err := RefundsTable.Rows(ctx, r.db, list)
+	if err != nil {
+		return nil, err
+	}
+
+	var page []Refund
+	for _, row := range rows {
+		if !to.IsZero() && !row.CreatedAt.Before(to) {
+			break
+		}
+		if row.State, err = r.currentState(ctx, row.ID, row.State); err != nil {
+			return nil, err
+		}
+		page = append(page, *row)
+	}
+	return page, nil
+}
+
+// Balance returns an account's balance in minor units; see [MerchantAccount] and [ledger.Balance].
+func (r Reader) Balance(ctx context.Context, account, currency string) (int64, error) {
+	return ledger.Balance(ctx, r.db, account, currency)
+}

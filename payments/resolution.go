@@ -1,0 +1,138 @@
+package payments
+
+import (
+	"fmt"
+	"io"
+	"net/http"
+	"strings"
+	"unicode"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/idempotency"
+)
+
+// resolutionBody is an operator's manual resolution of an unknown outcome.
+type resolutionBody struct {
+	State     retryproof.State // SUCCEEDED, FAILED or VOID
+	Reference string           // the processor's ID; required for SUCCEEDED
+	Reason    string           // stored in the audit trail
+}
+
+// Size limits of a resolution, in bytes.
+const (
+	maxResolutionBody = 16 << 10
+	maxReason         = 1000
+)
+
+func readResolution(r *http.Request) (resolutionBody, error) {
+	body, err := io.ReadAll(http.MaxBytesReader(nil, r.Body, maxResolutionBody))
+	if err != nil {
+		return resolutionBody{}, retryproof.Reject(retryproof.CodeTooLarge, "the body is truncated or exceeds 16 KiB", nil)
+	}
+	return parseResolution(body)
+}
+
+// parseResolution parses a resolution. The error lists every invalid member.
+func parseResolution(body []byte) (resolutionBody, error) {
+	var v resolutionBody
+	members, err := idempotency.ObjectMembers(body)
+	if err != nil {
+		return v, err
+	}
+
+	var problems []string
+	for _, m := range members {
+		text, isText := m.Text()
+		switch m.Name {
+		case "state":
+			v.State = retryproof.State(text)
+		case "reference":
+			v.Reference = text
+		case "reason":
+			v.Reason = text
+		default:
+			problems = append(problems, fmt.Sprintf("unknown member %q", m.Name))
+			continue
+		}
+		if !isText {
+			problems = append(problems, m.Name+" must be a string")
+		}
+	}
+
+	if problems = append(problems, v.problems()...); len(problems) > 0 {
+		return v, invalid("invalid resolution: " + strings.Join(problems, "; "))
+	}
+	return v, nil
+}
+
+func (v resolutionBody) problems() (problems []string) {
+	switch {
+	case !v.State.Final():
+		problems = append(problems, "state must be SUCCEEDED, FAILED or VOID")
+	case v.State == retryproof.StateSucceeded && v.Reference == "":
+		problems = append(problems, "reference, the processor's charge or refund ID, is required for SUCCEEDED")
+	case v.State == retryproof.StateVoid && v.Reference != "":
+		problems = append(problems, "reference must be empty for VOID")
+	}
+
+	notASCII := func(c rune) bool { return c < ' ' || c > '~' }
+	if len(v.Reference) > MaxFieldBytes || strings.ContainsFunc(v.Reference, notASCII) {
+		problems = append(problems, fmt.Sprintf("reference must be at most %d visible ASCII characters", MaxFieldBytes))
+	}
+
+	control := func(c rune) bool { return unicode.IsControl(c) && c != '\n' }
+	if v.Reason == "" || len(v.Reason) > maxReason || strings.ContainsFunc(v.Reason, control) {
+		problems = append(problems, fmt.Sprintf("reason must be 1 to %d bytes without control characters", maxReason))
+	}
+	return problems
+}
+
+// operationInPath returns the refund in the request's path or, if there is none, the payment.
+func (s *System) operationInPath(r *http.Request) (*operation, retryproof.ID, error) {
+	p, err := s.reader.Payment(r.Context(), retryproof.ID(r.PathValue("id")), AnyCaller)
+	if err != nil || r.PathValue("refund") == "" {
+		return &s.charges, p.ID, err
+	}
+
+	refund, err := s.reader.refund(r.Context(), retryproof.ID(r.PathValue("refund")))
+	if err == nil && refund.PaymentID != p.ID {
+		err = errRefundNotFound
+	}
+	return &s.refunds, refund.ID, err
+}
+
+// resolveManually serves the resolution endpoints and returns the updated payment. If the payment or
+// refund is no longer UNKNOWN, it changes nothing and returns 409 with the current state.
+func (s *System) resolveManually(r *http.Request, operator string) (any, error) {
+	v, err := readResolution(r)
+	if err != nil {
+		return nil, err
+	}
+	op, id, err := s.operationInPath(r)
+	if err != nil {
+		return nil, err
+	}
+
+	result := outcome{state: v.State, ref: v.Reference, code: "operator"}
+	if err := op.resolve(r.Context(), id, result, asOperator+operator, v.Reason); err != nil {
+		return nil, err
+	}
+
+	s.deps.Metrics.Add("retryproof_manual_resolutions_total", 1, "state", string(v.State))
+	s.deps.Logger.Info("outcome resolved manually", "id", id, "state", v.State, "by", operator)
+	return s.operatorView(r)
+}
+
+// recheck schedules an immediate recovery attempt for an UNKNOWN payment or refund.
+func (s *System) recheck(r *http.Request, operator string) (any, error) {
+	op, id, err := s.operationInPath(r)
+	if err != nil {
+		return nil, err
+	}
+	if err := op.runner.RetryNow(r.Context(), id, asOperator+operator); err != nil {
+		return nil, err
+	}
+
+	s.deps.Logger.Info("recovery attempt requested", "id", id, "by", operator)
+	return s.operatorView(r)
+}

@@ -1,0 +1,82 @@
+package payments
+
+import (
+	"errors"
+	"net/http"
+	"time"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/idempotency"
+	"github.com/retryproof/retryproof/store"
+)
+
+// resolveKey voids the request's idempotency key if it has no record, so that a delayed request
+// with that key can never run. It returns the key's ID and state, or CodeInProgress.
+func (o *operation) resolveKey(r *http.Request, endpoint, caller string) (retryproof.Info, error) {
+	key, err := retryproof.KeyFromHeader(r.Header.Values(idempotency.HeaderKey))
+	if err != nil {
+		return retryproof.Info{}, err
+	}
+
+	_, info, err := o.runner.Void(r.Context(), retryproof.Scope{Endpoint: endpoint, Caller: caller, Key: key})
+	if info.State != "" && retryproof.CodeOf(err) != retryproof.CodeInProgress {
+		err = nil // the error only describes the state, such as a decline
+	}
+	return info, err
+}
+
+// errNotReadable is for a key that has a record but no row: it was just released, or the row has not
+// been replicated to this Region. A 404 would wrongly suggest that nothing was charged.
+var errNotReadable = &retryproof.Error{
+	Code:       retryproof.CodeUnknown,
+	Message:    "the record for this key is not readable yet",
+	Hint:       "retry with the same key",
+	RetryAfter: time.Second,
+}
+
+// resolvePayment serves POST /payments/resolve.
+func (s *System) resolvePayment(r *http.Request) (any, error) {
+	caller, err := s.caller(r)
+	if err != nil {
+		return nil, err
+	}
+	info, err := s.charges.resolveKey(r, endpointPayments, caller)
+	if err != nil {
+		return nil, err
+	}
+
+	p, err := PaymentsTable.Find(r.Context(), s.deps.DB, store.S(info.ID))
+	switch {
+	case p == nil && info.State == retryproof.StateVoid:
+		return bodyOf(Payment{ID: info.ID, State: info.State}), nil
+	case p == nil:
+		return nil, errors.Join(errNotReadable, err)
+	case !p.State.Final():
+		return accepted{"/payments/" + string(p.ID), bodyOf(*p)}, nil
+	}
+	return currentPayment{bodyOf(*p), p.Refunded}, nil
+}
+
+// resolveRefund serves POST /payments/{id}/refunds/resolve. A cancellation has no such endpoint,
+// because it has no key; the client retries it instead.
+func (s *System) resolveRefund(r *http.Request) (any, error) {
+	p, who, err := s.authorizedPayment(r)
+	if err != nil {
+		return nil, err
+	}
+	info, err := s.refunds.resolveKey(r, refundEndpoint(r), who.String())
+	if err != nil {
+		return nil, err
+	}
+
+	refund, err := RefundsTable.Find(r.Context(), s.deps.DB, store.S(info.ID))
+	switch {
+	case refund == nil && info.State == retryproof.StateVoid:
+		return bodyOfRefund(Refund{ID: info.ID, State: info.State}), nil
+	case refund == nil:
+		return nil, errors.Join(errNotReadable, err)
+	case !refund.State.Final():
+		return accepted{"/payments/" + string(p.ID) + "/refunds", bodyOfRefund(*refund)}, nil
+	}
+	return bodyOfRefund(*refund), nil
+}

@@ -1,0 +1,151 @@
+package payments
+
+import (
+	"slices"
+	"time"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/patterns/notify"
+	"github.com/retryproof/retryproof/patterns/notify/delivery"
+	"github.com/retryproof/retryproof/patterns/sequence"
+	"github.com/retryproof/retryproof/payments/ledger"
+	"github.com/retryproof/retryproof/store"
+)
+
+// Payment is a row of the payments table.
+type Payment struct {
+	// ID is derived from the buyer and the idempotency key.
+	ID retryproof.ID
+	// Installation identifies the database that holds the payment.
+	Installation retryproof.InstallationID
+	// Caller is the authenticated buyer.
+	Caller         string
+	IdempotencyKey retryproof.Key
+	OrderID        string
+	MerchantID     string
+	// Amount is in minor units of Currency. It is 0 if the key was voided before its order arrived.
+	Amount int64
+	// Currency is an uppercase ISO 4217 code.
+	Currency string
+	// Method is the processor's ID of the payment method.
+	Method string
+	// State is stored as PENDING until it is final. [Reader] also reports UNKNOWN.
+	State retryproof.State
+	// ChargeID is the processor's ID, once it is known.
+	ChargeID string
+	// DeclineCode is the reason for a FAILED payment, such as "insufficient_funds".
+	DeclineCode string
+	// Refunded is the sum of the successful and unresolved refunds. It never exceeds Amount.
+	Refunded int64
+	// Trace is the W3C traceparent of the first request, if any.
+	Trace     string
+	CreatedAt time.Time
+	// UpdatedAt is the time of the last state change.
+	UpdatedAt time.Time
+}
+
+// Key returns the payment's identifier in external systems: Key() is its reference at the
+// processor, and Key("charge") is the idempotency key of its charge.
+func (p Payment) Key(parts ...string) string { return p.Installation.Name(p.ID.Sub(parts...)) }
+
+// neverBegan reports whether the key was voided before its order arrived.
+func (p Payment) neverBegan() bool { return p.State == retryproof.StateVoid && p.Amount == 0 }
+
+// Refund is a row of the refunds table. Fields without a comment are as in [Payment].
+type Refund struct {
+	ID           retryproof.ID
+	Installation retryproof.InstallationID
+	PaymentID    retryproof.ID
+	// Caller requested the refund. It is the buyer, or a name such as "merchant m1" or
+	// "operator alice".
+	Caller   string
+	Amount   int64
+	Currency string
+	State    retryproof.State
+	// RefundID is the processor's ID, once it is known.
+	RefundID string
+	// FailureCode is the reason for a FAILED refund.
+	FailureCode string
+	Trace       string
+	CreatedAt   time.Time
+	UpdatedAt   time.Time
+}
+
+// Key returns the refund's identifier in external systems; see [Payment.Key].
+func (r Refund) Key(parts ...string) string { return r.Installation.Name(r.ID.Sub(parts...)) }
+
+// reserved returns the part of Payment.Refunded that the refund accounts for. r may be nil.
+func (r *Refund) reserved() int64 {
+	if r == nil || r.State == retryproof.StateFailed || r.State == retryproof.StateVoid {
+		return 0
+	}
+	return r.Amount
+}
+
+// PaymentsTable is the payments table. Use it to decode raw rows, and [Reader] for queries.
+var PaymentsTable = store.NewTable("payments", paymentColumns,
+	store.Index{Name: "created", By: []string{"created_at"}},
+	store.Index{Name: "orders", By: []string{"order_id", "merchant_id", "caller", "created_at"}},
+	store.Index{Name: "buyers", By: []string{"caller", "created_at"}},
+	store.Index{Name: "keys", By: []string{"idempotency_key", "created_at"}},
+)
+
+func paymentColumns(p *Payment, c *store.Columns) {
+	store.Text(c, "id", &p.ID)
+	c.Key()
+	c.Installation(&p.Installation)
+	store.Text(c, "idempotency_key", &p.IdempotencyKey)
+	store.Text(c, "caller", &p.Caller)
+	store.Text(c, "order_id", &p.OrderID)
+	store.Text(c, "merchant_id", &p.MerchantID)
+	store.Int(c, "amount", &p.Amount)
+	store.Text(c, "currency", &p.Currency)
+	store.Text(c, "payment_method", &p.Method)
+	store.Text(c, "trace", &p.Trace)
+	c.Time("created_at", &p.CreatedAt)
+
+	c.Changes()
+	store.Text(c, "state", &p.State)
+	store.Text(c, "psp_charge", &p.ChargeID)
+	store.Text(c, "decline_code", &p.DeclineCode)
+	store.Int(c, "refunded", &p.Refunded)
+	c.Time("updated_at", &p.UpdatedAt)
+}
+
+// RefundsTable is the refunds table; see [PaymentsTable].
+var RefundsTable = store.NewTable("refunds", refundColumns,
+	store.Index{Name: "created", By: []string{"created_at"}},
+	store.Index{Name: "payments", By: []string{"payment_id", "created_at"}},
+)
+
+func refundColumns(r *Refund, c *store.Columns) {
+	store.Text(c, "id", &r.ID)
+	c.Key()
+	c.Installation(&r.Installation)
+	store.Text(c, "payment_id", &r.PaymentID)
+	store.Text(c, "caller", &r.Caller)
+	store.Int(c, "amount", &r.Amount)
+	store.Text(c, "currency", &r.Currency)
+	store.Text(c, "trace", &r.Trace)
+	c.Time("created_at", &r.CreatedAt)
+
+	c.Changes()
+	store.Text(c, "state", &r.State)
+	store.Text(c, "psp_refund", &r.RefundID)
+	store.Text(c, "failure_code", &r.FailureCode)
+	c.Time("updated_at", &r.UpdatedAt)
+}
+
+// Tables returns the schemas of every table that the service uses, including the library's.
+func Tables() []*store.Schema { return slices.Concat(serviceTables(), retryproof.Tables()) }
+
+func serviceTables() []*store.Schema {
+	return slices.Concat(
+		[]*store.Schema{PaymentsTable.Schema, RefundsTable.Schema, hopCounts.Schema, recounts.Schema, zones.Schema},
+		ledger.Tables(),
+		notify.Tables(),
+		delivery.Tables(),
+		sequence.Tables(),
+		totals.Schemas(),
+	)
+}
