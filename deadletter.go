@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/retryproof/retryproof/internal/engine"
 	"github.com/retryproof/retryproof/internal/inbox"
 	"github.com/retryproof/retryproof/internal/outbox"
 )
@@ -113,14 +114,19 @@ type Stats struct {
 	OldestEventAt     time.Time // zero if the outbox is empty
 	OutboxDeadLetters int64
 	InboxDeadLetters  int64
+	Conflicts         int64 // open conflicts; see [Client.Conflicts]
 }
 
-// Stats counts waiting events and dead letters.
+// Stats counts waiting events, dead letters and conflicts.
 func (c *Client[Tx]) Stats(ctx context.Context) (Stats, error) {
 	ctx, cancel := c.bound(ctx)
 	defer cancel()
 
 	events, err := outbox.In(c.db).Stats(ctx)
+	if err != nil {
+		return Stats{}, err
+	}
+	conflicts, err := engine.CountConflicts(ctx, c.db, c.config.Service)
 	if err != nil {
 		return Stats{}, err
 	}
@@ -130,5 +136,6 @@ func (c *Client[Tx]) Stats(ctx context.Context) (Stats, error) {
 		OldestEventAt:     events.OldestAt,
 		OutboxDeadLetters: events.Parked,
 		InboxDeadLetters:  messages,
+		Conflicts:         conflicts,
 	}, err
 }

@@ -15,6 +15,7 @@ import (
 // Record is the stored state of one request of an [Operation].
 type Record[In any] struct {
 	ID        ID
+	Name      string // of the operation
 	Scope     Scope
 	State     State
 	Input     In     // zero if the key was voided before any request arrived
@@ -22,17 +23,22 @@ type Record[In any] struct {
 	Attempts  int    // takeovers and recovery attempts so far
 	CreatedAt time.Time
 	UpdatedAt time.Time
+
+	// NextAttemptAt is when recovery is next due. It is set only while the state is UNKNOWN.
+	NextAttemptAt time.Time
 }
 
 func newRecord[In any](g *engine.Guard) (record Record[In], err error) {
 	record = Record[In]{
-		ID:        g.ID,
-		Scope:     g.Scope,
-		State:     State(g.State),
-		Reference: g.Reference,
-		Attempts:  g.Tries,
-		CreatedAt: g.CreatedAt,
-		UpdatedAt: g.UpdatedAt,
+		ID:            g.ID,
+		Name:          g.Name,
+		Scope:         g.Scope,
+		State:         State(g.State),
+		Reference:     g.Reference,
+		Attempts:      g.Tries,
+		CreatedAt:     g.CreatedAt,
+		UpdatedAt:     g.UpdatedAt,
+		NextAttemptAt: g.NextAt,
 	}
 	if g.Input != nil {
 		record.Input, err = decodeInput[In](g.Input)

@@ -22,8 +22,9 @@ type Message struct {
 	Type    string
 	Group   string
 	Body    []byte
-	Trace   string // W3C traceparent
-	Attempt int    // 1 for the first delivery
+	Trace   string    // W3C traceparent
+	Attempt int       // 1 for the first delivery
+	SentAt  time.Time // when the broker accepted it; zero in a [DeadLetter]
 }
 
 func newMessage(m queue.Message, attempt int) Message {
@@ -98,6 +99,7 @@ func (c *Client[Tx]) Subscribe(name string, handle func(ctx context.Context, tx 
 
 	write := func(ctx context.Context, d queue.Delivery) (first bool, err error) {
 		m := newMessage(d.Message, d.Attempt)
+		m.SentAt = d.SentAt
 		err = s.wrap(ctx, m, 0, func(ctx context.Context) (err error) {
 			first, err = c.applyMessage(ctx, name, m, handle)
 			return err

@@ -60,10 +60,16 @@ func (e *Engine) call(ctx context.Context, a *attempt, g Guard, call Call) (Find
 	callCtx, cancel := c.WithTimeout(context.WithoutCancel(ctx), a.until.Sub(c.Now()))
 	defer cancel()
 
-	f, err := call(callCtx, g, a.inherited)
+	// If the process paused after the claim, another owner may be calling by now.
+	f, err := Finding{}, errLeaseExpired
+	if !clock.TooLate(a.until, c.Now()) {
+		f, err = call(callCtx, g, a.inherited)
+	}
 	returned = true
 	return f, err
 }
+
+var errLeaseExpired = errors.New("the lease expired before the call could start")
 
 // fail ends an attempt whose call returned no result.
 func (e *Engine) fail(ctx context.Context, a *attempt, cause error) (Decision, error) {

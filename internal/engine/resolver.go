@@ -184,6 +184,10 @@ func (r *Resolver) Resolve(ctx context.Context, id core.ID, f Finding, by, reaso
 	if !s.landed(out.Guard) {
 		return notUnknown(out.Guard)
 	}
+	if g := out.Guard; f.Reference != "" && f.Reference != g.Reference {
+		message := fmt.Sprintf("the operation is already %s with reference %q; nothing was changed", g.State, g.Reference)
+		return core.Reject(core.CodeStateChanged, message, nil)
+	}
 
 	if out.Moved {
 		e.observe(ObservedResolved, id)

@@ -1,0 +1,70 @@
+package engine
+
+import (
+	"context"
+
+	"github.com/retryproof/retryproof/internal/core"
+	"github.com/retryproof/retryproof/store"
+)
+
+// FindGuard returns a guard of any operation of the service, or nil.
+func FindGuard(ctx context.Context, db store.DB, service string, id core.ID) (*Guard, error) {
+	row, err := guards.Find(ctx, db, store.S(id))
+	if row == nil || row.guard.Service != service {
+		return nil, err
+	}
+	return &row.guard, nil
+}
+
+// EachGuard calls f for the service's guards with IDs greater than after, until f returns false.
+func EachGuard(ctx context.Context, db store.DB, service string, after core.ID, f func(*Guard) bool) error {
+	var list store.List
+	if after != "" {
+		list.After = []store.Value{store.S(after)}
+	}
+	return guards.Each(ctx, db, list, func(row *guardRow) bool {
+		return row.guard.Service != service || f(&row.guard)
+	})
+}
+
+// CountClaims counts the claims that are in progress.
+func CountClaims(ctx context.Context, db store.DB) (n int64, err error) {
+	err = claims.Each(ctx, db, store.List{Index: "prune"}, func(row *claimRow) bool {
+		if row.claim.State == InProgress {
+			n++
+		}
+		return true
+	})
+	return n, err
+}
+
+// CountConflicts counts the open conflicts of a service.
+func CountConflicts(ctx context.Context, db store.DB, service string) (n int64, err error) {
+	err = conflicts.Each(ctx, db, store.List{Prefix: []store.Value{store.S(service)}}, func(*Conflict) bool {
+		n++
+		return true
+	})
+	return n, err
+}
+
+// AddConflict opens a conflict and reports whether it is new. If the operation exists, e joins its
+// audit trail and deduplicates the conflict. Otherwise only an open conflict does.
+func AddConflict(ctx context.Context, db store.DB, service string, id core.ID, e *Evidence) (bool, error) {
+	return store.UpdateResult(ctx, store.Named(db, "conflict.record"), e.At, func(tx *store.Tx) (bool, error) {
+		conflict := Conflict{Service: service, ID: id, Detail: e.Detail, At: e.At}
+		isNew := conflicts.Get(tx, store.S(service), store.S(id)) == nil
+
+		if row := guards.Get(tx, store.S(id)); row != nil && row.guard.Service == service {
+			conflict.Operation = row.guard.Name
+			if isNew = addEvidence(tx, id, e); isNew {
+				row.noted = true
+				guards.Put(tx, row)
+			}
+		}
+
+		if isNew {
+			conflicts.Put(tx, &conflict)
+		}
+		return isNew, nil
+	}, conflicts.At(store.S(service), store.S(id)), guards.At(store.S(id)))
+}
