@@ -26,7 +26,7 @@ func (s *System) defineCharge() error {
 }
 
 // decodePayment validates a POST /payments request before its key is claimed.
-func (s *System) decodePayment(r *http.Request, body []byte, scope retryproof.Scope) (transfer, error) {
+func (s *System) decodePayment(r *http.Request, scope retryproof.Scope, body []byte) (transfer, error) {
 	if r.URL.RawQuery != "" {
 		// Query parameters are not fingerprinted, so a retry could change them unnoticed.
 		return transfer{}, invalid("POST /payments does not accept query parameters")

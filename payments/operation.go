@@ -43,8 +43,11 @@ type direction interface {
 	id(retryproof.Scope) retryproof.ID
 	// save writes the row with the given outcome, or deletes it if the state is empty.
 	save(tx *store.Tx, a retryproof.Attempt, t transfer, o outcome) error
+	// describeOutcome explains a final outcome to a client that has reused its key. It returns ""
+	// if the row cannot be read.
+	describeOutcome(ctx context.Context, id retryproof.ID) string
 
-	// send asks the processor to move the money.
+	// send calls the processor to move the money.
 	send(ctx context.Context, key string, t transfer) (record, error)
 	// refresh returns the current state of a record that was not final.
 	refresh(ctx context.Context, t transfer, r record) (record, error)

@@ -49,7 +49,7 @@ func refundEndpoint(r *http.Request) string {
 func isCancel(r *http.Request) bool { return strings.HasSuffix(r.Pattern, "/cancel") }
 
 // decodeRefund authorizes and validates a refund or cancellation before its key is claimed.
-func (s *System) decodeRefund(r *http.Request, body []byte, scope retryproof.Scope) (transfer, error) {
+func (s *System) decodeRefund(r *http.Request, scope retryproof.Scope, body []byte) (transfer, error) {
 	if r.URL.RawQuery != "" {
 		// Query parameters are not fingerprinted, so a retry could change them unnoticed.
 		return transfer{}, invalid("a refund does not accept query parameters")

@@ -11,13 +11,17 @@ import (
 
 // routes builds the HTTP API.
 func (s *System) routes() http.Handler {
+	paymentScope := idempotency.WithEndpoint(func(*http.Request) string { return endpointPayments })
+	refundScope := idempotency.WithEndpoint(refundEndpoint)
+	cancelKey := idempotency.WithKey(func(*http.Request, []byte) (string, error) { return keyOfCancel, nil })
+
 	m := http.NewServeMux()
 	for pattern, serve := range map[string]http.Handler{ // order: irrelevant to the mux
-		"POST /payments":                      s.charges.handler,
+		"POST /payments":                      s.charges.serve(s.caller, s.decodePayment, paymentScope),
 		"POST /webhooks/psp":                  endpoint(s.webhook),
 		"POST /payments/resolve":              endpoint(s.resolvePayment),
-		"POST /payments/{id}/refunds":         s.refunds.handler,
-		"POST /payments/{id}/cancel":          http.HandlerFunc(s.cancel),
+		"POST /payments/{id}/refunds":         s.refunds.serve(s.refunder, s.decodeRefund, refundScope),
+		"POST /payments/{id}/cancel":          s.refunds.serve(s.refunder, s.decodeRefund, refundScope, cancelKey),
 		"POST /payments/{id}/refunds/resolve": endpoint(s.resolveRefund),
 		"GET /payments/{id}/refunds":          endpoint(s.showRefunds),
 		"GET /payments/{id}":                  endpoint(s.showPayment),
