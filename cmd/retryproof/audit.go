@@ -5,9 +5,9 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/cmd/retryproof/internal/cli"
 	"github.com/retryproof/retryproof/cmd/retryproof/internal/open"
-	"github.com/retryproof/retryproof/internal/effect"
 	"github.com/retryproof/retryproof/payments"
 )
 
@@ -68,7 +68,7 @@ func (c *auditCommand) Run(ctx context.Context, out cli.Output) error {
 	}
 	defer func() { _ = store.Close() }()
 
-	a, err := payments.In(store.DB).Ledger.Audit(ctx)
+	a, err := payments.NewReader(store.DB).Audit(ctx)
 	if err != nil {
 		return fmt.Errorf("audit: %w", err)
 	}
@@ -92,8 +92,8 @@ func report(a payments.Audit) auditReport {
 		Credits:               a.Credits,
 		CreditSum:             a.CreditSum,
 		Unbalanced:            a.Unbalanced,
-		Refunds:               a.RefundsByState[effect.Succeeded],
-		RefundsOpen:           a.RefundsByState[effect.Pending] + a.RefundsByState[effect.Unknown],
+		Refunds:               a.RefundsByState[retryproof.StateSucceeded],
+		RefundsOpen:           a.RefundsByState[retryproof.StatePending] + a.RefundsByState[retryproof.StateUnknown],
 		RefundedSum:           a.RefundedSum,
 		Debits:                a.Debits,
 		DebitSum:              a.DebitSum,
@@ -109,9 +109,13 @@ func report(a payments.Audit) auditReport {
 		Disagreements:         []string{},
 	}
 
-	r.Payments.Pending, r.Payments.Unknown = a.ByState[effect.Pending], a.ByState[effect.Unknown]
-	r.Payments.Succeeded, r.Payments.Failed, r.Payments.Void = a.ByState[effect.Succeeded], a.ByState[effect.Failed], a.ByState[effect.Void]
-	r.Outstanding.Credits, r.Outstanding.Debits = max(r.Payments.Succeeded-r.Credits, 0), max(r.Refunds-r.Debits, 0)
+	r.Payments.Pending = a.ByState[retryproof.StatePending]
+	r.Payments.Unknown = a.ByState[retryproof.StateUnknown]
+	r.Payments.Succeeded = a.ByState[retryproof.StateSucceeded]
+	r.Payments.Failed = a.ByState[retryproof.StateFailed]
+	r.Payments.Void = a.ByState[retryproof.StateVoid]
+	r.Outstanding.Credits = max(r.Payments.Succeeded-r.Credits, 0)
+	r.Outstanding.Debits = max(r.Refunds-r.Debits, 0)
 	disagree := func(when bool, format string, args ...any) {
 		if when {
 			r.Disagreements = append(r.Disagreements, fmt.Sprintf(format, args...))

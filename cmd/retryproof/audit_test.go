@@ -5,17 +5,17 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/cmd/retryproof/internal/cli"
-	"github.com/retryproof/retryproof/internal/effect"
 	"github.com/retryproof/retryproof/payments"
 )
 
 func TestAudit_ReportsOutstandingCreditsAndDebits(t *testing.T) {
 	t.Parallel()
 	for want, a := range map[string]payments.Audit{
-		"1 credit outstanding: its event is in the queue, or was lost\n": {ByState: map[effect.State]int64{effect.Succeeded: 1}},
+		"1 credit outstanding: its event is in the queue, or was lost\n": {ByState: map[retryproof.State]int64{retryproof.StateSucceeded: 1}},
 		"2 debits outstanding: their events are in the outbox, dead-lettered by a relay, in the queue, or were lost\n": {
-			RefundsByState:    map[effect.State]int64{effect.Succeeded: 2},
+			RefundsByState:    map[retryproof.State]int64{retryproof.StateSucceeded: 2},
 			OutboxWaiting:     1,
 			OutboxDeadLetters: 1,
 		},
@@ -30,7 +30,7 @@ func TestAudit_ReportsOutstandingCreditsAndDebits(t *testing.T) {
 	}
 
 	if r := report(payments.Audit{
-		ByState:               map[effect.State]int64{effect.Succeeded: 3},
+		ByState:               map[retryproof.State]int64{retryproof.StateSucceeded: 3},
 		Credits:               3,
 		NotificationsSent:     1,
 		NotificationsPending:  1,

@@ -18,8 +18,6 @@ import (
 	"github.com/retryproof/retryproof/clock/clocktest"
 	"github.com/retryproof/retryproof/cmd/retryproof/internal/clitest"
 	"github.com/retryproof/retryproof/idempotency"
-	"github.com/retryproof/retryproof/internal/effect"
-	"github.com/retryproof/retryproof/internal/inbox"
 	"github.com/retryproof/retryproof/internal/testservice"
 	"github.com/retryproof/retryproof/patterns/push"
 	"github.com/retryproof/retryproof/payments"
@@ -93,7 +91,11 @@ func (p *scriptedProvider) Find(context.Context, string) ([]psp.Charge, error) {
 func (p *scriptedProvider) Refund(_ context.Context, r psp.RefundRequest) (psp.Refund, error) {
 	p.refunded = append(p.refunded, r.ChargeID)
 	got := p.refund
-	got.Reference, got.Payment, got.ChargeID, got.Amount, got.Currency = r.Reference, r.Payment, r.ChargeID, r.Amount, r.Currency
+	got.Reference = r.Reference
+	got.Payment = r.Payment
+	got.ChargeID = r.ChargeID
+	got.Amount = r.Amount
+	got.Currency = r.Currency
 	return got, nil
 }
 
@@ -119,24 +121,23 @@ type inputRig struct {
 	clock  *clocktest.Clock
 	queue  *queuememory.Queue
 	system *payments.System
-	stores payments.Stores
 }
 
-func newInputRig(t *testing.T, stores payments.Stores, p *scriptedProvider) *inputRig {
+func newInputRig(t *testing.T, db store.DB, p *scriptedProvider) *inputRig {
 	t.Helper()
-	r := &inputRig{clock: clocktest.New(textsStart), stores: stores}
+	r := &inputRig{clock: clocktest.New(textsStart)}
 	var err error
 	if r.queue, err = queuememory.New(r.clock, queuememory.Config{}); err != nil {
 		t.Fatal(err)
 	}
 
 	r.system, err = payments.New(payments.Deps{
-		Store:        stores,
+		DB:           db,
 		Queue:        r.queue,
 		PSP:          p,
 		Push:         p,
 		Clock:        r.clock,
-		Log:          slog.New(slog.DiscardHandler),
+		Logger:       slog.New(slog.DiscardHandler),
 		Authenticate: func(token string) (string, bool) { return token, token != "" },
 	}, payments.Config{})
 	if err != nil {
@@ -223,7 +224,7 @@ func FuzzProviderStrings_StoredIdentically(f *testing.F) {
 				p.charge.State = psp.Succeeded
 			}
 
-			r := newInputRig(t, payments.In(s), p)
+			r := newInputRig(t, s, p)
 			order := `{"order_id":"` + key + `","amount":3000,"currency":"USD","payment_method":"pm_1","merchant_id":"m1"}`
 			first := r.send(http.MethodPost, "/payments", key, order)
 			if want := map[bool]string{true: "201", false: "402"}[succeeds]; !strings.HasPrefix(first, want) {
@@ -285,18 +286,19 @@ func FuzzMessage_AppliedOrDeadLettered(f *testing.F) {
 		key := fmt.Sprintf("key-%d", runs.Add(1))
 		deadLetters := map[string]string{}
 		for name, one := range stores { // order: independent
-			s := payments.In(one)
+			r := newInputRig(t, one, &scriptedProvider{charge: psp.Charge{ID: "ch_1", State: psp.Succeeded}})
+			client := r.system.Client()
+
 			// Remove any dead letter with this ID left by an earlier input.
-			if _, err := s.ParkedMessages.Unpark(t.Context(), inbox.DeadLetterKey{Consumer: "merchant-credit", ID: id}); err != nil {
+			err := client.Discard(t.Context(), "merchant-credit", id)
+			if err != nil && retryproof.CodeOf(err) != retryproof.CodeNotFound {
 				t.Fatal(err)
 			}
-
-			before, err := s.ParkedMessages.CountDeadLetters(t.Context(), "")
+			before, err := client.Stats(t.Context())
 			if err != nil {
 				t.Fatal(err)
 			}
 
-			r := newInputRig(t, s, &scriptedProvider{charge: psp.Charge{ID: "ch_1", State: psp.Succeeded}})
 			if err := r.queue.Send(t.Context(), queue.Message{ID: id, Group: key, Type: kind, Body: body}); err != nil {
 				return // too large for a queue
 			}
@@ -308,16 +310,16 @@ func FuzzMessage_AppliedOrDeadLettered(f *testing.F) {
 			}
 
 			r.drain(t, 15*time.Minute)
-			if balance, err := s.Ledger.Balance(t.Context(), payments.MerchantAccount(key), "USD"); balance != 3000 || err != nil {
+			if balance, err := payments.NewReader(one).Balance(t.Context(), payments.MerchantAccount(key), "USD"); balance != 3000 || err != nil {
 				t.Errorf("%s: the next credit: got %d, %v, want 3000", name, balance, err)
 			}
 
-			after, err := s.ParkedMessages.CountDeadLetters(t.Context(), "")
+			after, err := client.Stats(t.Context())
 			if err != nil {
 				t.Fatal(err)
 			}
 
-			deadLetters[name] = fmt.Sprint(after - before)
+			deadLetters[name] = fmt.Sprint(after.InboxDeadLetters - before.InboxDeadLetters)
 		}
 
 		assertSame(t, "dead-letters", deadLetters)
@@ -331,15 +333,7 @@ func FuzzRequest_DeduplicatedOrRejected(f *testing.F) {
 	f.Add("/x%00?a=%ff", "u1", "\x00", "X-A", "\xff")
 	f.Add("/x", "u\x00", "\xff", "X-\xff", "b\x00")
 	f.Add("/"+strings.Repeat("%20", 800), "u1", "", "X-A", "\xe9")
-	engines := map[string]*effect.Engine{}
-	for name, s := range everyStore(f) { // order: independent
-		engine, err := effect.New(effect.In(s), effect.Config{})
-		if err != nil {
-			f.Fatal(err)
-		}
-		engines[name] = engine
-	}
-
+	stores := everyStore(f)
 	f.Fuzz(func(t *testing.T, path, caller, resp, header, value string) {
 		if caller == "" {
 			return // unauthenticated
@@ -352,9 +346,15 @@ func FuzzRequest_DeduplicatedOrRejected(f *testing.F) {
 		}
 
 		got := map[string]string{}
-		for name, engine := range engines { // order: independent
-			keyed, err := idempotency.NewMiddleware(engine,
-				idempotency.Config{Caller: func(*http.Request) (string, error) { return caller, nil }})
+		for name, db := range stores { // order: independent
+			client, err := retryproof.New(store.Portable(db), retryproof.Config{Service: "test"})
+			if err != nil {
+				t.Fatal(err)
+			}
+			keys := idempotency.New(client, idempotency.Config{
+				Caller: func(*http.Request) (string, error) { return caller, nil },
+			})
+			keyed, err := keys.Middleware("echo", idempotency.External{})
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -19,6 +19,7 @@ import (
 	"github.com/retryproof/retryproof/payments"
 	pspemulator "github.com/retryproof/retryproof/payments/psp/emulator"
 	queuememory "github.com/retryproof/retryproof/queue/memory"
+	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/memory"
 	"github.com/retryproof/retryproof/store/postgres"
 	"github.com/retryproof/retryproof/store/sqlite"
@@ -65,18 +66,18 @@ type shop struct {
 	logs   strings.Builder
 }
 
-func (m *sharedProviders) shop(stores payments.Stores) *shop {
+func (m *sharedProviders) shop(db store.DB) *shop {
 	m.t.Helper()
 	s := &shop{sharedProviders: m}
 	var err error
 	s.system, err = payments.New(payments.Deps{
-		Store:        stores,
+		DB:           db,
 		Queue:        m.queue,
 		PSP:          pspemulator.Direct{Core: m.core},
 		Lister:       pspemulator.Direct{Core: m.core},
 		Push:         m.phones,
 		Clock:        m.clock,
-		Log:          slog.New(slog.NewTextHandler(&s.logs, nil)),
+		Logger:       slog.New(slog.NewTextHandler(&s.logs, nil)),
 		Authenticate: func(token string) (string, bool) { return token, true },
 		Operator:     func(token string) (string, bool) { return token, token == "olga" },
 	}, payments.Config{BuyerRefunds: time.Hour})
@@ -147,13 +148,13 @@ func (sameID) Uint64() uint64 { return 1 }
 
 // onEveryStore runs f for each driver. Its callback opens an empty database with an ID drawn from
 // r.
-func onEveryStore(t *testing.T, f func(t *testing.T, ledger func(r entropy.Source) payments.Stores)) {
+func onEveryStore(t *testing.T, f func(t *testing.T, ledger func(r entropy.Source) store.DB)) {
 	t.Parallel()
-	for name, open := range map[string]func(t *testing.T, r entropy.Source) (payments.Stores, func() error, error){
-		"memory": func(_ *testing.T, r entropy.Source) (payments.Stores, func() error, error) {
-			return payments.In(memory.NewFrom(r)), func() error { return nil }, nil
+	for name, open := range map[string]func(t *testing.T, r entropy.Source) (store.DB, func() error, error){
+		"memory": func(_ *testing.T, r entropy.Source) (store.DB, func() error, error) {
+			return memory.NewFrom(r), func() error { return nil }, nil
 		},
-		"sqlite": func(t *testing.T, r entropy.Source) (payments.Stores, func() error, error) {
+		"sqlite": func(t *testing.T, r entropy.Source) (store.DB, func() error, error) {
 			s, err := sqlite.Open(t.Context(), sqlite.Config{
 				Path:    filepath.Join(t.TempDir(), "ledger.db"),
 				Tables:  payments.Tables(),
@@ -161,11 +162,11 @@ func onEveryStore(t *testing.T, f func(t *testing.T, ledger func(r entropy.Sourc
 				Rand:    r,
 			})
 			if err != nil {
-				return payments.Stores{}, nil, err
+				return nil, nil, err
 			}
-			return payments.In(s), s.Close, nil
+			return s, s.Close, nil
 		},
-		"postgres": func(t *testing.T, r entropy.Source) (payments.Stores, func() error, error) {
+		"postgres": func(t *testing.T, r entropy.Source) (store.DB, func() error, error) {
 			s, err := postgres.Open(t.Context(), postgres.Config{
 				URL:     clitest.FreshDatabase(t),
 				Tables:  payments.Tables(),
@@ -173,20 +174,20 @@ func onEveryStore(t *testing.T, f func(t *testing.T, ledger func(r entropy.Sourc
 				Rand:    r,
 			})
 			if err != nil {
-				return payments.Stores{}, nil, err
+				return nil, nil, err
 			}
-			return payments.In(s), s.Close, nil
+			return s, s.Close, nil
 		},
 	} {
 		t.Run("store="+name, func(t *testing.T) {
 			t.Parallel()
-			f(t, func(r entropy.Source) payments.Stores {
-				stores, closeStore, err := open(t, r)
+			f(t, func(r entropy.Source) store.DB {
+				db, closeStore, err := open(t, r)
 				if err != nil {
 					t.Fatal(err)
 				}
 				t.Cleanup(func() { _ = closeStore() })
-				return stores
+				return db
 			})
 		})
 	}
@@ -194,7 +195,7 @@ func onEveryStore(t *testing.T, f func(t *testing.T, ledger func(r entropy.Sourc
 
 // The same buyer, key and order in two installations are two payments, also for the providers.
 func TestInstallations_ShareProviderAndQueue(t *testing.T) {
-	onEveryStore(t, func(t *testing.T, ledger func(entropy.Source) payments.Stores) {
+	onEveryStore(t, func(t *testing.T, ledger func(entropy.Source) store.DB) {
 		m := newSharedProviders(t)
 		a, b := m.shop(ledger(entropy.System())), m.shop(ledger(entropy.System()))
 		path := a.pay()
@@ -237,7 +238,7 @@ func TestInstallations_ShareProviderAndQueue(t *testing.T) {
 
 		r, err := b.system.Reconcile(t.Context(), "operator", m.clock.Now().Add(-time.Hour),
 			m.clock.Now().Add(time.Hour), reconcile.Config{})
-		if err != nil || r.Payments.Open() || r.Refunds.Open() || r.Elsewhere != 2 {
+		if err != nil || r.Payments.Open() || r.Refunds.Open() || r.OtherInstallations != 2 {
 			t.Errorf("got %+v, %v, want no difference, and the other's charge and refund left out", r, err)
 		}
 	})
@@ -246,7 +247,7 @@ func TestInstallations_ShareProviderAndQueue(t *testing.T) {
 // A restored database keeps its installation ID, so retries are still deduplicated by the provider,
 // and charges made since the backup are reported to an operator.
 func TestInstallations_RestoreFromBackupIsDetected(t *testing.T) {
-	onEveryStore(t, func(t *testing.T, ledger func(entropy.Source) payments.Stores) {
+	onEveryStore(t, func(t *testing.T, ledger func(entropy.Source) store.DB) {
 		m := newSharedProviders(t)
 		path := m.shop(ledger(sameID{})).pay()
 		back := m.shop(ledger(sameID{})) // an older backup

@@ -65,6 +65,7 @@ func TestUsage_ErrorIsOneLineWithHint(t *testing.T) {
 			"https",
 		},
 		{serve("--keys", "etcd://u:hunter2@h/x"), "etcd:"},
+		{proxy("GET /orders"), "safe method"},
 		{proxy("orders"), "a method and a path"},
 		{proxy("POST /{"), `--route "POST /{"`},
 		{proxy("POST /orders => GET /orders"), "a lookup with {key}"},
@@ -198,7 +199,7 @@ func TestVersion_PrintsBuildInfo(t *testing.T) {
 func TestBench_RunsEveryBenchmark(t *testing.T) {
 	t.Parallel()
 	for _, what := range []string{
-		"payments", "operations", "duplicates", "replays", "relay", "inbox", "dedup",
+		"payments", "once", "operations", "duplicates", "replays", "relay", "inbox", "dedup",
 		"workers",
 	} {
 		for _, store := range []string{"memory", ""} {

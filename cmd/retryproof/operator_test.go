@@ -2,6 +2,7 @@ package main
 
 import (
 	"bytes"
+	"context"
 	"encoding/json"
 	"fmt"
 	"net/http"
@@ -10,14 +11,16 @@ import (
 	"regexp"
 	"strings"
 	"testing"
-	"time"
 	"unicode"
 
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/clock"
+	"github.com/retryproof/retryproof/cmd/retryproof/internal/open"
 	"github.com/retryproof/retryproof/cmd/retryproof/internal/operator"
-	"github.com/retryproof/retryproof/internal/inbox"
 	"github.com/retryproof/retryproof/payments"
 	"github.com/retryproof/retryproof/queue"
-	"github.com/retryproof/retryproof/store/sqlite"
+	"github.com/retryproof/retryproof/queue/memory"
+	"github.com/retryproof/retryproof/store"
 )
 
 // operate runs an operator subcommand against the server.
@@ -216,36 +219,42 @@ func TestOperator_DoesNotFollowRedirects(t *testing.T) {
 	}
 }
 
-func TestOperator_ListsAndRedrivesDeadLetters(t *testing.T) {
-	t.Setenv(operator.TokenVariable, "demo-operator")
-	dir := t.TempDir()
-	store, err := sqlite.Open(t.Context(), sqlite.Config{
-		Path:    filepath.Join(dir, "ledger.db"),
-		Tables:  payments.Tables(),
-		Migrate: true,
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
-
-	body := `{"payment_id":"pay_old","caller":"u1","order_id":"41","merchant_id":"m2","amount":700,"currency":"USD"}`
-	for id, text := range map[string]string{"pay_old:SUCCEEDED": body, "pay_bad:SUCCEEDED": `{"payment_id":`} { // order: independent
-		_, err := inbox.In(store).Park(t.Context(), inbox.Parked{
-			Consumer:       "merchant-credit",
-			Attempts:       20,
-			Reason:         "a fault\nof an old version",
-			SentAt:         time.Unix(1, 0),
-			DeadLetteredAt: time.Unix(2, 0),
-			Message:        queue.Message{ID: id, Group: "m2", Type: "payment.succeeded", Body: []byte(text)},
-		})
+// seedDeadLetters acts as a faulty earlier release that dead-letters a valid and a malformed event.
+func seedDeadLetters(t *testing.T, dir string) {
+	t.Helper()
+	must := func(err error) {
+		t.Helper()
 		if err != nil {
 			t.Fatal(err)
 		}
 	}
 
-	if err := store.Close(); err != nil {
-		t.Fatal(err)
+	db, err := open.Store(t.Context(), "sqlite:"+filepath.Join(dir, "ledger.db"), payments.Tables(), open.MigrateSchema)
+	must(err)
+	q, err := memory.New(clock.System(), memory.Config{})
+	must(err)
+	client, err := retryproof.New(store.Portable(db.DB), retryproof.Config{Service: "payments", Queue: q})
+	must(err)
+	must(client.Subscribe("merchant-credit", func(context.Context, *store.Tx, retryproof.Message) error {
+		return retryproof.Reject(retryproof.CodePermanent, "a fault\nof an old version", nil)
+	}))
+
+	for id, body := range map[string]string{ // order: independent
+		"pay_old:SUCCEEDED": `{"payment_id":"pay_old","caller":"u1","order_id":"41","merchant_id":"m2","amount":700,"currency":"USD"}`,
+		"pay_bad:SUCCEEDED": `{"payment_id":`,
+	} {
+		must(q.Send(t.Context(), queue.Message{ID: id, Group: "m2", Type: "payment.succeeded", Body: []byte(body)}))
+		for _, task := range client.Tasks() {
+			_, _ = task.RunOnce(t.Context()) // the handler fails on purpose
+		}
 	}
+	must(db.Close())
+}
+
+func TestOperator_ListsAndRedrivesDeadLetters(t *testing.T) {
+	t.Setenv(operator.TokenVariable, "demo-operator")
+	dir := t.TempDir()
+	seedDeadLetters(t, dir)
 
 	s := startServe(t, dir)
 	if code, out, _ := s.operate("dead-letters"); code != exitOK ||

@@ -194,7 +194,7 @@ func TestProxy_LostResponseFollowsRoutePolicy(t *testing.T) {
 		orders         int
 		secondContains string
 	}{
-		{"POST /orders", 503, 202, 1, "UNKNOWN"},
+		{"POST /orders", 503, 503, 1, `"code":"unknown"`},
 		{"POST /orders => rerun", 503, 201, 2, `"id":2`}, // rerun trusts the upstream, which here ignores the key
 		{"POST /orders => GET /orders?key={key} $.orders[0]", 200, 200, 1, `"id":1`},
 		{"POST /orders => GET /orders?key={key}", 200, 200, 1, `"id":1`},

@@ -20,7 +20,8 @@ func (*versionCommand) Run(out cli.Output) error {
 // versionText formats the module version, VCS revision and Go version on one line, omitting any
 // that the build did not record.
 func versionText(info *debug.BuildInfo, ok bool) string {
-	text, platform := "retryproof (devel)", runtime.Version()+" "+runtime.GOOS+"/"+runtime.GOARCH
+	text := "retryproof (devel)"
+	platform := runtime.Version() + " " + runtime.GOOS + "/" + runtime.GOARCH
 	if !ok {
 		return text + ", " + platform
 	}

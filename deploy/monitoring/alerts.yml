@@ -36,7 +36,7 @@ groups:
           runbook_url: docs/runbooks/RetryproofConflict.md
 
       - alert: RetryproofParked
-        expr: retryproof_outbox_dead_letters > 0 or retryproof_inbox_dead_letters > 0
+        expr: retryproof_outbox_dead_letters > 0 or retryproof_inbox_dead_letters > 0 or retryproof_conflicts > 0
         for: 5m
         labels: {severity: ticket}
         annotations:

@@ -246,10 +246,16 @@ func TestReport_FindsEachUnsafeSetting(t *testing.T) {
 			"14d ≥ 14d",
 		},
 		"no takeover": {func(c *check.Config) {
-			c.PSP, c.Resolver, c.Server.ResponseTTL, c.Server.Lease = nil, nil, deadline.Forever, deadline.Forever
+			c.PSP = nil
+			c.Resolver = nil
+			c.Server.ResponseTTL = deadline.Forever
+			c.Server.Lease = deadline.Forever
 		}, check.Error, "lease", "forever"},
 		"no takeover, later": {func(c *check.Config) {
-			c.PSP, c.Resolver, c.Server.ResponseTTL, c.Server.Margin = nil, nil, deadline.Forever, deadline.Forever
+			c.PSP = nil
+			c.Resolver = nil
+			c.Server.ResponseTTL = deadline.Forever
+			c.Server.Margin = deadline.Forever
 		}, check.Error, "lease", "forever"},
 		"unlimited relay lease": {
 			func(c *check.Config) { c.Queue, c.Relay.Lease = nil, deadline.Forever }, check.Error,
@@ -326,7 +332,10 @@ func TestReport_DuplicatesAreErrorsWithoutInbox(t *testing.T) {
 // pickup configures timestamps at thread pickup with the given waits.
 func pickup(c *check.Config, beforeStamp, beforeQueue, shedAfter time.Duration) {
 	s := &c.Server
-	s.Stamp, s.WaitBeforeStamp, s.WaitBeforeQueue, s.ShedAfter = "pickup", beforeStamp, beforeQueue, shedAfter
+	s.Stamp = "pickup"
+	s.WaitBeforeStamp = beforeStamp
+	s.WaitBeforeQueue = beforeQueue
+	s.ShedAfter = shedAfter
 }
 
 // A queue wait of 11.98 s fails. Shedding after 2 s passes, but only for waits in the server's

@@ -69,7 +69,9 @@ func (b *builder) offset() term {
 // server's own queue, so the delay before that queue is added.
 func (b *builder) beforeStamp() side {
 	s := b.c.Server
-	all, queue, shed := term{"server.wait_before_stamp", s.WaitBeforeStamp}, term{"server.wait_before_queue", s.WaitBeforeQueue}, term{"server.shed_after", s.ShedAfter}
+	all := term{"server.wait_before_stamp", s.WaitBeforeStamp}
+	queue := term{"server.wait_before_queue", s.WaitBeforeQueue}
+	shed := term{"server.shed_after", s.ShedAfter}
 	if s.Stamp == "balancer" {
 		return side{all}
 	}
@@ -198,7 +200,8 @@ func (b *builder) psp() {
 	}
 
 	timeout, window := term{"psp.timeout", p.Timeout}, term{"psp.key_window", p.KeyWindow}
-	windowMargin, margin := term{"psp.window_margin", p.WindowMargin}, term{"server.margin", s.Margin}
+	windowMargin := term{"psp.window_margin", p.WindowMargin}
+	margin := term{"server.margin", s.Margin}
 	cutOff := func(code string, lease term) {
 		b.report.Passed = append(b.report.Passed, Result{
 			code, "psp.cut_off = lease",
@@ -300,7 +303,8 @@ func (b *builder) queue() {
 		return
 	}
 
-	window, retention := term{"queue.dedup_window", q.DedupWindow}, side{{"queue.retention", q.Retention}}
+	window := term{"queue.dedup_window", q.DedupWindow}
+	retention := side{{"queue.retention", q.Retention}}
 	if q.RedriveWithin > 0 {
 		retention = append(retention, term{"queue.redrive_within", q.RedriveWithin})
 	}

@@ -4,22 +4,23 @@ package bench
 import (
 	"cmp"
 	"context"
+	"crypto/rand"
 	"fmt"
 	"log/slog"
 	"os"
 	"path/filepath"
 	"time"
 
+	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/cmd/retryproof/internal/cli"
 	"github.com/retryproof/retryproof/cmd/retryproof/internal/open"
-	"github.com/retryproof/retryproof/internal/effect"
 	"github.com/retryproof/retryproof/payments"
 )
 
 // Command runs one benchmark together with a baseline of single-row commits on the same database,
 // so that the ratio is comparable across machines.
 type Command struct {
-	What     string        `arg:"" enum:"payments,operations,duplicates,replays,relay,inbox,dedup,workers,stream,proxy,sim" help:"Benchmark to run: payments (POST /payments), operations (Operation.Do without HTTP), duplicates (operations, with every fifth call a duplicate on a second client), replays (stored responses), relay (outbox to queue), inbox (a subscriber that posts to the ledger), dedup (a subscriber that writes nothing), workers (queue to merchant credit), stream (daily totals, one core), proxy (compared with a plain reverse proxy) or sim (simulated payments, one core)."`
+	What     string        `arg:"" enum:"payments,once,operations,duplicates,replays,relay,inbox,dedup,workers,stream,proxy,sim" help:"Benchmark to run: payments (POST /payments), once (retryproof.Once), operations (Runner.Do without HTTP), duplicates (operations, with every fifth call a duplicate on a second client), replays (stored responses), relay (outbox to queue), inbox (a subscriber that posts to the ledger), dedup (a subscriber that writes nothing), workers (queue to merchant credit), stream (daily totals, one core), proxy (compared with a plain reverse proxy) or sim (simulated payments, one core)."`
 	Store    string        `type:"address" help:"Empty database: postgres://…, sqlite:PATH or memory. Default: a temporary SQLite file (memory for stream)." placeholder:"URL"`
 	Queue    string        `type:"address" help:"Empty queue for relay and workers, in the same format as serve --queue. Default: memory." placeholder:"URL"`
 	Clients  int           `help:"Number of concurrent clients." default:"64"`
@@ -56,7 +57,7 @@ func (c *Command) Run(ctx context.Context, out cli.Output) error {
 	case "stream":
 		c.Store, path = cmp.Or(c.Store, "memory"), c.stream
 	case "proxy":
-		tables, path = effect.Tables(), c.proxy
+		tables, path = retryproof.Tables(), c.proxy
 	}
 
 	dir, err := os.MkdirTemp("", "retryproof-bench-")
@@ -93,12 +94,8 @@ func (c *Command) system(ctx context.Context, out cli.Output, store open.OpenedS
 		defer func() { _ = q.Close() }()
 	}
 
-	rig, err := newBenchRig(store, second, q.Queue)
-	if err != nil {
-		return err
-	}
-
-	op, err := rig.operation(ctx, c.What, c.Clients, c.Duration)
+	r := &rig{db: store.DB, second: second.DB, queue: q.Queue, clients: c.Clients, runID: rand.Text()}
+	op, err := r.prepare(ctx, c.What, c.Duration)
 	if err != nil {
 		return err
 	}

@@ -3,6 +3,7 @@ package bench
 import (
 	"cmp"
 	"context"
+	"crypto/rand"
 	"fmt"
 	"io"
 	"log/slog"
@@ -14,7 +15,6 @@ import (
 	"github.com/retryproof/retryproof/cmd/retryproof/internal/cli"
 	"github.com/retryproof/retryproof/cmd/retryproof/internal/open"
 	"github.com/retryproof/retryproof/cmd/retryproof/internal/proxy"
-	"github.com/retryproof/retryproof/internal/entropy"
 )
 
 // proxyResult compares a protected route with a pass-through route (a plain httputil.ReverseProxy)
@@ -46,7 +46,7 @@ func (c *Command) proxy(ctx context.Context, out cli.Output, store open.OpenedSt
 		Deadline:    30 * time.Second,
 		Margin:      time.Second,
 		ResponseTTL: time.Hour,
-	}).Handler(store.DB, slog.Default())
+	}).New(store.DB, slog.Default())
 	if err != nil {
 		return err
 	}
@@ -58,8 +58,9 @@ func (c *Command) proxy(ctx context.Context, out cli.Output, store open.OpenedSt
 	defer stopFront()
 
 	client := &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: c.Clients}}
-	run := entropy.Token(entropy.System())
-	result, cpu := proxyResult{Store: store.Kind, Clients: c.Clients}, openCPUClock(ctx, c.Store)
+	run := rand.Text()
+	result := proxyResult{Store: store.Kind, Clients: c.Clients}
+	cpu := openCPUClock(ctx, c.Store)
 	through := func(path string) (speed, error) {
 		return measure(ctx, cpu, c.Clients, c.Duration, one(func(ctx context.Context, worker, n int) error {
 			return postOnce(ctx, client, front+path, fmt.Sprintf("%s-%d-%d", run, worker, n))

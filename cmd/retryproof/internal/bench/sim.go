@@ -61,7 +61,9 @@ func (c *Command) sim(ctx context.Context, out cli.Output) error {
 
 	took := time.Since(began).Seconds()
 	payments := float64(max(r.Payments, 1))
-	r.PerSecond, r.Calls, r.Steps = float64(r.Payments)/took, float64(calls)/payments, float64(steps)/payments
+	r.PerSecond = float64(r.Payments) / took
+	r.Calls = float64(calls) / payments
+	r.Steps = float64(steps) / payments
 	r.Ratio = float64(steps) / took / r.SwitchesPerSecond
 	r.HeapMiB = heap() / (1 << 20)
 	if c.Format == "json" {

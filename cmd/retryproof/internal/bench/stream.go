@@ -55,7 +55,8 @@ func (f *syntheticSource) Read(_ context.Context, limit int) ([]stream.Event[pay
 
 	out := make([]stream.Event[payments.Movement], limit)
 	for i := range out {
-		at, ref := f.start.Add(time.Duration(f.n)*f.interval), "pay_"+strconv.Itoa(f.n)+":SUCCEEDED"
+		at := f.start.Add(time.Duration(f.n) * f.interval)
+		ref := "pay_" + strconv.Itoa(f.n) + ":SUCCEEDED"
 		account := payments.MerchantAccount(strconv.Itoa(f.n % f.merchants))
 		out[i] = stream.Event[payments.Movement]{
 			ID: ref,

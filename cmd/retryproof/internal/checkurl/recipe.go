@@ -114,9 +114,14 @@ func (c *Command) read() (r recipe, err error) {
 	}
 
 	r.Body, r.Method = cmp.Or(body, r.Body), cmp.Or(c.Method, r.Method, "POST")
-	r.Count, r.Select, r.ID = cmp.Or(c.Count, r.Count), cmp.Or(c.Select, r.Select, "$"), cmp.Or(c.ID, r.ID, "$.id")
-	r.CountBy, r.KeyHeader = cmp.Or(c.CountBy, r.CountBy), cmp.Or(c.KeyHeader, r.KeyHeader, "Idempotency-Key")
-	r.Outage, r.Repair, r.Restart = cmp.Or(c.Outage, r.Outage), cmp.Or(c.Repair, r.Repair), cmp.Or(c.Restart, r.Restart)
+	r.Count = cmp.Or(c.Count, r.Count)
+	r.Select = cmp.Or(c.Select, r.Select, "$")
+	r.ID = cmp.Or(c.ID, r.ID, "$.id")
+	r.CountBy = cmp.Or(c.CountBy, r.CountBy)
+	r.KeyHeader = cmp.Or(c.KeyHeader, r.KeyHeader, "Idempotency-Key")
+	r.Outage = cmp.Or(c.Outage, r.Outage)
+	r.Repair = cmp.Or(c.Repair, r.Repair)
+	r.Restart = cmp.Or(c.Restart, r.Restart)
 	if (r.Outage == "") != (r.Repair == "") {
 		return r, errors.New("--outage and --repair must be used together")
 	}

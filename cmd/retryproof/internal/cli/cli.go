@@ -7,11 +7,13 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"math"
 	"net"
 	"net/http"
 	"net/url"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"text/tabwriter"
@@ -61,6 +63,9 @@ func Misusef(format string, args ...any) error { return Misuse(fmt.Errorf(format
 var flagOf = map[string]string{
 	"ResponseTTL":    "--response-ttl",
 	"Deadline":       "--deadline",
+	"Retention":      "--response-ttl",
+	"Timeout":        "--deadline",
+	"ClockSkew":      "--margin",
 	"Margin":         "--margin",
 	"MaxWait":        "--max-wait",
 	"TrustedProxies": "--trusted-proxies",
@@ -68,8 +73,8 @@ var flagOf = map[string]string{
 }
 
 var (
-	fieldNames = regexp.MustCompile(`\b(ResponseTTL|Deadline|Margin|MaxWait|TrustedProxies|Headers)\b`)
-	packages   = regexp.MustCompile(`(?m)^(payments|effect|deadline): `)
+	fieldNames = regexp.MustCompile(`\b(` + strings.Join(slices.Sorted(maps.Keys(flagOf)), "|") + `)\b`)
+	packages   = regexp.MustCompile(`\b(payments|retryproof|deadline): |\b(Gate)?Config\.`)
 )
 
 // InFlags rewrites a configuration error to name flags instead of Go fields and packages.

@@ -17,14 +17,12 @@ import (
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/cmd/retryproof/internal/cli"
 	"github.com/retryproof/retryproof/idempotency"
-	"github.com/retryproof/retryproof/internal/effect"
-	"github.com/retryproof/retryproof/store"
 )
 
-// forwarder forwards requests to one service. Those to a route of its own run once per key.
+// forwarder proxies requests to one upstream and deduplicates those that match a route.
 //
-// A crash before the claim leaves nothing. After it, the service may have the request or not:
-// when the lease has ended, the next repeat does what the route says.
+// A crash before the key is claimed leaves nothing. After the claim, the upstream may or may not
+// have received the request. Once the lease expires, the next retry follows the route's policy.
 type forwarder struct {
 	upstream  *url.URL
 	transport http.RoundTripper
@@ -37,54 +35,37 @@ type forwarder struct {
 }
 
 // ServeHTTP implements http.Handler.
-func (k *forwarder) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	// Only asked: a multiplexer that served would redirect paths that are not clean. A service may
-	// take "post" for POST.
-	_, pattern := k.match.Handler(&http.Request{Method: strings.ToUpper(r.Method), URL: r.URL, Host: r.Host})
-	if keyed := k.routes[pattern]; keyed != nil {
-		keyed.ServeHTTP(w, r)
+func (f *forwarder) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	// The mux is used only for matching, because serving through it would redirect unclean paths.
+	// The method is normalized because some upstreams treat "post" as POST.
+	_, pattern := f.match.Handler(&http.Request{Method: strings.ToUpper(r.Method), URL: r.URL, Host: r.Host})
+	if protected := f.routes[pattern]; protected != nil {
+		protected.ServeHTTP(w, r)
 		return
 	}
-	k.plain.ServeHTTP(w, r)
+
+	f.plain.ServeHTTP(w, r)
 }
 
-// add protects a route.
-func (k *forwarder) add(r route, db store.DB, times effect.Config, optional bool) (err error) {
+// protect puts a route behind the idempotency middleware.
+func (f *forwarder) protect(route route, middleware *idempotency.Middleware) (err error) {
 	defer func() {
-		if bad := recover(); bad != nil { // how a multiplexer refuses a pattern
-			err = fmt.Errorf("--route %q: %v", r.pattern, bad)
+		if cause := recover(); cause != nil { // ServeMux panics on an invalid pattern
+			err = fmt.Errorf("--route %q: %v", route.pattern, cause)
 		}
 	}()
+	f.match.Handle(route.pattern, http.NotFoundHandler())
 
-	k.match.Handle(r.pattern, http.NotFoundHandler())
-	if r.rerun || r.question != nil {
-		times.Rerun = effect.RerunAlways
-	}
+	forward := func(w http.ResponseWriter, r *http.Request) { f.forward(route, w, r) }
+	f.routes[route.pattern] = middleware.Handler(http.HandlerFunc(forward))
 
-	engine, err := effect.New(effect.In(db), times)
-	if err != nil {
-		return err
-	}
-
-	method, _, _ := strings.Cut(r.pattern, " ")
-	keys, err := idempotency.NewMiddleware(engine, idempotency.Config{
-		Caller:   k.caller,
-		Methods:  []string{method},
-		Optional: optional,
-		Classify: classify,
-	})
-	if err != nil {
-		return err
-	}
-
-	k.routes[r.pattern] = keys.Handler(http.HandlerFunc(func(w http.ResponseWriter, in *http.Request) { k.forward(r, w, in) }))
 	return nil
 }
 
-// caller tells callers apart by their credentials, which the service checks. Only a digest is kept.
-func (k *forwarder) caller(r *http.Request) (string, error) {
+// caller identifies the client by a hash of its credentials. Only the upstream verifies them.
+func (f *forwarder) caller(r *http.Request) (string, error) {
 	digest := sha256.New()
-	for _, name := range k.callers {
+	for _, name := range f.callers {
 		values := r.Header.Values(name)
 		if cookie, ok := strings.CutPrefix(name, "cookie:"); ok {
 			values = nil
@@ -98,50 +79,69 @@ func (k *forwarder) caller(r *http.Request) (string, error) {
 	return hex.EncodeToString(digest.Sum(nil)), nil
 }
 
-// classify takes a refusal for one that came before anything was done, and 202 for the last word:
-// what else the service says of its work, it says elsewhere.
-func classify(given effect.Response, _ bool) idempotency.Ending {
-	if given.Status == http.StatusAccepted {
-		return idempotency.EndSucceeded
-	}
-	return idempotency.DefaultClassify(given, false)
+// claim is the state of a request whose key is recorded. The ReverseProxy hooks read it from the
+// request's context.
+type claim struct {
+	*idempotency.Attempt
+	lookup *lookup // nil if the route has none
 }
 
-type routeKey struct{}
+type claimKey struct{}
 
-// forward sends a request whose claim is recorded.
-func (k *forwarder) forward(r route, w http.ResponseWriter, in *http.Request) {
-	a := effect.FromContext(in.Context())
-	if a == nil { // without a key, as --optional allows
-		k.plain.ServeHTTP(w, in)
+// claimOf returns nil for a request that is passed through.
+func claimOf(r *http.Request) *claim {
+	c, _ := r.Context().Value(claimKey{}).(*claim)
+	return c
+}
+
+var (
+	errNeedsOperator = errors.New("the route has no recovery policy; use retryproof proxy resolve")
+	errGateway       = errors.New("a gateway returned 502 or 504; the upstream may still be working")
+)
+
+// forward handles one attempt of a protected request.
+func (f *forwarder) forward(route route, w http.ResponseWriter, r *http.Request) {
+	attempt := idempotency.AttemptFrom(r.Context())
+	if attempt == nil || attempt.ID == "" { // no key, as --optional allows
+		f.plain.ServeHTTP(w, r)
 		return
 	}
+	c := &claim{Attempt: attempt, lookup: route.lookup}
 
-	a.MarkSideEffect()
-	if r.question != nil && a.TookOver() {
-		if found, err := k.ask(in, r.question, a); err != nil || found != nil {
-			k.resp(w, a, found, err)
+	if attempt.Rerun && !route.rerun {
+		if route.lookup == nil {
+			f.writeUnknown(w, c, errNeedsOperator)
+			return
+		}
+
+		switch record, err := f.lookUp(r, route.lookup, c.DerivedKey()); {
+		case err != nil:
+			f.writeUnknown(w, c, err)
+			return
+		case record != nil:
+			writeRecord(w, record)
 			return
 		}
 	}
 
-	// Without Flush the answer is held until it is recorded.
-	k.plain.ServeHTTP(struct{ http.ResponseWriter }{w},
-		in.WithContext(context.WithValue(in.Context(), routeKey{}, r)))
+	// Hiding Flush keeps the response buffered until it is stored.
+	ctx := context.WithValue(r.Context(), claimKey{}, c)
+	f.plain.ServeHTTP(struct{ http.ResponseWriter }{w}, r.WithContext(ctx))
 }
 
-// rewrite makes the request that the service gets.
-func (k *forwarder) rewrite(p *httputil.ProxyRequest) {
-	p.SetURL(k.upstream)
+// rewrite builds the upstream request, replacing the client's key with the derived key.
+func (f *forwarder) rewrite(p *httputil.ProxyRequest) {
+	p.SetURL(f.upstream)
 	p.Out.Header["X-Forwarded-For"] = p.In.Header["X-Forwarded-For"]
 	p.SetXForwarded()
-	if a := effect.FromContext(p.In.Context()); a != nil {
+
+	if c := claimOf(p.In); c != nil {
 		p.Out.Header.Del(idempotency.HeaderKey)
-		p.Out.Header.Set(k.keyHeader, a.Key())
+		p.Out.Header.Set(f.keyHeader, c.DerivedKey())
 	}
 
-	// http.Transport sends a request without a body again by itself when it sees one of these
-	// headers. The service behind does not know what they mean. In lower case it does not see them.
+	// http.Transport automatically retries a bodyless request that has one of these headers, but
+	// the upstream does not deduplicate. Lowercase names hide them from the transport.
 	for _, name := range []string{"Idempotency-Key", "X-Idempotency-Key"} {
 		if values, ok := p.Out.Header[name]; ok {
 			delete(p.Out.Header, name)
@@ -150,69 +150,76 @@ func (k *forwarder) rewrite(p *httputil.ProxyRequest) {
 	}
 }
 
-// errGaveUp is a gateway's answer in front of the service: it may still be at work.
-var errGaveUp = errors.New("a gateway on the way has given up")
-
-// checkAnswer takes the answer of a gateway for none where the service can be asked.
-func checkAnswer(resp *http.Response) error {
-	r, _ := resp.Request.Context().Value(routeKey{}).(route)
-	if r.question != nil && (resp.StatusCode == http.StatusBadGateway ||
-		resp.StatusCode == http.StatusGatewayTimeout) {
-		return errGaveUp
+// classify overrides the middleware's interpretation of some upstream statuses.
+func classify(resp *http.Response) error {
+	c := claimOf(resp.Request)
+	if c == nil {
+		return nil
 	}
+
+	switch resp.StatusCode {
+	case http.StatusAccepted:
+		c.Report(nil) // final here: the upstream reports further progress on another endpoint
+	case http.StatusBadGateway, http.StatusGatewayTimeout:
+		if c.lookup != nil {
+			return errGateway
+		}
+	}
+
 	return nil
 }
 
-// noAnswer answers when the service did not.
-func (k *forwarder) noAnswer(w http.ResponseWriter, r *http.Request, err error) {
-	var dial *net.OpError
-	if errors.As(err, &dial) && dial.Op == "dial" {
-		idempotency.NotDone(r.Context())
-		cli.Reject(w, retryproof.CodeUnavailable, "the service cannot be reached; nothing was done")
+// handleError responds when the upstream did not.
+func (f *forwarder) handleError(w http.ResponseWriter, r *http.Request, err error) {
+	c := claimOf(r)
+
+	if op, ok := errors.AsType[*net.OpError](err); ok && op.Op == "dial" && (c == nil || !c.Rerun) {
+		notSent := retryproof.Reject(retryproof.CodeUnavailable,
+			"the upstream is unreachable; the request was not sent", nil)
+		if c != nil {
+			c.Report(notSent)
+		}
+		idempotency.ProblemOf(notSent).Write(w)
 		return
 	}
 
-	a := effect.FromContext(r.Context())
-	if a == nil {
+	if c == nil {
 		w.WriteHeader(http.StatusBadGateway)
 		return
 	}
-	// It may still be at work, so that only what it has done is an answer before the lease ends.
-	if route, _ := r.Context().Value(routeKey{}).(route); route.question != nil {
-		var found []byte
-		for pause := 50 * time.Millisecond; found == nil &&
-			r.Context().Err() == nil; pause = min(2*pause, 2*time.Second) {
-			select {
-			case <-time.After(pause):
-			case <-r.Context().Done():
-			}
-			found, _ = k.ask(r, route.question, a)
-		}
-
-		if found != nil {
-			k.resp(w, a, found, nil)
-			return
-		}
-	}
-
-	k.resp(w, a, nil, err)
-}
-
-// resp gives what the service has of an earlier request, or says that it is not known.
-func (k *forwarder) resp(w http.ResponseWriter, a *effect.Attempt, found []byte, err error) {
-	if err != nil {
-		k.log.Warn("the service's answer was lost", "effect", a.ID(), "error", err)
-		cli.Reject(w, retryproof.CodeUnknown,
-			"the service's answer was lost; send the request again with the same key")
+	if record := f.pollLookup(r, c); record != nil {
+		writeRecord(w, record)
 		return
 	}
-	w.Header().Set("Content-Type", "application/json")
-	_, _ = w.Write(found) //nolint:gosec // the service's own JSON, and declared so
+	f.writeUnknown(w, c, err)
 }
 
-// observe tells a person what waits for them.
-func (k *forwarder) observe(o effect.Observation) {
-	if o.What == effect.ObservedUnknown || o.What == effect.ObservedAbandon {
-		k.log.Warn("it is not known what became of a request", "effect", o.GuardID, "endpoint", o.Endpoint)
+// pollLookup repeats the route's lookup until it finds a record or the lease ends. The upstream may
+// still be working, so an empty result proves nothing yet.
+func (f *forwarder) pollLookup(r *http.Request, c *claim) []byte {
+	if c.lookup == nil {
+		return nil
 	}
+
+	for pause := 50 * time.Millisecond; ; pause = min(2*pause, 2*time.Second) {
+		select {
+		case <-time.After(pause):
+		case <-r.Context().Done():
+			return nil
+		}
+		if record, _ := f.lookUp(r, c.lookup, c.DerivedKey()); record != nil {
+			return record
+		}
+	}
+}
+
+func (f *forwarder) writeUnknown(w http.ResponseWriter, c *claim, cause error) {
+	f.log.Warn("outcome of an upstream request is unknown", "operation", c.ID, "error", cause)
+	cli.Reject(w, retryproof.CodeUnknown, "the upstream's response was lost; retry with the same key")
+}
+
+// writeRecord responds with the record that a lookup found.
+func writeRecord(w http.ResponseWriter, record []byte) {
+	w.Header().Set("Content-Type", "application/json")
+	_, _ = w.Write(record) //nolint:gosec // the upstream's JSON, served as JSON
 }

@@ -11,8 +11,6 @@ import (
 	"strings"
 
 	"github.com/theory/jsonpath"
-
-	"github.com/retryproof/retryproof/internal/effect"
 )
 
 // route is a parsed --route flag.
@@ -35,6 +33,11 @@ func parseRoute(text string) (route, error) {
 	if method, path, ok := strings.Cut(r.pattern, " "); !ok || method != strings.ToUpper(method) ||
 		!strings.HasPrefix(path, "/") {
 		return r, fmt.Errorf("--route %q: expected a method and a path, such as 'POST /orders'", text)
+	}
+
+	switch method, _, _ := strings.Cut(r.pattern, " "); method {
+	case http.MethodGet, http.MethodHead, http.MethodOptions, http.MethodTrace:
+		return r, fmt.Errorf("--route %q: %s is a safe method and is never deduplicated", text, method)
 	}
 
 	switch policy = strings.TrimSpace(policy); {
@@ -66,22 +69,22 @@ const maxLookupBody = 1 << 20
 
 // lookUp queries the upstream for the derived key, using the caller's credentials. It returns nil if
 // there is no such record, and an error if the outcome is still unknown.
-func (k *forwarder) lookUp(first *http.Request, q *lookup, a *effect.Attempt) ([]byte, error) {
-	address := strings.TrimSuffix(k.upstream.String(), "/") + strings.ReplaceAll(q.target,
-		"{key}", url.QueryEscape(a.Key()))
+func (f *forwarder) lookUp(first *http.Request, q *lookup, key string) ([]byte, error) {
+	address := strings.TrimSuffix(f.upstream.String(), "/") + strings.ReplaceAll(q.target,
+		"{key}", url.QueryEscape(key))
 	r, err := http.NewRequestWithContext(first.Context(), http.MethodGet, address, nil)
 	if err != nil {
 		return nil, err
 	}
 
-	for _, name := range append([]string{"Authorization", "Cookie"}, k.callers...) {
+	for _, name := range append([]string{"Authorization", "Cookie"}, f.callers...) {
 		if values := first.Header.Values(name); len(values) > 0 {
 			r.Header[http.CanonicalHeaderKey(name)] = values
 		}
 	}
 
 	r.Header.Set("Accept", "application/json")
-	resp, err := k.transport.RoundTrip(r)
+	resp, err := f.transport.RoundTrip(r)
 	if err != nil {
 		return nil, err
 	}

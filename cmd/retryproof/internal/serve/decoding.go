@@ -9,7 +9,6 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/clock"
-	"github.com/retryproof/retryproof/internal/worker"
 	"github.com/retryproof/retryproof/patterns/stream"
 	pglog "github.com/retryproof/retryproof/patterns/stream/postgres"
 	"github.com/retryproof/retryproof/payments"
@@ -49,7 +48,7 @@ func (s *service) openDecoding(ctx context.Context) error {
 		clock:  clock.System(),
 	}
 
-	s.loops = append(s.loops, worker.Loop{Name: "replication slot", Step: slot.Watch(s.log), Idle: time.Minute})
+	s.tasks = append(s.tasks, retryproof.Task{Name: "replication slot", RunOnce: slot.Watch(s.log), Interval: time.Minute})
 	gauge(s.metrics, "retryproof_totals_slot_bytes", slot.Look,
 		func(s pglog.Slot) float64 { return float64(s.Held) })
 

@@ -8,7 +8,6 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/idempotency"
-	"github.com/retryproof/retryproof/internal/worker"
 	pushemulator "github.com/retryproof/retryproof/patterns/push/emulator"
 	pspemulator "github.com/retryproof/retryproof/payments/psp/emulator"
 )
@@ -27,7 +26,6 @@ type emulators struct {
 	// phones is nil unless the push emulator runs. webPushKey is empty unless Web Push is enabled.
 	phones     *loader[*pushemulator.Emulator]
 	webPushKey string
-	loops      []worker.Loop
 }
 
 // loadTimeout is how long startup waits for the emulators to load their journals. Larger journals

@@ -7,9 +7,8 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/retryproof/retryproof/clock"
+	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/cmd/retryproof/internal/open"
-	"github.com/retryproof/retryproof/internal/outbox"
 	"github.com/retryproof/retryproof/patterns/stream"
 	"github.com/retryproof/retryproof/payments"
 	"github.com/retryproof/retryproof/payments/ledger"
@@ -30,25 +29,26 @@ func gauge[T any](m *promMetrics, name string, read func(context.Context) (T, er
 }
 
 // watchStore registers gauges for the size and age of the backlogs in the database.
-func watchStore(m *promMetrics, db store.DB, times clock.Clock) {
+func watchStore(m *promMetrics, client *retryproof.Client[*store.Tx], db store.DB) {
 	age := func(at time.Time) float64 {
 		if at.IsZero() {
 			return 0
 		}
-		return max(0, times.Now().Sub(at).Seconds())
+		return max(0, client.Config().Clock.Now().Sub(at).Seconds())
 	}
 
-	stores := payments.In(db)
-	gauge(m, "retryproof_outbox_waiting", stores.Outbox.Stats,
-		func(s outbox.Stats) float64 { return float64(s.Waiting) })
+	type stats = retryproof.Stats
+	gauge(m, "retryproof_outbox_waiting", client.Stats,
+		func(s stats) float64 { return float64(s.OutboxEvents) })
+	gauge(m, "retryproof_outbox_oldest_event_age_seconds", client.Stats,
+		func(s stats) float64 { return age(s.OldestEventAt) })
+	gauge(m, "retryproof_outbox_dead_letters", client.Stats,
+		func(s stats) float64 { return float64(s.OutboxDeadLetters) })
+	gauge(m, "retryproof_inbox_dead_letters", client.Stats,
+		func(s stats) float64 { return float64(s.InboxDeadLetters) })
+	gauge(m, "retryproof_conflicts", client.Stats,
+		func(s stats) float64 { return float64(s.Conflicts) })
 
-	gauge(m, "retryproof_outbox_dead_letters", stores.Outbox.Stats,
-		func(s outbox.Stats) float64 { return float64(s.Parked) })
-	gauge(m, "retryproof_outbox_oldest_event_age_seconds", stores.Outbox.Stats,
-		func(s outbox.Stats) float64 { return age(s.OldestAt) })
-
-	parked := func(ctx context.Context) (int64, error) { return stores.ParkedMessages.CountDeadLetters(ctx, "") }
-	gauge(m, "retryproof_inbox_dead_letters", parked, func(n int64) float64 { return float64(n) })
 	gauge(m, "retryproof_totals_lag_seconds", ledger.NewFeed(db).Waiting, age)
 	checkpoint := func(ctx context.Context) (stream.Checkpoint, error) { return stream.Last(ctx, db, payments.TotalsJob) }
 	gauge(m, "retryproof_totals_checkpoint_age_seconds", checkpoint,

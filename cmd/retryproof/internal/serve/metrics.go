@@ -61,6 +61,7 @@ func (m *promMetrics) handler() http.Handler {
 // metricHelp holds each metric's help text. A test keeps it in sync with the metrics in use.
 var metricHelp = map[string]string{
 	"retryproof_arrivals_total":                  "Arrival timestamps, by whether they were used or why they were ignored.",
+	"retryproof_conflicts":                       "Open conflicts between our records and the provider's. Each needs operator review.",
 	"retryproof_duplicate_orders_total":          "Orders paid twice with different idempotency keys. Each needs operator review.",
 	"retryproof_payments_total":                  "Payment operation events by result, such as first attempt, replay, takeover or unknown outcome.",
 	"retryproof_inbox_dead_letters":              "Messages currently dead-lettered by consumers.",

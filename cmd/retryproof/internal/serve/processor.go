@@ -13,9 +13,9 @@ import (
 	"github.com/retryproof/retryproof/cmd/retryproof/internal/cli"
 	"github.com/retryproof/retryproof/internal/entropy"
 	"github.com/retryproof/retryproof/internal/worker"
-	"github.com/retryproof/retryproof/payments"
 	pspemulator "github.com/retryproof/retryproof/payments/psp/emulator"
 	"github.com/retryproof/retryproof/payments/psp/stripe"
+	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/sqlite"
 )
 
@@ -74,7 +74,7 @@ func (s *service) emulateProcessor(ctx context.Context, client *stripe.Config) e
 		if err != nil {
 			return nil, fmt.Errorf("load payment emulator journal: %w", err)
 		}
-		return core, checkEmulatorAccount(ctx, s.deps.Store.Identity, core, s.flags.Data)
+		return core, checkEmulatorAccount(ctx, s.store.DB, core, s.flags.Data)
 	})
 
 	s.closers = append(s.closers, journal.Close, o.core.stop)
@@ -84,33 +84,45 @@ func (s *service) emulateProcessor(ctx context.Context, client *stripe.Config) e
 
 	o.pspAPI = serving(pspemulator.HandlerConfig{APIKey: client.APIKey})
 	o.pspControl = serving(pspemulator.HandlerConfig{APIKey: client.APIKey, ControlWithoutKey: true})
-	o.loops = append(o.loops, worker.Loop{
-		Name: "emulator webhooks",
-		Idle: 50 * time.Millisecond,
-		Step: func(ctx context.Context) (int, error) {
-			if !o.core.loaded() {
-				return 0, nil
-			}
-			return o.core.value.RunOnce(ctx)
-		},
-	})
 
 	client.BaseURL, client.HTTPClient = inProcessURL, s.serveInProcess(o.pspAPI)
 	s.config.HopsQueryPSP = true
 	return nil
 }
 
+// deliverWebhooks sends the payment emulator's webhooks until ctx is cancelled. It is not a task
+// of the client, because it must stop before the listener that receives them closes.
+func (s *service) deliverWebhooks(ctx context.Context) error {
+	core := s.emulators.core
+	if core == nil {
+		return nil
+	}
+
+	worker.Run(ctx, worker.Config{Log: s.log, Grace: time.Second}, worker.Loop{
+		Name: "emulator webhooks",
+		Idle: 50 * time.Millisecond,
+		Step: func(ctx context.Context) (int, error) {
+			if !core.loaded() {
+				return 0, nil
+			}
+			return core.value.RunOnce(ctx)
+		},
+	})
+
+	return nil
+}
+
 // checkEmulatorAccount rejects a database whose payments were charged by a different emulator. An emulator
 // that lost its journal has no idempotency keys, so recovery would charge cards again. The account
 // ID is stored in the journal itself so that it is lost along with the keys.
-func checkEmulatorAccount(ctx context.Context, ledger payments.Identity, core *pspemulator.Core, dir string) error {
+func checkEmulatorAccount(ctx context.Context, db store.DB, core *pspemulator.Core, dir string) error {
 	if core.Account() == "" {
 		if err := core.OpenAccount(ctx, entropy.Token(entropy.System())); err != nil {
 			return fmt.Errorf("write payment emulator journal: %w", err)
 		}
 	}
 
-	known, err := ledger.Processor(ctx, core.Account())
+	known, err := store.Identify(ctx, db, "card processor", core.Account())
 	if err != nil {
 		return fmt.Errorf("--store: %w", err)
 	}

@@ -16,11 +16,9 @@ import (
 
 	"github.com/redis/go-redis/v9/logging"
 
-	"github.com/retryproof/retryproof/clock"
+	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/cmd/retryproof/internal/cli"
 	"github.com/retryproof/retryproof/cmd/retryproof/internal/open"
-	"github.com/retryproof/retryproof/internal/effect"
-	"github.com/retryproof/retryproof/internal/worker"
 	"github.com/retryproof/retryproof/patterns/deadline"
 	"github.com/retryproof/retryproof/payments"
 	"github.com/retryproof/retryproof/payments/psp"
@@ -44,7 +42,7 @@ type service struct {
 	deps    payments.Deps
 	config  payments.Config
 	system  *payments.System
-	loops   []worker.Loop
+	tasks   []retryproof.Task // added to the system's client
 	closers []func() error
 }
 
@@ -57,10 +55,10 @@ func (s *service) compose(ctx context.Context, address string) (err error) {
 		Authenticate: s.tokens.as(buyer),
 		Merchant:     s.tokens.as(merchant),
 		Operator:     s.tokens.as(operator),
-		Log:          s.log,
+		Logger:       s.log,
 		Metrics:      s.metrics,
-		Currencies:   psp.StripeCurrencies(),
-	} // every --psp is Stripe-compatible
+		Currencies:   psp.StripeCurrencies(), // every --psp is Stripe-compatible
+	}
 
 	s.config = payments.Config{
 		Deadline:     c.Deadline,
@@ -71,7 +69,8 @@ func (s *service) compose(ctx context.Context, address string) (err error) {
 		BuyerRefunds: c.BuyerRefunds,
 	}
 	if s.tokens.demo {
-		s.config.Merchants, s.config.BuyerRefunds = slices.Sorted(maps.Keys(demoOpening)), cmp.Or(c.BuyerRefunds, 24*time.Hour)
+		s.config.Merchants = slices.Sorted(maps.Keys(demoOpening))
+		s.config.BuyerRefunds = cmp.Or(c.BuyerRefunds, 24*time.Hour)
 	}
 
 	for _, part := range []func(context.Context) error{
@@ -93,12 +92,14 @@ func (s *service) compose(ctx context.Context, address string) (err error) {
 		}
 	}
 
-	s.loops = append(s.loops, s.system.Loops()...)
-	s.loops = append(s.loops, worker.Loop{
-		Name: "tokens",
-		Step: s.tokens.reloader(s.log),
-		Idle: 2 * time.Second,
-	})
+	watchStore(s.metrics, s.system.Client(), s.store.DB)
+
+	reload := retryproof.Task{Name: "tokens", RunOnce: s.tokens.reloader(s.log), Interval: 2 * time.Second}
+	for _, task := range append(s.tasks, reload) {
+		if err := s.system.Client().AddTask(task); err != nil {
+			return err
+		}
+	}
 
 	return nil
 }
@@ -111,13 +112,12 @@ func (s *service) openStore(ctx context.Context) (err error) {
 	}
 
 	s.closers = append(s.closers, s.store.Close)
-	s.deps.Store = payments.In(s.store.DB)
+	s.deps.DB = s.store.DB
 	s.config.Alone = s.flags.Store == "" || s.store.Kind == "memory" // the data directory is locked
 	if s.store.Kind == "dynamodb" {
 		s.config.RelayEvery, s.config.TotalsEvery = 250*time.Millisecond, 2*time.Second // each poll is billed
 	}
 
-	watchStore(s.metrics, s.store.DB, clock.System())
 	return nil
 }
 
@@ -144,24 +144,15 @@ func (s *service) openWindow(ctx context.Context) (err error) {
 
 // openKeys opens --keys for payments and refunds. With Valkey the database stays authoritative;
 // etcd is authoritative itself.
-func (s *service) openKeys(ctx context.Context) error {
-	if s.flags.Keys == "" {
-		return nil
+func (s *service) openKeys(ctx context.Context) (err error) {
+	switch url := s.flags.Keys; {
+	case strings.HasPrefix(url, "etcd"):
+		s.deps.StrongClaims = true
+		s.deps.KeyStore, err = s.openEtcd(ctx, "keys", url)
+	case url != "":
+		s.deps.KeyStore, err = s.openValkey(ctx, "keys", url)
 	}
-
-	dial, join := s.openValkey, effect.Split
-	if strings.HasPrefix(s.flags.Keys, "etcd") {
-		dial, join = s.openEtcd, effect.Strong
-	}
-
-	db, err := dial(ctx, "keys", s.flags.Keys)
-	if err != nil {
-		return err
-	}
-
-	s.deps.Store.Effects = join(effect.In(db), payments.Charges(s.store.DB))
-	s.deps.Store.Refunds = join(effect.In(db), payments.RefundRecords(s.store.DB))
-	return nil
+	return err
 }
 
 // prefix returns the key prefix that separates installations on a shared server.
@@ -173,7 +164,9 @@ func (s *service) openEtcd(ctx context.Context, flag, url string) (store.DB, err
 		return nil, cli.Misusef("--%s %q: %w", flag, cli.Redacted(url), err)
 	}
 	s.closers = append(s.closers, db.Close)
-	if _, err := effect.In(db).LookKey(ctx, effect.GetParams{}); err != nil {
+
+	// Any read needs a quorum, whether or not the row exists.
+	if _, err := payments.PaymentsTable.Find(ctx, db, store.S("probe")); err != nil {
 		s.log.Warn("--"+flag+": etcd is unavailable; payments fail until it has a quorum", "error", err)
 	}
 	return db, nil
@@ -203,14 +196,14 @@ func (s *service) openValkey(ctx context.Context, flag, url string) (store.DB, e
 // listener is still open), in-flight requests, and finally the background tasks, which can then
 // pick up what those requests left.
 func (s *service) run(ctx context.Context, listener net.Listener, handler http.Handler) (err error) {
-	stopLoops := cli.Background(ctx, worker.Config{Log: s.log}, s.loops...)
-	stopEmulators := cli.Background(ctx, worker.Config{Log: s.log, Grace: time.Second}, s.emulators.loops...)
-	connLimiter := newConnLimiter(connectionLimit(s.flags.MaxConnections, s.log))
+	stopTasks := cli.Background(ctx, s.system.Run)
+	stopEmulators := cli.Background(ctx, s.deliverWebhooks)
+
+	limiter := newConnLimiter(connectionLimit(s.flags.MaxConnections, s.log))
 	server := &http.Server{
-		Handler: connLimiter.authenticate(s.tokens, s.flags.Deadline+time.Minute,
-			10*time.Minute, handler),
-		ConnContext:       connLimiter.accept,
-		ConnState:         connLimiter.changed,
+		Handler:           limiter.authenticate(s.tokens, s.flags.Deadline+time.Minute, 10*time.Minute, handler),
+		ConnContext:       limiter.accept,
+		ConnState:         limiter.changed,
 		ReadHeaderTimeout: 5 * time.Second,
 		ReadTimeout:       anonymousReadTimeout,
 		WriteTimeout:      anonymousWriteTimeout,
@@ -232,18 +225,12 @@ func (s *service) run(ctx context.Context, listener net.Listener, handler http.H
 	case <-ctx.Done():
 	}
 
-	stopEmulators()
+	err = errors.Join(err, stopEmulators())
 	s.log.Info("stopping: draining requests and background tasks")
 	drain, cancel := context.WithTimeout(context.WithoutCancel(ctx), 15*time.Second)
 	defer cancel()
 
-	err = errors.Join(err, server.Shutdown(drain))
-	stopLoops()
-	flush, cancel := context.WithTimeout(context.WithoutCancel(ctx), 2*time.Second)
-	defer cancel()
-
-	_ = s.system.Flush(flush)
-	return err
+	return errors.Join(err, server.Shutdown(drain), stopTasks())
 }
 
 // serveUntilClosed runs server until close is called, so it stays up while the public server

@@ -13,7 +13,6 @@ import (
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/clock/clocktest"
 	"github.com/retryproof/retryproof/cmd/retryproof/internal/open"
-	"github.com/retryproof/retryproof/internal/outbox"
 	"github.com/retryproof/retryproof/internal/testservice"
 	"github.com/retryproof/retryproof/queue"
 	"github.com/retryproof/retryproof/store"
@@ -80,8 +79,12 @@ func TestGauges_ReportQueueSizeAndOldestEvent(t *testing.T) {
 	}
 
 	s := memory.New()
-	if err := s.Transact(context.Background(), store.TxOptions{}, func(_ context.Context, tx store.DB) error {
-		return outbox.In(tx).Publish(t.Context(), retryproof.Event{
+	client, err := retryproof.New(store.Portable(s), retryproof.Config{Service: "test", Clock: clocktest.New(now)})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := client.Transact(t.Context(), func(ctx context.Context, tx *store.Tx) error {
+		return client.Publish(ctx, tx, retryproof.Event{
 			ID:    "e",
 			Group: "m",
 			At:    now.Add(-90 * time.Second),
@@ -92,7 +95,7 @@ func TestGauges_ReportQueueSizeAndOldestEvent(t *testing.T) {
 
 	m := newPromMetrics()
 	watchQueue(m, q)
-	watchStore(m, s, clocktest.New(now))
+	watchStore(m, client, s)
 	page := httptest.NewRecorder()
 	m.handler().ServeHTTP(page, httptest.NewRequest("GET", "/metrics", nil))
 	for _, want := range []string{

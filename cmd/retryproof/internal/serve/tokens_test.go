@@ -73,7 +73,8 @@ func FuzzParseTokens(f *testing.F) {
 func TestTokens_ReloadOnChange(t *testing.T) {
 	t.Parallel()
 	folder := t.TempDir()
-	buyers, operators := filepath.Join(folder, "buyers.json"), filepath.Join(folder, "operators.json")
+	buyers := filepath.Join(folder, "buyers.json")
+	operators := filepath.Join(folder, "operators.json")
 	clitest.WriteFile(t, buyers, `{"token-of-ann-0001":"ann"}`)
 	clitest.WriteFile(t, operators, `{"token-of-olga-001":"olga"}`)
 	known, err := openTokens(buyers, "", operators)
@@ -112,7 +113,8 @@ func TestTokens_ReloadOnChange(t *testing.T) {
 // Fixing a file's owner or mode changes neither its size nor its modification time.
 func TestTokens_FailedLoadIsRetried(t *testing.T) {
 	t.Parallel()
-	path, at := filepath.Join(t.TempDir(), "buyers.json"), time.Date(2026, 3, 4, 5, 6, 7, 0, time.UTC)
+	path := filepath.Join(t.TempDir(), "buyers.json")
+	at := time.Date(2026, 3, 4, 5, 6, 7, 0, time.UTC)
 	clitest.WriteFile(t, path, `{"token-of-ann-0001":"ann"}`)
 	known, err := openTokens(path, "", "")
 	if err != nil {
@@ -162,7 +164,8 @@ func TestTokens_RevocationFailsClosed(t *testing.T) {
 	t.Parallel()
 	for _, content := range []string{"", "\n", "{}", "{", "[]"} {
 		dir := t.TempDir()
-		buyers, operators := filepath.Join(dir, "buyers.json"), filepath.Join(dir, "operators.json")
+		buyers := filepath.Join(dir, "buyers.json")
+		operators := filepath.Join(dir, "operators.json")
 		clitest.WriteFile(t, buyers, `{"token-of-ann-0001":"ann"}`)
 		clitest.WriteFile(t, operators, `{"token-of-olga-001":"olga"}`)
 		known, err := openTokens(buyers, "", operators)
