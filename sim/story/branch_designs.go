@@ -10,6 +10,7 @@ import (
 	"github.com/retryproof/retryproof/internal/entropy"
 	"github.com/retryproof/retryproof/patterns/saga"
 	"github.com/retryproof/retryproof/queue"
+	"github.com/retryproof/retryproof/sim"
 	"github.com/retryproof/retryproof/sim/topic"
 )
 

@@ -94,7 +94,7 @@ func (st *stage) recordClaim(claim access) {
 	if claim.text("endpoint") != scopeK1.Endpoint {
 		return
 	}
-	if claim.key() == keyK1 {
+	if strings.HasPrefix(string(claim.key()), keyK1) { // the "guard" mutant appends a suffix
 		st.claimKey = claim.table.Of(claim.values)
 	}
 
