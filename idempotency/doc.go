@@ -51,8 +51,10 @@
 //
 // # Nesting
 //
-// Any route may be inside [Keys.Middleware]; the inner route then decides the outcome. A
-// transactional route inside another joins its transaction, and cannot raise the isolation level or
+// Any route may be inside [Keys.Middleware]; the inner route then decides the outcome. A crash still
+// leaves the outer key unknown, so avoid this where you can.
+//
+// A transactional route inside another joins its transaction, and cannot raise the isolation level or
 // change the fingerprint. [Serve] and [Keys.Middleware] respond with 500 inside a transaction, because
 // it could not roll back their external calls.
 package idempotency

@@ -46,7 +46,12 @@ func TestEndpoint_EquivalentURLsRunOnce(t *testing.T) {
 	t.Parallel()
 
 	for name, urls := range map[string][]string{
-		"escapes":    {"/orders/user:42~a/pay", "/orders/user%3A42~a/pay", "/orders/user%3a42~a/pay", "/orders/%75ser:42%7Ea/p%61y"},
+		"escapes": {
+			"/orders/user:42~a/pay",
+			"/orders/user%3A42~a/pay",
+			"/orders/user%3a42~a/pay",
+			"/orders/%75ser:42%7Ea/p%61y",
+		},
 		"delimiters": {"/orders/a;b,(c)!/pay", "/orders/a%3Bb%2C%28c%29%21/pay", "/orders/a%3bb,%28c)!/pay"},
 		"letters":    {"/orders/caf%C3%A9/pay", "/orders/caf%c3%a9/pay"},
 		"slash":      {"/orders/a%2Fb/pay", "/orders/a%2fb/pay"},
@@ -67,7 +72,14 @@ func TestEndpoint_EquivalentURLsRunOnce(t *testing.T) {
 
 func TestEndpoint_DifferentResourcesRunSeparately(t *testing.T) {
 	t.Parallel()
-	urls := []string{"/orders/a/b/pay", "/orders/a%2Fb/pay", "/orders/a%252Fb/pay", "/orders/A%2Fb/pay", "/orders/1/pay", "/orders/1%3Fx=1/pay"}
+	urls := []string{
+		"/orders/a/b/pay",
+		"/orders/a%2Fb/pay",
+		"/orders/a%252Fb/pay",
+		"/orders/A%2Fb/pay",
+		"/orders/1/pay",
+		"/orders/1%3Fx=1/pay",
+	}
 	w := newFixture(t, idempotency.Config{}, ok("paid"))
 	if got, want := runsOf(t, w, routed(w, "POST /orders/{rest...}"), urls...), int64(len(urls)); got != want {
 		t.Errorf("got %d runs, want %d", got, want)
@@ -131,7 +143,14 @@ func TestEndpoint_SameInsideAndOutsideRouter(t *testing.T) {
 
 // Two clean paths have the same endpoint exactly if their decoded segments are equal.
 func FuzzEndpoint(f *testing.F) {
-	for _, s := range [][2]string{{"/a:b", "/a%3Ab"}, {"/a%2Fb", "/a/b"}, {"/a?b=1&a=2", "/a?a=%32&b=1"}, {"/a?b;c", "/a?b%3Bc"}, {"/%25", "/%"}, {"//a", "/a"}} {
+	for _, s := range [][2]string{
+		{"/a:b", "/a%3Ab"},
+		{"/a%2Fb", "/a/b"},
+		{"/a?b=1&a=2", "/a?a=%32&b=1"},
+		{"/a?b;c", "/a?b%3Bc"},
+		{"/%25", "/%"},
+		{"//a", "/a"},
+	} {
 		f.Add(s[0], s[1])
 	}
 
@@ -165,7 +184,13 @@ func TestEndpoint_RouterRedirectRunsOnce(t *testing.T) {
 	mux.HandleFunc("POST /orders/{id}/pay/", func(http.ResponseWriter, *http.Request) { w.runs.Add(1) })
 	server := httptest.NewServer(w.mw.Handler(mux))
 	defer server.Close()
-	for _, path := range []string{"//orders/1/pay/", "/orders/./1/pay/", "/x/../orders/1/pay/", "/orders/1/pay", "/orders/1/pay/"} {
+	for _, path := range []string{
+		"//orders/1/pay/",
+		"/orders/./1/pay/",
+		"/x/../orders/1/pay/",
+		"/orders/1/pay",
+		"/orders/1/pay/",
+	} {
 		r, err := http.NewRequestWithContext(t.Context(), http.MethodPost, server.URL+path, strings.NewReader("{}"))
 		if err != nil {
 			t.Fatal(err)

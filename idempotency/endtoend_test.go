@@ -138,7 +138,8 @@ func TestClient_ChargesOnceAcrossRestarts(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got := bodyOf(t, resp); resp.StatusCode != http.StatusCreated || got != `{"state":"SUCCEEDED"}` || resp.Header.Get(idempotency.HeaderReplayed) != "true" {
+		if got := bodyOf(t, resp); resp.StatusCode != http.StatusCreated ||
+			got != `{"state":"SUCCEEDED"}` || resp.Header.Get(idempotency.HeaderReplayed) != "true" {
 			t.Errorf("got %d %q, want the stored 201", resp.StatusCode, got)
 		}
 		_ = resp.Body.Close()

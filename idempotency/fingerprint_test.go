@@ -142,7 +142,11 @@ func TestFingerprint_DifferentBodyIsRejected(t *testing.T) {
 		first, then encodedBody
 		read        string
 	}{
-		"JSON":              {encodedBody{"application/json", "", `{"a":1}`}, encodedBody{"text/plain", "", `{"a":2}`}, "JSON"},
+		"JSON": {
+			encodedBody{"application/json", "", `{"a":1}`},
+			encodedBody{"text/plain", "", `{"a":2}`},
+			"JSON",
+		},
 		"text":              {encodedBody{"text/plain", "", "1.10"}, encodedBody{"text/plain", "", "1.1"}, "bytes"},
 		"form":              {encodedBody{formType, "", "a=1&a=2"}, encodedBody{formType, "", "a=2&a=1"}, "form"},
 		"part":              {parts(t, "B1", "a", "1"), parts(t, "B1", "a", "2"), "form"},
@@ -151,9 +155,21 @@ func TestFingerprint_DifferentBodyIsRejected(t *testing.T) {
 		"parts of one name": {parts(t, "B1", "a", "1", "a", "2"), parts(t, "B1", "a", "2", "a", "1"), "form"},
 		"one part or two":   {parts(t, "B1", "a", "12"), parts(t, "B1", "a", "1", "a", "2"), "form"},
 		"unknown coding":    {encodedBody{"text/plain", "br", "xx"}, encodedBody{"text/plain", "br", "xy"}, "bytes"},
-		"beyond the limit":  {encodedBody{"text/plain", "gzip", gzipped(t, large, start)}, encodedBody{"text/plain", "gzip", gzipped(t, large, start.Add(1e9))}, "bytes"},
-		"compressed text":   {encodedBody{"text/plain", "gzip", gzipped(t, "a", start)}, encodedBody{"text/plain", "gzip", gzipped(t, "b", start)}, "bytes"},
-		"compressed JSON":   {encodedBody{"application/json", "gzip", gzipped(t, `{"a":1}`, start)}, encodedBody{"application/json", "", `{"a":2}`}, "JSON"},
+		"beyond the limit": {
+			encodedBody{"text/plain", "gzip", gzipped(t, large, start)},
+			encodedBody{"text/plain", "gzip", gzipped(t, large, start.Add(1e9))},
+			"bytes",
+		},
+		"compressed text": {
+			encodedBody{"text/plain", "gzip", gzipped(t, "a", start)},
+			encodedBody{"text/plain", "gzip", gzipped(t, "b", start)},
+			"bytes",
+		},
+		"compressed JSON": {
+			encodedBody{"application/json", "gzip", gzipped(t, `{"a":1}`, start)},
+			encodedBody{"application/json", "", `{"a":2}`},
+			"JSON",
+		},
 	} {
 		w := newFixture(t, idempotency.Config{MaxBody: 1000}, ok("paid"))
 		wantResponse(t, w.send(c.first.req()), 200, "")

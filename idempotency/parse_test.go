@@ -2,6 +2,7 @@ package idempotency_test
 
 import (
 	"encoding/json"
+	"errors"
 	"net/http"
 	"net/http/httptest"
 	"net/url"
@@ -44,7 +45,16 @@ func FuzzParseProblem(f *testing.F) {
 
 // ObjectMembers must agree with CanonicalJSON on validity, and with encoding/json on values.
 func FuzzObjectMembers(f *testing.F) {
-	for _, s := range []string{`{"a":1,"b":" x\u0041 ","c":{"d":[3e3]}}`, `{ "a" : 3000.0 , "z" : null }`, `{"a":1,"a":2}`, `[]`, `null`, ``, `{}`, `{"\ud83d":1}`} {
+	for _, s := range []string{
+		`{"a":1,"b":" x\u0041 ","c":{"d":[3e3]}}`,
+		`{ "a" : 3000.0 , "z" : null }`,
+		`{"a":1,"a":2}`,
+		`[]`,
+		`null`,
+		``,
+		`{}`,
+		`{"\ud83d":1}`,
+	} {
 		f.Add([]byte(s))
 	}
 
@@ -108,20 +118,68 @@ func hardest() []lineartest.Case {
 		{Name: "fractions", Parse: canonical, Input: lineartest.Repeat("[", "0.10,", "0]")},
 		{Name: "long number", Parse: canonical, Input: lineartest.Repeat("0.", "0", "1")},
 		{Name: "escapes", Parse: canonical, Input: lineartest.Repeat(`"`, `\ud83d\ude00`, `"`)},
-		{Name: "members", Parse: func(text string) { _, _ = idempotency.ObjectMembers([]byte(text)) }, Input: lineartest.Count("{", `"%d":1,`, `"last":0}`)},
+		{
+			Name:  "members",
+			Parse: func(text string) { _, _ = idempotency.ObjectMembers([]byte(text)) },
+			Input: lineartest.Count("{", `"%d":1,`, `"last":0}`),
+		},
 		{Name: "form", Parse: read(formType, ""), Input: lineartest.Repeat("", "a&", "")},
 		{Name: "form of many names", Parse: read(formType, ""), Input: lineartest.Count("", "%d&", "")},
-		{Name: "parts", Parse: read("multipart/form-data; boundary=b", ""), Input: lineartest.Repeat("", "--b\r\n\r\n\r\n", "--b--")},
-		{Name: "almost a boundary", Parse: read("multipart/form-data; boundary="+strings.Repeat("b", 60), ""), Input: lineartest.Repeat("--"+strings.Repeat("b", 60)+"\r\n\r\n", "\r\n--"+strings.Repeat("b", 59), "")},
-		{Name: "headers of a part", Parse: read("multipart/form-data; boundary=b", ""), Input: lineartest.Repeat("--b\r\n", "A: b\r\n", "\r\n--b--")},
-		{Name: "compressed", Parse: read("", "gzip"), Input: lineartest.Repeat("\x1f\x8b\x08\x00\x00\x00\x00\x00\x00\x00", "\x00\x00\x00\xff\xff", "")},
-		{Name: "query", Parse: endpoint(func(u *url.URL, text string) { u.RawQuery = text }), Input: lineartest.Repeat("", "%41=%3a&", "")},
-		{Name: "path", Parse: endpoint(func(u *url.URL, text string) { u.Path, u.RawPath = strings.Repeat("/A", len(text)/4), text }), Input: lineartest.Repeat("", "/%41", "")},
-		{Name: "key", Parse: func(text string) { _, _ = retryproof.KeyFromHeader([]string{text}) }, Input: lineartest.Repeat(`"`, `\"`, `"`)},
-		{Name: "Prefer", Parse: func(text string) { httpx.PreferWait([]string{text}) }, Input: lineartest.Repeat("", "a=b;c,", "")},
-		{Name: "Prefer, many lines", Parse: func(text string) { httpx.PreferWait(strings.Split(text, ",")) }, Input: lineartest.Repeat("", `";",`, "")},
-		{Name: "Retry-After", Parse: func(text string) { httpx.ParseRetryAfter(text, time.Time{}) }, Input: lineartest.Repeat("", " ", "1")},
-		{Name: "problem", Parse: func(text string) { idempotency.ParseProblem([]byte(text)) }, Input: lineartest.Count("{", `"%d":1,`, `"last":0}`)},
+		{
+			Name:  "parts",
+			Parse: read("multipart/form-data; boundary=b", ""),
+			Input: lineartest.Repeat("", "--b\r\n\r\n\r\n", "--b--"),
+		},
+		{
+			Name:  "almost a boundary",
+			Parse: read("multipart/form-data; boundary="+strings.Repeat("b", 60), ""),
+			Input: lineartest.Repeat("--"+strings.Repeat("b", 60)+"\r\n\r\n", "\r\n--"+strings.Repeat("b", 59), ""),
+		},
+		{
+			Name:  "headers of a part",
+			Parse: read("multipart/form-data; boundary=b", ""),
+			Input: lineartest.Repeat("--b\r\n", "A: b\r\n", "\r\n--b--"),
+		},
+		{
+			Name:  "compressed",
+			Parse: read("", "gzip"),
+			Input: lineartest.Repeat("\x1f\x8b\x08\x00\x00\x00\x00\x00\x00\x00", "\x00\x00\x00\xff\xff", ""),
+		},
+		{
+			Name:  "query",
+			Parse: endpoint(func(u *url.URL, text string) { u.RawQuery = text }),
+			Input: lineartest.Repeat("", "%41=%3a&", ""),
+		},
+		{
+			Name:  "path",
+			Parse: endpoint(func(u *url.URL, text string) { u.Path, u.RawPath = strings.Repeat("/A", len(text)/4), text }),
+			Input: lineartest.Repeat("", "/%41", ""),
+		},
+		{
+			Name:  "key",
+			Parse: func(text string) { _, _ = retryproof.KeyFromHeader([]string{text}) },
+			Input: lineartest.Repeat(`"`, `\"`, `"`),
+		},
+		{
+			Name:  "Prefer",
+			Parse: func(text string) { httpx.PreferWait([]string{text}) },
+			Input: lineartest.Repeat("", "a=b;c,", ""),
+		},
+		{
+			Name:  "Prefer, many lines",
+			Parse: func(text string) { httpx.PreferWait(strings.Split(text, ",")) },
+			Input: lineartest.Repeat("", `";",`, ""),
+		},
+		{
+			Name:  "Retry-After",
+			Parse: func(text string) { httpx.ParseRetryAfter(text, time.Time{}) },
+			Input: lineartest.Repeat("", " ", "1"),
+		},
+		{
+			Name:  "problem",
+			Parse: func(text string) { idempotency.ParseProblem([]byte(text)) },
+			Input: lineartest.Count("{", `"%d":1,`, `"last":0}`),
+		},
 	}
 }
 
@@ -130,6 +188,7 @@ func endpoint(set func(*url.URL, string)) func(string) {
 		r := req{}.request()
 		set(r.URL, text)
 		fingerprint.Endpoint(r)
+		fingerprint.AppendQuery(nil, r.URL)
 	}
 }
 
@@ -139,3 +198,34 @@ func TestParsers_UseLinearMemory(t *testing.T) {
 
 // BenchmarkHardestInputs checks that parsing takes linear time: x/linear should be about 1.
 func BenchmarkHardestInputs(b *testing.B) { lineartest.Time(b, hardest()...) }
+
+func TestProblemOf_StatusAndRetryAfter(t *testing.T) {
+	t.Parallel()
+	for status, codes := range map[int][]retryproof.Code{
+		400: {"key-missing", "key-malformed", "invalid"},
+		401: {"unauthorized"},
+		403: {"forbidden"},
+		404: {"not-found"},
+		409: {"in-progress", "void", "state-changed", "other-region"},
+		410: {"result-expired"},
+		413: {"too-large"},
+		422: {"key-reused", "limit-exceeded", "failed"},
+		429: {"rate-limited"},
+		500: {"permanent"},
+		503: {"too-late", "unavailable", "conflict", "read-only", "unknown"},
+	} {
+		for _, code := range codes {
+			p := idempotency.ProblemOf(&retryproof.Error{Code: code})
+			retry := pick(status == 503 || status == 429 || code == "in-progress", 1, 0)
+			if p.Status != status || p.Code != code || p.RetryAfter != retry {
+				t.Errorf("got %+v, want %d %s with retry_after %d", p, status, code, retry)
+			}
+		}
+	}
+
+	for _, err := range []error{errors.New("secret"), &retryproof.Error{Code: "custom"}} {
+		if p := idempotency.ProblemOf(err); p.Status != 503 || p.Code != retryproof.CodeUnknown || p.Detail != "" {
+			t.Errorf("got %+v, want 503 unknown without detail", p)
+		}
+	}
+}

@@ -99,16 +99,37 @@ func TestRequest_RejectsConsumedBody(t *testing.T) {
 	parts := "multipart/form-data; boundary=b"
 	for _, c := range []struct {
 		name, media, body string
-		length            int64 // 0: the right one
+		length            int64 // 0 means the actual length
 		outer             func(*http.Request)
 		want              int
 	}{
 		{"form", form, "amount=3000", 0, func(r *http.Request) { _ = r.FormValue("_csrf") }, 500},
 		{"form of unknown length", form, "amount=3000", -1, func(r *http.Request) { _ = r.FormValue("_csrf") }, 500},
-		{"parts", parts, "--b\r\nContent-Disposition: form-data; name=\"a\"\r\n\r\n1\r\n--b--\r\n", -1, func(r *http.Request) { _ = r.ParseMultipartForm(1 << 20) }, 500},
+		{
+			"parts",
+			parts,
+			"--b\r\nContent-Disposition: form-data; name=\"a\"\r\n\r\n1\r\n--b--\r\n",
+			-1,
+			func(r *http.Request) { _ = r.ParseMultipartForm(1 << 20) },
+			500,
+		},
 		{"all", "application/json", `{"amount":3000}`, 0, func(r *http.Request) { _, _ = io.ReadAll(r.Body) }, 500},
-		{"a bit", "application/json", `{"amount":3000}`, 0, func(r *http.Request) { _, _ = r.Body.Read(make([]byte, 1)) }, 500},
-		{"replaced by nothing", "application/json", `{"amount":3000}`, 0, func(r *http.Request) { r.Body = http.NoBody }, 500},
+		{
+			"a bit",
+			"application/json",
+			`{"amount":3000}`,
+			0,
+			func(r *http.Request) { _, _ = r.Body.Read(make([]byte, 1)) },
+			500,
+		},
+		{
+			"replaced by nothing",
+			"application/json",
+			`{"amount":3000}`,
+			0,
+			func(r *http.Request) { r.Body = http.NoBody },
+			500,
+		},
 		{"query only", "application/json", `{"amount":3000}`, -1, func(r *http.Request) { _ = r.ParseForm() }, 200},
 		{"put back", form, "amount=3000", 0, func(r *http.Request) {
 			_ = r.ParseForm()
@@ -166,7 +187,8 @@ func TestRequest_HandlerGetsBodyWithLength(t *testing.T) {
 	eachHandlerMode(t, func(t *testing.T, m mode) {
 		w := m.fixture(t, idempotency.Config{}, func(_ http.ResponseWriter, r *http.Request) {
 			body, err := io.ReadAll(r.Body)
-			if len(r.TransferEncoding) > 0 || r.ContentLength != int64(len(body)) || string(body) != "123" || err != nil {
+			if len(r.TransferEncoding) > 0 || r.ContentLength != int64(len(body)) || string(body) != "123" ||
+				err != nil {
 				t.Errorf("got %q %v, length %d, transfer encoding %q", body, err, r.ContentLength, r.TransferEncoding)
 			}
 		})

@@ -57,7 +57,8 @@ func TestReplay_LargeBodyIsSummarized(t *testing.T) {
 		w.clock.Advance(after)
 		resp := w.send(req{key: "K1"})
 		if resp.StatusCode != http.StatusCreated || resp.Header.Get(idempotency.HeaderBody) != "not-kept" {
-			t.Errorf("after %v: got %d, %s %q, want 201, not-kept", after, resp.StatusCode, idempotency.HeaderBody, resp.Header.Get(idempotency.HeaderBody))
+			t.Errorf("after %v: got %d, %s %q, want 201, not-kept", after, resp.StatusCode,
+				idempotency.HeaderBody, resp.Header.Get(idempotency.HeaderBody))
 		}
 		if got := resp.Header.Get("Location"); got != "/payments/7" {
 			t.Errorf("after %v: Location: got %q", after, got)
@@ -143,7 +144,8 @@ func TestReplay_AfterRetentionUsesOperationRecord(t *testing.T) {
 	w.clock.Advance(retention + time.Hour)
 	for range 2 { // from the operation, then from the rewritten claim
 		resp := w.send(req{key: "K1"})
-		if got := bodyOf(t, resp); resp.StatusCode != http.StatusCreated || got != first || resp.Header.Get("Location") == "" {
+		if got := bodyOf(t, resp); resp.StatusCode != http.StatusCreated || got != first ||
+			resp.Header.Get("Location") == "" {
 			t.Errorf("got %d %d bytes %q, want 201 and the first body", resp.StatusCode, len(got), resp.Header.Get("Location"))
 		}
 	}
@@ -213,7 +215,8 @@ func TestReplay_NegotiatesContentCoding(t *testing.T) {
 				t.Errorf("%s: got %q %v, want it decompressed", name, got, resp.Header)
 			}
 		default:
-			if resp.Header.Get(idempotency.HeaderBody) != "not-kept" || resp.Header.Get("Content-Encoding") != "" || digests != 0 || !json.Valid([]byte(got)) {
+			if resp.Header.Get(idempotency.HeaderBody) != "not-kept" ||
+				resp.Header.Get("Content-Encoding") != "" || digests != 0 || !json.Valid([]byte(got)) {
 				t.Errorf("%s: got %q %v, want not-kept", name, got, resp.Header)
 			}
 		}

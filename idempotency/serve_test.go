@@ -72,7 +72,8 @@ func TestServe_RecoveryGivesSameResponse(t *testing.T) {
 	for _, w := range []*fixture{direct, recovered, nested} {
 		resp := w.send(req{key: "K1"})
 		wantStored(t, resp, 200, w != direct)
-		if got := bodyOf(t, resp); got != `{"Paid":3000}`+"\n" || resp.Header.Get("Content-Type") != "application/json" {
+		if got := bodyOf(t, resp); got != `{"Paid":3000}`+"\n" ||
+			resp.Header.Get("Content-Type") != "application/json" {
 			t.Errorf("got %q %v, want the receipt as JSON", got, resp.Header)
 		}
 	}
@@ -92,7 +93,8 @@ func TestServe_CustomPendingFailedAndDescribe(t *testing.T) {
 	id := string(op.ID(firstScope))
 
 	resp := w.send(req{key: "K1"})
-	if got := bodyOf(t, resp); resp.StatusCode != 202 || got != "3000"+id || resp.Header.Get(idempotency.HeaderExpires) != "" {
+	if got := bodyOf(t, resp); resp.StatusCode != 202 || got != "3000"+id ||
+		resp.Header.Get(idempotency.HeaderExpires) != "" {
 		t.Errorf("pending: got %d %q %v", resp.StatusCode, got, resp.Header)
 	}
 

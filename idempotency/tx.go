@@ -33,7 +33,7 @@ func (k *Keys[Tx]) Tx(
 	handle func(w http.ResponseWriter, r *http.Request, tx Tx) error, opts ...TxOption,
 ) http.Handler {
 	require(handle != nil, "Keys.Tx requires a handler")
-	return &txRoute[Tx]{keys: k, options: newOptions(opts), handle: handle, rerun: true}
+	return &txRoute[Tx]{keys: k, options: newOptions(opts), handle: handle}
 }
 
 // TxMiddleware is [Keys.Tx] as middleware for ordinary handlers, which count as returning nil. They
@@ -42,15 +42,16 @@ func (k *Keys[Tx]) Tx(
 //
 // Routers keep per-request state and cannot serve a request twice, so a conflict results in 503 rather
 // than a second run. With [Serializable] or [RepeatableRead], conflicts are routine and the handler
-// does run again: attach those to single routes, as with chi's With, not in front of a router.
+// does run again: attach those to single routes, as with chi's With, not in front of a router. A second
+// run that matches another route is rolled back.
 func (k *Keys[Tx]) TxMiddleware(opts ...TxOption) func(http.Handler) http.Handler {
 	options := newOptions(opts)
 
 	return func(next http.Handler) http.Handler {
 		return skipSafeMethods(next, &txRoute[Tx]{
-			keys:    k,
-			options: options,
-			rerun:   options.isolation != 0,
+			keys:       k,
+			options:    options,
+			middleware: true,
 			handle: func(w http.ResponseWriter, r *http.Request, _ Tx) error {
 				next.ServeHTTP(w, r)
 				return nil
@@ -75,7 +76,8 @@ type txRoute[Tx any] struct {
 	keys    *Keys[Tx]
 	options *options
 	handle  func(http.ResponseWriter, *http.Request, Tx) error
-	rerun   bool // handle may run again after a conflict
+
+	middleware bool // handle may contain a router
 }
 
 // txRequest is one request of a txRoute.
@@ -83,9 +85,9 @@ type txRequest[Tx any] struct {
 	exchange
 	route *txRoute[Tx]
 
-	rec        *recorder // the last completed run of the handler, if any
-	handlerErr error     // what that run returned
-	stored     storedResponse
+	rec     *recorder // the last completed run of the handler, if any
+	pattern string    // the route that it matched
+	stored  storedResponse
 }
 
 // txRequestKey finds the exchange that holds a scope's key in the current transaction.
@@ -156,28 +158,45 @@ func (t *txRequest[Tx]) transact(ctx context.Context) (err error) {
 
 // attempt runs the handler once. It returns the response to store, or an error to roll back.
 func (t *txRequest[Tx]) attempt(ctx context.Context, tx Tx) (storedResponse, error) {
-	if t.rec != nil && (!t.route.rerun || t.rec.sent) {
+	singleRun := t.route.middleware && t.options.isolation == 0
+	if t.rec != nil && (singleRun || t.rec.sent) {
 		return storedResponse{}, rollback(errNoRerun)
 	}
 	if !t.keyless() {
 		ctx = context.WithValue(ctx, t.contextKey(), &t.exchange)
 	}
 
-	rec := newRecorder(t.w, t.config.MaxResponse)
-	rec.record(func(w http.ResponseWriter) { t.handlerErr = t.route.handle(w, t.request(ctx), tx) })
-	t.rec = rec
+	var handlerErr error
+	rec, r := newRecorder(t.w, t.config.MaxResponse), t.request(ctx)
+	rec.record(func(w http.ResponseWriter) { handlerErr = t.route.handle(w, r, tx) })
+
+	misrouted := t.misrouted(r, rec)
+	t.rec, t.pattern = rec, r.Pattern
 
 	// Clients treat every status below 400 as success, so none of them may roll back.
 	failed := rec.status >= http.StatusBadRequest
 	switch {
-	case t.handlerErr != nil:
-		return storedResponse{}, rollback(t.handlerErr)
+	case misrouted:
+		return storedResponse{}, rollback(errNoRerun)
+	case handlerErr != nil:
+		return storedResponse{}, rollback(handlerErr)
 	case failed && classify(rec, false) != outcomeFailed:
 		return storedResponse{}, rollback(errRollback)
 	case t.keyless(): // it can never be replayed
 		return storedResponse{Response: Response{Status: rec.status}}, nil
 	}
 	return t.toStore(rec.response(), failed), nil
+}
+
+// misrouted reports whether a second run may have reached a different handler. A router such as chi
+// resumes from where the first run left off, and the resulting 404 must not be stored.
+func (t *txRequest[Tx]) misrouted(r *http.Request, rec *recorder) bool {
+	if t.rec == nil || !t.route.middleware {
+		return false
+	}
+
+	noRoute := rec.status == http.StatusNotFound || rec.status == http.StatusMethodNotAllowed
+	return r.Pattern != t.pattern || noRoute && rec.status != t.rec.status
 }
 
 // rollback wraps the reason for a rollback, so that its code is not mistaken for the key's status.

@@ -1,6 +1,7 @@
 package idempotency_test
 
 import (
+	"context"
 	"errors"
 	"io"
 	"net/http"
@@ -236,4 +237,41 @@ func TestTx_KeyIsOneRowUntilPruned(t *testing.T) {
 	w.runTasks(24 * time.Hour)
 	w.wantNothingStored()
 	wantStored(t, w.send(req{key: "K1"}), 200, false)
+}
+
+func TestTxMiddleware_MisroutedRerunIsRolledBack(t *testing.T) {
+	t.Parallel()
+	otherRoute := func(_ http.ResponseWriter, r *http.Request) { r.Pattern = "/other" }
+
+	for _, second := range []http.HandlerFunc{http.NotFound, withStatus(405), otherRoute} {
+		w := newBase(t, newDB(), idempotency.Config{})
+		w.db.beforeCommit = failTimes(1, store.Conflict(nil))
+		w.next = w.keys.TxMiddleware(idempotency.Serializable)(w.counted(func(rw http.ResponseWriter, r *http.Request) {
+			if w.runs.Load() > 1 {
+				second(rw, r)
+			}
+		}))
+
+		wantResponse(t, w.send(req{key: "K1"}), 503, retryproof.CodeConflict)
+		w.wantNothingStored()
+	}
+}
+
+// The response of a rolled-back run must not be sent in place of the winner's.
+func TestTx_LoserOfRaceGetsWinnersResponse(t *testing.T) {
+	t.Parallel()
+	loser := newTx(t, respondWith(201, nil))
+	winner := newBase(t, &faultyDB{Store: loser.db.Store}, idempotency.Config{})
+	winner.next = winner.keys.Tx(respondWith(402, nil))
+
+	loser.db.beforeCommit = failTimes(1, store.Conflict(nil))
+	loser.db.before = func(context.Context, string) error {
+		if loser.runs.Load() == 1 {
+			winner.send(req{key: "K1"})
+		}
+		return nil
+	}
+
+	wantStored(t, loser.send(req{key: "K1"}), 402, true)
+	loser.wantEvents(0)
 }

@@ -34,7 +34,9 @@ func TestTransport_RejectsWrongContentLengthAndTrailers(t *testing.T) {
 		r, _ := http.NewRequest(http.MethodPost, "https://api.example.com/", plain("12345"))
 		change(r)
 		_, err := s.transport.RoundTrip(r)
-		if retryproof.CodeOf(err) != retryproof.CodeInvalid || retryproof.OutcomeOf(err) != retryproof.NotDone || len(s.script.keys) != 0 || len(s.pending()) != 0 {
+		if retryproof.CodeOf(err) != retryproof.CodeInvalid ||
+			retryproof.OutcomeOf(err) != retryproof.NotDone || len(s.script.keys) != 0 ||
+			len(s.pending()) != 0 {
 			t.Errorf("%s: got %v after %d sends, want a rejection and nothing journaled", name, err, len(s.script.keys))
 		}
 	}
@@ -48,6 +50,7 @@ func TestTransport_SetsContentLength(t *testing.T) {
 		}
 		return status(201)(r)
 	})
+
 	r, _ := http.NewRequest(http.MethodPost, "https://api.example.com/", plain("12345"))
 	r.TransferEncoding = []string{"chunked"}
 	if _, err := s.transport.RoundTrip(r); err != nil {
@@ -88,7 +91,8 @@ func TestTransport_GetBodyFailureEndsCall(t *testing.T) {
 			return get()
 		}
 		_, err := s.transport.RoundTrip(r)
-		if !errors.Is(err, io.ErrClosedPipe) || retryproof.OutcomeOf(err) != c.want || n != c.have+1 || len(s.pending()) != c.pending {
+		if !errors.Is(err, io.ErrClosedPipe) || retryproof.OutcomeOf(err) != c.want || n != c.have+1 ||
+			len(s.pending()) != c.pending {
 			t.Errorf("%s: got %v after %d tries to read, %d pending; want %v, %d, %d", name, err, n, len(s.pending()), c.want, c.have+1, c.pending)
 		}
 	}
@@ -106,6 +110,7 @@ func TestTransport_KeyedHeadCompletes(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	r, _ := http.NewRequest(http.MethodHead, srv.URL, nil)
 	resp, err := transport.RoundTrip(r)
 	if err != nil || resp.StatusCode != http.StatusOK || n != 1 {
@@ -141,6 +146,7 @@ func TestTransport_RecordsOutcomeAfterCancel(t *testing.T) {
 		leave()
 		return status(201)(r)
 	})
+
 	r, _ := http.NewRequestWithContext(ctx, http.MethodPost, "https://api.example.com/", strings.NewReader(pay))
 	if _, err := s.transport.RoundTrip(r); err != nil || len(s.pending()) != 0 {
 		t.Errorf("got %v, pending %v, want it done", err, s.pending())
@@ -154,8 +160,10 @@ func TestTransport_RetriesShortResponse(t *testing.T) {
 		resp.ContentLength = 10
 		return resp, err
 	}
+
 	s := newSender(t, client.Config{MaxTries: 2}, short, short)
-	if _, err := s.post("i", pay); !errors.Is(err, io.ErrUnexpectedEOF) || len(s.script.keys) != 2 || len(s.pending()) != 1 {
+	if _, err := s.post("i", pay); !errors.Is(err, io.ErrUnexpectedEOF) || len(s.script.keys) != 2 ||
+		len(s.pending()) != 1 {
 		t.Errorf("got %v after %d sends, want it sent again and the key kept", err, len(s.script.keys))
 	}
 }
@@ -185,7 +193,8 @@ func TestTransport_ResumesAnonymousIntent(t *testing.T) {
 			t.Errorf("got %q, pending %v, want the first key and none", got, again.pending())
 		}
 		for _, name := range []string{list[0].Intent, "key:mine"} { // it is not pending any more
-			if _, err := again.post(name, pay); retryproof.CodeOf(err) != retryproof.CodeInvalid || len(again.script.keys) != 2 {
+			if _, err := again.post(name, pay); retryproof.CodeOf(err) != retryproof.CodeInvalid ||
+				len(again.script.keys) != 2 {
 				t.Errorf("got %v, want the name rejected and nothing sent", err)
 			}
 		}
@@ -200,9 +209,11 @@ func TestTransport_ResumeRejectsDifferentKeyOrBody(t *testing.T) {
 	if _, err := s.post(name, `{"amount":3500}`); retryproof.CodeOf(err) != retryproof.CodeKeyReused {
 		t.Errorf("got %v, want another body rejected", err)
 	}
+
 	r, _ := http.NewRequestWithContext(client.WithIntent(context.Background(), name), http.MethodPost, "https://api.example.com/", strings.NewReader(pay))
 	r.Header.Set(idempotency.HeaderKey, "another")
-	if _, err := s.transport.RoundTrip(r); retryproof.CodeOf(err) != retryproof.CodeKeyReused || len(s.script.keys) != 1 {
+	if _, err := s.transport.RoundTrip(r); retryproof.CodeOf(err) != retryproof.CodeKeyReused ||
+		len(s.script.keys) != 1 {
 		t.Errorf("got %v, want another key rejected", err)
 	}
 }
@@ -216,6 +227,7 @@ func TestTransport_RedirectRejectsStaleKey(t *testing.T) {
 		r.Header.Set(idempotency.HeaderKey, "K1")
 		return resp, err
 	})
+
 	ctx := client.WithIntent(context.Background(), "i")
 	r, _ := http.NewRequestWithContext(ctx, http.MethodPost, "https://api.example.com/", strings.NewReader(pay))
 	r.Header.Set(idempotency.HeaderKey, "K1")
@@ -223,13 +235,15 @@ func TestTransport_RedirectRejectsStaleKey(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	open1, _ := open(t, s.journal, entry("i", "K2", start)) // another process releases the key and starts again
 	save(t, s.journal, open1, client.EntryReleased)
 	open(t, s.journal, entry("i", "K2", start))
 	r, _ = http.NewRequestWithContext(ctx, http.MethodPost, "https://api.example.com/there", strings.NewReader(pay))
 	r.Header.Set(idempotency.HeaderKey, "K1")
 	r.Response = resp
-	if _, err := s.transport.RoundTrip(r); retryproof.CodeOf(err) != retryproof.CodeKeyReused || len(s.script.keys) != 1 {
+	if _, err := s.transport.RoundTrip(r); retryproof.CodeOf(err) != retryproof.CodeKeyReused ||
+		len(s.script.keys) != 1 {
 		t.Errorf("got %v after %d sends, want it rejected", err, len(s.script.keys))
 	}
 }
@@ -241,7 +255,11 @@ func TestTransport_RejectsDifferentQueryForIntent(t *testing.T) {
 	for _, c := range []struct {
 		query string
 		want  retryproof.Code
-	}{{"to=ann&amount=1", retryproof.CodeUnknown}, {"amount=1&to=ann", retryproof.CodeUnknown}, {"to=bob&amount=1", retryproof.CodeKeyReused}} {
+	}{
+		{"to=ann&amount=1", retryproof.CodeUnknown},
+		{"amount=1&to=ann", retryproof.CodeUnknown},
+		{"to=bob&amount=1", retryproof.CodeKeyReused},
+	} {
 		_, err := s.transport.RoundTrip(httptest.NewRequestWithContext(ctx, http.MethodPost, "https://api.example.com/pay?"+c.query, nil))
 		if got := retryproof.CodeOf(err); got != c.want {
 			t.Errorf("%s: got %q, want %q", c.query, got, c.want)

@@ -30,6 +30,7 @@ func dispositionCases(t *testing.T) []dispositionCase {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	var list []dispositionCase
 	if err := json.Unmarshal(text, &list); err != nil || len(list) < 50 {
 		t.Fatalf("got %d cases and %v, want the list", len(list), err)
@@ -42,7 +43,8 @@ func (c dispositionCase) step(length int64, header ...string) step {
 	if c.Status == 0 {
 		return broken
 	}
-	for name, value := range c.Headers { // order: each header by itself
+
+	for name, value := range c.Headers {
 		header = append(header, name, value)
 	}
 	if c.Type != "" {
@@ -80,7 +82,11 @@ func wantOutcome(t *testing.T, name string, s *sender, want string) {
 
 func TestDisposition_MatchesJavaScriptClient(t *testing.T) {
 	t.Parallel()
-	marks := [][]string{{idempotency.HeaderReplayed, "true"}, {idempotency.HeaderExpires, "Wed, 04 Mar 2026 05:06:07 GMT"}, {"Idempotent-Replayed", "true"}}
+	marks := [][]string{
+		{idempotency.HeaderReplayed, "true"},
+		{idempotency.HeaderExpires, "Wed, 04 Mar 2026 05:06:07 GMT"},
+		{"Idempotent-Replayed", "true"},
+	}
 	for _, c := range dispositionCases(t) {
 		for _, length := range []int64{int64(len(c.Body)), -1} {
 			once := client.Config{MaxTries: 1}
@@ -144,6 +150,7 @@ func TestDisposition_NonFinalStateIsRetried(t *testing.T) {
 	if code, err := s.post("i", pay); code != 200 || err != nil || len(s.script.keys) != 3 || len(s.pending()) != 0 {
 		t.Errorf("got %d %v after %d sends, want the final response after three", code, err, len(s.script.keys))
 	}
+
 	s.script.onlyKey(t)
 }
 
@@ -162,11 +169,13 @@ func TestDisposition_DoesNotConsumeBody(t *testing.T) {
 			}
 		}
 	}
+
 	long := `{"state":"PROCESSING","x":"` + strings.Repeat("x", 100_000) + `"}`
 	resp, _ := respond(200, "application/json", long)(nil)
 	if got := client.Classify(resp); got != client.DispositionRetry {
 		t.Errorf("large body: got %d, want %d", got, client.DispositionRetry)
 	}
+
 	compressed, _ := respond(200, "application/json", "\x1f\x8b", "Content-Encoding", "gzip")(nil)
 	if got := client.Classify(compressed); got != client.DispositionDone {
 		t.Errorf("compressed body: got %d, want %d", got, client.DispositionDone)
@@ -242,9 +251,18 @@ func TestDisposition_JournalErrorCarriesOutcome(t *testing.T) {
 }
 
 func FuzzDisposition_SuccessBody(f *testing.F) {
-	for _, seed := range []string{`{"state":"PROCESSING"}`, `{"state":"FAILED"}`, `{"state":`, `["state"]`, `{"a":{"state":"VOID"}}`, "\ufeff{}", ``} {
+	for _, seed := range []string{
+		`{"state":"PROCESSING"}`,
+		`{"state":"FAILED"}`,
+		`{"state":`,
+		`["state"]`,
+		`{"a":{"state":"VOID"}}`,
+		"\ufeff{}",
+		``,
+	} {
 		f.Add(seed)
 	}
+
 	f.Fuzz(func(t *testing.T, body string) {
 		resp, _ := respond(200, "application/json", body)(nil)
 		got := client.Classify(resp)

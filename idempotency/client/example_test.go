@@ -82,6 +82,7 @@ func ExampleTransport_Resolve() {
 	if err != nil {
 		panic(err)
 	}
+
 	ctx := client.WithIntent(context.Background(), "order-42-pay")
 	order, _ := http.NewRequestWithContext(ctx, http.MethodPost, "https://shop.example/payments", strings.NewReader(`{"amount":3000}`))
 	if _, err := transport.RoundTrip(order); err != nil {
@@ -94,6 +95,7 @@ func ExampleTransport_Resolve() {
 	if err != nil {
 		panic(err)
 	}
+
 	fmt.Println(result.State, result.Outcome)
 	// Output:
 	// outcome unknown

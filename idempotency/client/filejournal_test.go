@@ -24,10 +24,12 @@ func TestEntry_RedactsKey(t *testing.T) {
 	for _, handler := range []slog.Handler{slog.NewJSONHandler(&shown, nil), slog.NewTextHandler(&shown, nil)} {
 		slog.New(handler).Info("pending", "entry", e, "pointer", &e, "list", []client.Entry{e})
 	}
+
 	text, err := json.Marshal(map[string]any{"entry": e, "pointer": &e})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	_, _ = shown.Write(text)
 	_, _ = fmt.Fprintf(&shown, "%v %+v %#v %s", e, &e, []client.Entry{e}, e)
 	if strings.Contains(shown.String(), "SECRET") || !strings.Contains(shown.String(), e.Key.String()) {
@@ -109,9 +111,11 @@ func TestFileJournal_PruneConcurrentWithWrites(t *testing.T) {
 			}
 		}
 	})
+
 	for i := range 100 {
 		open(t, a, entry("i"+strconv.Itoa(i), "K1", start))
 	}
+
 	stop()
 	wg.Wait()
 	if list, err := b.Pending(context.Background()); len(list) != 100 || err != nil {
@@ -126,6 +130,7 @@ func TestFileJournal_OverwritesTemporaryFile(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(dir, name+".tmp"), []byte(strings.Repeat("{", 9000)), 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	want, _ := open(t, openJournal(t, dir), entry("i", "K1", start))
 	if got, created := open(t, openJournal(t, dir), entry("i", "K2", start)); created || got != want {
 		t.Errorf("got %+v %v, want %+v", got, created, want)
@@ -142,10 +147,12 @@ func BenchmarkFileJournal(b *testing.B) {
 	if err != nil {
 		b.Fatal(err)
 	}
+
 	n := 0
 	for b.Loop() {
 		n++
-		if _, created, err := j.Open(b.Context(), entry(fmt.Sprint("intent-", n), "K1", start)); err != nil || !created {
+		if _, created, err := j.Open(b.Context(), entry(fmt.Sprint("intent-", n), "K1", start)); err != nil ||
+			!created {
 			b.Fatal(created, err)
 		}
 	}

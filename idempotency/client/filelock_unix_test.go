@@ -34,6 +34,7 @@ func TestFileJournal_LockWaitEndsWithContext(t *testing.T) {
 	if err != nil || len(locks) != 1 {
 		t.Fatalf("got %v %v, want one lock file", locks, err)
 	}
+
 	release := hold(t, locks[0]) // like a suspended process
 	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Millisecond)
 	defer cancel()
@@ -45,6 +46,7 @@ func TestFileJournal_LockWaitEndsWithContext(t *testing.T) {
 			}
 		})
 	}
+
 	wg.Wait()
 	release()
 	if got, created := open(t, j, entry("i", "K2", start)); created || got.Key != "K1" {

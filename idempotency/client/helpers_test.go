@@ -35,11 +35,13 @@ func (s *script) RoundTrip(r *http.Request) (*http.Response, error) {
 		text = string(b)
 		_ = r.Body.Close()
 	}
+
 	s.keys = append(s.keys, r.Header.Get(idempotency.HeaderKey))
 	s.bodies = append(s.bodies, text)
 	if len(s.steps) == 0 {
 		return nil, errors.New("nothing left in the script")
 	}
+
 	step := s.steps[0]
 	s.steps = s.steps[1:]
 	return step(r)
@@ -99,11 +101,13 @@ func newSender(t *testing.T, c client.Config, steps ...step) *sender {
 	if c.Journal == nil {
 		c.Journal = client.NewMemoryJournal()
 	}
+
 	s.journal = c.Journal
 	c.Base, c.Clock = s.script, s.clock
 	if c.Rand == nil {
 		c.Rand = new(counter)
 	}
+
 	var err error
 	if s.transport, err = client.NewTransport(c); err != nil {
 		t.Fatal(err)
@@ -118,10 +122,12 @@ func (s *sender) post(intent, body string) (int, error) {
 	if intent != "" {
 		ctx = client.WithIntent(ctx, intent)
 	}
+
 	r, err := http.NewRequestWithContext(ctx, http.MethodPost, "https://user:secret@api.example.com/payments?token=secret", strings.NewReader(body))
 	if err != nil {
 		s.t.Fatal(err)
 	}
+
 	r.Header.Set("Content-Type", "application/json")
 	before := r.Header.Clone()
 	resp, err := s.transport.RoundTrip(r)
@@ -131,6 +137,7 @@ func (s *sender) post(intent, body string) (int, error) {
 	if err != nil {
 		return 0, err
 	}
+
 	_, _ = io.Copy(io.Discard, resp.Body)
 	return resp.StatusCode, resp.Body.Close()
 }

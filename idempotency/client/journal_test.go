@@ -20,6 +20,7 @@ func journals(t *testing.T, test func(t *testing.T, j client.Journal)) {
 		t.Parallel()
 		test(t, client.NewMemoryJournal())
 	})
+
 	t.Run("file", func(t *testing.T) {
 		t.Parallel()
 		test(t, openJournal(t, filepath.Join(t.TempDir(), "a", "b")))
@@ -140,7 +141,8 @@ func TestJournal_PruneKeepsLiveKey(t *testing.T) {
 				wg.Go(func() { save(t, a, slow, client.EntryReleased) })
 				wg.Go(func() { got, _ = open(t, b, entry(intent, "K2", start.Add(time.Minute))) })
 				wg.Wait()
-				if again, created := open(t, b, entry(intent, "K3", start.Add(time.Minute))); created || again.Key != got.Key || got.Key != "K2" {
+				if again, created := open(t, b, entry(intent, "K3", start.Add(time.Minute))); created ||
+					again.Key != got.Key || got.Key != "K2" {
 					t.Fatalf("%s: got %q then %q, made %v; want K2 twice", intent, string(got.Key), string(again.Key), created)
 				}
 			}
@@ -220,13 +222,16 @@ func TestFileJournal_FilesArePrivate(t *testing.T) {
 	if info, err := os.Stat(dir); err != nil || info.Mode().Perm() != 0o700 {
 		t.Errorf("directory: got %v %v, want 0700", info.Mode(), err)
 	}
+
 	files, err := os.ReadDir(dir)
 	if err != nil || len(files) != 2 {
 		t.Fatalf("got %v %v, want the entry and its lock file", files, err)
 	}
+
 	for _, f := range files {
 		info, err := f.Info()
-		if err != nil || info.Mode().Perm() != 0o600 || strings.Contains(info.Name(), "order") || strings.Contains(info.Name(), "K1") {
+		if err != nil || info.Mode().Perm() != 0o600 || strings.Contains(info.Name(), "order") ||
+			strings.Contains(info.Name(), "K1") {
 			t.Errorf("file: got %s %v %v, want a digest or a number, with 0600", f.Name(), info, err)
 		}
 	}
@@ -242,9 +247,11 @@ func TestFileJournal_CorruptEntryIsError(t *testing.T) {
 	if err := os.WriteFile(path, []byte(`{"key":"K1"`), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if e, created, err := j.Open(context.Background(), entry("i", "K3", start)); err == nil || strings.Contains(err.Error(), "K1") {
+	if e, created, err := j.Open(context.Background(), entry("i", "K3", start)); err == nil ||
+		strings.Contains(err.Error(), "K1") {
 		t.Errorf("got %v %v %v, want an error without the key", e, created, err)
 	}
+
 	list, err := j.Pending(context.Background())
 	if err == nil || len(list) != 1 || list[0].Intent != "other" {
 		t.Errorf("got %v %v, want the readable entry and an error", list, err)

@@ -56,7 +56,8 @@ func TestTransport_ConcurrentCallsKeepFinalOutcome(t *testing.T) {
 			}
 			want := entry("i", "K2", start)
 			got, created := open(t, j, want)
-			if released := c.state == client.EntryReleased; created != released || released != (string(got.Key) != key) {
+			if released := c.state == client.EntryReleased; created != released ||
+				released != (string(got.Key) != key) {
 				t.Errorf("%s: got %+v %v, want %s", name, got, created, c.state)
 			}
 			if !created && (got.State != c.state || got.InDoubt != c.inDoubt) {
@@ -166,7 +167,8 @@ func TestTransport_TruncatedResponseKeepsKey(t *testing.T) {
 			t.Errorf("got %q %v, want the part and an error", text, err)
 		}
 		_ = resp.Body.Close()
-		if got, created := open(t, j, entry("i", "K2", start)); created || got.State != client.EntryOpen || got.InDoubt != 1 {
+		if got, created := open(t, j, entry("i", "K2", start)); created || got.State != client.EntryOpen ||
+			got.InDoubt != 1 {
 			t.Errorf("%d cut: got %+v, want it open and in doubt", status, got)
 		}
 	}
@@ -185,6 +187,7 @@ func TestTransport_RetriesSmallTruncatedResponse(t *testing.T) {
 		}
 		_, _ = io.WriteString(w, "whole"[3:])
 	})
+
 	resp, err := send()
 	if err != nil {
 		t.Fatal(err)
@@ -206,12 +209,24 @@ func TestTransport_RecordsOutcomeAtEndOfBody(t *testing.T) {
 		use  func(resp *http.Response) error
 		want client.EntryState
 	}{
-		"read":        {long, func(r *http.Response) error { _, err := io.ReadAll(r.Body); return err }, client.EntryDone},
-		"read, large": {huge, func(r *http.Response) error { _, err := io.ReadAll(r.Body); return err }, client.EntryDone},
+		"read": {
+			long,
+			func(r *http.Response) error { _, err := io.ReadAll(r.Body); return err },
+			client.EntryDone,
+		},
+		"read, large": {
+			huge,
+			func(r *http.Response) error { _, err := io.ReadAll(r.Body); return err },
+			client.EntryDone,
+		},
 		"decoded, closed": {long, func(r *http.Response) error {
 			return errors.Join(json.NewDecoder(r.Body).Decode(&struct{}{}), r.Body.Close())
 		}, client.EntryDone},
-		"closed":        {long, func(r *http.Response) error { return errors.Join(r.Body.Close(), r.Body.Close()) }, client.EntryDone},
+		"closed": {
+			long,
+			func(r *http.Response) error { return errors.Join(r.Body.Close(), r.Body.Close()) },
+			client.EntryDone,
+		},
 		"closed, large": {huge, func(r *http.Response) error { return r.Body.Close() }, client.EntryOpen},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -36,6 +36,7 @@ func (s *sender) resolve(intent string, header ...string) (client.Resolution, er
 	if err != nil {
 		s.t.Fatal(err)
 	}
+
 	for i := 0; i+1 < len(header); i += 2 {
 		r.Header.Set(header[i], header[i+1])
 	}
@@ -58,10 +59,18 @@ func TestResolve_ClosesIntentOnlyOnFinalResponse(t *testing.T) {
 		{"202", state(202, "SUCCEEDED"), client.DispositionRetry},
 		{"not final", state(200, "PROCESSING"), client.DispositionRetry},
 		{"no state", respond(200, "application/json", `{}`), client.DispositionRetry},
-		{"a state twice", respond(200, "application/json", `{"state":"PROCESSING","state":"VOID"}`), client.DispositionRetry},
+		{
+			"a state twice",
+			respond(200, "application/json", `{"state":"PROCESSING","state":"VOID"}`),
+			client.DispositionRetry,
+		},
 		{"broken JSON", respond(200, "application/json", `{"state":"VOID"`), client.DispositionRetry},
 		{"captive portal", respond(200, "text/html", `{"state":"VOID"}`), client.DispositionRetry},
-		{"too long", respond(200, "application/json", `{"state":"VOID","x":"`+strings.Repeat("x", 70_000)+`"}`), client.DispositionRetry},
+		{
+			"too long",
+			respond(200, "application/json", `{"state":"VOID","x":"`+strings.Repeat("x", 70_000)+`"}`),
+			client.DispositionRetry,
+		},
 		{"204", status(204), client.DispositionRetry},
 		{"303", state(303, "VOID"), client.DispositionKeep},
 		{"401", problem(retryproof.CodeUnauthorized), client.DispositionKeep},
@@ -110,7 +119,8 @@ func TestResolve_VoidReleasesKey(t *testing.T) {
 	if k := s.script.keys; k[0] != k[1] || k[2] == k[0] {
 		t.Errorf("keys: got %q, want the same for Resolve and another for the next send", k)
 	}
-	if _, err := s.resolve("i"); retryproof.CodeOf(err) != retryproof.CodeNotFound || retryproof.OutcomeOf(err) != retryproof.Unknown || len(s.script.keys) != 3 {
+	if _, err := s.resolve("i"); retryproof.CodeOf(err) != retryproof.CodeNotFound ||
+		retryproof.OutcomeOf(err) != retryproof.Unknown || len(s.script.keys) != 3 {
 		t.Errorf("got %v, want no request for a closed intent", err)
 	}
 }
@@ -127,10 +137,12 @@ func TestResolve_RetriesWithBackoff(t *testing.T) {
 	if waited := s.clock.Now().Sub(began); waited < 7*time.Second || waited > 9*time.Second {
 		t.Errorf("waited %v, want Retry-After and two pauses", waited)
 	}
+
 	s.script.onlyKey(t)
 	if code, err := s.post("i", pay); code != 0 || err == nil { // the script is at its end
 		t.Fatalf("got %d %v", code, err)
 	}
+
 	s.script.onlyKey(t) // a finished intent still has its key
 
 	s = newSender(t, client.Config{MaxTries: 2, ReturnAccepted: true}, broken, broken, state(202, "PROCESSING"), broken, broken)
@@ -138,7 +150,8 @@ func TestResolve_RetriesWithBackoff(t *testing.T) {
 	if got, err := s.resolve("i"); err != nil || got.Status != 202 || len(s.script.keys) != 3 {
 		t.Errorf("got %+v %v, want the 202 immediately", got, err)
 	}
-	if got, err := s.resolve("i"); retryproof.OutcomeOf(err) != retryproof.Unknown || got.Disposition() != client.DispositionRetry || len(s.script.keys) != 5 || len(s.pending()) != 1 {
+	if got, err := s.resolve("i"); retryproof.OutcomeOf(err) != retryproof.Unknown ||
+		got.Disposition() != client.DispositionRetry || len(s.script.keys) != 5 || len(s.pending()) != 1 {
 		t.Errorf("got %+v %v, want unknown and the key kept", got, err)
 	}
 }
@@ -150,12 +163,16 @@ func TestResolve_SendsCredentialsAndIntentKey(t *testing.T) {
 		seen = r.Header
 		return state(200, "VOID")(r)
 	})
+
 	_, _ = s.post("", pay)
 	list := s.pending()
-	if _, err := s.resolve(list[0].Intent, idempotency.HeaderKey, "another"); retryproof.CodeOf(err) != retryproof.CodeKeyReused || len(s.script.keys) != 1 {
+	if _, err := s.resolve(list[0].Intent, idempotency.HeaderKey, "another"); retryproof.CodeOf(err) != retryproof.CodeKeyReused ||
+		len(s.script.keys) != 1 {
 		t.Errorf("got %v, want another key rejected before sending", err)
 	}
-	if _, err := s.resolve(list[0].Intent, "Authorization", "Bearer demo-u1"); err != nil || seen.Get("Authorization") != "Bearer demo-u1" || seen.Get(idempotency.HeaderKey) != string(list[0].Key) {
+	if _, err := s.resolve(list[0].Intent, "Authorization", "Bearer demo-u1"); err != nil ||
+		seen.Get("Authorization") != "Bearer demo-u1" ||
+		seen.Get(idempotency.HeaderKey) != string(list[0].Key) {
 		t.Errorf("got %v and %v", err, seen)
 	}
 }
@@ -168,6 +185,7 @@ func TestResolve_TruncatedResponseKeepsKey(t *testing.T) {
 		resp.ContentLength = -1
 		return resp, err
 	}
+
 	s := newSender(t, client.Config{MaxTries: 1}, broken, cut)
 	_, _ = s.post("i", pay)
 	if got, err := s.resolve("i"); err == nil || got.Disposition() != client.DispositionRetry || len(s.pending()) != 1 {
@@ -190,10 +208,12 @@ func TestResolve_ConcurrentWithSend(t *testing.T) {
 			return state(200, "VOID")(r)
 		}, broken, status(201))
 		_, _ = s.post("i", pay)
-		if got, err := s.resolve("i"); err != nil || got.Disposition() != client.DispositionDeclined || len(s.pending()) != 0 {
+		if got, err := s.resolve("i"); err != nil || got.Disposition() != client.DispositionDeclined ||
+			len(s.pending()) != 0 {
 			t.Errorf("got %+v %v, pending %v: a void must override sends in doubt", got, err, s.pending())
 		}
 	})
+
 	t.Run("send succeeds during Resolve", func(t *testing.T) {
 		t.Parallel()
 		var s *sender
@@ -202,12 +222,14 @@ func TestResolve_ConcurrentWithSend(t *testing.T) {
 			return problem(retryproof.CodeInProgress)(r)
 		}, status(201), status(201))
 		_, _ = s.post("i", pay)
-		if got, err := s.resolve("i"); err != nil || got.Disposition() != client.DispositionRetry || len(s.pending()) != 0 {
+		if got, err := s.resolve("i"); err != nil || got.Disposition() != client.DispositionRetry ||
+			len(s.pending()) != 0 {
 			t.Errorf("got %+v %v, pending %v, want the success to stand", got, err, s.pending())
 		}
 		_, _ = s.post("i", pay)
 		s.script.onlyKey(t)
 	})
+
 	t.Run("the late original is rejected after the void", func(t *testing.T) {
 		t.Parallel()
 		var s *sender
@@ -224,10 +246,12 @@ func TestResolve_ConcurrentWithSend(t *testing.T) {
 			t.Errorf("got %d %v, want 409", code, err)
 		}
 		list := s.pending()
-		if len(list) != 1 || list[0].Attempt != 2 || string(list[0].Key) != s.script.keys[2] || list[0].Key == retryproof.Key(s.script.keys[0]) {
+		if len(list) != 1 || list[0].Attempt != 2 || string(list[0].Key) != s.script.keys[2] ||
+			list[0].Key == retryproof.Key(s.script.keys[0]) {
 			t.Errorf("pending: got %+v, want the second key kept", list)
 		}
 	})
+
 	t.Run("intent gets a new key during Resolve", func(t *testing.T) {
 		t.Parallel()
 		var s *sender
@@ -252,11 +276,14 @@ func TestResolve_ReturnsOutcomeWithJournalError(t *testing.T) {
 	s := newSender(t, client.Config{MaxTries: 1, Journal: j}, broken, state(200, "VOID"), state(200, "VOID"))
 	_, _ = s.post("i", pay)
 	j.full = true
-	if got, err := s.resolve("i"); got.Disposition() != client.DispositionDeclined || retryproof.OutcomeOf(err) != retryproof.NotDone {
+	if got, err := s.resolve("i"); got.Disposition() != client.DispositionDeclined ||
+		retryproof.OutcomeOf(err) != retryproof.NotDone {
 		t.Errorf("got %+v %v, want the void and an error of the journal", got, err)
 	}
+
 	j.full = false
-	if got, err := s.resolve("i"); err != nil || got.Disposition() != client.DispositionDeclined || len(s.pending()) != 0 {
+	if got, err := s.resolve("i"); err != nil || got.Disposition() != client.DispositionDeclined ||
+		len(s.pending()) != 0 {
 		t.Errorf("got %+v %v", got, err)
 	}
 }
@@ -278,6 +305,7 @@ func FuzzResolve_AgreesWithEncodingJSON(f *testing.F) {
 		`["VOID"]`, `"VOID"`, `{"state":"VO\u0049D"}`, `{"state":"VOID"} x`, "\ufeff{}", ``} {
 		f.Add(seed)
 	}
+
 	f.Fuzz(func(t *testing.T, body string) {
 		s := newSender(t, client.Config{MaxTries: 1}, broken, respond(200, "application/json", body))
 		_, _ = s.post("i", pay)

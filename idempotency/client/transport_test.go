@@ -27,10 +27,12 @@ func TestTransport_RetriesUseSameKey(t *testing.T) {
 	if code, err := s.post("order-42-pay", pay); code != 422 || err != nil {
 		t.Fatalf("got %d %v, want the 422 after five sends in doubt", code, err)
 	}
+
 	k1 := s.script.onlyKey(t)
 	if list := s.pending(); len(list) != 1 || string(list[0].Key) != k1 || list[0].Intent != "order-42-pay" {
 		t.Errorf("pending: got %v, want the intent: an earlier send may have taken effect", list)
 	}
+
 	for _, body := range s.script.bodies {
 		if body != pay {
 			t.Errorf("body: got %q, want %q", body, pay)
@@ -39,10 +41,12 @@ func TestTransport_RetriesUseSameKey(t *testing.T) {
 	if code, err := s.post("order-42-pay", pay); code != 402 || err != nil {
 		t.Fatalf("got %d %v, want 402", code, err)
 	}
+
 	s.script.onlyKey(t) // still K1; the decline releases it
 	if list := s.pending(); len(list) != 0 {
 		t.Errorf("pending: got %v, want none", list)
 	}
+
 	for _, want := range []int{409, 201} { // the void releases the second key
 		s.script.keys = nil
 		if code, err := s.post("order-42-pay", pay); code != want || err != nil {
@@ -66,7 +70,11 @@ func TestDisposition_DependsOnStatusAndCode(t *testing.T) {
 		{"stored 409", status(409, idempotency.HeaderReplayed, "true"), client.DispositionDeclined},
 		{"third-party 409, retry", status(409, "Retry-After", "1"), client.DispositionRetry},
 		{"third-party 409", status(409), client.DispositionKeep},
-		{"stored 202", status(202, idempotency.HeaderExpires, "Wed, 04 Mar 2026 05:06:07 GMT"), client.DispositionRetry},
+		{
+			"stored 202",
+			status(202, idempotency.HeaderExpires, "Wed, 04 Mar 2026 05:06:07 GMT"),
+			client.DispositionRetry,
+		},
 		{"202", status(202), client.DispositionRetry},
 		{"201", status(201), client.DispositionDone},
 		{"303", status(303), client.DispositionKeep},
@@ -98,10 +106,12 @@ func TestTransport_HonorsRetryAfterAndBackoff(t *testing.T) {
 	if got := s.clock.Now().Sub(start); got < 7*time.Second || got > 8*time.Second {
 		t.Errorf("waited %v, want 7 s and a little", got)
 	}
+
 	s = newSender(t, client.Config{}, status(503, "Retry-After", "3600"))
 	if code, err := s.post("i", pay); code != 503 || err != nil || len(s.pending()) != 1 {
 		t.Errorf("got %d %v, want the 503 immediately and the key kept", code, err)
 	}
+
 	s = newSender(t, client.Config{MaxTries: 3}, broken, broken, broken, broken)
 	_, err := s.post("i", pay)
 	if got := retryproof.OutcomeOf(err); err == nil || got != retryproof.Unknown || len(s.script.keys) != 3 {
@@ -128,6 +138,7 @@ func TestTransport_ContextLimitsAllSends(t *testing.T) {
 	if len(s.pending()) != 1 {
 		t.Error("the key was not kept")
 	}
+
 	cancelled, stop := context.WithCancel(context.Background())
 	stop()
 	sent := len(s.script.keys)
@@ -146,6 +157,7 @@ func TestTransport_ReturnAcceptedKeepsKey(t *testing.T) {
 	if code, err := s.post("i", pay); code != 200 || err != nil || len(s.pending()) != 0 {
 		t.Errorf("got %d %v, want 200 and none pending", code, err)
 	}
+
 	s.script.onlyKey(t)
 }
 
@@ -157,6 +169,7 @@ func TestTransport_CompletedIntentKeepsKey(t *testing.T) {
 			t.Fatalf("got %d %v", code, err)
 		}
 	}
+
 	k1 := s.script.onlyKey(t)
 	if n, err := s.journal.Prune(context.Background(), start.Add(time.Second)); n != 1 || err != nil {
 		t.Errorf("Prune: got %d %v, want 1", n, err)
@@ -175,6 +188,7 @@ func TestTransport_CorrectedRequestKeepsKey(t *testing.T) {
 	if code, err := s.post("i", `{"order_id":"43"}`); code != 400 || err != nil { // corrected, same key
 		t.Fatalf("got %d %v", code, err)
 	}
+
 	s.script.onlyKey(t)
 	if code, err := s.post("i", pay); code != 201 || err != nil { // released by the 400
 		t.Fatalf("got %d %v", code, err)
@@ -191,8 +205,10 @@ func TestTransport_RejectsDifferentRequestForIntent(t *testing.T) {
 	if _, err := s.post("i", `{"sent_at":7,"amount":3000.0,"order_id":"42"}`); err != nil {
 		t.Errorf("an equivalent body was rejected: %v", err)
 	}
+
 	_, err := s.post("i", `{"order_id":"42","amount":3500}`)
-	if retryproof.CodeOf(err) != retryproof.CodeKeyReused || retryproof.OutcomeOf(err) != retryproof.NotDone || len(s.script.keys) != 2 {
+	if retryproof.CodeOf(err) != retryproof.CodeKeyReused ||
+		retryproof.OutcomeOf(err) != retryproof.NotDone || len(s.script.keys) != 2 {
 		t.Errorf("got %v after %d sends, want a rejection before the third", err, len(s.script.keys))
 	}
 }
@@ -224,6 +240,7 @@ func TestTransport_UsesCallerProvidedKey(t *testing.T) {
 	if err := send(context.Background(), http.MethodPut, "bad key"); retryproof.CodeOf(err) != retryproof.CodeKeyMalformed {
 		t.Errorf("got %v, want %v", err, retryproof.CodeKeyMalformed)
 	}
+
 	s.script.steps = []step{status(500), status(500)}
 	_ = send(client.WithIntent(context.Background(), "i"), http.MethodPost, "a")
 	if err := send(client.WithIntent(context.Background(), "i"), http.MethodPost, "b"); retryproof.CodeOf(err) != retryproof.CodeKeyReused {
@@ -251,8 +268,10 @@ func TestTransport_LargeBodyNeedsGetBody(t *testing.T) {
 	if got, want := s.script.bodies, []string{big, big, big}; !slices.Equal(got, want) {
 		t.Errorf("bodies: got %d, want three whole ones", len(got))
 	}
+
 	r, _ = http.NewRequest(http.MethodPost, "https://api.example.com/", io.MultiReader(strings.NewReader(big)))
-	if _, err := s.transport.RoundTrip(r); retryproof.CodeOf(err) != retryproof.CodeTooLarge || len(s.script.keys) != 3 {
+	if _, err := s.transport.RoundTrip(r); retryproof.CodeOf(err) != retryproof.CodeTooLarge ||
+		len(s.script.keys) != 3 {
 		t.Errorf("got %v, want a rejection before anything is sent", err)
 	}
 }
@@ -302,11 +321,13 @@ func TestTransport_JournalsKeyBeforeFirstSend(t *testing.T) {
 		}
 		return j
 	}
+
 	var inJournal []client.Entry
 	killed := newSender(t, client.Config{Journal: open()}, func(r *http.Request) (*http.Response, error) {
 		inJournal, _ = open().Pending(r.Context())
 		panic("killed")
 	})
+
 	func() {
 		defer func() { _ = recover() }()
 		_, _ = killed.post("order-42-pay", pay)
@@ -315,6 +336,7 @@ func TestTransport_JournalsKeyBeforeFirstSend(t *testing.T) {
 	if len(inJournal) != 1 || string(inJournal[0].Key) != k1 {
 		t.Fatalf("at the first send the journal had %v", inJournal)
 	}
+
 	again := newSender(t, client.Config{Journal: open(), Rand: &counter{1000}}, status(201))
 	list := again.pending()
 	if len(list) != 1 || list[0].Intent != "order-42-pay" || strings.Contains(list[0].URL, "secret") {
@@ -355,6 +377,7 @@ func TestTransport_RejectsTLSDowngrade(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for _, method := range []string{http.MethodGet, http.MethodPost} {
 		r, err := http.NewRequestWithContext(t.Context(), method, secure.URL, http.NoBody)
 		if err != nil {

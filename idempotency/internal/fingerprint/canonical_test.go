@@ -71,7 +71,15 @@ func TestCanonicalJSON_OmitsIgnoredMembers(t *testing.T) {
 }
 
 func FuzzCanonicalJSON(f *testing.F) {
-	for _, s := range []string{`{"a":[1,2.50,-0,3e3],"b":"\ud83d\ude00"}`, `{"a":1,"a":2}`, `"\ude00"`, "\"\xff\"", `[[[]]]`, `1e-400`, ` null `} {
+	for _, s := range []string{
+		`{"a":[1,2.50,-0,3e3],"b":"\ud83d\ude00"}`,
+		`{"a":1,"a":2}`,
+		`"\ude00"`,
+		"\"\xff\"",
+		`[[[]]]`,
+		`1e-400`,
+		` null `,
+	} {
 		f.Add([]byte(s))
 	}
 
