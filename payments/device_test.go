@@ -230,9 +230,7 @@ func TestDeviceAction_InvalidHeadersClaimNothing(t *testing.T) {
 		numbered(keyK1, "D1", "9223372036854775808")} {
 		want(t, w.send(bad), http.StatusBadRequest, retryproof.CodeInvalid)
 	}
-	if seen := w.recorded("u1", keyK1); seen.Key != nil || seen.Guard != nil {
-		t.Errorf("got %+v, want nothing recorded", seen)
-	}
+	w.wantKeyUnused(keyK1)
 }
 
 func TestDeviceAction_RejectedRequestUsesNoNumber(t *testing.T) {

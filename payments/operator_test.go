@@ -38,8 +38,8 @@ type operatorView struct {
 }
 
 type shownEvidence struct {
-	At                     time.Time
-	Kind, Name, By, Detail string
+	At               time.Time
+	Kind, By, Detail string
 }
 
 func (w *world) asOperator(a request) response {
@@ -168,7 +168,7 @@ func TestResolution_FinalStateReturns409(t *testing.T) {
 	rejected(w.send(request{path: operatorPath() + "/resolution", token: "op-bob", body: `{"state":"SUCCEEDED","reference":"ch_1","reason":"me too"}`}), "SUCCEEDED")
 	w.deliver()
 	w.wantBalance(15_000)
-	w.wantMetric("retryproof_payment_recovery_total result=decided", 1)
+	w.wantMetric("retryproof_payment_recovery_total result=resolved", 1)
 
 	void := newWorld(t, withOperators) // voided before an order came
 	wantBodyState(t, void.resolveKey(keyK1), http.StatusOK, "VOID")
@@ -297,7 +297,7 @@ func TestResolution_AfterRecoveryReturns409(t *testing.T) {
 	want(t, w.resolveManually("", "FAILED", "", "too late"), http.StatusConflict, retryproof.CodeStateChanged)
 	w.wantState(keyK1, retryproof.StateSucceeded)
 	shown := w.operatorView()
-	if len(shown.Evidence) != 1 || !strings.HasPrefix(shown.Evidence[0].By, "recovery") || !strings.Contains(shown.Evidence[0].Detail, shown.ChargeID) {
+	if len(shown.Evidence) != 1 || !strings.HasPrefix(shown.Evidence[0].By, "resolver-") || !strings.Contains(shown.Evidence[0].Detail, shown.ChargeID) {
 		t.Errorf("got %+v, want recovery's evidence", shown.Evidence)
 	}
 }

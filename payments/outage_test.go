@@ -94,7 +94,7 @@ func TestOutage_KeyStoreDownFallsBackToDurableGuard(t *testing.T) {
 	want(t, w.send(request{key: keyK2}), http.StatusCreated, "")
 	down = false
 	wantSame(t, w.send(request{key: keyK1}), first)
-	if c := w.recorded("u1", keyK1).Key; c == nil || c.Response == nil {
+	if c := w.claim(keyK1); c == nil || c.Result != retryproof.StateSucceeded {
 		t.Errorf("the claim: got %+v, want the response again", c)
 	}
 	w.wantCharges(2)
@@ -254,7 +254,9 @@ func TestCommit_RollbackPublishesNothing(t *testing.T) {
 		t.Errorf("got %d %s, want 202 or 503", got.status, got.body)
 	}
 	w.at(7)
-	w.resolve(0)
+	if n, err := w.system.ResolveOnce(t.Context()); n != 0 || err == nil {
+		t.Errorf("recovery: got %d, %v, want the commit's error", n, err)
+	}
 
 	w.wantCharges(1)
 	w.wantState(keyK1, retryproof.StateUnknown)
@@ -288,4 +290,20 @@ func TestPrune_DeletesOnlyExpiredRows(t *testing.T) {
 	prune(4) // the new claim, the inbox row and two unread feed entries
 	wantSame(t, w.send(request{key: keyK1}), first)
 	w.wantCharges(1)
+}
+
+// The key store is down for the first request and back for its duplicate, and the processor is
+// unreachable. The next retry must succeed.
+func TestKeyStore_RecoveryDuringDuplicateBlocksNoKey(t *testing.T) {
+	t.Parallel()
+	down := true
+	w := newWorld(t, func(w *world) { w.useKeyStore(&down) })
+	w.psp.set(func(context.Context, psp.ChargeRequest, charging) (psp.Charge, error) {
+		down = false
+		want(t, w.send(request{key: keyK1}), http.StatusConflict, retryproof.CodeInProgress)
+		return psp.Charge{}, retryproof.Reject(retryproof.CodeUnavailable, "connection refused", nil)
+	})
+	want(t, w.send(request{key: keyK1}), http.StatusServiceUnavailable, retryproof.CodeUnavailable)
+	w.psp.set(nil)
+	want(t, w.send(request{key: keyK1}), http.StatusCreated, "")
 }

@@ -294,8 +294,8 @@ func TestRecovery_TwoProcessesCommitOnce(t *testing.T) {
 		return next(ctx, r)
 	})
 	w.resolve(0)
-	w.wantMetric("retryproof_payment_recovery_total result=overtaken", 1)
-	w.wantMetric("retryproof_payment_recovery_total result=settled", 1)
+	w.wantMetric("retryproof_payment_recovery_total result=superseded", 1)
+	w.wantMetric("retryproof_payment_recovery_total result=recovered", 1)
 	w.wantOutbox(1)
 	w.wantCharges(1)
 }

@@ -50,7 +50,7 @@ func lostReply(t *testing.T, w *world) {
 		// The card is charged, but the payment is PENDING and the client has no response.
 		w.wantState(keyK1, retryproof.StatePending)
 		w.wantCharges(1)
-		if c := w.recorded("u1", keyK1).Key; c == nil || c.State != effect.InProgress || seconds(c.Until) != 5.02 {
+		if c := w.claim(keyK1); c == nil || c.State != "IN_PROGRESS" || seconds(c.Until) != 5.02 {
 			t.Errorf("claim: got %+v, want IN_PROGRESS until 5.02", c)
 		}
 		return psp.Charge{}, w.hang(ctx)
@@ -81,7 +81,7 @@ func TestRecovery_RetriesLostResponseWithSameKey(t *testing.T) {
 	// None of the retries called the processor.
 	w.wantCalls(1)
 	w.wantState(keyK1, retryproof.StateUnknown)
-	if c := w.recorded("u1", keyK1).Key; c == nil || c.State != effect.Complete || c.Response != nil || seconds(c.ExpiresAt) != 3605.02 {
+	if c := w.claim(keyK1); c == nil || c.State != "COMPLETE" || c.Result != "" || seconds(c.ExpiresAt) != 3605.02 {
 		t.Errorf("claim: got %+v, want a pending response until 3605.02", c)
 	}
 
@@ -95,7 +95,7 @@ func TestRecovery_RetriesLostResponseWithSameKey(t *testing.T) {
 	if sent := w.psp.requests(); sent[0] != sent[1] {
 		t.Errorf("the retry differs: %+v, then %+v", sent[0], sent[1])
 	}
-	if c := w.recorded("u1", keyK1).Key; c == nil || c.Response == nil || c.Response.Status != http.StatusCreated || seconds(c.ExpiresAt) != 3605.02 {
+	if c := w.claim(keyK1); c == nil || c.Result != retryproof.StateSucceeded || seconds(c.ExpiresAt) != 3605.02 {
 		t.Errorf("claim after the settlement: got %+v, want the final 201 until 3605.02", c)
 	}
 	final := w.send(request{key: keyK1})
@@ -176,14 +176,14 @@ func TestStory_RelayAndWorkerCrashes(t *testing.T) {
 	before := w.send(request{key: keyK1})
 
 	w.at(7200) // the claim expired an hour ago
-	if c := w.recorded("u1", keyK1).Key; c != nil {
+	if c := w.claim(keyK1); c != nil {
 		t.Errorf("the claim: got %+v, want none", c)
 	}
 	calls := w.psp.count("charge")
 	wantSame(t, w.send(request{key: keyK1}), before)
 	w.wantCalls(calls)
 	w.wantCharges(1)
-	if c := w.recorded("u1", keyK1).Key; c == nil || c.Response == nil || seconds(c.ExpiresAt) != 10800 {
+	if c := w.claim(keyK1); c == nil || c.Result != retryproof.StateSucceeded || seconds(c.ExpiresAt) != 10800 {
 		t.Errorf("the claim at 7200: got %+v, want the response until 10800", c)
 	}
 	want(t, w.send(request{key: keyK1, amount: 3500}), http.StatusUnprocessableEntity, retryproof.CodeKeyReused)
@@ -203,7 +203,7 @@ func TestWebhook_ResolvesBeforeRecovery(t *testing.T) {
 	w.at(11)
 	w.resolve(0)
 	w.wantCalls(1)
-	if c := w.recorded("u1", keyK1).Key; c == nil || c.State != effect.Complete || c.Response != nil {
+	if c := w.claim(keyK1); c == nil || c.State != "COMPLETE" || c.Result != "" {
 		t.Errorf("the claim: got %+v, want a pending response still", c)
 	}
 	final := w.send(request{key: keyK1})

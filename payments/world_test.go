@@ -235,11 +235,11 @@ func sendTo(t testing.TB, s *payments.System, a request) response {
 
 func read(t testing.TB, resp *http.Response) response {
 	t.Helper()
-	problem, _ := idempotency.ReadProblem(resp)
 	text, err := io.ReadAll(resp.Body)
 	if err != nil {
 		t.Errorf("the body: %v", err)
 	}
+	problem, _ := idempotency.ParseProblem(text)
 	return response{status: resp.StatusCode, header: resp.Header, body: string(text), code: problem.Code}
 }
 
@@ -293,19 +293,6 @@ var idOne = core.NewInstallationID(entropy.Token(installationSeed))
 
 // refOf returns a payment's reference at the processor.
 func refOf(caller, key string) string { return idOne.Name(string(idOf(caller, key))) }
-
-// recorded is what the key store and the payments table hold.
-func (w *world) recorded(caller, key string) effect.Detail {
-	w.t.Helper()
-	seen, err := payments.In(w.store).Effects.Get(w.t.Context(), effect.GetParams{Scope: scopeOf(caller, key), GuardID: idOf(caller, key), Now: w.clock.Now()})
-	if err != nil {
-		w.t.Fatal(err)
-	}
-	if seen.Key != nil && seen.Key.State == effect.Released {
-		seen.Key = nil // the key is free
-	}
-	return seen
-}
 
 func (w *world) wantState(key string, state retryproof.State) payments.Payment {
 	w.t.Helper()

@@ -12,12 +12,11 @@ import (
 	"net/http/httptest"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/idempotency"
 	"github.com/retryproof/retryproof/payments"
-	"github.com/retryproof/retryproof/payments/psp"
+	"github.com/retryproof/retryproof/store"
 )
 
 func TestValidation_CorrectedRequestReusesKey(t *testing.T) {
@@ -27,9 +26,7 @@ func TestValidation_CorrectedRequestReusesKey(t *testing.T) {
 	want(t, w.send(request{key: keyK1, body: `{"order_id":"42"}`}), http.StatusBadRequest, retryproof.CodeInvalid)
 	want(t, w.send(request{key: keyK1, path: "/payments?dry=1"}), http.StatusBadRequest, retryproof.CodeInvalid)
 	w.wantNothing()
-	if seen := w.recorded("u1", keyK1); seen.Key != nil || seen.Guard != nil {
-		t.Errorf("got %+v, want no record", seen)
-	}
+	w.wantKeyUnused(keyK1)
 	want(t, w.send(request{key: keyK1}), http.StatusCreated, "")
 	w.wantCharges(1)
 }
@@ -254,16 +251,25 @@ func TestValidation_TextIsComparedByteForByte(t *testing.T) {
 }
 
 // nextOrder is the input of a future release that fingerprints one more field.
-type nextOrder struct{ Amount int64 }
+type nextOrder struct {
+	PaymentID  retryproof.ID `json:"payment_id"`
+	Buyer      string        `json:"buyer"`
+	OrderID    string        `json:"order_id"`
+	MerchantID string        `json:"merchant_id"`
+	Amount     int64         `json:"amount"`
+	Currency   string        `json:"currency"`
+	Method     string        `json:"payment_method"`
+	Capture    string        `json:"capture"`
+}
 
 func (o nextOrder) Fingerprint() retryproof.Fingerprint {
 	return retryproof.FingerprintOf(
-		retryproof.Text("order_id", "42"),
+		retryproof.Text("order_id", o.OrderID),
 		retryproof.Int("amount", o.Amount),
-		retryproof.Text("currency", "USD"),
-		retryproof.Text("payment_method", "pm_1"),
-		retryproof.Text("merchant_id", "m1"),
-		retryproof.Text("capture", "now").Since(2),
+		retryproof.Text("currency", o.Currency),
+		retryproof.Text("payment_method", o.Method),
+		retryproof.Text("merchant_id", o.MerchantID),
+		retryproof.Text("capture", o.Capture).Since(2),
 	)
 }
 
@@ -273,24 +279,37 @@ func TestFingerprint_NewFieldKeepsRetriesMatching(t *testing.T) {
 	w := newWorld(t)
 	want(t, w.send(request{key: keyK1}), http.StatusCreated, "")
 
-	stored := w.recorded("u1", keyK1).Key.Fingerprint
-	if !stored.Same(nextOrder{3000}.Fingerprint()) || stored.Same(nextOrder{3500}.Fingerprint()) {
-		t.Errorf("the next release must match %s for the same amount only", stored)
+	client, err := retryproof.New(store.Portable(w.store), retryproof.Config{Service: "payments", Clock: w.clock})
+	if err != nil {
+		t.Fatal(err)
+	}
+	next, err := retryproof.Define(client, "charge", retryproof.Operation[*store.Tx, nextOrder, []byte, []byte]{
+		ID:   func(s retryproof.Scope) retryproof.ID { return retryproof.DeriveScoped("pay", s) },
+		Call: func(context.Context, string, nextOrder) ([]byte, error) { return nil, errNoResponse },
+	})
+	if err != nil {
+		t.Fatal(err)
 	}
 
-	// The next release claims K2, crashes and is rolled back.
-	process, die := w.crashable()
-	w.psp.set(func(context.Context, psp.ChargeRequest, charging) (psp.Charge, error) {
-		die()
-		return psp.Charge{}, nil
-	})
-	dies(w, func() { sendTo(t, process, request{key: keyK2}) })
-	w.psp.set(nil)
-	w.setFingerprint(keyK2, nextOrder{3000}.Fingerprint())
+	for _, c := range []struct {
+		key    string
+		amount int64
+		want   retryproof.Code
+	}{
+		{keyK1, 3000, ""},
+		{keyK1, 3500, retryproof.CodeKeyReused},
+		{keyK2, 3000, retryproof.CodeUnknown},
+	} {
+		in := nextOrder{idOf("u1", c.key), "u1", "42", "m1", c.amount, "USD", "pm_1", "now"}
+		if _, err := next.Do(t.Context(), scopeOf("u1", c.key), in); retryproof.CodeOf(err) != c.want {
+			t.Errorf("next release, %+v: got %v", c, err)
+		}
+	}
 
+	// After a rollback, this release must match and finish the payment that the next one began.
 	want(t, w.send(request{key: keyK2, amount: 3500}), http.StatusUnprocessableEntity, retryproof.CodeKeyReused)
-	want(t, w.send(request{key: keyK2}), http.StatusConflict, retryproof.CodeInProgress)
-	w.clock.Advance(6*time.Second + time.Millisecond)
+	want(t, w.send(request{key: keyK2}), http.StatusAccepted, "")
+	w.resolve(1)
 	want(t, w.send(request{key: keyK2}), http.StatusCreated, "")
 	w.wantCharges(2)
 }

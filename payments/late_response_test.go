@@ -148,7 +148,7 @@ func TestCharge_LateResponseResolvesUnknown(t *testing.T) {
 	}
 	w.wantState(keyK1, retryproof.StateSucceeded)
 	w.wantCharges(1)
-	if c := w.recorded("u1", keyK1).Key; c == nil || c.Response == nil || c.Response.Status != http.StatusCreated {
+	if c := w.claim(keyK1); c == nil || c.Result != retryproof.StateSucceeded {
 		t.Errorf("the claim: got %+v, want the final response", c)
 	}
 	want(t, w.send(request{key: keyK1}), http.StatusCreated, "")

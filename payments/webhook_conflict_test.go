@@ -50,7 +50,7 @@ func TestConflict_ConcurrentDeliveriesAlertOnce(t *testing.T) {
 			}
 			m.then = func() {
 				w.clock.Advance(time.Millisecond)
-				want(t, w.post(second), http.StatusServiceUnavailable, retryproof.CodeUnavailable)
+				want(t, w.post(second), http.StatusOK, "")
 			}
 			wantWebhook(t, w.post(wrong), "conflict")
 			w.wantAlertedConflict()
@@ -79,12 +79,14 @@ func TestConflict_SurvivesCrashBeforeAlert(t *testing.T) {
 	}()
 	w.wantConflicts(1)
 	w.system = healthy
-	w.clock.Advance(time.Second)
-	want(t, w.post(wrong), http.StatusServiceUnavailable, retryproof.CodeUnavailable) // it may still live
-	w.clock.Advance(6 * time.Second)
-	for range 2 {
-		wantWebhook(t, w.post(wrong), "duplicate")
-		w.wantAlertedConflict()
+	wantWebhook(t, w.post(wrong), "duplicate")
+
+	// The log line is lost, but the conflict committed with its evidence and feeds the gauge.
+	if got := w.deadLetterList().DeadLetters; len(got) != 1 || got[0].Hop != "conflict" {
+		t.Errorf("got %+v, want one open conflict", got)
+	}
+	if stats, err := w.system.Client().Stats(t.Context()); err != nil || stats.Conflicts != 1 {
+		t.Errorf("got %+v, %v, want one conflict", stats, err)
 	}
 }
 
@@ -125,7 +127,7 @@ func TestConflict_PaymentFailsDuringWebhook(t *testing.T) {
 		return nil
 	}}
 	w.system = w.process(deps)
-	wantWebhook(t, w.post(payload), "late")
+	wantWebhook(t, w.post(payload), "conflict")
 	if !raced {
 		t.Error("nothing came in between")
 	}

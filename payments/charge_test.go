@@ -77,9 +77,7 @@ func TestCharge_ClassifiesProcessorResults(t *testing.T) {
 			first := w.send(request{key: keyK1})
 			if c.state == "" { // NotDone releases the key
 				want(t, first, c.status, retryproof.CodeUnavailable)
-				if seen := w.recorded("u1", keyK1); seen.Key != nil || seen.Guard != nil {
-					t.Errorf("got %+v, want nothing recorded", seen)
-				}
+				w.wantKeyUnused(keyK1)
 				w.psp.set(nil)
 				w.resolve(0)
 				want(t, w.send(request{key: keyK1}), http.StatusCreated, "")

@@ -45,7 +45,7 @@ func (w *world) wantConflicts(want int) []retryproof.Evidence {
 		if e.Kind == "conflict" {
 			conflicts = append(conflicts, e)
 		}
-		if strings.Contains(e.Name+e.By+e.Detail, keyK1) || strings.Contains(e.Name+e.By+e.Detail, "t-u1") {
+		if strings.Contains(e.Actor+e.Detail, keyK1) || strings.Contains(e.Actor+e.Detail, "t-u1") {
 			w.t.Errorf("evidence holds a key: %+v", e)
 		}
 	}
@@ -78,7 +78,7 @@ func TestConflict_RecordedOnceInEveryState(t *testing.T) {
 			wantWebhook(t, w.post(edited(t, evt9, "evt_9", "evt_10")), "conflict")
 			w.wantState(keyK1, state)
 			e := w.wantConflicts(1)[0]
-			if e.By != "webhook-evt_9" || !strings.Contains(e.Detail, chargeID(t, w)) {
+			if e.Actor != "webhook-evt_9" || !strings.Contains(e.Detail, chargeID(t, w)) {
 				t.Errorf("got %+v, want the actor and the charge", e)
 			}
 			w.wantMetric("retryproof_psp_conflicts_total ", 1)
@@ -196,7 +196,7 @@ func TestDuplicateOrder_FlaggedOnce(t *testing.T) {
 	if got := w.log.lines(logConflict); got != 1 {
 		t.Errorf("alerts: got %d, want 1", got)
 	}
-	if e := w.wantConflicts(1); len(e) == 1 && (!strings.Contains(e[0].Detail, string(idOf("u1", keyK5))) || e[0].By != "ledger") {
+	if e := w.wantConflicts(1); len(e) == 1 && (!strings.Contains(e[0].Detail, string(idOf("u1", keyK5))) || e[0].Actor != "ledger") {
 		t.Errorf("got %+v, want the first payment named", e)
 	}
 	w.wantCharges(5)
@@ -228,7 +228,7 @@ func TestDuplicateOrder_SurvivesLostCommitAck(t *testing.T) {
 	lost := false
 	w := newWorld(t, func(w *world) {
 		w.deps.DB = faultyDB{DB: w.store, after: func(op string) error {
-			if lost && op == opTransition {
+			if lost && op == "conflict.record" {
 				lost = false
 				return errors.New("connection reset after COMMIT")
 			}
