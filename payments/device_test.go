@@ -41,7 +41,7 @@ func TestLastAction_ReturnsLatestPayment(t *testing.T) {
 	want(t, w.send(numbered(keyK1, "D1", "41")), http.StatusCreated, "") // a late copy
 	w.wantLast(42, 42, keyK2, "SUCCEEDED")
 	want(t, w.lastAction("D1", "t-u2"), http.StatusNotFound, retryproof.CodeNotFound) // another caller's D1
-	want(t, w.lastAction("D1", "missing"), http.StatusUnauthorized, retryproof.CodeUnauthorized)
+	want(t, w.lastAction("D1", "invalid"), http.StatusUnauthorized, retryproof.CodeUnauthorized)
 }
 
 func TestLastAction_OlderNumberRunsButIsNotLast(t *testing.T) {

@@ -195,7 +195,7 @@ func TestPayment_VisibleOnlyToItsBuyer(t *testing.T) {
 	want(t, w.send(resolve), http.StatusBadRequest, retryproof.CodeKeyMissing)
 	for _, p := range []string{path, path + "/hops"} {
 		want(t, w.send(request{method: http.MethodGet, path: p, token: "t-u2"}), http.StatusNotFound, retryproof.CodeNotFound)
-		want(t, w.send(request{method: http.MethodGet, path: p, token: "missing"}), http.StatusUnauthorized, retryproof.CodeUnauthorized)
+		want(t, w.send(request{method: http.MethodGet, path: p, token: "invalid"}), http.StatusUnauthorized, retryproof.CodeUnauthorized)
 	}
 	want(t, w.get("/payments/pay_nothing"), http.StatusNotFound, retryproof.CodeNotFound)
 	other := w.send(request{path: "/payments/resolve", key: keyK1, token: "t-u2", body: "{}"}) // a separate scope
@@ -203,7 +203,7 @@ func TestPayment_VisibleOnlyToItsBuyer(t *testing.T) {
 	if !strings.Contains(other.body, `"state":"VOID"`) || strings.Contains(other.body, string(idOf("u1", keyK1))) {
 		t.Errorf("another caller with the same key: got %s, want a VOID of their own", other.body)
 	}
-	want(t, w.send(request{path: "/payments/resolve", key: keyK1, token: "missing", body: "{}"}), http.StatusUnauthorized, retryproof.CodeUnauthorized)
+	want(t, w.send(request{path: "/payments/resolve", key: keyK1, token: "invalid", body: "{}"}), http.StatusUnauthorized, retryproof.CodeUnauthorized)
 
 	for _, c := range []struct {
 		path   string
@@ -221,7 +221,7 @@ func TestPayment_VisibleOnlyToItsBuyer(t *testing.T) {
 			t.Errorf("%s: got %s, want %s in it", c.path, got.body, c.body)
 		}
 	}
-	want(t, w.send(request{method: http.MethodGet, path: "/merchants/m1/balance", token: "missing"}), http.StatusUnauthorized, retryproof.CodeUnauthorized)
+	want(t, w.send(request{method: http.MethodGet, path: "/merchants/m1/balance", token: "invalid"}), http.StatusUnauthorized, retryproof.CodeUnauthorized)
 	want(t, w.send(request{key: keyK2, body: strings.Replace(order(1), "m1", "m9", 1)}), http.StatusBadRequest, retryproof.CodeInvalid)
 }
 

@@ -13,6 +13,7 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/idempotency"
+	"github.com/retryproof/retryproof/idempotency/client"
 	"github.com/retryproof/retryproof/payments/psp"
 )
 
@@ -260,7 +261,7 @@ func TestClient_KeepsKeyThrough202(t *testing.T) {
 		}
 		w.system.Handler().ServeHTTP(rw, r)
 	})
-	transport, err := retryclient.NewTransport(retryclient.Config{Base: direct{handler}, Clock: w.clock})
+	transport, err := client.NewTransport(client.Config{Base: direct{handler}, Clock: w.clock})
 	if err != nil {
 		t.Fatal(err)
 	}

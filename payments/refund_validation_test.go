@@ -77,7 +77,7 @@ func TestRefund_RequiresAuthorization(t *testing.T) {
 		token  string
 		status int
 		code   retryproof.Code
-	}{{"t-u2", http.StatusNotFound, retryproof.CodeNotFound}, {"t-missing", http.StatusUnauthorized, retryproof.CodeUnauthorized}} {
+	}{{"t-u2", http.StatusNotFound, retryproof.CodeNotFound}, {"t-invalid", http.StatusUnauthorized, retryproof.CodeUnauthorized}} {
 		want(t, w.send(request{path: refundsPath(), token: c.token, key: keyRa, body: `{"amount":1000}`}), c.status, c.code)
 		want(t, w.send(request{path: cancelPath(), token: c.token, body: " "}), c.status, c.code)
 		want(t, w.send(request{method: http.MethodGet, path: refundsPath(), token: c.token}), c.status, c.code)

@@ -82,7 +82,7 @@ func TestResolve_ReportsEveryState(t *testing.T) {
 	w.wantCharges(1)
 
 	want(t, w.send(request{path: "/payments/resolve", body: " "}), http.StatusBadRequest, retryproof.CodeKeyMissing)
-	want(t, w.send(request{path: "/payments/resolve", key: keyK2, token: "t-missing", body: " "}), http.StatusUnauthorized, retryproof.CodeUnauthorized)
+	want(t, w.send(request{path: "/payments/resolve", key: keyK2, token: "t-invalid", body: " "}), http.StatusUnauthorized, retryproof.CodeUnauthorized)
 }
 
 // The crashed owner may have charged the card.

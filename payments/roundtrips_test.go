@@ -2,6 +2,7 @@ package payments_test
 
 import (
 	"net/http"
+	"strconv"
 	"strings"
 	"sync"
 	"testing"
@@ -53,4 +54,16 @@ func TestPayment_TwoDatabaseCallsAndOnePerReplay(t *testing.T) {
 		}
 	}
 	w.wantCharges(1)
+}
+
+// BenchmarkPayment measures one payment from its request to its notification, in memory.
+func BenchmarkPayment(b *testing.B) {
+	w := newWorld(b)
+	b.ReportAllocs()
+	for i := 0; b.Loop(); i++ {
+		key := strconv.Itoa(i)
+		body := strings.Replace(order(3000), "42", key, 1)
+		want(b, w.send(request{key: key, body: body}), http.StatusCreated, "")
+		w.deliver()
+	}
 }

@@ -66,7 +66,7 @@ func TestTotals_PaymentsMinusRefunds(t *testing.T) {
 		want(t, w.getAsOperator("/merchants/m1/totals"+query), http.StatusBadRequest, "invalid")
 	}
 	want(t, w.getAsOperator("/merchants/..%2F/totals"), http.StatusNotFound, "not-found")
-	want(t, w.send(request{method: http.MethodGet, path: "/merchants/m1/totals", token: "missing"}), http.StatusUnauthorized, "unauthorized")
+	want(t, w.send(request{method: http.MethodGet, path: "/merchants/m1/totals", token: "invalid"}), http.StatusUnauthorized, "unauthorized")
 }
 
 // The test covers Berlin's two daylight saving changes: days of 23 and 25 hours.
