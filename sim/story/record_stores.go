@@ -210,7 +210,7 @@ func (st *stage) recordTransition(call sim.StoreCall) {
 	case op.state() != op.before.state():
 		delivery = "moves"
 		st.recordStateChange(call, op)
-	case webhook.written:
+	case webhook.inserted():
 		delivery = "late"
 		st.addLine("webhook", tag, "settle",
 			fmt.Sprintf("evt_1 is recorded; %s is already %s", name, op.state()))
@@ -263,8 +263,8 @@ func (st *stage) recordStateChange(call sim.StoreCall, op access) {
 		st.names.event(event.text("event_id"))
 		what += ", outbox row " + st.names.show(event.text("event_id"))
 	}
-	if evidence := accessTo(call, evidenceTable); evidence.written {
-		what += "; evidence: " + st.names.show(evidence.text("detail"))
+	if accessTo(call, evidenceTable).written {
+		what += ", audit record"
 	}
 	st.addLine("ledger", by, "settle", what)
 }
@@ -293,7 +293,7 @@ func (st *stage) recordOutboxDeletes(call sim.StoreCall) {
 func (st *stage) recordInbox(call sim.StoreCall) {
 	message := accessTo(call, inboxTable)
 	event := st.names.show(message.text("event_id"))
-	if !message.written {
+	if !message.inserted() {
 		st.addLine("ledger", st.tag(), "inbox", "the inbox already has "+event+": no credit")
 		return
 	}

@@ -70,6 +70,10 @@ type access struct {
 	written bool
 }
 
+// inserted distinguishes a first delivery from a duplicate, which also writes its inbox row to
+// extend the retention.
+func (a access) inserted() bool { return a.written && !a.before.exists() }
+
 // accesses returns the rows of one table that a call read or wrote.
 func accesses(call sim.StoreCall, table string) []access {
 	var out []access

@@ -34,6 +34,37 @@ func TestTimeline_CoversEveryEvent(t *testing.T) {
 	}
 }
 
+// The timeline depends on the names of store calls and tables. A rename in the library must not
+// silently remove lines.
+func TestTimeline_ShowsEveryHop(t *testing.T) {
+	t.Parallel()
+	r, err := Run("main")
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	got := map[int][]string{}
+	for _, l := range r.lines {
+		got[l.N] = append(got[l.N], l.Op)
+	}
+
+	for event, want := range map[int][]string{
+		2:  {"claim"},
+		3:  {"row"},
+		7:  {"deadline", "settle"},
+		10: {"adopt", "replay"},
+		11: {"settle", "complete"},
+		13: {"arrive", "settle"},
+		16: {"inbox"},
+		18: {"receive", "inbox", "push", "screen", "mark", "finish"},
+		19: {"boot", "send", "stored", "delete", "receive", "inbox", "intent", "finish"},
+	} {
+		if !slices.Equal(got[event], want) {
+			t.Errorf("event %d: got lines %v, want %v", event, got[event], want)
+		}
+	}
+}
+
 func TestParametersOf_AppliesBranchDefaults(t *testing.T) {
 	t.Parallel()
 	value := func(id string) string {
