@@ -96,7 +96,7 @@ func withoutDurableGuard(in *Incarnation) {
 		}
 
 		expires := timeColumn(claimsTable, claims[i], "expires_at")
-		return !expires.IsZero() && !expires.After(in.p.clockNow())
+		return !expires.IsZero() && expires.Before(in.p.clockNow())
 	}
 
 	in.middleware = func(next http.Handler) http.Handler {

@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"time"
@@ -36,15 +37,19 @@ type filteredDB struct {
 
 // Update runs op in a nested transaction whose reads and writes pass through the filter.
 func (d *filteredDB) Update(ctx context.Context, op store.Op) error {
+	// Stamps are part of some keys, so they must not change when a read miss reruns the update.
+	var stamp int64
+
 	outer := op
 	outer.Decide = func(tx *store.Tx) error {
 		if d.filter.Begin != nil {
 			d.filter.Begin(op)
 		}
 
+		stamp = cmp.Or(stamp, tx.Stamp())
 		var instance store.Instance
 		instance.SetID(d.ID())
-		instance.Start(time.UnixMicro(tx.Stamp()))
+		instance.Start(time.UnixMicro(stamp))
 
 		return store.Run(background, &instance, op, func(context.Context) (store.Session, error) {
 			return filteredSession{d, tx, op.Name}, nil

@@ -65,9 +65,9 @@ func (st *stage) failHome() {
 
 // postCorrection adds a manual correction to m1's balance in the home Region.
 func (st *stage) postCorrection() {
-	p, d := st.w.AddProcess("operator")
+	p := st.w.NewProcess("operator")
 	st.w.Go(p, 0, func() {
-		st.creditMerchant(d.DB, "equity:corrections", "correction:1", st.p.OtherAmount)
+		st.creditMerchant(st.database(), "equity:corrections", "correction:1", st.p.OtherAmount)
 		st.addLine("operator", "correction", "post",
 			fmt.Sprintf("adds %s to m1's balance (now %s)", amount(st.p.OtherAmount),
 				amount(st.balances()[merchant])))
