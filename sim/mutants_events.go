@@ -52,10 +52,11 @@ func publishAfterCommit(in *Incarnation) {
 
 // randomEventIDs appends a random suffix to each event ID as it is written to the outbox.
 func randomEventIDs(in *Incarnation) {
+	suffix := ":" + entropy.Token(in.Rand) // drawn once, so that a rerun writes the same key
 	in.filter(RowFilter{Write: func(_ string, writes []store.Write) []store.Write {
 		for i, w := range writes {
 			if w.Key.Table == outboxTable && w.Insert {
-				writes[i].Key.At[columnIndex(outboxTable, "event_id")].Text += ":" + entropy.Token(in.Rand)
+				writes[i].Key.At[columnIndex(outboxTable, "event_id")].Text += suffix
 			}
 		}
 		return writes

@@ -54,7 +54,7 @@ func storeBranches() []scenario {
 		},
 	}, {
 		id:    "X",
-		title: "No durable guard, and random payment IDs",
+		title: "No durable guard: only the key record links a key to its payment",
 		lesson: "After the key record expires, the retry looks new. It gets a new " +
 			"payment ID and PSP key, and the card is charged again.",
 		constraints: mainConstraints,

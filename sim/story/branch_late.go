@@ -226,7 +226,9 @@ func raceSteps(p Params) []step {
 			amount: p.Amount,
 			queued: p.QueuedUntil - p.Network,
 			held:   true,
-			faults: []sim.ScriptedFault{{Node: "api-1", Op: opBegin, Do: sim.PauseBefore, For: p.RowAfter}},
+			faults: []sim.ScriptedFault{
+				{Node: "api-1", Op: opBegin, Do: sim.PauseBefore, For: p.RowAfter},
+			},
 		},
 		{at: p.StatusCheckAt, do: doVoid, node: "api-2", tag: "ask", ifUnused: &again, ifPending: &keep},
 	}, deliverySteps(p, done)...)

@@ -79,7 +79,7 @@ func notificationBranches() []scenario {
 		lesson:      "Every delivery adds another notification to the screen.",
 		constraints: mainConstraints,
 		world: func(Params) environment {
-			return environment{mutants: []sim.Mutant{without("intent-record"), without("replace-id")}}
+			return environment{mutants: []sim.Mutant{withoutNotificationRecords(), without("replace-id")}}
 		},
 		steps: pushes,
 		expect: func(p Params, r *Result, c *checks) {
@@ -90,8 +90,10 @@ func notificationBranches() []scenario {
 		title:       "A replace ID but no notification record",
 		lesson:      "The screen shows one notification, but the phone alerts on every delivery.",
 		constraints: mainConstraints,
-		world:       func(Params) environment { return environment{mutants: []sim.Mutant{without("intent-record")}} },
-		steps:       pushes,
+		world: func(Params) environment {
+			return environment{mutants: []sim.Mutant{withoutNotificationRecords()}}
+		},
+		steps: pushes,
 		expect: func(p Params, r *Result, c *checks) {
 			expectPushes(p, r, c, func(deliveries int64) int64 { return min(deliveries, 1) })
 		},

@@ -3,9 +3,12 @@ package story
 import (
 	"context"
 	"fmt"
+	"slices"
+	"time"
 
 	"github.com/retryproof/retryproof/queue"
 	"github.com/retryproof/retryproof/sim"
+	"github.com/retryproof/retryproof/store"
 )
 
 // sendMutant rewrites the relay's messages. n counts sends across restarts, from 1.
@@ -41,6 +44,31 @@ func changedGroup() sim.Mutant {
 		}
 		return m
 	})
+}
+
+// withoutNotificationRecords keeps notifications out of the database. Every delivery finds its
+// notification PENDING, as if the worker had rebuilt it from the message.
+func withoutNotificationRecords() sim.Mutant {
+	pending := map[store.Key]store.Row{}
+	holdBack := func(w store.Write) bool {
+		if w.Key.Table.Name == notificationsTable && w.Insert {
+			pending[w.Key] = w.Row
+		}
+		return pending[w.Key] != nil
+	}
+
+	filter := sim.RowFilter{
+		Write: func(_ string, writes []store.Write) []store.Write {
+			return slices.DeleteFunc(writes, holdBack)
+		},
+		Read: func(_ string, key store.Key, stored store.Row) store.Row {
+			if held, ok := pending[key]; ok {
+				return held
+			}
+			return stored
+		},
+	}
+	return sim.Mutant{Rows: func(func() time.Time) sim.RowFilter { return filter }}
 }
 
 // without returns the simulator's mutant that disables the named safeguard.
