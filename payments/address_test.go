@@ -24,6 +24,7 @@ func (p *addressProvider) Send(_ context.Context, n push.Notification) (push.Rec
 	if n.To == "dead" {
 		return push.Receipt{}, retryproof.Reject(retryproof.CodePermanent, "410", push.ErrGone)
 	}
+
 	p.got = append(p.got, n.To)
 	return push.Receipt{MessageID: "m-" + n.To, Replaces: n.ReplaceID}, nil
 }
@@ -32,7 +33,13 @@ func onDevices(t *testing.T) (*world, *addressProvider) {
 	t.Helper()
 	provider := &addressProvider{}
 	return newWorld(t, func(w *world) {
-		sender, err := delivery.New(delivery.Config{DB: memory.New(), Channels: map[string]delivery.Channel{"fcm": {Provider: provider}}, Clock: w.clock})
+		sender, err := delivery.New(
+			delivery.Config{
+				DB:       memory.New(),
+				Channels: map[string]delivery.Channel{"fcm": {Provider: provider}},
+				Clock:    w.clock,
+			},
+		)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -56,6 +63,7 @@ func TestAddress_EachDeviceIsNotifiedOnce(t *testing.T) {
 	for device, address := range map[string]string{"D1": "a1", "D2": "a2", "D3": "dead"} {
 		want(t, w.address("PUT", device, `{"provider":"fcm","address":"`+address+`"}`), http.StatusNoContent, "")
 	}
+
 	want(t, w.address("PUT", "D2", `{"provider":"fcm","address":"a2-new"}`), http.StatusNoContent, "")
 	want(t, w.send(request{key: keyK1}), http.StatusCreated, "")
 	w.deliver()
@@ -63,10 +71,14 @@ func TestAddress_EachDeviceIsNotifiedOnce(t *testing.T) {
 	if want := []string{"a1", "a2-new"}; !slices.Equal(provider.got, want) {
 		t.Errorf("got %v, want %v", provider.got, want)
 	}
+
 	got := hopsOf(t, w, keyK1)["push provider"]
-	if want := (payments.HopMessage{Device: "D1", Provider: "fcm", State: delivery.Sent, MessageID: "m-a1", Replaces: refOf("u1", keyK1)}); got.State != "SENT" || len(got.Messages) != 2 || got.Messages[0] != want {
+	if want := (payments.HopMessage{Device: "D1", Provider: "fcm", State: delivery.Sent, MessageID: "m-a1", Replaces: refOf("u1", keyK1)}); got.State != "SENT" ||
+		len(got.Messages) != 2 ||
+		got.Messages[0] != want {
 		t.Errorf("got %+v, want %+v first", got, want)
 	}
+
 	want(t, w.address("DELETE", "D1", ""), http.StatusNoContent, "")
 	want(t, w.send(request{key: keyK2}), http.StatusCreated, "")
 	w.deliver()
@@ -81,8 +93,10 @@ func TestAddress_RejectsInvalidInput(t *testing.T) {
 	for _, body := range []string{"", "[]", `{"provider":"fcm"}`, `{"provider":"telex","address":"a"}`, `{"provider":"fcm","address":"a"} x`} {
 		want(t, w.address("PUT", "D1", body), http.StatusBadRequest, retryproof.CodeInvalid)
 	}
+
 	want(t, w.address("PUT", "a,b", `{"provider":"fcm","address":"a"}`), http.StatusBadRequest, retryproof.CodeInvalid)
-	want(t, newWorld(t).address("PUT", "D1", `{"provider":"fcm","address":"a"}`), http.StatusNotFound, retryproof.CodeNotFound)
+	want(t, newWorld(t).address("PUT", "D1", `{"provider":"fcm","address":"a"}`), http.StatusNotFound,
+		retryproof.CodeNotFound)
 }
 
 func TestNotification_SkippedAfterFullRefund(t *testing.T) {
@@ -91,6 +105,7 @@ func TestNotification_SkippedAfterFullRefund(t *testing.T) {
 	if err := w.phones.AddFault(pushemulator.Fault{Kind: pushemulator.FaultReject}); err != nil {
 		t.Fatal(err)
 	}
+
 	want(t, w.send(request{key: keyK1}), http.StatusCreated, "")
 	w.deliver() // the first try fails
 	want(t, w.cancel(), http.StatusCreated, "")

@@ -19,14 +19,17 @@ func TestCharge_DeclineIsFinalForItsKey(t *testing.T) {
 	if err := w.core.SetMethod(t.Context(), "pm_1", "insufficient_funds"); err != nil {
 		t.Fatal(err)
 	}
+
 	first := w.send(request{key: keyK1})
 	want(t, first, http.StatusPaymentRequired, "")
-	if !strings.Contains(first.body, `"state":"FAILED"`) || !strings.Contains(first.body, `"decline_code":"insufficient_funds"`) {
+	if !strings.Contains(first.body, `"state":"FAILED"`) ||
+		!strings.Contains(first.body, `"decline_code":"insufficient_funds"`) {
 		t.Errorf("got %s, want FAILED, insufficient_funds", first.body)
 	}
 	if err := w.core.SetMethod(t.Context(), "pm_1", ""); err != nil { // funds arrive
 		t.Fatal(err)
 	}
+
 	w.at(20)
 	wantSame(t, w.send(request{key: keyK1}), first)
 	w.at(7200) // the claim has expired, so the durable record is replayed
@@ -48,6 +51,7 @@ func TestCharge_ClassifiesProcessorResults(t *testing.T) {
 			w.psp.set(func(context.Context, psp.ChargeRequest, charging) (psp.Charge, error) { return c, err })
 		}
 	}
+
 	fault := func(f pspemulator.Fault) func(*world) { return func(w *world) { w.fault(f) } }
 	for _, c := range []struct {
 		name   string
@@ -59,7 +63,7 @@ func TestCharge_ClassifiesProcessorResults(t *testing.T) {
 		{"permanent rejection", responses(psp.Charge{}, retryproof.Reject(retryproof.CodePermanent, "no", nil)), 402, retryproof.StateFailed},
 		{"invalid but unknown", responses(psp.Charge{}, &retryproof.Error{Code: retryproof.CodeInvalid, Message: "?"}), 202, retryproof.StateUnknown},
 		{"connection refused", responses(psp.Charge{}, retryproof.Reject(retryproof.CodeUnavailable, "refused", nil)), 503, ""},
-		{"unauthorized: our own key is wrong", responses(psp.Charge{}, retryproof.Reject(retryproof.CodeUnauthorized, "no", nil)), 503, ""},
+		{"unauthorized: invalid API key", responses(psp.Charge{}, retryproof.Reject(retryproof.CodeUnauthorized, "no", nil)), 503, ""},
 		{"an error without a class", responses(psp.Charge{}, errors.New("reset by peer")), 202, retryproof.StateUnknown},
 		{"a charge of another amount", responses(psp.Charge{ID: "x", Reference: refOf("u1", keyK1), Amount: 1, Currency: "USD", State: psp.Succeeded}, nil), 202, retryproof.StateUnknown},
 		{"a charge for another payment", responses(psp.Charge{ID: "x", Reference: "pay_other", Amount: 3000, Currency: "USD", State: psp.Succeeded}, nil), 202, retryproof.StateUnknown},
@@ -118,6 +122,7 @@ func TestCharge_RejectedRetryIsNotFailure(t *testing.T) {
 	reject := func(context.Context, psp.ChargeRequest, charging) (psp.Charge, error) {
 		return psp.Charge{}, retryproof.Reject(retryproof.CodeInvalid, "the account is closed", nil)
 	}
+
 	t.Run("by recovery, charged", func(t *testing.T) {
 		t.Parallel()
 		w := newWorld(t)
@@ -200,11 +205,16 @@ func TestRecovery_NotFoundIsNotProof(t *testing.T) {
 	if got := w.log.lines(logUnresolved); got != 1 {
 		t.Errorf("alerts: got %d, want 1", got)
 	}
+
 	want(t, w.send(request{key: keyK1}), http.StatusAccepted, "")
 	// Late evidence still settles it.
-	if _, err := w.psp.Direct.Charge(t.Context(), psp.ChargeRequest{Key: "by hand", Reference: refOf("u1", keyK1), Amount: 3000, Currency: "USD", Method: "pm_1"}); err != nil {
+	if _, err := w.psp.Direct.Charge(
+		t.Context(),
+		psp.ChargeRequest{Key: "by hand", Reference: refOf("u1", keyK1), Amount: 3000, Currency: "USD", Method: "pm_1"},
+	); err != nil {
 		t.Fatal(err)
 	}
+
 	w.resolveFor(time.Hour)
 	w.wantState(keyK1, retryproof.StateSucceeded)
 	want(t, w.send(request{key: keyK1}), http.StatusCreated, "")
@@ -215,10 +225,14 @@ func TestRecovery_TwoChargesAreAConflict(t *testing.T) {
 	w := newWorld(t)
 	stuck(t, w)
 	for _, key := range []string{"a", "b"} {
-		if _, err := w.psp.Direct.Charge(t.Context(), psp.ChargeRequest{Key: key, Reference: refOf("u1", keyK1), Amount: 3000, Currency: "USD", Method: "pm_1"}); err != nil {
+		if _, err := w.psp.Direct.Charge(
+			t.Context(),
+			psp.ChargeRequest{Key: key, Reference: refOf("u1", keyK1), Amount: 3000, Currency: "USD", Method: "pm_1"},
+		); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	w.resolveFor(12 * time.Hour)
 	w.wantState(keyK1, retryproof.StateUnknown)
 	w.wantAlertedConflict(w.core.Charges()[0].Intent, w.core.Charges()[1].Intent)
@@ -228,9 +242,13 @@ func TestRecovery_FoundChargeMustMatch(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	stuck(t, w)
-	if _, err := w.psp.Direct.Charge(t.Context(), psp.ChargeRequest{Key: "a", Reference: refOf("u1", keyK1), Amount: 2900, Currency: "USD", Method: "pm_1"}); err != nil {
+	if _, err := w.psp.Direct.Charge(
+		t.Context(),
+		psp.ChargeRequest{Key: "a", Reference: refOf("u1", keyK1), Amount: 2900, Currency: "USD", Method: "pm_1"},
+	); err != nil {
 		t.Fatal(err)
 	}
+
 	w.resolve(0)
 	w.wantState(keyK1, retryproof.StateUnknown)
 	w.wantMetric("retryproof_psp_conflicts_total ", 1)
@@ -245,7 +263,9 @@ func TestRecovery_RetriesOnlyWithinProcessorWindow(t *testing.T) {
 		after time.Duration
 		calls int
 	}{
-		{"inside the window", 23*time.Hour - time.Second, 2}, {"at its end", 23 * time.Hour, 1}, {"long after", 200 * time.Hour, 1},
+		{"inside the window", 23*time.Hour - time.Second, 2},
+		{"at its end", 23 * time.Hour, 1},
+		{"long after", 200 * time.Hour, 1},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
@@ -302,6 +322,7 @@ func TestRecovery_ProcessorOutageEndsInOneCharge(t *testing.T) {
 	); err != nil {
 		t.Fatal(err)
 	}
+
 	want(t, w.send(request{key: keyK1}), http.StatusAccepted, "")
 	w.resolveFor(6 * time.Hour)
 	w.wantState(keyK1, retryproof.StateUnknown)

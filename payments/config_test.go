@@ -16,11 +16,15 @@ import (
 
 func TestNew_ReportsAllErrors(t *testing.T) {
 	t.Parallel()
-	_, err := payments.New(payments.Deps{}, payments.Config{PSPWindow: time.Hour, PSPWindowMargin: time.Hour, Workers: -1, InboxRetention: time.Hour,
-		ResponseTTL: time.Second, AlertAfter: -1})
+	_, err := payments.New(
+		payments.Deps{},
+		payments.Config{PSPWindow: time.Hour, PSPWindowMargin: time.Hour, Workers: -1, InboxRetention: time.Hour,
+			ResponseTTL: time.Second, AlertAfter: -1},
+	)
 	if err == nil {
 		t.Fatal("got no error")
 	}
+
 	for _, want := range []string{"Deps.DB", "Deps.Queue", "Deps.PSP", "Deps.Push", "Deps.Authenticate", "PSPWindow", "Workers",
 		"InboxRetention", "ResponseTTL", "AlertAfter"} {
 		if !strings.Contains(err.Error(), want) {
@@ -58,10 +62,14 @@ func TestConfig_RejectsUnsafeValues(t *testing.T) {
 func TestDeps_OptionalFieldsHaveDefaults(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
-	s, err := payments.New(payments.Deps{DB: w.store, Queue: w.queue, PSP: w.psp, Push: w.phones, Authenticate: w.tokens.authenticate}, payments.Config{})
+	s, err := payments.New(
+		payments.Deps{DB: w.store, Queue: w.queue, PSP: w.psp, Push: w.phones, Authenticate: w.tokens.authenticate},
+		payments.Config{},
+	)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	want(t, sendTo(t, s, request{key: keyK1}), 201, "")
 }
 
@@ -108,6 +116,7 @@ func TestHops_WriteFailureDoesNotAffectPayment(t *testing.T) {
 	if err := w.flushHops(); err == nil {
 		t.Error("flush: got no error")
 	}
+
 	want(t, w.get("/payments/"+string(idOf("u1", keyK1))+"/hops"), 200, "")
 	w.deliver()
 	w.wantBalance(15_000)

@@ -115,6 +115,7 @@ func TestConflict_SecondOneIsRecordedSeparately(t *testing.T) {
 	if got := w.log.lines(logConflict); got != 2 {
 		t.Errorf("alerts: got %d, want 2", got)
 	}
+
 	w.wantState(keyK1, retryproof.StateFailed)
 	w.wantOutbox(0)
 }
@@ -125,7 +126,10 @@ func TestConflict_UnexpectedSuccess(t *testing.T) {
 		t.Parallel()
 		w := newWorld(t)
 		wantBodyState(t, w.resolveKey(keyK1), http.StatusOK, "VOID")
-		if _, err := w.psp.Direct.Charge(t.Context(), psp.ChargeRequest{Key: "k", Reference: refOf("u1", keyK1), Amount: 3000, Currency: "USD", Method: "pm_1"}); err != nil {
+		if _, err := w.psp.Direct.Charge(
+			t.Context(),
+			psp.ChargeRequest{Key: "k", Reference: refOf("u1", keyK1), Amount: 3000, Currency: "USD", Method: "pm_1"},
+		); err != nil {
 			t.Fatal(err)
 		}
 		wantWebhook(t, w.post(w.webhooks()[0]), "conflict")
@@ -137,7 +141,10 @@ func TestConflict_UnexpectedSuccess(t *testing.T) {
 	t.Run("another charge", func(t *testing.T) {
 		t.Parallel()
 		w := paid(t)
-		if _, err := w.psp.Direct.Charge(t.Context(), psp.ChargeRequest{Key: "k", Reference: refOf("u1", keyK1), Amount: 3000, Currency: "USD", Method: "pm_1"}); err != nil {
+		if _, err := w.psp.Direct.Charge(
+			t.Context(),
+			psp.ChargeRequest{Key: "k", Reference: refOf("u1", keyK1), Amount: 3000, Currency: "USD", Method: "pm_1"},
+		); err != nil {
 			t.Fatal(err)
 		}
 		wantWebhook(t, w.post(w.webhooks()[0]), "conflict")
@@ -167,6 +174,7 @@ func TestConflict_SurvivesLostCommitAck(t *testing.T) {
 	if got := w.post(wrong); got.status/100 != 2 {
 		t.Errorf("got %d %s, want 2xx", got.status, got.body)
 	}
+
 	w.wantConflicts(1)
 	w.wantMetric("retryproof_psp_conflicts_total ", 1)
 	w.system = healthy
@@ -189,6 +197,7 @@ func TestDuplicateOrder_FlaggedOnce(t *testing.T) {
 	} {
 		want(t, w.send(other), http.StatusCreated, "")
 	}
+
 	w.deliver()
 	w.clock.Advance(time.Hour)
 	w.deliver()
@@ -196,9 +205,13 @@ func TestDuplicateOrder_FlaggedOnce(t *testing.T) {
 	if got := w.log.lines(logConflict); got != 1 {
 		t.Errorf("alerts: got %d, want 1", got)
 	}
-	if e := w.wantConflicts(1); len(e) == 1 && (!strings.Contains(e[0].Detail, string(idOf("u1", keyK5))) || e[0].Actor != "ledger") {
+	if e := w.wantConflicts(
+		1,
+	); len(e) == 1 &&
+		(!strings.Contains(e[0].Detail, string(idOf("u1", keyK5))) || e[0].Actor != "ledger") {
 		t.Errorf("got %+v, want the first payment named", e)
 	}
+
 	w.wantCharges(5)
 	want(t, w.cancel(), http.StatusCreated, "") // a refund corrects it
 }
@@ -214,6 +227,7 @@ func TestDuplicateOrder_FoundAmongManyAttempts(t *testing.T) {
 		want(t, w.send(request{key: fmt.Sprintf("declined-%d", i)}), http.StatusPaymentRequired, "")
 		w.clock.Advance(time.Millisecond)
 	}
+
 	want(t, w.send(request{key: keyK1}), http.StatusCreated, "")
 	w.deliver()
 	w.wantMetric("retryproof_duplicate_orders_total ", 0)
@@ -244,6 +258,7 @@ func TestDuplicateOrder_SurvivesLostCommitAck(t *testing.T) {
 	if lost {
 		t.Error("no response was lost")
 	}
+
 	w.wantMetric("retryproof_duplicate_orders_total ", 1)
 	w.wantConflicts(1)
 	w.wantBalance(18_000)

@@ -27,7 +27,11 @@ var errOtherInstallation = retryproof.Reject(retryproof.CodeUnavailable,
 
 // aroundCredit does the parts of a delivery that need I/O and so cannot run in its transaction.
 // It also runs for redeliveries, which completes a notification that a crash interrupted.
-func (s *System) aroundCredit(ctx context.Context, m retryproof.Message, apply func(context.Context) error) (err error) {
+func (s *System) aroundCredit(
+	ctx context.Context,
+	m retryproof.Message,
+	apply func(context.Context) error,
+) (err error) {
 	ctx, endSpan := s.deps.Tracer.Start(ctx, "process "+m.Type, m.Trace)
 	defer func() { endSpan(err) }()
 	s.lastDelivery.Store(&deliveryTimes{sentAt: m.SentAt, receivedAt: s.deps.Clock.Now()})

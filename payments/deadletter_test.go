@@ -49,17 +49,21 @@ func TestDeadLetter_OutboxListAndRedrive(t *testing.T) {
 	if got := w.deadLetterList(); len(got.DeadLetters) != 0 {
 		t.Errorf("before: got %+v, want nothing", got)
 	}
+
 	want(t, w.send(request{key: keyK1}), http.StatusCreated, "")
 	w.deliver()
 	id := idOf("u1", keyK1).Sub("SUCCEEDED")
 	got := w.deadLetterList().DeadLetters
 	if len(got) != 1 || got[0].Hop != "outbox" || got[0].ID != id || got[0].Group != "m1" || got[0].Type != payments.EventSucceeded ||
-		got[0].Bytes == 0 || got[0].Attempts != 1 || !strings.Contains(got[0].Reason, "too large") || !got[0].DeadLetteredAt.Equal(w.clock.Now()) {
-		t.Errorf("got %+v, want the event and why", got)
+		got[0].Bytes == 0 || got[0].Attempts != 1 ||
+		!strings.Contains(got[0].Reason, "too large") ||
+		!got[0].DeadLetteredAt.Equal(w.clock.Now()) {
+		t.Errorf("got %+v, want the event and its reason", got)
 	}
 	if n := w.log.lines("dead-letter"); n != 1 {
 		t.Errorf("got %d lines in the log, want 1", n)
 	}
+
 	q.failSend = nil
 	want(t, w.redrive("outbox", id), http.StatusOK, "")
 	want(t, w.redrive("outbox", id), http.StatusNotFound, retryproof.CodeNotFound)
@@ -68,6 +72,7 @@ func TestDeadLetter_OutboxListAndRedrive(t *testing.T) {
 	if got := w.deadLetterList(); len(got.DeadLetters) != 0 {
 		t.Errorf("after: got %+v, want nothing", got)
 	}
+
 	w.wantMetric("retryproof_redrives_total hop=outbox", 1)
 	if n := w.log.lines("by=alice"); n != 1 {
 		t.Errorf("got %d lines that name the operator, want 1", n)
@@ -77,10 +82,16 @@ func TestDeadLetter_OutboxListAndRedrive(t *testing.T) {
 func TestDeadLetter_PoisonMessageDoesNotBlockMerchant(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, withOperators)
-	junk := queue.Message{ID: idOne.Name("pay_x:SUCCEEDED"), Group: idOne.Name("m1"), Type: payments.EventSucceeded, Body: []byte(`{"amount":`)}
+	junk := queue.Message{
+		ID:    idOne.Name("pay_x:SUCCEEDED"),
+		Group: idOne.Name("m1"),
+		Type:  payments.EventSucceeded,
+		Body:  []byte(`{"amount":`),
+	}
 	if err := w.queue.Send(t.Context(), junk); err != nil {
 		t.Fatal(err)
 	}
+
 	deliver := func() { // like Run, continue after an error
 		for range 50 {
 			_, _ = w.system.RelayOnce(t.Context(), 0)
@@ -89,6 +100,7 @@ func TestDeadLetter_PoisonMessageDoesNotBlockMerchant(t *testing.T) {
 			}
 		}
 	}
+
 	for minute := range 20 { // another merchant's payments show that the system works
 		key := strings.Repeat("k", 20+minute)
 		body := strings.NewReplacer(`"m1"`, `"m2"`, `"42"`, fmt.Sprintf(`"%d"`, minute)).Replace(order(100))
@@ -104,18 +116,23 @@ func TestDeadLetter_PoisonMessageDoesNotBlockMerchant(t *testing.T) {
 			w.wantBalance(15_000) // not blocked by the poison message
 		}
 	}
+
 	w.wantBalance(15_000)
 	got := w.deadLetterList().DeadLetters
-	if len(got) != 1 || got[0].Hop != "inbox" || got[0].ID != "pay_x:SUCCEEDED" || got[0].Group != "m1" || got[0].Attempts != 1 || !strings.Contains(got[0].Reason, "JSON") {
-		t.Errorf("got %+v, want the message and why", got)
+	if len(got) != 1 || got[0].Hop != "inbox" || got[0].ID != "pay_x:SUCCEEDED" || got[0].Group != "m1" ||
+		got[0].Attempts != 1 ||
+		!strings.Contains(got[0].Reason, "JSON") {
+		t.Errorf("got %+v, want the message and its reason", got)
 	}
 	if a := w.audit(); a.InboxDeadLetters != 1 || a.ByState[retryproof.StateSucceeded] != 21 || a.Credits != 21 {
 		t.Errorf("got %+v, want one dead-lettered and every payment credited", a)
 	}
+
 	w.wantMetric("retryproof_inbox_messages_total result=dead_lettered", 1)
 	again := w.redrive("inbox", "pay_x:SUCCEEDED")
 	if again.status < 400 || len(w.deadLetterList().DeadLetters) != 1 {
-		t.Errorf("redrive of a malformed message: got %d %s, want an error and the dead letter kept", again.status, again.body)
+		t.Errorf("redrive of a malformed message: got %d %s, want an error and the dead letter kept",
+			again.status, again.body)
 	}
 }
 
@@ -133,6 +150,7 @@ func TestDeadLetter_RedriveAppliesOnce(t *testing.T) {
 	if _, err := w.process(faulty).WorkOnce(t.Context()); err == nil {
 		t.Fatal("the faulty release applied the message")
 	}
+
 	w.wantBalance(12_000)
 
 	id := idOf("u1", keyK1).Sub("SUCCEEDED")
@@ -148,7 +166,8 @@ func TestDeadLetter_RequiresOperatorAndKnownID(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, withOperators)
 	want(t, w.get("/operator/dead-letters"), http.StatusUnauthorized, retryproof.CodeUnauthorized)
-	want(t, w.send(request{path: "/operator/dead-letters/inbox/ev_7/redrive"}), http.StatusUnauthorized, retryproof.CodeUnauthorized)
+	want(t, w.send(request{path: "/operator/dead-letters/inbox/ev_7/redrive"}), http.StatusUnauthorized,
+		retryproof.CodeUnauthorized)
 	want(t, w.redrive("inbox", "ev_7"), http.StatusNotFound, retryproof.CodeNotFound)
 	want(t, w.redrive("moon", "ev_7"), http.StatusNotFound, retryproof.CodeNotFound)
 }

@@ -43,7 +43,12 @@ type Lister interface {
 	// List returns a page of charges.
 	List(ctx context.Context, from, to time.Time, after string, limit int) (page []psp.Charge, next string, err error)
 	// ListRefunds returns a page of refunds.
-	ListRefunds(ctx context.Context, from, to time.Time, after string, limit int) (page []psp.Refund, next string, err error)
+	ListRefunds(
+		ctx context.Context,
+		from, to time.Time,
+		after string,
+		limit int,
+	) (page []psp.Refund, next string, err error)
 }
 
 // Metrics receives the service's counters.

@@ -176,7 +176,11 @@ func (s *System) findLastAction(ctx context.Context, counter sequence.CounterID)
 
 // acceptedPayment reads the payment of an action. It reports false if the key was released, even
 // if the key was voided afterwards.
-func (s *System) acceptedPayment(ctx context.Context, id retryproof.ID, caller string) (p Payment, found bool, err error) {
+func (s *System) acceptedPayment(
+	ctx context.Context,
+	id retryproof.ID,
+	caller string,
+) (p Payment, found bool, err error) {
 	p, err = s.reader.Payment(ctx, id, caller)
 	if isNotFound(err) {
 		return Payment{}, false, nil

@@ -85,6 +85,7 @@ func TestLastAction_SkipsReleasedPayment(t *testing.T) {
 		want(t, w.send(numbered(keyK2, "D1", "42")), http.StatusServiceUnavailable, retryproof.CodeUnavailable)
 		w.wantLast(41, 42, keyK1, "SUCCEEDED")
 	}
+
 	w.psp.set(nil)
 	want(t, w.send(numbered("another", "D1", "42")), http.StatusBadRequest, retryproof.CodeInvalid)
 	w.wantLast(41, 42, keyK1, "SUCCEEDED")
@@ -121,7 +122,12 @@ func TestLastAction_PagesPastReleasedPayments(t *testing.T) {
 		}
 		got := w.lastAction("D1", "")
 		want(t, got, http.StatusOK, "")
-		if text := fmt.Sprintf(`{"device":"D1","action":null,"counter":%d,"accepted_at":null,"payment":null}`, 4+n); strings.TrimSpace(got.body) != text {
+		if text := fmt.Sprintf(
+			`{"device":"D1","action":null,"counter":%d,"accepted_at":null,"payment":null}`,
+			4+n,
+		); strings.TrimSpace(
+			got.body,
+		) != text {
 			t.Errorf("%d: got %s, want %s", n, got.body, text)
 		}
 		want(t, w.lastAction("D1", "t-u2"), http.StatusNotFound, retryproof.CodeNotFound)
@@ -144,7 +150,8 @@ func TestLastAction_ConcurrentActionIsReleased(t *testing.T) {
 			if r.Reference != refOf("u1", stays) {
 				return psp.Charge{}, retryproof.Reject(retryproof.CodeUnavailable, "connection refused", nil)
 			}
-			want(t, w.send(numbered(rejected, "D1", fmt.Sprint(numbers[rejected]))), http.StatusServiceUnavailable, retryproof.CodeUnavailable)
+			want(t, w.send(numbered(rejected, "D1", fmt.Sprint(numbers[rejected]))), http.StatusServiceUnavailable,
+				retryproof.CodeUnavailable)
 			w.wantLast(numbers[stays], max(numbers[stays], numbers[rejected]), stays, "PROCESSING")
 			return next(ctx, r)
 		})
@@ -166,6 +173,7 @@ func TestLastAction_NeverGoesBack(t *testing.T) {
 			rejected = append(rejected, keys[i])
 		}
 	}
+
 	w.rejectCharges(rejected...)
 	var paid atomic.Int64 // the highest number that received 201
 	var wg sync.WaitGroup
@@ -179,11 +187,16 @@ func TestLastAction_NeverGoesBack(t *testing.T) {
 			}
 		})
 	}
+
 	wg.Go(func() {
 		for range 4 * n {
 			least := paid.Load()
 			got, body := w.lastAction("D1", ""), lastBody{}
-			if err := json.Unmarshal([]byte(got.body), &body); err != nil || body.Action < least || body.Counter < body.Action {
+			if err := json.Unmarshal(
+				[]byte(got.body),
+				&body,
+			); err != nil || body.Action < least ||
+				body.Counter < body.Action {
 				t.Errorf("got %s, want at least action %d", got.body, least)
 			}
 		}
@@ -207,8 +220,11 @@ func (w *world) wantLast(action, counter int64, key, state string) {
 	if err := json.Unmarshal([]byte(got.body), &body); err != nil {
 		w.t.Fatal(err)
 	}
-	if body.Action != action || body.Counter != counter || body.Payment.ID != string(idOf("u1", key)) || body.Payment.State != state || !body.AcceptedAt.Equal(start) {
-		w.t.Errorf("got %s, want action %d with the payment of %s, %s, at %s, and counter %d", got.body, action, key, state, start, counter)
+	if body.Action != action || body.Counter != counter || body.Payment.ID != string(idOf("u1", key)) ||
+		body.Payment.State != state ||
+		!body.AcceptedAt.Equal(start) {
+		w.t.Errorf("got %s, want action %d with the payment of %s, %s, at %s, and counter %d", got.body, action,
+			key, state, start, counter)
 	}
 }
 
@@ -230,6 +246,7 @@ func TestDeviceAction_InvalidHeadersClaimNothing(t *testing.T) {
 		numbered(keyK1, "D1", "9223372036854775808")} {
 		want(t, w.send(bad), http.StatusBadRequest, retryproof.CodeInvalid)
 	}
+
 	w.wantKeyUnused(keyK1)
 }
 
@@ -242,9 +259,14 @@ func TestDeviceAction_RejectedRequestUsesNoNumber(t *testing.T) {
 	reused.amount = 3500
 	want(t, w.send(reused), http.StatusUnprocessableEntity, retryproof.CodeKeyReused)
 	want(t, w.send(numbered(keyK1, "D1", "3")), http.StatusCreated, "") // a retry with another number
-	if got := w.lastAction("D1", ""); !strings.Contains(got.body, `"action":2`) || !strings.Contains(got.body, string(idOf("u1", keyK2))) {
+	if got := w.lastAction(
+		"D1",
+		"",
+	); !strings.Contains(got.body, `"action":2`) ||
+		!strings.Contains(got.body, string(idOf("u1", keyK2))) {
 		t.Errorf("got %s, want action 2", got.body)
 	}
+
 	want(t, w.send(numbered("another-key", "D1", "3")), http.StatusCreated, "")
 	if got := w.lastAction("D1", ""); !strings.Contains(got.body, `"action":3`) {
 		t.Errorf("got %s, want action 3", got.body)

@@ -91,12 +91,22 @@ func (h escapingPSP) Webhook(payload []byte, header http.Header, now time.Time) 
 // escapingLister is the equivalent of escapingPSP for a Lister.
 type escapingLister struct{ Lister }
 
-func (h escapingLister) List(ctx context.Context, from, to time.Time, after string, limit int) ([]psp.Charge, string, error) {
+func (h escapingLister) List(
+	ctx context.Context,
+	from, to time.Time,
+	after string,
+	limit int,
+) ([]psp.Charge, string, error) {
 	page, next, err := h.Lister.List(ctx, from, to, after, limit)
 	return each(page, escapeCharge), next, err
 }
 
-func (h escapingLister) ListRefunds(ctx context.Context, from, to time.Time, after string, limit int) ([]psp.Refund, string, error) {
+func (h escapingLister) ListRefunds(
+	ctx context.Context,
+	from, to time.Time,
+	after string,
+	limit int,
+) ([]psp.Refund, string, error) {
 	page, next, err := h.Lister.ListRefunds(ctx, from, to, after, limit)
 	return each(page, escapeRefund), next, err
 }

@@ -26,12 +26,14 @@ func Example() {
 		fmt.Println(err)
 		return
 	}
+
 	pay := request{key: "one-key-per-tap", token: "secret"} // POST /payments, 30.00 USD for m1
 	for range 2 {
 		response := httptest.NewRecorder()
 		system.Handler().ServeHTTP(response, pay.request())
 		fmt.Println(response.Code, "replayed:", response.Header().Get("Idempotency-Replayed") == "true")
 	}
+
 	_, _ = system.RelayOnce(ctx, 0) // system.Run calls these steps in a loop
 	_, _ = system.WorkOnce(ctx)
 	fmt.Println(len(core.Charges()), "charge,", phones.Totals().Shown, "notification")

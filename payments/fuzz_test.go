@@ -17,6 +17,7 @@ func FuzzParseRefund(f *testing.F) {
 	for _, s := range []string{`{"amount":1000}`, `{"amount":1e3}`, `{"amount":-0}`, `{"amount":1,"amount":2}`, `{"amount":99999999}`, `{"amount":100000000}`, "[]", "", "\xff", `{"x":{"amount":1}}`} {
 		f.Add([]byte(s))
 	}
+
 	f.Fuzz(func(t *testing.T, body []byte) {
 		amount, err := parseRefund(body, psp.CommonCurrencies(), "USD")
 		switch {
@@ -33,6 +34,7 @@ func FuzzParseResolution(f *testing.F) {
 	for _, s := range []string{`{"state":"SUCCEEDED","reference":"ch_1","reason":"x"}`, `{"state":"VOID","reason":"a\nb"}`, `{"state":"FAILED","reason":"\u0000"}`, `{"state":1}`, `{}`, `{"a":1,"a":1}`, "null", "\xff"} {
 		f.Add([]byte(s))
 	}
+
 	f.Fuzz(func(t *testing.T, body []byte) {
 		v, err := parseResolution(body)
 		if err != nil {
@@ -41,7 +43,8 @@ func FuzzParseResolution(f *testing.F) {
 			}
 			return
 		}
-		if !v.State.Final() || v.Reason == "" || len(v.Reason) > maxReason || retryproof.CheckText("reason", v.Reason) != nil {
+		if !v.State.Final() || v.Reason == "" || len(v.Reason) > maxReason ||
+			retryproof.CheckText("reason", v.Reason) != nil {
 			t.Errorf("%q: accepted %+v", body, v)
 		}
 		if len(v.Reference) > MaxFieldBytes || (v.State == retryproof.StateSucceeded) && v.Reference == "" {
@@ -88,6 +91,7 @@ func FuzzReadDevice(f *testing.F) {
 	for _, s := range [][2]string{{"d1", "41"}, {"d1", "0"}, {"d 1", "1"}, {"", "1"}, {"d1", "+1"}, {"d1", "01"}, {"d1", "9223372036854775808"}, {"\xff", "1"}} {
 		f.Add(s[0], s[1])
 	}
+
 	f.Fuzz(func(t *testing.T, device, number string) {
 		got, err := readDevice(http.Header{HeaderDevice: {device}, HeaderDeviceAction: {number}})
 		switch {

@@ -80,7 +80,8 @@ func (w *world) wantKeyUnused(key string) {
 
 	_, operationErr := w.system.Client().Record(w.t.Context(), idOf("u1", key))
 	_, paymentErr := payments.NewReader(w.store).Payment(w.t.Context(), idOf("u1", key), "u1")
-	if retryproof.CodeOf(operationErr) != retryproof.CodeNotFound || retryproof.CodeOf(paymentErr) != retryproof.CodeNotFound {
+	if retryproof.CodeOf(operationErr) != retryproof.CodeNotFound ||
+		retryproof.CodeOf(paymentErr) != retryproof.CodeNotFound {
 		w.t.Errorf("operation: %v; payment: %v; want neither to exist", operationErr, paymentErr)
 	}
 }

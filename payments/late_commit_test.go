@@ -22,6 +22,7 @@ func (s *slowCommits) Update(ctx context.Context, op store.Op) error {
 	if !s.slow || op.Name != opBegin {
 		return s.DB.Update(ctx, op)
 	}
+
 	s.pending = append(s.pending, func() { _ = s.DB.Update(context.Background(), op) })
 	return errors.New("connection reset")
 }
@@ -30,6 +31,7 @@ func (s *slowCommits) land() {
 	for _, commit := range s.pending {
 		commit()
 	}
+
 	s.slow, s.pending = false, nil
 }
 

@@ -109,6 +109,7 @@ func TestCharge_EvidencePreventsRelease(t *testing.T) {
 	if got := w.send(request{key: keyK1}); got.status/100 == 2 && got.status != http.StatusAccepted {
 		t.Errorf("got %d %s, want nothing final", got.status, got.body)
 	}
+
 	w.wantState(keyK1, retryproof.StateUnknown)
 	w.wantAlertedConflict(w.core.Charges()[0].Intent)
 	want(t, w.send(request{path: "/payments/resolve", key: keyK1, body: "{}"}), http.StatusAccepted, "")
@@ -117,9 +118,19 @@ func TestCharge_EvidencePreventsRelease(t *testing.T) {
 func TestWebhook_UnknownPaymentRaisesAlert(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, withOperators)
-	if _, err := w.psp.Direct.Charge(t.Context(), psp.ChargeRequest{Key: "by hand", Reference: idOne.Name("pay_missing"), Amount: 3000, Currency: "USD", Method: "pm_1"}); err != nil {
+	if _, err := w.psp.Direct.Charge(
+		t.Context(),
+		psp.ChargeRequest{
+			Key:       "by hand",
+			Reference: idOne.Name("pay_missing"),
+			Amount:    3000,
+			Currency:  "USD",
+			Method:    "pm_1",
+		},
+	); err != nil {
 		t.Fatal(err)
 	}
+
 	wantWebhook(t, w.post(w.webhooks()[0]), "unknown_payment")
 	w.wantMetric("retryproof_psp_conflicts_total ", 1)
 	if w.log.lines(logConflict) != 1 {
@@ -146,11 +157,13 @@ func TestCharge_LateResponseResolvesUnknown(t *testing.T) {
 	if got := w.send(request{key: keyK1}); got.status/100 != 2 {
 		t.Errorf("got %d %s, want 2xx", got.status, got.body)
 	}
+
 	w.wantState(keyK1, retryproof.StateSucceeded)
 	w.wantCharges(1)
 	if c := w.claim(keyK1); c == nil || c.Result != retryproof.StateSucceeded {
 		t.Errorf("the claim: got %+v, want the final response", c)
 	}
+
 	want(t, w.send(request{key: keyK1}), http.StatusCreated, "")
 	want(t, w.resolveManually("", "FAILED", "", "confirmed by support"), http.StatusConflict, retryproof.CodeStateChanged)
 }

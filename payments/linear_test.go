@@ -11,8 +11,16 @@ import (
 func hardest() []lineartest.Case {
 	members := lineartest.Count("{", `"%d":"",`, `"amount":1}`)
 	return []lineartest.Case{
-		{Name: "order", Parse: func(text string) { _, _ = ParseOrder([]byte(text), nil, psp.CommonCurrencies()) }, Input: members},
-		{Name: "refund", Parse: func(text string) { _, _ = parseRefund([]byte(text), psp.CommonCurrencies(), "USD") }, Input: members},
+		{
+			Name:  "order",
+			Parse: func(text string) { _, _ = ParseOrder([]byte(text), nil, psp.CommonCurrencies()) },
+			Input: members,
+		},
+		{
+			Name:  "refund",
+			Parse: func(text string) { _, _ = parseRefund([]byte(text), psp.CommonCurrencies(), "USD") },
+			Input: members,
+		},
 		{Name: "resolution", Parse: func(text string) { _, _ = parseResolution([]byte(text)) }, Input: members},
 		{Name: "message", Parse: func(text string) { _ = readEvent([]byte(text), new(succeededEvent)) }, Input: members},
 		{Name: "cursor", Parse: func(text string) { _, _, _ = fromCursor(text) }, Input: lineartest.Repeat("", "1 ", "")},

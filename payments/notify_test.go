@@ -21,6 +21,7 @@ func TestNotification_FailedSendIsRetried(t *testing.T) {
 	if err := w.phones.AddFault(pushemulator.Fault{Kind: pushemulator.FaultReject}); err != nil {
 		t.Fatal(err)
 	}
+
 	want(t, w.send(request{key: keyK1}), http.StatusCreated, "")
 	w.deliver()
 	w.wantBalance(15_000)
@@ -28,6 +29,7 @@ func TestNotification_FailedSendIsRetried(t *testing.T) {
 	if got := w.queue.Stats(); got.Depth != 0 {
 		t.Errorf("got %+v, want an empty queue", got)
 	}
+
 	w.notify(0)
 	w.clock.Advance(2 * time.Second)
 	w.notify(1)
@@ -36,12 +38,13 @@ func TestNotification_FailedSendIsRetried(t *testing.T) {
 	if err := w.flushHops(); err != nil {
 		t.Fatal(err)
 	}
-	if got := hopsOf(t, w, keyK1)["push provider"]; got.Counts["failed sends"] != 1 || got.Counts["sends"] != 1 || got.State != "SENT" {
+	if got := hopsOf(t, w, keyK1)["push provider"]; got.Counts["failed sends"] != 1 || got.Counts["sends"] != 1 ||
+		got.State != "SENT" {
 		t.Errorf("push provider: got %+v", got)
 	}
 }
 
-// notify sends what is due.
+// notify sends due notifications and checks their number.
 func (w *world) notify(wantDone int) {
 	w.t.Helper()
 	if n, err := w.system.NotifyOnce(w.t.Context()); n != wantDone || err != nil {
@@ -57,6 +60,7 @@ func TestNotification_RedeliveryCompletesSend(t *testing.T) {
 	if err := w.phones.AddFault(pushemulator.Fault{Kind: pushemulator.FaultReject}); err != nil {
 		t.Fatal(err)
 	}
+
 	want(t, w.send(request{key: keyK1}), http.StatusCreated, "")
 	if _, err := w.system.RelayOnce(t.Context(), 0); err != nil {
 		t.Fatal(err)
@@ -64,12 +68,14 @@ func TestNotification_RedeliveryCompletesSend(t *testing.T) {
 	if _, err := w.system.WorkOnce(t.Context()); !errors.Is(err, errDatabase) {
 		t.Errorf("got %v, want %v", err, errDatabase)
 	}
+
 	w.wantBalance(15_000)
 	w.wantScreen(0, 0)
 	w.clock.Advance(time.Second)
 	if n, err := w.system.WorkOnce(t.Context()); n != 1 || err != nil {
 		t.Errorf("redelivery: got %d, %v", n, err)
 	}
+
 	w.wantBalance(15_000)
 	w.wantScreen(1, 1)
 }
@@ -90,6 +96,7 @@ func TestNotification_UnregisteredRecipientBlocksNoCredit(t *testing.T) {
 	for _, a := range []request{{key: keyK1, amount: 1000}, {key: keyK2, amount: 2000, token: "t-u2"}} {
 		want(t, w.send(a), http.StatusCreated, "")
 	}
+
 	w.deliver()
 	w.wantBalance(15_000)
 	if got := w.queue.Stats(); got.Depth != 0 {
@@ -98,6 +105,7 @@ func TestNotification_UnregisteredRecipientBlocksNoCredit(t *testing.T) {
 	if got := len(w.phones.Screen("u2")); got != 1 {
 		t.Errorf("u2: got %d notifications, want 1", got)
 	}
+
 	w.clock.Advance(time.Hour)
 	w.notify(0)
 	w.wantMetric("retryproof_notifications_total result=rejected", 1)
@@ -120,6 +128,7 @@ func TestNotification_InvalidRecipientBlocksNoCredit(t *testing.T) {
 	for _, a := range []request{{key: keyK1, amount: 1000, token: "t-long"}, {key: keyK2, amount: 2000}} {
 		want(t, w.send(a), http.StatusCreated, "")
 	}
+
 	w.deliver()
 	w.wantBalance(15_000)
 	w.wantScreen(1, 1)
@@ -142,12 +151,14 @@ func TestNotification_TimeoutsDelayCreditsOnlyBriefly(t *testing.T) {
 		key, body := fmt.Sprintf("%s%02d", keyK1[:34], i), strings.Replace(order(100), `"42"`, fmt.Sprintf(`"%d"`, i), 1)
 		want(t, w.send(request{key: key, body: body}), http.StatusCreated, "")
 	}
+
 	before := w.clock.Now()
 	w.deliver()
 	w.wantBalance(12_000 + many*100)
 	if took := w.clock.Now().Sub(before); took > 20*time.Second {
 		t.Errorf("%d credits took %v, want about three send timeouts", many, took)
 	}
+
 	w.deps.Push = w.phones
 	w.system = w.process(w.deps)
 	w.clock.Advance(5 * time.Minute)
@@ -156,6 +167,7 @@ func TestNotification_TimeoutsDelayCreditsOnlyBriefly(t *testing.T) {
 			break
 		}
 	}
+
 	w.wantScreen(many, many)
 }
 
@@ -171,6 +183,7 @@ func TestNotification_SentWithoutRedelivery(t *testing.T) {
 	if _, err := w.process(deps).WorkOnce(t.Context()); err == nil {
 		t.Error("got no error, want the message left")
 	}
+
 	w.wantBalance(15_000)
 	w.clock.Advance(5*time.Minute - time.Microsecond)
 	w.notify(0)

@@ -18,12 +18,14 @@ func TestOpenAPI_DescribesEveryRoute(t *testing.T) {
 		}
 		return string(text)
 	}
+
 	var got, want []string
 	for _, m := range regexp.MustCompile(`(?m)^\t\t"([A-Z]+ /\S*)":`).FindAllStringSubmatch(read("routes.go"), -1) {
 		if m[1] != "GET /openapi.yaml" {
 			want = append(want, m[1])
 		}
 	}
+
 	path := ""
 	for _, m := range regexp.MustCompile(`(?m)^(?:  (/\S*)|    (get|post|put|delete)):`).FindAllStringSubmatch(read("openapi.yaml"), -1) {
 		if m[1] != "" {
@@ -32,6 +34,7 @@ func TestOpenAPI_DescribesEveryRoute(t *testing.T) {
 			got = append(got, strings.ToUpper(m[2])+" "+path)
 		}
 	}
+
 	slices.Sort(got)
 	slices.Sort(want)
 	if len(want) < 20 || !slices.Equal(got, want) {

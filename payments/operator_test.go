@@ -22,7 +22,7 @@ func withOperators(w *world) {
 
 func operatorPath() string { return "/operator/payments/" + string(idOf("u1", keyK1)) }
 
-// operatorView is what an operator sees of a payment.
+// operatorView is the response of GET /operator/payments/{id}.
 type operatorView struct {
 	State    string          `json:"state"`
 	Caller   string          `json:"caller"`
@@ -56,6 +56,7 @@ func (w *world) operatorView() operatorView {
 	if err := json.Unmarshal([]byte(got.body), &out); err != nil {
 		w.t.Fatal(err)
 	}
+
 	for _, secret := range []string{keyK1, keyK2, keyRa, keyRb, "t-u1", "op-alice"} {
 		if strings.Contains(got.body, secret) {
 			w.t.Errorf("an operator is shown %s: %s", secret, got.body)
@@ -71,6 +72,7 @@ func (w *world) resolveManually(refund, state, reference, reason string) respons
 	if refund != "" {
 		path += "/refunds/" + refund
 	}
+
 	body, err := json.Marshal(map[string]string{"state": state, "reference": reference, "reason": reason})
 	if err != nil {
 		w.t.Fatal(err)
@@ -92,8 +94,10 @@ func TestOperator_RequiresOperatorToken(t *testing.T) {
 	unconfigured := newWorld(t) // alice is not an operator here
 	body := `{"state":"FAILED","reason":"x"}`
 	for _, a := range []request{
-		{method: http.MethodGet, path: "/operator/unknown"}, {method: http.MethodGet, path: operatorPath()},
-		{path: operatorPath() + "/resolution", body: body}, {path: operatorPath() + "/refunds/ref_1/resolution", body: body},
+		{method: http.MethodGet, path: "/operator/unknown"},
+		{method: http.MethodGet, path: operatorPath()},
+		{path: operatorPath() + "/resolution", body: body},
+		{path: operatorPath() + "/refunds/ref_1/resolution", body: body},
 		{path: "/operator/reconciliations", body: `{"from":"2026-03-01T00:00:00Z","to":"2026-03-02T00:00:00Z"}`},
 		{path: "/operator/replays", body: `{"from":"2026-03-01T00:00:00Z","to":"2026-03-02T00:00:00Z"}`},
 	} {
@@ -104,6 +108,7 @@ func TestOperator_RequiresOperatorToken(t *testing.T) {
 		a.token = "op-alice"
 		want(t, unconfigured.send(a), http.StatusUnauthorized, retryproof.CodeUnauthorized)
 	}
+
 	w.wantState(keyK1, retryproof.StateUnknown)
 }
 
@@ -137,7 +142,9 @@ func TestResolution_IsReplayedAndRecordedAsEvidence(t *testing.T) {
 			if len(shown.Evidence) != 1 || shown.State != c.state || shown.ChargeID != c.reference {
 				t.Fatalf("got %+v, want %s with one evidence", shown, c.state)
 			}
-			if e := shown.Evidence[0]; e.Kind != "resolution" || e.By != "operator alice" || e.Detail != "seen in the dashboard" || !e.At.Equal(start.Add(time.Hour)) {
+			if e := shown.Evidence[0]; e.Kind != "resolution" || e.By != "operator alice" ||
+				e.Detail != "seen in the dashboard" ||
+				!e.At.Equal(start.Add(time.Hour)) {
 				t.Errorf("got %+v, want the operator, time and reason", e)
 			}
 			if a := w.audit(); a.Unbalanced != 0 || a.WrongBalance != 0 {
@@ -162,10 +169,20 @@ func TestResolution_FinalStateReturns409(t *testing.T) {
 			t.Errorf("got %s, want %q", got.body, words)
 		}
 	}
+
 	rejected(w.resolveManually("", "FAILED", "", "no"), "SUCCEEDED")
 	rejected(w.resolveManually("", "VOID", "", "no"), "SUCCEEDED")
 	rejected(w.resolveManually("", "SUCCEEDED", "ch_2", "seen again"), "ch_1")
-	rejected(w.send(request{path: operatorPath() + "/resolution", token: "op-bob", body: `{"state":"SUCCEEDED","reference":"ch_1","reason":"me too"}`}), "SUCCEEDED")
+	rejected(
+		w.send(
+			request{
+				path:  operatorPath() + "/resolution",
+				token: "op-bob",
+				body:  `{"state":"SUCCEEDED","reference":"ch_1","reason":"me too"}`,
+			},
+		),
+		"SUCCEEDED",
+	)
 	w.deliver()
 	w.wantBalance(15_000)
 	w.wantMetric("retryproof_payment_recovery_total result=resolved", 1)
@@ -175,9 +192,11 @@ func TestResolution_FinalStateReturns409(t *testing.T) {
 	for _, state := range []string{"SUCCEEDED", "FAILED"} {
 		rejected(void.resolveManually("", state, map[bool]string{true: "ch_1"}[state == "SUCCEEDED"], "x"), "VOID")
 	}
+
 	none := newWorld(t, withOperators)
 	want(t, none.resolveManually("", "FAILED", "", "x"), http.StatusNotFound, retryproof.CodeNotFound)
-	want(t, none.asOperator(request{method: http.MethodGet, path: operatorPath()}), http.StatusNotFound, retryproof.CodeNotFound)
+	want(t, none.asOperator(request{method: http.MethodGet, path: operatorPath()}), http.StatusNotFound,
+		retryproof.CodeNotFound)
 }
 
 func TestResolution_ReportsEveryInvalidField(t *testing.T) {
@@ -188,7 +207,11 @@ func TestResolution_ReportsEveryInvalidField(t *testing.T) {
 		body string
 		want []string
 	}{
-		{" ", nil}, {"null", nil}, {"[]", nil}, {`{"state":"FAILED","reason":"x"}{}`, nil}, {`{"state":"FAILED","state":"VOID","reason":"x"}`, nil},
+		{" ", nil},
+		{"null", nil},
+		{"[]", nil},
+		{`{"state":"FAILED","reason":"x"}{}`, nil},
+		{`{"state":"FAILED","state":"VOID","reason":"x"}`, nil},
 		{"{\"state\":\"FAILED\",\"reason\":\"\xff\"}", nil},
 		{`{}`, []string{"state", "reason"}},
 		{`{"state":"SUCCEEDED"}`, []string{"reference", "reason"}},
@@ -210,8 +233,10 @@ func TestResolution_ReportsEveryInvalidField(t *testing.T) {
 			}
 		}
 	}
+
 	huge := `{"state":"FAILED","reason":"` + strings.Repeat("x", 20<<10) + `"}`
-	want(t, w.asOperator(request{path: operatorPath() + "/resolution", body: huge}), http.StatusRequestEntityTooLarge, retryproof.CodeTooLarge)
+	want(t, w.asOperator(request{path: operatorPath() + "/resolution", body: huge}),
+		http.StatusRequestEntityTooLarge, retryproof.CodeTooLarge)
 	w.wantState(keyK1, retryproof.StateUnknown)
 	if e := w.operatorView().Evidence; len(e) != 0 {
 		t.Errorf("got evidence %+v, want none", e)
@@ -234,10 +259,13 @@ func TestResolution_OfRefund(t *testing.T) {
 			}
 			w.wantRefunds(refunded, map[retryproof.State]int64{retryproof.State(state): 1})
 			shown := w.operatorView()
-			if len(shown.Refunds) != 1 || shown.Refunds[0].State != state || len(shown.Refunds[0].Evidence) != 1 || shown.Refunds[0].Evidence[0].By != "operator alice" || shown.Refunded != refunded {
+			if len(shown.Refunds) != 1 || shown.Refunds[0].State != state || len(shown.Refunds[0].Evidence) != 1 ||
+				shown.Refunds[0].Evidence[0].By != "operator alice" ||
+				shown.Refunded != refunded {
 				t.Errorf("got %+v, want the refund with its evidence", shown)
 			}
-			want(t, w.resolveManually(id, map[bool]string{true: "FAILED", false: "VOID"}[state != "FAILED"], "", "no"), http.StatusConflict, retryproof.CodeStateChanged)
+			want(t, w.resolveManually(id, map[bool]string{true: "FAILED", false: "VOID"}[state != "FAILED"], "", "no"),
+				http.StatusConflict, retryproof.CodeStateChanged)
 			w.deliver()
 			w.wantBalance(15_000 - refunded)
 			if refunded == 0 {
@@ -274,13 +302,24 @@ func TestOperator_ListsUnresolved(t *testing.T) {
 	if len(list.Unknown) != 1 { // recovery has completed the refund
 		t.Fatalf("got %+v, want the payment", list)
 	}
-	if o := list.Unknown[0]; o.ID != string(idOf("u1", keyK2)) || o.PaymentID != o.ID || o.Kind != "payment" || o.State != "UNKNOWN" || o.Amount != 500 || o.Attempts < 2 || o.NextAt == "" {
+	if o := list.Unknown[0]; o.ID != string(idOf("u1", keyK2)) || o.PaymentID != o.ID || o.Kind != "payment" ||
+		o.State != "UNKNOWN" ||
+		o.Amount != 500 ||
+		o.Attempts < 2 ||
+		o.NextAt == "" {
 		t.Errorf("got %+v, want K2's payment", o)
 	}
+
 	w.refundFault(pspemulator.Fault{Do: pspemulator.LoseRequest})
 	want(t, w.refund(keyRb, 700), http.StatusAccepted, "")
 	got = w.asOperator(request{method: http.MethodGet, path: "/operator/unknown"})
-	if want := fmt.Sprintf(`"payment_id":"%s","kind":"refund","state":"UNKNOWN","amount":700`, idOf("u1", keyK1)); !strings.Contains(got.body, want) {
+	if want := fmt.Sprintf(
+		`"payment_id":"%s","kind":"refund","state":"UNKNOWN","amount":700`,
+		idOf("u1", keyK1),
+	); !strings.Contains(
+		got.body,
+		want,
+	) {
 		t.Errorf("got %s, want %s", got.body, want)
 	}
 	if strings.Contains(got.body, keyK2) || strings.Contains(got.body, keyRb) {
@@ -297,7 +336,8 @@ func TestResolution_AfterRecoveryReturns409(t *testing.T) {
 	want(t, w.resolveManually("", "FAILED", "", "too late"), http.StatusConflict, retryproof.CodeStateChanged)
 	w.wantState(keyK1, retryproof.StateSucceeded)
 	shown := w.operatorView()
-	if len(shown.Evidence) != 1 || !strings.HasPrefix(shown.Evidence[0].By, "resolver-") || !strings.Contains(shown.Evidence[0].Detail, shown.ChargeID) {
+	if len(shown.Evidence) != 1 || !strings.HasPrefix(shown.Evidence[0].By, "resolver-") ||
+		!strings.Contains(shown.Evidence[0].Detail, shown.ChargeID) {
 		t.Errorf("got %+v, want recovery's evidence", shown.Evidence)
 	}
 }

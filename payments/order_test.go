@@ -12,13 +12,25 @@ import (
 
 func TestParseOrder_ReadsFields(t *testing.T) {
 	t.Parallel()
-	got, err := payments.ParseOrder([]byte(`{"client_time":1,"amount":3000,"currency":"USD","order_id":"4\u0032","payment_method":"pm_1","merchant_id":"m1"}`), []string{"m0", "m1"}, psp.StripeCurrencies())
+	got, err := payments.ParseOrder(
+		[]byte(
+			`{"client_time":1,"amount":3000,"currency":"USD","order_id":"4\u0032","payment_method":"pm_1","merchant_id":"m1"}`,
+		),
+		[]string{"m0", "m1"},
+		psp.StripeCurrencies(),
+	)
 	want := payments.Order{OrderID: "42", MerchantID: "m1", Amount: 3000, Currency: "USD", Method: "pm_1"}
 	if err != nil || got != want {
 		t.Errorf("got %+v, %v, want %+v", got, err, want)
 	}
-	if _, err := payments.ParseOrder([]byte(order(3000)), []string{"m0"}, psp.StripeCurrencies()); retryproof.CodeOf(err) != retryproof.CodeInvalid {
-		t.Errorf("a merchant that is not here: got %v, want invalid", err)
+	if _, err := payments.ParseOrder(
+		[]byte(order(3000)),
+		[]string{"m0"},
+		psp.StripeCurrencies(),
+	); retryproof.CodeOf(
+		err,
+	) != retryproof.CodeInvalid {
+		t.Errorf("unlisted merchant: got %v, want invalid", err)
 	}
 }
 
@@ -37,6 +49,7 @@ func TestOrder_FingerprintCoversEveryField(t *testing.T) {
 			t.Errorf("%s: two orders have one fingerprint", name)
 		}
 	}
+
 	// Golden: the fingerprint must not change between releases.
 	if got, want := string(base.Fingerprint()), "1=d6e2dmmms2xvanxk6e2aj3mz5521mhgf"; got != want {
 		t.Errorf("got %s, want %s", got, want)
@@ -51,6 +64,7 @@ func FuzzParseOrder(f *testing.F) {
 	} {
 		f.Add([]byte(s))
 	}
+
 	money := psp.StripeCurrencies()
 	f.Fuzz(func(t *testing.T, body []byte) {
 		o, err := payments.ParseOrder(body, nil, money)
@@ -64,7 +78,15 @@ func FuzzParseOrder(f *testing.F) {
 		if money.CheckCharge(o.Amount, o.Currency) != nil || o.OrderID == "" || o.Method == "" || o.MerchantID == "" {
 			t.Errorf("accepted %+v", o)
 		}
-		again, err := json.Marshal(map[string]any{"order_id": o.OrderID, "amount": o.Amount, "currency": o.Currency, "payment_method": o.Method, "merchant_id": o.MerchantID})
+		again, err := json.Marshal(
+			map[string]any{
+				"order_id":       o.OrderID,
+				"amount":         o.Amount,
+				"currency":       o.Currency,
+				"payment_method": o.Method,
+				"merchant_id":    o.MerchantID,
+			},
+		)
 		if err != nil {
 			t.Fatal(err)
 		}

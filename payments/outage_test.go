@@ -97,6 +97,7 @@ func TestOutage_KeyStoreDownFallsBackToDurableGuard(t *testing.T) {
 	if c := w.claim(keyK1); c == nil || c.Result != retryproof.StateSucceeded {
 		t.Errorf("the claim: got %+v, want the response again", c)
 	}
+
 	w.wantCharges(2)
 	w.wantCalls(3)
 }
@@ -113,6 +114,7 @@ func TestCredit_RedeliveriesApplyOnce(t *testing.T) {
 	if _, err := w.system.RelayOnce(t.Context(), 0); err != nil {
 		t.Fatal(err)
 	}
+
 	for i := range 5 {
 		n, err := w.system.WorkOnce(t.Context())
 		if last := i == 4; (err == nil) != last || (n == 1) != last {
@@ -123,6 +125,7 @@ func TestCredit_RedeliveriesApplyOnce(t *testing.T) {
 	if got := w.queue.Stats(); q.received != 5 || got.Depth != 0 {
 		t.Errorf("got %d deliveries, %+v, want 5 and an empty queue", q.received, got)
 	}
+
 	w.wantBalance(15_000)
 	w.wantScreen(1, 1)
 	w.wantMetric("retryproof_inbox_messages_total result=applied", 1)
@@ -146,6 +149,7 @@ func TestCredit_FailedMessageIsNotMarkedApplied(t *testing.T) {
 	if _, err := w.system.RelayOnce(t.Context(), 0); err != nil {
 		t.Fatal(err)
 	}
+
 	for range 2 {
 		if _, err := w.system.WorkOnce(t.Context()); err == nil {
 			t.Errorf("got no error, want a failure")
@@ -153,6 +157,7 @@ func TestCredit_FailedMessageIsNotMarkedApplied(t *testing.T) {
 		w.wantBalance(12_000)
 		w.clock.Advance(2 * time.Second)
 	}
+
 	w.deliver()
 	w.wantBalance(15_000)
 	const event = `{"payment_id":"pay_1","caller":"u1","order_id":"42","merchant_id":"m1","amount":3000,"currency":"USD"}`
@@ -187,6 +192,7 @@ func TestOutbox_KeepsEventDuringQueueOutage(t *testing.T) {
 		}
 		w.clock.Advance(30 * time.Second)
 	}
+
 	w.wantOutbox(1)
 	q.failSend = nil
 	w.deliver()
@@ -205,6 +211,7 @@ func TestOutbox_UnsendableEventIsDeadLettered(t *testing.T) {
 	if n, err := w.system.RelayOnce(t.Context(), 0); n != 1 || err != nil {
 		t.Errorf("got %d, %v, want 1 dead-lettered", n, err)
 	}
+
 	q.failSend = nil
 	want(t, w.send(request{key: keyK2}), http.StatusCreated, "")
 	w.deliver()
@@ -212,6 +219,7 @@ func TestOutbox_UnsendableEventIsDeadLettered(t *testing.T) {
 	if a := w.audit(); a.OutboxDeadLetters != 1 || a.OutboxWaiting != 0 {
 		t.Errorf("got %+v, want 1 dead-lettered", a)
 	}
+
 	w.wantMetric("retryproof_outbox_events_total result=dead_lettered", 1)
 	redrive := "/operator/dead-letters/outbox/" + idOf("u1", keyK1).Sub("SUCCEEDED") + "/redrive"
 	want(t, w.send(request{path: redrive, token: "t-olga"}), http.StatusOK, "")
@@ -228,11 +236,13 @@ func TestOutbox_TwoRelaysKeepMerchantOrder(t *testing.T) {
 		want(t, w.send(request{key: key}), http.StatusCreated, "")
 		ids = append(ids, refOf("u1", key)+":SUCCEEDED")
 	}
+
 	for relay := range 2 {
 		if _, err := w.system.RelayOnce(t.Context(), relay); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	for i, want := range ids {
 		got, err := w.queue.Receive(t.Context(), 10)
 		if err != nil || len(got) != 1 || got[0].ID != want {
@@ -250,9 +260,13 @@ func TestCommit_RollbackPublishesNothing(t *testing.T) {
 	w := newWorld(t)
 	w.moved(string(idOf("u1", keyK1)), 1, start) // occupies the ref of the payment's entry
 
-	if got := w.send(request{key: keyK1}); got.status != http.StatusAccepted && got.status != http.StatusServiceUnavailable {
+	if got := w.send(
+		request{key: keyK1},
+	); got.status != http.StatusAccepted &&
+		got.status != http.StatusServiceUnavailable {
 		t.Errorf("got %d %s, want 202 or 503", got.status, got.body)
 	}
+
 	w.at(7)
 	if n, err := w.system.ResolveOnce(t.Context()); n != 0 || err == nil {
 		t.Errorf("recovery: got %d, %v, want the commit's error", n, err)
@@ -281,6 +295,7 @@ func TestPrune_DeletesOnlyExpiredRows(t *testing.T) {
 			t.Errorf("got %d, %v, want %d", n, err, want)
 		}
 	}
+
 	w.at(3600)
 	prune(0)
 	w.at(3606) // lease plus ResponseTTL

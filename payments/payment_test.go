@@ -23,7 +23,10 @@ func TestPayment_OneChargeCreditAndNotification(t *testing.T) {
 	first := w.send(request{key: keyK1})
 	want(t, first, http.StatusCreated, "")
 	id := idOf("u1", keyK1)
-	wantBody := fmt.Sprintf(`{"id":%q,"state":"SUCCEEDED","amount":3000,"currency":"USD","order_id":"42","merchant_id":"m1","payment_method":"pm_1"}`+"\n", id)
+	wantBody := fmt.Sprintf(
+		`{"id":%q,"state":"SUCCEEDED","amount":3000,"currency":"USD","order_id":"42","merchant_id":"m1","payment_method":"pm_1"}`+"\n",
+		id,
+	)
 	if first.body != wantBody {
 		t.Errorf("got %s, want %s", first.body, wantBody)
 	}
@@ -33,6 +36,7 @@ func TestPayment_OneChargeCreditAndNotification(t *testing.T) {
 	if got := first.header.Get(idempotency.HeaderReplayed); got != "" {
 		t.Errorf("%s on a first response: got %q, want none", idempotency.HeaderReplayed, got)
 	}
+
 	w.wantOutbox(1)
 	w.wantBalance(12_000)
 	w.deliver()
@@ -42,6 +46,7 @@ func TestPayment_OneChargeCreditAndNotification(t *testing.T) {
 		wantSame(t, w.send(request{key: keyK1}), first)
 		w.deliver()
 	}
+
 	w.wantCalls(1)
 	w.wantCharges(1)
 	w.wantBalance(15_000)
@@ -49,6 +54,7 @@ func TestPayment_OneChargeCreditAndNotification(t *testing.T) {
 	if got, want := w.phones.Screen("u1")[0].Body, "USD 30.00 for order 42"; got != want {
 		t.Errorf("notification: got %q, want %q", got, want)
 	}
+
 	a := w.audit()
 	if a.ByState[retryproof.StateSucceeded] != 1 || a.Credits != 1 || a.CreditSum != 3000 || a.SucceededSum != 3000 ||
 		a.NotificationsSent != 1 || a.NotificationsPending != 0 || a.Unbalanced != 0 || a.WrongBalance != 0 || a.ClaimsInProgress != 0 {
@@ -68,6 +74,7 @@ func TestPayment_KeyIsScopedToBuyerAndOrder(t *testing.T) {
 	if other.header.Get("Location") == first.header.Get("Location") {
 		t.Error("two buyers with one key share a payment")
 	}
+
 	wantSame(t, w.send(request{key: keyK1}), first)
 	w.wantCharges(2)
 }
@@ -80,6 +87,7 @@ func TestPayment_ConcurrentDuplicatesChargeOnce(t *testing.T) {
 	for i := range responses {
 		copies.Go(func() { responses[i] = w.send(request{key: keyK1}) })
 	}
+
 	copies.Wait()
 	fresh := 0
 	for _, a := range responses {
@@ -97,6 +105,7 @@ func TestPayment_ConcurrentDuplicatesChargeOnce(t *testing.T) {
 	if fresh != 1 {
 		t.Errorf("first responses: got %d, want 1", fresh)
 	}
+
 	want(t, w.send(request{key: keyK1}), http.StatusCreated, "")
 	w.deliver()
 	w.wantCalls(1)
@@ -121,6 +130,7 @@ func hopsOf(t *testing.T, w *world, key string) map[string]payments.Hop {
 	if table.PaymentID != idOf("u1", key) {
 		t.Errorf("payment_id: got %s, want %s", table.PaymentID, idOf("u1", key))
 	}
+
 	byName := map[string]payments.Hop{"": {State: table.State}}
 	for _, h := range table.Hops {
 		byName[h.Hop] = h
@@ -156,9 +166,17 @@ func TestHops_CountsEachHop(t *testing.T) {
 				hop, what string
 				want      int64
 			}{
-				{"payment API", "first requests", 1}, {"payment API", "retries served", 1}, {"payment API", "mismatches rejected", 1},
-				{"card processor", "calls", 1}, {"card processor", "charges", 1}, {"webhook", "late", 1}, {"webhook", "duplicate", 1},
-				{"outbox relay", "sends", 1}, {"queue", "deliveries", 1}, {"worker", "credits", 1}, {"push provider", "sends", 1},
+				{"payment API", "first requests", 1},
+				{"payment API", "retries served", 1},
+				{"payment API", "mismatches rejected", 1},
+				{"card processor", "calls", 1},
+				{"card processor", "charges", 1},
+				{"webhook", "late", 1},
+				{"webhook", "duplicate", 1},
+				{"outbox relay", "sends", 1},
+				{"queue", "deliveries", 1},
+				{"worker", "credits", 1},
+				{"push provider", "sends", 1},
 			} {
 				if got := hops[c.hop].Counts[c.what]; got != c.want {
 					t.Errorf("%s, %s: got %d, want %d", c.hop, c.what, got, c.want)
@@ -172,7 +190,8 @@ func TestHops_CountsEachHop(t *testing.T) {
 			if got, want := hops["queue"].Retention, "5 min"; got != want {
 				t.Errorf("the queue's retention: got %q, want %q", got, want)
 			}
-			if len(hops) != 11 || hops["ledger"].State != "SUCCEEDED" || hops["push provider"].State != "SENT" || hops[""].State != "SUCCEEDED" {
+			if len(hops) != 11 || hops["ledger"].State != "SUCCEEDED" || hops["push provider"].State != "SENT" ||
+				hops[""].State != "SUCCEEDED" {
 				t.Errorf("states: got %+v", hops)
 			}
 		})
@@ -189,30 +208,42 @@ func TestPayment_VisibleOnlyToItsBuyer(t *testing.T) {
 	if !strings.Contains(got.body, `"state":"SUCCEEDED"`) || got.header.Get("Cache-Control") != "no-store" {
 		t.Errorf("got %s %v", got.body, got.header)
 	}
+
 	resolve := request{path: "/payments/resolve", key: keyK1, body: "{}"}
 	want(t, w.send(resolve), http.StatusOK, "")
 	resolve.key = ""
 	want(t, w.send(resolve), http.StatusBadRequest, retryproof.CodeKeyMissing)
 	for _, p := range []string{path, path + "/hops"} {
-		want(t, w.send(request{method: http.MethodGet, path: p, token: "t-u2"}), http.StatusNotFound, retryproof.CodeNotFound)
-		want(t, w.send(request{method: http.MethodGet, path: p, token: "invalid"}), http.StatusUnauthorized, retryproof.CodeUnauthorized)
+		want(t, w.send(request{method: http.MethodGet, path: p, token: "t-u2"}), http.StatusNotFound,
+			retryproof.CodeNotFound)
+		want(t, w.send(request{method: http.MethodGet, path: p, token: "invalid"}), http.StatusUnauthorized,
+			retryproof.CodeUnauthorized)
 	}
+
 	want(t, w.get("/payments/pay_nothing"), http.StatusNotFound, retryproof.CodeNotFound)
 	other := w.send(request{path: "/payments/resolve", key: keyK1, token: "t-u2", body: "{}"}) // a separate scope
 	want(t, other, http.StatusOK, "")
 	if !strings.Contains(other.body, `"state":"VOID"`) || strings.Contains(other.body, string(idOf("u1", keyK1))) {
-		t.Errorf("another caller with the same key: got %s, want a VOID of their own", other.body)
+		t.Errorf("another caller with the same key: got %s, want a separate VOID", other.body)
 	}
-	want(t, w.send(request{path: "/payments/resolve", key: keyK1, token: "invalid", body: "{}"}), http.StatusUnauthorized, retryproof.CodeUnauthorized)
 
+	want(t, w.send(request{path: "/payments/resolve", key: keyK1, token: "invalid", body: "{}"}),
+		http.StatusUnauthorized, retryproof.CodeUnauthorized)
+}
+
+func TestBalance_ValidatesMerchantAndCurrency(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, func(w *world) { w.config.Merchants = []string{"m1"} })
 	for _, c := range []struct {
 		path   string
 		status int
 		code   retryproof.Code
 		body   string
 	}{
-		{"/merchants/m1/balance", 200, "", `"balance":12000`}, {"/merchants/m1/balance?currency=EUR", 200, "", `"balance":0`},
-		{"/merchants/m1/balance?currency=usd", 400, retryproof.CodeInvalid, ""}, {"/merchants/m9/balance", 404, retryproof.CodeNotFound, ""},
+		{"/merchants/m1/balance", 200, "", `"balance":12000`},
+		{"/merchants/m1/balance?currency=EUR", 200, "", `"balance":0`},
+		{"/merchants/m1/balance?currency=usd", 400, retryproof.CodeInvalid, ""},
+		{"/merchants/m9/balance", 404, retryproof.CodeNotFound, ""},
 		{"/healthz", 200, "", "ok"}, {"/readyz", 200, "", "ready"},
 	} {
 		got := w.getAsOperator(c.path)
@@ -221,8 +252,11 @@ func TestPayment_VisibleOnlyToItsBuyer(t *testing.T) {
 			t.Errorf("%s: got %s, want %s in it", c.path, got.body, c.body)
 		}
 	}
-	want(t, w.send(request{method: http.MethodGet, path: "/merchants/m1/balance", token: "invalid"}), http.StatusUnauthorized, retryproof.CodeUnauthorized)
-	want(t, w.send(request{key: keyK2, body: strings.Replace(order(1), "m1", "m9", 1)}), http.StatusBadRequest, retryproof.CodeInvalid)
+
+	want(t, w.send(request{method: http.MethodGet, path: "/merchants/m1/balance", token: "invalid"}),
+		http.StatusUnauthorized, retryproof.CodeUnauthorized)
+	want(t, w.send(request{key: keyK2, body: strings.Replace(order(3000), "m1", "m9", 1)}),
+		http.StatusBadRequest, retryproof.CodeInvalid)
 }
 
 func TestOpenMerchant_IsIdempotent(t *testing.T) {
@@ -236,6 +270,7 @@ func TestOpenMerchant_IsIdempotent(t *testing.T) {
 	if err := w.system.OpenMerchant(t.Context(), "m1", "USD", 0); err != nil {
 		t.Fatal(err)
 	}
+
 	w.wantBalance(12_000)
 }
 
@@ -243,7 +278,10 @@ func TestHops_DescribesQueueFeatures(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, func(w *world) {
 		var err error
-		if w.queue, err = queuememory.New(w.clock, queuememory.Config{Features: &queue.Features{Visibility: time.Minute}}); err != nil {
+		if w.queue, err = queuememory.New(
+			w.clock,
+			queuememory.Config{Features: &queue.Features{Visibility: time.Minute}},
+		); err != nil {
 			t.Fatal(err)
 		}
 		w.deps.Queue = w.queue
@@ -262,6 +300,7 @@ func TestKeyReuse_ReportsFirstOutcome(t *testing.T) {
 	withCard := func(key, card string) response {
 		return w.send(request{key: key, body: strings.Replace(order(3000), `"pm_1"`, `"`+card+`"`, 1)})
 	}
+
 	reused := func(got response, state string, words ...string) {
 		t.Helper()
 		want(t, got, http.StatusUnprocessableEntity, retryproof.CodeKeyReused)
@@ -275,6 +314,7 @@ func TestKeyReuse_ReportsFirstOutcome(t *testing.T) {
 			}
 		}
 	}
+
 	want(t, withCard(keyK1, "pm_insufficient_funds"), http.StatusPaymentRequired, "")
 	reused(withCard(keyK1, "pm_2"), "FAILED", "insufficient_funds")
 	want(t, withCard(keyK2, "pm_2"), http.StatusCreated, "")

@@ -28,6 +28,7 @@ func TestPayment_TwoAmountsRaceForOneKey(t *testing.T) {
 			racers.Go(func() { responses[i][side] = w.send(request{key: fmt.Sprintf("race-%d", i), amount: amount}) })
 		}
 	}
+
 	racers.Wait()
 	for i, pair := range responses {
 		won := 0
@@ -43,6 +44,7 @@ func TestPayment_TwoAmountsRaceForOneKey(t *testing.T) {
 			t.Errorf("key %d: %d winners, want 1", i, won)
 		}
 	}
+
 	w.wantCharges(keys)
 	w.wantCalls(keys)
 	if a := w.audit(); a.ByState[retryproof.StateSucceeded] != keys || a.ClaimsInProgress != 0 {
@@ -133,6 +135,7 @@ func TestRecovery_CommitsUnrecordedOutcome(t *testing.T) {
 	if got.header.Get("Retry-After") == "" {
 		t.Error("503 without Retry-After")
 	}
+
 	broken = false
 	want(t, w.send(request{key: keyK1}), http.StatusConflict, retryproof.CodeInProgress)
 	w.at(7)
@@ -226,6 +229,7 @@ func TestPayment_CompletesDuringShutdown(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	r.Header = a.Header
 	resp, err := server.Client().Do(r)
 	if err != nil {
@@ -236,6 +240,7 @@ func TestPayment_CompletesDuringShutdown(t *testing.T) {
 	if err := <-stopped; err != nil {
 		t.Errorf("shutdown: %v", err)
 	}
+
 	w.wantState(keyK1, retryproof.StateSucceeded)
 	w.wantOutbox(1)
 }
@@ -265,6 +270,7 @@ func TestClient_KeepsKeyThrough202(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	w.psp.set(w.silence)
 	r := request{}.request()
 	r.RequestURI = ""
@@ -275,8 +281,10 @@ func TestClient_KeepsKeyThrough202(t *testing.T) {
 	defer func() { _ = resp.Body.Close() }()
 	want(t, read(t, resp), http.StatusCreated, "")
 	if len(keys) != 3 || keys[0] == "" || keys[0] != keys[1] || keys[1] != keys[2] {
-		t.Errorf("keys: got %d sends with %d different keys, want 3 sends with one key", len(keys), len(map[string]bool{keys[0]: true, keys[len(keys)-1]: true}))
+		t.Errorf("keys: got %d sends with %d different keys, want 3 sends with one key", len(keys),
+			len(map[string]bool{keys[0]: true, keys[len(keys)-1]: true}))
 	}
+
 	w.wantCharges(1)
 }
 

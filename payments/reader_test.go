@@ -86,6 +86,7 @@ func TestReader_RowsHoldRequestAndOutcome(t *testing.T) {
 		CreatedAt:    second(2),
 		UpdatedAt:    second(3),
 	}
+
 	got, err := payments.NewReader(w.store).Refunds(t.Context(), wantPayment.ID)
 	if err != nil || !slices.Equal(got, []payments.Refund{wantRefund}) {
 		t.Errorf("got  %+v, %v\nwant %+v", got, err, wantRefund)
@@ -158,10 +159,21 @@ func listFixture(t *testing.T) payments.Reader {
 	t.Helper()
 	db := memory.New()
 	for id, at := range map[retryproof.ID]float64{"z": 1, "10": 2, "9": 2, "B": 2, "a": 2, "y": 2.000001, "c": 3, "x": 4} {
-		put(t, db, payments.PaymentsTable, payments.Payment{ID: id, Caller: "u1", MerchantID: "m1", OrderID: "7", CreatedAt: second(at)})
+		put(
+			t,
+			db,
+			payments.PaymentsTable,
+			payments.Payment{ID: id, Caller: "u1", MerchantID: "m1", OrderID: "7", CreatedAt: second(at)},
+		)
 		put(t, db, payments.RefundsTable, payments.Refund{ID: id, CreatedAt: second(at)})
 	}
-	put(t, db, payments.PaymentsTable, payments.Payment{ID: "other", Caller: "u2", MerchantID: "m1", OrderID: "7", CreatedAt: second(5)})
+
+	put(
+		t,
+		db,
+		payments.PaymentsTable,
+		payments.Payment{ID: "other", Caller: "u2", MerchantID: "m1", OrderID: "7", CreatedAt: second(5)},
+	)
 	return payments.NewReader(db)
 }
 

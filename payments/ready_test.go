@@ -17,6 +17,7 @@ func TestReady_ProbesOncePerSecond(t *testing.T) {
 	for range 20 {
 		want(t, w.get("/readyz"), http.StatusOK, "")
 	}
+
 	w.clock.Advance(time.Second)
 	want(t, w.get("/readyz"), http.StatusOK, "")
 

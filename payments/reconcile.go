@@ -24,7 +24,12 @@ type Reconciliation struct {
 
 // Reconcile compares the processor's charges and refunds created in [from, to) with the database.
 // Outcomes that it resolves have actor in their audit trail. It requires Deps.Lister.
-func (s *System) Reconcile(ctx context.Context, actor string, from, to time.Time, c reconcile.Config) (out Reconciliation, err error) {
+func (s *System) Reconcile(
+	ctx context.Context,
+	actor string,
+	from, to time.Time,
+	c reconcile.Config,
+) (out Reconciliation, err error) {
 	if s.deps.Lister == nil {
 		return out, invalid("payments: reconciliation requires Deps.Lister")
 	}
@@ -84,7 +89,11 @@ type localBook struct {
 }
 
 // List implements reconcile.Ledger.
-func (b localBook) List(ctx context.Context, from, to time.Time, after string) (_ []reconcile.Entry, next string, err error) {
+func (b localBook) List(
+	ctx context.Context,
+	from, to time.Time,
+	after string,
+) (_ []reconcile.Entry, next string, err error) {
 	id, at, err := fromCursor(after)
 	if err != nil {
 		return nil, "", err

@@ -23,7 +23,10 @@ func withLister(w *world) { w.deps.Lister = w.psp.Direct }
 func (w *world) chargeDirectly(reference retryproof.ID, amount int64) {
 	w.t.Helper()
 	key, name := fmt.Sprintf("by hand %d", len(w.core.Charges())), idOne.Name(string(reference))
-	if _, err := w.psp.Direct.Charge(w.t.Context(), psp.ChargeRequest{Key: key, Reference: name, Amount: amount, Currency: "USD", Method: "pm_1"}); err != nil {
+	if _, err := w.psp.Direct.Charge(
+		w.t.Context(),
+		psp.ChargeRequest{Key: key, Reference: name, Amount: amount, Currency: "USD", Method: "pm_1"},
+	); err != nil {
 		w.t.Fatal(err)
 	}
 }
@@ -32,17 +35,25 @@ func (w *world) chargeDirectly(reference retryproof.ID, amount int64) {
 func (w *world) open(key string) retryproof.ID {
 	w.t.Helper()
 	w.fault(pspemulator.Fault{Do: pspemulator.Error500, When: pspemulator.BeforeEffect})
-	want(w.t, w.send(request{key: key, body: strings.Replace(order(3000), `"42"`, `"`+key+`"`, 1)}), http.StatusAccepted, "")
+	want(w.t, w.send(request{key: key, body: strings.Replace(order(3000), `"42"`, `"`+key+`"`, 1)}),
+		http.StatusAccepted, "")
 	return idOf("u1", key)
 }
 
 // reconcile returns all differences as "kind reference", followed by "closed" if resolved.
 func (w *world) reconcile(settle bool) (charges, refunds []string) {
 	w.t.Helper()
-	r, err := w.system.Reconcile(w.t.Context(), "reconciliation", start.Add(-time.Hour), w.clock.Now().Add(time.Hour), reconcile.Config{Settle: settle})
+	r, err := w.system.Reconcile(
+		w.t.Context(),
+		"reconciliation",
+		start.Add(-time.Hour),
+		w.clock.Now().Add(time.Hour),
+		reconcile.Config{Settle: settle},
+	)
 	if err != nil {
 		w.t.Fatal(err)
 	}
+
 	words := func(r reconcile.Report) (out []string) {
 		for _, d := range r.Differences {
 			reference := ""
@@ -52,7 +63,10 @@ func (w *world) reconcile(settle bool) (charges, refunds []string) {
 			if d.Local != nil {
 				reference = d.Local.Reference
 			}
-			out = append(out, strings.TrimSpace(fmt.Sprintf("%s %s %s", d.Kind, reference, map[bool]string{true: "closed"}[d.Settled])))
+			out = append(
+				out,
+				strings.TrimSpace(fmt.Sprintf("%s %s %s", d.Kind, reference, map[bool]string{true: "closed"}[d.Settled])),
+			)
 		}
 		slices.Sort(out)
 		return out
@@ -68,8 +82,10 @@ func wantList(t *testing.T, what string, got []string, want ...string) {
 	}
 }
 
-func TestReconcile_FindsEveryDifference(t *testing.T) {
-	t.Parallel()
+// withDifferences returns a world with a payment for each kind of difference, and the differences
+// that reconciliation cannot resolve.
+func withDifferences(t *testing.T) (*world, []string) {
+	t.Helper()
 	w := paid(t, withOperators, withLister)
 	resolvable := w.open("resolvable")
 	w.chargeDirectly(resolvable, 3000)
@@ -83,9 +99,19 @@ func TestReconcile_FindsEveryDifference(t *testing.T) {
 	w.fault(pspemulator.Fault{Do: pspemulator.Decline})
 	w.fault(pspemulator.Fault{Do: pspemulator.LoseReply})
 	want(t, w.send(request{key: "declined"}), http.StatusAccepted, "")
-	declined := idOf("u1", "declined")
+
 	missing := w.open("missing")
-	want(t, w.asOperator(request{path: "/operator/payments/" + string(missing) + "/resolution", body: `{"state":"SUCCEEDED","reference":"ch_missing","reason":"confirmed by support"}`}), http.StatusOK, "")
+	want(
+		t,
+		w.asOperator(
+			request{
+				path: "/operator/payments/" + string(missing) + "/resolution",
+				body: `{"state":"SUCCEEDED","reference":"ch_missing","reason":"confirmed by support"}`,
+			},
+		),
+		http.StatusOK,
+		"",
+	)
 	w.chargeDirectly("pay_elsewhere", 700)
 	void := idOf("u1", "void")
 	wantBodyState(t, w.resolveKey("void"), http.StatusOK, "VOID")
@@ -101,6 +127,24 @@ func TestReconcile_FindsEveryDifference(t *testing.T) {
 	pending := idOf("u1", "pending")
 	w.clock.Advance(2 * time.Minute)
 	w.chargeDirectly(late, 3000)
+
+	return w, []string{
+		"unresolved " + string(unresolved),
+		"amount-mismatch " + string(amount),
+		"duplicate " + string(twice),
+		"missing-remote " + string(missing),
+		"missing-local pay_elsewhere",
+		"outcome-mismatch " + string(void),
+		"resolvable " + string(pending),
+		"settled-late " + string(late),
+	}
+}
+
+func TestReconcile_FindsEveryDifference(t *testing.T) {
+	t.Parallel()
+	w, open := withDifferences(t)
+	resolvable, late, declined := idOf("u1", "resolvable"), idOf("u1", "late"), idOf("u1", "declined")
+
 	// One refund reaches the processor and one does not.
 	w.refundFault(pspemulator.Fault{Do: pspemulator.LoseReply})
 	want(t, w.refund(keyRa, 1000), http.StatusAccepted, "")
@@ -115,22 +159,32 @@ func TestReconcile_FindsEveryDifference(t *testing.T) {
 		}
 	}
 
-	open := []string{
-		"unresolved " + string(unresolved), "amount-mismatch " + string(amount), "duplicate " + string(twice), "missing-remote " + string(missing),
-		"missing-local pay_elsewhere", "outcome-mismatch " + string(void), "resolvable " + string(pending), "settled-late " + string(late),
-	}
 	before := w.audit()
 	charges, refunds := w.reconcile(false)
-	wantList(t, "charges", charges, append(open, "resolvable "+string(resolvable), "resolvable "+string(late), "resolvable "+string(declined))...)
+	wantList(
+		t,
+		"charges",
+		charges,
+		append(open, "resolvable "+string(resolvable), "resolvable "+string(late), "resolvable "+string(declined))...)
 	wantList(t, "refunds", refunds, "resolvable "+ra, "unresolved "+rb)
 	if after := w.audit(); fmt.Sprint(after) != fmt.Sprint(before) {
 		t.Errorf("comparing changed %+v to %+v", before, after)
 	}
 
 	charges, refunds = w.reconcile(true)
-	wantList(t, "charges", charges, append(open, "resolvable "+string(resolvable)+" closed", "resolvable "+string(late)+" closed", "resolvable "+string(declined)+" closed")...)
+	wantList(
+		t,
+		"charges",
+		charges,
+		append(
+			open,
+			"resolvable "+string(resolvable)+" closed",
+			"resolvable "+string(late)+" closed",
+			"resolvable "+string(declined)+" closed",
+		)...)
 	wantList(t, "refunds", refunds, "resolvable "+ra+" closed", "unresolved "+rb)
-	want(t, w.send(request{key: "resolvable", body: strings.Replace(order(3000), `"42"`, `"resolvable"`, 1)}), http.StatusCreated, "")
+	want(t, w.send(request{key: "resolvable", body: strings.Replace(order(3000), `"42"`, `"resolvable"`, 1)}),
+		http.StatusCreated, "")
 	want(t, w.send(request{key: "declined"}), http.StatusPaymentRequired, "")
 	want(t, w.refund(keyRa, 1000), http.StatusCreated, "")
 	charges, refunds = w.reconcile(true) // again: the closed ones agree now
@@ -139,12 +193,14 @@ func TestReconcile_FindsEveryDifference(t *testing.T) {
 	w.deliver()
 	w.wantBalance(12_000 + 3000 + 3*3000 - 1000) // K1, resolvable, late, missing; the refund
 	kept := w.evidence(resolvable)
-	if len(kept) != 1 || kept[0].Actor != "reconciliation" || !strings.Contains(kept[0].Detail, "SUCCEEDED, USD 30.00, created 2026-03-04T05:06:07Z") {
+	if len(kept) != 1 || kept[0].Actor != "reconciliation" ||
+		!strings.Contains(kept[0].Detail, "SUCCEEDED, USD 30.00, created 2026-03-04T05:06:07Z") {
 		t.Errorf("got %+v, want the listed entry as evidence", kept)
 	}
 	if a := w.audit(); a.Unbalanced != 0 || a.WrongBalance != 0 || a.WrongRefunded != 0 {
 		t.Errorf("got %+v", a)
 	}
+
 	w.clock.Advance(10 * time.Second)
 	w.resolve(2) // the pending payment and the unresolved refund, whose retry now succeeds
 	w.wantState(keyK1, retryproof.StateSucceeded)
@@ -160,10 +216,13 @@ func TestReconcile_ReadsAllPages(t *testing.T) {
 			w.clock.Advance(time.Second)
 		}
 	}
+
 	last := w.open("last") // only the local listing can find it
 	r, err := w.system.Reconcile(t.Context(), "reconciliation", start, w.clock.Now().Add(time.Second), reconcile.Config{})
-	if err != nil || r.Payments.Local != many+1 || r.Payments.Remote != many || len(r.Payments.Differences) != 1 || r.Refunds.Open() {
-		t.Fatalf("got %d and %d, %d differences, %v, want %d each and the last", r.Payments.Local, r.Payments.Remote, len(r.Payments.Differences), err, many)
+	if err != nil || r.Payments.Local != many+1 || r.Payments.Remote != many || len(r.Payments.Differences) != 1 ||
+		r.Refunds.Open() {
+		t.Fatalf("got %d and %d, %d differences, %v, want %d each and the last", r.Payments.Local,
+			r.Payments.Remote, len(r.Payments.Differences), err, many)
 	}
 	if d := r.Payments.Differences[0]; d.Kind != reconcile.Unresolved || d.Local.Reference != string(last) {
 		t.Errorf("got %+v, want the last one unresolved", d)
@@ -182,14 +241,23 @@ func TestReconcile_OperatorEndpoint(t *testing.T) {
 	} {
 		want(t, w.asOperator(request{path: path, body: body}), http.StatusBadRequest, retryproof.CodeInvalid)
 	}
-	got := w.asOperator(request{path: path, body: `{"from":"2026-03-04T00:00:00Z","to":"2026-03-05T00:00:00Z","settle":true}`})
+
+	got := w.asOperator(
+		request{path: path, body: `{"from":"2026-03-04T00:00:00Z","to":"2026-03-05T00:00:00Z","settle":true}`},
+	)
 	want(t, got, http.StatusOK, "")
 	var r struct{ Payments, Refunds reconcile.Report }
-	if err := json.Unmarshal([]byte(got.body), &r); err != nil || r.Payments.Settled != 1 || r.Refunds.Settled != 0 || r.Payments.Open() {
-		t.Errorf("got %s, %v, want the unknown closed", got.body, err)
+	if err := json.Unmarshal(
+		[]byte(got.body),
+		&r,
+	); err != nil || r.Payments.Settled != 1 || r.Refunds.Settled != 0 ||
+		r.Payments.Open() {
+		t.Errorf("got %s, %v, want the payment resolved", got.body, err)
 	}
+
 	without := newWorld(t, withOperators)
-	want(t, without.asOperator(request{path: path, body: `{"from":"2026-03-04T00:00:00Z","to":"2026-03-05T00:00:00Z"}`}), http.StatusBadRequest, retryproof.CodeInvalid)
+	want(t, without.asOperator(request{path: path, body: `{"from":"2026-03-04T00:00:00Z","to":"2026-03-05T00:00:00Z"}`}),
+		http.StatusBadRequest, retryproof.CodeInvalid)
 }
 
 func TestReconcile_ReportsSettleErrors(t *testing.T) {
@@ -207,13 +275,24 @@ func TestReconcile_ReportsSettleErrors(t *testing.T) {
 	w.chargeDirectly(w.open("a"), 3000)
 	w.chargeDirectly(w.open("b"), 3000)
 	reject = true
-	got := w.asOperator(request{path: "/operator/reconciliations", body: `{"from":"2026-03-04T00:00:00Z","to":"2026-03-05T00:00:00Z","settle":true}`})
+	got := w.asOperator(
+		request{
+			path: "/operator/reconciliations",
+			body: `{"from":"2026-03-04T00:00:00Z","to":"2026-03-05T00:00:00Z","settle":true}`,
+		},
+	)
 	want(t, got, http.StatusOK, "")
 	var r payments.Reconciliation
-	if err := json.Unmarshal([]byte(got.body), &r); err != nil || r.Payments.Settled != 1 || r.Payments.Failed != 1 || !r.Payments.Open() {
-		t.Fatalf("got %s, %v, want one closed and one that could not be", got.body, err)
+	if err := json.Unmarshal(
+		[]byte(got.body),
+		&r,
+	); err != nil || r.Payments.Settled != 1 || r.Payments.Failed != 1 ||
+		!r.Payments.Open() {
+		t.Fatalf("got %s, %v, want one resolved and one failure", got.body, err)
 	}
-	if d := r.Payments.Differences; len(d) != 2 || d[0].Settled || !strings.Contains(d[0].Error, "no row like this") || !d[1].Settled || d[1].Error != "" {
+	if d := r.Payments.Differences; len(d) != 2 || d[0].Settled || !strings.Contains(d[0].Error, "no row like this") ||
+		!d[1].Settled ||
+		d[1].Error != "" {
 		t.Errorf("got %s, want the error at the first one", got.body)
 	}
 	if w.log.lines("settled=1 failed=1") != 1 {

@@ -255,16 +255,22 @@ func (s *System) sumOfDay(ctx context.Context, day string) (map[Total]Total, err
 		return nil, err
 	}
 
-	err = ledger.MerchantsBetween(ctx, s.deps.DB, begins.Add(-dayFirst), begins.Add(dayEnds), func(p ledger.Posting, at time.Time) {
-		m := Movement{Posting: p, At: at}
-		if key, err := count.Row(m); err == nil && key.Day == day {
-			if sums[key] == (Total{}) {
-				sums[key] = key
+	err = ledger.MerchantsBetween(
+		ctx,
+		s.deps.DB,
+		begins.Add(-dayFirst),
+		begins.Add(dayEnds),
+		func(p ledger.Posting, at time.Time) {
+			m := Movement{Posting: p, At: at}
+			if key, err := count.Row(m); err == nil && key.Day == day {
+				if sums[key] == (Total{}) {
+					sums[key] = key
+				}
+				sums[key] = count.Step(sums[key], m)
 			}
-			sums[key] = count.Step(sums[key], m)
-		}
-		renewLease()
-	})
+			renewLease()
+		},
+	)
 	return sums, errors.Join(err, leaseErr)
 }
 

@@ -60,6 +60,7 @@ func newOutage(t *testing.T) *outage {
 		name := fmt.Sprintf("order-%d", h.paid)
 		h.statuses[h.w.send(request{key: name, body: strings.Replace(order(3000), `"42"`, `"`+name+`"`, 1)}).status]++
 	}
+
 	h.w.psp.set(func(ctx context.Context, r psp.ChargeRequest, next charging) (psp.Charge, error) {
 		if h.calls++; h.clock.live {
 			h.live++
@@ -107,10 +108,14 @@ func TestRecovery_HourLongProcessorOutage(t *testing.T) {
 	if got := h.pass(5 * time.Minute); got[http.StatusCreated] != h.paid {
 		t.Errorf("before: got %v of %d, want all 201", got, h.paid)
 	}
+
 	h.down = true
-	if err := w.core.AddFaults(pspemulator.Fault{Operation: pspemulator.OperationSearch, Do: pspemulator.LoseRequest, Always: true}); err != nil {
+	if err := w.core.AddFaults(
+		pspemulator.Fault{Operation: pspemulator.OperationSearch, Do: pspemulator.LoseRequest, Always: true},
+	); err != nil {
 		t.Fatal(err)
 	}
+
 	before := h.paid
 	if got := h.pass(time.Hour); got[http.StatusAccepted] != h.paid-before || len(got) != 1 {
 		t.Errorf("during: got %v of %d, want all 202", got, h.paid-before)
@@ -121,19 +126,23 @@ func TestRecovery_HourLongProcessorOutage(t *testing.T) {
 	if a := w.audit(); a.ByState[retryproof.StateUnknown] != int64(h.paid-before) || len(h.recoveries) < 3600 {
 		t.Errorf("got %v after %d recovery attempts, want every payment of the hour UNKNOWN", a.ByState, len(h.recoveries))
 	}
+
 	h.down = false
 	w.core.ClearFaults()
 	before = h.paid
 	if got := h.pass(time.Hour); got[http.StatusCreated] != h.paid-before || len(got) != 1 {
 		t.Errorf("after: got %v of %d, want all 201 immediately", got, h.paid-before)
 	}
+
 	h.checkRate(t)
 	if h.live != h.paid {
 		t.Errorf("buyers' calls: got %d, want one for each of %d payments", h.live, h.paid)
 	}
-	if a := w.audit(); a.ByState[retryproof.StateSucceeded] != int64(h.paid) || len(a.ByState) != 1 || a.ClaimsInProgress != 0 {
+	if a := w.audit(); a.ByState[retryproof.StateSucceeded] != int64(h.paid) || len(a.ByState) != 1 ||
+		a.ClaimsInProgress != 0 {
 		t.Errorf("got %v, want %d SUCCEEDED", a.ByState, h.paid)
 	}
+
 	w.wantCharges(h.paid)
 	w.deliver()
 	w.wantBalance(12_000 + int64(h.paid)*3000)
@@ -164,6 +173,7 @@ func TestRefund_LostDeclineIsRecovered(t *testing.T) {
 	if got := w.shownRefunds().Refunds[0]; got.State != "FAILED" || got.FailureCode != "charge_disputed" {
 		t.Errorf("got %+v, want FAILED with the processor's reason", got)
 	}
+
 	want(t, w.refund(keyRa, 1000), http.StatusPaymentRequired, "")
 	want(t, w.refund("another-key", 3000), http.StatusCreated, "") // nothing is reserved
 	w.wantProcessorRefunded(3000)

@@ -49,8 +49,10 @@ func (w *world) wantRefunds(refunded int64, states map[retryproof.State]int64) {
 	if p := w.wantState(keyK1, retryproof.StateSucceeded); p.Refunded != refunded {
 		w.t.Errorf("refunded: got %d, want %d", p.Refunded, refunded)
 	}
+
 	a := w.audit()
-	if fmt.Sprint(a.RefundsByState) != fmt.Sprint(states) || a.WrongRefunded != 0 || a.Unbalanced != 0 || a.WrongBalance != 0 {
+	if fmt.Sprint(a.RefundsByState) != fmt.Sprint(states) || a.WrongRefunded != 0 || a.Unbalanced != 0 ||
+		a.WrongBalance != 0 {
 		w.t.Errorf("got %v, %+v, want refunds %v", a.RefundsByState, a, states)
 	}
 }
@@ -62,6 +64,7 @@ func (w *world) wantProcessorRefunded(want int64) {
 	if err != nil {
 		w.t.Fatal(err)
 	}
+
 	got := int64(0)
 	for _, r := range list {
 		if r.State == psp.Succeeded {
@@ -87,6 +90,7 @@ func TestRefund_AppliesOnce(t *testing.T) {
 	if got := first.header.Get("Location"); got != refundsPath() {
 		t.Errorf("Location: got %q, want %q", got, refundsPath())
 	}
+
 	wantSame(t, w.refund(keyRa, 1000), first)
 	w.clock.Advance(48 * time.Hour) // the claim has expired, so the durable record is replayed
 	wantSame(t, w.refund(keyRa, 1000), first)
@@ -96,20 +100,25 @@ func TestRefund_AppliesOnce(t *testing.T) {
 	if got := w.psp.count("refund"); got != 1 {
 		t.Errorf("refund calls: got %d, want 1", got)
 	}
+
 	w.wantBalance(15_000)
 	w.deliver()
 	w.deliver()
 	w.wantBalance(14_000)
 	w.wantScreen(2, 2) // the payment's and the refund's, each once
-	if got := w.phones.Screen("u1")[0]; got.ReplaceID != idOne.Name(w.shownRefunds().Refunds[0].ID) || got.Title != "Refund sent" || got.Body != "USD 10.00 for order 42" {
+	if got := w.phones.Screen("u1")[0]; got.ReplaceID != idOne.Name(w.shownRefunds().Refunds[0].ID) ||
+		got.Title != "Refund sent" ||
+		got.Body != "USD 10.00 for order 42" {
 		t.Errorf("got %+v, want the refund's notification under the refund's id", got)
 	}
-	if a := w.audit(); a.Debits != 1 || a.DebitSum != 1000 || a.Credits != 1 || a.RefundedSum != 1000 || a.ClaimsInProgress != 0 {
+	if a := w.audit(); a.Debits != 1 || a.DebitSum != 1000 || a.Credits != 1 || a.RefundedSum != 1000 ||
+		a.ClaimsInProgress != 0 {
 		t.Errorf("got %+v, want one debit of 1000", a)
 	}
 	if got := w.get("/payments/" + string(idOf("u1", keyK1))); !strings.Contains(got.body, `"refunded":1000`) {
 		t.Errorf("the payment: got %s, want refunded 1000", got.body)
 	}
+
 	// The payment's stored response never changes.
 	if got := w.send(request{key: keyK1}); got.status != http.StatusCreated || strings.Contains(got.body, "refunded") {
 		t.Errorf("K1: got %d %s, want the first response", got.status, got.body)
@@ -160,11 +169,14 @@ func TestRefund_RetryUsesOriginalProcessorKey(t *testing.T) {
 	if len(sent) != 3 || sent[2] != sent[0] || sent[1].Key == sent[0].Key {
 		t.Errorf("sent: got %+v, want the third to be the first", sent)
 	}
+
 	w.wantRefunds(2000, map[retryproof.State]int64{retryproof.StateSucceeded: 2})
 	w.wantProcessorRefunded(2000)
-	if got := w.shownRefunds(); got.Refunded != 2000 || len(got.Refunds) != 2 || got.Refunds[0].State != "SUCCEEDED" || got.Refunds[0].Amount != 1000 {
+	if got := w.shownRefunds(); got.Refunded != 2000 || len(got.Refunds) != 2 || got.Refunds[0].State != "SUCCEEDED" ||
+		got.Refunds[0].Amount != 1000 {
 		t.Errorf("got %+v, want two refunds", got)
 	}
+
 	w.deliver()
 	w.wantBalance(13_000)
 }
@@ -178,6 +190,7 @@ func TestRefund_TakeoverUsesOriginalProcessorKey(t *testing.T) {
 	if sent := w.psp.refundRequests(); len(sent) != 2 || sent[0] != sent[1] {
 		t.Errorf("sent: got %+v, want the same twice", sent)
 	}
+
 	w.wantProcessorRefunded(1000)
 }
 
@@ -219,23 +232,29 @@ func TestCancel_RefundsOnceWithAnyKey(t *testing.T) {
 	var all sync.WaitGroup
 	for i := range many {
 		all.Go(func() {
-			responses[i] = w.send(request{path: cancelPath(), key: map[bool]string{true: fmt.Sprintf("cancel-%d", i)}[i%2 == 0], body: " "})
+			responses[i] = w.send(
+				request{path: cancelPath(), key: map[bool]string{true: fmt.Sprintf("cancel-%d", i)}[i%2 == 0], body: " "},
+			)
 		})
 	}
+
 	all.Wait()
 	for i, got := range responses {
 		if got.status != http.StatusCreated && got.code != retryproof.CodeInProgress {
 			t.Errorf("cancel %d: got %d %s, want 201 or in progress", i, got.status, got.body)
 		}
 	}
+
 	first := w.cancel()
 	want(t, first, http.StatusCreated, "")
 	w.clock.Advance(48 * time.Hour)
 	wantSame(t, w.cancel(), first)
 	id := refOf("u1", keyK1)
-	if sent := w.psp.refundRequests(); len(sent) != 1 || sent[0].Key != id+":cancel:refund" || sent[0].Amount != 3000 || sent[0].Reference != id+":cancel" {
+	if sent := w.psp.refundRequests(); len(sent) != 1 || sent[0].Key != id+":cancel:refund" || sent[0].Amount != 3000 ||
+		sent[0].Reference != id+":cancel" {
 		t.Errorf("sent: got %+v, want one with the cancel's key", sent)
 	}
+
 	w.wantRefunds(3000, map[retryproof.State]int64{retryproof.StateSucceeded: 1})
 	w.deliver()
 	w.wantBalance(12_000)
@@ -249,6 +268,7 @@ func TestCancel_AfterPartialRefundExceedsLimit(t *testing.T) {
 	for range 2 {
 		want(t, w.cancel(), http.StatusUnprocessableEntity, retryproof.CodeLimitExceeded)
 	}
+
 	want(t, w.refund(keyRb, 2000), http.StatusCreated, "")
 	w.wantRefunds(3000, map[retryproof.State]int64{retryproof.StateSucceeded: 2})
 }
@@ -283,6 +303,7 @@ func TestCancel_UnknownOutcomeAlertsOnceAndKeepsKey(t *testing.T) {
 	if got := w.log.lines(logUnresolved); got != 1 {
 		t.Errorf("alerts: got %d, want 1", got)
 	}
+
 	want(t, w.cancel(), http.StatusAccepted, "")
 	w.psp.setRefund(nil)
 	w.core.ClearFaults()
@@ -293,6 +314,7 @@ func TestCancel_UnknownOutcomeAlertsOnceAndKeepsKey(t *testing.T) {
 			t.Errorf("key: got %s, want %s", r.Key, want)
 		}
 	}
+
 	w.wantProcessorRefunded(3000)
 	w.wantRefunds(3000, map[retryproof.State]int64{retryproof.StateSucceeded: 1})
 	w.deliver()
@@ -303,9 +325,12 @@ func TestRefund_FailureReleasesReservation(t *testing.T) {
 	t.Parallel()
 	returns := func(err error) func(*world) {
 		return func(w *world) {
-			w.psp.setRefund(func(context.Context, psp.RefundRequest, refunding) (psp.Refund, error) { return psp.Refund{}, err })
+			w.psp.setRefund(
+				func(context.Context, psp.RefundRequest, refunding) (psp.Refund, error) { return psp.Refund{}, err },
+			)
 		}
 	}
+
 	fault := func(f pspemulator.Fault) func(*world) { return func(w *world) { w.refundFault(f) } }
 	for _, c := range []struct {
 		name   string
@@ -318,7 +343,7 @@ func TestRefund_FailureReleasesReservation(t *testing.T) {
 		{"permanent", returns(retryproof.Reject(retryproof.CodePermanent, "no", nil)), 402, retryproof.StateFailed, "rejected"},
 		{"invalid", returns(retryproof.Reject(retryproof.CodeInvalid, "no", nil)), 402, retryproof.StateFailed, "rejected"},
 		{"429", fault(pspemulator.Fault{Do: pspemulator.RateLimited}), 503, "", ""},
-		{"our own key is wrong", returns(retryproof.Reject(retryproof.CodeUnauthorized, "no", nil)), 503, "", ""},
+		{"invalid API key", returns(retryproof.Reject(retryproof.CodeUnauthorized, "no", nil)), 503, "", ""},
 		{"permanent but unknown", returns(&retryproof.Error{Code: retryproof.CodePermanent}), 202, retryproof.StateUnknown, ""},
 		{"500", fault(pspemulator.Fault{Do: pspemulator.Error500}), 202, retryproof.StateUnknown, ""},
 		{"undecided", fault(pspemulator.Fault{Do: pspemulator.Processing, By: time.Hour}), 202, retryproof.StateUnknown, ""},
@@ -415,7 +440,10 @@ func TestWebhook_ResolvesRefund(t *testing.T) {
 				_ = json.Unmarshal([]byte(a.body), &body)
 				got = append(got, body.Result)
 			}
-			if again := w.post(payload); again.status/100 != 2 || a.status == http.StatusOK && !strings.Contains(again.body, "duplicate") {
+			if again := w.post(
+				payload,
+			); again.status/100 != 2 ||
+				a.status == http.StatusOK && !strings.Contains(again.body, "duplicate") {
 				t.Errorf("again: got %d %s", again.status, again.body)
 			}
 		}
@@ -423,6 +451,7 @@ func TestWebhook_ResolvesRefund(t *testing.T) {
 			t.Errorf("webhooks: got %q, want %q", got, wants)
 		}
 	}
+
 	deliver("applied")
 	w.resolve(0)
 	w.wantRefunds(1000, map[retryproof.State]int64{retryproof.StateSucceeded: 1})
@@ -443,7 +472,15 @@ func TestRefund_MismatchedResponseIsAConflict(t *testing.T) {
 		} {
 			w := paid(t)
 			w.psp.setRefund(func(_ context.Context, r psp.RefundRequest, _ refunding) (psp.Refund, error) {
-				got := psp.Refund{ID: "re_x", Reference: r.Reference, Payment: r.Payment, ChargeID: r.ChargeID, Amount: r.Amount, Currency: r.Currency, State: state}
+				got := psp.Refund{
+					ID:        "re_x",
+					Reference: r.Reference,
+					Payment:   r.Payment,
+					ChargeID:  r.ChargeID,
+					Amount:    r.Amount,
+					Currency:  r.Currency,
+					State:     state,
+				}
 				change(&got)
 				return got, nil
 			})

@@ -21,6 +21,7 @@ func TestRefund_RequiresSucceededPayment(t *testing.T) {
 			w.t.Errorf("got %+v, want no refund", a)
 		}
 	}
+
 	t.Run("PENDING, then UNKNOWN", func(t *testing.T) {
 		t.Parallel()
 		w := newWorld(t)
@@ -58,6 +59,7 @@ func TestRefund_PathEncodingDoesNotChangeID(t *testing.T) {
 	refund := func(id, tail string) response {
 		return w.send(request{path: "/payments/" + id + tail, key: keyRa, body: `{"amount":1000}`})
 	}
+
 	first := refund(id, "/refunds")
 	want(t, first, http.StatusCreated, "")
 	wantSame(t, refund(spelled, "/refunds"), first)
@@ -82,8 +84,11 @@ func TestRefund_RequiresAuthorization(t *testing.T) {
 		want(t, w.send(request{path: cancelPath(), token: c.token, body: " "}), c.status, c.code)
 		want(t, w.send(request{method: http.MethodGet, path: refundsPath(), token: c.token}), c.status, c.code)
 	}
-	want(t, w.send(request{path: "/payments/pay_missing/refunds", key: keyRa, body: `{"amount":1000}`}), http.StatusNotFound, retryproof.CodeNotFound)
-	want(t, w.send(request{path: "/payments/pay_missing/cancel", body: " "}), http.StatusNotFound, retryproof.CodeNotFound)
+
+	want(t, w.send(request{path: "/payments/pay_missing/refunds", key: keyRa, body: `{"amount":1000}`}),
+		http.StatusNotFound, retryproof.CodeNotFound)
+	want(t, w.send(request{path: "/payments/pay_missing/cancel", body: " "}), http.StatusNotFound,
+		retryproof.CodeNotFound)
 	w.wantRefunds(0, map[retryproof.State]int64{})
 	if got := w.shownRefunds(); got.Refunded != 0 || got.Refunds == nil || len(got.Refunds) != 0 {
 		t.Errorf("got %+v, want an empty list", got)
@@ -99,14 +104,18 @@ func TestRefund_RejectsInvalidRequests(t *testing.T) {
 	} {
 		want(t, w.send(request{path: refundsPath(), key: keyRa, body: body}), http.StatusBadRequest, retryproof.CodeInvalid)
 	}
-	want(t, w.send(request{path: refundsPath(), body: `{"amount":1000}`}), http.StatusBadRequest, retryproof.CodeKeyMissing)
-	want(t, w.send(request{path: refundsPath() + "?dry=1", key: keyRa, body: `{"amount":1000}`}), http.StatusBadRequest, retryproof.CodeInvalid)
+
+	want(t, w.send(request{path: refundsPath(), body: `{"amount":1000}`}), http.StatusBadRequest,
+		retryproof.CodeKeyMissing)
+	want(t, w.send(request{path: refundsPath() + "?dry=1", key: keyRa, body: `{"amount":1000}`}),
+		http.StatusBadRequest, retryproof.CodeInvalid)
 	want(t, w.send(request{path: cancelPath() + "?dry=1", body: " "}), http.StatusBadRequest, retryproof.CodeInvalid)
 	want(t, w.refund(keyRa, 3001), http.StatusUnprocessableEntity, retryproof.CodeLimitExceeded)
 	w.wantRefunds(0, map[retryproof.State]int64{})
 	if got := w.psp.count("refund"); got != 0 {
 		t.Errorf("refund calls: got %d, want 0", got)
 	}
+
 	want(t, w.refund(keyRa, 3000), http.StatusCreated, "") // the rejections were not stored
 }
 

@@ -14,8 +14,19 @@ func TestReplay_AppliesEventsOfLostQueue(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, withOperators)
 	for _, key := range []string{keyK1, keyK2} {
-		want(t, w.send(request{key: key, body: `{"order_id":"` + key + `","amount":3000,"currency":"USD","payment_method":"pm_1","merchant_id":"m1"}`}), http.StatusCreated, "")
+		want(
+			t,
+			w.send(
+				request{
+					key:  key,
+					body: `{"order_id":"` + key + `","amount":3000,"currency":"USD","payment_method":"pm_1","merchant_id":"m1"}`,
+				},
+			),
+			http.StatusCreated,
+			"",
+		)
 	}
+
 	path := "/payments/" + string(idOf("u1", keyK1)) + "/refunds"
 	want(t, w.send(request{path: path, key: "r1", body: `{"amount":1000}`}), http.StatusCreated, "")
 	for range 2 {
@@ -23,11 +34,13 @@ func TestReplay_AppliesEventsOfLostQueue(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	w.wantOutbox(0)
 	empty, err := queuememory.New(w.clock, queuememory.Config{})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	lost, deps := w.system, w.deps
 	deps.Queue = empty
 	w.system = w.process(deps)
@@ -43,6 +56,7 @@ func TestReplay_AppliesEventsOfLostQueue(t *testing.T) {
 		w.wantBalance(17_000)
 		w.wantScreen(3, 3)
 	}
+
 	w.system = lost // the lost queue comes back
 	w.deliver()
 	w.wantBalance(17_000)
@@ -73,6 +87,7 @@ func TestReplay_CreditsDroppedEventWithinAnHour(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	after.wantBalance(15_000)
 	w.wantCharges(1)
 	w.wantScreen(1, 2)

@@ -45,11 +45,13 @@ func TestResolve_VoidedKeyRejectsLateRequestForever(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	w.wantCalls(0)
 	w.wantOutbox(0)
 	if a := w.audit(); a.ByState[retryproof.StateVoid] != 1 || len(a.ByState) != 1 || a.ClaimsInProgress != 0 {
 		t.Errorf("got %+v, want one VOID", a)
 	}
+
 	want(t, w.send(request{key: keyK2}), http.StatusCreated, "") // a new key still works
 	// So does the same key from another buyer.
 	want(t, w.send(request{key: keyK1, token: "t-u2"}), http.StatusCreated, "")
@@ -71,9 +73,13 @@ func TestResolve_ReportsEveryState(t *testing.T) {
 	w.psp.set(nil)
 	got := w.resolveKey(keyK1)
 	wantBodyState(t, got, http.StatusAccepted, "PROCESSING")
-	if location := got.header.Get("Location"); location != "/payments/"+string(idOf("u1", keyK1)) || got.header.Get("Retry-After") == "" {
+	if location := got.header.Get(
+		"Location",
+	); location != "/payments/"+string(idOf("u1", keyK1)) ||
+		got.header.Get("Retry-After") == "" {
 		t.Errorf("got Location %q, Retry-After %q", location, got.header.Get("Retry-After"))
 	}
+
 	w.resolve(1)
 	wantBodyState(t, w.resolveKey(keyK1), http.StatusOK, "SUCCEEDED")
 	w.clock.Advance(48 * time.Hour) // the claim has expired
@@ -82,7 +88,8 @@ func TestResolve_ReportsEveryState(t *testing.T) {
 	w.wantCharges(1)
 
 	want(t, w.send(request{path: "/payments/resolve", body: " "}), http.StatusBadRequest, retryproof.CodeKeyMissing)
-	want(t, w.send(request{path: "/payments/resolve", key: keyK2, token: "t-invalid", body: " "}), http.StatusUnauthorized, retryproof.CodeUnauthorized)
+	want(t, w.send(request{path: "/payments/resolve", key: keyK2, token: "t-invalid", body: " "}),
+		http.StatusUnauthorized, retryproof.CodeUnauthorized)
 }
 
 // The crashed owner may have charged the card.
@@ -134,11 +141,15 @@ func TestResolve_RacesWithOriginalRequest(t *testing.T) {
 			wantSame(t, w.send(request{key: key}), original)
 		}
 	}
+
 	w.wantCharges(rounds - voided)
 	w.wantCalls(rounds - voided)
-	if a := w.audit(); a.ByState[retryproof.StateVoid] != int64(voided) || a.ByState[retryproof.StateSucceeded] != int64(rounds-voided) || a.ClaimsInProgress != 0 {
+	if a := w.audit(); a.ByState[retryproof.StateVoid] != int64(voided) ||
+		a.ByState[retryproof.StateSucceeded] != int64(rounds-voided) ||
+		a.ClaimsInProgress != 0 {
 		t.Errorf("got %+v, want %d VOID of %d", a, voided, rounds)
 	}
+
 	t.Logf("%d of %d were voided", voided, rounds)
 }
 
@@ -150,8 +161,11 @@ func TestResolve_VoidedKeyHasNoOrderFields(t *testing.T) {
 	if got := w.get("/payments/" + id); got.status != http.StatusOK || got.body != `{"id":"`+id+`","state":"VOID"}`+"\n" {
 		t.Errorf("got %d %s, want the id and VOID", got.status, got.body)
 	}
+
 	got := w.asOperator(request{method: http.MethodGet, path: operatorPath()})
-	if got.status != http.StatusOK || strings.Contains(got.body, `"amount"`) || strings.Contains(got.body, `"order_id"`) || !strings.Contains(got.body, `"state":"VOID"`) {
+	if got.status != http.StatusOK || strings.Contains(got.body, `"amount"`) ||
+		strings.Contains(got.body, `"order_id"`) ||
+		!strings.Contains(got.body, `"state":"VOID"`) {
 		t.Errorf("an operator: got %d %s, want no order", got.status, got.body)
 	}
 }
@@ -212,6 +226,7 @@ func TestResolveRefund_ReturnsRefundOrVoidsKey(t *testing.T) {
 	if !strings.Contains(voided.body, `"state":"VOID"`) || strings.Contains(voided.body, "amount") {
 		t.Errorf("got %s, want VOID and nothing of an amount", voided.body)
 	}
+
 	want(t, w.refund(keyRa, 1000), http.StatusConflict, retryproof.CodeVoid) // the late original
 	w.wantRefunds(0, map[retryproof.State]int64{retryproof.StateVoid: 1})
 
@@ -222,14 +237,18 @@ func TestResolveRefund_ReturnsRefundOrVoidsKey(t *testing.T) {
 	if unknown.header.Get("Retry-After") == "" || unknown.header.Get("Location") != refundsPath() {
 		t.Errorf("got %v, want Retry-After and a Location", unknown.header)
 	}
+
 	w.resolve(1)
 	final := w.resolveRefundKey(keyRb)
 	want(t, final, http.StatusOK, "")
 	if !strings.Contains(final.body, `"state":"SUCCEEDED"`) || !strings.Contains(final.body, `"amount":1000`) {
 		t.Errorf("got %s, want the refund", final.body)
 	}
-	want(t, w.send(request{path: refundsPath() + "/resolve", body: " "}), http.StatusBadRequest, retryproof.CodeKeyMissing)
-	want(t, w.send(request{path: refundsPath() + "/resolve", key: keyRb, body: " ", token: "t-u2"}), http.StatusNotFound, retryproof.CodeNotFound)
+
+	want(t, w.send(request{path: refundsPath() + "/resolve", body: " "}), http.StatusBadRequest,
+		retryproof.CodeKeyMissing)
+	want(t, w.send(request{path: refundsPath() + "/resolve", key: keyRb, body: " ", token: "t-u2"}),
+		http.StatusNotFound, retryproof.CodeNotFound)
 }
 
 func TestResolve_ShowsRefundedAmount(t *testing.T) {
@@ -241,6 +260,7 @@ func TestResolve_ShowsRefundedAmount(t *testing.T) {
 	if !strings.Contains(got.body, `"refunded":3000`) {
 		t.Errorf("got %s, want refunded 3000", got.body)
 	}
+
 	over := w.refund(keyRa, 1)
 	want(t, over, http.StatusUnprocessableEntity, retryproof.CodeLimitExceeded)
 	if !strings.Contains(over.body, "partial refund") {

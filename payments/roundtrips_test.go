@@ -53,6 +53,7 @@ func TestPayment_TwoDatabaseCallsAndOnePerReplay(t *testing.T) {
 			t.Errorf("request %d: got %q, want %q", i, touched, want)
 		}
 	}
+
 	w.wantCharges(1)
 }
 

@@ -13,6 +13,7 @@ func TestRoutes_UnknownPathOrMethodReturnsProblem(t *testing.T) {
 	for _, path := range []string{"/", "/nothing", "/payments/x/y/z", "/operator"} {
 		want(t, w.get(path), http.StatusNotFound, retryproof.CodeNotFound)
 	}
+
 	for path, allow := range map[string]string{"/payments": "POST", "/payments/x": "GET", "/payments/x/refunds": "GET, POST", "/readyz": "GET"} {
 		got := w.send(request{method: http.MethodDelete, path: path})
 		want(t, got, http.StatusMethodNotAllowed, "method-not-allowed")

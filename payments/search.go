@@ -86,7 +86,11 @@ func (s *System) search(ctx context.Context, name string, found func(by string, 
 	case code == retryproof.CodeNotFound || code == retryproof.CodeInvalid || code == retryproof.CodePermanent:
 		return nil
 	case err != nil:
-		return retryproof.Reject(retryproof.CodeUnavailable, "no local match, and the charge lookup at the processor failed", err)
+		return retryproof.Reject(
+			retryproof.CodeUnavailable,
+			"no local match, and the charge lookup at the processor failed",
+			err,
+		)
 	}
 	installation, id, _ = retryproof.CutInstallation(charge.Reference)
 	return s.searchID(ctx, installation, id, func(_ string, list ...Payment) { found("charge", list...) })
@@ -94,7 +98,12 @@ func (s *System) search(ctx context.Context, name string, found func(by string, 
 
 // searchID finds a payment by its ID, a refund ID, or a key derived from either. A key from another
 // installation does not match, even though that installation may have derived the same ID.
-func (s *System) searchID(ctx context.Context, installation retryproof.InstallationID, id string, found func(by string, list ...Payment)) error {
+func (s *System) searchID(
+	ctx context.Context,
+	installation retryproof.InstallationID,
+	id string,
+	found func(by string, list ...Payment),
+) error {
 	id, _, _ = strings.Cut(id, ":")
 	by := "payment"
 	if strings.HasPrefix(id, "ref_") {

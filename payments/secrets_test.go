@@ -28,7 +28,17 @@ func TestSecrets_StayOutOfLogsMetricsAndEvidence(t *testing.T) {
 	w.fault(pspemulator.Fault{Do: pspemulator.Error500})
 	want(t, w.send(request{key: keyK2}), http.StatusAccepted, "")
 	w.resolveFor(12 * time.Hour) // to the alert
-	want(t, w.asOperator(request{path: "/operator/payments/" + string(idOf("u1", keyK2)) + "/resolution", body: `{"state":"FAILED","reason":"gone"}`}), http.StatusOK, "")
+	want(
+		t,
+		w.asOperator(
+			request{
+				path: "/operator/payments/" + string(idOf("u1", keyK2)) + "/resolution",
+				body: `{"state":"FAILED","reason":"gone"}`,
+			},
+		),
+		http.StatusOK,
+		"",
+	)
 	w.refundFault(pspemulator.Fault{Do: pspemulator.LoseRequest, Always: true})
 	want(t, w.refund(keyRa, 1000), http.StatusAccepted, "")
 	w.resolveFor(12 * time.Hour)
@@ -47,6 +57,7 @@ func TestSecrets_StayOutOfLogsMetricsAndEvidence(t *testing.T) {
 			}
 		}
 	}
+
 	check("the log", w.log.text.String())
 	check("a metric", fmt.Sprint(w.seen.n))
 	kept := 0
@@ -59,5 +70,6 @@ func TestSecrets_StayOutOfLogsMetricsAndEvidence(t *testing.T) {
 	if kept < 6 || w.log.lines("level=ERROR") < 4 {
 		t.Errorf("got %d evidence and %d alerts, want every kind of them", kept, w.log.lines("level=ERROR"))
 	}
+
 	w.wantState(keyK2, retryproof.StateFailed)
 }

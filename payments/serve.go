@@ -13,7 +13,11 @@ type decodeFunc = func(*http.Request, retryproof.Scope, []byte) (transfer, error
 
 // serve returns a handler that runs the operation once per idempotency key. It responds with 201 for
 // a success, 402 for a failure, and 202 while the outcome is unknown.
-func (o *operation) serve(caller func(*http.Request) (string, error), decode decodeFunc, opts ...idempotency.Option) http.Handler {
+func (o *operation) serve(
+	caller func(*http.Request) (string, error),
+	decode decodeFunc,
+	opts ...idempotency.Option,
+) http.Handler {
 	keys := idempotency.New(o.s.client, idempotency.Config{
 		Caller:  caller,
 		Arrived: o.s.deps.Arrived,

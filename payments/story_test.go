@@ -61,6 +61,7 @@ func lostReply(t *testing.T, w *world) {
 	if got, want := first.header.Get("Location"), "/payments/"+string(idOf("u1", keyK1)); got != want {
 		t.Errorf("Location: got %q, want %q", got, want)
 	}
+
 	w.psp.set(w.roundTrip)
 }
 
@@ -74,6 +75,7 @@ func TestRecovery_RetriesLostResponseWithSameKey(t *testing.T) {
 	if got := pending.header.Get(idempotency.HeaderReplayed); got != "" {
 		t.Errorf("%s on a pending response: got %q, want none", idempotency.HeaderReplayed, got)
 	}
+
 	// A different amount is rejected in every state.
 	want(t, w.send(request{key: keyK1, amount: 3500}), http.StatusUnprocessableEntity, retryproof.CodeKeyReused)
 	reordered := `{"client_time":"10:00","merchant_id":"m1","payment_method":"pm_1","currency":"USD","amount":3000,"order_id":"42"}`
@@ -98,6 +100,7 @@ func TestRecovery_RetriesLostResponseWithSameKey(t *testing.T) {
 	if c := w.claim(keyK1); c == nil || c.Result != retryproof.StateSucceeded || seconds(c.ExpiresAt) != 3605.02 {
 		t.Errorf("claim after the settlement: got %+v, want the final 201 until 3605.02", c)
 	}
+
 	final := w.send(request{key: keyK1})
 	want(t, final, http.StatusCreated, "")
 	wantSame(t, w.send(request{key: keyK1}), final)
@@ -109,6 +112,7 @@ func TestRecovery_RetriesLostResponseWithSameKey(t *testing.T) {
 	if got := w.queue.Stats().Sent; got != 1 {
 		t.Errorf("events: got %d, want 1", got)
 	}
+
 	w.wantCalls(2)
 }
 
@@ -138,6 +142,7 @@ func TestStory_RelayAndWorkerCrashes(t *testing.T) {
 	if n, err := w.process(w.deps).RelayOnce(t.Context(), 0); n != 0 || err != nil {
 		t.Errorf("relay at 14: got %d, %v, want nothing to do", n, err)
 	}
+
 	w.at(14.5)
 	dies(w, func() { _, _ = w.process(dying).WorkOnce(t.Context()) })
 	w.wantBalance(15_000)
@@ -145,19 +150,23 @@ func TestStory_RelayAndWorkerCrashes(t *testing.T) {
 	if a := w.audit(); a.NotificationsPending != 1 {
 		t.Errorf("notifications: got %+v, want 1 pending", a)
 	}
+
 	w.at(30)
 	dies(w, func() { _, _ = w.process(dying).RelayOnce(t.Context(), 0) })
 	if q := w.queue.Stats(); q.Sent != 1 || q.Dropped != 1 { // the queue deduplicates the second send
 		t.Errorf("two sends: got %+v, want one message", q)
 	}
+
 	w.at(44.4)
 	if n, err := w.system.WorkOnce(t.Context()); n != 0 || err != nil {
 		t.Errorf("a delivery is its worker's for 30 s: got %d, %v", n, err)
 	}
+
 	w.at(44.5)
 	if n, err := w.system.WorkOnce(t.Context()); n != 1 || err != nil {
 		t.Errorf("redelivery: got %d, %v", n, err)
 	}
+
 	// One credit and one visible notification, sent twice. The event awaits a third send.
 	w.wantBalance(15_000)
 	w.wantScreen(1, 2)
@@ -165,20 +174,31 @@ func TestStory_RelayAndWorkerCrashes(t *testing.T) {
 	if got := w.queue.Stats().Depth; got != 0 {
 		t.Errorf("queue: got %d messages, want 0", got)
 	}
+
 	w.at(400)
 	w.deliver()
 	if q := w.queue.Stats(); q.Sent != 2 || q.Depth != 0 {
 		t.Errorf("past the window: got %+v, want a second message, finished", q)
 	}
+
 	w.wantOutbox(0)
 	w.wantBalance(15_000)
 	w.wantScreen(1, 2)
+}
+
+func TestPayment_ReplayedAfterClaimExpires(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, storyConfig)
+	lostReply(t, w)
+	w.at(11)
+	w.resolve(1)
 	before := w.send(request{key: keyK1})
 
 	w.at(7200) // the claim expired an hour ago
 	if c := w.claim(keyK1); c != nil {
 		t.Errorf("the claim: got %+v, want none", c)
 	}
+
 	calls := w.psp.count("charge")
 	wantSame(t, w.send(request{key: keyK1}), before)
 	w.wantCalls(calls)
@@ -186,6 +206,7 @@ func TestStory_RelayAndWorkerCrashes(t *testing.T) {
 	if c := w.claim(keyK1); c == nil || c.Result != retryproof.StateSucceeded || seconds(c.ExpiresAt) != 10800 {
 		t.Errorf("the claim at 7200: got %+v, want the response until 10800", c)
 	}
+
 	want(t, w.send(request{key: keyK1, amount: 3500}), http.StatusUnprocessableEntity, retryproof.CodeKeyReused)
 }
 
@@ -206,6 +227,7 @@ func TestWebhook_ResolvesBeforeRecovery(t *testing.T) {
 	if c := w.claim(keyK1); c == nil || c.State != "COMPLETE" || c.Result != "" {
 		t.Errorf("the claim: got %+v, want a pending response still", c)
 	}
+
 	final := w.send(request{key: keyK1})
 	want(t, final, http.StatusCreated, "")
 	wantSame(t, w.send(request{key: keyK1}), final)

@@ -42,6 +42,7 @@ func (w *world) moved(ref string, amount int64, at time.Time) {
 		{Account: "payments:transit", Currency: "USD", Amount: -amount, Ref: ref},
 		{Account: payments.MerchantAccount("m1"), Currency: "USD", Amount: amount, Ref: ref},
 	}
+
 	err := w.store.Update(w.t.Context(), store.Op{Now: at, Decide: func(tx *store.Tx) error {
 		return ledger.Post(tx, entry, at)
 	}})
@@ -56,17 +57,26 @@ func TestTotals_PaymentsMinusRefunds(t *testing.T) {
 	first := w.send(request{key: keyK1})
 	want(t, first, http.StatusCreated, "")
 	want(t, w.send(request{key: "K2", amount: 500}), http.StatusCreated, "")
-	want(t, w.send(request{key: "back", path: first.header.Get("Location") + "/refunds", body: `{"amount":1000}`}), http.StatusCreated, "")
+	want(t, w.send(request{key: "back", path: first.header.Get("Location") + "/refunds", body: `{"amount":1000}`}),
+		http.StatusCreated, "")
 	w.deliver()
 	w.count()
 	day := w.clock.Now().Format(time.DateOnly)
-	w.wantTotals("", fmt.Sprintf(`{"merchant_id":"m1","time_zone":"UTC","today":%q,"totals":[{"day":%[1]q,"currency":"USD","total":2500,"count":3}]}`, day))
+	w.wantTotals(
+		"",
+		fmt.Sprintf(
+			`{"merchant_id":"m1","time_zone":"UTC","today":%q,"totals":[{"day":%[1]q,"currency":"USD","total":2500,"count":3}]}`,
+			day,
+		),
+	)
 	w.wantTotals("?to=2020-01-01", fmt.Sprintf(`{"merchant_id":"m1","time_zone":"UTC","today":%q,"totals":[]}`, day))
 	for _, query := range []string{"?from=yesterday", "?from=2026-01-02&to=2026-01-01", "?from=2020-01-01&to=2026-01-01", "?to=2026-02-30"} {
 		want(t, w.getAsOperator("/merchants/m1/totals"+query), http.StatusBadRequest, "invalid")
 	}
+
 	want(t, w.getAsOperator("/merchants/..%2F/totals"), http.StatusNotFound, "not-found")
-	want(t, w.send(request{method: http.MethodGet, path: "/merchants/m1/totals", token: "invalid"}), http.StatusUnauthorized, "unauthorized")
+	want(t, w.send(request{method: http.MethodGet, path: "/merchants/m1/totals", token: "invalid"}),
+		http.StatusUnauthorized, "unauthorized")
 }
 
 // The test covers Berlin's two daylight saving changes: days of 23 and 25 hours.
@@ -76,6 +86,7 @@ func TestTotals_UseMerchantTimeZone(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	w := newWorld(t, storyConfig, func(w *world) { w.config.TimeZone = func(string) *time.Location { return berlin } })
 	for i, at := range []string{
 		"2026-03-28T23:00:00Z", "2026-03-29T21:59:59Z", // 0:00 and 23:59:59 on the short day
@@ -86,13 +97,18 @@ func TestTotals_UseMerchantTimeZone(t *testing.T) {
 		when, _ := time.Parse(time.RFC3339, at)
 		w.moved(fmt.Sprint("pay_", i), 1, when)
 	}
+
 	w.count()
 	row := func(day string, n int) string {
 		return fmt.Sprintf(`{"day":%q,"currency":"USD","total":%d,"count":%[2]d}`, day, n)
 	}
+
 	today := w.clock.Now().In(berlin).Format(time.DateOnly)
-	w.wantTotals("?from=2026-03-01&to=2026-12-31", fmt.Sprintf(`{"merchant_id":"m1","time_zone":"Europe/Berlin","today":%q,"totals":[%s,%s,%s,%s]}`,
-		today, row("2026-03-29", 2), row("2026-03-30", 1), row("2026-10-25", 2), row("2026-10-26", 1)))
+	w.wantTotals(
+		"?from=2026-03-01&to=2026-12-31",
+		fmt.Sprintf(`{"merchant_id":"m1","time_zone":"Europe/Berlin","today":%q,"totals":[%s,%s,%s,%s]}`,
+			today, row("2026-03-29", 2), row("2026-03-30", 1), row("2026-10-25", 2), row("2026-10-26", 1)),
+	)
 }
 
 func TestRecount_CorrectsLostAndLatePostings(t *testing.T) {
@@ -104,6 +120,7 @@ func TestRecount_CorrectsLostAndLatePostings(t *testing.T) {
 	if err := store.Empty(t.Context(), w.store, ledger.Tables()[2:]); err != nil {
 		t.Fatal(err)
 	}
+
 	w.moved("pay_1", 100, day)
 	w.count()
 	row := `{"merchant_id":"m1","time_zone":"UTC","today":%q,"totals":[{"day":"2027-01-05","currency":"USD","total":%d,"count":%d}]}`
@@ -112,6 +129,7 @@ func TestRecount_CorrectsLostAndLatePostings(t *testing.T) {
 	if err != nil || len(wrong) != 1 || wrong[0].Total.Total != 100 || wrong[0].Ledger != 105 {
 		t.Errorf("got %+v, %v, want one total of 100 that is 105", wrong, err)
 	}
+
 	w.system = w.process(w.deps) // a crash right after it
 	w.clock.Advance(10 * time.Second)
 	w.count()
@@ -155,6 +173,7 @@ func TestRecount_RenewsLease(t *testing.T) {
 	for i := range 1100 { // three pages
 		w.moved(fmt.Sprint("pay_", i), 1, day)
 	}
+
 	other, deps := w.system, w.deps
 	deps.DB = busy{w.store, func() {
 		w.clock.Advance(4 * time.Second)
@@ -190,13 +209,17 @@ func TestRecount_CoversDaysComputedExternally(t *testing.T) {
 			w.count()
 		}
 	}
-	w.wantTotals("", `{"merchant_id":"m1","time_zone":"UTC","today":"2027-01-11","totals":[{"day":"2027-01-05","currency":"USD","total":100,"count":1},{"day":"2027-01-06","currency":"USD","total":7,"count":1}]}`)
+
+	w.wantTotals("",
+		`{"merchant_id":"m1","time_zone":"UTC","today":"2027-01-11","totals":[{"day":"2027-01-05","currency":"USD","total":100,"count":1},{"day":"2027-01-06","currency":"USD","total":7,"count":1}]}`)
 }
 
 func TestMovementOf_CountsLikeItsPosting(t *testing.T) {
 	t.Parallel()
 	program := payments.TotalsProgram(func(string) *time.Location { return time.UTC })
-	body := []byte(`{"payment_id":"pay_1","merchant_id":"m1","amount":3000,"currency":"USD","at":"2026-12-22T23:59:59.999999Z"}`)
+	body := []byte(
+		`{"payment_id":"pay_1","merchant_id":"m1","amount":3000,"currency":"USD","at":"2026-12-22T23:59:59.999999Z"}`,
+	)
 	for _, c := range []struct {
 		kind, want string
 	}{
@@ -241,6 +264,13 @@ func TestRecount_TimeZoneChangeCountsEachPaymentOnce(t *testing.T) {
 			w.system = w.process(w.deps)
 			pass(6)
 		}
-		w.wantTotals("", fmt.Sprintf(`{"merchant_id":"m1","time_zone":"new","today":%q,"totals":[%s]}`, w.clock.Now().In(zone).Format(time.DateOnly), strings.Join(rows, ",")))
+		w.wantTotals(
+			"",
+			fmt.Sprintf(
+				`{"merchant_id":"m1","time_zone":"new","today":%q,"totals":[%s]}`,
+				w.clock.Now().In(zone).Format(time.DateOnly),
+				strings.Join(rows, ","),
+			),
+		)
 	}
 }

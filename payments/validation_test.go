@@ -44,19 +44,31 @@ func TestValidation_MalformedKeysClaimNothing(t *testing.T) {
 		}
 		return string(b)
 	}
+
 	for _, c := range []struct {
 		name string
 		keys []string
 		code retryproof.Code
 	}{
-		{"missing", nil, retryproof.CodeKeyMissing}, {"empty", []string{""}, retryproof.CodeKeyMissing}, {"blanks", []string{"   "}, retryproof.CodeKeyMissing},
-		{"quoted empty", []string{`""`}, retryproof.CodeKeyMissing}, {"two lines", []string{"K1", "K2"}, retryproof.CodeKeyMalformed},
-		{"byte 0xff", []string{"K\xff"}, retryproof.CodeKeyMalformed}, {"256 bytes", []string{text(256)}, retryproof.CodeKeyMalformed},
-		{"4096 bytes", []string{text(4096)}, retryproof.CodeKeyMalformed}, {"16384 bytes", []string{text(16384)}, retryproof.CodeKeyMalformed},
-		{"an e-mail address", []string{"ann@example.org"}, retryproof.CodeKeyMalformed}, {"255 bytes", []string{text(255)}, ""},
+		{"missing", nil, retryproof.CodeKeyMissing},
+		{"empty", []string{""}, retryproof.CodeKeyMissing},
+		{"blanks", []string{"   "}, retryproof.CodeKeyMissing},
+		{"quoted empty", []string{`""`}, retryproof.CodeKeyMissing},
+		{"two lines", []string{"K1", "K2"}, retryproof.CodeKeyMalformed},
+		{"byte 0xff", []string{"K\xff"}, retryproof.CodeKeyMalformed},
+		{"256 bytes", []string{text(256)}, retryproof.CodeKeyMalformed},
+		{"4096 bytes", []string{text(4096)}, retryproof.CodeKeyMalformed},
+		{"16384 bytes", []string{text(16384)}, retryproof.CodeKeyMalformed},
+		{"an e-mail address", []string{"ann@example.org"}, retryproof.CodeKeyMalformed},
+		{"255 bytes", []string{text(255)}, ""},
 	} {
 		for _, token := range []string{"t-u1", "t-u2"} {
-			r, err := http.NewRequestWithContext(t.Context(), http.MethodPost, server.URL+"/payments", strings.NewReader(order(3000)))
+			r, err := http.NewRequestWithContext(
+				t.Context(),
+				http.MethodPost,
+				server.URL+"/payments",
+				strings.NewReader(order(3000)),
+			)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -80,6 +92,7 @@ func TestValidation_MalformedKeysClaimNothing(t *testing.T) {
 			w.wantNothing()
 		}
 	}
+
 	w.wantCharges(2) // 255 bytes, of two buyers
 }
 
@@ -92,6 +105,7 @@ func (c *counting) Read(b []byte) (int, error) {
 	if c.left == 0 {
 		return 0, io.EOF
 	}
+
 	n := min(int64(len(b)), c.left)
 	c.left, c.read = c.left-n, c.read+n
 	return copy(b, bytes.Repeat([]byte(" "), int(n))), nil
@@ -111,6 +125,7 @@ func TestValidation_LimitsBodyWithoutContentLength(t *testing.T) {
 	if body.read > 128<<10 {
 		t.Errorf("read %d bytes of a body that may have 64 KiB", body.read)
 	}
+
 	w.wantNothing()
 }
 
@@ -124,7 +139,11 @@ func TestValidation_LimitsChunkedBody(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() { _ = conn.Close() }()
-	fmt.Fprintf(conn, "POST /payments HTTP/1.1\r\nHost: x\r\nAuthorization: Bearer t-u1\r\nIdempotency-Key: %s\r\nTransfer-Encoding: chunked\r\n\r\n", keyK1)
+	fmt.Fprintf(
+		conn,
+		"POST /payments HTTP/1.1\r\nHost: x\r\nAuthorization: Bearer t-u1\r\nIdempotency-Key: %s\r\nTransfer-Encoding: chunked\r\n\r\n",
+		keyK1,
+	)
 	go func() { // 50 MiB; the server stops reading long before
 		for range 50 << 8 {
 			if _, err := fmt.Fprintf(conn, "1000\r\n%s\r\n", strings.Repeat(" ", 4096)); err != nil {
@@ -152,6 +171,7 @@ func TestAuth_RevokedBuyerGetsNoReplay(t *testing.T) {
 	if strings.Contains(rejected.body, string(idOf("u1", keyK1))) {
 		t.Errorf("the rejection names the payment: %s", rejected.body)
 	}
+
 	w.tokens.set("t-u1", "u1")
 	wantSame(t, w.send(request{key: keyK1}), first)
 	w.wantCalls(1)
@@ -170,6 +190,7 @@ func TestPayment_ScopesDoNotCollide(t *testing.T) {
 	if sent := w.psp.requests(); sent[0].Key == sent[1].Key {
 		t.Error("two scopes share a processor key")
 	}
+
 	w.wantCharges(2)
 	id := string(idOf("u1", "x:k"))
 	for _, path := range []string{"/payments/" + id + "/refund", "/orders/1/cancel", "/payments?dry=1"} {
@@ -177,6 +198,7 @@ func TestPayment_ScopesDoNotCollide(t *testing.T) {
 			t.Errorf("%s: got %d %s, want a rejection that names no payment", path, got.status, got.body)
 		}
 	}
+
 	w.wantCalls(2)
 }
 
@@ -189,17 +211,23 @@ func TestValidation_RejectsJoinedHeaders(t *testing.T) {
 		h := http.Header{idempotency.HeaderKey: keys}
 		want(t, w.send(request{header: h}), http.StatusBadRequest, retryproof.CodeKeyMalformed)
 		want(t, w.send(request{path: "/payments/resolve", header: h}), http.StatusBadRequest, retryproof.CodeKeyMalformed)
-		want(t, w.send(request{path: "/payments/" + string(idOf("u1", keyK1)) + "/refunds", body: `{"amount":1000}`, header: h}), http.StatusBadRequest, retryproof.CodeKeyMalformed)
+		want(t, w.send(request{path: "/payments/" + string(idOf("u1", keyK1)) + "/refunds", body: `{"amount":1000}`, header: h}),
+			http.StatusBadRequest, retryproof.CodeKeyMalformed)
 	}
+
 	for _, h := range []http.Header{
-		{payments.HeaderDevice: {"D1,D1"}, payments.HeaderDeviceAction: {"7"}}, {payments.HeaderDevice: {"D1"}, payments.HeaderDeviceAction: {"7,7"}},
+		{payments.HeaderDevice: {"D1,D1"}, payments.HeaderDeviceAction: {"7"}},
+		{payments.HeaderDevice: {"D1"}, payments.HeaderDeviceAction: {"7,7"}},
 		{payments.HeaderDevice: {"D1", "D1"}, payments.HeaderDeviceAction: {"7"}},
 	} {
 		want(t, w.send(request{key: keyK2, header: h}), http.StatusBadRequest, retryproof.CodeInvalid)
 	}
+
 	for _, tokens := range [][]string{{"Bearer t-u1", "Bearer t-u2"}, {"Bearer t-u1, Bearer t-u2"}} {
-		want(t, w.send(request{key: keyK2, header: http.Header{"Authorization": tokens}}), http.StatusUnauthorized, retryproof.CodeUnauthorized)
+		want(t, w.send(request{key: keyK2, header: http.Header{"Authorization": tokens}}),
+			http.StatusUnauthorized, retryproof.CodeUnauthorized)
 	}
+
 	w.wantCharges(1)
 }
 
@@ -210,8 +238,10 @@ func TestValidation_AmountsAreExact(t *testing.T) {
 		"3000.0", "3e3", `"3000"`, "30.00", "-0", "-1", "0", "null", "[3000]", "true", "100000000", "9007199254740992", "9007199254740993",
 		"9223372036854775807", "9223372036854775808", "18446744073709551616", strings.Repeat("9", 400),
 	} {
-		want(t, w.send(request{key: keyK1, body: strings.Replace(order(3000), "3000", amount, 1)}), http.StatusBadRequest, retryproof.CodeInvalid)
+		want(t, w.send(request{key: keyK1, body: strings.Replace(order(3000), "3000", amount, 1)}),
+			http.StatusBadRequest, retryproof.CodeInvalid)
 	}
+
 	w.wantNothing()
 	want(t, w.send(request{key: keyK1, amount: 99_999_999}), http.StatusCreated, "")
 	want(t, w.send(request{key: keyK1, amount: 99_999_998}), http.StatusUnprocessableEntity, retryproof.CodeKeyReused)
@@ -231,6 +261,7 @@ func TestValidation_TextIsComparedByteForByte(t *testing.T) {
 	} {
 		want(t, w.send(request{key: keyK1, body: orderID(bad)}), http.StatusBadRequest, retryproof.CodeInvalid)
 	}
+
 	for _, body := range []string{
 		"", "null", "[]", "3", "{}", order(3000) + "x", strings.Replace(order(3000), `"amount":3000`, `"amount":3000,"amount":3500`, 1),
 		strings.Replace(order(3000), `"USD"`, `"usd"`, 1), strings.Replace(order(3000), `"USD"`, `"US"`, 1), strings.Replace(order(3000), `"USD"`, `1`, 1),
@@ -241,10 +272,12 @@ func TestValidation_TextIsComparedByteForByte(t *testing.T) {
 		}
 		want(t, w.send(request{key: keyK1, body: body}), http.StatusBadRequest, retryproof.CodeInvalid)
 	}
+
 	w.wantNothing()
 	const composed, decomposed = "caf\u00e9", "cafe\u0301"
 	want(t, w.send(request{key: keyK1, body: orderID(composed)}), http.StatusCreated, "")
-	want(t, w.send(request{key: keyK1, body: orderID(decomposed)}), http.StatusUnprocessableEntity, retryproof.CodeKeyReused)
+	want(t, w.send(request{key: keyK1, body: orderID(decomposed)}), http.StatusUnprocessableEntity,
+		retryproof.CodeKeyReused)
 	want(t, w.send(request{key: keyK1, body: orderID(`caf\u00e9`)}), http.StatusCreated, "") // the same text, escaped
 	want(t, w.send(request{key: keyK2, body: orderID(decomposed)}), http.StatusCreated, "")
 	w.wantCharges(2)
@@ -283,6 +316,7 @@ func TestFingerprint_NewFieldKeepsRetriesMatching(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	next, err := retryproof.Define(client, "charge", retryproof.Operation[*store.Tx, nextOrder, []byte, []byte]{
 		ID:   func(s retryproof.Scope) retryproof.ID { return retryproof.DeriveScoped("pay", s) },
 		Call: func(context.Context, string, nextOrder) ([]byte, error) { return nil, errNoResponse },

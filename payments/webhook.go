@@ -90,7 +90,12 @@ func (s *System) routeWebhook(ctx context.Context, event psp.WebhookEvent) (stri
 }
 
 // applyWebhook records the event ID and applies the reported outcome in one transaction.
-func (o *operation) applyWebhook(ctx context.Context, id retryproof.ID, eventID string, reported record) (string, error) {
+func (o *operation) applyWebhook(
+	ctx context.Context,
+	id retryproof.ID,
+	eventID string,
+	reported record,
+) (string, error) {
 	stored, err := o.runner.Get(ctx, id)
 	if err != nil {
 		return "", err

@@ -72,7 +72,7 @@ func TestConflict_SurvivesCrashBeforeAlert(t *testing.T) {
 	func() {
 		defer func() {
 			if recover() == nil {
-				t.Error("the process did not die")
+				t.Error("the process did not crash")
 			}
 		}()
 		w.post(wrong)
@@ -97,6 +97,7 @@ func (m *dying) Add(name string, n float64, labels ...string) {
 	if name == "retryproof_psp_conflicts_total" {
 		panic("killed")
 	}
+
 	m.counts.Add(name, n, labels...)
 }
 
@@ -131,6 +132,7 @@ func TestConflict_PaymentFailsDuringWebhook(t *testing.T) {
 	if !raced {
 		t.Error("nothing came in between")
 	}
+
 	w.wantState(keyK1, retryproof.StateFailed)
 	w.wantAlertedConflict()
 	w.wantOutbox(0)
@@ -139,9 +141,13 @@ func TestConflict_PaymentFailsDuringWebhook(t *testing.T) {
 func TestWebhook_UnknownPaymentAlertsOnce(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
-	if _, err := w.psp.Direct.Charge(t.Context(), psp.ChargeRequest{Key: "k", Reference: idOne.Name("pay_elsewhere"), Amount: 500, Currency: "USD", Method: "pm_1"}); err != nil {
+	if _, err := w.psp.Direct.Charge(
+		t.Context(),
+		psp.ChargeRequest{Key: "k", Reference: idOne.Name("pay_elsewhere"), Amount: 500, Currency: "USD", Method: "pm_1"},
+	); err != nil {
 		t.Fatal(err)
 	}
+
 	payload := w.webhooks()[0]
 	for range 3 {
 		wantWebhook(t, w.post(payload), "unknown_payment")
@@ -157,9 +163,13 @@ func TestWebhook_EarlyEventAppliesOnRedelivery(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	id := refOf("u1", keyK1)
-	if _, err := w.psp.Direct.Charge(t.Context(), psp.ChargeRequest{Key: id + ":charge", Reference: id, Amount: 3000, Currency: "USD", Method: "pm_1"}); err != nil {
+	if _, err := w.psp.Direct.Charge(
+		t.Context(),
+		psp.ChargeRequest{Key: id + ":charge", Reference: id, Amount: 3000, Currency: "USD", Method: "pm_1"},
+	); err != nil {
 		t.Fatal(err)
 	}
+
 	payload := w.webhooks()[0]
 	wantWebhook(t, w.post(payload), "unknown_payment")
 	w.fault(pspemulator.Fault{Do: pspemulator.LoseReply})
@@ -175,11 +185,13 @@ func TestWebhook_SignedButMalformedReturns400(t *testing.T) {
 	for _, payload := range unreadable {
 		want(t, w.post([]byte(payload)), http.StatusBadRequest, retryproof.CodeInvalid)
 	}
+
 	w.wantMetric("retryproof_webhooks_total result=malformed", float64(len(unreadable)))
 	w.wantMetric("retryproof_webhooks_total result=rejected", 0)
 	if got := w.log.lines("level=ERROR"); got != len(unreadable) {
 		t.Errorf("log: got %d lines, want one for each", got)
 	}
+
 	// IDs that cannot be stored must not cause an error, or the event would be redelivered for days.
 	odd := `{"id":"evt_\u0000","type":"payment_intent.succeeded","created":1,"data":{"object":{"id":"pi_1","status":"succeeded","metadata":{"payment_id":"pay_\u0000"}}}}`
 	want(t, w.post([]byte(odd)), http.StatusNoContent, "")
@@ -189,6 +201,7 @@ func TestWebhook_TruncatedBodyIsInvalid(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	rec := httptest.NewRecorder()
-	w.system.Handler().ServeHTTP(rec, httptest.NewRequest(http.MethodPost, "/webhooks/psp", iotest.ErrReader(io.ErrUnexpectedEOF)))
+	w.system.Handler().
+		ServeHTTP(rec, httptest.NewRequest(http.MethodPost, "/webhooks/psp", iotest.ErrReader(io.ErrUnexpectedEOF)))
 	want(t, read(t, rec.Result()), http.StatusBadRequest, retryproof.CodeInvalid)
 }

@@ -36,6 +36,7 @@ func TestWebhook_ArrivesBeforeResponse(t *testing.T) {
 	if c := w.claim(keyK1); c == nil || c.Result != retryproof.StateSucceeded {
 		t.Errorf("the claim: got %+v, want the final response", c)
 	}
+
 	w.wantOutbox(1)
 	w.deliver()
 	w.wantBalance(15_000)
@@ -53,6 +54,7 @@ func TestWebhook_DeclineIsFinal(t *testing.T) {
 	if p := w.wantState(keyK1, retryproof.StateFailed); p.DeclineCode != "lost_card" {
 		t.Errorf("decline code: got %q, want lost_card", p.DeclineCode)
 	}
+
 	want(t, w.send(request{key: keyK1}), http.StatusPaymentRequired, "")
 	w.wantOutbox(0)
 }
@@ -60,7 +62,8 @@ func TestWebhook_DeclineIsFinal(t *testing.T) {
 func TestWebhook_MismatchChangesNothing(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct{ name, from, to string }{
-		{"amount", `"amount":3000`, `"amount":2900`}, {"currency", `"currency":"usd"`, `"currency":"eur"`},
+		{"amount", `"amount":3000`, `"amount":2900`},
+		{"currency", `"currency":"usd"`, `"currency":"eur"`},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
@@ -101,6 +104,7 @@ func TestWebhook_RequiresValidSignature(t *testing.T) {
 			t.Errorf("%s: got %d %s, want 400", name, got.status, got.body)
 		}
 	}
+
 	w.wantState(keyK1, retryproof.StateUnknown)
 	w.wantMetric("retryproof_webhooks_total result=rejected", 5)
 	want(t, w.post(bytes.Repeat([]byte("x"), 1<<20+1)), http.StatusRequestEntityTooLarge, retryproof.CodeTooLarge)
@@ -111,13 +115,20 @@ func TestWebhook_RequiresValidSignature(t *testing.T) {
 func TestWebhook_AcknowledgesUnrelatedEvents(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
-	if _, err := w.psp.Direct.Charge(t.Context(), psp.ChargeRequest{Key: "k", Reference: idOne.Name("pay_elsewhere"), Amount: 500, Currency: "USD", Method: "pm_1"}); err != nil {
+	if _, err := w.psp.Direct.Charge(
+		t.Context(),
+		psp.ChargeRequest{Key: "k", Reference: idOne.Name("pay_elsewhere"), Amount: 500, Currency: "USD", Method: "pm_1"},
+	); err != nil {
 		t.Fatal(err)
 	}
+
 	wantWebhook(t, w.post(w.webhooks()[0]), "unknown_payment")
-	if got := w.post([]byte(`{"id":"evt_x","type":"customer.created","created":1,"data":{"object":{}}}`)); got.status != http.StatusNoContent {
+	if got := w.post(
+		[]byte(`{"id":"evt_x","type":"customer.created","created":1,"data":{"object":{}}}`),
+	); got.status != http.StatusNoContent {
 		t.Errorf("another kind of message: got %d, want 204", got.status)
 	}
+
 	w.wantNothing()
 }
 
@@ -140,11 +151,13 @@ func TestWebhook_WriteFailureReturns503(t *testing.T) {
 	if got := w.post(payload); got.status != http.StatusServiceUnavailable || got.header.Get("Retry-After") == "" {
 		t.Errorf("got %d %s, want 503 with Retry-After", got.status, got.body)
 	}
+
 	w.clock.Advance(time.Minute)
 	final := w.webhooks()[0]
 	if got := w.post(final); got.status != http.StatusServiceUnavailable {
 		t.Errorf("got %d %s, want 503", got.status, got.body)
 	}
+
 	w.system = healthy
 	wantWebhook(t, w.post(payload), "pending")
 	wantWebhook(t, w.post(final), "applied")
@@ -175,14 +188,18 @@ func TestCommit_ConcurrentSourcesApplyOnce(t *testing.T) {
 	for round := range rounds {
 		settleConcurrently(t, w, other, fmt.Sprintf("key-%d", round), round%2 == 0)
 	}
+
 	a := w.audit()
-	if a.ByState[retryproof.StateSucceeded] != rounds || len(a.ByState) != 1 || a.OutboxWaiting != rounds || a.SucceededSum != rounds*3000 {
+	if a.ByState[retryproof.StateSucceeded] != rounds || len(a.ByState) != 1 || a.OutboxWaiting != rounds ||
+		a.SucceededSum != rounds*3000 {
 		t.Errorf("got %+v, want %d payments, each with one event", a, rounds)
 	}
+
 	w.wantCharges(rounds)
 	w.deliver()
 	w.wantBalance(12_000 + rounds*3000)
-	if a := w.audit(); a.Credits != rounds || a.NotificationsSent != rounds || a.Unbalanced != 0 || a.ClaimsInProgress != 0 {
+	if a := w.audit(); a.Credits != rounds || a.NotificationsSent != rounds || a.Unbalanced != 0 ||
+		a.ClaimsInProgress != 0 {
 		t.Errorf("got %+v, want %d credits and notifications", a, rounds)
 	}
 }
@@ -210,6 +227,7 @@ func settleConcurrently(t *testing.T, w *world, other *payments.System, key stri
 			})
 		}
 	}
+
 	w.psp.set(func(ctx context.Context, r psp.ChargeRequest, next charging) (psp.Charge, error) {
 		c, err := next(ctx, r)
 		if running {
@@ -226,6 +244,7 @@ func settleConcurrently(t *testing.T, w *world, other *payments.System, key stri
 	} else {
 		want(t, first, http.StatusCreated, "")
 	}
+
 	settlers.Go(func() {
 		if got := w.send(request{key: key}); got.status != http.StatusCreated && got.status != http.StatusAccepted {
 			t.Errorf("the phone: got %d %s, want 201 or 202", got.status, got.body)
@@ -251,6 +270,7 @@ func TestWebhook_IgnoresOtherAccountOrMode(t *testing.T) {
 			wantWebhook(t, w.post(foreign), "other_account")
 		}
 	}
+
 	w.wantState(keyK1, retryproof.StateUnknown)
 	w.wantOutbox(0)
 	w.wantMetric("retryproof_webhooks_total result=other_account", 4)
@@ -276,10 +296,15 @@ func (f readFunc) Read(b []byte) (int, error) { return f(b) }
 func TestWebhook_UnsignedBodyIsNotRead(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, func(w *world) { w.deps.PSP = strict{w.deps.PSP} })
-	r := httptest.NewRequestWithContext(t.Context(), http.MethodPost, "/webhooks/psp", readFunc(func([]byte) (int, error) {
-		t.Error("the body was read")
-		return 0, errors.New("no")
-	}))
+	r := httptest.NewRequestWithContext(
+		t.Context(),
+		http.MethodPost,
+		"/webhooks/psp",
+		readFunc(func([]byte) (int, error) {
+			t.Error("the body was read")
+			return 0, errors.New("no")
+		}),
+	)
 	response := httptest.NewRecorder()
 	w.system.Handler().ServeHTTP(response, r)
 	if response.Code != http.StatusBadRequest {
@@ -294,9 +319,11 @@ func TestWebhook_LimitsConcurrentLargeBodies(t *testing.T) {
 	w := newWorld(t)
 	post := func(body io.Reader) int {
 		response := httptest.NewRecorder()
-		w.system.Handler().ServeHTTP(response, httptest.NewRequestWithContext(t.Context(), http.MethodPost, "/webhooks/psp", body))
+		w.system.Handler().
+			ServeHTTP(response, httptest.NewRequestWithContext(t.Context(), http.MethodPost, "/webhooks/psp", body))
 		return response.Code
 	}
+
 	held, release, ended := make(chan struct{}), make(chan struct{}), make(chan int)
 	for range most {
 		go func() {
@@ -311,6 +338,7 @@ func TestWebhook_LimitsConcurrentLargeBodies(t *testing.T) {
 			})))
 		}()
 	}
+
 	for range most {
 		<-held
 	}
@@ -320,6 +348,7 @@ func TestWebhook_LimitsConcurrentLargeBodies(t *testing.T) {
 	if got := post(strings.NewReader("{}")); got != http.StatusBadRequest {
 		t.Errorf("a small one: got %d, want 400", got)
 	}
+
 	close(release)
 	for range most {
 		if got := <-ended; got != http.StatusBadRequest {

@@ -58,8 +58,15 @@ type world struct {
 // merchant m1 opens with 12,000.
 func newWorld(t testing.TB, tune ...func(*world)) *world {
 	t.Helper()
-	w := &world{t: t, clock: clocktest.New(start), store: memory.NewFrom(installationSeed), mail: &mailbox{}, seen: &counts{n: map[string]float64{}}, log: &logText{},
-		tokens: &tokens{caller: map[string]string{"t-u1": "u1", "t-u2": "u2", "t-u1:x": "u1:x"}}}
+	w := &world{
+		t:      t,
+		clock:  clocktest.New(start),
+		store:  memory.NewFrom(installationSeed),
+		mail:   &mailbox{},
+		seen:   &counts{n: map[string]float64{}},
+		log:    &logText{},
+		tokens: &tokens{caller: map[string]string{"t-u1": "u1", "t-u2": "u2", "t-u1:x": "u1:x"}},
+	}
 	var err error
 	if w.core, err = pspemulator.New(t.Context(), pspemulator.Config{Clock: w.clock, Deliverer: w.mail}); err != nil {
 		t.Fatal(err)
@@ -70,13 +77,26 @@ func newWorld(t testing.TB, tune ...func(*world)) *world {
 	if w.queue, err = queuememory.New(w.clock, queuememory.Config{}); err != nil {
 		t.Fatal(err)
 	}
+
 	w.psp = &processor{Direct: pspemulator.Direct{Core: w.core}, calls: map[string]int{}}
 	w.config.BuyerRefunds = 1000 * time.Hour
-	w.deps = payments.Deps{DB: w.store, Queue: w.queue, PSP: w.psp, Push: w.phones, Authenticate: w.tokens.authenticate, Merchant: merchantOf, Operator: olga,
-		Clock: w.clock, Logger: slog.New(slog.NewTextHandler(w.log, nil)), Metrics: w.seen, Currencies: psp.StripeCurrencies()}
+	w.deps = payments.Deps{
+		DB:           w.store,
+		Queue:        w.queue,
+		PSP:          w.psp,
+		Push:         w.phones,
+		Authenticate: w.tokens.authenticate,
+		Merchant:     merchantOf,
+		Operator:     olga,
+		Clock:        w.clock,
+		Logger:       slog.New(slog.NewTextHandler(w.log, nil)),
+		Metrics:      w.seen,
+		Currencies:   psp.StripeCurrencies(),
+	}
 	for _, f := range tune {
 		f(w)
 	}
+
 	w.system = w.process(w.deps)
 	if err := w.system.OpenMerchant(t.Context(), "m1", "USD", 12_000); err != nil {
 		t.Fatal(err)
@@ -101,6 +121,7 @@ func (w *world) at(seconds float64) {
 	if d < 0 {
 		w.t.Fatalf("the clock is past %v s already: %v", seconds, w.clock.Now().Sub(start))
 	}
+
 	w.clock.Advance(d)
 }
 
@@ -190,7 +211,10 @@ type request struct {
 }
 
 func order(amount int64) string {
-	return fmt.Sprintf(`{"order_id":"42","amount":%d,"currency":"USD","payment_method":"pm_1","merchant_id":"m1"}`, amount)
+	return fmt.Sprintf(
+		`{"order_id":"42","amount":%d,"currency":"USD","payment_method":"pm_1","merchant_id":"m1"}`,
+		amount,
+	)
 }
 
 func (a request) request() *http.Request {
@@ -199,11 +223,13 @@ func (a request) request() *http.Request {
 	if method == http.MethodGet {
 		body = ""
 	}
+
 	r := httptest.NewRequest(method, cmp.Or(a.path, "/payments"), strings.NewReader(body))
 	r.Header.Set("Authorization", "Bearer "+cmp.Or(a.token, "t-u1"))
 	if a.key != "" {
 		r.Header.Set(idempotency.HeaderKey, a.key)
 	}
+
 	for name, values := range a.header {
 		r.Header[name] = values
 	}
@@ -239,6 +265,7 @@ func read(t testing.TB, resp *http.Response) response {
 	if err != nil {
 		t.Errorf("the body: %v", err)
 	}
+
 	problem, _ := idempotency.ParseProblem(text)
 	return response{status: resp.StatusCode, header: resp.Header, body: string(text), code: problem.Code}
 }
@@ -321,6 +348,7 @@ func (w *world) wantNothing() {
 	if a := w.audit(); len(a.ByState) != 0 || a.ClaimsInProgress != 0 || a.OutboxWaiting != 0 {
 		w.t.Errorf("got %+v, want no claim and no payment", a)
 	}
+
 	w.wantCalls(0)
 }
 

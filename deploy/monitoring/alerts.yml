@@ -54,7 +54,7 @@ groups:
       - alert: RetryproofWorkersStand
         expr: |
           sum by (job) (increase(retryproof_outbox_events_total{result="sent"}[10m])) > 0
-            unless sum by (job) (increase(retryproof_inbox_messages_total{result=~"applied|repeat"}[10m])) > 0
+            unless sum by (job) (increase(retryproof_inbox_messages_total{result=~"applied|duplicate"}[10m])) > 0
         for: 5m
         labels: {severity: page}
         annotations:

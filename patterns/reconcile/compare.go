@@ -191,7 +191,8 @@ func compareFinal(l, r *Entry, complete bool) (Kind, string) {
 // amountMatters reports whether money moved on both sides or the remote entry would resolve an
 // unknown outcome. Otherwise a disagreement is an OutcomeMismatch, whatever the amounts.
 func amountMatters(l, r *Entry) bool {
-	return !l.State.Final() && r.State != retryproof.StateUnknown || l.State == retryproof.StateSucceeded && r.State == retryproof.StateSucceeded
+	return !l.State.Final() && r.State != retryproof.StateUnknown ||
+		l.State == retryproof.StateSucceeded && r.State == retryproof.StateSucceeded
 }
 
 // formatState returns the state for display. The provider's non-final state is not "unknown".

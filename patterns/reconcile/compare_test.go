@@ -22,6 +22,7 @@ func (c comparison) remote() []reconcile.Entry {
 	for i, state := range c.theirs {
 		out = append(out, entry("pay_1", fmt.Sprintf("ch_%d", i+1), 3000, state))
 	}
+
 	for _, change := range c.change {
 		change(&out[len(out)-1])
 	}
@@ -57,43 +58,197 @@ var comparisons = []comparison{
 	{name: "failed locally, nothing remotely", local: retryproof.StateFailed},
 	{name: "void locally, nothing remotely", local: retryproof.StateVoid},
 	{name: "failed locally, undecided remotely", local: retryproof.StateFailed, theirs: states{retryproof.StateUnknown}},
-	{name: "a decline beside the success", local: retryproof.StateSucceeded, theirs: states{retryproof.StateSucceeded, retryproof.StateFailed}},
+	{
+		name:   "a decline beside the success",
+		local:  retryproof.StateSucceeded,
+		theirs: states{retryproof.StateSucceeded, retryproof.StateFailed},
+	},
 
 	{name: "missing remotely", local: retryproof.StateSucceeded, want: kinds{reconcile.MissingRemote}},
-	{name: "two declines for one success", local: retryproof.StateSucceeded, theirs: states{retryproof.StateFailed, retryproof.StateFailed}, want: kinds{reconcile.MissingRemote}},
-	{name: "failed remotely", local: retryproof.StateSucceeded, theirs: states{retryproof.StateFailed}, want: kinds{reconcile.OutcomeMismatch}},
-	{name: "undecided remotely", local: retryproof.StateSucceeded, theirs: states{retryproof.StateUnknown}, want: kinds{reconcile.OutcomeMismatch}},
-	{name: "failed locally", local: retryproof.StateFailed, theirs: states{retryproof.StateSucceeded}, want: kinds{reconcile.OutcomeMismatch}},
-	{name: "void locally", local: retryproof.StateVoid, theirs: states{retryproof.StateSucceeded}, want: kinds{reconcile.OutcomeMismatch}},
-	{name: "void locally, another amount", local: retryproof.StateVoid, theirs: states{retryproof.StateSucceeded}, change: changed(otherAmount), want: kinds{reconcile.OutcomeMismatch}},
-	{name: "failed locally, another amount", local: retryproof.StateFailed, theirs: states{retryproof.StateSucceeded}, change: changed(otherAmount), want: kinds{reconcile.OutcomeMismatch}},
+	{
+		name:   "two declines for one success",
+		local:  retryproof.StateSucceeded,
+		theirs: states{retryproof.StateFailed, retryproof.StateFailed},
+		want:   kinds{reconcile.MissingRemote},
+	},
+	{
+		name:   "failed remotely",
+		local:  retryproof.StateSucceeded,
+		theirs: states{retryproof.StateFailed},
+		want:   kinds{reconcile.OutcomeMismatch},
+	},
+	{
+		name:   "undecided remotely",
+		local:  retryproof.StateSucceeded,
+		theirs: states{retryproof.StateUnknown},
+		want:   kinds{reconcile.OutcomeMismatch},
+	},
+	{
+		name:   "failed locally",
+		local:  retryproof.StateFailed,
+		theirs: states{retryproof.StateSucceeded},
+		want:   kinds{reconcile.OutcomeMismatch},
+	},
+	{
+		name:   "void locally",
+		local:  retryproof.StateVoid,
+		theirs: states{retryproof.StateSucceeded},
+		want:   kinds{reconcile.OutcomeMismatch},
+	},
+	{
+		name:   "void locally, another amount",
+		local:  retryproof.StateVoid,
+		theirs: states{retryproof.StateSucceeded},
+		change: changed(otherAmount),
+		want:   kinds{reconcile.OutcomeMismatch},
+	},
+	{
+		name:   "failed locally, another amount",
+		local:  retryproof.StateFailed,
+		theirs: states{retryproof.StateSucceeded},
+		change: changed(otherAmount),
+		want:   kinds{reconcile.OutcomeMismatch},
+	},
 
-	{name: "another amount", local: retryproof.StateSucceeded, theirs: states{retryproof.StateSucceeded}, change: changed(otherAmount), want: kinds{reconcile.AmountMismatch}},
-	{name: "another currency", local: retryproof.StateSucceeded, theirs: states{retryproof.StateSucceeded}, change: changed(otherCurrency), want: kinds{reconcile.AmountMismatch}},
-	{name: "another name", local: retryproof.StateSucceeded, theirs: states{retryproof.StateSucceeded}, change: changed(otherRef), want: kinds{reconcile.RefMismatch}},
+	{
+		name:   "another amount",
+		local:  retryproof.StateSucceeded,
+		theirs: states{retryproof.StateSucceeded},
+		change: changed(otherAmount),
+		want:   kinds{reconcile.AmountMismatch},
+	},
+	{
+		name:   "another currency",
+		local:  retryproof.StateSucceeded,
+		theirs: states{retryproof.StateSucceeded},
+		change: changed(otherCurrency),
+		want:   kinds{reconcile.AmountMismatch},
+	},
+	{
+		name:   "another name",
+		local:  retryproof.StateSucceeded,
+		theirs: states{retryproof.StateSucceeded},
+		change: changed(otherRef),
+		want:   kinds{reconcile.RefMismatch},
+	},
 
-	{name: "twice", local: retryproof.StateSucceeded, theirs: states{retryproof.StateSucceeded, retryproof.StateSucceeded}, want: kinds{reconcile.Duplicate}},
-	{name: "twice, ours among them in any order", local: retryproof.StateSucceeded, theirs: states{retryproof.StateFailed, retryproof.StateSucceeded, retryproof.StateSucceeded},
-		change: changed(func(e *reconcile.Entry) { e.Ref = "ch_1" }), want: kinds{reconcile.Duplicate}},
-	{name: "twice, unknown locally", local: retryproof.StateUnknown, theirs: states{retryproof.StateSucceeded, retryproof.StateSucceeded}, want: kinds{reconcile.Duplicate}},
-	{name: "twice, void locally", local: retryproof.StateVoid, theirs: states{retryproof.StateSucceeded, retryproof.StateSucceeded}, want: kinds{reconcile.Duplicate, reconcile.OutcomeMismatch}},
+	{
+		name:   "twice",
+		local:  retryproof.StateSucceeded,
+		theirs: states{retryproof.StateSucceeded, retryproof.StateSucceeded},
+		want:   kinds{reconcile.Duplicate},
+	},
+	{
+		name:   "twice, ours among them in any order",
+		local:  retryproof.StateSucceeded,
+		theirs: states{retryproof.StateFailed, retryproof.StateSucceeded, retryproof.StateSucceeded},
+		change: changed(func(e *reconcile.Entry) { e.Ref = "ch_1" }),
+		want:   kinds{reconcile.Duplicate},
+	},
+	{
+		name:   "twice, unknown locally",
+		local:  retryproof.StateUnknown,
+		theirs: states{retryproof.StateSucceeded, retryproof.StateSucceeded},
+		want:   kinds{reconcile.Duplicate},
+	},
+	{
+		name:   "twice, void locally",
+		local:  retryproof.StateVoid,
+		theirs: states{retryproof.StateSucceeded, retryproof.StateSucceeded},
+		want:   kinds{reconcile.Duplicate, reconcile.OutcomeMismatch},
+	},
 
-	{name: "a little later", local: retryproof.StateSucceeded, theirs: states{retryproof.StateSucceeded}, change: changed(inTime)},
-	{name: "late", local: retryproof.StateSucceeded, theirs: states{retryproof.StateSucceeded}, change: changed(late), want: kinds{reconcile.SettledLate}},
-	{name: "late, unknown locally", local: retryproof.StateUnknown, theirs: states{retryproof.StateSucceeded}, change: changed(late), want: kinds{reconcile.Resolvable, reconcile.SettledLate}},
-	{name: "a late decline", local: retryproof.StateFailed, theirs: states{retryproof.StateFailed}, change: changed(late)},
+	{
+		name:   "a little later",
+		local:  retryproof.StateSucceeded,
+		theirs: states{retryproof.StateSucceeded},
+		change: changed(inTime),
+	},
+	{
+		name:   "late",
+		local:  retryproof.StateSucceeded,
+		theirs: states{retryproof.StateSucceeded},
+		change: changed(late),
+		want:   kinds{reconcile.SettledLate},
+	},
+	{
+		name:   "late, unknown locally",
+		local:  retryproof.StateUnknown,
+		theirs: states{retryproof.StateSucceeded},
+		change: changed(late),
+		want:   kinds{reconcile.Resolvable, reconcile.SettledLate},
+	},
+	{
+		name:   "a late decline",
+		local:  retryproof.StateFailed,
+		theirs: states{retryproof.StateFailed},
+		change: changed(late),
+	},
 
-	{name: "unknown locally, succeeded remotely", local: retryproof.StateUnknown, theirs: states{retryproof.StateSucceeded}, want: kinds{reconcile.Resolvable}},
-	{name: "pending locally, succeeded remotely", local: retryproof.StatePending, theirs: states{retryproof.StateSucceeded}, want: kinds{reconcile.Resolvable}},
-	{name: "unknown locally, declined remotely", local: retryproof.StateUnknown, theirs: states{retryproof.StateFailed}, want: kinds{reconcile.Resolvable}},
-	{name: "unknown locally, success and decline remotely", local: retryproof.StateUnknown, theirs: states{retryproof.StateFailed, retryproof.StateSucceeded}, want: kinds{reconcile.Resolvable}},
+	{
+		name:   "unknown locally, succeeded remotely",
+		local:  retryproof.StateUnknown,
+		theirs: states{retryproof.StateSucceeded},
+		want:   kinds{reconcile.Resolvable},
+	},
+	{
+		name:   "pending locally, succeeded remotely",
+		local:  retryproof.StatePending,
+		theirs: states{retryproof.StateSucceeded},
+		want:   kinds{reconcile.Resolvable},
+	},
+	{
+		name:   "unknown locally, declined remotely",
+		local:  retryproof.StateUnknown,
+		theirs: states{retryproof.StateFailed},
+		want:   kinds{reconcile.Resolvable},
+	},
+	{
+		name:   "unknown locally, success and decline remotely",
+		local:  retryproof.StateUnknown,
+		theirs: states{retryproof.StateFailed, retryproof.StateSucceeded},
+		want:   kinds{reconcile.Resolvable},
+	},
 	{name: "unknown locally, nothing remotely", local: retryproof.StateUnknown, want: kinds{reconcile.Unresolved}},
-	{name: "unknown locally, undecided remotely", local: retryproof.StateUnknown, theirs: states{retryproof.StateUnknown}, want: kinds{reconcile.Unresolved}},
-	{name: "unknown locally, undecided remotely with another amount", local: retryproof.StateUnknown, theirs: states{retryproof.StateUnknown}, change: changed(otherAmount), want: kinds{reconcile.Unresolved}},
-	{name: "unknown locally, two declines remotely", local: retryproof.StateUnknown, theirs: states{retryproof.StateFailed, retryproof.StateFailed}, want: kinds{reconcile.Unresolved}},
-	{name: "unknown locally, a decline beside what is undecided", local: retryproof.StateUnknown, theirs: states{retryproof.StateFailed, retryproof.StateUnknown}, want: kinds{reconcile.Unresolved}},
-	{name: "unknown locally, another amount remotely", local: retryproof.StateUnknown, theirs: states{retryproof.StateSucceeded}, change: changed(otherAmount), want: kinds{reconcile.AmountMismatch}},
-	{name: "unknown locally, a decline of another amount remotely", local: retryproof.StateUnknown, theirs: states{retryproof.StateFailed}, change: changed(otherAmount), want: kinds{reconcile.AmountMismatch}},
+	{
+		name:   "unknown locally, undecided remotely",
+		local:  retryproof.StateUnknown,
+		theirs: states{retryproof.StateUnknown},
+		want:   kinds{reconcile.Unresolved},
+	},
+	{
+		name:   "unknown locally, undecided remotely with another amount",
+		local:  retryproof.StateUnknown,
+		theirs: states{retryproof.StateUnknown},
+		change: changed(otherAmount),
+		want:   kinds{reconcile.Unresolved},
+	},
+	{
+		name:   "unknown locally, two declines remotely",
+		local:  retryproof.StateUnknown,
+		theirs: states{retryproof.StateFailed, retryproof.StateFailed},
+		want:   kinds{reconcile.Unresolved},
+	},
+	{
+		name:   "unknown locally, a decline beside what is undecided",
+		local:  retryproof.StateUnknown,
+		theirs: states{retryproof.StateFailed, retryproof.StateUnknown},
+		want:   kinds{reconcile.Unresolved},
+	},
+	{
+		name:   "unknown locally, another amount remotely",
+		local:  retryproof.StateUnknown,
+		theirs: states{retryproof.StateSucceeded},
+		change: changed(otherAmount),
+		want:   kinds{reconcile.AmountMismatch},
+	},
+	{
+		name:   "unknown locally, a decline of another amount remotely",
+		local:  retryproof.StateUnknown,
+		theirs: states{retryproof.StateFailed},
+		change: changed(otherAmount),
+		want:   kinds{reconcile.AmountMismatch},
+	},
 }
 
 // Only a final, unambiguous entry with the same amount resolves an unknown outcome.
@@ -138,7 +293,8 @@ func TestCompare_MissingLocalOnlyForSuccess(t *testing.T) {
 		entry("pay_3", "ch_3", 900, retryproof.StateFailed), entry("", "ch_4", 900, retryproof.StateUnknown),
 	}, time.Minute)
 	wantKinds(t, got, kinds{reconcile.MissingLocal, reconcile.MissingLocal})
-	if len(got) == 2 && (got[0].Remote.Ref != "ch_1" || got[1].Remote.Ref != "ch_2" || got[0].Local != nil || !strings.Contains(got[0].Detail, "700 USD")) {
+	if len(got) == 2 &&
+		(got[0].Remote.Ref != "ch_1" || got[1].Remote.Ref != "ch_2" || got[0].Local != nil || !strings.Contains(got[0].Detail, "700 USD")) {
 		t.Errorf("got %+v, want what was made by hand first", got)
 	}
 }
@@ -158,6 +314,7 @@ func TestCompare_IgnoresListOrder(t *testing.T) {
 			remote = append(remote, t)
 		}
 	}
+
 	words := func(list []reconcile.Difference) string {
 		var b strings.Builder
 		for _, d := range list {
@@ -165,6 +322,7 @@ func TestCompare_IgnoresListOrder(t *testing.T) {
 		}
 		return b.String()
 	}
+
 	want := words(reconcile.Compare(local, remote, time.Minute))
 	slices.Reverse(local)
 	slices.Reverse(remote)

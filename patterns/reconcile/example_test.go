@@ -20,7 +20,14 @@ func ExampleRun() {
 	ours.add("pay_3", "", retryproof.StateUnknown, 3*time.Hour)
 	theirs.add("", "ch_4", retryproof.StateSucceeded, 4*time.Hour)
 
-	r, err := reconcile.Run(context.Background(), ours, theirs, start, start.Add(24*time.Hour), reconcile.Config{Settle: true})
+	r, err := reconcile.Run(
+		context.Background(),
+		ours,
+		theirs,
+		start,
+		start.Add(24*time.Hour),
+		reconcile.Config{Settle: true},
+	)
 	if err != nil {
 		fmt.Println(err)
 		return
@@ -28,6 +35,7 @@ func ExampleRun() {
 	if err := r.WriteText(os.Stdout); err != nil {
 		fmt.Println(err)
 	}
+
 	// Output:
 	// 2026-03-01T12:00:00Z to 2026-03-02T12:00:00Z: 3 local records, 3 remote, 3 differences, 1 resolved
 	// kind           reference  remote              local             detail

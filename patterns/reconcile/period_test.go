@@ -20,6 +20,7 @@ func TestRun_DeclineResolvesOnlyWithinPeriod(t *testing.T) {
 		ours.add("pay_1", "", retryproof.StateUnknown, at)
 		return ours, theirs
 	}
+
 	ours, theirs := made(-day)
 	theirs.add("pay_1", "ch_1", retryproof.StateSucceeded, -day)
 	theirs.add("pay_1", "ch_2", retryproof.StateFailed, time.Hour)
@@ -28,9 +29,11 @@ func TestRun_DeclineResolvesOnlyWithinPeriod(t *testing.T) {
 	if len(ours.settled) != 0 || r.Settled != 0 || !r.Open() {
 		t.Fatalf("got %v closed, want nothing: %+v", ours.settled, r)
 	}
-	if got := r.Differences[0].Detail; !strings.Contains(got, "outside the period") || !strings.Contains(got, "2026-02-28T12:00:00Z") {
+	if got := r.Differences[0].Detail; !strings.Contains(got, "outside the period") ||
+		!strings.Contains(got, "2026-02-28T12:00:00Z") {
 		t.Errorf("got %q, want why it stays open and which period tells", got)
 	}
+
 	// The record's own period lists both attempts.
 	r, err := reconcile.Run(t.Context(), ours, theirs, start.Add(-day), start, reconcile.Config{Settle: true})
 	if err != nil || strings.Join(ours.settled, ", ") != "pay_1 ch_1 SUCCEEDED" {
@@ -92,7 +95,14 @@ func TestRun_ReportsDuplicateAcrossDays(t *testing.T) {
 		theirs.add("pay_1", "ch_2", retryproof.StateSucceeded, time.Hour)
 		var seen []reconcile.Kind
 		for _, from := range order {
-			r, err := reconcile.Run(t.Context(), ours, theirs, start.Add(from), start.Add(from+day), reconcile.Config{Settle: true, Late: 48 * time.Hour})
+			r, err := reconcile.Run(
+				t.Context(),
+				ours,
+				theirs,
+				start.Add(from),
+				start.Add(from+day),
+				reconcile.Config{Settle: true, Late: 48 * time.Hour},
+			)
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -187,8 +187,18 @@ func (r Report) WriteText(w io.Writer) error {
 	if r.Failed > 0 {
 		failed = fmt.Sprintf(", %d failed to resolve", r.Failed)
 	}
-	if _, err := fmt.Fprintf(w, "%s to %s: %d local records, %d remote, %d differences, %d resolved%s\n",
-		r.From.UTC().Format(time.RFC3339), r.To.UTC().Format(time.RFC3339), r.Local, r.Remote, len(r.Differences), r.Settled, failed); err != nil {
+	if _, err := fmt.Fprintf(
+		w,
+		"%s to %s: %d local records, %d remote, %d differences, %d resolved%s\n",
+		r.From.UTC().
+			Format(time.RFC3339),
+		r.To.UTC().Format(time.RFC3339),
+		r.Local,
+		r.Remote,
+		len(r.Differences),
+		r.Settled,
+		failed,
+	); err != nil {
 		return err
 	}
 	if len(r.Differences) == 0 {

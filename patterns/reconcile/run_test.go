@@ -42,12 +42,14 @@ func (b *books) List(_ context.Context, from, to time.Time, after string) ([]rec
 	if b.stuck {
 		return nil, "again", nil
 	}
+
 	var in []reconcile.Entry
 	for _, e := range b.entries {
 		if !e.At.Before(from) && e.At.Before(to) {
 			in = append(in, e)
 		}
 	}
+
 	at, _ := strconv.Atoi(after)
 	end := min(at+2, len(in))
 	if end == len(in) {
@@ -61,6 +63,7 @@ func (b *books) Get(_ context.Context, reference string) (reconcile.Entry, bool,
 	if b.broken != nil {
 		return reconcile.Entry{}, false, b.broken
 	}
+
 	for _, e := range b.entries {
 		if e.Reference == reference {
 			return e, true, nil
@@ -76,6 +79,7 @@ func (b *books) Settle(_ context.Context, reference string, remote reconcile.Ent
 	if err := b.rejected[reference]; err != nil {
 		return false, err
 	}
+
 	b.settled = append(b.settled, reference+" "+remote.Ref+" "+string(remote.State))
 	return !b.moved[reference], nil
 }
@@ -102,11 +106,13 @@ func TestRun_ReadsEveryPage(t *testing.T) {
 		ours.add("pay_"+strconv.Itoa(i), "ch_"+strconv.Itoa(i), retryproof.StateSucceeded, time.Duration(i)*time.Hour)
 		theirs.add("pay_"+strconv.Itoa(i), "ch_"+strconv.Itoa(i), retryproof.StateSucceeded, time.Duration(i)*time.Hour)
 	}
+
 	ours.add("pay_7", "ch_7", retryproof.StateSucceeded, 8*time.Hour)
 	r := run(t, ours, theirs, reconcile.Config{})
 	wantKinds(t, r.Differences, kinds{reconcile.MissingRemote})
 	if r.Local != 8 || r.Remote != 7 || ours.pages != 4 || theirs.pages != 4 || !r.Open() || len(ours.gets) != 0 {
-		t.Errorf("got %d and %d entries in %d and %d pages, %d looks, want 8 and 7 in 4 each", r.Local, r.Remote, ours.pages, theirs.pages, len(ours.gets))
+		t.Errorf("got %d and %d entries in %d and %d pages, %d looks, want 8 and 7 in 4 each", r.Local,
+			r.Remote, ours.pages, theirs.pages, len(ours.gets))
 	}
 }
 
@@ -133,6 +139,7 @@ func TestRun_PeriodBoundaries(t *testing.T) {
 	if r.Local != 4 || r.Remote != 4 {
 		t.Errorf("got %d and %d, want 4 of ours and 4 of theirs", r.Local, r.Remote)
 	}
+
 	// More slack finds what was charged long after.
 	r = run(t, ours, theirs, reconcile.Config{Slack: time.Hour + time.Second, Late: 2 * time.Hour})
 	wantKinds(t, r.Differences, kinds{reconcile.MissingLocal, reconcile.Resolvable})
@@ -169,15 +176,21 @@ func TestRun_SettlesOnlyResolvable(t *testing.T) {
 		theirs.add("elsewhere", "ch", retryproof.StateSucceeded, time.Minute)
 		return ours, theirs
 	}
+
 	ours, theirs := fill()
 	if r := run(t, ours, theirs, reconcile.Config{}); r.Settled != 0 || len(ours.settled) != 0 || !r.Open() {
 		t.Errorf("got %d settled, %v, want none without being asked", r.Settled, ours.settled)
 	}
+
 	ours, theirs = fill()
 	r := run(t, ours, theirs, reconcile.Config{Settle: true})
-	if got, want := strings.Join(ours.settled, ", "), "pay_moved ch of pay_moved SUCCEEDED, pay_no ch of pay_no FAILED, pay_yes ch of pay_yes SUCCEEDED"; got != want {
+	if got, want := strings.Join(
+		ours.settled,
+		", ",
+	), "pay_moved ch of pay_moved SUCCEEDED, pay_no ch of pay_no FAILED, pay_yes ch of pay_yes SUCCEEDED"; got != want {
 		t.Errorf("settled: got %q, want %q", got, want)
 	}
+
 	for _, d := range r.Differences {
 		if want := d.Kind == reconcile.Resolvable && d.Local.Reference != "pay_moved"; d.Settled != want {
 			t.Errorf("%s: settled: got %v, want %v", d.Detail, d.Settled, want)
@@ -190,23 +203,29 @@ func TestRun_SettlesOnlyResolvable(t *testing.T) {
 
 func TestRun_SettleErrorDoesNotBlockOthers(t *testing.T) {
 	t.Parallel()
-	ours, theirs := &books{rejected: map[string]error{"pay_0": errors.Join(errUnavailable, errors.New("permanently"))}}, &books{}
+	ours, theirs := &books{
+		rejected: map[string]error{"pay_0": errors.Join(errUnavailable, errors.New("permanently"))},
+	}, &books{}
 	for i := range 3 {
 		reference := "pay_" + strconv.Itoa(i)
 		ours.add(reference, "", retryproof.StateUnknown, time.Hour)
 		theirs.add(reference, "ch_"+strconv.Itoa(i), retryproof.StateSucceeded, time.Hour)
 	}
+
 	r := run(t, ours, theirs, reconcile.Config{Settle: true})
 	if r.Settled != 2 || r.Failed != 1 || !r.Open() || len(ours.settled) != 2 {
 		t.Errorf("got %d closed, %d failed, %v, want 2, 1 and the last two", r.Settled, r.Failed, ours.settled)
 	}
-	if len(r.Differences) != 3 || r.Differences[0].Settled || r.Differences[0].Error != "away\npermanently" || r.Differences[1].Error != "" {
+	if len(r.Differences) != 3 || r.Differences[0].Settled || r.Differences[0].Error != "away\npermanently" ||
+		r.Differences[1].Error != "" {
 		t.Fatalf("got %+v, want the first one's error", r.Differences)
 	}
+
 	var text, object bytes.Buffer
 	if err := errors.Join(r.WriteText(&text), json.NewEncoder(&object).Encode(r)); err != nil {
 		t.Fatal(err)
 	}
+
 	for _, want := range []string{"2 resolved, 1 failed to resolve\n", "; failed to resolve: away permanently\n"} {
 		if !strings.Contains(text.String(), want) {
 			t.Errorf("got\n%s\nwant %q in it", text.String(), want)
@@ -215,6 +234,7 @@ func TestRun_SettleErrorDoesNotBlockOthers(t *testing.T) {
 	if got := strings.Count(text.String(), "\n"); got != 5 {
 		t.Errorf("got %d lines, want one for each difference:\n%s", got, text.String())
 	}
+
 	for _, want := range []string{`"failed":1`, `"error":"away\npermanently"`} {
 		if !strings.Contains(object.String(), want) {
 			t.Errorf("got %s, want %s in it", object.String(), want)
@@ -234,8 +254,10 @@ func TestRun_CancelStopsSettling(t *testing.T) {
 		ours.add(reference, "", retryproof.StateUnknown, time.Hour)
 		theirs.add(reference, "ch_"+strconv.Itoa(i), retryproof.StateSucceeded, time.Hour)
 	}
+
 	r, err := reconcile.Run(ctx, ours, theirs, start, start.Add(24*time.Hour), reconcile.Config{Settle: true})
-	if err != nil || r.Settled != 1 || r.Failed != 2 || len(ours.settled) != 1 || !strings.Contains(r.Differences[2].Error, "canceled") {
+	if err != nil || r.Settled != 1 || r.Failed != 2 || len(ours.settled) != 1 ||
+		!strings.Contains(r.Differences[2].Error, "canceled") {
 		t.Errorf("got %+v, %v, want one closed and two told to be open", r, err)
 	}
 }
@@ -276,16 +298,27 @@ func TestRun_DeduplicatesShiftedPages(t *testing.T) {
 			if c.local == retryproof.StateSucceeded {
 				ref = "ch_1"
 			}
-			ours := &shifted{shown: [][]reconcile.Entry{{entry("pay_1", ref, 3000, c.local)}, {entry("pay_1", ref, 3000, c.local)}}}
+			ours := &shifted{
+				shown: [][]reconcile.Entry{{entry("pay_1", ref, 3000, c.local)}, {entry("pay_1", ref, 3000, c.local)}},
+			}
 			theirs := &shifted{shown: [][]reconcile.Entry{
-				{entry("pay_1", "ch_1", 3000, c.first)}, {entry("pay_1", "ch_1", 3000, c.last), entry("", "", 700, retryproof.StateFailed), entry("", "", 700, retryproof.StateFailed)}}}
+				{
+					entry("pay_1", "ch_1", 3000, c.first),
+				},
+				{
+					entry("pay_1", "ch_1", 3000, c.last),
+					entry("", "", 700, retryproof.StateFailed),
+					entry("", "", 700, retryproof.StateFailed),
+				},
+			}}
 			r, err := reconcile.Run(t.Context(), ours, theirs, start, start.Add(time.Hour), reconcile.Config{Settle: true})
 			if err != nil {
 				t.Fatal(err)
 			}
 			wantKinds(t, r.Differences, c.want)
 			if got := strings.Join(ours.settled, ", "); got != c.settled || r.Local != 1 || r.Remote != 3 {
-				t.Errorf("got %q closed, %d here and %d there, want %q, 1 and 3: what has no name is not compared by it", got, r.Local, r.Remote, c.settled)
+				t.Errorf("got %q closed, %d here and %d there, want %q, 1 and 3: what has no name is not compared by it",
+					got, r.Local, r.Remote, c.settled)
 			}
 		})
 	}
@@ -297,6 +330,7 @@ func TestReport_NothingOpen(t *testing.T) {
 	if r := run(t, ours, theirs, reconcile.Config{}); r.Open() || r.Differences == nil {
 		t.Errorf("got %+v, want an empty list and nothing open", r)
 	}
+
 	ours.add("pay_1", "", retryproof.StateUnknown, 0)
 	theirs.add("pay_1", "ch_1", retryproof.StateSucceeded, 0)
 	if r := run(t, ours, theirs, reconcile.Config{Settle: true}); r.Open() || r.Settled != 1 {
@@ -313,6 +347,7 @@ func TestRun_ReadErrorReportsNothing(t *testing.T) {
 		}
 		return b
 	}
+
 	foreign := &books{}
 	foreign.add("pay_elsewhere", "ch_1", retryproof.StateSucceeded, time.Hour)
 	broken := func(err error) *books { b := five(); b.broken = err; return b }
@@ -329,7 +364,14 @@ func TestRun_ReadErrorReportsNothing(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
-			_, err := reconcile.Run(t.Context(), c.ours, c.theirs, start, start.Add(24*time.Hour), reconcile.Config{Settle: true})
+			_, err := reconcile.Run(
+				t.Context(),
+				c.ours,
+				c.theirs,
+				start,
+				start.Add(24*time.Hour),
+				reconcile.Config{Settle: true},
+			)
 			if err == nil || !strings.Contains(err.Error(), c.want) {
 				t.Errorf("got %v, want %q", err, c.want)
 			}
@@ -344,7 +386,8 @@ func TestRun_RejectsInvalidArguments(t *testing.T) {
 		config   reconcile.Config
 	}{
 		{start, start, reconcile.Config{}}, {start.Add(time.Second), start, reconcile.Config{}},
-		{start, start.Add(time.Hour), reconcile.Config{Slack: -1}}, {start, start.Add(time.Hour), reconcile.Config{Late: -1}},
+		{start, start.Add(time.Hour), reconcile.Config{Slack: -1}},
+		{start, start.Add(time.Hour), reconcile.Config{Late: -1}},
 	} {
 		b := &books{}
 		if _, err := reconcile.Run(t.Context(), b, b, c.from, c.to, c.config); err == nil || b.pages != 0 {
@@ -364,13 +407,15 @@ func TestReport_JSONRoundTrip(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	var got reconcile.Report
 	d := json.NewDecoder(bytes.NewReader(b))
 	d.DisallowUnknownFields()
 	if err := d.Decode(&got); err != nil {
 		t.Fatal(err)
 	}
-	if got.Settled != 1 || len(got.Differences) != 2 || !got.Differences[1].Settled || got.Differences[0].Local != nil || got.Differences[0].Remote.Ref != "ch_2" {
+	if got.Settled != 1 || len(got.Differences) != 2 || !got.Differences[1].Settled || got.Differences[0].Local != nil ||
+		got.Differences[0].Remote.Ref != "ch_2" {
 		t.Errorf("got %+v, want %+v", got, want)
 	}
 }

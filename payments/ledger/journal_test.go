@@ -34,7 +34,10 @@ func (j journal) is(got, want any) {
 
 // moves is an entry that takes an amount from one account to another.
 func moves(ref, from, to string, amount int64) []ledger.Posting {
-	return []ledger.Posting{{Account: from, Currency: "USD", Amount: -amount, Ref: ref}, {Account: to, Currency: "USD", Amount: amount, Ref: ref}}
+	return []ledger.Posting{
+		{Account: from, Currency: "USD", Amount: -amount, Ref: ref},
+		{Account: to, Currency: "USD", Amount: amount, Ref: ref},
+	}
 }
 
 // posts writes entries and returns the error code, if any. A rejected call writes nothing.
@@ -44,8 +47,12 @@ func (j journal) posts(entries ...[]ledger.Posting) retryproof.Code {
 	for _, e := range entries {
 		all = append(all, e...)
 	}
+
 	before := j.lines()
-	err := j.db.Update(j.Context(), store.Op{Decide: func(tx *store.Tx) error { return ledger.Post(tx, all, time.Unix(1, 0)) }})
+	err := j.db.Update(
+		j.Context(),
+		store.Op{Decide: func(tx *store.Tx) error { return ledger.Post(tx, all, time.Unix(1, 0)) }},
+	)
 	if err != nil && (retryproof.OutcomeOf(err) != retryproof.NotDone || j.lines() != before) {
 		j.Errorf("got %v and %d lines, want nothing written beside the %d", err, j.lines(), before)
 	}
@@ -75,6 +82,7 @@ func TestPost_OneEntryPerRef(t *testing.T) {
 	for range 3 {
 		j.is(j.posts(first), "")
 	}
+
 	j.is(j.posts([]ledger.Posting{first[1], first[0]}, moves("r2", "transit", "merchant:m1", 5)), "")
 	j.is(j.balance("merchant:m1", "USD"), 105)
 	long := append(moves("r3", "a", "b", 3), moves("r3", "c", "d", 4)...)
@@ -85,6 +93,7 @@ func TestPost_OneEntryPerRef(t *testing.T) {
 	} {
 		j.is(j.posts(moves("new", "transit", "merchant:m1", 7), other), retryproof.CodeInvalid)
 	}
+
 	euros := moves("r1", "transit", "merchant:m1", 100)
 	euros[0].Currency, euros[1].Currency = "EUR", "EUR"
 	j.is(j.posts(euros), retryproof.CodeInvalid)
@@ -96,15 +105,25 @@ func TestBalance_SumsByAccountAndCurrency(t *testing.T) {
 	j := newJournal(t)
 	j.is(fmt.Sprint(j.balance("merchant:m1", "USD"), j.balance("a", "USD")), "0 0")
 	j.is(j.posts(moves("r1", "a", "merchant:m1", math.MaxInt64)), "")
-	j.is(j.posts(moves("r2", "b", "merchant:m1", 1)), retryproof.CodeInvalid) // a running balance rejects an overflow when posting
+	j.is(
+		j.posts(moves("r2", "b", "merchant:m1", 1)),
+		retryproof.CodeInvalid,
+	) // a running balance rejects an overflow when posting
 	j.is(j.posts(moves("r3", "a", "b", 1)), "")
 	j.is(j.balance("a", "USD"), math.MinInt64)
 	j.is(j.posts(moves("r4", "a", "b", 1)), "")
 	j.is(j.balance("a", "USD"), retryproof.CodeInvalid) // other balances are summed when read
 	j.is(j.posts(moves("r5", "b", "a", 7)), "")
-	j.is(fmt.Sprint(j.balance("a", "USD"), j.balance("b", "USD"), j.balance("a", "EUR"), j.balance("A", "USD")), fmt.Sprint(math.MinInt64+6, -5, 0, 0))
+	j.is(
+		fmt.Sprint(j.balance("a", "USD"), j.balance("b", "USD"), j.balance("a", "EUR"), j.balance("A", "USD")),
+		fmt.Sprint(math.MinInt64+6, -5, 0, 0),
+	)
 	kept := ""
-	err := ledger.EachBalance(t.Context(), j.db, func(p ledger.Posting) { kept += fmt.Sprintln(p.Account, p.Amount, p.Currency) })
+	err := ledger.EachBalance(
+		t.Context(),
+		j.db,
+		func(p ledger.Posting) { kept += fmt.Sprintln(p.Account, p.Amount, p.Currency) },
+	)
 	j.is(fmt.Sprint(kept, err), fmt.Sprintf("merchant:m1 %d USD\n<nil>", math.MaxInt64))
 }
 
@@ -123,6 +142,7 @@ func TestFeed_DeliversLateCommits(t *testing.T) {
 			t.Errorf("got %v, %v, want %v", got, err, want)
 		}
 	}
+
 	err := j.db.Transact(t.Context(), store.TxOptions{}, func(_ context.Context, slow store.DB) error {
 		post := func(tx *store.Tx) error {
 			return ledger.Post(tx, moves("slow", "transit", "merchant:m1", 1), time.Unix(1, 0))
@@ -138,6 +158,7 @@ func TestFeed_DeliversLateCommits(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for range 2 { // unconfirmed changes are redelivered
 		feed.Restart()
 		read("slow", "fast")
@@ -145,6 +166,7 @@ func TestFeed_DeliversLateCommits(t *testing.T) {
 	if err := feed.Confirm(t.Context()); err != nil {
 		t.Fatal(err)
 	}
+
 	read()
 	feed.Restart()
 	read()
