@@ -2,10 +2,10 @@ package replicas
 
 import (
 	"fmt"
+	"math/rand/v2"
 	"testing"
 	"time"
 
-	"github.com/retryproof/retryproof/internal/entropy"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -46,7 +46,7 @@ func newRegions(t *testing.T) *regions {
 	t.Parallel()
 	r := &regions{T: t}
 	r.db = New(2, time.Second, func() time.Duration { return r.now },
-		func() entropy.Source { return source{} })
+		func() rand.Source { return source{} })
 	return r
 }
 
