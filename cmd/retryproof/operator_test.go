@@ -162,7 +162,7 @@ func TestOperator_EscapesTerminalControls(t *testing.T) {
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.WriteHeader(status)
 		evidence := fmt.Sprintf(`[{"kind":%[1]s,"name":%[1]s,"by":%[1]s,"detail":%[1]s}]`, text)
-		difference := fmt.Sprintf(`{"differences":[{"kind":%[1]s,"what":%[1]s,"error":%[1]s,"remote":{"reference":%[1]s,"state":%[1]s,"currency":%[1]s}}]}`,
+		difference := fmt.Sprintf(`{"differences":[{"kind":%[1]s,"detail":%[1]s,"error":%[1]s,"remote":{"reference":%[1]s,"state":%[1]s,"currency":%[1]s}}]}`,
 			text)
 		if strings.HasSuffix(r.URL.Path, "/reconciliations") {
 			fmt.Fprintf(w, `{"payments":%[2]s,"refunds":%[2]s,"code":%[1]s,"detail":%[1]s}`, text, difference)

@@ -222,12 +222,57 @@ func TestProxy_LostResponseFollowsRoutePolicy(t *testing.T) {
 	}
 }
 
+// Adding a lookup to a route must recover its earlier requests, not treat their keys as new.
+func TestProxy_PolicyChangeKeepsKeys(t *testing.T) {
+	t.Parallel()
+	s := &plainShop{respond: hangUp}
+	upstream := shopServer(t, s)
+
+	before, store := startProxy(t, upstream, "--route", "POST /orders")
+	order(t, before, "k1", "tea")
+
+	after, _ := startProxy(t, upstream, "--store", store, "--route", "POST /orders => GET /orders?key={key}")
+	if status, body, _ := order(t, after, "k1", "tea", "Prefer", "wait=10"); status != 200 || len(s.all()) != 1 {
+		t.Errorf("got %d %s and %d orders, want 200 and 1", status, body, len(s.all()))
+	}
+}
+
+func TestProxy_UnreachableUpstreamReleasesKey(t *testing.T) {
+	t.Parallel()
+	down, store := startProxy(t, "http://127.0.0.1:1", "--route", "POST /orders")
+	if status, body, _ := order(t, down, "k1", "tea"); status != 503 {
+		t.Errorf("while unreachable: got %d %s, want 503", status, body)
+	}
+
+	up, _ := startProxy(t, shopServer(t, &plainShop{}), "--store", store, "--route", "POST /orders")
+	if status, body, _ := order(t, up, "k1", "tea"); status != 201 {
+		t.Errorf("retry: got %d %s, want 201", status, body)
+	}
+}
+
+func TestProxy_OptionalKeyPassesThrough(t *testing.T) {
+	t.Parallel()
+	s := &plainShop{}
+	proxy, _ := startProxy(t, shopServer(t, s), "--route", "POST /orders", "--optional")
+
+	for _, key := range []string{"", "", "k1", "k1"} {
+		order(t, proxy, key, "tea")
+	}
+	if got := s.all(); len(got) != 3 || got[0].Key != "" {
+		t.Errorf("got %+v, want two orders without a key and one with", got)
+	}
+}
+
 func TestProxy_ManualResolution(t *testing.T) {
 	t.Parallel()
 	s := &plainShop{respond: hangUp}
 	proxy, store := startProxy(t, shopServer(t, s), "--route", "POST /orders")
 	order(t, proxy, "k1", "tea")
 	_, list, _ := runHere(t, "proxy", "unknown", "--store", store)
+	if key := s.all()[0].Key; !strings.Contains(list, " "+key+" ") {
+		t.Errorf("the list lacks the upstream key %s:\n%s", key, list)
+	}
+
 	id := strings.Fields(list[strings.Index(list, "\n"):] + " none")[0]
 	if code, out, errs := runHere(t, "proxy", "resolve", id, "--store", store, "--state", "SUCCEEDED", "--by", "ann", "--reason", "order 1 is there"); code != 0 {
 		t.Fatalf("resolution on %s: got %d, %s%s", list, code, out, errs)

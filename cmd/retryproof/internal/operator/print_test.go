@@ -26,8 +26,7 @@ func TestShow_PrintsTable(t *testing.T) {
 		UpdatedAt: at,
 		Evidence: []evidenceView{{
 			At:     at,
-			Kind:   "asked",
-			Name:   "psp",
+			Kind:   "resolution",
 			By:     "resolver",
 			Detail: "a charge\nof 3000",
 		}},

@@ -60,8 +60,8 @@ type refundView struct {
 }
 
 type evidenceView struct {
-	At                     time.Time
-	Kind, Name, By, Detail string
+	At               time.Time
+	Kind, By, Detail string
 }
 
 // print writes the payment and its refunds, each with its evidence.
@@ -115,9 +115,9 @@ func printEvidence(w io.Writer, title string, list []evidenceView) error {
 		return err
 	}
 	t := cli.NewTable(w)
-	t.Row(title, "kind", "name", "by", "detail")
+	t.Row(title, "kind", "by", "detail")
 	for _, e := range list {
-		t.Row(e.At.Format(time.RFC3339), e.Kind, e.Name, e.By, e.Detail)
+		t.Row(e.At.Format(time.RFC3339), e.Kind, e.By, e.Detail)
 	}
 	return t.Flush()
 }
