@@ -312,3 +312,12 @@ func TestCaller_EmptyOrFailedIs401(t *testing.T) {
 		wantResponse(t, newFixture(t, config, ok("")).send(req{key: "K1"}), 401, retryproof.CodeUnauthorized)
 	}
 }
+
+func TestNesting_KeylessInnerRouteKeepsOuterKey(t *testing.T) {
+	t.Parallel()
+	w := modeServe.fixture(t, idempotency.Config{}, withStatus(500), deliveryKey, idempotency.OptionalKey())
+	w.next = modeMiddleware.wrap(w, "outer", w.next)
+
+	w.send(req{key: "K1"})
+	w.wantState(retryproof.StateUnknown)
+}

@@ -255,3 +255,26 @@ func TestReplay_ExpiredLargeResultKeepsOutcome(t *testing.T) {
 		w.wantRuns(1)
 	}
 }
+
+func TestOutcome_UnrecordedSuccessIsNeitherRedirectNorPending(t *testing.T) {
+	t.Parallel()
+	external := idempotency.External{Pending: func(retryproof.ID) idempotency.Response { return idempotency.Response{} }}
+	w := newExternal(t, external, func(rw http.ResponseWriter, r *http.Request) {
+		derivedKey(r)
+		rw.WriteHeader(http.StatusSeeOther)
+	})
+
+	w.db.fail("operation.transition", errUnknown)
+	wantResponse(t, w.send(req{key: "K1"}), 503, retryproof.CodeUnknown)
+}
+
+func TestOutcome_NothingIsAppendedToStreamedResponse(t *testing.T) {
+	t.Parallel()
+	w := newFixture(t, idempotency.Config{MaxResponse: 1}, ok("streamed"))
+	w.db.fail("operation.transition", errUnknown)
+
+	resp := w.send(req{key: "K1"})
+	if got := bodyOf(t, resp); got != "streamed" || len(resp.Trailer) != 0 {
+		t.Errorf("got %q with trailers %v, want only the handler's output", got, resp.Trailer)
+	}
+}

@@ -127,3 +127,11 @@ func TestServe_OnlyProviderFailureIsStored(t *testing.T) {
 	}
 	w.wantRuns(2)
 }
+
+func TestServe_PrepareFailureIsNotRenderedAsFinal(t *testing.T) {
+	t.Parallel()
+	w, _ := newCharges(t, chargeRoute{Failed: func(charge, *retryproof.Failure) idempotency.Response {
+		return idempotency.Response{Status: 402}
+	}})
+	wantResponse(t, w.send(req{key: "K1", body: "{}"}), 422, retryproof.CodeFailed)
+}

@@ -47,7 +47,7 @@ func (c *call) send() (*http.Response, error) {
 			return nil, c.abort(err)
 		}
 
-		resp, err := c.sendOnce(body, c.inDoubt || c.entry.InDoubt > 1)
+		resp, err := c.sendOnce(body, c.inDoubt || c.entry.inDoubt > 1)
 		d, wait, status := dispositionRetry, time.Duration(0), 0
 		if err == nil {
 			d, wait = c.classify(resp)
@@ -255,43 +255,43 @@ func (c *call) record(d disposition) error {
 			return nil
 		}
 		next.UpdatedAt = c.config.Clock.Now()
-		got, saved, err := c.config.Journal.Save(ctx, next)
+		got, saved, err := saveEntry(ctx, c.config.Journal, next)
 		switch {
 		case err != nil:
 			return c.recordError(d, err)
-		case saved, got.Key != current.Key, got.Attempt != current.Attempt:
+		case saved, got.Key != current.Key, got.attempt != current.attempt:
 			return nil // saved, pruned, or superseded by a new key
-		case got.Revision == current.Revision:
-			return c.recordError(d, errors.New("Journal.Save neither saved the entry nor reported a conflict"))
+		case got.revision == current.revision:
+			return c.recordError(d, errors.New("the journal entry changed without a new revision"))
 		}
 		current = got
 	}
 }
 
-// nextEntry returns e updated with this call's outcome. EntryDone is permanent.
+// nextEntry returns e updated with this call's outcome. entryDone is permanent.
 //
 // A rejection applies to one send, so it releases the key only if no other send is in doubt. A
 // stored decline applies to the key. A decline that is not marked as stored may come from a proxy
 // (402 for an exhausted quota, for example), so it is treated as a rejection.
 func (c *call) nextEntry(e Entry, d disposition) Entry {
 	switch {
-	case e.State == EntryDone:
+	case e.state == entryDone:
 		return e
 	case d == dispositionDone:
-		e.State, e.InDoubt = EntryDone, 0
+		e.state, e.inDoubt = entryDone, 0
 		return e
-	case e.State != EntryOpen:
+	case e.state != entryOpen:
 		return e
 	case d == dispositionDeclined && c.stored:
-		e.State, e.InDoubt = EntryReleased, 0
+		e.state, e.inDoubt = entryReleased, 0
 		return e
 	}
 
 	if !c.inDoubt {
-		e.InDoubt = max(e.InDoubt-1, 0)
+		e.inDoubt = max(e.inDoubt-1, 0)
 	}
-	if (d == dispositionRejected || d == dispositionDeclined) && e.InDoubt == 0 {
-		e.State = EntryReleased
+	if (d == dispositionRejected || d == dispositionDeclined) && e.inDoubt == 0 {
+		e.state = entryReleased
 	}
 	return e
 }
@@ -307,7 +307,7 @@ func (c *call) recordError(d disposition, err error) error {
 		Err:     err,
 	}
 
-	switch onlySend := !c.inDoubt && c.entry.InDoubt <= 1; {
+	switch onlySend := !c.inDoubt && c.entry.inDoubt <= 1; {
 	case d == dispositionDone:
 		out.Outcome = retryproof.Done
 	case d == dispositionDeclined && c.stored, (d == dispositionDeclined || d == dispositionRejected) && onlySend:

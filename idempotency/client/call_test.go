@@ -1,4 +1,4 @@
-package client_test
+package client
 
 import (
 	"bytes"
@@ -14,7 +14,6 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/idempotency"
-	"github.com/retryproof/retryproof/idempotency/client"
 )
 
 // plain hides the reader's type, so that http.NewRequest does not set GetBody.
@@ -30,7 +29,7 @@ func TestTransport_RejectsWrongContentLengthAndTrailers(t *testing.T) {
 		},
 		"trailers": func(r *http.Request) { r.Trailer = http.Header{"X-Sum": {"1"}} },
 	} {
-		s := newSender(t, client.Config{MaxBody: 1000}, status(201))
+		s := newSender(t, Config{MaxBody: 1000}, status(201))
 		r, _ := http.NewRequest(http.MethodPost, "https://api.example.com/", plain("12345"))
 		change(r)
 		_, err := s.transport.RoundTrip(r)
@@ -44,7 +43,7 @@ func TestTransport_RejectsWrongContentLengthAndTrailers(t *testing.T) {
 
 func TestTransport_SetsContentLength(t *testing.T) {
 	t.Parallel()
-	s := newSender(t, client.Config{}, broken, func(r *http.Request) (*http.Response, error) {
+	s := newSender(t, Config{}, broken, func(r *http.Request) (*http.Response, error) {
 		if r.ContentLength != 5 || r.TransferEncoding != nil {
 			t.Errorf("got length %d and %v, want 5 and no encoding", r.ContentLength, r.TransferEncoding)
 		}
@@ -60,7 +59,7 @@ func TestTransport_SetsContentLength(t *testing.T) {
 
 func TestTransport_BuffersBodyUpToMaxBody(t *testing.T) {
 	t.Parallel()
-	s := newSender(t, client.Config{MaxBody: int64(len(pay))}, broken, status(201))
+	s := newSender(t, Config{MaxBody: int64(len(pay))}, broken, status(201))
 	r, _ := http.NewRequest(http.MethodPost, "https://api.example.com/", strings.NewReader(pay))
 	r.GetBody = func() (io.ReadCloser, error) { return nil, errors.New("unexpected GetBody call") }
 	if _, err := s.transport.RoundTrip(r); err != nil || len(s.script.bodies) != 2 || s.script.bodies[1] != pay {
@@ -80,7 +79,7 @@ func TestTransport_GetBodyFailureEndsCall(t *testing.T) {
 		"after a lost one":      {[]step{broken}, 2, retryproof.Unknown, 1},
 		"after a 429":           {[]step{status(429)}, 2, retryproof.NotDone, 0},
 	} {
-		s := newSender(t, client.Config{MaxBody: 10}, c.steps...)
+		s := newSender(t, Config{MaxBody: 10}, c.steps...)
 		n := 0
 		r, _ := http.NewRequest(http.MethodPost, "https://api.example.com/", bytes.NewReader([]byte(pay)))
 		get := r.GetBody
@@ -106,7 +105,7 @@ func TestTransport_KeyedHeadCompletes(t *testing.T) {
 		w.Header().Set("Content-Length", "5")
 	}))
 	t.Cleanup(srv.Close)
-	transport, err := client.NewTransport(client.Config{Methods: []string{http.MethodHead}})
+	transport, err := NewTransport(Config{Methods: []string{http.MethodHead}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -127,7 +126,7 @@ func TestTransport_KeyedHeadCompletes(t *testing.T) {
 func TestTransport_TryTimeoutLimitsOneSend(t *testing.T) {
 	t.Parallel()
 	var s *sender
-	s = newSender(t, client.Config{TryTimeout: 5 * time.Second}, func(r *http.Request) (*http.Response, error) {
+	s = newSender(t, Config{TryTimeout: 5 * time.Second}, func(r *http.Request) (*http.Response, error) {
 		return nil, s.clock.Sleep(r.Context(), time.Hour)
 	}, status(201))
 	if code, err := s.post("i", pay); code != 201 || err != nil {
@@ -141,8 +140,8 @@ func TestTransport_TryTimeoutLimitsOneSend(t *testing.T) {
 func TestTransport_RecordsOutcomeAfterCancel(t *testing.T) {
 	t.Parallel()
 	j := openJournal(t, filepath.Join(t.TempDir(), "j"))
-	ctx, leave := context.WithCancel(client.WithIntent(context.Background(), "i"))
-	s := newSender(t, client.Config{Journal: j}, func(r *http.Request) (*http.Response, error) {
+	ctx, leave := context.WithCancel(WithIntent(context.Background(), "i"))
+	s := newSender(t, Config{Journal: j}, func(r *http.Request) (*http.Response, error) {
 		leave()
 		return status(201)(r)
 	})
@@ -161,7 +160,7 @@ func TestTransport_RetriesShortResponse(t *testing.T) {
 		return resp, err
 	}
 
-	s := newSender(t, client.Config{MaxTries: 2}, short, short)
+	s := newSender(t, Config{MaxTries: 2}, short, short)
 	if _, err := s.post("i", pay); !errors.Is(err, io.ErrUnexpectedEOF) || len(s.script.keys) != 2 ||
 		len(s.pending()) != 1 {
 		t.Errorf("got %v after %d sends, want it sent again and the key kept", err, len(s.script.keys))
@@ -170,7 +169,7 @@ func TestTransport_RetriesShortResponse(t *testing.T) {
 
 func TestTransport_Complete429LeavesNoDoubt(t *testing.T) {
 	t.Parallel()
-	s := newSender(t, client.Config{}, respond(429, "text/plain", strings.Repeat("x", 64<<10)), status(404), status(404))
+	s := newSender(t, Config{}, respond(429, "text/plain", strings.Repeat("x", 64<<10)), status(404), status(404))
 	for range 2 {
 		_, _ = s.post("i", pay)
 	}
@@ -181,11 +180,11 @@ func TestTransport_Complete429LeavesNoDoubt(t *testing.T) {
 
 func TestTransport_ResumesAnonymousIntent(t *testing.T) {
 	t.Parallel()
-	journals(t, func(t *testing.T, j client.Journal) {
-		s := newSender(t, client.Config{Journal: j, MaxTries: 1}, broken)
+	journals(t, func(t *testing.T, j Journal) {
+		s := newSender(t, Config{Journal: j, MaxTries: 1}, broken)
 		_, _ = s.post("", pay)
 		list := s.pending()
-		again := newSender(t, client.Config{Journal: j, MaxTries: 1, Rand: &counter{1000}}, broken, status(201))
+		again := newSender(t, Config{Journal: j, MaxTries: 1, Rand: &counter{1000}}, broken, status(201))
 		for range 2 {
 			_, _ = again.post(list[0].Intent, pay)
 		}
@@ -203,14 +202,14 @@ func TestTransport_ResumesAnonymousIntent(t *testing.T) {
 
 func TestTransport_ResumeRejectsDifferentKeyOrBody(t *testing.T) {
 	t.Parallel()
-	s := newSender(t, client.Config{MaxTries: 1}, broken)
+	s := newSender(t, Config{MaxTries: 1}, broken)
 	_, _ = s.post("", pay)
 	name := s.pending()[0].Intent
 	if _, err := s.post(name, `{"amount":3500}`); retryproof.CodeOf(err) != retryproof.CodeKeyReused {
 		t.Errorf("got %v, want another body rejected", err)
 	}
 
-	r, _ := http.NewRequestWithContext(client.WithIntent(context.Background(), name), http.MethodPost, "https://api.example.com/", strings.NewReader(pay))
+	r, _ := http.NewRequestWithContext(WithIntent(context.Background(), name), http.MethodPost, "https://api.example.com/", strings.NewReader(pay))
 	r.Header.Set(idempotency.HeaderKey, "another")
 	if _, err := s.transport.RoundTrip(r); retryproof.CodeOf(err) != retryproof.CodeKeyReused ||
 		len(s.script.keys) != 1 {
@@ -222,13 +221,13 @@ func TestTransport_ResumeRejectsDifferentKeyOrBody(t *testing.T) {
 // given a new key.
 func TestTransport_RedirectRejectsStaleKey(t *testing.T) {
 	t.Parallel()
-	s := newSender(t, client.Config{MaxTries: 1}, func(r *http.Request) (*http.Response, error) {
+	s := newSender(t, Config{MaxTries: 1}, func(r *http.Request) (*http.Response, error) {
 		resp, err := status(307, "Location", "/there")(r)
 		r.Header.Set(idempotency.HeaderKey, "K1")
 		return resp, err
 	})
 
-	ctx := client.WithIntent(context.Background(), "i")
+	ctx := WithIntent(context.Background(), "i")
 	r, _ := http.NewRequestWithContext(ctx, http.MethodPost, "https://api.example.com/", strings.NewReader(pay))
 	r.Header.Set(idempotency.HeaderKey, "K1")
 	resp, err := s.transport.RoundTrip(r)
@@ -237,7 +236,7 @@ func TestTransport_RedirectRejectsStaleKey(t *testing.T) {
 	}
 
 	open1, _ := open(t, s.journal, entry("i", "K2", start)) // another process releases the key and starts again
-	save(t, s.journal, open1, client.EntryReleased)
+	save(t, s.journal, open1, entryReleased)
 	open(t, s.journal, entry("i", "K2", start))
 	r, _ = http.NewRequestWithContext(ctx, http.MethodPost, "https://api.example.com/there", strings.NewReader(pay))
 	r.Header.Set(idempotency.HeaderKey, "K1")
@@ -250,8 +249,8 @@ func TestTransport_RedirectRejectsStaleKey(t *testing.T) {
 
 func TestTransport_RejectsDifferentQueryForIntent(t *testing.T) {
 	t.Parallel()
-	s := newSender(t, client.Config{MaxTries: 1}, broken, broken, broken)
-	ctx := client.WithIntent(t.Context(), "i")
+	s := newSender(t, Config{MaxTries: 1}, broken, broken, broken)
+	ctx := WithIntent(t.Context(), "i")
 	for _, c := range []struct {
 		query string
 		want  retryproof.Code
@@ -286,7 +285,7 @@ func TestTransport_PrefersWaitOnlyWhenInDoubt(t *testing.T) {
 			got = r.Header.Values("Prefer")
 			return status(201)(r)
 		}
-		s := newSender(t, client.Config{TryTimeout: c.tries}, func(r *http.Request) (*http.Response, error) {
+		s := newSender(t, Config{TryTimeout: c.tries}, func(r *http.Request) (*http.Response, error) {
 			if sent := r.Header.Get("Prefer"); sent != c.prefer {
 				t.Errorf("%s: the first send prefers %q, want %q", name, sent, c.prefer)
 			}

@@ -1,4 +1,4 @@
-package client_test
+package client
 
 import (
 	"context"
@@ -12,7 +12,6 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/idempotency"
-	"github.com/retryproof/retryproof/idempotency/client"
 )
 
 // dispositionCase is a response and the expected state of the intent when the response is stored (Marked),
@@ -64,10 +63,10 @@ func outcome(t *testing.T, s *sender) (string, int) {
 	switch {
 	case created:
 		return "released", 0
-	case got.State == client.EntryDone:
-		return "done", got.InDoubt
+	case got.state == entryDone:
+		return "done", got.inDoubt
 	}
-	return "pending", got.InDoubt
+	return "pending", got.inDoubt
 }
 
 func wantOutcome(t *testing.T, name string, s *sender, want string) {
@@ -89,7 +88,7 @@ func TestDisposition_MatchesJavaScriptClient(t *testing.T) {
 	}
 	for _, c := range dispositionCases(t) {
 		for _, length := range []int64{int64(len(c.Body)), -1} {
-			once := client.Config{MaxTries: 1}
+			once := Config{MaxTries: 1}
 			s := newSender(t, once, c.step(length))
 			_, _ = s.post("i", pay)
 			got, inDoubt := outcome(t, s)
@@ -104,7 +103,7 @@ func TestDisposition_MatchesJavaScriptClient(t *testing.T) {
 			_, _ = s.post("i", pay)
 			_, _ = s.post("i", pay)
 			wantOutcome(t, c.Name+" after a lost call", s, c.Doubt)
-			s = newSender(t, client.Config{MaxTries: 2}, broken, c.step(length))
+			s = newSender(t, Config{MaxTries: 2}, broken, c.step(length))
 			_, _ = s.post("i", pay)
 			wantOutcome(t, c.Name+" after a lost send", s, c.Doubt)
 
@@ -112,7 +111,7 @@ func TestDisposition_MatchesJavaScriptClient(t *testing.T) {
 			if c.Strict != "" {
 				strict = c.Strict
 			}
-			s = newSender(t, client.Config{MaxTries: 1, Strict: true}, c.step(length))
+			s = newSender(t, Config{MaxTries: 1, Strict: true}, c.step(length))
 			_, _ = s.post("i", pay)
 			wantOutcome(t, c.Name+" strictly", s, strict)
 			for _, mark := range marks {
@@ -120,7 +119,7 @@ func TestDisposition_MatchesJavaScriptClient(t *testing.T) {
 					continue
 				}
 				for _, strict := range []bool{false, true} {
-					s = newSender(t, client.Config{MaxTries: 1, Strict: strict}, broken, c.step(length, mark...))
+					s = newSender(t, Config{MaxTries: 1, Strict: strict}, broken, c.step(length, mark...))
 					_, _ = s.post("i", pay)
 					_, _ = s.post("i", pay)
 					wantOutcome(t, c.Name+" with "+mark[0], s, c.Marked)
@@ -133,7 +132,7 @@ func TestDisposition_MatchesJavaScriptClient(t *testing.T) {
 func TestDisposition_CaptivePortalKeepsKey(t *testing.T) {
 	t.Parallel()
 	for _, portal := range []step{status(302, "Location", "/login"), respond(200, "text/html", "<h1>Sign in</h1>")} {
-		s := newSender(t, client.Config{MaxTries: 3}, broken, portal, status(201))
+		s := newSender(t, Config{MaxTries: 3}, broken, portal, status(201))
 		if _, err := s.post("i", pay); err != nil || len(s.script.keys) != 2 {
 			t.Errorf("got %v after %d sends, want the page after two", err, len(s.script.keys))
 		}
@@ -146,7 +145,7 @@ func TestDisposition_CaptivePortalKeepsKey(t *testing.T) {
 
 func TestDisposition_NonFinalStateIsRetried(t *testing.T) {
 	t.Parallel()
-	s := newSender(t, client.Config{}, state(200, "PROCESSING"), respond(200, "application/json", `{"id":`), state(200, "SUCCEEDED"))
+	s := newSender(t, Config{}, state(200, "PROCESSING"), respond(200, "application/json", `{"id":`), state(200, "SUCCEEDED"))
 	if code, err := s.post("i", pay); code != 200 || err != nil || len(s.script.keys) != 3 || len(s.pending()) != 0 {
 		t.Errorf("got %d %v after %d sends, want the final response after three", code, err, len(s.script.keys))
 	}
@@ -158,7 +157,7 @@ func TestDisposition_DoesNotConsumeBody(t *testing.T) {
 	t.Parallel()
 	for _, body := range []string{`{"id":"pay_7"}`, `{"id":"` + strings.Repeat("x", 100_000) + `"}`} {
 		for _, length := range []int64{int64(len(body)), -1} {
-			s := newSender(t, client.Config{}, dispositionCase{Status: 201, Type: "application/json", Body: body}.step(length))
+			s := newSender(t, Config{}, dispositionCase{Status: 201, Type: "application/json", Body: body}.step(length))
 			r, _ := http.NewRequest(http.MethodPost, "https://api.example.com/", strings.NewReader(pay))
 			resp, err := s.transport.RoundTrip(r)
 			if err != nil {
@@ -172,13 +171,13 @@ func TestDisposition_DoesNotConsumeBody(t *testing.T) {
 
 	long := `{"state":"PROCESSING","x":"` + strings.Repeat("x", 100_000) + `"}`
 	resp, _ := respond(200, "application/json", long)(nil)
-	if got := client.Classify(resp); got != client.DispositionRetry {
-		t.Errorf("large body: got %d, want %d", got, client.DispositionRetry)
+	if got := classify(resp); got != dispositionRetry {
+		t.Errorf("large body: got %d, want %d", got, dispositionRetry)
 	}
 
 	compressed, _ := respond(200, "application/json", "\x1f\x8b", "Content-Encoding", "gzip")(nil)
-	if got := client.Classify(compressed); got != client.DispositionDone {
-		t.Errorf("compressed body: got %d, want %d", got, client.DispositionDone)
+	if got := classify(compressed); got != dispositionDone {
+		t.Errorf("compressed body: got %d, want %d", got, dispositionDone)
 	}
 }
 
@@ -202,7 +201,7 @@ func TestDisposition_HonorsTrailer(t *testing.T) {
 			}
 			return resp, err
 		}
-		s := newSender(t, client.Config{MaxTries: 2}, broken, streamed)
+		s := newSender(t, Config{MaxTries: 2}, broken, streamed)
 		if code, err := s.post("i", pay); code != c.status || err != nil {
 			t.Errorf("%s: got %d %v", name, code, err)
 		}
@@ -224,8 +223,8 @@ func TestDisposition_JournalErrorCarriesOutcome(t *testing.T) {
 		"stored, in doubt":   {true, status(402, idempotency.HeaderReplayed, "true"), "not done"},
 		"nothing definite":   {false, status(401), "unknown"},
 	} {
-		j := &failingJournal{Journal: client.NewMemoryJournal()}
-		s := newSender(t, client.Config{Journal: j, MaxTries: 1}, broken, func(r *http.Request) (*http.Response, error) {
+		j := &failingJournal{Journal: NewMemoryJournal()}
+		s := newSender(t, Config{Journal: j, MaxTries: 1}, broken, func(r *http.Request) (*http.Response, error) {
 			j.full = true
 			return c.respond(r)
 		})
@@ -233,7 +232,7 @@ func TestDisposition_JournalErrorCarriesOutcome(t *testing.T) {
 			_, _ = s.post("i", pay)
 		}
 		s.script.steps = s.script.steps[len(s.script.steps)-1:]
-		r, _ := http.NewRequestWithContext(client.WithIntent(context.Background(), "i"), http.MethodPost,
+		r, _ := http.NewRequestWithContext(WithIntent(context.Background(), "i"), http.MethodPost,
 			"https://user:secret@api.example.com/payments?token=secret", strings.NewReader(pay))
 		r.Header.Set("Content-Type", "application/json")
 		resp, err := s.transport.RoundTrip(r)
@@ -265,15 +264,15 @@ func FuzzDisposition_SuccessBody(f *testing.F) {
 
 	f.Fuzz(func(t *testing.T, body string) {
 		resp, _ := respond(200, "application/json", body)(nil)
-		got := client.Classify(resp)
+		got := classify(resp)
 		if text, err := io.ReadAll(resp.Body); string(text) != body || err != nil {
 			t.Errorf("got %q %v, want the body as it was", text, err)
 		}
 		var members map[string]any
-		if got == client.DispositionDeclined && (json.Unmarshal([]byte(strings.TrimPrefix(body, "\ufeff")), &members) != nil || members["state"] == nil) {
+		if got == dispositionDeclined && (json.Unmarshal([]byte(strings.TrimPrefix(body, "\ufeff")), &members) != nil || members["state"] == nil) {
 			t.Errorf("declined by %q", body)
 		}
-		if errors.Is(json.Unmarshal([]byte(body), &members), nil) && members["state"] == "PROCESSING" && got == client.DispositionDone {
+		if errors.Is(json.Unmarshal([]byte(body), &members), nil) && members["state"] == "PROCESSING" && got == dispositionDone {
 			t.Errorf("done by %q", body)
 		}
 	})

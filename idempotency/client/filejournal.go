@@ -57,37 +57,23 @@ func journalError(err error) error {
 	return fmt.Errorf("client: journal: %w", err)
 }
 
-// Open implements Journal.
-func (j *fileJournal) Open(ctx context.Context, e Entry) (Entry, bool, error) {
-	return j.change(ctx, e.Intent, e.opened)
-}
-
-// Save implements Journal.
-func (j *fileJournal) Save(ctx context.Context, e Entry) (Entry, bool, error) {
-	return j.change(ctx, e.Intent, e.saved)
-}
-
-// change applies next to the entry of an intent and makes the result durable.
-func (j *fileJournal) change(
-	ctx context.Context, intent string, next func(Entry) (Entry, bool),
-) (e Entry, changed bool, err error) {
-	err = j.locked(ctx, fileName(intent), func() error {
-		have, err := readEntry(j.path(intent))
+// Update implements Journal.
+func (j *fileJournal) Update(ctx context.Context, intent string, change func(Entry) Entry) error {
+	return journalError(j.locked(ctx, fileName(intent), func() error {
+		stored, err := readEntry(j.path(intent))
 		if err != nil {
 			return err
 		}
-		switch e, changed = next(have); {
-		case !changed:
+
+		switch e := change(stored); e {
+		case stored:
 			return durable.SyncDir(j.dir) // the previous writer may have crashed before syncing
-		case disposable(e):
+		case Entry{}:
 			return j.remove(j.path(intent))
+		default:
+			return j.write(e)
 		}
-		return j.write(e)
-	})
-	if err != nil {
-		return Entry{}, false, journalError(err)
-	}
-	return e, changed, nil
+	}))
 }
 
 // Pending implements Journal. It returns the readable entries together with an error that names
@@ -107,7 +93,7 @@ func (j *fileJournal) Prune(ctx context.Context, before time.Time) (int, error) 
 		}
 		lockedErr := j.locked(ctx, fileName(e.Intent), func() error {
 			now, err := readEntry(j.path(e.Intent))
-			if err != nil || now.Attempt == 0 || !prunable(now, before) { // changed since the scan
+			if err != nil || now.attempt == 0 || !prunable(now, before) { // changed since the scan
 				return err
 			}
 			n++
@@ -205,7 +191,7 @@ func (j *fileJournal) all(ctx context.Context) ([]Entry, error) {
 		}
 		if e, err := readEntry(filepath.Join(j.dir, f.Name())); err != nil {
 			errs = append(errs, err)
-		} else if e.Attempt > 0 { // zero if the file was deleted during the scan
+		} else if e.attempt > 0 { // zero if the file was deleted during the scan
 			out = append(out, e)
 		}
 	}
@@ -224,9 +210,8 @@ func readEntry(path string) (Entry, error) {
 	}
 
 	var e Entry
-	err = json.Unmarshal(text, (*plainEntry)(&e))
 	switch {
-	case err != nil || !e.valid():
+	case e.UnmarshalBinary(text) != nil:
 		return Entry{}, fmt.Errorf("%s is corrupt; check whether its request took effect before deleting it", path)
 	case fileName(e.Intent)+entrySuffix != filepath.Base(path):
 		return Entry{}, fmt.Errorf("%s contains an intent that does not match the file name", path)
@@ -242,7 +227,7 @@ func (j *fileJournal) write(e Entry) error {
 	if err != nil {
 		return err
 	}
-	if err = errors.Join(json.NewEncoder(f).Encode(plainEntry(e)), f.Sync(), f.Close()); err == nil {
+	if err = errors.Join(json.NewEncoder(f).Encode(e.fields()), f.Sync(), f.Close()); err == nil {
 		err = os.Rename(temp, j.path(e.Intent))
 	}
 	if err != nil {

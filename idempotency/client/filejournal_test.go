@@ -1,4 +1,4 @@
-package client_test
+package client
 
 import (
 	"bytes"
@@ -14,7 +14,6 @@ import (
 	"testing"
 
 	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/idempotency/client"
 )
 
 func TestEntry_RedactsKey(t *testing.T) {
@@ -22,7 +21,7 @@ func TestEntry_RedactsKey(t *testing.T) {
 	e := entry("i", "SECRET-KEY", start)
 	var shown bytes.Buffer
 	for _, handler := range []slog.Handler{slog.NewJSONHandler(&shown, nil), slog.NewTextHandler(&shown, nil)} {
-		slog.New(handler).Info("pending", "entry", e, "pointer", &e, "list", []client.Entry{e})
+		slog.New(handler).Info("pending", "entry", e, "pointer", &e, "list", []Entry{e})
 	}
 
 	text, err := json.Marshal(map[string]any{"entry": e, "pointer": &e})
@@ -31,11 +30,11 @@ func TestEntry_RedactsKey(t *testing.T) {
 	}
 
 	_, _ = shown.Write(text)
-	_, _ = fmt.Fprintf(&shown, "%v %+v %#v %s", e, &e, []client.Entry{e}, e)
+	_, _ = fmt.Fprintf(&shown, "%v %+v %#v %s", e, &e, []Entry{e}, e)
 	if strings.Contains(shown.String(), "SECRET") || !strings.Contains(shown.String(), e.Key.String()) {
 		t.Errorf("got %s, want the key's digest only", shown.String())
 	}
-	if err := json.Unmarshal(text, &map[string]client.Entry{}); retryproof.CodeOf(err) != retryproof.CodeInvalid {
+	if err := json.Unmarshal(text, &map[string]Entry{}); retryproof.CodeOf(err) != retryproof.CodeInvalid {
 		t.Errorf("got %v, want its JSON rejected: it does not hold the key", err)
 	}
 }
@@ -66,11 +65,11 @@ func TestFileJournal_RejectsInvalidEntry(t *testing.T) {
 		if err := os.WriteFile(path, bytes.ReplaceAll(text, []byte(edit[0]), []byte(edit[1])), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		s := newSender(t, client.Config{Journal: j}, status(201))
+		s := newSender(t, Config{Journal: j}, status(201))
 		if _, err := s.post("i", pay); err == nil || len(s.script.keys) != 0 || strings.Contains(err.Error(), "Evil") {
 			t.Errorf("%s: got %v after %d sends, want an error and nothing sent", name, err, len(s.script.keys))
 		}
-		if current, saved, err := j.Save(context.Background(), e); saved || err == nil {
+		if current, saved, err := saveEntry(context.Background(), j, e); saved || err == nil {
 			t.Errorf("%s: Save: got %+v %v %v, want an error", name, current, saved, err)
 		}
 		if list, err := j.Pending(context.Background()); len(list) != 0 || err == nil {
@@ -80,16 +79,16 @@ func TestFileJournal_RejectsInvalidEntry(t *testing.T) {
 }
 
 // unchecked is a custom journal that returns an invalid key.
-type unchecked struct{ client.Journal }
+type unchecked struct{ Journal }
 
-func (*unchecked) Open(_ context.Context, e client.Entry) (client.Entry, bool, error) {
-	e.Key = "a\nX-Evil: 1"
-	return e, false, nil
+func (*unchecked) Update(_ context.Context, intent string, change func(Entry) Entry) error {
+	change(Entry{Intent: intent, Key: "a\nX-Evil: 1", state: entryOpen, attempt: 1, revision: 1})
+	return nil
 }
 
 func TestTransport_RejectsInvalidKeyFromJournal(t *testing.T) {
 	t.Parallel()
-	s := newSender(t, client.Config{Journal: new(unchecked)}, status(201))
+	s := newSender(t, Config{Journal: new(unchecked)}, status(201))
 	if _, err := s.post("i", pay); retryproof.OutcomeOf(err) != retryproof.NotDone || len(s.script.keys) != 0 {
 		t.Errorf("got %v after %d sends, want none", err, len(s.script.keys))
 	}
@@ -143,7 +142,7 @@ func TestFileJournal_OverwritesTemporaryFile(t *testing.T) {
 // BenchmarkFileJournal measures the cost of journaling a key before its first
 // send: one file sync and one directory sync.
 func BenchmarkFileJournal(b *testing.B) {
-	j, err := client.OpenFileJournal(b.TempDir())
+	j, err := OpenFileJournal(b.TempDir())
 	if err != nil {
 		b.Fatal(err)
 	}
@@ -151,7 +150,7 @@ func BenchmarkFileJournal(b *testing.B) {
 	n := 0
 	for b.Loop() {
 		n++
-		if _, created, err := j.Open(b.Context(), entry(fmt.Sprint("intent-", n), "K1", start)); err != nil ||
+		if _, created, err := openEntry(b.Context(), j, entry(fmt.Sprint("intent-", n), "K1", start)); err != nil ||
 			!created {
 			b.Fatal(created, err)
 		}

@@ -1,6 +1,6 @@
 //go:build unix && !aix && !solaris
 
-package client_test
+package client
 
 import (
 	"context"
@@ -41,7 +41,7 @@ func TestFileJournal_LockWaitEndsWithContext(t *testing.T) {
 	var wg sync.WaitGroup
 	for range 3 { // one waits for the other process, two for the first
 		wg.Go(func() {
-			if e, created, err := j.Open(ctx, entry("i", "K2", start)); err == nil {
+			if e, created, err := openEntry(ctx, j, entry("i", "K2", start)); err == nil {
 				t.Errorf("got %v %v, want the context's error", e, created)
 			}
 		})

@@ -1,4 +1,4 @@
-package client_test
+package client
 
 import (
 	"context"
@@ -15,7 +15,6 @@ import (
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/clock/clocktest"
 	"github.com/retryproof/retryproof/idempotency"
-	"github.com/retryproof/retryproof/idempotency/client"
 )
 
 // script is a base transport that returns scripted responses and records the requests.
@@ -91,15 +90,15 @@ type sender struct {
 	t         *testing.T
 	clock     *clocktest.Clock
 	script    *script
-	journal   client.Journal
-	transport *client.Transport
+	journal   Journal
+	transport *Transport
 }
 
-func newSender(t *testing.T, c client.Config, steps ...step) *sender {
+func newSender(t *testing.T, c Config, steps ...step) *sender {
 	t.Helper()
 	s := &sender{t: t, clock: clocktest.New(start), script: &script{steps: steps}}
 	if c.Journal == nil {
-		c.Journal = client.NewMemoryJournal()
+		c.Journal = NewMemoryJournal()
 	}
 
 	s.journal = c.Journal
@@ -109,7 +108,7 @@ func newSender(t *testing.T, c client.Config, steps ...step) *sender {
 	}
 
 	var err error
-	if s.transport, err = client.NewTransport(c); err != nil {
+	if s.transport, err = NewTransport(c); err != nil {
 		t.Fatal(err)
 	}
 	return s
@@ -120,7 +119,7 @@ func (s *sender) post(intent, body string) (int, error) {
 	s.t.Helper()
 	ctx := context.Background()
 	if intent != "" {
-		ctx = client.WithIntent(ctx, intent)
+		ctx = WithIntent(ctx, intent)
 	}
 
 	r, err := http.NewRequestWithContext(ctx, http.MethodPost, "https://user:secret@api.example.com/payments?token=secret", strings.NewReader(body))
@@ -142,7 +141,7 @@ func (s *sender) post(intent, body string) (int, error) {
 	return resp.StatusCode, resp.Body.Close()
 }
 
-func (s *sender) pending() []client.Entry {
+func (s *sender) pending() []Entry {
 	s.t.Helper()
 	list, err := s.transport.Pending(context.Background())
 	if err != nil {
@@ -163,3 +162,5 @@ func bodyOf(t testing.TB, resp *http.Response) string {
 	}
 	return string(text)
 }
+
+func classify(resp *http.Response) disposition { return dispositionOf(resp, readProblem(resp), false) }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -14,69 +15,105 @@ import (
 	"github.com/retryproof/retryproof"
 )
 
-// EntryState is the state of an intent in a [Journal].
-type EntryState string
+// entryState is the state of an intent in a [Journal].
+type entryState string
 
 const (
-	// EntryOpen means that there is no final response yet. Retries use the same key.
-	EntryOpen EntryState = "open"
+	// entryOpen means that there is no final response yet. Retries use the same key.
+	entryOpen entryState = "open"
 
-	// EntryDone means that the request succeeded. The key is kept, so an application that crashed
+	// entryDone means that the request succeeded. The key is kept, so an application that crashed
 	// before recording the success gets a replay when it sends the intent again.
-	EntryDone EntryState = "done"
+	entryDone entryState = "done"
 
-	// EntryReleased means that the request had no effect. The next use of the intent gets a new key.
-	EntryReleased EntryState = "released"
+	// entryReleased means that the request had no effect. The next use of the intent gets a new key.
+	entryReleased entryState = "released"
 )
 
 // Entry is the journal record of one intent.
 //
 // Packages fmt, slog and encoding/json print only a digest of the key, so a custom [Journal] must
-// store the fields individually.
+// store the result of [Entry.MarshalBinary].
 type Entry struct {
 	// Intent is the name given to [WithIntent], or "key:" and a digest if there was none.
-	Intent string `json:"intent"`
-
-	// Attempt numbers the keys of the intent, starting at 1.
-	Attempt int `json:"attempt"`
+	Intent string
 
 	// Key is the idempotency key of every send.
-	Key retryproof.Key `json:"key"`
-
-	// Fingerprint is a hash of the request's method, URL and body.
-	Fingerprint retryproof.Fingerprint `json:"fingerprint"`
+	Key retryproof.Key
 
 	// Method and URL help to identify and resume the request. URL omits the user info and query,
 	// which may contain secrets.
-	Method string `json:"method"`
-	URL    string `json:"url"`
-
-	State EntryState `json:"state"`
-
-	// InDoubt counts the calls that are in flight or have an unknown outcome. At zero, the request
-	// may be corrected under the same key, and a rejection releases the key.
-	InDoubt int `json:"in_doubt"`
-
-	// Revision starts at 1 and increases with each change. Journal.Save compares it.
-	Revision int `json:"revision"`
+	Method string
+	URL    string
 
 	// CreatedAt is when the key was generated. UpdatedAt is the time of the last change.
-	CreatedAt time.Time `json:"created_at"`
-	UpdatedAt time.Time `json:"updated_at"`
+	CreatedAt time.Time
+	UpdatedAt time.Time
+
+	state       entryState
+	fingerprint retryproof.Fingerprint // of the method, URL and body
+	attempt     int                    // numbers the keys of the intent, from 1
+	revision    int                    // numbers the changes of this attempt, from 1
+
+	// inDoubt counts the calls that are in flight or have an unknown outcome. At zero, the request
+	// may be corrected under the same key, and a rejection releases the key.
+	inDoubt int
 }
 
-// plainEntry is an Entry without the redacting methods. Its JSON contains the key.
-type plainEntry Entry
+// Pending reports whether the intent has no final response yet.
+func (e Entry) Pending() bool { return e.state == entryOpen }
+
+// fields maps the names in the encoding to the fields of e.
+func (e *Entry) fields() map[string]any {
+	return map[string]any{
+		"intent":      &e.Intent,
+		"key":         &e.Key,
+		"method":      &e.Method,
+		"url":         &e.URL,
+		"created_at":  &e.CreatedAt,
+		"updated_at":  &e.UpdatedAt,
+		"state":       &e.state,
+		"fingerprint": &e.fingerprint,
+		"attempt":     &e.attempt,
+		"revision":    &e.revision,
+		"in_doubt":    &e.inDoubt,
+	}
+}
+
+// MarshalBinary encodes the whole entry, including its key.
+func (e Entry) MarshalBinary() ([]byte, error) { return json.Marshal(e.fields()) }
+
+// errCorruptEntry does not quote the data, which may contain a key.
+var errCorruptEntry = errors.New("client: the journal entry is corrupt")
+
+// UnmarshalBinary decodes and validates the result of [Entry.MarshalBinary].
+func (e *Entry) UnmarshalBinary(data []byte) error {
+	var members map[string]json.RawMessage
+	if json.Unmarshal(data, &members) != nil {
+		return errCorruptEntry
+	}
+
+	for name, field := range e.fields() {
+		if json.Unmarshal(members[name], field) != nil {
+			return errCorruptEntry
+		}
+	}
+	if !e.valid() {
+		return errCorruptEntry
+	}
+	return nil
+}
 
 // Format prints the entry like %+v for every verb, so that no verb reveals the key.
 func (e Entry) Format(s fmt.State, _ rune) {
+	type plainEntry Entry // without this method
 	_, _ = fmt.Fprintf(s, "%+v", plainEntry(e))
 }
 
 // MarshalJSON encodes the entry for logs, with a digest in place of the key.
 func (e Entry) MarshalJSON() ([]byte, error) {
 	e.Key = retryproof.Key(e.Key.String())
-	return json.Marshal(plainEntry(e))
+	return e.MarshalBinary()
 }
 
 // UnmarshalJSON always fails, because [Entry.MarshalJSON] omits the key.
@@ -85,108 +122,104 @@ func (e *Entry) UnmarshalJSON([]byte) error {
 		Outcome: retryproof.NotDone,
 		Code:    retryproof.CodeInvalid,
 		Message: "client: an Entry cannot be restored from JSON, which omits the key",
-		Hint:    "store its fields individually",
+		Hint:    "use MarshalBinary and UnmarshalBinary",
 	}
 }
 
 // valid detects a corrupt or forged entry, whose key would otherwise be sent as a header.
 func (e Entry) valid() bool {
 	_, err := retryproof.ParseKey(string(e.Key))
-	known := e.State == EntryOpen || e.State == EntryDone || e.State == EntryReleased
-	return err == nil && known && e.Attempt >= 1 && e.Revision >= 1 && e.InDoubt >= 0
+	known := e.state == entryOpen || e.state == entryDone || e.state == entryReleased
+	return err == nil && known && e.attempt >= 1 && e.revision >= 1 && e.inDoubt >= 0
 }
 
 // Journal stores the key of each intent before its first send.
 //
 // Implementations must be safe for concurrent use by all goroutines and processes that share them.
-// Calls for one intent can finish in any order, and a stale update must not replace a newer one.
 type Journal interface {
-	// Open returns the existing entry for e.Intent, unless there is none or it was released. In
-	// that case it durably stores e with the next attempt number and revision 1, and reports true.
-	// Concurrent callers all get the same key, and only one gets true.
-	Open(ctx context.Context, e Entry) (entry Entry, created bool, err error)
+	// Update atomically replaces the entry of an intent with the result of change, and returns once
+	// that is durable, even if it is unchanged. The zero Entry stands for no entry, both as the
+	// argument and as the result. Update may call change more than once.
+	Update(ctx context.Context, intent string, change func(Entry) Entry) error
 
-	// Save is a compare-and-set. It durably stores e with the next revision if the stored entry has
-	// the same key, attempt and revision. It never changes EntryDone to another state. It returns
-	// the current entry (zero if there is none) and whether e was saved.
-	Save(ctx context.Context, e Entry) (current Entry, saved bool, err error)
-
-	// Pending lists the open entries, ordered by CreatedAt and then Intent.
+	// Pending lists the pending entries, ordered by CreatedAt and then Intent.
 	Pending(ctx context.Context) ([]Entry, error)
 
-	// Prune deletes entries that were completed or released before the given time, and returns
-	// their number. A pruned intent gets a new key on its next use, so prune only intents that the
+	// Prune deletes entries that are not pending and were last updated before the given time. It
+	// returns their number. A pruned intent gets a new key on its next use, so prune only intents that the
 	// application can no longer retry.
 	Prune(ctx context.Context, before time.Time) (int, error)
 }
 
 // NewMemoryJournal returns a Journal whose entries are lost when the process exits.
-func NewMemoryJournal() Journal { return new(memoryJournal) }
+func NewMemoryJournal() Journal { return &memoryJournal{entries: map[string]Entry{}} }
 
 type memoryJournal struct {
 	mu      sync.Mutex
 	entries map[string]Entry // the latest entry of each intent
 }
 
-// Open implements Journal.
-func (m *memoryJournal) Open(_ context.Context, e Entry) (Entry, bool, error) {
-	return m.change(e.Intent, e.opened)
-}
-
-// Save implements Journal.
-func (m *memoryJournal) Save(_ context.Context, e Entry) (Entry, bool, error) {
-	return m.change(e.Intent, e.saved)
-}
-
-func (m *memoryJournal) change(intent string, next func(Entry) (Entry, bool)) (Entry, bool, error) {
+// Update implements Journal.
+func (m *memoryJournal) Update(_ context.Context, intent string, change func(Entry) Entry) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.entries == nil {
-		m.entries = map[string]Entry{}
-	}
 
-	e, changed := next(m.entries[intent])
-	if changed && disposable(e) {
+	if e := change(m.entries[intent]); e == (Entry{}) {
 		delete(m.entries, intent)
-	} else if changed {
+	} else {
 		m.entries[intent] = e
 	}
-	return e, changed, nil
+	return nil
 }
 
-// opened applies Journal.Open(e) to the stored entry, which is zero if there is none.
-func (e Entry) opened(have Entry) (current Entry, changed bool) {
-	if have.Attempt > 0 && have.State != EntryReleased {
-		return have, false
-	}
-	e.Attempt, e.Revision = have.Attempt+1, 1
-	return e, true
+// openEntry returns the entry of e.Intent. If there is none or its key was released, it stores e as
+// the next attempt. Concurrent callers all get the same key, and only one creates it.
+func openEntry(ctx context.Context, j Journal, e Entry) (current Entry, created bool, err error) {
+	err = j.Update(ctx, e.Intent, func(stored Entry) Entry {
+		current, created = stored, stored.attempt == 0 || stored.state == entryReleased
+		if created {
+			current = e
+			current.attempt, current.revision = stored.attempt+1, 1
+		}
+		return current
+	})
+	return current, created && err == nil, err
 }
 
-// saved applies Journal.Save(e) to the stored entry.
-func (e Entry) saved(have Entry) (current Entry, changed bool) {
-	same := have.Attempt > 0 && have.Key == e.Key && have.Attempt == e.Attempt && have.Revision == e.Revision
-	if !same || have.State == EntryDone && e.State != EntryDone {
-		return have, false
-	}
-	e.Revision++
-	return e, true
+// saveEntry is a compare-and-set, because calls for one intent can finish in any order. It stores e
+// only if the entry has not changed since e was read, and never undoes a success.
+func saveEntry(ctx context.Context, j Journal, e Entry) (current Entry, saved bool, err error) {
+	err = j.Update(ctx, e.Intent, func(stored Entry) Entry {
+		unchanged := stored.Key == e.Key && stored.attempt == e.attempt && stored.revision == e.revision
+		current, saved = stored, unchanged && (stored.state != entryDone || e.state == entryDone)
+		if !saved {
+			return stored
+		}
+
+		current = e
+		current.revision++
+		if disposable(current) {
+			return Entry{}
+		}
+		return current
+	})
+	return current, saved && err == nil, err
 }
 
 // disposable reports whether e can be deleted immediately. The name of an anonymous intent is derived
 // from its key, so it cannot be used again with a different key.
-func disposable(e Entry) bool { return e.State != EntryOpen && isAnonymous(e.Intent) }
+func disposable(e Entry) bool { return !e.Pending() && isAnonymous(e.Intent) }
 
 // Pending implements Journal.
 func (m *memoryJournal) Pending(context.Context) ([]Entry, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return pending(slices.Collect(maps.Values(m.entries))), nil // order: pending sorts
+	return pending(slices.Collect(maps.Values(m.entries))), nil
 }
 
 // pending filters and sorts entries for Journal.Pending.
 func pending(all []Entry) []Entry {
-	open := slices.DeleteFunc(all, func(e Entry) bool { return e.State != EntryOpen })
+	open := slices.DeleteFunc(all, func(e Entry) bool { return !e.Pending() })
 	slices.SortFunc(open, func(a, b Entry) int {
 		return cmp.Or(a.CreatedAt.Compare(b.CreatedAt), cmp.Compare(a.Intent, b.Intent))
 	})
@@ -203,7 +236,7 @@ func (m *memoryJournal) Prune(_ context.Context, before time.Time) (int, error) 
 }
 
 func prunable(e Entry, before time.Time) bool {
-	return e.State != EntryOpen && e.UpdatedAt.Before(before)
+	return !e.Pending() && e.UpdatedAt.Before(before)
 }
 
 // anonymousPrefix starts the generated name of a request that was sent without an intent.

@@ -1,4 +1,4 @@
-package client_test
+package client
 
 import (
 	"context"
@@ -11,14 +11,13 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/idempotency/client"
 )
 
 // journals runs a test on every journal.
-func journals(t *testing.T, test func(t *testing.T, j client.Journal)) {
+func journals(t *testing.T, test func(t *testing.T, j Journal)) {
 	t.Run("memory", func(t *testing.T) {
 		t.Parallel()
-		test(t, client.NewMemoryJournal())
+		test(t, NewMemoryJournal())
 	})
 
 	t.Run("file", func(t *testing.T) {
@@ -27,23 +26,23 @@ func journals(t *testing.T, test func(t *testing.T, j client.Journal)) {
 	})
 }
 
-func openJournal(t *testing.T, dir string) client.Journal {
+func openJournal(t *testing.T, dir string) Journal {
 	t.Helper()
-	j, err := client.OpenFileJournal(dir)
+	j, err := OpenFileJournal(dir)
 	if err != nil {
 		t.Fatal(err)
 	}
 	return j
 }
 
-func entry(intent, key string, at time.Time) client.Entry {
-	return client.Entry{Intent: intent, Key: retryproof.Key(key), Fingerprint: retryproof.FingerprintOf(retryproof.Text("x", intent)),
-		State: client.EntryOpen, CreatedAt: at, UpdatedAt: at}
+func entry(intent, key string, at time.Time) Entry {
+	return Entry{Intent: intent, Key: retryproof.Key(key), fingerprint: retryproof.FingerprintOf(retryproof.Text("x", intent)),
+		state: entryOpen, CreatedAt: at, UpdatedAt: at}
 }
 
-func open(t *testing.T, j client.Journal, e client.Entry) (client.Entry, bool) {
+func open(t *testing.T, j Journal, e Entry) (Entry, bool) {
 	t.Helper()
-	got, created, err := j.Open(context.Background(), e)
+	got, created, err := openEntry(context.Background(), j, e)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -51,10 +50,10 @@ func open(t *testing.T, j client.Journal, e client.Entry) (client.Entry, bool) {
 }
 
 // save stores e with a new state and returns the current entry.
-func save(t *testing.T, j client.Journal, e client.Entry, state client.EntryState) (client.Entry, bool) {
+func save(t *testing.T, j Journal, e Entry, state entryState) (Entry, bool) {
 	t.Helper()
-	e.State = state
-	current, saved, err := j.Save(context.Background(), e)
+	e.state = state
+	current, saved, err := saveEntry(context.Background(), j, e)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -63,20 +62,20 @@ func save(t *testing.T, j client.Journal, e client.Entry, state client.EntryStat
 
 func TestJournal_KeepsKeyUntilReleased(t *testing.T) {
 	t.Parallel()
-	journals(t, func(t *testing.T, j client.Journal) {
+	journals(t, func(t *testing.T, j Journal) {
 		e1, created := open(t, j, entry("i", "K1", start))
-		if !created || e1.Attempt != 1 {
+		if !created || e1.attempt != 1 {
 			t.Errorf("got %+v %v, want attempt 1, made", e1, created)
 		}
 		if got, created := open(t, j, entry("i", "K2", start)); created || got.Key != "K1" || got != e1 {
 			t.Errorf("got %+v %v, want K1's entry as it was", got, created)
 		}
-		save(t, j, e1, client.EntryReleased)
+		save(t, j, e1, entryReleased)
 		e2, created := open(t, j, entry("i", "K2", start))
-		if !created || e2.Attempt != 2 || e2.Key != "K2" {
+		if !created || e2.attempt != 2 || e2.Key != "K2" {
 			t.Errorf("got %+v %v, want K2 as attempt 2", e2, created)
 		}
-		if current, saved := save(t, j, e1, client.EntryOpen); saved || current != e2 { // a stale writer
+		if current, saved := save(t, j, e1, entryOpen); saved || current != e2 { // a stale writer
 			t.Errorf("got %+v %v, want K2's entry untouched", current, saved)
 		}
 		if got, _ := open(t, j, entry("i", "K3", start)); got != e2 {
@@ -87,14 +86,14 @@ func TestJournal_KeepsKeyUntilReleased(t *testing.T) {
 
 func TestJournal_StaleSaveChangesNothing(t *testing.T) {
 	t.Parallel()
-	journals(t, func(t *testing.T, j client.Journal) {
+	journals(t, func(t *testing.T, j Journal) {
 		read, _ := open(t, j, entry("i", "K1", start))
-		done, saved := save(t, j, read, client.EntryDone)
-		if !saved || done.Revision != read.Revision+1 {
+		done, saved := save(t, j, read, entryDone)
+		if !saved || done.revision != read.revision+1 {
 			t.Fatalf("got %+v %v, want it saved as the next revision", done, saved)
 		}
-		for _, late := range []client.Entry{read, done} { // even the current revision cannot undo EntryDone
-			if current, saved := save(t, j, late, client.EntryReleased); saved || current != done {
+		for _, late := range []Entry{read, done} { // even the current revision cannot undo entryDone
+			if current, saved := save(t, j, late, entryReleased); saved || current != done {
 				t.Errorf("got %+v %v, want done untouched", current, saved)
 			}
 		}
@@ -104,11 +103,11 @@ func TestJournal_StaleSaveChangesNothing(t *testing.T) {
 		if n, err := j.Prune(context.Background(), start.Add(time.Second)); n != 1 || err != nil {
 			t.Fatalf("Prune: got %d %v", n, err)
 		}
-		if current, saved := save(t, j, done, client.EntryDone); saved || current != (client.Entry{}) {
+		if current, saved := save(t, j, done, entryDone); saved || current != (Entry{}) {
 			t.Errorf("got %+v %v, want nothing: it was pruned", current, saved)
 		}
 		e2, _ := open(t, j, entry("i", "K2", start)) // attempt 1, revision 1 again
-		if current, saved := save(t, j, read, client.EntryDone); saved || current != e2 {
+		if current, saved := save(t, j, read, entryDone); saved || current != e2 {
 			t.Errorf("got %+v %v, want K2's entry untouched", current, saved)
 		}
 	})
@@ -118,10 +117,10 @@ func TestJournal_StaleSaveChangesNothing(t *testing.T) {
 func TestJournal_PruneKeepsLiveKey(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	shared := client.NewMemoryJournal()
-	for name, journal := range map[string]func() client.Journal{
-		"memory": func() client.Journal { return shared },
-		"file":   func() client.Journal { return openJournal(t, dir) }, // as another process would
+	shared := NewMemoryJournal()
+	for name, journal := range map[string]func() Journal{
+		"memory": func() Journal { return shared },
+		"file":   func() Journal { return openJournal(t, dir) }, // as another process would
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -130,15 +129,15 @@ func TestJournal_PruneKeepsLiveKey(t *testing.T) {
 				intent := "i" + strconv.Itoa(i)
 				old, _ := open(t, a, entry(intent, "K1", start))
 				slow := old
-				save(t, a, old, client.EntryReleased)
-				var got client.Entry
+				save(t, a, old, entryReleased)
+				var got Entry
 				var wg sync.WaitGroup
 				wg.Go(func() {
 					if _, err := a.Prune(context.Background(), start.Add(time.Second)); err != nil {
 						t.Error(err)
 					}
 				})
-				wg.Go(func() { save(t, a, slow, client.EntryReleased) })
+				wg.Go(func() { save(t, a, slow, entryReleased) })
 				wg.Go(func() { got, _ = open(t, b, entry(intent, "K2", start.Add(time.Minute))) })
 				wg.Wait()
 				if again, created := open(t, b, entry(intent, "K3", start.Add(time.Minute))); created ||
@@ -152,14 +151,14 @@ func TestJournal_PruneKeepsLiveKey(t *testing.T) {
 
 func TestJournal_PendingIsOldestFirst(t *testing.T) {
 	t.Parallel()
-	journals(t, func(t *testing.T, j client.Journal) {
+	journals(t, func(t *testing.T, j Journal) {
 		for i, name := range []string{"c", "b", "a", "done", "gone"} {
 			e, _ := open(t, j, entry(name, "K"+name, start.Add(-time.Duration(i)*time.Second)))
 			switch name {
 			case "done":
-				save(t, j, e, client.EntryDone)
+				save(t, j, e, entryDone)
 			case "gone":
-				save(t, j, e, client.EntryReleased)
+				save(t, j, e, entryReleased)
 			}
 		}
 		list, err := j.Pending(context.Background())
@@ -181,10 +180,10 @@ func TestJournal_PendingIsOldestFirst(t *testing.T) {
 func TestJournal_ConcurrentOpenReturnsOneKey(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	shared := client.NewMemoryJournal()
-	for name, journal := range map[string]func() client.Journal{
-		"memory": func() client.Journal { return shared },
-		"file":   func() client.Journal { return openJournal(t, dir) }, // as another process would
+	shared := NewMemoryJournal()
+	for name, journal := range map[string]func() Journal{
+		"memory": func() Journal { return shared },
+		"file":   func() Journal { return openJournal(t, dir) }, // as another process would
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -193,7 +192,7 @@ func TestJournal_ConcurrentOpenReturnsOneKey(t *testing.T) {
 			var wg sync.WaitGroup
 			for i := range 16 {
 				wg.Go(func() {
-					e, created, err := journal().Open(context.Background(), entry("i", "K"+strings.Repeat("x", i), start))
+					e, created, err := openEntry(context.Background(), journal(), entry("i", "K"+strings.Repeat("x", i), start))
 					if err != nil {
 						t.Error(err)
 					}
@@ -218,7 +217,7 @@ func TestFileJournal_FilesArePrivate(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "journal")
 	j := openJournal(t, dir)
 	e, _ := open(t, j, entry("order-42-pay", "K1", start))
-	save(t, j, e, client.EntryDone)
+	save(t, j, e, entryDone)
 	if info, err := os.Stat(dir); err != nil || info.Mode().Perm() != 0o700 {
 		t.Errorf("directory: got %v %v, want 0700", info.Mode(), err)
 	}
@@ -247,7 +246,7 @@ func TestFileJournal_CorruptEntryIsError(t *testing.T) {
 	if err := os.WriteFile(path, []byte(`{"key":"K1"`), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if e, created, err := j.Open(context.Background(), entry("i", "K3", start)); err == nil ||
+	if e, created, err := openEntry(context.Background(), j, entry("i", "K3", start)); err == nil ||
 		strings.Contains(err.Error(), "K1") {
 		t.Errorf("got %v %v %v, want an error without the key", e, created, err)
 	}

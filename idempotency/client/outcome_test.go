@@ -1,4 +1,4 @@
-package client_test
+package client
 
 import (
 	"context"
@@ -13,7 +13,6 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/idempotency"
-	"github.com/retryproof/retryproof/idempotency/client"
 )
 
 // afterOtherCall returns a step that completes another call of the same intent before it responds.
@@ -29,26 +28,26 @@ func TestTransport_ConcurrentCallsKeepFinalOutcome(t *testing.T) {
 	declined := status(402, idempotency.HeaderReplayed, "true")
 	for name, c := range map[string]struct {
 		inner, outer step // the call that ends first, and the one around it
-		state        client.EntryState
+		state        entryState
 		inDoubt      int
 	}{
-		"done, then 404":                 {status(201), status(404), client.EntryDone, 0},
-		"done, then 402":                 {status(201), declined, client.EntryDone, 0},
-		"done, then 401":                 {status(201), status(401), client.EntryDone, 0},
-		"done, then lost":                {status(201), broken, client.EntryDone, 0},
-		"404, then done":                 {status(404), status(201), client.EntryDone, 0},
-		"lost, then 404":                 {broken, status(404), client.EntryOpen, 1},
-		"404, then lost":                 {status(404), broken, client.EntryOpen, 1},
-		"500, then 401":                  {status(500), status(401), client.EntryOpen, 1},
-		"401, then 401":                  {status(401), status(401), client.EntryOpen, 0},
-		"404, then 404":                  {status(404), status(404), client.EntryReleased, 0},
-		"lost, then an unstored decline": {broken, status(402), client.EntryOpen, 1},
-		"lost, then a stored decline":    {broken, declined, client.EntryReleased, 0},
-		"a stored decline, then lost":    {declined, broken, client.EntryReleased, 0},
+		"done, then 404":                 {status(201), status(404), entryDone, 0},
+		"done, then 402":                 {status(201), declined, entryDone, 0},
+		"done, then 401":                 {status(201), status(401), entryDone, 0},
+		"done, then lost":                {status(201), broken, entryDone, 0},
+		"404, then done":                 {status(404), status(201), entryDone, 0},
+		"lost, then 404":                 {broken, status(404), entryOpen, 1},
+		"404, then lost":                 {status(404), broken, entryOpen, 1},
+		"500, then 401":                  {status(500), status(401), entryOpen, 1},
+		"401, then 401":                  {status(401), status(401), entryOpen, 0},
+		"404, then 404":                  {status(404), status(404), entryReleased, 0},
+		"lost, then an unstored decline": {broken, status(402), entryOpen, 1},
+		"lost, then a stored decline":    {broken, declined, entryReleased, 0},
+		"a stored decline, then lost":    {declined, broken, entryReleased, 0},
 	} {
-		journals(t, func(t *testing.T, j client.Journal) {
-			inner := newSender(t, client.Config{Journal: j, MaxTries: 1, Rand: &counter{1000}}, c.inner)
-			outer := newSender(t, client.Config{Journal: j, MaxTries: 1}, afterOtherCall(inner, c.outer))
+		journals(t, func(t *testing.T, j Journal) {
+			inner := newSender(t, Config{Journal: j, MaxTries: 1, Rand: &counter{1000}}, c.inner)
+			outer := newSender(t, Config{Journal: j, MaxTries: 1}, afterOtherCall(inner, c.outer))
 			_, _ = outer.post("i", pay)
 			key := outer.script.onlyKey(t)
 			if inner.script.onlyKey(t) != key {
@@ -56,12 +55,12 @@ func TestTransport_ConcurrentCallsKeepFinalOutcome(t *testing.T) {
 			}
 			want := entry("i", "K2", start)
 			got, created := open(t, j, want)
-			if released := c.state == client.EntryReleased; created != released ||
+			if released := c.state == entryReleased; created != released ||
 				released != (string(got.Key) != key) {
 				t.Errorf("%s: got %+v %v, want %s", name, got, created, c.state)
 			}
-			if !created && (got.State != c.state || got.InDoubt != c.inDoubt) {
-				t.Errorf("%s: got %s with %d doubtful, want %s with %d", name, got.State, got.InDoubt, c.state, c.inDoubt)
+			if !created && (got.state != c.state || got.inDoubt != c.inDoubt) {
+				t.Errorf("%s: got %s with %d doubtful, want %s with %d", name, got.state, got.inDoubt, c.state, c.inDoubt)
 			}
 		})
 	}
@@ -85,14 +84,14 @@ func TestTransport_ServerErrorLeavesDoubt(t *testing.T) {
 		"425":         {status(425), true},
 		"401":         {status(401), true},
 	} {
-		s := newSender(t, client.Config{MaxTries: 1}, c.unclear, status(404), status(201))
+		s := newSender(t, Config{MaxTries: 1}, c.unclear, status(404), status(201))
 		for range 3 {
 			_, _ = s.post("i", pay)
 		}
 		if released := s.script.keys[1] != s.script.keys[2]; released != c.clean {
 			t.Errorf("%s, then 404: released %v, want %v", name, released, c.clean)
 		}
-		within := newSender(t, client.Config{MaxTries: 2}, c.unclear, status(404), status(404), status(201))
+		within := newSender(t, Config{MaxTries: 2}, c.unclear, status(404), status(404), status(201))
 		for len(within.script.steps) > 0 {
 			_, _ = within.post("i", pay)
 		}
@@ -106,7 +105,7 @@ func TestTransport_Truncated429LeavesDoubt(t *testing.T) {
 	t.Parallel()
 	for _, cut := range []bool{true, false} {
 		n := 0
-		j := client.NewMemoryJournal()
+		j := NewMemoryJournal()
 		send := serverSender(t, j, func(w http.ResponseWriter, _ *http.Request) {
 			if n++; n > 1 {
 				w.WriteHeader(http.StatusNotFound)
@@ -130,16 +129,16 @@ func TestTransport_Truncated429LeavesDoubt(t *testing.T) {
 }
 
 // serverSender is a client of a real server.
-func serverSender(t *testing.T, j client.Journal, handler http.HandlerFunc) func() (*http.Response, error) {
+func serverSender(t *testing.T, j Journal, handler http.HandlerFunc) func() (*http.Response, error) {
 	t.Helper()
 	srv := httptest.NewServer(handler)
 	t.Cleanup(srv.Close)
-	transport, err := client.NewTransport(client.Config{Journal: j, MaxTries: 2, Backoff: time.Nanosecond, MaxBackoff: time.Nanosecond})
+	transport, err := NewTransport(Config{Journal: j, MaxTries: 2, Backoff: time.Nanosecond, MaxBackoff: time.Nanosecond})
 	if err != nil {
 		t.Fatal(err)
 	}
 	return func() (*http.Response, error) {
-		ctx := client.WithIntent(context.Background(), "i")
+		ctx := WithIntent(context.Background(), "i")
 		r, err := http.NewRequestWithContext(ctx, http.MethodPost, srv.URL, strings.NewReader(pay))
 		if err != nil {
 			t.Fatal(err)
@@ -151,7 +150,7 @@ func serverSender(t *testing.T, j client.Journal, handler http.HandlerFunc) func
 func TestTransport_TruncatedResponseKeepsKey(t *testing.T) {
 	t.Parallel()
 	for _, status := range []int{http.StatusCreated, http.StatusBadRequest, http.StatusPaymentRequired, http.StatusUnauthorized} {
-		j := client.NewMemoryJournal()
+		j := NewMemoryJournal()
 		cut := serverSender(t, j, func(w http.ResponseWriter, _ *http.Request) {
 			w.Header().Set(idempotency.HeaderExpires, "Wed, 04 Mar 2026 05:06:07 GMT")
 			w.WriteHeader(status)
@@ -167,8 +166,8 @@ func TestTransport_TruncatedResponseKeepsKey(t *testing.T) {
 			t.Errorf("got %q %v, want the part and an error", text, err)
 		}
 		_ = resp.Body.Close()
-		if got, created := open(t, j, entry("i", "K2", start)); created || got.State != client.EntryOpen ||
-			got.InDoubt != 1 {
+		if got, created := open(t, j, entry("i", "K2", start)); created || got.state != entryOpen ||
+			got.inDoubt != 1 {
 			t.Errorf("%d cut: got %+v, want it open and in doubt", status, got)
 		}
 	}
@@ -177,7 +176,7 @@ func TestTransport_TruncatedResponseKeepsKey(t *testing.T) {
 func TestTransport_RetriesSmallTruncatedResponse(t *testing.T) {
 	t.Parallel()
 	n := 0
-	j := client.NewMemoryJournal()
+	j := NewMemoryJournal()
 	send := serverSender(t, j, func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Length", "5")
 		_, _ = io.WriteString(w, "whole"[:3])
@@ -192,7 +191,7 @@ func TestTransport_RetriesSmallTruncatedResponse(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if got, _ := open(t, j, entry("i", "K2", start)); got.State != client.EntryDone {
+	if got, _ := open(t, j, entry("i", "K2", start)); got.state != entryDone {
 		t.Errorf("got %+v, want it done before the caller reads", got)
 	}
 	if got := bodyOf(t, resp); got != "whole" || n != 2 {
@@ -207,31 +206,31 @@ func TestTransport_RecordsOutcomeAtEndOfBody(t *testing.T) {
 	for name, c := range map[string]struct {
 		body string
 		use  func(resp *http.Response) error
-		want client.EntryState
+		want entryState
 	}{
 		"read": {
 			long,
 			func(r *http.Response) error { _, err := io.ReadAll(r.Body); return err },
-			client.EntryDone,
+			entryDone,
 		},
 		"read, large": {
 			huge,
 			func(r *http.Response) error { _, err := io.ReadAll(r.Body); return err },
-			client.EntryDone,
+			entryDone,
 		},
 		"decoded, closed": {long, func(r *http.Response) error {
 			return errors.Join(json.NewDecoder(r.Body).Decode(&struct{}{}), r.Body.Close())
-		}, client.EntryDone},
+		}, entryDone},
 		"closed": {
 			long,
 			func(r *http.Response) error { return errors.Join(r.Body.Close(), r.Body.Close()) },
-			client.EntryDone,
+			entryDone,
 		},
-		"closed, large": {huge, func(r *http.Response) error { return r.Body.Close() }, client.EntryOpen},
+		"closed, large": {huge, func(r *http.Response) error { return r.Body.Close() }, entryOpen},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			j := client.NewMemoryJournal()
+			j := NewMemoryJournal()
 			send := serverSender(t, j, func(w http.ResponseWriter, _ *http.Request) {
 				_ = http.NewResponseController(w).Flush() // chunked
 				_, _ = io.WriteString(w, c.body)
@@ -240,14 +239,14 @@ func TestTransport_RecordsOutcomeAtEndOfBody(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if got, _ := open(t, j, entry("i", "K2", start)); got.State != client.EntryOpen {
+			if got, _ := open(t, j, entry("i", "K2", start)); got.state != entryOpen {
 				t.Errorf("before the end: got %+v, want it open", got)
 			}
 			if err := c.use(resp); err != nil {
 				t.Error(err)
 			}
-			if got, _ := open(t, j, entry("i", "K2", start)); got.State != c.want {
-				t.Errorf("got %s, want %s", got.State, c.want)
+			if got, _ := open(t, j, entry("i", "K2", start)); got.state != c.want {
+				t.Errorf("got %s, want %s", got.state, c.want)
 			}
 		})
 	}
@@ -256,7 +255,7 @@ func TestTransport_RecordsOutcomeAtEndOfBody(t *testing.T) {
 func TestTransport_ReportsJournalErrorAtEndOfBody(t *testing.T) {
 	t.Parallel()
 	for _, chunked := range []bool{false, true} {
-		journal := &failingJournal{Journal: client.NewMemoryJournal(), full: true}
+		journal := &failingJournal{Journal: NewMemoryJournal(), full: true}
 		send := serverSender(t, journal, func(w http.ResponseWriter, _ *http.Request) {
 			if chunked {
 				_ = http.NewResponseController(w).Flush()

@@ -1,4 +1,4 @@
-package client_test
+package client
 
 import (
 	"context"
@@ -12,7 +12,6 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/idempotency"
-	"github.com/retryproof/retryproof/idempotency/client"
 )
 
 // respond returns a step that responds with the given Content-Type and body.
@@ -30,7 +29,7 @@ func state(code int, name string) step {
 }
 
 // resolve calls Transport.Resolve for an intent.
-func (s *sender) resolve(intent string, header ...string) (client.Resolution, error) {
+func (s *sender) resolve(intent string, header ...string) (Resolution, error) {
 	s.t.Helper()
 	r, err := http.NewRequest(http.MethodPost, "https://api.example.com/payments/resolve", nil)
 	if err != nil {
@@ -48,56 +47,56 @@ func TestResolve_ClosesIntentOnlyOnFinalResponse(t *testing.T) {
 	for _, c := range []struct {
 		name string
 		step step
-		want client.Disposition
+		want disposition
 	}{
-		{"succeeded", state(200, "SUCCEEDED"), client.DispositionDone},
-		{"failed", state(200, "FAILED"), client.DispositionDeclined},
-		{"void", state(200, "VOID"), client.DispositionDeclined},
-		{"409 void", problem(retryproof.CodeVoid), client.DispositionDeclined},
-		{"409 in progress", problem(retryproof.CodeInProgress), client.DispositionRetry},
-		{"409 of another kind", problem(retryproof.CodeStateChanged), client.DispositionRetry},
-		{"202", state(202, "SUCCEEDED"), client.DispositionRetry},
-		{"not final", state(200, "PROCESSING"), client.DispositionRetry},
-		{"no state", respond(200, "application/json", `{}`), client.DispositionRetry},
+		{"succeeded", state(200, "SUCCEEDED"), dispositionDone},
+		{"failed", state(200, "FAILED"), dispositionDeclined},
+		{"void", state(200, "VOID"), dispositionDeclined},
+		{"409 void", problem(retryproof.CodeVoid), dispositionDeclined},
+		{"409 in progress", problem(retryproof.CodeInProgress), dispositionRetry},
+		{"409 of another kind", problem(retryproof.CodeStateChanged), dispositionRetry},
+		{"202", state(202, "SUCCEEDED"), dispositionRetry},
+		{"not final", state(200, "PROCESSING"), dispositionRetry},
+		{"no state", respond(200, "application/json", `{}`), dispositionRetry},
 		{
 			"a state twice",
 			respond(200, "application/json", `{"state":"PROCESSING","state":"VOID"}`),
-			client.DispositionRetry,
+			dispositionRetry,
 		},
-		{"broken JSON", respond(200, "application/json", `{"state":"VOID"`), client.DispositionRetry},
-		{"captive portal", respond(200, "text/html", `{"state":"VOID"}`), client.DispositionRetry},
+		{"broken JSON", respond(200, "application/json", `{"state":"VOID"`), dispositionRetry},
+		{"captive portal", respond(200, "text/html", `{"state":"VOID"}`), dispositionRetry},
 		{
 			"too long",
 			respond(200, "application/json", `{"state":"VOID","x":"`+strings.Repeat("x", 70_000)+`"}`),
-			client.DispositionRetry,
+			dispositionRetry,
 		},
-		{"204", status(204), client.DispositionRetry},
-		{"303", state(303, "VOID"), client.DispositionKeep},
-		{"401", problem(retryproof.CodeUnauthorized), client.DispositionKeep},
-		{"403", problem(retryproof.CodeForbidden), client.DispositionKeep},
-		{"404", problem(retryproof.CodeNotFound), client.DispositionKeep},
-		{"402", state(402, "FAILED"), client.DispositionKeep},
-		{"429", problem(retryproof.CodeRateLimited), client.DispositionRetry},
-		{"503", state(503, "VOID"), client.DispositionRetry},
+		{"204", status(204), dispositionRetry},
+		{"303", state(303, "VOID"), dispositionKeep},
+		{"401", problem(retryproof.CodeUnauthorized), dispositionKeep},
+		{"403", problem(retryproof.CodeForbidden), dispositionKeep},
+		{"404", problem(retryproof.CodeNotFound), dispositionKeep},
+		{"402", state(402, "FAILED"), dispositionKeep},
+		{"429", problem(retryproof.CodeRateLimited), dispositionRetry},
+		{"503", state(503, "VOID"), dispositionRetry},
 	} {
-		s := newSender(t, client.Config{MaxTries: 1}, broken, c.step)
+		s := newSender(t, Config{MaxTries: 1}, broken, c.step)
 		_, _ = s.post("i", pay)
 		before := s.pending()
 		got, err := s.resolve("i")
-		if err != nil || got.Disposition() != c.want {
-			t.Errorf("%s: got %d %v, want %d", c.name, got.Disposition(), err, c.want)
+		if err != nil || got.disposition != c.want {
+			t.Errorf("%s: got %d %v, want %d", c.name, got.disposition, err, c.want)
 		}
 		s.script.onlyKey(t)
 
-		outcomes := map[client.Disposition]retryproof.Outcome{
-			client.DispositionDone:     retryproof.Done,
-			client.DispositionDeclined: retryproof.NotDone,
+		outcomes := map[disposition]retryproof.Outcome{
+			dispositionDone:     retryproof.Done,
+			dispositionDeclined: retryproof.NotDone,
 		}
 		if got.Outcome != outcomes[c.want] {
 			t.Errorf("%s: got outcome %v, want %v", c.name, got.Outcome, outcomes[c.want])
 		}
 
-		settled := c.want == client.DispositionDone || c.want == client.DispositionDeclined
+		settled := c.want == dispositionDone || c.want == dispositionDeclined
 		after := s.pending()
 		if settled && len(after) != 0 || !settled && (len(after) != 1 || after[0] != before[0]) {
 			t.Errorf("%s: pending %v, want settled %v and otherwise as before", c.name, after, settled)
@@ -107,7 +106,7 @@ func TestResolve_ClosesIntentOnlyOnFinalResponse(t *testing.T) {
 
 func TestResolve_VoidReleasesKey(t *testing.T) {
 	t.Parallel()
-	s := newSender(t, client.Config{MaxTries: 1}, broken, state(200, "VOID"), status(201))
+	s := newSender(t, Config{MaxTries: 1}, broken, state(200, "VOID"), status(201))
 	_, _ = s.post("i", pay)
 	got, err := s.resolve("i")
 	if err != nil || got.State != "VOID" || got.Status != 200 || !strings.Contains(string(got.Body), "pay_7") {
@@ -127,11 +126,11 @@ func TestResolve_VoidReleasesKey(t *testing.T) {
 
 func TestResolve_RetriesWithBackoff(t *testing.T) {
 	t.Parallel()
-	s := newSender(t, client.Config{MaxTries: 4}, broken, broken, broken, broken,
+	s := newSender(t, Config{MaxTries: 4}, broken, broken, broken, broken,
 		respond(409, idempotency.ProblemType, `{"code":"in-progress"}`, "Retry-After", "7"), broken, state(202, "PROCESSING"), state(200, "SUCCEEDED"))
 	_, _ = s.post("i", pay)
 	began := s.clock.Now()
-	if got, err := s.resolve("i"); err != nil || got.Disposition() != client.DispositionDone {
+	if got, err := s.resolve("i"); err != nil || got.disposition != dispositionDone {
 		t.Fatalf("got %+v %v", got, err)
 	}
 	if waited := s.clock.Now().Sub(began); waited < 7*time.Second || waited > 9*time.Second {
@@ -145,13 +144,13 @@ func TestResolve_RetriesWithBackoff(t *testing.T) {
 
 	s.script.onlyKey(t) // a finished intent still has its key
 
-	s = newSender(t, client.Config{MaxTries: 2, ReturnAccepted: true}, broken, broken, state(202, "PROCESSING"), broken, broken)
+	s = newSender(t, Config{MaxTries: 2, ReturnAccepted: true}, broken, broken, state(202, "PROCESSING"), broken, broken)
 	_, _ = s.post("i", pay)
 	if got, err := s.resolve("i"); err != nil || got.Status != 202 || len(s.script.keys) != 3 {
 		t.Errorf("got %+v %v, want the 202 immediately", got, err)
 	}
 	if got, err := s.resolve("i"); retryproof.OutcomeOf(err) != retryproof.Unknown ||
-		got.Disposition() != client.DispositionRetry || len(s.script.keys) != 5 || len(s.pending()) != 1 {
+		got.disposition != dispositionRetry || len(s.script.keys) != 5 || len(s.pending()) != 1 {
 		t.Errorf("got %+v %v, want unknown and the key kept", got, err)
 	}
 }
@@ -159,7 +158,7 @@ func TestResolve_RetriesWithBackoff(t *testing.T) {
 func TestResolve_SendsCredentialsAndIntentKey(t *testing.T) {
 	t.Parallel()
 	var seen http.Header
-	s := newSender(t, client.Config{MaxTries: 1}, broken, func(r *http.Request) (*http.Response, error) {
+	s := newSender(t, Config{MaxTries: 1}, broken, func(r *http.Request) (*http.Response, error) {
 		seen = r.Header
 		return state(200, "VOID")(r)
 	})
@@ -186,9 +185,9 @@ func TestResolve_TruncatedResponseKeepsKey(t *testing.T) {
 		return resp, err
 	}
 
-	s := newSender(t, client.Config{MaxTries: 1}, broken, cut)
+	s := newSender(t, Config{MaxTries: 1}, broken, cut)
 	_, _ = s.post("i", pay)
-	if got, err := s.resolve("i"); err == nil || got.Disposition() != client.DispositionRetry || len(s.pending()) != 1 {
+	if got, err := s.resolve("i"); err == nil || got.disposition != dispositionRetry || len(s.pending()) != 1 {
 		t.Errorf("got %+v %v, want an error and the key kept", got, err)
 	}
 }
@@ -203,12 +202,12 @@ func TestResolve_ConcurrentWithSend(t *testing.T) {
 	t.Run("send starts while the key is being voided", func(t *testing.T) {
 		t.Parallel()
 		var s *sender
-		s = newSender(t, client.Config{MaxTries: 1}, broken, func(r *http.Request) (*http.Response, error) {
+		s = newSender(t, Config{MaxTries: 1}, broken, func(r *http.Request) (*http.Response, error) {
 			_, _ = s.post("i", pay) // lost as well
 			return state(200, "VOID")(r)
 		}, broken, status(201))
 		_, _ = s.post("i", pay)
-		if got, err := s.resolve("i"); err != nil || got.Disposition() != client.DispositionDeclined ||
+		if got, err := s.resolve("i"); err != nil || got.disposition != dispositionDeclined ||
 			len(s.pending()) != 0 {
 			t.Errorf("got %+v %v, pending %v: a void must override sends in doubt", got, err, s.pending())
 		}
@@ -217,12 +216,12 @@ func TestResolve_ConcurrentWithSend(t *testing.T) {
 	t.Run("send succeeds during Resolve", func(t *testing.T) {
 		t.Parallel()
 		var s *sender
-		s = newSender(t, client.Config{MaxTries: 1}, broken, func(r *http.Request) (*http.Response, error) {
+		s = newSender(t, Config{MaxTries: 1}, broken, func(r *http.Request) (*http.Response, error) {
 			_, _ = s.post("i", pay)
 			return problem(retryproof.CodeInProgress)(r)
 		}, status(201), status(201))
 		_, _ = s.post("i", pay)
-		if got, err := s.resolve("i"); err != nil || got.Disposition() != client.DispositionRetry ||
+		if got, err := s.resolve("i"); err != nil || got.disposition != dispositionRetry ||
 			len(s.pending()) != 0 {
 			t.Errorf("got %+v %v, pending %v, want the success to stand", got, err, s.pending())
 		}
@@ -233,8 +232,8 @@ func TestResolve_ConcurrentWithSend(t *testing.T) {
 	t.Run("the late original is rejected after the void", func(t *testing.T) {
 		t.Parallel()
 		var s *sender
-		s = newSender(t, client.Config{MaxTries: 1}, func(r *http.Request) (*http.Response, error) {
-			if got, err := s.resolve("i"); err != nil || got.Disposition() != client.DispositionDeclined {
+		s = newSender(t, Config{MaxTries: 1}, func(r *http.Request) (*http.Response, error) {
+			if got, err := s.resolve("i"); err != nil || got.disposition != dispositionDeclined {
 				t.Errorf("got %+v %v", got, err)
 			}
 			if code, err := s.post("i", pay); code != 0 || err == nil { // a new key, whose response is lost
@@ -246,7 +245,7 @@ func TestResolve_ConcurrentWithSend(t *testing.T) {
 			t.Errorf("got %d %v, want 409", code, err)
 		}
 		list := s.pending()
-		if len(list) != 1 || list[0].Attempt != 2 || string(list[0].Key) != s.script.keys[2] ||
+		if len(list) != 1 || list[0].attempt != 2 || string(list[0].Key) != s.script.keys[2] ||
 			list[0].Key == retryproof.Key(s.script.keys[0]) {
 			t.Errorf("pending: got %+v, want the second key kept", list)
 		}
@@ -255,16 +254,16 @@ func TestResolve_ConcurrentWithSend(t *testing.T) {
 	t.Run("intent gets a new key during Resolve", func(t *testing.T) {
 		t.Parallel()
 		var s *sender
-		s = newSender(t, client.Config{MaxTries: 1}, broken, func(r *http.Request) (*http.Response, error) {
+		s = newSender(t, Config{MaxTries: 1}, broken, func(r *http.Request) (*http.Response, error) {
 			_, _ = s.post("i", pay) // 409 void: released
 			_, _ = s.post("i", pay) // a new key, and lost
 			return state(200, "VOID")(r)
 		}, problem(retryproof.CodeVoid), broken)
 		_, _ = s.post("i", pay)
-		if got, err := s.resolve("i"); err != nil || got.Disposition() != client.DispositionDeclined {
+		if got, err := s.resolve("i"); err != nil || got.disposition != dispositionDeclined {
 			t.Errorf("got %+v %v", got, err)
 		}
-		if list := s.pending(); len(list) != 1 || list[0].Attempt != 2 || list[0].InDoubt != 1 {
+		if list := s.pending(); len(list) != 1 || list[0].attempt != 2 || list[0].inDoubt != 1 {
 			t.Errorf("pending: got %+v, want the second key untouched", list)
 		}
 	})
@@ -272,32 +271,38 @@ func TestResolve_ConcurrentWithSend(t *testing.T) {
 
 func TestResolve_ReturnsOutcomeWithJournalError(t *testing.T) {
 	t.Parallel()
-	j := &failingJournal{Journal: client.NewMemoryJournal()}
-	s := newSender(t, client.Config{MaxTries: 1, Journal: j}, broken, state(200, "VOID"), state(200, "VOID"))
+	j := &failingJournal{Journal: NewMemoryJournal()}
+	s := newSender(t, Config{MaxTries: 1, Journal: j}, broken, state(200, "VOID"), state(200, "VOID"))
 	_, _ = s.post("i", pay)
 	j.full = true
-	if got, err := s.resolve("i"); got.Disposition() != client.DispositionDeclined ||
+	if got, err := s.resolve("i"); got.disposition != dispositionDeclined ||
 		retryproof.OutcomeOf(err) != retryproof.NotDone {
 		t.Errorf("got %+v %v, want the void and an error of the journal", got, err)
 	}
 
 	j.full = false
-	if got, err := s.resolve("i"); err != nil || got.Disposition() != client.DispositionDeclined ||
+	if got, err := s.resolve("i"); err != nil || got.disposition != dispositionDeclined ||
 		len(s.pending()) != 0 {
 		t.Errorf("got %+v %v", got, err)
 	}
 }
 
 type failingJournal struct {
-	client.Journal
+	Journal
 	full bool
 }
 
-func (s *failingJournal) Save(ctx context.Context, e client.Entry) (client.Entry, bool, error) {
-	if s.full {
-		return client.Entry{}, false, errors.New("no space left on device")
-	}
-	return s.Journal.Save(ctx, e)
+// Update fails to change an existing entry while the journal is full.
+func (s *failingJournal) Update(ctx context.Context, intent string, change func(Entry) Entry) error {
+	var diskErr error
+	err := s.Journal.Update(ctx, intent, func(stored Entry) Entry {
+		if s.full && stored != (Entry{}) {
+			diskErr = errors.New("no space left on device")
+			return stored
+		}
+		return change(stored)
+	})
+	return errors.Join(err, diskErr)
 }
 
 func FuzzResolve_AgreesWithEncodingJSON(f *testing.F) {
@@ -307,15 +312,15 @@ func FuzzResolve_AgreesWithEncodingJSON(f *testing.F) {
 	}
 
 	f.Fuzz(func(t *testing.T, body string) {
-		s := newSender(t, client.Config{MaxTries: 1}, broken, respond(200, "application/json", body))
+		s := newSender(t, Config{MaxTries: 1}, broken, respond(200, "application/json", body))
 		_, _ = s.post("i", pay)
 		got, err := s.resolve("i")
 		if err != nil {
 			t.Fatal(err)
 		}
-		settled := got.Disposition() == client.DispositionDone || got.Disposition() == client.DispositionDeclined
+		settled := got.disposition == dispositionDone || got.disposition == dispositionDeclined
 		if settled == (len(s.pending()) == 1) {
-			t.Errorf("disposition %d, pending %v", got.Disposition(), s.pending())
+			t.Errorf("disposition %d, pending %v", got.disposition, s.pending())
 		}
 		var members map[string]any
 		if settled && (json.Unmarshal([]byte(body), &members) != nil || members["state"] != got.State) {

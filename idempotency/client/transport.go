@@ -253,11 +253,11 @@ func (t *Transport) newEntry(r *http.Request, body replayBody) (Entry, error) {
 	entry := Entry{
 		Intent:      intentFrom(r.Context()),
 		Key:         key,
-		Fingerprint: sum,
+		fingerprint: sum,
 		Method:      r.Method,
 		URL:         redactURL(r.URL),
-		State:       EntryOpen,
-		InDoubt:     1,
+		state:       entryOpen,
+		inDoubt:     1,
 		CreatedAt:   now,
 		UpdatedAt:   now,
 	}
@@ -265,7 +265,7 @@ func (t *Transport) newEntry(r *http.Request, body replayBody) (Entry, error) {
 	if entry.Intent == "" {
 		entry.Intent = anonymousIntent(key)
 	} else if isAnonymous(entry.Intent) {
-		// Use the original key, even if another call completes and deletes the entry before Open.
+		// Use the original key, even if another call completes and deletes the entry first.
 		if entry.Key, err = t.anonymousKey(r.Context(), entry.Intent); err != nil {
 			return Entry{}, err
 		}
@@ -284,7 +284,7 @@ func (t *Transport) open(r *http.Request, body replayBody) (Entry, error) {
 	}
 
 	for {
-		have, created, err := t.config.Journal.Open(r.Context(), want)
+		have, created, err := openEntry(r.Context(), t.config.Journal, want)
 		if err == nil {
 			_, err = retryproof.ParseKey(string(have.Key)) // it becomes a header value
 		}
@@ -296,12 +296,12 @@ func (t *Transport) open(r *http.Request, body replayBody) (Entry, error) {
 		}
 
 		have, err = resume(r, have, want)
-		if err != nil || have.State == EntryDone { // no later response can change a success
+		if err != nil || have.state == entryDone { // no later response can change a success
 			return have, err
 		}
 
-		have.InDoubt++ // record the send before it starts
-		have, saved, err := t.config.Journal.Save(r.Context(), have)
+		have.inDoubt++ // record the send before it starts
+		have, saved, err := saveEntry(r.Context(), t.config.Journal, have)
 		if err != nil {
 			return Entry{}, notSent(retryproof.CodeUnavailable, "the journal could not record the send", err)
 		}
@@ -317,12 +317,12 @@ func resume(r *http.Request, have, want Entry) (Entry, error) {
 	if given := r.Header.Values(idempotency.HeaderKey); len(given) > 0 && have.Key != want.Key {
 		return Entry{}, keyMismatch()
 	}
-	if !have.Fingerprint.Same(want.Fingerprint) && r.Response == nil {
-		if have.State != EntryOpen || have.InDoubt > 0 {
+	if !have.fingerprint.Same(want.fingerprint) && r.Response == nil {
+		if have.state != entryOpen || have.inDoubt > 0 {
 			return Entry{}, notSent(retryproof.CodeKeyReused,
 				"the intent was already used with a different method, URL or body", nil)
 		}
-		have.Fingerprint, have.Method, have.URL = want.Fingerprint, want.Method, want.URL
+		have.fingerprint, have.Method, have.URL = want.fingerprint, want.Method, want.URL
 	}
 	have.UpdatedAt = want.UpdatedAt
 	return have, nil

@@ -1,4 +1,4 @@
-package client_test
+package client
 
 import (
 	"bytes"
@@ -15,14 +15,13 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/idempotency"
-	"github.com/retryproof/retryproof/idempotency/client"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/memory"
 )
 
 func TestTransport_RetriesUseSameKey(t *testing.T) {
 	t.Parallel()
-	s := newSender(t, client.Config{}, broken, broken, problem(retryproof.CodeInProgress), status(202), status(500),
+	s := newSender(t, Config{}, broken, broken, problem(retryproof.CodeInProgress), status(202), status(500),
 		problem(retryproof.CodeKeyReused), status(402, idempotency.HeaderReplayed, "true"), problem(retryproof.CodeVoid), status(201))
 	if code, err := s.post("order-42-pay", pay); code != 422 || err != nil {
 		t.Fatalf("got %d %v, want the 422 after five sends in doubt", code, err)
@@ -63,35 +62,35 @@ func TestDisposition_DependsOnStatusAndCode(t *testing.T) {
 	for _, c := range []struct {
 		name string
 		step step
-		want client.Disposition
+		want disposition
 	}{
-		{"in progress", problem(retryproof.CodeInProgress), client.DispositionRetry},
-		{"void", problem(retryproof.CodeVoid), client.DispositionDeclined},
-		{"stored 409", status(409, idempotency.HeaderReplayed, "true"), client.DispositionDeclined},
-		{"third-party 409, retry", status(409, "Retry-After", "1"), client.DispositionRetry},
-		{"third-party 409", status(409), client.DispositionKeep},
+		{"in progress", problem(retryproof.CodeInProgress), dispositionRetry},
+		{"void", problem(retryproof.CodeVoid), dispositionDeclined},
+		{"stored 409", status(409, idempotency.HeaderReplayed, "true"), dispositionDeclined},
+		{"third-party 409, retry", status(409, "Retry-After", "1"), dispositionRetry},
+		{"third-party 409", status(409), dispositionKeep},
 		{
 			"stored 202",
 			status(202, idempotency.HeaderExpires, "Wed, 04 Mar 2026 05:06:07 GMT"),
-			client.DispositionRetry,
+			dispositionRetry,
 		},
-		{"202", status(202), client.DispositionRetry},
-		{"201", status(201), client.DispositionDone},
-		{"303", status(303), client.DispositionKeep},
-		{"307", status(307), client.DispositionKeep},
-		{"400", status(400), client.DispositionRejected},
-		{"stored 400", status(400, idempotency.HeaderReplayed, "true"), client.DispositionDeclined},
-		{"401", status(401), client.DispositionKeep},
-		{"402", status(402), client.DispositionDeclined},
-		{"422", status(422), client.DispositionRejected},
-		{"429", status(429), client.DispositionRetry},
-		{"503", status(503), client.DispositionRetry},
+		{"202", status(202), dispositionRetry},
+		{"201", status(201), dispositionDone},
+		{"303", status(303), dispositionKeep},
+		{"307", status(307), dispositionKeep},
+		{"400", status(400), dispositionRejected},
+		{"stored 400", status(400, idempotency.HeaderReplayed, "true"), dispositionDeclined},
+		{"401", status(401), dispositionKeep},
+		{"402", status(402), dispositionDeclined},
+		{"422", status(422), dispositionRejected},
+		{"429", status(429), dispositionRetry},
+		{"503", status(503), dispositionRetry},
 	} {
 		resp, err := c.step(nil)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got := client.Classify(resp); got != c.want {
+		if got := classify(resp); got != c.want {
 			t.Errorf("%s: got %d, want %d", c.name, got, c.want)
 		}
 	}
@@ -99,7 +98,7 @@ func TestDisposition_DependsOnStatusAndCode(t *testing.T) {
 
 func TestTransport_HonorsRetryAfterAndBackoff(t *testing.T) {
 	t.Parallel()
-	s := newSender(t, client.Config{}, status(503, "Retry-After", "7"), status(201))
+	s := newSender(t, Config{}, status(503, "Retry-After", "7"), status(201))
 	if code, err := s.post("", pay); code != 201 || err != nil {
 		t.Fatalf("got %d %v", code, err)
 	}
@@ -107,12 +106,12 @@ func TestTransport_HonorsRetryAfterAndBackoff(t *testing.T) {
 		t.Errorf("waited %v, want 7 s and a little", got)
 	}
 
-	s = newSender(t, client.Config{}, status(503, "Retry-After", "3600"))
+	s = newSender(t, Config{}, status(503, "Retry-After", "3600"))
 	if code, err := s.post("i", pay); code != 503 || err != nil || len(s.pending()) != 1 {
 		t.Errorf("got %d %v, want the 503 immediately and the key kept", code, err)
 	}
 
-	s = newSender(t, client.Config{MaxTries: 3}, broken, broken, broken, broken)
+	s = newSender(t, Config{MaxTries: 3}, broken, broken, broken, broken)
 	_, err := s.post("i", pay)
 	if got := retryproof.OutcomeOf(err); err == nil || got != retryproof.Unknown || len(s.script.keys) != 3 {
 		t.Errorf("got %v after %d sends, want unknown after 3", err, len(s.script.keys))
@@ -127,8 +126,8 @@ func TestTransport_HonorsRetryAfterAndBackoff(t *testing.T) {
 
 func TestTransport_ContextLimitsAllSends(t *testing.T) {
 	t.Parallel()
-	s := newSender(t, client.Config{}, broken, broken, broken, broken, broken, broken, broken, broken)
-	ctx, cancel := s.clock.WithTimeout(client.WithIntent(context.Background(), "i"), time.Second)
+	s := newSender(t, Config{}, broken, broken, broken, broken, broken, broken, broken, broken)
+	ctx, cancel := s.clock.WithTimeout(WithIntent(context.Background(), "i"), time.Second)
 	defer cancel()
 	r, _ := http.NewRequestWithContext(ctx, http.MethodPost, "https://api.example.com/", strings.NewReader(pay))
 	_, err := s.transport.RoundTrip(r)
@@ -150,7 +149,7 @@ func TestTransport_ContextLimitsAllSends(t *testing.T) {
 
 func TestTransport_ReturnAcceptedKeepsKey(t *testing.T) {
 	t.Parallel()
-	s := newSender(t, client.Config{ReturnAccepted: true}, status(202), status(200))
+	s := newSender(t, Config{ReturnAccepted: true}, status(202), status(200))
 	if code, err := s.post("i", pay); code != 202 || err != nil || len(s.pending()) != 1 {
 		t.Errorf("got %d %v, want 202 and one pending", code, err)
 	}
@@ -163,7 +162,7 @@ func TestTransport_ReturnAcceptedKeepsKey(t *testing.T) {
 
 func TestTransport_CompletedIntentKeepsKey(t *testing.T) {
 	t.Parallel()
-	s := newSender(t, client.Config{}, status(201), status(201), status(201))
+	s := newSender(t, Config{}, status(201), status(201), status(201))
 	for range 2 { // the application crashed before it recorded the first 201
 		if code, err := s.post("i", pay); code != 201 || err != nil {
 			t.Fatalf("got %d %v", code, err)
@@ -181,7 +180,7 @@ func TestTransport_CompletedIntentKeepsKey(t *testing.T) {
 
 func TestTransport_CorrectedRequestKeepsKey(t *testing.T) {
 	t.Parallel()
-	s := newSender(t, client.Config{}, status(429), status(401), status(400), status(201))
+	s := newSender(t, Config{}, status(429), status(401), status(400), status(201))
 	if code, err := s.post("i", `{"order_id":"42"}`); code != 401 || err != nil {
 		t.Fatalf("got %d %v", code, err)
 	}
@@ -200,7 +199,7 @@ func TestTransport_CorrectedRequestKeepsKey(t *testing.T) {
 
 func TestTransport_RejectsDifferentRequestForIntent(t *testing.T) {
 	t.Parallel()
-	s := newSender(t, client.Config{MaxTries: 1, Ignore: []string{"sent_at"}}, status(500), status(500), status(500))
+	s := newSender(t, Config{MaxTries: 1, Ignore: []string{"sent_at"}}, status(500), status(500), status(500))
 	_, _ = s.post("i", pay)
 	if _, err := s.post("i", `{"sent_at":7,"amount":3000.0,"order_id":"42"}`); err != nil {
 		t.Errorf("an equivalent body was rejected: %v", err)
@@ -215,7 +214,7 @@ func TestTransport_RejectsDifferentRequestForIntent(t *testing.T) {
 
 func TestTransport_UsesCallerProvidedKey(t *testing.T) {
 	t.Parallel()
-	s := newSender(t, client.Config{MaxTries: 2}, broken, status(500), status(200))
+	s := newSender(t, Config{MaxTries: 2}, broken, status(500), status(200))
 	send := func(ctx context.Context, method, key string) error {
 		r, _ := http.NewRequestWithContext(ctx, method, "https://api.example.com/", nil)
 		r.Header.Set(idempotency.HeaderKey, key)
@@ -242,16 +241,16 @@ func TestTransport_UsesCallerProvidedKey(t *testing.T) {
 	}
 
 	s.script.steps = []step{status(500), status(500)}
-	_ = send(client.WithIntent(context.Background(), "i"), http.MethodPost, "a")
-	if err := send(client.WithIntent(context.Background(), "i"), http.MethodPost, "b"); retryproof.CodeOf(err) != retryproof.CodeKeyReused {
+	_ = send(WithIntent(context.Background(), "i"), http.MethodPost, "a")
+	if err := send(WithIntent(context.Background(), "i"), http.MethodPost, "b"); retryproof.CodeOf(err) != retryproof.CodeKeyReused {
 		t.Errorf("got %v, want the other key rejected", err)
 	}
 }
 
 func TestTransport_SafeMethodGetsNoKey(t *testing.T) {
 	t.Parallel()
-	s := newSender(t, client.Config{}, status(200))
-	r, _ := http.NewRequestWithContext(client.WithIntent(context.Background(), "i"), http.MethodGet, "https://api.example.com/", nil)
+	s := newSender(t, Config{}, status(200))
+	r, _ := http.NewRequestWithContext(WithIntent(context.Background(), "i"), http.MethodGet, "https://api.example.com/", nil)
 	if _, err := s.transport.RoundTrip(r); err != nil || s.script.keys[0] != "" {
 		t.Errorf("got key %q %v, want none", s.script.keys[0], err)
 	}
@@ -260,7 +259,7 @@ func TestTransport_SafeMethodGetsNoKey(t *testing.T) {
 func TestTransport_LargeBodyNeedsGetBody(t *testing.T) {
 	t.Parallel()
 	big := strings.Repeat("x", 5000)
-	s := newSender(t, client.Config{MaxBody: 1000}, status(503), broken, status(200))
+	s := newSender(t, Config{MaxBody: 1000}, status(503), broken, status(200))
 	r, _ := http.NewRequest(http.MethodPost, "https://api.example.com/", strings.NewReader(big)) // has GetBody
 	if resp, err := s.transport.RoundTrip(r); err != nil || resp.StatusCode != http.StatusOK {
 		t.Fatalf("got %v %v", resp, err)
@@ -286,13 +285,13 @@ func TestTransport_RedirectKeepsKey(t *testing.T) {
 				http.Redirect(w, r, "/home", http.StatusTemporaryRedirect)
 			}
 		}))
-		transport, err := client.NewTransport(client.Config{})
+		transport, err := NewTransport(Config{})
 		if err != nil {
 			t.Fatal(err)
 		}
 		ctx := context.Background()
 		if intent != "" {
-			ctx = client.WithIntent(ctx, intent)
+			ctx = WithIntent(ctx, intent)
 		}
 		r, _ := http.NewRequestWithContext(ctx, http.MethodPost, srv.URL, bytes.NewReader([]byte(pay)))
 		resp, err := (&http.Client{Transport: transport}).Do(r)
@@ -314,16 +313,16 @@ func TestTransport_RedirectKeepsKey(t *testing.T) {
 func TestTransport_JournalsKeyBeforeFirstSend(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	open := func() client.Journal {
-		j, err := client.OpenFileJournal(dir)
+	open := func() Journal {
+		j, err := OpenFileJournal(dir)
 		if err != nil {
 			t.Fatal(err)
 		}
 		return j
 	}
 
-	var inJournal []client.Entry
-	killed := newSender(t, client.Config{Journal: open()}, func(r *http.Request) (*http.Response, error) {
+	var inJournal []Entry
+	killed := newSender(t, Config{Journal: open()}, func(r *http.Request) (*http.Response, error) {
 		inJournal, _ = open().Pending(r.Context())
 		panic("killed")
 	})
@@ -337,7 +336,7 @@ func TestTransport_JournalsKeyBeforeFirstSend(t *testing.T) {
 		t.Fatalf("at the first send the journal had %v", inJournal)
 	}
 
-	again := newSender(t, client.Config{Journal: open(), Rand: &counter{1000}}, status(201))
+	again := newSender(t, Config{Journal: open(), Rand: &counter{1000}}, status(201))
 	list := again.pending()
 	if len(list) != 1 || list[0].Intent != "order-42-pay" || strings.Contains(list[0].URL, "secret") {
 		t.Errorf("pending: got %+v, want the intent without secrets of its URL", list)
@@ -352,16 +351,16 @@ func TestTransport_JournalsKeyBeforeFirstSend(t *testing.T) {
 
 func TestTransport_JournalFailureSendsNothing(t *testing.T) {
 	t.Parallel()
-	s := newSender(t, client.Config{Journal: fullDisk{}}, status(200))
+	s := newSender(t, Config{Journal: fullDisk{}}, status(200))
 	if _, err := s.post("i", pay); retryproof.OutcomeOf(err) != retryproof.NotDone || len(s.script.keys) != 0 {
 		t.Errorf("got %v after %d sends, want not done and none", err, len(s.script.keys))
 	}
 }
 
-type fullDisk struct{ client.Journal }
+type fullDisk struct{ Journal }
 
-func (fullDisk) Open(context.Context, client.Entry) (client.Entry, bool, error) {
-	return client.Entry{}, false, errors.New("no space left on device")
+func (fullDisk) Update(context.Context, string, func(Entry) Entry) error {
+	return errors.New("no space left on device")
 }
 
 // Credentials sent over TLS must not be resent in plain text.
@@ -373,7 +372,7 @@ func TestTransport_RejectsTLSDowngrade(t *testing.T) {
 	t.Cleanup(plain.Close)
 	secure := httptest.NewTLSServer(http.RedirectHandler(plain.URL, http.StatusTemporaryRedirect))
 	t.Cleanup(secure.Close)
-	transport, err := client.NewTransport(client.Config{Base: secure.Client().Transport})
+	transport, err := NewTransport(Config{Base: secure.Client().Transport})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -396,7 +395,7 @@ func TestTransport_RejectsTLSDowngrade(t *testing.T) {
 
 func TestNewTransport_NamesInvalidField(t *testing.T) {
 	t.Parallel()
-	for field, config := range map[string]client.Config{
+	for field, config := range map[string]Config{
 		"MaxTries":      {MaxTries: -1},
 		"Backoff":       {Backoff: -1},
 		"MaxBackoff":    {Backoff: time.Hour},
@@ -405,13 +404,13 @@ func TestNewTransport_NamesInvalidField(t *testing.T) {
 		"MaxRetryAfter": {MaxRetryAfter: -1},
 		"Regions":       {Regions: []string{"http://eu.example"}},
 	} {
-		if _, err := client.NewTransport(config); err == nil || !strings.Contains(err.Error(), "Config."+field) {
+		if _, err := NewTransport(config); err == nil || !strings.Contains(err.Error(), "Config."+field) {
 			t.Errorf("got %v, want an error that names %s", err, field)
 		}
 	}
 
 	for _, method := range []string{"", " POST", "POST,PATCH", "POST /payments", "*", "PÖST"} {
-		if _, err := client.NewTransport(client.Config{Methods: []string{method}}); err == nil {
+		if _, err := NewTransport(Config{Methods: []string{method}}); err == nil {
 			t.Errorf("the method %q was accepted", method)
 		}
 	}
@@ -420,7 +419,7 @@ func TestNewTransport_NamesInvalidField(t *testing.T) {
 func TestTransport_UnsafeMethodsGetKey(t *testing.T) {
 	t.Parallel()
 	for _, method := range []string{"POST", "PUT", "patch", "DELETE"} {
-		s := newSender(t, client.Config{}, status(200))
+		s := newSender(t, Config{}, status(200))
 		if _, err := s.transport.RoundTrip(httptest.NewRequest(method, "/", nil)); err != nil {
 			t.Fatal(err)
 		}
@@ -430,7 +429,7 @@ func TestTransport_UnsafeMethodsGetKey(t *testing.T) {
 
 func TestTransport_RejectsCallInsideTransaction(t *testing.T) {
 	t.Parallel()
-	s := newSender(t, client.Config{}, status(200))
+	s := newSender(t, Config{}, status(200))
 	ctx := store.ContextWithTx(t.Context(), memory.New(), "tx")
 
 	_, err := s.transport.RoundTrip(httptest.NewRequestWithContext(ctx, http.MethodPost, "/", nil))
@@ -441,7 +440,7 @@ func TestTransport_RejectsCallInsideTransaction(t *testing.T) {
 
 func TestTransport_FollowsOnlyConfiguredRegions(t *testing.T) {
 	t.Parallel()
-	config := client.Config{MaxTries: 1, Regions: []string{"https://eu.example/api/"}}
+	config := Config{MaxTries: 1, Regions: []string{"https://eu.example/api/"}}
 
 	for home, follow := range map[string]bool{
 		"https://eu.example/api/payments":      true,
