@@ -49,8 +49,8 @@ func (s *service) openDecoding(ctx context.Context) error {
 	}
 
 	s.tasks = append(s.tasks, retryproof.Task{Name: "replication slot", RunOnce: slot.Watch(s.log), Interval: time.Minute})
-	gauge(s.metrics, "retryproof_totals_slot_bytes", slot.Look,
-		func(s pglog.Slot) float64 { return float64(s.Held) })
+	gauge(s.metrics, "retryproof_totals_slot_bytes", slot.Inspect,
+		func(s pglog.Slot) float64 { return float64(s.RetainedBytes) })
 
 	return nil
 }
@@ -69,9 +69,9 @@ func sameDatabase(ctx context.Context, slot, store pglog.Config) error {
 // warnUnusedSlot logs a warning if a replication slot remains after decoding was turned off.
 func (s *service) warnUnusedSlot(ctx context.Context) {
 	config := s.slot()
-	if slot, err := config.Look(ctx); err == nil && slot.Status != "" {
+	if slot, err := config.Inspect(ctx); err == nil && slot.Status != "" {
 		s.log.Warn("unused replication slot from --totals decoding will fill the database's disk; drop it with: "+
-			"SELECT pg_drop_replication_slot('"+config.Slot+"')", "megabytes", slot.Held>>20)
+			"SELECT pg_drop_replication_slot('"+config.Slot+"')", "megabytes", slot.RetainedBytes>>20)
 	}
 }
 
