@@ -70,9 +70,11 @@ func (a *auditor) served(p *Process, id string, r Reply) {
 	}
 }
 
-// reportsNotDone reports whether the response states that the operation was not executed.
+// reportsNotDone reports whether the response states that the operation was not executed. That
+// statement is made to people, in prose, so a test checks that these phrases still occur.
 func reportsNotDone(r Reply) bool {
-	return r.Status >= 500 && bytes.Contains(r.Body, []byte("nothing ran"))
+	return r.Status >= 500 &&
+		(bytes.Contains(r.Body, []byte("nothing ran")) || bytes.Contains(r.Body, []byte("no money was moved")))
 }
 
 // executed records that the processor executed the operation.

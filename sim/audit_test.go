@@ -2,6 +2,7 @@ package sim
 
 import (
 	"testing"
+	"time"
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/payments/psp/emulator"
@@ -69,5 +70,20 @@ func TestAuditor_DetectsViolations(t *testing.T) {
 				t.Errorf("got %v, want %s", v, c.want)
 			}
 		})
+	}
+}
+
+func TestReportsNotDone_MatchesTheService(t *testing.T) {
+	t.Parallel()
+	w, n := boot(t, Options{Seed: 1})
+
+	w.Script(ScriptedFault{Node: n.Name, Op: opBegin, Do: PauseBefore, For: 5500 * time.Millisecond})
+	if r := send(t, w, n, payment("A1")); !reportsNotDone(r) {
+		t.Errorf("expired request: not recognized in %s", r.Body)
+	}
+
+	w.Script(ScriptedFault{Node: n.Name, Op: OpPSPCharge, Do: Reject})
+	if r := send(t, w, n, payment("A2")); !reportsNotDone(r) {
+		t.Errorf("unreachable processor: not recognized in %s", r.Body)
 	}
 }

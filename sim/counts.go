@@ -111,19 +111,21 @@ func (m *metrics) Add(name string, _ float64, labels ...string) {
 		c.Fenced++
 	case "retryproof_payments_total replay":
 		c.Replays++
-	case "retryproof_payment_recovery_total settled":
+	case "retryproof_payment_recovery_total recovered":
 		c.Resolved++
-	case "retryproof_webhooks_total moves":
+	case "retryproof_webhooks_total applied":
 		c.Webhooks++
-	case "retryproof_inbox_messages_total repeat":
+	case "retryproof_inbox_messages_total duplicate":
 		c.InboxDuplicates++
 	case "retryproof_payments_total too_late":
 		c.TooLate++
 	case "retryproof_payments_total voided":
 		c.Voids++
-	case "retryproof_refund_recovery_total settled":
+	case "retryproof_refund_recovery_total recovered":
 		c.RefundsResolved++
-	case "retryproof_manual_resolutions_total SUCCEEDED", "retryproof_manual_resolutions_total FAILED", "retryproof_manual_resolutions_total VOID":
+	case "retryproof_manual_resolutions_total SUCCEEDED",
+		"retryproof_manual_resolutions_total FAILED",
+		"retryproof_manual_resolutions_total VOID":
 		c.Resolutions++
 	}
 }

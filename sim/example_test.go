@@ -87,7 +87,7 @@ func transferHandler(env sim.Env, b *bank, retryFor time.Duration) (http.Handler
 	}
 
 	for _, task := range client.Tasks() {
-		env.Poll(task.Interval, task.Step)
+		env.Poll(task.Interval, task.RunOnce)
 	}
 
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

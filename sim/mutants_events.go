@@ -7,7 +7,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/retryproof/retryproof/internal/entropy"
 	"github.com/retryproof/retryproof/patterns/notify"
 	"github.com/retryproof/retryproof/patterns/push"
 	"github.com/retryproof/retryproof/queue"
@@ -50,13 +49,13 @@ func publishAfterCommit(in *Incarnation) {
 	}}
 }
 
-// randomEventIDs appends a random suffix to each event ID as it is written to the outbox.
+// randomEventIDs appends a unique suffix to each event ID as it is written to the outbox. The time
+// serves as the suffix because it is stable when the transaction reruns.
 func randomEventIDs(in *Incarnation) {
-	suffix := ":" + entropy.Token(in.Rand) // drawn once, so that a rerun writes the same key
 	in.filter(RowFilter{Write: func(_ string, writes []store.Write) []store.Write {
 		for i, w := range writes {
 			if w.Key.Table == outboxTable && w.Insert {
-				writes[i].Key.At[columnIndex(outboxTable, "event_id")].Text += suffix
+				writes[i].Key.At[columnIndex(outboxTable, "event_id")].Text += fmt.Sprintf(":%d", in.w.now)
 			}
 		}
 		return writes

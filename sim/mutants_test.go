@@ -71,6 +71,21 @@ func TestMutants_PlansAloneAreSafe(t *testing.T) {
 	}
 }
 
+// A mutant that simply broke the service would be caught for the wrong reason.
+func TestMutants_PassWithoutFaults(t *testing.T) {
+	t.Parallel()
+	for _, m := range Mutants() {
+		m.Plan = nil
+		p := paymentScenario(1, false)
+		p.Mutants, p.NoWebhooks = []Mutant{m}, true
+		p.Behavior = Behavior{Refund: 1, Refunding: RefundPart}
+
+		if r, err := Run(p); err != nil || r.Violation != nil || r.Counts.Refunds != 1 {
+			t.Errorf("%s: got %v, %v and %d refunds, want a clean run with 1", m.Name, r.Violation, err, r.Counts.Refunds)
+		}
+	}
+}
+
 func TestMutants_Combine(t *testing.T) {
 	t.Parallel()
 

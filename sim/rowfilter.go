@@ -37,19 +37,18 @@ type filteredDB struct {
 
 // Update runs op in a nested transaction whose reads and writes pass through the filter.
 func (d *filteredDB) Update(ctx context.Context, op store.Op) error {
-	// Stamps are part of some keys, so they must not change when a read miss reruns the update.
-	var stamp int64
-
+	var start int64
 	outer := op
 	outer.Decide = func(tx *store.Tx) error {
 		if d.filter.Begin != nil {
 			d.filter.Begin(op)
 		}
 
-		stamp = cmp.Or(stamp, tx.Stamp())
+		// Stamps can be part of a key, so reruns must repeat them or they would never stop missing.
+		start = cmp.Or(start, tx.Stamp())
 		var instance store.Instance
 		instance.SetID(d.ID())
-		instance.Start(time.UnixMicro(stamp))
+		instance.Start(time.UnixMicro(start))
 
 		return store.Run(background, &instance, op, func(context.Context) (store.Session, error) {
 			return filteredSession{d, tx, op.Name}, nil
