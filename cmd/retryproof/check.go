@@ -78,7 +78,7 @@ func (c *checkConfigCommand) read(from io.Reader) ([]byte, error) {
 func printReport(w io.Writer, file string, r check.Report) {
 	for _, f := range r.Findings {
 		fmt.Fprintf(w, "%-8s %s: %s\n         %s\n         %s\n         %s\n",
-			f.Severity, f.Code, f.Formula, f.Numbers, f.Harm, f.Page)
+			f.Severity, f.Code, f.Formula, f.Numbers, f.Impact, f.Page)
 	}
 
 	for _, h := range r.Passed {
