@@ -143,6 +143,7 @@ func (s *System) readWebhook(r *http.Request) ([]byte, error) {
 	}
 
 	body, rest := new(bytes.Buffer), http.MaxBytesReader(nil, r.Body, maxWebhookBytes)
+	body.Grow(int(min(max(r.ContentLength, 0), smallWebhookBytes)) + bytes.MinRead)
 	_, err := io.CopyN(body, rest, smallWebhookBytes)
 	if err == nil {
 		defer s.largeWebhooks.Add(-1)

@@ -79,8 +79,8 @@ func (a *auditor) mirrorOperation(t *transfer, row store.Row) {
 func (a *auditor) transitioned(by *Process, row *store.Access) {
 	t := a.transfer(row.Key.At[0].Text)
 	if t.state.Final() && t.settledAs == "" && row.Old != nil {
-		byOwner := Column(operationsTable, row.New, "changed_by") == Column(operationsTable, row.Old, "lease_owner")
-		t.needsEvidence = !byOwner || roleOf(by.Name) != "api"
+		byCaller := Column(operationsTable, row.New, "changed_by") == Column(operationsTable, row.Old, "ran_by")
+		t.needsEvidence = !byCaller || roleOf(by.Name) != "api"
 	}
 	a.becomes(t, t.state)
 }

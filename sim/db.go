@@ -170,13 +170,15 @@ func (d *DB) commit(op store.Op) error {
 		d.audit(committed)
 	}
 	if observe := d.w.options.Observe; observe != nil {
+		committed.Rows = slices.Clone(rows)
 		observe(committed)
 	}
 	return nil
 }
 
 // execute runs op on the driver and returns the rows that it accessed. It fails with a conflict if
-// one of them is locked. If abort is not nil, it rolls back and returns that error.
+// one of them is locked. If abort is not nil, it rolls back and returns that error. The rows are
+// valid until the next update.
 func (d *DB) execute(op store.Op, abort error) (rows []store.Access, err error) {
 	decide := op.Decide
 	op.Decide = func(tx *store.Tx) error {
@@ -184,7 +186,8 @@ func (d *DB) execute(op store.Op, abort error) (rows []store.Access, err error) 
 			return err
 		}
 
-		rows = tx.Accesses()
+		rows = tx.AppendAccesses(d.w.accessed[:0])
+		d.w.accessed = rows
 		if len(d.w.locks) > 0 && slices.ContainsFunc(rows, d.locked) {
 			return store.Conflict(nil)
 		}
@@ -228,6 +231,7 @@ func (d *DB) commitLate(op store.Op, f callFaults) {
 		return // the update failed, so there is nothing to commit
 	}
 
+	rows = slices.Clone(rows)
 	var locks []rowLock
 	for _, row := range rows {
 		if f.lateMode == lateLocked && (row.Written || row.Old != nil) {

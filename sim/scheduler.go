@@ -36,7 +36,8 @@ type task struct {
 	on      *coroutine
 	ended   bool
 	// wake is the timer that will resume the task, if any.
-	wake *timer
+	wake  *timer
+	timer timer
 	// cause is why a wait ended early.
 	cause error
 }
@@ -54,7 +55,15 @@ type timer struct {
 
 // at adds a timer. The seed determines the order of timers with the same time.
 func (s *Scheduler) at(when time.Duration, t *task, run func()) *timer {
-	e := &timer{at: max(when, s.now), priority: s.rand.Uint64(), task: t, run: run}
+	// A task waits for one timer at a time, so it reuses the same one.
+	var e *timer
+	if t != nil {
+		e = &t.timer
+	} else {
+		e = new(timer)
+	}
+
+	*e = timer{at: max(when, s.now), priority: s.rand.Uint64(), task: t, run: run}
 	i, _ := slices.BinarySearchFunc(s.timers, e, func(a, b *timer) int {
 		if a.at != b.at {
 			return cmp.Compare(b.at, a.at)

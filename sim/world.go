@@ -10,6 +10,7 @@ import (
 
 	pushemulator "github.com/retryproof/retryproof/patterns/push/emulator"
 	"github.com/retryproof/retryproof/payments"
+	"github.com/retryproof/retryproof/payments/psp"
 	"github.com/retryproof/retryproof/payments/psp/emulator"
 	queuememory "github.com/retryproof/retryproof/queue/memory"
 	"github.com/retryproof/retryproof/sim/replicas"
@@ -95,7 +96,8 @@ type World struct {
 	hasOperator bool
 
 	// Databases and queues.
-	home       store.DB // the home Region's database, without faults
+	home       store.DB       // the home Region's database, without faults
+	accessed   []store.Access // reused by DB.execute
 	homeFailed bool
 	sites      []*site // by Region
 	replicas   *replicas.Database
@@ -179,7 +181,10 @@ type FixedRand struct{}
 // Uint64 implements rand.Source.
 func (FixedRand) Uint64() uint64 { return 1 }
 
-var silent = slog.New(slog.DiscardHandler)
+var (
+	silent     = slog.New(slog.DiscardHandler)
+	currencies = psp.CommonCurrencies()
+)
 
 // incarnate connects a new process to its dependencies. A bearer token is simply the caller's name.
 func (w *World) incarnate(p *Process) *Incarnation {
@@ -196,6 +201,7 @@ func (w *World) incarnate(p *Process) *Incarnation {
 		Operator:     operatorOf,
 		Clock:        scriptedClock{p.Clock(), x},
 		Rand:         w.rand,
+		Currencies:   currencies,
 		Logger:       silent,
 		Metrics:      &metrics{w},
 	}

@@ -17,11 +17,10 @@ type Access struct {
 	Read, Written bool
 }
 
-// Accesses returns the rows that the transaction has read or written so far, in key order.
-func (tx *Tx) Accesses() []Access {
+// AppendAccesses appends the rows that the transaction has read or written so far, in key order.
+func (tx *Tx) AppendAccesses(accesses []Access) []Access {
 	slices.SortFunc(tx.cells, compareCells)
 
-	accesses := make([]Access, 0, len(tx.cells))
 	for _, c := range tx.cells {
 		access := Access{Key: c.key, New: c.current, Written: c.dirty}
 		if blindDelete := c.stored != nil && len(c.stored) == 0; c.known && !blindDelete {

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/retryproof/retryproof/internal/core"
@@ -119,7 +120,7 @@ func (t *Table[T]) Decode(id core.InstallationID, r Row) *T {
 		return nil
 	}
 	v := new(T)
-	t.columns(v, &Columns{read: r, id: id})
+	t.mapRow(v, Columns{read: r, id: id})
 	return v
 }
 
@@ -134,11 +135,23 @@ func (t *Table[T]) Find(ctx context.Context, db DB, key ...Value) (*T, error) {
 
 // Encode converts v to a row. The version, if any, is zero until the row is written.
 func (t *Table[T]) Encode(v *T) Row {
-	c := Columns{write: make(Row, 0, len(t.Columns))}
-	t.columns(v, &c)
+	row := t.mapRow(v, Columns{write: make(Row, 0, len(t.Columns))})
 	if t.Versioned() {
-		c.write = append(c.write, N(0))
+		row = append(row, N(0))
 	}
+	return row
+}
+
+// columnsPool saves an allocation per row: a Columns escapes through the table's function.
+var columnsPool = sync.Pool{New: func() any { return new(Columns) }}
+
+// mapRow runs the table's column function and returns the values that it encoded, if any.
+func (t *Table[T]) mapRow(v *T, start Columns) Row {
+	c := columnsPool.Get().(*Columns)
+	defer columnsPool.Put(c)
+
+	*c = start
+	t.columns(v, c)
 	return c.write
 }
 
