@@ -101,7 +101,7 @@ func (r *replayCommand) Run(ctx context.Context, c *Command, out cli.Output) err
 }
 
 // ones matches plural nouns after a count of 1.
-var ones = regexp.MustCompile(`(: |, )1 (record|difference|unknown)s`)
+var ones = regexp.MustCompile(`(: |, )1 (local record|difference)s`)
 
 // writeReconciled writes a summary line followed by a table of differences.
 func writeReconciled(w io.Writer, what string, r reconcile.Report) error {

@@ -70,7 +70,7 @@ func TestReconcile_SingularCounts(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	if want := "payments, 2026-01-01T00:00:00Z to 2026-01-02T00:00:00Z: 1 record here, 21 there, 0 differences, 1 unknown closed\n"; got.String() != want {
+	if want := "payments, 2026-01-01T00:00:00Z to 2026-01-02T00:00:00Z: 1 local record, 21 remote, 0 differences, 1 resolved\n"; got.String() != want {
 		t.Errorf("got %q, want %q", got.String(), want)
 	}
 }

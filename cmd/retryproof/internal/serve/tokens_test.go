@@ -23,7 +23,7 @@ func TestParseTokens_RejectsInvalidFiles(t *testing.T) {
 			"unique tokens",
 		},
 		"trailing space":        {`{"` + token + ` ":"u1"}`, "without spaces"},
-		"a blank inside":        {`inner space`, "without spaces"},
+		"inner space":           {`{"01234567 89abcdef":"u1"}`, "without spaces"},
 		"not ASCII":             {`{"0123456789abcdeé":"u1"}`, "visible ASCII"},
 		"a short one":           {`{"` + token + `":"u1","hunter2":"u2"}`, "token 2 is shorter"},
 		"no name":               {`{"` + token + `":""}`, "a caller of 1 to 128 bytes"},
