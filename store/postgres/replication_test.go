@@ -7,26 +7,24 @@ import (
 	"os/exec"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/internal/effect"
 	"github.com/retryproof/retryproof/internal/testservice"
 	"github.com/retryproof/retryproof/store/postgres"
 )
 
-// server is one of a pair, as its administrator sees it.
+// server is an administrator's connection.
 type server struct {
 	t *testing.T
 	*pgx.Conn
 }
 
-func administer(t *testing.T, place string) server {
+func connectAdmin(t *testing.T, address string) server {
 	t.Helper()
-	config, err := pgx.ParseConfig(place)
+	config, err := pgx.ParseConfig(address)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -41,14 +39,14 @@ func administer(t *testing.T, place string) server {
 
 func (s server) do(statements ...string) {
 	s.t.Helper()
-	for _, one := range statements {
-		if _, err := s.Exec(s.t.Context(), one); err != nil {
-			s.t.Fatalf("%s: %v", one, err)
+	for _, statement := range statements {
+		if _, err := s.Exec(s.t.Context(), statement); err != nil {
+			s.t.Fatalf("%s: %v", statement, err)
 		}
 	}
 }
 
-// until asks until the condition holds.
+// until polls until the SQL condition is true.
 func (s server) until(condition string) {
 	s.t.Helper()
 	for held := false; !held; {
@@ -58,8 +56,8 @@ func (s server) until(condition string) {
 	}
 }
 
-// cut ends the standby's connection to the primary, and returns how it is made again.
-func cut(primary, standby server) (conninfo string) {
+// stopReplication stops replication and returns the primary_conninfo that restores it.
+func stopReplication(primary, standby server) (conninfo string) {
 	if err := standby.QueryRow(standby.t.Context(), "SHOW primary_conninfo").Scan(&conninfo); err != nil {
 		standby.t.Fatal(err)
 	}
@@ -68,101 +66,94 @@ func cut(primary, standby server) (conninfo string) {
 	return conninfo
 }
 
-// cancelled cancels every wait for the standby until somebody has an answer.
-func (s server) cancelled(answer <-chan error) error {
+// cancelStandbyWaits keeps canceling waits for the standby until a result arrives.
+func (s server) cancelStandbyWaits(result <-chan error) error {
 	for {
 		s.do("SELECT pg_cancel_backend(pid) FROM pg_stat_activity, pg_sleep(0.01) WHERE wait_event = 'SyncRep' ORDER BY pid")
 		select {
-		case err := <-answer:
+		case err := <-result:
 			return err
 		default:
 		}
 	}
 }
 
-func begin(t *testing.T, s *postgres.Store, key, owner string) (effect.Seen, error) {
-	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
-	defer cancel()
-	return effect.In(s).Begin(ctx, beginning(key, owner))
-}
-
-// What was acknowledged is gone after the failover. The repeat is a first request again and has the
-// same names outside; and the old primary, which still runs, is left.
-func TestAFailoverLosesWhatTheStandbyDidNotHave(t *testing.T) {
+// With asynchronous replication, a failover loses an acknowledged commit. The retry then runs as a
+// first request, but derives the same provider keys because the installation ID is unchanged. The
+// store must also abandon the former primary, which is still running.
+func TestFailover_FollowsPromotedStandby(t *testing.T) {
 	t.Parallel()
 	first, second := testservice.PostgresPair(t)
-	primary, standby := administer(t, first), administer(t, second)
+	primary, standby := connectAdmin(t, first), connectAdmin(t, second)
 	p := newProxy(t, second)
-	both := strings.Replace(first, hostOf(t, first), hostOf(t, first)+","+hostOf(t, p.url(second)), 1)
+	both := strings.Replace(first, hostOf(t, first), hostOf(t, first)+","+p.listener.Addr().String(), 1)
 	s := open(t, postgres.Config{URL: both})
-	was, err := begin(t, s, "K1", "a")
-	if err != nil {
-		t.Fatal(err)
-	}
-	standby.until("to_regclass('retryproof.guards') IS NOT NULL") // it may not have the table yet
-	standby.until("EXISTS (SELECT FROM retryproof.guards)")
-	cut(primary, standby)
-	if _, err := begin(t, s, "K2", "a"); err != nil {
-		t.Fatalf("got %v, want K2 acknowledged", err)
-	}
-	_, err = postgres.Open(t.Context(), postgres.Config{URL: second})
-	wantRefusal(t, "a standby", err, retryproof.CodeReadOnly)
-	standby.do("SELECT pg_promote()")
-	leave := func() {
-		primary.do("SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE backend_type = 'client backend' AND pid <> pg_backend_pid() ORDER BY pid")
-	}
 
-	leave()
-	var seen effect.Seen
-	again := func(key string) error { // the first tries meet the connections that were cut
-		for {
-			if seen, err = begin(t, s, key, "b"); err == nil || retryproof.CodeOf(err) == retryproof.CodeReadOnly || t.Context().Err() != nil {
-				return err
-			}
+	mustClaim(t, s, "replicated", "a")
+	standby.until("to_regclass('retryproof.test_claims') IS NOT NULL")
+	standby.until("EXISTS (SELECT FROM retryproof.test_claims)")
+	stopReplication(primary, standby)
+	mustClaim(t, s, "lost", "a")
+
+	_, err := postgres.Open(t.Context(), postgres.Config{URL: second})
+	wantNotDone(t, err, retryproof.CodeReadOnly)
+
+	standby.do("SELECT pg_promote()")
+	primary.do(`SELECT pg_terminate_backend(pid, 10000) FROM pg_stat_activity
+		WHERE backend_type = 'client backend' AND pid <> pg_backend_pid() ORDER BY pid`)
+
+	retry := func(key string) (owner string, err error) {
+		err = afterReconnect(t, func() error {
+			owner, err = claim(t.Context(), s, key, "b")
+			return err
+		})
+		return owner, err
+	}
+	for key, want := range map[string]string{"replicated": "a", "lost": "b"} {
+		if owner, err := retry(key); owner != want || err != nil {
+			t.Errorf("%s: got owner %q, %v, want %q", key, owner, err, want)
 		}
 	}
-	if err := again("K1"); err != nil || seen.Guard.Owner != "a" {
-		t.Errorf("replicated: got %+v, %v, want the first one's", seen, err)
+	if id := open(t, postgres.Config{URL: second}).ID(); id != s.ID() {
+		t.Errorf("installation ID changed from %s to %s", s.ID(), id)
 	}
-	lost := strings.Replace(was.Guard.Key(), string(was.Guard.ID), string(beginning("K2", "a").GuardID), 1)
-	if err := again("K2"); err != nil || seen.Guard.Owner != "b" || seen.Guard.Key() != lost {
-		t.Errorf("lost: got %+v, %v, want a first request that is called %s outside", seen, err, lost)
-	}
+
+	// Only the former primary remains reachable.
 	_ = p.listener.Close()
 	p.moveTo(t, second)
-	wantRefusal(t, "only the old primary answers", again("K3"), retryproof.CodeReadOnly)
+	_, err = retry("new")
+	wantNotDone(t, err, retryproof.CodeReadOnly)
 }
 
-// The two servers exchanged in the command: the data of the new primary must not be set back to those of the old one.
-func TestTheNewPrimaryIsNotMadeTheOldOnesStandby(t *testing.T) {
+// If an operator swaps the arguments, the new primary must not be rewound to the former one.
+func TestFailoverScript_RejectsRewindingNewPrimary(t *testing.T) {
 	t.Parallel()
 	first, second := testservice.PostgresPair(t)
-	standby := administer(t, second)
+	standby := connectAdmin(t, second)
 	standby.do("SELECT pg_promote()", "CHECKPOINT")
-	var data, programs string
-	if err := standby.QueryRow(t.Context(), "SELECT current_setting('data_directory'), setting FROM pg_config() WHERE name = 'BINDIR'").Scan(&data, &programs); err != nil {
-		t.Fatal(err)
-	}
+	var data, binDir string
+	const query = "SELECT current_setting('data_directory'), setting FROM pg_config() WHERE name = 'BINDIR'"
+	must(t, standby.QueryRow(t.Context(), query).Scan(&data, &binDir))
+
 	rejoin := exec.CommandContext(t.Context(), "../../scripts/failover.sh", "rejoin", data, first)
-	rejoin.Env = append(os.Environ(), "PATH="+programs+":"+os.Getenv("PATH"))
+	rejoin.Env = append(os.Environ(), "PATH="+binDir+":"+os.Getenv("PATH"))
 	if got, err := rejoin.CombinedOutput(); err == nil || !strings.Contains(string(got), "was promoted later") {
-		t.Errorf("got %s, %v, want it refused", got, err)
+		t.Errorf("got %s, %v, want a rejection", got, err)
 	}
 }
 
 // PostgreSQL reports success for a COMMIT whose wait for the standby was cancelled.
-func TestACancelledWaitForTheStandbyIsUnknown(t *testing.T) {
+func TestUpdate_CanceledStandbyWaitIsUnknown(t *testing.T) {
 	t.Parallel()
 	first, second := testservice.PostgresPair(t)
-	primary, standby := administer(t, first), administer(t, second)
+	primary, standby := connectAdmin(t, first), connectAdmin(t, second)
 	s := open(t, postgres.Config{URL: first})
-	if _, err := begin(t, s, "warm", "a"); err != nil {
-		t.Fatal(err)
-	}
-	conninfo := cut(primary, standby)
+	mustClaim(t, s, "warm", "a")
+
+	conninfo := stopReplication(primary, standby)
 	primary.do("ALTER SYSTEM SET synchronous_standby_names = '*'", "SELECT pg_reload_conf()")
-	probe, waited := administer(t, first), make(chan error, 1)
-	go func() { // the setting holds some time after its reload
+	probe, waited := connectAdmin(t, first), make(chan error, 1)
+	go func() { // Wait until the reloaded setting takes effect.
 		for warned := false; !warned; {
 			r := probe.PgConn().ExecParams(t.Context(), "SELECT pg_logical_emit_message(true, 'probe', '')", nil, nil, nil, nil).Read()
 			if warned = probe.PgConn().CustomData()["warned"] != nil; r.Err != nil {
@@ -171,25 +162,25 @@ func TestACancelledWaitForTheStandbyIsUnknown(t *testing.T) {
 		}
 		waited <- nil
 	}()
-	_ = primary.cancelled(waited)
-	ask := func() <-chan error {
+	_ = primary.cancelStandbyWaits(waited)
+	startClaim := func() <-chan error {
 		done := make(chan error, 1)
 		go func() {
-			_, err := begin(t, s, "K1", "a")
+			_, err := claim(t.Context(), s, "K1", "a")
 			done <- err
 		}()
 		return done
 	}
-	if err := primary.cancelled(ask()); err == nil || retryproof.OutcomeOf(err) != retryproof.Unknown {
-		t.Errorf("got %v, want Unknown", err)
-	}
-	primary.until("SELECT count(*) = 2 FROM retryproof.guards") // whoever reads finds it
-	wantRefusal(t, "read back without the standby", primary.cancelled(ask()), retryproof.CodeUnavailable)
+	wantUnknown(t, primary.cancelStandbyWaits(startClaim()))
 
-	done := ask()
+	// The row is visible on the primary, but must not be trusted until it is replicated.
+	primary.until("SELECT count(*) = 2 FROM retryproof.test_claims")
+	wantNotDone(t, primary.cancelStandbyWaits(startClaim()), retryproof.CodeUnavailable)
+
+	done := startClaim()
 	standby.do(fmt.Sprintf("ALTER SYSTEM SET primary_conninfo = '%s'", strings.ReplaceAll(conninfo, "'", "''")), "SELECT pg_reload_conf()")
 	if err := <-done; err != nil {
 		t.Errorf("read back with the standby: got %v", err)
 	}
-	standby.until("SELECT count(*) = 2 FROM retryproof.guards")
+	standby.until("SELECT count(*) = 2 FROM retryproof.test_claims")
 }

@@ -96,7 +96,7 @@ func parseURL(url string) (*pgxpool.Config, error) {
 // isDefaultSchema reports whether unqualified names resolve to schema $1, now or once it exists.
 // The default search_path starts with the schema that has the role's name.
 const isDefaultSchema = `SELECT coalesce(current_schema() = $1, false)
-	OR $1 = current_user AND current_setting('search_path') ~ '^\s*"?[$]user'`
+	OR $1 = current_user AND current_setting('search_path') ~ '^ *"?[$]user'`
 
 func checkSeparateSchema(row pgx.Row, schema string) error {
 	var shared bool

@@ -1,61 +1,116 @@
 package sqlite_test
 
 import (
-	"context"
 	"database/sql"
 	"path/filepath"
 	"slices"
 	"testing"
 
+	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/patterns/locator"
 	"github.com/retryproof/retryproof/patterns/saga"
 	"github.com/retryproof/retryproof/payments"
-	"github.com/retryproof/retryproof/store"
+	"github.com/retryproof/retryproof/store/internal/txtest"
 	"github.com/retryproof/retryproof/store/sqlite"
 	"github.com/retryproof/retryproof/store/storetest"
 )
 
-// tables are the suite's and all that concepts keep.
-var tables = slices.Concat(storetest.Tables(), payments.Tables(), saga.Tables(), locator.Tables())
+var (
+	must        = txtest.Must
+	wantNotDone = txtest.WantNotDone
+)
 
-func open(t *testing.T, path string) *sqlite.Store {
-	t.Helper()
-	s, err := sqlite.Open(t.Context(), sqlite.Config{Path: path, Migrate: true, Tables: tables})
-	if err != nil {
-		t.Fatal(err)
+// mode is a way to open a store.
+type mode struct {
+	name             string
+	inMemory, handle bool
+}
+
+func eachMode(t *testing.T, test func(*testing.T, mode)) {
+	for _, m := range []mode{
+		{name: "file"},
+		{name: "memory", inMemory: true},
+		{name: "handle", handle: true},
+		{name: "memory-handle", inMemory: true, handle: true},
+	} {
+		t.Run(m.name, func(t *testing.T) {
+			t.Parallel()
+			test(t, m)
+		})
 	}
-	t.Cleanup(func() { _ = s.Close() })
+}
+
+func (m mode) newPath(t *testing.T) string {
+	if m.inMemory {
+		return ":memory:"
+	}
+	return filepath.Join(t.TempDir(), "store.db")
+}
+
+func (m mode) open(t *testing.T, config sqlite.Config) (s *sqlite.Store) {
+	t.Helper()
+	config.Migrate = true
+
+	var err error
+	if m.handle {
+		db := openHandle(t, config.DSN())
+		if m.inMemory {
+			db.SetMaxOpenConns(1)
+		}
+		config.Path = ""
+		s, err = sqlite.New(t.Context(), db, config)
+	} else {
+		s, err = sqlite.Open(t.Context(), config)
+	}
+	must(t, err)
+	t.Cleanup(func() { must(t, s.Close()) })
 	return s
 }
 
-func database(s *sqlite.Store, path string) storetest.Database {
-	d := storetest.Database{DB: s, Within: func(ctx context.Context, fn func(store.DB) error) error {
-		return s.Transact(ctx, store.TxOptions{}, func(_ context.Context, tx *sql.Tx) error { return fn(s.Within(tx)) })
-	}}
-	if path != ":memory:" {
-		d.Second = func(t *testing.T) storetest.Database { return database(open(t, path), path) }
+func openHandle(t *testing.T, dsn string) *sql.DB {
+	t.Helper()
+	db, err := sql.Open("sqlite", dsn)
+	must(t, err)
+	t.Cleanup(func() { _ = db.Close() })
+	return db
+}
+
+func (m mode) database(t *testing.T, config sqlite.Config) storetest.Database {
+	s := m.open(t, config)
+	d := storetest.FromTransactor(s)
+	if !m.inMemory {
+		d.Second = func(t *testing.T) storetest.Database { return m.database(t, config) }
 		d.Reopen = func(t *testing.T) storetest.Database {
-			if err := s.Close(); err != nil {
-				t.Fatal(err)
-			}
-			return database(open(t, path), path)
+			must(t, s.Close())
+			return m.database(t, config)
 		}
 	}
 	return d
 }
 
-func TestStore(t *testing.T) {
+func TestStore_Conformance(t *testing.T) {
 	t.Parallel()
-	for _, place := range []string{"file", "memory"} {
-		t.Run(place, func(t *testing.T) {
-			t.Parallel()
-			storetest.Run(t, storetest.Traits{Tables: tables}, func(t *testing.T) storetest.Database {
-				path := ":memory:"
-				if place == "file" {
-					path = filepath.Join(t.TempDir(), "store.db")
-				}
-				return database(open(t, path), path)
-			})
+	tables := slices.Concat(storetest.Tables(), retryproof.Tables(), payments.Tables(), saga.Tables(), locator.Tables())
+
+	eachMode(t, func(t *testing.T, m mode) {
+		storetest.Run(t, storetest.Traits{Tables: tables}, func(t *testing.T) storetest.Database {
+			return m.database(t, sqlite.Config{Path: m.newPath(t), Tables: tables})
 		})
+	})
+}
+
+func TestNew_RejectsUnsafeHandles(t *testing.T) {
+	t.Parallel()
+	file := "file:" + filepath.Join(t.TempDir(), "store.db")
+
+	for _, dsn := range []string{":memory:", file + "?_pragma=synchronous(OFF)", file + "?_pragma=journal_mode(OFF)"} {
+		_, err := sqlite.New(t.Context(), openHandle(t, dsn), sqlite.Config{Migrate: true})
+		wantNotDone(t, err, retryproof.CodeInvalid)
 	}
+}
+
+func TestOpen_RejectsMissingTables(t *testing.T) {
+	t.Parallel()
+	_, err := sqlite.Open(t.Context(), sqlite.Config{Path: ":memory:"})
+	wantNotDone(t, err, retryproof.CodePermanent)
 }

@@ -10,13 +10,13 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// Two decisions read both rows and change one each, on the condition that together they are no
-// more than 1. A database that only looks at what is written lets both land.
-func writeSkew(w *world) {
+// Each update reads two rows and increments one if both are zero. A driver that validates only
+// written rows lets two such updates commit.
+func writeSkew(fx *fixture) {
 	for round := range 10 {
 		kind := fmt.Sprint("skew", round)
-		w.does(puts(&thing{kind: kind, number: 0}, &thing{kind: kind, number: 1}))
-		together(w, 6, func(ctx context.Context, i int, db Database) (bool, error) {
+		fx.mustUpdate(putAll(&thing{kind: kind, number: 0}, &thing{kind: kind, number: 1}))
+		concurrently(fx, 6, func(ctx context.Context, i int, db Database) (bool, error) {
 			return true, db.Update(ctx, op(func(tx *store.Tx) {
 				mine, other := get(tx, kind, int64(i%2)), get(tx, kind, int64(1-i%2))
 				if mine.size+other.size == 0 {
@@ -25,12 +25,12 @@ func writeSkew(w *world) {
 				}
 			}))
 		})
-		check(w, "the sum of both", w.thing(kind, 0).size+w.thing(kind, 1).size, 1)
+		check(fx, "combined size", fx.thing(kind, 0).size+fx.thing(kind, 1).size, 1)
 	}
 }
 
-// takes inserts a row where none is expected, and reports whether there was one.
-func takes(ctx context.Context, db store.DB, kind string, size int64) (there bool, err error) {
+// insertIfAbsent inserts a row that is assumed to be absent, and reports whether it already existed.
+func insertIfAbsent(ctx context.Context, db store.DB, kind string, size int64) (exists bool, err error) {
 	return store.UpdateResult(ctx, db, at(1), func(tx *store.Tx) (bool, error) {
 		if things.GetFresh(tx, store.S(kind), store.N(0)) != nil {
 			return true, nil
@@ -40,68 +40,73 @@ func takes(ctx context.Context, db store.DB, kind string, size int64) (there boo
 	})
 }
 
-func expectedAbsent(w *world) {
-	w.does(puts(&thing{kind: "there", size: 1}))
+func expectedAbsent(fx *fixture) {
+	fx.mustUpdate(putAll(&thing{kind: "there", size: 1}))
 	for _, c := range []struct {
 		kind string
 		want bool
 	}{{"there", true}, {"new", false}, {"new", true}} {
-		check(w, c.kind+" is found", must(w, func(ctx context.Context) (bool, error) { return takes(ctx, w.DB, c.kind, 9) }), c.want)
+		found := must(fx, func(ctx context.Context) (bool, error) { return insertIfAbsent(ctx, fx.DB, c.kind, 9) })
+		check(fx, "found row "+c.kind, found, c.want)
 	}
-	check(w, "the row that was there", w.thing("there", 0).size, 1)
-	err := w.update(w.DB, store.Op{Now: at(1), Decide: func(tx *store.Tx) error { // what is not inserted must be looked for
+	check(fx, "existing row", fx.thing("there", 0).size, 1)
+
+	// Without an insert, the assumption must be verified by a read.
+	err := fx.update(fx.DB, store.Op{Now: at(1), Decide: func(tx *store.Tx) error {
 		if things.GetFresh(tx, store.S("there"), store.N(0)) == nil {
-			return errMine
+			return errApplication
 		}
 		return nil
 	}})
-	check(w, "an absence that was only expected", err, nil)
+	check(fx, "GetFresh without an insert", err, nil)
 }
 
-// A driver may remember what it has written lately.
-func otherProcess(w *world) {
-	all := w.instances()
-	w.does(puts(&thing{kind: "hot"}))
+// A driver that caches its own writes must still see those of other processes.
+func otherProcess(fx *fixture) {
+	all := fx.instances()
+	fx.mustUpdate(putAll(&thing{kind: "hot"}))
 	for i := range 6 {
-		if err := w.update(all[i%len(all)], op(func(tx *store.Tx) { grow(tx, "hot") })); err != nil {
-			w.Fatal(err)
+		if err := fx.update(all[i%len(all)], op(func(tx *store.Tx) { grow(tx, "hot") })); err != nil {
+			fx.Fatal(err)
 		}
-		check(w, "as the other sees it", things.Decode("", w.read(all[(i+1)%len(all)], key("hot"))[0]).size, int64(i+1))
+		row := fx.read(all[(i+1)%len(all)], key("hot"))[0]
+		check(fx, "size seen by the other process", things.Decode("", row).size, int64(i+1))
 	}
 }
 
-// case 16
-func insertRace(w *world) {
-	there := together(w, 24, func(ctx context.Context, i int, db Database) (bool, error) { return takes(ctx, db, "one", int64(i)) })
-	check(w, "losers", countTrue(there), 23)
-	check(w, "the winner's row", there[w.thing("one", 0).size], false)
+func insertRace(fx *fixture) {
+	exists := concurrently(fx, 24, func(ctx context.Context, i int, db Database) (bool, error) {
+		return insertIfAbsent(ctx, db, "one", int64(i))
+	})
+	check(fx, "losers", countTrue(exists), 23)
+	check(fx, "stored row belongs to a loser", exists[fx.thing("one", 0).size], false)
 }
 
-func updateRace(w *world) {
-	w.does(puts(&thing{kind: "hot"}))
-	together(w, 60, func(ctx context.Context, _ int, db Database) (bool, error) {
+func updateRace(fx *fixture) {
+	fx.mustUpdate(putAll(&thing{kind: "hot"}))
+	concurrently(fx, 60, func(ctx context.Context, _ int, db Database) (bool, error) {
 		return true, db.Update(ctx, op(func(tx *store.Tx) { grow(tx, "hot") }))
 	})
-	check(w, "updates", w.thing("hot", 0).size, 60)
+	check(fx, "updates", fx.thing("hot", 0).size, 60)
 }
 
-func sumRace(w *world) {
-	together(w, 60, func(ctx context.Context, i int, db Database) (bool, error) {
+func sumRace(fx *fixture) {
+	concurrently(fx, 60, func(ctx context.Context, i int, db Database) (bool, error) {
 		return true, db.Update(ctx, op(func(tx *store.Tx) {
 			counts.Add(tx, &count{"n", 3})
 			counts.Add(tx, &count{"n", -1})
 			things.Put(tx, &thing{kind: "n", number: int64(i)})
 		}))
 	})
-	check(w, "the sum", w.sum("n"), 120)
+	check(fx, "sum", fx.sum("n"), 120)
 }
 
-// Two rows always change together; a reader never sees one of them changed.
-func oneMoment(w *world) {
-	w.does(puts(&thing{kind: "x"}, &thing{kind: "y"}))
-	torn := together(w, 12, func(ctx context.Context, i int, db Database) (bool, error) {
+// Two rows are always updated together, so a reader must never see them differ.
+func snapshotRead(fx *fixture) {
+	fx.mustUpdate(putAll(&thing{kind: "x"}, &thing{kind: "y"}))
+	torn := concurrently(fx, 12, func(ctx context.Context, i int, db Database) (bool, error) {
 		for round := range 10 {
-			if (i+round)%3 == 0 { // each does both: writers of their own could be done before the first read
+			if (i+round)%3 == 0 { // Dedicated writers could finish before the first read.
 				err := db.Update(ctx, op(func(tx *store.Tx) { grow(tx, "x"); grow(tx, "y") }))
 				if err != nil && retryproof.CodeOf(err) != retryproof.CodeConflict {
 					return false, err
@@ -115,68 +120,70 @@ func oneMoment(w *world) {
 		}
 		return false, nil
 	})
-	check(w, "torn reads", countTrue(torn), 0)
+	check(fx, "torn reads", countTrue(torn), 0)
 }
 
-// Many callers at once, of whom some are refused by their decision, some by the database, and one
-// panics. Each gets its own verdict.
-func company(w *world) {
-	w.does(op(func(tx *store.Tx) { counts.Add(tx, &count{"full", math.MaxInt64}) }))
-	verdicts := together(w, 60, func(ctx context.Context, i int, _ Database) (verdict string, err error) {
+// Among concurrent updates, two return an error, one is rejected by the database and one panics.
+// Each caller must get its own result.
+func isolatedFailures(fx *fixture) {
+	fx.mustUpdate(op(func(tx *store.Tx) { counts.Add(tx, &count{"full", math.MaxInt64}) }))
+	results := concurrently(fx, 60, func(ctx context.Context, i int, _ Database) (result string, err error) {
 		defer func() {
 			if p := recover(); p != nil {
-				verdict, err = fmt.Sprint("panic ", p), nil
+				result, err = fmt.Sprint("panic ", p), nil
 			}
 		}()
-		err = w.Update(ctx, store.Op{Now: at(1), Decide: func(tx *store.Tx) error {
+		err = fx.Update(ctx, store.Op{Now: at(1), Decide: func(tx *store.Tx) error {
 			things.Put(tx, &thing{kind: "company", number: int64(i)})
 			switch i {
 			case 10:
 				counts.Add(tx, &count{"full", 1})
 			case 20, 21:
-				return errMine
+				return errApplication
 			case 30:
 				panic("mine")
 			}
 			return nil
 		}})
-		if errors.Is(err, errMine) || retryproof.CodeOf(err) == retryproof.CodeInvalid {
+		if errors.Is(err, errApplication) || retryproof.CodeOf(err) == retryproof.CodeInvalid {
 			return string(retryproof.CodeOf(err)), nil
 		}
 		return "written", err
 	})
-	for i, v := range verdicts {
-		want, refused := map[int]string{10: string(retryproof.CodeInvalid), 20: "", 21: "", 30: "panic mine"}[i]
-		if !refused {
+	for i, v := range results {
+		want, rejected := map[int]string{10: string(retryproof.CodeInvalid), 20: "", 21: "", 30: "panic mine"}[i]
+		if !rejected {
 			want = "written"
 		}
-		check(w, fmt.Sprint("the verdict of ", i), v, want)
-		check(w, fmt.Sprint("the row of ", i), w.thing("company", int64(i)) != nil, !refused)
+		check(fx, fmt.Sprint("result of update ", i), v, want)
+		check(fx, fmt.Sprint("row exists for update ", i), fx.thing("company", int64(i)) != nil, !rejected)
 	}
-	w.invalid("one more", w.update(w.DB, fills(1))) // the refused one may have been the last above
-	w.does(puts(&thing{kind: "after"}))
+
+	// Repeat the overflow, in case it ran last above and no update followed it.
+	fx.wantInvalid("second overflow", fx.update(fx.DB, addToSums(1)))
+	fx.mustUpdate(putAll(&thing{kind: "after"}))
 }
 
-func endedContext(w *world) {
-	ctx, cancel := context.WithCancel(w.Context())
+func canceledContext(fx *fixture) {
+	ctx, cancel := context.WithCancel(fx.Context())
 	cancel()
-	check(w, "the outcome", retryproof.OutcomeOf(w.Update(ctx, puts(&thing{kind: "late"}))), retryproof.NotDone)
-	check(w, "the row", describe(w.thing("late", 0)), "nothing")
+	check(fx, "outcome", retryproof.OutcomeOf(fx.Update(ctx, putAll(&thing{kind: "late"}))), retryproof.NotDone)
+	check(fx, "row", describe(fx.thing("late", 0)), "absent")
 }
 
-// A caller goes away while its decision runs. Whatever the driver makes of that, it says what is true.
-func honest(w *world) {
+// The context is canceled during Decide. The driver may commit or not, but must report it correctly.
+func canceledDuringUpdate(fx *fixture) {
 	for i := range int64(3) {
-		ctx, cancel := context.WithCancel(w.Context())
-		err := w.Update(ctx, op(func(tx *store.Tx) {
+		ctx, cancel := context.WithCancel(fx.Context())
+		err := fx.Update(ctx, op(func(tx *store.Tx) {
 			things.Put(tx, &thing{kind: "left", number: i})
 			cancel()
 		}))
 		cancel()
-		w.does(puts(&thing{kind: "later", number: i})) // what was still on its way is there by now
-		there := w.thing("left", i) != nil
-		if err == nil && !there || err != nil && there && retryproof.OutcomeOf(err) == retryproof.NotDone {
-			w.Errorf("got the error %v, and it is %v that the row is there", err, there)
+		fx.mustUpdate(putAll(&thing{kind: "later", number: i})) // Lets a commit in flight finish.
+		exists := fx.thing("left", i) != nil
+		if err == nil && !exists || err != nil && exists && retryproof.OutcomeOf(err) == retryproof.NotDone {
+			fx.Errorf("Update returned %v, but row exists = %v", err, exists)
 		}
 	}
 }

@@ -13,7 +13,7 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// raw keeps the rows of any table as they are: its columns and indexes, and nothing of what they mean.
+// raw returns a table with the schema s whose values are plain rows.
 func raw(s *store.Schema) *store.Table[store.Row] {
 	columns := slices.Clone(s.Columns)
 	if s.Versioned() {
@@ -33,24 +33,24 @@ func raw(s *store.Schema) *store.Table[store.Row] {
 			case i == s.Fixed && !s.Sums:
 				c.Changes()
 			}
-			keep(&(*r)[i], column, i < s.Key || s.Sums, c)
+			bindColumn(&(*r)[i], column, i < s.Key || s.Sums, c)
 		}
 	}, s.Indexes...)
 }
 
-// keep maps one column, in either direction.
-func keep(v *store.Value, column store.Column, never bool, c *store.Columns) {
+// bindColumn binds v to a column.
+func bindColumn(v *store.Value, column store.Column, notNull bool, c *store.Columns) {
 	switch column.Kind {
 	case store.String:
 		store.Text(c, column.Name, &v.Text)
 		v.Kind = store.String
 	case store.Integer:
-		if never {
+		if notNull {
 			store.Int(c, column.Name, &v.Int)
 			v.Kind = store.Integer
 			return
 		}
-		var t time.Time // which can be NULL
+		var t time.Time // Time is the only nullable integer binding.
 		if v.Kind != store.Null {
 			t = time.UnixMicro(v.Int)
 		}
@@ -68,9 +68,9 @@ func keep(v *store.Value, column store.Column, never bool, c *store.Columns) {
 	}
 }
 
-// filled is the n-th row of a table: the smallest, the largest, and others. Names that are in a key or an
-// index have the most bytes that they may have, and none that an index could compress.
-func filled(t *store.Table[store.Row], n int) store.Row {
+// extremeRow returns test row n: 0 has the minimum values, 1 the maximum, and the rest are random.
+// Indexed strings have the maximum ID length and are incompressible.
+func extremeRow(t *store.Table[store.Row], n int) store.Row {
 	random := rand.New(rand.NewPCG(uint64(n), uint64(len(t.Name))))
 	text := func(length int) string {
 		b := make([]byte, length)
@@ -79,10 +79,10 @@ func filled(t *store.Table[store.Row], n int) store.Row {
 		}
 		return string(b)
 	}
-	named, needed := make([]bool, len(t.Columns)), make([]bool, len(t.Columns))
+	indexed, required := make([]bool, len(t.Columns)), make([]bool, len(t.Columns))
 	for _, index := range append([]store.Index{{}}, t.Indexes...) {
 		for at, i := range t.Order(index.Name) {
-			named[i], needed[i] = true, needed[i] || at > 0 || i < t.Key
+			indexed[i], required[i] = true, required[i] || at > 0 || i < t.Key
 		}
 	}
 	row := make(store.Row, len(t.Columns))
@@ -91,8 +91,8 @@ func filled(t *store.Table[store.Row], n int) store.Row {
 		case column.Kind == store.String && n == 0:
 			*v = store.S("")
 		case column.Kind == store.String:
-			*v = store.S(text(map[bool]int{true: retryproof.MaxIDBytes, false: 5000}[named[i]]))
-		case n == 0 && !needed[i] && !t.Sums: // NULL
+			*v = store.S(text(map[bool]int{true: retryproof.MaxIDBytes, false: 5000}[indexed[i]]))
+		case n == 0 && !required[i] && !t.Sums: // NULL
 		case column.Kind == store.Blob:
 			*v = store.Value{Kind: store.Blob, Text: text(random.IntN(9000)) + "\x00\xff"}
 		default:
@@ -102,43 +102,43 @@ func filled(t *store.Table[store.Row], n int) store.Row {
 	return row
 }
 
-// case 9: what a program may keep fits into each of its tables and indexes.
-func everyTable(w *world) {
-	all := w.instances()
-	for _, s := range append(Tables(), w.traits.Tables...) {
+// The largest values that the library accepts must fit in every table and index.
+func everyTable(fx *fixture) {
+	all := fx.instances()
+	for _, s := range append(Tables(), fx.traits.Tables...) {
 		t := raw(s)
 		rows := make([]store.Row, 4)
 		for i := range rows {
-			rows[i] = filled(t, i)
+			rows[i] = extremeRow(t, i)
 		}
-		w.keeps(t, rows)
+		fx.checkRoundTrip(t, rows)
 		if t.Versioned() {
-			for i := range rows { // each has the changing columns of the next one
-				rows[i] = slices.Concat(rows[i][:t.Fixed], filled(t, (i+1)%len(rows))[t.Fixed:])
+			for i := range rows { // Each row takes the mutable columns of the next.
+				rows[i] = slices.Concat(rows[i][:t.Fixed], extremeRow(t, (i+1)%len(rows))[t.Fixed:])
 			}
-			w.keeps(t, rows)
+			fx.checkRoundTrip(t, rows)
 		}
 		for i := range rows {
-			w.does(op(func(tx *store.Tx) { t.Drop(tx, t.Of(rows[i]).Values()...) }))
+			fx.mustUpdate(op(func(tx *store.Tx) { t.Drop(tx, t.Of(rows[i]).Values()...) }))
 		}
-		left := must(w, func(ctx context.Context) ([]store.Row, error) {
+		left := must(fx, func(ctx context.Context) ([]store.Row, error) {
 			return all[len(all)-1].List(ctx, store.List{Table: t.Schema, Limit: 9})
 		})
-		check(w, "rows of "+s.Name+" that are left", len(left), 0)
+		check(fx, "rows of "+s.Name+" after deletion", len(left), 0)
 	}
 }
 
-// keeps writes rows and wants them back, one by one and in every order.
-func (w *world) keeps(t *store.Table[store.Row], rows []store.Row) {
-	w.Helper()
-	same := func(a, b store.Row) bool { // but for the version, which the seam sets
+// checkRoundTrip writes rows and checks them by key and through every index.
+func (fx *fixture) checkRoundTrip(t *store.Table[store.Row], rows []store.Row) {
+	fx.Helper()
+	same := func(a, b store.Row) bool { // Ignores the version, which package store assigns.
 		n := len(t.Columns)
 		if t.Versioned() {
 			n--
 		}
 		return len(a) >= n && len(b) >= n && slices.Equal(a[:n], b[:n])
 	}
-	together(w, len(rows), func(ctx context.Context, i int, db Database) (bool, error) {
+	concurrently(fx, len(rows), func(ctx context.Context, i int, db Database) (bool, error) {
 		err := db.Update(ctx, op(func(tx *store.Tx) {
 			if row := slices.Clone(rows[i]); t.Sums {
 				t.Add(tx, &row)
@@ -152,16 +152,16 @@ func (w *world) keeps(t *store.Table[store.Row], rows []store.Row) {
 		return true, err
 	})
 	for i, row := range rows {
-		got := w.read(w.DB, t.Of(row))[0]
-		check(w, fmt.Sprintf("row %d of %s is as it was written", i, t.Name), same(got, row), true)
+		got := fx.read(fx.DB, t.Of(row))[0]
+		check(fx, fmt.Sprintf("row %d of %s round-trips", i, t.Name), same(got, row), true)
 	}
 	for _, index := range append([]store.Index{{}}, t.Indexes...) {
 		order := t.Order(index.Name)
 		want := slices.DeleteFunc(slices.Clone(rows), func(r store.Row) bool { return r[order[0]].Kind == store.Null })
 		slices.SortFunc(want, rowsort.By(order))
-		got := must(w, func(ctx context.Context) ([]store.Row, error) {
-			return w.List(ctx, store.List{Table: t.Schema, Index: index.Name, Limit: 9})
+		got := must(fx, func(ctx context.Context) ([]store.Row, error) {
+			return fx.List(ctx, store.List{Table: t.Schema, Index: index.Name, Limit: 9})
 		})
-		check(w, fmt.Sprintf("%s by %q has its rows in order", t.Name, index.Name), slices.EqualFunc(got, want, same), true)
+		check(fx, fmt.Sprintf("%s is sorted by %q", t.Name, index.Name), slices.EqualFunc(got, want, same), true)
 	}
 }

@@ -1,8 +1,5 @@
-// Package mutants holds store drivers that are each wrong in one place. They judge the suite: a
-// fault that storetest does not see here it would not see in a driver either.
-//
-// Does not promise that the faults are all that a driver can have: they are those that databases
-// of many kinds tempt to.
+// Package mutants tests the conformance suite with drivers that each have one deliberate bug. The
+// bugs are common mistakes across many kinds of databases, not an exhaustive list.
 package mutants
 
 import (
@@ -19,73 +16,87 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// state is all rows as they are at one moment. It never changes: a write makes the next one.
+// state is an immutable snapshot of all rows.
 type state map[store.Key]store.Row
 
-// steps are what a driver can do wrong.
+// steps are the parts of a driver that a mutant can replace.
 type steps struct {
 	// get reads rows in the order of the keys.
 	get func(d *driver, keys []store.Key) []store.Row
-	// list answers a List.
+	// list runs a range query.
 	list func(s state, l store.List) []store.Row
-	// recall gives a row that a decision asks for, as the database has it.
-	recall func(k store.Key, row store.Row) store.Row
+	// readForUpdate returns the row that Decide sees, given the stored row.
+	readForUpdate func(k store.Key, row store.Row) store.Row
 	// same reports whether a row that was read is unchanged.
 	same func(was, now store.Row) bool
 	// write changes one row of the next state.
 	write func(next state, w store.Write) error
-	// commit makes the next state the present one, unless a write has failed.
+	// commit installs the next state, unless a write failed with err.
 	commit func(ctx context.Context, d *driver, next state, err error) error
-	// open gives a program's transaction to the program.
+	// open returns the DB that an application transaction uses.
 	open func(d, tx *driver) store.DB
-	// rollback ends one that failed.
+	// rollback ends a failed application transaction.
 	rollback func(d, tx *driver)
-	// again gives the data to another process, and after a restart.
-	again func(d *data) *data
-	// id names the database.
-	id func(on *store.Instance) retryproof.InstallationID
-	// ended reports why nothing may begin any more.
+	// reopen returns the data that another process sees.
+	reopen func(d *data) *data
+	// id returns the installation ID.
+	id func(instance *store.Instance) retryproof.InstallationID
+	// ended returns an error if the context or the transaction has ended.
 	ended func(ctx context.Context, d *driver) error
 }
 
-// data are what processes share.
+// data is the state shared between processes.
 type data struct {
 	mu  sync.Mutex
 	now state
 }
 
-// driver is a right one, small, that locks nothing: who writes finds out whether what it has read
-// is as it was.
+// driver is a minimal correct driver. It takes no locks and validates reads at commit.
 type driver struct {
 	steps
 	*data
-	on *store.Instance
-	// outer is the session that a program's transaction is, nil for the database itself.
-	outer *session
-	over  bool
+	instance *store.Instance
+	// outer is the enclosing application transaction, if any.
+	outer  *session
+	closed bool
 }
 
-func right() *driver {
-	on := &store.Instance{}
-	on.SetID(core.NewInstallationID(entropy.Token(entropy.System())))
-	return &driver{on: on, data: &data{now: state{}}, steps: steps{get: get, list: list, same: slices.Equal[store.Row], write: write,
-		recall: func(_ store.Key, row store.Row) store.Row { return row }, again: func(d *data) *data { return d },
-		commit: commit, open: func(_, tx *driver) store.DB { return tx }, rollback: func(_, _ *driver) {}, id: (*store.Instance).ID, ended: ended}}
+func newDriver() *driver {
+	instance := &store.Instance{}
+	instance.SetID(core.NewInstallationID(entropy.Token(entropy.System())))
+
+	return &driver{
+		instance: instance,
+		data:     &data{now: state{}},
+		steps: steps{
+			get:           get,
+			list:          list,
+			readForUpdate: func(_ store.Key, row store.Row) store.Row { return row },
+			same:          slices.Equal[store.Row],
+			write:         write,
+			commit:        commit,
+			open:          func(_, tx *driver) store.DB { return tx },
+			rollback:      func(_, _ *driver) {},
+			reopen:        func(d *data) *data { return d },
+			id:            (*store.Instance).ID,
+			ended:         ended,
+		},
+	}
 }
 
-func (d *driver) present() state {
+func (d *driver) snapshot() state {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return d.now
 }
 
-func (d *driver) ID() retryproof.InstallationID { return d.id(d.on) }
+func (d *driver) ID() retryproof.InstallationID { return d.id(d.instance) }
 
 func (d *driver) Update(ctx context.Context, op store.Op) error {
 	if err := d.ended(ctx, d); err != nil {
 		return err
 	}
-	return store.Run(ctx, d.on, op, func(context.Context) (store.Session, error) { return d.begin(), nil })
+	return store.Run(ctx, d.instance, op, func(context.Context) (store.Session, error) { return d.begin(), nil })
 }
 
 func (d *driver) Read(ctx context.Context, keys ...store.Key) ([]store.Row, error) {
@@ -93,18 +104,20 @@ func (d *driver) Read(ctx context.Context, keys ...store.Key) ([]store.Row, erro
 }
 
 func (d *driver) List(ctx context.Context, l store.List) ([]store.Row, error) {
-	return d.list(d.present(), l), d.ended(ctx, d)
+	return d.list(d.snapshot(), l), d.ended(ctx, d)
 }
 
-// Within is a transaction of the program's: a driver of its own, whose writes are done again on the
-// database at the end.
+// Within runs fn on a private copy of the data and replays its writes at commit.
 func (d *driver) Within(ctx context.Context, fn func(store.DB) error) error {
 	s := d.begin()
-	tx := &driver{on: d.on, steps: d.steps, data: &data{now: s.base}, outer: s}
+	tx := &driver{instance: d.instance, steps: d.steps, data: &data{now: s.base}, outer: s}
 	err := func() error {
-		defer func() { tx.over = true }()
+		defer func() { tx.closed = true }()
 		return fn(d.open(d, tx))
 	}()
+	if err == nil {
+		err = d.ended(ctx, d)
+	}
 	if err != nil {
 		d.rollback(d, tx)
 		return err
@@ -117,22 +130,22 @@ func (d *driver) Within(ctx context.Context, fn func(store.DB) error) error {
 
 // session is one transaction.
 type session struct {
-	d      *driver
-	base   state
-	rests  map[store.Key]bool // on these rows
-	writes []store.Write
+	d       *driver
+	base    state
+	readSet map[store.Key]bool
+	writes  []store.Write
 }
 
 func (d *driver) begin() *session {
-	return &session{d: d, base: d.present(), rests: map[store.Key]bool{}}
+	return &session{d: d, base: d.snapshot(), readSet: map[store.Key]bool{}}
 }
 
 func (s *session) Read(_ context.Context, keys []store.Key) ([]store.Row, error) {
 	out := make([]store.Row, len(keys))
 	for i, k := range keys {
-		s.rests[k], out[i] = true, s.d.recall(k, s.base[k])
+		s.readSet[k], out[i] = true, s.d.readForUpdate(k, s.base[k])
 	}
-	trip()
+	networkDelay()
 	return out, nil
 }
 
@@ -140,7 +153,7 @@ func (s *session) Write(ctx context.Context, writes []store.Write) error {
 	d := s.d
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	for k := range s.rests {
+	for k := range s.readSet {
 		if !d.same(s.base[k], d.now[k]) {
 			return store.ErrRaced
 		}
@@ -152,7 +165,7 @@ func (s *session) Write(ctx context.Context, writes []store.Write) error {
 		}
 	}
 	if d.outer != nil {
-		maps.Copy(d.outer.rests, s.rests)
+		maps.Copy(d.outer.readSet, s.readSet)
 		d.outer.writes = append(d.outer.writes, writes...)
 	}
 	return d.commit(ctx, d, next, nil)
@@ -160,11 +173,11 @@ func (s *session) Write(ctx context.Context, writes []store.Write) error {
 
 func (s *session) Abort(context.Context) {}
 
-// trip lets others in, as a network would. Yielding alone may not, on a busy machine.
-func trip() { _ = clock.System().Sleep(context.Background(), 100*time.Microsecond) }
+// networkDelay simulates network latency. On a busy machine, runtime.Gosched is not enough to interleave.
+func networkDelay() { _ = clock.System().Sleep(context.Background(), 100*time.Microsecond) }
 
 func get(d *driver, keys []store.Key) []store.Row {
-	s, out := d.present(), make([]store.Row, len(keys))
+	s, out := d.snapshot(), make([]store.Row, len(keys))
 	for i, k := range keys {
 		out[i] = s[k]
 	}
@@ -192,15 +205,16 @@ func ended(ctx context.Context, d *driver) error {
 	switch {
 	case ctx.Err() != nil:
 		return store.Unavailable(ctx.Err())
-	case d.over:
-		return store.Invalid("the transaction is over")
+	case d.closed:
+		return store.Invalid("transaction has ended")
 	}
 	return nil
 }
 
 func list(s state, l store.List) []store.Row { return listBy(store.Compare, false)(s, l) }
 
-// listBy lists in the order of compare, with rows that have no value in the index if nulls says so.
+// listBy returns a list function that sorts with compare. If nulls is set, it includes rows whose
+// indexed column is NULL.
 func listBy(compare func(a, b store.Value) int, nulls bool) func(state, store.List) []store.Row {
 	return func(s state, l store.List) []store.Row {
 		order := l.Table.Order(l.Index)

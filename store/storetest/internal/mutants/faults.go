@@ -15,28 +15,26 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// fault is one mistake of a driver.
+// fault is a deliberate bug in a driver.
 type fault struct {
-	name string
-	// fault says what is wrong.
-	fault string
-	// killer is the case of the suite that must see it.
-	killer string
-	plant  func(d *driver)
+	name        string
+	description string
+	killedBy    string // the conformance case that must fail
+	mutate      func(d *driver)
 }
 
 var faults = slices.Concat(writeFaults, valueFaults, readFaults, listFaults, withinFaults)
 
 var writeFaults = []fault{
-	{"unchecked", "a write does not look whether the rows that were read are unchanged", "ReadRowsAreAsTheyWereReadWhenItCommits",
+	{"unchecked", "reads are not validated at commit", "Update_PreventsWriteSkew",
 		func(d *driver) { d.same = func(_, _ store.Row) bool { return true } }},
-	{"upsert", "an insert replaces the row that is there", "RowExpectedAbsentIsFoundWhenItIsThere",
-		changed(func(next state, w *store.Write) { w.Insert = false })},
-	{"half", "the writes before one that fails are kept", "SumThatOverflowsIsRefused",
+	{"upsert", "an insert overwrites an existing row", "GetFresh_FindsExistingRow",
+		mutateWrites(func(next state, w *store.Write) { w.Insert = false })},
+	{"partial-commit", "the writes before one that fails are kept", "Add_RejectsOverflow",
 		func(d *driver) {
 			d.commit = func(_ context.Context, d *driver, next state, err error) error { d.now = next; return err }
 		}},
-	{"swallowed", "a write that came too late is dropped in silence", "UpdatesAtOnceLoseNothing",
+	{"swallowed", "a stale write is silently dropped", "Update_NoLostUpdates",
 		func(d *driver) {
 			d.same = func(_, _ store.Row) bool { return true }
 			d.write = func(next state, w store.Write) error {
@@ -46,10 +44,10 @@ var writeFaults = []fault{
 				return write(next, w)
 			}
 		}},
-	{"sum-set", "a sum is set to the number that is added", "SumsAtOnceLoseNothing",
-		changed(func(_ state, w *store.Write) { w.Add = false })},
-	{"sum-wraps", "a sum that does not fit wraps around", "SumThatOverflowsIsRefused",
-		changed(func(next state, w *store.Write) {
+	{"sum-set", "Add overwrites the sum", "Add_NoLostUpdates",
+		mutateWrites(func(_ state, w *store.Write) { w.Add = false })},
+	{"sum-wraps", "a sum that does not fit wraps around", "Add_RejectsOverflow",
+		mutateWrites(func(next state, w *store.Write) {
 			if old := next[w.Key]; w.Add && old != nil {
 				w.Add, w.Row = false, slices.Clone(w.Row)
 				for i := w.Key.Table.Key; i < len(w.Row); i++ {
@@ -57,7 +55,7 @@ var writeFaults = []fault{
 				}
 			}
 		})},
-	{"undead", "a deleted row that is written again has what it had before", "DeletedRowIsGone",
+	{"resurrected-sum", "a recreated sum keeps its old value", "Delete_RemovesRow",
 		func(d *driver) {
 			gone := state{}
 			d.write = func(next state, w store.Write) error {
@@ -69,7 +67,7 @@ var writeFaults = []fault{
 				return write(next, w)
 			}
 		}},
-	{"liar", "a COMMIT that landed is reported as not done, because its caller went away", "ErrorThatSaysNotDoneWroteNothing",
+	{"false-not-done", "a commit is reported as NotDone after cancellation", "Update_NotDoneWritesNothing",
 		func(d *driver) {
 			d.commit = func(ctx context.Context, d *driver, next state, err error) error {
 				if err := commit(ctx, d, next, err); err != nil || ctx.Err() == nil {
@@ -78,11 +76,11 @@ var writeFaults = []fault{
 				return store.Unavailable(ctx.Err())
 			}
 		}},
-	{"deaf", "a caller whose context has ended is served", "EndedContextWritesNothing",
+	{"ignores-cancel", "a canceled context is ignored", "Update_CanceledWritesNothing",
 		func(d *driver) {
 			d.ended = func(_ context.Context, d *driver) error { return ended(context.Background(), d) }
 		}},
-	{"small", "a decision's rows beyond the first thousand are dropped", "ManyRowsGoInOneDecision",
+	{"row-limit", "writes beyond 1,000 rows are dropped", "Update_ManyRows",
 		func(d *driver) {
 			d.write = func(next state, w store.Write) error {
 				if w.Insert && len(next) >= 1000 {
@@ -91,7 +89,7 @@ var writeFaults = []fault{
 				return write(next, w)
 			}
 		}},
-	{"contagious", "the error of one operation is given to the next one too", "OneRefusalSpoilsNobody",
+	{"shared-error", "one update's error fails the next", "Update_FailuresAreIsolated",
 		func(d *driver) {
 			var last error
 			d.commit = func(ctx context.Context, d *driver, next state, err error) error {
@@ -104,50 +102,50 @@ var writeFaults = []fault{
 		}},
 }
 
-// changed is a driver that changes what it is to write.
-func changed(f func(next state, w *store.Write)) func(*driver) {
+// mutateWrites returns a mutation that modifies each write.
+func mutateWrites(f func(next state, w *store.Write)) func(*driver) {
 	return func(d *driver) {
 		d.write = func(next state, w store.Write) error { f(next, &w); return write(next, w) }
 	}
 }
 
 var valueFaults = []fault{
-	{"short-texts", "a text is cut to what its column holds", "WhatIsWrittenIsReadBackExactly",
-		kept(func(v store.Value) store.Value { v.Text = v.Text[:min(len(v.Text), 65535)]; return v })},
-	{"large-texts", "a large value is cut to a million bytes", "WhatIsWrittenIsReadBackExactly",
-		kept(func(v store.Value) store.Value { v.Text = v.Text[:min(len(v.Text), 1e6)]; return v })},
-	{"short-names", "a name in a key is cut to 255 bytes", "EveryTableKeepsRowsOfEverySize",
-		changed(func(_ state, w *store.Write) {
+	{"short-texts", "strings are truncated to 64 KiB", "Values_RoundTrip",
+		mutateValues(func(v store.Value) store.Value { v.Text = v.Text[:min(len(v.Text), 65535)]; return v })},
+	{"large-texts", "values are truncated to 1 MB", "Values_RoundTrip",
+		mutateValues(func(v store.Value) store.Value { v.Text = v.Text[:min(len(v.Text), 1e6)]; return v })},
+	{"short-names", "keys are truncated to 255 bytes", "Tables_HoldExtremeValues",
+		mutateWrites(func(_ state, w *store.Write) {
 			if w.Row = slices.Clone(w.Row); w.Row != nil {
 				w.Row[0].Text = w.Row[0].Text[:min(len(w.Row[0].Text), 255)]
 			}
 		})},
-	{"null-empty", "NULL is kept as an empty value", "WhatIsWrittenIsReadBackExactly",
-		kept(func(v store.Value) store.Value {
+	{"null-empty", "NULL is kept as an empty value", "Values_RoundTrip",
+		mutateValues(func(v store.Value) store.Value {
 			if v.Kind == store.Null {
 				v.Kind = store.Blob
 			}
 			return v
 		})},
-	{"empty-null", "an empty value is kept as NULL", "WhatIsWrittenIsReadBackExactly",
-		kept(func(v store.Value) store.Value {
+	{"empty-null", "an empty value is kept as NULL", "Values_RoundTrip",
+		mutateValues(func(v store.Value) store.Value {
 			if v.Kind == store.Blob && v.Text == "" {
 				v.Kind = store.Null
 			}
 			return v
 		})},
-	{"floats", "a number goes through a float", "WhatIsWrittenIsReadBackExactly",
-		kept(func(v store.Value) store.Value { v.Int = int64(float64(v.Int/2)) * 2; return v })},
-	{"utf8-bytes", "bytes are kept as a text", "WhatIsWrittenIsReadBackExactly",
-		kept(func(v store.Value) store.Value { v.Text = strings.ToValidUTF8(v.Text, "\ufffd"); return v })},
-	{"case-blind", "two keys that differ in case are one", "KeysAreComparedByTheirBytes", folded(strings.ToLower)},
-	{"padded", "two keys that differ in spaces at the end are one", "KeysAreComparedByTheirBytes",
-		folded(func(s string) string { return strings.TrimRight(s, " ") })},
+	{"floats", "integers are stored as floats", "Values_RoundTrip",
+		mutateValues(func(v store.Value) store.Value { v.Int = int64(float64(v.Int/2)) * 2; return v })},
+	{"utf8-bytes", "binary values are stored as UTF-8", "Values_RoundTrip",
+		mutateValues(func(v store.Value) store.Value { v.Text = strings.ToValidUTF8(v.Text, "\ufffd"); return v })},
+	{"case-blind", "keys are case-insensitive", "Keys_CompareBytewise", mutateKeys(strings.ToLower)},
+	{"padded", "trailing spaces in keys are ignored", "Keys_CompareBytewise",
+		mutateKeys(func(s string) string { return strings.TrimRight(s, " ") })},
 }
 
-// kept is a driver that keeps each value behind the key as f makes it.
-func kept(f func(store.Value) store.Value) func(*driver) {
-	return changed(func(_ state, w *store.Write) {
+// mutateValues returns a mutation that applies f to each non-key value before storing it.
+func mutateValues(f func(store.Value) store.Value) func(*driver) {
+	return mutateWrites(func(_ state, w *store.Write) {
 		w.Row = slices.Clone(w.Row)
 		for i := w.Key.Table.Key; i < len(w.Row); i++ {
 			w.Row[i] = f(w.Row[i])
@@ -155,8 +153,8 @@ func kept(f func(store.Value) store.Value) func(*driver) {
 	})
 }
 
-// folded is a driver that finds rows by what f makes of their keys.
-func folded(f func(string) string) func(*driver) {
+// mutateKeys returns a mutation that normalizes keys with f.
+func mutateKeys(f func(string) string) func(*driver) {
 	fold := func(k store.Key) store.Key {
 		for i := range k.At {
 			k.At[i].Text = f(k.At[i].Text)
@@ -164,7 +162,7 @@ func folded(f func(string) string) func(*driver) {
 		return k
 	}
 	return func(d *driver) {
-		changed(func(_ state, w *store.Write) { w.Key, w.Insert = fold(w.Key), false })(d)
+		mutateWrites(func(_ state, w *store.Write) { w.Key, w.Insert = fold(w.Key), false })(d)
 		d.get = func(d *driver, keys []store.Key) []store.Row {
 			keys = slices.Clone(keys)
 			for i, k := range keys {
@@ -176,7 +174,7 @@ func folded(f func(string) string) func(*driver) {
 }
 
 var readFaults = []fault{
-	{"stale", "a row that was read once is read from a cache", "DeletedRowIsGone",
+	{"stale", "Read uses a stale cache", "Delete_RemovesRow",
 		func(d *driver) {
 			cache := state{}
 			d.get = func(d *driver, keys []store.Key) []store.Row {
@@ -192,11 +190,11 @@ var readFaults = []fault{
 				return rows
 			}
 		}},
-	{"memory", "a decision gets what its process has read before, whoever has changed it since", "RowThatAnotherProcessChangedIsReadAnew",
+	{"stale-update", "Update uses a stale cache", "Update_SeesOtherProcesses",
 		func(d *driver) {
 			var lock sync.Mutex
 			seen := state{}
-			d.recall = func(k store.Key, row store.Row) store.Row {
+			d.readForUpdate = func(k store.Key, row store.Row) store.Row {
 				lock.Lock()
 				defer lock.Unlock()
 				if seen[k] == nil {
@@ -205,32 +203,32 @@ var readFaults = []fault{
 				return seen[k]
 			}
 		}},
-	{"forgetful", "a restart begins with nothing", "RestartAndSecondProcessSeeEveryRow",
-		func(d *driver) { d.again = func(*data) *data { return &data{now: state{}} } }},
-	{"two-moments", "two rows are read one after the other", "ReadGivesRowsOfOneMoment",
+	{"volatile", "a restart loses all rows", "Reopen_KeepsRows",
+		func(d *driver) { d.reopen = func(*data) *data { return &data{now: state{}} } }},
+	{"torn-read", "Read does not use a snapshot", "Read_UsesOneSnapshot",
 		func(d *driver) {
 			d.get = func(d *driver, keys []store.Key) (out []store.Row) {
 				for _, k := range keys {
 					out = append(out, get(d, []store.Key{k})...)
-					trip()
+					networkDelay()
 				}
 				return out
 			}
 		}},
-	{"renamed", "a database has another id each time", "DatabaseKeepsAnIDOfItsOwn",
+	{"unstable-id", "the installation ID changes", "ID_StableAndUnique",
 		func(d *driver) {
-			var asked atomic.Int64
+			var calls atomic.Int64
 			d.id = func(*store.Instance) retryproof.InstallationID {
-				return core.NewInstallationID(fmt.Sprint(asked.Add(1)))
+				return core.NewInstallationID(fmt.Sprint(calls.Add(1)))
 			}
 		}},
-	{"namesakes", "all databases have one id", "DatabaseKeepsAnIDOfItsOwn",
+	{"shared-id", "all databases have the same ID", "ID_StableAndUnique",
 		func(d *driver) {
 			d.id = func(*store.Instance) retryproof.InstallationID {
-				return core.NewInstallationID("the same for all, for ever")
+				return core.NewInstallationID("constant installation identifier")
 			}
 		}},
-	{"sorted-read", "rows are given in the order of the table", "ReadAnswersInTheOrderOfTheKeys",
+	{"sorted-read", "Read reorders its results", "Read_PreservesKeyOrder",
 		func(d *driver) {
 			d.get = func(d *driver, keys []store.Key) []store.Row {
 				return get(d, slices.SortedFunc(slices.Values(keys), store.CompareKeys))
@@ -239,42 +237,43 @@ var readFaults = []fault{
 }
 
 var listFaults = []fault{
-	{"list-by-insertion", "a list is in the order in which rows came", "ListFollowsItsIndex",
+	{"list-by-insertion", "List uses insertion order", "List_IndexOrder",
 		func(d *driver) {
-			came := map[store.Key]int{}
+			position := map[store.Key]int{}
 			d.write = func(next state, w store.Write) error {
-				if came[w.Key] == 0 {
-					came[w.Key] = len(came) + 1
+				if position[w.Key] == 0 {
+					position[w.Key] = len(position) + 1
 				}
 				return write(next, w)
 			}
 			d.list = func(s state, l store.List) []store.Row {
-				return slices.SortedFunc(slices.Values(list(s, l)), func(a, b store.Row) int { return came[l.Table.Of(a)] - came[l.Table.Of(b)] })
+				byInsertion := func(a, b store.Row) int { return position[l.Table.Of(a)] - position[l.Table.Of(b)] }
+				return slices.SortedFunc(slices.Values(list(s, l)), byInsertion)
 			}
 		}},
-	{"list-without-case", "a list is in the order of a dictionary", "ListFollowsItsIndex",
+	{"list-without-case", "List sorts case-insensitively", "List_IndexOrder",
 		func(d *driver) {
 			d.list = listBy(func(a, b store.Value) int {
 				a.Text, b.Text = strings.ToLower(a.Text), strings.ToLower(b.Text)
 				return store.Compare(a, b)
 			}, false)
 		}},
-	{"list-after", "a list begins again at its start", "ListFollowsItsIndex", asked(func(l *store.List) { l.After = nil })},
-	{"list-prefix", "a list does not end with its prefix", "ListFollowsItsIndex", asked(func(l *store.List) { l.Prefix = nil })},
-	{"list-limit", "a list has one row more than it may", "ListFollowsItsIndex", asked(func(l *store.List) { l.Limit++ })},
-	{"list-null", "an index has the rows that have no value there", "ListFollowsItsIndex",
+	{"list-after", "List ignores After", "List_IndexOrder", mutateLists(func(l *store.List) { l.After = nil })},
+	{"list-prefix", "List ignores Prefix", "List_IndexOrder", mutateLists(func(l *store.List) { l.Prefix = nil })},
+	{"list-limit", "List exceeds Limit", "List_IndexOrder", mutateLists(func(l *store.List) { l.Limit++ })},
+	{"list-null", "an index includes NULL rows", "List_IndexOrder",
 		func(d *driver) { d.list = listBy(store.Compare, true) }},
 }
 
-// asked is a driver that lists something else than it was asked for.
-func asked(f func(*store.List)) func(*driver) {
+// mutateLists returns a mutation that modifies each range query.
+func mutateLists(f func(*store.List)) func(*driver) {
 	return func(d *driver) {
 		d.list = func(s state, l store.List) []store.Row { f(&l); return list(s, l) }
 	}
 }
 
 var withinFaults = []fault{
-	{"blind", "a transaction does not see what it has written", "TransactionSeesItsOwnRowsAndNobodyElseDoes",
+	{"hidden-writes", "a transaction does not see what it has written", "Transact_IsolatesWrites",
 		func(d *driver) {
 			d.get = func(d *driver, keys []store.Key) []store.Row {
 				if d.outer != nil {
@@ -283,25 +282,25 @@ var withinFaults = []fault{
 				return get(d, keys)
 			}
 		}},
-	{"dirty", "others see what a transaction has not committed", "TransactionSeesItsOwnRowsAndNobodyElseDoes",
+	{"dirty", "uncommitted writes are visible", "Transact_IsolatesWrites",
 		func(d *driver) {
 			var open *driver
 			d.open = func(_, tx *driver) store.DB { open = tx; return tx }
 			d.get = func(d *driver, keys []store.Key) []store.Row {
-				if open != nil && !open.over {
+				if open != nil && !open.closed {
 					d = open
 				}
 				return get(d, keys)
 			}
 		}},
-	{"kept-sums", "a rollback keeps what was added to sums", "TransactionSeesItsOwnRowsAndNobodyElseDoes",
+	{"kept-sums", "a rollback keeps what was added to sums", "Transact_IsolatesWrites",
 		func(d *driver) {
 			d.rollback = func(d, tx *driver) {
 				sums := slices.DeleteFunc(tx.outer.writes, func(w store.Write) bool { return !w.Add })
 				_ = d.begin().Write(context.Background(), sums)
 			}
 		}},
-	{"panicky", "a transaction that panics is committed", "TransactionThatPanicsLeavesNothing",
+	{"panic-commits", "a transaction that panics is committed", "Transact_PanicRollsBack",
 		func(d *driver) {
 			d.open = func(d, tx *driver) store.DB {
 				tx.commit = func(ctx context.Context, inner *driver, next state, err error) error {
@@ -313,28 +312,28 @@ var withinFaults = []fault{
 				return tx
 			}
 		}},
-	{"poisoned", "a transaction is over when an insert meets a row", "DuplicateLeavesTheTransactionUsable",
-		inside(func(inner *driver, _ state, err error) { inner.over = inner.over || errors.Is(err, store.ErrRaced) })},
-	{"half-refused", "what a refused write has written before stays in its transaction", "RefusedWriteLeavesNothingInATransactionThatGoesOn",
-		inside(func(inner *driver, next state, err error) {
+	{"duplicate-aborts", "a duplicate key aborts the transaction", "Transact_SurvivesDuplicateKey",
+		mutateTransactions(func(inner *driver, _ state, err error) { inner.closed = inner.closed || errors.Is(err, store.ErrRaced) })},
+	{"partial-update", "a failed update leaves partial writes", "Transact_FailedUpdateIsAtomic",
+		mutateTransactions(func(inner *driver, next state, err error) {
 			for k, row := range next {
 				if err != nil && !slices.Equal(row, inner.now[k]) {
 					inner.outer.writes = append(inner.outer.writes, store.Write{Key: k, Row: row})
 				}
 			}
 		})},
-	{"waiting", "a call from inside a transaction waits for its end", "CallFromInsideATransactionStopsNobody",
+	{"waiting", "a call from inside a transaction deadlocks", "Transact_ReentryDoesNotDeadlock",
 		func(d *driver) {
 			var inner *driver
 			d.open = func(_, tx *driver) store.DB { inner = tx; return tx }
 			d.ended = func(ctx context.Context, d *driver) error {
-				if inner != nil && !inner.over && d.outer == nil {
+				if inner != nil && !inner.closed && d.outer == nil {
 					<-ctx.Done()
 				}
 				return ended(ctx, d)
 			}
 		}},
-	{"high-water", "a list leaves out what is committed behind a row that was listed", "RowThatIsCommittedLateIsListed",
+	{"high-water", "List skips rows committed out of order", "List_IncludesLateCommit",
 		func(d *driver) {
 			seen := map[store.Key]bool{}
 			d.list = func(s state, l store.List) []store.Row {
@@ -351,16 +350,20 @@ var withinFaults = []fault{
 				return slices.DeleteFunc(rows, func(r store.Row) bool { return !seen[l.Table.Of(r)] })
 			}
 		}},
-	{"endless", "a transaction takes writes after its end and loses them", "CallAfterTheEndOfATransactionIsAnError",
+	{"late-write", "writes after commit are silently lost", "Transact_LateCallFails",
 		func(d *driver) {
 			d.ended = func(ctx context.Context, _ *driver) error { return ended(ctx, &driver{}) }
 		}},
-	{"unfenced", "a transaction commits although what it read has changed", "TransactionsAtOnceLoseNothing",
-		inside(func(inner *driver, _ state, _ error) { clear(inner.outer.rests) })},
+	{"unfenced", "a transaction commits although what it read has changed", "Transact_NoLostUpdates",
+		mutateTransactions(func(inner *driver, _ state, _ error) { clear(inner.outer.readSet) })},
+	{"deferred-upsert", "a deferred insert overwrites an existing row", "Deferred_DuplicateNeverCommits",
+		mutateWrites(func(_ state, w *store.Write) { w.Insert = false })},
+	{"deferred-hidden", "deferred writes are invisible until commit", "Deferred_VisibleToLaterCalls",
+		mutateTransactions(func(_ *driver, next state, _ error) { clear(next) })},
 }
 
-// inside is a driver whose transactions of the program's own do something else beside each commit.
-func inside(f func(inner *driver, next state, err error)) func(*driver) {
+// mutateTransactions returns a mutation that calls f after each update in an application transaction.
+func mutateTransactions(f func(inner *driver, next state, err error)) func(*driver) {
 	return func(d *driver) {
 		d.open = func(_, tx *driver) store.DB {
 			tx.commit = func(ctx context.Context, inner *driver, next state, err error) error {

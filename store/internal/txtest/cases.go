@@ -1,0 +1,197 @@
+package txtest
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"testing"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/store"
+)
+
+// Run runs all cases as parallel subtests.
+func Run(t *testing.T, open func(*testing.T) Fixture) {
+	for _, c := range []struct {
+		name string
+		run  func(*testing.T, Fixture)
+	}{
+		{"Pool_JoinsTransaction", poolJoins},
+		{"Pool_WorksWithoutTransaction", poolStandalone},
+		{"Pool_NeverEscapes", poolNeverEscapes},
+		{"Pool_AllowsOverlappingQueries", overlappingQueries},
+		{"Savepoint_DiscardsOnlyItsEvents", savepoints},
+		{"Savepoint_SetByStatement", savepointStatements},
+		{"Savepoint_UnfinishedPreventsCommit", unfinishedSavepoint},
+		{"Commit_IsPostponed", commitPostponed},
+		{"Commit_DeferredConstraintIsNotConflict", deferredConstraint},
+		{"Transact_CannotBeEndedEarly", endedEarly},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			t.Parallel()
+			c.run(t, open(t))
+		})
+	}
+}
+
+var errHandler = errors.New("handler failed")
+
+func wantError(t *testing.T, got, want error) {
+	t.Helper()
+	if !errors.Is(got, want) {
+		t.Errorf("got error %v, want %v", got, want)
+	}
+}
+
+func poolJoins(t *testing.T, fx Fixture) {
+	for id, result := range []error{errHandler, nil} {
+		err := fx.Run(t, func(ctx context.Context, tx Tx) error {
+			Must(t, fx.Exec(ctx, Insert(id)), Publish(ctx, tx, id))
+
+			nested, err := fx.Begin(ctx, false)
+			Must(t, err)
+			Must(t, nested.Exec(ctx, Insert(10+id)), nested.Commit(ctx))
+			_ = nested.Rollback(ctx) // The usual deferred call.
+			return result
+		})
+		wantError(t, err, result)
+	}
+	fx.Want(t, "[1 11]", "[1]")
+}
+
+func poolStandalone(t *testing.T, fx Fixture) {
+	ctx := t.Context()
+	Must(t, fx.Exec(ctx, Insert(1)))
+
+	tx, err := fx.Begin(ctx, false)
+	Must(t, err)
+	Must(t, tx.Exec(ctx, Insert(2)), Publish(ctx, tx, 2), tx.Rollback(ctx))
+
+	tx, err = fx.Begin(ctx, true)
+	Must(t, err)
+	Must(t, tx.Exec(ctx, Insert(3)), Publish(ctx, tx, 3), tx.Commit(ctx))
+	fx.Want(t, "[1 3]", "[3]")
+}
+
+func poolNeverEscapes(t *testing.T, fx Fixture) {
+	contexts := []context.Context{store.ContextWithTx(t.Context(), fx.DB, "another type")}
+	for _, result := range []error{errHandler, nil} {
+		_ = fx.Run(t, func(ctx context.Context, _ Tx) error {
+			contexts = append(contexts, context.WithoutCancel(ctx))
+			return result
+		})
+	}
+
+	for _, ctx := range contexts {
+		WantNotDone(t, fx.Exec(ctx, Insert(1)), retryproof.CodePermanent)
+		WantNotDone(t, fx.Each(ctx, Insert(2)+" RETURNING id", nil), retryproof.CodePermanent)
+		_, err := fx.Begin(ctx, false)
+		WantNotDone(t, err, retryproof.CodePermanent)
+	}
+	fx.Want(t, "[]", "[]")
+}
+
+func overlappingQueries(t *testing.T, fx Fixture) {
+	Must(t, fx.Run(t, func(ctx context.Context, _ Tx) error {
+		errs := make([]error, 4)
+		var wg sync.WaitGroup
+		for i := range errs {
+			wg.Go(func() {
+				errs[i] = fx.Each(ctx, "SELECT 0 UNION SELECT 4", func(n int) error {
+					return fx.Exec(ctx, Insert(n+i))
+				})
+			})
+		}
+		wg.Wait()
+		return errors.Join(errs...)
+	}))
+	fx.Want(t, "[0 1 2 3 4 5 6 7]", "[]")
+}
+
+func savepoints(t *testing.T, fx Fixture) {
+	Must(t, fx.Run(t, func(ctx context.Context, tx Tx) error {
+		Must(t, tx.Exec(ctx, Insert(1)), Publish(ctx, tx, 1))
+
+		nested, err := fx.Begin(ctx, false)
+		Must(t, err)
+		Must(t, nested.Exec(ctx, Insert(2)), Publish(ctx, tx, 2), Publish(ctx, nested, 3))
+		if nested.Exec(ctx, Insert(1)) == nil {
+			t.Error("duplicate order was inserted")
+		}
+		Must(t, nested.Rollback(ctx))
+
+		if Publish(ctx, nested, 4) == nil {
+			t.Error("Publish succeeded on a savepoint that was rolled back")
+		}
+		return Publish(ctx, tx, 5)
+	}))
+	fx.Want(t, "[1]", "[1 5]")
+}
+
+func savepointStatements(t *testing.T, fx Fixture) {
+	Must(t, fx.Run(t, func(ctx context.Context, tx Tx) error {
+		return errors.Join(
+			Publish(ctx, tx, 1),
+			tx.Exec(ctx, "savepoint a"),
+			Publish(ctx, tx, 2),
+			fx.Exec(ctx, "ROLLBACK TO a"),
+			Publish(ctx, tx, 3),
+		)
+	}))
+	fx.Want(t, "[]", "[1 3]")
+}
+
+func unfinishedSavepoint(t *testing.T, fx Fixture) {
+	err := fx.Run(t, func(ctx context.Context, _ Tx) error {
+		nested, err := fx.Begin(ctx, false)
+		Must(t, err)
+		return nested.Exec(ctx, Insert(1))
+	})
+	wantError(t, err, store.ErrAborted)
+	fx.Want(t, "[]", "[]")
+}
+
+func commitPostponed(t *testing.T, fx Fixture) {
+	for id, result := range []error{errHandler, nil} {
+		err := fx.Run(t, func(ctx context.Context, tx Tx) error {
+			Must(t, tx.Exec(ctx, Insert(id)), tx.Commit(ctx))
+			_ = tx.Rollback(ctx) // The usual deferred call.
+			Must(t, Publish(ctx, tx, id))
+			return result
+		})
+		wantError(t, err, result)
+	}
+	fx.Want(t, "[1]", "[1]")
+}
+
+func deferredConstraint(t *testing.T, fx Fixture) {
+	err := fx.Run(t, func(ctx context.Context, tx Tx) error {
+		Must(t, tx.Exec(ctx, "INSERT INTO orders VALUES (1, 99)"))
+		return Publish(ctx, tx, 1)
+	})
+	WantNotDone(t, err, retryproof.CodePermanent)
+
+	Must(t, Publish(t.Context(), fx.DB, 2))
+	fx.Want(t, "[]", "[2]")
+}
+
+// The function ignores every error and returns nil. Nothing may commit, before or after the attempt.
+func endedEarly(t *testing.T, fx Fixture) {
+	for _, statement := range []string{"", "COMMIT", "rollback", "SELECT 1; END; BEGIN"} {
+		err := fx.Run(t, func(ctx context.Context, tx Tx) error {
+			Must(t, tx.Exec(ctx, Insert(1)))
+			if statement == "" {
+				Must(t, tx.Rollback(ctx))
+			} else {
+				_ = tx.Exec(ctx, statement)
+			}
+
+			_ = fx.Exec(ctx, Insert(2))
+			_ = Publish(ctx, tx, 1)
+			return nil
+		})
+		wantError(t, err, store.ErrAborted)
+		WantNotDone(t, err, retryproof.CodePermanent)
+		fx.Want(t, "[]", "[]")
+	}
+}

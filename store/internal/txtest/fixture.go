@@ -1,0 +1,145 @@
+// Package txtest tests what the SQL drivers have in common: application transactions, savepoints
+// and the pool that joins the transaction in the context.
+package txtest
+
+import (
+	"context"
+	"database/sql"
+	"fmt"
+	"testing"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/store"
+)
+
+// CreateOrders creates the application table that the tests use.
+const CreateOrders = `CREATE TABLE orders (
+	id bigint PRIMARY KEY, parent bigint REFERENCES orders (id) DEFERRABLE INITIALLY DEFERRED)`
+
+// Events is a store table that stands for the outbox and the idempotency keys.
+var Events = store.NewTable("test_events", func(id *int, c *store.Columns) { store.Int(c, "id", id) })
+
+// Tx is a transaction or savepoint.
+type Tx struct {
+	store.DB
+	Exec             func(ctx context.Context, statement string) error
+	Commit, Rollback func(ctx context.Context) error
+}
+
+// Fixture hides the difference between pgx and database/sql. Its database has empty orders and
+// Events tables.
+type Fixture struct {
+	DB       store.DB
+	Transact func(context.Context, store.TxOptions, func(context.Context, Tx) error) error
+
+	// Exec, Each and Begin go through the store's Pool.
+	Exec  func(ctx context.Context, statement string) error
+	Each  func(ctx context.Context, query string, f func(int) error) error
+	Begin func(ctx context.Context, serializable bool) (Tx, error)
+}
+
+// FromSQL returns a Fixture for a database/sql store.
+func FromSQL(db store.Transactor[*sql.Tx], pool *sql.DB) Fixture {
+	wrap := func(tx *sql.Tx) Tx {
+		return Tx{
+			DB:       db.Within(tx),
+			Exec:     Execer(tx.ExecContext),
+			Commit:   func(context.Context) error { return tx.Commit() },
+			Rollback: func(context.Context) error { return tx.Rollback() },
+		}
+	}
+
+	return Fixture{
+		DB:   db,
+		Exec: Execer(pool.ExecContext),
+		Transact: func(ctx context.Context, opts store.TxOptions, f func(context.Context, Tx) error) error {
+			return db.Transact(ctx, opts, func(ctx context.Context, tx *sql.Tx) error { return f(ctx, wrap(tx)) })
+		},
+		Begin: func(ctx context.Context, serializable bool) (Tx, error) {
+			var opts sql.TxOptions
+			if serializable {
+				opts.Isolation = sql.LevelSerializable
+			}
+			tx, err := pool.BeginTx(ctx, &opts)
+			return wrap(tx), err
+		},
+		Each: func(ctx context.Context, query string, f func(int) error) error {
+			rows, err := pool.QueryContext(ctx, query)
+			if err != nil {
+				return err
+			}
+			defer func() { _ = rows.Close() }()
+
+			for rows.Next() {
+				var n int
+				if err := rows.Scan(&n); err != nil {
+					return err
+				}
+				if err := f(n); err != nil {
+					return err
+				}
+			}
+			return rows.Err()
+		},
+	}
+}
+
+// Execer adapts an Exec method by discarding its result.
+func Execer[R any](exec func(context.Context, string, ...any) (R, error)) func(context.Context, string) error {
+	return func(ctx context.Context, statement string) error {
+		_, err := exec(ctx, statement)
+		return err
+	}
+}
+
+// Run runs f in a transaction with default options.
+func (fx Fixture) Run(t *testing.T, f func(context.Context, Tx) error) error {
+	return fx.Transact(t.Context(), store.TxOptions{}, f)
+}
+
+// Want checks the committed IDs, formatted like "[1 2]".
+func (fx Fixture) Want(t *testing.T, orders, events string) {
+	t.Helper()
+	var gotOrders, gotEvents []int
+	Must(t, fx.Each(t.Context(), "SELECT id FROM orders ORDER BY id", func(id int) error {
+		gotOrders = append(gotOrders, id)
+		return nil
+	}))
+	Must(t, Events.Each(t.Context(), fx.DB, store.List{}, func(id *int) bool {
+		gotEvents = append(gotEvents, *id)
+		return true
+	}))
+
+	if fmt.Sprint(gotOrders) != orders || fmt.Sprint(gotEvents) != events {
+		t.Errorf("got orders %v and events %v, want %s and %s", gotOrders, gotEvents, orders, events)
+	}
+}
+
+// Insert returns a statement that inserts an order.
+func Insert(id int) string { return fmt.Sprintf("INSERT INTO orders (id) VALUES (%d)", id) }
+
+// Publish inserts an event with a deferred update.
+func Publish(ctx context.Context, db store.DB, id int) error {
+	return db.Update(ctx, store.Op{Deferred: true, Decide: func(tx *store.Tx) error {
+		Events.Insert(tx, &id)
+		return nil
+	}})
+}
+
+// Must stops the test at the first error.
+func Must(t testing.TB, errs ...error) {
+	t.Helper()
+	for _, err := range errs {
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+// WantNotDone checks that err is NotDone with the given code.
+func WantNotDone(t testing.TB, err error, code retryproof.Code) {
+	t.Helper()
+	if outcome, got := retryproof.OutcomeOf(err), retryproof.CodeOf(err); outcome != retryproof.NotDone || got != code {
+		t.Errorf("got %v (%v, %q), want NotDone with %q", err, outcome, got, code)
+	}
+}

@@ -1,0 +1,105 @@
+package postgres_test
+
+import (
+	"net"
+	"net/url"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+)
+
+// proxy is a TCP proxy that counts round trips and injects network faults.
+type proxy struct {
+	listener   net.Listener
+	roundTrips atomic.Int64
+
+	// dropAt is the number of the round trip whose response is lost along with its connection.
+	dropAt atomic.Int64
+
+	mu     sync.Mutex
+	target string
+	conns  []net.Conn
+}
+
+func newProxy(t *testing.T, target string) *proxy {
+	t.Helper()
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	must(t, err)
+	t.Cleanup(func() { _ = listener.Close() })
+
+	p := &proxy{listener: listener, target: hostOf(t, target)}
+	go func() {
+		for {
+			conn, err := listener.Accept()
+			if err != nil {
+				return
+			}
+			p.serve(conn)
+		}
+	}()
+	return p
+}
+
+func hostOf(t *testing.T, address string) string {
+	t.Helper()
+	u, err := url.Parse(address)
+	must(t, err)
+	return u.Host
+}
+
+// url returns address with the proxy as its host.
+func (p *proxy) url(t *testing.T, address string) string {
+	return strings.Replace(address, hostOf(t, address), p.listener.Addr().String(), 1)
+}
+
+// moveTo closes all connections and sends new ones to target.
+func (p *proxy) moveTo(t *testing.T, target string) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+
+	p.target = hostOf(t, target)
+	for _, conn := range p.conns {
+		_ = conn.Close()
+	}
+}
+
+// dropResponse loses the response of the nth round trip from now.
+func (p *proxy) dropResponse(n int64) { p.dropAt.Store(p.roundTrips.Load() + n) }
+
+func (p *proxy) serve(client net.Conn) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+
+	server, err := net.Dial("tcp", p.target)
+	if err != nil {
+		_ = client.Close()
+		return
+	}
+	p.conns = append(p.conns, client)
+
+	var awaiting atomic.Bool
+	go forward(client, server, func(data string) bool {
+		// The pool pings connections that were idle, which depends on timing.
+		awaiting.Store(!strings.Contains(data, "-- ping"))
+		return true
+	})
+	go forward(server, client, func(string) bool {
+		return !awaiting.Swap(false) || p.roundTrips.Add(1) != p.dropAt.Load()
+	})
+}
+
+func forward(from, to net.Conn, allow func(data string) bool) {
+	defer func() { _ = to.Close() }()
+
+	buffer := make([]byte, 32<<10)
+	for {
+		n, err := from.Read(buffer)
+		if err != nil || !allow(string(buffer[:n])) {
+			return
+		}
+		if _, err := to.Write(buffer[:n]); err != nil {
+			return
+		}
+	}
+}

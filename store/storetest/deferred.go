@@ -1,0 +1,137 @@
+package storetest
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/store"
+)
+
+var errDuplicate = errors.New("row already exists")
+
+// deferredInsert inserts t the way an idempotency key is recorded.
+func deferredInsert(t *thing) store.Op {
+	return store.Op{Now: at(1), Deferred: true, Decide: func(tx *store.Tx) error {
+		if things.GetFresh(tx, store.S(t.kind), store.N(t.number)) != nil {
+			return errDuplicate
+		}
+		things.Put(tx, t)
+		return nil
+	}}
+}
+
+// withOptions runs a transaction, with opts if the Database supports them.
+func (d Database) withOptions(ctx context.Context, opts store.TxOptions, fn func(store.DB) error) error {
+	if d.transact == nil {
+		return d.Within(ctx, fn)
+	}
+	return d.transact(ctx, opts, fn)
+}
+
+func deferredVisible(fx *fixture) {
+	ctx := fx.Context()
+	opts := store.TxOptions{Reads: []store.Key{key("a"), key("c")}}
+
+	for _, result := range []error{errApplication, nil} {
+		err := fx.withOptions(ctx, opts, func(tx store.DB) error {
+			insert := func(kind string) error { return tx.Update(ctx, deferredInsert(&thing{kind: kind})) }
+
+			check(fx, "insert a", insert("a"), nil)
+			check(fx, "Read finds a", fx.read(tx, key("a"))[0] != nil, true)
+
+			check(fx, "insert b", insert("b"), nil)
+			check(fx, "List", fx.order(tx, store.List{Limit: 9}), "a0 b0")
+
+			check(fx, "insert c", insert("c"), nil)
+			check(fx, "update c", tx.Update(ctx, op(func(tx *store.Tx) { grow(tx, "c") })), nil)
+
+			check(fx, "insert d", insert("d"), nil)
+			check(fx, "insert d again", insert("d"), errDuplicate)
+
+			check(fx, "insert e", insert("e"), nil)
+			return result
+		})
+
+		check(fx, "transaction error", err, result)
+		want := map[error]string{nil: "a0 b0 c0 d0 e0"}[result]
+		check(fx, "committed rows", fx.order(fx.DB, store.List{Limit: 9}), want)
+	}
+}
+
+// A driver may report the duplicate immediately or as a conflict at commit. If the row is listed in
+// TxOptions.Reads it must do so immediately, or retries would never end.
+func deferredDuplicate(fx *fixture) {
+	ctx := fx.Context()
+	fx.mustUpdate(putAll(&thing{kind: "key", size: 1}))
+
+	for _, reads := range [][]store.Key{nil, {key("key")}} {
+		err := fx.withOptions(ctx, store.TxOptions{Reads: reads}, func(tx store.DB) error {
+			check(fx, "first write", tx.Update(ctx, putAll(&thing{kind: "order"})), nil)
+			return tx.Update(ctx, deferredInsert(&thing{kind: "key", size: 2}))
+		})
+
+		conflict := reads == nil && retryproof.CodeOf(err) == retryproof.CodeConflict
+		if !conflict && !errors.Is(err, errDuplicate) {
+			fx.Errorf("with %d reads: got %v, want a duplicate", len(reads), err)
+		}
+		check(fx, "committed rows", fx.order(fx.DB, store.List{Limit: 9}), "key0")
+		check(fx, "existing row", fx.thing("key", 0).size, 1)
+	}
+}
+
+// This is the sequence of calls that retryproof.Once makes. It must be safe without the lock.
+func concurrentDuplicates(fx *fixture) {
+	for round, opts := range []store.TxOptions{
+		{},
+		{Lock: "key"},
+		{Lock: "key", Isolation: store.RepeatableRead},
+		{Isolation: store.Serializable},
+	} {
+		name := fmt.Sprint("key", round)
+		opts.Reads = []store.Key{key(name)}
+
+		won := concurrently(fx, 6, func(ctx context.Context, _ int, db Database) (bool, error) {
+			err := db.withOptions(ctx, opts, func(tx store.DB) error { return incrementOnce(ctx, tx, name) })
+			switch {
+			case errors.Is(err, errDuplicate):
+				return false, nil
+			case retryproof.CodeOf(err) == retryproof.CodeInProgress:
+				return false, store.Conflict(err)
+			}
+			return true, err
+		})
+
+		check(fx, name+": successful transactions", countTrue(won), 1)
+		check(fx, name+": increments", fx.sum(name), 1)
+	}
+}
+
+func incrementOnce(ctx context.Context, tx store.DB, name string) error {
+	rows, err := tx.Read(ctx, key(name))
+	if err != nil {
+		return err
+	}
+	if rows[0] != nil {
+		return errDuplicate
+	}
+
+	if err := tx.Update(ctx, op(func(tx *store.Tx) { counts.Add(tx, &count{name, 1}) })); err != nil {
+		return err
+	}
+	return tx.Update(ctx, deferredInsert(&thing{kind: name}))
+}
+
+func canceledTransaction(fx *fixture) {
+	ctx, cancel := context.WithCancel(fx.Context())
+	defer cancel()
+
+	err := fx.Within(ctx, func(tx store.DB) error {
+		defer cancel()
+		return tx.Update(ctx, putAll(&thing{kind: "canceled"}))
+	})
+	check(fx, "transaction failed", err != nil, true)
+	check(fx, "row exists", fx.thing("canceled", 0) != nil, false)
+	fx.mustUpdate(putAll(&thing{kind: "canceled"})) // No lock is left behind.
+}
