@@ -5,28 +5,29 @@ import (
 	"fmt"
 	"testing"
 
+	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/store"
 )
 
-func ops(decisions ...func(*store.Tx) error) []store.Op {
-	out := make([]store.Op, len(decisions))
-	for i, d := range decisions {
+func ops(functions ...func(*store.Tx) error) []store.Op {
+	out := make([]store.Op, len(functions))
+	for i, d := range functions {
 		out[i] = store.Op{Decide: d}
 	}
 	return out
 }
 
-func TestRefusalInABatchUndoesItsOwnChangesOnly(t *testing.T) {
+func TestBatch_FailureUndoesOnlyItsWrites(t *testing.T) {
 	t.Parallel()
 	d := &database{}
-	mine := errors.New("no")
+	errApplication := errors.New("no")
 	b := store.NewBatch(ops(
 		func(tx *store.Tx) error { tallies.Add(tx, &tally{"n", 1}); return take("a", "Ann")(tx) },
 		func(tx *store.Tx) error {
 			tallies.Add(tx, &tally{"n", 10})
 			seats.Put(tx, &seat{name: "a", guest: "Bob"})
 			seats.Put(tx, &seat{name: "b", guest: "Bob"})
-			return mine
+			return errApplication
 		},
 		func(tx *store.Tx) error { tallies.Add(tx, &tally{"n", 10}); panic("mine") },
 		func(tx *store.Tx) error { seats.Put(tx, &seat{name: "c", guest: "a\x00b"}); return nil },
@@ -34,22 +35,17 @@ func TestRefusalInABatchUndoesItsOwnChangesOnly(t *testing.T) {
 		take("b", "Dee"),
 	))
 	check(t, "error", d.update(b.Op().Decide), nil)
-	got := ""
-	for i := range 6 {
-		got += fmt.Sprintln(b.Err(i))
-	}
-	check(t, "verdicts", got, `<nil>
-no
-store: Decide panicked
-store: string in table seats has invalid UTF-8 or a NUL byte
-taken by Ann
-<nil>
-`)
-	check(t, "guests", d.guest("a")+" "+d.guest("b")+" "+d.guest("c"), "Ann Dee nobody")
+	check(t, "first update", b.Err(0), nil)
+	check(t, "failed update", b.Err(1), errApplication)
+	check(t, "panic is reported", b.Err(2) != nil, true)
+	check(t, "invalid string", retryproof.CodeOf(b.Err(3)), retryproof.CodeInvalid)
+	check(t, "duplicate", fmt.Sprint(b.Err(4)), "taken by Ann")
+	check(t, "last update", b.Err(5), nil)
+	check(t, "guests", d.guest("a")+" "+d.guest("b")+" "+d.guest("c"), "Ann Dee vacant")
 	check(t, "the sum", tallies.Decode("", d.rows[tallies.At(store.S("n"))]).n, 1)
 }
 
-func TestGuessRestsOnlyOnRowsThatItWrites(t *testing.T) {
+func TestBatch_SpeculatesOnlyOnWrittenRows(t *testing.T) {
 	t.Parallel()
 	d := &database{}
 	var recent store.RowCache
@@ -66,27 +62,28 @@ func TestGuessRestsOnlyOnRowsThatItWrites(t *testing.T) {
 		}
 	}
 	b := store.NewBatch(ops(
-		swap("a", "Cid"), // rests on a, and writes it
-		func(tx *store.Tx) error { // rests on b, which nobody would look at
+		swap("a", "Cid"), // reads and writes a cached row
+		func(tx *store.Tx) error { // reads a cached row without writing it
 			if seats.Get(tx, store.S("b")) != nil {
 				seats.Insert(tx, &seat{name: "d"})
 			}
 			return nil
 		},
-		take("new", "Eve"), // rests on an absence that its insert finds out
+		take("new", "Eve"), // the insert verifies the assumed absence
 		swap("unknown", "Fay"),
-		take("a", "Gus"), // a refusal that rests on a guess
+		take("a", "Gus"), // fails because of a cached row
 	))
-	writes, sure := b.Speculate(&d.on, &recent)
-	check(t, "sure", fmt.Sprint(sure), "[true false true false false]")
+	writes, included := b.Speculate(&d.instance, &recent)
+	check(t, "included updates", fmt.Sprint(included), "[true false true false false]")
 	got := ""
 	for _, w := range writes {
-		got += fmt.Sprintf("%s=%s insert %v from a version %v; ", w.Key.At[0].Text, seats.Decode("", w.Row).guest, w.Insert, w.OldVersion() > 0)
+		guest := seats.Decode("", w.Row).guest
+		got += fmt.Sprintf("%s=%s insert=%v versioned=%v; ", w.Key.At[0].Text, guest, w.Insert, w.OldVersion() > 0)
 	}
-	check(t, "writes", got, "a=Cid insert false from a version true; new=Eve insert true from a version false; ")
+	check(t, "writes", got, "a=Cid insert=false versioned=true; new=Eve insert=true versioned=false; ")
 }
 
-func TestWrongGuessesPauseForLongerEachTime(t *testing.T) {
+func TestRowCache_BacksOffExponentially(t *testing.T) {
 	t.Parallel()
 	var recent store.RowCache
 	check(t, "trusted at first", recent.Trusted(), true)
@@ -96,10 +93,10 @@ func TestWrongGuessesPauseForLongerEachTime(t *testing.T) {
 		for !recent.Trusted() {
 			got++
 		}
-		check(t, "the pause", got, want)
+		check(t, "skipped batches", got, want)
 	}
 	recent.Learn(true)
 	recent.Learn(false)
-	check(t, "trusted after a wrong one", recent.Trusted(), false)
+	check(t, "trusted after a failure", recent.Trusted(), false)
 	check(t, "trusted after a short pause", !recent.Trusted() && recent.Trusted(), true)
 }

@@ -16,12 +16,12 @@ type coupon struct {
 
 var coupons = store.NewTable("coupons", func(c *coupon, cols *store.Columns) {
 	store.Text(cols, "code", &c.code)
-	cols.Key() // the columns so far
-	cols.Changes()
+	cols.Key()     // The columns above are the primary key.
+	cols.Changes() // The columns below are mutable.
 	store.Int(cols, "uses_left", &c.left)
 })
 
-// An operation is written once and runs on every database.
+// redeem uses a coupon atomically. It works on every driver.
 func redeem(ctx context.Context, db store.DB, code string, now time.Time) (bool, error) {
 	return store.UpdateResult(ctx, db, now, func(tx *store.Tx) (bool, error) {
 		c := coupons.Get(tx, store.S(code))

@@ -32,15 +32,15 @@ var visits = store.NewTable("visits", func(v *visit, c *store.Columns) {
 // slow is a database whose COMMIT takes a second.
 type slow struct {
 	store.DB
-	mu      sync.Mutex
-	commits int
-	answer  error // what a COMMIT says
+	mu        sync.Mutex
+	commits   int
+	commitErr error
 }
 
-func (s *slow) says(answer error) {
+func (s *slow) failCommits(commitErr error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.answer = answer
+	s.commitErr = commitErr
 }
 
 func (s *slow) Update(ctx context.Context, op store.Op) error {
@@ -49,34 +49,34 @@ func (s *slow) Update(ctx context.Context, op store.Op) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.commits++
-	return errors.Join(err, s.answer)
+	return errors.Join(err, s.commitErr)
 }
 
-// room is a group over a slow database, and the callers who have asked it, one after the other.
-type room struct {
+// groupFixture runs group commit over a slow database and records each caller's result.
+type groupFixture struct {
 	*testing.T
-	group    store.DB
-	db       *slow
-	start    time.Time
-	verdicts []*string
+	group   store.DB
+	db      *slow
+	start   time.Time
+	results []*string
 }
 
-func in(t *testing.T, config store.GroupConfig, f func(r *room)) {
+func withGroup(t *testing.T, config store.GroupConfig, f func(r *groupFixture)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		db := &slow{DB: memory.New()}
-		f(&room{T: t, group: store.GroupCommit(db, config), db: db, start: time.Now()})
+		f(&groupFixture{T: t, group: store.GroupCommit(db, config), db: db, start: time.Now()})
 	})
 }
 
-// ask sends an operation that counts a visit, and then ends as end does.
-func (r *room) ask(ctx context.Context, name string, end func() error) {
-	verdict := new(string)
-	r.verdicts = append(r.verdicts, verdict)
+// submit starts an update that increments a row and then returns the result of end.
+func (r *groupFixture) submit(ctx context.Context, name string, end func() error) {
+	result := new(string)
+	r.results = append(r.results, result)
 	go func() {
 		defer func() {
 			if p := recover(); p != nil {
-				*verdict = fmt.Sprintf("%v: panic %v", time.Since(r.start), p)
+				*result = fmt.Sprintf("%v: panic %v", time.Since(r.start), p)
 			}
 		}()
 		n := 0
@@ -90,100 +90,101 @@ func (r *room) ask(ctx context.Context, name string, end func() error) {
 			visits.Put(tx, v)
 			return end()
 		}})
-		*verdict = fmt.Sprintf("%v: visit %d", time.Since(r.start), n)
+		*result = fmt.Sprintf("%v: visit %d", time.Since(r.start), n)
 		if err != nil {
-			*verdict = fmt.Sprintf("%v: %s", time.Since(r.start), retryproof.OutcomeOf(err))
+			*result = fmt.Sprintf("%v: %s", time.Since(r.start), retryproof.OutcomeOf(err))
 		}
 	}()
 	synctest.Wait()
 }
 
-func (r *room) want(commits int, verdicts ...string) {
+func (r *groupFixture) want(commits int, results ...string) {
 	r.Helper()
 	_ = clock.System().Sleep(r.Context(), time.Minute)
 	synctest.Wait()
-	got := make([]string, len(r.verdicts))
-	for i, v := range r.verdicts {
+	got := make([]string, len(r.results))
+	for i, v := range r.results {
 		got[i] = *v
 	}
-	if !slices.Equal(got, verdicts) || r.db.commits != commits {
-		r.Errorf("got %d commits and the verdicts\n%s\nwant %d and\n%s", r.db.commits, strings.Join(got, "\n"), commits, strings.Join(verdicts, "\n"))
+	if !slices.Equal(got, results) || r.db.commits != commits {
+		r.Errorf("got %d commits with results\n%s\nwant %d with\n%s",
+			r.db.commits, strings.Join(got, "\n"), commits, strings.Join(results, "\n"))
 	}
 }
 
-func fine() error { return nil }
+func succeed() error { return nil }
 
-func TestLoneOperationGoesAtOnceAndOthersShareTheNextCommit(t *testing.T) {
+func TestGroupCommit_BatchesWaitingUpdates(t *testing.T) {
 	t.Parallel()
-	in(t, store.GroupConfig{}, func(r *room) {
+	withGroup(t, store.GroupConfig{}, func(r *groupFixture) {
 		for _, name := range []string{"alone", "a", "b", "c"} {
-			r.ask(r.Context(), name, fine)
+			r.submit(r.Context(), name, succeed)
 		}
 		r.want(2, "1s: visit 1", "2s: visit 1", "2s: visit 1", "2s: visit 1")
 	})
 }
 
-func TestHotRowIsServedInTheOrderOfItsCallers(t *testing.T) {
+func TestGroupCommit_PreservesOrder(t *testing.T) {
 	t.Parallel()
-	in(t, store.GroupConfig{Max: 2}, func(r *room) {
+	withGroup(t, store.GroupConfig{Max: 2}, func(r *groupFixture) {
 		for range 5 {
-			r.ask(r.Context(), "hot", fine)
+			r.submit(r.Context(), "hot", succeed)
 		}
 		r.want(3, "1s: visit 1", "2s: visit 2", "2s: visit 3", "3s: visit 4", "3s: visit 5")
 	})
 }
 
-func TestRefusalAndPanicReachTheirOwnCallerOnly(t *testing.T) {
+func TestGroupCommit_IsolatesErrorsAndPanics(t *testing.T) {
 	t.Parallel()
-	in(t, store.GroupConfig{}, func(r *room) {
-		r.ask(r.Context(), "hot", fine)
-		r.ask(r.Context(), "hot", func() error { return store.Invalid("no") })
-		r.ask(r.Context(), "hot", func() error { panic("mine") })
-		r.ask(r.Context(), "hot", fine)
+	withGroup(t, store.GroupConfig{}, func(r *groupFixture) {
+		r.submit(r.Context(), "hot", succeed)
+		r.submit(r.Context(), "hot", func() error { return store.Invalid("no") })
+		r.submit(r.Context(), "hot", func() error { panic("mine") })
+		r.submit(r.Context(), "hot", succeed)
 		r.want(2, "1s: visit 1", "2s: not done", "2s: panic mine", "2s: visit 2")
 	})
 }
 
-func TestCallerWhoseTimeIsOverIsAnsweredThen(t *testing.T) {
+func TestGroupCommit_ReturnsAtDeadline(t *testing.T) {
 	t.Parallel()
-	in(t, store.GroupConfig{}, func(r *room) {
+	withGroup(t, store.GroupConfig{}, func(r *groupFixture) {
 		soon, cancel := context.WithTimeout(r.Context(), 300*time.Millisecond)
 		defer cancel()
-		r.ask(soon, "sent", fine)    // it may land, and it does
-		r.ask(soon, "waiting", fine) // it never goes
-		r.ask(r.Context(), "sent", fine)
+		r.submit(soon, "sent", succeed)    // commits after its deadline
+		r.submit(soon, "waiting", succeed) // is never sent
+		r.submit(r.Context(), "sent", succeed)
 		r.want(2, "300ms: unknown", "300ms: not done", "2s: visit 2")
-		r.ask(soon, "late", fine)
-		if got, want := *r.verdicts[3], "1m0s: not done"; got != want {
+		r.submit(soon, "late", succeed)
+		if got, want := *r.results[3], "1m0s: not done"; got != want {
 			t.Errorf("a caller whose context has ended: got %s, want %s", got, want)
 		}
 	})
 }
 
-func TestLostCommitIsUnknownForAll(t *testing.T) {
+func TestGroupCommit_LostCommitIsUnknownForAll(t *testing.T) {
 	t.Parallel()
-	in(t, store.GroupConfig{}, func(r *room) {
-		r.ask(r.Context(), "a", fine)
-		r.db.says(store.Unconfirmed(nil))
-		r.ask(r.Context(), "b", fine)
-		r.ask(r.Context(), "c", func() error { return store.Invalid("no") })
+	withGroup(t, store.GroupConfig{}, func(r *groupFixture) {
+		r.submit(r.Context(), "a", succeed)
+		r.db.failCommits(store.Unconfirmed(nil))
+		r.submit(r.Context(), "b", succeed)
+		r.submit(r.Context(), "c", func() error { return store.Invalid("no") })
 		r.want(2, "1s: unknown", "2s: unknown", "2s: unknown")
 	})
 }
 
-func TestGroupThatWroteNothingGoesOneByOne(t *testing.T) {
+func TestGroupCommit_RetriesIndividually(t *testing.T) {
 	t.Parallel()
-	in(t, store.GroupConfig{}, func(r *room) {
-		r.ask(r.Context(), "a", fine)
-		r.db.says(store.Conflict(nil))
-		r.ask(r.Context(), "b", fine)
-		r.ask(r.Context(), "c", fine)
+	withGroup(t, store.GroupConfig{}, func(r *groupFixture) {
+		r.submit(r.Context(), "a", succeed)
+		r.db.failCommits(store.Conflict(nil))
+		r.submit(r.Context(), "b", succeed)
+		r.submit(r.Context(), "c", succeed)
 		r.want(5, "2s: not done", "3s: not done", "3s: not done")
 	})
 }
 
-// Who removes a row and who comes for the same row are served as they would be one after the other.
-func TestRemovedRowLeavesNothingToOthersOfItsCommit(t *testing.T) {
+// A delete and another update of the same row behave as if they ran in sequence.
+func TestGroupCommit_SerializesDeletes(t *testing.T) {
 	t.Parallel()
 	fixed := store.NewTable("fixed", func(v *visit, c *store.Columns) {
 		store.Text(c, "name", &v.name)
@@ -196,15 +197,15 @@ func TestRemovedRowLeavesNothingToOthersOfItsCommit(t *testing.T) {
 		first, second func(*store.Tx)
 		want          visit
 	}{
-		"deleted and made anew": {func(tx *store.Tx) { fixed.Delete(tx, store.S("a")) }, put(2), visit{"a", 2}},
-		"dropped and made anew": {drop, put(2), visit{"a", 2}},
+		"deleted and recreated": {func(tx *store.Tx) { fixed.Delete(tx, store.S("a")) }, put(2), visit{"a", 2}},
+		"dropped and recreated": {drop, put(2), visit{"a", 2}},
 		"read and dropped": {func(tx *store.Tx) {
 			if v := fixed.Get(tx, store.S("a")); v != nil {
 				fixed.Put(tx, &visit{"copy", v.n})
 			}
 		}, drop, visit{"copy", 1}},
 	} {
-		in(t, store.GroupConfig{}, func(r *room) {
+		withGroup(t, store.GroupConfig{}, func(r *groupFixture) {
 			var callers sync.WaitGroup
 			for _, decide := range []func(*store.Tx){put(1), c.first, c.second} {
 				callers.Go(func() {

@@ -11,7 +11,7 @@ import (
 	"github.com/retryproof/retryproof/store/memory"
 )
 
-// letter is read once, and kept for a while after that.
+// letter expires some time after it is read.
 type letter struct {
 	id   string
 	read time.Time
@@ -26,10 +26,10 @@ func letters(name string, e store.Expiry) *store.Table[letter] {
 	}, store.Index{Name: "read", By: []string{"read_at"}}).Expires(e)
 }
 
-func TestPrunerDeletesTheOldestOfWhatHasExpiredOnly(t *testing.T) {
+func TestPruner_DeletesOldestExpiredRows(t *testing.T) {
 	t.Parallel()
 	mail := letters("mail", store.Expiry{Index: "read", After: time.Hour})
-	asked := letters("keepsakes", store.Expiry{Index: "read", OptIn: true})
+	optIn := letters("keepsakes", store.Expiry{Index: "read", OptIn: true})
 	stubborn := letters("stubborn", store.Expiry{Index: "read", After: time.Hour}).
 		EndedBy(func(tx *store.Tx, t *store.Table[letter], l *letter, _ time.Time) bool {
 			if l.id != "b" {
@@ -40,7 +40,7 @@ func TestPrunerDeletesTheOldestOfWhatHasExpiredOnly(t *testing.T) {
 		})
 	db := memory.New()
 	now := time.Unix(1e6, 0)
-	tables := []*store.Table[letter]{mail, asked, stubborn}
+	tables := []*store.Table[letter]{mail, optIn, stubborn}
 	err := db.Update(t.Context(), store.Op{Decide: func(tx *store.Tx) error {
 		for _, of := range tables {
 			for i, id := range []string{"a", "b", "c", "d"} { // d was read exactly an hour ago
@@ -64,7 +64,7 @@ func TestPrunerDeletesTheOldestOfWhatHasExpiredOnly(t *testing.T) {
 		}
 		return strings.Join(all, "; ")
 	}
-	p := store.Pruner{DB: db, Tables: []*store.Schema{mail.Schema, asked.Schema, stubborn.Schema}, Batch: 2}
+	p := store.Pruner{DB: db, Tables: []*store.Schema{mail.Schema, optIn.Schema, stubborn.Schema}, Batch: 2}
 	for i, want := range []string{
 		"3: mail: c d unread; keepsakes: a b c d unread; stubborn: a c d unread",
 		"1: mail: d unread; keepsakes: a b c d unread; stubborn: a c d unread",
@@ -81,19 +81,19 @@ func TestPrunerDeletesTheOldestOfWhatHasExpiredOnly(t *testing.T) {
 	}
 }
 
-func TestPrunerRefusesToKeepWhatNeverGoes(t *testing.T) {
+func TestPruner_RejectsInvalidKeep(t *testing.T) {
 	t.Parallel()
 	p := store.Pruner{DB: memory.New(), Tables: []*store.Schema{letters("mail", store.Expiry{Index: "read"}).Schema},
 		Keep: map[string]time.Duration{"mial": time.Hour, "mail": -time.Hour}}
 	_, err := p.RunOnce(t.Context())
 	for _, want := range []string{`"mial"`, "positive"} {
 		if err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("got %v, want it to say %s", err, want)
+			t.Errorf("got %v, want it to mention %s", err, want)
 		}
 	}
 }
 
-// renewing writes a row anew after each list, as an owner does who takes over.
+// renewing updates a row after each List, like a concurrent takeover.
 type renewing struct {
 	store.DB
 	renew func()
@@ -105,7 +105,7 @@ func (r renewing) List(ctx context.Context, l store.List) ([]store.Row, error) {
 	return rows, err
 }
 
-func TestPrunerLeavesWhatHasBegunAnewSinceItWasListed(t *testing.T) {
+func TestPruner_KeepsRenewedRows(t *testing.T) {
 	t.Parallel()
 	now := time.Unix(1e6, 0)
 	for name, mail := range map[string]*store.Table[letter]{
@@ -123,8 +123,8 @@ func TestPrunerLeavesWhatHasBegunAnewSinceItWasListed(t *testing.T) {
 		}
 		put(now.Add(-time.Hour))
 		n, err := store.Pruner{DB: renewing{db, func() { put(now.Add(time.Hour)) }}, Tables: []*store.Schema{mail.Schema}}.Prune(t.Context(), now)
-		if there, findErr := mail.Find(t.Context(), db, store.S("a")); n != 0 || err != nil || there == nil || findErr != nil {
-			t.Errorf("%s: got %d, %v, and %v, %v, want it left", name, n, err, there, findErr)
+		if found, findErr := mail.Find(t.Context(), db, store.S("a")); n != 0 || err != nil || found == nil || findErr != nil {
+			t.Errorf("%s: got %d, %v, and %v, %v, want it left", name, n, err, found, findErr)
 		}
 	}
 }

@@ -13,7 +13,7 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// seat is a row: a name and a row number that never change, and a guest who does.
+// seat has an immutable name and row number and a mutable guest.
 type seat struct {
 	name  string
 	row   int
@@ -40,35 +40,35 @@ var tallies = store.NewTable("tallies", func(t *tally, c *store.Columns) {
 	store.Int(c, "n", &t.n)
 })
 
-// database is a driver that does what it is told, and notes what it was asked for.
+// database is a fake driver that records its calls.
 type database struct {
-	on   store.Instance
-	rows map[store.Key]store.Row
-	// late is how many writes come after somebody else's.
-	late  int
+	instance store.Instance
+	rows     map[store.Key]store.Row
+	// races is the number of writes that will lose a race.
+	races int
 	reads []string
 	wrote []store.Write
 	ended int
 }
 
 func (d *database) update(decide func(*store.Tx) error, reads ...store.Key) error {
-	return store.Run(context.Background(), &d.on, store.Op{Now: time.UnixMicro(1000), Reads: reads, Decide: decide},
+	return store.Run(context.Background(), &d.instance, store.Op{Now: time.UnixMicro(1000), Reads: reads, Decide: decide},
 		func(context.Context) (store.Session, error) { return d, nil })
 }
 
 func (d *database) Read(_ context.Context, keys []store.Key) ([]store.Row, error) {
-	out, asked := make([]store.Row, len(keys)), ""
+	out, optIn := make([]store.Row, len(keys)), ""
 	for i, k := range keys {
 		out[i] = d.rows[k]
-		asked += k.At[0].Text
+		optIn += k.At[0].Text
 	}
-	d.reads = append(d.reads, asked)
+	d.reads = append(d.reads, optIn)
 	return out, nil
 }
 
 func (d *database) Write(_ context.Context, writes []store.Write) error {
 	d.ended++
-	if d.late--; d.late >= 0 {
+	if d.races--; d.races >= 0 {
 		return store.ErrRaced
 	}
 	for _, w := range writes {
@@ -95,7 +95,7 @@ func (d *database) guest(name string) string {
 	if s := seats.Decode("", d.rows[seats.At(store.S(name))]); s != nil {
 		return s.guest
 	}
-	return "nobody"
+	return "vacant"
 }
 
 func check[T comparable](t *testing.T, what string, got, want T) {
@@ -115,7 +115,7 @@ func take(name, guest string) func(*store.Tx) error {
 	}
 }
 
-func TestDecisionRunsAgainWithTheRowsThatItAskedFor(t *testing.T) {
+func TestRun_RerunsAfterReadMiss(t *testing.T) {
 	t.Parallel()
 	d := &database{}
 	runs := 0
@@ -129,12 +129,12 @@ func TestDecisionRunsAgainWithTheRowsThatItAskedFor(t *testing.T) {
 	}, seats.At(store.S("b")), seats.At(store.S("a")))
 	check(t, "error", err, nil)
 	check(t, "reads", fmt.Sprint(d.reads), "[ab c]")
-	check(t, "rows of the run that counts", d.guest("run1")+d.guest("run2"), "nobody")
+	check(t, "only the last run is written", d.guest("run1")+d.guest("run2"), "vacant")
 	check(t, "the change", d.guest("a"), "Ann")
 	check(t, "sessions that ended", d.ended, 1)
 }
 
-func TestDecisionThatKeepsAskingIsStopped(t *testing.T) {
+func TestRun_LimitsReadMisses(t *testing.T) {
 	t.Parallel()
 	d := &database{}
 	n := 0
@@ -143,7 +143,7 @@ func TestDecisionThatKeepsAskingIsStopped(t *testing.T) {
 	check(t, "sessions that ended", d.ended, 1)
 }
 
-func TestPanicOfADecisionEndsTheSession(t *testing.T) {
+func TestRun_PanicAbortsSession(t *testing.T) {
 	t.Parallel()
 	d := &database{}
 	got := func() (got any) {
@@ -154,7 +154,7 @@ func TestPanicOfADecisionEndsTheSession(t *testing.T) {
 	check(t, "sessions that ended", d.ended, 1)
 }
 
-func TestRowTakenForAbsentIsFoundByItsInsert(t *testing.T) {
+func TestGetFresh_VerifiedByInsert(t *testing.T) {
 	t.Parallel()
 	d := &database{}
 	check(t, "error", d.update(take("a", "Ann")), nil)
@@ -164,12 +164,12 @@ func TestRowTakenForAbsentIsFoundByItsInsert(t *testing.T) {
 	check(t, "the guest", d.guest("a"), "Ann")
 }
 
-func TestAbsenceThatDecidesIsLookedUp(t *testing.T) {
+func TestGetFresh_VerifiedByRead(t *testing.T) {
 	t.Parallel()
 	d := &database{}
 	check(t, "error", d.update(take("a", "Ann")), nil)
 	free := false
-	err := d.update(func(tx *store.Tx) error { // inserts nothing, so that no insert finds out
+	err := d.update(func(tx *store.Tx) error { // No insert verifies the assumption.
 		free = seats.GetFresh(tx, store.S("a")) == nil
 		return nil
 	})
@@ -177,31 +177,59 @@ func TestAbsenceThatDecidesIsLookedUp(t *testing.T) {
 	check(t, "free", free, false)
 }
 
-func TestRefusalBehindAnInsertLooksForNothing(t *testing.T) {
+func TestGetFresh_VerifiedWhenInsertIsUndone(t *testing.T) {
+	t.Parallel()
+	d := &database{}
+	check(t, "error", d.update(take("a", "Ann")), nil)
+
+	err := d.update(func(tx *store.Tx) error {
+		defer seats.Delete(tx, store.S("a"))
+		return take("a", "Bob")(tx)
+	})
+	check(t, "error", fmt.Sprint(err), "taken by Ann")
+}
+
+// unconfirmed is a session whose resent commit lost a race against its own first attempt.
+type unconfirmed struct{ store.Session }
+
+func (unconfirmed) Write(context.Context, []store.Write) error {
+	return store.Unconfirmed(store.ErrRaced)
+}
+
+func TestRun_NeverRetriesUnknown(t *testing.T) {
+	t.Parallel()
+	d := &database{}
+	err := store.Run(t.Context(), &d.instance, store.Op{Decide: take("a", "Ann")}, func(context.Context) (store.Session, error) {
+		return unconfirmed{d}, nil
+	})
+	check(t, "code", retryproof.CodeOf(err), retryproof.CodeUnknown)
+}
+
+func TestInsert_FailureNeedsNoRead(t *testing.T) {
 	t.Parallel()
 	d := &database{}
 	err := d.update(func(tx *store.Tx) error {
-		seats.Insert(tx, &seat{name: fmt.Sprint(tx.Stamp())}) // another name each time
+		seats.Insert(tx, &seat{name: fmt.Sprint(tx.Stamp())}) // A new key on every run.
 		return errors.New("no")
 	})
 	check(t, "error", fmt.Sprint(err), "no")
 	check(t, "reads", len(d.reads), 0)
 }
 
-func TestWhoIsTooLateDecidesAgainAndIsToldInTheEnd(t *testing.T) {
+func TestRun_RetriesRacesThenConflicts(t *testing.T) {
 	t.Parallel()
-	d := &database{late: 3}
+	d := &database{races: 3}
 	check(t, "error after three tries", d.update(take("a", "Ann")), nil)
 	check(t, "the guest", d.guest("a"), "Ann")
-	d.late, d.ended = 4, 0
+	d.races, d.ended = 4, 0
 	err := d.update(take("b", "Bob"))
 	check(t, "code", retryproof.CodeOf(err), retryproof.CodeConflict)
 	check(t, "outcome", retryproof.OutcomeOf(err), retryproof.NotDone)
-	check(t, "the guest", d.guest("b"), "nobody")
+	check(t, "the guest", d.guest("b"), "vacant")
 	check(t, "sessions that ended", d.ended, 4)
 }
 
-func TestWriteKeepsWhatNeverChangesAndRaisesTheVersion(t *testing.T) {
+func TestPut_KeepsImmutableColumnsAndIncrementsVersion(t *testing.T) {
 	t.Parallel()
 	d := &database{}
 	last := int64(0)
@@ -210,17 +238,17 @@ func TestWriteKeepsWhatNeverChangesAndRaisesTheVersion(t *testing.T) {
 		check(t, "error", err, nil)
 		w := d.wrote[0]
 		check(t, "the row number", seats.Decode("", w.Row).row, 7)
-		check(t, "the version that it replaces", w.OldVersion(), last)
+		check(t, "old version", w.OldVersion(), last)
 		now := w.Row[len(w.Row)-1].Int
 		check(t, "the version is greater", now > max(last, 1000), true)
 		last = now
 	}
 }
 
-func TestStampComesAfterEveryRowThatWasRead(t *testing.T) {
+func TestStamp_ExceedsVersionsRead(t *testing.T) {
 	t.Parallel()
 	ahead, behind := &database{}, &database{}
-	ahead.on.Start(time.UnixMicro(5_000_000))
+	ahead.instance.Start(time.UnixMicro(5_000_000))
 	check(t, "error", ahead.update(take("a", "Ann")), nil)
 	behind.rows = ahead.rows // another process, whose clock is slow
 	var stamps []int64
@@ -233,12 +261,20 @@ func TestStampComesAfterEveryRowThatWasRead(t *testing.T) {
 	check(t, "stamps rise above the row", stamps[0] > 5_000_000 && stamps[1] > stamps[0], true)
 }
 
-func TestSumKnowsItsLimits(t *testing.T) {
+func TestApply_DetectsOverflow(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		a, b int64
 		want bool
-	}{{1, 2, true}, {math.MaxInt64, 0, true}, {math.MaxInt64, 1, false}, {math.MinInt64, -1, false}, {math.MinInt64, math.MaxInt64, true}, {math.MinInt64, 0, true}, {-1, math.MinInt64, false}} {
+	}{
+		{1, 2, true},
+		{math.MaxInt64, 0, true},
+		{math.MaxInt64, 1, false},
+		{math.MinInt64, -1, false},
+		{math.MinInt64, math.MaxInt64, true},
+		{math.MinInt64, 0, true},
+		{-1, math.MinInt64, false},
+	} {
 		add := store.Write{Key: tallies.At(store.S("n")), Row: tallies.Encode(&tally{"n", c.b}), Add: true}
 		sum, err := add.Apply(tallies.Encode(&tally{"n", c.a}))
 		check(t, fmt.Sprint(c.a, " + ", c.b, " fits"), err == nil, c.want)
@@ -248,14 +284,14 @@ func TestSumKnowsItsLimits(t *testing.T) {
 	}
 }
 
-func TestReadSortedGivesTheOrderOfItsKeys(t *testing.T) {
+func TestReadSorted_PreservesKeyOrder(t *testing.T) {
 	t.Parallel()
 	var keys []store.Key
 	for _, name := range []string{"b", "\xff", "a", "b"} {
 		keys = append(keys, seats.At(store.S(name)))
 	}
 	rows, err := store.ReadSorted(keys, func(sorted []store.Key) (out []store.Row, _ error) {
-		check(t, "each possible key once, in order", slices.Equal(sorted, []store.Key{keys[2], keys[0]}), true)
+		check(t, "keys are valid, unique and sorted", slices.Equal(sorted, []store.Key{keys[2], keys[0]}), true)
 		for _, k := range sorted {
 			out = append(out, seats.Encode(&seat{name: k.At[0].Text}))
 		}

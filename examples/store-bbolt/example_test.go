@@ -8,17 +8,15 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
-	"time"
 
 	"go.etcd.io/bbolt"
 
 	"github.com/retryproof/retryproof"
 	bboltstore "github.com/retryproof/retryproof/examples/store-bbolt"
 	"github.com/retryproof/retryproof/idempotency"
-	"github.com/retryproof/retryproof/internal/outbox"
 )
 
-// A shop keeps its orders in a bucket of its own. Who taps twice has ordered once.
+// The application stores orders in its own bucket. A retried request creates only one.
 func Example() {
 	dir, err := os.MkdirTemp("", "shop")
 	if err != nil {
@@ -26,15 +24,20 @@ func Example() {
 	}
 	defer func() { _ = os.RemoveAll(dir) }()
 
-	db, err := bboltstore.Open(filepath.Join(dir, "shop.db"), idempotency.Tables())
+	db, err := bboltstore.Open(filepath.Join(dir, "shop.db"))
 	if err != nil {
 		panic(err)
 	}
 	defer func() { _ = db.Close() }()
-	keys, err := idempotency.New(db, idempotency.Config{Caller: func(*http.Request) (string, error) { return "u1", nil }})
+
+	client, err := retryproof.New(db, retryproof.Config{Service: "orders"})
 	if err != nil {
 		panic(err)
 	}
+	keys := idempotency.New(client, idempotency.Config{
+		Caller: func(*http.Request) (string, error) { return "u1", nil },
+	})
+
 	order := keys.Tx(func(w http.ResponseWriter, r *http.Request, tx *bbolt.Tx) error {
 		orders, err := tx.CreateBucketIfNotExists([]byte("orders"))
 		if err != nil {
@@ -45,8 +48,7 @@ func Example() {
 			return err
 		}
 		fmt.Fprintln(w, "order", n)
-		placed := retryproof.Event{ID: fmt.Sprintf("order_%d:PLACED", n), Group: "shop", Body: []byte("{}"), At: time.Now()}
-		return outbox.In(db.Within(tx)).Publish(r.Context(), placed)
+		return client.Publish(r.Context(), tx, retryproof.Event{Type: "order.placed", Body: []byte("{}")})
 	})
 
 	for range 2 {
@@ -56,10 +58,11 @@ func Example() {
 		order.ServeHTTP(w, r)
 		fmt.Print(w.Body)
 	}
-	events, err := outbox.In(db).Stats(context.Background())
-	fmt.Println(events.Waiting, "event waits", err)
+
+	stats, err := client.Stats(context.Background())
+	fmt.Println("events:", stats.OutboxEvents, err)
 	// Output:
 	// order 1
 	// order 1
-	// 1 event waits <nil>
+	// events: 1 <nil>
 }

@@ -9,34 +9,30 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// bucket is where a table's rows are, or the entries of one of its indexes.
+// bucket returns the bucket name for an index, or for the table's rows if index is empty.
 func bucket(t *store.Schema, index string) []byte { return []byte(t.Name + "/" + index) }
 
-// place is an entry in a bucket: a row at its key, or that key at the row's place in an index.
-type place struct{ bucket, at, value []byte }
+// entry is a bucket entry. It maps a primary key to a row, or an index key to a primary key.
+type entry struct{ bucket, key, value []byte }
 
-// places are all entries of a row.
-func places(t *store.Schema, row store.Row) []place {
+// entriesOf returns the entry for a row and one for each index that includes it.
+func entriesOf(t *store.Schema, row store.Row) []entry {
 	if row == nil {
 		return nil
 	}
 	key := encode(row[:t.Key])
-	out := []place{{bucket(t, ""), key, encode(row)}}
+	out := []entry{{bucket(t, ""), key, encode(row)}}
 	for _, index := range t.Indexes {
 		order := t.Order(index.Name)
 		if row[order[0]].Kind == store.Null {
 			continue
 		}
-		at := make([]store.Value, len(order))
-		for i, column := range order {
-			at[i] = row[column]
-		}
-		out = append(out, place{bucket(t, index.Name), encode(at), key})
+		out = append(out, entry{bucket(t, index.Name), encode(row.Pick(order)), key})
 	}
 	return out
 }
 
-// prepare makes the buckets of a table, and fills an index that is new.
+// prepare creates a table's buckets and backfills new indexes.
 func prepare(tx *bbolt.Tx, t *store.Schema) error {
 	rows, err := tx.CreateBucketIfNotExists(bucket(t, ""))
 	if err != nil {
@@ -52,9 +48,9 @@ func prepare(tx *bbolt.Tx, t *store.Schema) error {
 			return err
 		}
 		err = rows.ForEach(func(_, row []byte) error {
-			for _, p := range places(t, decode(row)) {
+			for _, p := range entriesOf(t, decode(row)) {
 				if bytes.Equal(p.bucket, name) {
-					return entries.Put(p.at, p.value)
+					return entries.Put(p.key, p.value)
 				}
 			}
 			return nil
@@ -66,10 +62,10 @@ func prepare(tx *bbolt.Tx, t *store.Schema) error {
 	return nil
 }
 
-// A zero byte in a text is escaped, so that the end of a text comes before everything else.
+// Zero bytes are escaped so that the terminator sorts before any content.
 var zero, escaped, end = []byte{0}, []byte{0, 0xff}, []byte{0, 1}
 
-// encode writes values so that the order of the bytes is that of store.Compare.
+// encode serializes values so that bytewise order matches store.Compare.
 func encode(values []store.Value) []byte {
 	var out []byte
 	for _, v := range values {
@@ -85,7 +81,8 @@ func encode(values []store.Value) []byte {
 	return out
 }
 
-// decode reads what encode wrote, and copies it: bbolt takes its memory back. Nothing is nil.
+// decode is the inverse of encode and returns nil for empty input. It copies the data, because
+// bbolt's memory is valid only during the transaction.
 func decode(b []byte) store.Row {
 	var row store.Row
 	for len(b) > 0 {

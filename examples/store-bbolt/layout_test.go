@@ -10,7 +10,7 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-func FuzzBytesAreInTheOrderOfTheirValues(f *testing.F) {
+func FuzzEncode_PreservesOrder(f *testing.F) {
 	f.Add("a", "a\x00", int64(-1), int64(0))
 	f.Add("a", "a\x00\xff", int64(math.MinInt64), int64(math.MaxInt64))
 	f.Add("", "\x00\x01", int64(7), int64(7))

@@ -1,11 +1,8 @@
-// Package bboltstore keeps everything that retryproof remembers in one bbolt file
-// (go.etcd.io/bbolt, pure Go). It is the example of docs/guides/store.md: start from it for a
-// database of your own.
+// Package bboltstore is an example store driver for bbolt, an embedded key-value database. Copy it
+// as a starting point for your own driver.
 //
-// Promises: those of [store.DB]; a write that returned nil is on the disk.
-//
-// Does not promise: a second process on the same file, which bbolt's lock keeps out; columns that
-// change after the first start.
+// It implements [store.Transactor], and a successful write is on disk. Only one process can open the
+// file, and columns cannot be changed after a table is created.
 package bboltstore
 
 import (
@@ -22,21 +19,21 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// Store is an open file. Safe for concurrent use.
+// Store is a bbolt store. It is safe for concurrent use.
 type Store struct {
-	store.DB // the file, with callers who wait at the same time in one commit
+	store.DB // file, with group commit
 	file     *file
 }
 
-// file is the driver.
+// file implements store.DB.
 type file struct {
-	store.Instance // has the ID
+	store.Instance // provides ID
 	db             *bbolt.DB
-	turn           chan struct{} // holds one token: the right to write
+	writeToken     chan struct{} // holds a token while no writer is active
 }
 
-// Open opens or creates a file with these tables.
-func Open(path string, tables []*store.Schema) (*Store, error) {
+// Open opens or creates a file with the tables of package retryproof and any additional tables.
+func Open(path string, tables ...*store.Schema) (*Store, error) {
 	db, err := bbolt.Open(path, 0o600, &bbolt.Options{Timeout: time.Second})
 	if err != nil {
 		return nil, fmt.Errorf("open %s: %w", path, err)
@@ -52,52 +49,62 @@ func Open(path string, tables []*store.Schema) (*Store, error) {
 	if err != nil {
 		return nil, errors.Join(err, db.Close())
 	}
-	f := &file{db: db, turn: make(chan struct{}, 1)}
-	f.turn <- struct{}{}
+	f := &file{db: db, writeToken: make(chan struct{}, 1)}
+	f.writeToken <- struct{}{}
 	if err := store.LoadID(context.Background(), f, &f.Instance, nil); err != nil {
 		return nil, errors.Join(err, db.Close())
 	}
 	return &Store{DB: store.GroupCommit(f, store.GroupConfig{}), file: f}, nil
 }
 
-// Close waits for those who read or write, and closes the file.
+// Close waits for open transactions and closes the file.
 func (s *Store) Close() error { return s.file.db.Close() }
 
-// Transact runs f in a transaction, and commits it when f returns nil. What f writes to buckets of
-// its own and what it does through [Store.Within] lands together or not at all. Nobody else writes
-// meanwhile, whatever the name, so f must not write past tx.
+// Transact implements [store.Transactor]. bbolt has a single writer, so transactions are always
+// serializable and the options can be ignored. f must write only through tx.
 func (s *Store) Transact(ctx context.Context, _ store.TxOptions, f func(ctx context.Context, tx *bbolt.Tx) error) error {
-	return s.file.transact(ctx, 0, func(tx *bbolt.Tx) (bool, error) { return true, f(store.ContextWithTx(ctx, s, tx), tx) })
+	return s.file.transact(ctx, 0, func(tx *bbolt.Tx) (bool, error) {
+		err := f(store.ContextWithTx(ctx, s, tx), tx)
+		switch {
+		case tx.DB() == nil: // f called Commit or Rollback.
+			return false, store.Ended(err)
+		case err == nil && ctx.Err() != nil:
+			return false, store.Unavailable(context.Cause(ctx))
+		}
+		return true, err
+	})
 }
 
-// Within is the store inside a transaction of [Store.Transact].
+// Within implements [store.Transactor].
 func (s *Store) Within(tx *bbolt.Tx) store.DB { return s.file.within(tx) }
 
 func (f *file) within(tx *bbolt.Tx) *view { return &view{file: f, tx: tx} }
 
-// transact runs one writer at a time. f reports whether there is something to commit.
+// transact runs do in a write transaction. do reports whether there is anything to commit.
 func (f *file) transact(ctx context.Context, wait time.Duration, do func(tx *bbolt.Tx) (bool, error)) error {
 	if ctx.Err() != nil {
 		return store.Unavailable(context.Cause(ctx))
 	}
-	select { // bbolt itself would wait for ever
-	case <-f.turn:
+
+	select { // bbolt's own write lock has no timeout.
+	case <-f.writeToken:
 	case <-ctx.Done():
 		return store.Unavailable(context.Cause(ctx))
 	case <-time.After(cmp.Or(wait, time.Second)):
-		return store.Conflict(errors.New("another transaction writes"))
+		return store.Conflict(errors.New("bbolt: timed out waiting for the write lock"))
 	}
-	defer func() { f.turn <- struct{}{} }()
+	defer func() { f.writeToken <- struct{}{} }()
 	tx, err := f.db.Begin(true)
 	if err != nil {
 		return store.Unavailable(err)
 	}
-	defer func() { _ = tx.Rollback() }() // after a panic too; nothing after a commit
+	defer func() { _ = tx.Rollback() }() // Has no effect after Commit.
+
 	if changed, err := do(tx); err != nil || !changed {
 		return err
 	}
 	if err := tx.Commit(); err != nil {
-		return store.Unconfirmed(err) // the last page may have reached the disk
+		return store.Unconfirmed(err) // The meta page may have reached the disk.
 	}
 	return nil
 }
@@ -113,18 +120,18 @@ func (f *file) Update(ctx context.Context, op store.Op) error {
 
 // Read implements [store.DB].
 func (f *file) Read(ctx context.Context, keys ...store.Key) (rows []store.Row, err error) {
-	err = f.look(func(v *view) error { rows, err = v.Read(ctx, keys...); return err })
+	err = f.snapshot(func(v *view) error { rows, err = v.Read(ctx, keys...); return err })
 	return rows, err
 }
 
 // List implements [store.DB].
 func (f *file) List(ctx context.Context, l store.List) (rows []store.Row, err error) {
-	err = f.look(func(v *view) error { rows, err = v.List(ctx, l); return err })
+	err = f.snapshot(func(v *view) error { rows, err = v.List(ctx, l); return err })
 	return rows, err
 }
 
-// look reads the file as it is at one moment.
-func (f *file) look(do func(v *view) error) error {
+// snapshot runs do in a read-only transaction.
+func (f *file) snapshot(do func(v *view) error) error {
 	tx, err := f.db.Begin(false)
 	if err != nil {
 		return store.Unavailable(err)

@@ -10,19 +10,19 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// view is the database as one transaction sees it.
+// view implements store.DB inside one bbolt transaction.
 type view struct {
 	file    *file
 	tx      *bbolt.Tx
 	changed bool
 }
 
-func (v *view) ended(ctx context.Context) error {
+func (v *view) checkOpen(ctx context.Context) error {
 	switch {
 	case ctx.Err() != nil:
 		return store.Unavailable(context.Cause(ctx))
 	case v.tx.DB() == nil:
-		return store.Invalid("the transaction is over")
+		return store.Invalid("bbolt: transaction has already ended")
 	}
 	return nil
 }
@@ -32,7 +32,7 @@ func (v *view) ID() retryproof.InstallationID { return v.file.ID() }
 
 // Update implements [store.DB].
 func (v *view) Update(ctx context.Context, op store.Op) error {
-	if err := v.ended(ctx); err != nil {
+	if err := v.checkOpen(ctx); err != nil {
 		return err
 	}
 	return store.Run(ctx, &v.file.Instance, op, func(context.Context) (store.Session, error) { return session{v}, nil })
@@ -40,7 +40,7 @@ func (v *view) Update(ctx context.Context, op store.Op) error {
 
 // Read implements [store.DB].
 func (v *view) Read(ctx context.Context, keys ...store.Key) ([]store.Row, error) {
-	if err := v.ended(ctx); err != nil {
+	if err := v.checkOpen(ctx); err != nil {
 		return nil, err
 	}
 	rows := make([]store.Row, len(keys))
@@ -56,17 +56,17 @@ func (v *view) get(k store.Key) store.Row {
 
 // List implements [store.DB].
 func (v *view) List(ctx context.Context, l store.List) ([]store.Row, error) {
-	if err := v.ended(ctx); err != nil {
+	if err := v.checkOpen(ctx); err != nil {
 		return nil, err
 	}
 	prefix := encode(l.Prefix)
 	from := prefix
 	if l.After != nil {
-		from = append(encode(l.After), 0xff) // behind all that begins so
+		from = append(encode(l.After), 0xff) // Skips every key that starts with the cursor.
 	}
 	var rows []store.Row
 	all, c := v.tx.Bucket(bucket(l.Table, "")), v.tx.Bucket(bucket(l.Table, l.Index)).Cursor()
-	for at, value := c.Seek(from); at != nil && bytes.HasPrefix(at, prefix) && len(rows) < l.Limit; at, value = c.Next() {
+	for key, value := c.Seek(from); key != nil && bytes.HasPrefix(key, prefix) && len(rows) < l.Limit; key, value = c.Next() {
 		if l.Index != "" {
 			value = all.Get(value)
 		}
@@ -75,7 +75,7 @@ func (v *view) List(ctx context.Context, l store.List) ([]store.Row, error) {
 	return rows, nil
 }
 
-// session is one decision. It holds the right to write, so what it has read cannot change.
+// session is one update. It holds the write lock, so its reads need no validation.
 type session struct{ *view }
 
 // Read implements store.Session.
@@ -83,8 +83,8 @@ func (s session) Read(ctx context.Context, keys []store.Key) ([]store.Row, error
 	return s.view.Read(context.WithoutCancel(ctx), keys...)
 }
 
-// Write implements store.Session. The transaction may be the program's and go on after a refusal,
-// so everything that can be refused comes before the first change.
+// Write implements store.Session. bbolt has no savepoints and the application's transaction may
+// continue after an error, so all writes are validated before any is applied.
 func (s session) Write(_ context.Context, writes []store.Write) error {
 	rows := make([]store.Row, len(writes))
 	for i, w := range writes {
@@ -92,9 +92,9 @@ func (s session) Write(_ context.Context, writes []store.Write) error {
 		if rows[i], err = w.Apply(s.get(w.Key)); err != nil {
 			return err
 		}
-		for _, p := range places(w.Key.Table, w.Row) {
-			if len(p.at) > bbolt.MaxKeySize {
-				return store.Invalid("a key of " + w.Key.Table.Name + " is too long")
+		for _, p := range entriesOf(w.Key.Table, w.Row) {
+			if len(p.key) > bbolt.MaxKeySize {
+				return store.Invalid("bbolt: key in table " + w.Key.Table.Name + " is too long")
 			}
 		}
 	}
@@ -106,18 +106,18 @@ func (s session) Write(_ context.Context, writes []store.Write) error {
 	return nil
 }
 
-// Abort implements store.Session: a decision that fails has written nothing.
+// Abort implements store.Session. There is nothing to undo before Write.
 func (session) Abort(context.Context) {}
 
 func (s session) replace(k store.Key, row store.Row) error {
 	s.changed = true
-	for _, p := range places(k.Table, s.get(k)) {
-		if err := s.tx.Bucket(p.bucket).Delete(p.at); err != nil {
+	for _, p := range entriesOf(k.Table, s.get(k)) {
+		if err := s.tx.Bucket(p.bucket).Delete(p.key); err != nil {
 			return err
 		}
 	}
-	for _, p := range places(k.Table, row) {
-		if err := s.tx.Bucket(p.bucket).Put(p.at, p.value); err != nil {
+	for _, p := range entriesOf(k.Table, row) {
+		if err := s.tx.Bucket(p.bucket).Put(p.key, p.value); err != nil {
 			return err
 		}
 	}

@@ -23,67 +23,74 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// tokenKnown is how long a repeat with the same ClientRequestToken changes nothing:
+// tokenLifetime is how long DynamoDB deduplicates requests by ClientRequestToken:
 // docs.aws.amazon.com/amazondynamodb/latest/APIReference/API_TransactWriteItems.html.
-const tokenKnown = 10 * time.Minute
+const tokenLifetime = 10 * time.Minute
 
-// Why DynamoDB wrote nothing, when trying again may help.
+// Errors after which nothing was written and the driver retries.
 var (
-	errBusy = errors.New("dynamodb: another transaction has the item, or the table is throttled")
-	// errFull: the part of a sum has no room for more.
-	errFull = errors.New("dynamodb: a part of a sum is full")
+	errBusy = errors.New("dynamodb: transaction conflict or throttling")
+	errFull = errors.New("dynamodb: counter shard is at its limit")
 )
 
-// repeats lets the SDK repeat what had no answer, soon: the same request with the same token is safe.
-func repeats() aws.Retryer {
+// newRetryer configures fast SDK retries. They are safe because they reuse the request token.
+func newRetryer() aws.Retryer {
 	return retry.NewStandard(func(o *retry.StandardOptions) {
 		o.MaxAttempts, o.RateLimiter = 6, ratelimit.None
 		o.BaseDelay, o.MaxBackoff = 20*time.Millisecond, 2*time.Second
 	})
 }
 
-// watched notes whether a try may have been carried out without an answer. From then on only "written"
-// is certain: a refusal of the next try does not tell of the one before, which may still be on its way.
-type watched struct {
+// attemptTracker records whether any attempt may have been applied without a response. After that only
+// success is conclusive: a rejected retry proves nothing about an attempt that is still in flight.
+type attemptTracker struct {
 	aws.Retryer
-	unanswered bool
+	maybeApplied bool
 }
 
-func (w *watched) IsErrorRetryable(err error) bool {
-	w.unanswered = w.unanswered || !refused(err)
+func (w *attemptTracker) IsErrorRetryable(err error) bool {
+	w.maybeApplied = w.unknown(err)
 	return w.Retryer.IsErrorRetryable(err)
 }
 
-// refused reports whether an error says that DynamoDB has done nothing: an answer of 400 to 499, or no
-// connection. With a 5xx it may have.
-func refused(err error) bool {
-	var inProgress *types.TransactionInProgressException
-	if errors.As(err, &inProgress) {
+// unknown reports whether the outcome is unknown, given the latest error. The SDK does not always
+// pass the error of its last attempt to the retryer.
+func (w *attemptTracker) unknown(err error) bool { return w.maybeApplied || !rejected(err) }
+
+// rejected reports whether err proves that nothing was applied: the request was never sent or got a
+// 4xx response. A request that got a 5xx response may have been applied.
+func rejected(err error) bool {
+	if _, ok := errors.AsType[smithy.InvalidParamsError](err); ok {
+		return true
+	}
+	if _, ok := errors.AsType[*types.TransactionInProgressException](err); ok {
 		return false
 	}
-	var answer *smithyhttp.ResponseError
-	if errors.As(err, &answer) && answer.HTTPStatusCode() >= 400 {
-		return answer.HTTPStatusCode() < 500
+
+	var response *smithyhttp.ResponseError
+	if errors.As(err, &response) && response.HTTPStatusCode() >= 400 {
+		return response.HTTPStatusCode() < 500
 	}
 	var dial *net.OpError
 	return errors.As(err, &dial) && dial.Op == "dial"
 }
 
-// commit sends a transaction. sums are the actions that errFull is about.
+// commit sends a transaction. sums lists the actions for which a failed condition means errFull.
 func (d *database) commit(ctx context.Context, actions []types.TransactWriteItem, sums []int) error {
-	if d.single {
+	if d.singleItem {
 		return d.commitOne(ctx, actions)
 	}
-	w := &watched{Retryer: d.retryer}
+	w := &attemptTracker{Retryer: d.retryer}
 	token := entropy.Token(d.config.Rand)
-	_, err := d.client.TransactWriteItems(ctx, &dynamodb.TransactWriteItemsInput{TransactItems: actions, ClientRequestToken: &token},
-		func(o *dynamodb.Options) { o.Retryer = w })
+	input := &dynamodb.TransactWriteItemsInput{TransactItems: actions, ClientRequestToken: &token}
+	_, err := d.client.TransactWriteItems(ctx, input, func(o *dynamodb.Options) { o.Retryer = w })
 	switch {
 	case err == nil:
 		return nil
-	case w.unanswered:
+	case w.unknown(err):
 		return store.Unconfirmed(err)
 	}
+
 	var canceled *types.TransactionCanceledException
 	if !errors.As(err, &canceled) {
 		return notDone(err)
@@ -96,7 +103,7 @@ func (d *database) commit(ctx context.Context, actions []types.TransactWriteItem
 		case code == "ConditionalCheckFailed":
 			return fmt.Errorf("%w: %w", store.ErrRaced, err)
 		case code == "ValidationError" || code == "ItemCollectionSizeLimitExceeded":
-			return retryproof.Reject(retryproof.CodeInvalid, "DynamoDB does not take a row: "+aws.ToString(reason.Message), err)
+			return retryproof.Reject(retryproof.CodeInvalid, "dynamodb: item rejected: "+aws.ToString(reason.Message), err)
 		}
 	}
 	if full {
@@ -105,7 +112,7 @@ func (d *database) commit(ctx context.Context, actions []types.TransactWriteItem
 	return fmt.Errorf("%w: %w", errBusy, err)
 }
 
-// notDone sorts the error of a read, or of a write that DynamoDB has refused.
+// notDone classifies the error of a read or of a rejected write.
 func notDone(err error) error {
 	var known *retryproof.Error
 	var canceled *types.TransactionCanceledException
@@ -117,18 +124,18 @@ func notDone(err error) error {
 		return fmt.Errorf("%w: %w", errBusy, err)
 	case errors.As(err, &api):
 		switch api.ErrorCode() {
-		case "ThrottlingException", "ProvisionedThroughputExceededException", "RequestLimitExceeded", "TransactionConflictException",
-			"ReplicatedWriteConflictException":
+		case "ThrottlingException", "ProvisionedThroughputExceededException", "RequestLimitExceeded",
+			"TransactionConflictException", "ReplicatedWriteConflictException":
 			return fmt.Errorf("%w: %w", errBusy, err)
 		case "ValidationException":
-			return retryproof.Reject(retryproof.CodeInvalid, "DynamoDB does not take the request", err)
+			return retryproof.Reject(retryproof.CodeInvalid, "dynamodb: request rejected as invalid", err)
 		}
 	}
 	return store.Unavailable(err)
 }
 
-// patiently calls do again while it says errBusy, for as long as wait.
-func (d *database) patiently(ctx context.Context, wait time.Duration, do func(busy bool) error) error {
+// retryBusy retries do with jittered backoff while it returns errBusy, for at most wait.
+func (d *database) retryBusy(ctx context.Context, wait time.Duration, do func(busy bool) error) error {
 	until := d.config.Clock.Now().Add(wait)
 	pauses := backoff.Doubling{Min: 4 * time.Millisecond, Max: 250 * time.Millisecond}
 	for try := 1; ; try++ {
@@ -143,52 +150,61 @@ func (d *database) patiently(ctx context.Context, wait time.Duration, do func(bu
 	}
 }
 
-// get reads items as they are at one moment; nil for an absent one.
-func (d *database) get(ctx context.Context, wait time.Duration, places []place) (out []item, err error) {
-	if d.single && len(places) > 1 {
+// get reads items from one snapshot. Absent items are nil.
+func (d *database) get(ctx context.Context, wait time.Duration, itemKeys []itemKey) (out []item, err error) {
+	if d.singleItem && len(itemKeys) > 1 {
 		return nil, errOneRow
 	}
-	if len(places) > maxActions {
-		return nil, store.TooLarge(fmt.Sprintf("%d items are read at one moment, and DynamoDB gives %d", len(places), maxActions))
+	if len(itemKeys) > maxActions {
+		return nil, store.TooLarge(fmt.Sprintf("dynamodb: read of %d items exceeds the limit of %d", len(itemKeys), maxActions))
 	}
-	err = d.patiently(ctx, wait, func(bool) error {
-		out, err = d.getNow(ctx, places)
+	err = d.retryBusy(ctx, wait, func(bool) error {
+		out, err = d.getNow(ctx, itemKeys)
 		return notDone(err)
 	})
-	if len(places) > 1 && retryproof.CodeOf(err) == retryproof.CodeInvalid { // nothing else about such a request can be wrong
-		err = store.TooLarge("the rows that are read at one moment have more than 4 MB: " + err.Error())
+
+	// The response size is the only reason for DynamoDB to reject this request as invalid.
+	if len(itemKeys) > 1 && retryproof.CodeOf(err) == retryproof.CodeInvalid {
+		err = store.TooLarge("dynamodb: read exceeds the 4 MB transaction limit: " + err.Error())
 	}
-	return out, err
+	if err != nil {
+		return nil, err
+	}
+	return out, checkIntegers(out)
 }
 
-func (d *database) getNow(ctx context.Context, places []place) ([]item, error) {
-	if len(places) == 1 { // half as dear
-		got, err := d.client.GetItem(ctx, &dynamodb.GetItemInput{TableName: &d.config.Table, Key: places[0].key(), ConsistentRead: aws.Bool(true)})
+func (d *database) getNow(ctx context.Context, itemKeys []itemKey) ([]item, error) {
+	if len(itemKeys) == 1 { // GetItem costs half as much as a transactional read.
+		got, err := d.client.GetItem(ctx, &dynamodb.GetItemInput{
+			TableName:      &d.config.Table,
+			Key:            itemKeys[0].key(),
+			ConsistentRead: aws.Bool(true),
+		})
 		if err != nil {
 			return nil, err
 		}
 		return []item{got.Item}, nil
 	}
-	gets := make([]types.TransactGetItem, len(places))
-	for i, p := range places {
+	gets := make([]types.TransactGetItem, len(itemKeys))
+	for i, p := range itemKeys {
 		gets[i].Get = &types.Get{TableName: &d.config.Table, Key: p.key()}
 	}
 	got, err := d.client.TransactGetItems(ctx, &dynamodb.TransactGetItemsInput{TransactItems: gets})
 	if err != nil {
 		return nil, err
 	}
-	out := make([]item, len(places))
+	out := make([]item, len(itemKeys))
 	for i, r := range got.Responses {
 		out[i] = r.Item
 	}
 	return out, nil
 }
 
-// getMany reads items, each as it is at some moment, however many. A place may be there twice, where a
-// row has moved while it was listed, but DynamoDB takes it once only.
-func (d *database) getMany(ctx context.Context, places []place) (map[place]item, error) {
-	out := map[place]item{}
-	for _, p := range places {
+// getMany reads any number of items without a common snapshot. It removes duplicate keys, which
+// DynamoDB rejects and which occur when a row moves within an index during a query.
+func (d *database) getMany(ctx context.Context, itemKeys []itemKey) (map[itemKey]item, error) {
+	out := map[itemKey]item{}
+	for _, p := range itemKeys {
 		out[p] = nil
 	}
 	for part := range slices.Chunk(slices.Collect(maps.Keys(out)), maxActions) {
@@ -196,16 +212,23 @@ func (d *database) getMany(ctx context.Context, places []place) (map[place]item,
 		for i, p := range part {
 			keys[i] = p.key()
 		}
-		err := d.patiently(ctx, d.config.ConflictTimeout, func(bool) error {
-			got, err := d.client.BatchGetItem(ctx, &dynamodb.BatchGetItemInput{RequestItems: map[string]types.KeysAndAttributes{
-				d.config.Table: {Keys: keys, ConsistentRead: aws.Bool(true)}}})
+		err := d.retryBusy(ctx, d.config.ConflictTimeout, func(bool) error {
+			got, err := d.client.BatchGetItem(ctx, &dynamodb.BatchGetItemInput{
+				RequestItems: map[string]types.KeysAndAttributes{
+					d.config.Table: {Keys: keys, ConsistentRead: aws.Bool(true)},
+				},
+			})
+			if err == nil {
+				err = checkIntegers(got.Responses[d.config.Table])
+			}
 			if err != nil {
 				return notDone(err)
 			}
+
 			for _, i := range got.Responses[d.config.Table] {
-				out[placeOf(i)] = i
+				out[keyOf(i)] = i
 			}
-			if keys = got.UnprocessedKeys[d.config.Table].Keys; len(keys) > 0 { // at most 16 MB a call, or throttled
+			if keys = got.UnprocessedKeys[d.config.Table].Keys; len(keys) > 0 { // Over 16 MB, or throttled.
 				return errBusy
 			}
 			return nil

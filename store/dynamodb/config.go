@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"regexp"
 	"slices"
 	"strconv"
@@ -13,48 +14,61 @@ import (
 	"github.com/retryproof/retryproof/internal/awsurl"
 	"github.com/retryproof/retryproof/internal/entropy"
 	"github.com/retryproof/retryproof/store"
+	"github.com/retryproof/retryproof/store/internal/sqltable"
 )
 
-// Config says which DynamoDB table to open and how to behave in it. The zero value works.
+// Config configures a store. The zero value is valid.
 type Config struct {
-	// URL is dynamodb://REGION/TABLE, for [Open]. ?endpoint=URL leads to another server than AWS's,
-	// and ?partitions=N sets Partitions. Credentials are no part of it: they come from where the AWS SDK
-	// looks for them. Defaults to the SDK's Region, and Table.
+	// URL is dynamodb://REGION/TABLE and is used by [Open]. The query parameter endpoint overrides
+	// the AWS endpoint, and partitions sets Partitions. Credentials come from the SDK's default
+	// chain. Defaults to the SDK's Region and Table.
 	URL string
-	// Table is the DynamoDB table that holds everything. Defaults to "retryproof".
+
+	// Table is the DynamoDB table that holds all data. Defaults to "retryproof".
 	Table string
-	// Tables are those that the program uses, such as payments.Tables(). Defaults to none.
+
+	// Tables lists additional store tables, such as saga.Tables(). The tables of package retryproof
+	// are always included.
 	Tables []*store.Schema
-	// Migrate makes the DynamoDB table when it is missing, billed by request, and indexes that are.
-	// Defaults to false: a database that lacks something is refused.
+
+	// Migrate creates the DynamoDB table, with on-demand billing, and backfills missing indexes when
+	// the store is opened. By default, opening fails if either is missing.
 	Migrate bool
-	// SkipSchemaCheck opens a database that lacks something all the same, for Store.Tables and Store.Migrate.
-	// Defaults to false.
+
+	// SkipSchemaCheck opens a database whose schema may be incomplete. Such a store may only be
+	// used for [Store.Tables], [Store.Migrate] and [Store.Drop].
 	SkipSchemaCheck bool
-	// Partitions is over how many partition keys each table, index and sum is spread: DynamoDB takes
-	// about 500 transactional writes a second in each, and each List asks all of them. A database keeps
-	// the number that it was made with, whatever is said later. Defaults to 4.
+
+	// Partitions is the number of partition keys per table, index and sum, from 1 to 32. Each
+	// supports about 500 transactional writes per second, and List queries all of them. The value
+	// is fixed when the table is created. Defaults to 4.
 	Partitions int
-	// MaxGroup is how many callers that wait at the same time share a transaction at most: those who
-	// change one row, such as the balance of a merchant, then do not meet in DynamoDB. What does not fit into
-	// one transaction goes alone. Defaults to 8.
+
+	// MaxGroup is the maximum number of updates per group commit. Grouping avoids conflicts on hot
+	// rows. A group that exceeds the transaction limits is retried individually. Defaults to 8.
 	MaxGroup int
-	// Lanes is how many transactions may be on their way at once. Defaults to 16.
+
+	// Lanes is the maximum number of group commits in flight. Defaults to 16.
 	Lanes int
-	// ConflictTimeout bounds how long an operation is tried again that meets others' transactions, or is
-	// throttled; then nothing was written and the error is CodeConflict. Defaults to 5 s.
+
+	// ConflictTimeout limits retries after conflicts and throttling. The call then fails with
+	// CodeConflict and nothing is written. Defaults to 5 seconds.
 	ConflictTimeout time.Duration
-	// Timeout bounds a whole transaction, tries without an answer included. It must end long before
-	// DynamoDB forgets a ClientRequestToken, after 10 minutes. Defaults to 20 s.
+
+	// Timeout limits a commit, including retries. The maximum is 5 minutes, which is half the
+	// lifetime of a ClientRequestToken. Defaults to 20 seconds.
 	Timeout time.Duration
-	// Clock is for waits, and says when the program began. Defaults to clock.System().
+
+	// Clock is used for backoff and the initial row version. Defaults to the system clock.
 	Clock clock.Clock
-	// Rand makes tokens, jitter and the id of a new database. Defaults to entropy.System().
-	Rand entropy.Source
+
+	// Rand generates request tokens, jitter and the installation ID. It must be safe for concurrent
+	// use. Defaults to crypto/rand.
+	Rand rand.Source
 }
 
 func (c Config) withDefaults() Config {
-	c.Tables = append(slices.Clone(c.Tables), store.Identities)
+	c.Tables = sqltable.WithLibraryTables(c.Tables)
 	c.Table = cmp.Or(c.Table, "retryproof")
 	c.Partitions = cmp.Or(c.Partitions, 4)
 	c.MaxGroup = cmp.Or(c.MaxGroup, 8)
@@ -62,41 +76,42 @@ func (c Config) withDefaults() Config {
 	c.ConflictTimeout = cmp.Or(c.ConflictTimeout, 5*time.Second)
 	c.Timeout = cmp.Or(c.Timeout, 20*time.Second)
 	c.Clock = cmp.Or(c.Clock, clock.System())
-	c.Rand = cmp.Or(c.Rand, entropy.System())
+	c.Rand = cmp.Or[rand.Source](c.Rand, entropy.System())
 	return c
 }
 
-// tableName is AWS's rule.
+// tableName matches the table names that DynamoDB accepts.
 var tableName = regexp.MustCompile(`^[a-zA-Z0-9_.-]{3,255}$`)
 
-// validate returns everything that is wrong with the configuration at once.
+// validate reports all invalid fields.
 func (c Config) validate() error {
 	d := c.withDefaults()
 	var errs []error
 	if !tableName.MatchString(d.Table) {
-		errs = append(errs, fmt.Errorf("dynamodb: Table %q must have 3 to 255 letters, digits, _, - and dots", d.Table))
+		errs = append(errs, fmt.Errorf("dynamodb: Config.Table %q must be 3 to 255 letters, digits, '_', '-' or '.'", d.Table))
 	}
 	if d.Partitions < 1 || d.Partitions > maxPartitions {
-		errs = append(errs, fmt.Errorf("dynamodb: 1 ≤ Partitions ≤ %d fails: %d", maxPartitions, d.Partitions))
+		errs = append(errs, fmt.Errorf("dynamodb: Config.Partitions must be from 1 to %d, got %d", maxPartitions, d.Partitions))
 	}
 	if d.MaxGroup < 1 || d.Lanes < 1 {
 		errs = append(errs, fmt.Errorf("dynamodb: MaxGroup %d and Lanes %d must be positive", d.MaxGroup, d.Lanes))
 	}
-	if d.ConflictTimeout < 0 || d.Timeout <= d.ConflictTimeout || d.Timeout > tokenKnown/2 {
-		errs = append(errs, fmt.Errorf("dynamodb: 0 ≤ ConflictTimeout < Timeout ≤ %v fails: %v, %v", tokenKnown/2, d.ConflictTimeout, d.Timeout))
+	if d.ConflictTimeout < 0 || d.Timeout <= d.ConflictTimeout || d.Timeout > tokenLifetime/2 {
+		errs = append(errs, fmt.Errorf("dynamodb: need 0 <= ConflictTimeout (%v) < Timeout (%v) <= %v",
+			d.ConflictTimeout, d.Timeout, tokenLifetime/2))
 	}
 	for _, t := range d.Tables {
 		for _, column := range t.Columns {
 			if slices.Contains([]string{partitionKey, sortKey, rowKey}, column.Name) {
-				errs = append(errs, fmt.Errorf("dynamodb: the column %s.%s has a name that is taken", t.Name, column.Name))
+				errs = append(errs, fmt.Errorf("dynamodb: column name %s.%s is reserved", t.Name, column.Name))
 			}
 		}
 	}
 	return errors.Join(errs...)
 }
 
-// at is the configuration with what URL says, and where that is.
-func (c Config) at() (Config, awsurl.Address, error) {
+// parseURL applies the settings in c.URL and returns the address.
+func (c Config) parseURL() (Config, awsurl.Address, error) {
 	if c.URL == "" {
 		return c, awsurl.Address{}, nil
 	}
@@ -107,7 +122,7 @@ func (c Config) at() (Config, awsurl.Address, error) {
 	c.Table = cmp.Or(to.Name, c.Table)
 	if n := to.Options["partitions"]; n != "" {
 		if c.Partitions, err = strconv.Atoi(n); err != nil {
-			return c, to, store.Invalid("partitions in the URL is no number")
+			return c, to, store.Invalid("dynamodb: URL parameter partitions must be an integer")
 		}
 	}
 	return c, to, nil

@@ -19,34 +19,34 @@ import (
 	"github.com/retryproof/retryproof/store/dynamodb"
 )
 
-// wire stands between the driver and DynamoDB, and does what the emulator never does.
-type wire struct {
+// faultProxy is an HTTP proxy that injects failures that the emulator never produces.
+type faultProxy struct {
 	server string
 	mu     sync.Mutex
-	// faults are what becomes of the next requests of an operation; asked counts them.
-	faults map[string][]fault
-	asked  map[string]int
+	// Queued faults and request counts, by API operation.
+	faults   map[string][]fault
+	requests map[string]int
 }
 
-// fault answers instead of the server, or spoils what ask, which asks it, answers.
-type fault func(w http.ResponseWriter, ask func(body []byte) []byte, body []byte)
+// fault handles one request. It may call forward to get the emulator's response.
+type fault func(w http.ResponseWriter, forward func(body []byte) []byte, body []byte)
 
-func (x *wire) next(operation string, faults ...fault) {
+func (x *faultProxy) next(operation string, faults ...fault) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	x.faults[operation], x.asked[operation] = faults, 0
+	x.faults[operation], x.requests[operation] = faults, 0
 }
 
-func (x *wire) count(operation string) int {
+func (x *faultProxy) count(operation string) int {
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	return x.asked[operation]
+	return x.requests[operation]
 }
 
-func (x *wire) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+func (x *faultProxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	body, _ := io.ReadAll(r.Body)
 	_, operation, _ := strings.Cut(r.Header.Get("X-Amz-Target"), ".")
-	ask := func(body []byte) []byte {
+	forward := func(body []byte) []byte {
 		out, _ := http.NewRequestWithContext(r.Context(), http.MethodPost, x.server, bytes.NewReader(body))
 		out.Header = r.Header.Clone()
 		got, err := http.DefaultClient.Do(out)
@@ -54,27 +54,27 @@ func (x *wire) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			return nil
 		}
 		defer func() { _ = got.Body.Close() }()
-		answer, _ := io.ReadAll(got.Body)
+		response, _ := io.ReadAll(got.Body)
 		if got.StatusCode != http.StatusOK {
 			w.WriteHeader(got.StatusCode)
 		}
-		return answer
+		return response
 	}
 	x.mu.Lock()
-	x.asked[operation]++
+	x.requests[operation]++
 	var f fault
 	if faults := x.faults[operation]; len(faults) > 0 {
 		f, x.faults[operation] = faults[0], faults[1:]
 	}
 	x.mu.Unlock()
 	if f == nil {
-		_, _ = w.Write(ask(body))
+		_, _ = w.Write(forward(body))
 		return
 	}
-	f(w, ask, body)
+	f(w, forward, body)
 }
 
-func lost(w http.ResponseWriter, _ func([]byte) []byte, _ []byte) { hangUp(w) }
+func loseRequest(w http.ResponseWriter, _ func([]byte) []byte, _ []byte) { hangUp(w) }
 
 func hangUp(w http.ResponseWriter) {
 	if conn, _, err := w.(http.Hijacker).Hijack(); err == nil {
@@ -82,9 +82,9 @@ func hangUp(w http.ResponseWriter) {
 	}
 }
 
-// landed lets the request do what it does, and loses the answer.
-func landed(w http.ResponseWriter, ask func([]byte) []byte, body []byte) {
-	ask(body)
+// loseResponse applies the request and drops the response.
+func loseResponse(w http.ResponseWriter, forward func([]byte) []byte, body []byte) {
+	forward(body)
 	panic(http.ErrAbortHandler)
 }
 
@@ -95,7 +95,7 @@ func failing(status int, kind string) fault {
 	}
 }
 
-// canceled is a transaction that was not written because of its first action.
+// canceled rejects a transaction with the given reason for its first action.
 func canceled(code string) fault {
 	return func(w http.ResponseWriter, _ func([]byte) []byte, _ []byte) {
 		w.WriteHeader(http.StatusBadRequest)
@@ -112,7 +112,6 @@ func times(n int, f fault) []fault {
 	return out
 }
 
-// account is a row of a table that no concept knows, and total a sum.
 type account struct {
 	name string
 	note []byte
@@ -139,9 +138,9 @@ var totals = store.NewTable("totals", func(a *total, c *store.Columns) {
 	store.Int(c, "n", &a.n)
 })
 
-func faulty(t *testing.T, config dynamodb.Config) (*wire, *dynamodb.Store) {
+func faulty(t *testing.T, config dynamodb.Config) (*faultProxy, *dynamodb.Store) {
 	t.Helper()
-	x := &wire{server: testservice.DynamoDB(t), faults: map[string][]fault{}, asked: map[string]int{}}
+	x := &faultProxy{server: testservice.DynamoDB(t), faults: map[string][]fault{}, requests: map[string]int{}}
 	server := httptest.NewServer(x)
 	t.Cleanup(server.Close)
 	config.Table, config.Tables, config.Migrate = tableName(), []*store.Schema{accounts.Schema, totals.Schema}, true
@@ -160,7 +159,7 @@ func add(t *testing.T, db store.DB, n int64) error {
 	}})
 }
 
-func keep(t *testing.T, db store.DB, all ...*account) error {
+func putAccounts(t *testing.T, db store.DB, all ...*account) error {
 	t.Helper()
 	return db.Update(t.Context(), store.Op{Now: time.UnixMicro(1), Decide: func(tx *store.Tx) error {
 		for _, a := range all {
@@ -184,13 +183,13 @@ func sum(t *testing.T, db store.DB) int64 {
 
 const write = "TransactWriteItems"
 
-func TestATransactionWhoseAnswerIsLostLandsOnce(t *testing.T) {
+func TestUpdate_LostResponseAppliesOnce(t *testing.T) {
 	t.Parallel()
 	x, s := faulty(t, dynamodb.Config{})
-	for i, f := range []fault{landed, lost, failing(http.StatusInternalServerError, "InternalServerError")} {
+	for i, f := range []fault{loseResponse, loseRequest, failing(http.StatusInternalServerError, "InternalServerError")} {
 		x.next(write, f, f)
 		if err := add(t, s, 5); err != nil {
-			t.Errorf("case %d: got error %v, want none: the repeat has an answer", i, err)
+			t.Errorf("case %d: got %v, want the retry to succeed", i, err)
 		}
 		if got, want := sum(t, s), int64(5*(i+1)); got != want {
 			t.Errorf("case %d: got the sum %d, want %d", i, got, want)
@@ -198,30 +197,35 @@ func TestATransactionWhoseAnswerIsLostLandsOnce(t *testing.T) {
 	}
 }
 
-func TestWithoutAnAnswerTheOutcomeIsUnknown(t *testing.T) {
+func TestUpdate_UnacknowledgedAttemptIsUnknown(t *testing.T) {
 	t.Parallel()
 	x, s := faulty(t, dynamodb.Config{})
 	for _, c := range []struct {
 		name   string
 		faults []fault
 	}{
-		{"no answer at all", times(20, landed)},
-		{"a condition fails after a lost answer", []fault{lost, canceled("ConditionalCheckFailed")}},
-		{"a conflict after a lost answer", []fault{lost, canceled("TransactionConflict")}},
-		{"the first try still runs", times(20, failing(http.StatusBadRequest, "TransactionInProgressException"))},
+		{"every response lost", times(20, loseResponse)},
+		{"only the last response lost", append(times(5, failing(http.StatusBadRequest, "ThrottlingException")), loseResponse)},
+		{"failed condition after a lost response", []fault{loseRequest, canceled("ConditionalCheckFailed")}},
+		{"conflict after a lost response", []fault{loseRequest, canceled("TransactionConflict")}},
+		{"first attempt in progress", times(20, failing(http.StatusBadRequest, "TransactionInProgressException"))},
 	} {
 		x.next(write, c.faults...)
 		if err := add(t, s, 1); retryproof.OutcomeOf(err) != retryproof.Unknown || err == nil {
-			t.Errorf("%s: got %v (%v), want an error that says unknown", c.name, err, retryproof.OutcomeOf(err))
+			t.Errorf("%s: got %v (%v), want Unknown", c.name, err, retryproof.OutcomeOf(err))
 		}
 	}
 }
 
-func TestConflictsAndThrottlingAreTriedAgain(t *testing.T) {
+func TestUpdate_RetriesConflictsAndThrottling(t *testing.T) {
 	t.Parallel()
 	x, s := faulty(t, dynamodb.Config{ConflictTimeout: 300 * time.Millisecond})
-	for i, f := range []fault{canceled("TransactionConflict"), canceled("ThrottlingError"), canceled("ProvisionedThroughputExceeded"),
-		failing(http.StatusBadRequest, "ThrottlingException")} {
+	for i, f := range []fault{
+		canceled("TransactionConflict"),
+		canceled("ThrottlingError"),
+		canceled("ProvisionedThroughputExceeded"),
+		failing(http.StatusBadRequest, "ThrottlingException"),
+	} {
 		x.next(write, f, f)
 		if err := add(t, s, 1); err != nil || sum(t, s) != int64(i+1) {
 			t.Errorf("case %d: got error %v and the sum %d, want none and %d", i, err, sum(t, s), i+1)
@@ -230,22 +234,26 @@ func TestConflictsAndThrottlingAreTriedAgain(t *testing.T) {
 	x.next(write, times(1000, canceled("TransactionConflict"))...)
 	err := add(t, s, 1)
 	if retryproof.CodeOf(err) != retryproof.CodeConflict || retryproof.OutcomeOf(err) != retryproof.NotDone {
-		t.Errorf("got %v, want a conflict that says not done", err)
+		t.Errorf("got %v, want NotDone with CodeConflict", err)
 	}
 }
 
-func TestWhatCannotBeWrittenIsRefusedForGood(t *testing.T) {
+func TestUpdate_ValidationErrorIsInvalid(t *testing.T) {
 	t.Parallel()
 	x, s := faulty(t, dynamodb.Config{})
-	for _, f := range []fault{canceled("ValidationError"), canceled("ItemCollectionSizeLimitExceeded"), failing(http.StatusBadRequest, "ValidationException")} {
+	for _, f := range []fault{
+		canceled("ValidationError"),
+		canceled("ItemCollectionSizeLimitExceeded"),
+		failing(http.StatusBadRequest, "ValidationException"),
+	} {
 		x.next(write, times(9, f)...)
 		if err := add(t, s, 1); retryproof.CodeOf(err) != retryproof.CodeInvalid || retryproof.OutcomeOf(err) != retryproof.NotDone {
-			t.Errorf("got %v, want a refusal", err)
+			t.Errorf("got %v, want NotDone with CodeInvalid", err)
 		}
 	}
 }
 
-func TestLimitsAreCheckedBeforeAnythingIsSent(t *testing.T) {
+func TestUpdate_ChecksLimitsBeforeSending(t *testing.T) {
 	t.Parallel()
 	x, s := faulty(t, dynamodb.Config{})
 	var many, large []*account
@@ -264,12 +272,12 @@ func TestLimitsAreCheckedBeforeAnythingIsSent(t *testing.T) {
 		{"a row of more than 400 KB", []*account{{name: "a", note: make([]byte, 400<<10)}}, retryproof.CodeTooLarge},
 	} {
 		x.next(write)
-		err := keep(t, s, c.rows...)
+		err := putAccounts(t, s, c.rows...)
 		if retryproof.CodeOf(err) != c.code || retryproof.OutcomeOf(err) != retryproof.NotDone || x.count(write) != 0 {
 			t.Errorf("%s: got %v and %d requests, want %s and none", c.name, err, x.count(write), c.code)
 		}
 	}
-	if err := store.InParts(many, func(part []*account) error { return keep(t, s, part...) }); err != nil {
+	if err := store.InParts(many, func(part []*account) error { return putAccounts(t, s, part...) }); err != nil {
 		t.Errorf("in parts: got error %v, want none", err)
 	}
 	if rows, err := accounts.Rows(t.Context(), s, store.List{Index: "due", Limit: 100}); len(rows) != len(many) {
@@ -277,30 +285,35 @@ func TestLimitsAreCheckedBeforeAnythingIsSent(t *testing.T) {
 	}
 }
 
-func TestRowsThatABatchLeavesOutAreAskedForAgain(t *testing.T) {
+func TestList_RetriesUnprocessedKeys(t *testing.T) {
 	t.Parallel()
 	x, s := faulty(t, dynamodb.Config{})
-	if err := keep(t, s, &account{name: "a", due: time.UnixMicro(1)}, &account{name: "b", due: time.UnixMicro(2)}, &account{name: "c", due: time.UnixMicro(3)}); err != nil {
+	err := putAccounts(t, s,
+		&account{name: "a", due: time.UnixMicro(1)},
+		&account{name: "b", due: time.UnixMicro(2)},
+		&account{name: "c", due: time.UnixMicro(3)},
+	)
+	if err != nil {
 		t.Fatal(err)
 	}
-	one := func(w http.ResponseWriter, ask func([]byte) []byte, body []byte) {
-		var asked, answer struct {
+	one := func(w http.ResponseWriter, forward func([]byte) []byte, body []byte) {
+		var requests, response struct {
 			RequestItems, UnprocessedKeys map[string]struct {
 				Keys           []any
 				ConsistentRead bool
 			}
 			Responses map[string]any
 		}
-		_ = json.Unmarshal(body, &asked)
+		_ = json.Unmarshal(body, &requests)
 		rest := map[string]any{}
-		for table, keys := range asked.RequestItems {
+		for table, keys := range requests.RequestItems {
 			rest[table] = map[string]any{"Keys": keys.Keys[1:]}
 			keys.Keys = keys.Keys[:1]
-			asked.RequestItems[table] = keys
+			requests.RequestItems[table] = keys
 		}
-		body, _ = json.Marshal(map[string]any{"RequestItems": asked.RequestItems})
-		_ = json.Unmarshal(ask(body), &answer)
-		_ = json.NewEncoder(w).Encode(map[string]any{"Responses": answer.Responses, "UnprocessedKeys": rest})
+		body, _ = json.Marshal(map[string]any{"RequestItems": requests.RequestItems})
+		_ = json.Unmarshal(forward(body), &response)
+		_ = json.NewEncoder(w).Encode(map[string]any{"Responses": response.Responses, "UnprocessedKeys": rest})
 	}
 	x.next("BatchGetItem", one, one)
 	rows, err := accounts.Rows(t.Context(), s, store.List{Index: "due", Limit: 9})
@@ -313,47 +326,59 @@ func TestRowsThatABatchLeavesOutAreAskedForAgain(t *testing.T) {
 	}
 }
 
-// A sum whose parts are nearly full is decided on by all of them together.
-func TestASumIsRefusedOnlyWhenAllPartsTogetherAreFull(t *testing.T) {
+func TestRead_NonIntegerFails(t *testing.T) {
+	t.Parallel()
+	x, s := faulty(t, dynamodb.Config{})
+	x.next("GetItem", func(w http.ResponseWriter, _ func([]byte) []byte, _ []byte) {
+		_, _ = io.WriteString(w, `{"Item":{"name":{"S":"a"},"due_at":{"N":"1.5"}}}`)
+	})
+
+	if got, err := accounts.Find(t.Context(), s, store.S("a")); retryproof.CodeOf(err) != retryproof.CodePermanent {
+		t.Errorf("got %v, %v, want CodePermanent", got, err)
+	}
+}
+
+// When one shard is full, the total of all shards determines whether the sum overflows.
+func TestAdd_RebalancesFullShards(t *testing.T) {
 	t.Parallel()
 	_, s := faulty(t, dynamodb.Config{Partitions: 3})
 	want := int64(0)
 	for _, n := range []int64{math.MaxInt64 / 2, math.MaxInt64 / 2, 1, -5, 5, math.MinInt64, math.MinInt64 + 1, 7} {
 		if err := add(t, s, n); err != nil {
-			t.Fatalf("%d more than %d: got error %v, want none", n, want, err)
+			t.Fatalf("adding %d to %d: %v", n, want, err)
 		}
 		if want += n; sum(t, s) != want {
 			t.Errorf("got %d, want %d", sum(t, s), want)
 		}
 	}
-	for _, n := range []int64{math.MinInt64, -9} { // the sum is the least number and 8
+	for _, n := range []int64{math.MinInt64, -9} { // The sum is now close to MinInt64.
 		if err := add(t, s, n); retryproof.CodeOf(err) != retryproof.CodeInvalid {
-			t.Errorf("%d more than %d: got %v, want a refusal", n, want, err)
+			t.Errorf("adding %d to %d: got %v, want CodeInvalid", n, want, err)
 		}
 	}
 }
 
-// A row that moves while an index is listed may be met at both places.
-func TestRowThatMovesInAnIndexIsListedOnce(t *testing.T) {
+// A query can return both index entries of a row that is updated concurrently.
+func TestList_ReturnsMovedRowOnce(t *testing.T) {
 	t.Parallel()
 	x, s := faulty(t, dynamodb.Config{Partitions: 1})
-	if err := keep(t, s, &account{name: "a", due: time.UnixMicro(1)}, &account{name: "b", due: time.UnixMicro(2)}); err != nil {
+	if err := putAccounts(t, s, &account{name: "a", due: time.UnixMicro(1)}, &account{name: "b", due: time.UnixMicro(2)}); err != nil {
 		t.Fatal(err)
 	}
-	x.next("Query", func(w http.ResponseWriter, ask func([]byte) []byte, body []byte) {
+	x.next("Query", func(w http.ResponseWriter, forward func([]byte) []byte, body []byte) {
 		var before, after struct{ Items []any }
-		_ = json.Unmarshal(ask(body), &before)
-		if err := keep(t, s, &account{name: "a", due: time.UnixMicro(3)}); err != nil {
+		_ = json.Unmarshal(forward(body), &before)
+		if err := putAccounts(t, s, &account{name: "a", due: time.UnixMicro(3)}); err != nil {
 			t.Error(err)
 		}
-		_ = json.Unmarshal(ask(body), &after)
+		_ = json.Unmarshal(forward(body), &after)
 		_ = json.NewEncoder(w).Encode(map[string]any{"Items": append(before.Items[:1], after.Items...)})
 	})
-	x.next("BatchGetItem", func(w http.ResponseWriter, ask func([]byte) []byte, body []byte) {
+	x.next("BatchGetItem", func(w http.ResponseWriter, forward func([]byte) []byte, body []byte) {
 		if got := bytes.Count(body, []byte(`"pk"`)); got != 2 {
-			t.Errorf("got %d keys, want 2: DynamoDB refuses one that is there twice", got)
+			t.Errorf("got %d keys, want 2 without duplicates", got)
 		}
-		_, _ = w.Write(ask(body))
+		_, _ = w.Write(forward(body))
 	})
 	rows, err := accounts.Rows(t.Context(), s, store.List{Index: "due", Limit: 9})
 	got := ""
@@ -365,18 +390,18 @@ func TestRowThatMovesInAnIndexIsListedOnce(t *testing.T) {
 	}
 }
 
-// DynamoDB refuses a request with a value that none of its expressions uses.
-func TestASumNamesOnlyTheValuesThatItUses(t *testing.T) {
+// DynamoDB rejects unused expression attribute values.
+func TestAdd_SendsNoUnusedValues(t *testing.T) {
 	t.Parallel()
 	x, s := faulty(t, dynamodb.Config{})
 	for _, n := range []int64{5, -5} {
-		x.next(write, func(w http.ResponseWriter, ask func([]byte) []byte, body []byte) {
+		x.next(write, func(w http.ResponseWriter, forward func([]byte) []byte, body []byte) {
 			for _, m := range regexp.MustCompile(`"(:\d)":`).FindAllSubmatch(body, -1) {
 				if !bytes.Contains(body, append([]byte(" "), m[1]...)) {
 					t.Errorf("adding %d: got %s, want %s used", n, body, m[1])
 				}
 			}
-			_, _ = w.Write(ask(body))
+			_, _ = w.Write(forward(body))
 		})
 		if err := add(t, s, n); err != nil {
 			t.Error(err)

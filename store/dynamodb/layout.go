@@ -10,32 +10,34 @@ import (
 
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 
+	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/store"
 )
 
-// Everything is in one DynamoDB table, so that a backup is of one moment. A row is an item whose
-// attributes are its columns. It is in one of Partitions partitions, by a hash of its key, and there
-// at its key as bytes, which are in the order of the keys. Each index has an item for the row in a
-// partition of its own, at the row's place in that order; both are written in one transaction, so that
-// a list along an index is as exact as one along the key, which a global secondary index is not.
+// All data is in one DynamoDB table, so a backup covers a single point in time. A row is an item
+// with one attribute per column. Its partition key comes from a hash of its primary key, and its
+// sort key is an order-preserving encoding of the primary key.
+//
+// Each index entry is a separate item, written in the same transaction as the row. Unlike a global
+// secondary index, this is strongly consistent.
 const (
 	partitionKey = "pk" // "payments#3", or "payments/due#3" for an index
 	sortKey      = "sk"
-	rowKey       = "row_at" // in an item of an index: the sort key of the row
+	rowKey       = "row_at" // in an index entry, the sort key of its row
 )
 
 type item = map[string]types.AttributeValue
 
-// place is where an item is.
-type place struct{ partition, sort string }
+// itemKey is the DynamoDB key of an item.
+type itemKey struct{ partition, sort string }
 
-func (p place) key() item {
+func (p itemKey) key() item {
 	return item{partitionKey: &types.AttributeValueMemberS{Value: p.partition}, sortKey: binaryValue(p.sort)}
 }
 
-func placeOf(i item) place {
+func keyOf(i item) itemKey {
 	partition, _ := i[partitionKey].(*types.AttributeValueMemberS)
-	return place{partition.Value, bytesOf(i, sortKey)}
+	return itemKey{partition.Value, bytesOf(i, sortKey)}
 }
 
 func bytesOf(i item, name string) string {
@@ -51,7 +53,7 @@ func number(n int64) *types.AttributeValueMemberN {
 	return &types.AttributeValueMemberN{Value: strconv.FormatInt(n, 10)}
 }
 
-// partition names one of the partitions of a table, or of an index.
+// partition returns partition key n of a table or index.
 func partition(t *store.Schema, index string, n int) string {
 	if index != "" {
 		index = "/" + index
@@ -59,59 +61,59 @@ func partition(t *store.Schema, index string, n int) string {
 	return fmt.Sprintf("%s%s#%d", t.Name, index, n)
 }
 
-// home is the partition of a row.
-func (d *database) home(at string) int {
+// partitionFor returns the partition number for a sort key.
+func (d *database) partitionFor(at string) int {
 	h := fnv.New32a()
 	_, _ = h.Write([]byte(at))
 	return int(h.Sum32() % uint32(d.partitions))
 }
 
-// places are where a row is; those of a sum are all its parts.
-func (d *database) places(k store.Key) []place {
+// itemKeys returns the item key of a row, or one key per shard for a sum.
+func (d *database) itemKeys(k store.Key) []itemKey {
 	at := encode(k.Values())
 	if !k.Table.Sums {
-		return []place{{partition(k.Table, "", d.home(at)), at}}
+		return []itemKey{{partition(k.Table, "", d.partitionFor(at)), at}}
 	}
-	out := make([]place, d.partitions)
+	out := make([]itemKey, d.partitions)
 	for i := range out {
-		out[i] = place{partition(k.Table, "", i), at}
+		out[i] = itemKey{partition(k.Table, "", i), at}
 	}
 	return out
 }
 
-// entries are the places of a row in the indexes of its table.
-func (d *database) entries(t *store.Schema, row store.Row) (out []place) {
-	if row == nil || d.single {
+// entries returns the keys of a row's index entries.
+func (d *database) entries(t *store.Schema, row store.Row) (out []itemKey) {
+	if row == nil || d.singleItem {
 		return nil
 	}
-	n := d.home(encode(row[:t.Key]))
+	n := d.partitionFor(encode(row[:t.Key]))
 	for _, ix := range t.Indexes {
 		if at, ok := indexed(t, ix.Name, row); ok {
-			out = append(out, place{partition(t, ix.Name, n), at})
+			out = append(out, itemKey{partition(t, ix.Name, n), at})
 		}
 	}
 	return out
 }
 
-// indexed is the sort key of a row in an index, if it is in it.
+// indexed returns a row's sort key in an index and whether the index includes the row.
 func indexed(t *store.Schema, index string, row store.Row) (string, bool) {
 	at := row.Pick(t.Order(index))
 	return encode(at), at[0].Kind != store.Null
 }
 
-// DynamoDB's sort keys have at most 1,024 bytes, and an index may have four texts of 512. So a text
-// is cut, and its digest takes the place of what is missing: two texts stay two, and what begins alike
-// stays together, but such texts are in the order of their digests.
+// Sort keys are limited to 1,024 bytes, but an index may have four 512-byte strings. A long string
+// is therefore replaced by a prefix and its digest. Distinct strings stay distinct, but those that
+// share the prefix sort by digest.
 const (
-	maxSort = 1023 // one more byte ends a range; see List
-	longest = 240
-	kept    = longest - sha256.Size
+	maxSort    = 1023 // one more byte ends a range; see List
+	maxString  = 240
+	keptPrefix = maxString - sha256.Size
 )
 
-// A zero byte is escaped, so that the end of a text comes before everything else.
+// Zero bytes are escaped so that the terminator sorts before any content.
 var zero, escaped, end = []byte{0}, []byte{0, 0xff}, []byte{0, 1}
 
-// encode writes values so that the order of the bytes is that of store.Compare.
+// encode serializes values so that bytewise order matches store.Compare.
 func encode(values []store.Value) string {
 	var out []byte
 	for _, v := range values {
@@ -121,9 +123,9 @@ func encode(values []store.Value) string {
 			out = binary.BigEndian.AppendUint64(out, uint64(v.Int)^1<<63)
 		case store.String, store.Blob:
 			text := []byte(v.Text)
-			if len(text) >= longest { // a text of this length is always a cut one
+			if len(text) >= maxString { // Inclusive, so that no literal string equals a shortened one.
 				digest := sha256.Sum256(text)
-				text = append(text[:kept:kept], digest[:]...)
+				text = append(text[:keptPrefix:keptPrefix], digest[:]...)
 			}
 			out = append(out, bytes.ReplaceAll(text, zero, escaped)...)
 			out = append(out, end...)
@@ -132,8 +134,8 @@ func encode(values []store.Value) string {
 	return string(out)
 }
 
-// columns are the attributes of a row. NULL and empty texts are left out, so that a new column needs
-// no change of old rows.
+// columns returns a row's attributes. NULLs and empty strings are omitted, so adding a column needs
+// no backfill.
 func columns(t *store.Schema, row store.Row) item {
 	out := item{}
 	for i, v := range row {
@@ -149,7 +151,25 @@ func columns(t *store.Schema, row store.Row) item {
 	return out
 }
 
-// rowOf is the row of an item; nil for none. The parts of a sum are added up.
+// checkIntegers rejects items with a number that is not an int64, for example after a manual edit.
+// Every read calls it.
+func checkIntegers(items []item) error {
+	for _, attributes := range items {
+		for name, value := range attributes { // order: any invalid value is an error
+			n, ok := value.(*types.AttributeValueMemberN)
+			if !ok {
+				continue
+			}
+			if _, err := strconv.ParseInt(n.Value, 10, 64); err != nil {
+				message := "dynamodb: attribute " + name + " is not a 64-bit integer"
+				return retryproof.Reject(retryproof.CodePermanent, message, nil)
+			}
+		}
+	}
+	return nil
+}
+
+// rowOf decodes an item, or adds up the shards of a sum. It returns nil if all are absent.
 func rowOf(t *store.Schema, parts ...item) (sum store.Row) {
 	for _, part := range parts {
 		if len(part) == 0 {
@@ -159,7 +179,7 @@ func rowOf(t *store.Schema, parts ...item) (sum store.Row) {
 		for i, c := range t.Columns {
 			switch v := part[c.Name].(type) {
 			case *types.AttributeValueMemberN:
-				n, _ := strconv.ParseInt(v.Value, 10, 64)
+				n, _ := strconv.ParseInt(v.Value, 10, 64) // See checkIntegers.
 				row[i] = store.N(n)
 			case *types.AttributeValueMemberS:
 				row[i] = store.S(v.Value)
@@ -177,8 +197,8 @@ func rowOf(t *store.Schema, parts ...item) (sum store.Row) {
 	return sum
 }
 
-// share is what part i of n has of a total. The shares of the largest and of the smallest number are
-// the limits of the parts: while each keeps to its own, the sum of all fits into 64 bits.
+// share returns shard i's portion when total is split n ways. Each shard is limited to its shares
+// of MinInt64 and MaxInt64, so the sum of all shards cannot overflow.
 func share(total int64, i, n int) int64 {
 	each, rest := total/int64(n), total%int64(n)
 	if rest < 0 {

@@ -11,7 +11,7 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-func FuzzSortKeysAreInTheOrderOfTheirValues(f *testing.F) {
+func FuzzEncode_PreservesOrder(f *testing.F) {
 	f.Add("a", "a\x00", int64(-1), int64(0))
 	f.Add("a", "a\x00\xff", int64(math.MinInt64), int64(math.MaxInt64))
 	f.Add(strings.Repeat("x", 239), strings.Repeat("x", 240), int64(7), int64(7))
@@ -20,8 +20,8 @@ func FuzzSortKeysAreInTheOrderOfTheirValues(f *testing.F) {
 		a := []store.Value{{Kind: store.Blob, Text: text1}, store.N(n1), {}}
 		b := []store.Value{{Kind: store.Blob, Text: text2}, store.N(n2), {}}
 		got, want := strings.Compare(encode(a), encode(b)), slices.CompareFunc(a, b, store.Compare)
-		cut := len(text1) >= longest && len(text2) >= kept || len(text2) >= longest && len(text1) >= kept
-		if cut && strings.HasPrefix(text2, text1[:kept]) { // in the order of digests: two stay two
+		cut := len(text1) >= maxString && len(text2) >= keptPrefix || len(text2) >= maxString && len(text1) >= keptPrefix
+		if cut && strings.HasPrefix(text2, text1[:keptPrefix]) { // Sorted by digest; check only equality.
 			got, want = min(got*got, 1), min(want*want, 1)
 		}
 		if got != cmp.Compare(want, 0) {
@@ -30,7 +30,7 @@ func FuzzSortKeysAreInTheOrderOfTheirValues(f *testing.F) {
 	})
 }
 
-func TestLongestKeyOfFourTextsFits(t *testing.T) {
+func TestEncode_LongestKeyFits(t *testing.T) {
 	t.Parallel()
 	text := store.S(strings.Repeat("x", 512))
 	if got := len(encode([]store.Value{text, text, text, store.N(1), text})); got > maxSort {
@@ -38,8 +38,8 @@ func TestLongestKeyOfFourTextsFits(t *testing.T) {
 	}
 }
 
-// What the parts of a sum may hold is, together, exactly what 64 bits may.
-func FuzzSharesAddUpToTheirTotal(f *testing.F) {
+// The shard limits must add up to exactly the int64 range.
+func FuzzShare_AddsUpToTotal(f *testing.F) {
 	for _, n := range []int64{0, 1, -1, 7, math.MaxInt64, math.MinInt64} {
 		f.Add(n, uint8(3))
 	}
@@ -59,12 +59,12 @@ func FuzzSharesAddUpToTheirTotal(f *testing.F) {
 	})
 }
 
-func TestValidateNamesAllProblems(t *testing.T) {
+func TestConfig_ReportsAllInvalidFields(t *testing.T) {
 	t.Parallel()
 	if err := (Config{}).validate(); err != nil {
 		t.Errorf("the zero value: got %v, want nil", err)
 	}
-	err := Config{Table: "a", Partitions: 99, MaxGroup: -1, Timeout: tokenKnown}.validate()
+	err := Config{Table: "a", Partitions: 99, MaxGroup: -1, Timeout: tokenLifetime}.validate()
 	for _, want := range []string{"Table", "Partitions", "MaxGroup", "Timeout"} {
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, want it to name %s", err, want)

@@ -12,10 +12,10 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// last ends the range of all that begins with some values: what follows a value is smaller.
-const last = "\xff"
+// rangeEnd is the upper bound of a prefix range. It exceeds the first byte of every encoded value.
+const rangeEnd = "\xff"
 
-// List implements [store.DB]. It asks all partitions at the same time, and merges what they give.
+// List queries all partitions concurrently and merges the results.
 func (d *database) List(ctx context.Context, l store.List) ([]store.Row, error) {
 	c := d.cursor(l)
 	var rows []store.Row
@@ -43,7 +43,7 @@ func (d *database) List(ctx context.Context, l store.List) ([]store.Row, error) 
 	return rows, nil
 }
 
-// rows are those of a page; for an index they are read, and left out when they have moved meanwhile.
+// rows decodes a page. For an index it fetches the rows and omits those that have since moved.
 func (d *database) rows(ctx context.Context, l store.List, page [][]item) (out []store.Row, _ error) {
 	if l.Index == "" {
 		for _, parts := range page {
@@ -51,21 +51,21 @@ func (d *database) rows(ctx context.Context, l store.List, page [][]item) (out [
 		}
 		return out, nil
 	}
-	places := make([]place, len(page))
+	itemKeys := make([]itemKey, len(page))
 	for i, entry := range page {
 		at := bytesOf(entry[0], rowKey)
-		places[i] = place{partition(l.Table, "", d.home(at)), at}
+		itemKeys[i] = itemKey{partition(l.Table, "", d.partitionFor(at)), at}
 	}
-	found, err := d.getMany(ctx, places)
+	found, err := d.getMany(ctx, itemKeys)
 	if err != nil {
 		return nil, err
 	}
-	for i, p := range places {
+	for i, p := range itemKeys {
 		row := rowOf(l.Table, found[p])
 		if row == nil {
 			continue
 		}
-		if at, there := indexed(l.Table, l.Index, row); there && at == placeOf(page[i][0]).sort {
+		if at, present := indexed(l.Table, l.Index, row); present && at == keyOf(page[i][0]).sort {
 			out = append(out, row)
 		}
 	}
@@ -80,7 +80,7 @@ type cursor struct {
 	parts    []*part
 }
 
-// part is one partition: the items that were read and not given yet.
+// part is the query state of one partition.
 type part struct {
 	name  string
 	items []item
@@ -89,11 +89,12 @@ type part struct {
 }
 
 func (d *database) cursor(l store.List) *cursor {
-	c := &cursor{d: d, from: encode(l.Prefix), to: encode(l.Prefix) + last}
+	c := &cursor{d: d, from: encode(l.Prefix), to: encode(l.Prefix) + rangeEnd}
 	if l.After != nil {
-		c.from = encode(l.After) + last
+		c.from = encode(l.After) + rangeEnd
 	}
-	// Most of a list is spread evenly. Who has more is asked again.
+
+	// Rows are usually spread evenly. A partition with more takes additional pages.
 	c.page = int32(min(2*l.Limit/d.partitions+2, 1000))
 	for n := range d.partitions {
 		c.parts = append(c.parts, &part{name: partition(l.Table, l.Index, n), done: c.from >= c.to})
@@ -101,7 +102,7 @@ func (d *database) cursor(l store.List) *cursor {
 	return c
 }
 
-// next gives the first item that was not given yet, and with it the other parts of a sum; nil at the end.
+// next returns the next item, or all shards of the next sum. It returns nil at the end.
 func (c *cursor) next(ctx context.Context) (out []item, _ error) {
 	if err := c.fill(ctx); err != nil {
 		return nil, err
@@ -124,7 +125,7 @@ func (c *cursor) next(ctx context.Context) (out []item, _ error) {
 	return out, nil
 }
 
-// fill reads on where nothing is left of what was read.
+// fill fetches another page for each partition whose buffer is empty.
 func (c *cursor) fill(ctx context.Context) error {
 	var wg sync.WaitGroup
 	errs := make([]error, len(c.parts))
@@ -139,13 +140,23 @@ func (c *cursor) fill(ctx context.Context) error {
 
 func (c *cursor) read(ctx context.Context, p *part) error {
 	for len(p.items) == 0 && !p.done {
-		from := cmp.Or(c.from, "\x00") // no key is empty
-		err := c.d.patiently(ctx, c.d.config.ConflictTimeout, func(bool) error {
-			got, err := c.d.client.Query(ctx, &dynamodb.QueryInput{TableName: &c.d.config.Table, ConsistentRead: aws.Bool(true), Limit: &c.page,
-				ExclusiveStartKey: p.after, KeyConditionExpression: aws.String(partitionKey + " = :p AND " + sortKey + " BETWEEN :from AND :to"),
-				ExpressionAttributeValues: item{":p": &types.AttributeValueMemberS{Value: p.name}, ":from": binaryValue(from), ":to": binaryValue(c.to)}})
+		from := cmp.Or(c.from, "\x00") // DynamoDB rejects an empty key.
+		err := c.d.retryBusy(ctx, c.d.config.ConflictTimeout, func(bool) error {
+			got, err := c.d.client.Query(ctx, &dynamodb.QueryInput{
+				TableName:              &c.d.config.Table,
+				ConsistentRead:         aws.Bool(true),
+				Limit:                  &c.page,
+				ExclusiveStartKey:      p.after,
+				KeyConditionExpression: aws.String(partitionKey + " = :p AND " + sortKey + " BETWEEN :from AND :to"),
+				ExpressionAttributeValues: item{
+					":p":    &types.AttributeValueMemberS{Value: p.name},
+					":from": binaryValue(from),
+					":to":   binaryValue(c.to),
+				},
+			})
 			if err == nil {
 				p.items, p.after, p.done = got.Items, got.LastEvaluatedKey, len(got.LastEvaluatedKey) == 0
+				err = checkIntegers(got.Items)
 			}
 			return notDone(err)
 		})

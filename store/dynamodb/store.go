@@ -1,22 +1,23 @@
-// Package dynamodb keeps rows in one table of Amazon DynamoDB (aws-sdk-go-v2).
+// Package dynamodb is the Amazon DynamoDB store. It uses a single table and aws-sdk-go-v2. It is
+// tested against an emulator and has never been run against AWS.
 //
-// Promises: those of [store.DB], and more: a list along any index is strongly consistent. A decision is
-// one TransactWriteItems, whose conditions say that everything that it has read is as it was. A
-// transaction whose answer is lost is repeated with its ClientRequestToken, so that it lands once. A sum
-// that many add to at the same time, such as a merchant's balance, is spread over partitions and added up
-// when it is read; one that needs more than 64 bits is still refused.
+// # Guarantees
 //
-// Does not promise: decisions that change more than a transaction holds, 100 items of 400 KB and 4 MB, where each
-// entry of an index is an item: they are refused before anything is sent. Nor the order of the bytes between two
-// texts in a key that have at least 240 bytes and begin with the same 208: it is that of their digests. Nor other
-// Regions: a global table copies item by item, so that a replica may show half of a transaction. Read and write
-// in one Region.
+// The store implements [store.Transactor], and all indexes are strongly consistent. An update is one
+// TransactWriteItems call, conditional on every row it read. If the response is lost, the call is
+// retried with the same ClientRequestToken, so it is applied once. Sums such as a merchant's balance
+// are sharded to allow concurrent additions; overflow is still detected. After a crash, a
+// transaction is either complete or absent.
 //
-// Nothing expires by itself: [store.Pruner] deletes what is old, and a concept may have to keep a part of it. So the
-// table needs no TTL attribute and should have none.
+// # Limits
 //
-// Crash points: a transaction is there whole or not at all. A program that ends before its answer finds out
-// by the next read.
+//   - A transaction holds 100 items of up to 400 KB each and 4 MB in total. Each index entry counts
+//     as an item. Larger updates are rejected before they are sent.
+//   - Key strings of 240 bytes or more that share their first 208 bytes sort by digest.
+//   - Read and write in one Region. Global tables replicate items individually, so a replica can
+//     expose part of a transaction.
+//   - Do not enable TTL on the table. [store.Pruner] handles expiry, which sometimes has to keep
+//     part of a row.
 package dynamodb
 
 import (
@@ -38,7 +39,7 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// Store is an open database. Safe for concurrent use.
+// Store is a DynamoDB store. It is safe for concurrent use.
 type Store struct {
 	store.DB
 	db *database
@@ -50,21 +51,22 @@ type database struct {
 	retryer    aws.Retryer
 	config     Config
 	partitions int
-	// single: the table has no transactions; see Strong.
-	single bool
+	// singleItem is set if the table does not support transactions; see Strong.
+	singleItem bool
 }
 
-// Open opens Config.URL, with credentials from where the AWS SDK looks for them.
+// Open is like [New], but creates a client from config.URL and the SDK's default credentials.
 func Open(ctx context.Context, config Config) (*Store, error) {
-	config, to, err := config.at()
+	config, to, err := config.parseURL()
 	if err != nil {
 		return nil, err
 	}
-	// One try must not take all the time of an operation.
+
+	// A single attempt must leave time for retries.
 	client := awshttp.NewBuildableClient().WithTimeout(5 * time.Second)
 	from, err := awsconfig.LoadDefaultConfig(ctx, awsconfig.WithHTTPClient(client), awsconfig.WithRegion(to.Region))
 	if err != nil {
-		return nil, store.Unavailable(fmt.Errorf("the AWS configuration: %w", err))
+		return nil, store.Unavailable(fmt.Errorf("dynamodb: load AWS configuration: %w", err))
 	}
 	return New(ctx, dynamodb.NewFromConfig(from, func(o *dynamodb.Options) {
 		if to.Endpoint != "" {
@@ -73,12 +75,13 @@ func Open(ctx context.Context, config Config) (*Store, error) {
 	}), config)
 }
 
-// New keeps rows in a DynamoDB table that a client of yours leads to.
+// New returns a store that uses client. It fails if the table or an index is missing and
+// [Config.Migrate] is not set.
 func New(ctx context.Context, client *dynamodb.Client, config Config) (*Store, error) {
 	if err := config.validate(); err != nil {
 		return nil, err
 	}
-	d := &database{client: client, retryer: repeats(), config: config.withDefaults()}
+	d := &database{client: client, retryer: newRetryer(), config: config.withDefaults()}
 	d.Start(d.config.Clock.Now())
 	s := &Store{db: d, DB: store.GroupCommit(d, store.GroupConfig{
 		Lanes:            d.config.Lanes,
@@ -96,7 +99,7 @@ func New(ctx context.Context, client *dynamodb.Client, config Config) (*Store, e
 	return s, nil
 }
 
-// Close does nothing: the client's connections are its own.
+// Close does nothing, because the SDK client manages its own connections.
 func (s *Store) Close() error { return nil }
 
 // Update implements [store.DB].
@@ -111,7 +114,9 @@ func (d *database) Update(ctx context.Context, op store.Op) error {
 
 // Read implements [store.DB].
 func (d *database) Read(ctx context.Context, keys ...store.Key) ([]store.Row, error) {
-	return store.ReadSorted(keys, func(keys []store.Key) ([]store.Row, error) { return d.session(0).Read(ctx, keys) })
+	return store.ReadSorted(keys, func(keys []store.Key) ([]store.Row, error) {
+		return d.session(0).Read(ctx, keys)
+	})
 }
 
 // writeSpeculative commits writes without reading first; see [store.GroupConfig].
@@ -120,23 +125,27 @@ func (d *database) writeSpeculative(ctx context.Context, writes []store.Write) e
 }
 
 func (d *database) session(wait time.Duration) *session {
-	return &session{d: d, wait: cmp.Or(wait, d.config.ConflictTimeout), seen: map[place]item{}, tables: map[place]*store.Schema{}}
+	return &session{
+		d:      d,
+		wait:   cmp.Or(wait, d.config.ConflictTimeout),
+		seen:   map[itemKey]item{},
+		tables: map[itemKey]*store.Schema{},
+	}
 }
 
-// session is one decision. It holds no lock, and remembers what it has read.
+// session is one attempt at an update. It takes no locks and records the items it read.
 type session struct {
 	d      *database
 	wait   time.Duration
-	seen   map[place]item
-	tables map[place]*store.Schema
+	seen   map[itemKey]item
+	tables map[itemKey]*store.Schema
 }
 
-// Read implements store.Session. What was read before is read again, so that the decision sees one
-// moment, also when it writes nothing.
+// Read also rereads earlier items, so that even a read-only update sees one snapshot.
 func (s *session) Read(ctx context.Context, keys []store.Key) ([]store.Row, error) {
 	all := slices.Collect(maps.Keys(s.seen))
 	for _, k := range keys {
-		for _, p := range s.d.places(k) {
+		for _, p := range s.d.itemKeys(k) {
 			if _, known := s.tables[p]; !known {
 				s.tables[p] = k.Table
 				all = append(all, p)
@@ -148,7 +157,7 @@ func (s *session) Read(ctx context.Context, keys []store.Key) ([]store.Row, erro
 		return nil, err
 	}
 	for i, p := range all {
-		if was, known := s.seen[p]; known && !reflect.DeepEqual(was, got[i]) {
+		if old, known := s.seen[p]; known && !reflect.DeepEqual(old, got[i]) {
 			return nil, store.ErrRaced
 		}
 		s.seen[p] = got[i]
@@ -156,7 +165,7 @@ func (s *session) Read(ctx context.Context, keys []store.Key) ([]store.Row, erro
 	rows := make([]store.Row, len(keys))
 	for i, k := range keys {
 		var parts []item
-		for _, p := range s.d.places(k) {
+		for _, p := range s.d.itemKeys(k) {
 			parts = append(parts, s.seen[p])
 		}
 		rows[i] = rowOf(k.Table, parts...)
@@ -164,28 +173,29 @@ func (s *session) Read(ctx context.Context, keys []store.Key) ([]store.Row, erro
 	return rows, nil
 }
 
-// Write implements store.Session. From here on the caller's context does not count: a request that is
-// broken off may land.
+// Write ignores cancellation once it has started, because an abandoned request may still commit.
 func (s *session) Write(ctx context.Context, writes []store.Write) error {
 	return s.write(ctx, writes, nil)
 }
 
-// write commits writes together with actions of the program's own.
-func (s *session) write(ctx context.Context, writes []store.Write, own []types.TransactWriteItem) error {
+// write commits writes together with the application's actions.
+func (s *session) write(ctx context.Context, writes []store.Write, appActions []types.TransactWriteItem) error {
 	if ctx.Err() != nil {
 		return store.Unavailable(context.Cause(ctx))
 	}
 	ctx, cancel := s.d.config.Clock.WithTimeout(context.WithoutCancel(ctx), s.d.config.Timeout)
 	defer cancel()
-	writes, err := s.lookUp(ctx, writes)
+	writes, err := s.readDropped(ctx, writes)
 	if err != nil {
 		return err
 	}
-	return s.d.patiently(ctx, s.wait, func(busy bool) error {
-		err := s.commit(ctx, writes, own, func(tx *transaction, w store.Write) { tx.add(w, busy) })
+	return s.d.retryBusy(ctx, s.wait, func(busy bool) error {
+		err := s.commit(ctx, writes, appActions, func(tx *transaction, w store.Write) { tx.add(w, busy) })
 		if !errors.Is(err, errFull) {
 			return err
 		}
+
+		// One shard is full. Read all shards and rebalance them.
 		var sums []store.Key
 		for _, w := range writes {
 			if w.Add {
@@ -195,32 +205,32 @@ func (s *session) write(ctx context.Context, writes []store.Write, own []types.T
 		if _, err := s.Read(ctx, sums); err != nil {
 			return err
 		}
-		return s.commit(ctx, writes, own, (*transaction).spread)
+		return s.commit(ctx, writes, appActions, (*transaction).rebalance)
 	})
 }
 
-// lookUp finds the index entries of what is dropped unseen.
-func (s *session) lookUp(ctx context.Context, writes []store.Write) ([]store.Write, error) {
-	var unseen []store.Key
+// readDropped reads the rows that were dropped without reading, so that their index entries are deleted.
+func (s *session) readDropped(ctx context.Context, writes []store.Write) ([]store.Write, error) {
+	var unread []store.Key
 	for _, w := range writes {
 		if w.Row == nil && w.Old == nil && len(w.Key.Table.Indexes) > 0 {
-			unseen = append(unseen, w.Key)
+			unread = append(unread, w.Key)
 		}
 	}
-	if len(unseen) == 0 {
+	if len(unread) == 0 {
 		return writes, nil
 	}
-	rows, err := s.Read(ctx, unseen)
+	rows, err := s.Read(ctx, unread)
 	writes = slices.Clone(writes)
 	for i := range writes {
-		if n := slices.Index(unseen, writes[i].Key); n >= 0 && err == nil {
+		if n := slices.Index(unread, writes[i].Key); n >= 0 && err == nil {
 			writes[i].Old = rows[n]
 		}
 	}
 	return writes, err
 }
 
-func (s *session) commit(ctx context.Context, writes []store.Write, own []types.TransactWriteItem, add func(*transaction, store.Write)) error {
+func (s *session) commit(ctx context.Context, writes []store.Write, appActions []types.TransactWriteItem, add func(*transaction, store.Write)) error {
 	tx := &transaction{d: s.d, seen: maps.Clone(s.seen), tables: s.tables}
 	for _, w := range writes {
 		if w.Add {
@@ -230,8 +240,8 @@ func (s *session) commit(ctx context.Context, writes []store.Write, own []types.
 		}
 	}
 	tx.check()
-	tx.actions = append(tx.actions, own...)
-	if err := tx.fits(); err != nil || len(tx.actions) == 0 {
+	tx.actions = append(tx.actions, appActions...)
+	if err := tx.checkLimits(); err != nil || len(tx.actions) == 0 {
 		return err
 	}
 	return s.d.commit(ctx, tx.actions, tx.sums)

@@ -11,21 +11,25 @@ import (
 	"github.com/aws/aws-sdk-go-v2/credentials"
 	sdk "github.com/aws/aws-sdk-go-v2/service/dynamodb"
 
+	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/internal/testservice"
 	"github.com/retryproof/retryproof/patterns/locator"
 	"github.com/retryproof/retryproof/patterns/saga"
 	"github.com/retryproof/retryproof/payments"
-	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/dynamodb"
 	"github.com/retryproof/retryproof/store/storetest"
 )
 
 func clientOf(endpoint string) *sdk.Client {
-	return sdk.New(sdk.Options{Region: "eu-central-1", BaseEndpoint: &endpoint, Credentials: credentials.NewStaticCredentialsProvider("test", "test", "")})
+	return sdk.New(sdk.Options{
+		Region:       "eu-central-1",
+		BaseEndpoint: &endpoint,
+		Credentials:  credentials.NewStaticCredentialsProvider("test", "test", ""),
+	})
 }
 
 var (
-	tables     = slices.Concat(storetest.Tables(), payments.Tables(), saga.Tables(), locator.Tables())
+	tables     = slices.Concat(storetest.Tables(), retryproof.Tables(), payments.Tables(), saga.Tables(), locator.Tables())
 	tableNames atomic.Int64
 )
 
@@ -33,17 +37,19 @@ func tableName() string { return fmt.Sprintf("suite_%x_%d", os.Getpid(), tableNa
 
 func open(t *testing.T, endpoint, table string) storetest.Database {
 	t.Helper()
-	s, err := dynamodb.New(t.Context(), clientOf(endpoint), dynamodb.Config{Table: table, Tables: tables, Migrate: true, Partitions: 2})
+	config := dynamodb.Config{Table: table, Tables: tables, Migrate: true, Partitions: 2}
+	s, err := dynamodb.New(t.Context(), clientOf(endpoint), config)
 	if err != nil {
 		t.Fatal(err)
 	}
-	again := func(t *testing.T) storetest.Database { return open(t, endpoint, table) }
-	return storetest.Database{DB: s, Second: again, Reopen: again, Within: func(ctx context.Context, fn func(store.DB) error) error {
-		return s.Transact(ctx, store.TxOptions{}, func(_ context.Context, tx *dynamodb.Tx) error { return fn(s.Within(tx)) })
-	}}
+
+	d := storetest.FromTransactor(s)
+	d.Second = func(t *testing.T) storetest.Database { return open(t, endpoint, table) }
+	d.Reopen = d.Second
+	return d
 }
 
-func TestStore(t *testing.T) {
+func TestStore_Conformance(t *testing.T) {
 	t.Parallel()
 	t.Run("store=dynamodb", func(t *testing.T) {
 		t.Parallel()

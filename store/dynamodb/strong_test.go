@@ -14,37 +14,37 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/internal/effect"
+	"github.com/retryproof/retryproof/internal/engine"
 	"github.com/retryproof/retryproof/internal/testservice"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/dynamodb"
 )
 
-// globalTable is what several Regions see of one table with strong consistency: a write that meets another of the
-// same item is refused, and there are no transactions.
+// globalTable makes the emulator behave like a strongly consistent global table: it rejects
+// transactions and concurrent writes to the same item.
 type globalTable struct {
 	server    string
 	mu        sync.Mutex
 	writing   map[string]bool
 	conflicts int
-	// lose cuts off the answers of so many writes.
+	// lose is the number of write responses still to drop.
 	lose int
 }
 
 func (g *globalTable) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	body, _ := io.ReadAll(r.Body)
 	_, operation, _ := strings.Cut(r.Header.Get("X-Amz-Target"), ".")
-	var asked struct{ Key, Item map[string]any }
-	_ = json.Unmarshal(body, &asked)
+	var requests struct{ Key, Item map[string]any }
+	_ = json.Unmarshal(body, &requests)
 	writes := operation == "PutItem" || operation == "UpdateItem" || operation == "DeleteItem"
 	switch {
 	case strings.HasPrefix(operation, "Transact"):
 		failing(http.StatusBadRequest, "ValidationException")(w, nil, nil)
 		return
 	case writes:
-		of := asked.Key
+		of := requests.Key
 		if of == nil {
-			of = asked.Item
+			of = requests.Item
 		}
 		item := fmt.Sprint(of["pk"], of["sk"])
 		if !g.begin(item) {
@@ -100,9 +100,9 @@ func newGlobalTable(t *testing.T) (*globalTable, dynamodb.Strong) {
 	t.Cleanup(server.Close)
 	c := dynamodb.Config{Table: tableName(), Migrate: true}
 	if _, err := dynamodb.NewStrong(t.Context(), clientOf(server.URL), c); retryproof.CodeOf(err) != retryproof.CodeInvalid {
-		t.Errorf("without its table: got %v, want a refusal", err)
+		t.Errorf("missing table: got %v, want CodeInvalid", err)
 	}
-	if _, err := dynamodb.New(t.Context(), clientOf(g.server), c); err != nil { // makes the table
+	if _, err := dynamodb.New(t.Context(), clientOf(g.server), c); err != nil { // Creates the table.
 		t.Fatal(err)
 	}
 	db, err := dynamodb.NewStrong(t.Context(), clientOf(server.URL), c)
@@ -112,23 +112,28 @@ func newGlobalTable(t *testing.T) (*globalTable, dynamodb.Strong) {
 	return g, db
 }
 
-func TestClaimsOfSeveralRegionsMeetAndOneWins(t *testing.T) {
+func TestStrong_ConcurrentClaimsHaveOneOwner(t *testing.T) {
 	t.Parallel()
 	g, db := newGlobalTable(t)
-	keys := effect.In(db)
+	keys := engine.Records{DB: db}
 	now := time.Now()
 	for round := range 5 {
 		s := retryproof.Scope{Endpoint: "orders", Caller: "ann", Key: retryproof.Key(fmt.Sprint("k", round))}
 		g.mu.Lock()
-		g.lose = round // some answers are lost, and asked for again
+		g.lose = round
 		g.mu.Unlock()
 		owners := make([]string, 12)
 		var all sync.WaitGroup
 		for i := range owners {
 			all.Go(func() {
 				for {
-					c, err := keys.ClaimKey(t.Context(), effect.BeginParams{Scope: s, GuardID: retryproof.DeriveScoped("order", s), Owner: fmt.Sprint("A", i), Now: now,
-						Until: now.Add(time.Minute), Fingerprint: retryproof.FingerprintOf(retryproof.Text("a", "b"))})
+					c, err := keys.ClaimKey(t.Context(), engine.BeginParams{
+						Scope:   s,
+						GuardID: retryproof.ID(s.Key),
+						Owner:   fmt.Sprint("A", i),
+						Now:     now,
+						Until:   now.Add(time.Minute),
+					})
 					if err == nil {
 						owners[i] = c.Owner
 						return
@@ -146,27 +151,33 @@ func TestClaimsOfSeveralRegionsMeetAndOneWins(t *testing.T) {
 				t.Fatalf("round %d: got the owners %v, want one", round, owners)
 			}
 		}
-		done, err := keys.CompleteKey(t.Context(), effect.Completion{Scope: s, Owner: owners[0], Response: &effect.Response{Status: 201}, ExpiresAt: now.Add(time.Hour)})
+
+		done, err := keys.Complete(t.Context(), engine.Completion{
+			Scope:     s,
+			Owner:     owners[0],
+			Response:  &engine.Response{State: engine.Succeeded},
+			ExpiresAt: now.Add(time.Hour),
+		})
 		if err != nil || !done {
 			t.Errorf("round %d: got %v, %v, want the claim completed", round, done, err)
 		}
 	}
 	if g.conflicts == 0 {
-		t.Error("no two writes have met")
+		t.Error("the test caused no write conflicts")
 	}
 }
 
-func TestTableOfSeveralRegionsTakesOneRowAtATime(t *testing.T) {
+func TestStrong_RejectsMultipleRows(t *testing.T) {
 	t.Parallel()
 	_, db := newGlobalTable(t)
-	if err := keep(t, db, &account{name: "a", due: time.UnixMicro(1)}); err != nil {
+	if err := putAccounts(t, db, &account{name: "a", due: time.UnixMicro(1)}); err != nil {
 		t.Errorf("one row: got %v, want none", err)
 	}
-	err := keep(t, db, &account{name: "b"}, &account{name: "c"})
+	err := putAccounts(t, db, &account{name: "b"}, &account{name: "c"})
 	if retryproof.CodeOf(err) != retryproof.CodeInvalid || retryproof.OutcomeOf(err) != retryproof.NotDone {
-		t.Errorf("two rows: got %v, want a refusal", err)
+		t.Errorf("two rows: got %v, want CodeInvalid", err)
 	}
 	if _, err := db.List(t.Context(), store.List{Table: accounts.Schema, Limit: 1}); err == nil || errors.Is(err, store.ErrRaced) {
-		t.Errorf("a list: got %v, want a refusal", err)
+		t.Errorf("List: got %v, want CodeInvalid", err)
 	}
 }

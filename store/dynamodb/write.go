@@ -20,12 +20,12 @@ const (
 	maxActions = 100
 	maxItem    = 400 << 10
 	maxBytes   = 4 << 20
-	// maxPartitions lets one transaction hold all parts of a sum, with room for other rows.
+	// maxPartitions leaves room for other rows in a transaction that writes every shard of a sum.
 	maxPartitions = 32
 )
 
-// expression names attributes and values, as DynamoDB wants them: many columns have the name of a
-// reserved word.
+// expression collects placeholders for attribute names and values. Names need them because many
+// column names are reserved words.
 type expression struct {
 	names  map[string]string
 	values item
@@ -48,9 +48,9 @@ func (e *expression) value(v types.AttributeValue) string {
 	return name
 }
 
-// unchanged is the condition that an item is still as it was, nil for absent.
-func (e *expression) unchanged(t *store.Schema, was item) string {
-	if len(was) == 0 {
+// unchanged returns the condition that an item still equals old, which is nil if it was absent.
+func (e *expression) unchanged(t *store.Schema, old item) string {
+	if len(old) == 0 {
 		return "attribute_not_exists(" + e.name(partitionKey) + ")"
 	}
 	checked := t.Columns[t.Key:]
@@ -59,7 +59,7 @@ func (e *expression) unchanged(t *store.Schema, was item) string {
 	}
 	all := []string{"attribute_exists(" + e.name(partitionKey) + ")"}
 	for _, c := range checked {
-		if v := was[c.Name]; v != nil {
+		if v := old[c.Name]; v != nil {
 			all = append(all, e.name(c.Name)+" = "+e.value(v))
 		} else {
 			all = append(all, "attribute_not_exists("+e.name(c.Name)+")")
@@ -71,45 +71,60 @@ func (e *expression) unchanged(t *store.Schema, was item) string {
 // transaction collects the actions of one TransactWriteItems.
 type transaction struct {
 	d *database
-	// seen are the items that a decision has read.
-	seen map[place]item
-	// tables are those of what was seen.
-	tables  map[place]*store.Schema
+	// seen holds the items that were read and do not have a condition yet.
+	seen map[itemKey]item
+	// tables holds the schema of each item in seen.
+	tables  map[itemKey]*store.Schema
 	actions []types.TransactWriteItem
-	// sums are the actions whose condition is the limit of a part of a sum.
+	// sums lists the actions that are conditional on a shard's limit.
 	sums  []int
 	bytes int
 	err   error
 }
 
-// weigh checks the size of a row, or of an entry in an index.
-func (tx *transaction) weigh(p place, columns item) {
+// addSize checks an item against the size limits and adds it to the total.
+func (tx *transaction) addSize(p itemKey, columns item) {
 	size := len(p.partition) + len(p.sort) + len(partitionKey) + len(sortKey)
 	for name, v := range columns { // order: sizes commute
 		size += len(name) + sizeOf(v)
 	}
 	if len(p.sort) > maxSort {
-		tx.refuse(store.Invalid("a key of " + p.partition + " is too long"))
+		tx.reject(store.Invalid("dynamodb: key in " + p.partition + " is too long"))
 	}
 	if size > maxItem {
-		tx.refuse(store.TooLarge(fmt.Sprintf("a row of %s has %d bytes, and DynamoDB takes %d", p.partition, size, maxItem)))
+		tx.reject(store.TooLarge(fmt.Sprintf("dynamodb: item in %s has %d bytes; the limit is %d", p.partition, size, maxItem)))
 	}
 	tx.bytes += size
 }
 
 // put writes a whole item.
-func (tx *transaction) put(p place, columns item, condition *string, e expression) {
-	tx.weigh(p, columns)
+func (tx *transaction) put(p itemKey, columns item, condition *string, e expression) {
+	tx.addSize(p, columns)
 	maps.Copy(columns, p.key())
-	tx.actions = append(tx.actions, types.TransactWriteItem{Put: &types.Put{TableName: &tx.d.config.Table, Item: columns,
-		ConditionExpression: condition, ExpressionAttributeNames: e.names, ExpressionAttributeValues: e.values}})
+	tx.actions = append(tx.actions, types.TransactWriteItem{Put: &types.Put{
+		TableName:                 &tx.d.config.Table,
+		Item:                      columns,
+		ConditionExpression:       condition,
+		ExpressionAttributeNames:  e.names,
+		ExpressionAttributeValues: e.values,
+	}})
 }
 
-// change writes the columns that can change, and leaves those of a newer program, which this one does
-// not know.
-func (tx *transaction) change(p place, t *store.Schema, row store.Row, condition *string, e expression) {
+func (tx *transaction) update(p itemKey, update string, condition *string, e expression) {
+	tx.actions = append(tx.actions, types.TransactWriteItem{Update: &types.Update{
+		TableName:                 &tx.d.config.Table,
+		Key:                       p.key(),
+		UpdateExpression:          &update,
+		ConditionExpression:       condition,
+		ExpressionAttributeNames:  e.names,
+		ExpressionAttributeValues: e.values,
+	}})
+}
+
+// change updates the mutable columns. It preserves columns added by a newer application version.
+func (tx *transaction) change(p itemKey, t *store.Schema, row store.Row, condition *string, e expression) {
 	now := columns(t, row)
-	tx.weigh(p, now)
+	tx.addSize(p, now)
 	var set, remove []string
 	for _, c := range t.Columns[t.Fixed:] {
 		if v := now[c.Name]; v != nil {
@@ -118,12 +133,12 @@ func (tx *transaction) change(p place, t *store.Schema, row store.Row, condition
 			remove = append(remove, e.name(c.Name))
 		}
 	}
-	change := "SET " + strings.Join(set, ", ") // the version, at least
+
+	change := "SET " + strings.Join(set, ", ") // Never empty, because it includes the version.
 	if len(remove) > 0 {
 		change += " REMOVE " + strings.Join(remove, ", ")
 	}
-	tx.actions = append(tx.actions, types.TransactWriteItem{Update: &types.Update{TableName: &tx.d.config.Table, Key: p.key(), UpdateExpression: &change,
-		ConditionExpression: condition, ExpressionAttributeNames: e.names, ExpressionAttributeValues: e.values}})
+	tx.update(p, change, condition, e)
 }
 
 func sizeOf(v types.AttributeValue) int {
@@ -133,20 +148,25 @@ func sizeOf(v types.AttributeValue) int {
 	case *types.AttributeValueMemberB:
 		return len(v.Value)
 	}
-	return 21 // the most that a number takes
+	return 21 // maximum size of a number
 }
 
-func (tx *transaction) remove(p place, condition *string, e expression) {
-	tx.actions = append(tx.actions, types.TransactWriteItem{Delete: &types.Delete{TableName: &tx.d.config.Table, Key: p.key(),
-		ConditionExpression: condition, ExpressionAttributeNames: e.names, ExpressionAttributeValues: e.values}})
+func (tx *transaction) remove(p itemKey, condition *string, e expression) {
+	tx.actions = append(tx.actions, types.TransactWriteItem{Delete: &types.Delete{
+		TableName:                 &tx.d.config.Table,
+		Key:                       p.key(),
+		ConditionExpression:       condition,
+		ExpressionAttributeNames:  e.names,
+		ExpressionAttributeValues: e.values,
+	}})
 }
 
-func (tx *transaction) refuse(err error) { tx.err = cmp.Or(tx.err, err) }
+func (tx *transaction) reject(err error) { tx.err = cmp.Or(tx.err, err) }
 
-// write adds what a write does to its row and to the indexes.
+// write adds the actions for a row and its index entries.
 func (tx *transaction) write(w store.Write) {
-	t, at := w.Key.Table, tx.d.places(w.Key)
-	if t.Sums { // dropped: nobody decides on it
+	t, at := w.Key.Table, tx.d.itemKeys(w.Key)
+	if t.Sums { // Sums are deleted unconditionally.
 		for _, p := range at {
 			tx.remove(p, nil, expression{})
 			delete(tx.seen, p)
@@ -154,15 +174,16 @@ func (tx *transaction) write(w store.Write) {
 		return
 	}
 	if w.Row != nil && w.Old != nil && !t.Versioned() {
-		return // nothing of it can change
+		return // The row is immutable.
 	}
-	was, known := tx.seen[at[0]]
+
+	old, known := tx.seen[at[0]]
 	if !known && w.Old != nil {
-		was = columns(t, w.Old)
+		old = columns(t, w.Old)
 	}
 	e, condition := expression{}, (*string)(nil)
 	if known || w.Old != nil || w.Insert {
-		condition = aws.String(e.unchanged(t, was))
+		condition = aws.String(e.unchanged(t, old))
 	}
 	switch {
 	case w.Row == nil:
@@ -173,6 +194,7 @@ func (tx *transaction) write(w store.Write) {
 		tx.change(at[0], t, w.Row, condition, e)
 	}
 	delete(tx.seen, at[0])
+
 	before, after := tx.d.entries(t, w.Old), tx.d.entries(t, w.Row)
 	for _, p := range before {
 		if !slices.Contains(after, p) {
@@ -186,11 +208,11 @@ func (tx *transaction) write(w store.Write) {
 	}
 }
 
-// add adds to one part of a sum: that of the row's own partition at first, and any when others do so
-// at the same time. Where only all parts together can tell whether the sum fits, errFull says so.
+// add increments one shard of a sum: its default shard, or a random one under contention. If that
+// shard would exceed its limit, the transaction fails with errFull.
 func (tx *transaction) add(w store.Write, busy bool) {
-	t, all := w.Key.Table, tx.d.places(w.Key)
-	n := tx.d.home(all[0].sort)
+	t, all := w.Key.Table, tx.d.itemKeys(w.Key)
+	n := tx.d.partitionFor(all[0].sort)
 	if busy {
 		n = int(tx.d.config.Rand.Uint64() % uint64(len(all)))
 	}
@@ -205,7 +227,7 @@ func (tx *transaction) add(w store.Write, busy bool) {
 		}
 		low, high := share(math.MinInt64, n, len(all)), share(math.MaxInt64, n, len(all))
 		if v.Int < low || v.Int > high {
-			tx.refuse(errFull)
+			tx.reject(errFull)
 			return
 		}
 		sum = append(sum, e.name(c.Name)+" "+e.value(number(v.Int)))
@@ -213,10 +235,11 @@ func (tx *transaction) add(w store.Write, busy bool) {
 		if v.Int < 0 {
 			relation, limit = ">=", low-v.Int
 		}
-		conditions = append(conditions, fmt.Sprintf("(attribute_not_exists(%s) OR %[1]s %s %s)", e.name(c.Name), relation, e.value(number(limit))))
+		conditions = append(conditions, fmt.Sprintf("(attribute_not_exists(%s) OR %[1]s %s %s)",
+			e.name(c.Name), relation, e.value(number(limit))))
 	}
-	if was, known := tx.seen[all[n]]; known {
-		conditions = append(conditions, e.unchanged(t, was))
+	if old, known := tx.seen[all[n]]; known {
+		conditions = append(conditions, e.unchanged(t, old))
 		delete(tx.seen, all[n])
 	}
 	expression := "ADD " + strings.Join(sum, ", ")
@@ -224,21 +247,19 @@ func (tx *transaction) add(w store.Write, busy bool) {
 		expression = "SET " + strings.Join(set, ", ") + " " + expression
 	}
 	tx.sums = append(tx.sums, len(tx.actions))
-	tx.actions = append(tx.actions, types.TransactWriteItem{Update: &types.Update{TableName: &tx.d.config.Table, Key: all[n].key(),
-		UpdateExpression: &expression, ConditionExpression: aws.String(strings.Join(conditions, " AND ")),
-		ExpressionAttributeNames: e.names, ExpressionAttributeValues: e.values}})
+	tx.update(all[n], expression, aws.String(strings.Join(conditions, " AND ")), e)
 }
 
-// spread adds to a sum whose parts were all seen, and gives each its share of the new total.
-func (tx *transaction) spread(w store.Write) {
-	t, all := w.Key.Table, tx.d.places(w.Key)
+// rebalance adds to a sum whose shards have all been read, and splits the new total evenly.
+func (tx *transaction) rebalance(w store.Write) {
+	t, all := w.Key.Table, tx.d.itemKeys(w.Key)
 	parts := make([]item, len(all))
 	for i, p := range all {
 		parts[i] = tx.seen[p]
 	}
 	total, err := w.Apply(rowOf(t, parts...))
 	if err != nil {
-		tx.refuse(err)
+		tx.reject(err)
 		return
 	}
 	for i, p := range all {
@@ -253,26 +274,35 @@ func (tx *transaction) spread(w store.Write) {
 	}
 }
 
-// check adds the conditions of what was read and is not written.
+// check adds a condition for each item that was read but is not written.
 func (tx *transaction) check() {
-	places := slices.SortedFunc(maps.Keys(tx.seen), func(a, b place) int { return strings.Compare(a.partition+a.sort, b.partition+b.sort) })
-	for _, p := range places {
+	itemKeys := slices.SortedFunc(maps.Keys(tx.seen), func(a, b itemKey) int {
+		return strings.Compare(a.partition+a.sort, b.partition+b.sort)
+	})
+
+	for _, p := range itemKeys {
 		e := expression{}
 		condition := e.unchanged(tx.tables[p], tx.seen[p])
-		tx.actions = append(tx.actions, types.TransactWriteItem{ConditionCheck: &types.ConditionCheck{TableName: &tx.d.config.Table, Key: p.key(),
-			ConditionExpression: &condition, ExpressionAttributeNames: e.names, ExpressionAttributeValues: e.values}})
+		tx.actions = append(tx.actions, types.TransactWriteItem{ConditionCheck: &types.ConditionCheck{
+			TableName:                 &tx.d.config.Table,
+			Key:                       p.key(),
+			ConditionExpression:       &condition,
+			ExpressionAttributeNames:  e.names,
+			ExpressionAttributeValues: e.values,
+		}})
 	}
 }
 
-// fits refuses what DynamoDB would not take.
-func (tx *transaction) fits() error {
+// checkLimits returns an error if the transaction exceeds DynamoDB's limits.
+func (tx *transaction) checkLimits() error {
 	switch {
 	case tx.err != nil:
 		return tx.err
 	case len(tx.actions) > maxActions:
-		return store.TooLarge(fmt.Sprintf("the transaction has %d items, index entries and conditions included, and DynamoDB takes %d", len(tx.actions), maxActions))
+		return store.TooLarge(fmt.Sprintf("dynamodb: transaction has %d items including indexes and conditions; the limit is %d",
+			len(tx.actions), maxActions))
 	case tx.bytes > maxBytes:
-		return store.TooLarge(fmt.Sprintf("the transaction has %d bytes, and DynamoDB takes %d", tx.bytes, maxBytes))
+		return store.TooLarge(fmt.Sprintf("dynamodb: transaction has %d bytes; the limit is %d", tx.bytes, maxBytes))
 	}
 	return nil
 }

@@ -1,14 +1,13 @@
-// Package etcd keeps rows in etcd, for claims that have to hold in several Regions at once:
+// Package etcd is a key store for claims that must be exclusive across Regions. Use it as
+// retryproof.Config.KeyStore together with StrongClaims.
 //
-//	db, err := etcd.Open(etcd.Config{URL: "etcd://near:2379,far:2379"})
-//	effects := effect.Strong(effect.In(db), guards)
+// It provides the guarantees of [store.DB] for access by key, even when members crash or pause: a
+// write is on disk at a majority before Update returns. Without a quorum, calls fail and no claim
+// condition granted.
 //
-// It promises what [store.DB] does of single rows, as store/storetest judges, whichever members are killed or
-// frozen: a majority of them has a row on disk before Update returns. Without a majority it answers with
-// errors, and nothing is claimed.
-//
-// It has no lists and no sums, and so is no place for a ledger. A row goes by itself when its table says that
-// it has expired. etcd takes 1.5 MiB a request: an answer of more than 800 kB is refused, NotDone.
+// Lists and sums are not supported, so it cannot be the main database. Rows expire through leases
+// according to their table's [store.Expiry]. Because etcd limits a request to 1.5 MiB, a stored
+// response above about 800 kB is rejected as NotDone.
 package etcd
 
 import (
@@ -31,20 +30,24 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// Config says where the cluster is.
+// Config configures the connection to a cluster.
 type Config struct {
-	// URL is etcd://USER:PASSWORD@HOST:PORT,HOST:PORT, or etcds:// for TLS. The first member that answers is
-	// asked: name the nearest first. Defaults to etcd://127.0.0.1:2379.
+	// URL is etcd://USER:PASSWORD@HOST:PORT,HOST:PORT, or etcds:// for TLS. The first healthy member
+	// condition used, so list the nearest first. Defaults to etcd://127.0.0.1:2379.
 	URL string
-	// Prefix begins every key. Who shares a cluster needs another one. Defaults to "retryproof:".
+
+	// Prefix is prepended to every key. Services that share a cluster need different prefixes.
+	// Defaults to "retryproof:".
 	Prefix string
-	// Timeout bounds each call. A new leader is elected in 1 to 2 s. Defaults to 1 s.
+
+	// Timeout limits each call. A leader election takes 1 to 2 seconds. Defaults to 1 second.
 	Timeout time.Duration
-	// TLS is used with etcds://. Defaults to the system's authorities.
+
+	// TLS configures etcds:// connections. Defaults to the system's root certificates.
 	TLS *tls.Config
 }
 
-// DB is a cluster's rows. Safe for concurrent use.
+// DB is an etcd key store. It is safe for concurrent use.
 type DB struct {
 	store.DB
 	cluster *cluster
@@ -56,31 +59,31 @@ type cluster struct {
 	prefix  string
 	timeout time.Duration
 
-	mu     sync.Mutex
-	lease  clientv3.LeaseID // that rows are put with
-	leased time.Time        // when it ends
-	failed time.Time        // when there was no getting one
+	mu            sync.Mutex
+	lease         clientv3.LeaseID // shared by new rows
+	leaseExpiry   time.Time
+	grantFailedAt time.Time
 }
 
-// member is one server of the cluster, with a connection of its own.
+// member is a server and its connection.
 type member struct {
 	config clientv3.Config
 	mu     sync.Mutex
 	client *clientv3.Client
-	// rests is until when others are asked first, in microseconds since 1970.
-	rests atomic.Int64
+	// cooldownUntil is the end of the member's cooldown, in Unix microseconds.
+	cooldownUntil atomic.Int64
 }
 
-// rest is how long a member that did not answer is asked last.
-const rest = 5 * time.Second
+// cooldown is how long other members are preferred after one has failed.
+const cooldown = 5 * time.Second
 
 var _ store.DB = (*DB)(nil)
 
-// Open reads the configuration. It does not connect: a cluster that is away may come back.
+// Open validates the configuration. It connects lazily, so it succeeds while the cluster is down.
 func Open(c Config) (*DB, error) {
 	u, err := url.Parse(cmp.Or(c.URL, "etcd://127.0.0.1:2379"))
 	if err != nil || u.Scheme != "etcd" && u.Scheme != "etcds" || u.Host == "" || strings.Trim(u.Path, "/") != "" {
-		return nil, errors.New("etcd: the URL cannot be read: it is etcd://USER:PASSWORD@HOST:PORT,HOST:PORT, with special characters percent-encoded")
+		return nil, errors.New("etcd: invalid URL; want etcd://USER:PASSWORD@HOST:PORT,HOST:PORT with special characters percent-encoded")
 	}
 	if c.Timeout < 0 {
 		return nil, fmt.Errorf("etcd: Timeout %v must not be negative", c.Timeout)
@@ -93,11 +96,21 @@ func Open(c Config) (*DB, error) {
 	}
 	password, _ := u.User.Password()
 	for host := range strings.SplitSeq(u.Host, ",") {
-		db.members = append(db.members, &member{config: clientv3.Config{Endpoints: []string{scheme + host}, TLS: secure, Username: u.User.Username(), Password: password,
-			DialTimeout: db.timeout, DialKeepAliveTime: 5 * time.Second, DialKeepAliveTimeout: db.timeout, Logger: zap.NewNop(), MaxUnaryRetries: 1}})
+		db.members = append(db.members, &member{config: clientv3.Config{
+			Endpoints:            []string{scheme + host},
+			TLS:                  secure,
+			Username:             u.User.Username(),
+			Password:             password,
+			DialTimeout:          db.timeout,
+			DialKeepAliveTime:    5 * time.Second,
+			DialKeepAliveTimeout: db.timeout,
+			Logger:               zap.NewNop(),
+			MaxUnaryRetries:      1,
+		}})
 	}
 	db.Start(clock.System().Now())
-	// Of the group only the guesses are used: where a round takes long, nobody should wait for another's.
+
+	// Use speculation without batching. Between Regions, waiting for another commit is too slow.
 	return &DB{store.GroupCommit(db, store.GroupConfig{
 		Lanes:            1000,
 		Max:              1,
@@ -106,7 +119,7 @@ func Open(c Config) (*DB, error) {
 	}), db}, nil
 }
 
-// Close ends the connections.
+// Close closes the connections.
 func (db *DB) Close() error {
 	var errs []error
 	for _, m := range db.cluster.members {
@@ -119,7 +132,7 @@ func (db *DB) Close() error {
 	return errors.Join(errs...)
 }
 
-// connect gives the connection. The first call makes it; with a password that asks the member for a token.
+// connect returns the member's client. The first call creates it and authenticates if necessary.
 func (m *member) connect() (*clientv3.Client, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -133,52 +146,54 @@ func (m *member) connect() (*clientv3.Client, error) {
 	return m.client, nil
 }
 
-// nearest is the first member that has answered lately; if none has, the one that was left longest ago.
+// nearest returns the first member that is not in cooldown, or else the one that failed earliest.
 func (c *cluster) nearest() *member {
 	now, best := clock.System().Now().UnixMicro(), c.members[0]
 	for _, m := range c.members {
-		if m.rests.Load() <= now {
+		if m.cooldownUntil.Load() <= now {
 			return m
 		}
-		if m.rests.Load() < best.rests.Load() {
+		if m.cooldownUntil.Load() < best.cooldownUntil.Load() {
 			best = m
 		}
 	}
 	return best
 }
 
-// leave lets others be asked first for a while.
-func (m *member) leave() { m.rests.Store(clock.System().Now().Add(rest).UnixMicro()) }
+func (m *member) startCooldown() {
+	m.cooldownUntil.Store(clock.System().Now().Add(cooldown).UnixMicro())
+}
 
-// call asks a member once. What it asks may still happen when the error is Unknown: whoever asks again finds
-// out, from another member.
-func (c *cluster) call(ctx context.Context, ask func(context.Context, *clientv3.Client) error) error {
+// call makes one attempt. After an Unknown error the request may still be applied, and the next
+// call goes to a different member.
+func (c *cluster) call(ctx context.Context, request func(context.Context, *clientv3.Client) error) error {
 	if ctx.Err() != nil {
 		return store.Unavailable(context.Cause(ctx))
 	}
 	m := c.nearest()
 	client, err := m.connect()
 	if err != nil {
-		m.leave()
+		m.startCooldown()
 		return store.Unavailable(err)
 	}
 	limited, cancel := context.WithTimeout(clientv3.WithRequireLeader(ctx), c.timeout)
 	defer cancel()
-	err = ask(limited, client)
+	err = request(limited, client)
 	switch {
 	case err == nil:
 		return nil
 	case errors.Is(err, rpctypes.ErrRequestTooLarge):
-		return store.TooLarge("a row is larger than etcd takes")
-	case errors.Is(err, rpctypes.ErrLeaseNotFound): // nothing was written; a cluster that was restored has forgotten it
+		return store.TooLarge("etcd: request exceeds the server's size limit")
+	case errors.Is(err, rpctypes.ErrLeaseNotFound): // Happens after a restore. Nothing was written.
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		c.leased = time.Time{}
+		c.leaseExpiry = time.Time{}
 		return store.ErrRaced
 	case errors.Is(err, rpctypes.ErrNoSpace):
-		return store.Unavailable(err)
-	case ctx.Err() == nil: // the caller is still there
-		m.leave()
+		// etcd applies the write that exceeds its quota and still returns this error.
+		return store.Unconfirmed(err)
+	case ctx.Err() == nil: // The member failed, not the caller.
+		m.startCooldown()
 	}
 	if errors.Is(err, rpctypes.ErrNoLeader) {
 		return store.Unavailable(err)
@@ -186,10 +201,10 @@ func (c *cluster) call(ctx context.Context, ask func(context.Context, *clientv3.
 	return store.Unconfirmed(err)
 }
 
-// read asks member after member until one answers: reading twice harms nobody.
-func (c *cluster) read(ctx context.Context, ask func(context.Context, *clientv3.Client) error) (err error) {
+// read tries each member in turn. The request must be safe to repeat.
+func (c *cluster) read(ctx context.Context, request func(context.Context, *clientv3.Client) error) (err error) {
 	for range len(c.members) + 1 {
-		if err = c.call(ctx, ask); err == nil || ctx.Err() != nil {
+		if err = c.call(ctx, request); err == nil || ctx.Err() != nil {
 			break
 		}
 	}
@@ -199,32 +214,34 @@ func (c *cluster) read(ctx context.Context, ask func(context.Context, *clientv3.
 	return nil
 }
 
-// leaseFor gives a lease that lasts for a row's life at least. Rows share it, so that it costs a call now and
-// then; they stay up to a tenth longer.
-func (c *cluster) leaseFor(ctx context.Context, life time.Duration) (clientv3.LeaseID, error) {
-	if life == 0 {
+// leaseFor returns a lease that lasts at least ttl. Leases are granted with 10% extra time so that
+// many rows can share one.
+func (c *cluster) leaseFor(ctx context.Context, ttl time.Duration) (clientv3.LeaseID, error) {
+	if ttl == 0 {
 		return clientv3.NoLease, nil
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	now := clock.System().Now()
-	if now.Sub(c.failed) < time.Second { // those who waited for the same need not wait again
-		return 0, store.Unavailable(errors.New("etcd gave no lease a moment ago"))
+	if now.Sub(c.grantFailedAt) < time.Second { // Callers queued behind a failed grant fail immediately.
+		return 0, store.Unavailable(errors.New("etcd: a lease grant failed less than a second ago"))
 	}
-	end := now.Add(life)
-	if !c.leased.IsZero() && !end.After(c.leased) && c.leased.Sub(end) <= life/5 {
+	end := now.Add(ttl)
+	if !c.leaseExpiry.IsZero() && !end.After(c.leaseExpiry) && c.leaseExpiry.Sub(end) <= ttl/5 {
 		return c.lease, nil
 	}
-	longer := life + life/10 + time.Second
-	err := c.read(ctx, func(ctx context.Context, client *clientv3.Client) error { // a lease without rows harms nobody
+	longer := ttl + ttl/10 + time.Second
+
+	// Retrying is safe, because an unused lease simply expires.
+	err := c.read(ctx, func(ctx context.Context, client *clientv3.Client) error {
 		granted, err := client.Grant(ctx, int64(longer/time.Second))
 		if err == nil {
-			c.lease, c.leased = granted.ID, end.Add(longer-life-time.Second)
+			c.lease, c.leaseExpiry = granted.ID, end.Add(longer-ttl-time.Second)
 		}
 		return err
 	})
 	if err != nil {
-		c.failed = clock.System().Now()
+		c.grantFailedAt = clock.System().Now()
 	}
 	return c.lease, err
 }

@@ -13,22 +13,23 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/idempotency"
-	"github.com/retryproof/retryproof/internal/effect"
+	"github.com/retryproof/retryproof/internal/engine"
 	"github.com/retryproof/retryproof/internal/entropy"
 	"github.com/retryproof/retryproof/internal/etcdtest"
 	"github.com/retryproof/retryproof/internal/testservice"
 	"github.com/retryproof/retryproof/patterns/region"
+	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/etcd"
 	"github.com/retryproof/retryproof/store/memory"
 )
 
-// apart is how long anything takes from one Region to another: half a round trip.
-const apart = 20 * time.Millisecond
+// latency is the one-way latency between Regions.
+const latency = 20 * time.Millisecond
 
-// far is the address under which another Region reaches one.
-func far(b *testing.B, address string) string {
+// remote returns an address that reaches the given one with inter-Region latency.
+func remote(b *testing.B, address string) string {
 	b.Helper()
-	l, err := etcdtest.DelayProxy(address, apart)
+	l, err := etcdtest.DelayProxy(address, latency)
 	if err != nil {
 		b.Fatal(err)
 	}
@@ -36,7 +37,7 @@ func far(b *testing.B, address string) string {
 	return l.Addr().String()
 }
 
-// median measures what do takes, in milliseconds.
+// median reports the median duration of do in milliseconds.
 func median(b *testing.B, do func() error) {
 	b.Helper()
 	var took []time.Duration
@@ -52,15 +53,21 @@ func median(b *testing.B, do func() error) {
 	b.ReportMetric(0, "ns/op")
 }
 
-// api is a service in one Region, whose requests run once per key.
-func api(b *testing.B, effects effect.Store, c region.Config) *httptest.Server {
+// startService starts an idempotent service in one Region. claims may be nil.
+func startService(b *testing.B, claims store.DB, c region.Config) *httptest.Server {
 	b.Helper()
-	engine, err := effect.New(effects, effect.Config{})
+	client, err := retryproof.New(memory.New(), retryproof.Config{
+		Service:      "orders",
+		KeyStore:     claims,
+		StrongClaims: claims != nil,
+	})
 	if err != nil {
 		b.Fatal(err)
 	}
+
 	c.Caller = func(*http.Request) (string, error) { return "ann", nil }
-	keys, err := idempotency.NewMiddleware(engine, idempotency.Config{Caller: c.Caller})
+	keys := idempotency.New(client, idempotency.Config{Caller: c.Caller})
+	middleware, err := keys.Middleware("order", idempotency.External{})
 	if err != nil {
 		b.Fatal(err)
 	}
@@ -68,7 +75,9 @@ func api(b *testing.B, effects effect.Store, c region.Config) *httptest.Server {
 	if err != nil {
 		b.Fatal(err)
 	}
-	server := httptest.NewServer(router.Handler(keys.Handler(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusCreated) }))))
+
+	created := http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusCreated) })
+	server := httptest.NewServer(router.Handler(middleware.Handler(created)))
 	b.Cleanup(server.Close)
 	return server
 }
@@ -81,13 +90,13 @@ func order(to *httptest.Server) func() error {
 			return err
 		}
 		r.Header.Set(idempotency.HeaderKey, entropy.Token(entropy.System()))
-		answer, err := to.Client().Do(r)
+		response, err := to.Client().Do(r)
 		if err != nil {
 			return err
 		}
-		defer func() { _ = answer.Body.Close() }()
-		if text, _ := io.ReadAll(answer.Body); answer.StatusCode != http.StatusCreated {
-			return fmt.Errorf("got %s %s", answer.Status, text)
+		defer func() { _ = response.Body.Close() }()
+		if text, _ := io.ReadAll(response.Body); response.StatusCode != http.StatusCreated {
+			return fmt.Errorf("got %s %s", response.Status, text)
 		}
 		return nil
 	}
@@ -105,7 +114,7 @@ func BenchmarkRegions(b *testing.B) {
 			_, _ = io.Copy(c, c)
 		}
 	}()
-	wire, err := net.Dial("tcp", far(b, echo.Addr().String()))
+	wire, err := net.Dial("tcp", remote(b, echo.Addr().String()))
 	if err != nil {
 		b.Fatal(err)
 	}
@@ -118,13 +127,20 @@ func BenchmarkRegions(b *testing.B) {
 		})
 	})
 
-	home := api(b, effect.In(memory.New()), region.Config{})
-	elsewhere := api(b, effect.In(memory.New()), region.Config{Here: "R2", Homes: region.Homes{Regions: []string{"R1"}},
-		Regions: map[string]string{"R1": "http://" + far(b, home.Listener.Addr().String()), "R2": "https://r2.example"}})
+	home := startService(b, nil, region.Config{})
+	elsewhere := startService(b, nil, region.Config{
+		Here:    "R2",
+		Homes:   region.Homes{Regions: []string{"R1"}},
+		Regions: map[string]string{"R1": "http://" + remote(b, home.Listener.Addr().String()), "R2": "https://r2.example"},
+	})
 	b.Run("home", func(b *testing.B) { median(b, order(home)) })
 	b.Run("elsewhere", func(b *testing.B) { median(b, order(elsewhere)) })
 
-	cluster := etcdtest.Run(b, etcdtest.Config{Program: testservice.Etcd(b), Members: 3, PeerAddress: func(address string) string { return far(b, address) }})
+	cluster := etcdtest.Run(b, etcdtest.Config{
+		Program:     testservice.Etcd(b),
+		Members:     3,
+		PeerAddress: func(address string) string { return remote(b, address) },
+	})
 	leader, err := cluster.Leader(b.Context())
 	if err != nil {
 		b.Fatal(err)
@@ -136,18 +152,16 @@ func BenchmarkRegions(b *testing.B) {
 			b.Fatal(err)
 		}
 		defer func() { _ = db.Close() }()
-		keys := effect.In(db)
+		keys := engine.Records{DB: db}
 		b.Run("strong-claim/"+name, func(b *testing.B) {
 			median(b, func() error {
 				s := retryproof.Scope{Endpoint: "orders", Caller: "ann", Key: retryproof.Key(entropy.Token(entropy.System()))}
-				now := time.Now()
-				_, err := keys.ClaimKey(b.Context(), effect.BeginParams{Scope: s, GuardID: retryproof.DeriveScoped("order", s), Owner: "a", Now: now, Until: now.Add(time.Minute),
-					Fingerprint: retryproof.FingerprintOf(retryproof.Text("a", "b"))})
+				_, err := keys.ClaimKey(b.Context(), claimParams(s, "a"))
 				return err
 			})
 		})
 		b.Run("strong-request/"+name, func(b *testing.B) {
-			median(b, order(api(b, effect.Strong(keys, effect.In(memory.New())), region.Config{})))
+			median(b, order(startService(b, db, region.Config{})))
 		})
 	}
 }

@@ -22,12 +22,12 @@ func (c *cluster) Read(ctx context.Context, keys ...store.Key) ([]store.Row, err
 	return store.ReadSorted(keys, func(keys []store.Key) ([]store.Row, error) { return c.session().Read(ctx, keys) })
 }
 
-// List refuses: rows have no order here.
+// List always fails, because the key encoding does not preserve order.
 func (c *cluster) List(context.Context, store.List) ([]store.Row, error) {
-	return nil, store.Invalid("etcd has no lists of rows: keep this table in a database")
+	return nil, store.Invalid("etcd: List is not supported; keep this table in the main database")
 }
 
-// Guess is store.Guesser's. It saves the round trip of a read, which is a claim's half between Regions.
+// writeSpeculative skips the read, which halves the round trips for a claim.
 func (c *cluster) writeSpeculative(ctx context.Context, writes []store.Write) error {
 	s := c.session()
 	for _, w := range writes {
@@ -36,7 +36,7 @@ func (c *cluster) writeSpeculative(ctx context.Context, writes []store.Write) er
 	return s.Write(ctx, writes)
 }
 
-// session remembers what it has read, as it was: that is the condition of its write.
+// session records the values it read and makes its write conditional on them.
 type session struct {
 	*cluster
 	found map[store.Key]string
@@ -45,13 +45,13 @@ type session struct {
 func (c *cluster) session() *session { return &session{c, map[store.Key]string{}} }
 
 func (s *session) Read(ctx context.Context, keys []store.Key) ([]store.Row, error) {
-	ask := make([]clientv3.Op, len(keys))
+	request := make([]clientv3.Op, len(keys))
 	for i, k := range keys {
-		ask[i] = clientv3.OpGet(s.prefix + kv.Key(k))
+		request[i] = clientv3.OpGet(s.prefix + kv.Key(k))
 	}
-	var answer *clientv3.TxnResponse
+	var response *clientv3.TxnResponse
 	err := s.read(ctx, func(ctx context.Context, c *clientv3.Client) (err error) {
-		answer, err = c.Txn(ctx).Then(ask...).Commit()
+		response, err = c.Txn(ctx).Then(request...).Commit()
 		return err
 	})
 	if err != nil {
@@ -60,7 +60,7 @@ func (s *session) Read(ctx context.Context, keys []store.Key) ([]store.Row, erro
 	rows := make([]store.Row, len(keys))
 	for i, k := range keys {
 		text := ""
-		if got := answer.Responses[i].GetResponseRange().Kvs; len(got) > 0 {
+		if got := response.Responses[i].GetResponseRange().Kvs; len(got) > 0 {
 			text = string(got[0].Value)
 		}
 		if rows[i], err = kv.Decode(k.Table, text); err != nil {
@@ -71,7 +71,7 @@ func (s *session) Read(ctx context.Context, keys []store.Key) ([]store.Row, erro
 	return rows, nil
 }
 
-// maxBytes is etcd's --max-request-bytes, 1.5 MiB, with some room for names.
+// maxBytes is etcd's default --max-request-bytes, 1.5 MiB, minus room for keys.
 const maxBytes = 3<<19 - 16<<10
 
 func (s *session) Write(ctx context.Context, writes []store.Write) error {
@@ -80,11 +80,11 @@ func (s *session) Write(ctx context.Context, writes []store.Write) error {
 	var puts []clientv3.Op
 	for _, w := range writes {
 		if w.Add {
-			return store.Invalid("etcd keeps no sums: keep this table in a database")
+			return store.Invalid("etcd: sums are not supported; keep this table in the main database")
 		}
 		name := s.prefix + kv.Key(w.Key)
 		if _, read := s.found[w.Key]; !read {
-			s.found[w.Key] = "" // expected to be absent; if it is not, the next try has read it
+			s.found[w.Key] = "" // Assume that it is absent. Otherwise the next attempt reads it.
 		}
 		if w.Row == nil {
 			puts = append(puts, clientv3.OpDelete(name))
@@ -99,20 +99,20 @@ func (s *session) Write(ctx context.Context, writes []store.Write) error {
 		puts = append(puts, clientv3.OpPut(name, text, clientv3.WithLease(lease)))
 	}
 	for k, text := range s.found { // order: all must hold
-		is := clientv3.Compare(clientv3.Value(s.prefix+kv.Key(k)), "=", text)
+		condition := clientv3.Compare(clientv3.Value(s.prefix+kv.Key(k)), "=", text)
 		if text == "" {
-			is = clientv3.Compare(clientv3.CreateRevision(s.prefix+kv.Key(k)), "=", 0)
+			condition = clientv3.Compare(clientv3.CreateRevision(s.prefix+kv.Key(k)), "=", 0)
 		}
 		size += len(text)
-		conditions = append(conditions, is)
+		conditions = append(conditions, condition)
 	}
 	if size > maxBytes {
-		return store.TooLarge("the rows are larger than a request of etcd's")
+		return store.TooLarge("etcd: update exceeds the 1.5 MiB request limit")
 	}
 	done := false
 	err := s.call(ctx, func(ctx context.Context, c *clientv3.Client) error {
-		answer, err := c.Txn(ctx).If(conditions...).Then(puts...).Commit()
-		done = err == nil && answer.Succeeded
+		response, err := c.Txn(ctx).If(conditions...).Then(puts...).Commit()
+		done = err == nil && response.Succeeded
 		return err
 	})
 	if err == nil && !done {

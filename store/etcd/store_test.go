@@ -9,7 +9,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/internal/effect"
+	"github.com/retryproof/retryproof/internal/engine"
 	"github.com/retryproof/retryproof/internal/entropy"
 	"github.com/retryproof/retryproof/internal/etcdtest"
 	"github.com/retryproof/retryproof/internal/testservice"
@@ -27,25 +27,40 @@ func open(t *testing.T, c etcd.Config) *etcd.DB {
 	return db
 }
 
-func TestRows(t *testing.T) {
+func TestDB_Conformance(t *testing.T) {
 	t.Parallel()
 	cluster := etcdtest.Run(t, etcdtest.Config{Program: testservice.Etcd(t), Members: 3})
 	storetest.Run(t, storetest.Traits{RowsOnly: true}, func(t *testing.T) storetest.Database {
 		c := etcd.Config{URL: cluster.URL(0), Prefix: entropy.Token(entropy.System()), Timeout: 10 * time.Second}
 		other := c
 		other.URL = cluster.URL(1)
-		return storetest.Database{DB: open(t, c), Second: func(t *testing.T) storetest.Database { return storetest.Database{DB: open(t, other)} }}
+		return storetest.Database{
+			DB:     open(t, c),
+			Second: func(t *testing.T) storetest.Database { return storetest.Database{DB: open(t, other)} },
+		}
 	})
 }
 
-// A cluster that was restored knows no lease of those that were given since its snapshot.
-func TestClusterThatHasForgottenALeaseTakesClaimsAgain(t *testing.T) {
+func claimParams(scope retryproof.Scope, owner string) engine.BeginParams {
+	now := time.Now()
+	return engine.BeginParams{
+		Scope:   scope,
+		GuardID: retryproof.ID(scope.Key),
+		Owner:   owner,
+		Now:     now,
+		Until:   now.Add(time.Hour),
+		Keep:    time.Hour,
+	}
+}
+
+// Restoring a cluster loses the leases granted after its snapshot.
+func TestUpdate_RecoversFromLostLease(t *testing.T) {
 	t.Parallel()
 	cluster := etcdtest.Run(t, etcdtest.Config{Program: testservice.Etcd(t)})
-	keys, now := effect.In(open(t, etcd.Config{URL: cluster.URL(0), Timeout: 10 * time.Second})), time.Now()
+	keys := engine.Records{DB: open(t, etcd.Config{URL: cluster.URL(0), Timeout: 10 * time.Second})}
 	claim := func(key retryproof.Key) {
 		t.Helper()
-		b := effect.BeginParams{Scope: retryproof.Scope{Endpoint: "e", Caller: "c", Key: key}, GuardID: retryproof.ID(key), Owner: "o", Now: now, Until: now.Add(time.Hour), Keep: time.Hour}
+		b := claimParams(retryproof.Scope{Endpoint: "e", Caller: "c", Key: key}, "o")
 		if got, err := keys.ClaimKey(t.Context(), b); err != nil || got == nil || got.Owner != "o" {
 			t.Errorf("%s: got %+v, %v, want the claim", key, got, err)
 		}
@@ -66,7 +81,7 @@ func TestClusterThatHasForgottenALeaseTakesClaimsAgain(t *testing.T) {
 	claim("after")
 }
 
-func TestURLThatCannotBeReadIsRefusedWithoutItsPassword(t *testing.T) {
+func TestOpen_InvalidURLOmitsPassword(t *testing.T) {
 	t.Parallel()
 	for _, url := range []string{"http://h", "etcd://u:secret%@h", "etcd://u:secret@h/x", "127.0.0.1:2379"} {
 		if _, err := etcd.Open(etcd.Config{URL: url}); err == nil || strings.Contains(err.Error(), "secret") {

@@ -69,7 +69,7 @@ func bindColumn(v *store.Value, column store.Column, notNull bool, c *store.Colu
 }
 
 // extremeRow returns test row n: 0 has the minimum values, 1 the maximum, and the rest are random.
-// Indexed strings have the maximum ID length and are incompressible.
+// Indexed values have the maximum ID length and are incompressible.
 func extremeRow(t *store.Table[store.Row], n int) store.Row {
 	random := rand.New(rand.NewPCG(uint64(n), uint64(len(t.Name))))
 	text := func(length int) string {
@@ -93,6 +93,8 @@ func extremeRow(t *store.Table[store.Row], n int) store.Row {
 		case column.Kind == store.String:
 			*v = store.S(text(map[bool]int{true: retryproof.MaxIDBytes, false: 5000}[indexed[i]]))
 		case n == 0 && !required[i] && !t.Sums: // NULL
+		case column.Kind == store.Blob && indexed[i]:
+			*v = store.Value{Kind: store.Blob, Text: text(retryproof.MaxIDBytes-2) + "\x00\xff"}
 		case column.Kind == store.Blob:
 			*v = store.Value{Kind: store.Blob, Text: text(random.IntN(9000)) + "\x00\xff"}
 		default:

@@ -11,44 +11,42 @@ import (
 	"github.com/retryproof/retryproof/clock"
 )
 
-// breaker is a circuit breaker.
-// It leaves a server alone that does not answer: without it each request would wait for a timeout and
-// then make a connection anew, and a busy process would do little else. One call a second finds out
-// whether the server is back.
+// breaker is a circuit breaker. Without it, every request to an unresponsive server would wait for
+// a timeout and then reconnect. While it is open, one call per second probes the server.
 type breaker struct {
-	// until is when the next call may find out, in microseconds since 1970; 0 while the server answers.
+	// until is the time of the next probe in Unix microseconds, or 0 while the breaker is closed.
 	until atomic.Int64
-	// unanswered counts calls since the last answer.
-	unanswered atomic.Int64
+	// failures counts consecutive calls without a response.
+	failures atomic.Int64
 }
 
 const (
-	patience = 5
-	pause    = time.Second
+	failureThreshold = 5
+	probeInterval    = time.Second
 )
 
-var errResting = errors.New("valkey: the server did not answer lately and is left alone for a second")
+var errBreakerOpen = errors.New("valkey: circuit breaker is open because the server is not responding")
 
-// begin refuses a call while the server is left alone.
+// begin rejects a call while the breaker is open.
 func (b *breaker) begin() error {
 	until, now := b.until.Load(), clock.System().Now()
-	if until != 0 && (now.UnixMicro() < until || !b.until.CompareAndSwap(until, now.Add(pause).UnixMicro())) {
-		return errResting
+	if until != 0 && (now.UnixMicro() < until || !b.until.CompareAndSwap(until, now.Add(probeInterval).UnixMicro())) {
+		return errBreakerOpen
 	}
 	return nil
 }
 
-// end takes the result of a call, and reports whether the server gave one: a refusal is an answer.
-func (b *breaker) end(err error) (answered bool) {
-	var refused redis.Error
+// end records a call's result and reports whether the server responded, even if with an error.
+func (b *breaker) end(err error) (responded bool) {
+	var serverError redis.Error
 	switch {
-	case err == nil || errors.As(err, &refused):
-		b.unanswered.Store(0)
+	case err == nil || errors.As(err, &serverError):
+		b.failures.Store(0)
 		b.until.Store(0)
 		return true
-	case errors.Is(err, context.Canceled): // the caller went away
-	case b.unanswered.Add(1) >= patience:
-		b.until.Store(clock.System().Now().Add(pause).UnixMicro())
+	case errors.Is(err, context.Canceled): // Not the server's fault.
+	case b.failures.Add(1) >= failureThreshold:
+		b.until.Store(clock.System().Now().Add(probeInterval).UnixMicro())
 	}
 	return false
 }

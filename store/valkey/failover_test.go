@@ -14,82 +14,91 @@ import (
 	"testing"
 	"time"
 
+	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/idempotency"
 	retryclient "github.com/retryproof/retryproof/idempotency/client"
-	"github.com/retryproof/retryproof/internal/effect"
-	"github.com/retryproof/retryproof/internal/worker"
 	pushemulator "github.com/retryproof/retryproof/patterns/push/emulator"
 	"github.com/retryproof/retryproof/payments"
 	pspemulator "github.com/retryproof/retryproof/payments/psp/emulator"
 	queuememory "github.com/retryproof/retryproof/queue/memory"
+	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/memory"
 	"github.com/retryproof/retryproof/store/valkey"
 )
 
-// shop is the payments system with its keys and its window on a server that is not to be trusted.
+// shop is the payment service with its key store and deduplication window on Valkey.
 type shop struct {
 	*testing.T
-	core   *pspemulator.Core
-	phones *pushemulator.Emulator
-	stores payments.Stores
-	url    string
-	// answered gets each order that was paid.
-	answered chan int
-	paid     sync.Map // the payment's id by order
-	leave    atomic.Bool
+	core *pspemulator.Core
+	push *pushemulator.Emulator
+	db   store.DB
+	url  string
+	// completed receives each paid order.
+	completed chan int
+	paid      sync.Map // order number -> payment ID
+	stopped   atomic.Bool
 }
 
 func newShop(t *testing.T, keys *valkey.DB) *shop {
 	t.Helper()
-	db := memory.New()
-	s := &shop{T: t, stores: payments.In(db), answered: make(chan int)}
-	s.stores.Effects = effect.Split(effect.In(keys), payments.Charges(db))
-	s.stores.Refunds = effect.Split(effect.In(keys), payments.RefundRecords(db))
+	s := &shop{T: t, db: memory.New(), completed: make(chan int)}
 	var err error
 	if s.core, err = pspemulator.New(t.Context(), pspemulator.Config{}); err != nil {
 		t.Fatal(err)
 	}
-	if s.phones, err = pushemulator.New(t.Context(), pushemulator.Config{}); err != nil {
+	if s.push, err = pushemulator.New(t.Context(), pushemulator.Config{}); err != nil {
 		t.Fatal(err)
 	}
 	queue, err := queuememory.New(clock.System(), queuememory.Config{})
 	if err != nil {
 		t.Fatal(err)
 	}
-	quiet := slog.New(slog.DiscardHandler)
-	system, err := payments.New(payments.Deps{Store: s.stores, Queue: queue, PSP: pspemulator.Direct{Core: s.core}, Push: s.phones, Window: keys, Log: quiet,
-		Authenticate: func(token string) (string, bool) { return token, true }}, payments.Config{})
+
+	system, err := payments.New(payments.Deps{
+		DB:           s.db,
+		KeyStore:     keys,
+		Window:       keys,
+		Queue:        queue,
+		PSP:          pspemulator.Direct{Core: s.core},
+		Push:         s.push,
+		Logger:       slog.New(slog.DiscardHandler),
+		Authenticate: func(token string) (string, bool) { return token, true },
+	}, payments.Config{})
 	if err != nil {
 		t.Fatal(err)
 	}
 	server := httptest.NewServer(system.Handler())
 	t.Cleanup(server.Close)
 	s.url = server.URL
-	loops, stop := context.WithCancel(t.Context())
-	var ended sync.WaitGroup
-	ended.Go(func() { worker.Run(loops, worker.Config{Log: quiet}, system.Loops()...) })
-	t.Cleanup(func() { stop(); ended.Wait() })
+
+	var running sync.WaitGroup
+	running.Go(func() { _ = system.Run(t.Context()) })
+	t.Cleanup(running.Wait)
 	return s
 }
 
-// device sends until it has a definite answer.
+// device returns a client that retries until it gets a final response.
 func device(t *testing.T) *http.Client {
 	t.Helper()
-	transport, err := retryclient.NewTransport(retryclient.Config{MaxTries: 1000, Backoff: 10 * time.Millisecond, MaxBackoff: 100 * time.Millisecond})
+	transport, err := retryclient.NewTransport(retryclient.Config{
+		MaxTries:   1000,
+		Backoff:    10 * time.Millisecond,
+		MaxBackoff: 100 * time.Millisecond,
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
 	return &http.Client{Transport: transport}
 }
 
-// pay pays an order under its own key, and wants the same payment as anybody before.
+// pay pays an order and checks that every request for it returns the same payment.
 func (s *shop) pay(from *http.Client, order int) {
 	body := fmt.Sprintf(`{"order_id":"%d","amount":3000,"currency":"USD","payment_method":"pm_1","merchant_id":"m1"}`, order)
 	r, _ := http.NewRequestWithContext(s.Context(), http.MethodPost, s.url+"/payments", strings.NewReader(body))
 	r.Header.Set("Authorization", "Bearer u1")
 	r.Header.Set(idempotency.HeaderKey, fmt.Sprint("order-", order))
-	answer, err := from.Do(r)
+	response, err := from.Do(r)
 	if s.Context().Err() != nil {
 		return // the test has failed
 	}
@@ -97,44 +106,44 @@ func (s *shop) pay(from *http.Client, order int) {
 		s.Errorf("order %d: %v", order, err)
 		return
 	}
-	defer func() { _ = answer.Body.Close() }()
-	text, err := io.ReadAll(answer.Body)
+	defer func() { _ = response.Body.Close() }()
+	text, err := io.ReadAll(response.Body)
 	var payment struct{ ID, State string }
-	if err != nil || json.Unmarshal(text, &payment) != nil || answer.StatusCode != http.StatusCreated || payment.State != "SUCCEEDED" {
-		s.Errorf("order %d: got %s %s, %v, want it paid", order, answer.Status, text, err)
+	if err != nil || json.Unmarshal(text, &payment) != nil || response.StatusCode != http.StatusCreated || payment.State != "SUCCEEDED" {
+		s.Errorf("order %d: got %s %s, %v, want it paid", order, response.Status, text, err)
 		return
 	}
-	if first, repeat := s.paid.LoadOrStore(order, payment.ID); repeat && first != payment.ID {
+	if first, duplicate := s.paid.LoadOrStore(order, payment.ID); duplicate && first != payment.ID {
 		s.Errorf("order %d: got payment %s, want %s", order, payment.ID, first)
 	}
 }
 
-// open lets buyers pay one order after another, each tapped on two devices at once, until
-// stop, which says how many orders there were.
+// open starts buyers that submit each order from two devices concurrently. stop ends them and
+// returns the number of orders.
 func (s *shop) open(buyers int) (stop func() int) {
 	var all sync.WaitGroup
 	var last atomic.Int64
 	for range buyers {
 		devices := []*http.Client{device(s.T), device(s.T)}
 		all.Go(func() {
-			for !s.leave.Load() && s.Context().Err() == nil {
+			for !s.stopped.Load() && s.Context().Err() == nil {
 				order := int(last.Add(1))
-				var taps sync.WaitGroup
+				var requests sync.WaitGroup
 				for _, d := range devices {
-					taps.Go(func() { s.pay(d, order) })
+					requests.Go(func() { s.pay(d, order) })
 				}
-				taps.Wait()
+				requests.Wait()
 				select {
-				case s.answered <- order:
+				case s.completed <- order:
 				case <-s.Context().Done():
 				}
 			}
 		})
 	}
 	return func() int {
-		s.leave.Store(true)
-		go func() { all.Wait(); close(s.answered) }()
-		for range s.answered {
+		s.stopped.Store(true)
+		go func() { all.Wait(); close(s.completed) }()
+		for range s.completed {
 		}
 		return int(last.Load())
 	}
@@ -145,16 +154,15 @@ func (s *shop) wait(n int) {
 	s.Helper()
 	for range n {
 		select {
-		case <-s.answered:
+		case <-s.completed:
 		case <-time.After(20 * time.Second):
 			s.Fatal("no order was paid for 20 s")
 		}
 	}
 }
 
-// TestNoPaymentIsLostOrDoubledWhateverBecomesOfTheServer empties the server, fills it, lets it hang, and
-// replaces it by a replica that has not heard of the last writes.
-func TestNoPaymentIsLostOrDoubledWhateverBecomesOfTheServer(t *testing.T) {
+// The server is flushed, runs out of memory, is killed, and is replaced by a lagging replica.
+func TestPayments_ExactDespiteKeyStoreFailures(t *testing.T) {
 	t.Parallel()
 	primary := newServer(t)
 	at := newAddress(t, primary)
@@ -182,36 +190,36 @@ func TestNoPaymentIsLostOrDoubledWhateverBecomesOfTheServer(t *testing.T) {
 	})
 	s.wait(some)
 	replica.do(t, "REPLICAOF", "NO", "ONE")
-	s.wait(some) // the replica does not hear of these
+	s.wait(some) // These writes are not replicated.
 	primary.kill()
 	s.wait(some / 5)
 	at.move(replica)
 	s.wait(some)
 	if kept := replica.DBSize(t.Context()).Val(); kept == 0 {
-		t.Error("nobody uses the promoted replica")
+		t.Error("the promoted replica has no keys")
 	}
 
 	orders := stop()
 	s.settled(orders)
 	again := device(t)
-	for order := 1; order <= orders; order++ { // from the answers that are left, and from the guards
+	for order := 1; order <= orders; order++ { // Replayed from Valkey or, if lost, from the database.
 		s.pay(again, order)
 	}
 	s.settled(orders)
-	t.Logf("%d orders, each tapped twice at once and once later: one charge each", orders)
+	t.Logf("%d orders, each sent three times and charged once", orders)
 }
 
-// settled waits until every order has its one charge, credit and notification.
+// settled waits until each order has exactly one charge, credit and notification.
 func (s *shop) settled(orders int) {
 	s.Helper()
 	ctx, cancel := context.WithTimeout(s.Context(), 20*time.Second)
 	defer cancel()
 	for {
-		a, err := s.stores.Ledger.Audit(s.Context())
+		a, err := payments.NewReader(s.db).Audit(s.Context())
 		if err != nil {
 			s.Fatal(err)
 		}
-		got := []int64{int64(len(s.core.Charges())), a.ByState[effect.Succeeded], a.Credits, s.phones.Totals().Shown}
+		got := []int64{int64(len(s.core.Charges())), a.ByState[retryproof.StateSucceeded], a.Credits, s.push.Totals().Shown}
 		want := []int64{int64(orders), int64(orders), int64(orders), int64(orders)}
 		if fmt.Sprint(got) == fmt.Sprint(want) && len(a.ByState) == 1 {
 			return

@@ -19,15 +19,17 @@ func (db *DB) Update(ctx context.Context, op store.Op) error {
 
 // Read implements [store.DB].
 func (db *DB) Read(ctx context.Context, keys ...store.Key) ([]store.Row, error) {
-	return store.ReadSorted(keys, func(keys []store.Key) ([]store.Row, error) { return (&session{db: db}).Read(ctx, keys) })
+	return store.ReadSorted(keys, func(keys []store.Key) ([]store.Row, error) {
+		return (&session{db: db}).Read(ctx, keys)
+	})
 }
 
-// List refuses: rows have no order here.
+// List always fails with CodeInvalid, because Valkey keys are unordered.
 func (db *DB) List(context.Context, store.List) ([]store.Row, error) {
-	return nil, store.Invalid("valkey has no lists of rows: keep this table in a database")
+	return nil, store.Invalid("valkey: List is not supported; keep this table in the main database")
 }
 
-// session remembers what it has read, as it was: that is the condition of its write.
+// session records the values it read and makes its write conditional on them.
 type session struct {
 	db    *DB
 	found map[store.Key]string
@@ -49,7 +51,9 @@ func (s *session) Read(ctx context.Context, keys []store.Key) ([]store.Row, erro
 	rows := make([]store.Row, len(keys))
 	for i, k := range keys {
 		text, _ := values[i].(string)
-		rows[i], _ = kv.Decode(k.Table, text) // what cannot be read is as good as forgotten
+		if rows[i], err = kv.Decode(k.Table, text); err != nil {
+			s.db.onError(err) // Treat the row as evicted, so that the next write replaces it.
+		}
 		if s.found != nil {
 			s.found[k] = text
 		}
@@ -57,9 +61,9 @@ func (s *session) Read(ctx context.Context, keys []store.Key) ([]store.Row, erro
 	return rows, nil
 }
 
-// replace writes rows when all are as they were read. For each it takes the text that the row had, the
-// one that it gets, "" for none, and for how many milliseconds, 0 for ever.
-var replace = redis.NewScript(`
+// compareAndSet is an atomic compare-and-set over several keys. Each key has three arguments: the old
+// value, the new value ("" means absent), and the TTL in milliseconds (0 means none).
+var compareAndSet = redis.NewScript(`
 for i, key in ipairs(KEYS) do
 	if (redis.call('GET', key) or '') ~= ARGV[3*i-2] then return 0 end
 end
@@ -81,7 +85,7 @@ func (s *session) Write(ctx context.Context, writes []store.Write) error {
 	var args []any
 	for _, w := range writes {
 		if w.Add {
-			return store.Invalid("valkey keeps no sums: keep this table in a database")
+			return store.Invalid("valkey: sums are not supported; keep this table in the main database")
 		}
 		names = append(names, s.db.prefix+kv.Key(w.Key))
 		args = append(args, s.found[w.Key], kv.Encode(w.Key.Table, w.Row), kv.TTL(w, clock.System().Now()).Milliseconds())
@@ -96,7 +100,7 @@ func (s *session) Write(ctx context.Context, writes []store.Write) error {
 	}
 	var done int
 	err := s.db.call(func() (err error) {
-		done, err = replace.Run(ctx, s.db.client, names, args...).Int()
+		done, err = compareAndSet.Run(ctx, s.db.client, names, args...).Int()
 		return err
 	})
 	if err == nil && done == 0 {

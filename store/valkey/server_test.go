@@ -15,13 +15,13 @@ import (
 	"github.com/retryproof/retryproof/internal/testservice"
 )
 
-// server is one of a test's own, which may be emptied, filled and killed.
+// server is a private server that a test may flush, fill or kill.
 type server struct {
 	*redis.Client
 	process *exec.Cmd
 }
 
-// newServer starts the program that the shared server runs.
+// newServer starts another instance of the shared test server's binary.
 func newServer(t *testing.T, settings ...string) *server {
 	t.Helper()
 	shared := client(t, strings.TrimPrefix(testservice.Valkey(t), "valkey://"))
@@ -29,7 +29,10 @@ func newServer(t *testing.T, settings ...string) *server {
 	program, _, _ := strings.Cut(text, "\r\n")
 	address := freeAddress(t)
 	_, port, _ := net.SplitHostPort(address)
-	args := append([]string{"--bind", "127.0.0.1", "--port", port, "--save", "", "--dir", t.TempDir(), "--repl-diskless-sync-delay", "0"}, settings...)
+	args := []string{"--bind", "127.0.0.1", "--port", port, "--save", "", "--dir", t.TempDir()}
+	args = append(args, "--repl-diskless-sync-delay", "0")
+	args = append(args, settings...)
+
 	s := &server{client(t, address), exec.Command(testservice.Tool(t, program), args...)}
 	if err := s.process.Start(); err != nil {
 		t.Fatal(err)
@@ -46,20 +49,20 @@ func client(t *testing.T, address string) *redis.Client {
 	return c
 }
 
-// kill ends the server without warning.
+// kill sends SIGKILL and waits for the process to exit.
 func (s *server) kill() {
 	_ = s.process.Process.Kill()
 	_ = s.process.Wait()
 }
 
-// until asks again for 10 s at most.
+// until polls a condition for up to 10 seconds.
 func (s *server) until(t *testing.T, holds func() bool) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 10e9)
 	defer cancel()
 	for !holds() {
 		if err := clock.System().Sleep(ctx, 10e6); err != nil {
-			t.Fatal("the server does not get there")
+			t.Fatal("timed out waiting for the server")
 		}
 	}
 }
@@ -71,7 +74,7 @@ func (s *server) do(t *testing.T, command ...any) {
 	}
 }
 
-// freeAddress is one that nobody listens on, a moment ago.
+// freeAddress returns a loopback address that is currently unused.
 func freeAddress(t *testing.T) string {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -82,7 +85,7 @@ func freeAddress(t *testing.T) string {
 	return l.Addr().String()
 }
 
-// address stays the same when another server takes over, as that of a managed service.
+// address is a TCP proxy that survives a failover, like the endpoint of a managed service.
 type address struct {
 	net.Listener
 	mu    sync.Mutex
@@ -122,7 +125,7 @@ func (a *address) serve() {
 	}
 }
 
-// move cuts every connection; new ones are to another server.
+// move closes all connections and sends new ones to another server.
 func (a *address) move(to *server) {
 	a.mu.Lock()
 	defer a.mu.Unlock()

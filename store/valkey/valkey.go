@@ -1,16 +1,13 @@
-// Package valkey keeps rows in a Valkey or a Redis, for what may be forgotten: the places of package
-// window, and the keys in front of the guards of effect.Split:
+// Package valkey is a Valkey or Redis store for data that may be lost. Use it as
+// retryproof.Config.KeyStore, in front of the main database, or for the deduplication windows of
+// package window.
 //
-//	db, err := valkey.Open(valkey.Config{URL: "valkey://127.0.0.1:6379"})
-//	orders := window.Window{DB: db}
-//	effects := effect.Split(effect.In(db), guards)
+// It provides the guarantees of [store.DB] for access by key, but not durability: a server can be
+// flushed, run out of memory or fail over to a lagging replica. Correctness must not depend on a
+// row that exists only here.
 //
-// It promises what [store.DB] does of single rows, as store/storetest judges, as long as the server
-// keeps them. It does not promise that: a server may be emptied, be full, or be replaced by a replica that
-// has not heard of the last writes. So nothing may rest on a row here that a database does not decide.
-//
-// It has no lists and no sums, and so is no place for a ledger. A row goes by itself when its table says
-// that it has expired.
+// Lists and sums are not supported, so it cannot be the main database. Rows get a TTL according to
+// their table's [store.Expiry].
 package valkey
 
 import (
@@ -29,39 +26,41 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// Config says where the server is.
+// Config configures the connection to a server.
 type Config struct {
-	// URL is valkey://USER:PASSWORD@HOST:PORT/DB, or valkeys:// for TLS; redis://, rediss:// and
-	// unix:// are the same. Defaults to valkey://127.0.0.1:6379.
+	// URL is valkey://USER:PASSWORD@HOST:PORT/DB, or valkeys:// for TLS. The schemes redis, rediss
+	// and unix are also accepted. Defaults to valkey://127.0.0.1:6379.
 	URL string
-	// Prefix begins every key. Who shares a server needs another one. Defaults to "retryproof:".
+
+	// Prefix is prepended to every key. Services that share a server need different prefixes.
+	// Defaults to "retryproof:".
 	Prefix string
-	// Timeout bounds each call, and each connection's beginning: for so long a request waits for a
-	// server that hangs. Defaults to 100 ms.
+
+	// Timeout limits each call and connection attempt. Defaults to 100 ms.
 	Timeout time.Duration
-	// OnError is told the error of each call that the server did not answer, or refused. It must not block.
-	// Defaults to nothing.
+
+	// OnError is called for each failed call and each corrupt row. It must not block. Optional.
 	OnError func(error)
 }
 
-// DB is a server's rows. Safe for concurrent use.
+// DB is a Valkey store. It is safe for concurrent use.
 type DB struct {
 	store.Instance
 	client  *redis.Client
 	prefix  string
-	observe func(error)
+	onError func(error)
 	breaker breaker
 }
 
 var _ store.DB = (*DB)(nil)
 
-// Open reads the configuration. It does not connect: a server that is away may come back.
+// Open validates the configuration. It connects lazily, so it succeeds while the server is down.
 func Open(c Config) (*DB, error) {
-	// The client calls both servers by the older name.
+	// go-redis does not recognize the valkey schemes.
 	url := regexp.MustCompile(`^valkey(s?)://`).ReplaceAllString(cmp.Or(c.URL, "valkey://127.0.0.1:6379"), "redis$1://")
 	o, err := redis.ParseURL(url)
 	if err != nil {
-		return nil, errors.New("valkey: the URL cannot be read: it is valkey://USER:PASSWORD@HOST:PORT/DB, with special characters percent-encoded")
+		return nil, errors.New("valkey: invalid URL; want valkey://USER:PASSWORD@HOST:PORT/DB with special characters percent-encoded")
 	}
 	if c.Timeout < 0 {
 		return nil, fmt.Errorf("valkey: Timeout %v must not be negative", c.Timeout)
@@ -69,49 +68,49 @@ func Open(c Config) (*DB, error) {
 	timeout := cmp.Or(c.Timeout, 100*time.Millisecond)
 	o.DialTimeout, o.ReadTimeout, o.WriteTimeout, o.PoolTimeout = timeout, timeout, timeout, timeout
 	o.ContextTimeoutEnabled = true
-	o.MaxRetries, o.DialerRetries = -1, 1 // whoever asks goes on without an answer
+	o.MaxRetries, o.DialerRetries = -1, 1 // No retries: callers can proceed without this store.
 	o.DisableIdentity = true
 	o.MaintNotificationsConfig = &maintnotifications.Config{Mode: maintnotifications.ModeDisabled}
-	db := &DB{client: redis.NewClient(o), prefix: cmp.Or(c.Prefix, "retryproof:"), observe: c.OnError}
-	if db.observe == nil {
-		db.observe = func(error) {}
+	db := &DB{client: redis.NewClient(o), prefix: cmp.Or(c.Prefix, "retryproof:"), onError: c.OnError}
+	if db.onError == nil {
+		db.onError = func(error) {}
 	}
 	db.Start(clock.System().Now())
 	return db, nil
 }
 
-// Close ends the connections.
+// Close closes the connections.
 func (db *DB) Close() error { return db.client.Close() }
 
-// call asks the server, unless it is left alone. What it refuses it has not done.
-func (db *DB) call(ask func() error) error {
+// call sends a request through the breaker. An error response is NotDone; no response is Unknown.
+func (db *DB) call(request func() error) error {
 	err := db.breaker.begin()
 	known := err != nil
 	if !known {
-		err = ask()
+		err = request()
 		known = db.breaker.end(err)
 	}
 	if err == nil {
 		return nil
 	}
-	db.observe(err)
+	db.onError(err)
 	if known {
 		return store.Unavailable(err)
 	}
 	return store.Unconfirmed(err)
 }
 
-// CheckMemory is an error unless the server keeps every row until it expires: with another
-// maxmemory-policy than noeviction it forgets some when its memory is full, and tells nobody.
+// CheckMemory returns an error unless maxmemory-policy is noeviction. With any other policy, the
+// server silently evicts rows when it runs out of memory.
 func (db *DB) CheckMemory(ctx context.Context) error {
-	info, err := db.client.Info(ctx, "memory").Result() // managed servers have no CONFIG
+	info, err := db.client.Info(ctx, "memory").Result() // Managed services disable CONFIG.
 	if err != nil {
-		return fmt.Errorf("valkey: the server does not tell its maxmemory-policy: %w", err)
+		return fmt.Errorf("valkey: read maxmemory-policy: %w", err)
 	}
 	_, rest, _ := strings.Cut(info, "maxmemory_policy:")
 	policy, _, _ := strings.Cut(rest, "\r\n")
 	if policy != "noeviction" {
-		return fmt.Errorf("valkey: the server's maxmemory-policy is %q, so it forgets what it was told when its memory is full: set it to noeviction", policy)
+		return fmt.Errorf("valkey: maxmemory-policy %q can evict keys early; set it to noeviction", policy)
 	}
 	return nil
 }

@@ -1,6 +1,7 @@
 package valkey_test
 
 import (
+	"errors"
 	"fmt"
 	"strings"
 	"sync"
@@ -15,7 +16,6 @@ import (
 	"github.com/retryproof/retryproof/store/valkey"
 )
 
-// open gives rows of their own on the server that all tests share.
 func open(t *testing.T, c valkey.Config) *valkey.DB {
 	t.Helper()
 	db, err := valkey.Open(c)
@@ -26,16 +26,19 @@ func open(t *testing.T, c valkey.Config) *valkey.DB {
 	return db
 }
 
-func TestRows(t *testing.T) {
+func TestDB_Conformance(t *testing.T) {
 	t.Parallel()
 	url := testservice.Valkey(t)
 	storetest.Run(t, storetest.Traits{RowsOnly: true}, func(t *testing.T) storetest.Database {
 		c := valkey.Config{URL: url, Prefix: "test:" + entropy.Token(entropy.System()) + ":", Timeout: 10 * time.Second}
-		return storetest.Database{DB: open(t, c), Second: func(t *testing.T) storetest.Database { return storetest.Database{DB: open(t, c)} }}
+		return storetest.Database{
+			DB:     open(t, c),
+			Second: func(t *testing.T) storetest.Database { return storetest.Database{DB: open(t, c)} },
+		}
 	})
 }
 
-func TestURLThatCannotBeReadIsRefusedWithoutItsPassword(t *testing.T) {
+func TestOpen_InvalidURLOmitsPassword(t *testing.T) {
 	t.Parallel()
 	for _, url := range []string{"http://h", "valkey://u:secret%@h", "valkey://u:secret@h/x", "127.0.0.1:6379"} {
 		if _, err := valkey.Open(valkey.Config{URL: url}); err == nil || strings.Contains(err.Error(), "secret") {
@@ -49,7 +52,7 @@ func TestURLThatCannotBeReadIsRefusedWithoutItsPassword(t *testing.T) {
 	}
 }
 
-func TestServerThatEvictsIsFound(t *testing.T) {
+func TestCheckMemory_DetectsEviction(t *testing.T) {
 	t.Parallel()
 	s := newServer(t)
 	db := open(t, valkey.Config{URL: "valkey://" + s.Options().Addr, Timeout: 10 * time.Second})
@@ -62,11 +65,11 @@ func TestServerThatEvictsIsFound(t *testing.T) {
 	}
 	s.kill()
 	if err := db.CheckMemory(t.Context()); err == nil {
-		t.Error("a server that is away: got no error, want one")
+		t.Error("CheckMemory succeeded while the server was down")
 	}
 }
 
-func TestRowIsKeptUntilItHasExpiredAndNoLongerThanNeeded(t *testing.T) {
+func TestUpdate_SetsTTL(t *testing.T) {
 	t.Parallel()
 	s := newServer(t)
 	db := open(t, valkey.Config{URL: "valkey://" + s.Options().Addr, Timeout: 10 * time.Second})
@@ -76,12 +79,12 @@ func TestRowIsKeptUntilItHasExpiredAndNoLongerThanNeeded(t *testing.T) {
 		t.Fatalf("got the keys %q, want one", keys)
 	}
 	if got := s.TTL(t.Context(), keys[0]).Val(); got < time.Hour || got > time.Hour+time.Minute {
-		t.Errorf("got a life of %v, want an hour and at most a minute", got)
+		t.Errorf("got TTL %v, want 60 to 61 minutes", got)
 	}
 }
 
-// case 24, and the producer that makes a new id for the same content.
-func TestWindowLetsOneOfManyInAndEverybodyWhenItsServerIsAway(t *testing.T) {
+// Each request has a new ID but the same content.
+func TestWindow_EnforcesLimitAndFailsOpen(t *testing.T) {
 	t.Parallel()
 	s := newServer(t)
 	var failed atomic.Int64
@@ -102,25 +105,25 @@ func TestWindowLetsOneOfManyInAndEverybodyWhenItsServerIsAway(t *testing.T) {
 	}
 	for _, limit := range []int{1, 3} {
 		if got := enter(limit); got != int64(limit) {
-			t.Errorf("got %d in, want %d", got, limit)
+			t.Errorf("admitted %d, want %d", got, limit)
 		}
 	}
 	s.kill()
 	if got := enter(1); got != 20 {
-		t.Errorf("the server is away: got %d in, want all 20", got)
+		t.Errorf("server down: admitted %d, want all 20", got)
 	}
 	if got := failed.Load(); got != 20 {
 		t.Errorf("got %d failed calls, want 20", got)
 	}
 }
 
-func TestServerThatHangsIsLeftAloneAndFoundAgain(t *testing.T) {
+func TestBreaker_OpensAndRecovers(t *testing.T) {
 	t.Parallel()
 	s := newServer(t)
-	var waited, spared int
+	var waited, skipped int
 	db := open(t, valkey.Config{URL: "valkey://" + s.Options().Addr, Timeout: 20 * time.Millisecond, OnError: func(err error) {
-		if strings.Contains(err.Error(), "left alone") {
-			spared++
+		if errors.Is(err, valkey.ErrBreakerOpen) {
+			skipped++
 		} else {
 			waited++
 		}
@@ -133,13 +136,13 @@ func TestServerThatHangsIsLeftAloneAndFoundAgain(t *testing.T) {
 	for range 20 {
 		enter()
 	}
-	if most := 5 + int(time.Since(began)/time.Second); waited > most || waited+spared != 20 { // one a second finds out
-		t.Errorf("got %d requests that waited and %d that did not, want at most %d of 20 to wait", waited, spared, most)
+	if most := 5 + int(time.Since(began)/time.Second); waited > most || waited+skipped != 20 { // One probe per second.
+		t.Errorf("got %d requests that waited and %d that did not, want at most %d of 20 to wait", waited, skipped, most)
 	}
 	s.do(t, "CLIENT", "UNPAUSE")
 	s.until(t, func() bool {
-		waited, spared = 0, 0
+		waited, skipped = 0, 0
 		enter()
-		return waited+spared == 0
+		return waited+skipped == 0
 	})
 }

@@ -16,39 +16,47 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/idempotency"
-	"github.com/retryproof/retryproof/internal/outbox"
 	"github.com/retryproof/retryproof/internal/testservice"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/dynamodb"
 )
 
-// A shop keeps its orders in a table of its own. Order, event and answer land together, and who taps
-// twice has ordered once.
-func TestHandlersOwnItemsCommitWithItsAnswer(t *testing.T) {
+// The application's item, the event and the response commit together, and a retry is replayed.
+func TestKeysTx_CommitsApplicationItems(t *testing.T) {
 	t.Parallel()
 	client, orders := clientOf(testservice.DynamoDB(t)), tableName()
-	_, err := client.CreateTable(t.Context(), &sdk.CreateTableInput{TableName: &orders, BillingMode: types.BillingModePayPerRequest,
-		KeySchema:            []types.KeySchemaElement{{AttributeName: aws.String("order_id"), KeyType: types.KeyTypeHash}},
-		AttributeDefinitions: []types.AttributeDefinition{{AttributeName: aws.String("order_id"), AttributeType: types.ScalarAttributeTypeS}}})
+	_, err := client.CreateTable(t.Context(), &sdk.CreateTableInput{
+		TableName:   &orders,
+		BillingMode: types.BillingModePayPerRequest,
+		KeySchema:   []types.KeySchemaElement{{AttributeName: aws.String("order_id"), KeyType: types.KeyTypeHash}},
+		AttributeDefinitions: []types.AttributeDefinition{
+			{AttributeName: aws.String("order_id"), AttributeType: types.ScalarAttributeTypeS},
+		},
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
-	db, err := dynamodb.New(t.Context(), client, dynamodb.Config{Table: tableName(), Tables: idempotency.Tables(), Migrate: true})
+	db, err := dynamodb.New(t.Context(), client, dynamodb.Config{Table: tableName(), Migrate: true})
 	if err != nil {
 		t.Fatal(err)
 	}
-	keys, err := idempotency.New(db, idempotency.Config{Caller: func(*http.Request) (string, error) { return "u1", nil }})
+	app, err := retryproof.New(db, retryproof.Config{Service: "orders"})
 	if err != nil {
 		t.Fatal(err)
 	}
+	keys := idempotency.New(app, idempotency.Config{Caller: func(*http.Request) (string, error) { return "u1", nil }})
+
 	runs := 0
 	handler := keys.Tx(func(w http.ResponseWriter, r *http.Request, tx *dynamodb.Tx) error {
 		runs++
 		id := r.FormValue("id")
-		tx.Add(types.TransactWriteItem{Put: &types.Put{TableName: &orders, ConditionExpression: aws.String("attribute_not_exists(order_id)"),
-			Item: map[string]types.AttributeValue{"order_id": &types.AttributeValueMemberS{Value: id}}}})
+		tx.Add(types.TransactWriteItem{Put: &types.Put{
+			TableName:           &orders,
+			ConditionExpression: aws.String("attribute_not_exists(order_id)"),
+			Item:                map[string]types.AttributeValue{"order_id": &types.AttributeValueMemberS{Value: id}},
+		}})
 		fmt.Fprint(w, "order ", id)
-		return keys.Publish(r.Context(), tx, retryproof.Event{ID: id + ":PLACED", Group: "shop", Body: []byte("{}"), At: time.UnixMicro(1)})
+		return app.Publish(r.Context(), tx, retryproof.Event{Type: "order.placed", Body: []byte("{}")})
 	})
 	post := func(key, id string) string {
 		r := httptest.NewRequestWithContext(t.Context(), http.MethodPost, "/orders", strings.NewReader("id="+id))
@@ -66,25 +74,32 @@ func TestHandlersOwnItemsCommitWithItsAnswer(t *testing.T) {
 	if runs != 1 {
 		t.Errorf("got %d runs, want 1", runs)
 	}
-	if got := post("K2", "o1"); strings.HasPrefix(got, "200") {
-		t.Errorf("another key for the same order: got %q, want it refused by the order's condition", got)
+
+	for range 2 { // The response of a failed transaction is neither returned nor replayed.
+		if got := post("K2", "o1"); strings.HasPrefix(got, "200") {
+			t.Errorf("same order with a new key: got %q, want its condition to fail", got)
+		}
 	}
-	if got, want := post("K2", "o1"), "200"; strings.HasPrefix(got, want) {
-		t.Errorf("asked again: got %q, want no answer of a transaction that did not land", got)
-	}
-	events, err := outbox.In(db).Stats(t.Context())
+
+	stats, err := app.Stats(t.Context())
 	items, scanErr := client.Scan(t.Context(), &sdk.ScanInput{TableName: &orders, ConsistentRead: aws.Bool(true)})
-	if err != nil || scanErr != nil || events.Waiting != 1 || items.Count != 1 {
-		t.Errorf("got %d events and %d orders, errors %v and %v, want one each", events.Waiting, items.Count, err, scanErr)
+	if err != nil || scanErr != nil || stats.OutboxEvents != 1 || items.Count != 1 {
+		t.Errorf("got %d events (%v) and %d orders (%v), want one each", stats.OutboxEvents, err, items.Count, scanErr)
 	}
 }
 
-func TestConditionOfYoursThatFailsIsAConflictThatSaysWhich(t *testing.T) {
+func TestTransact_FailedConditionIsConflict(t *testing.T) {
 	t.Parallel()
 	_, s := faulty(t, dynamodb.Config{})
 	err := s.Transact(t.Context(), store.TxOptions{}, func(_ context.Context, tx *dynamodb.Tx) error {
-		tx.Add(types.TransactWriteItem{ConditionCheck: &types.ConditionCheck{TableName: aws.String(tableOf(t, s)), ConditionExpression: aws.String("attribute_exists(pk)"),
-			Key: map[string]types.AttributeValue{"pk": &types.AttributeValueMemberS{Value: "mine"}, "sk": &types.AttributeValueMemberB{Value: []byte("1")}}}})
+		tx.Add(types.TransactWriteItem{ConditionCheck: &types.ConditionCheck{
+			TableName:           aws.String(tableOf(t, s)),
+			ConditionExpression: aws.String("attribute_exists(pk)"),
+			Key: map[string]types.AttributeValue{
+				"pk": &types.AttributeValueMemberS{Value: "application"},
+				"sk": &types.AttributeValueMemberB{Value: []byte("1")},
+			},
+		}})
 		return add(t, s.Within(tx), 5)
 	})
 	var canceled *types.TransactionCanceledException
@@ -105,8 +120,7 @@ func tableOf(t *testing.T, s *dynamodb.Store) string {
 	return strings.TrimPrefix(steps[0].Object, "DynamoDB table ")
 }
 
-// An index that a new version declares has the rows that were there before.
-func TestNewIndexIsFilled(t *testing.T) {
+func TestMigrate_BackfillsIndex(t *testing.T) {
 	t.Parallel()
 	client, config := clientOf(testservice.DynamoDB(t)), dynamodb.Config{Table: tableName(), Migrate: true}
 	before := store.NewTable("accounts", func(a *account, c *store.Columns) {
@@ -120,7 +134,7 @@ func TestNewIndexIsFilled(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	const n = 70 // more than a transaction holds with their conditions
+	const n = 70 // The backfill needs more than one transaction.
 	for from := 0; from < n; from += 35 {
 		err := old.Update(t.Context(), store.Op{Decide: func(tx *store.Tx) error {
 			for i := from; i < from+35; i++ {

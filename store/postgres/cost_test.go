@@ -1,0 +1,122 @@
+package postgres_test
+
+import (
+	"context"
+	"crypto/rand"
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/idempotency"
+	"github.com/retryproof/retryproof/store/postgres"
+)
+
+const testCaller = "user_1234567"
+
+var lastOrder atomic.Int64
+
+// insertOrder is the application's work: one INSERT and a 65-byte response.
+func insertOrder(ctx context.Context, tx pgx.Tx) (response []byte, err error) {
+	id := lastOrder.Add(1)
+	_, err = tx.Exec(ctx, "INSERT INTO orders (id) VALUES ($1)", id)
+	return fmt.Appendf(nil, `{"id":"ord_%010d","status":"placed","item":"tea","count":3}`, id), err
+}
+
+func writeCreated(w http.ResponseWriter, response []byte) {
+	w.Header().Set("Content-Type", "application/json")
+	w.WriteHeader(http.StatusCreated)
+	_, _ = w.Write(response)
+}
+
+func libraryHandler(t testing.TB, s *postgres.Store, opts ...idempotency.TxOption) http.Handler {
+	client, err := retryproof.New(s, retryproof.Config{Service: "orders"})
+	must(t, err)
+	keys := idempotency.New(client, idempotency.Config{
+		Caller: func(*http.Request) (string, error) { return testCaller, nil },
+	})
+
+	return keys.Tx(func(w http.ResponseWriter, r *http.Request, tx pgx.Tx) error {
+		if _, err := io.ReadAll(r.Body); err != nil {
+			return err
+		}
+		response, err := insertOrder(r.Context(), tx)
+		if err != nil {
+			return err
+		}
+
+		writeCreated(w, response)
+		return client.Publish(r.Context(), tx, retryproof.Event{Type: "order.placed", Body: response})
+	}, opts...)
+}
+
+func postOrder(t testing.TB, handler http.Handler, key string) string {
+	r := httptest.NewRequestWithContext(t.Context(), http.MethodPost, "/orders", strings.NewReader(`{"item":"tea","count":3}`))
+	r.Header.Set("Content-Type", "application/json")
+	r.Header.Set("Idempotency-Key", key)
+
+	w := httptest.NewRecorder()
+	handler.ServeHTTP(w, r)
+	if w.Code != http.StatusCreated || w.Body.Len() != 65 {
+		t.Fatalf("got %d with %d bytes: %s", w.Code, w.Body.Len(), w.Body)
+	}
+	return w.Body.String()
+}
+
+func TestKeysTx_RoundTrips(t *testing.T) {
+	t.Parallel()
+	address := application(t)
+	p := newProxy(t, address)
+	s := newStore(t, p.url(t, address), testConfig(t))
+
+	for name, handler := range map[string]http.Handler{
+		"default":      libraryHandler(t, s),
+		"serializable": libraryHandler(t, s, idempotency.Serializable),
+	} {
+		for range 2 { // pgx prepares each statement once per connection.
+			postOrder(t, handler, name+"-warm")
+		}
+
+		p.roundTrips.Store(0)
+		first := postOrder(t, handler, name)
+		if got := p.roundTrips.Swap(0); got != 3 {
+			t.Errorf("%s: first request took %d round trips, want 3", name, got)
+		}
+
+		replay := postOrder(t, handler, name)
+		if got := p.roundTrips.Load(); got != 2 || replay != first {
+			t.Errorf("%s: replay returned %s in %d round trips, want %s in 2", name, replay, got, first)
+		}
+	}
+}
+
+func TestKeysTx_BytesPerKey(t *testing.T) {
+	t.Parallel()
+	config := testConfig(t)
+	s := newStore(t, application(t), config)
+	handler := libraryHandler(t, s)
+
+	// Measuring growth leaves out the fixed size of the table and its indexes.
+	sizeAfter := func(keys int) (size int) {
+		for range keys {
+			postOrder(t, handler, rand.Text())
+		}
+		table := config.Schema + ".idempotency_keys"
+		must(t, s.Pool().QueryRow(t.Context(), "SELECT pg_total_relation_size($1::text)", table).Scan(&size))
+		return size
+	}
+
+	const keys = 2000
+	before := sizeAfter(200)
+	perKey := (sizeAfter(keys) - before) / keys
+	t.Logf("%d bytes per key, including indexes", perKey)
+	if perKey > 400 {
+		t.Error("want at most 400 bytes per key")
+	}
+}

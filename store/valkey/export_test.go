@@ -1,0 +1,4 @@
+package valkey
+
+// ErrBreakerOpen is exported for tests.
+var ErrBreakerOpen = errBreakerOpen
