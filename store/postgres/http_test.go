@@ -16,6 +16,7 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/idempotency"
+	"github.com/retryproof/retryproof/internal/testservice"
 	"github.com/retryproof/retryproof/store/postgres"
 )
 
@@ -28,10 +29,7 @@ type orderRoute struct {
 
 func newOrderRoute(t *testing.T, schema string, opts ...idempotency.TxOption) orderRoute {
 	t.Helper()
-	address := os.Getenv("RETRYPROOF_TEST_POSTGRES")
-	if address == "" {
-		t.Skip("RETRYPROOF_TEST_POSTGRES is not set")
-	}
+	address := testservice.Postgres(t)
 
 	schema = fmt.Sprintf("%s_%x", schema, os.Getpid())
 	db, err := postgres.Open(t.Context(), postgres.Config{URL: address, Schema: schema, Migrate: true, MaxConns: 8})
