@@ -1,9 +1,11 @@
-# Checks beyond go vet; run them with "make lint". The repository's own rules are
-# in internal/tidy and run with the tests.
+# Run with scripts/lint.sh; tested by scripts/lint_test.sh. Conventions that no linter covers
+# are checked by internal/tidy.
 version: "2"
 
 run:
-  timeout: 15m
+  timeout: 20m
+  allow-parallel-runners: true
+  relative-path-mode: cfg
   tests: true
 
 linters:
@@ -11,9 +13,13 @@ linters:
   enable:
     - bodyclose
     - copyloopvar
+    - depguard
     - errcheck
     - errorlint
+    - forbidigo
+    - funlen
     - gocyclo
+    - godox
     - gosec
     - govet
     - ineffassign
@@ -30,18 +36,130 @@ linters:
     - usestdlibvars
     - wastedassign
   settings:
+    depguard:
+      rules:
+        library:
+          files:
+            - "${config-path}/*.go"
+            - "${config-path}/admin/**"
+            - "${config-path}/clock/**"
+            - "${config-path}/contrib/**"
+            - "${config-path}/idempotency/**"
+            - "${config-path}/internal/**"
+            - "${config-path}/queue/**"
+            - "${config-path}/store/**"
+            - "!$test"
+          deny:
+            - pkg: github.com/retryproof/retryproof/patterns
+              desc: &library the library must not depend on code that is built on it
+            - {pkg: github.com/retryproof/retryproof/payments, desc: *library}
+            - {pkg: github.com/retryproof/retryproof/sim, desc: *library}
+            - {pkg: github.com/retryproof/retryproof/cmd, desc: *library}
+            - {pkg: github.com/retryproof/retryproof/examples, desc: *library}
+        patterns:
+          files:
+            - "${config-path}/patterns/**"
+            - "!$test"
+          deny:
+            - pkg: github.com/retryproof/retryproof/payments
+              desc: &patterns patterns may depend only on the library and on each other
+            - {pkg: github.com/retryproof/retryproof/sim, desc: *patterns}
+            - {pkg: github.com/retryproof/retryproof/cmd, desc: *patterns}
+            - {pkg: github.com/retryproof/retryproof/examples, desc: *patterns}
+        payments:
+          files:
+            - "${config-path}/payments/**"
+            - "!$test"
+          deny:
+            - pkg: github.com/retryproof/retryproof/sim
+              desc: &payments the payment service must not depend on the programs that run it
+            - {pkg: github.com/retryproof/retryproof/cmd, desc: *payments}
+            - {pkg: github.com/retryproof/retryproof/examples, desc: *payments}
+        public-api:
+          files:
+            - "${config-path}/payments/**"
+            - "${config-path}/cmd/retryproof/internal/proxy/**"
+            - "!$test"
+          deny:
+            - pkg: github.com/retryproof/retryproof/internal/
+              desc: the payment service and the proxy may use only the library's public API
+        storage:
+          files:
+            - "${config-path}/store/**"
+            - "${config-path}/queue/**"
+            - "!$test"
+          deny:
+            - pkg: github.com/retryproof/retryproof/internal/engine
+              desc: &storage drivers store rows and messages without interpreting them
+            - {pkg: github.com/retryproof/retryproof/internal/inbox, desc: *storage}
+            - {pkg: github.com/retryproof/retryproof/internal/outbox, desc: *storage}
+        drivers:
+          files:
+            - "$all"
+            - "!${config-path}/bench/**"
+            - "!${config-path}/cmd/**"
+            - "!${config-path}/examples/**"
+            - "!${config-path}/sim/**"
+            - "!${config-path}/**test/**"
+            - "!${config-path}/queue/nats/embedded/**"
+            - "!${config-path}/patterns/stream/kafka/**"
+            - "!$test"
+          deny:
+            - pkg: github.com/retryproof/retryproof/store/dynamodb
+              desc: &drivers accept an interface and let the application choose the driver
+            - {pkg: github.com/retryproof/retryproof/store/etcd, desc: *drivers}
+            - {pkg: github.com/retryproof/retryproof/store/memory, desc: *drivers}
+            - {pkg: github.com/retryproof/retryproof/store/postgres, desc: *drivers}
+            - {pkg: github.com/retryproof/retryproof/store/sqlite, desc: *drivers}
+            - {pkg: github.com/retryproof/retryproof/store/valkey, desc: *drivers}
+            - {pkg: github.com/retryproof/retryproof/queue/kafka, desc: *drivers}
+            - {pkg: github.com/retryproof/retryproof/queue/memory, desc: *drivers}
+            - {pkg: github.com/retryproof/retryproof/queue/nats, desc: *drivers}
+            - {pkg: github.com/retryproof/retryproof/queue/rabbitmq, desc: *drivers}
+            - {pkg: github.com/retryproof/retryproof/queue/sqs, desc: *drivers}
+        test-code:
+          files:
+            - "$all"
+            - "!${config-path}/**test/**"
+            - "!${config-path}/internal/testservice/**"
+            - "!$test"
+          deny:
+            - pkg: testing
+              desc: &test-code production code must not import test support
+            - {pkg: net/http/httptest, desc: *test-code}
+            - {pkg: github.com/retryproof/retryproof/clock/clocktest, desc: *test-code}
+            - {pkg: github.com/retryproof/retryproof/internal/testservice, desc: *test-code}
+            - {pkg: github.com/retryproof/retryproof/queue/queuetest, desc: *test-code}
+            - {pkg: github.com/retryproof/retryproof/store/storetest, desc: *test-code}
     errcheck:
-      exclude-functions: # reports for people: a failed write has nowhere to go
+      exclude-functions: # a failed write to the terminal cannot be reported
         - fmt.Fprint
         - fmt.Fprintf
         - fmt.Fprintln
+    forbidigo: # keeps simulated code deterministic; the exclusions below limit it to that code
+      analyze-types: true
+      forbid:
+        - pattern: ^time\.(Now|Since|Until|Sleep|After|AfterFunc|NewTimer|NewTicker|Tick)$
+          msg: use the injected clock.Clock
+        - pattern: ^context\.(WithTimeout\w*|WithDeadline\w*|AfterFunc)$
+          msg: use Clock.WithTimeout
+        - pattern: ^(rand\.(\w*(Int|Uint|Float)\w*|N|Perm|Shuffle|Read|Reader|Text)|maphash\.\w+)$
+          msg: use the injected random source
+        - pattern: ^(sync\.(Cond|NewCond|WaitGroup|Map)|runtime\.(Gosched|Goexit))$
+          msg: the simulator cannot control its scheduling or order
+    funlen:
+      lines: 70
+      statements: -1
+      ignore-comments: false
+    godox:
+      keywords: [TODO, FIXME, XXX]
     gocyclo:
       min-complexity: 25
     gosec:
       excludes:
-        - G101 # credentials in the source: finds every constant with "key" in its name
-        - G104 # unchecked errors: errcheck does that
-        - G115 # integer conversions: too many false alarms on lengths and counts
+        - G101 # hard-coded credentials: matches every constant with "key" in its name
+        - G104 # unchecked errors: covered by errcheck
+        - G115 # integer conversions: too many false positives on lengths and counts
     govet:
       enable:
         - nilness
@@ -60,6 +178,8 @@ linters:
         - name: error-return
         - name: errorf
         - name: exported
+        - name: file-length-limit
+          arguments: [{max: 500}]
         - name: increment-decrement
         - name: indent-error-flow
         - name: package-comments
@@ -73,40 +193,47 @@ linters:
     staticcheck:
       checks:
         - all
-        - -ST1000 # package comments: revive and internal/tidy
-        - -QF* # matters of taste
-        - -ST1005 # errors that begin with a field's name: "Visibility must be …"
-        - -ST1003 # names: the field's terms, for example payment_7 in tests
+        - -ST1000 # package comments: covered by revive
+        - -QF* # optional refactorings
+        - -ST1005 # capitalized errors: some start with a field name: "Visibility must be …"
+        - -ST1003 # underscores: tests use IDs such as payment_7
   exclusions:
     generated: strict
     warn-unused: false
     rules:
+      # Simulated code. internal/tidy uses the same pattern.
+      - path-except: ^((idempotency|sim)/.*|internal/(backoff|buffered|clip|codec|core|engine|inbox|outbox|rowsort|worker)/|payments/(ledger/|psp/|psp/emulator/)?|patterns/\w+/(delivery/|emulator/)?|(queue|store)/(memory/)?)?\w+\.go$
+        linters: [forbidigo]
+      # The simulator replaces the worker loops and does not use group commit.
+      - path: ^(internal/worker/|store/group\.go)
+        linters: [forbidigo]
+        text: (sync|context|runtime)\.
+      - path: _test\.go
+        linters: [forbidigo, funlen]
       - path: _test\.go|test/
         linters: [bodyclose, gocyclo, gosec, unparam, usestdlibvars]
-      # A seed must give the same world, and the same crowd, again; and who runs kill9
-      # names what it runs.
+      # Runs must be reproducible from a seed, and kill9 runs the commands given in its flags.
       - path: sim/|kill9/
         linters: [gosec]
         text: G404|G204
-      # There the process or the trace comes first, as in the sentence.
+      # These helpers take the simulated process or the trace as their first argument.
       - path: sim/|worker/worker_test\.go
         linters: [revive]
         text: context-as-argument
-      # Acts of a story: what one of them does not need, another does.
+      # Story steps share signatures, and not every step uses every parameter.
       - path: sim/story/
         linters: [unparam]
-      # They are quoted in the docs. The quickstart listens on loopback and prints a number; the processor's address is a flag.
-      - path: examples/(quickstart/main|orders/cards)\.go
+      # Examples are kept short for the docs. They listen on loopback and take URLs from flags.
+      - path: ^examples/
         linters: [gosec]
         text: G114|G704|G705
-      # Their files are named by whoever runs them.
+      # File paths come from the user who runs the program.
       - path: (cmd|internal)/
         linters: [gosec]
         text: G304|G703
-      # internal/tidy checks comments on constants: a group's comment speaks for the
-      # group, and "Name: what it means" is a good comment.
+      # Constants may be documented as "Name: meaning".
       - linters: [revive]
-        text: exported const
+        text: comment on exported const
 
 formatters:
   enable:

@@ -1,42 +1,35 @@
-# "make" lists the targets. The work is in scripts/, which need no make.
-
-GOLANGCI_LINT_VERSION := v2.15.0
-GOLANGCI_LINT := $(CURDIR)/bin/golangci-lint-$(GOLANGCI_LINT_VERSION)/golangci-lint
+# Shortcuts for the scripts in scripts/, which also work without make.
 
 FUZZTIME ?= 20s
 BENCH ?= .
 
 .DEFAULT_GOAL := help
-.PHONY: help test quick tidy lint bench fuzz kill9 serve
+.PHONY: help test test-all lint tidy bench fuzz kill9 serve
 
 help: ## list the targets
-	@awk -F ':.*## ' '/^[a-z0-9]+:.*## / {printf "  make %-8s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
+	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / {printf "  make %-9s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
 
-test: ## everything: format, vet, all tests of all modules against real services
+test: ## run the tests that need only Go
 	scripts/test.sh
 
-quick: ## the root module's tests, without services
-	go test ./...
+test-all: ## also test real servers, browser, JavaScript, Flink, race and lint
+	scripts/test.sh --all
 
-tidy: ## the repository's own rules; tidies go.mod files first
+lint: ## run golangci-lint and actionlint
+	scripts/lint.sh
+
+tidy: ## tidy every go.mod and check the repository conventions
 	scripts/each-module.sh go mod tidy
 	go test -count=1 ./internal/tidy
 
-lint: $(GOLANGCI_LINT) ## tidy go.mod files, and golangci-lint over all modules; builds it the first time
-	scripts/each-module.sh go mod tidy -diff
-	scripts/each-module.sh $(GOLANGCI_LINT) run --config $(CURDIR)/.golangci.yml ./...
+bench: ## run the benchmarks that match BENCH (default: all)
+	scripts/services.sh run -- go test -run '^$$' -bench '$(BENCH)' -benchmem work
 
-$(GOLANGCI_LINT):
-	cd / && GOBIN=$(dir $@) go install github.com/golangci/golangci-lint/v2/cmd/golangci-lint@$(GOLANGCI_LINT_VERSION)
-
-bench: ## benchmarks of all modules; BENCH=regexp selects
-	scripts/services.sh run -- scripts/each-module.sh go test -run '^$$' -bench '$(BENCH)' -benchmem ./...
-
-fuzz: ## every fuzz test for FUZZTIME (20s) each
+fuzz: ## run each fuzz test for FUZZTIME (default: 20s)
 	scripts/fuzz.sh $(FUZZTIME)
 
-kill9: ## only the tests that kill real processes (TestKill9...)
-	scripts/test.sh --run 'Kill9'
+kill9: ## run the tests that kill real processes
+	scripts/test.sh --only services --run Kill9
 
-serve: ## run the system with its embedded defaults
+serve: ## run the payment service on embedded backends
 	go run ./cmd/retryproof serve

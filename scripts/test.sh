@@ -1,159 +1,213 @@
 #!/usr/bin/env bash
-# The test command: formatting, vet and all tests of all modules, against real
-# services, with counts at the end.
+# Runs the tests. By default it needs only Go and installs no system packages.
 #
-#   scripts/test.sh [--no-services] [--run REGEX] [MODULE]...
+#   scripts/test.sh [--all | --only GROUP,...] [--run REGEX] [PACKAGE]... [-- GO-TEST-FLAG...]
 #
-# MODULE is the folder of a Go module, js, or flink; all by default. --run selects Go
-# tests by name. --no-services uses the services named by RETRYPROOF_TEST_*
-# variables and starts none. With the variable CI set, a test that is skipped for
-# want of a service is a failure.
+# Groups (the default is go; --all selects every group):
+#   go        Go tests of every module, on in-memory and embedded backends
+#   services  Go tests on PostgreSQL, NATS, Kafka, RabbitMQ, Valkey, etcd and AWS emulators
+#   browser   Go tests that drive Chromium
+#   interop   Go tests that download third-party idempotency libraries
+#   race      the race detector for library packages (needs a C compiler)
+#   js        JavaScript tests (need Node.js)
+#   flink     Flink job tests (need JDK 17 and Maven)
+#   lint      golangci-lint, actionlint and go.mod checks
 #
-# Packages run with the race detector, except the simulator and modules with very
-# large dependencies, where it would take most of the time and see little.
+# services, browser, interop and race imply go. They use scripts/services.sh, which installs
+# missing servers with apt-get when run as root. A missing server or tool is listed at the end;
+# with --all and CI set, it is a failure.
+#
+#   scripts/test.sh ./idempotency/... -- -count=1
+#   scripts/test.sh --only services,race ./store/postgres
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
-services=yes
-run=.
-modules=()
-while [[ $# -gt 0 ]]; do
-  case $1 in
-  --no-services) services=no ;;
-  --run)
-    run=$2
+readonly ALL_GROUPS=go,services,browser,interop,race,js,flink,lint
+readonly SERVERS=postgres,replica,pgbouncer,nats,kafka,rabbitmq,dynamodb,sqs,valkey,etcd
+
+# The race detector recompiles every dependency, so it is limited to concurrent library code
+# with few of them. These packages run once, with the detector, instead of twice.
+race_dirs='clock.*|idempotency.*|internal/(engine|inbox|outbox|worker)'
+race_dirs+='|store(/internal/.*|/memory|/postgres)?|queue(/memory|/kafka|/rabbitmq)?'
+readonly RACE_PACKAGES="^github.com/retryproof/retryproof(/($race_dirs))?\$"
+
+groups=go patterns=() go_flags=()
+passed=0 failed=0 skipped=0 failed_groups='' left_out=''
+
+usage() { sed -n '2,/^set -/{/^set -/!s/^# \{0,1\}//p;}' scripts/test.sh; }
+selected() { [[ ,$groups, == *,$1,* ]]; }
+have() { command -v "$1" >/dev/null; }
+
+die() {
+  echo "test.sh: $1; see scripts/test.sh --help" >&2
+  exit 2
+}
+
+parse_arguments() {
+  while [[ $# -gt 0 ]]; do
+    case $1 in
+    --all) groups=$ALL_GROUPS ;;
+    --only) groups=${2:?--only needs a list of groups} && shift ;;
+    --run) go_flags+=("-run=${2:?--run needs a regular expression}") && shift ;;
+    --) shift && go_flags+=("$@") && break ;;
+    -h | --help) usage && exit ;;
+    -*) die "unknown flag $1" ;;
+    .* | github.com/*) patterns+=("$1") ;;
+    *) patterns+=("./$1") ;;
+    esac
     shift
-    ;;
-  -*)
-    sed -n '2,/^set -/{/^set -/!s/^# \{0,1\}//p;}' "${BASH_SOURCE[0]}" >&2
-    exit 2
-    ;;
-  *) modules+=("${1%/}") ;;
-  esac
+  done
+
+  local group
+  for group in ${groups//,/ }; do
+    [[ ,$ALL_GROUPS, == *,$group,* ]] || die "unknown group $group"
+  done
+
+  # Tests fail instead of skipping when CI is set, which is only right for a complete run.
+  [[ -z ${CI:-} ]] || go_flags+=(-count=1)
+  [[ $groups == "$ALL_GROUPS" ]] || unset CI
+  if [[ $groups =~ services|browser|interop|race ]]; then groups+=,go; fi
+}
+
+# start_services ARG... reruns this script under services.sh if a selected group needs it.
+start_services() {
+  local list=''
+  if selected services; then list+=,$SERVERS; fi
+  if selected browser; then list+=,chromium; fi
+  if selected interop; then list+=,interop; fi
+  if selected flink; then list+=,postgres,kafka; fi
+
+  if [[ -z $list ]]; then
+    unset "${!RETRYPROOF_TEST_@}"
+  elif [[ -z ${RETRYPROOF_SERVICES_STARTED:-} ]]; then
+    RETRYPROOF_SERVICES_STARTED=1 exec scripts/services.sh run --only "${list#,}" -- scripts/test.sh "$@"
+  fi
+}
+
+# unavailable GROUP TOOL records a selected group that cannot run. It fails in CI.
+unavailable() {
+  left_out+="left out: $1: $2 is missing"$'\n'
+  [[ -z ${CI:-} ]]
+}
+
+# tally FILE PASS FAIL SKIP adds the lines of FILE that match each pattern to the totals.
+tally() {
+  touch "$1"
+  passed=$((passed + $(grep -cE "$2" "$1" || true)))
+  failed=$((failed + $(grep -cE "$3" "$1" || true)))
+  skipped=$((skipped + $(grep -cE "$4" "$1" || true)))
+}
+
+# go_test NAME FLAG... tests the packages listed in $tmp/NAME.
+go_test() {
+  local list=$tmp/$1 status=0 test='","Package":"[^"]*","Test"'
   shift
-done
-if [[ $services == yes ]]; then
-  exec scripts/services.sh run -- scripts/test.sh --no-services --run "$run" ${modules[@]+"${modules[@]}"}
-fi
-if [[ ${#modules[@]} -eq 0 ]]; then
-  while IFS= read -r module; do modules+=("$module"); done < <(scripts/each-module.sh)
-  modules+=(js flink)
-fi
+  [[ -s $list ]] || return 0
+
+  # Many tests wait for I/O, so run more packages than there are cores. Vet is part of lint.
+  # shellcheck disable=SC2046 # import paths contain no spaces
+  scripts/tool.sh gotestsum --format-hide-empty-pkg --hide-summary=skipped --jsonfile "$list.json" -- \
+    -vet=off -timeout=20m -p "$(($(getconf _NPROCESSORS_ONLN) + 2))" "$@" \
+    $(<"$list") ${go_flags[@]+"${go_flags[@]}"} || status=1
+
+  tally "$list.json" "\"pass$test" "\"fail$test" "\"skip$test"
+  return "$status"
+}
+
+test_go() {
+  local status=0 missing
+  # With -e, a package that does not compile stays in the list and fails below.
+  go list -e "${patterns[@]:-work}" >"$tmp/all" || return 1
+
+  if ! selected race; then
+    go_test all || status=1
+  elif [[ $(go env CGO_ENABLED) == 1 ]] && have "$(go env CC)"; then
+    grep -E "$RACE_PACKAGES" "$tmp/all" >"$tmp/race"
+    grep -vE "$RACE_PACKAGES" "$tmp/all" >"$tmp/rest"
+    go_test race -race || status=1
+    go_test rest || status=1
+  else
+    unavailable race "a C compiler" || status=1
+    go_test all || status=1
+  fi
+
+  # internal/testservice names each missing dependency in its skip message.
+  missing=$(sed -n 's/.*"Output":.*missing test dependency: \([^;]*\);.*/\1/p' "$tmp"/*.json | sort -u | paste -sd, -)
+  [[ -z $missing ]] || echo "skipped the tests that need: ${missing//,/, }" >"$tmp/missing"
+
+  if ((passed + failed == 0)); then
+    echo "test.sh: no Go test ran" >&2
+    status=1
+  fi
+  return "$status"
+}
+
+test_js() {
+  local status=0
+  have node || { unavailable js Node.js; return; }
+
+  find . \( -name '.?*' -o -name bin -o -name node_modules -o -name testdata \) -prune -o \
+    -name '*.test.js' -exec node --test --test-reporter=tap {} + >"$tmp/js" 2>&1 || status=1
+
+  if ((status)); then cat "$tmp/js"; else tail -n 8 "$tmp/js"; fi
+  tally "$tmp/js" '^ *ok [^#]*$' '^ *not ok ' '^ *ok .*# SKIP'
+  return "$status"
+}
+
+# The slow cluster tests are in scripts/flink.sh.
+test_flink() {
+  local status=0 total='Tests run: ([0-9]+), Failures: ([0-9]+), Errors: ([0-9]+), Skipped: ([0-9]+)$'
+  { have javac && have mvn; } || { unavailable flink "JDK 17 or Maven"; return; }
+
+  if [[ -n ${RETRYPROOF_TEST_POSTGRES:-} ]]; then
+    go run ./cmd/retryproof migrate up --store "$RETRYPROOF_TEST_POSTGRES" >/dev/null || return 1
+  fi
+  mvn -B -ntp -f payments/flink/pom.xml test >"$tmp/flink" 2>&1 || status=1
+  grep -E 'Tests run:|\[ERROR\]' "$tmp/flink"
+
+  [[ $(grep -E "$total" "$tmp/flink") =~ $total ]] || return 1
+  local failures=$((BASH_REMATCH[2] + BASH_REMATCH[3])) skips=${BASH_REMATCH[4]}
+  passed=$((passed + BASH_REMATCH[1] - failures - skips))
+  failed=$((failed + failures))
+  skipped=$((skipped + skips))
+  [[ -z ${CI:-} || $skips == 0 ]] || status=1
+  return "$status"
+}
+
+test_lint() { scripts/lint.sh ${patterns[@]+"${patterns[@]}"}; }
+
+summary() {
+  local group
+  echo
+  [[ ! -f $tmp/missing ]] || cat "$tmp/missing"
+  [[ -z $failed_groups ]] || echo "FAILED groups:$failed_groups"
+  echo "$passed passed, $failed failed, $skipped skipped"
+
+  printf '%s' "$left_out"
+  for group in ${ALL_GROUPS//,/ }; do
+    selected "$group" || usage | sed -n "s/^  \($group .*\)/left out (use --all): \1/p"
+  done
+}
+
+parse_arguments "$@"
+export GOGC=${GOGC:-200} # trades memory for compile and link time
+start_services "$@"
 
 tmp=$(mktemp -d "${TMPDIR:-/tmp}/retryproof-test.XXXXXX")
 trap 'rm -rf "$tmp"' EXIT
-go build -o "$tmp/testcount" ./internal/testcount
+trap 'exit 130' INT
 
-broken=()  # arguments for testcount sum
-results=() # its files
-fail() { broken+=(-broken "$1"); }
-
-can_race=no
-if [[ $(go env CGO_ENABLED) == 1 ]] && command -v "$(go env CC)" >/dev/null; then can_race=yes; fi
-
-# race_flag FOLDER PACKAGES: "-race" where it is affordable.
-race_flag() {
-  [[ $can_race == yes && $2 != *sim* ]] || return 0
-  if ! grep -qE '^\s*(require\s+)?(modernc\.org/sqlite|github\.com/ncruces/go-sqlite3|github\.com/nats-io/nats-server|github\.com/aws/aws-sdk-go-v2|go\.etcd\.io/etcd)' "$1/go.mod"; then
-    echo -race
+for group in go js flink lint; do
+  selected "$group" || continue
+  echo "== $group"
+  started=$SECONDS failed_before=$failed
+  if ! "test_$group"; then
+    failed_groups+=" $group"
+    # A build or lint error counts as one failure.
+    ((failed > failed_before)) || failed=$((failed + 1))
   fi
-}
-
-# go_test NAME FOLDER PACKAGE...
-go_test() {
-  local name=$1 folder=$2 flags=(-json -vet=all -timeout=15m "-run=$run") race out status
-  shift 2
-  out=$tmp/${#results[@]}.json
-  race=$(race_flag "$folder" "$*")
-  [[ -z $race ]] || flags+=("$race")
-  [[ -z ${CI:-} ]] || flags+=(-count=1)
-  echo "== $name ${race:+(race)}"
-  set +e
-  (cd "$folder" && go test "${flags[@]}" "$@" 2>&1) | "$tmp/testcount" go -module "$name" -out "$out"
-  status=("${PIPESTATUS[@]}")
-  set -e
-  [[ ${status[0]} -eq 0 ]] || fail "go test in $name"
-  [[ ${status[1]} -eq 0 ]] || fail "counting the tests of $name"
-  [[ ! -f $out ]] || results+=("$out")
-}
-
-# go_module FOLDER: the root's simulator is tested apart, without -race.
-go_module() {
-  local all pure sim
-  if [[ $1 != . ]]; then
-    go_test "${1#./}" "$1" ./...
-    return
-  fi
-  # -e: a package that does not parse must fail, not drop out of the list.
-  all=$(go list -e ./...) || fail "go list in root"
-  pure=$(grep -v '/sim\(/\|$\)' <<<"$all" || true)
-  sim=$(grep '/sim\(/\|$\)' <<<"$all" || true)
-  # shellcheck disable=SC2086 # package paths have no blanks
-  [[ -z $pure ]] || go_test root . $pure
-  # shellcheck disable=SC2086
-  [[ -z $sim ]] || go_test "root, simulator" . $sim
-}
-
-javascript() {
-  local files=() file out=$tmp/js.json status
-  while IFS= read -r file; do files+=("$file"); done < <(
-    find . \( -name .git -o -name node_modules -o -name testdata \) -prune -o \
-      \( -name '*.test.js' -o -name '*.test.mjs' \) -print | LC_ALL=C sort
-  )
-  [[ ${#files[@]} -gt 0 ]] || return 0
-  echo "== JavaScript"
-  if ! command -v node >/dev/null; then
-    echo "node is missing: install it to run ${#files[@]} files of tests"
-    [[ -z ${CI:-} ]] || fail "node is missing"
-    return 0
-  fi
-  if [[ -f js/package-lock.json && ! -d js/node_modules ]]; then
-    (cd js && npm ci --silent --no-audit --no-fund) || fail "npm ci in js"
-  fi
-  set +e
-  node --test --test-reporter=tap "${files[@]}" 2>&1 | "$tmp/testcount" tap -module JavaScript -out "$out"
-  status=("${PIPESTATUS[@]}")
-  set -e
-  [[ ${status[0]} -eq 0 ]] || fail "node --test"
-  [[ ! -f $out ]] || results+=("$out")
-}
-
-# The tests of the Flink job that take seconds; scripts/flink.sh runs all.
-flink() {
-  local out=$tmp/flink.json reports=payments/flink/target/surefire-reports
-  echo "== Flink job"
-  if ! command -v javac >/dev/null || ! command -v mvn >/dev/null; then
-    [[ -z ${CI:-} ]] || fail "a JDK 17 or Maven is missing for payments/flink/"
-    echo '{"Name": "flink", "Results": [{"Package": "flink", "Test": "all", "Outcome": "skip", "Reason": "install a JDK 17 and Maven"}]}' >"$out"
-    results+=("$out")
-    return 0
-  fi
-  if [[ -n ${RETRYPROOF_TEST_POSTGRES:-} ]]; then
-    go run ./cmd/retryproof migrate up --store "$RETRYPROOF_TEST_POSTGRES" >"$tmp/migrate" || { cat "$tmp/migrate" && fail "the tables for payments/flink/"; }
-  fi
-  rm -rf "$reports"
-  if ! mvn -B -ntp -f payments/flink/pom.xml test >"$tmp/mvn" 2>&1; then
-    fail "mvn test in flink"
-    [[ -d $reports ]] || grep ERROR "$tmp/mvn" # it did not compile
-  fi
-  "$tmp/testcount" junit -module flink -out "$out" "$reports" || fail "counting the tests of flink"
-  [[ ! -f $out ]] || results+=("$out")
-}
-
-unformatted=$(find . \( -name .git -o -name node_modules -o -name testdata -o -name bin \) -prune -o -name '*.go' -print0 | xargs -0 gofmt -l) ||
-  fail "gofmt: a file does not parse"
-if [[ -n $unformatted ]]; then
-  printf 'not formatted with gofmt:\n%s\n' "$unformatted"
-  fail gofmt
-fi
-for module in "${modules[@]}"; do
-  case $module in
-  js) javascript ;;
-  flink) flink ;;
-  *) go_module "$module" ;;
-  esac
+  echo "== $group took $((SECONDS - started)) s"
 done
 
-ci=()
-[[ -z ${CI:-} ]] || ci=(-ci)
-"$tmp/testcount" sum ${ci[@]+"${ci[@]}"} ${broken[@]+"${broken[@]}"} ${results[@]+"${results[@]}"}
+summary
+[[ -z $failed_groups ]]

@@ -16,6 +16,8 @@ import (
 // The findings for third-party idempotency libraries must match the table in the guide.
 func TestCheckURL_ThirdPartyLibraries(t *testing.T) {
 	t.Parallel()
+	testservice.Interop(t)
+
 	guide, err := os.ReadFile("../../docs/guides/check-url.md")
 	if err != nil {
 		t.Fatal(err)

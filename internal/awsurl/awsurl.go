@@ -1,4 +1,4 @@
-// Package awsurl reads the URLs that name parts of AWS on a command line:
+// Package awsurl parses URLs that identify AWS resources, such as
 // dynamodb://eu-central-1/payments, sqs://eu-central-1/events.fifo.
 package awsurl
 
@@ -10,41 +10,45 @@ import (
 	"strings"
 )
 
-// Address is what a URL says.
+// Address is a parsed resource URL.
 type Address struct {
-	// Region may be empty: then it is the AWS SDK's.
+	// Region is the AWS region. If empty, the AWS SDK's default applies.
 	Region string
-	// Name of the table or queue; may be empty.
+	// Name is the table or queue name. It may be empty.
 	Name string
-	// Endpoint is a server that stands for AWS; empty for AWS itself.
+	// Endpoint overrides the AWS endpoint, for example with an emulator.
 	Endpoint string
-	// Options are the other parameters, each once.
+	// Options holds the remaining query parameters.
 	Options map[string]string
 }
 
-// Parse reads scheme://REGION/NAME?endpoint=URL, and further parameters if they are among options. Its
-// errors do not repeat the URL: somebody may have put credentials there, which it refuses.
+// Parse parses scheme://REGION/NAME?endpoint=URL. It rejects credentials and any other query
+// parameter not listed in options. Errors never include the URL, which may contain a secret.
 func Parse(scheme, raw string, options ...string) (Address, error) {
 	u, err := url.Parse(raw)
 	if err != nil || u.Scheme != scheme {
-		return Address{}, fmt.Errorf("the URL is not %s://REGION/NAME", scheme)
+		return Address{}, fmt.Errorf("URL must have the form %s://REGION/NAME", scheme)
 	}
 	if u.User != nil {
-		return Address{}, errors.New("the URL has credentials, which everybody on the machine could read: leave them to the AWS SDK's environment, profile or role")
+		return Address{}, errors.New("URL must not contain credentials, which other local users " +
+			"could read; use AWS environment variables, a profile or a role")
 	}
-	a := Address{Region: u.Host, Name: strings.Trim(u.Path, "/"), Options: map[string]string{}}
+
 	query, err := url.ParseQuery(u.RawQuery)
 	if err != nil {
-		return Address{}, errors.New("the URL's parameters cannot be read")
+		return Address{}, errors.New("URL has a malformed query string")
 	}
-	for name, values := range query { // order: any that is wrong is an error
+
+	a := Address{Region: u.Host, Name: strings.Trim(u.Path, "/"), Options: map[string]string{}}
+	for name, values := range query {
 		switch {
 		case len(values) == 1 && name == "endpoint":
 			a.Endpoint = values[0]
 		case len(values) == 1 && slices.Contains(options, name):
 			a.Options[name] = values[0]
 		default:
-			return Address{}, fmt.Errorf("the URL may have each of these once: %s", strings.Join(append([]string{"endpoint"}, options...), ", "))
+			allowed := strings.Join(append([]string{"endpoint"}, options...), ", ")
+			return Address{}, fmt.Errorf("URL has an unknown or repeated parameter; allowed: %s", allowed)
 		}
 	}
 	return a, nil

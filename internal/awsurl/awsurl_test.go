@@ -8,7 +8,7 @@ import (
 	"github.com/retryproof/retryproof/internal/awsurl"
 )
 
-func TestURLNamesAPartOfAWS(t *testing.T) {
+func TestParse_ValidURLs(t *testing.T) {
 	t.Parallel()
 	for raw, want := range map[string]awsurl.Address{
 		"sqs://eu-central-1/events.fifo": {Region: "eu-central-1", Name: "events.fifo"},
@@ -25,13 +25,13 @@ func TestURLNamesAPartOfAWS(t *testing.T) {
 	}
 }
 
-func FuzzRefusalNeverRepeatsTheURL(f *testing.F) {
+func FuzzParse_ErrorOmitsURL(f *testing.F) {
 	for _, raw := range []string{"sqs://key:secretword@r/q", "nats://secretword", "sqs://r/q?secretword=1", "sqs://r/q?endpoint=secretword&endpoint=2", "sqs://r/%secretword", "sqs://r/q?a=%secretword"} {
 		f.Add(raw)
 	}
 	f.Fuzz(func(t *testing.T, raw string) {
 		if a, err := awsurl.Parse("sqs", raw); err != nil && strings.Contains(err.Error(), "secretword") {
-			t.Errorf("got %v, which shows what may be a secret", err)
+			t.Errorf("error leaks the URL: %v", err)
 		} else if err == nil && a.Options == nil {
 			t.Error("got no options, want a map")
 		}

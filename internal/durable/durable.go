@@ -1,4 +1,4 @@
-// Package durable makes what was done to a folder outlive a power cut.
+// Package durable makes directory changes survive a power failure.
 package durable
 
 import (
@@ -7,8 +7,8 @@ import (
 	"runtime"
 )
 
-// SyncDir flushes a folder, so that a name that was made, renamed or removed in it stays
-// so. Windows has no such call and keeps names with their files: there it does nothing.
+// SyncDir calls fsync on dir to persist the creation, renaming or removal of its entries.
+// It is a no-op on Windows, which cannot sync directories.
 func SyncDir(dir string) error {
 	if runtime.GOOS == "windows" {
 		return nil

@@ -10,7 +10,7 @@ import (
 	"github.com/retryproof/retryproof/internal/durable"
 )
 
-func TestAFolderThatIsNotThereIsNotFlushed(t *testing.T) {
+func TestSyncDir_RequiresExistingDirectory(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	if err := durable.SyncDir(dir); err != nil {

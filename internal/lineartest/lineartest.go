@@ -1,5 +1,5 @@
-// Package lineartest shows that the work of a parser grows with its input and not faster:
-// what a stranger sends must not cost more than its length.
+// Package lineartest checks that a parser's cost is linear in its input size, so that
+// untrusted input cannot cause a denial of service.
 package lineartest
 
 import (
@@ -11,22 +11,21 @@ import (
 	"time"
 )
 
-// Case is a parser with the input that is hardest for it.
+// A Case pairs a parser with its worst-case input.
 type Case struct {
 	Name string
-	// Input is a text of about size bytes.
+	// Input generates about size bytes of input.
 	Input func(size int) string
-	// Parse reads it; what it finds does not matter.
+	// Parse runs the parser and discards the result.
 	Parse func(text string)
 }
 
-// Repeat makes inputs of one text again and again, between a head and a tail.
+// Repeat returns a generator that repeats text between head and tail.
 func Repeat(head, text, tail string) func(size int) string {
 	return func(size int) string { return head + strings.Repeat(text, size/len(text)) + tail }
 }
 
-// Count makes inputs of one text again and again with a falling number in it, between a head
-// and a tail.
+// Count is like [Repeat] but formats a decreasing number into each repetition.
 func Count(head, format, tail string) func(size int) string {
 	return func(size int) string {
 		var b strings.Builder
@@ -38,29 +37,29 @@ func Count(head, format, tail string) func(size int) string {
 	}
 }
 
-// The sizes that are compared: work that grows with the square is 16 times as much for
-// each byte.
+// The long input is factor times the short one, so a quadratic parser costs factor times as
+// much per byte.
 const (
 	short  = 16 << 10
 	factor = 16
 )
 
-// Memory fails when a byte of a long input takes more memory than most bytes of a short one, or
-// more than atMost bytes. It counts what all goroutines take: a test that calls it must
-// not be parallel.
+// Memory fails the test if a long input allocates more than atMost bytes per input byte, or
+// over four times as much per byte as a short input. It measures the whole process, so the
+// calling test must not be parallel.
 func Memory(t *testing.T, atMost float64, cases ...Case) {
 	t.Helper()
 	for _, c := range cases {
 		before, after := c.memory(short), c.memory(short*factor)
-		t.Logf("%s: %.1f and %.1f bytes for each byte", c.Name, before, after)
+		t.Logf("%s: allocated %.1f (short) and %.1f (long) bytes per input byte", c.Name, before, after)
 		if after > atMost || after > 4*before+1 {
-			t.Errorf("%s: a byte takes %.1f bytes of memory in a text of %d, %.1f in one of %d; want at most %.0f, and no growth",
+			t.Errorf("%s: allocated %.1f B/B at size %d and %.1f B/B at size %d, want constant and <= %.0f",
 				c.Name, before, short, after, short*factor, atMost)
 		}
 	}
 }
 
-// memory is what a byte of the input takes, in bytes; of three runs the smallest counts.
+// memory returns the bytes allocated per input byte, as the minimum of three runs.
 func (c Case) memory(size int) float64 {
 	text := c.Input(size)
 	least := uint64(math.MaxUint64)
@@ -74,8 +73,8 @@ func (c Case) memory(size int) float64 {
 	return float64(least) / float64(len(text))
 }
 
-// Time reports in x/linear how much longer a byte of a long input takes than one of a short
-// one: about 1 when the work is linear, 16 when it grows with the square.
+// Time reports the metric x/linear: time per byte of a long input divided by that of a short
+// one. It is about 1 for a linear parser and 16 for a quadratic one.
 func Time(b *testing.B, cases ...Case) {
 	b.Helper()
 	for _, c := range cases {

@@ -1,10 +1,9 @@
-// Package spelling finds the name that a mistyped word was meant to be.
+// Package spelling supports "did you mean" suggestions.
 package spelling
 
 import "strings"
 
-// Distance is how many letters must be changed, added or taken away to make one word of
-// the other (Levenshtein), whatever their case.
+// Distance returns the case-insensitive Levenshtein distance between a and b, in bytes.
 func Distance(a, b string) int {
 	a, b = strings.ToLower(a), strings.ToLower(b)
 	row := make([]int, len(b)+1)

@@ -6,7 +6,7 @@ import (
 	"github.com/retryproof/retryproof/internal/spelling"
 )
 
-func TestDistanceCountsLetters(t *testing.T) {
+func TestDistance_CountsEdits(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		a, b string

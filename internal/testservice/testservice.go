@@ -1,7 +1,9 @@
-// Package testservice hands tests the services that scripts/services.sh starts.
-// It is the only place that skips a test because a service is missing, and it
-// fails the test instead when the variable CI is set: a check that quietly does
-// not run is worse than one that fails.
+// Package testservice gives tests access to the services that scripts/services.sh starts.
+//
+// A test whose service is missing is skipped. If the CI environment variable is set it fails
+// instead, so that coverage cannot disappear unnoticed.
+//
+// Servers are shared between tests. Use unique schema, table, topic, queue and key names.
 package testservice
 
 import (
@@ -11,7 +13,7 @@ import (
 	"testing"
 )
 
-// The environment variables that name the services.
+// Environment variables set by scripts/services.sh.
 const (
 	EnvPostgres        = "RETRYPROOF_TEST_POSTGRES"
 	EnvPostgresReplica = "RETRYPROOF_TEST_POSTGRES_REPLICA"
@@ -25,10 +27,10 @@ const (
 	EnvValkey          = "RETRYPROOF_TEST_VALKEY"
 	EnvEtcd            = "RETRYPROOF_TEST_ETCD"
 	EnvChromium        = "RETRYPROOF_TEST_CHROMIUM"
+	EnvInterop         = "RETRYPROOF_TEST_INTEROP"
 )
 
-// Postgres returns the postgres:// URL of a PostgreSQL server. The test shares the
-// server with others: it must make a schema or a database of its own.
+// Postgres returns the postgres:// URL of a PostgreSQL server.
 func Postgres(t testing.TB) string {
 	t.Helper()
 	return need(t, EnvPostgres, "PostgreSQL")
@@ -40,109 +42,106 @@ func PostgresReplica(t testing.TB) string {
 	return need(t, EnvPostgresReplica, "a PostgreSQL read replica")
 }
 
-// PostgresPair makes a primary and a hot standby for the calling test alone, which may set, promote and
-// stop them, and returns their postgres:// URLs, of a role that may do all that.
+// PostgresPair starts a private primary and hot standby and returns their superuser URLs.
+// The test may reconfigure, promote and stop them.
 func PostgresPair(t testing.TB) (primary, standby string) {
 	t.Helper()
-	made, err := exec.Command(need(t, EnvPostgresPair, "a PostgreSQL primary with a standby")).Output() //nolint:gosec // the command is the developer's
-	if urls := strings.Fields(string(made)); err == nil && len(urls) == 2 {
+	command := need(t, EnvPostgresPair, "a PostgreSQL failover pair")
+	output, err := exec.Command(command).Output() //nolint:gosec // set by the developer
+	if urls := strings.Fields(string(output)); err == nil && len(urls) == 2 {
 		return urls[0], urls[1]
 	}
-	t.Fatalf("%s: %v\n%s", EnvPostgresPair, err, made)
+
+	t.Fatalf("%s: %v\n%s", EnvPostgresPair, err, output)
 	return "", ""
 }
 
-// PgBouncer returns the postgres:// URL of a transaction pooler before [Postgres]:
-// every transaction may run on another connection.
+// PgBouncer returns the postgres:// URL of a pooler in front of [Postgres]. Each transaction
+// may run on a different server connection.
 func PgBouncer(t testing.TB) string {
 	t.Helper()
-	return need(t, EnvPgBouncer, "the transaction pooler pgbouncer")
+	return need(t, EnvPgBouncer, "PgBouncer")
 }
 
-// NATS returns the nats:// URL of a NATS server with JetStream. The test shares
-// the server with others: its streams need names of their own.
+// NATS returns the nats:// URL of a NATS server with JetStream.
 func NATS(t testing.TB) string {
 	t.Helper()
-	return need(t, EnvNATS, "a NATS server with JetStream")
+	return need(t, EnvNATS, "NATS")
 }
 
-// DynamoDB returns the http:// URL of a server that speaks Amazon DynamoDB's API, and SNS's. The test
-// shares it with others: its tables and topics need names of their own.
+// DynamoDB returns the http:// URL of a DynamoDB and SNS emulator.
 func DynamoDB(t testing.TB) string {
 	t.Helper()
-	return need(t, EnvDynamoDB, "a DynamoDB emulator (moto)")
+	return need(t, EnvDynamoDB, "moto")
 }
 
-// SQS returns the http:// URL of a server that speaks Amazon SQS's API. The test shares it with others:
-// its queues need names of their own.
+// SQS returns the http:// URL of an SQS emulator.
 func SQS(t testing.TB) string {
 	t.Helper()
-	return need(t, EnvSQS, "an SQS emulator (ElasticMQ)")
+	return need(t, EnvSQS, "ElasticMQ")
 }
 
-// Kafka returns the kafka:// URL of an Apache Kafka broker, without a topic. The test
-// shares the broker with others: its topics and groups need names of their own.
+// Kafka returns the kafka:// URL of a Kafka broker, without a topic.
 func Kafka(t testing.TB) string {
 	t.Helper()
-	return need(t, EnvKafka, "an Apache Kafka broker")
+	return need(t, EnvKafka, "Kafka")
 }
 
-// RabbitMQ returns the amqp:// URL of a RabbitMQ server. The test shares the server
-// with others: its queues need names of their own.
+// RabbitMQ returns the amqp:// URL of a RabbitMQ server.
 func RabbitMQ(t testing.TB) string {
 	t.Helper()
-	return need(t, EnvRabbitMQ, "a RabbitMQ server")
+	return need(t, EnvRabbitMQ, "RabbitMQ")
 }
 
-// Valkey returns the valkey:// URL of a Valkey or Redis server. The test shares the server with
-// others: its keys need a prefix of their own.
+// Valkey returns the valkey:// URL of a Valkey or Redis server.
 func Valkey(t testing.TB) string {
 	t.Helper()
-	return need(t, EnvValkey, "a Valkey or Redis server")
+	return need(t, EnvValkey, "Valkey")
 }
 
-// Etcd returns the path of an etcd server, of which a test starts its own.
+// Etcd returns the path of the etcd binary. The test starts the server itself.
 func Etcd(t testing.TB) string {
 	t.Helper()
-	return need(t, EnvEtcd, "the key-value store etcd")
+	return need(t, EnvEtcd, "etcd")
 }
 
 // Chromium returns the path of a Chromium binary. As root it needs --no-sandbox.
 func Chromium(t testing.TB) string {
 	t.Helper()
-	return need(t, EnvChromium, "the browser Chromium")
+	return need(t, EnvChromium, "Chromium")
 }
 
-// Tool returns the path of a program that a test runs, such as curl.
+// Interop requires permission to download and run third-party libraries.
+func Interop(t testing.TB) {
+	t.Helper()
+	need(t, EnvInterop, "third-party libraries")
+}
+
+// Tool returns the path of a program on PATH, such as curl.
 func Tool(t testing.TB, name string) string {
 	t.Helper()
 	path, err := exec.LookPath(name)
 	if err != nil {
-		end(t, "%s is missing: apt-get install %[1]s", name)
+		Missing(t, name, "install it and add it to PATH")
 	}
 	return path
 }
 
-// Missing ends a test whose program could not be installed: why is what the installation said.
-func Missing(t testing.TB, what, why string) {
+// Missing skips the test because a dependency is unavailable, or fails it in CI.
+func Missing(t testing.TB, name, hint string) {
 	t.Helper()
-	end(t, "%s could not be installed: %s", what, why)
+	const format = "missing test dependency: %s; %s" // parsed by scripts/test.sh
+	if os.Getenv("CI") != "" {
+		t.Fatalf(format, name, hint)
+	}
+	t.Skipf(format, name, hint)
 }
 
-func need(t testing.TB, env, what string) string {
+func need(t testing.TB, env, name string) string {
 	t.Helper()
 	value := os.Getenv(env)
 	if value == "" {
-		end(t, "%s is missing: run scripts/services.sh run -- go test ./..., or set %s", what, env)
+		Missing(t, name, "run scripts/services.sh run -- go test ./..., or set "+env)
 	}
 	return value
-}
-
-// end skips the test, or fails it in CI.
-func end(t testing.TB, format string, args ...any) {
-	t.Helper()
-	if os.Getenv("CI") != "" {
-		t.Fatalf(format, args...)
-	}
-	t.Skipf(format, args...)
 }

@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// recorder is a testing.TB that notes how a test ended first.
+// recorder is a testing.TB that records the first skip or failure.
 type recorder struct {
 	testing.TB
 	ended string
@@ -26,7 +26,7 @@ func (r *recorder) end(format string, args ...any) {
 
 // These tests set environment variables, so they cannot be parallel.
 
-func TestAServiceThatIsThereIsHandedOut(t *testing.T) {
+func TestService_ReturnsConfiguredURL(t *testing.T) {
 	t.Setenv(EnvNATS, "nats://127.0.0.1:1")
 	r := &recorder{}
 	if got, want := NATS(r), "nats://127.0.0.1:1"; got != want || r.ended != "" {
@@ -34,7 +34,7 @@ func TestAServiceThatIsThereIsHandedOut(t *testing.T) {
 	}
 }
 
-func TestAMissingServiceIsASkipThatSaysHowToGetItAndAFailureInCI(t *testing.T) {
+func TestService_MissingSkipsLocallyAndFailsInCI(t *testing.T) {
 	services := map[string]func(testing.TB) string{
 		EnvPostgres:        Postgres,
 		EnvPostgresReplica: PostgresReplica,
@@ -57,7 +57,7 @@ func TestAMissingServiceIsASkipThatSaysHowToGetItAndAFailureInCI(t *testing.T) {
 				t.Errorf("%s with CI=%q: got %q, want %q", env, ci, r.ended, want)
 			}
 			if !strings.Contains(r.ended, "scripts/services.sh") || !strings.Contains(r.ended, env) {
-				t.Errorf("%s: %q does not say how to get the service", env, r.ended)
+				t.Errorf("%s: %q does not explain how to start the service", env, r.ended)
 			}
 		}
 	}

@@ -1,14 +1,9 @@
-// Package tidy holds the repository's own rules, as far as a machine can check
-// them; docs/STYLE.md says why they exist. Run them with
+// Package tidy checks the repository conventions that golangci-lint does not cover:
 //
 //	go test ./internal/tidy
 //
-// A rule is one function that reports problems of the repository. It needs three
-// things: a line in [Rules], a tree under testdata that breaks it and keeps it,
-// and, if a file needs an exemption, a line in exemptions with the reason.
+// To add a rule, list it in [Rules] and add testdata/NAME.txt with passing and failing examples.
 //
-// The rules read source text and syntax trees of every module at once; they
-// build nothing and need no network. They do not promise to catch somebody who
-// hides a rule's subject on purpose, for example a channel behind a named type
-// of another package.
+// Rules read the source of every module and need no network. They catch mistakes, not
+// deliberate evasion such as a channel hidden behind another package's named type.
 package tidy

@@ -10,45 +10,59 @@ import (
 	"strings"
 )
 
-// goLink is a link to a Go file.
-var goLink = regexp.MustCompile(`\]\(([^)\s#]+\.go)\)`)
+var goFence = regexp.MustCompile("(?i)^\\s*(```+|~~~+)\\s*go(lang)?(\\s|$)")
 
-// findForeignCode reports Go blocks of the README and of guides that no test compiles: their lines
-// follow each other, whatever the indentation, in none of the Go files that the text since the last
-// block links to. A block without such a link is a sketch.
-func findForeignCode(r *Repo) {
-	for _, f := range r.files(func(f *File) bool { return f.Path == "README.md" || f.Dir == "docs/guides" && markdown(f) }) {
-		var linked []*File
-		for i := 0; i < len(f.Lines); i++ {
-			for _, m := range goLink.FindAllStringSubmatch(f.Lines[i], -1) {
-				if to := r.file(path.Join(f.Dir, m[1])); to != nil {
-					linked = append(linked, to)
-				}
-			}
-			if !strings.HasPrefix(f.Lines[i], "```") {
+// findUncompiledCode reports Go blocks in Markdown that are not an excerpt of a Go file in the
+// workspace. Spacing and blank lines are ignored, and a line "// ..." stands for omitted code.
+func findUncompiledCode(r *Repo) {
+	var sources []string
+	for _, f := range r.Files {
+		if path.Ext(f.Path) == ".go" && !slices.Contains(f.Lines, "//go:build ignore") {
+			sources = append(sources, normalize(f.Lines))
+		}
+	}
+
+	for _, f := range r.files(markdown) {
+		for i, line := range f.Lines {
+			fence := goFence.FindStringSubmatch(line)
+			if fence == nil {
 				continue
 			}
-			begin := i + 1
-			for i++; i < len(f.Lines) && f.Lines[i] != "```"; i++ {
+
+			end := i + 1
+			for end < len(f.Lines) && strings.TrimSpace(f.Lines[end]) != fence[1] {
+				end++
 			}
-			code := f.Lines[begin:min(i, len(f.Lines))]
-			if f.Lines[begin-1] == "```go" && len(linked) > 0 && !slices.ContainsFunc(linked, func(to *File) bool { return hasLines(to.Lines, code) }) {
-				r.report(f, begin, "this code is not in %s", linked[len(linked)-1].Path)
+
+			block := normalize(f.Lines[i+1 : end])
+			if !slices.ContainsFunc(sources, func(s string) bool { return hasExcerpt(s, block) }) {
+				r.report(f, i+1, "Go block is not compiled; copy it from an example or a test")
 			}
-			linked = nil
 		}
 	}
 }
 
-// hasLines reports whether lines has all of part, one after the other.
-func hasLines(lines, part []string) bool {
-	same := func(a, b string) bool { return strings.TrimSpace(a) == strings.TrimSpace(b) }
-	for from := range len(lines) - len(part) + 1 {
-		if slices.EqualFunc(lines[from:from+len(part)], part, same) {
-			return true
+// normalize collapses spacing and wraps each non-blank line in newlines, so that a substring
+// match is a match of whole lines.
+func normalize(lines []string) string {
+	var b strings.Builder
+	for _, line := range lines {
+		if fields := strings.Fields(line); len(fields) > 0 {
+			b.WriteString("\n" + strings.Join(fields, " ") + "\n")
 		}
 	}
-	return false
+	return b.String()
+}
+
+// hasExcerpt reports whether source contains the parts of block in order.
+func hasExcerpt(source, block string) bool {
+	for part := range strings.SplitSeq(block, "\n// ...\n") {
+		var found bool
+		if _, source, found = strings.Cut(source, part); !found {
+			return false
+		}
+	}
+	return true
 }
 
 func markdown(f *File) bool { return path.Ext(f.Path) == ".md" }
@@ -80,11 +94,11 @@ func findDeadLinks(r *Repo) {
 	}
 }
 
-// codePath is a file with a folder before it, alone in its code span.
+// codePath matches a code span that contains only a file path with a directory.
 var codePath = regexp.MustCompile("`([\\w.-]+(?:/[\\w.-]+)+\\.(?:css|go|html|js|json|md|mod|png|sh|sql|txt|yml))`")
 
-// findDeadPaths reports files that Markdown names in code and that are neither below
-// the root nor beside the text.
+// findDeadPaths reports paths in code spans that exist relative to neither the repository
+// root nor the Markdown file.
 func findDeadPaths(r *Repo) {
 	for _, f := range r.files(markdown) {
 		for i, line := range f.Lines {
@@ -102,7 +116,7 @@ func (r *Repo) exists(p string) bool {
 	return err == nil
 }
 
-// prose returns the lines of a Markdown file with code taken out.
+// prose returns the lines of a Markdown file with code blocks and spans blanked.
 func prose(f *File) []string {
 	out := make([]string, len(f.Lines))
 	fence := ""
@@ -122,7 +136,7 @@ func prose(f *File) []string {
 	return out
 }
 
-// deadLink says what is wrong with a link, or "".
+// deadLink returns the reason a link is broken, or "" if it resolves.
 func (r *Repo) deadLink(from *File, link string) string {
 	u, err := url.Parse(link)
 	if err != nil {
@@ -151,7 +165,7 @@ func (r *Repo) deadLink(from *File, link string) string {
 	return "no such heading"
 }
 
-// anchors returns the names that links can give to places of a Markdown file.
+// anchors returns the valid link fragments of a Markdown file, using GitHub's slug rules.
 func anchors(f *File) map[string]bool {
 	out := map[string]bool{}
 	fenced := prose(f)

@@ -14,46 +14,46 @@ import (
 )
 
 // rootModule is the import path of the repository's root; the path of every other
-// module and package is this one plus its folder.
+// module and package is this one plus its directory.
 const rootModule = "github.com/retryproof/retryproof"
 
-// maxFileBytes bounds what is read as text.
+// maxFileBytes is the size above which files are ignored.
 const maxFileBytes = 4 << 20
 
-// Problem is one broken rule at one place.
+// A Problem is one violation of a rule.
 type Problem struct {
-	File string // slash-separated, from the repository's root
-	Line int    // from 1; 0 means the whole file
-	Rule string
-	What string
+	File    string // slash-separated, from the repository's root
+	Line    int    // from 1; 0 means the whole file
+	Rule    string
+	Message string
 }
 
-// String returns "file:line: rule: what".
+// String returns "file:line: rule: message".
 func (p Problem) String() string {
-	return fmt.Sprintf("%s:%d: %s: %s", p.File, p.Line, p.Rule, p.What)
+	return fmt.Sprintf("%s:%d: %s: %s", p.File, p.Line, p.Rule, p.Message)
 }
 
 // File is one text file of the repository.
 type File struct {
 	Path  string // slash-separated, from the repository's root
-	Dir   string // Path's folder, "" for the root
+	Dir   string // Path's directory, "" for the root
 	Text  string
 	Lines []string
 	// Go is the syntax tree of a Go file, nil for other files and for Go files
 	// that do not parse.
 	Go *ast.File
-	// Test says that the file's name ends in _test.go.
+	// Test is true for _test.go files.
 	Test bool
 }
 
-// Repo is everything that the rules look at.
+// Repo holds the parsed files of the repository.
 type Repo struct {
 	FS    fs.FS
 	Fset  *token.FileSet
 	Files []*File // in the order of their paths
 
 	broken []Problem // Go files that do not parse
-	found  []Problem // by the rule that runs
+	found  []Problem // reported by the current rule
 	types  *typeChecker
 }
 
@@ -81,13 +81,13 @@ func Load(fsys fs.FS) (*Repo, error) {
 	return r, nil
 }
 
-// skipped also means a file: in a git worktree .git is one.
+// skipped reports whether to ignore a directory or file. In a worktree, .git is a file.
 func skipped(p string) bool {
 	switch path.Base(p) {
 	case ".git", "node_modules", "testdata", ".retryproof":
 		return true
 	}
-	return p == "bin" || p == "flink/target"
+	return p == "bin" || p == "payments/flink/target"
 }
 
 func (r *Repo) read(p string, d fs.DirEntry) error {
@@ -116,10 +116,10 @@ func (r *Repo) read(p string, d fs.DirEntry) error {
 	}
 	tree, err := parser.ParseFile(r.Fset, p, text, parser.ParseComments|parser.SkipObjectResolution)
 	if err != nil {
-		r.broken = append(r.broken, Problem{File: p, Line: 1, What: err.Error()})
+		r.broken = append(r.broken, Problem{File: p, Line: 1, Message: err.Error()})
 		return nil //nolint:nilerr // the rule "parse" reports it
 	}
-	if !ast.IsGenerated(tree) { // its generator has a style of its own
+	if !ast.IsGenerated(tree) {
 		f.Go = tree
 	}
 	return nil
@@ -146,12 +146,12 @@ func (r *Repo) file(p string) *File {
 
 func (r *Repo) line(pos token.Pos) int { return r.Fset.PositionFor(pos, false).Line }
 
-// report notes a problem in a line; Check fills in the rule's name.
+// report records a problem. Check fills in the rule name.
 func (r *Repo) report(f *File, line int, format string, args ...any) {
-	r.found = append(r.found, Problem{File: f.Path, Line: line, What: fmt.Sprintf(format, args...)})
+	r.found = append(r.found, Problem{File: f.Path, Line: line, Message: fmt.Sprintf(format, args...)})
 }
 
-// reportAt is report for a place in a Go file.
+// reportAt is like report but takes a position in a Go file.
 func (r *Repo) reportAt(f *File, pos token.Pos, format string, args ...any) {
 	r.report(f, r.line(pos), format, args...)
 }
@@ -165,7 +165,9 @@ func (r *Repo) inspect(keep func(*File) bool, visit func(*File, ast.Node)) {
 	}
 }
 
-// imports maps the names under which a file knows its imports to their paths.
+func importPath(spec *ast.ImportSpec) string { return strings.Trim(spec.Path.Value, "`\"") }
+
+// imports maps a file's local package names to import paths.
 func imports(f *ast.File) map[string]string {
 	out := map[string]string{}
 	for _, spec := range f.Imports {

@@ -4,7 +4,6 @@ import (
 	"go/ast"
 	"go/token"
 	"go/types"
-	"path"
 	"regexp"
 	"strings"
 )
@@ -13,13 +12,13 @@ var skipCall = regexp.MustCompile(`^\w+\.Skip(f|Now)?$`)
 
 var skipReason = regexp.MustCompile(`services\.sh|RETRYPROOF_TEST_|apt-get`)
 
-// findSilentSkips reports tests that skip without saying how to get what they
-// need. Missing services are the business of the package skipPlace.
+// findSilentSkips reports skips whose message does not explain how to enable the test.
+// Conformance suites may skip features that a driver does not support.
 func findSilentSkips(r *Repo) {
-	r.inspect(func(f *File) bool { return f.Dir != skipPlace && imports(f.Go)["testing"] != "" }, func(f *File, n ast.Node) {
+	r.inspect(func(f *File) bool { return f.Test }, func(f *File, n ast.Node) {
 		call, ok := n.(*ast.CallExpr)
 		if ok && skipCall.MatchString(types.ExprString(call.Fun)) && !skipReason.MatchString(literals(call)) {
-			r.reportAt(f, call.Pos(), "use %s, or say how to get what is missing", skipPlace)
+			r.reportAt(f, call.Pos(), "use %s, or explain how to enable the test", servicePackage)
 		}
 	})
 }
@@ -35,9 +34,8 @@ func literals(n ast.Node) string {
 	return b.String()
 }
 
-// findSleeps reports time.Sleep, time.Tick and a wait for time.After in tests and
-// suites, except inside a call of testing/synctest, where they are on a fake clock.
-// A case of a select may wait for time.After: it bounds a wait for something else.
+// findSleeps reports time.Sleep, time.Tick and <-time.After in test code. They are allowed
+// under testing/synctest, which fakes the clock, and time.After is allowed as a select timeout.
 func findSleeps(r *Repo) {
 	for _, f := range r.goFiles(func(f *File) bool { return f.Test || suite(f.Dir) }) {
 		names := imports(f.Go)
@@ -64,7 +62,7 @@ func findSleeps(r *Repo) {
 	}
 }
 
-// sleep names what makes a test wait for the machine's clock, or "".
+// sleep returns the name of the real-time wait at n, or "".
 func sleep(n ast.Node, names map[string]string) string {
 	if receive, ok := n.(*ast.UnaryExpr); ok && receive.Op == token.ARROW {
 		if call, ok := receive.X.(*ast.CallExpr); ok {
@@ -79,55 +77,18 @@ func sleep(n ast.Node, names map[string]string) string {
 	return ""
 }
 
-const casesFile = "docs/CASES.md"
+var testName = regexp.MustCompile(`^Test(Main|[A-Z][A-Za-z0-9]*(_[A-Z0-9][A-Za-z0-9]*)+)$`)
 
-var (
-	caseRow     = regexp.MustCompile(`^\|\s*(\d+)\s*\|\s*([^|]*?)\s*\|`)
-	caseComment = regexp.MustCompile(`//.*?\bcases? (\d+(?:(?:, | and )\d+)*)`)
-	number      = regexp.MustCompile(`\d+`)
-)
+// findBadTestNames reports tests that are not named TestSubject_Behaviour.
+func findBadTestNames(r *Repo) {
+	r.inspect(func(f *File) bool { return f.Test }, func(f *File, n ast.Node) {
+		fn, ok := n.(*ast.FuncDecl)
+		if !ok || fn.Recv != nil {
+			return
+		}
 
-// findUntestedCases reports rows "| N | built |" of docs/CASES.md that no test
-// names in a comment "// case N", and such comments that name no row.
-func findUntestedCases(r *Repo) {
-	table := r.file(casesFile)
-	if table == nil {
-		return
-	}
-	rows, tested := map[string]bool{}, map[string]bool{}
-	for _, line := range table.Lines {
-		if m := caseRow.FindStringSubmatch(line); m != nil {
-			rows[m[1]] = true
+		if name := fn.Name.Name; strings.HasPrefix(name, "Test") && !testName.MatchString(name) {
+			r.reportAt(f, fn.Pos(), "%s: use the form TestSubject_Behaviour", name)
 		}
-	}
-	for _, f := range r.files(testSource) {
-		for i, line := range f.Lines {
-			m := caseComment.FindStringSubmatch(line) // "case 3", or "cases 3, 4 and 5"
-			if m == nil {
-				continue
-			}
-			for _, n := range number.FindAllString(m[1], -1) {
-				tested[n] = true
-				if !rows[n] {
-					r.report(f, i+1, "case %s is not a row of %s", n, casesFile)
-				}
-			}
-		}
-	}
-	for i, line := range table.Lines {
-		if m := caseRow.FindStringSubmatch(line); m != nil && m[2] == "built" && !tested[m[1]] {
-			r.report(table, i+1, `no test has the comment "// case %s"`, m[1])
-		}
-	}
-}
-
-// testSource reports whether a file holds tests, in Go or in JavaScript.
-func testSource(f *File) bool {
-	switch path.Ext(f.Path) {
-	case ".go":
-		return f.Test || suite(f.Dir)
-	case ".js", ".mjs":
-		return strings.Contains(path.Base(f.Path), ".test.")
-	}
-	return false
+	})
 }

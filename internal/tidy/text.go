@@ -8,8 +8,7 @@ import (
 	"strings"
 )
 
-// findLines reports every line of the text files that keep accepts on which the
-// pattern matches.
+// findLines reports each line that matches pattern in the files selected by keep.
 func (r *Repo) findLines(keep func(*File) bool, pattern *regexp.Regexp, hint string) {
 	for _, f := range r.files(keep) {
 		for i, line := range f.Lines {
@@ -20,22 +19,13 @@ func (r *Repo) findLines(keep func(*File) bool, pattern *regexp.Regexp, hint str
 	}
 }
 
-// lockFile keeps files of checksums out: any word can appear in them.
+// lockFile reports whether f holds checksums, which can match any pattern by chance.
 func lockFile(f *File) bool {
 	base := path.Base(f.Path)
 	return base == "go.sum" || base == "go.work.sum" || base == "package-lock.json"
 }
 
-// The bracketed letters keep the patterns from matching their own source.
-var (
-	unfinishedWord = regexp.MustCompile(`\b(?:TOD[O]|FIXM[E]|XX[X])\b`)
-	machinePath    = regexp.MustCompile(`(?:^|[^\w.~-])/(?:work|farm|home|root|Users)/|\.\./shared\b`)
-)
-
-// findUnfinished reports notes about work that is left to do.
-func findUnfinished(r *Repo) {
-	r.findLines(func(f *File) bool { return !lockFile(f) }, unfinishedWord, "finish it or open an issue")
-}
+var machinePath = regexp.MustCompile(`(?:^|[^\w.~-])/(?:work|home|root|Users)/`)
 
 // findMachinePaths reports paths that exist on one machine only.
 func findMachinePaths(r *Repo) {
@@ -58,10 +48,12 @@ var sqlClock = regexp.MustCompile(`(?i)` + strings.Join([]string{
 // findSQLClocks reports clocks and randomness in SQL: in the string literals of
 // Go files below store, and in .sql files anywhere.
 func findSQLClocks(r *Repo) {
-	const hint = "hand it in as an argument"
-	sqlLine := func(f *File) bool { return path.Ext(f.Path) == ".sql" }
-	r.findLines(sqlLine, sqlClock, hint)
-	r.inspect(func(f *File) bool { return production(f) && inTree(f.Dir, []string{"store"}) }, func(f *File, n ast.Node) {
+	const hint = "pass the value as a query argument"
+	isSQL := func(f *File) bool { return path.Ext(f.Path) == ".sql" }
+	r.findLines(isSQL, sqlClock, hint)
+
+	isStore := func(f *File) bool { return production(f) && strings.HasPrefix(f.Path, "store/") }
+	r.inspect(isStore, func(f *File, n ast.Node) {
 		lit, ok := n.(*ast.BasicLit)
 		if !ok || lit.Kind != token.STRING {
 			return

@@ -9,15 +9,13 @@ import (
 	"strings"
 )
 
-// typeChecker finds out the types of expressions as far as it can. Packages of
-// the repository are checked from their syntax trees, the standard library from
-// the go command's export data, and packages of other modules are left empty:
-// what depends on them has no known type, and the rules that ask treat that as
-// the worst case.
+// typeChecker infers types on a best-effort basis. It checks this repository from source and
+// loads the standard library from export data. Third-party packages are empty, so expressions
+// that depend on them have an unknown type.
 type typeChecker struct {
 	repo     *Repo
 	standard types.Importer
-	packages map[string]*types.Package // by folder; nil while being checked
+	packages map[string]*types.Package // by directory; nil while being checked
 }
 
 func newTypeChecker(r *Repo) *typeChecker {
@@ -52,19 +50,18 @@ func (c *typeChecker) Import(p string) (*types.Package, error) {
 	return empty, nil
 }
 
-// infoOf returns what is known about the expressions of the package in dir.
+// infoOf returns the expression types of the package in dir.
 func (c *typeChecker) infoOf(dir string) *types.Info {
 	info := &types.Info{Types: map[ast.Expr]types.TypeAndValue{}}
 	c.check(dir, info)
 	return info
 }
 
-// check type-checks the package in dir and goes on after every error. Without
-// info it looks at declarations only.
+// check type-checks the package in dir, ignoring errors. If info is nil, it skips function bodies.
 func (c *typeChecker) check(dir string, info *types.Info) *types.Package {
 	conf := types.Config{
 		Importer:         c,
-		Error:            func(error) {}, // incomplete knowledge is expected
+		Error:            func(error) {}, // expected, since third-party packages are empty
 		FakeImportC:      true,
 		IgnoreFuncBodies: info == nil,
 	}
@@ -72,7 +69,7 @@ func (c *typeChecker) check(dir string, info *types.Info) *types.Package {
 	return pkg
 }
 
-// sources returns the package's files, tests left out.
+// sources returns the package's non-test files.
 func (c *typeChecker) sources(dir string) []*ast.File {
 	var out []*ast.File
 	for _, f := range c.repo.goFiles(func(f *File) bool { return f.Dir == dir && !f.Test }) {

@@ -1,0 +1,53 @@
+package tidy
+
+import (
+	"regexp"
+	"slices"
+	"strings"
+)
+
+// simulatedPath matches the files that run in the simulator and must be deterministic.
+// .golangci.yml applies forbidigo to the same pattern.
+var simulatedPath = regexp.MustCompile(`^((idempotency|sim)/.*` +
+	`|internal/(backoff|buffered|clip|codec|core|engine|inbox|outbox|rowsort|worker)/` +
+	`|payments/(ledger/|psp/|psp/emulator/)?` +
+	`|patterns/\w+/(delivery/|emulator/)?` +
+	`|(queue|store)/(memory/)?)?\w+\.go$`)
+
+// servicePackage is the package that skips or fails tests whose service is missing.
+const servicePackage = "internal/testservice"
+
+// An exemption disables one rule for one file.
+type exemption struct {
+	rule, file, reason string
+}
+
+// exemptions must give a reason. An unused exemption is reported as a problem.
+var exemptions = []exemption{
+	{"sim-channel", "sim/context.go", "implements Context.Done but never waits on it"},
+	{"sim-channel", "store/group.go", "the simulator does not use group commit"},
+	{"go-statement", "store/group.go", "the simulator does not use group commit"},
+}
+
+// simulatedCode reports whether f runs on the simulator's scheduler. The worker package uses
+// the injected clock, but the simulator replaces its goroutines.
+func simulatedCode(f *File) bool {
+	return production(f) && f.Dir != "internal/worker" && simulatedPath.MatchString(f.Path)
+}
+
+// suite reports whether dir is a test support package, such as store/storetest.
+func suite(dir string) bool {
+	return slices.ContainsFunc(strings.Split(dir, "/"), func(e string) bool {
+		return strings.HasSuffix(e, "test") || strings.HasPrefix(e, "test")
+	})
+}
+
+func production(f *File) bool { return !f.Test && !suite(f.Dir) }
+
+// localDir returns the directory of an import path, or false if it is not in this repository.
+func localDir(importPath string) (string, bool) {
+	if importPath == rootModule {
+		return "", true
+	}
+	return strings.CutPrefix(importPath, rootModule+"/")
+}

@@ -1,0 +1,26 @@
+#!/usr/bin/env bash
+# Runs golangci-lint, which includes go vet and gofmt.
+#
+#   scripts/lint.sh [--fix] [PACKAGE]...     for example ./idempotency/... ./store/postgres
+#
+# Without packages it lints every module, and also checks the go.mod files, the GitHub Actions
+# workflows and the lint configuration itself.
+set -euo pipefail
+cd "$(dirname "${BASH_SOURCE[0]}")/.."
+
+lint=(scripts/tool.sh golangci-lint run)
+if [[ ${1:-} == --fix ]]; then
+  lint+=(--fix)
+  shift
+fi
+[[ $# -eq 0 ]] || exec "${lint[@]}" "$@"
+
+# One invocation analyzes each shared dependency once.
+while IFS= read -r module; do lint+=("$module/..."); done < <(scripts/each-module.sh)
+
+status=0
+"${lint[@]}" || status=1
+scripts/lint_test.sh || status=1
+scripts/tool.sh actionlint .github/workflows/*.yml || status=1
+scripts/each-module.sh go mod tidy -diff || status=1
+exit "$status"

@@ -1,0 +1,41 @@
+#!/usr/bin/env bash
+# Runs the pinned version of a development tool.
+#
+#   scripts/tool.sh gotestsum|golangci-lint|actionlint [ARG]...
+#
+# A binary on PATH is used if it has the pinned version. Otherwise the tool is built once into
+# ${XDG_CACHE_HOME:-~/.cache}/retryproof, so it never appears in a go.mod. To use another binary,
+# set GOTESTSUM, GOLANGCI_LINT or ACTIONLINT to its path.
+set -euo pipefail
+
+name=${1:-}
+case $name in
+gotestsum)
+  package=gotest.tools/gotestsum version=1.13.0 binary=${GOTESTSUM:-}
+  ;;
+golangci-lint)
+  package=github.com/golangci/golangci-lint/v2/cmd/golangci-lint version=2.12.2 binary=${GOLANGCI_LINT:-}
+  ;;
+actionlint)
+  package=github.com/rhysd/actionlint/cmd/actionlint version=1.7.12 binary=${ACTIONLINT:-}
+  ;;
+*)
+  sed -n '2,/^set -/{/^set -/!s/^# \{0,1\}//p;}' "${BASH_SOURCE[0]}" >&2
+  exit 2
+  ;;
+esac
+shift
+
+[[ -z $binary ]] || exec "$binary" "$@"
+if [[ " $("$name" --version 2>/dev/null || true) " == *[\ v]"$version"[[:space:]]* ]]; then
+  exec "$name" "$@"
+fi
+
+# The Go version is part of the path because a linter cannot load code from a newer toolchain.
+toolchain=$(go env GOVERSION)
+cache=${XDG_CACHE_HOME:-$HOME/.cache}/retryproof/$name-$version-$toolchain
+if [[ ! -x $cache/$name ]]; then
+  echo "building $name $version in $cache" >&2
+  GOBIN=$cache GOGC=400 "$(go env GOROOT)/bin/go" install -ldflags='-s -w' "$package@v$version"
+fi
+exec "$cache/$name" "$@"
