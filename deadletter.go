@@ -93,7 +93,7 @@ func (c *Client[Tx]) Redrive(ctx context.Context, subscription, id string) error
 	if consumer == nil {
 		return Reject(CodeNotFound, "subscription not found; call Subscribe before Redrive", nil)
 	}
-	return consumer.Redrive(ctx, id)
+	return consumer.Redrive(ctx, id, nil)
 }
 
 // Discard permanently deletes a dead letter of a subscription, or returns [CodeNotFound].
@@ -101,7 +101,7 @@ func (c *Client[Tx]) Discard(ctx context.Context, subscription, id string) error
 	ctx, cancel := c.bound(ctx)
 	defer cancel()
 
-	found, err := inbox.In(c.db).Unpark(ctx, inbox.DeadLetterKey{Consumer: c.consumerName(subscription), ID: id})
+	found, err := inbox.In(c.db).Discard(ctx, inbox.DeadLetterKey{Consumer: c.consumerName(subscription), ID: id})
 	if err == nil && !found {
 		err = errNoDeadLetter
 	}
@@ -130,7 +130,7 @@ func (c *Client[Tx]) Stats(ctx context.Context) (Stats, error) {
 	if err != nil {
 		return Stats{}, err
 	}
-	messages, err := inbox.In(c.db).CountDeadLetters(ctx, "")
+	messages, err := inbox.In(c.db).CountDeadLetters(ctx)
 	return Stats{
 		OutboxEvents:      events.Waiting,
 		OldestEventAt:     events.OldestAt,

@@ -106,13 +106,12 @@ func (c *Client[Tx]) Subscribe(name string, handle func(ctx context.Context, tx 
 		})
 		return first, err
 	}
-	consumer, err := inbox.New(c.config.Queue, write, inbox.Config{
+	consumer, err := inbox.New(c.config.Queue, c.db, write, inbox.Config{
 		Consumer:    c.consumerName(name),
-		Parked:      inbox.In(c.db),
 		MaxAttempts: s.maxAttempts,
-		Budget:      s.timeout,
+		Timeout:      s.timeout,
 		Clock:       c.config.Clock,
-		Log:         c.config.Logger,
+		Logger:        c.config.Logger,
 		Observe:     func(event string, d queue.Delivery) { c.observeMessage(name, event, d) },
 	})
 	if err != nil {
@@ -155,7 +154,7 @@ func (c *Client[Tx]) consumerName(subscription string) string {
 }
 
 func (c *Client[Tx]) observeMessage(name, event string, d queue.Delivery) {
-	if event == inbox.ObservedParked {
+	if event == inbox.ObservedDeadLettered {
 		c.config.Logger.Error("message dead-lettered; fix the cause and redrive it", "subscription", name, "id", d.ID, "type", d.Type)
 	}
 	c.observe("inbox", name, event, newMessage(d.Message, d.Attempt).ID)

@@ -10,7 +10,7 @@ import (
 	"github.com/retryproof/retryproof/queue"
 )
 
-// held are the deliveries that this consumer has received and not ended.
+// held tracks the deliveries that are being handled.
 type held struct {
 	mu  sync.Mutex
 	all []holding
@@ -18,19 +18,14 @@ type held struct {
 
 type holding struct {
 	queue.Delivery
-	// since is when the visibility timeout began, or earlier.
-	since time.Time
-	// until is when its budget is used up: whoever still works on it then does not heed
-	// its context, or is gone, and the message must come again.
-	until time.Time
+	since time.Time // at or before the start of the visibility timeout
+	until time.Time // the handler's deadline; a hung handler must lose its message
 }
 
-func (h *held) add(ds []queue.Delivery, since, until time.Time) {
+func (h *held) add(d queue.Delivery, since, until time.Time) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	for _, d := range ds {
-		h.all = append(h.all, holding{d, since, until})
-	}
+	h.all = append(h.all, holding{d, since, until})
 }
 
 func (h *held) remove(d queue.Delivery) {
@@ -39,7 +34,7 @@ func (h *held) remove(d queue.Delivery) {
 	h.all = slices.DeleteFunc(h.all, func(o holding) bool { return o.Receipt == d.Receipt })
 }
 
-// due returns what has been held for longer than age, and counts it as extended now.
+// due returns the deliveries last extended at least age ago, and marks them as extended now.
 func (h *held) due(now time.Time, age time.Duration) []queue.Delivery {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -54,11 +49,9 @@ func (h *held) due(now time.Time, age time.Duration) []queue.Delivery {
 	return out
 }
 
-// ExtendOnce extends the deliveries that RunOnce is working on and that have used up a third
-// of the queue's visibility timeout, and returns how many. A Budget longer than that timeout
-// needs it, in a loop of its own beside that of RunOnce. One that cannot be extended is tried
-// again after another third; a message whose delivery ends all the same is delivered again,
-// and its effect is still written once.
+// ExtendOnce extends the deliveries that have used a third of the visibility timeout, and returns
+// their number. It must run beside RunOnce if Config.Timeout exceeds that timeout. A failed
+// extension is retried after another third.
 func (c *Consumer) ExtendOnce(ctx context.Context) (int, error) {
 	if !c.features.ExtendsVisibility {
 		return 0, nil

@@ -5,13 +5,10 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof/internal/core"
-	"github.com/retryproof/retryproof/internal/outbox"
-	"github.com/retryproof/retryproof/patterns/notify"
-	"github.com/retryproof/retryproof/payments/ledger"
 	"github.com/retryproof/retryproof/store"
 )
 
-// message is one that was applied, and when it last came.
+// message records an applied message and the time of its latest delivery.
 type message struct {
 	core.InboxKey
 	at time.Time
@@ -26,18 +23,18 @@ var messages = store.NewTable("inbox", func(m *message, c *store.Columns) {
 	c.Time("seen_at", &m.at)
 }, store.Index{Name: "seen", By: []string{"seen_at"}}).Expires(store.Expiry{Index: "seen", After: 30 * 24 * time.Hour})
 
-// parkedRow keeps what came from the queue as bytes: a message that cannot be applied may be
-// anything. Its key has one size for every id.
-type parkedRow struct {
+// deadLetterRow stores raw bytes, because a poison message may not be valid text. Its key is a
+// digest, because the ID may be of any length.
+type deadLetterRow struct {
 	digest string
-	Parked
+	DeadLetter
 }
 
 func digest(k DeadLetterKey) string {
 	return string(core.FingerprintOf(core.Text("consumer", k.Consumer), core.Text("id", k.ID)))
 }
 
-var parked = store.NewTable("inbox_dead_letters", func(p *parkedRow, c *store.Columns) {
+var deadLetters = store.NewTable("inbox_dead_letters", func(p *deadLetterRow, c *store.Columns) {
 	store.Text(c, "digest", &p.digest)
 	c.Key()
 	store.Raw(c, "consumer", &p.Consumer)
@@ -49,19 +46,18 @@ var parked = store.NewTable("inbox_dead_letters", func(p *parkedRow, c *store.Co
 	c.Time("sent_at", &p.SentAt)
 	store.Int(c, "attempts", &p.Attempts)
 	store.Text(c, "reason", &p.Reason)
-	c.Time("parked_at", &p.DeadLetteredAt)
-}, store.Index{Name: "parked", By: []string{"parked_at"}})
+	c.Time("dead_lettered_at", &p.DeadLetteredAt)
+}, store.Index{Name: "age", By: []string{"dead_lettered_at"}})
 
-// Tables are those of the inbox.
-func Tables() []*store.Schema { return []*store.Schema{messages.Schema, parked.Schema} }
+// Tables returns the tables of the inbox.
+func Tables() []*store.Schema { return []*store.Schema{messages.Schema, deadLetters.Schema} }
 
 func at(k core.InboxKey) []store.Value {
 	return []store.Value{store.S(k.Consumer), store.S(k.Source), store.S(k.EventID)}
 }
 
-// Once notes a message in a decision and reports whether it is the first of its key. A repeat
-// only moves its time on, so that a message which still comes is not forgotten. Check the key
-// first.
+// Once records a message and reports whether it is new. A duplicate restarts the retention, so a
+// message that keeps arriving is never pruned. k must be valid.
 func Once(tx *store.Tx, k core.InboxKey, now time.Time) bool {
 	m := messages.GetFresh(tx, at(k)...)
 	if first := m == nil; first || m.at.Before(now) {
@@ -71,108 +67,80 @@ func Once(tx *store.Tx, k core.InboxKey, now time.Time) bool {
 	return false
 }
 
-// Records are the Store of an inbox in a database, or in a transaction of yours.
+// Records accesses the inbox tables.
 type Records struct{ db store.DB }
 
-var (
-	_ Store           = Records{}
-	_ DeadLetterStore = Records{}
-)
-
-// In gives the inbox of a database, or of a transaction of yours.
+// In returns the inbox of a database or transaction.
 func In(db store.DB) Records { return Records{db} }
 
-// Once notes a message, and reports whether it is the first of its key: a caller that is told
-// false has nothing left to do.
+// Once validates k, records the message and reports whether it is new.
 func (r Records) Once(ctx context.Context, k core.InboxKey, now time.Time) (bool, error) {
-	return r.Apply(ctx, Apply{Key: k, Now: now})
-}
-
-// Apply implements Store.
-func (r Records) Apply(ctx context.Context, a Apply) (bool, error) {
-	if err := a.Check(); err != nil {
+	if err := k.Check(now); err != nil {
 		return false, err
 	}
-	return store.UpdateResult(ctx, store.Named(r.db, "inbox.apply"), a.Now, func(tx *store.Tx) (bool, error) {
-		if !Once(tx, a.Key, a.Now) {
-			return false, nil
-		}
-		notify.Add(tx, a.Now, a.Notifications...)
-		outbox.Publish(tx, a.Events...)
-		at := a.At
-		if at.IsZero() {
-			at = a.Now
-		}
-		return true, ledger.Post(tx, a.Postings, at)
+	return store.UpdateResult(ctx, store.Named(r.db, "inbox.apply"), now, func(tx *store.Tx) (bool, error) {
+		return Once(tx, k, now), nil
 	})
 }
 
-// Park implements DeadLetterStore.
-func (r Records) Park(ctx context.Context, p Parked) (bool, error) {
-	if err := p.Check(); err != nil {
-		return false, err
+// addDeadLetter stores p, or reports false if its key exists.
+func (r Records) addDeadLetter(ctx context.Context, p DeadLetter) (bool, error) {
+	if p.ID == "" {
+		return false, store.Invalid("inbox: cannot dead-letter a message without an ID")
 	}
-	id := digest(p.Key())
+
+	id := digest(p.key())
 	return store.UpdateResult(ctx, store.Named(r.db, "inbox.dead_letter"), p.DeadLetteredAt, func(tx *store.Tx) (bool, error) {
-		if parked.GetFresh(tx, store.S(id)) != nil {
+		if deadLetters.GetFresh(tx, store.S(id)) != nil {
 			return false, nil
 		}
-		parked.Put(tx, &parkedRow{id, p})
+		deadLetters.Put(tx, &deadLetterRow{id, p})
 		return true, nil
 	})
 }
 
-// Parked implements DeadLetterStore.
-func (r Records) Parked(ctx context.Context, k DeadLetterKey) (*Parked, error) {
-	row, err := parked.Find(ctx, r.db, store.S(digest(k)))
+func (r Records) findDeadLetter(ctx context.Context, k DeadLetterKey) (*DeadLetter, error) {
+	row, err := deadLetters.Find(ctx, r.db, store.S(digest(k)))
 	if err != nil || row == nil {
 		return nil, err
 	}
-	return &row.Parked, nil
+	return &row.DeadLetter, nil
 }
 
-// ListDeadLetters implements DeadLetterStore.
-func (r Records) ListDeadLetters(ctx context.Context, l ListDeadLetters) ([]Parked, error) {
+// ListDeadLetters returns a page of dead letters, oldest first.
+func (r Records) ListDeadLetters(ctx context.Context, l ListDeadLetters) ([]DeadLetter, error) {
 	if l.Limit <= 0 {
-		return nil, store.Invalid("a list needs a limit")
+		return nil, store.Invalid("inbox: the limit must be positive")
 	}
-	q := store.List{Index: "parked"}
+
+	q := store.List{Index: "age"}
 	if l.After.ID != "" {
-		q.After = []store.Value{store.N(l.After.DeadLetteredAt.UnixMicro()), store.S(digest(l.After.Key()))}
+		q.After = []store.Value{store.N(l.After.DeadLetteredAt.UnixMicro()), store.S(digest(l.After.key()))}
 	}
-	var out []Parked
-	err := parked.Each(ctx, r.db, q, func(p *parkedRow) bool {
-		if l.Consumer == "" || l.Consumer == p.Consumer {
-			out = append(out, p.Parked)
+	var out []DeadLetter
+	err := deadLetters.Each(ctx, r.db, q, func(p *deadLetterRow) bool {
+		if l.Consumer == p.Consumer {
+			out = append(out, p.DeadLetter)
 		}
 		return len(out) < l.Limit
 	})
 	return out, err
 }
 
-// CountDeadLetters implements DeadLetterStore.
-func (r Records) CountDeadLetters(ctx context.Context, consumer string) (n int64, err error) {
-	if consumer == "" {
-		n, _, err = parked.Count(ctx, r.db, "parked_at")
-		return n, err
-	}
-	err = parked.Each(ctx, r.db, store.List{}, func(p *parkedRow) bool {
-		if p.Consumer == consumer {
-			n++
-		}
-		return true
-	})
+// CountDeadLetters counts the dead letters of all consumers.
+func (r Records) CountDeadLetters(ctx context.Context) (int64, error) {
+	n, _, err := deadLetters.Count(ctx, r.db, "dead_lettered_at")
 	return n, err
 }
 
-// Unpark implements DeadLetterStore.
-func (r Records) Unpark(ctx context.Context, k DeadLetterKey) (bool, error) {
+// Discard deletes a dead letter and reports whether it existed.
+func (r Records) Discard(ctx context.Context, k DeadLetterKey) (bool, error) {
 	id := store.S(digest(k))
 	return store.UpdateResult(ctx, store.Named(r.db, "inbox.discard"), time.Time{}, func(tx *store.Tx) (bool, error) {
-		if parked.Get(tx, id) == nil {
+		if deadLetters.Get(tx, id) == nil {
 			return false, nil
 		}
-		parked.Delete(tx, id)
+		deadLetters.Delete(tx, id)
 		return true, nil
-	}, parked.At(id))
+	}, deadLetters.At(id))
 }
