@@ -109,9 +109,9 @@ func (c *Client[Tx]) Subscribe(name string, handle func(ctx context.Context, tx 
 	consumer, err := inbox.New(c.config.Queue, c.db, write, inbox.Config{
 		Consumer:    c.consumerName(name),
 		MaxAttempts: s.maxAttempts,
-		Timeout:      s.timeout,
+		Timeout:     s.timeout,
 		Clock:       c.config.Clock,
-		Logger:        c.config.Logger,
+		Logger:      c.config.Logger,
 		Observe:     func(event string, d queue.Delivery) { c.observeMessage(name, event, d) },
 	})
 	if err != nil {

@@ -29,10 +29,10 @@ import (
 	"sync"
 	"time"
 
+	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/internal/backoff"
 	"github.com/retryproof/retryproof/internal/clip"
-	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/entropy"
 	"github.com/retryproof/retryproof/patterns/push"
 )
@@ -210,8 +210,8 @@ func (n *Notifier) attempt(ctx context.Context, rec Record) (finished bool, caus
 		n.config.Observe("sent", rec)
 		if _, err := n.store.MarkSent(ctx, rec.Key, now); err != nil {
 			// The store's error may be NotDone, which would hide the send.
-			return false, nil, &core.Error{
-				Code:    core.CodeUnknown,
+			return false, nil, &retryproof.Error{
+				Code:    retryproof.CodeUnknown,
 				Message: "notify: the notification was sent but could not be marked as sent",
 				Err:     err,
 			}
@@ -220,7 +220,7 @@ func (n *Notifier) attempt(ctx context.Context, rec Record) (finished bool, caus
 	}
 
 	wait := retryBackoff.Drawn(rec.Attempts+1, n.config.Rand)
-	if e := (*core.Error)(nil); errors.As(cause, &e) {
+	if e := (*retryproof.Error)(nil); errors.As(cause, &e) {
 		wait = max(wait, min(e.RetryAfter, maxRetryAfter))
 	}
 
@@ -242,16 +242,16 @@ func (n *Notifier) attempt(ctx context.Context, rec Record) (finished bool, caus
 	return f.Rejected && err == nil, cause, err
 }
 
-var errOutdated = core.Reject(core.CodePermanent, "the notification is outdated", nil)
+var errOutdated = retryproof.Reject(retryproof.CodePermanent, "the notification is outdated", nil)
 
 // isPermanent reports whether err rules out further attempts.
 func isPermanent(err error) bool {
 	if errors.Is(err, ErrNoRetry) {
 		return true
 	}
-	code := core.CodeOf(err)
-	return core.OutcomeOf(err) == core.NotDone &&
-		(code == core.CodePermanent || code == core.CodeInvalid)
+	code := retryproof.CodeOf(err)
+	return retryproof.OutcomeOf(err) == retryproof.NotDone &&
+		(code == retryproof.CodePermanent || code == retryproof.CodeInvalid)
 }
 
 // recordResult updates the circuit breaker. Errors specific to one recipient do not count.

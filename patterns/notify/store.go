@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/retryproof/retryproof/internal/core"
+	"github.com/retryproof/retryproof"
 )
 
 // State is the state of a notification.
@@ -32,7 +32,7 @@ type Record struct {
 	Key
 
 	// Installation identifies the database. The store sets it.
-	Installation core.InstallationID
+	Installation retryproof.InstallationID
 
 	// ReplaceID identifies the subject, such as a payment ID. A notification replaces an earlier
 	// one with the same ReplaceID on screen.
@@ -60,14 +60,14 @@ type Record struct {
 // CodeInvalid.
 func (rec Record) Check() error {
 	if rec.EventID == "" || rec.Channel == "" {
-		return core.Reject(core.CodeInvalid,
+		return retryproof.Reject(retryproof.CodeInvalid,
 			"notify: Record.EventID and Record.Channel are required", nil)
 	}
-	if err := core.CheckIDs("notify: Record.EventID or Record.Channel", rec.EventID, rec.Channel); err != nil {
+	if err := retryproof.CheckIDs("notify: Record.EventID or Record.Channel", rec.EventID, rec.Channel); err != nil {
 		return err
 	}
 
-	return core.CheckText(
+	return retryproof.CheckText(
 		"notify: a text field of Record",
 		rec.ReplaceID,
 		rec.To,

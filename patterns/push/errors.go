@@ -9,7 +9,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/retryproof/retryproof/internal/core"
+	"github.com/retryproof/retryproof"
 )
 
 // TransportError classifies the error of a request that got no response. DNS and dial errors are
@@ -21,12 +21,12 @@ func TransportError(err error) error {
 
 	var op *net.OpError
 	if _, ok := errors.AsType[*net.DNSError](err); ok || errors.As(err, &op) && op.Op == "dial" {
-		return core.Reject(core.CodeUnavailable, "the push provider cannot be reached", err)
+		return retryproof.Reject(retryproof.CodeUnavailable, "the push provider cannot be reached", err)
 	}
 
-	return &core.Error{
-		Outcome: core.Unknown,
-		Code:    core.CodeUnknown,
+	return &retryproof.Error{
+		Outcome: retryproof.Unknown,
+		Code:    retryproof.CodeUnknown,
 		Message: "no response from the push provider",
 		Err:     err,
 	}
@@ -36,10 +36,10 @@ func TransportError(err error) error {
 // CodeInvalid for a bad notification, CodeRateLimited for 429, [ErrGone] for 410, and a retryable
 // code for account or credential problems, which an operator can fix. Any other status is Unknown.
 // The reason comes from the provider and must not contain secrets.
-func StatusError(status int, header http.Header, reason string) *core.Error {
-	out := &core.Error{
-		Outcome: core.NotDone,
-		Code:    core.CodeUnavailable,
+func StatusError(status int, header http.Header, reason string) *retryproof.Error {
+	out := &retryproof.Error{
+		Outcome: retryproof.NotDone,
+		Code:    retryproof.CodeUnavailable,
 		Message: "the push provider returned status " + strconv.Itoa(status),
 	}
 	if reason != "" {
@@ -51,29 +51,29 @@ func StatusError(status int, header http.Header, reason string) *core.Error {
 
 	switch {
 	case status == http.StatusTooManyRequests:
-		out.Code = core.CodeRateLimited
+		out.Code = retryproof.CodeRateLimited
 	case status == http.StatusBadRequest,
 		status == http.StatusRequestEntityTooLarge,
 		status == http.StatusUnprocessableEntity:
-		out.Code = core.CodeInvalid
+		out.Code = retryproof.CodeInvalid
 	case status == http.StatusGone:
 		return gone(out)
 	case status == http.StatusUnauthorized:
-		out.Code = core.CodeUnauthorized
+		out.Code = retryproof.CodeUnauthorized
 	case status < 400 || status >= 500 || status == http.StatusRequestTimeout:
-		out.Outcome, out.Code = core.Unknown, core.CodeUnknown
+		out.Outcome, out.Code = retryproof.Unknown, retryproof.CodeUnknown
 	}
 	return out
 }
 
 // GoneError returns the error for a provider-specific response that marks the address as no longer
 // valid. It is NotDone with CodePermanent and wraps [ErrGone].
-func GoneError(status int, reason string) *core.Error {
+func GoneError(status int, reason string) *retryproof.Error {
 	return gone(StatusError(status, nil, reason))
 }
 
-func gone(e *core.Error) *core.Error {
-	e.Outcome, e.Code, e.Err = core.NotDone, core.CodePermanent, ErrGone
+func gone(e *retryproof.Error) *retryproof.Error {
+	e.Outcome, e.Code, e.Err = retryproof.NotDone, retryproof.CodePermanent, ErrGone
 	return e
 }
 

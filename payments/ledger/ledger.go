@@ -5,7 +5,7 @@ package ledger
 import (
 	"fmt"
 
-	"github.com/retryproof/retryproof/internal/core"
+	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -36,7 +36,7 @@ func Check(postings []Posting) error {
 		if p.Account == "" || p.Currency == "" || p.Ref == "" || p.Amount == 0 {
 			return store.Invalid(fmt.Sprintf("ledger: posting %d: Account, Currency, Ref and Amount are required", i))
 		}
-		if err := core.CheckIDs("ledger: Account, Currency or Ref", p.Account, p.Currency, p.Ref); err != nil {
+		if err := retryproof.CheckIDs("ledger: Account, Currency or Ref", p.Account, p.Currency, p.Ref); err != nil {
 			return err
 		}
 
