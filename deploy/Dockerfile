@@ -1,8 +1,8 @@
-# One static program, no shell, no root. scripts/build.sh --image makes the binary and this image.
+# A static binary with no shell, running as non-root. Build it with scripts/build.sh --image NAME.
 #
 #   docker run --rm --network=host retryproof                  # the demo, on http://127.0.0.1:8080
 #
-# It runs with a read-only root (--read-only): all that it writes is in /data.
+# The image supports --read-only: it writes only to /data.
 FROM scratch
 COPY retryproof /
 COPY --chown=65532:65532 root /

@@ -1,11 +1,11 @@
-# The payment system on DynamoDB and SQS: here on emulators, in production on AWS's own. In a checkout:
+# The payment service on DynamoDB and SQS emulators. From the repository root:
 #
 #   scripts/build.sh --image retryproof && docker compose -f deploy/compose-aws.yml up
-#   curl -i http://127.0.0.1:8080/payments -H 'Authorization: Bearer ann-has-this-token' -H 'Idempotency-Key: tap-1' \
+#   curl -i http://127.0.0.1:8080/payments -H 'Authorization: Bearer ann-has-this-token' -H 'Idempotency-Key: order-42' \
 #     -d '{"order_id":"42","amount":3000,"currency":"USD","payment_method":"pm_1","merchant_id":"m1"}'
 #
-# No real card is charged, and the emulators forget everything when they stop. On AWS leave them out, name table and
-# queue without ?endpoint, and give the container a role instead of keys.
+# No real card is charged, and the emulators lose their data when they stop. On AWS, remove the
+# emulators and the endpoint parameters, and give the container an IAM role instead of keys.
 services:
   dynamodb:
     build:
@@ -26,7 +26,7 @@ services:
       AWS_SECRET_ACCESS_KEY: test
       RETRYPROOF_STORE: dynamodb://eu-central-1/payments?endpoint=http://dynamodb:8000&partitions=1
       RETRYPROOF_QUEUE: sqs://eu-central-1/events?endpoint=http://sqs:9324
-    volumes: ["outside:/data", "./tokens:/tokens:ro,z"]
+    volumes: ["emulators:/data", "./tokens:/tokens:ro,z"]
     ports: ["127.0.0.1:8080:8080"]
     read_only: true
     restart: on-failure
@@ -36,4 +36,4 @@ configs:
   awslocal: {file: ../scripts/awslocal.py}
 
 volumes:
-  outside:
+  emulators:

@@ -1,18 +1,18 @@
-# The payment system on PostgreSQL and Apache Kafka. In a checkout:
+# The payment service on PostgreSQL and Apache Kafka. From the repository root:
 #
 #   scripts/build.sh --image retryproof && docker compose -f deploy/compose-kafka.yml up
-#   curl -i http://127.0.0.1:8080/payments -H 'Authorization: Bearer ann-has-this-token' -H 'Idempotency-Key: tap-1' \
+#   curl -i http://127.0.0.1:8080/payments -H 'Authorization: Bearer ann-has-this-token' -H 'Idempotency-Key: order-42' \
 #     -d '{"order_id":"42","amount":3000,"currency":"USD","payment_method":"pm_1","merchant_id":"m1"}'
 #
-# No real card is charged. One broker keeps each message once: in production use three, a
-# topic with three replicas and min.insync.replicas=2, and passwords of your own.
+# No real card is charged. This single broker has no replication. In production, use three
+# brokers, replication factor 3 and min.insync.replicas=2, and change the passwords.
 services:
   postgres:
     image: postgres:17
     environment:
       POSTGRES_USER: retryproof
       POSTGRES_PASSWORD: retryproof
-    volumes: ["ledger:/var/lib/postgresql/data"]
+    volumes: ["database:/var/lib/postgresql/data"]
     healthcheck:
       test: ["CMD", "pg_isready", "--host=127.0.0.1", "--username=retryproof"]
       interval: 1s
@@ -40,7 +40,7 @@ services:
     environment:
       RETRYPROOF_STORE: postgres://retryproof:retryproof@postgres/retryproof
       RETRYPROOF_QUEUE: kafka://kafka:9092/payments
-    volumes: ["outside:/data", "./tokens:/tokens:ro,z"]
+    volumes: ["emulators:/data", "./tokens:/tokens:ro,z"]
     ports: ["127.0.0.1:8080:8080"]
     read_only: true
     restart: on-failure
@@ -49,6 +49,6 @@ services:
       kafka: {condition: service_started}
 
 volumes:
-  ledger:
+  database:
   events:
-  outside:
+  emulators:

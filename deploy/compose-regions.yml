@@ -1,15 +1,15 @@
-# Two Regions: the ledger is in the first, and the second takes over when it is lost. In a checkout:
+# Two regions, with the primary database in r1 and a standby in r2. From the repository root:
 #
 #   scripts/build.sh --image retryproof && docker compose -f deploy/compose-regions.yml up --detach
-#   curl -i http://127.0.0.1:8081/payments -H 'Authorization: Bearer ann-has-this-token' -H 'Idempotency-Key: tap-1' \
+#   curl -i http://127.0.0.1:8081/payments -H 'Authorization: Bearer ann-has-this-token' -H 'Idempotency-Key: order-42' \
 #     -d '{"order_id":"42","amount":3000,"currency":"USD","payment_method":"pm_1","merchant_id":"m1"}'
 #
-# Lose the first Region, promote the standby, and tap again at 127.0.0.1:8082: it is the same payment.
+# Kill r1, promote the standby, and retry on 127.0.0.1:8082. The retry returns the same payment.
 #
 #   docker compose -f deploy/compose-regions.yml kill r1 r1-postgres
 #   docker compose -f deploy/compose-regions.yml exec r2-postgres pg_ctl promote
 #
-# What else a failover needs, and the way back: docs/guides/failover.md. No real card is charged.
+# See docs/guides/failover.md for the full failover and failback procedure. No real card is charged.
 services:
   processor:
     image: retryproof
@@ -22,8 +22,8 @@ services:
     image: postgres:17
     environment: {POSTGRES_USER: retryproof, POSTGRES_PASSWORD: retryproof, POSTGRES_INITDB_ARGS: --data-checksums}
     configs: [{source: replication, target: /docker-entrypoint-initdb.d/replication.sh}]
-    volumes: ["r1-ledger:/var/lib/postgresql/data"]
-    healthcheck: &answers {test: ["CMD", "pg_isready", "--host=127.0.0.1", "--username=retryproof"], interval: 1s, retries: 60}
+    volumes: ["r1-database:/var/lib/postgresql/data"]
+    healthcheck: &healthcheck {test: ["CMD", "pg_isready", "--host=127.0.0.1", "--username=retryproof"], interval: 1s, retries: 60}
 
   r2-postgres:
     image: postgres:17
@@ -35,8 +35,8 @@ services:
           --dbname postgres://retryproof:retryproof@r1-postgres/retryproof || exit
         chmod 700 "$$PGDATA"
         exec postgres
-    volumes: ["r2-ledger:/var/lib/postgresql/data"]
-    healthcheck: *answers
+    volumes: ["r2-database:/var/lib/postgresql/data"]
+    healthcheck: *healthcheck
     depends_on: {r1-postgres: {condition: service_healthy}}
 
   r1: &region
@@ -63,7 +63,7 @@ configs:
 
 volumes:
   processor:
-  r1-ledger:
-  r2-ledger:
+  r1-database:
+  r2-database:
   r1:
   r2:

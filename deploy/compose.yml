@@ -1,15 +1,16 @@
-# The payment system on PostgreSQL and NATS. In a checkout, with docker or podman:
+# The payment service on PostgreSQL and NATS. From the repository root, with Docker or Podman:
 #
 #   scripts/build.sh --image retryproof && docker compose -f deploy/compose.yml up
-#   curl -i http://127.0.0.1:8080/payments -H 'Authorization: Bearer ann-has-this-token' -H 'Idempotency-Key: tap-1' \
+#   curl -i http://127.0.0.1:8080/payments -H 'Authorization: Bearer ann-has-this-token' -H 'Idempotency-Key: order-42' \
 #     -d '{"order_id":"42","amount":3000,"currency":"USD","payment_method":"pm_1","merchant_id":"m1"}'
 #
-# Operators sign in at http://127.0.0.1:8080/ops with olga-has-this-token; the tokens are in deploy/tokens. No real card is charged.
+# Sign in to the operator console, http://127.0.0.1:8080/ops, with olga-has-this-token.
+# Tokens are defined in deploy/tokens. No real card is charged.
 services:
   postgres:
     image: postgres:17
     environment: {POSTGRES_USER: retryproof, POSTGRES_PASSWORD: retryproof}
-    volumes: ["ledger:/var/lib/postgresql/data"]
+    volumes: ["database:/var/lib/postgresql/data"]
     healthcheck: {test: ["CMD", "pg_isready", "--host=127.0.0.1", "--username=retryproof"], interval: 1s, retries: 60}
 
   nats:
@@ -24,7 +25,7 @@ services:
     environment:
       RETRYPROOF_STORE: postgres://retryproof:retryproof@postgres/retryproof
       RETRYPROOF_QUEUE: nats://nats:4222
-    volumes: ["outside:/data", "./tokens:/tokens:ro,z"]
+    volumes: ["emulators:/data", "./tokens:/tokens:ro,z"]
     ports: ["127.0.0.1:8080:8080"]
     read_only: true
     restart: on-failure
@@ -36,6 +37,6 @@ configs:
   nats: {content: 'jetstream {store_dir: "/data", sync_interval: always}'}
 
 volumes:
-  ledger:
+  database:
   events:
-  outside:
+  emulators:

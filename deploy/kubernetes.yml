@@ -1,11 +1,12 @@
-# Two processes behind one address, on a PostgreSQL and a queue that you have already. Write the secret, then
+# Two replicas behind one Service, using your existing PostgreSQL and message broker:
 #
 #   kubectl create secret generic retryproof --from-file=tokens.json --from-file=operators.json --from-file=store --from-file=queue \
 #     --from-literal=STRIPE_API_KEY=… --from-literal=STRIPE_WEBHOOK_SECRET=…
 #   kubectl apply -f deploy/kubernetes.yml
 #
-# store and queue are files of one URL each. Name the image of your registry below. Callers reach port 8080 through an
-# ingress with TLS. Operators and Prometheus reach 9090 from inside: kubectl port-forward deploy/retryproof 9090, then http://127.0.0.1:9090/ops.
+# The files store and queue contain one URL each. Set the image below to your registry.
+# Expose port 8080 through a TLS ingress. Keep port 9090 (console and metrics) internal:
+# kubectl port-forward deploy/retryproof 9090, then open http://127.0.0.1:9090/ops.
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -20,7 +21,7 @@ spec:
       labels: {app: retryproof}
       annotations: {prometheus.io/scrape: "true", prometheus.io/port: "9090"}
     spec:
-      terminationGracePeriodSeconds: 40 # 5 s of preStop, 15 s for requests under way, then the loops
+      terminationGracePeriodSeconds: 40 # 5 s preStop, 15 s to drain requests, then the workers
       automountServiceAccountToken: false
       securityContext: {runAsNonRoot: true, runAsUser: 65532, fsGroup: 65532, seccompProfile: {type: RuntimeDefault}}
       containers:
@@ -30,22 +31,22 @@ spec:
             - serve
             - --listen=0.0.0.0:8080
             - --admin-listen=0.0.0.0:9090
-            - --data=/data/retryproof # a folder of its own: an emptyDir is open to all
+            - --data=/data/retryproof # a private subdirectory, since an emptyDir is world-writable
             - --tokens=/secrets/tokens.json
             - --operators=/secrets/operators.json
             - --store=file:/secrets/store
             - --queue=file:/secrets/queue
             - --psp=https://api.stripe.com
-            - --push=emulator # no notification leaves the process: name your providers here
+            - --push=emulator # sends no real notifications; list your providers here
           env:
             - {name: STRIPE_API_KEY, valueFrom: {secretKeyRef: {name: retryproof, key: STRIPE_API_KEY}}}
             - {name: STRIPE_WEBHOOK_SECRET, valueFrom: {secretKeyRef: {name: retryproof, key: STRIPE_WEBHOOK_SECRET}}}
           ports: [{name: http, containerPort: 8080}, {name: admin, containerPort: 9090}]
-          # The Service goes on sending requests for a moment after a pod was told to stop. Needs Kubernetes 1.30.
+          # A Service briefly keeps routing to a terminating pod. Requires Kubernetes 1.30.
           lifecycle: {preStop: {sleep: {seconds: 5}}}
-          # A new version makes what its tables lack before it answers, which can take minutes.
+          # A new version migrates the schema before serving, which can take minutes.
           startupProbe: {httpGet: {path: /healthz, port: http}, periodSeconds: 2, failureThreshold: 300}
-          # Alive is not ready: restarting a process does not bring back its database.
+          # Liveness ignores the database, because a restart cannot fix a database outage.
           livenessProbe: {httpGet: {path: /healthz, port: http}, periodSeconds: 10, timeoutSeconds: 3}
           readinessProbe: {httpGet: {path: /readyz, port: http}, periodSeconds: 5, timeoutSeconds: 3}
           resources: {requests: {cpu: 500m, memory: 256Mi}, limits: {memory: 1Gi}}

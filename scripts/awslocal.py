@@ -1,13 +1,12 @@
-"""Amazon DynamoDB and SNS for tests: moto's server, and what it lacks of DynamoDB's transactions.
+"""DynamoDB and SNS emulator for tests: moto's server, patched to support transactions.
 
     python scripts/awslocal.py [--host=127.0.0.1] PORT [JOURNAL]
 
-- One request at a time: moto's transactions undo what others have written meanwhile.
-- All conditions are checked before the first write, so that nothing has to be undone. moto copies the
-  whole table instead.
-- A ClientRequestToken counts once.
-- A query looks at its partition only, and rows are not serialized value by value: both took most of the time.
-- With a JOURNAL, what was changed is there again after a kill: the file has all requests that write.
+- Requests are serialized, because a moto rollback also discards concurrent writes.
+- Conditions are checked before the first write, which avoids moto's copy of the whole table.
+- Transactions are deduplicated by ClientRequestToken.
+- For speed, a query scans only its partition and items are serialized in one step.
+- With JOURNAL, write requests are logged to that file and replayed after a restart.
 """
 
 import argparse
@@ -29,7 +28,7 @@ from werkzeug.serving import run_simple
 from werkzeug.test import Client
 
 READS = re.compile(rb"\.(Get|BatchGet|TransactGet|Query|Scan|Describe|List)")
-answered = {}  # tokens of transactions that were written, and what they were
+committed = {}  # ClientRequestToken -> hash of the committed transaction
 write_all, write_items = models.DynamoDBBackend.transact_write_items, responses.DynamoHandler.transact_write_items
 
 
@@ -52,26 +51,26 @@ def transact(self, items):
 
 def once(self):
     token, items = self.body.get("ClientRequestToken"), repr(self.body["TransactItems"])
-    if token in answered:
-        if answered[token] != hash(items):
-            raise DynamodbException("com.amazonaws.dynamodb.v20120810#IdempotentParameterMismatchException", "another request had this token")
+    if token in committed:
+        if committed[token] != hash(items):
+            raise DynamodbException("com.amazonaws.dynamodb.v20120810#IdempotentParameterMismatchException", "token reused with different parameters")
         return ActionResult({})
     result = write_items(self)
-    answered[token] = hash(items)
+    committed[token] = hash(items)
     return result
 
 
 def plain(self, result):
-    """An answer with items is JSON already; moto would look at each value's type again."""
+    """Serialize items directly, skipping moto's per-value type inspection."""
     if self._get_action() not in ("Query", "GetItem", "BatchGetItem", "TransactGetItems") or not isinstance(result.result, dict):
         return serialized(self, result)
-    answer = {k: v for k, v in result.result.items() if v is not None}
-    text = json.dumps(answer, default=lambda v: base64.b64encode(v).decode() if isinstance(v, bytes) else v.to_json())
+    response = {k: v for k, v in result.result.items() if v is not None}
+    text = json.dumps(response, default=lambda v: base64.b64encode(v).decode() if isinstance(v, bytes) else v.to_json())
     return 200, {"Content-Type": "application/x-amz-json-1.0", **self.response_headers}, text
 
 
 def query(self, hash_key, *args, **kwargs):
-    """moto sorts the whole table for each query."""
+    """Query one partition instead of sorting the whole table."""
     self.all_items = lambda: list(self.items[hash_key].values()) if hash_key in self.items else []
     try:
         return query_all(self, hash_key, *args, **kwargs)
@@ -92,15 +91,15 @@ models.DynamoDBBackend.transact_write_items = transact
 responses.DynamoHandler.transact_write_items = once
 
 
-class OneByOne:
-    """The server, with a journal."""
+class SerialApp:
+    """WSGI app that handles one request at a time and journals writes."""
 
     def __init__(self, journal):
         self.app, self.lock, self.journal = DomainDispatcherApplication(create_backend_app), threading.Lock(), None
         if journal:
             client = Client(self.app)
             for line in open(journal, "rb") if os.path.exists(journal) else ():
-                if line.endswith(b"\n"):  # the last may be cut
+                if line.endswith(b"\n"):  # the last line may be truncated
                     headers, body = json.loads(line)
                     client.post("/", headers=headers, data=base64.b64decode(body))
             self.journal = open(journal, "ab", buffering=0)
@@ -121,6 +120,6 @@ if __name__ == "__main__":
     parser.add_argument("--host", default="127.0.0.1")
     parser.add_argument("port", type=int)
     parser.add_argument("journal", nargs="?")
-    asked = parser.parse_args()
+    args = parser.parse_args()
     logging.getLogger("werkzeug").setLevel(logging.ERROR)
-    run_simple(asked.host, asked.port, OneByOne(asked.journal), threaded=True, request_handler=MotoRequestHandler)
+    run_simple(args.host, args.port, SerialApp(args.journal), threaded=True, request_handler=MotoRequestHandler)

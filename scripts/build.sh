@@ -1,11 +1,11 @@
 #!/usr/bin/env bash
-# Builds what people install, into dist/: a binary for each platform, their checksums, and
-# with --image a container image of the one for this machine.
+# Builds release binaries and their checksums into dist/. With --image, it also builds a
+# container image for this machine's architecture, using Docker or Podman.
 #
 #   scripts/build.sh [--image NAME[:TAG]] [OS/ARCH]...
 #
-# All platforms by default. The binaries are static, and the same commit gives the same bytes.
-# They say the version of the tag that the commit has, or the commit. An image needs docker or podman.
+# The default is all platforms. Binaries are static and reproducible. Their version is the
+# commit's tag, or its hash if it has none.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
@@ -33,10 +33,10 @@ if docker info >/dev/null 2>&1; then
   build=(docker build)
 else
   command -v podman >/dev/null || {
-    echo "build: no docker engine answers and there is no podman: the image needs one" >&2
+    echo "build: --image requires a running Docker engine or Podman" >&2
     exit 1
   }
-  build=(podman build --format docker) # the other format has no health check
+  build=(podman build --format docker) # the OCI format drops HEALTHCHECK
 fi
 # The modes are set here: COPY --chmod needs BuildKit, which not every engine has.
 context=$(mktemp -d)

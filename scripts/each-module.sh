@@ -1,20 +1,19 @@
 #!/usr/bin/env bash
-# Runs a command in the folder of every Go module of the repository and fails if
-# it failed in one.
+# Runs a command in every Go module and fails if any run fails.
 #
 #   scripts/each-module.sh CMD [ARG]...
-#   scripts/each-module.sh            # prints the folders
+#   scripts/each-module.sh            # prints the directories
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
 rc=0
 while IFS= read -r mod; do
-  folder=$(dirname "$mod")
+  directory=$(dirname "$mod")
   if [[ $# -eq 0 ]]; then
-    echo "$folder"
+    echo "$directory"
     continue
   fi
-  printf '== %s\n' "$folder" >&2
-  (cd "$folder" && "$@") </dev/null || rc=1
+  printf '== %s\n' "$directory" >&2
+  (cd "$directory" && "$@") </dev/null || rc=1
 done < <(find . -name go.mod -not -path '*/node_modules/*' -not -path '*/testdata/*' -not -path './.retryproof/*' | LC_ALL=C sort)
 exit "$rc"

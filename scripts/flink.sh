@@ -1,11 +1,11 @@
 #!/usr/bin/env bash
-# Runs all tests of the Flink job, also those that take minutes: the steps of its README on a cluster of
-# processes, and a task manager that is killed again and again while events come.
+# Runs all Flink job tests, including the slow ones: the README walkthrough on a multi-process
+# cluster, and repeated task manager kills under load.
 #
 #   scripts/flink.sh [-Dkills=30] [-Dseed=N]     # all tests
-#   scripts/flink.sh bench [-Devents=1000000]    # events a second, CPU by step, freshness of both sinks
+#   scripts/flink.sh bench [-Devents=1000000]    # throughput, CPU per step, latency of both sinks
 #
-# It needs a JDK 17 and Maven. The logs of the clusters stay in payments/flink/target/clusters.
+# Requires JDK 17 and Maven. Cluster logs are kept in payments/flink/target/clusters.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 tests='*Test,ClusterIT'
@@ -17,7 +17,7 @@ fi
 
 version=$(sed -n 's/.*<flink.version>\(.*\)<.*/\1/p' payments/flink/pom.xml)
 jars=$PWD/bin/flink-$version
-if [[ ! -d $jars ]]; then # all of them or none
+if [[ ! -d $jars ]]; then # the rename makes the download atomic
   rm -rf "$jars.part"
   mvn -B -ntp -q -f scripts/flink/pom.xml -Dflink.version="$version" dependency:copy-dependencies -DincludeScope=runtime -DoutputDirectory="$jars.part"
   mv "$jars.part" "$jars"

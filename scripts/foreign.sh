@@ -1,11 +1,10 @@
 #!/usr/bin/env bash
-# Serves a small shop whose idempotency keys somebody else has written, for check url.
+# Runs a sample API built on a third-party idempotency library, as a target for "check url".
 #
 #   scripts/foreign.sh NAME PORT [FILE]
 #
-# NAME is a folder of cmd/retryproof/testdata/foreign. What it needs is installed into bin/ the first
-# time. It listens on 127.0.0.1:PORT, answers POST /orders and GET /orders, and has an outage while
-# FILE exists.
+# NAME is a directory in cmd/retryproof/testdata/foreign. Its dependencies are installed into bin/
+# on first use. It serves POST and GET /orders on 127.0.0.1:PORT, and returns 5xx while FILE exists.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 source=$PWD/cmd/retryproof/testdata/foreign/${1:-}
@@ -16,7 +15,7 @@ source=$PWD/cmd/retryproof/testdata/foreign/${1:-}
 }
 need() { command -v "$1" >/dev/null || { echo "foreign: $1 is missing" >&2; exit 1; }; }
 
-# The folder's name changes with what is to be installed.
+# The checksum in the name forces a reinstall when the sources change.
 installed=$PWD/bin/foreign-$1-$(cd "$source" && cat -- * | cksum | cut -d' ' -f1)
 if [[ ! -e $installed/ready ]]; then
   rm -rf "$installed"

@@ -1,6 +1,5 @@
 #!/usr/bin/env bash
-# Runs every fuzz test of every module for a while and fails if one found
-# something.
+# Runs every fuzz test in every module.
 #
 #   scripts/fuzz.sh [TIME]      # per fuzz test; 20s by default
 set -euo pipefail
@@ -15,5 +14,5 @@ while IFS= read -r module; do
     (cd "$module" && go test -run '^$' -fuzz "^$name\$" -fuzztime "$time" "$package") </dev/null || rc=1
   done < <(sed -n 's/.*"Action":"output","Package":"\([^"]*\)".*"Output":"\(Fuzz[A-Za-z0-9_]*\)\\n".*/\1 \2/p' <<<"$list")
 done < <(scripts/each-module.sh)
-((rc == 0)) || echo "fuzz.sh: something failed, or a package does not build" >&2
+((rc == 0)) || echo "fuzz.sh: a fuzz test failed, or a package does not build" >&2
 exit "$rc"

@@ -1,16 +1,17 @@
 #!/usr/bin/env bash
-# Installs retryproof as a file of deploy/ says. While buyers pay it is killed and then upgraded, and a token is
-# withdrawn. At the end every tap must be one charge, one credit and one notification.
+# Tests a deployment from deploy/. It kills and upgrades the service under load and revokes a
+# token. Every payment must end with exactly one charge, one credit and one notification.
 #
 #   scripts/installs.sh compose|systemd|kubernetes [OLD]
 #
-# OLD is the checkout of the version that runs first; this one by default.
+# OLD is a checkout of the version to upgrade from. It defaults to this one.
 #
 # compose     needs a Docker engine with Compose, and port 8080.
 # systemd     boots this machine's systemd in a container.
-# kubernetes  runs a cluster of one node, and needs a Docker engine to build its images.
+# kubernetes  runs a single-node cluster, and needs a Docker engine to build its images.
 #
-# The last two need root on Linux. They run in namespaces of their own, so that their network, mounts and processes end with them.
+# The last two need root on Linux. They use private network, mount and PID namespaces, which are
+# removed on exit.
 #
 # shellcheck disable=SC2317 # functions are called by until_true
 set -euo pipefail
@@ -18,9 +19,9 @@ old=$(cd "${2:-$(dirname "${BASH_SOURCE[0]}")/..}" && pwd)
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 # shellcheck source=scripts/services.sh
 source scripts/services.sh
-say() { printf 'installs: %s\n' "$*" >&2; }
+log() { printf 'installs: %s\n' "$*" >&2; }
 kind=${1:-}
-[[ -f scripts/installs/$kind.sh ]] || die "say which: scripts/installs.sh compose|systemd|kubernetes [OLD]"
+[[ -f scripts/installs/$kind.sh ]] || die "usage: scripts/installs.sh compose|systemd|kubernetes [OLD]"
 
 api=http://127.0.0.1:8080 processor=http://127.0.0.1:8070
 export STRIPE_API_KEY=sk_test_installs STRIPE_WEBHOOK_SECRET=whsec_installs
@@ -29,22 +30,22 @@ binary=dist/retryproof-linux-$(go env GOARCH)
 # need PROGRAM [PACKAGE]
 need() { command -v "$1" >/dev/null || install "${2:-$1}" || die "$1 is missing (Debian: apt-get install ${2:-$1})"; }
 
-# within SECONDS WHAT CMD...: fails, with the log, unless CMD succeeds in time.
+# within SECONDS CONDITION CMD...: retries CMD; on timeout, prints the logs and exits.
 within() {
   local end=$((SECONDS + $1)) what=$2
   shift 2
   until "$@" >/dev/null 2>&1; do
-    ((SECONDS < end)) || { logs 2>&1 | tail -n 40 >&2 || true; die "not in time: $what"; }
+    ((SECONDS < end)) || { logs 2>&1 | tail -n 40 >&2 || true; die "timed out waiting until $what"; }
     sleep 0.5
   done
 }
 
-# apart: goes on in namespaces of its own, with PostgreSQL, NATS and a card processor in them.
-apart() {
+# isolate: reruns the script in private namespaces with PostgreSQL, NATS and a card processor.
+isolate() {
   if [[ $$ -ne 1 ]]; then
     is_root || die "$kind needs root"
     need ip iproute2
-    scripts/services.sh run --only postgres,nats -- true # installs them while there is a network
+    scripts/services.sh run --only postgres,nats -- true # install before losing network access
     unshare --net --mount --pid --fork --mount-proc --kill-child scripts/installs.sh "$kind" "$old"
     exit
   fi
@@ -52,45 +53,45 @@ apart() {
   mount -t tmpfs run /run
   start_postgres
   start_nats
-  echo '{"nobody-has-this-token": "nobody"}' >"$dir/nobody.json"
-  "$binary" serve --listen 0.0.0.0:8070 --data "$dir/processor" --tokens "$dir/nobody.json" --psp emulator --push emulator >"$dir/processor.log" 2>&1 &
-  within 30 "the card processor answers" curl -fs "$processor/readyz"
+  echo '{"unused-has-this-token": "unused"}' >"$dir/unused.json"
+  "$binary" serve --listen 0.0.0.0:8070 --data "$dir/processor" --tokens "$dir/unused.json" --psp emulator --push emulator >"$dir/processor.log" 2>&1 &
+  within 30 "the card processor is ready" curl -fs "$processor/readyz"
 }
 
 audit() { "$binary" audit --store "$RETRYPROOF_TEST_POSTGRES" --format json; }
 
-# tap BUYER KEY: prints the status of the answer.
-tap() {
+# pay BUYER KEY: sends a payment and prints the HTTP status.
+pay() {
   curl -s -m 10 -o /dev/null -w '%{http_code}' "$api/payments" -H "Authorization: Bearer $1-has-this-token" -H "Idempotency-Key: $2" \
     -d "{\"order_id\":\"$2\",\"amount\":100,\"currency\":\"USD\",\"payment_method\":\"pm_1\",\"merchant_id\":\"m1\"}" || true
 }
-answers() { [[ $(tap "$2" "$3") == "$1" ]]; }
+pay_returns() { [[ $(pay "$2" "$3") == "$1" ]]; }
 
-# paying CMD...: four buyers tap, each time until they are told that it is paid, from before CMD until after it.
-paying() {
+# under_load CMD...: runs CMD while four buyers send payments, retrying each until it succeeds.
+under_load() {
   local buyer buyers=() n try
-  touch "$dir/paying" && : >"$dir/again"
+  touch "$dir/under_load" && : >"$dir/retried"
   for buyer in 1 2 3 4; do
     for ((n = 0; n < 5000; n++)); do
-      [[ -f $dir/paying ]] || break
+      [[ -f $dir/under_load ]] || break
       for ((try = 0; ; try++)); do
         sleep 0.05
-        ! answers 201 ann "$1-$buyer-$n" || break
+        ! pay_returns 201 ann "$1-$buyer-$n" || break
         ((try < 1000)) || exit 1
       done
       echo >>"$dir/paid"
-      ((try == 0)) || echo >>"$dir/again"
+      ((try == 0)) || echo >>"$dir/retried"
     done &
     buyers+=("$!")
   done
   sleep 2 && "$@"
-  within 120 "it is ready after the $1" curl -fs -m 2 "$api/readyz"
-  sleep 2 && rm "$dir/paying"
-  for buyer in "${buyers[@]}"; do wait "$buyer" || die "a buyer never got an answer"; done
-  say "$1: $(wc -l <"$dir/again") taps had to be sent again"
+  within 120 "the service is ready after the $1" curl -fs -m 2 "$api/readyz"
+  sleep 2 && rm "$dir/under_load"
+  for buyer in "${buyers[@]}"; do wait "$buyer" || die "a payment never succeeded"; done
+  log "$1: $(wc -l <"$dir/retried") payments were retried"
 }
 
-# charges: how many the processor has.
+# charges: prints the number of charges at the processor.
 charges() {
   local page after='' n=0
   while page=$(curl -fsS "$processor/v1/payment_intents?limit=100$after" -H "Authorization: Bearer $STRIPE_API_KEY"); do
@@ -101,7 +102,8 @@ charges() {
 }
 booked() { audit | jq -e "[.payments.succeeded, .credits, .notifications_sent] | all(. == $1)"; }
 
-# Each kind has prepare (with a network), start (the old version, with the tokens in $dir), crash, upgrade, withdraw and logs.
+# Each deployment defines prepare (has network access), start (runs the old version with the
+# tokens in $dir), crash, upgrade, update_tokens and logs.
 stop() { :; }
 # shellcheck source=/dev/null
 source "scripts/installs/$kind.sh"
@@ -118,20 +120,20 @@ need jq
 echo '{"ann-has-this-token": "ann", "bob-has-this-token": "bob"}' >"$dir/tokens.json"
 echo '{"olga-has-this-token": "olga"}' >"$dir/operators.json"
 start
-within 180 "bob pays" answers 201 bob first
+within 180 "bob pays" pay_returns 201 bob first
 echo >"$dir/paid"
-paying crash
-paying upgrade
-answers 201 bob first || die "the first tap is not answered after the upgrade"
+under_load crash
+under_load upgrade
+pay_returns 201 bob first || die "the first payment was not replayed after the upgrade"
 
 echo '{"ann-has-this-token": "ann"}' >"$dir/tokens.json"
-withdraw
+update_tokens
 since=$SECONDS
-within 120 "bob's token is withdrawn without a restart" answers 401 bob first
-say "a withdrawn token was refused after $((SECONDS - since)) s"
+within 120 "bob's token is revoked without a restart" pay_returns 401 bob first
+log "a revoked token was rejected after $((SECONDS - since)) s"
 
 paid=$(wc -l <"$dir/paid")
-within 180 "the ledger has $paid payments, credits and notifications" booked "$paid"
+within 180 "the database has $paid payments, credits and notifications" booked "$paid"
 [[ $(charges) -eq $paid ]] || die "got $(charges) charges, want $paid"
 logs | grep -oE 'level=(WARN|ERROR) msg="[^"]*"' | sort | uniq -c >&2 || true
-say "$kind: $paid taps = charges = credits = notifications"
+log "$kind: $paid payments = charges = credits = notifications"

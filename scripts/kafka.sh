@@ -1,12 +1,12 @@
 #!/usr/bin/env bash
-# Kills the Kafka broker that runs in a folder, if there is one, starts a broker on the
-# folder's data and waits until it listens on 127.0.0.1.
+# Starts a Kafka broker on the data in DIR and waits until it listens on 127.0.0.1.
+# A broker that is already running there is killed first.
 #
-#   scripts/kafka.sh fetch                       # prints the folder of its jars
+#   scripts/kafka.sh fetch                       # prints the directory of its jars
 #   scripts/kafka.sh JARS DIR PORT CONTROLLER_PORT
 #
-# The jars are kept in bin/; Maven fetches them when they are not there. The broker needs
-# Java 17 and about 300 MB of memory. Its process is in DIR/pid, its output in DIR/log.
+# Maven downloads the jars into bin/ on first use. The broker needs Java 17 and about 300 MB
+# of memory. Its PID is written to DIR/pid and its output to DIR/log.
 set -euo pipefail
 
 fetch() {
@@ -15,7 +15,7 @@ fetch() {
   pom=$repo/scripts/kafka/pom.xml
   version=$(sed -n '/<artifactId>kafka_/{n;s/.*<version>\(.*\)<.*/\1/p;}' "$pom")
   jars=$repo/bin/kafka-$version
-  if [[ ! -d $jars ]]; then # all of them or none
+  if [[ ! -d $jars ]]; then # the rename makes the download atomic
     rm -rf "$jars.part"
     mvn -B -ntp -f "$pom" dependency:copy-dependencies -DincludeScope=runtime -DoutputDirectory="$jars.part" >&2
     mv "$jars.part" "$jars"
@@ -58,8 +58,8 @@ transaction.state.log.min.isr=1
 share.coordinator.state.topic.replication.factor=1
 share.coordinator.state.topic.min.isr=1
 
-# Tests do not wait: neither for more members of a group, nor, after a kill -9, for the
-# broker's old life to be given up (15 s with the defaults).
+# Shorten the waits for more group members and for a killed broker's session to expire
+# (15 s with the defaults).
 group.initial.rebalance.delay.ms=0
 broker.session.timeout.ms=4000
 broker.heartbeat.interval.ms=500

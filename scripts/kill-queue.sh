@@ -1,13 +1,13 @@
 #!/usr/bin/env bash
-# Kills the queue's server and retryproof in turn, again and again, while buyers pay;
-# then every payment must be one charge, one credit and one notification.
+# Alternately kills the message broker and retryproof under load. Every payment must end with
+# exactly one charge, one credit and one notification.
 #
 #   scripts/kill-queue.sh SERVICE[,postgres] [FLAG]...
 #   scripts/kill-queue.sh aws [FLAG]...
 #
-# SERVICE is one that services.sh can crash: kafka or rabbitmq. The ledger is SQLite, or
-# PostgreSQL if it is named. aws is DynamoDB and SQS, whose emulators are killed in turn. FLAGs are those of cmd/retryproof/kill9, for example
-# --kills 20 --seed 7.
+# SERVICE is kafka or rabbitmq. The database is SQLite unless ",postgres" is appended. With aws,
+# the DynamoDB and SQS emulators are killed in turn. Flags are passed to cmd/retryproof/kill9,
+# for example --kills 20 --seed 7.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 [[ ${1:-} =~ ^[a-z]+(,postgres)?$ ]] || {

@@ -1,23 +1,24 @@
 #!/usr/bin/env bash
-# Two Regions on this machine. The one that buyers pay at dies, the other goes on, and the dead one comes back
-# as its standby; again and again. Then every payment must be one charge, one credit and one notification.
+# Tests failover between two local regions. It repeatedly kills the active region, promotes the
+# other and rejoins the first as a standby. Every payment must end with exactly one charge, one
+# credit and one notification.
 #
 #   scripts/regions.sh [--sync | --planned] [FLAG]...
 #
-# Each Region has a PostgreSQL, a queue and a retryproof; the card processor and the phones are outside. What goes
-# from one Region to the other takes 20 ms, and replication another second, so that each death loses what was
-# acknowledged last. Nothing may be lost with --sync, where replication is synchronous, and with --planned, where the
-# Regions are stopped properly. FLAGs are those of cmd/retryproof/kill9, for example --kills 4 --buyers 200 --seed 7.
+# Each region runs PostgreSQL, a queue and retryproof; the card and push providers are shared.
+# The link adds 20 ms of latency and 1 s of replication lag, so each failover loses the latest
+# commits. No commit may be lost with --sync (synchronous replication) or --planned (graceful
+# shutdown). Other flags are passed to cmd/retryproof/kill9: --kills 4 --buyers 200 --seed 7.
 #
-# shellcheck disable=SC2034 # services.sh uses only
+# shellcheck disable=SC2034 # some variables are read by services.sh
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 # shellcheck source=scripts/services.sh
 source scripts/services.sh
 readonly TOXIPROXY_VERSION=v2.12.0
-declare -A pg link api # ports of each Region: PostgreSQL, the way to it from the other Region, retryproof
+declare -A pg link api # ports per region: PostgreSQL, its cross-region proxy, retryproof
 
-# connect: starts what is between the Regions, without a delay.
+# connect: starts the cross-region proxy with no added latency.
 connect() {
   local r
   for r in "${!pg[@]}"; do
@@ -26,16 +27,16 @@ connect() {
   "$toxiproxy" -host 127.0.0.1 -port "$control" -config "$dir/link.json" >"$dir/link.log" 2>&1 </dev/null &
   echo "$!" >"$dir/link/pid"
   disown
-  until_true 10 curl -sf "http://127.0.0.1:$control/proxies/r1" || die "toxiproxy does not answer"
+  until_true 10 curl -sf "http://127.0.0.1:$control/proxies/r1" || die "toxiproxy is not responding"
 }
 
-# disconnect: ends it; what was on its way is lost.
+# disconnect: kills the proxy, dropping data in flight.
 disconnect() { kill -KILL "$(<"$dir/link/pid")"; }
 
-# replicate REGION: waits for the standby of REGION; from then on everything takes its time.
+# replicate REGION: waits for REGION's standby to stream, then adds latency to the link.
 replicate() {
   local r
-  until_true 60 pg_true "${pg[$1]}" "exists(select from pg_stat_replication where state = 'streaming')" || die "the standby does not stream"
+  until_true 60 pg_true "${pg[$1]}" "exists(select from pg_stat_replication where state = 'streaming')" || die "the standby is not streaming"
   for r in r1 r2; do
     curl -sf "http://127.0.0.1:$control/proxies/$r/toxics" -d '{"type":"latency","stream":"upstream","attributes":{"latency":20}}'
     curl -sf "http://127.0.0.1:$control/proxies/$r/toxics" -d "{\"type\":\"latency\",\"stream\":\"downstream\",\"attributes\":{\"latency\":$((20 + lag))}}"
@@ -45,7 +46,7 @@ replicate() {
   fi
 }
 
-# serve NAME PORT FLAG...: starts a retryproof.
+# serve NAME PORT FLAG...: starts a retryproof instance.
 serve() {
   "$dir/retryproof" serve --listen "127.0.0.1:$2" --data "$dir/$1/retryproof" --log-level error "${@:3}" >>"$dir/$1/log" 2>&1 </dev/null &
   echo "$!" >"$dir/$1/pid"
@@ -57,7 +58,7 @@ start_region() {
     --store "postgres://retryproof@127.0.0.1:${pg[r1]},127.0.0.1:${pg[r2]}/retryproof?sslmode=disable"
 }
 
-# stop_region REGION: kills everything in it without warning; with --planned it may end what it does.
+# stop_region REGION: kills its processes, or stops them gracefully with --planned.
 stop_region() {
   local served=$dir/$1/pid server=$dir/$1/data/postmaster.pid
   if ((planned)); then
@@ -65,14 +66,14 @@ stop_region() {
     while kill -0 "$(<"$served")" 2>/dev/null; do sleep 0.1; done
     as_server "$pg_bin/pg_ctl" stop -D "$dir/$1/data" -m fast >/dev/null
   elif [[ -f $served ]]; then
-    # shellcheck disable=SC2046 # one word for each
-    kill -KILL "$(<"$served")" $(head -n 1 "$server") $(pgrep -P "$(head -n 1 "$server")") || true # some end first
+    # shellcheck disable=SC2046 # one argument per PID
+    kill -KILL "$(<"$served")" $(head -n 1 "$server") $(pgrep -P "$(head -n 1 "$server")") || true # some may have exited
     rm "$server"
   fi
   rm -f "$served"
 }
 
-# lose_region: what kill9 does to the Region at which buyers pay.
+# lose_region: fails over from the active region. kill9 calls it as the crash command.
 lose_region() {
   local old new
   old=$(<"$dir/active")
@@ -88,7 +89,7 @@ lose_region() {
   connect
   cp scripts/failover.sh "$dir"
   (PATH=$pg_bin:$PATH && as_server "$dir/failover.sh" rejoin "$dir/$old/data" "$(pg_url "${link[$new]}")")
-  pg_start "$dir/$old/data" "${pg[$old]}" || { log_of "$dir/$old/data.log" && die "the old primary does not start"; }
+  pg_start "$dir/$old/data" "${pg[$old]}" || { log_of "$dir/$old/data.log" && die "the old primary did not start"; }
   replicate "$new"
 }
 

@@ -1,12 +1,11 @@
 #!/usr/bin/env bash
-# Makes a release of all modules of the repository, with one version.
+# Releases all modules under one version.
 #
-#   scripts/release.sh v1.2.3         # commit and tags, here; prints the command that publishes them
-#   scripts/release.sh --try v1.2.3   # the same in a copy that is thrown away, and installs the binary from it
+#   scripts/release.sh v1.2.3         # tag locally and print the command that publishes the tags
+#   scripts/release.sh --try v1.2.3   # dry run: tag a temporary clone and go install from it
 #
-# "go install …@v1.2.3" refuses a module with replace lines, and main needs them. So the tags
-# are on a commit of their own, beside main, in which the modules require each other at the
-# new version instead.
+# "go install …@v1.2.3" rejects modules with replace directives, which main needs. The tags
+# therefore point to a commit off main in which the modules require each other by version.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
@@ -21,10 +20,10 @@ if [[ ${1:-} == --try ]]; then
   shift
 fi
 version=${1:-}
-[[ $version =~ ^v(0|[1-9][0-9]*)\.(0|[1-9][0-9]*)\.(0|[1-9][0-9]*)(-[0-9A-Za-z.-]+)?$ ]] || die "give a version, such as v0.1.0"
+[[ $version =~ ^v(0|[1-9][0-9]*)\.(0|[1-9][0-9]*)\.(0|[1-9][0-9]*)(-[0-9A-Za-z.-]+)?$ ]] || die "expected a version, such as v0.1.0"
 [[ $version == v[01].* ]] || die "$version: from v2 on, the modules' paths have to end in the major version"
 [[ -z $(git status --porcelain) ]] || die "commit or stash your changes first"
-[[ -z $(git tag --list "$version") ]] || die "$version is there already, and a version never changes: take the next one"
+[[ -z $(git tag --list "$version") ]] || die "$version already exists and is immutable; use the next version"
 
 tmp=$(mktemp -d "${TMPDIR:-/tmp}/retryproof-release.XXXXXX")
 cleanup() {
@@ -36,22 +35,22 @@ trap cleanup EXIT
 git clone --quiet --no-hardlinks . "$tmp/tree"
 root=$(go list -m -f '{{.Path}}' github.com/retryproof/retryproof)
 
-# tag_name FOLDER: Go looks for a module's versions below its folder.
+# tag_name DIR: prints a module's tag. Go expects the directory as a prefix.
 tag_name() { if [[ $1 == . ]]; then echo "$version"; else echo "${1#./}/$version"; fi; }
 
 tags=()
-while IFS= read -r folder; do
+while IFS= read -r directory; do
   edits=()
   while IFS= read -r path; do
     edits+=("-dropreplace=$path" "-require=$path@$version")
-  done < <(cd "$folder" && GOWORK=off go mod edit -json | sed -n 's|^\t*"Path": "\('"$root"'[^"]*\)",\{0,1\}$|\1|p' | sort -u |
+  done < <(cd "$directory" && GOWORK=off go mod edit -json | sed -n 's|^\t*"Path": "\('"$root"'[^"]*\)",\{0,1\}$|\1|p' | sort -u |
     grep -vxF "$(sed -n 's/^module //p' go.mod)" || true)
-  [[ ${#edits[@]} -eq 0 ]] || (cd "$tmp/tree/$folder" && go mod edit "${edits[@]}")
-  tags+=("$(tag_name "$folder")")
+  [[ ${#edits[@]} -eq 0 ]] || (cd "$tmp/tree/$directory" && go mod edit "${edits[@]}")
+  tags+=("$(tag_name "$directory")")
 done < <(scripts/each-module.sh)
 
 cd "$tmp/tree"
-! grep -rn --include=go.mod '^replace\|=> \.' . || die "these replace lines are left"
+! grep -rn --include=go.mod '^replace\|=> \.' . || die "the replace directives above were not removed"
 git config user.name "$(git -C "$OLDPWD" config user.name || echo retryproof)"
 git config user.email "$(git -C "$OLDPWD" config user.email || echo retryproof@localhost)"
 git commit --quiet --all --message "Release $version"
@@ -59,8 +58,8 @@ for tag in "${tags[@]}"; do git tag --annotate --message "$tag" "$tag"; done
 
 if [[ $try == yes ]]; then
   echo "release: installing $root/cmd/retryproof@$version from the copy" >&2
-  # Others' modules come from this machine's cache, ours from the copy, as if it were published.
-  # Built like the binaries of scripts/build.sh, it shares their compiled packages.
+  # Resolve dependencies from the local cache and our modules from the clone. The flags match
+  # scripts/build.sh so that both share the build cache.
   GIT_CONFIG_COUNT=1 GIT_CONFIG_KEY_0="url.file://$tmp/tree.insteadOf" GIT_CONFIG_VALUE_0="https://$root" \
     GOPROXY="file://$(go env GOMODCACHE)/cache/download,$(go env GOPROXY)" GOPRIVATE=$root GOMODCACHE=$tmp/modules GOWORK=off GOBIN=$tmp/bin CGO_ENABLED=0 \
     bash -c "cd / && go install -trimpath $root/cmd/retryproof@$version"
@@ -70,5 +69,5 @@ fi
 
 cd - >/dev/null
 git fetch --quiet "$tmp/tree" "${tags[@]/#/refs/tags/}" 'refs/tags/*:refs/tags/*'
-echo "release: $version is tagged here, ${#tags[@]} modules. This publishes it, and cannot be taken back:"
+echo "release: tagged ${#tags[@]} modules as $version. To publish them (irreversible), run:"
 echo "  git push --atomic origin ${tags[*]/#/refs/tags/}"

@@ -3,44 +3,40 @@
 #
 #   scripts/services.sh run [--only LIST] -- CMD [ARG]...
 #
-# LIST is comma-separated: postgres, replica, pgbouncer, nats, kafka, rabbitmq, dynamodb,
-# sqs, valkey, etcd, chromium; all by default. CMD sees the variables below and its exit code is
-# the script's. A variable that is set already stays as it is and its service is not started.
+# LIST is comma-separated: postgres, replica, pgbouncer, nats, kafka, rabbitmq, dynamodb, sqs,
+# valkey, etcd, chromium, interop. The default is all. The script exports the variables below and
+# exits with CMD's status. If a variable is already set, its service is not started.
 #
-#   RETRYPROOF_TEST_POSTGRES          PostgreSQL, default settings (fsync on)
-#   RETRYPROOF_TEST_POSTGRES_REPLICA  its hot standby, read-only
-#   RETRYPROOF_TEST_POSTGRES_PAIR     a command that makes a primary and a standby for one test, and prints their URLs
-#   RETRYPROOF_TEST_PGBOUNCER         pgbouncer before it, pool_mode=transaction
-#   RETRYPROOF_TEST_NATS              nats-server with JetStream, every write synced
-#   RETRYPROOF_TEST_KAFKA             Apache Kafka, one broker
-#   RETRYPROOF_TEST_KAFKA_CRASH       a command that kills it and starts it again
-#   RETRYPROOF_TEST_RABBITMQ          RabbitMQ, without plugins
-#   RETRYPROOF_TEST_RABBITMQ_CRASH    a command that kills it and starts it again
-#   RETRYPROOF_TEST_DYNAMODB          moto's DynamoDB and SNS (see scripts/awslocal.py)
-#   RETRYPROOF_TEST_DYNAMODB_CRASH    a command that kills it and starts it again
-#   RETRYPROOF_TEST_SQS               ElasticMQ, which speaks SQS
-#   RETRYPROOF_TEST_SQS_CRASH         a command that kills it and starts it again
-#   RETRYPROOF_TEST_VALKEY            Valkey, or Redis where there is no Valkey
-#   RETRYPROOF_TEST_ETCD              path of an etcd server (nothing is started)
-#   RETRYPROOF_TEST_CHROMIUM          path of a Chromium binary (nothing is started)
+#   RETRYPROOF_TEST_POSTGRES          PostgreSQL with default durability (fsync on)
+#   RETRYPROOF_TEST_POSTGRES_REPLICA  a read-only hot standby
+#   RETRYPROOF_TEST_POSTGRES_PAIR     command that starts a primary and standby and prints their URLs
+#   RETRYPROOF_TEST_PGBOUNCER         PgBouncer with pool_mode=transaction
+#   RETRYPROOF_TEST_NATS              nats-server with JetStream, syncing every write
+#   RETRYPROOF_TEST_KAFKA             a single Apache Kafka broker
+#   RETRYPROOF_TEST_RABBITMQ          RabbitMQ without plugins
+#   RETRYPROOF_TEST_DYNAMODB          moto, a DynamoDB and SNS emulator (see scripts/awslocal.py)
+#   RETRYPROOF_TEST_SQS               ElasticMQ, an SQS emulator
+#   RETRYPROOF_TEST_*_CRASH           command that kills and restarts one of the four above
+#   RETRYPROOF_TEST_VALKEY            Valkey, or Redis as a fallback
+#   RETRYPROOF_TEST_ETCD              path of the etcd binary (not started)
+#   RETRYPROOF_TEST_CHROMIUM          path of the Chromium binary (not started)
+#   RETRYPROOF_TEST_INTEROP           lets tests download third-party libraries into bin/
 #
-# Everything lives in one temporary folder, listens on 127.0.0.1 only and runs on
-# free ports, so that several runs can share a machine. What is missing is
-# installed with apt-get when the script is root on such a system (Chromium: in CI
-# only, it is large). What cannot be had is a warning, and an error when the
-# variable CI is set.
+# Servers use a temporary directory and free ports on 127.0.0.1, so runs can share a machine.
+# When run as root, the script installs missing servers with apt-get (Chromium only in CI,
+# because of its size). An unavailable service is a warning, or an error if CI is set.
 # shellcheck disable=SC2317 # functions are called by trap and until_true
 set -euo pipefail
 
-readonly NATS_VERSION=v2.15.2 # a released server; the embedded one has its own version
+readonly NATS_VERSION=v2.15.2 # standalone server; independent of the embedded version
 readonly ETCD_VERSION=v3.7.4
 readonly MOTO_VERSION=5.2.5
 repo=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 readonly repo
 
-say() { printf 'services: %s\n' "$*" >&2; }
+log() { printf 'services: %s\n' "$*" >&2; }
 die() {
-  say "ERROR: $*"
+  log "ERROR: $*"
   exit 1
 }
 usage() {
@@ -48,18 +44,18 @@ usage() {
   exit 2
 }
 
-# missing SERVICE WHY: an error in CI, else a warning.
+# missing SERVICE HINT: exits in CI, warns otherwise.
 missing() {
   [[ -z ${CI:-} ]] || die "$1: $2"
-  say "WARNING: no $1: $2; tests that need it will skip"
+  log "WARNING: no $1: $2; tests that need it will skip"
 }
 
-# --- leaving -----------------------------------------------------------------
+# --- cleanup -----------------------------------------------------------------
 
-dir=       # the temporary folder
+dir=       # the temporary directory
 command_pid= # CMD, when it runs in the background
 pids=()    # servers started with &
-clusters=() # data folders of running PostgreSQL servers, the replica last
+clusters=() # data directories of running PostgreSQL servers, the replica last
 
 cleanup() {
   local rc=$? i
@@ -70,7 +66,7 @@ cleanup() {
     kill -TERM -- "-$command_pid" 2>/dev/null
     wait "$command_pid" 2>/dev/null
   fi
-  # Their data are thrown away, and newer pgbouncers wait for clients on TERM.
+  # SIGKILL is safe because the data is discarded. On SIGTERM, PgBouncer waits for its clients.
   for ((i = ${#pids[@]} - 1; i >= 0; i--)); do
     kill -KILL "${pids[i]}" 2>/dev/null
     wait "${pids[i]}" 2>/dev/null
@@ -93,8 +89,7 @@ server_user() {
   if id -u postgres >/dev/null 2>&1; then echo postgres; else echo nobody; fi
 }
 
-# become CMD...: turns this process into CMD as the servers' user, since PostgreSQL
-# and pgbouncer refuse to run as root.
+# become CMD...: execs CMD as an unprivileged user. PostgreSQL and PgBouncer do not run as root.
 become() {
   local user
   user=$(server_user)
@@ -105,16 +100,16 @@ become() {
   exec "$@"
 }
 
-# as_server CMD...: runs CMD as the servers' user.
+# as_server CMD...: like become, but in a subshell.
 as_server() { (become "$@"); }
 
-# install PACKAGE...: fails when this is no apt system or we are not root.
+# install PACKAGE...: installs Debian packages. It fails without root or apt-get.
 install() {
   local try
   is_root && command -v apt-get >/dev/null || return 1
-  say "installing $*"
+  log "installing $*"
   for try in 1 2 3; do # another process may hold apt's lock
-    # RUNLEVEL=1: Debian then does not start the services that it installs.
+    # RUNLEVEL=1 stops Debian from starting the installed services.
     if { apt-get update -qq && RUNLEVEL=1 DEBIAN_FRONTEND=noninteractive \
       apt-get install -y -qq -o DPkg::Lock::Timeout=300 --no-install-recommends "$@"; } >"$dir/apt.log" 2>&1; then
       return 0
@@ -126,7 +121,7 @@ install() {
 }
 
 used_ports=" "
-# free_port sets port to one that nobody listens on, below the ephemeral range.
+# free_port sets $port to an unused port below the ephemeral range.
 free_port() {
   while :; do
     port=$((20000 + RANDOM % 12000))
@@ -137,7 +132,7 @@ free_port() {
   done
 }
 
-# until_true SECONDS CMD...: asks ten times a second.
+# until_true SECONDS CMD...: retries CMD every 100 ms until it succeeds.
 until_true() {
   local n=$(($1 * 10))
   shift
@@ -148,7 +143,7 @@ until_true() {
   return 1
 }
 
-# log_of FILE: the end of a server's log, when it did not start.
+# log_of FILE: prints the end of a log after a startup failure.
 log_of() { [[ ! -f $1 ]] || tail -n 15 "$1" >&2; }
 
 # --- PostgreSQL --------------------------------------------------------------
@@ -166,21 +161,21 @@ find_postgres() {
   return 1
 }
 
-# pg_start DATA PORT: starts the server whose data are in the folder DATA.
+# pg_start DATA PORT: starts a server on the data directory DATA.
 pg_start() {
   as_server "$pg_bin/pg_ctl" start -D "$1" -w -t 60 -l "$1.log" -o "-p $2" >/dev/null 2>&1 || return 1
   clusters+=("$1")
 }
 
-# pg_true PORT CONDITION: whether the server there answers and says true.
+# pg_true PORT CONDITION: succeeds if the SQL condition is true on that server.
 pg_true() {
   [[ $(as_server "$pg_bin/psql" -X -q -A -t -h 127.0.0.1 -p "$1" -U retryproof -d retryproof -c "select $2") == t ]]
 }
 
-# new_primary DATA: makes a server with a database and starts it; port is its.
+# new_primary DATA: creates and starts a server with a database, and sets $port.
 new_primary() {
   local try
-  # A language's sort order, as most databases have, shows a missing COLLATE.
+  # A linguistic collation, as in most production databases, exposes missing COLLATE clauses.
   as_server "$pg_bin/initdb" -D "$1" -U retryproof --auth=trust --data-checksums --encoding=UTF8 --locale=C.UTF-8 \
     --locale-provider=icu --icu-locale=en-US >"$dir/initdb.log" 2>&1 ||
     { rm -rf "$1" && as_server "$pg_bin/initdb" -D "$1" -U retryproof --auth=trust --data-checksums --encoding=UTF8 >"$dir/initdb.log" 2>&1; } ||
@@ -191,16 +186,16 @@ unix_socket_directories = '$dir/sockets'
 max_connections = 300
 wal_level = logical
 EOF
-  for try in 1 2 3; do # somebody may take the port between the look and the start
+  for try in 1 2 3; do # another process may take the port first
     free_port
     if pg_start "$1" "$port"; then break; fi
     ((try < 3)) || { log_of "$1.log" && die "PostgreSQL did not start"; }
   done
   as_server "$pg_bin/createdb" -h "$dir/sockets" -p "$port" -U retryproof retryproof
-  until_true 30 pg_true "$port" "not pg_is_in_recovery()" || die "PostgreSQL does not answer"
+  until_true 30 pg_true "$port" "not pg_is_in_recovery()" || die "PostgreSQL is not responding"
 }
 
-# new_standby DATA PRIMARY: makes a hot standby of the server on port PRIMARY and starts it; port is its.
+# new_standby DATA PRIMARY_PORT: creates and starts a hot standby, and sets $port.
 new_standby() {
   local try
   as_server "$pg_bin/pg_basebackup" -h 127.0.0.1 -p "$2" -U retryproof -D "$1" -R -X stream \
@@ -210,9 +205,9 @@ new_standby() {
     if pg_start "$1" "$port"; then break; fi
     ((try < 3)) || { log_of "$1.log" && die "the standby did not start"; }
   done
-  until_true 30 pg_true "$port" "pg_is_in_recovery()" || die "the standby does not answer"
+  until_true 30 pg_true "$port" "pg_is_in_recovery()" || die "the standby is not responding"
   until_true 30 pg_true "$2" "exists(select from pg_stat_replication where state = 'streaming')" ||
-    die "the standby does not stream"
+    die "the standby is not streaming"
 }
 
 pg_url() { echo "postgres://retryproof@127.0.0.1:$1/retryproof?sslmode=disable"; }
@@ -227,18 +222,18 @@ start_postgres() {
   pg_port=$port
   RETRYPROOF_TEST_POSTGRES=$(pg_url "$port")
   export RETRYPROOF_TEST_POSTGRES
-  say "PostgreSQL $("$pg_bin/postgres" -V | grep -oE '[0-9]+(\.[0-9]+)?' | head -n 1) on port $pg_port"
+  log "PostgreSQL $("$pg_bin/postgres" -V | grep -oE '[0-9]+(\.[0-9]+)?' | head -n 1) on port $pg_port"
 }
 
 start_replica() {
   if [[ -z $pg_port ]]; then
-    missing "PostgreSQL replica" "this script has not started a primary for it"
+    missing "PostgreSQL replica" "requires the postgres service started by this script"
     return
   fi
   new_standby "$dir/replica" "$pg_port"
   RETRYPROOF_TEST_POSTGRES_REPLICA=$(pg_url "$port")
   export RETRYPROOF_TEST_POSTGRES_REPLICA
-  say "its read replica on port $port"
+  log "PostgreSQL read replica on port $port"
   cat >"$dir/pair" <<EOF
 #!/usr/bin/env bash
 source '$repo/scripts/services.sh'
@@ -249,7 +244,7 @@ EOF
   export RETRYPROOF_TEST_POSTGRES_PAIR=$dir/pair
 }
 
-# new_pair makes a primary and a standby for one test, and prints their URLs.
+# new_pair starts a primary and a standby for one test, and prints their URLs.
 new_pair() {
   local home
   home=$(as_server mktemp -d "$dir/pair.XXXXXX")
@@ -266,7 +261,7 @@ find_pgbouncer() {
 
 start_pgbouncer() {
   if [[ -z $pg_port ]]; then
-    missing pgbouncer "this script has not started a PostgreSQL for it"
+    missing pgbouncer "requires the postgres service started by this script"
     return
   fi
   if ! find_pgbouncer && ! { install pgbouncer && find_pgbouncer; }; then
@@ -296,13 +291,13 @@ EOF
     ((try < 3)) || { log_of "$dir/pgbouncer.log" && die "pgbouncer did not start"; }
   done
   export RETRYPROOF_TEST_PGBOUNCER="postgres://retryproof@127.0.0.1:$port/retryproof?sslmode=disable"
-  say "$("$pgbouncer" --version | head -n 1), pool_mode=transaction, on port $port"
+  log "$("$pgbouncer" --version | head -n 1), pool_mode=transaction, on port $port"
 }
 
 # --- NATS --------------------------------------------------------------------
 
-# nats_answers PORT: whether the server there greets with JetStream on.
-nats_answers() {
+# nats_ready PORT: succeeds if the server reports that JetStream is enabled.
+nats_ready() {
   local greeting
   exec 3<>"/dev/tcp/127.0.0.1/$1" || return 1
   read -r -t 2 greeting <&3 || greeting=
@@ -313,7 +308,7 @@ nats_answers() {
 start_nats() {
   local bin=$repo/bin/nats-server-$NATS_VERSION try
   if [[ ! -x $bin/nats-server ]]; then
-    say "building nats-server $NATS_VERSION"
+    log "building nats-server $NATS_VERSION"
     if ! (cd / && GOBIN=$bin go install "github.com/nats-io/nats-server/v2@$NATS_VERSION") >"$dir/nats-build.log" 2>&1; then
       log_of "$dir/nats-build.log"
       missing nats-server "it could not be built"
@@ -332,17 +327,17 @@ jetstream {
 EOF
     "$bin/nats-server" -c "$dir/nats.conf" >"$dir/nats.log" 2>&1 </dev/null &
     pids+=("$!")
-    if until_true 10 nats_answers "$port"; then break; fi
+    if until_true 10 nats_ready "$port"; then break; fi
     kill "$!" 2>/dev/null || true
     ((try < 3)) || { log_of "$dir/nats.log" && die "nats-server did not start"; }
   done
   export RETRYPROOF_TEST_NATS="nats://127.0.0.1:$port"
-  say "nats-server $NATS_VERSION with JetStream on port $port"
+  log "nats-server $NATS_VERSION with JetStream on port $port"
 }
 
 # --- Kafka -------------------------------------------------------------------
 
-# kafka_tools: whether java and mvn are there, or could be installed. CI also needs the compiler, for payments/flink/.
+# kafka_tools: finds or installs Java and Maven. CI also needs javac for payments/flink.
 kafka_tools() {
   command -v java >/dev/null && command -v mvn >/dev/null && { [[ -z ${CI:-} ]] || command -v javac >/dev/null; } ||
     install default-jdk-headless maven
@@ -361,7 +356,7 @@ start_kafka() {
   fi
   free_port && controller=$port
   free_port
-  cp -r "$jars" "$dir/kafka-jars" # the servers' user may not be let into the repository
+  cp -r "$jars" "$dir/kafka-jars" # the unprivileged user may be unable to read the repository
   cp "$repo/scripts/kafka.sh" "$dir"
   as_server mkdir "$home"
   as_server tee "$home/crash" >/dev/null <<EOF
@@ -372,12 +367,12 @@ EOF
   as_server "$home/crash" || { log_of "$home/log" && die "Kafka did not start"; }
   export RETRYPROOF_TEST_KAFKA="kafka://127.0.0.1:$port"
   export RETRYPROOF_TEST_KAFKA_CRASH=$home/crash
-  say "Kafka ${jars##*-} on port $port"
+  log "Kafka ${jars##*-} on port $port"
 }
 
 # --- RabbitMQ ----------------------------------------------------------------
 
-# The script behind Debian's own wrapper, which insists on the system's user and folders.
+# Bypass Debian's wrapper script, which forces the system user and directories.
 find_rabbitmq() {
   rabbitmq=$(ls /usr/lib/rabbitmq/bin/rabbitmq-server 2>/dev/null || command -v rabbitmq-server)
 }
@@ -392,14 +387,14 @@ start_rabbitmq() {
   free_port && distribution=$port
   free_port && epmd=$port
   as_server mkdir "$home"
-  # Erlang would start a port mapper that stays, and listens on all interfaces.
+  # Otherwise Erlang starts a port mapper that listens on all interfaces and outlives the run.
   become epmd -address 127.0.0.1 -port "$epmd" >"$dir/epmd.log" 2>&1 </dev/null &
   pids+=("$!")
   as_server tee "$home/plugins" >/dev/null <<<'[].'
   as_server tee "$home/rabbitmq.conf" >/dev/null <<<"listeners.tcp.1 = 127.0.0.1:$amqp"
   as_server tee "$home/crash" >/dev/null <<EOF
 #!/usr/bin/env bash
-# Kills the server, if it runs, starts it on the same data and waits until it answers.
+# Kills the server if it is running, restarts it on the same data and waits until it listens.
 cd '$home' || exit 1
 if [[ -f pid ]]; then
   kill -KILL "\$(<pid)"
@@ -423,13 +418,12 @@ EOF
   as_server "$home/crash" || { log_of "$home/log" && die "RabbitMQ did not start"; }
   export RETRYPROOF_TEST_RABBITMQ="amqp://guest:guest@127.0.0.1:$amqp/"
   export RETRYPROOF_TEST_RABBITMQ_CRASH=$home/crash
-  say "RabbitMQ $(grep -oEm 1 'RabbitMQ [0-9.]+' "$home/log" | cut -d ' ' -f 2) on port $amqp"
+  log "RabbitMQ $(grep -oEm 1 'RabbitMQ [0-9.]+' "$home/log" | cut -d ' ' -f 2) on port $amqp"
 }
 
 # --- AWS ---------------------------------------------------------------------
 
-# emulator NAME COMMAND: runs it in a folder of its own, with a script that kills it and
-# starts it again on the same data.
+# emulator NAME COMMAND: starts COMMAND in $dir/NAME and writes a script that kills and restarts it.
 emulator() {
   local home=$dir/$1
   cat >"$home/crash" <<EOF
@@ -455,7 +449,7 @@ EOF
 start_dynamodb() {
   local venv=$repo/bin/moto-$MOTO_VERSION
   if [[ ! -e $venv/ready ]]; then
-    say "installing moto $MOTO_VERSION"
+    log "installing moto $MOTO_VERSION"
     if ! { python3 -m venv "$venv" || { install python3-venv && python3 -m venv --clear "$venv"; }; } >"$dir/moto.log" 2>&1 ||
       ! "$venv/bin/pip" install -q "moto[dynamodb]==$MOTO_VERSION" flask flask-cors >>"$dir/moto.log" 2>&1; then
       log_of "$dir/moto.log"
@@ -468,7 +462,7 @@ start_dynamodb() {
   mkdir "$dir/dynamodb"
   emulator dynamodb "'$venv/bin/python' '$repo/scripts/awslocal.py' $port journal"
   export RETRYPROOF_TEST_DYNAMODB="http://127.0.0.1:$port" RETRYPROOF_TEST_DYNAMODB_CRASH=$dir/dynamodb/crash
-  say "moto $MOTO_VERSION (DynamoDB, SNS) on port $port"
+  log "moto $MOTO_VERSION (DynamoDB, SNS) on port $port"
 }
 
 start_sqs() {
@@ -477,7 +471,7 @@ start_sqs() {
     missing "SQS emulator" "it needs Java 17 and Maven"
     return
   fi
-  if [[ ! -d $jars ]]; then # all of them or none
+  if [[ ! -d $jars ]]; then # the rename makes the download atomic
     if ! mvn -B -ntp -f "$repo/scripts/sqs/pom.xml" dependency:copy-dependencies -DincludeScope=runtime -DoutputDirectory="$jars.part" >"$dir/mvn.log" 2>&1; then
       log_of "$dir/mvn.log"
       missing "SQS emulator" "its jars could not be fetched"
@@ -492,12 +486,12 @@ include classpath("application.conf")
 node-address { protocol = http, host = 127.0.0.1, port = $port, context-path = "" }
 rest-sqs { enabled = true, bind-hostname = "127.0.0.1", bind-port = $port, sqs-limits = strict }
 rest-stats.enabled = false
-messages-storage { enabled = true, uri = "jdbc:h2:$home/messages;WRITE_DELAY=0" } # or a kill loses half a second
+messages-storage { enabled = true, uri = "jdbc:h2:$home/messages;WRITE_DELAY=0" } # by default a kill loses 500 ms of writes
 queues-storage { enabled = true, path = "$home/queues.conf" }
 EOF
   emulator sqs "java -Xmx128m -XX:+UseSerialGC -XX:TieredStopAtLevel=1 -Dconfig.file=conf -cp '$jars/*' org.elasticmq.server.Main"
   export RETRYPROOF_TEST_SQS="http://127.0.0.1:$port" RETRYPROOF_TEST_SQS_CRASH=$home/crash
-  say "ElasticMQ (SQS) on port $port"
+  log "ElasticMQ (SQS) on port $port"
 }
 
 # --- Valkey ------------------------------------------------------------------
@@ -506,14 +500,14 @@ find_valkey() {
   valkey=$(command -v valkey-server || command -v redis-server)
 }
 
-# valkey_answers PORT: whether the server there answers a PING.
-valkey_answers() {
-  local answer
+# valkey_ready PORT: succeeds if the server responds to PING.
+valkey_ready() {
+  local reply
   exec 3<>"/dev/tcp/127.0.0.1/$1" || return 1
   printf 'PING\r\n' >&3
-  read -r -t 2 answer <&3 || answer=
+  read -r -t 2 reply <&3 || reply=
   exec 3>&-
-  [[ $answer == +PONG* ]]
+  [[ $reply == +PONG* ]]
 }
 
 start_valkey() {
@@ -526,21 +520,21 @@ start_valkey() {
     free_port
     "$valkey" --bind 127.0.0.1 --port "$port" --save '' --dir "$dir" >"$dir/valkey.log" 2>&1 </dev/null &
     pids+=("$!")
-    if until_true 10 valkey_answers "$port"; then break; fi
+    if until_true 10 valkey_ready "$port"; then break; fi
     kill "$!" 2>/dev/null || true
     ((try < 3)) || { log_of "$dir/valkey.log" && die "$valkey did not start"; }
   done
   export RETRYPROOF_TEST_VALKEY="valkey://127.0.0.1:$port"
-  say "$("$valkey" --version | cut -d' ' -f1-3) on port $port"
+  log "$("$valkey" --version | cut -d' ' -f1-3) on port $port"
 }
 
 # --- etcd --------------------------------------------------------------------
 
-# Debian's is years old. The module cannot be installed by its version, since it replaces others.
+# Debian's etcd is too old, and go install rejects the module because it has replace directives.
 find_or_build_etcd() {
   local bin=$repo/bin/etcd-$ETCD_VERSION
   if [[ ! -x $bin/etcd ]]; then
-    say "building etcd $ETCD_VERSION"
+    log "building etcd $ETCD_VERSION"
     mkdir -p "$bin" "$dir/etcd"
     if ! (cd "$dir/etcd" && export GOWORK=off && printf 'module server\n' >go.mod && go get "go.etcd.io/etcd/server/v3@$ETCD_VERSION" &&
       go build -ldflags='-s -w' -o "$bin/etcd.part" go.etcd.io/etcd/server/v3 && mv "$bin/etcd.part" "$bin/etcd") >"$dir/etcd-build.log" 2>&1; then
@@ -550,7 +544,7 @@ find_or_build_etcd() {
     fi
   fi
   export RETRYPROOF_TEST_ETCD=$bin/etcd
-  say "etcd $ETCD_VERSION at $bin/etcd"
+  log "etcd $ETCD_VERSION at $bin/etcd"
 }
 
 # --- Chromium ----------------------------------------------------------------
@@ -569,12 +563,12 @@ find_or_install_chromium() {
     return
   fi
   export RETRYPROOF_TEST_CHROMIUM=$chromium
-  say "Chromium at $chromium"
+  log "Chromium at $chromium"
 }
 
 # --- tools -------------------------------------------------------------------
 
-# curl walks through the documentation in a test, and promtool judges the alert rules; without them those tests say so.
+# Tests use curl for the documented walkthrough and promtool for the alert rules.
 install_tools() {
   [[ -n ${CI:-} ]] || return 0
   command -v curl >/dev/null || install curl ca-certificates || true
@@ -583,13 +577,13 @@ install_tools() {
 
 # --- main --------------------------------------------------------------------
 
-# wanted SERVICE VARIABLE: whether to start it.
+# wanted SERVICE VARIABLE: succeeds if the service was requested and is not already configured.
 wanted() {
+  [[ ,$only, == *,$1,* ]] || return 1
   if [[ -n ${!2:-} ]]; then
-    say "$1: $2 is set, using that"
+    log "$1: $2 is set, using that"
     return 1
   fi
-  [[ ,$only, == *,$1,* ]]
 }
 
 run_command() {
@@ -597,7 +591,7 @@ run_command() {
     "$@" # keeps the terminal; Ctrl-C reaches it directly
     return
   fi
-  # A process group of its own, so that a signal to this script ends all of it.
+  # Use a separate process group so that cleanup can signal the command's children too.
   set -m
   "$@" <&0 &
   command_pid=$!
@@ -609,7 +603,9 @@ run_command() {
 }
 
 main() {
-  only=postgres,replica,pgbouncer,nats,kafka,rabbitmq,dynamodb,sqs,valkey,etcd,chromium
+  local all=postgres,replica,pgbouncer,nats,kafka,rabbitmq,dynamodb,sqs,valkey,etcd,chromium,interop
+  local service
+  only=$all
   [[ ${1:-} == run ]] || usage
   shift
   if [[ ${1:-} == --only ]]; then
@@ -619,6 +615,9 @@ main() {
   fi
   [[ ${1:-} == -- && $# -ge 2 ]] || usage
   shift
+  for service in ${only//,/ }; do
+    [[ ,$all, == *,$service,* ]] || die "unknown service $service; choose from $all"
+  done
 
   trap cleanup EXIT
   trap 'exit 129' HUP
@@ -641,10 +640,11 @@ main() {
   if wanted valkey RETRYPROOF_TEST_VALKEY; then start_valkey; fi
   if wanted etcd RETRYPROOF_TEST_ETCD; then find_or_build_etcd; fi
   if wanted chromium RETRYPROOF_TEST_CHROMIUM; then find_or_install_chromium; fi
+  if wanted interop RETRYPROOF_TEST_INTEROP; then export RETRYPROOF_TEST_INTEROP=1; fi
 
   local rc=0
   run_command "$@" || rc=$?
   exit "$rc"
 }
 
-[[ ${BASH_SOURCE[0]} != "$0" ]] || main "$@" # else another script uses the functions
+[[ ${BASH_SOURCE[0]} != "$0" ]] || main "$@" # other scripts source this file for its functions

@@ -2,7 +2,7 @@
 rule_files: [alerts.yml]
 evaluation_interval: 1m
 tests:
-  - name: all is well
+  - name: healthy service
     interval: 1m
     input_series:
       - {series: 'up{job="retryproof",instance="a"}', values: '1x30'}
@@ -19,15 +19,15 @@ tests:
       - {series: 'retryproof_notifications_total{job="retryproof",result="failed"}', values: '0x20 3x10'}
     alert_rule_test:
       - {eval_time: 30m, alertname: RetryproofDown, exp_alerts: []}
-      - {eval_time: 30m, alertname: RetryproofErrors, exp_alerts: []}
+      - {eval_time: 30m, alertname: RetryproofHighErrorRate, exp_alerts: []}
       - {eval_time: 30m, alertname: RetryproofOutcomeUnknown, exp_alerts: []}
       - {eval_time: 30m, alertname: RetryproofConflict, exp_alerts: []}
-      - {eval_time: 30m, alertname: RetryproofParked, exp_alerts: []}
-      - {eval_time: 5m, alertname: RetryproofOutboxWaits, exp_alerts: []}
-      - {eval_time: 30m, alertname: RetryproofWorkersStand, exp_alerts: []}
-      - {eval_time: 30m, alertname: RetryproofNotificationsFail, exp_alerts: []}
+      - {eval_time: 30m, alertname: RetryproofDeadLetters, exp_alerts: []}
+      - {eval_time: 5m, alertname: RetryproofOutboxBacklog, exp_alerts: []}
+      - {eval_time: 30m, alertname: RetryproofConsumerStalled, exp_alerts: []}
+      - {eval_time: 30m, alertname: RetryproofNotificationsFailing, exp_alerts: []}
 
-  - name: all is wrong
+  - name: every alert fires
     interval: 1m
     input_series:
       - {series: 'up{job="retryproof",instance="a"}', values: '0x30'}
@@ -46,10 +46,10 @@ tests:
         eval_time: 30m
         exp_samples:
           - {labels: '{alertname="RetryproofDown"}', value: 1}
-          - {labels: '{alertname="RetryproofErrors"}', value: 1}
+          - {labels: '{alertname="RetryproofHighErrorRate"}', value: 1}
           - {labels: '{alertname="RetryproofOutcomeUnknown"}', value: 1}
           - {labels: '{alertname="RetryproofConflict"}', value: 1}
-          - {labels: '{alertname="RetryproofParked"}', value: 1}
-          - {labels: '{alertname="RetryproofOutboxWaits"}', value: 1}
-          - {labels: '{alertname="RetryproofWorkersStand"}', value: 1}
-          - {labels: '{alertname="RetryproofNotificationsFail"}', value: 1}
+          - {labels: '{alertname="RetryproofDeadLetters"}', value: 1}
+          - {labels: '{alertname="RetryproofOutboxBacklog"}', value: 1}
+          - {labels: '{alertname="RetryproofConsumerStalled"}', value: 1}
+          - {labels: '{alertname="RetryproofNotificationsFailing"}', value: 1}

@@ -1,6 +1,6 @@
-# deploy/kubernetes.yml, for scripts/installs.sh: Kubernetes' own programs as a cluster of one node, which admits
-# only pods of the "restricted" security standard. Buyers reach the Service's address.
-# shellcheck shell=bash disable=SC2034,SC2154 # the variables are those of installs.sh
+# Sourced by scripts/installs.sh. Runs deploy/kubernetes.yml on a single-node cluster of upstream
+# binaries that enforces the "restricted" Pod Security Standard. Traffic goes through the Service.
+# shellcheck shell=bash disable=SC2034,SC2154 # variables are shared with installs.sh
 
 readonly KUBERNETES_VERSION=1.34 node=10.244.0.1
 PATH+=:$repo/bin/kubernetes-$KUBERNETES_VERSION/bin
@@ -15,7 +15,7 @@ prepare() {
   find_or_build_etcd
   "$old/scripts/build.sh" --image retryproof-installs:old "linux/$(go env GOARCH)"
   scripts/build.sh --image retryproof-installs:new "linux/$(go env GOARCH)"
-  # Every pod has a container that only holds its namespaces, and this cluster reaches no registry.
+  # Build the pause image locally, because the cluster cannot reach a registry.
   echo 'package main; import "time"; func main() { time.Sleep(24 * time.Hour) }' >"$dir/pause.go"
   CGO_ENABLED=0 go build -o "$dir/pause" "$dir/pause.go"
   tar -C "$dir" -c pause | docker import --change 'ENTRYPOINT ["/pause"]' - retryproof-installs:pause >/dev/null
@@ -37,15 +37,16 @@ EOF
   daemon "$RETRYPROOF_TEST_ETCD" --data-dir /run/etcd
   daemon kube-apiserver --etcd-servers http://127.0.0.1:2379 --cert-dir "$dir/certs" --advertise-address $node --token-auth-file "$dir/users.csv" \
     --service-cluster-ip-range 10.96.0.0/24 --service-account-issuer here --service-account-{key,signing-key}-file="$dir/accounts.key"
-  within 120 "the API server answers" kubectl get --raw /readyz
+  within 120 "the API server is ready" kubectl get --raw /readyz
   daemon kube-controller-manager --kubeconfig "$KUBECONFIG" --leader-elect=false --root-ca-file "$dir/certs/apiserver.crt" --flex-volume-plugin-dir /run/flex
   daemon kube-scheduler --kubeconfig "$KUBECONFIG" --leader-elect=false
 }
 
 one_node() {
-  local folder setting
-  for folder in /var/lib /var/log; do mount -t tmpfs node "$folder"; done
-  for setting in vm/{overcommit_memory,panic_on_oom} kernel/{panic,panic_on_oops,keys/root_max{keys,bytes}}; do # a kubelet sets them for the whole machine: it gets copies
+  local directory setting
+  for directory in /var/lib /var/log; do mount -t tmpfs node "$directory"; done
+  # The kubelet changes these sysctls for the whole host, so give it copies.
+  for setting in vm/{overcommit_memory,panic_on_oom} kernel/{panic,panic_on_oops,keys/root_max{keys,bytes}}; do
     cp "/proc/sys/$setting" /run && mount --bind "/run/${setting##*/}" "/proc/sys/$setting"
   done
   mkdir "$dir/cni"
@@ -78,7 +79,7 @@ EOF
 
 start() {
   local port
-  apart
+  isolate
   ip link add pods address 02:00:00:00:00:01 type bridge && ip address add $node/24 dev pods && ip link set pods up && ip route add default dev pods
   for port in "$pg_port" "${RETRYPROOF_TEST_NATS##*:}"; do daemon socat "TCP-LISTEN:$port,bind=$node,fork,nodelay" "TCP:127.0.0.1:$port,nodelay"; done
   control_plane
@@ -86,13 +87,13 @@ start() {
   echo "${RETRYPROOF_TEST_POSTGRES/127.0.0.1/$node}" >"$dir/store"
   echo "${RETRYPROOF_TEST_NATS/127.0.0.1/$node}" >"$dir/queue"
   kubectl label namespace default pod-security.kubernetes.io/enforce=restricted
-  withdraw
+  update_tokens
   sed "s|https://api.stripe.com|${processor/127.0.0.1/$node}|; s|image: .*|image: retryproof-installs:old|" deploy/kubernetes.yml | kubectl apply -f -
   within 90 "two pods are ready" pods_are 2
   api=http://$(kubectl get service retryproof -o 'jsonpath={.spec.clusterIP}')
 }
 
-# pods_are N: there are N, and all are ready.
+# pods_are N: succeeds if there are exactly N pods and all are ready.
 pods_are() { kubectl get pods -o json | jq -e "[.items[].status.containerStatuses[0].ready] | length == $1 and all"; }
 
 crash() {
@@ -105,10 +106,10 @@ upgrade() {
   kubectl set image deployment/retryproof retryproof=retryproof-installs:new
   within 180 "the new version is rolled out" kubectl rollout status deployment/retryproof --timeout 5s
   within 60 "the old pods are gone" pods_are 2
-  [[ ! -s $dir/again ]] || die "$(wc -l <"$dir/again") taps failed during a rolling upgrade"
+  [[ ! -s $dir/retried ]] || die "$(wc -l <"$dir/retried") payments failed during a rolling upgrade"
 }
 
-withdraw() {
+update_tokens() {
   kubectl create secret generic retryproof --from-file="$dir/"{tokens.json,operators.json,store,queue} --dry-run=client -o yaml \
     --from-literal={STRIPE_API_KEY="$STRIPE_API_KEY",STRIPE_WEBHOOK_SECRET="$STRIPE_WEBHOOK_SECRET"} | kubectl apply -f -
 }

@@ -1,5 +1,6 @@
-# deploy/retryproof.service, for scripts/installs.sh: this machine's /usr is booted with an empty /etc and /var.
-# shellcheck shell=bash disable=SC2154 # the variables are those of installs.sh
+# Sourced by scripts/installs.sh. Runs deploy/retryproof.service in a container that boots the
+# host's /usr with an empty /etc and /var.
+# shellcheck shell=bash disable=SC2154 # variables are shared with installs.sh
 
 prepare() {
   need systemd-nspawn systemd-container
@@ -11,7 +12,7 @@ inside() { nsenter --all --target "$(pgrep -x systemd)" env --chdir=/mnt "$@"; }
 booted() { [[ $(inside systemctl is-system-running) =~ running|degraded ]]; }
 
 start() {
-  apart
+  isolate
   mkdir "$dir/deploy" "$dir/dist"
   cp "$old/$binary" "$dir/dist/retryproof-linux-amd64"
   sed "s|https://api.stripe.com|$processor|; s|--push=fcm,apns|--push=emulator|" deploy/retryproof.service >"$dir/deploy/retryproof.service"
@@ -21,10 +22,10 @@ start() {
   systemd-nspawn --directory=/ --volatile=yes --bind="$dir:/mnt" --tmpfs=/usr/local/bin --register=no --keep-unit --console=pipe \
     --boot -- systemd.unit=basic.target systemd.firstboot=off systemd.mask=network-online.target >"$dir/boot.log" 2>&1 </dev/null &
   within 60 "systemd boots" booted
-  sed -n 's/^#   //p' deploy/retryproof.service | inside bash -e # what the unit's head tells people to type
+  sed -n 's/^#   //p' deploy/retryproof.service | inside bash -e # the install commands in the unit's header
 }
 
-# For 15 s it finds no database when it starts, as after a power cut.
+# The database is unreachable for 15 s after the crash, as it might be after a power failure.
 crash() {
   echo postgres://127.0.0.1:1/away | inside tee /etc/retryproof/store >/dev/null
   inside systemctl kill --signal=KILL retryproof
@@ -38,5 +39,5 @@ upgrade() {
   inside systemctl restart retryproof
 }
 
-withdraw() { inside cp tokens.json /etc/retryproof/; }
+update_tokens() { inside cp tokens.json /etc/retryproof/; }
 logs() { cat "$dir/boot.log" && inside journalctl --unit=retryproof --output=cat; }

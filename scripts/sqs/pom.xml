@@ -1,5 +1,5 @@
 <?xml version="1.0" encoding="UTF-8"?>
-<!-- Names the SQS emulator that scripts/services.sh fetches; nothing is built from it. -->
+<!-- Pins the SQS emulator that scripts/services.sh fetches; nothing is built from it. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
   <groupId>com.github.retryproof</groupId>
