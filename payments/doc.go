@@ -21,5 +21,5 @@
 // Delivery is at least once: charges, events and notifications may be sent again with the same ID,
 // and the receiver deduplicates them.
 //
-// docs/FAILURES.md lists the crash points and the state that each leaves.
+// docs/design/failure-modes.md lists the crash points and the state that each leaves.
 package payments

@@ -5,7 +5,7 @@ info:
   license: {name: Apache-2.0, url: "https://www.apache.org/licenses/LICENSE-2.0"}
   description: >
     A payment API that is safe to retry. Send one Idempotency-Key per payment or refund, and the same key with every
-    retry. Amounts are integers in the card processor's minor units; see GET /currencies. docs/API.md describes each response.
+    retry. Amounts are integers in the card processor's minor units; see GET /currencies. docs/reference/http-api.md describes each response.
 servers: [{url: /}]
 security: [{buyer: []}]
 

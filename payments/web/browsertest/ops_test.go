@@ -80,6 +80,7 @@ func TestConsole_ResolvesPaymentAndDismissesConflict(t *testing.T) {
 	p.rows("dead-letters", 1) // the order that was paid twice
 	p.assertNoHorizontalScroll()
 	p.screenshot("console")
+	p.docsScreenshot("console", 1280, 900, chromedp.CaptureScreenshot())
 
 	p.do(chromedp.SendKeys(chromedp.CSS("#name"), "tap-1"+kb.Enter))
 	p.rows("found", 1)
@@ -155,6 +156,7 @@ func TestConsole_FitsNarrowDarkScreen(t *testing.T) {
 	p.rows("dead-letters", 1)
 	p.assertNoHorizontalScroll()
 	p.screenshot("console-phone")
+	p.docsScreenshot("console-phone", 390, 844, chromedp.FullScreenshot(100))
 	p.do(chromedp.Click(chromedp.CSS("#unknown a")))
 	p.rows("hops", 10)
 	p.assertNoHorizontalScroll()
