@@ -76,7 +76,7 @@ func (s *server) storable(h http.Header) http.Header {
 	hopByHop := httpx.List(h, "Connection")
 
 	out := make(http.Header, len(h))
-	for name, values := range h {
+	for name, values := range h { // order: headers are independent
 		lower := strings.ToLower(name)
 		private := defaultPrivateHeaders.contains(lower) || s.privateHeaders.contains(lower)
 		if private || httpx.ContainsFold(hopByHop, name) {
@@ -110,7 +110,7 @@ func withoutCORS(vary []string) []string {
 
 // mergeHeader applies src over the headers that outer middleware has set. Vary is combined.
 func mergeHeader(dst, src http.Header) {
-	for name, values := range src {
+	for name, values := range src { // order: headers are independent
 		if !strings.EqualFold(name, "Vary") {
 			dst[name] = slices.Clip(values) // a later Add must not write into a shared slice
 			continue

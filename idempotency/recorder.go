@@ -138,7 +138,7 @@ func (r *recorder) deliver() {
 	r.send()
 
 	declared := httpx.SplitList(r.snapshot["Trailer"]...)
-	for name, values := range r.header {
+	for name, values := range r.header { // order: headers are independent
 		if strings.HasPrefix(name, http.TrailerPrefix) || httpx.ContainsFold(declared, name) {
 			r.w.Header()[name] = values
 		}
@@ -171,7 +171,7 @@ func (r *recorder) discard() { r.apply(r.outer) }
 // that outer middleware has added in the meantime are left alone.
 func (r *recorder) apply(h http.Header) {
 	out := r.w.Header()
-	for name := range r.applied {
+	for name := range r.applied { // order: headers are independent
 		if _, kept := h[name]; !kept {
 			delete(out, name)
 		}
@@ -207,7 +207,7 @@ func (r *recorder) response() storedResponse {
 	changed := r.snapshot
 	if r.outer != nil {
 		changed = maps.Clone(changed)
-		for name, before := range r.outer {
+		for name, before := range r.outer { // order: headers are independent
 			if now, kept := changed[name]; !kept {
 				changed[name] = nil
 			} else if slices.Equal(now, before) {

@@ -93,7 +93,7 @@ func (e *Entry) UnmarshalBinary(data []byte) error {
 		return errCorruptEntry
 	}
 
-	for name, field := range e.fields() {
+	for name, field := range e.fields() { // order: every failure returns the same error
 		if json.Unmarshal(members[name], field) != nil {
 			return errCorruptEntry
 		}
@@ -214,7 +214,7 @@ func disposable(e Entry) bool { return !e.Pending() && isAnonymous(e.Intent) }
 func (m *memoryJournal) Pending(context.Context) ([]Entry, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return pending(slices.Collect(maps.Values(m.entries))), nil
+	return pending(slices.Collect(maps.Values(m.entries))), nil // order: pending sorts
 }
 
 // pending filters and sorts entries for Journal.Pending.

@@ -6,9 +6,10 @@ import (
 )
 
 // findUndocumentedSettings reports exported fields without a comment in exported
-// structs whose name ends in Config.
+// structs whose name ends in Config, outside internal packages.
 func findUndocumentedSettings(r *Repo) {
-	r.inspect(production, func(f *File, n ast.Node) {
+	public := func(f *File) bool { return production(f) && !strings.Contains(f.Path, "internal/") }
+	r.inspect(public, func(f *File, n ast.Node) {
 		spec, ok := n.(*ast.TypeSpec)
 		if !ok || !spec.Name.IsExported() || !strings.HasSuffix(spec.Name.Name, "Config") {
 			return

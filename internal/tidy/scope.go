@@ -25,6 +25,8 @@ type exemption struct {
 // exemptions must give a reason. An unused exemption is reported as a problem.
 var exemptions = []exemption{
 	{"sim-channel", "sim/context.go", "implements Context.Done but never waits on it"},
+	{"sim-channel", "idempotency/recorder.go", "holds the http.CloseNotifier channel"},
+	{"sim-channel", "idempotency/writer.go", "implements http.CloseNotifier but never waits on it"},
 	{"sim-channel", "store/group.go", "the simulator does not use group commit"},
 	{"go-statement", "store/group.go", "the simulator does not use group commit"},
 }

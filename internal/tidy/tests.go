@@ -15,7 +15,8 @@ var skipReason = regexp.MustCompile(`services\.sh|RETRYPROOF_TEST_|apt-get`)
 // findSilentSkips reports skips whose message does not explain how to enable the test.
 // Conformance suites may skip features that a driver does not support.
 func findSilentSkips(r *Repo) {
-	r.inspect(func(f *File) bool { return f.Test }, func(f *File, n ast.Node) {
+	isTest := func(f *File) bool { return f.Test && imports(f.Go)["testing"] != "" }
+	r.inspect(isTest, func(f *File, n ast.Node) {
 		call, ok := n.(*ast.CallExpr)
 		if ok && skipCall.MatchString(types.ExprString(call.Fun)) && !skipReason.MatchString(literals(call)) {
 			r.reportAt(f, call.Pos(), "use %s, or explain how to enable the test", servicePackage)

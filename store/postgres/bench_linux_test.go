@@ -83,7 +83,7 @@ func BenchmarkKeysTx_CPU(b *testing.B) {
 	var backend int
 	must(b, s.Pool().QueryRow(b.Context(), "SELECT pg_backend_pid()").Scan(&backend))
 	if name, _ := os.ReadFile(fmt.Sprintf("/proc/%d/comm", backend)); !strings.HasPrefix(string(name), "post") {
-		b.Skip("PostgreSQL must run on this machine")
+		b.Skip("PostgreSQL must be local; use scripts/services.sh")
 	}
 
 	const requests = 200 // per handler and iteration
