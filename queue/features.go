@@ -2,65 +2,57 @@ package queue
 
 import "time"
 
-// Features says what an engine does by itself beyond the promises of this package.
-// The zero value promises nothing more. Whoever rests on a feature reads it here and has
-// another way without it: a repeat that no window drops is the inbox's to catch, and
-// actions that no queue orders are ordered by their versions.
-//
-// queue/queuetest holds every driver to what it declares. A driver may do more.
+// Features describes what a driver guarantees beyond the package's contract. The zero value
+// guarantees nothing more. The conformance suite verifies every feature that a driver declares.
 type Features struct {
-	// DedupWindow is how long, from the first accepted Send, further Sends with its ID
-	// are dropped. 0 is none: every Send is a message.
+	// DedupWindow is how long after accepting a message the broker drops its duplicates.
+	// Zero means no deduplication.
 	DedupWindow time.Duration
-	// DedupScope is where an ID is unique inside the window.
+	// DedupScope is the scope in which duplicates are detected.
 	DedupScope DedupScope
-	// DedupExtends says that a repeat starts the window anew.
+	// DedupExtends reports that a duplicate restarts the window.
 	DedupExtends bool
-	// DedupEndsAtAck says that the window ends early when the message is acked: a repeat
-	// after that is a new message.
+	// DedupEndsAtAck reports that the window ends early when the message is acknowledged.
 	DedupEndsAtAck bool
 
-	// Order is what holds among the messages of one group.
+	// Order is the ordering guarantee within a group.
 	Order Order
 
-	// MaxNackDelay is the longest delay of a Nack; a longer one is cut to it. 0 is none: a
-	// nacked message is due at once.
+	// MaxNackDelay caps the delay of Nack. Zero means that redelivery cannot be delayed.
 	MaxNackDelay time.Duration
-	// Visibility is how long a delivery is its receiver's alone: then an unacked message
-	// is due again (SQS: visibility timeout; JetStream: ack wait). 0 is no timeout: it
-	// is the receiver's until its connection ends.
+	// Visibility is the time after which an unacknowledged message is redelivered. Zero means that
+	// a delivery lasts until the receiver disconnects.
 	Visibility time.Duration
-	// ExtendsVisibility says that Extend starts the visibility timeout anew.
+	// ExtendsVisibility reports that Extend restarts the visibility timeout.
 	ExtendsVisibility bool
 
-	// MaxMessageBytes is the largest body that is taken, with an ID, a Group and a Type of
-	// up to 1,000 bytes each. 0 is not known.
+	// MaxMessageBytes is the largest body that is accepted together with 3,000 bytes of attributes
+	// and headers. Zero means that the limit is unknown.
 	MaxMessageBytes int
 }
 
-// DedupScope is where a dedup ID is unique, the weakest first.
+// DedupScope is the scope in which a broker detects duplicates, from weakest to strongest.
 type DedupScope int
 
 const (
-	// DedupPerProducer: in one producer's session. A producer that was restarted, and
-	// another one, can send a repeat (Kafka's idempotent producer).
+	// DedupPerProducer detects duplicates within one producer session, like Kafka's idempotent
+	// producer. It misses those from a restarted or different producer.
 	DedupPerProducer DedupScope = iota
-	// DedupPerGroup: in the group, whoever sends. A repeat that names another group is a
-	// new message (SQS with DeduplicationScope messageGroup).
+	// DedupPerGroup detects duplicates within a group, like SQS with DeduplicationScope=messageGroup.
 	DedupPerGroup
-	// DedupPerQueue: in the whole queue, whoever sends and whatever the group.
+	// DedupPerQueue detects duplicates across all producers and groups.
 	DedupPerQueue
 )
 
-// Order is what holds among the messages of one group, the weakest first.
+// Order is the ordering guarantee within a group, from weakest to strongest.
 type Order int
 
 const (
-	// Unordered: a later message may be delivered before an earlier one.
+	// Unordered queues may deliver messages in any order.
 	Unordered Order = iota
-	// Ordered: first deliveries come in the order of the Sends. Several may be in flight,
-	// so that one that is delivered again comes after later ones.
+	// Ordered queues make first deliveries in order. A redelivery may follow later messages.
 	Ordered
-	// OneAtATime: a message is delivered only after the one before it was acked.
-	OneAtATime
+	// FIFO queues keep the order across redeliveries: while messages of a group are in flight or
+	// delayed, no other Receive returns messages of that group.
+	FIFO
 )

@@ -18,7 +18,7 @@ import (
 	"github.com/retryproof/retryproof/queue/kafka"
 )
 
-// onBoth runs a test on a broker that lives in the test and on a real one.
+// onBoth runs a test against kfake and against a real broker.
 func onBoth(t *testing.T, test func(t *testing.T, url string)) {
 	t.Helper()
 	t.Run("queue=kafka", func(t *testing.T) {
@@ -32,7 +32,7 @@ func onBoth(t *testing.T, test func(t *testing.T, url string)) {
 	})
 }
 
-// fake starts a broker that lives in the test.
+// fake starts an in-process broker.
 func fake(t testing.TB, options ...kfake.Opt) (url string, broker *kfake.Cluster) {
 	t.Helper()
 	broker, err := kfake.NewCluster(append(options, kfake.NumBrokers(1))...)
@@ -45,7 +45,7 @@ func fake(t testing.TB, options ...kfake.Opt) (url string, broker *kfake.Cluster
 
 var names atomic.Int64
 
-// fresh is a topic, and a group of the same name, that no other test has.
+// fresh returns a configuration with a unique topic.
 func fresh(partitions int) kafka.Config {
 	name := fmt.Sprintf("test-%d-%d", time.Now().UnixNano(), names.Add(1))
 	return kafka.Config{Topic: name, Group: name, Partitions: partitions, MaxWait: 20 * time.Millisecond}
@@ -59,7 +59,7 @@ func open(t testing.TB, url string, cfg kafka.Config) *kafka.Queue {
 	}
 	t.Cleanup(func() {
 		_ = q.Close()
-		if url == os.Getenv(testservice.EnvKafka) { // with many topics it is slow for the others
+		if url == os.Getenv(testservice.EnvKafka) { // leftover topics slow down the shared broker
 			_, _ = kadm.NewClient(client(t, url)).DeleteTopic(context.Background(), cfg.Topic)
 		}
 	})
@@ -104,7 +104,7 @@ func ack(t testing.TB, q *kafka.Queue, d queue.Delivery, want bool) {
 	}
 }
 
-// client is one of somebody else.
+// client returns a plain Kafka client.
 func client(t testing.TB, url string, options ...kgo.Opt) *kgo.Client {
 	t.Helper()
 	c, err := kgo.NewClient(append([]kgo.Opt{kgo.SeedBrokers(strings.TrimPrefix(url, "kafka://")), kgo.MetadataMinAge(100 * time.Millisecond)}, options...)...)
@@ -122,7 +122,7 @@ func produce(t testing.TB, c *kgo.Client, rs ...*kgo.Record) {
 	}
 }
 
-// stored reads the values of a topic with one partition, up to a last one that it writes.
+// stored returns the values in a single-partition topic. It appends a marker to find the end.
 func stored(t testing.TB, url, topic string, level kgo.IsolationLevel) []string {
 	t.Helper()
 	const last = "the end"
@@ -141,6 +141,6 @@ func stored(t testing.TB, url, topic string, level kgo.IsolationLevel) []string 
 			}
 		}
 	}
-	t.Fatal("the topic has no end")
+	t.Fatal("timed out before reading the end marker")
 	return nil
 }

@@ -66,7 +66,7 @@ func (q *Queue) sendCommit(c *commit) {
 	q.mu.Lock()
 	q.next = nil
 	q.mu.Unlock()
-	ctx, cancel := context.WithTimeout(context.Background(), answerTimeout)
+	ctx, cancel := context.WithTimeout(context.Background(), requestTimeout)
 	defer cancel()
 	for q.request(ctx, c) { // the group is being divided anew, which takes a moment
 		if clock.System().Sleep(ctx, 20*time.Millisecond) != nil {
@@ -101,21 +101,21 @@ func (q *Queue) request(ctx context.Context, c *commit) (again bool) {
 		return nil
 	})
 	q.consumer.CommitOffsetsSync(ctx, map[string]map[int32]kgo.EpochOffset{q.cfg.Topic: offsets},
-		func(_ *kgo.Client, _ *kmsg.OffsetCommitRequest, answer *kmsg.OffsetCommitResponse, err error) {
-			again = c.note(offsets, answer, err)
+		func(_ *kgo.Client, _ *kmsg.OffsetCommitRequest, response *kmsg.OffsetCommitResponse, err error) {
+			again = c.note(offsets, response, err)
 		})
 	return again
 }
 
 // note keeps what became of the positions of one request.
-func (c *commit) note(sent map[int32]kgo.EpochOffset, answer *kmsg.OffsetCommitResponse, err error) (again bool) {
+func (c *commit) note(sent map[int32]kgo.EpochOffset, response *kmsg.OffsetCommitResponse, err error) (again bool) {
 	for partition := range sent {
 		c.failed[partition] = err
 	}
 	if err != nil {
 		return false
 	}
-	for _, t := range answer.Topics {
+	for _, t := range response.Topics {
 		for _, p := range t.Partitions {
 			err := kerr.ErrorForCode(p.ErrorCode)
 			switch {

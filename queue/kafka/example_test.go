@@ -13,7 +13,7 @@ import (
 
 func ExampleTransformer() {
 	ctx := context.Background()
-	broker, _ := kfake.NewCluster(kfake.NumBrokers(1), kfake.SeedTopics(1, "orders", "shouts")) // a broker inside this program
+	broker, _ := kfake.NewCluster(kfake.NumBrokers(1), kfake.SeedTopics(1, "orders", "shouts")) // in-process broker
 	defer broker.Close()
 	address := broker.ListenAddrs()[0]
 	client, _ := kgo.NewClient(kgo.SeedBrokers(address), kgo.ConsumeTopics("shouts"), kgo.FetchIsolationLevel(kgo.ReadCommitted()))
@@ -30,7 +30,7 @@ func ExampleTransformer() {
 		return
 	}
 	defer transformer.Close()
-	for done := 0; done < 2; { // or give it to worker.Run
+	for done := 0; done < 2; { // a service would pass RunOnce to Client.AddTask
 		n, err := transformer.RunOnce(ctx)
 		if err != nil {
 			fmt.Println(err)

@@ -50,7 +50,6 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
-	"github.com/twmb/franz-go/plugin/kslog"
 
 	"github.com/retryproof/retryproof/queue"
 	"github.com/retryproof/retryproof/queue/internal/broker"
@@ -58,8 +57,8 @@ import (
 
 var _ queue.Queue = (*Queue)(nil)
 
-// answerTimeout bounds the wait for an answer when the caller's context does not.
-const answerTimeout = 5 * time.Second
+// requestTimeout bounds the wait for an answer when the caller's context does not.
+const requestTimeout = 5 * time.Second
 
 // openTimeout bounds the wait for the first broker: one that was killed needs a while.
 const openTimeout = 30 * time.Second
@@ -82,7 +81,7 @@ type Config struct {
 	Replicas int
 	// InboxRetention is how long the receivers remember the id of a message
 	// (payments.Config.InboxRetention). A topic that keeps messages for longer is
-	// refused: if the group's positions were lost, old messages would come again and have
+	// rejected: if the group's positions were lost, old messages would come again and have
 	// their effect twice. Defaults to 30 days.
 	InboxRetention time.Duration
 	// Visibility is how long a delivery is its receiver's alone. Defaults to 30 seconds.
@@ -90,9 +89,9 @@ type Config struct {
 	// MaxWait is how long Receive waits when nothing is due. Defaults to 250
 	// milliseconds.
 	MaxWait time.Duration
-	// Log is told what the client has to say, when Kafka has lost messages, and of
-	// records that others wrote into the topic. Defaults to a logger that writes nothing.
-	Log *slog.Logger
+	// Logger is told what the client has to say, when Kafka has lost messages, and of
+	// records that others wrote into the topic. Defaults to slog.Default().
+	Logger *slog.Logger
 }
 
 func (c Config) withDefaults() Config {
@@ -101,12 +100,11 @@ func (c Config) withDefaults() Config {
 	c.InboxRetention = cmp.Or(c.InboxRetention, 30*24*time.Hour)
 	c.Visibility = cmp.Or(c.Visibility, 30*time.Second)
 	c.MaxWait = cmp.Or(c.MaxWait, 250*time.Millisecond)
-	c.Log = cmp.Or(c.Log, slog.New(slog.DiscardHandler))
+	c.Logger = cmp.Or(c.Logger, slog.Default())
 	return c
 }
 
-// Validate returns all that is wrong with the configuration.
-func (c Config) Validate() error {
+func (c Config) validate() error {
 	c = c.withDefaults()
 	var p broker.Problems
 	p.Check(validTopic(c.Topic), "Topic must be 1 to 249 letters, digits, dots, dashes and underscores, is %q", c.Topic)
@@ -169,14 +167,14 @@ func Open(ctx context.Context, url string, cfg Config, options ...kgo.Opt) (*Que
 		return nil, fmt.Errorf("queue/kafka: %w", err)
 	}
 	cfg.Topic = cmp.Or(topic, cfg.Topic)
-	if err := cfg.Validate(); err != nil {
+	if err := cfg.validate(); err != nil {
 		return nil, fmt.Errorf("queue/kafka: %w", err)
 	}
 	q := &Queue{
 		cfg: cfg.withDefaults(), sending: map[string]*sending{}, lanes: newLanes(time.Now()), wake: make(chan struct{}),
 		largest: maxBatch, // until the topic has said
 	}
-	q.options = slices.Concat([]kgo.Opt{kgo.WithLogger(kslog.New(q.cfg.Log))}, connect, options)
+	q.options = slices.Concat([]kgo.Opt{logTo(q.cfg.Logger)}, connect, options)
 	q.client, err = kgo.NewClient(append([]kgo.Opt{
 		kgo.DefaultProduceTopic(q.cfg.Topic),
 		kgo.ProducerLinger(0), // senders wait for their answers

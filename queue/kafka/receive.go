@@ -75,20 +75,20 @@ func (q *Queue) assigned(_ context.Context, consumer *kgo.Client, given map[stri
 
 // counted reads how often the first message of each new partition was delivered, and tells
 // when that message is gone.
-func (q *Queue) counted(ctx context.Context, _ *kgo.Client, answer *kmsg.OffsetFetchResponse) error {
-	ctx, cancel := broker.Bounded(ctx, answerTimeout)
+func (q *Queue) counted(ctx context.Context, _ *kgo.Client, response *kmsg.OffsetFetchResponse) error {
+	ctx, cancel := broker.Bounded(ctx, requestTimeout)
 	defer cancel()
 	starts, _ := q.admin.ListStartOffsets(ctx, q.cfg.Topic) // without them nothing is told
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	for _, g := range answer.Groups {
+	for _, g := range response.Groups {
 		for _, t := range g.Topics {
 			for _, p := range t.Partitions {
 				if l := q.lanes.by[p.Partition]; l != nil && l.fresh {
 					l.delivered = parseDelivered(p.Metadata)
 				}
 				if start, ok := starts.Lookup(q.cfg.Topic, p.Partition); ok && p.Offset >= 0 && start.Offset > p.Offset {
-					q.cfg.Log.Error("the topic has dropped messages that were not acked: "+retentionMillis+" is too short",
+					q.cfg.Logger.Error("the topic has dropped messages that were not acked: "+retentionMillis+" is too short",
 						"topic", q.cfg.Topic, "partition", p.Partition, "messages", start.Offset-p.Offset)
 				}
 			}
@@ -116,7 +116,7 @@ func (q *Queue) fetch(consumer *kgo.Client) {
 		q.fetched(consumer, fetches)
 		consumer.AllowRebalance() // from here a partition may go, and what is left of it here
 		if errors.Is(fetches.Err(), kerr.UnknownTopicID) {
-			q.cfg.Log.Error("the topic was deleted: the messages that it held and that were not acked are lost", "topic", q.cfg.Topic)
+			q.cfg.Logger.Error("the topic was deleted: the messages that it held and that were not acked are lost", "topic", q.cfg.Topic)
 			consumer.PurgeTopicsFromConsuming(q.cfg.Topic)
 			consumer.AddConsumeTopics(q.cfg.Topic) // if it is made again
 		}
@@ -197,7 +197,7 @@ func (q *Queue) handOut(ctx context.Context, taken []handout) ([]queue.Delivery,
 	var failed map[int32]error
 	var err error
 	if len(counts) > 0 {
-		ctx, cancel := broker.Bounded(ctx, answerTimeout)
+		ctx, cancel := broker.Bounded(ctx, requestTimeout)
 		defer cancel()
 		failed, err = q.commit(ctx, counts...)
 	}
@@ -225,7 +225,7 @@ func (q *Queue) handOut(ctx context.Context, taken []handout) ([]queue.Delivery,
 func (q *Queue) delivery(h handout) queue.Delivery {
 	m, ours := DecodeRecord(h.record)
 	if !ours {
-		q.cfg.Log.Warn("a record of the topic was not sent by this driver", "topic", h.record.Topic, "partition", h.record.Partition, "offset", h.record.Offset)
+		q.cfg.Logger.Warn("a record of the topic was not sent by this driver", "topic", h.record.Topic, "partition", h.record.Partition, "offset", h.record.Offset)
 	}
 	return queue.Delivery{
 		Message: m,
@@ -262,7 +262,7 @@ func (q *Queue) Ack(ctx context.Context, d queue.Delivery) (bool, error) {
 	l.settling = true
 	r := l.waiting[0]
 	q.mu.Unlock()
-	ctx, cancel := broker.Bounded(ctx, answerTimeout)
+	ctx, cancel := broker.Bounded(ctx, requestTimeout)
 	defer cancel()
 	failed, err := q.commit(ctx, position{lane: l, offset: r.Offset + 1, epoch: r.LeaderEpoch})
 	err = cmp.Or(err, failed[partition])

@@ -41,7 +41,7 @@ func (q *Queue) Send(ctx context.Context, m queue.Message) error {
 	if size := len(m.ID) + len(m.Group) + len(m.Type) + len(m.Trace) + len(m.Body) + aroundBody; size > q.largest {
 		return broker.Permanent(fmt.Sprintf("the message has %d bytes with what is around it, the topic takes %d", size, q.largest), nil)
 	}
-	ctx, cancel := broker.Bounded(ctx, answerTimeout)
+	ctx, cancel := broker.Bounded(ctx, requestTimeout)
 	defer cancel()
 	s, err := q.begin(ctx, m)
 	if err != nil {

@@ -16,16 +16,15 @@ import (
 	"github.com/retryproof/retryproof/queue/internal/broker"
 )
 
-// minRetention is how long a topic has to keep messages. One that cannot be applied is
-// parked after up to two days (inbox.Config.DeadLetterAfter), and until then the topic has
-// the only copy.
+// minRetention is the shortest topic retention allowed. A failing message may be retried for two
+// days before it is dead-lettered, and until then the topic has the only copy.
 const minRetention = 3 * 24 * time.Hour
 
 var topicName = regexp.MustCompile(`^[a-zA-Z0-9._-]{1,249}$`)
 
 func validTopic(name string) bool { return name != "." && name != ".." && topicName.MatchString(name) }
 
-// The settings of a topic that matter here. Source:
+// Topic settings that the driver checks. Source:
 // https://kafka.apache.org/documentation/#topicconfigs
 const (
 	cleanupPolicy   = "cleanup.policy"
@@ -36,7 +35,7 @@ const (
 	maxMessageBytes = "max.message.bytes"
 )
 
-// findTopic checks the topic, and creates it first if it is missing and that was asked for.
+// findTopic verifies the topic, creating it first if it is missing and Config.Partitions is set.
 func (q *Queue) findTopic(ctx context.Context) error {
 	t, settings, err := q.await(ctx, false)
 	if errors.Is(err, kerr.UnknownTopicOrPartition) {
@@ -44,7 +43,7 @@ func (q *Queue) findTopic(ctx context.Context) error {
 			return fmt.Errorf("topic %s does not exist: create it, or set Partitions", q.cfg.Topic)
 		}
 		if err := q.createTopic(ctx); err != nil {
-			return fmt.Errorf("topic %s cannot be created: %w", q.cfg.Topic, err)
+			return fmt.Errorf("create topic %s: %w", q.cfg.Topic, err)
 		}
 		t, settings, err = q.await(ctx, true)
 	}
@@ -52,18 +51,17 @@ func (q *Queue) findTopic(ctx context.Context) error {
 		return fmt.Errorf("topic %s: %w", q.cfg.Topic, err)
 	}
 	if err := q.cfg.verify(t, settings); err != nil {
-		return fmt.Errorf("topic %s has settings that cannot be used:\n%w", q.cfg.Topic, err)
+		return fmt.Errorf("topic %s has unsafe settings:\n%w", q.cfg.Topic, err)
 	}
 	q.largest = int(min(number(settings, maxMessageBytes), maxBatch/2))
 	if number(settings, minInSync) < 2 && number(settings, flushMessages) != 1 {
-		q.cfg.Log.Warn("a message counts as sent when one broker has it in memory, and is lost if that one's power fails: "+
+		q.cfg.Logger.Warn("a power failure on one broker can lose acknowledged messages; "+
 			"use three replicas and min.insync.replicas=2, or flush.messages=1", "topic", q.cfg.Topic)
 	}
 	return nil
 }
 
-// await describes the topic as soon as a broker can be reached and, if the topic was just
-// created, has heard of it.
+// await describes the topic, retrying while no broker is reachable or a new topic is propagating.
 func (q *Queue) await(ctx context.Context, created bool) (t kadm.TopicDetail, settings map[string]string, err error) {
 	for {
 		t, settings, err = q.describe(ctx)
@@ -75,7 +73,7 @@ func (q *Queue) await(ctx context.Context, created bool) (t kadm.TopicDetail, se
 	}
 }
 
-// describe asks for the topic's partitions and settings.
+// describe returns the topic's partitions and settings.
 func (q *Queue) describe(ctx context.Context) (t kadm.TopicDetail, settings map[string]string, err error) {
 	topics, err := q.admin.ListTopics(ctx, q.cfg.Topic)
 	if err != nil {
@@ -115,16 +113,16 @@ func (q *Queue) createTopic(ctx context.Context) error {
 	if replicas >= 3 {
 		settings[minInSync] = kadm.StringPtr("2")
 	} else {
-		settings[flushMessages] = kadm.StringPtr("1") // nobody else has it when the power fails
+		settings[flushMessages] = kadm.StringPtr("1") // without replication, only fsync survives a power failure
 	}
 	_, err := q.admin.CreateTopic(ctx, int32(q.cfg.Partitions), int16(replicas), settings, q.cfg.Topic)
-	if errors.Is(err, kerr.TopicAlreadyExists) { // somebody else was faster
+	if errors.Is(err, kerr.TopicAlreadyExists) { // created concurrently
 		return nil
 	}
 	return err
 }
 
-// number reads a setting; one that is missing or no number is -1.
+// number returns a numeric setting, or -1 if it is missing or malformed.
 func number(settings map[string]string, key string) int64 {
 	n, err := strconv.ParseInt(settings[key], 10, 64)
 	if err != nil {
@@ -133,18 +131,27 @@ func number(settings map[string]string, key string) int64 {
 	return n
 }
 
-// verify returns everything in a topic that would break a promise.
+// verify reports every topic setting that could lose or duplicate messages.
 func (c Config) verify(t kadm.TopicDetail, settings map[string]string) error {
 	var p broker.Problems
 	replicas := t.Partitions.NumReplicas()
 	kept, inSync := number(settings, retentionMillis), number(settings, minInSync)
-	p.Check(replicas >= c.Replicas, "it has %d replicas, Replicas is %d", replicas, c.Replicas)
-	p.Check(inSync <= int64(replicas), "%s is %d, and it has %d replicas: nothing could be sent", minInSync, inSync, replicas)
-	p.Check(number(settings, maxMessageBytes) >= 10_000, "%s is %s, want 10000 or more: the names of a message may take 3000", maxMessageBytes, settings[maxMessageBytes])
-	p.Check(settings[cleanupPolicy] == "delete", "%s is %q: all but the last message of a group would be dropped; want delete", cleanupPolicy, settings[cleanupPolicy])
-	p.Check(number(settings, retentionBytes) == -1, "%s is %s: unacked messages would be dropped; want -1", retentionBytes, settings[retentionBytes])
-	p.Check(kept == -1 || kept >= minRetention.Milliseconds(), "%s is %v: messages that wait would be dropped; want %v or more", retentionMillis, time.Duration(kept)*time.Millisecond, minRetention)
-	p.Check(kept != -1 && kept <= c.InboxRetention.Milliseconds(), "%s is %s ms: it must not keep messages for longer than their receivers remember them, InboxRetention, which is %v (%d ms)", retentionMillis, settings[retentionMillis], c.InboxRetention, c.InboxRetention.Milliseconds())
+
+	p.Check(replicas >= c.Replicas, "topic has %d replicas, but Config.Replicas is %d", replicas, c.Replicas)
+	p.Check(inSync <= int64(replicas),
+		"%s is %d with only %d replicas, so every send would fail", minInSync, inSync, replicas)
+	p.Check(number(settings, maxMessageBytes) >= 20_000,
+		"%s is %s; set at least 20000 to leave room for headers", maxMessageBytes, settings[maxMessageBytes])
+	p.Check(settings[cleanupPolicy] == "delete",
+		"%s is %q, which keeps only the last message of a group; set delete", cleanupPolicy, settings[cleanupPolicy])
+	p.Check(number(settings, retentionBytes) == -1,
+		"%s is %s, which can delete unacknowledged messages; set -1", retentionBytes, settings[retentionBytes])
+	p.Check(kept == -1 || kept >= minRetention.Milliseconds(),
+		"%s is %d, which can delete messages during retries; set at least %d",
+		retentionMillis, kept, minRetention.Milliseconds())
+	p.Check(kept != -1 && kept <= c.InboxRetention.Milliseconds(),
+		"%s is %d, so a replay could outlast deduplication; set at most Config.InboxRetention (%d)",
+		retentionMillis, kept, c.InboxRetention.Milliseconds())
 	return p.Err()
 }
 
@@ -160,7 +167,7 @@ type Stats struct {
 
 // Stats asks the brokers what the topic holds. An error is NotDone.
 func (q *Queue) Stats(ctx context.Context) (Stats, error) {
-	ctx, cancel := broker.Bounded(ctx, answerTimeout)
+	ctx, cancel := broker.Bounded(ctx, requestTimeout)
 	defer cancel()
 	groups, err := q.admin.Lag(ctx, q.cfg.Group)
 	if err = errors.Join(err, groups.Error()); err != nil {

@@ -13,26 +13,26 @@ import (
 	"github.com/retryproof/retryproof/queue/kafka"
 )
 
-func TestATopicThatWouldLoseOrRepeatMessagesIsRefused(t *testing.T) {
+func TestOpen_RejectsUnsafeTopic(t *testing.T) {
 	t.Parallel()
 	url, broker := fake(t)
 	const day = "86400000"
 	for name, c := range map[string]struct {
 		settings map[string]string
 		config   kafka.Config
-		want     []string // parts of the error; none when it is fine
+		want     []string // settings that the error must name; nil for success
 	}{
 		"defaults":                 {},
 		"compacted":                {settings: map[string]string{"cleanup.policy": "compact"}, want: []string{"cleanup.policy"}},
 		"compacted as well":        {settings: map[string]string{"cleanup.policy": "compact,delete"}, want: []string{"cleanup.policy"}},
-		"kept for a day":           {settings: map[string]string{"retention.ms": day}, want: []string{"72h0m0s or more"}},
+		"kept for a day":           {settings: map[string]string{"retention.ms": day}, want: []string{"retention.ms"}},
 		"kept forever":             {settings: map[string]string{"retention.ms": "-1"}, want: []string{"InboxRetention"}},
 		"kept longer than guarded": {config: kafka.Config{InboxRetention: 6 * 24 * time.Hour}, want: []string{"InboxRetention"}},
 		"limited in size":          {settings: map[string]string{"retention.bytes": "1000000"}, want: []string{"retention.bytes"}},
-		"impossible to write":      {settings: map[string]string{"min.insync.replicas": "2"}, want: []string{"nothing could be sent"}},
-		"too few replicas":         {config: kafka.Config{Replicas: 3}, want: []string{"it has 1 replicas"}},
+		"impossible to write":      {settings: map[string]string{"min.insync.replicas": "2"}, want: []string{"min.insync.replicas"}},
+		"too few replicas":         {config: kafka.Config{Replicas: 3}, want: []string{"Config.Replicas"}},
 		"tiny":                     {settings: map[string]string{"max.message.bytes": "1000"}, want: []string{"max.message.bytes"}},
-		"all at once": {settings: map[string]string{"cleanup.policy": "compact", "retention.bytes": "1"}, config: kafka.Config{Replicas: 3},
+		"several problems": {settings: map[string]string{"cleanup.policy": "compact", "retention.bytes": "1"}, config: kafka.Config{Replicas: 3},
 			want: []string{"cleanup.policy", "retention.bytes", "replicas"}},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -57,7 +57,7 @@ func TestATopicThatWouldLoseOrRepeatMessagesIsRefused(t *testing.T) {
 	}
 }
 
-func TestAMissingTopicIsCreatedOnlyWhenAsked(t *testing.T) {
+func TestOpen_CreatesTopicOnlyWithPartitions(t *testing.T) {
 	t.Parallel()
 	onBoth(t, func(t *testing.T, url string) {
 		cfg := fresh(0)
@@ -71,7 +71,7 @@ func TestAMissingTopicIsCreatedOnlyWhenAsked(t *testing.T) {
 	})
 }
 
-func TestOpenSaysAllThatIsWrong(t *testing.T) {
+func TestOpen_ReportsEveryInvalidField(t *testing.T) {
 	t.Parallel()
 	cfg := kafka.Config{
 		Topic: "a/b", Partitions: -1, Replicas: -1, InboxRetention: time.Hour,
@@ -88,7 +88,7 @@ func TestOpenSaysAllThatIsWrong(t *testing.T) {
 	}
 }
 
-func TestURLs(t *testing.T) {
+func TestOpen_ParsesURL(t *testing.T) {
 	t.Parallel()
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()
@@ -101,7 +101,7 @@ func TestURLs(t *testing.T) {
 		"kafka://u:hunter2@a:1/t":                        "without TLS",
 		"kafka:///orders":                                "kafka://HOST",
 		"nats://a:1":                                     "kafka://HOST",
-		"kafka://u:hunter2%@a:1":                         "cannot be read",
+		"kafka://u:hunter2%@a:1":                         "malformed URL",
 		"kafka://a:1/" + strings.Repeat("x", 250):        "Topic must be",
 	} {
 		_, err := kafka.Open(ended, url, kafka.Config{})
@@ -114,7 +114,7 @@ func TestURLs(t *testing.T) {
 	}
 }
 
-func TestStatsCountWhatIsNotAcked(t *testing.T) {
+func TestStats_ReportsTopicSize(t *testing.T) {
 	t.Parallel()
 	onBoth(t, func(t *testing.T, url string) {
 		q := open(t, url, fresh(2))
@@ -127,7 +127,7 @@ func TestStatsCountWhatIsNotAcked(t *testing.T) {
 	})
 }
 
-func TestAPasswordOfTheURLIsUsed(t *testing.T) {
+func TestOpen_AuthenticatesWithSASL(t *testing.T) {
 	t.Parallel()
 	for _, name := range []string{"PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512"} {
 		url, _ := fake(t, kfake.EnableSASL(), kfake.Superuser(name, "ann", "s3cret/"))
@@ -136,12 +136,12 @@ func TestAPasswordOfTheURLIsUsed(t *testing.T) {
 		send(t, q, message("m", "g"))
 		ack(t, q, next(t, q), true)
 		if _, err := kafka.Open(t.Context(), "kafka://ann:guessed@"+host+"/t?sasl="+name, fresh(1)); err == nil {
-			t.Errorf("%s: a wrong password was taken", name)
+			t.Errorf("%s: a wrong password was accepted", name)
 		}
 	}
 }
 
-func TestMessagesThatTheTopicHasDroppedAreToldOf(t *testing.T) {
+func TestReceive_LogsExpiredMessages(t *testing.T) {
 	t.Parallel()
 	url, broker := fake(t)
 	cfg := fresh(1)
@@ -153,7 +153,7 @@ func TestMessagesThatTheTopicHasDroppedAreToldOf(t *testing.T) {
 		t.Fatal(err)
 	}
 	var log bytes.Buffer
-	cfg.Log = slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelError}))
+	cfg.Logger = slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelError}))
 	q = open(t, url, cfg)
 	if d := next(t, q); d.ID != "d" || d.Attempt != 1 {
 		t.Errorf("got %q, attempt %d, want d", d.ID, d.Attempt)

@@ -10,84 +10,81 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
-	"github.com/twmb/franz-go/plugin/kslog"
 
 	"github.com/retryproof/retryproof/queue/internal/broker"
 )
 
-// Transform turns a record into the records that follow from it, none when nothing does.
-// Each names its topic. It runs again when its transaction is given up, so it must not act
-// outside. An error gives up the transaction, and the record comes again: one that can never
-// be read should rather be written to a topic for those.
+// Transform maps an input record to zero or more output records, each with its Topic set. It runs
+// again if the transaction aborts, so it must have no side effects. An error aborts the transaction
+// and the record is retried; route records that can never be processed to a dead-letter topic.
 type Transform func(ctx context.Context, r *kgo.Record) ([]*kgo.Record, error)
 
-// TransformerConfig of a [Transformer].
+// TransformerConfig configures a [Transformer].
 type TransformerConfig struct {
-	// Group is the consumer group that shares the work. It must be given.
+	// Group is the consumer group. Required.
 	Group string
-	// TransactionalID names this instance, and must be given: two that run at the same time
-	// need different ones. A new instance with the name of an old one ends what that has
-	// left open, and fences it.
+
+	// TransactionalID identifies this instance and must be unique among running ones. Reusing an
+	// ID fences the previous instance and aborts its open transaction. Required.
 	TransactionalID string
-	// Batch is the most records of one transaction. Defaults to 500.
+
+	// Batch is the maximum number of input records per transaction. Defaults to 500.
 	Batch int
-	// Timeout is how long a transaction may take. When an instance dies and none of its
-	// name comes back, readers of its output wait for so long. Defaults to 40 seconds.
+
+	// Timeout limits a transaction. If an instance crashes and is not replaced, consumers of its
+	// output are blocked for this long. Defaults to 40 seconds.
 	Timeout time.Duration
-	// MaxWait is how long RunOnce waits when nothing is there. Defaults to 250
-	// milliseconds.
-	MaxWait time.Duration
-	// Log is told what the client has to say. Defaults to a logger that writes nothing.
-	Log *slog.Logger
+
+	// Logger receives the Kafka client's warnings and errors. Defaults to slog.Default().
+	Logger *slog.Logger
 }
+
+// transformWait is how long RunOnce waits for input.
+const transformWait = 250 * time.Millisecond
 
 func (c TransformerConfig) withDefaults() TransformerConfig {
 	c.Batch = cmp.Or(c.Batch, 500)
 	c.Timeout = cmp.Or(c.Timeout, 40*time.Second)
-	c.MaxWait = cmp.Or(c.MaxWait, 250*time.Millisecond)
-	c.Log = cmp.Or(c.Log, slog.New(slog.DiscardHandler))
+	c.Logger = cmp.Or(c.Logger, slog.Default())
 	return c
 }
 
-// Validate returns all that is wrong with the configuration.
-func (c TransformerConfig) Validate() error {
+func (c TransformerConfig) validate() error {
 	c = c.withDefaults()
 	var p broker.Problems
-	p.Check(c.Group != "" && c.TransactionalID != "", "Group and TransactionalID must be given")
-	p.Check(c.Batch >= 1, "Batch >= 1 must hold, Batch is %d", c.Batch)
-	p.Check(c.Timeout >= time.Second && c.MaxWait >= time.Millisecond,
-		"Timeout >= 1s and MaxWait >= 1ms must hold, they are %v and %v", c.Timeout, c.MaxWait)
+	p.Check(c.Group != "" && c.TransactionalID != "", "Group and TransactionalID are required")
+	p.Check(c.Batch >= 1, "Batch must be positive, got %d", c.Batch)
+	p.Check(c.Timeout >= time.Second, "Timeout must be at least 1s, got %v", c.Timeout)
 	return p.Err()
 }
 
-// Transformer reads one topic and writes others. What it writes and how far it has read are
-// committed in one transaction of Kafka, so a reader with isolation level read_committed
-// sees the output of each record once, whatever crashes. A reader with Kafka's own default,
-// read_uncommitted, also sees what was given up.
+// Transformer is a consume-transform-produce loop. It commits its output and its input offsets in
+// one Kafka transaction, so read_committed consumers see each record's output once despite crashes.
+// Consumers with Kafka's default, read_uncommitted, also see aborted output.
 //
-// That holds from topic to topic only. Whoever acts on the output outside of Kafka needs an
-// inbox, and a record that was sent twice to the topic that is read gives its output twice.
+// The guarantee ends at the output topic: side effects outside Kafka still need an inbox, and a
+// duplicate input record produces duplicate output.
 type Transformer struct {
 	cfg       TransformerConfig
 	transform Transform
 	options   []kgo.Opt
-	session   *kgo.GroupTransactSession // nil until it is needed, and after it has failed
+	session   *kgo.GroupTransactSession // created lazily, and again after a failure
 	fenced    error
 }
 
-// NewTransformer returns one that reads the topic of the URL, which is as for [Open]. Further
-// options of the client are applied last.
+// NewTransformer returns a Transformer that consumes the topic in url; see [Open] for the format.
+// options override the client's defaults.
 func NewTransformer(url string, cfg TransformerConfig, transform Transform, options ...kgo.Opt) (*Transformer, error) {
 	topic, connect, err := ParseURL(url)
 	if err == nil && !validTopic(topic) {
-		err = errors.New("the URL names no topic to read")
+		err = errors.New("URL must include the input topic")
 	}
-	if err := errors.Join(err, cfg.Validate()); err != nil {
+	if err := errors.Join(err, cfg.validate()); err != nil {
 		return nil, fmt.Errorf("queue/kafka: %w", err)
 	}
 	cfg = cfg.withDefaults()
 	return &Transformer{cfg: cfg, transform: transform, options: append(append([]kgo.Opt{
-		kgo.WithLogger(kslog.New(cfg.Log)),
+		logTo(cfg.Logger),
 		kgo.ConsumeTopics(topic),
 		kgo.ConsumerGroup(cfg.Group),
 		kgo.SessionTimeout(session),
@@ -100,11 +97,9 @@ func NewTransformer(url string, cfg TransformerConfig, transform Transform, opti
 	}, connect...), options...)}, nil
 }
 
-// RunOnce transforms what is there, at most one batch, and returns how many records it has
-// read for good. It returns 0 without an error when the group moved a partition meanwhile:
-// the records come again, here or elsewhere. After an error it may be called again, unless
-// another instance has taken the TransactionalID: then the error stays. It must not be called
-// by two at a time.
+// RunOnce transforms at most one batch and returns the number of input records committed. It
+// returns 0, nil if there is no input or a rebalance aborted the transaction. Errors can be retried,
+// unless another instance has taken over the TransactionalID. It is not safe for concurrent use.
 func (t *Transformer) RunOnce(ctx context.Context) (int, error) {
 	if t.fenced != nil {
 		return 0, t.fenced
@@ -116,7 +111,8 @@ func (t *Transformer) RunOnce(ctx context.Context) (int, error) {
 		}
 		t.session = session
 	}
-	wait, cancel := context.WithTimeout(ctx, t.cfg.MaxWait)
+
+	wait, cancel := context.WithTimeout(ctx, transformWait)
 	fetches := t.session.PollRecords(wait, t.cfg.Batch)
 	cancel()
 	if fetches.Empty() {
@@ -129,7 +125,8 @@ func (t *Transformer) RunOnce(ctx context.Context) (int, error) {
 		return 0, t.failed(err)
 	}
 	err := t.write(ctx, fetches)
-	// A client that is not told how the transaction ended cannot be used again.
+
+	// Interrupting End would leave the client unusable.
 	end, cancel := context.WithTimeout(context.WithoutCancel(ctx), t.cfg.Timeout)
 	defer cancel()
 	committed, endErr := t.session.End(end, kgo.TransactionEndTry(err == nil))
@@ -142,8 +139,7 @@ func (t *Transformer) RunOnce(ctx context.Context) (int, error) {
 	return fetches.NumRecords(), nil
 }
 
-// write transforms the records and hands what follows from them to the client. What the
-// brokers refuse is known when it returns.
+// write transforms the records and waits until the brokers have acknowledged the output.
 func (t *Transformer) write(ctx context.Context, fetches kgo.Fetches) error {
 	var out []*kgo.Record
 	for in := range fetches.RecordsAll() {
@@ -156,19 +152,19 @@ func (t *Transformer) write(ctx context.Context, fetches kgo.Fetches) error {
 	return t.session.ProduceSync(ctx, out...).FirstErr()
 }
 
-// failed ends a session that cannot be used again.
+// failed discards the session after a fatal error.
 func (t *Transformer) failed(err error) error {
 	t.session.Close()
 	t.session = nil
-	err = fmt.Errorf("queue/kafka: the transaction: %w", err)
+	err = fmt.Errorf("queue/kafka: transaction failed: %w", err)
 	if errors.Is(err, kerr.ProducerFenced) || errors.Is(err, kerr.InvalidProducerEpoch) {
-		t.fenced = fmt.Errorf("another instance has taken the TransactionalID %s: %w", t.cfg.TransactionalID, err)
+		t.fenced = fmt.Errorf("fenced by another instance with TransactionalID %s: %w", t.cfg.TransactionalID, err)
 		return t.fenced
 	}
 	return err
 }
 
-// Close leaves the group. A transaction that is open is given up.
+// Close leaves the consumer group and abandons any open transaction.
 func (t *Transformer) Close() {
 	if t.session != nil {
 		t.session.Close()

@@ -13,7 +13,7 @@ import (
 	"github.com/retryproof/retryproof/queue/kafka"
 )
 
-// copying returns a transformer from one topic to another that calls first for each record.
+// copying returns a transformer that calls first for each record and then copies it.
 func copying(t *testing.T, url, from, to, id string, first func(*kgo.Record) error) *kafka.Transformer {
 	t.Helper()
 	cfg := kafka.TransformerConfig{Group: from, TransactionalID: id, Batch: 7, Timeout: 10 * time.Second}
@@ -32,7 +32,7 @@ func copying(t *testing.T, url, from, to, id string, first func(*kgo.Record) err
 
 func pass(*kgo.Record) error { return nil }
 
-// input makes two topics and writes n records into the first.
+// input creates two topics and writes n records to the first.
 func input(t *testing.T, url string, n int) (from, to string, want []string) {
 	t.Helper()
 	in, out := fresh(2), fresh(1)
@@ -56,9 +56,8 @@ func sameOnce(t *testing.T, url, topic string, want []string) {
 	}
 }
 
-// An instance stops in the middle of a transaction. Another one of its name takes over and
-// finishes the work; then the first one wakes up and goes on.
-func TestAFencedZombieAddsNothingToTheOutput(t *testing.T) {
+// An instance pauses mid-transaction and resumes after another one has taken over its ID.
+func TestTransformer_FencedInstanceAddsNoOutput(t *testing.T) {
 	t.Parallel()
 	onBoth(t, func(t *testing.T, url string) {
 		from, to, want := input(t, url, 40)
@@ -83,21 +82,21 @@ func TestAFencedZombieAddsNothingToTheOutput(t *testing.T) {
 			}
 		}()
 		<-asleep
-		heir := copying(t, url, from, to, from, pass)
-		done := run(t, heir, 1) // it has a partition of the zombie's, and its name
+		successor := copying(t, url, from, to, from, pass)
+		done := run(t, successor, 1) // fences the zombie
 		close(wake)
 		if err := <-ended; err == nil {
 			t.Error("the zombie has committed, want an error")
 		}
 		if _, err := zombie.RunOnce(t.Context()); err == nil {
-			t.Error("the zombie goes on, want it to stay fenced")
+			t.Error("the zombie recovered, want it to stay fenced")
 		}
-		run(t, heir, len(want)-done)
+		run(t, successor, len(want)-done)
 		sameOnce(t, url, to, want)
 	})
 }
 
-// run calls RunOnce until so many records are done, and returns how many were.
+// run calls RunOnce until atLeast records are committed, and returns the count.
 func run(t *testing.T, tr *kafka.Transformer, atLeast int) int {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
@@ -113,7 +112,7 @@ func run(t *testing.T, tr *kafka.Transformer, atLeast int) int {
 	return done
 }
 
-func TestAFailedTransformIsTriedAgainAndItsOutputIsSeenOnce(t *testing.T) {
+func TestTransformer_RetriesWithoutDuplicateOutput(t *testing.T) {
 	t.Parallel()
 	onBoth(t, func(t *testing.T, url string) {
 		from, to, want := input(t, url, 20)
@@ -139,7 +138,7 @@ func TestAFailedTransformIsTriedAgainAndItsOutputIsSeenOnce(t *testing.T) {
 	})
 }
 
-func TestATransformerNeedsItsNames(t *testing.T) {
+func TestNewTransformer_RejectsInvalidConfig(t *testing.T) {
 	t.Parallel()
 	for url, cfg := range map[string]kafka.TransformerConfig{
 		"kafka://a:1/in":  {},

@@ -17,15 +17,15 @@ import (
 func ParseURL(raw string) (topic string, options []kgo.Opt, err error) {
 	u, err := url.Parse(raw)
 	if err != nil {
-		return "", nil, errors.New("the URL cannot be read") // the error would show a password
+		return "", nil, errors.New("malformed URL; percent-encode the password") // err would reveal it
 	}
 	if u.Scheme != "kafka" && u.Scheme != "kafka+ssl" || u.Host == "" {
-		return "", nil, errors.New("the URL is not kafka://HOST:PORT/TOPIC or kafka+ssl://HOST:PORT/TOPIC")
+		return "", nil, errors.New("URL must be kafka://HOST:PORT/TOPIC or kafka+ssl://HOST:PORT/TOPIC")
 	}
 	options = []kgo.Opt{
 		kgo.SeedBrokers(strings.Split(u.Host, ",")...),
 		kgo.ClientID("retryproof"),
-		kgo.MetadataMinAge(250 * time.Millisecond), // a new leader is found while callers wait
+		kgo.MetadataMinAge(250 * time.Millisecond), // find a new leader before callers time out
 	}
 	if u.Scheme == "kafka+ssl" {
 		options = append(options, kgo.DialTLS())
@@ -49,7 +49,7 @@ func mechanism(u *url.URL) (sasl.Mechanism, error) {
 	}
 	switch strings.ToUpper(name) {
 	case "":
-		return nil, errors.New("a password without TLS needs sasl=SCRAM-SHA-256 or SCRAM-SHA-512, or PLAIN if everybody on the network may read it")
+		return nil, errors.New("a password without TLS requires sasl=SCRAM-SHA-256, SCRAM-SHA-512 or PLAIN (clear text)")
 	case "PLAIN":
 		return plain.Auth{User: secret.User, Pass: secret.Pass}.AsMechanism(), nil
 	case "SCRAM-SHA-256":

@@ -8,7 +8,7 @@
 // only, never on a map.
 //
 // An id is noted in the same step that stores the message, so a Send that was
-// refused notes nothing and can be tried again.
+// rejected notes nothing and can be tried again.
 //
 // It does not promise to outlive the process. A crash leaves nothing behind.
 package memory
@@ -60,8 +60,7 @@ func (c Config) features() queue.Features {
 	return *c.Features
 }
 
-// Validate returns all that is wrong with the configuration.
-func (c Config) Validate() error {
+func (c Config) validate() error {
 	f := c.features()
 	var p broker.Problems
 	p.Check(f.DedupWindow >= 0, "DedupWindow must be >= 0, is %v", f.DedupWindow)
@@ -116,7 +115,7 @@ type Queue struct {
 // New returns an empty queue on the given clock. The error names all that is
 // wrong with the configuration.
 func New(clk clock.Clock, cfg Config) (*Queue, error) {
-	if err := cfg.Validate(); err != nil {
+	if err := cfg.validate(); err != nil {
 		return nil, fmt.Errorf("queue/memory: %w", err)
 	}
 	return &Queue{

@@ -35,8 +35,7 @@ func TestSuite(t *testing.T) {
 	})
 }
 
-// with is the default configuration with other features. The suite judges them one by one, in
-// queue/queuetest/saboteurs.
+// with returns the default configuration with modified features.
 func with(change func(*queue.Features)) memory.Config {
 	f := memory.SQSFIFO()
 	change(&f)
@@ -66,11 +65,7 @@ func receive(t *testing.T, q *memory.Queue, want ...string) []queue.Delivery {
 	return ds
 }
 
-// The times of the story: first send at 0, received and finished at 1, repeats
-// at 200, 299.9 and 300.1, and one in another group.
-//
-// case 38
-func TestFiveMinuteWindowIsNotExtendedAndOutlivesTheMessage(t *testing.T) {
+func TestDedupWindow_IsFixedAndOutlivesMessage(t *testing.T) {
 	t.Parallel()
 	for _, tt := range []struct {
 		name  string
@@ -109,7 +104,7 @@ func TestFiveMinuteWindowIsNotExtendedAndOutlivesTheMessage(t *testing.T) {
 	}
 }
 
-func TestWindowAndVisibilityEndExactlyAtTheirEnd(t *testing.T) {
+func TestTimeouts_ExpireExactly(t *testing.T) {
 	t.Parallel()
 	q, clk := open(t, memory.Config{})
 	send(t, q, "X", "g", "")
@@ -128,7 +123,7 @@ func TestWindowAndVisibilityEndExactlyAtTheirEnd(t *testing.T) {
 	receive(t, q, "X")
 }
 
-func TestReceiptEndsWithItsVisibility(t *testing.T) {
+func TestAck_ReceiptExpiresWithVisibility(t *testing.T) {
 	t.Parallel()
 	q, clk := open(t, memory.Config{})
 	send(t, q, "X", "g", "")
@@ -137,10 +132,10 @@ func TestReceiptEndsWithItsVisibility(t *testing.T) {
 	if deleted, err := q.Ack(t.Context(), d); deleted || err != nil {
 		t.Fatalf("got %v, %v, want false", deleted, err)
 	}
-	receive(t, q, "X") // although nobody had received it again yet
+	receive(t, q, "X")
 }
 
-func TestContentBasedDedupComparesBodiesOnly(t *testing.T) {
+func TestContentBasedDedup_ComparesOnlyBodies(t *testing.T) {
 	t.Parallel()
 	q, _ := open(t, memory.Config{ContentBasedDedup: true})
 	send(t, q, "a", "g1", `{"attempt":1}`)
@@ -152,8 +147,7 @@ func TestContentBasedDedupComparesBodiesOnly(t *testing.T) {
 	}
 }
 
-// case 35
-func TestRefusedSendNotesNoID(t *testing.T) {
+func TestSend_RejectionDoesNotRecordID(t *testing.T) {
 	t.Parallel()
 	q, _ := open(t, with(func(f *queue.Features) { f.MaxMessageBytes = 4 }))
 	ended, cancel := context.WithCancel(t.Context())
@@ -169,13 +163,13 @@ func TestRefusedSendNotesNoID(t *testing.T) {
 		t.Errorf("code of %v: got %q, want %q", err, got, want)
 	}
 	if got := q.Stats(); got != (memory.Stats{}) {
-		t.Errorf("stats after refusals: got %+v, want none", got)
+		t.Errorf("stats after rejections: got %+v, want none", got)
 	}
 	send(t, q, "X", "g", "1234")
 	receive(t, q, "X")
 }
 
-// steppedClock is a machine's clock that somebody sets.
+// steppedClock is a clock that can be set backwards.
 type steppedClock struct {
 	clock.Clock
 	now time.Time
@@ -183,7 +177,7 @@ type steppedClock struct {
 
 func (c *steppedClock) Now() time.Time { return c.now }
 
-func TestClockThatStepsBackUndoesNothing(t *testing.T) {
+func TestClock_SteppingBackKeepsExpiry(t *testing.T) {
 	t.Parallel()
 	clk := &steppedClock{clock.System(), start}
 	q, err := memory.New(clk, memory.Config{})
@@ -193,12 +187,12 @@ func TestClockThatStepsBackUndoesNothing(t *testing.T) {
 	send(t, q, "X", "g", "")
 	receive(t, q, "X")
 	clk.now = start.Add(30 * time.Second)
-	q.Stats() // the queue sees the end of the timeout
+	q.Stats() // expires the delivery
 	clk.now = start.Add(10 * time.Second)
 	receive(t, q, "X")
 }
 
-func TestDeliveredBodyIsACopy(t *testing.T) {
+func TestReceive_CopiesBody(t *testing.T) {
 	t.Parallel()
 	q, _ := open(t, memory.Config{})
 	send(t, q, "X", "g", "body")
@@ -212,7 +206,7 @@ func TestDeliveredBodyIsACopy(t *testing.T) {
 	}
 }
 
-func TestStatsCountWhatIsHeldAndSeen(t *testing.T) {
+func TestStats_CountsMessages(t *testing.T) {
 	t.Parallel()
 	q, clk := open(t, memory.Config{})
 	for _, id := range []string{"a", "b", "c", "d", "a"} {
@@ -236,9 +230,10 @@ func TestStatsCountWhatIsHeldAndSeen(t *testing.T) {
 	}
 }
 
-func TestValidateNamesAllProblems(t *testing.T) {
+func TestNew_ReportsEveryInvalidField(t *testing.T) {
 	t.Parallel()
-	err := memory.Config{Features: &queue.Features{DedupWindow: -1, DedupScope: 7, Order: 7, MaxNackDelay: -1, MaxMessageBytes: -1}}.Validate()
+	invalid := queue.Features{DedupWindow: -1, DedupScope: 7, Order: 7, MaxNackDelay: -1, MaxMessageBytes: -1}
+	_, err := memory.New(clock.System(), memory.Config{Features: &invalid})
 	if err == nil {
 		t.Fatal("got nil, want six problems")
 	}
@@ -246,12 +241,11 @@ func TestValidateNamesAllProblems(t *testing.T) {
 		t.Errorf("problems: got %d in %q, want %d", got, err, want)
 	}
 	if _, err := memory.New(clock.System(), memory.Config{Features: &queue.Features{}}); err == nil {
-		t.Error("New: got nil, want the configuration refused")
+		t.Error("New without Visibility: got nil, want an error")
 	}
 }
 
-// BenchmarkSendReceiveAck runs in a steady state: each operation also forgets
-// the id of one sent five minutes ago.
+// BenchmarkSendReceiveAck measures the steady state, in which each iteration also expires one ID.
 func BenchmarkSendReceiveAck(b *testing.B) {
 	q, clk := open(b, memory.Config{})
 	ctx := b.Context()

@@ -27,7 +27,7 @@
 //     together. The server of package embedded syncs every write.
 //
 // A stream that is deleted while processes run is recreated, and what it held is lost:
-// Config.Log is told. A message that somebody else wrote into the stream is delivered
+// Config.Logger is told. A message that somebody else wrote into the stream is delivered
 // under an id that names its place and time ("foreign:STREAM:SEQUENCE:NANOSECONDS"), so
 // that whoever receives it can set it aside and its partition goes on.
 //
@@ -55,8 +55,8 @@ import (
 
 var _ queue.Queue = (*Queue)(nil)
 
-// answerTimeout bounds the wait for an answer when the caller's context does not.
-const answerTimeout = 5 * time.Second
+// requestTimeout bounds the wait for an answer when the caller's context does not.
+const requestTimeout = 5 * time.Second
 
 // Config of a [Queue]. The zero value works.
 type Config struct {
@@ -82,10 +82,10 @@ type Config struct {
 	// Domain is the JetStream domain, for a server behind a leaf node. Defaults to
 	// "", the server's own.
 	Domain string
-	// Log is told when acked messages could not be removed from the stream, when the
+	// Logger is told when acked messages could not be removed from the stream, when the
 	// stream or a consumer was gone and was made again, and of messages that others
-	// wrote into the stream. Defaults to a logger that writes nothing.
-	Log *slog.Logger
+	// wrote into the stream. Defaults to slog.Default().
+	Logger *slog.Logger
 }
 
 func (c Config) withDefaults() Config {
@@ -96,12 +96,11 @@ func (c Config) withDefaults() Config {
 	c.Visibility = cmp.Or(c.Visibility, 30*time.Second)
 	c.MaxWait = cmp.Or(c.MaxWait, 250*time.Millisecond)
 	c.Replicas = cmp.Or(c.Replicas, 1)
-	c.Log = cmp.Or(c.Log, slog.New(slog.DiscardHandler))
+	c.Logger = cmp.Or(c.Logger, slog.Default())
 	return c
 }
 
-// Validate returns all that is wrong with the configuration.
-func (c Config) Validate() error {
+func (c Config) validate() error {
 	c = c.withDefaults()
 	var p broker.Problems
 	p.Check(!strings.ContainsAny(c.Stream, " .*>/\\\t\r\n"), "Stream must be a name without blanks, dots, slashes and wildcards, is %q", c.Stream)
@@ -183,12 +182,12 @@ func Dial(ctx context.Context, url string, cfg Config, options ...natsgo.Option)
 // Open opens the queue on a connection that stays the caller's. It creates the
 // stream and its consumers, or verifies those that exist: one with settings that
 // would lose or repeat messages, or with another number of partitions, is
-// refused, and the error names all that is wrong.
+// rejected, and the error names all that is wrong.
 //
 // The connection should reconnect forever and have natsgo.ReconnectBufSize(-1);
 // otherwise a Send without a connection is Unknown instead of NotDone.
 func Open(ctx context.Context, nc *natsgo.Conn, cfg Config) (*Queue, error) {
-	if err := cfg.Validate(); err != nil {
+	if err := cfg.validate(); err != nil {
 		return nil, fmt.Errorf("queue/nats: %w", err)
 	}
 	cfg = cfg.withDefaults()
@@ -202,7 +201,7 @@ func Open(ctx context.Context, nc *natsgo.Conn, cfg Config) (*Queue, error) {
 	if err != nil {
 		return nil, fmt.Errorf("queue/nats: %w", err)
 	}
-	ctx, cancel := broker.Bounded(ctx, 2*answerTimeout)
+	ctx, cancel := broker.Bounded(ctx, 2*requestTimeout)
 	defer cancel()
 	if err := q.openAll(ctx); err != nil {
 		return nil, fmt.Errorf("queue/nats: %w", err)
@@ -234,13 +233,13 @@ func (q *Queue) Close() error {
 		if len(spare) == 0 {
 			return nil
 		}
-		return q.nc.FlushTimeout(answerTimeout)
+		return q.nc.FlushTimeout(requestTimeout)
 	}
 	defer q.nc.Close()
 	if q.nc.Drain() == nil { // it cannot while it reconnects
 		select {
 		case <-q.owned:
-		case <-time.After(2 * answerTimeout):
+		case <-time.After(2 * requestTimeout):
 		}
 	}
 	return nil

@@ -16,10 +16,10 @@ import (
 
 func TestValidateNamesAllProblems(t *testing.T) {
 	t.Parallel()
-	if err := (Config{}).Validate(); err != nil {
+	if err := (Config{}).validate(); err != nil {
 		t.Errorf("the zero value: got %v, want nil", err)
 	}
-	err := Config{Stream: "a.b", Subject: "a..b", Partitions: -1, DedupWindow: 1, Visibility: 1, MaxWait: time.Hour, Replicas: 9}.Validate()
+	err := Config{Stream: "a.b", Subject: "a..b", Partitions: -1, DedupWindow: 1, Visibility: 1, MaxWait: time.Hour, Replicas: 9}.validate()
 	for _, want := range []string{"Stream", "Subject", "Partitions", "DedupWindow", "Visibility", "MaxWait", "Replicas"} {
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, want it to name %s", err, want)

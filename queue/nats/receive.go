@@ -141,26 +141,26 @@ func (q *Queue) takeSpare(limit int) []queue.Delivery {
 // pull is one call of Receive: an inbox and the lanes that were asked to answer
 // to it. At most one question is open per lane.
 type pull struct {
-	limit   int
-	sub     *natsgo.Subscription
-	inbox   string
-	answers chan *natsgo.Msg
-	open    map[int]time.Time // lane -> when it was asked
-	claimed []int
-	got     []arrival
-	err     error
-	gone    bool // a lane's consumer seems to be gone
+	limit     int
+	sub       *natsgo.Subscription
+	inbox     string
+	responses chan *natsgo.Msg
+	open      map[int]time.Time // lane -> when it was asked
+	claimed   []int
+	got       []arrival
+	err       error
+	gone      bool // a lane's consumer seems to be gone
 }
 
 func (q *Queue) newPull(limit int) (*pull, error) {
 	p := &pull{
-		limit:   limit,
-		inbox:   q.nc.NewInbox(),
-		answers: make(chan *natsgo.Msg, 4*len(q.lanes)),
-		open:    map[int]time.Time{},
+		limit:     limit,
+		inbox:     q.nc.NewInbox(),
+		responses: make(chan *natsgo.Msg, 4*len(q.lanes)),
+		open:      map[int]time.Time{},
 	}
 	var err error
-	p.sub, err = q.nc.ChanSubscribe(p.inbox+".*", p.answers)
+	p.sub, err = q.nc.ChanSubscribe(p.inbox+".*", p.responses)
 	return p, err
 }
 
@@ -208,7 +208,7 @@ func (q *Queue) askNow(ctx context.Context, p *pull) {
 			return
 		}
 		select {
-		case m := <-p.answers:
+		case m := <-p.responses:
 			q.take(p, m)
 		case <-time.After(patience):
 		case <-ctx.Done():
@@ -268,7 +268,7 @@ func (q *Queue) askAndWait(ctx context.Context, p *pull) {
 			return
 		}
 		select {
-		case m := <-p.answers:
+		case m := <-p.responses:
 			q.take(p, m)
 		case <-wake:
 		case <-timer.C:
@@ -296,8 +296,8 @@ func (q *Queue) endPull(p *pull) {
 	if len(p.open) > 0 && p.sub.Drain() == nil {
 		_ = q.nc.FlushTimeout(withdrawTimeout) // else the visibility timeout gives them back
 	}
-	for len(p.answers) > 0 {
-		q.take(p, <-p.answers)
+	for len(p.responses) > 0 {
+		q.take(p, <-p.responses)
 	}
 }
 
@@ -348,7 +348,7 @@ func (q *Queue) arrived(m *natsgo.Msg) (arrival, receipt, uint64, error) {
 		// place: refused here, it would block its partition, and nobody could set it
 		// aside. A stream that is made again counts from 1, so the time is in it too.
 		id, group, kind = fmt.Sprintf("foreign:%s:%d:%d", meta.Stream, meta.Sequence.Stream, meta.Timestamp.UnixNano()), m.Subject, ""
-		q.cfg.Log.Warn("a message of the stream was not sent by this driver", "stream", meta.Stream, "sequence", meta.Sequence.Stream, "subject", m.Subject)
+		q.cfg.Logger.Warn("a message of the stream was not sent by this driver", "stream", meta.Stream, "sequence", meta.Sequence.Stream, "subject", m.Subject)
 	}
 	r := receipt{lane: number, number: meta.Sequence.Consumer, ack: m.Reply}
 	return arrival{ack: m.Reply, Delivery: queue.Delivery{

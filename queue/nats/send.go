@@ -35,7 +35,7 @@ func (q *Queue) Send(ctx context.Context, m queue.Message) error {
 	if m.Trace != "" {
 		msg.Header.Set(queue.HeaderTrace, headerValue(m.Trace))
 	}
-	ctx, cancel := broker.Bounded(ctx, answerTimeout)
+	ctx, cancel := broker.Bounded(ctx, requestTimeout)
 	defer cancel()
 	// One attempt: what to do after a failure is the sender's to say.
 	_, err := q.js.PublishMsg(ctx, msg, jetstream.WithRetryAttempts(0))

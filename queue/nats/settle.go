@@ -80,7 +80,7 @@ func (q *Queue) settle(ctx context.Context, d queue.Delivery, word []byte, delay
 	if err := q.ready(); err != nil {
 		return false, err
 	}
-	ctx, cancel := broker.Bounded(ctx, answerTimeout)
+	ctx, cancel := broker.Bounded(ctx, requestTimeout)
 	defer cancel()
 	current, err := q.current(ctx, r)
 	if err != nil || !current {

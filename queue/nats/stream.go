@@ -143,11 +143,11 @@ func (q *Queue) restore(ctx context.Context) {
 	if !due {
 		return
 	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), answerTimeout)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), requestTimeout)
 	defer cancel()
 	s, made, err := q.findStream(ctx)
 	if made {
-		q.cfg.Log.Error("the stream was gone and was made again: messages that it held and that were not acked are lost", "stream", q.cfg.Stream)
+		q.cfg.Logger.Error("the stream was gone and was made again: messages that it held and that were not acked are lost", "stream", q.cfg.Stream)
 	}
 	for i := 0; err == nil && i < len(q.lanes); i++ {
 		var again bool
@@ -155,7 +155,7 @@ func (q *Queue) restore(ctx context.Context) {
 			continue
 		}
 		if !made {
-			q.cfg.Log.Error("a consumer was gone and was made again: the stored messages of its partition are delivered again", "stream", q.cfg.Stream, "consumer", q.cfg.consumerName(i))
+			q.cfg.Logger.Error("a consumer was gone and was made again: the stored messages of its partition are delivered again", "stream", q.cfg.Stream, "consumer", q.cfg.consumerName(i))
 		}
 		q.mu.Lock()
 		l := &q.lanes[i] // its deliveries are counted from 1 again
@@ -163,7 +163,7 @@ func (q *Queue) restore(ctx context.Context) {
 		q.mu.Unlock()
 	}
 	if err != nil {
-		q.cfg.Log.Warn("the stream or a consumer seems to be gone, and could not be made again; trying again later", "stream", q.cfg.Stream, "error", err)
+		q.cfg.Logger.Warn("the stream or a consumer seems to be gone, and could not be made again; trying again later", "stream", q.cfg.Stream, "error", err)
 	}
 }
 

@@ -10,14 +10,11 @@ import (
 	natsgo "github.com/nats-io/nats.go"
 )
 
-// VerifySync asks all NATS servers whether they sync every JetStream write to
-// disk before they acknowledge it, and returns an error that names those that do
-// not. It needs a connection of the system account: to an application's account
-// a server does not tell. Servers that do not answer within a second are not
-// judged; no answer at all is an error.
+// VerifySync returns an error naming each NATS server that acknowledges JetStream writes before
+// fsync. The connection must belong to the system account. Servers that do not respond within a
+// second are skipped; it is an error if none responds.
 //
-// A stream with three replicas on machines that cannot lose power together is
-// safe without.
+// A stream with three replicas in independent power domains does not need fsync.
 func VerifySync(ctx context.Context, system *natsgo.Conn) error {
 	inbox := system.NewInbox()
 	sub, err := system.SubscribeSync(inbox)
@@ -31,35 +28,33 @@ func VerifySync(ctx context.Context, system *natsgo.Conn) error {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
 	var errs []error
-	answers := 0
+	responses := 0
 	for {
 		m, err := sub.NextMsgWithContext(ctx)
 		if err != nil {
 			break
 		}
 		if m.Header.Get("Status") == "503" {
-			return errors.New("queue/nats: no server told its settings: the connection is not of the system account")
+			break // no responders
 		}
 		unsafe, err := unsyncedServer(m.Data)
 		if err != nil {
 			return fmt.Errorf("queue/nats: %w", err)
 		}
-		answers++
+		responses++
 		errs = append(errs, unsafe)
 	}
-	if answers == 0 {
-		return errors.New("queue/nats: no server told its settings: the connection is not of the system account, or no server answered")
+	if responses == 0 {
+		return errors.New("queue/nats: cannot read server settings; this requires the system account")
 	}
 	return errors.Join(errs...)
 }
 
-// VerifySync is [VerifySync] on the queue's own connection: an error unless the
-// servers say that they sync every write, which only a connection of the system
-// account hears.
+// VerifySync calls [VerifySync] with the queue's connection.
 func (q *Queue) VerifySync(ctx context.Context) error { return VerifySync(ctx, q.nc) }
 
-// unsyncedServer returns what is unsafe about the server that sent the answer.
-func unsyncedServer(answer []byte) (unsafe, err error) {
+// unsyncedServer parses a VARZ response. unsafe is not nil if the server acknowledges before fsync.
+func unsyncedServer(response []byte) (unsafe, err error) {
 	var a struct {
 		Server struct {
 			Name string `json:"name"`
@@ -73,12 +68,13 @@ func unsyncedServer(answer []byte) (unsafe, err error) {
 			} `json:"jetstream"`
 		} `json:"data"`
 	}
-	if err := json.Unmarshal(answer, &a); err != nil {
+	if err := json.Unmarshal(response, &a); err != nil {
 		return nil, err
 	}
 	c := a.Data.JetStream.Config
 	if c == nil || c.SyncAlways {
 		return nil, nil // without JetStream it stores nothing
 	}
-	return fmt.Errorf("server %s acknowledges first and syncs every %v: a power failure loses acknowledged messages; set jetstream { sync_interval: always }", a.Server.Name, c.SyncInterval), nil
+	return fmt.Errorf("server %s syncs only every %v, so a power failure loses acknowledged messages; "+
+		"set jetstream { sync_interval: always }", a.Server.Name, c.SyncInterval), nil
 }

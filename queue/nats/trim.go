@@ -40,14 +40,14 @@ func (q *Queue) trimIfDue(ctx context.Context) {
 	if !due {
 		return
 	}
-	bound, cancel := context.WithTimeout(ctx, answerTimeout)
+	bound, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	err := q.trimOnce(bound)
 	q.mu.Lock()
 	q.trim.running = false
 	q.mu.Unlock()
 	if err != nil && ctx.Err() == nil {
-		q.cfg.Log.Warn("acked messages could not be removed from the stream; trying again later", "stream", q.cfg.Stream, "error", err)
+		q.cfg.Logger.Warn("acked messages could not be removed from the stream; trying again later", "stream", q.cfg.Stream, "error", err)
 	}
 }
 
@@ -166,7 +166,7 @@ func (q *Queue) Stats(ctx context.Context) (Stats, error) {
 	if err := q.ready(); err != nil {
 		return Stats{}, err
 	}
-	ctx, cancel := broker.Bounded(ctx, answerTimeout)
+	ctx, cancel := broker.Bounded(ctx, requestTimeout)
 	defer cancel()
 	info, err := q.stream.Info(ctx)
 	if err != nil {

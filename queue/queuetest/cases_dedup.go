@@ -10,7 +10,7 @@ import (
 	"github.com/retryproof/retryproof/queue"
 )
 
-func repeatIsDroppedAndReportsSuccess(r *run) {
+func dedupDropsDuplicate(r *run) {
 	r.open()
 	r.needs(r.f.DedupWindow > 0, "DedupWindow")
 	m := message("m1", "g")
@@ -24,7 +24,7 @@ func repeatIsDroppedAndReportsSuccess(r *run) {
 	r.quiet()
 }
 
-func idIsRememberedAfterTheAck(r *run) {
+func dedupOutlivesAck(r *run) {
 	r.open()
 	r.needs(r.f.DedupWindow > 0, "DedupWindow")
 	r.needs(!r.f.DedupEndsAtAck, "a window that outlives the ack")
@@ -37,13 +37,10 @@ func idIsRememberedAfterTheAck(r *run) {
 	r.quiet()
 }
 
-// windowIsNotExtended sends one id at the start, at two thirds and at the very
-// end of the window, where it must be dropped, and after the window, where it
-// must come again.
-//
-// case 38
-func windowIsNotExtended(r *run) {
-	r.openWith(Windows{DedupWindow: 3 * r.tr.Short, Visibility: 30 * time.Second})
+// dedupWindowIsFixed expects duplicates to be dropped until just before the end of the window,
+// measured from the first send, and to be delivered after it.
+func dedupWindowIsFixed(r *run) {
+	r.openWith(Windows{DedupWindow: 3 * r.tr.short, Visibility: 30 * time.Second})
 	window := r.f.DedupWindow
 	r.needs(r.f.DedupWindow > 0, "DedupWindow")
 	r.needs(!r.f.DedupExtends && !r.f.DedupEndsAtAck, "a window of fixed length")
@@ -60,7 +57,7 @@ func windowIsNotExtended(r *run) {
 		r.quietUntil(first + at)
 		r.send(m)
 		if r.elapsed()-first >= window {
-			r.startOver("the repeat came after the window")
+			r.startOver("the duplicate came after the window")
 			r.Fatal("the machine is too slow to send inside the window")
 		}
 		r.quietWithin(first + window)
@@ -70,7 +67,7 @@ func windowIsNotExtended(r *run) {
 		sent := r.elapsed()
 		if ds := r.receive(1); len(ds) > 0 {
 			if sent-first < window-r.tr.Slack {
-				r.Fatalf("repeat at %v was delivered, want it dropped inside the window of %v", sent-first, window)
+				r.Fatalf("duplicate at %v was delivered, want it dropped inside the window of %v", sent-first, window)
 			}
 			if d := ds[0]; d.ID != id || d.Attempt != 1 || !d.SentAt.After(sentAt) {
 				r.Errorf("after the window: got %q, attempt %d, sent at %v, want %q as a new message sent after %v", d.ID, d.Attempt, d.SentAt, id, sentAt)
@@ -80,7 +77,7 @@ func windowIsNotExtended(r *run) {
 		}
 		now := r.elapsed()
 		if now-accepted > window+window/1000+r.tr.Patience {
-			r.Fatalf("repeat at %v was dropped, want it delivered after the window of %v", now-accepted, window)
+			r.Fatalf("duplicate at %v was dropped, want it delivered after the window of %v", now-accepted, window)
 		}
 		if last := first + window - clock.Precision; now < last {
 			r.pass(min(window/50, last-now))
@@ -90,8 +87,8 @@ func windowIsNotExtended(r *run) {
 	}
 }
 
-func repeatsExtendTheWindow(r *run) {
-	r.openWith(Windows{DedupWindow: 3 * r.tr.Short, Visibility: 30 * time.Second})
+func dedupWindowExtends(r *run) {
+	r.openWith(Windows{DedupWindow: 3 * r.tr.short, Visibility: 30 * time.Second})
 	r.needs(r.f.DedupWindow > 0 && r.f.DedupExtends && !r.f.DedupEndsAtAck, "DedupExtends")
 	r.needs(r.canWait(r.f.DedupWindow), "a window that a test can wait for")
 	m := message("m1", "g")
@@ -104,33 +101,32 @@ func repeatsExtendTheWindow(r *run) {
 	r.quiet()
 }
 
-// quietWithin wants nothing delivered now; real time that runs past the moment
-// proves nothing and is let go.
+// quietWithin asserts that nothing is deliverable, unless until has already passed.
 func (r *run) quietWithin(until time.Duration) {
 	r.Helper()
-	if ds := r.receive(10); len(ds) > 0 && r.asked < until {
-		r.Fatalf("delivered at %v: got %q, want the repeat dropped", r.elapsed(), ds[0].ID)
+	if ds := r.receive(10); len(ds) > 0 && r.polledAt < until {
+		r.Fatalf("delivered at %v: got %q, want the duplicate dropped", r.elapsed(), ds[0].ID)
 	}
 }
 
-func theIDAloneDecides(r *run) {
+func dedupIgnoresBody(r *run) {
 	r.open()
 	r.needs(r.f.DedupWindow > 0, "DedupWindow")
 	first := message("m1", "g")
 	other := queue.Message{ID: "m1", Group: "g", Type: "another.type", Body: []byte("another body")}
-	twin := message("m1", "g")
-	twin.ID = "m2" // the body of m1 under another id
-	r.send(first, other, twin)
+	sameBody := message("m1", "g")
+	sameBody.ID = "m2" // the body of m1 under another id
+	r.send(first, other, sameBody)
 	for _, d := range r.drain(2) {
 		if d.ID == "m1" {
 			r.same(d, first)
 		} else {
-			r.same(d, twin)
+			r.same(d, sameBody)
 		}
 	}
 }
 
-func dedupScopeHolds(r *run) {
+func dedupScope(r *run) {
 	r.open()
 	r.needs(r.f.DedupWindow > 0, "DedupWindow")
 	r.needs(r.f.DedupScope != queue.DedupPerProducer, "a scope beyond the producer's session")
@@ -144,7 +140,7 @@ func dedupScopeHolds(r *run) {
 	}
 }
 
-func concurrentSendsOfOneIDGiveOneMessage(r *run) {
+func dedupConcurrentSends(r *run) {
 	r.open()
 	r.needs(r.f.DedupWindow > 0, "DedupWindow")
 	const senders, messages = 8, 20

@@ -18,7 +18,7 @@ func groupNames(prefix string, n int) []string {
 	return out
 }
 
-func groupKeepsItsOrder(r *run) {
+func groupKeepsOrder(r *run) {
 	r.open()
 	r.needs(r.f.Order != queue.Unordered, "Order")
 	want := groupNames("m", 12)
@@ -31,25 +31,25 @@ func groupKeepsItsOrder(r *run) {
 	r.quiet()
 }
 
-func groupKeepsItsOrderUnderRedelivery(r *run) {
+func groupKeepsOrderOnRedelivery(r *run) {
 	r.openShort()
 	r.needs(r.f.Order == queue.OneAtATime, "OneAtATime")
 	r.send(message("m1", "g"), message("m2", "g"), message("m3", "g"))
 	r.nack(r.next("m1"), 0)
 	d := r.next("m1")
-	if r.timesOut() { // its receiver dies
-		d = r.nextAt(r.asked+r.f.Visibility, "m1")
+	if r.timesOut() { // simulate a crashed receiver
+		d = r.nextAt(r.polledAt+r.f.Visibility, "m1")
 	}
 	r.ack(d)
 	d = r.next("m2")
-	at, delay := r.elapsed(), min(r.tr.Short/2, r.f.MaxNackDelay)
+	at, delay := r.elapsed(), min(r.tr.short/2, r.f.MaxNackDelay)
 	r.nack(d, delay)
 	r.ack(r.nextAt(at+delay, "m2"))
 	r.ack(r.next("m3"))
 	r.quiet()
 }
 
-func oneOfAGroupAtATime(r *run) {
+func groupHasOneReceiver(r *run) {
 	r.open()
 	r.needs(r.f.Order == queue.OneAtATime, "OneAtATime")
 	r.send(message("m1", "g"), message("m2", "g"), message("m3", "g"))
@@ -73,10 +73,10 @@ func oneOfAGroupAtATime(r *run) {
 	r.quiet()
 }
 
-func otherGroupsGoOn(r *run) {
+func groupDoesNotBlockOthers(r *run) {
 	r.open()
 	d, behind := r.blocked()
-	left := r.othersGoOn()
+	left := r.othersProceed()
 	r.ack(d)
 	r.drain(left + behind)
 }
@@ -86,11 +86,10 @@ func nackDelaysNoOtherGroup(r *run) {
 	r.needs(r.f.MaxNackDelay > 0, "MaxNackDelay")
 	d, _ := r.blocked()
 	r.nack(d, r.f.MaxNackDelay)
-	r.othersGoOn()
+	r.othersProceed()
 }
 
-// blocked returns the delivery of a group that waits for it, and how many messages wait:
-// none where groups are not held back.
+// blocked leaves one message in flight. It returns that delivery and the number queued behind it.
 func (r *run) blocked() (queue.Delivery, int) {
 	r.Helper()
 	r.send(message("first", "blocked"))
@@ -101,9 +100,8 @@ func (r *run) blocked() (queue.Delivery, int) {
 	return r.next("first"), 1
 }
 
-// othersGoOn sends to many groups and wants them delivered although one group is
-// blocked. It returns how many were not, which is 0 unless lanes are shared.
-func (r *run) othersGoOn() int {
+// othersProceed asserts that other groups are delivered while one is blocked.
+func (r *run) othersProceed() int {
 	r.Helper()
 	const n = 40
 	for _, g := range groupNames("other", n) {
@@ -122,8 +120,8 @@ func (r *run) othersGoOn() int {
 	return n - len(got)
 }
 
-// crowd checks what many receivers see together.
-type crowd struct {
+// orderChecker verifies ordering across concurrent receivers.
+type orderChecker struct {
 	order    queue.Order
 	mu       sync.Mutex
 	busy     map[string]bool
@@ -131,8 +129,8 @@ type crowd struct {
 	total    int
 }
 
-// begin notes a delivery and returns what is wrong with it, "" for nothing.
-func (c *crowd) begin(d queue.Delivery) string {
+// begin records a delivery and describes the violation, if any.
+func (c *orderChecker) begin(d queue.Delivery) string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.order != queue.OneAtATime {
@@ -148,7 +146,7 @@ func (c *crowd) begin(d queue.Delivery) string {
 	return ""
 }
 
-func (c *crowd) end(d queue.Delivery, finished bool) {
+func (c *orderChecker) end(d queue.Delivery, finished bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.busy[d.Group] = false
@@ -158,19 +156,19 @@ func (c *crowd) end(d queue.Delivery, finished bool) {
 	}
 }
 
-func (c *crowd) done() int {
+func (c *orderChecker) done() int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.total
 }
 
-func manyReceiversKeepOrder(r *run) {
+func groupConcurrentReceivers(r *run) {
 	r.open()
 	const receivers, each = 6, 15
 	groups := groupNames("g", 12)
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second+4*r.tr.Patience) // many deliveries on a busy machine
 	defer cancel()
-	c := &crowd{order: r.f.Order, busy: map[string]bool{}, finished: map[string]int{}}
+	c := &orderChecker{order: r.f.Order, busy: map[string]bool{}, finished: map[string]int{}}
 	var wg sync.WaitGroup
 	for _, g := range groups {
 		wg.Go(func() {
@@ -197,7 +195,7 @@ func manyReceiversKeepOrder(r *run) {
 }
 
 // workOnce receives and acks; every fourth message is tried a second time.
-func (r *run) workOnce(ctx context.Context, c *crowd) {
+func (r *run) workOnce(ctx context.Context, c *orderChecker) {
 	ds, err := r.q.Receive(ctx, 3)
 	if err != nil {
 		r.Errorf("Receive: got error %v, want nil", err)

@@ -10,7 +10,7 @@ import (
 	"github.com/retryproof/retryproof/queue"
 )
 
-func ackedSendIsDelivered(r *run) {
+func sendDelivers(r *run) {
 	r.open()
 	want := message("m1", "g")
 	r.send(want)
@@ -27,7 +27,7 @@ func ackedSendIsDelivered(r *run) {
 	}
 }
 
-// same wants the delivery to carry the message as it was sent.
+// same asserts that d carries the message want.
 func (r *run) same(d queue.Delivery, want queue.Message) {
 	r.Helper()
 	if d.ID != want.ID || d.Group != want.Group || d.Type != want.Type {
@@ -41,14 +41,14 @@ func (r *run) same(d queue.Delivery, want queue.Message) {
 	}
 }
 
-func ackedMessageNeverComesAgain(r *run) {
+func ackRemovesMessage(r *run) {
 	r.openShort()
 	r.send(message("m1", "g"))
 	r.ack(r.next("m1"))
-	r.quietUntil(r.elapsed() + r.tr.Short*3/2)
+	r.quietUntil(r.elapsed() + r.tr.short*3/2)
 }
 
-func nothingDueIsNoError(r *run) {
+func receiveEmptyIsNotError(r *run) {
 	r.open()
 	r.quiet()
 	r.send(message("m1", "g"))
@@ -56,7 +56,7 @@ func nothingDueIsNoError(r *run) {
 	r.quiet()
 }
 
-func receiveKeepsTheLimit(r *run) {
+func receiveRespectsLimit(r *run) {
 	r.open()
 	const n = 30
 	for _, g := range groupNames("limit", n) {
@@ -79,12 +79,12 @@ func receiveKeepsTheLimit(r *run) {
 	r.drain(n - got)
 }
 
-func endedContextLosesNothing(r *run) {
+func contextCancelLosesNothing(r *run) {
 	r.open()
 	ended, cancel := context.WithCancel(context.Background())
 	cancel()
 	m := message("m1", "g")
-	_ = r.q.Send(ended, m) // refused, unknown or taken: the second Send settles it
+	_ = r.q.Send(ended, m) // any outcome is allowed
 	r.send(m)
 	ds, _ := r.q.Receive(ended, 10)
 	for _, d := range ds {
@@ -93,7 +93,7 @@ func endedContextLosesNothing(r *run) {
 	r.drain(1 - len(ds))
 }
 
-func bodiesArriveByteForByte(r *run) {
+func sendPreservesBody(r *run) {
 	r.open()
 	every := make([]byte, 256)
 	for i := range every {
@@ -115,7 +115,7 @@ func bodiesArriveByteForByte(r *run) {
 		lent := bytes.Clone(bodies[id])
 		r.send(queue.Message{ID: id, Group: "g", Type: "t", Body: lent})
 		for i := range lent {
-			lent[i] = 'x' // the sender's buffer is its own again
+			lent[i] = 'x' // the caller may reuse its buffer
 		}
 	}
 	for _, d := range r.drain(len(bodies)) {
@@ -123,8 +123,7 @@ func bodiesArriveByteForByte(r *run) {
 	}
 }
 
-// oddNames are pairwise different names that a careless encoding mixes up,
-// shortens or refuses.
+// oddNames returns distinct strings that a lossy encoding would merge, truncate or reject.
 func oddNames() []string {
 	return []string{
 		"a.b", "a_b", "a b", "a+b", "a%20b", "a%2eb", "A.B", ".", "..", "*", ">", "a.*", "a.>", " a", "a ", "a", "-", "~", "%", "%%",
@@ -133,12 +132,12 @@ func oddNames() []string {
 	}
 }
 
-func oddNamesStayApart(r *run) {
+func sendPreservesUnusualNames(r *run) {
 	r.open()
 	names := oddNames()
 	rounds := 1
 	if r.f.DedupWindow > 0 {
-		rounds = 2 // the second are repeats
+		rounds = 2 // the second round sends duplicates
 	}
 	for range rounds {
 		for _, n := range names {
@@ -157,12 +156,12 @@ func oddNamesStayApart(r *run) {
 	}
 }
 
-// refusedForGood wants a refusal that no later try can change.
-func (r *run) refusedForGood(m queue.Message) {
+// rejectsPermanently asserts that sending m fails with CodePermanent.
+func (r *run) rejectsPermanently(m queue.Message) {
 	r.Helper()
 	err := r.q.Send(context.Background(), m)
 	if err == nil {
-		r.Fatalf("Send(id %q, group %q, %d bytes): got nil, want a refusal", m.ID, m.Group, len(m.Body))
+		r.Fatalf("Send(id %q, group %q, %d bytes): got nil, want an error", m.ID, m.Group, len(m.Body))
 	}
 	if got := retryproof.OutcomeOf(err); got != retryproof.NotDone {
 		r.Errorf("outcome of %v: got %v, want %v", err, got, retryproof.NotDone)
@@ -172,17 +171,16 @@ func (r *run) refusedForGood(m queue.Message) {
 	}
 }
 
-func namelessMessageIsRefusedForGood(r *run) {
+func sendRequiresIDAndGroup(r *run) {
 	r.open()
-	r.refusedForGood(message("", "g"))
-	r.refusedForGood(message("m1", ""))
+	r.rejectsPermanently(message("", "g"))
+	r.rejectsPermanently(message("m1", ""))
 	r.quiet()
 	r.send(message("m1", "g"))
 	r.drain(1)
 }
 
-// case 35
-func tooLargeIsRefusedForGoodAndNotesNoID(r *run) {
+func sendRejectsOversized(r *run) {
 	r.open()
 	r.needs(r.f.MaxMessageBytes > 0, "MaxMessageBytes")
 	largest := message("m0", "g")
@@ -194,8 +192,8 @@ func tooLargeIsRefusedForGoodAndNotesNoID(r *run) {
 	m := message("m1", "g")
 	small := m.Body
 	m.Body = make([]byte, r.f.MaxMessageBytes+r.tr.SizeSlack+1)
-	r.refusedForGood(m)
-	r.refusedForGood(m)
+	r.rejectsPermanently(m)
+	r.rejectsPermanently(m)
 	r.quiet()
 	m.Body = small
 	r.send(m)

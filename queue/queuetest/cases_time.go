@@ -14,30 +14,30 @@ func (r *run) needs(declared bool, feature string) {
 	}
 }
 
-// canWait reports that a case can wait for so long: in real time not for minutes.
+// canWait reports whether waiting for d is practical in a test.
 func (r *run) canWait(d time.Duration) bool { return r.d.Advance != nil || d <= time.Minute }
 
-func comesAgainAfterTheTimeout(r *run) {
+func visibilityRedelivers(r *run) {
 	r.openShort()
 	r.needs(r.timesOut(), "a visibility timeout that a test can wait for")
 	want := message("m1", "g")
 	r.send(want)
 	r.next("m1")
 	for range 2 {
-		r.same(r.nextAt(r.asked+r.f.Visibility, "m1"), want)
+		r.same(r.nextAt(r.polledAt+r.f.Visibility, "m1"), want)
 	}
 }
 
-// timesOut reports that a case can wait for the end of a delivery.
+// timesOut reports whether the case can wait for the visibility timeout.
 func (r *run) timesOut() bool { return r.f.Visibility > 0 && r.canWait(r.f.Visibility) }
 
-func extendKeepsTheDelivery(r *run) {
+func extendKeepsDelivery(r *run) {
 	r.openShort()
 	r.needs(r.timesOut(), "a visibility timeout that a test can wait for")
 	r.needs(r.f.ExtendsVisibility, "ExtendsVisibility")
 	r.send(message("m1", "g"))
 	d := r.next("m1")
-	at := r.asked
+	at := r.polledAt
 	for range 3 {
 		r.quietUntil(at + r.f.Visibility*2/3)
 		at = r.elapsed()
@@ -45,7 +45,7 @@ func extendKeepsTheDelivery(r *run) {
 			r.Fatalf("Extend(%q): got %v and error %v, want it kept", d.ID, kept, err)
 		}
 	}
-	again := r.nextAt(at+r.f.Visibility, "m1") // its receiver dies
+	again := r.nextAt(at+r.f.Visibility, "m1") // simulate a crashed receiver
 	if kept, err := r.q.Extend(r.Context(), d); kept || err != nil {
 		r.Errorf("Extend(%q) with an old receipt: got %v and error %v, want false", d.ID, kept, err)
 	}
@@ -70,12 +70,12 @@ func attemptCountsDeliveries(r *run) {
 	r.nack(d, 0)
 	d = r.next("m1")
 	check(2)
-	at, delay := r.elapsed(), min(r.tr.Short/4, r.f.MaxNackDelay)
+	at, delay := r.elapsed(), min(r.tr.short/4, r.f.MaxNackDelay)
 	r.nack(d, delay)
 	d = r.nextAt(at+delay, "m1")
 	check(3)
 	if r.timesOut() {
-		d = r.nextAt(r.asked+r.f.Visibility, "m1")
+		d = r.nextAt(r.polledAt+r.f.Visibility, "m1")
 		check(4)
 	}
 	r.ack(d)
@@ -85,16 +85,15 @@ func attemptCountsDeliveries(r *run) {
 	}
 }
 
-// staleReceiptChangesNothing lets a receiver lose its delivery to another one
-// and then come back.
-func staleReceiptChangesNothing(r *run) {
+// receiptStaleIsIgnored uses a receipt after its message was redelivered.
+func receiptStaleIsIgnored(r *run) {
 	r.openShort()
 	r.needs(r.timesOut(), "a visibility timeout that a test can wait for")
 	r.send(message("m1", "g"))
 	stale := r.next("m1")
-	r.nextAt(r.asked+r.f.Visibility, "m1")
-	second := r.asked
-	r.ackTooLate(stale)
+	r.nextAt(r.polledAt+r.f.Visibility, "m1")
+	second := r.polledAt
+	r.ackStale(stale)
 	r.nack(stale, 0)
 	r.nack(stale, time.Hour)
 	d := r.nextAt(second+r.f.Visibility, "m1")
@@ -105,32 +104,32 @@ func staleReceiptChangesNothing(r *run) {
 	r.quiet()
 }
 
-func usedReceiptChangesNothing(r *run) {
+func receiptUsedIsIgnored(r *run) {
 	r.open()
 	r.send(message("m1", "g"))
 	first := r.next("m1")
 	r.ack(first)
-	r.ackTooLate(first)
+	r.ackStale(first)
 	r.send(message("m2", "g"))
 	second := r.next("m2")
-	r.ackTooLate(first)
+	r.ackStale(first)
 	r.nack(first, 0)
 	r.quiet()
-	at, delay := r.elapsed(), min(r.tr.Short/2, r.f.MaxNackDelay)
+	at, delay := r.elapsed(), min(r.tr.short/2, r.f.MaxNackDelay)
 	r.nack(second, delay)
-	r.ackTooLate(second)
+	r.ackStale(second)
 	r.ack(r.nextAt(at+delay, "m2"))
 	r.quiet()
 }
 
-func nackDelaysTheMessage(r *run) {
+func nackDelaysMessage(r *run) {
 	r.openShort()
 	r.needs(r.f.MaxNackDelay > 0, "MaxNackDelay")
 	r.send(message("m1", "g"))
 	if r.f.Order == queue.OneAtATime {
 		r.send(message("m2", "g")) // which waits behind it
 	}
-	for _, delay := range []time.Duration{r.tr.Short / 3, r.tr.Short * 3 / 2} { // shorter and longer than the timeout
+	for _, delay := range []time.Duration{r.tr.short / 3, r.tr.short * 3 / 2} { // shorter and longer than the timeout
 		delay = min(delay, r.f.MaxNackDelay)
 		d := r.next("m1")
 		at := r.elapsed()
@@ -141,7 +140,7 @@ func nackDelaysTheMessage(r *run) {
 	r.ack(r.next("m1"))
 }
 
-func nackWithoutDelayIsDueAtOnce(r *run) {
+func nackWithoutDelay(r *run) {
 	r.open()
 	r.send(message("m1", "g"))
 	r.nack(r.next("m1"), 0)
@@ -152,7 +151,7 @@ func nackWithoutDelayIsDueAtOnce(r *run) {
 func (r *run) reopen() {
 	r.Helper()
 	if r.d.Reopen == nil {
-		r.Skip("the driver does not outlive a restart")
+		r.Skip("the driver is not persistent")
 	}
 	r.q = r.d.Reopen(r.TB)
 }
@@ -184,7 +183,7 @@ func restartKeepsMessages(r *run) {
 	r.quiet()
 }
 
-func restartKeepsTheDedupIDs(r *run) {
+func restartKeepsDedupWindow(r *run) {
 	r.openShort()
 	r.needs(r.f.DedupWindow > 0 && r.f.DedupScope != queue.DedupPerProducer, "a window beyond the producer's session")
 	acked, waiting := message("m1", "g"), message("m2", "g")

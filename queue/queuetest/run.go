@@ -10,29 +10,29 @@ import (
 	"github.com/retryproof/retryproof/queue"
 )
 
-// run is one case on one driver.
+// run is the state of one test case.
 type run struct {
 	testing.TB
 	tr         Traits
 	openDriver Open
 
-	q       queue.Queue
-	f       queue.Features
-	d       Driver
-	began   time.Time
-	virtual time.Duration
-	asked   time.Duration // when the last Receive began
+	q        queue.Queue
+	f        queue.Features
+	d        Driver
+	began    time.Time
+	virtual  time.Duration
+	polledAt time.Duration // when the last Receive began
 
-	short  bool          // the case must keep up with a window
-	looked time.Duration // when it last asked for the time
-	stall  time.Duration // the longest between two such looks
-	last   bool          // it cannot start over again
+	short  bool          // the case depends on short timeouts
+	looked time.Duration // when elapsed was last called
+	stall  time.Duration // the longest gap between calls of elapsed
+	last   bool          // no repetitions are left
 }
 
-// tooSlow ends a case that starts over.
+// tooSlow is the panic value that restarts a case.
 type tooSlow struct{}
 
-// startOver ends the case without a verdict, unless this is its last try.
+// startOver restarts the case, unless this is its last repetition.
 func (r *run) startOver(why string) {
 	if !r.last {
 		r.Logf("starting over, since one step took %v: %s", r.stall, why)
@@ -40,33 +40,33 @@ func (r *run) startOver(why string) {
 	}
 }
 
-// Errorf blames the driver, unless the case may have missed a window itself.
+// Errorf fails the case, or restarts it if a stall may have caused the failure.
 func (r *run) Errorf(format string, args ...any) {
 	r.Helper()
 	if r.short {
-		r.elapsed() // ends the step that has failed
-		if r.stall > r.tr.Short/8 {
+		r.elapsed() // include the failed step in r.stall
+		if r.stall > r.tr.short/8 {
 			r.startOver(fmt.Sprintf(format, args...))
 		}
 	}
 	r.TB.Errorf(format, args...)
 }
 
-// Fatalf is Errorf that ends the case.
+// Fatalf calls Errorf and stops the case.
 func (r *run) Fatalf(format string, args ...any) {
 	r.Helper()
 	r.Errorf(format, args...)
 	r.FailNow()
 }
 
-// long are windows that no case outlasts.
+// long holds timeouts that do not expire during a case.
 var long = Windows{DedupWindow: 5 * time.Minute, Visibility: 30 * time.Second}
 
 func (r *run) open() { r.openWith(long) }
 
 // openShort opens the driver with a visibility timeout that a case can wait for.
 func (r *run) openShort() {
-	r.openWith(Windows{DedupWindow: 5 * time.Minute, Visibility: r.tr.Short})
+	r.openWith(Windows{DedupWindow: 5 * time.Minute, Visibility: r.tr.short})
 }
 
 func (r *run) openWith(w Windows) {
@@ -88,8 +88,7 @@ func (r *run) elapsed() time.Duration {
 	return now
 }
 
-// pass lets up to d go by: all of it in virtual time, a moment in real time,
-// where the caller looks again what the time is.
+// pass advances a virtual clock by d. In real time it pauses briefly, and the caller polls.
 func (r *run) pass(d time.Duration) {
 	if r.d.Advance != nil {
 		r.virtual += d
@@ -116,7 +115,7 @@ func (r *run) send(ms ...queue.Message) {
 
 func (r *run) receive(limit int) []queue.Delivery {
 	r.Helper()
-	r.asked = r.elapsed()
+	r.polledAt = r.elapsed()
 	ds, err := r.q.Receive(context.Background(), limit)
 	if err != nil {
 		r.Fatalf("Receive: got error %v, want nil", err)
@@ -131,8 +130,8 @@ func (r *run) ack(d queue.Delivery) {
 	}
 }
 
-// ackTooLate acks with a receipt that is no longer current.
-func (r *run) ackTooLate(d queue.Delivery) {
+// ackStale asserts that d's receipt is stale.
+func (r *run) ackStale(d queue.Delivery) {
 	r.Helper()
 	if deleted, err := r.q.Ack(context.Background(), d); deleted || err != nil {
 		r.Fatalf("Ack(%q) with an old receipt: got %v and error %v, want false", d.ID, deleted, err)
@@ -146,14 +145,13 @@ func (r *run) nack(d queue.Delivery, delay time.Duration) {
 	}
 }
 
-// next returns the message that is due now and wants it to be the given one.
+// next asserts that the next delivery has the given ID, and returns it.
 func (r *run) next(id string) queue.Delivery {
 	r.Helper()
 	return r.nextAt(0, id)
 }
 
-// nextAt waits for the next delivery and wants it to be the message with the
-// given id, at the moment due and not earlier.
+// nextAt is like next, and also asserts that the delivery does not arrive before due.
 func (r *run) nextAt(due time.Duration, id string) queue.Delivery {
 	r.Helper()
 	until := max(due, r.elapsed()) + r.tr.Patience + r.tr.Slack
@@ -175,17 +173,16 @@ func (r *run) nextAt(due time.Duration, id string) queue.Delivery {
 	}
 }
 
-// step is how far virtual time may go without jumping over the last moment
-// before due or over due itself.
+// step returns a clock increment that stops both just before due and at due.
 func (r *run) step(due time.Duration) time.Duration {
 	now := r.elapsed()
 	if last := due - clock.Precision; now < last {
-		return min(r.tr.Short/7, last-now)
+		return min(r.tr.short/7, last-now)
 	}
 	return max(due-now, clock.Precision)
 }
 
-// quietUntil wants nothing delivered until the given moment.
+// quietUntil asserts that nothing is delivered before until.
 func (r *run) quietUntil(until time.Duration) {
 	r.Helper()
 	for {
@@ -196,24 +193,23 @@ func (r *run) quietUntil(until time.Duration) {
 		if now >= until {
 			return
 		}
-		r.pass(min(r.tr.Short/7, until-now))
+		r.pass(min(r.tr.short/7, until-now))
 	}
 }
 
-// quiet wants nothing delivered now.
+// quiet asserts that nothing is deliverable.
 func (r *run) quiet() {
 	r.Helper()
 	r.quietUntil(r.elapsed() + r.tr.Settle)
 }
 
-// drain receives and acks until want messages are acked and nothing more
-// comes for a while. It returns what came, in order.
+// drain receives, acknowledges and returns all messages, and asserts their number.
 func (r *run) drain(want int) []queue.Delivery {
 	r.Helper()
 	return r.drainBetween(want, want)
 }
 
-// drainBetween is drain for at least and at most so many.
+// drainBetween is like drain for a range of counts.
 func (r *run) drainBetween(least, most int) (out []queue.Delivery) {
 	r.Helper()
 	for {
@@ -235,7 +231,7 @@ func (r *run) drainBetween(least, most int) (out []queue.Delivery) {
 	}
 }
 
-// receiveWithin returns the first deliveries that come, none when the wait is over.
+// receiveWithin returns the first batch that arrives within wait.
 func (r *run) receiveWithin(wait time.Duration) []queue.Delivery {
 	r.Helper()
 	for until := r.elapsed() + wait; ; r.pass(until - r.elapsed()) {

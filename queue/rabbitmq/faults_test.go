@@ -110,16 +110,16 @@ func (w *wire) join(client net.Conn, server string) {
 	w.conns = append(w.conns, client, behind)
 	w.mu.Unlock()
 	go func() { _, _ = io.Copy(behind, client); _ = behind.Close() }()
-	go func() { _, _ = io.Copy(answers{w, client}, behind); _ = client.Close() }()
+	go func() { _, _ = io.Copy(responses{w, client}, behind); _ = client.Close() }()
 }
 
-// answers are what the server says.
-type answers struct {
+// responses are what the server says.
+type responses struct {
 	w  *wire
 	to io.Writer
 }
 
-func (a answers) Write(b []byte) (int, error) {
+func (a responses) Write(b []byte) (int, error) {
 	if a.w.is(deaf) {
 		if b[0] != 8 { // the frame of a heartbeat
 			a.w.lose()
@@ -364,10 +364,7 @@ func TestAQueueWithOtherSettingsIsRefused(t *testing.T) {
 
 func TestValidateNamesAllProblems(t *testing.T) {
 	t.Parallel()
-	if err := (rabbitmq.Config{}).Validate(); err != nil {
-		t.Errorf("the zero value: got %v, want nil", err)
-	}
-	err := rabbitmq.Config{Queue: strings.Repeat("q", 256), Prefetch: -1, MaxWait: -1, MaxMessageBytes: -1}.Validate()
+	_, err := rabbitmq.Dial("", rabbitmq.Config{Queue: strings.Repeat("q", 256), Prefetch: -1, MaxWait: -1, MaxMessageBytes: -1})
 	for _, want := range []string{"Queue", "Prefetch", "MaxWait", "MaxMessageBytes"} {
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, want it to name %s", err, want)

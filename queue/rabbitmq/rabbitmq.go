@@ -22,7 +22,7 @@
 //     out, too.
 //
 // A queue that is deleted while processes run is made again, and what it held is lost:
-// Config.Log is told. A message that somebody else put into the queue is delivered under an id
+// Config.Logger is told. A message that somebody else put into the queue is delivered under an id
 // that is a hash of it ("foreign:QUEUE:HASH"), so that whoever receives it can set it aside.
 //
 // Both connections, one to send and one to receive, are made again when they are next
@@ -48,8 +48,8 @@ import (
 
 var _ queue.Queue = (*Queue)(nil)
 
-// answerTimeout bounds the wait for an answer of the server.
-const answerTimeout = 5 * time.Second
+// requestTimeout bounds the wait for an answer of the server.
+const requestTimeout = 5 * time.Second
 
 // maxNackDelay is well below the server's consumer_timeout, which ends the connection of who
 // keeps a message for longer.
@@ -69,9 +69,8 @@ type Config struct {
 	// MaxMessageBytes is the largest body that is sent. The server has a limit, too
 	// (max_message_size, 16 MiB by default since 4.0). Defaults to 1 MiB.
 	MaxMessageBytes int
-	// Log is told when the queue was gone, and of messages that others sent. Defaults to a
-	// logger that writes nothing.
-	Log *slog.Logger
+	// Logger is told when the queue was gone, and of messages that others sent. Defaults to slog.Default().
+	Logger *slog.Logger
 }
 
 func (c Config) withDefaults() Config {
@@ -79,12 +78,11 @@ func (c Config) withDefaults() Config {
 	c.Prefetch = cmp.Or(c.Prefetch, 64)
 	c.MaxWait = cmp.Or(c.MaxWait, 250*time.Millisecond)
 	c.MaxMessageBytes = cmp.Or(c.MaxMessageBytes, 1<<20)
-	c.Log = cmp.Or(c.Log, slog.New(slog.DiscardHandler))
+	c.Logger = cmp.Or(c.Logger, slog.Default())
 	return c
 }
 
-// Validate returns all that is wrong with the configuration.
-func (c Config) Validate() error {
+func (c Config) validate() error {
 	c = c.withDefaults()
 	var p broker.Problems
 	p.Check(len(c.Queue) <= 255, "Queue must have at most 255 bytes, has %d", len(c.Queue))
@@ -114,7 +112,7 @@ type Queue struct {
 // Dial connects to the server at url (amqp://user:password@host:port/vhost, or amqps://),
 // and makes the queue if it is missing. One that exists with other settings is refused.
 func Dial(url string, cfg Config) (*Queue, error) {
-	if err := cfg.Validate(); err != nil {
+	if err := cfg.validate(); err != nil {
 		return nil, fmt.Errorf("queue/rabbitmq: %w", err)
 	}
 	q := &Queue{cfg: cfg.withDefaults(), url: url}
@@ -188,7 +186,7 @@ func (q *Queue) open(l *link) (*amqp.Channel, error) {
 	}
 	ch, err := l.channel()
 	if err != nil {
-		conn, err := amqp.DialConfig(q.url, amqp.Config{Dial: amqp.DefaultDial(answerTimeout), Properties: amqp.Table{"connection_name": "retryproof"}})
+		conn, err := amqp.DialConfig(q.url, amqp.Config{Dial: amqp.DefaultDial(requestTimeout), Properties: amqp.Table{"connection_name": "retryproof"}})
 		if err != nil {
 			return nil, broker.Unavailable("no connection to the RabbitMQ server", withoutURL(err))
 		}
@@ -244,6 +242,6 @@ func (l *link) close() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.conn != nil {
-		_ = l.conn.CloseDeadline(time.Now().Add(answerTimeout))
+		_ = l.conn.CloseDeadline(time.Now().Add(requestTimeout))
 	}
 }

@@ -100,7 +100,7 @@ func (q *Queue) consume(r *receiver) error {
 			}
 		}
 		if !r.ch.IsClosed() {
-			q.cfg.Log.Error("the server ended the delivery of messages: if the queue was deleted, what it held and was not acked is lost", "queue", q.cfg.Queue)
+			q.cfg.Logger.Error("the server ended the delivery of messages: if the queue was deleted, what it held and was not acked is lost", "queue", q.cfg.Queue)
 			_ = r.ch.Close() // the next Receive opens a new one
 		}
 	}()
@@ -165,7 +165,7 @@ func (q *Queue) delivery(r *receiver, d amqp.Delivery) queue.Delivery {
 		sum := sha256.Sum256(fmt.Appendf(nil, "%q %q %q %d ", d.MessageId, d.RoutingKey, d.Type, d.Timestamp.Unix()))
 		sum = sha256.Sum256(append(sum[:], d.Body...))
 		m.ID, m.Group, m.Type = fmt.Sprintf("foreign:%s:%x", q.cfg.Queue, sum[:16]), "foreign", ""
-		q.cfg.Log.Warn("a message of the queue was not sent by this driver", "queue", q.cfg.Queue, "id", m.ID)
+		q.cfg.Logger.Warn("a message of the queue was not sent by this driver", "queue", q.cfg.Queue, "id", m.ID)
 	}
 	return queue.Delivery{Message: m, Receipt: receipt(r.number, d.DeliveryTag), Attempt: attempt(d.Headers), SentAt: d.Timestamp.UTC()}
 }

@@ -32,7 +32,7 @@ func (q *Queue) Send(ctx context.Context, m queue.Message) error {
 	if q.out.full.Load() {
 		return broker.Unavailable("the RabbitMQ server is short of memory or disk and takes no messages", nil)
 	}
-	ctx, cancel := broker.Bounded(ctx, answerTimeout)
+	ctx, cancel := broker.Bounded(ctx, requestTimeout)
 	defer cancel()
 	p, err := within(ctx, q.publisher, q.keep)
 	if err != nil {
@@ -45,7 +45,7 @@ func (q *Queue) Send(ctx context.Context, m queue.Message) error {
 		Body:         m.Body,
 	})
 	if errors.Is(err, errNoRoute) {
-		q.cfg.Log.Error("the queue is gone and is made again: messages that it held and that were not acked are lost", "queue", q.cfg.Queue)
+		q.cfg.Logger.Error("the queue is gone and is made again: messages that it held and that were not acked are lost", "queue", q.cfg.Queue)
 	}
 	if err != nil {
 		go func() { _ = p.ch.Close() }() // a late answer must not be the next message's; it may take long to close
@@ -111,14 +111,14 @@ var errNoRoute = errors.New("the server knows no such queue")
 // publish sends one message and waits for what became of it. After an error the publisher
 // cannot be used again.
 func (p *publisher) publish(ctx context.Context, to string, m amqp.Publishing) error {
-	answer, err := p.ch.PublishWithDeferredConfirm("", to, true, false, m)
+	response, err := p.ch.PublishWithDeferredConfirm("", to, true, false, m)
 	if errors.Is(err, amqp.ErrClosed) { // before the first byte
 		return broker.Unavailable("no connection to the RabbitMQ server", err)
 	}
 	if err != nil {
 		return broker.Unknown("the message may not have been sent as a whole", err)
 	}
-	taken, err := answer.WaitContext(ctx)
+	taken, err := response.WaitContext(ctx)
 	if err != nil {
 		return broker.Unknown("the RabbitMQ server did not confirm in time", err)
 	}

@@ -86,7 +86,7 @@ func (b *batcher[T]) start() {
 
 // run asks for longer than the first caller waits: others may wait for longer.
 func (b *batcher[T]) run(part []*entry[T]) {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(part[0].ctx), answerTimeout)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(part[0].ctx), requestTimeout)
 	defer cancel()
 	all := make([]T, len(part))
 	for i, e := range part {

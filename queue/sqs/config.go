@@ -14,8 +14,6 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 
 	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/clock"
-	"github.com/retryproof/retryproof/internal/entropy"
 	"github.com/retryproof/retryproof/queue"
 	"github.com/retryproof/retryproof/queue/internal/broker"
 )
@@ -39,10 +37,6 @@ type Config struct {
 	// MinReceives is the least maxReceiveCount of a dead-letter queue: whoever receives sets aside what cannot be
 	// applied, and must have the tries for it. Defaults to 100.
 	MinReceives int
-	// Clock tells which receipts are old. Defaults to clock.System().
-	Clock clock.Clock
-	// Rand makes the ids of receive attempts. Defaults to entropy.System().
-	Rand entropy.Source
 }
 
 const (
@@ -59,15 +53,12 @@ func (c Config) withDefaults() Config {
 	c.MaxWait = cmp.Or(c.MaxWait, time.Second)
 	c.MaxWait = max(c.MaxWait, 0)
 	c.MinReceives = cmp.Or(c.MinReceives, 100)
-	c.Clock = cmp.Or(c.Clock, clock.System())
-	c.Rand = cmp.Or(c.Rand, entropy.System())
 	return c
 }
 
 var queueName = regexp.MustCompile(`^[a-zA-Z0-9_-]{1,75}\.fifo$`)
 
-// Validate returns all that is wrong with the configuration.
-func (c Config) Validate() error {
+func (c Config) validate() error {
 	c = c.withDefaults()
 	var p broker.Problems
 	p.Check(queueName.MatchString(c.Queue), "queue/sqs: Queue %q must have up to 75 letters, digits, _ and -, and .fifo", c.Queue)

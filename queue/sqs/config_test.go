@@ -8,10 +8,10 @@ import (
 
 func TestValidateNamesAllProblems(t *testing.T) {
 	t.Parallel()
-	if err := (Config{}).Validate(); err != nil {
+	if err := (Config{}).validate(); err != nil {
 		t.Errorf("the zero value: got %v, want nil", err)
 	}
-	err := Config{Queue: "a b", Visibility: time.Millisecond, MaxWait: time.Minute}.Validate()
+	err := Config{Queue: "a b", Visibility: time.Millisecond, MaxWait: time.Minute}.validate()
 	for _, want := range []string{"Queue", "Visibility", "MaxWait"} {
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, want it to name %s", err, want)

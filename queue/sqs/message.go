@@ -42,10 +42,10 @@ func name(s string) (string, bool) {
 
 // isText reports whether SQS takes a body as it is.
 func isText(body []byte) bool {
-	refused := func(r rune) bool {
+	rejected := func(r rune) bool {
 		return r < 0x20 && r != '\t' && r != '\n' && r != '\r' || r == 0xfffe || r == 0xffff
 	}
-	return len(body) > 0 && utf8.Valid(body) && !bytes.ContainsFunc(body, refused)
+	return len(body) > 0 && utf8.Valid(body) && !bytes.ContainsFunc(body, rejected)
 }
 
 // sent is a message as SQS and SNS take it.

@@ -23,6 +23,7 @@ package sqs
 import (
 	"cmp"
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"maps"
@@ -41,15 +42,14 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/internal/awsurl"
-	"github.com/retryproof/retryproof/internal/entropy"
 	"github.com/retryproof/retryproof/queue"
 	"github.com/retryproof/retryproof/queue/internal/broker"
 )
 
 var _ queue.Queue = (*Queue)(nil)
 
-// answerTimeout bounds the wait for an answer that several callers share.
-const answerTimeout = 10 * time.Second
+// requestTimeout bounds the wait for an answer that several callers share.
+const requestTimeout = 10 * time.Second
 
 // Queue is an open queue. Safe for concurrent use.
 type Queue struct {
@@ -90,7 +90,7 @@ func Open(ctx context.Context, config Config) (*Queue, error) {
 
 // New is Open with a client of yours; it does not use Config.URL.
 func New(ctx context.Context, client *sqs.Client, config Config) (*Queue, error) {
-	if err := config.Validate(); err != nil {
+	if err := config.validate(); err != nil {
 		return nil, err
 	}
 	q := &Queue{config: config.withDefaults(), client: client, held: map[string]time.Time{}}
@@ -168,6 +168,10 @@ func verdicts(n int, successful []string, failed []types.BatchResultErrorEntry) 
 	return out
 }
 
+// noRetry disables SDK retries, because a retry's rejection would hide that the first attempt may
+// have succeeded.
+func noRetry(o *sqs.Options) { o.Retryer = aws.NopRetryer{} }
+
 func unanswered(cause error) error {
 	return &retryproof.Error{Outcome: retryproof.Unknown, Code: retryproof.CodeUnknown, Message: "SQS has not answered", Hint: "ask again with the same ID", Err: cause}
 }
@@ -175,10 +179,10 @@ func unanswered(cause error) error {
 // sendError sorts the error of one try: with an answer of 400 to 499, or without a connection, nothing
 // was done.
 func sendError(err error) error {
-	var answer *smithyhttp.ResponseError
+	var response *smithyhttp.ResponseError
 	var dial *net.OpError
-	refused := errors.As(err, &answer) && answer.HTTPStatusCode() >= 400 && answer.HTTPStatusCode() < 500
-	if refused || errors.As(err, &dial) && dial.Op == "dial" {
+	rejected := errors.As(err, &response) && response.HTTPStatusCode() >= 400 && response.HTTPStatusCode() < 500
+	if rejected || errors.As(err, &dial) && dial.Op == "dial" {
 		return broker.Unavailable("SQS did not take the request", err)
 	}
 	return unanswered(err)
@@ -192,10 +196,10 @@ func (q *Queue) Receive(ctx context.Context, limit int) ([]queue.Delivery, error
 	if limit = min(limit, maxEntries); q.config.OneAtATime {
 		limit = 1
 	}
-	now := q.config.Clock.Now()
+	now := time.Now()
 	got, err := q.client.ReceiveMessage(ctx, &sqs.ReceiveMessageInput{QueueUrl: &q.url, MaxNumberOfMessages: int32(limit),
 		VisibilityTimeout: seconds(q.config.Visibility), WaitTimeSeconds: seconds(q.config.MaxWait),
-		ReceiveRequestAttemptId:     aws.String(entropy.Token(q.config.Rand)), // the SDK's repeat gets the same messages
+		ReceiveRequestAttemptId:     aws.String(rand.Text()), // an SDK retry gets the same messages
 		MessageSystemAttributeNames: []types.MessageSystemAttributeName{types.MessageSystemAttributeNameAll}, MessageAttributeNames: []string{"All"}})
 	if ctx.Err() != nil { // the same; what came is left to its timeout
 		return nil, nil
@@ -224,7 +228,7 @@ func (q *Queue) current(d queue.Delivery, end bool) bool {
 	if end {
 		delete(q.held, d.Receipt)
 	}
-	return held && q.config.Clock.Now().Before(until)
+	return held && time.Now().Before(until)
 }
 
 // Ack implements [queue.Queue].
@@ -244,7 +248,7 @@ func (q *Queue) delete(ctx context.Context, receipts []string) []error {
 	for i := range receipts {
 		entries[i] = types.DeleteMessageBatchRequestEntry{Id: aws.String(strconv.Itoa(i)), ReceiptHandle: &receipts[i]}
 	}
-	got, err := q.client.DeleteMessageBatch(ctx, &sqs.DeleteMessageBatchInput{QueueUrl: &q.url, Entries: entries})
+	got, err := q.client.DeleteMessageBatch(ctx, &sqs.DeleteMessageBatchInput{QueueUrl: &q.url, Entries: entries}, noRetry)
 	if err != nil {
 		return slices.Repeat([]error{sendError(err)}, len(receipts))
 	}
@@ -269,7 +273,7 @@ func (q *Queue) Extend(ctx context.Context, d queue.Delivery) (bool, error) {
 	if !q.current(d, false) {
 		return false, nil
 	}
-	until := q.config.Clock.Now().Add(q.config.Visibility)
+	until := time.Now().Add(q.config.Visibility)
 	kept, err := q.change(ctx, d, q.config.Visibility)
 	if kept {
 		q.mu.Lock()
@@ -282,12 +286,12 @@ func (q *Queue) Extend(ctx context.Context, d queue.Delivery) (bool, error) {
 }
 
 func (q *Queue) change(ctx context.Context, d queue.Delivery, timeout time.Duration) (bool, error) {
-	_, err := q.client.ChangeMessageVisibility(ctx, &sqs.ChangeMessageVisibilityInput{QueueUrl: &q.url, ReceiptHandle: &d.Receipt, VisibilityTimeout: seconds(timeout)})
-	var answer *smithyhttp.ResponseError
+	_, err := q.client.ChangeMessageVisibility(ctx, &sqs.ChangeMessageVisibilityInput{QueueUrl: &q.url, ReceiptHandle: &d.Receipt, VisibilityTimeout: seconds(timeout)}, noRetry)
+	var response *smithyhttp.ResponseError
 	switch {
 	case err == nil:
 		return true, nil
-	case errors.As(err, &answer) && answer.HTTPStatusCode() == 400 && isOld(err):
+	case errors.As(err, &response) && response.HTTPStatusCode() == 400 && isOld(err):
 		return false, nil
 	}
 	return false, sendError(err)

@@ -41,7 +41,7 @@ func TestSuite(t *testing.T) {
 func suite(t *testing.T) {
 	t.Parallel()
 	endpoint := testservice.SQS(t)
-	traits := queuetest.Traits{Short: time.Second, Slack: 200 * time.Millisecond, Patience: 20 * time.Second, Settle: 100 * time.Millisecond, SizeSlack: 1 << 20}
+	traits := queuetest.Traits{Slack: 200 * time.Millisecond, Patience: 20 * time.Second, Settle: 100 * time.Millisecond, SizeSlack: 1 << 20}
 	queuetest.Run(t, traits, func(t testing.TB, w queuetest.Windows) queuetest.Driver {
 		config := sqs.Config{Queue: queueName(), Visibility: w.Visibility, MaxWait: -1, OneAtATime: true}
 		open := func(t testing.TB) queue.Queue {
@@ -85,7 +85,7 @@ type picky struct {
 
 func (p *picky) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	_, operation, _ := strings.Cut(r.Header.Get("X-Amz-Target"), ".")
-	answer := map[string]any{"QueueUrl": "http://" + r.Host + "/q", "Attributes": map[string]string{"FifoQueue": "true"}}
+	response := map[string]any{"QueueUrl": "http://" + r.Host + "/q", "Attributes": map[string]string{"FifoQueue": "true"}}
 	if operation == "SendMessageBatch" {
 		var asked struct {
 			Entries []struct{ Id, MessageBody string }
@@ -104,10 +104,10 @@ func (p *picky) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 				failed = append(failed, map[string]any{"Id": e.Id, "Code": e.MessageBody, "SenderFault": e.MessageBody != "InternalError"})
 			}
 		}
-		answer = map[string]any{"Successful": successful, "Failed": failed}
+		response = map[string]any{"Successful": successful, "Failed": failed}
 	}
 	w.Header().Set("Content-Type", "application/x-amz-json-1.0")
-	_ = json.NewEncoder(w).Encode(answer)
+	_ = json.NewEncoder(w).Encode(response)
 }
 
 func TestEachMessageOfABatchHasItsOwnVerdict(t *testing.T) {

@@ -54,11 +54,11 @@ func (t *Topic) Send(ctx context.Context, m queue.Message) error {
 	_, err := t.client.Publish(ctx, &sns.PublishInput{TopicArn: &t.arn, Message: &s.body, MessageAttributes: attributes,
 		MessageDeduplicationId: &s.id, MessageGroupId: &s.group}, func(o *sns.Options) { o.Retryer = aws.NopRetryer{} })
 	var invalid *types.InvalidParameterException
-	var answer *smithyhttp.ResponseError
+	var response *smithyhttp.ResponseError
 	switch {
 	case err == nil:
 		return nil
-	case errors.As(err, &invalid) && errors.As(err, &answer) && answer.HTTPStatusCode() == 400:
+	case errors.As(err, &invalid) && errors.As(err, &response) && response.HTTPStatusCode() == 400:
 		return broker.Permanent("SNS does not take the message", err)
 	}
 	return sendError(err)

@@ -1,5 +1,4 @@
-// Package broker is what the queue drivers have in common: what their errors say, what no queue takes, and
-// checks of settings.
+// Package broker contains the code that the queue drivers share.
 package broker
 
 import (
@@ -12,35 +11,35 @@ import (
 	"github.com/retryproof/retryproof/queue"
 )
 
-// Unavailable is the error of what was certainly not done, and may work later.
+// Unavailable returns a NotDone error for a call that may succeed if retried.
 func Unavailable(message string, cause error) error {
 	return retryproof.Reject(retryproof.CodeUnavailable, message, cause)
 }
 
-// Permanent is the error of a message that no later try gets through.
+// Permanent returns a NotDone error for a message that the broker will never accept.
 func Permanent(message string, cause error) error {
 	return retryproof.Reject(retryproof.CodePermanent, message, cause)
 }
 
-// Unknown is the error of what the broker may have done.
+// Unknown returns an error for a call that may have taken effect.
 func Unknown(message string, cause error) error {
 	return &retryproof.Error{Outcome: retryproof.Unknown, Code: retryproof.CodeUnknown, Message: message, Err: cause}
 }
 
-// Sendable refuses a message without its names, and a sender that has stopped waiting.
+// Sendable returns a NotDone error if m is invalid or ctx has ended.
 func Sendable(ctx context.Context, m queue.Message) error {
 	switch {
 	case m.ID == "":
-		return Permanent("the message has no id", nil)
+		return Permanent("queue: Message.ID is required", nil)
 	case m.Group == "":
-		return Permanent("the message has no group", nil)
+		return Permanent("queue: Message.Group is required", nil)
 	case ctx.Err() != nil:
-		return Unavailable("the message was not sent: its context had ended", context.Cause(ctx))
+		return Unavailable("context ended before the message was sent", context.Cause(ctx))
 	}
 	return nil
 }
 
-// Bounded gives a context without a deadline one.
+// Bounded applies the timeout d unless ctx already has a deadline.
 func Bounded(ctx context.Context, d time.Duration) (context.Context, context.CancelFunc) {
 	if _, ok := ctx.Deadline(); ok {
 		return context.WithCancel(ctx)
@@ -48,15 +47,15 @@ func Bounded(ctx context.Context, d time.Duration) (context.Context, context.Can
 	return context.WithTimeout(ctx, d)
 }
 
-// Problems collects all that is wrong with settings.
+// Problems collects validation errors.
 type Problems []error
 
-// Check notes a problem unless ok.
+// Check records an error unless ok is true.
 func (p *Problems) Check(ok bool, format string, args ...any) {
 	if !ok {
 		*p = append(*p, fmt.Errorf(format, args...))
 	}
 }
 
-// Err is all of them; nil without one.
+// Err joins the recorded errors. It returns nil if there are none.
 func (p *Problems) Err() error { return errors.Join(*p...) }

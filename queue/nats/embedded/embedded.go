@@ -54,12 +54,11 @@ type Config struct {
 	// StartTimeout is how long the start may take, the recovery of the data
 	// included. Defaults to 30 seconds.
 	StartTimeout time.Duration
-	// Log is told what the server logs. Defaults to a logger that writes nothing.
-	Log *slog.Logger
+	// Logger is told what the server logs. Defaults to a logger that writes nothing.
+	Logger *slog.Logger
 }
 
-// Validate returns all that is wrong with the configuration.
-func (c Config) Validate() error {
+func (c Config) validate() error {
 	var p broker.Problems
 	p.Check(c.Dir != "", "Dir must be set")
 	_, _, err := net.SplitHostPort(c.Listen)
@@ -83,7 +82,7 @@ var _ natsgo.InProcessConnProvider = (*Server)(nil)
 // Start starts a server and returns when it takes connections. A folder that
 // another process uses is refused.
 func Start(cfg Config) (*Server, error) {
-	if err := cfg.Validate(); err != nil {
+	if err := cfg.validate(); err != nil {
 		return nil, fmt.Errorf("queue/nats/embedded: %w", err)
 	}
 	if err := os.MkdirAll(cfg.Dir, 0o700); err != nil {
@@ -111,7 +110,7 @@ func start(cfg Config) (*server.Server, error) {
 		DontListen:        cfg.Listen == "",
 		Authorization:     cfg.Token,
 		NoSigs:            true,
-		NoLog:             cfg.Log == nil,
+		NoLog:             cfg.Logger == nil,
 	}
 	if cfg.Listen != "" {
 		host, port, _ := net.SplitHostPort(cfg.Listen) // see Validate
@@ -125,8 +124,8 @@ func start(cfg Config) (*server.Server, error) {
 	if err != nil {
 		return nil, err
 	}
-	if cfg.Log != nil {
-		srv.SetLoggerV2(logger{cfg.Log}, false, false, false)
+	if cfg.Logger != nil {
+		srv.SetLoggerV2(logger{cfg.Logger}, false, false, false)
 	}
 	srv.Start()
 	timeout := cmp.Or(cfg.StartTimeout, 30*time.Second)

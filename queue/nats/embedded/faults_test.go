@@ -283,7 +283,7 @@ func TestFolderIsUsedByOneServerAtATime(t *testing.T) {
 
 func TestConfigNamesAllProblems(t *testing.T) {
 	t.Parallel()
-	err := embedded.Config{Listen: "nowhere", SyncInterval: -1, MaxStoreBytes: -1, StartTimeout: -1}.Validate()
+	_, err := embedded.Start(embedded.Config{Listen: "nowhere", SyncInterval: -1, MaxStoreBytes: -1, StartTimeout: -1})
 	for _, want := range []string{"Dir", "Listen", "SyncInterval", "MaxStoreBytes", "StartTimeout"} {
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("Validate: got %v, want it to name %s", err, want)

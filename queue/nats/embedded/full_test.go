@@ -14,7 +14,7 @@ import (
 	"github.com/retryproof/retryproof/queue/nats/embedded"
 )
 
-// limited gives the queue's stream a limit, as its operator may.
+// limited changes the stream's configuration, as an operator might.
 func limited(t testing.TB, s *embedded.Server, change func(*jetstream.StreamConfig)) {
 	t.Helper()
 	js, err := jetstream.New(connect(t, s))
@@ -32,8 +32,8 @@ func limited(t testing.TB, s *embedded.Server, change func(*jetstream.StreamConf
 	}
 }
 
-// sendUntilRefused returns the first error of a Send and how many went before.
-func sendUntilRefused(t testing.TB, q *nats.Queue, body int) (int, error) {
+// sendUntilRejected returns the number of successful sends and the first error.
+func sendUntilRejected(t testing.TB, q *nats.Queue, body int) (int, error) {
 	t.Helper()
 	for n := range 1000 {
 		m := queue.Message{ID: fmt.Sprint("f", n), Group: fmt.Sprint("g", n), Body: make([]byte, body)}
@@ -41,11 +41,10 @@ func sendUntilRefused(t testing.TB, q *nats.Queue, body int) (int, error) {
 			return n, err
 		}
 	}
-	return 1000, errors.New("never refused")
+	return 1000, errors.New("never rejected")
 }
 
-// What a full queue refuses was not stored for certain, and is no fault of the message.
-func TestFullStoreTakesNothingAndBlamesNoMessage(t *testing.T) {
+func TestSend_FullStoreIsRetryable(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		server embedded.Config
@@ -63,7 +62,7 @@ func TestFullStoreTakesNothingAndBlamesNoMessage(t *testing.T) {
 			if c.change != nil {
 				limited(t, srv, c.change)
 			}
-			n, err := sendUntilRefused(t, q, 4<<10)
+			n, err := sendUntilRejected(t, q, 4<<10)
 			if retryproof.OutcomeOf(err) != retryproof.NotDone || retryproof.CodeOf(err) != retryproof.CodeUnavailable || n < 20 || n > 64 {
 				t.Errorf("got %v after %d messages, want not done and unavailable after about 60", err, n)
 			}
@@ -71,8 +70,7 @@ func TestFullStoreTakesNothingAndBlamesNoMessage(t *testing.T) {
 	}
 }
 
-// One that a stream can never hold is the message's own fault.
-func TestMessageLargerThanTheStreamIsRefusedForGood(t *testing.T) {
+func TestSend_LargerThanStreamIsPermanent(t *testing.T) {
 	t.Parallel()
 	srv := start(t, embedded.Config{Dir: t.TempDir()})
 	dial(t, srv, nats.Config{})
@@ -84,9 +82,8 @@ func TestMessageLargerThanTheStreamIsRefusedForGood(t *testing.T) {
 	}
 }
 
-// A message is sent, or it is said that it never will be: one that no empty stream would
-// take must not wait for room.
-func TestMessageIsTakenByAnEmptyStreamOrNever(t *testing.T) {
+// A retryable error for a message that cannot fit an empty stream would block its group forever.
+func TestSend_EmptyStreamAcceptsOrRejectsPermanently(t *testing.T) {
 	t.Parallel()
 	const most = 8 << 10
 	srv := start(t, embedded.Config{Dir: t.TempDir()})
@@ -102,7 +99,7 @@ func TestMessageIsTakenByAnEmptyStreamOrNever(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, c := range []struct{ id, group string }{{"m", "g"}, {strings.Repeat("é", 100), strings.Repeat("g", 200)}} {
-		sent, refused := 0, 0
+		sent, rejected := 0, 0
 		for size := most - 2000; size < most+10; size += 7 {
 			err := q.Send(t.Context(), queue.Message{ID: fmt.Sprint(c.id, size), Group: c.group, Body: make([]byte, size)})
 			switch {
@@ -112,13 +109,13 @@ func TestMessageIsTakenByAnEmptyStreamOrNever(t *testing.T) {
 					t.Fatal(err)
 				}
 			case retryproof.CodeOf(err) == retryproof.CodePermanent:
-				refused++
+				rejected++
 			default:
-				t.Errorf("%d bytes in an empty stream of %d: got %v, want it sent or refused for good", size, most, err)
+				t.Errorf("%d bytes in an empty stream of %d: got %v, want nil or a permanent error", size, most, err)
 			}
 		}
-		if sent == 0 || refused == 0 {
-			t.Errorf("got %d sent and %d refused, want some of both", sent, refused)
+		if sent == 0 || rejected == 0 {
+			t.Errorf("got %d sent and %d rejected, want some of both", sent, rejected)
 		}
 	}
 }

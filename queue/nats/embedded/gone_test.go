@@ -42,7 +42,7 @@ func TestStreamThatWasDeletedIsMadeAgainAndThatIsSaid(t *testing.T) {
 	t.Parallel()
 	srv := start(t, embedded.Config{Dir: t.TempDir()})
 	var log lines
-	cfg := nats.Config{MaxWait: 20 * time.Millisecond, Log: log.logger()}
+	cfg := nats.Config{MaxWait: 20 * time.Millisecond, Logger: log.logger()}
 	sender, receiver := dial(t, srv, cfg), dial(t, srv, cfg)
 	send(t, sender, message("lost", "g"))
 	receive(t, receiver)
@@ -77,7 +77,7 @@ func TestConsumerThatWasDeletedIsMadeAgain(t *testing.T) {
 	t.Parallel()
 	srv := start(t, embedded.Config{Dir: t.TempDir()})
 	var log lines
-	q := dial(t, srv, nats.Config{Partitions: 2, MaxWait: 20 * time.Millisecond, Log: log.logger()})
+	q := dial(t, srv, nats.Config{Partitions: 2, MaxWait: 20 * time.Millisecond, Logger: log.logger()})
 	js, err := jetstream.New(connect(t, srv))
 	if err != nil {
 		t.Fatal(err)
@@ -102,7 +102,7 @@ func TestForeignMessageIsDeliveredUnderItsPlaceInTheStream(t *testing.T) {
 	t.Parallel()
 	srv := start(t, embedded.Config{Dir: t.TempDir()})
 	var log lines
-	q := dial(t, srv, nats.Config{Partitions: 1, Log: log.logger()})
+	q := dial(t, srv, nats.Config{Partitions: 1, Logger: log.logger()})
 	nc := connect(t, srv)
 	if err := nc.Publish("retryproof.events.stranger", []byte("x")); err != nil {
 		t.Fatal(err)

@@ -5,8 +5,7 @@ import (
 	"time"
 )
 
-// A client cannot ask for it, so the server is looked at from inside.
-func TestEveryWriteIsSyncedUnlessAnIntervalIsSet(t *testing.T) {
+func TestStart_SyncsEveryWriteByDefault(t *testing.T) {
 	t.Parallel()
 	for interval, want := range map[time.Duration]bool{0: true, time.Minute: false} {
 		s, err := Start(Config{Dir: t.TempDir(), SyncInterval: interval, MaxStoreBytes: 1 << 20})

@@ -4,8 +4,8 @@ package embedded
 
 import "os"
 
-// lockFolder opens the lock file only: this system has no lock that ends with
-// the process. Do not start two servers on one folder.
+// lockFolder only creates the lock file, because this platform has no flock. The user must not
+// start two servers in one directory.
 func lockFolder(path string) (*os.File, error) {
 	return os.OpenFile(path, os.O_CREATE|os.O_RDWR, 0o600)
 }

@@ -14,13 +14,12 @@ import (
 	"github.com/retryproof/retryproof/queue/nats/embedded"
 )
 
-// systemServer runs a plain server with accounts, since only the system account
-// may ask for settings.
+// systemServer starts a server with a system account, which is needed to read its settings.
 func systemServer(t *testing.T, always bool) *server.Server {
 	t.Helper()
 	app, system := server.NewAccount("APP"), server.NewAccount("SYS")
 	srv, err := server.NewServer(&server.Options{
-		ServerName: "judged", JetStream: true, StoreDir: t.TempDir(), SyncAlways: always, SyncInterval: 2 * time.Minute,
+		ServerName: "n1", JetStream: true, StoreDir: t.TempDir(), SyncAlways: always, SyncInterval: 2 * time.Minute,
 		DontListen: true, NoSigs: true, NoLog: true,
 		Accounts: []*server.Account{app, system}, SystemAccount: "SYS",
 		Users: []*server.User{{Username: "app", Account: app}, {Username: "system", Account: system}},
@@ -39,7 +38,7 @@ func systemServer(t *testing.T, always bool) *server.Server {
 	return srv
 }
 
-func TestVerifySyncTellsSyncedServersFromOthers(t *testing.T) {
+func TestVerifySync_DetectsUnsyncedServers(t *testing.T) {
 	t.Parallel()
 	for _, tt := range []struct {
 		user   string
@@ -47,8 +46,8 @@ func TestVerifySyncTellsSyncedServersFromOthers(t *testing.T) {
 		want   string // in the error, "" for none
 	}{
 		{"system", true, ""},
-		{"system", false, "server judged acknowledges first and syncs every 2m0s"},
-		{"app", true, "not of the system account"},
+		{"system", false, "sync_interval"},
+		{"app", true, "system account"},
 	} {
 		t.Run(fmt.Sprintf("%s, always %v", tt.user, tt.always), func(t *testing.T) {
 			t.Parallel()
@@ -62,15 +61,13 @@ func TestVerifySyncTellsSyncedServersFromOthers(t *testing.T) {
 			case tt.want == "" && err != nil:
 				t.Errorf("got %v, want nil", err)
 			case tt.want != "" && (err == nil || !strings.Contains(err.Error(), tt.want)):
-				t.Errorf("got %v, want it to say %q", err, tt.want)
+				t.Errorf("got %v, want an error containing %q", err, tt.want)
 			}
 		})
 	}
 }
 
-// BenchmarkSyncAlwaysAgainstDefault sends to a server that syncs every write and
-// to one with JetStream's default, in turn, and prints both rates and their
-// ratio.
+// BenchmarkSyncAlwaysAgainstDefault compares send rates with and without fsync in alternating rounds.
 func BenchmarkSyncAlwaysAgainstDefault(b *testing.B) {
 	for _, senders := range []int{1, 8, 64} {
 		b.Run(fmt.Sprintf("senders=%d", senders), func(b *testing.B) {
@@ -115,8 +112,7 @@ func sendRound(b *testing.B, q *nats.Queue, senders, round int) {
 	wg.Wait()
 }
 
-// BenchmarkReceiveAck takes messages of many groups off a server that syncs
-// every write.
+// BenchmarkReceiveAck consumes many groups from a server that syncs every write.
 func BenchmarkReceiveAck(b *testing.B) {
 	for _, receivers := range []int{1, 8} {
 		b.Run(fmt.Sprintf("receivers=%d", receivers), func(b *testing.B) {

@@ -50,7 +50,7 @@ func Queue(ctx context.Context, url, stream, dir string, log *slog.Logger) (q Op
 
 	case scheme == "amqp://" || scheme == "amqps://":
 		var r *rabbitmq.Queue
-		r, err = rabbitmq.Dial(url, rabbitmq.Config{Queue: stream, Log: log})
+		r, err = rabbitmq.Dial(url, rabbitmq.Config{Queue: stream, Logger: log})
 		q = OpenedQueue{Queue: r, Close: func() error { r.Close(); return nil }}
 
 	case scheme == "sqs://":
@@ -76,7 +76,7 @@ func dialKafka(ctx context.Context, url, stream string, log *slog.Logger) (Opene
 		Topic:      stream,
 		Group:      stream,
 		Partitions: 16,
-		Log:        slog.New(warningsOnly{log.Handler()}),
+		Logger:     slog.New(warningsOnly{log.Handler()}),
 	})
 	if err != nil {
 		return OpenedQueue{}, err
@@ -90,7 +90,7 @@ func dialKafka(ctx context.Context, url, stream string, log *slog.Logger) (Opene
 
 // NATSConfig returns the JetStream configuration for stream.
 func NATSConfig(stream string, log *slog.Logger) nats.Config {
-	return nats.Config{Log: log, Stream: stream, Subject: "retryproof." + stream}
+	return nats.Config{Logger: log, Stream: stream, Subject: "retryproof." + stream}
 }
 
 // dialNATS connects to NATS and warns unless the server is known to fsync before acknowledging.
@@ -108,7 +108,7 @@ func dialNATS(ctx context.Context, url, stream string, log *slog.Logger) (Opened
 
 // embeddedNATS starts a server that syncs every message to disk before it is acknowledged.
 func embeddedNATS(ctx context.Context, stream, dir string, log *slog.Logger) (OpenedQueue, error) {
-	server, err := embedded.Start(embedded.Config{Dir: dir, Log: slog.New(warningsOnly{log.Handler()})})
+	server, err := embedded.Start(embedded.Config{Dir: dir, Logger: slog.New(warningsOnly{log.Handler()})})
 	if err != nil {
 		return OpenedQueue{}, err
 	}

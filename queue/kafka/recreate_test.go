@@ -12,12 +12,11 @@ import (
 	"github.com/retryproof/retryproof/queue/kafka"
 )
 
-// Somebody deletes the topic while processes run, and makes it again.
-func TestADeletedTopicIsNotDoneAndTheNextOneIsFound(t *testing.T) {
+func TestQueue_RecoversWhenTopicIsRecreated(t *testing.T) {
 	t.Parallel()
 	onBoth(t, func(t *testing.T, url string) {
 		cfg := fresh(2)
-		// By default the client waits for a while before it tells of such an error.
+		// By default the client hides this error for a while.
 		q, err := kafka.Open(t.Context(), url, cfg, kgo.KeepRetryableFetchErrors())
 		if err != nil {
 			t.Fatal(err)
@@ -33,7 +32,7 @@ func TestADeletedTopicIsNotDoneAndTheNextOneIsFound(t *testing.T) {
 		if err := q.Send(t.Context(), message("nowhere", "g")); retryproof.CodeOf(err) != retryproof.CodeUnavailable {
 			t.Errorf("Send without a topic: got %v, want %v", err, retryproof.CodeUnavailable)
 		}
-		open(t, url, cfg) // makes it again
+		open(t, url, cfg) // recreates the topic
 
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
@@ -43,7 +42,7 @@ func TestADeletedTopicIsNotDoneAndTheNextOneIsFound(t *testing.T) {
 			}
 		}
 		for ctx.Err() == nil {
-			ds, _ := q.Receive(ctx, 1) // errors tell of the old topic
+			ds, _ := q.Receive(ctx, 1) // errors refer to the deleted topic
 			for _, d := range ds {
 				if d.ID == "after" {
 					ack(t, q, d, true)
@@ -51,6 +50,6 @@ func TestADeletedTopicIsNotDoneAndTheNextOneIsFound(t *testing.T) {
 				}
 			}
 		}
-		t.Error("the message of the new topic does not come")
+		t.Error("no message was delivered from the new topic")
 	})
 }

@@ -8,30 +8,9 @@ import (
 	"testing"
 )
 
-// Failure is a case that a driver did not pass.
-type Failure struct {
-	// Case is the name of the case.
-	Case string
-	// Message is what it said.
-	Message string
-}
-
-// Judge runs all cases and returns those that the driver failed, in the order of
-// [Cases]. A failure does not fail t.
-func Judge(t testing.TB, tr Traits, open Open) []Failure {
-	t.Helper()
-	var out []Failure
-	for _, c := range Cases() {
-		if message, failed := judge(t, c, tr, open); failed {
-			out = append(out, Failure{c.Name, message})
-		}
-	}
-	return out
-}
-
-// judge runs one case on a goroutine of its own, since a fatal failure ends the
-// goroutine that it happens on.
-func judge(t testing.TB, c Case, tr Traits, open Open) (message string, failed bool) {
+// failure runs a case and returns its first error without failing t. The case gets its own
+// goroutine because Fatal calls runtime.Goexit.
+func failure(t testing.TB, c testCase, tr Traits, open Open) (message string, failed bool) {
 	rec := &recorder{TB: t}
 	done := make(chan struct{})
 	go func() {
@@ -42,14 +21,13 @@ func judge(t testing.TB, c Case, tr Traits, open Open) (message string, failed b
 				rec.Errorf("panic: %v\n%s", p, debug.Stack())
 			}
 		}()
-		c.Run(rec, tr, open)
+		c.test(rec, tr, open)
 	}()
 	<-done
 	return rec.message, rec.failed
 }
 
-// recorder is a testing.TB that keeps failures to itself. What it does not
-// override, such as TempDir, belongs to the test around it.
+// recorder is a testing.TB that records failures instead of reporting them.
 type recorder struct {
 	testing.TB
 	mu       sync.Mutex

@@ -1,14 +1,8 @@
-// Package mutants holds queue drivers that are each wrong in one place. They
-// judge the suite of queue/queuetest: it must reject every one of them. A suite
-// that lets one pass has lost a case.
-//
-// Each wraps queue/memory, which passes.
-package mutants
+package queuetest
 
 import (
 	"context"
 	"errors"
-	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -16,51 +10,36 @@ import (
 	"github.com/retryproof/retryproof/clock/clocktest"
 	"github.com/retryproof/retryproof/queue"
 	"github.com/retryproof/retryproof/queue/memory"
-	"github.com/retryproof/retryproof/queue/queuetest"
 )
 
-// Mutant is one wrong driver.
-type Mutant struct {
-	// Name says what is wrong.
-	Name string
-	// CaughtBy is a case of the suite that must fail.
-	CaughtBy string
-	// Open opens the driver.
-	Open queuetest.Open
+// mutant is queue/memory with one deliberate defect.
+type mutant struct {
+	defect   string
+	caughtBy string // the case that must fail
+	open     Open
 }
 
-// All returns the saboteurs.
-func All() []Mutant {
-	return slices.Concat(aboutRepeats, aboutGroups, aboutReceipts, aboutMessages, aboutRestarts, boasters)
-}
-
-// Honest opens queue/memory as it is, with a restart that keeps everything.
-var Honest = fault{}.open
-
-// HonestWith is Honest with other features.
-func HonestWith(change func(*queue.Features)) queuetest.Open { return fault{declares: change}.open }
-
-// largest is the largest body that the honest driver takes.
+// largest is the body size limit of the mutants.
 const largest = 128 << 10
 
-// fault is what a driver does otherwise than the honest one, which has none of this.
+// fault describes a mutant's defect. The zero value is a correct driver.
 type fault struct {
-	// declares changes the features that it says it has, and does those that it has beyond that.
+	// declares changes both the declared and the actual features; does changes only the actual ones.
 	declares, does func(*queue.Features)
 	// byContent compares bodies instead of ids.
 	byContent bool
-	// These take the place of its methods.
+	// These functions replace the queue's methods.
 	send    func(ctx context.Context, q *state, m queue.Message) error
 	receive func(ctx context.Context, q *state, limit int) ([]queue.Delivery, error)
 	ack     func(ctx context.Context, q *state, d queue.Delivery) (bool, error)
 	nack    func(ctx context.Context, q *state, d queue.Delivery, delay time.Duration) error
-	// deliver sees each delivery on its way out, and may change it.
+	// deliver modifies each delivery.
 	deliver func(q *state, d *queue.Delivery)
-	// forgets says that a restart empties the queue; then state.backup is sent again.
-	forgets bool
+	// volatile makes a restart lose everything except state.backup.
+	volatile bool
 }
 
-// state is the honest queue, and what a fault remembers beside it.
+// state is the underlying queue and the fault's scratch data.
 type state struct {
 	queue.Queue
 	count    map[string]int
@@ -69,22 +48,22 @@ type state struct {
 	backup   []queue.Message
 }
 
-func (f fault) open(t testing.TB, w queuetest.Windows) queuetest.Driver {
-	says := memory.SQSFIFO()
-	says.DedupWindow, says.Visibility, says.MaxMessageBytes = w.DedupWindow, w.Visibility, largest
+func (f fault) open(t testing.TB, w Windows) Driver {
+	declared := memory.SQSFIFO()
+	declared.DedupWindow, declared.Visibility, declared.MaxMessageBytes = w.DedupWindow, w.Visibility, largest
 	if f.declares != nil {
-		f.declares(&says)
+		f.declares(&declared)
 	}
-	does := says
+	does := declared
 	if f.does != nil {
 		f.does(&does)
 	}
 	clk := clocktest.New(time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC))
 	q := &state{count: map[string]int{}, sent: map[string]queue.Message{}, receipts: map[string]string{}}
-	d := &driver{state: q, fault: f, features: says}
+	d := &driver{state: q, fault: f, features: declared}
 	start := func(t testing.TB) queue.Queue {
 		var err error
-		if q.Queue == nil || f.forgets {
+		if q.Queue == nil || f.volatile {
 			q.Queue, err = memory.New(clk, memory.Config{Features: &does, ContentBasedDedup: f.byContent})
 		}
 		for _, m := range q.backup {
@@ -95,10 +74,10 @@ func (f fault) open(t testing.TB, w queuetest.Windows) queuetest.Driver {
 		}
 		return d
 	}
-	return queuetest.Driver{Queue: start(t), Advance: clk.Advance, Reopen: start}
+	return Driver{Queue: start(t), Advance: clk.Advance, Reopen: start}
 }
 
-// driver is a queue with a fault, which runs for one caller at a time.
+// driver applies a fault to a queue, serializing all calls.
 type driver struct {
 	*state
 	fault
