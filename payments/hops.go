@@ -237,7 +237,7 @@ func guardOf(f queue.Features) (guard, retention string) {
 	if f.DedupWindow > 0 {
 		guard, retention = "deduplication ID", formatDuration(f.DedupWindow)
 	}
-	if f.Order == queue.OneAtATime {
+	if f.Order == queue.FIFO {
 		guard += ", one at a time per merchant"
 	}
 	return guard, retention

@@ -32,7 +32,7 @@ func TestPlanOf_CoversEveryKindOfQueue(t *testing.T) {
 			"a window that ends at ack":     f.DedupEndsAtAck,
 			"no ordering":                   f.Order == queue.Unordered,
 			"several messages in flight":    f.Order == queue.Ordered,
-			"one message in flight":         f.Order == queue.OneAtATime,
+			"one message in flight":         f.Order == queue.FIFO,
 			"no nack delay":                 f.MaxNackDelay == 0,
 			"a short visibility timeout":    f.Visibility < 10*time.Second,
 			"a fixed visibility timeout":    !f.ExtendsVisibility,

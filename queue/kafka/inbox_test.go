@@ -122,7 +122,7 @@ func TestInbox_DeadLettersPoisonAndContinues(t *testing.T) {
 		subscriber := consume(t, q, func(retryproof.Message) error {
 			return retryproof.Reject(retryproof.CodePermanent, "malformed body", nil)
 		})
-		if letters, err := subscriber.DeadLetters(t.Context(), 10); len(letters) != 2 || err != nil {
+		if letters, err := subscriber.DeadLetters(t.Context(), "credit", nil, 10); len(letters) != 2 || err != nil {
 			t.Errorf("DeadLetters: got %+v, %v, want two", letters, err)
 		}
 	})

@@ -149,7 +149,7 @@ const maxNackDelay = 24 * time.Hour
 // Open.
 func (q *Queue) Features() queue.Features {
 	return queue.Features{
-		DedupScope: queue.DedupPerProducer, Order: queue.OneAtATime, MaxNackDelay: maxNackDelay,
+		DedupScope: queue.DedupPerProducer, Order: queue.FIFO, MaxNackDelay: maxNackDelay,
 		Visibility: q.cfg.Visibility, ExtendsVisibility: true, MaxMessageBytes: q.largest - aroundBody - 3*1000,
 	}
 }

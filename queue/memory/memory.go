@@ -35,7 +35,7 @@ var _ queue.Queue = (*Queue)(nil)
 // "quotas".
 func SQSFIFO() queue.Features {
 	return queue.Features{
-		DedupWindow: 5 * time.Minute, DedupScope: queue.DedupPerQueue, Order: queue.OneAtATime,
+		DedupWindow: 5 * time.Minute, DedupScope: queue.DedupPerQueue, Order: queue.FIFO,
 		MaxNackDelay: 12 * time.Hour, Visibility: 30 * time.Second, ExtendsVisibility: true, MaxMessageBytes: 1 << 20,
 	}
 }
@@ -66,7 +66,7 @@ func (c Config) validate() error {
 	p.Check(f.DedupWindow >= 0, "DedupWindow must be >= 0, is %v", f.DedupWindow)
 	p.Check(f.DedupScope >= queue.DedupPerProducer && f.DedupScope <= queue.DedupPerQueue,
 		"DedupScope must be one of package queue, is %d", f.DedupScope)
-	p.Check(f.Order >= queue.Unordered && f.Order <= queue.OneAtATime, "Order must be one of package queue, is %d", f.Order)
+	p.Check(f.Order >= queue.Unordered && f.Order <= queue.FIFO, "Order must be one of package queue, is %d", f.Order)
 	p.Check(f.MaxNackDelay >= 0, "MaxNackDelay must be >= 0, is %v", f.MaxNackDelay)
 	p.Check(f.Visibility > 0, "Visibility must be > 0, is %v: there is no connection whose end could give back a delivery", f.Visibility)
 	p.Check(f.MaxMessageBytes >= 0, "MaxMessageBytes must be >= 0, is %d", f.MaxMessageBytes)
@@ -164,7 +164,7 @@ func (q *Queue) Send(ctx context.Context, m queue.Message) error {
 // lane returns the line in which the next message of a group waits: that of its group, or
 // one of its own when several of a group may be in flight.
 func (q *Queue) lane(name string) *group {
-	if q.f.Order != queue.OneAtATime {
+	if q.f.Order != queue.FIFO {
 		name = strconv.FormatInt(q.stats.Sent, 10)
 	}
 	g := q.groups[name]

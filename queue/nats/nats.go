@@ -126,7 +126,7 @@ const (
 // Open.
 func (q *Queue) Features() queue.Features {
 	return queue.Features{
-		DedupWindow: q.cfg.DedupWindow, DedupScope: queue.DedupPerQueue, Order: queue.OneAtATime, MaxNackDelay: maxNackDelay,
+		DedupWindow: q.cfg.DedupWindow, DedupScope: queue.DedupPerQueue, Order: queue.FIFO, MaxNackDelay: maxNackDelay,
 		Visibility: q.cfg.Visibility, ExtendsVisibility: true, MaxMessageBytes: q.largest,
 	}
 }

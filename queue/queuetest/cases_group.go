@@ -33,7 +33,7 @@ func groupKeepsOrder(r *run) {
 
 func groupKeepsOrderOnRedelivery(r *run) {
 	r.openShort()
-	r.needs(r.f.Order == queue.OneAtATime, "OneAtATime")
+	r.needs(r.f.Order == queue.FIFO, "FIFO")
 	r.send(message("m1", "g"), message("m2", "g"), message("m3", "g"))
 	r.nack(r.next("m1"), 0)
 	d := r.next("m1")
@@ -51,7 +51,7 @@ func groupKeepsOrderOnRedelivery(r *run) {
 
 func groupHasOneReceiver(r *run) {
 	r.open()
-	r.needs(r.f.Order == queue.OneAtATime, "OneAtATime")
+	r.needs(r.f.Order == queue.FIFO, "FIFO")
 	r.send(message("m1", "g"), message("m2", "g"), message("m3", "g"))
 	for _, id := range []string{"m1", "m2", "m3"} {
 		ds := r.receiveWithin(r.tr.Patience)
@@ -93,7 +93,7 @@ func nackDelaysNoOtherGroup(r *run) {
 func (r *run) blocked() (queue.Delivery, int) {
 	r.Helper()
 	r.send(message("first", "blocked"))
-	if r.f.Order != queue.OneAtATime {
+	if r.f.Order != queue.FIFO {
 		return r.next("first"), 0
 	}
 	r.send(message("second", "blocked"))
@@ -133,7 +133,7 @@ type orderChecker struct {
 func (c *orderChecker) begin(d queue.Delivery) string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.order != queue.OneAtATime {
+	if c.order != queue.FIFO {
 		return ""
 	}
 	if c.busy[d.Group] {

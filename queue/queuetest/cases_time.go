@@ -126,7 +126,7 @@ func nackDelaysMessage(r *run) {
 	r.openShort()
 	r.needs(r.f.MaxNackDelay > 0, "MaxNackDelay")
 	r.send(message("m1", "g"))
-	if r.f.Order == queue.OneAtATime {
+	if r.f.Order == queue.FIFO {
 		r.send(message("m2", "g")) // which waits behind it
 	}
 	for _, delay := range []time.Duration{r.tr.short / 3, r.tr.short * 3 / 2} { // shorter and longer than the timeout

@@ -145,7 +145,7 @@ func (c Config) features(has map[string]string) queue.Features {
 		f.DedupScope = queue.DedupPerGroup
 	}
 	if c.OneAtATime {
-		f.Order = queue.OneAtATime
+		f.Order = queue.FIFO
 	}
 	return f
 }
