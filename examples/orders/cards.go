@@ -1,53 +1,66 @@
 package orders
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
+	"io"
 	"net/http"
-	"strings"
+	"net/url"
+
+	"github.com/retryproof/retryproof"
 )
 
-// Cards is the URL of a card processor, somebody else whom no transaction can roll back.
-type Cards string
+// Cards is a client for a card processor. It stands in for your provider's SDK.
+type Cards struct{ URL string }
 
-// ErrDeclined is the processor's definite no.
-var ErrDeclined = errors.New("the card was declined")
-
-// Charge takes money, once per key. After another error than ErrDeclined nobody knows whether it did.
-func (c Cards) Charge(ctx context.Context, key string, amount int64) error {
-	r, err := http.NewRequestWithContext(ctx, http.MethodPost, string(c)+"/charges", strings.NewReader(fmt.Sprintf(`{"amount":%d}`, amount)))
-	if err != nil {
-		return err
-	}
-	r.Header.Set("Idempotency-Key", key)
-	_, err = c.do(r)
-	return err
+// Charge is the processor's record of a payment.
+type Charge struct {
+	ID string `json:"id"`
 }
 
-// Find returns what was charged under a key, or an error when that is not known.
-func (c Cards) Find(ctx context.Context, key string) (amount int64, err error) {
-	r, err := http.NewRequestWithContext(ctx, http.MethodGet, string(c)+"/charges/"+key, http.NoBody)
+// Charge charges the account's card. The processor deduplicates by key.
+func (c Cards) Charge(ctx context.Context, key string, in TopUp) (Charge, error) {
+	body, err := json.Marshal(in)
 	if err != nil {
-		return 0, err
+		return Charge{}, err
 	}
-	return c.do(r)
+
+	request, err := http.NewRequestWithContext(ctx, http.MethodPost, c.URL+"/charges", bytes.NewReader(body))
+	if err != nil {
+		return Charge{}, err
+	}
+	request.Header.Set("Content-Type", "application/json")
+	request.Header.Set("Idempotency-Key", key)
+	return fetchCharge(request)
 }
 
-func (c Cards) do(r *http.Request) (int64, error) {
-	answer, err := http.DefaultClient.Do(r)
+// Find looks up the charge that was made with key.
+func (c Cards) Find(ctx context.Context, key string, _ TopUp) (Charge, error) {
+	request, err := http.NewRequestWithContext(ctx, http.MethodGet, c.URL+"/charges/"+url.PathEscape(key), http.NoBody)
 	if err != nil {
-		return 0, err
+		return Charge{}, err
 	}
-	defer func() { _ = answer.Body.Close() }()
-	switch answer.StatusCode {
-	case http.StatusPaymentRequired:
-		return 0, ErrDeclined
+	return fetchCharge(request)
+}
+
+// fetchCharge needs no timeout of its own, because an operation's context has a deadline.
+func fetchCharge(request *http.Request) (charge Charge, err error) {
+	response, err := http.DefaultClient.Do(request)
+	if err != nil {
+		return charge, err
+	}
+	defer func() { _ = response.Body.Close() }()
+
+	switch response.StatusCode {
 	case http.StatusOK:
-		var charge struct{ Amount int64 }
-		err = json.NewDecoder(answer.Body).Decode(&charge)
-		return charge.Amount, err
+		err = json.NewDecoder(io.LimitReader(response.Body, 1<<20)).Decode(&charge)
+	case http.StatusPaymentRequired:
+		err = &retryproof.Failure{Code: "card_declined", Message: "the card was declined"}
+	default:
+		// The outcome is unknown, even after a 404: the charge may still be in flight.
+		err = fmt.Errorf("card processor returned %s", response.Status)
 	}
-	return 0, fmt.Errorf("the card processor answered %s", answer.Status)
+	return charge, err
 }

@@ -1,169 +1,162 @@
 package orders_test
 
 import (
+	"context"
 	"fmt"
-	"io"
 	"net/http"
 	"net/http/httptest"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
-	"github.com/retryproof/retryproof/internal/testservice"
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
+	standardwebhooks "github.com/standard-webhooks/standard-webhooks/libraries/go"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/examples/orders"
+	"github.com/retryproof/retryproof/examples/orders/internal/testbed"
 )
 
-const tea = `{"item":"tea","amount":300}`
-
-// hook is a receiver of events that fails at first.
-type hook struct {
-	mu   sync.Mutex
-	seen map[string]string // bodies by id
-	all  int
-}
-
-func (h *hook) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	body, _ := io.ReadAll(r.Body)
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	if h.all++; h.all == 1 {
-		w.WriteHeader(http.StatusBadGateway)
-		return
-	}
-	h.seen[r.Header.Get("Idempotency-Key")] = strings.TrimSpace(string(body))
-}
-
-func (h *hook) events() map[string]string {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	out := map[string]string{}
-	for id, body := range h.seen {
-		out[id] = body
-	}
-	return out
-}
-
-func TestOneKeyIsOneOrderWhateverTheServiceUses(t *testing.T) {
+func TestOrders_OneOrderAndShipmentPerKey(t *testing.T) {
 	t.Parallel()
-	for _, service := range []string{"pgx", "databasesql", "gorm", "sqlc", "sqlite"} {
-		t.Run(service, func(t *testing.T) {
-			t.Parallel()
-			db := newDatabase(t, service)
-			received := &hook{seen: map[string]string{}}
-			receiver := httptest.NewServer(received)
-			defer receiver.Close()
-			url := start(t, service, db.url, "QUEUE="+receiver.URL)
+	s := newReplica(t, newPool(t), nil)
+	h := s.Handler()
 
-			first := post(t, url, "ann", "k1", tea)
-			first.check(t, http.StatusCreated, false)
-			again := post(t, url, "ann", "k1", tea)
-			again.check(t, http.StatusCreated, true)
-			if again.body != first.body {
-				t.Errorf("got %s, want %s", again.body, first.body)
-			}
-			post(t, url, "ann", "k1", `{"item":"tea","amount":400}`).check(t, http.StatusUnprocessableEntity, false)
-			post(t, url, "bob", "k1", tea).check(t, http.StatusCreated, false) // his key is another
-
-			var copies sync.WaitGroup
-			for range 10 {
-				copies.Go(func() {
-					if a := post(t, url, "ann", "k2", tea); a.status != http.StatusCreated && a.status != http.StatusConflict {
-						t.Errorf("of ten copies one got %+v", a)
-					}
-				})
-			}
-			copies.Wait()
-			post(t, url, "ann", "k2", tea).check(t, http.StatusCreated, true)
-
-			post(t, url, "ann", "k3", `{"item":"car","amount":150000}`).check(t, http.StatusPaymentRequired, false)
-			db.exec(t, "UPDATE accounts SET balance = balance + 100000 WHERE name = 'ann'")
-			post(t, url, "ann", "k3", `{"item":"car","amount":150000}`).check(t, http.StatusCreated, false)
-
-			db.exec(t, "ALTER TABLE outbox RENAME TO mislaid") // an error in the middle
-			post(t, url, "ann", "k4", tea).check(t, http.StatusServiceUnavailable, false)
-			db.exec(t, "ALTER TABLE mislaid RENAME TO outbox")
-			post(t, url, "ann", "k4", tea).check(t, http.StatusCreated, false)
-
-			const want = 5
-			if got := db.number(t, "SELECT count(*) FROM orders"); got != want {
-				t.Errorf("orders: got %d, want %d", got, want)
-			}
-			if got, want := db.number(t, "SELECT balance FROM accounts WHERE name = 'ann'"), int64(200000-3*300-150000); got != want {
-				t.Errorf("ann has %d, want %d", got, want)
-			}
-			waitFor(t, "5 events", func() bool { return len(received.events()) == want })
-		})
+	first, again := post(h, "/orders", "ann", "k1", tea), post(h, "/orders", "ann", "k1", tea)
+	first.want(t, 201, false)
+	again.want(t, 201, true)
+	if first.body != again.body {
+		t.Errorf("replay is %s, want %s", again.body, first.body)
 	}
+
+	const car = `{"item":"car","amount":150000}`
+	post(h, "/orders", "ann", "k1", car).want(t, 422, false)
+	post(h, "/orders", "bob", "k1", `{"account":"ann","item":"tea","amount":300}`).want(t, 201, false)
+	post(h, "/orders", "ann", "k2", `{"item":"tea","amount":-1}`).want(t, 400, false)
+	post(h, "/orders", "ann", "k2", car).want(t, 402, false)
+	s.exec(t, "UPDATE accounts SET balance = balance + 100000")
+	post(h, "/orders", "ann", "k2", car).want(t, 201, false)
+
+	run(t, s.client)
+	s.await(t, annBalance, 200000-300-150000)
+	s.await(t, "SELECT count(*) FROM shipments", 3)
 }
 
-func TestARepeatInAnotherProcessHoldsNoConnectionAndDoesNotWait(t *testing.T) {
+func TestOrders_DuplicateOnAnotherReplicaDoesNotWait(t *testing.T) {
 	t.Parallel()
-	db := newDatabase(t, "pgx")
-	one := start(t, "pgx", db.url)
-	two := start(t, "pgx", db.url+"&pool_max_conns=1")
-	lock, err := db.Begin()
-	if err != nil {
-		t.Fatal(err)
-	}
-	if _, err := lock.Exec("SELECT * FROM accounts WHERE name = 'ann' FOR UPDATE"); err != nil {
-		t.Fatal(err)
-	}
-	first := make(chan answer)
-	go func() { first <- post(t, one, "ann", "k1", tea) }()
-	waitFor(t, "order that waits", func() bool {
-		return db.number(t, "SELECT count(*) FROM pg_locks WHERE locktype = 'advisory' AND database = (SELECT oid FROM pg_database WHERE datname = current_database())") == 1
-	})
-	post(t, two, "ann", "k1", tea).check(t, http.StatusConflict, false)
-	post(t, one, "ann", "k1", tea).check(t, http.StatusConflict, false)
-	post(t, two, "bob", "k1", tea).check(t, http.StatusCreated, false) // on the only connection
-	if err := lock.Rollback(); err != nil {
-		t.Fatal(err)
-	}
-	(<-first).check(t, http.StatusCreated, false)
-	post(t, two, "ann", "k1", tea).check(t, http.StatusCreated, true)
+	one := newReplica(t, newPool(t), nil)
+	single, err := pgxpool.New(t.Context(), one.pool.Config().ConnString()+"&pool_max_conns=1")
+	check(t, err)
+	t.Cleanup(single.Close)
+	two := newReplica(t, single, nil)
+
+	first := make(chan response, 1)
+	check(t, pgx.BeginFunc(t.Context(), one.pool, func(lock pgx.Tx) error {
+		_, err := lock.Exec(t.Context(), annBalance+" FOR UPDATE")
+		go func() { first <- post(one.Handler(), "/orders", "ann", "k1", tea) }()
+		one.await(t, "SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND wait_event_type = 'Lock'", 1)
+
+		post(two.Handler(), "/orders", "ann", "k1", tea).want(t, 409, false)
+		post(one.Handler(), "/orders", "ann", "k1", tea).want(t, 409, false)
+		post(two.Handler(), "/orders", "bob", "k1", tea).want(t, 201, false)
+		return err
+	}))
+
+	(<-first).want(t, 201, false)
+	post(two.Handler(), "/orders", "ann", "k1", tea).want(t, 201, true)
 }
 
-func TestTheAnswerLeavesAfterCommit(t *testing.T) {
+func TestTopUp_AnotherReplicaRecoversLostResponse(t *testing.T) {
 	t.Parallel()
-	for _, service := range []string{"pgx", "databasesql", "sqlite"} {
-		t.Run(service, func(t *testing.T) {
-			t.Parallel()
-			db := newDatabase(t, service)
-			url := start(t, service, db.url)
-			// A rule that is checked last: the handler has answered 201 by then.
-			if service == "sqlite" {
-				db.exec(t, "CREATE TABLE approved (id integer PRIMARY KEY)")
-				db.exec(t, "ALTER TABLE outbox ADD COLUMN approval integer DEFAULT NULL REFERENCES approved DEFERRABLE INITIALLY DEFERRED")
-				db.exec(t, "CREATE TRIGGER approve AFTER INSERT ON outbox BEGIN UPDATE outbox SET approval = 7; END")
-			} else {
-				db.exec(t, `CREATE FUNCTION refuse() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN RAISE unique_violation; END $$`)
-				db.exec(t, "CREATE CONSTRAINT TRIGGER approve AFTER INSERT ON outbox DEFERRABLE INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION refuse()")
-			}
-			post(t, url, "ann", "k1", tea).check(t, http.StatusServiceUnavailable, false)
-			if got := db.number(t, "SELECT count(*) FROM orders"); got != 0 {
-				t.Errorf("got %d orders, want none", got)
-			}
-			if service == "sqlite" {
-				db.exec(t, "DROP TRIGGER approve")
-			} else {
-				db.exec(t, "DROP TRIGGER approve ON outbox")
-			}
-			post(t, url, "ann", "k1", tea).check(t, http.StatusCreated, false)
-		})
-	}
+	processor := &testbed.Processor{AfterCharge: func() { panic(http.ErrAbortHandler) }}
+	one := newReplica(t, newPool(t), processor)
+	post(one.Handler(), "/top-ups", "ann", "k1", `{"amount":500}`).want(t, 503, false)
+
+	two := newReplica(t, one.pool, processor)
+	run(t, two.client)
+	two.await(t, annBalance, 100500)
+	post(two.Handler(), "/top-ups", "ann", "k1", `{"amount":500}`).want(t, 200, true)
+
+	declined := fmt.Sprintf(`{"amount":%d}`, testbed.DeclinedAmount)
+	post(two.Handler(), "/top-ups", "ann", "k2", declined).want(t, 422, false)
+	post(two.Handler(), "/top-ups", "ann", "k2", declined).want(t, 422, true)
+	two.await(t, annBalance, 100000+processor.Charged())
 }
 
-func TestAConsumerWritesItsRowsOncePerEvent(t *testing.T) {
+func TestDeposit_AcknowledgedOnlyAfterCommit(t *testing.T) {
 	t.Parallel()
-	db := newDatabase(t, "pgx")
-	queue := []string{"QUEUE=" + testservice.NATS(t), fmt.Sprintf("STREAM=orders_%d", time.Now().UnixNano()), "DATABASE_URL=" + db.url}
-	url := start(t, "pgx", db.url, queue...)
-	launch(t, "consumer", queue...)
-	launch(t, "consumer", queue...)
-	for _, key := range []string{"k1", "k2", "k3"} {
-		post(t, url, "ann", key, tea).check(t, http.StatusCreated, false)
+	s := newReplica(t, newPool(t), nil)
+	signer, err := standardwebhooks.NewWebhook(secret)
+	check(t, err)
+
+	deliver := func(id string, attempt int) response {
+		now, body := time.Now(), fmt.Sprintf(`{"account":"eve","amount":700,"attempt":%d}`, attempt)
+		signature, err := signer.Sign("msg_1", now, []byte(body))
+		check(t, err)
+
+		r := httptest.NewRequest(http.MethodPost, "/webhooks/deposits", strings.NewReader(body))
+		r.Header.Set("Webhook-Id", id)
+		r.Header.Set("Webhook-Timestamp", fmt.Sprint(now.Unix()))
+		r.Header.Set("Webhook-Signature", signature)
+		return send(s.Handler(), r)
 	}
-	waitFor(t, "900 cents for the shop", func() bool {
-		return db.number(t, "SELECT coalesce(sum(balance), 0) FROM accounts WHERE name = 'shop'") == 900
-	})
+
+	deliver("msg_1", 1).want(t, 503, false) // the account does not exist yet
+	s.exec(t, "INSERT INTO accounts VALUES ('eve', 0)")
+	deliver("msg_1", 2).want(t, 204, false)
+	deliver("msg_1", 3).want(t, 204, false)
+	deliver("forged", 3).want(t, 401, false)
+	s.await(t, "SELECT balance FROM accounts WHERE name = 'eve'", 700)
+}
+
+func TestInvoice_RunsOncePerDayAndAgainAfterFailure(t *testing.T) {
+	t.Parallel()
+	s := newReplica(t, newPool(t), nil)
+	s.exec(t, "ALTER TABLE invoices ADD CONSTRAINT broken CHECK (false)")
+	if _, err := s.Invoice(t.Context(), "2020-03-29"); err == nil {
+		t.Fatal("a failed job reported success")
+	}
+	s.exec(t, "ALTER TABLE invoices DROP CONSTRAINT broken")
+
+	var replicas sync.WaitGroup
+	for _, r := range []replica{s, newReplica(t, s.pool, nil)} {
+		replicas.Go(func() { _, _ = r.Invoice(t.Context(), "2020-03-29") })
+	}
+	replicas.Wait()
+
+	if n, err := s.Invoice(t.Context(), "2020-03-29"); n != 1 || err != nil {
+		t.Errorf("got %d, %v, want the stored count of 1", n, err)
+	}
+	s.await(t, "SELECT count(*) FROM invoices", 1)
+
+	run(t, s.client) // bills today
+	s.await(t, "SELECT count(*) FROM invoices", 2)
+}
+
+func TestWebhookSender_RetriesWithSameKey(t *testing.T) {
+	t.Parallel()
+	keys := make(chan string, 10)
+	var healthy atomic.Bool
+	receiver := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if !healthy.Swap(true) {
+			w.WriteHeader(http.StatusBadGateway)
+		}
+		keys <- r.Header.Get("Idempotency-Key")
+	}))
+	t.Cleanup(receiver.Close)
+
+	config := retryproof.Config{Service: "orders", Queue: orders.WebhookSender{URL: receiver.URL}, Logger: quiet}
+	client, err := retryproof.New(newStore(t, newPool(t)), config)
+	check(t, err)
+	check(t, client.Transact(t.Context(), func(ctx context.Context, tx pgx.Tx) error {
+		return client.Publish(ctx, tx, retryproof.Event{Body: []byte(tea)})
+	}))
+
+	run(t, client)
+	if first, second := <-keys, <-keys; first == "" || first != second {
+		t.Errorf("got keys %q and %q, want the same one twice", first, second)
+	}
 }

@@ -33,6 +33,9 @@ require (
 	github.com/pelletier/go-toml/v2 v2.2.4 // indirect
 	github.com/quic-go/qpack v0.6.0 // indirect
 	github.com/quic-go/quic-go v0.59.0 // indirect
+	github.com/retryproof/retryproof/contrib/echo v0.0.0
+	github.com/retryproof/retryproof/contrib/gin v0.0.0
+	github.com/retryproof/retryproof/store/postgres v0.0.0
 	github.com/twitchyliquid64/golang-asm v0.15.1 // indirect
 	github.com/ugorji/go/codec v1.3.1 // indirect
 	go.mongodb.org/mongo-driver/v2 v2.5.0 // indirect
@@ -43,3 +46,9 @@ require (
 	golang.org/x/text v0.40.0 // indirect
 	google.golang.org/protobuf v1.36.10 // indirect
 )
+
+replace github.com/retryproof/retryproof/contrib/gin => ../../contrib/gin
+
+replace github.com/retryproof/retryproof/contrib/echo => ../../contrib/echo
+
+replace github.com/retryproof/retryproof/store/postgres => ../../store/postgres

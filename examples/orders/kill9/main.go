@@ -1,10 +1,8 @@
-// Command kill9 kills a service of this module at random moments, again and again, while customers send
-// each order until they hear a final answer, and then counts: one order, one charge and one event for
-// each key, and nothing else. From the root of the repository:
+// Command kill9 kills the order service at random moments while clients place orders and top up.
+// It then verifies that each key has one order, debit and shipment, and that every card charge was
+// credited once, although top-ups are never retried. From the root of the repository:
 //
-//	scripts/services.sh run --only postgres -- go run ./examples/orders/kill9 -kills 200
-//
-// It is not part of the tests, since it takes minutes.
+//	scripts/services.sh run --only postgres,nats -- go run ./examples/orders/kill9 -kills 15
 package main
 
 import (
@@ -15,134 +13,123 @@ import (
 	"log"
 	"math/rand/v2"
 	"net"
-	"net/http"
-	"net/url"
+	"net/http/httptest"
 	"os"
 	"os/exec"
+	"os/signal"
 	"path/filepath"
 	"time"
 
-	"github.com/jackc/pgx/v5/pgxpool"
-
-	"github.com/retryproof/retryproof/examples/orders"
+	"github.com/retryproof/retryproof/examples/orders/internal/testbed"
 )
 
-type options struct {
-	service, server, listen string
-	kills, customers        int
-	life                    time.Duration
-}
+var (
+	postgresURL = flag.String("postgres", os.Getenv("RETRYPROOF_TEST_POSTGRES"), "PostgreSQL server `URL`; a temporary database is created on it")
+	natsURL     = flag.String("nats", os.Getenv("RETRYPROOF_TEST_NATS"), "`URL` of a disposable NATS server; a stream is left on it")
+	listen      = flag.String("listen", "127.0.0.1:18081", "`address` for the service")
+	kills       = flag.Int("kills", 15, "number of times to kill the service")
+	clients     = flag.Int("clients", 8, "number of concurrent clients")
+	uptime      = flag.Duration("uptime", 400*time.Millisecond, "longest time between startup and a kill")
+)
 
 func main() {
-	var o options
-	flag.StringVar(&o.service, "service", "pgx", "what to kill: pgx, databasesql, gorm or sqlc")
-	flag.StringVar(&o.server, "server", os.Getenv("RETRYPROOF_TEST_POSTGRES"), "the URL of a PostgreSQL server, on which a database is made and dropped")
-	flag.StringVar(&o.listen, "listen", "127.0.0.1:18081", "the address that the service gets")
-	flag.IntVar(&o.kills, "kills", 200, "how often it is killed")
-	flag.IntVar(&o.customers, "customers", 16, "how many order at a time")
-	flag.DurationVar(&o.life, "life", 400*time.Millisecond, "the longest life after it is ready")
 	flag.Parse()
-	if err := prepare(orders.Context(), o); err != nil {
+	if *clients <= 0 || *uptime <= 0 || *kills <= 0 {
+		log.Fatal("-clients, -kills and -uptime must be positive")
+	}
+	if err := run(); err != nil {
 		log.Fatal(err)
 	}
 }
 
-// prepare builds the service and makes its database, and removes both in the end.
-func prepare(ctx context.Context, o options) error {
+func run() error {
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
+	defer stop()
+
+	pool, drop, err := testbed.NewDatabase(ctx, *postgresURL)
+	if err != nil {
+		return err
+	}
+	defer drop()
+	if _, err := pool.Exec(ctx, "UPDATE accounts SET balance = $1", openingBalance); err != nil {
+		return err
+	}
+
 	dir, err := os.MkdirTemp("", "retryproof-kill9-")
 	if err != nil {
 		return err
 	}
 	defer func() { _ = os.RemoveAll(dir) }()
-	binary := filepath.Join(dir, "service")
-	if out, err := exec.CommandContext(ctx, "go", "build", "-o", binary, "github.com/retryproof/retryproof/examples/orders/"+o.service).CombinedOutput(); err != nil {
-		return fmt.Errorf("%w: %s", err, out)
-	}
-	address, err := url.Parse(o.server)
-	if err != nil || address.Scheme == "" {
-		return errors.New("-server must be a postgres:// URL")
-	}
-	admin, err := pgxpool.New(ctx, o.server)
-	if err != nil {
-		return err
-	}
-	defer admin.Close()
-	name := fmt.Sprintf("orders_kill9_%d", os.Getpid())
-	if _, err := admin.Exec(ctx, "CREATE DATABASE "+name); err != nil {
-		return err
-	}
-	defer func() { _, _ = admin.Exec(context.WithoutCancel(ctx), "DROP DATABASE "+name+" WITH (FORCE)") }()
-	settings := address.Query()
-	settings.Set("search_path", "public")
-	address.Path, address.RawQuery = "/"+name, settings.Encode()
-	return run(ctx, o, binary, address.String())
-}
 
-func run(ctx context.Context, o options, binary, database string) error {
-	pool, err := pgxpool.New(ctx, database)
-	if err != nil {
-		return err
+	s := service{binary: filepath.Join(dir, "server")}
+	build := exec.CommandContext(ctx, "go", "build", "-o", s.binary, "github.com/retryproof/retryproof/examples/orders/server")
+	if out, err := build.CombinedOutput(); err != nil {
+		return fmt.Errorf("build the service: %w: %s", err, out)
 	}
-	defer pool.Close()
-	if _, err := pool.Exec(ctx, orders.Schema); err != nil {
-		return err
-	}
-	for i := range o.customers {
-		if _, err := pool.Exec(ctx, "INSERT INTO accounts VALUES ($1, $2)", customer(i), wealth); err != nil {
-			return err
-		}
-	}
-	receiver := &receiver{events: map[string]int64{}}
-	queue, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		return err
-	}
-	go func() { _ = http.Serve(queue, receiver) }() //nolint:gosec // for this program only
 
-	s := service{binary: binary, listen: o.listen, env: []string{"DATABASE_URL=" + database, "LISTEN=" + o.listen, "QUEUE=http://" + queue.Addr().String()}}
+	// The delay makes most kills fall between a charge and its commit.
+	processor := &testbed.Processor{AfterCharge: func() { time.Sleep(50 * time.Millisecond) }}
+	cards := httptest.NewServer(processor)
+	defer cards.Close()
+
+	s.env = []string{
+		"DATABASE_URL=" + pool.Config().ConnString(),
+		"NATS_URL=" + *natsURL,
+		"STREAM=" + pool.Config().ConnConfig.Database,
+		"CARDS_URL=" + cards.URL,
+		"LISTEN=" + *listen,
+		"WEBHOOK_SECRET=whsec_a2lsbDk=",
+		"DEMO_PASSWORD=" + password,
+	}
 	defer s.kill()
 	if err := s.start(ctx); err != nil {
 		return err
 	}
-	crowd := open(o.customers, "http://"+o.listen+"/orders")
-	for i := range o.kills {
-		time.Sleep(rand.N(o.life))
+
+	load := startLoad(ctx)
+	for range *kills {
+		time.Sleep(rand.N(*uptime))
 		s.kill()
-		if i%20 == 19 {
-			fmt.Printf("%d kills, %d orders answered\n", i+1, crowd.answered.Load())
-		}
 		if err := s.start(ctx); err != nil {
 			return err
 		}
 	}
-	crowd.close()
-	fmt.Printf("%d kills; %d sends for %d orders; %d sends were told that the first still runs\n", o.kills, crowd.sends.Load(), crowd.answered.Load(), crowd.busy.Load())
-	return count(ctx, pool, crowd, receiver, o.customers)
-}
-
-// service is one life after the other.
-type service struct {
-	binary, listen string
-	env            []string
-	process        *exec.Cmd
-}
-
-// start starts a life and waits until it listens.
-func (s *service) start(ctx context.Context) error {
-	s.process = exec.Command(s.binary)
-	s.process.Env = append(os.Environ(), s.env...)
-	if err := s.process.Start(); err != nil {
+	if err := load.finish(); err != nil {
 		return err
 	}
-	for end := time.Now().Add(time.Minute); time.Now().Before(end) && ctx.Err() == nil; time.Sleep(5 * time.Millisecond) {
-		if conn, err := net.Dial("tcp", s.listen); err == nil {
+
+	fmt.Printf("%d kills, %d requests; waiting for leases to expire and recovery to finish\n", *kills, load.requests.Load())
+	return verify(ctx, pool, load, processor)
+}
+
+// service is the process under test.
+type service struct {
+	binary  string
+	env     []string
+	process *exec.Cmd
+}
+
+// start starts the process and waits until it listens.
+func (s *service) start(ctx context.Context) error {
+	process := exec.CommandContext(ctx, s.binary)
+	process.Env, process.Stderr = append(os.Environ(), s.env...), os.Stderr
+	if err := process.Start(); err != nil {
+		return err
+	}
+	s.process = process
+
+	for end := time.Now().Add(time.Minute); time.Now().Before(end) && ctx.Err() == nil; {
+		if conn, err := net.DialTimeout("tcp", *listen, time.Second); err == nil {
 			return conn.Close()
 		}
+		time.Sleep(5 * time.Millisecond)
 	}
-	return errors.New("the service does not start")
+	return errors.New("the service did not start listening; see its output above")
 }
 
 func (s *service) kill() {
-	_ = s.process.Process.Kill()
-	_ = s.process.Wait()
+	if s.process != nil {
+		_ = s.process.Process.Kill()
+		_ = s.process.Wait()
+	}
 }

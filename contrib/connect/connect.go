@@ -1,0 +1,191 @@
+// Package retryconnect makes unary Connect methods idempotent over the Connect, gRPC and gRPC-Web
+// protocols. Clients send an Idempotency-Key header, and a duplicate receives the stored response
+// with "Idempotency-Replayed: true".
+//
+// Use [Tx] for methods that only write to the database, and [Do] in methods that call an external
+// service. Install recovery and authentication first. On a replay, earlier interceptors receive a
+// proto.Message that wraps the generated response type.
+package retryconnect
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"net/http"
+
+	"connectrpc.com/connect"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/contrib/internal/rpc"
+	"github.com/retryproof/retryproof/idempotency"
+	"github.com/retryproof/retryproof/store"
+)
+
+// Config configures [Tx]. Caller and Methods are required.
+type Config struct {
+	// Caller returns the user or tenant ID that authentication has verified and stored in ctx. Do not
+	// return the token: the ID is stored, and a retry with a refreshed token would run again. An empty
+	// ID or an error results in UNAUTHENTICATED, unless the error has a [retryproof.Code].
+	Caller func(ctx context.Context) (string, error)
+
+	// Methods lists full method names, such as "/shop.v1.Orders/Place". "/shop.v1.Orders/" selects
+	// all unary methods of the service whose idempotency_level is not NO_SIDE_EFFECTS. For different
+	// settings per method, install several interceptors with disjoint lists.
+	Methods []string
+
+	// Isolation is a level such as [retryproof.Serializable]. Defaults to the connection's level.
+	Isolation store.Isolation
+
+	// OptionalKey accepts calls without a key and runs each of them, with no deduplication.
+	OptionalKey bool
+
+	// ReplayHeaders lists the response headers that are stored and replayed. Other headers and all
+	// trailers are sent only with the first response.
+	ReplayHeaders []string
+}
+
+// Tx returns an interceptor that runs each of config.Methods under [retryproof.Once]. Other methods
+// pass through. It returns an error if a name matches no unary method that is linked into the program.
+//
+// The method's context carries the transaction, for the driver's pool wrapper and
+// [retryproof.Client.Tx]. An error rolls back, frees the key and reaches the client unchanged. The
+// method runs again after a serialization failure, so it must not call external services.
+// A stream with a key is rejected with UNIMPLEMENTED.
+func Tx[T any](client *retryproof.Client[T], config Config) (connect.Interceptor, error) {
+	server, err := rpc.NewServer(client, rpc.Config(config))
+	if err != nil {
+		return nil, fmt.Errorf("retryconnect: %w", err)
+	}
+	return interceptor[T]{server}, nil
+}
+
+// Do runs op under the [Scope] of the current call and converts its error with [Error]. It honors
+// "prefer: wait=N" and marks replays. The method must not be listed in Config.Methods.
+func Do[T, In, Reply, Out any](
+	ctx context.Context, op *retryproof.Runner[T, In, Reply, Out], caller string, in In,
+) (out Out, err error) {
+	scope, err := Scope(ctx, caller)
+	if err != nil {
+		return out, err
+	}
+
+	var info retryproof.Info
+	call, _ := connect.CallInfoForHandlerContext(ctx)
+	out, err = op.Do(ctx, scope, in, retryproof.WithInfo(&info), requestOf(call).Wait())
+	maps.Copy(call.ResponseHeader(), rpc.ResultHeader(info, err))
+	return out, Error(err)
+}
+
+var errNoCall = retryproof.Reject(retryproof.CodePermanent, "retryconnect: the context must be that of a Connect handler", nil)
+
+// Scope returns the method and idempotency key of the current call, together with caller, which is
+// a verified ID as for Config.Caller. Its error can be returned to the client as it is.
+func Scope(ctx context.Context, caller string) (retryproof.Scope, error) {
+	call, ok := connect.CallInfoForHandlerContext(ctx)
+	if !ok {
+		return retryproof.Scope{}, Error(errNoCall)
+	}
+
+	scope, err := requestOf(call).Scope(caller)
+	return scope, Error(err)
+}
+
+// Error converts an error of package retryproof to an RPC error. The reason of its
+// google.rpc.ErrorInfo is the [retryproof.Code]. Errors that call for a retry with the same key are
+// UNAVAILABLE and have a google.rpc.RetryInfo. It returns nil and RPC errors unchanged.
+func Error(err error) error {
+	// A provider's status that is only the cause of an unknown outcome must not reach the client.
+	if err == nil || errors.As(err, new(*connect.Error)) && retryproof.CodeOf(err) == "" {
+		return err
+	}
+
+	status := rpc.Status(err)
+	code := connect.Code(status.GetCode()) //nolint:gosec // 1 to 16
+	converted := connect.NewError(code, errors.New(status.GetMessage()))
+	for _, packed := range status.GetDetails() {
+		if detail, err := connect.NewErrorDetail(packed); err == nil { // cannot fail for an Any
+			converted.AddDetail(detail)
+		}
+	}
+	return converted
+}
+
+func requestOf(call connect.CallInfo) rpc.Request {
+	return rpc.Request{Method: call.Spec().Procedure, Header: call.RequestHeader().Values}
+}
+
+type interceptor[T any] struct{ server *rpc.Server[T] }
+
+// WrapUnary implements connect.Interceptor.
+func (i interceptor[T]) WrapUnary(next connect.UnaryFunc) connect.UnaryFunc {
+	return func(ctx context.Context, in connect.AnyRequest) (connect.AnyResponse, error) {
+		if in.Spec().IsClient || !i.server.Handles(in.Spec().Procedure) {
+			return next(ctx, in)
+		}
+		call, ok := connect.CallInfoForHandlerContext(ctx)
+		if !ok {
+			return nil, Error(errNoCall)
+		}
+
+		var out connect.AnyResponse
+		response, err := i.server.Serve(ctx, requestOf(call), in.Any(), func(ctx context.Context) rpc.Response {
+			run := rpc.Response{Header: http.Header{}, Trailer: http.Header{}}
+			defer divert(call.ResponseHeader(), run.Header)()
+			defer divert(call.ResponseTrailer(), run.Trailer)()
+
+			if out, run.Err = next(ctx, in); run.Err == nil {
+				run.Message = out.Any()
+				move(out.Header(), run.Header)
+			}
+			return run
+		})
+		if err != nil {
+			return nil, Error(err)
+		}
+
+		rpc.AddAll(call.ResponseHeader(), response.Header)
+		rpc.AddAll(call.ResponseTrailer(), response.Trailer)
+		if response.Replayed {
+			message, _ := response.Message.(proto.Message)
+			return connect.NewResponse(&replayed{message}), nil
+		}
+		return out, response.Err
+	}
+}
+
+// replayed wraps a stored message, because connect.NewResponse needs a type known at compile time.
+type replayed struct{ proto.Message }
+
+// divert collects what a method adds to the call's metadata, so that a run that rolls back leaves
+// none behind. The returned function moves the additions and restores the earlier contents.
+func divert(from, to http.Header) func() {
+	earlier := http.Header{}
+	move(from, earlier)
+
+	return func() {
+		move(from, to)
+		move(earlier, from)
+	}
+}
+
+func move(from, to http.Header) {
+	rpc.AddAll(to, from)
+	clear(from)
+}
+
+// WrapStreamingClient implements connect.Interceptor.
+func (interceptor[T]) WrapStreamingClient(next connect.StreamingClientFunc) connect.StreamingClientFunc {
+	return next
+}
+
+// WrapStreamingHandler implements connect.Interceptor.
+func (interceptor[T]) WrapStreamingHandler(next connect.StreamingHandlerFunc) connect.StreamingHandlerFunc {
+	return func(ctx context.Context, stream connect.StreamingHandlerConn) error {
+		if len(stream.RequestHeader().Values(idempotency.HeaderKey)) > 0 {
+			return connect.NewError(connect.CodeUnimplemented, errors.New(rpc.NoStreams))
+		}
+		return next(ctx, stream)
+	}
+}

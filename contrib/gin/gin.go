@@ -1,0 +1,203 @@
+// Package retrygin makes gin routes idempotent. It adapts package idempotency, which documents the
+// guarantees and the HTTP protocol.
+//
+//	router.ContextWithFallback = true
+//	keys := idempotency.New(client, idempotency.Config{Caller: retrygin.Caller(userID)})
+//	router.POST("/orders", authenticate, retrygin.Tx(keys), createOrder)
+//
+// Engine.ContextWithFallback is required. Without it, a *gin.Context that is passed to a repository
+// hides the transaction and the writes would escape it, so [Tx] responds with 500 and runs nothing.
+//
+// The handlers after [Tx] or [Middleware] run on a copy of the gin.Context. Earlier middleware sees
+// their keys and errors once c.Next returns, and finds the chain aborted even after a success.
+package retrygin
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"net/http"
+	"reflect"
+	"slices"
+
+	"github.com/gin-gonic/gin"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/contrib/internal/deferred"
+	"github.com/retryproof/retryproof/idempotency"
+)
+
+var (
+	errAborted = errors.New("retrygin: the handler aborted the request")
+
+	errNoFallback = retryproof.Reject(retryproof.CodePermanent,
+		"retrygin: set Engine.ContextWithFallback so that *gin.Context carries the transaction", nil)
+
+	errNoContext = retryproof.Reject(retryproof.CodePermanent,
+		"retrygin: Caller requires a route that uses retrygin.Tx, Middleware or Handler", nil)
+)
+
+// Tx returns middleware that runs the remaining handlers as [idempotency.Keys.Tx] does: in one
+// transaction, once per key, and again after a serialization failure. They reach the transaction
+// through the driver's pool wrapper or [retryproof.Client.Tx]. GET, HEAD, OPTIONS and TRACE pass through.
+//
+// c.Error, c.Abort and their variants always roll back. If no response was written, earlier
+// middleware can render c.Errors as usual, and the status defaults to 500.
+func Tx[T any](keys *idempotency.Keys[T], opts ...idempotency.TxOption) gin.HandlerFunc {
+	route := keys.Tx(func(w http.ResponseWriter, r *http.Request, _ T) error {
+		run, err := runHandlers(w, r)
+		if err != nil && !run.Writer.Written() {
+			deferred.Placeholder(w)
+		} else {
+			run.Writer.WriteHeaderNow()
+		}
+		return err
+	}, opts...)
+
+	return func(c *gin.Context) {
+		if safeMethod(c) {
+			return
+		}
+
+		if !exposesRequestContext(c) {
+			_ = c.Error(errNoFallback)
+			c.Abort()
+			idempotency.ProblemOf(errNoFallback).Write(c.Writer)
+			return
+		}
+		serve(c, route)
+	}
+}
+
+// Middleware adapts m, for handlers with side effects outside the database. The outcome is inferred
+// from the status, so middleware that renders c.Errors must come after it. An error or abort without
+// a response counts as 500.
+func Middleware(m *idempotency.Middleware) gin.HandlerFunc {
+	route := m.Handler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		run, _ := runHandlers(w, r) // the status reflects the error
+		run.Writer.WriteHeaderNow()
+	}))
+
+	return func(c *gin.Context) {
+		if !safeMethod(c) {
+			serve(c, route)
+		}
+	}
+}
+
+func safeMethod(c *gin.Context) bool {
+	switch c.Request.Method {
+	case http.MethodGet, http.MethodHead, http.MethodOptions, http.MethodTrace:
+		return true
+	}
+	return false
+}
+
+// Handler is like gin.WrapH, but also supports [Caller]. Use it for [idempotency.Serve] and
+// [idempotency.VoidHandler]. Route parameters are available from Request.PathValue.
+func Handler(h http.Handler) gin.HandlerFunc {
+	return func(c *gin.Context) { serve(c, h) }
+}
+
+// Caller adapts a function for [idempotency.Config].Caller. It returns the user or tenant ID that
+// authentication middleware has stored in c, never a token. An empty ID results in 401.
+func Caller(caller func(c *gin.Context) (string, error)) func(*http.Request) (string, error) {
+	return func(r *http.Request) (string, error) {
+		state, ok := r.Context().Value(requestKey{}).(*request)
+		if !ok {
+			return "", errNoContext
+		}
+		return caller(state.original)
+	}
+}
+
+// request carries gin's state through the net/http handlers of package idempotency.
+type request struct {
+	original *gin.Context
+	lastRun  *gin.Context // nil if the handlers did not run
+
+	completed      bool // the last run ended without an error or abort
+	innerCompleted bool // a nested adapter ended the chain without an error
+}
+
+type requestKey struct{}
+
+func serve(c *gin.Context, h http.Handler) {
+	// gin must not run the remaining handlers itself, even if earlier middleware recovers a panic.
+	defer c.Abort()
+
+	state := &request{original: c}
+	r := c.Request.WithContext(context.WithValue(c.Request.Context(), requestKey{}, state))
+	for _, param := range c.Params {
+		r.SetPathValue(param.Key, param.Value)
+	}
+
+	w := &deferred.Writer{ResponseWriter: c.Writer}
+	h.ServeHTTP(w, r)
+	if w.Withheld {
+		c.Status(state.lastRun.Writer.Status())
+	} else {
+		c.Writer.WriteHeaderNow()
+	}
+
+	if run := state.lastRun; run != nil {
+		c.Keys = run.Copy().Keys
+		c.Errors = run.Errors
+	}
+
+	// An enclosing adapter must not mistake the Abort above for a handler's.
+	if outer, nested := c.Request.Context().Value(requestKey{}).(*request); nested {
+		outer.innerCompleted = c.Writer.Status() < http.StatusBadRequest || state.completed
+	}
+}
+
+// runHandlers runs the remaining handlers and returns their context and last error. After an error,
+// a status that has not been written yet is at least 400.
+func runHandlers(w http.ResponseWriter, r *http.Request) (*gin.Context, error) {
+	state, _ := r.Context().Value(requestKey{}).(*request)
+	run := fork(state.original)
+	run.Request = r
+	run.Writer = newWriter(w, state.original.Writer.Status())
+
+	state.lastRun, state.completed, state.innerCompleted = run, false, false
+	run.Next()
+
+	var err error
+	switch {
+	case len(run.Errors) > len(state.original.Errors):
+		err = run.Errors.Last()
+	case run.IsAborted() && !state.innerCompleted:
+		err = errAborted
+	default:
+		state.completed = true
+		return run, nil
+	}
+
+	if run.Writer.Status() < http.StatusBadRequest {
+		run.Status(http.StatusInternalServerError)
+	}
+	return run, err
+}
+
+// fork copies c together with its position in the handler chain, which Context.Copy discards. Each
+// run therefore starts from the same state. The copy is never recycled, so a goroutine that keeps it
+// finds an ended transaction rather than that of another request.
+func fork(c *gin.Context) *gin.Context {
+	// This is *run = *c. The mutex that go vet would object to is not held between handlers.
+	run := new(gin.Context)
+	reflect.ValueOf(run).Elem().Set(reflect.ValueOf(c).Elem())
+
+	run.Keys = maps.Clone(c.Keys)
+	run.Params = slices.Clone(c.Params)
+	run.Errors = slices.Clone(c.Errors)
+	return run
+}
+
+// exposesRequestContext reports whether Engine.ContextWithFallback is set, which c does not export.
+func exposesRequestContext(c *gin.Context) bool {
+	type probeKey struct{}
+
+	probe := c.Copy()
+	probe.Request = c.Request.WithContext(context.WithValue(c.Request.Context(), probeKey{}, true))
+	return probe.Value(probeKey{}) != nil
+}

@@ -1,0 +1,130 @@
+package retrygin_test
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"net/http"
+	"net/http/httptest"
+	"testing"
+
+	"github.com/gin-gonic/gin"
+
+	"github.com/retryproof/retryproof"
+	retrygin "github.com/retryproof/retryproof/contrib/gin"
+	"github.com/retryproof/retryproof/idempotency"
+	"github.com/retryproof/retryproof/store"
+	"github.com/retryproof/retryproof/store/memory"
+)
+
+type fixture struct {
+	*testing.T
+	client *retryproof.Client[store.DB]
+	keys   *idempotency.Keys[store.DB]
+}
+
+func newFixture(t *testing.T) fixture {
+	t.Helper()
+	client, err := retryproof.New(memory.New(), retryproof.Config{Service: "shop", Logger: slog.New(slog.DiscardHandler)})
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	caller := retrygin.Caller(func(c *gin.Context) (string, error) { return c.Param("user"), nil })
+	return fixture{t, client, idempotency.New(client, idempotency.Config{Caller: caller})}
+}
+
+// write publishes an event in the transaction that ctx must carry.
+func (f fixture) write(ctx context.Context) {
+	tx, ok := f.client.Tx(ctx)
+	if !ok {
+		f.Error("the context carries no transaction")
+	} else if err := f.client.Publish(ctx, tx, retryproof.Event{}); err != nil {
+		f.Error(err)
+	}
+}
+
+// postTwice sends a request and its retry, and checks their status and the committed writes.
+func (f fixture) postTwice(h http.Handler, status int, writes int64) {
+	f.Helper()
+	for range 2 {
+		w, r := httptest.NewRecorder(), httptest.NewRequest(http.MethodPost, "/ann", nil)
+		r.Header.Set(idempotency.HeaderKey, "k")
+		h.ServeHTTP(w, r)
+
+		stats, err := f.client.Stats(f.Context())
+		if err != nil || w.Code != status || stats.OutboxEvents != writes {
+			f.Errorf("got %d %s with %d writes (%v), want %d with %d", w.Code, w.Body, stats.OutboxEvents, err, status, writes)
+		}
+	}
+}
+
+var (
+	errSoldOut  = errors.New("sold out") // outer middleware renders it as 410
+	errOther    = errors.New("other")
+	errConflict = retryproof.Reject(retryproof.CodeConflict, "serialization failure", nil)
+)
+
+func TestTx_CommitsOnlyWithoutError(t *testing.T) {
+	t.Parallel()
+	for name, tc := range map[string]struct {
+		status  int
+		writes  int64
+		handler gin.HandlerFunc
+	}{
+		"status only":        {204, 1, func(c *gin.Context) { c.Status(204) }},
+		"redirect":           {303, 1, func(c *gin.Context) { c.Redirect(303, "/") }},
+		"final rejection":    {402, 1, func(c *gin.Context) { c.String(402, "declined") }},
+		"abort with status":  {409, 0, func(c *gin.Context) { c.AbortWithStatus(409) }},
+		"abort with success": {503, 0, func(c *gin.Context) { c.AbortWithStatus(200) }},
+		"bare abort":         {500, 0, func(c *gin.Context) { c.Abort() }},
+		"rendered error":     {410, 0, func(c *gin.Context) { _ = c.Error(errSoldOut) }},
+		"unrendered error":   {500, 0, func(c *gin.Context) { _ = c.Error(errOther) }},
+		"panic":              {500, 0, func(*gin.Context) { panic("bug") }},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			for _, nested := range []bool{false, true} {
+				f := newFixture(t)
+				router := gin.New()
+				router.ContextWithFallback = true
+				router.Use(gin.RecoveryWithWriter(nil), renderErrors)
+				if nested {
+					router.Use(retrygin.Tx(f.keys))
+				}
+				router.POST("/:user", retrygin.Tx(f.keys), func(c *gin.Context) { f.write(c) }, tc.handler)
+				f.postTwice(router, tc.status, tc.writes)
+			}
+		})
+	}
+}
+
+func init() { gin.SetMode(gin.ReleaseMode) }
+
+func renderErrors(c *gin.Context) {
+	c.Next()
+	if last := c.Errors.Last(); last != nil && errors.Is(last, errSoldOut) {
+		c.String(410, "sold out")
+	}
+}
+
+func TestTx_RerunsAfterAbortWithFreshState(t *testing.T) {
+	t.Parallel()
+	f, router, runs := newFixture(t), gin.New(), 0
+	router.ContextWithFallback = true
+	router.POST("/:user", retrygin.Tx(f.keys), func(c *gin.Context) {
+		f.write(c)
+		if runs++; runs == 1 || c.GetBool("stale") {
+			c.Set("stale", true)
+			_ = c.AbortWithError(500, errConflict)
+		}
+	})
+	f.postTwice(router, 200, 1)
+}
+
+func TestTx_RequiresContextWithFallback(t *testing.T) {
+	t.Parallel()
+	f, router := newFixture(t), gin.New()
+	router.POST("/:user", retrygin.Tx(f.keys), func(*gin.Context) { t.Error("the handler ran") })
+	f.postTwice(router, 500, 0)
+}

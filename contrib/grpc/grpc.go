@@ -1,0 +1,161 @@
+// Package retrygrpc makes unary gRPC methods idempotent. Clients send "idempotency-key" metadata,
+// and a duplicate receives the stored response with "idempotency-replayed: true".
+//
+// Use [Tx] for methods that only write to the database, and [Do] in methods that call an external
+// service. Install recovery and authentication interceptors first.
+package retrygrpc
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/status"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/contrib/internal/rpc"
+	"github.com/retryproof/retryproof/idempotency"
+	"github.com/retryproof/retryproof/store"
+)
+
+// Config configures [Tx]. Caller and Methods are required.
+type Config struct {
+	// Caller returns the user or tenant ID that authentication has verified and stored in ctx. Do not
+	// return the token: the ID is stored, and a retry with a refreshed token would run again. An empty
+	// ID or an error results in UNAUTHENTICATED, unless the error has a [retryproof.Code].
+	Caller func(ctx context.Context) (string, error)
+
+	// Methods lists full method names, such as "/shop.v1.Orders/Place". "/shop.v1.Orders/" selects
+	// all unary methods of the service whose idempotency_level is not NO_SIDE_EFFECTS. For different
+	// settings per method, install several interceptors with disjoint lists.
+	Methods []string
+
+	// Isolation is a level such as [retryproof.Serializable]. Defaults to the connection's level.
+	Isolation store.Isolation
+
+	// OptionalKey accepts calls without a key and runs each of them, with no deduplication.
+	OptionalKey bool
+
+	// ReplayHeaders lists the response headers that are stored and replayed. Other headers and all
+	// trailers are sent only with the first response.
+	ReplayHeaders []string
+}
+
+// Tx returns an interceptor that runs each of config.Methods under [retryproof.Once]. Other methods
+// pass through. It returns an error if a name matches no unary method that is linked into the program.
+//
+// The method's context carries the transaction, for the driver's pool wrapper and
+// [retryproof.Client.Tx]. An error rolls back, frees the key and reaches the client unchanged. The
+// method runs again after a serialization failure, so it must not call external services.
+func Tx[T any](client *retryproof.Client[T], config Config) (grpc.UnaryServerInterceptor, error) {
+	server, err := rpc.NewServer(client, rpc.Config(config))
+	if err != nil {
+		return nil, fmt.Errorf("retrygrpc: %w", err)
+	}
+
+	return func(ctx context.Context, in any, info *grpc.UnaryServerInfo, next grpc.UnaryHandler) (any, error) {
+		if !server.Handles(info.FullMethod) {
+			return next(ctx, in)
+		}
+
+		request := requestOf(ctx)
+		request.Method = info.FullMethod
+		response, err := server.Serve(ctx, request, in, func(ctx context.Context) rpc.Response {
+			stream := &bufferedStream{method: info.FullMethod, header: http.Header{}, trailer: http.Header{}}
+			out, err := next(grpc.NewContextWithServerTransportStream(ctx, stream), in)
+			return rpc.Response{Message: out, Header: stream.header, Trailer: stream.trailer, Err: err}
+		})
+		if err != nil {
+			return nil, Error(err)
+		}
+
+		// Metadata that can no longer be sent must not turn a commit into an error.
+		_ = grpc.SetHeader(ctx, toMetadata(response.Header))
+		_ = grpc.SetTrailer(ctx, toMetadata(response.Trailer))
+		return response.Message, response.Err
+	}, nil
+}
+
+// Do runs op under the [Scope] of the current call and converts its error with [Error]. It honors
+// "prefer: wait=N" and marks replays. The method must not be listed in Config.Methods.
+func Do[T, In, Reply, Out any](
+	ctx context.Context, op *retryproof.Runner[T, In, Reply, Out], caller string, in In,
+) (out Out, err error) {
+	scope, err := Scope(ctx, caller)
+	if err != nil {
+		return out, err
+	}
+
+	var info retryproof.Info
+	out, err = op.Do(ctx, scope, in, retryproof.WithInfo(&info), requestOf(ctx).Wait())
+	_ = grpc.SetHeader(ctx, toMetadata(rpc.ResultHeader(info, err))) // fails if the header was already sent
+	return out, Error(err)
+}
+
+// Scope returns the method and idempotency key of the current call, together with caller, which is
+// a verified ID as for Config.Caller. Its error can be returned to the client as it is.
+func Scope(ctx context.Context, caller string) (retryproof.Scope, error) {
+	scope, err := requestOf(ctx).Scope(caller)
+	return scope, Error(err)
+}
+
+// Error converts an error of package retryproof to an RPC error. The reason of its
+// google.rpc.ErrorInfo is the [retryproof.Code]. Errors that call for a retry with the same key are
+// UNAVAILABLE and have a google.rpc.RetryInfo. It returns nil and RPC errors unchanged.
+func Error(err error) error {
+	// A provider's status that is only the cause of an unknown outcome must not reach the client.
+	if _, ok := status.FromError(err); ok && retryproof.CodeOf(err) == "" {
+		return err
+	}
+	return status.ErrorProto(rpc.Status(err))
+}
+
+// RejectKeyedStreams is a stream interceptor that returns UNIMPLEMENTED for a stream with an
+// idempotency key, so that its client does not rely on deduplication. Other streams pass through.
+func RejectKeyedStreams(server any, stream grpc.ServerStream, _ *grpc.StreamServerInfo, next grpc.StreamHandler) error {
+	if len(requestOf(stream.Context()).Header(idempotency.HeaderKey)) > 0 {
+		return status.Error(codes.Unimplemented, rpc.NoStreams)
+	}
+	return next(server, stream)
+}
+
+func requestOf(ctx context.Context) rpc.Request {
+	method, _ := grpc.Method(ctx)
+	incoming, _ := metadata.FromIncomingContext(ctx)
+	return rpc.Request{Method: method, Header: incoming.Get}
+}
+
+// bufferedStream holds the metadata of one run until its transaction has ended.
+type bufferedStream struct {
+	method          string
+	header, trailer http.Header
+}
+
+// Method implements grpc.ServerTransportStream.
+func (s *bufferedStream) Method() string { return s.method }
+
+// SendHeader implements grpc.ServerTransportStream, but does not send yet.
+func (s *bufferedStream) SendHeader(md metadata.MD) error { return s.SetHeader(md) }
+
+// SetHeader implements grpc.ServerTransportStream.
+func (s *bufferedStream) SetHeader(md metadata.MD) error {
+	rpc.AddAll(s.header, md)
+	return nil
+}
+
+// SetTrailer implements grpc.ServerTransportStream.
+func (s *bufferedStream) SetTrailer(md metadata.MD) error {
+	rpc.AddAll(s.trailer, md)
+	return nil
+}
+
+func toMetadata(header http.Header) metadata.MD {
+	md := metadata.MD{}
+	for name, values := range header {
+		md.Set(name, values...)
+	}
+	return md
+}

@@ -1,0 +1,60 @@
+package rpc
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+
+	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/reflect/protoregistry"
+	"google.golang.org/protobuf/types/descriptorpb"
+)
+
+// resolveMethods returns the response type of each selected method. It rejects a name that selects
+// nothing, since a typo would otherwise leave a method unprotected.
+func resolveMethods(names []string) (map[string]protoreflect.MessageType, error) {
+	if len(names) == 0 {
+		return nil, errors.New("at least one method is required")
+	}
+
+	responses := map[string]protoreflect.MessageType{}
+	for _, name := range names {
+		methods := findMethods(name)
+		if len(methods) == 0 {
+			return nil, fmt.Errorf("%q matches no unary method; use the constant from the generated code", name)
+		}
+
+		for _, m := range methods {
+			response, err := protoregistry.GlobalTypes.FindMessageByName(m.Output().FullName())
+			if err != nil {
+				return nil, fmt.Errorf("response type of %s: %w", m.FullName(), err)
+			}
+			responses[fmt.Sprintf("/%s/%s", m.Parent().FullName(), m.Name())] = response
+		}
+	}
+	return responses, nil
+}
+
+func findMethods(name string) []protoreflect.MethodDescriptor {
+	serviceName, methodName, _ := strings.Cut(strings.TrimPrefix(name, "/"), "/")
+	descriptor, _ := protoregistry.GlobalFiles.FindDescriptorByName(protoreflect.FullName(serviceName))
+	service, ok := descriptor.(protoreflect.ServiceDescriptor)
+	if !ok {
+		return nil
+	}
+
+	var found []protoreflect.MethodDescriptor
+	for i := range service.Methods().Len() {
+		m := service.Methods().Get(i)
+		if m.IsStreamingClient() || m.IsStreamingServer() {
+			continue
+		}
+
+		options, _ := m.Options().(*descriptorpb.MethodOptions)
+		readOnly := options.GetIdempotencyLevel() == descriptorpb.MethodOptions_NO_SIDE_EFFECTS
+		if methodName == string(m.Name()) || methodName == "" && !readOnly {
+			found = append(found, m)
+		}
+	}
+	return found
+}

@@ -1,0 +1,91 @@
+package rpc
+
+import (
+	"bytes"
+	"encoding/json"
+	"net/http"
+	"regexp"
+	"strconv"
+	"strings"
+	"time"
+
+	"google.golang.org/protobuf/encoding/protojson"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/idempotency"
+)
+
+// Request is the method and metadata of a call.
+type Request struct {
+	Method string                     // such as "/shop.v1.Orders/Place"
+	Header func(name string) []string // ignores case
+}
+
+// Scope returns the scope of the request for an authenticated caller.
+func (r Request) Scope(caller string) (retryproof.Scope, error) {
+	if caller == "" {
+		return retryproof.Scope{}, errUnauthenticated
+	}
+
+	key, err := retryproof.KeyFromHeader(r.Header(idempotency.HeaderKey))
+	return retryproof.Scope{Endpoint: r.Method, Caller: caller, Key: key}, err
+}
+
+var errUnauthenticated = retryproof.Reject(retryproof.CodeUnauthorized, "the caller could not be authenticated", nil)
+
+const maxWaitSeconds = 30
+
+var preferWait = regexp.MustCompile(`(?i)(?:^|,)\s*wait\s*=\s*"?(\d+)`)
+
+// Wait returns the option for the request's "prefer: wait=N" metadata (RFC 7240).
+func (r Request) Wait() retryproof.Option {
+	var seconds int
+	if match := preferWait.FindStringSubmatch(strings.Join(r.Header("Prefer"), ",")); match != nil {
+		seconds, _ = strconv.Atoi(match[1]) // an overflow yields the largest int
+	}
+	return retryproof.WithWait(time.Duration(min(seconds, maxWaitSeconds)) * time.Second)
+}
+
+// ResultHeader returns the response metadata that describes a stored result or failure. It is empty
+// for any other error.
+func ResultHeader(info retryproof.Info, err error) http.Header {
+	header := http.Header{}
+	if err != nil && retryproof.CodeOf(err) != retryproof.CodeFailed {
+		return header
+	}
+
+	if info.Replayed {
+		header.Set(idempotency.HeaderReplayed, "true")
+	}
+	if !info.ExpiresAt.IsZero() {
+		header.Set(idempotency.HeaderExpires, info.ExpiresAt.UTC().Format(http.TimeFormat))
+	}
+	return header
+}
+
+// canonical returns m as JSON with sorted members, for fingerprinting. Neither the wire format nor
+// the output of protojson is stable between builds, and a retry may reach a newer build.
+func canonical(m proto.Message) ([]byte, error) {
+	text, err := protojson.Marshal(m)
+	if err != nil {
+		return nil, err
+	}
+
+	var value any
+	decoder := json.NewDecoder(bytes.NewReader(text))
+	decoder.UseNumber()
+	if err := decoder.Decode(&value); err != nil {
+		return nil, err
+	}
+	return json.Marshal(value)
+}
+
+// AddAll appends the values of src to dst under canonical names.
+func AddAll(dst http.Header, src map[string][]string) {
+	for name, values := range src {
+		for _, value := range values {
+			dst.Add(name, value)
+		}
+	}
+}

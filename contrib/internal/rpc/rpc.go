@@ -1,0 +1,211 @@
+// Package rpc implements what the gRPC and Connect adapters share: running a protobuf method under
+// retryproof.Once, and converting errors to google.rpc.Status.
+package rpc
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"net/http"
+
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/idempotency"
+	"github.com/retryproof/retryproof/store"
+)
+
+// Config has the same fields as the Config of each adapter, which documents them.
+type Config struct {
+	Caller        func(ctx context.Context) (string, error)
+	Methods       []string
+	Isolation     store.Isolation
+	OptionalKey   bool
+	ReplayHeaders []string
+}
+
+// Server runs the selected methods in transactions.
+type Server[Tx any] struct {
+	client    *retryproof.Client[Tx]
+	config    Config
+	responses map[string]protoreflect.MessageType
+}
+
+// NewServer validates config and returns a Server.
+func NewServer[Tx any](client *retryproof.Client[Tx], config Config) (*Server[Tx], error) {
+	if client == nil || config.Caller == nil {
+		return nil, errors.New("a client and Config.Caller are required")
+	}
+
+	responses, err := resolveMethods(config.Methods)
+	if err != nil {
+		return nil, fmt.Errorf("invalid Config.Methods: %w", err)
+	}
+	return &Server[Tx]{client: client, config: config, responses: responses}, nil
+}
+
+// Handles reports whether Config.Methods selects method.
+func (s *Server[Tx]) Handles(method string) bool { return s.responses[method] != nil }
+
+// Response is the result of a call.
+type Response struct {
+	Message         any
+	Header, Trailer http.Header
+	Err             error
+	Replayed        bool
+}
+
+// storedResponse is the part of a Response that duplicates receive.
+type storedResponse struct {
+	Body   []byte              `json:"body,omitempty"`
+	Header map[string][][]byte `json:"header,omitempty"` // gRPC metadata may be binary
+}
+
+var errMethodFailed = errors.New("the method returned an error")
+
+// Serve runs method once per key. It returns the method's response, which may hold the method's
+// error, or a replay. Any other result is an error for [Status].
+func (s *Server[Tx]) Serve(ctx context.Context, r Request, input any, method func(context.Context) Response) (Response, error) {
+	scope, err := s.scope(ctx, r)
+	if err != nil {
+		return Response{}, err
+	}
+
+	message, ok := input.(proto.Message)
+	if _, nested := s.client.Tx(ctx); nested || !ok {
+		const problem = "the method must use protobuf messages and have only one transactional interceptor"
+		return Response{}, retryproof.Reject(retryproof.CodePermanent, problem, nil)
+	}
+	fingerprint, err := canonical(message)
+	if err != nil {
+		return Response{}, retryproof.Reject(retryproof.CodeInvalid, "the request cannot be fingerprinted", err)
+	}
+
+	var last Response
+	original := proto.Clone(message)
+	attempt := func(ctx context.Context, _ Tx) (storedResponse, error) {
+		if !proto.Equal(message, original) { // an earlier run modified its request
+			proto.Reset(message)
+			proto.Merge(message, original)
+		}
+		last = method(ctx)
+		return s.toStore(last)
+	}
+
+	// A client that disconnects does not stop the transaction. Config.Timeout still applies.
+	var info retryproof.Info
+	stored, err := retryproof.Once(context.WithoutCancel(ctx), s.client, scope, fingerprint, attempt,
+		retryproof.WithInfo(&info), retryproof.WithIsolation(s.config.Isolation), r.Wait())
+
+	switch {
+	case rolledBackByMethod(err):
+		return last, nil
+	case err != nil:
+		return Response{}, s.publicError(ctx, r, info.ID, err)
+	case info.Replayed:
+		if last, err = s.replay(r.Method, stored); err != nil {
+			return Response{}, s.publicError(ctx, r, info.ID, err)
+		}
+	}
+
+	if len(r.Header(idempotency.HeaderKey)) > 0 {
+		header := ResultHeader(info, nil)
+		maps.Copy(header, last.Header)
+		last.Header = header
+	}
+	return last, nil
+}
+
+// scope authenticates first, so that an unauthorized caller cannot learn whether a key exists.
+func (s *Server[Tx]) scope(ctx context.Context, r Request) (retryproof.Scope, error) {
+	if ctx.Err() != nil {
+		return retryproof.Scope{}, retryproof.Reject(retryproof.CodeUnavailable, "the call was canceled before it ran", nil)
+	}
+
+	caller, err := s.config.Caller(ctx)
+	if err != nil {
+		if retryproof.CodeOf(err) == "" {
+			err = errUnauthenticated
+		}
+		return retryproof.Scope{}, err
+	}
+
+	scope, err := r.Scope(caller)
+	if caller != "" && s.config.OptionalKey && len(r.Header(idempotency.HeaderKey)) == 0 {
+		random := s.client.Config().Rand
+		scope.Key = retryproof.Key(fmt.Sprintf("%016x%016x", random.Uint64(), random.Uint64()))
+	} else if err != nil {
+		return scope, err
+	}
+	return scope, scope.Valid()
+}
+
+func (s *Server[Tx]) toStore(response Response) (storedResponse, error) {
+	if response.Err != nil {
+		// The method's code must not be mistaken for the key's status. Only a conflict keeps its
+		// code, which makes the transaction run again.
+		code := retryproof.CodeUnavailable
+		if retryproof.CodeOf(response.Err) == retryproof.CodeConflict {
+			code = retryproof.CodeConflict
+		}
+		return storedResponse{}, retryproof.Reject(code, "rolled back", errors.Join(errMethodFailed, response.Err))
+	}
+
+	message, _ := response.Message.(proto.Message)
+	body, err := proto.Marshal(message)
+	if err != nil {
+		return storedResponse{}, retryproof.Reject(retryproof.CodePermanent, "cannot encode the response", err)
+	}
+
+	stored := storedResponse{Body: body, Header: map[string][][]byte{}}
+	for _, name := range s.config.ReplayHeaders {
+		for _, value := range response.Header.Values(name) {
+			stored.Header[name] = append(stored.Header[name], []byte(value))
+		}
+	}
+	return stored, nil
+}
+
+func (s *Server[Tx]) replay(method string, stored storedResponse) (Response, error) {
+	header := http.Header{}
+	for _, name := range s.config.ReplayHeaders {
+		for _, value := range stored.Header[name] {
+			header.Add(name, string(value))
+		}
+	}
+
+	message := s.responses[method].New().Interface()
+	err := proto.Unmarshal(stored.Body, message)
+	return Response{Message: message, Header: header, Replayed: true}, err
+}
+
+// rolledBackByMethod reports whether the method's error explains err. After a conflict it does not:
+// the method may have mistaken the conflict for something else.
+func rolledBackByMethod(err error) bool {
+	return errors.Is(err, errMethodFailed) &&
+		retryproof.OutcomeOf(err) == retryproof.NotDone &&
+		retryproof.CodeOf(err) != retryproof.CodeConflict
+}
+
+// publicError logs a database error and replaces it with one that states only the outcome.
+func (s *Server[Tx]) publicError(ctx context.Context, r Request, id retryproof.ID, err error) error {
+	public := &retryproof.Error{
+		Code:    retryproof.CodeUnavailable,
+		Message: "the call failed and its transaction was rolled back",
+		Hint:    "retry with the same key",
+	}
+
+	switch code := retryproof.CodeOf(err); {
+	case code == retryproof.CodeInProgress, code == retryproof.CodeKeyReused, code == retryproof.CodeVoid:
+		return err
+	case retryproof.OutcomeOf(err) != retryproof.NotDone:
+		public.Code, public.Message = retryproof.CodeUnknown, "the call may have been committed"
+	case code == retryproof.CodeConflict:
+		public.Code = code
+	}
+
+	s.client.Config().Logger.ErrorContext(ctx, "idempotent call failed", "method", r.Method, "id", id, "error", err)
+	return public
+}

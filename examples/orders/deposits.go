@@ -1,0 +1,50 @@
+package orders
+
+import (
+	"context"
+	"encoding/json"
+	"io"
+	"net/http"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/idempotency"
+)
+
+// deposit has only the fields that identify a bank transfer. Others may differ between deliveries.
+type deposit struct {
+	Account string `json:"account"`
+	Amount  int64  `json:"amount"` // cents
+}
+
+// receiveDeposit handles the bank's webhook, which follows the Standard Webhooks specification.
+func (s *Service) receiveDeposit(w http.ResponseWriter, r *http.Request) {
+	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, 1<<20))
+	if err != nil || s.webhooks.Verify(body, r.Header) != nil {
+		http.Error(w, "the signature could not be verified", http.StatusUnauthorized)
+		return
+	}
+
+	var in deposit
+	if json.Unmarshal(body, &in) != nil || in.Amount <= 0 {
+		http.Error(w, "an account and a positive amount are required", http.StatusBadRequest)
+		return
+	}
+
+	// The signature covers Webhook-Id, and redeliveries keep it.
+	scope := retryproof.Scope{
+		Endpoint: "deposit-webhook",
+		Caller:   "bank",
+		Key:      retryproof.Key(r.Header.Get("Webhook-Id")),
+	}
+	apply := func(ctx context.Context, tx pgx.Tx) (int64, error) {
+		return credit(ctx, tx, in.Account, in.Amount)
+	}
+	if _, err := retryproof.Once(r.Context(), s.client, scope, in, apply); err != nil {
+		s.client.Config().Logger.Warn("deposit not acknowledged", "error", err)
+		idempotency.ProblemOf(err).Write(w) // never 2xx, so the bank delivers it again
+		return
+	}
+	w.WriteHeader(http.StatusNoContent)
+}

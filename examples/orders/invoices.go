@@ -1,0 +1,37 @@
+package orders
+
+import (
+	"context"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/retryproof/retryproof"
+)
+
+// Invoice bills the daily fees for a day such as "2026-03-29", and returns the number of invoices.
+// Further calls for that day return the same number without billing again.
+func (s *Service) Invoice(ctx context.Context, day string) (int64, error) {
+	key, err := retryproof.PeriodKey("invoices", day)
+	if err != nil {
+		return 0, err
+	}
+
+	bill := func(ctx context.Context, tx pgx.Tx) (int64, error) {
+		tag, err := tx.Exec(ctx, `INSERT INTO invoices (account, day, amount)
+			SELECT name, $1::date, daily_fee FROM accounts WHERE daily_fee > 0`, day)
+		return tag.RowsAffected(), err
+	}
+	return retryproof.Once(ctx, s.client, retryproof.Scope{Endpoint: "invoices", Key: key}, day, bill)
+}
+
+// invoiceToday always reports zero items, because any other count makes Run call it again immediately.
+func (s *Service) invoiceToday(ctx context.Context) (int, error) {
+	today := s.client.Config().Clock.Now().UTC().Format(time.DateOnly)
+
+	_, err := s.Invoice(ctx, today)
+	if retryproof.CodeOf(err) == retryproof.CodeInProgress {
+		return 0, nil // another replica is running it; the next tick checks again
+	}
+	return 0, err
+}

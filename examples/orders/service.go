@@ -1,0 +1,95 @@
+// Package orders is an order service on PostgreSQL that uses each job of the library:
+//
+//	orders.go    an idempotent HTTP handler that publishes an event
+//	shipping.go  a subscriber that applies each event once
+//	topup.go     an external call with crash recovery
+//	deposits.go  an incoming webhook
+//	invoices.go  a scheduled job
+//
+// The command in server runs it, and the one in kill9 verifies it under repeated crashes.
+package orders
+
+import (
+	"context"
+	_ "embed" // for Schema
+	"errors"
+	"fmt"
+	"net/http"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	standardwebhooks "github.com/standard-webhooks/standard-webhooks/libraries/go"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/idempotency"
+)
+
+// Schema creates the service's tables and two demo accounts.
+//
+//go:embed schema.sql
+var Schema string
+
+// Config configures a [Service]. All fields are required.
+type Config struct {
+	// Authenticate verifies a request's credentials and returns the name of its account.
+	Authenticate func(*http.Request) (string, error)
+
+	// Cards is the card processor.
+	Cards Cards
+
+	// WebhookSecret verifies the bank's webhooks: "whsec_" followed by base64.
+	WebhookSecret string
+}
+
+// Service is the order service.
+type Service struct {
+	client   *retryproof.Client[pgx.Tx]
+	config   Config
+	topUp    *topUpRunner
+	webhooks *standardwebhooks.Webhook
+}
+
+// New returns a Service and registers its background work with client.
+func New(client *retryproof.Client[pgx.Tx], config Config) (*Service, error) {
+	if config.Cards.URL == "" || config.WebhookSecret == "" {
+		return nil, errors.New("orders: Config.Cards and Config.WebhookSecret are required")
+	}
+	webhooks, err := standardwebhooks.NewWebhook(config.WebhookSecret)
+	if err != nil {
+		return nil, fmt.Errorf("orders: Config.WebhookSecret: %w", err)
+	}
+
+	topUp, err := defineTopUp(client, config.Cards)
+	if err != nil {
+		return nil, err
+	}
+	s := &Service{client: client, config: config, topUp: topUp, webhooks: webhooks}
+
+	if err := client.Subscribe("shipping", ship); err != nil {
+		return nil, err
+	}
+
+	err = client.AddTask(retryproof.Task{Name: "invoices", Interval: time.Minute, RunOnce: s.invoiceToday})
+	if err != nil {
+		return nil, err
+	}
+	return s, nil
+}
+
+// Handler returns the service's HTTP API.
+func (s *Service) Handler() http.Handler {
+	keys := idempotency.New(s.client, idempotency.Config{Caller: s.config.Authenticate})
+
+	mux := http.NewServeMux()
+	mux.Handle("POST /orders", keys.Tx(s.createOrder))
+	mux.Handle("POST /top-ups", idempotency.Serve(keys, s.topUp, topUpRoute))
+	mux.HandleFunc("POST /webhooks/deposits", s.receiveDeposit)
+	return mux
+}
+
+// credit adds cents to an account and returns its new balance. It fails if there is no such account.
+func credit(ctx context.Context, tx pgx.Tx, account string, cents int64) (balance int64, err error) {
+	const update = "UPDATE accounts SET balance = balance + $2 WHERE name = $1 RETURNING balance"
+	err = tx.QueryRow(ctx, update, account, cents).Scan(&balance)
+	return balance, err
+}

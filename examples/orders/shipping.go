@@ -1,0 +1,26 @@
+package orders
+
+import (
+	"context"
+	"encoding/json"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/examples/orders/repository"
+)
+
+// ship creates one shipment per order, however often the event is delivered.
+func ship(ctx context.Context, tx pgx.Tx, m retryproof.Message) error {
+	if m.Type != "order.placed" {
+		return retryproof.ErrUnknownType
+	}
+
+	var order repository.Order
+	if err := json.Unmarshal(m.Body, &order); err != nil {
+		return retryproof.Reject(retryproof.CodePermanent, "malformed order", err)
+	}
+
+	_, err := tx.Exec(ctx, "INSERT INTO shipments (order_id) VALUES ($1)", order.ID)
+	return err
+}

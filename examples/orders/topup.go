@@ -1,0 +1,52 @@
+package orders
+
+import (
+	"context"
+	"encoding/json"
+	"net/http"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/idempotency"
+)
+
+// TopUp is a request to charge an account's card and add the amount to its balance.
+type TopUp struct {
+	Account string `json:"account"`
+	Amount  int64  `json:"amount"` // cents
+}
+
+// Receipt is the result of a top-up.
+type Receipt struct {
+	Charge  string `json:"charge"`
+	Balance int64  `json:"balance"` // cents
+}
+
+type topUpRunner = retryproof.Runner[pgx.Tx, TopUp, Charge, Receipt]
+
+func defineTopUp(client *retryproof.Client[pgx.Tx], cards Cards) (*topUpRunner, error) {
+	return retryproof.Define(client, "top-up", retryproof.Operation[pgx.Tx, TopUp, Charge, Receipt]{
+		Call:     cards.Charge,
+		RetryFor: 23 * time.Hour, // the processor deduplicates for 24 hours
+		Lookup:   cards.Find,
+		Commit: func(ctx context.Context, tx pgx.Tx, in TopUp, charge Charge) (Receipt, error) {
+			balance, err := credit(ctx, tx, in.Account, in.Amount)
+			return Receipt{Charge: charge.ID, Balance: balance}, err
+		},
+	})
+}
+
+const maxTopUp = 1_000_000 // cents
+
+var topUpRoute = idempotency.Route[TopUp, Receipt]{
+	Decode: func(_ *http.Request, scope retryproof.Scope, body []byte) (TopUp, error) {
+		var in TopUp
+		if err := json.Unmarshal(body, &in); err != nil || in.Amount <= 0 || in.Amount > maxTopUp {
+			return in, retryproof.Reject(retryproof.CodeInvalid, "amount must be 1 to 1000000 cents", err)
+		}
+		in.Account = scope.Caller
+		return in, nil
+	},
+}

@@ -1,0 +1,94 @@
+// Package rpc shows idempotent methods on gRPC and Connect servers. Its tests exercise both adapters
+// over every protocol that they support. The guide is docs/guides/grpc.md.
+package rpc
+
+import (
+	"context"
+
+	"connectrpc.com/connect"
+	"google.golang.org/grpc"
+
+	"github.com/retryproof/retryproof"
+	retryconnect "github.com/retryproof/retryproof/contrib/connect"
+	retrygrpc "github.com/retryproof/retryproof/contrib/grpc"
+	"github.com/retryproof/retryproof/examples/rpc/shop"
+)
+
+type userKey struct{}
+
+// WithUser records the user whose credentials the authentication interceptor has verified.
+func WithUser(ctx context.Context, id string) context.Context {
+	return context.WithValue(ctx, userKey{}, id)
+}
+
+func userID(ctx context.Context) string {
+	id, _ := ctx.Value(userKey{}).(string)
+	return id
+}
+
+// NewGRPCServer returns a server on which Place is transactional. authenticate calls [WithUser].
+func NewGRPCServer[Tx any](
+	client *retryproof.Client[Tx], recoverPanics, authenticate grpc.UnaryServerInterceptor,
+) (*grpc.Server, error) {
+	idempotent, err := retrygrpc.Tx(client, retrygrpc.Config{
+		Caller:        func(ctx context.Context) (string, error) { return userID(ctx), nil },
+		Methods:       []string{shop.Orders_Place_FullMethodName},
+		ReplayHeaders: []string{"order-region"},
+	})
+	if err != nil {
+		return nil, err
+	}
+
+	server := grpc.NewServer(
+		grpc.ChainUnaryInterceptor(recoverPanics, authenticate, idempotent),
+		grpc.ChainStreamInterceptor(retrygrpc.RejectKeyedStreams),
+	)
+	return server, nil
+}
+
+// ConnectOption returns the option for Connect handlers that makes Place transactional.
+func ConnectOption[Tx any](client *retryproof.Client[Tx], authenticate connect.Interceptor) (connect.Option, error) {
+	idempotent, err := retryconnect.Tx(client, retryconnect.Config{
+		Caller:        func(ctx context.Context) (string, error) { return userID(ctx), nil },
+		Methods:       []string{"/shop.v1.Orders/Place"},
+		ReplayHeaders: []string{"Order-Region"},
+	})
+	if err != nil {
+		return nil, err
+	}
+	return connect.WithInterceptors(authenticate, idempotent), nil
+}
+
+// Purchase is the input of a charge. It is a plain struct because inputs are stored as JSON.
+type Purchase struct {
+	Item     string
+	Quantity int32
+}
+
+// Payments implements the method that calls an external service.
+type Payments[Tx any] struct {
+	shop.UnimplementedOrdersServer
+
+	// Charge charges for a purchase and returns the ID of the receipt.
+	Charge *retryproof.Runner[Tx, Purchase, int64, int64]
+}
+
+// Pay is the gRPC method.
+func (p *Payments[Tx]) Pay(ctx context.Context, order *shop.Order) (*shop.Receipt, error) {
+	purchase := Purchase{Item: order.GetItem(), Quantity: order.GetQuantity()}
+	id, err := retrygrpc.Do(ctx, p.Charge, userID(ctx), purchase)
+	if err != nil {
+		return nil, err
+	}
+	return &shop.Receipt{Id: id, Item: purchase.Item}, nil
+}
+
+// PayConnect is the same method for Connect.
+func (p *Payments[Tx]) PayConnect(ctx context.Context, order *shop.Order) (*shop.Receipt, error) {
+	purchase := Purchase{Item: order.GetItem(), Quantity: order.GetQuantity()}
+	id, err := retryconnect.Do(ctx, p.Charge, userID(ctx), purchase)
+	if err != nil {
+		return nil, err
+	}
+	return &shop.Receipt{Id: id, Item: purchase.Item}, nil
+}

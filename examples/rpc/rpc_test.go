@@ -1,0 +1,246 @@
+package rpc_test
+
+import (
+	"context"
+	"testing"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	healthpb "google.golang.org/grpc/health/grpc_health_v1"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/status"
+
+	"github.com/retryproof/retryproof"
+	retrygrpc "github.com/retryproof/retryproof/contrib/grpc"
+	"github.com/retryproof/retryproof/examples/rpc/shop"
+)
+
+var tea = &shop.Order{Item: "tea", Quantity: 2}
+
+func TestDuplicate_IsReplayed(t *testing.T) {
+	each(t, func(t *testing.T, o *orders, call client) {
+		for _, method := range []string{"Place", "Pay"} {
+			before := o.runs.Load()
+			first, again := call(t.Context(), method, "k", tea), call(t.Context(), method, "k", tea)
+			if first.code != codes.OK || first.replayed || again.code != codes.OK || !again.replayed || again.receipt.Id != first.receipt.Id || again.receipt.Item != "tea" {
+				t.Errorf("%s: got %+v, then %+v", method, first, again)
+			}
+			if ran := o.runs.Load() - before; ran != 1 {
+				t.Errorf("%s: ran %d times, want 1", method, ran)
+			}
+		}
+		if n := o.events(t); n != 1 {
+			t.Errorf("events: got %d, want the one of Place", n)
+		}
+	})
+}
+
+func TestDo_FailureIsReplayed(t *testing.T) {
+	each(t, func(t *testing.T, o *orders, call client) {
+		o.work = func(context.Context, *shop.Order) error { return &retryproof.Failure{Message: "declined"} }
+		for _, replayed := range []bool{false, true} {
+			if got := call(t.Context(), "Pay", "k", tea); got.code != codes.FailedPrecondition || got.message != "declined" || got.replayed != replayed {
+				t.Errorf("got %+v, want declined, replayed %v", got, replayed)
+			}
+		}
+		if n := o.runs.Load(); n != 1 {
+			t.Errorf("ran %d times, want 1", n)
+		}
+	})
+}
+
+func TestTx_ErrorRollsBackAndFreesKey(t *testing.T) {
+	each(t, func(t *testing.T, o *orders, call client) {
+		o.work = func(context.Context, *shop.Order) error { return status.Error(codes.FailedPrecondition, "sold out") }
+		if got := call(t.Context(), "Place", "k", tea); got.code != codes.FailedPrecondition || got.message != "sold out" || o.events(t) != 0 {
+			t.Errorf("got %+v and %d events, want sold out and none", got, o.events(t))
+		}
+		o.work = nil
+		if got := call(t.Context(), "Place", "k", tea); got.code != codes.OK || got.replayed || o.events(t) != 1 {
+			t.Errorf("then got %+v and %d events, want a first response and 1", got, o.events(t))
+		}
+	})
+}
+
+func TestKey_ReusedOrMissingIsRejected(t *testing.T) {
+	each(t, func(t *testing.T, o *orders, call client) {
+		call(t.Context(), "Pay", "k", tea)
+		for _, c := range []struct {
+			key    string
+			order  *shop.Order
+			code   codes.Code
+			reason string
+		}{
+			{"k", &shop.Order{Item: "coffee"}, codes.FailedPrecondition, "key-reused"},
+			{"", tea, codes.InvalidArgument, "key-missing"},
+		} {
+			if got := call(t.Context(), "Pay", c.key, c.order); got.code != c.code || got.reason != c.reason {
+				t.Errorf("key %q, %v: got %+v, want %v %s", c.key, c.order, got, c.code, c.reason)
+			}
+		}
+		if got := call(t.Context(), "Find", "", tea); got.code != codes.OK {
+			t.Errorf("a method without side effects: got %+v, want no need for a key", got)
+		}
+		if n := o.runs.Load(); n != 1 {
+			t.Errorf("ran %d times, want 1", n)
+		}
+	})
+}
+
+func TestDuplicate_InProgressIsRetryable(t *testing.T) {
+	each(t, func(t *testing.T, o *orders, call client) {
+		for _, method := range []string{"Place", "Pay"} {
+			var during result
+			o.work = func(ctx context.Context, r *shop.Order) error {
+				during = call(context.WithoutCancel(t.Context()), method, "k", r)
+				return nil
+			}
+			if got := call(t.Context(), method, "k", tea); got.code != codes.OK {
+				t.Errorf("%s: got %+v, want a receipt", method, got)
+			}
+			if during.code != codes.Unavailable || during.reason != "in-progress" || !during.waits {
+				t.Errorf("%s: meanwhile got %+v, want in-progress with a delay", method, during)
+			}
+		}
+	})
+}
+
+func TestDo_SurvivesDisconnect(t *testing.T) {
+	each(t, func(t *testing.T, o *orders, call client) {
+		gone, hangUp := context.WithCancel(t.Context())
+		ended := make(chan error, 1)
+		o.work = func(ctx context.Context, _ *shop.Order) error {
+			hangUp()
+			ended <- ctx.Err()
+			return ctx.Err()
+		}
+		call(gone, "Pay", "k", tea)
+		if err := <-ended; err != nil {
+			t.Errorf("the method's context: %v", err)
+		}
+		got := call(t.Context(), "Pay", "k", tea)
+		for got.reason == "in-progress" {
+			got = call(t.Context(), "Pay", "k", tea)
+		}
+		if got.code != codes.OK || o.runs.Load() != 1 {
+			t.Errorf("got %+v after %d runs, want the receipt of one", got, o.runs.Load())
+		}
+	})
+}
+
+func TestDo_PanicLeavesOutcomeUnknown(t *testing.T) {
+	each(t, func(t *testing.T, o *orders, call client) {
+		o.work = func(context.Context, *shop.Order) error {
+			panic("in a method")
+		}
+		first := call(t.Context(), "Pay", "k", tea)
+		again := call(t.Context(), "Pay", "k", tea)
+		if first.code == codes.OK || again.code != codes.Unavailable || again.reason != "unknown" || !again.waits || o.runs.Load() != 1 {
+			t.Errorf("got %+v, then %+v after %d runs; want unknown after one", first, again, o.runs.Load())
+		}
+	})
+}
+
+func TestStream_WithKeyIsRejected(t *testing.T) {
+	t.Parallel()
+	conn := dial(t, newOrders(t))
+	for key, want := range map[string]codes.Code{"": codes.OK, "k": codes.Unimplemented} {
+		ctx := t.Context()
+		if key != "" {
+			ctx = metadata.AppendToOutgoingContext(ctx, "idempotency-key", key)
+		}
+		stream, err := shop.NewOrdersClient(conn).Watch(ctx, tea)
+		if err == nil {
+			_, err = stream.Recv()
+		}
+		if status.Code(err) != want {
+			t.Errorf("key %q: got %v, want %v", key, err, want)
+		}
+	}
+	if _, err := healthpb.NewHealthClient(conn).Check(t.Context(), &healthpb.HealthCheckRequest{}); err != nil {
+		t.Errorf("a health check: %v", err)
+	}
+}
+
+func TestCaller_IsTheUserNotTheToken(t *testing.T) {
+	each(t, func(t *testing.T, o *orders, call client) {
+		for _, want := range []struct {
+			token    string
+			code     codes.Code
+			replayed bool
+		}{
+			{"ann-1", codes.OK, false},
+			{"ann-2", codes.OK, true},
+			{"bob-1", codes.OK, false},
+			{"revoked", codes.Unauthenticated, false},
+		} {
+			o.token = want.token
+			for _, method := range []string{"Place", "Pay"} {
+				if got := call(t.Context(), method, "k", tea); got.code != want.code || got.replayed != want.replayed {
+					t.Errorf("%s: got %+v, want %+v", method, got, want)
+				}
+			}
+		}
+	})
+}
+
+func TestTx_RerunStartsCleanAndReplayOmitsPrivateMetadata(t *testing.T) {
+	each(t, func(t *testing.T, o *orders, call client) {
+		o.work = func(_ context.Context, order *shop.Order) error {
+			order.Item += "!"
+			if o.runs.Load() == 1 {
+				return retryproof.Reject(retryproof.CodeConflict, "serialization failure", nil)
+			}
+			return nil
+		}
+
+		for _, session := range []string{"secret", ""} {
+			got := call(t.Context(), "Place", "k", tea)
+			if got.receipt.GetItem() != "tea!" || got.region != "eu" || got.session != session || o.events(t) != 1 {
+				t.Errorf("got %+v, want the result of one run with session %q", got, session)
+			}
+		}
+	})
+}
+
+func TestDo_ProviderStatusDoesNotHideUnknownOutcome(t *testing.T) {
+	each(t, func(t *testing.T, o *orders, call client) {
+		o.work = func(context.Context, *shop.Order) error { return status.Error(codes.NotFound, "upstream") }
+		if got := call(t.Context(), "Pay", "k", tea); got.code != codes.Unavailable || got.reason != "unknown" {
+			t.Errorf("got %+v, want UNAVAILABLE with the reason unknown", got)
+		}
+	})
+}
+
+func TestConfig_RejectsMethodsThatCannotBeProtected(t *testing.T) {
+	t.Parallel()
+	for _, methods := range [][]string{nil, {service + "Missing"}, {service + "Watch"}, {"/shop.v2.Orders/"}} {
+		if _, err := retrygrpc.Tx(newOrders(t).client, retrygrpc.Config{Caller: ann, Methods: methods}); err == nil {
+			t.Errorf("Methods %q was accepted", methods)
+		}
+	}
+}
+
+func ann(context.Context) (string, error) { return "ann", nil }
+
+func TestConfig_WholeServiceWithOptionalKey(t *testing.T) {
+	t.Parallel()
+	client := newOrders(t).client
+	intercept, err := retrygrpc.Tx(client, retrygrpc.Config{Caller: ann, Methods: []string{service}, OptionalKey: true})
+	check(t, err)
+
+	transactions := 0
+	handler := func(ctx context.Context, _ any) (any, error) {
+		if _, ok := client.Tx(ctx); ok {
+			transactions++
+		}
+		return &shop.Receipt{}, nil
+	}
+	for _, method := range []string{"Place", "Place", "Find"} {
+		_, err := intercept(t.Context(), tea, &grpc.UnaryServerInfo{FullMethod: service + method}, handler)
+		check(t, err)
+	}
+	if transactions != 2 {
+		t.Errorf("got %d transactions, want one for each Place and none for Find", transactions)
+	}
+}
