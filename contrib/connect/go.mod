@@ -7,16 +7,11 @@ replace github.com/retryproof/retryproof => ../..
 require (
 	connectrpc.com/connect v1.21.1
 	github.com/retryproof/retryproof v0.0.0
-	google.golang.org/genproto/googleapis/rpc v0.0.0-20261208174415-ec42e8b014cb
-	google.golang.org/grpc v1.86.0
 	google.golang.org/protobuf v1.36.12
 )
 
-require (
-	github.com/retryproof/retryproof/contrib/internal/rpc v0.0.0
-	golang.org/x/net v0.60.0 // indirect
-	golang.org/x/sys v0.48.0 // indirect
-	golang.org/x/text v0.42.0 // indirect
-)
+require google.golang.org/genproto/googleapis/rpc v0.0.0-20261208174415-ec42e8b014cb // indirect
+
+require github.com/retryproof/retryproof/contrib/internal/rpc v0.0.0
 
 replace github.com/retryproof/retryproof/contrib/internal/rpc => ../internal/rpc

@@ -6,9 +6,6 @@ replace github.com/retryproof/retryproof => ../..
 
 require (
 	github.com/gin-gonic/gin v1.12.0
-	github.com/go-chi/chi/v5 v5.5.0
-	github.com/go-chi/cors v1.2.2
-	github.com/labstack/echo/v5 v5.4.7
 	github.com/retryproof/retryproof v0.0.0-00010101000000-000000000000
 )
 

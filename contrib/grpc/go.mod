@@ -5,11 +5,13 @@ go 1.26.0
 replace github.com/retryproof/retryproof => ../..
 
 require (
-	connectrpc.com/connect v1.21.1
 	github.com/retryproof/retryproof v0.0.0
-	google.golang.org/genproto/googleapis/rpc v0.0.0-20261208174415-ec42e8b014cb
 	google.golang.org/grpc v1.86.0
-	google.golang.org/protobuf v1.36.12
+)
+
+require (
+	google.golang.org/genproto/googleapis/rpc v0.0.0-20261208174415-ec42e8b014cb // indirect
+	google.golang.org/protobuf v1.36.12 // indirect
 )
 
 require (

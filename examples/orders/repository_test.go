@@ -15,7 +15,7 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/examples/orders/repository"
-	"github.com/retryproof/retryproof/examples/orders/repository/queries"
+	queries "github.com/retryproof/retryproof/examples/orders/repository/sqlc/db"
 	"github.com/retryproof/retryproof/idempotency"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/postgres"

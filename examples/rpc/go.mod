@@ -15,7 +15,7 @@ require (
 require (
 	github.com/retryproof/retryproof/contrib/connect v0.0.0
 	github.com/retryproof/retryproof/contrib/grpc v0.0.0
-	github.com/retryproof/retryproof/contrib/internal/rpc v0.0.0
+	github.com/retryproof/retryproof/contrib/internal/rpc v0.0.0 // indirect
 	golang.org/x/net v0.60.0 // indirect
 	golang.org/x/sys v0.48.0 // indirect
 	golang.org/x/text v0.42.0 // indirect

@@ -11,10 +11,10 @@ import (
 	"github.com/jackc/pgx/v5"
 	"gorm.io/gorm"
 
-	"github.com/retryproof/retryproof/examples/orders/repository/queries"
+	queries "github.com/retryproof/retryproof/examples/orders/repository/sqlc/db"
 )
 
-//go:generate sqlc generate
+//go:generate sqlc generate -f sqlc/sqlc.yaml
 
 // Order is a row of the orders table.
 type Order struct {
@@ -86,7 +86,7 @@ type SQLC struct {
 func (r SQLC) Place(ctx context.Context, o *Order) error {
 	return pgx.BeginFunc(ctx, r.DB, func(tx pgx.Tx) error {
 		q := r.Queries.WithTx(tx)
-		err := checkDebit(q.Debit(ctx, queries.DebitParams{Name: o.Account, Amount: o.Amount}))
+		err := checkDebit(q.Pay(ctx, queries.PayParams{Name: o.Account, Amount: o.Amount}))
 		if err != nil {
 			return err
 		}
