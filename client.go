@@ -6,6 +6,7 @@ import (
 	"errors"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/retryproof/retryproof/internal/engine"
@@ -27,6 +28,9 @@ type Client[Tx any] struct {
 	// running holds the IDs of the Once calls in progress in this process, so that a burst of
 	// duplicates does not exhaust the connection pool.
 	running sync.Map
+
+	// published is set by Publish, and cleared when the missing Config.Queue is logged.
+	published atomic.Bool
 
 	mu         sync.Mutex
 	operations map[string]bool
@@ -69,7 +73,7 @@ func (c *Client[Tx]) Config() Config { return c.config }
 // Failed steps are logged and retried. On cancellation, running steps get 10 seconds to finish,
 // and Run returns nil. It returns an error if it is already running.
 func (c *Client[Tx]) Run(ctx context.Context) error {
-	return c.tasks.Run(ctx, worker.Config{Clock: c.config.Clock, Rand: c.config.Rand, Log: c.config.Logger})
+	return c.tasks.Run(ctx, worker.Config{Clock: c.config.Clock, Rand: c.config.Rand, Logger: c.config.Logger})
 }
 
 // Task is background work that [Client.Run] repeats.
@@ -101,7 +105,7 @@ func (c *Client[Tx]) AddTask(t Task) error {
 		return err
 	}
 
-	c.tasks.Add(worker.Loop{Name: t.Name, Step: t.RunOnce, Idle: cmp.Or(t.Interval, time.Second), Most: t.Concurrency})
+	c.tasks.Add(worker.Loop{Name: t.Name, Step: t.RunOnce, Idle: cmp.Or(t.Interval, time.Second), Concurrency: t.Concurrency})
 	return nil
 }
 
@@ -110,7 +114,7 @@ func (c *Client[Tx]) AddTask(t Task) error {
 func (c *Client[Tx]) Tasks() []Task {
 	var tasks []Task
 	for _, l := range c.tasks.Loops() {
-		tasks = append(tasks, Task{Name: l.Name, RunOnce: l.Step, Interval: l.Idle, Concurrency: max(l.Most, 1)})
+		tasks = append(tasks, Task{Name: l.Name, RunOnce: l.Step, Interval: l.Idle, Concurrency: max(l.Concurrency, 1)})
 	}
 	return tasks
 }
@@ -125,7 +129,11 @@ func (c *Client[Tx]) prune(ctx context.Context) (int, error) {
 		Keep:   map[string]time.Duration{"inbox": c.config.InboxRetention},
 		Clock:  c.config.Clock,
 	}
-	return pruner.RunOnce(ctx)
+	n, err := pruner.RunOnce(ctx)
+	if n == 0 && err == nil {
+		err = c.warnIfUnsent(ctx)
+	}
+	return n, err
 }
 
 // bound applies Config.Timeout to a context that has no deadline.

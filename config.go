@@ -11,7 +11,6 @@ import (
 
 	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/internal/entropy"
-	"github.com/retryproof/retryproof/queue"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -19,12 +18,12 @@ import (
 type Config struct {
 	// Service names the application, such as "orders": 1 to 64 letters, digits, '.', '_' or '-'.
 	// Replicas use the same name, and services that share a database use different ones. It is part
-	// of every key, so changing it forgets all earlier requests.
+	// of every key, so after a change earlier requests are no longer recognized.
 	Service string
 
-	// Queue is the broker that events are sent to and received from. Without one, published events
-	// stay in the outbox.
-	Queue queue.Queue
+	// Queue is the broker that events are sent to. [Client.Subscribe] also receives from it, and
+	// requires a full queue.Queue. Without one, published events stay in the outbox.
+	Queue Sender
 
 	// Retention is how long results are stored. After it, a key of [Once] runs again, so it must
 	// exceed the longest time for which clients retry. An [Operation] never runs again.
@@ -45,6 +44,7 @@ type Config struct {
 
 	// KeyStore is a separate database, such as Valkey, for the claims and cached results of
 	// operations. If it is down or loses data, the main database decides alone. Optional.
+	// [Client.Run] does not prune it, so use a store that expires rows itself.
 	KeyStore store.DB
 
 	// StrongClaims makes KeyStore authoritative, for Regions that each write to their own replica of

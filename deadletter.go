@@ -72,15 +72,35 @@ func (c *Client[Tx]) deadEvents(ctx context.Context, after *DeadLetter, limit in
 
 var errNoDeadLetter = Reject(CodeNotFound, "dead letter not found", nil)
 
+// RedriveOption is an option of [Client.Redrive].
+type RedriveOption func(*redriveOptions)
+
+type redriveOptions struct{ body []byte }
+
+// WithBody redrives a dead letter with a corrected body. Its ID is unchanged.
+func WithBody(body []byte) RedriveOption {
+	return func(o *redriveOptions) { o.body = append([]byte{}, body...) }
+}
+
 // Redrive retries a dead letter. An event (empty subscription) returns to the outbox. A message is
 // handled immediately, and remains a dead letter if that fails. It returns [CodeNotFound] if there
 // is no such dead letter, or this client has no such subscription.
-func (c *Client[Tx]) Redrive(ctx context.Context, subscription, id string) error {
+func (c *Client[Tx]) Redrive(ctx context.Context, subscription, id string, opts ...RedriveOption) error {
+	// A rollback of the caller's transaction would undo the handler but not restore the dead letter.
+	if _, nested := c.Tx(ctx); nested {
+		return invalid("Redrive must not be called inside a transaction")
+	}
+	var options redriveOptions
+	for _, opt := range opts {
+		opt(&options)
+	}
+
 	ctx, cancel := c.bound(ctx)
 	defer cancel()
 
 	if subscription == "" {
-		found, err := outbox.In(c.db).Redrive(ctx, outbox.Redrive{EventID: id, Now: c.config.Clock.Now()})
+		redrive := outbox.Redrive{EventID: id, Now: c.config.Clock.Now(), Body: options.body}
+		found, err := outbox.In(c.db).Redrive(ctx, redrive)
 		if err == nil && !found {
 			err = errNoDeadLetter
 		}
@@ -93,7 +113,7 @@ func (c *Client[Tx]) Redrive(ctx context.Context, subscription, id string) error
 	if consumer == nil {
 		return Reject(CodeNotFound, "subscription not found; call Subscribe before Redrive", nil)
 	}
-	return consumer.Redrive(ctx, id, nil)
+	return consumer.Redrive(ctx, id, options.body)
 }
 
 // Discard permanently deletes a dead letter of a subscription, or returns [CodeNotFound].
@@ -134,7 +154,7 @@ func (c *Client[Tx]) Stats(ctx context.Context) (Stats, error) {
 	return Stats{
 		OutboxEvents:      events.Waiting,
 		OldestEventAt:     events.OldestAt,
-		OutboxDeadLetters: events.Parked,
+		OutboxDeadLetters: events.DeadLetters,
 		InboxDeadLetters:  messages,
 		Conflicts:         conflicts,
 	}, err

@@ -1,31 +1,129 @@
 package retryproof_test
 
 import (
+	"context"
+	"errors"
 	"fmt"
+	"log"
+	"time"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/clock"
+	queuememory "github.com/retryproof/retryproof/queue/memory"
+	"github.com/retryproof/retryproof/store"
+	"github.com/retryproof/retryproof/store/memory"
 )
 
-// What every hop computes from one request: the same parts give the same names, on any
-// machine, in any year.
-func Example() {
-	key, err := retryproof.ParseKey("3f0a6c1e-8f3e-4c55-9d3b-0f4f7e0f6a11")
-	if err != nil {
-		fmt.Println(err)
-		return
-	}
-	scope := retryproof.Scope{Endpoint: "POST /payments", Caller: "u1", Key: key}
-	id := retryproof.DeriveScoped("pay", scope)
-	fmt.Println(id == retryproof.DeriveScoped("pay", scope))
-	fmt.Println(id.Sub("charge") == string(id)+":charge")
+// newClient uses the in-memory store, whose transaction type is store.DB. With store/postgres it
+// would be pgx.Tx or *sql.Tx.
+func newClient(config retryproof.Config) *retryproof.Client[store.DB] {
+	client, err := retryproof.New(memory.New(), config)
+	check(err)
+	return client
+}
 
-	first := retryproof.FingerprintOf(retryproof.Int("amount", 3000), retryproof.Text("currency", "USD"))
-	other := retryproof.FingerprintOf(retryproof.Int("amount", 3500), retryproof.Text("currency", "USD"))
-	fmt.Println(first == other)
+func check(err error) {
+	if err != nil {
+		log.Fatal(err)
+	}
+}
+
+// A scheduled job runs once per period, however often it is started.
+func ExampleOnce() {
+	ctx := context.Background()
+	client := newClient(retryproof.Config{Service: "billing"})
+
+	key, err := retryproof.PeriodKey("subscription 17", "2026-03")
+	check(err)
+	scope := retryproof.Scope{Endpoint: "monthly-invoice", Key: key}
+
+	createInvoice := func(context.Context, store.DB) (string, error) {
+		fmt.Println("creating the invoice")
+		return "inv_1", nil
+	}
+	for range 2 {
+		fmt.Println(retryproof.Once(ctx, client, scope, struct{}{}, createInvoice))
+	}
 	// Output:
-	// true
-	// true
-	// false
+	// creating the invoice
+	// inv_1 <nil>
+	// inv_1 <nil>
+}
+
+// The provider's response is lost, and recovery finishes the operation without a second charge.
+func ExampleDefine() {
+	ctx := context.Background()
+	client := newClient(retryproof.Config{Service: "wallet"})
+
+	topUp, err := retryproof.Define(client, "top-up", retryproof.Operation[store.DB, int, string, string]{
+		Call: func(_ context.Context, _ string, amount int) (string, error) {
+			fmt.Println("charging", amount)
+			return "", errors.New("connection reset")
+		},
+		Lookup: func(context.Context, string, int) (string, error) { return "ch_1", nil },
+		Commit: func(_ context.Context, _ store.DB, _ int, charge string) (string, error) {
+			return "receipt for " + charge, nil
+		},
+	})
+	check(err)
+
+	scope := retryproof.Scope{Caller: "ann", Key: "k1"}
+	_, err = topUp.Do(ctx, scope, 3000)
+	fmt.Println(retryproof.OutcomeOf(err))
+
+	for _, task := range client.Tasks() { // a server calls client.Run instead
+		_, err := task.RunOnce(ctx)
+		check(err)
+	}
+	fmt.Println(topUp.Do(ctx, scope, 3000))
+	// Output:
+	// charging 3000
+	// unknown
+	// receipt for ch_1 <nil>
+}
+
+// An event is stored only if its transaction commits.
+func ExampleClient_Publish() {
+	ctx := context.Background()
+	client := newClient(retryproof.Config{Service: "orders"})
+
+	for _, result := range []error{errors.New("out of stock"), nil} {
+		fmt.Println(client.Transact(ctx, func(ctx context.Context, tx store.DB) error {
+			if err := client.Publish(ctx, tx, retryproof.Event{Type: "order.placed"}); err != nil {
+				return err
+			}
+			return result
+		}))
+	}
+
+	stats, err := client.Stats(ctx)
+	check(err)
+	fmt.Println("events:", stats.OutboxEvents)
+	// Output:
+	// out of stock
+	// <nil>
+	// events: 1
+}
+
+func ExampleClient_Subscribe() {
+	ctx, stop := context.WithTimeout(context.Background(), time.Minute)
+	defer stop()
+
+	broker, err := queuememory.New(clock.System(), queuememory.Config{})
+	check(err)
+	client := newClient(retryproof.Config{Service: "orders", Queue: broker})
+
+	check(client.Subscribe("billing", func(_ context.Context, _ store.DB, m retryproof.Message) error {
+		fmt.Println(m.Type, string(m.Body))
+		stop()
+		return nil
+	}))
+	check(client.Transact(ctx, func(ctx context.Context, tx store.DB) error {
+		return client.Publish(ctx, tx, retryproof.Event{Type: "order.placed", Body: []byte(`{"id":1}`)})
+	}))
+
+	check(client.Run(ctx))
+	// Output: order.placed {"id":1}
 }
 
 func ExampleParseKey() {

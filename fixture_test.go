@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -49,7 +50,7 @@ func credit(ctx context.Context, db store.DB, name string, amount int) error {
 type faultyDB struct {
 	*memory.Store
 	intercept func(name string, call func() error) error
-	lastTx    store.TxOptions
+	lastTx    atomic.Pointer[store.TxOptions]
 }
 
 func (f *faultyDB) call(name string, call func() error) error {
@@ -72,7 +73,7 @@ func (f *faultyDB) Read(ctx context.Context, keys ...store.Key) (rows []store.Ro
 }
 
 func (f *faultyDB) Transact(ctx context.Context, opts store.TxOptions, fn func(context.Context, store.DB) error) error {
-	f.lastTx = opts
+	f.lastTx.Store(&opts)
 	return f.call(opts.Name, func() error { return f.Store.Transact(ctx, opts, fn) })
 }
 
@@ -197,3 +198,54 @@ func equal[T comparable](t testing.TB, what string, got, want T) {
 }
 
 func errOf[T any](_ T, err error) error { return err }
+
+// on replaces the next call with the given name. It may run the original now, later or never.
+func (f *faultyDB) on(name string, replace func(call func() error) error) {
+	f.intercept = func(called string, call func() error) error {
+		if called != name {
+			return call()
+		}
+		f.intercept = nil
+		return replace(call)
+	}
+}
+
+// wantInvalid checks that err is a validation error that names the fields.
+func (a *app) wantInvalid(err error, fields ...string) {
+	a.Helper()
+	a.wantError(err, retryproof.NotDone, retryproof.CodeInvalid)
+	for _, field := range fields {
+		equal(a, "error names "+field, err != nil && strings.Contains(err.Error(), field), true)
+	}
+}
+
+func (a *app) wantLog(text string) {
+	a.Helper()
+	if !strings.Contains(a.log.String(), text) {
+		a.Errorf("got log %q, want %q in it", a.log.String(), text)
+	}
+}
+
+func (a *app) stats() retryproof.Stats {
+	a.Helper()
+	stats, err := a.Stats(a.Context())
+	a.must(err)
+	return stats
+}
+
+// wantDeadLetters reads the dead letters in pages of one.
+func (a *app) wantDeadLetters(subscription string, want ...string) {
+	a.Helper()
+	var got []string
+	var after *retryproof.DeadLetter
+	for range len(want) + 1 {
+		page, err := a.DeadLetters(a.Context(), subscription, after, 1)
+		a.must(err)
+		for _, letter := range page {
+			got, after = append(got, letter.ID), &letter
+		}
+	}
+	if !slices.Equal(got, want) {
+		a.Errorf("got dead letters %.20q, want %.20q", got, want)
+	}
+}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"sync/atomic"
 	"time"
 
 	"github.com/retryproof/retryproof/clock"
@@ -15,7 +16,7 @@ import (
 // result commit together, and a duplicate returns the stored result without running fn.
 //
 // scope.Endpoint and scope.Key are required. in is only fingerprinted, to detect a key that is
-// reused for another request; pass struct{}{} if the key says everything. The package
+// reused for another request; pass struct{}{} if the key alone identifies it. The package
 // documentation describes how values are encoded.
 //
 // If fn returns an error, the transaction rolls back, the key stays free and Once returns that
@@ -120,6 +121,10 @@ type onceCall[Tx any] struct {
 	caller      string
 	fingerprint Fingerprint
 	duplicate   bool // the row was read rather than written
+
+	// fnFailed reports that CodeInProgress or CodeUnknown came from the function and is not about this
+	// key. It is atomic because a row transaction runs on another goroutine.
+	fnFailed atomic.Bool
 }
 
 // onceIDLength keeps 130 bits of the digest. The ID is stored in the row and in two indexes.
@@ -147,7 +152,7 @@ func (o *onceCall[Tx]) runOrWait(ctx context.Context, fn onceFunc[Tx]) (*onceRow
 	waitUntil := c.Now().Add(o.wait)
 	for {
 		row, err := o.run(ctx, fn)
-		if !errors.Is(err, errInProgress) {
+		if o.fnFailed.Load() || !errors.Is(err, errInProgress) {
 			return row, err
 		}
 		if !c.Now().Before(waitUntil) || c.Sleep(ctx, oncePollInterval) != nil {
@@ -177,6 +182,8 @@ func (o *onceCall[Tx]) run(ctx context.Context, fn onceFunc[Tx]) (*onceRow, erro
 		if _, blockErr := o.block(ctx, StateUnknown); blockErr != nil {
 			o.client.config.Logger.Error("cannot record an unknown outcome; a retry may run twice", "id", o.id, "error", blockErr)
 		}
+	case o.fnFailed.Load():
+		return nil, err
 	case CodeOf(err) == CodeInProgress:
 		// The lock may be held by a mere duplicate of a request that has already committed.
 		return o.readBack(ctx, errInProgress)
@@ -199,6 +206,7 @@ func (o *onceCall[Tx]) transact(ctx context.Context, fn onceFunc[Tx]) (*onceRow,
 	row.expiresAt = now.Add(c.config.Retention)
 
 	attempt := func(ctx context.Context, tx Tx) error {
+		o.fnFailed.Store(false)
 		db := c.db.Within(tx)
 		existing, err := onceKeys.Find(ctx, db, store.S(o.id))
 		if err != nil {
@@ -209,6 +217,7 @@ func (o *onceCall[Tx]) transact(ctx context.Context, fn onceFunc[Tx]) (*onceRow,
 		}
 
 		if row.result, err = fn(ctx, tx); err != nil {
+			o.fnFailed.Store(CodeOf(err) == CodeInProgress || CodeOf(err) == CodeUnknown)
 			return err
 		}
 		return insertKey(ctx, db, row)
@@ -260,7 +269,7 @@ func (o *onceCall[Tx]) deleteExpired(ctx context.Context, now time.Time) error {
 }
 
 // readBack returns the key's row if it has committed. Otherwise it returns cause unchanged: a
-// missing row or a failed read says nothing about a transaction that may still commit.
+// missing row or a failed read proves nothing about a transaction that may still commit.
 func (o *onceCall[Tx]) readBack(ctx context.Context, cause error) (*onceRow, error) {
 	row, err := onceKeys.Find(ctx, o.client.db, store.S(o.id))
 	if err != nil || row == nil || row.expired(o.client.config.Clock.Now()) {

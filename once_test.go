@@ -156,7 +156,7 @@ func TestOnce_ConflictRetriesAreBounded(t *testing.T) {
 
 	a.wantError(err, retryproof.NotDone, retryproof.CodeConflict)
 	equal(t, "runs", runs, 16)
-	equal(t, "isolation", a.db.lastTx.Isolation, retryproof.Serializable)
+	equal(t, "isolation", a.db.lastTx.Load().Isolation, retryproof.Serializable)
 }
 
 func TestOnce_NestedCallSharesTheOuterTransaction(t *testing.T) {
@@ -221,4 +221,66 @@ func TestVoidOnce_BlocksLateRequestOrReturnsResult(t *testing.T) {
 	b.db.fail()
 	_, _, err = retryproof.VoidOnce[int](t.Context(), b.Client, scope)
 	b.wantError(err, retryproof.Unknown, retryproof.CodeUnknown)
+}
+
+func TestOnce_FunctionErrorIsNotMistakenForKeyState(t *testing.T) {
+	t.Parallel()
+	for _, code := range []retryproof.Code{retryproof.CodeInProgress, retryproof.CodeUnknown} {
+		a := newApp(t)
+		var want error = &retryproof.Error{Code: code}
+		_, err := a.deposit(t.Context(), scope, 10, func(context.Context) error { return want }, retryproof.WithWait(time.Second))
+		equal(t, "error", err, want)
+		equal(t, "observations", len(a.events), 0)
+	}
+}
+
+func TestOnce_LockedKeyIsBusyOrReplayed(t *testing.T) {
+	t.Parallel()
+	a := newApp(t)
+	locked := func(func() error) error { return retryproof.Reject(retryproof.CodeInProgress, "locked", nil) }
+	a.db.on("once", locked)
+	a.wantError(a.deposit10(), retryproof.Unknown, retryproof.CodeInProgress)
+
+	a.db.on("once", locked)
+	a.must(errOf(a.deposit(t.Context(), scope, 10, nil, retryproof.WithWait(time.Second))))
+	a.db.on("once", locked)
+	a.must(a.deposit10())
+	a.wantBalance("ann", 10)
+}
+
+// order is fingerprinted by its amount only.
+type order struct {
+	Amount int64
+	Note   string
+}
+
+func (o *order) Fingerprint() retryproof.Fingerprint {
+	if o.Amount == 0 {
+		return ""
+	}
+	return retryproof.FingerprintOf(retryproof.Int("amount", o.Amount))
+}
+
+func onceReturning[In, Out any](a *app, in In, out Out) error {
+	return errOf(retryproof.Once(a.Context(), a.Client, scope, in, func(context.Context, store.DB) (Out, error) {
+		return out, nil
+	}))
+}
+
+func TestOnce_CustomFingerprint(t *testing.T) {
+	t.Parallel()
+	a := newApp(t)
+	a.wantInvalid(onceReturning(a, order{}, 1), "Fingerprint")
+	a.must(onceReturning(a, order{10, "first"}, 1))
+	a.must(onceReturning(a, &order{10, "retry"}, 1))
+	a.wantError(onceReturning(a, order{11, "first"}, 1), retryproof.NotDone, retryproof.CodeKeyReused)
+}
+
+func TestOnce_ResultEncodingErrors(t *testing.T) {
+	t.Parallel()
+	a := newApp(t)
+	a.wantInvalid(onceReturning[int, any](a, 1, func() {}), "result")
+	a.wantError(onceReturning(a, 1, make([]byte, 16<<20+1)), retryproof.NotDone, retryproof.CodeTooLarge)
+	a.must(onceReturning(a, 1, "text"))
+	a.wantError(onceReturning(a, 1, 0), retryproof.Done, retryproof.CodePermanent)
 }

@@ -38,8 +38,8 @@ type Operation[Tx, In, Reply, Out any] struct {
 	Lookup func(ctx context.Context, key string, in In) (Reply, error)
 
 	// Commit writes the application's rows and events for a successful call. Its transaction also
-	// stores the result, and commits exactly once. If it fails, recovery runs it again. It may be
-	// nil if Reply and Out are the same type.
+	// stores the result, and commits exactly once. If it fails or panics, recovery runs it again.
+	// It may be nil if Reply and Out are the same type.
 	Commit func(ctx context.Context, tx Tx, in In, reply Reply) (Out, error)
 
 	// Prepare runs in the transaction that stores the input, for example to reserve funds. If it
@@ -75,6 +75,10 @@ type RecoveryConfig struct {
 	// live requests. One attempt may use both Call and Lookup. Defaults to 5.
 	Rate float64
 
+	// Concurrency limits the attempts in progress in each process. While one takes longer than
+	// Interval, others start beside it. Defaults to 8.
+	Concurrency int
+
 	// Timeout limits one attempt. Call may use just under half of it, which leaves time for Lookup.
 	// Defaults to three times the operation's timeout.
 	Timeout time.Duration
@@ -102,6 +106,7 @@ func (o *Operation[Tx, In, Reply, Out]) validate() error {
 		notNegative("Operation.Timeout", o.Timeout),
 		notNegative("Operation.Recovery.Interval", o.Recovery.Interval),
 		notNegative("Operation.Recovery.Rate", o.Recovery.Rate),
+		notNegative("Operation.Recovery.Concurrency", o.Recovery.Concurrency),
 		notNegative("Operation.Recovery.Timeout", o.Recovery.Timeout),
 		notNegative("Operation.Recovery.AlertAfter", o.Recovery.AlertAfter),
 		checkType[In]("input"),
@@ -115,6 +120,7 @@ func (o *Operation[Tx, In, Reply, Out]) applyDefaults(config Config) {
 	r := &o.Recovery
 	r.Interval = cmp.Or(r.Interval, time.Second)
 	r.Rate = cmp.Or(r.Rate, 5)
+	r.Concurrency = cmp.Or(r.Concurrency, 8)
 	r.Timeout = cmp.Or(r.Timeout, 3*o.Timeout)
 	if o.Lookup == nil && o.rerun() != engine.RerunPending {
 		r.AlertAfter = cmp.Or(r.AlertAfter, 1)

@@ -39,7 +39,7 @@ func decodeInput[In any](data []byte) (In, error) {
 
 var errNoRepeat = errors.New("the call may not be repeated (see Operation.RetryFor)")
 
-// call runs Operation.Call, unless its reply is already stored or the provider may have forgotten the key.
+// call runs Operation.Call, unless its reply is already stored or the provider's key may have expired.
 func (r *Runner[Tx, In, Reply, Out]) call(ctx context.Context, g engine.Guard, input *storedInput[In], repeat bool) (engine.Finding, error) {
 	if g.SavedReply != nil {
 		return r.restore(g.SavedReply)

@@ -10,7 +10,16 @@ import (
 	"github.com/retryproof/retryproof/internal/entropy"
 	"github.com/retryproof/retryproof/internal/outbox"
 	"github.com/retryproof/retryproof/internal/worker"
+	"github.com/retryproof/retryproof/queue"
 )
+
+// Sender is the part of a broker that the outbox needs. Every [queue.Queue] is one; implement it to
+// publish through an existing producer.
+type Sender interface {
+	// Send returns nil only after the broker has durably stored m. After an error, m is sent again
+	// with the same ID. Reject(CodePermanent, ...) dead-letters it instead.
+	Send(ctx context.Context, m queue.Message) error
+}
 
 // Event is a message for the transactional outbox. All fields are optional:
 //
@@ -38,7 +47,23 @@ func (c *Client[Tx]) Publish(ctx context.Context, tx Tx, events ...Event) error 
 		e.Group = cmp.Or(e.Group, e.ID)
 		complete[i] = e
 	}
+
+	c.published.Store(true)
 	return outbox.In(c.db.Within(tx)).Publish(ctx, complete...)
+}
+
+// warnIfUnsent logs if this client publishes without a queue and no other process relays the events.
+func (c *Client[Tx]) warnIfUnsent(ctx context.Context) error {
+	if c.config.Queue != nil || !c.published.Load() {
+		return nil
+	}
+
+	stats, err := outbox.In(c.db).Stats(ctx)
+	if stats.Waiting > 0 && c.config.Clock.Now().Sub(stats.OldestAt) >= time.Minute {
+		c.published.Store(false)
+		c.config.Logger.Warn("events are waiting in the outbox; set Config.Queue to send them", "events", stats.Waiting)
+	}
+	return err
 }
 
 // OutboxConfig tunes the relay, which sends committed events to the broker.
@@ -91,7 +116,7 @@ func (c *Client[Tx]) addRelays() error {
 }
 
 func (c *Client[Tx]) observeEvent(event string, e Event) {
-	if event == outbox.ObservedParked {
+	if event == outbox.ObservedDeadLettered {
 		c.config.Logger.Error("event dead-lettered; fix the cause and redrive it", "id", e.ID, "type", e.Type)
 	}
 	c.observe("outbox", "", event, e.ID)

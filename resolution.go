@@ -99,7 +99,7 @@ const (
 	ReportIgnored   ReportResult = "ignored"   // it agrees with the record, or is not final
 )
 
-// Report finishes a PENDING or UNKNOWN operation with the provider's word, running Commit or Abort
+// Report finishes a PENDING or UNKNOWN operation with a reported outcome, running Commit or Abort
 // as usual. It returns [CodeNotFound], and records nothing, if there is no such operation.
 func (r *Runner[Tx, In, Reply, Out]) Report(ctx context.Context, id ID, report Report[Reply]) (ReportResult, error) {
 	if err := cmp.Or(CheckExternalCall(ctx), checkName("Report.Source", report.Source)); err != nil {

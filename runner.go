@@ -62,7 +62,13 @@ func Define[Tx, In, Reply, Out any](c *Client[Tx], name string, op Operation[Tx,
 		SkipPending: op.Recovery.SkipPending,
 	}
 
-	c.tasks.Add(worker.Loop{Name: "recover:" + name, Idle: op.Recovery.Interval, Step: r.resolver.RunOnce})
+	c.tasks.Add(worker.Loop{
+		Name:        "recover:" + name,
+		Step:        r.resolver.RunOnce,
+		Idle:        op.Recovery.Interval,
+		Concurrency: op.Recovery.Concurrency,
+		SlowAfter:   op.Recovery.Interval,
+	})
 	return r, nil
 }
 

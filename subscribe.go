@@ -82,12 +82,14 @@ func (c *Client[Tx]) Subscribe(name string, handle func(ctx context.Context, tx 
 		opt(&s)
 	}
 
+	source, canReceive := c.config.Queue.(queue.Queue)
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	err := errors.Join(
 		checkName("the subscription's name", name),
 		require(handle != nil, "Subscribe requires a handler"),
-		require(c.config.Queue != nil, "Subscribe requires Config.Queue"),
+		require(canReceive, "Subscribe requires a Config.Queue that implements queue.Queue"),
 		require(len(c.consumers) == 0, "Config.Queue already has a subscription; a second would take half of its messages"),
 		require(s.concurrency > 0, "WithConcurrency must be positive"),
 		notNegative("WithMaxAttempts", s.maxAttempts),
@@ -106,7 +108,7 @@ func (c *Client[Tx]) Subscribe(name string, handle func(ctx context.Context, tx 
 		})
 		return first, err
 	}
-	consumer, err := inbox.New(c.config.Queue, c.db, write, inbox.Config{
+	consumer, err := inbox.New(source, c.db, write, inbox.Config{
 		Consumer:    c.consumerName(name),
 		MaxAttempts: s.maxAttempts,
 		Timeout:     s.timeout,
@@ -119,7 +121,7 @@ func (c *Client[Tx]) Subscribe(name string, handle func(ctx context.Context, tx 
 	}
 
 	c.consumers[name] = consumer
-	c.tasks.Add(worker.Loop{Name: "consume:" + name, Idle: 20 * time.Millisecond, Most: s.concurrency, Step: consumer.RunOnce})
+	c.tasks.Add(worker.Loop{Name: "consume:" + name, Idle: 20 * time.Millisecond, Concurrency: s.concurrency, Step: consumer.RunOnce})
 	if s.timeout > 0 {
 		c.tasks.Add(worker.Loop{Name: "extend:" + name, Idle: 100 * time.Millisecond, Step: consumer.ExtendOnce})
 	}

@@ -81,9 +81,15 @@ func (c *Client[Tx]) join(ctx context.Context, tx Tx, opts store.TxOptions, fn f
 		return invalid("a nested call cannot raise the isolation level; set it on the outer transaction")
 	}
 
-	err := fn(ctx, tx)
-	if _, duplicate := errors.AsType[*keyExists](err); err != nil && !duplicate {
-		state.failed.CompareAndSwap(nil, &err)
-	}
+	// Deferred, so that a panic that the outer function recovers cannot commit partial writes.
+	err := errNestedPanic
+	defer func() {
+		if _, duplicate := errors.AsType[*keyExists](err); err != nil && !duplicate {
+			state.failed.CompareAndSwap(nil, &err)
+		}
+	}()
+	err = fn(ctx, tx)
 	return err
 }
+
+var errNestedPanic = errors.New("a nested call panicked")

@@ -1,6 +1,5 @@
-// Package clock is the only package of this module that reads the time. Every
-// other package is handed a [Clock], so that the simulator can run the same code
-// in virtual time.
+// Package clock abstracts time. The library reads it only through a [Clock], so that tests and
+// simulations can run the same code in virtual time.
 package clock
 
 import (
@@ -8,18 +7,20 @@ import (
 	"time"
 )
 
-// Precision is the finest time that the module keeps. All stores round to it, so
-// that a boundary is judged alike everywhere.
+// Precision is the resolution of stored times. Every store truncates to it, so that deadlines
+// compare equally on all of them.
 const Precision = time.Microsecond
 
-// Clock tells the time and waits.
+// Clock provides the current time, sleeps and timeouts.
 type Clock interface {
 	// Now is the current time in UTC, truncated to Precision.
 	Now() time.Time
-	// Sleep waits for d or until ctx ends; then it returns context.Cause(ctx).
+
+	// Sleep waits for d. If ctx ends first, it returns context.Cause(ctx).
 	Sleep(ctx context.Context, d time.Duration) error
-	// WithTimeout is context.WithTimeout on this clock. Ask context.Cause of the
-	// result, not its Err: under another clock the two may differ.
+
+	// WithTimeout is context.WithTimeout on this clock. Use context.Cause to detect the timeout:
+	// with a virtual clock, Err may report a cancellation.
 	WithTimeout(ctx context.Context, d time.Duration) (context.Context, context.CancelFunc)
 }
 

@@ -10,7 +10,7 @@ import (
 	"github.com/retryproof/retryproof/clock"
 )
 
-func TestNowIsInUTCAndRounded(t *testing.T) {
+func TestNow_IsUTCInMicroseconds(t *testing.T) {
 	t.Parallel()
 	for range 100 {
 		now := clock.System().Now()
@@ -20,7 +20,7 @@ func TestNowIsInUTCAndRounded(t *testing.T) {
 	}
 }
 
-func TestSleepWaits(t *testing.T) {
+func TestSleep_Waits(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := clock.System()
@@ -32,12 +32,12 @@ func TestSleepWaits(t *testing.T) {
 			t.Errorf("got %v, want %v", got, want)
 		}
 		if err := c.Sleep(context.Background(), -time.Second); err != nil || c.Now().Sub(before) != 3*time.Second {
-			t.Errorf("a negative sleep: got %v after %v, want nil at once", err, c.Now().Sub(before))
+			t.Errorf("a negative sleep: got %v after %v, want nil immediately", err, c.Now().Sub(before))
 		}
 	})
 }
 
-func TestSleepEndsWithItsContextAndSaysWhy(t *testing.T) {
+func TestSleep_ReturnsCancellationCause(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := clock.System()
@@ -60,7 +60,7 @@ func TestSleepEndsWithItsContextAndSaysWhy(t *testing.T) {
 	})
 }
 
-func TestWithTimeoutEndsInTime(t *testing.T) {
+func TestWithTimeout_Expires(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := clock.System()

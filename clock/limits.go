@@ -2,19 +2,14 @@ package clock
 
 import "time"
 
-// Every question of time has one answer, whoever asks: the three functions here. Times count to
-// Precision, as stores keep them.
-
-// TooLate reports whether nothing new may begin under a limit: at the limit itself it is
-// too late.
+// TooLate reports whether now, truncated to [Precision], is at or after limit.
 func TooLate(limit, now time.Time) bool { return !now.Truncate(Precision).Before(limit) }
 
-// Expired reports whether what is kept until expiresAt counts as absent: only when
-// expiresAt < now.
+// Expired reports whether now, truncated to [Precision], is strictly after expiresAt.
 func Expired(expiresAt, now time.Time) bool { return expiresAt.Before(now.Truncate(Precision)) }
 
-// Stale reports whether an owner whose lease ends at until may be taken over: only when
-// now is later than until + margin. At exactly until + margin it may not.
+// Stale reports whether a lease that ends at until may be taken over, which is strictly after
+// until + margin.
 func Stale(until, now time.Time, margin time.Duration) bool {
 	return Expired(until.Add(margin), now)
 }

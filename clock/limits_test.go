@@ -7,8 +7,7 @@ import (
 	"github.com/retryproof/retryproof/clock"
 )
 
-// cases 19 and 69
-func TestEachQuestionOfTimeHasOneBoundary(t *testing.T) {
+func TestLimits_ExactBoundaries(t *testing.T) {
 	t.Parallel()
 	limit := time.Date(2026, 3, 1, 12, 0, 5, 0, time.UTC)
 	const finer = clock.Precision / 2
@@ -30,6 +29,6 @@ func TestEachQuestionOfTimeHasOneBoundary(t *testing.T) {
 		}
 	}
 	if !clock.Stale(time.Time{}, limit, time.Second) {
-		t.Error("what has no lease is not stale")
+		t.Error("a zero lease must be stale")
 	}
 }

@@ -1,11 +1,11 @@
 #!/usr/bin/env bash
 # Runs the pinned version of a development tool.
 #
-#   scripts/tool.sh gotestsum|golangci-lint|actionlint [ARG]...
+#   scripts/tool.sh gotestsum|golangci-lint|actionlint|gremlins [ARG]...
 #
 # A binary on PATH is used if it has the pinned version. Otherwise the tool is built once into
 # ${XDG_CACHE_HOME:-~/.cache}/retryproof, so it never appears in a go.mod. To use another binary,
-# set GOTESTSUM, GOLANGCI_LINT or ACTIONLINT to its path.
+# set GOTESTSUM, GOLANGCI_LINT, ACTIONLINT or GREMLINS to its path.
 set -euo pipefail
 
 name=${1:-}
@@ -18,6 +18,9 @@ golangci-lint)
   ;;
 actionlint)
   package=github.com/rhysd/actionlint/cmd/actionlint version=1.7.12 binary=${ACTIONLINT:-}
+  ;;
+gremlins)
+  package=github.com/go-gremlins/gremlins/cmd/gremlins version=0.6.0 binary=${GREMLINS:-}
   ;;
 *)
   sed -n '2,/^set -/{/^set -/!s/^# \{0,1\}//p;}' "${BASH_SOURCE[0]}" >&2

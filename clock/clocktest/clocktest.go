@@ -1,5 +1,4 @@
-// Package clocktest has a clock for tests: time moves only when somebody sleeps
-// on it or moves it, and then at once.
+// Package clocktest provides a manual clock for tests.
 package clocktest
 
 import (
@@ -12,9 +11,8 @@ import (
 	"github.com/retryproof/retryproof/clock"
 )
 
-// Clock is a clock.Clock in virtual time, safe for concurrent use. Sleep moves
-// the time itself and returns at once, so that a test of one goroutine never
-// waits. Deadlines made by WithTimeout end when the time reaches them.
+// Clock is a clock.Clock that moves only in Advance and Sleep. Both return immediately, after
+// firing the timeouts that they pass. It is safe for concurrent use.
 type Clock struct {
 	mu     sync.Mutex
 	now    time.Time
@@ -28,7 +26,7 @@ type timer struct {
 	stop context.CancelCauseFunc
 }
 
-// New returns a clock that stands at start.
+// New returns a clock set to start.
 func New(start time.Time) *Clock {
 	return &Clock{now: start.UTC().Truncate(clock.Precision)}
 }
@@ -40,13 +38,12 @@ func (c *Clock) Now() time.Time {
 	return c.now
 }
 
-// Advance moves the time by d, ending every deadline on the way, earliest first.
+// Advance moves the time forward by d and fires the timeouts that it passes, earliest first.
 func (c *Clock) Advance(d time.Duration) {
 	_ = c.Sleep(context.Background(), d)
 }
 
-// Sleep moves the time by d, or up to the moment at which ctx ends; then it
-// returns context.Cause(ctx).
+// Sleep is like Advance, but if ctx ends on the way it stops there and returns context.Cause(ctx).
 func (c *Clock) Sleep(ctx context.Context, d time.Duration) error {
 	target := c.Now().Add(d)
 	for ctx.Err() == nil {
@@ -59,8 +56,8 @@ func (c *Clock) Sleep(ctx context.Context, d time.Duration) error {
 	return context.Cause(ctx)
 }
 
-// step takes the earliest deadline up to target off the list and moves the time
-// to it; without one it moves the time to target.
+// step advances to the earliest timer up to target and removes it. If there is none, it advances
+// to target and returns nil.
 func (c *Clock) step(target time.Time) *timer {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -111,7 +108,7 @@ func (c *Clock) WithTimeout(ctx context.Context, d time.Duration) (context.Conte
 	}
 }
 
-// deadline makes Deadline and Err of the inner context tell the virtual truth.
+// deadline makes Deadline and Err reflect the virtual timeout.
 type deadline struct {
 	context.Context
 	at time.Time

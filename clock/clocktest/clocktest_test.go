@@ -11,7 +11,7 @@ import (
 
 var start = time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
 
-func TestSleepMovesTheTime(t *testing.T) {
+func TestSleep_AdvancesTime(t *testing.T) {
 	t.Parallel()
 	c := clocktest.New(start)
 	if err := c.Sleep(context.Background(), 3*time.Second); err != nil {
@@ -22,7 +22,7 @@ func TestSleepMovesTheTime(t *testing.T) {
 	}
 }
 
-func TestSleepEndsAtTheDeadline(t *testing.T) {
+func TestSleep_StopsAtDeadline(t *testing.T) {
 	t.Parallel()
 	c := clocktest.New(start)
 	ctx, cancel := c.WithTimeout(context.Background(), 2*time.Second)
@@ -41,7 +41,7 @@ func TestSleepEndsAtTheDeadline(t *testing.T) {
 	}
 }
 
-func TestAdvanceEndsDeadlinesOnTheWay(t *testing.T) {
+func TestAdvance_FiresTimeouts(t *testing.T) {
 	t.Parallel()
 	c := clocktest.New(start)
 	early, cancelEarly := c.WithTimeout(context.Background(), time.Second)
@@ -57,7 +57,7 @@ func TestAdvanceEndsDeadlinesOnTheWay(t *testing.T) {
 	}
 }
 
-func TestCancelledContextDoesNotMoveTheTime(t *testing.T) {
+func TestSleep_CanceledDoesNotAdvance(t *testing.T) {
 	t.Parallel()
 	c := clocktest.New(start)
 	ctx, cancel := context.WithCancel(context.Background())

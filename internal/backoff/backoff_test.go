@@ -9,7 +9,7 @@ import (
 	"github.com/retryproof/retryproof/internal/backoff"
 )
 
-func TestAWaitDoublesUpToTheLongest(t *testing.T) {
+func TestAfter_DoublesToMax(t *testing.T) {
 	t.Parallel()
 	d := backoff.Doubling{Min: 200 * time.Millisecond, Max: 30 * time.Second}
 	for failures, want := range map[int]time.Duration{
@@ -22,7 +22,7 @@ func TestAWaitDoublesUpToTheLongest(t *testing.T) {
 	}
 }
 
-func TestADrawnWaitIsInTheUpperHalf(t *testing.T) {
+func TestDrawn_IsInUpperHalf(t *testing.T) {
 	t.Parallel()
 	d, r := backoff.Doubling{Min: 200 * time.Millisecond, Max: 30 * time.Second}, rand.NewPCG(1, 2)
 	for range 1000 {
@@ -32,7 +32,7 @@ func TestADrawnWaitIsInTheUpperHalf(t *testing.T) {
 	}
 }
 
-func TestAWaitDoesNotOverflow(t *testing.T) {
+func TestAfter_DoesNotOverflow(t *testing.T) {
 	t.Parallel()
 	d := backoff.Doubling{Min: time.Second, Max: math.MaxInt64}
 	for failures := 1; failures < 100; failures++ {
@@ -42,12 +42,12 @@ func TestAWaitDoesNotOverflow(t *testing.T) {
 	}
 }
 
-func TestTheShortestTimeOfTriesIsHalfOfTheirWaits(t *testing.T) {
+func TestAtLeast_SumsHalfDelays(t *testing.T) {
 	t.Parallel()
 	d := backoff.Doubling{Min: time.Second, Max: 8 * time.Second}
 	for _, c := range []struct {
-		tries      int
-		most, want time.Duration
+		tries       int
+		limit, want time.Duration
 	}{
 		{0, time.Hour, 0},
 		{1, time.Hour, 0},
@@ -55,11 +55,11 @@ func TestTheShortestTimeOfTriesIsHalfOfTheirWaits(t *testing.T) {
 		{4, time.Hour, 3500 * time.Millisecond},                  // 0.5 + 1 + 2
 		{6, time.Hour, 11500 * time.Millisecond},                 // and 4 + 4
 		{6, time.Second, 4500 * time.Millisecond},                // 0.5, and 1 four times
-		{1_000_001, time.Hour, 3_999_991_500 * time.Millisecond}, // at once, not in a loop
+		{1_000_001, time.Hour, 3_999_991_500 * time.Millisecond}, // computed without a loop
 		{math.MaxInt, time.Hour, math.MaxInt64},
 	} {
-		if got := d.AtLeast(c.tries, c.most); got != c.want {
-			t.Errorf("%d tries, none longer than %v: got %v, want %v", c.tries, c.most, got, c.want)
+		if got := d.AtLeast(c.tries, c.limit); got != c.want {
+			t.Errorf("%d tries, none longer than %v: got %v, want %v", c.tries, c.limit, got, c.want)
 		}
 	}
 }

@@ -1,5 +1,4 @@
-// Package clip cuts what others said, an error for the most part, to a text that
-// every database takes and a person can read in one column.
+// Package clip sanitizes and truncates untrusted text for storage and display.
 package clip
 
 import (
@@ -11,33 +10,30 @@ import (
 	"github.com/retryproof/retryproof/internal/core"
 )
 
-// Reason is the most bytes that are kept of a reason.
+// Reason is the size limit, in bytes, of a stored error message.
 const Reason = 500
 
-// Text is s without zero bytes, at most so many bytes of it, in UTF-8: what is not
-// becomes a question mark, and a character that the cut went through is left out.
-func Text(s string, most int) string {
+// Text removes NUL bytes, replaces invalid UTF-8 with '?', and truncates to at most limit bytes at
+// a character boundary.
+func Text(s string, limit int) string {
 	s = strings.ToValidUTF8(strings.ReplaceAll(s, "\x00", ""), "?")
-	if len(s) > most {
-		s = strings.ToValidUTF8(s[:most], "")
+	if len(s) > limit {
+		s = strings.ToValidUTF8(s[:limit], "")
 	}
 	return s
 }
 
-// Name is s for a column that tells things apart by it: what is too long, or no text, ends
-// with a digest, so that two names stay two.
-func Name(s string, most int) string {
-	if Text(s, most) == s {
+// Name is like [Text], but appends a digest if s was changed, so that distinct names stay distinct.
+func Name(s string, limit int) string {
+	if Text(s, limit) == s {
 		return s
 	}
 	digest := "~" + string(core.Derive("cut", s))
-	return Text(s, most-len(digest)) + digest
+	return Text(s, limit-len(digest)) + digest
 }
 
-// Line is a text of others as it is shown to a person, in a terminal, a notification or
-// a page: one line, without the characters that Unicode calls controls (Cc) and formats
-// (Cf). Those move a terminal's cursor, or turn the words around them. A line's end and
-// a tab become a blank.
+// Line makes s safe to display on one line. It replaces whitespace with spaces, and removes control
+// (Cc) and format (Cf) characters, which can move a terminal's cursor or reverse text.
 func Line(s string) string {
 	return strings.Map(func(r rune) rune {
 		switch {
@@ -50,7 +46,7 @@ func Line(s string) string {
 	}, strings.ToValidUTF8(s, "?"))
 }
 
-// Row is a line of a table for text/tabwriter, each cell as Line has it.
+// Row formats cells for text/tabwriter, applying [Line] to each.
 func Row(cells ...any) string {
 	lines := make([]string, len(cells))
 	for i, c := range cells {
@@ -59,8 +55,7 @@ func Row(cells ...any) string {
 	return strings.Join(lines, "\t")
 }
 
-// JSON is a JSON text with the same meaning for a program that a terminal may show: what
-// Line drops is written as an escape. Line's ends and tabs between the values stay.
+// JSON escapes the characters that [Line] would remove. The values and indentation are unchanged.
 func JSON(text []byte) []byte {
 	var out []byte
 	for _, r := range string(text) {

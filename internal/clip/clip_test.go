@@ -10,37 +10,36 @@ import (
 	"github.com/retryproof/retryproof/internal/clip"
 )
 
-func TestATextIsCutBetweenCharacters(t *testing.T) {
+func TestText_TruncatesAtCharacter(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
-		in   string
-		most int
-		want string
+		in    string
+		limit int
+		want  string
 	}{
 		{"", 5, ""}, {"abcde", 5, "abcde"}, {"abcdef", 5, "abcde"}, {"a\x00b", 5, "ab"}, {"\x00\x00", 5, ""},
 		{"a\xffb", 5, "a?b"}, {"\xff\xff", 1, "?"}, {"abcé", 4, "abc"}, {"abcé", 5, "abcé"}, {"é", 0, ""},
 	} {
-		if got := clip.Text(c.in, c.most); got != c.want {
-			t.Errorf("Text(%q, %d): got %q, want %q", c.in, c.most, got, c.want)
+		if got := clip.Text(c.in, c.limit); got != c.want {
+			t.Errorf("Text(%q, %d): got %q, want %q", c.in, c.limit, got, c.want)
 		}
 	}
 }
 
 func FuzzText(f *testing.F) {
 	f.Add("a\x00\xff", 2)
-	f.Fuzz(func(t *testing.T, s string, most int) {
-		if most < 0 {
+	f.Fuzz(func(t *testing.T, s string, limit int) {
+		if limit < 0 {
 			return
 		}
-		got := clip.Text(s, most)
-		if len(got) > most || !utf8.ValidString(got) || strings.ContainsRune(got, 0) {
-			t.Errorf("Text(%q, %d): got %q", s, most, got)
+		got := clip.Text(s, limit)
+		if len(got) > limit || !utf8.ValidString(got) || strings.ContainsRune(got, 0) {
+			t.Errorf("Text(%q, %d): got %q", s, limit, got)
 		}
 	})
 }
 
-// case 90: what others wrote moves no cursor and turns no words around.
-func TestALineOfOthersHasNoControlsAndNoFormats(t *testing.T) {
+func TestLine_RemovesControlCharacters(t *testing.T) {
 	t.Parallel()
 	for in, want := range map[string]string{
 		"": "", "order 42 – né 注文": "order 42 – né 注文", "a\u009b2Jb": "a2Jb", "a\x1b[2Jb": "a[2Jb", "a\u202eb\u2066c": "abc", "a\u200bb\ufeff": "ab",

@@ -7,8 +7,8 @@ import (
 	"strings"
 )
 
-// Panic tells of a panic that was recovered from: its value, and the top of its stack. Call it
-// before the recovering function returns.
+// Panic describes a recovered panic by its value and top three stack frames. Call it from the
+// deferred function that recovered.
 func Panic(value any) string {
 	pcs := make([]uintptr, 64)
 	frames := runtime.CallersFrames(pcs[:runtime.Callers(1, pcs)])
@@ -22,5 +22,5 @@ func Panic(value any) string {
 		}
 		panicked = panicked || f.Function == "runtime.gopanic"
 	}
-	return Text(fmt.Sprint(value), Reason/2) + ", at " + strings.Join(top, ", ") // leaves room for the place
+	return Text(fmt.Sprint(value), Reason/2) + ", at " + strings.Join(top, ", ") // leave room for the frames
 }

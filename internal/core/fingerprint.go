@@ -6,44 +6,37 @@ import (
 	"strings"
 )
 
-// Field is one field of a request's meaning. Its name, type and value are
-// hashed; the order of the fields is the program's, not the request's.
+// Field is one input of a fingerprint. Its name, type and value are hashed.
 type Field struct {
 	name, kind, value string
 	since             int
 	only              bool
 }
 
-// Text is a meaning field with a text value. The bytes count as they are: two
-// Unicode spellings of one word are two meanings.
+// Text returns a string field. It is hashed byte for byte, without Unicode normalization.
 func Text(name, value string) Field { return Field{name: name, kind: "s", value: value, since: 1} }
 
-// Int is a meaning field with an integer value, exact over the whole range.
+// Int returns an integer field.
 func Int(name string, value int64) Field {
 	return Field{name: name, kind: "i", value: strconv.FormatInt(value, 10), since: 1}
 }
 
-// Since marks a field that joined the meaning in the given version of the
-// program's field list (2 or more). Requests that were claimed before are
-// compared without it, so that a rolling release, or a roll-back, does not turn
-// a retry into a different request.
+// Since marks a field that was added in the given version (2 or more). Older requests are compared
+// without it, so that retries survive a rolling deployment or a rollback.
 func (f Field) Since(version int) Field {
 	f.since = version
 	return f
 }
 
-// Only marks a field that counts in the given version of the field list and in no
-// other. So one content can be read in several ways, and two requests are compared by
-// the newest in which both could be read.
+// Only restricts a field to one version. This lets a body be fingerprinted in several forms, such
+// as raw bytes and parsed JSON; requests are compared by the highest version that both have.
 func (f Field) Only(version int) Field {
 	f.since, f.only = version, true
 	return f
 }
 
-// Fingerprint says what a request means: a hash over its meaning
-// fields, never over its bytes. It carries one hash per version of the field
-// list, "2=…,1=…", newest first, so that an older or newer program can compare
-// with the version that it knows.
+// Fingerprint is a hash of the fields that define a request. It holds one hash per version, newest
+// first ("2=…,1=…"), so that different releases can compare fingerprints.
 type Fingerprint string
 
 // FingerprintOf hashes the fields in the order given, once per version that a field
@@ -121,7 +114,7 @@ func (f Fingerprint) versions() []versionedHash {
 			continue
 		}
 		if slices.ContainsFunc(out, func(have versionedHash) bool { return have.version == v.version }) {
-			return nil // two hashes for one version: nothing that this package wrote
+			return nil // two hashes for one version are malformed
 		}
 		out = append(out, v)
 	}

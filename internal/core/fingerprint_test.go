@@ -17,7 +17,7 @@ func orderV2(amount int64, capture string) core.Fingerprint {
 		core.Text("capture", capture).Since(2))
 }
 
-func TestFingerprintsNeverChange(t *testing.T) {
+func TestFingerprint_Golden(t *testing.T) {
 	t.Parallel()
 	v1 := sum("fingerprint", "amount", "i", "3000", "currency", "s", "USD")
 	v2 := sum("fingerprint", "amount", "i", "3000", "currency", "s", "USD", "capture", "s", "now")
@@ -39,13 +39,13 @@ func TestFingerprintsNeverChange(t *testing.T) {
 	}
 }
 
-func TestAnotherMeaningIsAnotherFingerprint(t *testing.T) {
+func TestFingerprint_DistinguishesFields(t *testing.T) {
 	t.Parallel()
 	text := func(name, value string) core.Fingerprint {
 		return core.FingerprintOf(core.Text(name, value))
 	}
 	number := func(v int64) core.Fingerprint { return core.FingerprintOf(core.Int("n", v)) }
-	// cases 12 and 13
+
 	prints := []core.Fingerprint{
 		core.FingerprintOf(), text("n", ""), text("n", "3000"), number(3000), number(-3000), number(0),
 		number(1<<53 - 1), number(1 << 53), number(1<<53 + 1),
@@ -66,18 +66,17 @@ func TestAnotherMeaningIsAnotherFingerprint(t *testing.T) {
 	}
 }
 
-// case 14
-func TestAReleaseThatHashesOneFieldMoreKeepsRetriesWorking(t *testing.T) {
+func TestFingerprint_AddedFieldKeepsRetries(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		name         string
 		claimed, now core.Fingerprint
 		want         bool
 	}{
-		{"v1 claims, v2 repeats", order(3000), orderV2(3000, "now"), true},
-		{"v1 claims, v2 asks for another amount", order(3000), orderV2(3500, "now"), false},
-		{"v2 claims, v1 repeats", orderV2(3000, "now"), order(3000), true},
-		{"v2 claims, v1 asks for another amount", orderV2(3000, "now"), order(3500), false},
+		{"v1 claims, v2 retries", order(3000), orderV2(3000, "now"), true},
+		{"v1 claims, v2 sends another amount", order(3000), orderV2(3500, "now"), false},
+		{"v2 claims, v1 retries", orderV2(3000, "now"), order(3000), true},
+		{"v2 claims, v1 sends another amount", orderV2(3000, "now"), order(3500), false},
 		{"v2 twice", orderV2(3000, "now"), orderV2(3000, "now"), true},
 		{"v2 twice, the new field differs", orderV2(3000, "now"), orderV2(3000, "later"), false},
 	} {
@@ -90,8 +89,7 @@ func TestAReleaseThatHashesOneFieldMoreKeepsRetriesWorking(t *testing.T) {
 	}
 }
 
-// case 71
-func TestRequestsAreComparedByTheBestWayInWhichBothCouldBeRead(t *testing.T) {
+func TestFingerprint_ComparesHighestCommonVersion(t *testing.T) {
 	t.Parallel()
 	to := core.Text("to", "m1")
 	read := func(bytes, list, tree string) core.Fingerprint {
@@ -122,7 +120,7 @@ func TestRequestsAreComparedByTheBestWayInWhichBothCouldBeRead(t *testing.T) {
 	}
 }
 
-func TestBrokenFingerprintsAreNeverTheSame(t *testing.T) {
+func TestFingerprint_MalformedNeverMatches(t *testing.T) {
 	t.Parallel()
 	for _, broken := range []core.Fingerprint{"", ",", "1", "1=", "=x", "x=y", "0=x", "-1=x", "+1=x", "01=x", "1=x,1=y", "1=x,1=x"} {
 		if broken.Same(broken) || broken.Same(order(1)) || order(1).Same(broken) {
@@ -149,7 +147,7 @@ func FuzzFingerprintSame(f *testing.F) {
 	f.Fuzz(func(t *testing.T, a, b string) {
 		x, y := core.Fingerprint(a), core.Fingerprint(b)
 		if x.Same(y) != y.Same(x) {
-			t.Errorf("%q and %q: the answer depends on who asks", a, b)
+			t.Errorf("%q and %q: Same is not symmetric", a, b)
 		}
 		if got, want := x.Same(x), x.Version() > 0; got != want {
 			t.Errorf("%q with itself: got %v, want %v", a, got, want)

@@ -7,22 +7,20 @@ import (
 	"strings"
 )
 
-// ID is a derived identifier. Everybody who holds the same parts
-// computes the same id: a resolver, a standby Region, a later version. It is
-// opaque: a digest, not its parts. The golden vectors in id_test.go pin the
-// algorithm, which must never change.
+// ID is an opaque digest that is the same in every process, Region and release. The golden vectors
+// in id_test.go pin the algorithm, which must never change.
 type ID string
 
-// idDigits are Crockford's.
+// idDigits is Crockford's base32 alphabet.
 const idDigits = "0123456789abcdefghjkmnpqrstvwxyz"
 
 var idEncoding = base32.NewEncoding(idDigits).WithPadding(base32.NoPadding)
 
-// digest hashes the parts, each behind its length, so that ("a:b", "c") and
+// digest hashes the length-prefixed parts, so that ("a:b", "c") and
 // ("a", "b:c") differ: joining with a separator is not injective. 160 bits of
 // SHA-256 in Crockford's base32, 32 characters.
 func digest(kind string, parts ...string) [32]byte {
-	text := make([]byte, 0, 512) // most fit, and need no memory of their own
+	text := make([]byte, 0, 512) // usually avoids a heap allocation
 	text = appendPart(text, kind)
 	for _, p := range parts {
 		text = appendPart(text, p)
@@ -37,23 +35,19 @@ func appendPart(text []byte, part string) []byte {
 	return append(binary.BigEndian.AppendUint64(text, uint64(len(part))), part...)
 }
 
-// Derive names a thing of the given kind after its parts: "pay", "order" or
-// another lower-case word becomes the id's prefix.
+// Derive returns the ID for a list of parts. kind is a lowercase word that becomes its prefix.
 func Derive(kind string, parts ...string) ID {
 	sum := digest(kind, parts...)
 	return ID(kind + "_" + string(sum[:]))
 }
 
-// DeriveScoped names the effect that a scope asks for: one scope, one effect.
+// DeriveScoped returns the ID for the fields of a scope.
 func DeriveScoped(kind string, s Scope) ID {
 	return Derive(kind, s.Endpoint, s.Caller, string(s.Key))
 }
 
-// Sub names something that belongs to id: id.Sub("charge") is its charge,
-// id.Sub("SUCCEEDED") the event, id.Sub("attempt-2", "psp_b") a second
-// legitimate attempt, id.Sub("cancel", "refund") a refund. The parts must be
-// fixed words of the program; a ':' or an empty part panics, since then two
-// different lists of parts could give one name.
+// Sub derives a related ID by appending parts with colons, as in id.Sub("cancel", "refund"). Use
+// constants: it panics if a part is empty or contains ':', which would be ambiguous.
 func (id ID) Sub(parts ...string) string {
 	name := append(make([]byte, 0, 96), id...)
 	for _, p := range parts {

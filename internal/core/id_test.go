@@ -30,7 +30,7 @@ func sum(kind string, parts ...string) string {
 	}, standard)
 }
 
-func TestDerivedIDsNeverChange(t *testing.T) {
+func TestDerive_Golden(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		name     string
@@ -59,8 +59,7 @@ func TestDerivedIDsNeverChange(t *testing.T) {
 	}
 }
 
-// case 11
-func TestTwoScopesNeverShareAnID(t *testing.T) {
+func TestDerive_DistinguishesScopes(t *testing.T) {
 	t.Parallel()
 	scopes := []core.Scope{
 		{Endpoint: "payments", Caller: "u1:x", Key: "k"},
@@ -95,7 +94,7 @@ func TestTwoScopesNeverShareAnID(t *testing.T) {
 	}
 }
 
-func TestPartsCannotMoveFromOneToTheNext(t *testing.T) {
+func TestDerive_KeepsPartBoundaries(t *testing.T) {
 	t.Parallel()
 	lists := [][]string{{}, {""}, {"", ""}, {"ab"}, {"a", "b"}, {"", "ab"}, {"ab", ""}, {"a:b"}, {"a", ":b"}, {"a:", "b"}}
 	seen := map[core.ID][]string{}
@@ -111,7 +110,7 @@ func TestPartsCannotMoveFromOneToTheNext(t *testing.T) {
 	}
 }
 
-func TestSubRefusesPartsThatCouldGiveOneNameTwice(t *testing.T) {
+func TestSub_RejectsAmbiguousParts(t *testing.T) {
 	t.Parallel()
 	for _, parts := range [][]string{{""}, {"a", ""}, {"a:b"}, {"a", ":"}} {
 		func() {
@@ -125,7 +124,7 @@ func TestSubRefusesPartsThatCouldGiveOneNameTwice(t *testing.T) {
 	}
 }
 
-func FuzzDeriveTellsListsApart(f *testing.F) {
+func FuzzDerive(f *testing.F) {
 	f.Add("u1:x", "k", "u1", "x:k")
 	f.Add("", "ab", "a", "b")
 	f.Add("a", "b", "a", "b")

@@ -2,51 +2,44 @@ package core
 
 import "strings"
 
-// InstallationID is the random name of one ledger: of one database with its schema. A store
-// makes it once, keeps it beside its records, and gives it with whatever may be named
-// outside: guards, events, notifications, sagas.
+// InstallationID is the random identifier of one database. A store creates it once.
 //
-// Names inside a ledger are derived from scopes, so two ledgers that are asked the same
-// derive the same ones. Where both reach one card processor, one queue or one provider,
-// these would take the second for a repeat of the first. So every name that leaves a
-// ledger begins with its id; see [InstallationID.Name]. A copy of a database, and one that was
-// restored from a backup, keep the id: their repeats are repeats.
+// Two databases derive the same IDs from the same request, so a shared provider or queue would
+// treat the second as a duplicate. [InstallationID.Name] therefore prefixes every ID that is sent
+// out. A replica or restored backup keeps the identifier, so its retries are still deduplicated.
 type InstallationID string
 
-// ledgerPrefix and ledgerDigits are the form of a ledger's id: the prefix and 80 bits in
-// the digits of an [ID].
+// An installation ID is a prefix followed by 80 bits in base32.
 const (
-	ledgerPrefix = "ins_"
-	ledgerDigits = 16
+	installationPrefix = "ins_"
+	installationDigits = 16
 )
 
-// InstallationPrefixBytes is how much longer [InstallationID.Name] makes a name.
-const InstallationPrefixBytes = len(ledgerPrefix) + ledgerDigits + len(":")
+// InstallationPrefixBytes is the length of the prefix that [InstallationID.Name] adds.
+const InstallationPrefixBytes = len(installationPrefix) + installationDigits + len(":")
 
-// NewInstallationID names a ledger after a random token, such as entropy.Token makes.
+// NewInstallationID derives an ID from a random token.
 func NewInstallationID(token string) InstallationID {
 	sum := digest("led", token)
-	return InstallationID(ledgerPrefix + string(sum[:ledgerDigits]))
+	return InstallationID(installationPrefix + string(sum[:installationDigits]))
 }
 
-// Valid reports whether l has the form of a ledger's id.
+// Valid reports whether l is well formed.
 func (l InstallationID) Valid() bool {
-	digits, ok := strings.CutPrefix(string(l), ledgerPrefix)
-	return ok && len(digits) == ledgerDigits && strings.Trim(digits, idDigits) == ""
+	digits, ok := strings.CutPrefix(string(l), installationPrefix)
+	return ok && len(digits) == installationDigits && strings.Trim(digits, idDigits) == ""
 }
 
-// Name is what something of the ledger is called outside: the ledger's id, ':' and the
-// name inside. No two ledgers share one. It panics when l is no ledger's id: a name without
-// one would be another ledger's too.
+// Name prefixes a local ID with l and a colon. It panics if l is invalid, because the result could
+// collide with the IDs of another installation.
 func (l InstallationID) Name(inside string) string {
 	if !l.Valid() {
-		panic("retryproof: a name for the outside needs the ledger's id, which its store gives")
+		panic("retryproof: invalid InstallationID; use the one that the store's ID method returns")
 	}
 	return string(l) + ":" + inside
 }
 
-// CutInstallation takes a name from outside apart that [InstallationID.Name] has made. It reports
-// false for any other: what it names was not made by a ledger.
+// CutInstallation reverses [InstallationID.Name]. It reports false for any other string.
 func CutInstallation(name string) (l InstallationID, inside string, ok bool) {
 	id, inside, found := strings.Cut(name, ":")
 	if l = InstallationID(id); !found || !l.Valid() {

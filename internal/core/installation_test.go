@@ -7,41 +7,39 @@ import (
 	"github.com/retryproof/retryproof/internal/core"
 )
 
-// led is a fixed ledger: the vectors below must never change, since a processor, a queue
-// and a phone remember names of this form.
-const led = core.InstallationID("ins_f0mnapq8315dj0tx")
+// The values derived from this ID must never change, because providers and brokers store them.
+const installation = core.InstallationID("ins_f0mnapq8315dj0tx")
 
-// case 58
-func TestNamesOutsideNeverChange(t *testing.T) {
+func TestInstallationID_Golden(t *testing.T) {
 	t.Parallel()
-	if got := core.NewInstallationID("00000000000000010000000000000002"); got != led {
-		t.Errorf("the id of a fixed token: got %s, want %s", got, led)
+	if got := core.NewInstallationID("00000000000000010000000000000002"); got != installation {
+		t.Errorf("the id of a fixed token: got %s, want %s", got, installation)
 	}
-	if got, want := string(led), "ins_"+sum("led", "00000000000000010000000000000002")[:16]; got != want {
+	if got, want := string(installation), "ins_"+sum("led", "00000000000000010000000000000002")[:16]; got != want {
 		t.Errorf("got %s, want %s as computed from the description", got, want)
 	}
 	pay := core.DeriveScoped("pay", story)
 	for _, c := range []struct{ name, got, want string }{
-		{"payment", led.Name(string(pay)), "ins_f0mnapq8315dj0tx:pay_3j83z93695b1acc0adrjhfdkym0y0ezg"},
-		{"charge", led.Name(pay.Sub("charge")), "ins_f0mnapq8315dj0tx:pay_3j83z93695b1acc0adrjhfdkym0y0ezg:charge"},
-		{"event", led.Name(pay.Sub("SUCCEEDED")), "ins_f0mnapq8315dj0tx:pay_3j83z93695b1acc0adrjhfdkym0y0ezg:SUCCEEDED"},
-		{"cancel", led.Name(pay.Sub("cancel", "refund")), "ins_f0mnapq8315dj0tx:pay_3j83z93695b1acc0adrjhfdkym0y0ezg:cancel:refund"},
+		{"payment", installation.Name(string(pay)), "ins_f0mnapq8315dj0tx:pay_3j83z93695b1acc0adrjhfdkym0y0ezg"},
+		{"charge", installation.Name(pay.Sub("charge")), "ins_f0mnapq8315dj0tx:pay_3j83z93695b1acc0adrjhfdkym0y0ezg:charge"},
+		{"event", installation.Name(pay.Sub("SUCCEEDED")), "ins_f0mnapq8315dj0tx:pay_3j83z93695b1acc0adrjhfdkym0y0ezg:SUCCEEDED"},
+		{"cancel", installation.Name(pay.Sub("cancel", "refund")), "ins_f0mnapq8315dj0tx:pay_3j83z93695b1acc0adrjhfdkym0y0ezg:cancel:refund"},
 	} {
 		if c.got != c.want {
 			t.Errorf("%s: got %s, want %s", c.name, c.got, c.want)
 		}
-		if id, inside, ok := core.CutInstallation(c.got); !ok || id != led || id.Name(inside) != c.got {
+		if id, inside, ok := core.CutInstallation(c.got); !ok || id != installation || id.Name(inside) != c.got {
 			t.Errorf("%s: got %q, %q, %v, want it taken apart", c.name, id, inside, ok)
 		}
 	}
-	if got := len(led.Name("")); got != core.InstallationPrefixBytes {
+	if got := len(installation.Name("")); got != core.InstallationPrefixBytes {
 		t.Errorf("got %d bytes more, want %d", got, core.InstallationPrefixBytes)
 	}
 }
 
-func TestANameWithoutALedgerIsNeverMade(t *testing.T) {
+func TestInstallationID_InvalidPanics(t *testing.T) {
 	t.Parallel()
-	for _, id := range []core.InstallationID{"", "ins_", led[:19], led + "0", "LED" + led[3:], led[:19] + ":", "pay_" + led[4:]} {
+	for _, id := range []core.InstallationID{"", "ins_", installation[:19], installation + "0", "LED" + installation[3:], installation[:19] + ":", "pay_" + installation[4:]} {
 		func() {
 			defer func() {
 				if recover() == nil {
@@ -53,8 +51,7 @@ func TestANameWithoutALedgerIsNeverMade(t *testing.T) {
 	}
 }
 
-// FuzzCutInstallation: whatever the outside sends is either a name that a ledger has made, and
-// then exactly that, or no ledger's.
+// Any input either round-trips exactly or is rejected.
 func FuzzCutInstallation(f *testing.F) {
 	for _, name := range []string{"", "pay_7", "ins_f0mnapq8315dj0tx", "ins_f0mnapq8315dj0tx:", "ins_f0mnapq8315dj0tx:a:b", "ins_wf5p1wn0ej1bw7mu:a", ":led"} {
 		f.Add(name)
@@ -64,11 +61,11 @@ func FuzzCutInstallation(f *testing.F) {
 		if ok && l.Name(inside) != name || !ok && (l != "" || inside != "") {
 			t.Errorf("%q: got %q, %q, %v", name, l, inside, ok)
 		}
-		if whole, again, ok := core.CutInstallation(led.Name(name)); !ok || whole != led || again != name {
-			t.Errorf("%q of a ledger: got %q, %q, %v", name, whole, again, ok)
+		if whole, again, ok := core.CutInstallation(installation.Name(name)); !ok || whole != installation || again != name {
+			t.Errorf("%q with an installation ID: got %q, %q, %v", name, whole, again, ok)
 		}
 		if strings.Contains(string(l), ":") {
-			t.Errorf("%q: got a ledger with a ':'", l)
+			t.Errorf("%q: got an installation ID with a ':'", l)
 		}
 	})
 }

@@ -12,16 +12,14 @@ import (
 // MaxKeyBytes is the longest idempotency key that is accepted.
 const MaxKeyBytes = 255
 
-// The longest endpoint and caller of a scope that are accepted. A database finds a scope
-// by its three parts together, and an index of PostgreSQL holds about 2,700 bytes.
+// Size limits of a scope. Together with the key they fit a PostgreSQL index entry (about 2,700 bytes).
 const (
 	MaxEndpointBytes = 1536
 	MaxCallerBytes   = 512
 )
 
-// Key is a client's idempotency key: the name of one intent, made before the
-// first send and repeated on every retry. Use [ParseKey] or
-// [KeyFromHeader] to make one from outside input.
+// Key is an idempotency key, which a client chooses before its first attempt and sends with every
+// retry. Use [ParseKey] or [KeyFromHeader] for untrusted input.
 //
 // A key printed with fmt or slog shows a short digest only, since keys must not
 // appear in logs; string(key) is the key itself.
@@ -46,22 +44,20 @@ func (k Key) Format(s fmt.State, _ rune) { _, _ = s.Write([]byte(k.String())) }
 // LogValue keeps slog from printing the key.
 func (k Key) LogValue() slog.Value { return slog.StringValue(k.String()) }
 
-// ParseKey checks the syntax of a key: 1 to [MaxKeyBytes] bytes of
-// visible ASCII (0x21 to 0x7e). Blanks, control bytes and non-ASCII bytes are
-// refused, and so is a key with an e-mail address anywhere in it, since keys end up
-// in tables and support tools and must carry no personal data.
+// ParseKey accepts 1 to [MaxKeyBytes] bytes of visible ASCII (0x21 to 0x7e). It rejects a key that
+// contains an email address, because keys are stored and shown in support tools.
 //
 // The error is an [*Error] with Outcome NotDone and code [CodeKeyMissing] or
 // [CodeKeyMalformed].
 func ParseKey(s string) (Key, error) {
 	if s == "" {
-		return "", keyError(CodeKeyMissing, "the idempotency key is empty", "send one key per intent, for example a UUID")
+		return "", keyError(CodeKeyMissing, "the idempotency key is empty", "send a unique key per operation, for example a UUID")
 	}
 	if len(s) > MaxKeyBytes {
 		return "", keyError(CodeKeyMalformed, "the idempotency key is longer than 255 bytes", "send a UUID or a hash")
 	}
 	if strings.ContainsFunc(s, func(r rune) bool { return r <= 0x20 || r >= 0x7f }) {
-		return "", keyError(CodeKeyMalformed, "the idempotency key has a blank, a control byte or a byte outside ASCII", "use letters, digits, '-' and '_'")
+		return "", keyError(CodeKeyMalformed, "the idempotency key contains whitespace, a control character or a non-ASCII byte", "use letters, digits, '-' and '_'")
 	}
 	if strings.Contains(s, "@") && emailAddress.MatchString(s) {
 		return "", keyError(CodeKeyMalformed, "the idempotency key contains what looks like an e-mail address", "keys are kept in tables and support tools: use a random id")
@@ -72,20 +68,20 @@ func ParseKey(s string) (Key, error) {
 // KeyFromHeader reads the key from the values of an Idempotency-Key header.
 // The IETF draft (draft-ietf-httpapi-idempotency-key-header-07) makes the value
 // a quoted Structured Fields string (RFC 8941 §3.3.3); most clients in use send
-// it bare. Both forms of one key are the same key, and upper and lower case are two.
-// Blanks around the value are not part of it. No header, or an empty one, is
-// [CodeKeyMissing]; two headers, parameters or a broken quoted string are
-// [CodeKeyMalformed]. So is a bare key with a comma: a proxy may join two header lines
-// into one (RFC 9110 §5.3), and the list would be read as another key.
+// it bare. Both forms are equivalent. Keys are case-sensitive, and surrounding whitespace is ignored.
+//
+// An absent or empty header is [CodeKeyMissing]. Multiple headers, parameters and invalid quoting
+// are [CodeKeyMalformed]. So is a bare key with a comma, because a proxy may have joined two header
+// lines (RFC 9110 §5.3).
 func KeyFromHeader(values []string) (Key, error) {
 	if len(values) == 0 {
-		return "", keyError(CodeKeyMissing, "the Idempotency-Key header is missing", "send one key per intent and the same key on every retry")
+		return "", keyError(CodeKeyMissing, "the Idempotency-Key header is missing", "send a unique key per operation and the same key on every retry")
 	}
 	if len(values) > 1 {
 		return "", keyError(CodeKeyMalformed, "there is more than one Idempotency-Key header", "send exactly one")
 	}
 	v := strings.Trim(values[0], " \t")
-	if len(v) > 2*MaxKeyBytes+2 { // too long even if it is quoted and every byte escaped: refused unread
+	if len(v) > 2*MaxKeyBytes+2 { // too long even if it is quoted and every byte escaped
 		return ParseKey(v)
 	}
 	if strings.HasPrefix(v, `"`) {
@@ -94,13 +90,12 @@ func KeyFromHeader(values []string) (Key, error) {
 		}
 		v = unescape.Replace(v[1 : len(v)-1])
 	} else if strings.Contains(v, ",") {
-		return "", keyError(CodeKeyMalformed, "the Idempotency-Key is a list", "send exactly one key, and one with a comma in quotes")
+		return "", keyError(CodeKeyMalformed, "the Idempotency-Key is a list", "send exactly one key; quote it if it contains a comma")
 	}
 	return ParseKey(v)
 }
 
-// Header is the key as [KeyFromHeader] reads it: bare, which most servers want, or
-// quoted when it would be read as something else.
+// Header returns the key as a header value. It is quoted only if the bare form would be ambiguous.
 func (k Key) Header() string {
 	if strings.HasPrefix(string(k), `"`) || strings.Contains(string(k), ",") {
 		return strconv.Quote(string(k)) // visible ASCII: only '"' and '\\' are escaped
@@ -122,22 +117,18 @@ func keyError(code Code, message, hint string) error {
 	return &Error{Outcome: NotDone, Code: code, Message: message, Hint: hint}
 }
 
-// Scope is where a key is unique: the endpoint, the authenticated
-// caller and the key. Two callers who send one key never meet.
+// Scope identifies one request. Equal keys of different callers or endpoints are unrelated.
 type Scope struct {
-	// Endpoint names what is asked of whom, without the caller: "payments" or
-	// "POST /orders/{id}/cancel#42". It includes path ids and query parameters
-	// that change the meaning.
+	// Endpoint names the action, including the path and query parameters that affect it.
 	Endpoint string
-	// Caller is the authenticated caller, never something a request claims.
+	// Caller is the authenticated user or tenant. Never take it from unverified input.
 	Caller string
 	// Key is the client's key.
 	Key Key
 }
 
-// MarshalJSON writes the scope for logs, where slog's JSON handler meets it inside
-// other structs: the key is replaced by what [Key.String] returns. A scope that
-// must be kept is kept by its fields.
+// MarshalJSON redacts the key, because slog's JSON handler uses it for nested scopes. To persist a
+// scope, store its fields.
 func (s Scope) MarshalJSON() ([]byte, error) {
 	return json.Marshal(struct {
 		Endpoint string `json:"endpoint"`
@@ -146,20 +137,18 @@ func (s Scope) MarshalJSON() ([]byte, error) {
 	}{s.Endpoint, s.Caller, s.Key.String()})
 }
 
-// UnmarshalJSON refuses, since the JSON of a scope does not hold its key.
+// UnmarshalJSON always fails, because MarshalJSON has redacted the key.
 func (s *Scope) UnmarshalJSON([]byte) error {
-	return &Error{Outcome: NotDone, Code: CodeInvalid, Message: "the JSON of a scope is for logs and does not hold the key", Hint: "keep the scope by its fields"}
+	return keyError(CodeInvalid, "cannot decode a Scope, because its key is redacted in JSON", "store its fields separately")
 }
 
-// ID names the scope: a digest of its three length-prefixed parts, so that no
-// two scopes share one, whatever bytes the parts hold.
+// ID returns a digest of the scope's three fields.
 func (s Scope) ID() ID {
 	return DeriveScoped("scope", s)
 }
 
-// Valid reports the first part of the scope that is missing, longer than
-// [MaxEndpointBytes], [MaxCallerBytes] or [MaxKeyBytes], or no text ([IsText]), NotDone with
-// [CodeInvalid], or, for the key, [CodeKeyMissing] or [CodeKeyMalformed].
+// Valid returns an error for the first field that is missing, too long or not valid text. Caller
+// may be empty. The code is [CodeInvalid] or, for the key, [CodeKeyMissing] or [CodeKeyMalformed].
 func (s Scope) Valid() error {
 	switch {
 	case s.Endpoint == "":
@@ -167,8 +156,8 @@ func (s Scope) Valid() error {
 	case s.Key == "":
 		return keyError(CodeKeyMissing, "the scope has no key", "")
 	case len(s.Endpoint) > MaxEndpointBytes:
-		return &Error{Outcome: NotDone, Code: CodeInvalid, Message: fmt.Sprintf("the endpoint is longer than %d bytes", MaxEndpointBytes),
-			Hint: "send a shorter URL: method, path and query are the endpoint, unless the server names another"}
+		return keyError(CodeInvalid, fmt.Sprintf("the endpoint is longer than %d bytes", MaxEndpointBytes),
+			"use a shorter URL; by default the endpoint is the method, path and query")
 	case len(s.Caller) > MaxCallerBytes:
 		return &Error{Outcome: NotDone, Code: CodeInvalid, Message: fmt.Sprintf("the caller's name is longer than %d bytes", MaxCallerBytes)}
 	case len(s.Key) > MaxKeyBytes:

@@ -13,8 +13,7 @@ import (
 	"github.com/retryproof/retryproof/internal/core"
 )
 
-// case 9
-func TestKeySyntax(t *testing.T) {
+func TestKey_Syntax(t *testing.T) {
 	t.Parallel()
 	const missing, malformed = core.CodeKeyMissing, core.CodeKeyMalformed
 	var visible strings.Builder
@@ -35,7 +34,7 @@ func TestKeySyntax(t *testing.T) {
 		{"two headers", []string{"K1", "K2"}, "", malformed},
 		{"two equal headers", []string{"K1", "K1"}, "", malformed},
 		{"two keys in one", []string{"K1, K2"}, "", malformed},
-		{"joined on the way", []string{"K1,K1"}, "", malformed}, // case 73
+		{"joined on the way", []string{"K1,K1"}, "", malformed},
 		{"an empty one joined", []string{"K1,"}, "", malformed},
 		{"a comma in quotes", []string{`"K1,K1"`}, "K1,K1", ""},
 		{"lower case", []string{"k1"}, "k1", ""},
@@ -160,7 +159,7 @@ func FuzzParseKey(f *testing.F) {
 	})
 }
 
-func TestNoVerbOrLogHandlerPrintsAKey(t *testing.T) {
+func TestKey_IsNeverPrinted(t *testing.T) {
 	t.Parallel()
 	type around struct {
 		Name  string
@@ -199,7 +198,7 @@ func TestNoVerbOrLogHandlerPrintsAKey(t *testing.T) {
 	}
 }
 
-func TestPrintedKeysCanBeToldApart(t *testing.T) {
+func TestKey_DigestsDiffer(t *testing.T) {
 	t.Parallel()
 	if got, want := fmt.Sprint(k1), "key:"+sum("log-key", string(k1))[:8]; got != want || got != "key:z3nmy4hq" {
 		t.Errorf("got %s, want %s", got, want)
@@ -212,7 +211,7 @@ func TestPrintedKeysCanBeToldApart(t *testing.T) {
 	}
 }
 
-func TestTheJSONOfAScopeIsForLogsOnly(t *testing.T) {
+func TestScope_JSONIsForLogsOnly(t *testing.T) {
 	t.Parallel()
 	data, err := json.Marshal(story)
 	if err != nil {
@@ -223,11 +222,11 @@ func TestTheJSONOfAScopeIsForLogsOnly(t *testing.T) {
 	}
 	var back core.Scope
 	if err := json.Unmarshal(data, &back); core.CodeOf(err) != core.CodeInvalid || back != (core.Scope{}) {
-		t.Errorf("got %v and %v, want a refusal", back, err)
+		t.Errorf("got %v and %v, want a rejection", back, err)
 	}
 }
 
-func TestAKeyAloneSurvivesJSON(t *testing.T) {
+func TestKey_SurvivesJSON(t *testing.T) {
 	t.Parallel()
 	data, err := json.Marshal(k1)
 	if err != nil {
@@ -239,7 +238,7 @@ func TestAKeyAloneSurvivesJSON(t *testing.T) {
 	}
 }
 
-func TestScopeNeedsAllThreeParts(t *testing.T) {
+func TestScope_RequiresEndpointAndKey(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		scope core.Scope
@@ -247,7 +246,7 @@ func TestScopeNeedsAllThreeParts(t *testing.T) {
 	}{
 		{story, ""},
 		{core.Scope{Caller: "u1", Key: "k"}, core.CodeInvalid},
-		{core.Scope{Endpoint: "e", Key: "k"}, core.CodeInvalid},
+		{core.Scope{Endpoint: "e", Key: "k"}, ""},
 		{core.Scope{Endpoint: "e", Caller: "u1"}, core.CodeKeyMissing},
 	} {
 		err := c.scope.Valid()
@@ -261,8 +260,7 @@ func TestScopeNeedsAllThreeParts(t *testing.T) {
 	}
 }
 
-// case 9: every scope that is accepted fits the index of every store.
-func TestAScopeHasALongestEndpointCallerAndKey(t *testing.T) {
+func TestScope_SizeLimits(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		name                  string

@@ -5,17 +5,16 @@ import (
 	"time"
 )
 
-// Outcome is what a caller knows after it asked for something. The zero value is
-// Unknown: what nobody classified is unknown.
+// Outcome states whether a request took effect. The zero value is Unknown, so an unclassified
+// error is never mistaken for a definite one.
 type Outcome int
 
 const (
-	// Unknown: it may have happened, may yet happen, or never will. Unknown is
-	// never final; it is asked again in a way that is safe either way.
+	// Unknown means that it may have taken effect, or still may. Retry with the same key.
 	Unknown Outcome = iota
-	// NotDone: it certainly did not happen and will not by this attempt.
+	// NotDone means that this attempt did not take effect and never will.
 	NotDone
-	// Done: it certainly happened.
+	// Done means that it took effect.
 	Done
 )
 
@@ -30,47 +29,47 @@ func (o Outcome) String() string {
 	return "unknown"
 }
 
-// Code is a stable, machine-readable name of a refusal. Over HTTP it is the
+// Code is a stable, machine-readable cause of an error. Over HTTP it is the
 // "code" member of the problem document and the end of its "type".
 type Code string
 
-// The codes of this module. Callers may branch on them; they do not change.
+// The error codes. The root package documents them.
 const (
-	CodeKeyMissing    Code = "key-missing"    // 400
-	CodeKeyMalformed  Code = "key-malformed"  // 400
-	CodeInvalid       Code = "invalid"        // 400
-	CodeUnauthorized  Code = "unauthorized"   // 401
-	CodeForbidden     Code = "forbidden"      // 403
-	CodeNotFound      Code = "not-found"      // 404
-	CodeInProgress    Code = "in-progress"    // 409 with Retry-After
-	CodeVoid          Code = "void"           // 409, forever
-	CodeResultExpired Code = "result-expired" // 410
-	CodeFailed        Code = "failed"         // 422
-	CodeTooLarge      Code = "too-large"      // 413
-	CodeKeyReused     Code = "key-reused"     // 422
-	CodeLimitExceeded Code = "limit-exceeded" // 422: more than what is left
-	CodeStateChanged  Code = "state-changed"  // 409: it is in another state by now
-	CodeOtherRegion   Code = "other-region"   // 409: the caller's home Region is another; this request did not run
-	CodeRateLimited   Code = "rate-limited"   // 429 with Retry-After
-	CodeTooLate       Code = "too-late"       // 503: this request did not run
-	CodeUnavailable   Code = "unavailable"    // 503 with Retry-After: this request did not run
-	CodeConflict      Code = "conflict"       // a lock is held: try again
-	CodeReadOnly      Code = "read-only"      // the store is a replica or read-only
-	CodePermanent     Code = "permanent"      // trying again cannot help
-	CodeUnknown       Code = "unknown"        // nobody knows whether it happened
+	CodeKeyMissing    Code = "key-missing"
+	CodeKeyMalformed  Code = "key-malformed"
+	CodeInvalid       Code = "invalid"
+	CodeUnauthorized  Code = "unauthorized"
+	CodeForbidden     Code = "forbidden"
+	CodeNotFound      Code = "not-found"
+	CodeInProgress    Code = "in-progress"
+	CodeVoid          Code = "void"
+	CodeResultExpired Code = "result-expired"
+	CodeFailed        Code = "failed"
+	CodeTooLarge      Code = "too-large"
+	CodeKeyReused     Code = "key-reused"
+	CodeLimitExceeded Code = "limit-exceeded"
+	CodeStateChanged  Code = "state-changed"
+	CodeOtherRegion   Code = "other-region"
+	CodeRateLimited   Code = "rate-limited"
+	CodeTooLate       Code = "too-late"
+	CodeUnavailable   Code = "unavailable"
+	CodeConflict      Code = "conflict"
+	CodeReadOnly      Code = "read-only"
+	CodePermanent     Code = "permanent"
+	CodeUnknown       Code = "unknown"
 )
 
-// Error is an error that says what it knows about the effect.
+// Error is an error that states whether the failed request took effect.
 type Error struct {
-	// Outcome is what is known. Defaults to Unknown.
+	// Outcome defaults to Unknown.
 	Outcome Outcome
 	// Code names the kind of error.
 	Code Code
-	// Message says what happened, in words for a person.
+	// Message describes the problem and is safe to show to a client.
 	Message string
-	// Hint says what to do about it; may be empty.
+	// Hint suggests the next step. Optional.
 	Hint string
-	// RetryAfter is how long to wait before asking again; 0 says nothing.
+	// RetryAfter is the suggested delay before a retry. Optional.
 	RetryAfter time.Duration
 	// Err is the cause, if any.
 	Err error
@@ -94,10 +93,8 @@ func (e *Error) Error() string {
 // Unwrap returns the cause.
 func (e *Error) Unwrap() error { return e.Err }
 
-// OutcomeOf says what an error tells about the effect: nil is Done, an [*Error]
-// says it itself, an error that wraps one says what it says, and anything else is
-// Unknown. Several errors in one ([errors.Join]) are what all of them say alike, else
-// Unknown: a refused note beside a call without an answer does not tell of the call.
+// OutcomeOf returns Done for nil, the outcome of the outermost [*Error] in the chain, or Unknown.
+// Joined errors are Unknown unless they agree: a rejected write proves nothing about a timed-out call.
 func OutcomeOf(err error) Outcome {
 	switch e := err.(type) { //nolint:errorlint // each layer is looked at by itself
 	case nil:

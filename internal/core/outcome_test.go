@@ -8,9 +8,9 @@ import (
 	"github.com/retryproof/retryproof/internal/core"
 )
 
-func TestWhatNobodyClassifiedIsUnknown(t *testing.T) {
+func TestOutcomeOf_DefaultsToUnknown(t *testing.T) {
 	t.Parallel()
-	refused := core.Reject(core.CodeTooLate, "too late", errors.New("cause"))
+	rejected := core.Reject(core.CodeTooLate, "too late", errors.New("cause"))
 	for _, c := range []struct {
 		name string
 		err  error
@@ -20,15 +20,15 @@ func TestWhatNobodyClassifiedIsUnknown(t *testing.T) {
 		{"nil", nil, core.Done, ""},
 		{"plain", errors.New("x"), core.Unknown, ""},
 		{"zero Error", &core.Error{}, core.Unknown, ""},
-		{"refused", refused, core.NotDone, core.CodeTooLate},
-		{"wrapped", fmt.Errorf("a: %w", fmt.Errorf("b: %w", refused)), core.NotDone, core.CodeTooLate},
-		{"joined with a plain one", errors.Join(errors.New("x"), refused), core.Unknown, core.CodeTooLate},
-		{"a plain one comes last", errors.Join(refused, errors.New("x")), core.Unknown, core.CodeTooLate},
-		{"joined with done", errors.Join(refused, &core.Error{Outcome: core.Done}), core.Unknown, core.CodeTooLate},
-		{"joined, all alike", errors.Join(refused, nil, fmt.Errorf("a: %w", refused)), core.NotDone, core.CodeTooLate},
-		{"two verbs", fmt.Errorf("%w: %w", errors.New("x"), refused), core.Unknown, core.CodeTooLate},
-		{"joined below a word of its own", core.Reject(core.CodeInvalid, "m", errors.Join(errors.New("x"), refused)), core.NotDone, core.CodeInvalid},
-		{"the outermost decides", &core.Error{Code: core.CodeUnknown, Err: refused}, core.Unknown, core.CodeUnknown},
+		{"rejected", rejected, core.NotDone, core.CodeTooLate},
+		{"wrapped", fmt.Errorf("a: %w", fmt.Errorf("b: %w", rejected)), core.NotDone, core.CodeTooLate},
+		{"joined with a plain one", errors.Join(errors.New("x"), rejected), core.Unknown, core.CodeTooLate},
+		{"a plain one comes last", errors.Join(rejected, errors.New("x")), core.Unknown, core.CodeTooLate},
+		{"joined with done", errors.Join(rejected, &core.Error{Outcome: core.Done}), core.Unknown, core.CodeTooLate},
+		{"joined, all alike", errors.Join(rejected, nil, fmt.Errorf("a: %w", rejected)), core.NotDone, core.CodeTooLate},
+		{"two verbs", fmt.Errorf("%w: %w", errors.New("x"), rejected), core.Unknown, core.CodeTooLate},
+		{"joined inside an Error", core.Reject(core.CodeInvalid, "m", errors.Join(errors.New("x"), rejected)), core.NotDone, core.CodeInvalid},
+		{"the outermost decides", &core.Error{Code: core.CodeUnknown, Err: rejected}, core.Unknown, core.CodeUnknown},
 		{"done", &core.Error{Outcome: core.Done, Code: core.CodeInvalid}, core.Done, core.CodeInvalid},
 	} {
 		if got := core.OutcomeOf(c.err); got != c.want {
@@ -40,7 +40,7 @@ func TestWhatNobodyClassifiedIsUnknown(t *testing.T) {
 	}
 }
 
-func TestErrorSaysMessageHintAndCause(t *testing.T) {
+func TestError_IncludesHintAndCause(t *testing.T) {
 	t.Parallel()
 	cause := errors.New("cause")
 	for _, c := range []struct {
@@ -61,7 +61,7 @@ func TestErrorSaysMessageHintAndCause(t *testing.T) {
 	}
 }
 
-func TestOutcomeNames(t *testing.T) {
+func TestOutcome_String(t *testing.T) {
 	t.Parallel()
 	for o, want := range map[core.Outcome]string{core.Unknown: "unknown", core.NotDone: "not done", core.Done: "done", 99: "unknown"} {
 		if got := o.String(); got != want {

@@ -8,32 +8,26 @@ import (
 	"unicode/utf8"
 )
 
-// Text that comes from outside may hold what a database refuses. Every store keeps the
-// same: UTF-8 without a zero byte, in which PostgreSQL is the strictest. What is refused is
-// refused before a store is asked; what must not be lost, such as a processor's id of a
-// charge, is escaped where it comes in, with [EscapeID].
+// Every store accepts the same text as PostgreSQL, the strictest: UTF-8 without NUL bytes. Other
+// input is rejected before it reaches a store or, if it must not be lost, escaped with [EscapeID].
 
-// MaxIDBytes is the longest name that a store finds a thing by: the id of a guard, the id
-// and the group of an event, each part of an inbox key, the account and the ref of a
-// posting, and the like. Derived ids are far shorter.
+// MaxIDBytes limits indexed strings, such as operation IDs, event IDs and groups.
 const MaxIDBytes = 512
 
-// IsText reports whether every store can keep the texts: they are UTF-8 without a zero byte.
+// IsText reports whether all texts are UTF-8 without NUL bytes.
 func IsText(texts ...string) bool {
 	return !slices.ContainsFunc(texts, func(s string) bool { return !utf8.ValidString(s) || strings.IndexByte(s, 0) >= 0 })
 }
 
-// CheckText refuses what [IsText] does not accept, NotDone with [CodeInvalid]. what names
-// the texts, for the message.
+// CheckText returns [CodeInvalid] unless [IsText] holds. what names the texts in the message.
 func CheckText(what string, texts ...string) error {
 	if IsText(texts...) {
 		return nil
 	}
-	return &Error{Outcome: NotDone, Code: CodeInvalid, Message: what + " is not valid text: it has a zero byte, or is not UTF-8"}
+	return Reject(CodeInvalid, what+" is not valid text; use UTF-8 without NUL bytes", nil)
 }
 
-// CheckIDs refuses ids that are no text or longer than [MaxIDBytes], NotDone with
-// [CodeInvalid]. what names them, for the message.
+// CheckIDs is like [CheckText], and also rejects strings longer than [MaxIDBytes].
 func CheckIDs(what string, ids ...string) error {
 	for _, id := range ids {
 		if len(id) > MaxIDBytes {
@@ -43,11 +37,9 @@ func CheckIDs(what string, ids ...string) error {
 	return CheckText(what, ids...)
 }
 
-// EscapeID is a name from outside as every store can keep it, so that an effect is never
-// stuck with what it was told. Text of up to [MaxIDBytes] bytes is itself. Anything else,
-// and what begins with a quotation mark, is written as a quoted string of Go, "ch_1\x00",
-// and a quoted string that is too long as its beginning and a digest. Two names never have
-// one escape.
+// EscapeID makes an external identifier storable, keeping distinct inputs distinct. Valid text of
+// up to [MaxIDBytes] is unchanged unless it starts with a quotation mark. Anything else is quoted
+// in Go syntax and, if it is too long, truncated and followed by a digest.
 func EscapeID(s string) string {
 	if len(s) <= MaxIDBytes && IsText(s) && !strings.HasPrefix(s, `"`) {
 		return s
@@ -61,8 +53,7 @@ func EscapeID(s string) string {
 	return quoted[:most-len(sum)-1] + "~" + string(sum[:])
 }
 
-// UnescapeID is the name that [EscapeID] was given, to tell it to those who know it by that
-// name; false when it was too long to be kept whole.
+// UnescapeID reverses [EscapeID]. It reports false if the identifier was truncated.
 func UnescapeID(s string) (string, bool) {
 	if !strings.HasPrefix(s, `"`) {
 		return s, true

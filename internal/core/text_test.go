@@ -7,8 +7,7 @@ import (
 	"github.com/retryproof/retryproof/internal/core"
 )
 
-// case 65
-func TestANameFromOutsideCanAlwaysBeKept(t *testing.T) {
+func TestEscapeID_AlwaysStorable(t *testing.T) {
 	t.Parallel()
 	long := strings.Repeat("x", core.MaxIDBytes)
 	for _, c := range []struct{ name, want string }{

@@ -230,6 +230,7 @@ func (e *Engine) lease(ctx context.Context, g Guard, owner string, d time.Durati
 				Until:   now.Add(d),
 			},
 			GuardFrom: g.Owner,
+			Tries:     g.Tries,
 			Margin:    e.config.Margin,
 			To:        Unknown,
 			GuardOnly: true,

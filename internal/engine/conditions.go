@@ -58,7 +58,8 @@ func takeOverGuard(g Guard, a TakeOverParams) (next *Guard, allowed bool) {
 	if g.State != Pending && g.State != Unknown {
 		return nil, false
 	}
-	if g.Owner != a.GuardFrom || !clock.Stale(g.Until, a.Now, a.Margin) {
+	changed := g.Owner != a.GuardFrom || !a.Run && g.Tries != a.Tries
+	if changed || !clock.Stale(g.Until, a.Now, a.Margin) {
 		return nil, g.Owner == a.Owner
 	}
 	if g.State == Pending {

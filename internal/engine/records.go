@@ -5,6 +5,7 @@ import (
 	"errors"
 	"time"
 
+	"github.com/retryproof/retryproof/internal/clip"
 	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/store"
 )
@@ -162,7 +163,7 @@ func (r Records) TakeOver(ctx context.Context, a TakeOverParams) (Snapshot, erro
 var errNotMoved = core.Reject(core.CodeStateChanged, "the operation changed concurrently", nil)
 
 // Transition implements [Store].
-func (r Records) Transition(ctx context.Context, s TransitionParams) (TransitionResult, error) {
+func (r Records) Transition(ctx context.Context, s TransitionParams) (_ TransitionResult, err error) {
 	t := target{op: "operation.transition", id: s.ID, now: s.Now, existing: true}
 	if s.Complete != nil {
 		t.claim = r.claimID(s.Complete.Scope)
@@ -171,9 +172,17 @@ func (r Records) Transition(ctx context.Context, s TransitionParams) (Transition
 		return r.transition(ctx, t, s)
 	}
 
+	// The input is stored, so a panic in the commit step would recur after every restart. It is
+	// recovered outside the transaction because row transactions use panics for control flow.
+	defer func() {
+		if value := recover(); value != nil {
+			err = hookFailed(errors.New("panic: " + clip.Panic(value)))
+		}
+	}()
+
 	var result TransitionResult
 	opts := store.TxOptions{Name: t.op, Lock: string(s.ID), Now: s.Now, Reads: t.reads()}
-	err := r.Transact(ctx, opts, func(ctx context.Context, db store.DB) (err error) {
+	err = r.Transact(ctx, opts, func(ctx context.Context, db store.DB) (err error) {
 		within := r
 		within.DB = db
 		result, err = within.commit(ctx, t, s)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 	"time"
 
 	"github.com/retryproof/retryproof/clock"
@@ -17,7 +18,7 @@ import (
 // on evidence, so an operation may stay UNKNOWN until an operator resolves it.
 //
 // If it crashes, its lease expires and another resolver repeats the query. Any number of resolvers
-// may share a database, but RunOnce of one resolver must not be called concurrently.
+// may share a database, and RunOnce may be called concurrently.
 type Resolver struct {
 	Engine  *Engine
 	Records Records
@@ -31,15 +32,15 @@ type Resolver struct {
 	AlertAfter  int  // failed queries before an operator is alerted
 	SkipPending bool // leave crashed PENDING operations to their clients' retries
 
-	nextQuery time.Time
+	mu        sync.Mutex
+	nextQuery time.Time // when Rate allows the next query
 }
 
 const resolverBatch = 20
 
 // RunOnce queries one batch of due operations and returns how many it resolved.
 func (r *Resolver) RunOnce(ctx context.Context) (int, error) {
-	c := r.Engine.config.Clock
-	if c.Now().Before(r.nextQuery) {
+	if r.throttled() {
 		return 0, nil
 	}
 	due, err := r.due(ctx)
@@ -50,8 +51,7 @@ func (r *Resolver) RunOnce(ctx context.Context) (int, error) {
 	resolved := 0
 	var errs []error
 	for _, g := range due {
-		wait := r.nextQuery.Sub(c.Now())
-		if ctx.Err() != nil || wait > 0 && c.Sleep(ctx, wait) != nil {
+		if !r.awaitTurn(ctx) {
 			break
 		}
 
@@ -62,6 +62,34 @@ func (r *Resolver) RunOnce(ctx context.Context) (int, error) {
 		errs = append(errs, err)
 	}
 	return resolved, errors.Join(errs...)
+}
+
+func (r *Resolver) throttled() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.Engine.config.Clock.Now().Before(r.nextQuery)
+}
+
+func (r *Resolver) interval() time.Duration { return time.Duration(float64(time.Second) / r.Rate) }
+
+// awaitTurn reserves the next query that Rate allows and waits for it. It reports false on cancellation.
+func (r *Resolver) awaitTurn(ctx context.Context) bool {
+	c := r.Engine.config.Clock
+	now := c.Now()
+
+	r.mu.Lock()
+	wait := max(r.nextQuery.Sub(now), 0)
+	r.nextQuery = now.Add(wait + r.interval())
+	r.mu.Unlock()
+
+	return ctx.Err() == nil && (wait == 0 || c.Sleep(ctx, wait) == nil)
+}
+
+// returnTurn gives back a reservation that was not used for a query.
+func (r *Resolver) returnTurn() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.nextQuery = r.nextQuery.Add(-r.interval())
 }
 
 func (r *Resolver) due(ctx context.Context) (due []Guard, err error) {
@@ -90,11 +118,11 @@ func (r *Resolver) resolve(ctx context.Context, listed Guard) (bool, error) {
 		return false, err
 	}
 	if g == nil || g.Owner != owner {
+		r.returnTurn()
 		e.observe(ObservedSuperseded, listed.ID)
 		return false, nil
 	}
 
-	r.nextQuery = e.config.Clock.Now().Add(time.Duration(float64(time.Second) / r.Rate))
 	e.observe(ObservedRecoveryAttempt, g.ID)
 	f, err := r.query(ctx, *g)
 	if err != nil || !f.decisive() {
@@ -120,7 +148,13 @@ func (r *Resolver) resolve(ctx context.Context, listed Guard) (bool, error) {
 
 // query converts a panic to an error. The input is stored, so the panic would recur on every restart.
 func (r *Resolver) query(ctx context.Context, g Guard) (f Finding, err error) {
-	ctx, cancel := r.Engine.config.Clock.WithTimeout(ctx, r.Lease)
+	// After the lease, an operator may have resolved the operation, so the call must not be repeated.
+	c := r.Engine.config.Clock
+	if clock.TooLate(g.Until, c.Now()) {
+		return Finding{}, errLeaseExpired
+	}
+
+	ctx, cancel := c.WithTimeout(ctx, g.Until.Sub(c.Now()))
 	defer cancel()
 	defer func() {
 		if value := recover(); value != nil {

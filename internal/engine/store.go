@@ -93,6 +93,10 @@ type TakeOverParams struct {
 	GuardFrom string
 	Margin    time.Duration
 
+	// Tries is the Guard.Tries that the caller read. Without Run it must be unchanged, so that a
+	// resolver with an outdated list does not skip the backoff that another one has just set.
+	Tries int
+
 	To        State // the new state of a PENDING guard: Pending or Unknown
 	Run       bool  // the new owner may make the call, and becomes Guard.RanBy
 	GuardOnly bool  // leave the claim unchanged

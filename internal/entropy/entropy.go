@@ -1,6 +1,5 @@
-// Package entropy is the only package of this module that makes something
-// random. Every other package is handed a [Source], so that the simulator can
-// repeat a run from its seed.
+// Package entropy generates tokens and jitter from an injected [Source], so that a simulation can
+// be reproduced from its seed.
 package entropy
 
 import (
@@ -9,7 +8,7 @@ import (
 	"encoding/hex"
 )
 
-// Source gives random numbers: owner tokens, jitter.
+// Source is equivalent to math/rand/v2.Source.
 type Source interface {
 	Uint64() uint64
 }

@@ -12,7 +12,7 @@ type fixed uint64
 
 func (f fixed) Uint64() uint64 { return uint64(f) }
 
-func TestTokensAreHexAndDiffer(t *testing.T) {
+func TestToken_IsUniqueHex(t *testing.T) {
 	t.Parallel()
 	seen := map[string]bool{}
 	for range 1000 {
@@ -27,7 +27,7 @@ func TestTokensAreHexAndDiffer(t *testing.T) {
 	}
 }
 
-func TestFractionIsBelowOne(t *testing.T) {
+func TestFraction_IsBelowOne(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		bits fixed

@@ -12,25 +12,25 @@ import (
 	"github.com/retryproof/retryproof/queue"
 )
 
-func TestBackoffDoublesToItsBound(t *testing.T) {
-	b := newBench(t)
+func TestRelay_BackoffDoublesToLimit(t *testing.T) {
+	b := newFixture(t)
 	b.insert("m1", "e1")
 	r := b.relay(outbox.Config{Rand: &zero{}})
-	b.queue = func(context.Context, queue.Message) error { return errCut }
+	b.queue = func(context.Context, queue.Message) error { return errReset }
 	for range 10 {
 		_, _ = r.RunOnce(context.Background())
 		b.clock.Advance(time.Minute)
 	}
 	for i, want := range []time.Duration{100, 200, 400, 800, 1600, 3200, 6400, 12800, 15000, 15000} { // half of the backoff, in ms
 		at := start.Add(time.Duration(i) * time.Minute)
-		if got := b.store.finishes[i].Failed[0].NextAt.Sub(at); got != want*time.Millisecond || b.store.finishes[i].Failed[0].Reason != errCut.Error() {
+		if got := b.store.finishes[i].Failed[0].NextAt.Sub(at); got != want*time.Millisecond || b.store.finishes[i].Failed[0].Reason != errReset.Error() {
 			t.Errorf("try %d: got %v, want %v", i+1, got, want*time.Millisecond)
 		}
 	}
 }
 
-func TestASendIsBoundedAndRepeatsWhatWasStored(t *testing.T) {
-	b := newBench(t)
+func TestRelay_SendTimesOut(t *testing.T) {
+	b := newFixture(t)
 	b.insert("m1", "e1")
 	r := b.relay(outbox.Config{SendTimeout: 2 * time.Second})
 	b.queue = func(ctx context.Context, m queue.Message) error {
@@ -45,8 +45,8 @@ func TestASendIsBoundedAndRepeatsWhatWasStored(t *testing.T) {
 	}
 }
 
-func TestALongReasonIsCut(t *testing.T) {
-	b := newBench(t)
+func TestRelay_TruncatesReason(t *testing.T) {
+	b := newFixture(t)
 	b.insert("m1", "e1")
 	b.queue = func(context.Context, queue.Message) error { return errors.New("x" + strings.Repeat("é", 400)) }
 	_, _ = b.relay(outbox.Config{}).RunOnce(context.Background())
@@ -55,8 +55,8 @@ func TestALongReasonIsCut(t *testing.T) {
 	}
 }
 
-func TestAClaimThatFailsIsAnError(t *testing.T) {
-	b := newBench(t)
+func TestRelay_ReturnsClaimError(t *testing.T) {
+	b := newFixture(t)
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
 	if n, err := b.relay(outbox.Config{}).RunOnce(ctx); n != 0 || retryproof.CodeOf(err) != retryproof.CodeUnavailable {
@@ -64,7 +64,7 @@ func TestAClaimThatFailsIsAnError(t *testing.T) {
 	}
 }
 
-func TestConfigIsCheckedWithItsFormulas(t *testing.T) {
+func TestConfig_NamesInvalidFields(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		config outbox.Config
@@ -73,11 +73,11 @@ func TestConfigIsCheckedWithItsFormulas(t *testing.T) {
 		{outbox.Config{}, nil},
 		{outbox.Config{Lease: 5*time.Second + 1}, nil},
 		{outbox.Config{MinBackoff: time.Second, MaxBackoff: time.Second}, nil},
-		{outbox.Config{Lease: 5 * time.Second}, []string{"Lease > SendTimeout fails: 5s ≤ 5s"}},
-		{outbox.Config{SendTimeout: 15 * time.Second}, []string{"Lease > SendTimeout fails: 15s ≤ 15s"}},
+		{outbox.Config{Lease: 5 * time.Second}, []string{"Lease"}},
+		{outbox.Config{SendTimeout: 15 * time.Second}, []string{"SendTimeout"}},
 		{outbox.Config{SendTimeout: -1}, []string{"SendTimeout is -1ns"}},
-		{outbox.Config{MinBackoff: time.Minute}, []string{"0 ≤ MinBackoff ≤ MaxBackoff fails: 1m0s, 30s"}},
-		{outbox.Config{Batch: -1, MinBackoff: -1, Lease: -1}, []string{"Batch -1", "MinBackoff", "Lease > SendTimeout"}},
+		{outbox.Config{MinBackoff: time.Minute}, []string{"MinBackoff"}},
+		{outbox.Config{Batch: -1, MinBackoff: -1, Lease: -1}, []string{"Batch -1", "MinBackoff", "Lease"}},
 		{outbox.Config{MaxAttempts: -1}, []string{"MaxAttempts -1"}},
 		{outbox.Config{DeadLetterAfter: -1}, []string{"DeadLetterAfter -1ns"}},
 	} {
@@ -96,10 +96,10 @@ func TestConfigIsCheckedWithItsFormulas(t *testing.T) {
 	}
 }
 
-func TestNothingSentIsNothingToDelete(t *testing.T) {
-	b := newBench(t)
+func TestRelay_FailedSendDeletesNothing(t *testing.T) {
+	b := newFixture(t)
 	b.insert("m1", "e1")
-	b.queue = func(context.Context, queue.Message) error { return errCut }
+	b.queue = func(context.Context, queue.Message) error { return errReset }
 	_, _ = b.relay(outbox.Config{}).RunOnce(context.Background())
 	if got := b.store.finishes[0].Sent; len(got) != 0 {
 		t.Errorf("got deletes of %v, want none", got)

@@ -12,11 +12,11 @@ import (
 	"github.com/retryproof/retryproof/store/memory"
 )
 
-// printer is a queue that prints what it takes.
+// printer is a queue that prints its messages.
 type printer struct{}
 
 func (printer) Send(_ context.Context, m queue.Message) error {
-	_, id, _ := retryproof.CutInstallation(m.ID) // the message's id begins with the ledger's
+	_, id, _ := retryproof.CutInstallation(m.ID) // strip the installation ID
 	fmt.Println("sent", id, string(m.Body))
 	return nil
 }
@@ -24,7 +24,7 @@ func (printer) Send(_ context.Context, m queue.Message) error {
 func ExampleRelay() {
 	ctx := context.Background()
 	db := memory.New()
-	_ = db.Transact(context.Background(), store.TxOptions{}, func(_ context.Context, tx store.DB) error { // with the effect's own writes
+	_ = db.Transact(context.Background(), store.TxOptions{}, func(_ context.Context, tx store.DB) error { // together with the application's writes
 		return outbox.In(tx).Publish(ctx, retryproof.Event{ID: "order_1:PLACED", Group: "shop", Body: []byte(`{"order":1}`), At: time.Now()})
 	})
 	relay, err := outbox.NewRelay(outbox.In(db), printer{}, outbox.Config{})

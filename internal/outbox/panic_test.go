@@ -12,12 +12,12 @@ import (
 	"github.com/retryproof/retryproof/store/memory"
 )
 
-// panicking is a publisher with a mistake.
+// panicking is a publisher with a bug.
 type panicking struct{}
 
 func (panicking) Send(context.Context, queue.Message) error { panic("assignment to entry in nil map") }
 
-func TestAPanicOfThePublisherIsAFailureOfItsEvent(t *testing.T) {
+func TestRelay_PanicInSendIsAFailure(t *testing.T) {
 	t.Parallel()
 	db := memory.New()
 	if err := outbox.In(db).Publish(t.Context(), retryproof.Event{ID: "ev_7", Group: "m1", At: time.Unix(1, 0)}); err != nil {

@@ -11,7 +11,7 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// slots is how many relays can work at once. A group is always in the same slot.
+// slots is the number of partitions, and so of relays that can work concurrently.
 const slots = 64
 
 func slotOf(group string) int {
@@ -20,8 +20,8 @@ func slotOf(group string) int {
 	return int(h.Sum32() % slots)
 }
 
-// eventRow is an event that waits. The key keeps groups together, each in its order, so that a
-// group which cannot be sent is passed over in one step.
+// eventRow is an unsent event. The primary key clusters each group in order, so that a scan can
+// skip a blocked group in one step.
 type eventRow struct {
 	attempts int
 	nextAt   time.Time
@@ -65,7 +65,7 @@ var leases = store.NewTable("outbox_slots", func(r *slotRow, c *store.Columns) {
 	c.Time("lease_expires_at", &r.until)
 })
 
-var parked = store.NewTable("outbox_dead_letters", func(p *Parked, c *store.Columns) {
+var deadLetters = store.NewTable("outbox_dead_letters", func(p *DeadLetter, c *store.Columns) {
 	store.Text(c, "event_id", &p.ID)
 	c.Key()
 	c.Changes()
@@ -74,33 +74,31 @@ var parked = store.NewTable("outbox_dead_letters", func(p *Parked, c *store.Colu
 	eventColumns(&p.Row, c)
 	store.Int(c, "attempts", &p.Attempts)
 	store.Text(c, "reason", &p.Reason)
-	c.Time("parked_at", &p.DeadLetteredAt)
-}, store.Index{Name: "parked", By: []string{"parked_at"}})
+	c.Time("dead_lettered_at", &p.DeadLetteredAt)
+}, store.Index{Name: "age", By: []string{"dead_lettered_at"}})
 
-// Tables are those of the outbox.
+// Tables returns the tables of the outbox.
 func Tables() []*store.Schema {
-	return []*store.Schema{events.Schema, leases.Schema, parked.Schema}
+	return []*store.Schema{events.Schema, leases.Schema, deadLetters.Schema}
 }
 
-// Publish stores events in a decision, behind all that the decision has seen of their groups.
-// Check them first. Nobody looks for an id that is there: a decision lands once, and consumers
-// know an event by its id.
+// Publish appends validated events to their groups in a row transaction. It does not check for
+// duplicate IDs: the transaction commits once, and consumers deduplicate.
 func Publish(tx *store.Tx, list ...core.Event) {
 	for _, e := range list {
 		events.Insert(tx, &eventRow{Row: Row{Event: e, Slot: slotOf(e.Group), Seq: tx.Stamp()}})
 	}
 }
 
-// Records are the Store of an outbox in a database.
+// Records implements [Store] on a database.
 type Records struct{ db store.DB }
 
 var _ Store = Records{}
 
-// In gives the outbox of a database, or of a transaction of yours.
+// In returns the outbox of a database or transaction.
 func In(db store.DB) Records { return Records{db} }
 
-// Publish stores events in a transaction of its own, or in the one that the records are of. Each
-// needs its time.
+// Publish validates events and stores them atomically.
 func (r Records) Publish(ctx context.Context, list ...core.Event) error {
 	var now time.Time
 	for _, e := range list {
@@ -108,7 +106,7 @@ func (r Records) Publish(ctx context.Context, list ...core.Event) error {
 			return err
 		}
 		if e.At.IsZero() {
-			return store.Invalid("an event lacks its time")
+			return store.Invalid("outbox: Event.At is required")
 		}
 		if e.At.After(now) {
 			now = e.At
@@ -124,24 +122,25 @@ func (r Row) key() []store.Value {
 	return []store.Value{store.N(r.Slot), store.S(r.Group), store.N(r.Seq), store.S(r.ID)}
 }
 
-// Claim implements Store. It looks, leases the slots of what it has seen, and looks again: the
-// relay before may have sent some of it. While nothing can be sent it writes nothing.
+// Claim implements Store. It scans, leases the slots that it found, and scans again because their
+// previous owner may have sent some events meanwhile. An idle outbox causes no writes.
 func (r Records) Claim(ctx context.Context, c ClaimParams) ([]Row, error) {
 	if c.Relay == "" {
-		return nil, store.Invalid("the relay has no token")
+		return nil, store.Invalid("outbox: ClaimParams.Relay is required")
 	}
-	can, err := r.sendable(ctx, c, nil)
-	if err != nil || len(can) == 0 {
+	candidates, err := r.sendable(ctx, c, nil)
+	if err != nil || len(candidates) == 0 {
 		return nil, err
 	}
-	mine, err := r.lease(ctx, c, slotsIn(can))
+	mine, err := r.lease(ctx, c, slotsIn(candidates))
 	if err != nil || len(mine) == 0 {
 		return nil, err
 	}
 	rows, err := r.sendable(ctx, c, mine)
-	// What was committed while that list was made may be in it without an event before it.
+
+	// An event that committed during the scan may have been listed without its predecessor.
 	rows = slices.DeleteFunc(rows, func(row Row) bool {
-		return !slices.ContainsFunc(can, func(seen Row) bool { return seen.Group == row.Group && seen.Seq >= row.Seq })
+		return !slices.ContainsFunc(candidates, func(seen Row) bool { return seen.Group == row.Group && seen.Seq >= row.Seq })
 	})
 	if idle := slices.DeleteFunc(mine, func(slot int) bool { return slices.Contains(slotsIn(rows), slot) }); len(idle) > 0 && err == nil {
 		var empty []Row
@@ -163,7 +162,7 @@ func slotsIn(rows []Row) []int {
 	return out
 }
 
-// lease takes those of the slots that are free.
+// lease acquires the slots that are free and returns them.
 func (r Records) lease(ctx context.Context, c ClaimParams, slots []int) ([]int, error) {
 	keys := make([]store.Key, len(slots))
 	for i, slot := range slots {
@@ -173,7 +172,7 @@ func (r Records) lease(ctx context.Context, c ClaimParams, slots []int) ([]int, 
 		for _, slot := range slots {
 			l := leases.Get(tx, store.N(slot))
 			if l != nil && l.relay != "" && !l.until.Before(c.Now) {
-				continue // its own too: the answer to that claim may have been lost
+				continue // even if it is ours, from a claim that was not acknowledged
 			}
 			leases.Put(tx, &slotRow{slot, c.Relay, c.Until})
 			mine = append(mine, slot)
@@ -182,8 +181,8 @@ func (r Records) lease(ctx context.Context, c ClaimParams, slots []int) ([]int, 
 	}, keys...)
 }
 
-// sendable lists rows behind c.After and then those before, without the groups whose head waits;
-// with slots only theirs.
+// sendable lists rows from c.After on, wrapping around and skipping blocked groups. If slots is not
+// nil, it lists only those.
 func (r Records) sendable(ctx context.Context, c ClaimParams, slots []int) ([]Row, error) {
 	start := []store.Value(nil)
 	if c.After.Group != "" {
@@ -222,7 +221,7 @@ func (r Records) scan(ctx context.Context, c ClaimParams, slots []int, after []s
 			break
 		}
 		last := rows[page-1]
-		switch after = last.key(); { // pass over the rest of what cannot be sent
+		switch after = last.key(); { // skip the rest of a foreign slot or a blocked group
 		case slots != nil && !slices.Contains(slots, last.Slot):
 			after = after[:1]
 		case last.Group == held.Group:
@@ -248,12 +247,12 @@ func (r Records) Finish(ctx context.Context, f FinishParams) ([]Row, error) {
 	return append(lost, more...), err
 }
 
-// of is what became of some rows of the batch.
+// of returns f restricted to the given rows.
 func (f FinishParams) of(rows []Row) FinishParams {
 	other := func(row Row) bool { return !slices.ContainsFunc(rows, row.same) }
 	failed := func(d Failure) bool { return other(d.Row) }
 	f.Batch, f.Sent = rows, slices.DeleteFunc(slices.Clone(f.Sent), other)
-	f.Failed, f.Parked = slices.DeleteFunc(slices.Clone(f.Failed), failed), slices.DeleteFunc(slices.Clone(f.Parked), failed)
+	f.Failed, f.DeadLetters = slices.DeleteFunc(slices.Clone(f.Failed), failed), slices.DeleteFunc(slices.Clone(f.DeadLetters), failed)
 	return f
 }
 
@@ -263,7 +262,7 @@ func (r Records) finish(ctx context.Context, f FinishParams) ([]Row, error) {
 	for _, slot := range slots {
 		reads = append(reads, leases.At(store.N(slot)))
 	}
-	for _, d := range slices.Concat(f.Failed, f.Parked) {
+	for _, d := range slices.Concat(f.Failed, f.DeadLetters) {
 		reads = append(reads, events.At(d.key()...))
 	}
 	return store.UpdateResult(ctx, store.Named(r.db, "outbox.finish"), f.Now, func(tx *store.Tx) (lost []Row, _ error) {
@@ -286,7 +285,7 @@ func (r Records) finish(ctx context.Context, f FinishParams) ([]Row, error) {
 	}, reads...)
 }
 
-// write does what was found out about the rows that are still the relay's.
+// write records the outcome of the rows that the relay still holds.
 func (f FinishParams) write(tx *store.Tx, mine func(Row) bool) {
 	for _, row := range f.Sent {
 		if mine(row) {
@@ -305,10 +304,10 @@ func (f FinishParams) write(tx *store.Tx, mine func(Row) bool) {
 			events.Put(tx, &row)
 		}
 	}
-	for _, d := range f.Parked {
+	for _, d := range f.DeadLetters {
 		if mine(d.Row) && events.Get(tx, d.key()...) != nil {
 			events.Delete(tx, d.key()...)
-			parked.Put(tx, &Parked{Row: d.Row, Reason: d.Reason, DeadLetteredAt: f.Now})
+			deadLetters.Put(tx, &DeadLetter{Row: d.Row, Reason: d.Reason, DeadLetteredAt: f.Now})
 		}
 	}
 }
@@ -316,18 +315,18 @@ func (f FinishParams) write(tx *store.Tx, mine func(Row) bool) {
 // Redrive implements Store.
 func (r Records) Redrive(ctx context.Context, d Redrive) (bool, error) {
 	return store.UpdateResult(ctx, store.Named(r.db, "outbox.redrive"), d.Now, func(tx *store.Tx) (bool, error) {
-		p := parked.Get(tx, store.S(d.EventID))
+		p := deadLetters.Get(tx, store.S(d.EventID))
 		if p == nil {
 			return false, nil
 		}
-		parked.Delete(tx, store.S(d.EventID))
+		deadLetters.Delete(tx, store.S(d.EventID))
 		if d.Body != nil {
 			p.Body = d.Body
 		}
 		p.Slot = slotOf(p.Group)
 		events.Put(tx, &eventRow{Row: p.Row})
 		return true, nil
-	}, parked.At(store.S(d.EventID)))
+	}, deadLetters.At(store.S(d.EventID)))
 }
 
 // Stats implements Store.
@@ -336,8 +335,8 @@ func (r Records) Stats(ctx context.Context) (Stats, error) {
 	if err != nil {
 		return Stats{}, err
 	}
-	aside, _, err := parked.Count(ctx, r.db, "parked_at")
-	s := Stats{Waiting: waiting, Parked: aside}
+	dead, _, err := deadLetters.Count(ctx, r.db, "dead_lettered_at")
+	s := Stats{Waiting: waiting, DeadLetters: dead}
 	if oldest.Kind != store.Null {
 		s.OldestAt = time.UnixMicro(oldest.Int).UTC()
 	}
@@ -345,16 +344,16 @@ func (r Records) Stats(ctx context.Context) (Stats, error) {
 }
 
 // ListDeadLetters implements Store.
-func (r Records) ListDeadLetters(ctx context.Context, l ListDeadLetters) ([]Parked, error) {
+func (r Records) ListDeadLetters(ctx context.Context, l ListDeadLetters) ([]DeadLetter, error) {
 	if l.Limit <= 0 {
-		return nil, store.Invalid("a list needs a limit")
+		return nil, store.Invalid("outbox: the limit must be positive")
 	}
-	q := store.List{Index: "parked", Limit: l.Limit}
+	q := store.List{Index: "age", Limit: l.Limit}
 	if l.After.ID != "" {
 		q.After = []store.Value{store.N(l.After.DeadLetteredAt.UnixMicro()), store.S(l.After.ID)}
 	}
-	rows, err := parked.Rows(ctx, r.db, q)
-	out := make([]Parked, len(rows))
+	rows, err := deadLetters.Rows(ctx, r.db, q)
+	out := make([]DeadLetter, len(rows))
 	for i, p := range rows {
 		out[i] = *p
 	}

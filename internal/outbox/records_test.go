@@ -15,7 +15,7 @@ import (
 	"github.com/retryproof/retryproof/store/memory"
 )
 
-// box is an outbox as relays ask it. Times are in seconds.
+// box calls the store as a relay would. Times are in seconds.
 type box struct {
 	*testing.T
 	outbox.Records
@@ -71,10 +71,10 @@ func (b box) claims(relay string, now, until float64, limit int) claimed {
 	return rows
 }
 
-// ends finishes a batch: each row is sent unless f says something else, and it gives what is lost.
+// ends finishes a batch, as sent unless f has failures, and returns the rows whose lease was lost.
 func (b box) ends(relay string, now float64, c claimed, f outbox.FinishParams) claimed {
 	b.Helper()
-	if f.Relay, f.Now, f.Batch = relay, at(now), c; len(f.Failed)+len(f.Parked) == 0 {
+	if f.Relay, f.Now, f.Batch = relay, at(now), c; len(f.Failed)+len(f.DeadLetters) == 0 {
 		f.Sent = c
 	}
 	lost, err := b.Finish(b.Context(), f)
@@ -88,8 +88,8 @@ func failed(r outbox.Row, next float64) outbox.FinishParams {
 	return outbox.FinishParams{Failed: []outbox.Failure{{Row: r, NextAt: at(next), Reason: "cut"}}}
 }
 
-func aside(r outbox.Row) outbox.FinishParams {
-	return outbox.FinishParams{Parked: []outbox.Failure{{Row: r, Reason: "too large"}}}
+func dead(r outbox.Row) outbox.FinishParams {
+	return outbox.FinishParams{DeadLetters: []outbox.Failure{{Row: r, Reason: "too large"}}}
 }
 
 func (b box) stats() string {
@@ -99,13 +99,12 @@ func (b box) stats() string {
 		b.Fatal(err)
 	}
 	if !s.OldestAt.IsZero() {
-		return fmt.Sprintf("%d since %v, %d parked", s.Waiting, s.OldestAt.Sub(start).Seconds(), s.Parked)
+		return fmt.Sprintf("%d since %v, %d dead-lettered", s.Waiting, s.OldestAt.Sub(start).Seconds(), s.DeadLetters)
 	}
-	return fmt.Sprintf("%d, %d parked", s.Waiting, s.Parked)
+	return fmt.Sprintf("%d, %d dead-lettered", s.Waiting, s.DeadLetters)
 }
 
-// case 31: events of a group go from its head on, at one relay.
-func TestGroupBelongsToOneRelayAtATime(t *testing.T) {
+func TestClaim_GroupHasOneRelay(t *testing.T) {
 	b := newBox(t)
 	b.publishes(1, "a1", "b1", "a2", "b2", "c1")
 	first := b.claims("r1", 10, 20, 9)
@@ -114,22 +113,22 @@ func TestGroupBelongsToOneRelayAtATime(t *testing.T) {
 	for _, now := range []float64{10, 20} {
 		b.is(b.claims("r2", now, 40, 9), "")
 	}
-	b.is(b.claims("r1", 11, 40, 9), "") // the answer to its first claim may have been lost
+	b.is(b.claims("r1", 11, 40, 9), "") // its first claim may not have been acknowledged
 	late := b.claims("r2", 20.000001, 40, 9)
 	b.is(late, "a1 a2 a3 b1 b2 c1")
-	for _, f := range []outbox.FinishParams{{}, failed(first[0], 21), aside(first[0])} { // case 33: the first relay wakes
+	for _, f := range []outbox.FinishParams{{}, failed(first[0], 21), dead(first[0])} {
 		b.is(b.ends("r1", 22, first, f), "a1 a2 b1 b2 c1")
 	}
-	b.is(b.stats(), "6 since 1, 0 parked")
+	b.is(b.stats(), "6 since 1, 0 dead-lettered")
 	b.is(b.ends("r2", 23, late, failed(late[slices.IndexFunc(late, func(r outbox.Row) bool { return r.ID == "a3" })], 23)), "")
 	late = b.claims("r2", 23, 40, 9)
 	b.is(late, "a1 a2 a3#2 b1 b2 c1")
 	b.is(b.ends("r2", 23, late, outbox.FinishParams{}), "")
 	b.is(b.ends("r2", 23, late, outbox.FinishParams{}), late)
-	b.is(b.stats(), "0, 0 parked")
+	b.is(b.stats(), "0, 0 dead-lettered")
 }
 
-func TestRowIsTheEventAsItWasStored(t *testing.T) {
+func TestClaim_ReturnsStoredEvent(t *testing.T) {
 	b := newBox(t)
 	e := retryproof.Event{ID: "e", Group: "g", Body: []byte{0, 0xff}, At: at(3)}
 	typed := retryproof.Event{ID: "f", Type: "café", Group: "g", Body: []byte{}, At: at(2)}
@@ -139,7 +138,7 @@ func TestRowIsTheEventAsItWasStored(t *testing.T) {
 	rows := b.claims("r1", 10, 20, 9)
 	for i, want := range []retryproof.Event{e, typed} {
 		if !reflect.DeepEqual(rows[i].Event, want) || !rows[i].Installation.Valid() {
-			t.Errorf("got %+v, want %+v of a ledger", rows[i], want)
+			t.Errorf("got %+v, want %+v with an installation ID", rows[i], want)
 		}
 	}
 	for _, bad := range []retryproof.Event{{Group: "g", At: at(1)}, {ID: "e", At: at(1)}, {ID: "e", Group: "g"}} {
@@ -147,11 +146,10 @@ func TestRowIsTheEventAsItWasStored(t *testing.T) {
 	}
 	_, err := b.Claim(t.Context(), outbox.ClaimParams{Now: at(10), Until: at(20), Limit: 1})
 	b.is(retryproof.CodeOf(err), retryproof.CodeInvalid)
-	b.is(b.stats(), "2 since 2, 0 parked")
+	b.is(b.stats(), "2 since 2, 0 dead-lettered")
 }
 
-// case 31
-func TestFailedHeadHoldsBackItsGroupOnly(t *testing.T) {
+func TestClaim_FailureBlocksOnlyItsGroup(t *testing.T) {
 	b := newBox(t)
 	b.publishes(1, "a1", "a2")
 	batch := b.claims("r1", 10, 20, 9)
@@ -167,8 +165,7 @@ func TestFailedHeadHoldsBackItsGroupOnly(t *testing.T) {
 	b.is(b.claims("r1", 31, 40, 9), "a1#2 a2")
 }
 
-// cases 31 and 32
-func TestParkedRowLetsItsGroupPassAndGoesBackToItsPlace(t *testing.T) {
+func TestRedrive_RestoresPosition(t *testing.T) {
 	b := newBox(t)
 	b.publishes(1, "a1")
 	b.publishes(5, "a2", "a3")
@@ -180,8 +177,8 @@ func TestParkedRowLetsItsGroupPassAndGoesBackToItsPlace(t *testing.T) {
 	batch := b.claims("r1", 10, 20, 2)
 	b.ends("r1", 11, batch, failed(batch[0], 12))
 	batch = b.claims("r1", 12, 20, 2)
-	b.ends("r1", 12, batch, aside(batch[0]))
-	b.is(b.stats(), "2 since 5, 1 parked")
+	b.ends("r1", 12, batch, dead(batch[0]))
+	b.is(b.stats(), "2 since 5, 1 dead-lettered")
 	list, err := b.ListDeadLetters(t.Context(), outbox.ListDeadLetters{Limit: 9})
 	if err != nil || len(list) != 1 || list[0].ID != "a1" || list[0].Reason != "too large" || list[0].Attempts != 2 || !list[0].DeadLetteredAt.Equal(at(12)) {
 		t.Errorf("got %+v, %v, want a1 with its reason", list, err)
@@ -194,17 +191,17 @@ func TestParkedRowLetsItsGroupPassAndGoesBackToItsPlace(t *testing.T) {
 	batch = b.claims("r1", 13, 20, 9)
 	b.is(batch, "a1 a3")
 	b.is(fmt.Sprint(string(batch[0].Body), batch[0].Slot), fmt.Sprint("repaired", batch[1].Slot))
-	b.ends("r1", 13, batch, aside(batch[0]))
+	b.ends("r1", 13, batch, dead(batch[0]))
 	b.is(redrive("a1", nil), true)
 	b.is(string(b.claims("r1", 14, 20, 1)[0].Body), "repaired")
 }
 
-func TestParkedRowsAreListedInPages(t *testing.T) {
+func TestListDeadLetters_Pages(t *testing.T) {
 	b := newBox(t)
 	for i, id := range []string{"c", "b1", "b", "B", "e", "a", "d"} {
 		b.publishes(1, id)
 		batch := b.claims("r1", 10, 20, 9)
-		b.ends("r1", float64(11+i/3), batch, aside(batch[0]))
+		b.ends("r1", float64(11+i/3), batch, dead(batch[0]))
 	}
 	for limit := 1; limit < 9; limit++ {
 		got, l := "", outbox.ListDeadLetters{Limit: limit}
@@ -224,8 +221,8 @@ func TestParkedRowsAreListedInPages(t *testing.T) {
 	b.is(retryproof.CodeOf(err), retryproof.CodeInvalid)
 }
 
-// A long backlog that waits hides nobody, and a group that always has new events leaves room for others.
-func TestEveryGroupHasItsTurn(t *testing.T) {
+// Neither a blocked backlog nor a busy group may starve other groups.
+func TestClaim_NoGroupStarves(t *testing.T) {
 	b := newBox(t)
 	backlog := make([]string, 300)
 	for i := range backlog {
@@ -260,13 +257,13 @@ func TestEveryGroupHasItsTurn(t *testing.T) {
 	b.is(strings.HasPrefix(b.claims("r1", 999, 1000, 9999).String(), "a0000#2 a0001"), true)
 }
 
-// meddling lets somebody else in before a write.
-type meddling struct {
+// racingDB runs a competing action before the first write.
+type racingDB struct {
 	store.DB
 	first func()
 }
 
-func (m *meddling) Update(ctx context.Context, op store.Op) error {
+func (m *racingDB) Update(ctx context.Context, op store.Op) error {
 	if first := m.first; first != nil {
 		m.first = nil
 		first()
@@ -274,14 +271,14 @@ func (m *meddling) Update(ctx context.Context, op store.Op) error {
 	return m.DB.Update(ctx, op)
 }
 
-// A relay that finds out that another has just sent what it saw keeps no lease on nothing.
-func TestRelayThatWasTooLateHoldsNothing(t *testing.T) {
+// Another relay sends the events between this one's scan and its lease.
+func TestClaim_ReleasesEmptySlots(t *testing.T) {
 	b := newBox(t)
 	db := memory.New()
 	b.Records = outbox.In(db)
 	b.publishes(1, "a1")
 	slow := b
-	slow.Records = outbox.In(&meddling{db, func() { b.ends("r1", 10, b.claims("r1", 10, 20, 9), outbox.FinishParams{}) }})
+	slow.Records = outbox.In(&racingDB{db, func() { b.ends("r1", 10, b.claims("r1", 10, 20, 9), outbox.FinishParams{}) }})
 	b.is(slow.claims("r2", 10, 20, 9), "")
 	b.publishes(1, "a2")
 	b.is(b.claims("r3", 10, 20, 9), "a2")

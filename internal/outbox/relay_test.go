@@ -19,7 +19,7 @@ import (
 
 var (
 	start    = time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)
-	errCut   = errors.New("the connection is gone")
+	errReset = errors.New("the connection is gone")
 	tooLarge = retryproof.Reject(retryproof.CodePermanent, "the message is too large", nil)
 )
 
@@ -28,31 +28,31 @@ type zero struct{}
 
 func (z *zero) Uint64() uint64 { return 0 }
 
-// bench is an outbox, a queue that does as it is told, and what was seen.
-type bench struct {
+// fixture is an outbox with a scripted queue.
+type fixture struct {
 	t     *testing.T
 	clock *clocktest.Clock
 	store *recording
 	queue publisher
-	// sent are the ids of accepted sends, tried of all.
+	// IDs of the successful sends, and of all attempts.
 	sent, tried []string
 	seen        map[string]int
 }
 
-// publisher decides about a send; nil accepts.
+// publisher returns the result of a send.
 type publisher func(ctx context.Context, m queue.Message) error
 
-func newBench(t *testing.T) *bench {
+func newFixture(t *testing.T) *fixture {
 	t.Parallel()
-	b := &bench{t: t, clock: clocktest.New(start), seen: map[string]int{}}
+	b := &fixture{t: t, clock: clocktest.New(start), seen: map[string]int{}}
 	m := memory.New()
 	b.store = &recording{Store: outbox.In(m), memory: m}
 	return b
 }
 
-func (b *bench) Send(ctx context.Context, m queue.Message) error {
-	ledger := b.store.memory.ID()
-	m.ID, m.Group = strings.TrimPrefix(m.ID, string(ledger)+":"), strings.TrimPrefix(m.Group, string(ledger)+":")
+func (b *fixture) Send(ctx context.Context, m queue.Message) error {
+	installation := b.store.memory.ID()
+	m.ID, m.Group = strings.TrimPrefix(m.ID, string(installation)+":"), strings.TrimPrefix(m.Group, string(installation)+":")
 	b.tried = append(b.tried, m.ID)
 	if b.queue != nil {
 		if err := b.queue(ctx, m); err != nil {
@@ -63,7 +63,7 @@ func (b *bench) Send(ctx context.Context, m queue.Message) error {
 	return nil
 }
 
-func (b *bench) relay(c outbox.Config) *outbox.Relay {
+func (b *fixture) relay(c outbox.Config) *outbox.Relay {
 	b.t.Helper()
 	c.Clock = b.clock
 	if c.Rand == nil {
@@ -78,7 +78,7 @@ func (b *bench) relay(c outbox.Config) *outbox.Relay {
 	return r
 }
 
-// counter gives every relay a token of its own and hardly any jitter.
+// counter produces distinct tokens and almost no jitter.
 type counter struct{ n uint64 }
 
 func (c *counter) Uint64() uint64 {
@@ -86,7 +86,7 @@ func (c *counter) Uint64() uint64 {
 	return c.n
 }
 
-func (b *bench) insert(group string, ids ...string) {
+func (b *fixture) insert(group string, ids ...string) {
 	b.t.Helper()
 	err := b.store.memory.Transact(context.Background(), store.TxOptions{}, func(_ context.Context, tx store.DB) error {
 		for _, id := range ids {
@@ -101,42 +101,42 @@ func (b *bench) insert(group string, ids ...string) {
 	}
 }
 
-func (b *bench) run(r *outbox.Relay, want int) {
+func (b *fixture) run(r *outbox.Relay, want int) {
 	b.t.Helper()
 	if got, err := r.RunOnce(context.Background()); got != want || err != nil {
 		b.t.Errorf("RunOnce: got %d, %v, want %d", got, err, want)
 	}
 }
 
-func (b *bench) wantStats(waiting, parked int64) {
+func (b *fixture) wantStats(waiting, deadLetters int64) {
 	b.t.Helper()
 	got, err := b.store.Stats(context.Background())
-	if err != nil || got.Waiting != waiting || got.Parked != parked {
-		b.t.Errorf("got %d waiting, %d parked, %v, want %d and %d", got.Waiting, got.Parked, err, waiting, parked)
+	if err != nil || got.Waiting != waiting || got.DeadLetters != deadLetters {
+		b.t.Errorf("got %d waiting, %d dead-lettered, %v, want %d and %d", got.Waiting, got.DeadLetters, err, waiting, deadLetters)
 	}
 }
 
-func (b *bench) wantSent(want ...string) {
+func (b *fixture) wantSent(want ...string) {
 	b.t.Helper()
 	if !slices.Equal(b.sent, want) {
 		b.t.Errorf("got sent %v, want %v", b.sent, want)
 	}
 }
 
-// wantSentSorted is wantSent where the order of groups among each other is nobody's.
-func (b *bench) wantSentSorted(want ...string) {
+// wantSentSorted ignores the order, which is unspecified between groups.
+func (b *fixture) wantSentSorted(want ...string) {
 	b.t.Helper()
 	slices.Sort(b.sent)
 	b.wantSent(want...)
 }
 
-// recording notes what relays ask of the store.
+// recording records calls to the store and injects failures.
 type recording struct {
 	outbox.Store
 	memory    *memory.Store
 	finishes  []outbox.FinishParams
 	finishErr error
-	fence     bool // the batch is another's by now
+	fence     bool // simulate a lost lease
 	claim     func(ctx context.Context) error
 }
 
@@ -170,9 +170,8 @@ func ids(from, to int) []string {
 
 func group(m queue.Message) string { return m.Group }
 
-// case 31
-func TestAGroupKeepsItsOrderWithTwoRelaysAndAFailingHead(t *testing.T) {
-	b := newBench(t)
+func TestRelay_TwoRelaysKeepOrder(t *testing.T) {
+	b := newFixture(t)
 	b.insert("m1", ids(1, 100)...)
 	b.insert("m2", "f1")
 	one, two := b.relay(outbox.Config{Batch: 7}), b.relay(outbox.Config{Batch: 200})
@@ -187,7 +186,7 @@ func TestAGroupKeepsItsOrderWithTwoRelaysAndAFailingHead(t *testing.T) {
 		}
 		if m.ID == "e1" {
 			if failures++; failures <= 3 {
-				return errCut
+				return errReset
 			}
 		}
 		if group(m) == "m1" {
@@ -197,7 +196,7 @@ func TestAGroupKeepsItsOrderWithTwoRelaysAndAFailingHead(t *testing.T) {
 	}
 	_, _ = one.RunOnce(context.Background())
 	_, _ = two.RunOnce(context.Background())
-	b.wantSent("f1") // m2 at once
+	b.wantSent("f1") // m2 is not blocked
 	for range 100 {
 		_, _ = one.RunOnce(context.Background())
 		b.clock.Advance(50 * time.Millisecond)
@@ -212,18 +211,18 @@ func TestAGroupKeepsItsOrderWithTwoRelaysAndAFailingHead(t *testing.T) {
 	b.wantStats(0, 0)
 }
 
-func TestAFailingRowHoldsBackItsGroupInsideABatch(t *testing.T) {
-	b := newBench(t)
+func TestRelay_FailureBlocksGroupWithinBatch(t *testing.T) {
+	b := newFixture(t)
 	b.insert("m1", "e1", "e2", "e3")
 	b.insert("m2", "f1")
 	r := b.relay(outbox.Config{})
 	b.queue = func(_ context.Context, m queue.Message) error {
 		if m.ID == "e2" {
-			return errCut
+			return errReset
 		}
 		return nil
 	}
-	if n, err := r.RunOnce(context.Background()); n != 2 || !errors.Is(err, errCut) {
+	if n, err := r.RunOnce(context.Background()); n != 2 || !errors.Is(err, errReset) {
 		t.Errorf("got %d, %v, want 2 and the failure", n, err)
 	}
 	b.wantSent("e1", "f1")
@@ -232,9 +231,8 @@ func TestAFailingRowHoldsBackItsGroupInsideABatch(t *testing.T) {
 	}
 }
 
-// case 32
-func TestPoisonRowsAreParkedAndHoldNobodyBack(t *testing.T) {
-	b := newBench(t)
+func TestRelay_PoisonEventsDoNotBlock(t *testing.T) {
+	b := newFixture(t)
 	b.insert("m1", ids(1, 10)...) // unsendable
 	b.insert("m1", "e11", "e12")
 	b.insert("m2", "e13", "e14", "e15")
@@ -259,12 +257,12 @@ func TestPoisonRowsAreParkedAndHoldNobodyBack(t *testing.T) {
 	b.wantSentSorted("e11", "e12", "e13", "e14", "e15")
 	b.wantStats(0, 10)
 	if len(b.tried) != 5+5 {
-		t.Errorf("got %d sends, want the rows that Check refuses not to be sent", len(b.tried))
+		t.Errorf("got %d sends, want the rows that Check rejects not to be sent", len(b.tried))
 	}
-	if b.seen["parked"] != 10 || b.seen["failed"] != 5 {
-		t.Errorf("got %v, want 10 parked, 5 of them by the queue", b.seen)
+	if b.seen["dead_lettered"] != 10 || b.seen["failed"] != 5 {
+		t.Errorf("got %v, want 10 dead-lettered, 5 of them by the queue", b.seen)
 	}
-	for i, p := range b.store.finishes[0].Parked {
+	for i, p := range b.store.finishes[0].DeadLetters {
 		want := []string{"the body is no JSON", "publish: the message is too large"}[i%2]
 		if p.Reason != want || p.ID != ids(1, 10)[i] {
 			t.Errorf("got %+v, want reason %q", p, want)
@@ -280,17 +278,16 @@ func TestPoisonRowsAreParkedAndHoldNobodyBack(t *testing.T) {
 	b.wantStats(0, 9)
 }
 
-// case 33
-func TestARowStaysUntilAPositiveAck(t *testing.T) {
-	b := newBench(t)
+func TestRelay_KeepsEventUntilAcknowledged(t *testing.T) {
+	b := newFixture(t)
 	b.insert("m1", "e1")
 	r := b.relay(outbox.Config{})
 	b.queue = func(context.Context, queue.Message) error { // the broker takes it and fails by callback
 		b.clock.Advance(time.Second)
-		return errCut
+		return errReset
 	}
 	for range 3 {
-		if n, err := r.RunOnce(context.Background()); n != 0 || !errors.Is(err, errCut) {
+		if n, err := r.RunOnce(context.Background()); n != 0 || !errors.Is(err, errReset) {
 			t.Errorf("got %d, %v, want the failure", n, err)
 		}
 		b.wantStats(1, 0)
@@ -302,9 +299,8 @@ func TestARowStaysUntilAPositiveAck(t *testing.T) {
 	b.wantStats(0, 0)
 }
 
-// case 33
-func TestARelayThatOutlivesItsLeaseChangesNothing(t *testing.T) {
-	b := newBench(t)
+func TestRelay_ExpiredLeaseIsFenced(t *testing.T) {
+	b := newFixture(t)
 	b.insert("m1", "e1", "e2")
 	late, successor := b.relay(outbox.Config{}), b.relay(outbox.Config{})
 	b.queue = func(context.Context, queue.Message) error {
@@ -324,20 +320,19 @@ func TestARelayThatOutlivesItsLeaseChangesNothing(t *testing.T) {
 	b.wantStats(1, 0) // e3, and e1 did not come back
 }
 
-func TestAFencedRelayParksNothing(t *testing.T) {
-	b := newBench(t)
+func TestRelay_FencedDoesNotDeadLetter(t *testing.T) {
+	b := newFixture(t)
 	b.insert("m1", "e1", "e2")
 	b.queue = func(context.Context, queue.Message) error { return tooLarge }
 	b.store.fence = true
 	b.run(b.relay(outbox.Config{}), 0)
-	if b.seen["parked"] != 0 {
-		t.Errorf("got %v, want none parked", b.seen)
+	if b.seen["dead_lettered"] != 0 {
+		t.Errorf("got %v, want none dead-lettered", b.seen)
 	}
 }
 
-// cases 31 and 33
-func TestABatchIsDeletedTogetherAfterItsAnswers(t *testing.T) {
-	b := newBench(t)
+func TestRelay_FinishesBatchInOneWrite(t *testing.T) {
+	b := newFixture(t)
 	b.insert("m1", "e1", "e2")
 	b.insert("m2", "f1", "f2")
 	b.insert("m3", "g1", "g2")
@@ -348,28 +343,28 @@ func TestABatchIsDeletedTogetherAfterItsAnswers(t *testing.T) {
 		}
 		switch m.ID {
 		case "f1":
-			return errCut
+			return errReset
 		case "g1":
 			return tooLarge
 		}
 		return nil
 	}
-	if n, err := b.relay(outbox.Config{}).RunOnce(context.Background()); n != 5 || !errors.Is(err, errCut) {
-		t.Errorf("got %d, %v, want 4 sent and deleted, 1 parked, and the failure", n, err)
+	if n, err := b.relay(outbox.Config{}).RunOnce(context.Background()); n != 5 || !errors.Is(err, errReset) {
+		t.Errorf("got %d, %v, want 4 sent and deleted, 1 dead-lettered, and the failure", n, err)
 	}
 	b.wantSentSorted("e1", "e2", "e3", "g2")
 	if got := len(b.store.finishes); got != 1 {
-		t.Errorf("got %d writes, want one for all that became of the batch", got)
+		t.Errorf("got %d writes, want one per batch", got)
 	}
 	b.wantStats(2, 1)
 }
 
-func TestRowsThatCannotBeDeletedAreSentAgainUnderTheirIDs(t *testing.T) {
-	b := newBench(t)
+func TestRelay_ResendsWithSameIDs(t *testing.T) {
+	b := newFixture(t)
 	b.insert("m1", "e1", "e2")
 	r := b.relay(outbox.Config{})
-	b.store.finishErr = errCut
-	if n, err := r.RunOnce(context.Background()); n != 0 || !errors.Is(err, errCut) {
+	b.store.finishErr = errReset
+	if n, err := r.RunOnce(context.Background()); n != 0 || !errors.Is(err, errReset) {
 		t.Errorf("got %d, %v, want the failure", n, err)
 	}
 	b.wantSent("e1", "e2")
@@ -381,9 +376,8 @@ func TestRowsThatCannotBeDeletedAreSentAgainUnderTheirIDs(t *testing.T) {
 	b.wantSent("e1", "e2", "e1", "e2", "e3")
 }
 
-// A database that does not answer holds up one relay for as long as a send, not forever.
-func TestAClaimIsBounded(t *testing.T) {
-	b := newBench(t)
+func TestRelay_ClaimTimesOut(t *testing.T) {
+	b := newFixture(t)
 	b.insert("m1", "e1")
 	b.store.claim = func(ctx context.Context) error { return b.clock.Sleep(ctx, time.Hour) }
 	_, err := b.relay(outbox.Config{SendTimeout: 2 * time.Second}).RunOnce(context.Background())
@@ -392,8 +386,8 @@ func TestAClaimIsBounded(t *testing.T) {
 	}
 }
 
-func TestAnOutageParksNothing(t *testing.T) {
-	b := newBench(t)
+func TestRelay_OutageDoesNotDeadLetter(t *testing.T) {
+	b := newFixture(t)
 	r := b.relay(outbox.Config{MaxAttempts: 3})
 	b.insert("m0", "e0")
 	b.run(r, 1)
@@ -401,7 +395,7 @@ func TestAnOutageParksNothing(t *testing.T) {
 	b.insert("m1", "e1", "e2")
 	b.insert("m2", "f1")
 	b.insert("m3", "g1")
-	b.queue = func(context.Context, queue.Message) error { return errCut }
+	b.queue = func(context.Context, queue.Message) error { return errReset }
 	for range 500 {
 		_, _ = r.RunOnce(context.Background())
 		b.clock.Advance(10 * time.Second)
@@ -413,13 +407,13 @@ func TestAnOutageParksNothing(t *testing.T) {
 	b.wantStats(0, 0)
 }
 
-func TestARowIsParkedOnlyWhenOthersGetThrough(t *testing.T) {
-	b := newBench(t)
+func TestRelay_DeadLettersWhileOthersSucceed(t *testing.T) {
+	b := newFixture(t)
 	b.insert("bad", "e1")
 	r := b.relay(outbox.Config{MaxAttempts: 5})
 	b.queue = func(_ context.Context, m queue.Message) error {
 		if m.ID == "e1" {
-			return errCut
+			return errReset
 		}
 		return nil
 	}
@@ -437,8 +431,8 @@ func TestARowIsParkedOnlyWhenOthersGetThrough(t *testing.T) {
 	}
 }
 
-func TestOnlyADefiniteRefusalParksAtOnce(t *testing.T) {
-	b := newBench(t)
+func TestRelay_UnknownOutcomeIsNotPermanent(t *testing.T) {
+	b := newFixture(t)
 	b.insert("m1", "e1")
 	r := b.relay(outbox.Config{})
 	b.queue = func(context.Context, queue.Message) error {
@@ -448,8 +442,8 @@ func TestOnlyADefiniteRefusalParksAtOnce(t *testing.T) {
 	b.wantStats(1, 0)
 }
 
-func TestTheEndOfTheLeaseStopsSending(t *testing.T) {
-	b := newBench(t)
+func TestRelay_StopsBeforeLeaseEnds(t *testing.T) {
+	b := newFixture(t)
 	for _, id := range ids(1, 6) {
 		b.insert(id, id)
 	}
@@ -461,7 +455,7 @@ func TestTheEndOfTheLeaseStopsSending(t *testing.T) {
 	b.run(r, 3) // at 0, 5 and 10; at 15 a send could outlive the lease
 	rows, err := b.store.Claim(context.Background(), outbox.ClaimParams{Relay: "another", Now: b.clock.Now(), Until: b.clock.Now().Add(time.Minute), Limit: 9})
 	if err != nil || len(rows) != 3 {
-		t.Fatalf("got %v, %v, want the other 3 free at once", rows, err)
+		t.Fatalf("got %v, %v, want the other 3 free immediately", rows, err)
 	}
 	for _, row := range rows {
 		if row.Attempts != 1 {
@@ -470,8 +464,8 @@ func TestTheEndOfTheLeaseStopsSending(t *testing.T) {
 	}
 }
 
-func TestARelayThatIsToldToStopKeepsItsBooks(t *testing.T) {
-	b := newBench(t)
+func TestRelay_RecordsBatchAfterCancel(t *testing.T) {
+	b := newFixture(t)
 	b.insert("m1", "e1", "e2")
 	b.insert("m2", "f1")
 	r := b.relay(outbox.Config{})
@@ -484,6 +478,6 @@ func TestARelayThatIsToldToStopKeepsItsBooks(t *testing.T) {
 		t.Errorf("got %d, %v, want e1 sent and deleted", n, err)
 	}
 	b.queue = nil
-	b.run(b.relay(outbox.Config{}), 2) // the rest was given back
+	b.run(b.relay(outbox.Config{}), 2) // the remaining events were released
 	b.wantSent("e1", "e2", "f1")
 }

@@ -1,14 +1,8 @@
-// Package worker runs steps in loops. It is the only library package with a go
-// statement: a step does its work once and returns, a loop calls it again.
+// Package worker calls steps in background loops. A step does a bounded amount of work and returns,
+// and must be safe to run at any time and in several processes at once.
 //
-// Promises: while ctx lives, every step is called again after it returned; a step
-// that did nothing, with or without an error, is called after a pause; when ctx ends, a
-// running step gets Grace to return, and Run returns when all have. A panic in a
-// step is not caught: it ends the process, which is a crash that every step is
-// built for, whereas a loop that is gone unnoticed is not. A step that ends its
-// goroutine with runtime.Goexit panics for the same reason.
-//
-// Does not promise: safety. Steps are safe to run at any time, anywhere, and twice.
+// A panic or runtime.Goexit in a step terminates the process. Steps tolerate crashes, whereas a
+// loop that stopped silently would go unnoticed.
 package worker
 
 import (
@@ -25,52 +19,55 @@ import (
 	"github.com/retryproof/retryproof/internal/entropy"
 )
 
-// Loop is a step and how often to call it.
+// Loop is a step and its schedule. Pauses get up to 25% of jitter.
 type Loop struct {
 	// Name appears in logs.
 	Name string
-	// Step does its work once and returns how much it did.
+
+	// Step returns the number of items that it processed.
 	Step func(ctx context.Context) (int, error)
-	// Idle is the pause after a call that did nothing, plus up to a quarter of it
-	// at random. Defaults to 100 ms.
+
+	// Idle is the pause after a call that found no work. Defaults to 100 ms.
 	Idle time.Duration
-	// MaxBackoff bounds the pause after errors, which doubles from Idle, plus up
-	// to a quarter of it at random. Defaults to 10 s.
+
+	// MaxBackoff limits the pause after errors, which doubles from Idle. Defaults to 10 s.
 	MaxBackoff time.Duration
-	// Most is how many calls of the step run at once while there is much to do: whenever one has
-	// found work another begins beside it, and ends when it finds none. Defaults to 1.
-	Most int
+
+	// Concurrency limits concurrent calls. A call that found work starts a helper goroutine, which
+	// exits when it finds none. Defaults to 1.
+	Concurrency int
+
+	// SlowAfter, if set, also starts a helper at this interval for as long as a call is running, so
+	// that one slow item does not delay the others.
+	SlowAfter time.Duration
 }
 
-// Config sets a runner. The zero value works.
+// Config configures [Run]. The zero value is valid.
 type Config struct {
-	// Grace is how long a running step may go on after ctx ended.
-	// Defaults to 10 s.
+	// Grace is how long a running step may continue after cancellation. Defaults to 10 s.
 	Grace time.Duration
-	// Clock is the time. Defaults to clock.System().
-	Clock clock.Clock
-	// Rand makes jitter. Defaults to entropy.System().
-	Rand entropy.Source
-	// Log gets one line when a step begins to fail and one when it works again: when
-	// it did something without an error, or has not failed for 2 min. A step that
-	// finds nothing to do proves nothing: what failed may only be waiting for its next
-	// try. Defaults to slog.Default().
-	Log *slog.Logger
+
+	// Logger receives one line when a step starts failing and one when it recovers.
+	// Defaults to slog.Default().
+	Logger *slog.Logger
+
+	Clock clock.Clock    // defaults to the system clock
+	Rand  entropy.Source // for jitter; defaults to crypto/rand
 }
 
-// Validate returns everything that is wrong with the loop at once.
+// Validate reports every invalid field.
 func (l Loop) Validate() error {
 	var errs []error
 	if l.Step == nil {
 		errs = append(errs, fmt.Errorf("worker: loop %q has no Step", l.Name))
 	}
-	if l.Idle < 0 || l.MaxBackoff < 0 || l.Most < 0 {
-		errs = append(errs, fmt.Errorf("worker: Idle %v, MaxBackoff %v and Most %d of loop %q must not be negative", l.Idle, l.MaxBackoff, l.Most, l.Name))
+	if l.Idle < 0 || l.MaxBackoff < 0 || l.Concurrency < 0 {
+		errs = append(errs, fmt.Errorf("worker: Idle %v, MaxBackoff %v and Concurrency %d of loop %q must not be negative", l.Idle, l.MaxBackoff, l.Concurrency, l.Name))
 	}
 	return errors.Join(errs...)
 }
 
-// Validate returns what is wrong with the configuration.
+// Validate reports an invalid field.
 func (c Config) Validate() error {
 	if c.Grace < 0 {
 		return fmt.Errorf("worker: Grace %v must not be negative", c.Grace)
@@ -78,23 +75,22 @@ func (c Config) Validate() error {
 	return nil
 }
 
-// Run calls the loops' steps, each loop in its own goroutine, until ctx ends; then
-// it waits for running steps and returns. It panics, before any step, when Validate of
-// the configuration or of a loop has an error.
+// Run runs each loop in a goroutine until ctx is canceled, and then waits for running steps. It
+// panics before calling any step if config or a loop is invalid.
 func Run(ctx context.Context, config Config, loops ...Loop) {
-	wrong := []error{config.Validate()}
+	errs := []error{config.Validate()}
 	for _, l := range loops {
-		wrong = append(wrong, l.Validate())
+		errs = append(errs, l.Validate())
 	}
-	if err := errors.Join(wrong...); err != nil {
+	if err := errors.Join(errs...); err != nil {
 		panic(err)
 	}
 	config.Grace = cmp.Or(config.Grace, 10*time.Second)
 	config.Clock = cmp.Or(config.Clock, clock.System())
 	config.Rand = cmp.Or(config.Rand, entropy.System())
-	config.Log = cmp.Or(config.Log, slog.Default())
-	// Steps get a context that outlives ctx by Grace, so that one is not cut
-	// between its effect and its answer.
+	config.Logger = cmp.Or(config.Logger, slog.Default())
+
+	// Steps outlive ctx by Grace, so that they can record what they have already done.
 	stepCtx, cut := context.WithCancelCause(context.WithoutCancel(ctx))
 	defer cut(context.Canceled)
 	stop := context.AfterFunc(ctx, func() {
@@ -105,7 +101,7 @@ func Run(ctx context.Context, config Config, loops ...Loop) {
 	defer stop()
 	var running sync.WaitGroup
 	for _, l := range loops {
-		c := &crew{Loop: l, config: config, ctx: ctx, stepCtx: stepCtx, running: &running}
+		c := &runner{Loop: l, config: config, ctx: ctx, stepCtx: stepCtx, running: &running}
 		running.Add(1)
 		go func() {
 			c.run()
@@ -115,8 +111,8 @@ func Run(ctx context.Context, config Config, loops ...Loop) {
 	running.Wait()
 }
 
-// crew runs one loop: itself, and helpers while there is much to do.
-type crew struct {
+// runner holds the state shared by one loop and its helpers.
+type runner struct {
 	Loop
 	config       Config
 	ctx, stepCtx context.Context
@@ -128,26 +124,24 @@ type crew struct {
 	failedAt time.Time
 }
 
-// calm is how long a step has not failed when it counts as working again although it
-// did nothing. It is longer than what failed waits for its next try, which for the steps
-// of this module is a minute.
-const calm = 2 * time.Minute
+// quietPeriod is how long an idle step must go without an error to count as recovered. It exceeds
+// the retry delay of events and messages, during which a failing step also looks idle.
+const quietPeriod = 2 * time.Minute
 
 // run calls the step until ctx ends.
-func (c *crew) run() {
-	idle, most := cmp.Or(c.Idle, 100*time.Millisecond), cmp.Or(c.MaxBackoff, 10*time.Second)
+func (c *runner) run() {
+	idle, limit := cmp.Or(c.Idle, 100*time.Millisecond), cmp.Or(c.MaxBackoff, 10*time.Second)
 	idleFailures := 0
 	for c.ctx.Err() == nil {
 		n, err := c.once()
 		pause := time.Duration(0)
-		// A step that did something is called again at once, even when a part of it
-		// failed: one message that fails must not slow down all others.
+		// A partial failure causes no pause: one bad message must not slow down the others.
 		switch {
 		case n > 0:
 			idleFailures = 0
 		case err != nil:
 			idleFailures++
-			pause = backoff.Doubling{Min: min(idle, most), Max: most}.After(idleFailures)
+			pause = backoff.Doubling{Min: min(idle, limit), Max: limit}.After(idleFailures)
 		default:
 			idleFailures, pause = 0, idle
 		}
@@ -158,32 +152,64 @@ func (c *crew) run() {
 	}
 }
 
-// once calls the step, says when it begins to fail and works again, and gets a helper when there
-// was something to do.
-func (c *crew) once() (int, error) {
-	n, err := c.call(c.stepCtx)
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	switch {
-	case err != nil:
-		c.failedAt = c.config.Clock.Now()
-		if c.failures++; c.failures == 1 {
-			c.config.Log.Warn("a step fails and is tried again", "loop", c.Name, "error", err)
-		}
-	case c.failures > 0 && (n > 0 || c.config.Clock.Now().Sub(c.failedAt) >= calm):
-		c.config.Log.Info("a step works again", "loop", c.Name, "after_failures", c.failures)
-		c.failures = 0
+// once calls the step, logs changes in its health, and starts a helper if it found work.
+func (c *runner) once() (int, error) {
+	if c.SlowAfter > 0 {
+		watched, stop := context.WithCancel(c.ctx)
+		defer stop()
+		c.running.Go(func() { c.helpWhileSlow(watched) })
 	}
-	if n > 0 && c.helpers+1 < c.Most && c.ctx.Err() == nil {
-		c.helpers++
-		c.running.Add(1)
-		go c.help()
+
+	n, err := c.call(c.stepCtx)
+	c.logHealth(n, err)
+	if n > 0 {
+		c.startHelper()
 	}
 	return n, err
 }
 
-// help calls the step for as long as there is something to do.
-func (c *crew) help() {
+func (c *runner) logHealth(n int, err error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	switch {
+	case err != nil:
+		c.failedAt = c.config.Clock.Now()
+		if c.failures++; c.failures == 1 {
+			c.config.Logger.Warn("background task failed; retrying", "task", c.Name, "error", err)
+		}
+	case c.failures > 0 && (n > 0 || c.config.Clock.Now().Sub(c.failedAt) >= quietPeriod):
+		c.config.Logger.Info("background task recovered", "task", c.Name, "after_failures", c.failures)
+		c.failures = 0
+	}
+}
+
+// helpWhileSlow starts a helper every SlowAfter until ctx is canceled.
+func (c *runner) helpWhileSlow(ctx context.Context) {
+	for {
+		timer, cancel := c.config.Clock.WithTimeout(ctx, c.SlowAfter)
+		<-timer.Done()
+		cancel()
+		if ctx.Err() != nil {
+			return
+		}
+		c.startHelper()
+	}
+}
+
+func (c *runner) startHelper() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	if c.helpers+1 < c.Concurrency && c.ctx.Err() == nil {
+		c.helpers++
+		c.running.Add(1)
+		go c.help()
+	}
+}
+
+// help calls the step until it finds no work.
+func (c *runner) help() {
 	for c.ctx.Err() == nil {
 		if n, _ := c.once(); n == 0 {
 			break
@@ -195,8 +221,7 @@ func (c *crew) help() {
 	c.running.Done()
 }
 
-// call runs the step. It recovers nothing: it adds the loop's name to a panic, and
-// makes one of a runtime.Goexit, which would end the loop silently.
+// call runs the step. It adds the loop's name to a panic, and turns runtime.Goexit into one.
 func (l Loop) call(ctx context.Context) (int, error) {
 	returned := false
 	defer func() {

@@ -24,13 +24,12 @@ type zero struct{}
 func (zero) Uint64() uint64 { return 0 }
 
 func quiet() worker.Config {
-	return worker.Config{Rand: zero{}, Log: slog.New(slog.DiscardHandler)}
+	return worker.Config{Rand: zero{}, Logger: slog.New(slog.DiscardHandler)}
 }
 
 func since(start time.Time) time.Duration { return time.Since(start) }
 
-// recorder returns a step that notes when it is called, does what script says
-// and then nothing, and ends the run after the script.
+// recorder returns a step that records its call times, follows script, and then calls stop.
 func recorder(at *[]time.Duration, stop context.CancelFunc, script ...func() (int, error)) func(context.Context) (int, error) {
 	start := time.Now()
 	return func(context.Context) (int, error) {
@@ -45,9 +44,9 @@ func recorder(at *[]time.Duration, stop context.CancelFunc, script ...func() (in
 
 func did(n int) func() (int, error) { return func() (int, error) { return n, nil } }
 
-func failed() (int, error) { return 0, errors.New("the database is away") }
+func failed() (int, error) { return 0, errors.New("the database is down") }
 
-func TestAStepThatFoundWorkIsCalledAgainAtOnce(t *testing.T) {
+func TestRun_NoPauseAfterWork(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		ctx, stop := context.WithCancel(t.Context())
@@ -60,7 +59,7 @@ func TestAStepThatFoundWorkIsCalledAgainAtOnce(t *testing.T) {
 	})
 }
 
-func TestBackoffDoublesUpToItsBound(t *testing.T) {
+func TestRun_BackoffDoublesToLimit(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		ctx, stop := context.WithCancel(t.Context())
@@ -75,7 +74,7 @@ func TestBackoffDoublesUpToItsBound(t *testing.T) {
 	})
 }
 
-func TestAStepThatFailedInPartIsCalledAgainAtOnce(t *testing.T) {
+func TestRun_NoPauseAfterPartialFailure(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		ctx, stop := context.WithCancel(t.Context())
@@ -89,7 +88,7 @@ func TestAStepThatFailedInPartIsCalledAgainAtOnce(t *testing.T) {
 	})
 }
 
-func TestADailyLoopThatFailsForWeeksStillPauses(t *testing.T) {
+func TestRun_LongBackoffDoesNotOverflow(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		ctx, stop := context.WithCancel(t.Context())
@@ -104,7 +103,7 @@ func TestADailyLoopThatFailsForWeeksStillPauses(t *testing.T) {
 	})
 }
 
-func TestJitterIsAtMostAQuarter(t *testing.T) {
+func TestRun_JitterIsAtMostAQuarter(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		ctx, stop := context.WithCancel(t.Context())
@@ -118,24 +117,24 @@ func TestJitterIsAtMostAQuarter(t *testing.T) {
 	})
 }
 
-func TestAStreakOfFailuresIsTwoLogLines(t *testing.T) {
+func TestRun_LogsFailureAndRecoveryOnce(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		ctx, stop := context.WithCancel(t.Context())
 		var at []time.Duration
 		var log bytes.Buffer
 		config := quiet()
-		config.Log = slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{ReplaceAttr: func(_ []string, a slog.Attr) slog.Attr {
+		config.Logger = slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{ReplaceAttr: func(_ []string, a slog.Attr) slog.Attr {
 			if a.Key == slog.TimeKey {
 				return slog.Attr{}
 			}
 			return a
 		}}))
 		worker.Run(ctx, config, worker.Loop{Name: "relay", Step: recorder(&at, stop, did(1), failed, failed, failed, did(0), did(1), failed, did(1))})
-		want := `level=WARN msg="a step fails and is tried again" loop=relay error="the database is away"
-level=INFO msg="a step works again" loop=relay after_failures=3
-level=WARN msg="a step fails and is tried again" loop=relay error="the database is away"
-level=INFO msg="a step works again" loop=relay after_failures=1
+		want := `level=WARN msg="background task failed; retrying" task=relay error="the database is down"
+level=INFO msg="background task recovered" task=relay after_failures=3
+level=WARN msg="background task failed; retrying" task=relay error="the database is down"
+level=INFO msg="background task recovered" task=relay after_failures=1
 `
 		if got := log.String(); got != want {
 			t.Errorf("got\n%s\nwant\n%s", got, want)
@@ -147,7 +146,7 @@ level=INFO msg="a step works again" loop=relay after_failures=1
 func logged(at *[]time.Duration, ctx context.Context, stop context.CancelFunc, idle time.Duration, script ...func() (int, error)) string {
 	var log bytes.Buffer
 	config := quiet()
-	config.Log = slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{ReplaceAttr: func(_ []string, a slog.Attr) slog.Attr {
+	config.Logger = slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{ReplaceAttr: func(_ []string, a slog.Attr) slog.Attr {
 		if a.Key != slog.MessageKey && a.Key != slog.LevelKey {
 			return slog.Attr{}
 		}
@@ -158,11 +157,11 @@ func logged(at *[]time.Duration, ctx context.Context, stop context.CancelFunc, i
 }
 
 const (
-	fails = "level=WARN msg=\"a step fails and is tried again\"\n"
-	works = "level=INFO msg=\"a step works again\"\n"
+	fails = "level=WARN msg=\"background task failed; retrying\"\n"
+	works = "level=INFO msg=\"background task recovered\"\n"
 )
 
-func TestAnIdleStepDoesNotSayThatItWorksAgain(t *testing.T) {
+func TestRun_IdleIsNotRecovery(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		ctx, stop := context.WithCancel(t.Context())
@@ -178,9 +177,9 @@ func TestAnIdleStepDoesNotSayThatItWorksAgain(t *testing.T) {
 	})
 }
 
-func TestAnIdleStepThatHasNotFailedForLongWorksAgain(t *testing.T) {
+func TestRun_RecoversAfterQuietPeriod(t *testing.T) {
 	t.Parallel()
-	for calls, want := range map[int]string{119: fails, 120: fails + works} { // order: each has a run of its own; one more call ends it
+	for calls, want := range map[int]string{119: fails, 120: fails + works} { // one more call stops the run
 		synctest.Test(t, func(t *testing.T) {
 			ctx, stop := context.WithCancel(t.Context())
 			var at []time.Duration
@@ -192,7 +191,7 @@ func TestAnIdleStepThatHasNotFailedForLongWorksAgain(t *testing.T) {
 	}
 }
 
-func TestAPauseAfterAnErrorIsBoundedAlsoWhenTheIdlePauseIsLonger(t *testing.T) {
+func TestRun_MaxBackoffOverridesIdle(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		ctx, stop := context.WithCancel(t.Context())
@@ -205,7 +204,7 @@ func TestAPauseAfterAnErrorIsBoundedAlsoWhenTheIdlePauseIsLonger(t *testing.T) {
 	})
 }
 
-func TestSettingsThatCannotWorkAreRefusedBeforeAnyStep(t *testing.T) {
+func TestRun_RejectsInvalidConfig(t *testing.T) {
 	t.Parallel()
 	called := false
 	step := func(context.Context) (int, error) { called = true; return 0, nil }
@@ -233,7 +232,7 @@ func TestSettingsThatCannotWorkAreRefusedBeforeAnyStep(t *testing.T) {
 	}
 }
 
-func TestDrainLetsARunningStepFinish(t *testing.T) {
+func TestRun_DrainsRunningStep(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		ctx, stop := context.WithCancel(t.Context())
@@ -260,7 +259,7 @@ func TestDrainLetsARunningStepFinish(t *testing.T) {
 	})
 }
 
-func TestDrainCutsAStepAfterGrace(t *testing.T) {
+func TestRun_CancelsStepAfterGrace(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		ctx, stop := context.WithCancel(t.Context())
@@ -286,7 +285,7 @@ func TestDrainCutsAStepAfterGrace(t *testing.T) {
 	})
 }
 
-func TestNoStepBeginsAfterTheEnd(t *testing.T) {
+func TestRun_NoStepAfterCancel(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		ctx, stop := context.WithCancel(t.Context())
@@ -298,7 +297,7 @@ func TestNoStepBeginsAfterTheEnd(t *testing.T) {
 	})
 }
 
-func TestTheEndCutsAPauseShort(t *testing.T) {
+func TestRun_CancelInterruptsPause(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		ctx, stop := context.WithTimeout(t.Context(), time.Minute)
@@ -311,7 +310,7 @@ func TestTheEndCutsAPauseShort(t *testing.T) {
 	})
 }
 
-func TestLoopsDoNotWaitForEachOther(t *testing.T) {
+func TestRun_LoopsAreIndependent(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		ctx, stop := context.WithCancel(t.Context())
@@ -333,8 +332,8 @@ func TestLoopsDoNotWaitForEachOther(t *testing.T) {
 	})
 }
 
-// TestAPanicEndsTheProcess runs itself in a process of its own, which has to die.
-func TestAPanicEndsTheProcess(t *testing.T) {
+// The test runs itself in a subprocess, which must crash.
+func TestRun_PanicTerminatesProcess(t *testing.T) {
 	t.Parallel()
 	const variable = "RETRYPROOF_TEST_WORKER_ENDS_BY"
 	end := os.Getenv(variable)
@@ -349,23 +348,23 @@ func TestAPanicEndsTheProcess(t *testing.T) {
 		return
 	}
 	for how, want := range map[string]string{"panic": "the step is broken", "goexit": "runtime.Goexit"} {
-		command := exec.Command(os.Args[0], "-test.run=^TestAPanicEndsTheProcess$")
+		command := exec.Command(os.Args[0], "-test.run=^TestRun_PanicTerminatesProcess$")
 		command.Env = append(os.Environ(), variable+"="+how)
 		output, err := command.CombinedOutput()
 		var exit *exec.ExitError
 		if !errors.As(err, &exit) || !strings.Contains(string(output), want) || !strings.Contains(string(output), "loop relay") {
-			t.Errorf("%s: got %v with\n%s\nwant a crash that says %q and names the loop", how, err, output, want)
+			t.Errorf("%s: got %v with\n%s\nwant a crash with %q and names the loop", how, err, output, want)
 		}
 	}
 }
 
-func TestHelpersJoinWhileThereIsWorkAndLeaveWhenThereIsNone(t *testing.T) {
+func TestRun_ConcurrencyFollowsWork(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		ctx, stop := context.WithCancel(t.Context())
 		var mu sync.Mutex
 		start := time.Now()
-		left, running, most := 100, 0, 0
+		left, running, limit := 100, 0, 0
 		var done time.Duration    // when the last piece of work ended
 		var looks []time.Duration // when the step found nothing
 		step := func(context.Context) (int, error) {
@@ -378,19 +377,19 @@ func TestHelpersJoinWhileThereIsWorkAndLeaveWhenThereIsNone(t *testing.T) {
 				return 0, nil
 			}
 			left, running = left-1, running+1
-			most = max(most, running)
+			limit = max(limit, running)
 			mu.Unlock()
 			time.Sleep(time.Second)
 			mu.Lock()
 			running, done = running-1, since(start)
 			return 1, nil
 		}
-		worker.Run(ctx, quiet(), worker.Loop{Step: step, Most: 5})
+		worker.Run(ctx, quiet(), worker.Loop{Step: step, Concurrency: 5})
 		// 1, 2 and 4 in the first seconds, and up to 5 in each of 19 more.
-		if want := 22 * time.Second; most != 5 || left != 0 || done != want {
-			t.Errorf("got %d at once and %d left after %v, want 5 and 0 after %v", most, left, done, want)
+		if want := 22 * time.Second; limit != 5 || left != 0 || done != want {
+			t.Errorf("got %d concurrent calls and %d left after %v, want 5 and 0 after %v", limit, left, done, want)
 		}
-		// Who gets the last pieces is the scheduler's choice, so only later looks are judged: they are one loop's.
+		// The scheduler decides when helpers exit, so check only the later polls.
 		for i := 30; i < len(looks); i++ {
 			if got, want := looks[i]-looks[i-1], 100*time.Millisecond; got < want {
 				t.Errorf("look %d: got %v after the one before, want %v at least", i, got, want)

@@ -98,7 +98,7 @@ func (s *service) deliverWebhooks(ctx context.Context) error {
 		return nil
 	}
 
-	worker.Run(ctx, worker.Config{Log: s.log, Grace: time.Second}, worker.Loop{
+	worker.Run(ctx, worker.Config{Logger: s.log, Grace: time.Second}, worker.Loop{
 		Name: "emulator webhooks",
 		Idle: 50 * time.Millisecond,
 		Step: func(ctx context.Context) (int, error) {

@@ -11,12 +11,12 @@ import (
 	"github.com/retryproof/retryproof/queue"
 )
 
-// fails runs the relay for so long against a queue that refuses one row.
-func (b *bench) fails(r *outbox.Relay, id string, long time.Duration) {
+// fails runs the relay for a duration while sends of one event fail, or of all if id is empty.
+func (b *fixture) fails(r *outbox.Relay, id string, long time.Duration) {
 	b.t.Helper()
 	b.queue = func(_ context.Context, m queue.Message) error {
 		if m.ID == id || id == "" {
-			return errCut
+			return errReset
 		}
 		return nil
 	}
@@ -25,10 +25,8 @@ func (b *bench) fails(r *outbox.Relay, id string, long time.Duration) {
 	}
 }
 
-// case 31: with one busy merchant nothing else is sent, and a bad head is parked all
-// the same.
-func TestAFailingHeadHoldsBackALoneGroupForABoundedTime(t *testing.T) {
-	b := newBench(t)
+func TestDeadLetter_LoneGroupIsEventuallyUnblocked(t *testing.T) {
+	b := newFixture(t)
 	b.insert("m1", "e1", "e2")
 	r := b.relay(outbox.Config{DeadLetterAfter: time.Hour})
 	b.fails(r, "e1", time.Hour)
@@ -38,9 +36,9 @@ func TestAFailingHeadHoldsBackALoneGroupForABoundedTime(t *testing.T) {
 	b.wantSent("e2")
 }
 
-// A relay that just started has no memory: the stored attempts tell how long.
-func TestTheTimeOfFailureSurvivesRelays(t *testing.T) {
-	b := newBench(t)
+// A new relay derives the duration of the failure from the stored attempts.
+func TestDeadLetter_FailureTimeSurvivesRestarts(t *testing.T) {
+	b := newFixture(t)
 	b.insert("m1", "e1", "e2")
 	for range 14 {
 		b.fails(b.relay(outbox.Config{DeadLetterAfter: time.Hour}), "e1", 10*time.Minute)
@@ -48,8 +46,8 @@ func TestTheTimeOfFailureSurvivesRelays(t *testing.T) {
 	b.wantStats(0, 1)
 }
 
-func TestAnOutageShorterThanDeadLetterAfterParksNothing(t *testing.T) {
-	b := newBench(t)
+func TestDeadLetter_NotDuringShortOutage(t *testing.T) {
+	b := newFixture(t)
 	b.insert("m1", "old")
 	r := b.relay(outbox.Config{DeadLetterAfter: time.Hour, Rand: &zero{}}) // the shortest waits
 	b.clock.Advance(48 * time.Hour)                                        // it waited for a relay
@@ -61,9 +59,8 @@ func TestAnOutageShorterThanDeadLetterAfterParksNothing(t *testing.T) {
 	b.run(r, 2)
 }
 
-// A redriven row has all its tries again.
-func TestARedrivenRowIsNotParkedByItsNextFailure(t *testing.T) {
-	b := newBench(t)
+func TestDeadLetter_RedriveResetsAttempts(t *testing.T) {
+	b := newFixture(t)
 	b.insert("m1", "e1")
 	r := b.relay(outbox.Config{DeadLetterAfter: time.Hour})
 	b.fails(r, "e1", 3*time.Hour)
@@ -79,10 +76,8 @@ func TestARedrivenRowIsNotParkedByItsNextFailure(t *testing.T) {
 	}
 }
 
-// cases 31 and 32: a full queue takes a message now and then. That says nothing about
-// those that it does not take.
-func TestAQueueThatIsFullParksNothing(t *testing.T) {
-	b := newBench(t)
+func TestDeadLetter_NotWhileQueueIsFull(t *testing.T) {
+	b := newFixture(t)
 	for _, id := range ids(1, 5) {
 		b.insert(id, id)
 	}
@@ -100,10 +95,10 @@ func TestAQueueThatIsFullParksNothing(t *testing.T) {
 		b.clock.Advance(30 * time.Second)
 	}
 	b.wantStats(5, 0)
-	// One failure of another kind is then one, not the last of many.
+	// The uncounted rejections must not make the next failure the last.
 	b.queue = func(_ context.Context, m queue.Message) error {
 		if m.Group != "small" {
-			return errCut
+			return errReset
 		}
 		return nil
 	}
@@ -116,9 +111,9 @@ func TestAQueueThatIsFullParksNothing(t *testing.T) {
 	b.wantStats(0, 0)
 }
 
-// Its attempts do not grow, so that the wait has to be remembered elsewhere.
-func TestTheWaitForAFullQueueDoublesToItsBound(t *testing.T) {
-	b := newBench(t)
+// The backoff must grow although the stored attempts do not.
+func TestRelay_FullQueueBacksOff(t *testing.T) {
+	b := newFixture(t)
 	b.insert("m1", "e1")
 	r := b.relay(outbox.Config{Rand: &zero{}})
 	b.queue = func(context.Context, queue.Message) error {
@@ -131,26 +126,25 @@ func TestTheWaitForAFullQueueDoublesToItsBound(t *testing.T) {
 	for i, want := range []time.Duration{100, 200, 400, 800, 1600, 3200, 6400, 12800, 15000, 15000} { // half of the backoff, in ms
 		at := start.Add(time.Duration(i) * time.Minute)
 		if got := b.store.finishes[i].Failed[0]; got.NextAt.Sub(at) != want*time.Millisecond || !got.Uncounted {
-			t.Errorf("refusal %d: got %v, untried %v, want %v, untried", i+1, got.NextAt.Sub(at), got.Uncounted, want*time.Millisecond)
+			t.Errorf("rejection %d: got %v, untried %v, want %v, untried", i+1, got.NextAt.Sub(at), got.Uncounted, want*time.Millisecond)
 		}
 	}
 }
 
-// A row that fails forever is parked as long as others were sent in the last two
-// MaxBackoff, and no longer: between two sends there may be one wait of that.
-func TestOthersCountAsSentForTwoMaxBackoff(t *testing.T) {
+// A success counts for twice MaxBackoff, because one backoff may separate two attempts.
+func TestDeadLetter_RequiresRecentSuccess(t *testing.T) {
 	for _, c := range []struct {
 		after time.Duration
 		want  int64
 	}{{time.Minute - time.Microsecond, 1}, {time.Minute, 0}} {
 		t.Run(c.after.String(), func(t *testing.T) {
-			b := newBench(t)
+			b := newFixture(t)
 			b.insert("good", "f1")
 			r := b.relay(outbox.Config{MaxAttempts: 1})
 			b.run(r, 1)
 			b.insert("bad", "e1")
 			b.clock.Advance(c.after)
-			b.queue = func(context.Context, queue.Message) error { return errCut }
+			b.queue = func(context.Context, queue.Message) error { return errReset }
 			_, _ = r.RunOnce(context.Background())
 			b.wantStats(1-c.want, c.want)
 		})

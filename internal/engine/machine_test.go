@@ -1,0 +1,108 @@
+package engine
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/retryproof/retryproof/internal/core"
+)
+
+const me, other = "me", "other"
+
+var (
+	epoch = time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)
+	live  = epoch.Add(-time.Second) // a lease at the very end of the margin
+	stale = live.Add(-time.Microsecond)
+
+	same      = core.FingerprintOf(core.Int("amount", 3000))
+	different = core.FingerprintOf(core.Int("amount", 3500))
+)
+
+func TestNext_DecisionTable(t *testing.T) {
+	t.Parallel()
+	claim := func(state ClaimState, owner string, until time.Time) *Claim {
+		return &Claim{State: state, Owner: owner, Until: until, Fingerprint: same}
+	}
+	guard := func(state State, owner string, until time.Time) *Guard {
+		return &Guard{State: state, Owner: owner, Until: until, Fingerprint: same}
+	}
+	columns := []*Guard{
+		nil,
+		guard(Pending, me, live), guard(Pending, other, live), guard(Pending, other, stale),
+		guard(Unknown, me, live), guard(Unknown, other, live), guard(Unknown, other, stale),
+		guard(Succeeded, "", stale), guard(Failed, "", stale),
+		{State: Void}, {State: Pending, Fingerprint: different},
+	}
+	actions := map[rune]Action{
+		'R': Run, 'P': Replay, 'N': NotFinal, 'B': Busy, 'M': Mismatch,
+		'V': Voided, 'T': Takeover, 'A': Abandon, 'X': Broken,
+	}
+	cached := &Response{State: Succeeded}
+
+	// Each column has the actions under RerunNever, RerunPending and RerunAlways.
+	for _, row := range []struct {
+		want  string
+		claim *Claim
+	}{
+		{"XXX RRR BBB ATT NNR NNN NNT PPP PPP VVV MMM", nil},
+		{"TTT RRR BBB ATT NNR NNN NNT PPP PPP VVV MMM", claim(Released, other, stale)},
+		{"TTT RRR BBB ATT NNR NNN NNT PPP PPP VVV MMM", claim(InProgress, me, live)},
+		{"BBB RRR BBB BBB NNR NNN NNN PPP PPP VVV MMM", claim(InProgress, other, live)},
+		{"TTT RRR BBB ATT NNR NNN NNT PPP PPP VVV MMM", claim(InProgress, other, stale)},
+		{"BBB RRR BBB ATT NNR NNN NNT PPP PPP VVV MMM", claim(Complete, other, live)},
+		{"XTT RRR BBB ATT NNR NNN NNT PPP PPP VVV MMM", claim(Complete, other, stale)},
+		{"PPP PPP PPP PPP PPP PPP PPP PPP PPP VVV MMM", &Claim{State: Complete, Fingerprint: same, Response: cached}},
+		{"MMM RRR BBB ATT NNR NNN NNT PPP PPP VVV MMM", &Claim{State: Complete, Fingerprint: different, Response: cached}},
+		{"MMM RRR BBB ATT NNR NNN NNT PPP PPP VVV MMM", &Claim{State: InProgress, Fingerprint: different, Until: live}},
+		{"VVV VVV VVV VVV VVV VVV VVV VVV VVV VVV VVV", &Claim{State: ClaimVoid}},
+	} {
+		for i, cell := range strings.Fields(row.want) {
+			for rerun, letter := range cell {
+				policy := Policy{Rerun: Rerun(rerun), Margin: time.Second}
+				d := Next(Snapshot{Key: row.claim, Guard: columns[i]}, me, same, epoch, policy)
+				if d.Action != actions[letter] || (d.RetryAfter > 0) != (d.Action == Busy) {
+					t.Errorf("claim %v, column %d, rerun %d: got %+v, want %s", row.claim, i, rerun, d, actions[letter])
+				}
+			}
+		}
+	}
+}
+
+func TestCanMove_FinalStatesNeverChange(t *testing.T) {
+	t.Parallel()
+	states := []State{Pending, Unknown, Succeeded, Failed, Void}
+	allowed := map[State][]State{Pending: states[1:4], Unknown: states[1:]}
+	for _, from := range states {
+		for _, to := range states {
+			if got := CanMove(from, to); got != slices.Contains(allowed[from], to) {
+				t.Errorf("%s to %s: got %v", from, to, got)
+			}
+		}
+	}
+}
+
+func TestRetryDelay_GrowsUntilTakeover(t *testing.T) {
+	t.Parallel()
+	for elapsed, want := range map[time.Duration]time.Duration{0: 100, 2000: 2000, 8000: 3000, 11000: 1} {
+		got := retryDelay(epoch.Add(10*time.Second), epoch.Add(elapsed*time.Millisecond), 10*time.Second, time.Second)
+		if got != want*time.Millisecond {
+			t.Errorf("after %d ms: got %v, want %d ms", elapsed, got, want)
+		}
+	}
+}
+
+func TestFormat_NeverPrintsKey(t *testing.T) {
+	t.Parallel()
+	scope := core.Scope{Key: "secret"}
+	c, g := Claim{Scope: scope}, Guard{Scope: scope, Input: []byte("secret")}
+	for _, v := range []any{c, g, Snapshot{&c, &g}, Decision{Key: &c, Guard: &g}, Request{Scope: scope}} {
+		for _, verb := range []string{"%v", "%+v", "%#v", "%s", "%q", "%d"} {
+			if got := fmt.Sprintf(verb, v); strings.Contains(got, "secret") {
+				t.Errorf("%T with %s: %s", v, verb, got)
+			}
+		}
+	}
+}

@@ -1,0 +1,100 @@
+package engine_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/retryproof/retryproof/internal/core"
+	"github.com/retryproof/retryproof/internal/engine"
+	"github.com/retryproof/retryproof/store/memory"
+)
+
+var (
+	start = time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)
+	scope = core.Scope{Endpoint: "pay", Key: "k1"}
+)
+
+func must[T any](v T, err error) T {
+	if err != nil {
+		panic(err)
+	}
+	return v
+}
+
+func begin(owner string, now time.Time) engine.BeginParams {
+	return engine.BeginParams{
+		Scope:       scope,
+		GuardID:     "op_1",
+		Fingerprint: core.FingerprintOf(),
+		Owner:       owner,
+		Now:         now,
+		Until:       now.Add(time.Second),
+	}
+}
+
+// begun returns records in which "a" holds a lease for one second.
+func begun(t *testing.T) engine.Records {
+	t.Helper()
+	r := engine.Records{DB: memory.New(), Service: "shop", Name: "pay"}
+	must(r.Begin(t.Context(), begin("a", start)))
+	return r
+}
+
+func TestTakeOver_RequiresExpiredLeaseAndUnchangedOwners(t *testing.T) {
+	t.Parallel()
+	for _, test := range []struct {
+		pastMargin                 time.Duration
+		claimFrom, guardFrom, want string
+	}{{0, "a", "a", "a"}, {time.Microsecond, "a", "a", "b"}, {time.Hour, "x", "a", "a"}, {time.Hour, "a", "x", "a"}} {
+		r := begun(t)
+		for range 2 {
+			got := must(r.TakeOver(t.Context(), engine.TakeOverParams{
+				BeginParams: begin("b", start.Add(2*time.Second+test.pastMargin)),
+				ClaimFrom:   test.claimFrom,
+				GuardFrom:   test.guardFrom,
+				Margin:      time.Second,
+				To:          engine.Pending,
+				Run:         true,
+			}))
+			if got.Key.Owner != test.want || got.Guard.Owner != test.want || got.Guard.Tries > 1 {
+				t.Errorf("%+v: got owners %s and %s after %d takeovers", test, got.Key.Owner, got.Guard.Owner, got.Guard.Tries)
+			}
+		}
+
+		finish := engine.TransitionParams{ID: "op_1", From: []engine.State{engine.Pending}, To: engine.Succeeded, By: "a", Fenced: true}
+		if moved := must(r.Transition(t.Context(), finish)).Moved; moved != (test.want == "a") {
+			t.Errorf("%+v: the first owner's transition: got moved %v", test, moved)
+		}
+	}
+}
+
+func TestRelease_RequiresOwnerAndFencesLateBegin(t *testing.T) {
+	t.Parallel()
+	r := begun(t)
+	for _, owner := range []string{"b", "a", "a"} {
+		release := engine.ReleaseParams{Scope: scope, GuardID: "op_1", Owner: owner, Now: start, Until: start.Add(time.Hour)}
+		if gone := must(r.Release(t.Context(), release)); gone != (owner == "a") {
+			t.Errorf("release by %s: got %v", owner, gone)
+		}
+	}
+
+	for _, owner := range []string{"a", "earlier"} {
+		if got := must(r.Begin(t.Context(), begin(owner, start))); got.Guard != nil || got.Key.State != engine.Released {
+			t.Errorf("late Begin of %s: got %v, want only the tombstone", owner, got)
+		}
+	}
+}
+
+func TestComplete_RequiresOwnerAndKeepsFirstResponse(t *testing.T) {
+	t.Parallel()
+	r := begun(t)
+	for _, test := range []struct {
+		owner, body string
+		want        bool
+	}{{"b", "x", false}, {"a", "x", true}, {"a", "y", false}, {"a", "x", true}} {
+		response := &engine.Response{State: engine.Succeeded, Body: []byte(test.body)}
+		if got := must(r.Complete(t.Context(), engine.Completion{Scope: scope, Owner: test.owner, Response: response})); got != test.want {
+			t.Errorf("%+v: got %v", test, got)
+		}
+	}
+}

@@ -1,0 +1,101 @@
+package retryproof_test
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/queue"
+	"github.com/retryproof/retryproof/store"
+)
+
+// sender is a send-only broker.
+type sender struct {
+	sent []queue.Message
+	err  error
+}
+
+func (s *sender) use(c *retryproof.Config) { c.Queue = s }
+
+func (s *sender) Send(_ context.Context, m queue.Message) error {
+	if s.err == nil {
+		s.sent = append(s.sent, m)
+	}
+	return s.err
+}
+
+// publish publishes events in a transaction that ends with result.
+func (a *app) publish(result error, events ...retryproof.Event) error {
+	return a.Transact(a.Context(), func(ctx context.Context, tx store.DB) error {
+		return cmp.Or(a.Publish(ctx, tx, events...), result)
+	})
+}
+
+func TestPublish_DeliversOnlyCommittedEvents(t *testing.T) {
+	t.Parallel()
+	s := newSubscriber(t, nil)
+	event := retryproof.Event{ID: "e1", Type: "placed", Group: "g", Body: []byte{0, 0xff}}
+	equal(t, "error", s.publish(errBoom, event), errBoom)
+	s.wantStep("relay", 0)
+
+	s.must(s.publish(nil, event))
+	equal(t, "stats", s.stats(), retryproof.Stats{OutboxEvents: 1, OldestEventAt: start})
+	s.wantStep("relay", 1)
+	s.consume(1)
+
+	want := retryproof.Message{
+		Source:  string(s.db.ID()),
+		ID:      "e1",
+		Type:    "placed",
+		Group:   "g",
+		Body:    event.Body,
+		Attempt: 1,
+		SentAt:  start,
+	}
+	equal(t, "message", fmt.Sprint(s.last), fmt.Sprint(want))
+	equal(t, "log", s.log.String(), "")
+}
+
+func TestPublish_DefaultIDsAreDistinct(t *testing.T) {
+	t.Parallel()
+	s := newSubscriber(t, nil)
+	s.must(s.publish(nil, retryproof.Event{}, retryproof.Event{}))
+	s.wantStep("relay", 2)
+	s.consume(1)
+	s.want(2, 0, 0)
+}
+
+func TestPublish_WarnsIfNoProcessRelays(t *testing.T) {
+	t.Parallel()
+	a := newApp(t)
+	a.must(a.publish(nil, retryproof.Event{}))
+	a.wantStep("prune", 0)
+	a.replica(new(sender).use).wantStep("relay", 1)
+	a.wantStep("prune", 0)
+	equal(t, "log", a.log.String(), "")
+
+	a.must(a.publish(nil, retryproof.Event{}))
+	a.clock.Advance(time.Minute)
+	a.wantStep("prune", 0)
+	a.wantLog("Config.Queue")
+}
+
+func TestRedrive_ResendsEvent(t *testing.T) {
+	t.Parallel()
+	broker := &sender{err: errPermanent}
+	a := newApp(t, broker.use)
+	a.must(a.publish(nil, retryproof.Event{ID: "e1"}, retryproof.Event{ID: "e2"}))
+	a.wantStep("relay", 2)
+	a.wantDeadLetters("", "e1", "e2")
+	a.wantLog("level=ERROR")
+
+	broker.err = nil
+	a.must(a.Redrive(t.Context(), "", "e1", retryproof.WithBody([]byte("fixed"))))
+	a.wantError(a.Redrive(t.Context(), "", "e1"), retryproof.NotDone, retryproof.CodeNotFound)
+	a.wantStep("relay", 1)
+	equal(t, "body", string(broker.sent[0].Body), "fixed")
+	equal(t, "stats", a.stats(), retryproof.Stats{OutboxDeadLetters: 1})
+}

@@ -1,0 +1,315 @@
+package retryproof_test
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/store"
+	"github.com/retryproof/retryproof/store/memory"
+)
+
+func (u *topUp) void() error {
+	_, _, err := u.op.Void(u.Context(), scope)
+	return err
+}
+
+func withKeyStore(keys store.DB, strong bool) func(*retryproof.Config) {
+	return func(c *retryproof.Config) { c.KeyStore, c.StrongClaims = keys, strong }
+}
+
+// A fault is injected at every store call of a request, in every layout and for every reply.
+func TestDo_EveryFaultPointKeepsGuarantees(t *testing.T) {
+	t.Parallel()
+	for _, layout := range []string{"single", "split", "strong"} {
+		for _, fault := range []string{"reject", "lose request", "lose ack", "crash", "duplicate", "takeover", "void"} {
+			for _, reply := range []error{nil, errBoom, errDown} {
+				for _, retryFor := range []time.Duration{0, time.Hour} {
+					t.Run(fmt.Sprintf("%s/%s/%v/%v", layout, fault, reply, retryFor), func(t *testing.T) {
+						point := 1
+						for runWithFault(t, layout, fault, point, reply, retryFor) {
+							point++
+						}
+						equal(t, "at least two fault points", point > 2, true)
+					})
+				}
+			}
+		}
+	}
+}
+
+// runWithFault reports whether the request made enough store calls to reach the fault.
+func runWithFault(t *testing.T, layout, fault string, point int, reply error, retryFor time.Duration) bool {
+	t.Helper()
+	t.Log("fault at store call", point)
+	a, keys := newApp(t), &faultyDB{Store: memory.New()}
+	if layout != "single" {
+		a = a.replica(withKeyStore(keys, layout == "strong"))
+	}
+
+	charges := 0
+	u := newTopUp(a, func(op *topUpOperation) {
+		op.RetryFor = retryFor
+		op.Call = func(context.Context, string, int) (_ string, err error) {
+			if err, reply = reply, nil; !errors.Is(err, errDown) {
+				charges++
+			}
+			return "ch_1", err
+		}
+	})
+
+	var results []error
+	keys.intercept = func(_ string, call func() error) error {
+		switch point--; {
+		case point <= 0 && fault == "crash", point == 0 && fault == "lose request":
+			return store.Unconfirmed(errBoom)
+		case point != 0:
+		case fault == "reject":
+			return store.Unavailable(errBoom)
+		case fault == "lose ack":
+			return cmp.Or(call(), store.Unconfirmed(errBoom))
+		case fault == "void":
+			results = append(results, u.void())
+		case fault == "takeover":
+			u.clock.Advance(time.Minute)
+			fallthrough
+		default:
+			results = append(results, u.do())
+		}
+		return call()
+	}
+	u.db.intercept = keys.intercept
+	err := u.do()
+	u.db.intercept, keys.intercept = nil, nil
+
+	if charges > 0 {
+		u.lookupErr = nil
+	}
+	u.clock.Advance(time.Minute)
+	u.must(errOf(u.step("recover:top-up")))
+	final := u.do()
+	if charges > 0 {
+		u.lookupErr = nil
+		u.clock.Advance(time.Minute)
+		u.must(errOf(u.step("recover:top-up")))
+		u.wantSucceeded(0)
+	} else {
+		u.wantBalance("ann", 0)
+	}
+
+	equal(t, "repeated without RetryFor", retryFor == 0 && charges > 1, false)
+	for _, err := range append(results, err, final) {
+		equal(t, "success without a charge", err == nil && charges == 0, false)
+		equal(t, "voided but charged", retryproof.CodeOf(err) == retryproof.CodeVoid && charges > 0, false)
+	}
+	return point <= 0
+}
+
+func TestDo_ConcurrentRequestsCallOnce(t *testing.T) {
+	t.Parallel()
+	eachKeyStore(t, func(a *app) {
+		u := newTopUp(a)
+		var requests sync.WaitGroup
+		for range 50 {
+			requests.Go(func() { _ = u.do() })
+		}
+		requests.Wait()
+		u.wantSucceeded(1)
+	})
+}
+
+func TestDo_StoreCallsAndInfo(t *testing.T) {
+	t.Parallel()
+	u := newTopUp(newApp(t))
+	calls := 0
+	u.db.intercept = func(_ string, call func() error) error {
+		calls++
+		return call()
+	}
+
+	for i, want := range []struct {
+		after, expires time.Duration
+		calls          int
+	}{{0, month, 2}, {month, month, 1}, {month, 3 * month, 2}} {
+		calls = 0
+		u.clock.Advance(want.after)
+
+		var info retryproof.Info
+		u.must(errOf(u.op.Do(t.Context(), scope, 10, retryproof.WithInfo(&info))))
+		equal(t, "store calls", calls, want.calls)
+		equal(t, "replayed", info.Replayed, i > 0)
+		equal(t, "expiry", info.ExpiresAt, start.Add(want.expires))
+	}
+}
+
+func TestDo_NothingStartsAfterDeadline(t *testing.T) {
+	t.Parallel()
+	eachKeyStore(t, func(a *app) {
+		u := newTopUp(a)
+		_, err := u.op.Do(u.Context(), scope, 10, retryproof.WithArrival(start.Add(-10*time.Second)))
+		u.wantError(err, retryproof.Unknown, retryproof.CodeTooLate)
+
+		u.db.on("operation.begin", func(call func() error) error {
+			defer u.clock.Advance(10 * time.Second)
+			return call()
+		})
+		u.wantError(u.do(), retryproof.NotDone, retryproof.CodeTooLate)
+		u.recoverAfter(time.Minute, 0)
+
+		u.must(u.do())
+		u.wantSucceeded(1)
+	})
+}
+
+func TestDo_CancellationStopsOnlyNewRequests(t *testing.T) {
+	t.Parallel()
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	u := newTopUp(newApp(t), func(op *topUpOperation) {
+		op.Call = func(ctx context.Context, _ string, _ int) (string, error) {
+			cancel()
+			return "ch_1", ctx.Err()
+		}
+	})
+	u.must(errOf(u.op.Do(ctx, scope, 10)))
+	u.wantError(errOf(u.op.Do(ctx, scope, 10)), retryproof.Unknown, retryproof.CodeUnavailable)
+}
+
+func TestDo_WaitingDuplicateReplaysOrTakesFreedKey(t *testing.T) {
+	t.Parallel()
+	for i, reply := range []error{nil, errDown} {
+		synctest.Test(t, func(t *testing.T) {
+			u := newTopUp(newApp(t, systemClock))
+			u.call = func() error {
+				time.Sleep(2 * time.Second)
+				return reply
+			}
+			go func() { equal(t, "first error", u.do(), reply) }()
+			synctest.Wait()
+
+			_, err := u.op.Do(t.Context(), scope, 10, retryproof.WithWait(time.Second))
+			u.wantError(err, retryproof.Unknown, retryproof.CodeInProgress)
+			u.must(errOf(u.op.Do(t.Context(), scope, 10, retryproof.WithWait(5*time.Second))))
+			u.wantSucceeded(i + 1)
+		})
+	}
+}
+
+func TestDo_AbandonedOwnerCanStillFinish(t *testing.T) {
+	t.Parallel()
+	eachKeyStore(t, func(a *app) {
+		u := newTopUp(a, neverRepeat)
+		u.call = func() error {
+			u.wantError(u.void(), retryproof.Unknown, retryproof.CodeInProgress)
+			u.clock.Advance(time.Minute)
+			u.wantUnknown(u.void())
+			u.wantUnknown(u.do())
+			return nil
+		}
+		u.must(u.do())
+		u.must(u.void())
+		u.wantSucceeded(1)
+		u.wantEvent("operation abandoned")
+	})
+}
+
+func TestDo_PanicInCallLeavesUnknown(t *testing.T) {
+	t.Parallel()
+	u := newTopUp(newApp(t))
+	u.call = func() error { panic(errBoom) }
+	defer func() {
+		equal[any](t, "panic", recover(), errBoom)
+		equal(t, "state", u.record().State, retryproof.StateUnknown)
+	}()
+	_ = u.do()
+}
+
+func TestDo_RepeatUsesStoredInputAndLargeResultExpires(t *testing.T) {
+	t.Parallel()
+	a := newApp(t)
+	op, err := retryproof.Define(a.Client, "echo", retryproof.Operation[store.DB, order, string, string]{
+		RetryFor: time.Hour,
+		Recovery: retryproof.RecoveryConfig{RetryInline: true},
+		Call: func(ctx context.Context, _ string, in order) (string, error) {
+			if attempt, _ := retryproof.AttemptFromContext(ctx); !attempt.Repeat {
+				return "", errors.Join(errBoom, &retryproof.Failure{})
+			}
+			return strings.Repeat(in.Note, 9000), nil
+		},
+	})
+	a.must(err)
+
+	a.wantError(errOf(op.Do(t.Context(), scope, order{10, "a"})), retryproof.Unknown, retryproof.CodeUnknown)
+	got, err := op.Do(t.Context(), scope, order{10, "b"})
+	a.must(err)
+	equal(t, "note", got[:1], "a")
+
+	a.clock.Advance(2 * month)
+	a.must(errOf(a.step("prune")))
+	a.wantError(errOf(op.Do(t.Context(), scope, order{10, "a"})), retryproof.Done, retryproof.CodeResultExpired)
+}
+
+func TestDo_CustomIDMustBeStableAndUnique(t *testing.T) {
+	t.Parallel()
+	withID := func(id retryproof.ID) func(*topUpOperation) {
+		return func(op *topUpOperation) { op.ID = func(retryproof.Scope) retryproof.ID { return id } }
+	}
+	u := newTopUp(newApp(t), withID("a"))
+	u.must(u.do())
+	u.clock.Advance(2 * month)
+
+	u.wantInvalid(newTopUp(u.replica(), withID("")).do(), "Operation.ID")
+	u.wantInvalid(newTopUp(u.replica(), withID("b")).do(), "Operation.ID")
+	u.wantInvalid(newTopUp(u.replica(asOtherService), withID("a")).do(), "Operation.ID")
+}
+
+func TestReport_UnstorableReplyIsAnError(t *testing.T) {
+	t.Parallel()
+	a := newApp(t)
+	op, err := retryproof.Define(a.Client, "any", retryproof.Operation[store.DB, int, any, any]{
+		Call: func(context.Context, string, int) (any, error) { return func() {}, nil },
+	})
+	a.must(err)
+	a.wantError(errOf(op.Do(t.Context(), scope, 1)), retryproof.Unknown, retryproof.CodeUnknown)
+
+	_, err = op.Report(t.Context(), op.ID(scope), retryproof.Report[any]{Source: "webhook", Reply: func() {}})
+	a.wantError(err, retryproof.Unknown, retryproof.CodeUnknown)
+}
+
+func TestKeyStore_OutageBlocksOnlyStrongClaims(t *testing.T) {
+	t.Parallel()
+	keys := &faultyDB{Store: memory.New()}
+	keys.fail()
+
+	split := newTopUp(newApp(t, withKeyStore(keys, false)))
+	split.must(split.do())
+	split.wantSucceeded(1)
+
+	strong := newTopUp(newApp(t, withKeyStore(keys, true)))
+	strong.wantError(strong.do(), retryproof.Unknown, retryproof.CodeUnavailable)
+	strong.recoverAfter(time.Minute, 0)
+	equal(t, "calls", len(strong.keys), 0)
+}
+
+func TestStrongClaims_OneRegionCommits(t *testing.T) {
+	t.Parallel()
+	shared := withKeyStore(memory.New(), true)
+	east, west := newTopUp(newApp(t, shared)), newTopUp(newApp(t, shared))
+	east.call = func() error {
+		west.wantError(west.do(), retryproof.Unknown, retryproof.CodeInProgress)
+		west.wantError(west.void(), retryproof.Unknown, retryproof.CodeInProgress)
+		west.clock.Advance(time.Minute)
+		return west.do()
+	}
+
+	east.must(east.do())
+	east.wantBalance("ann", 0)
+	west.wantSucceeded(1)
+}
