@@ -193,10 +193,16 @@ func TestPayments_ExactDespiteKeyStoreFailures(t *testing.T) {
 	s.wait(some) // These writes are not replicated.
 	primary.kill()
 	s.wait(some / 5)
+	replicated := replica.DBSize(t.Context()).Val()
 	at.move(replica)
 	s.wait(some)
-	if kept := replica.DBSize(t.Context()).Val(); kept == 0 {
-		t.Error("the promoted replica has no keys")
+
+	// The circuit breaker may stay open for a while, especially on a busy machine.
+	for deadline := time.Now().Add(time.Minute); replica.DBSize(t.Context()).Val() <= replicated; s.wait(1) {
+		if time.Now().After(deadline) {
+			t.Error("the promoted replica received no writes")
+			break
+		}
 	}
 
 	orders := stop()
