@@ -41,7 +41,7 @@ func SplitList(lines ...string) []string {
 // List returns the elements of the named header, even if its map key is not in canonical form.
 func List(h http.Header, name string) []string {
 	var elements []string
-	for key, lines := range h { // order: only non-canonical duplicates of a name can reorder
+	for key, lines := range h { // order: callers only test membership
 		if strings.EqualFold(key, name) {
 			elements = append(elements, SplitList(lines...)...)
 		}
