@@ -45,7 +45,7 @@ func (c Cards) Find(ctx context.Context, key string, _ TopUp) (Charge, error) {
 	return fetchCharge(request)
 }
 
-// fetchCharge needs no timeout of its own, because an operation's context has a deadline.
+// fetchCharge sets no timeout, because an operation's context has a deadline.
 func fetchCharge(request *http.Request) (charge Charge, err error) {
 	response, err := http.DefaultClient.Do(request)
 	if err != nil {

@@ -100,7 +100,7 @@ func (r replica) exec(t *testing.T, statement string) {
 // await polls until query returns want.
 func (r replica) await(t *testing.T, query string, want int64) {
 	t.Helper()
-	deadline, tick := time.After(time.Minute), time.Tick(20*time.Millisecond)
+	deadline := time.After(time.Minute)
 	for {
 		var got int64
 		check(t, r.pool.QueryRow(t.Context(), query).Scan(&got))
@@ -109,7 +109,7 @@ func (r replica) await(t *testing.T, query string, want int64) {
 		}
 
 		select {
-		case <-tick:
+		case <-time.After(20 * time.Millisecond): // PostgreSQL cannot use a fake clock
 		case <-deadline:
 			t.Fatalf("%s: got %d, want %d", query, got, want)
 		}

@@ -1,11 +1,13 @@
 package orders_test
 
 import (
+	"context"
 	"fmt"
 	"net/http"
 	"net/http/httptest"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -13,6 +15,8 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 	standardwebhooks "github.com/standard-webhooks/standard-webhooks/libraries/go"
 
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/examples/orders"
 	"github.com/retryproof/retryproof/examples/orders/internal/testbed"
 )
 
@@ -130,4 +134,29 @@ func TestInvoice_RunsOncePerDayAndAgainAfterFailure(t *testing.T) {
 
 	run(t, s.client) // bills today
 	s.await(t, "SELECT count(*) FROM invoices", 2)
+}
+
+func TestWebhookSender_RetriesWithSameKey(t *testing.T) {
+	t.Parallel()
+	keys := make(chan string, 10)
+	var healthy atomic.Bool
+	receiver := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if !healthy.Swap(true) {
+			w.WriteHeader(http.StatusBadGateway)
+		}
+		keys <- r.Header.Get("Idempotency-Key")
+	}))
+	t.Cleanup(receiver.Close)
+
+	config := retryproof.Config{Service: "orders", Queue: orders.WebhookSender{URL: receiver.URL}, Logger: quiet}
+	client, err := retryproof.New(newStore(t, newPool(t)), config)
+	check(t, err)
+	check(t, client.Transact(t.Context(), func(ctx context.Context, tx pgx.Tx) error {
+		return client.Publish(ctx, tx, retryproof.Event{Body: []byte(tea)})
+	}))
+
+	run(t, client)
+	if first, second := <-keys, <-keys; first == "" || first != second {
+		t.Errorf("got keys %q and %q, want the same one twice", first, second)
+	}
 }
