@@ -139,6 +139,7 @@ func TestOnce_FunctionThatEndsTransactionNeverRunsAgain(t *testing.T) {
 
 	_, err := a.deposit(t.Context(), scope, 10, func(context.Context) error { return store.ErrEnded })
 	equal(t, "outcome", retryproof.OutcomeOf(err), retryproof.Unknown)
+	equal(t, "log", a.log.String(), "")
 
 	a.clock.Advance(2 * month)
 	a.wantError(a.deposit10(), retryproof.Unknown, retryproof.CodeUnknown)
@@ -281,6 +282,6 @@ func TestOnce_ResultEncodingErrors(t *testing.T) {
 	a := newApp(t)
 	a.wantInvalid(onceReturning[int, any](a, 1, func() {}), "result")
 	a.wantError(onceReturning(a, 1, make([]byte, 16<<20+1)), retryproof.NotDone, retryproof.CodeTooLarge)
-	a.must(onceReturning(a, 1, "text"))
+	a.must(onceReturning(a, 1, make([]byte, 16<<20)))
 	a.wantError(onceReturning(a, 1, 0), retryproof.Done, retryproof.CodePermanent)
 }

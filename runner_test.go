@@ -313,3 +313,15 @@ func TestStrongClaims_OneRegionCommits(t *testing.T) {
 	east.wantBalance("ann", 0)
 	west.wantSucceeded(1)
 }
+
+func TestVoid_IgnoresCachedResultOfDifferentRequest(t *testing.T) {
+	t.Parallel()
+	shared := withKeyStore(memory.New(), false)
+	east, west := newTopUp(newApp(t, shared)), newTopUp(newApp(t, shared))
+	east.must(east.do())
+
+	west.clock.Advance(2 * month)
+	west.call = func() error { return &retryproof.Failure{} }
+	west.wantError(errOf(west.op.Do(t.Context(), scope, 11)), retryproof.NotDone, retryproof.CodeFailed)
+	east.must(east.void())
+}

@@ -23,4 +23,5 @@ tar -C "$root" --exclude=.git --exclude=node_modules -cf - . | tar -C "$copy" -x
 cd "$copy${package#"$root"}"
 find . -mindepth 2 -name '*_test.go' -delete
 
-"$scripts/tool.sh" gremlins unleash --workers 1 --timeout-coefficient 10 --exclude-files / "$@"
+# In a workspace, gremlins would download the dependencies of every module.
+GOWORK=off "$scripts/tool.sh" gremlins unleash --workers 1 --timeout-coefficient 10 --exclude-files / "$@"
