@@ -21,7 +21,7 @@
 //     makes that harmless.
 //   - Safety from a power failure, unless the server syncs every write. Its default
 //     is to acknowledge first and to sync every two minutes, and a client cannot
-//     read that setting: see [VerifySync] and docs/decisions/queue-nats-sync.md.
+//     read that setting: see [VerifySync] and docs/reference/backends.md.
 //     With a remote server its operator must set jetstream { sync_interval: always }
 //     or run the stream with three replicas on machines that do not lose power
 //     together. The server of package embedded syncs every write.

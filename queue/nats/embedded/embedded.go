@@ -4,7 +4,7 @@
 //
 // It promises that a message whose Send returned nil has been synced to disk:
 // every write is, before it is acknowledged. That costs about a factor of ten in
-// throughput against JetStream's default (docs/decisions/queue-nats-sync.md has
+// throughput against JetStream's default (docs/design/benchmarks.md has
 // the figures and the benchmark that made them); [Config].SyncInterval buys it
 // back at the price of losing the last acknowledged messages at a power failure.
 //
