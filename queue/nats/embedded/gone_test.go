@@ -68,8 +68,8 @@ func TestStreamThatWasDeletedIsMadeAgainAndThatIsSaid(t *testing.T) {
 		}
 		return err == nil && len(got) > 0
 	})
-	if got[0] != "m1" || log.count("was made again") != 1 {
-		t.Errorf("got %q, and %d lines in the log, want m1 and one", got, log.count("was made again"))
+	if got[0] != "m1" || log.count("stream was gone") != 1 {
+		t.Errorf("got %q, and %d lines in the log, want m1 and one", got, log.count("stream was gone"))
 	}
 }
 
