@@ -115,7 +115,7 @@ func TestClient_ChargesOnceAcrossRestarts(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		transport, err := client.NewTransport(client.Config{Journal: journal, MaxTries: 2, Clock: w.clock})
+		transport, err := client.NewTransport(client.Config{Journal: journal, MaxAttempts: 2, Clock: w.clock})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -160,7 +160,7 @@ func TestClient_IgnoresMultipartBoundary(t *testing.T) {
 		return rec.Result(), nil
 	}
 
-	transport, err := client.NewTransport(client.Config{Base: roundTrip(serve), Clock: w.clock, MaxTries: 1})
+	transport, err := client.NewTransport(client.Config{Base: roundTrip(serve), Clock: w.clock, MaxAttempts: 1})
 	if err != nil {
 		t.Fatal(err)
 	}

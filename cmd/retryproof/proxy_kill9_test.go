@@ -54,11 +54,11 @@ func TestKill9_Proxy(t *testing.T) {
 
 	proxy := start()
 	transport, err := retryclient.NewTransport(retryclient.Config{
-		Base:       &http.Transport{MaxIdleConnsPerHost: 20},
-		MaxTries:   1_000_000,
-		Backoff:    50 * time.Millisecond,
-		MaxBackoff: time.Second,
-		TryTimeout: 10 * time.Second,
+		Base:           &http.Transport{MaxIdleConnsPerHost: 20},
+		MaxAttempts:    1_000_000,
+		Backoff:        50 * time.Millisecond,
+		MaxBackoff:     time.Second,
+		AttemptTimeout: 10 * time.Second,
 	})
 	if err != nil {
 		t.Fatal(err)

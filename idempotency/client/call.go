@@ -72,7 +72,7 @@ func (c *call) send() (*http.Response, error) {
 // call if the delay would pass the deadline, since the last response is more useful than a timeout.
 func (c *call) pause(try int, d disposition, wait time.Duration, status int) (time.Duration, bool) {
 	wanted := status == http.StatusAccepted && c.config.ReturnAccepted
-	if d != dispositionRetry || try >= c.config.MaxTries || wait > c.config.MaxRetryAfter || wanted {
+	if d != dispositionRetry || try >= c.config.MaxAttempts || wait > c.config.MaxRetryAfter || wanted {
 		return 0, false
 	}
 
@@ -124,7 +124,7 @@ func (c *call) abort(err error) error {
 // sendOnce sends a copy of the request. If an earlier send may still be running, the copy asks the
 // server to wait for it.
 func (c *call) sendOnce(body io.ReadCloser, waitForEarlier bool) (*http.Response, error) {
-	ctx, cancel := c.config.Clock.WithTimeout(c.request.Context(), c.config.TryTimeout)
+	ctx, cancel := c.config.Clock.WithTimeout(c.request.Context(), c.config.AttemptTimeout)
 	r := c.request.Clone(ctx)
 	if len(r.Header.Values(idempotency.HeaderKey)) == 0 {
 		if r.Header == nil {
@@ -244,9 +244,9 @@ func leavesDoubt(d disposition, status int) bool {
 }
 
 // record journals the outcome of the last response, retrying if a concurrent call changed the entry.
-// The write outlives the caller's context by up to TryTimeout, so that a final outcome is not lost.
+// The write outlives the caller's context by up to AttemptTimeout, so that a final outcome is not lost.
 func (c *call) record(d disposition) error {
-	ctx, cancel := c.config.Clock.WithTimeout(context.WithoutCancel(c.request.Context()), c.config.TryTimeout)
+	ctx, cancel := c.config.Clock.WithTimeout(context.WithoutCancel(c.request.Context()), c.config.AttemptTimeout)
 	defer cancel()
 
 	for current := c.entry; ; {

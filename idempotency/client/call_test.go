@@ -123,10 +123,10 @@ func TestTransport_KeyedHeadCompletes(t *testing.T) {
 	}
 }
 
-func TestTransport_TryTimeoutLimitsOneSend(t *testing.T) {
+func TestTransport_AttemptTimeoutLimitsOneSend(t *testing.T) {
 	t.Parallel()
 	var s *sender
-	s = newSender(t, Config{TryTimeout: 5 * time.Second}, func(r *http.Request) (*http.Response, error) {
+	s = newSender(t, Config{AttemptTimeout: 5 * time.Second}, func(r *http.Request) (*http.Response, error) {
 		return nil, s.clock.Sleep(r.Context(), time.Hour)
 	}, status(201))
 	if code, err := s.post("i", pay); code != 201 || err != nil {
@@ -160,7 +160,7 @@ func TestTransport_RetriesShortResponse(t *testing.T) {
 		return resp, err
 	}
 
-	s := newSender(t, Config{MaxTries: 2}, short, short)
+	s := newSender(t, Config{MaxAttempts: 2}, short, short)
 	if _, err := s.post("i", pay); !errors.Is(err, io.ErrUnexpectedEOF) || len(s.script.keys) != 2 ||
 		len(s.pending()) != 1 {
 		t.Errorf("got %v after %d sends, want it sent again and the key kept", err, len(s.script.keys))
@@ -181,10 +181,10 @@ func TestTransport_Complete429LeavesNoDoubt(t *testing.T) {
 func TestTransport_ResumesAnonymousIntent(t *testing.T) {
 	t.Parallel()
 	journals(t, func(t *testing.T, j Journal) {
-		s := newSender(t, Config{Journal: j, MaxTries: 1}, broken)
+		s := newSender(t, Config{Journal: j, MaxAttempts: 1}, broken)
 		_, _ = s.post("", pay)
 		list := s.pending()
-		again := newSender(t, Config{Journal: j, MaxTries: 1, Rand: &counter{1000}}, broken, status(201))
+		again := newSender(t, Config{Journal: j, MaxAttempts: 1, Rand: &counter{1000}}, broken, status(201))
 		for range 2 {
 			_, _ = again.post(list[0].Intent, pay)
 		}
@@ -202,7 +202,7 @@ func TestTransport_ResumesAnonymousIntent(t *testing.T) {
 
 func TestTransport_ResumeRejectsDifferentKeyOrBody(t *testing.T) {
 	t.Parallel()
-	s := newSender(t, Config{MaxTries: 1}, broken)
+	s := newSender(t, Config{MaxAttempts: 1}, broken)
 	_, _ = s.post("", pay)
 	name := s.pending()[0].Intent
 	if _, err := s.post(name, `{"amount":3500}`); retryproof.CodeOf(err) != retryproof.CodeKeyReused {
@@ -221,7 +221,7 @@ func TestTransport_ResumeRejectsDifferentKeyOrBody(t *testing.T) {
 // given a new key.
 func TestTransport_RedirectRejectsStaleKey(t *testing.T) {
 	t.Parallel()
-	s := newSender(t, Config{MaxTries: 1}, func(r *http.Request) (*http.Response, error) {
+	s := newSender(t, Config{MaxAttempts: 1}, func(r *http.Request) (*http.Response, error) {
 		resp, err := status(307, "Location", "/there")(r)
 		r.Header.Set(idempotency.HeaderKey, "K1")
 		return resp, err
@@ -249,7 +249,7 @@ func TestTransport_RedirectRejectsStaleKey(t *testing.T) {
 
 func TestTransport_RejectsDifferentQueryForIntent(t *testing.T) {
 	t.Parallel()
-	s := newSender(t, Config{MaxTries: 1}, broken, broken, broken)
+	s := newSender(t, Config{MaxAttempts: 1}, broken, broken, broken)
 	ctx := WithIntent(t.Context(), "i")
 	for _, c := range []struct {
 		query string
@@ -285,7 +285,7 @@ func TestTransport_PrefersWaitOnlyWhenInDoubt(t *testing.T) {
 			got = r.Header.Values("Prefer")
 			return status(201)(r)
 		}
-		s := newSender(t, Config{TryTimeout: c.tries}, func(r *http.Request) (*http.Response, error) {
+		s := newSender(t, Config{AttemptTimeout: c.tries}, func(r *http.Request) (*http.Response, error) {
 			if sent := r.Header.Get("Prefer"); sent != c.prefer {
 				t.Errorf("%s: the first send prefers %q, want %q", name, sent, c.prefer)
 			}

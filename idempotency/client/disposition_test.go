@@ -88,7 +88,7 @@ func TestDisposition_MatchesJavaScriptClient(t *testing.T) {
 	}
 	for _, c := range dispositionCases(t) {
 		for _, length := range []int64{int64(len(c.Body)), -1} {
-			once := Config{MaxTries: 1}
+			once := Config{MaxAttempts: 1}
 			s := newSender(t, once, c.step(length))
 			_, _ = s.post("i", pay)
 			got, inDoubt := outcome(t, s)
@@ -103,7 +103,7 @@ func TestDisposition_MatchesJavaScriptClient(t *testing.T) {
 			_, _ = s.post("i", pay)
 			_, _ = s.post("i", pay)
 			wantOutcome(t, c.Name+" after a lost call", s, c.Doubt)
-			s = newSender(t, Config{MaxTries: 2}, broken, c.step(length))
+			s = newSender(t, Config{MaxAttempts: 2}, broken, c.step(length))
 			_, _ = s.post("i", pay)
 			wantOutcome(t, c.Name+" after a lost send", s, c.Doubt)
 
@@ -111,7 +111,7 @@ func TestDisposition_MatchesJavaScriptClient(t *testing.T) {
 			if c.Strict != "" {
 				strict = c.Strict
 			}
-			s = newSender(t, Config{MaxTries: 1, Strict: true}, c.step(length))
+			s = newSender(t, Config{MaxAttempts: 1, Strict: true}, c.step(length))
 			_, _ = s.post("i", pay)
 			wantOutcome(t, c.Name+" strictly", s, strict)
 			for _, mark := range marks {
@@ -119,7 +119,7 @@ func TestDisposition_MatchesJavaScriptClient(t *testing.T) {
 					continue
 				}
 				for _, strict := range []bool{false, true} {
-					s = newSender(t, Config{MaxTries: 1, Strict: strict}, broken, c.step(length, mark...))
+					s = newSender(t, Config{MaxAttempts: 1, Strict: strict}, broken, c.step(length, mark...))
 					_, _ = s.post("i", pay)
 					_, _ = s.post("i", pay)
 					wantOutcome(t, c.Name+" with "+mark[0], s, c.Marked)
@@ -132,7 +132,7 @@ func TestDisposition_MatchesJavaScriptClient(t *testing.T) {
 func TestDisposition_CaptivePortalKeepsKey(t *testing.T) {
 	t.Parallel()
 	for _, portal := range []step{status(302, "Location", "/login"), respond(200, "text/html", "<h1>Sign in</h1>")} {
-		s := newSender(t, Config{MaxTries: 3}, broken, portal, status(201))
+		s := newSender(t, Config{MaxAttempts: 3}, broken, portal, status(201))
 		if _, err := s.post("i", pay); err != nil || len(s.script.keys) != 2 {
 			t.Errorf("got %v after %d sends, want the page after two", err, len(s.script.keys))
 		}
@@ -201,7 +201,7 @@ func TestDisposition_HonorsTrailer(t *testing.T) {
 			}
 			return resp, err
 		}
-		s := newSender(t, Config{MaxTries: 2}, broken, streamed)
+		s := newSender(t, Config{MaxAttempts: 2}, broken, streamed)
 		if code, err := s.post("i", pay); code != c.status || err != nil {
 			t.Errorf("%s: got %d %v", name, code, err)
 		}
@@ -224,7 +224,7 @@ func TestDisposition_JournalErrorCarriesOutcome(t *testing.T) {
 		"nothing definite":   {false, status(401), "unknown"},
 	} {
 		j := &failingJournal{Journal: NewMemoryJournal()}
-		s := newSender(t, Config{Journal: j, MaxTries: 1}, broken, func(r *http.Request) (*http.Response, error) {
+		s := newSender(t, Config{Journal: j, MaxAttempts: 1}, broken, func(r *http.Request) (*http.Response, error) {
 			j.full = true
 			return c.respond(r)
 		})

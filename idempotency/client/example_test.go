@@ -78,7 +78,7 @@ type roundTripper func(*http.Request) (*http.Response, error)
 func (f roundTripper) RoundTrip(r *http.Request) (*http.Response, error) { return f(r) }
 
 func ExampleTransport_Resolve() {
-	transport, err := client.NewTransport(client.Config{Base: roundTripper(lossy), MaxTries: 1})
+	transport, err := client.NewTransport(client.Config{Base: roundTripper(lossy), MaxAttempts: 1})
 	if err != nil {
 		panic(err)
 	}

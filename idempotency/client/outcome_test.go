@@ -46,8 +46,8 @@ func TestTransport_ConcurrentCallsKeepFinalOutcome(t *testing.T) {
 		"a stored decline, then lost":    {declined, broken, entryReleased, 0},
 	} {
 		journals(t, func(t *testing.T, j Journal) {
-			inner := newSender(t, Config{Journal: j, MaxTries: 1, Rand: &counter{1000}}, c.inner)
-			outer := newSender(t, Config{Journal: j, MaxTries: 1}, afterOtherCall(inner, c.outer))
+			inner := newSender(t, Config{Journal: j, MaxAttempts: 1, Rand: &counter{1000}}, c.inner)
+			outer := newSender(t, Config{Journal: j, MaxAttempts: 1}, afterOtherCall(inner, c.outer))
 			_, _ = outer.post("i", pay)
 			key := outer.script.onlyKey(t)
 			if inner.script.onlyKey(t) != key {
@@ -84,14 +84,14 @@ func TestTransport_ServerErrorLeavesDoubt(t *testing.T) {
 		"425":         {status(425), true},
 		"401":         {status(401), true},
 	} {
-		s := newSender(t, Config{MaxTries: 1}, c.unclear, status(404), status(201))
+		s := newSender(t, Config{MaxAttempts: 1}, c.unclear, status(404), status(201))
 		for range 3 {
 			_, _ = s.post("i", pay)
 		}
 		if released := s.script.keys[1] != s.script.keys[2]; released != c.clean {
 			t.Errorf("%s, then 404: released %v, want %v", name, released, c.clean)
 		}
-		within := newSender(t, Config{MaxTries: 2}, c.unclear, status(404), status(404), status(201))
+		within := newSender(t, Config{MaxAttempts: 2}, c.unclear, status(404), status(404), status(201))
 		for len(within.script.steps) > 0 {
 			_, _ = within.post("i", pay)
 		}
@@ -133,7 +133,7 @@ func serverSender(t *testing.T, j Journal, handler http.HandlerFunc) func() (*ht
 	t.Helper()
 	srv := httptest.NewServer(handler)
 	t.Cleanup(srv.Close)
-	transport, err := NewTransport(Config{Journal: j, MaxTries: 2, Backoff: time.Nanosecond, MaxBackoff: time.Nanosecond})
+	transport, err := NewTransport(Config{Journal: j, MaxAttempts: 2, Backoff: time.Nanosecond, MaxBackoff: time.Nanosecond})
 	if err != nil {
 		t.Fatal(err)
 	}

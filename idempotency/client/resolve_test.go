@@ -79,7 +79,7 @@ func TestResolve_ClosesIntentOnlyOnFinalResponse(t *testing.T) {
 		{"429", problem(retryproof.CodeRateLimited), dispositionRetry},
 		{"503", state(503, "VOID"), dispositionRetry},
 	} {
-		s := newSender(t, Config{MaxTries: 1}, broken, c.step)
+		s := newSender(t, Config{MaxAttempts: 1}, broken, c.step)
 		_, _ = s.post("i", pay)
 		before := s.pending()
 		got, err := s.resolve("i")
@@ -106,7 +106,7 @@ func TestResolve_ClosesIntentOnlyOnFinalResponse(t *testing.T) {
 
 func TestResolve_VoidReleasesKey(t *testing.T) {
 	t.Parallel()
-	s := newSender(t, Config{MaxTries: 1}, broken, state(200, "VOID"), status(201))
+	s := newSender(t, Config{MaxAttempts: 1}, broken, state(200, "VOID"), status(201))
 	_, _ = s.post("i", pay)
 	got, err := s.resolve("i")
 	if err != nil || got.State != "VOID" || got.Status != 200 || !strings.Contains(string(got.Body), "pay_7") {
@@ -126,7 +126,7 @@ func TestResolve_VoidReleasesKey(t *testing.T) {
 
 func TestResolve_RetriesWithBackoff(t *testing.T) {
 	t.Parallel()
-	s := newSender(t, Config{MaxTries: 4}, broken, broken, broken, broken,
+	s := newSender(t, Config{MaxAttempts: 4}, broken, broken, broken, broken,
 		respond(409, idempotency.ProblemType, `{"code":"in-progress"}`, "Retry-After", "7"), broken, state(202, "PROCESSING"), state(200, "SUCCEEDED"))
 	_, _ = s.post("i", pay)
 	began := s.clock.Now()
@@ -144,7 +144,7 @@ func TestResolve_RetriesWithBackoff(t *testing.T) {
 
 	s.script.onlyKey(t) // a finished intent still has its key
 
-	s = newSender(t, Config{MaxTries: 2, ReturnAccepted: true}, broken, broken, state(202, "PROCESSING"), broken, broken)
+	s = newSender(t, Config{MaxAttempts: 2, ReturnAccepted: true}, broken, broken, state(202, "PROCESSING"), broken, broken)
 	_, _ = s.post("i", pay)
 	if got, err := s.resolve("i"); err != nil || got.Status != 202 || len(s.script.keys) != 3 {
 		t.Errorf("got %+v %v, want the 202 immediately", got, err)
@@ -158,7 +158,7 @@ func TestResolve_RetriesWithBackoff(t *testing.T) {
 func TestResolve_SendsCredentialsAndIntentKey(t *testing.T) {
 	t.Parallel()
 	var seen http.Header
-	s := newSender(t, Config{MaxTries: 1}, broken, func(r *http.Request) (*http.Response, error) {
+	s := newSender(t, Config{MaxAttempts: 1}, broken, func(r *http.Request) (*http.Response, error) {
 		seen = r.Header
 		return state(200, "VOID")(r)
 	})
@@ -185,7 +185,7 @@ func TestResolve_TruncatedResponseKeepsKey(t *testing.T) {
 		return resp, err
 	}
 
-	s := newSender(t, Config{MaxTries: 1}, broken, cut)
+	s := newSender(t, Config{MaxAttempts: 1}, broken, cut)
 	_, _ = s.post("i", pay)
 	if got, err := s.resolve("i"); err == nil || got.disposition != dispositionRetry || len(s.pending()) != 1 {
 		t.Errorf("got %+v %v, want an error and the key kept", got, err)
@@ -202,7 +202,7 @@ func TestResolve_ConcurrentWithSend(t *testing.T) {
 	t.Run("send starts while the key is being voided", func(t *testing.T) {
 		t.Parallel()
 		var s *sender
-		s = newSender(t, Config{MaxTries: 1}, broken, func(r *http.Request) (*http.Response, error) {
+		s = newSender(t, Config{MaxAttempts: 1}, broken, func(r *http.Request) (*http.Response, error) {
 			_, _ = s.post("i", pay) // lost as well
 			return state(200, "VOID")(r)
 		}, broken, status(201))
@@ -216,7 +216,7 @@ func TestResolve_ConcurrentWithSend(t *testing.T) {
 	t.Run("send succeeds during Resolve", func(t *testing.T) {
 		t.Parallel()
 		var s *sender
-		s = newSender(t, Config{MaxTries: 1}, broken, func(r *http.Request) (*http.Response, error) {
+		s = newSender(t, Config{MaxAttempts: 1}, broken, func(r *http.Request) (*http.Response, error) {
 			_, _ = s.post("i", pay)
 			return problem(retryproof.CodeInProgress)(r)
 		}, status(201), status(201))
@@ -232,7 +232,7 @@ func TestResolve_ConcurrentWithSend(t *testing.T) {
 	t.Run("the late original is rejected after the void", func(t *testing.T) {
 		t.Parallel()
 		var s *sender
-		s = newSender(t, Config{MaxTries: 1}, func(r *http.Request) (*http.Response, error) {
+		s = newSender(t, Config{MaxAttempts: 1}, func(r *http.Request) (*http.Response, error) {
 			if got, err := s.resolve("i"); err != nil || got.disposition != dispositionDeclined {
 				t.Errorf("got %+v %v", got, err)
 			}
@@ -254,7 +254,7 @@ func TestResolve_ConcurrentWithSend(t *testing.T) {
 	t.Run("intent gets a new key during Resolve", func(t *testing.T) {
 		t.Parallel()
 		var s *sender
-		s = newSender(t, Config{MaxTries: 1}, broken, func(r *http.Request) (*http.Response, error) {
+		s = newSender(t, Config{MaxAttempts: 1}, broken, func(r *http.Request) (*http.Response, error) {
 			_, _ = s.post("i", pay) // 409 void: released
 			_, _ = s.post("i", pay) // a new key, and lost
 			return state(200, "VOID")(r)
@@ -272,7 +272,7 @@ func TestResolve_ConcurrentWithSend(t *testing.T) {
 func TestResolve_ReturnsOutcomeWithJournalError(t *testing.T) {
 	t.Parallel()
 	j := &failingJournal{Journal: NewMemoryJournal()}
-	s := newSender(t, Config{MaxTries: 1, Journal: j}, broken, state(200, "VOID"), state(200, "VOID"))
+	s := newSender(t, Config{MaxAttempts: 1, Journal: j}, broken, state(200, "VOID"), state(200, "VOID"))
 	_, _ = s.post("i", pay)
 	j.full = true
 	if got, err := s.resolve("i"); got.disposition != dispositionDeclined ||
@@ -312,7 +312,7 @@ func FuzzResolve_AgreesWithEncodingJSON(f *testing.F) {
 	}
 
 	f.Fuzz(func(t *testing.T, body string) {
-		s := newSender(t, Config{MaxTries: 1}, broken, respond(200, "application/json", body))
+		s := newSender(t, Config{MaxAttempts: 1}, broken, respond(200, "application/json", body))
 		_, _ = s.post("i", pay)
 		got, err := s.resolve("i")
 		if err != nil {

@@ -31,12 +31,12 @@ type Config struct {
 	// DELETE.
 	Methods []string
 
-	// MaxTries is the maximum number of sends per call. Defaults to 8.
-	MaxTries int
+	// MaxAttempts is the maximum number of sends per call. Defaults to 8.
+	MaxAttempts int
 
-	// TryTimeout limits one send, including reading and closing the response body. The request's
+	// AttemptTimeout limits one send, including reading and closing the response body. The request's
 	// context limits the whole call. Defaults to 30 seconds.
-	TryTimeout time.Duration
+	AttemptTimeout time.Duration
 
 	// Backoff is the delay before the first retry. It doubles for each further retry, and jitter
 	// reduces each delay by up to half. Defaults to 200 ms.
@@ -78,11 +78,11 @@ type Config struct {
 }
 
 func (c Config) withDefaults() Config {
-	c.TryTimeout = cmp.Or(c.TryTimeout, 30*time.Second)
+	c.AttemptTimeout = cmp.Or(c.AttemptTimeout, 30*time.Second)
 	c.Backoff = cmp.Or(c.Backoff, 200*time.Millisecond)
 	c.MaxBackoff = cmp.Or(c.MaxBackoff, 10*time.Second)
 	c.MaxRetryAfter = cmp.Or(c.MaxRetryAfter, time.Minute)
-	c.MaxTries = cmp.Or(c.MaxTries, 8)
+	c.MaxAttempts = cmp.Or(c.MaxAttempts, 8)
 	c.MaxBody = cmp.Or(c.MaxBody, 1<<20)
 	c.Base = cmp.Or(c.Base, http.DefaultTransport)
 	c.Clock = cmp.Or(c.Clock, clock.System())
@@ -107,11 +107,11 @@ func (c Config) validate() error {
 		}
 	}
 
-	require(c.TryTimeout > 0, "TryTimeout must not be negative")
+	require(c.AttemptTimeout > 0, "AttemptTimeout must not be negative")
 	require(c.Backoff > 0, "Backoff must not be negative")
 	require(c.MaxBackoff >= c.Backoff, "MaxBackoff (%v) must be at least Backoff (%v)", c.MaxBackoff, c.Backoff)
 	require(c.MaxRetryAfter > 0, "MaxRetryAfter must not be negative")
-	require(c.MaxTries > 0, "MaxTries must not be negative")
+	require(c.MaxAttempts > 0, "MaxAttempts must not be negative")
 	require(c.MaxBody > 0, "MaxBody must not be negative")
 
 	for _, address := range c.Regions {

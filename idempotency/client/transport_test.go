@@ -111,7 +111,7 @@ func TestTransport_HonorsRetryAfterAndBackoff(t *testing.T) {
 		t.Errorf("got %d %v, want the 503 immediately and the key kept", code, err)
 	}
 
-	s = newSender(t, Config{MaxTries: 3}, broken, broken, broken, broken)
+	s = newSender(t, Config{MaxAttempts: 3}, broken, broken, broken, broken)
 	_, err := s.post("i", pay)
 	if got := retryproof.OutcomeOf(err); err == nil || got != retryproof.Unknown || len(s.script.keys) != 3 {
 		t.Errorf("got %v after %d sends, want unknown after 3", err, len(s.script.keys))
@@ -199,7 +199,7 @@ func TestTransport_CorrectedRequestKeepsKey(t *testing.T) {
 
 func TestTransport_RejectsDifferentRequestForIntent(t *testing.T) {
 	t.Parallel()
-	s := newSender(t, Config{MaxTries: 1, Ignore: []string{"sent_at"}}, status(500), status(500), status(500))
+	s := newSender(t, Config{MaxAttempts: 1, Ignore: []string{"sent_at"}}, status(500), status(500), status(500))
 	_, _ = s.post("i", pay)
 	if _, err := s.post("i", `{"sent_at":7,"amount":3000.0,"order_id":"42"}`); err != nil {
 		t.Errorf("an equivalent body was rejected: %v", err)
@@ -214,7 +214,7 @@ func TestTransport_RejectsDifferentRequestForIntent(t *testing.T) {
 
 func TestTransport_UsesCallerProvidedKey(t *testing.T) {
 	t.Parallel()
-	s := newSender(t, Config{MaxTries: 2}, broken, status(500), status(200))
+	s := newSender(t, Config{MaxAttempts: 2}, broken, status(500), status(200))
 	send := func(ctx context.Context, method, key string) error {
 		r, _ := http.NewRequestWithContext(ctx, method, "https://api.example.com/", nil)
 		r.Header.Set(idempotency.HeaderKey, key)
@@ -396,13 +396,13 @@ func TestTransport_RejectsTLSDowngrade(t *testing.T) {
 func TestNewTransport_NamesInvalidField(t *testing.T) {
 	t.Parallel()
 	for field, config := range map[string]Config{
-		"MaxTries":      {MaxTries: -1},
-		"Backoff":       {Backoff: -1},
-		"MaxBackoff":    {Backoff: time.Hour},
-		"MaxBody":       {MaxBody: -1},
-		"TryTimeout":    {TryTimeout: -1},
-		"MaxRetryAfter": {MaxRetryAfter: -1},
-		"Regions":       {Regions: []string{"http://eu.example"}},
+		"MaxAttempts":    {MaxAttempts: -1},
+		"Backoff":        {Backoff: -1},
+		"MaxBackoff":     {Backoff: time.Hour},
+		"MaxBody":        {MaxBody: -1},
+		"AttemptTimeout": {AttemptTimeout: -1},
+		"MaxRetryAfter":  {MaxRetryAfter: -1},
+		"Regions":        {Regions: []string{"http://eu.example"}},
 	} {
 		if _, err := NewTransport(config); err == nil || !strings.Contains(err.Error(), "Config."+field) {
 			t.Errorf("got %v, want an error that names %s", err, field)
@@ -440,7 +440,7 @@ func TestTransport_RejectsCallInsideTransaction(t *testing.T) {
 
 func TestTransport_FollowsOnlyConfiguredRegions(t *testing.T) {
 	t.Parallel()
-	config := Config{MaxTries: 1, Regions: []string{"https://eu.example/api/"}}
+	config := Config{MaxAttempts: 1, Regions: []string{"https://eu.example/api/"}}
 
 	for home, follow := range map[string]bool{
 		"https://eu.example/api/payments":      true,

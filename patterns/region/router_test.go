@@ -240,7 +240,7 @@ func TestRouter_ClientFollowsOnlyKnownRegions(t *testing.T) {
 	for _, how := range []region.Routing{region.Redirect, region.Reject} {
 		w := newFixture(t, how, map[string]region.Homes{"R1": atR1, "R2": atR1})
 		for _, known := range []bool{true, false} {
-			c := retryclient.Config{MaxTries: 1}
+			c := retryclient.Config{MaxAttempts: 1}
 			if known {
 				c.Regions = []string{w.addresses["R1"], w.addresses["R2"]}
 			}

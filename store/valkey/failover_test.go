@@ -82,9 +82,9 @@ func newShop(t *testing.T, keys *valkey.DB) *shop {
 func device(t *testing.T) *http.Client {
 	t.Helper()
 	transport, err := retryclient.NewTransport(retryclient.Config{
-		MaxTries:   1000,
-		Backoff:    10 * time.Millisecond,
-		MaxBackoff: 100 * time.Millisecond,
+		MaxAttempts: 1000,
+		Backoff:     10 * time.Millisecond,
+		MaxBackoff:  100 * time.Millisecond,
 	})
 	if err != nil {
 		t.Fatal(err)

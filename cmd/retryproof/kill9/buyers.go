@@ -54,11 +54,11 @@ func newBuyerPool(o options) (*buyerPool, error) {
 	}
 
 	transport, err := retryclient.NewTransport(retryclient.Config{
-		Base:       near,
-		MaxTries:   1_000_000,
-		Backoff:    50 * time.Millisecond,
-		MaxBackoff: time.Second,
-		TryTimeout: 10 * time.Second,
+		Base:           near,
+		MaxAttempts:    1_000_000,
+		Backoff:        50 * time.Millisecond,
+		MaxBackoff:     time.Second,
+		AttemptTimeout: 10 * time.Second,
 	})
 	if err != nil {
 		return nil, err
