@@ -110,7 +110,7 @@ func TestBalancer_InjectsEveryStampFault(t *testing.T) {
 func TestStatusCheck_VoidedKeyIsNotExecuted(t *testing.T) {
 	t.Parallel()
 	w, n := boot(t, Options{Seed: 1})
-	request := Message{Label: "ask", Path: "/payments/resolve", Token: "u1", Key: "k1"}
+	request := Message{Label: "status", Path: "/payments/resolve", Token: "u1", Key: "k1"}
 	if got := send(t, w, n, request); got.Status != http.StatusOK {
 		t.Errorf("status check: got %d %s, want 200", got.Status, got.Body)
 	}

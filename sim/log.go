@@ -76,6 +76,8 @@ func (p *logProducer) Send(ctx context.Context, m queue.Message) error {
 	if p.lost {
 		p.open()
 	}
+
+	m.Group = localID(m.Group) // so that partitions do not depend on the installation ID
 	s, at := p.session, w.log.PartitionOf(m.Group)
 	sequence := p.next[at]
 	p.next[at]++

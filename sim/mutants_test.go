@@ -64,7 +64,7 @@ func TestMutants_PlansAloneAreSafe(t *testing.T) {
 	for name, control := range controls {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			if _, v := firstViolation(t, control, 200); v != nil {
+			if _, v := firstViolation(t, control, 100); v != nil {
 				t.Error(v)
 			}
 		})

@@ -1,8 +1,11 @@
 package sim
 
 import (
+	"math/rand/v2"
 	"reflect"
 	"testing"
+
+	"github.com/retryproof/retryproof/store/memory"
 )
 
 func TestRun_NoViolations(t *testing.T) {
@@ -33,7 +36,11 @@ func TestRun_IsDeterministic(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		second, err := Run(PlanOf(seed))
+
+		// A different installation ID must not change the trace.
+		p := PlanOf(seed)
+		p.DB = memory.NewFrom(rand.NewPCG(seed, 0))
+		second, err := Run(p)
 		if err != nil {
 			t.Fatal(err)
 		}

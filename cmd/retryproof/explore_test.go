@@ -97,7 +97,7 @@ func TestExplore_ReportsCleanRun(t *testing.T) {
 		{"explore --seeds 3", "no violations found"},
 		{"explore --exhaustive", "no violations found"},
 		{"explore --seeds 1 --without guard", "expected violation NOT found without guard"},
-		{"explore --exhaustive --without fingerprint", "expected violation NOT found without fingerprint"},
+		{"explore --exhaustive --without dedup-id", "expected violation NOT found without dedup-id"},
 	} {
 		code, stdout, stderr := runHere(t, strings.Fields(c.args)...)
 		lines := strings.Split(strings.TrimSpace(stdout), "\n")
