@@ -180,6 +180,8 @@ func (d *DB) commit(op store.Op) error {
 // one of them is locked. If abort is not nil, it rolls back and returns that error. The rows are
 // valid until the next update.
 func (d *DB) execute(op store.Op, abort error) (rows []store.Access, err error) {
+	blocked := func(row store.Access) bool { return needsLock(op, row) && d.locked(row) }
+
 	decide := op.Decide
 	op.Decide = func(tx *store.Tx) error {
 		if err := decide(tx); err != nil {
@@ -188,7 +190,7 @@ func (d *DB) execute(op store.Op, abort error) (rows []store.Access, err error) 
 
 		rows = tx.AppendAccesses(d.w.accessed[:0])
 		d.w.accessed = rows
-		if len(d.w.locks) > 0 && slices.ContainsFunc(rows, d.locked) {
+		if len(d.w.locks) > 0 && slices.ContainsFunc(rows, blocked) {
 			return store.Conflict(nil)
 		}
 		return abort
@@ -220,6 +222,12 @@ type rowLock struct {
 	key store.Key
 }
 
+// needsLock reports whether op locks a row. Undeclared reads are exempt: a discarded speculative run
+// may have made them, and drivers differ in how they speculate.
+func needsLock(op store.Op, row store.Access) bool {
+	return row.Written || slices.Contains(op.Reads, row.Key)
+}
+
 func (d *DB) locked(row store.Access) bool { return slices.Contains(d.w.locks, rowLock{d.db, row.Key}) }
 
 var errPostponed = errors.New("sim: commit postponed")
@@ -234,7 +242,7 @@ func (d *DB) commitLate(op store.Op, f callFaults) {
 	rows = slices.Clone(rows)
 	var locks []rowLock
 	for _, row := range rows {
-		if f.lateMode == lateLocked && (row.Written || row.Old != nil) {
+		if f.lateMode == lateLocked && needsLock(op, row) && (row.Written || row.Old != nil) {
 			locks = append(locks, rowLock{d.db, row.Key})
 		}
 	}
