@@ -8,12 +8,13 @@
 #   services  Go tests on PostgreSQL, NATS, Kafka, RabbitMQ, Valkey, etcd and AWS emulators
 #   browser   Go tests that drive Chromium
 #   interop   Go tests that download third-party idempotency libraries
+#   mutation  Go tests that recompile the library with planted bugs
 #   race      the race detector for library packages (needs a C compiler)
 #   js        JavaScript tests (need Node.js)
 #   flink     Flink job tests (need JDK 17 and Maven)
 #   lint      golangci-lint, actionlint and go.mod checks
 #
-# services, browser, interop and race imply go. They use scripts/services.sh, which installs
+# services, browser, interop, mutation and race imply go. scripts/services.sh installs
 # missing servers with apt-get when run as root. A missing server or tool is listed at the end;
 # with --all and CI set, it is a failure.
 #
@@ -22,7 +23,7 @@
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
-readonly ALL_GROUPS=go,services,browser,interop,race,js,flink,lint
+readonly ALL_GROUPS=go,services,browser,interop,mutation,race,js,flink,lint
 readonly SERVERS=postgres,replica,pgbouncer,nats,kafka,rabbitmq,dynamodb,sqs,valkey,etcd
 
 # The race detector recompiles every dependency, so it is limited to concurrent library code
@@ -66,7 +67,7 @@ parse_arguments() {
   # Tests fail instead of skipping when CI is set, which is only right for a complete run.
   [[ -z ${CI:-} ]] || go_flags+=(-count=1)
   [[ $groups == "$ALL_GROUPS" ]] || unset CI
-  if [[ $groups =~ services|browser|interop|race ]]; then groups+=,go; fi
+  if [[ $groups =~ services|browser|interop|mutation|race ]]; then groups+=,go; fi
 }
 
 # start_services ARG... reruns this script under services.sh if a selected group needs it.
@@ -192,6 +193,7 @@ summary() {
 parse_arguments "$@"
 export GOGC=${GOGC:-200} # trades memory for compile and link time
 start_services "$@"
+if selected mutation; then export RETRYPROOF_TEST_MUTATION=1; fi
 
 tmp=$(mktemp -d "${TMPDIR:-/tmp}/retryproof-test.XXXXXX")
 trap 'rm -rf "$tmp"' EXIT

@@ -16,6 +16,7 @@ import (
 const (
 	ViolationDoubleCharge  = "double-charge"        // a payment or order was charged twice
 	ViolationDoubleCredit  = "double-credit"        // a merchant was credited or debited twice
+	ViolationDoubleEffect  = "double-effect"        // a request or event was applied twice
 	ViolationLostEffect    = "lost-effect"          // the ledger and the processor disagree
 	ViolationWrongAmount   = "wrong-amount"         // the wrong amount was moved or reported
 	ViolationCrossCaller   = "cross-caller-answer"  // a caller received another caller's response
@@ -86,6 +87,9 @@ type transfer struct {
 type auditor struct {
 	w         *World
 	violation *Violation
+
+	// foreignEvents is set if the queue carries the events of a Subject instead of payments.
+	foreignEvents bool
 
 	transfers  []*transfer
 	unfinished []*transfer // those whose operation is PENDING or UNKNOWN
@@ -244,6 +248,10 @@ func (a *auditor) checkRefunds(action emulator.Action) {
 
 // sent checks that an event is published only after its transaction has committed.
 func (a *auditor) sent(m queue.Message) {
+	if a.foreignEvents {
+		return
+	}
+
 	t := a.transfer(m.ID)
 	t.published++
 	if t.settledAs != retryproof.StateSucceeded && !t.rolledBack {

@@ -1,7 +1,8 @@
 // Package sim is a deterministic simulator. It runs unmodified production code in virtual time,
 // injects faults and checks invariants. A seed produces the same trace on any machine.
 //
-// [Run] simulates the payment service, and [ExploreHandler] simulates your own HTTP handler.
+// [Run] simulates the payment service or an order service that uses every job of the library.
+// [ExploreHandler] simulates your own HTTP handler.
 //
 // # Scheduling
 //

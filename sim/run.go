@@ -17,8 +17,9 @@ type Result struct {
 	Calls int
 	// FaultyCalls counts the calls made during the fault phase.
 	FaultyCalls int
-	Payments    int
-	Counts      Counts
+	// Payments counts the distinct payments, or the distinct requests of the order workload.
+	Payments int
+	Counts   Counts
 	// Hits lists the numbers of the decisions that injected a fault. It is set only on a violation.
 	Hits []uint64
 	// Violation is the first violation, or nil.
@@ -30,6 +31,9 @@ type Result struct {
 // Plan describes the workload, topology and faults of a run.
 type Plan struct {
 	Options
+	// Workload defaults to [WorkloadPayments]. [WorkloadOrders] runs on two processes in one Region,
+	// and of the fields below uses only Buyers and FaultsFor.
+	Workload string
 	// Buyers is the number of buyers, and IntentsEach the number of orders per buyer.
 	Buyers, IntentsEach int
 	// APIs, Relays and Workers are the numbers of nodes in each role.
@@ -84,6 +88,16 @@ func PlanOf(seed uint64) Plan {
 // all work must finish within HealFor. A failed check is reported in Result.Violation; the error is
 // for plans that cannot start.
 func Run(p Plan) (Result, error) {
+	switch p.Workload {
+	case "", WorkloadPayments:
+		return runPayments(p)
+	case WorkloadOrders:
+		return runOrders(p)
+	}
+	return Result{}, fmt.Errorf("sim: unknown workload %q; use payments or orders", p.Workload)
+}
+
+func runPayments(p Plan) (Result, error) {
 	for _, m := range p.Mutants {
 		if m.Plan != nil {
 			m.Plan(&p)
@@ -120,14 +134,17 @@ func Run(p Plan) (Result, error) {
 	faultyCalls := w.calls
 	w.heal()
 	w.drain(p.HealFor, left)
+	return w.result(len(w.audit.intents), faultyCalls), nil
+}
 
+func (w *World) result(intents, faultyCalls int) Result {
 	r := Result{
-		Seed:        p.Seed,
+		Seed:        w.options.Seed,
 		Hash:        w.trace.Hash(),
 		Steps:       w.steps,
 		Calls:       w.calls,
 		FaultyCalls: faultyCalls,
-		Payments:    len(w.audit.intents),
+		Payments:    intents,
 		Counts:      w.counts,
 		Violation:   w.audit.violation,
 	}
@@ -135,11 +152,11 @@ func Run(p Plan) (Result, error) {
 	if r.Violation != nil {
 		r.Hits = w.hits
 	}
-	if p.KeepTrace {
+	if w.options.KeepTrace {
 		trace := w.trace
 		r.Trace = &trace
 	}
-	return r, nil
+	return r
 }
 
 // checkInterval is how often a run checks whether its current phase is over.

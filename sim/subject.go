@@ -4,11 +4,14 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"net/http"
+	"strconv"
 	"time"
 
 	"github.com/retryproof/retryproof/clock"
+	"github.com/retryproof/retryproof/queue"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -19,7 +22,7 @@ type Subject struct {
 	// goroutines, and must use env.Clock for all timing.
 	Handler func(env Env) (http.Handler, error)
 
-	// Request returns the request for intent n. ExploreHandler adds an idempotency key and retries
+	// Request returns the request for intent n. ExploreHandler adds a key if it has none, and retries
 	// until it gets a final response, which is anything but 202, 409, 429 or 5xx.
 	Request func(n int) Message
 
@@ -38,6 +41,9 @@ type Env struct {
 	Clock clock.Clock
 	Rand  rand.Source
 
+	// Queue is a connection, with faults, to a broker shared by all processes.
+	Queue queue.Queue
+
 	// External runs do as a call to an external service. The call may be rejected, delayed, lose its
 	// response or crash the process. The function must not block.
 	External func(ctx context.Context, name string, do func() error) error
@@ -50,13 +56,21 @@ type Env struct {
 // subjectRun is one simulation of a Subject on two processes.
 type subjectRun struct {
 	w       *World
+	plan    Plan
 	subject Subject
 	process [2]*Process
 	handler [2]http.Handler
 	done    []int
 	active  int   // intents without a final response
 	err     error // setup error, as opposed to a violation
+
+	attempts   int                  // requests served so far
+	served     func(Message, Reply) // receives every response
+	unfinished func() int           // counts the events that are still to be handled
 }
+
+// headerAttempt numbers each delivery of a request, including duplicates made by the network.
+const headerAttempt = "X-Request-Id"
 
 // ExploreHandler simulates the given number of seeds, starting at from, with a new Subject for each.
 // It returns the first violation, or nil. The rule is [ViolationInvariant] if Check failed, and
@@ -77,39 +91,67 @@ func ExploreHandler(from uint64, seeds int, build func() Subject) (*Violation, e
 }
 
 func exploreSeed(seed uint64, s Subject) (*Violation, error) {
-	p := PlanOf(seed)
-	p.Regions = nil
+	r, err := newSubjectRun(PlanOf(seed))
+	if err != nil {
+		return nil, err
+	}
+	defer r.w.Close()
+
+	result, err := r.run(s)
+	return result.Violation, err
+}
+
+func newSubjectRun(p Plan) (*subjectRun, error) {
+	p.Regions, p.Log = nil, nil
 	w, err := NewWorld(p.Options)
 	if err != nil {
 		return nil, err
 	}
-	defer w.Close()
 
-	r := &subjectRun{w: w, subject: s, active: cmp.Or(s.Intents, 5)}
-	for n := range r.active {
+	w.audit.foreignEvents = true
+	return &subjectRun{w: w, plan: p, served: func(Message, Reply) {}, unfinished: func() int { return 0 }}, nil
+}
+
+func (r *subjectRun) run(s Subject) (Result, error) {
+	w, intents := r.w, cmp.Or(s.Intents, 5)
+	r.subject, r.active = s, intents
+	for n := range intents {
 		r.startClient(n)
 	}
 
 	w.faulty = true
-	r.runUntil(p.FaultsFor)
+	r.runUntil(r.plan.FaultsFor)
+	faultyCalls := w.calls
 	w.heal()
 	r.runUntil(w.now + 10*time.Minute)
 	if r.err != nil {
-		return nil, r.err
+		return Result{}, r.err
 	}
 
 	// Delayed duplicates and late commits can still do damage after the last response.
-	w.Run(w.now + p.Chaos.MaxLate + p.Chaos.MaxPause + p.Chaos.MaxSlow)
+	if w.Violation() == nil {
+		w.Run(w.now + w.chaos.MaxLate + w.chaos.MaxPause + w.chaos.MaxSlow)
+	}
 	r.check()
 	if r.active > 0 {
 		w.audit.violate(ViolationStuck, "%d intents have no final response", r.active)
 	}
-	return w.Violation(), nil
+	if n := r.unfinished(); n > 0 {
+		w.audit.violate(ViolationLostEvent, "%d events were never handled", n)
+	}
+	return w.result(intents, faultyCalls), nil
 }
 
-// runUntil runs until the deadline, a failure or the last final response.
+// busy reports whether a request or a message is outstanding.
+func (r *subjectRun) busy() bool {
+	return r.active > 0 || r.w.QueueStats().Depth > 0 || r.unfinished() > 0
+}
+
+// runUntil runs until the deadline, a failure or the end of all work.
 func (r *subjectRun) runUntil(deadline time.Duration) {
-	for r.w.now < deadline && r.active > 0 && r.err == nil && r.w.Violation() == nil {
+	r.w.After(deadline-r.w.now, func() {}) // time only advances while a timer is pending
+
+	for r.w.now < deadline && r.err == nil && r.w.Violation() == nil && r.busy() {
 		if r.err = r.restartCrashed(); r.err == nil {
 			r.w.Run(r.w.now + checkInterval)
 		}
@@ -130,6 +172,7 @@ func (r *subjectRun) restartCrashed() (err error) {
 		}
 
 		r.process[i] = r.w.NewProcess(fmt.Sprintf("api-%d", i+1))
+		r.w.skew(r.process[i])
 		if r.handler[i], err = r.subject.Handler(r.w.env(r.process[i])); err != nil {
 			return fmt.Errorf("sim: Subject.Handler: %w", err)
 		}
@@ -143,6 +186,7 @@ func (w *World) env(p *Process) Env {
 		DB:    db,
 		Clock: p.Clock(),
 		Rand:  w.rand,
+		Queue: w.queueOf(&db.link),
 		External: func(ctx context.Context, name string, do func() error) error {
 			return db.link.do(ctx, "external", name, "", do)
 		},
@@ -164,7 +208,7 @@ func (r *subjectRun) startClient(n int) {
 	w.Go(client, w.upTo(2*time.Second), func() {
 		for {
 			m := r.subject.Request(n)
-			m.Key = fmt.Sprintf("intent-%d", n)
+			m.Key = cmp.Or(m.Key, fmt.Sprintf("intent-%d", n))
 
 			if status := r.exchange(client, m); isFinal(status) {
 				if status < 400 {
@@ -186,6 +230,22 @@ func isFinal(status int) bool {
 	return status < 500
 }
 
+// serve handles one delivery of m in process p.
+func (r *subjectRun) serve(p *Process, h http.Handler, m Message) (Reply, error) {
+	r.attempts++
+	header := http.Header{headerAttempt: {strconv.Itoa(r.attempts)}}
+	maps.Copy(header, m.Header)
+	m.Header = header
+
+	r.w.record(p.Name, OpHTTP+m.Label, OutcomeArrived, "")
+	reply, err := m.serveWith(h)
+	if err == nil {
+		r.w.record(p.Name, OpHTTP+m.Label, strconv.Itoa(reply.Status), "")
+		r.served(m, reply)
+	}
+	return reply, err
+}
+
 // exchange makes one attempt over the faulty network. It returns the status, or 0 after a timeout.
 func (r *subjectRun) exchange(client *Process, m Message) (status int) {
 	w := r.w
@@ -198,7 +258,7 @@ func (r *subjectRun) exchange(client *Process, m Message) (status int) {
 		}
 
 		w.Go(p, after, func() {
-			reply, err := m.serveWith(h)
+			reply, err := r.serve(p, h, m)
 			if err != nil {
 				r.err = err
 				return

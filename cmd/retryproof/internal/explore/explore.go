@@ -23,6 +23,7 @@ import (
 
 // Command holds the flags of the explore command.
 type Command struct {
+	Workload   string   `help:"Service to simulate: payments, or orders, which uses every job of the library." enum:"payments,orders" default:"payments"`
 	Seeds      *int     `help:"Number of simulations to run (default 1000)." placeholder:"1000"`
 	From       uint64   `help:"First seed." default:"1"`
 	KeepGoing  bool     `name:"keep-going" help:"Continue after a violation."`
@@ -83,7 +84,7 @@ func (c *Command) Run(ctx context.Context, out cli.Output) error {
 // Help returns the long description for --help.
 func (c *Command) Help() string {
 	return "Exits with 1 if a violation is found and 0 otherwise, with or without --without. " +
-		"Also exits with 1 if 1000 or more seeds with all safeguards enabled never exercise some kind of fault."
+		"Also exits with 1 if 1000 or more payment seeds with all safeguards enabled never exercise some kind of fault."
 }
 
 // check rejects invalid values and flags that would be ignored.
@@ -93,6 +94,8 @@ func (c *Command) check() error {
 		return fmt.Errorf("--seeds %d must be 1 or more", c.seeds())
 	case c.Workers < 1:
 		return fmt.Errorf("--workers %d must be 1 or more", c.Workers)
+	case c.orders() && (c.Exhaustive || len(c.Without) > 0 || c.Store != "memory"):
+		return errors.New("--workload orders cannot be combined with --exhaustive, --without or --store")
 	case c.Exhaustive && c.Seeds != nil:
 		return errors.New("--exhaustive cannot be combined with --seeds; use --from to choose its seed")
 	case c.Exhaustive && c.Twice:
@@ -101,6 +104,14 @@ func (c *Command) check() error {
 		return errors.New("--exhaustive cannot be combined with --store; it always runs in memory")
 	}
 	return nil
+}
+
+func (c *Command) orders() bool { return c.Workload == sim.WorkloadOrders }
+
+func (c *Command) plan(seed uint64, mutants []sim.Mutant) sim.Plan {
+	p := sim.PlanOf(seed)
+	p.Workload, p.Mutants = c.Workload, mutants
+	return p
 }
 
 // seeds returns --seeds or its default.
@@ -169,11 +180,11 @@ func (c *Command) explore(ctx context.Context, out cli.Output, mutants []sim.Mut
 
 // runSeed runs one seed. With --twice, it also checks determinism.
 func (c *Command) runSeed(ctx context.Context, w Worlds, seed uint64, mutants []sim.Mutant) (sim.Result, error) {
-	r, err := w.Run(ctx, seed, mutants)
+	r, err := w.runPlan(ctx, c.plan(seed, mutants))
 	if err != nil || !c.Twice {
 		return r, err
 	}
-	again, err := w.Run(ctx, seed, mutants)
+	again, err := w.runPlan(ctx, c.plan(seed, mutants))
 	if err == nil && again.Hash != r.Hash {
 		err = fmt.Errorf("seed %d is not deterministic: trace hashes %s and %s differ", seed, r.Hash, again.Hash)
 	}
@@ -207,9 +218,14 @@ func (c *Command) print(out cli.Output, r Report) error {
 	if c.Format == "json" {
 		return out.JSON(r)
 	}
+
+	unit := "payments"
+	if c.orders() {
+		unit = "requests"
+	}
 	rate := float64(r.Payments) / max(r.Seconds, 1e-9)
-	fmt.Fprintf(out.Stdout, "%d seeds on %s: %d payments, %d steps in %.1f s (%.0f payments/s), trace %s\n",
-		r.Seeds, r.Store, r.Payments, r.Steps, r.Seconds, rate, r.Hash)
+	fmt.Fprintf(out.Stdout, "%d seeds on %s: %d %s, %d steps in %.1f s (%.0f %s/s), trace %s\n",
+		r.Seeds, r.Store, r.Payments, unit, r.Steps, r.Seconds, rate, unit, r.Hash)
 
 	counts, err := json.Marshal(r.Counts)
 	if err != nil {
@@ -222,7 +238,7 @@ func (c *Command) print(out cli.Output, r Report) error {
 // conclude explains any violations and returns an error for them or for a gap in coverage.
 func (c *Command) conclude(out cli.Output, results []sim.Result, mutants []sim.Mutant, r Report) error {
 	if len(r.Violations) == 0 {
-		if missing := r.Counts.Missing(); len(missing) > 0 && r.Seeds >= 1000 && len(mutants) == 0 {
+		if missing := r.Counts.Missing(); len(missing) > 0 && r.Seeds >= 1000 && len(mutants) == 0 && !c.orders() {
 			return fmt.Errorf("explore: no violations, but the run never exercised: %s", strings.Join(missing, ", "))
 		}
 		if c.Format == "text" {
@@ -245,6 +261,9 @@ func (c *Command) conclude(out cli.Output, results []sim.Result, mutants []sim.M
 // command returns the command line that reproduces a seed.
 func (c *Command) command(seed uint64) string {
 	s := fmt.Sprintf("retryproof explore --from %d --seeds 1", seed)
+	if c.orders() {
+		s += " --workload orders"
+	}
 	if c.Store != "memory" {
 		s += " --store " + cli.Redacted(c.Store)
 	}
@@ -256,9 +275,7 @@ func (c *Command) command(seed uint64) string {
 
 // explain minimizes a failing run and prints its faults and timeline.
 func (c *Command) explain(out cli.Output, r sim.Result, mutants []sim.Mutant) error {
-	p := sim.PlanOf(r.Seed)
-	p.Mutants = mutants
-	s := sim.Shrink(p, r, 400)
+	s := sim.Shrink(c.plan(r.Seed, mutants), r, 400)
 	faults, err := s.Faults()
 	if err != nil {
 		return err

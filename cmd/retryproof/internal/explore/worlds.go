@@ -71,6 +71,10 @@ func OpenWorlds(ctx context.Context, url string) (w Worlds, err error) {
 func (w Worlds) Run(ctx context.Context, seed uint64, mutants []sim.Mutant) (sim.Result, error) {
 	p := sim.PlanOf(seed)
 	p.Mutants = mutants
+	return w.runPlan(ctx, p)
+}
+
+func (w Worlds) runPlan(ctx context.Context, p sim.Plan) (sim.Result, error) {
 	if w.db == nil {
 		return sim.Run(p)
 	}

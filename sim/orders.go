@@ -1,0 +1,259 @@
+package sim
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/idempotency"
+	"github.com/retryproof/retryproof/store"
+)
+
+// The values of [Plan.Workload].
+const (
+	WorkloadPayments = "payments" // the payment service
+	WorkloadOrders   = "orders"   // an order service that uses every job of the library
+)
+
+// orderRoute is a kind of request to the order service.
+type orderRoute struct {
+	method, path string
+	publishes    bool // it runs under Keys.Tx and causes one shipment
+	charges      bool
+}
+
+var orderRoutes = []orderRoute{
+	{method: http.MethodPost, path: "/orders", publishes: true},
+	{method: http.MethodPost, path: "/checkout", publishes: true},
+	{method: http.MethodPut, path: "/orders/1", publishes: true},
+	{method: http.MethodDelete, path: "/orders/1", publishes: true},
+	{method: http.MethodPost, path: "/top-ups", charges: true},
+	{method: http.MethodPost, path: "/webhooks/deposits"},
+	{method: http.MethodPost, path: "/webhooks/disputes"},
+}
+
+// orderIntent is everything observed about one request and its retries.
+type orderIntent struct {
+	orderRoute
+	name string
+
+	response  *Reply         // the first final one
+	notDone   []string       // attempts that were reported as having had no effect
+	entries   []journalEntry // committed
+	shipments int
+	charged   int
+	declined  bool
+}
+
+func (i *orderIntent) String() string { return fmt.Sprintf("%s (%s %s)", i.name, i.method, i.path) }
+
+// orderAuditor checks the invariants of the order workload.
+type orderAuditor struct {
+	w       *World
+	intents []*orderIntent
+	byName  map[string]*orderIntent
+}
+
+// runOrders has each buyer send one request to every route.
+func runOrders(p Plan) (Result, error) {
+	if len(p.Mutants) > 0 {
+		return Result{}, errors.New("sim: mutants apply only to the payments workload")
+	}
+	r, err := newSubjectRun(p)
+	if err != nil {
+		return Result{}, err
+	}
+	defer r.w.Close()
+
+	a := &orderAuditor{w: r.w, byName: map[string]*orderIntent{}}
+	for n := range p.Buyers * len(orderRoutes) {
+		intent := &orderIntent{orderRoute: orderRoutes[n%len(orderRoutes)], name: fmt.Sprint("req-", n)}
+		a.intents, a.byName[intent.name] = append(a.intents, intent), intent
+	}
+
+	cards := &cardProcessor{audit: a, replies: map[string]error{}}
+	r.served, r.unfinished = a.served, a.unshipped
+	return r.run(Subject{
+		Handler: func(env Env) (http.Handler, error) { return newOrderService(env, cards, a) },
+		Request: a.request,
+		Check:   func([]int) error { return a.check() },
+		Intents: len(a.intents),
+	})
+}
+
+// request uses one key for everything, so only the caller and the route distinguish intents.
+func (a *orderAuditor) request(n int) Message {
+	intent := a.intents[n]
+	return Message{
+		Label:  intent.name,
+		Method: intent.method,
+		Path:   intent.path + "?intent=" + intent.name,
+		Token:  fmt.Sprint("u", n/len(orderRoutes)),
+		Key:    "key",
+		Body:   []byte("{}"),
+	}
+}
+
+// served records a response, whether or not it reaches the client.
+func (a *orderAuditor) served(m Message, r Reply) {
+	intent := a.byName[m.Label]
+	problem, _ := idempotency.ParseProblem(r.Body)
+	rolledBack := intent.publishes && r.Status >= 400 && problem.Code != retryproof.CodeUnknown
+	if rolledBack || r.Header.Get(headerOutcome) == retryproof.NotDone.String() {
+		intent.notDone = append(intent.notDone, m.Header.Get(headerAttempt))
+	}
+	if !isFinal(r.Status) {
+		return
+	}
+
+	if intent.response == nil {
+		intent.response = &r
+	}
+	if err := a.check(); err != nil { // a duplicate effect is the more useful diagnosis
+		a.w.audit.violate(ViolationInvariant, "%v", err)
+	}
+
+	first := intent.response
+	sameLocation := r.Header.Get("Location") == first.Header.Get("Location")
+	if r.Status != first.Status || !sameLocation || !bytes.Equal(r.Body, first.Body) {
+		a.w.audit.violate(ViolationContradictory, "%v returned %d %s, then %d %s",
+			intent, first.Status, first.Body, r.Status, r.Body)
+	}
+}
+
+var disputesTable = tableNamed("conflicts")
+
+// load reads the committed effects of every intent.
+func (a *orderAuditor) load() error {
+	for _, intent := range a.intents {
+		intent.entries, intent.shipments = intent.entries[:0], 0
+	}
+
+	conflicts, err := a.w.home.List(background, store.List{Table: disputesTable, Limit: 1000})
+	if err != nil {
+		return err
+	}
+	for _, row := range conflicts {
+		id, detail := Column(disputesTable, row, "operation_id").Text, Column(disputesTable, row, "detail").Text
+		intent := a.byName[id]
+		if intent == nil {
+			return fmt.Errorf("unexpected conflict on %s: %s", id, detail)
+		}
+		intent.entries = append(intent.entries, journalEntry{attempt: detail})
+	}
+
+	return journal.Each(background, a.w.home, store.List{}, func(e *journalEntry) bool {
+		if intent := a.byName[e.intent]; e.shipped {
+			intent.shipments++
+		} else {
+			intent.entries = append(intent.entries, *e)
+		}
+		return true
+	})
+}
+
+func (a *orderAuditor) check() error {
+	if err := a.load(); err != nil {
+		return err
+	}
+	for _, intent := range a.intents {
+		if rule, problem := intent.violation(); rule != "" {
+			a.w.audit.violate(rule, "%v %s", intent, problem)
+		}
+	}
+	return nil
+}
+
+// violation returns the first safety rule that the intent breaks, or "".
+func (i *orderIntent) violation() (rule, problem string) {
+	applied := len(i.entries)
+	succeeded := i.response != nil && i.response.Status < 400
+
+	switch {
+	case i.charged > 1:
+		return ViolationDoubleCharge, "was charged twice"
+	case applied > 1:
+		return ViolationDoubleEffect, "was applied twice"
+	case i.shipments > applied:
+		return ViolationDoubleEffect, fmt.Sprintf("has %d shipments for %d orders", i.shipments, applied)
+	case i.charges && applied > i.charged:
+		return ViolationLostEffect, "was credited without a charge"
+	case succeeded && applied == 0:
+		return ViolationLostEffect, fmt.Sprintf("returned %d but committed nothing", i.response.Status)
+	case succeeded && !bytes.Contains(i.response.Body, []byte(i.entries[0].id)):
+		return ViolationContradictory, "returned the response of an attempt that did not commit"
+	case i.response != nil && !succeeded && !i.declined:
+		return ViolationContradictory, fmt.Sprintf("is valid but returned %d", i.response.Status)
+	case applied == 1 && slices.Contains(i.notDone, i.entries[0].attempt):
+		return ViolationFalseNotDone, "was committed by an attempt that was reported as not done"
+	}
+	return "", ""
+}
+
+// unshipped returns the number of orders whose event has not been handled.
+func (a *orderAuditor) unshipped() (n int) {
+	_ = a.load() // the final check reports the error
+	for _, intent := range a.intents {
+		if intent.publishes && intent.shipments == 0 {
+			n++
+		}
+	}
+	return n
+}
+
+// Observe counts the recovery paths that a run exercises.
+func (a *orderAuditor) Observe(o retryproof.Observation) {
+	switch counts := &a.w.counts; o.Event {
+	case "replay":
+		counts.Replays++
+	case "takeover":
+		counts.Takeovers++
+	case "fenced":
+		counts.Fenced++
+	case "recovered":
+		counts.Resolved++
+	case "duplicate":
+		counts.InboxDuplicates++
+	}
+}
+
+// cardProcessor replays its first reply for each key, even a server error, as Stripe does. Only a
+// lookup can then find the charge.
+type cardProcessor struct {
+	audit   *orderAuditor
+	replies map[string]error
+}
+
+var errProcessor = errors.New("card processor returned 500")
+
+func (c *cardProcessor) charge(key, name string) error {
+	if reply, seen := c.replies[key]; seen {
+		return reply
+	}
+
+	w, intent := c.audit.w, c.audit.byName[name]
+	var reply error
+	if w.chance(w.chaos.Decline) {
+		w.counts.Declines++
+		intent.declined, reply = true, &retryproof.Failure{Code: "card_declined"}
+	} else if intent.charged++; w.chance(w.chaos.Error500) {
+		reply = errProcessor
+	}
+
+	c.replies[key] = reply
+	return reply
+}
+
+func (c *cardProcessor) find(key, _ string) error {
+	reply, seen := c.replies[key]
+	switch {
+	case !seen:
+		return errors.New("charge not found")
+	case errors.Is(reply, errProcessor):
+		return nil
+	}
+	return reply
+}

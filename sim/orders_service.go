@@ -1,0 +1,186 @@
+package sim
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"time"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/idempotency"
+	"github.com/retryproof/retryproof/store"
+)
+
+// orderService is examples/orders with row tables in place of SQL. It uses only the library's
+// public API and defaults.
+type orderService struct {
+	env    Env
+	client *retryproof.Client[store.DB]
+}
+
+// journalEntry is one effect of the order service. Its ID is random, so that no unique constraint
+// hides a duplicate.
+type journalEntry struct {
+	id      string
+	intent  string
+	attempt string // the HTTP request that wrote it, if any
+	shipped bool   // written by the subscriber
+}
+
+var journal = store.NewTable("journal", func(e *journalEntry, c *store.Columns) {
+	store.Text(c, "id", &e.id)
+	c.Key()
+	store.Text(c, "intent", &e.intent)
+	store.Text(c, "attempt", &e.attempt)
+	c.Bool("shipped", &e.shipped)
+})
+
+// journalHead counts the entries. Every transaction updates it, which causes write conflicts.
+type journalHead struct {
+	id      string
+	entries int
+}
+
+var journalHeads = store.NewTable("journal_heads", func(h *journalHead, c *store.Columns) {
+	store.Text(c, "id", &h.id)
+	c.Key()
+	c.Changes()
+	store.Int(c, "entries", &h.entries)
+})
+
+// headerOutcome carries the outcome of a webhook's error to the auditor.
+const headerOutcome = "Outcome"
+
+func newOrderService(env Env, cards *cardProcessor, observer retryproof.Observer) (http.Handler, error) {
+	client, err := retryproof.New(env.DB, retryproof.Config{
+		Service:  WorkloadOrders,
+		Queue:    env.Queue,
+		Observer: observer,
+		Logger:   silent,
+		Clock:    env.Clock,
+		Rand:     env.Rand,
+	})
+	if err != nil {
+		return nil, err
+	}
+	s := &orderService{env: env, client: client}
+
+	topUp, err := retryproof.Define(client, "top-up", retryproof.Operation[store.DB, string, string, string]{
+		Call:     s.external("cards charge", cards.charge),
+		RetryFor: 23 * time.Hour,
+		Lookup:   s.external("cards find", cards.find),
+		Commit: func(ctx context.Context, tx store.DB, intent, _ string) (string, error) {
+			return s.write(ctx, tx, journalEntry{intent: intent})
+		},
+	})
+	if err != nil {
+		return nil, err
+	}
+
+	if err := client.Subscribe("shipping", s.ship); err != nil {
+		return nil, err
+	}
+	for _, task := range client.Tasks() {
+		env.Poll(max(task.Interval, time.Second), task.RunOnce) // idle polls dominate a run's cost
+	}
+
+	keys := idempotency.New(client, idempotency.Config{Caller: orderCaller})
+	mux := http.NewServeMux()
+	mux.Handle("POST /orders", keys.Tx(s.changeOrder(http.StatusCreated)))
+	mux.Handle("POST /checkout", keys.Tx(s.changeOrder(http.StatusSeeOther)))
+	mux.Handle("PUT /orders/{id}", keys.Tx(s.changeOrder(http.StatusOK)))
+	mux.Handle("DELETE /orders/{id}", keys.Tx(s.changeOrder(http.StatusOK)))
+	mux.Handle("POST /webhooks/deposits", webhook(s.deposit))
+	mux.Handle("POST /webhooks/disputes", webhook(s.dispute))
+	mux.Handle("POST /top-ups", idempotency.Serve(keys, topUp, idempotency.Route[string, string]{
+		Decode: func(r *http.Request, _ retryproof.Scope, _ []byte) (string, error) {
+			return entryFor(r).intent, nil
+		},
+	}))
+	return mux, nil
+}
+
+func orderCaller(r *http.Request) (string, error) { return r.Header.Get("Authorization"), nil }
+
+func entryFor(r *http.Request) journalEntry {
+	return journalEntry{intent: r.URL.Query().Get("intent"), attempt: r.Header.Get(headerAttempt)}
+}
+
+// external calls the card processor over the faulty network.
+func (s *orderService) external(
+	name string, call func(key, intent string) error,
+) func(context.Context, string, string) (string, error) {
+	return func(ctx context.Context, key, intent string) (string, error) {
+		return "charged", s.env.External(ctx, name, func() error { return call(key, intent) })
+	}
+}
+
+// write appends an entry to the journal and returns its ID.
+func (s *orderService) write(ctx context.Context, tx store.DB, entry journalEntry) (string, error) {
+	entry.id = fmt.Sprintf("%016x", s.env.Rand.Uint64())
+
+	return entry.id, tx.Update(ctx, store.Op{Decide: func(tx *store.Tx) error {
+		head := journalHeads.Get(tx, store.S("shop"))
+		if head == nil {
+			head = &journalHead{id: "shop"}
+		}
+		head.entries++
+
+		journalHeads.Put(tx, head)
+		journal.Insert(tx, &entry)
+		return nil
+	}})
+}
+
+// changeOrder returns a handler that writes a row, publishes an event and responds with status.
+func (s *orderService) changeOrder(status int) func(http.ResponseWriter, *http.Request, store.DB) error {
+	return func(w http.ResponseWriter, r *http.Request, tx store.DB) error {
+		entry := entryFor(r)
+		id, err := s.write(r.Context(), tx, entry)
+		if err != nil {
+			return err
+		}
+
+		event := retryproof.Event{Type: "order.changed", Group: r.Method, Body: []byte(entry.intent)}
+		if err := s.client.Publish(r.Context(), tx, event); err != nil {
+			return err
+		}
+
+		w.Header().Set("Location", "/orders/"+id)
+		w.WriteHeader(status)
+		_, err = w.Write([]byte(id))
+		return err
+	}
+}
+
+func (s *orderService) ship(ctx context.Context, tx store.DB, m retryproof.Message) error {
+	_, err := s.write(ctx, tx, journalEntry{intent: string(m.Body), shipped: true})
+	return err
+}
+
+func (s *orderService) deposit(r *http.Request) (string, error) {
+	entry := entryFor(r)
+	scope := retryproof.Scope{Endpoint: "deposit", Caller: "bank", Key: retryproof.Key(entry.intent)}
+
+	apply := func(ctx context.Context, tx store.DB) (string, error) { return s.write(ctx, tx, entry) }
+	return retryproof.Once(r.Context(), s.client, scope, entry.intent, apply)
+}
+
+// dispute opens a conflict for an operator to review. Its detail identifies the attempt.
+func (s *orderService) dispute(r *http.Request) (string, error) {
+	entry := entryFor(r)
+	_, err := s.client.RecordConflict(r.Context(), retryproof.ID(entry.intent), "bank", entry.attempt)
+	return "", err
+}
+
+func webhook(apply func(*http.Request) (string, error)) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		result, err := apply(r)
+		if err != nil {
+			w.Header().Set(headerOutcome, retryproof.OutcomeOf(err).String())
+			w.WriteHeader(http.StatusServiceUnavailable)
+			return
+		}
+		_, _ = w.Write([]byte(result))
+	}
+}
