@@ -108,7 +108,7 @@ func (r *rowCache) keep(tx *Tx) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, c := range tx.changed {
-		if !c.key.Table.Versioned() {
+		if !c.key.Table.Versioned() || c.key.Table.Sequence != "" { // the driver may have changed the key
 			continue
 		}
 		if r.fresh == nil || len(r.fresh) >= recentRows {

@@ -99,7 +99,7 @@ func (p Pruner) Prune(ctx context.Context, now time.Time) (n int, err error) {
 
 func (s *Schema) prune(ctx context.Context, db DB, now time.Time, after time.Duration, limit int) (int, error) {
 	before, at := now.Add(-after).UnixMicro(), s.Order(s.Expiry.Index)[0]
-	rows, err := db.List(ctx, List{Table: s, Index: s.Expiry.Index, Limit: limit})
+	rows, err := db.List(ctx, List{Table: s, Index: s.Expiry.Index, Limit: limit, MaxBlob: 1})
 	if err != nil {
 		return 0, err
 	}

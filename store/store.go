@@ -67,6 +67,21 @@ type List struct {
 
 	// Limit is the maximum number of rows. Drivers can assume that it is positive.
 	Limit int
+
+	// MaxBlob, if positive, allows the driver to return NULL for binary values of more bytes.
+	// A driver may ignore it.
+	MaxBlob int
+
+	// Summary, if set, allows the driver to fill it in for all matching rows, regardless of Limit,
+	// and to return no rows. A driver may ignore it. [Table.Count] sets it.
+	Summary *Summary
+}
+
+// Summary is an aggregate over the rows of a [List].
+type Summary struct {
+	Column string // the integer column for Min; set by the caller
+	Rows   int64
+	Min    Value // NULL if the column has no values
 }
 
 // UpdateResult is [DB.Update] for a function that returns a value. It is free of data races even

@@ -26,6 +26,9 @@ type Schema struct {
 	// Sums reports whether the non-key columns are counters, updated with [Table.Add].
 	Sums bool
 
+	// Sequence is the name of the column declared with [Columns.Sequence], if any.
+	Sequence string
+
 	// Expiry is the retention policy, or nil if rows are kept forever.
 	Expiry *Expiry
 }
@@ -89,7 +92,7 @@ type Table[T any] struct {
 // NewTable declares a table. The columns function binds each column to a field of T. It is called
 // for every row that is encoded or decoded and must always bind the same columns in the same order.
 //
-// NewTable panics if the primary key has more than four columns or an index uses an unknown column.
+// NewTable panics if the primary key has more than five columns or an index uses an unknown column.
 func NewTable[T any](name string, columns func(*T, *Columns), indexes ...Index) *Table[T] {
 	s := &Schema{Name: name, Indexes: indexes}
 	columns(new(T), &Columns{declare: s})
@@ -265,6 +268,18 @@ func Int[T ~int | ~int64](c *Columns, name string, p *T) {
 	}
 }
 
+// Sequence binds a key column that records the order of inserts. Insert it as [Tx.Stamp].
+//
+// A driver for SQL transactions on several hosts replaces a positive value with the next one of a
+// database sequence, because stamps do not see the application's row locks. Use [DB.List] to find
+// the stored key. Other values are stored unchanged.
+func (c *Columns) Sequence(name string, p *int64) {
+	if c.declare != nil {
+		c.declare.Sequence = name
+	}
+	Int(c, name, p)
+}
+
 // Bool binds a boolean, stored as 0 or 1.
 func (c *Columns) Bool(name string, p *bool) {
 	n := 0
@@ -350,16 +365,21 @@ func (t *Table[T]) Each(ctx context.Context, db DB, l List, f func(*T) bool) err
 	}
 }
 
-// Count scans the table and returns the number of rows and the minimum of a column, which is NULL
-// if the column has no values.
-func (t *Table[T]) Count(ctx context.Context, db DB, column string) (n int64, least Value, err error) {
+// Count returns the number of rows whose primary key starts with prefix, and the minimum of an
+// integer column, which is NULL if it has no values. SQL drivers run one query; others list the rows.
+func (t *Table[T]) Count(ctx context.Context, db DB, column string, prefix ...Value) (int64, Value, error) {
 	at := slices.IndexFunc(t.Columns, func(c Column) bool { return c.Name == column })
-	err = t.Each(ctx, db, List{}, func(v *T) bool {
-		n++
-		if value := t.Encode(v)[at]; value.Kind != Null && (least.Kind == Null || Compare(value, least) < 0) {
-			least = value
+	if at < 0 || t.Columns[at].Kind != Integer {
+		return 0, Value{}, Invalid("store: table " + t.Name + " has no integer column " + column)
+	}
+
+	sum := &Summary{Column: column}
+	err := t.Each(ctx, db, List{Prefix: prefix, MaxBlob: 1, Summary: sum}, func(v *T) bool {
+		sum.Rows++
+		if value := t.Encode(v)[at]; value.Kind != Null && (sum.Min.Kind == Null || value.Int < sum.Min.Int) {
+			sum.Min = value
 		}
 		return true
 	})
-	return n, least, err
+	return sum.Rows, sum.Min, err
 }

@@ -59,7 +59,7 @@ func (r Row) Pick(columns []int) []Value {
 }
 
 // maxKeyColumns is the maximum number of primary key columns.
-const maxKeyColumns = 4
+const maxKeyColumns = 5
 
 // Key identifies a row. It is comparable. Create one with [Schema.At].
 type Key struct {

@@ -23,6 +23,9 @@ type statements struct {
 type forms struct {
 	read, lock, insert, update, remove, add string
 
+	// number is an insert that leaves the sequence column to the database.
+	number string
+
 	// check is an update that also takes the expected versions and the row count. It fails with a
 	// division by zero unless every row matches, which stops the COMMIT pipelined after it.
 	check string
@@ -77,6 +80,9 @@ func newForms(name string, t *store.Schema, source func([]store.Column) string) 
 	f.lock = f.read + " ORDER BY t." + strings.Join(keyNames, ", t.") + " FOR UPDATE OF t"
 	f.insert = fmt.Sprintf("INSERT INTO %s AS t (%s) SELECT * FROM %s",
 		name, strings.Join(names, ", "), from(t.Columns))
+	given := sqltable.WithoutSequence(t, t.Columns)
+	f.number = fmt.Sprintf("INSERT INTO %s (%s) SELECT * FROM %s",
+		name, strings.Join(sqltable.Names(given), ", "), from(given))
 	f.add = f.insert + fmt.Sprintf(" ON CONFLICT (%s) DO UPDATE SET %s",
 		strings.Join(keyNames, ", "), strings.Join(sum, ", "))
 	f.update = fmt.Sprintf("UPDATE %s t SET %s FROM %s WHERE %s",
@@ -94,13 +100,15 @@ func newForms(name string, t *store.Schema, source func([]store.Column) string) 
 func (d *database) queue(b *pgx.Batch, writes []store.Write, speculative bool) {
 	for i, end := 0, 0; i < len(writes); i = end { //nolint:wastedassign // it declares end
 		t := writes[i].Key.Table
-		var removed, inserted, updated, added []store.Row
+		var removed, inserted, numbered, updated, added []store.Row
 		for end = i; end < len(writes) && writes[end].Key.Table == t; end++ {
 			switch w := writes[end]; {
 			case w.Row == nil:
 				removed = append(removed, w.Key.Values())
 			case w.Add:
 				added = append(added, w.Row)
+			case d.Numbers(w):
+				numbered = append(numbered, sqltable.WithoutSequence(t, w.Row))
 			case w.Insert:
 				inserted = append(inserted, w.Row)
 			default:
@@ -114,6 +122,7 @@ func (d *database) queue(b *pgx.Batch, writes []store.Write, speculative bool) {
 		s := d.statements(t)
 		s.queue(b, removed, t.Columns[:t.Key], func(f forms) string { return f.remove })
 		s.queue(b, inserted, t.Columns, func(f forms) string { return f.insert })
+		s.queue(b, numbered, sqltable.WithoutSequence(t, t.Columns), func(f forms) string { return f.number })
 		s.queue(b, added, t.Columns, func(f forms) string { return f.add })
 		switch {
 		case len(updated) == 0:
@@ -218,8 +227,8 @@ func (d *database) list(ctx context.Context, q sender, l store.List) ([]store.Ro
 		return nil, notDone(err)
 	}
 
-	rows, err := pgx.CollectRows(got, func(row pgx.CollectableRow) (store.Row, error) {
-		return decodeRow(l.Table, row)
+	rows, err := sqltable.ListResult(l, func(t *store.Schema) ([]store.Row, error) {
+		return pgx.CollectRows(got, func(row pgx.CollectableRow) (store.Row, error) { return decodeRow(t, row) })
 	})
 	return rows, notDone(err)
 }

@@ -166,7 +166,7 @@ func (d *DB) Read(ctx context.Context, q Query, keys []store.Key, lock bool) ([]
 // Rows runs a range query.
 func (d *DB) Rows(ctx context.Context, q Query, l store.List) ([]store.Row, error) {
 	statement, args := d.List(l, d.selectList(l.Table))
-	return d.scan(ctx, q, l.Table, statement, args)
+	return ListResult(l, func(t *store.Schema) ([]store.Row, error) { return d.scan(ctx, q, t, statement, args) })
 }
 
 func (d *DB) selectList(t *store.Schema) []string {
@@ -183,6 +183,7 @@ func (d *DB) selectList(t *store.Schema) []string {
 type statements struct {
 	read, insert, update, remove, add string
 	check                             string // update, with the expected version as last argument
+	number                            string // insert, without the sequence column
 }
 
 func (d *DB) table(t *store.Schema) *statements {
@@ -210,6 +211,10 @@ func (d *DB) table(t *store.Schema) *statements {
 			strings.Join(d.selectList(t), ", "), name, equal(0)),
 	}
 
+	given := WithoutSequence(t, names)
+	s.number = fmt.Sprintf("INSERT INTO %s (%s) VALUES (%s)",
+		name, strings.Join(given, ", "), strings.Join(marks[:len(given)], ", "))
+
 	var set, sums []string
 	for i, n := range names[t.Fixed:] {
 		set = append(set, n+" = "+marks[i])
@@ -232,6 +237,8 @@ func (d *DB) statementFor(w store.Write) (string, []any) {
 		return s.remove, Args(key)
 	case w.Add:
 		return s.add, Args(w.Row)
+	case d.Numbers(w):
+		return s.number, Args(WithoutSequence(w.Key.Table, w.Row))
 	case w.Insert:
 		return s.insert, Args(w.Row)
 	default:

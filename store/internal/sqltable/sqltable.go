@@ -27,6 +27,10 @@ type Dialect struct {
 	// Lock is appended to a SELECT to lock its rows.
 	Lock string
 
+	// Sequence is appended to the definition of a store.Columns.Sequence column, to number the rows
+	// that are inserted without it. If it is empty, the caller's values are stored.
+	Sequence string
+
 	// HexBlobs selects binary columns as hex, which makes them independent of bytea_output.
 	HexBlobs bool
 
@@ -75,6 +79,8 @@ func Order(t *store.Schema, index string) []string {
 func (d Dialect) column(t *store.Schema, i int) string {
 	c := t.Columns[i]
 	switch def := c.Name + " " + d.Types[c.Kind]; {
+	case c.Name == t.Sequence:
+		return def + " NOT NULL" + d.Sequence
 	case i < t.Key || t.Sums:
 		return def + " NOT NULL"
 	case c.Kind == store.String: // Older application versions omit the column when inserting.
@@ -200,6 +206,12 @@ func (d Dialect) List(l store.List, columns []string) (sql string, args []store.
 		where = []string{"true"}
 	}
 
+	if l.Summary != nil {
+		return fmt.Sprintf("SELECT count(*), min(%s) FROM %s WHERE %s",
+			l.Summary.Column, d.Name(l.Table), strings.Join(where, " AND ")), args
+	}
+
+	columns = limitBlobs(l, columns)
 	args = append(args, store.N(l.Limit))
 	sql = fmt.Sprintf("SELECT %s FROM %s WHERE %s ORDER BY %s LIMIT %s%d",
 		strings.Join(columns, ", "), d.Name(l.Table), strings.Join(where, " AND "),
