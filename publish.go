@@ -18,7 +18,7 @@ import (
 type Sender interface {
 	// Send returns nil only after the broker has durably stored m. After an error, m is sent again
 	// with the same ID. Reject(CodePermanent, ...) dead-letters it instead.
-	Send(ctx context.Context, m queue.Message) error
+	Send(ctx context.Context, messages ...queue.Message) error
 }
 
 // Event is a message for the transactional outbox. All fields are optional:

@@ -20,7 +20,11 @@ type sender struct {
 
 func (s *sender) use(c *retryproof.Config) { c.Queue = s }
 
-func (s *sender) Send(_ context.Context, m queue.Message) error {
+func (s *sender) Send(ctx context.Context, messages ...queue.Message) error {
+	return queue.SendEach(messages, func(m queue.Message) error { return s.sendOne(ctx, m) })
+}
+
+func (s *sender) sendOne(_ context.Context, m queue.Message) error {
 	if s.err == nil {
 		s.sent = append(s.sent, m)
 	}

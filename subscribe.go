@@ -28,7 +28,7 @@ type Message struct {
 }
 
 func newMessage(m queue.Message, attempt int) Message {
-	message := Message{ID: m.ID, Type: m.Type, Group: m.Group, Body: m.Body, Trace: m.Trace, Attempt: attempt}
+	message := Message{Source: core.EscapeID(m.Source), ID: m.ID, Type: m.Type, Group: m.Group, Body: m.Body, Trace: m.Headers["traceparent"], Attempt: attempt}
 	if source, id, ok := CutInstallation(m.ID); ok {
 		message.Source, message.ID = string(source), id
 		message.Group = strings.TrimPrefix(m.Group, message.Source+":")

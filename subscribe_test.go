@@ -29,18 +29,18 @@ type faultyQueue struct {
 	delays                      []time.Duration // one per Nack
 }
 
-func (q *faultyQueue) Receive(ctx context.Context, limit int) ([]queue.Delivery, error) {
+func (q *faultyQueue) Receive(ctx context.Context, name string, limit int, wait time.Duration) ([]queue.Delivery, error) {
 	if q.receiveErr != nil {
 		return nil, q.receiveErr
 	}
-	return q.Queue.Receive(ctx, limit)
+	return q.Queue.Receive(ctx, name, limit, wait)
 }
 
-func (q *faultyQueue) Ack(ctx context.Context, d queue.Delivery) (bool, error) {
+func (q *faultyQueue) Ack(ctx context.Context, ds ...queue.Delivery) (bool, error) {
 	if q.ackErr != nil {
 		return false, q.ackErr
 	}
-	return q.Queue.Ack(ctx, d)
+	return q.Queue.Ack(ctx, ds...)
 }
 
 func (q *faultyQueue) Nack(ctx context.Context, d queue.Delivery, delay time.Duration) error {

@@ -217,7 +217,11 @@ type flakyQueue struct {
 	received       int
 }
 
-func (q *flakyQueue) Send(ctx context.Context, m queue.Message) error {
+func (q *flakyQueue) Send(ctx context.Context, messages ...queue.Message) error {
+	return queue.SendEach(messages, func(m queue.Message) error { return q.sendOne(ctx, m) })
+}
+
+func (q *flakyQueue) sendOne(ctx context.Context, m queue.Message) error {
 	q.mu.Lock()
 	err := q.failSend
 	q.mu.Unlock()
@@ -227,15 +231,15 @@ func (q *flakyQueue) Send(ctx context.Context, m queue.Message) error {
 	return q.Queue.Send(ctx, m)
 }
 
-func (q *flakyQueue) Receive(ctx context.Context, limit int) ([]queue.Delivery, error) {
-	got, err := q.Queue.Receive(ctx, limit)
+func (q *flakyQueue) Receive(ctx context.Context, name string, limit int, wait time.Duration) ([]queue.Delivery, error) {
+	got, err := q.Queue.Receive(ctx, name, limit, wait)
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.received += len(got)
 	return got, err
 }
 
-func (q *flakyQueue) Ack(ctx context.Context, d queue.Delivery) (bool, error) {
+func (q *flakyQueue) Ack(ctx context.Context, ds ...queue.Delivery) (bool, error) {
 	q.mu.Lock()
 	fail := q.finishesToFail > 0
 	q.finishesToFail--
@@ -243,5 +247,5 @@ func (q *flakyQueue) Ack(ctx context.Context, d queue.Delivery) (bool, error) {
 	if fail {
 		return false, errors.New("the acknowledgement timed out")
 	}
-	return q.Queue.Ack(ctx, d)
+	return q.Queue.Ack(ctx, ds...)
 }

@@ -244,7 +244,7 @@ func TestOutbox_TwoRelaysKeepMerchantOrder(t *testing.T) {
 	}
 
 	for i, want := range ids {
-		got, err := w.queue.Receive(t.Context(), 10)
+		got, err := w.queue.Receive(t.Context(), "payments/merchant-credit", 1, 0)
 		if err != nil || len(got) != 1 || got[0].ID != want {
 			t.Fatalf("event %d: got %+v, %v, want %s", i, got, err, want)
 		}

@@ -1,8 +1,8 @@
 package payments
 
 import (
-	"cmp"
 	"context"
+	"maps"
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/patterns/notify"
@@ -41,9 +41,18 @@ type tracedQueue struct {
 	tracer Tracer
 }
 
-func (q tracedQueue) Send(ctx context.Context, m queue.Message) error {
-	ctx, end := q.tracer.Start(ctx, "send "+m.Type, m.Trace)
-	m.Trace = cmp.Or(q.tracer.Parent(ctx), m.Trace)
+func (q tracedQueue) Send(ctx context.Context, messages ...queue.Message) error {
+	return queue.SendEach(messages, func(m queue.Message) error { return q.sendOne(ctx, m) })
+}
+
+func (q tracedQueue) sendOne(ctx context.Context, m queue.Message) error {
+	ctx, end := q.tracer.Start(ctx, "send "+m.Type, m.Headers["traceparent"])
+	if parent := q.tracer.Parent(ctx); parent != "" {
+		headers := map[string]string{}
+		maps.Copy(headers, m.Headers)
+		headers["traceparent"] = parent
+		m.Headers = headers
+	}
 	err := q.Queue.Send(ctx, m)
 	end(err)
 	return err

@@ -1,22 +1,20 @@
-// Package queue holds the nouns of a message queue. Drivers live below it;
-// queue/queuetest judges them.
+// Package queue defines the interface between retryproof and a message broker. The drivers are in
+// its subpackages, and queue/queuetest is their conformance suite.
 //
-// Every queue promises: a message whose Send returned nil is on disk and will be
-// delivered at least once; one that is not acked is delivered again; a message that
-// waits for its turn or its delay holds back only its group.
+// A [Queue] is one topic with any number of named subscriptions. Every driver guarantees that:
 //
-// What more an engine does, it says itself: see [Features]. A dedup window, order and a
-// delay spare work, and nothing that must be right may rest on them: JetStream and SQS
-// FIFO have all three, RabbitMQ has no window.
+//   - A message that Send accepted is delivered at least once to every subscription. Receivers
+//     that use the same subscription name share its messages.
+//   - A delivery that is not acknowledged is repeated, also after a crash.
+//   - A delayed or slow message holds back only its own group in its own subscription, up to a
+//     buffer limit that the driver documents.
+//   - Every call returns when its context ends, and has a timeout if the context has no deadline.
 //
-// No queue promises exactly one delivery: that is the inbox's job. Nor does it
-// promise that groups are never held back by others: a driver may map several
-// groups to one lane (a NATS consumer, a Kafka partition), and then those that
-// share a lane take turns. The order in which groups take turns is the driver's.
+// No driver guarantees exactly-once delivery; the inbox removes duplicates. [Features] describes
+// what a driver offers beyond this list.
 //
-// A crash of a receiver leaves its deliveries to the visibility timeout, or to the end of
-// its connection. A crash of a sender before Send returned leaves Unknown: it sends again
-// with the same ID.
+// Messages are encoded as CloudEvents 1.0 in binary mode: the body is unchanged, and the
+// attributes are broker headers.
 package queue
 
 import (
@@ -24,66 +22,92 @@ import (
 	"time"
 )
 
-// Message is what a producer sends.
+// Message is an event on the broker. Source, Type and ID together identify it.
 type Message struct {
-	// ID is the dedup id: the stored event id. Any bytes, but not empty.
+	// Source names the producer (CloudEvents "source"). It may be empty.
+	Source string
+
+	// ID is the event's ID (CloudEvents "id"). Send requires it. For a message from another
+	// producer it falls back to the broker's standard message ID, and is empty if the producer set
+	// neither. Drivers never invent an ID.
 	ID string
-	// Group orders (the merchant). Any bytes, but not empty.
-	Group string
-	// Type names the event, for example "payment.succeeded".
+
+	// Type names the event, such as "payment.succeeded" (CloudEvents "type").
 	Type string
-	// Body is the event, JSON by convention. It is kept byte for byte; a nil and an
-	// empty body are the same.
+
+	// Group is the ordering key (CloudEvents "partitionkey"). Send requires it. A message from
+	// another producer may have none, and is then not ordered.
+	Group string
+
+	// Headers holds all other metadata, such as "traceparent" and "content-type". Other
+	// CloudEvents attributes have the prefix "ce-" on every broker, as in "ce-time".
+	// See [CheckHeaders] for the rules.
+	Headers map[string]string
+
+	// Body is delivered byte for byte. Nil and empty are equivalent.
 	Body []byte
-	// Trace is the W3C traceparent of what sends it; "" for none. Drivers carry it as the header
-	// "traceparent", where the tools of others look for it.
-	Trace string
 }
 
-// HeaderTrace is the header, or attribute, that carries Message.Trace.
-const HeaderTrace = "traceparent"
-
-// Delivery is one delivery of a message.
+// Delivery is one delivery of a message to one subscription.
 type Delivery struct {
 	Message
-	// Receipt names this delivery to the driver that made it.
+
+	// Subscription is the name that was passed to Receive.
+	Subscription string
+
+	// Receipt identifies the delivery to the Queue that returned it. It becomes stale after Ack or
+	// Nack, when the visibility timeout expires, or when the partition moves to another process.
 	Receipt string
-	// Attempt counts deliveries of this message, from 1.
+
+	// Attempt counts the deliveries of the message, from 1. The count survives crashes, except
+	// that the first delivery may go uncounted.
 	Attempt int
-	// SentAt is when the queue accepted the message.
+
+	// SentAt is when the message was sent, or zero if the broker does not record it.
 	SentAt time.Time
+
+	// Position locates the message at the broker, such as "orders/3/1042", for logs and dead
+	// letters. It may be empty. It is not an identity: a resent message has a new position.
+	Position string
 }
 
-// Queue is what the drivers offer. Consumers of it declare the part they need.
+// Queue is a topic with named subscriptions. Implementations are safe for concurrent use.
 type Queue interface {
-	// Features says what the engine does by itself. It is the same for as long as the
-	// queue is open, and asks nobody.
+	// Features describes the driver. The result is constant and requires no I/O.
 	Features() Features
-	// Send returns nil only when the queue has the message on disk (or has seen
-	// its ID within the window and has dropped this copy). An error is NotDone
-	// with retryproof.CodePermanent when no later try can help (too large, no ID, no
-	// Group), NotDone when it certainly was not taken, else Unknown: send again with
-	// the same ID. A Send that was not taken notes no ID. The body is the caller's
-	// again when Send returns.
-	Send(ctx context.Context, m Message) error
-	// Receive returns up to limit messages that are due, none when nothing is. It
-	// may wait a short, driver-configured time, and returns early, with nothing and
-	// without an error, when ctx ends. It may be called by many at the same time.
-	Receive(ctx context.Context, limit int) ([]Delivery, error)
-	// Ack deletes the message, and reports true when this call did. A receipt that
-	// is no longer current (acked or nacked before, or its message delivered again
-	// since) changes nothing and is false, not an error: the message may come again.
-	// Whether a receipt is still current between the end of its visibility timeout and
-	// the next delivery is the driver's. After an error nobody knows.
-	Ack(ctx context.Context, d Delivery) (bool, error)
-	// Nack makes the message due again after delay, which is cut to
-	// Features.MaxNackDelay; where groups are ordered, its group waits until then.
-	// The delay is rounded as the driver's timers need; one of 0 or less is none. A
-	// receipt that is no longer current is not an error and changes nothing.
+
+	// Send returns nil once the broker has stored every message or dropped it as a duplicate.
+	// Otherwise [ErrorAt] returns each message's result: nil, NotDone (with CodePermanent if a
+	// retry cannot succeed) or Unknown. Retry with the same identity.
+	//
+	// A message is never stored unless those before it in the same group and call were. Other
+	// groups are not affected by a failure. If no subscription exists, Send either keeps the
+	// messages for the first one or fails with NotDone. Send does not retain its arguments.
+	Send(ctx context.Context, messages ...Message) error
+
+	// Subscribe creates a durable subscription unless it exists. It receives every message sent
+	// from then on, and any earlier ones that the broker still has. The name has 1 to 200 bytes.
+	Subscribe(ctx context.Context, subscription string) error
+
+	// Receive returns up to limit deliveries as soon as one is available, blocking for at most
+	// wait. It returns nil, nil if the wait or ctx ends first. It calls Subscribe if necessary.
+	// The result may contain several messages of one group, in order.
+	Receive(ctx context.Context, subscription string, limit int, wait time.Duration) ([]Delivery, error)
+
+	// Ack removes messages from their subscription. It skips stale receipts, and reports whether
+	// there were none. A crash may lose the latest acknowledgements, which causes redeliveries.
+	Ack(ctx context.Context, deliveries ...Delivery) (bool, error)
+
+	// Nack schedules a redelivery after delay, which is capped at Features.MaxNackDelay. On a
+	// [FIFO] queue it also takes back the later deliveries of the group, which wait behind d.
+	// A stale receipt is ignored.
 	Nack(ctx context.Context, d Delivery, delay time.Duration) error
-	// Extend starts the delivery's visibility timeout anew, for a receiver that needs
-	// longer. False when the receipt is no longer current: the message may be another's by
-	// now. A queue that cannot (Features.ExtendsVisibility) changes nothing and reports
-	// false.
-	Extend(ctx context.Context, d Delivery) (bool, error)
+
+	// Extend restarts the visibility timeout of deliveries. It reports false if a receipt is
+	// stale or the driver lacks Features.ExtendsVisibility.
+	Extend(ctx context.Context, deliveries ...Delivery) (bool, error)
+
+	// Lag returns the approximate number of messages that a subscription has not acknowledged.
+	// It queries the broker, so it also serves as a health check.
+	Lag(ctx context.Context, subscription string) (int64, error)
 }

@@ -71,7 +71,11 @@ func (p *logProducer) open() {
 }
 
 // Send appends the message. A transactional producer uses one transaction per message.
-func (p *logProducer) Send(ctx context.Context, m queue.Message) error {
+func (p *logProducer) Send(ctx context.Context, messages ...queue.Message) error {
+	return queue.SendEach(messages, func(m queue.Message) error { return p.sendOne(ctx, m) })
+}
+
+func (p *logProducer) sendOne(ctx context.Context, m queue.Message) error {
 	w := p.x.w
 	if p.lost {
 		p.open()

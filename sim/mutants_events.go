@@ -70,15 +70,19 @@ type queueHook struct {
 	receive func(*queue.Delivery)
 }
 
-func (q queueHook) Send(ctx context.Context, m queue.Message) error {
+func (q queueHook) Send(ctx context.Context, messages ...queue.Message) error {
+	return queue.SendEach(messages, func(m queue.Message) error { return q.sendOne(ctx, m) })
+}
+
+func (q queueHook) sendOne(ctx context.Context, m queue.Message) error {
 	if q.send != nil {
 		q.send(&m)
 	}
 	return q.Queue.Send(ctx, m)
 }
 
-func (q queueHook) Receive(ctx context.Context, limit int) ([]queue.Delivery, error) {
-	deliveries, err := q.Queue.Receive(ctx, limit)
+func (q queueHook) Receive(ctx context.Context, name string, limit int, wait time.Duration) ([]queue.Delivery, error) {
+	deliveries, err := q.Queue.Receive(ctx, name, limit, wait)
 	if q.receive != nil {
 		for i := range deliveries {
 			q.receive(&deliveries[i])
@@ -154,7 +158,11 @@ func omitIDsFromBody(in *Incarnation) {
 // fireAndForget reports every send as successful.
 type fireAndForget struct{ queue.Queue }
 
-func (f fireAndForget) Send(ctx context.Context, m queue.Message) error {
+func (f fireAndForget) Send(ctx context.Context, messages ...queue.Message) error {
+	return queue.SendEach(messages, func(m queue.Message) error { return f.sendOne(ctx, m) })
+}
+
+func (f fireAndForget) sendOne(ctx context.Context, m queue.Message) error {
 	_ = f.Queue.Send(ctx, m)
 	return nil
 }

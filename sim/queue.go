@@ -17,7 +17,19 @@ type faultyQueue struct {
 
 func (q faultyQueue) Features() queue.Features { return q.in.Features() }
 
-func (q faultyQueue) Send(ctx context.Context, m queue.Message) error {
+func (q faultyQueue) Subscribe(_ context.Context, name string) error {
+	return q.in.Subscribe(background, name)
+}
+
+func (q faultyQueue) Lag(_ context.Context, name string) (int64, error) {
+	return q.in.Lag(background, name)
+}
+
+func (q faultyQueue) Send(ctx context.Context, messages ...queue.Message) error {
+	return queue.SendEach(messages, func(m queue.Message) error { return q.sendOne(ctx, m) })
+}
+
+func (q faultyQueue) sendOne(ctx context.Context, m queue.Message) error {
 	w := q.x.w
 	if w.duplicated() {
 		w.After(w.extent(2*time.Second), func() {
@@ -34,11 +46,11 @@ func (q faultyQueue) Send(ctx context.Context, m queue.Message) error {
 	})
 }
 
-func (q faultyQueue) Receive(ctx context.Context, limit int) ([]queue.Delivery, error) {
+func (q faultyQueue) Receive(ctx context.Context, name string, limit int, _ time.Duration) ([]queue.Delivery, error) {
 	w := q.x.w
 	return call(q.x, ctx, "queue", OpQueueReceive, "", func() ([]queue.Delivery, error) {
 		w.readLog()
-		got, err := q.in.Receive(background, limit)
+		got, err := q.in.Receive(background, name, limit, 0)
 		for _, d := range got {
 			w.audit.received(q.x.p, d)
 			if d.Attempt > 1 {
@@ -49,9 +61,9 @@ func (q faultyQueue) Receive(ctx context.Context, limit int) ([]queue.Delivery, 
 	})
 }
 
-func (q faultyQueue) Ack(ctx context.Context, d queue.Delivery) (bool, error) {
-	return call(q.x, ctx, "queue", OpQueueAck, d.ID, func() (bool, error) {
-		deleted, err := q.in.Ack(background, d)
+func (q faultyQueue) Ack(ctx context.Context, ds ...queue.Delivery) (bool, error) {
+	return call(q.x, ctx, "queue", OpQueueAck, ds[0].ID, func() (bool, error) {
+		deleted, err := q.in.Ack(background, ds...)
 		q.x.w.wakeRole("worker") // the group's next message is now deliverable
 		return deleted, err
 	})
@@ -65,9 +77,9 @@ func (q faultyQueue) Nack(ctx context.Context, d queue.Delivery, delay time.Dura
 	})
 }
 
-func (q faultyQueue) Extend(ctx context.Context, d queue.Delivery) (bool, error) {
-	return call(q.x, ctx, "queue", "queue extend", d.ID, func() (bool, error) {
-		return q.in.Extend(background, d)
+func (q faultyQueue) Extend(ctx context.Context, ds ...queue.Delivery) (bool, error) {
+	return call(q.x, ctx, "queue", "queue extend", ds[0].ID, func() (bool, error) {
+		return q.in.Extend(background, ds...)
 	})
 }
 

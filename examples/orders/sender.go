@@ -14,7 +14,11 @@ import (
 type WebhookSender struct{ URL string }
 
 // Send posts one event. After an error, the relay sends it again with the same ID.
-func (s WebhookSender) Send(ctx context.Context, m queue.Message) error {
+func (s WebhookSender) Send(ctx context.Context, messages ...queue.Message) error {
+	return queue.SendEach(messages, func(m queue.Message) error { return s.sendOne(ctx, m) })
+}
+
+func (s WebhookSender) sendOne(ctx context.Context, m queue.Message) error {
 	request, err := http.NewRequestWithContext(ctx, http.MethodPost, s.URL, bytes.NewReader(m.Body))
 	if err != nil {
 		return err

@@ -48,3 +48,11 @@ func (k InboxKey) Check(notedAt time.Time) error {
 	}
 	return CheckIDs("a part of the inbox key", k.EventID, k.Source, k.Consumer)
 }
+
+// TraceHeaders returns the message headers that carry a W3C traceparent, or nil if it is empty.
+func TraceHeaders(traceparent string) map[string]string {
+	if traceparent == "" {
+		return nil
+	}
+	return map[string]string{"traceparent": traceparent}
+}

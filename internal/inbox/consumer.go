@@ -17,10 +17,12 @@ package inbox
 import (
 	"cmp"
 	"context"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"log/slog"
 	"runtime/debug"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -109,9 +111,12 @@ func New(source queue.Queue, db store.DB, handle Handler, config Config) (*Consu
 // even after a failure, so that the worker does not slow down for the next one.
 func (c *Consumer) RunOnce(ctx context.Context) (int, error) {
 	requested := c.config.Clock.Now()
-	deliveries, err := c.source.Receive(ctx, 1)
+	deliveries, err := c.source.Receive(ctx, c.config.Consumer, 1, 250*time.Millisecond)
 	if err != nil || len(deliveries) == 0 {
 		return 0, err
+	}
+	if d := &deliveries[0]; d.ID == "" {
+		d.ID = fmt.Sprintf("%s%s:%d:%.8x", unidentified, d.Position, d.SentAt.UnixMicro(), sha256.Sum256(d.Body))
 	}
 	c.held.add(deliveries[0], requested, requested.Add(c.config.Timeout))
 
@@ -121,6 +126,9 @@ func (c *Consumer) RunOnce(ctx context.Context) (int, error) {
 	}
 	return 1, err
 }
+
+// unidentified prefixes the dead-letter key of a message without an ID.
+const unidentified = "unidentified:"
 
 var (
 	errLate   = errors.New("the delivery expired before it was acknowledged")
@@ -212,6 +220,10 @@ func (c *Consumer) apply(ctx context.Context, d queue.Delivery) (err error) {
 			err = &core.Error{Code: core.CodeUnknown, Message: "the handler panicked: " + text}
 		}
 	}()
+
+	if strings.HasPrefix(d.ID, unidentified) {
+		return core.Reject(core.CodePermanent, "the message has no ID, so duplicates cannot be detected", nil)
+	}
 
 	first, err := c.handle(ctx, escaped(d))
 	switch {

@@ -42,7 +42,10 @@ var deadLetters = store.NewTable("inbox_dead_letters", func(p *deadLetterRow, c 
 	store.Raw(c, "group_key", &p.Group)
 	store.Raw(c, "type", &p.Type)
 	c.Bytes("body", &p.Body)
-	store.Raw(c, "trace", &p.Trace)
+	trace := p.Headers["traceparent"]
+	if store.Raw(c, "trace", &trace); trace != p.Headers["traceparent"] {
+		p.Headers = core.TraceHeaders(trace)
+	}
 	c.Time("sent_at", &p.SentAt)
 	store.Int(c, "attempts", &p.Attempts)
 	store.Text(c, "reason", &p.Reason)

@@ -15,7 +15,8 @@ import (
 // printer is a queue that prints its messages.
 type printer struct{}
 
-func (printer) Send(_ context.Context, m queue.Message) error {
+func (printer) Send(_ context.Context, messages ...queue.Message) error {
+	m := messages[0]
 	_, id, _ := retryproof.CutInstallation(m.ID) // strip the installation ID
 	fmt.Println("sent", id, string(m.Body))
 	return nil

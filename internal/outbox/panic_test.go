@@ -15,7 +15,9 @@ import (
 // panicking is a publisher with a bug.
 type panicking struct{}
 
-func (panicking) Send(context.Context, queue.Message) error { panic("assignment to entry in nil map") }
+func (panicking) Send(context.Context, ...queue.Message) error {
+	panic("assignment to entry in nil map")
+}
 
 func TestRelay_PanicInSendIsAFailure(t *testing.T) {
 	t.Parallel()

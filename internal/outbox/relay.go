@@ -32,7 +32,7 @@ import (
 // Publisher is the sending side of a queue.
 type Publisher interface {
 	// Send returns nil only after the queue has durably stored the message.
-	Send(ctx context.Context, m queue.Message) error
+	Send(ctx context.Context, messages ...queue.Message) error
 }
 
 // Config configures a [Relay]. The zero value is valid.
@@ -189,11 +189,11 @@ func (r *Relay) publish(ctx context.Context, row Row, f *FinishParams) error {
 	}
 	sendCtx, cancel := r.config.Clock.WithTimeout(ctx, r.config.SendTimeout)
 	err := r.send(sendCtx, queue.Message{
-		ID:    row.Installation.Name(row.ID),
-		Group: row.Installation.Name(row.Group),
-		Type:  row.Type,
-		Body:  row.Body,
-		Trace: row.Trace,
+		ID:      row.Installation.Name(row.ID),
+		Group:   row.Installation.Name(row.Group),
+		Type:    row.Type,
+		Body:    row.Body,
+		Headers: core.TraceHeaders(row.Trace),
 	})
 	cancel()
 

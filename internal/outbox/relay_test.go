@@ -50,7 +50,11 @@ func newFixture(t *testing.T) *fixture {
 	return b
 }
 
-func (b *fixture) Send(ctx context.Context, m queue.Message) error {
+func (b *fixture) Send(ctx context.Context, messages ...queue.Message) error {
+	return queue.SendEach(messages, func(m queue.Message) error { return b.sendOne(ctx, m) })
+}
+
+func (b *fixture) sendOne(ctx context.Context, m queue.Message) error {
 	installation := b.store.memory.ID()
 	m.ID, m.Group = strings.TrimPrefix(m.ID, string(installation)+":"), strings.TrimPrefix(m.Group, string(installation)+":")
 	b.tried = append(b.tried, m.ID)

@@ -2,10 +2,8 @@ package kafka_test
 
 import (
 	"context"
-	"fmt"
 	"os"
 	"strings"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -14,7 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/retryproof/retryproof/internal/testservice"
-	"github.com/retryproof/retryproof/queue"
+	"github.com/retryproof/retryproof/queue/internal/brokertest"
 	"github.com/retryproof/retryproof/queue/kafka"
 )
 
@@ -43,17 +41,25 @@ func fake(t testing.TB, options ...kfake.Opt) (url string, broker *kfake.Cluster
 	return "kafka://" + broker.ListenAddrs()[0], broker
 }
 
-var names atomic.Int64
+var (
+	check   = brokertest.Check
+	message = brokertest.Message
+	send    = brokertest.Send
+	next    = brokertest.Next
+	ack     = brokertest.Ack
+	until   = brokertest.Eventually
+)
+
+const subscription = brokertest.Subscription
 
 // fresh returns a configuration with a unique topic.
 func fresh(partitions int) kafka.Config {
-	name := fmt.Sprintf("test-%d-%d", time.Now().UnixNano(), names.Add(1))
-	return kafka.Config{Topic: name, Group: name, Partitions: partitions, MaxWait: 20 * time.Millisecond}
+	return kafka.Config{Topic: brokertest.Name(), Partitions: partitions}
 }
 
-func open(t testing.TB, url string, cfg kafka.Config) *kafka.Queue {
+func open(t testing.TB, url string, cfg kafka.Config, options ...kgo.Opt) *kafka.Queue {
 	t.Helper()
-	q, err := kafka.Open(t.Context(), url, cfg)
+	q, err := kafka.Open(t.Context(), url, cfg, options...)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -64,44 +70,6 @@ func open(t testing.TB, url string, cfg kafka.Config) *kafka.Queue {
 		}
 	})
 	return q
-}
-
-func message(id, group string) queue.Message {
-	return queue.Message{ID: id, Group: group, Type: "test.happened", Body: []byte(id)}
-}
-
-func send(t testing.TB, q *kafka.Queue, ms ...queue.Message) {
-	t.Helper()
-	for _, m := range ms {
-		if err := q.Send(t.Context(), m); err != nil {
-			t.Fatalf("Send(%q): got %v, want nil", m.ID, err)
-		}
-	}
-}
-
-// next returns the next delivery.
-func next(t testing.TB, q *kafka.Queue) queue.Delivery {
-	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-	defer cancel()
-	for ctx.Err() == nil {
-		ds, err := q.Receive(ctx, 1)
-		if err != nil {
-			t.Fatalf("Receive: got %v, want nil", err)
-		}
-		if len(ds) > 0 {
-			return ds[0]
-		}
-	}
-	t.Fatal("got no delivery, want one")
-	return queue.Delivery{}
-}
-
-func ack(t testing.TB, q *kafka.Queue, d queue.Delivery, want bool) {
-	t.Helper()
-	if got, err := q.Ack(t.Context(), d); got != want || err != nil {
-		t.Fatalf("Ack(%q): got %v and error %v, want %v", d.ID, got, err, want)
-	}
 }
 
 // client returns a plain Kafka client.

@@ -15,10 +15,20 @@ import (
 	"github.com/retryproof/retryproof/store/memory"
 )
 
-// consume runs a subscriber until it has handled the message with the ID "last".
-func consume(t *testing.T, q queue.Queue, handle func(retryproof.Message) error) *retryproof.Client[*store.Tx] {
+// applyCounter counts the commits of the message ev_7.
+type applyCounter struct{ atomic.Int64 }
+
+func (c *applyCounter) Observe(o retryproof.Observation) {
+	if o.ID == "ev_7" && o.Event == "applied" {
+		c.Add(1)
+	}
+}
+
+// consume runs a subscriber until it has handled the message with the ID "last". The handler
+// returns result for all others.
+func consume(t *testing.T, q queue.Queue, result error, applied *applyCounter) *retryproof.Client[*store.Tx] {
 	t.Helper()
-	client, err := retryproof.New(store.Portable(memory.New()), retryproof.Config{Service: "test", Queue: q})
+	client, err := retryproof.New(store.Portable(memory.New()), retryproof.Config{Service: "test", Queue: q, Observer: applied})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -30,7 +40,7 @@ func consume(t *testing.T, q queue.Queue, handle func(retryproof.Message) error)
 			cancel()
 			return nil
 		}
-		return handle(m)
+		return result
 	}, retryproof.WithConcurrency(1))
 	if err != nil {
 		t.Fatal(err)
@@ -59,13 +69,8 @@ func TestInbox_DropsDuplicateFromRestartedProducer(t *testing.T) {
 
 		q := open(t, url, cfg)
 		send(t, q, message("last", "m1"))
-		var applied atomic.Int64
-		consume(t, q, func(m retryproof.Message) error {
-			if m.ID == "ev_7" {
-				applied.Add(1)
-			}
-			return nil
-		})
+		var applied applyCounter
+		consume(t, q, nil, &applied)
 		if got := applied.Load(); got != 1 {
 			t.Errorf("ev_7 was applied %d times, want once", got)
 		}
@@ -119,9 +124,7 @@ func TestInbox_DeadLettersPoisonAndContinues(t *testing.T) {
 		produce(t, client(t, url), &kgo.Record{Topic: cfg.Topic, Key: []byte("m1"), Value: []byte("no ID")})
 		send(t, q, message("poison", "m1"), message("last", "m1"))
 
-		subscriber := consume(t, q, func(retryproof.Message) error {
-			return retryproof.Reject(retryproof.CodePermanent, "malformed body", nil)
-		})
+		subscriber := consume(t, q, retryproof.Reject(retryproof.CodePermanent, "malformed body", nil), new(applyCounter))
 		if letters, err := subscriber.DeadLetters(t.Context(), "credit", nil, 10); len(letters) != 2 || err != nil {
 			t.Errorf("DeadLetters: got %+v, %v, want two", letters, err)
 		}

@@ -1,95 +1,98 @@
 package kafka
 
 import (
-	"cmp"
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
-	"strconv"
-	"strings"
+	"sync"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/clock"
-	"github.com/retryproof/retryproof/queue"
 	"github.com/retryproof/retryproof/queue/internal/broker"
 )
 
-// session is how long a process may be silent before the group gives its partitions to
-// others. One that only works slowly is not silent. Brokers allow 6 seconds or more
-// (group.min.session.timeout.ms).
-const session = 10 * time.Second
+const (
+	// session is the time without heartbeats after which a process loses its partitions.
+	session = 10 * time.Second
+	// maxBatch limits the decompressed size of a record batch.
+	maxBatch = 64 << 20
+)
 
-// maxBatch is what a batch may take in memory. Compressed it can be a thousand times smaller.
-const maxBatch = 64 << 20
+// member is this process's membership in the consumer group of one subscription.
+type member struct {
+	q        *Queue
+	group    string
+	receiver *broker.Receiver
+	client   *kgo.Client
+	cancel   context.CancelFunc // aborts the client's requests
 
-// join makes this process a member of the group.
-func (q *Queue) join() error {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	switch {
-	case q.closed:
-		return broker.Unavailable("the queue is closed", nil)
-	case q.consumer != nil:
-		return nil
-	}
-	consumer, err := kgo.NewClient(append([]kgo.Opt{
+	committing sync.Mutex // keeps an older checkpoint from overwriting a newer one
+
+	mu    sync.Mutex
+	owned map[int32]*partition
+}
+
+type partition struct {
+	*broker.Partition
+	committed string // the checkpoint that the coordinator has; guarded by member.committing
+
+	// Only the fetch loop uses these fields.
+	read      int64 // the next offset expected; zero if the group has no position yet
+	inherited int64 // the end of the log at the first fetch
+}
+
+func (q *Queue) join(subscription string, r *broker.Receiver) (_ broker.Feed, err error) {
+	ctx, cancel := context.WithCancel(context.Background())
+	m := &member{q: q, group: q.groupID(subscription), receiver: r, cancel: cancel, owned: map[int32]*partition{}}
+
+	options := []kgo.Opt{
+		kgo.WithContext(ctx),
 		kgo.ConsumeTopics(q.cfg.Topic),
-		kgo.ConsumerGroup(q.cfg.Group),
+		kgo.ConsumerGroup(m.group),
 		kgo.SessionTimeout(session),
+		kgo.RebalanceTimeout(session), // also bounds a join on a silent connection
 		kgo.HeartbeatInterval(session / 5),
-		kgo.Balancers(kgo.CooperativeStickyBalancer()), // the others keep working when one comes or goes
+		kgo.Balancers(kgo.CooperativeStickyBalancer()),
 		kgo.FetchIsolationLevel(kgo.ReadCommitted()),
-		kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()), // rather again than never
+		kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()), // duplicates are safer than gaps
 		kgo.DisableAutoCommit(),
 		kgo.BlockRebalanceOnPoll(),
-		kgo.OnPartitionsAssigned(q.assigned),
-		kgo.OnOffsetsFetched(q.counted),
-		kgo.OnPartitionsRevoked(q.revoked),
-		kgo.OnPartitionsLost(q.revoked),
+		kgo.OnOffsetsFetched(m.acquire),
+		kgo.OnPartitionsRevoked(m.revoked),
+		kgo.OnPartitionsLost(m.lost),
 		kgo.FetchMaxWait(time.Second),
 		kgo.FetchMaxPartitionBytes(256 << 10),
 		kgo.MaxDecompressBatchBytes(maxBatch),
-	}, q.options...)...)
-	if err != nil {
-		return broker.Unavailable("no consumer", err)
 	}
-	q.consumer = consumer
-	go q.fetch(consumer)
-	return nil
+	if m.client, err = kgo.NewClient(append(options, q.options...)...); err != nil {
+		cancel()
+		return nil, err
+	}
+
+	go m.fetch(ctx)
+	return m, nil
 }
 
-// assigned takes the partitions that the group gives to this process.
-func (q *Queue) assigned(_ context.Context, consumer *kgo.Client, given map[string][]int32) {
-	consumer.ResumeFetchPartitions(given) // they may have been paused when they were here before
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	for _, p := range given[q.cfg.Topic] {
-		q.lanes.assign(p)
-	}
-}
+// acquire restores the checkpoints of newly assigned partitions.
+func (m *member) acquire(_ context.Context, _ *kgo.Client, response *kmsg.OffsetFetchResponse) error {
+	m.mu.Lock()
+	defer m.mu.Unlock()
 
-// counted reads how often the first message of each new partition was delivered, and tells
-// when that message is gone.
-func (q *Queue) counted(ctx context.Context, _ *kgo.Client, response *kmsg.OffsetFetchResponse) error {
-	ctx, cancel := broker.Bounded(ctx, requestTimeout)
-	defer cancel()
-	starts, _ := q.admin.ListStartOffsets(ctx, q.cfg.Topic) // without them nothing is told
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	for _, g := range response.Groups {
-		for _, t := range g.Topics {
-			for _, p := range t.Partitions {
-				if l := q.lanes.by[p.Partition]; l != nil && l.fresh {
-					l.delivered = parseDelivered(p.Metadata)
+	for _, group := range response.Groups {
+		for _, topic := range group.Topics {
+			for _, p := range topic.Partitions {
+				if old := m.owned[p.Partition]; old != nil {
+					old.Release()
 				}
-				if start, ok := starts.Lookup(q.cfg.Topic, p.Partition); ok && p.Offset >= 0 && start.Offset > p.Offset {
-					q.cfg.Logger.Error("the topic has dropped messages that were not acked: "+retentionMillis+" is too short",
-						"topic", q.cfg.Topic, "partition", p.Partition, "messages", start.Offset-p.Offset)
+				from := checkpointAt(p.Offset, p.Metadata)
+				m.owned[p.Partition] = &partition{
+					Partition: m.receiver.Acquire(from),
+					committed: from.Encode(maxMetadata),
+					read:      from.Floor(),
 				}
 			}
 		}
@@ -97,219 +100,125 @@ func (q *Queue) counted(ctx context.Context, _ *kgo.Client, response *kmsg.Offse
 	return nil
 }
 
-// revoked gives partitions up: their deliveries have ended, and a late Ack is false.
-func (q *Queue) revoked(_ context.Context, _ *kgo.Client, taken map[string][]int32) {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	for _, p := range taken[q.cfg.Topic] {
-		delete(q.lanes.by, p)
-	}
-}
-
-// fetch brings what the partitions hold, until the consumer is closed.
-func (q *Queue) fetch(consumer *kgo.Client) {
-	for {
-		fetches := consumer.PollFetches(context.Background())
-		if fetches.IsClientClosed() {
-			return
-		}
-		q.fetched(consumer, fetches)
-		consumer.AllowRebalance() // from here a partition may go, and what is left of it here
-		if errors.Is(fetches.Err(), kerr.UnknownTopicID) {
-			q.cfg.Logger.Error("the topic was deleted: the messages that it held and that were not acked are lost", "topic", q.cfg.Topic)
-			consumer.PurgeTopicsFromConsuming(q.cfg.Topic)
-			consumer.AddConsumeTopics(q.cfg.Topic) // if it is made again
-		}
-	}
-}
-
-// fetched keeps what came, and pauses the partitions that have enough: under the lock, or an Ack could resume
-// one first, and it would stay paused.
-func (q *Queue) fetched(consumer *kgo.Client, fetches kgo.Fetches) {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	fetches.EachPartition(func(p kgo.FetchTopicPartition) {
-		if q.lanes.add(p.Partition, p.Records) {
-			consumer.PauseFetchPartitions(map[string][]int32{q.cfg.Topic: {p.Partition}})
-		}
-	})
-	fetches.EachError(func(topic string, partition int32, err error) {
-		large, ok := errors.AsType[*kgo.ErrDecompressTooLarge](err)
-		if !ok {
-			q.problem = err // the client goes on trying
-			return
-		}
-		// Refused here, it would hold its partition forever.
-		q.lanes.add(partition, []*kgo.Record{{Topic: topic, Partition: partition, Offset: large.NextOffset - 1, LeaderEpoch: large.Epoch, Timestamp: time.UnixMilli(0)}})
-		consumer.SetOffsets(map[string]map[int32]kgo.EpochOffset{topic: {partition: {Epoch: large.Epoch, Offset: large.NextOffset}}})
-	})
-	q.broadcast()
-}
-
-// Receive implements [queue.Queue]. It returns at most one message of each partition.
-// When nothing is due it waits for up to MaxWait. The first call joins the group, which
-// may take a few seconds until there are messages.
-func (q *Queue) Receive(ctx context.Context, limit int) ([]queue.Delivery, error) {
-	if limit <= 0 || ctx.Err() != nil {
-		return nil, nil //nolint:nilerr // an ended context is no error: see queue.Queue
-	}
-	if err := q.join(); err != nil {
-		return nil, err
-	}
-	until := time.Now().Add(q.cfg.MaxWait)
-	for {
-		now := time.Now()
-		q.mu.Lock()
-		taken := q.lanes.take(now, q.cfg.Visibility, limit)
-		next, held := q.lanes.nextDue()
-		wake, problem, closed := q.wake, q.problem, q.closed
-		q.problem = nil
-		q.mu.Unlock()
-		switch {
-		case len(taken) > 0:
-			return q.handOut(ctx, taken)
-		case problem != nil:
-			return nil, broker.Unavailable("messages could not be fetched", problem)
-		case closed || !now.Before(until):
-			return nil, nil
-		}
-		if !held || next.After(until) {
-			next = until
-		}
-		select {
-		case <-wake:
-		case <-time.After(next.Sub(now)):
-		case <-ctx.Done():
-			return nil, nil
-		}
-	}
-}
-
-// handOut stores the counts that have to be stored first, and returns the deliveries.
-// Those that could not be counted are put back.
-func (q *Queue) handOut(ctx context.Context, taken []handout) ([]queue.Delivery, error) {
-	var counts []position
-	for _, h := range taken {
-		if h.note {
-			counts = append(counts, position{lane: h.lane, offset: h.record.Offset, epoch: h.record.LeaderEpoch, delivered: h.delivered})
-		}
-	}
-	var failed map[int32]error
-	var err error
-	if len(counts) > 0 {
-		ctx, cancel := broker.Bounded(ctx, requestTimeout)
-		defer cancel()
-		failed, err = q.commit(ctx, counts...)
-	}
-	var out []queue.Delivery
-	var problem error
-	for _, h := range taken {
-		notCounted := cmp.Or(err, failed[h.lane.partition])
-		if !h.note || notCounted == nil {
-			out = append(out, q.delivery(h))
-			continue
-		}
-		q.mu.Lock()
-		h.lane.takeBack(h)
-		q.mu.Unlock()
-		if !errors.Is(notCounted, errLost) {
-			problem = notCounted
-		}
-	}
-	if len(out) > 0 || problem == nil || ctx.Err() != nil {
-		return out, nil
-	}
-	return nil, broker.Unavailable("the group's coordinator does not count deliveries", problem)
-}
-
-func (q *Queue) delivery(h handout) queue.Delivery {
-	m, ours := DecodeRecord(h.record)
-	if !ours {
-		q.cfg.Logger.Warn("a record of the topic was not sent by this driver", "topic", h.record.Topic, "partition", h.record.Partition, "offset", h.record.Offset)
-	}
-	return queue.Delivery{
-		Message: m,
-		Receipt: fmt.Sprintf("%d %d", h.lane.partition, h.receipt),
-		Attempt: h.delivered,
-		SentAt:  h.record.Timestamp.UTC().Truncate(clock.Precision),
-	}
-}
-
-// parseReceipt reads what delivery wrote.
-func parseReceipt(s string) (partition int32, receipt uint64, err error) {
-	left, right, _ := strings.Cut(s, " ")
-	p, err1 := strconv.ParseInt(left, 10, 32)
-	receipt, err2 := strconv.ParseUint(right, 10, 64)
-	if err1 != nil || err2 != nil || p < 0 {
-		return 0, 0, retryproof.Reject(retryproof.CodeInvalid, "the receipt is not one of this queue", nil)
-	}
-	return int32(p), receipt, nil
-}
-
-// Ack implements [queue.Queue]. It returns true only when the group's coordinator has
-// said that it has the new position.
-func (q *Queue) Ack(ctx context.Context, d queue.Delivery) (bool, error) {
-	partition, receipt, err := parseReceipt(d.Receipt)
-	if err != nil {
-		return false, err
-	}
-	q.mu.Lock()
-	l := q.lanes.current(partition, receipt)
-	if l == nil {
-		q.mu.Unlock()
-		return false, nil
-	}
-	l.settling = true
-	r := l.waiting[0]
-	q.mu.Unlock()
-	ctx, cancel := broker.Bounded(ctx, requestTimeout)
+// revoked commits the final checkpoints of partitions that move to another process.
+func (m *member) revoked(ctx context.Context, client *kgo.Client, partitions map[string][]int32) {
+	ctx, cancel := context.WithTimeout(ctx, broker.RequestTimeout)
 	defer cancel()
-	failed, err := q.commit(ctx, position{lane: l, offset: r.Offset + 1, epoch: r.LeaderEpoch})
-	err = cmp.Or(err, failed[partition])
-	q.mu.Lock()
-	l.settling = false
-	resume := err == nil && l.acked()
-	q.broadcast()
-	q.mu.Unlock()
-	if resume {
-		q.consumer.ResumeFetchPartitions(map[string][]int32{q.cfg.Topic: {partition}})
+
+	if err := m.commit(ctx, client, m.release(partitions)); err != nil {
+		m.q.cfg.Logger.Warn("could not commit offsets; recent messages will be redelivered", "group", m.group, "error", err)
 	}
-	switch {
-	case errors.Is(err, errLost):
-		return false, nil
-	case err != nil:
-		return false, broker.Unknown("the group's coordinator did not confirm the position", err)
-	}
-	return true, nil
 }
 
-// Nack implements [queue.Queue]. Until the message is due again its partition waits, in
-// this process; when the partition moves to another, the message is due there at once.
-func (q *Queue) Nack(_ context.Context, d queue.Delivery, delay time.Duration) error {
-	partition, receipt, err := parseReceipt(d.Receipt)
-	if err != nil {
-		return err
+func (m *member) lost(_ context.Context, _ *kgo.Client, partitions map[string][]int32) {
+	m.release(partitions)
+}
+
+func (m *member) release(partitions map[string][]int32) map[int32]*partition {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+
+	released := map[int32]*partition{}
+	for _, id := range partitions[m.q.cfg.Topic] {
+		if p := m.owned[id]; p != nil {
+			p.Release()
+			released[id] = p
+			delete(m.owned, id)
+		}
 	}
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	if l := q.lanes.current(partition, receipt); l != nil {
-		l.putBack(time.Now().Add(min(max(delay, 0), maxNackDelay)))
-		q.broadcast()
+	return released
+}
+
+// Close leaves the group, which revokes and commits the partitions.
+func (m *member) Close() {
+	defer m.cancel()
+	defer time.AfterFunc(broker.RequestTimeout, m.cancel).Stop()
+	m.client.Close()
+}
+
+func (m *member) fetch(ctx context.Context) {
+	defer m.client.AllowRebalance()
+	topic := m.q.cfg.Topic
+
+	for {
+		fetches := m.client.PollFetches(ctx)
+		if fetches.IsClientClosed() || ctx.Err() != nil {
+			return
+		}
+		fetches.EachPartition(func(fetched kgo.FetchTopicPartition) { m.buffer(ctx, fetched) })
+		m.client.AllowRebalance()
+
+		if errors.Is(fetches.Err(), kerr.UnknownTopicID) {
+			m.q.cfg.Logger.Error("topic was deleted; its unacknowledged messages are lost", "topic", topic)
+			m.dropAll() // the offsets must not be committed to a new topic of the same name
+			m.client.PurgeTopicsFromConsuming(topic)
+			m.client.AddConsumeTopics(topic)
+		}
+	}
+}
+
+func (m *member) dropAll() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, p := range m.owned {
+		p.Release()
+	}
+	clear(m.owned)
+}
+
+// buffer passes fetched records to the receiver and pauses the partition while the buffer is full.
+func (m *member) buffer(ctx context.Context, fetched kgo.FetchTopicPartition) {
+	records := append(fetched.Records, m.handleError(fetched)...)
+
+	m.mu.Lock()
+	p := m.owned[fetched.Partition]
+	m.mu.Unlock()
+	if p == nil || len(records) == 0 {
+		return
+	}
+
+	if p.read > 0 && fetched.LogStartOffset > p.read {
+		m.q.cfg.Logger.Error("unacknowledged messages expired and are lost; increase "+retentionMillis,
+			"group", m.group, "partition", fetched.Partition, "messages", fetched.LogStartOffset-p.read)
+	}
+	p.read = records[len(records)-1].Offset + 1
+	if p.inherited == 0 {
+		p.inherited = fetched.HighWatermark
+	}
+
+	entries := make([]*broker.Entry, len(records))
+	for i, r := range records {
+		e := &broker.Entry{Offset: r.Offset, Inherited: r.Offset < p.inherited}
+		e.Message = DecodeRecord(r)
+		e.Body = bytes.Clone(e.Body) // a stuck message must not pin the whole fetch buffer
+		e.SentAt = r.Timestamp.UTC()
+		e.Position = fmt.Sprintf("%s/%d/%d", fetched.Topic, fetched.Partition, r.Offset)
+		entries[i] = e
+	}
+
+	if p.Add(entries...) {
+		paused := map[string][]int32{fetched.Topic: {fetched.Partition}}
+		m.client.PauseFetchPartitions(paused)
+		go func() {
+			p.Wait(ctx)
+			m.client.ResumeFetchPartitions(paused)
+		}()
+	}
+}
+
+// handleError reports a fetch error. For an oversized batch it returns a placeholder record.
+func (m *member) handleError(fetched kgo.FetchTopicPartition) []*kgo.Record {
+	if large, ok := errors.AsType[*kgo.ErrDecompressTooLarge](fetched.Err); ok {
+		m.q.cfg.Logger.Error("skipping a record batch that decompresses to more than 64 MiB", "group", m.group, "error", large)
+		next := kgo.EpochOffset{Epoch: large.Epoch, Offset: large.NextOffset}
+		m.client.SetOffsets(map[string]map[int32]kgo.EpochOffset{fetched.Topic: {fetched.Partition: next}})
+		return []*kgo.Record{{Offset: large.NextOffset - 1}}
+	}
+
+	if loss, ok := errors.AsType[*kgo.ErrDataLoss](fetched.Err); ok {
+		m.q.cfg.Logger.Error("partition was truncated; messages are lost", "group", m.group, "error", loss)
+	} else if fetched.Err != nil {
+		m.receiver.Report(fetched.Err) // the client retries
 	}
 	return nil
-}
-
-// Extend implements [queue.Queue].
-func (q *Queue) Extend(_ context.Context, d queue.Delivery) (bool, error) {
-	partition, receipt, err := parseReceipt(d.Receipt)
-	if err != nil {
-		return false, err
-	}
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	l := q.lanes.current(partition, receipt)
-	if l != nil {
-		l.due = time.Now().Add(q.cfg.Visibility)
-	}
-	return l != nil, nil
 }

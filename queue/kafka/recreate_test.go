@@ -1,9 +1,7 @@
 package kafka_test
 
 import (
-	"context"
 	"testing"
-	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -34,22 +32,9 @@ func TestQueue_RecoversWhenTopicIsRecreated(t *testing.T) {
 		}
 		open(t, url, cfg) // recreates the topic
 
-		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-		defer cancel()
-		for err = q.Send(ctx, message("after", "g")); err != nil; err = q.Send(ctx, message("after", "g")) {
-			if ctx.Err() != nil {
-				t.Fatalf("the new topic is not found: %v", err)
-			}
+		until(t, "the new topic", func() bool { return q.Send(t.Context(), message("after", "g")) == nil })
+		for d := next(t, q); d.ID != "after"; d = next(t, q) {
+			_, _ = q.Ack(t.Context(), d)
 		}
-		for ctx.Err() == nil {
-			ds, _ := q.Receive(ctx, 1) // errors refer to the deleted topic
-			for _, d := range ds {
-				if d.ID == "after" {
-					ack(t, q, d, true)
-					return
-				}
-			}
-		}
-		t.Error("no message was delivered from the new topic")
 	})
 }

@@ -1,11 +1,10 @@
 package kafka
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
+	"sync"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -15,131 +14,183 @@ import (
 	"github.com/retryproof/retryproof/queue/internal/broker"
 )
 
-// The headers of a record.
+var binding = broker.Binding{Prefix: "ce_"}
+
+// Upper bounds for the framing of a single-record batch and of one header.
 const (
-	headerID   = "retryproof-id"
-	headerType = "retryproof-type"
+	recordOverhead = 100
+	headerOverhead = 6
 )
 
-// aroundBody is more than a batch of one record adds to its key, its headers' values and
-// its body.
-const aroundBody = 150
-
-// sending is a record that the client still works at.
-type sending struct {
-	done chan struct{}
-	err  error
-}
-
-// Send implements [queue.Queue]. A context without a deadline is given 5 seconds. When
-// nobody knows by then, the client goes on trying, and a Send with the same ID waits for
-// that instead of writing another record.
-func (q *Queue) Send(ctx context.Context, m queue.Message) error {
-	if err := broker.Sendable(ctx, m); err != nil {
-		return err
-	}
-	if size := len(m.ID) + len(m.Group) + len(m.Type) + len(m.Trace) + len(m.Body) + aroundBody; size > q.largest {
-		return broker.Permanent(fmt.Sprintf("the message has %d bytes with what is around it, the topic takes %d", size, q.largest), nil)
-	}
-	ctx, cancel := broker.Bounded(ctx, requestTimeout)
+// Send implements [queue.Queue]. The default timeout is 5 seconds.
+func (q *Queue) Send(ctx context.Context, messages ...queue.Message) error {
+	ctx, cancel := broker.Bounded(ctx, broker.RequestTimeout)
 	defer cancel()
-	s, err := q.begin(ctx, m)
-	if err != nil {
-		return err
-	}
-	select {
-	case <-s.done:
-		if errors.Is(s.err, kerr.UnknownTopicID) {
-			q.client.PurgeTopicsFromProducing(q.cfg.Topic) // made again: the next try finds the new one
-		}
-		return sendError(s.err)
-	case <-ctx.Done():
-		return broker.Unknown("no broker has confirmed the message", context.Cause(ctx))
-	}
-}
 
-// begin hands the message to the client, unless the client still has it.
-func (q *Queue) begin(ctx context.Context, m queue.Message) (*sending, error) {
-	q.mu.Lock()
-	s, found := q.sending[m.ID]
-	if q.closed {
-		q.mu.Unlock()
-		return nil, broker.Unavailable("the queue is closed", nil)
-	}
-	if !found {
-		s = &sending{done: make(chan struct{})}
-		q.sending[m.ID] = s
-	}
-	q.mu.Unlock()
-	if found {
-		return s, nil
-	}
-	// What was not written by then is dropped, and there is time left to say so: then
-	// nothing was done. The client keeps what it has written until it knows.
-	limit, _ := ctx.Deadline()
-	write, cancel := context.WithTimeout(ctx, time.Until(limit)*3/4)
-	q.client.Produce(write, &kgo.Record{
-		Key:     []byte(m.Group),
-		Value:   append([]byte{}, m.Body...), // never nil, which means "deleted" to others
-		Headers: headers(m),
-	}, func(_ *kgo.Record, err error) {
-		cancel()
-		q.mu.Lock()
-		delete(q.sending, m.ID)
-		q.mu.Unlock()
-		s.err = err
-		close(s.done)
+	records := make([]*kgo.Record, len(messages))
+	batch := broker.NewBatch(ctx, messages, func(i int) error {
+		var size int
+		records[i], size = encode(messages[i])
+		return broker.CheckSize(size, q.largest)
 	})
-	return s, nil
-}
-
-func headers(m queue.Message) []kgo.RecordHeader {
-	out := []kgo.RecordHeader{{Key: headerID, Value: []byte(m.ID)}, {Key: headerType, Value: []byte(m.Type)}}
-	if m.Trace != "" {
-		out = append(out, kgo.RecordHeader{Key: queue.HeaderTrace, Value: []byte(m.Trace)})
+	if len(batch.Valid) == 0 {
+		return batch.Results.Err()
 	}
-	return out
+
+	if client, err := q.producers.get(ctx, q.newProducer); err != nil {
+		batch.Set(batch.Valid, err)
+	} else {
+		q.producers.put(client, produce(ctx, client, batch, records))
+	}
+	return batch.Results.Err()
 }
 
-// sendError says what a failed record tells about the message. The client gives a record
-// up for its context, its age or its tries only when no broker can have it.
+// produce buffers all records before it sends any. When a record fails, the client fails every
+// buffered record of its partition, so no later message of the group is stored.
+func produce(ctx context.Context, client *kgo.Client, batch *broker.Batch, records []*kgo.Record) (ok bool) {
+	// Unsent records expire early, which leaves time to report them as NotDone.
+	deadline, _ := ctx.Deadline()
+	unsent, cancel := context.WithTimeout(ctx, time.Until(deadline)*3/4)
+	defer cancel()
+
+	type result struct {
+		index int
+		err   error
+	}
+	results := make(chan result, len(batch.Valid))
+	for _, i := range batch.Valid {
+		client.Produce(unsent, records[i], func(_ *kgo.Record, err error) { results <- result{i, err} })
+	}
+	if len(results) > 0 {
+		// A metadata error failed some records. Flushing now could store later ones of their groups.
+		batch.Set(batch.Valid, broker.Unavailable("topic is unavailable", (<-results).err))
+		return false
+	}
+
+	err := client.Flush(ctx)
+	batch.Set(batch.Valid, broker.Unknown("Kafka did not confirm the message", err))
+	for len(results) > 0 {
+		r := <-results
+		batch.Results[r.index], err = sendError(r.err), cmp.Or(err, r.err)
+	}
+	return err == nil
+}
+
+// sendError classifies a record's result. The idempotent producer expires a record only if no
+// broker can have stored it. A broker's rejection may follow an unconfirmed attempt, so it is
+// NotDone only if it applies to every attempt.
 func sendError(err error) error {
 	switch {
 	case err == nil:
 		return nil
 	case errors.Is(err, context.Canceled), errors.Is(err, context.DeadlineExceeded),
-		errors.Is(err, kgo.ErrRecordTimeout), errors.Is(err, kgo.ErrRecordRetries), errors.Is(err, kgo.ErrMaxBuffered):
-		return broker.Unavailable("no broker could be asked to take the message", err)
+		errors.Is(err, kgo.ErrRecordTimeout), errors.Is(err, kgo.ErrRecordRetries):
+		return broker.Unavailable("no Kafka broker accepted the message in time", err)
 	case errors.Is(err, kerr.UnknownTopicOrPartition), errors.Is(err, kerr.UnknownTopicID):
-		return broker.Unavailable("the topic was deleted", err)
+		return broker.Unavailable("topic does not exist", err)
 	case errors.Is(err, kerr.MessageTooLarge):
-		// Its size was checked, so the topic takes less by now, or another message of the
-		// same batch is meant.
-		return broker.Unavailable("the topic takes smaller batches than when it was opened", err)
+		return broker.Unavailable("the topic's max.message.bytes was lowered; restore it or restart", err)
 	}
-	return broker.Unknown("the message was not stored for certain", err)
+	return broker.Unknown("Kafka did not confirm the message", err)
 }
 
-// DecodeRecord converts a record to a message. For a record from another producer, ours is false
-// and the ID is derived from the position of the record.
-func DecodeRecord(r *kgo.Record) (m queue.Message, ours bool) {
-	m = queue.Message{Group: string(r.Key), Body: bytes.Clone(r.Value)} // it may be delivered again
-	for _, h := range r.Headers {
-		switch h.Key {
-		case headerID:
-			m.ID = string(h.Value)
-		case headerType:
-			m.Type = string(h.Value)
-		case queue.HeaderTrace:
-			m.Trace = string(h.Value)
+func encode(m queue.Message) (r *kgo.Record, size int) {
+	r = &kgo.Record{
+		Key:   []byte(m.Group),
+		Value: append([]byte{}, m.Body...), // a nil value would be a tombstone
+	}
+	size = recordOverhead + len(r.Key) + len(r.Value)
+	binding.Encode(m, func(name, value string) {
+		if name != "ce_partitionkey" { // the record key carries it
+			r.Headers = append(r.Headers, kgo.RecordHeader{Key: name, Value: []byte(value)})
+			size += headerOverhead + len(name) + len(value)
 		}
+	})
+	return r, size
+}
+
+// DecodeRecord converts a record to a message that shares the record's value. The ID is the ce_id
+// header, or empty if there is none.
+func DecodeRecord(r *kgo.Record) queue.Message {
+	m := queue.Message{Group: string(r.Key), Body: r.Value}
+	for _, h := range r.Headers {
+		binding.Decode(&m, h.Key, string(h.Value))
 	}
-	if m.ID != "" && m.Group != "" {
-		return m, true
+	return m
+}
+
+func (q *Queue) newProducer() (*kgo.Client, error) {
+	options := []kgo.Opt{
+		kgo.DefaultProduceTopic(q.cfg.Topic),
+		kgo.ManualFlushing(),
+		kgo.MaxBufferedRecords(1 << 30), // the caller's batch is the bound
+		kgo.ProducerBatchMaxBytes(int32(q.largest)),
+		kgo.ProduceRequestTimeout(broker.RequestTimeout),
 	}
-	place := fmt.Sprintf("%s:%d", r.Topic, r.Partition)
-	// A topic that is made again counts from 0, so the time is in it too.
-	m.ID = fmt.Sprintf("foreign:%s:%d:%d", place, r.Offset, r.Timestamp.UnixMilli())
-	m.Group = cmp.Or(m.Group, "foreign:"+place)
-	return m, false
+	return kgo.NewClient(append(options, q.options...)...)
+}
+
+// maxProducers limits concurrent Sends.
+const maxProducers = 16
+
+// producerPool lends each Send its own client, so that one call's flush or failure cannot affect
+// another's records.
+type producerPool struct {
+	busy chan struct{} // semaphore
+
+	mu     sync.Mutex
+	idle   []*kgo.Client
+	closed bool
+}
+
+func (p *producerPool) get(ctx context.Context, create func() (*kgo.Client, error)) (client *kgo.Client, err error) {
+	select {
+	case p.busy <- struct{}{}:
+	case <-ctx.Done():
+		return nil, broker.Unavailable("all Kafka producers are busy", context.Cause(ctx))
+	}
+
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	switch last := len(p.idle) - 1; {
+	case p.closed:
+		err = broker.ErrClosed
+	case last >= 0:
+		client, p.idle = p.idle[last], p.idle[:last]
+	default:
+		client, err = create()
+	}
+
+	if err != nil {
+		<-p.busy
+		return nil, broker.Unavailable("create Kafka producer", err)
+	}
+	return client, nil
+}
+
+// put returns a client. After a failure it discards the idle clients too, because they probably
+// have the same dead connections or stale metadata.
+func (p *producerPool) put(client *kgo.Client, healthy bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+
+	p.idle = append(p.idle, client)
+	if !healthy || p.closed {
+		p.discard()
+	}
+	<-p.busy
+}
+
+func (p *producerPool) close() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.closed = true
+	p.discard()
+}
+
+func (p *producerPool) discard() {
+	for _, client := range p.idle {
+		go client.Close()
+	}
+	p.idle = nil
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"sync"
 	"testing"
 	"time"
 
@@ -15,10 +14,11 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/queue"
+	"github.com/retryproof/retryproof/queue/internal/brokertest"
 	"github.com/retryproof/retryproof/queue/kafka"
 )
 
-// outcome sends one message within two seconds and says what is known of it.
+// outcome sends one message with a short deadline and classifies the error.
 func outcome(t *testing.T, q *kafka.Queue, m queue.Message) (retryproof.Outcome, retryproof.Code) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
@@ -30,13 +30,13 @@ func outcome(t *testing.T, q *kafka.Queue, m queue.Message) (retryproof.Outcome,
 	return retryproof.OutcomeOf(err), retryproof.CodeOf(err)
 }
 
-func TestWhatNoBrokerCanHaveIsNotDone(t *testing.T) {
+func TestSend_RejectedWriteIsNotDone(t *testing.T) {
 	t.Parallel()
 	url, broker := fake(t)
 	cfg := fresh(1)
 	q := open(t, url, cfg)
 	fault := broker.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Produce}, Err: kerr.NotEnoughReplicas, Count: -1})
-	if got, code := outcome(t, q, message("refused", "g")); got != retryproof.NotDone || code != retryproof.CodeUnavailable {
+	if got, code := outcome(t, q, message("rejected", "g")); got != retryproof.NotDone || code != retryproof.CodeUnavailable {
 		t.Errorf("too few replicas: got %v and %v, want %v and %v", got, code, retryproof.NotDone, retryproof.CodeUnavailable)
 	}
 	fault.Remove()
@@ -46,38 +46,19 @@ func TestWhatNoBrokerCanHaveIsNotDone(t *testing.T) {
 	}
 }
 
-// The brokers write the message, and each time the sender hears that they may have not.
-func TestAnUnknownMessageThatIsSentAgainIsStoredOnce(t *testing.T) {
-	t.Parallel()
-	url, broker := fake(t)
-	cfg := fresh(1)
-	q := open(t, url, cfg)
-	fault := broker.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Produce}, Err: kerr.NotEnoughReplicasAfterAppend, Count: -1})
-	for range 2 {
-		if got, _ := outcome(t, q, message("m1", "g")); got != retryproof.Unknown {
-			t.Errorf("got %v, want %v", got, retryproof.Unknown)
-		}
-	}
-	time.AfterFunc(time.Second, func() { fault.Remove() }) // not before the Send: once the first is through, another is a new message
-	send(t, q, message("m1", "g"))
-	if got, want := stored(t, url, cfg.Topic, kgo.ReadCommitted()), []string{"m1"}; !slices.Equal(got, want) {
-		t.Errorf("the topic has %q, want %q", got, want)
-	}
-}
-
-func TestTheLargestMessageIsTaken(t *testing.T) {
+func TestSend_AcceptsLargestMessage(t *testing.T) {
 	t.Parallel()
 	onBoth(t, func(t *testing.T, url string) {
 		q := open(t, url, fresh(1))
 		m := message("m1", "g")
 		m.Body = make([]byte, q.Features().MaxMessageBytes+4000)
-		for { // down to the first that is not refused before it is sent
+		for { // shrink the body until it passes the size check
 			err := q.Send(t.Context(), m)
 			if err == nil {
 				break
 			}
 			if retryproof.CodeOf(err) != retryproof.CodePermanent || len(m.Body) < 1<<20-1000 {
-				t.Fatalf("%d bytes: got %v, want it taken or refused for good", len(m.Body), err)
+				t.Fatalf("%d bytes: got %v, want nil or a permanent error", len(m.Body), err)
 			}
 			m.Body = m.Body[:len(m.Body)-1]
 		}
@@ -87,9 +68,7 @@ func TestTheLargestMessageIsTaken(t *testing.T) {
 	})
 }
 
-// A topic may take less, or more, than Kafka does by default. Messages that are sent at the
-// same time share a batch, which has the same limit.
-func TestTheTopicSaysHowLargeABatchIs(t *testing.T) {
+func TestSend_UsesTopicSizeLimit(t *testing.T) {
 	t.Parallel()
 	url, broker := fake(t)
 	for topic, limit := range map[string]int{"small": 20_000, "large": 5_000_000} {
@@ -101,16 +80,43 @@ func TestTheTopicSaysHowLargeABatchIs(t *testing.T) {
 		if size < limit-4000 || size > limit {
 			t.Errorf("%s: got a largest body of %d bytes, want a little less than %d", topic, size, limit)
 		}
-		var wg sync.WaitGroup
-		for i := range 10 {
-			wg.Go(func() {
-				m := message(fmt.Sprint(i), "g")
-				m.Body = make([]byte, size)
-				if err := q.Send(t.Context(), m); err != nil {
-					t.Errorf("%s: %v", topic, err)
-				}
-			})
+		messages := brokertest.Messages("m", 4, 1)
+		for i := range messages {
+			messages[i].Body = make([]byte, size)
 		}
-		wg.Wait()
+		send(t, q, messages...)
 	}
+}
+
+// The broker may have stored the first attempt. Later rejections must not turn that into NotDone.
+func TestSend_UnconfirmedWriteStaysUnknown(t *testing.T) {
+	t.Parallel()
+	url, broker := fake(t)
+	q := open(t, url, fresh(1))
+	send(t, q, message("first", "g"))
+
+	broker.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Produce}, Err: kerr.NotEnoughReplicasAfterAppend, Count: 1})
+	broker.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Produce}, Err: kerr.NotEnoughReplicas, Count: -1})
+	if got, _ := outcome(t, q, message("m1", "g")); got != retryproof.Unknown {
+		t.Errorf("got %v, want %v", got, retryproof.Unknown)
+	}
+}
+
+func TestSend_BrokerRejectionKeepsGroupOrder(t *testing.T) {
+	t.Parallel()
+	url, broker := fake(t)
+	q := open(t, url, fresh(1))
+	send(t, q, message("first", "g0"))
+
+	messages := brokertest.Messages("m", 6, 1)
+	for i := range messages {
+		messages[i].Body = make([]byte, 600<<10) // one request each
+	}
+	broker.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Produce}, Err: kerr.InvalidRecord, Count: 1})
+	if err := q.Send(t.Context(), messages...); queue.ErrorAt(err, 5) == nil {
+		t.Errorf("got %v, want the last message to fail with the first", err)
+	}
+
+	send(t, q, messages...)
+	brokertest.Drain(t, q, subscription, 7)
 }

@@ -154,38 +154,3 @@ func (c Config) verify(t kadm.TopicDetail, settings map[string]string) error {
 		retentionMillis, kept, c.InboxRetention.Milliseconds())
 	return p.Err()
 }
-
-// Stats is what the topic holds.
-type Stats struct {
-	// Messages are those that the group has not acked. Kafka's own marks of transactions
-	// are counted too.
-	Messages uint64
-	// Bytes is what the topic takes on the brokers' disks, with all its replicas, and with
-	// the acked messages that it still keeps.
-	Bytes uint64
-}
-
-// Stats asks the brokers what the topic holds. An error is NotDone.
-func (q *Queue) Stats(ctx context.Context) (Stats, error) {
-	ctx, cancel := broker.Bounded(ctx, requestTimeout)
-	defer cancel()
-	groups, err := q.admin.Lag(ctx, q.cfg.Group)
-	if err = errors.Join(err, groups.Error()); err != nil {
-		return Stats{}, broker.Unavailable("the brokers did not say how far the group is", err)
-	}
-	lag := groups[q.cfg.Group].Lag
-	var partitions kadm.TopicsSet
-	for p := range lag[q.cfg.Topic] {
-		partitions.Add(q.cfg.Topic, p)
-	}
-	if len(partitions) == 0 { // nobody has received yet, and no partitions would mean all
-		return Stats{}, broker.Unavailable("the group has no partitions yet", nil)
-	}
-	dirs, err := q.admin.DescribeAllLogDirs(ctx, partitions)
-	if err != nil {
-		return Stats{}, broker.Unavailable("the brokers did not say how large the topic is", err)
-	}
-	out := Stats{Messages: uint64(lag.TotalByTopic()[q.cfg.Topic].Lag)}
-	dirs.Each(func(d kadm.DescribedLogDir) { out.Bytes += uint64(max(d.Size(), 0)) })
-	return out, nil
-}

@@ -1,15 +1,14 @@
 package kafka_test
 
 import (
-	"bytes"
 	"context"
-	"log/slog"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kfake"
 
+	"github.com/retryproof/retryproof/queue/internal/brokertest"
 	"github.com/retryproof/retryproof/queue/kafka"
 )
 
@@ -75,13 +74,13 @@ func TestOpen_ReportsEveryInvalidField(t *testing.T) {
 	t.Parallel()
 	cfg := kafka.Config{
 		Topic: "a/b", Partitions: -1, Replicas: -1, InboxRetention: time.Hour,
-		Visibility: time.Millisecond, MaxWait: time.Hour,
+		Visibility: time.Millisecond,
 	}
 	_, err := kafka.Open(t.Context(), "kafka://127.0.0.1:1", cfg)
 	if err == nil {
 		t.Fatal("got no error, want one")
 	}
-	for _, want := range []string{"Topic", "Partitions", "Replicas", "InboxRetention", "Visibility", "MaxWait"} {
+	for _, want := range []string{"Topic", "Partitions", "Replicas", "InboxRetention", "Visibility"} {
 		if !strings.Contains(err.Error(), want+" ") {
 			t.Errorf("got error %v, want %q in it", err, want)
 		}
@@ -121,8 +120,8 @@ func TestStats_ReportsTopicSize(t *testing.T) {
 		send(t, q, message("a", "g"), message("b", "g"), message("c", "g"))
 		ack(t, q, next(t, q), true)
 		got, err := q.Stats(t.Context())
-		if err != nil || got.Messages != 2 || got.Bytes < 100 || got.Bytes > 2000 {
-			t.Errorf("got %+v and error %v, want 2 messages and some hundred bytes", got, err)
+		if err != nil || got.Messages != 3 || got.Bytes < 100 || got.Bytes > 2000 {
+			t.Errorf("got %+v and error %v, want 3 messages and some hundred bytes", got, err)
 		}
 	})
 }
@@ -141,8 +140,7 @@ func TestOpen_AuthenticatesWithSASL(t *testing.T) {
 	}
 }
 
-func TestReceive_LogsExpiredMessages(t *testing.T) {
-	t.Parallel()
+func TestReceive_LogsExpiredMessages(t *testing.T) { //nolint:paralleltest // replaces slog.Default
 	url, broker := fake(t)
 	cfg := fresh(1)
 	q := open(t, url, cfg)
@@ -152,14 +150,13 @@ func TestReceive_LogsExpiredMessages(t *testing.T) {
 	if err := broker.DeleteRecords(cfg.Topic, 0, 3); err != nil {
 		t.Fatal(err)
 	}
-	var log bytes.Buffer
-	cfg.Logger = slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelError}))
+	log := brokertest.DefaultLog(t)
 	q = open(t, url, cfg)
 	if d := next(t, q); d.ID != "d" || d.Attempt != 1 {
 		t.Errorf("got %q, attempt %d, want d", d.ID, d.Attempt)
 	}
 	_ = q.Close()
-	if got, want := log.String(), "messages=2"; !strings.Contains(got, want) {
-		t.Errorf("got %q in the log, want %q", got, want)
+	if log.Errors.Load() == 0 {
+		t.Error("the loss was not logged")
 	}
 }

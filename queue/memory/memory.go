@@ -1,25 +1,14 @@
-// Package memory is a queue in memory that behaves as its [Config.Features] say, by
-// default as SQS FIFO does: a dedup window, groups, a visibility timeout. It is the queue
-// of the simulator and the model that queue/queuetest was written against.
+// Package memory is an in-memory queue for tests and simulation. It loses its messages when the
+// process exits.
 //
-// It promises what package queue asks, in the time of the clock that it is
-// given: nothing here waits, and Receive returns what is due at the clock's now.
-// The order of everything depends on the order of the calls and on the clock
-// only, never on a map.
-//
-// An id is noted in the same step that stores the message, so a Send that was
-// rejected notes nothing and can be tried again.
-//
-// It does not promise to outlive the process. A crash leaves nothing behind.
+// It behaves like SQS FIFO by default and can model weaker brokers; see [Config]. Its behaviour
+// depends only on the order of calls and on the injected clock.
 package memory
 
 import (
-	"bytes"
-	"container/heap"
 	"context"
 	"crypto/sha256"
 	"fmt"
-	"strconv"
 	"sync"
 	"time"
 
@@ -30,302 +19,297 @@ import (
 
 var _ queue.Queue = (*Queue)(nil)
 
-// SQSFIFO returns the features of an SQS FIFO queue with its default settings.
-// Source: docs.aws.amazon.com/AWSSimpleQueueService, "Amazon SQS FIFO queues" and
-// "quotas".
+// SQSFIFO returns the features of an SQS FIFO queue with default settings.
+// Source: Amazon SQS Developer Guide, "FIFO queues" and "Quotas".
 func SQSFIFO() queue.Features {
 	return queue.Features{
-		DedupWindow: 5 * time.Minute, DedupScope: queue.DedupPerQueue, Order: queue.FIFO,
-		MaxNackDelay: 12 * time.Hour, Visibility: 30 * time.Second, ExtendsVisibility: true, MaxMessageBytes: 1 << 20,
+		DedupWindow:       5 * time.Minute,
+		DedupScope:        queue.DedupPerQueue,
+		Order:             queue.FIFO,
+		MaxNackDelay:      12 * time.Hour,
+		Visibility:        30 * time.Second,
+		ExtendsVisibility: true,
+		MaxMessageBytes:   1 << 20,
 	}
 }
 
-// Config of a [Queue]. The zero value works.
+// Config configures a [Queue]. The zero value is valid.
 type Config struct {
-	// Features are what the queue does, exactly: it is as weak as they say. At exactly its
-	// end a window is over and a message due. A queue has one producer's session, which
-	// ends with it. Defaults to [SQSFIFO].
+	// Features is the behaviour to model. Visibility must be positive. Defaults to [SQSFIFO].
 	Features *queue.Features
-	// ContentBasedDedup compares messages by the SHA-256 of their bodies instead
-	// of their ids, as SQS does for a sender that gives no dedup id. A body that
-	// carries an attempt count or a time of sending then makes every repeat look
-	// new. Defaults to false.
+
+	// ContentBasedDedup deduplicates by the SHA-256 of the body instead of by identity, like the
+	// SQS setting of that name.
 	ContentBasedDedup bool
 }
 
-func (c Config) features() queue.Features {
-	if c.Features == nil {
-		return SQSFIFO()
-	}
-	return *c.Features
-}
-
-func (c Config) validate() error {
-	f := c.features()
+func validate(f queue.Features) error {
 	var p broker.Problems
-	p.Check(f.DedupWindow >= 0, "DedupWindow must be >= 0, is %v", f.DedupWindow)
+	p.Check(f.DedupWindow >= 0, "DedupWindow must not be negative, got %v", f.DedupWindow)
 	p.Check(f.DedupScope >= queue.DedupPerProducer && f.DedupScope <= queue.DedupPerQueue,
-		"DedupScope must be one of package queue, is %d", f.DedupScope)
-	p.Check(f.Order >= queue.Unordered && f.Order <= queue.FIFO, "Order must be one of package queue, is %d", f.Order)
-	p.Check(f.MaxNackDelay >= 0, "MaxNackDelay must be >= 0, is %v", f.MaxNackDelay)
-	p.Check(f.Visibility > 0, "Visibility must be > 0, is %v: there is no connection whose end could give back a delivery", f.Visibility)
-	p.Check(f.MaxMessageBytes >= 0, "MaxMessageBytes must be >= 0, is %d", f.MaxMessageBytes)
+		"unknown DedupScope %d", f.DedupScope)
+	p.Check(f.Order >= queue.Unordered && f.Order <= queue.FIFO, "unknown Order %d", f.Order)
+	p.Check(f.MaxNackDelay >= 0, "MaxNackDelay must not be negative, got %v", f.MaxNackDelay)
+	p.Check(f.Visibility > 0, "Visibility must be positive, got %v", f.Visibility)
+	p.Check(f.MaxMessageBytes >= 0, "MaxMessageBytes must not be negative, got %d", f.MaxMessageBytes)
 	return p.Err()
 }
 
-// Stats is what a queue holds and has seen.
+// Stats holds a queue's counters, summed over its subscriptions.
 type Stats struct {
-	// Depth counts the messages that are stored and not acked, those in flight
-	// and those delayed included.
-	Depth int
-	// InFlight counts the deliveries whose visibility timeout runs.
-	InFlight int
-	// Delayed counts the messages that wait for the delay of a Nack to pass.
-	Delayed int
-	// Remembered counts the dedup ids that are inside their window.
-	Remembered int
-	// Sent counts the messages that were stored, ever.
-	Sent int64
-	// Dropped counts the Sends that were recognised as repeats, ever.
-	Dropped int64
-	// Delivered counts the deliveries, repeats included, ever.
-	Delivered int64
-	// Acked counts the messages that were acked, ever.
-	Acked int64
+	Depth     int   // unacknowledged messages, including those in flight or delayed
+	InFlight  int   // deliveries whose visibility timeout is running
+	Sent      int64 // messages stored
+	Dropped   int64 // duplicates dropped
+	Delivered int64 // deliveries, including redeliveries
+	Acked     int64 // acknowledgements
 }
 
-// Queue is a queue in memory. Its methods may be called at the same time. Use
-// [New] to make one.
+// Queue is an in-memory [queue.Queue].
 type Queue struct {
-	clk     clock.Clock
-	f       queue.Features
-	content bool // dedup by content
+	clock     clock.Clock
+	features  queue.Features
+	byContent bool
 
-	mu       sync.Mutex
-	now      time.Time // the latest time seen: a clock that steps back does not undo an expiry
-	ids      window
-	groups   map[string]*group
-	ready    line[*group]      // groups whose head is due, in the order in which they became so
-	blocked  timers            // groups whose head is in flight or delayed, soonest first
-	receipts map[string]*group // the current deliveries
-	turns    uint64            // how often a group was blocked
-	stats    Stats
+	mu   sync.Mutex
+	now  time.Time // never decreases, so a clock that steps back cannot undo an expiry
+	seen window
+	// subscriptions starts with an unnamed one, which keeps messages for the first subscriber.
+	subscriptions []*subscription
+	changed       broker.Signal
+	stats         Stats
 }
 
-// New returns an empty queue on the given clock. The error names all that is
-// wrong with the configuration.
+type subscription struct {
+	*broker.Scheduler
+	name  string
+	depth int
+}
+
+// New returns an empty queue that takes its time from clk.
 func New(clk clock.Clock, cfg Config) (*Queue, error) {
-	if err := cfg.validate(); err != nil {
+	features := SQSFIFO()
+	if cfg.Features != nil {
+		features = *cfg.Features
+	}
+	if err := validate(features); err != nil {
 		return nil, fmt.Errorf("queue/memory: %w", err)
 	}
+
 	return &Queue{
-		clk:      clk,
-		f:        cfg.features(),
-		content:  cfg.ContentBasedDedup,
-		ids:      window{until: map[dedupKey]time.Time{}},
-		groups:   map[string]*group{},
-		receipts: map[string]*group{},
+		clock:         clk,
+		features:      features,
+		byContent:     cfg.ContentBasedDedup,
+		seen:          window{until: map[dedupKey]time.Time{}},
+		subscriptions: []*subscription{{Scheduler: broker.NewScheduler(features.Visibility, "")}},
 	}, nil
 }
 
 // Features implements [queue.Queue].
-func (q *Queue) Features() queue.Features { return q.f }
+func (q *Queue) Features() queue.Features { return q.features }
 
-// Send implements [queue.Queue]. It copies the body.
-func (q *Queue) Send(ctx context.Context, m queue.Message) error {
-	if err := broker.Sendable(ctx, m); err != nil {
-		return err
-	}
-	if most := q.f.MaxMessageBytes; most > 0 && len(m.Body) > most {
-		return broker.Permanent(fmt.Sprintf("the body has %d bytes, the queue takes %d", len(m.Body), most), nil)
-	}
-	q.mu.Lock()
+// Send implements [queue.Queue].
+func (q *Queue) Send(ctx context.Context, messages ...queue.Message) error {
+	q.lock()
 	defer q.mu.Unlock()
-	q.advance()
-	key := q.dedupKey(m)
-	_, repeat := q.ids.until[key]
-	if q.f.DedupWindow > 0 && (!repeat || q.f.DedupExtends) {
-		q.ids.note(key, q.now.Add(q.f.DedupWindow))
-	}
-	if repeat {
-		q.stats.Dropped++
-		return nil
-	}
-	m.Body = bytes.Clone(m.Body)
-	g := q.lane(m.Group)
-	g.waiting.push(&message{Message: m, sentAt: q.now})
-	if len(g.waiting) == 1 {
-		q.ready.push(g)
-	}
-	q.stats.Sent++
-	return nil
+
+	return queue.SendEach(messages, func(m queue.Message) error {
+		err := broker.Sendable(ctx, m)
+		if err == nil && q.features.MaxMessageBytes > 0 {
+			err = broker.CheckSize(len(m.Body), q.features.MaxMessageBytes)
+		}
+		if err == nil {
+			q.store(m)
+		}
+		return err
+	})
 }
 
-// lane returns the line in which the next message of a group waits: that of its group, or
-// one of its own when several of a group may be in flight.
-func (q *Queue) lane(name string) *group {
-	if q.f.Order != queue.FIFO {
-		name = strconv.FormatInt(q.stats.Sent, 10)
+func (q *Queue) store(m queue.Message) {
+	key := q.dedupKey(m)
+	_, duplicate := q.seen.until[key]
+	if q.features.DedupWindow > 0 && (!duplicate || q.features.DedupExtends) {
+		q.seen.add(key, q.now.Add(q.features.DedupWindow))
 	}
-	g := q.groups[name]
-	if g == nil {
-		g = &group{name: name}
-		q.groups[name] = g
+	if duplicate {
+		q.stats.Dropped++
+		return
 	}
-	return g
+
+	group := ""
+	if q.features.Order == queue.FIFO {
+		group = m.Group
+	}
+	delivery := queue.Delivery{Message: broker.Clone(m), SentAt: q.now}
+	for _, s := range q.subscriptions {
+		s.Add(&broker.Entry{Delivery: delivery}, group)
+		s.depth++
+	}
+	q.stats.Sent++
+	q.changed.Notify()
 }
 
 func (q *Queue) dedupKey(m queue.Message) dedupKey {
-	k := dedupKey{id: m.ID}
-	if q.content {
+	key := dedupKey{source: m.Source, kind: m.Type, id: m.ID}
+	if q.byContent {
 		sum := sha256.Sum256(m.Body)
-		k.id = string(sum[:])
+		key = dedupKey{id: string(sum[:])}
 	}
-	if q.f.DedupScope == queue.DedupPerGroup {
-		k.group = m.Group
+	if q.features.DedupScope == queue.DedupPerGroup {
+		key.group = m.Group
 	}
-	return k
+	return key
 }
 
-// Receive implements [queue.Queue]. It never waits. What is due takes turns in the order
-// in which it became so.
-func (q *Queue) Receive(ctx context.Context, limit int) ([]queue.Delivery, error) {
-	if ctx.Err() != nil {
-		return nil, nil
+// Subscribe implements [queue.Queue]. Only the first subscription receives earlier messages.
+func (q *Queue) Subscribe(_ context.Context, name string) error {
+	if err := broker.CheckSubscription(name); err != nil {
+		return err
 	}
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	q.advance()
-	n := min(limit, len(q.ready))
-	if n <= 0 {
-		return nil, nil
+
+	if first := q.subscriptions[0]; first.name == "" {
+		first.name = name
+	} else if q.find(name) == nil {
+		scheduler := broker.NewScheduler(q.features.Visibility, "")
+		q.subscriptions = append(q.subscriptions, &subscription{Scheduler: scheduler, name: name})
 	}
-	out := make([]queue.Delivery, 0, n)
-	for range n {
-		out = append(out, q.deliver(q.ready.pop()))
-	}
-	return out, nil
+	return nil
 }
 
-func (q *Queue) deliver(g *group) queue.Delivery {
-	m := g.waiting[0]
-	m.attempt++
-	q.stats.Delivered++
-	g.receipt = strconv.FormatInt(q.stats.Delivered, 10)
-	q.receipts[g.receipt] = g
-	q.block(g, q.now.Add(q.f.Visibility))
-	d := queue.Delivery{Message: m.Message, Receipt: g.receipt, Attempt: m.attempt, SentAt: m.sentAt}
-	d.Body = bytes.Clone(m.Body)
-	return d
+// find returns the subscription that has the name, or will have it once it subscribes, or nil.
+func (q *Queue) find(name string) *subscription {
+	for _, s := range q.subscriptions {
+		if s.name == name || s.name == "" {
+			return s
+		}
+	}
+	return nil
 }
 
-// Ack implements [queue.Queue]. As with SQS FIFO a receipt is current until
-// its visibility timeout ends, whether or not the message was delivered again.
-func (q *Queue) Ack(_ context.Context, d queue.Delivery) (bool, error) {
-	q.mu.Lock()
+// Receive implements [queue.Queue]. It blocks only on the system clock; with any other clock it
+// returns immediately, so that a test in virtual time never waits in real time.
+func (q *Queue) Receive(ctx context.Context, name string, limit int, wait time.Duration) ([]queue.Delivery, error) {
+	if err := q.Subscribe(ctx, name); err != nil {
+		return nil, err
+	}
+	if q.clock != clock.System() {
+		wait = 0
+	}
+
+	q.lock()
 	defer q.mu.Unlock()
-	q.advance()
-	g := q.receipts[d.Receipt]
-	if g == nil {
-		return false, nil
+	s, deadline := q.find(name), q.now.Add(wait)
+	for limit > 0 && ctx.Err() == nil {
+		if out := s.Take(limit); len(out) > 0 || !q.now.Before(deadline) {
+			for i := range out {
+				out[i].Subscription = name
+			}
+			q.stats.Delivered += int64(len(out))
+			return out, nil
+		}
+
+		pause, changed := deadline.Sub(q.now), q.changed.Next()
+		if due, ok := s.NextDue(); ok {
+			pause = min(pause, due.Sub(q.now))
+		}
+		q.mu.Unlock()
+		broker.Sleep(ctx, pause, changed)
+		q.lock()
 	}
-	q.release(g)
-	if m := g.waiting.pop(); q.f.DedupEndsAtAck {
-		delete(q.ids.until, q.dedupKey(m.Message))
-	}
-	q.stats.Acked++
-	if len(g.waiting) > 0 {
-		q.ready.push(g)
-	} else {
-		delete(q.groups, g.name)
-	}
-	return true, nil
+	return nil, nil
 }
 
-// Nack implements [queue.Queue]. A receipt that is no longer current is not an
-// error and changes nothing; a delay below 0 counts as 0.
+// Ack implements [queue.Queue].
+func (q *Queue) Ack(_ context.Context, deliveries ...queue.Delivery) (bool, error) {
+	return q.each(deliveries, func(s *subscription, receipt string) bool {
+		e := s.Ack(receipt)
+		if e == nil {
+			return false
+		}
+		if q.features.DedupEndsAtAck {
+			delete(q.seen.until, q.dedupKey(e.Message))
+		}
+		s.depth--
+		q.stats.Acked++
+		return true
+	}), nil
+}
+
+// Nack implements [queue.Queue].
 func (q *Queue) Nack(_ context.Context, d queue.Delivery, delay time.Duration) error {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	q.advance()
-	g := q.receipts[d.Receipt]
-	if g == nil {
-		return nil
-	}
-	q.release(g)
-	if delay = min(delay, q.f.MaxNackDelay); delay <= 0 {
-		q.ready.push(g)
-		return nil
-	}
-	q.block(g, q.now.Add(delay))
+	q.each([]queue.Delivery{d}, func(s *subscription, receipt string) bool {
+		return s.Nack(receipt, min(delay, q.features.MaxNackDelay)) != nil
+	})
 	return nil
 }
 
 // Extend implements [queue.Queue].
-func (q *Queue) Extend(_ context.Context, d queue.Delivery) (bool, error) {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	q.advance()
-	g := q.receipts[d.Receipt]
-	if g == nil || !q.f.ExtendsVisibility {
-		return false, nil
-	}
-	heap.Remove(&q.blocked, g.at)
-	q.block(g, q.now.Add(q.f.Visibility))
-	return true, nil
+func (q *Queue) Extend(_ context.Context, deliveries ...queue.Delivery) (bool, error) {
+	return q.features.ExtendsVisibility && q.each(deliveries, (*subscription).Extend), nil
 }
 
-// Stats returns what the queue holds and has seen, as of the clock's now.
+// each calls update for every delivery and reports whether all receipts were current.
+func (q *Queue) each(deliveries []queue.Delivery, update func(s *subscription, receipt string) bool) bool {
+	q.lock()
+	defer q.mu.Unlock()
+
+	current := true
+	for _, d := range deliveries {
+		if s := q.find(d.Subscription); s == nil || !update(s, d.Receipt) {
+			current = false
+		}
+	}
+	q.changed.Notify()
+	return current
+}
+
+// Lag implements [queue.Queue].
+func (q *Queue) Lag(_ context.Context, name string) (int64, error) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if s := q.find(name); s != nil {
+		return int64(s.depth), nil
+	}
+	return 0, nil
+}
+
+// Stats returns the current counters.
 func (q *Queue) Stats() Stats {
-	q.mu.Lock()
+	q.lock()
 	defer q.mu.Unlock()
-	q.advance()
-	s := q.stats
-	s.Depth = int(s.Sent - s.Acked)
-	s.InFlight = len(q.receipts)
-	s.Delayed = len(q.blocked) - s.InFlight
-	s.Remembered = len(q.ids.until)
-	return s
-}
 
-// NextDue is when a Receive finds a message, given no other call before; false when
-// there is none to wait for. It lets whoever runs a queue in virtual time skip what
-// would find nothing.
-func (q *Queue) NextDue() (time.Time, bool) {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	q.advance()
-	switch {
-	case len(q.ready) > 0:
-		return q.now, true
-	case len(q.blocked) > 0:
-		return q.blocked[0].until, true
+	stats := q.stats
+	for _, s := range q.subscriptions {
+		stats.Depth += s.depth
+		stats.InFlight += s.InFlight()
 	}
-	return time.Time{}, false
+	return stats
 }
 
-// advance moves the queue to the clock's now: it forgets ids whose window has
-// passed and makes groups due whose timeout or delay has.
-func (q *Queue) advance() {
-	if now := q.clk.Now(); now.After(q.now) {
+// NextDue returns the earliest time at which a subscription has a message to deliver, or false if
+// the queue is empty. A simulation uses it to skip idle time.
+func (q *Queue) NextDue() (next time.Time, found bool) {
+	q.lock()
+	defer q.mu.Unlock()
+
+	for _, s := range q.subscriptions {
+		if due, ok := s.NextDue(); ok && (!found || due.Before(next)) {
+			next, found = due, true
+		}
+	}
+	return next, found
+}
+
+// lock acquires q.mu and expires everything that is due.
+func (q *Queue) lock() {
+	q.mu.Lock()
+	if now := q.clock.Now(); now.After(q.now) {
 		q.now = now
 	}
-	q.ids.forget(q.now)
-	for len(q.blocked) > 0 && !q.blocked[0].until.After(q.now) {
-		g := q.blocked[0]
-		q.release(g)
-		q.ready.push(g)
+	q.seen.expire(q.now)
+	for _, s := range q.subscriptions {
+		s.Advance(q.now)
 	}
-}
-
-func (q *Queue) block(g *group, until time.Time) {
-	q.turns++
-	g.until, g.turn = until, q.turns
-	heap.Push(&q.blocked, g)
-}
-
-func (q *Queue) release(g *group) {
-	heap.Remove(&q.blocked, g.at)
-	delete(q.receipts, g.receipt)
-	g.receipt = ""
 }

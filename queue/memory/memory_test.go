@@ -51,7 +51,7 @@ func send(t *testing.T, q *memory.Queue, id, group, body string) {
 
 func receive(t *testing.T, q *memory.Queue, want ...string) []queue.Delivery {
 	t.Helper()
-	ds, err := q.Receive(t.Context(), 10)
+	ds, err := q.Receive(t.Context(), "s", 10, 0)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -219,12 +219,12 @@ func TestStats_CountsMessages(t *testing.T) {
 	if err := q.Nack(t.Context(), ds[1], time.Minute); err != nil {
 		t.Fatal(err)
 	}
-	want := memory.Stats{Depth: 3, InFlight: 2, Delayed: 1, Remembered: 4, Sent: 4, Dropped: 1, Delivered: 4, Acked: 1}
+	want := memory.Stats{Depth: 3, InFlight: 2, Sent: 4, Dropped: 1, Delivered: 4, Acked: 1}
 	if got := q.Stats(); got != want {
 		t.Errorf("stats: got %+v, want %+v", got, want)
 	}
 	clk.Advance(5 * time.Minute)
-	want.InFlight, want.Delayed, want.Remembered = 0, 0, 0
+	want.InFlight = 0
 	if got := q.Stats(); got != want {
 		t.Errorf("stats after the windows: got %+v, want %+v", got, want)
 	}
@@ -257,7 +257,7 @@ func BenchmarkSendReceiveAck(b *testing.B) {
 		if err := q.Send(ctx, m); err != nil {
 			b.Fatal(err)
 		}
-		ds, err := q.Receive(ctx, 1)
+		ds, err := q.Receive(ctx, "s", 1, 0)
 		if err != nil || len(ds) != 1 {
 			b.Fatalf("got %d deliveries, %v", len(ds), err)
 		}

@@ -1,39 +1,21 @@
-// Package nats is a first-in-first-out queue on NATS JetStream: a stream with a
-// dedup window on disk, and one durable consumer per partition that hands out
-// one message at a time.
+// Package nats implements queue.Queue on NATS JetStream 2.12 or later.
 //
-// It promises what package queue asks, as far as JetStream can keep it:
+// Messages are stored in one stream, which partitions them by group and drops duplicates within
+// [Config.DedupWindow]. Each subscription is an entry in the key-value bucket STREAM_subscriptions.
+// The entry assigns partitions to processes and holds their checkpoints. A JetStream durable
+// consumer is not used because it keeps order only with one message in flight.
 //
-//   - The dedup id is the message's ID, in the Nats-Msg-Id header. The window is
-//     per stream. Acked messages stay in the stream until the window has
-//     passed, since a restarted server knows the ids of stored messages only.
-//   - Order and one at a time hold per partition. Groups are spread over
-//     [Config].Partitions partitions by the server; groups that share a partition
-//     wait for each other.
-//   - Several processes, and several callers of Receive in one, share the work.
+// A process reads up to 32 MiB ahead per subscription. A failing group delays the others in its
+// partition only when its backlog fills that buffer. The partitions of a crashed process move in
+// about two seconds, and those of an unresponsive one in about ten.
 //
-// It does not promise:
+// Receivers remove a message from the stream once it is older than the deduplication window and
+// every subscription and every other JetStream consumer has acknowledged it. If the stream is
+// deleted, the driver logs the loss and recreates it.
 //
-//   - A fenced receipt. JetStream takes an acknowledgement of an older delivery
-//     for one of the newer, so the driver asks who holds the message before it
-//     acknowledges late. Between question and acknowledgement a redelivery can
-//     slip in; then the older receiver's word counts. The inbox behind the queue
-//     makes that harmless.
-//   - Safety from a power failure, unless the server syncs every write. Its default
-//     is to acknowledge first and to sync every two minutes, and a client cannot
-//     read that setting: see [VerifySync] and docs/reference/backends.md.
-//     With a remote server its operator must set jetstream { sync_interval: always }
-//     or run the stream with three replicas on machines that do not lose power
-//     together. The server of package embedded syncs every write.
-//
-// A stream that is deleted while processes run is recreated, and what it held is lost:
-// Config.Logger is told. A message that somebody else wrote into the stream is delivered
-// under an id that names its place and time ("foreign:STREAM:SEQUENCE:NANOSECONDS"), so
-// that whoever receives it can set it aside and its partition goes on.
-//
-// A crash of a sender leaves Unknown: it sends again with the same id. A crash of
-// a receiver leaves its deliveries to the visibility timeout. A crash of the
-// server may lose the newest acknowledgements, and those messages come again.
+// By default a NATS server acknowledges writes up to two minutes before fsync. To survive a power
+// failure, set jetstream { sync_interval: always } or use three replicas in independent power
+// domains; see [VerifySync].
 package nats
 
 import (
@@ -41,9 +23,11 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	natsgo "github.com/nats-io/nats.go"
@@ -55,36 +39,32 @@ import (
 
 var _ queue.Queue = (*Queue)(nil)
 
-// requestTimeout bounds the wait for an answer when the caller's context does not.
-const requestTimeout = 5 * time.Second
-
-// Config of a [Queue]. The zero value works.
+// Config configures a [Queue]. The zero value is valid.
 type Config struct {
 	// Stream is the name of the JetStream stream. Defaults to RETRYPROOF_EVENTS.
 	Stream string
-	// Subject is the prefix of the stream's subjects: messages are published to
-	// Subject.GROUP and stored under Subject.PARTITION.GROUP. Defaults to
-	// retryproof.events.
+
+	// Subject is the subject prefix. Messages are published to Subject.GROUP and stored as
+	// Subject.PARTITION.GROUP. Defaults to retryproof.events.
 	Subject string
-	// Partitions is how many messages can be in flight at a time, over all
-	// receivers. It cannot be changed while the stream exists. Defaults to 16.
+
+	// Partitions is the maximum number of processes that share a subscription, from 1 to 256. It
+	// does not limit concurrency within a process, and is fixed once the stream exists. Defaults to 16.
 	Partitions int
-	// DedupWindow is how long the stream remembers an id. Defaults to 5 minutes.
+
+	// DedupWindow is how long the stream drops duplicates. Defaults to 5 minutes.
 	DedupWindow time.Duration
-	// Visibility is how long a delivery is its receiver's alone. Defaults to 30
-	// seconds.
+
+	// Visibility is the time after which an unacknowledged message is redelivered. Defaults to 30 seconds.
 	Visibility time.Duration
-	// MaxWait is how long Receive waits when nothing is due. Defaults to 250
-	// milliseconds.
-	MaxWait time.Duration
-	// Replicas is how many servers of a cluster store the stream. Defaults to 1.
+
+	// Replicas is the number of servers that store the stream. Defaults to 1; use 3 in a cluster.
 	Replicas int
-	// Domain is the JetStream domain, for a server behind a leaf node. Defaults to
-	// "", the server's own.
+
+	// Domain is the JetStream domain, for a server behind a leaf node. Defaults to the local one.
 	Domain string
-	// Logger is told when acked messages could not be removed from the stream, when the
-	// stream or a consumer was gone and was made again, and of messages that others
-	// wrote into the stream. Defaults to slog.Default().
+
+	// Logger receives reports of lost messages and background errors. Defaults to slog.Default().
 	Logger *slog.Logger
 }
 
@@ -94,173 +74,132 @@ func (c Config) withDefaults() Config {
 	c.Partitions = cmp.Or(c.Partitions, 16)
 	c.DedupWindow = cmp.Or(c.DedupWindow, 5*time.Minute)
 	c.Visibility = cmp.Or(c.Visibility, 30*time.Second)
-	c.MaxWait = cmp.Or(c.MaxWait, 250*time.Millisecond)
 	c.Replicas = cmp.Or(c.Replicas, 1)
 	c.Logger = cmp.Or(c.Logger, slog.Default())
 	return c
 }
 
+var streamName = regexp.MustCompile(`^[a-zA-Z0-9_-]{1,200}$`)
+
 func (c Config) validate() error {
 	c = c.withDefaults()
+	literal := !slices.Contains(strings.Split(c.Subject, "."), "") && !strings.ContainsAny(c.Subject, "$ *>\t\r\n")
+
 	var p broker.Problems
-	p.Check(!strings.ContainsAny(c.Stream, " .*>/\\\t\r\n"), "Stream must be a name without blanks, dots, slashes and wildcards, is %q", c.Stream)
-	p.Check(!slices.Contains(strings.Split(c.Subject, "."), "") && !strings.ContainsAny(c.Subject, " *>\t\r\n") && !strings.HasPrefix(c.Subject, "$"),
-		"Subject must be non-empty tokens between dots, without wildcards, blanks and a leading $, is %q", c.Subject)
-	p.Check(c.Partitions >= 1 && c.Partitions <= 1024, "1 <= Partitions <= 1024 must hold, Partitions is %d", c.Partitions)
-	p.Check(c.DedupWindow >= 100*time.Millisecond, "DedupWindow >= 100ms must hold, DedupWindow is %v", c.DedupWindow)
-	p.Check(c.Visibility >= 100*time.Millisecond, "Visibility >= 100ms must hold, Visibility is %v", c.Visibility)
-	p.Check(c.MaxWait >= time.Millisecond && c.MaxWait <= c.Visibility/2,
-		"1ms <= MaxWait <= Visibility/2 must hold, MaxWait is %v, Visibility is %v", c.MaxWait, c.Visibility)
-	p.Check(c.Replicas >= 1 && c.Replicas <= 5, "1 <= Replicas <= 5 must hold, Replicas is %d", c.Replicas)
+	p.Check(streamName.MatchString(c.Stream), "Stream must be up to 200 letters, digits, '-' or '_', got %q", c.Stream)
+	p.Check(literal, "Subject must be dot-separated tokens without wildcards, spaces or '$', got %q", c.Subject)
+	p.Check(c.Partitions >= 1 && c.Partitions <= 256, "Partitions must be 1 to 256, got %d", c.Partitions)
+	p.Check(c.DedupWindow >= 100*time.Millisecond, "DedupWindow must be at least 100ms, got %v", c.DedupWindow)
+	p.Check(c.Visibility >= 100*time.Millisecond, "Visibility must be at least 100ms, got %v", c.Visibility)
+	p.Check(c.Replicas >= 1 && c.Replicas <= 5, "Replicas must be 1 to 5, got %d", c.Replicas)
 	return p.Err()
 }
 
-// The most that a message's names take in its headers, encoded, is kept free below the
-// server's max_payload. JetStream has no longest delay of its own.
-const (
-	roomForNames = 3*3*1000 + 512
-	maxNackDelay = 30 * 24 * time.Hour
-)
-
-// Features implements [queue.Queue]. The largest body is that of the server at the time of
-// Open.
-func (q *Queue) Features() queue.Features {
-	return queue.Features{
-		DedupWindow: q.cfg.DedupWindow, DedupScope: queue.DedupPerQueue, Order: queue.FIFO, MaxNackDelay: maxNackDelay,
-		Visibility: q.cfg.Visibility, ExtendsVisibility: true, MaxMessageBytes: q.largest,
-	}
-}
-
-// Queue is a queue on one JetStream stream. Its methods may be called at the same
-// time. Use [Dial] or [Open] to make one and Close to end it.
+// Queue is a [queue.Queue] on one JetStream stream.
 type Queue struct {
-	cfg    Config
-	nc     *natsgo.Conn
-	js     jetstream.JetStream
-	stream jetstream.Stream
-	// largest is the largest body that is taken.
-	largest int
-	owned   chan struct{} // closed when the connection that Dial made is; nil after Open
+	cfg       Config
+	nc        *natsgo.Conn
+	js        jetstream.JetStream
+	states    jetstream.KeyValue
+	maxBytes  int // the limit for a message including headers
+	receivers broker.Receivers
 
-	mu     sync.Mutex
-	closed bool
-	lanes  []lane
-	next   int           // the lane that the next Receive asks first
-	spare  []arrival     // arrived, but more than was asked for
-	wake   chan struct{} // closed when spare or a lane has changed
-	trim   trimmer
-	// restored is when the stream was last looked for.
-	restored time.Time
+	created  atomic.Int64 // when the stream was created, in Unix nanoseconds
+	unsaved  sync.Map     // subscription key to the state that a full server rejected
+	trimming sync.Once
+	life     context.Context // ends at Close
+	stop     context.CancelFunc
 }
 
-// Dial connects to the server at url (nats://host:port, several separated by
-// commas) and opens the queue. The connection reconnects forever and buffers
-// nothing while it is down, so that a Send without a connection is NotDone.
-// Further options, such as credentials, are applied last.
-func Dial(ctx context.Context, url string, cfg Config, options ...natsgo.Option) (*Queue, error) {
-	closed := make(chan struct{})
-	all := append([]natsgo.Option{
-		natsgo.Name("retryproof"),
-		natsgo.MaxReconnects(-1),
-		natsgo.ReconnectWait(250 * time.Millisecond),
-		natsgo.ReconnectBufSize(-1),
-		natsgo.ClosedHandler(func(*natsgo.Conn) { close(closed) }),
-	}, options...)
-	nc, err := natsgo.Connect(url, all...)
-	if err != nil {
-		return nil, broker.Unavailable("queue/nats: no connection", err)
-	}
-	q, err := Open(ctx, nc, cfg)
-	if err != nil {
-		nc.Close()
-		return nil, err
-	}
-	q.owned = closed
-	return q, nil
-}
-
-// Open opens the queue on a connection that stays the caller's. It creates the
-// stream and its consumers, or verifies those that exist: one with settings that
-// would lose or repeat messages, or with another number of partitions, is
-// rejected, and the error names all that is wrong.
+// Dial connects to url, a comma-separated list of nats://host:port. It creates the stream, or
+// returns an error if an existing one has settings that could lose messages.
 //
-// The connection should reconnect forever and have natsgo.ReconnectBufSize(-1);
-// otherwise a Send without a connection is Unknown instead of NotDone.
-func Open(ctx context.Context, nc *natsgo.Conn, cfg Config) (*Queue, error) {
+// The connection reconnects indefinitely and is replaced after 15 seconds of silence. options,
+// such as credentials, override the driver's defaults.
+func Dial(ctx context.Context, url string, cfg Config, options ...natsgo.Option) (*Queue, error) {
 	if err := cfg.validate(); err != nil {
 		return nil, fmt.Errorf("queue/nats: %w", err)
 	}
-	cfg = cfg.withDefaults()
-	q := &Queue{cfg: cfg, nc: nc, lanes: make([]lane, cfg.Partitions), wake: make(chan struct{})}
-	var err error
-	if cfg.Domain != "" {
-		q.js, err = jetstream.NewWithDomain(nc, cfg.Domain)
-	} else {
-		q.js, err = jetstream.New(nc)
+
+	defaults := []natsgo.Option{
+		natsgo.Name("retryproof"),
+		natsgo.Timeout(broker.RequestTimeout),
+		natsgo.MaxReconnects(-1),
+		natsgo.ReconnectWait(250 * time.Millisecond),
+		natsgo.ReconnectBufSize(-1), // a send while disconnected is then certainly not done
+		natsgo.PingInterval(5 * time.Second),
+		natsgo.MaxPingsOutstanding(2),
+		natsgo.FlusherTimeout(broker.RequestTimeout),
+		natsgo.ReconnectOnFlusherError(),
 	}
+	nc, err := natsgo.Connect(url, append(defaults, options...)...)
 	if err != nil {
+		return nil, broker.Unavailable("queue/nats: connect", err)
+	}
+
+	q := &Queue{cfg: cfg.withDefaults(), nc: nc}
+	if err := q.open(ctx); err != nil {
+		nc.Close()
 		return nil, fmt.Errorf("queue/nats: %w", err)
 	}
-	ctx, cancel := broker.Bounded(ctx, 2*requestTimeout)
-	defer cancel()
-	if err := q.openAll(ctx); err != nil {
-		return nil, fmt.Errorf("queue/nats: %w", err)
-	}
-	most := nc.MaxPayload()
-	if m := int64(q.stream.CachedInfo().Config.MaxMsgSize); m > 0 {
-		most = min(most, m)
-	}
-	q.largest = int(max(0, most-roomForNames))
+
+	q.life, q.stop = context.WithCancel(context.Background())
+	q.receivers = broker.Receivers{Visibility: q.cfg.Visibility, MaxNackDelay: 24 * time.Hour, Start: q.join}
 	return q, nil
 }
 
-// Close gives back what has arrived and was not yet received, and drains and
-// closes the connection that [Dial] made. Deliveries that are in the hands of
-// receivers stay theirs: ack them first.
+// Features implements [queue.Queue].
+func (q *Queue) Features() queue.Features {
+	return queue.Features{
+		DedupWindow:       q.cfg.DedupWindow,
+		DedupScope:        queue.DedupPerQueue,
+		Order:             queue.FIFO,
+		MaxNackDelay:      q.receivers.MaxNackDelay,
+		Visibility:        q.cfg.Visibility,
+		ExtendsVisibility: true,
+		MaxMessageBytes:   max(q.maxBytes-broker.HeaderRoom, 0),
+	}
+}
+
+// Close saves acknowledgements, releases the partitions and closes the connection.
 func (q *Queue) Close() error {
-	q.mu.Lock()
-	already, spare := q.closed, q.spare
-	q.closed, q.spare = true, nil
-	q.broadcast()
-	q.mu.Unlock()
-	if already {
-		return nil
-	}
-	for _, a := range spare {
-		q.giveBack(a)
-	}
-	if q.owned == nil {
-		if len(spare) == 0 {
-			return nil
-		}
-		return q.nc.FlushTimeout(requestTimeout)
-	}
-	defer q.nc.Close()
-	if q.nc.Drain() == nil { // it cannot while it reconnects
-		select {
-		case <-q.owned:
-		case <-time.After(2 * requestTimeout):
-		}
-	}
+	q.stop()
+	q.receivers.Close()
+	q.nc.Close()
 	return nil
 }
 
-// ready refuses work that could not be started: nothing has been done then.
-func (q *Queue) ready() error {
-	q.mu.Lock()
-	closed := q.closed
-	q.mu.Unlock()
-	if closed {
-		return broker.Unavailable("the queue is closed", nil)
+// request runs call with a deadline. The client can block on a stalled socket regardless of the
+// context, so call runs in its own goroutine.
+func request[T any](ctx context.Context, action string, call func(context.Context) (T, error)) (T, error) {
+	ctx, cancel := broker.Bounded(ctx, broker.RequestTimeout)
+	defer cancel()
+
+	result, err := broker.Await(ctx, func() (T, error) { return call(ctx) })
+	if err != nil {
+		err = broker.Unavailable("queue/nats: "+action, err)
 	}
-	if s := q.nc.Status(); s != natsgo.CONNECTED {
-		return broker.Unavailable("no connection to the NATS server: "+s.String(), nil)
-	}
+	return result, err
+}
+
+// Ack implements [queue.Queue]. The checkpoint is saved in the background after 200 ms.
+func (q *Queue) Ack(_ context.Context, deliveries ...queue.Delivery) (bool, error) {
+	return q.receivers.Ack(deliveries)
+}
+
+// Nack implements [queue.Queue]. The delay ends early if the partition moves to another process.
+func (q *Queue) Nack(_ context.Context, d queue.Delivery, delay time.Duration) error {
+	q.receivers.Nack(d, delay)
 	return nil
 }
 
-// broadcast wakes the callers of Receive that wait. q.mu is held.
-func (q *Queue) broadcast() {
-	close(q.wake)
-	q.wake = make(chan struct{})
+// Extend implements [queue.Queue].
+func (q *Queue) Extend(_ context.Context, deliveries ...queue.Delivery) (bool, error) {
+	return q.receivers.Extend(deliveries), nil
+}
+
+// Receive implements [queue.Queue]. The first call starts acquiring partitions, which the process
+// keeps until Close.
+func (q *Queue) Receive(ctx context.Context, subscription string, limit int, wait time.Duration) ([]queue.Delivery, error) {
+	return q.receivers.Receive(ctx, subscription, limit, wait)
 }

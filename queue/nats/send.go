@@ -1,113 +1,188 @@
 package nats
 
 import (
+	"bytes"
 	"context"
+	"crypto/rand"
+	"encoding/json"
 	"errors"
-	"fmt"
+	"maps"
+	"slices"
+	"strconv"
 
 	natsgo "github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/queue"
 	"github.com/retryproof/retryproof/queue/internal/broker"
 )
 
-// The headers of a message. Values are encoded by headerValue.
+var binding = broker.Binding{Prefix: "ce-", Escaped: true}
+
 const (
-	headerGroup = "Retryproof-Group"
-	headerType  = "Retryproof-Type"
+	// An atomic batch costs the server several fsyncs, so it pays off only from minAtomic messages.
+	// maxAtomic is the server's default limit.
+	minAtomic = 8
+	maxAtomic = 1000
+
+	// messageOverhead covers the batch headers and the server's record header.
+	messageOverhead = 192
 )
 
-// Send implements [queue.Queue]. A context without a deadline is given 5 seconds.
-func (q *Queue) Send(ctx context.Context, m queue.Message) error {
-	if err := broker.Sendable(ctx, m); err != nil {
-		return err
-	}
-	if err := q.ready(); err != nil {
-		return err
-	}
-	msg := natsgo.NewMsg(q.cfg.Subject + "." + subjectToken(m.Group))
-	msg.Data = m.Body
-	msg.Header.Set(jetstream.MsgIDHeader, headerValue(m.ID))
-	msg.Header.Set(jetstream.ExpectedStreamHeader, q.cfg.Stream)
-	msg.Header.Set(headerGroup, headerValue(m.Group))
-	msg.Header.Set(headerType, headerValue(m.Type))
-	if m.Trace != "" {
-		msg.Header.Set(queue.HeaderTrace, headerValue(m.Trace))
-	}
-	ctx, cancel := broker.Bounded(ctx, requestTimeout)
+// Send implements [queue.Queue]. It publishes atomic batches. If the server rejects one, for example
+// because it contains a duplicate, Send continues with one message per group and round trip.
+// The default timeout is 5 seconds.
+func (q *Queue) Send(ctx context.Context, messages ...queue.Message) error {
+	ctx, cancel := broker.Bounded(ctx, broker.RequestTimeout)
 	defer cancel()
-	// One attempt: what to do after a failure is the sender's to say.
-	_, err := q.js.PublishMsg(ctx, msg, jetstream.WithRetryAttempts(0))
-	if most := q.stream.CachedInfo().Config.MaxBytes; streamIsFull(err) && most > 0 && int64(msg.Size()+storedAround) > most {
-		return broker.Permanent(fmt.Sprintf("the body has %d bytes and its headers %d, the whole stream holds %d", len(m.Body), msg.Size()-len(m.Body), most), err)
-	}
-	if streamIsGone(err) {
-		q.restore(ctx) // for the next try
-	}
-	return sendError(err, len(m.Body), q.nc.MaxPayload())
+
+	encoded := make([]*natsgo.Msg, len(messages))
+	batch := broker.NewBatch(ctx, slices.Clone(messages), func(i int) error {
+		encoded[i] = q.encode(messages[i])
+		return broker.CheckSize(encoded[i].Size()+messageOverhead, q.maxBytes)
+	})
+	return batch.Run(ctx, func() { q.publish(ctx, batch, encoded) })
 }
 
-// storedAround is the most bytes that a server keeps around a message: its own header
-// of a record, and the partition in the subject. A message that would fit only a stream
-// with nothing else in it counts as too large: waiting for that would hold its group
-// forever.
-const storedAround = 64
-
-// streamIsGone reports that the server knows of no stream, or that nobody listens for
-// it. Whether it is really gone is asked before anything is made again.
-func streamIsGone(err error) bool {
-	return errors.Is(err, jetstream.ErrNoStreamResponse) || errors.Is(err, natsgo.ErrNoResponders) || errors.Is(err, jetstream.ErrStreamNotFound)
+func (q *Queue) encode(m queue.Message) *natsgo.Msg {
+	msg := natsgo.NewMsg(q.cfg.Subject + "." + broker.SafeName(m.Group, 200))
+	msg.Data = bytes.Clone(m.Body)
+	msg.Header.Set(jetstream.MsgIDHeader, broker.DedupID(m))
+	msg.Header.Set(jetstream.ExpectedStreamHeader, q.cfg.Stream)
+	binding.Encode(m, msg.Header.Set)
+	return msg
 }
 
-// sendError says what a failed publish tells about the message.
-func sendError(err error, bytes int, most int64) error {
-	var api *jetstream.APIError
+func (q *Queue) publish(ctx context.Context, batch *broker.Batch, encoded []*natsgo.Msg) {
+	if status := q.nc.Status(); status != natsgo.CONNECTED {
+		batch.Set(batch.Valid, broker.Unavailable("NATS connection is "+status.String(), nil))
+		return
+	}
+
+	rest := batch.Valid
+	for len(rest) >= minAtomic {
+		n := min(len(rest), maxAtomic)
+		err := q.publishAtomic(ctx, encoded, rest[:n])
+		if retryproof.OutcomeOf(err) == retryproof.NotDone {
+			break
+		}
+		if err != nil {
+			batch.Set(rest[:n], err)
+			batch.Set(rest[n:], queue.ErrSkipped)
+			return
+		}
+		rest = rest[n:]
+	}
+
+	missing := false
+	batch.InRounds(ctx, rest, func(round []int) {
+		futures := make([]jetstream.PubAckFuture, len(round))
+		errs := make([]error, len(round))
+		for j, i := range round {
+			futures[j], errs[j] = q.js.PublishMsgAsync(encoded[i], jetstream.WithRetryAttempts(0))
+		}
+
+		for j, err := range errs {
+			if err == nil {
+				select {
+				case <-futures[j].Ok():
+				case err = <-futures[j].Err():
+				case <-ctx.Done():
+					err = context.Cause(ctx)
+				}
+			}
+			missing = missing || errors.Is(err, jetstream.ErrNoStreamResponse)
+			batch.Results[round[j]] = sendError(err)
+		}
+	})
+	if missing {
+		_, _ = q.stream(ctx) // recreate a deleted stream for the caller's retry
+	}
+}
+
+// publishAtomic stores all of the messages or none.
+// Source: https://github.com/nats-io/nats-architecture-and-design/blob/main/adr/ADR-50.md
+func (q *Queue) publishAtomic(ctx context.Context, encoded []*natsgo.Msg, indexes []int) error {
+	id := rand.Text()
+	member := func(n int) *natsgo.Msg {
+		m := encoded[indexes[n]]
+		header := maps.Clone(m.Header)
+		header.Set("Nats-Batch-Id", id)
+		header.Set("Nats-Batch-Sequence", strconv.Itoa(n+1))
+		return &natsgo.Msg{Subject: m.Subject, Header: header, Data: m.Data}
+	}
+
+	for n := range len(indexes) - 1 {
+		if err := q.nc.PublishMsg(member(n)); err != nil {
+			return broker.Unavailable("batch was not committed", err)
+		}
+	}
+	commit := member(len(indexes) - 1)
+	commit.Header.Set("Nats-Batch-Commit", "1")
+	reply, err := q.nc.RequestMsgWithContext(ctx, commit)
+	if err != nil {
+		return sendError(err)
+	}
+
+	var ack struct {
+		Count int                 `json:"count"`
+		Error *jetstream.APIError `json:"error"`
+	}
+	switch err := json.Unmarshal(reply.Data, &ack); {
+	case ack.Error != nil && ack.Error.Code < 500:
+		return broker.Unavailable("NATS rejected the batch", ack.Error)
+	case ack.Error != nil:
+		return sendError(ack.Error)
+	case err != nil || ack.Count != len(indexes):
+		return broker.Unknown("NATS did not confirm the whole batch", err)
+	}
+	return nil
+}
+
+// JetStream error codes that the client has no constants for.
+const (
+	codeAccountResourcesExceeded = 10002
+	codeInsufficientResources    = 10023
+	codeStreamNotMatch           = 10060
+	codeStoreFailed              = 10077
+	codeHeaderTooLarge           = 10097
+)
+
+// sendError classifies the result of a publish. A failed write is Unknown, because the server may
+// have written the message before fsync failed.
+func sendError(err error) error {
 	switch {
 	case err == nil:
 		return nil
 	case errors.Is(err, natsgo.ErrMaxPayload):
-		return broker.Permanent(fmt.Sprintf("the body has %d bytes, the server takes %d with headers", bytes, most), err)
+		return broker.Permanent("message exceeds the server's max_payload", err)
 	case errors.Is(err, jetstream.ErrNoStreamResponse), errors.Is(err, natsgo.ErrNoResponders):
-		return broker.Unavailable("no server holds the stream", err)
-	case errors.Is(err, natsgo.ErrReconnectBufExceeded), errors.Is(err, natsgo.ErrConnectionDraining):
-		// Both come before the first byte is written.
-		return broker.Unavailable("no connection to the NATS server", err)
-	case errors.As(err, &api):
-		return apiError(api, err)
+		return broker.Unavailable("stream is unavailable", err)
+	case errors.Is(err, natsgo.ErrReconnectBufExceeded), errors.Is(err, jetstream.ErrTooManyStalledMsgs):
+		return broker.Unavailable("NATS connection is down or overloaded", err)
+	case isFull(err):
+		return broker.Unavailable("JetStream storage is full", err)
 	}
-	return broker.Unknown("the server did not answer", err)
+
+	if api, ok := errors.AsType[*jetstream.APIError](err); ok {
+		switch api.ErrorCode {
+		case jetstream.JSErrCodeStreamMessageExceedsMaximum, codeHeaderTooLarge:
+			return broker.Permanent("message exceeds the stream's size limit", err)
+		case codeStreamNotMatch, jetstream.JSErrCodeStreamNotFound,
+			jetstream.JSErrCodeJetStreamNotEnabled, jetstream.JSErrCodeJetStreamNotEnabledForAccount:
+			return broker.Unavailable("NATS rejected the message", err)
+		}
+	}
+	return broker.Unknown("NATS did not confirm the message", err)
 }
 
-// Error codes of the JetStream API for which the client has no name.
-const (
-	codeInsufficientResources = 10023
-	codeStreamNotMatch        = 10060
-	codeStoreFailed           = 10077
-	codeHeaderTooLarge        = 10097
-)
-
-// apiError sorts what a server says it did not do. A failed write ("store
-// failed") is not among the certain ones, since a server that could not sync may
-// have written, unless it is one that the server did not begin: the stream is full.
-func apiError(api *jetstream.APIError, err error) error {
-	if streamIsFull(api) {
-		return broker.Unavailable("the stream is full", err)
+// isFull reports whether a write was rejected because of a storage limit.
+func isFull(err error) bool {
+	api, ok := errors.AsType[*jetstream.APIError](err)
+	if ok && api.ErrorCode == codeStoreFailed {
+		// Only the text distinguishes a full stream from an I/O error.
+		return api.Description == "maximum bytes exceeded" || api.Description == "maximum messages exceeded"
 	}
-	switch api.ErrorCode {
-	case jetstream.JSErrCodeStreamMessageExceedsMaximum, codeHeaderTooLarge:
-		return broker.Permanent("the message is larger than the stream takes", err)
-	case codeInsufficientResources, codeStreamNotMatch,
-		jetstream.JSErrCodeStreamNotFound, jetstream.JSErrCodeJetStreamNotEnabled, jetstream.JSErrCodeJetStreamNotEnabledForAccount:
-		return broker.Unavailable("the server did not take the message", err)
-	}
-	return broker.Unknown("the server did not store the message for certain", err)
-}
-
-// streamIsFull reads the text, the one thing that tells a full stream from a failed
-// write: both have one code.
-func streamIsFull(err error) bool {
-	var api *jetstream.APIError
-	return errors.As(err, &api) && api.ErrorCode == codeStoreFailed &&
-		(api.Description == "maximum bytes exceeded" || api.Description == "maximum messages exceeded")
+	return ok && (api.ErrorCode == codeInsufficientResources || api.ErrorCode == codeAccountResourcesExceeded)
 }

@@ -2,8 +2,6 @@ package nats_test
 
 import (
 	"context"
-	"fmt"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -12,70 +10,64 @@ import (
 
 	"github.com/retryproof/retryproof/internal/testservice"
 	"github.com/retryproof/retryproof/queue"
+	"github.com/retryproof/retryproof/queue/internal/brokertest"
 	"github.com/retryproof/retryproof/queue/nats"
 	"github.com/retryproof/retryproof/queue/queuetest"
 )
 
-// The same suite runs against the server in the process, in queue/nats/embedded;
-// here it has a network and another process.
-func TestSuiteOnAServer(t *testing.T) {
-	t.Parallel()
-	t.Run("queue=nats-server", suiteOnAServer)
+// fresh returns a plain client and the configuration of a stream that is deleted after the test.
+func fresh(t testing.TB) (jetstream.JetStream, nats.Config) {
+	t.Helper()
+	nc, err := natsgo.Connect(testservice.NATS(t), natsgo.Timeout(time.Minute))
+	brokertest.Check(t, err)
+	js, err := jetstream.New(nc)
+	brokertest.Check(t, err)
+
+	name := brokertest.Name()
+	t.Cleanup(func() {
+		_ = js.DeleteStream(context.Background(), name)
+		_ = js.DeleteKeyValue(context.Background(), name+"_subscriptions")
+		nc.Close()
+	})
+	return js, nats.Config{Stream: name, Subject: name}
 }
 
-func suiteOnAServer(t *testing.T) {
+func dial(t testing.TB, url string, cfg nats.Config) *nats.Queue {
+	t.Helper()
+	q, err := nats.Dial(t.Context(), url, cfg)
+	brokertest.Check(t, err)
+	t.Cleanup(func() { _ = q.Close() })
+	return q
+}
+
+func TestQueue_Conformance(t *testing.T) {
 	t.Parallel()
 	url := testservice.NATS(t)
-	traits := queuetest.Traits{
-		Slack:       100 * time.Millisecond,
-		Patience:    20 * time.Second,
-		Settle:      150 * time.Millisecond,
-		SizeSlack:   10_000, // the names
-		SharedLanes: true,
-	}
-	var streams atomic.Int64
-	run := time.Now().UnixNano()
-	queuetest.Run(t, traits, func(t testing.TB, w queuetest.Windows) queuetest.Driver {
-		name := fmt.Sprintf("test-%d-%d", run, streams.Add(1))
-		cfg := nats.Config{Stream: name, Subject: name, DedupWindow: w.DedupWindow, Visibility: w.Visibility, MaxWait: 20 * time.Millisecond}
-		q, err := nats.Dial(t.Context(), url, cfg)
-		if err != nil {
-			t.Fatal(err)
+	queuetest.Run(t, brokertest.Traits(), func(t testing.TB, w queuetest.Windows) queuetest.Driver {
+		js, cfg := fresh(t)
+		cfg.DedupWindow, cfg.Visibility, cfg.Partitions = w.DedupWindow, w.Visibility, 4
+
+		d := brokertest.Driver(t, func(n *brokertest.Network) brokertest.Client { return dial(t, n.URL(url), cfg) })
+		d.Inject = func(t testing.TB, m queue.Message) {
+			msg := &natsgo.Msg{Subject: cfg.Subject + ".other", Header: natsgo.Header{}, Data: m.Body}
+			for name, value := range m.Headers {
+				msg.Header.Set(name, value)
+			}
+			_, err := js.PublishMsg(t.Context(), msg, jetstream.WithMsgID(m.ID))
+			brokertest.Check(t, err)
 		}
-		t.Cleanup(func() {
-			if err := q.Close(); err != nil {
-				t.Errorf("Close: got %v, want nil", err)
-			}
-			deleteStream(t, url, name)
-		})
-		return queuetest.Driver{Queue: q, Reopen: func(t testing.TB) queue.Queue {
-			if err := q.Close(); err != nil {
-				t.Errorf("Close: got %v, want nil", err)
-			}
-			if q, err = nats.Dial(t.Context(), url, cfg); err != nil {
-				t.Fatal(err)
-			}
-			return q
-		}}
+		return d
 	})
 }
 
-func deleteStream(t testing.TB, url, name string) {
-	t.Helper()
-	nc, err := natsgo.Connect(url)
-	if err != nil {
-		t.Error(err)
-		return
-	}
-	defer nc.Close()
-	js, err := jetstream.New(nc)
-	if err != nil {
-		t.Error(err)
-		return
-	}
-	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
-	defer cancel()
-	if err := js.DeleteStream(ctx, name); err != nil {
-		t.Error(err)
-	}
+func TestQueue_InteroperatesWithPython(t *testing.T) {
+	t.Parallel()
+	url := testservice.NATS(t)
+	_, cfg := fresh(t)
+	brokertest.Interop(t, dial(t, url, cfg), "nats-py==2.17.0", "nats", url, cfg.Stream)
+}
+
+func BenchmarkQueue(b *testing.B) {
+	_, cfg := fresh(b)
+	brokertest.Benchmark(b, dial(b, testservice.NATS(b), cfg))
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
@@ -11,166 +12,150 @@ import (
 	"github.com/retryproof/retryproof/queue/internal/broker"
 )
 
-// trimmer removes acked messages whose dedup window has passed. The stream
-// cannot do it by itself: with a work-queue retention a restarted server would
-// forget the ids of acked messages, and with a maximum age it would drop
-// unacked ones.
-type trimmer struct {
-	running bool
-	last    time.Time
-	// removed says, per lane, up to where its messages were removed one subject at a
-	// time, so that this is not asked for again. Only the trim that runs uses it.
-	removed []uint64
-	// created tells a stream that was made again, whose messages count from 1.
-	created time.Time
+// trimLoop removes messages that are no longer needed. The server's retention policies cannot do
+// this: interest retention would lose deduplication IDs at a restart, and max_age would delete
+// unacknowledged messages. Several processes may trim concurrently.
+func (q *Queue) trimLoop(ctx context.Context) {
+	for {
+		if err := q.trim(ctx); err != nil && ctx.Err() == nil {
+			q.cfg.Logger.Warn("could not remove acknowledged messages; will retry", "stream", q.cfg.Stream, "error", err)
+		}
+		if !broker.Sleep(ctx, q.cfg.DedupWindow/4, nil) {
+			return
+		}
+	}
 }
 
-// trimIfDue trims four times per dedup window. Many processes may do it: a
-// message is removed only when its consumer's acknowledgements have passed it.
-// A message that is never acked keeps what was sent after it to its own
-// partition, and that is not acked either.
-func (q *Queue) trimIfDue(ctx context.Context) {
-	q.mu.Lock()
-	every := q.cfg.DedupWindow / 4
-	due := !q.trim.running && time.Since(q.trim.last) >= every
-	if due {
-		q.trim.running, q.trim.last = true, time.Now()
-	}
-	q.mu.Unlock()
-	if !due {
-		return
-	}
-	bound, cancel := context.WithTimeout(ctx, requestTimeout)
+func (q *Queue) trim(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
 	defer cancel()
-	err := q.trimOnce(bound)
-	q.mu.Lock()
-	q.trim.running = false
-	q.mu.Unlock()
-	if err != nil && ctx.Err() == nil {
-		q.cfg.Logger.Warn("acked messages could not be removed from the stream; trying again later", "stream", q.cfg.Stream, "error", err)
-	}
-}
 
-func (q *Queue) trimOnce(ctx context.Context) error {
-	info, err := q.stream.Info(ctx)
+	stream, err := q.stream(ctx)
 	if err != nil {
 		return err
 	}
-	if !info.Created.Equal(q.trim.created) {
-		q.trim.created, q.trim.removed = info.Created, make([]uint64, len(q.lanes))
-	}
-	first := info.State.FirstSeq
-	upTo, err := q.olderThanWindow(ctx, info)
-	if err != nil || upTo < first {
+	first := stream.CachedInfo().State.FirstSeq
+
+	keep, err := q.windowStart(ctx, stream)
+	if err != nil || keep <= first {
 		return err
 	}
-	acked := make([]uint64, len(q.lanes))
-	for i := range acked {
-		if acked[i], err = q.ackedUpTo(ctx, i, upTo); err != nil {
-			return err
-		}
+	if keep, err = keepForConsumers(ctx, stream, keep); err != nil {
+		return err
 	}
-	floor := slices.Min(acked)
-	if floor >= first {
-		if err := q.stream.Purge(ctx, jetstream.WithPurgeSequence(floor+1)); err != nil {
-			return err
-		}
+	floors, err := q.keepForSubscriptions(ctx, stream.CachedInfo().Created, keep)
+	if err != nil {
+		return err
 	}
-	return q.trimLanes(ctx, floor, acked)
-}
 
-// trimLanes removes what is acked behind the first message that is not. It is
-// lane by lane, since one merchant's bad message must not fill the disk of all.
-func (q *Queue) trimLanes(ctx context.Context, floor uint64, acked []uint64) error {
-	for i, upTo := range acked {
-		if upTo <= max(floor, q.trim.removed[i]) {
+	// Partitions are purged separately, so that one stuck message does not retain the whole stream.
+	for i, floor := range floors {
+		if floor <= max(first, 1) { // a purge up to sequence 0 would remove everything
 			continue
 		}
-		subject := q.cfg.consumerConfig(i).FilterSubject
-		if err := q.stream.Purge(ctx, jetstream.WithPurgeSubject(subject), jetstream.WithPurgeSequence(upTo+1)); err != nil {
+		err := stream.Purge(ctx, jetstream.WithPurgeSubject(q.cfg.filter(i)), jetstream.WithPurgeSequence(floor))
+		if err != nil {
 			return err
 		}
-		q.trim.removed[i] = upTo
 	}
 	return nil
 }
 
-// olderThanWindow returns the newest message whose id the server has forgotten, 0
-// for none. It goes by the server's clock alone, as the server does, and keeps
-// nothing in this process, which may never be older than the window itself.
-func (q *Queue) olderThanWindow(ctx context.Context, info *jetstream.StreamInfo) (uint64, error) {
-	if info.TimeStamp.IsZero() {
-		return 0, errors.New("the server does not tell its time")
-	}
-	window := max(q.cfg.DedupWindow, info.Config.Duplicates)
-	old := func(stored time.Time) bool { return info.TimeStamp.Sub(stored) > window }
-	state := info.State
+// windowStart returns the sequence before which all messages are older than the deduplication
+// window, by the server's clock.
+func (q *Queue) windowStart(ctx context.Context, stream jetstream.Stream) (uint64, error) {
+	info := stream.CachedInfo()
+	old := func(stored time.Time) bool { return info.TimeStamp.Sub(stored) > info.Config.Duplicates }
 	switch {
-	case state.Msgs == 0 || !old(state.FirstTime):
+	case info.State.Msgs == 0 || !old(info.State.FirstTime):
 		return 0, nil
-	case old(state.LastTime):
-		return state.LastSeq, nil
+	case old(info.State.LastTime):
+		return info.State.LastSeq + 1, nil
 	}
-	oldest, young := state.FirstSeq, state.LastSeq
-	for oldest+1 < young {
-		middle := oldest + (young-oldest)/2
-		m, err := q.stream.GetMsg(ctx, middle, jetstream.WithGetMsgSubject(q.cfg.Subject+".>")) // it, or the next that is there
+
+	low, high := info.State.FirstSeq, info.State.LastSeq
+	for low+1 < high {
+		middle := low + (high-low)/2
+		next, err := stream.GetMsg(ctx, middle, jetstream.WithGetMsgSubject(q.cfg.Subject+".>"))
 		switch {
-		case errors.Is(err, jetstream.ErrMsgNotFound):
-			young = middle
-		case err != nil:
-			return 0, err
-		case old(m.Time):
-			oldest = max(middle, m.Sequence)
+		case err == nil && old(next.Time):
+			low = max(middle, next.Sequence)
+		case err == nil || errors.Is(err, jetstream.ErrMsgNotFound):
+			high = middle
 		default:
-			young = middle
+			return 0, err
 		}
 	}
-	return oldest, nil
+	return low + 1, nil
 }
 
-// ackedUpTo lowers upTo so that no message of the lane up to it is unacked. A
-// lane is worked off in order, so everything up to its consumer's floor is
-// acked, and the next message of the lane is the first that is not. The consumer
-// is asked first: what is acked afterwards only makes the answer too low.
-func (q *Queue) ackedUpTo(ctx context.Context, lane int, upTo uint64) (uint64, error) {
-	consumer, err := q.lanes[lane].consumer.Info(ctx)
-	if err != nil {
-		return 0, err
+// keepForConsumers lowers keep to the first sequence that another application's consumer needs. It
+// queries each consumer by name, because ListConsumers omits those that are offline.
+func keepForConsumers(ctx context.Context, stream jetstream.Stream, keep uint64) (uint64, error) {
+	var names []string
+	lister := stream.ConsumerNames(ctx)
+	for name := range lister.Name() {
+		if !strings.HasPrefix(name, readerPrefix) {
+			names = append(names, name)
+		}
 	}
-	floor := consumer.AckFloor.Stream
-	if floor >= upTo {
-		return upTo, nil
+
+	for _, name := range names {
+		var consumer interface {
+			CachedInfo() *jetstream.ConsumerInfo
+		}
+		consumer, err := stream.Consumer(ctx, name)
+		if errors.Is(err, jetstream.ErrNotPullConsumer) {
+			consumer, err = stream.PushConsumer(ctx, name)
+		}
+		if err != nil {
+			return 0, err
+		}
+		if info := consumer.CachedInfo(); info.NumPending > 0 || info.NumAckPending > 0 {
+			keep = min(keep, info.AckFloor.Stream+1)
+		}
 	}
-	first, err := q.stream.GetMsg(ctx, floor+1, jetstream.WithGetMsgSubject(q.cfg.consumerConfig(lane).FilterSubject))
-	if errors.Is(err, jetstream.ErrMsgNotFound) {
-		return upTo, nil // all that the lane held is acked
-	}
-	if err != nil {
-		return 0, err
-	}
-	return min(upTo, first.Sequence-1), nil
+	return keep, lister.Err()
 }
 
-// Stats is what the stream holds.
-type Stats struct {
-	// Messages are those that are not acked and those that are, within the dedup
-	// window.
-	Messages uint64
-	// Bytes is their size on disk.
-	Bytes uint64
-}
-
-// Stats asks the server what the stream holds. An error is NotDone.
-func (q *Queue) Stats(ctx context.Context) (Stats, error) {
-	if err := q.ready(); err != nil {
-		return Stats{}, err
-	}
-	ctx, cancel := broker.Bounded(ctx, requestTimeout)
-	defer cancel()
-	info, err := q.stream.Info(ctx)
+// keepForSubscriptions returns the first sequence to keep in each partition, at most keep. It
+// returns nil if nothing may be removed.
+func (q *Queue) keepForSubscriptions(ctx context.Context, created time.Time, keep uint64) ([]uint64, error) {
+	bucket, err := q.js.Stream(ctx, "KV_"+q.cfg.bucket())
 	if err != nil {
-		return Stats{}, broker.Unavailable("the server did not say what the stream holds", err)
+		return nil, err
 	}
-	return Stats{Messages: info.State.Msgs, Bytes: info.State.Bytes}, nil
+	info, err := bucket.Info(ctx, jetstream.WithSubjectFilter(">"))
+	if err != nil {
+		return nil, err
+	}
+
+	states := map[string]state{}
+	for subject := range info.State.Subjects {
+		key := subject[strings.LastIndexByte(subject, '.')+1:]
+		s, err := q.load(ctx, key)
+		if err != nil {
+			return nil, err
+		}
+		if s.revision != 0 { // not a deleted key
+			states[key] = s
+		}
+	}
+	for key, s := range q.unsaved.Range {
+		states[key.(string)] = s.(state)
+	}
+	if len(states) == 0 {
+		return nil, nil
+	}
+
+	floors := slices.Repeat([]uint64{keep}, q.cfg.Partitions)
+	for _, s := range states {
+		if !s.Stream.Equal(created) {
+			return nil, nil
+		}
+		for i, p := range s.Partitions {
+			floors[i] = min(floors[i], uint64(broker.ParseCheckpoint(p.Checkpoint).Floor()))
+		}
+	}
+	return floors, nil
 }

@@ -1,7 +1,6 @@
 package queuetest
 
 import (
-	"context"
 	"fmt"
 	"sync"
 	"time"
@@ -113,7 +112,8 @@ func dedupIgnoresBody(r *run) {
 	r.open()
 	r.needs(r.f.DedupWindow > 0, "DedupWindow")
 	first := message("m1", "g")
-	other := queue.Message{ID: "m1", Group: "g", Type: "another.type", Body: []byte("another body")}
+	other := first
+	other.Body = []byte("another body")
 	sameBody := message("m1", "g")
 	sameBody.ID = "m2" // the body of m1 under another id
 	r.send(first, other, sameBody)
@@ -149,7 +149,7 @@ func dedupConcurrentSends(r *run) {
 		wg.Go(func() {
 			for i := range messages {
 				m := message(fmt.Sprintf("m%d", i), fmt.Sprintf("g%d", i%5))
-				if err := r.q.Send(context.Background(), m); err != nil {
+				if err := r.trySend(m); err != nil {
 					r.Errorf("Send(%q): got error %v, want nil", m.ID, err)
 				}
 			}

@@ -54,21 +54,18 @@ func groupHasOneReceiver(r *run) {
 	r.needs(r.f.Order == queue.FIFO, "FIFO")
 	r.send(message("m1", "g"), message("m2", "g"), message("m3", "g"))
 	for _, id := range []string{"m1", "m2", "m3"} {
-		ds := r.receiveWithin(r.tr.Patience)
-		if len(ds) != 1 || ds[0].ID != id {
-			r.Fatalf("got %q, want %q alone", ids(ds), id)
-		}
+		d := r.next(id)
 		var wg sync.WaitGroup
 		for range 8 {
 			wg.Go(func() {
-				ds, err := r.q.Receive(context.Background(), 10)
+				ds, err := r.q.Receive(context.Background(), r.subscription, 10, poll)
 				if err != nil || len(ds) > 0 {
 					r.Errorf("Receive while %q is in flight: got %q, %v, want nothing", id, ids(ds), err)
 				}
 			})
 		}
 		wg.Wait()
-		r.ack(ds[0])
+		r.ack(d)
 	}
 	r.quiet()
 }
@@ -76,9 +73,9 @@ func groupHasOneReceiver(r *run) {
 func groupDoesNotBlockOthers(r *run) {
 	r.open()
 	d, behind := r.blocked()
-	left := r.othersProceed()
+	r.othersProceed()
 	r.ack(d)
-	r.drain(left + behind)
+	r.drain(behind)
 }
 
 func nackDelaysNoOtherGroup(r *run) {
@@ -101,23 +98,17 @@ func (r *run) blocked() (queue.Delivery, int) {
 }
 
 // othersProceed asserts that other groups are delivered while one is blocked.
-func (r *run) othersProceed() int {
+func (r *run) othersProceed() {
 	r.Helper()
 	const n = 40
 	for _, g := range groupNames("other", n) {
 		r.send(message("of-"+g, g))
 	}
-	want := n
-	if r.tr.SharedLanes {
-		want = n / 2
-	}
-	got := r.drainBetween(want, n)
-	for _, d := range got {
+	for _, d := range r.drain(n) {
 		if d.Group == "blocked" {
 			r.Fatalf("got %q of the blocked group, want other groups only", d.ID)
 		}
 	}
-	return n - len(got)
 }
 
 // orderChecker verifies ordering across concurrent receivers.
@@ -196,21 +187,27 @@ func groupConcurrentReceivers(r *run) {
 
 // workOnce receives and acks; every fourth message is tried a second time.
 func (r *run) workOnce(ctx context.Context, c *orderChecker) {
-	ds, err := r.q.Receive(ctx, 3)
+	ds, err := r.q.Receive(ctx, r.subscription, 3, poll)
 	if err != nil {
 		r.Errorf("Receive: got error %v, want nil", err)
 	}
 	if len(ds) == 0 {
 		_ = clock.System().Sleep(ctx, time.Millisecond) // let the others run
 	}
+
+	nacked := map[string]bool{}
 	for _, d := range ds {
+		if nacked[d.Group] && r.f.Order == queue.FIFO {
+			continue
+		}
 		if wrong := c.begin(d); wrong != "" {
 			r.Error(wrong)
 			return
 		}
-		again := d.Attempt == 1 && len(d.ID)%4 == 0
-		c.end(d, !again) // from here the next may come
+		again := d.Attempt == 1 && d.ID[len(d.ID)-1]%4 == 0
+		c.end(d, !again) // before the call that releases the group
 		if again {
+			nacked[d.Group] = true
 			err = r.q.Nack(ctx, d, 0)
 		} else {
 			_, err = r.q.Ack(ctx, d)

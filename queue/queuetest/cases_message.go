@@ -3,6 +3,7 @@ package queuetest
 import (
 	"bytes"
 	"context"
+	"maps"
 	"math/rand/v2"
 	"strings"
 
@@ -33,8 +34,8 @@ func (r *run) same(d queue.Delivery, want queue.Message) {
 	if d.ID != want.ID || d.Group != want.Group || d.Type != want.Type {
 		r.Errorf("got id %q, group %q, type %q, want %q, %q, %q", d.ID, d.Group, d.Type, want.ID, want.Group, want.Type)
 	}
-	if d.Trace != want.Trace {
-		r.Errorf("trace of %q: got %q, want %q", want.ID, d.Trace, want.Trace)
+	if d.Source != want.Source || !maps.Equal(d.Headers, want.Headers) {
+		r.Errorf("%q: got source %q and headers %q, want %q and %q", want.ID, d.Source, d.Headers, want.Source, want.Headers)
 	}
 	if !bytes.Equal(d.Body, want.Body) {
 		r.Errorf("body of %q: got %d bytes %.40q, want %d bytes %.40q", want.ID, len(d.Body), d.Body, len(want.Body), want.Body)
@@ -86,7 +87,7 @@ func contextCancelLosesNothing(r *run) {
 	m := message("m1", "g")
 	_ = r.q.Send(ended, m) // any outcome is allowed
 	r.send(m)
-	ds, _ := r.q.Receive(ended, 10)
+	ds, _ := r.q.Receive(ended, r.subscription, 10, poll)
 	for _, d := range ds {
 		r.ack(d)
 	}

@@ -179,8 +179,10 @@ func restartKeepsMessages(r *run) {
 	if !seen["i1"] || !seen["n1"] || !seen["m2"] || !seen["m3"] || r.f.Order != queue.Unordered && order[0] != "m2" {
 		r.Errorf("after the restart: got %q of group g and %v, want m2, m3, n1 and i1, which was in flight", order, seen)
 	}
+
 	r.reopen()
-	r.quiet()
+	r.send(message("m4", "g"))
+	r.drain(1)
 }
 
 func restartKeepsDedupWindow(r *run) {

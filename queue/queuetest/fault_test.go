@@ -1,8 +1,11 @@
 package queuetest
 
 import (
+	"cmp"
 	"context"
+	"crypto/rand"
 	"errors"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -33,6 +36,8 @@ type fault struct {
 	receive func(ctx context.Context, q *state, limit int) ([]queue.Delivery, error)
 	ack     func(ctx context.Context, q *state, d queue.Delivery) (bool, error)
 	nack    func(ctx context.Context, q *state, d queue.Delivery, delay time.Duration) error
+	// wrap replaces the whole queue, for defects that involve batches or subscriptions.
+	wrap func(queue.Queue) queue.Queue
 	// deliver modifies each delivery.
 	deliver func(q *state, d *queue.Delivery)
 	// volatile makes a restart lose everything except state.backup.
@@ -42,11 +47,20 @@ type fault struct {
 // state is the underlying queue and the fault's scratch data.
 type state struct {
 	queue.Queue
-	count    map[string]int
-	sent     map[string]queue.Message
-	receipts map[string]string
-	backup   []queue.Message
+	subscription string // of the current Receive
+	restarts     int
+	count        map[string]int
+	sent         map[string]queue.Message
+	receipts     map[string]string
+	backup       []queue.Message
 }
+
+func (q *state) take(ctx context.Context, limit int) ([]queue.Delivery, error) {
+	return q.Receive(ctx, q.subscription, limit, 0)
+}
+
+// noID stands for the missing ID of another producer's message, which Send would reject.
+const noID = "no-id:"
 
 func (f fault) open(t testing.TB, w Windows) Driver {
 	declared := memory.SQSFIFO()
@@ -60,7 +74,11 @@ func (f fault) open(t testing.TB, w Windows) Driver {
 	}
 	clk := clocktest.New(time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC))
 	q := &state{count: map[string]int{}, sent: map[string]queue.Message{}, receipts: map[string]string{}}
-	d := &driver{state: q, fault: f, features: declared}
+	var d queue.Queue = &driver{state: q, fault: f, features: declared}
+	if f.wrap != nil {
+		d = f.wrap(d)
+	}
+
 	start := func(t testing.TB) queue.Queue {
 		var err error
 		if q.Queue == nil || f.volatile {
@@ -74,7 +92,30 @@ func (f fault) open(t testing.TB, w Windows) Driver {
 		}
 		return d
 	}
-	return Driver{Queue: start(t), Advance: clk.Advance, Reopen: start}
+	restart := func(t testing.TB) queue.Queue {
+		q.restarts++
+		return start(t)
+	}
+
+	return Driver{
+		Queue:   start(t),
+		Advance: clk.Advance,
+		Reopen:  restart,
+		Crash:   restart,
+		Replica: func(testing.TB) queue.Queue {
+			if f.wrap != nil {
+				return f.wrap(q.Queue)
+			}
+			return d
+		},
+		Silence: func() { q.count["silent"]++ },
+		Inject: func(t testing.TB, m queue.Message) {
+			m.ID, m.Group = cmp.Or(m.ID, noID+rand.Text()), "other"
+			if err := q.Send(t.Context(), m); err != nil {
+				t.Fatal(err)
+			}
+		},
+	}
 }
 
 // driver applies a fault to a queue, serializing all calls.
@@ -87,37 +128,41 @@ type driver struct {
 
 func (q *driver) Features() queue.Features { return q.features }
 
-func (q *driver) Send(ctx context.Context, m queue.Message) error {
+func (q *driver) Send(ctx context.Context, ms ...queue.Message) error {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if q.send != nil {
-		return q.send(ctx, q.state, m)
+		return queue.SendEach(ms, func(m queue.Message) error { return q.send(ctx, q.state, m) })
 	}
-	return q.Queue.Send(ctx, m)
+	return q.Queue.Send(ctx, ms...)
 }
 
-func (q *driver) Receive(ctx context.Context, limit int) ([]queue.Delivery, error) {
+func (q *driver) Receive(ctx context.Context, name string, limit int, _ time.Duration) ([]queue.Delivery, error) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
+	q.subscription = name
 	if q.receive != nil {
 		return q.receive(ctx, q.state, limit)
 	}
-	ds, err := q.Queue.Receive(ctx, limit)
-	if q.deliver != nil {
-		for i := range ds {
+	ds, err := q.take(ctx, limit)
+	for i := range ds {
+		if strings.HasPrefix(ds[i].ID, noID) {
+			ds[i].ID = ""
+		}
+		if q.deliver != nil {
 			q.deliver(q.state, &ds[i])
 		}
 	}
 	return ds, err
 }
 
-func (q *driver) Ack(ctx context.Context, d queue.Delivery) (bool, error) {
+func (q *driver) Ack(ctx context.Context, ds ...queue.Delivery) (bool, error) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if q.ack != nil {
-		return q.ack(ctx, q.state, d)
+		return q.ack(ctx, q.state, ds[0]) // the cases that catch these mutants ack one at a time
 	}
-	return q.Queue.Ack(ctx, d)
+	return q.Queue.Ack(ctx, ds...)
 }
 
 func (q *driver) Nack(ctx context.Context, d queue.Delivery, delay time.Duration) error {

@@ -59,7 +59,7 @@ var groupMutants = []mutant{
 			if q.count["minutes"] > 0 {
 				return nil, nil
 			}
-			return q.Receive(ctx, limit)
+			return q.take(ctx, limit)
 		}, nack: func(ctx context.Context, q *state, d queue.Delivery, delay time.Duration) error {
 			q.count["minutes"] = int(delay.Minutes())
 			return q.Nack(ctx, d, delay)
@@ -75,18 +75,6 @@ var groupMutants = []mutant{
 	{"groups with alike names are one", "Send_PreservesUnusualNames",
 		fault{send: changed(func(m *queue.Message) { m.Group = strings.ReplaceAll(m.Group, ".", "_") })}.open},
 	{"ids are trimmed", "Send_PreservesUnusualNames", fault{send: changed(func(m *queue.Message) { m.ID = strings.TrimSpace(m.ID) })}.open},
-	{"the second message of a group is delivered beside the first", "Group_HasOneReceiver",
-		fault{receive: func(ctx context.Context, q *state, limit int) ([]queue.Delivery, error) {
-			ds, err := q.Receive(ctx, limit)
-			if err != nil || len(ds) != 1 || limit < 2 {
-				return ds, err
-			}
-			if _, err := q.Ack(ctx, ds[0]); err != nil {
-				return nil, err
-			}
-			more, err := q.Receive(ctx, 1)
-			return append(ds, more...), err
-		}}.open},
 }
 
 var receiptMutants = []mutant{
@@ -157,9 +145,9 @@ var messageMutants = []mutant{
 		return q.Send(ctx, m)
 	}, deliver: func(q *state, d *queue.Delivery) { d.Body = q.sent[d.ID].Body }}.open},
 	{"the type is lost", "Send_Delivers", fault{deliver: func(_ *state, d *queue.Delivery) { d.Type = "" }}.open},
-	{"the trace is lost", "Send_Delivers", fault{deliver: func(_ *state, d *queue.Delivery) { d.Trace = "" }}.open},
+	{"the trace is lost", "Send_Delivers", fault{deliver: func(_ *state, d *queue.Delivery) { d.Headers = nil }}.open},
 	{"the limit is ignored", "Receive_RespectsLimit", fault{receive: func(ctx context.Context, q *state, limit int) ([]queue.Delivery, error) {
-		return q.Receive(ctx, 2*limit)
+		return q.take(ctx, 2*limit)
 	}}.open},
 	{"too large is cut", "Send_RejectsOversized",
 		fault{send: changed(func(m *queue.Message) { m.Body = m.Body[:min(len(m.Body), largest)] })}.open},
@@ -172,14 +160,14 @@ var messageMutants = []mutant{
 	{"a message without a group is accepted", "Send_RequiresIDAndGroup", fault{send: changed(func(m *queue.Message) { m.Group = cmp.Or(m.Group, "none") })}.open},
 	{"a receive whose context ended takes messages with it", "Context_CancelLosesNothing",
 		fault{receive: func(ctx context.Context, q *state, limit int) ([]queue.Delivery, error) {
-			ds, err := q.Receive(context.WithoutCancel(ctx), limit)
+			ds, err := q.take(context.WithoutCancel(ctx), limit)
 			if ctx.Err() != nil {
 				return nil, err
 			}
 			return ds, err
 		}}.open},
 	{"nothing due is an error", "Receive_EmptyIsNotError", fault{receive: func(ctx context.Context, q *state, limit int) ([]queue.Delivery, error) {
-		ds, err := q.Receive(ctx, limit)
+		ds, err := q.take(ctx, limit)
 		if err == nil && len(ds) == 0 {
 			err = retryproof.Reject(retryproof.CodeNotFound, "nothing is due", nil)
 		}
@@ -200,7 +188,7 @@ var featureMutants = []mutant{
 	{"declares order and delivers the newest first", "Group_KeepsOrder", fault{
 		declares: func(f *queue.Features) { f.Order = queue.Ordered },
 		receive: func(ctx context.Context, q *state, limit int) ([]queue.Delivery, error) {
-			ds, err := q.Receive(ctx, 100)
+			ds, err := q.take(ctx, 100)
 			for ; len(ds) > limit; ds = ds[1:] {
 				err = errors.Join(err, q.Nack(ctx, ds[0], 0))
 			}

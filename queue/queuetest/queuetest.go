@@ -6,6 +6,7 @@
 package queuetest
 
 import (
+	"sync"
 	"testing"
 	"time"
 
@@ -19,7 +20,8 @@ type Windows struct {
 	Visibility  time.Duration
 }
 
-// Driver is an empty queue for the exclusive use of one test case.
+// Driver is an empty queue for the exclusive use of one test case. Cases that need a function which
+// is nil are skipped.
 type Driver struct {
 	// Queue is the queue under test.
 	Queue queue.Queue
@@ -27,8 +29,21 @@ type Driver struct {
 	// Advance moves the driver's virtual clock. If it is nil, the suite waits in real time.
 	Advance func(d time.Duration)
 
-	// Reopen closes the queue and opens it again. If it is nil, the restart cases are skipped.
+	// Reopen closes the queue and opens it again.
 	Reopen func(t testing.TB) queue.Queue
+
+	// Crash is like Reopen, but the old client gets no chance to contact the broker.
+	Crash func(t testing.TB) queue.Queue
+
+	// Replica opens another client of the same queue.
+	Replica func(t testing.TB) queue.Queue
+
+	// Silence drops all traffic on the open connections without closing them. New ones work.
+	Silence func()
+
+	// Inject publishes m's headers and body with a plain client, in one ordering group. It puts
+	// m.ID, unless it is empty, in the broker's standard message ID.
+	Inject func(t testing.TB, m queue.Message)
 }
 
 // Open returns a new Driver and registers its cleanup with t.
@@ -48,22 +63,27 @@ type Traits struct {
 	// SizeSlack is the number of bytes by which an accepted body may exceed MaxMessageBytes.
 	SizeSlack int
 
-	// SharedLanes allows a blocked group to hold back up to half of the other groups.
-	SharedLanes bool
+	// SingleSubscription requires a second subscription name to be rejected.
+	SingleSubscription bool
 
 	// short is the visibility timeout of the cases that wait for it to expire.
 	short time.Duration
 }
 
-// Run runs each conformance case as a parallel subtest.
+// Run runs each conformance case as a subtest. The cases mostly wait, so several run concurrently
+// regardless of the -parallel flag.
 func Run(t *testing.T, tr Traits, open Open) {
 	t.Helper()
+	var wg sync.WaitGroup
+	running := make(chan struct{}, 6)
 	for _, c := range cases {
-		t.Run(c.name, func(t *testing.T) {
-			t.Parallel()
-			c.test(t, tr, open)
+		running <- struct{}{}
+		wg.Go(func() {
+			defer func() { <-running }()
+			t.Run(c.name, func(t *testing.T) { c.test(t, tr, open) })
 		})
 	}
+	wg.Wait()
 }
 
 type testCase struct {
@@ -93,6 +113,10 @@ func (c testCase) finishes(r *run) bool {
 }
 
 var cases = []testCase{
+	// The slowest cases come first.
+	{"Crash_KeepsAttempts", crashKeepsAttempts},
+	{"Network_ReplacesSilentConnection", networkReplacesSilentConnection},
+
 	{"Send_Delivers", sendDelivers},
 	{"Ack_RemovesMessage", ackRemovesMessage},
 	{"Receive_EmptyIsNotError", receiveEmptyIsNotError},
@@ -124,4 +148,18 @@ var cases = []testCase{
 	{"Nack_WithoutDelay", nackWithoutDelay},
 	{"Restart_KeepsMessages", restartKeepsMessages},
 	{"Restart_KeepsDedupWindow", restartKeepsDedupWindow},
+	{"Restart_KeepsAcksBehindFailure", restartKeepsAcksBehindFailure},
+	{"Subscription_EachReceivesAll", subscriptionEachReceivesAll},
+	{"Subscription_ReplicasShare", subscriptionReplicasShare},
+	{"Subscription_NoneLosesNothing", subscriptionNoneLosesNothing},
+	{"Lag_CountsUnacknowledged", lagCountsUnacknowledged},
+	{"Identity_IncludesSourceAndType", identityIncludesSourceAndType},
+	{"Identity_OfOtherProducers", identityOfOtherProducers},
+	{"Headers_ArePreserved", headersArePreserved},
+	{"Headers_AreValidated", headersAreValidated},
+	{"Batch_KeepsOrder", batchKeepsOrder},
+	{"Batch_FailureStopsOnlyItsGroup", batchFailureStopsOnlyItsGroup},
+	{"Batch_ReceiveAndAck", batchReceiveAndAck},
+	{"Batch_NackTakesBackRest", batchNackTakesBackRest},
+	{"Receive_Blocks", receiveBlocks},
 }

@@ -23,7 +23,7 @@ func caseNamed(t *testing.T, name string) testCase {
 
 func TestSuite_CatchesEveryMutant(t *testing.T) {
 	t.Parallel()
-	for _, m := range slices.Concat(dedupMutants, groupMutants, receiptMutants, messageMutants, restartMutants, featureMutants) {
+	for _, m := range slices.Concat(eventMutants, dedupMutants, groupMutants, receiptMutants, messageMutants, restartMutants, featureMutants) {
 		t.Run(m.defect, func(t *testing.T) {
 			t.Parallel()
 			if _, failed := failure(t, caseNamed(t, m.caughtBy), Traits{}, m.open); !failed {
@@ -67,9 +67,9 @@ func TestSuite_AcceptsWeakerFeatures(t *testing.T) {
 // stalling simulates a machine that pauses for two seconds before each Extend.
 type stalling struct{ queue.Queue }
 
-func (s stalling) Extend(ctx context.Context, d queue.Delivery) (bool, error) {
+func (s stalling) Extend(ctx context.Context, ds ...queue.Delivery) (bool, error) {
 	_ = clock.System().Sleep(ctx, 2*time.Second)
-	return s.Queue.Extend(ctx, d)
+	return s.Queue.Extend(ctx, ds...)
 }
 
 func TestSuite_SlowMachineDoesNotChangeResult(t *testing.T) {

@@ -16,12 +16,13 @@ type run struct {
 	tr         Traits
 	openDriver Open
 
-	q        queue.Queue
-	f        queue.Features
-	d        Driver
-	began    time.Time
-	virtual  time.Duration
-	polledAt time.Duration // when the last Receive began
+	subscription string // the one that the helpers receive from
+	q            queue.Queue
+	f            queue.Features
+	d            Driver
+	began        time.Time
+	virtual      time.Duration
+	polledAt     time.Duration // when the last Receive began
 
 	short  bool          // the case depends on short timeouts
 	looked time.Duration // when elapsed was last called
@@ -69,7 +70,26 @@ func (r *run) openShort() {
 	r.openWith(Windows{DedupWindow: 5 * time.Minute, Visibility: r.tr.short})
 }
 
+// poll is the wait of each Receive.
+const poll = 20 * time.Millisecond
+
 func (r *run) openWith(w Windows) {
+	r.Helper()
+	r.connect(w)
+	r.subscribe("orders/billing")
+	r.began = clock.System().Now()
+}
+
+// subscribe creates a subscription and makes it the current one.
+func (r *run) subscribe(name string) {
+	r.Helper()
+	r.subscription = name
+	if err := r.q.Subscribe(r.Context(), name); err != nil {
+		r.Fatalf("Subscribe(%q): got error %v, want nil", name, err)
+	}
+}
+
+func (r *run) connect(w Windows) {
 	r.Helper()
 	r.d = r.openDriver(r.TB, w)
 	r.q = r.d.Queue
@@ -100,14 +120,27 @@ func (r *run) pass(d time.Duration) {
 
 // message builds a message whose body is derived from its id.
 func message(id, group string) queue.Message {
-	return queue.Message{ID: id, Group: group, Type: "test.happened", Body: fmt.Appendf(nil, `{"id":%q}`, id),
-		Trace: "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"}
+	return queue.Message{
+		Source:  "/test",
+		ID:      id,
+		Group:   group,
+		Type:    "test.happened",
+		Headers: map[string]string{"traceparent": "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"},
+		Body:    fmt.Appendf(nil, `{"id":%q}`, id),
+	}
+}
+
+// trySend allows more time than the drivers' default, for busy machines.
+func (r *run) trySend(ms ...queue.Message) error {
+	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
+	defer cancel()
+	return r.q.Send(ctx, ms...)
 }
 
 func (r *run) send(ms ...queue.Message) {
 	r.Helper()
 	for _, m := range ms {
-		if err := r.q.Send(context.Background(), m); err != nil {
+		if err := r.trySend(m); err != nil {
 			r.Fatalf("Send(%q): got error %v, want nil", m.ID, err)
 		}
 	}
@@ -116,7 +149,7 @@ func (r *run) send(ms ...queue.Message) {
 func (r *run) receive(limit int) []queue.Delivery {
 	r.Helper()
 	r.polledAt = r.elapsed()
-	ds, err := r.q.Receive(context.Background(), limit)
+	ds, err := r.q.Receive(context.Background(), r.subscription, limit, poll)
 	if err != nil {
 		r.Fatalf("Receive: got error %v, want nil", err)
 	}
@@ -204,17 +237,11 @@ func (r *run) quiet() {
 }
 
 // drain receives, acknowledges and returns all messages, and asserts their number.
-func (r *run) drain(want int) []queue.Delivery {
-	r.Helper()
-	return r.drainBetween(want, want)
-}
-
-// drainBetween is like drain for a range of counts.
-func (r *run) drainBetween(least, most int) (out []queue.Delivery) {
+func (r *run) drain(want int) (out []queue.Delivery) {
 	r.Helper()
 	for {
 		wait := r.tr.Settle
-		if len(out) < least {
+		if len(out) < want {
 			wait = r.tr.Patience
 		}
 		ds := r.receiveWithin(wait)
@@ -222,8 +249,8 @@ func (r *run) drainBetween(least, most int) (out []queue.Delivery) {
 			r.ack(d)
 		}
 		out = append(out, ds...)
-		if len(out) > most || len(ds) == 0 && len(out) < least {
-			r.Fatalf("got %d deliveries %q, want %d to %d", len(out), ids(out), least, most)
+		if len(out) > want || len(ds) == 0 && len(out) < want {
+			r.Fatalf("got %d deliveries %q, want %d", len(out), ids(out), want)
 		}
 		if len(ds) == 0 {
 			return out

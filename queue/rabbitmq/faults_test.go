@@ -2,11 +2,10 @@ package rabbitmq_test
 
 import (
 	"context"
-	"io"
+	"errors"
 	"net"
 	"net/url"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
@@ -15,357 +14,157 @@ import (
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/internal/testservice"
 	"github.com/retryproof/retryproof/queue"
+	"github.com/retryproof/retryproof/queue/internal/brokertest"
 	"github.com/retryproof/retryproof/queue/rabbitmq"
 )
 
-func send(t testing.TB, q queue.Queue, ids ...string) {
+func subscribed(t *testing.T) (queue.Queue, *fixture, *brokertest.Network) {
 	t.Helper()
-	for _, id := range ids {
-		if err := q.Send(t.Context(), queue.Message{ID: id, Group: "g", Type: "t", Body: []byte(id)}); err != nil {
-			t.Fatalf("Send(%q): got %v, want nil", id, err)
-		}
-	}
+	f, network := fresh(t, 1), brokertest.NewNetwork(t)
+	q := f.dial(t, network.URL(f.url))
+	check(t, q.Subscribe(t.Context(), subscription))
+	return q, f, network
 }
 
-// next waits for one message.
-func next(t testing.TB, q queue.Queue) queue.Delivery {
+func wantCode(t *testing.T, err error, want retryproof.Code) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
-	defer cancel()
-	for ctx.Err() == nil {
-		if ds, _ := q.Receive(ctx, 1); len(ds) > 0 { // an error is a connection that is not back yet
-			return ds[0]
-		}
-	}
-	t.Fatal("got no message, want one")
-	return queue.Delivery{}
-}
-
-func ack(t testing.TB, q queue.Queue, d queue.Delivery) {
-	t.Helper()
-	if deleted, err := q.Ack(t.Context(), d); !deleted || err != nil {
-		t.Fatalf("Ack(%q): got %v, %v, want true", d.ID, deleted, err)
+	if retryproof.CodeOf(err) != want {
+		t.Fatalf("got %v, want code %q", err, want)
 	}
 }
 
-func wantError(t testing.TB, err error, outcome retryproof.Outcome, code retryproof.Code, words string) {
-	t.Helper()
-	if retryproof.OutcomeOf(err) != outcome || retryproof.CodeOf(err) != code || !strings.Contains(err.Error(), words) {
-		t.Errorf("got %v (%v, %q), want %v, %q and %q", err, retryproof.OutcomeOf(err), retryproof.CodeOf(err), outcome, code, words)
-	}
-}
-
-// wire lies between a queue and its server, and a test can cut it.
-type wire struct {
-	mu    sync.Mutex
-	conns []net.Conn
-	state state
-	// lost ends when something that the server said did not arrive.
-	lost context.Context
-	lose context.CancelFunc
-}
-
-type state int
-
-const (
-	whole state = iota
-	deaf        // what the server says does not arrive
-	away        // nobody can connect
-)
-
-func newWire(t testing.TB, to string) (string, *wire) {
-	t.Helper()
-	target, err := url.Parse(to)
-	if err != nil {
-		t.Fatal(err)
-	}
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	w := &wire{}
-	w.lost, w.lose = context.WithCancel(t.Context())
-	t.Cleanup(func() { _ = l.Close(); w.cut(whole) })
-	server := target.Host
-	go func() {
-		for {
-			client, err := l.Accept()
-			if err != nil {
-				return
-			}
-			w.join(client, server)
-		}
-	}()
-	target.Host = l.Addr().String()
-	return target.String(), w
-}
-
-func (w *wire) join(client net.Conn, server string) {
-	behind, err := net.Dial("tcp", server)
-	if err != nil || w.is(away) {
-		_ = client.Close()
-		return
-	}
-	w.mu.Lock()
-	w.conns = append(w.conns, client, behind)
-	w.mu.Unlock()
-	go func() { _, _ = io.Copy(behind, client); _ = behind.Close() }()
-	go func() { _, _ = io.Copy(responses{w, client}, behind); _ = client.Close() }()
-}
-
-// responses are what the server says.
-type responses struct {
-	w  *wire
-	to io.Writer
-}
-
-func (a responses) Write(b []byte) (int, error) {
-	if a.w.is(deaf) {
-		if b[0] != 8 { // the frame of a heartbeat
-			a.w.lose()
-		}
-		return len(b), nil
-	}
-	return a.to.Write(b)
-}
-
-func (w *wire) is(s state) bool {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	return w.state == s
-}
-
-func (w *wire) set(s state) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.state = s
-}
-
-// cut ends all connections; those that follow find the given state.
-func (w *wire) cut(s state) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	for _, c := range w.conns {
-		_ = c.Close()
-	}
-	w.conns, w.state = nil, s
-}
-
-func TestAConnectionThatIsLostBeforeTheConfirmationIsUnknown(t *testing.T) {
+func TestSend_MissingConfirmIsUnknown(t *testing.T) {
 	t.Parallel()
-	direct, c := fresh(t)
-	url, w := newWire(t, direct)
-	q := dial(t, url, c)
-	m := queue.Message{ID: "m1", Group: "g"}
-	w.set(deaf)
-	context.AfterFunc(w.lost, func() { w.cut(whole) })
-	wantError(t, q.Send(t.Context(), m), retryproof.Unknown, retryproof.CodeUnknown, "before the RabbitMQ server confirmed")
-	send(t, q, "m1") // on a new connection
-	for range 2 {    // the server had the first: there is no dedup window
-		d := next(t, q)
-		if d.ID != "m1" {
-			t.Errorf("got %q, want m1", d.ID)
+	for _, disconnect := range []bool{true, false} {
+		q, f, network := subscribed(t)
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+
+		network.DropResponses()
+		result := make(chan error)
+		go func() { result <- q.Send(ctx, message("m1", "g")) }()
+		next(t, f.dial(t, f.url)) // the server has stored it
+
+		if disconnect {
+			network.Reset()
+		} else {
+			cancel()
 		}
-		ack(t, q, d)
+		wantCode(t, <-result, retryproof.CodeUnknown)
+		network.Reset()
 	}
 }
 
-func TestAServerThatDoesNotConfirmInTimeIsUnknownAndItsLateAnswerIsNobodys(t *testing.T) {
+func TestQueue_FailsWhileDisconnectedAndResumesInOrder(t *testing.T) {
 	t.Parallel()
-	direct, c := fresh(t)
-	url, w := newWire(t, direct)
-	q := dial(t, url, c)
-	w.set(deaf)
-	wantError(t, q.Send(w.lost, queue.Message{ID: "m1", Group: "g"}), retryproof.Unknown, retryproof.CodeUnknown, "in time")
-	w.cut(whole)
-	send(t, q, "m2")
-	ack(t, q, next(t, q))
-	ack(t, q, next(t, q))
+	q, _, network := subscribed(t)
+	send(t, q, brokertest.Messages("m", 600, 60)...) // more than Prefetch
+	held := next(t, q)
+
+	network.Down()
+	until(t, "NotDone errors", func() bool {
+		_, err := q.Receive(t.Context(), subscription, 1, time.Second)
+		return retryproof.OutcomeOf(errors.Join(err, q.Send(t.Context(), message("z", "g")))) == retryproof.NotDone && err != nil
+	})
+	ack(t, q, held, false)
+
+	network.Reset()
+	send(t, q, message("z", "g"))
+	brokertest.Drain(t, q, subscription, 601)
 }
 
-func TestWithoutAServerNothingIsDoneAndTheNextCallConnectsAgain(t *testing.T) {
+func TestSend_ServerRejectionKeepsGroupOrder(t *testing.T) {
 	t.Parallel()
-	direct, c := fresh(t)
-	url, w := newWire(t, direct)
-	q := dial(t, url, c)
-	w.cut(away)
-	var err error
-	for range 3 { // the first may be one whose connection breaks while it writes
-		err = q.Send(t.Context(), queue.Message{ID: "m1", Group: "g"})
+	q, f, _ := subscribed(t)
+	full, err := f.plain.QueueDeclare("", false, true, true, false, amqp.Table{"x-max-length": 0, "x-overflow": "reject-publish"})
+	check(t, err)
+	check(t, f.plain.QueueBind(full.Name, "rejected", f.Exchange, false, nil))
+
+	messages := brokertest.Messages("m", 4, 2)
+	messages[0].Type = "rejected"
+	err = q.Send(t.Context(), messages...)
+	for i, want := range []retryproof.Code{retryproof.CodeUnknown, "", retryproof.CodeUnavailable, ""} {
+		wantCode(t, queue.ErrorAt(err, i), want)
 	}
-	wantError(t, err, retryproof.NotDone, retryproof.CodeUnavailable, "no connection")
-	if ds, err := q.Receive(t.Context(), 1); len(ds) > 0 || err == nil {
-		t.Errorf("Receive: got %v, %v, want an error", ds, err)
-	}
-	w.set(whole)
-	send(t, q, "m2")
+}
+
+func TestQueue_LogsAndRecreatesDeletedQueue(t *testing.T) { //nolint:paralleltest // replaces slog.Default
+	log := brokertest.DefaultLog(t)
+	q, f, _ := subscribed(t)
+	send(t, q, message("lost", "g"))
 	next(t, q)
-}
 
-func TestASilentServerHoldsNobodyBeyondTheirContext(t *testing.T) {
-	t.Parallel()
-	direct, c := fresh(t)
-	url, w := newWire(t, direct)
-	q := dial(t, url, c)
-	w.cut(deaf)
-	ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
-	defer cancel()
-	if ds, err := q.Receive(ctx, 1); len(ds) > 0 || err != nil {
-		t.Errorf("Receive: got %v, %v, want nothing and no error", ds, err)
-	}
-	ctx, cancel = context.WithTimeout(t.Context(), 200*time.Millisecond)
-	defer cancel()
-	_ = q.Send(ctx, queue.Message{ID: "m1", Group: "g"}) // may still find the old connection
-	ctx, cancel = context.WithTimeout(t.Context(), 200*time.Millisecond)
-	defer cancel()
-	wantError(t, q.Send(ctx, queue.Message{ID: "m1", Group: "g"}), retryproof.NotDone, retryproof.CodeUnavailable, "did not answer in time")
-	w.cut(whole)
-	send(t, q, "m2")
-	next(t, q)
-}
-
-func TestADeliveryEndsWithItsConnectionAndComesAgain(t *testing.T) {
-	t.Parallel()
-	direct, c := fresh(t)
-	url, w := newWire(t, direct)
-	q := dial(t, url, c)
-	send(t, q, "held", "delayed")
-	held, delayed := next(t, q), next(t, q)
-	if err := q.Nack(t.Context(), delayed, time.Hour); err != nil {
-		t.Fatal(err)
-	}
-	w.cut(whole)
-	again := map[string]queue.Delivery{}
-	for range 2 {
-		d := next(t, q)
-		again[d.ID] = d
-	}
-	if again["held"].Attempt != 2 || again["delayed"].Attempt != 2 {
-		t.Errorf("got %+v, want both again, as second attempts", again)
-	}
-	if deleted, err := q.Ack(t.Context(), held); deleted || err != nil {
-		t.Errorf("Ack of the old delivery: got %v, %v, want false", deleted, err)
-	}
-	for _, d := range again { // order: each is deleted
-		ack(t, q, d)
+	_, err := f.plain.QueueDelete(f.Exchange+"."+subscription+".0", false, false, false)
+	check(t, err)
+	until(t, "a new queue", func() bool { return q.Send(t.Context(), message("m1", "g")) == nil })
+	if d := next(t, q); d.ID != "m1" || log.Errors.Load() == 0 {
+		t.Errorf("got %q and %d logged errors, want m1 and a report of the loss", d.ID, log.Errors.Load())
 	}
 }
 
-func TestMessagesThatFailedHoldBackNoOthers(t *testing.T) {
+func TestSend_RejectsHeadersLargerThanFrame(t *testing.T) {
 	t.Parallel()
-	url, c := fresh(t)
-	c.Prefetch = 2
-	q := dial(t, url, c)
-	for range 8 * c.Prefetch {
-		send(t, q, "poison")
-		if err := q.Nack(t.Context(), next(t, q), time.Hour); err != nil {
-			t.Fatal(err)
+	q, _, _ := subscribed(t)
+	wantCode(t, q.Send(t.Context(), message(strings.Repeat("x", 64<<10), "g")), retryproof.CodePermanent)
+
+	send(t, q, message(strings.Repeat("x", 63<<10), "g"))
+	if d := next(t, q); len(d.ID) != 63<<10 {
+		t.Errorf("got an ID of %d bytes, want %d", len(d.ID), 63<<10)
+	}
+}
+
+func TestSubscribe_RejectsIncompatibleTopology(t *testing.T) {
+	t.Parallel()
+	q, f, _ := subscribed(t)
+	_, err := f.plain.QueueDeclare(f.Exchange+".classic.0", true, false, false, false, nil)
+	check(t, err)
+
+	f.Partitions++
+	for _, err := range []error{q.Subscribe(t.Context(), "classic"), f.dial(t, f.url).Subscribe(t.Context(), subscription)} {
+		if cause, ok := errors.AsType[*amqp.Error](err); !ok || cause.Code != amqp.PreconditionFailed {
+			t.Errorf("got %v, want PRECONDITION_FAILED", err)
 		}
 	}
-	send(t, q, "good")
-	if d := next(t, q); d.ID != "good" {
-		t.Errorf("got %q, want good", d.ID)
-	}
 }
 
-func TestADeletedQueueIsMadeAgain(t *testing.T) {
+func TestDial_ErrorsOmitPassword(t *testing.T) {
 	t.Parallel()
-	url, c := fresh(t)
-	q := dial(t, url, c)
-	send(t, q, "lost")
-	lost := next(t, q)
-	deleteQueue(t, url, c.Queue)
-	wantError(t, q.Send(t.Context(), queue.Message{ID: "m1", Group: "g"}), retryproof.NotDone, retryproof.CodeUnavailable, "returned")
-	send(t, q, "m1")
-	_, _ = q.Ack(t.Context(), lost) // whoever has it ends it, and cannot know
-	if d := next(t, q); d.ID != "m1" {
-		t.Errorf("got %q, want m1", d.ID)
-	}
-}
+	server, err := url.Parse(testservice.RabbitMQ(t))
+	check(t, err)
 
-func TestAForeignMessageIsHandedOutUnderOneNameAndCanBeDeleted(t *testing.T) {
-	t.Parallel()
-	url, c := fresh(t)
-	q := dial(t, url, c)
-	ch := channel(t, url)
-	for _, headers := range []amqp.Table{nil, {"retryproof-id": int32(7), "retryproof-group": true, "retryproof-type": "t"}, {"retryproof-id": "m1"}, {"retryproof-id": "", "retryproof-group": "g", "retryproof-type": "t"}} {
-		if err := ch.PublishWithContext(t.Context(), "", c.Queue, true, false, amqp.Publishing{Headers: headers, Body: []byte("\xff not ours")}); err != nil {
-			t.Fatal(err)
-		}
-		first := next(t, q)
-		if !strings.HasPrefix(first.ID, "foreign:"+c.Queue+":") || first.Group == "" || string(first.Body) != "\xff not ours" {
-			t.Errorf("headers %v: got %+v, want it as foreign, whole", headers, first)
-		}
-		if err := q.Nack(t.Context(), first, 0); err != nil {
-			t.Fatal(err)
-		}
-		second := next(t, q)
-		if second.ID != first.ID || second.Attempt != 2 {
-			t.Errorf("again: got %q, attempt %d, want %q, attempt 2", second.ID, second.Attempt, first.ID)
-		}
-		ack(t, q, second)
-	}
-}
-
-func TestNamesThatNoFrameHoldsAreRefusedForGood(t *testing.T) {
-	t.Parallel()
-	url, c := fresh(t)
-	q := dial(t, url, c)
-	long := strings.Repeat("x", 64<<10)
-	wantError(t, q.Send(t.Context(), queue.Message{ID: long, Group: "g"}), retryproof.NotDone, retryproof.CodePermanent, "names")
-	m := queue.Message{ID: long[:len(long)-1], Group: "g"} // the longest
-	if err := q.Send(t.Context(), m); err != nil {
-		t.Fatal(err)
-	}
-	if d := next(t, q); d.ID != m.ID {
-		t.Errorf("got an id of %d bytes, want %d", len(d.ID), len(m.ID))
-	}
-}
-
-func TestAServerThatCannotBeUsedIsNamedAndNoPasswordIs(t *testing.T) {
-	t.Parallel()
-	good, err := url.Parse(testservice.RabbitMQ(t))
-	if err != nil {
-		t.Fatal(err)
-	}
-	server := good.Host
-	for name, c := range map[string]struct{ url, words string }{
-		"wrong password": {"amqp://guest:hunter2@" + server + "/", "not allowed"},
-		"no such user":   {"amqp://nobody:hunter2@" + server + "/", "not allowed"},
-		"no such vhost":  {"amqp://guest:guest@" + server + "/hunter2-not", "vhost"},
-		"no server":      {"amqp://guest:hunter2@127.0.0.1:1/", "refused"},
-		"a broken url":   {"amqp://guest:hunter2%zz@" + server + "/", "invalid URL escape"},
-		"another scheme": {"http://guest:hunter2@" + server + "/", "scheme"},
+	for _, bad := range []string{
+		"amqp://guest:hunter2@" + server.Host,
+		"amqp://guest:guest@" + server.Host + "/missing",
+		"amqp://guest:hunter2@127.0.0.1:1",
+		"amqp://guest:hunter2%zz@" + server.Host,
+		"http://guest:hunter2@" + server.Host,
 	} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			q, err := rabbitmq.Dial(c.url, rabbitmq.Config{})
-			if err == nil {
-				q.Close()
-				t.Fatal("got nil, want an error")
-			}
-			wantError(t, err, retryproof.NotDone, retryproof.CodeUnavailable, c.words)
-			if name != "no such vhost" && strings.Contains(err.Error(), "hunter2") {
-				t.Errorf("got %v, want no password in it", err)
-			}
-		})
+		_, err := rabbitmq.Dial(t.Context(), bad, rabbitmq.Config{})
+		wantCode(t, err, retryproof.CodeUnavailable)
+		if strings.Contains(err.Error(), "hunter2") {
+			t.Errorf("error reveals the password: %v", err)
+		}
 	}
 }
 
-func TestAQueueWithOtherSettingsIsRefused(t *testing.T) {
+func TestDial_SilentServerRespectsContext(t *testing.T) {
 	t.Parallel()
-	url, c := fresh(t)
-	if _, err := channel(t, url).QueueDeclare(c.Queue, true, false, false, false, nil); err != nil { // a classic one
-		t.Fatal(err)
+	silent, err := net.Listen("tcp", "127.0.0.1:0")
+	check(t, err)
+	t.Cleanup(func() { _ = silent.Close() })
+
+	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
+	defer cancel()
+	if _, err := rabbitmq.Dial(ctx, "amqp://"+silent.Addr().String(), rabbitmq.Config{}); !errors.Is(err, context.DeadlineExceeded) {
+		t.Errorf("got %v, want the context's error", err)
 	}
-	_, err := rabbitmq.Dial(url, c)
-	wantError(t, err, retryproof.NotDone, retryproof.CodeUnavailable, "x-queue-type")
 }
 
-func TestValidateNamesAllProblems(t *testing.T) {
+func TestDial_ReportsEveryInvalidField(t *testing.T) {
 	t.Parallel()
-	_, err := rabbitmq.Dial("", rabbitmq.Config{Queue: strings.Repeat("q", 256), Prefetch: -1, MaxWait: -1, MaxMessageBytes: -1})
-	for _, want := range []string{"Queue", "Prefetch", "MaxWait", "MaxMessageBytes"} {
+	cfg := rabbitmq.Config{Exchange: strings.Repeat("x", 256), Partitions: -1, Prefetch: -1, Visibility: -1, MaxMessageBytes: -1}
+	_, err := rabbitmq.Dial(t.Context(), "", cfg)
+	for _, want := range []string{"Exchange", "Partitions", "Prefetch", "Visibility", "MaxMessageBytes"} {
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, want it to name %s", err, want)
 		}

@@ -1,10 +1,13 @@
 package rabbitmq
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"slices"
+	"strings"
 	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
@@ -13,132 +16,186 @@ import (
 	"github.com/retryproof/retryproof/queue/internal/broker"
 )
 
-// The headers of a message. AMQP's own properties for an id and a type end at 255 bytes.
+var binding = broker.Binding{Prefix: "cloudEvents_"}
+
 const (
-	headerID    = "retryproof-id"
-	headerGroup = "retryproof-group"
-	headerType  = "retryproof-type"
+	// maxHeaderBytes keeps the headers within one frame. A larger frame closes the connection.
+	maxHeaderBytes = 64 << 10
+	// maxUnconfirmed is the number of messages that are published before waiting for confirms.
+	maxUnconfirmed = 256
 )
 
-// maxNames is how long the names of a message may be together: its headers travel in one
-// frame, of 128 KiB by default, and a longer one ends the connection.
-const maxNames = 64 << 10
-
-// Send implements [queue.Queue]. A context without a deadline is given 5 seconds.
-func (q *Queue) Send(ctx context.Context, m queue.Message) error {
-	if err := cmp.Or(q.fits(m), broker.Sendable(ctx, m)); err != nil {
-		return err
-	}
-	if q.out.full.Load() {
-		return broker.Unavailable("the RabbitMQ server is short of memory or disk and takes no messages", nil)
-	}
-	ctx, cancel := broker.Bounded(ctx, requestTimeout)
+// Send implements [queue.Queue]. Groups are pipelined, but each message waits for the confirm of its
+// predecessor in the group, because RabbitMQ may reject one message and accept the next. The
+// default timeout is 5 seconds.
+func (q *Queue) Send(ctx context.Context, messages ...queue.Message) error {
+	ctx, cancel := broker.Bounded(ctx, broker.RequestTimeout)
 	defer cancel()
-	p, err := within(ctx, q.publisher, q.keep)
-	if err != nil {
-		return err
-	}
-	err = p.publish(ctx, q.cfg.Queue, amqp.Publishing{
-		Headers:      amqp.Table{headerID: m.ID, headerGroup: m.Group, headerType: m.Type, queue.HeaderTrace: m.Trace},
-		DeliveryMode: amqp.Persistent,
-		Timestamp:    time.Now(),
-		Body:         m.Body,
+
+	encoded := make([]amqp.Publishing, len(messages))
+	batch := broker.NewBatch(ctx, slices.Clone(messages), func(i int) (err error) {
+		encoded[i], err = encode(messages[i])
+		return cmp.Or(err, broker.CheckSize(len(messages[i].Body), q.cfg.MaxMessageBytes))
 	})
-	if errors.Is(err, errNoRoute) {
-		q.cfg.Logger.Error("the queue is gone and is made again: messages that it held and that were not acked are lost", "queue", q.cfg.Queue)
-	}
+
+	return batch.Run(ctx, func() {
+		batch.InRounds(ctx, batch.Valid, func(round []int) {
+			for chunk := range slices.Chunk(round, maxUnconfirmed) {
+				q.publish(ctx, batch, encoded, chunk)
+			}
+		})
+	})
+}
+
+// publish sends messages of distinct groups and records their confirms.
+func (q *Queue) publish(ctx context.Context, batch *broker.Batch, encoded []amqp.Publishing, indexes []int) {
+	p, err := q.publisher(ctx)
 	if err != nil {
-		go func() { _ = p.ch.Close() }() // a late answer must not be the next message's; it may take long to close
-		return err
+		batch.Set(indexes, err)
+		return
 	}
-	q.keep(p)
-	return nil
+
+	confirms := map[int]*amqp.DeferredConfirmation{}
+	byGroup := map[string]int{}
+	for _, i := range indexes {
+		switch confirm, err := p.ch.PublishWithDeferredConfirm(q.cfg.Exchange, encoded[i].Type, true, false, encoded[i]); {
+		case err == nil:
+			confirms[i], byGroup[batch.Messages[i].Group] = confirm, i
+		case errors.Is(err, amqp.ErrClosed):
+			batch.Results[i] = broker.Unavailable("RabbitMQ connection is closed", err)
+		default:
+			batch.Results[i] = broker.Unknown("RabbitMQ connection failed during the send", err)
+		}
+	}
+
+	reusable := true
+	for i, confirm := range confirms {
+		if acked, err := confirm.WaitContext(ctx); !acked {
+			batch.Results[i], reusable = p.unconfirmed(err, len(indexes) == 1), false
+		}
+	}
+
+	// The server returns an unroutable message before it confirms it.
+	for len(p.returned) > 0 {
+		group, _ := (<-p.returned).Headers[binding.Prefix+"partitionkey"].(string)
+		batch.Results[byGroup[group]] = broker.Unavailable("exchange "+q.cfg.Exchange+" has no subscription", nil)
+	}
+
+	if reusable {
+		q.recycle(p)
+	} else {
+		discard(p.ch) // a late return must not be attributed to another message
+	}
 }
 
-// fits refuses what is too large.
-func (q *Queue) fits(m queue.Message) error {
-	names := len(m.ID) + len(m.Group) + len(m.Type) + len(m.Trace)
-	switch {
-	case names > maxNames:
-		return broker.Permanent(fmt.Sprintf("the message's names have %d bytes, the queue takes %d", names, maxNames), nil)
-	case len(m.Body) > q.cfg.MaxMessageBytes:
-		return broker.Permanent(fmt.Sprintf("the body has %d bytes, the queue takes %d", len(m.Body), q.cfg.MaxMessageBytes), nil)
-	}
-	return nil
-}
-
-// publisher is a channel that carries one message at a time, so that what comes back
-// belongs to that one.
+// publisher is a channel in confirm mode that one Send uses at a time.
 type publisher struct {
 	ch       *amqp.Channel
 	returned chan amqp.Return
 	closed   chan *amqp.Error
 }
 
-// publisher returns an idle one, or a new one.
-func (q *Queue) publisher() (*publisher, error) {
-	q.mu.Lock()
-	for len(q.idle) > 0 {
-		p := q.idle[len(q.idle)-1]
-		q.idle = q.idle[:len(q.idle)-1]
-		if !p.ch.IsClosed() {
-			q.mu.Unlock()
-			return p, nil
+// unconfirmed classifies a missing confirm. A channel error can be attributed to a message only if
+// it was the only one in flight.
+func (p *publisher) unconfirmed(cause error, only bool) error {
+	if len(p.closed) > 0 {
+		reason := <-p.closed
+		if only && reason.Code == amqp.PreconditionFailed {
+			return broker.Permanent("RabbitMQ rejected the message", reason)
+		}
+		cause = reason
+	}
+	return broker.Unknown("RabbitMQ did not confirm the message", cause)
+}
+
+func (q *Queue) publisher(ctx context.Context) (*publisher, error) {
+	if q.out.blocked.Load() {
+		return nil, broker.Unavailable("RabbitMQ is low on memory or disk and blocks publishers", nil)
+	}
+	for len(q.publishers) > 0 {
+		select {
+		case p := <-q.publishers:
+			if !p.ch.IsClosed() {
+				return p, nil
+			}
+		default:
 		}
 	}
-	q.mu.Unlock()
-	ch, err := q.open(&q.out)
+
+	ch, err := q.out.open(ctx, func(ch *amqp.Channel) error {
+		return cmp.Or(declareExchange(ch, q.cfg.Exchange, amqp.ExchangeTopic, nil), ch.Confirm(false))
+	})
 	if err != nil {
 		return nil, err
 	}
-	p := &publisher{ch, ch.NotifyReturn(make(chan amqp.Return, 1)), ch.NotifyClose(make(chan *amqp.Error, 1))}
-	if err := ch.Confirm(false); err != nil {
-		return nil, broker.Unavailable("the RabbitMQ server does not confirm", err)
+	return &publisher{
+		ch:       ch,
+		returned: ch.NotifyReturn(make(chan amqp.Return, maxUnconfirmed)),
+		closed:   ch.NotifyClose(make(chan *amqp.Error, 1)),
+	}, nil
+}
+
+func (q *Queue) recycle(p *publisher) {
+	select {
+	case q.publishers <- p:
+	default:
+		discard(p.ch)
+	}
+}
+
+// encode also sets the standard AMQP properties, for consumers that do not read CloudEvents.
+func encode(m queue.Message) (amqp.Publishing, error) {
+	property := func(s string) string {
+		if len(s) > 255 {
+			return ""
+		}
+		return s
+	}
+	p := amqp.Publishing{
+		Headers:      amqp.Table{headerSlot: slotOf(m.Group)},
+		MessageId:    property(m.ID),
+		AppId:        property(m.Source),
+		Type:         property(m.Type),
+		ContentType:  property(m.Headers["content-type"]),
+		DeliveryMode: amqp.Persistent,
+		Timestamp:    time.Now(),
+		Body:         bytes.Clone(m.Body),
+	}
+
+	size := 0
+	binding.Encode(m, func(name, value string) {
+		p.Headers[name] = value
+		size += len(name) + len(value) + 6 // with length prefixes and type tag
+	})
+	if size > maxHeaderBytes {
+		return p, broker.Permanent(fmt.Sprintf("attributes and headers are %d bytes, the limit is %d", size, maxHeaderBytes), nil)
 	}
 	return p, nil
 }
 
-// keep makes a publisher idle again.
-func (q *Queue) keep(p *publisher) {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	q.idle = append(q.idle, p)
-}
-
-// errNoRoute: the server returned the message, since no queue took it.
-var errNoRoute = errors.New("the server knows no such queue")
-
-// publish sends one message and waits for what became of it. After an error the publisher
-// cannot be used again.
-func (p *publisher) publish(ctx context.Context, to string, m amqp.Publishing) error {
-	response, err := p.ch.PublishWithDeferredConfirm("", to, true, false, m)
-	if errors.Is(err, amqp.ErrClosed) { // before the first byte
-		return broker.Unavailable("no connection to the RabbitMQ server", err)
-	}
-	if err != nil {
-		return broker.Unknown("the message may not have been sent as a whole", err)
-	}
-	taken, err := response.WaitContext(ctx)
-	if err != nil {
-		return broker.Unknown("the RabbitMQ server did not confirm in time", err)
-	}
-	select {
-	case _, ok := <-p.returned: // comes before the confirmation; closed with the channel
-		if ok {
-			return broker.Unavailable("the message was returned", errNoRoute)
+// decode prefers CloudEvents attributes to the standard AMQP properties.
+func decode(d amqp.Delivery) queue.Message {
+	m := queue.Message{Source: d.AppId, ID: d.MessageId, Type: cmp.Or(d.Type, d.RoutingKey), Body: d.Body}
+	properties := map[string]string{"content-type": d.ContentType, "content-encoding": d.ContentEncoding, "correlation-id": d.CorrelationId}
+	for name, value := range properties {
+		if value != "" {
+			binding.Decode(&m, name, value)
 		}
-	default:
 	}
-	if taken {
-		return nil
-	}
-	select {
-	case closed := <-p.closed:
-		if closed != nil && closed.Code == amqp.PreconditionFailed {
-			return broker.Permanent("the RabbitMQ server refused the message", closed)
+
+	for name, value := range d.Headers {
+		if name == "x-delivery-count" || name == "x-acquired-count" || strings.HasPrefix(name, "x-opt-") {
+			continue // added by the server
 		}
-		return broker.Unknown("the connection ended before the RabbitMQ server confirmed", cmp.Or(closed, amqp.ErrClosed))
-	default:
-		return broker.Unknown("the RabbitMQ server did not store the message for certain", nil)
+		switch value := value.(type) {
+		case nil:
+		case []byte:
+			binding.Decode(&m, name, string(value))
+		case time.Time:
+			binding.Decode(&m, name, value.UTC().Format(time.RFC3339))
+		default:
+			binding.Decode(&m, name, fmt.Sprint(value))
+		}
 	}
+	return m
 }

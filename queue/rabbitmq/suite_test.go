@@ -1,75 +1,107 @@
 package rabbitmq_test
 
 import (
+	"context"
 	"fmt"
-	"sync/atomic"
+	"sync"
 	"testing"
-	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/retryproof/retryproof/internal/testservice"
 	"github.com/retryproof/retryproof/queue"
+	"github.com/retryproof/retryproof/queue/internal/broker"
+	"github.com/retryproof/retryproof/queue/internal/brokertest"
 	"github.com/retryproof/retryproof/queue/queuetest"
 	"github.com/retryproof/retryproof/queue/rabbitmq"
 )
 
 var (
-	names atomic.Int64
-	run   = time.Now().UnixNano()
+	check   = brokertest.Check
+	message = brokertest.Message
+	send    = brokertest.Send
+	next    = brokertest.Next
+	ack     = brokertest.Ack
+	until   = brokertest.Eventually
 )
 
-// fresh is the configuration of a queue that nobody else uses, and that is deleted afterwards.
-func fresh(t testing.TB) (url string, c rabbitmq.Config) {
-	t.Helper()
-	url = testservice.RabbitMQ(t)
-	c = rabbitmq.Config{Queue: fmt.Sprintf("test-%d-%d", run, names.Add(1)), MaxWait: 20 * time.Millisecond}
-	t.Cleanup(func() { deleteQueue(t, url, c.Queue) })
-	return url, c
+const subscription = brokertest.Subscription
+
+// client deletes the queues of its subscriptions after the test.
+type client struct {
+	*rabbitmq.Queue
+	names *sync.Map
 }
 
-func dial(t testing.TB, url string, c rabbitmq.Config) *rabbitmq.Queue {
-	t.Helper()
-	q, err := rabbitmq.Dial(url, c)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(q.Close)
-	return q
+func (c client) Subscribe(ctx context.Context, name string) error {
+	c.names.Store(broker.SafeName(name, 100), true)
+	return c.Queue.Subscribe(ctx, name)
 }
 
-// channel is one of a client that is not this driver.
-func channel(t testing.TB, url string) *amqp.Channel {
-	t.Helper()
-	conn, err := amqp.Dial(url)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { _ = conn.Close() })
-	ch, err := conn.Channel()
-	if err != nil {
-		t.Fatal(err)
-	}
-	return ch
+// fixture is a unique exchange on the test server.
+type fixture struct {
+	rabbitmq.Config
+	url   string
+	plain *amqp.Channel // a channel that does not use the driver
+	names sync.Map
 }
 
-func deleteQueue(t testing.TB, url, name string) {
+func fresh(t testing.TB, partitions int) *fixture {
 	t.Helper()
-	if _, err := channel(t, url).QueueDelete(name, false, false, false); err != nil {
-		t.Error(err)
-	}
-}
+	f := &fixture{url: testservice.RabbitMQ(t), Config: rabbitmq.Config{Exchange: brokertest.Name(), Partitions: partitions}}
+	conn, err := amqp.Dial(f.url)
+	check(t, err)
+	f.plain, err = conn.Channel()
+	check(t, err)
 
-func TestSuite(t *testing.T) {
-	t.Parallel()
-	traits := queuetest.Traits{Slack: 5 * time.Millisecond, Patience: 20 * time.Second, Settle: 100 * time.Millisecond}
-	queuetest.Run(t, traits, func(t testing.TB, _ queuetest.Windows) queuetest.Driver {
-		url, c := fresh(t)
-		q := dial(t, url, c)
-		return queuetest.Driver{Queue: q, Reopen: func(t testing.TB) queue.Queue {
-			q.Close()
-			q = dial(t, url, c)
-			return q
-		}}
+	t.Cleanup(func() {
+		for name := range f.names.Range {
+			prefix := fmt.Sprint(f.Exchange, ".", name, ".")
+			_, _ = f.plain.QueueDelete(prefix+"members", false, false, false)
+			for i := range partitions {
+				_, _ = f.plain.QueueDelete(fmt.Sprint(prefix, i), false, false, false)
+				_, _ = f.plain.QueueDelete(fmt.Sprint(prefix, i, ".progress"), false, false, false)
+			}
+		}
+		_ = conn.Close()
 	})
+	return f
+}
+
+func (f *fixture) dial(t testing.TB, url string) client {
+	t.Helper()
+	q, err := rabbitmq.Dial(t.Context(), url, f.Config)
+	check(t, err)
+	t.Cleanup(func() { _ = q.Close() })
+	return client{q, &f.names}
+}
+
+func TestQueue_Conformance(t *testing.T) {
+	t.Parallel()
+	testservice.RabbitMQ(t)
+	queuetest.Run(t, brokertest.Traits(), func(t testing.TB, w queuetest.Windows) queuetest.Driver {
+		f := fresh(t, 2)
+		f.Visibility = w.Visibility
+		d := brokertest.Driver(t, func(n *brokertest.Network) brokertest.Client { return f.dial(t, n.URL(f.url)) })
+
+		d.Inject = func(t testing.TB, m queue.Message) {
+			p := amqp.Publishing{MessageId: m.ID, Headers: amqp.Table{}, Body: m.Body}
+			for name, value := range m.Headers {
+				p.Headers[name] = value
+			}
+			check(t, f.plain.PublishWithContext(t.Context(), f.Exchange, "any.key", false, false, p))
+		}
+		return d
+	})
+}
+
+func TestQueue_InteroperatesWithPython(t *testing.T) {
+	t.Parallel()
+	f := fresh(t, 2)
+	brokertest.Interop(t, f.dial(t, f.url), "pika==1.5.2", "rabbitmq", f.url, f.Exchange)
+}
+
+func BenchmarkQueue(b *testing.B) {
+	f := fresh(b, 4)
+	brokertest.Benchmark(b, f.dial(b, f.url))
 }

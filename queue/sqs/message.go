@@ -5,118 +5,119 @@ import (
 	"cmp"
 	"crypto/sha256"
 	"encoding/base64"
-	"encoding/hex"
-	"net/url"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"slices"
 	"strconv"
+	"strings"
 	"time"
 	"unicode/utf8"
 
+	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 
 	"github.com/retryproof/retryproof/queue"
+	"github.com/retryproof/retryproof/queue/internal/broker"
 )
 
-// Attributes of a message, escaped as in a URL's query, since SQS refuses some characters. ID and group are there
-// when SQS does not take them as they are.
+// CloudEvents has no SQS binding, so attributes follow the HTTP binding.
+var binding = broker.Binding{Prefix: "ce-", Escaped: true}
+
 const (
-	attributeID      = "retryproof-id"
-	attributeGroup   = "retryproof-group"
-	attributeType    = "retryproof-type"
-	attributeEncoded = "retryproof-encoded" // the body is base64
+	attributeEncoding = "retryproof-encoding" // "base64" or "empty"
+	attributeHeaders  = "retryproof-headers"  // a JSON object of the headers that are not attributes
+	stringType        = "String"
 )
 
-// name is a dedup or group id that SQS takes: 1 to 128 visible characters of ASCII. Others become a digest
-// behind '~', which no other name begins with. Source: docs.aws.amazon.com/AWSSimpleQueueService/latest/
-// APIReference/API_SendMessage.html.
-func name(s string) (string, bool) {
-	plain := len(s) <= 128 && s[0] != '~'
-	for i := range len(s) {
-		plain = plain && s[i] > 0x20 && s[i] < 0x7f
-	}
-	if plain {
-		return s, true
-	}
-	sum := sha256.Sum256([]byte(s))
-	return "~" + hex.EncodeToString(sum[:]), false
+// envelope is a message in the form that SQS and SNS accept.
+type envelope struct {
+	dedupID, group, body string
+	attributes           map[string]string
 }
 
-// isText reports whether SQS takes a body as it is.
+func encode(m queue.Message) envelope {
+	e := envelope{
+		dedupID:    broker.DedupID(m),
+		group:      broker.SafeName(m.Group, 128),
+		body:       string(m.Body),
+		attributes: map[string]string{},
+	}
+	switch {
+	case len(m.Body) == 0:
+		e.body, e.attributes[attributeEncoding] = "-", "empty"
+	case !isText(m.Body):
+		e.body, e.attributes[attributeEncoding] = base64.StdEncoding.EncodeToString(m.Body), "base64"
+	}
+
+	headers := map[string]string{}
+	binding.Encode(m, func(name, value string) { headers[name] = value })
+	if e.group == m.Group {
+		delete(headers, "ce-partitionkey")
+	}
+
+	// The headers that other tools look for get attributes first.
+	names := []string{"ce-specversion", "ce-id", "ce-source", "ce-type", "traceparent", "content-type"}
+	for _, name := range append(names, slices.Sorted(maps.Keys(headers))...) {
+		// SQS rejects empty values and restricts dots in names.
+		if value := headers[name]; value != "" && !strings.Contains(name, ".") && len(e.attributes) < maxAttributes-1 {
+			e.attributes[name] = value
+			delete(headers, name)
+		}
+	}
+	if len(headers) > 0 {
+		overflow, _ := json.Marshal(headers) // cannot fail for strings
+		e.attributes[attributeHeaders] = string(overflow)
+	}
+	return e
+}
+
+// isText reports whether SQS accepts body unchanged.
 func isText(body []byte) bool {
-	rejected := func(r rune) bool {
+	return utf8.Valid(body) && !bytes.ContainsFunc(body, func(r rune) bool {
 		return r < 0x20 && r != '\t' && r != '\n' && r != '\r' || r == 0xfffe || r == 0xffff
-	}
-	return len(body) > 0 && utf8.Valid(body) && !bytes.ContainsFunc(body, rejected)
+	})
 }
 
-// sent is a message as SQS and SNS take it.
-type sent struct {
-	id, group, body string
-	attributes      map[string]string
-}
-
-func encode(m queue.Message) sent {
-	out := sent{body: string(m.Body), attributes: map[string]string{}}
-	var plain bool
-	if out.id, plain = name(m.ID); !plain {
-		out.attributes[attributeID] = url.QueryEscape(m.ID)
-	}
-	if out.group, plain = name(m.Group); !plain {
-		out.attributes[attributeGroup] = url.QueryEscape(m.Group)
-	}
-	if m.Type != "" {
-		out.attributes[attributeType] = url.QueryEscape(m.Type)
-	}
-	if m.Trace != "" {
-		out.attributes[queue.HeaderTrace] = url.QueryEscape(m.Trace)
-	}
-	if !isText(m.Body) {
-		out.attributes[attributeEncoded] = "base64"
-		out.body = cmp.Or(base64.StdEncoding.EncodeToString(m.Body), "=") // an empty one is refused
-	}
-	return out
-}
-
-const text = "String"
-
-// size is what SQS counts.
-func (s sent) size() int {
-	n := len(s.body)
-	for name, value := range s.attributes { // order: sizes commute
-		n += len(name) + len(text) + len(value)
+// size returns the number of bytes that count towards the service limits.
+func (e envelope) size() int {
+	n := len(e.body)
+	for name, value := range e.attributes {
+		n += len(name) + len(stringType) + len(value)
 	}
 	return n
 }
 
-// decode is a delivery of SQS. What others have sent is as it is.
 func decode(m types.Message) queue.Delivery {
-	attribute := func(name string) (string, bool) {
-		v, ok := m.MessageAttributes[name]
-		if !ok || v.StringValue == nil {
-			return "", false
-		}
-		value, err := url.QueryUnescape(*v.StringValue)
-		return value, err == nil
+	d := queue.Delivery{Receipt: aws.ToString(m.ReceiptHandle), Position: aws.ToString(m.MessageId)}
+	d.Body, d.Group = []byte(aws.ToString(m.Body)), m.Attributes["MessageGroupId"]
+	d.Attempt, _ = strconv.Atoi(m.Attributes["ApproximateReceiveCount"])
+	if millis, err := strconv.ParseInt(m.Attributes["SentTimestamp"], 10, 64); err == nil {
+		d.SentAt = time.UnixMilli(millis).UTC()
 	}
-	named := func(name string, system types.MessageSystemAttributeName) string {
-		if v, ok := attribute(name); ok {
-			return v
-		}
-		return m.Attributes[string(system)]
+
+	// With content-based deduplication the ID is a hash of the body, which distinct events can share.
+	if id := m.Attributes["MessageDeduplicationId"]; len(id) != 64 || id != fmt.Sprintf("%x", sha256.Sum256(d.Body)) {
+		d.ID = id
 	}
-	d := queue.Delivery{Message: queue.Message{ID: named(attributeID, types.MessageSystemAttributeNameMessageDeduplicationId),
-		Group: named(attributeGroup, types.MessageSystemAttributeNameMessageGroupId)}, Receipt: *m.ReceiptHandle}
-	d.Type, _ = attribute(attributeType)
-	d.Trace, _ = attribute(queue.HeaderTrace)
-	d.Body = []byte(*m.Body)
-	if _, encoded := attribute(attributeEncoded); encoded {
-		if body, err := base64.StdEncoding.DecodeString(*m.Body); err == nil {
-			d.Body = body
-		} else {
-			d.Body = nil // "=": an empty one
+
+	var overflow map[string]string
+	for name, attribute := range m.MessageAttributes {
+		switch value := cmp.Or(aws.ToString(attribute.StringValue), string(attribute.BinaryValue)); {
+		case name == attributeHeaders:
+			_ = json.Unmarshal([]byte(value), &overflow) // only this driver writes the attribute
+		case name == attributeEncoding && value == "empty":
+			d.Body = nil
+		case name == attributeEncoding:
+			if body, err := base64.StdEncoding.AppendDecode(nil, d.Body); err == nil {
+				d.Body = body
+			}
+		default:
+			binding.Decode(&d.Message, name, value)
 		}
 	}
-	d.Attempt, _ = strconv.Atoi(m.Attributes[string(types.MessageSystemAttributeNameApproximateReceiveCount)])
-	ms, _ := strconv.ParseInt(m.Attributes[string(types.MessageSystemAttributeNameSentTimestamp)], 10, 64)
-	d.SentAt = time.UnixMilli(ms).UTC()
+	for name, value := range overflow {
+		binding.Decode(&d.Message, name, value)
+	}
 	return d
 }

@@ -1,44 +1,35 @@
-// Package sqs is a first-in-first-out queue on Amazon SQS (aws-sdk-go-v2), and a publisher on SNS FIFO topics.
+// Package sqs implements queue.Queue on Amazon SQS FIFO queues.
 //
-// It promises what package queue asks, as far as SQS can keep it:
+// With an sns:// URL, messages are published to an SNS FIFO topic, and each subscription is a queue
+// named TOPIC__SUBSCRIPTION.fifo. SNS stores a message only for subscriptions that exist. If there
+// are none, Send fails with a retryable error. With an sqs:// URL, messages are sent directly to one
+// queue, which supports only one subscription name.
 //
-//   - The dedup id is the message's ID, and the group its Group. One that SQS does not take (longer than 128
-//     characters, or not visible ASCII) is sent as its digest, and comes back as it was. Deduplication by
-//     content is never relied on.
-//   - SQS drops repeats for 5 minutes after the first Send, in the whole queue or, with DeduplicationScope
-//     messageGroup, in the group.
-//   - Callers that send or ack at the same time share requests; each has its own verdict.
+// SQS drops duplicates for 5 minutes. A body that is not valid SQS text is sent as base64. Headers
+// beyond the limit of ten attributes are sent as JSON in the attribute "retryproof-headers".
 //
-// It does not promise:
+// SQS counts a receive for every message of a batch, including those that wait behind a failing
+// one. The driver reports an Attempt of at most 2 for them, but the full count once they are first
+// in their group.
 //
-//   - One message of a group at a time, unless [Config.OneAtATime] is set: SQS hands out several of one group
-//     together.
-//   - An Ack after the visibility timeout: the receipt counts as old then, whether somebody else has the
-//     message already or not. It comes again.
-//
-// A crash of a sender leaves Unknown: it sends again with the same id. A crash of a receiver leaves its deliveries to
-// the visibility timeout. A Receive whose answer is lost does the same.
+// The driver is tested against the emulators ElasticMQ and moto. It has never been run against AWS.
 package sqs
 
 import (
 	"cmp"
 	"context"
-	"crypto/rand"
-	"errors"
 	"fmt"
-	"maps"
-	"net"
-	"slices"
-	"strconv"
+	"log/slog"
+	"regexp"
+	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
-	awshttp "github.com/aws/aws-sdk-go-v2/aws/transport/http"
 	awsconfig "github.com/aws/aws-sdk-go-v2/config"
+	"github.com/aws/aws-sdk-go-v2/service/sns"
 	"github.com/aws/aws-sdk-go-v2/service/sqs"
-	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
-	smithyhttp "github.com/aws/smithy-go/transport/http"
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/internal/awsurl"
@@ -48,259 +39,128 @@ import (
 
 var _ queue.Queue = (*Queue)(nil)
 
-// requestTimeout bounds the wait for an answer that several callers share.
-const requestTimeout = 10 * time.Second
+// Service limits. Source: Amazon SQS Developer Guide, "Quotas".
+const (
+	maxEntries    = 10 // per batch request
+	maxAttributes = 10
+	maxWait       = 20 * time.Second
+	// maxDelay stays below the 12-hour limit, which counts from the receive.
+	maxDelay = 6 * time.Hour
+	// maxPublished is the size limit of an SNS message or batch.
+	maxPublished = 256 << 10
+)
 
-// Queue is an open queue. Safe for concurrent use.
+const setupTimeout = 30 * time.Second
+
+// Config configures a [Queue]. The zero value is valid.
+type Config struct {
+	// Name is the topic or queue, if the URL has none. The suffix ".fifo" is optional.
+	// Defaults to "retryproof".
+	Name string
+
+	// Visibility is the time after which an unacknowledged message is redelivered, in whole seconds.
+	// It overrides the queue's setting. Defaults to 30 seconds.
+	Visibility time.Duration
+
+	// AWS provides credentials and client settings. Defaults to the SDK's default configuration.
+	AWS *aws.Config
+
+	// Logger receives reports of lost messages. Defaults to slog.Default().
+	Logger *slog.Logger
+}
+
+func (c Config) withDefaults() Config {
+	c.Name = strings.TrimSuffix(cmp.Or(c.Name, "retryproof"), ".fifo")
+	c.Visibility = cmp.Or(c.Visibility, 30*time.Second)
+	c.Logger = cmp.Or(c.Logger, slog.Default())
+	return c
+}
+
+var validName = regexp.MustCompile(`^[a-zA-Z0-9_-]{1,75}$`)
+
+func (c Config) validate() error {
+	c = c.withDefaults()
+	var p broker.Problems
+	p.Check(validName.MatchString(c.Name), "Name must be up to 75 letters, digits, '-' or '_', got %q", c.Name)
+	p.Check(c.Visibility >= time.Second && c.Visibility <= maxDelay && c.Visibility%time.Second == 0,
+		"Visibility must be whole seconds from 1s to %v, got %v", maxDelay, c.Visibility)
+	return p.Err()
+}
+
+// Queue is a [queue.Queue] on an SNS topic with SQS subscriptions, or on a single SQS queue.
 type Queue struct {
-	config   Config
-	client   *sqs.Client
-	url      string
-	features queue.Features
-	// largest is what SQS takes, attributes included, in bytes.
-	largest int
-	sends   batcher[sent]
-	acks    batcher[string]
+	cfg        Config
+	sqs        *sqs.Client
+	sns        *sns.Client // nil for a single queue
+	target     string      // the topic's ARN or the single queue's URL
+	maxBytes   int         // the limit for a message or batch, including attributes
+	dedupScope queue.DedupScope
+	closeIdle  func()
 
-	mu sync.Mutex
-	// held are the receipts that are current, and until when.
-	held map[string]time.Time
+	claiming     sync.Mutex
+	urls         sync.Map     // subscription name to queue URL
+	subscribedAt atomic.Int64 // when the topic was last seen to have a subscription, in Unix seconds
+
+	mu     sync.Mutex
+	leases map[string]*lease // by receipt
 }
 
-// Open opens Config.URL, with credentials from where the AWS SDK looks for them. It makes the queue when it is
-// missing, and refuses one whose settings would lose messages; the error names all that is wrong.
-func Open(ctx context.Context, config Config) (*Queue, error) {
-	to, err := awsurl.Parse("sqs", config.URL)
-	if err != nil {
-		return nil, retryproof.Reject(retryproof.CodeInvalid, "queue/sqs: "+err.Error(), nil)
+// Open opens sns://REGION/TOPIC or sqs://REGION/QUEUE, creating it if it is missing. The parameter
+// ?endpoint=URL selects an emulator. A queue whose settings could lose messages is an error.
+func Open(ctx context.Context, url string, cfg Config) (*Queue, error) {
+	scheme := "sqs"
+	if strings.HasPrefix(url, "sns:") {
+		scheme = "sns"
 	}
-	config.Queue = cmp.Or(to.Name, config.Queue)
-	// A Receive waits for up to 20 s by itself.
-	client := awshttp.NewBuildableClient().WithTimeout(30 * time.Second)
-	from, err := awsconfig.LoadDefaultConfig(ctx, awsconfig.WithHTTPClient(client), awsconfig.WithRegion(to.Region))
-	if err != nil {
-		return nil, broker.Unavailable("queue/sqs: the AWS configuration", err)
+	address, err := awsurl.Parse(scheme, url)
+	cfg.Name = cmp.Or(address.Name, cfg.Name)
+	if err := cmp.Or(err, cfg.validate()); err != nil {
+		return nil, retryproof.Reject(retryproof.CodeInvalid, "queue/sqs", err)
 	}
-	return New(ctx, sqs.NewFromConfig(from, func(o *sqs.Options) {
-		if to.Endpoint != "" {
-			o.BaseEndpoint = &to.Endpoint
-		}
-	}), config)
-}
 
-// New is Open with a client of yours; it does not use Config.URL.
-func New(ctx context.Context, client *sqs.Client, config Config) (*Queue, error) {
-	if err := config.validate(); err != nil {
-		return nil, err
+	ctx, cancel := broker.Bounded(ctx, setupTimeout)
+	defer cancel()
+	var settings aws.Config
+	if cfg.AWS != nil {
+		settings = cfg.AWS.Copy()
+	} else if settings, err = awsconfig.LoadDefaultConfig(ctx, awsconfig.WithRegion(address.Region)); err != nil {
+		return nil, broker.Unavailable("queue/sqs: load AWS configuration", err)
 	}
-	q := &Queue{config: config.withDefaults(), client: client, held: map[string]time.Time{}}
-	q.sends = batcher[sent]{send: q.send, size: sent.size}
-	q.acks = batcher[string]{send: q.delete, size: func(receipt string) int { return len(receipt) }}
-	if err := q.find(ctx); err != nil {
+	settings.Region = cmp.Or(address.Region, settings.Region)
+	if address.Endpoint != "" {
+		settings.BaseEndpoint = &address.Endpoint
+	}
+
+	q := &Queue{cfg: cfg.withDefaults(), dedupScope: queue.DedupPerQueue, leases: map[string]*lease{}}
+	settings.HTTPClient, q.closeIdle = httpClient(settings.HTTPClient)
+	q.sqs = sqs.NewFromConfig(settings)
+	if scheme == "sns" {
+		q.sns = sns.NewFromConfig(settings)
+		err = q.openTopic(ctx)
+	} else {
+		err = q.openSingle(ctx)
+	}
+	if err != nil {
 		return nil, fmt.Errorf("queue/sqs: %w", err)
 	}
 	return q, nil
 }
 
-// Close does nothing: the client's connections are its own.
-func (*Queue) Close() error { return nil }
-
 // Features implements [queue.Queue].
-func (q *Queue) Features() queue.Features { return q.features }
-
-// Send implements [queue.Queue].
-func (q *Queue) Send(ctx context.Context, m queue.Message) error {
-	if err := broker.Sendable(ctx, m); err != nil {
-		return err
+func (q *Queue) Features() queue.Features {
+	return queue.Features{
+		DedupWindow:       5 * time.Minute,
+		DedupScope:        q.dedupScope,
+		Order:             queue.FIFO,
+		MaxNackDelay:      maxDelay,
+		Visibility:        q.cfg.Visibility,
+		ExtendsVisibility: true,
+		MaxMessageBytes:   max(q.maxBytes-broker.HeaderRoom, 0) / 4 * 3, // allows for base64
 	}
-	s := encode(m)
-	if s.size() > q.largest {
-		return broker.Permanent(fmt.Sprintf("the message has %d bytes, and the queue takes %d", s.size(), q.largest), nil)
-	}
-	return q.sends.ask(ctx, s)
 }
 
-func (q *Queue) send(ctx context.Context, all []sent) []error {
-	entries := make([]types.SendMessageBatchRequestEntry, len(all))
-	for i, s := range all {
-		attributes := map[string]types.MessageAttributeValue{}
-		for name, value := range s.attributes { // order: a map has none
-			attributes[name] = types.MessageAttributeValue{DataType: aws.String(text), StringValue: &value}
-		}
-		entries[i] = types.SendMessageBatchRequestEntry{Id: aws.String(strconv.Itoa(i)), MessageBody: &all[i].body, MessageAttributes: attributes,
-			MessageDeduplicationId: &all[i].id, MessageGroupId: &all[i].group}
-	}
-	// No repeat by the SDK: what a second try is told does not tell of the first.
-	got, err := q.client.SendMessageBatch(ctx, &sqs.SendMessageBatchInput{QueueUrl: &q.url, Entries: entries}, func(o *sqs.Options) { o.Retryer = aws.NopRetryer{} })
-	if err != nil {
-		return slices.Repeat([]error{sendError(err)}, len(all))
-	}
-	taken := make([]string, len(got.Successful))
-	for i, s := range got.Successful {
-		taken[i] = *s.Id
-	}
-	return verdicts(len(all), taken, got.Failed)
-}
-
-// verdicts are those of the entries of a batch, which SQS answers in any order.
-func verdicts(n int, successful []string, failed []types.BatchResultErrorEntry) []error {
-	out := slices.Repeat([]error{unanswered(errors.New("the answer leaves the entry out"))}, n)
-	at := func(id string) *error {
-		if i, err := strconv.Atoi(id); err == nil && i >= 0 && i < n {
-			return &out[i]
-		}
-		return new(error)
-	}
-	for _, id := range successful {
-		*at(id) = nil
-	}
-	for _, f := range failed {
-		cause := fmt.Errorf("%s: %s", aws.ToString(f.Code), aws.ToString(f.Message))
-		switch {
-		case slices.Contains([]string{"InvalidMessageContents", "InvalidParameterValue", "InvalidAttributeValue", "ReceiptHandleIsInvalid"}, aws.ToString(f.Code)):
-			*at(aws.ToString(f.Id)) = broker.Permanent("SQS does not take the entry", cause)
-		case f.SenderFault:
-			*at(aws.ToString(f.Id)) = broker.Unavailable("SQS refuses the entry now", cause)
-		default:
-			*at(aws.ToString(f.Id)) = unanswered(cause)
-		}
-	}
-	return out
-}
-
-// noRetry disables SDK retries, because a retry's rejection would hide that the first attempt may
-// have succeeded.
-func noRetry(o *sqs.Options) { o.Retryer = aws.NopRetryer{} }
-
-func unanswered(cause error) error {
-	return &retryproof.Error{Outcome: retryproof.Unknown, Code: retryproof.CodeUnknown, Message: "SQS has not answered", Hint: "ask again with the same ID", Err: cause}
-}
-
-// sendError sorts the error of one try: with an answer of 400 to 499, or without a connection, nothing
-// was done.
-func sendError(err error) error {
-	var response *smithyhttp.ResponseError
-	var dial *net.OpError
-	rejected := errors.As(err, &response) && response.HTTPStatusCode() >= 400 && response.HTTPStatusCode() < 500
-	if rejected || errors.As(err, &dial) && dial.Op == "dial" {
-		return broker.Unavailable("SQS did not take the request", err)
-	}
-	return unanswered(err)
-}
-
-// Receive implements [queue.Queue].
-func (q *Queue) Receive(ctx context.Context, limit int) ([]queue.Delivery, error) {
-	if limit <= 0 || ctx.Err() != nil { // an ended context is no error: see queue.Queue
-		return nil, nil
-	}
-	if limit = min(limit, maxEntries); q.config.OneAtATime {
-		limit = 1
-	}
-	now := time.Now()
-	got, err := q.client.ReceiveMessage(ctx, &sqs.ReceiveMessageInput{QueueUrl: &q.url, MaxNumberOfMessages: int32(limit),
-		VisibilityTimeout: seconds(q.config.Visibility), WaitTimeSeconds: seconds(q.config.MaxWait),
-		ReceiveRequestAttemptId:     aws.String(rand.Text()), // an SDK retry gets the same messages
-		MessageSystemAttributeNames: []types.MessageSystemAttributeName{types.MessageSystemAttributeNameAll}, MessageAttributeNames: []string{"All"}})
-	if ctx.Err() != nil { // the same; what came is left to its timeout
-		return nil, nil
-	}
-	if err != nil {
-		return nil, broker.Unavailable("SQS did not hand out messages", err)
-	}
-	out := make([]queue.Delivery, len(got.Messages))
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	maps.DeleteFunc(q.held, func(_ string, until time.Time) bool { return until.Before(now) })
-	for i, m := range got.Messages {
-		out[i] = decode(m)
-		q.held[out[i].Receipt] = now.Add(q.config.Visibility)
-	}
-	return out, nil
-}
-
-func seconds(d time.Duration) int32 { return int32((d + time.Second - 1) / time.Second) }
-
-// current reports whether a receipt is; with end it is no longer.
-func (q *Queue) current(d queue.Delivery, end bool) bool {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	until, held := q.held[d.Receipt]
-	if end {
-		delete(q.held, d.Receipt)
-	}
-	return held && time.Now().Before(until)
-}
-
-// Ack implements [queue.Queue].
-func (q *Queue) Ack(ctx context.Context, d queue.Delivery) (bool, error) {
-	if !q.current(d, true) {
-		return false, nil
-	}
-	err := q.acks.ask(ctx, d.Receipt)
-	if retryproof.CodeOf(err) == retryproof.CodePermanent { // the receipt is old
-		return false, nil
-	}
-	return err == nil, err
-}
-
-func (q *Queue) delete(ctx context.Context, receipts []string) []error {
-	entries := make([]types.DeleteMessageBatchRequestEntry, len(receipts))
-	for i := range receipts {
-		entries[i] = types.DeleteMessageBatchRequestEntry{Id: aws.String(strconv.Itoa(i)), ReceiptHandle: &receipts[i]}
-	}
-	got, err := q.client.DeleteMessageBatch(ctx, &sqs.DeleteMessageBatchInput{QueueUrl: &q.url, Entries: entries}, noRetry)
-	if err != nil {
-		return slices.Repeat([]error{sendError(err)}, len(receipts))
-	}
-	done := make([]string, len(got.Successful))
-	for i, s := range got.Successful {
-		done[i] = *s.Id
-	}
-	return verdicts(len(receipts), done, got.Failed)
-}
-
-// Nack implements [queue.Queue].
-func (q *Queue) Nack(ctx context.Context, d queue.Delivery, delay time.Duration) error {
-	if !q.current(d, true) {
-		return nil
-	}
-	_, err := q.change(ctx, d, min(max(delay, 0), maxDelay))
-	return err
-}
-
-// Extend implements [queue.Queue].
-func (q *Queue) Extend(ctx context.Context, d queue.Delivery) (bool, error) {
-	if !q.current(d, false) {
-		return false, nil
-	}
-	until := time.Now().Add(q.config.Visibility)
-	kept, err := q.change(ctx, d, q.config.Visibility)
-	if kept {
-		q.mu.Lock()
-		defer q.mu.Unlock()
-		if _, held := q.held[d.Receipt]; held {
-			q.held[d.Receipt] = until
-		}
-	}
-	return kept, err
-}
-
-func (q *Queue) change(ctx context.Context, d queue.Delivery, timeout time.Duration) (bool, error) {
-	_, err := q.client.ChangeMessageVisibility(ctx, &sqs.ChangeMessageVisibilityInput{QueueUrl: &q.url, ReceiptHandle: &d.Receipt, VisibilityTimeout: seconds(timeout)}, noRetry)
-	var response *smithyhttp.ResponseError
-	switch {
-	case err == nil:
-		return true, nil
-	case errors.As(err, &response) && response.HTTPStatusCode() == 400 && isOld(err):
-		return false, nil
-	}
-	return false, sendError(err)
-}
-
-// isOld reports whether an error is that of a receipt which is not current.
-func isOld(err error) bool {
-	var invalid *types.ReceiptHandleIsInvalid
-	var idle *types.MessageNotInflight
-	var api interface{ ErrorCode() string }
-	return errors.As(err, &invalid) || errors.As(err, &idle) || errors.As(err, &api) && api.ErrorCode() == "InvalidParameterValue"
+// Close closes idle connections.
+func (q *Queue) Close() error {
+	q.closeIdle()
+	return nil
 }

@@ -1,163 +1,211 @@
 package sqs_test
 
 import (
-	"context"
-	"crypto/md5"
-	"encoding/hex"
+	"cmp"
+	"crypto/sha256"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"net/http"
 	"net/http/httptest"
-	"os"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
 
+	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/credentials"
 	sdk "github.com/aws/aws-sdk-go-v2/service/sqs"
+	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/internal/testservice"
 	"github.com/retryproof/retryproof/queue"
+	"github.com/retryproof/retryproof/queue/internal/brokertest"
 	"github.com/retryproof/retryproof/queue/queuetest"
 	"github.com/retryproof/retryproof/queue/sqs"
 )
 
-func clientOf(endpoint string) *sdk.Client {
-	return sdk.New(sdk.Options{Region: "eu-central-1", BaseEndpoint: &endpoint, Credentials: credentials.NewStaticCredentialsProvider("test", "test", "")})
+var settings = aws.Config{Region: "eu-central-1", Credentials: credentials.NewStaticCredentialsProvider("test", "test", "")}
+
+func open(t testing.TB, scheme, endpoint string, cfg sqs.Config) *sqs.Queue {
+	t.Helper()
+	cfg.AWS = &settings
+	q, err := sqs.Open(t.Context(), scheme+"://eu-central-1?endpoint="+endpoint, cfg)
+	brokertest.Check(t, err)
+	t.Cleanup(func() { _ = q.Close() })
+	return q
 }
 
-var queues atomic.Int64
-
-func queueName() string { return fmt.Sprintf("test-%x-%d", os.Getpid(), queues.Add(1)) }
-
-func TestSuite(t *testing.T) {
-	t.Parallel()
-	t.Run("queue=sqs", suite)
+// plain returns an SDK client and the URL of a queue.
+func plain(t testing.TB, endpoint, name string) (*sdk.Client, *string) {
+	t.Helper()
+	client := sdk.NewFromConfig(settings, func(o *sdk.Options) { o.BaseEndpoint = &endpoint })
+	found, err := client.GetQueueUrl(t.Context(), &sdk.GetQueueUrlInput{QueueName: aws.String(name + ".fifo")})
+	brokertest.Check(t, err)
+	return client, found.QueueUrl
 }
 
-func suite(t *testing.T) {
+func traits() queuetest.Traits {
+	traits := brokertest.Traits()
+	traits.Slack, traits.SizeSlack = 200*time.Millisecond, 1<<20
+	return traits
+}
+
+func TestSingleQueue_Conformance(t *testing.T) {
 	t.Parallel()
-	endpoint := testservice.SQS(t)
-	traits := queuetest.Traits{Slack: 200 * time.Millisecond, Patience: 20 * time.Second, Settle: 100 * time.Millisecond, SizeSlack: 1 << 20}
+	endpoint, traits := testservice.SQS(t), traits()
+	traits.SingleSubscription = true
+
 	queuetest.Run(t, traits, func(t testing.TB, w queuetest.Windows) queuetest.Driver {
-		config := sqs.Config{Queue: queueName(), Visibility: w.Visibility, MaxWait: -1, OneAtATime: true}
-		open := func(t testing.TB) queue.Queue {
-			q, err := sqs.New(t.Context(), clientOf(endpoint), config)
-			if err != nil {
-				t.Fatal(err)
+		cfg := sqs.Config{Name: brokertest.Name(), Visibility: w.Visibility}
+		d := brokertest.Driver(t, func(n *brokertest.Network) brokertest.Client { return open(t, "sqs", n.URL(endpoint), cfg) })
+
+		d.Inject = func(t testing.TB, m queue.Message) {
+			client, url := plain(t, endpoint, cfg.Name)
+			contentBased := fmt.Sprintf("%x", sha256.Sum256(m.Body))
+			in := &sdk.SendMessageInput{
+				QueueUrl:               url,
+				MessageBody:            aws.String(string(m.Body)),
+				MessageGroupId:         aws.String("other"),
+				MessageDeduplicationId: aws.String(cmp.Or(m.ID, contentBased)),
+				MessageAttributes:      map[string]types.MessageAttributeValue{},
 			}
-			return q
+			for name, value := range m.Headers {
+				in.MessageAttributes[name] = types.MessageAttributeValue{DataType: aws.String("String"), StringValue: &value}
+			}
+			_, err := client.SendMessage(t.Context(), in)
+			brokertest.Check(t, err)
 		}
-		return queuetest.Driver{Queue: open(t), Reopen: open}
+		return d
 	})
 }
 
-func TestMessagesOfAGroupComeTogetherInTheirOrder(t *testing.T) {
+// ElasticMQ has no SNS, so topics are tested on moto. Receiving is the same code for both.
+func TestTopic_DeliversToEverySubscription(t *testing.T) {
 	t.Parallel()
-	q, err := sqs.New(t.Context(), clientOf(testservice.SQS(t)), sqs.Config{Queue: queueName()})
-	if err != nil {
-		t.Fatal(err)
+	q := open(t, "sns", testservice.DynamoDB(t), sqs.Config{Name: brokertest.Name()})
+	messages := brokertest.Messages("händler ", 36, 12)
+	if err := q.Send(t.Context(), messages[0]); retryproof.CodeOf(err) != retryproof.CodeUnavailable {
+		t.Errorf("Send without a subscription: got %v, want code %q", err, retryproof.CodeUnavailable)
 	}
-	for _, id := range []string{"1", "2", "3"} {
-		if err := q.Send(t.Context(), queue.Message{ID: id, Group: "m1", Body: []byte("{}")}); err != nil {
-			t.Fatal(err)
+
+	names := []string{"orders/billing", "orders_billing", strings.Repeat("long", 50)}
+	for _, name := range names {
+		brokertest.Check(t, q.Subscribe(t.Context(), name))
+	}
+	brokertest.Send(t, q, messages...)
+	for _, name := range names {
+		if lag, err := q.Lag(t.Context(), name); lag != 36 || err != nil {
+			t.Errorf("Lag(%q): got %d, %v, want 36", name, lag, err)
 		}
+		brokertest.Drain(t, q, name, len(messages))
 	}
-	got := ""
-	all, err := q.Receive(t.Context(), 10)
-	for _, d := range all {
-		done, err := q.Ack(t.Context(), d)
-		got += fmt.Sprint(d.ID, " ", done, err, " ")
-	}
-	if want := "1 true <nil> 2 true <nil> 3 true <nil> "; got != want || err != nil {
-		t.Errorf("got %q and error %v, want %q", got, err, want)
+
+	messages[0].Body = make([]byte, 256<<10)
+	if err := q.Send(t.Context(), messages[0]); retryproof.CodeOf(err) != retryproof.CodePermanent {
+		t.Errorf("oversized message: got %v, want code %q", err, retryproof.CodePermanent)
 	}
 }
 
-// picky answers for each message what its body says, once open is closed.
-type picky struct {
-	largest atomic.Int64
-	open    chan struct{}
-}
-
-func (p *picky) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	_, operation, _ := strings.Cut(r.Header.Get("X-Amz-Target"), ".")
-	response := map[string]any{"QueueUrl": "http://" + r.Host + "/q", "Attributes": map[string]string{"FifoQueue": "true"}}
-	if operation == "SendMessageBatch" {
-		var asked struct {
-			Entries []struct{ Id, MessageBody string }
-		}
-		_ = json.NewDecoder(r.Body).Decode(&asked)
-		p.largest.Store(max(p.largest.Load(), int64(len(asked.Entries))))
-		<-p.open
-		successful, failed := []any{}, []any{}
-		for _, e := range asked.Entries {
-			sum := md5.Sum([]byte(e.MessageBody))
-			switch e.MessageBody {
-			case "taken":
-				successful = append(successful, map[string]any{"Id": e.Id, "MessageId": "1", "MD5OfMessageBody": hex.EncodeToString(sum[:])})
-			case "left out":
-			default:
-				failed = append(failed, map[string]any{"Id": e.Id, "Code": e.MessageBody, "SenderFault": e.MessageBody != "InternalError"})
-			}
-		}
-		response = map[string]any{"Successful": successful, "Failed": failed}
-	}
-	w.Header().Set("Content-Type", "application/x-amz-json-1.0")
-	_ = json.NewEncoder(w).Encode(response)
-}
-
-func TestEachMessageOfABatchHasItsOwnVerdict(t *testing.T) {
+func TestTopic_InteroperatesWithPython(t *testing.T) {
 	t.Parallel()
-	p := &picky{open: make(chan struct{})}
-	server := httptest.NewServer(p)
+	endpoint, name := testservice.DynamoDB(t), brokertest.Name()
+	brokertest.Interop(t, open(t, "sns", endpoint, sqs.Config{Name: name}), "boto3==1.45.8", "sns", endpoint, name)
+}
+
+func TestQueue_LogsAndRecreatesDeletedQueue(t *testing.T) { //nolint:paralleltest // replaces slog.Default
+	log, endpoint, name := brokertest.DefaultLog(t), testservice.SQS(t), brokertest.Name()
+	q := open(t, "sqs", endpoint, sqs.Config{Name: name})
+	brokertest.Check(t, q.Subscribe(t.Context(), brokertest.Subscription))
+
+	client, url := plain(t, endpoint, name)
+	_, err := client.DeleteQueue(t.Context(), &sdk.DeleteQueueInput{QueueUrl: url})
+	brokertest.Check(t, err)
+	brokertest.Eventually(t, "a new queue", func() bool {
+		_, err := q.Receive(t.Context(), brokertest.Subscription, 1, 0)
+		return err == nil
+	})
+
+	brokertest.Send(t, q, brokertest.Message("m1", "g"))
+	if brokertest.Next(t, q); log.Errors.Load() != 1 {
+		t.Errorf("got %d logged errors, want 1", log.Errors.Load())
+	}
+}
+
+// scripted is an SQS endpoint that gives each message the result that its body names.
+type scripted struct{ requests atomic.Int64 }
+
+func (s *scripted) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	var request struct {
+		Entries []struct{ ID, MessageBody string }
+	}
+	_ = json.NewDecoder(r.Body).Decode(&request)
+	s.requests.Add(int64(min(len(request.Entries), 1)))
+
+	var successful, failed []any
+	for _, e := range request.Entries {
+		switch e.MessageBody {
+		case "stored":
+			successful = append(successful, map[string]any{"Id": e.ID, "MessageId": "1"})
+		case "omitted":
+		case "500":
+			w.WriteHeader(http.StatusInternalServerError)
+		default:
+			failed = append(failed, map[string]any{"Id": e.ID, "Code": e.MessageBody, "SenderFault": e.MessageBody != "InternalError"})
+		}
+	}
+	_ = json.NewEncoder(w).Encode(map[string]any{
+		"QueueUrl":   "http://" + r.Host + "/q",
+		"Attributes": map[string]string{"FifoQueue": "true"},
+		"Successful": successful,
+		"Failed":     failed,
+	})
+}
+
+func TestSend_ClassifiesEachEntryAndStopsItsGroup(t *testing.T) {
+	t.Parallel()
+	var endpoint scripted
+	server := httptest.NewServer(&endpoint)
 	t.Cleanup(server.Close)
-	q, err := sqs.New(t.Context(), clientOf(server.URL), sqs.Config{})
-	if err != nil {
-		t.Fatal(err)
+
+	codes := map[string]retryproof.Code{
+		"stored":                 "",
+		"omitted":                retryproof.CodeUnknown,
+		"InternalError":          retryproof.CodeUnknown,
+		"InvalidMessageContents": retryproof.CodePermanent,
+		"KmsThrottled":           retryproof.CodeUnavailable,
 	}
-	verdicts := map[string]string{"taken": "done ", "left out": "unknown unknown", "InternalError": "unknown unknown",
-		"InvalidMessageContents": "not done permanent", "KmsThrottled": "not done unavailable"}
-	var wg, asking sync.WaitGroup
-	asking.Add(10 * len(verdicts))
-	for body, want := range verdicts {
-		for i := range 10 {
-			wg.Go(func() {
-				asking.Done()
-				err := q.Send(t.Context(), queue.Message{ID: fmt.Sprint(body, i), Group: "g", Body: []byte(body)})
-				if got := fmt.Sprint(retryproof.OutcomeOf(err), " ", retryproof.CodeOf(err)); got != want {
-					t.Errorf("%s: got %q (%v), want %q", body, got, err, want)
-				}
-			})
+	var messages []queue.Message
+	for result := range codes {
+		messages = append(messages, brokertest.Message(result, result), brokertest.Message("stored", result))
+	}
+
+	err := open(t, "sqs", server.URL, sqs.Config{}).Send(t.Context(), messages...)
+	for i := 0; i < len(messages); i += 2 {
+		first, second, want := queue.ErrorAt(err, i), queue.ErrorAt(err, i+1), codes[messages[i].Group]
+		if retryproof.CodeOf(first) != want || errors.Is(second, queue.ErrSkipped) != (want != "") {
+			t.Errorf("%s: got %v and then %v, want code %q", messages[i].Group, first, second, want)
 		}
 	}
-	asking.Wait()
-	close(p.open)
-	wg.Wait()
-	if got := p.largest.Load(); got < 2 || got > 10 {
-		t.Errorf("got at most %d messages in a request, want 2 to 10", got)
+	if got := endpoint.requests.Load(); got != 2 {
+		t.Errorf("got %d requests, want 2", got)
 	}
 }
 
-func TestSendWithoutAServerIsNotDone(t *testing.T) {
+func TestSend_ClassifiesRequestErrors(t *testing.T) {
 	t.Parallel()
-	p := &picky{open: make(chan struct{})}
-	close(p.open)
-	server := httptest.NewServer(p)
-	q, err := sqs.New(t.Context(), clientOf(server.URL), sqs.Config{})
-	if err != nil {
-		t.Fatal(err)
+	var endpoint scripted
+	server := httptest.NewServer(&endpoint)
+	q := open(t, "sqs", server.URL, sqs.Config{})
+
+	err := q.Send(t.Context(), brokertest.Message("500", "g"))
+	if retryproof.OutcomeOf(err) != retryproof.Unknown || endpoint.requests.Load() != 1 {
+		t.Errorf("status 500: got %v after %d requests, want Unknown without a retry", err, endpoint.requests.Load())
 	}
+
 	server.Close()
-	_ = q.Send(t.Context(), queue.Message{ID: "0", Group: "g"}) // finds that the old connection is closed
-	ended, cancel := context.WithCancel(t.Context())
-	cancel()
-	for _, ctx := range []context.Context{t.Context(), ended} {
-		if err := q.Send(ctx, queue.Message{ID: "1", Group: "g"}); retryproof.OutcomeOf(err) != retryproof.NotDone || retryproof.CodeOf(err) != retryproof.CodeUnavailable {
-			t.Errorf("got %v, want it not done", err)
-		}
-	}
+	brokertest.Eventually(t, "a failed dial to be NotDone", func() bool {
+		return retryproof.OutcomeOf(q.Send(t.Context(), brokertest.Message("stored", "g"))) == retryproof.NotDone
+	})
 }

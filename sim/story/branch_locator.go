@@ -112,7 +112,7 @@ func (b *mailbox) parse(p *sim.Process, c clock.Clock, n int) {
 	st, tag := b.st, fmt.Sprintf("parse %d", n)
 	st.tags["w1"] = tag
 	st.w.Go(p, 0, func() {
-		got, err := b.queue.Receive(background, 1)
+		got, err := b.queue.Receive(background, "mailbox", 1, 0)
 		st.recordErr(err)
 		if len(got) == 0 {
 			st.addLine("w1", tag, "nothing", "finds nothing to do")

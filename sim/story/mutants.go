@@ -23,7 +23,11 @@ type changedSends struct {
 	n      *int
 }
 
-func (c changedSends) Send(ctx context.Context, m queue.Message) error {
+func (c changedSends) Send(ctx context.Context, messages ...queue.Message) error {
+	return queue.SendEach(messages, func(m queue.Message) error { return c.sendOne(ctx, m) })
+}
+
+func (c changedSends) sendOne(ctx context.Context, m queue.Message) error {
 	*c.n++
 	return c.Queue.Send(ctx, c.change(m, *c.n))
 }

@@ -3,6 +3,7 @@ package story
 import (
 	"context"
 	"fmt"
+	"time"
 
 	"github.com/retryproof/retryproof/patterns/notify"
 	"github.com/retryproof/retryproof/patterns/push"
@@ -35,7 +36,11 @@ type recordedQueue struct {
 	p  *sim.Process
 }
 
-func (q recordedQueue) Send(ctx context.Context, m queue.Message) error {
+func (q recordedQueue) Send(ctx context.Context, messages ...queue.Message) error {
+	return queue.SendEach(messages, func(m queue.Message) error { return q.sendOne(ctx, m) })
+}
+
+func (q recordedQueue) sendOne(ctx context.Context, m queue.Message) error {
 	st := q.st
 	place, before, tag := st.w.Trace().Len(), st.queue(), st.tags[q.p.Name]
 	defer func() {
@@ -61,8 +66,8 @@ func (q recordedQueue) Send(ctx context.Context, m queue.Message) error {
 	return q.Queue.Send(ctx, m)
 }
 
-func (q recordedQueue) Receive(ctx context.Context, limit int) ([]queue.Delivery, error) {
-	got, err := q.Queue.Receive(ctx, limit)
+func (q recordedQueue) Receive(ctx context.Context, name string, limit int, wait time.Duration) ([]queue.Delivery, error) {
+	got, err := q.Queue.Receive(ctx, name, limit, wait)
 	for _, d := range got {
 		what := "receives " + q.st.names.show(d.ID)
 		if d.Attempt > 1 {
@@ -73,8 +78,8 @@ func (q recordedQueue) Receive(ctx context.Context, limit int) ([]queue.Delivery
 	return got, err
 }
 
-func (q recordedQueue) Ack(ctx context.Context, d queue.Delivery) (bool, error) {
-	deleted, err := q.Queue.Ack(ctx, d)
+func (q recordedQueue) Ack(ctx context.Context, ds ...queue.Delivery) (bool, error) {
+	deleted, err := q.Queue.Ack(ctx, ds...)
 	switch {
 	case deleted && q.st.env.log != nil:
 		q.st.addLine("log", q.st.tags[q.p.Name], "finish", "the consumer offset advances")

@@ -263,7 +263,10 @@ func (s *Source[E]) fetch(ctx context.Context, limit int) error {
 		for _, r := range f.Records {
 			p.fetched = r.Offset + 1
 			if !r.Attrs.IsControl() {
-				m, _ := queuekafka.DecodeRecord(r)
+				m := queuekafka.DecodeRecord(r)
+				if m.ID == "" { // a stream job needs a key for every event; a resent record gets a new one
+					m.ID = fmt.Sprintf("record:%s:%d:%d:%d", r.Topic, r.Partition, r.Offset, r.Timestamp.UnixMilli())
+				}
 				p.buffered, p.offsets = append(p.buffered, s.decode(m)), append(p.offsets, r.Offset)
 			}
 		}

@@ -89,7 +89,7 @@ func produceEvents(t *testing.T, client *kgo.Client) int64 {
 			record := kgo.Record{
 				Key:     fmt.Append(nil, "g", group),
 				Value:   fmt.Append(nil, day*86400),
-				Headers: []kgo.RecordHeader{{Key: "retryproof-id", Value: fmt.Append(nil, "e-", group, "-", day)}},
+				Headers: []kgo.RecordHeader{{Key: "ce_id", Value: fmt.Append(nil, "e-", group, "-", day)}},
 			}
 			duplicate := record
 			records = append(records, &record, &duplicate)

@@ -36,7 +36,7 @@ func Sendable(ctx context.Context, m queue.Message) error {
 	case ctx.Err() != nil:
 		return Unavailable("context ended before the message was sent", context.Cause(ctx))
 	}
-	return nil
+	return queue.CheckHeaders(m.Headers)
 }
 
 // Bounded applies the timeout d unless ctx already has a deadline.

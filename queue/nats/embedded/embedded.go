@@ -1,16 +1,12 @@
-// Package embedded runs a NATS server with JetStream inside the process, for the
-// queue of package queue/nats without a server to look after. It is a module of
-// its own, so that a program with a remote server does not contain one.
+// Package embedded runs a NATS JetStream server inside the process, for use with queue/nats. It is a
+// separate module so that programs with a remote server do not link one.
 //
-// It promises that a message whose Send returned nil has been synced to disk:
-// every write is, before it is acknowledged. That costs about a factor of ten in
-// throughput against JetStream's default (docs/design/benchmarks.md has
-// the figures and the benchmark that made them); [Config].SyncInterval buys it
-// back at the price of losing the last acknowledged messages at a power failure.
+// By default every write is synced before it is acknowledged, so an accepted message survives a
+// crash or power failure. There is one copy, so it does not survive the loss of the disk.
 //
-// It does not promise to survive the loss of the disk: there is one copy. A crash
-// of the process loses nothing that was acknowledged to a sender; the newest
-// acknowledgements of receivers may be lost, and their messages come again.
+// JetStream stops accepting writes after an I/O error such as a full disk. [Server] then logs an
+// error and shuts it down, so that Send, Receive and Lag all fail, and restarts it once the disk
+// is writable again.
 package embedded
 
 import (
@@ -23,6 +19,7 @@ import (
 	"os"
 	"path/filepath"
 	"strconv"
+	"sync/atomic"
 	"time"
 
 	"github.com/nats-io/nats-server/v2/server"
@@ -32,139 +29,141 @@ import (
 	"github.com/retryproof/retryproof/queue/nats"
 )
 
-// Config of a [Server]. Dir must be set, the rest works as zero values.
+// Config configures a [Server].
 type Config struct {
-	// Dir is the folder of the server's data. It is created if missing, and one
-	// process may use it at a time. Defaults to nothing: it must be set.
+	// Dir is the data directory. It is created if missing and locked while in use. Required.
 	Dir string
-	// Listen is a host:port at which other processes may connect with the Token. Port
-	// 0 takes a free one. Defaults to "": only this process can.
+
+	// Listen is a host:port on which to accept other processes; port 0 picks a free one.
+	// By default only in-process connections are possible.
 	Listen string
-	// Token is what they give as natsgo.Token. It goes over the network as it is.
-	// Defaults to nothing: it must be set with Listen.
+
+	// Token authenticates clients and is sent in clear text. Required with Listen.
 	Token string
-	// SyncInterval, when positive, lets the server acknowledge before it syncs, and
-	// sync that often. Acknowledged messages of that time are lost at a power
-	// failure or a kernel crash. Defaults to 0, which syncs every write first.
+
+	// SyncInterval, if positive, syncs periodically instead of before every acknowledgement.
+	// A power failure then loses the messages of the last interval.
 	SyncInterval time.Duration
-	// MaxStoreBytes is how much disk the server may fill. Then a Send is refused
-	// and nothing is lost. Defaults to 0, the server's choice: three quarters of
-	// what is free.
+
+	// MaxStoreBytes limits disk usage. At the limit, Send fails with a retryable error.
+	// Defaults to 75% of the free space.
 	MaxStoreBytes int64
-	// StartTimeout is how long the start may take, the recovery of the data
-	// included. Defaults to 30 seconds.
-	StartTimeout time.Duration
-	// Logger is told what the server logs. Defaults to a logger that writes nothing.
+
+	// Logger receives the server's warnings and errors. Defaults to slog.Default().
 	Logger *slog.Logger
 }
 
-func (c Config) validate() error {
+// options validates c and converts it to server options.
+func (c Config) options() (*server.Options, error) {
+	host, portText, _ := net.SplitHostPort(c.Listen)
+	port, err := strconv.Atoi(portText)
+
 	var p broker.Problems
-	p.Check(c.Dir != "", "Dir must be set")
-	_, _, err := net.SplitHostPort(c.Listen)
-	p.Check(c.Listen == "" || err == nil, "Listen must be host:port: %w", err)
-	p.Check(c.Listen == "" || c.Token != "", "Token must be set with Listen: without it anybody who reaches the port could read and send messages")
-	p.Check(c.SyncInterval >= 0, "SyncInterval must be >= 0, is %v", c.SyncInterval)
-	p.Check(c.MaxStoreBytes >= 0, "MaxStoreBytes must be >= 0, is %d", c.MaxStoreBytes)
-	p.Check(c.StartTimeout >= 0, "StartTimeout must be >= 0, is %v", c.StartTimeout)
-	return p.Err()
+	p.Check(c.Dir != "", "Dir is required")
+	p.Check(c.Listen == "" || err == nil, "Listen must be host:port, got %q", c.Listen)
+	p.Check(c.Listen == "" || c.Token != "", "Token is required with Listen")
+	p.Check(c.SyncInterval >= 0, "SyncInterval must not be negative, got %v", c.SyncInterval)
+	p.Check(c.MaxStoreBytes >= 0, "MaxStoreBytes must not be negative, got %d", c.MaxStoreBytes)
+
+	return &server.Options{
+		ServerName:        "retryproof",
+		Host:              host,
+		Port:              cmp.Or(port, server.RANDOM_PORT),
+		DontListen:        c.Listen == "",
+		Authorization:     c.Token,
+		JetStream:         true,
+		StoreDir:          c.Dir,
+		SyncAlways:        c.SyncInterval == 0,
+		SyncInterval:      c.SyncInterval,
+		JetStreamMaxStore: c.MaxStoreBytes,
+		NoSigs:            true,
+	}, p.Err()
 }
 
-// Server is a running server. Use [Start] to make one and Close to end it.
+// Server is a running NATS server.
 type Server struct {
-	srv   *server.Server
-	lock  *os.File
-	token string
+	options *server.Options
+	logger  *slog.Logger
+	lock    *os.File
+	url     string
+	current atomic.Pointer[server.Server]
+	stop    context.CancelFunc
+	stopped chan struct{}
 }
 
-var _ natsgo.InProcessConnProvider = (*Server)(nil)
-
-// Start starts a server and returns when it takes connections. A folder that
-// another process uses is refused.
-func Start(cfg Config) (*Server, error) {
-	if err := cfg.validate(); err != nil {
+// Start starts a server and waits until it accepts connections.
+func Start(cfg Config) (_ *Server, err error) {
+	s := &Server{logger: cmp.Or(cfg.Logger, slog.Default()), stopped: make(chan struct{})}
+	if s.options, err = cfg.options(); err != nil {
 		return nil, fmt.Errorf("queue/nats/embedded: %w", err)
 	}
 	if err := os.MkdirAll(cfg.Dir, 0o700); err != nil {
 		return nil, fmt.Errorf("queue/nats/embedded: %w", err)
 	}
-	lock, err := lockFolder(filepath.Join(cfg.Dir, "lock"))
-	if err != nil {
+	if s.lock, err = lockFolder(filepath.Join(cfg.Dir, "lock")); err != nil {
 		return nil, fmt.Errorf("queue/nats/embedded: %w", err)
 	}
-	srv, err := start(cfg)
-	if err != nil {
-		return nil, errors.Join(fmt.Errorf("queue/nats/embedded: %w", err), lock.Close())
+	if err := s.start(); err != nil {
+		return nil, errors.Join(fmt.Errorf("queue/nats/embedded: %w", err), s.lock.Close())
 	}
-	return &Server{srv, lock, cfg.Token}, nil
+
+	// A restart keeps the port and the storage limit, which would shrink on a nearly full disk.
+	srv := s.current.Load()
+	s.options.JetStreamMaxStore = srv.JetStreamConfig().MaxStore
+	if addr, ok := srv.Addr().(*net.TCPAddr); ok {
+		s.url, s.options.Port = srv.ClientURL(), addr.Port
+	}
+
+	var ctx context.Context
+	ctx, s.stop = context.WithCancel(context.Background())
+	go s.supervise(ctx)
+	return s, nil
 }
 
-func start(cfg Config) (*server.Server, error) {
-	o := &server.Options{
-		ServerName:        "retryproof",
-		JetStream:         true,
-		StoreDir:          cfg.Dir,
-		SyncAlways:        cfg.SyncInterval == 0,
-		SyncInterval:      cfg.SyncInterval,
-		JetStreamMaxStore: cfg.MaxStoreBytes,
-		DontListen:        cfg.Listen == "",
-		Authorization:     cfg.Token,
-		NoSigs:            true,
-		NoLog:             cfg.Logger == nil,
-	}
-	if cfg.Listen != "" {
-		host, port, _ := net.SplitHostPort(cfg.Listen) // see Validate
-		n, err := strconv.Atoi(port)
-		if err != nil {
-			return nil, fmt.Errorf("Listen must end in a port number: %w", err)
-		}
-		o.Host, o.Port = host, cmp.Or(n, server.RANDOM_PORT)
-	}
-	srv, err := server.NewServer(o)
+func (s *Server) start() error {
+	srv, err := server.NewServer(s.options.Clone())
 	if err != nil {
-		return nil, err
+		return err
 	}
-	if cfg.Logger != nil {
-		srv.SetLoggerV2(logger{cfg.Logger}, false, false, false)
-	}
+	srv.SetLoggerV2(logger{s.logger}, false, false, false)
+
 	srv.Start()
-	timeout := cmp.Or(cfg.StartTimeout, 30*time.Second)
-	if !srv.ReadyForConnections(timeout) || !srv.JetStreamEnabled() {
-		srv.Shutdown()
-		srv.WaitForShutdown()
-		return nil, fmt.Errorf("the server was not ready after %v: is the folder %s writable and its data whole?", timeout, cfg.Dir)
+	if !srv.JetStreamEnabled() || !srv.ReadyForConnections(30*time.Second) {
+		shutDown(srv)
+		return fmt.Errorf("server did not start; check the log and that %s is writable", s.options.StoreDir)
 	}
-	return srv, nil
+	s.current.Store(srv)
+	return nil
 }
 
-// InProcessConn is a connection without a network, for natsgo.InProcessServer.
-func (s *Server) InProcessConn() (net.Conn, error) { return s.srv.InProcessConn() }
-
-// URL is where other processes can connect, "" when the server does not listen.
-func (s *Server) URL() string {
-	if s.srv.Addr() == nil {
-		return ""
-	}
-	return s.srv.ClientURL()
+func shutDown(srv *server.Server) {
+	srv.Shutdown()
+	srv.WaitForShutdown()
 }
 
-// Open opens a queue on the server over an in-process connection.
-func (s *Server) Open(ctx context.Context, cfg nats.Config, options ...natsgo.Option) (*nats.Queue, error) {
-	return nats.Dial(ctx, "", cfg, append(options, natsgo.InProcessServer(s), natsgo.Token(s.token))...)
+// InProcessConn returns an in-memory connection, for natsgo.InProcessServer.
+func (s *Server) InProcessConn() (net.Conn, error) { return s.current.Load().InProcessConn() }
+
+// URL returns the address for other processes, or "" without Config.Listen.
+func (s *Server) URL() string { return s.url }
+
+// Open opens a queue over an in-process connection.
+func (s *Server) Open(ctx context.Context, cfg nats.Config) (*nats.Queue, error) {
+	return nats.Dial(ctx, "", cfg, natsgo.InProcessServer(s), natsgo.Token(s.options.Authorization))
 }
 
-// Close stops the server and waits until its data are written and the folder is
-// free. Close the queues first.
+// Close stops the server and unlocks the directory. Close the queues first.
 func (s *Server) Close() error {
-	s.srv.Shutdown()
-	s.srv.WaitForShutdown()
+	s.stop()
+	<-s.stopped
+	shutDown(s.current.Load())
 	return s.lock.Close()
 }
 
-// logger writes the server's lines to slog.
+// logger adapts slog to the server's logging interface.
 type logger struct{ log *slog.Logger }
 
-func (l logger) Noticef(format string, v ...any) { l.log.Info(fmt.Sprintf(format, v...)) }
+func (l logger) Noticef(format string, v ...any) { l.log.Debug(fmt.Sprintf(format, v...)) }
 func (l logger) Warnf(format string, v ...any)   { l.log.Warn(fmt.Sprintf(format, v...)) }
 func (l logger) Errorf(format string, v ...any)  { l.log.Error(fmt.Sprintf(format, v...)) }
 func (l logger) Fatalf(format string, v ...any)  { l.log.Error(fmt.Sprintf(format, v...)) }

@@ -1,83 +1,115 @@
 package embedded_test
 
 import (
+	"errors"
+	"strings"
 	"testing"
 	"time"
 
+	natsgo "github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
+
 	"github.com/retryproof/retryproof/queue"
+	"github.com/retryproof/retryproof/queue/internal/brokertest"
 	"github.com/retryproof/retryproof/queue/nats"
 	"github.com/retryproof/retryproof/queue/nats/embedded"
 	"github.com/retryproof/retryproof/queue/queuetest"
 )
 
+var (
+	check   = brokertest.Check
+	message = brokertest.Message
+	send    = brokertest.Send
+	next    = brokertest.Next
+	ack     = brokertest.Ack
+	until   = brokertest.Eventually
+)
+
+const subscription = brokertest.Subscription
+
+const streamName = "RETRYPROOF_EVENTS"
+
 func start(t testing.TB, cfg embedded.Config) *embedded.Server {
 	t.Helper()
 	s, err := embedded.Start(cfg)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		if err := s.Close(); err != nil {
-			t.Errorf("Close of the server: got %v, want nil", err)
-		}
-	})
+	check(t, err)
+	t.Cleanup(func() { _ = s.Close() })
 	return s
 }
 
 func dial(t testing.TB, s *embedded.Server, cfg nats.Config) *nats.Queue {
 	t.Helper()
 	q, err := s.Open(t.Context(), cfg)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		if err := q.Close(); err != nil {
-			t.Errorf("Close of the queue: got %v, want nil", err)
-		}
-	})
+	check(t, err)
+	t.Cleanup(func() { check(t, q.Close()) })
 	return q
 }
 
-// traits of JetStream in real time. Its server forgets ids up to 50 ms late.
-var traits = queuetest.Traits{
-	Slack:       100 * time.Millisecond,
-	Patience:    20 * time.Second,
-	Settle:      150 * time.Millisecond,
-	SizeSlack:   10_000, // the names
-	SharedLanes: true,
+// plain returns a JetStream client that does not use the driver.
+func plain(t testing.TB, s *embedded.Server) jetstream.JetStream {
+	t.Helper()
+	nc, err := natsgo.Connect("", natsgo.InProcessServer(s), natsgo.Timeout(time.Minute))
+	check(t, err)
+	t.Cleanup(nc.Close)
+
+	js, err := jetstream.New(nc, jetstream.WithDefaultTimeout(time.Minute))
+	check(t, err)
+	return js
 }
 
-func TestSuite(t *testing.T) {
+func TestQueue_Conformance(t *testing.T) {
 	t.Parallel()
-	queuetest.Run(t, traits, func(t testing.TB, w queuetest.Windows) queuetest.Driver {
-		dir := t.TempDir()
-		cfg := nats.Config{DedupWindow: w.DedupWindow, Visibility: w.Visibility, MaxWait: 20 * time.Millisecond}
-		srv, err := embedded.Start(embedded.Config{Dir: dir})
-		if err != nil {
-			t.Fatal(err)
+	queuetest.Run(t, brokertest.Traits(), func(t testing.TB, w queuetest.Windows) queuetest.Driver {
+		storage := embedded.Config{Dir: t.TempDir()}
+		cfg := nats.Config{DedupWindow: w.DedupWindow, Visibility: w.Visibility, Partitions: 2}
+		srv := start(t, storage)
+		q := dial(t, srv, cfg)
+
+		return queuetest.Driver{
+			Queue:   q,
+			Replica: func(t testing.TB) queue.Queue { return dial(t, srv, cfg) },
+			Reopen: func(t testing.TB) queue.Queue {
+				check(t, errors.Join(q.Close(), srv.Close()))
+				srv = start(t, storage)
+				q = dial(t, srv, cfg)
+				return q
+			},
 		}
-		q, err := srv.Open(t.Context(), cfg)
-		if err != nil {
-			t.Fatal(err)
-		}
-		shut := func() {
-			if err := q.Close(); err != nil {
-				t.Errorf("Close of the queue: got %v, want nil", err)
-			}
-			if err := srv.Close(); err != nil {
-				t.Errorf("Close of the server: got %v, want nil", err)
-			}
-		}
-		t.Cleanup(func() { shut() })
-		return queuetest.Driver{Queue: q, Reopen: func(t testing.TB) queue.Queue {
-			shut()
-			if srv, err = embedded.Start(embedded.Config{Dir: dir}); err != nil {
-				t.Fatal(err)
-			}
-			if q, err = srv.Open(t.Context(), cfg); err != nil {
-				t.Fatal(err)
-			}
-			return q
-		}}
 	})
+}
+
+func TestStart_LocksDirectory(t *testing.T) {
+	t.Parallel()
+	cfg := embedded.Config{Dir: t.TempDir()}
+	start(t, cfg)
+	if s, err := embedded.Start(cfg); err == nil {
+		_ = s.Close()
+		t.Error("second server in the directory: got nil, want an error")
+	}
+}
+
+func TestStart_ReportsEveryInvalidField(t *testing.T) {
+	t.Parallel()
+	_, err := embedded.Start(embedded.Config{Listen: "nowhere", SyncInterval: -1, MaxStoreBytes: -1})
+	mentions(t, err, "Dir", "Listen", "Token", "SyncInterval", "MaxStoreBytes")
+}
+
+func mentions(t *testing.T, err error, names ...string) {
+	t.Helper()
+	for _, name := range names {
+		if err == nil || !strings.Contains(err.Error(), name) {
+			t.Errorf("got %v, want an error that names %s", err, name)
+		}
+	}
+}
+
+func TestListen_RequiresToken(t *testing.T) {
+	t.Parallel()
+	srv := start(t, embedded.Config{Dir: t.TempDir(), Listen: "127.0.0.1:0", Token: "secret"})
+	for _, token := range []string{"", "guess"} {
+		if _, err := nats.Dial(t.Context(), srv.URL(), nats.Config{}, natsgo.Token(token)); !errors.Is(err, natsgo.ErrAuthorization) {
+			t.Errorf("token %q: got %v, want an authorization error", token, err)
+		}
+	}
+	send(t, dial(t, srv, nats.Config{}), message("m1", "g"))
 }

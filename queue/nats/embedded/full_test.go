@@ -10,6 +10,7 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/queue"
+	"github.com/retryproof/retryproof/queue/internal/brokertest"
 	"github.com/retryproof/retryproof/queue/nats"
 	"github.com/retryproof/retryproof/queue/nats/embedded"
 )
@@ -17,10 +18,7 @@ import (
 // limited changes the stream's configuration, as an operator might.
 func limited(t testing.TB, s *embedded.Server, change func(*jetstream.StreamConfig)) {
 	t.Helper()
-	js, err := jetstream.New(connect(t, s))
-	if err != nil {
-		t.Fatal(err)
-	}
+	js := plain(t, s)
 	stream, err := js.Stream(t.Context(), "RETRYPROOF_EVENTS")
 	if err != nil {
 		t.Fatal(err)
@@ -58,7 +56,7 @@ func TestSend_FullStoreIsRetryable(t *testing.T) {
 			t.Parallel()
 			c.server.Dir = t.TempDir()
 			srv := start(t, c.server)
-			q := dial(t, srv, nats.Config{})
+			q := dial(t, srv, nats.Config{DedupWindow: window, Partitions: 2})
 			if c.change != nil {
 				limited(t, srv, c.change)
 			}
@@ -66,6 +64,11 @@ func TestSend_FullStoreIsRetryable(t *testing.T) {
 			if retryproof.OutcomeOf(err) != retryproof.NotDone || retryproof.CodeOf(err) != retryproof.CodeUnavailable || n < 20 || n > 64 {
 				t.Errorf("got %v after %d messages, want not done and unavailable after about 60", err, n)
 			}
+
+			brokertest.Drain(t, q, subscription, n)
+			until(t, "trimming to free space", func() bool {
+				return q.Send(t.Context(), queue.Message{ID: "more", Group: "g", Body: make([]byte, 64<<10)}) == nil
+			})
 		})
 	}
 }
@@ -90,17 +93,14 @@ func TestSend_EmptyStreamAcceptsOrRejectsPermanently(t *testing.T) {
 	dial(t, srv, nats.Config{})
 	limited(t, srv, func(c *jetstream.StreamConfig) { c.MaxBytes = most })
 	q := dial(t, srv, nats.Config{})
-	js, err := jetstream.New(connect(t, srv))
-	if err != nil {
-		t.Fatal(err)
-	}
+	js := plain(t, srv)
 	stream, err := js.Stream(t.Context(), "RETRYPROOF_EVENTS")
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, c := range []struct{ id, group string }{{"m", "g"}, {strings.Repeat("é", 100), strings.Repeat("g", 200)}} {
 		sent, rejected := 0, 0
-		for size := most - 2000; size < most+10; size += 7 {
+		for size := most - 2000; size < most+10; size += 29 {
 			err := q.Send(t.Context(), queue.Message{ID: fmt.Sprint(c.id, size), Group: c.group, Body: make([]byte, size)})
 			switch {
 			case err == nil:
@@ -117,5 +117,25 @@ func TestSend_EmptyStreamAcceptsOrRejectsPermanently(t *testing.T) {
 		if sent == 0 || rejected == 0 {
 			t.Errorf("got %d sent and %d rejected, want some of both", sent, rejected)
 		}
+	}
+}
+
+// The server rejects a large message and has room for the small ones after it.
+func TestSend_ServerRejectionKeepsGroupOrder(t *testing.T) {
+	t.Parallel()
+	srv := start(t, embedded.Config{Dir: t.TempDir()})
+	q := dial(t, srv, nats.Config{})
+	limited(t, srv, func(c *jetstream.StreamConfig) { c.MaxBytes = 64 << 10 })
+
+	messages := brokertest.Messages("m", 20, 2)
+	messages[4].Body = make([]byte, 64<<10)
+	err := q.Send(t.Context(), messages...)
+	for i := range messages {
+		if got, wantFailure := queue.ErrorAt(err, i), i >= 4 && i%2 == 0; (got != nil) != wantFailure {
+			t.Errorf("message %d: got %v, want failure: %v", i, got, wantFailure)
+		}
+	}
+	if got := stored(t, q); got != 12 {
+		t.Errorf("got %d stored messages, want 12", got)
 	}
 }

@@ -12,7 +12,7 @@ func TestStart_SyncsEveryWriteByDefault(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		got := s.srv.JetStreamConfig()
+		got := s.current.Load().JetStreamConfig()
 		if got.SyncAlways != want || got.MaxStore != 1<<20 || !want && got.SyncInterval != interval {
 			t.Errorf("SyncInterval %v: got %+v, want SyncAlways %v", interval, got, want)
 		}

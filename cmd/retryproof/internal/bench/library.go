@@ -168,14 +168,16 @@ type syntheticQueue struct {
 	received atomic.Int64
 }
 
-func (q *syntheticQueue) Receive(context.Context, int) ([]queue.Delivery, error) {
+func (q *syntheticQueue) Receive(context.Context, string, int, time.Duration) ([]queue.Delivery, error) {
 	n := int(q.received.Add(1))
 	m := queue.Message{ID: q.prefix + "-" + strconv.Itoa(n), Group: merchantID(n % q.groups)}
 	return []queue.Delivery{{Message: m, Receipt: m.ID, Attempt: 1, SentAt: time.Now()}}, nil
 }
 
 func (*syntheticQueue) Features() queue.Features                                  { return queue.Features{} }
-func (*syntheticQueue) Send(context.Context, queue.Message) error                 { return nil }
-func (*syntheticQueue) Ack(context.Context, queue.Delivery) (bool, error)         { return true, nil }
+func (*syntheticQueue) Subscribe(context.Context, string) error                   { return nil }
+func (*syntheticQueue) Lag(context.Context, string) (int64, error)                { return 0, nil }
+func (*syntheticQueue) Send(context.Context, ...queue.Message) error              { return nil }
+func (*syntheticQueue) Ack(context.Context, ...queue.Delivery) (bool, error)      { return true, nil }
 func (*syntheticQueue) Nack(context.Context, queue.Delivery, time.Duration) error { return nil }
-func (*syntheticQueue) Extend(context.Context, queue.Delivery) (bool, error)      { return true, nil }
+func (*syntheticQueue) Extend(context.Context, ...queue.Delivery) (bool, error)   { return true, nil }

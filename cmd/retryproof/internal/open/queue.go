@@ -50,16 +50,16 @@ func Queue(ctx context.Context, url, stream, dir string, log *slog.Logger) (q Op
 
 	case scheme == "amqp://" || scheme == "amqps://":
 		var r *rabbitmq.Queue
-		r, err = rabbitmq.Dial(url, rabbitmq.Config{Queue: stream, Logger: log})
-		q = OpenedQueue{Queue: r, Close: func() error { r.Close(); return nil }}
+		r, err = rabbitmq.Dial(ctx, url, rabbitmq.Config{Exchange: stream, Logger: log})
+		q = OpenedQueue{Queue: r, Close: r.Close}
 
-	case scheme == "sqs://":
+	case scheme == "sqs://" || scheme == "sns://":
 		var s *sqs.Queue
-		s, err = sqs.Open(ctx, sqs.Config{URL: url, Queue: stream})
-		q = OpenedQueue{Queue: s, Close: func() error { return s.Close() }}
+		s, err = sqs.Open(ctx, url, sqs.Config{Name: stream, Logger: log})
+		q = OpenedQueue{Queue: s, Close: s.Close}
 
 	default:
-		return q, cli.Misusef("--queue %q: expected nats://…, kafka://…, amqp://…, sqs://REGION/QUEUE or memory",
+		return q, cli.Misusef("--queue %q: expected nats://…, kafka://…, amqp://…, sns://…, sqs://… or memory",
 			cli.Redacted(url))
 	}
 
@@ -74,9 +74,8 @@ func Queue(ctx context.Context, url, stream, dir string, log *slog.Logger) (q Op
 func dialKafka(ctx context.Context, url, stream string, log *slog.Logger) (OpenedQueue, error) {
 	q, err := kafka.Open(ctx, url, kafka.Config{
 		Topic:      stream,
-		Group:      stream,
 		Partitions: 16,
-		Logger:     slog.New(warningsOnly{log.Handler()}),
+		Logger:     log,
 	})
 	if err != nil {
 		return OpenedQueue{}, err
@@ -108,7 +107,7 @@ func dialNATS(ctx context.Context, url, stream string, log *slog.Logger) (Opened
 
 // embeddedNATS starts a server that syncs every message to disk before it is acknowledged.
 func embeddedNATS(ctx context.Context, stream, dir string, log *slog.Logger) (OpenedQueue, error) {
-	server, err := embedded.Start(embedded.Config{Dir: dir, Logger: slog.New(warningsOnly{log.Handler()})})
+	server, err := embedded.Start(embedded.Config{Dir: dir, Logger: log})
 	if err != nil {
 		return OpenedQueue{}, err
 	}
@@ -124,12 +123,4 @@ func openedNATS(q *nats.Queue, close func() error) OpenedQueue {
 		s, err := q.Stats(ctx)
 		return QueueSize{s.Messages, s.Bytes}, err
 	}}
-}
-
-// warningsOnly drops records below warning level, for verbose client libraries.
-type warningsOnly struct{ slog.Handler }
-
-// Enabled implements slog.Handler.
-func (h warningsOnly) Enabled(ctx context.Context, level slog.Level) bool {
-	return level >= slog.LevelWarn && h.Handler.Enabled(ctx, level)
 }

@@ -37,9 +37,9 @@ class EventReader implements KafkaRecordDeserializationSchema<Event> {
 
     @Override
     public void deserialize(ConsumerRecord<byte[], byte[]> record, Collector<Event> out) {
-        int sign = sign(header(record, "retryproof-type"));
+        int sign = sign(header(record, "ce_type"));
         if (sign != 0) {
-            out.collect(read(header(record, "retryproof-id"), sign, record));
+            out.collect(read(header(record, "ce_id"), sign, record));
         }
     }
 

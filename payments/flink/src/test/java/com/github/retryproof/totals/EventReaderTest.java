@@ -25,8 +25,8 @@ class EventReaderTest {
     private static List<Event> read(String type, String body) {
         var zones = new Zones(Map.of("m1", ZoneId.of("Europe/Berlin")), ZoneOffset.UTC);
         var record = new ConsumerRecord<>("t", 0, 0, new byte[0], body == null ? null : body.getBytes(StandardCharsets.UTF_8));
-        record.headers().add("retryproof-id", "ins_1:pay_7:SUCCEEDED".getBytes(StandardCharsets.UTF_8));
-        record.headers().add("retryproof-type", type.getBytes(StandardCharsets.UTF_8));
+        record.headers().add("ce_id", "ins_1:pay_7:SUCCEEDED".getBytes(StandardCharsets.UTF_8));
+        record.headers().add("ce_type", type.getBytes(StandardCharsets.UTF_8));
         List<Event> out = new ArrayList<>();
         new EventReader(zones).deserialize(record, new Collector<>() {
             @Override

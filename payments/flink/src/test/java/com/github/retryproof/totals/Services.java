@@ -82,8 +82,8 @@ final class Services implements AutoCloseable {
 
     Future<?> send(String type, String id, String merchant, String body) {
         var record = new ProducerRecord<>(job, merchant.getBytes(StandardCharsets.UTF_8), body.getBytes(StandardCharsets.UTF_8));
-        record.headers().add("retryproof-id", id.getBytes(StandardCharsets.UTF_8));
-        record.headers().add("retryproof-type", type.getBytes(StandardCharsets.UTF_8));
+        record.headers().add("ce_id", id.getBytes(StandardCharsets.UTF_8));
+        record.headers().add("ce_type", type.getBytes(StandardCharsets.UTF_8));
         return producer.send(record);
     }
 

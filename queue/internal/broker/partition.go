@@ -1,0 +1,169 @@
+package broker
+
+import (
+	"context"
+	"slices"
+)
+
+// A subscription reads ahead, so that other groups can pass one that is failing. Once it buffers
+// bufferBytes, only partitions with less than partitionBytes are read.
+const (
+	bufferBytes    = 32 << 20
+	partitionBytes = 256 << 10
+	entryOverhead  = 600 // approximate memory per message besides its content
+)
+
+// Partition is an ordered part of a subscription that this process currently owns. Its methods are
+// safe for concurrent use.
+type Partition struct {
+	r        *Receiver
+	restored Checkpoint // the previous owner's progress
+	entries  []*Entry   // in offset order; acknowledged ones are removed lazily
+	unacked  int
+	added    int
+	bytes    int
+	read     int64 // the offset after the last one that was added
+	next     int64 // the offset after the highest one that was delivered
+	released bool
+	room     chan struct{} // closed when reading can resume; nil while it is not paused
+}
+
+// Acquire adds a partition that resumes from a checkpoint.
+func (r *Receiver) Acquire(from Checkpoint) *Partition {
+	return &Partition{r: r, restored: from, read: from.Floor(), next: from.Next}
+}
+
+// Add buffers the partition's next messages, skipping those that are already acknowledged. If it
+// reports that the buffer is full, the caller should stop reading until Wait returns.
+func (p *Partition) Add(entries ...*Entry) (full bool) {
+	r := p.r
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if p.released {
+		return false
+	}
+
+	for _, e := range entries {
+		if e.Offset < p.read {
+			// The log was truncated or recreated, so recorded offsets refer to other messages.
+			p.clear()
+			p.restored, p.next = Checkpoint{}, e.Offset
+		}
+		p.read = e.Offset + 1
+		if p.restored.acked(e.Offset) {
+			continue
+		}
+
+		e.Subscription, e.partition, e.index = r.name, p, p.added
+		e.Attempt = max(e.Attempt, p.restored.Attempts[e.Offset])
+		p.entries = append(p.entries, e)
+		p.added++
+		p.unacked++
+		p.grow(e.size())
+		r.scheduler.Add(e, e.Group)
+	}
+	r.wakeIfReady()
+
+	if p.room == nil && p.bytes >= partitionBytes && r.bytes >= bufferBytes {
+		p.room = make(chan struct{})
+		r.paused = append(r.paused, p)
+	}
+	return p.room != nil
+}
+
+// Wait blocks until the buffer has room, the partition is released or ctx ends.
+func (p *Partition) Wait(ctx context.Context) {
+	p.r.mu.Lock()
+	room := p.room
+	p.r.mu.Unlock()
+
+	if room != nil {
+		select {
+		case <-room:
+		case <-ctx.Done():
+		}
+	}
+}
+
+// Checkpoint returns the current progress, or the final progress after Release.
+func (p *Partition) Checkpoint() Checkpoint {
+	p.r.mu.Lock()
+	defer p.r.mu.Unlock()
+	return p.checkpoint()
+}
+
+func (p *Partition) checkpoint() Checkpoint {
+	if p.released {
+		return p.restored
+	}
+
+	c := Checkpoint{Next: p.next, Attempts: map[int64]int{}}
+	for _, e := range p.entries {
+		if !e.acked && e.Offset < p.next {
+			c.Pending = append(c.Pending, e.Offset)
+		}
+		if !e.acked && e.Attempt > 0 {
+			c.Attempts[e.Offset] = e.Attempt
+		}
+	}
+
+	// Carry over the previous owner's state for messages that have not been read again yet.
+	unread, _ := slices.BinarySearch(p.restored.Pending, p.read)
+	c.Pending = append(c.Pending, p.restored.Pending[unread:]...)
+	for offset, count := range p.restored.Attempts {
+		if offset >= p.read {
+			c.Attempts[offset] = count
+		}
+	}
+	return c
+}
+
+// Release discards the buffered messages and invalidates their receipts.
+func (p *Partition) Release() {
+	p.r.mu.Lock()
+	defer p.r.mu.Unlock()
+
+	p.restored = p.checkpoint()
+	p.released = true
+	p.clear()
+}
+
+func (p *Partition) clear() {
+	p.r.scheduler.drop(p)
+	p.entries, p.unacked = nil, 0
+	p.grow(-p.bytes)
+	p.r.resume()
+}
+
+func (p *Partition) remove(e *Entry) {
+	p.grow(-e.size())
+	e.acked, e.Body, e.Headers = true, nil, nil
+	if p.unacked--; p.unacked <= len(p.entries)/2 {
+		p.entries = slices.DeleteFunc(p.entries, func(e *Entry) bool { return e.acked })
+	}
+}
+
+func (p *Partition) grow(bytes int) {
+	p.bytes += bytes
+	p.r.bytes += bytes
+}
+
+// resume wakes the paused partitions that have room again. r.mu must be held.
+func (r *Receiver) resume() {
+	r.paused = slices.DeleteFunc(r.paused, func(p *Partition) bool {
+		if p.bytes > partitionBytes/2 && r.bytes > bufferBytes*3/4 {
+			return false
+		}
+		close(p.room)
+		p.room = nil
+		return true
+	})
+}
+
+func (e *Entry) size() int {
+	size := entryOverhead + len(e.Source) + len(e.ID) + len(e.Type) + len(e.Group) + len(e.Body)
+	for name, value := range e.Headers {
+		size += len(name) + len(value)
+	}
+	return size
+}

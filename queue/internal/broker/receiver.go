@@ -1,0 +1,260 @@
+package broker
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"github.com/retryproof/retryproof/queue"
+)
+
+// RequestTimeout limits a request to a broker if the context has no deadline.
+const RequestTimeout = 5 * time.Second
+
+// saveDelay is how long acknowledgements accumulate before they are saved.
+const saveDelay = 200 * time.Millisecond
+
+// Feed connects a [Receiver] to a broker. It acquires partitions and adds their messages.
+//
+// Exclusive ownership of a partition only avoids duplicate work. If two processes own one for a
+// moment, each delivers every group in order and saves only progress that was really made.
+type Feed interface {
+	// Save stores the checkpoints of the owned partitions. Calls do not overlap.
+	Save(ctx context.Context) error
+	// Close saves the checkpoints and releases all partitions.
+	Close()
+}
+
+// Receiver buffers the messages of one subscription in this process and delivers them by group.
+type Receiver struct {
+	name   string
+	feed   Feed
+	saving chan struct{} // a lock that guards saved and serializes Feed.Save
+	saved  uint64        // the version that the broker has
+
+	mu        sync.Mutex
+	scheduler *Scheduler
+	bytes     int
+	paused    []*Partition
+	version   uint64 // counts changes to the checkpoints
+	saveTimer *time.Timer
+	changed   Signal
+	err       error
+	closed    bool
+}
+
+// Report makes the next Receive that finds no message return err. A nil err clears it.
+func (r *Receiver) Report(err error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.err = err; err != nil {
+		r.changed.Notify()
+	}
+}
+
+func (r *Receiver) receive(ctx context.Context, limit int, wait time.Duration) ([]queue.Delivery, error) {
+	deadline := time.Now().Add(wait)
+	for ctx.Err() == nil {
+		now := r.lock()
+		if out, mustSave := r.take(limit); len(out) > 0 {
+			r.mu.Unlock()
+			if mustSave {
+				return r.saveCounts(ctx, out)
+			}
+			return out, nil
+		}
+
+		err, closed, changed := r.err, r.closed, r.changed.Next()
+		r.err = nil
+		wake := deadline
+		if due, ok := r.scheduler.NextDue(); ok && due.Before(wake) {
+			wake = due
+		}
+		r.mu.Unlock()
+
+		if err != nil {
+			return nil, Unavailable("receive from subscription "+r.name, err)
+		}
+		if closed || !now.Before(deadline) {
+			break
+		}
+		Sleep(ctx, wake.Sub(now), changed)
+	}
+	return nil, nil
+}
+
+// take starts deliveries and reports whether their counts must be saved first, in case one of them
+// crashes the process. That round trip is skipped for the first delivery of a new message: after a
+// crash the next owner inherits the message and starts counting.
+func (r *Receiver) take(limit int) (out []queue.Delivery, mustSave bool) {
+	out = r.scheduler.Take(limit)
+	for _, d := range out {
+		e := r.scheduler.receipts[d.Receipt]
+		e.partition.next = max(e.partition.next, e.Offset+1)
+		mustSave = mustSave || e.Inherited || e.Attempt > 1
+		r.version++
+	}
+	return out, mustSave
+}
+
+// saveCounts returns out once its delivery counts are stored, and takes it back otherwise.
+func (r *Receiver) saveCounts(ctx context.Context, out []queue.Delivery) ([]queue.Delivery, error) {
+	err := r.save(ctx)
+
+	r.lock()
+	defer r.mu.Unlock()
+	if err == nil {
+		// Skip deliveries whose partition moved during the save.
+		current := out[:0]
+		for _, d := range out {
+			if r.scheduler.Extend(d.Receipt) {
+				current = append(current, d)
+			}
+		}
+		return current, nil
+	}
+
+	for _, d := range out {
+		if e := r.scheduler.Nack(d.Receipt, 0); e != nil {
+			e.Attempt--
+		}
+	}
+	r.wakeIfReady()
+	if ctx.Err() != nil {
+		return nil, nil
+	}
+	return nil, Unavailable("save delivery counts of subscription "+r.name, err)
+}
+
+// save returns once all earlier changes are stored. Concurrent callers share one request.
+func (r *Receiver) save(ctx context.Context) error {
+	want := r.currentVersion()
+	ctx, cancel := context.WithTimeout(ctx, RequestTimeout)
+	defer cancel()
+
+	_, err := Await(ctx, func() (struct{}, error) {
+		select {
+		case r.saving <- struct{}{}:
+			defer func() { <-r.saving }()
+		case <-ctx.Done():
+			return struct{}{}, ctx.Err()
+		}
+		if r.saved >= want {
+			return struct{}{}, nil
+		}
+
+		// The request serves other callers too, so it outlives this one.
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), RequestTimeout)
+		defer cancel()
+		version := r.currentVersion()
+		err := r.feed.Save(ctx)
+		if err == nil {
+			r.saved = version
+		}
+		return struct{}{}, err
+	})
+	return err
+}
+
+func (r *Receiver) currentVersion() uint64 {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.version
+}
+
+// saveSoon schedules a background save, which repeats until it succeeds. r.mu must be held.
+func (r *Receiver) saveSoon() {
+	if r.saveTimer != nil || r.closed {
+		return
+	}
+	r.saveTimer = time.AfterFunc(saveDelay, func() {
+		version := r.currentVersion()
+		err := r.save(context.Background())
+		if err != nil {
+			r.Report(err)
+		}
+
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		r.saveTimer = nil
+		if err != nil || r.version != version {
+			r.saveSoon()
+		}
+	})
+}
+
+func (r *Receiver) ack(receipt string) *Entry {
+	r.lock()
+	defer r.mu.Unlock()
+
+	e := r.scheduler.Ack(receipt)
+	if e == nil {
+		return nil
+	}
+	e.partition.remove(e)
+	r.version++
+	r.saveSoon()
+	r.resume()
+	if g := e.group; g.inFlight == 0 && len(g.entries) > 0 {
+		r.changed.Notify()
+	}
+	return e
+}
+
+func (r *Receiver) close() {
+	r.mu.Lock()
+	r.closed = true
+	if r.saveTimer != nil {
+		r.saveTimer.Stop()
+	}
+	r.changed.Notify()
+	r.mu.Unlock()
+
+	r.feed.Close()
+}
+
+// lock acquires r.mu and brings the scheduler up to date.
+func (r *Receiver) lock() time.Time {
+	r.mu.Lock()
+	now := time.Now()
+	r.scheduler.Advance(now)
+	return now
+}
+
+func (r *Receiver) wakeIfReady() {
+	if len(r.scheduler.ready) > 0 {
+		r.changed.Notify()
+	}
+}
+
+// Signal wakes all waiting goroutines. The caller must guard it with a mutex.
+type Signal struct{ next chan struct{} }
+
+// Next returns a channel that the next Notify closes.
+func (s *Signal) Next() <-chan struct{} {
+	if s.next == nil {
+		s.next = make(chan struct{})
+	}
+	return s.next
+}
+
+// Notify wakes the waiters.
+func (s *Signal) Notify() {
+	if s.next != nil {
+		close(s.next)
+		s.next = nil
+	}
+}
+
+// Sleep blocks until d has passed, wake is ready or ctx ends. It reports whether ctx is still live.
+func Sleep(ctx context.Context, d time.Duration, wake <-chan struct{}) bool {
+	timer := time.NewTimer(d)
+	defer timer.Stop()
+
+	select {
+	case <-timer.C:
+	case <-wake:
+	case <-ctx.Done():
+	}
+	return ctx.Err() == nil
+}

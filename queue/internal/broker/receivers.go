@@ -1,0 +1,151 @@
+package broker
+
+import (
+	"context"
+	"crypto/rand"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/retryproof/retryproof/queue"
+)
+
+// ErrClosed is the error of a call on a closed queue.
+var ErrClosed = Unavailable("queue is closed", nil)
+
+// Receivers implements the receiving methods of queue.Queue for a partitioned broker.
+type Receivers struct {
+	Visibility   time.Duration
+	MaxNackDelay time.Duration
+
+	// Start returns the feed of a subscription. It must not block. It is called by the first
+	// Receive, so that a process that only sends owns no partitions.
+	Start func(subscription string, r *Receiver) (Feed, error)
+
+	mu     sync.Mutex
+	byName map[string]*Receiver
+	closed bool
+}
+
+// Receive implements queue.Queue.
+func (rs *Receivers) Receive(ctx context.Context, name string, limit int, wait time.Duration) ([]queue.Delivery, error) {
+	if limit <= 0 || ctx.Err() != nil {
+		return nil, nil //nolint:nilerr // required by queue.Queue
+	}
+	r, err := rs.start(name)
+	if err != nil {
+		return nil, err
+	}
+	return r.receive(ctx, limit, wait)
+}
+
+func (rs *Receivers) start(name string) (*Receiver, error) {
+	rs.mu.Lock()
+	defer rs.mu.Unlock()
+	if rs.closed {
+		return nil, ErrClosed
+	}
+	if r := rs.byName[name]; r != nil {
+		return r, nil
+	}
+
+	err := CheckSubscription(name)
+	if err != nil {
+		return nil, err
+	}
+	r := &Receiver{
+		name:      name,
+		saving:    make(chan struct{}, 1),
+		scheduler: NewScheduler(rs.Visibility, rand.Text()[:10]+"-"),
+	}
+	if r.feed, err = rs.Start(name, r); err != nil {
+		return nil, Unavailable("start subscription "+name, err)
+	}
+
+	if rs.byName == nil {
+		rs.byName = map[string]*Receiver{}
+	}
+	rs.byName[name] = r
+	return r, nil
+}
+
+func (rs *Receivers) find(name string) *Receiver {
+	rs.mu.Lock()
+	defer rs.mu.Unlock()
+	return rs.byName[name]
+}
+
+// Ack implements queue.Queue.
+func (rs *Receivers) Ack(deliveries []queue.Delivery) (current bool, err error) {
+	current = true
+	for _, d := range deliveries {
+		var e *Entry
+		if r := rs.find(d.Subscription); r != nil {
+			e = r.ack(d.Receipt)
+		}
+
+		if e == nil {
+			current = false
+		} else if e.OnAck != nil {
+			if cause := e.OnAck(); cause != nil {
+				current, err = false, Unknown("acknowledgement may not have reached the broker", cause)
+			}
+		}
+	}
+	return current, err
+}
+
+// Nack implements queue.Queue.
+func (rs *Receivers) Nack(d queue.Delivery, delay time.Duration) {
+	if r := rs.find(d.Subscription); r != nil {
+		r.lock()
+		defer r.mu.Unlock()
+		r.scheduler.Nack(d.Receipt, min(delay, rs.MaxNackDelay))
+		r.changed.Notify()
+	}
+}
+
+// Extend implements queue.Queue.
+func (rs *Receivers) Extend(deliveries []queue.Delivery) bool {
+	extended := 0
+	for _, d := range deliveries {
+		if r := rs.find(d.Subscription); r != nil {
+			r.lock()
+			if r.scheduler.Extend(d.Receipt) {
+				extended++
+			}
+			r.mu.Unlock()
+		}
+	}
+	return extended == len(deliveries)
+}
+
+// Close stops all subscriptions and wakes blocked receivers. It may be called more than once.
+func (rs *Receivers) Close() {
+	rs.mu.Lock()
+	all := rs.byName
+	rs.byName, rs.closed = nil, true
+	rs.mu.Unlock()
+
+	var wg sync.WaitGroup
+	for _, r := range all {
+		wg.Go(r.close)
+	}
+	wg.Wait()
+}
+
+// Buffered returns the number of a subscription's unacknowledged messages in this process.
+func (rs *Receivers) Buffered(name string) int {
+	r := rs.find(name)
+	if r == nil {
+		return 0
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	n := 0
+	for _, g := range slices.Concat(r.scheduler.ready, r.scheduler.blocked) {
+		n += len(g.entries)
+	}
+	return n
+}

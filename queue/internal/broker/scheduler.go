@@ -1,0 +1,276 @@
+package broker
+
+import (
+	"bytes"
+	"cmp"
+	"container/heap"
+	"maps"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/retryproof/retryproof/queue"
+)
+
+// Entry is an unacknowledged message. Its Attempt is the number of deliveries so far.
+type Entry struct {
+	queue.Delivery
+
+	// Offset is the message's position. It increases within a partition and may have gaps.
+	Offset int64
+	// Inherited reports that a previous owner of the partition may have delivered the message.
+	Inherited bool
+	// OnAck, if set, forwards the acknowledgement to the broker.
+	OnAck func() error
+
+	group     *group
+	partition *Partition
+	index     int       // position in the partition, without gaps
+	due       time.Time // when the delay of the last Nack ends
+	acked     bool
+}
+
+// Clone returns a deep copy of m.
+func Clone(m queue.Message) queue.Message {
+	m.Body, m.Headers = bytes.Clone(m.Body), maps.Clone(m.Headers)
+	return m
+}
+
+// group is the backlog of one ordering key. It is either in Scheduler.ready or in
+// Scheduler.blocked, and is removed when it becomes empty.
+type group struct {
+	key      groupKey
+	entries  []*Entry
+	inFlight int       // the number of leading entries that are delivered
+	until    time.Time // when the visibility timeout or the delay ends
+	turn     uint64    // breaks ties of until
+	at       int       // index in Scheduler.blocked
+}
+
+type groupKey struct {
+	partition *Partition
+	name      string
+}
+
+// maxReach limits how far one group's batch reaches ahead in its partition. Every message that it
+// passes must be listed in the checkpoint.
+const maxReach = 1000
+
+// Scheduler decides which messages of a subscription to deliver next, with the semantics of
+// queue.FIFO. It is deterministic, does no I/O and is not safe for concurrent use.
+type Scheduler struct {
+	visibility time.Duration
+	prefix     string // distinguishes this scheduler's receipts
+	now        time.Time
+	groups     map[groupKey]*group
+	ready      []*group
+	blocked    timers
+	receipts   map[string]*Entry
+	turns      uint64
+	deliveries uint64
+}
+
+// NewScheduler returns an empty scheduler whose receipts start with prefix.
+func NewScheduler(visibility time.Duration, prefix string) *Scheduler {
+	return &Scheduler{
+		visibility: visibility,
+		prefix:     prefix,
+		groups:     map[groupKey]*group{},
+		receipts:   map[string]*Entry{},
+	}
+}
+
+// Advance sets the current time and expires visibility timeouts and delays.
+func (s *Scheduler) Advance(now time.Time) {
+	s.now = now
+	for len(s.blocked) > 0 && !s.blocked[0].until.After(now) {
+		g := s.blocked[0]
+		s.revoke(g, 0)
+		s.unblock(g)
+	}
+}
+
+// Add appends e to the named group. With an empty name, e is not ordered.
+func (s *Scheduler) Add(e *Entry, name string) {
+	key := groupKey{e.partition, name}
+	g := s.groups[key]
+	if g == nil {
+		g = &group{key: key}
+		s.ready = append(s.ready, g)
+		if name != "" {
+			s.groups[key] = g
+		}
+	}
+	e.group = g
+	g.entries = append(g.entries, e)
+}
+
+// Take delivers up to limit messages. A redelivery is returned alone, so that a message that
+// crashes its receiver does not raise the delivery counts of others.
+func (s *Scheduler) Take(limit int) []queue.Delivery {
+	var out []queue.Delivery
+	for len(s.ready) > 0 && len(out) < limit {
+		g := s.ready[0]
+		head := g.entries[0]
+		if head.Attempt > 0 {
+			if len(out) > 0 {
+				break
+			}
+			limit = 1
+		}
+		s.ready[0], s.ready = nil, s.ready[1:]
+
+		for _, e := range g.entries {
+			if len(out) == limit || e != head && (e.Attempt > 0 || e.index-head.index >= maxReach) {
+				break
+			}
+			out = append(out, s.deliver(e))
+		}
+		s.block(g, s.visibility)
+	}
+	return out
+}
+
+func (s *Scheduler) deliver(e *Entry) queue.Delivery {
+	s.deliveries++
+	e.Attempt++
+	e.Receipt = s.prefix + strconv.FormatUint(s.deliveries, 10)
+	e.group.inFlight++
+	s.receipts[e.Receipt] = e
+
+	d := e.Delivery
+	d.Message = Clone(d.Message)
+	return d
+}
+
+// Ack removes and returns a message. It returns nil if the receipt is stale.
+func (s *Scheduler) Ack(receipt string) *Entry {
+	e := s.receipts[receipt]
+	if e == nil {
+		return nil
+	}
+	delete(s.receipts, receipt)
+
+	// Shift the few entries before e rather than the backlog after it.
+	g := e.group
+	copy(g.entries[1:], g.entries[:slices.Index(g.entries, e)])
+	g.entries[0], g.entries = nil, g.entries[1:]
+
+	if g.inFlight--; g.inFlight == 0 {
+		s.unblock(g)
+	}
+	return e
+}
+
+// Nack ends a delivery and the later ones of its group, which do not count as attempts. It returns
+// nil if the receipt is stale.
+func (s *Scheduler) Nack(receipt string, delay time.Duration) *Entry {
+	e := s.receipts[receipt]
+	if e == nil {
+		return nil
+	}
+
+	g := e.group
+	i := slices.Index(g.entries, e)
+	for _, later := range g.entries[i+1 : g.inFlight] {
+		later.Attempt--
+	}
+	s.revoke(g, i)
+
+	e.due = s.now.Add(delay)
+	if g.inFlight == 0 {
+		s.unblock(g)
+	}
+	return e
+}
+
+// Extend restarts the visibility timeout of the delivery's group, unless the receipt is stale.
+func (s *Scheduler) Extend(receipt string) bool {
+	e := s.receipts[receipt]
+	if e != nil {
+		heap.Remove(&s.blocked, e.group.at)
+		s.block(e.group, s.visibility)
+	}
+	return e != nil
+}
+
+// NextDue returns when Take will next find a message, or false if the scheduler is empty.
+func (s *Scheduler) NextDue() (time.Time, bool) {
+	switch {
+	case len(s.ready) > 0:
+		return s.now, true
+	case len(s.blocked) > 0:
+		return s.blocked[0].until, true
+	}
+	return time.Time{}, false
+}
+
+// InFlight returns the number of current receipts.
+func (s *Scheduler) InFlight() int { return len(s.receipts) }
+
+// drop removes the messages of a partition and invalidates their receipts.
+func (s *Scheduler) drop(p *Partition) {
+	maps.DeleteFunc(s.groups, func(key groupKey, _ *group) bool { return key.partition == p })
+	s.ready = slices.DeleteFunc(s.ready, func(g *group) bool { return g.key.partition == p })
+	for _, g := range slices.Clone(s.blocked) {
+		if g.key.partition == p {
+			s.revoke(g, 0)
+			heap.Remove(&s.blocked, g.at)
+		}
+	}
+}
+
+// revoke invalidates the group's receipts from index i on.
+func (s *Scheduler) revoke(g *group, i int) {
+	for _, e := range g.entries[i:g.inFlight] {
+		delete(s.receipts, e.Receipt)
+	}
+	g.inFlight = i
+}
+
+func (s *Scheduler) block(g *group, d time.Duration) {
+	s.turns++
+	g.until, g.turn = s.now.Add(d), s.turns
+	heap.Push(&s.blocked, g)
+}
+
+// unblock reschedules a group that has nothing in flight.
+func (s *Scheduler) unblock(g *group) {
+	heap.Remove(&s.blocked, g.at)
+	switch {
+	case len(g.entries) == 0:
+		delete(s.groups, g.key)
+	case g.entries[0].due.After(s.now):
+		s.block(g, g.entries[0].due.Sub(s.now))
+	default:
+		s.ready = append(s.ready, g)
+	}
+}
+
+// timers is a min-heap of blocked groups.
+type timers []*group
+
+func (h timers) Len() int { return len(h) }
+
+func (h timers) Less(i, j int) bool {
+	return cmp.Or(h[i].until.Compare(h[j].until), cmp.Compare(h[i].turn, h[j].turn)) < 0
+}
+
+func (h timers) Swap(i, j int) {
+	h[i], h[j] = h[j], h[i]
+	h[i].at, h[j].at = i, j
+}
+
+func (h *timers) Push(x any) {
+	g := x.(*group)
+	g.at = len(*h)
+	*h = append(*h, g)
+}
+
+func (h *timers) Pop() any {
+	old := *h
+	g := old[len(old)-1]
+	old[len(old)-1] = nil
+	*h = old[:len(old)-1]
+	return g
+}

@@ -1,0 +1,136 @@
+package broker
+
+import (
+	"crypto/sha256"
+	"fmt"
+	"net/url"
+	"strings"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/queue"
+)
+
+// HeaderRoom is the encoded size of the 3,000 bytes of attributes and headers that
+// Features.MaxMessageBytes allows for.
+const HeaderRoom = 10_000
+
+// Binding is a CloudEvents protocol binding in binary content mode.
+// Source: https://github.com/cloudevents/spec/tree/main/cloudevents/bindings
+type Binding struct {
+	// Prefix precedes attribute names, such as "ce_".
+	Prefix string
+	// Escaped reports that attribute values are percent-encoded.
+	Escaped bool
+}
+
+// Encode calls set for each header that represents m.
+func (b Binding) Encode(m queue.Message, set func(name, value string)) {
+	attribute := func(name, value string) {
+		if b.Escaped {
+			value = escapeValue(value)
+		}
+		set(b.Prefix+name, value)
+	}
+
+	attribute("specversion", "1.0")
+	attribute("id", m.ID)
+	attribute("partitionkey", m.Group)
+	if m.Source != "" {
+		attribute("source", m.Source)
+	}
+	if m.Type != "" {
+		attribute("type", m.Type)
+	}
+
+	for name, value := range m.Headers {
+		if rest, ok := strings.CutPrefix(name, "ce-"); ok {
+			attribute(rest, value)
+		} else {
+			set(name, value)
+		}
+	}
+}
+
+// Decode adds one received header to m. It accepts the prefix of any binding, because bridges
+// between brokers often copy headers unchanged.
+func (b Binding) Decode(m *queue.Message, name, value string) {
+	name = strings.ToLower(name)
+	for _, prefix := range []string{"ce_", "cloudevents_", "cloudevents:"} {
+		if rest, ok := strings.CutPrefix(name, prefix); ok {
+			name = "ce-" + rest
+		}
+	}
+	if b.Escaped && strings.HasPrefix(name, "ce-") {
+		if plain, err := url.PathUnescape(value); err == nil {
+			value = plain
+		}
+	}
+
+	switch name {
+	case "ce-specversion":
+	case "ce-id":
+		m.ID = value
+	case "ce-source":
+		m.Source = value
+	case "ce-type":
+		m.Type = value
+	case "ce-partitionkey":
+		m.Group = value
+	case "ce-datacontenttype":
+		b.Decode(m, "content-type", value)
+	default:
+		if strings.HasPrefix(name, "nats-") || strings.HasPrefix(name, "retryproof-") {
+			return
+		}
+		if m.Headers == nil {
+			m.Headers = map[string]string{}
+		}
+		m.Headers[name] = value
+	}
+}
+
+func escapeValue(s string) string {
+	return escape(s, '%', func(c byte) bool { return c > ' ' && c < 0x7f && c != '"' })
+}
+
+// escape replaces marker, and every byte that keep rejects, with marker and two hex digits.
+func escape(s string, marker byte, keep func(c byte) bool) string {
+	out := make([]byte, 0, len(s))
+	for i := range len(s) {
+		if c := s[i]; keep(c) && c != marker {
+			out = append(out, c)
+		} else {
+			out = fmt.Appendf(out, "%c%02X", marker, c)
+		}
+	}
+	return string(out)
+}
+
+// DedupID returns a 32-character digest of m's source, type and ID, for the broker's deduplication.
+func DedupID(m queue.Message) string {
+	sum := sha256.Sum256(fmt.Appendf(nil, "%d:%s%d:%s%s", len(m.Source), m.Source, len(m.Type), m.Type, m.ID))
+	return fmt.Sprintf("%x", sum[:16])
+}
+
+// SafeName encodes s in at most limit (40 or more) letters, digits, '-' and '_', which every broker
+// accepts in names. Different inputs give different names. "orders/mail" becomes "orders__mail".
+func SafeName(s string, limit int) string {
+	name := escape(s, '_', func(c byte) bool {
+		return c >= 'a' && c <= 'z' || c >= 'A' && c <= 'Z' || c >= '0' && c <= '9' || c == '-' || c == '/'
+	})
+	name = strings.ReplaceAll(name, "/", "__")
+	if len(name) < limit {
+		return name
+	}
+
+	sum := sha256.Sum256([]byte(s))
+	return fmt.Sprintf("%s-%x", name[:limit-25], sum[:12])
+}
+
+// CheckSubscription validates a subscription name.
+func CheckSubscription(name string) error {
+	if name == "" || len(name) > 200 {
+		return retryproof.Reject(retryproof.CodeInvalid, "queue: subscription name must be 1 to 200 bytes", nil)
+	}
+	return nil
+}

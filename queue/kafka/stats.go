@@ -1,0 +1,72 @@
+package kafka
+
+import (
+	"cmp"
+	"context"
+	"errors"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/retryproof/retryproof/queue/internal/broker"
+)
+
+// Lag implements [queue.Queue]. Transaction markers count as messages.
+func (q *Queue) Lag(ctx context.Context, subscription string) (lag int64, err error) {
+	ctx, cancel := broker.Bounded(ctx, broker.RequestTimeout)
+	defer cancel()
+
+	committed, err := q.admin.FetchOffsets(ctx, q.groupID(subscription))
+	if err = cmp.Or(err, committed.Error()); err != nil && !errors.Is(err, kerr.GroupIDNotFound) {
+		return 0, broker.Unavailable("queue/kafka: read committed offsets", err)
+	}
+
+	err = q.eachPartition(ctx, func(id int32, start, end int64) {
+		offset, _ := committed.Lookup(q.cfg.Topic, id)
+		checkpoint := checkpointAt(offset.At, &offset.Metadata)
+		lag += int64(len(checkpoint.Pending)) + max(end-max(start, checkpoint.Next), 0)
+	})
+	return lag, err
+}
+
+// Stats is the size of the topic, including acknowledged messages.
+type Stats struct {
+	Messages uint64
+	Bytes    uint64 // summed over all replicas
+}
+
+// Stats queries the size of the topic.
+func (q *Queue) Stats(ctx context.Context) (stats Stats, err error) {
+	ctx, cancel := broker.Bounded(ctx, broker.RequestTimeout)
+	defer cancel()
+
+	var partitions kadm.TopicsSet
+	err = q.eachPartition(ctx, func(id int32, start, end int64) {
+		partitions.Add(q.cfg.Topic, id)
+		stats.Messages += uint64(max(end-start, 0))
+	})
+	if err != nil {
+		return Stats{}, err
+	}
+
+	dirs, err := q.admin.DescribeAllLogDirs(ctx, partitions)
+	if err != nil {
+		return Stats{}, broker.Unavailable("queue/kafka: read topic size", err)
+	}
+	dirs.Each(func(d kadm.DescribedLogDir) { stats.Bytes += uint64(max(d.Size(), 0)) })
+	return stats, nil
+}
+
+// eachPartition calls visit with the offset range of every partition.
+func (q *Queue) eachPartition(ctx context.Context, visit func(id int32, start, end int64)) error {
+	starts, startErr := q.admin.ListStartOffsets(ctx, q.cfg.Topic)
+	ends, endErr := q.admin.ListEndOffsets(ctx, q.cfg.Topic)
+	if err := cmp.Or(startErr, endErr, starts.Error(), ends.Error()); err != nil {
+		return broker.Unavailable("queue/kafka: read partition offsets", err)
+	}
+
+	for id, end := range ends[q.cfg.Topic] {
+		visit(id, starts[q.cfg.Topic][id].Offset, end.Offset)
+	}
+	return nil
+}

@@ -1,0 +1,33 @@
+package memory
+
+import "time"
+
+// dedupKey identifies a message in the window. group is set only for queue.DedupPerGroup.
+type dedupKey struct{ group, source, kind, id string }
+
+// window holds recent message identities. All have the same lifetime, so they expire in insertion
+// order.
+type window struct {
+	until map[dedupKey]time.Time
+	order []expiry
+}
+
+type expiry struct {
+	key dedupKey
+	at  time.Time
+}
+
+func (w *window) add(key dedupKey, until time.Time) {
+	w.until[key] = until
+	w.order = append(w.order, expiry{key, until})
+}
+
+func (w *window) expire(now time.Time) {
+	for len(w.order) > 0 && !w.order[0].at.After(now) {
+		// A key that was added again has a later expiry.
+		if key := w.order[0].key; !w.until[key].After(now) {
+			delete(w.until, key)
+		}
+		w.order[0], w.order = expiry{}, w.order[1:]
+	}
+}

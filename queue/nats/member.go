@@ -1,0 +1,205 @@
+package nats
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"slices"
+	"sync"
+	"time"
+
+	natsgo "github.com/nats-io/nats.go"
+
+	"github.com/retryproof/retryproof/queue/internal/broker"
+)
+
+const (
+	// syncInterval is how often a member rereads the state and pings the other members. Pings use
+	// core NATS, so an idle subscription writes nothing to disk.
+	syncInterval = time.Second
+	// maxMissedPings is the number of consecutive timeouts after which a member is removed.
+	maxMissedPings = 5
+	// maxStateBytes is the space for the checkpoints of all partitions.
+	maxStateBytes = 256 << 10
+)
+
+// member is this process's participation in one subscription.
+type member struct {
+	q        *Queue
+	key, id  string
+	receiver *broker.Receiver
+	done     chan struct{} // closed when run returns
+
+	mu         sync.Mutex
+	state      state
+	readers    map[int]*reader // by partition
+	reconnects uint64
+	left       bool
+}
+
+func (q *Queue) join(subscription string, r *broker.Receiver) (broker.Feed, error) {
+	m := &member{
+		q:        q,
+		key:      stateKey(subscription),
+		id:       rand.Text()[:12],
+		receiver: r,
+		done:     make(chan struct{}),
+		readers:  map[int]*reader{},
+	}
+	if _, err := q.nc.Subscribe(m.subject(m.id), func(ping *natsgo.Msg) { _ = ping.Respond(nil) }); err != nil {
+		return nil, err
+	}
+
+	go m.run(q.life)
+	q.trimming.Do(func() { go q.trimLoop(q.life) })
+	return m, nil
+}
+
+// subject returns the subject on which a member responds to pings. The stream does not capture it.
+func (m *member) subject(id string) string { return m.q.cfg.Subject + ".members." + id }
+
+func (m *member) run(ctx context.Context) {
+	defer close(m.done)
+
+	var missed map[string]int
+	for first := true; ; first = false {
+		missed = m.ping(ctx, missed)
+		var gone []string
+		for id, count := range missed {
+			if count >= maxMissedPings {
+				gone = append(gone, id)
+			}
+		}
+		if err := m.sync(ctx, true, gone); ctx.Err() == nil {
+			m.receiver.Report(err)
+		}
+
+		// The second round follows immediately, to replace a crashed predecessor without delay.
+		if !first && !broker.Sleep(ctx, syncInterval, nil) {
+			return
+		}
+	}
+}
+
+// ping returns the updated number of missed pings of each other member.
+func (m *member) ping(ctx context.Context, before map[string]int) map[string]int {
+	m.mu.Lock()
+	members := m.state.Members
+	m.mu.Unlock()
+
+	ctx, cancel := context.WithTimeout(ctx, syncInterval)
+	defer cancel()
+	errs := make([]error, len(members))
+	var wg sync.WaitGroup
+	for i, id := range members {
+		if id != m.id {
+			wg.Go(func() { _, errs[i] = m.q.nc.RequestWithContext(ctx, m.subject(id), nil) })
+		}
+	}
+	wg.Wait()
+
+	missed := map[string]int{}
+	for i, id := range members {
+		switch {
+		case errors.Is(errs[i], natsgo.ErrNoResponders): // its connection is closed
+			missed[id] = maxMissedPings
+		case errors.Is(errs[i], context.DeadlineExceeded):
+			missed[id] = before[id] + 1
+		}
+	}
+	return missed
+}
+
+func (m *member) Save(ctx context.Context) error { return m.sync(ctx, false, nil) }
+
+func (m *member) Close() {
+	<-m.done
+	if err := m.sync(context.Background(), true, []string{m.id}); err != nil {
+		m.q.cfg.Logger.Warn("could not save the checkpoint; recent messages will be redelivered",
+			"subscription", m.key, "error", err)
+	}
+}
+
+// sync saves the checkpoints and rebalances, retrying when another member wrote first.
+func (m *member) sync(ctx context.Context, reload bool, gone []string) error {
+	ctx, cancel := context.WithTimeout(ctx, broker.RequestTimeout)
+	defer cancel()
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.left {
+		return broker.ErrClosed
+	}
+	m.left = slices.Contains(gone, m.id)
+
+	for ; ; reload = true {
+		if reload {
+			if err := m.reload(ctx); err != nil {
+				return err
+			}
+		}
+		if err := m.update(ctx, gone); !isConflict(err) {
+			return err
+		}
+	}
+}
+
+func (m *member) reload(ctx context.Context) error {
+	s, err := m.q.load(ctx, m.key)
+	if err != nil {
+		return err
+	}
+	if s.reset && !m.state.reset {
+		m.q.cfg.Logger.Error("stream was recreated or truncated, so messages may be lost; reading it from the start",
+			"stream", m.q.cfg.Stream, "subscription", m.key)
+	}
+
+	// If the server is full, the stored state does not show this member's partitions; see update.
+	_, unsaved := m.q.unsaved.Load(m.key)
+	reconnects := m.q.nc.Stats().Reconnects
+	for i, r := range m.readers {
+		if s.reset || !s.Stream.Equal(m.state.Stream) || s.Partitions[i].Owner != m.id && !unsaved {
+			r.stop()
+			delete(m.readers, i)
+		} else if reconnects != m.reconnects {
+			r.interrupt()
+		}
+	}
+	m.state, m.reconnects = s, reconnects
+	return nil
+}
+
+// update writes the next state, if it differs, and then starts reading newly acquired partitions.
+func (m *member) update(ctx context.Context, gone []string) error {
+	next := m.state.rebalance(m.id, gone)
+	for i, r := range m.readers {
+		if next.Partitions[i].Owner != m.id {
+			r.stop()
+		}
+		next.Partitions[i].Checkpoint = r.partition.Checkpoint().Encode(maxStateBytes / len(next.Partitions))
+	}
+
+	if next.reset || !slices.Equal(next.Members, m.state.Members) || !slices.Equal(next.Partitions, m.state.Partitions) {
+		switch revision, err := m.q.store(ctx, m.key, next); {
+		case err == nil:
+			next.revision, next.reset = revision, false
+			m.q.unsaved.Delete(m.key)
+		case isFull(err):
+			// Only consuming and trimming frees space, so continue with the state in memory.
+			if _, logged := m.q.unsaved.Swap(m.key, next); !logged {
+				m.q.cfg.Logger.Warn("JetStream storage is full; checkpoints are kept in memory", "subscription", m.key)
+			}
+		default:
+			return err
+		}
+	}
+	m.state = next
+
+	for i, p := range next.Partitions {
+		if r := m.readers[i]; p.Owner != m.id {
+			delete(m.readers, i)
+		} else if r == nil || r.stopped {
+			m.readers[i] = m.startReader(i, broker.ParseCheckpoint(p.Checkpoint))
+		}
+	}
+	return nil
+}

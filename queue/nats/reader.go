@@ -1,0 +1,200 @@
+package nats
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+
+	natsgo "github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/retryproof/retryproof/clock"
+	"github.com/retryproof/retryproof/queue"
+	"github.com/retryproof/retryproof/queue/internal/broker"
+)
+
+const (
+	// readerPrefix starts the names of the driver's ephemeral consumers.
+	readerPrefix = "retryproof-reader-"
+
+	pullMessages = 500
+	pullExpiry   = 5 * time.Second
+)
+
+// errOutOfSync means that the ephemeral consumer is gone or that a message was lost in transit.
+var errOutOfSync = errors.New("consumer is out of sync")
+
+// reader copies one partition into the receiver through an ephemeral consumer without
+// acknowledgements. After any error it creates a new consumer at the next unread sequence.
+type reader struct {
+	*member
+	index       int
+	partition   *broker.Partition
+	cancel      context.CancelFunc
+	interrupted chan struct{}
+	stopped     bool // guarded by member.mu
+
+	next      uint64 // the stream sequence to resume from
+	delivered uint64 // the consumer sequence of the last message
+	inherited int64  // unread messages that predate this reader; -1 until known
+}
+
+func (m *member) startReader(index int, from broker.Checkpoint) *reader {
+	ctx, cancel := context.WithCancel(m.q.life)
+	r := &reader{
+		member:      m,
+		index:       index,
+		partition:   m.receiver.Acquire(from),
+		cancel:      cancel,
+		interrupted: make(chan struct{}, 1),
+		next:        uint64(max(from.Floor(), 1)),
+		inherited:   -1,
+	}
+
+	go func() {
+		for {
+			if err := r.consume(ctx); ctx.Err() == nil && !errors.Is(err, errOutOfSync) {
+				m.receiver.Report(err)
+			}
+			if !broker.Sleep(ctx, 250*time.Millisecond, nil) {
+				return
+			}
+		}
+	}()
+	return r
+}
+
+func (r *reader) stop() {
+	r.stopped = true
+	r.cancel()
+	r.partition.Release()
+}
+
+// interrupt abandons the current pull request, which does not survive a reconnect.
+func (r *reader) interrupt() {
+	select {
+	case r.interrupted <- struct{}{}:
+	default:
+	}
+}
+
+// consume reads through a new consumer until an error occurs.
+func (r *reader) consume(ctx context.Context) error {
+	name := fmt.Sprintf("%s%s-%d-%s", readerPrefix, r.key, r.index, rand.Text()[:8])
+	create, cancel := context.WithTimeout(ctx, broker.RequestTimeout)
+	defer cancel()
+	consumer, err := r.q.js.CreateConsumer(create, r.q.cfg.Stream, jetstream.ConsumerConfig{
+		Name:              name,
+		FilterSubject:     r.q.cfg.filter(r.index),
+		DeliverPolicy:     jetstream.DeliverByStartSequencePolicy,
+		OptStartSeq:       r.next,
+		AckPolicy:         jetstream.AckNonePolicy,
+		InactiveThreshold: 30 * time.Second,
+		MemoryStorage:     true,
+		Replicas:          1,
+	})
+	if err != nil {
+		return fmt.Errorf("create consumer for partition %d: %w", r.index, err)
+	}
+	if r.delivered = 0; r.inherited < 0 {
+		r.inherited = int64(consumer.CachedInfo().NumPending)
+	}
+
+	inbox := make(chan *natsgo.Msg, pullMessages+2)
+	sub, err := r.q.nc.ChanSubscribe(r.q.nc.NewInbox(), inbox)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = sub.Unsubscribe() }()
+
+	subject := r.q.cfg.apiPrefix() + "CONSUMER.MSG.NEXT." + r.q.cfg.Stream + "." + name
+	maxBytes := int(r.q.nc.MaxPayload()) + 8<<10 // room for the largest message and its subjects
+	pull := fmt.Appendf(nil, `{"batch":%d,"max_bytes":%d,"expires":%d}`, pullMessages, maxBytes, pullExpiry)
+	for err == nil {
+		r.partition.Wait(ctx)
+		if err = r.q.nc.PublishRequest(subject, sub.Subject, pull); err == nil {
+			err = r.drain(ctx, inbox, maxBytes)
+		}
+	}
+	return err
+}
+
+// drain receives the responses to one pull request.
+func (r *reader) drain(ctx context.Context, inbox <-chan *natsgo.Msg, bytes int) error {
+	timeout := time.NewTimer(pullExpiry + 3*time.Second)
+	defer timeout.Stop()
+
+	// Messages that arrive together are added together, so that Receive returns them as a batch.
+	var entries []*broker.Entry
+	defer func() { r.partition.Add(entries...) }()
+
+	for left := pullMessages; left > 0 && bytes > 0; {
+		if len(entries) > 0 && len(inbox) == 0 {
+			r.partition.Add(entries...)
+			entries = nil
+		}
+
+		var msg *natsgo.Msg
+		select {
+		case msg = <-inbox:
+		case <-timeout.C:
+			return errOutOfSync
+		case <-r.interrupted:
+			return errOutOfSync
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+
+		switch {
+		case msg.Reply != "":
+			e, err := r.entry(msg)
+			if err != nil {
+				return err
+			}
+			entries = append(entries, e)
+			left, bytes = left-1, bytes-msg.Size()
+		case msg.Header.Get("Description") == "Batch Completed": // refers to the previous request
+		case msg.Header.Get("Nats-Pending-Messages") == strconv.Itoa(left):
+			return nil // the request ended, and everything that the server sent has arrived
+		default:
+			return errOutOfSync
+		}
+	}
+	return nil
+}
+
+// entry decodes the consumer's next message and advances the reader.
+func (r *reader) entry(msg *natsgo.Msg) (*broker.Entry, error) {
+	meta, err := msg.Metadata()
+	if err != nil {
+		return nil, err
+	}
+	if meta.Sequence.Consumer != r.delivered+1 {
+		return nil, errOutOfSync
+	}
+
+	e := &broker.Entry{Offset: int64(meta.Sequence.Stream), Inherited: r.inherited > 0}
+	e.Message = decode(msg)
+	e.SentAt = meta.Timestamp.UTC().Truncate(clock.Precision)
+	e.Position = meta.Stream + "/" + strconv.FormatInt(e.Offset, 10)
+
+	r.delivered++
+	r.next, r.inherited = meta.Sequence.Stream+1, max(r.inherited-1, 0)
+	return e, nil
+}
+
+// decode falls back to Nats-Msg-Id for the ID and to the last subject token for the group.
+func decode(msg *natsgo.Msg) queue.Message {
+	m := queue.Message{Body: msg.Data}
+	for name, values := range msg.Header {
+		binding.Decode(&m, name, strings.Join(values, ","))
+	}
+	m.ID = cmp.Or(m.ID, msg.Header.Get(jetstream.MsgIDHeader))
+	m.Group = cmp.Or(m.Group, msg.Subject[strings.LastIndexByte(msg.Subject, '.')+1:])
+	return m
+}

@@ -1,0 +1,122 @@
+package nats
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	natsgo "github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/retryproof/retryproof/queue/internal/broker"
+)
+
+// state is a subscription's entry in the key-value bucket. It is updated by compare-and-swap.
+type state struct {
+	// Stream is the creation time of the stream that the checkpoints refer to.
+	Stream     time.Time        `json:"stream_created"`
+	Members    []string         `json:"members"`
+	Partitions []partitionState `json:"partitions"`
+
+	revision uint64 // zero if the entry does not exist
+	reset    bool   // the stored checkpoints did not match the stream and were discarded
+}
+
+type partitionState struct {
+	Owner      string `json:"owner,omitempty"`
+	Checkpoint string `json:"checkpoint,omitempty"`
+}
+
+func stateKey(subscription string) string { return broker.SafeName(subscription, 100) }
+
+// rebalance returns s with the changes that the member self may make: it joins, removes the members
+// in gone, releases partitions that are assigned to others and takes free ones assigned to it.
+func (s state) rebalance(self string, gone []string) state {
+	s.Members, s.Partitions = slices.Clone(s.Members), slices.Clone(s.Partitions)
+	if !slices.Contains(s.Members, self) {
+		s.Members = append(s.Members, self)
+	}
+	s.Members = slices.DeleteFunc(s.Members, func(id string) bool { return slices.Contains(gone, id) })
+
+	for i := range s.Partitions {
+		p := &s.Partitions[i]
+		if p.Owner == self || !slices.Contains(s.Members, p.Owner) {
+			p.Owner = ""
+		}
+		if p.Owner == "" && len(s.Members) > 0 && s.Members[i%len(s.Members)] == self {
+			p.Owner = self
+		}
+	}
+	return s
+}
+
+// load reads a subscription's state. A missing one starts at the beginning of the stream.
+func (q *Queue) load(ctx context.Context, key string) (s state, err error) {
+	switch entry, err := q.states.Get(ctx, key); {
+	case err == nil:
+		s.revision = entry.Revision()
+		if err := json.Unmarshal(entry.Value(), &s); err != nil {
+			return s, fmt.Errorf("key %s in bucket %s is corrupt; delete it: %w", key, q.cfg.bucket(), err)
+		}
+	case errors.Is(err, natsgo.ErrNoResponders):
+		_, cause := q.openBucket(ctx) // recreate a deleted bucket for the next call
+		return s, errors.Join(err, cause)
+	case !errors.Is(err, jetstream.ErrKeyNotFound):
+		return s, err
+	}
+
+	// The stream is read second, so a valid checkpoint cannot be beyond its end.
+	stream, err := q.stream(ctx)
+	if err != nil {
+		return s, err
+	}
+	info := stream.CachedInfo()
+	truncated := slices.ContainsFunc(s.Partitions, func(p partitionState) bool {
+		return broker.ParseCheckpoint(p.Checkpoint).Next > int64(info.State.LastSeq)+1
+	})
+	if truncated || !s.Stream.Equal(info.Created) || len(s.Partitions) != q.cfg.Partitions {
+		s.Stream, s.Partitions, s.reset = info.Created, make([]partitionState, q.cfg.Partitions), s.revision != 0
+	}
+	return s, nil
+}
+
+// store writes s and returns its new revision. It fails if the entry has changed; see isConflict.
+func (q *Queue) store(ctx context.Context, key string, s state) (uint64, error) {
+	data, err := json.Marshal(s)
+	if err != nil {
+		return 0, err
+	}
+	if s.revision == 0 {
+		return q.states.Create(ctx, key, data)
+	}
+	return q.states.Update(ctx, key, data, s.revision)
+}
+
+func isConflict(err error) bool {
+	const codeConcurrentWrite = 10164 // returned by replicated streams
+	api, ok := errors.AsType[*jetstream.APIError](err)
+	return ok && (api.ErrorCode == jetstream.JSErrCodeStreamWrongLastSequence || api.ErrorCode == codeConcurrentWrite)
+}
+
+// Subscribe implements [queue.Queue]. The stream keeps messages for the subscription until its key
+// is deleted from the bucket.
+func (q *Queue) Subscribe(ctx context.Context, subscription string) error {
+	if err := broker.CheckSubscription(subscription); err != nil {
+		return err
+	}
+
+	_, err := request(ctx, "subscribe "+subscription, func(ctx context.Context) (uint64, error) {
+		s, err := q.load(ctx, stateKey(subscription))
+		if err != nil || s.revision != 0 {
+			return s.revision, err
+		}
+		return q.store(ctx, stateKey(subscription), s)
+	})
+	if isConflict(err) {
+		return nil // created concurrently
+	}
+	return err
+}

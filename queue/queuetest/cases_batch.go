@@ -1,0 +1,135 @@
+package queuetest
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/queue"
+)
+
+// inOrder asserts that the IDs ascend within each group.
+func (r *run) inOrder(deliveries []queue.Delivery) {
+	r.Helper()
+	last := map[string]string{}
+	for _, d := range deliveries {
+		if r.f.Order != queue.Unordered && d.ID <= last[d.Group] {
+			r.Fatalf("group %q: got %q after %q", d.Group, d.ID, last[d.Group])
+		}
+		last[d.Group] = d.ID
+	}
+}
+
+func batchKeepsOrder(r *run) {
+	r.open()
+	r.sendBatch(nil)
+	messages := batchOf("m", 60, 3)
+	r.sendBatch(messages[:30])
+	if r.f.DedupWindow > 0 {
+		r.sendBatch(messages[20:]) // a retry that overlaps the first batch
+	} else {
+		r.sendBatch(messages[30:])
+	}
+	r.inOrder(r.drain(len(messages)))
+}
+
+func batchFailureStopsOnlyItsGroup(r *run) {
+	r.open()
+	const failing = 8
+	messages := batchOf("m", 20, 2)
+	if r.f.MaxMessageBytes > 0 {
+		messages[failing].Body = make([]byte, r.f.MaxMessageBytes+r.tr.SizeSlack+1)
+	} else {
+		messages[failing].ID = ""
+	}
+
+	err := r.trySend(messages...)
+	var skipped []queue.Message
+	for i, m := range messages {
+		var want retryproof.Code
+		if i == failing {
+			want = retryproof.CodePermanent
+		} else if i > failing && m.Group == messages[failing].Group {
+			want, skipped = retryproof.CodeUnavailable, append(skipped, m)
+		}
+		if got := queue.ErrorAt(err, i); retryproof.CodeOf(got) != want || (got == nil) != (want == "") {
+			r.Fatalf("message %d: got %v, want code %q", i, got, want)
+		}
+	}
+
+	r.inOrder(r.drain(len(messages) - 1 - len(skipped)))
+	r.sendBatch(skipped)
+	r.inOrder(r.drain(len(skipped)))
+}
+
+// groupBatch returns one Receive of at least three messages of a group, and the number left.
+func (r *run) groupBatch() (batch []queue.Delivery, left int) {
+	r.Helper()
+	left = 20
+	r.sendBatch(batchOf("m", left, 1))
+
+	for ; left > 0; r.pause() { // a driver that prefetches may start with a partial batch
+		batch = r.receiveWithin(r.tr.Patience)
+		if left -= max(len(batch), 1); len(batch) >= 3 {
+			return batch, left
+		}
+		for _, d := range batch {
+			r.ack(d)
+		}
+	}
+	r.Fatalf("Receive never returned three messages of one group together")
+	return nil, 0
+}
+
+func batchReceiveAndAck(r *run) {
+	r.open()
+	batch, left := r.groupBatch()
+	if current, err := r.q.Ack(r.Context(), batch[:2]...); !current || err != nil {
+		r.Fatalf("Ack: got %v, %v, want true", current, err)
+	}
+	if current, err := r.q.Ack(r.Context(), batch[1:]...); current || err != nil {
+		r.Fatalf("Ack with one stale receipt: got %v, %v, want false", current, err)
+	}
+	r.inOrder(slices.Concat(batch, r.drain(left)))
+}
+
+func batchNackTakesBackRest(r *run) {
+	r.open()
+	r.needs(r.f.Order == queue.FIFO, "FIFO")
+	batch, left := r.groupBatch()
+
+	r.nack(batch[1], 0)
+	r.ackStale(batch[2])
+	r.ack(batch[0])
+
+	again := r.drain(left + len(batch) - 1)
+	r.inOrder(again)
+	if again[0].ID != batch[1].ID || again[0].Attempt != 2 {
+		r.Errorf("got %q, attempt %d, want %q, attempt 2", again[0].ID, again[0].Attempt, batch[1].ID)
+	}
+}
+
+// receiveBlocks expects one call to wait for a message and to return without filling its limit.
+func receiveBlocks(r *run) {
+	r.open()
+	r.needs(r.d.Advance == nil, "real time")
+	r.send(message("m1", "g"))
+	r.ack(r.next("m1"))
+
+	ctx, cancel := context.WithTimeout(r.Context(), time.Minute)
+	defer cancel()
+	received := make(chan []queue.Delivery, 1)
+	go func() {
+		deliveries, _ := r.q.Receive(ctx, r.subscription, 10, time.Hour)
+		received <- deliveries
+	}()
+
+	for range 6 {
+		r.pause()
+	}
+	r.send(message("m2", "g"))
+	if got := <-received; len(got) != 1 || ctx.Err() != nil {
+		r.Errorf("blocked Receive: got %q and context error %v, want m2 immediately", ids(got), ctx.Err())
+	}
+}

@@ -1,0 +1,93 @@
+package queuetest
+
+import (
+	"context"
+	"time"
+
+	"github.com/retryproof/retryproof/queue"
+)
+
+// expire ends the deliveries of a previous client on a virtual clock.
+func (r *run) expire() {
+	if r.d.Advance != nil {
+		r.pass(r.f.Visibility)
+	}
+}
+
+func restartKeepsAcksBehindFailure(r *run) {
+	r.openShort()
+	r.send(message("failing", "blocked"))
+	r.next("failing")
+
+	const n = 20
+	r.sendBatch(batchOf("m", n, n))
+	for acked := 0; acked < n; {
+		batch := r.receiveWithin(r.tr.Patience)
+		if len(batch) == 0 || r.elapsed() > 3*r.tr.Patience {
+			r.Fatalf("got %d of %d messages while another group was blocked", acked, n)
+		}
+		for _, d := range batch {
+			if d.ID != "failing" {
+				r.ack(d)
+				acked++
+			}
+		}
+	}
+
+	r.reopen()
+	r.expire()
+	r.ack(r.next("failing"))
+	r.quiet()
+}
+
+// crashKeepsAttempts models a message that kills its process. Its count must grow, or it would
+// never be dead-lettered, and that of the message behind it must not.
+func crashKeepsAttempts(r *run) {
+	r.openShort()
+	r.needs(r.d.Crash != nil && r.f.Order == queue.FIFO, "Driver.Crash and FIFO")
+	r.send(message("fatal", "g"), message("healthy", "g"))
+
+	const crashes = 2
+	r.nack(r.next("fatal"), 0) // the first delivery need not be counted
+	for range crashes {
+		r.next("fatal")
+		r.q = r.d.Crash(r.TB)
+		r.expire()
+	}
+
+	d := r.next("fatal")
+	if d.Attempt < crashes+2 {
+		r.Errorf("Attempt after a Nack and %d crashes: got %d, want %d", crashes, d.Attempt, crashes+2)
+	}
+	r.ack(d)
+	if d := r.next("healthy"); d.Attempt != 1 {
+		r.Errorf("Attempt of a message that was never delivered: got %d, want 1", d.Attempt)
+	}
+}
+
+// networkReplacesSilentConnection makes its calls without a deadline, so it also tests the
+// driver's default timeouts.
+func networkReplacesSilentConnection(r *run) {
+	r.open()
+	r.needs(r.d.Silence != nil, "Driver.Silence")
+	r.send(message("before", "g"))
+	r.ack(r.next("before"))
+
+	limit := 30*time.Second + r.tr.Patience
+	ctx, cancel := context.WithCancel(r.Context())
+	defer cancel()
+	defer time.AfterFunc(limit, cancel).Stop()
+
+	r.d.Silence()
+	start, sent := r.elapsed(), false
+	for ; r.elapsed()-start < limit; r.pause() {
+		sent = sent || r.q.Send(ctx, message("after", "g")) == nil
+		deliveries, _ := r.q.Receive(ctx, r.subscription, 10, poll)
+		_, _ = r.q.Ack(ctx, deliveries...)
+		if n := len(deliveries); n > 0 && deliveries[n-1].ID == "after" {
+			r.Logf("recovered after %v", r.elapsed()-start)
+			return
+		}
+	}
+	r.Errorf("no delivery within %v of the connections going silent (sent: %v)", limit, sent)
+}

@@ -1,0 +1,73 @@
+package queuetest
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/retryproof/retryproof/queue"
+)
+
+func identityIncludesSourceAndType(r *run) {
+	r.open()
+	r.send(
+		queue.Message{Source: "a", Type: "bc", ID: "1", Group: "g"},
+		queue.Message{Source: "x", Type: "bc", ID: "1", Group: "g"},
+		queue.Message{Source: "a", Type: "x", ID: "1", Group: "g"},
+		queue.Message{Source: "ab", Type: "c", ID: "1", Group: "g"},
+	)
+	r.drain(4)
+}
+
+func identityOfOtherProducers(r *run) {
+	r.open()
+	r.needs(r.d.Inject != nil, "Driver.Inject")
+	for _, id := range []string{"order-1", "order-2", ""} {
+		r.d.Inject(r.TB, queue.Message{ID: id, Headers: map[string]string{"tenant": "acme"}, Body: []byte("same")})
+	}
+
+	deliveries := r.drain(3)
+	if got, want := slices.Sorted(slices.Values(ids(deliveries))), []string{"", "order-1", "order-2"}; !slices.Equal(got, want) {
+		r.Errorf("got IDs %q, want %q", got, want)
+	}
+	for _, d := range deliveries {
+		if d.Headers["tenant"] != "acme" || string(d.Body) != "same" {
+			r.Errorf("got headers %q and body %q, want the producer's", d.Headers, d.Body)
+		}
+	}
+}
+
+func headersArePreserved(r *run) {
+	r.open()
+	want := message("m1", "g")
+	maps.Copy(want.Headers, map[string]string{
+		"content-type": "application/json; charset=utf-8",
+		"ce-time":      "2026-01-02T03:04:05+01:00",
+		"ce-subject":   `100% "größer"`,
+		"baggage":      "user=a%20b,city=Zürich",
+		"aws.region":   "eu-central-1",
+		"status":       "404",
+		"empty":        "",
+	})
+	for i := range 12 { // more than SQS has attributes
+		want.Headers[fmt.Sprint("x-custom_", i)] = fmt.Sprint(i)
+	}
+
+	sent := want
+	sent.Headers = maps.Clone(want.Headers)
+	r.send(sent)
+	clear(sent.Headers)
+
+	d := r.next("m1")
+	r.same(d, want)
+	clear(d.Headers)
+	r.nack(d, 0)
+	r.same(r.next("m1"), want)
+}
+
+func headersAreValidated(r *run) {
+	r.open()
+	for name, value := range map[string]string{"ce-id": "x", "nats-rollup": "all", "a b": "x", "Upper": "x", "a": "x\r\nb: y"} {
+		r.rejectsPermanently(queue.Message{ID: "m1", Group: "g", Headers: map[string]string{name: value}})
+	}
+}

@@ -1,0 +1,132 @@
+package queuetest
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/queue"
+)
+
+// batchOf returns n messages that alternate between groups.
+func batchOf(prefix string, n, groups int) []queue.Message {
+	messages := make([]queue.Message, n)
+	for i := range messages {
+		messages[i] = message(fmt.Sprintf("%s%03d", prefix, i), fmt.Sprint("g", i%groups))
+	}
+	return messages
+}
+
+func (r *run) sendBatch(messages []queue.Message) {
+	r.Helper()
+	if err := r.trySend(messages...); err != nil {
+		r.Fatalf("Send: got error %v, want nil", err)
+	}
+}
+
+func subscriptionEachReceivesAll(r *run) {
+	r.open()
+	first, second := r.subscription, "orders_billing" // a careless encoding would merge the names
+	if r.tr.SingleSubscription {
+		if err := r.q.Subscribe(r.Context(), second); retryproof.CodeOf(err) != retryproof.CodeInvalid {
+			r.Errorf("second Subscribe: got %v, want code %q", err, retryproof.CodeInvalid)
+		}
+		return
+	}
+
+	r.subscribe(second)
+	r.send(message("held", "g0"))
+	held := r.next("held")
+	r.sendBatch(batchOf("m", 20, 4))
+
+	r.subscribe(first)
+	r.drain(21)
+
+	r.subscribe(second)
+	r.ack(held)
+	r.drain(20)
+}
+
+func subscriptionReplicasShare(r *run) {
+	r.open()
+	r.needs(r.d.Replica != nil, "Driver.Replica")
+	replicas := []queue.Queue{r.q, r.d.Replica(r.TB)}
+
+	// Rebalancing takes time and may repeat deliveries, so wait for a round in which both replicas
+	// work and no message is delivered twice.
+	for round := 0; round == 0 || r.elapsed() < 3*r.tr.Patience; round++ {
+		const n = 20
+		r.sendBatch(batchOf(fmt.Sprint(round, "-"), n, n))
+
+		var counts [2]int
+		seen := map[string]bool{}
+		for len(seen) < n && r.elapsed() <= 3*r.tr.Patience {
+			before := counts
+			for i, replica := range replicas {
+				r.q = replica
+				for _, d := range r.receive(2) {
+					if current, _ := r.q.Ack(r.Context(), d); current {
+						seen[d.ID] = true
+						counts[i]++
+					}
+				}
+			}
+			if counts == before {
+				r.pass(time.Second)
+			}
+		}
+		if counts[0] > 0 && counts[1] > 0 && counts[0]+counts[1] == n && len(seen) == n {
+			return
+		}
+	}
+	r.Errorf("two replicas never shared the messages of one subscription")
+}
+
+func subscriptionNoneLosesNothing(r *run) {
+	r.connect(long)
+	err := r.trySend(message("early", "g"))
+	r.subscribe("late")
+
+	if retryproof.CodeOf(err) == retryproof.CodeUnavailable {
+		r.send(message("early", "g"))
+	} else if err != nil {
+		r.Fatalf("Send without a subscription: got %v, want nil or code %q", err, retryproof.CodeUnavailable)
+	}
+	r.drain(1)
+}
+
+func lagCountsUnacknowledged(r *run) {
+	r.open()
+	r.lag(0)
+	r.sendBatch(batchOf("m", 3, 1))
+	r.lag(3) // before any receiver has started
+
+	r.ack(r.next("m000"))
+	held := r.next("m001")
+	r.lag(2)
+
+	r.ack(held)
+	r.drain(1)
+	r.lag(0)
+}
+
+// lag waits until Lag returns want.
+func (r *run) lag(want int64) {
+	r.Helper()
+	for until := r.elapsed() + r.tr.Patience; ; r.pause() {
+		got, err := r.q.Lag(r.Context(), r.subscription)
+		if got == want && err == nil {
+			return
+		}
+		if r.elapsed() >= until {
+			r.Fatalf("Lag: got %d, %v, want %d", got, err, want)
+		}
+	}
+}
+
+// pause separates the attempts of a polling loop.
+func (r *run) pause() {
+	for until := r.elapsed() + 50*time.Millisecond; r.elapsed() < until; {
+		r.pass(50 * time.Millisecond)
+	}
+}

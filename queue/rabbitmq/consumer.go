@@ -1,0 +1,139 @@
+package rabbitmq
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"maps"
+	"sync"
+	"sync/atomic"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/retryproof/retryproof/queue/internal/broker"
+)
+
+// progress maps the identity digests of unacknowledged messages to their delivery counts. The
+// server's x-delivery-count is unsuitable: a crash raises it for every prefetched message, so one
+// poison message would get hundreds of healthy ones dead-lettered.
+type progress map[string]int
+
+// consumer reads one partition on its own channel.
+type consumer struct {
+	ch        *amqp.Channel
+	partition *broker.Partition
+	active    atomic.Bool // the server has delivered a message
+	saved     progress
+
+	mu       sync.Mutex
+	restored progress          // counts of the previous owner whose messages have not arrived yet
+	unacked  map[int64]tracked // by delivery tag
+}
+
+type tracked struct {
+	digest    string
+	inherited bool
+}
+
+func (m *member) consume(ctx context.Context, i int) (err error) {
+	c := &consumer{partition: m.receiver.Acquire(broker.Checkpoint{}), unacked: map[int64]tracked{}}
+
+	var deliveries <-chan amqp.Delivery
+	c.ch, err = m.q.in.open(ctx, func(ch *amqp.Channel) error {
+		record, found, err := ch.Get(m.topology.progress(i), false)
+		if found {
+			_ = json.Unmarshal(record.Body, &c.restored) // a corrupt record only resets the counts
+			err = record.Nack(false, true)
+		}
+		if err := cmp.Or(err, ch.Qos(m.q.cfg.Prefetch, 0, false)); err != nil {
+			return err
+		}
+		deliveries, err = ch.Consume(m.topology.partition(i), "", false, false, false, false, nil)
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	c.saved = maps.Clone(c.restored)
+
+	m.mu.Lock()
+	m.consumers[i] = c
+	m.mu.Unlock()
+
+	go func() {
+		for d := range deliveries {
+			c.add(d)
+		}
+		c.partition.Release()
+		_ = c.ch.Close()
+	}()
+	return nil
+}
+
+func (c *consumer) add(d amqp.Delivery) {
+	tag := d.DeliveryTag
+	e := &broker.Entry{Offset: int64(tag), Inherited: d.Redelivered}
+	e.Message, e.SentAt = decode(d), d.Timestamp.UTC()
+	e.OnAck = func() error {
+		c.mu.Lock()
+		delete(c.unacked, e.Offset)
+		c.mu.Unlock()
+		return c.ch.Ack(tag, false)
+	}
+
+	identity := e.Message
+	if identity.ID == "" {
+		identity.ID = string(d.Body) // only for counting; the delivery still has no ID
+	}
+	digest := broker.DedupID(identity)
+
+	c.active.Store(true)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if !d.Redelivered {
+		c.restored = nil // requeued messages come first, so the remaining counts are obsolete
+	}
+	e.Attempt = c.restored[digest]
+	delete(c.restored, digest)
+	c.unacked[e.Offset] = tracked{digest, d.Redelivered}
+	c.partition.Add(e) // the prefetch limit bounds the buffer
+}
+
+// save publishes the delivery counts if they have changed. First deliveries of new messages are
+// left out, so a healthy subscription publishes nothing.
+func (c *consumer) save(ctx context.Context, q *Queue, destination string) error {
+	counts := progress{}
+	c.mu.Lock()
+	maps.Copy(counts, c.restored)
+	for tag, count := range c.partition.Checkpoint().Attempts {
+		if t, ok := c.unacked[tag]; ok && (t.inherited || count > 1) {
+			counts[t.digest] = max(counts[t.digest], count)
+		}
+	}
+	c.mu.Unlock()
+	if c.ch.IsClosed() || maps.Equal(counts, c.saved) {
+		return nil
+	}
+
+	body, err := json.Marshal(counts)
+	if err != nil {
+		return err
+	}
+	p, err := q.publisher(ctx)
+	if err != nil {
+		return err
+	}
+	defer q.recycle(p)
+
+	record := amqp.Publishing{DeliveryMode: amqp.Persistent, Body: body}
+	confirm, err := p.ch.PublishWithDeferredConfirm("", destination, false, false, record)
+	if err != nil {
+		return err
+	}
+	if acked, err := confirm.WaitContext(ctx); !acked {
+		return cmp.Or(err, errors.New("RabbitMQ did not confirm the delivery counts"))
+	}
+	c.saved = counts
+	return nil
+}

@@ -1,0 +1,126 @@
+package rabbitmq
+
+import (
+	"context"
+	"errors"
+	"net/url"
+	"sync/atomic"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/retryproof/retryproof/queue/internal/broker"
+)
+
+const (
+	// heartbeat is the AMQP heartbeat timeout. The client disconnects after 1.5 times as long.
+	heartbeat = 10 * time.Second
+	// setupTimeout limits declarations, which wait for a Raft election for each new queue.
+	setupTimeout = 30 * time.Second
+)
+
+// link is a connection that is established on demand.
+type link struct {
+	url     string
+	dialing chan struct{} // a lock that callers can stop waiting for
+	conn    atomic.Pointer[amqp.Connection]
+	closed  atomic.Bool
+	blocked atomic.Bool // the server is low on memory or disk
+}
+
+func newLink(url string) *link { return &link{url: url, dialing: make(chan struct{}, 1)} }
+
+func (l *link) connect(ctx context.Context) (*amqp.Connection, error) {
+	select {
+	case l.dialing <- struct{}{}:
+		defer func() { <-l.dialing }()
+	case <-ctx.Done():
+		return nil, context.Cause(ctx)
+	}
+	if l.closed.Load() {
+		return nil, broker.ErrClosed
+	}
+	if conn := l.conn.Load(); conn != nil && !conn.IsClosed() {
+		return conn, nil
+	}
+
+	conn, err := amqp.DialConfig(l.url, amqp.Config{
+		Dial:       amqp.DefaultDial(broker.RequestTimeout),
+		Heartbeat:  heartbeat,
+		Properties: amqp.Table{"connection_name": "retryproof"},
+	})
+	if malformed, ok := errors.AsType[*url.Error](err); ok {
+		return nil, malformed.Err // the outer error contains the password
+	}
+	if err != nil {
+		return nil, err
+	}
+
+	if l.conn.Store(conn); l.closed.Load() {
+		l.close()
+	}
+	notifications := conn.NotifyBlocked(make(chan amqp.Blocking, 1))
+	go func() {
+		for n := range notifications {
+			l.blocked.Store(n.Active)
+		}
+		l.blocked.Store(false)
+	}()
+	return conn, nil
+}
+
+// open returns a new channel on which setup has succeeded. The client ignores contexts, so setup
+// may still be running when open returns an error; the channel is closed afterwards.
+func (l *link) open(ctx context.Context, setup func(*amqp.Channel) error) (*amqp.Channel, error) {
+	opened, failed := make(chan *amqp.Channel), make(chan error, 1)
+	go func() {
+		var ch *amqp.Channel
+		conn, err := l.connect(ctx)
+		if err == nil {
+			ch, err = conn.Channel()
+		}
+		if err != nil {
+			failed <- err
+			return
+		}
+
+		if err := setup(ch); err != nil {
+			failed <- err
+		} else {
+			select {
+			case opened <- ch:
+				return
+			case <-ctx.Done():
+			}
+		}
+		_ = ch.Close()
+	}()
+
+	select {
+	case ch := <-opened:
+		return ch, nil
+	case err := <-failed:
+		return nil, broker.Unavailable("RabbitMQ request failed", err)
+	case <-ctx.Done():
+		return nil, broker.Unavailable("RabbitMQ did not respond", context.Cause(ctx))
+	}
+}
+
+// do runs use on a temporary channel.
+func (l *link) do(ctx context.Context, use func(*amqp.Channel) error) error {
+	ch, err := l.open(ctx, use)
+	if err == nil {
+		discard(ch)
+	}
+	return err
+}
+
+// discard closes ch without waiting for the server.
+func discard(ch *amqp.Channel) { go func() { _ = ch.Close() }() }
+
+func (l *link) close() {
+	l.closed.Store(true)
+	if conn := l.conn.Load(); conn != nil {
+		_ = conn.CloseDeadline(time.Now().Add(2 * time.Second))
+	}
+}

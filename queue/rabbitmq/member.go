@@ -1,0 +1,175 @@
+package rabbitmq
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"math/rand/v2"
+	"sync"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/retryproof/retryproof/queue/internal/broker"
+)
+
+// balanceInterval is how often a process compares its partitions with its fair share.
+const balanceInterval = 2 * time.Second
+
+// member is this process's participation in one subscription. The server guarantees one active
+// consumer per partition, but would give all partitions to the first process, so each member
+// consumes only its share.
+type member struct {
+	q        *Queue
+	topology topology
+	receiver *broker.Receiver
+	cancel   context.CancelFunc
+	done     chan struct{}
+	presence *amqp.Channel // consumes the members queue
+	declared bool
+
+	mu        sync.Mutex
+	consumers map[int]*consumer // by partition; only run writes it
+}
+
+func (q *Queue) join(subscription string, r *broker.Receiver) (broker.Feed, error) {
+	ctx, cancel := context.WithCancel(context.Background())
+	m := &member{
+		q:         q,
+		topology:  q.topology(subscription),
+		receiver:  r,
+		cancel:    cancel,
+		done:      make(chan struct{}),
+		consumers: map[int]*consumer{},
+	}
+	go m.run(ctx)
+	return m, nil
+}
+
+func (m *member) run(ctx context.Context) {
+	defer close(m.done)
+	for {
+		err := m.balance(ctx)
+		if cause, ok := errors.AsType[*amqp.Error](err); ok && cause.Code == amqp.NotFound {
+			m.logLoss(cause.Reason)
+		}
+		if ctx.Err() == nil {
+			m.receiver.Report(err)
+		}
+		if !broker.Sleep(ctx, balanceInterval/2+rand.N(balanceInterval), nil) { //nolint:gosec // jitter
+			return
+		}
+	}
+}
+
+func (m *member) logLoss(detail string) {
+	m.declared = false
+	m.q.cfg.Logger.Error("queue was deleted, so its messages are lost; recreating it", "subscription", m.topology, "detail", detail)
+}
+
+// register declares the subscription if necessary and counts this process as a member.
+func (m *member) register(ctx context.Context) (err error) {
+	if m.presence != nil {
+		if m.declared && !m.presence.IsClosed() {
+			return nil
+		}
+		discard(m.presence)
+	}
+
+	declared := m.declared
+	m.presence, err = m.q.in.open(ctx, func(ch *amqp.Channel) error {
+		if !declared {
+			if err := m.q.declare(ch, m.topology); err != nil {
+				return err
+			}
+		}
+		_, err := ch.Consume(m.topology.members(), "", false, false, false, false, nil)
+		return err
+	})
+	m.declared = declared || err == nil
+	return err
+}
+
+// census returns the number of consumers of each partition, followed by the number of members.
+func (m *member) census(ctx context.Context) ([]int, error) {
+	ch := m.presence
+	counts, err := broker.Await(ctx, func() (counts []int, err error) {
+		for i := range m.q.cfg.Partitions {
+			info, err := inspect(ch, m.topology.partition(i))
+			if err != nil {
+				return nil, err
+			}
+			counts = append(counts, info.Consumers)
+		}
+		info, err := inspect(ch, m.topology.members())
+		return append(counts, max(info.Consumers, 1)), err
+	})
+	if err != nil {
+		discard(ch)
+		m.presence = nil
+	}
+	return counts, err
+}
+
+func (m *member) balance(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, setupTimeout)
+	defer cancel()
+	if err := m.register(ctx); err != nil {
+		return err
+	}
+	counts, err := m.census(ctx)
+	if err != nil {
+		return err
+	}
+	partitions := m.q.cfg.Partitions
+	share := (partitions + counts[partitions] - 1) / counts[partitions]
+
+	for i, c := range m.consumers {
+		// A count of zero means that the queue was recreated, which the server does not always
+		// signal. Above one, two processes took the partition concurrently.
+		if c.ch.IsClosed() || counts[i] == 0 || counts[i] > 1 && !c.active.Load() || len(m.consumers) > share {
+			c.partition.Release()
+			discard(c.ch)
+			m.mu.Lock()
+			delete(m.consumers, i)
+			m.mu.Unlock()
+		}
+	}
+
+	for i, count := range counts[:partitions] {
+		if count == 0 && len(m.consumers) < share {
+			if err := m.consume(ctx, i); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+func (m *member) Save(ctx context.Context) error {
+	if m.q.out.blocked.Load() {
+		return nil // only consuming can clear the server's resource alarm, so it must not wait
+	}
+	m.mu.Lock()
+	consumers := maps.Clone(m.consumers)
+	m.mu.Unlock()
+
+	for i, c := range consumers {
+		if err := c.save(ctx, m.q, m.topology.progress(i)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (m *member) Close() {
+	m.cancel()
+	<-m.done
+
+	// Closing the channels first lets the server process the acknowledgements that were sent.
+	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second)
+	defer cancel()
+	for _, c := range m.consumers {
+		_, _ = broker.Await(ctx, func() (struct{}, error) { return struct{}{}, c.ch.Close() })
+	}
+}

@@ -1,0 +1,117 @@
+package rabbitmq
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"hash/crc32"
+	"math"
+	"strconv"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/retryproof/retryproof/queue/internal/broker"
+)
+
+// A producer hashes the group to a slot, and each subscription maps slots to its partitions.
+// Producers therefore need not know the number of partitions.
+const (
+	slots      = 32
+	headerSlot = "retryproof-slot"
+)
+
+func slotOf(group string) string { return strconv.Itoa(int(crc32.ChecksumIEEE([]byte(group)) % slots)) }
+
+// topology is the name of a subscription's headers exchange and the prefix of its queues.
+type topology string
+
+func (q *Queue) topology(subscription string) topology {
+	return topology(q.cfg.Exchange + "." + broker.SafeName(subscription, 100))
+}
+
+func (t topology) partition(i int) string { return fmt.Sprintf("%s.%d", t, i) }
+
+// progress names the queue whose only message is a partition's latest progress record.
+func (t topology) progress(i int) string { return t.partition(i) + ".progress" }
+
+// members names an empty queue whose consumer count is the number of running processes.
+func (t topology) members() string { return string(t) + ".members" }
+
+// Subscribe implements [queue.Queue]. The default timeout is 30 seconds.
+func (q *Queue) Subscribe(ctx context.Context, subscription string) error {
+	if err := broker.CheckSubscription(subscription); err != nil {
+		return err
+	}
+	ctx, cancel := broker.Bounded(ctx, setupTimeout)
+	defer cancel()
+	return q.in.do(ctx, func(ch *amqp.Channel) error { return q.declare(ch, q.topology(subscription)) })
+}
+
+// declare creates a subscription. An error closes the channel, so the calls after it do nothing.
+func (q *Queue) declare(ch *amqp.Channel, t topology) error {
+	// Messages without a slot go to the alternate exchange. Its name contains the partition count,
+	// so the server rejects a process that is configured with a different count.
+	alternate := fmt.Sprintf("%s.partitions-%d", t, q.cfg.Partitions)
+	err := cmp.Or(
+		declareExchange(ch, q.cfg.Exchange, amqp.ExchangeTopic, nil),
+		declareExchange(ch, string(t), amqp.ExchangeHeaders, amqp.Table{"alternate-exchange": alternate}),
+		declareExchange(ch, alternate, amqp.ExchangeFanout, nil),
+		declareQueue(ch, t.members(), amqp.Table{}),
+	)
+	for i := range q.cfg.Partitions {
+		err = cmp.Or(err,
+			declareQueue(ch, t.partition(i), amqp.Table{"x-single-active-consumer": true}),
+			declareQueue(ch, t.progress(i), amqp.Table{"x-max-length": 1}),
+		)
+	}
+	for slot := range slots {
+		match := amqp.Table{headerSlot: strconv.Itoa(slot)}
+		err = cmp.Or(err, ch.QueueBind(t.partition(slot%q.cfg.Partitions), "", string(t), false, match))
+	}
+
+	// The last binding starts the flow of messages, once every route exists.
+	return cmp.Or(err,
+		ch.QueueBind(t.partition(0), "", alternate, false, nil),
+		ch.ExchangeBind(string(t), "#", q.cfg.Exchange, false, nil),
+	)
+}
+
+func declareExchange(ch *amqp.Channel, name, kind string, args amqp.Table) error {
+	return ch.ExchangeDeclare(name, kind, true, false, false, false, args)
+}
+
+func declareQueue(ch *amqp.Channel, name string, args amqp.Table) error {
+	args[amqp.QueueTypeArg] = amqp.QueueTypeQuorum
+	// RabbitMQ 4 drops a message after 20 deliveries by default. Without any limit, it may requeue
+	// messages at the back.
+	args["x-delivery-limit"] = int32(math.MaxInt32)
+	_, err := ch.QueueDeclare(name, true, false, false, false, args)
+	return err
+}
+
+func inspect(ch *amqp.Channel, name string) (amqp.Queue, error) {
+	return ch.QueueDeclarePassive(name, true, false, false, false, nil)
+}
+
+// Lag implements [queue.Queue]. AMQP does not report prefetched messages, so the result omits those
+// that other processes hold: at most Config.Prefetch per partition.
+func (q *Queue) Lag(ctx context.Context, subscription string) (int64, error) {
+	ctx, cancel := broker.Bounded(ctx, broker.RequestTimeout)
+	defer cancel()
+
+	ready := 0
+	err := q.in.do(ctx, func(ch *amqp.Channel) error {
+		for i := range q.cfg.Partitions {
+			info, err := inspect(ch, q.topology(subscription).partition(i))
+			if err != nil {
+				return err
+			}
+			ready += info.Messages
+		}
+		return nil
+	})
+	if err != nil {
+		return 0, err
+	}
+	return int64(ready + q.receivers.Buffered(subscription)), nil
+}

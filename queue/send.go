@@ -1,0 +1,62 @@
+package queue
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/retryproof/retryproof/internal/core"
+)
+
+// SendErrors holds the results of a Send, one per message. An element is nil if its message was
+// stored. The outcome of the batch as a whole is Unknown; use [ErrorAt] for each message.
+type SendErrors []error
+
+// Error describes the first failure.
+func (e SendErrors) Error() string {
+	for i, err := range e {
+		if err != nil {
+			return fmt.Sprintf("message %d of %d: %v", i+1, len(e), err)
+		}
+	}
+	return "no message failed"
+}
+
+// Err returns the value for Send to return: nil if no message failed, the message's own error if
+// there is only one message, and e otherwise.
+func (e SendErrors) Err() error {
+	switch {
+	case len(e) == 1:
+		return e[0]
+	case slices.ContainsFunc(e, func(err error) bool { return err != nil }):
+		return e
+	}
+	return nil
+}
+
+// ErrorAt returns the result of message i, given the error that Send returned. An error other than
+// [SendErrors] applies to every message.
+func ErrorAt(err error, i int) error {
+	if results, ok := errors.AsType[SendErrors](err); ok && i < len(results) {
+		return results[i]
+	}
+	return err
+}
+
+// ErrSkipped is the NotDone result of a message that was not sent because an earlier message of
+// its group failed.
+var ErrSkipped = core.Reject(core.CodeUnavailable, "not sent because an earlier message of the group failed", nil)
+
+// SendEach implements Queue.Send for a destination that accepts one message at a time.
+func SendEach(messages []Message, send func(Message) error) error {
+	results := make(SendErrors, len(messages))
+	failed := map[string]bool{}
+	for i, m := range messages {
+		if failed[m.Group] {
+			results[i] = ErrSkipped
+		} else if results[i] = send(m); results[i] != nil {
+			failed[m.Group] = true
+		}
+	}
+	return results.Err()
+}

@@ -1,0 +1,223 @@
+package sqs
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"regexp"
+	"strconv"
+	"strings"
+
+	"github.com/aws/aws-sdk-go-v2/aws"
+	"github.com/aws/aws-sdk-go-v2/service/sns"
+	"github.com/aws/aws-sdk-go-v2/service/sqs"
+	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/queue"
+	"github.com/retryproof/retryproof/queue/internal/broker"
+)
+
+const (
+	day = 24 * 60 * 60 // seconds
+
+	// minReceives is the lowest maxReceiveCount that leaves dead-lettering to the inbox.
+	minReceives = 100
+
+	// ownerTag records which subscription consumes a queue.
+	ownerTag = "retryproof-subscription"
+
+	// queuePolicy allows one topic to send to one queue.
+	queuePolicy = `{"Version":"2012-10-17","Statement":[{"Effect":"Allow","Principal":{"Service":"sns.amazonaws.com"},` +
+		`"Action":"sqs:SendMessage","Resource":%q,"Condition":{"ArnEquals":{"aws:SourceArn":%q}}}]}`
+)
+
+func (q *Queue) openTopic(ctx context.Context) error {
+	topic, err := q.sns.CreateTopic(ctx, &sns.CreateTopicInput{ // idempotent
+		Name:       aws.String(q.cfg.Name + ".fifo"),
+		Attributes: map[string]string{"FifoTopic": "true"},
+	})
+	if err != nil {
+		return broker.Unavailable("create topic "+q.cfg.Name, err)
+	}
+	q.target, q.maxBytes = aws.ToString(topic.TopicArn), maxPublished
+
+	settings, err := q.sns.GetTopicAttributes(ctx, &sns.GetTopicAttributesInput{TopicArn: &q.target})
+	if err != nil {
+		return broker.Unavailable("read settings of topic "+q.cfg.Name, err)
+	}
+	if settings.Attributes["FifoThroughputScope"] == "MessageGroup" {
+		q.dedupScope = queue.DedupPerGroup
+	}
+	return nil
+}
+
+func (q *Queue) openSingle(ctx context.Context) error {
+	url, settings, err := q.openQueue(ctx, q.cfg.Name)
+	if err != nil {
+		return err
+	}
+
+	q.target = url
+	if q.maxBytes, err = strconv.Atoi(settings["MaximumMessageSize"]); err != nil {
+		q.maxBytes = maxPublished // ElasticMQ does not report its limit
+	}
+	if settings["DeduplicationScope"] == "messageGroup" {
+		q.dedupScope = queue.DedupPerGroup
+	}
+	return nil
+}
+
+// openQueue finds or creates a queue and verifies its settings.
+func (q *Queue) openQueue(ctx context.Context, name string) (url string, settings map[string]string, err error) {
+	name += ".fifo"
+	switch found, err := q.sqs.GetQueueUrl(ctx, &sqs.GetQueueUrlInput{QueueName: &name}); {
+	case err == nil:
+		url = aws.ToString(found.QueueUrl)
+	case isMissing(err):
+		created, err := q.sqs.CreateQueue(ctx, &sqs.CreateQueueInput{
+			QueueName:  &name,
+			Attributes: map[string]string{"FifoQueue": "true", "MessageRetentionPeriod": strconv.Itoa(14 * day)},
+		})
+		if err != nil {
+			return "", nil, broker.Unavailable("create queue "+name, err)
+		}
+		url = aws.ToString(created.QueueUrl)
+	default:
+		return "", nil, broker.Unavailable("look up queue "+name, err)
+	}
+
+	if settings, err = q.attributes(ctx, url); err != nil {
+		return "", nil, err
+	}
+	if err := verify(settings); err != nil {
+		return "", nil, retryproof.Reject(retryproof.CodeInvalid, "queue "+name+" has unsafe settings", err)
+	}
+	return url, settings, nil
+}
+
+func isMissing(err error) bool { return errors.As(err, new(*types.QueueDoesNotExist)) }
+
+func (q *Queue) attributes(ctx context.Context, url string) (map[string]string, error) {
+	out, err := q.sqs.GetQueueAttributes(ctx, &sqs.GetQueueAttributesInput{
+		QueueUrl:       &url,
+		AttributeNames: []types.QueueAttributeName{types.QueueAttributeNameAll},
+	})
+	if err != nil {
+		return nil, broker.Unavailable("read attributes of queue "+url, err)
+	}
+	return out.Attributes, nil
+}
+
+var maxReceiveCount = regexp.MustCompile(`"maxReceiveCount"\s*:\s*"?(\d+)`)
+
+// verify reports every queue setting that would break a guarantee.
+func verify(settings map[string]string) error {
+	var p broker.Problems
+	p.Check(settings["FifoQueue"] == "true", "FifoQueue must be true")
+
+	retention, err := strconv.Atoi(settings["MessageRetentionPeriod"])
+	p.Check(err != nil || retention >= 4*day,
+		"MessageRetentionPeriod is %d, which can delete messages during retries; set at least %d", retention, 4*day)
+
+	delay, _ := strconv.Atoi(settings["DelaySeconds"])
+	p.Check(delay == 0, "DelaySeconds is %d; set 0", delay)
+	p.Check(settings["FifoThroughputLimit"] != "perMessageGroupId" || settings["DeduplicationScope"] == "messageGroup",
+		"FifoThroughputLimit=perMessageGroupId requires DeduplicationScope=messageGroup")
+
+	if match := maxReceiveCount.FindStringSubmatch(settings["RedrivePolicy"]); match != nil {
+		n, _ := strconv.Atoi(match[1])
+		p.Check(n >= minReceives, "RedrivePolicy removes a message after %d receives; set at least %d", n, minReceives)
+	}
+	return p.Err()
+}
+
+// Subscribe implements [queue.Queue]. On a single queue, a second name fails with CodeInvalid.
+func (q *Queue) Subscribe(ctx context.Context, subscription string) error {
+	_, err := q.queueURL(ctx, subscription)
+	return err
+}
+
+// queueURL returns a subscription's queue, setting it up on first use.
+func (q *Queue) queueURL(ctx context.Context, subscription string) (string, error) {
+	if url, ok := q.urls.Load(subscription); ok {
+		return url.(string), nil
+	}
+	if err := broker.CheckSubscription(subscription); err != nil {
+		return "", err
+	}
+	ctx, cancel := broker.Bounded(ctx, setupTimeout)
+	defer cancel()
+
+	name := q.cfg.Name
+	if q.sns != nil {
+		name = broker.SafeName(name+"/"+subscription, 75)
+	}
+	url, settings, err := q.openQueue(ctx, name)
+	if err != nil {
+		return "", err
+	}
+
+	if q.sns != nil {
+		err = q.attach(ctx, url, settings)
+	} else {
+		err = q.claim(ctx, url, broker.SafeName(subscription, 200))
+	}
+	if err != nil {
+		return "", err
+	}
+	q.urls.Store(subscription, url)
+	return url, nil
+}
+
+// attach subscribes a queue to the topic.
+func (q *Queue) attach(ctx context.Context, url string, settings map[string]string) error {
+	arn := settings["QueueArn"]
+	if policy := settings["Policy"]; policy == "" {
+		_, err := q.sqs.SetQueueAttributes(ctx, &sqs.SetQueueAttributesInput{
+			QueueUrl:   &url,
+			Attributes: map[string]string{"Policy": fmt.Sprintf(queuePolicy, arn, q.target)},
+		})
+		if err != nil {
+			return broker.Unavailable("set policy of queue "+url, err)
+		}
+	} else if !strings.Contains(policy, q.target) {
+		q.cfg.Logger.Warn("queue policy does not name the topic; messages are lost unless it lets SNS send",
+			"queue", url, "topic", q.target)
+	}
+
+	_, err := q.sns.Subscribe(ctx, &sns.SubscribeInput{
+		TopicArn:   &q.target,
+		Protocol:   aws.String("sqs"),
+		Endpoint:   &arn,
+		Attributes: map[string]string{"RawMessageDelivery": "true"},
+	})
+	if err != nil {
+		return broker.Unavailable("subscribe queue "+url, err)
+	}
+	return nil
+}
+
+// claim prevents two subscriptions from silently splitting the messages of a single queue.
+func (q *Queue) claim(ctx context.Context, url, subscription string) error {
+	q.claiming.Lock()
+	defer q.claiming.Unlock()
+
+	tags, err := q.sqs.ListQueueTags(ctx, &sqs.ListQueueTagsInput{QueueUrl: &url})
+	if err != nil {
+		return broker.Unavailable("read tags of queue "+url, err)
+	}
+
+	switch owner := tags.Tags[ownerTag]; owner {
+	case subscription:
+	case "":
+		_, err := q.sqs.TagQueue(ctx, &sqs.TagQueueInput{QueueUrl: &url, Tags: map[string]string{ownerTag: subscription}})
+		if err != nil {
+			return broker.Unavailable("tag queue "+url, err)
+		}
+	default:
+		message := fmt.Sprintf("queue %s belongs to subscription %s; use an sns:// URL for several subscriptions", url, owner)
+		return retryproof.Reject(retryproof.CodeInvalid, message, nil)
+	}
+	return nil
+}
