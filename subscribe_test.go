@@ -134,6 +134,7 @@ func TestSubscribe_AppliesAnyIDOncePerSubscription(t *testing.T) {
 
 	other := s.replica(asOtherService, func(c *retryproof.Config) { c.Queue = s.queue })
 	s.must(other.Subscribe("billing", s.handle))
+	s.must(s.queue.Subscribe(t.Context(), other.Config().Service+"/billing"))
 	s.send("a", "")
 	other.wantStep("consume:billing", 1)
 	s.wantBalance("ann", len(ids)+1)

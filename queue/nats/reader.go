@@ -34,6 +34,7 @@ var errOutOfSync = errors.New("consumer is out of sync")
 type reader struct {
 	*member
 	index       int
+	created     time.Time // identifies the stream
 	partition   *broker.Partition
 	cancel      context.CancelFunc
 	interrupted chan struct{}
@@ -49,6 +50,7 @@ func (m *member) startReader(index int, from broker.Checkpoint) *reader {
 	r := &reader{
 		member:      m,
 		index:       index,
+		created:     m.state.Stream,
 		partition:   m.receiver.Acquire(from),
 		cancel:      cancel,
 		interrupted: make(chan struct{}, 1),
@@ -100,6 +102,11 @@ func (r *reader) consume(ctx context.Context) error {
 	})
 	if err != nil {
 		return fmt.Errorf("create consumer for partition %d: %w", r.index, err)
+	}
+
+	// In a recreated stream, r.next would skip messages. The member will replace this reader.
+	if stream, err := r.q.stream(create); err != nil || !stream.CachedInfo().Created.Equal(r.created) {
+		return cmp.Or(err, errOutOfSync)
 	}
 	if r.delivered = 0; r.inherited < 0 {
 		r.inherited = int64(consumer.CachedInfo().NumPending)

@@ -87,14 +87,14 @@ func dialKafka(ctx context.Context, url, stream string, log *slog.Logger) (Opene
 	}}, nil
 }
 
-// NATSConfig returns the JetStream configuration for stream.
-func NATSConfig(stream string, log *slog.Logger) nats.Config {
+// natsConfig returns the JetStream configuration for stream.
+func natsConfig(stream string, log *slog.Logger) nats.Config {
 	return nats.Config{Logger: log, Stream: stream, Subject: "retryproof." + stream}
 }
 
 // dialNATS connects to NATS and warns unless the server is known to fsync before acknowledging.
 func dialNATS(ctx context.Context, url, stream string, log *slog.Logger) (OpenedQueue, error) {
-	q, err := nats.Dial(ctx, url, NATSConfig(stream, log))
+	q, err := nats.Dial(ctx, url, natsConfig(stream, log))
 	if err != nil {
 		return OpenedQueue{}, err
 	}
@@ -111,7 +111,7 @@ func embeddedNATS(ctx context.Context, stream, dir string, log *slog.Logger) (Op
 	if err != nil {
 		return OpenedQueue{}, err
 	}
-	q, err := server.Open(ctx, NATSConfig(stream, log))
+	q, err := server.Open(ctx, natsConfig(stream, log))
 	if err != nil {
 		return OpenedQueue{}, errors.Join(err, server.Close())
 	}

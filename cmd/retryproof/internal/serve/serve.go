@@ -13,6 +13,7 @@ import (
 	"os"
 	"os/signal"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"syscall"
 	"time"
@@ -158,8 +159,8 @@ func (c *Command) check() error {
 		errs = append(errs,
 			errors.New("--store memory loses payments on exit, and a durable --queue would drop later events as duplicates: set --queue memory too, or use a durable store"))
 	}
-	if err := open.NATSConfig(c.Stream, nil).Validate(); err != nil && c.Stream != "" {
-		errs = append(errs, fmt.Errorf("--stream %q: %w", c.Stream, err))
+	if !regexp.MustCompile(`^[\w-]{0,75}$`).MatchString(c.Stream) {
+		errs = append(errs, fmt.Errorf("--stream %q: use up to 75 letters, digits, '-' or '_'", c.Stream))
 	}
 
 	for _, raw := range []string{c.Store, c.Queue, c.DecodingURL} {
