@@ -47,6 +47,7 @@ linters:
             - "${config-path}/idempotency/**"
             - "${config-path}/internal/**"
             - "${config-path}/queue/**"
+            - "${config-path}/retrytest/**"
             - "${config-path}/store/**"
             - "!$test"
           deny:

@@ -2,6 +2,7 @@ package orders
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -13,7 +14,10 @@ import (
 )
 
 // Cards is a client for a card processor. It stands in for your provider's SDK.
-type Cards struct{ URL string }
+type Cards struct {
+	URL  string
+	HTTP *http.Client // defaults to http.DefaultClient
+}
 
 // Charge is the processor's record of a payment.
 type Charge struct {
@@ -33,7 +37,7 @@ func (c Cards) Charge(ctx context.Context, key string, in TopUp) (Charge, error)
 	}
 	request.Header.Set("Content-Type", "application/json")
 	request.Header.Set("Idempotency-Key", key)
-	return fetchCharge(request)
+	return c.fetchCharge(request)
 }
 
 // Find looks up the charge that was made with key.
@@ -42,12 +46,12 @@ func (c Cards) Find(ctx context.Context, key string, _ TopUp) (Charge, error) {
 	if err != nil {
 		return Charge{}, err
 	}
-	return fetchCharge(request)
+	return c.fetchCharge(request)
 }
 
 // fetchCharge sets no timeout, because an operation's context has a deadline.
-func fetchCharge(request *http.Request) (charge Charge, err error) {
-	response, err := http.DefaultClient.Do(request)
+func (c Cards) fetchCharge(request *http.Request) (charge Charge, err error) {
+	response, err := cmp.Or(c.HTTP, http.DefaultClient).Do(request)
 	if err != nil {
 		return charge, err
 	}

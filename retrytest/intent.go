@@ -1,0 +1,143 @@
+package retrytest
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"sync/atomic"
+
+	"github.com/retryproof/retryproof/idempotency"
+	"github.com/retryproof/retryproof/internal/entropy"
+	"github.com/retryproof/retryproof/queue"
+)
+
+// intent is one request or message, which can be delivered any number of times.
+type intent struct {
+	message queue.Message
+	request *http.Request // nil for a message
+	body    []byte
+
+	wantStatus int
+	sameReplay bool
+	first      atomic.Pointer[response] // the first final response
+}
+
+type response struct {
+	status int
+	body   string
+}
+
+func (r response) String() string {
+	if problem, _ := idempotency.ParseProblem([]byte(r.body)); problem.Code != "" {
+		return fmt.Sprintf("%d (%s)", r.status, problem.Code)
+	}
+	return fmt.Sprintf("%d %#.100q", r.status, r.body)
+}
+
+func newIntent[Tx any](c Case[Tx]) (i *intent, err error) {
+	key := entropy.Token(entropy.System())
+	if c.Message != nil {
+		m := c.Message(key)
+		m.ID, m.Group = cmp.Or(m.ID, key), cmp.Or(m.Group, key)
+		return &intent{message: m}, nil
+	}
+
+	r := c.Request(key)
+	if r == nil {
+		return nil, errors.New("Case.Request returned nil")
+	}
+	r.Header.Set("Idempotency-Key", cmp.Or(r.Header.Get("Idempotency-Key"), key))
+
+	i = &intent{request: r, wantStatus: c.Status, sameReplay: !c.AllowDifferentReplay}
+	if r.Body != nil {
+		i.body, err = io.ReadAll(r.Body)
+	}
+	return i, err
+}
+
+// deliver makes one attempt and reports whether the sender would stop retrying.
+func (i *intent) deliver(to *replica) (final bool) {
+	if to.crashed() {
+		return false
+	}
+	if i.request == nil {
+		to.world.fail(to.world.queue.Send(to.ctx, i.message))
+		return true
+	}
+
+	to.note("request " + i.request.Method + " " + i.request.URL.Path)
+	recorder := i.serve(to)
+	if recorder == nil || to.crashed() {
+		return false
+	}
+
+	got := response{recorder.Code, recorder.Body.String()}
+	to.note("response " + got.String())
+	if i.retryable(recorder) {
+		return false
+	}
+
+	to.world.fail(i.check(got))
+	return true
+}
+
+// requestContext ends with the process and has the values of the test's request, such as its user.
+type requestContext struct {
+	context.Context
+	request *http.Request
+}
+
+func (c requestContext) Value(key any) any {
+	if value := c.Context.Value(key); value != nil {
+		return value
+	}
+	return c.request.Context().Value(key)
+}
+
+// serve returns nil if the handler panics, as a server would close the connection.
+func (i *intent) serve(to *replica) *httptest.ResponseRecorder {
+	defer func() {
+		if value := recover(); value != nil {
+			to.note(fmt.Sprint("panic: ", value))
+		}
+	}()
+
+	ctx, cancel := context.WithCancel(requestContext{to.ctx, i.request})
+	defer cancel()
+
+	r := i.request.Clone(ctx)
+	r.Body = io.NopCloser(bytes.NewReader(i.body))
+	recorder := httptest.NewRecorder()
+	to.handler.ServeHTTP(recorder, r)
+	return recorder
+}
+
+func (i *intent) retryable(r *httptest.ResponseRecorder) bool {
+	switch r.Code {
+	case i.wantStatus, http.StatusAccepted:
+		return r.Header().Get("Retry-After") != ""
+	case http.StatusRequestTimeout, http.StatusConflict, http.StatusTooEarly, http.StatusTooManyRequests:
+		return true
+	}
+	return r.Code >= http.StatusInternalServerError
+}
+
+// check verifies a final response.
+func (i *intent) check(got response) error {
+	i.first.CompareAndSwap(nil, &got)
+
+	switch first := *i.first.Load(); {
+	case i.wantStatus != 0 && got.status != i.wantStatus:
+		return fmt.Errorf("the final response is %v, want %d", got, i.wantStatus)
+	case i.wantStatus == 0 && got.status >= http.StatusBadRequest:
+		return fmt.Errorf("the final response is %v, want 2xx or 3xx", got)
+	case i.sameReplay && got != first:
+		return fmt.Errorf("a retry returned %v, want the first response, %v", got, first)
+	}
+	return nil
+}

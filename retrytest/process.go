@@ -1,0 +1,242 @@
+package retrytest
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"io"
+	"net"
+	"net/http"
+	"os"
+	"strings"
+	"sync"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/store"
+)
+
+// Process holds the dependencies of one replica of the application, from its start until it crashes.
+type Process[Tx any] struct {
+	// Client is connected to the test's database, with faults.
+	Client *retryproof.Client[Tx]
+
+	// HTTP makes external calls through [http.DefaultTransport], with faults.
+	HTTP *http.Client
+
+	replica *replica
+}
+
+// Call runs call as an external call with faults. Use it to wrap a client that does not use HTTP,
+// or an in-memory fake. name identifies it in reports. The test fails if ctx belongs to a transaction.
+func (p *Process[Tx]) Call(ctx context.Context, name string, call func() error) error {
+	p.replica.forbidInTransaction(ctx, name)
+	return p.replica.do(step{name: name}, errRefused, errTimeout, call)
+}
+
+// Transport adds faults to base, for applications that need their own transport. Response bodies
+// are buffered. Inside a transaction, any method but GET and HEAD fails the test.
+func (p *Process[Tx]) Transport(base http.RoundTripper) http.RoundTripper {
+	return transport{p.replica, base}
+}
+
+// Injected errors have the types of real ones, since applications classify them.
+var (
+	errRefused = &net.OpError{Op: "dial", Net: "tcp", Err: errors.New("connection refused")}
+	errTimeout = &net.OpError{Op: "read", Net: "tcp", Err: os.ErrDeadlineExceeded}
+	errCrashed = errors.New("retrytest: the process has crashed")
+)
+
+// replica is the part of a Process that does not depend on the transaction type.
+type replica struct {
+	world   *world
+	handler http.Handler
+	tasks   func() []retryproof.Task
+	stats   func(context.Context) (retryproof.Stats, error)
+	second  bool // it handles a concurrent duplicate, and gets no faults
+
+	ctx   context.Context //nolint:containedctx // the lifetime of the process
+	crash context.CancelFunc
+}
+
+func (r *replica) crashed() bool { return r.ctx.Err() != nil }
+
+// note adds a line to the report, unless the process has crashed.
+func (r *replica) note(line string) {
+	if r.second {
+		line = "(second replica) " + line
+	}
+	if !r.crashed() {
+		r.world.note(line)
+	}
+}
+
+// Write adds a log record to the report.
+func (r *replica) Write(record []byte) (int, error) {
+	_, message, _ := strings.Cut(string(record), " msg=")
+	r.note("log: " + strings.TrimSpace(message))
+	return len(record), nil
+}
+
+func (r *replica) forbidInTransaction(ctx context.Context, name string) {
+	if retryproof.CheckExternalCall(ctx) != nil {
+		r.world.fail(errors.New(name + " runs inside a transaction, which cannot roll it back; use an Operation"))
+	}
+}
+
+// before applies the first half of the step's fault. If it returns an error, the step must not run.
+func (r *replica) before(s step, notDone error) (f fault, err error) {
+	if r.crashed() {
+		return "", errCrashed
+	}
+	if !r.second {
+		f = r.world.reach(s)
+	}
+	if f == "" {
+		r.note(s.name)
+		return "", nil
+	}
+
+	r.note(s.name + " <-- " + string(f))
+	switch f {
+	case crashBefore:
+		r.crash()
+		return f, errCrashed
+	case connectionFails:
+		return f, notDone
+	case conflict:
+		return f, store.Conflict(nil)
+	case duplicateBefore, stall:
+		r.world.race(f)
+	default:
+	}
+	return f, nil
+}
+
+// after applies the second half of a fault to a step that returned err.
+func (r *replica) after(f fault, err, unknown error) error {
+	switch f {
+	case crashAfter:
+		r.crash()
+		return errCrashed
+	case responseLost:
+		return unknown
+	case duplicateAfter:
+		r.world.race(f)
+	default:
+	}
+	return err
+}
+
+// do runs one step. notDone and unknown are the errors for a failed connection and a lost response.
+func (r *replica) do(s step, notDone, unknown error, run func() error) error {
+	f, err := r.before(s, notDone)
+	if err != nil {
+		return err
+	}
+	return r.after(f, run(), unknown)
+}
+
+type transport struct {
+	replica *replica
+	base    http.RoundTripper
+}
+
+func (t transport) RoundTrip(r *http.Request) (*http.Response, error) {
+	name := "call " + r.Method + " " + r.URL.Path
+	if r.Method != http.MethodGet && r.Method != http.MethodHead {
+		t.replica.forbidInTransaction(r.Context(), name)
+	}
+
+	f, err := t.replica.before(step{name: name}, errRefused)
+	if err != nil {
+		if r.Body != nil {
+			_ = r.Body.Close()
+		}
+		return nil, err
+	}
+
+	// Reading the body ensures that the provider has finished before the fault occurs.
+	response, err := t.base.RoundTrip(r)
+	if err == nil {
+		var body []byte
+		body, err = io.ReadAll(response.Body)
+		_ = response.Body.Close()
+		response.Body = io.NopCloser(bytes.NewReader(body))
+	}
+	if err := t.replica.after(f, err, errTimeout); err != nil {
+		return nil, err
+	}
+	return response, nil
+}
+
+// database injects faults around the commits of a real driver.
+type database[Tx any] struct {
+	store.Transactor[Tx]
+	replica *replica
+}
+
+var (
+	errRolledBack  = store.Unavailable(errRefused)
+	errUnconfirmed = store.Unconfirmed(errTimeout)
+	errDetached    = store.Unavailable(errCrashed)
+)
+
+func (d database[Tx]) Read(ctx context.Context, keys ...store.Key) ([]store.Row, error) {
+	if d.replica.crashed() {
+		return nil, errDetached
+	}
+	return d.Transactor.Read(ctx, keys...)
+}
+
+func (d database[Tx]) Update(ctx context.Context, op store.Op) error {
+	update := func() error { return d.Transactor.Update(ctx, op) }
+
+	switch {
+	case d.replica.crashed():
+		return errDetached
+	case strings.HasPrefix(op.Name, "operation."):
+		return d.replica.do(step{name: commitName(op.Name)}, errRolledBack, errUnconfirmed, update)
+	}
+	return update() // the relay's and consumer's bookkeeping can at most cause a redelivery
+}
+
+func (d database[Tx]) Transact(ctx context.Context, opts store.TxOptions, fn func(context.Context, Tx) error) error {
+	if d.replica.crashed() {
+		return errDetached
+	}
+
+	// A driver may run fn several times for one commit, and on another goroutine.
+	injected := make(chan fault, 1)
+	beforeCommit := sync.OnceValue(func() error {
+		f, err := d.replica.before(step{name: commitName(opts.Name), transaction: true}, errRolledBack)
+		injected <- f
+		return err
+	})
+
+	err := d.Transactor.Transact(ctx, opts, func(ctx context.Context, tx Tx) error {
+		if err := fn(ctx, tx); err != nil {
+			return err
+		}
+		return beforeCommit()
+	})
+
+	select {
+	case f := <-injected:
+		return d.replica.after(f, err, errUnconfirmed)
+	default:
+		return err
+	}
+}
+
+var commitSubjects = map[string]string{
+	"once":                 "the transaction with the idempotency key",
+	"transact":             "a transaction without a key",
+	"inbox.apply":          "the subscriber's transaction",
+	"operation.begin":      "the operation's claim",
+	"operation.takeover":   "a takeover of the operation",
+	"operation.transition": "the operation's outcome",
+	"operation.release":    "the release of the operation's key",
+}
+
+func commitName(op string) string { return "commit " + cmp.Or(commitSubjects[op], op, "a transaction") }

@@ -1,0 +1,192 @@
+// Package retrytest verifies that an HTTP handler or a subscriber is safe to retry. It runs in an
+// ordinary Go test, on the application's own router and database driver.
+//
+// [Run] sends a request to find its commits and external calls. It then sends a new request for
+// each way in which one of them can fail, retries as a client would, and checks that the request
+// took effect exactly once. A failure lists the steps of a sequence with the fewest faults.
+//
+// # Faults
+//
+// Each commit and external call is subjected to a crash before it, a crash after it, a connection
+// failure and a lost response. Transactions also get a serialization failure. These faults are tried
+// singly and then in pairs. In separate runs, a second replica handles a duplicate while the first is
+// held just before or after the step, or stalls there until its leases expire. Every sequence ends
+// with a restart, a retry and a redelivery of every event.
+//
+// # Limits
+//
+// Faults are injected only into calls made through a [Process]. Writes that bypass it are detected
+// by their effect on the counts. A crash cancels the request's context, fails all further calls of
+// the Process and discards the response, but it cannot stop goroutines or reset global variables.
+// Events pass through an in-memory queue.
+package retrytest
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"net/http"
+	"slices"
+	"testing"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/queue"
+	"github.com/retryproof/retryproof/store"
+)
+
+// Counts holds a total for each kind of effect, such as {"orders": 3, "cents charged": 900}.
+type Counts map[string]int64
+
+// Case describes one request or message and its effects. Start, Count and either Request or Message
+// are required. Its functions are called on the test's goroutine, so they may call t.Fatal.
+type Case[Tx any] struct {
+	// Start builds the application on p and returns its router, which may be nil with Message. It is
+	// called for every replica and restart. Create in-memory state inside it, and fake providers
+	// outside. Do not call p.Client.Run; the test runs the client's tasks itself.
+	Start func(p *Process[Tx]) (http.Handler, error)
+
+	// Request returns a new request. It is called once per unique key, and may first create the rows
+	// that the request needs. The Idempotency-Key header defaults to key.
+	Request func(key string) *http.Request
+
+	// Message returns a new message for the application's subscriptions. It is called once per
+	// unique key. The message's ID and group default to key.
+	Message func(key string) queue.Message
+
+	// Count returns the current totals. Only their changes are checked, so the database need not be
+	// empty, but nothing else may change them during the test.
+	Count func() Counts
+
+	// Want is the change in each total that one request causes. A missing entry defaults to 1. An
+	// entry such as "event:order.placed" checks the number of distinct published events of that type.
+	Want Counts
+
+	// Status is the expected final status. Defaults to any 2xx or 3xx. Other responses are retried
+	// if they are 408, 409, 425, 429 or 5xx. So is a 202 with a Retry-After header.
+	Status int
+
+	// AllowUnknown accepts a request that has no final response after a fault, provided that no
+	// effect is duplicated. Use it for operations that can require manual resolution.
+	AllowUnknown bool
+
+	// AllowDifferentReplay accepts a retry whose status or body differs from the first response.
+	AllowDifferentReplay bool
+
+	// MaxFaults is the largest number of faults in one sequence. Defaults to 2. The number of
+	// sequences grows exponentially with it.
+	MaxFaults int
+
+	// Config configures Process.Client. Service, Queue, Clock and Logger are replaced by the test's.
+	Config retryproof.Config
+}
+
+// Run tests c on db, and reports the first failing sequence with t.Error. It does not delete the rows
+// that it writes, so use a test database. The pool must allow several connections.
+func Run[Tx any](t testing.TB, db store.Transactor[Tx], c Case[Tx]) {
+	t.Helper()
+	if err := c.validate(db); err != nil {
+		t.Error(err)
+		return
+	}
+
+	passed, err := c.search(t.Context(), db)
+	if err != nil {
+		t.Error(err)
+		return
+	}
+	t.Logf("retrytest: %d sequences passed", passed)
+}
+
+func (c Case[Tx]) validate(db store.Transactor[Tx]) error {
+	switch {
+	case db == nil:
+		return errors.New("retrytest: db is required")
+	case c.Start == nil:
+		return errors.New("retrytest: Case.Start is required")
+	case c.Count == nil:
+		return errors.New("retrytest: Case.Count is required")
+	case (c.Request == nil) == (c.Message == nil):
+		return errors.New("retrytest: set exactly one of Case.Request and Case.Message")
+	case c.MaxFaults < 0:
+		return errors.New("retrytest: Case.MaxFaults must not be negative")
+	}
+	return nil
+}
+
+// search tries plans breadth first, so the first failure has the fewest faults. A plan is extended
+// with the steps that its own run reached, which covers code that only runs during recovery.
+func (c Case[Tx]) search(ctx context.Context, db store.Transactor[Tx]) (passed int, err error) {
+	for plans := []plan{nil}; len(plans) > 0; plans = plans[1:] {
+		current := plans[0]
+		steps, err := runScenario(ctx, db, c, current)
+		if err != nil {
+			return passed, err
+		}
+		passed++
+
+		if len(current) < cmp.Or(c.MaxFaults, 2) {
+			plans = append(plans, current.extensions(steps)...)
+		}
+	}
+	return passed, nil
+}
+
+// fault is a way in which a step can go wrong. Its value is its description in a report.
+type fault string
+
+const (
+	crashBefore     fault = "the process crashes before it"
+	crashAfter      fault = "the process crashes after it"
+	connectionFails fault = "the connection fails and it has no effect"
+	responseLost    fault = "it takes effect but the response is lost"
+	conflict        fault = "a serialization failure rolls it back"
+
+	duplicateBefore fault = "another replica receives a duplicate just before it"
+	duplicateAfter  fault = "another replica receives a duplicate just after it"
+	stall           fault = "the process stalls before it until another replica takes over"
+)
+
+// races are not combined with other faults, because each may wait for a database lock.
+var races = []fault{duplicateBefore, duplicateAfter, stall}
+
+// step is a commit or an external call.
+type step struct {
+	name        string
+	transaction bool
+}
+
+// injection is a fault at the step with the given index.
+type injection struct {
+	step  int
+	fault fault
+}
+
+// plan lists the faults of one scenario, in order.
+type plan []injection
+
+func (p plan) isRace() bool { return len(p) > 0 && slices.Contains(races, p[0].fault) }
+
+// extensions returns the plans that add one later fault to p.
+func (p plan) extensions(steps []step) (plans []plan) {
+	if p.isRace() {
+		return nil
+	}
+
+	for i, step := range steps {
+		if len(p) > 0 && i <= p[len(p)-1].step {
+			continue
+		}
+
+		faults := []fault{crashBefore, crashAfter, connectionFails, responseLost}
+		if step.transaction {
+			faults = append(faults, conflict)
+		}
+		if len(p) == 0 {
+			faults = append(faults, races...)
+		}
+		for _, f := range faults {
+			plans = append(plans, append(slices.Clone(p), injection{i, f}))
+		}
+	}
+	return plans
+}

@@ -1,0 +1,280 @@
+package retrytest
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"net/http"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/internal/entropy"
+	"github.com/retryproof/retryproof/store"
+)
+
+const (
+	// A client makes maxRounds attempts. The first retry is immediate, and the delay then doubles
+	// from firstDelay, which outlasts a default lease. Together they span about two hours.
+	maxRounds  = 11
+	firstDelay = 15 * time.Second
+
+	// maxTaskRuns bounds one round if a task always reports progress.
+	maxTaskRuns = 100
+
+	// stallTime outlasts a default lease and the queue's visibility timeout.
+	stallTime = time.Minute
+
+	// lockWait is how long a race holds the first replica. A duplicate that takes longer is assumed
+	// to be waiting for that replica's locks.
+	lockWait = 500 * time.Millisecond
+)
+
+// scenario is one request and its retries under one plan.
+type scenario[Tx any] struct {
+	Case[Tx]
+	*world
+	db store.Transactor[Tx]
+
+	current *replica
+	intent  *intent
+	before  Counts
+	racing  sync.WaitGroup
+}
+
+// runScenario returns the steps that the plan reached, or the report of its failure.
+func runScenario[Tx any](ctx context.Context, db store.Transactor[Tx], c Case[Tx], p plan) ([]step, error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+
+	w, err := newWorld(p)
+	if err != nil {
+		return nil, err
+	}
+
+	// A separate service keeps the unfinished work of other scenarios and tests out of this one.
+	c.Config.Service = "retrytest-" + entropy.Token(entropy.System())
+	s := &scenario[Tx]{Case: c, world: w, db: db}
+	if err := s.run(ctx); err != nil {
+		return nil, w.report(err)
+	}
+	return w.heal(), nil
+}
+
+func (s *scenario[Tx]) run(ctx context.Context) error {
+	if err := s.prepareRace(ctx); err != nil {
+		return err
+	}
+	if err := s.sendNew(ctx); err != nil {
+		return err
+	}
+	steps := s.heal()
+
+	s.note("the process restarts, and everything is delivered again")
+	s.current.crash()
+	for _, event := range s.events() {
+		if err := s.queue.Send(ctx, event); err != nil {
+			return err
+		}
+	}
+	if err := s.complete(ctx); err != nil || len(s.plan) > 0 {
+		return err
+	}
+
+	if len(steps) == 0 {
+		return errors.New("found no commit or external call to test; build the application on Process.Client")
+	}
+	s.note("a second request follows, with a new key")
+	return s.sendNew(ctx)
+}
+
+// start builds a new replica of the application.
+func (s *scenario[Tx]) start(ctx context.Context) (*replica, error) {
+	r := &replica{world: s.world}
+	r.ctx, r.crash = context.WithCancel(ctx)
+
+	config := s.Config
+	config.Queue, config.Clock = broker{s.queue, r}, &s.clock
+	config.Logger = slog.New(slog.NewTextHandler(r, &slog.HandlerOptions{Level: slog.LevelWarn}))
+	client, err := retryproof.New(database[Tx]{s.db, r}, config)
+	if err != nil {
+		return nil, err
+	}
+	r.tasks, r.stats = client.Tasks, client.Stats
+
+	p := &Process[Tx]{Client: client, replica: r}
+	p.HTTP = &http.Client{Transport: p.Transport(http.DefaultTransport)}
+	if r.handler, err = s.Start(p); err != nil {
+		return nil, fmt.Errorf("Case.Start: %w", err)
+	}
+	if r.handler == nil && s.Request != nil {
+		return nil, errors.New("Case.Start returned no handler for Case.Request")
+	}
+
+	// Subscriptions must exist at the broker before the first message is sent.
+	r.runTasks("consume:")
+	return r, nil
+}
+
+func (s *scenario[Tx]) prepareRace(ctx context.Context) error {
+	if !s.plan.isRace() {
+		return nil
+	}
+	second, err := s.start(ctx)
+	if err != nil {
+		return err
+	}
+	second.second = true
+
+	s.race = func(f fault) {
+		if f == stall {
+			s.skip(stallTime)
+		}
+
+		held, release := s.clock.WithTimeout(ctx, lockWait)
+		s.racing.Go(func() {
+			defer release()
+			s.intent.deliver(second)
+			second.runTasks("")
+		})
+		<-held.Done()
+	}
+	return nil
+}
+
+// sendNew completes a request with a new key.
+func (s *scenario[Tx]) sendNew(ctx context.Context) (err error) {
+	if s.current == nil {
+		if s.current, err = s.start(ctx); err != nil {
+			return err
+		}
+	}
+	if s.intent, err = newIntent(s.Case); err != nil {
+		return err
+	}
+
+	s.before = s.count()
+	return s.complete(ctx)
+}
+
+// complete delivers the intent until it has a final response and the background work is done, and
+// then checks its effects.
+func (s *scenario[Tx]) complete(ctx context.Context) (err error) {
+	final, idle := false, false
+	for round := 0; round < maxRounds && (!final || !idle) && s.failed() == nil; round++ {
+		if s.current.crashed() {
+			if s.current, err = s.start(ctx); err != nil {
+				return err
+			}
+		}
+		if round >= 2 {
+			s.skip(firstDelay << (round - 2))
+			s.current.runTasks("") // recovery must work without the original request
+		}
+
+		final = final || s.intent.deliver(s.current)
+		if final {
+			s.current.runTasks("")
+		}
+		s.racing.Wait()
+		idle = final && s.current.idle()
+	}
+
+	switch {
+	case s.failed() != nil:
+		return s.failed()
+	case final && idle:
+		return s.checkCounts(true)
+	case s.AllowUnknown && len(s.plan) > 0:
+		return s.checkCounts(false)
+	case final:
+		return cmp.Or(s.checkCounts(true), errors.New("an event or message was never handled"))
+	}
+	return cmp.Or(s.checkCounts(false), fmt.Errorf("no final response after %d attempts", maxRounds))
+}
+
+const eventPrefix = "event:"
+
+// count returns the application's totals and those of the event types in Want.
+func (s *scenario[Tx]) count() Counts {
+	counts := Counts{}
+	maps.Copy(counts, s.Count())
+
+	events := Counts{}
+	for _, event := range s.events() {
+		events[eventPrefix+event.Type]++
+	}
+	for name := range s.Want {
+		if strings.HasPrefix(name, eventPrefix) {
+			counts[name] = events[name]
+		}
+	}
+	return counts
+}
+
+// checkCounts compares the change in each total with Want. Unless finished, effects may be missing.
+func (s *scenario[Tx]) checkCounts(finished bool) error {
+	counts := s.count()
+	if len(counts) == 0 {
+		return errors.New("Case.Count returned no totals")
+	}
+	for name := range s.Want {
+		if _, ok := counts[name]; !ok {
+			return fmt.Errorf("Case.Want has %q, which Case.Count does not return", name)
+		}
+	}
+
+	var errs []error
+	for _, name := range slices.Sorted(maps.Keys(counts)) {
+		want, ok := s.Want[name]
+		if !ok {
+			want = 1
+		}
+
+		got := counts[name] - s.before[name]
+		partial := min(0, want) <= got && got <= max(0, want)
+		if got != want && (finished || !partial) {
+			errs = append(errs, fmt.Errorf("%q changed by %d, want %d", name, got, want))
+		}
+	}
+	return errors.Join(errs...)
+}
+
+// runTasks runs the background tasks whose names start with prefix until none makes progress.
+func (r *replica) runTasks(prefix string) {
+	for range maxTaskRuns {
+		progress := 0
+		for _, task := range r.tasks() {
+			// With a clock that runs ahead, pruning would delete other tests' rows early.
+			if r.crashed() || task.Name == "prune" || !strings.HasPrefix(task.Name, prefix) {
+				continue
+			}
+
+			n, err := task.RunOnce(r.ctx)
+			if progress += n; err != nil {
+				r.note(fmt.Sprintf("task %s: %v", task.Name, err))
+			}
+		}
+		if progress == 0 {
+			return
+		}
+	}
+}
+
+// idle reports whether every event has been sent and handled.
+func (r *replica) idle() bool {
+	if r.crashed() || r.world.hasMessages(r.ctx) {
+		return false
+	}
+
+	stats, err := r.stats(r.ctx)
+	if err != nil {
+		r.note("count the outbox's events: " + err.Error())
+	}
+	return err == nil && stats.OutboxEvents == 0
+}
