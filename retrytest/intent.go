@@ -9,6 +9,7 @@ import (
 	"io"
 	"net/http"
 	"net/http/httptest"
+	"strconv"
 	"sync/atomic"
 
 	"github.com/retryproof/retryproof/idempotency"
@@ -33,6 +34,9 @@ type response struct {
 }
 
 func (r response) String() string {
+	if r.body == "" {
+		return strconv.Itoa(r.status)
+	}
 	if problem, _ := idempotency.ParseProblem([]byte(r.body)); problem.Code != "" {
 		return fmt.Sprintf("%d (%s)", r.status, problem.Code)
 	}

@@ -245,13 +245,16 @@ func (s *scenario[Tx]) checkCounts(finished bool) error {
 	return errors.Join(errs...)
 }
 
+// housekeeping lists the tasks that never run. They would prune other tests' rows early, because the
+// clock runs ahead, and register every scenario as a service.
+var housekeeping = []string{"prune", "admin"}
+
 // runTasks runs the background tasks whose names start with prefix until none makes progress.
 func (r *replica) runTasks(prefix string) {
 	for range maxTaskRuns {
 		progress := 0
 		for _, task := range r.tasks() {
-			// With a clock that runs ahead, pruning would delete other tests' rows early.
-			if r.crashed() || task.Name == "prune" || !strings.HasPrefix(task.Name, prefix) {
+			if r.crashed() || slices.Contains(housekeeping, task.Name) || !strings.HasPrefix(task.Name, prefix) {
 				continue
 			}
 
