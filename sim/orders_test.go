@@ -108,7 +108,7 @@ func TestOrders_CatchesLibraryBugs(t *testing.T) {
 	t.Parallel()
 	overlay := writeOverlay(t) // always, so that a stale anchor fails early
 	if os.Getenv("RETRYPROOF_TEST_MUTATION") == "" {
-		t.Skip("recompiles the library; run scripts/test.sh --only mutation ./sim")
+		t.Skip("recompiles the library; set RETRYPROOF_TEST_MUTATION=1 or run scripts/test.sh --only mutation")
 	}
 
 	binary := filepath.Join(t.TempDir(), "sim.test")
