@@ -2,6 +2,7 @@ package postgres
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"math/rand/v2"
@@ -54,6 +55,11 @@ type Config struct {
 	// Defaults to 10 seconds.
 	LockTimeout time.Duration
 
+	// Timeout limits each call on the private connections, in addition to LockTimeout, and each
+	// attempt to connect. The server releases the locks of a process that is silent for a second
+	// longer. Transact uses the deadline of its context instead. Defaults to 10 seconds.
+	Timeout time.Duration
+
 	// Clock provides the initial row version. Defaults to the system clock.
 	Clock clock.Clock
 
@@ -66,10 +72,16 @@ func (c Config) withDefaults() Config {
 	c.Schema = cmp.Or(c.Schema, "retryproof")
 	c.MaxConns = cmp.Or(c.MaxConns, 8)
 	c.LockTimeout = cmp.Or(c.LockTimeout, 10*time.Second)
+	c.Timeout = cmp.Or(c.Timeout, 10*time.Second)
 	c.Lanes = cmp.Or(c.Lanes, 2)
 	c.MaxGroup = cmp.Or(c.MaxGroup, 64)
 	c.Clock = cmp.Or(c.Clock, clock.System())
 	return c
+}
+
+// boundSetup limits one step of opening a store, which may have to try several hosts.
+func (c Config) boundSetup(ctx context.Context) (context.Context, context.CancelFunc) {
+	return context.WithTimeout(ctx, max(3*c.Timeout, 30*time.Second))
 }
 
 var schemaName = regexp.MustCompile(`^[a-z_][a-z0-9_]{0,40}$`)
@@ -88,6 +100,9 @@ func (c Config) validate() error {
 	}
 	if c.LockTimeout < 0 || c.LockTimeout > 0 && c.LockTimeout < time.Millisecond {
 		errs = append(errs, fmt.Errorf("postgres: Config.LockTimeout must be at least 1ms, got %v", c.LockTimeout))
+	}
+	if d.Timeout < time.Millisecond || d.Timeout > time.Hour {
+		errs = append(errs, fmt.Errorf("postgres: Config.Timeout must be between 1ms and 1h, got %v", c.Timeout))
 	}
 	return errors.Join(errs...)
 }

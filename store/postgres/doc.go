@@ -11,6 +11,20 @@
 // A crash before COMMIT writes nothing. If the process or connection fails during COMMIT, either
 // everything or nothing is written, and the error is Unknown.
 //
+// # Timeouts and failover
+//
+// Every call is limited by [Config.Timeout] or, for Transact, by the deadline of its context (one
+// minute if it has none). The server enforces the same limits, so a frozen or disconnected process
+// loses its locks. After a timeout, the store tests all idle connections, including those of the
+// application's pool, and drops the ones that do not respond.
+//
+// Each transaction verifies that it runs on the primary. While it is in use, the store also opens a
+// short connection to every host each 5 seconds. Once it has seen a promotion, it rejects the former
+// primary with CodeReadOnly.
+//
+// The store cannot change how a pool passed to [New] or [NewSQL] connects. Add connect_timeout=5 to
+// its URL, and target_session_attrs=read-write if it lists several hosts.
+//
 // # Application transactions
 //
 // Transact runs on the application's pool. With pgx it adds no round trips to a plain transaction:

@@ -27,7 +27,7 @@ var (
 		Outcome: retryproof.NotDone,
 		Code:    retryproof.CodeReadOnly,
 		Message: "postgres: the server is a former primary; another host has been promoted",
-		Hint:    "rejoin it as a standby of the new primary",
+		Hint:    "rejoin it as a standby of the new primary; if it was restored on purpose, restart this process",
 	}
 
 	errAborted = apptx.Aborted("an earlier statement failed; return its error or use a savepoint")
@@ -111,7 +111,9 @@ func notDone(err error) error {
 	switch {
 	case errors.Is(err, store.ErrRaced), state == "23505", state == "22012": // duplicate key; forms.check
 		return store.ErrRaced
-	case state == "22P02": // primaryOnly
+	case state == "22P02" && strings.Contains(err.Error(), formerPrimary):
+		return errFormerPrimary
+	case state == "22P02": // primary.check
 		return errReplica
 	case state == "25P02":
 		return errAborted

@@ -17,6 +17,9 @@ type proxy struct {
 	// dropAt is the number of the round trip whose response is lost along with its connection.
 	dropAt atomic.Int64
 
+	// silenced is the number of connections, oldest first, whose traffic is discarded.
+	silenced atomic.Int64
+
 	mu     sync.Mutex
 	target string
 	conns  []net.Conn
@@ -64,6 +67,20 @@ func (p *proxy) moveTo(t *testing.T, target string) {
 	}
 }
 
+// redirect sends new connections to target and leaves the open ones alone, like a DNS change.
+func (p *proxy) redirect(t *testing.T, target string) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.target = hostOf(t, target)
+}
+
+// silence discards all further traffic of the open connections. New connections work.
+func (p *proxy) silence() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.silenced.Store(int64(len(p.conns)))
+}
+
 // dropResponse loses the response of the nth round trip from now.
 func (p *proxy) dropResponse(n int64) { p.dropAt.Store(p.roundTrips.Load() + n) }
 
@@ -78,23 +95,31 @@ func (p *proxy) serve(client net.Conn) {
 	}
 	p.conns = append(p.conns, client)
 
+	number := int64(len(p.conns))
+	silent := func() bool { return number <= p.silenced.Load() }
+
 	var awaiting atomic.Bool
-	go forward(client, server, func(data string) bool {
-		// The pool pings connections that were idle, which depends on timing.
-		awaiting.Store(!strings.Contains(data, "-- ping"))
+	probe := false
+	go forward(client, server, silent, func(data string) bool {
+		// Pings and probes depend on timing, so they are not counted.
+		probe = probe || strings.Contains(data, "retryproof probe")
+		awaiting.Store(!probe && !strings.Contains(data, "-- ping"))
 		return true
 	})
-	go forward(server, client, func(string) bool {
+	go forward(server, client, silent, func(string) bool {
 		return !awaiting.Swap(false) || p.roundTrips.Add(1) != p.dropAt.Load()
 	})
 }
 
-func forward(from, to net.Conn, allow func(data string) bool) {
+func forward(from, to net.Conn, silent func() bool, allow func(data string) bool) {
 	defer func() { _ = to.Close() }()
 
 	buffer := make([]byte, 32<<10)
 	for {
 		n, err := from.Read(buffer)
+		if err == nil && silent() {
+			continue
+		}
 		if err != nil || !allow(string(buffer[:n])) {
 			return
 		}

@@ -2,11 +2,7 @@ package postgres
 
 import (
 	"context"
-	"errors"
-	"slices"
-	"strconv"
 	"strings"
-	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
@@ -15,87 +11,6 @@ import (
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/store/internal/apptx"
 )
-
-// hostTimeout is the default connect_timeout when the URL lists several hosts. Without one, a host
-// that has lost power would block the attempt.
-const hostTimeout = 2 * time.Second
-
-// pickPrimary makes new connections accept only the current primary. With several hosts it probes
-// all of them first and recognizes a former primary by its timeline, which every promotion
-// increments. Connections then live for at most a minute, so a former primary is soon abandoned.
-func (d *database) pickPrimary(c *pgxpool.Config) {
-	first := c.ConnConfig
-	otherHost := func(f *pgconn.FallbackConfig) bool { return f.Host != first.Host || f.Port != first.Port }
-	if !slices.ContainsFunc(first.Fallbacks, otherHost) {
-		first.ValidateConnect = d.rejectReplica
-		return
-	}
-	first.ValidateConnect = d.rejectFormerPrimary
-	if first.ConnectTimeout == 0 {
-		first.ConnectTimeout = hostTimeout
-	}
-	c.MaxConnLifetime = min(c.MaxConnLifetime, time.Minute)
-	previous := c.BeforeConnect
-	c.BeforeConnect = func(ctx context.Context, to *pgx.ConnConfig) error {
-		if previous != nil {
-			if err := previous(ctx, to); err != nil {
-				return err
-			}
-		}
-
-		if d.probing.CompareAndSwap(false, true) { // Only one connection waits for dead hosts.
-			defer d.probing.Store(false)
-			all := to.Copy()
-			all.ValidateConnect = func(ctx context.Context, conn *pgconn.PgConn) error {
-				return errors.Join(errNext, d.rejectFormerPrimary(ctx, conn))
-			}
-			_, _ = pgx.ConnectConfig(ctx, all)
-		}
-		return nil
-	}
-}
-
-// errNext makes pgx continue with the next host during a probe.
-var errNext = errors.New("postgres: probing next host")
-
-func (d *database) rejectReplica(ctx context.Context, conn *pgconn.PgConn) error {
-	replica, err := queryInt(ctx, conn, "SELECT pg_is_in_recovery()::int")
-	if err == nil && replica == 1 {
-		err = errReplica
-	}
-	return err
-}
-
-// timelineOf selects the server's timeline, or 0 on a replica.
-const timelineOf = `SELECT CASE WHEN pg_is_in_recovery() THEN 0
-	ELSE ('x' || left(pg_walfile_name(pg_current_wal_lsn()), 8))::bit(32)::bigint END`
-
-func (d *database) rejectFormerPrimary(ctx context.Context, conn *pgconn.PgConn) error {
-	timeline, err := queryInt(ctx, conn, timelineOf)
-	if err != nil {
-		return err
-	}
-	if timeline == 0 {
-		return errReplica
-	}
-	for {
-		newest := d.timeline.Load()
-		if timeline < newest {
-			return errFormerPrimary
-		}
-		if d.timeline.CompareAndSwap(newest, timeline) {
-			return nil
-		}
-	}
-}
-
-func queryInt(ctx context.Context, conn *pgconn.PgConn, sql string) (int64, error) {
-	r := conn.ExecParams(ctx, sql, nil, nil, nil, nil).Read()
-	if r.Err != nil {
-		return 0, r.Err
-	}
-	return strconv.ParseInt(string(r.Rows[0][0]), 10, 64)
-}
 
 // notReplicated marks a connection whose COMMIT returned before the standby confirmed it.
 const notReplicated = "retryproof: not replicated"

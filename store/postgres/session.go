@@ -13,16 +13,15 @@ import (
 	"github.com/retryproof/retryproof/store/internal/sqltable"
 )
 
-// primaryOnly fails with SQLSTATE 22P02 on a replica. Behind a pooler, any transaction may be
-// routed to a different server.
-const primaryOnly = "SELECT (CASE WHEN pg_is_in_recovery() THEN 'a replica' ELSE '1' END)::int"
-
 // durableCommit overrides synchronous_commit=off. A commit that precedes an external call or a
 // response must survive a server crash.
 const durableCommit = "SET LOCAL synchronous_commit = on"
 
 func (d *database) Update(ctx context.Context, op store.Op) error {
 	wait := cmp.Or(op.Wait, d.config.LockTimeout)
+	ctx, cancel := d.bound(ctx, wait)
+	defer cancel()
+
 	return store.Run(ctx, &d.Instance, op, func(ctx context.Context) (store.Session, error) {
 		return d.begin(ctx, wait)
 	})
@@ -30,6 +29,9 @@ func (d *database) Update(ctx context.Context, op store.Op) error {
 
 // writeSpeculative commits writes in one round trip; see [store.GroupConfig].
 func (d *database) writeSpeculative(ctx context.Context, writes []store.Write) error {
+	ctx, cancel := d.bound(ctx, store.ShortWait)
+	defer cancel()
+
 	s, err := d.begin(ctx, store.ShortWait)
 	if err != nil {
 		return err
@@ -39,12 +41,15 @@ func (d *database) writeSpeculative(ctx context.Context, writes []store.Write) e
 }
 
 func (d *database) Read(ctx context.Context, keys ...store.Key) ([]store.Row, error) {
-	return store.ReadSorted(keys, func(keys []store.Key) ([]store.Row, error) {
+	ctx, cancel := d.bound(ctx, 0)
+	defer cancel()
+
+	return store.ReadSorted(keys, func(keys []store.Key) (_ []store.Row, err error) {
 		conn, err := d.acquire(ctx, d.pool)
 		if err != nil {
 			return nil, err
 		}
-		defer conn.Release()
+		defer func() { d.release(ctx, conn, err) }()
 
 		// Each table has its own SELECT, and all must use the same snapshot.
 		snapshot := keys[0].Table != keys[len(keys)-1].Table
@@ -54,7 +59,7 @@ func (d *database) Read(ctx context.Context, keys ...store.Key) ([]store.Row, er
 			b.Queue("BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY")
 		}
 		if d.config.Pooled {
-			b.Queue(primaryOnly)
+			b.Queue(d.primary.Load().check)
 		}
 		rows := d.queueRead(b, keys, false)
 		if snapshot {
@@ -64,32 +69,22 @@ func (d *database) Read(ctx context.Context, keys ...store.Key) ([]store.Row, er
 	})
 }
 
-func (d *database) List(ctx context.Context, l store.List) ([]store.Row, error) {
+func (d *database) List(ctx context.Context, l store.List) (_ []store.Row, err error) {
+	ctx, cancel := d.bound(ctx, 0)
+	defer cancel()
+
 	conn, err := d.acquire(ctx, d.pool)
 	if err != nil {
 		return nil, err
 	}
-	defer conn.Release()
+	defer func() { d.release(ctx, conn, err) }()
 
 	if d.config.Pooled {
-		if _, err := conn.Exec(ctx, primaryOnly); err != nil {
+		if _, err := conn.Exec(ctx, d.primary.Load().check); err != nil {
 			return nil, notDone(err)
 		}
 	}
 	return d.list(ctx, conn, l)
-}
-
-// acquire returns a connection from pool. Its errors are NotDone.
-func (d *database) acquire(ctx context.Context, pool *pgxpool.Pool) (*pgxpool.Conn, error) {
-	conn, err := pool.Acquire(ctx)
-	if err != nil {
-		return nil, notDone(fmt.Errorf("acquire connection: %w", redactError(err)))
-	}
-	if err := d.awaitReplication(ctx, conn); err != nil {
-		conn.Release()
-		return nil, err
-	}
-	return conn, nil
 }
 
 // session is a transaction on a private connection.
@@ -98,6 +93,7 @@ type session struct {
 	conn        *pgxpool.Conn
 	next        *pgx.Batch // statements for the next round trip
 	speculative bool       // rows were not read, so updates must check their versions
+	err         error      // of the last round trip
 }
 
 func (d *database) begin(ctx context.Context, wait time.Duration) (*session, error) {
@@ -112,7 +108,8 @@ func (d *database) begin(ctx context.Context, wait time.Duration) (*session, err
 		b.Queue(fmt.Sprintf("SET LOCAL lock_timeout = %d", max(wait.Milliseconds(), 1)))
 	}
 	if d.config.Pooled {
-		b.Queue(primaryOnly)
+		// A pooler may route each transaction to a different server.
+		b.Queue(d.primary.Load().check+", set_config('idle_in_transaction_session_timeout', $1, true)", d.idleTimeout())
 	}
 	if d.settings.asyncCommit {
 		b.Queue(durableCommit)
@@ -125,7 +122,8 @@ func (s *session) Read(ctx context.Context, keys []store.Key) ([]store.Row, erro
 	s.next = &pgx.Batch{}
 
 	rows := s.db.queueRead(b, keys, true)
-	return rows, send(ctx, s.conn, b)
+	s.err = send(ctx, s.conn, b)
+	return rows, s.err
 }
 
 func (s *session) Write(ctx context.Context, writes []store.Write) error {
@@ -134,12 +132,13 @@ func (s *session) Write(ctx context.Context, writes []store.Write) error {
 	s.db.queue(s.next, writes, s.speculative)
 	s.next.Queue("COMMIT")
 	err := s.conn.SendBatch(ctx, s.next).Close()
-	return s.db.checkReplicated(s.conn.Conn(), classifyCommitError(err))
+	s.err = s.db.checkReplicated(s.conn.Conn(), classifyCommitError(err))
+	return s.err
 }
 
 func (s *session) Abort(ctx context.Context) {
 	rollback(ctx, s.conn.Conn())
-	s.conn.Release()
+	s.db.release(ctx, s.conn, s.err)
 }
 
 // Transaction states reported by pgconn.PgConn.TxStatus.

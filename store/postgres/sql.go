@@ -3,8 +3,8 @@ package postgres
 import (
 	"context"
 	"database/sql"
-	"database/sql/driver"
 	"errors"
+	"strings"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
@@ -36,11 +36,14 @@ func NewSQL(ctx context.Context, db *sql.DB, config Config) (*SQL, error) {
 		return nil, store.Invalid("postgres: NewSQL requires a database handle")
 	}
 
+	setup, cancel := config.boundSetup(ctx)
+	defer cancel()
+
 	schema := config.withDefaults().Schema
-	if err := checkSeparateSchema(db.QueryRowContext(ctx, isDefaultSchema, schema), schema); err != nil {
+	if err := checkSeparateSchema(db.QueryRowContext(setup, isDefaultSchema, schema), schema); err != nil {
 		return nil, err
 	}
-	parsed, err := poolConfig(ctx, db, config.URL)
+	parsed, err := poolConfig(setup, db, config.URL)
 	if err != nil {
 		return nil, err
 	}
@@ -50,6 +53,7 @@ func NewSQL(ctx context.Context, db *sql.DB, config Config) (*SQL, error) {
 		return nil, err
 	}
 	s.pool = apptx.NewSQLPool(s, &s.db.DB, apptx.From(db))
+	s.db.startMonitor(ctx, func(ctx context.Context) { s.db.sweepHandle(ctx, db) })
 
 	if err := s.inspectHandle(ctx); err != nil {
 		return nil, errors.Join(err, s.Close())
@@ -93,6 +97,9 @@ func nativeConn(conn *sql.Conn) (native *pgx.Conn) {
 // inspectHandle loads the handle's settings and verifies that it reaches the store's database.
 // Otherwise the relay would never see the events that transactions publish.
 func (s *SQL) inspectHandle(ctx context.Context) error {
+	ctx, cancel := s.db.config.boundSetup(ctx)
+	defer cancel()
+
 	err := s.db.settings.scan(s.handle.QueryRowContext(ctx, selectSettings))
 	if err != nil || s.db.config.SkipSchemaCheck {
 		return err
@@ -123,7 +130,11 @@ func (s *SQL) Close() error { return errors.Join(s.pool.DB.Close(), s.base.Close
 func (s *SQL) Within(tx *sql.Tx) store.DB { return s.pool.Within(tx) }
 
 // Transact is [Store.Transact] for database/sql, which needs one round trip per statement.
-func (s *SQL) Transact(ctx context.Context, opts store.TxOptions, f func(ctx context.Context, tx *sql.Tx) error) error {
+func (s *SQL) Transact(ctx context.Context, opts store.TxOptions, f func(ctx context.Context, tx *sql.Tx) error) (err error) {
+	ctx, cancel := boundTx(ctx)
+	defer cancel()
+	defer func() { s.db.observe(ctx, err) }()
+
 	if s.db.unconfirmed.Load() > 0 {
 		private, err := s.db.acquire(ctx, s.db.pool) // Waits for replication.
 		if err != nil {
@@ -136,7 +147,12 @@ func (s *SQL) Transact(ctx context.Context, opts store.TxOptions, f func(ctx con
 	if err != nil {
 		return notDone(err)
 	}
-	defer func() { _ = raw.Close() }()
+	defer func() {
+		if readOnly(err) {
+			discardSQL(raw)
+		}
+		_ = raw.Close()
+	}()
 
 	conn := &sqlConn{Tx: sqltable.Tx{DB: &s.db.DB, Query: raw}, db: s.db, conn: raw}
 	config := s.db.txConfig(conn, opts)
@@ -162,17 +178,10 @@ func (c *sqlConn) begin(ctx context.Context, config apptx.Config, lock string) (
 			return nil, err
 		}
 	}
-	for _, statement := range c.db.beginStatements(config.Isolation) {
-		if err := c.Exec(ctx, statement); err != nil {
-			return nil, notDone(err)
-		}
-	}
 
-	acquired := true
-	if lock != "" {
-		if err := c.conn.QueryRowContext(ctx, tryLock, c.db.lockID(lock)).Scan(&acquired); err != nil {
-			return nil, notDone(err)
-		}
+	acquired, err := c.enter(ctx, config.Isolation, lock)
+	if err != nil {
+		return nil, notDone(err)
 	}
 	if !config.Stale {
 		if rows, err = c.Read(ctx, config.Keys); err != nil {
@@ -180,6 +189,21 @@ func (c *sqlConn) begin(ctx context.Context, config apptx.Config, lock string) (
 		}
 	}
 	return rows, checkLock(acquired, rows)
+}
+
+// enter starts the transaction and tries the advisory lock, if there is one.
+func (c *sqlConn) enter(ctx context.Context, isolation store.Isolation, lock string) (acquired bool, err error) {
+	if lock == "" {
+		return true, c.Exec(ctx, c.db.beginScript(ctx, isolation))
+	}
+	if err := c.Exec(ctx, strings.Join(c.db.beginStatements(isolation), "; ")); err != nil {
+		return false, err
+	}
+
+	var ignored any
+	row := c.conn.QueryRowContext(ctx, c.db.primary.Load().enter, c.db.enterArgs(ctx, lock)...)
+	err = row.Scan(&ignored, &ignored, &ignored, &acquired)
+	return acquired, err
 }
 
 func (c *sqlConn) Commit(ctx context.Context, writes []store.Write) error {
@@ -205,7 +229,7 @@ func (c *sqlConn) Rollback(ctx context.Context, keys []store.Key) ([]store.Row, 
 
 	if err := c.Exec(ctx, "ROLLBACK"); err != nil {
 		// The transaction may still be open, so the connection must not be reused.
-		_ = c.conn.Raw(func(any) error { return driver.ErrBadConn })
+		discardSQL(c.conn)
 		return nil, notDone(err)
 	}
 	return c.Read(ctx, keys)

@@ -1,11 +1,13 @@
 package postgres
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
@@ -36,8 +38,11 @@ type database struct {
 
 	hiddenRoles atomic.Bool  // see apptx.Config
 	unconfirmed atomic.Int64 // Unknown commits that a standby may lack; see awaitReplication
-	timeline    atomic.Int64 // highest seen; see pickPrimary
-	probing     atomic.Bool  // a probe of all hosts is running
+
+	original *pgxpool.Config // before the store's changes; used for probes
+	primary  atomic.Pointer[primary]
+	probing  atomic.Bool // a new connection is probing all hosts
+	monitor  monitor
 }
 
 // Open connects to config.URL. It is like [New], but creates and owns the application's pool.
@@ -52,13 +57,13 @@ func Open(ctx context.Context, config Config) (*Store, error) {
 	}
 
 	s.db.pickPrimary(parsed)
-	s.db.configure(parsed.ConnConfig)
+	s.db.configure(parsed)
 	if s.app, err = pgxpool.NewWithConfig(ctx, parsed); err != nil {
 		s.db.pool.Close()
 		return nil, withServerMessage(notDone(err))
 	}
 	s.ownsApp = true
-	return s, nil
+	return s.start(ctx)
 }
 
 // New returns a store that runs transactions on pool. For other work it opens up to
@@ -71,8 +76,11 @@ func New(ctx context.Context, pool *pgxpool.Pool, config Config) (*Store, error)
 		return nil, store.Invalid("postgres: New requires a pool and an empty Config.URL; use Open for a URL")
 	}
 
+	setup, cancel := config.boundSetup(ctx)
+	defer cancel()
+
 	schema := config.withDefaults().Schema
-	if err := checkSeparateSchema(pool.QueryRow(ctx, isDefaultSchema, schema), schema); err != nil {
+	if err := checkSeparateSchema(pool.QueryRow(setup, isDefaultSchema, schema), schema); err != nil {
 		return nil, err
 	}
 
@@ -81,6 +89,24 @@ func New(ctx context.Context, pool *pgxpool.Pool, config Config) (*Store, error)
 		return nil, err
 	}
 	s.app = pool
+	return s.start(ctx)
+}
+
+// start loads the settings of the application's pool, which differ from those of the private
+// connections, and starts the monitor. It closes the store on failure.
+func (s *Store) start(ctx context.Context) (*Store, error) {
+	s.db.startMonitor(ctx, func(ctx context.Context) { s.db.sweepPool(ctx, s.app) })
+
+	ctx, cancel := s.db.config.boundSetup(ctx)
+	defer cancel()
+
+	if err := s.db.settings.scan(s.app.QueryRow(ctx, selectSettings)); err != nil {
+		_ = s.Close()
+		return nil, err
+	}
+	if s.ownsApp {
+		s.app.Reset() // Many stores never use this pool, so do not keep a connection.
+	}
 	return s, nil
 }
 
@@ -116,7 +142,11 @@ func open(ctx context.Context, parsed *pgxpool.Config, config Config) (*Store, e
 		return nil, err
 	}
 
-	d := &database{config: config.withDefaults()}
+	d := &database{
+		config:   config.withDefaults(),
+		original: parsed.Copy(),
+		monitor:  monitor{probe: make(trigger, 1), sweep: make(trigger, 1)},
+	}
 	d.Dialect = dialect(d.config.Schema)
 	d.Error = notDone
 	d.Start(d.config.Clock.Now())
@@ -140,7 +170,10 @@ func open(ctx context.Context, parsed *pgxpool.Config, config Config) (*Store, e
 
 func (s *Store) initialize(ctx context.Context) error {
 	d := s.db
-	if err := d.settings.scan(d.pool.QueryRow(ctx, selectSettings)); err != nil {
+	setup, cancel := d.config.boundSetup(ctx)
+	defer cancel()
+
+	if err := d.settings.scan(d.pool.QueryRow(setup, selectSettings)); err != nil {
 		return err
 	}
 	if err := s.checkTables(ctx); err != nil || d.config.SkipSchemaCheck {
@@ -151,16 +184,20 @@ func (s *Store) initialize(ctx context.Context) error {
 
 // connect creates the private pool.
 func (d *database) connect(ctx context.Context, parsed *pgxpool.Config) (err error) {
+	setup, cancel := d.config.boundSetup(ctx)
+	defer cancel()
+
 	d.pickPrimary(parsed)
 	if !d.config.Pooled {
-		if d.config.Pooled, err = behindPooler(ctx, parsed); err != nil {
+		if d.config.Pooled, err = behindPooler(setup, parsed); err != nil {
 			return err
 		}
 	}
 
-	d.configure(parsed.ConnConfig)
+	d.configure(parsed)
 	if !d.config.Pooled {
 		maps.Copy(parsed.ConnConfig.RuntimeParams, sessionParams)
+		parsed.ConnConfig.RuntimeParams["idle_in_transaction_session_timeout"] = d.idleTimeout()
 	}
 	parsed.MaxConns, parsed.MinConns, parsed.MinIdleConns = int32(d.config.MaxConns), 0, 0
 
@@ -168,7 +205,26 @@ func (d *database) connect(ctx context.Context, parsed *pgxpool.Config) (err err
 	return err
 }
 
-func (d *database) configure(config *pgx.ConnConfig) {
+// idleTimeout is the idle_in_transaction_session_timeout of the private connections.
+func (d *database) idleTimeout() string {
+	return fmt.Sprint((d.config.Timeout + idleMargin).Milliseconds())
+}
+
+// configure prepares a pool that the store owns.
+func (d *database) configure(pool *pgxpool.Config) {
+	pool.PingTimeout = cmp.Or(pool.PingTimeout, d.pingTimeout())
+
+	previous := pool.BeforeClose
+	pool.BeforeClose = func(conn *pgx.Conn) {
+		if previous != nil {
+			previous(conn)
+		}
+		if conn.IsClosed() { // After a failed ping, do not wait for the server to close its side.
+			_ = conn.PgConn().Conn().Close()
+		}
+	}
+
+	config := pool.ConnConfig
 	config.OnNotice = chainOnNotice(config.OnNotice)
 	if d.config.Pooled {
 		config.DefaultQueryExecMode = pgx.QueryExecModeExec
@@ -185,6 +241,13 @@ var sessionParams = map[string]string{
 	"enable_mergejoin":  "off",
 	"jit":               "off",
 	"lock_timeout":      fmt.Sprint(store.ShortWait.Milliseconds()),
+
+	// No timeout runs while the server waits for the rest of a batch, so TCP must detect a client
+	// that disappears at that point.
+	"tcp_keepalives_idle":     "5",
+	"tcp_keepalives_interval": "2",
+	"tcp_keepalives_count":    "5",
+	"tcp_user_timeout":        "15000",
 }
 
 // settings holds the server and role defaults that the store adapts to.
@@ -192,15 +255,20 @@ type settings struct {
 	role        string
 	isolation   store.Isolation
 	asyncCommit bool
+
+	// In milliseconds; 0 if disabled.
+	statementTimeout, idleTimeout int64
 }
 
 const selectSettings = `SELECT current_setting('role'),
-	current_setting('default_transaction_isolation'), current_setting('synchronous_commit') = 'off'`
+	current_setting('default_transaction_isolation'), current_setting('synchronous_commit') = 'off',
+	(SELECT setting::bigint FROM pg_settings WHERE name = 'statement_timeout'),
+	(SELECT setting::bigint FROM pg_settings WHERE name = 'idle_in_transaction_session_timeout')`
 
 func (s *settings) scan(row pgx.Row) error {
 	var level string
 	var async bool
-	err := row.Scan(&s.role, &level, &async)
+	err := row.Scan(&s.role, &level, &async, &s.statementTimeout, &s.idleTimeout)
 
 	s.isolation = isolationOf(pgx.TxIsoLevel(level))
 	s.asyncCommit = s.asyncCommit || async
@@ -229,10 +297,22 @@ func behindPooler(ctx context.Context, pool *pgxpool.Config) (bool, error) {
 }
 
 // Close closes the connections that the store opened. It does not close a pool passed to [New].
+// After 5 seconds it stops waiting, and the remaining connections close in the background.
 func (s *Store) Close() error {
-	s.db.pool.Close()
-	if s.ownsApp {
-		s.app.Close()
+	s.db.monitor.stop()
+
+	closed := make(chan struct{})
+	go func() {
+		defer close(closed)
+		s.db.pool.Close()
+		if s.ownsApp {
+			s.app.Close()
+		}
+	}()
+
+	select {
+	case <-closed:
+	case <-time.After(5 * time.Second):
 	}
 	return nil
 }

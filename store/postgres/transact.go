@@ -3,8 +3,6 @@ package postgres
 import (
 	"cmp"
 	"context"
-	"crypto/sha256"
-	"encoding/binary"
 	"slices"
 	"time"
 
@@ -18,12 +16,15 @@ import (
 )
 
 // Transact implements [store.Transactor]. The package documentation describes what f may do.
-func (s *Store) Transact(ctx context.Context, opts store.TxOptions, f func(ctx context.Context, tx pgx.Tx) error) error {
+func (s *Store) Transact(ctx context.Context, opts store.TxOptions, f func(ctx context.Context, tx pgx.Tx) error) (err error) {
+	ctx, cancel := boundTx(ctx)
+	defer cancel()
+
 	pooled, err := s.db.acquire(ctx, s.app)
 	if err != nil {
 		return err
 	}
-	defer pooled.Release()
+	defer func() { s.db.release(ctx, pooled, err) }()
 
 	conn := &pgxConn{txRows: txRows{s.db, pooled.Conn()}, conn: pooled.Conn()}
 	defer conn.closeLargeObjects(ctx)
@@ -73,21 +74,6 @@ func (d *database) txConfig(conn apptx.Conn, opts store.TxOptions) apptx.Config 
 	}
 }
 
-func (d *database) beginStatements(isolation store.Isolation) []string {
-	begin := "BEGIN"
-	switch {
-	case isolation >= store.Serializable:
-		begin = "BEGIN ISOLATION LEVEL SERIALIZABLE"
-	case isolation == store.RepeatableRead:
-		begin = "BEGIN ISOLATION LEVEL REPEATABLE READ"
-	}
-
-	if d.settings.asyncCommit {
-		return []string{begin, durableCommit}
-	}
-	return []string{begin}
-}
-
 func isolationOf(level pgx.TxIsoLevel) store.Isolation {
 	switch level {
 	case pgx.Serializable:
@@ -97,15 +83,6 @@ func isolationOf(level pgx.TxIsoLevel) store.Isolation {
 	default:
 		return store.ReadCommitted
 	}
-}
-
-// tryLock never waits. The lock is transaction-scoped, so it works through a pooler.
-const tryLock = "SELECT pg_try_advisory_xact_lock($1::bigint)"
-
-// lockID hashes a lock name. A collision only causes a spurious CodeInProgress.
-func (d *database) lockID(name string) int64 {
-	sum := sha256.Sum256([]byte(d.config.Schema + ":" + name))
-	return int64(binary.BigEndian.Uint64(sum[:]))
 }
 
 // checkLock implements TxOptions.Lock, given the rows of TxOptions.Reads.
@@ -153,6 +130,10 @@ type pgxConn struct {
 
 // begin starts the transaction, takes the lock and reads config.Keys in one round trip.
 func (c *pgxConn) begin(ctx context.Context, config apptx.Config, lock string) (rows []store.Row, err error) {
+	if lock == "" && len(config.Keys) == 0 {
+		return nil, notDone(c.Exec(ctx, c.db.beginScript(ctx, config.Isolation)))
+	}
+
 	b := &pgx.Batch{}
 	if config.Stale {
 		b.Queue("BEGIN ISOLATION LEVEL READ COMMITTED")
@@ -164,9 +145,9 @@ func (c *pgxConn) begin(ctx context.Context, config apptx.Config, lock string) (
 	}
 
 	acquired := true
-	if lock != "" {
-		b.Queue(tryLock, c.db.lockID(lock)).QueryRow(func(row pgx.Row) error { return row.Scan(&acquired) })
-	}
+	b.Queue(c.db.primary.Load().enter, c.db.enterArgs(ctx, lock)...).QueryRow(func(row pgx.Row) error {
+		return row.Scan(nil, nil, nil, &acquired)
+	})
 	if !config.Stale {
 		// A separate statement has a new snapshot, which includes the previous lock holder's commit.
 		rows = c.db.queueRead(b, config.Keys, false)

@@ -1,0 +1,91 @@
+package postgres
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/binary"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/retryproof/retryproof/store"
+)
+
+// defaultTxTimeout limits a transaction whose context has no deadline. Those of retryproof.Client
+// always have one.
+const defaultTxTimeout = time.Minute
+
+func boundTx(ctx context.Context) (context.Context, context.CancelFunc) {
+	if _, ok := ctx.Deadline(); ok {
+		return ctx, func() {}
+	}
+	return context.WithTimeout(ctx, defaultTxTimeout)
+}
+
+// idleMargin makes the idle timeout longer than any wait for a lock. When a frozen process has
+// several transactions queued on one row, the waiters then fail before the holder does. Otherwise
+// each would inherit the lock and hold it for another full timeout.
+const idleMargin = time.Second
+
+// serverTimeouts returns the statement_timeout and idle_in_transaction_session_timeout with which
+// the server enforces the deadline of ctx. Stricter settings of the application are kept.
+func (d *database) serverTimeouts(ctx context.Context) (statement, idle string) {
+	deadline, _ := ctx.Deadline()
+	const longest = 24 * 24 * time.Hour // The settings are 32-bit numbers of milliseconds.
+	remaining := min(max(time.Until(deadline), 0), longest).Truncate(time.Second) + time.Second
+
+	stricter := func(limit time.Duration, configured int64) string {
+		if configured > 0 {
+			limit = min(limit, time.Duration(configured)*time.Millisecond)
+		}
+		return strconv.FormatInt(limit.Milliseconds(), 10)
+	}
+	return stricter(remaining, d.settings.statementTimeout), stricter(remaining+idleMargin, d.settings.idleTimeout)
+}
+
+// enterColumns set the timeouts and try the advisory lock, if there is one. All three are scoped to
+// the transaction, so they work through a pooler and leave the application's connection unchanged.
+const enterColumns = `,
+	set_config('statement_timeout', $1, true),
+	set_config('idle_in_transaction_session_timeout', $2, true),
+	coalesce(pg_try_advisory_xact_lock($3::bigint), true)`
+
+// enterArgs returns the arguments of primary.enter.
+func (d *database) enterArgs(ctx context.Context, lock string) []any {
+	statement, idle := d.serverTimeouts(ctx)
+	if lock == "" {
+		return []any{statement, idle, nil}
+	}
+	return []any{statement, idle, d.lockID(lock)}
+}
+
+// lockID hashes a lock name. A collision only causes a spurious CodeInProgress.
+func (d *database) lockID(name string) int64 {
+	sum := sha256.Sum256([]byte(d.config.Schema + ":" + name))
+	return int64(binary.BigEndian.Uint64(sum[:]))
+}
+
+// beginScript begins a transaction without an advisory lock in one round trip. Unlike
+// primary.enter, it takes no snapshot, so the application may still use SET TRANSACTION.
+func (d *database) beginScript(ctx context.Context, isolation store.Isolation) string {
+	statement, idle := d.serverTimeouts(ctx)
+	return "BEGIN; " + d.primary.Load().check + "; COMMIT; " +
+		strings.Join(d.beginStatements(isolation), "; ") +
+		"; SET LOCAL statement_timeout = " + statement +
+		"; SET LOCAL idle_in_transaction_session_timeout = " + idle
+}
+
+func (d *database) beginStatements(isolation store.Isolation) []string {
+	begin := "BEGIN"
+	switch {
+	case isolation >= store.Serializable:
+		begin = "BEGIN ISOLATION LEVEL SERIALIZABLE"
+	case isolation == store.RepeatableRead:
+		begin = "BEGIN ISOLATION LEVEL REPEATABLE READ"
+	}
+
+	if d.settings.asyncCommit {
+		return []string{begin, durableCommit}
+	}
+	return []string{begin}
+}

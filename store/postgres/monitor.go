@@ -1,0 +1,173 @@
+package postgres
+
+import (
+	"context"
+	"database/sql"
+	"database/sql/driver"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/clock"
+	"github.com/retryproof/retryproof/store/internal/apptx"
+)
+
+const (
+	probeInterval = 5 * time.Second
+	sweepInterval = time.Second
+)
+
+// monitor finds unusable connections in the background. Its work is triggered by calls, so an idle
+// store causes no traffic.
+type monitor struct {
+	// probe looks for a promotion. Open connections cannot reveal one: a former primary that is
+	// still running keeps accepting their writes.
+	probe trigger
+
+	// sweep tests all idle connections concurrently after one has failed. Otherwise each of them
+	// would make another call wait for its deadline.
+	sweep trigger
+
+	stop func()
+}
+
+// trigger holds at most one pending request.
+type trigger chan struct{}
+
+func (t trigger) request() {
+	select {
+	case t <- struct{}{}:
+	default:
+	}
+}
+
+// serve calls f after each request, with a pause between calls, until ctx is canceled.
+func (t trigger) serve(ctx context.Context, pause time.Duration, f func()) {
+	for clock.System().Sleep(ctx, pause) == nil {
+		select {
+		case <-t:
+			f()
+		case <-ctx.Done():
+		}
+	}
+}
+
+// startMonitor runs the monitor until Close. sweepApp sweeps the application's pool.
+func (d *database) startMonitor(ctx context.Context, sweepApp func(context.Context)) {
+	ctx, d.monitor.stop = context.WithCancel(context.WithoutCancel(ctx)) //nolint:gosec // called by Close
+
+	go d.monitor.probe.serve(ctx, probeInterval, func() {
+		ctx, cancel := d.bound(ctx, d.config.Timeout)
+		defer cancel()
+
+		config, credentials := d.original.ConnConfig.Copy(), d.original.BeforeConnect
+		if credentials == nil || credentials(ctx, config) == nil {
+			d.probe(ctx, config)
+		}
+	})
+
+	go d.monitor.sweep.serve(ctx, sweepInterval, func() {
+		ctx, cancel := context.WithTimeout(ctx, d.pingTimeout())
+		defer cancel()
+
+		var both sync.WaitGroup
+		both.Go(func() { sweepApp(ctx) })
+		d.sweepPool(ctx, d.pool)
+		both.Wait()
+	})
+}
+
+// pingTimeout can be short, because a false alarm only costs a new connection.
+func (d *database) pingTimeout() time.Duration { return d.config.Timeout / 5 }
+
+func (d *database) pingStatement() string { return d.primary.Load().check + " -- ping" }
+
+func (d *database) sweepPool(ctx context.Context, pool *pgxpool.Pool) {
+	var pings sync.WaitGroup
+	for _, conn := range pool.AcquireAllIdle(ctx) {
+		pings.Go(func() {
+			if _, err := conn.Exec(ctx, d.pingStatement()); err != nil {
+				discard(ctx, conn)
+			}
+			conn.Release()
+		})
+	}
+	pings.Wait()
+}
+
+func (d *database) sweepHandle(ctx context.Context, handle *sql.DB) {
+	var acquired, pings sync.WaitGroup
+	idle := handle.Stats().Idle
+	acquired.Add(idle)
+
+	for range idle {
+		pings.Go(func() {
+			conn, err := handle.Conn(ctx)
+			acquired.Done()
+			if err != nil {
+				return
+			}
+
+			if _, err := conn.ExecContext(ctx, d.pingStatement()); err != nil {
+				discardSQL(conn)
+			}
+			acquired.Wait() // Otherwise another goroutine could test this connection again.
+			_ = conn.Close()
+		})
+	}
+	pings.Wait()
+}
+
+// bound limits a call to Config.Timeout plus the time that it may wait for locks.
+func (d *database) bound(ctx context.Context, wait time.Duration) (context.Context, context.CancelFunc) {
+	limit := d.config.Timeout + wait
+	if deadline, ok := ctx.Deadline(); ok && time.Until(deadline) <= limit {
+		return ctx, func() {}
+	}
+	return context.WithTimeout(ctx, limit)
+}
+
+// acquire returns a connection from pool. Its errors are NotDone.
+func (d *database) acquire(ctx context.Context, pool *pgxpool.Pool) (*pgxpool.Conn, error) {
+	conn, err := pool.Acquire(ctx)
+	if err != nil {
+		d.observe(ctx, err)
+		return nil, notDone(fmt.Errorf("acquire connection: %w", redactError(err)))
+	}
+	if err := d.awaitReplication(ctx, conn); err != nil {
+		d.release(ctx, conn, err)
+		return nil, err
+	}
+	return conn, nil
+}
+
+// release returns conn to its pool, unless the call that ended with err showed it to be unusable.
+func (d *database) release(ctx context.Context, conn *pgxpool.Conn, err error) {
+	d.observe(ctx, err)
+	if conn.Conn().IsClosed() || readOnly(err) {
+		discard(ctx, conn)
+	}
+	conn.Release()
+}
+
+// observe reports the result of a call to the monitor.
+func (d *database) observe(ctx context.Context, err error) {
+	d.monitor.probe.request()
+	if err != nil && (readOnly(err) || errors.Is(context.Cause(ctx), context.DeadlineExceeded)) {
+		d.monitor.sweep.request()
+	}
+}
+
+func readOnly(err error) bool {
+	return err != nil && (retryproof.CodeOf(err) == retryproof.CodeReadOnly || apptx.SQLState(err) == "25006")
+}
+
+// discard closes conn and frees its place in the pool immediately. After Release, the pool would
+// wait 15 seconds for a silent server to acknowledge the close.
+func discard(ctx context.Context, conn *pgxpool.Conn) { _ = conn.Hijack().Close(ctx) }
+
+func discardSQL(conn *sql.Conn) { _ = conn.Raw(func(any) error { return driver.ErrBadConn }) }

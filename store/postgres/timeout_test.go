@@ -1,0 +1,207 @@
+package postgres_test
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/clock"
+	"github.com/retryproof/retryproof/internal/testservice"
+	"github.com/retryproof/retryproof/store"
+	"github.com/retryproof/retryproof/store/internal/txtest"
+	"github.com/retryproof/retryproof/store/postgres"
+)
+
+// eventually retries f until it returns nil.
+func eventually(t *testing.T, f func() error) {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+	defer cancel()
+
+	for err := f(); err != nil; err = f() {
+		if clock.System().Sleep(ctx, 100*time.Millisecond) != nil {
+			t.Fatalf("still failing: %v", err)
+		}
+	}
+}
+
+// transact runs one statement in a transaction.
+func transact(ctx context.Context, f txtest.Fixture, lock, statement string) error {
+	return f.Transact(ctx, store.TxOptions{Lock: lock}, func(ctx context.Context, tx txtest.Tx) error {
+		return tx.Exec(ctx, statement)
+	})
+}
+
+// openImpatient opens a store with a short timeout, which can also expire on a busy machine.
+func openImpatient(t *testing.T, address string) (s *postgres.Store) {
+	config := postgres.Config{URL: address, Schema: newSchema(t), Tables: testTables}
+	must(t, open(t, config).Close())
+
+	config.Timeout = 2 * time.Second
+	eventually(t, func() (err error) {
+		s, err = postgres.Open(t.Context(), config)
+		return err
+	})
+	t.Cleanup(func() { _ = s.Close() })
+	return s
+}
+
+// The contexts have no deadline, so a call without its own would never return.
+func TestStore_RecoversFromSilentConnections(t *testing.T) {
+	t.Parallel()
+	address := testservice.Postgres(t)
+	p := newProxy(t, address)
+	s := openImpatient(t, p.url(t, address))
+
+	for _, call := range []func() error{
+		func() error { _, err := claims.Find(t.Context(), s, store.S("k")); return err },
+		func() error { _, err := claims.Rows(t.Context(), s, store.List{Limit: 1}); return err },
+		func() error { return lockClaim(t.Context(), s, func() {}) },
+	} {
+		p.silence()
+		eventually(t, call)
+	}
+}
+
+// lockClaim writes a row, and calls locked while it holds the row's lock.
+func lockClaim(ctx context.Context, db store.DB, locked func()) error {
+	return db.Update(ctx, store.Op{Decide: func(tx *store.Tx) error {
+		claims.Get(tx, store.S("k"))
+		claims.Get(tx, store.S("absent")) // prevents speculation
+		locked()
+		claims.Put(tx, &claimRow{"k", uniqueName()})
+		return nil
+	}})
+}
+
+// eachRoute runs test with a direct connection and through PgBouncer.
+func eachRoute(t *testing.T, test func(t *testing.T, address string)) {
+	routes := map[string]func(testing.TB) string{"direct": testservice.Postgres, "pooler": testservice.PgBouncer}
+	for name, address := range routes {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			test(t, withParams(t, address(t), "default_query_exec_mode", "exec"))
+		})
+	}
+}
+
+func TestUpdate_FrozenProcessLosesRowLocks(t *testing.T) {
+	t.Parallel()
+	eachRoute(t, func(t *testing.T, address string) {
+		s := openImpatient(t, address)
+		eventually(t, func() error { return lockClaim(t.Context(), s, func() {}) })
+
+		frozen := make(chan struct{})
+		freeze := sync.OnceFunc(func() {
+			close(frozen)
+			<-t.Context().Done()
+		})
+		go func() {
+			for t.Context().Err() == nil {
+				_ = lockClaim(t.Context(), s, freeze)
+			}
+		}()
+
+		<-frozen
+		eventually(t, func() error {
+			return s.Transact(t.Context(), store.TxOptions{}, func(ctx context.Context, tx pgx.Tx) error {
+				return lockClaim(ctx, s.Within(tx), func() {})
+			})
+		})
+	})
+}
+
+func TestTransact_FrozenProcessLosesLocks(t *testing.T) {
+	t.Parallel()
+	eachRoute(t, func(t *testing.T, address string) {
+		eachDriver(t, func(t *testing.T, open openFixture) {
+			f := open(t, address)
+			for frozen := false; !frozen; {
+				ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+				err := f.Transact(ctx, store.TxOptions{Lock: "k"}, func(context.Context, txtest.Tx) error {
+					frozen = true
+					eventually(t, func() error { return transact(t.Context(), f, "k", "SELECT 1") })
+					return nil
+				})
+				cancel()
+
+				if err == nil {
+					t.Fatal("a transaction committed after losing its lock")
+				}
+			}
+		})
+	})
+}
+
+func TestTransact_TimeoutsRespectApplicationSettings(t *testing.T) {
+	t.Parallel()
+	eachDriver(t, func(t *testing.T, open openFixture) {
+		f := open(t, application(t, "statement_timeout", "5min"))
+		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
+		defer cancel()
+
+		const idle = "current_setting('idle_in_transaction_session_timeout')::interval"
+		assert := func(condition string) string { return "SELECT 1 / (" + condition + ")::int" }
+		for _, lock := range []string{"", "k"} {
+			must(t, transact(ctx, f, lock, assert("current_setting('statement_timeout') = '5min'")))
+			must(t, transact(ctx, f, lock, assert(idle+" BETWEEN '50 min' AND '61 min'")))
+			must(t, f.Exec(ctx, assert(idle+" = '0'")))
+		}
+		must(t, transact(ctx, f, "", "SET TRANSACTION ISOLATION LEVEL SERIALIZABLE"))
+	})
+}
+
+func TestTransact_DropsConnectionsToReplica(t *testing.T) {
+	t.Parallel()
+	eachDriver(t, func(t *testing.T, open openFixture) {
+		primary, replica := application(t), testservice.PostgresReplica(t)
+		p := newProxy(t, primary)
+		f := open(t, p.url(t, primary))
+
+		for _, lock := range []string{"", "k"} {
+			write := func() error { return transact(t.Context(), f, lock, "DELETE FROM orders") }
+
+			p.moveTo(t, replica)
+			wantNotDone(t, afterReconnect(t, write), retryproof.CodeReadOnly)
+
+			p.redirect(t, primary)
+			eventually(t, write)
+		}
+	})
+}
+
+// The former primary keeps running, and its connections stay open.
+func TestFailover_AbandonsOpenConnectionsToFormerPrimary(t *testing.T) {
+	t.Parallel()
+	first, second := testservice.PostgresPair(t)
+	standby, p := connectAdmin(t, second), newProxy(t, first)
+	s := newStore(t, p.url(t, first), postgres.Config{Schema: "split", Tables: testTables, Migrate: true})
+
+	standby.until("to_regclass('split.test_claims') IS NOT NULL")
+	standby.do("SELECT pg_promote()")
+	mustClaim(t, open(t, postgres.Config{URL: second, Schema: "split"}), "promoted", "a")
+	p.redirect(t, second)
+
+	onNewPrimary := func(db store.DB) error {
+		row, err := claims.Find(t.Context(), db, store.S("promoted"))
+		if err == nil && row == nil {
+			return errors.New("connected to the former primary")
+		}
+		return err
+	}
+	inTransaction := func() error {
+		return s.Transact(t.Context(), store.TxOptions{Lock: "k"}, func(_ context.Context, tx pgx.Tx) error {
+			return onNewPrimary(s.Within(tx))
+		})
+	}
+	eventually(t, func() error { return onNewPrimary(s) })
+	eventually(t, inTransaction)
+
+	p.moveTo(t, first)
+	wantNotDone(t, afterReconnect(t, inTransaction), retryproof.CodeReadOnly)
+}
