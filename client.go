@@ -89,6 +89,10 @@ type Task struct {
 	// Interval is the pause after a call that found no work. Defaults to 1 second.
 	Interval time.Duration
 
+	// Timeout is the time after which Run cancels a call. Transactions in the call are still limited
+	// by Config.Timeout. Defaults to 10 minutes.
+	Timeout time.Duration
+
 	// Concurrency is the maximum number of concurrent calls while there is work. Defaults to 1.
 	Concurrency int
 }
@@ -99,13 +103,20 @@ func (c *Client[Tx]) AddTask(t Task) error {
 		require(t.Name != "", "Task.Name is required"),
 		require(t.RunOnce != nil, "Task.RunOnce is required"),
 		notNegative("Task.Interval", t.Interval),
+		notNegative("Task.Timeout", t.Timeout),
 		notNegative("Task.Concurrency", t.Concurrency),
 	)
 	if err != nil {
 		return err
 	}
 
-	c.tasks.Add(worker.Loop{Name: t.Name, Step: t.RunOnce, Idle: cmp.Or(t.Interval, time.Second), Concurrency: t.Concurrency})
+	c.tasks.Add(worker.Loop{
+		Name:        t.Name,
+		Step:        t.RunOnce,
+		Idle:        cmp.Or(t.Interval, time.Second),
+		Timeout:     cmp.Or(t.Timeout, 10*time.Minute),
+		Concurrency: t.Concurrency,
+	})
 	return nil
 }
 
@@ -117,6 +128,12 @@ func (c *Client[Tx]) Tasks() []Task {
 		tasks = append(tasks, Task{Name: l.Name, RunOnce: l.Step, Interval: l.Idle, Concurrency: max(l.Concurrency, 1)})
 	}
 	return tasks
+}
+
+// FailingTasks returns the names of the tasks that have only failed in [Client.Run] for at least d,
+// without processing an item. It performs no I/O and is meant for health checks.
+func (c *Client[Tx]) FailingTasks(d time.Duration) []string {
+	return c.tasks.Failing(c.config.Clock.Now().Add(-d))
 }
 
 func (c *Client[Tx]) prune(ctx context.Context) (int, error) {

@@ -14,6 +14,7 @@ func (s observer) Observe(o retryproof.Observation) {
 	case "operation":
 		s.observeOperation(o)
 	case "outbox":
+		s.readiness.observeSend(o.Event)
 		s.deps.Metrics.Add("retryproof_outbox_events_total", 1, "result", o.Event)
 		s.countHop(paymentOf(o.ID), hopRelay, sendCounters[o.Event])
 	case "inbox":

@@ -158,7 +158,9 @@ paths:
   /readyz:
     get:
       operationId: ready
-      summary: Readiness check; verifies that the database is writable
+      summary: Readiness check; verifies that the database is writable and that events are delivered
+      parameters:
+        - {name: exclude, in: query, description: "Skips the check of events, for load balancers", schema: {type: string, enum: [events]}}
       security: []
       responses:
         "200": {description: The check passed, content: {application/json: {schema: {$ref: "#/components/schemas/Status"}}}}

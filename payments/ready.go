@@ -3,7 +3,8 @@ package payments
 import (
 	"context"
 	"net/http"
-	"sync"
+	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/retryproof/retryproof"
@@ -13,39 +14,81 @@ import (
 // it must not cause a write per request.
 const readyEvery = time.Second
 
-// readiness is the cached result of the last probe.
+// stalledAfter is how long events may fail before GET /readyz reports it.
+const stalledAfter = 15 * time.Second
+
+// readiness is the state behind GET /readyz.
 type readiness struct {
-	mu  sync.Mutex
-	at  time.Time
-	err error
+	last       atomic.Pointer[probeResult]
+	sendFailed atomic.Bool // the most recent send of an event failed
 }
 
-// ready reports whether a payment could be recorded now.
+type probeResult struct {
+	at               time.Time
+	database, events error
+}
+
+func (r *readiness) observeSend(event string) {
+	if event == "sent" || event == "failed" {
+		r.sendFailed.Store(event == "failed")
+	}
+}
+
+// ready reports whether a payment could be recorded and credited now. Payments do not need the
+// broker, so a load balancer should skip that check with ?exclude=events.
 func (s *System) ready(r *http.Request) (any, error) {
-	now := s.deps.Clock.Now()
-	last := &s.readiness
-	last.mu.Lock()
-	fresh, err := !last.at.IsZero() && now.Sub(last.at) < readyEvery && !now.Before(last.at), last.err
-	last.mu.Unlock()
-
-	if !fresh {
-		// The result is shared, so one client's disconnect must not cancel the probe.
-		ctx, cancel := s.deps.Clock.WithTimeout(context.WithoutCancel(r.Context()), 2*time.Second)
-		defer cancel()
-
-		// Probe with a write, because a read-only database cannot take payments.
-		probe := []hopEvent{{paymentID: "readyz", hop: hopLedger, counter: "probes", at: now}}
-		err = s.writeHopEvents(ctx, "payments.ready", probe)
-
-		last.mu.Lock()
-		last.at, last.err = now, err
-		last.mu.Unlock()
+	exclude := r.URL.Query().Get("exclude")
+	if exclude != "" && exclude != "events" {
+		return nil, invalid(`exclude must be "events"`)
 	}
 
-	if err != nil {
-		return nil, retryproof.Reject(retryproof.CodeUnavailable, "the database is not writable", err)
+	now, last := s.deps.Clock.Now(), s.readiness.last.Load()
+	if last == nil || now.Sub(last.at) >= readyEvery || now.Before(last.at) {
+		last = s.probe(r.Context(), now)
+		s.readiness.last.Store(last)
+	}
+
+	switch {
+	case last.database != nil:
+		return nil, retryproof.Reject(retryproof.CodeUnavailable, "the database is not writable", last.database)
+	case last.events != nil && exclude == "":
+		return nil, last.events
 	}
 	return map[string]string{"status": "ready"}, nil
+}
+
+func (s *System) probe(ctx context.Context, now time.Time) *probeResult {
+	// The result is shared, so one client's disconnect must not cancel the probe.
+	ctx, cancel := s.deps.Clock.WithTimeout(context.WithoutCancel(ctx), 2*time.Second)
+	defer cancel()
+
+	// Probe with a write, because a read-only database cannot take payments.
+	write := []hopEvent{{paymentID: "readyz", hop: hopLedger, counter: "probes", at: now}}
+	return &probeResult{
+		at:       now,
+		database: s.writeHopEvents(ctx, "payments.ready", write),
+		events:   s.checkEvents(ctx, now),
+	}
+}
+
+// checkEvents returns an error if this process has been unable to send or receive events.
+func (s *System) checkEvents(ctx context.Context, now time.Time) error {
+	const impact = "payments are accepted, but credits are delayed: "
+	for _, task := range s.client.FailingTasks(stalledAfter) {
+		if task == "relay" || strings.HasPrefix(task, "consume:") {
+			return retryproof.Reject(retryproof.CodeUnavailable, impact+"task "+task+" keeps failing", nil)
+		}
+	}
+	if !s.readiness.sendFailed.Load() {
+		return nil
+	}
+
+	// Another process may have sent the events since.
+	stats, err := s.client.Stats(ctx)
+	if err != nil || stats.OutboxEvents > 0 && now.Sub(stats.OldestEventAt) >= stalledAfter {
+		return retryproof.Reject(retryproof.CodeUnavailable, impact+"the queue does not accept events", err)
+	}
+	return nil
 }
 
 func (s *System) healthy(_ *http.Request) (any, error) {

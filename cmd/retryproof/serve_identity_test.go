@@ -52,14 +52,13 @@ func TestServe_NewDatabaseChargesAndCreditsAgain(t *testing.T) {
 	t.Parallel()
 	data := t.TempDir()
 	for process := range 2 {
-		s := startServe(t, data)
+		s := startServe(t, data, "--store", "sqlite:"+filepath.Join(t.TempDir(), "new.db"))
 		if got := s.pay("key-1", 3000); got.status != http.StatusCreated {
 			t.Fatalf("run %d: got %+v, want 201", process, got)
 		}
 		s.eventually("/merchants/m1/balance", `"balance":15000`)
 		s.wantCharges(process + 1)
 		s.stop()
-		remove(t, filepath.Join(data, "ledger.db*"))
 	}
 }
 

@@ -1,10 +1,13 @@
 package worker
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
 	"sync"
+
+	"github.com/retryproof/retryproof/clock"
 )
 
 // Group is a set of loops that may grow while it runs. The zero value is ready to use.
@@ -13,6 +16,8 @@ type Group struct {
 	loops   []Loop
 	running bool
 	start   func(Loop) // nil unless the group is running and not yet draining
+
+	failingSince sync.Map // loop name -> time.Time
 }
 
 // Add adds a loop, and starts it if the group is running.
@@ -35,6 +40,7 @@ func (g *Group) Loops() []Loop {
 
 // Run runs the loops until ctx is canceled and all of them have returned.
 func (g *Group) Run(ctx context.Context, config Config) error {
+	config.Clock = cmp.Or(config.Clock, clock.System())
 	var loops sync.WaitGroup
 
 	g.mu.Lock()
@@ -43,7 +49,7 @@ func (g *Group) Run(ctx context.Context, config Config) error {
 		return errors.New("retryproof: Run is already running on this client; call it once")
 	}
 	g.running = true
-	g.start = func(l Loop) { loops.Go(func() { Run(ctx, config, l) }) }
+	g.start = func(l Loop) { loops.Go(func() { Run(ctx, config, g.watch(l, config.Clock)) }) }
 	for _, l := range g.loops {
 		g.start(l)
 	}

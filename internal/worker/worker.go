@@ -27,6 +27,9 @@ type Loop struct {
 	// Step returns the number of items that it processed.
 	Step func(ctx context.Context) (int, error)
 
+	// Timeout makes a [Group] cancel a step. Leave it zero only if each call in the step has one.
+	Timeout time.Duration
+
 	// Idle is the pause after a call that found no work. Defaults to 100 ms.
 	Idle time.Duration
 

@@ -15,11 +15,12 @@ import (
 // always have one.
 const defaultTxTimeout = time.Minute
 
-func boundTx(ctx context.Context) (context.Context, context.CancelFunc) {
+// defaultTimeout applies timeout to a context that has no deadline.
+func defaultTimeout(ctx context.Context, timeout time.Duration) (context.Context, context.CancelFunc) {
 	if _, ok := ctx.Deadline(); ok {
 		return ctx, func() {}
 	}
-	return context.WithTimeout(ctx, defaultTxTimeout)
+	return context.WithTimeout(ctx, timeout)
 }
 
 // idleMargin makes the idle timeout longer than any wait for a lock. When a frozen process has

@@ -40,51 +40,56 @@ func (d *database) writeSpeculative(ctx context.Context, writes []store.Write) e
 	return s.Write(ctx, writes)
 }
 
-func (d *database) Read(ctx context.Context, keys ...store.Key) ([]store.Row, error) {
+// query runs a read on a private connection. The lock timeout there is short, so it retries while
+// a migration locks a table.
+func (d *database) query(ctx context.Context, read func(context.Context, *pgxpool.Conn) ([]store.Row, error)) (rows []store.Row, err error) {
 	ctx, cancel := d.bound(ctx, 0)
 	defer cancel()
 
-	return store.ReadSorted(keys, func(keys []store.Key) (_ []store.Row, err error) {
+	err = retryLocked(ctx, store.ShortWait, func() error {
 		conn, err := d.acquire(ctx, d.pool)
 		if err != nil {
-			return nil, err
+			return err
 		}
 		defer func() { d.release(ctx, conn, err) }()
 
-		// Each table has its own SELECT, and all must use the same snapshot.
-		snapshot := keys[0].Table != keys[len(keys)-1].Table
+		rows, err = read(ctx, conn)
+		return err
+	})
+	return rows, err
+}
 
-		b := &pgx.Batch{}
-		if snapshot {
-			b.Queue("BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY")
-		}
-		if d.config.Pooled {
-			b.Queue(d.primary.Load().check)
-		}
-		rows := d.queueRead(b, keys, false)
-		if snapshot {
-			b.Queue("COMMIT")
-		}
-		return rows, send(ctx, conn, b)
+func (d *database) Read(ctx context.Context, keys ...store.Key) ([]store.Row, error) {
+	return store.ReadSorted(keys, func(keys []store.Key) ([]store.Row, error) {
+		return d.query(ctx, func(ctx context.Context, conn *pgxpool.Conn) ([]store.Row, error) {
+			// Each table has its own SELECT, and all must use the same snapshot.
+			snapshot := keys[0].Table != keys[len(keys)-1].Table
+
+			b := &pgx.Batch{}
+			if snapshot {
+				b.Queue("BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY")
+			}
+			if d.config.Pooled {
+				b.Queue(d.primary.Load().check)
+			}
+			rows := d.queueRead(b, keys, false)
+			if snapshot {
+				b.Queue("COMMIT")
+			}
+			return rows, send(ctx, conn, b)
+		})
 	})
 }
 
-func (d *database) List(ctx context.Context, l store.List) (_ []store.Row, err error) {
-	ctx, cancel := d.bound(ctx, 0)
-	defer cancel()
-
-	conn, err := d.acquire(ctx, d.pool)
-	if err != nil {
-		return nil, err
-	}
-	defer func() { d.release(ctx, conn, err) }()
-
-	if d.config.Pooled {
-		if _, err := conn.Exec(ctx, d.primary.Load().check); err != nil {
-			return nil, notDone(err)
+func (d *database) List(ctx context.Context, l store.List) ([]store.Row, error) {
+	return d.query(ctx, func(ctx context.Context, conn *pgxpool.Conn) ([]store.Row, error) {
+		if d.config.Pooled {
+			if _, err := conn.Exec(ctx, d.primary.Load().check); err != nil {
+				return nil, notDone(err)
+			}
 		}
-	}
-	return d.list(ctx, conn, l)
+		return d.list(ctx, conn, l)
+	})
 }
 
 // session is a transaction on a private connection.

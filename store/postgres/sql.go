@@ -131,7 +131,7 @@ func (s *SQL) Within(tx *sql.Tx) store.DB { return s.pool.Within(tx) }
 
 // Transact is [Store.Transact] for database/sql, which needs one round trip per statement.
 func (s *SQL) Transact(ctx context.Context, opts store.TxOptions, f func(ctx context.Context, tx *sql.Tx) error) (err error) {
-	ctx, cancel := boundTx(ctx)
+	ctx, cancel := defaultTimeout(ctx, defaultTxTimeout)
 	defer cancel()
 	defer func() { s.db.observe(ctx, err) }()
 

@@ -3,10 +3,13 @@ package postgres
 import (
 	"cmp"
 	"context"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/store"
+	"github.com/retryproof/retryproof/store/internal/apptx"
 	"github.com/retryproof/retryproof/store/internal/sqltable"
 )
 
@@ -33,6 +36,9 @@ func dialect(schema string) sqltable.Dialect {
 
 // Tables returns the migration steps for the store's tables and whether each has been applied.
 func (s *Store) Tables(ctx context.Context) (out []Step, err error) {
+	ctx, cancel := s.db.config.boundSetup(ctx)
+	defer cancel()
+
 	err = s.db.inTx(ctx, func(tx pgx.Tx) error {
 		out, err = s.db.steps(ctx, tx)
 		return err
@@ -42,7 +48,13 @@ func (s *Store) Tables(ctx context.Context) (out []Step, err error) {
 
 // Migrate creates missing tables, columns and indexes in one transaction. Several processes may
 // call it concurrently.
+//
+// If another transaction uses a table, Migrate backs off and retries instead of blocking traffic
+// behind it. It fails when ctx expires, or after 15 minutes if ctx has no deadline.
 func (s *Store) Migrate(ctx context.Context) error {
+	ctx, cancel := defaultTimeout(ctx, migrationTimeout)
+	defer cancel()
+
 	// Check first, so that an up-to-date database requires no CREATE privilege.
 	if steps, err := s.Tables(ctx); err != nil || sqltable.Script(steps) == "" {
 		return err
@@ -51,6 +63,10 @@ func (s *Store) Migrate(ctx context.Context) error {
 		if _, err := tx.Exec(ctx, "SELECT pg_advisory_xact_lock($1)", migrationLock); err != nil {
 			return err
 		}
+		if err := s.db.excludeVacuum(ctx, tx); err != nil {
+			return err
+		}
+
 		steps, err := s.db.steps(ctx, tx)
 		if err == nil {
 			_, err = tx.Exec(ctx, sqltable.Script(steps))
@@ -61,6 +77,9 @@ func (s *Store) Migrate(ctx context.Context) error {
 
 // Drop deletes the store's tables and all their data.
 func (s *Store) Drop(ctx context.Context) error {
+	ctx, cancel := defaultTimeout(ctx, migrationTimeout)
+	defer cancel()
+
 	return s.db.inTx(ctx, func(tx pgx.Tx) error {
 		_, err := tx.Exec(ctx, s.db.Drop(s.db.config.Tables))
 		return err
@@ -79,15 +98,55 @@ func (s *Store) checkTables(ctx context.Context) error {
 	return cmp.Or(err, sqltable.Missing(steps, hint))
 }
 
-// inTx runs schema statements without a lock timeout, because they may have to wait for autovacuum.
+const (
+	migrationTimeout = 15 * time.Minute
+	migrationPause   = time.Second
+
+	// shortLockWait is short because every statement on a table queues behind a waiting ALTER TABLE.
+	shortLockWait = "SET LOCAL lock_timeout = '200ms'"
+)
+
+// inTx runs schema statements, and retries them until they get their locks without a long wait.
 func (d *database) inTx(ctx context.Context, f func(tx pgx.Tx) error) error {
-	err := pgx.BeginTxFunc(ctx, d.pool, pgx.TxOptions{IsoLevel: pgx.ReadCommitted}, func(tx pgx.Tx) error {
-		if _, err := tx.Exec(ctx, "SET LOCAL lock_timeout = 0"); err != nil {
-			return err
-		}
-		return f(tx)
+	err := retryLocked(ctx, migrationPause, func() error {
+		return pgx.BeginTxFunc(ctx, d.pool, pgx.TxOptions{IsoLevel: pgx.ReadCommitted}, func(tx pgx.Tx) error {
+			if _, err := tx.Exec(ctx, shortLockWait); err != nil {
+				return err
+			}
+			return f(tx)
+		})
 	})
 	return withServerMessage(notDone(err))
+}
+
+// retryLocked repeats f after lock timeouts and deadlocks, until ctx is done.
+func retryLocked(ctx context.Context, pause time.Duration, f func() error) error {
+	for {
+		err := f()
+		if !hasClass(apptx.SQLState(err), "55P03", "40P01") || clock.System().Sleep(ctx, pause) != nil {
+			return err
+		}
+	}
+}
+
+// excludeVacuum takes a lock that stops autovacuum, but not reads or writes. Autovacuum only yields
+// to a transaction that has waited for deadlock_timeout, which shortLockWait does not allow.
+func (d *database) excludeVacuum(ctx context.Context, tx pgx.Tx) error {
+	var names []string
+	for _, table := range d.config.Tables {
+		names = append(names, d.Name(table))
+	}
+
+	const query = `SELECT coalesce(string_agg(name, ', '), '')
+		FROM unnest($1::text[]) name WHERE to_regclass(name) IS NOT NULL`
+	var existing string
+	if err := tx.QueryRow(ctx, query, names).Scan(&existing); err != nil || existing == "" {
+		return err
+	}
+
+	lock := "LOCK " + existing + " IN SHARE UPDATE EXCLUSIVE MODE"
+	_, err := tx.Exec(ctx, "SET LOCAL lock_timeout = '10s'; "+lock+"; "+shortLockWait)
+	return err
 }
 
 // migrationLock is the advisory lock that serializes migrations. It is transaction-scoped, so it

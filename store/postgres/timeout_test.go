@@ -205,3 +205,34 @@ func TestFailover_AbandonsOpenConnectionsToFormerPrimary(t *testing.T) {
 	p.moveTo(t, first)
 	wantNotDone(t, afterReconnect(t, inTransaction), retryproof.CodeReadOnly)
 }
+
+func TestMigrate_DoesNotBlockTrafficBehindReader(t *testing.T) {
+	t.Parallel()
+	address, schema := testservice.Postgres(t), newSchema(t)
+	running := open(t, postgres.Config{URL: address, Schema: schema})
+
+	type wider struct{ key, owner, note string }
+	next := store.NewTable("test_claims", func(r *wider, c *store.Columns) {
+		store.Text(c, "key", &r.key)
+		c.Key()
+		store.Text(c, "owner", &r.owner)
+		store.Text(c, "note", &r.note)
+	})
+	config := postgres.Config{URL: address, Schema: schema, Tables: []*store.Schema{next.Schema}, SkipSchemaCheck: true}
+	upgraded, err := postgres.Open(t.Context(), config)
+	must(t, err)
+	defer func() { _ = upgraded.Close() }()
+
+	reader, table := connectAdmin(t, address), schema+".test_claims"
+	reader.do("BEGIN", "SELECT FROM "+table)
+	migrated := make(chan error, 1)
+	go func() { migrated <- upgraded.Migrate(t.Context()) }()
+
+	reader.until("EXISTS (SELECT FROM pg_locks WHERE relation = '" + table + "'::regclass AND NOT granted)")
+	_, err = claims.Find(t.Context(), running, store.S("k"))
+	must(t, err)
+	mustClaim(t, running, "k", "a")
+
+	reader.do("COMMIT")
+	must(t, <-migrated)
+}

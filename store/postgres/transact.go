@@ -17,7 +17,7 @@ import (
 
 // Transact implements [store.Transactor]. The package documentation describes what f may do.
 func (s *Store) Transact(ctx context.Context, opts store.TxOptions, f func(ctx context.Context, tx pgx.Tx) error) (err error) {
-	ctx, cancel := boundTx(ctx)
+	ctx, cancel := defaultTimeout(ctx, defaultTxTimeout)
 	defer cancel()
 
 	pooled, err := s.db.acquire(ctx, s.app)

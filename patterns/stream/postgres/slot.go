@@ -7,12 +7,23 @@ import (
 	"fmt"
 	"log/slog"
 	"regexp"
+	"time"
 
 	"github.com/jackc/pglogrepl"
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/retryproof/retryproof"
+)
+
+const (
+	// connectTimeout is the default connect_timeout per host.
+	connectTimeout = 5 * time.Second
+	// setupTimeout limits work on a new connection. Creating a slot waits for open transactions.
+	setupTimeout = time.Minute
+	// silenceTimeout is how long an open connection may take to respond.
+	silenceTimeout = 10 * time.Second
 )
 
 // Config selects the database, publication and replication slot of a [Source].
@@ -55,7 +66,13 @@ func (c Config) parseURL() (*pgx.ConnConfig, error) {
 	if err != nil { // omitted because it may contain the password
 		return nil, errors.New("stream/postgres: the database URL cannot be parsed")
 	}
-	return pool.ConnConfig, nil
+
+	config := pool.ConnConfig
+	config.ConnectTimeout = cmp.Or(config.ConnectTimeout, connectTimeout)
+	if config.ValidateConnect == nil { // The URL may list a standby first.
+		config.ValidateConnect = pgconn.ValidateConnectTargetSessionAttrsPrimary
+	}
+	return config, nil
 }
 
 // Slot is the status of a replication slot.
@@ -101,7 +118,7 @@ func (s Slot) Warning() string {
 // Inspect queries the slot's status on a new connection. An unread slot can fill the disk, so
 // monitor it from a process that does not depend on the job.
 func (c Config) Inspect(ctx context.Context) (s Slot, err error) {
-	err = c.withConn(ctx, func(conn *pgx.Conn) error {
+	err = c.withConn(ctx, func(ctx context.Context, conn *pgx.Conn) error {
 		s, err = c.withDefaults().inspect(ctx, conn)
 		return err
 	})
@@ -111,7 +128,7 @@ func (c Config) Inspect(ctx context.Context) (s Slot, err error) {
 // Database returns an identifier of the database that is independent of the address, pooler and
 // role in URL.
 func (c Config) Database(ctx context.Context) (name string, err error) {
-	err = c.withConn(ctx, func(conn *pgx.Conn) error {
+	err = c.withConn(ctx, func(ctx context.Context, conn *pgx.Conn) error {
 		return conn.QueryRow(
 			ctx,
 			"SELECT current_database() || ' of cluster ' || system_identifier FROM pg_control_system()",
@@ -137,7 +154,7 @@ func (c Config) Watch(log *slog.Logger) func(context.Context) (int, error) {
 // concurrently.
 func (c Config) Prepare(ctx context.Context, schema, table string) error {
 	c = c.withDefaults()
-	return c.withConn(ctx, func(conn *pgx.Conn) error {
+	return c.withConn(ctx, func(ctx context.Context, conn *pgx.Conn) error {
 		if err := c.withLock(ctx, conn, func() error { return c.publish(ctx, conn, schema, table) }); err != nil {
 			return err
 		}
@@ -192,7 +209,10 @@ func (c Config) publish(ctx context.Context, conn *pgx.Conn, schema, table strin
 }
 
 // withConn calls f with a new connection.
-func (c Config) withConn(ctx context.Context, f func(*pgx.Conn) error) error {
+func (c Config) withConn(ctx context.Context, f func(context.Context, *pgx.Conn) error) error {
+	ctx, cancel := context.WithTimeout(ctx, setupTimeout)
+	defer cancel()
+
 	config, err := c.parseURL()
 	if err != nil {
 		return err
@@ -201,8 +221,8 @@ func (c Config) withConn(ctx context.Context, f func(*pgx.Conn) error) error {
 	if err != nil {
 		return unavailable("cannot connect to the database", err)
 	}
-	defer conn.Close(context.WithoutCancel(ctx)) //nolint:errcheck // f has already finished
-	return f(conn)
+	defer conn.Close(ctx) //nolint:errcheck // f has already finished
+	return f(ctx, conn)
 }
 
 func (c Config) inspect(ctx context.Context, conn *pgx.Conn) (s Slot, err error) {

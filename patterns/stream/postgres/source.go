@@ -53,6 +53,9 @@ type Source struct {
 	rows        int
 	heartbeatAt time.Time
 
+	// awaitingHeartbeat is true if nothing has been received since the last heartbeat was written.
+	awaitingHeartbeat bool
+
 	// renewed is the start of the slot created by Renew.
 	renewed pglogrepl.LSN
 }
@@ -82,13 +85,16 @@ func (s *Source) Close() {
 	if s.queries != nil {
 		_ = s.queries.Close(ctx)
 	}
-	s.queries, s.log = nil, nil
+	s.queries, s.log, s.awaitingHeartbeat = nil, nil, false
 }
 
 // Seek implements [stream.Source]. The empty position is the start of the slot, which is created
 // if necessary. If the WAL at a position is no longer available, the error has CodePermanent; see
 // [Source.Renew].
 func (s *Source) Seek(ctx context.Context, at stream.Position) (err error) {
+	ctx, cancel := context.WithTimeout(ctx, setupTimeout)
+	defer cancel()
+
 	s.Close()
 	defer func() {
 		if err != nil {
@@ -178,7 +184,7 @@ func (s *Source) slot(ctx context.Context) (Slot, error) {
 // between the last checkpoint and this call are skipped and must be recounted.
 func (s *Source) Renew(ctx context.Context) error {
 	s.Close()
-	return s.config.withConn(ctx, func(conn *pgx.Conn) error {
+	return s.config.withConn(ctx, func(ctx context.Context, conn *pgx.Conn) error {
 		if _, err := s.config.inspect(ctx, conn); err != nil { // the slot may belong to another database
 			return err
 		}
@@ -199,6 +205,9 @@ func (s *Source) Renew(ctx context.Context) error {
 
 // Read implements [stream.Source]. After an error, call Seek before reading again.
 func (s *Source) Read(ctx context.Context, limit int) ([]stream.Event[Row], stream.Position, error) {
+	ctx, cancel := context.WithTimeout(ctx, silenceTimeout)
+	defer cancel()
+
 	out, err := s.read(ctx, limit)
 	if err != nil {
 		s.Close()
@@ -235,6 +244,7 @@ func (s *Source) read(ctx context.Context, limit int) (out []stream.Event[Row], 
 			return nil, err
 		}
 
+		s.awaitingHeartbeat = false
 		switch m := message.(type) {
 		case *pgproto3.ErrorResponse:
 			return nil, pgconn.ErrorResponseToPgError(m)
@@ -249,7 +259,10 @@ func (s *Source) read(ctx context.Context, limit int) (out []stream.Event[Row], 
 	}
 
 	if len(out) == 0 && time.Since(s.heartbeatAt) >= heartbeatInterval && ctx.Err() == nil {
-		s.heartbeatAt = time.Now()
+		if s.awaitingHeartbeat {
+			return nil, errors.New("the server did not stream the last heartbeat")
+		}
+		s.heartbeatAt, s.awaitingHeartbeat = time.Now(), true
 		_, err = s.queries.Exec(ctx, "SELECT pg_logical_emit_message(true, 'retryproof', '')")
 	}
 	return out, err

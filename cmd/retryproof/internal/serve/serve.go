@@ -59,8 +59,12 @@ const maxLoops = 1000
 // every payment would be rejected.
 const minDuration = 100 * time.Millisecond
 
-// Run serves until ctx is cancelled, then drains.
+// Run serves until ctx is cancelled, then drains for at most shutdownTimeout.
 func (c *Command) Run(ctx context.Context, out cli.Output) error {
+	return limitShutdown(ctx, func() error { return c.serve(ctx, out) })
+}
+
+func (c *Command) serve(ctx context.Context, out cli.Output) error {
 	tokens, err := openTokens(c.Tokens, c.Merchants, c.Operators)
 	if err != nil {
 		return err

@@ -9,6 +9,7 @@ import (
 	"maps"
 	"net"
 	"net/http"
+	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -106,6 +107,10 @@ func (s *service) compose(ctx context.Context, address string) (err error) {
 
 // openStore opens --store.
 func (s *service) openStore(ctx context.Context) (err error) {
+	if err := checkDatabaseFile(ctx, s.flags.Data, s.flags.Store); err != nil {
+		return err
+	}
+
 	url := cmp.Or(s.flags.Store, "sqlite:"+filepath.Join(s.flags.Data, "ledger.db"))
 	if s.store, err = open.Store(ctx, url, payments.Tables(), open.MigrateSchema); err != nil {
 		return err
@@ -118,6 +123,9 @@ func (s *service) openStore(ctx context.Context) (err error) {
 		s.config.RelayEvery, s.config.TotalsEvery = 250*time.Millisecond, 2*time.Second // each poll is billed
 	}
 
+	if s.store.Kind == "sqlite" {
+		return os.WriteFile(filepath.Join(s.flags.Data, startedMarker), nil, 0o600)
+	}
 	return nil
 }
 

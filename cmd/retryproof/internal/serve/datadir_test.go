@@ -1,0 +1,53 @@
+package serve
+
+import (
+	"bytes"
+	"os"
+	"path/filepath"
+	"slices"
+	"testing"
+)
+
+func TestOpenStore_RejectsDamagedDatabase(t *testing.T) {
+	t.Parallel()
+	flags := &Command{Data: t.TempDir()}
+	start := func() error {
+		s := &service{flags: flags}
+		defer s.close()
+		return s.openStore(t.Context())
+	}
+
+	for range 2 {
+		if err := start(); err != nil {
+			t.Fatal(err)
+		}
+	}
+	path := filepath.Join(flags.Data, "ledger.db")
+	intact, err := os.ReadFile(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	const page = 4096
+	for name, damaged := range map[string][]byte{
+		"empty":       {},
+		"one byte":    intact[:1],
+		"zeros":       make([]byte, len(intact)),
+		"truncated":   intact[:len(intact)/2],
+		"zeroed page": slices.Concat(intact[:len(intact)-page], make([]byte, page)),
+	} {
+		if err := os.WriteFile(path, damaged, 0o600); err != nil {
+			t.Fatal(err)
+		}
+		if start() == nil {
+			t.Errorf("%s: start-up succeeded", name)
+		}
+		if after, _ := os.ReadFile(path); !bytes.Equal(after, damaged) {
+			t.Errorf("%s: start-up changed the file", name)
+		}
+	}
+
+	if os.Remove(path) != nil || start() == nil || exists(path) {
+		t.Error("a missing database was recreated")
+	}
+}
