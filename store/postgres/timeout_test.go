@@ -68,13 +68,13 @@ func TestStore_RecoversFromSilentConnections(t *testing.T) {
 	}
 }
 
-// lockClaim writes a row, and calls locked while it holds the row's lock.
+// lockClaim reads or creates a row, and calls locked while it holds the row's lock.
 func lockClaim(ctx context.Context, db store.DB, locked func()) error {
 	return db.Update(ctx, store.Op{Decide: func(tx *store.Tx) error {
-		claims.Get(tx, store.S("k"))
-		claims.Get(tx, store.S("absent")) // prevents speculation
+		if claims.Get(tx, store.S("k")) == nil {
+			claims.Put(tx, &claimRow{"k", "a"})
+		}
 		locked()
-		claims.Put(tx, &claimRow{"k", uniqueName()})
 		return nil
 	}})
 }
