@@ -46,7 +46,7 @@ func (q *Queue) receive(ctx context.Context, subscription string, limit int, wai
 		return nil, err
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, wait+broker.RequestTimeout)
+	ctx, cancel := context.WithTimeout(ctx, wait+requestTimeout)
 	defer cancel()
 	response, err := q.sqs.ReceiveMessage(ctx, &sqs.ReceiveMessageInput{
 		QueueUrl:                    &url,
