@@ -6,7 +6,8 @@
 #   scripts/kafka.sh JARS DIR PORT CONTROLLER_PORT
 #
 # Maven downloads the jars into bin/ on first use. The broker needs Java 17 and about 300 MB
-# of memory. Its PID is written to DIR/pid and its output to DIR/log.
+# of memory. Its PID is written to DIR/pid and its output to DIR/log. For one node of a
+# three-node cluster, set KAFKA_NODE=ID and KAFKA_VOTERS=ID@HOST:CONTROLLER_PORT,...
 set -euo pipefail
 
 fetch() {
@@ -66,6 +67,17 @@ broker.heartbeat.interval.ms=500
 controller.quorum.election.timeout.ms=300
 controller.quorum.fetch.timeout.ms=500
 END
+if [[ -n ${KAFKA_VOTERS:-} ]]; then # later properties override earlier ones
+  cat >>"$dir/server.properties" <<END
+node.id=${KAFKA_NODE:?}
+controller.quorum.voters=$KAFKA_VOTERS
+offsets.topic.replication.factor=3
+broker.session.timeout.ms=9000
+broker.heartbeat.interval.ms=2000
+controller.quorum.election.timeout.ms=3000
+controller.quorum.fetch.timeout.ms=5000
+END
+fi
 
 cluster=retryproofTestsBrokerA # any 16 bytes in base64
 java=(java -Xms64m -Xmx256m -XX:+UseSerialGC -XX:TieredStopAtLevel=1 -cp "$jars/*")

@@ -7,7 +7,6 @@ import (
 	"errors"
 	"maps"
 	"sync"
-	"sync/atomic"
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
@@ -23,7 +22,6 @@ type progress map[string]int
 type consumer struct {
 	ch        *amqp.Channel
 	partition *broker.Partition
-	active    atomic.Bool // the server has delivered a message
 	saved     progress
 
 	mu       sync.Mutex
@@ -36,11 +34,30 @@ type tracked struct {
 	inherited bool
 }
 
+var errTaken = errors.New("partition is owned by another process")
+
+// claim holds an exclusive queue as a lock until ch closes. Without it, two processes could pick the
+// same partition, and the one on standby would leave another partition without a consumer.
+func claim(ch *amqp.Channel, name string) error {
+	_, err := ch.QueueDeclare(name, false, true, true, false, nil)
+	if err == nil {
+		_, err = ch.Consume(name, "", false, false, false, false, nil)
+	}
+	if cause, ok := errors.AsType[*amqp.Error](err); ok && (cause.Code == amqp.ResourceLocked || cause.Code == amqp.NotFound) {
+		return errTaken // NotFound: the previous owner's lock is being deleted
+	}
+	return err
+}
+
 func (m *member) consume(ctx context.Context, i int) (err error) {
 	c := &consumer{partition: m.receiver.Acquire(broker.Checkpoint{}), unacked: map[int64]tracked{}}
 
 	var deliveries <-chan amqp.Delivery
 	c.ch, err = m.q.in.open(ctx, func(ch *amqp.Channel) error {
+		if err := claim(ch, m.topology.partition(i)+".owner"); err != nil {
+			return err
+		}
+
 		record, found, err := ch.Get(m.topology.progress(i), false)
 		if found {
 			_ = json.Unmarshal(record.Body, &c.restored) // a corrupt record only resets the counts
@@ -88,7 +105,6 @@ func (c *consumer) add(d amqp.Delivery) {
 	}
 	digest := broker.DedupID(identity)
 
-	c.active.Store(true)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if !d.Redelivered {

@@ -170,3 +170,24 @@ func TestDial_ReportsEveryInvalidField(t *testing.T) {
 		}
 	}
 }
+
+// Processes that start together see the same free partitions.
+func TestReceive_ConcurrentStartCoversEveryPartition(t *testing.T) {
+	t.Parallel()
+	f := fresh(t, 3)
+	replicas := []client{f.dial(t, f.url), f.dial(t, f.url), f.dial(t, f.url)}
+	for _, q := range replicas {
+		check(t, q.Subscribe(t.Context(), subscription))
+	}
+
+	until(t, "every replica to receive", func() bool {
+		send(t, replicas[0], brokertest.Messages("m", 20, 20)...)
+		working := 0
+		for _, q := range replicas {
+			batch, _ := q.Receive(t.Context(), subscription, 1000, 0)
+			_, _ = q.Ack(t.Context(), batch...)
+			working += min(len(batch), 1)
+		}
+		return working == len(replicas)
+	})
+}

@@ -13,8 +13,9 @@ import (
 )
 
 const (
-	// heartbeat is the AMQP heartbeat timeout. The client disconnects after 1.5 times as long.
-	heartbeat = 10 * time.Second
+	// heartbeat is the AMQP heartbeat timeout. The client disconnects after 1.5 times as long, and
+	// the server releases the connection's partitions after up to 3 times as long.
+	heartbeat = 6 * time.Second
 	// setupTimeout limits declarations, which wait for a Raft election for each new queue.
 	setupTimeout = 30 * time.Second
 )

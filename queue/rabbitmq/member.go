@@ -125,9 +125,8 @@ func (m *member) balance(ctx context.Context) error {
 	share := (partitions + counts[partitions] - 1) / counts[partitions]
 
 	for i, c := range m.consumers {
-		// A count of zero means that the queue was recreated, which the server does not always
-		// signal. Above one, two processes took the partition concurrently.
-		if c.ch.IsClosed() || counts[i] == 0 || counts[i] > 1 && !c.active.Load() || len(m.consumers) > share {
+		// A count of zero means that the queue was recreated, which the server does not always signal.
+		if c.ch.IsClosed() || counts[i] == 0 || len(m.consumers) > share {
 			c.partition.Release()
 			discard(c.ch)
 			m.mu.Lock()
@@ -138,7 +137,7 @@ func (m *member) balance(ctx context.Context) error {
 
 	for i, count := range counts[:partitions] {
 		if count == 0 && len(m.consumers) < share {
-			if err := m.consume(ctx, i); err != nil {
+			if err := m.consume(ctx, i); err != nil && !errors.Is(err, errTaken) {
 				return err
 			}
 		}

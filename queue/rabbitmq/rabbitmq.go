@@ -84,7 +84,7 @@ type Queue struct {
 }
 
 // Dial connects to url (amqp://user:password@host:port/vhost, or amqps://) and declares the
-// exchange. A connection that fails or is silent for 15 seconds is replaced when next needed.
+// exchange. A connection that fails or is silent for 9 seconds is replaced when next needed.
 func Dial(ctx context.Context, url string, cfg Config) (*Queue, error) {
 	cfg = cfg.withDefaults()
 	if err := cfg.validate(); err != nil {

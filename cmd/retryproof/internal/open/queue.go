@@ -1,10 +1,12 @@
 package open
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"log/slog"
+	"strconv"
 	"strings"
 
 	"github.com/retryproof/retryproof/clock"
@@ -32,6 +34,11 @@ type QueueSize struct{ Messages, Bytes uint64 }
 // Queue connects to url, or starts an embedded NATS server in dir if url is empty. The topic,
 // subjects or queue are named after stream, which separates installations on a shared broker.
 func Queue(ctx context.Context, url, stream, dir string, log *slog.Logger) (q OpenedQueue, err error) {
+	url, size, err := cutSizing(url)
+	if err != nil {
+		return q, err
+	}
+
 	switch scheme := strings.SplitAfter(url, "://")[0]; {
 	case url == "":
 		if q, err = embeddedNATS(ctx, stream, dir, log); err != nil {
@@ -44,13 +51,13 @@ func Queue(ctx context.Context, url, stream, dir string, log *slog.Logger) (q Op
 		q.Queue, err = queuememory.New(clock.System(), queuememory.Config{})
 
 	case scheme == "nats://" || scheme == "tls://":
-		q, err = dialNATS(ctx, url, stream, log)
+		q, err = dialNATS(ctx, url, stream, size, log)
 	case scheme == "kafka://" || scheme == "kafka+ssl://":
-		q, err = dialKafka(ctx, url, stream, log)
+		q, err = dialKafka(ctx, url, stream, size, log)
 
 	case scheme == "amqp://" || scheme == "amqps://":
 		var r *rabbitmq.Queue
-		r, err = rabbitmq.Dial(ctx, url, rabbitmq.Config{Exchange: stream, Logger: log})
+		r, err = rabbitmq.Dial(ctx, url, rabbitmq.Config{Exchange: stream, Partitions: size.partitions, Logger: log})
 		q = OpenedQueue{Queue: r, Close: r.Close}
 
 	case scheme == "sqs://" || scheme == "sns://":
@@ -70,11 +77,43 @@ func Queue(ctx context.Context, url, stream, dir string, log *slog.Logger) (q Op
 	return q, nil
 }
 
+// sizing holds the URL parameters "partitions" and "replicas". Zero selects the default.
+type sizing struct{ partitions, replicas int }
+
+// cutSizing removes the sizing parameters from url. It rejects those that the broker does not have.
+func cutSizing(url string) (rest string, size sizing, err error) {
+	base, query, _ := strings.Cut(url, "?")
+	fields := map[string]*int{"partitions": nil, "replicas": nil}
+	switch scheme, _, _ := strings.Cut(base, "://"); scheme {
+	case "nats", "tls", "kafka", "kafka+ssl":
+		fields["partitions"], fields["replicas"] = &size.partitions, &size.replicas
+	case "amqp", "amqps":
+		fields["partitions"] = &size.partitions
+	}
+
+	var others []string
+	for parameter := range strings.SplitSeq(query, "&") {
+		name, value, _ := strings.Cut(parameter, "=")
+		switch field, known := fields[name]; {
+		case !known:
+			others = append(others, parameter)
+		case field == nil:
+			return "", size, cli.Misusef("--queue: this broker has no %s parameter", name)
+		default:
+			if *field, err = strconv.Atoi(value); err != nil || *field < 1 {
+				return "", size, cli.Misusef("--queue: %s must be a positive number", name)
+			}
+		}
+	}
+	return strings.TrimSuffix(base+"?"+strings.Join(others, "&"), "?"), size, nil
+}
+
 // dialKafka connects to Kafka and creates the topic if needed. A topic in url overrides stream.
-func dialKafka(ctx context.Context, url, stream string, log *slog.Logger) (OpenedQueue, error) {
+func dialKafka(ctx context.Context, url, stream string, size sizing, log *slog.Logger) (OpenedQueue, error) {
 	q, err := kafka.Open(ctx, url, kafka.Config{
 		Topic:      stream,
-		Partitions: 16,
+		Partitions: cmp.Or(size.partitions, 16),
+		Replicas:   size.replicas,
 		Logger:     log,
 	})
 	if err != nil {
@@ -93,8 +132,10 @@ func natsConfig(stream string, log *slog.Logger) nats.Config {
 }
 
 // dialNATS connects to NATS and warns unless the server is known to fsync before acknowledging.
-func dialNATS(ctx context.Context, url, stream string, log *slog.Logger) (OpenedQueue, error) {
-	q, err := nats.Dial(ctx, url, natsConfig(stream, log))
+func dialNATS(ctx context.Context, url, stream string, size sizing, log *slog.Logger) (OpenedQueue, error) {
+	config := natsConfig(stream, log)
+	config.Partitions, config.Replicas = size.partitions, size.replicas
+	q, err := nats.Dial(ctx, url, config)
 	if err != nil {
 		return OpenedQueue{}, err
 	}

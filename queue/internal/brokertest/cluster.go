@@ -1,0 +1,55 @@
+package brokertest
+
+import (
+	"net"
+	"os"
+	"slices"
+	"sync"
+	"testing"
+
+	"github.com/retryproof/retryproof/queue"
+)
+
+// NodeLoss publishes to two subscriptions and calls kill halfway through. Both must receive every
+// message in order.
+func NodeLoss(t *testing.T, q queue.Queue, kill func()) {
+	t.Helper()
+	messages := Messages("m", 4000, 20)
+
+	var subscribers sync.WaitGroup
+	defer subscribers.Wait()
+	for _, name := range []string{"billing", "mail"} {
+		Eventually(t, "the subscription", func() bool { return q.Subscribe(t.Context(), name) == nil })
+		subscribers.Go(func() {
+			t.Run(name, func(t *testing.T) { Drain(t, q, name, len(messages)) })
+		})
+	}
+
+	for i, batch := range slices.Collect(slices.Chunk(messages, 50)) {
+		if i == 40 {
+			Eventually(t, "consumption to start", func() bool {
+				lag, err := q.Lag(t.Context(), "billing")
+				return err == nil && lag < 2000
+			})
+			subscribers.Go(kill)
+		}
+		Eventually(t, "a batch to be stored", func() bool { return q.Send(t.Context(), batch...) == nil })
+	}
+}
+
+// FreePort returns a TCP port that is currently unused.
+func FreePort(t testing.TB) int {
+	t.Helper()
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	Check(t, err)
+	Check(t, listener.Close())
+	return listener.Addr().(*net.TCPAddr).Port
+}
+
+// RequireCluster skips a test that starts several brokers unless RETRYPROOF_TEST_CLUSTER is set.
+func RequireCluster(t testing.TB) {
+	t.Helper()
+	if os.Getenv("RETRYPROOF_TEST_CLUSTER") == "" {
+		t.Skip("set RETRYPROOF_TEST_CLUSTER=1 to start a three-node cluster")
+	}
+}
