@@ -63,6 +63,9 @@ func Caller(caller func(c *echo.Context) (string, error)) func(*http.Request) (s
 		if !ok {
 			return "", errNoContext
 		}
+
+		// A function that verifies a signature reads the body, and must restore it on this request.
+		state.c.SetRequest(r)
 		return caller(state.c)
 	}
 }

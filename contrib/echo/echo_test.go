@@ -3,9 +3,11 @@ package retryecho_test
 import (
 	"context"
 	"errors"
+	"io"
 	"log/slog"
 	"net/http"
 	"net/http/httptest"
+	"strings"
 	"testing"
 
 	"github.com/labstack/echo/v5"
@@ -48,7 +50,7 @@ func (f fixture) write(ctx context.Context) {
 func (f fixture) postTwice(h http.Handler, status int, writes int64) {
 	f.Helper()
 	for range 2 {
-		w, r := httptest.NewRecorder(), httptest.NewRequest(http.MethodPost, "/ann", nil)
+		w, r := httptest.NewRecorder(), httptest.NewRequest(http.MethodPost, "/ann", strings.NewReader("{}"))
 		r.Header.Set(idempotency.HeaderKey, "k")
 		h.ServeHTTP(w, r)
 
@@ -120,4 +122,34 @@ func TestTx_RerunsAfterConflict(t *testing.T) {
 		return c.NoContent(201)
 	}, retryecho.Tx(f.keys))
 	f.postTwice(router, 201, 1)
+}
+
+func TestCaller_MayReadAndRestoreBody(t *testing.T) {
+	t.Parallel()
+	f, router := newFixture(t), echo.New()
+	verify := retryecho.Caller(func(c *echo.Context) (string, error) {
+		body, err := io.ReadAll(c.Request().Body)
+		c.Request().Body = io.NopCloser(strings.NewReader(string(body)))
+		return "provider", err
+	})
+
+	keys := idempotency.New(f.client, idempotency.Config{Caller: verify})
+	router.POST("/:user", func(c *echo.Context) error { return c.NoContent(204) }, retryecho.Tx(keys))
+	f.postTwice(router, 204, 0)
+}
+
+func TestMiddleware_StoresRenderedError(t *testing.T) {
+	t.Parallel()
+	f, router := newFixture(t), echo.New()
+	m, err := f.keys.Middleware("charge", idempotency.External{})
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	var next error = echo.ErrNotFound
+	router.POST("/:user", func(*echo.Context) (err error) {
+		err, next = next, errOther
+		return err
+	}, retryecho.Middleware(m))
+	f.postTwice(router, 404, 0)
 }

@@ -2,11 +2,12 @@
 // guarantees and the HTTP protocol.
 //
 //	router.ContextWithFallback = true
-//	keys := idempotency.New(client, idempotency.Config{Caller: retrygin.Caller(userID)})
+//	keys := idempotency.New(client, idempotency.Config{Caller: retrygin.Caller(router, userID)})
 //	router.POST("/orders", authenticate, retrygin.Tx(keys), createOrder)
 //
 // Engine.ContextWithFallback is required. Without it, a *gin.Context that is passed to a repository
-// hides the transaction and the writes would escape it, so [Tx] responds with 500 and runs nothing.
+// hides the transaction and the writes would escape it, so [Caller] panics at start-up. With another
+// kind of caller function, [Tx] and [Middleware] respond with 500 and run nothing.
 //
 // The handlers after [Tx] or [Middleware] run on a copy of the gin.Context. Earlier middleware sees
 // their keys and errors once c.Next returns, and finds the chain aborted even after a success.
@@ -53,7 +54,10 @@ func Tx[T any](keys *idempotency.Keys[T], opts ...idempotency.TxOption) gin.Hand
 		}
 		return err
 	}, opts...)
+	return middleware(route)
+}
 
+func middleware(route http.Handler) gin.HandlerFunc {
 	return func(c *gin.Context) {
 		if safeMethod(c) {
 			return
@@ -75,14 +79,13 @@ func Tx[T any](keys *idempotency.Keys[T], opts ...idempotency.TxOption) gin.Hand
 func Middleware(m *idempotency.Middleware) gin.HandlerFunc {
 	route := m.Handler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		run, _ := runHandlers(w, r) // the status reflects the error
-		run.Writer.WriteHeaderNow()
-	}))
 
-	return func(c *gin.Context) {
-		if !safeMethod(c) {
-			serve(c, route)
+		// Without an explicit status, package idempotency chooses one that agrees with Attempt.Report.
+		if run.Writer.Status() != http.StatusOK {
+			run.Writer.WriteHeaderNow()
 		}
-	}
+	}))
+	return middleware(route)
 }
 
 func safeMethod(c *gin.Context) bool {
@@ -101,12 +104,21 @@ func Handler(h http.Handler) gin.HandlerFunc {
 
 // Caller adapts a function for [idempotency.Config].Caller. It returns the user or tenant ID that
 // authentication middleware has stored in c, never a token. An empty ID results in 401.
-func Caller(caller func(c *gin.Context) (string, error)) func(*http.Request) (string, error) {
+//
+// It panics unless router.ContextWithFallback is set.
+func Caller(router *gin.Engine, caller func(c *gin.Context) (string, error)) func(*http.Request) (string, error) {
+	if !router.ContextWithFallback {
+		panic(errNoFallback)
+	}
+
 	return func(r *http.Request) (string, error) {
 		state, ok := r.Context().Value(requestKey{}).(*request)
 		if !ok {
 			return "", errNoContext
 		}
+
+		// A function that verifies a signature reads the body, and must restore it on this request.
+		defer state.use(r)()
 		return caller(state.original)
 	}
 }
@@ -121,6 +133,13 @@ type request struct {
 }
 
 type requestKey struct{}
+
+// use makes r the request of the original context until restore is called.
+func (s *request) use(r *http.Request) (restore func()) {
+	previous := s.original.Request
+	s.original.Request = r
+	return func() { s.original.Request = previous }
+}
 
 func serve(c *gin.Context, h http.Handler) {
 	// gin must not run the remaining handlers itself, even if earlier middleware recovers a panic.
@@ -158,6 +177,9 @@ func runHandlers(w http.ResponseWriter, r *http.Request) (*gin.Context, error) {
 	run := fork(state.original)
 	run.Request = r
 	run.Writer = newWriter(w, state.original.Writer.Status())
+
+	// Earlier middleware may have bound a repository to the original, as in db.WithContext(c).
+	defer state.use(r)()
 
 	state.lastRun, state.completed, state.innerCompleted = run, false, false
 	run.Next()

@@ -3,9 +3,11 @@ package retrygin_test
 import (
 	"context"
 	"errors"
+	"io"
 	"log/slog"
 	"net/http"
 	"net/http/httptest"
+	"strings"
 	"testing"
 
 	"github.com/gin-gonic/gin"
@@ -30,7 +32,7 @@ func newFixture(t *testing.T) fixture {
 		t.Fatal(err)
 	}
 
-	caller := retrygin.Caller(func(c *gin.Context) (string, error) { return c.Param("user"), nil })
+	caller := retrygin.Caller(newRouter(), func(c *gin.Context) (string, error) { return c.Param("user"), nil })
 	return fixture{t, client, idempotency.New(client, idempotency.Config{Caller: caller})}
 }
 
@@ -48,7 +50,7 @@ func (f fixture) write(ctx context.Context) {
 func (f fixture) postTwice(h http.Handler, status int, writes int64) {
 	f.Helper()
 	for range 2 {
-		w, r := httptest.NewRecorder(), httptest.NewRequest(http.MethodPost, "/ann", nil)
+		w, r := httptest.NewRecorder(), httptest.NewRequest(http.MethodPost, "/ann", strings.NewReader("{}"))
 		r.Header.Set(idempotency.HeaderKey, "k")
 		h.ServeHTTP(w, r)
 
@@ -86,8 +88,7 @@ func TestTx_CommitsOnlyWithoutError(t *testing.T) {
 			t.Parallel()
 			for _, nested := range []bool{false, true} {
 				f := newFixture(t)
-				router := gin.New()
-				router.ContextWithFallback = true
+				router := newRouter()
 				router.Use(gin.RecoveryWithWriter(nil), renderErrors)
 				if nested {
 					router.Use(retrygin.Tx(f.keys))
@@ -110,8 +111,7 @@ func renderErrors(c *gin.Context) {
 
 func TestTx_RerunsAfterAbortWithFreshState(t *testing.T) {
 	t.Parallel()
-	f, router, runs := newFixture(t), gin.New(), 0
-	router.ContextWithFallback = true
+	f, router, runs := newFixture(t), newRouter(), 0
 	router.POST("/:user", retrygin.Tx(f.keys), func(c *gin.Context) {
 		f.write(c)
 		if runs++; runs == 1 || c.GetBool("stale") {
@@ -127,4 +127,53 @@ func TestTx_RequiresContextWithFallback(t *testing.T) {
 	f, router := newFixture(t), gin.New()
 	router.POST("/:user", retrygin.Tx(f.keys), func(*gin.Context) { t.Error("the handler ran") })
 	f.postTwice(router, 500, 0)
+
+	defer func() {
+		if recover() == nil {
+			t.Error("Caller accepted the router")
+		}
+	}()
+	retrygin.Caller(router, nil)
+}
+
+func newRouter() *gin.Engine {
+	router := gin.New()
+	router.ContextWithFallback = true
+	return router
+}
+
+func TestTx_ContextOfEarlierMiddlewareJoins(t *testing.T) {
+	t.Parallel()
+	f, router := newFixture(t), newRouter()
+	bind := func(c *gin.Context) { c.Set("repository", func() { f.write(c) }) }
+	router.POST("/:user", bind, retrygin.Tx(f.keys), func(c *gin.Context) { c.MustGet("repository").(func())() })
+	f.postTwice(router, 200, 1)
+}
+
+func TestMiddleware_ReportIsNeverIgnored(t *testing.T) {
+	t.Parallel()
+	for want, router := range map[int]*gin.Engine{500: gin.New(), 503: newRouter()} {
+		f := newFixture(t)
+		m, err := f.keys.Middleware("charge", idempotency.External{})
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		router.POST("/:user", retrygin.Middleware(m), func(c *gin.Context) { idempotency.AttemptFrom(c).Report(errConflict) })
+		f.postTwice(router, want, 0)
+	}
+}
+
+func TestCaller_MayReadAndRestoreBody(t *testing.T) {
+	t.Parallel()
+	f, router := newFixture(t), newRouter()
+	verify := retrygin.Caller(router, func(c *gin.Context) (string, error) {
+		body, err := c.GetRawData()
+		c.Request.Body = io.NopCloser(strings.NewReader(string(body)))
+		return "provider", err
+	})
+
+	keys := idempotency.New(f.client, idempotency.Config{Caller: verify})
+	router.POST("/:user", retrygin.Tx(keys), func(c *gin.Context) { f.write(c) })
+	f.postTwice(router, 200, 1)
 }

@@ -29,11 +29,12 @@ func Chi(client *retryproof.Client[pgx.Tx], userID func(*http.Request) (string, 
 
 // Gin serves POST /orders. authenticate stores the verified user under "userID".
 func Gin(client *retryproof.Client[pgx.Tx], authenticate, createOrder gin.HandlerFunc) http.Handler {
-	userID := func(c *gin.Context) (string, error) { return c.GetString("userID"), nil }
-	keys := idempotency.New(client, idempotency.Config{Caller: retrygin.Caller(userID)})
-
 	router := gin.New()
 	router.ContextWithFallback = true // required: *gin.Context then carries the transaction
+
+	userID := func(c *gin.Context) (string, error) { return c.GetString("userID"), nil }
+	keys := idempotency.New(client, idempotency.Config{Caller: retrygin.Caller(router, userID)})
+
 	router.Use(gin.Recovery(), authenticate)
 	router.POST("/orders", retrygin.Tx(keys, idempotency.Serializable), createOrder)
 	return router

@@ -3,6 +3,3 @@ UPDATE accounts SET balance = balance - @amount WHERE name = @name AND balance >
 
 -- name: InsertOrder :one
 INSERT INTO orders (account, item, amount) VALUES ($1, $2, $3) RETURNING id;
-
--- name: InsertParcel :exec
-INSERT INTO outbox (order_id) VALUES ($1);

@@ -3,24 +3,3 @@
 //   sqlc v1.29.0
 
 package db
-
-type Account struct {
-	Name    string
-	Balance int64
-}
-
-type Order struct {
-	ID      int64
-	Account string
-	Item    string
-	Amount  int64
-}
-
-type Outbox struct {
-	OrderID int64
-}
-
-type Payment struct {
-	Charge string
-	Amount int64
-}

@@ -26,15 +26,6 @@ func (q *Queries) InsertOrder(ctx context.Context, arg InsertOrderParams) (int64
 	return id, err
 }
 
-const insertParcel = `-- name: InsertParcel :exec
-INSERT INTO outbox (order_id) VALUES ($1)
-`
-
-func (q *Queries) InsertParcel(ctx context.Context, orderID int64) error {
-	_, err := q.db.Exec(ctx, insertParcel, orderID)
-	return err
-}
-
 const pay = `-- name: Pay :execrows
 UPDATE accounts SET balance = balance - $1 WHERE name = $2 AND balance >= $1
 `

@@ -1,0 +1,123 @@
+// Package retryecho makes routes of echo v4 idempotent. It adapts package idempotency, which
+// documents the guarantees and the HTTP protocol.
+//
+//	keys := idempotency.New(client, idempotency.Config{Caller: retryecho.Caller(userID)})
+//	e.POST("/orders", createOrder, authenticate, retryecho.Tx(keys))
+//
+// Do not use echo.WrapMiddleware instead. It hides a handler's error from the transaction, which
+// would then commit and store an empty 200 response.
+package retryecho
+
+import (
+	"context"
+	"net/http"
+
+	"github.com/labstack/echo/v4"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/contrib/internal/deferred"
+	"github.com/retryproof/retryproof/idempotency"
+)
+
+var errNoContext = retryproof.Reject(retryproof.CodePermanent,
+	"retryecho: Caller requires a route that uses retryecho.Tx, Middleware or Handler", nil)
+
+// Tx returns middleware that runs the handler as [idempotency.Keys.Tx] does: in one transaction,
+// once per key, and again after a serialization failure. Values stored with c.Set survive such a rerun.
+// c.Request().Context() carries the transaction, for the driver's pool wrapper and
+// [retryproof.Client.Tx]. GET, HEAD, OPTIONS and TRACE pass through.
+//
+// A returned error always rolls back. If no response was written, the error then reaches earlier
+// middleware and Echo.HTTPErrorHandler as usual.
+func Tx[T any](keys *idempotency.Keys[T], opts ...idempotency.TxOption) echo.MiddlewareFunc {
+	return middleware(keys.Tx(func(w http.ResponseWriter, r *http.Request, _ T) error {
+		state := runHandler(w, r)
+		if state.err != nil && !state.response.Committed {
+			deferred.Placeholder(w)
+		}
+		return state.err
+	}, opts...))
+}
+
+// Middleware adapts m, for handlers with side effects outside the database. The outcome is inferred
+// from the status, so a returned error is passed directly to Echo.HTTPErrorHandler.
+func Middleware(m *idempotency.Middleware) echo.MiddlewareFunc {
+	return middleware(m.Handler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if state := runHandler(w, r); state.err != nil {
+			state.c.Error(state.err)
+		}
+	})))
+}
+
+// Handler is like echo.WrapHandler, but also supports [Caller]. Use it for [idempotency.Serve] and
+// [idempotency.VoidHandler]. Route parameters are available from Request.PathValue.
+func Handler(h http.Handler) echo.HandlerFunc {
+	return func(c echo.Context) error { return serve(c, h, nil) }
+}
+
+// Caller adapts a function for [idempotency.Config].Caller. It returns the user or tenant ID that
+// authentication middleware has stored in c, never a token. An empty ID results in 401.
+func Caller(caller func(c echo.Context) (string, error)) func(*http.Request) (string, error) {
+	return func(r *http.Request) (string, error) {
+		state, ok := r.Context().Value(requestKey{}).(*request)
+		if !ok {
+			return "", errNoContext
+		}
+
+		// A function that verifies a signature reads the body, and must restore it on this request.
+		state.c.SetRequest(r)
+		return caller(state.c)
+	}
+}
+
+// request carries echo's state through the net/http handlers of package idempotency.
+type request struct {
+	c    echo.Context
+	next echo.HandlerFunc
+
+	// These belong to the last run of next.
+	response *echo.Response
+	err      error
+}
+
+type requestKey struct{}
+
+func middleware(route http.Handler) echo.MiddlewareFunc {
+	return func(next echo.HandlerFunc) echo.HandlerFunc {
+		return func(c echo.Context) error {
+			switch c.Request().Method {
+			case http.MethodGet, http.MethodHead, http.MethodOptions, http.MethodTrace:
+				return next(c)
+			}
+			return serve(c, route, next)
+		}
+	}
+}
+
+func serve(c echo.Context, h http.Handler, next echo.HandlerFunc) error {
+	defer c.SetResponse(c.Response())
+	defer c.SetRequest(c.Request())
+
+	state := &request{c: c, next: next}
+	r := c.Request().WithContext(context.WithValue(c.Request().Context(), requestKey{}, state))
+	for _, name := range c.ParamNames() {
+		r.SetPathValue(name, c.Param(name))
+	}
+
+	w := &deferred.Writer{ResponseWriter: c.Response()}
+	h.ServeHTTP(w, r)
+	if w.Withheld {
+		return state.err
+	}
+	return nil
+}
+
+func runHandler(w http.ResponseWriter, r *http.Request) *request {
+	state, _ := r.Context().Value(requestKey{}).(*request)
+	state.response = echo.NewResponse(w, state.c.Echo())
+	state.c.SetResponse(state.response)
+	state.c.SetRequest(r)
+
+	state.err = state.next(state.c)
+	return state
+}
