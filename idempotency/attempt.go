@@ -7,7 +7,6 @@ import (
 	"sync/atomic"
 
 	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/idempotency/internal/fingerprint"
 )
 
 // Attempt is one run of a handler under a [Middleware]. Its methods are safe for concurrent use.
@@ -56,6 +55,7 @@ func (a *Attempt) DerivedKey() string {
 //	retryproof.Reject(...)  nothing happened; the key is released, unless this is a rerun
 //	anything else           the outcome is unknown
 //
+// If the handler writes no response, a rejection results in 503 and a failure in 422.
 // The last call before the handler returns applies. On a nil Attempt, Report does nothing.
 func (a *Attempt) Report(err error) {
 	if a == nil {
@@ -90,22 +90,14 @@ func (a *Attempt) outcome(rec *recorder, trustRejections bool) outcome {
 	return classify(rec, sideEffect && !trusted)
 }
 
-// reportToOuter passes a route's outcome to a Middleware that wraps the same request.
-//
-// Without a final outcome, the outer key is released. This route's own record prevents duplicates, and
-// a retry must be able to reach it.
-func (x *exchange) reportToOuter() {
-	outer := AttemptFrom(x.r.Context())
-	if outer == nil || x.keyless() || fingerprint.Endpoint(outer.request.r) != fingerprint.Endpoint(x.r) {
-		return
+// defaultStatus returns the status for a handler that returns without writing a response.
+func (a *Attempt) defaultStatus() int {
+	switch reported := a.reported.Load(); {
+	case reported == nil:
+	case *reported == outcomeNotDone:
+		return http.StatusServiceUnavailable
+	case *reported == outcomeFailed:
+		return http.StatusUnprocessableEntity
 	}
-
-	result := outcomeNotDone
-	if x.final {
-		result = outcomeSucceeded
-		if x.info.State == retryproof.StateFailed {
-			result = outcomeFailed
-		}
-	}
-	outer.nested.Store(&result)
+	return http.StatusOK
 }

@@ -51,8 +51,10 @@
 //
 // # Nesting
 //
-// Any route may be inside [Keys.Middleware]; the inner route then decides the outcome. A crash still
-// leaves the outer key unknown, so avoid this where you can.
+// Any route may be inside [Keys.Middleware]; the inner route then decides the outcome. After a crash,
+// a retry reaches a transactional route if only an [net/http.ServeMux] lies between the two and neither
+// uses [WithKey] or [WithEndpoint]. Otherwise the outer key stays unknown, because the code in between
+// may have had side effects. With other routers, put the two kinds of routes in separate groups.
 //
 // A transactional route inside another joins its transaction, and cannot raise the isolation level or
 // change the fingerprint. [Serve] and [Keys.Middleware] respond with 500 inside a transaction, because

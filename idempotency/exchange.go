@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"strings"
 	"time"
 
 	"github.com/retryproof/retryproof"
@@ -34,7 +35,9 @@ type exchange struct {
 type handlerInput retryproof.Fingerprint
 
 // Fingerprint implements retryproof.Fingerprinter.
-func (in handlerInput) Fingerprint() retryproof.Fingerprint { return retryproof.Fingerprint(in) }
+func (in handlerInput) Fingerprint() retryproof.Fingerprint {
+	return retryproof.Fingerprint(strings.TrimSuffix(string(in), transactionalMark))
+}
 
 // read determines the scope and reads the body. It authenticates first, so that an unauthorized
 // caller cannot learn whether a key exists.

@@ -72,6 +72,8 @@ type Middleware struct {
 type handlerRunner interface {
 	Do(context.Context, retryproof.Scope, handlerInput, ...retryproof.DoOption) (storedResponse, error)
 	Void(context.Context, retryproof.Scope) (storedResponse, retryproof.Info, error)
+	Get(context.Context, retryproof.ID) (retryproof.Record[handlerInput], error)
+	Report(context.Context, retryproof.ID, retryproof.Report[storedResponse]) (retryproof.ReportResult, error)
 	Unresolved(context.Context, int) ([]retryproof.Record[handlerInput], error)
 	Resolve(context.Context, retryproof.ID, retryproof.Resolution[storedResponse]) error
 }
@@ -139,7 +141,7 @@ func (x *middlewareRequest) serve() {
 
 	switch {
 	case err != nil:
-		x.fail(err)
+		x.reject(err)
 
 	case x.alreadyClaimed():
 		x.next.ServeHTTP(x.w, x.request(ctx))
@@ -151,6 +153,9 @@ func (x *middlewareRequest) serve() {
 
 	default:
 		defer x.reportToOuter()
+		if x.reachesOnlyTransaction() {
+			x.input += transactionalMark
+		}
 
 		var stored storedResponse
 		err := x.run(func(ctx context.Context) (err error) {
@@ -159,6 +164,10 @@ func (x *middlewareRequest) serve() {
 				retryproof.WithInfo(&x.info), retryproof.WithArrival(x.arrived))
 			return err
 		})
+		if x.mayForward(err) {
+			x.forward()
+			return
+		}
 		x.respond(finalResponse(stored, err))
 	}
 }
@@ -188,6 +197,7 @@ func (m *Middleware) call(ctx context.Context, key string, _ handlerInput) (stor
 
 	x.rec = newRecorder(x.w, x.config.MaxResponse)
 	x.rec.mayStream = true
+	x.rec.defaultStatus = attempt.defaultStatus
 	x.rec.record(func(w http.ResponseWriter) { x.next.ServeHTTP(w, x.request(ctx)) })
 	x.inferred = attempt.reported.Load() == nil
 
@@ -249,7 +259,7 @@ func finalResponse(stored storedResponse, err error) (storedResponse, error) {
 		return stored, nil
 	}
 
-	if retryproof.CodeOf(err) == retryproof.CodeResultExpired {
+	if retryproof.CodeOf(err) == retryproof.CodeResultExpired && retryproof.OutcomeOf(err) == retryproof.Done {
 		return storedResponse{Response: Response{Status: http.StatusOK}, bodyDropped: true}, nil
 	}
 	return stored, err

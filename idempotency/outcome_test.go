@@ -278,3 +278,15 @@ func TestOutcome_NothingIsAppendedToStreamedResponse(t *testing.T) {
 		t.Errorf("got %q with trailers %v, want only the handler's output", got, resp.Trailer)
 	}
 }
+
+func TestReport_ErrorWithoutResponseIsNotSuccess(t *testing.T) {
+	t.Parallel()
+	for err, want := range map[error]int{nil: 200, errNotDone: 503, errUnknown: 503, errDeclined: 422} {
+		w := newFixture(t, idempotency.Config{}, func(_ http.ResponseWriter, r *http.Request) { report(r, err) })
+		for range 2 {
+			if got := w.send(req{key: "K1"}).StatusCode; got != want {
+				t.Errorf("Report(%v): got %d, want %d", err, got, want)
+			}
+		}
+	}
+}

@@ -22,6 +22,8 @@ type recorder struct {
 	limit     int // the largest body that is stored
 	mayStream bool
 
+	defaultStatus func() int // for a handler that writes nothing
+
 	outer    http.Header // the headers that outer middleware had set
 	header   http.Header // the headers that the handler sees
 	snapshot http.Header // header at the time of WriteHeader
@@ -40,6 +42,7 @@ type recorder struct {
 
 func newRecorder(w http.ResponseWriter, limit int) *recorder {
 	r := &recorder{w: w, limit: limit, header: http.Header{}, declared: -1}
+	r.defaultStatus = func() int { return http.StatusOK } // as in net/http
 	if len(w.Header()) > 0 {
 		r.outer = w.Header().Clone()
 		r.header = w.Header().Clone()
@@ -104,7 +107,7 @@ func (r *recorder) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// record runs a handler. As in net/http, a handler that writes nothing responds with 200.
+// record runs a handler.
 func (r *recorder) record(handle func(http.ResponseWriter)) {
 	defer func() {
 		if r.returned != nil {
@@ -114,7 +117,7 @@ func (r *recorder) record(handle func(http.ResponseWriter)) {
 
 	handle(r)
 	if r.status == 0 && !r.adoptBypassed() {
-		r.WriteHeader(http.StatusOK)
+		r.WriteHeader(r.defaultStatus())
 	}
 	r.sniff(nil)
 }

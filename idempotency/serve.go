@@ -52,7 +52,7 @@ func Serve[Tx, In, Reply, Out any](
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		x := &exchange{server: keys.server, options: options, w: w, r: r}
 		if err := x.read(); err != nil {
-			x.fail(err)
+			x.reject(err)
 			return
 		}
 		defer x.reportToOuter()
@@ -102,7 +102,7 @@ func (route Route[In, Out]) respondToError(x *exchange, in In, err error) {
 	case failed:
 		x.markFinal()
 		x.fail(err)
-	case code == retryproof.CodeResultExpired:
+	case code == retryproof.CodeResultExpired && x.info.State == retryproof.StateSucceeded:
 		x.writeSucceeded()
 	case x.pending(err) && route.Pending != nil:
 		x.writePending(route.Pending(in, x.info.ID))

@@ -135,3 +135,9 @@ func TestServe_PrepareFailureIsNotRenderedAsFinal(t *testing.T) {
 	}})
 	wantResponse(t, w.send(req{key: "K1", body: "{}"}), 422, retryproof.CodeFailed)
 }
+
+func TestServe_RejectionIsNeverSuccess(t *testing.T) {
+	t.Parallel()
+	w, _ := newCharges(t, chargeRoute{}, retryproof.Reject(retryproof.CodeResultExpired, "the quote expired", nil))
+	wantResponse(t, w.send(req{key: "K1"}), 410, retryproof.CodeResultExpired)
+}

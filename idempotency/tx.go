@@ -33,7 +33,8 @@ func (k *Keys[Tx]) Tx(
 	handle func(w http.ResponseWriter, r *http.Request, tx Tx) error, opts ...TxOption,
 ) http.Handler {
 	require(handle != nil, "Keys.Tx requires a handler")
-	return &txRoute[Tx]{keys: k, options: newOptions(opts), handle: handle}
+	route := &txRoute[Tx]{keys: k, options: newOptions(opts), handle: handle}
+	return transactional{route, k.server, route.options}
 }
 
 // TxMiddleware is [Keys.Tx] as middleware for ordinary handlers, which count as returning nil. They
@@ -48,7 +49,7 @@ func (k *Keys[Tx]) TxMiddleware(opts ...TxOption) func(http.Handler) http.Handle
 	options := newOptions(opts)
 
 	return func(next http.Handler) http.Handler {
-		return skipSafeMethods(next, &txRoute[Tx]{
+		handler := skipSafeMethods(next, &txRoute[Tx]{
 			keys:       k,
 			options:    options,
 			middleware: true,
@@ -57,6 +58,7 @@ func (k *Keys[Tx]) TxMiddleware(opts ...TxOption) func(http.Handler) http.Handle
 				return nil
 			},
 		})
+		return transactional{handler, k.server, options}
 	}
 }
 
@@ -110,7 +112,7 @@ func (route *txRoute[Tx]) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		t.options = route.options.withoutKey()
 	}
 	if err := t.readForHandler(); err != nil {
-		t.fail(err)
+		t.reject(err)
 		return
 	}
 
