@@ -26,7 +26,8 @@
 // Inputs and results are stored as JSON, up to 16 MiB or the database's limit. A []byte is stored
 // unchanged, and a type that implements both [encoding.BinaryMarshaler] and
 // [encoding.BinaryUnmarshaler] encodes itself. A struct with an unexported field is rejected unless
-// the field is tagged `json:"-"`, because it would be lost on replay.
+// the field is tagged `json:"-"`, because it would be lost on replay. A number in a field of type
+// any is decoded as a json.Number. JSON replaces invalid UTF-8, so keep binary data in a []byte.
 //
 // An input is fingerprinted by its encoding, unless it implements [Fingerprinter]. Tag a new field
 // `json:",omitzero"` so that retries across a deployment keep their fingerprint.

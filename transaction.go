@@ -31,6 +31,9 @@ func (c *Client[Tx]) transactWithRetry(ctx context.Context, opts store.TxOptions
 	if tx, ok := c.Tx(ctx); ok {
 		return c.join(ctx, tx, opts, fn)
 	}
+	if tx, ok := store.TxFromContext[any](ctx, c.db); ok {
+		return invalid("cannot join the %T in the context; use the client that began it", tx)
+	}
 
 	delays := backoff.Doubling{Min: 2 * time.Millisecond, Max: 250 * time.Millisecond}
 	for attempt := 1; ; attempt++ {

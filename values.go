@@ -26,7 +26,13 @@ func fingerprintOf[In any](in In) (Fingerprint, error) {
 		return "", err
 	}
 	data, err := encode("input", in)
-	return FingerprintOf(Text("input", string(data))), err
+	if err != nil {
+		return "", err
+	}
+	if err := codec.CheckUntyped(in); err != nil {
+		return "", invalid("the input cannot be fingerprinted: %v", err)
+	}
+	return FingerprintOf(Text("input", string(data))), nil
 }
 
 func checkType[T any](what string) error {

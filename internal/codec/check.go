@@ -1,0 +1,142 @@
+package codec
+
+import (
+	"bytes"
+	"cmp"
+	"encoding"
+	"encoding/json"
+	"fmt"
+	"reflect"
+	"sync"
+)
+
+// Check returns an error if encoding a T would silently drop a field, or could not be reversed.
+func Check[T any]() error { return shapeOf(reflect.TypeFor[T]()).err }
+
+// CheckUntyped applies [Check] to the values that v holds in fields of type any. v must not be cyclic.
+func CheckUntyped[T any](v T) error {
+	if !shapeOf(reflect.TypeFor[T]()).untyped {
+		return nil
+	}
+	return checkValue(reflect.ValueOf(v))
+}
+
+func checkValue(v reflect.Value) (err error) {
+	if !v.IsValid() {
+		return nil
+	}
+	var s shape
+	if err := s.checkJSON(v.Type(), map[reflect.Type]bool{}); err != nil || !s.untyped {
+		return err
+	}
+
+	switch v.Kind() {
+	case reflect.Interface, reflect.Pointer:
+		return checkValue(v.Elem())
+	case reflect.Struct:
+		for _, field := range storedFields(v.Type()) {
+			err = cmp.Or(err, checkValue(v.FieldByIndex(field.Index)))
+		}
+	default: // a slice, array or map
+		for _, element := range v.Seq2() {
+			err = cmp.Or(err, checkValue(element))
+		}
+	}
+	return err
+}
+
+// shape is what a type reveals about its encoding.
+type shape struct {
+	err     error
+	untyped bool // it contains the type any
+}
+
+var shapes sync.Map // reflect.Type to shape
+
+func shapeOf(t reflect.Type) shape {
+	if known, ok := shapes.Load(t); ok {
+		return known.(shape)
+	}
+
+	var s shape
+	if implements[binary](t) {
+		s.err = checkEmbedded(t, binary.MarshalBinary)
+	} else {
+		s.err = s.checkJSON(t, map[reflect.Type]bool{})
+	}
+	shapes.Store(t, s)
+	return s
+}
+
+func implements[I any](t reflect.Type) bool {
+	return reflect.PointerTo(t).Implements(reflect.TypeFor[I]())
+}
+
+func (s *shape) checkJSON(t reflect.Type, visited map[reflect.Type]bool) error {
+	switch {
+	case visited[t]:
+		return nil
+	case implements[json.Marshaler](t):
+		return checkEmbedded(t, json.Marshaler.MarshalJSON)
+	case implements[encoding.TextMarshaler](t):
+		return checkEmbedded(t, encoding.TextMarshaler.MarshalText)
+	}
+	visited[t] = true
+
+	switch t.Kind() {
+	case reflect.Pointer, reflect.Slice, reflect.Array, reflect.Map:
+		return s.checkJSON(t.Elem(), visited)
+	case reflect.Struct:
+		return s.checkFields(t, visited)
+	case reflect.Chan, reflect.Func, reflect.Complex64, reflect.Complex128, reflect.UnsafePointer:
+		return fmt.Errorf("%v cannot be encoded as JSON", t)
+	case reflect.Interface:
+		if t.NumMethod() > 0 {
+			return fmt.Errorf("interface %v cannot be decoded from JSON; use a concrete type", t)
+		}
+		s.untyped = true
+	}
+	return nil
+}
+
+func (s *shape) checkFields(t reflect.Type, visited map[reflect.Type]bool) error {
+	for _, field := range storedFields(t) {
+		promoted := field.Anonymous && field.Type.Kind() == reflect.Struct
+		if !field.IsExported() && !promoted {
+			return fmt.Errorf("field %v.%s would be lost; export it or tag it `json:\"-\"`", t, field.Name)
+		}
+		if err := s.checkJSON(field.Type, visited); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func storedFields(t reflect.Type) (fields []reflect.StructField) {
+	for field := range t.Fields() {
+		if field.Tag.Get("json") != "-" && field.Name != "_" {
+			fields = append(fields, field)
+		}
+	}
+	return fields
+}
+
+// checkEmbedded rejects a struct that inherits its marshal method from one of several fields, as
+// one that embeds time.Time does. Reflection cannot tell an inherited method from a declared one, so
+// this compares the encodings of the zero values.
+func checkEmbedded[M any](t reflect.Type, marshal func(M) ([]byte, error)) error {
+	if t.Kind() != reflect.Struct || len(storedFields(t)) < 2 {
+		return nil
+	}
+	zero := func(t reflect.Type) []byte {
+		data, _ := marshal(reflect.New(t).Interface().(M))
+		return data
+	}
+
+	for field := range t.Fields() {
+		if field.Anonymous && implements[M](field.Type) && bytes.Equal(zero(t), zero(field.Type)) {
+			return fmt.Errorf("%v would be encoded as its embedded %s alone; give that field a name", t, field.Name)
+		}
+	}
+	return nil
+}

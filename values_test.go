@@ -1,0 +1,69 @@
+package retryproof_test
+
+import (
+	"context"
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/store"
+)
+
+// echo runs a Once call whose result is its input.
+func echo[T any](a *app, value T) (T, error) {
+	return retryproof.Once(a.Context(), a.Client, scope, value, func(context.Context, store.DB) (T, error) {
+		return value, nil
+	})
+}
+
+func TestOnce_UntypedNumbersKeepPrecision(t *testing.T) {
+	t.Parallel()
+	a := newApp(t)
+	for range 2 {
+		got, err := echo(a, map[string]any{"id": int64(1<<53 + 1)})
+		a.must(err)
+		equal(a, "id", fmt.Sprint(got["id"]), "9007199254740993")
+	}
+}
+
+// Each input would have the same fingerprint whatever its amount.
+func TestOnce_RejectsInputsWhoseEncodingHidesFields(t *testing.T) {
+	t.Parallel()
+	type dated struct {
+		time.Time
+		Amount int
+	}
+	type private struct{ amount int }
+
+	a := newApp(t)
+	a.wantInvalid(errOf(echo(a, dated{start, 1})), "Time")
+	a.wantInvalid(errOf(echo(a, []*dated{{start, 1}})), "Time")
+	a.wantInvalid(errOf(echo[any](a, private{1})), "amount")
+	a.wantInvalid(errOf(echo(a, struct{ Meta map[string]any }{map[string]any{"a": []any{&private{1}}}})), "amount")
+
+	a.must(errOf(echo[any](a, []any{nil, start, struct{ time.Time }{start}, optionalTime{start, true}})))
+}
+
+// optionalTime overrides the encoding of the type that it embeds.
+type optionalTime struct {
+	time.Time
+	Valid bool
+}
+
+func (o optionalTime) MarshalJSON() ([]byte, error) {
+	if !o.Valid {
+		return []byte("null"), nil
+	}
+	return o.Time.MarshalJSON()
+}
+
+// The inner transaction would commit even if the outer one rolled back.
+func TestTransact_RejectsTransactionOfAnotherType(t *testing.T) {
+	t.Parallel()
+	a := newApp(t)
+	ctx := store.ContextWithTx(t.Context(), a.db, "another driver's transaction")
+
+	a.wantInvalid(a.Transact(ctx, func(ctx context.Context, tx store.DB) error { return credit(ctx, tx, "ann", 1) }))
+	a.wantBalance("ann", 0)
+}
