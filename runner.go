@@ -81,7 +81,7 @@ func (c *Client[Tx]) records(operation string) engine.Records {
 		Service: c.config.Service,
 		Name:    operation,
 		Transact: func(ctx context.Context, opts store.TxOptions, f func(context.Context, store.DB) error) error {
-			return c.transact(ctx, opts, func(ctx context.Context, tx Tx) error {
+			return c.transactWithRetry(ctx, opts, func(ctx context.Context, tx Tx) error {
 				return f(store.ContextWithTx(ctx, c.db, tx), c.db.Within(tx))
 			})
 		},

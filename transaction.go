@@ -36,8 +36,11 @@ func (c *Client[Tx]) transactWithRetry(ctx context.Context, opts store.TxOptions
 	}
 
 	delays := backoff.Doubling{Min: 2 * time.Millisecond, Max: 250 * time.Millisecond}
+	timed := !opts.Now.IsZero() // an operation's update carries its own time
 	for attempt := 1; ; attempt++ {
-		opts.Now = c.config.Clock.Now()
+		if !timed {
+			opts.Now = c.config.Clock.Now()
+		}
 		err := c.transact(ctx, opts, fn)
 		if CodeOf(err) != CodeConflict || OutcomeOf(err) != NotDone || attempt == maxTxAttempts {
 			return err

@@ -3,6 +3,7 @@ package engine
 import (
 	"context"
 	"errors"
+	"sync/atomic"
 	"time"
 
 	"github.com/retryproof/retryproof/internal/clip"
@@ -181,8 +182,10 @@ func (r Records) Transition(ctx context.Context, s TransitionParams) (_ Transiti
 	}()
 
 	var result TransitionResult
+	var ran atomic.Bool // a row transaction runs on another goroutine
 	opts := store.TxOptions{Name: t.op, Lock: string(s.ID), Now: s.Now, Reads: t.reads()}
 	err = r.Transact(ctx, opts, func(ctx context.Context, db store.DB) (err error) {
+		ran.Store(true)
 		within := r
 		within.DB = db
 		result, err = within.commit(ctx, t, s)
@@ -194,10 +197,22 @@ func (r Records) Transition(ctx context.Context, s TransitionParams) (_ Transiti
 		return r.transition(ctx, t, s.withoutMove())
 	case core.CodeOf(err) == core.CodeInProgress:
 		return TransitionResult{}, store.Conflict(err)
+	case ran.Load() && core.OutcomeOf(err) == core.NotDone:
+		return r.commitFailed(ctx, t, s, err)
 	case err != nil:
 		return TransitionResult{}, err
 	}
 	return result, nil
+}
+
+// commitFailed handles the rollback of a commit step. Even if the step returned nil, it may be the
+// cause, through a deferred constraint or an ignored error. The HookError makes the caller save the reply.
+func (r Records) commitFailed(ctx context.Context, t target, s TransitionParams, cause error) (TransitionResult, error) {
+	// The step may have failed only because it met the rows of a concurrent one that won.
+	if guard, _ := r.Find(ctx, s.ID); guard != nil && guard.State.Final() {
+		return r.transition(ctx, t, s.withoutMove())
+	}
+	return TransitionResult{}, &HookError{cause}
 }
 
 // commit runs the application's commit step and stores its result with the transition.

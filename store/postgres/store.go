@@ -260,15 +260,18 @@ type settings struct {
 	statementTimeout, idleTimeout int64
 }
 
-const selectSettings = `SELECT current_setting('role'),
+const selectSettings = `SELECT current_setting('array_nulls') = 'off', current_setting('role'),
 	current_setting('default_transaction_isolation'), current_setting('synchronous_commit') = 'off',
 	(SELECT setting::bigint FROM pg_settings WHERE name = 'statement_timeout'),
 	(SELECT setting::bigint FROM pg_settings WHERE name = 'idle_in_transaction_session_timeout')`
 
 func (s *settings) scan(row pgx.Row) error {
 	var level string
-	var async bool
-	err := row.Scan(&s.role, &level, &async, &s.statementTimeout, &s.idleTimeout)
+	var async, noNulls bool
+	err := row.Scan(&noNulls, &s.role, &level, &async, &s.statementTimeout, &s.idleTimeout)
+	if noNulls { // Rows are sent as arrays, and NULL would be stored as the text "NULL".
+		return store.Invalid("postgres: array_nulls is off; turn it on for this role or connection")
+	}
 
 	s.isolation = isolationOf(pgx.TxIsoLevel(level))
 	s.asyncCommit = s.asyncCommit || async

@@ -137,3 +137,10 @@ func TestPool_PreparedStatementJoinsTransaction(t *testing.T) {
 	}
 	fx.Want(t, "[1 11]", "[]")
 }
+
+func TestClient_RunsOperationsAndSubscriptions(t *testing.T) {
+	t.Parallel()
+	eachMode(t, func(t *testing.T, m mode) {
+		txtest.RunClient[*sql.Tx](t, m.fixture(t, time.Minute), "credits")
+	})
+}

@@ -1,0 +1,233 @@
+package txtest
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"strconv"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/clock"
+	"github.com/retryproof/retryproof/queue/memory"
+	"github.com/retryproof/retryproof/store"
+)
+
+// patience replaces the default timeouts, so that a slow machine does not change any outcome.
+const patience = time.Minute
+
+// awkward is a payload that text encodings of bytea and arrays must escape.
+var awkward = []byte("\x00\xff\\x41'\"{NULL},é")
+
+// service is an application whose repository uses the store's pool wrapper.
+type service[T any] struct {
+	*retryproof.Client[T]
+	Fixture
+	table string
+}
+
+// RunClient tests operations and subscriptions through the public API. fx.DB must be a
+// store.Transactor[T]. table is the name for a new application table.
+func RunClient[T any](t *testing.T, fx Fixture, table string) {
+	Must(t, fx.Exec(t.Context(), "CREATE TABLE "+table+" (id bigint PRIMARY KEY, "+
+		"parent bigint REFERENCES "+table+" (id) DEFERRABLE INITIALLY DEFERRED)"))
+
+	q, err := memory.New(clock.System(), memory.Config{})
+	Must(t, err)
+	client, err := retryproof.New(fx.DB.(store.Transactor[T]), retryproof.Config{
+		Service: "orders",
+		Queue:   q,
+		Timeout: patience,
+		Logger:  slog.New(slog.NewTextHandler(t.Output(), nil)),
+	})
+	Must(t, err)
+
+	s := service[T]{Client: client, Fixture: fx, table: table}
+	t.Run("Do_UnrelatedKeysAllSucceed", s.unrelatedOperations)
+	t.Run("Do_KeepsReplyIfTransactionFails", s.keepsReply)
+	t.Run("Report_RacingCallCommitsOnce", s.racingReports)
+	t.Run("Subscribe_AppliesOnlyWhatCommits", s.subscription)
+}
+
+func (s service[T]) insert(ctx context.Context, id int) error {
+	return s.Exec(ctx, fmt.Sprintf("INSERT INTO %s (id) VALUES (%d)", s.table, id))
+}
+
+// insertOrphan succeeds, but makes COMMIT fail.
+func (s service[T]) insertOrphan(ctx context.Context) error {
+	return s.Exec(ctx, "INSERT INTO "+s.table+" VALUES (-1, -2)")
+}
+
+// count returns the number of rows among the 100 IDs that start at first.
+func (s service[T]) count(t *testing.T, first int) (rows int) {
+	query := fmt.Sprintf("SELECT count(*) FROM %s WHERE id BETWEEN %d AND %d", s.table, first, first+99)
+	Must(t, s.Each(t.Context(), query, func(n int) error {
+		rows = n
+		return nil
+	}))
+	return rows
+}
+
+func (s service[T]) wantRows(t *testing.T, first, want int) {
+	t.Helper()
+	if got := s.count(t, first); got != want {
+		t.Errorf("got %d rows from ID %d, want %d", got, first, want)
+	}
+}
+
+func scopeOf(id int) retryproof.Scope {
+	return retryproof.Scope{Caller: `é\'"{NULL}`, Key: retryproof.Key(strconv.Itoa(id))}
+}
+
+func charge(context.Context, string, int) ([]byte, error) { return awkward, nil }
+
+func (s service[T]) unrelatedOperations(t *testing.T) {
+	op, err := retryproof.Define(s.Client, "unrelated", retryproof.Operation[T, int, []byte, []byte]{
+		Prepare: func(ctx context.Context, _ T, id int) error { return s.insert(ctx, id) },
+		Call:    charge,
+		Commit: func(ctx context.Context, _ T, id int, reply []byte) ([]byte, error) {
+			return reply, s.insert(ctx, 100+id)
+		},
+	})
+	Must(t, err)
+
+	const workers, keys = 8, 32
+	var wg sync.WaitGroup
+	for worker := range workers {
+		wg.Go(func() {
+			for i := worker; i < 2*keys; i += workers { // the second half are replays
+				id := i % keys
+				if got, err := op.Do(t.Context(), scopeOf(id), id); err != nil || !bytes.Equal(got, awkward) {
+					t.Errorf("key %d: got %q, %v", id, got, err)
+				}
+			}
+		})
+	}
+	wg.Wait()
+
+	s.wantRows(t, 0, keys)
+	s.wantRows(t, 100, keys)
+}
+
+// Without RetryFor and Lookup, the saved reply is the only evidence that the call succeeded.
+func (s service[T]) keepsReply(t *testing.T) {
+	faults := []func(context.Context) error{
+		s.insertOrphan,
+		func(ctx context.Context) error { return s.Exec(ctx, "ROLLBACK") },
+		func(ctx context.Context) error {
+			return s.Client.Transact(ctx, func(context.Context, T) error { return errHandler })
+		},
+	}
+
+	faulty := true
+	op, err := retryproof.Define(s.Client, "faulty", retryproof.Operation[T, int, []byte, []byte]{
+		Call:     charge,
+		Recovery: retryproof.RecoveryConfig{Rate: 1000},
+		Commit: func(ctx context.Context, _ T, id int, reply []byte) ([]byte, error) {
+			err := s.insert(ctx, 200+id)
+			if faulty {
+				_ = faults[id](ctx)
+			}
+			return reply, err
+		},
+	})
+	Must(t, err)
+
+	for id := range faults {
+		if _, err := op.Do(t.Context(), scopeOf(id), id); retryproof.OutcomeOf(err) != retryproof.Unknown {
+			t.Errorf("fault %d: got %v, want an unknown outcome", id, err)
+		}
+		if record, err := op.Get(t.Context(), op.ID(scopeOf(id))); record.State != retryproof.StateUnknown {
+			t.Fatalf("fault %d: got %s, %v, want it handed to recovery", id, record.State, err)
+		}
+	}
+	s.wantRows(t, 200, 0)
+
+	faulty = false
+	s.runUntil(t, func() bool { return s.count(t, 200) == len(faults) })
+}
+
+func (s service[T]) racingReports(t *testing.T) {
+	var op *retryproof.Runner[T, int, int, int]
+	var reports sync.WaitGroup
+	var runs atomic.Int64
+
+	op, err := retryproof.Define(s.Client, "racing", retryproof.Operation[T, int, int, int]{
+		Call: func(_ context.Context, _ string, id int) (int, error) {
+			for range 2 {
+				reports.Go(func() {
+					report := retryproof.Report[int]{Source: "webhook", EventID: "evt"}
+					if _, err := op.Report(t.Context(), op.ID(scopeOf(id)), report); err != nil {
+						t.Errorf("report %d: %v", id, err)
+					}
+				})
+			}
+			return 0, nil
+		},
+		// The loser of the race must not see the winner's row as a unique violation.
+		Commit: func(ctx context.Context, _ T, id, _ int) (int, error) {
+			return int(runs.Add(1)), s.insert(ctx, 300+id)
+		},
+	})
+	Must(t, err)
+
+	const keys = 5
+	for id := range keys {
+		first, err := op.Do(t.Context(), scopeOf(id), id)
+		reports.Wait()
+		replay, replayErr := op.Do(t.Context(), scopeOf(id), id)
+		if err = errors.Join(err, replayErr); err != nil || first != replay {
+			t.Errorf("key %d: got results %d and %d, %v", id, first, replay, err)
+		}
+	}
+	s.wantRows(t, 300, keys)
+}
+
+func (s service[T]) subscription(t *testing.T) {
+	const good = 12
+	var applied atomic.Int64
+	Must(t, s.Subscribe("billing", func(ctx context.Context, _ T, m retryproof.Message) error {
+		if m.Type == "orphan" {
+			return errors.Join(s.insert(ctx, 500), s.insertOrphan(ctx))
+		}
+		if !bytes.Equal(m.Body, awkward) {
+			t.Errorf("got body %q, want %q", m.Body, awkward)
+		}
+		return s.insert(ctx, 400+int(applied.Add(1)%100))
+	}, retryproof.WithMaxAttempts(1)))
+
+	events := []retryproof.Event{{Type: "orphan"}}
+	for range good {
+		events = append(events, retryproof.Event{Type: "NULL", Body: awkward})
+	}
+	Must(t, s.Client.Transact(t.Context(), func(ctx context.Context, tx T) error {
+		return s.Publish(ctx, tx, events...)
+	}))
+
+	s.runUntil(t, func() bool {
+		dead, err := s.DeadLetters(t.Context(), "billing", nil, good+1)
+		Must(t, err)
+		return s.count(t, 400)+len(dead) > good
+	})
+	s.wantRows(t, 400, good)
+	s.wantRows(t, 500, 0)
+}
+
+// runUntil runs the client's background work until done reports true.
+func (s service[T]) runUntil(t *testing.T, done func() bool) {
+	t.Helper()
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	defer cancel()
+
+	wg.Go(func() { _ = s.Client.Run(ctx) })
+	for !done() {
+		Must(t, clock.System().Sleep(ctx, 20*time.Millisecond))
+	}
+}
