@@ -182,7 +182,7 @@ type savedReply struct {
 // an SDK. Recovery then has to query the provider.
 func saveReply[Reply any](reply Reply) []byte {
 	data, err := encode("reply", reply)
-	if err != nil || codec.Check[Reply]() != nil {
+	if err != nil || codec.Check[Reply]() != nil || codec.CheckUntyped(reply) != nil {
 		return nil
 	}
 	return mustJSON(savedReply{Reply: data})

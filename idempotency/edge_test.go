@@ -223,3 +223,22 @@ func TestServe_KeyReusedWithoutDescribe(t *testing.T) {
 	w.send(req{key: "K1"})
 	wantResponse(t, w.send(req{key: "K1", body: `{"amount":1}`}), 422, retryproof.CodeKeyReused)
 }
+
+func TestNesting_InnerMiddlewareKeepsItsOwnPolicy(t *testing.T) {
+	t.Parallel()
+	status := 500
+	w := newExternal(t, rerun, func(rw http.ResponseWriter, _ *http.Request) { rw.WriteHeader(status) })
+	w.next = modeMiddleware.wrap(w, "outer", w.next)
+	w.send(req{key: "K1"})
+
+	status = 201
+	w.clock.Advance(time.Minute)
+	wantStored(t, w.send(req{key: "K1"}), 201, false)
+}
+
+func TestTx_MissingKeyRunsNothing(t *testing.T) {
+	t.Parallel()
+	w := newTx(t, respondWith(201, nil), deliveryKey)
+	wantResponse(t, w.send(req{}), 400, retryproof.CodeKeyMissing)
+	w.wantRuns(0)
+}
