@@ -190,7 +190,6 @@ func (s service[T]) racingReports(t *testing.T) {
 
 func (s service[T]) subscription(t *testing.T) {
 	const good = 12
-	var applied atomic.Int64
 	Must(t, s.Subscribe("billing", func(ctx context.Context, _ T, m retryproof.Message) error {
 		if m.Type == "orphan" {
 			return errors.Join(s.insert(ctx, 500), s.insertOrphan(ctx))
@@ -198,12 +197,13 @@ func (s service[T]) subscription(t *testing.T) {
 		if !bytes.Equal(m.Body, awkward) {
 			t.Errorf("got body %q, want %q", m.Body, awkward)
 		}
-		return s.insert(ctx, 400+int(applied.Add(1)%100))
+		id, _ := strconv.Atoi(m.ID)
+		return s.insert(ctx, id)
 	}, retryproof.WithMaxAttempts(1)))
 
 	events := []retryproof.Event{{Type: "orphan"}}
-	for range good {
-		events = append(events, retryproof.Event{Type: "NULL", Body: awkward})
+	for i := range good {
+		events = append(events, retryproof.Event{ID: strconv.Itoa(400 + i), Type: "NULL", Body: awkward})
 	}
 	Must(t, s.Client.Transact(t.Context(), func(ctx context.Context, tx T) error {
 		return s.Publish(ctx, tx, events...)
