@@ -3,6 +3,7 @@ package retryproof_test
 import (
 	"context"
 	"fmt"
+	"math"
 	"testing"
 	"time"
 
@@ -66,4 +67,37 @@ func TestTransact_RejectsTransactionOfAnotherType(t *testing.T) {
 
 	a.wantInvalid(a.Transact(ctx, func(ctx context.Context, tx store.DB) error { return credit(ctx, tx, "ann", 1) }))
 	a.wantBalance("ann", 0)
+}
+
+// quote can be fingerprinted even if it cannot be stored. A negative one cannot be decoded.
+type quote float64
+
+func (quote) Fingerprint() retryproof.Fingerprint { return retryproof.FingerprintOf() }
+
+func (*quote) UnmarshalJSON(data []byte) error {
+	if data[0] == '-' {
+		return errBoom
+	}
+	return nil
+}
+
+func TestRunner_RejectsValuesThatDoNotSurviveStorage(t *testing.T) {
+	t.Parallel()
+	a := newApp(t)
+	op, err := retryproof.Define(a.Client, "quote", retryproof.Operation[store.DB, quote, float64, float64]{
+		Call: func(context.Context, string, quote) (float64, error) { return 0, errBoom },
+	})
+	a.must(err)
+
+	a.wantInvalid(errOf(op.Do(t.Context(), scope, -1)))
+	a.wantInvalid(errOf(op.Do(t.Context(), scope, quote(math.NaN()))))
+	a.wantInvalid(errOf(retryproof.Once(t.Context(), a.Client, scope, math.NaN(),
+		func(context.Context, store.DB) (int, error) { return 0, nil })))
+
+	_, _ = op.Do(t.Context(), scope, 1)
+	resolution := retryproof.Resolution[float64]{State: retryproof.StateSucceeded}
+	a.wantInvalid(op.Resolve(t.Context(), op.ID(scope), resolution), "actor")
+
+	resolution.Reply, resolution.Actor, resolution.Reason = math.NaN(), "ann", "checked"
+	a.wantError(op.Resolve(t.Context(), op.ID(scope), resolution), retryproof.Unknown, retryproof.CodeUnknown)
 }

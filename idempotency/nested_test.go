@@ -85,3 +85,30 @@ func TestNesting_InnerAuthenticationOutageReleasesOuterKey(t *testing.T) {
 		wantStored(t, w.send(req{key: "K1"}), 200, false)
 	})
 }
+
+func TestNesting_VoidedOrRescopedRequestIsNotForwarded(t *testing.T) {
+	t.Parallel()
+	voided, _ := newCrashed(t, modeTx, onMux)
+	voided.runTasks(time.Minute)
+	voided.clock.Advance(time.Minute)
+	resolution := retryproof.Resolution[idempotency.Response]{State: retryproof.StateVoid, Actor: "ann", Reason: "no order"}
+	if err := voided.mw.Resolve(t.Context(), voided.id(), resolution); err != nil {
+		t.Fatal(err)
+	}
+	wantResponse(t, voided.send(req{key: "K1"}), 409, retryproof.CodeVoid)
+
+	// The outer route treats both paths as one request, but the inner route would not.
+	w := modeTx.fixture(t, idempotency.Config{}, func(http.ResponseWriter, *http.Request) { panic("crash") })
+	w.next = modeMiddleware.wrap(w, "outer", w.next, idempotency.WithEndpoint(func(*http.Request) string { return "pay" }))
+	w.sendAndRecover(req{key: "K1"})
+	w.sendAndRecover(req{key: "K1", url: "/v2"})
+	w.wantRuns(1)
+}
+
+func TestNesting_InnerRedirectIsFinal(t *testing.T) {
+	t.Parallel()
+	w := newTx(t, respondWith(307, nil))
+	w.next = modeMiddleware.wrap(w, "outer", w.next)
+	w.send(req{key: "K1"})
+	w.wantState(retryproof.StateSucceeded)
+}
