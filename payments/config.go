@@ -29,6 +29,13 @@ type Config struct {
 	// Defaults to 0: only the merchant and operators can.
 	BuyerRefunds time.Duration
 
+	// MaxBacklog is the number of unsent outbox events at which new payments get 503. It is checked
+	// about once a second. Defaults to 100,000.
+	MaxBacklog int
+	// MaxLag is how long messages may wait in the queue. If a merchant's messages exceed it for 5
+	// seconds, its new payments get 429; if all messages do, all get 503. Defaults to 30 seconds.
+	MaxLag time.Duration
+
 	// PSPWindow is how long the processor retains an idempotency key. Defaults to 24 hours, which
 	// is Stripe's minimum.
 	PSPWindow time.Duration
@@ -42,7 +49,7 @@ type Config struct {
 	// Each view then costs one search request.
 	HopsQueryPSP bool
 
-	// ResolveEvery is the interval at which recovery polls for unknown outcomes. Defaults to 500 ms.
+	// ResolveEvery is the interval at which recovery polls for unknown outcomes. Defaults to 2 s.
 	ResolveEvery time.Duration
 	// ResolveRate limits recovery attempts per second. It applies separately to payments and
 	// refunds in each process, so three processes can make six times as many. Defaults to 5.
@@ -75,7 +82,7 @@ type Config struct {
 	// next daily recount recomputes all days, one per minute. Until it finishes, a payment can be
 	// counted on two days or on none. Defaults to UTC.
 	TimeZone func(merchantID string) *time.Location
-	// TotalsEvery is the polling interval of the totals job. Defaults to 250 ms.
+	// TotalsEvery is the polling interval of the totals job. Defaults to 1 second.
 	TotalsEvery time.Duration
 	// ExternalTotals indicates that another program, such as the Flink job, writes the totals
 	// table. The service then only compares the totals with the journal.
@@ -91,12 +98,14 @@ func (c Config) withDefaults() Config {
 	c.ResponseTTL = cmp.Or(c.ResponseTTL, 24*time.Hour)
 	c.MaxBody = cmp.Or(c.MaxBody, 64<<10)
 	c.OrderWindow = cmp.Or(c.OrderWindow, 10*time.Minute)
+	c.MaxBacklog = cmp.Or(c.MaxBacklog, 100_000)
+	c.MaxLag = cmp.Or(c.MaxLag, 30*time.Second)
 
 	c.PSPWindow = cmp.Or(c.PSPWindow, 24*time.Hour)
 	c.PSPWindowMargin = cmp.Or(c.PSPWindowMargin, time.Hour)
 	c.PSPRate = cmp.Or(c.PSPRate, 25)
 
-	c.ResolveEvery = cmp.Or(c.ResolveEvery, 500*time.Millisecond)
+	c.ResolveEvery = cmp.Or(c.ResolveEvery, 2*time.Second)
 	c.ResolveRate = cmp.Or(c.ResolveRate, 5)
 	c.AlertAfter = cmp.Or(c.AlertAfter, 10)
 
@@ -107,7 +116,7 @@ func (c Config) withDefaults() Config {
 	c.InboxRetention = cmp.Or(c.InboxRetention, 30*24*time.Hour)
 	c.HistoryRetention = cmp.Or(c.HistoryRetention, 90*24*time.Hour)
 
-	c.TotalsEvery = cmp.Or(c.TotalsEvery, 250*time.Millisecond)
+	c.TotalsEvery = cmp.Or(c.TotalsEvery, time.Second)
 	if c.TimeZone == nil {
 		c.TimeZone = func(string) *time.Location { return time.UTC }
 	}
@@ -132,6 +141,8 @@ func (c Config) Validate() error {
 	}{
 		{"Deadline", c.Deadline < 0},
 		{"Margin", c.Margin < 0},
+		{"MaxBacklog", c.MaxBacklog < 0},
+		{"MaxLag", c.MaxLag < 0},
 		{"MaxBody", c.MaxBody < 0},
 		{"PSPWindowMargin", c.PSPWindowMargin < 0},
 		{"ResolveRate", c.ResolveRate < 0},

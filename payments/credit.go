@@ -40,13 +40,15 @@ func (s *System) aroundCredit(
 	if err != nil {
 		return err
 	}
+	s.recordLag(m, event.MerchantID)
+
 	if err := s.flagDuplicateOrder(ctx, event); err != nil {
 		return err
 	}
 	if err := apply(context.WithValue(ctx, eventKey{}, event)); err != nil {
 		return err
 	}
-	return s.notifier.Finish(ctx, m.ID)
+	return s.notifier.Submit(ctx, notificationKey(m.ID))
 }
 
 // eventKey is the context key under which aroundCredit passes the decoded event to handleCredit.
@@ -96,14 +98,15 @@ func readEvent(body []byte, to any, required ...*string) error {
 // credit credits the merchant for a payment, or debits it for a refund, and records the buyer's
 // notification. Both writes are keyed by the event ID, so repeating them changes nothing.
 func (s *System) credit(tx *store.Tx, e succeededEvent) error {
-	transit, amount, title := accountTransit, e.Amount, "Payment received"
+	transit, amount, title, eventType := accountTransit, e.Amount, "Payment received", EventSucceeded
 	if e.RefundID != "" {
-		transit, amount, title = accountRefunds, -e.Amount, "Refund sent"
+		transit, amount, title, eventType = accountRefunds, -e.Amount, "Refund sent", EventRefunded
 	}
 
 	id, now := e.id(), s.deps.Clock.Now()
 	notification := notify.Record{
-		Key:       notify.Key{EventID: id, Channel: channelPush},
+		Key:       notificationKey(id),
+		Type:      eventType,
 		ReplaceID: string(cmp.Or(e.RefundID, e.PaymentID)),
 		To:        e.Caller,
 		Title:     title,
@@ -134,9 +137,14 @@ func printable(text string) string {
 	}, text)
 }
 
+// notificationKey has no source, because the service applies only its own installation's events.
+func notificationKey(eventID string) notify.Key {
+	return notify.Key{EventID: eventID, Channel: channelPush}
+}
+
 // notification returns the notification of an event, or nil if the event has not been applied.
 func (s *System) notification(ctx context.Context, eventID string) (*notify.Record, error) {
-	return notify.In(s.deps.DB).Get(ctx, notify.Key{EventID: eventID, Channel: channelPush})
+	return notify.In(s.deps.DB).Get(ctx, notificationKey(eventID))
 }
 
 // outdated suppresses the notification of a payment that has since been fully refunded. If the

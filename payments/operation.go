@@ -85,6 +85,12 @@ func (s *System) define(name string, o *operation) (err error) {
 }
 
 func (o *operation) prepare(ctx context.Context, tx *store.Tx, t transfer) error {
+	if t.RefundID == "" {
+		if err := o.s.admit(t.MerchantID); err != nil {
+			return err
+		}
+	}
+
 	attempt, _ := retryproof.AttemptFromContext(ctx)
 	return o.save(tx, attempt, t, outcome{state: retryproof.StatePending})
 }

@@ -98,7 +98,7 @@ func (s *System) replayEvent(ctx context.Context, op *operation, id retryproof.I
 		}
 		result.Applied++
 	}
-	return s.notifier.Finish(ctx, eventID)
+	return s.notifier.Finish(ctx, notificationKey(eventID))
 }
 
 func (s *System) applyLostEvent(ctx context.Context, op *operation, id retryproof.ID) error {

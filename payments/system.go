@@ -34,6 +34,7 @@ type System struct {
 	tasks    []retryproof.Task
 
 	readiness      readiness
+	pressure       pressure
 	hopBuffer      hopBuffer
 	lastDelivery   atomic.Pointer[deliveryTimes]
 	recountedAt    time.Time    // when TotalsOnce last checked for days to recount
@@ -50,6 +51,7 @@ func New(deps Deps, config Config) (*System, error) {
 	}
 
 	s := &System{deps: deps.withDefaults(), config: config.withDefaults()}
+	s.pressure.late = map[string]latePeriod{}
 	if err := s.initClient(); err != nil {
 		return nil, err
 	}
@@ -101,14 +103,27 @@ func (s *System) subscribe() error {
 
 func (s *System) addTasks() error {
 	tasks := []retryproof.Task{
-		{Name: "notify", RunOnce: s.NotifyOnce, Interval: time.Second},
-		{Name: "totals", RunOnce: s.TotalsOnce, Interval: s.config.TotalsEvery},
+		{Name: "notify", RunOnce: s.NotifyOnce, Interval: 2 * time.Second},
+		{Name: "backpressure", RunOnce: s.checkPressure, Interval: time.Second},
+		{Name: "totals", RunOnce: s.pacedTotals, Interval: s.config.TotalsEvery},
 		{Name: "hops", RunOnce: s.flushHops, Interval: 500 * time.Millisecond},
 		{Name: "replay", RunOnce: s.ReplayOnce, Interval: time.Minute},
 		{Name: "prune:payments", RunOnce: s.prune, Interval: time.Minute},
 		{Name: "compare", RunOnce: s.CompareOnce, Interval: 10 * time.Minute},
 	}
 	return errors.Join(each(tasks, s.client.AddTask)...)
+}
+
+// pacedTotals reports a nearly empty batch as no work. Otherwise steady traffic would make the job
+// poll without pause and read one posting per query.
+func (s *System) pacedTotals(ctx context.Context) (int, error) {
+	const smallBatch = 10
+
+	n, err := s.TotalsOnce(ctx)
+	if n < smallBatch {
+		return 0, err
+	}
+	return n, err
 }
 
 // Handler returns the HTTP API, which is described in openapi.yaml.
@@ -124,14 +139,17 @@ const flushTimeout = 5 * time.Second
 // writes the buffered hop counters and checkpoints the totals. A failure of those two writes loses
 // no money and is only logged.
 func (s *System) Run(ctx context.Context) error {
-	if err := s.client.Run(ctx); err != nil {
+	stopNotifier := s.notifier.Start()
+	err := s.client.Run(ctx)
+	stopNotifier()
+	if err != nil {
 		return err
 	}
 
 	ctx, cancel := s.deps.Clock.WithTimeout(context.WithoutCancel(ctx), flushTimeout)
 	defer cancel()
 
-	_, err := s.flushHops(ctx)
+	_, err = s.flushHops(ctx)
 	if err = errors.Join(err, s.totals.Close(ctx)); err != nil {
 		s.deps.Logger.Warn("hop counters or totals checkpoint not written at shutdown", "error", err)
 	}

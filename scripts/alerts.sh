@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Triggers each alert in deploy/monitoring/alerts.yml on a running service, follows its runbook
+# Triggers each alert whose runbook has a drill on a running service, follows its runbook
 # and waits for it to resolve. It then checks that no credit was lost or duplicated and that
 # every dashboard panel has data. Takes about two minutes.
 #
@@ -116,4 +116,4 @@ for ((i = 0; ; i++)); do # in-flight messages are redelivered within a minute
   sleep 1
 done
 check_panels timeseries
-echo "every alert fired and resolved, every panel has data, and each payment was credited once"
+echo "each drilled alert fired and resolved, every panel has data, and each payment was credited once"

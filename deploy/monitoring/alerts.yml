@@ -1,5 +1,5 @@
 # Prometheus alert rules, each with a runbook in docs/runbooks. alerts_test.yml tests the
-# expressions, and scripts/alerts.sh triggers every alert on a running service.
+# expressions, and scripts/alerts.sh triggers most of them on a running service.
 groups:
   - name: retryproof
     rules:
@@ -68,3 +68,29 @@ groups:
         annotations:
           summary: "{{ $value | humanize }} notification attempts failed in 15 minutes"
           runbook_url: docs/runbooks/RetryproofNotificationsFailing.md
+
+      - alert: RetryproofConsumerLag
+        expr: retryproof_consumer_lag_seconds > 15
+        for: 5m
+        labels: {severity: page}
+        annotations:
+          summary: "Messages wait {{ $value | humanizeDuration }} in the queue"
+          runbook_url: docs/runbooks/RetryproofConsumerLag.md
+
+      - alert: RetryproofOverloaded
+        expr: increase(retryproof_overload_checks_total[5m]) > 30
+        for: 1m
+        labels: {severity: page}
+        annotations:
+          summary: "{{ $labels.instance }} is rejecting new payments because of its backlog"
+          runbook_url: docs/runbooks/RetryproofOverloaded.md
+
+      - alert: RetryproofMetricsMissing
+        expr: | # ">= 0" filters out NaN, the value of a gauge whose query failed
+          absent(up{job="retryproof"})
+            or (up{job="retryproof"} == 1 unless on (job, instance) retryproof_outbox_oldest_event_age_seconds >= 0)
+        for: 5m
+        labels: {severity: page}
+        annotations:
+          summary: "Backlog metrics are missing, so other alerts cannot fire"
+          runbook_url: docs/runbooks/RetryproofMetricsMissing.md

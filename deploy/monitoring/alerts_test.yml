@@ -27,7 +27,7 @@ tests:
       - {eval_time: 30m, alertname: RetryproofConsumerStalled, exp_alerts: []}
       - {eval_time: 30m, alertname: RetryproofNotificationsFailing, exp_alerts: []}
 
-  - name: every alert fires
+  - name: failures raise their alerts
     interval: 1m
     input_series:
       - {series: 'up{job="retryproof",instance="a"}', values: '0x30'}
@@ -53,3 +53,36 @@ tests:
           - {labels: '{alertname="RetryproofOutboxBacklog"}', value: 1}
           - {labels: '{alertname="RetryproofConsumerStalled"}', value: 1}
           - {labels: '{alertname="RetryproofNotificationsFailing"}', value: 1}
+
+  - name: a is healthy after a spike, b is overloaded, c reports NaN and d reports nothing
+    interval: 1m
+    input_series:
+      - {series: 'up{job="retryproof",instance="a"}', values: '1x8'}
+      - {series: 'up{job="retryproof",instance="b"}', values: '1x8'}
+      - {series: 'up{job="retryproof",instance="c"}', values: '1x8'}
+      - {series: 'up{job="retryproof",instance="d"}', values: '1x8'}
+      - {series: 'retryproof_outbox_oldest_event_age_seconds{job="retryproof",instance="a"}', values: '0x8'}
+      - {series: 'retryproof_outbox_oldest_event_age_seconds{job="retryproof",instance="b"}', values: '0x8'}
+      - {series: 'retryproof_outbox_oldest_event_age_seconds{job="retryproof",instance="c"}', values: 'NaN NaN NaN NaN NaN NaN NaN NaN NaN'}
+      - {series: 'retryproof_consumer_lag_seconds{job="retryproof",instance="a"}', values: '0x5 40 40 0'}
+      - {series: 'retryproof_consumer_lag_seconds{job="retryproof",instance="b"}', values: '40x8'}
+      - {series: 'retryproof_overload_checks_total{job="retryproof",instance="a"}', values: '0x5 5x2'}
+      - {series: 'retryproof_overload_checks_total{job="retryproof",instance="b"}', values: '0+30x8'}
+    promql_expr_test:
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 8m
+        exp_samples:
+          - {labels: '{alertname="RetryproofConsumerLag",instance="b"}', value: 1}
+          - {labels: '{alertname="RetryproofOverloaded",instance="b"}', value: 1}
+          - {labels: '{alertname="RetryproofMetricsMissing",instance="c"}', value: 1}
+          - {labels: '{alertname="RetryproofMetricsMissing",instance="d"}', value: 1}
+
+  - name: the job is not scraped
+    interval: 1m
+    input_series:
+      - {series: 'up{job="other"}', values: '1x8'}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 8m
+        exp_samples:
+          - {labels: '{alertname="RetryproofMetricsMissing"}', value: 1}

@@ -1,20 +1,21 @@
 // Package notify sends notifications reliably. A notification is stored in the same transaction as
-// the change that it announces, sent after the commit, and then marked as sent. [Notifier.Finish]
-// sends it when its event is delivered or redelivered; [Notifier.RunOnce] handles retries and
-// overdue notifications.
+// the change that it announces, sent after the commit, and then marked as sent. Call
+// [Notifier.Start] once, [Notifier.Submit] after each commit, and [Notifier.RunOnce] periodically
+// for retries and for notifications that a crash interrupted.
 //
 // Guarantees:
 //   - A SENT or REJECTED notification is never sent again.
 //   - A PENDING notification is retried until the provider accepts it, rejects it permanently, or
 //     has failed for Config.GiveUpAfter.
 //   - A failed attempt does not block the queue: it is recorded and Finish returns nil.
+//   - A recipient whose sends fail or hang uses a bounded share of the concurrency.
 //
 // Limitations: delivery is unordered and at least once. A crash before the result is stored, or
 // Finish racing with RunOnce, sends a duplicate. It has the same replace ID and so replaces the
 // first copy on screen.
 //
 // Crash points:
-//   - Before the result is stored: PENDING; the redelivered event sends it, possibly again.
+//   - Before the result is stored: PENDING; RunOnce or the redelivered event sends it, possibly again.
 //   - After a failure is stored: PENDING with NextAt; RunOnce retries it.
 //   - After RunOnce claims it: retried when the one-minute lease expires.
 //   - After success is stored: SENT.
@@ -27,6 +28,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/retryproof/retryproof"
@@ -52,8 +54,12 @@ var ErrNoRetry = errors.New("not retried, to avoid a duplicate")
 type Config struct {
 	// Overdue is the age at which RunOnce picks up a notification that was never attempted. It
 	// should exceed the queue's redelivery delay, so that RunOnce does not race with a consumer.
-	// Defaults to 5 min.
+	// Defaults to 5 min. After [Notifier.Start], consumers do not send, and 20 s applies instead.
 	Overdue time.Duration
+
+	// Concurrency limits the sends in progress after [Notifier.Start]. One recipient may use an
+	// eighth of it. Defaults to 256.
+	Concurrency int
 
 	// GiveUpAfter limits how long a failing notification is retried. Elapsed time is estimated
 	// from the attempt count and the minimum backoff, so downtime does not count and retries can
@@ -71,7 +77,7 @@ type Config struct {
 	Rand rand.Source
 
 	// Observe receives "sent", "skipped" (finished or not yet due), "failed" and, once per
-	// notification, "rejected". Optional.
+	// notification, "rejected". It may be called concurrently. Optional.
 	Observe func(what string, rec Record)
 }
 
@@ -88,8 +94,8 @@ var retryBackoff = backoff.Doubling{Min: 2 * time.Second, Max: 5 * time.Minute}
 // maxRetryAfter caps a provider's Retry-After.
 const maxRetryAfter = time.Hour
 
-// breakerThreshold is the number of consecutive failures that opens the circuit breaker. Without
-// it, an unresponsive provider would delay every message by sendTimeout.
+// breakerThreshold is the number of consecutive failures that opens a recipient's circuit breaker.
+// Finish then skips the recipient, and background sends go to it one at a time.
 const breakerThreshold = 3
 
 // breakerBackoff is how long the circuit breaker stays open.
@@ -102,16 +108,27 @@ type Notifier struct {
 	channel string
 	config  Config
 
-	mu sync.Mutex
-	// Circuit breaker state: consecutive failures, and the time until which Finish skips sending.
-	failures  int
+	dispatcher atomic.Pointer[dispatcher] // nil unless started
+
+	mu       sync.Mutex
+	breakers map[string]breaker // by recipient
+}
+
+type breaker struct {
+	failures  int // consecutive
 	openUntil time.Time
 }
+
+// maxBreakers limits memory during an outage in which every recipient fails.
+const maxBreakers = 10_000
 
 // New returns a notifier for a channel, for example "push".
 func New(store Store, channel string, sender Sender, config Config) *Notifier {
 	if config.Overdue <= 0 {
 		config.Overdue = 5 * time.Minute
+	}
+	if config.Concurrency <= 0 {
+		config.Concurrency = 256
 	}
 	if config.GiveUpAfter <= 0 {
 		config.GiveUpAfter = 24 * time.Hour
@@ -125,21 +142,22 @@ func New(store Store, channel string, sender Sender, config Config) *Notifier {
 	if config.Observe == nil {
 		config.Observe = func(string, Record) {}
 	}
-	return &Notifier{store: store, sender: sender, channel: channel, config: config}
+	return &Notifier{store: store, sender: sender, channel: channel, config: config, breakers: map[string]breaker{}}
 }
 
 // Finish sends the pending notification of an event, if there is one. It returns nil when the
 // event can be acknowledged: the provider accepted the notification, or RunOnce will handle it
 // because the attempt failed or the circuit breaker is open. An error means that the store failed;
-// call Finish again.
-func (n *Notifier) Finish(ctx context.Context, eventID string) error {
-	notification, err := n.store.Get(ctx, Key{EventID: eventID, Channel: n.channel})
+// call Finish again. k.Channel is set to the notifier's channel.
+func (n *Notifier) Finish(ctx context.Context, k Key) error {
+	k.Channel = n.channel
+	notification, err := n.store.Get(ctx, k)
 	if err != nil || notification == nil {
 		return err
 	}
 
 	scheduled := !notification.NextAt.IsZero() // RunOnce handles retries
-	if notification.State != Pending || scheduled || n.circuitOpen() {
+	if notification.State != Pending || scheduled || n.circuitOpen(notification.To) {
 		n.config.Observe("skipped", *notification)
 		return nil
 	}
@@ -154,16 +172,14 @@ func (n *Notifier) Finish(ctx context.Context, eventID string) error {
 // RunOnce sends one batch of notifications that are due for a retry or were not attempted within
 // Config.Overdue. It returns how many reached a final state, and the errors of failed attempts.
 // Several processes may call it concurrently; each batch is leased for one minute.
+//
+// After [Notifier.Start], it queues the batch and returns its size and the latest send error.
 func (n *Notifier) RunOnce(ctx context.Context) (int, error) {
-	now := n.config.Clock.Now()
-	until := now.Add(lease)
-	due, err := n.store.Claim(ctx, ClaimParams{
-		Channel:   n.channel,
-		Now:       now,
-		OverdueAt: now.Add(-n.config.Overdue),
-		Until:     until,
-		Limit:     batch,
-	})
+	if d := n.dispatcher.Load(); d != nil {
+		return d.claim(ctx)
+	}
+
+	due, until, err := n.claim(ctx, n.config.Overdue, batch)
 	if err != nil {
 		return 0, err
 	}
@@ -185,6 +201,23 @@ func (n *Notifier) RunOnce(ctx context.Context) (int, error) {
 	return done, errors.Join(errs...)
 }
 
+// claim leases up to limit due notifications and returns them with the end of the lease.
+func (n *Notifier) claim(ctx context.Context, overdue time.Duration, limit int) ([]Record, time.Time, error) {
+	now := n.config.Clock.Now()
+	until := now.Add(lease)
+
+	ctx, cancel := n.config.Clock.WithTimeout(ctx, lease/2)
+	defer cancel()
+	due, err := n.store.Claim(ctx, ClaimParams{
+		Channel:   n.channel,
+		Now:       now,
+		OverdueAt: now.Add(-overdue),
+		Until:     until,
+		Limit:     limit,
+	})
+	return due, until, err
+}
+
 // attempt makes one attempt and records its outcome. It returns whether the notification reached a
 // final state, the provider's error (cause) and the store's error (err).
 func (n *Notifier) attempt(ctx context.Context, rec Record) (finished bool, cause, err error) {
@@ -195,7 +228,8 @@ func (n *Notifier) attempt(ctx context.Context, rec Record) (finished bool, caus
 	if cause = errOutdated; !n.config.Outdated(ctx, rec) {
 		timed, cancel := n.config.Clock.WithTimeout(ctx, sendTimeout) // leaves time to store the result
 		cause = n.sender.Send(timed, push.Notification{
-			ID:        rec.Installation.Name(rec.EventID),
+			ID:        rec.Installation.Name(rec.id()),
+			Type:      rec.Type,
 			To:        rec.To,
 			ReplaceID: replaceID,
 			Title:     rec.Title,
@@ -205,7 +239,7 @@ func (n *Notifier) attempt(ctx context.Context, rec Record) (finished bool, caus
 	}
 
 	now := n.config.Clock.Now()
-	n.recordResult(cause, now)
+	n.recordResult(rec.To, cause, now)
 	if cause == nil {
 		n.config.Observe("sent", rec)
 		if _, err := n.store.MarkSent(ctx, rec.Key, now); err != nil {
@@ -254,22 +288,29 @@ func isPermanent(err error) bool {
 		(code == retryproof.CodePermanent || code == retryproof.CodeInvalid)
 }
 
-// recordResult updates the circuit breaker. Errors specific to one recipient do not count.
-func (n *Notifier) recordResult(cause error, now time.Time) {
+// recordResult updates a recipient's circuit breaker. A permanent error is a prompt response and
+// closes it.
+func (n *Notifier) recordResult(recipient string, cause error, now time.Time) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if cause == nil || isPermanent(cause) {
-		n.failures, n.openUntil = 0, time.Time{}
+		delete(n.breakers, recipient)
 		return
 	}
-	if n.failures++; n.failures >= breakerThreshold {
-		n.openUntil = now.Add(breakerBackoff.After(n.failures - breakerThreshold + 1))
+	if len(n.breakers) >= maxBreakers {
+		clear(n.breakers)
 	}
+
+	b := n.breakers[recipient]
+	if b.failures++; b.failures >= breakerThreshold {
+		b.openUntil = now.Add(breakerBackoff.After(b.failures - breakerThreshold + 1))
+	}
+	n.breakers[recipient] = b
 }
 
-func (n *Notifier) circuitOpen() bool {
+func (n *Notifier) circuitOpen(recipient string) bool {
 	now := n.config.Clock.Now()
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return now.Before(n.openUntil)
+	return now.Before(n.breakers[recipient].openUntil)
 }

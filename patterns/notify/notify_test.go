@@ -140,7 +140,7 @@ func (b *fixture) add(t *testing.T, event, to string) {
 
 func (b *fixture) finish(t *testing.T, event string) {
 	t.Helper()
-	if err := b.notifier.Finish(context.Background(), event); err != nil {
+	if err := b.notifier.Finish(context.Background(), notify.Key{EventID: event}); err != nil {
 		t.Errorf("finish %s: got %v, want nil", event, err)
 	}
 }
@@ -163,7 +163,7 @@ func (b *fixture) want(t *testing.T, state notify.State, sends int) {
 func TestFinish_SendsOnce(t *testing.T) {
 	b := newFixture(t)
 	for range 3 {
-		if err := b.notifier.Finish(context.Background(), "ev_7"); err != nil {
+		if err := b.notifier.Finish(context.Background(), key); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -188,7 +188,7 @@ func TestFinish_StoreErrorAfterSendIsUnknown(t *testing.T) {
 	b := newFixture(t)
 	b.store.markErr = retryproof.Reject(retryproof.CodeUnavailable, "store unavailable", nil)
 
-	err := b.notifier.Finish(t.Context(), "ev_7")
+	err := b.notifier.Finish(t.Context(), key)
 	if got := retryproof.OutcomeOf(err); got != retryproof.Unknown {
 		t.Errorf("got %v (%v), want Unknown", got, err)
 	}
@@ -197,13 +197,13 @@ func TestFinish_StoreErrorAfterSendIsUnknown(t *testing.T) {
 func TestFinish_ResendsWithSameReplaceID(t *testing.T) {
 	b := newFixture(t)
 	b.store.markErr = errNoResponse
-	if err := b.notifier.Finish(context.Background(), "ev_7"); !errors.Is(err, errNoResponse) {
+	if err := b.notifier.Finish(context.Background(), key); !errors.Is(err, errNoResponse) {
 		t.Errorf("got %v, want %v so that the event is redelivered", err, errNoResponse)
 	}
 
 	b.want(t, notify.Pending, 0)
 	b.store.markErr = nil
-	if err := b.notifier.Finish(context.Background(), "ev_7"); err != nil {
+	if err := b.notifier.Finish(context.Background(), key); err != nil {
 		t.Fatal(err)
 	}
 	if got := b.provider.accepted; len(got) != 2 || got[0] != got[1] || got[1].ReplaceID != "pay_7" {
@@ -214,11 +214,11 @@ func TestFinish_ResendsWithSameReplaceID(t *testing.T) {
 
 func TestFinish_IgnoresEventWithoutNotification(t *testing.T) {
 	b := newFixture(t)
-	if err := b.notifier.Finish(context.Background(), "ev_8"); err != nil {
+	if err := b.notifier.Finish(context.Background(), notify.Key{EventID: "ev_8"}); err != nil {
 		t.Errorf("got %v, want nil", err)
 	}
 	other := notify.New(b.store, "mail", b.provider, notify.Config{})
-	if err := other.Finish(context.Background(), "ev_7"); err != nil {
+	if err := other.Finish(context.Background(), key); err != nil {
 		t.Errorf("another channel: got %v, want nil", err)
 	}
 	if len(b.provider.accepted) != 0 {
@@ -229,7 +229,7 @@ func TestFinish_IgnoresEventWithoutNotification(t *testing.T) {
 func TestFinish_ReadErrorSendsNothing(t *testing.T) {
 	b := newFixture(t)
 	b.store.readErr = errNoResponse
-	if err := b.notifier.Finish(context.Background(), "ev_7"); !errors.Is(err, errNoResponse) ||
+	if err := b.notifier.Finish(context.Background(), key); !errors.Is(err, errNoResponse) ||
 		len(b.provider.accepted) != 0 {
 		t.Errorf("got %v and %v, want the error and nothing sent", err, b.provider.accepted)
 	}

@@ -19,9 +19,12 @@ type row struct {
 var notifications = store.NewTable("notifications", func(r *row, c *store.Columns) {
 	store.Text(c, "event_id", &r.EventID)
 	store.Text(c, "channel", &r.Channel)
+	store.Text(c, "source", &r.Source)
+	store.Text(c, "consumer", &r.Consumer)
 	c.Key()
 	c.Installation(&r.Installation)
 	store.Text(c, "replace_id", &r.ReplaceID)
+	store.Text(c, "type", &r.Type)
 	store.Text(c, "recipient", &r.To)
 	store.Text(c, "title", &r.Title)
 	store.Text(c, "body", &r.Body)
@@ -42,7 +45,9 @@ var notifications = store.NewTable("notifications", func(r *row, c *store.Column
 // Tables returns the schemas of the tables that this package needs.
 func Tables() []*store.Schema { return []*store.Schema{notifications.Schema} }
 
-func (k Key) at() []store.Value { return []store.Value{store.S(k.EventID), store.S(k.Channel)} }
+func (k Key) at() []store.Value {
+	return []store.Value{store.S(k.EventID), store.S(k.Channel), store.S(k.Source), store.S(k.Consumer)}
+}
 
 func (r *row) put(tx *store.Tx) {
 	switch {
@@ -102,6 +107,26 @@ func (r Records) Get(ctx context.Context, k Key) (*Record, error) {
 		return nil, err
 	}
 	return &row.Record, nil
+}
+
+// GetMany implements Store.
+func (r Records) GetMany(ctx context.Context, keys []Key) ([]*Record, error) {
+	at := make([]store.Key, len(keys))
+	for i, k := range keys {
+		at[i] = notifications.At(k.at()...)
+	}
+	rows, err := r.db.Read(ctx, at...)
+	if err != nil {
+		return nil, err
+	}
+
+	records := make([]*Record, len(keys))
+	for i, stored := range rows {
+		if stored != nil {
+			records[i] = &notifications.Decode(r.db.ID(), stored).Record
+		}
+	}
+	return records, nil
 }
 
 // change applies move to a PENDING notification and reports whether it was updated.

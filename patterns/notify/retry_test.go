@@ -83,7 +83,7 @@ func TestFinish_HonorsRetryAfter(t *testing.T) {
 func TestFinish_UnrecordedFailureReturnsError(t *testing.T) {
 	b := newFixture(t)
 	b.provider.err, b.store.failErr = slowDown, errors.New("store unavailable")
-	if err := b.notifier.Finish(context.Background(), "ev_7"); !errors.Is(err, b.store.failErr) ||
+	if err := b.notifier.Finish(context.Background(), key); !errors.Is(err, b.store.failErr) ||
 		!errors.Is(err, slowDown) {
 		t.Errorf("got %v, want both %v and %v", err, b.store.failErr, slowDown)
 	}
@@ -331,4 +331,16 @@ func TestRunOnce_StopsOnCancel(t *testing.T) {
 	if b.provider.calls != 1 {
 		t.Errorf("got %d sends, want 1", b.provider.calls)
 	}
+}
+
+func TestFinish_BreakerIsPerRecipient(t *testing.T) {
+	b := newFixture(t)
+	b.provider.errFor = map[string]error{"u2": errNoResponse}
+	for _, event := range []string{"a", "b", "c", "d"} {
+		b.add(t, event, "u2")
+		b.finish(t, event)
+	}
+
+	b.finish(t, "ev_7")
+	b.want(t, notify.Sent, 1)
 }

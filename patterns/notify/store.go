@@ -24,6 +24,20 @@ const (
 type Key struct {
 	EventID string
 	Channel string
+
+	// Source is the event's producer, from Message.Source. Event IDs are unique only per source.
+	Source string
+
+	// Consumer names the service and subscription that notifies. It may be empty if there is only one.
+	Consumer string
+}
+
+// id returns the notification's ID at providers and in delivery records.
+func (k Key) id() string {
+	if k.Source == "" && k.Consumer == "" {
+		return k.EventID
+	}
+	return string(retryproof.Derive("ntf", k.Consumer, k.Source, k.EventID))
 }
 
 // Record is a stored notification. Insert it in the same transaction as the change that it
@@ -37,6 +51,9 @@ type Record struct {
 	// ReplaceID identifies the subject, such as a payment ID. A notification replaces an earlier
 	// one with the same ReplaceID on screen.
 	ReplaceID string
+
+	// Type is the kind of message, such as "receipt". It selects the delivery policy. Optional.
+	Type string
 
 	// To is the recipient's ID.
 	To    string
@@ -63,13 +80,14 @@ func (rec Record) Check() error {
 		return retryproof.Reject(retryproof.CodeInvalid,
 			"notify: Record.EventID and Record.Channel are required", nil)
 	}
-	if err := retryproof.CheckIDs("notify: Record.EventID or Record.Channel", rec.EventID, rec.Channel); err != nil {
+	if err := retryproof.CheckIDs("notify: a field of Key", rec.EventID, rec.Channel, rec.Source, rec.Consumer); err != nil {
 		return err
 	}
 
 	return retryproof.CheckText(
 		"notify: a text field of Record",
 		rec.ReplaceID,
+		rec.Type,
 		rec.To,
 		rec.Title,
 		rec.Body,
@@ -107,6 +125,8 @@ type Failure struct {
 type Store interface {
 	// Get returns a notification, or nil if it does not exist.
 	Get(ctx context.Context, k Key) (*Record, error)
+	// GetMany is like Get for several keys, and returns one entry per key.
+	GetMany(ctx context.Context, keys []Key) ([]*Record, error)
 	// MarkSent moves a notification from PENDING to SENT and increments Attempts. It returns false
 	// if the notification was not PENDING.
 	MarkSent(ctx context.Context, k Key, now time.Time) (bool, error)

@@ -78,9 +78,20 @@ func gone(e *retryproof.Error) *retryproof.Error {
 }
 
 // WithoutRedirects returns a copy of c that does not follow redirects, so that notifications and
-// credentials reach only the provider. If c is nil, it returns a new client.
+// credentials reach only the provider. If c is nil, it uses a shared connection pool.
 func WithoutRedirects(c *http.Client) *http.Client {
-	client := *cmp.Or(c, &http.Client{})
+	client := *cmp.Or(c, defaultClient)
 	client.CheckRedirect = func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
 	return &client
 }
+
+// defaultClient keeps enough idle connections for concurrent sends. net/http keeps two per host.
+var defaultClient = &http.Client{Transport: &http.Transport{
+	Proxy:               http.ProxyFromEnvironment,
+	DialContext:         (&net.Dialer{Timeout: 10 * time.Second}).DialContext,
+	ForceAttemptHTTP2:   true,
+	TLSHandshakeTimeout: 10 * time.Second,
+	MaxIdleConns:        256,
+	MaxIdleConnsPerHost: 256,
+	IdleConnTimeout:     90 * time.Second,
+}}

@@ -14,6 +14,8 @@ import (
 type Notification struct {
 	// ID identifies the message across attempts, for providers that support lookups.
 	ID string
+	// Type is the kind of message, such as "receipt". It is not sent to the provider.
+	Type string
 	// To is the recipient's ID. When passed to a driver, it is a device token, push subscription
 	// or email address.
 	To string

@@ -5,7 +5,8 @@
 //   - A retry skips devices that already received the message.
 //   - An address that the provider reports as gone is removed, unless the device has registered a
 //     new one in the meantime.
-//   - Unknown outcomes are handled according to each provider's [Policy].
+//   - Unknown outcomes are handled according to the [Policy] of the provider and message type.
+//   - A provider whose calls time out gets few concurrent calls, so it does not delay the others.
 //
 // Limitations: AtLeastOnce can send duplicates. Phones and browsers collapse them by replace ID; a
 // mailbox shows both.
@@ -66,9 +67,18 @@ type Channel struct {
 	Provider
 	// Policy defaults to AtLeastOnce.
 	Policy Policy
+	// PolicyByType overrides Policy for notifications of the given types. Optional.
+	PolicyByType map[string]Policy
 	// Direct means that the provider uses the recipient's ID as the address, so devices are not
 	// registered. Defaults to false.
 	Direct bool
+}
+
+func (c Channel) policyFor(n push.Notification) Policy {
+	if policy, ok := c.PolicyByType[n.Type]; ok {
+		return policy
+	}
+	return c.Policy
 }
 
 // Config configures a [Sender].
@@ -88,7 +98,10 @@ type Config struct {
 }
 
 // Sender sends notifications to registered devices. It is safe for concurrent use.
-type Sender struct{ Config }
+type Sender struct {
+	Config
+	bulkheads map[string]*bulkhead // by provider
+}
 
 // minTimeout is the minimum timeout of a provider call.
 const minTimeout = time.Second
@@ -103,8 +116,12 @@ func New(c Config) (*Sender, error) {
 		errs = append(errs, errors.New("delivery: DB and Channels are required"))
 	}
 
+	bulkheads := map[string]*bulkhead{}
 	for name, channel := range c.Channels { // order: every error is reported
-		if _, canFind := channel.Provider.(Finder); channel.Policy == Lookup && !canFind {
+		bulkheads[name] = &bulkhead{}
+
+		policies := append(slices.Sorted(maps.Values(channel.PolicyByType)), channel.Policy)
+		if _, canFind := channel.Provider.(Finder); slices.Contains(policies, Lookup) && !canFind {
 			errs = append(errs, fmt.Errorf("delivery: channel %q: Lookup requires a Finder", name))
 		}
 	}
@@ -117,7 +134,7 @@ func New(c Config) (*Sender, error) {
 	if c.Observe == nil {
 		c.Observe = func(Send) {}
 	}
-	return &Sender{c}, errors.Join(errs...)
+	return &Sender{c, bulkheads}, errors.Join(errs...)
 }
 
 // Register stores or replaces the address of a device and removes that address from any other
@@ -196,7 +213,7 @@ func (s *Sender) Send(ctx context.Context, n push.Notification) error {
 		states[b.State] = true
 	}
 
-	left := slices.DeleteFunc(to, func(d Device) bool { return s.finished(known[d.ID], d) })
+	left := slices.DeleteFunc(to, func(d Device) bool { return s.finished(n, known[d.ID], d) })
 	now := s.Clock.Now()
 	until, offset := now.Add(s.Timeout), 0
 	if time.Duration(len(left))*minTimeout > s.Timeout { // rotate, so slow devices cannot starve others
@@ -257,9 +274,9 @@ func maybeSent(err error) error {
 }
 
 // finished reports whether a device needs no further attempt.
-func (s *Sender) finished(b Send, d Device) bool {
+func (s *Sender) finished(n push.Notification, b Send, d Device) bool {
 	if b.State == Unknown {
-		return s.Channels[d.Provider].Policy == AtMostOnce
+		return s.Channels[d.Provider].policyFor(n) == AtMostOnce
 	}
 	return b.State == Sent || b.State == Rejected
 }
@@ -278,6 +295,14 @@ func (s *Sender) deliver(
 		return "", nil // the provider is no longer configured
 	}
 
+	channel.Policy = channel.policyFor(n)
+
+	calls := s.bulkheads[d.Provider]
+	if !calls.enter() {
+		return "", errStalled
+	}
+	defer calls.leave()
+
 	r := Send{Message: n.ID, Device: d.ID, Provider: d.Provider}
 	if channel.Policy != AtLeastOnce {
 		if before.State == Sending && !clock.Stale(before.At, s.Clock.Now(), lease) {
@@ -293,6 +318,7 @@ func (s *Sender) deliver(
 
 	timed, cancel := s.Clock.WithTimeout(ctx, timeout)
 	defer cancel()
+	defer func() { calls.stalled.Store(timed.Err() != nil) }()
 
 	var (
 		receipt push.Receipt

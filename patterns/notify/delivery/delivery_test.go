@@ -6,7 +6,9 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/retryproof/retryproof"
@@ -332,4 +334,60 @@ func TestSender_RejectsInvalidDevicesAndConfig(t *testing.T) {
 	if _, err := delivery.New(delivery.Config{DB: memory.New(), Channels: map[string]delivery.Channel{"x": {Policy: delivery.Lookup}}}); err == nil {
 		t.Error("Lookup policy without a Finder: got no error")
 	}
+}
+
+func TestSend_PolicyByType(t *testing.T) {
+	t.Parallel()
+	for kind, want := range map[string]int{"receipt": 2, "login-code": 1} {
+		b := newFixture(t, delivery.AtLeastOnce, 1)
+		b.Channels["fcm"] = delivery.Channel{
+			Provider:     b.provider,
+			PolicyByType: map[string]delivery.Policy{"login-code": delivery.AtMostOnce},
+		}
+		b.provider.errs["t1"] = errLost
+
+		for range 2 {
+			_ = b.Send(t.Context(), push.Notification{ID: "n1", Type: kind, To: "u1"})
+		}
+		if got := len(b.provider.got); got != want {
+			t.Errorf("%s: got %d sends, want %d", kind, got, want)
+		}
+	}
+}
+
+// countingProvider counts calls and optionally never responds.
+type countingProvider struct {
+	calls atomic.Int64
+	hangs bool
+}
+
+func (p *countingProvider) Send(ctx context.Context, _ push.Notification) (push.Receipt, error) {
+	p.calls.Add(1)
+	if p.hangs {
+		<-ctx.Done()
+	}
+	return push.Receipt{}, ctx.Err()
+}
+
+func TestSend_StalledProviderDoesNotDelayOthers(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		stalled, mail := &countingProvider{hangs: true}, &countingProvider{}
+		sender, err := delivery.New(delivery.Config{DB: memory.New(), Channels: map[string]delivery.Channel{
+			"gateway": {Provider: stalled, Direct: true},
+			"mail":    {Provider: mail, Direct: true},
+		}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		_ = sender.Send(t.Context(), note) // the first timeout
+
+		for i := range 200 {
+			go func() { _ = sender.Send(t.Context(), push.Notification{ID: fmt.Sprint("n", i), To: "u1"}) }()
+		}
+		synctest.Wait()
+		if hung, sent := stalled.calls.Load()-1, mail.calls.Load()-1; hung != 48 || sent != 152 {
+			t.Errorf("got %d hanging calls and %d immediate emails, want 48 and 152", hung, sent)
+		}
+	})
 }

@@ -63,3 +63,9 @@ func watchQueue(m *promMetrics, q open.OpenedQueue) {
 		gauge(m, "retryproof_queue_bytes", q.Stored, func(s open.QueueSize) float64 { return float64(s.Bytes) })
 	}
 }
+
+// watchConsumer registers the consumer lag gauge.
+func watchConsumer(m *promMetrics, system *payments.System) {
+	lag := func(context.Context) (time.Duration, error) { return system.ConsumerLag(), nil }
+	gauge(m, "retryproof_consumer_lag_seconds", lag, time.Duration.Seconds)
+}

@@ -31,6 +31,7 @@ func newPromMetrics() *promMetrics {
 var fromZero = []string{
 	"retryproof_unknown_alerts_total", "retryproof_psp_conflicts_total",
 	"retryproof_duplicate_orders_total", "retryproof_unauthorized_total",
+	"retryproof_overload_checks_total",
 }
 
 // Add increments a counter by n. Labels are alternating names and values.
@@ -62,6 +63,8 @@ func (m *promMetrics) handler() http.Handler {
 var metricHelp = map[string]string{
 	"retryproof_arrivals_total":                  "Arrival timestamps, by whether they were used or why they were ignored.",
 	"retryproof_conflicts":                       "Open conflicts between our records and the provider's. Each needs operator review.",
+	"retryproof_consumer_lag_seconds":            "Longest time that a message received in the last 30 seconds waited in the queue.",
+	"retryproof_overload_checks_total":           "Backlog checks, about one per second, at which new payments were being rejected.",
 	"retryproof_duplicate_orders_total":          "Orders paid twice with different idempotency keys. Each needs operator review.",
 	"retryproof_payments_total":                  "Payment operation events by result, such as first attempt, replay, takeover or unknown outcome.",
 	"retryproof_inbox_dead_letters":              "Messages currently dead-lettered by consumers.",

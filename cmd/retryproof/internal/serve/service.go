@@ -67,6 +67,8 @@ func (s *service) compose(ctx context.Context, address string) (err error) {
 		ResponseTTL:  c.ResponseTTL,
 		Workers:      c.Workers,
 		Relays:       c.Relays,
+		MaxBacklog:   c.MaxBacklog,
+		MaxLag:       c.MaxLag,
 		BuyerRefunds: c.BuyerRefunds,
 	}
 	if s.tokens.demo {
@@ -93,6 +95,7 @@ func (s *service) compose(ctx context.Context, address string) (err error) {
 		}
 	}
 
+	watchConsumer(s.metrics, s.system)
 	watchStore(s.metrics, s.system.Client(), s.store.DB)
 
 	reload := retryproof.Task{Name: "tokens", RunOnce: s.tokens.reloader(s.log), Interval: 2 * time.Second}

@@ -1,0 +1,269 @@
+package notify
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+)
+
+const (
+	// A new notification belongs to the process that stored it for ownedFor, which saves a write
+	// for a lease. That process starts sending within startWithin or not at all, so the send ends
+	// before another process may claim it.
+	ownedFor    = 20 * time.Second
+	startWithin = ownedFor - sendTimeout - 3*time.Second
+
+	// maxHeld limits the notifications in memory. The rest wait in the database.
+	maxHeld = 10_000
+
+	// One recipient may use 1/recipientShare of the concurrency and of maxHeld.
+	recipientShare = 8
+
+	loadBatch    = 100
+	storeTimeout = 5 * time.Second
+	drainTimeout = 10 * time.Second
+)
+
+// Start makes [Notifier.Submit] and [Notifier.RunOnce] send in the background, up to
+// Config.Concurrency notifications at a time. stop waits up to 10 seconds for queued notifications
+// and cancels the rest, which stay PENDING. If the notifier is already started, neither has an effect.
+func (n *Notifier) Start() (stop func()) {
+	ctx, cancel := context.WithCancel(context.Background())
+	d := &dispatcher{n: n, ctx: ctx, held: map[Key]bool{}, lanes: map[string]*lane{}}
+	if !n.dispatcher.CompareAndSwap(nil, d) {
+		return cancel
+	}
+
+	return func() {
+		defer cancel()
+		n.dispatcher.CompareAndSwap(d, nil)
+
+		d.mu.Lock()
+		d.stopped = true
+		d.mu.Unlock()
+
+		grace, release := n.config.Clock.WithTimeout(ctx, drainTimeout)
+		defer release()
+		context.AfterFunc(grace, cancel)
+		d.running.Wait()
+	}
+}
+
+// Submit queues a committed notification and returns without I/O, so a consumer can acknowledge its
+// message immediately. If the process crashes or its queue is full, RunOnce in any started notifier
+// picks the notification up 20 seconds after its creation.
+//
+// Without [Notifier.Start], as in a Lambda function, Submit is the same as [Notifier.Finish].
+func (n *Notifier) Submit(ctx context.Context, k Key) error {
+	d := n.dispatcher.Load()
+	if d == nil {
+		return n.Finish(ctx, k)
+	}
+	k.Channel = n.channel
+
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if !d.hold(k) {
+		return nil
+	}
+
+	d.unread = append(d.unread, job{Record: Record{Key: k}, ctx: context.WithoutCancel(ctx)})
+	if !d.loading {
+		d.loading = true
+		d.running.Go(d.load)
+	}
+	return nil
+}
+
+// dispatcher schedules sends fairly between recipients. Its state is only a cache of PENDING rows:
+// whatever it discards is claimed again from the database.
+type dispatcher struct {
+	n       *Notifier
+	ctx     context.Context
+	running sync.WaitGroup
+
+	mu      sync.Mutex
+	stopped bool
+	held    map[Key]bool // unread, waiting or being sent
+	unread  []job
+	loading bool
+	lanes   map[string]*lane
+	ready   []*lane // lanes that wait for a free slot, in round-robin order
+	sending int
+	lastErr error
+}
+
+type job struct {
+	Record
+	ctx     context.Context // carries the submitter's trace
+	startBy time.Time
+}
+
+// lane holds the notifications of one recipient.
+type lane struct {
+	recipient string
+	waiting   []job
+	sending   int
+	ready     bool
+}
+
+// hold reserves memory for a notification that is not held yet. The caller must hold d.mu.
+func (d *dispatcher) hold(k Key) bool {
+	if d.stopped || d.held[k] || len(d.held) >= maxHeld {
+		return false
+	}
+	d.held[k] = true
+	return true
+}
+
+// load reads the submitted notifications in batches until none is left.
+func (d *dispatcher) load() {
+	for {
+		d.mu.Lock()
+		jobs := d.unread[:min(len(d.unread), loadBatch)]
+		d.unread = d.unread[len(jobs):]
+		d.loading = len(jobs) > 0
+		d.mu.Unlock()
+
+		if len(jobs) == 0 {
+			return
+		}
+		d.loadJobs(jobs)
+	}
+}
+
+func (d *dispatcher) loadJobs(jobs []job) {
+	keys := make([]Key, len(jobs))
+	for i, j := range jobs {
+		keys[i] = j.Key
+	}
+
+	ctx, cancel := d.n.config.Clock.WithTimeout(d.ctx, storeTimeout)
+	defer cancel()
+	records, err := d.n.store.GetMany(ctx, keys)
+
+	for i, j := range jobs {
+		found := err == nil && records[i] != nil
+		untried := found && records[i].State == Pending && records[i].NextAt.IsZero()
+		if found && !untried {
+			d.n.config.Observe("skipped", *records[i])
+		}
+
+		d.mu.Lock()
+		if untried {
+			j.Record, j.startBy = *records[i], records[i].CreatedAt.Add(startWithin)
+			d.enqueue(j)
+		} else {
+			d.release(j.Key, err)
+		}
+		d.mu.Unlock()
+	}
+}
+
+// claim leases due notifications and queues them. It claims nothing while other recipients wait for
+// a slot, because the leases could expire in the queue.
+func (d *dispatcher) claim(ctx context.Context) (int, error) {
+	d.mu.Lock()
+	busy := len(d.ready) >= d.n.config.Concurrency || len(d.held)+loadBatch > maxHeld
+	d.mu.Unlock()
+	if busy {
+		return 0, nil
+	}
+
+	due, until, err := d.n.claim(ctx, ownedFor, loadBatch)
+	if len(due) == 0 {
+		return 0, err
+	}
+
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	for _, rec := range due {
+		if d.hold(rec.Key) {
+			d.enqueue(job{Record: rec, ctx: d.ctx, startBy: until.Add(-sendTimeout - storeTimeout)})
+		}
+	}
+
+	err, d.lastErr = errors.Join(err, d.lastErr), nil
+	return len(due), err
+}
+
+// enqueue adds a held notification to its recipient's lane. The caller must hold d.mu.
+func (d *dispatcher) enqueue(j job) {
+	l := d.lanes[j.To]
+	if l == nil {
+		l = &lane{recipient: j.To}
+		d.lanes[j.To] = l
+	}
+	if len(l.waiting) >= maxHeld/recipientShare {
+		d.release(j.Key, nil)
+		return
+	}
+
+	l.waiting = append(l.waiting, j)
+	d.schedule(l)
+}
+
+// schedule fills the free slots after a lane has changed. The caller must hold d.mu.
+func (d *dispatcher) schedule(changed *lane) {
+	d.markReady(changed)
+	for len(d.ready) > 0 && d.sending < d.n.config.Concurrency {
+		l := d.ready[0]
+		j := l.waiting[0]
+		d.ready, l.waiting, l.ready = d.ready[1:], l.waiting[1:], false
+
+		d.sending++
+		l.sending++
+		d.markReady(l)
+		d.running.Go(func() { d.send(l, j) })
+	}
+}
+
+func (d *dispatcher) markReady(l *lane) {
+	limit := max(1, d.n.config.Concurrency/recipientShare)
+	if d.n.circuitOpen(l.recipient) {
+		limit = 1
+	}
+	if !l.ready && len(l.waiting) > 0 && l.sending < limit {
+		l.ready = true
+		d.ready = append(d.ready, l)
+	}
+}
+
+func (d *dispatcher) send(l *lane, j job) {
+	err := d.attempt(j)
+
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.release(j.Key, err)
+	d.sending--
+	l.sending--
+	if l.sending == 0 && len(l.waiting) == 0 {
+		delete(d.lanes, l.recipient)
+	}
+	d.schedule(l)
+}
+
+func (d *dispatcher) attempt(j job) error {
+	if d.n.config.Clock.Now().After(j.startBy) || d.ctx.Err() != nil {
+		return d.ctx.Err()
+	}
+
+	ctx, cancel := d.n.config.Clock.WithTimeout(j.ctx, sendTimeout+2*storeTimeout)
+	defer cancel()
+	defer context.AfterFunc(d.ctx, cancel)()
+
+	if finished, cause, err := d.n.attempt(ctx, j.Record); !finished {
+		return errors.Join(cause, err)
+	}
+	return nil
+}
+
+// release undoes hold and keeps err for RunOnce to report. The caller must hold d.mu.
+func (d *dispatcher) release(k Key, err error) {
+	delete(d.held, k)
+	if err != nil {
+		d.lastErr = fmt.Errorf("notify: event %s: %w", k.EventID, err)
+	}
+}

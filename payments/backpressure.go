@@ -1,0 +1,146 @@
+package payments
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"github.com/retryproof/retryproof"
+)
+
+const (
+	// lagWindow is how long deliveries must be continuously late to count as overload. The burst of
+	// old messages after a restart is shorter. It is also the Retry-After of a rejected payment.
+	lagWindow = 5 * time.Second
+
+	// maxLateMerchants limits the merchants whose lag is tracked individually.
+	maxLateMerchants = 10_000
+
+	// allMerchants is the key under which the lag of the whole consumer is tracked.
+	allMerchants = ""
+)
+
+// pressure is this process's view of the backlog. Requests consult it without I/O.
+type pressure struct {
+	mu         sync.Mutex
+	late       map[string]latePeriod // by merchant
+	lagging    map[string]bool       // merchants whose new payments are rejected
+	outboxFull bool
+	admitted   int // payments since the outbox was last counted
+
+	worstLag   time.Duration
+	worstLagAt time.Time
+}
+
+// latePeriod is a run of deliveries that all exceeded Config.MaxLag.
+type latePeriod struct{ first, last time.Time }
+
+// admit rejects a new payment during overload. It runs when the key is claimed, so it precedes the
+// charge, leaves the key unused and never affects retries of accepted payments.
+func (s *System) admit(merchantID string) error {
+	p := &s.pressure
+	p.mu.Lock()
+	defer p.mu.Unlock()
+
+	switch {
+	case p.outboxFull || p.lagging[allMerchants]:
+		return overloaded(retryproof.CodeUnavailable, "the service is overloaded")
+	case p.lagging[merchantID]:
+		return overloaded(retryproof.CodeRateLimited, "this merchant has too many payments waiting to be credited")
+	}
+	p.admitted++
+	return nil
+}
+
+func overloaded(code retryproof.Code, message string) error {
+	return &retryproof.Error{
+		Outcome:    retryproof.NotDone,
+		Code:       code,
+		Message:    message,
+		Hint:       "nothing was charged; retry with the same key",
+		RetryAfter: lagWindow,
+	}
+}
+
+// recordLag notes how long a message waited in the queue. Redeliveries are ignored, because their
+// age reflects retry delays rather than load.
+func (s *System) recordLag(m retryproof.Message, merchantID string) {
+	if m.Attempt > 1 || m.SentAt.IsZero() {
+		return
+	}
+	now := s.deps.Clock.Now()
+	lag := max(0, now.Sub(m.SentAt))
+
+	p := &s.pressure
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if lag >= p.worstLag || now.Sub(p.worstLagAt) > lagMemory {
+		p.worstLag, p.worstLagAt = lag, now
+	}
+
+	for _, key := range []string{allMerchants, merchantID} {
+		period, known := p.late[key]
+		switch {
+		case lag <= s.config.MaxLag:
+			delete(p.late, key)
+		case known && now.Sub(period.last) <= lagWindow:
+			p.late[key] = latePeriod{period.first, now}
+		case key == allMerchants || len(p.late) < maxLateMerchants:
+			p.late[key] = latePeriod{now, now}
+		}
+	}
+}
+
+// lagMemory is how long ConsumerLag reports a peak, so that a scrape does not miss it.
+const lagMemory = 30 * time.Second
+
+// ConsumerLag returns the longest time that a recently received message waited in the queue. It is
+// 0 if this process has received none for 30 seconds.
+func (s *System) ConsumerLag() time.Duration {
+	now := s.deps.Clock.Now()
+
+	p := &s.pressure
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if now.Sub(p.worstLagAt) > lagMemory {
+		return 0
+	}
+	return p.worstLag
+}
+
+// checkPressure decides which payments admit rejects. It counts the outbox only after enough
+// payments to matter, so an idle service makes no query.
+func (s *System) checkPressure(ctx context.Context) (int, error) {
+	now := s.deps.Clock.Now()
+
+	p := &s.pressure
+	p.mu.Lock()
+	p.lagging = map[string]bool{}
+	for key, period := range p.late { // order: entries are independent
+		if now.Sub(period.last) > lagWindow {
+			delete(p.late, key)
+		} else if period.last.Sub(period.first) >= lagWindow {
+			p.lagging[key] = true
+		}
+	}
+	rejecting := p.outboxFull || len(p.lagging) > 0
+	count := p.outboxFull || p.admitted > s.config.MaxBacklog/100
+	p.mu.Unlock()
+
+	if rejecting {
+		s.deps.Metrics.Add("retryproof_overload_checks_total", 1)
+	}
+	if !count {
+		return 0, nil
+	}
+
+	stats, err := s.client.Stats(ctx)
+	if err != nil {
+		return 0, err
+	}
+
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.outboxFull, p.admitted = stats.OutboxEvents >= int64(s.config.MaxBacklog), 0
+	return 0, nil
+}
