@@ -20,11 +20,12 @@ import (
 // Command runs one benchmark together with a baseline of single-row commits on the same database,
 // so that the ratio is comparable across machines.
 type Command struct {
-	What     string        `arg:"" enum:"payments,once,operations,duplicates,replays,relay,inbox,dedup,workers,stream,proxy,sim" help:"Benchmark to run: payments (POST /payments), once (retryproof.Once), operations (Runner.Do without HTTP), duplicates (operations, with every fifth call a duplicate on a second client), replays (stored responses), relay (outbox to queue), inbox (a subscriber that posts to the ledger), dedup (a subscriber that writes nothing), workers (queue to merchant credit), stream (daily totals, one core), proxy (compared with a plain reverse proxy) or sim (simulated payments, one core)."`
+	What     string        `arg:"" enum:"e2e,payments,once,operations,duplicates,replays,relay,inbox,dedup,workers,stream,proxy,sim" help:"Benchmark to run: e2e (serve over HTTP, from request to notification), payments (POST /payments), once (retryproof.Once), operations (Runner.Do without HTTP), duplicates (operations, with every fifth call a duplicate on a second client), replays (stored responses), relay (outbox to queue), inbox (a subscriber that posts to the ledger), dedup (a subscriber that writes nothing), workers (queue to merchant credit), stream (daily totals, one core), proxy (compared with a plain reverse proxy) or sim (simulated payments, one core)."`
 	Store    string        `type:"address" help:"Empty database: postgres://…, sqlite:PATH or memory. Default: a temporary SQLite file (memory for stream)." placeholder:"URL"`
-	Queue    string        `type:"address" help:"Empty queue for relay and workers, in the same format as serve --queue. Default: memory." placeholder:"URL"`
+	Queue    string        `type:"address" help:"Empty queue for e2e, relay and workers, in the same format as serve --queue. Default: memory (embedded NATS for e2e)." placeholder:"URL"`
 	Clients  int           `help:"Number of concurrent clients." default:"64"`
 	Duration time.Duration `help:"Duration of each measurement." default:"10s"`
+	e2eFlags
 	cli.FormatFlag
 }
 
@@ -56,6 +57,8 @@ func (c *Command) Run(ctx context.Context, out cli.Output) error {
 		return c.sim(ctx, out)
 	case "stream":
 		c.Store, path = cmp.Or(c.Store, "memory"), c.stream
+	case "e2e":
+		path = c.e2e
 	case "proxy":
 		tables, path = retryproof.Tables(), c.proxy
 	}

@@ -101,6 +101,8 @@ func heap() float64 {
 type cpuClock struct {
 	// server is the postmaster's PID, or 0 if it is unknown.
 	server int
+	// process is the PID to measure instead of this process.
+	process string
 }
 
 func openCPUClock(ctx context.Context, url string) cpuClock {
@@ -126,12 +128,12 @@ func openCPUClock(ctx context.Context, url string) cpuClock {
 
 	line, _, _ := strings.Cut(string(text), "\n")
 	pid, _ := strconv.Atoi(strings.TrimSpace(line))
-	return cpuClock{pid}
+	return cpuClock{server: pid}
 }
 
 // now returns the CPU time used so far, including the server's if its PID is known.
 func (c cpuClock) now() time.Duration {
-	total := processTime("self", -1)
+	total := processTime(cmp.Or(c.process, "self"), -1)
 	if c.server == 0 {
 		return total
 	}

@@ -1,0 +1,202 @@
+package bench
+
+import (
+	"bufio"
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/retryproof/retryproof/cmd/retryproof/internal/cli"
+	"github.com/retryproof/retryproof/cmd/retryproof/internal/open"
+)
+
+type e2eFlags struct {
+	Merchants   int           `help:"For e2e: number of merchants." default:"1000"`
+	PushLatency time.Duration `name:"push-latency" help:"For e2e: response time of the push provider." default:"0s"`
+	Rate        int           `help:"For e2e: payments per second. Default: as fast as the service responds."`
+}
+
+// e2eResult measures payments from request to notification. Its CPU time covers the serve process
+// and a local PostgreSQL server, but not the load generator or an external broker.
+type e2eResult struct {
+	speed
+	Done     int     `json:"done"`
+	Rejected int64   `json:"rejected"` // 429 and 503 responses, which were retried
+	RawCPU   float64 `json:"raw_cpu_us"`
+	CPURatio float64 `json:"cpu_ratio"`
+
+	// Backlog and MemoryMB are sampled after each quarter of the load.
+	Backlog  []int `json:"backlog"`
+	MemoryMB []int `json:"memory_mb"`
+}
+
+// e2e runs serve as a child process and drives it over HTTP.
+func (c *Command) e2e(ctx context.Context, out cli.Output, store open.OpenedStore) error {
+	if c.Merchants < 1 || c.Rate < 0 || c.PushLatency < 0 {
+		return cli.Misusef("--merchants must be positive, and --rate and --push-latency must not be negative")
+	}
+
+	cpu := openCPUClock(ctx, c.Store)
+	raw, err := c.baseline(ctx, cpu, store.Kind)
+	if err != nil {
+		return err
+	}
+
+	dir, err := os.MkdirTemp("", "retryproof-e2e-")
+	if err != nil {
+		return err
+	}
+	defer func() { _ = os.RemoveAll(dir) }()
+
+	load := newTraffic(c.e2eFlags)
+	defer load.providers.Close()
+	server, err := c.startServe(ctx, dir, load, out.Stderr)
+	if err != nil {
+		return err
+	}
+	defer kill(server)
+
+	cpu.process = strconv.Itoa(server.Process.Pid)
+	r, err := c.drive(ctx, cpu, load)
+	if err != nil {
+		return err
+	}
+
+	r.RawCPU, r.CPURatio = raw.CPU, ratio(r.CPU, raw.CPU)
+	if c.Format == "json" {
+		return out.JSON(r)
+	}
+	_, err = fmt.Fprintf(out.Stdout, "e2e on %s: %.0f payments/s, notified after %.0f ms (p50), %.0f ms (p99)\n"+
+		"CPU: %.0f µs each, or %.1f one-row commits; %d requests rejected\nby quarter: backlog %v, memory %v MB\n",
+		store.Kind, r.PerSecond, r.P50ms, r.P99ms, r.CPU, r.CPURatio, r.Rejected, r.Backlog, r.MemoryMB)
+	return err
+}
+
+// baseline measures one-row commits for up to 3 seconds, after the connections have been opened.
+func (c *Command) baseline(ctx context.Context, cpu cpuClock, kind string) (speed, error) {
+	table, err := openRaw(ctx, kind, c.Store, c.Clients)
+	if err != nil {
+		return speed{}, open.StoreError(err)
+	}
+	if table == nil {
+		return speed{}, nil
+	}
+	defer func() { _ = table.close(context.WithoutCancel(ctx)) }()
+
+	if _, err := measure(ctx, cpu, c.Clients, min(c.Duration, time.Second), table.insert); err != nil {
+		return speed{}, err
+	}
+	return measure(ctx, cpu, c.Clients, min(c.Duration, 3*time.Second), table.insert)
+}
+
+var readyURL = regexp.MustCompile(`http://\S+`)
+
+// startServe starts the service and sets load.service to its URL.
+func (c *Command) startServe(ctx context.Context, dir string, load *traffic, log io.Writer) (*exec.Cmd, error) {
+	names := map[string]string{}
+	for i := range e2eBuyers {
+		names[load.token(i)] = fmt.Sprint("u", i)
+	}
+	tokens, _ := json.Marshal(names) // strings always encode
+	tokensFile := filepath.Join(dir, "tokens.json")
+
+	self, err := os.Executable()
+	if err = errors.Join(err, os.WriteFile(tokensFile, tokens, 0o600)); err != nil {
+		return nil, err
+	}
+	if c.Store == "memory" {
+		c.Queue = cmp.Or(c.Queue, "memory")
+	}
+
+	server := exec.CommandContext(ctx, self, "serve",
+		"--listen", "127.0.0.1:0", "--data", dir, "--tokens", tokensFile,
+		"--psp", load.providers.URL, "--push", load.providers.URL, "--log-level", "error")
+
+	// The shell may be configured for a real installation, which must not receive this traffic.
+	inherited := regexp.MustCompile(`^(STRIPE_|RETRYPROOF_(STORE|QUEUE|KEYS|WINDOW))`)
+	server.Env = append(slices.DeleteFunc(os.Environ(), inherited.MatchString),
+		"RETRYPROOF_STORE="+c.Store, "STRIPE_API_KEY=sk_test_bench", "STRIPE_WEBHOOK_SECRET="+load.secret)
+	if c.Queue != "" {
+		server.Env = append(server.Env, "RETRYPROOF_QUEUE="+c.Queue)
+	}
+	server.Stderr = log
+
+	stdout, err := server.StdoutPipe()
+	if err != nil {
+		return nil, err
+	}
+	if err := server.Start(); err != nil {
+		return nil, err
+	}
+	for lines := bufio.NewScanner(stdout); lines.Scan(); {
+		if load.service = readyURL.FindString(lines.Text()); load.service != "" {
+			return server, nil
+		}
+	}
+	kill(server)
+	return nil, errors.New("serve exited before it was ready; see its error above")
+}
+
+func kill(server *exec.Cmd) {
+	_ = server.Process.Kill()
+	_ = server.Wait()
+}
+
+// drive sends one payment as a warm-up, then the load. The time includes draining the backlog.
+func (c *Command) drive(ctx context.Context, cpu cpuClock, load *traffic) (r e2eResult, err error) {
+	if _, err := load.run(ctx, 1, 0); err != nil {
+		return r, err
+	}
+
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	sampled := make(chan struct{})
+	go func() {
+		defer close(sampled)
+		for len(r.Backlog) < 4 && sleep(ctx, c.Duration/4) == nil {
+			r.Backlog = append(r.Backlog, load.backlog())
+			r.MemoryMB = append(r.MemoryMB, residentMB(cpu.process))
+		}
+	}()
+
+	used, began := cpu.now(), time.Now()
+	latencies, err := load.run(ctx, c.Clients, c.Duration)
+	elapsed, used := time.Since(began), cpu.now()-used
+	cancel()
+	<-sampled
+	if err != nil {
+		return r, err
+	}
+
+	slices.Sort(latencies)
+	r.Done, r.Rejected = len(latencies), load.rejected.Load()
+	r.speed = speed{
+		PerSecond: ratio(float64(r.Done), elapsed.Seconds()),
+		P50ms:     latencies[r.Done/2].Seconds() * 1000,
+		P99ms:     latencies[r.Done*99/100].Seconds() * 1000,
+		CPU:       ratio(float64(used.Microseconds()), float64(r.Done)),
+	}
+	return r, nil
+}
+
+// residentMB returns the memory of a process, or 0 without /proc.
+func residentMB(pid string) int {
+	text, _ := os.ReadFile("/proc/" + pid + "/statm")
+	fields := strings.Fields(string(text))
+	if len(fields) < 2 {
+		return 0
+	}
+	pages, _ := strconv.Atoi(fields[1])
+	return pages * os.Getpagesize() >> 20
+}

@@ -1,0 +1,244 @@
+package bench
+
+import (
+	"context"
+	"crypto/hmac"
+	"crypto/rand"
+	"crypto/sha256"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/retryproof/retryproof/clock"
+)
+
+const (
+	e2eBuyers = 1000
+
+	// e2ePatience is how long a request is retried, and how long the backlog may stay the same.
+	e2ePatience = 2 * time.Minute
+)
+
+// traffic plays the buyers, the card processor and the push provider. The providers keep no journal,
+// unlike the emulators, so that they leave the CPU and the disk to the service.
+type traffic struct {
+	e2eFlags
+	service   string
+	secret    string
+	providers *httptest.Server
+	client    *http.Client
+	rejected  atomic.Int64
+	webhooks  chan string // bodies that the processor has yet to deliver
+
+	mu         sync.Mutex
+	waiting    map[string]time.Time // start times of the orders without a notification
+	latencies  []time.Duration
+	unexpected int
+}
+
+func newTraffic(flags e2eFlags) *traffic {
+	t := &traffic{
+		e2eFlags: flags,
+		secret:   "whsec_" + rand.Text(),
+		client:   &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: 1024}},
+		webhooks: make(chan string, 1<<16),
+		waiting:  map[string]time.Time{},
+	}
+
+	mux := http.NewServeMux()
+	mux.HandleFunc("POST /v1/payment_intents", t.charge)
+	mux.HandleFunc("POST /send", t.push)
+	mux.HandleFunc("GET /v1/", func(w http.ResponseWriter, _ *http.Request) {
+		fmt.Fprint(w, `{"object":"list","data":[]}`)
+	})
+	t.providers = httptest.NewServer(mux)
+	return t
+}
+
+func (t *traffic) token(i int) string { return fmt.Sprintf("%s-%d", t.secret, i%e2eBuyers) }
+
+func sleep(ctx context.Context, d time.Duration) error { return clock.System().Sleep(ctx, d) }
+
+// run pays for duration d, at least once, and returns the time to each payment's notification.
+func (t *traffic) run(ctx context.Context, clients int, d time.Duration) ([]time.Duration, error) {
+	var next atomic.Int64
+	began := time.Now()
+
+	buyers, buying := errgroup.WithContext(ctx)
+	for range clients {
+		buyers.Go(func() error {
+			for {
+				i, due := int(next.Add(1)-1), time.Now()
+				if t.Rate > 0 { // time from when the payment was due, so that stalls count as latency
+					due = began.Add(time.Duration(i) * time.Second / time.Duration(t.Rate))
+				}
+				if i > 0 && due.Sub(began) >= d {
+					return nil
+				}
+				if err := t.pay(buying, i, due); err != nil {
+					return err
+				}
+			}
+		})
+	}
+	if err := buyers.Wait(); err != nil {
+		return nil, err
+	}
+	if err := t.deliverWebhooks(ctx, 0); err != nil {
+		return nil, err
+	}
+	return t.drain(ctx)
+}
+
+func (t *traffic) drain(ctx context.Context) ([]time.Duration, error) {
+	for last, changedAt := t.backlog(), time.Now(); last > 0; {
+		if err := sleep(ctx, 5*time.Millisecond); err != nil {
+			return nil, err
+		}
+		if left := t.backlog(); left < last {
+			last, changedAt = left, time.Now()
+		} else if time.Since(changedAt) > e2ePatience {
+			return nil, fmt.Errorf("%d payments got no notification within %v", left, e2ePatience)
+		}
+	}
+
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.unexpected > 0 {
+		return nil, fmt.Errorf("%d notifications were duplicates or had an unknown order", t.unexpected)
+	}
+	latencies := t.latencies
+	t.latencies = nil
+	return latencies, nil
+}
+
+func (t *traffic) backlog() int {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return len(t.waiting)
+}
+
+func (t *traffic) pay(ctx context.Context, i int, due time.Time) error {
+	if err := sleep(ctx, time.Until(due)); err != nil {
+		return err
+	}
+
+	order := rand.Text()
+	t.mu.Lock()
+	t.waiting[order] = due
+	t.mu.Unlock()
+
+	body := fmt.Sprintf(`{"order_id":%q,"amount":3000,"currency":"USD","payment_method":"pm_1","merchant_id":"m%d"}`,
+		order, i%t.Merchants)
+	header := http.Header{"Authorization": {"Bearer " + t.token(i)}, "Idempotency-Key": {order}}
+	if err := t.post(ctx, "/payments", header, body); err != nil {
+		return err
+	}
+	return t.deliverWebhooks(ctx, 64)
+}
+
+// deliverWebhooks delivers all but the newest keep webhooks. Holding those back makes a webhook
+// arrive after its payment has committed, as it usually does in production.
+func (t *traffic) deliverWebhooks(ctx context.Context, keep int) error {
+	for len(t.webhooks) > keep {
+		select {
+		case body := <-t.webhooks:
+			now, mac := time.Now().Unix(), hmac.New(sha256.New, []byte(t.secret))
+			fmt.Fprintf(mac, "%d.%s", now, body)
+			header := http.Header{"Stripe-Signature": {fmt.Sprintf("t=%d,v1=%x", now, mac.Sum(nil))}}
+			if err := t.post(ctx, "/webhooks/psp", header, body); err != nil {
+				return err
+			}
+		default:
+		}
+	}
+	return nil
+}
+
+// post sends a request and retries it while the service reports overload.
+func (t *traffic) post(ctx context.Context, path string, header http.Header, body string) error {
+	ctx, cancel := context.WithTimeout(ctx, e2ePatience)
+	defer cancel()
+
+	for {
+		request, err := http.NewRequestWithContext(ctx, http.MethodPost, t.service+path, strings.NewReader(body))
+		if err != nil {
+			return err
+		}
+		request.Header = header
+		response, err := t.client.Do(request)
+		if err != nil {
+			return err
+		}
+		text, err := io.ReadAll(response.Body)
+		_ = response.Body.Close()
+
+		switch response.StatusCode {
+		case http.StatusOK, http.StatusCreated, http.StatusAccepted:
+			return err
+		case http.StatusTooManyRequests, http.StatusServiceUnavailable:
+			t.rejected.Add(1)
+		case http.StatusConflict: // an attempt that got 503 still holds the key
+		default:
+			return fmt.Errorf("POST %s returned %s: %s", path, response.Status, text)
+		}
+
+		wait, _ := time.ParseDuration(response.Header.Get("Retry-After") + "s")
+		_ = sleep(ctx, max(wait, time.Second)) // the next request reports a cancellation
+	}
+}
+
+// charge approves every charge. The ID derives from the idempotency key, so retries get the same one.
+func (t *traffic) charge(w http.ResponseWriter, r *http.Request) {
+	if err := r.ParseForm(); err != nil {
+		http.Error(w, "malformed form", http.StatusBadRequest)
+		return
+	}
+	metadata := map[string]string{}
+	for field, values := range r.Form {
+		if name, ok := strings.CutPrefix(field, "metadata["); ok {
+			metadata[strings.TrimSuffix(name, "]")] = values[0]
+		}
+	}
+
+	id, now := sha256.Sum256([]byte(r.Header.Get("Idempotency-Key"))), time.Now().Unix()
+	intent, _ := json.Marshal(map[string]any{
+		"id":       fmt.Sprintf("pi_%x", id[:12]),
+		"object":   "payment_intent",
+		"status":   "succeeded",
+		"amount":   3000,
+		"currency": "usd",
+		"created":  now,
+		"metadata": metadata,
+	})
+	t.webhooks <- fmt.Sprintf(`{"id":"evt_%x","type":"payment_intent.succeeded","created":%d,"data":{"object":%s}}`,
+		id[:12], now, intent)
+	_, _ = w.Write(intent)
+}
+
+// push records the arrival of a notification, whose text ends with the order ID.
+func (t *traffic) push(w http.ResponseWriter, r *http.Request) {
+	var n struct{ Body string }
+	_ = json.NewDecoder(r.Body).Decode(&n) // a malformed one counts as unexpected
+	order := n.Body[strings.LastIndex(n.Body, " ")+1:]
+
+	t.mu.Lock()
+	if began, ok := t.waiting[order]; ok {
+		t.latencies = append(t.latencies, time.Since(began))
+		delete(t.waiting, order)
+	} else {
+		t.unexpected++
+	}
+	t.mu.Unlock()
+
+	_ = sleep(r.Context(), t.PushLatency)
+	w.WriteHeader(http.StatusNoContent)
+}
