@@ -56,47 +56,40 @@ func (s *System) orderIsTaken(ctx context.Context, t transfer) bool {
 	return false
 }
 
-// pageOfOrders is the page size for listing the payments of one order.
-const pageOfOrders = 50
+// paidOrder links an order to its first successful payment. Inserting it detects a duplicate without
+// a query, which would slow down the ordered consumer.
+type paidOrder struct{ order, payment retryproof.ID }
 
-// flagDuplicateOrder records a conflict if the event's order has another successful payment. It runs
-// after each payment's commit, so the later of two checks sees both. A payment is compared with the
-// order's first success; the first is compared with the second, in case it committed last.
+var paidOrders = store.NewTable("paid_orders", func(o *paidOrder, c *store.Columns) {
+	store.Text(c, "order_key", &o.order)
+	c.Key()
+	store.Text(c, "payment_id", &o.payment)
+})
+
+// markOrderPaid returns the payment that paid the order before t did, or "" if there is none.
+func markOrderPaid(tx *store.Tx, t transfer) retryproof.ID {
+	if t.RefundID != "" {
+		return ""
+	}
+
+	order := retryproof.Derive("order", t.Buyer, t.MerchantID, t.OrderID)
+	switch first := paidOrders.GetFresh(tx, store.S(order)); {
+	case first == nil:
+		paidOrders.Put(tx, &paidOrder{order, t.PaymentID})
+	case first.payment != t.PaymentID:
+		return first.payment
+	}
+	return ""
+}
+
+// flagDuplicateOrder records a conflict if another payment had already paid the event's order.
 func (s *System) flagDuplicateOrder(ctx context.Context, e succeededEvent) error {
-	if e.RefundID != "" {
+	if e.DuplicateOf == "" {
 		return nil
 	}
 
-	q := Query{Caller: e.Caller, MerchantID: e.MerchantID, OrderID: e.OrderID, Limit: pageOfOrders}
-	isFirst := false
-	for {
-		page, err := s.reader.paymentRows(ctx, q)
-		if err != nil {
-			return err
-		}
-
-		for _, p := range page {
-			switch {
-			case p.State != retryproof.StateSucceeded:
-			case isFirst:
-				return s.recordDuplicateOrder(ctx, p.ID, e.PaymentID)
-			case p.ID != e.PaymentID:
-				return s.recordDuplicateOrder(ctx, e.PaymentID, p.ID)
-			default:
-				isFirst = true
-			}
-		}
-
-		if len(page) < pageOfOrders {
-			return nil
-		}
-		q.After = page[len(page)-1]
-	}
-}
-
-func (s *System) recordDuplicateOrder(ctx context.Context, id, first retryproof.ID) error {
-	detail := fmt.Sprintf("the order was already paid by %s; refund one of the two payments", first)
-	isNew, err := s.client.RecordConflict(ctx, id, "ledger", detail)
+	detail := fmt.Sprintf("the order was already paid by %s; refund one of the two payments", e.DuplicateOf)
+	isNew, err := s.client.RecordConflict(ctx, e.PaymentID, "ledger", detail)
 	if isNew {
 		s.deps.Metrics.Add("retryproof_duplicate_orders_total", 1)
 	}

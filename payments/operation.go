@@ -211,6 +211,7 @@ func (o *operation) commit(ctx context.Context, tx *store.Tx, t transfer, ref st
 	}
 
 	event := t.succeededAt(now)
+	event.DuplicateOf = markOrderPaid(tx, t)
 	err := o.s.client.Publish(ctx, tx, retryproof.Event{
 		ID:    event.id(),
 		Type:  o.eventType,

@@ -108,6 +108,11 @@ func (s *System) applyLostEvent(ctx context.Context, op *operation, id retryproo
 	}
 
 	event := stored.Input.succeededAt(stored.UpdatedAt)
+	event.DuplicateOf, err = store.UpdateResult(ctx, store.Named(s.deps.DB, "payments.order"), s.deps.Clock.Now(),
+		func(tx *store.Tx) (retryproof.ID, error) { return markOrderPaid(tx, stored.Input), nil })
+	if err != nil {
+		return err
+	}
 	if err := s.flagDuplicateOrder(ctx, event); err != nil {
 		return err
 	}

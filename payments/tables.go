@@ -142,6 +142,7 @@ func Tables() []*store.Schema { return slices.Concat(serviceTables(), retryproof
 func serviceTables() []*store.Schema {
 	return slices.Concat(
 		[]*store.Schema{PaymentsTable.Schema, RefundsTable.Schema, hopCounts.Schema, recounts.Schema, zones.Schema},
+		[]*store.Schema{paidOrders.Schema},
 		ledger.Tables(),
 		notify.Tables(),
 		delivery.Tables(),

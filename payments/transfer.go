@@ -128,6 +128,8 @@ type succeededEvent struct {
 	// At is the time of the success. It determines the day in the merchant's totals, however late
 	// the event is applied.
 	At time.Time `json:"at"`
+	// DuplicateOf is an earlier successful payment for the same order, if any.
+	DuplicateOf retryproof.ID `json:"duplicate_of,omitempty"`
 }
 
 // id returns the event's ID.
