@@ -220,7 +220,7 @@ func TestDuplicateOrder_FoundAmongManyAttempts(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	w.fault(pspemulator.Fault{Do: pspemulator.LoseReply})
-	want(t, w.send(request{key: "first"}), http.StatusAccepted, "") // settled at the end
+	want(t, w.send(request{key: keyK1}), http.StatusAccepted, "") // succeeds last, so it is the duplicate
 	w.clock.Advance(time.Millisecond)
 	for i := range 120 {
 		w.fault(pspemulator.Fault{Do: pspemulator.Decline})
@@ -228,7 +228,7 @@ func TestDuplicateOrder_FoundAmongManyAttempts(t *testing.T) {
 		w.clock.Advance(time.Millisecond)
 	}
 
-	want(t, w.send(request{key: keyK1}), http.StatusCreated, "")
+	want(t, w.send(request{key: "last"}), http.StatusCreated, "")
 	w.deliver()
 	w.wantMetric("retryproof_duplicate_orders_total ", 0)
 	w.resolve(1)

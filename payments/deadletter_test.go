@@ -146,7 +146,7 @@ func TestDeadLetter_RedriveAppliesOnce(t *testing.T) {
 
 	// A faulty release rejects the message permanently.
 	faulty := w.deps
-	faulty.DB = failing(w.store, "list payments", retryproof.Reject(retryproof.CodePermanent, "bug", nil))
+	faulty.DB = failing(w.store, "inbox.apply", retryproof.Reject(retryproof.CodePermanent, "bug", nil))
 	if _, err := w.process(faulty).WorkOnce(t.Context()); err == nil {
 		t.Fatal("the faulty release applied the message")
 	}

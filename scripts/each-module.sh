@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs a command in every Go module and fails if any run fails.
+# Runs a command in every Go module of the workspace and fails if any run fails.
 #
 #   scripts/each-module.sh CMD [ARG]...
 #   scripts/each-module.sh            # prints the directories
@@ -15,5 +15,5 @@ while IFS= read -r mod; do
   fi
   printf '== %s\n' "$directory" >&2
   (cd "$directory" && "$@") </dev/null || rc=1
-done < <(find . -name go.mod -not -path '*/node_modules/*' -not -path '*/testdata/*' -not -path './.retryproof/*' | LC_ALL=C sort)
+done < <(find . -name go.mod -not -path '*/node_modules/*' -not -path '*/testdata/*' -not -path './.retryproof/*' -not -path './bench/*' | LC_ALL=C sort)
 exit "$rc"

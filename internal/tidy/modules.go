@@ -18,7 +18,8 @@ func findRootRequirements(r *Repo) {
 }
 
 // findModulePaths reports modules whose path does not match their directory or that are
-// missing from go.work, where they would not be tested.
+// missing from go.work, where they would not be tested. The bench module stays outside, so that
+// the libraries it compares do not raise the versions of our dependencies.
 func findModulePaths(r *Repo) {
 	listed := map[string]bool{}
 	work := r.file("go.work")
@@ -36,7 +37,7 @@ func findModulePaths(r *Repo) {
 				r.report(f, i+1, "the module's path should be %s", want)
 			}
 		}
-		if work != nil && !listed[path.Join(".", f.Dir)] {
+		if work != nil && !listed[path.Join(".", f.Dir)] && f.Dir != "bench" {
 			r.report(f, 1, "go.work does not list this module")
 		}
 	}
