@@ -1,0 +1,70 @@
+package retryproof_test
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/clock/clocktest"
+	"github.com/retryproof/retryproof/store"
+	"github.com/retryproof/retryproof/store/memory"
+)
+
+// With strong claims the key store records the provider's outcome before the commit step runs.
+// Until that step commits, retries must follow the main database.
+func TestStrongClaims_UncommittedOutcomeFollowsMainDatabase(t *testing.T) {
+	t.Parallel()
+	for state, code := range map[retryproof.State]retryproof.Code{
+		retryproof.StateSucceeded: "",
+		retryproof.StateFailed:    retryproof.CodeFailed,
+		retryproof.StateVoid:      retryproof.CodeVoid,
+	} {
+		u := newTopUp(newApp(t, func(c *retryproof.Config) { c.KeyStore, c.StrongClaims = memory.New(), true }))
+		u.commitErr = errBoom
+		u.wantUnknown(u.do())
+		u.wantUnknown(u.do())
+
+		u.db.fail()
+		u.wantUnknown(u.do())
+		u.db.intercept, u.commitErr = nil, nil
+
+		resolution := retryproof.Resolution[string]{State: state, Actor: "olga", Reason: "checked"}
+		u.must(u.op.Resolve(t.Context(), u.id, resolution))
+
+		var info retryproof.Info
+		_, err := u.op.Do(t.Context(), scope, 10, retryproof.WithInfo(&info))
+		equal(t, "code", retryproof.CodeOf(err), code)
+		equal(t, "state", info.State, state)
+		equal(t, "calls", len(u.keys), 1)
+	}
+}
+
+func TestRecovery_SlowClockDoesNotRepeatCallWithoutRetryFor(t *testing.T) {
+	t.Parallel()
+	fast := newTopUp(newApp(t), neverRepeat)
+	fast.wantUnknown(fast.doWith(errBoom))
+
+	// On this replica the operation appears to have been created in the future.
+	behind := clocktest.New(start.Add(-time.Hour))
+	slow := newTopUp(fast.replica(func(c *retryproof.Config) { c.Clock = behind }), neverRepeat)
+	slow.must(slow.op.RetryNow(t.Context(), slow.id, "olga"))
+	slow.recoverAfter(0, 0)
+
+	slow.wantEvent("operation recovery_attempt")
+	equal(t, "calls", len(slow.keys), 0)
+}
+
+func TestRecovery_SavedFailureStaysAFailure(t *testing.T) {
+	t.Parallel()
+	abortErr := errBoom
+	u := newTopUp(newApp(t), neverRepeat, func(op *topUpOperation) {
+		op.Abort = func(context.Context, store.DB, int, *retryproof.Failure) error { return abortErr }
+	})
+	u.wantUnknown(u.doWith(&retryproof.Failure{Code: "declined"}))
+
+	abortErr = nil
+	u.recoverAfter(time.Minute, 1)
+	u.wantError(u.do(), retryproof.NotDone, retryproof.CodeFailed)
+	u.wantBalance("ann", 0)
+}
