@@ -213,8 +213,8 @@ linters:
         linters: [forbidigo, funlen]
       - path: _test\.go|test/
         linters: [bodyclose, gocyclo, gosec, unparam, usestdlibvars]
-      # Runs must be reproducible from a seed, and kill9 runs the commands given in its flags.
-      - path: sim/|kill9/
+      # Runs must be reproducible from a seed.
+      - path: sim/
         linters: [gosec]
         text: G404|G204
       # These helpers take the simulated process or the trace as their first argument.

@@ -4,7 +4,7 @@ FUZZTIME ?= 20s
 BENCH ?= .
 
 .DEFAULT_GOAL := help
-.PHONY: help test test-all lint tidy bench fuzz kill9 serve
+.PHONY: help test test-all lint tidy bench fuzz faults serve
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / {printf "  make %-9s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -28,8 +28,8 @@ bench: ## run the benchmarks that match BENCH (default: all)
 fuzz: ## run each fuzz test for FUZZTIME (default: 20s)
 	scripts/fuzz.sh $(FUZZTIME)
 
-kill9: ## run the tests that kill real processes
-	scripts/test.sh --only services --run Kill9
+faults: ## kill, freeze and partition real processes
+	scripts/test.sh --only services ./faults
 
 serve: ## run the payment service on embedded backends
 	go run ./cmd/retryproof serve

@@ -9,7 +9,7 @@
 #   docker compose -f deploy/compose-regions.yml kill r1 r1-postgres
 #   docker compose -f deploy/compose-regions.yml exec r2-postgres pg_ctl promote
 #
-# See docs/guides/failover.md for the full failover and failback procedure. No real card is charged.
+# See docs/guides/failover.md for automatic failover with Patroni. No real card is charged.
 services:
   processor:
     image: retryproof

@@ -19,6 +19,7 @@
 #   RETRYPROOF_TEST_*_CRASH           command that kills and restarts one of the four above
 #   RETRYPROOF_TEST_VALKEY            Valkey, or Redis as a fallback
 #   RETRYPROOF_TEST_ETCD              path of the etcd binary (not started)
+#   RETRYPROOF_TEST_PATRONI           PostgreSQL binaries for Patroni (only if LIST has patroni)
 #   RETRYPROOF_TEST_CHROMIUM          path of the Chromium binary (not started)
 #   RETRYPROOF_TEST_INTEROP           lets tests download third-party libraries into bin/
 #
@@ -183,7 +184,7 @@ new_primary() {
   as_server tee -a "$1/postgresql.conf" >/dev/null <<EOF
 listen_addresses = '127.0.0.1'
 unix_socket_directories = '$dir/sockets'
-max_connections = 300
+max_connections = 600
 wal_level = logical
 EOF
   for try in 1 2 3; do # another process may take the port first
@@ -253,6 +254,14 @@ new_pair() {
   new_standby "$home/standby" "$primary"
   pg_url "$primary"
   pg_url "$port"
+}
+
+find_or_install_patroni() {
+  if { command -v patroni >/dev/null && find_postgres; } || { install postgresql patroni python3-etcd && find_postgres; }; then
+    export RETRYPROOF_TEST_PATRONI=$pg_bin
+  else
+    missing Patroni "install it (Debian: apt-get install postgresql patroni python3-etcd)"
+  fi
 }
 
 find_pgbouncer() {
@@ -616,7 +625,7 @@ main() {
   [[ ${1:-} == -- && $# -ge 2 ]] || usage
   shift
   for service in ${only//,/ }; do
-    [[ ,$all, == *,$service,* ]] || die "unknown service $service; choose from $all"
+    [[ ,$all,patroni, == *,$service,* ]] || die "unknown service $service; choose from $all,patroni"
   done
 
   trap cleanup EXIT
@@ -639,6 +648,7 @@ main() {
   if wanted rabbitmq RETRYPROOF_TEST_RABBITMQ; then start_rabbitmq; fi
   if wanted valkey RETRYPROOF_TEST_VALKEY; then start_valkey; fi
   if wanted etcd RETRYPROOF_TEST_ETCD; then find_or_build_etcd; fi
+  if wanted patroni RETRYPROOF_TEST_PATRONI; then find_or_install_patroni; fi
   if wanted chromium RETRYPROOF_TEST_CHROMIUM; then find_or_install_chromium; fi
   if wanted interop RETRYPROOF_TEST_INTEROP; then export RETRYPROOF_TEST_INTEROP=1; fi
 

@@ -14,13 +14,6 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// Each process must outlive its predecessor's lease, or it would never acquire the totals job.
-func TestKill9_TotalsFromLogicalDecoding(t *testing.T) {
-	t.Parallel()
-	kill9(t, "--store", clitest.FreshDatabase(t), "--min-life", "7s", "--max-life", "10s",
-		"--think", "500ms", "--", "--totals", "decoding")
-}
-
 func TestDecoding_SurvivesModeChangesAndLostSlot(t *testing.T) {
 	t.Parallel()
 	data, database := t.TempDir(), clitest.FreshDatabase(t)

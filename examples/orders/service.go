@@ -6,7 +6,7 @@
 //	deposits.go  an incoming webhook
 //	invoices.go  a scheduled job
 //
-// The command in server runs it, and the one in kill9 verifies it under repeated crashes.
+// The command in server runs it, and the faults module tests it under crashes and partitions.
 package orders
 
 import (

@@ -26,6 +26,7 @@ const (
 	EnvRabbitMQ        = "RETRYPROOF_TEST_RABBITMQ"
 	EnvValkey          = "RETRYPROOF_TEST_VALKEY"
 	EnvEtcd            = "RETRYPROOF_TEST_ETCD"
+	EnvPatroni         = "RETRYPROOF_TEST_PATRONI"
 	EnvChromium        = "RETRYPROOF_TEST_CHROMIUM"
 	EnvInterop         = "RETRYPROOF_TEST_INTEROP"
 )
@@ -103,6 +104,12 @@ func Valkey(t testing.TB) string {
 func Etcd(t testing.TB) string {
 	t.Helper()
 	return need(t, EnvEtcd, "etcd")
+}
+
+// Patroni requires patroni on PATH and returns the directory of the PostgreSQL binaries.
+func Patroni(t testing.TB) string {
+	t.Helper()
+	return need(t, EnvPatroni, "Patroni")
 }
 
 // Chromium returns the path of a Chromium binary. As root it needs --no-sandbox.

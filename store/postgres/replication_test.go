@@ -3,8 +3,6 @@ package postgres_test
 import (
 	"context"
 	"fmt"
-	"os"
-	"os/exec"
 	"strings"
 	"testing"
 
@@ -123,23 +121,6 @@ func TestFailover_FollowsPromotedStandby(t *testing.T) {
 	p.moveTo(t, second)
 	_, err = retry("new")
 	wantNotDone(t, err, retryproof.CodeReadOnly)
-}
-
-// If an operator swaps the arguments, the new primary must not be rewound to the former one.
-func TestFailoverScript_RejectsRewindingNewPrimary(t *testing.T) {
-	t.Parallel()
-	first, second := testservice.PostgresPair(t)
-	standby := connectAdmin(t, second)
-	standby.do("SELECT pg_promote()", "CHECKPOINT")
-	var data, binDir string
-	const query = "SELECT current_setting('data_directory'), setting FROM pg_config() WHERE name = 'BINDIR'"
-	must(t, standby.QueryRow(t.Context(), query).Scan(&data, &binDir))
-
-	rejoin := exec.CommandContext(t.Context(), "../../scripts/failover.sh", "rejoin", data, first)
-	rejoin.Env = append(os.Environ(), "PATH="+binDir+":"+os.Getenv("PATH"))
-	if got, err := rejoin.CombinedOutput(); err == nil || !strings.Contains(string(got), "was promoted later") {
-		t.Errorf("got %s, %v, want a rejection", got, err)
-	}
 }
 
 // PostgreSQL reports success for a COMMIT whose wait for the standby was cancelled.

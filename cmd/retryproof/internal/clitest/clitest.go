@@ -28,7 +28,7 @@ func FreshDatabase(t testing.TB) string {
 		t.Fatal(err)
 	}
 
-	name := "kill9_" + entropy.Token(entropy.System())[:8] + clock.System().Now().Format("_20060102")
+	name := "test_" + entropy.Token(entropy.System())[:8] + clock.System().Now().Format("_20060102")
 	admin := server.String()
 	SQL(t, admin, "CREATE DATABASE "+name)
 	t.Cleanup(func() {

@@ -1,4 +1,4 @@
-// Package testbed provides the temporary database and fake card processor for the tests and kill9.
+// Package testbed provides the temporary database and fake card processor for the tests.
 package testbed
 
 import (

@@ -1,0 +1,104 @@
+//go:build linux
+
+package faults
+
+import (
+	"context"
+	"crypto/rand"
+	"net/url"
+	"strings"
+	"testing"
+
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/retryproof/retryproof/internal/testservice"
+)
+
+// setup is a service and its backends.
+type setup struct {
+	// short lists the rounds of the short run. If it is empty, the setup runs only with -setup.
+	short string
+	start func(*deployment)
+}
+
+var setups = map[string]setup{
+	"orders": {"db-latency+standby,kill+freeze", startOrders},
+
+	"embedded": {"kill", func(d *deployment) { startSingle(d, d.t.TempDir(), "") }},
+
+	"small-disk": {"", func(d *deployment) { startSingle(d, d.smallDisk(), "") }},
+
+	"postgres": {"kill+db-black-hole", func(d *deployment) {
+		store := newDatabase(d.t)
+		d.addFreeze(connect(d.t, store))
+		startReplicated(d, store, d.routePostgres(store))
+	}},
+
+	"patroni": {"", func(d *deployment) {
+		store := startPatroni(d)
+		d.addFreeze(connect(d.t, store+"&target_session_attrs=primary"))
+		routed, _ := d.route("db", store)
+		startReplicated(d, store, routed)
+	}},
+
+	// In the second round, the process has outlived its predecessor's lease on the totals job.
+	"decoding": {"kill,kill", func(d *deployment) {
+		startSingle(d, d.t.TempDir(), newDatabase(d.t), "--totals", "decoding")
+	}},
+
+	"valkey": {"kill", func(d *deployment) {
+		cache, _ := d.route("cache", testservice.Valkey(d.t))
+		startSingle(d, d.t.TempDir(), "", "--keys", cache, "--window", cache)
+	}},
+
+	"kafka": {"kill", func(d *deployment) {
+		d.addCrash("queue-crash", testservice.EnvKafka)
+		startSingle(d, d.t.TempDir(), newDatabase(d.t), "--queue", testservice.Kafka(d.t))
+	}},
+
+	"rabbitmq": {"", func(d *deployment) {
+		d.addCrash("queue-crash", testservice.EnvRabbitMQ)
+		queue, _ := d.route("queue", testservice.RabbitMQ(d.t))
+		startSingle(d, d.t.TempDir(), "", "--queue", queue)
+	}},
+
+	"aws": {"", func(d *deployment) {
+		d.addCrash("db-crash", testservice.EnvDynamoDB)
+		d.addCrash("queue-crash", testservice.EnvSQS)
+		name := "eu-central-1/" + uniqueName() + "?endpoint="
+		store := "dynamodb://" + name + testservice.DynamoDB(d.t) + "&partitions=1"
+		startSingle(d, d.t.TempDir(), store, "--queue", "sqs://"+name+testservice.SQS(d.t))
+	}},
+}
+
+func uniqueName() string { return "faults_" + strings.ToLower(rand.Text()) }
+
+func connect(t *testing.T, address string) *pgxpool.Pool {
+	pool, err := pgxpool.New(t.Context(), address)
+	must(t, err)
+	t.Cleanup(pool.Close)
+	return pool
+}
+
+// newDatabase creates a database on the shared PostgreSQL server and returns its URL.
+func newDatabase(t *testing.T) string {
+	address, err := url.Parse(testservice.Postgres(t))
+	must(t, err)
+
+	admin, name := connect(t, address.String()), uniqueName()
+	_, err = admin.Exec(t.Context(), "CREATE DATABASE "+name)
+	must(t, err)
+
+	t.Cleanup(func() {
+		ctx, cancel := context.WithTimeout(context.Background(), patience)
+		defer cancel()
+
+		_, _ = admin.Exec(ctx, "SELECT pg_terminate_backend(active_pid, 60000) FROM pg_replication_slots WHERE database = $1", name)
+		_, _ = admin.Exec(ctx, "DROP DATABASE "+name+" WITH (FORCE)")
+	})
+
+	settings := address.Query()
+	settings.Set("search_path", "public") // The test role has the same name as the library's schema.
+	address.Path, address.RawQuery = "/"+name, settings.Encode()
+	return address.String()
+}
