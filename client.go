@@ -32,6 +32,9 @@ type Client[Tx any] struct {
 	// published is set by Publish, and cleared when the missing Config.Queue is logged.
 	published atomic.Bool
 
+	wakeRelay worker.Signal
+	local     *outbox.Queue // serves subscriptions if Config.Queue is nil
+
 	mu         sync.Mutex
 	operations map[string]bool
 	consumers  map[string]*inbox.Consumer
@@ -51,8 +54,11 @@ func New[Tx any](db store.Transactor[Tx], config Config) (*Client[Tx], error) {
 		operations: map[string]bool{},
 		consumers:  map[string]*inbox.Consumer{},
 	}
-	c.tasks.Add(worker.Loop{Name: "prune", Idle: time.Minute, Step: c.prune})
-	if err := c.addRelays(); err != nil {
+	c.tasks.Add(worker.Loop{Name: "prune", Idle: time.Minute, MinBatch: minPruned, Step: c.prune})
+
+	if config.Queue == nil {
+		c.local = &outbox.Queue{DB: db, Service: config.Service, Clock: config.Clock, Rand: config.Rand}
+	} else if err := c.addRelays(config.Queue); err != nil {
 		return nil, err
 	}
 	return c, nil
@@ -136,6 +142,9 @@ func (c *Client[Tx]) FailingTasks(d time.Duration) []string {
 	return c.tasks.Failing(c.config.Clock.Now().Add(-d))
 }
 
+// minPruned keeps a steady trickle of expiring rows from being pruned a few at a time.
+const minPruned = 500
+
 func (c *Client[Tx]) prune(ctx context.Context) (int, error) {
 	ctx, cancel := c.config.Clock.WithTimeout(ctx, time.Minute)
 	defer cancel()
@@ -147,7 +156,7 @@ func (c *Client[Tx]) prune(ctx context.Context) (int, error) {
 		Clock:  c.config.Clock,
 	}
 	n, err := pruner.RunOnce(ctx)
-	if n == 0 && err == nil {
+	if n < minPruned && err == nil {
 		err = c.warnIfUnsent(ctx)
 	}
 	return n, err

@@ -22,7 +22,7 @@ type Config struct {
 	Service string
 
 	// Queue is the broker that events are sent to. [Client.Subscribe] also receives from it, and
-	// requires a full queue.Queue. Without one, published events stay in the outbox.
+	// requires a full queue.Queue. Without one, subscriptions are served from the database.
 	Queue Sender
 
 	// Retention is how long results are stored. After it, a key of [Once] runs again, so it must
@@ -55,6 +55,9 @@ type Config struct {
 	// Outbox tunes how events are sent to Queue.
 	Outbox OutboxConfig
 
+	// Propagator carries trace context through events. Defaults to passing on the W3C headers.
+	Propagator Propagator
+
 	// Observer receives an [Observation] for each notable step. Optional.
 	Observer Observer
 
@@ -76,6 +79,7 @@ func (c Config) withDefaults() Config {
 	c.InboxRetention = cmp.Or(c.InboxRetention, defaultRetention)
 	c.Timeout = cmp.Or(c.Timeout, 10*time.Second)
 	c.ClockSkew = cmp.Or(c.ClockSkew, time.Second)
+	c.Propagator = cmp.Or[Propagator](c.Propagator, w3cPropagator{})
 	c.Logger = cmp.Or(c.Logger, slog.Default())
 	c.Clock = cmp.Or(c.Clock, clock.System())
 	c.Rand = cmp.Or[rand.Source](c.Rand, entropy.System())
@@ -90,7 +94,6 @@ func (c Config) validate() error {
 		notNegative("Config.ClockSkew", c.ClockSkew),
 		require(c.Retention >= c.Timeout+c.ClockSkew, "Config.Retention must be at least Timeout + ClockSkew"),
 		require(!c.StrongClaims || c.KeyStore != nil, "Config.StrongClaims requires Config.KeyStore"),
-		require(c.Outbox == OutboxConfig{} || c.Queue != nil, "Config.Outbox requires Config.Queue"),
 		c.Outbox.validate(),
 	)
 }

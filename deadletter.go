@@ -22,6 +22,9 @@ type DeadLetter struct {
 // DeadLetters returns up to limit dead letters of a subscription, or of the outbox if subscription
 // is empty, oldest first. after is nil for the first page, and otherwise the last one returned.
 func (c *Client[Tx]) DeadLetters(ctx context.Context, subscription string, after *DeadLetter, limit int) ([]DeadLetter, error) {
+	if err := checkLimit(limit); err != nil {
+		return nil, err
+	}
 	ctx, cancel := c.bound(ctx)
 	defer cancel()
 
@@ -32,15 +35,13 @@ func (c *Client[Tx]) DeadLetters(ctx context.Context, subscription string, after
 		return c.deadEvents(ctx, after, limit)
 	}
 
-	query := inbox.ListDeadLetters{Consumer: c.consumerName(subscription), Limit: limit}
-	query.After.Consumer, query.After.ID, query.After.DeadLetteredAt = query.Consumer, after.ID, after.At
-	rows, err := inbox.In(c.db).ListDeadLetters(ctx, query)
+	rows, err := c.inbox(subscription).DeadLetters(ctx, inbox.DeadLetter{Key: after.ID, DeadLetteredAt: after.At}, limit)
 
 	var page []DeadLetter
 	for _, row := range rows {
 		page = append(page, DeadLetter{
 			Subscription: subscription,
-			ID:           row.ID,
+			ID:           row.Key,
 			Message:      newMessage(row.Message, row.Attempts),
 			Reason:       row.Reason,
 			At:           row.DeadLetteredAt,
@@ -51,21 +52,13 @@ func (c *Client[Tx]) DeadLetters(ctx context.Context, subscription string, after
 
 func (c *Client[Tx]) deadEvents(ctx context.Context, after *DeadLetter, limit int) ([]DeadLetter, error) {
 	query := outbox.ListDeadLetters{Limit: limit}
-	query.After.ID, query.After.DeadLetteredAt = after.ID, after.At
-	rows, err := outbox.In(c.db).ListDeadLetters(ctx, query)
+	query.After.Key, query.After.DeadLetteredAt = after.ID, after.At
+	rows, err := c.outbox().ListDeadLetters(ctx, query)
 
 	var page []DeadLetter
 	for _, row := range rows {
-		message := Message{
-			Source:  string(row.Installation),
-			ID:      row.ID,
-			Type:    row.Type,
-			Group:   row.Group,
-			Body:    row.Body,
-			Trace:   row.Trace,
-			Attempt: row.Attempts,
-		}
-		page = append(page, DeadLetter{ID: row.ID, Message: message, Reason: row.Reason, At: row.DeadLetteredAt})
+		message := newMessage(row.Message(), row.Attempts)
+		page = append(page, DeadLetter{ID: row.Key, Message: message, Reason: row.Reason, At: row.DeadLetteredAt})
 	}
 	return page, err
 }
@@ -85,6 +78,8 @@ func WithBody(body []byte) RedriveOption {
 // Redrive retries a dead letter. An event (empty subscription) returns to the outbox. A message is
 // handled immediately, and remains a dead letter if that fails. It returns [CodeNotFound] if there
 // is no such dead letter, or this client has no such subscription.
+//
+// A message that still has no ID is applied as a new one, so check first that it is not a duplicate.
 func (c *Client[Tx]) Redrive(ctx context.Context, subscription, id string, opts ...RedriveOption) error {
 	// A rollback of the caller's transaction would undo the handler but not restore the dead letter.
 	if _, nested := c.Tx(ctx); nested {
@@ -99,42 +94,50 @@ func (c *Client[Tx]) Redrive(ctx context.Context, subscription, id string, opts 
 	defer cancel()
 
 	if subscription == "" {
-		redrive := outbox.Redrive{EventID: id, Now: c.config.Clock.Now(), Body: options.body}
-		found, err := outbox.In(c.db).Redrive(ctx, redrive)
+		redrive := outbox.Redrive{EventID: id, Body: options.body}
+		found, err := c.outbox().Redrive(ctx, redrive)
 		if err == nil && !found {
 			err = errNoDeadLetter
 		}
+		c.wakeRelay.Notify()
 		return err
 	}
 
-	c.mu.Lock()
-	consumer := c.consumers[subscription]
-	c.mu.Unlock()
+	consumer := c.consumer(subscription)
 	if consumer == nil {
 		return Reject(CodeNotFound, "subscription not found; call Subscribe before Redrive", nil)
 	}
 	return consumer.Redrive(ctx, id, options.body)
 }
 
-// Discard permanently deletes a dead letter of a subscription, or returns [CodeNotFound].
+// Discard permanently deletes a dead letter of a subscription, or of the outbox if subscription is
+// empty. It returns [CodeNotFound] if there is none.
 func (c *Client[Tx]) Discard(ctx context.Context, subscription, id string) error {
 	ctx, cancel := c.bound(ctx)
 	defer cancel()
 
-	found, err := inbox.In(c.db).Discard(ctx, inbox.DeadLetterKey{Consumer: c.consumerName(subscription), ID: id})
+	discard := c.inbox(subscription).Discard
+	if subscription == "" {
+		discard = c.outbox().Discard
+	}
+	found, err := discard(ctx, id)
 	if err == nil && !found {
 		err = errNoDeadLetter
 	}
 	return err
 }
 
-// Stats describes the backlog of events.
+// Stats describes the backlog of one service.
 type Stats struct {
 	OutboxEvents      int64     // committed but not yet sent
 	OldestEventAt     time.Time // zero if the outbox is empty
 	OutboxDeadLetters int64
 	InboxDeadLetters  int64
 	Conflicts         int64 // open conflicts; see [Client.Conflicts]
+
+	// ConsumerLag is the largest [Client.Lag] of the client's subscriptions, or -1 if the broker did
+	// not respond. Without a Config.Queue, it covers every subscription stored for the service.
+	ConsumerLag int64
 }
 
 // Stats counts waiting events, dead letters and conflicts.
@@ -142,7 +145,7 @@ func (c *Client[Tx]) Stats(ctx context.Context) (Stats, error) {
 	ctx, cancel := c.bound(ctx)
 	defer cancel()
 
-	events, err := outbox.In(c.db).Stats(ctx)
+	events, err := c.outbox().Stats(ctx)
 	if err != nil {
 		return Stats{}, err
 	}
@@ -150,12 +153,54 @@ func (c *Client[Tx]) Stats(ctx context.Context) (Stats, error) {
 	if err != nil {
 		return Stats{}, err
 	}
-	messages, err := inbox.In(c.db).CountDeadLetters(ctx)
+	messages, err := inbox.CountDeadLetters(ctx, c.db, c.config.Service)
 	return Stats{
 		OutboxEvents:      events.Waiting,
 		OldestEventAt:     events.OldestAt,
 		OutboxDeadLetters: events.DeadLetters,
 		InboxDeadLetters:  messages,
 		Conflicts:         conflicts,
+		ConsumerLag:       c.maxLag(ctx),
 	}, err
+}
+
+// Lag returns the approximate number of messages that a subscription has yet to handle.
+func (c *Client[Tx]) Lag(ctx context.Context, subscription string) (int64, error) {
+	if c.source() == nil {
+		return 0, invalid("Lag requires a Config.Queue that is nil or implements queue.Queue")
+	}
+
+	ctx, cancel := c.bound(ctx)
+	defer cancel()
+	return c.source().Lag(ctx, c.inbox(subscription).Name())
+}
+
+// lagTimeout is short because the other statistics matter most while the broker is down.
+const lagTimeout = 2 * time.Second
+
+func (c *Client[Tx]) maxLag(ctx context.Context) (largest int64) {
+	names := c.subscriptions()
+	for i, name := range names {
+		names[i] = c.inbox(name).Name()
+	}
+
+	if c.local != nil {
+		var err error
+		if names, err = c.local.Subscriptions(ctx); err != nil {
+			return -1
+		}
+	} else {
+		var cancel context.CancelFunc
+		ctx, cancel = c.config.Clock.WithTimeout(ctx, lagTimeout)
+		defer cancel()
+	}
+
+	for _, name := range names {
+		lag, err := c.source().Lag(ctx, name)
+		if err != nil {
+			return -1
+		}
+		largest = max(largest, lag)
+	}
+	return largest
 }

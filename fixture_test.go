@@ -51,6 +51,8 @@ type faultyDB struct {
 	*memory.Store
 	intercept func(name string, call func() error) error
 	lastTx    atomic.Pointer[store.TxOptions]
+
+	lists, listed atomic.Int64
 }
 
 func (f *faultyDB) call(name string, call func() error) error {

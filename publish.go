@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"maps"
 	"time"
 
 	"github.com/retryproof/retryproof/internal/core"
@@ -16,52 +17,107 @@ import (
 // Sender is the part of a broker that the outbox needs. Every [queue.Queue] is one; implement it to
 // publish through an existing producer.
 type Sender interface {
-	// Send returns nil only after the broker has durably stored m. After an error, m is sent again
-	// with the same ID. Reject(CodePermanent, ...) dead-letters it instead.
+	// Send returns nil only after the broker has durably stored every message. It must keep the
+	// order within each group and be safe for concurrent use. [queue.SendEach] implements it for a
+	// producer that takes one message at a time.
+	//
+	// A failed message is sent again with the same ID. Reject(CodePermanent, ...) dead-letters it.
 	Send(ctx context.Context, messages ...queue.Message) error
 }
 
 // Event is a message for the transactional outbox. All fields are optional:
 //
-//	ID    string    // subscribers deduplicate by it; defaults to a random ID
-//	Type  string    // what happened, such as "order.placed"
-//	Group string    // events of one group are delivered in order; defaults to no ordering
-//	Body  []byte    // delivered byte for byte
-//	At    time.Time // when it happened; defaults to now
-//	Trace string    // W3C traceparent
+//	ID      string            // subscribers deduplicate by ID and Type; defaults to a random ID
+//	Type    string            // what happened, such as "order.placed"
+//	Group   string            // events of one group are delivered in order; defaults to no ordering
+//	Body    []byte            // delivered byte for byte
+//	Headers map[string]string // at most 8 KiB; see [queue.CheckHeaders]
+//	At      time.Time         // when it happened, sent as the header "ce-time"; defaults to now
+//	Trace   string            // W3C traceparent; defaults to the context's, see [Propagator]
 //
 // The strings are UTF-8 of at most [MaxIDBytes].
 type Event = core.Event
 
 // Publish adds events to the outbox in tx. If tx commits, [Client.Run] delivers them at least once.
 // If it rolls back, they are never sent. tx may be any transaction on the client's database.
+//
+// Transactions that publish to one group are ordered if each first locks a common row, such as the
+// order that the events are about.
 func (c *Client[Tx]) Publish(ctx context.Context, tx Tx, events ...Event) error {
+	now := c.config.Clock.Now()
 	complete := make([]Event, len(events))
 	for i, e := range events {
 		if e.ID == "" {
 			e.ID = entropy.Token(c.config.Rand)
 		}
 		if e.At.IsZero() {
-			e.At = c.config.Clock.Now()
+			e.At = now
 		}
 		e.Group = cmp.Or(e.Group, e.ID)
+		e.Headers = c.headersOf(ctx, e)
 		complete[i] = e
 	}
 
+	ctx, cancel := c.bound(ctx)
+	defer cancel()
+	if err := outbox.In(c.db.Within(tx), c.config.Service).Publish(ctx, now, complete...); err != nil {
+		return err
+	}
+
 	c.published.Store(true)
-	return outbox.In(c.db.Within(tx)).Publish(ctx, complete...)
+	if state, ok := ctx.Value(txStateKey{c.db.ID()}).(*txState); ok {
+		state.wake.Store(&c.wakeRelay)
+	} else { // the application commits tx itself, probably soon
+		c.wakeRelay.Expect(2 * time.Millisecond)
+		c.wakeRelay.Notify()
+	}
+	return nil
 }
+
+// Propagator carries trace context from [Client.Publish] to the handlers of [Client.Subscribe].
+//
+// The default passes the W3C headers "traceparent" and "tracestate" on unchanged: from a request
+// that package idempotency serves to its events, and from a message to the events of its handler.
+type Propagator interface {
+	// Inject adds the trace context of ctx to headers, under lowercase names.
+	Inject(ctx context.Context, headers map[string]string)
+
+	// Extract returns a copy of ctx with the trace context in headers, which may be nil.
+	Extract(ctx context.Context, headers map[string]string) context.Context
+}
+
+type w3cPropagator struct{}
+
+func (w3cPropagator) Inject(ctx context.Context, headers map[string]string) {
+	core.InjectTrace(ctx, headers)
+}
+
+func (w3cPropagator) Extract(ctx context.Context, headers map[string]string) context.Context {
+	return core.WithTrace(ctx, headers[core.TraceParent], headers[core.TraceState])
+}
+
+// headersOf adds the trace context of ctx to the headers of an event that has none.
+func (c *Client[Tx]) headersOf(ctx context.Context, e Event) map[string]string {
+	headers := map[string]string{}
+	if e.Trace == "" && e.Headers[core.TraceParent] == "" {
+		c.config.Propagator.Inject(ctx, headers)
+	}
+	maps.Copy(headers, e.Headers)
+	return headers
+}
+
+func (c *Client[Tx]) outbox() outbox.Records { return outbox.In(c.db, c.config.Service) }
 
 // warnIfUnsent logs if this client publishes without a queue and no other process relays the events.
 func (c *Client[Tx]) warnIfUnsent(ctx context.Context) error {
-	if c.config.Queue != nil || !c.published.Load() {
+	if c.config.Queue != nil || !c.published.Load() || len(c.subscriptions()) > 0 {
 		return nil
 	}
 
-	stats, err := outbox.In(c.db).Stats(ctx)
+	stats, err := c.outbox().Stats(ctx)
 	if stats.Waiting > 0 && c.config.Clock.Now().Sub(stats.OldestAt) >= time.Minute {
 		c.published.Store(false)
-		c.config.Logger.Warn("events are waiting in the outbox; set Config.Queue to send them", "events", stats.Waiting)
+		c.config.Logger.Warn("events are waiting in the outbox; call Subscribe or set Config.Queue", "events", stats.Waiting)
 	}
 	return err
 }
@@ -71,7 +127,8 @@ type OutboxConfig struct {
 	// Relays is the number of relays in this process. Defaults to 1.
 	Relays int
 
-	// PollInterval is a relay's pause when the outbox is empty. Defaults to 100 milliseconds.
+	// PollInterval is how often an idle process looks for events that other processes have left.
+	// Its own commits wake it immediately. Defaults to 1 second.
 	PollInterval time.Duration
 
 	// Lease is how long the events of a crashed relay wait for another one. Defaults to 15 seconds.
@@ -91,18 +148,17 @@ func (c OutboxConfig) validate() error {
 	)
 }
 
-func (c *Client[Tx]) addRelays() error {
-	if c.config.Queue == nil {
-		return nil
-	}
+func (c OutboxConfig) pollInterval() time.Duration { return cmp.Or(c.PollInterval, time.Second) }
 
+func (c *Client[Tx]) addRelays(to Sender) error {
 	config := c.config.Outbox
 	lease := cmp.Or(config.Lease, 15*time.Second)
-	for range cmp.Or(config.Relays, 1) {
-		relay, err := outbox.NewRelay(outbox.In(c.db), c.config.Queue, outbox.Config{
+	for i := range cmp.Or(config.Relays, 1) {
+		relay, err := outbox.NewRelay(c.outbox(), to, outbox.Config{
 			Lease:       lease,
 			SendTimeout: min(5*time.Second, lease/3),
 			MaxAttempts: config.MaxAttempts,
+			Wake:        &c.wakeRelay,
 			Clock:       c.config.Clock,
 			Rand:        c.config.Rand,
 			Observe:     c.observeEvent,
@@ -110,7 +166,17 @@ func (c *Client[Tx]) addRelays() error {
 		if err != nil {
 			return err
 		}
-		c.tasks.Add(worker.Loop{Name: "relay", Idle: cmp.Or(config.PollInterval, 100*time.Millisecond), Step: relay.RunOnce})
+
+		idle := config.pollInterval()
+		if i > 0 {
+			idle *= 30 // the first relay wakes the others when it finds a backlog
+		}
+		c.tasks.Add(worker.Loop{
+			Name: "relay",
+			Step: c.afterSubscribing(relay.RunOnce),
+			Idle: idle,
+			Wake: &c.wakeRelay,
+		})
 	}
 	return nil
 }

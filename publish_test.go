@@ -56,6 +56,8 @@ func TestPublish_DeliversOnlyCommittedEvents(t *testing.T) {
 		Type:    "placed",
 		Group:   "g",
 		Body:    event.Body,
+		Service: "shop",
+		Headers: map[string]string{"ce-time": "2026-01-01T00:00:00Z"},
 		Attempt: 1,
 		SentAt:  start,
 	}

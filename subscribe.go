@@ -3,6 +3,8 @@ package retryproof
 import (
 	"context"
 	"errors"
+	"maps"
+	"slices"
 	"strings"
 	"time"
 
@@ -10,27 +12,39 @@ import (
 	"github.com/retryproof/retryproof/internal/inbox"
 	"github.com/retryproof/retryproof/internal/worker"
 	"github.com/retryproof/retryproof/queue"
-	"github.com/retryproof/retryproof/store"
 )
 
-// Message is an [Event] as a subscriber receives it.
+// Message is an [Event] as a subscriber receives it. Messages are duplicates if they have the same
+// Source, Service, Type and ID.
 type Message struct {
-	// Source is the [InstallationID] of the publisher, or empty for another kind of producer.
-	// Together with ID it identifies the message.
+	// Source is the publisher's [InstallationID], and Service its Config.Service. For another kind
+	// of producer, Source is the CloudEvents source, if any, and Service is empty.
 	Source  string
+	Service string
+
 	ID      string
 	Type    string
 	Group   string
 	Body    []byte
-	Trace   string    // W3C traceparent
+	Headers map[string]string
+	Trace   string    // the header "traceparent"
 	Attempt int       // 1 for the first delivery
 	SentAt  time.Time // when the broker accepted it; zero in a [DeadLetter]
 }
 
 func newMessage(m queue.Message, attempt int) Message {
-	message := Message{Source: core.EscapeID(m.Source), ID: m.ID, Type: m.Type, Group: m.Group, Body: m.Body, Trace: m.Headers["traceparent"], Attempt: attempt}
+	message := Message{
+		Source:  m.Source,
+		ID:      m.ID,
+		Type:    m.Type,
+		Group:   m.Group,
+		Body:    m.Body,
+		Headers: m.Headers,
+		Trace:   m.Headers[core.TraceParent],
+		Attempt: attempt,
+	}
 	if source, id, ok := CutInstallation(m.ID); ok {
-		message.Source, message.ID = string(source), id
+		message.Source, message.Service, message.ID = string(source), m.Source, id
 		message.Group = strings.TrimPrefix(m.Group, message.Source+":")
 	}
 	return message
@@ -44,20 +58,40 @@ var ErrUnknownType = inbox.ErrUnknownType
 type SubscribeOption func(*subscription)
 
 type subscription struct {
+	consumer    string // its name at the broker and in the inbox
 	concurrency int
+	batchSize   int
+	identify    func(Message) (string, error)
 	maxAttempts int
 	timeout     time.Duration
 	middleware  []func(context.Context, Message, func(context.Context) error) error
 }
 
-// WithConcurrency sets how many messages a process handles at a time. The default is 4.
+// WithConcurrency sets how many transactions a process runs at a time. The default is 4.
 func WithConcurrency(n int) SubscribeOption { return func(s *subscription) { s.concurrency = n } }
+
+const defaultBatchSize = 128
+
+// WithBatchSize sets how many waiting messages may share a transaction. A message never waits for
+// a batch to fill, and batches shrink if they are slow or conflict. The default is 128, or 1 with
+// [WithMiddleware]. Use 1 if the handler changes transaction-wide state, as SET LOCAL does.
+//
+// In a batch, the middleware calls of all messages are nested around the one transaction. Middleware
+// must then not hold a lock while it calls next, which may return the error of another message.
+func WithBatchSize(n int) SubscribeOption { return func(s *subscription) { s.batchSize = n } }
+
+// WithMessageID takes each message's ID from extract, for producers that put it in the body or a
+// custom header. It must be the same when a message is resent. An error or an empty ID dead-letters
+// the message.
+func WithMessageID(extract func(Message) (string, error)) SubscribeOption {
+	return func(s *subscription) { s.identify = extract }
+}
 
 // WithMaxAttempts sets the number of deliveries after which a failing message is dead-lettered.
 // The default is 20, which takes about 15 minutes.
 func WithMaxAttempts(n int) SubscribeOption { return func(s *subscription) { s.maxAttempts = n } }
 
-// WithHandlerTimeout limits the handling of one message. The default is 80% of the queue's
+// WithHandlerTimeout limits the handling of one batch. The default is 80% of the queue's
 // visibility timeout, or 24 seconds if it has none.
 func WithHandlerTimeout(d time.Duration) SubscribeOption {
 	return func(s *subscription) { s.timeout = d }
@@ -69,29 +103,31 @@ func WithMiddleware(m func(ctx context.Context, m Message, next func(context.Con
 	return func(s *subscription) { s.middleware = append(s.middleware, m) }
 }
 
-// Subscribe makes [Client.Run] pass each message of Config.Queue to handle. The message's ID commits
-// in the same transaction as the handler's writes (the inbox pattern), so a redelivery has no effect.
-// name has the same syntax as Config.Service and must not change.
+// Subscribe makes [Client.Run] pass each message to handle. The message's identity commits in the
+// same transaction as the handler's writes (the inbox pattern), so a redelivery has no effect.
+//
+// Every subscription receives every message, and the replicas of a service share the work. name has
+// the same syntax as Config.Service and must not change. Subscribe to all names before calling Run:
+// a new subscription may not receive events that were sent before it existed.
+//
+// Messages come from Config.Queue. Without one, they are the service's own events, which are then
+// queued in the database.
 //
 // An error or panic rolls back, and the message is retried with backoff and finally dead-lettered.
 // Return Reject(CodePermanent, ...) to dead-letter it immediately. handle must have no effect
-// outside tx.
+// outside tx, which may roll back because of another message; see [WithBatchSize].
 func (c *Client[Tx]) Subscribe(name string, handle func(ctx context.Context, tx Tx, m Message) error, opts ...SubscribeOption) error {
-	s := subscription{concurrency: 4}
-	for _, opt := range opts {
-		opt(&s)
-	}
-
-	source, canReceive := c.config.Queue.(queue.Queue)
+	s := newSubscription(c.inbox(name).Name(), opts)
 
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	err := errors.Join(
 		checkName("the subscription's name", name),
 		require(handle != nil, "Subscribe requires a handler"),
-		require(canReceive, "Subscribe requires a Config.Queue that implements queue.Queue"),
-		require(len(c.consumers) == 0, "Config.Queue already has a subscription; a second would take half of its messages"),
+		require(c.source() != nil, "Subscribe requires a Config.Queue that is nil or implements queue.Queue"),
+		require(c.consumers[name] == nil, "the subscription's name is already in use"),
 		require(s.concurrency > 0, "WithConcurrency must be positive"),
+		notNegative("WithBatchSize", s.batchSize),
 		notNegative("WithMaxAttempts", s.maxAttempts),
 		notNegative("WithHandlerTimeout", s.timeout),
 	)
@@ -99,33 +135,93 @@ func (c *Client[Tx]) Subscribe(name string, handle func(ctx context.Context, tx 
 		return err
 	}
 
-	write := func(ctx context.Context, d queue.Delivery) (first bool, err error) {
-		m := newMessage(d.Message, d.Attempt)
-		m.SentAt = d.SentAt
-		err = s.wrap(ctx, m, 0, func(ctx context.Context) (err error) {
-			first, err = c.applyMessage(ctx, name, m, handle)
-			return err
-		})
-		return first, err
+	apply := func(ctx context.Context, batch *inbox.Batch) error {
+		call := &batchCall[Tx]{subscription: s, client: c, handle: handle, batch: batch}
+		return call.run(ctx)
 	}
-	consumer, err := inbox.New(source, c.db, write, inbox.Config{
-		Consumer:    c.consumerName(name),
+	consumer, err := inbox.New(c.source(), c.inbox(name), apply, inbox.Config{
 		MaxAttempts: s.maxAttempts,
+		MaxBatch:    s.batchSize,
 		Timeout:     s.timeout,
 		Clock:       c.config.Clock,
-		Logger:      c.config.Logger,
-		Observe:     func(event string, d queue.Delivery) { c.observeMessage(name, event, d) },
+		Logger:      c.config.Logger.With("subscription", name),
+		Observe: func(event string, d queue.Delivery) {
+			c.observe("inbox", name, event, EscapeID(newMessage(d.Message, d.Attempt).ID))
+		},
 	})
+	if err == nil && c.local != nil && len(c.consumers) == 0 {
+		err = c.addRelays(c.local)
+	}
+	if err == nil {
+		c.addConsumer(name, s, consumer)
+	}
+	return err
+}
+
+func newSubscription(consumer string, opts []SubscribeOption) *subscription {
+	s := &subscription{consumer: consumer, concurrency: 4}
+	for _, opt := range opts {
+		opt(s)
+	}
+
+	switch {
+	case s.batchSize != 0:
+	case len(s.middleware) > 0:
+		s.batchSize = 1
+	default:
+		s.batchSize = defaultBatchSize
+	}
+	return s
+}
+
+func (c *Client[Tx]) addConsumer(name string, s *subscription, consumer *inbox.Consumer) {
+	loop := worker.Loop{
+		Name:        "consume:" + name,
+		Step:        c.afterSubscribing(consumer.RunOnce),
+		Idle:        20 * time.Millisecond, // a broker's Receive blocks
+		Concurrency: s.concurrency,
+		SlowAfter:   500 * time.Millisecond,
+	}
+	if c.local != nil {
+		loop.Idle, loop.Wake = c.config.Outbox.pollInterval(), c.local.Signal(s.consumer)
+	}
+
+	c.consumers[name] = consumer
+	c.tasks.Add(loop)
+	if s.timeout > 0 {
+		c.tasks.Add(worker.Loop{Name: "extend:" + name, Idle: 100 * time.Millisecond, Step: consumer.ExtendOnce})
+	}
+}
+
+// afterSubscribing delays step until all of the client's subscriptions exist at the queue, which
+// would otherwise not keep the first events for each of them.
+func (c *Client[Tx]) afterSubscribing(step func(context.Context) (int, error)) func(context.Context) (int, error) {
+	return func(ctx context.Context) (int, error) {
+		for _, name := range c.subscriptions() {
+			if err := c.consumer(name).Subscribe(ctx); err != nil {
+				return 0, err
+			}
+		}
+		return step(ctx)
+	}
+}
+
+// Unsubscribe deletes a retired subscription and its waiting messages from the database. Until then
+// it keeps collecting events. With a Config.Queue, delete the subscription at the broker instead.
+// After an error, call it again.
+func (c *Client[Tx]) Unsubscribe(ctx context.Context, name string) error {
+	err := errors.Join(
+		checkName("the subscription's name", name),
+		require(c.local != nil, "Unsubscribe does not apply to Config.Queue; delete the subscription at the broker"),
+		require(c.consumer(name) == nil, "the subscription is in use; remove the call of Subscribe first"),
+	)
 	if err != nil {
 		return err
 	}
 
-	c.consumers[name] = consumer
-	c.tasks.Add(worker.Loop{Name: "consume:" + name, Idle: 20 * time.Millisecond, Concurrency: s.concurrency, Step: consumer.RunOnce})
-	if s.timeout > 0 {
-		c.tasks.Add(worker.Loop{Name: "extend:" + name, Idle: 100 * time.Millisecond, Step: consumer.ExtendOnce})
-	}
-	return nil
+	ctx, cancel := c.bound(ctx)
+	defer cancel()
+	return c.local.Unsubscribe(ctx, c.inbox(name).Name())
 }
 
 // wrap runs apply inside the middleware from index i on.
@@ -136,28 +232,27 @@ func (s *subscription) wrap(ctx context.Context, m Message, i int, apply func(co
 	return s.middleware[i](ctx, m, func(ctx context.Context) error { return s.wrap(ctx, m, i+1, apply) })
 }
 
-// applyMessage records m in the inbox and, unless it is a duplicate, handles it in the same transaction.
-func (c *Client[Tx]) applyMessage(ctx context.Context, name string, m Message, handle func(context.Context, Tx, Message) error) (bool, error) {
-	key := core.InboxKey{Consumer: c.consumerName(name), Source: m.Source, EventID: m.ID}
-	now := c.config.Clock.Now()
-
-	var first bool
-	err := c.transactWithRetry(ctx, store.TxOptions{Name: "inbox.apply"}, func(ctx context.Context, tx Tx) (err error) {
-		if first, err = inbox.In(c.db.Within(tx)).Once(ctx, key, now); err != nil || !first {
-			return err
-		}
-		return handle(ctx, tx, m)
-	})
-	return err == nil && first, err
-}
-
-func (c *Client[Tx]) consumerName(subscription string) string {
-	return c.config.Service + "/" + subscription
-}
-
-func (c *Client[Tx]) observeMessage(name, event string, d queue.Delivery) {
-	if event == inbox.ObservedDeadLettered {
-		c.config.Logger.Error("message dead-lettered; fix the cause and redrive it", "subscription", name, "id", d.ID, "type", d.Type)
+// source returns the queue that subscriptions receive from, or nil if Config.Queue can only send.
+func (c *Client[Tx]) source() queue.Queue {
+	if c.local != nil {
+		return c.local
 	}
-	c.observe("inbox", name, event, newMessage(d.Message, d.Attempt).ID)
+	source, _ := c.config.Queue.(queue.Queue)
+	return source
+}
+
+func (c *Client[Tx]) inbox(subscription string) inbox.Records {
+	return inbox.Records{DB: c.db, Service: c.config.Service, Subscription: subscription}
+}
+
+func (c *Client[Tx]) subscriptions() []string {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return slices.Sorted(maps.Keys(c.consumers))
+}
+
+func (c *Client[Tx]) consumer(name string) *inbox.Consumer {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.consumers[name]
 }

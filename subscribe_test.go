@@ -134,7 +134,7 @@ func TestSubscribe_AppliesAnyIDOncePerSubscription(t *testing.T) {
 
 	other := s.replica(asOtherService, func(c *retryproof.Config) { c.Queue = s.queue })
 	s.must(other.Subscribe("billing", s.handle))
-	s.must(s.queue.Subscribe(t.Context(), other.Config().Service+"/billing"))
+	other.wantStep("consume:billing", 0)
 	s.send("a", "")
 	other.wantStep("consume:billing", 1)
 	s.wantBalance("ann", len(ids)+1)
@@ -190,12 +190,12 @@ func TestSubscribe_DeadLetterPolicy(t *testing.T) {
 		othersSucceed    bool
 		survives, deadBy int
 	}{
-		"permanent":        {errPermanent, false, 0, 1},
-		"invalid":          {store.Invalid("no amount"), false, 0, 1},
-		"unknown type":     {retryproof.ErrUnknownType, false, 19, 20},
-		"poison":           {errBoom, true, 19, 20},
-		"everything fails": {errBoom, false, day, 2*day + 10},
-		"dependency down":  {errDown, true, day, 2*day + 10},
+		"permanent":         {errPermanent, false, 0, 1},
+		"invalid":           {store.Invalid("no amount"), false, 0, 1},
+		"unknown type":      {retryproof.ErrUnknownType, false, 19, 20},
+		"poison":            {errBoom, true, 19, 20},
+		"blocks all others": {errBoom, false, 19, 20},
+		"dependency down":   {errDown, true, day, 2*day + 10},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -321,7 +321,9 @@ func TestSubscribe_RejectsMisuse(t *testing.T) {
 	s.wantInvalid(s.Subscribe("a", s.handle, retryproof.WithMaxAttempts(-1)), "WithMaxAttempts")
 	s.wantInvalid(s.Subscribe("a", s.handle, retryproof.WithHandlerTimeout(30*time.Second)), "WithHandlerTimeout")
 	s.must(s.Subscribe("a", s.handle, retryproof.WithHandlerTimeout(29*time.Second)))
-	s.wantInvalid(s.Subscribe("b", s.handle), "Config.Queue")
+	s.wantInvalid(s.Subscribe("a", s.handle), "in use")
+	s.wantInvalid(s.Subscribe("b", s.handle, retryproof.WithBatchSize(-1)), "WithBatchSize")
+	s.wantInvalid(s.Unsubscribe(t.Context(), "b"), "Config.Queue")
 	s.wantInvalid(newApp(t, new(sender).use).Subscribe("a", s.handle), "Config.Queue")
 }
 
@@ -341,8 +343,8 @@ func TestDeadLetters_MessageStaysQueuedUntilStored(t *testing.T) {
 
 	// A different message with the same ID must not be mistaken for the stored one.
 	s.must(s.queue.Send(t.Context(), queue.Message{ID: "a", Group: "other", Body: []byte("bad")}))
-	s.consume(25)
-	s.want(0, 1, 1)
+	s.consume(1)
+	s.want(0, 0, 2)
 	s.must(s.Discard(t.Context(), "billing", "a"))
 	s.consume(1)
 	equal(t, "group", s.want(0, 0, 1)[0].Message.Group, "other")

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof/internal/backoff"
+	"github.com/retryproof/retryproof/internal/worker"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -56,14 +57,18 @@ type txState struct {
 	isolation store.Isolation
 	failed    atomic.Pointer[error] // the first error of a joined call
 	ended     atomic.Bool
+	wake      *atomic.Pointer[worker.Signal] // set by Publish
 }
 
 type txStateKey struct{ installation InstallationID }
 
 // transact runs fn in a new transaction that nested calls can join.
 func (c *Client[Tx]) transact(ctx context.Context, opts store.TxOptions, fn func(context.Context, Tx) error) error {
+	var wake atomic.Pointer[worker.Signal]
+	defer func() { wake.Load().Notify() }() // also after an error, which may hide a commit
+
 	return c.db.Transact(ctx, opts, func(ctx context.Context, tx Tx) error {
-		state := &txState{isolation: opts.Isolation}
+		state := &txState{isolation: opts.Isolation, wake: &wake}
 		defer state.ended.Store(true)
 
 		if err := fn(context.WithValue(ctx, txStateKey{c.db.ID()}, state), tx); err != nil {

@@ -13,6 +13,7 @@ import (
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/idempotency/internal/fingerprint"
 	"github.com/retryproof/retryproof/idempotency/internal/httpx"
+	"github.com/retryproof/retryproof/internal/core"
 )
 
 // exchange is one HTTP request. All kinds of routes read requests and write responses through it.
@@ -154,6 +155,7 @@ func (x *exchange) run(attempt func(context.Context) error) error {
 	}
 
 	detached := context.WithoutCancel(x.r.Context())
+	detached = core.WithTrace(detached, x.r.Header.Get("Traceparent"), x.r.Header.Get("Tracestate"))
 	err := attempt(detached)
 	if retryproof.CodeOf(err) != retryproof.CodeInProgress {
 		return err

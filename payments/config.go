@@ -65,8 +65,8 @@ type Config struct {
 	// RelayLease is how long a relay owns a batch of events. After a crash, the batch is sent again
 	// when the lease expires. Defaults to 15 seconds.
 	RelayLease time.Duration
-	// RelayEvery is the polling interval of an idle relay, which delays events by up to that long.
-	// Increase it where reads are billed, as on DynamoDB. Defaults to 20 ms.
+	// RelayEvery is how often an idle relay looks for events that other processes have left.
+	// Defaults to 1 second.
 	RelayEvery time.Duration
 	// Workers is the maximum number of messages handled concurrently. Concurrent messages share
 	// commits. Defaults to 16.
@@ -111,7 +111,7 @@ func (c Config) withDefaults() Config {
 
 	c.Relays = cmp.Or(c.Relays, 2)
 	c.RelayLease = cmp.Or(c.RelayLease, 15*time.Second)
-	c.RelayEvery = cmp.Or(c.RelayEvery, 20*time.Millisecond)
+	c.RelayEvery = cmp.Or(c.RelayEvery, time.Second)
 	c.Workers = cmp.Or(c.Workers, 16)
 	c.InboxRetention = cmp.Or(c.InboxRetention, 30*24*time.Hour)
 	c.HistoryRetention = cmp.Or(c.HistoryRetention, 90*24*time.Hour)

@@ -42,19 +42,21 @@ type tracedQueue struct {
 }
 
 func (q tracedQueue) Send(ctx context.Context, messages ...queue.Message) error {
-	return queue.SendEach(messages, func(m queue.Message) error { return q.sendOne(ctx, m) })
-}
-
-func (q tracedQueue) sendOne(ctx context.Context, m queue.Message) error {
-	ctx, end := q.tracer.Start(ctx, "send "+m.Type, m.Headers["traceparent"])
-	if parent := q.tracer.Parent(ctx); parent != "" {
-		headers := map[string]string{}
-		maps.Copy(headers, m.Headers)
-		headers["traceparent"] = parent
-		m.Headers = headers
+	traced, ends := make([]queue.Message, len(messages)), make([]func(error), len(messages))
+	for i, m := range messages {
+		span, end := q.tracer.Start(ctx, "send "+m.Type, m.Headers["traceparent"])
+		if parent := q.tracer.Parent(span); parent != "" {
+			m.Headers = map[string]string{}
+			maps.Copy(m.Headers, messages[i].Headers)
+			m.Headers["traceparent"] = parent
+		}
+		traced[i], ends[i] = m, end
 	}
-	err := q.Queue.Send(ctx, m)
-	end(err)
+
+	err := q.Queue.Send(ctx, traced...)
+	for i, end := range ends {
+		end(queue.ErrorAt(err, i))
+	}
 	return err
 }
 

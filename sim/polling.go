@@ -77,7 +77,7 @@ func (w *World) track(key store.Key, row store.Row) {
 
 // eachSendable yields the time at which each outbox group's first event can be claimed.
 func (b *backlog) eachSendable(yield func(time.Time)) {
-	const slot, group = 0, 1 // columns of the key
+	const slot, group = 1, 2 // columns of the key
 
 	for i := range b.events {
 		event := &b.events[i]

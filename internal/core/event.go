@@ -12,6 +12,8 @@ type Event struct {
 	Group string
 	// Body is the event itself, JSON by convention.
 	Body []byte
+	// Headers holds metadata for the broker and subscribers. Optional.
+	Headers map[string]string
 	// At is when it happened.
 	At time.Time
 	// Trace is the W3C traceparent of the request that caused it. Optional.
@@ -19,10 +21,11 @@ type Event struct {
 }
 
 // InboxKey identifies a message for one consumer. Consumer lets consumers share a database, and
-// Source keeps the IDs of different publishers apart.
+// Source and Type keep the IDs of different publishers and kinds of event apart.
 type InboxKey struct {
 	Consumer string
 	Source   string
+	Type     string
 	EventID  string
 }
 
@@ -46,13 +49,5 @@ func (k InboxKey) Check(notedAt time.Time) error {
 	case notedAt.IsZero():
 		return Reject(CodeInvalid, "inbox: the delivery time is required", nil)
 	}
-	return CheckIDs("a part of the inbox key", k.EventID, k.Source, k.Consumer)
-}
-
-// TraceHeaders returns the message headers that carry a W3C traceparent, or nil if it is empty.
-func TraceHeaders(traceparent string) map[string]string {
-	if traceparent == "" {
-		return nil
-	}
-	return map[string]string{"traceparent": traceparent}
+	return CheckIDs("a part of the inbox key", k.EventID, k.Source, k.Type, k.Consumer)
 }

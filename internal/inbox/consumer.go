@@ -1,14 +1,16 @@
-// Package inbox implements the transactional inbox. A message's ID commits with the handler's
+// Package inbox implements the transactional inbox. A message's identity commits with the handler's
 // writes, so a redelivery has no effect. It is tested through retryproof.Client.Subscribe.
 //
 // Guarantees:
-//   - A message takes effect once per consumer, for as long as its ID is retained.
+//   - A message takes effect once per subscription, for as long as its identity is retained.
 //   - A message is acknowledged only after it was applied, or stored whole as a dead letter.
-//   - A timeout, panic or runtime.Goexit in the handler counts as an ordinary failure.
+//   - Messages share a transaction, but only a failure in a separate one counts against a message.
+//   - A timeout, hang, panic or runtime.Goexit in the handler counts as an ordinary failure, and a
+//     message that keeps terminating the process is dead-lettered.
 //   - A slow handler keeps its delivery if the queue can extend it and ExtendOnce runs.
 //
 // Order depends on the queue. A failing message blocks its group until it is applied or
-// dead-lettered. A handler that ignores its context may still run when the message is redelivered.
+// dead-lettered.
 //
 // Crash points: before the commit, the message is redelivered and handled normally. After the
 // commit or the dead letter is written, it is redelivered, recognized and acknowledged.
@@ -17,12 +19,11 @@ package inbox
 import (
 	"cmp"
 	"context"
-	"crypto/sha256"
 	"errors"
 	"fmt"
 	"log/slog"
 	"runtime/debug"
-	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -30,13 +31,33 @@ import (
 	"github.com/retryproof/retryproof/internal/backoff"
 	"github.com/retryproof/retryproof/internal/clip"
 	"github.com/retryproof/retryproof/internal/core"
+	"github.com/retryproof/retryproof/internal/worker"
 	"github.com/retryproof/retryproof/queue"
 	"github.com/retryproof/retryproof/store"
 )
 
-// Handler applies one message and reports false for a duplicate. The message's ID, Group and Type
-// have passed through core.EscapeID, so every store can hold them.
-type Handler func(ctx context.Context, d queue.Delivery) (first bool, err error)
+// Batch holds messages for one transaction.
+type Batch struct {
+	Deliveries []queue.Delivery
+
+	// DryRun makes the handler roll back with [ErrDryRun] after it has handled a new message.
+	DryRun bool
+
+	// FallbackID identifies a redriven message that has no ID.
+	FallbackID string
+
+	// First is set by a successful handler. It is false for each duplicate.
+	First []bool
+
+	// Current is the message whose code the handler is running, or was running when it failed.
+	Current atomic.Pointer[queue.Delivery]
+}
+
+// Handler applies a batch atomically.
+type Handler func(ctx context.Context, b *Batch) error
+
+// ErrDryRun is the result of a successful [Batch.DryRun].
+var ErrDryRun = errors.New("rolled back: the message was handled only to check for an outage")
 
 // ErrUnknownType marks a message that a newer release may understand. It is delivered
 // Config.MaxAttempts times and then dead-lettered, whether or not other messages succeed.
@@ -49,15 +70,15 @@ var ErrUnknownType error = &core.Error{
 
 // Config configures a [Consumer]. Fields without a default are required.
 type Config struct {
-	// Consumer names the owner of the dead letters.
-	Consumer string
-
-	// Timeout limits the handling of one message. It must be below the queue's visibility timeout,
+	// Timeout limits the handling of one batch. It must be below the queue's visibility timeout,
 	// unless the queue can extend deliveries. Defaults to 80% of that timeout, or 24 seconds.
 	Timeout time.Duration
 
 	// MaxAttempts is the number of deliveries before a message may be dead-lettered. Defaults to 20.
 	MaxAttempts int
+
+	// MaxBatch is the maximum number of messages in a transaction.
+	MaxBatch int
 
 	Clock   clock.Clock
 	Logger  *slog.Logger
@@ -73,13 +94,26 @@ const (
 	ObservedLate         = "late" // the delivery expired before it was acknowledged
 )
 
-// The range of the delay before a failed message is redelivered.
 const (
+	// The range of the delay before a failed message is redelivered.
 	minBackoff = time.Second
 	maxBackoff = time.Minute
+
+	// callTimeout limits each call to the queue, and to the store outside a handler.
+	callTimeout = 10 * time.Second
+
+	// How long Receive blocks in a background loop, and when RunOnce is called directly.
+	loopWait   = 5 * time.Second
+	directWait = 250 * time.Millisecond
+
+	// batchTarget is how long a batch should hold its locks at most.
+	batchTarget = 250 * time.Millisecond
+
+	// growthPause is how long batches stay small after one has failed as a whole, as in a deadlock.
+	growthPause = 30 * time.Second
 )
 
-// Consumer handles the messages of a queue. It is safe for concurrent use.
+// Consumer handles the messages of a subscription. It is safe for concurrent use.
 type Consumer struct {
 	source   queue.Queue
 	features queue.Features
@@ -88,12 +122,22 @@ type Consumer struct {
 	config   Config
 	held     held
 
+	subscribed atomic.Bool
+	stalled    atomic.Bool // a message is running out of attempts, and none has succeeded since
+
 	// lastSuccess, in Unix nanoseconds, distinguishes a poison message from an outage.
 	lastSuccess atomic.Int64
+
+	// hung holds the content digests of the messages whose abandoned handlers are still running.
+	hung sync.Map
+
+	mu        sync.Mutex
+	size      int // of the next batch
+	growAfter time.Time
 }
 
-// New returns a consumer that stores its dead letters in db.
-func New(source queue.Queue, db store.DB, handle Handler, config Config) (*Consumer, error) {
+// New returns a consumer for the subscription that records names.
+func New(source queue.Queue, records Records, handle Handler, config Config) (*Consumer, error) {
 	features := source.Features()
 	config.MaxAttempts = cmp.Or(config.MaxAttempts, 20)
 	config.Timeout = cmp.Or(config.Timeout, cmp.Or(features.Visibility, 30*time.Second)/5*4)
@@ -104,106 +148,107 @@ func New(source queue.Queue, db store.DB, handle Handler, config Config) (*Consu
 			"retryproof: WithHandlerTimeout is %v; it must be positive and below the queue's visibility timeout of %v",
 			config.Timeout, features.Visibility))
 	}
-	return &Consumer{source: source, features: features, records: In(db), handle: handle, config: config}, nil
+	return &Consumer{source: source, features: features, records: records, handle: handle, config: config, size: 1}, nil
 }
 
-// RunOnce handles at most one message. It returns 1 if the message was acknowledged or delayed,
-// even after a failure, so that the worker does not slow down for the next one.
+func (c *Consumer) bound(ctx context.Context) (context.Context, context.CancelFunc) {
+	return c.config.Clock.WithTimeout(ctx, callTimeout)
+}
+
+// Subscribe creates the subscription at the queue, unless this consumer already has.
+func (c *Consumer) Subscribe(ctx context.Context) error {
+	if c.subscribed.Load() {
+		return nil
+	}
+	ctx, cancel := c.bound(ctx)
+	defer cancel()
+
+	if err := c.source.Subscribe(ctx, c.records.Name()); err != nil {
+		return fmt.Errorf("create subscription %s: %w", c.records.Name(), err)
+	}
+	c.subscribed.Store(true)
+	return nil
+}
+
+// RunOnce handles the messages of one Receive. It counts those that were acknowledged or delayed,
+// even after a failure, so that the worker does not slow down for the next ones.
 func (c *Consumer) RunOnce(ctx context.Context) (int, error) {
-	requested := c.config.Clock.Now()
-	deliveries, err := c.source.Receive(ctx, c.config.Consumer, 1, 250*time.Millisecond)
+	deliveries, err := c.receive(ctx)
 	if err != nil || len(deliveries) == 0 {
 		return 0, err
 	}
-	if d := &deliveries[0]; d.ID == "" {
-		d.ID = fmt.Sprintf("%s%s:%d:%.8x", unidentified, d.Position, d.SentAt.UnixMicro(), sha256.Sum256(d.Body))
-	}
-	c.held.add(deliveries[0], requested, requested.Add(c.config.Timeout))
 
-	settled, err := c.deliver(ctx, deliveries[0])
-	if !settled {
-		return 0, err
-	}
-	return 1, err
+	r := &round{Consumer: c, pending: deliveries, began: c.config.Clock.Now()}
+	r.run(ctx)
+	return r.settled, errors.Join(r.errs...)
 }
 
-// unidentified prefixes the dead-letter key of a message without an ID.
-const unidentified = "unidentified:"
+func (c *Consumer) receive(ctx context.Context) ([]queue.Delivery, error) {
+	wait := directWait
+	if worker.Running(ctx) {
+		wait = loopWait
+	}
+	ctx, cancel := c.config.Clock.WithTimeout(ctx, wait+callTimeout)
+	defer cancel()
+	defer worker.OnShutdown(ctx, cancel)()
 
-var (
-	errLate   = errors.New("the delivery expired before it was acknowledged")
-	errGoexit = errors.New("the handler called runtime.Goexit")
-)
-
-// deliver handles a message and reports whether it was acknowledged or delayed.
-func (c *Consumer) deliver(ctx context.Context, d queue.Delivery) (settled bool, err error) {
-	if c.alreadyDeadLettered(ctx, d) {
-		return c.ack(ctx, d)
+	// A stalled consumer needs the messages behind the failing one; see round.probe.
+	limit := c.batchSize()
+	if c.stalled.Load() {
+		limit = c.config.MaxBatch
 	}
 
-	returned := false
-	defer func() {
-		if !returned { // apply recovers panics, so this is a Goexit
-			_, _ = c.fail(ctx, d, errGoexit)
-		}
-	}()
-	cause := c.applyWithTimeout(ctx, d)
-	returned = true
-	if cause != nil {
-		return c.fail(ctx, d, cause)
+	deliveries, err := c.source.Receive(ctx, c.records.Name(), limit, wait)
+	if err != nil && errors.Is(context.Cause(ctx), context.Canceled) {
+		return nil, nil
 	}
-
-	if settled, err = c.ack(ctx, d); settled {
-		c.lastSuccess.Store(c.config.Clock.Now().UnixNano())
-	} else if errors.Is(err, errLate) {
-		_, err = c.fail(ctx, d, err)
-	}
-	return settled, err
+	return deliveries, err
 }
 
-func (c *Consumer) ack(ctx context.Context, d queue.Delivery) (bool, error) {
-	c.held.remove(d)
-	deleted, err := c.source.Ack(ctx, d)
-	if err == nil && !deleted {
-		c.observe(ObservedLate, d)
-		err = errLate
-	}
-	return err == nil, err
+func (c *Consumer) batchSize() int {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.size
 }
 
-// fail dead-letters a failed message or schedules its redelivery. The error includes cause.
-func (c *Consumer) fail(ctx context.Context, d queue.Delivery, cause error) (settled bool, err error) {
-	c.held.remove(d)
-	late := errors.Is(cause, errLate)
-	if !late {
-		c.observe(ObservedFailed, d)
-	}
+// resize adapts the batch size to the duration of a transaction with n messages.
+func (c *Consumer) resize(n int, began time.Time) {
+	now := c.config.Clock.Now()
+	c.mu.Lock()
+	defer c.mu.Unlock()
 
-	stored := false
-	if c.shouldDeadLetter(d, cause) {
-		err = c.deadLetter(ctx, d, cause)
-		stored = err == nil
+	limit := c.config.MaxBatch
+	if now.Before(c.growAfter) {
+		limit = c.size
 	}
+	c.size = min(limit, worker.NextBatch(c.size, n, now.Sub(began), batchTarget))
+}
 
-	var queueErr error
-	switch {
-	case late: // the receipt is no longer valid
-	case stored:
-		settled, queueErr = c.ack(ctx, d)
-	default:
-		// A queue without delays redelivers immediately, so the worker has to pause instead.
-		queueErr = c.source.Nack(ctx, d, c.backoff().After(d.Attempt))
-		settled = queueErr == nil && c.features.MaxNackDelay > 0
-	}
-	return settled, errors.Join(fmt.Errorf("inbox: message %s: %w", d.ID, cause), err, queueErr)
+// shrink reacts to a batch of n messages that conflicted with another or was too large.
+func (c *Consumer) shrink(n int) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.size, c.growAfter = max(1, min(c.size, n/4)), c.config.Clock.Now().Add(growthPause)
 }
 
 // applyWithTimeout attributes a timeout to the message, even if the interrupted call reports an outage.
-func (c *Consumer) applyWithTimeout(ctx context.Context, d queue.Delivery) error {
+func (c *Consumer) applyWithTimeout(ctx context.Context, b *Batch) error {
 	timed, cancel := c.config.Clock.WithTimeout(ctx, c.config.Timeout)
 	defer cancel()
 
-	err := c.apply(timed, d)
+	running, returned := context.WithCancel(context.Background())
+	err := worker.Supervise(timed, func() error {
+		defer returned()
+		return c.apply(timed, b)
+	})
+
+	if d := b.Current.Load(); d != nil && errors.Is(err, worker.ErrHung) {
+		c.config.Logger.Error("message handler ignores its deadline and was abandoned; it keeps its database connection",
+			"message", d.ID, "timeout", c.config.Timeout)
+		digest := c.records.contentDigest(d.Message)
+		c.hung.Store(digest, nil)
+		context.AfterFunc(running, func() { c.hung.Delete(digest) }) //nolint:contextcheck // it outlives ctx
+	}
 	if err != nil && context.Cause(timed) != nil && context.Cause(ctx) == nil {
 		message := fmt.Sprintf("the handler exceeded its timeout of %v", c.config.Timeout)
 		return &core.Error{Code: core.CodeUnknown, Message: message, Err: err}
@@ -211,39 +256,28 @@ func (c *Consumer) applyWithTimeout(ctx context.Context, d queue.Delivery) error
 	return err
 }
 
-func (c *Consumer) apply(ctx context.Context, d queue.Delivery) (err error) {
+func (c *Consumer) apply(ctx context.Context, b *Batch) (err error) {
 	defer func() {
 		if value := recover(); value != nil {
-			text := clip.Panic(value)
+			text, d := clip.Panic(value), cmp.Or(b.Current.Load(), &b.Deliveries[0])
 			c.config.Logger.Error("message handler panicked",
 				"message", d.ID, "attempt", d.Attempt, "panic", text, "stack", string(debug.Stack()))
 			err = &core.Error{Code: core.CodeUnknown, Message: "the handler panicked: " + text}
 		}
 	}()
 
-	if strings.HasPrefix(d.ID, unidentified) {
-		return core.Reject(core.CodePermanent, "the message has no ID, so duplicates cannot be detected", nil)
-	}
-
-	first, err := c.handle(ctx, escaped(d))
-	switch {
-	case err != nil:
+	if err := c.handle(ctx, b); err != nil || b.DryRun {
 		return err
-	case first:
-		c.observe(ObservedApplied, d)
-	default:
-		c.observe(ObservedDuplicate, d)
+	}
+	for i, d := range b.Deliveries {
+		if b.First != nil && b.First[i] {
+			c.config.Observe(ObservedApplied, d)
+		} else {
+			c.config.Observe(ObservedDuplicate, d)
+		}
 	}
 	return nil
 }
-
-// escaped makes a delivery's identifiers storable. The queue and dead letters use the originals.
-func escaped(d queue.Delivery) queue.Delivery {
-	d.ID, d.Group, d.Type = core.EscapeID(d.ID), core.EscapeID(d.Group), core.EscapeID(d.Type)
-	return d
-}
-
-func (c *Consumer) observe(event string, d queue.Delivery) { c.config.Observe(event, escaped(d)) }
 
 func (c *Consumer) backoff() backoff.Doubling {
 	limit := c.features.MaxNackDelay

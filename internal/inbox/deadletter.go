@@ -1,40 +1,17 @@
 package inbox
 
 import (
-	"bytes"
+	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"time"
 
 	"github.com/retryproof/retryproof/internal/clip"
 	"github.com/retryproof/retryproof/internal/core"
+	"github.com/retryproof/retryproof/internal/worker"
 	"github.com/retryproof/retryproof/queue"
 )
-
-// DeadLetterKey identifies a dead letter.
-type DeadLetterKey struct {
-	Consumer string
-	ID       string // the message's ID in the queue
-}
-
-// DeadLetter is a message that could not be handled. It is the only copy, so it is never pruned.
-type DeadLetter struct {
-	queue.Message
-	Consumer       string
-	SentAt         time.Time // when the queue accepted it
-	Attempts       int
-	Reason         string // the last error
-	DeadLetteredAt time.Time
-}
-
-func (d DeadLetter) key() DeadLetterKey { return DeadLetterKey{Consumer: d.Consumer, ID: d.ID} }
-
-// ListDeadLetters selects a page of one consumer's dead letters.
-type ListDeadLetters struct {
-	Consumer string
-	After    DeadLetter // the last one of the previous page; zero for the first
-	Limit    int        // must be positive
-}
 
 // maxOutage is how long a message is retried while its failures look like an outage. The time is
 // estimated from the delivery count, so time without a running consumer does not count, and the
@@ -50,7 +27,7 @@ func (c *Consumer) shouldDeadLetter(d queue.Delivery, cause error) bool {
 		return true
 	case d.Attempt < c.config.MaxAttempts:
 		return false
-	case unknownType || c.backoff().AtLeast(d.Attempt, maxBackoff) >= maxOutage:
+	case unknownType || errors.Is(cause, errStillHung) || c.backoff().AtLeast(d.Attempt, maxBackoff) >= maxOutage:
 		return true
 	}
 
@@ -73,56 +50,105 @@ func isOutage(err error) bool {
 	return false
 }
 
+func (c *Consumer) noteSuccess() {
+	c.lastSuccess.Store(c.config.Clock.Now().UnixNano())
+	c.stalled.Store(false)
+}
+
+// maxCrashes is the number of consecutive unfinished attempts that make a dead letter. A single one
+// may be a coincidence, such as a deployment or the start of a database outage.
+const maxCrashes = 3
+
+var (
+	errStillHung = fmt.Errorf("an earlier attempt has not returned: %w", worker.ErrHung)
+	errCrashes   = core.Reject(core.CodePermanent, "the process repeatedly terminated while handling this message", nil)
+)
+
+func (c *Consumer) isHung(d queue.Delivery) bool {
+	_, hung := c.hung.Load(c.records.contentDigest(d.Message))
+	return hung
+}
+
+// guard calls attempt, unless the message has hung or crashed its handler.
+//
+// A delivery count cannot distinguish crashes from an outage, so the last attempts are recorded
+// before they begin. Only a crash leaves that record behind.
+func (c *Consumer) guard(ctx context.Context, d queue.Delivery, attempt func() error) error {
+	switch {
+	case d.Attempt <= 1:
+		return attempt()
+	case c.isHung(d): // each attempt would leak another connection
+		return errStillHung
+	case d.Attempt <= c.config.MaxAttempts-maxCrashes:
+		return attempt()
+	}
+
+	beginCtx, cancel := c.bound(ctx)
+	defer cancel()
+	crashes, err := c.records.beginAttempt(beginCtx, d.Message, c.config.Clock.Now())
+	switch {
+	case err != nil:
+		err = core.Reject(core.CodeUnavailable, "cannot record the attempt", err)
+	case crashes >= maxCrashes:
+		err = errCrashes
+	default:
+		err = attempt()
+	}
+
+	endCtx, cancel := c.bound(ctx)
+	defer cancel()
+	_ = c.records.endAttempt(endCtx, d.Message) // the next attempt or pruning deletes a leftover row
+	return err
+}
+
 // alreadyDeadLettered detects a message that was stored but not acknowledged because its handler
 // outlived the delivery. Handling it again would fail in the same way.
 func (c *Consumer) alreadyDeadLettered(ctx context.Context, d queue.Delivery) bool {
 	if d.Attempt <= c.config.MaxAttempts {
 		return false
 	}
-	stored, err := c.isStored(ctx, d.Message)
-	return err == nil && stored
+	ctx, cancel := c.bound(ctx)
+	defer cancel()
+
+	letter, _ := c.records.findDeadLetter(ctx, c.deadLetterID(d)) // on error, it is handled again
+	return letter != nil && c.records.contentDigest(letter.Message) == c.records.contentDigest(d.Message)
 }
 
-// isStored compares the content too, so that a different message with the same ID is not lost.
-func (c *Consumer) isStored(ctx context.Context, m queue.Message) (bool, error) {
-	letter, err := c.records.findDeadLetter(ctx, DeadLetterKey{Consumer: c.config.Consumer, ID: m.ID})
-	if letter == nil {
-		return false, err
+// deadLetterID never derives an ID from the content, because two events may have equal bodies.
+func (c *Consumer) deadLetterID(d queue.Delivery) string {
+	if d.ID != "" {
+		return d.ID
 	}
-	return letter.Group == m.Group && letter.Type == m.Type && bytes.Equal(letter.Body, m.Body), nil
+	return c.records.digest(fmt.Sprint(cmp.Or(d.Position, d.Receipt), " ", d.SentAt.UnixMicro()))
 }
-
-var errIDInUse = errors.New("a different dead letter has the same ID; redrive or discard it first")
 
 // deadLetter stores a message. On error, the message must stay in the queue.
 func (c *Consumer) deadLetter(ctx context.Context, d queue.Delivery, cause error) error {
-	stored, err := c.records.addDeadLetter(ctx, DeadLetter{
-		Consumer:       c.config.Consumer,
+	ctx, cancel := c.bound(ctx)
+	defer cancel()
+
+	letter := DeadLetter{
+		Key:            c.deadLetterID(d),
 		Message:        d.Message,
 		SentAt:         d.SentAt,
 		Attempts:       d.Attempt,
 		Reason:         clip.Text(cause.Error(), clip.Reason),
 		DeadLetteredAt: c.config.Clock.Now(),
-	})
-	if err == nil && !stored {
-		stored, err = c.isStored(ctx, d.Message)
 	}
-	if err != nil {
+	if err := c.records.addDeadLetter(ctx, letter); err != nil {
 		return err
 	}
-	if !stored {
-		return errIDInUse
-	}
 
-	c.observe(ObservedDeadLettered, d)
+	c.config.Logger.Error("message dead-lettered; fix the cause and redrive it",
+		"id", core.EscapeID(letter.Key), "type", core.EscapeID(d.Type), "position", d.Position, "reason", letter.Reason)
+	c.config.Observe(ObservedDeadLettered, d)
 	return nil
 }
 
 // Redrive handles a dead letter and deletes it on success. A non-nil body replaces the stored one.
 // The inbox makes repeated and concurrent calls safe. A missing dead letter is CodeNotFound.
 func (c *Consumer) Redrive(ctx context.Context, id string, body []byte) error {
-	key := DeadLetterKey{Consumer: c.config.Consumer, ID: id}
-	letter, err := c.records.findDeadLetter(ctx, key)
+	letter, err := c.records.findDeadLetter(ctx, id)
 	if err != nil {
 		return err
 	}
@@ -134,10 +160,11 @@ func (c *Consumer) Redrive(ctx context.Context, id string, body []byte) error {
 	if body != nil {
 		d.Body = body
 	}
-	if err := c.apply(ctx, d); err != nil {
+	fallback := fmt.Sprint(id, "@", letter.DeadLetteredAt.UnixMicro())
+	if err := c.apply(ctx, &Batch{Deliveries: []queue.Delivery{d}, FallbackID: fallback}); err != nil {
 		return err
 	}
 
-	_, err = c.records.Discard(ctx, key)
+	_, err = c.records.Discard(ctx, id)
 	return err
 }

@@ -2,7 +2,6 @@ package inbox
 
 import (
 	"context"
-	"errors"
 	"slices"
 	"sync"
 	"time"
@@ -13,37 +12,37 @@ import (
 // held tracks the deliveries that are being handled.
 type held struct {
 	mu  sync.Mutex
-	all []holding
+	all []*holding
 }
 
 type holding struct {
-	queue.Delivery
-	since time.Time // at or before the start of the visibility timeout
-	until time.Time // the handler's deadline; a hung handler must lose its message
+	deliveries []queue.Delivery
+	since      time.Time // the start of the visibility timeout
+	until      time.Time // the handler's deadline; a hung handler must lose its messages
 }
 
-func (h *held) add(d queue.Delivery, since, until time.Time) {
+func (h *held) add(deliveries []queue.Delivery, since, until time.Time) (remove func()) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.all = append(h.all, holding{d, since, until})
-}
 
-func (h *held) remove(d queue.Delivery) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	h.all = slices.DeleteFunc(h.all, func(o holding) bool { return o.Receipt == d.Receipt })
+	added := &holding{deliveries, since, until}
+	h.all = append(h.all, added)
+	return func() {
+		h.mu.Lock()
+		defer h.mu.Unlock()
+		h.all = slices.DeleteFunc(h.all, func(o *holding) bool { return o == added })
+	}
 }
 
 // due returns the deliveries last extended at least age ago, and marks them as extended now.
-func (h *held) due(now time.Time, age time.Duration) []queue.Delivery {
+func (h *held) due(now time.Time, age time.Duration) (out []queue.Delivery) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.all = slices.DeleteFunc(h.all, func(o holding) bool { return !now.Before(o.until) })
-	var out []queue.Delivery
-	for i := range h.all {
-		if o := &h.all[i]; now.Sub(o.since) >= age {
+
+	for _, o := range h.all {
+		if now.Before(o.until) && now.Sub(o.since) >= age {
 			o.since = now
-			out = append(out, o.Delivery)
+			out = append(out, o.deliveries...)
 		}
 	}
 	return out
@@ -53,17 +52,15 @@ func (h *held) due(now time.Time, age time.Duration) []queue.Delivery {
 // their number. It must run beside RunOnce if Config.Timeout exceeds that timeout. A failed
 // extension is retried after another third.
 func (c *Consumer) ExtendOnce(ctx context.Context) (int, error) {
-	if !c.features.ExtendsVisibility {
+	due := c.held.due(c.config.Clock.Now(), c.features.Visibility/3)
+	if len(due) == 0 || !c.features.ExtendsVisibility {
 		return 0, nil
 	}
-	n := 0
-	var failures []error
-	for _, d := range c.held.due(c.config.Clock.Now(), c.features.Visibility/3) {
-		extended, err := c.source.Extend(ctx, d)
-		if extended && err == nil {
-			n++
-		}
-		failures = append(failures, err)
+
+	ctx, cancel := c.bound(ctx)
+	defer cancel()
+	if extended, err := c.source.Extend(ctx, due...); err != nil || !extended {
+		return 0, err
 	}
-	return n, errors.Join(failures...)
+	return len(due), nil
 }

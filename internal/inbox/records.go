@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof/internal/core"
+	"github.com/retryproof/retryproof/queue"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -18,51 +19,84 @@ var messages = store.NewTable("inbox", func(m *message, c *store.Columns) {
 	store.Text(c, "consumer", &m.Consumer)
 	store.Text(c, "source", &m.Source)
 	store.Text(c, "event_id", &m.EventID)
+	store.Text(c, "type", &m.Type)
 	c.Key()
 	c.Changes()
 	c.Time("seen_at", &m.at)
 }, store.Index{Name: "seen", By: []string{"seen_at"}}).Expires(store.Expiry{Index: "seen", After: 30 * 24 * time.Hour})
 
+// DeadLetter is a message that could not be handled. It is the only copy, so it is never pruned.
+type DeadLetter struct {
+	queue.Message
+
+	// Key is the message's ID, with a suffix if that is empty or belongs to another dead letter.
+	Key string
+
+	SentAt         time.Time // when the queue accepted it
+	Attempts       int
+	Reason         string // the last error
+	DeadLetteredAt time.Time
+}
+
 // deadLetterRow stores raw bytes, because a poison message may not be valid text. Its key is a
 // digest, because the ID may be of any length.
 type deadLetterRow struct {
-	digest string
+	service, subscription, digest string
 	DeadLetter
 }
 
-func digest(k DeadLetterKey) string {
-	return string(core.FingerprintOf(core.Text("consumer", k.Consumer), core.Text("id", k.ID)))
-}
-
 var deadLetters = store.NewTable("inbox_dead_letters", func(p *deadLetterRow, c *store.Columns) {
+	store.Text(c, "service", &p.service)
+	store.Text(c, "subscription", &p.subscription)
 	store.Text(c, "digest", &p.digest)
 	c.Key()
-	store.Raw(c, "consumer", &p.Consumer)
+	store.Raw(c, "id", &p.Key)
+	store.Raw(c, "source", &p.Source)
 	store.Raw(c, "message_id", &p.ID)
 	store.Raw(c, "group_key", &p.Group)
 	store.Raw(c, "type", &p.Type)
 	c.Bytes("body", &p.Body)
-	trace := p.Headers["traceparent"]
-	if store.Raw(c, "trace", &trace); trace != p.Headers["traceparent"] {
-		p.Headers = core.TraceHeaders(trace)
+
+	headers := core.EncodeHeaders(p.Headers)
+	if c.Bytes("headers", &headers); p.Headers == nil {
+		p.Headers = core.DecodeHeaders(headers)
 	}
+
 	c.Time("sent_at", &p.SentAt)
 	store.Int(c, "attempts", &p.Attempts)
 	store.Text(c, "reason", &p.Reason)
 	c.Time("dead_lettered_at", &p.DeadLetteredAt)
-}, store.Index{Name: "age", By: []string{"dead_lettered_at"}})
+}, store.Index{Name: "age", By: []string{"service", "subscription", "dead_lettered_at"}})
+
+// attemptRow counts the consecutive attempts at a message that began but never returned.
+type attemptRow struct {
+	digest     string
+	unfinished int
+	at         time.Time
+}
+
+var attempts = store.NewTable("inbox_attempts", func(a *attemptRow, c *store.Columns) {
+	store.Text(c, "digest", &a.digest)
+	c.Key()
+	c.Changes()
+	store.Int(c, "unfinished", &a.unfinished)
+	c.Time("started_at", &a.at)
+}, store.Index{Name: "age", By: []string{"started_at"}}).Expires(store.Expiry{Index: "age", After: 7 * 24 * time.Hour})
 
 // Tables returns the tables of the inbox.
-func Tables() []*store.Schema { return []*store.Schema{messages.Schema, deadLetters.Schema} }
+func Tables() []*store.Schema {
+	return []*store.Schema{messages.Schema, deadLetters.Schema, attempts.Schema}
+}
 
-func at(k core.InboxKey) []store.Value {
-	return []store.Value{store.S(k.Consumer), store.S(k.Source), store.S(k.EventID)}
+// RowKey returns the key of a message's row.
+func RowKey(k core.InboxKey) store.Key {
+	return messages.At(store.S(k.Consumer), store.S(k.Source), store.S(k.EventID), store.S(k.Type))
 }
 
 // Once records a message and reports whether it is new. A duplicate restarts the retention, so a
 // message that keeps arriving is never pruned. k must be valid.
 func Once(tx *store.Tx, k core.InboxKey, now time.Time) bool {
-	m := messages.GetFresh(tx, at(k)...)
+	m := messages.GetFresh(tx, RowKey(k).Values()...)
 	if first := m == nil; first || m.at.Before(now) {
 		messages.Put(tx, &message{k, now})
 		return first
@@ -70,80 +104,118 @@ func Once(tx *store.Tx, k core.InboxKey, now time.Time) bool {
 	return false
 }
 
-// Records accesses the inbox tables.
-type Records struct{ db store.DB }
-
-// In returns the inbox of a database or transaction.
-func In(db store.DB) Records { return Records{db} }
-
-// Once validates k, records the message and reports whether it is new.
-func (r Records) Once(ctx context.Context, k core.InboxKey, now time.Time) (bool, error) {
-	if err := k.Check(now); err != nil {
-		return false, err
-	}
-	return store.UpdateResult(ctx, store.Named(r.db, "inbox.apply"), now, func(tx *store.Tx) (bool, error) {
-		return Once(tx, k, now), nil
-	})
-}
-
-// addDeadLetter stores p, or reports false if its key exists.
-func (r Records) addDeadLetter(ctx context.Context, p DeadLetter) (bool, error) {
-	if p.ID == "" {
-		return false, store.Invalid("inbox: cannot dead-letter a message without an ID")
-	}
-
-	id := digest(p.key())
-	return store.UpdateResult(ctx, store.Named(r.db, "inbox.dead_letter"), p.DeadLetteredAt, func(tx *store.Tx) (bool, error) {
-		if deadLetters.GetFresh(tx, store.S(id)) != nil {
-			return false, nil
+// Record calls [Once] for every key in a transaction that listed their rows in TxOptions.Reads.
+// New rows are then sent with COMMIT, which fails if a concurrent duplicate has committed first.
+func Record(ctx context.Context, db store.DB, keys []core.InboxKey, now time.Time) ([]bool, error) {
+	for _, k := range keys {
+		if err := k.Check(now); err != nil {
+			return nil, err
 		}
-		deadLetters.Put(tx, &deadLetterRow{id, p})
-		return true, nil
-	})
+	}
+
+	first := make([]bool, len(keys))
+	return first, db.Update(ctx, store.Op{Name: "inbox.apply", Deferred: true, Now: now, Decide: func(tx *store.Tx) error {
+		for i, k := range keys {
+			first[i] = Once(tx, k, now)
+		}
+		return nil
+	}})
 }
 
-func (r Records) findDeadLetter(ctx context.Context, k DeadLetterKey) (*DeadLetter, error) {
-	row, err := deadLetters.Find(ctx, r.db, store.S(digest(k)))
+// Records accesses the rows of one subscription.
+type Records struct {
+	DB           store.DB
+	Service      string
+	Subscription string
+}
+
+// Name identifies the subscription at the broker and in the inbox.
+func (r Records) Name() string { return r.Service + "/" + r.Subscription }
+
+func (r Records) digest(id string) string { return string(core.Derive("msg", r.Name(), id)) }
+
+// contentDigest distinguishes different messages even if they have the same ID.
+func (r Records) contentDigest(m queue.Message) string {
+	return string(core.Derive("msg", r.Name(), m.Source, m.Type, m.ID, m.Group, string(m.Body)))
+}
+
+func (r Records) deadLetterKey(id string) []store.Value {
+	return []store.Value{store.S(r.Service), store.S(r.Subscription), store.S(r.digest(id))}
+}
+
+// addDeadLetter stores p unless it is already stored.
+func (r Records) addDeadLetter(ctx context.Context, p DeadLetter) error {
+	content := r.contentDigest(p.Message)
+	return r.DB.Update(ctx, store.Op{Name: "inbox.dead_letter", Now: p.DeadLetteredAt, Decide: func(tx *store.Tx) error {
+		letter := p
+		stored := deadLetters.GetFresh(tx, r.deadLetterKey(letter.Key)...)
+		if stored != nil && r.contentDigest(stored.Message) != content {
+			letter.Key += "~" + content
+			stored = deadLetters.GetFresh(tx, r.deadLetterKey(letter.Key)...)
+		}
+
+		if stored == nil {
+			deadLetters.Put(tx, &deadLetterRow{r.Service, r.Subscription, r.digest(letter.Key), letter})
+		}
+		return nil
+	}})
+}
+
+func (r Records) findDeadLetter(ctx context.Context, id string) (*DeadLetter, error) {
+	row, err := deadLetters.Find(ctx, r.DB, r.deadLetterKey(id)...)
 	if err != nil || row == nil {
 		return nil, err
 	}
 	return &row.DeadLetter, nil
 }
 
-// ListDeadLetters returns a page of dead letters, oldest first.
-func (r Records) ListDeadLetters(ctx context.Context, l ListDeadLetters) ([]DeadLetter, error) {
-	if l.Limit <= 0 {
-		return nil, store.Invalid("inbox: the limit must be positive")
+// DeadLetters returns a page of dead letters, oldest first. after is zero for the first page.
+func (r Records) DeadLetters(ctx context.Context, after DeadLetter, limit int) ([]DeadLetter, error) {
+	service, subscription := store.S(r.Service), store.S(r.Subscription)
+	q := store.List{Index: "age", Prefix: []store.Value{service, subscription}, Limit: limit}
+	if after.Key != "" {
+		q.After = []store.Value{service, subscription, store.N(after.DeadLetteredAt.UnixMicro()), store.S(r.digest(after.Key))}
 	}
+	rows, err := deadLetters.Rows(ctx, r.DB, q)
 
-	q := store.List{Index: "age"}
-	if l.After.ID != "" {
-		q.After = []store.Value{store.N(l.After.DeadLetteredAt.UnixMicro()), store.S(digest(l.After.key()))}
+	page := make([]DeadLetter, len(rows))
+	for i, row := range rows {
+		page[i] = row.DeadLetter
 	}
-	var out []DeadLetter
-	err := deadLetters.Each(ctx, r.db, q, func(p *deadLetterRow) bool {
-		if l.Consumer == p.Consumer {
-			out = append(out, p.DeadLetter)
-		}
-		return len(out) < l.Limit
-	})
-	return out, err
+	return page, err
 }
 
-// CountDeadLetters counts the dead letters of all consumers.
-func (r Records) CountDeadLetters(ctx context.Context) (int64, error) {
-	n, _, err := deadLetters.Count(ctx, r.db, "dead_lettered_at")
+// CountDeadLetters counts the dead letters of all subscriptions of a service.
+func CountDeadLetters(ctx context.Context, db store.DB, service string) (int64, error) {
+	n, _, err := deadLetters.Count(ctx, db, "dead_lettered_at", store.S(service))
 	return n, err
 }
 
 // Discard deletes a dead letter and reports whether it existed.
-func (r Records) Discard(ctx context.Context, k DeadLetterKey) (bool, error) {
-	id := store.S(digest(k))
-	return store.UpdateResult(ctx, store.Named(r.db, "inbox.discard"), time.Time{}, func(tx *store.Tx) (bool, error) {
-		if deadLetters.Get(tx, id) == nil {
-			return false, nil
+func (r Records) Discard(ctx context.Context, id string) (bool, error) {
+	key := r.deadLetterKey(id)
+	return store.UpdateResult(ctx, store.Named(r.DB, "inbox.discard"), time.Time{}, func(tx *store.Tx) (bool, error) {
+		found := deadLetters.Get(tx, key...) != nil
+		deadLetters.Delete(tx, key...)
+		return found, nil
+	}, deadLetters.At(key...))
+}
+
+// beginAttempt records an attempt and returns the number of unfinished ones directly before it.
+func (r Records) beginAttempt(ctx context.Context, m queue.Message, now time.Time) (int, error) {
+	digest := r.contentDigest(m)
+	return store.UpdateResult(ctx, store.Named(r.DB, "inbox.begin_attempt"), now, func(tx *store.Tx) (before int, _ error) {
+		if row := attempts.GetFresh(tx, store.S(digest)); row != nil {
+			before = row.unfinished
 		}
-		deadLetters.Delete(tx, id)
-		return true, nil
-	}, deadLetters.At(id))
+		attempts.Put(tx, &attemptRow{digest, before + 1, now})
+		return before, nil
+	})
+}
+
+func (r Records) endAttempt(ctx context.Context, m queue.Message) error {
+	return r.DB.Update(ctx, store.Op{Name: "inbox.end_attempt", Decide: func(tx *store.Tx) error {
+		attempts.Drop(tx, store.S(r.contentDigest(m)))
+		return nil
+	}})
 }

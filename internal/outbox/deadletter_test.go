@@ -66,7 +66,7 @@ func TestDeadLetter_RedriveResetsAttempts(t *testing.T) {
 	b.fails(r, "e1", 3*time.Hour)
 	b.wantStats(0, 1)
 	for range 2 {
-		if ok, err := b.store.Redrive(context.Background(), outbox.Redrive{EventID: "e1", Now: b.clock.Now()}); !ok || err != nil {
+		if ok, err := b.store.Redrive(context.Background(), outbox.Redrive{EventID: "e1"}); !ok || err != nil {
 			t.Fatalf("Redrive: got %v, %v", ok, err)
 		}
 		b.fails(r, "e1", 50*time.Minute)

@@ -26,9 +26,9 @@ func ExampleRelay() {
 	ctx := context.Background()
 	db := memory.New()
 	_ = db.Transact(context.Background(), store.TxOptions{}, func(_ context.Context, tx store.DB) error { // together with the application's writes
-		return outbox.In(tx).Publish(ctx, retryproof.Event{ID: "order_1:PLACED", Group: "shop", Body: []byte(`{"order":1}`), At: time.Now()})
+		return outbox.In(tx, "shop").Publish(ctx, start, retryproof.Event{ID: "order_1:PLACED", Group: "shop", Body: []byte(`{"order":1}`), At: time.Now()})
 	})
-	relay, err := outbox.NewRelay(outbox.In(db), printer{}, outbox.Config{})
+	relay, err := outbox.NewRelay(outbox.In(db, "shop"), printer{}, outbox.Config{})
 	if err != nil {
 		fmt.Println(err)
 		return

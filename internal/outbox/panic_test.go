@@ -22,10 +22,10 @@ func (panicking) Send(context.Context, ...queue.Message) error {
 func TestRelay_PanicInSendIsAFailure(t *testing.T) {
 	t.Parallel()
 	db := memory.New()
-	if err := outbox.In(db).Publish(t.Context(), retryproof.Event{ID: "ev_7", Group: "m1", At: time.Unix(1, 0)}); err != nil {
+	if err := outbox.In(db, "shop").Publish(t.Context(), start, retryproof.Event{ID: "ev_7", Group: "m1", At: time.Unix(1, 0)}); err != nil {
 		t.Fatal(err)
 	}
-	relay, err := outbox.NewRelay(outbox.In(db), panicking{}, outbox.Config{})
+	relay, err := outbox.NewRelay(outbox.In(db, "shop"), panicking{}, outbox.Config{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -33,7 +33,7 @@ func TestRelay_PanicInSendIsAFailure(t *testing.T) {
 	if err == nil || !strings.Contains(err.Error(), "Send panicked: assignment to entry in nil map, at outbox_test.panicking.Send (panic_test.go:") {
 		t.Errorf("got %v, want the panic and its place", err)
 	}
-	if s, err := outbox.In(db).Stats(t.Context()); s.Waiting != 1 || err != nil {
+	if s, err := outbox.In(db, "shop").Stats(t.Context()); s.Waiting != 1 || err != nil {
 		t.Errorf("got %+v, %v, want the event to wait", s, err)
 	}
 }

@@ -23,7 +23,7 @@ type box struct {
 
 func newBox(t *testing.T) box {
 	t.Parallel()
-	return box{t, outbox.In(memory.New())}
+	return box{t, outbox.In(memory.New(), "shop")}
 }
 
 func at(seconds float64) time.Time {
@@ -41,7 +41,7 @@ func (b box) is(got, want any) {
 func (b box) publishes(now float64, ids ...string) {
 	b.Helper()
 	for _, id := range ids {
-		if err := b.Publish(b.Context(), retryproof.Event{ID: id, Group: id[:1], Body: []byte("{}"), At: at(now)}); err != nil {
+		if err := b.Publish(b.Context(), start, retryproof.Event{ID: id, Group: id[:1], Body: []byte("{}"), At: at(now)}); err != nil {
 			b.Fatal(err)
 		}
 	}
@@ -132,7 +132,7 @@ func TestClaim_ReturnsStoredEvent(t *testing.T) {
 	b := newBox(t)
 	e := retryproof.Event{ID: "e", Group: "g", Body: []byte{0, 0xff}, At: at(3)}
 	typed := retryproof.Event{ID: "f", Type: "café", Group: "g", Body: []byte{}, At: at(2)}
-	if err := b.Publish(t.Context(), e, typed); err != nil {
+	if err := b.Publish(t.Context(), start, e, typed); err != nil {
 		t.Fatal(err)
 	}
 	rows := b.claims("r1", 10, 20, 9)
@@ -142,7 +142,7 @@ func TestClaim_ReturnsStoredEvent(t *testing.T) {
 		}
 	}
 	for _, bad := range []retryproof.Event{{Group: "g", At: at(1)}, {ID: "e", At: at(1)}, {ID: "e", Group: "g"}} {
-		b.is(retryproof.CodeOf(b.Publish(t.Context(), e, bad)), retryproof.CodeInvalid)
+		b.is(retryproof.CodeOf(b.Publish(t.Context(), start, e, bad)), retryproof.CodeInvalid)
 	}
 	_, err := b.Claim(t.Context(), outbox.ClaimParams{Now: at(10), Until: at(20), Limit: 1})
 	b.is(retryproof.CodeOf(err), retryproof.CodeInvalid)
@@ -170,7 +170,7 @@ func TestRedrive_RestoresPosition(t *testing.T) {
 	b.publishes(1, "a1")
 	b.publishes(5, "a2", "a3")
 	redrive := func(id string, body []byte) bool {
-		ok, err := b.Redrive(t.Context(), outbox.Redrive{EventID: id, Now: at(13), Body: body})
+		ok, err := b.Redrive(t.Context(), outbox.Redrive{EventID: id, Body: body})
 		return ok && err == nil
 	}
 	b.is(redrive("a1", nil), false) // it waits
@@ -234,14 +234,14 @@ func TestClaim_NoGroupStarves(t *testing.T) {
 	groups := 150 // more than slots
 	for i := range groups {
 		id := string(rune('Ā' + i))
-		if err := b.Publish(t.Context(), retryproof.Event{ID: id, Group: id, At: at(1)}); err != nil {
+		if err := b.Publish(t.Context(), start, retryproof.Event{ID: id, Group: id, At: at(1)}); err != nil {
 			t.Fatal(err)
 		}
 	}
-	sent, last := map[string]bool{}, outbox.Row{}
+	sent, cursor := map[string]bool{}, new(outbox.Cursor)
 	for round := 0; round < 2*groups && len(sent) < groups; round++ {
 		b.publishes(1, fmt.Sprint("busy", round, "-1"), fmt.Sprint("busy", round, "-2"))
-		rows, err := b.Claim(t.Context(), outbox.ClaimParams{Relay: "r1", Now: at(20), Until: at(30), Limit: 2, After: last})
+		rows, err := b.Claim(t.Context(), outbox.ClaimParams{Relay: "r1", Now: at(20), Until: at(30), Limit: 2, Cursor: cursor})
 		if err != nil || len(rows) == 0 || len(rows) > 2 {
 			t.Fatalf("got %d rows, %v, want 1 or 2", len(rows), err)
 		}
@@ -250,7 +250,6 @@ func TestClaim_NoGroupStarves(t *testing.T) {
 				sent[r.ID] = true
 			}
 		}
-		last = rows[len(rows)-1]
 		b.ends("r1", 20, rows, outbox.FinishParams{})
 	}
 	b.is(len(sent), groups)
@@ -275,10 +274,10 @@ func (m *racingDB) Update(ctx context.Context, op store.Op) error {
 func TestClaim_ReleasesEmptySlots(t *testing.T) {
 	b := newBox(t)
 	db := memory.New()
-	b.Records = outbox.In(db)
+	b.Records = outbox.In(db, "shop")
 	b.publishes(1, "a1")
 	slow := b
-	slow.Records = outbox.In(&racingDB{db, func() { b.ends("r1", 10, b.claims("r1", 10, 20, 9), outbox.FinishParams{}) }})
+	slow.Records = outbox.In(&racingDB{db, func() { b.ends("r1", 10, b.claims("r1", 10, 20, 9), outbox.FinishParams{}) }}, "shop")
 	b.is(slow.claims("r2", 10, 20, 9), "")
 	b.publishes(1, "a2")
 	b.is(b.claims("r3", 10, 20, 9), "a2")

@@ -4,6 +4,7 @@
 // Guarantees:
 //   - Every committed event is sent at least once. There is no cursor, so neither a late commit
 //     nor a restore from backup can cause one to be skipped.
+//   - A relay sends only the events of its own service.
 //   - IDs and groups are prefixed with the installation ID, so databases can share a queue.
 //   - Events of one group are sent in order with any number of relays. A failing event blocks only
 //     its group, until it is dead-lettered.
@@ -19,25 +20,27 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strconv"
+	"sync"
 	"time"
 
 	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/internal/backoff"
-	"github.com/retryproof/retryproof/internal/clip"
 	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/entropy"
+	"github.com/retryproof/retryproof/internal/worker"
 	"github.com/retryproof/retryproof/queue"
 )
 
 // Publisher is the sending side of a queue.
 type Publisher interface {
-	// Send returns nil only after the queue has durably stored the message.
+	// Send returns nil only after the queue has durably stored every message; see queue.ErrorAt.
 	Send(ctx context.Context, messages ...queue.Message) error
 }
 
 // Config configures a [Relay]. The zero value is valid.
 type Config struct {
-	Batch       int           // events per claim; defaults to 64
+	Batch       int           // most events per claim; defaults to 512
 	Lease       time.Duration // how long a batch belongs to the relay; defaults to 15 s
 	SendTimeout time.Duration // limits one send; defaults to 5 s
 	MinBackoff  time.Duration // delay after the first failure, which then doubles; defaults to 200 ms
@@ -53,7 +56,7 @@ type Config struct {
 	// does not count, and the limit is reached within about twice this duration. Defaults to 24 h.
 	DeadLetterAfter time.Duration
 
-	Check   func(core.Event) error           // optional; an error dead-letters the event without sending it
+	Wake    *worker.Signal                   // of the relay's loop; optional
 	Observe func(event string, e core.Event) // optional
 	Clock   clock.Clock                      // defaults to the system clock
 	Rand    entropy.Source                   // for the lease token and jitter; defaults to crypto/rand
@@ -68,16 +71,13 @@ const (
 )
 
 func (c Config) withDefaults() Config {
-	c.Batch = cmp.Or(c.Batch, 64)
+	c.Batch = cmp.Or(c.Batch, 512)
 	c.Lease = cmp.Or(c.Lease, 15*time.Second)
 	c.SendTimeout = cmp.Or(c.SendTimeout, 5*time.Second)
 	c.MinBackoff = cmp.Or(c.MinBackoff, 200*time.Millisecond)
 	c.MaxBackoff = cmp.Or(c.MaxBackoff, 30*time.Second)
 	c.MaxAttempts = cmp.Or(c.MaxAttempts, 20)
 	c.DeadLetterAfter = cmp.Or(c.DeadLetterAfter, 24*time.Hour)
-	if c.Check == nil {
-		c.Check = func(core.Event) error { return nil }
-	}
 	c.Clock = cmp.Or(c.Clock, clock.System())
 	c.Rand = cmp.Or(c.Rand, entropy.System())
 	if c.Observe == nil {
@@ -105,7 +105,7 @@ func (c Config) Validate() error {
 	return errors.Join(errs...)
 }
 
-// Relay sends the events of an outbox. It is not safe for concurrent use, but any number of relays
+// Relay sends the events of an outbox. It is safe for concurrent use, and any number of relays
 // may share a database.
 type Relay struct {
 	store  Store
@@ -113,13 +113,19 @@ type Relay struct {
 	config Config
 	token  string
 
-	last     Row       // end of the previous batch; the next claim starts after its group
+	mu       sync.Mutex
+	claims   int // makes the token of each claim unique
+	size     int // of the next batch
+	cursor   Cursor
 	lastSent time.Time // distinguishes a poison event from an outage
 
 	// rejections counts consecutive CodeUnavailable errors per event, so that its backoff grows
 	// although its stored attempts do not.
 	rejections map[string]int
 }
+
+// firstBatch is the batch size until the relay has measured the speed of its queue.
+const firstBatch = 64
 
 // maxRejections bounds Relay.rejections, which keeps entries for events that other relays sent.
 const maxRejections = 10_000
@@ -135,6 +141,7 @@ func NewRelay(store Store, publisher Publisher, config Config) (*Relay, error) {
 		queue:      publisher,
 		config:     config,
 		token:      "relay-" + entropy.Token(config.Rand),
+		size:       min(config.Batch, firstBatch),
 		rejections: map[string]int{},
 	}, nil
 }
@@ -142,87 +149,47 @@ func NewRelay(store Store, publisher Publisher, config Config) (*Relay, error) {
 // RunOnce sends one batch and returns the number of events that it deleted or dead-lettered.
 func (r *Relay) RunOnce(ctx context.Context) (int, error) {
 	now := r.config.Clock.Now()
-	until := now.Add(r.config.Lease)
-	batch, err := r.claim(ctx, now, until)
+	claim := ClaimParams{Now: now, Until: now.Add(r.config.Lease)}
+	batch, err := r.claim(ctx, &claim)
 	if err != nil || len(batch) == 0 {
 		return 0, err
 	}
-	r.last = batch[len(batch)-1]
-	f := FinishParams{Relay: r.token, Batch: batch}
-	var failures []error
-	for _, row := range batch {
-		if ctx.Err() != nil || clock.Stale(until, r.config.Clock.Now().Add(r.config.SendTimeout), 0) {
-			break // the lease could end during the send
-		}
-		held := func(d Failure) bool { return d.Group == row.Group }
-		if slices.ContainsFunc(f.Failed, held) {
-			continue // keep the order: an earlier event of this group failed
-		}
-		failures = append(failures, r.publish(ctx, row, &f))
+
+	f := FinishParams{Relay: claim.Relay, Batch: batch}
+	sendErr := r.sendBatch(ctx, &f, claim.Until)
+	if sendErr != nil {
+		r.config.Wake.Expect(r.config.MinBackoff)
 	}
+
 	done, err := r.finish(ctx, f)
-	return done, errors.Join(append(failures, err)...)
+	return done, errors.Join(sendErr, err)
 }
 
-// claim leases a batch. It is limited to SendTimeout, to leave enough of the lease for sending.
-func (r *Relay) claim(ctx context.Context, now, until time.Time) ([]Row, error) {
+// claim completes c and leases a batch. It is limited to SendTimeout, to leave enough of the lease
+// for sending.
+func (r *Relay) claim(ctx context.Context, c *ClaimParams) ([]Row, error) {
 	ctx, cancel := r.config.Clock.WithTimeout(ctx, r.config.SendTimeout)
 	defer cancel()
-	return r.store.Claim(ctx, ClaimParams{Relay: r.token, Now: now, Until: until, Limit: r.config.Batch, After: r.last})
-}
 
-// send converts a panic to an error. The event is stored, so the panic would recur on every restart.
-func (r *Relay) send(ctx context.Context, m queue.Message) (err error) {
-	defer func() {
-		if value := recover(); value != nil {
-			err = &core.Error{Code: core.CodeUnknown, Message: "Send panicked: " + clip.Panic(value)}
-		}
-	}()
-	return r.queue.Send(ctx, m)
-}
+	r.mu.Lock()
+	r.claims++
+	cursor := r.cursor
+	c.Relay, c.Limit, c.Cursor = r.token+"-"+strconv.Itoa(r.claims), r.size, &cursor
+	r.mu.Unlock()
 
-// publish sends one event and records the outcome in f.
-func (r *Relay) publish(ctx context.Context, row Row, f *FinishParams) error {
-	if err := r.config.Check(row.Event); err != nil {
-		f.DeadLetters = append(f.DeadLetters, failure(row, err))
-		return nil
+	batch, err := r.store.Claim(ctx, *c)
+	switch {
+	case err != nil || !cursor.More:
+	case len(batch) > 0:
+		r.config.Wake.Notify() // there is work for another relay
+	default:
+		r.config.Wake.Expect(rescanPause)
 	}
-	sendCtx, cancel := r.config.Clock.WithTimeout(ctx, r.config.SendTimeout)
-	err := r.send(sendCtx, queue.Message{
-		ID:      row.Installation.Name(row.ID),
-		Group:   row.Installation.Name(row.Group),
-		Type:    row.Type,
-		Body:    row.Body,
-		Headers: core.TraceHeaders(row.Trace),
-	})
-	cancel()
 
-	if err == nil {
-		delete(r.rejections, row.ID)
-		r.lastSent = r.config.Clock.Now()
-		r.config.Observe(ObservedSent, row.Event)
-		f.Sent = append(f.Sent, row)
-		return nil
-	}
-	r.config.Observe(ObservedFailed, row.Event)
-	d, failures := failure(row, err), row.Attempts
-	if core.CodeOf(err) == core.CodeUnavailable {
-		d.Uncounted = true
-		failures += r.countRejection(row.ID)
-	} else {
-		delete(r.rejections, row.ID)
-		if r.shouldDeadLetter(row, err) {
-			f.DeadLetters = append(f.DeadLetters, d)
-			return nil
-		}
-	}
-	d.NextAt = r.config.Clock.Now().Add(r.waits().Drawn(failures, r.config.Rand))
-	f.Failed = append(f.Failed, d)
-	return fmt.Errorf("outbox: send %s: %w", row.ID, err)
-}
-
-func failure(row Row, cause error) Failure {
-	return Failure{Row: row, Reason: clip.Text(cause.Error(), clip.Reason)}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.cursor = cursor
+	return batch, err
 }
 
 // shouldDeadLetter applies Config.MaxAttempts and Config.DeadLetterAfter.
@@ -272,7 +239,6 @@ func (r *Relay) finish(ctx context.Context, f FinishParams) (int, error) {
 	}
 	for _, d := range f.DeadLetters {
 		if !slices.ContainsFunc(lost, d.same) {
-			delete(r.rejections, d.ID)
 			r.config.Observe(ObservedDeadLettered, d.Event)
 			done++
 		}

@@ -46,7 +46,7 @@ func newFixture(t *testing.T) *fixture {
 	t.Parallel()
 	b := &fixture{t: t, clock: clocktest.New(start), seen: map[string]int{}}
 	m := memory.New()
-	b.store = &recording{Store: outbox.In(m), memory: m}
+	b.store = &recording{Store: outbox.In(m, "shop"), memory: m}
 	return b
 }
 
@@ -55,6 +55,10 @@ func (b *fixture) Send(ctx context.Context, messages ...queue.Message) error {
 }
 
 func (b *fixture) sendOne(ctx context.Context, m queue.Message) error {
+	if ctx.Err() != nil {
+		return context.Cause(ctx)
+	}
+
 	installation := b.store.memory.ID()
 	m.ID, m.Group = strings.TrimPrefix(m.ID, string(installation)+":"), strings.TrimPrefix(m.Group, string(installation)+":")
 	b.tried = append(b.tried, m.ID)
@@ -94,7 +98,7 @@ func (b *fixture) insert(group string, ids ...string) {
 	b.t.Helper()
 	err := b.store.memory.Transact(context.Background(), store.TxOptions{}, func(_ context.Context, tx store.DB) error {
 		for _, id := range ids {
-			if err := outbox.In(tx).Publish(context.Background(), retryproof.Event{ID: id, Type: "payment.succeeded", Group: group, Body: []byte("{}"), At: b.clock.Now()}); err != nil {
+			if err := outbox.In(tx, "shop").Publish(context.Background(), start, retryproof.Event{ID: id, Type: "payment.succeeded", Group: group, Body: []byte("{}"), At: b.clock.Now()}); err != nil {
 				return err
 			}
 		}
@@ -241,39 +245,31 @@ func TestRelay_PoisonEventsDoNotBlock(t *testing.T) {
 	b.insert("m1", "e11", "e12")
 	b.insert("m2", "e13", "e14", "e15")
 	broken := map[string]bool{}
-	for i, id := range ids(1, 10) {
-		broken[id] = i%2 == 0
+	for _, id := range ids(1, 10) {
+		broken[id] = true
 	}
 	b.queue = func(_ context.Context, m queue.Message) error {
-		if _, bad := broken[m.ID]; bad && string(m.Body) != "repaired" {
+		if broken[m.ID] && string(m.Body) != "repaired" {
 			return fmt.Errorf("publish: %w", tooLarge)
 		}
 		return nil
 	}
-	r := b.relay(outbox.Config{Batch: 10, Check: func(e retryproof.Event) error {
-		if broken[e.ID] && string(e.Body) != "repaired" {
-			return errors.New("the body is no JSON")
-		}
-		return nil
-	}})
+	r := b.relay(outbox.Config{Batch: 10})
 	b.run(r, 10)
 	b.run(r, 5)
 	b.wantSentSorted("e11", "e12", "e13", "e14", "e15")
 	b.wantStats(0, 10)
-	if len(b.tried) != 5+5 {
-		t.Errorf("got %d sends, want the rows that Check rejects not to be sent", len(b.tried))
-	}
-	if b.seen["dead_lettered"] != 10 || b.seen["failed"] != 5 {
-		t.Errorf("got %v, want 10 dead-lettered, 5 of them by the queue", b.seen)
+	if b.seen["dead_lettered"] != 10 || b.seen["failed"] != 10 {
+		t.Errorf("got %v, want 10 dead-lettered", b.seen)
 	}
 	for i, p := range b.store.finishes[0].DeadLetters {
-		want := []string{"the body is no JSON", "publish: the message is too large"}[i%2]
+		want := "publish: the message is too large"
 		if p.Reason != want || p.ID != ids(1, 10)[i] {
 			t.Errorf("got %+v, want reason %q", p, want)
 		}
 	}
 	b.insert("m1", "e16")
-	if ok, err := b.store.Redrive(context.Background(), outbox.Redrive{EventID: "e1", Now: b.clock.Now(), Body: []byte("repaired")}); !ok || err != nil {
+	if ok, err := b.store.Redrive(context.Background(), outbox.Redrive{EventID: "e1", Body: []byte("repaired")}); !ok || err != nil {
 		t.Fatalf("Redrive: got %v, %v", ok, err)
 	}
 	b.run(r, 2)
@@ -314,7 +310,7 @@ func TestRelay_ExpiredLeaseIsFenced(t *testing.T) {
 		b.insert("m1", "e3")
 		return nil
 	}
-	if n, err := late.RunOnce(context.Background()); n != 0 || err != nil {
+	if n, err := late.RunOnce(context.Background()); n != 0 || !errors.Is(err, context.DeadlineExceeded) {
 		t.Errorf("got %d, %v, want nothing done", n, err)
 	}
 	b.wantSent("e1", "e2", "e1") // the late copy carries the stored id
@@ -452,6 +448,7 @@ func TestRelay_StopsBeforeLeaseEnds(t *testing.T) {
 		b.insert(id, id)
 	}
 	r := b.relay(outbox.Config{Lease: 15 * time.Second, SendTimeout: 5 * time.Second})
+	b.fails(r, "", time.Second) // retries are sent separately
 	b.queue = func(context.Context, queue.Message) error {
 		b.clock.Advance(5 * time.Second)
 		return nil
@@ -462,8 +459,8 @@ func TestRelay_StopsBeforeLeaseEnds(t *testing.T) {
 		t.Fatalf("got %v, %v, want the other 3 free immediately", rows, err)
 	}
 	for _, row := range rows {
-		if row.Attempts != 1 {
-			t.Errorf("%s: got %d attempts, want 1: it was not tried before", row.ID, row.Attempts)
+		if row.Attempts != 2 {
+			t.Errorf("%s: got %d attempts, want 2: the skipped attempt does not count", row.ID, row.Attempts)
 		}
 	}
 }

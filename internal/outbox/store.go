@@ -11,12 +11,18 @@ import (
 type Row struct {
 	core.Event
 	Installation core.InstallationID
-	Slot         int   // the partition of its group; relays lease slots
-	Seq          int64 // orders the events of a group
-	Attempts     int   // recorded attempts since it was stored or redriven, plus the current one
+	Owner        string // the service, or the subscription in [Queue]
+	Slot         int    // the partition of its group; relays lease slots
+	Seq          int64  // orders the events of a group
+	Attempts     int    // recorded attempts since it was stored or redriven, plus the current one
+
+	size      int       // of Body, which a scan may omit
+	nextAt    time.Time // zero until an attempt has failed or the row was delivered
+	lastError string
+	receipt   string // of the current delivery from [Queue]
 }
 
-func (r Row) same(other Row) bool { return r.ID == other.ID && r.Seq == other.Seq }
+func (r *Row) same(other Row) bool { return r.ID == other.ID && r.Seq == other.Seq }
 
 // Store holds events until the queue has acknowledged them.
 type Store interface {
@@ -28,7 +34,7 @@ type Store interface {
 	// one transaction is split, in order. Rows whose lease was lost are left unchanged and returned.
 	Finish(ctx context.Context, f FinishParams) (lost []Row, err error)
 
-	// Redrive returns a dead letter to its position with no attempts, and reports whether it existed.
+	// Redrive returns a dead letter to the front of its group with no attempts, and reports whether it existed.
 	Redrive(ctx context.Context, r Redrive) (bool, error)
 
 	// Stats counts events and dead letters.
@@ -40,11 +46,11 @@ type Store interface {
 
 // ClaimParams are the parameters of Store.Claim.
 type ClaimParams struct {
-	Relay string // the lease token
-	Now   time.Time
-	Until time.Time // end of the lease
-	Limit int
-	After Row // the scan starts after this row's group and wraps around, so no group starves
+	Relay  string // the lease token
+	Now    time.Time
+	Until  time.Time // end of the lease
+	Limit  int
+	Cursor *Cursor // advanced by the claim; optional
 }
 
 // FinishParams hold the outcome of a batch. Rows that appear only in Batch were not attempted.
@@ -69,8 +75,7 @@ type Failure struct {
 
 // Redrive holds the parameters of Store.Redrive.
 type Redrive struct {
-	EventID string
-	Now     time.Time
+	EventID string // DeadLetter.Key
 	Body    []byte // replaces the stored body unless it is nil
 }
 
@@ -84,6 +89,7 @@ type Stats struct {
 // DeadLetter is an event that is no longer retried until an operator redrives it.
 type DeadLetter struct {
 	Row
+	Key            string // the event's ID, with a suffix if another dead letter has it
 	Reason         string // the last error
 	DeadLetteredAt time.Time
 }

@@ -12,6 +12,7 @@ import (
 	"fmt"
 	"log/slog"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/retryproof/retryproof/clock"
@@ -43,6 +44,12 @@ type Loop struct {
 	// SlowAfter, if set, also starts a helper at this interval for as long as a call is running, so
 	// that one slow item does not delay the others.
 	SlowAfter time.Duration
+
+	// MinBatch is the number of items below which the loop pauses as if it had found none.
+	MinBatch int
+
+	// Wake ends a pause early. Optional.
+	Wake *Signal
 }
 
 // Config configures [Run]. The zero value is valid.
@@ -104,10 +111,11 @@ func Run(ctx context.Context, config Config, loops ...Loop) {
 	defer stop()
 	var running sync.WaitGroup
 	for _, l := range loops {
-		c := &runner{Loop: l, config: config, ctx: ctx, stepCtx: stepCtx, running: &running}
+		c := &runner{Loop: l, config: config, ctx: ctx, running: &running}
+		c.stepCtx = context.WithValue(stepCtx, runnerKey{}, c)
 		running.Add(1)
 		go func() {
-			c.run()
+			c.run(ctx)
 			running.Done() // not deferred: a panic must not let Run return before the process ends
 		}()
 	}
@@ -120,6 +128,7 @@ type runner struct {
 	config       Config
 	ctx, stepCtx context.Context
 	running      *sync.WaitGroup
+	substitutes  atomic.Int32
 
 	mu       sync.Mutex
 	helpers  int
@@ -132,15 +141,15 @@ type runner struct {
 const quietPeriod = 2 * time.Minute
 
 // run calls the step until ctx ends.
-func (c *runner) run() {
+func (c *runner) run(ctx context.Context) {
 	idle, limit := cmp.Or(c.Idle, 100*time.Millisecond), cmp.Or(c.MaxBackoff, 10*time.Second)
 	idleFailures := 0
-	for c.ctx.Err() == nil {
+	for ctx.Err() == nil {
 		n, err := c.once()
 		pause := time.Duration(0)
 		// A partial failure causes no pause: one bad message must not slow down the others.
 		switch {
-		case n > 0:
+		case n >= max(c.MinBatch, 1):
 			idleFailures = 0
 		case err != nil:
 			idleFailures++
@@ -150,7 +159,7 @@ func (c *runner) run() {
 		}
 		if pause > 0 {
 			jitter := time.Duration(entropy.Fraction(c.config.Rand) * float64(pause) / 4)
-			_ = c.config.Clock.Sleep(c.ctx, pause+jitter)
+			c.pause(ctx, pause+jitter, err != nil)
 		}
 	}
 }

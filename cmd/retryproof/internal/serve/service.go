@@ -123,7 +123,7 @@ func (s *service) openStore(ctx context.Context) (err error) {
 	s.deps.DB = s.store.DB
 	s.config.Alone = s.flags.Store == "" || s.store.Kind == "memory" // the data directory is locked
 	if s.store.Kind == "dynamodb" {
-		s.config.RelayEvery, s.config.TotalsEvery = 250*time.Millisecond, 2*time.Second // each poll is billed
+		s.config.TotalsEvery = 2 * time.Second // each poll is billed
 	}
 
 	if s.store.Kind == "sqlite" {

@@ -1,0 +1,162 @@
+package retryproof
+
+// This file adapts the handler and middleware of a subscription to the inbox.
+
+import (
+	"cmp"
+	"context"
+	"errors"
+
+	"github.com/retryproof/retryproof/internal/core"
+	"github.com/retryproof/retryproof/internal/inbox"
+	"github.com/retryproof/retryproof/store"
+)
+
+// batchCall applies one batch of messages.
+type batchCall[Tx any] struct {
+	*subscription
+	client *Client[Tx]
+	handle func(context.Context, Tx, Message) error
+	batch  *inbox.Batch
+
+	messages []Message
+	contexts []context.Context // one per message, as its middleware passed it on
+}
+
+var (
+	errNoID = &Error{
+		Outcome: NotDone,
+		Code:    CodePermanent,
+		Message: "the message has no ID, so its duplicates cannot be detected",
+		Hint:    "set the CloudEvents id in the producer, or subscribe with WithMessageID",
+	}
+	errSkipped = errors.New("middleware skipped another message of the batch")
+)
+
+func (b *batchCall[Tx]) run(ctx context.Context) error {
+	deliveries := b.batch.Deliveries
+	b.messages, b.contexts = make([]Message, len(deliveries)), make([]context.Context, len(deliveries))
+
+	for i, d := range deliveries {
+		b.blame(i)
+		m := newMessage(d.Message, d.Attempt)
+		m.SentAt = d.SentAt
+
+		if b.identify != nil {
+			id, err := b.identify(m)
+			if err != nil {
+				return Reject(CodePermanent, "cannot extract the message's ID", err)
+			}
+			m.ID = id
+		}
+		if m.ID = cmp.Or(m.ID, b.batch.FallbackID); m.ID == "" {
+			return errNoID
+		}
+
+		m.Source, m.Service = EscapeID(m.Source), EscapeID(m.Service)
+		m.ID, m.Type, m.Group = EscapeID(m.ID), EscapeID(m.Type), EscapeID(m.Group)
+		b.messages[i] = m
+	}
+	return b.enter(ctx, 0)
+}
+
+// blame attributes a failure from now on to message i.
+func (b *batchCall[Tx]) blame(i int) { b.batch.Current.Store(&b.batch.Deliveries[i]) }
+
+// enter runs the middleware of the messages from i on, and the transaction inside the last one.
+func (b *batchCall[Tx]) enter(ctx context.Context, i int) error {
+	if i == len(b.messages) {
+		return b.commit(ctx)
+	}
+
+	b.blame(i)
+	m, inner, called := b.messages[i], errSkipped, false
+	err := b.wrap(b.client.config.Propagator.Extract(ctx, m.Headers), m, 0, func(own context.Context) error {
+		b.contexts[i], called = own, true
+		if len(b.messages) == 1 {
+			inner = b.commit(own)
+		} else {
+			inner = b.enter(ctx, i+1)
+		}
+		if inner == nil {
+			b.blame(i)
+		}
+		return inner
+	})
+
+	// Middleware may discard the error of its own message, but not that of the batch.
+	if len(b.messages) == 1 || !called && err != nil {
+		return err
+	}
+	return cmp.Or(inner, err)
+}
+
+// commit records the messages in the inbox and handles the new ones, in one transaction.
+func (b *batchCall[Tx]) commit(ctx context.Context) error {
+	c := b.client
+	opts := store.TxOptions{Name: "inbox.apply", Now: c.config.Clock.Now()}
+
+	keys := make([]core.InboxKey, len(b.messages))
+	for i, m := range b.messages {
+		keys[i] = core.InboxKey{Consumer: b.consumer, Source: m.Source, Type: m.Type, EventID: m.ID}
+		if m.Service != "" {
+			keys[i].Source = EscapeID(m.Source + "/" + m.Service)
+		}
+		opts.Reads = append(opts.Reads, inbox.RowKey(keys[i]))
+	}
+
+	// A batch that conflicts is split rather than repeated.
+	transact := c.transact
+	if len(keys) == 1 {
+		transact = c.transactWithRetry
+	}
+
+	var first []bool
+	b.batch.Current.Store(nil)
+	err := transact(ctx, opts, func(ctx context.Context, tx Tx) (err error) {
+		if first, err = inbox.Record(ctx, c.db.Within(tx), keys, opts.Now); err != nil {
+			return err
+		}
+		return b.handleNew(ctx, tx, first)
+	})
+	if err == nil {
+		b.batch.First = first
+	}
+	return err
+}
+
+func (b *batchCall[Tx]) handleNew(ctx context.Context, tx Tx, first []bool) error {
+	for i, m := range b.messages {
+		if !first[i] {
+			continue
+		}
+
+		own := ctx
+		if len(b.messages) > 1 {
+			own = messageContext{b.contexts[i], ctx}
+		}
+		b.blame(i)
+		if err := b.handle(own, tx, m); err != nil {
+			return err
+		}
+		b.batch.Current.Store(nil)
+
+		if b.batch.DryRun {
+			return inbox.ErrDryRun
+		}
+	}
+	return nil
+}
+
+// messageContext is the context of one message, plus the values of its batch's transaction.
+type messageContext struct {
+	context.Context
+	tx context.Context
+}
+
+func (c messageContext) Value(key any) any {
+	if value := c.Context.Value(key); value != nil {
+		return value
+	}
+	return c.tx.Value(key)
+}

@@ -1,0 +1,212 @@
+package inbox
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/retryproof/retryproof/internal/core"
+	"github.com/retryproof/retryproof/internal/worker"
+	"github.com/retryproof/retryproof/queue"
+)
+
+// round handles the deliveries of one Receive, in order.
+type round struct {
+	*Consumer
+	began   time.Time
+	pending []queue.Delivery
+	suspect string // the receipt of the delivery that failed the last batch
+	settled int
+	errs    []error
+}
+
+var errLate = errors.New("the delivery expired before it was acknowledged")
+
+// startWindow is how long after Receive a transaction may start and still have its whole timeout.
+func (c *Consumer) startWindow() time.Duration {
+	return cmp.Or(c.features.Visibility, 30*time.Second) / 10
+}
+
+func (r *round) run(ctx context.Context) {
+	for first := true; len(r.pending) > 0; first = false {
+		expiring := !first && r.config.Clock.Now().Sub(r.began) > r.startWindow()
+		switch n := r.batchable(); {
+		case expiring || ctx.Err() != nil:
+			r.nack(ctx, r.take(1)[0], 0)
+		case n > 1:
+			r.deliverBatch(ctx, n)
+		default:
+			r.deliver(ctx, r.take(1)[0])
+		}
+	}
+}
+
+// batchable returns how many pending messages may share a transaction. A redelivery may have failed
+// or crashed before, so it runs alone.
+func (r *round) batchable() (n int) {
+	limit := min(len(r.pending), r.batchSize())
+	for n < limit && r.pending[n].Attempt <= 1 && r.pending[n].Receipt != r.suspect {
+		n++
+	}
+	return n
+}
+
+func (r *round) take(n int) (taken []queue.Delivery) {
+	taken, r.pending = r.pending[:n], r.pending[n:]
+	return taken
+}
+
+// deliverBatch applies the first n pending messages. If that fails they stay pending, and the next
+// batch is smaller.
+func (r *round) deliverBatch(ctx context.Context, n int) {
+	b := &Batch{Deliveries: slices.Clone(r.pending[:n])} // an abandoned handler keeps reading it
+	err := r.attempt(ctx, b)
+
+	switch culprit := b.Current.Load(); {
+	case err == nil:
+		r.succeed(ctx, r.take(n)...)
+	case culprit != nil && core.CodeOf(err) != core.CodeConflict:
+		r.suspect = culprit.Receipt
+	default:
+		r.shrink(n)
+	}
+}
+
+// attempt runs one transaction while its deliveries are extended.
+func (r *round) attempt(ctx context.Context, b *Batch) error {
+	now := r.config.Clock.Now()
+	defer r.held.add(b.Deliveries, r.began, now.Add(r.config.Timeout))()
+
+	err := r.applyWithTimeout(ctx, b)
+	if err == nil || r.config.Clock.Now().Sub(now) > batchTarget {
+		r.resize(len(b.Deliveries), now)
+	}
+	return err
+}
+
+// deliver handles a message in a separate transaction.
+func (r *round) deliver(ctx context.Context, d queue.Delivery) {
+	if r.alreadyDeadLettered(ctx, d) {
+		r.ack(ctx, d)
+		return
+	}
+
+	cause := r.guard(ctx, d, func() error {
+		returned := false
+		defer func() {
+			if !returned { // apply recovers panics, so this is a Goexit
+				r.fail(ctx, d, worker.ErrGoexit)
+			}
+		}()
+		err := r.attempt(ctx, &Batch{Deliveries: []queue.Delivery{d}})
+		returned = true
+		return err
+	})
+
+	if cause == nil {
+		r.succeed(ctx, d)
+	} else {
+		r.fail(ctx, d, cause)
+	}
+}
+
+func (r *round) succeed(ctx context.Context, deliveries ...queue.Delivery) {
+	if late := r.ack(ctx, deliveries...); !late {
+		r.noteSuccess()
+		return
+	}
+
+	// A message that is never acknowledged in time would block its group forever.
+	if d := deliveries[0]; len(deliveries) == 1 && r.shouldDeadLetter(d, errLate) {
+		r.report(r.deadLetter(ctx, d, errLate))
+	}
+}
+
+// fail dead-letters a failed message or schedules its redelivery.
+func (r *round) fail(ctx context.Context, d queue.Delivery, cause error) {
+	r.config.Observe(ObservedFailed, d)
+	r.report(fmt.Errorf("inbox: message %s: %w", core.EscapeID(d.ID), cause))
+
+	if !r.shouldDeadLetter(d, cause) && !isOutage(cause) {
+		r.probe(ctx, d)
+	}
+	if r.shouldDeadLetter(d, cause) {
+		err := r.deadLetter(ctx, d, cause)
+		if err == nil {
+			r.ack(ctx, d)
+			return
+		}
+		r.report(err)
+	}
+	r.nack(ctx, d, r.backoff().After(d.Attempt))
+}
+
+// probe looks for evidence that d is a poison message when it blocks all other messages. It handles
+// one of those behind d and rolls back. If that works, there is no outage.
+func (r *round) probe(ctx context.Context, d queue.Delivery) {
+	excess := d.Attempt - r.config.MaxAttempts
+	if excess >= -1 {
+		r.stalled.Store(true)
+	}
+	behind := slices.DeleteFunc(slices.Clone(r.pending), func(o queue.Delivery) bool { return !r.blocks(d, o) })
+	if excess < 0 || len(behind) == 0 {
+		return
+	}
+
+	// Start at the far end, because bad messages often arrive together.
+	other := behind[len(behind)-1-excess%len(behind)]
+	if !r.isHung(other) && errors.Is(r.applyWithTimeout(ctx, &Batch{Deliveries: []queue.Delivery{other}, DryRun: true}), ErrDryRun) {
+		r.noteSuccess()
+	}
+}
+
+// blocks reports whether later has to wait for d.
+func (r *round) blocks(d, later queue.Delivery) bool {
+	return r.features.Order == queue.FIFO && d.Group != "" && later.Group == d.Group
+}
+
+func (r *round) ack(ctx context.Context, deliveries ...queue.Delivery) (late bool) {
+	ctx, cancel := r.bound(ctx)
+	defer cancel()
+
+	switch current, err := r.source.Ack(ctx, deliveries...); {
+	case err != nil:
+		r.report(err)
+	case current:
+		r.settled += len(deliveries)
+	default:
+		r.config.Observe(ObservedLate, deliveries[0])
+		r.report(errLate)
+		return true
+	}
+	return false
+}
+
+// nack returns d to the queue, which also takes back the rest of its group.
+func (r *round) nack(ctx context.Context, d queue.Delivery, delay time.Duration) {
+	ctx, cancel := r.bound(ctx)
+	defer cancel()
+
+	r.pending = slices.DeleteFunc(r.pending, func(later queue.Delivery) bool { return r.blocks(d, later) })
+	switch err := r.source.Nack(ctx, d, delay); {
+	case err != nil:
+		r.report(err)
+		if ctx.Err() != nil {
+			r.pending = nil // they expire sooner than each call would time out
+		}
+	case r.features.MaxNackDelay > 0: // otherwise the worker has to pause instead
+		r.settled++
+	}
+}
+
+// maxReported bounds the errors of a round, which become one log line.
+const maxReported = 3
+
+func (r *round) report(err error) {
+	if err != nil && len(r.errs) < maxReported {
+		r.errs = append(r.errs, err)
+	}
+}

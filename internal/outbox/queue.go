@@ -1,0 +1,293 @@
+package outbox
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/retryproof/retryproof/clock"
+	"github.com/retryproof/retryproof/internal/core"
+	"github.com/retryproof/retryproof/internal/entropy"
+	"github.com/retryproof/retryproof/internal/worker"
+	"github.com/retryproof/retryproof/queue"
+	"github.com/retryproof/retryproof/store"
+)
+
+// Queue delivers a service's events to its subscriptions through the database, for clients without
+// a broker. It accepts only the messages of that service's relay. Receive does not block; a
+// consumer waits on [Queue.Signal] instead.
+type Queue struct {
+	DB      store.DB
+	Service string
+	Clock   clock.Clock
+	Rand    entropy.Source
+
+	readers sync.Map // subscription name -> *reader
+}
+
+var _ queue.Queue = (*Queue)(nil)
+
+// reader is this process's state for one subscription.
+type reader struct {
+	wake worker.Signal
+
+	mu     sync.Mutex
+	cursor Cursor
+}
+
+func (r *reader) position() Cursor {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.cursor
+}
+
+func (r *reader) move(to Cursor) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.cursor = to
+}
+
+func (q *Queue) reader(name string) *reader {
+	r, _ := q.readers.LoadOrStore(name, new(reader))
+	return r.(*reader)
+}
+
+// Signal returns the signal that is notified when this process adds messages to a subscription.
+func (q *Queue) Signal(name string) *worker.Signal { return &q.reader(name).wake }
+
+const (
+	visibility = 30 * time.Second
+
+	// maxDeliveries keeps a receive within the transaction limits of every store.
+	maxDeliveries = 100
+)
+
+// Features implements queue.Queue.
+func (*Queue) Features() queue.Features {
+	return queue.Features{Order: queue.FIFO, MaxNackDelay: time.Hour, Visibility: visibility, ExtendsVisibility: true}
+}
+
+// updateTopic replaces the subscription names with the result of change, and returns them. Every
+// send writes this row, which orders its stamps after those of earlier sends on any host.
+func (q *Queue) updateTopic(ctx context.Context, op string, change func(*store.Tx, []string) []string) ([]string, error) {
+	key := store.S(q.Service)
+	return store.UpdateResult(ctx, store.Named(q.DB, op), q.Clock.Now(), func(tx *store.Tx) (names []string, _ error) {
+		if t := topics.Get(tx, key); t != nil {
+			names = strings.Fields(t.names)
+		}
+		names = change(tx, names)
+		topics.Put(tx, &topic{q.Service, strings.Join(names, " ")})
+		return names, nil
+	}, topics.At(key))
+}
+
+// Subscribe implements queue.Queue.
+func (q *Queue) Subscribe(ctx context.Context, name string) error {
+	_, err := q.updateTopic(ctx, "queue.subscribe", func(_ *store.Tx, names []string) []string {
+		if slices.Contains(names, name) {
+			return names
+		}
+		return append(names, name)
+	})
+	return err
+}
+
+// Subscriptions returns the stored subscriptions, including those that no process handles.
+func (q *Queue) Subscriptions(ctx context.Context) ([]string, error) {
+	t, err := topics.Find(ctx, q.DB, store.S(q.Service))
+	if t == nil {
+		return nil, err
+	}
+	return strings.Fields(t.names), nil
+}
+
+// Unsubscribe deletes a subscription and its messages. After an error, call it again.
+func (q *Queue) Unsubscribe(ctx context.Context, name string) error {
+	_, err := q.updateTopic(ctx, "queue.unsubscribe", func(_ *store.Tx, names []string) []string {
+		return slices.DeleteFunc(names, func(other string) bool { return other == name })
+	})
+
+	list := store.List{Prefix: []store.Value{store.S(name)}, Limit: maxDeliveries, MaxBlob: 1}
+	for err == nil {
+		var rows []*Row
+		if rows, err = queued.Rows(ctx, q.DB, list); len(rows) == 0 {
+			break
+		}
+		err = q.DB.Update(ctx, store.Op{Name: "queue.unsubscribe", Decide: func(tx *store.Tx) error {
+			for _, row := range rows {
+				queued.Drop(tx, row.key()...)
+			}
+			return nil
+		}})
+	}
+	return err
+}
+
+// Send implements queue.Queue.
+func (q *Queue) Send(ctx context.Context, messages ...queue.Message) error {
+	now := q.Clock.Now()
+	return store.InParts(messages, func(part []queue.Message) error {
+		names, err := q.updateTopic(ctx, "queue.send", func(tx *store.Tx, names []string) []string {
+			for _, name := range names {
+				for _, m := range part {
+					e := core.Event{ID: q.local(m.ID), Type: m.Type, Group: q.local(m.Group), Headers: m.Headers, Body: m.Body, At: now}
+					queued.Insert(tx, newRow(tx, name, e))
+				}
+			}
+			return names
+		})
+		if err == nil && len(names) == 0 {
+			return core.Reject(core.CodeUnavailable, "the service has no subscription", nil)
+		}
+
+		for _, name := range names {
+			q.Signal(name).Notify()
+		}
+		return err
+	})
+}
+
+// local removes the installation ID that the relay added.
+func (q *Queue) local(id string) string { return strings.TrimPrefix(id, q.DB.ID().Name("")) }
+
+// Receive implements queue.Queue.
+func (q *Queue) Receive(ctx context.Context, name string, limit int, _ time.Duration) ([]queue.Delivery, error) {
+	r := q.reader(name)
+	s := &scan{db: q.DB, table: queued, owner: name, now: q.Clock.Now(), limit: min(limit, maxDeliveries), maxBlob: 1}
+
+	start := r.position()
+	rows, end, err := s.from(ctx, start)
+	if r.move(end); end.More {
+		r.wake.Expect(rescanPause)
+	}
+	if len(rows) > 0 {
+		rows, err = s.confirm(ctx, start, rows)
+	}
+	if len(rows) == 0 {
+		return nil, err
+	}
+
+	for {
+		deliveries, err := q.lease(ctx, rows, s.now)
+		if len(rows) == 1 || core.CodeOf(err) != core.CodeTooLarge {
+			return deliveries, err
+		}
+		rows = rows[:len(rows)/2]
+	}
+}
+
+// lease delivers the rows of each group up to the first that another receiver has taken.
+func (q *Queue) lease(ctx context.Context, rows []Row, now time.Time) ([]queue.Delivery, error) {
+	token := entropy.Token(q.Rand)
+	keys := make([]store.Key, len(rows))
+	for i := range rows {
+		keys[i] = queued.At(rows[i].key()...)
+	}
+
+	return store.UpdateResult(ctx, store.Named(q.DB, "queue.receive"), now, func(tx *store.Tx) (out []queue.Delivery, _ error) {
+		for _, group := range byGroup(rows) {
+			for _, listed := range group {
+				row := queued.Get(tx, listed.key()...)
+				if row == nil || row.nextAt.After(now) {
+					break
+				}
+				row.Attempts++
+				row.nextAt, row.receipt = now.Add(visibility), token
+				queued.Put(tx, row)
+				out = append(out, q.delivery(row))
+			}
+		}
+		return out, nil
+	}, keys...)
+}
+
+func (q *Queue) delivery(row *Row) queue.Delivery {
+	m := row.Message()
+	m.Source = q.Service
+	return queue.Delivery{
+		Message:      m,
+		Subscription: row.Owner,
+		Receipt:      fmt.Sprintf("%d/%s", row.Seq, row.receipt),
+		Attempt:      row.Attempts,
+		SentAt:       row.At,
+	}
+}
+
+// rowsOf returns the keys and receipts of deliveries.
+func (q *Queue) rowsOf(deliveries ...queue.Delivery) []*Row {
+	rows := make([]*Row, len(deliveries))
+	for i, d := range deliveries {
+		seq, token, _ := strings.Cut(d.Receipt, "/")
+		row := &Row{Event: core.Event{ID: q.local(d.ID), Group: q.local(d.Group)}, Owner: d.Subscription, receipt: token}
+		row.Slot = slotOf(row.Group)
+		row.Seq, _ = strconv.ParseInt(seq, 10, 64) // a malformed receipt matches no row
+		rows[i] = row
+	}
+	return rows
+}
+
+// settle applies change to the rows whose receipts are current, and reports whether all were.
+func (q *Queue) settle(ctx context.Context, op string, rows []*Row, change func(*store.Tx, *Row)) (bool, error) {
+	keys := make([]store.Key, len(rows))
+	for i, row := range rows {
+		keys[i] = queued.At(row.key()...)
+	}
+
+	return store.UpdateResult(ctx, store.Named(q.DB, op), q.Clock.Now(), func(tx *store.Tx) (bool, error) {
+		current := true
+		for _, held := range rows {
+			if row := queued.Get(tx, held.key()...); row != nil && row.receipt == held.receipt {
+				change(tx, row)
+			} else {
+				current = false
+			}
+		}
+		return current, nil
+	}, keys...)
+}
+
+// Ack implements queue.Queue.
+func (q *Queue) Ack(ctx context.Context, deliveries ...queue.Delivery) (bool, error) {
+	return q.settle(ctx, "queue.ack", q.rowsOf(deliveries...), func(tx *store.Tx, row *Row) {
+		queued.Delete(tx, row.key()...)
+	})
+}
+
+// Extend implements queue.Queue.
+func (q *Queue) Extend(ctx context.Context, deliveries ...queue.Delivery) (bool, error) {
+	until := q.Clock.Now().Add(visibility)
+	return q.settle(ctx, "queue.extend", q.rowsOf(deliveries...), func(tx *store.Tx, row *Row) {
+		row.nextAt = until
+		queued.Put(tx, row)
+	})
+}
+
+// Nack implements queue.Queue.
+func (q *Queue) Nack(ctx context.Context, d queue.Delivery, delay time.Duration) error {
+	head, due := q.rowsOf(d)[0], q.Clock.Now().Add(delay)
+	list := store.List{Prefix: head.key()[:groupPrefix], After: head.key(), Limit: maxDeliveries - 1, MaxBlob: 1}
+	later, err := queued.Rows(ctx, q.DB, list)
+	if err != nil {
+		return err
+	}
+	later = slices.DeleteFunc(later, func(row *Row) bool { return row.receipt != head.receipt })
+
+	_, err = q.settle(ctx, "queue.nack", append(later, head), func(tx *store.Tx, row *Row) {
+		if row.Seq != head.Seq {
+			row.Attempts-- // it was never handled
+		}
+		row.nextAt, row.receipt = due, ""
+		queued.Put(tx, row)
+	})
+	return err
+}
+
+// Lag implements queue.Queue.
+func (q *Queue) Lag(ctx context.Context, name string) (int64, error) {
+	n, _, err := queued.Count(ctx, q.DB, "seq", store.S(name))
+	return n, err
+}

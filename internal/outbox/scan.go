@@ -1,0 +1,174 @@
+package outbox
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/retryproof/retryproof/store"
+)
+
+// These bounds make the cost of a step independent of the backlog.
+const (
+	maxBatchBytes = 4 << 20  // a batch ends with the body that reaches this total
+	maxListedBlob = 16 << 10 // larger bodies are fetched by key, once they are part of a batch
+	maxSkipped    = 1024     // blocked rows that one scan passes over
+	minPage       = 64
+
+	// rescanPause separates scans that found nothing but did not reach the end.
+	rescanPause = 100 * time.Millisecond
+)
+
+// Cursor is the position of a scan. Each scan starts after it and wraps around, so no group
+// starves. The zero value is the beginning.
+type Cursor struct {
+	Slot  int
+	Group string
+
+	// More reports that the last scan stopped before it had seen every row.
+	More bool
+}
+
+func (c Cursor) before(r *Row) bool { return c.Slot < r.Slot || c.Slot == r.Slot && c.Group < r.Group }
+
+// scan finds the rows of one owner that are due and not behind a blocked row of their group.
+type scan struct {
+	db      store.DB
+	table   *store.Table[Row]
+	owner   string
+	now     time.Time
+	limit   int
+	exclude slotSet
+	maxBlob int
+
+	rows           []Row
+	bytes, skipped int
+	end            Cursor
+}
+
+func (s *scan) full() bool {
+	return len(s.rows) >= s.limit || s.bytes >= maxBatchBytes || s.skipped >= maxSkipped
+}
+
+// from returns the rows after start, and the position at which the next scan continues.
+func (s *scan) from(ctx context.Context, start Cursor) ([]Row, Cursor, error) {
+	s.rows, s.bytes, s.skipped = nil, 0, 0
+
+	var after []store.Value
+	if start.Group != "" {
+		after = []store.Value{store.S(s.owner), store.N(start.Slot), store.S(start.Group)}
+	}
+	err := s.collect(ctx, after, func(*Row) bool { return false })
+	if err == nil && after != nil {
+		err = s.collect(ctx, nil, start.before)
+	}
+
+	switch {
+	case err != nil:
+		return nil, start, err
+	case s.full():
+		return s.rows, s.end, nil
+	}
+	return s.rows, Cursor{}, nil // starting at the beginning takes one query instead of two
+}
+
+func (s *scan) collect(ctx context.Context, after []store.Value, stop func(*Row) bool) error {
+	list := store.List{
+		Prefix:  []store.Value{store.S(s.owner)},
+		After:   after,
+		Limit:   max(s.limit, minPage),
+		MaxBlob: s.maxBlob,
+	}
+
+	for blocked := ""; !s.full(); {
+		page, err := s.table.Rows(ctx, s.db, list)
+		if err != nil {
+			return err
+		}
+
+		for _, row := range page {
+			if stop(row) || s.full() {
+				return nil
+			}
+			s.end = Cursor{Slot: row.Slot, Group: row.Group, More: true}
+
+			switch {
+			case s.exclude[row.Slot]: // costs at most one page per slot
+			case row.Group == blocked || row.nextAt.After(s.now):
+				blocked = row.Group
+				s.skipped++
+			default:
+				s.rows = append(s.rows, *row)
+				s.bytes += row.size
+			}
+		}
+		if len(page) < list.Limit {
+			break
+		}
+
+		last := page[len(page)-1]
+		switch list.After = last.key(); {
+		case s.exclude[last.Slot]:
+			list.After, list.Limit = list.After[:slotPrefix], minPage
+		case last.Group == blocked:
+			list.After, list.Limit = list.After[:groupPrefix], minPage
+		}
+	}
+	return nil
+}
+
+// confirm repeats the scan that returned candidates, and keeps the rows up to the last candidate of
+// each group. A scan is not a snapshot, so it may list a new row without its predecessor; but the
+// predecessors of a candidate had committed before this scan began.
+func (s *scan) confirm(ctx context.Context, start Cursor, candidates []Row) ([]Row, error) {
+	last := make(map[string]int64, len(candidates))
+	for _, row := range candidates {
+		last[row.Group] = row.Seq
+	}
+
+	rows, _, err := s.from(ctx, start)
+	return slices.DeleteFunc(rows, func(row Row) bool {
+		seq, seen := last[row.Group]
+		return !seen || row.Seq > seq
+	}), err
+}
+
+// loadBodies fetches the bodies that were too large to list, and drops rows that no longer exist.
+func (s *scan) loadBodies(ctx context.Context, rows []Row) ([]Row, error) {
+	incomplete := func(r Row) bool { return r.Body == nil && r.size > 0 }
+
+	var missing []*Row
+	for i := range rows {
+		if incomplete(rows[i]) {
+			missing = append(missing, &rows[i])
+		}
+	}
+	if len(missing) == 0 {
+		return rows, nil
+	}
+
+	keys := make([]store.Key, len(missing))
+	for i, row := range missing {
+		keys[i] = s.table.At(row.key()...)
+	}
+	found, err := s.db.Read(ctx, keys...)
+	if err != nil {
+		return nil, err
+	}
+	for i, stored := range found {
+		if stored != nil {
+			missing[i].Body = s.table.Decode(s.db.ID(), stored).Body
+		}
+	}
+	return slices.DeleteFunc(rows, incomplete), nil
+}
+
+// byGroup splits the result of a scan into its groups.
+func byGroup(rows []Row) (groups [][]Row) {
+	for start, i := 0, 1; i <= len(rows); i++ {
+		if i == len(rows) || rows[i].Group != rows[start].Group {
+			groups, start = append(groups, rows[start:i:i]), i
+		}
+	}
+	return groups
+}

@@ -1,0 +1,189 @@
+package outbox
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/retryproof/retryproof/clock"
+	"github.com/retryproof/retryproof/internal/clip"
+	"github.com/retryproof/retryproof/internal/core"
+	"github.com/retryproof/retryproof/internal/worker"
+	"github.com/retryproof/retryproof/queue"
+)
+
+const (
+	// maxConcurrentSends bounds the calls of Send for one batch.
+	maxConcurrentSends = 32
+
+	// slowRetry is how long retries may occupy a relay before a substitute sends the other events.
+	slowRetry = 100 * time.Millisecond
+)
+
+// lane is a part of a batch that is sent independently of the other parts.
+type lane struct {
+	rows  []Row // not yet attempted
+	retry bool  // the first row has failed before
+
+	outcome FinishParams
+	err     error
+	elapsed time.Duration
+}
+
+// lanesOf puts new events in the first lane, and each group that has failed in a separate one.
+// An event whose sends time out then cannot use up the deadline of other events again.
+func lanesOf(batch []Row) []*lane {
+	lanes := []*lane{{}}
+	for _, group := range byGroup(batch) {
+		if group[0].nextAt.IsZero() {
+			lanes[0].rows = append(lanes[0].rows, group...)
+		} else {
+			lanes = append(lanes, &lane{rows: group, retry: true})
+		}
+	}
+	return lanes
+}
+
+// sendBatch sends f.Batch, whose lease ends at until, and records the outcomes in f.
+func (r *Relay) sendBatch(ctx context.Context, f *FinishParams, until time.Time) (err error) {
+	lanes := lanesOf(f.Batch)
+	if len(lanes) > 1 {
+		defer worker.Substitute(ctx, slowRetry)()
+	}
+	worker.Each(ctx, lanes, maxConcurrentSends, func(l *lane) { r.sendLane(ctx, l, until) })
+
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.size = min(worker.NextBatch(r.size, len(f.Batch), lanes[0].elapsed, r.config.SendTimeout/3), r.config.Batch)
+
+	cutShort := len(lanes[len(lanes)-1].rows) > 0
+	for _, l := range lanes {
+		f.Sent = append(f.Sent, l.outcome.Sent...)
+		f.Failed = append(f.Failed, l.outcome.Failed...)
+		f.DeadLetters = append(f.DeadLetters, l.outcome.DeadLetters...)
+		if err == nil {
+			err = l.err
+		}
+	}
+	if n := len(f.Failed); cutShort && n > 0 { // the next batch starts with the lanes that had no turn
+		r.cursor = Cursor{Slot: f.Failed[n-1].Slot, Group: f.Failed[n-1].Group}
+	}
+	return err
+}
+
+func (r *Relay) sendLane(ctx context.Context, l *lane, until time.Time) {
+	began := r.config.Clock.Now()
+	for len(l.rows) > 0 && ctx.Err() == nil {
+		if clock.Stale(until, r.config.Clock.Now().Add(r.config.SendTimeout), 0) {
+			break // the lease could end during the send
+		}
+
+		n := len(l.rows)
+		if l.retry { // alone, so that an error is certain to be about this event
+			n, l.retry = 1, false
+		}
+		r.record(ctx, l, n, r.send(ctx, l.rows[:n]))
+	}
+	l.elapsed = r.config.Clock.Now().Sub(began)
+}
+
+// send converts a panic to an error. The events are stored, so it would recur on every restart.
+func (r *Relay) send(ctx context.Context, rows []Row) error {
+	messages := make([]queue.Message, len(rows))
+	for i := range rows {
+		messages[i] = rows[i].Message()
+	}
+
+	ctx, cancel := r.config.Clock.WithTimeout(ctx, r.config.SendTimeout)
+	defer cancel()
+	return worker.Supervise(ctx, func() (err error) {
+		defer func() {
+			if value := recover(); value != nil {
+				err = &core.Error{Code: core.CodeUnknown, Message: "Send panicked: " + clip.Panic(value)}
+			}
+		}()
+		return r.queue.Send(ctx, messages...)
+	})
+}
+
+// Message returns the event as it is sent.
+func (r *Row) Message() queue.Message {
+	headers := map[string]string{"ce-time": r.At.UTC().Format(time.RFC3339Nano)}
+	maps.Copy(headers, r.Headers)
+	if r.Trace != "" {
+		headers[core.TraceParent] = r.Trace
+	}
+
+	return queue.Message{
+		Source:  r.Owner,
+		ID:      r.Installation.Name(r.ID),
+		Type:    r.Type,
+		Group:   r.Installation.Name(r.Group),
+		Headers: headers,
+		Body:    r.Body,
+	}
+}
+
+// record applies the result of sending the first n rows of a lane. Rows behind a dead letter stay
+// in the lane. Rows behind another failure wait for a later batch, to keep their order.
+func (r *Relay) record(ctx context.Context, l *lane, n int, result error) {
+	_, itemized := errors.AsType[queue.SendErrors](result)
+
+	var remaining []Row
+	var failedGroup, deadGroup string
+	for i, row := range l.rows {
+		switch err := queue.ErrorAt(result, i); {
+		case row.Group == failedGroup:
+		case row.Group == deadGroup || i >= n:
+			remaining = append(remaining, row)
+		case err == nil:
+			r.noteSent(row)
+			l.outcome.Sent = append(l.outcome.Sent, row)
+		case ctx.Err() != nil: // a shutdown is not a failure of the event
+			failedGroup = row.Group
+		default:
+			if failure, dead := r.noteFailed(row, err, itemized || n == 1); dead {
+				deadGroup, l.outcome.DeadLetters = row.Group, append(l.outcome.DeadLetters, failure)
+			} else {
+				failedGroup, l.outcome.Failed = row.Group, append(l.outcome.Failed, failure)
+				l.err = fmt.Errorf("outbox: send %s: %w", row.ID, err)
+			}
+		}
+	}
+	l.rows = slices.Clip(remaining)
+}
+
+func (r *Relay) noteSent(row Row) {
+	r.config.Observe(ObservedSent, row.Event)
+
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	delete(r.rejections, row.ID)
+	r.lastSent = r.config.Clock.Now()
+}
+
+// noteFailed schedules a retry or reports a dead letter. specific is false if the error was
+// returned for a whole batch, and so may be about another event.
+func (r *Relay) noteFailed(row Row, cause error, specific bool) (_ Failure, dead bool) {
+	r.config.Observe(ObservedFailed, row.Event)
+
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	f, failures := Failure{Row: row, Reason: clip.Text(cause.Error(), clip.Reason)}, row.Attempts
+	if core.CodeOf(cause) == core.CodeUnavailable {
+		f.Uncounted = true
+		failures += r.countRejection(row.ID)
+	} else {
+		delete(r.rejections, row.ID)
+		if specific && r.shouldDeadLetter(row, cause) {
+			return f, true
+		}
+	}
+
+	f.NextAt = r.config.Clock.Now().Add(r.waits().Drawn(failures, r.config.Rand))
+	return f, false
+}

@@ -1,0 +1,125 @@
+package outbox
+
+import (
+	"hash/fnv"
+	"time"
+
+	"github.com/retryproof/retryproof/internal/core"
+	"github.com/retryproof/retryproof/store"
+)
+
+// slots is the number of partitions, and so of relays that can work concurrently.
+const slots = 64
+
+// slotSet holds one flag per slot.
+type slotSet [slots]bool
+
+func slotOf(group string) int {
+	h := fnv.New32a()
+	_, _ = h.Write([]byte(group))
+	return int(h.Sum32() % slots)
+}
+
+func eventColumns(r *Row, c *store.Columns) {
+	c.Installation(&r.Installation)
+	store.Text(c, "type", &r.Type)
+	c.Bytes("body", &r.Body)
+	store.Int(c, "body_bytes", &r.size)
+	c.Time("at", &r.At)
+	store.Text(c, "trace", &r.Trace)
+
+	headers := core.EncodeHeaders(r.Headers)
+	if c.Bytes("headers", &headers); r.Headers == nil {
+		r.Headers = core.DecodeHeaders(headers)
+	}
+}
+
+// waitingColumns binds a row that waits for delivery. The primary key clusters each group in
+// order, so that a scan can skip a blocked group in one step.
+func waitingColumns(owner string, r *Row, c *store.Columns) {
+	store.Text(c, owner, &r.Owner)
+	store.Int(c, "slot", &r.Slot)
+	store.Text(c, "group_key", &r.Group)
+	c.Sequence("seq", &r.Seq)
+	store.Text(c, "event_id", &r.ID)
+	c.Key()
+	eventColumns(r, c)
+	c.Changes()
+	store.Int(c, "attempts", &r.Attempts)
+	c.Time("next_attempt_at", &r.nextAt)
+}
+
+// The lengths of the key prefixes that select a slot and a group.
+const (
+	slotPrefix  = 2
+	groupPrefix = 3
+)
+
+func (r *Row) key() []store.Value {
+	return []store.Value{store.S(r.Owner), store.N(r.Slot), store.S(r.Group), store.N(r.Seq), store.S(r.ID)}
+}
+
+func newRow(tx *store.Tx, owner string, e core.Event) *Row {
+	return &Row{Event: e, Owner: owner, Slot: slotOf(e.Group), Seq: tx.Stamp(), size: len(e.Body)}
+}
+
+var events = store.NewTable("outbox_events", func(r *Row, c *store.Columns) {
+	waitingColumns("service", r, c)
+	store.Text(c, "reason", &r.lastError)
+})
+
+// slotRow is the lease of a slot.
+type slotRow struct {
+	service string
+	slot    int
+	relay   string
+	until   time.Time
+}
+
+func (l *slotRow) held(now time.Time) bool { return l != nil && l.relay != "" && !l.until.Before(now) }
+
+var leases = store.NewTable("outbox_slots", func(r *slotRow, c *store.Columns) {
+	store.Text(c, "service", &r.service)
+	store.Int(c, "slot", &r.slot)
+	c.Key()
+	c.Changes()
+	store.Text(c, "lease_owner", &r.relay)
+	c.Time("lease_expires_at", &r.until)
+})
+
+var deadLetters = store.NewTable("outbox_dead_letters", func(p *DeadLetter, c *store.Columns) {
+	store.Text(c, "service", &p.Owner)
+	store.Text(c, "id", &p.Key)
+	c.Key()
+	store.Text(c, "event_id", &p.ID)
+	store.Text(c, "group_key", &p.Group)
+	store.Int(c, "seq", &p.Seq)
+	eventColumns(&p.Row, c)
+	store.Int(c, "attempts", &p.Attempts)
+	store.Text(c, "reason", &p.Reason)
+	c.Time("dead_lettered_at", &p.DeadLetteredAt)
+}, store.Index{Name: "age", By: []string{"service", "dead_lettered_at"}})
+
+// queued holds the messages of [Queue], one row per subscription.
+var queued = store.NewTable("queue_messages", func(r *Row, c *store.Columns) {
+	waitingColumns("subscription", r, c)
+	store.Text(c, "receipt", &r.receipt)
+})
+
+// topic lists the subscriptions of a service's [Queue].
+type topic struct {
+	service string
+	names   string // separated by spaces
+}
+
+var topics = store.NewTable("queue_subscriptions", func(t *topic, c *store.Columns) {
+	store.Text(c, "service", &t.service)
+	c.Key()
+	c.Changes()
+	store.Text(c, "subscriptions", &t.names)
+})
+
+// Tables returns the tables of the outbox and of [Queue].
+func Tables() []*store.Schema {
+	return []*store.Schema{events.Schema, leases.Schema, deadLetters.Schema, queued.Schema, topics.Schema}
+}

@@ -1,0 +1,89 @@
+package worker
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"github.com/retryproof/retryproof/clock"
+)
+
+// Signal shortens the pauses of the loops that share it. The zero value is ready to use, and a nil
+// Signal does nothing.
+type Signal struct {
+	mu       sync.Mutex
+	pending  bool          // Notify found no loop to wake
+	limit    time.Duration // of the next pause; zero if there is none
+	sleepers map[*context.CancelFunc]bool
+}
+
+// Notify reports new work. It ends the pause of one loop, or else skips the next pause.
+func (s *Signal) Notify() {
+	if s == nil {
+		return
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	for wake := range s.sleepers {
+		delete(s.sleepers, wake)
+		(*wake)()
+		return
+	}
+	s.pending = true
+}
+
+// Expect reports work that will appear without a notification. The next pause is at most d, and
+// that limit then doubles until it reaches the loop's usual pause.
+func (s *Signal) Expect(d time.Duration) {
+	if s == nil {
+		return
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	if s.limit == 0 || d < s.limit {
+		s.limit = d
+	}
+}
+
+// sleep pauses for d, unless the signal shortens that or ctx ends.
+func (s *Signal) sleep(ctx context.Context, c clock.Clock, d time.Duration) {
+	ctx, wake := context.WithCancel(ctx)
+	defer wake()
+
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	switch {
+	case s.pending:
+		s.pending = false
+		return
+	case s.limit > 0 && s.limit < d:
+		d, s.limit = s.limit, 2*s.limit
+	default:
+		s.limit = 0
+	}
+
+	if s.sleepers == nil {
+		s.sleepers = map[*context.CancelFunc]bool{}
+	}
+	s.sleepers[&wake] = true
+	s.mu.Unlock()
+	_ = c.Sleep(ctx, d)
+	s.mu.Lock()
+	delete(s.sleepers, &wake)
+}
+
+// minErrorPause keeps notifications from making a failing loop spin.
+const minErrorPause = 50 * time.Millisecond
+
+func (c *runner) pause(ctx context.Context, d time.Duration, failed bool) {
+	if c.Wake == nil {
+		_ = c.config.Clock.Sleep(ctx, d)
+		return
+	}
+	if failed {
+		_ = c.config.Clock.Sleep(ctx, min(d, minErrorPause))
+	}
+	c.Wake.sleep(ctx, c.config.Clock, d)
+}

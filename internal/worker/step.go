@@ -1,0 +1,129 @@
+package worker
+
+// The functions in this file give concurrency to a step that Run called. A step that is called
+// directly, as in a test or a serverless function, runs sequentially on its caller's goroutine.
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"sync"
+	"time"
+)
+
+type runnerKey struct{}
+
+func runnerOf(ctx context.Context) *runner {
+	c, _ := ctx.Value(runnerKey{}).(*runner)
+	return c
+}
+
+// Running reports whether ctx belongs to a step that [Run] called.
+func Running(ctx context.Context) bool { return runnerOf(ctx) != nil }
+
+// OnShutdown calls f when [Run] starts to drain, so that a step can stop waiting for new work.
+func OnShutdown(ctx context.Context, f func()) (stop func() bool) {
+	if c := runnerOf(ctx); c != nil {
+		return context.AfterFunc(c.ctx, f)
+	}
+	return func() bool { return true }
+}
+
+// Each calls f for every item, up to limit at a time, and waits for the calls.
+func Each[T any](ctx context.Context, items []T, limit int, f func(T)) {
+	if len(items) < 2 || !Running(ctx) {
+		for _, item := range items {
+			f(item)
+		}
+		return
+	}
+
+	var calls sync.WaitGroup
+	busy := make(chan struct{}, limit)
+	for _, item := range items {
+		busy <- struct{}{}
+		calls.Go(func() {
+			defer func() { <-busy }()
+			f(item)
+		})
+	}
+	calls.Wait()
+}
+
+// maxSubstitutes bounds the copies of one loop that [Substitute] starts.
+const maxSubstitutes = 16
+
+// Substitute is for a step that is about to do slow work. After delay, a copy of its loop takes
+// over until stop is called.
+func Substitute(ctx context.Context, delay time.Duration) (stop func()) {
+	c := runnerOf(ctx)
+	if c == nil {
+		return func() {}
+	}
+
+	needed, stop := context.WithCancel(c.ctx)
+	c.running.Go(func() {
+		timer, cancel := c.config.Clock.WithTimeout(needed, delay)
+		defer cancel()
+		<-timer.Done()
+
+		defer c.substitutes.Add(-1)
+		if c.substitutes.Add(1) <= maxSubstitutes && needed.Err() == nil {
+			c.run(needed)
+			c.Wake.Notify() // the copy may have consumed a notification
+		}
+	})
+	return stop
+}
+
+// The errors of [Supervise].
+var (
+	ErrHung   = errors.New("the function ignored its deadline and is still running")
+	ErrGoexit = errors.New("the function called runtime.Goexit")
+)
+
+// hangGrace is how long a function has to clean up after its context ends.
+const hangGrace = 2 * time.Second
+
+// Supervise returns the result of f. If f does not return soon after ctx ends, Supervise leaves it
+// running and returns [ErrHung].
+func Supervise(ctx context.Context, f func() error) error {
+	c := runnerOf(ctx)
+	if c == nil {
+		return f()
+	}
+
+	result := make(chan error, 1)
+	go func() {
+		err := ErrGoexit
+		defer func() { result <- err }()
+		err = f()
+	}()
+
+	select {
+	case err := <-result:
+		return err
+	case <-ctx.Done():
+	}
+
+	grace, cancel := c.config.Clock.WithTimeout(context.WithoutCancel(ctx), hangGrace)
+	defer cancel()
+	select {
+	case err := <-result:
+		return err
+	case <-grace.Done():
+		return ErrHung
+	}
+}
+
+// NextBatch returns the size for the next batch, after n items of a batch of the given size took
+// elapsed. It aims for batches that take at most target, and grows only after a full one.
+func NextBatch(size, n int, elapsed, target time.Duration) int {
+	if n >= size {
+		size *= 4
+	} else if elapsed <= target {
+		return size
+	}
+	fits := time.Duration(n) * target / cmp.Or(max(elapsed, 0), 1)
+	return int(max(1, min(int64(size), int64(fits))))
+}
