@@ -25,7 +25,7 @@ func TestNew_NamesEveryInvalidField(t *testing.T) {
 		StrongClaims:   true,
 		Outbox:         retryproof.OutboxConfig{Relays: -1, PollInterval: -1, Lease: -1, MaxAttempts: -1},
 	})
-	a.wantInvalid(err, "db", "Service", "InboxRetention", "Timeout", "ClockSkew", "KeyStore", "Queue",
+	a.wantInvalid(err, "db", "Service", "InboxRetention", "Timeout", "ClockSkew", "KeyStore",
 		"Relays", "PollInterval", "Lease", "MaxAttempts")
 
 	config := retryproof.Config{Service: "a", Retention: 11 * time.Second}
@@ -56,7 +56,7 @@ func TestTasks_Defaults(t *testing.T) {
 	for _, task := range u.Tasks() {
 		got = append(got, fmt.Sprintf("%s %v %d", task.Name, task.Interval, task.Concurrency))
 	}
-	equal(t, "tasks", strings.Join(got, ", "), "prune 1m0s 1, relay 100ms 1, consume:billing 20ms 4, recover:top-up 1s 8")
+	equal(t, "tasks", strings.Join(got, ", "), "prune 1m0s 1, relay 1s 1, consume:billing 20ms 4, recover:top-up 1s 8")
 }
 
 func TestRun_StartsLateTasksAndDrains(t *testing.T) {

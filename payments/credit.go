@@ -18,6 +18,9 @@ import (
 const (
 	subscriptionCredit = "merchant-credit"
 	channelPush        = "push"
+
+	// creditBatch is the number of credits that may share a transaction.
+	creditBatch = 32
 )
 
 // errOtherInstallation leaves a message to the workers of the installation that published it.

@@ -103,7 +103,7 @@ const (
 	callTimeout = 10 * time.Second
 
 	// How long Receive blocks in a background loop, and when RunOnce is called directly.
-	loopWait   = 5 * time.Second
+	loopWait   = 10 * time.Second
 	directWait = 250 * time.Millisecond
 
 	// batchTarget is how long a batch should hold its locks at most.

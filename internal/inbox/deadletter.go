@@ -65,8 +65,12 @@ var (
 )
 
 func (c *Consumer) isHung(d queue.Delivery) bool {
-	_, hung := c.hung.Load(c.records.contentDigest(d.Message))
-	return hung
+	for digest := range c.hung.Range { // almost always empty, so no digest is computed
+		if digest == c.records.contentDigest(d.Message) {
+			return true
+		}
+	}
+	return false
 }
 
 // guard calls attempt, unless the message has hung or crashed its handler.
@@ -75,11 +79,9 @@ func (c *Consumer) isHung(d queue.Delivery) bool {
 // before they begin. Only a crash leaves that record behind.
 func (c *Consumer) guard(ctx context.Context, d queue.Delivery, attempt func() error) error {
 	switch {
-	case d.Attempt <= 1:
-		return attempt()
 	case c.isHung(d): // each attempt would leak another connection
 		return errStillHung
-	case d.Attempt <= c.config.MaxAttempts-maxCrashes:
+	case d.Attempt <= max(1, c.config.MaxAttempts-maxCrashes):
 		return attempt()
 	}
 

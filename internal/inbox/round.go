@@ -48,7 +48,7 @@ func (r *round) run(ctx context.Context) {
 // or crashed before, so it runs alone.
 func (r *round) batchable() (n int) {
 	limit := min(len(r.pending), r.batchSize())
-	for n < limit && r.pending[n].Attempt <= 1 && r.pending[n].Receipt != r.suspect {
+	for n < limit && r.pending[n].Attempt <= 1 && r.pending[n].Receipt != r.suspect && !r.isHung(r.pending[n]) {
 		n++
 	}
 	return n

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"slices"
 	"time"
 
 	"github.com/retryproof/retryproof/clock"
@@ -142,7 +141,7 @@ func (r *Relay) record(ctx context.Context, l *lane, n int, result error) {
 		case err == nil:
 			r.noteSent(row)
 			l.outcome.Sent = append(l.outcome.Sent, row)
-		case ctx.Err() != nil: // a shutdown is not a failure of the event
+		case ctx.Err() != nil || errors.Is(err, queue.ErrSkipped): // not a failure of the event
 			failedGroup = row.Group
 		default:
 			if failure, dead := r.noteFailed(row, err, itemized || n == 1); dead {
@@ -153,7 +152,7 @@ func (r *Relay) record(ctx context.Context, l *lane, n int, result error) {
 			}
 		}
 	}
-	l.rows = slices.Clip(remaining)
+	l.rows = remaining
 }
 
 func (r *Relay) noteSent(row Row) {

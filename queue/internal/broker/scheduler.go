@@ -28,6 +28,7 @@ type Entry struct {
 	index     int       // position in the partition, without gaps
 	due       time.Time // when the delay of the last Nack ends
 	acked     bool
+	nacked    bool // its last delivery ended with a Nack
 }
 
 // Clone returns a deep copy of m.
@@ -106,7 +107,8 @@ func (s *Scheduler) Add(e *Entry, name string) {
 }
 
 // Take delivers up to limit messages. A redelivery is returned alone, so that a message that
-// crashes its receiver does not raise the delivery counts of others.
+// crashes its receiver does not raise the delivery counts of others. After a Nack, which rules out
+// a crash, the rest of its group comes with it: the inbox tries those to detect a poison message.
 func (s *Scheduler) Take(limit int) []queue.Delivery {
 	var out []queue.Delivery
 	for len(s.ready) > 0 && len(out) < limit {
@@ -116,7 +118,10 @@ func (s *Scheduler) Take(limit int) []queue.Delivery {
 			if len(out) > 0 {
 				break
 			}
-			limit = 1
+			limit = min(limit, len(g.entries))
+			if !head.nacked {
+				limit = 1
+			}
 		}
 		s.ready[0], s.ready = nil, s.ready[1:]
 
@@ -134,6 +139,7 @@ func (s *Scheduler) Take(limit int) []queue.Delivery {
 func (s *Scheduler) deliver(e *Entry) queue.Delivery {
 	s.deliveries++
 	e.Attempt++
+	e.nacked = false
 	e.Receipt = s.prefix + strconv.FormatUint(s.deliveries, 10)
 	e.group.inFlight++
 	s.receipts[e.Receipt] = e
@@ -177,7 +183,7 @@ func (s *Scheduler) Nack(receipt string, delay time.Duration) *Entry {
 	}
 	s.revoke(g, i)
 
-	e.due = s.now.Add(delay)
+	e.due, e.nacked = s.now.Add(delay), true
 	if g.inFlight == 0 {
 		s.unblock(g)
 	}
