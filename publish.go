@@ -153,12 +153,20 @@ func (c OutboxConfig) pollInterval() time.Duration { return cmp.Or(c.PollInterva
 func (c *Client[Tx]) addRelays(to Sender) error {
 	config := c.config.Outbox
 	lease := cmp.Or(config.Lease, 15*time.Second)
+	backlog := new(worker.Signal)
 	for i := range cmp.Or(config.Relays, 1) {
+		// Only a backlog wakes the additional relays, which would otherwise compete for a few events.
+		wake, idle := &c.wakeRelay, config.pollInterval()
+		if i > 0 {
+			wake, idle = backlog, 30*idle
+		}
+
 		relay, err := outbox.NewRelay(c.outbox(), to, outbox.Config{
 			Lease:       lease,
 			SendTimeout: min(5*time.Second, lease/3),
 			MaxAttempts: config.MaxAttempts,
-			Wake:        &c.wakeRelay,
+			Wake:        wake,
+			Backlog:     backlog,
 			Clock:       c.config.Clock,
 			Rand:        c.config.Rand,
 			Observe:     c.observeEvent,
@@ -167,15 +175,11 @@ func (c *Client[Tx]) addRelays(to Sender) error {
 			return err
 		}
 
-		idle := config.pollInterval()
-		if i > 0 {
-			idle *= 30 // the first relay wakes the others when it finds a backlog
-		}
 		c.tasks.Add(worker.Loop{
 			Name: "relay",
 			Step: c.afterSubscribing(relay.RunOnce),
 			Idle: idle,
-			Wake: &c.wakeRelay,
+			Wake: wake,
 		})
 	}
 	return nil

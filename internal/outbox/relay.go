@@ -57,6 +57,7 @@ type Config struct {
 	DeadLetterAfter time.Duration
 
 	Wake    *worker.Signal                   // of the relay's loop; optional
+	Backlog *worker.Signal                   // notified if a claim leaves events for other relays; optional
 	Observe func(event string, e core.Event) // optional
 	Clock   clock.Clock                      // defaults to the system clock
 	Rand    entropy.Source                   // for the lease token and jitter; defaults to crypto/rand
@@ -181,7 +182,8 @@ func (r *Relay) claim(ctx context.Context, c *ClaimParams) ([]Row, error) {
 	switch {
 	case err != nil || !cursor.More:
 	case len(batch) > 0:
-		r.config.Wake.Notify() // there is work for another relay
+		r.config.Wake.Notify() // continue even if this whole batch fails
+		r.config.Backlog.Notify()
 	default:
 		r.config.Wake.Expect(rescanPause)
 	}
