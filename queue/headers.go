@@ -15,7 +15,7 @@ import (
 // [Message] has fields for are reserved, as are the prefixes "nats-", "retryproof-", "ce_" and
 // "cloudevents_". A value is UTF-8 without control characters or surrounding spaces.
 func CheckHeaders(headers map[string]string) error {
-	for name, value := range headers {
+	for name, value := range headers { // order: any invalid header gives the same code
 		var problem string
 		switch {
 		case name == "" || len(name) > 200 || strings.Trim(name, headerAlphabet) != "":

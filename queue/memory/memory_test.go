@@ -27,7 +27,7 @@ func open(t testing.TB, cfg memory.Config) (*memory.Queue, *clocktest.Clock) {
 	return q, clk
 }
 
-func TestSuite(t *testing.T) {
+func TestQueue_Conformance(t *testing.T) {
 	t.Parallel()
 	queuetest.Run(t, queuetest.Traits{}, func(t testing.TB, w queuetest.Windows) queuetest.Driver {
 		q, clk := open(t, with(func(f *queue.Features) { f.DedupWindow, f.Visibility = w.DedupWindow, w.Visibility }))

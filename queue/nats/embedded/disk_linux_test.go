@@ -31,7 +31,7 @@ func TestServer_RecoversFromFullDisk(t *testing.T) {
 		return cmd.CombinedOutput()
 	}
 	if out, err := run("true"); err != nil {
-		t.Skipf("cannot mount a tmpfs in a user namespace: %v: %s", err, out)
+		t.Skipf("cannot mount a tmpfs (%v: %s); set RETRYPROOF_TEST_TMPFS to an empty one of 16 MiB", err, out)
 	}
 	if out, err := run(os.Args[0], "-test.run=^"+t.Name()+"$"); err != nil {
 		t.Fatalf("%v\n%s", err, out)
