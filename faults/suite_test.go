@@ -145,6 +145,9 @@ func (d *deployment) round(names []string) {
 	if serving > *recovery {
 		t.Errorf("%s: the replicas took %v to serve again, want at most %v", name, serving, *recovery)
 	}
+	if limit := 2 * *recovery; settled > limit { // Leases and redeliveries take extra time.
+		t.Errorf("%s: the counts took %v to match, want at most %v", name, settled, limit)
+	}
 }
 
 // settle waits until the service's effects match the confirmed orders.

@@ -269,6 +269,9 @@ func (c Config) create(ctx context.Context, conn *pgx.Conn) (Slot, error) {
 	if err == nil {
 		_, err = conn.Exec(ctx, "SELECT pg_create_logical_replication_slot($1, 'pgoutput')", c.Slot)
 	}
+	if errors.Is(err, context.DeadlineExceeded) {
+		return Slot{}, unavailable("creating the replication slot timed out; it waits for all open transactions on the server", err)
+	}
 	if err != nil {
 		return Slot{}, unavailable(
 			"cannot create the replication slot; check wal_level = logical and the REPLICATION role attribute",
