@@ -1,0 +1,93 @@
+package main
+
+import (
+	"bytes"
+	"io"
+	"net"
+	"net/url"
+	"strings"
+	"sync/atomic"
+	"time"
+)
+
+// delayProxy is a TCP proxy that delays the client's data without limiting its bandwidth.
+type delayProxy struct {
+	target string
+	delay  time.Duration
+
+	// requests counts the client's writes. On a quiet connection, each is one round trip.
+	requests atomic.Int64
+}
+
+// interpose starts a proxy in front of *serverURL and points the URL at it.
+func (t *trial) interpose(serverURL *string, delay time.Duration) (*delayProxy, error) {
+	address, err := url.Parse(*serverURL)
+	if err != nil {
+		return nil, err
+	}
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		return nil, err
+	}
+	t.cleanup(func() { _ = listener.Close() })
+
+	p := &delayProxy{target: address.Host, delay: delay}
+	go func() {
+		for {
+			client, err := listener.Accept()
+			if err != nil {
+				return
+			}
+			go p.forward(client)
+		}
+	}()
+
+	address.Host = listener.Addr().String()
+	*serverURL = address.String()
+	return p, nil
+}
+
+func (p *delayProxy) forward(client net.Conn) {
+	defer client.Close()
+	server, err := net.DialTimeout("tcp", p.target, 10*time.Second)
+	if err != nil {
+		return
+	}
+
+	type chunk struct {
+		data []byte
+		due  time.Time
+	}
+	inFlight := make(chan chunk, 1024)
+	go func() {
+		defer close(inFlight)
+		for buffer := make([]byte, 64<<10); ; {
+			n, err := client.Read(buffer)
+			if err != nil {
+				return
+			}
+			p.requests.Add(1)
+			inFlight <- chunk{bytes.Clone(buffer[:n]), time.Now().Add(p.delay)}
+		}
+	}()
+	go func() {
+		defer server.Close()
+		for c := range inFlight {
+			time.Sleep(time.Until(c.due))
+			_, _ = server.Write(c.data) // a broken connection also ends the copy below
+		}
+	}()
+	_, _ = io.Copy(client, server)
+}
+
+// kafkaDialer connects to the trial's single broker. It ignores the advertised address, which would
+// bypass the delay proxy.
+type kafkaDialer struct{ address string }
+
+func (t *trial) kafkaDialer() kafkaDialer {
+	return kafkaDialer{strings.TrimPrefix(t.kafka, "kafka://")}
+}
+
+func (d kafkaDialer) Dial(network, _ string) (net.Conn, error) {
+	return net.DialTimeout(network, d.address, 10*time.Second)
+}

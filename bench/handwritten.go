@@ -1,0 +1,232 @@
+package main
+
+import (
+	"github.com/jackc/pgx/v5"
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
+)
+
+// The hand-written contenders cover only the success path in a single process. They have no leases,
+// retries, expiry or dead letters.
+
+const (
+	createKeys = "CREATE TABLE keys (key text PRIMARY KEY, input bigint NOT NULL, result bigint)"
+	insertKey  = "INSERT INTO keys (key, input) VALUES ($1, $2) ON CONFLICT DO NOTHING"
+)
+
+func (t *trial) storeResult(tx pgx.Tx, key string, id int64) error {
+	if _, err := tx.Exec(t.ctx, insertApplied, id, ""); err != nil {
+		return err
+	}
+	_, err := tx.Exec(t.ctx, "UPDATE keys SET result = $2 WHERE key = $1", key, id)
+	return err
+}
+
+func handwrittenOnce(t *trial) (requestFunc, error) {
+	return func(key string, id int64) error {
+		return pgx.BeginFunc(t.ctx, t.pool, func(tx pgx.Tx) error {
+			if tag, err := tx.Exec(t.ctx, insertKey, key, id); err != nil || tag.RowsAffected() == 0 {
+				return err
+			}
+			return t.storeResult(tx, key, id)
+		})
+	}, t.exec(createKeys)
+}
+
+func handwrittenCall(t *trial) (requestFunc, error) {
+	return func(key string, id int64) error {
+		if tag, err := t.pool.Exec(t.ctx, insertKey, key, id); err != nil || tag.RowsAffected() == 0 {
+			return err
+		}
+		return pgx.BeginFunc(t.ctx, t.pool, func(tx pgx.Tx) error { return t.storeResult(tx, key, id) })
+	}, t.exec(createKeys)
+}
+
+// sendFunc publishes messages in a pipeline and waits for all acknowledgements.
+type sendFunc func(bodies [][]byte) error
+
+const rawBatch = 256
+
+func handwrittenPipeline(t *trial, b broker) (publishFunc, error) {
+	connect := rawNATS
+	if b == viaKafka {
+		connect = rawKafka
+	}
+	send, err := connect(t)
+	if err != nil {
+		return nil, err
+	}
+
+	committed := make(chan struct{}, 1)
+	t.repeat(func() error {
+		select {
+		case <-committed:
+			return t.drainOutbox(send)
+		case <-t.ctx.Done():
+			return nil
+		}
+	})
+
+	return func(events ...event) error {
+		var batch pgx.Batch
+		for _, e := range events {
+			batch.Queue("INSERT INTO outbox (body) VALUES ($1)", e.encode())
+		}
+		err := pgx.BeginFunc(t.ctx, t.pool, func(tx pgx.Tx) error { return tx.SendBatch(t.ctx, &batch).Close() })
+		select {
+		case committed <- struct{}{}:
+		default:
+		}
+		return err
+	}, t.exec("CREATE TABLE outbox (id bigserial PRIMARY KEY, body bytea NOT NULL)")
+}
+
+func (t *trial) drainOutbox(send sendFunc) error {
+	for {
+		var ids []int64
+		var bodies [][]byte
+		err := t.pool.QueryRow(t.ctx, `SELECT array_agg(id), array_agg(body ORDER BY id)
+			FROM (SELECT * FROM outbox ORDER BY id LIMIT $1) t`, rawBatch).Scan(&ids, &bodies)
+		if err != nil || len(ids) == 0 {
+			return err
+		}
+
+		if err := send(bodies); err != nil {
+			return err
+		}
+		if err := t.exec("DELETE FROM outbox WHERE id = ANY($1)", ids); err != nil {
+			return err
+		}
+	}
+}
+
+// apply inserts events in one transaction and one round trip.
+func (t *trial) apply(bodies ...[]byte) error {
+	var batch pgx.Batch
+	for _, body := range bodies {
+		e, err := decode(body)
+		if err != nil {
+			return err
+		}
+		batch.Queue(insertApplied, e.ID, e.Group)
+	}
+	return t.pool.SendBatch(t.ctx, &batch).Close()
+}
+
+func rawNATS(t *trial) (sendFunc, error) {
+	conn, err := nats.Connect(t.nats)
+	if err != nil {
+		return nil, err
+	}
+	t.cleanup(conn.Close)
+
+	js, err := jetstream.New(conn)
+	if err != nil {
+		return nil, err
+	}
+	stream, err := js.CreateStream(t.ctx, jetstream.StreamConfig{Name: t.name})
+	if err != nil {
+		return nil, err
+	}
+
+	return func(bodies [][]byte) (err error) {
+		acks := make([]jetstream.PubAckFuture, len(bodies))
+		for i, body := range bodies {
+			if acks[i], err = js.PublishAsync(t.name, body); err != nil {
+				return err
+			}
+		}
+		for _, ack := range acks {
+			select {
+			case <-ack.Ok():
+			case err := <-ack.Err():
+				return err
+			case <-t.ctx.Done():
+				return t.ctx.Err()
+			}
+		}
+		return nil
+	}, t.consumeNATS(stream)
+}
+
+func (t *trial) consumeNATS(stream jetstream.Stream) error {
+	const maxPending = 1000
+	consumer, err := stream.CreateConsumer(t.ctx, jetstream.ConsumerConfig{
+		Durable:       "insert",
+		AckPolicy:     jetstream.AckAllPolicy,
+		MaxAckPending: maxPending,
+	})
+	if err != nil {
+		return err
+	}
+
+	received := make(chan jetstream.Msg, maxPending)
+	subscription, err := consumer.Consume(func(m jetstream.Msg) { received <- m })
+	if err != nil {
+		return err
+	}
+	t.cleanup(subscription.Stop)
+
+	t.repeat(func() error {
+		var last jetstream.Msg
+		var bodies [][]byte
+		for last == nil || len(received) > 0 && len(bodies) < rawBatch {
+			select {
+			case last = <-received:
+				bodies = append(bodies, last.Data())
+			case <-t.ctx.Done():
+				return nil
+			}
+		}
+		if err := t.apply(bodies...); err != nil {
+			return err
+		}
+		return last.Ack()
+	})
+	return nil
+}
+
+// createTopic creates the trial's Kafka topic.
+func (t *trial) createTopic(partitions int32) error {
+	admin, err := kadm.NewOptClient(kgo.SeedBrokers(t.kafkaDialer().address))
+	if err != nil {
+		return err
+	}
+	defer admin.Close()
+
+	_, err = admin.CreateTopic(t.ctx, partitions, 1, nil, t.name)
+	return err
+}
+
+func rawKafka(t *trial) (sendFunc, error) {
+	if err := t.createTopic(1); err != nil {
+		return nil, err
+	}
+	dialer := t.kafkaDialer()
+	client, err := kgo.NewClient(kgo.SeedBrokers(dialer.address), dialer.option(),
+		kgo.ConsumerGroup(t.name), kgo.ConsumeTopics(t.name), kgo.ProducerLinger(0))
+	if err != nil {
+		return nil, err
+	}
+	t.cleanup(client.Close)
+
+	t.repeat(func() error { // autocommit covers only the records of earlier polls
+		fetches := client.PollRecords(t.ctx, rawBatch)
+		if err := fetches.Err(); err != nil {
+			return err
+		}
+		var bodies [][]byte
+		fetches.EachRecord(func(r *kgo.Record) { bodies = append(bodies, r.Value) })
+		return t.apply(bodies...)
+	})
+
+	return func(bodies [][]byte) error {
+		records := make([]*kgo.Record, len(bodies))
+		for i, body := range bodies {
+			records[i] = &kgo.Record{Topic: t.name, Value: body}
+		}
+		return client.ProduceSync(t.ctx, records...).FirstErr()
+	}, nil
+}

@@ -1,0 +1,116 @@
+// Command bench compares retryproof with hand-written SQL, River, Watermill and DBOS, and writes a
+// table and a chart. Start it with run.sh; README.md describes the workloads.
+package main
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"log/slog"
+	"os"
+	"os/signal"
+	"regexp"
+	"slices"
+	"time"
+)
+
+type options struct {
+	postgres, nats, kafka   string
+	binary, only, out       string
+	rounds, events, backlog int
+	duration, latency       time.Duration
+}
+
+// scenario is one workload. The other contenders are compared with the first.
+type scenario struct {
+	name, title string
+	units       []string
+	contenders  []*contender
+}
+
+type contender struct {
+	name   string
+	run    workload
+	rounds [][]float64
+	err    error
+}
+
+// workload runs one trial and returns one value per unit of its scenario.
+type workload func(*trial) ([]float64, error)
+
+func main() {
+	o := options{
+		postgres: os.Getenv("RETRYPROOF_TEST_POSTGRES"),
+		nats:     os.Getenv("RETRYPROOF_TEST_NATS"),
+		kafka:    os.Getenv("RETRYPROOF_TEST_KAFKA"),
+	}
+	flag.StringVar(&o.binary, "retryproof", "retryproof", "path of the retryproof binary")
+	flag.StringVar(&o.only, "only", "", "run only the scenarios whose name matches this regular expression")
+	flag.StringVar(&o.out, "out", "results", "write the report to this path with .md and .svg appended")
+	flag.IntVar(&o.rounds, "rounds", 3, "trials per contender")
+	flag.IntVar(&o.events, "events", 4000, "events per throughput trial")
+	flag.IntVar(&o.backlog, "backlog", 1_000_000, "waiting events in the backlog scenario")
+	flag.DurationVar(&o.duration, "duration", 4*time.Second, "length of a timed trial")
+	flag.DurationVar(&o.latency, "latency", 0, "delay added to each database and broker round trip, such as 1ms")
+	flag.Parse()
+	slog.SetLogLoggerLevel(slog.LevelError)
+
+	if err := run(o); err != nil {
+		fmt.Fprintln(os.Stderr, "bench:", err)
+		os.Exit(1)
+	}
+}
+
+func run(o options) error {
+	only, err := regexp.Compile(o.only)
+	if err != nil {
+		return fmt.Errorf("-only: %w", err)
+	}
+	selected := slices.DeleteFunc(scenarios(), func(s scenario) bool { return !only.MatchString(s.name) })
+
+	switch {
+	case o.postgres == "":
+		return errors.New("RETRYPROOF_TEST_POSTGRES is not set; use bench/run.sh")
+	case len(selected) == 0:
+		return errors.New("-only matches no scenario; bench/README.md lists them")
+	case o.rounds < 1 || o.events < 100 || o.backlog < 100 || o.duration <= 0:
+		return errors.New("-rounds and -duration must be positive, and -events and -backlog at least 100")
+	}
+
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
+	defer stop()
+
+	var errs []error
+	for i, s := range selected {
+		errs = append(errs, s.measure(ctx, o), writeReport(o, selected[:i+1]))
+		if ctx.Err() != nil {
+			return ctx.Err()
+		}
+	}
+	fmt.Print(table(o, selected))
+	return errors.Join(errs...)
+}
+
+// measure interleaves the contenders and rotates their order, so that drift affects all alike.
+func (s scenario) measure(ctx context.Context, o options) (errs error) {
+	for round := range o.rounds {
+		for i := range s.contenders {
+			c := s.contenders[(i+round)%len(s.contenders)]
+			if c.err != nil {
+				continue
+			}
+
+			began := time.Now()
+			values, err := runTrial(ctx, o, c.run)
+			if c.err = err; err != nil {
+				errs = errors.Join(errs, fmt.Errorf("%s, %s: %w", s.name, c.name, err))
+				fmt.Fprintf(os.Stderr, "%s, %s failed: %v\n", s.name, c.name, err)
+				continue
+			}
+			c.rounds = append(c.rounds, values)
+			fmt.Fprintf(os.Stderr, "%s, %s: %.1f (%.0f s)\n", s.name, c.name, values, time.Since(began).Seconds())
+		}
+	}
+	return errs
+}

@@ -1,0 +1,132 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"html"
+	"os"
+	"runtime"
+	"slices"
+	"strings"
+)
+
+func writeReport(o options, done []scenario) error {
+	return errors.Join(
+		os.WriteFile(o.out+".md", []byte(table(o, done)), 0o644),
+		os.WriteFile(o.out+".svg", []byte(chart(done)), 0o644),
+	)
+}
+
+// values returns a contender's results in one unit, by round.
+func (c *contender) values(unit int) []float64 {
+	var values []float64
+	for _, round := range c.rounds {
+		values = append(values, round[unit])
+	}
+	return values
+}
+
+func median(values []float64) float64 {
+	sorted := slices.Sorted(slices.Values(values))
+	return (sorted[(len(sorted)-1)/2] + sorted[len(sorted)/2]) / 2
+}
+
+func number(v float64) string {
+	if v < 100 {
+		return fmt.Sprintf("%.1f", v)
+	}
+	return fmt.Sprintf("%.0f", v)
+}
+
+// ratio compares results of the same round, which were measured under the same conditions.
+func ratio(first, c *contender, unit int) string {
+	if first == c || first.err != nil {
+		return ""
+	}
+
+	ratios := first.values(unit)
+	for round, v := range c.values(unit) {
+		ratios[round] /= v
+	}
+	return fmt.Sprintf("%.2f", median(ratios))
+}
+
+func table(o options, done []scenario) string {
+	var b strings.Builder
+	fmt.Fprintf(&b, "# Benchmark results\n\n%d cores, %s. Reproduce with\n", runtime.NumCPU(), runtime.Version())
+	fmt.Fprintf(&b, "`bench/run.sh -rounds %d -events %d -backlog %d -duration %v -latency %v`.\n\n",
+		o.rounds, o.events, o.backlog, o.duration, o.latency)
+	b.WriteString("| Scenario | Contender | Median | Range | First ÷ this |\n|---|---|--:|--:|--:|\n")
+
+	for _, s := range done {
+		for unit, name := range s.units {
+			label := s.title + ": " + name
+			for _, c := range s.contenders {
+				cells := "failed | |"
+				if v := c.values(unit); c.err == nil {
+					cells = fmt.Sprintf("%s | %s–%s | %s", number(median(v)),
+						number(slices.Min(v)), number(slices.Max(v)), ratio(s.contenders[0], c, unit))
+				}
+				fmt.Fprintf(&b, "| %s | %s | %s |\n", label, c.name, cells)
+				label = ""
+			}
+		}
+	}
+	return b.String()
+}
+
+const (
+	panelColumns = 3
+	panelWidth   = 400
+	panelHeight  = 132
+	barStart     = 160
+	barLength    = 170
+)
+
+// chart draws one panel for the first unit of each scenario that has several contenders.
+func chart(done []scenario) string {
+	var body strings.Builder
+	panels := 0
+	for _, s := range done {
+		if len(s.contenders) > 1 {
+			x, y := panels%panelColumns*panelWidth+16, panels/panelColumns*panelHeight+28
+			fmt.Fprintf(&body, "<g transform=\"translate(%d %d)\">\n%s</g>\n", x, y, panel(s))
+			panels++
+		}
+	}
+
+	rows := (panels + panelColumns - 1) / panelColumns
+	return fmt.Sprintf(`<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 %d %d" role="img"
+  font-family="system-ui, sans-serif" font-size="12" fill="#1f2328">
+<title>Median benchmark results. Each panel has its own scale, starting at zero.</title>
+<rect width="100%%" height="100%%" fill="#fff"/>
+%s</svg>
+`, panelColumns*panelWidth, rows*panelHeight+8, &body)
+}
+
+func panel(s scenario) string {
+	var b strings.Builder
+	fmt.Fprintf(&b, `<text font-size="14" font-weight="600">%s</text><text y="18" fill="#59636e">%s</text>`+"\n",
+		html.EscapeString(s.title), html.EscapeString(s.units[0]))
+
+	medians := make([]float64, len(s.contenders))
+	for i, c := range s.contenders {
+		if c.err == nil {
+			medians[i] = median(c.values(0))
+		}
+	}
+
+	for i, c := range s.contenders {
+		y, color, label, length := 42+22*i, "#8c959f", "failed", 0.0
+		if i == 0 {
+			color = "#0969da"
+		}
+		if medians[i] > 0 {
+			label, length = number(medians[i]), barLength*medians[i]/slices.Max(medians)
+		}
+		fmt.Fprintf(&b, `<text y="%d">%s</text>`, y, html.EscapeString(c.name))
+		fmt.Fprintf(&b, `<rect x="%d" y="%d" width="%.1f" height="15" fill="%s"/>`, barStart, y-12, length, color)
+		fmt.Fprintf(&b, `<text x="%.1f" y="%d">%s</text>`+"\n", barStart+length+6, y, label)
+	}
+	return b.String()
+}

@@ -1,0 +1,181 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"runtime"
+	"sync/atomic"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/clock"
+	"github.com/retryproof/retryproof/queue"
+	"github.com/retryproof/retryproof/queue/kafka"
+	"github.com/retryproof/retryproof/queue/nats"
+	"github.com/retryproof/retryproof/store/postgres"
+)
+
+func (t *trial) newClient(config retryproof.Config) (*retryproof.Client[pgx.Tx], error) {
+	db, err := postgres.New(t.ctx, t.pool, postgres.Config{Schema: "library", Migrate: true})
+	if err != nil {
+		return nil, err
+	}
+	t.cleanup(func() { db.Close() })
+
+	config.Service = "bench"
+	return retryproof.New(db, config)
+}
+
+func scope(key string) retryproof.Scope {
+	return retryproof.Scope{Endpoint: "insert", Caller: "bench", Key: retryproof.Key(key)}
+}
+
+func retryproofOnce(t *trial) (requestFunc, error) {
+	client, err := t.newClient(retryproof.Config{})
+	return func(key string, id int64) error {
+		_, err := retryproof.Once(t.ctx, client, scope(key), id, func(ctx context.Context, tx pgx.Tx) (int64, error) {
+			_, err := tx.Exec(ctx, insertApplied, id, "")
+			return id, err
+		})
+		return err
+	}, err
+}
+
+func retryproofCall(t *trial) (requestFunc, error) {
+	client, err := t.newClient(retryproof.Config{})
+	if err != nil {
+		return nil, err
+	}
+
+	runner, err := retryproof.Define(client, "call", retryproof.Operation[pgx.Tx, int64, int64, int64]{
+		Call:     func(_ context.Context, _ string, id int64) (int64, error) { return id, nil },
+		RetryFor: time.Hour,
+		Commit: func(ctx context.Context, tx pgx.Tx, id, _ int64) (int64, error) {
+			_, err := tx.Exec(ctx, insertApplied, id, "")
+			return id, err
+		},
+	})
+	return func(key string, id int64) error {
+		_, err := runner.Do(t.ctx, scope(key), id)
+		return err
+	}, err
+}
+
+func (d kafkaDialer) option() kgo.Opt {
+	return kgo.Dialer(func(_ context.Context, network, host string) (net.Conn, error) { return d.Dial(network, host) })
+}
+
+func retryproofPipeline(t *trial, b broker) (publishFunc, error) {
+	var config retryproof.Config
+	switch b {
+	case viaNATS:
+		q, err := nats.Dial(t.ctx, t.nats, nats.Config{Stream: t.name, Subject: t.name})
+		if err != nil {
+			return nil, err
+		}
+		t.cleanup(func() { q.Close() })
+		config.Queue = q
+	case viaKafka:
+		q, err := kafka.Open(t.ctx, t.kafka, kafka.Config{Topic: t.name, Partitions: kafkaPartitions}, t.kafkaDialer().option())
+		if err != nil {
+			return nil, err
+		}
+		t.cleanup(func() { q.Close() })
+		config.Queue = q
+	}
+
+	client, err := t.newClient(config)
+	if err != nil {
+		return nil, err
+	}
+	err = client.Subscribe("insert", func(ctx context.Context, tx pgx.Tx, m retryproof.Message) error {
+		e, err := decode(m.Body)
+		if err == nil {
+			_, err = tx.Exec(ctx, insertApplied, e.ID, e.Group)
+		}
+		return err
+	})
+	t.background(client.Run)
+	return t.publisher(client), err
+}
+
+func (t *trial) publisher(client *retryproof.Client[pgx.Tx]) publishFunc {
+	return func(events ...event) error {
+		batch := make([]retryproof.Event, len(events))
+		for i, e := range events {
+			batch[i] = retryproof.Event{Type: "inserted", Group: e.Group, Body: e.encode()}
+		}
+		return client.Transact(t.ctx, func(ctx context.Context, tx pgx.Tx) error {
+			return client.Publish(ctx, tx, batch...)
+		})
+	}
+}
+
+// receiver is an event destination with a fixed response time, like a webhook endpoint.
+type receiver struct {
+	delay    time.Duration
+	received atomic.Int64
+}
+
+func (r *receiver) Send(ctx context.Context, messages ...queue.Message) error {
+	return queue.SendEach(messages, func(queue.Message) error {
+		defer r.received.Add(1)
+		return clock.System().Sleep(ctx, r.delay)
+	})
+}
+
+// slowReceiver measures how fast relays drain a backlog. It stops at three quarters, before relays
+// run out of groups.
+func slowReceiver(relays int) workload {
+	return func(t *trial) ([]float64, error) {
+		to, n := &receiver{delay: 20 * time.Millisecond}, t.events
+		client, err := t.newClient(retryproof.Config{Queue: to, Outbox: retryproof.OutboxConfig{Relays: relays}})
+		if err != nil {
+			return nil, err
+		}
+		if err := publishAll(t.publisher(client), n, n); err != nil {
+			return nil, err
+		}
+
+		began := time.Now()
+		t.background(client.Run)
+		for err == nil && time.Since(began) < t.duration && to.received.Load() < int64(n*3/4) {
+			err = t.sleep(5 * time.Millisecond)
+		}
+		return []float64{float64(to.received.Load()) / time.Since(began).Seconds()}, err
+	}
+}
+
+// largeBacklog verifies and times the gauges, then samples this process's memory while it relays.
+func largeBacklog(t *trial) ([]float64, error) {
+	client, err := t.newClient(retryproof.Config{Queue: &receiver{}})
+	if err != nil {
+		return nil, err
+	}
+	if err := publishAll(t.publisher(client), t.backlog, 1000); err != nil {
+		return nil, err
+	}
+
+	began := time.Now()
+	stats, err := client.Stats(t.ctx)
+	took := time.Since(began)
+	if err != nil {
+		return nil, err
+	}
+	if stats.OutboxEvents != int64(t.backlog) {
+		return nil, fmt.Errorf("the gauge shows %d events, want %d", stats.OutboxEvents, t.backlog)
+	}
+
+	t.background(client.Run)
+	var peak uint64
+	for end := time.Now().Add(t.duration); err == nil && time.Now().Before(end); err = t.sleep(50 * time.Millisecond) {
+		var m runtime.MemStats
+		runtime.ReadMemStats(&m)
+		peak = max(peak, m.Sys-m.HeapReleased)
+	}
+	return []float64{took.Seconds() * 1000, float64(peak) / 1e6}, err
+}

@@ -1,0 +1,70 @@
+package main
+
+import (
+	"slices"
+	"strings"
+)
+
+func scenarios() []scenario {
+	const eventRate, latency = "events/s", "ms, median (lower is better)"
+
+	all := []scenario{
+		{"once", "Idempotent INSERT", []string{"requests/s"}, []*contender{
+			{name: "retryproof", run: requests(retryproofOnce)},
+			{name: "hand-written", run: requests(handwrittenOnce)},
+			{name: "DBOS", run: requests(dbosWorkflow(false))},
+		}},
+		{"call", "Recoverable external call, then INSERT", []string{"requests/s"}, []*contender{
+			{name: "retryproof", run: requests(retryproofCall)},
+			{name: "hand-written", run: requests(handwrittenCall)},
+			{name: "DBOS", run: requests(dbosWorkflow(true))},
+		}},
+	}
+
+	for _, b := range []broker{viaNATS, viaKafka, viaDatabase} {
+		name, title := strings.ToLower(string(b)), "Events through "+string(b)
+		all = append(all,
+			scenario{name + "-one", title + ", one group", []string{eventRate}, b.contenders(throughput(1))},
+			scenario{name + "-many", title + ", 1,000 groups", []string{eventRate}, b.contenders(throughput(1000))},
+			scenario{name + "-latency", title + ", idle latency", []string{latency}, b.contenders(idleLatency)},
+		)
+	}
+
+	return slices.Concat(all, []scenario{
+		{"relays", "Backlog with a 20 ms receiver", []string{eventRate}, []*contender{
+			{name: "8 relays", run: slowReceiver(8)},
+			{name: "1 relay", run: slowReceiver(1)},
+		}},
+		{"serve", "Request to notification", []string{"payments/s", "CPU in one-row commits"}, []*contender{
+			{name: "1 merchant, 50 ms push", run: serveLoad("1", "50ms")},
+			{name: "1,000 merchants, 0 ms", run: serveLoad("1000", "0s")},
+		}},
+		{"idle", "Idle payment service", []string{"database round trips/s", "% of a core"}, []*contender{
+			{name: "retryproof", run: serveIdle},
+		}},
+		{"backlog", "Large backlog", []string{"ms to read the gauges", "MB while relaying"}, []*contender{
+			{name: "retryproof", run: largeBacklog},
+		}},
+	})
+}
+
+// broker is what carries events from the outbox to the subscriber.
+type broker string
+
+const (
+	viaNATS     broker = "NATS"
+	viaKafka    broker = "Kafka"
+	viaDatabase broker = "PostgreSQL"
+)
+
+func (b broker) contenders(measure func(*trial, publishFunc) (float64, error)) []*contender {
+	with := func(name string, start pipeline, ordered bool) *contender {
+		return &contender{name: name, run: eventWorkload(b, start, ordered, measure)}
+	}
+
+	third := with("hand-written", handwrittenPipeline, true)
+	if b == viaDatabase {
+		third = with("River (unordered)", riverPipeline, false)
+	}
+	return []*contender{with("retryproof", retryproofPipeline, true), with("Watermill", watermillPipeline, true), third}
+}

@@ -1,0 +1,166 @@
+package main
+
+import (
+	"encoding/json"
+	"fmt"
+	"math/rand/v2"
+	"strconv"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+)
+
+// requestFunc inserts row id unless a request with the same key has completed.
+type requestFunc func(key string, id int64) error
+
+// requests measures first requests from concurrent clients, after checking that retries are ignored.
+func requests(setUp func(*trial) (requestFunc, error)) workload {
+	return func(t *trial) ([]float64, error) {
+		do, err := setUp(t)
+		if err != nil {
+			return nil, err
+		}
+		for range 2 { // the row is deleted in between, so a second execution would leave an extra one
+			if err := t.exec("DELETE FROM applied"); err != nil {
+				return nil, err
+			}
+			if err := do("retried", 0); err != nil {
+				return nil, err
+			}
+		}
+
+		var next atomic.Int64
+		var rate float64
+		for _, d := range []time.Duration{t.duration / 8, t.duration} { // the first pass is a warm-up
+			var group errgroup.Group
+			before, began := next.Load(), time.Now()
+			for range clients {
+				group.Go(func() (err error) {
+					for err == nil && time.Since(began) < d {
+						id := next.Add(1)
+						err = do(strconv.FormatUint(rand.Uint64(), 36), id)
+					}
+					return err
+				})
+			}
+			if err := group.Wait(); err != nil {
+				return nil, err
+			}
+			rate = float64(next.Load()-before) / time.Since(began).Seconds()
+		}
+		return []float64{rate}, t.awaitApplied(next.Load())
+	}
+}
+
+type event struct {
+	ID    int64  `json:"id"`
+	Group string `json:"group"`
+}
+
+func (e event) encode() []byte {
+	data, _ := json.Marshal(e) // these fields always encode
+	return data
+}
+
+func decode(data []byte) (e event, err error) {
+	err = json.Unmarshal(data, &e)
+	return e, err
+}
+
+// publishFunc commits events to an outbox in one transaction.
+type publishFunc func(events ...event) error
+
+// pipeline starts a relay and a subscriber that runs insertApplied for each event.
+type pipeline func(*trial, broker) (publishFunc, error)
+
+// publishAll publishes events 1 to n, 100 per transaction.
+func publishAll(publish publishFunc, n, groups int) error {
+	var batch []event
+	for id := 1; id <= n; id++ {
+		batch = append(batch, event{int64(id), fmt.Sprint("g", id%groups)})
+		if len(batch) == 100 || id == n {
+			if err := publish(batch...); err != nil {
+				return err
+			}
+			batch = nil
+		}
+	}
+	return nil
+}
+
+// eventWorkload warms a pipeline up with event 0, measures it, and verifies the order within groups.
+func eventWorkload(b broker, start pipeline, ordered bool, measure func(*trial, publishFunc) (float64, error)) workload {
+	return func(t *trial) ([]float64, error) {
+		if b == viaNATS && t.nats == "" || b == viaKafka && t.kafka == "" {
+			return nil, fmt.Errorf("%s is not configured; use bench/run.sh", b)
+		}
+		publish, err := start(t, b)
+		if err != nil {
+			return nil, err
+		}
+		if err := publish(event{Group: "g0"}); err != nil {
+			return nil, err
+		}
+		if err := t.awaitApplied(1); err != nil {
+			return nil, err
+		}
+
+		value, err := measure(t, publish)
+		if err != nil {
+			return nil, err
+		}
+
+		var reordered int
+		err = t.pool.QueryRow(t.ctx, `SELECT count(*) FROM (
+			SELECT id < lag(id) OVER (PARTITION BY grp ORDER BY seq) AS late FROM applied) t WHERE late`).Scan(&reordered)
+		if ordered && reordered > 0 {
+			return nil, fmt.Errorf("%d events were applied out of order", reordered)
+		}
+		return []float64{value}, err
+	}
+}
+
+// throughput times a burst from its first transaction to its last INSERT. A contender that polls is
+// timed from its first INSERT, so that its poll interval does not count against it.
+func throughput(groups int) func(*trial, publishFunc) (float64, error) {
+	return func(t *trial, publish publishFunc) (float64, error) {
+		began := time.Now()
+		if err := publishAll(publish, t.events, groups); err != nil {
+			return 0, err
+		}
+		if err := t.awaitApplied(int64(t.events) + 1); err != nil {
+			return 0, err
+		}
+
+		var first, last time.Time
+		err := t.pool.QueryRow(t.ctx, "SELECT min(at), max(at) FROM applied WHERE id > 0").Scan(&first, &last)
+		if t.polls {
+			began = first
+		}
+		return float64(t.events) / last.Sub(began).Seconds(), err
+	}
+}
+
+// idleLatency times single events from the start of their transaction to their INSERT. Random gaps
+// keep them out of step with poll intervals. The database must share this machine's clock.
+func idleLatency(t *trial, publish publishFunc) (float64, error) {
+	var began []time.Time
+	for len(began) == 0 || time.Since(began[0]) < t.duration {
+		began = append(began, time.Now())
+		if err := publish(event{int64(len(began)), fmt.Sprint("g", len(began))}); err != nil {
+			return 0, err
+		}
+		if err := t.sleep(50*time.Millisecond + rand.N(150*time.Millisecond)); err != nil {
+			return 0, err
+		}
+	}
+	if err := t.awaitApplied(int64(len(began)) + 1); err != nil {
+		return 0, err
+	}
+
+	var ms float64
+	err := t.pool.QueryRow(t.ctx, `SELECT percentile_cont(0.5) WITHIN GROUP (
+		ORDER BY 1000 * extract(epoch FROM at - ($1::timestamptz[])[id])) FROM applied WHERE id > 0`, began).Scan(&ms)
+	return ms, err
+}
