@@ -22,11 +22,11 @@ const (
 
 // pressure is this process's view of the backlog. Requests consult it without I/O.
 type pressure struct {
-	mu         sync.Mutex
-	late       map[string]latePeriod // by merchant
-	lagging    map[string]bool       // merchants whose new payments are rejected
-	outboxFull bool
-	admitted   int // payments since the outbox was last counted
+	mu       sync.Mutex
+	late     map[string]latePeriod // by merchant
+	lagging  map[string]bool       // merchants whose new payments are rejected
+	full     bool
+	admitted int // payments since the backlog was last counted
 
 	worstLag   time.Duration
 	worstLagAt time.Time
@@ -43,7 +43,7 @@ func (s *System) admit(merchantID string) error {
 	defer p.mu.Unlock()
 
 	switch {
-	case p.outboxFull || p.lagging[allMerchants]:
+	case p.full || p.lagging[allMerchants]:
 		return overloaded(retryproof.CodeUnavailable, "the service is overloaded")
 	case p.lagging[merchantID]:
 		return overloaded(retryproof.CodeRateLimited, "this merchant has too many payments waiting to be credited")
@@ -108,7 +108,7 @@ func (s *System) ConsumerLag() time.Duration {
 	return p.worstLag
 }
 
-// checkPressure decides which payments admit rejects. It counts the outbox only after enough
+// checkPressure decides which payments admit rejects. It counts the backlog only after enough
 // payments to matter, so an idle service makes no query.
 func (s *System) checkPressure(ctx context.Context) (int, error) {
 	now := s.deps.Clock.Now()
@@ -123,8 +123,8 @@ func (s *System) checkPressure(ctx context.Context) (int, error) {
 			p.lagging[key] = true
 		}
 	}
-	rejecting := p.outboxFull || len(p.lagging) > 0
-	count := p.outboxFull || p.admitted > s.config.MaxBacklog/100
+	rejecting := p.full || len(p.lagging) > 0
+	count := p.full || p.admitted > s.config.MaxBacklog/100
 	p.mu.Unlock()
 
 	if rejecting {
@@ -138,9 +138,10 @@ func (s *System) checkPressure(ctx context.Context) (int, error) {
 	if err != nil {
 		return 0, err
 	}
+	backlog := stats.OutboxEvents + max(0, stats.ConsumerLag) // the lag is -1 while the broker is down
 
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.outboxFull, p.admitted = stats.OutboxEvents >= int64(s.config.MaxBacklog), 0
+	p.full, p.admitted = backlog >= int64(s.config.MaxBacklog), 0
 	return 0, nil
 }

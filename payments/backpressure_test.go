@@ -31,7 +31,7 @@ func (w *world) payMerchant(merchant, key string) response {
 	return w.send(request{key: key, body: body})
 }
 
-func TestBackpressure_FullOutboxRejectsOnlyNewPayments(t *testing.T) {
+func TestBackpressure_FullBacklogRejectsOnlyNewPayments(t *testing.T) {
 	t.Parallel()
 	for _, keyStore := range []bool{false, true} {
 		w := newWorld(t, func(w *world) {
@@ -49,6 +49,13 @@ func TestBackpressure_FullOutboxRejectsOnlyNewPayments(t *testing.T) {
 			t.Errorf("got Retry-After %q, want 5", got)
 		}
 		wantSame(t, w.payMerchant("m1", "a"), first)
+
+		// The event still counts while it waits in the queue.
+		if _, err := w.system.RelayOnce(t.Context(), 0); err != nil {
+			t.Fatal(err)
+		}
+		w.checkPressure()
+		want(t, w.payMerchant("m1", "b"), http.StatusServiceUnavailable, retryproof.CodeUnavailable)
 		w.wantCalls(1)
 
 		w.deliver()
@@ -128,7 +135,7 @@ func TestRun_SlowProviderDoesNotDelayCredits(t *testing.T) {
 func TestRun_IdleDatabaseCalls(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, func(w *world) { w.deps.Clock, w.config.RelayEvery = clock.System(), time.Hour })
+		w := newWorld(t, func(w *world) { w.deps.Clock = clock.System() })
 		var log *callLog
 		w.system, log = w.counting()
 		w.runFor(2*time.Minute, func() {})

@@ -29,8 +29,8 @@ type Config struct {
 	// Defaults to 0: only the merchant and operators can.
 	BuyerRefunds time.Duration
 
-	// MaxBacklog is the number of unsent outbox events at which new payments get 503. It is checked
-	// about once a second. Defaults to 100,000.
+	// MaxBacklog is the number of events in the outbox and the queue at which new payments get 503.
+	// It is checked about once a second. Defaults to 100,000.
 	MaxBacklog int
 	// MaxLag is how long messages may wait in the queue. If a merchant's messages exceed it for 5
 	// seconds, its new payments get 429; if all messages do, all get 503. Defaults to 30 seconds.
@@ -66,7 +66,7 @@ type Config struct {
 	// when the lease expires. Defaults to 15 seconds.
 	RelayLease time.Duration
 	// RelayEvery is how often an idle relay looks for events that other processes have left.
-	// Defaults to 1 second.
+	// Defaults to 3 seconds.
 	RelayEvery time.Duration
 	// Workers is the maximum number of messages handled concurrently. Concurrent messages share
 	// commits. Defaults to 16.
@@ -111,7 +111,7 @@ func (c Config) withDefaults() Config {
 
 	c.Relays = cmp.Or(c.Relays, 2)
 	c.RelayLease = cmp.Or(c.RelayLease, 15*time.Second)
-	c.RelayEvery = cmp.Or(c.RelayEvery, time.Second)
+	c.RelayEvery = cmp.Or(c.RelayEvery, 3*time.Second)
 	c.Workers = cmp.Or(c.Workers, 16)
 	c.InboxRetention = cmp.Or(c.InboxRetention, 30*24*time.Hour)
 	c.HistoryRetention = cmp.Or(c.HistoryRetention, 90*24*time.Hour)

@@ -47,7 +47,7 @@ type Command struct {
 	ResponseTTL    time.Duration `name:"response-ttl" help:"How long responses are stored for replay, such as 30d. Later retries get a response rebuilt from the payment." default:"24h"`
 	Workers        int           `help:"Number of messages processed concurrently." default:"16"`
 	Relays         int           `help:"Number of concurrent outbox relays." default:"2"`
-	MaxBacklog     int           `name:"max-backlog" help:"Reject new payments with 503 while this many events wait in the outbox." default:"100000"`
+	MaxBacklog     int           `name:"max-backlog" help:"Reject new payments with 503 while this many events wait in the outbox and the queue." default:"100000"`
 	MaxLag         time.Duration `name:"max-lag" help:"Reject new payments with 429 or 503 while messages wait longer than this in the queue." default:"30s"`
 	MaxConnections int           `name:"max-connections" help:"Maximum open connections. Unauthenticated clients may use 25% of them." default:"2000"`
 	LogLevel       string        `name:"log-level" help:"Log level: debug, info, warn or error." enum:"debug,info,warn,error" default:"info"`
