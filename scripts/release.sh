@@ -50,7 +50,7 @@ while IFS= read -r directory; do
 done < <(scripts/each-module.sh)
 
 cd "$tmp/tree"
-! grep -rn --include=go.mod '^replace\|=> \.' . || die "the replace directives above were not removed"
+! grep -rn --include=go.mod --exclude-dir=bench '^replace\|=> \.' . || die "the replace directives above were not removed"
 git config user.name "$(git -C "$OLDPWD" config user.name || echo retryproof)"
 git config user.email "$(git -C "$OLDPWD" config user.email || echo retryproof@localhost)"
 git commit --quiet --all --message "Release $version"
