@@ -46,7 +46,7 @@ func (n *Notifier) Start() (stop func()) {
 
 		grace, release := n.config.Clock.WithTimeout(ctx, drainTimeout)
 		defer release()
-		context.AfterFunc(grace, cancel)
+		context.AfterFunc(grace, cancel) //nolint:forbidigo // the simulator never calls Start
 		d.running.Wait()
 	}
 }
@@ -82,7 +82,7 @@ func (n *Notifier) Submit(ctx context.Context, k Key) error {
 type dispatcher struct {
 	n       *Notifier
 	ctx     context.Context
-	running sync.WaitGroup
+	running sync.WaitGroup //nolint:forbidigo // the simulator never calls Start
 
 	mu      sync.Mutex
 	stopped bool
@@ -252,7 +252,7 @@ func (d *dispatcher) attempt(j job) error {
 
 	ctx, cancel := d.n.config.Clock.WithTimeout(j.ctx, sendTimeout+2*storeTimeout)
 	defer cancel()
-	defer context.AfterFunc(d.ctx, cancel)()
+	defer context.AfterFunc(d.ctx, cancel)() //nolint:forbidigo // the simulator never calls Start
 
 	if finished, cause, err := d.n.attempt(ctx, j.Record); !finished {
 		return errors.Join(cause, err)
