@@ -109,6 +109,7 @@ linters:
             - pkg: github.com/retryproof/retryproof/store/dynamodb
               desc: &drivers accept an interface and let the application choose the driver
             - {pkg: github.com/retryproof/retryproof/store/etcd, desc: *drivers}
+            - {pkg: github.com/retryproof/retryproof/store/mysql, desc: *drivers}
             - {pkg: github.com/retryproof/retryproof/store/memory, desc: *drivers}
             - {pkg: github.com/retryproof/retryproof/store/postgres, desc: *drivers}
             - {pkg: github.com/retryproof/retryproof/store/sqlite, desc: *drivers}

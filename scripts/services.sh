@@ -4,13 +4,15 @@
 #   scripts/services.sh run [--only LIST] -- CMD [ARG]...
 #
 # LIST is comma-separated: postgres, replica, pgbouncer, nats, kafka, rabbitmq, dynamodb, sqs,
-# valkey, etcd, chromium, interop. The default is all. The script exports the variables below and
+# mysql, valkey, etcd, chromium, interop. The default is all. The script exports the variables below and
 # exits with CMD's status. If a variable is already set, its service is not started.
 #
 #   RETRYPROOF_TEST_POSTGRES          PostgreSQL with default durability (fsync on)
 #   RETRYPROOF_TEST_POSTGRES_REPLICA  a read-only hot standby
 #   RETRYPROOF_TEST_POSTGRES_PAIR     command that starts a primary and standby and prints their URLs
 #   RETRYPROOF_TEST_PGBOUNCER         PgBouncer with pool_mode=transaction
+#   RETRYPROOF_TEST_MYSQL             MariaDB, or the MySQL server binary that $MYSQLD names
+#   RETRYPROOF_TEST_MYSQL_SPARE       a second server, whose global settings a test may change
 #   RETRYPROOF_TEST_NATS              nats-server with JetStream, syncing every write
 #   RETRYPROOF_TEST_KAFKA             a single Apache Kafka broker
 #   RETRYPROOF_TEST_RABBITMQ          RabbitMQ without plugins
@@ -301,6 +303,45 @@ EOF
   done
   export RETRYPROOF_TEST_PGBOUNCER="postgres://retryproof@127.0.0.1:$port/retryproof?sslmode=disable"
   log "$("$pgbouncer" --version | head -n 1), pool_mode=transaction, on port $port"
+}
+
+# --- MySQL and MariaDB -------------------------------------------------------
+
+find_mysql() {
+  mysqld=${MYSQLD:-$(PATH=$PATH:/usr/sbin command -v mariadbd || PATH=$PATH:/usr/sbin command -v mysqld)}
+}
+
+# mysql_start DATA OPTION...: starts a server on the data directory DATA, and sets $port.
+mysql_start() {
+  local data=$1
+  shift
+  free_port
+  become "$mysqld" --no-defaults --datadir="$data" --tmpdir="$dir/sockets" --socket="$data.sock" --port="$port" \
+    --bind-address=127.0.0.1 --max-connections=500 --skip-performance-schema "$@" >"$data.log" 2>&1 </dev/null &
+  pids+=("$!")
+  until_true 120 grep -q 'ready for connections' "$data.log" || { log_of "$data.log" && die "$mysqld did not start"; }
+}
+
+start_mysql() {
+  if ! find_mysql && ! { install mariadb-server-core mariadb-client-core && find_mysql; }; then
+    missing MariaDB "install it (Debian: apt-get install mariadb-server; macOS: brew install mariadb)"
+    return
+  fi
+
+  local initialize=("$mysqld" --no-defaults --initialize-insecure) options=(--mysqlx=OFF)
+  if [[ $("$mysqld" --version) == *MariaDB* ]]; then
+    initialize=(mariadb-install-db --no-defaults --auth-root-authentication-method=normal --skip-test-db)
+    options=(--innodb-log-file-size=32M)
+  fi
+  as_server "${initialize[@]}" --datadir="$dir/mysql" "${options[@]}" >"$dir/mysql-init.log" 2>&1 ||
+    { log_of "$dir/mysql-init.log" && die "${initialize[0]} failed"; }
+  as_server cp -R "$dir/mysql" "$dir/mysql-spare"
+
+  mysql_start "$dir/mysql-spare" "${options[@]}" --log-bin=binlog --server-id=1 --sync-binlog=1
+  export RETRYPROOF_TEST_MYSQL_SPARE="mysql://root@127.0.0.1:$port/"
+  mysql_start "$dir/mysql" "${options[@]}"
+  export RETRYPROOF_TEST_MYSQL="mysql://root@127.0.0.1:$port/"
+  log "$("$mysqld" --version) on port $port"
 }
 
 # --- NATS --------------------------------------------------------------------
@@ -612,7 +653,7 @@ run_command() {
 }
 
 main() {
-  local all=postgres,replica,pgbouncer,nats,kafka,rabbitmq,dynamodb,sqs,valkey,etcd,chromium,interop
+  local all=postgres,replica,pgbouncer,mysql,nats,kafka,rabbitmq,dynamodb,sqs,valkey,etcd,chromium,interop
   local service
   only=$all
   [[ ${1:-} == run ]] || usage
@@ -641,6 +682,7 @@ main() {
   if wanted postgres RETRYPROOF_TEST_POSTGRES; then start_postgres; fi
   if wanted replica RETRYPROOF_TEST_POSTGRES_REPLICA; then start_replica; fi
   if wanted pgbouncer RETRYPROOF_TEST_PGBOUNCER; then start_pgbouncer; fi
+  if wanted mysql RETRYPROOF_TEST_MYSQL; then start_mysql; fi
   if wanted nats RETRYPROOF_TEST_NATS; then start_nats; fi
   if wanted dynamodb RETRYPROOF_TEST_DYNAMODB; then start_dynamodb; fi
   if wanted sqs RETRYPROOF_TEST_SQS; then start_sqs; fi

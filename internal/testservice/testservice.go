@@ -19,6 +19,8 @@ const (
 	EnvPostgresReplica = "RETRYPROOF_TEST_POSTGRES_REPLICA"
 	EnvPostgresPair    = "RETRYPROOF_TEST_POSTGRES_PAIR"
 	EnvPgBouncer       = "RETRYPROOF_TEST_PGBOUNCER"
+	EnvMySQL           = "RETRYPROOF_TEST_MYSQL"
+	EnvMySQLSpare      = "RETRYPROOF_TEST_MYSQL_SPARE"
 	EnvNATS            = "RETRYPROOF_TEST_NATS"
 	EnvDynamoDB        = "RETRYPROOF_TEST_DYNAMODB"
 	EnvSQS             = "RETRYPROOF_TEST_SQS"
@@ -62,6 +64,18 @@ func PostgresPair(t testing.TB) (primary, standby string) {
 func PgBouncer(t testing.TB) string {
 	t.Helper()
 	return need(t, EnvPgBouncer, "PgBouncer")
+}
+
+// MySQL returns the mysql:// URL of a MySQL or MariaDB server. Append a database name to it.
+func MySQL(t testing.TB) string {
+	t.Helper()
+	return need(t, EnvMySQL, "MariaDB")
+}
+
+// MySQLSpare is like [MySQL], for the one test that changes global settings.
+func MySQLSpare(t testing.TB) string {
+	t.Helper()
+	return need(t, EnvMySQLSpare, "a spare MariaDB server")
 }
 
 // NATS returns the nats:// URL of a NATS server with JetStream.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 	"strconv"
+	"strings"
 
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/internal/sqltable"
@@ -43,6 +44,10 @@ func (s *Scope) locked(ctx context.Context, f func(t *transaction) error) error 
 // the transaction.
 func (s *Scope) Do(ctx context.Context, run func() error, statements ...string) error {
 	return s.locked(ctx, func(t *transaction) error {
+		if t.Intercept != nil {
+			return t.intercept(ctx, strings.Join(statements, "\n;"), run)
+		}
+
 		var found traits
 		for _, statement := range statements {
 			found |= inspect(statement)
@@ -53,6 +58,16 @@ func (s *Scope) Do(ctx context.Context, run func() error, statements ...string) 
 		}
 		return run()
 	})
+}
+
+func (t *transaction) intercept(ctx context.Context, statement string, run func() error) error {
+	// A false match is harmless: it only sends the deferred writes early.
+	if strings.Contains(strings.ToUpper(statement), "SAVEPOINT") {
+		if err := t.admit(ctx, setsSavepoint); err != nil {
+			return err
+		}
+	}
+	return t.Intercept(ctx, statement, run)
 }
 
 // Expose prepares for statements that bypass Do because the application has the raw connection.

@@ -45,7 +45,7 @@ type joined struct {
 // rootKey is the context key with which Run passes the root scope to BeginTx.
 type rootKey struct{}
 
-// NewSQLPool returns a pool that joins the transactions of owner.
+// NewSQLPool returns a pool that joins the transactions of owner. Only Within uses tables.
 func NewSQLPool(owner store.DB, tables *sqltable.DB, acquire Acquire) *SQLPool {
 	p := &SQLPool{owner: owner, tables: tables, acquire: acquire}
 	p.DB = sql.OpenDB(connector{p})
@@ -78,10 +78,19 @@ func (p *SQLPool) Within(tx *sql.Tx) store.DB {
 	if tx == nil {
 		return Unmanaged(&p.tables.Instance, nil)
 	}
-	if root, ok := p.running.Load(tx); ok {
-		return root.(*joined).scope
+	if scope, ok := p.Scope(tx); ok {
+		return scope
 	}
 	return Unmanaged(&p.tables.Instance, sqltable.Tx{DB: p.tables, Query: tx})
+}
+
+// Scope returns the root scope of tx if it is a running transaction of this pool.
+func (p *SQLPool) Scope(tx *sql.Tx) (*Scope, bool) {
+	root, ok := p.running.Load(tx)
+	if !ok {
+		return nil, false
+	}
+	return root.(*joined).scope, true
 }
 
 // fromContext returns the transaction that ctx carries, or nil if there is none.

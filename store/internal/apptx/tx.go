@@ -58,6 +58,10 @@ type Config struct {
 	// roles in a way that statement text does not reveal, such as inside an SQL function. It is nil
 	// for a database without roles.
 	HiddenRoles *atomic.Bool
+
+	// Intercept, if set, wraps each application statement and takes over the job of rejecting those
+	// that end the transaction. It is for databases whose syntax differs from PostgreSQL's.
+	Intercept func(ctx context.Context, statement string, run func() error) error
 }
 
 // ErrClosed is returned for a call on a transaction or savepoint that has ended.

@@ -1,4 +1,4 @@
-// Package sqltable generates and runs the SQL that the PostgreSQL and SQLite drivers share.
+// Package sqltable generates and runs the SQL that the SQL drivers and package migration share.
 package sqltable
 
 import (
@@ -98,6 +98,8 @@ type Step struct {
 	Applied bool
 	// SQL is the statement that creates it.
 	SQL string
+	// Undo is the statement that removes it.
+	Undo string
 }
 
 // Found is the existing schema: column names by unprefixed table name, and index names.
@@ -123,6 +125,7 @@ func (d Dialect) Steps(tables []*store.Schema, found Found) []Step {
 		out = append(out, Step{
 			Object:  "table " + t.Name,
 			Applied: columns != nil,
+			Undo:    "DROP TABLE IF EXISTS " + d.Name(t),
 			SQL: fmt.Sprintf("CREATE TABLE IF NOT EXISTS %s (%s, PRIMARY KEY (%s))%s",
 				d.Name(t), strings.Join(defs, ", "), strings.Join(Names(t.Columns[:t.Key]), ", "), options),
 		})
@@ -132,6 +135,7 @@ func (d Dialect) Steps(tables []*store.Schema, found Found) []Step {
 				out = append(out, Step{
 					Object: "column " + t.Name + "." + c.Name,
 					SQL:    fmt.Sprintf("ALTER TABLE %s ADD COLUMN %s", d.Name(t), defs[i]),
+					Undo:   fmt.Sprintf("ALTER TABLE %s DROP COLUMN %s", d.Name(t), c.Name),
 				})
 			}
 		}
@@ -141,6 +145,7 @@ func (d Dialect) Steps(tables []*store.Schema, found Found) []Step {
 			out = append(out, Step{
 				Object:  "index " + name,
 				Applied: slices.Contains(found.Indexes, name),
+				Undo:    "DROP INDEX IF EXISTS " + d.Prefix[:strings.Index(d.Prefix, ".")+1] + name,
 				SQL: fmt.Sprintf("CREATE INDEX IF NOT EXISTS %s ON %s (%s) WHERE %s IS NOT NULL",
 					name, d.Name(t), strings.Join(order, ", "), order[0]),
 			})

@@ -165,6 +165,10 @@ func commitPostponed(t *testing.T, fx Fixture) {
 }
 
 func deferredConstraint(t *testing.T, fx Fixture) {
+	if fx.ImmediateConstraints {
+		t.Skip("the database has no deferred constraints")
+	}
+
 	err := fx.Run(t, func(ctx context.Context, tx Tx) error {
 		Must(t, tx.Exec(ctx, "INSERT INTO orders VALUES (1, 99)"))
 		return Publish(ctx, tx, 1)

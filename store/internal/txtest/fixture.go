@@ -36,6 +36,9 @@ type Fixture struct {
 	Exec  func(ctx context.Context, statement string) error
 	Each  func(ctx context.Context, query string, f func(int) error) error
 	Begin func(ctx context.Context, serializable bool) (Tx, error)
+
+	// ImmediateConstraints is set for a database without DEFERRABLE.
+	ImmediateConstraints bool
 }
 
 // FromSQL returns a Fixture for a database/sql store.

@@ -1,0 +1,120 @@
+package schematest
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/store"
+	"github.com/retryproof/retryproof/store/internal/txtest"
+)
+
+// Features uses each feature on a database that has only that feature's tables.
+func Features[Tx any](t *testing.T, open func(*testing.T, []store.Feature) store.Transactor[Tx]) {
+	for _, c := range []struct {
+		features []store.Feature
+		use      func(*testing.T, *retryproof.Client[Tx])
+	}{
+		{[]store.Feature{store.FeatureKeys}, useKeys[Tx]},
+		{[]store.Feature{store.FeatureOperations}, useOperations[Tx]},
+		{[]store.Feature{store.FeatureOutbox, store.FeatureInbox}, useEvents[Tx]},
+	} {
+		t.Run(fmt.Sprint(c.features[0]), func(t *testing.T) {
+			t.Parallel()
+			client, err := retryproof.New(open(t, c.features), retryproof.Config{Service: "shop"})
+			txtest.Must(t, err)
+
+			runTasks(t, client)
+			c.use(t, client)
+			_, err = client.Stats(t.Context())
+			txtest.Must(t, err)
+		})
+	}
+}
+
+func runTasks[Tx any](t *testing.T, client *retryproof.Client[Tx]) {
+	for _, task := range client.Tasks() {
+		_, err := task.RunOnce(t.Context())
+		txtest.Must(t, err)
+	}
+}
+
+func publish[Tx any](ctx context.Context, client *retryproof.Client[Tx], types ...string) error {
+	return client.Transact(ctx, func(ctx context.Context, tx Tx) (err error) {
+		for _, name := range types {
+			err = errors.Join(err, client.Publish(ctx, tx, retryproof.Event{Type: name, Group: "order 1"}))
+		}
+		return err
+	})
+}
+
+func useKeys[Tx any](t *testing.T, client *retryproof.Client[Tx]) {
+	scope := retryproof.Scope{Endpoint: "invoice", Key: "k1"}
+	for attempt := range 2 {
+		got, err := retryproof.Once(t.Context(), client, scope, 0, func(context.Context, Tx) (int, error) {
+			return attempt, nil
+		})
+		if got != 0 || err != nil {
+			t.Errorf("got %d, %v, want the first result", got, err)
+		}
+	}
+
+	if publish(t.Context(), client, "placed") == nil {
+		t.Error("an event was published without an outbox")
+	}
+}
+
+func useOperations[Tx any](t *testing.T, client *retryproof.Client[Tx]) {
+	calls := 0
+	charge, err := retryproof.Define(client, "charge", retryproof.Operation[Tx, int, string, string]{
+		Call: func(context.Context, string, int) (string, error) {
+			calls++
+			return "", errors.New("connection reset")
+		},
+		Lookup: func(context.Context, string, int) (string, error) { return "ch_1", nil },
+		Commit: func(_ context.Context, _ Tx, _ int, reply string) (string, error) { return reply, nil },
+	})
+	txtest.Must(t, err)
+
+	scope := retryproof.Scope{Caller: "ann", Key: "k1"}
+	if _, err := charge.Do(t.Context(), scope, 300); retryproof.OutcomeOf(err) != retryproof.Unknown {
+		t.Fatalf("got %v, want an unknown outcome", err)
+	}
+
+	runTasks(t, client)
+	if got, err := charge.Do(t.Context(), scope, 300); got != "ch_1" || err != nil || calls != 1 {
+		t.Errorf("got %q, %v after %d calls, want the recovered result", got, err, calls)
+	}
+}
+
+func useEvents[Tx any](t *testing.T, client *retryproof.Client[Tx]) {
+	ctx, stop := context.WithTimeout(t.Context(), 2*time.Minute)
+	defer stop()
+
+	want := []string{"placed", "paid", "shipped"}
+	var mu sync.Mutex
+	var got []string
+	txtest.Must(t, client.Subscribe("billing", func(_ context.Context, _ Tx, m retryproof.Message) error {
+		mu.Lock()
+		defer mu.Unlock()
+
+		if !slices.Contains(got, m.Type) { // A conflict reruns the handler.
+			got = append(got, m.Type)
+		}
+		if len(got) == len(want) {
+			stop()
+		}
+		return nil
+	}))
+
+	txtest.Must(t, publish(ctx, client, want...))
+	txtest.Must(t, client.Run(ctx))
+	if !slices.Equal(got, want) {
+		t.Errorf("got events %v, want %v", got, want)
+	}
+}

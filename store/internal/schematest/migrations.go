@@ -1,0 +1,80 @@
+// Package schematest tests an SQL driver on partial schemas and on generated migrations.
+package schematest
+
+import (
+	"os"
+	"os/exec"
+	"path/filepath"
+	"testing"
+
+	"github.com/retryproof/retryproof/internal/testservice"
+	"github.com/retryproof/retryproof/store"
+	"github.com/retryproof/retryproof/store/internal/txtest"
+	"github.com/retryproof/retryproof/store/migration"
+)
+
+// Database is an empty database.
+type Database struct {
+	Dialect, Namespace, DSN string
+
+	// Check opens a store without migrating, and closes it.
+	Check func(features []store.Feature, tables []*store.Schema) error
+}
+
+// These are two versions of one table.
+var (
+	oldNotes = store.NewTable("notes", func(id *string, c *store.Columns) { store.Text(c, "id", id) })
+	newNotes = store.NewTable("notes", func(priority *int, c *store.Columns) {
+		store.Text(c, "id", new(string))
+		c.Key()
+		store.Int(c, "priority", priority)
+	}, store.Index{Name: "urgent", By: []string{"priority"}})
+)
+
+// Migrations installs one feature, upgrades to all features and a changed table, and migrates down,
+// with goose and with golang-migrate.
+func Migrations(t *testing.T, create func(*testing.T) Database) {
+	testservice.Interop(t)
+	for _, format := range []string{"goose", "golang-migrate"} {
+		t.Run(format, func(t *testing.T) { migrateWith(t, format, create(t)) })
+	}
+}
+
+func migrateWith(t *testing.T, format string, db Database) {
+	dir := t.TempDir()
+	run := func(direction string) {
+		//nolint:gosec // the arguments come from the test
+		command := exec.CommandContext(t.Context(), "go", "run", ".", format, db.Dialect, db.DSN, dir, direction)
+		command.Dir = "../migration/testdata/tools"
+		command.Env = append(command.Environ(), "GOWORK=off")
+		if output, err := command.CombinedOutput(); err != nil {
+			t.Fatalf("%s: %v\n%s", direction, err, output)
+		}
+	}
+
+	keys := []store.Feature{store.FeatureKeys}
+	for _, config := range []migration.Config{
+		{Features: keys, Tables: []*store.Schema{oldNotes.Schema}},
+		{Tables: []*store.Schema{newNotes.Schema}},
+	} {
+		if db.Check(config.Features, nil) == nil {
+			t.Fatal("the store opened before its tables were created")
+		}
+
+		config.Dialect, config.Namespace = db.Dialect, db.Namespace
+		config.Format, config.Existing = format, os.DirFS(dir)
+		files, err := migration.Generate(config)
+		txtest.Must(t, err)
+		for _, file := range files {
+			txtest.Must(t, os.WriteFile(filepath.Join(dir, file.Name), []byte(file.SQL), 0o600))
+		}
+
+		run("up")
+		txtest.Must(t, db.Check(config.Features, config.Tables))
+	}
+
+	run("down")
+	if db.Check(keys, nil) == nil {
+		t.Error("the store opened after migrating down")
+	}
+}

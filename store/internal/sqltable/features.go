@@ -1,0 +1,106 @@
+package sqltable
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/retryproof/retryproof/internal/engine"
+	"github.com/retryproof/retryproof/internal/inbox"
+	"github.com/retryproof/retryproof/internal/outbox"
+	"github.com/retryproof/retryproof/store"
+)
+
+// FeatureOf returns the feature that t belongs to, or "" if t is always required.
+func FeatureOf(t *store.Schema) store.Feature {
+	switch {
+	case t.Name == "idempotency_keys":
+		return store.FeatureKeys
+	case slices.Contains(engine.Tables(), t):
+		return store.FeatureOperations
+	case slices.Contains(outbox.Tables(), t):
+		return store.FeatureOutbox
+	case slices.Contains(inbox.Tables(), t):
+		return store.FeatureInbox
+	}
+	return ""
+}
+
+// CheckFeatures returns an error for the first unknown feature.
+func CheckFeatures(features []store.Feature) error {
+	known := []store.Feature{store.FeatureKeys, store.FeatureOperations, store.FeatureOutbox, store.FeatureInbox}
+	for _, f := range features {
+		if !slices.Contains(known, f) {
+			return store.Invalid(fmt.Sprintf("store: unknown feature %q; choose from %v", f, known))
+		}
+	}
+	return nil
+}
+
+// Select is like [WithLibraryTables], but omits the tables of other features. An empty list selects
+// all features.
+func Select(features []store.Feature, extra []*store.Schema) []*store.Schema {
+	return slices.DeleteFunc(WithLibraryTables(extra), func(t *store.Schema) bool {
+		f := FeatureOf(t)
+		return len(features) > 0 && f != "" && !slices.Contains(features, f) && !slices.Contains(extra, t)
+	})
+}
+
+// Exists reports whether a table is in the database's catalog.
+type Exists func(context.Context, *store.Schema) (bool, error)
+
+// Partial returns a view of db in which a library table that was neither selected nor created reads
+// as empty, because pruning and statistics visit every table. Writing to it still fails.
+//
+// The catalog is checked on each such read. Assuming that the table is absent would hide the rows
+// of a feature that is migrated and used but not selected.
+func Partial(db store.DB, selected []*store.Schema, exists Exists) store.DB {
+	optional := slices.DeleteFunc(WithLibraryTables(nil), func(t *store.Schema) bool {
+		return slices.Contains(selected, t)
+	})
+	if len(optional) == 0 {
+		return db
+	}
+	return &partial{db, optional, exists}
+}
+
+type partial struct {
+	store.DB
+	optional []*store.Schema
+	exists   Exists
+}
+
+func (p *partial) has(ctx context.Context, t *store.Schema) (bool, error) {
+	if !slices.Contains(p.optional, t) {
+		return true, nil
+	}
+	return p.exists(ctx, t)
+}
+
+func (p *partial) List(ctx context.Context, l store.List) ([]store.Row, error) {
+	if ok, err := p.has(ctx, l.Table); !ok {
+		return nil, err
+	}
+	return p.DB.List(ctx, l)
+}
+
+func (p *partial) Read(ctx context.Context, keys ...store.Key) ([]store.Row, error) {
+	var present []store.Key
+	var positions []int
+	for i, key := range keys {
+		ok, err := p.has(ctx, key.Table)
+		if err != nil {
+			return nil, err
+		}
+		if ok {
+			present, positions = append(present, key), append(positions, i)
+		}
+	}
+
+	found, err := p.DB.Read(ctx, present...)
+	rows := make([]store.Row, len(keys))
+	for i, row := range found {
+		rows[positions[i]] = row
+	}
+	return rows, err
+}

@@ -1,0 +1,129 @@
+package sqltable
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/retryproof/retryproof/store"
+)
+
+// MySQL generates the schema for MySQL and MariaDB. All strings are binary, because text collations
+// ignore case or trailing spaces and depend on the connection's character set.
+type MySQL struct{ Prefix string }
+
+// Name returns the quoted name of t.
+func (m MySQL) Name(t *store.Schema) string { return "`" + m.Prefix + t.Name + "`" }
+
+// IndexName returns the unquoted name of a secondary index.
+func (MySQL) IndexName(t *store.Schema, index string) string { return t.Name + "_" + index }
+
+// Quote returns a comma-separated list of quoted identifiers.
+func (MySQL) Quote(names ...string) string { return "`" + strings.Join(names, "`, `") + "`" }
+
+// Widths returns the maximum length in bytes of each indexed string column, and 0 for other columns.
+// The strings of an index get equal shares of InnoDB's key size limit.
+func (MySQL) Widths(t *store.Schema) []int {
+	const maxKeyBytes, maxWidth, integerBytes = 3072, 2048, 8
+
+	widths := make([]int, len(t.Columns))
+	for _, index := range append([]store.Index{{}}, t.Indexes...) {
+		order := t.Order(index.Name)
+		total := len(order)
+		texts := slices.DeleteFunc(order, func(i int) bool { return t.Columns[i].Kind == store.Integer })
+
+		for _, i := range texts {
+			share := min(maxWidth, (maxKeyBytes-integerBytes*(total-len(texts)))/len(texts))
+			if widths[i] == 0 || share < widths[i] {
+				widths[i] = share
+			}
+		}
+	}
+	return widths
+}
+
+// Type returns the type of column i.
+func (m MySQL) Type(t *store.Schema, i int) string {
+	if t.Columns[i].Kind == store.Integer {
+		return "bigint"
+	}
+	if width := m.Widths(t)[i]; width > 0 {
+		return fmt.Sprintf("varbinary(%d)", width)
+	}
+	return "longblob"
+}
+
+func (m MySQL) column(t *store.Schema, i int) string {
+	c := t.Columns[i]
+	switch def := m.Quote(c.Name) + " " + m.Type(t, i); {
+	case c.Name == t.Sequence:
+		return def + " NOT NULL AUTO_INCREMENT"
+	case i < t.Key || t.Sums:
+		return def + " NOT NULL"
+	case c.Kind == store.String && m.Widths(t)[i] > 0:
+		return def + " NOT NULL DEFAULT ''"
+	default:
+		return def
+	}
+}
+
+func (m MySQL) index(t *store.Schema, index string) string {
+	return fmt.Sprintf("KEY `%s` (%s)", m.IndexName(t, index), m.Quote(Order(t, index)...))
+}
+
+// create includes the indexes, because MySQL cannot make several schema statements atomic.
+func (m MySQL) create(t *store.Schema) string {
+	var defs []string
+	for i := range t.Columns {
+		defs = append(defs, m.column(t, i))
+	}
+
+	defs = append(defs, "PRIMARY KEY ("+m.Quote(Order(t, "")...)+")")
+	if t.Sequence != "" { // AUTO_INCREMENT requires an index that starts with the column.
+		defs = append(defs, "KEY ("+m.Quote(t.Sequence)+")")
+	}
+	for _, index := range t.Indexes {
+		defs = append(defs, m.index(t, index.Name))
+	}
+
+	return fmt.Sprintf("CREATE TABLE IF NOT EXISTS %s (\n  %s\n) ENGINE = InnoDB ROW_FORMAT = DYNAMIC",
+		m.Name(t), strings.Join(defs, ",\n  "))
+}
+
+// Steps is [Dialect.Steps] for MySQL.
+func (m MySQL) Steps(tables []*store.Schema, found Found) (steps []Step) {
+	for _, t := range tables {
+		columns := found.Columns[t.Name]
+		steps = append(steps, Step{
+			Object:  "table " + t.Name,
+			Applied: columns != nil,
+			SQL:     m.create(t),
+			Undo:    "DROP TABLE IF EXISTS " + m.Name(t),
+		})
+		if columns == nil {
+			continue
+		}
+
+		alter := "ALTER TABLE " + m.Name(t)
+		for i, c := range t.Columns {
+			if !slices.Contains(columns, c.Name) {
+				steps = append(steps, Step{
+					Object: "column " + t.Name + "." + c.Name,
+					SQL:    alter + " ADD COLUMN " + m.column(t, i),
+					Undo:   alter + " DROP COLUMN " + m.Quote(c.Name),
+				})
+			}
+		}
+
+		for _, index := range t.Indexes {
+			name := m.IndexName(t, index.Name)
+			steps = append(steps, Step{
+				Object:  "index " + name,
+				Applied: slices.Contains(found.Indexes, name),
+				SQL:     alter + " ADD " + m.index(t, index.Name),
+				Undo:    alter + " DROP KEY " + m.Quote(name),
+			})
+		}
+	}
+	return steps
+}

@@ -1,0 +1,64 @@
+package migration
+
+import (
+	"io/fs"
+	"strconv"
+	"strings"
+
+	"github.com/retryproof/retryproof/store/internal/sqltable"
+)
+
+// history summarizes a migration directory.
+type history struct {
+	version uint64 // highest number
+	digits  int    // its width, including leading zeros
+	found   sqltable.Found
+}
+
+// marker returns the start of the comment that records a table or an index.
+func marker(target, kind string) string { return "-- retryproof:" + kind + " " + target + " " }
+
+func readHistory(dir fs.FS, target string) (history, error) {
+	h := history{digits: 5, found: sqltable.Found{Columns: map[string][]string{}}}
+	if dir == nil {
+		return h, nil
+	}
+
+	entries, err := fs.ReadDir(dir, ".")
+	if err != nil {
+		return h, err
+	}
+	for _, entry := range entries {
+		number, _, _ := strings.Cut(entry.Name(), "_")
+		version, err := strconv.ParseUint(number, 10, 63)
+		if err != nil || entry.IsDir() {
+			continue
+		}
+		if version > h.version {
+			h.version, h.digits = version, len(number)
+		}
+		if !strings.HasSuffix(entry.Name(), ".sql") {
+			continue
+		}
+
+		text, err := fs.ReadFile(dir, entry.Name())
+		if err != nil {
+			return h, err
+		}
+		h.record(string(text), target)
+	}
+	return h, nil
+}
+
+func (h *history) record(text, target string) {
+	for line := range strings.Lines(text) {
+		line = strings.TrimSpace(line)
+		if rest, ok := strings.CutPrefix(line, marker(target, "table")); ok {
+			name, columns, _ := strings.Cut(rest, " ")
+			h.found.Columns[name] = append(h.found.Columns[name], strings.Fields(columns)...)
+		}
+		if name, ok := strings.CutPrefix(line, marker(target, "index")); ok {
+			h.found.Indexes = append(h.found.Indexes, name)
+		}
+	}
+}

@@ -1,0 +1,144 @@
+// Package migration generates numbered SQL migrations of the library's tables for goose and
+// golang-migrate. It needs no database. The command "retryproof migrate generate" calls it.
+//
+// Each migration records in comments what it creates. Given the existing migrations, [Generate]
+// returns only what a new feature or library version adds, so applied files never change.
+package migration
+
+import (
+	"cmp"
+	"fmt"
+	"io/fs"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/retryproof/retryproof/store"
+	"github.com/retryproof/retryproof/store/internal/sqltable"
+)
+
+// Config describes the migration to generate.
+type Config struct {
+	// Dialect is "postgres", "mysql" (also for MariaDB) or "sqlite". Required.
+	Dialect string
+
+	// Format is "goose" or "golang-migrate". Defaults to "goose".
+	Format string
+
+	// Features and Tables select the tables, as in the driver's Config.
+	Features []store.Feature
+	Tables   []*store.Schema
+
+	// Namespace is the driver's Config.Schema for PostgreSQL, or otherwise its Config.Prefix, and has
+	// the same default.
+	Namespace string
+
+	// Existing is the application's migration directory. The new migration is numbered after the
+	// last one in it. Defaults to an empty directory.
+	Existing fs.FS
+}
+
+// File is a migration file.
+type File struct {
+	Name string // such as "00007_retryproof.sql"
+	SQL  string
+}
+
+var validNamespace = regexp.MustCompile(`^([a-z_][a-z0-9_]{0,40})?$`)
+
+// Generate returns the next migration: one file for goose, or an up and a down file for
+// golang-migrate. It returns no files if the existing migrations are complete.
+//
+// Migrating down deletes the data, after which a retried request runs again.
+func Generate(config Config) ([]File, error) {
+	if err := config.validate(); err != nil {
+		return nil, err
+	}
+
+	schema := config.schema()
+	past, err := readHistory(config.Existing, schema.target)
+	if err != nil {
+		return nil, fmt.Errorf("migration: read existing migrations: %w", err)
+	}
+
+	up, down := schema.script(sqltable.Select(config.Features, config.Tables), past)
+	name := fmt.Sprintf("%0*d_retryproof", past.digits, past.version+1)
+	switch {
+	case up == "":
+		return nil, nil
+	case config.Format == "golang-migrate":
+		return []File{{name + ".up.sql", up}, {name + ".down.sql", down}}, nil
+	default:
+		return []File{{name + ".sql", "-- +goose Up\n" + up + "\n-- +goose Down\n" + down}}, nil
+	}
+}
+
+func (c Config) validate() error {
+	switch {
+	case !slices.Contains([]string{"postgres", "mysql", "sqlite"}, c.Dialect):
+		return fmt.Errorf("migration: dialect must be postgres, mysql or sqlite, got %q", c.Dialect)
+	case !slices.Contains([]string{"", "goose", "golang-migrate"}, c.Format):
+		return fmt.Errorf("migration: format must be goose or golang-migrate, got %q", c.Format)
+	case !validNamespace.MatchString(c.Namespace):
+		return fmt.Errorf("migration: namespace %q must be a lower-case identifier", c.Namespace)
+	}
+	return sqltable.CheckFeatures(c.Features)
+}
+
+// schema generates the statements for one dialect and namespace.
+type schema struct {
+	target    string // identifies both in comments
+	preamble  string // starts the first migration
+	steps     func([]*store.Schema, sqltable.Found) []sqltable.Step
+	indexName func(*store.Schema, string) string
+}
+
+func (c Config) schema() schema {
+	prefix := cmp.Or(c.Namespace, "retryproof_")
+	switch c.Dialect {
+	case "mysql":
+		d := sqltable.MySQL{Prefix: prefix}
+		return schema{target: "mysql/" + prefix, steps: d.Steps, indexName: d.IndexName}
+	case "sqlite":
+		d := sqltable.SQLite(prefix)
+		return schema{target: "sqlite/" + prefix, steps: d.Steps, indexName: d.IndexName}
+	}
+
+	name := cmp.Or(c.Namespace, "retryproof")
+	d := sqltable.Postgres(name)
+	return schema{
+		target:    "postgres/" + name,
+		preamble:  "\nCREATE SCHEMA IF NOT EXISTS " + name + ";\n",
+		steps:     d.Steps,
+		indexName: d.IndexName,
+	}
+}
+
+// script returns the statements that the history lacks, and those that undo them.
+func (s schema) script(tables []*store.Schema, past history) (up, down string) {
+	for _, t := range tables {
+		steps := s.steps([]*store.Schema{t}, past.found)
+		steps = slices.DeleteFunc(steps, func(step sqltable.Step) bool { return step.Applied })
+		if len(steps) == 0 {
+			continue
+		}
+
+		up += "\n" + marker(s.target, "table") + t.Name + " " + strings.Join(sqltable.Names(t.Columns), " ") + "\n"
+		for _, index := range t.Indexes {
+			up += marker(s.target, "index") + s.indexName(t, index.Name) + "\n"
+		}
+		up += sqltable.Script(steps)
+
+		for _, step := range steps {
+			down = step.Undo + ";\n" + down
+		}
+	}
+	if up == "" {
+		return "", ""
+	}
+
+	if len(past.found.Columns) == 0 {
+		up = s.preamble + up
+	}
+	return "-- Keep the comments below: retryproof reads them to generate later migrations.\n" + up, down
+}

@@ -1,0 +1,106 @@
+package mysql
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"net"
+	"net/url"
+	"regexp"
+	"strings"
+	"time"
+
+	gomysql "github.com/go-sql-driver/mysql"
+
+	"github.com/retryproof/retryproof/store"
+	"github.com/retryproof/retryproof/store/internal/sqltable"
+)
+
+// Config configures a store. The zero value is valid for [New] on a database that has been migrated.
+type Config struct {
+	// URL has the form mysql://user:password@host:port/database?tls=true. Its parameters are those
+	// of go-sql-driver/mysql, plus allowUnsafe=NAME,NAME. [Open] requires it, and [New] rejects it.
+	URL string
+
+	// Features selects the library's tables to require and create. Defaults to all.
+	Features []store.Feature
+
+	// Tables lists additional tables, such as saga.Tables().
+	Tables []*store.Schema
+
+	// Prefix is prepended to the store's table names. Defaults to "retryproof_".
+	Prefix string
+
+	// Migrate creates missing tables, columns and indexes when the store is opened. By default,
+	// opening fails if any is missing.
+	Migrate bool
+
+	// SkipSchemaCheck opens a database whose schema may be incomplete. Such a store may only be
+	// used for [Store.Tables], [Store.Migrate] and [Store.Drop].
+	SkipSchemaCheck bool
+
+	// AllowUnsafe names the durability settings, such as "sync_binlog", and the application's
+	// non-transactional tables whose risk you accept. By default, each makes opening fail.
+	AllowUnsafe []string
+
+	// LockTimeout limits how long Update waits for a lock before failing with CodeConflict. It is
+	// rounded up to whole seconds. Defaults to 10 seconds.
+	LockTimeout time.Duration
+
+	// Timeout limits each Read, List and Update, and the start and the commit of a transaction.
+	// Defaults to 30 seconds.
+	Timeout time.Duration
+
+	// Rand generates the installation ID of a new database. Defaults to crypto/rand.
+	Rand rand.Source
+}
+
+func (c Config) withDefaults() Config {
+	c.Tables = sqltable.Select(c.Features, c.Tables)
+	c.Prefix = cmp.Or(c.Prefix, "retryproof_")
+	c.LockTimeout = cmp.Or(c.LockTimeout, 10*time.Second)
+	c.Timeout = cmp.Or(c.Timeout, 30*time.Second)
+	return c
+}
+
+var validPrefix = regexp.MustCompile(`^[a-z0-9_]{0,30}$`)
+
+func (c Config) validate() error {
+	errs := []error{sqltable.CheckFeatures(c.Features)}
+	if !validPrefix.MatchString(c.Prefix) {
+		errs = append(errs, fmt.Errorf("mysql: Config.Prefix %q must match %s", c.Prefix, validPrefix))
+	}
+	if c.LockTimeout < 0 || c.Timeout < 0 {
+		errs = append(errs, errors.New("mysql: Config.LockTimeout and Config.Timeout must not be negative"))
+	}
+	return errors.Join(errs...)
+}
+
+// errURL omits the parser's error, which can contain the password.
+var errURL = store.Invalid("mysql: invalid URL; want mysql://user:password@host:port/database")
+
+func parseURL(address string) (config *gomysql.Config, allowUnsafe []string, err error) {
+	u, err := url.Parse(address)
+	if err != nil || u.Scheme != "mysql" || u.Hostname() == "" {
+		return nil, nil, errURL
+	}
+	params, err := url.ParseQuery(u.RawQuery)
+	if err != nil || params.Has("strict") { // The driver panics on this obsolete parameter.
+		return nil, nil, errURL
+	}
+
+	allowUnsafe = strings.Split(params.Get("allowUnsafe"), ",")
+	params.Del("allowUnsafe")
+
+	host := net.JoinHostPort(u.Hostname(), cmp.Or(u.Port(), "3306"))
+	if config, err = gomysql.ParseDSN("tcp(" + host + ")/?" + params.Encode()); err != nil {
+		return nil, nil, store.Invalid("mysql: invalid URL parameter: " + err.Error())
+	}
+
+	config.User = u.User.Username()
+	config.Passwd, _ = u.User.Password()
+	config.DBName = strings.TrimPrefix(u.Path, "/")
+	config.Logger = &gomysql.NopLogger{} // Failures are returned as errors.
+	return config, allowUnsafe, nil
+}

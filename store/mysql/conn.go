@@ -1,0 +1,146 @@
+package mysql
+
+import (
+	"context"
+	"crypto/sha256"
+	"database/sql"
+	"database/sql/driver"
+	"encoding/hex"
+	"errors"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/retryproof/retryproof/clock"
+	"github.com/retryproof/retryproof/store"
+	"github.com/retryproof/retryproof/store/internal/sqltable"
+)
+
+// conn is a connection borrowed from the application's pool. It implements apptx.Conn.
+type conn struct {
+	executor
+	raw *sql.Conn
+
+	pending []string // assignments that begin sends
+	undo    []string // assignments that restore the session
+	open    bool     // a transaction may be open
+}
+
+func (d *database) acquire(ctx context.Context) (*conn, error) {
+	raw, err := d.handle.Conn(ctx)
+	if err != nil {
+		return nil, setupError(err)
+	}
+	return &conn{executor: executor{db: d, target: raw}, raw: raw}, nil
+}
+
+// release returns the connection to the pool in its original state, or else closes it.
+func (c *conn) release(ctx context.Context) {
+	// Enabling autocommit would commit an open transaction.
+	if c.open || errors.Is(c.failure, errReadOnly) || c.restore(ctx) != nil {
+		_ = c.raw.Raw(func(any) error { return driver.ErrBadConn })
+	}
+	_ = c.raw.Close()
+}
+
+func (c *conn) restore(ctx context.Context) error {
+	if len(c.undo) == 0 {
+		return nil
+	}
+
+	ctx, cancel := sqltable.CleanupContext(ctx)
+	defer cancel()
+
+	err := c.Exec(ctx, "SET "+strings.Join(c.undo, ", "))
+	if err == nil {
+		c.undo = nil
+	}
+	return err
+}
+
+// setTimeout overrides a session variable from begin until release. It rounds up to whole seconds.
+func (c *conn) setTimeout(name string, d time.Duration) {
+	seconds := max(1, int64((d-1)/time.Second)+1)
+	c.pending = append(c.pending, name+" = "+strconv.FormatInt(seconds, 10))
+	c.undo = append(c.undo, name+" = "+c.db.settings.variables[name])
+}
+
+// expireWith makes the server close the connection if it idles well past the deadline of ctx.
+// Otherwise a frozen or unreachable client would keep its locks for hours.
+func (c *conn) expireWith(ctx context.Context) {
+	const grace, longest = 5 * time.Second, 24 * time.Hour
+
+	if deadline, ok := ctx.Deadline(); ok {
+		// A deadline in the past comes from a fake clock, or fails the next statement anyway.
+		if left := deadline.Sub(clock.System().Now()); left > 0 {
+			c.setTimeout("wait_timeout", min(left, longest)+grace)
+		}
+	}
+}
+
+// userLock returns the quoted server-wide name for a lock, and schedules its release.
+func (c *conn) userLock(name string) string {
+	sum := sha256.Sum256([]byte(c.db.settings.schema + "\x00" + c.db.config.Prefix + "\x00" + name))
+	quoted := "'retryproof:" + hex.EncodeToString(sum[:12]) + "'"
+
+	c.undo = append(c.undo, "@retryproof = RELEASE_LOCK("+quoted+")")
+	return quoted
+}
+
+// begin starts a transaction by disabling autocommit. Unlike START TRANSACTION, this shares a round
+// trip with the other settings, and stays in effect if the server rolls back by itself.
+func (c *conn) begin(ctx context.Context, isolation store.Isolation) error {
+	if s := c.db.settings; isolation != s.isolation {
+		assign := "SESSION " + s.isolationVariable + " = '"
+		c.pending = append(c.pending, assign+isolationNames[isolation]+"'")
+		c.undo = append(c.undo, assign+isolationNames[s.isolation]+"'")
+	}
+
+	// The value is invalid on a replica. read_only alone does not stop administrators from writing.
+	c.pending = append(c.pending, "autocommit = 2 * "+readOnly)
+	c.undo = append(c.undo, "autocommit = 1")
+	c.open = true
+
+	err := c.Exec(ctx, "SET "+strings.Join(c.pending, ", "))
+	switch number(err) {
+	case erWrongValue:
+		return errReadOnly
+	case erOutOfRange: // raised by the lock in Transact
+		c.open = false
+		return errInProgress
+	}
+	return notDone(err)
+}
+
+func (c *conn) Commit(ctx context.Context, writes []store.Write) error {
+	ctx, cancel := c.db.bound(ctx)
+	defer cancel()
+
+	if err := c.Write(ctx, writes); err != nil {
+		return err
+	}
+
+	// The options override completion_type.
+	err := c.Exec(ctx, "COMMIT AND NO CHAIN NO RELEASE")
+	c.open = err != nil
+	return commitError(err)
+}
+
+func (c *conn) Rollback(ctx context.Context, keys []store.Key) ([]store.Row, error) {
+	ctx, cancel := sqltable.CleanupContext(ctx)
+	defer cancel()
+
+	if err := c.Exec(ctx, "ROLLBACK AND NO CHAIN NO RELEASE"); err != nil {
+		return nil, notDone(err)
+	}
+	c.open = false
+
+	if err := c.restore(ctx); err != nil {
+		return nil, notDone(err)
+	}
+	return c.Read(ctx, keys)
+}
+
+func (c *conn) Check(context.Context, bool) error { return c.failure }
+
+func (*conn) AsStoreRole(_ context.Context, f func() error) error { return f() }

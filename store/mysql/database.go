@@ -1,0 +1,116 @@
+package mysql
+
+import (
+	"cmp"
+	"context"
+	"database/sql"
+	"sync"
+
+	"github.com/retryproof/retryproof/clock"
+	"github.com/retryproof/retryproof/store"
+	"github.com/retryproof/retryproof/store/internal/sqltable"
+)
+
+// database implements store.DB.
+type database struct {
+	store.Instance
+	handle   *sql.DB
+	config   Config
+	dialect  sqltable.MySQL
+	settings settings
+	tables   sync.Map // *store.Schema -> *table
+}
+
+// bound applies Config.Timeout, unless ctx has an earlier deadline.
+func (d *database) bound(ctx context.Context) (context.Context, context.CancelFunc) {
+	if deadline, ok := ctx.Deadline(); ok && deadline.Sub(clock.System().Now()) <= d.config.Timeout {
+		return ctx, func() {}
+	}
+	return context.WithTimeout(ctx, d.config.Timeout)
+}
+
+func (d *database) List(ctx context.Context, l store.List) ([]store.Row, error) {
+	ctx, cancel := d.bound(ctx)
+	defer cancel()
+
+	c, err := d.acquire(ctx)
+	if err != nil {
+		return nil, err
+	}
+	defer c.release(ctx)
+	return c.List(ctx, l)
+}
+
+func (d *database) Read(ctx context.Context, keys ...store.Key) ([]store.Row, error) {
+	ctx, cancel := d.bound(ctx)
+	defer cancel()
+
+	return store.ReadSorted(keys, func(keys []store.Key) ([]store.Row, error) {
+		c, err := d.acquire(ctx)
+		if err != nil {
+			return nil, err
+		}
+		defer c.release(ctx)
+
+		if readLength(keys) < len(keys) { // Several statements must share a snapshot.
+			c.expireWith(ctx)
+			if err := c.begin(ctx, store.RepeatableRead); err != nil {
+				return nil, err
+			}
+			c.open = false // Nothing is written, so release may commit.
+		}
+		return c.Read(ctx, keys)
+	})
+}
+
+func (d *database) Update(ctx context.Context, op store.Op) error {
+	ctx, cancel := d.bound(ctx)
+	defer cancel()
+
+	return store.Run(ctx, &d.Instance, op, func(ctx context.Context) (store.Session, error) {
+		c, err := d.acquire(ctx)
+		if err != nil {
+			return nil, err
+		}
+
+		wait := cmp.Or(op.Wait, d.config.LockTimeout)
+		c.setTimeout("innodb_lock_wait_timeout", wait)
+		c.setTimeout("lock_wait_timeout", wait)
+		c.expireWith(ctx)
+
+		// READ COMMITTED does not lock the gaps around absent rows.
+		if err := c.begin(ctx, store.ReadCommitted); err != nil {
+			c.release(ctx)
+			return nil, err
+		}
+		return session{c}, nil
+	})
+}
+
+// session is an update in a separate transaction.
+type session struct{ conn *conn }
+
+func (s session) Read(ctx context.Context, keys []store.Key) ([]store.Row, error) {
+	rows, err := s.conn.lock(ctx, keys)
+	return rows, retryDeadlock(err)
+}
+
+func (s session) Write(ctx context.Context, writes []store.Write) error {
+	defer s.Abort(ctx)
+	return retryDeadlock(s.conn.Commit(ctx, writes))
+}
+
+func (s session) Abort(ctx context.Context) {
+	if s.conn.open {
+		_, _ = s.conn.Rollback(ctx, nil) // On failure, release closes the connection.
+	}
+	s.conn.release(ctx)
+}
+
+// retryDeadlock makes store.Run retry. In InnoDB, even concurrent inserts of one key can deadlock.
+func retryDeadlock(err error) error {
+	if number(err) == erDeadlock {
+		return store.ErrRaced
+	}
+	return err
+}

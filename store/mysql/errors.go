@@ -1,0 +1,126 @@
+package mysql
+
+import (
+	"database/sql"
+	"database/sql/driver"
+	"errors"
+	"fmt"
+	"slices"
+
+	gomysql "github.com/go-sql-driver/mysql"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/store"
+)
+
+// Server error numbers.
+const (
+	erRecordChanged   = 1020 // MariaDB with innodb_snapshot_isolation
+	erDuplicateKey    = 1062
+	erTableDenied     = 1142
+	erNoSuchTable     = 1146
+	erLockTimeout     = 1205
+	erDeadlock        = 1213
+	erWrongValue      = 1231
+	erOptionPrevents  = 1290
+	erNoSuchSavepoint = 1305
+	erNoDefault       = 1364
+	erIncorrectValue  = 1366
+	erOutOfRange      = 1690
+	erReadOnlyTx      = 1792
+	erReadOnlyMode    = 1836
+	erLockNowait      = 3572
+	erCheckViolated   = 3819
+)
+
+var errReadOnly = &retryproof.Error{
+	Outcome: retryproof.NotDone,
+	Code:    retryproof.CodeReadOnly,
+	Message: "mysql: the server has read_only or innodb_read_only set",
+	Hint:    "connect to the primary, not to a replica",
+}
+
+// number returns the server's error number, or 0 if err did not come from the server.
+func number(err error) uint16 {
+	if e, ok := errors.AsType[*gomysql.MySQLError](err); ok {
+		return e.Number
+	}
+	return 0
+}
+
+// redactedError omits the server's message, which can contain row values.
+type redactedError struct{ cause error }
+
+func (r redactedError) Error() string { return fmt.Sprintf("MySQL error %d", number(r.cause)) }
+func (r redactedError) Unwrap() error { return r.cause }
+
+func redact(err error) error {
+	if number(err) == 0 {
+		return err
+	}
+	return redactedError{err}
+}
+
+// setupError keeps the server's message, for connection and schema errors.
+func setupError(err error) error {
+	if err == nil {
+		return nil
+	}
+	return retryproof.Reject(retryproof.CodeUnavailable, "mysql: cannot use the database", err)
+}
+
+// notDone classifies an error that occurred before COMMIT, so nothing was written.
+func notDone(err error) error {
+	if err == nil || retryproof.CodeOf(err) != "" {
+		return err
+	}
+
+	switch number(err) {
+	case erDuplicateKey:
+		return store.ErrRaced
+	case erDeadlock, erLockTimeout, erRecordChanged:
+		return store.Conflict(redact(err))
+	case erOptionPrevents, erReadOnlyTx, erReadOnlyMode:
+		return errReadOnly
+	case erOutOfRange:
+		return store.Invalid("mysql: a sum overflows 64 bits")
+	case erNoSuchTable, erTableDenied:
+		return &retryproof.Error{
+			Outcome: retryproof.NotDone,
+			Code:    retryproof.CodeUnavailable,
+			Message: "mysql: cannot access the store's tables",
+			Hint:    "check Config.Features and Config.Tables, migrate, and grant SELECT, INSERT, UPDATE and DELETE",
+			Err:     err,
+		}
+	}
+	return store.Unavailable(redact(err))
+}
+
+// commitError classifies an error of COMMIT. The outcome is Unknown unless the statement was never
+// sent or the server reported a rollback.
+func commitError(err error) error {
+	unsent := errors.Is(err, driver.ErrBadConn) || errors.Is(err, sql.ErrConnDone)
+	if n := number(err); err == nil || unsent || n == erDeadlock || n == erOptionPrevents {
+		return notDone(err)
+	}
+	return store.Unconfirmed(redact(err))
+}
+
+// mayHaveRolledBack reports whether the server may have undone the whole transaction rather than
+// one statement. MySQL has no query for this, so unfamiliar server errors count as rollbacks.
+func (s settings) mayHaveRolledBack(err error) bool {
+	e, ok := errors.AsType[*gomysql.MySQLError](err)
+	if !ok {
+		return false // Either nothing was sent, or the driver has closed the connection.
+	}
+
+	switch e.Number {
+	case erLockTimeout:
+		return s.variables["innodb_rollback_on_timeout"] == "ON"
+	case erNoDefault, erIncorrectValue, erLockNowait, erCheckViolated:
+		return false
+	}
+
+	// The SQLSTATE classes of invalid data, constraints, syntax and SIGNAL.
+	return !slices.Contains([]string{"01", "02", "21", "22", "23", "42", "45"}, string(e.SQLState[:2]))
+}

@@ -1,0 +1,108 @@
+package mysql_test
+
+import (
+	"context"
+	"database/sql"
+	"net"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	gomysql "github.com/go-sql-driver/mysql"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/store"
+	"github.com/retryproof/retryproof/store/internal/txtest"
+)
+
+// network counts down requests, and breaks the connection of the one that reaches zero.
+type network struct {
+	countdown atomic.Int64
+	delivered bool        // the server processes that request, and only its response is lost
+	silent    atomic.Bool // all requests are discarded
+}
+
+type faultyConn struct {
+	net.Conn
+	network *network
+}
+
+func (c faultyConn) Write(request []byte) (int, error) {
+	if c.network.silent.Load() {
+		return len(request), nil
+	}
+	if c.network.countdown.Add(-1) != 0 {
+		return c.Conn.Write(request)
+	}
+
+	if c.network.delivered {
+		_, _ = c.Conn.Write(request)
+		_, _ = c.Read(make([]byte, 1))
+	}
+	return len(request), c.Close()
+}
+
+func (n *network) connect(t *testing.T) *sql.DB {
+	config, err := gomysql.ParseDSN(newDSN(t))
+	must(t, err)
+	config.Logger = &gomysql.NopLogger{}
+	config.DialFunc = func(ctx context.Context, kind, address string) (net.Conn, error) {
+		conn, err := new(net.Dialer).DialContext(ctx, kind, address)
+		return faultyConn{conn, n}, err
+	}
+
+	connector, err := gomysql.NewConnector(config)
+	must(t, err)
+	handle := sql.OpenDB(connector)
+	t.Cleanup(func() { _ = handle.Close() })
+	return handle
+}
+
+func TestStore_OutcomeIsTruthfulWhenAnyRoundTripFails(t *testing.T) {
+	t.Parallel()
+	n := &network{}
+	fx := newFixture(t, n.connect(t))
+
+	update := func(id int) error { return txtest.Publish(t.Context(), fx.DB, id) }
+	transact := func(id int) error {
+		return fx.Run(t, func(ctx context.Context, tx txtest.Tx) error { return txtest.Publish(ctx, tx, id) })
+	}
+
+	id, unknown := 0, 0
+	for _, write := range []func(int) error{update, transact} {
+		for _, n.delivered = range []bool{false, true} {
+			for trip, injected := int64(1), true; injected; trip++ {
+				id++
+				n.countdown.Store(trip)
+				result := write(id)
+				injected = n.countdown.Swap(0) <= 0
+
+				row, err := txtest.Events.Find(t.Context(), fx.DB, store.N(id))
+				must(t, err)
+				if result != nil && retryproof.OutcomeOf(result) == retryproof.Unknown {
+					unknown++
+				} else if (result == nil) != (row != nil) {
+					t.Errorf("round trip %d: got %v, but committed is %t", trip, result, row != nil)
+				}
+			}
+		}
+	}
+	if unknown != 4 {
+		t.Errorf("got %d unknown outcomes, want one for each of the 4 interrupted commits", unknown)
+	}
+}
+
+func TestStore_SilentServerDoesNotHangCalls(t *testing.T) {
+	t.Parallel()
+	n := &network{}
+	fx := newFixture(t, n.connect(t))
+
+	ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
+	defer cancel()
+
+	n.silent.Store(true)
+	wantNotDone(t, fx.Transact(ctx, store.TxOptions{Lock: "a"}, nil), retryproof.CodeUnavailable)
+
+	n.silent.Store(false)
+	must(t, txtest.Publish(t.Context(), fx.DB, 1))
+}

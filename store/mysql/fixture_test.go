@@ -1,0 +1,72 @@
+package mysql_test
+
+import (
+	"crypto/rand"
+	"database/sql"
+	"net/url"
+	"strings"
+	"testing"
+
+	"github.com/retryproof/retryproof/internal/testservice"
+	"github.com/retryproof/retryproof/store"
+	"github.com/retryproof/retryproof/store/internal/txtest"
+	"github.com/retryproof/retryproof/store/mysql"
+)
+
+var (
+	must        = txtest.Must
+	wantNotDone = txtest.WantNotDone
+
+	// keysOnly keeps tests fast, because creating a table is slow.
+	keysOnly = []store.Feature{store.FeatureKeys}
+)
+
+// newDSN creates a database with an orders table. Parameters can be appended to the result.
+func newDSN(t testing.TB) string { return newDSNOn(t, testservice.MySQL(t)) }
+
+func newDSNOn(t testing.TB, server string) string {
+	t.Helper()
+	u, err := url.Parse(server)
+	must(t, err)
+
+	dsn, name := u.User.String()+"@tcp("+u.Host+")/", "test_"+strings.ToLower(rand.Text())
+	admin := connect(t, dsn)
+	execute(t, admin, "CREATE DATABASE "+name, "CREATE TABLE "+name+".orders (id bigint PRIMARY KEY)")
+	t.Cleanup(func() { execute(t, admin, "DROP DATABASE "+name) })
+	return dsn + name + "?parseTime=true"
+}
+
+func connect(t testing.TB, dsn string) *sql.DB {
+	t.Helper()
+	handle, err := sql.Open("mysql", dsn)
+	must(t, err)
+	handle.SetMaxOpenConns(8)
+	handle.SetMaxIdleConns(8)
+	t.Cleanup(func() { _ = handle.Close() })
+	return handle
+}
+
+func execute(t testing.TB, handle *sql.DB, statements ...string) {
+	t.Helper()
+	for _, statement := range statements {
+		_, err := handle.Exec(statement)
+		must(t, err)
+	}
+}
+
+func newStore(t testing.TB, handle *sql.DB, config mysql.Config) *mysql.Store {
+	t.Helper()
+	config.Migrate = true
+	s, err := mysql.New(t.Context(), handle, config)
+	must(t, err)
+	t.Cleanup(func() { _ = s.Close() })
+	return s
+}
+
+func newFixture(t *testing.T, handle *sql.DB) txtest.Fixture {
+	t.Helper()
+	s := newStore(t, handle, mysql.Config{Features: keysOnly, Tables: []*store.Schema{txtest.Events.Schema}})
+	fx := txtest.FromSQL(s, s.Pool())
+	fx.ImmediateConstraints = true
+	return fx
+}

@@ -1,0 +1,12 @@
+module github.com/retryproof/retryproof/store/mysql
+
+go 1.26.0
+
+require (
+	github.com/go-sql-driver/mysql v1.11.0
+	github.com/retryproof/retryproof v0.0.0
+)
+
+require filippo.io/edwards25519 v1.2.0 // indirect
+
+replace github.com/retryproof/retryproof => ../..

@@ -1,0 +1,236 @@
+package mysql
+
+import (
+	"encoding/hex"
+	"fmt"
+	"strconv"
+	"strings"
+
+	"github.com/retryproof/retryproof/store"
+	"github.com/retryproof/retryproof/store/internal/sqltable"
+)
+
+// maxBatch is the maximum number of rows per statement.
+const maxBatch = 100
+
+// readOnly is 1 on a replica or a demoted primary, and otherwise 0.
+const readOnly = "(@@read_only NOT IN ('0', 'OFF') OR @@innodb_read_only)"
+
+// onPrimary is true on a primary and overflows elsewhere, which fails a query without an extra
+// round trip.
+const onPrimary = "~0 + " + readOnly + " > 0"
+
+// query builds a statement. Values are written as numbers and hex literals, which need no escaping
+// in any character set or sql_mode. Placeholders would cost a round trip to prepare each statement.
+type query struct{ buf []byte }
+
+func newQuery(parts ...string) *query {
+	q := &query{buf: make([]byte, 0, 1024)}
+	return q.add(parts...)
+}
+
+func (q *query) String() string { return string(q.buf) }
+
+func (q *query) add(parts ...string) *query {
+	for _, part := range parts {
+		q.buf = append(q.buf, part...)
+	}
+	return q
+}
+
+// separate adds the separator that precedes item i of a list.
+func (q *query) separate(i int, separator string) *query {
+	if i > 0 {
+		q.add(separator)
+	}
+	return q
+}
+
+func (q *query) value(v store.Value) *query {
+	switch v.Kind {
+	case store.Null:
+		q.add("NULL")
+	case store.Integer:
+		q.buf = strconv.AppendInt(q.buf, v.Int, 10)
+	default:
+		q.add("x'")
+		q.buf = hex.AppendEncode(q.buf, []byte(v.Text))
+		q.add("'")
+	}
+	return q
+}
+
+// match adds a condition that selects the keys, which belong to one table.
+func (q *query) match(keys ...store.Key) *query {
+	q.add("(")
+	for i, key := range keys {
+		q.separate(i, " OR ")
+		for j, v := range key.Values() {
+			q.separate(j, " AND ").add("`", key.Table.Columns[j].Name, "` = ").value(v)
+		}
+	}
+	return q.add(")")
+}
+
+// table caches the SQL fragments for a table.
+type table struct {
+	*store.Schema
+	name, columns string
+	widths        []int
+
+	// byKey forces the primary key, because a scan of a small table would lock unrelated rows.
+	byKey string
+}
+
+func (d *database) table(s *store.Schema) *table {
+	if t, ok := d.tables.Load(s); ok {
+		return t.(*table)
+	}
+
+	t := &table{
+		Schema:  s,
+		name:    d.dialect.Name(s),
+		columns: d.dialect.Quote(sqltable.Names(s.Columns)...),
+		widths:  d.dialect.Widths(s),
+		byKey:   d.dialect.Name(s) + " FORCE INDEX (PRIMARY)",
+	}
+	d.tables.Store(s, t)
+	return t
+}
+
+func (d *database) listQuery(l store.List) string {
+	order := sqltable.Order(l.Table, l.Index)
+	q := newQuery("SELECT ", d.selectList(l), " FROM ")
+	if t := d.table(l.Table); l.Index == "" {
+		q.add(t.byKey, " WHERE ", onPrimary)
+	} else {
+		q.add(t.name, " FORCE INDEX (`", d.dialect.IndexName(l.Table, l.Index), "`)")
+		q.add(" WHERE ", onPrimary, " AND `", order[0], "` IS NOT NULL")
+	}
+	for i, v := range l.Prefix {
+		q.add(" AND `", order[i], "` = ").value(v)
+	}
+
+	// The optimizer does not turn (a, b) > (x, y) into an index range, so it is expanded.
+	for i := len(l.Prefix); i < len(l.After); i++ {
+		q.add(" AND (`", order[i], "` > ").value(l.After[i])
+		if i < len(l.After)-1 {
+			q.add(" OR `", order[i], "` = ").value(l.After[i])
+		}
+	}
+	q.add(strings.Repeat(")", max(0, len(l.After)-len(l.Prefix))))
+
+	if l.Summary == nil {
+		q.add(" ORDER BY ", d.dialect.Quote(order...), " LIMIT ", strconv.Itoa(l.Limit))
+	}
+	return q.String()
+}
+
+func (d *database) selectList(l store.List) string {
+	if l.Summary != nil {
+		return "count(*), min(" + d.dialect.Quote(l.Summary.Column) + ")"
+	}
+
+	columns := make([]string, len(l.Table.Columns))
+	for i, c := range l.Table.Columns {
+		columns[i] = d.dialect.Quote(c.Name)
+		if l.MaxBlob > 0 && c.Kind == store.Blob && i >= l.Table.Key {
+			columns[i] = fmt.Sprintf("IF(length(%s) <= %d, %[1]s, NULL)", columns[i], l.MaxBlob)
+		}
+	}
+	return strings.Join(columns, ", ")
+}
+
+// writeStatements returns the statements that apply sorted writes.
+func (d *database) writeStatements(writes []store.Write) (statements []string, err error) {
+	for len(writes) > 0 {
+		t, batch := d.table(writes[0].Key.Table), writes[:batchLength(writes)]
+		writes = writes[len(batch):]
+		for _, w := range batch {
+			if err := t.check(w.Row); err != nil {
+				return nil, err
+			}
+		}
+
+		statement := t.write(batch)
+		if len(statement)+1 >= d.settings.maxPacket {
+			return nil, store.TooLarge("mysql: a row of " + t.Name + " exceeds half of max_allowed_packet")
+		}
+		if statement != "" {
+			statements = append(statements, statement)
+		}
+	}
+	return statements, nil
+}
+
+// batchLength returns the number of leading writes that can share a statement.
+func batchLength(writes []store.Write) int {
+	const maxBytes = 256 << 10
+
+	first, size := writes[0], 0
+	for i, w := range writes {
+		for _, v := range w.Row {
+			size += len(v.Text)
+		}
+		sameKind := first.Insert && w.Insert || first.Row == nil && w.Row == nil
+		if !sameKind || w.Key.Table != first.Key.Table || i == maxBatch || size > maxBytes {
+			return max(i, 1)
+		}
+	}
+	return len(writes)
+}
+
+// check rejects the values that a non-strict sql_mode would truncate.
+func (t *table) check(row store.Row) error {
+	for i, v := range row {
+		if width := t.widths[i]; width > 0 && len(v.Text) > width {
+			return store.Invalid(fmt.Sprintf("mysql: %s.%s is limited to %d bytes", t.Name, t.Columns[i].Name, width))
+		}
+	}
+	return nil
+}
+
+// write returns the statement for a batch, or "" if it changes nothing.
+func (t *table) write(batch []store.Write) string {
+	switch w := batch[0]; {
+	case w.Row == nil:
+		keys := make([]store.Key, len(batch))
+		for i := range batch {
+			keys[i] = batch[i].Key
+		}
+		return newQuery("DELETE ", t.name, " FROM ", t.byKey, " WHERE ").match(keys...).String()
+
+	case w.Insert:
+		return t.insert(batch).String()
+
+	case w.Add:
+		q := t.insert(batch).add(" ON DUPLICATE KEY UPDATE ")
+		for i, c := range t.Columns[t.Fixed:] {
+			q.separate(i, ", ").add("`", c.Name, "` = `", c.Name, "` + ").value(w.Row[t.Fixed+i])
+		}
+		return q.String()
+
+	case t.Fixed < len(t.Columns):
+		q := newQuery("UPDATE ", t.byKey, " SET ")
+		for i, c := range t.Columns[t.Fixed:] {
+			q.separate(i, ", ").add("`", c.Name, "` = ").value(w.Row[t.Fixed+i])
+		}
+		return q.add(" WHERE ").match(w.Key).String()
+	}
+	return ""
+}
+
+func (t *table) insert(batch []store.Write) *query {
+	q := newQuery("INSERT INTO ", t.name, " (", t.columns, ") VALUES ")
+	for i, w := range batch {
+		q.separate(i, ",").add("(")
+		for j, v := range w.Row {
+			if v.Int > 0 && t.Columns[j].Name == t.Sequence {
+				v = store.Value{} // AUTO_INCREMENT replaces NULL.
+			}
+			q.separate(j, ",").value(v)
+		}
+		q.add(")")
+	}
+	return q
+}

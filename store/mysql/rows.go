@@ -1,0 +1,208 @@
+package mysql
+
+import (
+	"context"
+	"slices"
+	"strconv"
+
+	"github.com/retryproof/retryproof/store"
+	"github.com/retryproof/retryproof/store/internal/apptx"
+	"github.com/retryproof/retryproof/store/internal/sqltable"
+)
+
+// executor runs the store's statements on a connection or transaction. It implements apptx.Rows.
+type executor struct {
+	db     *database
+	target sqltable.Query
+
+	// failure is set once the transaction must not commit.
+	failure error
+
+	// avoidGaps is set under REPEATABLE READ until the snapshot proves stale; see nestedSession.Read.
+	avoidGaps bool
+}
+
+// observe records whether err ended the transaction, and returns it. After a deadlock, MySQL rolls
+// back but accepts further statements, so ignoring the error would commit half of the work.
+func (e *executor) observe(err error) error {
+	if err != nil && e.failure == nil && e.db.settings.mayHaveRolledBack(err) {
+		e.failure = notDone(err)
+	}
+	return err
+}
+
+func (e *executor) Exec(ctx context.Context, statement string) error {
+	_, err := e.target.ExecContext(ctx, statement)
+	return e.observe(err)
+}
+
+func (e *executor) execAll(ctx context.Context, statements []string) error {
+	for _, statement := range statements {
+		if err := e.Exec(ctx, statement); err != nil {
+			e.avoidGaps = false // A duplicate key may belong to a row that the snapshot lacks.
+			return notDone(err)
+		}
+	}
+	return nil
+}
+
+func (e *executor) Write(ctx context.Context, writes []store.Write) error {
+	statements, err := e.db.writeStatements(writes)
+	if err != nil {
+		return err
+	}
+	return e.execAll(ctx, statements)
+}
+
+func (e *executor) List(ctx context.Context, l store.List) ([]store.Row, error) {
+	return sqltable.ListResult(l, func(t *store.Schema) ([]store.Row, error) {
+		return e.scan(ctx, t, e.db.listQuery(l))
+	})
+}
+
+func (e *executor) Read(ctx context.Context, keys []store.Key) ([]store.Row, error) {
+	return e.read(ctx, keys, "")
+}
+
+func (e *executor) lock(ctx context.Context, keys []store.Key) ([]store.Row, error) {
+	return e.read(ctx, keys, " FOR UPDATE")
+}
+
+func (e *executor) read(ctx context.Context, keys []store.Key, suffix string) ([]store.Row, error) {
+	rows := make([]store.Row, len(keys))
+	for rest := keys; len(rest) > 0; {
+		t, n := e.db.table(rest[0].Table), readLength(rest)
+		q := newQuery("SELECT ", t.columns, " FROM ", t.byKey, " WHERE ", onPrimary, " AND ")
+		q.match(rest[:n]...).add(" LIMIT ", strconv.Itoa(n), suffix)
+		rest = rest[n:]
+
+		found, err := e.scan(ctx, t.Schema, q.String())
+		if err != nil {
+			return nil, err
+		}
+		for _, row := range found {
+			if i, ok := slices.BinarySearchFunc(keys, t.Of(row), store.CompareKeys); ok {
+				rows[i] = row
+			}
+		}
+	}
+	return rows, nil
+}
+
+// readLength returns the number of leading keys that can share a statement.
+func readLength(keys []store.Key) (n int) {
+	for n < min(len(keys), maxBatch) && keys[n].Table == keys[0].Table {
+		n++
+	}
+	return n
+}
+
+func (e *executor) scan(ctx context.Context, t *store.Schema, statement string) (rows []store.Row, err error) {
+	defer func() {
+		if number(err) == erOutOfRange { // raised by onPrimary
+			err, e.failure = errReadOnly, errReadOnly
+		}
+		err = notDone(e.observe(err))
+	}()
+
+	result, err := e.target.QueryContext(ctx, statement)
+	if err != nil {
+		return nil, err
+	}
+	defer func() { _ = result.Close() }()
+
+	cells := make([]any, len(t.Columns))
+	for result.Next() {
+		row := make(store.Row, len(cells))
+		for i := range row {
+			row[i].Kind = t.Columns[i].Kind
+			cells[i] = (*cell)(&row[i])
+		}
+		if err := result.Scan(cells...); err != nil {
+			return nil, err
+		}
+		rows = append(rows, row)
+	}
+	return rows, result.Err()
+}
+
+// cell is an sql.Scanner for a value whose Kind is preset. Column types are verified at start-up.
+type cell store.Value
+
+func (c *cell) Scan(src any) error {
+	switch v := src.(type) {
+	case int64:
+		c.Int = v
+	case []byte:
+		c.Text = string(v)
+	case nil:
+		if c.Kind != store.String { // A string column that was added later is NULL in older rows.
+			c.Kind = store.Null
+		}
+	default:
+		return unsafeSetup("a column has an unexpected type", "restore the type it was created with")
+	}
+	return nil
+}
+
+func (e *executor) Session(context.Context) (store.Session, error) {
+	return nestedSession{e}, e.failure
+}
+
+// nestedSession is an update inside the application's transaction.
+type nestedSession struct{ *executor }
+
+// Read locks the rows. Under REPEATABLE READ, locking an absent row locks the whole gap around it,
+// and two transactions that then insert different keys deadlock. So only the rows in the snapshot
+// are locked. If one has changed, the snapshot may also lack rows, and all keys are locked after all.
+func (s nestedSession) Read(ctx context.Context, keys []store.Key) ([]store.Row, error) {
+	if !s.avoidGaps {
+		return s.lock(ctx, keys)
+	}
+
+	snapshot, err := s.executor.Read(ctx, keys)
+	if err != nil {
+		return nil, err
+	}
+	var present []store.Key
+	var expected []store.Row
+	for i, row := range snapshot {
+		if row != nil {
+			present, expected = append(present, keys[i]), append(expected, row)
+		}
+	}
+
+	current, err := s.lock(ctx, present)
+	if err != nil || slices.EqualFunc(current, expected, slices.Equal) {
+		return snapshot, err
+	}
+	s.avoidGaps = false
+	return s.lock(ctx, keys)
+}
+
+func (s nestedSession) Write(ctx context.Context, writes []store.Write) error {
+	statements, err := s.db.writeStatements(writes)
+	if err != nil {
+		return err
+	}
+	if len(statements) <= 1 { // A single statement is atomic.
+		return s.execAll(ctx, statements)
+	}
+
+	// The savepoint needs no RELEASE, because the next one with this name replaces it.
+	if err := s.Exec(ctx, "SAVEPOINT retryproof"); err != nil {
+		return notDone(err)
+	}
+	if err = s.execAll(ctx, statements); err == nil {
+		return nil
+	}
+
+	ctx, cancel := sqltable.CleanupContext(ctx)
+	defer cancel()
+	if s.Exec(ctx, "ROLLBACK TO SAVEPOINT retryproof") != nil && s.failure == nil {
+		s.failure = apptx.Aborted("a failed update could not be undone")
+	}
+	return err
+}
+
+func (nestedSession) Abort(context.Context) {}

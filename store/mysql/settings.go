@@ -1,0 +1,137 @@
+package mysql
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/store"
+)
+
+// settings holds the handle's session defaults, read when the store is opened.
+type settings struct {
+	variables         map[string]string
+	isolation         store.Isolation
+	isolationVariable string
+	maxPacket         int
+	schema            string // the default database
+}
+
+var isolationNames = []string{
+	store.ReadCommitted:  "READ-COMMITTED",
+	store.RepeatableRead: "REPEATABLE-READ",
+	store.Serializable:   "SERIALIZABLE",
+}
+
+// requirement lists the safe values of a server variable, the recommended one first.
+type requirement struct {
+	name     string
+	safe     []string
+	risk     string
+	binlog   bool // applies only if the binary log is enabled
+	waivable bool // may be listed in Config.AllowUnsafe
+}
+
+var requirements = []requirement{
+	{
+		name:     "innodb_flush_log_at_trx_commit",
+		safe:     []string{"1", "3"},
+		risk:     "a crash can lose acknowledged commits",
+		waivable: true,
+	},
+	{
+		name:     "sync_binlog",
+		safe:     []string{"1"},
+		risk:     "a power failure can lose acknowledged commits",
+		binlog:   true,
+		waivable: true,
+	},
+	{
+		name:   "binlog_format",
+		safe:   []string{"ROW", "MIXED"},
+		risk:   "READ COMMITTED transactions cannot write",
+		binlog: true,
+	},
+	{name: "autocommit", safe: []string{"ON"}, risk: "pooled connections keep stale snapshots"},
+	{name: "unique_checks", safe: []string{"ON"}, risk: "duplicates may go undetected"},
+	{name: "wsrep_on", safe: []string{"OFF"}, risk: "row locks do not cover other Galera nodes"},
+	{
+		name: "group_replication_single_primary_mode",
+		safe: []string{"ON"},
+		risk: "row locks do not cover other primaries",
+	},
+}
+
+func (d *database) loadSettings(ctx context.Context) error {
+	schema, err := d.catalog(ctx, "SELECT DATABASE()")
+	if err != nil {
+		return err
+	}
+	if schema[0][0] == "" {
+		return store.Invalid("mysql: no database is selected; add its name to the URL or DSN")
+	}
+	variables, err := d.catalog(ctx, "SHOW SESSION VARIABLES")
+	if err != nil {
+		return err
+	}
+
+	s := settings{variables: map[string]string{}, schema: schema[0][0]}
+	for _, row := range variables {
+		s.variables[row[0]] = row[1]
+	}
+
+	s.isolationVariable = "transaction_isolation"
+	if s.variables[s.isolationVariable] == "" {
+		s.isolationVariable = "tx_isolation" // MariaDB before 11.1
+	}
+	s.isolation = store.Isolation(slices.Index(isolationNames, s.variables[s.isolationVariable]))
+	if s.maxPacket, err = strconv.Atoi(s.variables["max_allowed_packet"]); err != nil {
+		return unsafeSetup("the server did not report max_allowed_packet", "remove sql_select_limit if it is set")
+	}
+
+	d.settings = s
+	return s.check(d.config.AllowUnsafe)
+}
+
+// check reports every unsafe setting.
+func (s settings) check(allowed []string) error {
+	if s.variables["read_only"] != "OFF" || s.variables["innodb_read_only"] == "ON" {
+		return errReadOnly
+	}
+
+	isolation := requirement{
+		name: s.isolationVariable,
+		safe: isolationNames[store.ReadCommitted:],
+		risk: "uncommitted responses and events are visible",
+	}
+
+	var errs []error
+	for _, r := range append([]requirement{isolation}, requirements...) {
+		value, exists := s.variables[r.name]
+		applies := exists && (!r.binlog || s.variables["log_bin"] == "ON")
+		if !applies || slices.Contains(r.safe, value) || r.waivable && slices.Contains(allowed, r.name) {
+			continue
+		}
+
+		hint := "set it to " + r.safe[0]
+		if r.waivable {
+			hint += ", or " + waiverHint
+		}
+		errs = append(errs, unsafeSetup(fmt.Sprintf("%s is %s, so %s", r.name, value, r.risk), hint))
+	}
+	return errors.Join(errs...)
+}
+
+const waiverHint = "name it in Config.AllowUnsafe or the URL's allowUnsafe parameter"
+
+func unsafeSetup(problem, hint string) error {
+	return &retryproof.Error{
+		Outcome: retryproof.NotDone,
+		Code:    retryproof.CodePermanent,
+		Message: "mysql: " + problem,
+		Hint:    hint,
+	}
+}

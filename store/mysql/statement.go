@@ -1,0 +1,94 @@
+package mysql
+
+import (
+	"slices"
+	"strings"
+)
+
+// effect is what a statement does to the surrounding transaction, mildest first.
+type effect int
+
+const (
+	keepsTransaction effect = iota
+	mayEndTransaction
+	endsTransaction
+)
+
+// classify returns the strongest effect of the statements in text. It guards against mistakes and
+// is not a security boundary.
+func classify(text, sqlMode string) (strongest effect) {
+	escapes := !strings.Contains(sqlMode, "NO_BACKSLASH_ESCAPES")
+	for text != "" {
+		var words []string
+		if words, text = nextStatement(text, escapes); len(words) > 0 {
+			strongest = max(strongest, effectOf(words))
+		}
+	}
+	return strongest
+}
+
+func effectOf(words []string) effect {
+	endsIf := func(ends bool) effect {
+		if ends {
+			return endsTransaction
+		}
+		return keepsTransaction
+	}
+
+	switch words[0] {
+	case "SELECT", "INSERT", "UPDATE", "DELETE", "REPLACE", "WITH", "DO", "SHOW", "SAVEPOINT", "RELEASE":
+		return keepsTransaction
+	case "ALTER", "ANALYZE", "BEGIN", "CHECK", "COMMIT", "FLUSH", "GRANT", "LOCK", "OPTIMIZE",
+		"RENAME", "REPAIR", "RESET", "REVOKE", "START", "TRUNCATE", "USE", "XA":
+		return endsTransaction
+	case "CREATE", "DROP":
+		return endsIf(len(words) < 2 || words[1] != "TEMPORARY")
+	case "ROLLBACK":
+		return endsIf(!slices.Contains(words, "TO"))
+	case "SET":
+		return max(mayEndTransaction, endsIf(slices.Contains(words, "AUTOCOMMIT")))
+	}
+	return mayEndTransaction // for example, CALL and EXECUTE
+}
+
+// nextStatement returns the first three words of the first statement in upper case, and the text
+// after its semicolon.
+func nextStatement(text string, escapes bool) (words []string, rest string) {
+	const maxWords = 3
+
+	single := !strings.Contains(text, ";")
+	for text != "" && (len(words) < maxWords || !single) {
+		switch c := text[0]; {
+		case c == ';':
+			return words, text[1:]
+		case c == '\'', c == '"', c == '`':
+			text = skipQuoted(text, escapes && c != '`')
+		case c == '#', strings.HasPrefix(text, "--") && (len(text) == 2 || text[2] <= ' '):
+			_, text, _ = strings.Cut(text, "\n")
+		case strings.HasPrefix(text, "/*!"), strings.HasPrefix(text, "/*M!"): // executed by the server
+			_, text, _ = strings.Cut(text, "!")
+		case strings.HasPrefix(text, "/*"):
+			_, text, _ = strings.Cut(text[2:], "*/")
+		default:
+			n := len(text) - len(strings.TrimLeftFunc(text, isLetter))
+			if n > 0 && len(words) < maxWords {
+				words = append(words, strings.ToUpper(text[:n]))
+			}
+			text = text[max(n, 1):]
+		}
+	}
+	return words, ""
+}
+
+func isLetter(r rune) bool { return 'a' <= r && r <= 'z' || 'A' <= r && r <= 'Z' || r == '_' }
+
+func skipQuoted(text string, escapes bool) string {
+	for i := 1; i < len(text); i++ {
+		if escapes && text[i] == '\\' {
+			i++
+		} else if text[i] == text[0] {
+			return text[i+1:]
+		}
+	}
+	return ""
+}

@@ -1,0 +1,129 @@
+// Package mysql is the store for MySQL and MariaDB with InnoDB. Use [New] with your own
+// go-sql-driver/mysql handle, or [Open] with a URL.
+//
+// Keys compare bytewise and are never truncated, whatever the collation and sql_mode. Application
+// transactions keep the handle's isolation level. Under REPEATABLE READ, the default, the store
+// avoids gap locks, so requests with different keys do not block each other.
+//
+// Opening fails, naming the setting, if the server could lose a commit or is read-only. Every later
+// call checks read_only again and closes its connection to a demoted server.
+//
+// A transaction changes session variables and restores them before the connection returns to the
+// pool. A proxy in front of the server must preserve session state.
+package mysql
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"slices"
+	"time"
+
+	gomysql "github.com/go-sql-driver/mysql"
+
+	"github.com/retryproof/retryproof/clock"
+	"github.com/retryproof/retryproof/store"
+	"github.com/retryproof/retryproof/store/internal/apptx"
+	"github.com/retryproof/retryproof/store/internal/sqltable"
+)
+
+// Store is a MySQL or MariaDB store. It is safe for concurrent use.
+type Store struct {
+	store.DB
+	db         *database
+	pool       *apptx.SQLPool
+	ownsHandle bool
+}
+
+var _ store.Transactor[*sql.Tx] = (*Store)(nil)
+
+// Open connects to config.URL. It is like [New], but creates and owns a pool of 16 connections.
+func Open(ctx context.Context, config Config) (*Store, error) {
+	parsed, allowUnsafe, err := parseURL(config.URL)
+	if err != nil {
+		return nil, err
+	}
+	connector, err := gomysql.NewConnector(parsed)
+	if err != nil {
+		return nil, setupError(err)
+	}
+
+	const maxConns = 16
+	handle := sql.OpenDB(connector)
+	handle.SetMaxOpenConns(maxConns)
+	handle.SetMaxIdleConns(maxConns)
+	handle.SetConnMaxLifetime(5 * time.Minute)
+
+	config.URL = ""
+	config.AllowUnsafe = slices.Concat(config.AllowUnsafe, allowUnsafe)
+	s, err := New(ctx, handle, config)
+	if err != nil {
+		return nil, errors.Join(err, handle.Close())
+	}
+	s.ownsHandle = true
+	return s, nil
+}
+
+// New returns a store in the default database of handle. It opens no connections of its own, so
+// leave room in the pool for background work.
+//
+// New fails if a server setting is unsafe, or if tables are missing and [Config.Migrate] is not set.
+func New(ctx context.Context, handle *sql.DB, config Config) (*Store, error) {
+	if handle == nil || config.URL != "" {
+		return nil, store.Invalid("mysql: New requires a handle and an empty Config.URL; use Open for a URL")
+	}
+	if err := config.validate(); err != nil {
+		return nil, err
+	}
+
+	d := &database{handle: handle, config: config.withDefaults()}
+	d.dialect.Prefix = d.config.Prefix
+	d.Start(clock.System().Now())
+
+	grouped := store.GroupCommit(d, store.GroupConfig{Lanes: 2})
+	s := &Store{DB: sqltable.Partial(grouped, d.config.Tables, d.exists), db: d}
+	if err := s.initialize(ctx); err != nil {
+		return nil, err
+	}
+
+	s.pool = apptx.NewSQLPool(s, nil, apptx.From(handle))
+	return s, nil
+}
+
+func (s *Store) initialize(ctx context.Context) error {
+	d := s.db
+	if err := d.loadSettings(ctx); err != nil {
+		return err
+	}
+	if d.config.Migrate {
+		if err := s.Migrate(ctx); err != nil {
+			return err
+		}
+	}
+	if d.config.SkipSchemaCheck {
+		return nil
+	}
+
+	if err := s.checkTables(ctx); err != nil {
+		return err
+	}
+	return store.LoadID(ctx, d, &d.Instance, d.config.Rand)
+}
+
+// Pool returns a handle for the application's tables that joins the transaction in the context, if
+// there is one. Pass it to sqlc, sqlx.NewDb or GORM. Only calls that receive the context can join:
+// use ExecContext, BeginTx, or GORM's WithContext.
+//
+// Inside a transaction, BeginTx sets a savepoint, statements run one at a time, and query results
+// are read into memory. Only the first result set of a query is available. Set connection limits on
+// the original handle, not on this one.
+func (s *Store) Pool() *sql.DB { return s.pool.DB }
+
+// Close closes the store and [Store.Pool], but not a handle passed to [New].
+func (s *Store) Close() error {
+	err := s.pool.DB.Close()
+	if s.ownsHandle {
+		err = errors.Join(err, s.db.handle.Close())
+	}
+	return err
+}

@@ -1,0 +1,131 @@
+package mysql_test
+
+import (
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/internal/testservice"
+	"github.com/retryproof/retryproof/payments"
+	"github.com/retryproof/retryproof/store"
+	"github.com/retryproof/retryproof/store/internal/txtest"
+	"github.com/retryproof/retryproof/store/mysql"
+	"github.com/retryproof/retryproof/store/storetest"
+)
+
+// unusual holds session settings that must not affect the store.
+const unusual = "&charset=latin1&sql_mode='ANSI,NO_BACKSLASH_ESCAPES'&completion_type=1&clientFoundRows=true"
+
+func conformanceDatabase(t *testing.T, dsn string) storetest.Database {
+	config := mysql.Config{Features: keysOnly, Tables: storetest.Tables()}
+	if strings.Contains(t.Name(), "Tables_") {
+		config.Tables = slices.Concat(config.Tables, payments.Tables())
+	}
+
+	db := storetest.FromTransactor(newStore(t, connect(t, dsn), config))
+	db.Second = func(t *testing.T) storetest.Database { return conformanceDatabase(t, dsn) }
+	db.Reopen = db.Second
+	return db
+}
+
+func TestStore_Conformance(t *testing.T) {
+	t.Parallel()
+	for name, params := range map[string]string{"default": "", "unusual": unusual} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			storetest.Run(t, storetest.Traits{Tables: payments.Tables()}, func(t *testing.T) storetest.Database {
+				return conformanceDatabase(t, newDSN(t)+params)
+			})
+		})
+	}
+}
+
+func TestTransact_Conformance(t *testing.T) {
+	t.Parallel()
+	txtest.Run(t, func(t *testing.T) txtest.Fixture { return newFixture(t, connect(t, newDSN(t))) })
+}
+
+func TestUpdate_NonStrictModeDoesNotTruncateKeys(t *testing.T) {
+	t.Parallel()
+	fx := newFixture(t, connect(t, newDSN(t)+unusual))
+
+	_, err := store.Identify(t.Context(), fx.DB, strings.Repeat("k", 2049), "value")
+	wantNotDone(t, err, retryproof.CodeInvalid)
+}
+
+func wantRejected(t *testing.T, dsn, name string) {
+	t.Helper()
+	_, err := mysql.New(t.Context(), connect(t, dsn), mysql.Config{Features: keysOnly})
+	if err == nil || !strings.Contains(err.Error(), name) {
+		t.Errorf("got %v, want an error that names %s", err, name)
+	}
+}
+
+func TestNew_RejectsUnsafeTables(t *testing.T) {
+	t.Parallel()
+	dsn := newDSN(t)
+	handle := connect(t, dsn)
+	wantRejected(t, dsn, "does not exist")
+
+	execute(t, handle, "ALTER TABLE orders ENGINE = MyISAM")
+	newStore(t, handle, mysql.Config{Features: keysOnly, AllowUnsafe: []string{"orders"}})
+	wantRejected(t, dsn, "orders")
+
+	execute(t, handle, "ALTER TABLE retryproof_idempotency_keys MODIFY id varchar(255)")
+	wantRejected(t, dsn, "idempotency_keys.id")
+}
+
+func TestStore_RejectsUnsafeServer(t *testing.T) {
+	t.Parallel()
+	dsn := newDSNOn(t, testservice.MySQLSpare(t))
+	admin, handle := connect(t, dsn), connect(t, dsn)
+	fx := newFixture(t, handle)
+
+	for _, c := range []struct{ name, unsafe, safe string }{
+		{"innodb_flush_log_at_trx_commit", "2", "1"},
+		{"sync_binlog", "0", "1"},
+		{"binlog_format", "STATEMENT", "ROW"},
+		{"autocommit", "0", "1"},
+		{"unique_checks", "0", "1"},
+		{"read_only", "1", "0"},
+	} {
+		execute(t, admin, "SET GLOBAL "+c.name+" = "+c.unsafe)
+		wantRejected(t, dsn, c.name)
+		execute(t, admin, "SET GLOBAL "+c.name+" = "+c.safe)
+	}
+
+	execute(t, admin, "SET GLOBAL TRANSACTION ISOLATION LEVEL READ UNCOMMITTED")
+	wantRejected(t, dsn, "_isolation")
+	execute(t, admin, "SET GLOBAL TRANSACTION ISOLATION LEVEL REPEATABLE READ")
+
+	// The server is demoted while the store is open. The test's account could still write.
+	execute(t, admin, "SET GLOBAL read_only = 1")
+	_, readErr := txtest.Events.Find(t.Context(), fx.DB, store.N(1))
+	_, listErr := txtest.Events.Rows(t.Context(), fx.DB, store.List{Limit: 1})
+	for _, err := range []error{readErr, listErr, txtest.Publish(t.Context(), fx.DB, 1), fx.Run(t, nil)} {
+		wantNotDone(t, err, retryproof.CodeReadOnly)
+	}
+	if n := handle.Stats().OpenConnections; n != 0 {
+		t.Errorf("%d connections to the demoted server remain", n)
+	}
+
+	execute(t, admin, "SET GLOBAL read_only = 0")
+	must(t, txtest.Publish(t.Context(), fx.DB, 2))
+	fx.Want(t, "[]", "[2]")
+}
+
+func TestOpen_ErrorsOmitPassword(t *testing.T) {
+	t.Parallel()
+	for _, address := range []string{
+		"app:hunter2@tcp(localhost)/shop",
+		"mysql://app:hunter2@localhost:port/shop",
+		"mysql://app:hunter2@localhost/shop?tls=unknown",
+		"mysql://app:hunter2@127.0.0.1:1/shop",
+	} {
+		_, err := mysql.Open(t.Context(), mysql.Config{URL: address})
+		if err == nil || strings.Contains(err.Error(), "hunter2") {
+			t.Errorf("%s: got %v", address, err)
+		}
+	}
+}

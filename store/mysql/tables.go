@@ -1,0 +1,182 @@
+package mysql
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/retryproof/retryproof/clock"
+	"github.com/retryproof/retryproof/store"
+	"github.com/retryproof/retryproof/store/internal/sqltable"
+)
+
+// Step is a migration step. Its fields are Object (such as "table payments"), Applied, SQL and Undo.
+type Step = sqltable.Step
+
+// Tables returns the migration steps for the store's tables and whether each has been applied. It
+// fails if an existing column has the wrong type.
+func (s *Store) Tables(ctx context.Context) ([]Step, error) {
+	const filter = " WHERE table_schema = DATABASE()"
+	d := s.db
+
+	columns, err := d.catalog(ctx, "SELECT table_name, column_name, column_type FROM information_schema.columns"+filter)
+	if err != nil {
+		return nil, err
+	}
+	indexes, err := d.catalog(ctx, "SELECT table_name, index_name FROM information_schema.statistics"+filter)
+	if err != nil {
+		return nil, err
+	}
+
+	found := sqltable.Found{Columns: map[string][]string{}}
+	for _, row := range columns {
+		if t := d.declared(row[0]); t != nil {
+			found.Columns[t.Name] = append(found.Columns[t.Name], row[1])
+			err = errors.Join(err, d.checkType(t, row[1], row[2]))
+		}
+	}
+	for _, row := range indexes {
+		if d.declared(row[0]) != nil {
+			found.Indexes = append(found.Indexes, row[1])
+		}
+	}
+	return d.dialect.Steps(d.config.Tables, found), err
+}
+
+// declared returns the store's table with the given prefixed name, or nil.
+func (d *database) declared(name string) *store.Schema {
+	for _, t := range d.config.Tables {
+		if d.config.Prefix+t.Name == name {
+			return t
+		}
+	}
+	return nil
+}
+
+// checkType rejects a column that could merge or truncate values.
+func (d *database) checkType(t *store.Schema, column, actual string) error {
+	i := slices.Index(sqltable.Names(t.Columns), column)
+	if i < 0 { // added by a newer version
+		return nil
+	}
+
+	want := d.dialect.Type(t, i)
+	if strings.Replace(actual, "bigint(20)", "bigint", 1) == want {
+		return nil
+	}
+	problem := fmt.Sprintf("column %s%s.%s has type %s", d.config.Prefix, t.Name, column, actual)
+	return unsafeSetup(problem, "change it to "+want)
+}
+
+func (s *Store) checkTables(ctx context.Context) error {
+	steps, err := s.Tables(ctx)
+	if err != nil {
+		return err
+	}
+	tables, err := s.db.catalog(ctx, `SELECT table_name, engine FROM information_schema.tables
+		WHERE table_schema = DATABASE() AND engine <> 'InnoDB'`)
+	if err != nil {
+		return err
+	}
+
+	errs := []error{sqltable.Missing(steps, `set Config.Migrate or apply the output of "retryproof migrate generate"`)}
+	for _, row := range tables {
+		problem := fmt.Sprintf("table %s uses the %s engine, so a retry could repeat writes to it", row[0], row[1])
+		switch {
+		case s.db.declared(row[0]) != nil:
+			errs = append(errs, unsafeSetup(problem, "convert it to InnoDB"))
+		case !slices.Contains(s.db.config.AllowUnsafe, row[0]):
+			errs = append(errs, unsafeSetup(problem, "convert it to InnoDB, or "+waiverHint))
+		}
+	}
+	return errors.Join(errs...)
+}
+
+// Migrate creates missing tables, columns and indexes. Each step commits separately; after a
+// failure, call it again. Several processes may call it concurrently.
+//
+// A step that waits for a table blocks the queries behind it, so it gives up after one second and
+// tries again later, 20 times at most.
+func (s *Store) Migrate(ctx context.Context) error {
+	const maxAttempts = 20
+
+	for attempt := 1; ; attempt++ {
+		steps, err := s.Tables(ctx)
+		if err != nil || sqltable.Script(steps) == "" {
+			return err
+		}
+
+		err = s.db.apply(ctx, steps)
+		blocked := number(err) == erLockTimeout || number(err) == erDeadlock
+		if !blocked || attempt == maxAttempts || clock.System().Sleep(ctx, 2*time.Second) != nil {
+			return err
+		}
+	}
+}
+
+// Drop deletes the store's tables and all their data.
+func (s *Store) Drop(ctx context.Context) error {
+	steps := s.db.dialect.Steps(s.db.config.Tables, sqltable.Found{})
+	for i := range steps {
+		steps[i].SQL = steps[i].Undo
+	}
+	return s.db.apply(ctx, steps)
+}
+
+func (d *database) apply(ctx context.Context, steps []Step) error {
+	// These errors mean that another process has just applied the step.
+	const duplicateColumn, duplicateIndex = 1060, 1061
+
+	c, err := d.acquire(ctx)
+	if err != nil {
+		return err
+	}
+	defer c.release(ctx)
+
+	c.setTimeout("lock_wait_timeout", time.Second)
+	if err := c.begin(ctx, d.settings.isolation); err != nil {
+		return err
+	}
+	c.open = false // Schema statements commit implicitly.
+
+	for _, step := range steps {
+		if step.Applied {
+			continue
+		}
+		err := c.Exec(ctx, step.SQL)
+		if n := number(err); err != nil && n != duplicateColumn && n != duplicateIndex {
+			return setupError(fmt.Errorf("%s: %w", step.Object, err))
+		}
+	}
+	return nil
+}
+
+func (d *database) exists(ctx context.Context, t *store.Schema) (bool, error) {
+	const query = "SELECT 1 FROM information_schema.tables WHERE table_schema = DATABASE() AND table_name = ?"
+	rows, err := d.catalog(ctx, query, d.config.Prefix+t.Name)
+	return len(rows) > 0, err
+}
+
+// catalog runs a metadata query of up to three columns. NULL is returned as "".
+func (d *database) catalog(ctx context.Context, query string, args ...any) (out [][3]string, err error) {
+	ctx, cancel := d.bound(ctx)
+	defer cancel()
+
+	rows, err := d.handle.QueryContext(ctx, query, args...)
+	if err != nil {
+		return nil, setupError(err)
+	}
+	defer func() { _ = rows.Close() }()
+
+	columns, err := rows.Columns()
+	for err == nil && rows.Next() {
+		var a, b, c sql.NullString
+		err = rows.Scan([]any{&a, &b, &c}[:len(columns)]...)
+		out = append(out, [3]string{a.String, b.String, c.String})
+	}
+	return out, setupError(errors.Join(err, rows.Err()))
+}

@@ -1,0 +1,114 @@
+package mysql
+
+import (
+	"context"
+	"database/sql"
+	"slices"
+	"time"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/store"
+	"github.com/retryproof/retryproof/store/internal/apptx"
+	"github.com/retryproof/retryproof/store/internal/sqltable"
+)
+
+// Transact implements [store.Transactor].
+//
+// If f calls tx.Commit, the commit takes effect when f returns nil. Statements that would end the
+// transaction are rejected, including those that commit implicitly, such as TRUNCATE, ALTER and
+// LOCK TABLES. If a stored procedure commits, the outcome is Unknown.
+//
+// A constraint violation leaves the transaction usable. After a deadlock, later statements and
+// Transact fail with CodeConflict, even if f ignores the error.
+func (s *Store) Transact(ctx context.Context, opts store.TxOptions, f func(ctx context.Context, tx *sql.Tx) error) error {
+	starting, cancel := s.db.bound(ctx)
+	defer cancel()
+
+	c, err := s.db.acquire(starting)
+	if err != nil {
+		return err
+	}
+	defer c.release(ctx)
+
+	config := apptx.Config{
+		Conn:      c,
+		Instance:  &s.db.Instance,
+		Isolation: min(max(opts.Isolation, s.db.settings.isolation), store.Serializable),
+		Now:       opts.Now,
+		Keys:      apptx.SortedKeys(opts.Reads),
+		Stale:     len(opts.Reads) > 0,
+		Intercept: c.intercept,
+	}
+	c.avoidGaps = config.Isolation == store.RepeatableRead
+
+	// Inside the transaction, this read would fix the application's snapshot too early, or take gap
+	// locks under SERIALIZABLE.
+	if config.Rows, err = c.Read(starting, config.Keys); err != nil {
+		return err
+	}
+
+	c.expireWith(ctx)
+	missing := len(config.Rows) == 0 || slices.ContainsFunc(config.Rows, func(r store.Row) bool { return r == nil })
+	if opts.Lock != "" && missing {
+		// The sum overflows if the lock is taken, which saves a round trip for reading the result.
+		c.pending = append(c.pending, "@retryproof = ~0 + (GET_LOCK("+c.userLock(opts.Lock)+", 0) = 0)")
+	}
+	if err := c.begin(starting, config.Isolation); err != nil {
+		return err
+	}
+	return s.pool.Run(ctx, config, c.raw, f)
+}
+
+var errInProgress = &retryproof.Error{
+	Outcome:    retryproof.NotDone,
+	Code:       retryproof.CodeInProgress,
+	Message:    "another request with this key is in progress",
+	Hint:       "retry later with the same key",
+	RetryAfter: time.Second,
+}
+
+// Within implements [store.Transactor]. tx may also be a transaction that you began yourself on the
+// same database. Roll it back after CodeConflict, because the server may already have undone it.
+func (s *Store) Within(tx *sql.Tx) store.DB {
+	if tx == nil {
+		return apptx.Unmanaged(&s.db.Instance, nil)
+	}
+	if scope, ok := s.pool.Scope(tx); ok {
+		return scope
+	}
+	return apptx.Unmanaged(&s.db.Instance, &executor{db: s.db, target: tx, avoidGaps: true})
+}
+
+// intercept runs an application statement; see apptx.Config.
+func (c *conn) intercept(ctx context.Context, statement string, run func() error) error {
+	switch classify(statement, c.db.settings.variables["sql_mode"]) {
+	case endsTransaction:
+		c.failure = apptx.Aborted("the statement would end the transaction; " +
+			"COMMIT, ROLLBACK, BEGIN, LOCK TABLES and schema changes must run outside it")
+		return c.failure
+	case mayEndTransaction:
+		return c.runWatched(ctx, run)
+	default:
+		return c.observe(run())
+	}
+}
+
+// runWatched detects a statement that ends the transaction by the loss of a savepoint.
+func (c *conn) runWatched(ctx context.Context, run func() error) error {
+	if err := c.Exec(ctx, "SAVEPOINT retryproof_watch"); err != nil {
+		return err
+	}
+	err := c.observe(run())
+	if c.failure != nil {
+		return err
+	}
+
+	ctx, cancel := sqltable.CleanupContext(ctx)
+	defer cancel()
+
+	released := c.Exec(ctx, "RELEASE SAVEPOINT retryproof_watch")
+	if c.failure = notDone(released); number(released) == erNoSuchSavepoint {
+		c.failure = store.Ended(nil)
+	}
+	return err
+}

@@ -1,0 +1,147 @@
+package mysql_test
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/store"
+	"github.com/retryproof/retryproof/store/internal/txtest"
+	"github.com/retryproof/retryproof/store/mysql"
+)
+
+// overlap runs two transactions concurrently. meet waits until both have called it.
+func overlap(t *testing.T, fx txtest.Fixture, f func(ctx context.Context, tx txtest.Tx, i int, meet func()) error) (errs [2]error) {
+	var arrived, done sync.WaitGroup
+	arrived.Add(2)
+	for i := range errs {
+		done.Go(func() {
+			meet := sync.OnceFunc(func() { arrived.Done(); arrived.Wait() })
+			defer meet()
+			errs[i] = fx.Run(t, func(ctx context.Context, tx txtest.Tx) error { return f(ctx, tx, i, meet) })
+		})
+	}
+	done.Wait()
+	return errs
+}
+
+func TestTransact_IgnoredDeadlockCommitsNothing(t *testing.T) {
+	t.Parallel()
+	fx := newFixture(t, connect(t, newDSN(t)))
+
+	errs := overlap(t, fx, func(ctx context.Context, tx txtest.Tx, i int, meet func()) error {
+		_ = tx.Exec(ctx, txtest.Insert(i))
+		meet()
+		_ = tx.Exec(ctx, txtest.Insert(1-i))
+		_ = tx.Exec(ctx, txtest.Insert(10+i))
+		_ = txtest.Publish(ctx, tx, i)
+		return nil
+	})
+
+	winner := 0
+	if errs[0] != nil {
+		winner = 1
+	}
+	wantNotDone(t, errs[1-winner], retryproof.CodeConflict)
+	fx.Want(t, fmt.Sprint([]int{0, 1, 10 + winner}), fmt.Sprint([]int{winner}))
+}
+
+func TestTransact_AbsentRowsTakeNoGapLocks(t *testing.T) {
+	t.Parallel()
+	fx := newFixture(t, connect(t, newDSN(t)))
+
+	errs := overlap(t, fx, func(ctx context.Context, tx txtest.Tx, i int, meet func()) error {
+		return tx.Update(ctx, store.Op{Decide: func(tx *store.Tx) error {
+			txtest.Events.Put(tx, &i)
+			meet()
+			return nil
+		}})
+	})
+	must(t, errs[:]...)
+	fx.Want(t, "[]", "[0 1]")
+}
+
+func TestTransact_ImplicitCommitIsRejectedOrUnknown(t *testing.T) {
+	t.Parallel()
+	handle := connect(t, newDSN(t))
+	fx := newFixture(t, handle)
+	execute(t, handle, "CREATE PROCEDURE commits() COMMIT", "CREATE PROCEDURE harmless() DO 1")
+
+	for id, c := range []struct {
+		statement string
+		want      error
+	}{
+		{"TRUNCATE orders", store.ErrAborted},
+		{"SET autocommit = 1", store.ErrAborted},
+		{"CALL harmless()", nil},
+		{"CALL commits()", store.ErrEnded},
+	} {
+		err := fx.Run(t, func(ctx context.Context, tx txtest.Tx) error {
+			must(t, tx.Exec(ctx, txtest.Insert(id)), txtest.Publish(ctx, tx, id))
+			_ = tx.Exec(ctx, c.statement)
+			return nil
+		})
+		if !errors.Is(err, c.want) {
+			t.Errorf("%s: got %v, want %v", c.statement, err, c.want)
+		}
+	}
+	fx.Want(t, "[2 3]", "[2]")
+}
+
+func TestTransact_LockRejectsOnlyConcurrentDuplicates(t *testing.T) {
+	t.Parallel()
+	dsn := newDSN(t)
+	first, second := newFixture(t, connect(t, dsn)), newFixture(t, connect(t, dsn))
+	try := func(lock string) error {
+		return second.Transact(t.Context(), store.TxOptions{Lock: lock}, func(context.Context, txtest.Tx) error { return nil })
+	}
+
+	for _, result := range []error{nil, errors.ErrUnsupported} {
+		err := first.Transact(t.Context(), store.TxOptions{Lock: "a"}, func(context.Context, txtest.Tx) error {
+			wantNotDone(t, try("a"), retryproof.CodeInProgress)
+			must(t, try("A"))
+			return result
+		})
+		if !errors.Is(err, result) {
+			t.Errorf("got %v, want %v", err, result)
+		}
+		must(t, try("a"))
+	}
+}
+
+func TestTransact_AppliesIsolationAndRestoresSession(t *testing.T) {
+	t.Parallel()
+	handle := connect(t, newDSN(t)+"&wait_timeout=777&innodb_lock_wait_timeout=33")
+	handle.SetMaxOpenConns(1)
+
+	const isolation = "SHOW VARIABLES WHERE Variable_name IN ('tx_isolation', 'transaction_isolation')"
+	state := func() (s [3]string) {
+		const query = `SELECT concat_ws(' ', connection_id(), @@autocommit, @@wait_timeout,
+			@@lock_wait_timeout, @@innodb_lock_wait_timeout)`
+		must(t, handle.QueryRow(query).Scan(&s[0]), handle.QueryRow(isolation).Scan(&s[1], &s[2]))
+		return s
+	}
+	before := state()
+	s := newStore(t, handle, mysql.Config{Features: keysOnly})
+
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+
+	var name, level string
+	var idleSeconds int
+	must(t, s.Transact(ctx, store.TxOptions{Isolation: store.Serializable}, func(_ context.Context, tx *sql.Tx) error {
+		return errors.Join(tx.QueryRow(isolation).Scan(&name, &level), tx.QueryRow("SELECT @@wait_timeout").Scan(&idleSeconds))
+	}))
+
+	if level != "SERIALIZABLE" || idleSeconds > 65 {
+		t.Errorf("the transaction had isolation %s and wait_timeout %d", level, idleSeconds)
+	}
+	if after := state(); after != before {
+		t.Errorf("the session changed from %v to %v", before, after)
+	}
+}
