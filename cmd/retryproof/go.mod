@@ -4,6 +4,7 @@ go 1.26.0
 
 replace (
 	github.com/retryproof/retryproof => ../..
+	github.com/retryproof/retryproof/patterns/stream/postgres => ../../patterns/stream/postgres
 	github.com/retryproof/retryproof/payments/psp/stripe => ../../payments/psp/stripe
 	github.com/retryproof/retryproof/queue/kafka => ../../queue/kafka
 	github.com/retryproof/retryproof/queue/nats => ../../queue/nats
@@ -12,9 +13,9 @@ replace (
 	github.com/retryproof/retryproof/queue/sqs => ../../queue/sqs
 	github.com/retryproof/retryproof/store/dynamodb => ../../store/dynamodb
 	github.com/retryproof/retryproof/store/etcd => ../../store/etcd
+	github.com/retryproof/retryproof/store/mysql => ../../store/mysql
 	github.com/retryproof/retryproof/store/postgres => ../../store/postgres
 	github.com/retryproof/retryproof/store/sqlite => ../../store/sqlite
-	github.com/retryproof/retryproof/patterns/stream/postgres => ../../patterns/stream/postgres
 	github.com/retryproof/retryproof/store/valkey => ../../store/valkey
 )
 
@@ -26,6 +27,7 @@ require (
 	github.com/prometheus/client_golang v1.25.0
 	github.com/redis/go-redis/v9 v9.24.1
 	github.com/retryproof/retryproof v0.0.0
+	github.com/retryproof/retryproof/patterns/stream/postgres v0.0.0-00010101000000-000000000000
 	github.com/retryproof/retryproof/payments/psp/stripe v0.0.0-00010101000000-000000000000
 	github.com/retryproof/retryproof/queue/kafka v0.0.0
 	github.com/retryproof/retryproof/queue/nats v0.0.0
@@ -34,9 +36,9 @@ require (
 	github.com/retryproof/retryproof/queue/sqs v0.0.0-00010101000000-000000000000
 	github.com/retryproof/retryproof/store/dynamodb v0.0.0-00010101000000-000000000000
 	github.com/retryproof/retryproof/store/etcd v0.0.0-00010101000000-000000000000
+	github.com/retryproof/retryproof/store/mysql v0.0.0-00010101000000-000000000000
 	github.com/retryproof/retryproof/store/postgres v0.0.0-00010101000000-000000000000
 	github.com/retryproof/retryproof/store/sqlite v0.0.0-00010101000000-000000000000
-	github.com/retryproof/retryproof/patterns/stream/postgres v0.0.0-00010101000000-000000000000
 	github.com/retryproof/retryproof/store/valkey v0.0.0-00010101000000-000000000000
 	github.com/theory/jsonpath v0.13.1
 	go.opentelemetry.io/contrib/instrumentation/net/http/otelhttp v0.72.0
@@ -55,6 +57,7 @@ require (
 	cloud.google.com/go/auth v0.24.5 // indirect
 	cloud.google.com/go/auth/oauth2adapt v0.3.1 // indirect
 	cloud.google.com/go/compute/metadata v0.10.0 // indirect
+	filippo.io/edwards25519 v1.2.0 // indirect
 	github.com/SherClockHolmes/webpush-go v1.4.0 // indirect
 	github.com/cenkalti/backoff/v5 v5.0.3 // indirect
 	github.com/coreos/go-semver v0.3.1 // indirect
@@ -63,6 +66,7 @@ require (
 	github.com/go-logr/logr v1.4.4 // indirect
 	github.com/go-logr/stdr v1.2.2 // indirect
 	github.com/go-openapi/jsonpointer v1.0.0 // indirect
+	github.com/go-sql-driver/mysql v1.11.0 // indirect
 	github.com/golang-jwt/jwt/v4 v4.5.2 // indirect
 	github.com/golang-jwt/jwt/v5 v5.3.1 // indirect
 	github.com/golang/protobuf v1.5.4 // indirect

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"reflect"
 	"strings"
 
 	"github.com/retryproof/retryproof/cmd/retryproof/internal/cli"
@@ -14,8 +15,10 @@ import (
 
 // migrateCommand manages the payment service's database schema.
 type migrateCommand struct {
-	Store  string `type:"address" env:"RETRYPROOF_STORE" help:"Database URL: postgres://…, dynamodb://REGION/TABLE or sqlite:PATH. Use file:PATH to read the URL from a file." required:"" placeholder:"URL"`
-	Action string `arg:"" enum:"up,down,status,sql" help:"up creates missing tables, columns and indexes; sql prints those statements without running them; status lists them; down drops all tables and their data."`
+	Store  string `type:"address" env:"RETRYPROOF_STORE" help:"Database URL: postgres://…, mysql://…, dynamodb://REGION/TABLE or sqlite:PATH. Use file:PATH to read the URL from a file." placeholder:"URL"`
+	Action string `arg:"" enum:"up,down,status,sql,generate" help:"up creates missing tables, columns and indexes; sql prints those statements without running them; status lists them; down drops all tables and their data; generate writes a migration for your own tool and needs no database."`
+
+	Generate generateFlags `embed:"" group:"Flags for generate"`
 }
 
 // migratable is a store that manages its schema.
@@ -29,6 +32,15 @@ type migratable interface {
 // Run applies the action, then prints the status of each table, column and index. For the sql
 // action it prints the pending statements instead.
 func (c *migrateCommand) Run(ctx context.Context, out cli.Output) (err error) {
+	switch {
+	case c.Action == "generate":
+		return c.Generate.run(out)
+	case c.Store == "":
+		return cli.Misusef("migrate %s requires --store", c.Action)
+	case !reflect.ValueOf(c.Generate).IsZero():
+		return cli.Misusef("migrate %s covers all tables and accepts only --store", c.Action)
+	}
+
 	s, err := c.open(ctx)
 	if err != nil {
 		return err

@@ -13,12 +13,18 @@ require (
 	github.com/jackc/pgx/v5 v5.13.0
 	github.com/retryproof/retryproof v0.0.0
 	github.com/retryproof/retryproof/queue/nats v0.0.0-00010101000000-000000000000
+	github.com/retryproof/retryproof/store/mysql v0.0.0-00010101000000-000000000000
 	github.com/retryproof/retryproof/store/postgres v0.0.0-00010101000000-000000000000
 	github.com/retryproof/retryproof/store/sqlite v0.0.0-00010101000000-000000000000
 	github.com/standard-webhooks/standard-webhooks/libraries v1.3.0
 	golang.org/x/sync v0.24.0
 	gorm.io/driver/postgres v1.6.3
 	gorm.io/gorm v1.31.2
+)
+
+require (
+	filippo.io/edwards25519 v1.2.0 // indirect
+	github.com/go-sql-driver/mysql v1.11.0 // indirect
 )
 
 require (
@@ -39,8 +45,11 @@ require (
 	golang.org/x/crypto v0.58.0 // indirect
 	golang.org/x/sys v0.50.0 // indirect
 	golang.org/x/text v0.43.0 // indirect
+	gorm.io/driver/mysql v1.6.0
 	modernc.org/libc v1.80.1 // indirect
 	modernc.org/mathutil v1.7.1 // indirect
 	modernc.org/memory v1.12.1 // indirect
 	modernc.org/sqlite v1.62.0 // indirect
 )
+
+replace github.com/retryproof/retryproof/store/mysql => ../../store/mysql

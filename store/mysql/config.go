@@ -23,7 +23,7 @@ type Config struct {
 	// of go-sql-driver/mysql, plus allowUnsafe=NAME,NAME. [Open] requires it, and [New] rejects it.
 	URL string
 
-	// Features selects the library's tables to require and create. Defaults to all.
+	// Features selects the library's tables to require and create. If nil, all are selected.
 	Features []store.Feature
 
 	// Tables lists additional tables, such as saga.Tables().

@@ -20,8 +20,10 @@ type Config struct {
 	// environment variables. [NewSQL] may need it, and [New] rejects it.
 	URL string
 
-	// Tables lists additional tables, such as saga.Tables(). The tables of package retryproof are
-	// always included.
+	// Features selects the library's tables to require and create. If nil, all are selected.
+	Features []store.Feature
+
+	// Tables lists additional tables, such as saga.Tables().
 	Tables []*store.Schema
 
 	// Schema is the PostgreSQL schema for the store's tables. It must differ from the application's
@@ -68,7 +70,7 @@ type Config struct {
 }
 
 func (c Config) withDefaults() Config {
-	c.Tables = sqltable.WithLibraryTables(c.Tables)
+	c.Tables = sqltable.Select(c.Features, c.Tables)
 	c.Schema = cmp.Or(c.Schema, "retryproof")
 	c.MaxConns = cmp.Or(c.MaxConns, 8)
 	c.LockTimeout = cmp.Or(c.LockTimeout, 10*time.Second)

@@ -147,7 +147,7 @@ func open(ctx context.Context, parsed *pgxpool.Config, config Config) (*Store, e
 		original: parsed.Copy(),
 		monitor:  monitor{probe: make(trigger, 1), sweep: make(trigger, 1)},
 	}
-	d.Dialect = dialect(d.config.Schema)
+	d.Dialect = sqltable.Postgres(d.config.Schema)
 	d.Error = notDone
 	d.Start(d.config.Clock.Now())
 	if err := d.connect(ctx, parsed); err != nil {
@@ -155,12 +155,13 @@ func open(ctx context.Context, parsed *pgxpool.Config, config Config) (*Store, e
 	}
 
 	s := &Store{db: d}
-	s.DB = store.GroupCommit(d, store.GroupConfig{
+	grouped := store.GroupCommit(d, store.GroupConfig{
 		Lanes:            d.config.Lanes,
 		Max:              d.config.MaxGroup,
 		Instance:         &d.Instance,
 		WriteSpeculative: d.writeSpeculative,
 	})
+	s.DB = sqltable.Partial(grouped, d.config.Tables, d.exists)
 	if err := s.initialize(ctx); err != nil {
 		d.pool.Close()
 		return nil, err

@@ -20,8 +20,10 @@ type Config struct {
 	// [New] rejects it.
 	Path string
 
-	// Tables lists additional tables, such as saga.Tables(). The tables of package retryproof are
-	// always included.
+	// Features selects the library's tables to require and create. If nil, all are selected.
+	Features []store.Feature
+
+	// Tables lists additional tables, such as saga.Tables().
 	Tables []*store.Schema
 
 	// Prefix is prepended to the store's table names. Defaults to "retryproof_".
@@ -47,7 +49,7 @@ type Config struct {
 }
 
 func (c Config) withDefaults() Config {
-	c.Tables = sqltable.WithLibraryTables(c.Tables)
+	c.Tables = sqltable.Select(c.Features, c.Tables)
 	for _, scheme := range []string{"sqlite://", "sqlite:", "file:"} {
 		c.Path = strings.TrimPrefix(c.Path, scheme)
 	}

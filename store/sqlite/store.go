@@ -96,15 +96,16 @@ func checkHandle(ctx context.Context, db *sql.DB, singleConn bool) error {
 
 func newStore(config Config) *Store {
 	d := &database{config: config.withDefaults(), writeLock: make(chan struct{}, 1)}
-	d.Dialect = dialect(d.config.Prefix)
+	d.Dialect = sqltable.SQLite(d.config.Prefix)
 	d.Error = notDone
 
 	s := &Store{db: d}
-	s.DB = store.GroupCommit(d, store.GroupConfig{
+	grouped := store.GroupCommit(d, store.GroupConfig{
 		Max:              128,
 		Instance:         &d.Instance,
 		WriteSpeculative: d.writeSpeculative,
 	})
+	s.DB = sqltable.Partial(grouped, d.config.Tables, d.exists)
 	s.pool = apptx.NewSQLPool(s, &d.DB, d.acquireApp)
 	s.closers = append(s.closers, s.pool.DB.Close)
 	return s

@@ -10,24 +10,8 @@ import (
 	"github.com/retryproof/retryproof/store/internal/sqltable"
 )
 
-// Step is a migration step. Its fields are Object (such as "table payments"), Applied and SQL.
+// Step is a migration step. Its fields are Object (such as "table payments"), Applied, SQL and Undo.
 type Step = sqltable.Step
-
-func dialect(prefix string) sqltable.Dialect {
-	return sqltable.Dialect{
-		Types: map[store.Kind]string{
-			store.Integer: "INTEGER",
-			store.String:  "TEXT",
-			store.Blob:    "BLOB",
-		},
-		Mark:            "?",
-		Prefix:          prefix,
-		Uninterruptible: true,
-
-		// Without STRICT, a sum that overflows would silently become a REAL.
-		Options: " STRICT, WITHOUT ROWID",
-	}
-}
 
 // Tables returns the migration steps for the store's tables and whether each has been applied.
 func (s *Store) Tables(ctx context.Context) (out []Step, err error) {
@@ -59,6 +43,10 @@ func (s *Store) Drop(ctx context.Context) error {
 }
 
 func (s *Store) checkTables(ctx context.Context) error {
+	if err := sqltable.CheckFeatures(s.db.config.Features); err != nil {
+		return err
+	}
+
 	switch {
 	case s.db.config.Migrate:
 		return s.Migrate(ctx)
@@ -95,4 +83,18 @@ func (d *database) steps(ctx context.Context, q sqltable.Query) ([]Step, error) 
 		}
 	}
 	return d.Steps(d.config.Tables, has), rows.Err()
+}
+
+func (d *database) exists(ctx context.Context, t *store.Schema) (found bool, err error) {
+	err = d.read(ctx, func(q sqltable.Query) error {
+		rows, err := q.QueryContext(ctx, "SELECT 1 FROM sqlite_schema WHERE name = ?", d.Name(t))
+		if err != nil {
+			return err
+		}
+		defer func() { _ = rows.Close() }()
+
+		found = rows.Next()
+		return rows.Err()
+	})
+	return found, err
 }

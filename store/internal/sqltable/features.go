@@ -37,12 +37,12 @@ func CheckFeatures(features []store.Feature) error {
 	return nil
 }
 
-// Select is like [WithLibraryTables], but omits the tables of other features. An empty list selects
+// Select is like [WithLibraryTables], but omits the tables of other features. A nil list selects
 // all features.
 func Select(features []store.Feature, extra []*store.Schema) []*store.Schema {
 	return slices.DeleteFunc(WithLibraryTables(extra), func(t *store.Schema) bool {
 		f := FeatureOf(t)
-		return len(features) > 0 && f != "" && !slices.Contains(features, f) && !slices.Contains(extra, t)
+		return features != nil && f != "" && !slices.Contains(features, f) && !slices.Contains(extra, t)
 	})
 }
 

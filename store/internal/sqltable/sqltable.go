@@ -53,9 +53,9 @@ func WithLibraryTables(extra []*store.Schema) []*store.Schema {
 // Name returns the qualified name of t.
 func (d Dialect) Name(t *store.Schema) string { return d.Prefix + t.Name }
 
-// indexName returns a unique name without a dot, because CREATE INDEX rejects qualified names.
-func (d Dialect) indexName(t *store.Schema, ix store.Index) string {
-	return strings.ReplaceAll(d.Prefix, ".", "_") + t.Name + "_" + ix.Name
+// IndexName returns a unique name without a dot, because CREATE INDEX rejects qualified names.
+func (d Dialect) IndexName(t *store.Schema, index string) string {
+	return strings.ReplaceAll(d.Prefix, ".", "_") + t.Name + "_" + index
 }
 
 // Names returns the names of the columns.
@@ -126,8 +126,8 @@ func (d Dialect) Steps(tables []*store.Schema, found Found) []Step {
 			Object:  "table " + t.Name,
 			Applied: columns != nil,
 			Undo:    "DROP TABLE IF EXISTS " + d.Name(t),
-			SQL: fmt.Sprintf("CREATE TABLE IF NOT EXISTS %s (%s, PRIMARY KEY (%s))%s",
-				d.Name(t), strings.Join(defs, ", "), strings.Join(Names(t.Columns[:t.Key]), ", "), options),
+			SQL: fmt.Sprintf("CREATE TABLE IF NOT EXISTS %s (\n  %s,\n  PRIMARY KEY (%s)\n)%s",
+				d.Name(t), strings.Join(defs, ",\n  "), strings.Join(Names(t.Columns[:t.Key]), ", "), options),
 		})
 
 		for i, c := range t.Columns {
@@ -141,7 +141,7 @@ func (d Dialect) Steps(tables []*store.Schema, found Found) []Step {
 		}
 
 		for _, ix := range t.Indexes {
-			name, order := d.indexName(t, ix), Order(t, ix.Name)
+			name, order := d.IndexName(t, ix.Name), Order(t, ix.Name)
 			out = append(out, Step{
 				Object:  "index " + name,
 				Applied: slices.Contains(found.Indexes, name),

@@ -16,6 +16,7 @@ import (
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/dynamodb"
 	"github.com/retryproof/retryproof/store/memory"
+	"github.com/retryproof/retryproof/store/mysql"
 	"github.com/retryproof/retryproof/store/postgres"
 	"github.com/retryproof/retryproof/store/sqlite"
 )
@@ -24,7 +25,7 @@ import (
 type OpenedStore struct {
 	DB    store.DB
 	Close func() error
-	// Kind is "sqlite", "postgres", "dynamodb" or "memory".
+	// Kind is "sqlite", "postgres", "mysql", "dynamodb" or "memory".
 	Kind string
 }
 
@@ -53,6 +54,11 @@ func Store(ctx context.Context, url string, tables []*store.Schema, how SchemaMo
 		io.Closer
 	}
 
+	var features []store.Feature
+	if how == RequireSchema { // An application's database may have only some of the library's tables.
+		features = []store.Feature{}
+	}
+
 	var err error
 	kind, _, _ := strings.Cut(url, ":")
 	switch {
@@ -61,6 +67,16 @@ func Store(ctx context.Context, url string, tables []*store.Schema, how SchemaMo
 	case IsPostgres(url):
 		kind = "postgres"
 		db, err = postgres.Open(ctx, postgres.Config{
+			Features:        features,
+			URL:             url,
+			Tables:          tables,
+			Migrate:         migrate,
+			SkipSchemaCheck: unchecked,
+		})
+
+	case strings.HasPrefix(url, "mysql://"):
+		db, err = mysql.Open(ctx, mysql.Config{
+			Features:        features,
 			URL:             url,
 			Tables:          tables,
 			Migrate:         migrate,
@@ -77,6 +93,7 @@ func Store(ctx context.Context, url string, tables []*store.Schema, how SchemaMo
 
 	case strings.HasPrefix(url, "sqlite:"):
 		db, err = sqlite.Open(ctx, sqlite.Config{
+			Features:        features,
 			Path:            url,
 			Tables:          tables,
 			Migrate:         migrate,
@@ -84,7 +101,7 @@ func Store(ctx context.Context, url string, tables []*store.Schema, how SchemaMo
 		})
 
 	default:
-		return OpenedStore{}, cli.Misusef("--store %q: expected postgres://…, dynamodb://REGION/TABLE, sqlite:PATH or memory",
+		return OpenedStore{}, cli.Misusef("--store %q: expected postgres://…, mysql://…, dynamodb://REGION/TABLE, sqlite:PATH or memory",
 			cli.Redacted(url))
 	}
 

@@ -27,7 +27,7 @@ type Command struct {
 }
 
 type storeFlag struct {
-	Store string `type:"address" env:"RETRYPROOF_STORE" help:"Database for keys and responses, shared by all instances: postgres://…, dynamodb://REGION/TABLE, sqlite:PATH or memory. Use file:PATH to read the URL from a file." placeholder:"URL" default:"sqlite:retryproof-proxy.db"`
+	Store string `type:"address" env:"RETRYPROOF_STORE" help:"Database for keys and responses, shared by all instances: postgres://…, mysql://…, dynamodb://REGION/TABLE, sqlite:PATH or memory. Use file:PATH to read the URL from a file." placeholder:"URL" default:"sqlite:retryproof-proxy.db"`
 }
 
 // RunCommand runs the proxy.

@@ -27,7 +27,7 @@ import (
 type Command struct {
 	Listen       string        `help:"Address to listen on, host:port." default:"127.0.0.1:8080"`
 	Data         string        `help:"Directory for the embedded database, queue and emulator journals." default:".retryproof" type:"path"`
-	Store        string        `type:"address" env:"RETRYPROOF_STORE" help:"Database URL: postgres://…, dynamodb://REGION/TABLE, sqlite:PATH or memory. Use file:PATH to read the URL from a file. Default: embedded SQLite." placeholder:"URL"`
+	Store        string        `type:"address" env:"RETRYPROOF_STORE" help:"Database URL: postgres://…, mysql://…, dynamodb://REGION/TABLE, sqlite:PATH or memory. Use file:PATH to read the URL from a file. Default: embedded SQLite." placeholder:"URL"`
 	Queue        string        `type:"address" env:"RETRYPROOF_QUEUE" help:"Queue URL: nats://…, kafka://HOST:PORT/TOPIC, amqp://… (RabbitMQ), sns://REGION/TOPIC, sqs://REGION/QUEUE or memory. Accepts file:PATH. Default: embedded NATS JetStream." placeholder:"URL"`
 	Stream       string        `help:"Name of the JetStream stream, RabbitMQ or SQS queue, or Kafka topic and consumer group. Default: derived from the installation ID." placeholder:"NAME"`
 	Window       string        `type:"address" env:"RETRYPROOF_WINDOW" help:"Valkey or Redis URL (valkey://…, redis://…) used to decline an order that is paid again with a different key within 10 minutes. Accepts file:PATH. Default: disabled." placeholder:"URL"`

@@ -1,0 +1,71 @@
+package main
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"github.com/retryproof/retryproof/cmd/retryproof/internal/cli"
+	"github.com/retryproof/retryproof/payments"
+	"github.com/retryproof/retryproof/store"
+	"github.com/retryproof/retryproof/store/migration"
+)
+
+// generateFlags configures "migrate generate".
+type generateFlags struct {
+	Dialect   string          `help:"SQL dialect: postgres, mysql or sqlite. Required." placeholder:"NAME"`
+	Format    string          `help:"Migration tool: goose (default) or golang-migrate." placeholder:"TOOL"`
+	Features  []store.Feature `help:"Features to create tables for: keys, operations, outbox, inbox. Default: all." placeholder:"NAME"`
+	Payments  bool            `help:"Include every table that serve needs."`
+	Namespace string          `help:"PostgreSQL schema or table prefix, if the store does not use the default." placeholder:"NAME"`
+	Dir       string          `help:"Migration directory to add the next numbered migration to. Default: print the first migration." placeholder:"DIR"`
+}
+
+func (g generateFlags) run(out cli.Output) error {
+	config := migration.Config{
+		Dialect:   g.Dialect,
+		Format:    g.Format,
+		Features:  g.Features,
+		Namespace: g.Namespace,
+	}
+	if g.Payments {
+		config.Tables = payments.Tables()
+	}
+	if g.Dir != "" {
+		if info, err := os.Stat(g.Dir); err != nil || !info.IsDir() {
+			return cli.Misusef("--dir %s is not a directory; create it first", g.Dir)
+		}
+		config.Existing = os.DirFS(g.Dir)
+	}
+
+	files, err := migration.Generate(config)
+	switch {
+	case err != nil:
+		return cli.Misusef("%w", err)
+	case len(files) == 0:
+		fmt.Fprintf(out.Stdout, "%s is up to date\n", g.Dir)
+	case g.Dir == "":
+		_, err := fmt.Fprint(out.Stdout, upSection(files[0].SQL))
+		return err
+	}
+
+	for _, file := range files {
+		path := filepath.Join(g.Dir, file.Name)
+		if err := os.WriteFile(path, []byte(file.SQL), 0o600); err != nil {
+			return err
+		}
+		// Override the process's private umask: another user may apply the migration.
+		if err := os.Chmod(path, 0o644); err != nil { //nolint:gosec // source code
+			return err
+		}
+		fmt.Fprintln(out.Stdout, "created", path)
+	}
+	return nil
+}
+
+// upSection omits goose's down section, which would drop the tables if piped to an SQL client.
+func upSection(script string) string {
+	up, _, _ := strings.Cut(script, "\n-- +goose Down")
+	return up
+}

@@ -1,0 +1,31 @@
+package main
+
+import (
+	"os"
+	"strings"
+	"testing"
+)
+
+func TestMigrateGenerate_PrintsSelectedFeaturesWithoutDrops(t *testing.T) {
+	t.Parallel()
+	code, out, stderr := runHere(t, "migrate", "generate", "--dialect", "mysql", "--features", "keys,inbox")
+	if code != exitOK || !strings.Contains(out, "idempotency_keys") ||
+		strings.Contains(out, "outbox_events") || strings.Contains(out, "DROP") {
+		t.Errorf("got %d, %q, %q", code, out, stderr)
+	}
+
+	if _, out, _ := runHere(t, "migrate", "generate", "--dialect", "sqlite"); !strings.Contains(out, "outbox_events") {
+		t.Errorf("got %q, want all features by default", out)
+	}
+}
+
+func TestMigrateGenerate_SecondRunWritesNothing(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	for range 2 {
+		code, _, stderr := runHere(t, "migrate", "generate", "--dialect", "postgres", "--format", "golang-migrate", "--dir", dir)
+		if files, _ := os.ReadDir(dir); code != exitOK || len(files) != 2 {
+			t.Errorf("got %d, %q and files %v, want an up and a down file", code, stderr, files)
+		}
+	}
+}
