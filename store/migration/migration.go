@@ -25,9 +25,11 @@ type Config struct {
 	// Format is "goose" or "golang-migrate". Defaults to "goose".
 	Format string
 
-	// Features and Tables select the tables, as in the driver's Config.
+	// Features selects the library's tables. If nil, all are selected.
 	Features []store.Feature
-	Tables   []*store.Schema
+
+	// Tables lists additional tables, such as saga.Tables().
+	Tables []*store.Schema
 
 	// Namespace is the driver's Config.Schema for PostgreSQL, or otherwise its Config.Prefix, and has
 	// the same default.

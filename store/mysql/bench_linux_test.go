@@ -12,6 +12,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"testing"
 
 	"github.com/retryproof/retryproof"
@@ -77,6 +78,12 @@ func handWrittenHandler(b *testing.B, handle *sql.DB) http.HandlerFunc {
 	}
 }
 
+func clientTime(b *testing.B) float64 {
+	var usage syscall.Rusage
+	must(b, syscall.Getrusage(syscall.RUSAGE_SELF, &usage))
+	return float64(usage.Utime.Nano() + usage.Stime.Nano())
+}
+
 // threadTimes returns the CPU nanoseconds that each thread of a process has used.
 func threadTimes(pid string) map[string]float64 {
 	times := map[string]float64{}
@@ -123,7 +130,7 @@ func compareCPU(b *testing.B, handle *sql.DB) {
 	var client, server [2]float64
 	for b.Loop() {
 		for i, handler := range handlers {
-			serverBefore, clientBefore := threadTimes(pid), threadTimes("self")
+			serverBefore, clientBefore := threadTimes(pid), clientTime(b)
 			for range requests {
 				r := httptest.NewRequestWithContext(b.Context(), http.MethodPost, "/orders", strings.NewReader(`{"item":"tea"}`))
 				r.Header.Set("Content-Type", "application/json")
@@ -134,7 +141,7 @@ func compareCPU(b *testing.B, handle *sql.DB) {
 					b.Fatalf("got %d %s", w.Code, w.Body)
 				}
 			}
-			client[i] += cpuSince("self", clientBefore)
+			client[i] += clientTime(b) - clientBefore
 			server[i] += cpuSince(pid, serverBefore)
 		}
 	}

@@ -1,6 +1,7 @@
 package mysql_test
 
 import (
+	"database/sql"
 	"slices"
 	"strings"
 	"testing"
@@ -44,6 +45,14 @@ func TestStore_Conformance(t *testing.T) {
 func TestTransact_Conformance(t *testing.T) {
 	t.Parallel()
 	txtest.Run(t, func(t *testing.T) txtest.Fixture { return newFixture(t, connect(t, newDSN(t))) })
+}
+
+func TestClient_RunsOperationsAndSubscriptions(t *testing.T) {
+	t.Parallel()
+	s := newStore(t, connect(t, newDSN(t)), mysql.Config{})
+	fx := txtest.FromSQL(s, s.Pool())
+	fx.ImmediateConstraints = true
+	txtest.RunClient[*sql.Tx](t, fx, "credits")
 }
 
 func TestUpdate_NonStrictModeDoesNotTruncateKeys(t *testing.T) {

@@ -9,6 +9,8 @@ import (
 	"testing"
 	"time"
 
+	gomysql "github.com/go-sql-driver/mysql"
+
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/internal/txtest"
@@ -64,6 +66,28 @@ func TestTransact_AbsentRowsTakeNoGapLocks(t *testing.T) {
 	})
 	must(t, errs[:]...)
 	fx.Want(t, "[]", "[0 1]")
+}
+
+func TestTransact_UpdateFindsRowNewerThanSnapshot(t *testing.T) {
+	t.Parallel()
+	fx := newFixture(t, connect(t, newDSN(t)))
+
+	err := fx.Run(t, func(ctx context.Context, tx txtest.Tx) error {
+		must(t, tx.Exec(ctx, "SELECT * FROM orders")) // fixes the snapshot
+		_, err := store.Identify(t.Context(), fx.DB, "owner", "first")
+		must(t, err)
+
+		got, err := store.Identify(ctx, tx, "owner", "second")
+		if err == nil && got != "first" {
+			t.Errorf("got %q, want the committed value", got)
+		}
+		return err
+	})
+
+	// With innodb_snapshot_isolation, MariaDB reports a conflict instead.
+	if !errors.Is(err, &gomysql.MySQLError{Number: 1020}) {
+		must(t, err)
+	}
 }
 
 func TestTransact_ImplicitCommitIsRejectedOrUnknown(t *testing.T) {

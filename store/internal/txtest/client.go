@@ -34,8 +34,11 @@ type service[T any] struct {
 // RunClient tests operations and subscriptions through the public API. fx.DB must be a
 // store.Transactor[T]. table is the name for a new application table.
 func RunClient[T any](t *testing.T, fx Fixture, table string) {
-	Must(t, fx.Exec(t.Context(), "CREATE TABLE "+table+" (id bigint PRIMARY KEY, "+
-		"parent bigint REFERENCES "+table+" (id) DEFERRABLE INITIALLY DEFERRED)"))
+	columns := "id bigint PRIMARY KEY"
+	if !fx.ImmediateConstraints {
+		columns += ", parent bigint REFERENCES " + table + " (id) DEFERRABLE INITIALLY DEFERRED"
+	}
+	Must(t, fx.Exec(t.Context(), "CREATE TABLE "+table+" ("+columns+")"))
 
 	q, err := memory.New(clock.System(), memory.Config{})
 	Must(t, err)
@@ -60,6 +63,10 @@ func (s service[T]) insert(ctx context.Context, id int) error {
 
 // insertOrphan succeeds, but makes COMMIT fail.
 func (s service[T]) insertOrphan(ctx context.Context) error {
+	if s.ImmediateConstraints {
+		_ = s.Exec(ctx, "ROLLBACK") // A rejected statement has the same effect.
+		return nil
+	}
 	return s.Exec(ctx, "INSERT INTO "+s.table+" VALUES (-1, -2)")
 }
 
