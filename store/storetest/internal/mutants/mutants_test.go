@@ -14,8 +14,8 @@ import (
 // mutantEnv selects the mutant that a child process tests.
 const mutantEnv = "RETRYPROOF_MUTANT"
 
-// TestSuite runs the suite against the correct driver or, in a child process, against a mutant.
-func TestSuite(t *testing.T) {
+// TestSuite_OnSelectedDriver runs the suite against the correct driver or, in a child process, against a mutant.
+func TestSuite_OnSelectedDriver(t *testing.T) {
 	t.Parallel()
 	mutate := func(*driver) {}
 	if name := os.Getenv(mutantEnv); name != "" {
@@ -53,11 +53,11 @@ func TestSuite_KillsEveryMutant(t *testing.T) {
 			t.Parallel()
 			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 			defer cancel()
-			only := "^TestSuite$/^" + strings.ReplaceAll(f.killedBy, "/", "$/^") + "$"
+			only := "^TestSuite_OnSelectedDriver$/^" + strings.ReplaceAll(f.killedBy, "/", "$/^") + "$"
 			cmd := exec.CommandContext(ctx, self, "-test.run="+only, "-test.v", "-test.timeout=50s")
 			cmd.Env = append(os.Environ(), mutantEnv+"="+f.name)
 			out, _ := cmd.CombinedOutput()
-			if !strings.Contains(string(out), "--- FAIL: TestSuite/"+f.killedBy) {
+			if !strings.Contains(string(out), "--- FAIL: TestSuite_OnSelectedDriver/"+f.killedBy) {
 				t.Errorf("%s did not detect that %s:\n%s", f.killedBy, f.description, out)
 			}
 		})
