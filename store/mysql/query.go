@@ -46,7 +46,7 @@ func (q *query) separate(i int, separator string) *query {
 	return q
 }
 
-func (q *query) value(v store.Value) *query {
+func (q *query) value(v store.Value) {
 	switch v.Kind {
 	case store.Null:
 		q.add("NULL")
@@ -57,7 +57,6 @@ func (q *query) value(v store.Value) *query {
 		q.buf = hex.AppendEncode(q.buf, []byte(v.Text))
 		q.add("'")
 	}
-	return q
 }
 
 // match adds a condition that selects the keys, which belong to one table.

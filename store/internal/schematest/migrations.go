@@ -43,7 +43,6 @@ func Migrations(t *testing.T, create func(*testing.T) Database) {
 func migrateWith(t *testing.T, format string, db Database) {
 	dir := t.TempDir()
 	run := func(direction string) {
-		//nolint:gosec // the arguments come from the test
 		command := exec.CommandContext(t.Context(), "go", "run", ".", format, db.Dialect, db.DSN, dir, direction)
 		command.Dir = "../migration/testdata/tools"
 		command.Env = append(command.Environ(), "GOWORK=off")

@@ -4,23 +4,26 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 
-	"github.com/retryproof/retryproof/internal/engine"
-	"github.com/retryproof/retryproof/internal/inbox"
-	"github.com/retryproof/retryproof/internal/outbox"
+	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/store"
 )
 
-// FeatureOf returns the feature that t belongs to, or "" if t is always required.
-func FeatureOf(t *store.Schema) store.Feature {
-	switch {
-	case t.Name == "idempotency_keys":
+// featureOf returns the feature that t belongs to, or "" if t is always required.
+func featureOf(t *store.Schema) store.Feature {
+	if !slices.Contains(retryproof.Tables(), t) {
+		return ""
+	}
+
+	switch family, _, _ := strings.Cut(t.Name, "_"); family {
+	case "idempotency":
 		return store.FeatureKeys
-	case slices.Contains(engine.Tables(), t):
+	case "operations", "operation", "conflicts":
 		return store.FeatureOperations
-	case slices.Contains(outbox.Tables(), t):
+	case "outbox", "queue":
 		return store.FeatureOutbox
-	case slices.Contains(inbox.Tables(), t):
+	case "inbox":
 		return store.FeatureInbox
 	}
 	return ""
@@ -41,7 +44,7 @@ func CheckFeatures(features []store.Feature) error {
 // all features.
 func Select(features []store.Feature, extra []*store.Schema) []*store.Schema {
 	return slices.DeleteFunc(WithLibraryTables(extra), func(t *store.Schema) bool {
-		f := FeatureOf(t)
+		f := featureOf(t)
 		return features != nil && f != "" && !slices.Contains(features, f) && !slices.Contains(extra, t)
 	})
 }
