@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/retryproof/retryproof/internal/control"
 	"github.com/retryproof/retryproof/internal/engine"
 	"github.com/retryproof/retryproof/internal/inbox"
 	"github.com/retryproof/retryproof/internal/outbox"
@@ -24,6 +25,9 @@ type Client[Tx any] struct {
 	db     store.Transactor[Tx]
 	config Config
 	tasks  worker.Group
+
+	control   *control.Service // carries out operator actions
+	observers atomic.Pointer[[]Observer]
 
 	// running holds the IDs of the Once calls in progress in this process, so that a burst of
 	// duplicates does not exhaust the connection pool.
@@ -54,6 +58,8 @@ func New[Tx any](db store.Transactor[Tx], config Config) (*Client[Tx], error) {
 		operations: map[string]bool{},
 		consumers:  map[string]*inbox.Consumer{},
 	}
+	c.AddObserver(config.Observer)
+	c.initControl()
 	c.tasks.Add(worker.Loop{Name: "prune", Idle: time.Minute, MinBatch: minPruned, Step: c.prune})
 
 	if config.Queue == nil {
@@ -66,7 +72,7 @@ func New[Tx any](db store.Transactor[Tx], config Config) (*Client[Tx], error) {
 
 // Tables returns the schemas of the library's tables. Drivers use it to create and check them.
 func Tables() []*store.Schema {
-	return slices.Concat([]*store.Schema{onceKeys.Schema}, engine.Tables(), outbox.Tables(), inbox.Tables())
+	return slices.Concat(engine.Tables(), control.Tables(), outbox.Tables(), inbox.Tables())
 }
 
 // Config returns the client's configuration with defaults applied.
@@ -84,7 +90,7 @@ func (c *Client[Tx]) Run(ctx context.Context) error {
 
 // Task is background work that [Client.Run] repeats.
 type Task struct {
-	// Name identifies the task in logs. The client's own tasks are "prune", "relay",
+	// Name identifies the task in logs. The client's own tasks are "admin", "prune", "relay",
 	// "recover:<operation>" and "consume:<subscription>".
 	Name string
 
@@ -168,10 +174,4 @@ func (c *Client[Tx]) bound(ctx context.Context) (context.Context, context.Cancel
 		return ctx, func() {}
 	}
 	return c.config.Clock.WithTimeout(ctx, c.config.Timeout)
-}
-
-func (c *Client[Tx]) observe(component, name, event, id string) {
-	if c.config.Observer != nil {
-		c.config.Observer.Observe(Observation{Component: component, Name: name, Event: event, ID: id})
-	}
 }

@@ -30,6 +30,11 @@ type Config struct {
 	// Defaults to 30 days.
 	Retention time.Duration
 
+	// OperationRetention is how long the input of a finished [Operation] is stored, and its result if
+	// that is at most 8 KiB. Its key and state are kept forever. It must be at least Retention.
+	// Defaults to 90 days, or to Retention if that is longer.
+	OperationRetention time.Duration
+
 	// InboxRetention is how long the IDs of handled messages are stored. It must exceed the time for
 	// which the broker may redeliver them. Defaults to 30 days.
 	InboxRetention time.Duration
@@ -76,6 +81,7 @@ const defaultRetention = 30 * 24 * time.Hour
 
 func (c Config) withDefaults() Config {
 	c.Retention = cmp.Or(c.Retention, defaultRetention)
+	c.OperationRetention = cmp.Or(c.OperationRetention, max(c.Retention, 3*defaultRetention))
 	c.InboxRetention = cmp.Or(c.InboxRetention, defaultRetention)
 	c.Timeout = cmp.Or(c.Timeout, 10*time.Second)
 	c.ClockSkew = cmp.Or(c.ClockSkew, time.Second)
@@ -93,12 +99,14 @@ func (c Config) validate() error {
 		notNegative("Config.Timeout", c.Timeout),
 		notNegative("Config.ClockSkew", c.ClockSkew),
 		require(c.Retention >= c.Timeout+c.ClockSkew, "Config.Retention must be at least Timeout + ClockSkew"),
+		require(c.OperationRetention >= c.Retention, "Config.OperationRetention must be at least Retention"),
 		require(!c.StrongClaims || c.KeyStore != nil, "Config.StrongClaims requires Config.KeyStore"),
 		c.Outbox.validate(),
 	)
 }
 
-// Observer receives telemetry. Observe is called concurrently and must not block.
+// Observer receives telemetry. Observe is called concurrently and must not block. To also
+// time and trace the work, implement [SpanObserver]. Package contrib/otel does both.
 type Observer interface {
 	Observe(Observation)
 }

@@ -133,7 +133,7 @@ type Stats struct {
 	OldestEventAt     time.Time // zero if the outbox is empty
 	OutboxDeadLetters int64
 	InboxDeadLetters  int64
-	Conflicts         int64 // open conflicts; see [Client.Conflicts]
+	Conflicts         int64 // open conflicts; see package admin
 
 	// ConsumerLag is the largest [Client.Lag] of the client's subscriptions, or -1 if the broker did
 	// not respond. Without a Config.Queue, it covers every subscription stored for the service.

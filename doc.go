@@ -8,6 +8,7 @@
 //   - A call to an external service: [Define] an [Operation] and call [Runner.Do].
 //   - Sending events: [Client.Publish].
 //   - Handling events: [Client.Subscribe].
+//   - Inspecting and repairing all of these: package admin.
 //
 // # Guarantees
 //

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/admin"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -195,7 +196,8 @@ func TestAudit_RejectsIncompleteEntries(t *testing.T) {
 	t.Parallel()
 	a := newApp(t)
 	for _, actor := range []string{"", "\xff", strings.Repeat("a", 201)} {
-		a.wantInvalid(a.DismissConflict(t.Context(), "op_1", actor, "refunded"))
+		dismiss := admin.Command{Kind: admin.Dismiss, Targets: []string{"op_1"}, Actor: actor, Reason: "refunded"}
+		a.wantInvalid(errOf(admin.New(a.Client).Submit(t.Context(), dismiss)))
 	}
 	for _, args := range [][3]string{{"", "ann", "twice"}, {"op_1", "", "twice"}, {"op_1", "ann", ""}} {
 		a.wantInvalid(errOf(a.RecordConflict(t.Context(), retryproof.ID(args[0]), args[1], args[2])))

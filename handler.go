@@ -71,7 +71,8 @@ func (b *batchCall[Tx]) enter(ctx context.Context, i int) error {
 
 	b.blame(i)
 	m, inner, called := b.messages[i], errSkipped, false
-	err := b.wrap(b.client.config.Propagator.Extract(ctx, m.Headers), m, 0, func(own context.Context) error {
+	traced, end := b.client.startProcessing(ctx, b.consumer, m)
+	err := b.wrap(traced, m, 0, func(own context.Context) error {
 		b.contexts[i], called = own, true
 		if len(b.messages) == 1 {
 			inner = b.commit(own)
@@ -83,6 +84,7 @@ func (b *batchCall[Tx]) enter(ctx context.Context, i int) error {
 		}
 		return inner
 	})
+	end(err)
 
 	// Middleware may discard the error of its own message, but not that of the batch.
 	if len(b.messages) == 1 || !called && err != nil {

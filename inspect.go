@@ -21,40 +21,15 @@ func (c *Client[Tx]) Record(ctx context.Context, id ID) (Record[[]byte], error) 
 	return newRecord[[]byte](g)
 }
 
-// Records returns up to limit records of the service's operations in order of ID, for audits. To get
-// the next page, pass the last ID as after.
-func (c *Client[Tx]) Records(ctx context.Context, after ID, limit int) ([]Record[[]byte], error) {
-	if err := checkLimit(limit); err != nil {
-		return nil, err
-	}
-	ctx, cancel := c.bound(ctx)
-	defer cancel()
-
-	var page []Record[[]byte]
-	err := engine.EachGuard(ctx, c.db, c.config.Service, after, func(g *engine.Guard) bool {
-		record, _ := newRecord[[]byte](g) // decoding to bytes cannot fail
-		page = append(page, record)
-		return len(page) < limit
-	})
-	return page, err
-}
-
-// CountClaims counts the claims of operations that are running or were interrupted by a crash, for
-// all services in the main database. It scans every stored claim, so it is meant for audits, and
-// only ctx limits its duration.
-func (c *Client[Tx]) CountClaims(ctx context.Context) (int64, error) {
-	return engine.CountClaims(ctx, c.db)
-}
-
 // conflictRetries is how often RecordConflict retries a write conflict or an unacknowledged COMMIT.
 const conflictRetries = 4
 
-// RecordConflict opens and logs a [Conflict] that the application has detected, such as an order
+// RecordConflict opens and logs a conflict that the application has detected, such as an order
 // that was paid twice, and reports whether it is new. Each detail is recorded once per operation,
 // even after the conflict is dismissed.
 //
 // id need not exist: after a restore from backup, a provider may report an operation that the
-// database has lost. Conflict.Operation is then empty, and a dismissed conflict can be opened again.
+// database has lost. A dismissed conflict can then be opened again.
 func (c *Client[Tx]) RecordConflict(ctx context.Context, id ID, actor, detail string) (bool, error) {
 	err := cmp.Or(
 		CheckExternalCall(ctx),

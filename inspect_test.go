@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/admin"
 )
 
 func asOtherService(c *retryproof.Config) { c.Service = "other" }
@@ -24,7 +25,7 @@ func TestRecord_NeedsNoDefinitionAndIsPerService(t *testing.T) {
 	u.wantError(err, retryproof.NotDone, retryproof.CodeNotFound)
 }
 
-func TestRecords_PagesThroughOwnService(t *testing.T) {
+func TestEachOperation_VisitsOwnService(t *testing.T) {
 	t.Parallel()
 	u := newTopUp(newApp(t))
 	u.must(newTopUp(u.replica(asOtherService)).do())
@@ -32,16 +33,20 @@ func TestRecords_PagesThroughOwnService(t *testing.T) {
 		u.must(errOf(u.op.Do(t.Context(), retryproof.Scope{Caller: "ann", Key: key}, 10)))
 	}
 
-	var after retryproof.ID
-	for _, want := range []int{2, 1, 0} {
-		page, err := u.Records(t.Context(), after, 2)
-		u.must(err)
-		equal(t, "page size", len(page), want)
-		for _, record := range page {
-			after = record.ID
-		}
-	}
-	u.wantError(errOf(u.Records(t.Context(), "", 0)), retryproof.NotDone, retryproof.CodeInvalid)
+	seen := 0
+	u.must(admin.New(u.Client).EachOperation(t.Context(), func(admin.Request) bool {
+		seen++
+		return true
+	}))
+	equal(t, "operations", seen, 3)
+}
+
+func (u *topUp) dismissConflict() {
+	u.Helper()
+	dismiss := admin.Command{Kind: admin.Dismiss, Targets: []string{string(u.id)}, Actor: "olga", Reason: "refunded"}
+	actions, err := admin.New(u.Client).Submit(u.Context(), dismiss)
+	u.must(err)
+	equal(u, "status", actions[0].Status, admin.Done)
 }
 
 func TestCountClaims_CountsRunningOperations(t *testing.T) {
@@ -49,12 +54,12 @@ func TestCountClaims_CountsRunningOperations(t *testing.T) {
 	u := newTopUp(newApp(t))
 	var during int64
 	u.call = func() (err error) {
-		during, err = u.CountClaims(t.Context())
+		during, err = admin.New(u.Client).CountClaims(t.Context())
 		return err
 	}
 	u.must(u.do())
 
-	after, err := u.CountClaims(t.Context())
+	after, err := admin.New(u.Client).CountClaims(t.Context())
 	u.must(err)
 	equal(t, "during the call", during, 1)
 	equal(t, "after it", after, 0)
@@ -77,15 +82,15 @@ func TestRecordConflict_IsDeduplicated(t *testing.T) {
 		equal(t, "new despite a lost acknowledgement", record(), true)
 		equal(t, "new when repeated", record(), false)
 
-		open, err := u.Conflicts(t.Context(), "", 10)
-		if err != nil || len(open) != 1 || (open[0].Operation == "top-up") != exists {
+		page, err := admin.New(u.Client).Conflicts(t.Context(), admin.Filter{})
+		if open := page.Items; err != nil || len(open) != 1 || (open[0].Operation == "top-up") != exists {
 			t.Errorf("exists=%v: got %+v, %v; want one conflict", exists, open, err)
 		}
 		stats, err := u.Stats(t.Context())
 		u.must(err)
 		equal(t, "Stats.Conflicts", stats.Conflicts, 1)
 
-		u.must(u.DismissConflict(t.Context(), u.id, "olga", "refunded"))
+		u.dismissConflict()
 		equal(t, "new after dismissal", record(), !exists)
 	}
 }

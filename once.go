@@ -7,7 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/retryproof/retryproof/clock"
+	"github.com/retryproof/retryproof/internal/codec"
 	"github.com/retryproof/retryproof/internal/engine"
 	"github.com/retryproof/retryproof/store"
 )
@@ -32,13 +32,16 @@ import (
 func Once[Tx, In, Out any](
 	ctx context.Context, c *Client[Tx], scope Scope, in In,
 	fn func(ctx context.Context, tx Tx) (Out, error), opts ...OnceOption,
-) (Out, error) {
+) (_ Out, err error) {
 	var zero Out
 	call := c.newOnceCall(scope)
 	for _, opt := range opts {
 		opt.applyOnce(&call.callOptions)
 	}
 	*call.info = Info{ID: call.id}
+
+	ctx, end := c.startSpan(ctx, Observation{Component: "once", Event: "request", ID: string(call.id)})
+	defer endSpan(end, &err)
 
 	fingerprint, err := fingerprintOf(in)
 	if err = cmp.Or(scope.Valid(), err, checkType[Out]("result"), require(fn != nil, "Once requires a function")); err != nil {
@@ -51,6 +54,7 @@ func Once[Tx, In, Out any](
 		if err != nil {
 			return nil, err
 		}
+		call.redacted = codec.Redact(out)
 		return encode("result", out)
 	})
 	if err == nil {
@@ -59,7 +63,7 @@ func Once[Tx, In, Out any](
 	if err != nil {
 		return zero, err
 	}
-	return decodeResult[Out](row.result)
+	return decodeResult[Out](row.Result)
 }
 
 // VoidOnce returns the stored result of a [Once] call. If there is none, it voids the key and
@@ -77,39 +81,15 @@ func VoidOnce[Out, Tx any](ctx context.Context, c *Client[Tx], scope Scope) (Out
 		return out, *call.info, &Error{Code: CodeUnknown, Message: "the key's status could not be determined", Hint: "retry", Err: err}
 	}
 
-	call.fingerprint, call.duplicate = row.fingerprint, true
+	call.fingerprint, call.duplicate = row.Fingerprint, true
 	if err = call.check(row); err == nil {
-		out, err = decodeResult[Out](row.result)
+		out, err = decodeResult[Out](row.Result)
 	}
 	return out, *call.info, err
 }
 
-// onceRow is the record of a Once call. It is immutable and kept small, since there is one per request.
-type onceRow struct {
-	id          ID
-	caller      string
-	fingerprint Fingerprint
-	state       State
-	result      []byte
-	expiresAt   time.Time // zero for VOID and UNKNOWN, which must never run
-}
-
-var onceKeys = store.NewTable("idempotency_keys", func(r *onceRow, c *store.Columns) {
-	store.Text(c, "id", &r.id)
-	c.Key()
-	store.Text(c, "caller", &r.caller)
-	store.Text(c, "fingerprint", &r.fingerprint)
-	store.Text(c, "state", &r.state)
-	c.Bytes("result", &r.result)
-	c.Time("expires_at", &r.expiresAt)
-}, store.Index{Name: "expiry", By: []string{"expires_at"}}).Expires(store.Expiry{Index: "expiry"})
-
-func (r *onceRow) expired(now time.Time) bool {
-	return !r.expiresAt.IsZero() && clock.Expired(r.expiresAt, now)
-}
-
 // keyExists ends a transaction that has found its key already recorded.
-type keyExists struct{ row *onceRow }
+type keyExists struct{ row *engine.OnceKey }
 
 func (*keyExists) Error() string { return "retryproof: the idempotency key is already recorded" }
 
@@ -120,18 +100,16 @@ type onceCall[Tx any] struct {
 	id          ID
 	caller      string
 	fingerprint Fingerprint
-	duplicate   bool // the row was read rather than written
+	redacted    []byte // what remains of the result after an erasure
+	duplicate   bool   // the row was read rather than written
 
 	// fnFailed reports that CodeInProgress or CodeUnknown came from the function and is not about this
 	// key. It is atomic because a row transaction runs on another goroutine.
 	fnFailed atomic.Bool
 }
 
-// onceIDLength keeps 130 bits of the digest. The ID is stored in the row and in two indexes.
-const onceIDLength = len("key_") + 26
-
 func (c *Client[Tx]) newOnceCall(s Scope) *onceCall[Tx] {
-	id := Derive("key", c.config.Service, s.Endpoint, s.Caller, string(s.Key))[:onceIDLength]
+	id := engine.OnceID(c.config.Service, s)
 	return &onceCall[Tx]{
 		callOptions: callOptions{info: &Info{ID: id}},
 		client:      c,
@@ -147,7 +125,7 @@ var errInProgress = engine.Decision{Action: engine.Busy, RetryAfter: time.Second
 
 const oncePollInterval = 50 * time.Millisecond
 
-func (o *onceCall[Tx]) runOrWait(ctx context.Context, fn onceFunc[Tx]) (*onceRow, error) {
+func (o *onceCall[Tx]) runOrWait(ctx context.Context, fn onceFunc[Tx]) (*engine.OnceKey, error) {
 	c := o.client.config.Clock
 	waitUntil := c.Now().Add(o.wait)
 	for {
@@ -163,7 +141,7 @@ func (o *onceCall[Tx]) runOrWait(ctx context.Context, fn onceFunc[Tx]) (*onceRow
 }
 
 // run returns the key's committed row, running fn if there is none.
-func (o *onceCall[Tx]) run(ctx context.Context, fn onceFunc[Tx]) (*onceRow, error) {
+func (o *onceCall[Tx]) run(ctx context.Context, fn onceFunc[Tx]) (*engine.OnceKey, error) {
 	ctx, cancel := o.client.bound(ctx)
 	defer cancel()
 
@@ -194,21 +172,21 @@ func (o *onceCall[Tx]) run(ctx context.Context, fn onceFunc[Tx]) (*onceRow, erro
 	return row, err
 }
 
-func (o *onceCall[Tx]) transact(ctx context.Context, fn onceFunc[Tx]) (*onceRow, error) {
+func (o *onceCall[Tx]) transact(ctx context.Context, fn onceFunc[Tx]) (*engine.OnceKey, error) {
 	c, now := o.client, o.client.config.Clock.Now()
 	opts := store.TxOptions{
 		Name:      "once",
 		Lock:      string(o.id),
 		Isolation: o.isolation,
-		Reads:     []store.Key{onceKeys.At(store.S(o.id))},
+		Reads:     []store.Key{engine.OnceKeys.At(store.S(o.id))},
 	}
 	row := o.newRow(StateSucceeded)
-	row.expiresAt = now.Add(c.config.Retention)
+	row.ExpiresAt = now.Add(c.config.Retention)
 
 	attempt := func(ctx context.Context, tx Tx) error {
 		o.fnFailed.Store(false)
 		db := c.db.Within(tx)
-		existing, err := onceKeys.Find(ctx, db, store.S(o.id))
+		existing, err := engine.OnceKeys.Find(ctx, db, store.S(o.id))
 		if err != nil {
 			return err
 		}
@@ -216,15 +194,16 @@ func (o *onceCall[Tx]) transact(ctx context.Context, fn onceFunc[Tx]) (*onceRow,
 			return &keyExists{existing}
 		}
 
-		if row.result, err = fn(ctx, tx); err != nil {
+		if row.Result, err = fn(ctx, tx); err != nil {
 			o.fnFailed.Store(CodeOf(err) == CodeInProgress || CodeOf(err) == CodeUnknown)
 			return err
 		}
+		row.Redacted = o.redacted
 		return insertKey(ctx, db, row)
 	}
 
 	err := c.transactWithRetry(ctx, opts, attempt)
-	if found, ok := errors.AsType[*keyExists](err); ok && found.row.expired(now) {
+	if found, ok := errors.AsType[*keyExists](err); ok && found.row.Expired(now) {
 		if err = o.deleteExpired(ctx, now); err == nil {
 			err = c.transactWithRetry(ctx, opts, attempt)
 		}
@@ -237,15 +216,15 @@ func (o *onceCall[Tx]) transact(ctx context.Context, fn onceFunc[Tx]) (*onceRow,
 }
 
 // insertKey is what makes Once safe: of two transactions with one key, only one can insert it.
-func insertKey(ctx context.Context, db store.DB, row *onceRow) error {
+func insertKey(ctx context.Context, db store.DB, row *engine.OnceKey) error {
 	return db.Update(ctx, store.Op{
 		Name:     "once.insert",
 		Deferred: true,
 		Decide: func(tx *store.Tx) error {
-			if onceKeys.GetFresh(tx, store.S(row.id)) != nil {
+			if engine.OnceKeys.GetFresh(tx, store.S(row.ID)) != nil {
 				return store.Conflict(nil)
 			}
-			onceKeys.Put(tx, row)
+			engine.OnceKeys.Put(tx, row)
 			return nil
 		},
 	})
@@ -260,8 +239,8 @@ func (o *onceCall[Tx]) deleteExpired(ctx context.Context, now time.Time) error {
 	return db.Update(ctx, store.Op{
 		Name: "once.expire",
 		Decide: func(tx *store.Tx) error {
-			if row := onceKeys.Get(tx, store.S(o.id)); row != nil && row.expired(now) {
-				onceKeys.Delete(tx, store.S(o.id))
+			if row := engine.OnceKeys.Get(tx, store.S(o.id)); row != nil && row.Expired(now) {
+				engine.OnceKeys.Delete(tx, store.S(o.id))
 			}
 			return nil
 		},
@@ -270,9 +249,9 @@ func (o *onceCall[Tx]) deleteExpired(ctx context.Context, now time.Time) error {
 
 // readBack returns the key's row if it has committed. Otherwise it returns cause unchanged: a
 // missing row or a failed read proves nothing about a transaction that may still commit.
-func (o *onceCall[Tx]) readBack(ctx context.Context, cause error) (*onceRow, error) {
-	row, err := onceKeys.Find(ctx, o.client.db, store.S(o.id))
-	if err != nil || row == nil || row.expired(o.client.config.Clock.Now()) {
+func (o *onceCall[Tx]) readBack(ctx context.Context, cause error) (*engine.OnceKey, error) {
+	row, err := engine.OnceKeys.Find(ctx, o.client.db, store.S(o.id))
+	if err != nil || row == nil || row.Expired(o.client.config.Clock.Now()) {
 		return nil, cause
 	}
 	o.duplicate = true
@@ -280,17 +259,17 @@ func (o *onceCall[Tx]) readBack(ctx context.Context, cause error) (*onceRow, err
 }
 
 // block records the key in a state that never runs, unless it has a row. It returns the key's row.
-func (o *onceCall[Tx]) block(ctx context.Context, state State) (*onceRow, error) {
+func (o *onceCall[Tx]) block(ctx context.Context, state State) (*engine.OnceKey, error) {
 	ctx, cancel := o.client.bound(context.WithoutCancel(ctx))
 	defer cancel()
 
-	var row *onceRow
+	var row *engine.OnceKey
 	err := o.client.db.Update(ctx, store.Op{
 		Name: "once.block",
 		Decide: func(tx *store.Tx) error {
-			if row = onceKeys.Get(tx, store.S(o.id)); row == nil {
+			if row = engine.OnceKeys.Get(tx, store.S(o.id)); row == nil {
 				row = o.newRow(state)
-				onceKeys.Put(tx, row)
+				engine.OnceKeys.Put(tx, row)
 			}
 			return nil
 		},
@@ -301,21 +280,27 @@ func (o *onceCall[Tx]) block(ctx context.Context, state State) (*onceRow, error)
 	return row, nil
 }
 
-func (o *onceCall[Tx]) newRow(state State) *onceRow {
-	return &onceRow{id: o.id, caller: o.caller, fingerprint: o.fingerprint, state: state}
+func (o *onceCall[Tx]) newRow(state State) *engine.OnceKey {
+	return &engine.OnceKey{
+		ID:          o.id,
+		Service:     o.client.config.Service,
+		Caller:      o.caller,
+		Fingerprint: o.fingerprint,
+		State:       engine.State(state),
+	}
 }
 
 // check fills in Info and returns an error unless row holds the result of this request.
-func (o *onceCall[Tx]) check(row *onceRow) error {
-	o.info.State, o.info.Fingerprint, o.info.ExpiresAt = row.state, row.fingerprint, row.expiresAt
+func (o *onceCall[Tx]) check(row *engine.OnceKey) error {
+	o.info.State, o.info.Fingerprint, o.info.ExpiresAt = State(row.State), row.Fingerprint, row.ExpiresAt
 
 	action, event := engine.Run, engine.ObservedFirst
 	switch {
-	case row.state == StateVoid:
+	case row.State == engine.Void:
 		action, event = engine.Voided, engine.ObservedVoid
-	case !row.fingerprint.Same(o.fingerprint):
+	case !row.Fingerprint.Same(o.fingerprint):
 		action, event = engine.Mismatch, engine.ObservedMismatch
-	case row.state != StateSucceeded:
+	case row.State != engine.Succeeded:
 		action, event = engine.NotFinal, engine.ObservedNotFinal
 	case o.duplicate:
 		o.info.Replayed, event = true, engine.ObservedReplay

@@ -61,6 +61,10 @@ type Operation[Tx, In, Reply, Out any] struct {
 	// Timeout limits Call, and is the length of an attempt's lease. Defaults to Config.Timeout.
 	Timeout time.Duration
 
+	// KeepForever exempts the input, and a result of up to 8 KiB, from Config.OperationRetention and
+	// from erasure. Set it if they are business records that the application reads later.
+	KeepForever bool
+
 	// Recovery tunes the background recovery.
 	Recovery RecoveryConfig
 }
@@ -154,7 +158,7 @@ func (f *Failure) Error() string { return cmp.Or(f.Message, f.Code, "the operati
 func (f *Failure) Unwrap() error { return Reject(CodeFailed, f.Error(), nil) }
 
 // MismatchError reports that the provider's record disagrees with the input: it has another amount,
-// for example, or there are two. The operation keeps its state, and a [Conflict] is recorded.
+// for example, or there are two. The operation keeps its state, and a conflict is recorded.
 type MismatchError struct {
 	Reference string // the provider's ID; one conflict is recorded per reference
 	Detail    string

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/admin"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/memory"
 )
@@ -116,9 +117,9 @@ func (u *topUp) wantSucceeded(calls int) {
 
 func (u *topUp) wantConflicts(want int) {
 	u.Helper()
-	conflicts, err := u.Conflicts(u.Context(), "", 10)
+	conflicts, err := admin.New(u.Client).Conflicts(u.Context(), admin.Filter{})
 	u.must(err)
-	equal(u, "conflicts", len(conflicts), want)
+	equal(u, "conflicts", len(conflicts.Items), want)
 }
 
 func TestDo_NeverRunsAgainEvenAfterRetention(t *testing.T) {
@@ -242,7 +243,7 @@ func TestDo_LateSuccessAfterFailureIsAConflict(t *testing.T) {
 		u.wantConflicts(1)
 		equal(u, "logged", strings.Contains(u.log.String(), "level=ERROR"), true)
 
-		u.must(u.DismissConflict(u.Context(), u.id, "olga", "refunded"))
+		u.dismissConflict()
 		u.wantConflicts(0)
 	})
 }

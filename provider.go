@@ -52,7 +52,9 @@ func (r *Runner[Tx, In, Reply, Out]) call(ctx context.Context, g engine.Guard, i
 	if err != nil {
 		return engine.Finding{}, err
 	}
+	ctx, end := r.startSpan(ctx, "call", g.ID)
 	reply, err := r.op.Call(withAttempt(ctx, g, g.State, repeat), g.Key(r.name), in)
+	end(err)
 	return r.finding("call", input, reply, err)
 }
 
@@ -77,7 +79,9 @@ func (r *Runner[Tx, In, Reply, Out]) query(ctx context.Context, g engine.Guard) 
 	if err != nil {
 		return engine.Finding{}, err
 	}
+	ctx, end := r.startSpan(ctx, "lookup", g.ID)
 	reply, err := r.op.Lookup(withAttempt(ctx, g, g.State, true), g.Key(r.name), in)
+	end(err)
 	f, err := r.finding("lookup", nil, reply, err)
 	if err != nil {
 		return f, fmt.Errorf("%w; lookup: %w", callErr, err)

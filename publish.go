@@ -100,7 +100,7 @@ func (w3cPropagator) Extract(ctx context.Context, headers map[string]string) con
 func (c *Client[Tx]) headersOf(ctx context.Context, e Event) map[string]string {
 	headers := map[string]string{}
 	if e.Trace == "" && e.Headers[core.TraceParent] == "" {
-		c.config.Propagator.Inject(ctx, headers)
+		c.injectTrace(ctx, headers)
 	}
 	maps.Copy(headers, e.Headers)
 	return headers

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/admin"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -26,7 +27,7 @@ func (u *topUp) resolve(state retryproof.State) error {
 
 func (u *topUp) wantEvidence(want string) {
 	u.Helper()
-	trail, err := u.Evidence(u.Context(), u.id)
+	trail, err := admin.New(u.Client).Evidence(u.Context(), u.id)
 	u.must(err)
 
 	var kinds []string

@@ -4,10 +4,9 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"strings"
 	"time"
-	"unicode"
 
+	"github.com/retryproof/retryproof/internal/control"
 	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/engine"
 )
@@ -18,7 +17,7 @@ type Record[In any] struct {
 	Name      string // of the operation
 	Scope     Scope
 	State     State
-	Input     In     // zero if the key was voided before any request arrived
+	Input     In     // zero if it has expired or was erased, or if the key was voided unused
 	Reference string // the provider's ID, once the state is final
 	Attempts  int    // takeovers and recovery attempts so far
 	CreatedAt time.Time
@@ -95,7 +94,7 @@ type ReportResult string
 const (
 	ReportApplied   ReportResult = "applied"   // it decided the outcome
 	ReportDuplicate ReportResult = "duplicate" // its EventID was seen before
-	ReportConflict  ReportResult = "conflict"  // it contradicts the record; see [Conflict]
+	ReportConflict  ReportResult = "conflict"  // it contradicts the record; see package admin
 	ReportIgnored   ReportResult = "ignored"   // it agrees with the record, or is not final
 )
 
@@ -144,7 +143,7 @@ type Resolution[Reply any] struct {
 }
 
 // Resolve records a manual resolution of an UNKNOWN operation, running Commit or Abort as usual.
-// If the provider contradicts it later, a [Conflict] is recorded. Repeating a resolution is harmless.
+// If the provider contradicts it later, a conflict is recorded. Repeating a resolution is harmless.
 //
 // It returns [CodeNotFound], [CodeStateChanged] if the operation is not UNKNOWN, or [CodeInProgress]
 // if it would fail or void an operation while recovery is calling the provider.
@@ -153,7 +152,7 @@ func (r *Runner[Tx, In, Reply, Out]) Resolve(ctx context.Context, id ID, resolut
 		CheckExternalCall(ctx),
 		require(resolution.State.Final(), "Resolution.State must be SUCCEEDED, FAILED or VOID"),
 		require(resolution.Failure == nil || resolution.State == StateFailed, "Resolution.Failure requires the state FAILED"),
-		checkAudit(resolution.Actor, resolution.Reason),
+		control.CheckAudit(resolution.Actor, resolution.Reason),
 	)
 	if err != nil {
 		return err
@@ -177,7 +176,7 @@ func (r *Runner[Tx, In, Reply, Out]) Resolve(ctx context.Context, id ID, resolut
 // RetryNow makes recovery attempt an UNKNOWN operation without waiting for its backoff, and records
 // who requested it. Its errors are those of [Runner.Resolve].
 func (r *Runner[Tx, In, Reply, Out]) RetryNow(ctx context.Context, id ID, actor string) error {
-	if err := cmp.Or(CheckExternalCall(ctx), checkAuditText("the actor", actor, maxActorBytes)); err != nil {
+	if err := cmp.Or(CheckExternalCall(ctx), control.CheckActor(actor)); err != nil {
 		return err
 	}
 	return r.resolver.RetryNow(ctx, id, actor)
@@ -185,7 +184,7 @@ func (r *Runner[Tx, In, Reply, Out]) RetryNow(ctx context.Context, id ID, actor 
 
 // Annotate adds an operator's action to the audit trail of an operation, or returns [CodeNotFound].
 func (r *Runner[Tx, In, Reply, Out]) Annotate(ctx context.Context, id ID, actor, detail string) error {
-	if err := cmp.Or(CheckExternalCall(ctx), checkAudit(actor, detail)); err != nil {
+	if err := cmp.Or(CheckExternalCall(ctx), control.CheckAudit(actor, detail)); err != nil {
 		return err
 	}
 
@@ -199,88 +198,6 @@ func (r *Runner[Tx, In, Reply, Out]) Annotate(ctx context.Context, id ID, actor,
 		err = engine.ErrNotFound
 	}
 	return err
-}
-
-// Evidence is an entry in the audit trail of an operation. An operation that its first attempt
-// finished has none.
-type Evidence struct {
-	Kind   string // "resolution", "conflict", "alert" or "action"
-	Actor  string // the operator, recovery attempt or report
-	Detail string
-	At     time.Time
-}
-
-// Evidence returns the audit trail of an operation, oldest first.
-func (c *Client[Tx]) Evidence(ctx context.Context, id ID) ([]Evidence, error) {
-	ctx, cancel := c.bound(ctx)
-	defer cancel()
-
-	rows, err := engine.ListEvidence(ctx, c.db, id)
-	var trail []Evidence
-	for _, e := range rows {
-		trail = append(trail, Evidence{Kind: e.Kind, Actor: e.Actor, Detail: e.Detail, At: e.At})
-	}
-	return trail, err
-}
-
-// Conflict reports that a provider contradicted an operation: for example, a call succeeded after
-// it had been recorded as failed. The stored state does not change. An operator corrects the
-// difference and then calls [Client.DismissConflict].
-type Conflict struct {
-	ID        ID
-	Operation string
-	Detail    string
-	At        time.Time
-}
-
-// Conflicts returns up to limit open conflicts in order of ID. To get the next page, pass the last
-// ID as after.
-func (c *Client[Tx]) Conflicts(ctx context.Context, after ID, limit int) ([]Conflict, error) {
-	if err := checkLimit(limit); err != nil {
-		return nil, err
-	}
-	ctx, cancel := c.bound(ctx)
-	defer cancel()
-
-	rows, err := engine.ListConflicts(ctx, c.db, c.config.Service, after, limit)
-	var page []Conflict
-	for _, row := range rows {
-		page = append(page, Conflict{ID: row.ID, Operation: row.Operation, Detail: row.Detail, At: row.At})
-	}
-	return page, err
-}
-
-// DismissConflict closes the conflict of an operation and adds the reason to its audit trail. It
-// returns [CodeNotFound] if there is no open conflict.
-func (c *Client[Tx]) DismissConflict(ctx context.Context, id ID, actor, reason string) error {
-	if err := checkAudit(actor, reason); err != nil {
-		return err
-	}
-	ctx, cancel := c.bound(ctx)
-	defer cancel()
-
-	action := engine.NewAction(actor, "dismissed the conflict: "+reason, c.config.Clock.Now())
-	return engine.DismissConflict(ctx, c.db, c.config.Service, id, action)
-}
-
-const (
-	maxActorBytes  = 200
-	maxReasonBytes = 1000
-)
-
-func checkAudit(actor, reason string) error {
-	return errors.Join(
-		checkAuditText("the actor", actor, maxActorBytes),
-		checkAuditText("the reason", reason, maxReasonBytes),
-	)
-}
-
-func checkAuditText(field, text string, limit int) error {
-	control := func(r rune) bool { return unicode.IsControl(r) && r != '\n' }
-	if text == "" || len(text) > limit || !core.IsText(text) || strings.ContainsFunc(text, control) {
-		return invalid("%s must be 1 to %d bytes of text without control characters", field, limit)
-	}
-	return nil
 }
 
 func checkLimit(limit int) error { return require(limit > 0, "the limit must be positive") }

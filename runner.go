@@ -40,6 +40,9 @@ func Define[Tx, In, Reply, Out any](c *Client[Tx], name string, op Operation[Tx,
 	c.operations[name] = true
 
 	r := &Runner[Tx, In, Reply, Out]{client: c, name: name, op: op, records: c.records(name)}
+	if !op.KeepForever {
+		r.records.Retention = c.config.OperationRetention
+	}
 	r.engine = engine.New(c.withKeyStore(r.records), engine.Config{
 		Deadline:     op.Timeout,
 		Margin:       c.config.ClockSkew,
@@ -62,6 +65,7 @@ func Define[Tx, In, Reply, Out any](c *Client[Tx], name string, op Operation[Tx,
 		SkipPending: op.Recovery.SkipPending,
 	}
 
+	c.control.Register(name, r.controls())
 	c.tasks.Add(worker.Loop{
 		Name:        "recover:" + name,
 		Step:        r.resolver.RunOnce,
@@ -111,8 +115,8 @@ func (c *Client[Tx]) withKeyStore(guards engine.Records) engine.Store {
 //     succeed. Retry with the same key.
 //   - [CodeKeyReused]: the key was used with a different input.
 //   - [CodeVoid]: the key was voided.
-//   - [CodeResultExpired]: it succeeded more than Config.Retention ago, with a result over 8 KiB.
-func (r *Runner[Tx, In, Reply, Out]) Do(ctx context.Context, scope Scope, in In, opts ...DoOption) (Out, error) {
+//   - [CodeResultExpired]: it succeeded, but the result has expired or was erased.
+func (r *Runner[Tx, In, Reply, Out]) Do(ctx context.Context, scope Scope, in In, opts ...DoOption) (_ Out, err error) {
 	var zero Out
 	options := callOptions{info: new(Info)}
 	for _, opt := range opts {
@@ -124,6 +128,10 @@ func (r *Runner[Tx, In, Reply, Out]) Do(ctx context.Context, scope Scope, in In,
 	if err != nil {
 		return zero, err
 	}
+
+	ctx, end := r.startSpan(ctx, "request", request.GuardID)
+	defer endSpan(end, &err)
+
 	if request.Fingerprint, err = fingerprintOf(in); err != nil {
 		return zero, err
 	}

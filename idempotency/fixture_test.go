@@ -255,6 +255,9 @@ func (w *fixture) runTasks(after time.Duration) {
 	w.t.Helper()
 	w.clock.Advance(after)
 	for _, task := range w.rp.Tasks() {
+		if task.Name == "admin" {
+			continue // it would add a row for the service
+		}
 		if _, err := task.RunOnce(w.t.Context()); err != nil {
 			w.t.Logf("%s: %v", task.Name, err)
 		}

@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/admin"
 	"github.com/retryproof/retryproof/patterns/notify"
 	"github.com/retryproof/retryproof/payments/ledger"
 	"github.com/retryproof/retryproof/store"
@@ -57,21 +58,15 @@ func (r Reader) Audit(ctx context.Context) (Audit, error) {
 
 // auditStates counts operations rather than rows, to include UNKNOWN outcomes and voided keys.
 func (r Reader) auditStates(ctx context.Context, a *Audit) error {
-	for after := retryproof.ID(""); ; {
-		page, err := r.client.Records(ctx, after, pageOfRecords)
-		for _, op := range page {
-			switch op.Name {
-			case operationCharge:
-				a.ByState[op.State]++
-			case operationRefund:
-				a.RefundsByState[op.State]++
-			}
-			after = op.ID
+	return r.admin.EachOperation(ctx, func(op admin.Request) bool {
+		switch op.Operation {
+		case operationCharge:
+			a.ByState[op.State]++
+		case operationRefund:
+			a.RefundsByState[op.State]++
 		}
-		if err != nil || len(page) < pageOfRecords {
-			return err
-		}
-	}
+		return true
+	})
 }
 
 // auditAmounts sums payments and refunds, and recomputes each payment's reserved amount.
@@ -155,7 +150,7 @@ func (r Reader) auditBacklog(ctx context.Context, a *Audit) error {
 	a.OutboxDeadLetters = stats.OutboxDeadLetters
 	a.InboxDeadLetters += stats.InboxDeadLetters
 
-	if a.ClaimsInProgress, err = r.client.CountClaims(ctx); err != nil {
+	if a.ClaimsInProgress, err = r.admin.CountClaims(ctx); err != nil {
 		return err
 	}
 
@@ -167,15 +162,14 @@ func (r Reader) auditBacklog(ctx context.Context, a *Audit) error {
 }
 
 func (r Reader) auditMissingRecords(ctx context.Context, a *Audit) error {
-	for after := retryproof.ID(""); ; {
-		page, err := r.client.Conflicts(ctx, after, pageOfRecords)
-		for _, conflict := range page {
+	for after := ""; ; {
+		page, err := r.admin.Conflicts(ctx, admin.Filter{After: after})
+		for _, conflict := range page.Items {
 			if isMissingRecord(conflict) {
 				a.InboxDeadLetters++
 			}
-			after = conflict.ID
 		}
-		if err != nil || len(page) < pageOfRecords {
+		if after = page.Next; err != nil || after == "" {
 			return err
 		}
 	}

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/admin"
 	"github.com/retryproof/retryproof/payments/psp"
 	pspemulator "github.com/retryproof/retryproof/payments/psp/emulator"
 )
@@ -38,9 +39,9 @@ func eventID(t *testing.T, payload []byte) string {
 	return string(id)
 }
 
-func (w *world) wantConflicts(want int) []retryproof.Evidence {
+func (w *world) wantConflicts(want int) []admin.Evidence {
 	w.t.Helper()
-	var conflicts []retryproof.Evidence
+	var conflicts []admin.Evidence
 	for _, e := range w.evidence(idOf("u1", keyK1)) {
 		if e.Kind == "conflict" {
 			conflicts = append(conflicts, e)

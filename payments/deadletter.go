@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/admin"
 )
 
 // The kinds of entries in GET /operator/dead-letters.
@@ -45,11 +46,11 @@ func (s *System) listDeadLetters(r *http.Request, _ string) (any, error) {
 		list = append(list, each(page, s.bodyOfDeadLetter)...)
 	}
 
-	conflicts, err := s.client.Conflicts(r.Context(), "", maxDeadLetters)
+	conflicts, err := s.reader.admin.Conflicts(r.Context(), admin.Filter{Limit: maxDeadLetters})
 	if err != nil {
 		return nil, err
 	}
-	list = append(list, each(conflicts, bodyOfConflict)...)
+	list = append(list, each(conflicts.Items, bodyOfConflict)...)
 
 	slices.SortStableFunc(list, func(a, b deadLetterBody) int { return a.DeadLetteredAt.Compare(b.DeadLetteredAt) })
 	return map[string]any{"dead_letters": list, "limit": maxDeadLetters}, nil
@@ -72,7 +73,7 @@ func (s *System) bodyOfDeadLetter(d retryproof.DeadLetter) deadLetterBody {
 	}
 }
 
-func bodyOfConflict(c retryproof.Conflict) deadLetterBody {
+func bodyOfConflict(c admin.Conflict) deadLetterBody {
 	hop := deadConflict
 	if isMissingRecord(c) {
 		hop = deadProcessor
@@ -92,7 +93,7 @@ func (s *System) redrive(r *http.Request, operator string) (any, error) {
 	case deadInbox:
 		err = s.redriveMessage(ctx, id)
 	case deadProcessor, deadConflict:
-		err = s.client.DismissConflict(ctx, retryproof.ID(id), asOperator+operator, "reviewed")
+		err = s.dismiss(ctx, id, operator)
 	default:
 		err = notFound(`hop must be "outbox", "inbox", "processor" or "conflict"`)
 	}
@@ -134,4 +135,16 @@ func (s *System) annotateRedrive(ctx context.Context, eventID, operator, hop str
 	if err != nil && !isNotFound(err) {
 		s.deps.Logger.Warn("redrive not added to the audit trail", "id", id, "error", err)
 	}
+}
+
+func (s *System) dismiss(ctx context.Context, id, operator string) error {
+	command := admin.Command{Kind: admin.Dismiss, Targets: []string{id}, Actor: asOperator + operator, Reason: "reviewed"}
+	actions, err := s.reader.admin.Submit(ctx, command)
+	switch {
+	case err != nil || actions[0].Status == admin.Done:
+		return err
+	case actions[0].Status == admin.Failed:
+		return notFound(actions[0].Detail)
+	}
+	return &retryproof.Error{Code: retryproof.CodeUnknown, Message: "the dismissal is not confirmed yet", Hint: "reload the list"}
 }

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/admin"
 	"github.com/retryproof/retryproof/payments"
 	"github.com/retryproof/retryproof/store"
 )
@@ -16,9 +17,9 @@ const (
 	logUnresolved = "manual resolution required"
 )
 
-func (w *world) evidence(id retryproof.ID) []retryproof.Evidence {
+func (w *world) evidence(id retryproof.ID) []admin.Evidence {
 	w.t.Helper()
-	trail, err := w.system.Client().Evidence(w.t.Context(), id)
+	trail, err := admin.New(w.system.Client()).Evidence(w.t.Context(), id)
 	if err != nil {
 		w.t.Fatal(err)
 	}

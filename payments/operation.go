@@ -73,6 +73,8 @@ func (s *System) define(name string, o *operation) (err error) {
 		Commit:    o.commit,
 		Abort:     o.abort,
 		Reference: func(ref string) string { return ref },
+
+		KeepForever: true, // reconciliation and replay read the input
 		Recovery: retryproof.RecoveryConfig{
 			Interval:    s.config.ResolveEvery,
 			Rate:        s.config.ResolveRate,

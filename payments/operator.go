@@ -6,9 +6,10 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/admin"
 )
 
-// evidenceBody is the JSON form of retryproof.Evidence.
+// evidenceBody is the JSON form of admin.Evidence.
 type evidenceBody struct {
 	At     time.Time `json:"at"`
 	Kind   string    `json:"kind"`
@@ -84,8 +85,8 @@ func (s *System) operatorView(r *http.Request) (operatorPayment, error) {
 }
 
 func (s *System) evidence(ctx context.Context, id retryproof.ID) ([]evidenceBody, error) {
-	trail, err := s.client.Evidence(ctx, id)
-	return each(trail, func(e retryproof.Evidence) evidenceBody {
+	trail, err := s.reader.admin.Evidence(ctx, id)
+	return each(trail, func(e admin.Evidence) evidenceBody {
 		return evidenceBody{At: e.At, Kind: e.Kind, By: e.Actor, Detail: e.Detail}
 	}), err
 }

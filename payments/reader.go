@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/admin"
 	"github.com/retryproof/retryproof/payments/ledger"
 	"github.com/retryproof/retryproof/store"
 )
@@ -15,6 +16,7 @@ import (
 type Reader struct {
 	db     store.DB
 	client *retryproof.Client[*store.Tx]
+	admin  *admin.Admin
 }
 
 // NewReader returns a Reader for a database with the service's [Tables].
@@ -23,7 +25,7 @@ func NewReader(db store.DB) Reader {
 	if err != nil {
 		panic(err) // unreachable: the configuration is constant
 	}
-	return Reader{db, client}
+	return Reader{db, client, admin.New(client)}
 }
 
 // AnyCaller makes [Reader.Payment] return a payment of any buyer.

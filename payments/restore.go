@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/admin"
 )
 
 // A restored or copied database keeps its installation ID, so nothing in it shows that rows are
@@ -29,7 +30,7 @@ func (s *System) recordMissing(ctx context.Context, id retryproof.ID, r record, 
 }
 
 // isMissingRecord reports whether recordMissing recorded the conflict.
-func isMissingRecord(c retryproof.Conflict) bool { return c.Operation == "" }
+func isMissingRecord(c admin.Conflict) bool { return c.Operation == "" }
 
 // CompareOnce checks that one page of the processor's charges from the last 24 hours is in the
 // database, to detect a restore or a copy early. [System.Reconcile] makes a full comparison.

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/admin"
 	"github.com/retryproof/retryproof/patterns/notify"
 	"github.com/retryproof/retryproof/patterns/stream"
 	"github.com/retryproof/retryproof/payments/ledger"
@@ -84,7 +85,9 @@ func (s *System) initClient() (err error) {
 		Clock:    s.deps.Clock,
 		Rand:     s.deps.Rand,
 	})
-	s.reader = Reader{s.deps.DB, s.client}
+	if err == nil {
+		s.reader = Reader{s.deps.DB, s.client, admin.New(s.client)}
+	}
 	return err
 }
 

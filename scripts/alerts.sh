@@ -60,7 +60,7 @@ alert() {
 
 # check_panels TYPE: fails unless every dashboard query of this panel type has returned data.
 check_panels() {
-  jq -r --arg type "$1" '.panels[] | select(.type == $type) | .targets[].expr | gsub("\\$job"; "retryproof") | gsub("\\$__rate_interval"; "15s")' deploy/monitoring/dashboard.json |
+  jq -r --arg type "$1" '.panels[] | select(.type == $type) | .targets[].expr | gsub("\\$job"; "retryproof") | gsub("\\$__rate_interval"; "15s")' deploy/monitoring/dashboard*.json |
     while read -r query; do
       curl -sS "http://127.0.0.1:$port/api/v1/query" --data-urlencode "query=max_over_time((($query) >= 0)[1h:1s])" | jq -e '.data.result | length > 0' >/dev/null ||
         { echo "no data for dashboard query $query" >&2; exit 1; }

@@ -81,6 +81,9 @@ func newOrderService(env Env, cards *cardProcessor, observer retryproof.Observer
 		return nil, err
 	}
 	for _, task := range client.Tasks() {
+		if task.Name == "admin" {
+			continue // the workload has no operator
+		}
 		env.Poll(max(task.Interval, time.Second), task.RunOnce) // idle polls dominate a run's cost
 	}
 

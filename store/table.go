@@ -23,6 +23,9 @@ type Schema struct {
 	// Fixed is the number of leading columns that are immutable; see also [Schema.Versioned].
 	Fixed int
 
+	// RarelyChanges reports that few rows are ever updated, so a driver should reserve no space for it.
+	RarelyChanges bool
+
 	// Sums reports whether the non-key columns are counters, updated with [Table.Add].
 	Sums bool
 
@@ -222,6 +225,14 @@ func (c *Columns) Key() {
 func (c *Columns) Changes() {
 	if c.declare != nil {
 		c.declare.Fixed = len(c.declare.Columns)
+	}
+}
+
+// ChangesRarely is [Columns.Changes] for a table in which few rows are ever updated.
+func (c *Columns) ChangesRarely() {
+	if c.declare != nil {
+		c.Changes()
+		c.declare.RarelyChanges = true
 	}
 }
 

@@ -4,6 +4,7 @@ go 1.26.0
 
 replace (
 	github.com/retryproof/retryproof => ../..
+	github.com/retryproof/retryproof/contrib/otel => ../../contrib/otel
 	github.com/retryproof/retryproof/patterns/stream/postgres => ../../patterns/stream/postgres
 	github.com/retryproof/retryproof/payments/psp/stripe => ../../payments/psp/stripe
 	github.com/retryproof/retryproof/queue/kafka => ../../queue/kafka
@@ -27,6 +28,7 @@ require (
 	github.com/prometheus/client_golang v1.25.0
 	github.com/redis/go-redis/v9 v9.24.1
 	github.com/retryproof/retryproof v0.0.0
+	github.com/retryproof/retryproof/contrib/otel v0.0.0
 	github.com/retryproof/retryproof/patterns/stream/postgres v0.0.0-00010101000000-000000000000
 	github.com/retryproof/retryproof/payments/psp/stripe v0.0.0-00010101000000-000000000000
 	github.com/retryproof/retryproof/queue/kafka v0.0.0

@@ -6,6 +6,7 @@
 //	retryproof audit      check the payment database for inconsistencies
 //	retryproof explore    simulate random faults and verify the guarantees
 //	retryproof story      simulate one payment under scripted failures
+//	retryproof admin      inspect and repair any service through its database
 //	retryproof operator   inspect, resolve and reconcile payments
 //	retryproof check      check a configuration or a running API for retry safety
 //	retryproof proxy      add idempotency keys to an existing HTTP service
@@ -32,6 +33,7 @@ import (
 	"github.com/alecthomas/kong"
 	_ "golang.org/x/crypto/x509roots/fallback" // root CAs for scratch images
 
+	"github.com/retryproof/retryproof/cmd/retryproof/internal/admin"
 	"github.com/retryproof/retryproof/cmd/retryproof/internal/bench"
 	"github.com/retryproof/retryproof/cmd/retryproof/internal/checkurl"
 	"github.com/retryproof/retryproof/cmd/retryproof/internal/cli"
@@ -57,6 +59,7 @@ type commandLine struct {
 	Audit    auditCommand     `cmd:"" help:"Check that payments, ledger entries and notifications are consistent."`
 	Explore  explore.Command  `cmd:"" help:"Simulate random faults and verify the guarantees."`
 	Story    storyCommand     `cmd:"" help:"Simulate one payment under scripted failures and compare alternative designs."`
+	Admin    admin.Command    `cmd:"" help:"Inspect and repair any service that uses the library or the proxy, through its database."`
 	Operator operator.Command `cmd:"" help:"Inspect, resolve and reconcile payments on a running server."`
 	Check    checkCommand     `cmd:"" help:"Check a configuration or a running API for retry safety."`
 	Proxy    proxy.Command    `cmd:"" help:"Add idempotency keys to an existing HTTP service."`

@@ -1,20 +1,27 @@
 # Prometheus alert rules, each with a runbook in docs/runbooks. alerts_test.yml tests the
 # expressions, and scripts/alerts.sh triggers most of them on a running service.
+#
+# The rules apply to every job that exports the metrics of contrib/otel. Clauses with other metrics
+# concern only the payment service.
 groups:
   - name: retryproof
     rules:
       - alert: RetryproofDown
-        expr: up{job="retryproof"} == 0
+        expr: |
+          up{job="retryproof"} == 0
+            or (up == 0 and on (job) present_over_time(retryproof_status_up[1d]))
+            or retryproof_status_up == 0
         for: 1m
         labels: {severity: page}
         annotations:
-          summary: "{{ $labels.instance }} is unreachable"
+          summary: "{{ $labels.instance }} is unreachable or cannot read its database"
           runbook_url: docs/runbooks/RetryproofDown.md
 
       - alert: RetryproofHighErrorRate
         expr: |
-          sum by (job) (rate(http_server_request_duration_seconds_count{job="retryproof",http_response_status_code=~"5.."}[5m]))
-            / sum by (job) (rate(http_server_request_duration_seconds_count{job="retryproof"}[5m])) > 0.05
+          sum by (job) (rate(http_server_request_duration_seconds_count{http_response_status_code=~"5.."}[5m]))
+            / sum by (job) (rate(http_server_request_duration_seconds_count[5m])) > 0.05
+            and on (job) retryproof_status_up
         for: 2m
         labels: {severity: page}
         annotations:
@@ -22,17 +29,19 @@ groups:
           runbook_url: docs/runbooks/RetryproofHighErrorRate.md
 
       - alert: RetryproofOutcomeUnknown
-        expr: increase(retryproof_unknown_alerts_total[1h]) > 0
+        expr: max by (job) (retryproof_unknown_oldest_age_seconds > 900 or increase(retryproof_unknown_alerts_total[1h]) > 0)
         labels: {severity: page}
         annotations:
-          summary: "The outcome of a payment or refund is still unknown"
+          summary: "The outcome of an external call is still unknown"
           runbook_url: docs/runbooks/RetryproofOutcomeUnknown.md
 
       - alert: RetryproofConflict
-        expr: increase(retryproof_psp_conflicts_total[1h]) > 0 or increase(retryproof_duplicate_orders_total[1h]) > 0
+        expr: |
+          retryproof_conflicts > 0
+            or increase(retryproof_psp_conflicts_total[1h]) > 0 or increase(retryproof_duplicate_orders_total[1h]) > 0
         labels: {severity: ticket}
         annotations:
-          summary: "The processor and the database disagree, or an order was paid twice"
+          summary: "A provider and the database disagree, or an order was paid twice"
           runbook_url: docs/runbooks/RetryproofConflict.md
 
       - alert: RetryproofDeadLetters
@@ -55,6 +64,8 @@ groups:
         expr: |
           sum by (job) (increase(retryproof_outbox_events_total{result="sent"}[10m])) > 0
             unless sum by (job) (increase(retryproof_inbox_messages_total{result=~"applied|duplicate"}[10m])) > 0
+          or max by (job) (min_over_time(retryproof_inbox_waiting[10m])) > 0
+            unless sum by (job) (increase(retryproof_observations_total{event=~"applied|duplicate"}[10m])) > 0
         for: 5m
         labels: {severity: page}
         annotations:
@@ -87,7 +98,7 @@ groups:
 
       - alert: RetryproofMetricsMissing
         expr: | # ">= 0" filters out NaN, the value of a gauge whose query failed
-          absent(up{job="retryproof"})
+          (absent(up{job="retryproof"}) and on () absent(retryproof_status_up))
             or (up{job="retryproof"} == 1 unless on (job, instance) retryproof_outbox_oldest_event_age_seconds >= 0)
         for: 5m
         labels: {severity: page}

@@ -5,6 +5,7 @@ tests:
   - name: healthy service
     interval: 1m
     input_series:
+      - {series: 'retryproof_status_up{job="retryproof"}', values: '1x30'}
       - {series: 'up{job="retryproof",instance="a"}', values: '1x30'}
       - {series: 'http_server_request_duration_seconds_count{job="retryproof",http_response_status_code="201"}', values: '0+100x30'}
       - {series: 'http_server_request_duration_seconds_count{job="retryproof",http_response_status_code="503"}', values: '0+1x30'}
@@ -27,9 +28,38 @@ tests:
       - {eval_time: 30m, alertname: RetryproofConsumerStalled, exp_alerts: []}
       - {eval_time: 30m, alertname: RetryproofNotificationsFailing, exp_alerts: []}
 
+  - name: a library user's service alerts under any job name, and other jobs do not
+    interval: 1m
+    input_series:
+      - {series: 'up{job="unrelated"}', values: '0x30'}
+      - {series: 'http_server_request_duration_seconds_count{job="unrelated",http_response_status_code="503"}', values: '0+9x30'}
+      - {series: 'retryproof_inbox_waiting{job="busy"}', values: '5x30'}
+      - {series: 'retryproof_observations_total{job="busy",event="applied"}', values: '0+9x30'}
+      - {series: 'retryproof_unknown_oldest_age_seconds{job="busy"}', values: '40x30'}
+      - {series: 'up{job="shop",instance="a"}', values: '0x30'}
+      - {series: 'retryproof_status_up{job="shop",instance="b"}', values: '0x30'}
+      - {series: 'http_server_request_duration_seconds_count{job="shop",http_response_status_code="503"}', values: '0+9x30'}
+      - {series: 'retryproof_unknown_oldest_age_seconds{job="shop"}', values: '0+60x30'}
+      - {series: 'retryproof_conflicts{job="shop"}', values: '1x30'}
+      - {series: 'retryproof_inbox_dead_letters{job="shop"}', values: '1x30'}
+      - {series: 'retryproof_outbox_oldest_event_age_seconds{job="shop"}', values: '0+60x30'}
+      - {series: 'retryproof_inbox_waiting{job="shop"}', values: '5x30'}
+    promql_expr_test:
+      - expr: count by (alertname, job) (ALERTS{alertstate="firing"})
+        eval_time: 30m
+        exp_samples:
+          - {labels: '{alertname="RetryproofDown",job="shop"}', value: 2}
+          - {labels: '{alertname="RetryproofHighErrorRate",job="shop"}', value: 1}
+          - {labels: '{alertname="RetryproofOutcomeUnknown",job="shop"}', value: 1}
+          - {labels: '{alertname="RetryproofConflict",job="shop"}', value: 1}
+          - {labels: '{alertname="RetryproofDeadLetters",job="shop"}', value: 1}
+          - {labels: '{alertname="RetryproofOutboxBacklog",job="shop"}', value: 1}
+          - {labels: '{alertname="RetryproofConsumerStalled",job="shop"}', value: 1}
+
   - name: failures raise their alerts
     interval: 1m
     input_series:
+      - {series: 'retryproof_status_up{job="retryproof",instance="b"}', values: '1x30'}
       - {series: 'up{job="retryproof",instance="a"}', values: '0x30'}
       - {series: 'http_server_request_duration_seconds_count{job="retryproof",http_response_status_code="201"}', values: '0+90x30'}
       - {series: 'http_server_request_duration_seconds_count{job="retryproof",http_response_status_code="503"}', values: '0+10x30'}

@@ -85,7 +85,9 @@ func (e *Engine) fail(ctx context.Context, a *attempt, cause error) (Decision, e
 		// Another owner took over, or there is evidence that something did happen.
 	}
 
-	d, err := e.end(ctx, a, e.unknown(a))
+	unknown := e.unknown(a)
+	unknown.Cause = cause
+	d, err := e.end(ctx, a, unknown)
 	d.Cause = cause
 	return d, err
 }
@@ -106,7 +108,7 @@ func (e *Engine) finish(ctx context.Context, a *attempt, f Finding) (Decision, e
 		// Keep the reply, so that recovery can repeat the commit step without the provider.
 		e.config.Logger.Error("operation's commit step failed; recovery will retry it", "id", s.ID, "error", err)
 		cause := err
-		unknown.SavedReply = f.Save()
+		unknown.SavedReply, unknown.Cause = f.Save(), cause
 		d, err = e.end(ctx, a, unknown)
 		d.Cause = cause
 		return d, err

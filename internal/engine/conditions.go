@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof/clock"
+	"github.com/retryproof/retryproof/internal/clip"
 )
 
 // micro rounds a time to the precision of the stores.
@@ -79,6 +80,9 @@ func (g *Guard) move(s TransitionParams) {
 	g.UpdatedAt, g.NextAt = micro(s.Now), time.Time{}
 	if s.To == Unknown {
 		g.NextAt = micro(s.NextAt)
+	}
+	if s.Cause != nil {
+		g.LastError = clip.Text(s.Cause.Error(), clip.Reason)
 	}
 	if s.SavedReply != nil {
 		g.SavedReply = s.SavedReply

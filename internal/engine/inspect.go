@@ -2,6 +2,8 @@ package engine
 
 import (
 	"context"
+	"strings"
+	"time"
 
 	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/store"
@@ -67,4 +69,31 @@ func AddConflict(ctx context.Context, db store.DB, service string, id core.ID, e
 		}
 		return isNew, nil
 	}, conflicts.At(store.S(service), store.S(id)), guards.At(store.S(id)))
+}
+
+// Position is a cursor of [EachUnresolved]. The zero value is the start.
+type Position struct {
+	Name string
+	Due  time.Time
+	ID   core.ID
+}
+
+// EachUnresolved calls f for the service's guards that are not final, ordered by operation and then by
+// the time at which recovery is due, until f returns false. A non-empty name selects one operation.
+func EachUnresolved(ctx context.Context, db store.DB, service, name string, after Position, f func(*Guard, Position) bool) error {
+	prefix := service + "/"
+	queue := func(name string) store.Value { return store.Value{Kind: store.Blob, Text: prefix + name} }
+
+	list := store.List{Index: "due", Limit: ScanPage, After: []store.Value{queue("")}}
+	if name != "" {
+		list.Prefix, list.After, after.Name = []store.Value{queue(name)}, nil, name
+	}
+	if after.ID != "" {
+		list.After = []store.Value{queue(after.Name), store.N(after.Due.UnixMicro()), store.S(after.ID)}
+	}
+
+	return guards.Each(ctx, db, list, func(row *guardRow) bool {
+		g := &row.guard
+		return strings.HasPrefix(string(row.queue), prefix) && f(g, Position{g.Name, row.due, g.ID})
+	})
 }

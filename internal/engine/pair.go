@@ -178,7 +178,11 @@ func (p *pair) transition(s TransitionParams) (out TransitionResult) {
 	if out.Moved {
 		p.note(s.Evidence)
 		row.guard.move(s)
-		if len(row.guard.Result) > maxPermanentResult {
+		if s.To.Final() && p.records.Retention > 0 {
+			row.prune = p.now.Add(p.records.Retention)
+			row.guard.ExpiresAt = row.prune
+		}
+		if len(row.guard.Result) > maxSmallResult {
 			row.prune = s.Now.Add(s.Keep)
 		}
 		if s.Complete != nil {

@@ -17,6 +17,9 @@ type Records struct {
 	Service string
 	Name    string
 
+	// Retention is how long a final guard keeps its input and result. Zero means forever.
+	Retention time.Duration
+
 	// Transact runs f in an application transaction, which f's context carries to the hooks. db is
 	// DB within that transaction. It is required only for updates that have a hook.
 	Transact func(ctx context.Context, opts store.TxOptions, f func(ctx context.Context, db store.DB) error) error

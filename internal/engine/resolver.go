@@ -172,6 +172,7 @@ func (r *Resolver) reschedule(ctx context.Context, g Guard, f Finding, cause err
 	now := e.config.Clock.Now()
 	s := requeue(g.ID, g.Owner, now)
 	s.NextAt = now.Add(r.Backoff.Drawn(g.Tries, e.config.Rand))
+	s.Cause = cause
 	if f.Save != nil {
 		s.SavedReply = f.Save()
 	}

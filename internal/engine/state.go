@@ -106,7 +106,12 @@ type Guard struct {
 
 	Reference  string // the provider's ID
 	SavedReply []byte // the provider's reply, while the commit step keeps failing
-	Result     []byte // nil until final, and after a large result has expired
+	Result     []byte // nil until final, and after expiry or erasure
+	LastError  string // why the latest attempt left the outcome unknown
+
+	// ExpiresAt is when Input, Result and LastError are cleared. It is zero until the state is final,
+	// and if they are kept forever.
+	ExpiresAt time.Time
 }
 
 // Key derives the idempotency key that is sent to the provider. It is the same for every attempt.

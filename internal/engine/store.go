@@ -112,9 +112,10 @@ type TransitionParams struct {
 	Fenced bool   // By must also own the guard; see Moves
 	Now    time.Time
 
-	// NextAt and SavedReply are stored with the state Unknown.
+	// NextAt, SavedReply and Cause are stored with the state Unknown.
 	NextAt     time.Time
 	SavedReply []byte
+	Cause      error
 
 	// Reference and Result are stored with a final state. A large result expires after Keep.
 	Reference string

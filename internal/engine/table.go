@@ -6,9 +6,9 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// Tables returns the tables that operations use.
+// Tables returns the tables that Once and operations use.
 func Tables() []*store.Schema {
-	return []*store.Schema{claims.Schema, guards.Schema, evidences.Schema, conflicts.Schema}
+	return []*store.Schema{OnceKeys.Schema, claims.Schema, guards.Schema, evidences.Schema, conflicts.Schema}
 }
 
 // claimRow stores a claim. After the claim expires the row remains, emptied, for as long as the
@@ -66,11 +66,11 @@ type guardRow struct {
 	due   time.Time
 
 	noted bool      // evidence exists, so the guard must not be released
-	prune time.Time // when to drop a result larger than maxPermanentResult
+	prune time.Time // when to drop a large result, and after that Guard.ExpiresAt
 }
 
-// maxPermanentResult is the size in bytes of the largest result that outlives the retention.
-const maxPermanentResult = 8 << 10
+// maxSmallResult is the size in bytes of the largest result that outlives its claim.
+const maxSmallResult = 8 << 10
 
 var guards = store.NewTable("operations", guardColumns,
 	store.Index{Name: "due", By: []string{"recovery_queue", "due_at"}},
@@ -106,11 +106,16 @@ func guardColumns(r *guardRow, c *store.Columns) {
 	store.Text(c, "reference", &g.Reference)
 	c.Bytes("saved_reply", &g.SavedReply)
 	c.Bytes("result", &g.Result)
+	store.Text(c, "last_error", &g.LastError)
+	c.Time("expires_at", &g.ExpiresAt)
 	c.Time("prune_at", &r.prune)
 }
 
-func pruneResult(tx *store.Tx, t *store.Table[guardRow], r *guardRow, _ time.Time) bool {
-	r.guard.Result, r.prune = nil, time.Time{}
+func pruneResult(tx *store.Tx, t *store.Table[guardRow], r *guardRow, now time.Time) bool {
+	r.guard.Result, r.prune = nil, r.guard.ExpiresAt
+	if !r.prune.IsZero() && !r.prune.After(now) {
+		r.clear()
+	}
 	t.Put(tx, r)
 	return true
 }

@@ -191,6 +191,17 @@ func CountDeadLetters(ctx context.Context, db store.DB, service string) (int64, 
 	return n, err
 }
 
+// NextWithDeadLetters returns the service's next subscription that has dead letters, or "". It also
+// finds the subscriptions of other processes and earlier releases.
+func NextWithDeadLetters(ctx context.Context, db store.DB, service, after string) (string, error) {
+	cursor := []store.Value{store.S(service), store.S(after)}
+	rows, err := deadLetters.Rows(ctx, db, store.List{Prefix: cursor[:1], After: cursor, Limit: 1})
+	if err != nil || len(rows) == 0 {
+		return "", err
+	}
+	return rows[0].subscription, nil
+}
+
 // Discard deletes a dead letter and reports whether it existed.
 func (r Records) Discard(ctx context.Context, id string) (bool, error) {
 	key := r.deadLetterKey(id)

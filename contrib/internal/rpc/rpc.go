@@ -198,7 +198,8 @@ func (s *Server[Tx]) publicError(ctx context.Context, r Request, id retryproof.I
 	}
 
 	switch code := retryproof.CodeOf(err); {
-	case code == retryproof.CodeInProgress, code == retryproof.CodeKeyReused, code == retryproof.CodeVoid:
+	case code == retryproof.CodeInProgress, code == retryproof.CodeKeyReused, code == retryproof.CodeVoid,
+		code == retryproof.CodeResultExpired:
 		return err
 	case retryproof.OutcomeOf(err) != retryproof.NotDone:
 		public.Code, public.Message = retryproof.CodeUnknown, "the call may have been committed"

@@ -119,7 +119,7 @@ func (d Dialect) Steps(tables []*store.Schema, found Found) []Step {
 			defs[i] = d.column(t, i)
 		}
 		options := d.Options
-		if t.Fixed < len(t.Columns) {
+		if t.Fixed < len(t.Columns) && !t.RarelyChanges {
 			options += d.MutableOptions
 		}
 		out = append(out, Step{

@@ -97,8 +97,7 @@ func (c *RunCommand) Run(ctx context.Context, out cli.Output) (err error) {
 // Proxy is an http.Handler that forwards every request and deduplicates the configured routes.
 type Proxy struct {
 	*forwarder
-	client     *retryproof.Client[*store.Tx]
-	middleware *idempotency.Middleware
+	client *retryproof.Client[*store.Tx]
 }
 
 // These names are part of every stored key and must not change. All routes share one operation, so
@@ -150,7 +149,7 @@ func (c *RunCommand) New(db store.DB, log *slog.Logger) (*Proxy, error) {
 		}
 	}
 
-	return &Proxy{forwarder: f, client: client, middleware: middleware}, nil
+	return &Proxy{forwarder: f, client: client}, nil
 }
 
 func (c *RunCommand) newForwarder(log *slog.Logger) (*forwarder, error) {

@@ -8,13 +8,13 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/admin"
 	"github.com/retryproof/retryproof/cmd/retryproof/internal/cli"
 	"github.com/retryproof/retryproof/cmd/retryproof/internal/open"
-	"github.com/retryproof/retryproof/idempotency"
 )
 
 // withProxy opens an existing store and calls fn with a proxy that has no routes.
-func (s storeFlag) withProxy(ctx context.Context, fn func(*Proxy, retryproof.InstallationID) error) error {
+func (s storeFlag) withProxy(ctx context.Context, fn func(*Proxy) error) error {
 	if err := open.CheckSQLiteFile(s.Store); err != nil {
 		return err
 	}
@@ -29,7 +29,7 @@ func (s storeFlag) withProxy(ctx context.Context, fn func(*Proxy, retryproof.Ins
 		return err
 	}
 
-	return fn(proxy, db.DB.ID())
+	return fn(proxy)
 }
 
 // unknownCommand implements proxy unknown.
@@ -37,27 +37,22 @@ type unknownCommand struct {
 	storeFlag
 }
 
-// maxListed is the number of requests that proxy unknown prints.
-const maxListed = 1000
-
-// Run lists the UNKNOWN requests, and the PENDING ones, which are running or were interrupted.
+// Run lists the requests whose outcome is unknown, including those that a crash interrupted.
 func (c *unknownCommand) Run(ctx context.Context, out cli.Output) error {
-	return c.withProxy(ctx, func(p *Proxy, installation retryproof.InstallationID) error {
-		records, err := p.middleware.Unresolved(ctx, maxListed)
+	return c.withProxy(ctx, func(p *Proxy) error {
+		page, err := admin.New(p.client).Unknown(ctx, admin.Filter{Limit: 500})
 		if err != nil {
 			return err
 		}
 
 		t := cli.NewTable(out.Stdout)
 		t.Row("id", "state", "request", "upstream key", "since")
-		for _, r := range records {
-			key := installation.Name(r.ID.Sub(operationName))
-			t.Row(string(r.ID), string(r.State), r.Scope.Endpoint, key, r.CreatedAt.Format(time.RFC3339))
+		for _, r := range page.Items {
+			t.Row(string(r.ID), string(r.State), r.Endpoint, r.ProviderKey, r.CreatedAt.Format(time.RFC3339))
 		}
-		if len(records) == maxListed {
-			fmt.Fprintf(t, "… more may exist: the list is limited to %d\n", maxListed)
+		if page.Next != "" {
+			fmt.Fprintln(t, "… there are more: use retryproof admin unknown to page and filter")
 		}
-
 		return t.Flush()
 	})
 }
@@ -73,25 +68,37 @@ type resolveCommand struct {
 
 // Run records the manual resolution. Retries then receive the request's ID and state.
 func (c *resolveCommand) Run(ctx context.Context, out cli.Output) error {
-	id := retryproof.ID(c.ID)
-	resolution := retryproof.Resolution[idempotency.Response]{
-		State:  retryproof.State(c.State),
-		Actor:  c.By,
-		Reason: c.Reason,
+	command := admin.Command{
+		Kind:    admin.Resolve,
+		Targets: []string{c.ID},
+		Outcome: retryproof.State(c.State),
+		Actor:   c.By,
+		Reason:  c.Reason,
+	}
+	if command.Outcome == retryproof.StateSucceeded {
+		command.Reply = []byte(`{"status": 200}`)
 	}
 
-	return c.withProxy(ctx, func(p *Proxy, _ retryproof.InstallationID) error {
-		err := p.middleware.Resolve(ctx, id, resolution)
-		if retryproof.CodeOf(err) == retryproof.CodeStateChanged {
-			if err = p.markInterrupted(ctx); err == nil {
-				err = p.middleware.Resolve(ctx, id, resolution)
-			}
+	// Unlike the admin command, this one contains the proxy's code, so no proxy has to be running.
+	return c.withProxy(ctx, func(p *Proxy) error {
+		ops := admin.New(p.client)
+		request, err := ops.Request(ctx, retryproof.ID(c.ID))
+		if err == nil && request.State == retryproof.StatePending {
+			err = p.markInterrupted(ctx)
 		}
 		if err != nil {
 			return err
 		}
 
-		_, err = fmt.Fprintf(out.Stdout, "%s is %s\n", id, c.State)
+		actions, err := ops.Submit(ctx, command)
+		if err != nil {
+			return err
+		}
+		if a := actions[0]; a.Status != admin.Done {
+			return fmt.Errorf("resolution %s: %s", a.Status, a.Detail)
+		}
+
+		_, err = fmt.Fprintf(out.Stdout, "%s is %s\n", c.ID, c.State)
 		return err
 	})
 }

@@ -6,9 +6,12 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+	"go.opentelemetry.io/otel/propagation"
+	"go.opentelemetry.io/otel/trace/noop"
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/cmd/retryproof/internal/open"
+	retryotel "github.com/retryproof/retryproof/contrib/otel"
 	"github.com/retryproof/retryproof/patterns/stream"
 	"github.com/retryproof/retryproof/payments"
 	"github.com/retryproof/retryproof/payments/ledger"
@@ -28,8 +31,8 @@ func gauge[T any](m *promMetrics, name string, read func(context.Context) (T, er
 	}))
 }
 
-// watchStore registers gauges for the size and age of the backlogs in the database.
-func watchStore(m *promMetrics, client *retryproof.Client[*store.Tx], db store.DB) {
+// watchStore registers the library's metrics and the gauges of the totals job.
+func watchStore(m *promMetrics, client *retryproof.Client[*store.Tx], db store.DB) error {
 	age := func(at time.Time) float64 {
 		if at.IsZero() {
 			return 0
@@ -37,22 +40,17 @@ func watchStore(m *promMetrics, client *retryproof.Client[*store.Tx], db store.D
 		return max(0, client.Config().Clock.Now().Sub(at).Seconds())
 	}
 
-	type stats = retryproof.Stats
-	gauge(m, "retryproof_outbox_waiting", client.Stats,
-		func(s stats) float64 { return float64(s.OutboxEvents) })
-	gauge(m, "retryproof_outbox_oldest_event_age_seconds", client.Stats,
-		func(s stats) float64 { return age(s.OldestEventAt) })
-	gauge(m, "retryproof_outbox_dead_letters", client.Stats,
-		func(s stats) float64 { return float64(s.OutboxDeadLetters) })
-	gauge(m, "retryproof_inbox_dead_letters", client.Stats,
-		func(s stats) float64 { return float64(s.InboxDeadLetters) })
-	gauge(m, "retryproof_conflicts", client.Stats,
-		func(s stats) float64 { return float64(s.Conflicts) })
-
 	gauge(m, "retryproof_totals_lag_seconds", ledger.NewFeed(db).Waiting, age)
 	checkpoint := func(ctx context.Context) (stream.Checkpoint, error) { return stream.Last(ctx, db, payments.TotalsJob) }
 	gauge(m, "retryproof_totals_checkpoint_age_seconds", checkpoint,
 		func(c stream.Checkpoint) float64 { return age(c.SavedAt) })
+
+	// The payment service has its own spans, which also cover recovery and notifications.
+	return retryotel.Instrument(client, retryotel.Config{
+		MeterProvider:  m.meters,
+		TracerProvider: noop.NewTracerProvider(),
+		Propagator:     propagation.NewCompositeTextMapPropagator(),
+	})
 }
 
 // watchQueue registers queue size gauges if the driver supports them.

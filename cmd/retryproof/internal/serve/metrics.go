@@ -7,18 +7,21 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/collectors"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
+	"go.opentelemetry.io/otel/sdk/metric"
 )
 
 // promMetrics implements payments.Metrics with Prometheus. Counters are registered on first use.
 // Names and labels never come from user input.
 type promMetrics struct {
 	registry *prometheus.Registry
+	meters   *metric.MeterProvider
 	mu       sync.Mutex
 	counters map[string]*prometheus.CounterVec
 }
 
 func newPromMetrics() *promMetrics {
 	m := &promMetrics{registry: prometheus.NewRegistry(), counters: map[string]*prometheus.CounterVec{}}
+	m.meters = newMeterProvider(m)
 	m.registry.MustRegister(collectors.NewGoCollector(),
 		collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	for _, name := range fromZero { // increase() misses a series that first appears at 1
@@ -61,36 +64,31 @@ func (m *promMetrics) handler() http.Handler {
 
 // metricHelp holds each metric's help text. A test keeps it in sync with the metrics in use.
 var metricHelp = map[string]string{
-	"retryproof_arrivals_total":                  "Arrival timestamps, by whether they were used or why they were ignored.",
-	"retryproof_conflicts":                       "Open conflicts between our records and the provider's. Each needs operator review.",
-	"retryproof_consumer_lag_seconds":            "Longest time that a message received in the last 30 seconds waited in the queue.",
-	"retryproof_overload_checks_total":           "Backlog checks, about one per second, at which new payments were being rejected.",
-	"retryproof_duplicate_orders_total":          "Orders paid twice with different idempotency keys. Each needs operator review.",
-	"retryproof_payments_total":                  "Payment operation events by result, such as first attempt, replay, takeover or unknown outcome.",
-	"retryproof_inbox_dead_letters":              "Messages currently dead-lettered by consumers.",
-	"retryproof_inbox_messages_total":            "Messages handled by consumers, by result.",
-	"retryproof_notifications_total":             "Notification attempts by result. Skipped means already sent or not yet due.",
-	"retryproof_order_window_total":              "Duplicate-order checks by result. failed_open means the check was unavailable and the payment proceeded.",
-	"retryproof_outbox_oldest_event_age_seconds": "Age of the oldest unsent outbox event, which may be blocking its group; 0 if there is none.",
-	"retryproof_outbox_dead_letters":             "Events currently dead-lettered by relays.",
-	"retryproof_outbox_events_total":             "Outbox events handled by relays, by result.",
-	"retryproof_outbox_waiting":                  "Outbox events not yet acknowledged by the queue.",
-	"retryproof_psp_conflicts_total":             "Provider charges that do not match their payment. Each needs operator review.",
-	"retryproof_queue_bytes":                     "Bytes stored in the queue.",
-	"retryproof_queue_messages":                  "Messages stored in the queue: unacknowledged, or acknowledged but within the deduplication window.",
-	"retryproof_redrives_total":                  "Dead letters redriven by operators.",
-	"retryproof_replayed_events_total":           "Events lost by the queue and later applied from the payment records.",
-	"retryproof_refund_recovery_total":           "Recovery steps for refunds with an unknown outcome, by result.",
-	"retryproof_refunds_total":                   "Refund operation events by result, such as first attempt, replay, takeover or unknown outcome.",
-	"retryproof_payment_recovery_total":          "Recovery steps for payments with an unknown outcome, by result.",
-	"retryproof_totals_checkpoint_age_seconds":   "Age of the last daily totals checkpoint. It also grows when there are no payments.",
-	"retryproof_totals_differences_total":        "Daily totals that differed from the ledger. They are corrected unless --totals is external.",
-	"retryproof_totals_events_total":             "Postings that the daily totals dropped as duplicates or deferred to the recount, by reason.",
-	"retryproof_totals_lag_seconds":              "Age of the oldest posting not yet in a daily totals checkpoint; 0 if there is none.",
-	"retryproof_totals_slot_bytes":               "Bytes of WAL that PostgreSQL retains for --totals decoding.",
-	"retryproof_unauthorized_total":              "Requests with a missing or unknown token, or a token for the wrong role.",
-	"retryproof_unknown_alerts_total":            "Payments and refunds that stayed UNKNOWN long enough to need manual resolution.",
-	"retryproof_valkey_errors_total":             "Failed calls to the Valkey server of --keys or --window. Payments continue without it.",
-	"retryproof_manual_resolutions_total":        "Manual resolutions by final state.",
-	"retryproof_webhooks_total":                  "Provider webhooks by result.",
+	"retryproof_arrivals_total":                "Arrival timestamps, by whether they were used or why they were ignored.",
+	"retryproof_consumer_lag_seconds":          "Longest time that a message received in the last 30 seconds waited in the queue.",
+	"retryproof_overload_checks_total":         "Backlog checks, about one per second, at which new payments were being rejected.",
+	"retryproof_duplicate_orders_total":        "Orders paid twice with different idempotency keys. Each needs operator review.",
+	"retryproof_payments_total":                "Payment operation events by result, such as first attempt, replay, takeover or unknown outcome.",
+	"retryproof_inbox_messages_total":          "Messages handled by consumers, by result.",
+	"retryproof_notifications_total":           "Notification attempts by result. Skipped means already sent or not yet due.",
+	"retryproof_order_window_total":            "Duplicate-order checks by result. failed_open means the check was unavailable and the payment proceeded.",
+	"retryproof_outbox_events_total":           "Outbox events handled by relays, by result.",
+	"retryproof_psp_conflicts_total":           "Provider charges that do not match their payment. Each needs operator review.",
+	"retryproof_queue_bytes":                   "Bytes stored in the queue.",
+	"retryproof_queue_messages":                "Messages stored in the queue: unacknowledged, or acknowledged but within the deduplication window.",
+	"retryproof_redrives_total":                "Dead letters redriven by operators.",
+	"retryproof_replayed_events_total":         "Events lost by the queue and later applied from the payment records.",
+	"retryproof_refund_recovery_total":         "Recovery steps for refunds with an unknown outcome, by result.",
+	"retryproof_refunds_total":                 "Refund operation events by result, such as first attempt, replay, takeover or unknown outcome.",
+	"retryproof_payment_recovery_total":        "Recovery steps for payments with an unknown outcome, by result.",
+	"retryproof_totals_checkpoint_age_seconds": "Age of the last daily totals checkpoint. It also grows when there are no payments.",
+	"retryproof_totals_differences_total":      "Daily totals that differed from the ledger. They are corrected unless --totals is external.",
+	"retryproof_totals_events_total":           "Postings that the daily totals dropped as duplicates or deferred to the recount, by reason.",
+	"retryproof_totals_lag_seconds":            "Age of the oldest posting not yet in a daily totals checkpoint; 0 if there is none.",
+	"retryproof_totals_slot_bytes":             "Bytes of WAL that PostgreSQL retains for --totals decoding.",
+	"retryproof_unauthorized_total":            "Requests with a missing or unknown token, or a token for the wrong role.",
+	"retryproof_unknown_alerts_total":          "Payments and refunds that stayed UNKNOWN long enough to need manual resolution.",
+	"retryproof_valkey_errors_total":           "Failed calls to the Valkey server of --keys or --window. Payments continue without it.",
+	"retryproof_manual_resolutions_total":      "Manual resolutions by final state.",
+	"retryproof_webhooks_total":                "Provider webhooks by result.",
 }

@@ -1,7 +1,10 @@
 package serve
 
 import (
+	"context"
 	"maps"
+	"net/http"
+	"net/http/httptest"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -10,7 +13,11 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/retryproof/retryproof"
+	retryotel "github.com/retryproof/retryproof/contrib/otel"
 	"github.com/retryproof/retryproof/internal/testservice"
+	"github.com/retryproof/retryproof/store"
+	"github.com/retryproof/retryproof/store/memory"
 )
 
 func TestMetrics_AllHaveHelp(t *testing.T) {
@@ -55,7 +62,8 @@ func TestAlerts_PassPromtoolTests(t *testing.T) {
 
 func TestMonitoring_ReferencesExistingMetricsAndRunbooks(t *testing.T) {
 	t.Parallel()
-	for _, file := range []string{"alerts.yml", "dashboard.json"} {
+	library := libraryMetrics(t)
+	for _, file := range []string{"alerts.yml", "dashboard.json", "dashboard-payments.json"} {
 		text, err := os.ReadFile(filepath.Join("../../../../deploy/monitoring", file))
 		if err != nil {
 			t.Fatal(err)
@@ -63,7 +71,8 @@ func TestMonitoring_ReferencesExistingMetricsAndRunbooks(t *testing.T) {
 
 		names := regexp.MustCompile(`retryproof_[a-z_]+`).FindAllString(string(text), -1)
 		for _, name := range names {
-			if _, ok := metricHelp[name]; !ok {
+			ofPayments := metricHelp[name] != "" && file != "dashboard.json"
+			if !ofPayments && !slices.Contains(library, name) {
 				t.Errorf("%s: there is no metric %s", file, name)
 			}
 		}
@@ -79,4 +88,26 @@ func TestMonitoring_ReferencesExistingMetricsAndRunbooks(t *testing.T) {
 			}
 		}
 	}
+}
+
+// libraryMetrics returns the names that Prometheus scrapes from a service that uses contrib/otel.
+func libraryMetrics(t *testing.T) []string {
+	t.Helper()
+	m := newPromMetrics()
+	client, err := retryproof.New(memory.New(), retryproof.Config{Service: "shop"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := retryotel.Instrument(client, retryotel.Config{MeterProvider: m.meters}); err != nil {
+		t.Fatal(err)
+	}
+
+	nothing := func(context.Context, store.DB) (int, error) { return 0, nil }
+	if _, err := retryproof.Once(t.Context(), client, retryproof.Scope{Endpoint: "e", Key: "k"}, 0, nothing); err != nil {
+		t.Fatal(err)
+	}
+
+	page := httptest.NewRecorder()
+	m.handler().ServeHTTP(page, httptest.NewRequest(http.MethodGet, "/metrics", nil))
+	return regexp.MustCompile(`retryproof_[a-z_]+`).FindAllString(page.Body.String(), -1)
 }

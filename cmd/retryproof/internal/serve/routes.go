@@ -20,8 +20,8 @@ func (s *service) routes() (http.Handler, error) {
 		return nil, err
 	}
 
-	api, err := measured(s.metrics, s.traces, s.system.Handler())
-	if err != nil {
+	api := measured(s.metrics, s.traces, s.system.Handler())
+	if s.console, err = s.newConsole(); err != nil {
 		return nil, err
 	}
 	if s.flags.AdminListen != "" {
@@ -55,6 +55,7 @@ func (s *service) admin(api http.Handler) http.Handler {
 	for _, pattern := range []string{"/operator/", "/currencies", "/healthz", "/readyz"} {
 		mux.Handle(pattern, api)
 	}
+	mux.Handle("/admin/", s.console)
 	mux.Handle("GET /metrics", s.metrics.handler())
 	mux.Handle("/", withProblemErrors(web.Handler(web.Config{ConsoleOnly: true})))
 	return mux
@@ -75,6 +76,7 @@ func (s *service) public(api http.Handler, regions *region.Router) http.Handler 
 	switch {
 	case s.flags.AdminListen == "":
 		mux.Handle("/operator/", api)
+		mux.Handle("/admin/", s.console)
 		rest.Handle("GET /metrics", s.metrics.handler())
 	case s.tokens.demo:
 		mux.Handle("/ops", withProblemErrors(http.NotFoundHandler()))

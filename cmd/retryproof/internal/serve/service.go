@@ -43,6 +43,7 @@ type service struct {
 	deps    payments.Deps
 	config  payments.Config
 	system  *payments.System
+	console http.Handler
 	tasks   []retryproof.Task // added to the system's client
 	closers []func() error
 }
@@ -96,7 +97,9 @@ func (s *service) compose(ctx context.Context, address string) (err error) {
 	}
 
 	watchConsumer(s.metrics, s.system)
-	watchStore(s.metrics, s.system.Client(), s.store.DB)
+	if err := watchStore(s.metrics, s.system.Client(), s.store.DB); err != nil {
+		return err
+	}
 
 	reload := retryproof.Task{Name: "tokens", RunOnce: s.tokens.reloader(s.log), Interval: 2 * time.Second}
 	for _, task := range append(s.tasks, reload) {

@@ -95,7 +95,9 @@ func TestGauges_ReportQueueSizeAndOldestEvent(t *testing.T) {
 
 	m := newPromMetrics()
 	watchQueue(m, q)
-	watchStore(m, client, s)
+	if err := watchStore(m, client, s); err != nil {
+		t.Fatal(err)
+	}
 	page := httptest.NewRecorder()
 	m.handler().ServeHTTP(page, httptest.NewRequest("GET", "/metrics", nil))
 	for _, want := range []string{

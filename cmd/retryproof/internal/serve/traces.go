@@ -3,7 +3,6 @@ package serve
 import (
 	"cmp"
 	"context"
-	"errors"
 	"net/http"
 	"os"
 	"strings"
@@ -90,22 +89,9 @@ func (t *traces) Parent(ctx context.Context) string {
 }
 
 // measured adds server spans and request duration metrics, by route and status, to next.
-func measured(m *promMetrics, t *traces, next http.Handler) (http.Handler, error) {
-	exporter, err := otelprometheus.New(otelprometheus.WithRegisterer(m.registry),
-		otelprometheus.WithoutScopeInfo(), otelprometheus.WithoutTargetInfo())
-	if err != nil {
-		return nil, errors.Join(errors.New("create request metrics exporter"), err)
-	}
-
-	// Other attributes, such as the host, are client-controlled and have unbounded cardinality.
-	kept := attribute.NewAllowKeysFilter("http.request.method", "http.route", "http.response.status_code")
-	provider := metric.NewMeterProvider(metric.WithReader(exporter),
-		metric.WithView(metric.NewView(metric.Instrument{Name: "http.server.request.duration"}, metric.Stream{AttributeFilter: kept})),
-		metric.WithView(metric.NewView(metric.Instrument{Name: "http.server.*.body.size"},
-			metric.Stream{Aggregation: metric.AggregationDrop{}})))
-
+func measured(m *promMetrics, t *traces, next http.Handler) http.Handler {
 	options := []otelhttp.Option{
-		otelhttp.WithMeterProvider(provider),
+		otelhttp.WithMeterProvider(m.meters),
 		otelhttp.WithPropagators(propagation.TraceContext{}),
 		otelhttp.WithSpanNameFormatter(func(operation string, r *http.Request) string { return cmp.Or(r.Pattern, operation) }),
 	}
@@ -113,5 +99,21 @@ func measured(m *promMetrics, t *traces, next http.Handler) (http.Handler, error
 		options = append(options, otelhttp.WithTracerProvider(t.provider))
 	}
 
-	return otelhttp.NewHandler(next, "request", options...), nil
+	return otelhttp.NewHandler(next, "request", options...)
+}
+
+// newMeterProvider exports OpenTelemetry metrics through a new registry.
+func newMeterProvider(m *promMetrics) *metric.MeterProvider {
+	exporter, err := otelprometheus.New(otelprometheus.WithRegisterer(m.registry),
+		otelprometheus.WithoutScopeInfo(), otelprometheus.WithoutTargetInfo())
+	if err != nil {
+		panic(err) // only a duplicate registration fails
+	}
+
+	// Other attributes, such as the host, are client-controlled and have unbounded cardinality.
+	kept := attribute.NewAllowKeysFilter("http.request.method", "http.route", "http.response.status_code")
+	return metric.NewMeterProvider(metric.WithReader(exporter),
+		metric.WithView(metric.NewView(metric.Instrument{Name: "http.server.request.duration"}, metric.Stream{AttributeFilter: kept})),
+		metric.WithView(metric.NewView(metric.Instrument{Name: "http.server.*.body.size"},
+			metric.Stream{Aggregation: metric.AggregationDrop{}})))
 }

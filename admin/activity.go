@@ -1,0 +1,114 @@
+package admin
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/clock"
+	"github.com/retryproof/retryproof/internal/engine"
+)
+
+// activity keeps this process's last hour of observations in constant memory. Storing them would add
+// a write to every request.
+type activity struct {
+	clock clock.Clock
+
+	mu      sync.Mutex
+	minutes [60]minute
+	recent  [12]event // newest first
+}
+
+type minute struct {
+	Start      time.Time `json:"start"`
+	Handled    int64     `json:"handled"`     // first attempts and applied messages
+	Duplicates int64     `json:"duplicates"`  // retries and redeliveries that did not run
+	LagSeconds int64     `json:"lag_seconds"` // greatest sampled age of an unsent event
+}
+
+type event struct {
+	At        time.Time `json:"at"`
+	Component string    `json:"component"`
+	Name      string    `json:"name,omitempty"`
+	Event     string    `json:"event"`
+	ID        string    `json:"id"`
+}
+
+// Observe implements retryproof.Observer.
+func (a *activity) Observe(o retryproof.Observation) {
+	now := a.clock.Now()
+	a.mu.Lock()
+	defer a.mu.Unlock()
+
+	switch o.Event {
+	case engine.ObservedFirst, "applied":
+		a.minute(now).Handled++
+	case engine.ObservedReplay, engine.ObservedBusy, engine.ObservedNotFinal, "duplicate":
+		a.minute(now).Duplicates++
+	}
+
+	copy(a.recent[1:], a.recent[:])
+	a.recent[0] = event{now, o.Component, o.Name, o.Event, o.ID}
+}
+
+// minute returns the bucket for t, resetting it if it holds another hour. The caller must hold a.mu.
+func (a *activity) minute(t time.Time) *minute {
+	start := t.UTC().Truncate(time.Minute)
+	m := &a.minutes[start.Minute()]
+	if !m.Start.Equal(start) {
+		*m = minute{Start: start}
+	}
+	return m
+}
+
+func (a *activity) recordLag(oldest time.Time) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+
+	if now := a.clock.Now(); !oldest.IsZero() {
+		m := a.minute(now)
+		m.LagSeconds = max(m.LagSeconds, int64(now.Sub(oldest).Seconds()))
+	}
+}
+
+func (a *activity) snapshot() (minutes []minute, recent []event) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+
+	now := a.clock.Now()
+	for ago := len(a.minutes) - 1; ago >= 0; ago-- {
+		minutes = append(minutes, *a.minute(now.Add(-time.Duration(ago) * time.Minute)))
+	}
+	return minutes, slices.DeleteFunc(slices.Clone(a.recent[:]), func(e event) bool { return e.At.IsZero() })
+}
+
+// watchActivity starts collecting data for the overview.
+func (a *Admin) watchActivity() (err error) {
+	sample := func(ctx context.Context) (int, error) {
+		stats, err := a.client.Stats(ctx)
+		a.activity.recordLag(stats.OldestEventAt)
+		return 0, err
+	}
+
+	a.watch.Do(func() {
+		a.activity.clock = a.service.Clock
+		a.client.AddObserver(&a.activity)
+		err = a.client.AddTask(retryproof.Task{Name: "admin:lag", RunOnce: sample, Interval: 40 * time.Second})
+	})
+	return err
+}
+
+type overview struct {
+	Status  Status   `json:"status"`
+	Minutes []minute `json:"minutes"`
+	Recent  []event  `json:"recent"`
+}
+
+func (a *Admin) overview(ctx context.Context) (o overview, err error) {
+	o.Status, err = a.Status(ctx)
+	a.activity.recordLag(o.Status.OldestEventAt)
+	o.Minutes, o.Recent = a.activity.snapshot()
+	return o, err
+}

@@ -1,0 +1,168 @@
+// Package admin is the operator console and API for any service that uses retryproof. Operators use
+// it to look up keys, resolve unknown outcomes, review conflicts, redrive dead letters and erase a
+// caller's data.
+//
+// Mount [Admin.Handler] in the service, or call the methods of [Admin] from your own tools. The
+// command "retryproof admin" does the same with only a database URL.
+//
+// Every change goes through [Admin.Submit], which stores an audit record before anything runs.
+package admin
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"sync"
+	"time"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/internal/control"
+	"github.com/retryproof/retryproof/internal/engine"
+	"github.com/retryproof/retryproof/store"
+)
+
+// Admin inspects and repairs the state of one service. It is safe for concurrent use. Its methods
+// perform no authorization, and each read times out after 30 seconds.
+type Admin struct {
+	client  client
+	service *control.Service
+
+	watch    sync.Once
+	activity activity
+}
+
+// client is a retryproof.Client without its transaction type.
+type client interface {
+	AddObserver(retryproof.Observer)
+	FailingTasks(time.Duration) []string
+	AddTask(retryproof.Task) error
+	Stats(context.Context) (retryproof.Stats, error)
+	DeadLetters(context.Context, string, *retryproof.DeadLetter, int) ([]retryproof.DeadLetter, error)
+}
+
+// New returns an Admin for the client's service. It performs no I/O.
+func New[Tx any](c *retryproof.Client[Tx]) *Admin {
+	return &Admin{client: c, service: control.Of(c)}
+}
+
+// Open returns an Admin for a tool that has only the service's database. Actions that need the
+// service's code are queued for its [retryproof.Client.Run].
+//
+// service is retryproof.Config.Service. It may be empty if exactly one service has called Run on the
+// database. Otherwise the error has CodeInvalid and lists the services.
+func Open(ctx context.Context, db store.DB, service string) (*Admin, error) {
+	service, err := selectService(ctx, db, service)
+	if err != nil {
+		return nil, err
+	}
+
+	config := retryproof.Config{Service: service, Logger: slog.New(slog.DiscardHandler)}
+	c, err := retryproof.New(store.Portable(db), config)
+	if err != nil {
+		return nil, err
+	}
+
+	a := New(c)
+	a.service.Detached = true
+	return a, nil
+}
+
+// selectService rejects a misspelled name, under which every list would look reassuringly empty.
+func selectService(ctx context.Context, db store.DB, service string) (string, error) {
+	names, err := control.ServiceNames(ctx, db)
+	if err != nil || len(names) == 0 && service != "" {
+		return service, err
+	}
+	for _, name := range names {
+		if name == service || service == "" && len(names) == 1 {
+			return name, nil
+		}
+	}
+	return "", invalid("specify the service; those that have run on this database are %q", names)
+}
+
+// Status counts the work that is waiting, across all replicas of a service.
+type Status struct {
+	Service string `json:"service"`
+
+	// Unknown is the number of unknown outcomes among the first 1,000 unresolved operations.
+	// Truncated reports that there are more of those.
+	Unknown         int64     `json:"unknown"`
+	Truncated       bool      `json:"truncated,omitempty"`
+	OldestUnknownAt time.Time `json:"oldest_unknown_at,omitzero"`
+
+	Conflicts         int64     `json:"conflicts"`
+	OutboxDeadLetters int64     `json:"outbox_dead_letters"`
+	InboxDeadLetters  int64     `json:"inbox_dead_letters"`
+	OutboxEvents      int64     `json:"outbox_events"` // committed but not yet sent
+	OldestEventAt     time.Time `json:"oldest_event_at,omitzero"`
+
+	// ConsumerLag is that of [retryproof.Stats]. It is -1, meaning unknown, after [Open].
+	ConsumerLag int64 `json:"consumer_lag"`
+
+	// FailingTasks names the background tasks of this process that have only failed for a minute.
+	FailingTasks []string `json:"failing_tasks,omitempty"`
+}
+
+const maxCounted = 1000
+
+// Status returns the current counts.
+func (a *Admin) Status(ctx context.Context) (Status, error) {
+	ctx, cancel := a.bound(ctx)
+	defer cancel()
+
+	stats, err := a.client.Stats(ctx)
+	if err != nil {
+		return Status{}, err
+	}
+	s := Status{
+		Service:           a.service.Name,
+		Conflicts:         stats.Conflicts,
+		OutboxDeadLetters: stats.OutboxDeadLetters,
+		InboxDeadLetters:  stats.InboxDeadLetters,
+		OutboxEvents:      stats.OutboxEvents,
+		OldestEventAt:     stats.OldestEventAt,
+		ConsumerLag:       stats.ConsumerLag,
+		FailingTasks:      a.client.FailingTasks(time.Minute),
+	}
+	if a.service.Detached {
+		s.ConsumerLag = -1
+	}
+
+	seen := 0
+	err = engine.EachUnresolved(ctx, a.service.DB, s.Service, "", engine.Position{}, func(g *engine.Guard, _ engine.Position) bool {
+		seen++
+		s.Truncated = seen > maxCounted
+		if !s.Truncated && a.unknown(g) {
+			if s.Unknown++; s.Unknown == 1 || g.CreatedAt.Before(s.OldestUnknownAt) {
+				s.OldestUnknownAt = g.CreatedAt
+			}
+		}
+		return !s.Truncated
+	})
+	return s, err
+}
+
+// EachOperation calls f for every stored request of the service's operations, in order of ID, until f
+// returns false. It is meant for audits, and only ctx limits its duration.
+func (a *Admin) EachOperation(ctx context.Context, f func(Request) bool) error {
+	return engine.EachGuard(ctx, a.service.DB, a.service.Name, "", func(g *engine.Guard) bool { return f(requestOfGuard(g)) })
+}
+
+// CountClaims counts the claims of operations that are running or were interrupted by a crash, for
+// all services in the main database. It is meant for audits, and only ctx limits its duration.
+func (a *Admin) CountClaims(ctx context.Context) (int64, error) {
+	return engine.CountClaims(ctx, a.service.DB)
+}
+
+func (a *Admin) bound(ctx context.Context) (context.Context, context.CancelFunc) {
+	return a.service.Clock.WithTimeout(ctx, 30*time.Second)
+}
+
+func (a *Admin) now() time.Time { return a.service.Clock.Now() }
+
+func invalid(format string, args ...any) error {
+	return retryproof.Reject(retryproof.CodeInvalid, fmt.Sprintf(format, args...), nil)
+}
+
+func notFound(message string) error { return retryproof.Reject(retryproof.CodeNotFound, message, nil) }

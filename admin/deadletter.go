@@ -1,0 +1,78 @@
+package admin
+
+import (
+	"context"
+	"net/url"
+	"time"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/internal/codec"
+	"github.com/retryproof/retryproof/internal/engine"
+	"github.com/retryproof/retryproof/internal/inbox"
+)
+
+// DeadLetter is an event that could not be sent, or a message that could not be handled.
+type DeadLetter struct {
+	// ID is the target for [Redrive] and [Discard]: the subscription, a slash and the
+	// percent-encoded ID of the [retryproof.DeadLetter].
+	ID           string    `json:"id"`
+	Subscription string    `json:"subscription,omitempty"` // empty for an event of the outbox
+	Type         string    `json:"type"`
+	Group        string    `json:"group"`
+	Body         string    `json:"body"` // for display, like Request.Input
+	Attempts     int       `json:"attempts"`
+	Reason       string    `json:"reason"` // the last error
+	At           time.Time `json:"at"`
+}
+
+// DeadLetters lists the dead letters of the outbox and then of each subscription, oldest first.
+func (a *Admin) DeadLetters(ctx context.Context, f Filter) (Page[DeadLetter], error) {
+	p, err := newPager[DeadLetter](f)
+	if err != nil {
+		return Page[DeadLetter]{}, err
+	}
+	ctx, cancel := a.bound(ctx)
+	defer cancel()
+
+	if f.Name != "" {
+		err = a.addDeadLetters(ctx, p, f.Name)
+		return p.Page, err
+	}
+	for name := p.last.Name; ; {
+		if err = a.addDeadLetters(ctx, p, name); err != nil || p.Next != "" {
+			return p.Page, err
+		}
+		if name, err = inbox.NextWithDeadLetters(ctx, a.service.DB, a.service.Name, name); name == "" {
+			return p.Page, err
+		}
+	}
+}
+
+func (a *Admin) addDeadLetters(ctx context.Context, p *pager[DeadLetter], subscription string) error {
+	for {
+		var after *retryproof.DeadLetter
+		if id, err := url.PathUnescape(p.last.ID); err == nil && p.last.Name == subscription && !p.last.At.IsZero() {
+			after = &retryproof.DeadLetter{Subscription: subscription, ID: id, At: p.last.At}
+		}
+
+		rows, err := a.client.DeadLetters(ctx, subscription, after, engine.ScanPage)
+		for _, d := range rows {
+			item := DeadLetter{
+				ID:           subscription + "/" + url.PathEscape(d.ID),
+				Subscription: subscription,
+				Type:         retryproof.EscapeID(d.Message.Type),
+				Group:        retryproof.EscapeID(d.Message.Group),
+				Body:         codec.Display(d.Message.Body),
+				Attempts:     d.Message.Attempt,
+				Reason:       d.Reason,
+				At:           d.At,
+			}
+			if !p.offer(item, cursor{subscription, d.At, url.PathEscape(d.ID)}, item.ID, d.Message.ID, item.Type, item.Reason) {
+				return err
+			}
+		}
+		if len(rows) < engine.ScanPage || err != nil {
+			return err
+		}
+	}
+}

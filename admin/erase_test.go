@@ -1,0 +1,112 @@
+package admin_test
+
+import (
+	"fmt"
+	"net/http"
+	"strconv"
+	"strings"
+	"testing"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/admin"
+	"github.com/retryproof/retryproof/store"
+	"github.com/retryproof/retryproof/store/memory"
+)
+
+func TestErase_RemovesEveryCopyAndStillDeduplicates(t *testing.T) {
+	t.Parallel()
+	for _, keyStore := range []store.DB{nil, memory.New()} {
+		s := newShop(t, func(c *retryproof.Config, _ *operation) { c.KeyStore = keyStore })
+		s.callErr = &retryproof.Failure{Message: "card of ann declined"}
+		equal(t, "decline", codeOf(s.do("ann", "declined")), retryproof.CodeFailed)
+		s.callErr = nil
+		for _, caller := range []string{"ann", "bob"} {
+			must(s.do(caller, "k"))
+			must(s.once(caller, "k"))
+		}
+
+		erase := s.submit(s.tool(), command(admin.Erase, "ann"), admin.Queued)
+		s.step("admin")
+		s.wantStatus(erase, admin.Done)
+
+		equal(t, "operation", codeOf(s.do("ann", "k")), retryproof.CodeResultExpired)
+		equal(t, "decline", codeOf(s.do("ann", "declined")), retryproof.CodeFailed)
+		equal(t, "once", codeOf(s.once("ann", "k")), retryproof.CodeResultExpired)
+		equal(t, "another caller", must(s.do("bob", "k"))+must(s.once("bob", "k")), "card of bob ch_1card of bob")
+		equal(t, "calls", s.calls, 3)
+		equal(t, "copies", s.copies(s.db, "card of ann"), 0)
+		if keyStore != nil {
+			equal(t, "copies in the key store", s.copies(keyStore, "card of"), 1)
+		}
+	}
+}
+
+func TestErase_ContinuesInBackground(t *testing.T) {
+	t.Parallel()
+	s := newShop(t)
+	s.unknown("ann", "k")
+	must(s.neighbour("other").once("ann", "k"))
+	for i := range 2000 {
+		must(s.once("ann", strconv.Itoa(i)))
+	}
+
+	erase := s.submit(s.Admin, command(admin.Erase, "ann"), admin.Queued)
+	s.step("admin")
+	equal(t, "counts", s.wantStatus(erase, admin.Done).Detail[:19], "2000 erased, 1 kept")
+	equal(t, "copies in the unresolved operation and the other service", s.copies(s.db, "card of ann"), 2)
+}
+
+func TestErase_KeepsHTTPStatus(t *testing.T) {
+	t.Parallel()
+	for _, status := range []int{http.StatusCreated, http.StatusPaymentRequired} {
+		s := newShop(t)
+		route := s.keys().Tx(func(w http.ResponseWriter, _ *http.Request, _ store.DB) error {
+			w.Header().Set("Location", "/secret")
+			w.WriteHeader(status)
+			_, err := fmt.Fprint(w, "secret")
+			return err
+		})
+		send(route, "POST /orders", "", "Idempotency-Key", "k")
+
+		found := must(s.Find(t.Context(), admin.Search{Key: "k", Caller: "ann", Endpoint: "POST /orders"}))
+		result := must(s.Request(t.Context(), found.Items[0].ID)).Result
+		equal(t, "readable result", strings.HasPrefix(result, "HTTP "+strconv.Itoa(status)), true)
+
+		s.submit(s.Admin, command(admin.Erase, "ann"), admin.Done)
+		retry := send(route, "POST /orders", "", "Idempotency-Key", "k")
+		equal(t, "status", retry.Code, status)
+		equal(t, "copies", s.copies(s.db, "secret")+strings.Count(retry.Body.String(), "secret"), 0)
+	}
+}
+
+func TestRetention_ClearsFinishedOperations(t *testing.T) {
+	t.Parallel()
+	s := newShop(t)
+	s.unknown("bob", "k")
+	s.callErr = nil
+	must(s.do("ann", "k"))
+	must(s.once("ann", "k"))
+	must(s.pay.Do(t.Context(), scope("ann", "large"), "card of ann"+strings.Repeat(".", 9000)))
+
+	s.clock.Advance(89 * day)
+	s.step("prune")
+	equal(t, "two inputs and the small result", s.copies(s.db, "card of ann"), 3)
+
+	s.clock.Advance(2 * day)
+	s.step("prune")
+	equal(t, "copies", s.copies(s.db, "card of ann"), 0)
+	equal(t, "unresolved input", s.copies(s.db, "card of bob"), 1)
+	equal(t, "retry", codeOf(s.do("ann", "k")), retryproof.CodeResultExpired)
+}
+
+func TestKeepForever_SurvivesRetentionAndErasure(t *testing.T) {
+	t.Parallel()
+	s := newShop(t, func(_ *retryproof.Config, op *operation) { op.KeepForever = true })
+	s.callErr = nil
+	want := must(s.do("ann", "k"))
+
+	s.clock.Advance(1000 * day)
+	s.step("prune")
+	s.submit(s.Admin, command(admin.Erase, "ann"), admin.Done)
+	equal(t, "result", must(s.do("ann", "k")), want)
+}

@@ -1,0 +1,213 @@
+package admin
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"io"
+	"mime"
+	"net/http"
+	"net/url"
+	"path"
+	"strconv"
+	"strings"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/idempotency"
+	"github.com/retryproof/retryproof/internal/codec"
+)
+
+// Config configures [Admin.Handler].
+type Config struct {
+	// Authorize is called for every request and returns the operator's name for the audit log.
+	// Required. An error or an empty name results in 401, or in 403 if the error has
+	// retryproof.CodeForbidden. Only POST changes anything, so reject it for read-only operators.
+	Authorize func(*http.Request) (actor string, err error)
+
+	// Challenge is the WWW-Authenticate header of a 401. With `Basic realm="admin"`, browsers prompt
+	// for a password. Optional.
+	Challenge string
+}
+
+// Handler returns the console and its JSON API. Mount it on any pattern that ends in a slash;
+// http.StripPrefix is not needed. It returns an error if config.Authorize is nil.
+//
+// Each page is also available as JSON. Errors are problem details (RFC 9457).
+//
+//	GET  overview.json
+//	GET  find.json?key=&caller=&endpoint=&after=
+//	GET  request.json?id=
+//	GET  unknown.json?name=&contains=&after=&limit=  (also conflicts, dead-letters and actions)
+//	POST actions.json                                (a Command; returns a Page of Action)
+//
+// Cross-origin POST requests are rejected, so cookies and Basic authentication are safe to use.
+func (a *Admin) Handler(config Config) (http.Handler, error) {
+	if config.Authorize == nil {
+		return nil, invalid("admin: Config.Authorize is required, because the console shows and changes stored requests")
+	}
+	return &handler{admin: a, config: config}, a.watchActivity()
+}
+
+type handler struct {
+	admin   *Admin
+	config  Config
+	origins http.CrossOriginProtection
+}
+
+const contentSecurityPolicy = "default-src 'none'; style-src 'self'; script-src 'self'; img-src 'self'; " +
+	"connect-src 'self'; form-action 'self'; base-uri 'none'; frame-ancestors 'none'"
+
+func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	w.Header().Set("Content-Security-Policy", contentSecurityPolicy)
+	w.Header().Set("X-Content-Type-Options", "nosniff")
+	w.Header().Set("Referrer-Policy", "same-origin")
+	w.Header().Set("Cache-Control", "no-store")
+
+	actor, err := h.authorize(r)
+	if err != nil {
+		if h.config.Challenge != "" {
+			w.Header().Set("WWW-Authenticate", h.config.Challenge)
+		}
+		idempotency.ProblemOf(err).Write(w)
+		return
+	}
+
+	// Only the last segment is routed and all links are relative, so the mount point does not matter.
+	_, file := path.Split(r.URL.Path)
+	name, api := strings.CutSuffix(file, ".json")
+	v := &view{admin: h.admin, Page: cmp.Or(name, "overview"), Actor: actor, Query: r.URL.Query()}
+
+	switch {
+	case r.Method == http.MethodPost && name == "actions":
+		v.Data, err = h.submit(r, actor, api)
+	case r.Method != http.MethodGet && r.Method != http.MethodHead:
+		err = notFound("endpoint not found; use GET, or POST to actions.json")
+	case assetTypes[file] != "":
+		serveAsset(w, file)
+		return
+	case file == "find" && len(v.Query) == 0: // the empty form
+	default:
+		v.Data, err = h.load(r.Context(), v.Page, v.Query)
+	}
+	respond(w, r, v, api, err)
+}
+
+func respond(w http.ResponseWriter, r *http.Request, v *view, api bool, err error) {
+	switch {
+	case err != nil:
+		problem := idempotency.ProblemOf(err)
+		if problem.Status >= http.StatusInternalServerError {
+			v.admin.service.Logger.Error("admin request failed", "page", v.Page, "error", err)
+		}
+		if api {
+			problem.Write(w)
+			return
+		}
+		v.Page, v.Data = "error", problem
+		v.render(w, problem.Status)
+
+	case api:
+		writeJSON(w, v.Data)
+
+	case r.Method == http.MethodPost:
+		// http.Redirect would make the location absolute, which is wrong behind http.StripPrefix.
+		w.Header().Set("Location", "actions")
+		w.WriteHeader(http.StatusSeeOther)
+
+	default:
+		v.render(w, http.StatusOK)
+	}
+}
+
+func (h *handler) authorize(r *http.Request) (string, error) {
+	if err := h.origins.Check(r); err != nil {
+		return "", retryproof.Reject(retryproof.CodeForbidden, "cross-origin requests are not allowed", err)
+	}
+
+	actor, err := h.config.Authorize(r)
+	if retryproof.CodeOf(err) != retryproof.CodeForbidden && (err != nil || actor == "") {
+		err = retryproof.Reject(retryproof.CodeUnauthorized, "sign in as an operator", err)
+	}
+	return actor, err
+}
+
+func (h *handler) load(ctx context.Context, page string, q url.Values) (any, error) {
+	limit, err := strconv.Atoi(cmp.Or(q.Get("limit"), "0"))
+	if err != nil {
+		return nil, invalid("the limit must be a number")
+	}
+	f := Filter{Name: q.Get("name"), Contains: q.Get("contains"), After: q.Get("after"), Limit: limit}
+
+	switch page {
+	case "overview":
+		return h.admin.overview(ctx)
+	case "find":
+		key := strings.TrimSpace(q.Get("key"))
+		return h.admin.Find(ctx, Search{Key: key, Caller: q.Get("caller"), Endpoint: q.Get("endpoint"), After: f.After})
+	case "request":
+		return h.admin.Request(ctx, retryproof.ID(q.Get("id")))
+	case "unknown":
+		return h.admin.Unknown(ctx, f)
+	case "conflicts":
+		return h.admin.Conflicts(ctx, f)
+	case "dead-letters":
+		return h.admin.DeadLetters(ctx, f)
+	case "actions":
+		return h.admin.Actions(ctx, f)
+	}
+	return nil, notFound("page not found; the console's address ends in a slash")
+}
+
+const maxBody = 1 << 20
+
+func (h *handler) submit(r *http.Request, actor string, api bool) (Page[Action], error) {
+	r.Body = http.MaxBytesReader(nil, r.Body, maxBody)
+	parse := parseForm
+	if api {
+		parse = parseJSON
+	}
+	command, err := parse(r)
+	if err != nil {
+		return Page[Action]{}, invalid("invalid command: %v", err)
+	}
+
+	command.Actor = actor
+	actions, err := h.admin.Submit(r.Context(), command)
+	return Page[Action]{Items: actions}, err
+}
+
+func parseJSON(r *http.Request) (c Command, err error) {
+	if mediaType, _, _ := mime.ParseMediaType(r.Header.Get("Content-Type")); mediaType != "application/json" {
+		return c, invalid("Content-Type must be application/json")
+	}
+
+	body, err := io.ReadAll(r.Body)
+	if err == nil {
+		err = codec.DecodeStrict(body, &c)
+	}
+	return c, err
+}
+
+// parseForm ignores the fields that belong to a form's other buttons.
+func parseForm(r *http.Request) (Command, error) {
+	// Browsers that send neither header cannot be protected from forged forms.
+	if r.Header.Get("Sec-Fetch-Site") == "" && r.Header.Get("Origin") == "" {
+		return Command{}, invalid("forms require an Origin header; scripts should use actions.json")
+	}
+
+	err := r.ParseForm()
+	form := r.PostForm
+	c := Command{Kind: Kind(form.Get("kind")), Targets: form["target"], Reason: form.Get("reason")}
+	if c.Kind == Resolve {
+		c.Outcome = retryproof.State(form.Get("outcome"))
+	}
+	if c.Outcome == retryproof.StateSucceeded {
+		c.Reply = json.RawMessage(form.Get("reply"))
+	}
+	return c, err
+}
+
+func writeJSON(w http.ResponseWriter, body any) {
+	w.Header().Set("Content-Type", "application/json")
+	_ = json.NewEncoder(w).Encode(body) // fails only if the client has disconnected
+}

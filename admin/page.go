@@ -1,0 +1,82 @@
+package admin
+
+import (
+	"cmp"
+	"encoding/base64"
+	"encoding/json"
+	"slices"
+	"strings"
+	"time"
+)
+
+// Filter selects a page of a list. The zero value selects the first 50 items.
+type Filter struct {
+	Name     string // only this operation or subscription
+	Contains string // only items with this text in their ID, caller, type, reason or error; ignores case
+	After    string // Page.Next of the previous page
+	Limit    int    // at most 500
+}
+
+// Page is part of a list. One call examines a bounded number of rows, so a filtered page may be
+// short or empty although more follow.
+type Page[T any] struct {
+	Items []T    `json:"items"`
+	Next  string `json:"next,omitempty"` // empty at the end of the list
+}
+
+const (
+	defaultLimit = 50
+	maxLimit     = 500
+	maxExamined  = 5000
+)
+
+// cursor is the position of a row in any list.
+type cursor struct {
+	Name string    `json:"n,omitempty"`
+	At   time.Time `json:"t,omitzero"`
+	ID   string    `json:"i"`
+}
+
+// pager fills a Page from a scan.
+type pager[T any] struct {
+	Page[T]
+	filter   Filter
+	last     cursor // of the last row examined; initially Filter.After
+	examined int
+}
+
+func newPager[T any](f Filter) (*pager[T], error) {
+	f.Limit, f.Contains = cmp.Or(f.Limit, defaultLimit), strings.ToLower(f.Contains)
+	if f.Limit < 1 || f.Limit > maxLimit {
+		return nil, invalid("the limit must be 1 to %d", maxLimit)
+	}
+
+	p := &pager[T]{Page: Page[T]{Items: []T{}}, filter: f}
+	if f.After != "" {
+		data, err := base64.RawURLEncoding.DecodeString(f.After)
+		if err != nil || json.Unmarshal(data, &p.last) != nil {
+			return nil, invalid(`"after" must be the value of "next" from the previous page`)
+		}
+	}
+	return p, nil
+}
+
+// offer adds the item if at.Name and one of texts match the filter, and reports whether the scan
+// should continue.
+func (p *pager[T]) offer(item T, at cursor, texts ...string) bool {
+	contains := func(text string) bool { return strings.Contains(strings.ToLower(text), p.filter.Contains) }
+	matches := (p.filter.Name == "" || p.filter.Name == at.Name) && slices.ContainsFunc(texts, contains)
+
+	if matches && len(p.Items) == p.filter.Limit || p.examined == maxExamined {
+		data, _ := json.Marshal(p.last) // stored times are always encodable
+		p.Next = base64.RawURLEncoding.EncodeToString(data)
+		return false
+	}
+
+	if matches {
+		p.Items = append(p.Items, item)
+	}
+	p.last = at
+	p.examined++
+	return true
+}

@@ -1,0 +1,57 @@
+package admin
+
+import (
+	"context"
+	"net/http"
+	"sync"
+	"time"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/idempotency"
+)
+
+// Ready returns an error unless the database accepts a write within 2 seconds. It ignores the broker
+// and providers: requests are safe without them, and their outage would fail every replica at once.
+func (a *Admin) Ready(ctx context.Context) error {
+	ctx, cancel := a.service.Clock.WithTimeout(ctx, 2*time.Second)
+	defer cancel()
+
+	if err := a.service.Announce(ctx); err != nil {
+		return retryproof.Reject(retryproof.CodeUnavailable, "the database is not writable", err)
+	}
+	return nil
+}
+
+// ReadyHandler serves [Admin.Ready] as 200 or 503. It needs no authorization, because it reveals no
+// details and probes at most once per second.
+func (a *Admin) ReadyHandler() http.Handler { return &readiness{admin: a} }
+
+type readiness struct {
+	admin *Admin
+
+	mu  sync.Mutex
+	at  time.Time
+	err error
+}
+
+func (p *readiness) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	w.Header().Set("Cache-Control", "no-store")
+
+	// The result is shared, so one client's disconnect must not cancel the probe.
+	if err := p.check(context.WithoutCancel(r.Context())); err != nil {
+		idempotency.ProblemOf(err).Write(w)
+		return
+	}
+	writeJSON(w, map[string]string{"status": "ready"})
+}
+
+func (p *readiness) check(ctx context.Context) error {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+
+	if p.admin.now().Sub(p.at).Abs() >= time.Second {
+		p.err = p.admin.Ready(ctx)
+		p.at = p.admin.now()
+	}
+	return p.err
+}

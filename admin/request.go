@@ -1,0 +1,256 @@
+package admin
+
+import (
+	"cmp"
+	"context"
+	"time"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/internal/codec"
+	"github.com/retryproof/retryproof/internal/engine"
+	"github.com/retryproof/retryproof/store"
+)
+
+// Request is the record of one idempotency key. For [retryproof.Once] and transactional routes, only
+// ID, State, Caller, ExpiresAt and Result are stored.
+type Request struct {
+	ID        retryproof.ID    `json:"id"`
+	State     retryproof.State `json:"state"`
+	Caller    string           `json:"caller"`
+	Operation string           `json:"operation,omitempty"`
+	Endpoint  string           `json:"endpoint,omitempty"`
+	Key       retryproof.Key   `json:"key,omitempty"`
+
+	ProviderKey string `json:"provider_key,omitempty"` // search for this at the provider
+	Reference   string `json:"reference,omitempty"`    // the provider's ID
+	Attempts    int    `json:"attempts"`               // takeovers and recovery attempts
+	LastError   string `json:"last_error,omitempty"`
+
+	// ReplySaved reports that the provider has replied, but Commit or Abort keeps failing.
+	ReplySaved bool `json:"reply_saved,omitempty"`
+
+	CreatedAt     time.Time `json:"created_at,omitzero"`
+	NextAttemptAt time.Time `json:"next_attempt_at,omitzero"`
+	ExpiresAt     time.Time `json:"expires_at,omitzero"` // of the input and result
+
+	// These are set only by [Admin.Request]. Input and Result are for display: binary data is quoted,
+	// and text is cut at 16 KiB.
+	Input    string     `json:"input,omitempty"`
+	Result   string     `json:"result,omitempty"`
+	Evidence []Evidence `json:"evidence,omitempty"`
+}
+
+// Evidence is an entry in the history of an operation. One that its first attempt finished has none.
+type Evidence struct {
+	Kind   string    `json:"kind"`  // "resolution", "conflict", "alert" or "action"
+	Actor  string    `json:"actor"` // the operator, recovery attempt or report
+	Detail string    `json:"detail"`
+	At     time.Time `json:"at"`
+}
+
+func requestOfGuard(g *engine.Guard) Request {
+	return Request{
+		ID:            g.ID,
+		State:         retryproof.State(g.State),
+		Caller:        g.Scope.Caller,
+		Operation:     g.Name,
+		Endpoint:      g.Scope.Endpoint,
+		Key:           g.Scope.Key,
+		ProviderKey:   g.Key(g.Name),
+		Reference:     g.Reference,
+		Attempts:      g.Tries,
+		LastError:     g.LastError,
+		ReplySaved:    g.SavedReply != nil,
+		CreatedAt:     g.CreatedAt,
+		NextAttemptAt: g.NextAt,
+		ExpiresAt:     g.ExpiresAt,
+	}
+}
+
+func requestOfKey(k *engine.OnceKey) Request {
+	return Request{ID: k.ID, State: retryproof.State(k.State), Caller: k.Caller, ExpiresAt: k.ExpiresAt}
+}
+
+// Request returns a request with its input, result and history, or CodeNotFound.
+func (a *Admin) Request(ctx context.Context, id retryproof.ID) (Request, error) {
+	ctx, cancel := a.bound(ctx)
+	defer cancel()
+
+	g, err := engine.FindGuard(ctx, a.service.DB, a.service.Name, id)
+	if err != nil {
+		return Request{}, err
+	}
+	if g == nil {
+		return a.onceRequest(ctx, id)
+	}
+
+	r := requestOfGuard(g)
+	r.Input, r.Result = codec.Display(g.Input), codec.Display(g.Result)
+	r.Evidence, err = a.Evidence(ctx, id)
+	return r, err
+}
+
+// Evidence returns the history of an operation, oldest first.
+func (a *Admin) Evidence(ctx context.Context, id retryproof.ID) (history []Evidence, err error) {
+	ctx, cancel := a.bound(ctx)
+	defer cancel()
+
+	rows, err := engine.ListEvidence(ctx, a.service.DB, id)
+	for _, e := range rows {
+		history = append(history, Evidence{Kind: e.Kind, Actor: e.Actor, Detail: e.Detail, At: e.At})
+	}
+	return history, err
+}
+
+func (a *Admin) onceRequest(ctx context.Context, id retryproof.ID) (Request, error) {
+	key, err := engine.OnceKeys.Find(ctx, a.service.DB, store.S(id))
+	if key == nil || key.Service != a.service.Name {
+		return Request{}, cmp.Or(err, notFound("request not found; it may have expired or not arrived yet"))
+	}
+
+	r := requestOfKey(key)
+	r.Result = codec.Display(key.Result)
+	return r, nil
+}
+
+// Search selects requests. Key or Caller is required.
+type Search struct {
+	Key      string // an idempotency key or a request ID
+	Caller   string
+	Endpoint string // such as "POST /orders"
+	After    string // Page.Next of the previous page
+}
+
+// Find looks up requests. An ID, or a key with its caller and endpoint, is read directly. Any other
+// search scans up to 5,000 rows per page.
+//
+// [retryproof.Once] stores only a digest of the key, caller and endpoint. Its requests are therefore
+// found by all three, by caller alone, or by ID.
+func (a *Admin) Find(ctx context.Context, q Search) (Page[Request], error) {
+	if q.Key == "" && q.Caller == "" {
+		return Page[Request]{}, invalid("a key, request ID or caller is required")
+	}
+	ctx, cancel := a.bound(ctx)
+	defer cancel()
+
+	page := Page[Request]{Items: []Request{}}
+	for _, id := range a.candidates(q) {
+		r, err := a.Request(ctx, id)
+		if err == nil {
+			r.Input, r.Result, r.Evidence = "", "", nil
+			page.Items = append(page.Items, r)
+		} else if retryproof.CodeOf(err) != retryproof.CodeNotFound {
+			return page, err
+		}
+	}
+	if len(page.Items) > 0 {
+		return page, nil
+	}
+	return a.scan(ctx, q)
+}
+
+// candidates returns the IDs that the request could have.
+func (a *Admin) candidates(q Search) []retryproof.ID {
+	if q.Key == "" {
+		return nil
+	}
+
+	scope := retryproof.Scope{Endpoint: q.Endpoint, Caller: q.Caller, Key: retryproof.Key(q.Key)}
+	ids := []retryproof.ID{retryproof.ID(q.Key), engine.OnceID(a.service.Name, scope)}
+	if q.Endpoint != "" {
+		for _, name := range a.service.OperationNames() {
+			ids = append(ids, a.service.Operation(name).ID(scope))
+		}
+	}
+	return ids
+}
+
+func (a *Admin) scan(ctx context.Context, q Search) (Page[Request], error) {
+	page := Page[Request]{Items: []Request{}, Next: q.After}
+	add := func(r Request) {
+		if optional(q.Key, string(r.Key)) && optional(q.Caller, r.Caller) && optional(q.Endpoint, r.Endpoint) {
+			page.Items = append(page.Items, r)
+		}
+	}
+
+	for range maxExamined / engine.ScanPage {
+		batch, err := engine.Scan(ctx, a.service.DB, a.service.Name, page.Next)
+		if err != nil {
+			return page, err
+		}
+		for _, g := range batch.Guards {
+			add(requestOfGuard(g))
+		}
+		for _, key := range batch.Keys {
+			add(requestOfKey(key))
+		}
+
+		if page.Next = batch.Next; q.Key+q.Endpoint != "" && engine.PastOperations(page.Next) {
+			page.Next = ""
+		}
+		if page.Next == "" || len(page.Items) >= defaultLimit {
+			break
+		}
+	}
+	return page, nil
+}
+
+func optional(want, got string) bool { return want == "" || want == got }
+
+// Unknown lists the operations whose outcome is unknown, including PENDING ones whose lease has
+// expired. They are ordered by name and next recovery attempt, so one may recur on a later page.
+func (a *Admin) Unknown(ctx context.Context, f Filter) (Page[Request], error) {
+	p, err := newPager[Request](f)
+	if err != nil {
+		return Page[Request]{}, err
+	}
+	ctx, cancel := a.bound(ctx)
+	defer cancel()
+
+	after := engine.Position{Name: p.last.Name, Due: p.last.At, ID: retryproof.ID(p.last.ID)}
+	err = engine.EachUnresolved(ctx, a.service.DB, a.service.Name, f.Name, after, func(g *engine.Guard, at engine.Position) bool {
+		var texts []string // without any, a running operation never matches
+		if a.unknown(g) {
+			texts = []string{string(g.ID), g.Scope.Caller, g.Scope.Endpoint, g.LastError}
+		}
+		return p.offer(requestOfGuard(g), cursor{at.Name, at.Due, string(at.ID)}, texts...)
+	})
+	return p.Page, err
+}
+
+func (a *Admin) unknown(g *engine.Guard) bool {
+	return g.State == engine.Unknown || g.State == engine.Pending && g.Until.Before(a.now())
+}
+
+// Conflict reports that a provider contradicted an operation: for example, a call succeeded after
+// it had been recorded as failed. The stored state does not change. An operator corrects the
+// difference and then submits [Dismiss].
+type Conflict struct {
+	ID        retryproof.ID `json:"id"`
+	Operation string        `json:"operation,omitempty"` // empty if the database has no such operation
+	Detail    string        `json:"detail"`
+	At        time.Time     `json:"at"`
+}
+
+// Conflicts lists the open conflicts in order of ID.
+func (a *Admin) Conflicts(ctx context.Context, f Filter) (Page[Conflict], error) {
+	p, err := newPager[Conflict](f)
+	if err != nil {
+		return Page[Conflict]{}, err
+	}
+	ctx, cancel := a.bound(ctx)
+	defer cancel()
+
+	for {
+		rows, err := engine.ListConflicts(ctx, a.service.DB, a.service.Name, retryproof.ID(p.last.ID), engine.ScanPage)
+		for _, c := range rows {
+			item := Conflict{ID: c.ID, Operation: c.Operation, Detail: c.Detail, At: c.At}
+			if !p.offer(item, cursor{Name: c.Operation, ID: string(c.ID)}, string(c.ID), c.Detail) {
+				return p.Page, err
+			}
+		}
+		if len(rows) < engine.ScanPage || err != nil {
+			return p.Page, err
+		}
+	}
+}

@@ -1,0 +1,162 @@
+package admin
+
+import (
+	"bytes"
+	"embed"
+	"encoding/json"
+	"fmt"
+	"html/template"
+	"maps"
+	"net/http"
+	"net/url"
+	"sync"
+	"time"
+)
+
+//go:embed console
+var files embed.FS
+
+// templates escape every value. No code in this package may convert to template.HTML.
+var templates = sync.OnceValue(func() *template.Template {
+	return template.Must(template.ParseFS(files, "console/*.html"))
+})
+
+var assetTypes = map[string]string{
+	"console.css": "text/css; charset=utf-8",
+	"console.js":  "text/javascript; charset=utf-8",
+	"icon.svg":    "image/svg+xml",
+}
+
+func serveAsset(w http.ResponseWriter, name string) {
+	data, _ := files.ReadFile("console/" + name) // embedded
+	w.Header().Set("Content-Type", assetTypes[name])
+	_, _ = w.Write(data) //nolint:gosec // an embedded file, not user input
+}
+
+// view is the data of a page template.
+type view struct {
+	admin *Admin
+	Page  string
+	Actor string
+	Query url.Values
+	Data  any
+}
+
+func (v *view) render(w http.ResponseWriter, status int) {
+	var page bytes.Buffer
+	if err := templates().ExecuteTemplate(&page, v.Page+".html", v); err != nil {
+		v.admin.service.Logger.Error("cannot render an admin page", "page", v.Page, "error", err)
+		http.Error(w, "cannot render the page; see the service's log", http.StatusInternalServerError)
+		return
+	}
+
+	w.Header().Set("Content-Type", "text/html; charset=utf-8")
+	w.WriteHeader(status)
+	_, _ = page.WriteTo(w)
+}
+
+var titles = map[string]string{
+	"overview":     "Overview",
+	"unknown":      "Unknown outcomes",
+	"conflicts":    "Conflicts",
+	"dead-letters": "Dead letters",
+	"find":         "Look up",
+	"actions":      "Audit log",
+	"request":      "Request",
+	"error":        "Error",
+}
+
+func (*view) Menu() []string {
+	return []string{"overview", "unknown", "conflicts", "dead-letters", "find", "actions"}
+}
+
+func (*view) Title(page string) string { return titles[page] }
+
+func (v *view) Service() string { return v.admin.service.Name }
+
+// Detached reports that the console runs outside the service, and so observes no activity.
+func (v *view) Detached() bool { return v.admin.service.Detached }
+
+func (*view) Sum(a, b int64) int64 { return a + b }
+
+// After returns the address of the page that starts at a cursor.
+func (v *view) After(cursor string) string {
+	query := maps.Clone(v.Query)
+	query.Set("after", cursor)
+	return v.Page + "?" + query.Encode()
+}
+
+// ReplyTemplate returns the shape of an operation's reply, if this process has defined it.
+func (v *view) ReplyTemplate(operation string) string {
+	if op := v.admin.service.Operation(operation); op != nil {
+		return op.ReplyTemplate()
+	}
+	return ""
+}
+
+// Indent formats JSON, and leaves other text unchanged.
+func (*view) Indent(text string) string {
+	var out bytes.Buffer
+	if json.Indent(&out, []byte(text), "", "  ") != nil || out.Len() > 8*len(text) { // deep nesting
+		return text
+	}
+	return out.String()
+}
+
+type moment struct{ Exact, Relative string }
+
+// When formats t relative to now.
+func (v *view) When(t time.Time) moment {
+	const day = 24 * time.Hour
+
+	age := v.admin.now().Sub(t)
+	unit, name := time.Second, "s"
+	switch d := age.Abs(); {
+	case d >= 2*day:
+		unit, name = day, "days"
+	case d >= 2*time.Hour:
+		unit, name = time.Hour, "h"
+	case d >= time.Minute:
+		unit, name = time.Minute, "min"
+	}
+
+	format := "%d %s ago"
+	if age < 0 {
+		format = "in %d %s"
+	}
+	return moment{t.UTC().Format(time.RFC3339), fmt.Sprintf(format, age.Abs()/unit, name)}
+}
+
+type chart struct {
+	Title, Unit string
+	Peak        int64
+	Bars        []bar
+}
+
+// bar is one minute of a chart that is 100 units high.
+type bar struct {
+	Time       string
+	Value, Top int64
+}
+
+func (o overview) Charts() []chart {
+	return []chart{
+		o.chart("Throughput", "per minute", func(m minute) int64 { return m.Handled }),
+		o.chart("Duplicates stopped", "per minute", func(m minute) int64 { return m.Duplicates }),
+		o.chart("Outbox lag", "seconds", func(m minute) int64 { return m.LagSeconds }),
+	}
+}
+
+func (o overview) chart(title, unit string, value func(minute) int64) chart {
+	c := chart{Title: title, Unit: unit}
+	for _, m := range o.Minutes {
+		c.Peak = max(c.Peak, value(m))
+	}
+
+	scale := max(c.Peak, 1)
+	for _, m := range o.Minutes {
+		n := value(m)
+		c.Bars = append(c.Bars, bar{Time: m.Start.Format("15:04 UTC"), Value: n, Top: 100 * (scale - n) / scale})
+	}
+	return c
+}

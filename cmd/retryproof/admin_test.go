@@ -1,0 +1,175 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"net/http"
+	"path/filepath"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/clock"
+	"github.com/retryproof/retryproof/cmd/retryproof/internal/cli"
+	"github.com/retryproof/retryproof/cmd/retryproof/internal/clitest"
+	"github.com/retryproof/retryproof/cmd/retryproof/internal/open"
+	queuememory "github.com/retryproof/retryproof/queue/memory"
+	"github.com/retryproof/retryproof/store"
+)
+
+// libraryUser is a service with one unknown outcome and one dead letter, whose Run has not started.
+type libraryUser struct {
+	t       *testing.T
+	url     string
+	client  *retryproof.Client[*store.Tx]
+	pay     func() (string, error)
+	fixed   atomic.Bool
+	handled atomic.Bool
+}
+
+func (u *libraryUser) must(err error) {
+	u.t.Helper()
+	if err != nil {
+		u.t.Fatal(err)
+	}
+}
+
+func newLibraryUser(t *testing.T, url string) *libraryUser {
+	t.Helper()
+	u, ctx := &libraryUser{t: t, url: url}, t.Context()
+	db, err := open.Store(ctx, url, retryproof.Tables(), open.MigrateSchema)
+	u.must(err)
+	t.Cleanup(func() { _ = db.Close() })
+
+	q, err := queuememory.New(clock.System(), queuememory.Config{})
+	u.must(err)
+	config := retryproof.Config{Service: "shop", Queue: q, Timeout: time.Minute, Logger: slog.New(slog.DiscardHandler)}
+	u.client, err = retryproof.New(store.Portable(db.DB), config)
+	u.must(err)
+
+	u.must(u.client.Subscribe("billing", func(context.Context, *store.Tx, retryproof.Message) error {
+		if !u.fixed.Load() {
+			return retryproof.Reject(retryproof.CodePermanent, "bad\x1b[2J", nil)
+		}
+		u.handled.Store(true)
+		return nil
+	}))
+	op, err := retryproof.Define(u.client, "pay", retryproof.Operation[*store.Tx, string, string, string]{
+		Prepare: func(ctx context.Context, tx *store.Tx, _ string) error {
+			return u.client.Publish(ctx, tx, retryproof.Event{})
+		},
+		Call:   func(context.Context, string, string) (string, error) { return "", errors.New("timeout") },
+		Commit: func(_ context.Context, _ *store.Tx, in, ref string) (string, error) { return in + " " + ref, nil },
+	})
+	u.must(err)
+
+	u.pay = func() (string, error) { return op.Do(ctx, retryproof.Scope{Caller: "ann", Key: "k1"}, "tea") }
+	_, _ = u.pay()
+	for range 2 {
+		for _, task := range u.client.Tasks() {
+			_, _ = task.RunOnce(ctx) // the handler fails on purpose
+		}
+	}
+	return u
+}
+
+// admin runs a subcommand and returns the first word after the table's header.
+func (u *libraryUser) admin(wantCode int, wantText, args string) string {
+	u.t.Helper()
+	code, out, errs := runHere(u.t, append([]string{"admin", "--store", u.url}, strings.Fields(args)...)...)
+	if code != wantCode || !strings.Contains(out+errs, wantText) || strings.Contains(out, "\x1b") {
+		u.t.Fatalf("admin %s: got exit code %d, want %d and %q:\n%s%s", args, code, wantCode, wantText, out, errs)
+	}
+
+	_, rows, _ := strings.Cut(out, "\n")
+	first, _, _ := strings.Cut(rows, " ")
+	return first
+}
+
+func TestAdmin_NeedsOnlyTheStore(t *testing.T) {
+	t.Parallel()
+	for name, database := range map[string]func(testing.TB) string{
+		"sqlite":   func(t testing.TB) string { return "sqlite:" + filepath.Join(t.TempDir(), "shop.db") },
+		"postgres": clitest.FreshDatabase,
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			const audit = " --by olga --reason ticket-7"
+			u := newLibraryUser(t, database(t))
+
+			u.admin(0, `"unknown": 1`, "status --format json")
+			u.admin(2, `"shop"`, "status --service shpo")
+			id, letter := u.admin(0, "UNKNOWN", "unknown"), u.admin(0, "billing", "dead-letters")
+			u.admin(0, id, "find k1")
+			u.admin(0, "tea", "show "+id)
+			u.admin(2, "reply", "resolve --state SUCCEEDED "+id+audit)
+			u.admin(1, "failed", "dismiss "+id+audit)
+			u.admin(1, "queued", `resolve --state SUCCEEDED --reply "ch_1" --wait 1ms `+id+audit)
+
+			u.fixed.Store(true)
+			stop := cli.Background(t.Context(), u.client.Run)
+			defer func() { u.must(stop()) }()
+			u.admin(0, "done", "redrive --wait 5m "+letter+audit)
+			if got, err := u.pay(); got != "tea ch_1" || !u.handled.Load() {
+				t.Errorf("got result %q (%v), handled %v", got, err, u.handled.Load())
+			}
+			u.admin(0, "resolve SUCCEEDED", "log --contains done")
+		})
+	}
+}
+
+func statusWithPassword(t *testing.T, url, password string) int {
+	t.Helper()
+	r, err := http.NewRequestWithContext(t.Context(), http.MethodGet, url, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	r.SetBasicAuth("olga", password)
+	r.Close = true
+
+	response, err := http.DefaultClient.Do(r)
+	if err != nil {
+		t.Fatal(err)
+	}
+	_ = response.Body.Close()
+	return response.StatusCode
+}
+
+func TestAdmin_ConsoleNeedsItsPassword(t *testing.T) {
+	t.Parallel()
+	u := newLibraryUser(t, "sqlite:"+filepath.Join(t.TempDir(), "shop.db"))
+	u.admin(2, "loopback", "console --listen :0")
+
+	output, stdout := io.Pipe()
+	stop := cli.Background(t.Context(), func(ctx context.Context) error {
+		run(ctx, []string{"admin", "--store", u.url, "console", "--listen", "127.0.0.1:0"}, stdout, t.Output())
+		return stdout.Close()
+	})
+	defer func() { u.must(errors.Join(output.Close(), stop())) }()
+
+	var url, password string
+	_, err := fmt.Fscanf(output, "open %s and sign in with your name and the password %s\n", &url, &password)
+	u.must(err)
+	for given, want := range map[string]int{"": 401, "guess": 401, password: 200} {
+		if got := statusWithPassword(t, url, given); got != want {
+			t.Errorf("password %q: got %d, want %d", given, got, want)
+		}
+	}
+}
+
+func TestServe_AdminConsoleIsForOperators(t *testing.T) {
+	t.Parallel()
+	s := startServe(t, t.TempDir(), "--store", "memory", "--queue", "memory")
+	defer s.stop()
+
+	for token, want := range map[string]int{"": 401, "demo-u1": 401, "demo-operator": 200} {
+		if got := statusWithPassword(t, s.url+"/admin/", token); got != want {
+			t.Errorf("token %q: got %d, want %d", token, got, want)
+		}
+	}
+}

@@ -1,0 +1,86 @@
+package admin
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/alecthomas/kong"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/admin"
+	"github.com/retryproof/retryproof/clock"
+	"github.com/retryproof/retryproof/cmd/retryproof/internal/cli"
+)
+
+// actionCommand implements every subcommand that is named after an admin.Kind.
+type actionCommand struct {
+	Targets []string      `arg:"" name:"target" sep:"none" help:"IDs from the first column of a list, or callers for erase."`
+	Reason  string        `required:"" help:"Why you are doing this, for the audit log."`
+	By      string        `required:"" env:"USER" help:"Your name, for the audit log."`
+	Wait    time.Duration `default:"30s" help:"How long to wait for the running service to carry out the action."`
+}
+
+func (x *actionCommand) Run(ctx context.Context, c *Command, parsed *kong.Context, out cli.Output) error {
+	return x.submit(ctx, c, out, admin.Command{Kind: admin.Kind(parsed.Selected().Name)})
+}
+
+type resolveCommand struct {
+	actionCommand
+	State string `required:"" enum:"SUCCEEDED,FAILED,VOID" help:"SUCCEEDED, FAILED, or VOID if the call never reached the provider and never will."`
+	Reply string `placeholder:"JSON" help:"What the operation's Call would have returned. Required for SUCCEEDED."`
+}
+
+func (x *resolveCommand) Run(ctx context.Context, c *Command, out cli.Output) error {
+	return x.submit(ctx, c, out, admin.Command{Kind: admin.Resolve, Outcome: retryproof.State(x.State), Reply: []byte(x.Reply)})
+}
+
+// submit returns nil only if every action is done.
+func (x *actionCommand) submit(ctx context.Context, c *Command, out cli.Output, command admin.Command) error {
+	command.Targets, command.Actor, command.Reason = x.Targets, x.By, x.Reason
+
+	return c.with(ctx, func(a *admin.Admin) error {
+		list, err := a.Submit(ctx, command)
+		if len(list) == 0 {
+			return err
+		}
+
+		x.await(ctx, a, list)
+		return cmp.Or(err, actions.print(c, out, admin.Page[admin.Action]{Items: list}), unfinished(list))
+	})
+}
+
+// await updates the list until no action is queued or --wait has passed.
+func (x *actionCommand) await(ctx context.Context, a *admin.Admin, list []admin.Action) {
+	ctx, cancel := context.WithTimeout(ctx, x.Wait)
+	defer cancel()
+
+	for i := 0; i < len(list) && ctx.Err() == nil; {
+		if current, err := a.Action(ctx, list[i].ID); err == nil {
+			list[i] = current
+		}
+		if list[i].Status == admin.Queued {
+			_ = clock.System().Sleep(ctx, 200*time.Millisecond)
+		} else {
+			i++
+		}
+	}
+}
+
+func unfinished(list []admin.Action) (err error) {
+	count := map[admin.ActionStatus]int{}
+	for _, action := range list {
+		count[action.Status]++
+	}
+
+	if n := count[admin.Failed] + count[admin.Unconfirmed]; n > 0 {
+		err = fmt.Errorf("%d of %d actions failed or are unconfirmed", n, len(list))
+	}
+	if n := count[admin.Queued]; n > 0 {
+		const hint = "they take effect when the service's Client.Run picks them up; check with admin log"
+		err = errors.Join(err, fmt.Errorf("%d of %d actions are still queued (%s)", n, len(list), hint))
+	}
+	return err
+}

@@ -1,0 +1,61 @@
+package admin
+
+import (
+	"context"
+	"crypto/rand"
+	"crypto/subtle"
+	"errors"
+	"fmt"
+	"net"
+	"net/http"
+	"time"
+
+	"github.com/retryproof/retryproof/admin"
+	"github.com/retryproof/retryproof/cmd/retryproof/internal/cli"
+)
+
+type consoleCommand struct {
+	Listen string `default:"127.0.0.1:8089" help:"Loopback address to listen on."`
+}
+
+// Run serves the console with a random password, because other local users and DNS rebinding can
+// also reach a loopback port.
+func (x *consoleCommand) Run(ctx context.Context, c *Command, out cli.Output) error {
+	if host, _, _ := net.SplitHostPort(x.Listen); !cli.Loopback(host) {
+		return cli.Misusef("--listen %s: use a loopback address such as 127.0.0.1:8089, because the console has no TLS", x.Listen)
+	}
+
+	password := rand.Text()
+	authorize := func(r *http.Request) (string, error) {
+		name, given, _ := r.BasicAuth()
+		if subtle.ConstantTimeCompare([]byte(given), []byte(password)) != 1 {
+			return "", errors.New("wrong password")
+		}
+		return name, nil
+	}
+
+	return c.with(ctx, func(a *admin.Admin) error {
+		handler, err := a.Handler(admin.Config{Authorize: authorize, Challenge: `Basic realm="retryproof"`})
+		if err != nil {
+			return err
+		}
+		listener, err := cli.Listen("listen", x.Listen)
+		if err != nil {
+			return err
+		}
+		fmt.Fprintf(out.Stdout, "open http://%s/ and sign in with your name and the password %s\n", listener.Addr(), password)
+
+		server := &http.Server{Handler: handler, ReadTimeout: 30 * time.Second}
+		failed := make(chan error, 1)
+		go func() { failed <- server.Serve(listener) }()
+		select {
+		case err := <-failed:
+			return err
+		case <-ctx.Done():
+		}
+
+		drain, cancel := context.WithTimeout(context.WithoutCancel(ctx), 15*time.Second)
+		defer cancel()
+		return server.Shutdown(drain)
+	})
+}

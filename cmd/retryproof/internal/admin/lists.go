@@ -1,0 +1,142 @@
+package admin
+
+import (
+	"cmp"
+	"context"
+	"strconv"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/admin"
+	"github.com/retryproof/retryproof/cmd/retryproof/internal/cli"
+)
+
+var (
+	requests = table[admin.Request]{
+		[]any{"id", "state", "operation", "caller", "attempts", "since", "last error"},
+		func(r admin.Request) []any {
+			return []any{string(r.ID), string(r.State), r.Operation, r.Caller, r.Attempts, stamp(r.CreatedAt), r.LastError}
+		},
+	}
+	conflicts = table[admin.Conflict]{
+		[]any{"id", "operation", "since", "detail"},
+		func(c admin.Conflict) []any { return []any{string(c.ID), c.Operation, stamp(c.At), c.Detail} },
+	}
+	deadLetters = table[admin.DeadLetter]{
+		[]any{"id", "from", "type", "attempts", "since", "reason"},
+		func(d admin.DeadLetter) []any {
+			return []any{d.ID, cmp.Or(d.Subscription, "outbox"), d.Type, d.Attempts, stamp(d.At), d.Reason}
+		},
+	}
+	actions = table[admin.Action]{
+		[]any{"target", "action", "status", "time", "by", "reason", "detail"},
+		func(a admin.Action) []any {
+			kind := string(a.Kind) + " " + string(a.Outcome)
+			return []any{a.Target, kind, string(a.Status), stamp(a.At), a.Actor, a.Reason, a.Detail}
+		},
+	}
+)
+
+type filterFlags struct {
+	Name     string `help:"Only this operation or subscription."`
+	Contains string `help:"Only items that contain this text."`
+	After    string `help:"Cursor printed by the previous page."`
+	Limit    int    `help:"Items per page, at most 500." default:"50"`
+}
+
+type lister[T any] func(*admin.Admin, context.Context, admin.Filter) (admin.Page[T], error)
+
+func (t table[T]) list(ctx context.Context, c *Command, out cli.Output, f admin.Filter, list lister[T]) error {
+	return c.with(ctx, func(a *admin.Admin) error {
+		page, err := list(a, ctx, f)
+		if err != nil {
+			return err
+		}
+		return t.print(c, out, page)
+	})
+}
+
+type (
+	unknownCommand     filterFlags
+	conflictsCommand   filterFlags
+	deadLettersCommand filterFlags
+	logCommand         filterFlags
+)
+
+func (f *unknownCommand) Run(ctx context.Context, c *Command, out cli.Output) error {
+	return requests.list(ctx, c, out, admin.Filter(*f), (*admin.Admin).Unknown)
+}
+
+func (f *conflictsCommand) Run(ctx context.Context, c *Command, out cli.Output) error {
+	return conflicts.list(ctx, c, out, admin.Filter(*f), (*admin.Admin).Conflicts)
+}
+
+func (f *deadLettersCommand) Run(ctx context.Context, c *Command, out cli.Output) error {
+	return deadLetters.list(ctx, c, out, admin.Filter(*f), (*admin.Admin).DeadLetters)
+}
+
+func (f *logCommand) Run(ctx context.Context, c *Command, out cli.Output) error {
+	return actions.list(ctx, c, out, admin.Filter(*f), (*admin.Admin).Actions)
+}
+
+type findCommand struct {
+	Key      string `arg:"" optional:"" help:"Idempotency key or request ID. The key of a transactional route also needs --caller and --endpoint."`
+	Caller   string `help:"The authenticated user or tenant."`
+	Endpoint string `help:"The endpoint, such as 'POST /orders'."`
+	After    string `help:"Cursor printed by the previous page."`
+}
+
+// Run continues the scan until it has a match, so that an empty result is conclusive.
+func (f *findCommand) Run(ctx context.Context, c *Command, out cli.Output) error {
+	return c.with(ctx, func(a *admin.Admin) error {
+		for search := admin.Search(*f); ; {
+			page, err := a.Find(ctx, search)
+			if err != nil {
+				return err
+			}
+			if search.After = page.Next; len(page.Items) > 0 || page.Next == "" {
+				return requests.print(c, out, page)
+			}
+		}
+	})
+}
+
+type showCommand struct {
+	ID string `arg:"" help:"Request ID."`
+}
+
+func (s *showCommand) Run(ctx context.Context, c *Command, out cli.Output) error {
+	return c.with(ctx, func(a *admin.Admin) error {
+		request, err := a.Request(ctx, retryproof.ID(s.ID))
+		if err != nil {
+			return err
+		}
+		return printJSON(out, request)
+	})
+}
+
+type statusCommand struct{}
+
+func (*statusCommand) Run(ctx context.Context, c *Command, out cli.Output) error {
+	return c.with(ctx, func(a *admin.Admin) error {
+		s, err := a.Status(ctx)
+		if err != nil {
+			return err
+		}
+		if c.Format == "json" {
+			return printJSON(out, s)
+		}
+
+		unknown := strconv.FormatInt(s.Unknown, 10)
+		if s.Truncated {
+			unknown += "+"
+		}
+
+		t := cli.NewTable(out.Stdout)
+		t.Row(s.Service, "count", "oldest")
+		t.Row("unknown outcomes", unknown, stamp(s.OldestUnknownAt))
+		t.Row("unsent events", s.OutboxEvents, stamp(s.OldestEventAt))
+		t.Row("conflicts", s.Conflicts)
+		t.Row("dead letters", s.OutboxDeadLetters+s.InboxDeadLetters)
+		return t.Flush()
+	})
+}

@@ -1,0 +1,75 @@
+package retryotel
+
+import (
+	"context"
+	"time"
+
+	"go.opentelemetry.io/otel/metric"
+
+	"github.com/retryproof/retryproof/admin"
+)
+
+const statusTimeout = 5 * time.Second
+
+type gauge struct {
+	name, unit, help string
+	value            int64 // negative if it is not known
+}
+
+// gauges returns the readings for a status. The first is the only one reported if the query fails.
+func (o *observer) gauges(s admin.Status) []gauge {
+	age := func(t time.Time) int64 {
+		if t.IsZero() {
+			return 0
+		}
+		return max(0, int64(o.client.Clock.Now().Sub(t).Seconds()))
+	}
+
+	return []gauge{
+		{"retryproof.status.up", "", "1 if the backlog could be read from the database, else 0.", 1},
+		{"retryproof.unknown.outcomes", "", "Operations with an unknown outcome, up to 1,000.", s.Unknown},
+		{"retryproof.unknown.oldest_age", "s", "Age of the oldest unknown outcome, or 0.", age(s.OldestUnknownAt)},
+		{"retryproof.conflicts", "", "Open conflicts with a provider's records.", s.Conflicts},
+		{"retryproof.outbox.waiting", "", "Events that are committed but not yet sent.", s.OutboxEvents},
+		{"retryproof.outbox.oldest_event_age", "s", "Age of the oldest unsent event, or 0.", age(s.OldestEventAt)},
+		{"retryproof.outbox.dead_letters", "", "Events that could not be sent.", s.OutboxDeadLetters},
+		{"retryproof.inbox.waiting", "", "Unhandled messages of the slowest subscription.", s.ConsumerLag},
+		{"retryproof.inbox.dead_letters", "", "Messages that could not be handled.", s.InboxDeadLetters},
+	}
+}
+
+func (o *observer) registerGauges(meter metric.Meter, source *admin.Admin) error {
+	var instruments []metric.Int64Observable
+	var observables []metric.Observable
+	for _, g := range o.gauges(admin.Status{}) {
+		instrument, err := meter.Int64ObservableGauge(g.name, metric.WithUnit(g.unit), metric.WithDescription(g.help))
+		if err != nil {
+			return err
+		}
+		instruments, observables = append(instruments, instrument), append(observables, instrument)
+	}
+
+	labels := metric.WithAttributes(o.config.Attributes...)
+	_, err := meter.RegisterCallback(func(ctx context.Context, out metric.Observer) error {
+		for i, g := range o.read(ctx, source) {
+			if g.value >= 0 {
+				out.ObserveInt64(instruments[i], g.value, labels)
+			}
+		}
+		return nil
+	}, observables...)
+	return err
+}
+
+// read logs a failure, because an error from a callback can make the SDK drop the whole export.
+func (o *observer) read(ctx context.Context, source *admin.Admin) []gauge {
+	ctx, cancel := o.client.Clock.WithTimeout(ctx, statusTimeout)
+	defer cancel()
+
+	status, err := source.Status(ctx)
+	if err != nil {
+		o.client.Logger.Warn("cannot read the backlog for metrics", "error", err)
+		return []gauge{{value: 0}} // zeros for the others would look healthy
+	}
+	return o.gauges(status)
+}

@@ -1,0 +1,177 @@
+// Package retryotel reports a retryproof client's work as OpenTelemetry metrics and traces. The
+// dashboard and alerts in deploy/monitoring use these metrics, as Prometheus names them:
+//
+//	retryproof_observations_total               by component, name and event; see retryproof.Observation
+//	retryproof_duration_seconds                 by component, name, event and outcome; one value per span
+//	retryproof_status_up                        1 if the following gauges could be read, else 0
+//	retryproof_unknown_outcomes
+//	retryproof_unknown_oldest_age_seconds
+//	retryproof_conflicts
+//	retryproof_outbox_waiting
+//	retryproof_outbox_oldest_event_age_seconds
+//	retryproof_outbox_dead_letters
+//	retryproof_inbox_waiting
+//	retryproof_inbox_dead_letters
+//
+// Every replica reports the same gauges, so aggregate them with max. No label comes from a request or
+// message. Spans carry the request's ID and error code, but no key, caller, input or error text.
+package retryotel
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"sync"
+
+	"go.opentelemetry.io/otel"
+	"go.opentelemetry.io/otel/attribute"
+	"go.opentelemetry.io/otel/codes"
+	"go.opentelemetry.io/otel/metric"
+	"go.opentelemetry.io/otel/propagation"
+	"go.opentelemetry.io/otel/trace"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/admin"
+)
+
+const scopeName = "github.com/retryproof/retryproof/contrib/otel"
+
+// Config configures [Instrument]. The zero value uses the global providers.
+type Config struct {
+	// MeterProvider defaults to otel.GetMeterProvider().
+	MeterProvider metric.MeterProvider
+
+	// TracerProvider defaults to otel.GetTracerProvider().
+	TracerProvider trace.TracerProvider
+
+	// Propagator carries the trace from Publish to subscribers. Defaults to W3C Trace Context.
+	Propagator propagation.TextMapPropagator
+
+	// Attributes are added to every metric and span. Set them if a process has several clients.
+	Attributes []attribute.KeyValue
+}
+
+// Instrument adds metrics and traces to client. Call it once per client. Each collection of metrics
+// queries the database for up to 5 seconds, so shut the MeterProvider down before closing it.
+func Instrument[Tx any](client *retryproof.Client[Tx], config Config) error {
+	if config.MeterProvider == nil {
+		config.MeterProvider = otel.GetMeterProvider()
+	}
+	if config.TracerProvider == nil {
+		config.TracerProvider = otel.GetTracerProvider()
+	}
+	if config.Propagator == nil {
+		config.Propagator = propagation.TraceContext{}
+	}
+
+	meter := config.MeterProvider.Meter(scopeName)
+	o := &observer{config: config, client: client.Config(), tracer: config.TracerProvider.Tracer(scopeName)}
+
+	var countErr, durationErr error
+	o.count, countErr = meter.Int64Counter("retryproof.observations",
+		metric.WithDescription("Steps of requests, operations, events and messages."))
+	o.duration, durationErr = meter.Float64Histogram("retryproof.duration",
+		metric.WithDescription("Duration of requests, provider calls and message handling."),
+		metric.WithUnit("s"),
+		metric.WithExplicitBucketBoundaries(.001, .005, .01, .025, .05, .1, .25, .5, 1, 2.5, 5, 10, 30))
+	if err := errors.Join(countErr, durationErr, o.registerGauges(meter, admin.New(client))); err != nil {
+		return err
+	}
+
+	client.AddObserver(o)
+	return nil
+}
+
+type observer struct {
+	config   Config
+	client   retryproof.Config
+	tracer   trace.Tracer
+	count    metric.Int64Counter
+	duration metric.Float64Histogram
+	labels   sync.Map // series to metric.MeasurementOption
+}
+
+var _ retryproof.SpanObserver = (*observer)(nil)
+
+type series struct{ component, name, event, outcome string }
+
+// labelsOf caches attribute sets, which are expensive to build.
+func (o *observer) labelsOf(s series) metric.MeasurementOption {
+	cached, _ := o.labels.Load(s)
+	if option, ok := cached.(metric.MeasurementOption); ok {
+		return option
+	}
+
+	labels := append(slices.Clone(o.config.Attributes),
+		attribute.String("component", s.component),
+		attribute.String("name", s.name),
+		attribute.String("event", s.event),
+	)
+	if s.outcome != "" {
+		labels = append(labels, attribute.String("outcome", s.outcome))
+	}
+
+	option := metric.WithAttributes(labels...)
+	o.labels.Store(s, option)
+	return option
+}
+
+// Observe implements retryproof.Observer.
+func (o *observer) Observe(step retryproof.Observation) {
+	o.count.Add(context.Background(), 1, o.labelsOf(series{step.Component, step.Name, step.Event, ""}))
+}
+
+var (
+	spanKinds = map[string]trace.SpanKind{
+		"call":    trace.SpanKindClient,
+		"lookup":  trace.SpanKindClient,
+		"process": trace.SpanKindConsumer,
+	}
+	outcomes = map[retryproof.Outcome]string{
+		retryproof.Done:    "done",
+		retryproof.NotDone: "not_done",
+		retryproof.Unknown: "unknown",
+	}
+)
+
+// Start implements retryproof.SpanObserver.
+func (o *observer) Start(ctx context.Context, work retryproof.Observation) (context.Context, func(error)) {
+	start := o.client.Clock.Now()
+	name := work.Event + " " + cmp.Or(work.Name, work.Component)
+	ctx, span := o.tracer.Start(ctx, name, trace.WithSpanKind(spanKinds[work.Event]))
+
+	return ctx, func(err error) {
+		defer span.End()
+
+		outcome := outcomes[retryproof.OutcomeOf(err)]
+		labels := o.labelsOf(series{work.Component, work.Name, work.Event, outcome})
+		o.duration.Record(ctx, o.client.Clock.Now().Sub(start).Seconds(), labels)
+		if !span.IsRecording() {
+			return
+		}
+
+		span.SetAttributes(o.config.Attributes...)
+		span.SetAttributes(attribute.String("retryproof.id", work.ID), attribute.String("retryproof.outcome", outcome))
+		if err != nil {
+			span.SetStatus(codes.Error, string(retryproof.CodeOf(err)))
+		}
+	}
+}
+
+// Inject implements retryproof.Propagator.
+func (o *observer) Inject(ctx context.Context, headers map[string]string) {
+	o.config.Propagator.Inject(ctx, carrier{headers})
+}
+
+// Extract implements retryproof.Propagator.
+func (o *observer) Extract(ctx context.Context, headers map[string]string) context.Context {
+	return o.config.Propagator.Extract(ctx, carrier{headers})
+}
+
+// carrier converts header names to lowercase, as events require.
+type carrier struct{ propagation.MapCarrier }
+
+func (c carrier) Get(name string) string { return c.MapCarrier[strings.ToLower(name)] }
+func (c carrier) Set(name, value string) { c.MapCarrier[strings.ToLower(name)] = value }

@@ -1,0 +1,197 @@
+package retryotel_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log"
+	"log/slog"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"go.opentelemetry.io/otel/attribute"
+	"go.opentelemetry.io/otel/sdk/metric"
+	"go.opentelemetry.io/otel/sdk/metric/metricdata"
+	"go.opentelemetry.io/otel/sdk/trace"
+	"go.opentelemetry.io/otel/sdk/trace/tracetest"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/clock/clocktest"
+	retryotel "github.com/retryproof/retryproof/contrib/otel"
+	queuememory "github.com/retryproof/retryproof/queue/memory"
+	"github.com/retryproof/retryproof/store"
+	"github.com/retryproof/retryproof/store/memory"
+)
+
+func ExampleInstrument() {
+	client, err := retryproof.New(memory.New(), retryproof.Config{Service: "shop"})
+	if err != nil {
+		log.Fatal(err)
+	}
+
+	if err := retryotel.Instrument(client, retryotel.Config{}); err != nil {
+		log.Fatal(err)
+	}
+	// Output:
+}
+
+type faultyDB struct {
+	store.DB
+	down bool
+}
+
+func (f *faultyDB) List(ctx context.Context, l store.List) ([]store.Row, error) {
+	if f.down {
+		return nil, store.Unavailable(nil)
+	}
+	return f.DB.List(ctx, l)
+}
+
+type shop struct {
+	*testing.T
+	db     faultyDB
+	clock  *clocktest.Clock
+	client *retryproof.Client[*store.Tx]
+	pay    *retryproof.Runner[*store.Tx, int, int, int]
+	reader *metric.ManualReader
+	spans  *tracetest.SpanRecorder
+}
+
+func (s *shop) must(err error) {
+	s.Helper()
+	if err != nil {
+		s.Fatal(err)
+	}
+}
+
+func newShop(t *testing.T) *shop {
+	t.Helper()
+	s := &shop{
+		T:      t,
+		db:     faultyDB{DB: memory.New()},
+		clock:  clocktest.New(time.Unix(1e9, 0)),
+		reader: metric.NewManualReader(),
+		spans:  tracetest.NewSpanRecorder(),
+	}
+	q, err := queuememory.New(s.clock, queuememory.Config{})
+	s.must(err)
+	config := retryproof.Config{Service: "shop", Queue: q, Clock: s.clock, Logger: slog.New(slog.DiscardHandler)}
+	s.client, err = retryproof.New(store.Portable(&s.db), config)
+	s.must(err)
+
+	s.pay, err = retryproof.Define(s.client, "pay", retryproof.Operation[*store.Tx, int, int, int]{
+		Call: func(context.Context, string, int) (int, error) { return 0, errors.New("secret") },
+	})
+	s.must(err)
+	s.must(s.client.Subscribe("billing", func(context.Context, *store.Tx, retryproof.Message) error { return nil }))
+	s.must(retryotel.Instrument(s.client, retryotel.Config{
+		MeterProvider:  metric.NewMeterProvider(metric.WithReader(s.reader)),
+		TracerProvider: trace.NewTracerProvider(trace.WithSpanProcessor(s.spans)),
+	}))
+	return s
+}
+
+// request publishes an event and leaves an unknown outcome, with every string derived from n.
+func (s *shop) request(n int) {
+	text := "secret" + strconv.Itoa(n)
+	scope := retryproof.Scope{Endpoint: text, Caller: text, Key: retryproof.Key(text)}
+	_, err := retryproof.Once(s.Context(), s.client, scope, n, func(ctx context.Context, tx *store.Tx) (int, error) {
+		return n, s.client.Publish(ctx, tx, retryproof.Event{Type: text})
+	})
+	s.must(err)
+	_, _ = s.pay.Do(s.Context(), scope, n)
+}
+
+// collect returns the value, or the count for a histogram, of every series.
+func (s *shop) collect() map[string]float64 {
+	var data metricdata.ResourceMetrics
+	s.must(s.reader.Collect(s.Context(), &data))
+
+	values := map[string]float64{}
+	for _, m := range data.ScopeMetrics[0].Metrics {
+		name := func(labels attribute.Set) string { return m.Name + " " + labels.Encoded(attribute.DefaultEncoder()) }
+		switch data := m.Data.(type) {
+		case metricdata.Gauge[int64]:
+			values[m.Name] = float64(data.DataPoints[0].Value)
+		case metricdata.Sum[int64]:
+			for _, p := range data.DataPoints {
+				values[name(p.Attributes)] = float64(p.Value)
+			}
+		case metricdata.Histogram[float64]:
+			for _, p := range data.DataPoints {
+				values[name(p.Attributes)] = float64(p.Count)
+			}
+		}
+	}
+	return values
+}
+
+func TestMetrics_HaveBoundedLabels(t *testing.T) {
+	t.Parallel()
+	s := newShop(t)
+	s.request(0)
+	s.request(0)
+	before := s.collect()
+	for n := range 20 {
+		s.request(n)
+	}
+	s.clock.Advance(90 * time.Second)
+
+	got := s.collect()
+	if len(got) != len(before) {
+		t.Errorf("the series grew from %d to %d", len(before), len(got))
+	}
+	for name, want := range map[string]float64{
+		"retryproof.observations component=once,event=first,name=":                    20,
+		"retryproof.observations component=once,event=replay,name=":                   2,
+		"retryproof.duration component=operation,event=call,name=pay,outcome=unknown": 20,
+
+		"retryproof.status.up":               1,
+		"retryproof.unknown.outcomes":        20,
+		"retryproof.unknown.oldest_age":      90,
+		"retryproof.outbox.waiting":          20,
+		"retryproof.outbox.oldest_event_age": 90,
+	} {
+		if got[name] != want {
+			t.Errorf("%s: got %v, want %v", name, got[name], want)
+		}
+	}
+}
+
+func TestGauges_OutageDoesNotLookHealthy(t *testing.T) {
+	t.Parallel()
+	s := newShop(t)
+	s.collect()
+
+	s.db.down = true
+	if got, want := s.collect(), (map[string]float64{"retryproof.status.up": 0}); !maps.Equal(got, want) {
+		t.Errorf("got %v, want %v", got, want)
+	}
+}
+
+func TestTraces_FollowEventsAndOmitSecrets(t *testing.T) {
+	t.Parallel()
+	s := newShop(t)
+	s.request(1)
+	for _, task := range slices.Repeat(s.client.Tasks(), 2) {
+		_, err := task.RunOnce(t.Context())
+		s.must(err)
+	}
+
+	spans := map[string]trace.ReadOnlySpan{}
+	for _, span := range s.spans.Ended() {
+		spans[span.Name()] = span
+		if text := fmt.Sprintf("%#v %v %v", span.Attributes(), span.Status(), span.Events()); strings.Contains(text, "secret") {
+			t.Errorf("%s leaks: %s", span.Name(), text)
+		}
+	}
+	for child, parent := range map[string]string{"process billing": "request once", "call pay": "request pay"} {
+		if spans[child] == nil || spans[child].Parent().SpanID() != spans[parent].SpanContext().SpanID() {
+			t.Errorf("%q is not a child of %q", child, parent)
+		}
+	}
+}

@@ -1,0 +1,65 @@
+package retryproof
+
+// This file connects a client to package admin without exporting anything.
+
+import (
+	"context"
+	"encoding/json"
+	"time"
+
+	"github.com/retryproof/retryproof/internal/codec"
+	"github.com/retryproof/retryproof/internal/control"
+	"github.com/retryproof/retryproof/internal/worker"
+)
+
+func init() {
+	control.Of = func(client any) *control.Service {
+		return client.(interface{ controls() *control.Service }).controls()
+	}
+}
+
+func (c *Client[Tx]) controls() *control.Service { return c.control }
+
+func (c *Client[Tx]) initControl() {
+	c.control = &control.Service{
+		Name:       c.config.Service,
+		DB:         c.db,
+		KeyStore:   c.config.KeyStore,
+		Clock:      c.config.Clock,
+		Rand:       c.config.Rand,
+		Logger:     c.config.Logger,
+		Subscribed: func(name string) bool { return c.consumer(name) != nil },
+		Discard:    c.Discard,
+		Redrive:    func(ctx context.Context, subscription, id string) error { return c.Redrive(ctx, subscription, id) },
+	}
+	c.tasks.Add(worker.Loop{Name: "admin", Idle: 5 * time.Second, Step: c.control.RunOnce})
+}
+
+func (r *Runner[Tx, In, Reply, Out]) controls() *control.Operation {
+	return &control.Operation{
+		ID:       r.ID,
+		RetryFor: r.op.RetryFor,
+		Retry:    r.resolver.RetryNow,
+		Resolve:  r.resolveAction,
+		ReplyTemplate: func() string {
+			text, _ := json.Marshal(new(Reply)) // empty if Reply has no JSON form
+			return string(text)
+		},
+	}
+}
+
+func (r *Runner[Tx, In, Reply, Out]) resolveAction(ctx context.Context, a *control.Action) error {
+	resolution := Resolution[Reply]{State: State(a.Outcome), Actor: a.Actor, Reason: a.Reason}
+	switch resolution.State {
+	case StateSucceeded:
+		if err := codec.DecodeStrict(a.Reply, &resolution.Reply); err != nil {
+			return invalid("the reply is not a valid %T: %v", resolution.Reply, err)
+		}
+		if r.op.Reference != nil && r.op.Reference(resolution.Reply) == "" {
+			return invalid("the reply must contain the provider's reference")
+		}
+	case StateFailed:
+		resolution.Failure = &Failure{Code: "operator", Message: "an operator recorded the operation as failed"}
+	}
+	return r.Resolve(ctx, ID(a.Target), resolution)
+}

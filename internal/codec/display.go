@@ -1,0 +1,44 @@
+package codec
+
+import (
+	"fmt"
+	"strconv"
+	"unicode/utf8"
+)
+
+// Redact returns the stored form that replaces v when it is erased, or nil if nothing remains. A
+// result that can represent a failure needs one, since a missing result is reported as a success.
+func Redact[T any](v T) []byte {
+	if r, ok := any(v).(interface{ MarshalRedacted() []byte }); ok {
+		return r.MarshalRedacted()
+	}
+	return nil
+}
+
+var formats []func([]byte) []byte
+
+// RegisterFormat teaches [Display] a binary encoding. toText returns nil for other encodings. It
+// must be called from an init function.
+func RegisterFormat(toText func([]byte) []byte) { formats = append(formats, toText) }
+
+// maxDisplayed is the number of bytes that Display shows.
+const maxDisplayed = 16 << 10
+
+// Display converts a stored value to text for an operator. Binary data is quoted.
+func Display(data []byte) string {
+	for _, toText := range formats {
+		if text := toText(data); text != nil {
+			data = text
+			break
+		}
+	}
+
+	text := string(data[:min(len(data), maxDisplayed)])
+	if !utf8.Valid(data) {
+		text = strconv.Quote(text)
+	}
+	if len(data) > maxDisplayed {
+		text = fmt.Sprintf("%s… (%d bytes in total)", string([]rune(text)), len(data))
+	}
+	return text
+}

@@ -1,0 +1,278 @@
+package control
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"net/url"
+	"time"
+
+	"github.com/retryproof/retryproof/internal/clip"
+	"github.com/retryproof/retryproof/internal/core"
+	"github.com/retryproof/retryproof/internal/engine"
+	"github.com/retryproof/retryproof/internal/entropy"
+	"github.com/retryproof/retryproof/store"
+)
+
+const (
+	storeTimeout = 10 * time.Second
+	runTimeout   = 30 * time.Second
+	lease        = time.Minute
+	retryDelay   = 2 * time.Second
+
+	// maxAge keeps a forgotten decision from taking effect much later. Erasures do not expire.
+	maxAge = time.Hour
+
+	maxScanned = 5000 // queued actions examined per step
+	erasePages = 20   // pages scanned per run
+)
+
+// Submit stores a validated action. One for a missing operation is stored as Failed.
+func (s *Service) Submit(ctx context.Context, a *Action) error {
+	ctx, cancel := s.Clock.WithTimeout(ctx, storeTimeout)
+	defer cancel()
+
+	now := s.Clock.Now()
+	a.ID = fmt.Sprintf("act_%016x%.12s", math.MaxInt64-now.UnixMicro(), entropy.Token(s.Rand))
+	a.service, a.CreatedAt, a.Status = s.Name, now, Queued
+	a.queue, a.due = []byte(s.Name), now
+
+	if a.Kind == Retry || a.Kind == Resolve {
+		g, err := engine.FindGuard(ctx, s.DB, s.Name, core.ID(a.Target))
+		switch {
+		case err != nil:
+			return err
+		case g == nil:
+			a.end(Failed, "operation not found")
+		default:
+			a.Name, a.seenTries = g.Name, g.Tries
+		}
+	}
+
+	_, err := s.save(ctx, *a, 0)
+	return err
+}
+
+// save writes a unless the stored action has ended or is at another run, and reports whether it did.
+func (s *Service) save(ctx context.Context, a Action, runs int) (bool, error) {
+	ctx, cancel := s.Clock.WithTimeout(context.WithoutCancel(ctx), storeTimeout)
+	defer cancel()
+
+	key := Actions.At(store.S(s.Name), store.S(a.ID))
+	return store.UpdateResult(ctx, store.Named(s.DB, "admin.action"), s.Clock.Now(), func(tx *store.Tx) (bool, error) {
+		if old := Actions.Get(tx, key.Values()...); old != nil && (old.Status != Queued || old.runs != runs) {
+			return false, nil
+		}
+		Actions.Put(tx, &a)
+		return true, nil
+	}, key)
+}
+
+// RunOnce runs the action that has been due the longest among those that this process can run.
+func (s *Service) RunOnce(ctx context.Context) (int, error) {
+	a, err := s.nextDue(ctx)
+	if a == nil || err != nil {
+		return 0, err
+	}
+	if ran, err := s.Run(ctx, a); !ran {
+		return 0, err
+	}
+	return 1, nil
+}
+
+func (s *Service) nextDue(ctx context.Context) (next *Action, err error) {
+	ctx, cancel := s.Clock.WithTimeout(ctx, storeTimeout)
+	defer cancel()
+
+	if !s.announced.Load() {
+		if err := s.Announce(ctx); err != nil {
+			return nil, err
+		}
+	}
+
+	now, scanned := s.Clock.Now(), 0
+	list := store.List{Index: "due", Prefix: []store.Value{{Kind: store.Blob, Text: s.Name}}, Limit: 50}
+	err = Actions.Each(ctx, s.DB, list, func(a *Action) bool {
+		if scanned++; scanned > maxScanned || a.due.After(now) {
+			return false
+		}
+		if s.canRun(a) {
+			next = a
+		}
+		return next == nil
+	})
+	return next, err
+}
+
+func (s *Service) expired(a *Action) bool {
+	return a.Kind != Erase && s.Clock.Now().Sub(a.CreatedAt) > maxAge
+}
+
+func (s *Service) canRun(a *Action) bool {
+	if s.expired(a) {
+		return true
+	}
+
+	switch a.Kind {
+	case Retry, Resolve:
+		return s.Operation(a.Name) != nil
+	case Redrive:
+		return a.Name == "" || s.Subscribed(a.Name)
+	case Erase:
+		return !s.Detached
+	}
+	return a.Kind == Dismiss || a.Kind == Discard
+}
+
+// Run runs a queued action once if this process can, and reports whether it stored a result. Only
+// then does it update *a.
+func (s *Service) Run(ctx context.Context, a *Action) (bool, error) {
+	if a.Status != Queued || !s.canRun(a) {
+		return false, nil
+	}
+
+	next := *a
+	next.runs, next.unsure, next.due = a.runs+1, true, s.Clock.Now().Add(lease)
+	if leased, err := s.save(ctx, next, a.runs); !leased {
+		return false, err
+	}
+
+	next.unsure = a.unsure
+	err := s.execute(ctx, &next)
+	next.settle(err, s.Clock.Now())
+	if saved, err := s.save(ctx, next, next.runs); !saved {
+		return false, err
+	}
+
+	*a = next
+	if a.Status != Queued {
+		s.Logger.Info("operator action ended", "id", a.ID, "kind", a.Kind, "actor", a.Actor, "status", a.Status)
+	}
+	return true, nil
+}
+
+// settle records the result of one run.
+func (a *Action) settle(err error, now time.Time) {
+	if err == nil {
+		a.Detail, a.due = "", now
+		if a.Kind == Erase {
+			a.Detail = fmt.Sprintf("%d erased, %d kept (unresolved or KeepForever)", a.erased, a.kept)
+		}
+		if a.cursor == "" {
+			a.end(Done, a.Detail)
+		}
+		return
+	}
+
+	// The application's code failed and was rolled back. Repeating it would not help.
+	if hook, ok := errors.AsType[*engine.HookError](err); ok {
+		a.end(Failed, clip.Text(hook.Error(), clip.Reason))
+		return
+	}
+
+	code := core.CodeOf(err)
+	interrupted := errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded)
+	a.unsure = a.unsure || code == core.CodeUnknown || interrupted
+	a.Detail, a.due = clip.Text(err.Error(), clip.Reason), now.Add(retryDelay)
+
+	switch code {
+	case core.CodeInProgress, core.CodeUnknown, core.CodeUnavailable, core.CodeConflict, core.CodeReadOnly:
+	default:
+		if !interrupted {
+			a.end(Failed, a.Detail)
+		}
+	}
+}
+
+func (s *Service) execute(ctx context.Context, a *Action) (err error) {
+	if s.expired(a) {
+		return errors.New("the action expired after an hour; check that the service calls Client.Run and submit it again")
+	}
+
+	ctx, cancel := s.Clock.WithTimeout(ctx, runTimeout)
+	defer cancel()
+	defer func() { // the action is stored, so a panic would recur in every replica
+		if value := recover(); value != nil {
+			err = errors.New("panic: " + clip.Panic(value))
+		}
+	}()
+
+	id := core.ID(a.Target)
+	switch a.Kind {
+	case Retry:
+		return s.Operation(a.Name).Retry(ctx, id, a.Actor)
+	case Resolve:
+		return s.resolve(ctx, a)
+	case Dismiss:
+		note := engine.NewAction(a.Actor, "dismissed the conflict: "+a.Reason, s.Clock.Now())
+		return engine.DismissConflict(ctx, s.DB, s.Name, id, note)
+	case Erase:
+		return s.erase(ctx, a)
+	}
+
+	letter, err := url.PathUnescape(a.Target)
+	if err != nil {
+		return err
+	}
+	if a.Kind == Discard {
+		return s.Discard(ctx, a.Name, letter)
+	}
+	return s.Redrive(ctx, a.Name, letter)
+}
+
+// resolve rejects FAILED and VOID if the call may have been repeated while the action was queued:
+// the operator's evidence does not cover that call.
+func (s *Service) resolve(ctx context.Context, a *Action) error {
+	op := s.Operation(a.Name)
+	g, err := engine.FindGuard(ctx, s.DB, s.Name, core.ID(a.Target))
+	if err != nil {
+		return err
+	}
+
+	if g != nil && !g.State.Final() && a.Outcome != engine.Succeeded {
+		repeatable := op.RetryFor > 0 && a.CreatedAt.Before(g.CreatedAt.Add(op.RetryFor+lease))
+		inFlight := g.Owner != a.Actor && g.Until.After(s.Clock.Now())
+		if repeatable && (g.Tries != a.seenTries || inFlight) {
+			return errors.New("the provider may have been called again since this decision; check again and resubmit")
+		}
+	}
+	return op.Resolve(ctx, a)
+}
+
+// erase continues an erasure for a bounded number of pages. It is complete when the cursor is empty.
+func (s *Service) erase(ctx context.Context, a *Action) error {
+	for range erasePages {
+		page := *a // a page that fails is repeated, and must not be counted twice
+		if err := s.erasePage(ctx, &page); err != nil {
+			return err
+		}
+		if *a = page; a.cursor == "" {
+			break
+		}
+	}
+	return nil
+}
+
+func (s *Service) erasePage(ctx context.Context, a *Action) error {
+	batch, err := engine.Scan(ctx, s.DB, s.Name, a.cursor)
+	a.cursor = batch.Next
+
+	for _, g := range batch.Guards {
+		switch {
+		case err != nil || g.Scope.Caller != a.Target:
+		case g.Erasable():
+			a.erased++
+			err = g.Erase(ctx, s.DB, s.KeyStore)
+		default:
+			a.kept++
+		}
+	}
+	for _, key := range batch.Keys {
+		if err == nil && key.Caller == a.Target {
+			a.erased++
+			err = key.Erase(ctx, s.DB)
+		}
+	}
+	return err
+}

@@ -1,0 +1,125 @@
+// Package control stores and carries out operator actions. Package admin submits them, and the root
+// package supplies the application's operations and handlers.
+//
+// An action is stored before it runs, so none takes effect without an audit record. If the submitting
+// process lacks the code that it needs, or crashes, Client.Run in any replica carries it out. Every
+// action is idempotent; its lease only avoids duplicate work.
+package control
+
+import (
+	"context"
+	"log/slog"
+	"maps"
+	"math/rand/v2"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/retryproof/retryproof/clock"
+	"github.com/retryproof/retryproof/internal/core"
+	"github.com/retryproof/retryproof/store"
+)
+
+// Of returns the Service of a *retryproof.Client. The root package sets it.
+var Of func(client any) *Service
+
+// Service is the part of a client that operators act on.
+type Service struct {
+	Name     string
+	DB       store.DB
+	KeyStore store.DB // optional
+	Clock    clock.Clock
+	Rand     rand.Source
+	Logger   *slog.Logger
+
+	// Detached marks a tool that has only the database, and so cannot know about a key store.
+	Detached bool
+
+	Subscribed       func(subscription string) bool
+	Redrive, Discard func(ctx context.Context, subscription, id string) error
+
+	announced  atomic.Bool
+	mu         sync.Mutex
+	operations map[string]*Operation
+}
+
+// Operation is a retryproof.Runner without its type parameters.
+type Operation struct {
+	RetryFor      time.Duration
+	ID            func(core.Scope) core.ID
+	Retry         func(ctx context.Context, id core.ID, actor string) error
+	Resolve       func(context.Context, *Action) error
+	ReplyTemplate func() string // the zero reply as JSON
+}
+
+// Register adds an operation.
+func (s *Service) Register(name string, op *Operation) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	if s.operations == nil {
+		s.operations = map[string]*Operation{}
+	}
+	s.operations[name] = op
+}
+
+// Operation returns nil if this process has not defined the operation.
+func (s *Service) Operation(name string) *Operation {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.operations[name]
+}
+
+// OperationNames returns the sorted names of the operations that this process has defined.
+func (s *Service) OperationNames() []string {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return slices.Sorted(maps.Keys(s.operations))
+}
+
+// Tables returns the package's tables.
+func Tables() []*store.Schema { return []*store.Schema{Actions.Schema, services.Schema} }
+
+type serviceRow struct {
+	name   string
+	seenAt time.Time
+}
+
+var services = store.NewTable("services", func(r *serviceRow, c *store.Columns) {
+	store.Text(c, "name", &r.name)
+	c.Key()
+	c.Changes()
+	c.Time("seen_at", &r.seenAt)
+})
+
+// Announce records that the service uses the database, which also proves that it is writable.
+func (s *Service) Announce(ctx context.Context) error {
+	row := &serviceRow{s.Name, s.Clock.Now()}
+	err := s.DB.Update(ctx, store.Op{
+		Name:  "admin.announce",
+		Now:   row.seenAt,
+		Reads: []store.Key{services.At(store.S(s.Name))},
+		Wait:  store.ShortWait,
+		Decide: func(tx *store.Tx) error {
+			services.Put(tx, row)
+			return nil
+		},
+	})
+	if err == nil {
+		s.announced.Store(true)
+	}
+	if core.CodeOf(err) == core.CodeConflict {
+		return nil // another process is writing, so the database is writable
+	}
+	return err
+}
+
+// ServiceNames returns the services that have announced themselves.
+func ServiceNames(ctx context.Context, db store.DB) (names []string, err error) {
+	rows, err := services.Rows(ctx, db, store.List{Limit: 1000})
+	for _, row := range rows {
+		names = append(names, row.name)
+	}
+	return names, err
+}

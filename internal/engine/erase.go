@@ -1,0 +1,99 @@
+package engine
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/retryproof/retryproof/store"
+)
+
+// ScanPage is the number of rows that a scan reads at a time. Rows include inputs and results.
+const ScanPage = 100
+
+// keysCursor is the prefix of a cursor that has passed all operations.
+const keysCursor = "keys:"
+
+// Batch is one page of [Scan].
+type Batch struct {
+	Guards []*Guard
+	Keys   []*OnceKey
+	Next   string // empty after the last page
+}
+
+// Scan reads one page of all requests, operations first, and returns those of the service. There is
+// no index by caller or key, because every request would pay for what operators rarely need.
+func Scan(ctx context.Context, db store.DB, service, cursor string) (b Batch, err error) {
+	list := store.List{Limit: ScanPage}
+	if _, id, _ := strings.Cut(cursor, ":"); id != "" {
+		list.After = []store.Value{store.S(id)}
+	}
+
+	if PastOperations(cursor) {
+		b.Keys, err = OnceKeys.Rows(ctx, db, list)
+		if len(b.Keys) == ScanPage {
+			b.Next = keysCursor + string(b.Keys[ScanPage-1].ID)
+		}
+		b.Keys = slices.DeleteFunc(b.Keys, func(k *OnceKey) bool { return k.Service != service })
+		return b, err
+	}
+
+	rows, err := guards.Rows(ctx, db, list)
+	b.Next = keysCursor
+	if len(rows) == ScanPage {
+		b.Next = "operations:" + string(rows[ScanPage-1].guard.ID)
+	}
+	for _, row := range rows {
+		if row.guard.Service == service {
+			b.Guards = append(b.Guards, &row.guard)
+		}
+	}
+	return b, err
+}
+
+// PastOperations reports whether only Once keys follow a cursor of [Scan].
+func PastOperations(cursor string) bool { return strings.HasPrefix(cursor, keysCursor) }
+
+// Erase deletes the stored result. The key still deduplicates.
+func (r *OnceKey) Erase(ctx context.Context, db store.DB) error {
+	return modify(ctx, db, OnceKeys, string(r.ID), func(row *OnceKey) { row.Result = row.Redacted })
+}
+
+// Erasable reports false while recovery needs the input, and if the application keeps it forever.
+func (g Guard) Erasable() bool { return g.State.Final() && (!g.ExpiresAt.IsZero() || g.Input == nil) }
+
+// Erase deletes the input and every copy of the result of an erasable guard. keyStore may be nil.
+func (g Guard) Erase(ctx context.Context, db, keyStore store.DB) error {
+	// The guard comes first, because a retry copies its result to the claim.
+	if err := modify(ctx, db, guards, string(g.ID), (*guardRow).clear); err != nil {
+		return err
+	}
+
+	claim := Records{Service: g.Service, Name: g.Name}.claimID(g.Scope)
+	dropResult := func(row *claimRow) { row.response.Body = nil }
+	if err := modify(ctx, db, claims, claim, dropResult); err != nil || keyStore == nil {
+		return err
+	}
+	return modify(ctx, keyStore, claims, claim, dropResult)
+}
+
+func (g *guardRow) clear() {
+	g.guard.Input, g.guard.Result, g.guard.LastError = nil, nil, ""
+	g.prune = time.Time{}
+}
+
+// modify applies change to a row if it exists.
+func modify[T any](ctx context.Context, db store.DB, t *store.Table[T], id string, change func(*T)) error {
+	return db.Update(ctx, store.Op{
+		Name:  "admin.erase",
+		Reads: []store.Key{t.At(store.S(id))},
+		Decide: func(tx *store.Tx) error {
+			if row := t.Get(tx, store.S(id)); row != nil {
+				change(row)
+				t.Put(tx, row)
+			}
+			return nil
+		},
+	})
+}

@@ -1,0 +1,60 @@
+package engine
+
+import (
+	"cmp"
+	"time"
+
+	"github.com/retryproof/retryproof/clock"
+	"github.com/retryproof/retryproof/internal/core"
+	"github.com/retryproof/retryproof/store"
+)
+
+// OnceKey is the record of a retryproof.Once call. It is kept small, since there is one per request,
+// and only an erasure changes it.
+type OnceKey struct {
+	ID          core.ID
+	Service     string
+	Caller      string
+	Fingerprint core.Fingerprint
+	State       State
+	ExpiresAt   time.Time // zero for VOID and UNKNOWN, which must never run
+	Redacted    []byte    // replaces Result on erasure; may be nil
+	Result      []byte
+}
+
+// OnceKeys is the table of [OnceKey].
+var OnceKeys = store.NewTable("idempotency_keys", func(r *OnceKey, c *store.Columns) {
+	store.Text(c, "id", &r.ID)
+	c.Key()
+	c.Time("expires_at", &r.ExpiresAt)
+	store.Text(c, "service", &r.Service)
+	store.Text(c, "caller", &r.Caller)
+	store.Text(c, "fingerprint", &r.Fingerprint)
+	c.Bytes("redacted_result", &r.Redacted)
+
+	// Nearly every key has succeeded, so that state is stored as an empty string.
+	blocked := r.State
+	if blocked == Succeeded {
+		blocked = ""
+	}
+	store.Text(c, "blocked_as", &blocked)
+	if r.State == "" {
+		r.State = cmp.Or(blocked, Succeeded)
+	}
+
+	c.ChangesRarely()
+	c.Bytes("result", &r.Result)
+}, store.Index{Name: "expiry", By: []string{"expires_at"}}).Expires(store.Expiry{Index: "expiry"})
+
+// Expired reports whether a reader must treat the key as absent.
+func (r *OnceKey) Expired(now time.Time) bool {
+	return !r.ExpiresAt.IsZero() && clock.Expired(r.ExpiresAt, now)
+}
+
+// onceIDLength keeps 130 bits of the digest. The ID is stored in the row and in two indexes.
+const onceIDLength = len("key_") + 26
+
+// OnceID returns the ID of a service's Once call.
+func OnceID(service string, s core.Scope) core.ID {
+	return core.Derive("key", service, s.Endpoint, s.Caller, string(s.Key))[:onceIDLength]
+}

@@ -1,0 +1,102 @@
+package retryproof
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+)
+
+// SpanObserver is an [Observer] that also times or traces the client's work.
+type SpanObserver interface {
+	Observer
+
+	// Start is called before a unit of work, which receives the returned context. end is called with
+	// its error; after a panic it may not be called. The components and events are:
+	//
+	//	once       request
+	//	operation  request, call, lookup
+	//	inbox      process
+	Start(ctx context.Context, work Observation) (_ context.Context, end func(error))
+}
+
+// AddObserver adds an observer beside Config.Observer. It may be called at any time. An observer
+// that is also a [Propagator] is applied after Config.Propagator.
+func (c *Client[Tx]) AddObserver(o Observer) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	if o != nil {
+		c.observers.Store(new(append(slices.Clone(c.loadObservers()), o)))
+	}
+}
+
+func (c *Client[Tx]) loadObservers() []Observer {
+	if list := c.observers.Load(); list != nil {
+		return *list
+	}
+	return nil
+}
+
+func (c *Client[Tx]) observe(component, name, event, id string) {
+	for _, o := range c.loadObservers() {
+		o.Observe(Observation{Component: component, Name: name, Event: event, ID: id})
+	}
+}
+
+func (c *Client[Tx]) startSpan(ctx context.Context, work Observation) (context.Context, func(error)) {
+	end := endNothing
+	for _, o := range c.loadObservers() {
+		if spans, ok := o.(SpanObserver); ok {
+			ctx, end = nestSpan(ctx, spans, work, end)
+		}
+	}
+	return ctx, end
+}
+
+func endNothing(error) {}
+
+func nestSpan(ctx context.Context, o SpanObserver, work Observation, endOuter func(error)) (context.Context, func(error)) {
+	ctx, end := o.Start(ctx, work)
+	return ctx, func(err error) {
+		end(err)
+		endOuter(err)
+	}
+}
+
+func (r *Runner[Tx, In, Reply, Out]) startSpan(ctx context.Context, event string, id ID) (context.Context, func(error)) {
+	return r.client.startSpan(ctx, Observation{Component: "operation", Name: r.name, Event: event, ID: string(id)})
+}
+
+func (c *Client[Tx]) injectTrace(ctx context.Context, headers map[string]string) {
+	c.config.Propagator.Inject(ctx, headers)
+	for _, o := range c.loadObservers() {
+		if p, ok := o.(Propagator); ok {
+			p.Inject(ctx, headers)
+		}
+	}
+}
+
+// startProcessing starts the span of a message in its publisher's trace.
+func (c *Client[Tx]) startProcessing(ctx context.Context, consumer string, m Message) (context.Context, func(error)) {
+	ctx = c.config.Propagator.Extract(ctx, m.Headers)
+	for _, o := range c.loadObservers() {
+		if p, ok := o.(Propagator); ok {
+			ctx = p.Extract(ctx, m.Headers)
+		}
+	}
+
+	_, subscription, _ := strings.Cut(consumer, "/")
+	return c.startSpan(ctx, Observation{Component: "inbox", Name: subscription, Event: "process", ID: m.ID})
+}
+
+// endSpan is deferred by a function with a named error, so that a panic does not look like a success.
+func endSpan(end func(error), err *error) {
+	if value := recover(); value != nil {
+		end(errPanicked)
+		panic(value)
+	}
+	end(*err)
+}
+
+var errPanicked = errors.New("the function panicked")
