@@ -6,6 +6,7 @@ import (
 	"errors"
 	"maps"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/retryproof/retryproof"
@@ -261,7 +262,10 @@ func (d *DB) commitLate(op store.Op, f callFaults) {
 
 // applyIfUnchanged returns an update that repeats a transaction's writes if its reads still hold.
 func applyIfUnchanged(rows []store.Access) func(*store.Tx) error {
+	var once sync.Once // a new key on every rerun would be a read miss every time
 	return func(tx *store.Tx) error {
+		once.Do(func() { rows = renumber(tx, rows) })
+
 		for _, row := range rows {
 			if row.Read && !slices.Equal(tx.Row(row.Key), row.Old) {
 				return store.Conflict(nil)
@@ -274,6 +278,19 @@ func applyIfUnchanged(rows []store.Access) func(*store.Tx) error {
 		}
 		return nil
 	}
+}
+
+// renumber gives inserted rows their sequence numbers at commit, as PostgreSQL would here, so that
+// their order is the same on every driver.
+func renumber(tx *store.Tx, rows []store.Access) []store.Access {
+	rows = slices.Clone(rows)
+	for i, row := range rows {
+		if table := row.Key.Table; table.Sequence != "" && row.Read && row.Old == nil && row.New != nil {
+			rows[i].New = withColumn(table, row.New, table.Sequence, store.N(tx.Stamp()))
+			rows[i].Key = table.Of(rows[i].New)
+		}
+	}
+	return rows
 }
 
 // Within implements store.Transactor.

@@ -55,6 +55,7 @@ func (w *World) track(key store.Key, row store.Row) {
 	case operationsTable:
 		w.wakeRole("resolver")
 	case outboxTable:
+		key.At[columnIndex(table, table.Sequence)] = store.Value{} // the driver may replace it
 		w.backlog.events.set(key, timeColumn(table, row, "next_attempt_at"), row != nil)
 		w.wakeRole("relay")
 	case slotsTable:
@@ -86,6 +87,11 @@ func (b *backlog) eachSendable(yield func(time.Time)) {
 		}
 
 		at := event.at
+		for _, other := range b.events[i:] { // they are sorted by ID, and only the oldest backs off
+			if other.key.At[group] == event.key.At[group] && other.at.After(at) {
+				at = other.at
+			}
+		}
 		for _, lease := range b.leases {
 			if lease.key.At[slot] == event.key.At[slot] && lease.at.After(at) {
 				at = lease.at
