@@ -321,7 +321,7 @@ var mutants = []Mutant{
 	{
 		Name:        "home-region",
 		Description: "each Region claims keys and writes in its local replica",
-		Violations:  []string{ViolationDoubleCredit, ViolationUnbalanced, ViolationContradictory},
+		Violations:  []string{ViolationDoubleCredit, ViolationUnbalanced, ViolationContradictory, ViolationStacked},
 		Deps: func(in *Incarnation) {
 			in.p.unrouted = true
 			if in.p.region > 0 {
