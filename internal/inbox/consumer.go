@@ -129,7 +129,7 @@ type Consumer struct {
 	lastSuccess atomic.Int64
 
 	// hung holds the content digests of the messages whose abandoned handlers are still running.
-	hung sync.Map
+	hung sync.Map //nolint:forbidigo // empty in the simulator, which abandons no handler
 
 	mu        sync.Mutex
 	size      int // of the next batch
@@ -247,7 +247,7 @@ func (c *Consumer) applyWithTimeout(ctx context.Context, b *Batch) error {
 			"message", d.ID, "timeout", c.config.Timeout)
 		digest := c.records.contentDigest(d.Message)
 		c.hung.Store(digest, nil)
-		context.AfterFunc(running, func() { c.hung.Delete(digest) }) //nolint:contextcheck // it outlives ctx
+		context.AfterFunc(running, func() { c.hung.Delete(digest) }) //nolint:contextcheck,forbidigo // only under worker.Run
 	}
 	if err != nil && context.Cause(timed) != nil && context.Cause(ctx) == nil {
 		message := fmt.Sprintf("the handler exceeded its timeout of %v", c.config.Timeout)

@@ -26,7 +26,7 @@ type Queue struct {
 	Clock   clock.Clock
 	Rand    entropy.Source
 
-	readers sync.Map // subscription name -> *reader
+	readers sync.Map //nolint:forbidigo // subscription name -> *reader; never iterated
 }
 
 var _ queue.Queue = (*Queue)(nil)
