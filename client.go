@@ -31,7 +31,7 @@ type Client[Tx any] struct {
 
 	// running holds the IDs of the Once calls in progress in this process, so that a burst of
 	// duplicates does not exhaust the connection pool.
-	running sync.Map
+	running sync.Map //nolint:forbidigo // never iterated
 
 	// published is set by Publish, and cleared when the missing Config.Queue is logged.
 	published atomic.Bool

@@ -6,6 +6,7 @@ import (
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/internal/engine"
 	"github.com/retryproof/retryproof/payments"
+	"github.com/retryproof/retryproof/store"
 )
 
 // settled reports whether all background work is finished.
@@ -14,6 +15,11 @@ func (w *World) settled() bool {
 		return false
 	}
 	if slices.ContainsFunc(w.audit.transfers, w.audit.inProgress) {
+		return false
+	}
+
+	// The backlog has one entry per event ID, but a replay may have stored an event twice.
+	if rows, _ := w.home.List(background, store.List{Table: outboxTable, Limit: 1}); len(rows) > 0 {
 		return false
 	}
 
