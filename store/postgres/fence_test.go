@@ -53,9 +53,9 @@ func claimFor(ctx context.Context, db store.DB, caller, key, owner string) (stri
 
 func (r regionCopy) requests(t *testing.T) int64 {
 	t.Helper()
-	n, _, err := claims.Count(t.Context(), r, "key")
+	rows, err := claims.Rows(t.Context(), r, store.List{Limit: 10_000})
 	must(t, err)
-	return n
+	return int64(len(rows))
 }
 
 // retryConflicts calls try until it does not report a conflict.
