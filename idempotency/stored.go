@@ -83,7 +83,7 @@ func (s storedResponse) encode() []byte {
 }
 
 func appendNumber(out []byte, n int) []byte {
-	return binary.AppendUvarint(out, uint64(n)) //nolint:gosec // a status or a length
+	return binary.AppendUvarint(out, uint64(n))
 }
 
 func appendString(out []byte, s string) []byte {
@@ -132,13 +132,13 @@ type decoder struct {
 
 func (d *decoder) number(limit int) int {
 	n, size := binary.Uvarint(d.rest)
-	if size <= 0 || n > uint64(limit) { //nolint:gosec // limit is not negative
+	if size <= 0 || n > uint64(limit) {
 		*d = decoder{corrupt: true}
 		return 0
 	}
 
 	d.rest = d.rest[size:]
-	return int(n) //nolint:gosec // at most limit
+	return int(n)
 }
 
 func (d *decoder) string() string {

@@ -253,7 +253,7 @@ func (d *DB) commitLate(op store.Op, f callFaults) {
 		for _, lock := range locks {
 			d.w.locks = remove(d.w.locks, lock)
 		}
-		if f.lateMode != lateQueued || d.p.dead {
+		if f.lateMode == lateLocked || f.lateMode == lateConditional || d.p.dead {
 			op.Decide = applyIfUnchanged(rows)
 		}
 		d.w.record(d.p.Name, op.Name, "late "+outcomeOf(d.commit(op)), subjectOf(op.Reads))

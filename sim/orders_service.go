@@ -151,7 +151,7 @@ func (s *orderService) changeOrder(status int) func(http.ResponseWriter, *http.R
 
 		w.Header().Set("Location", "/orders/"+id)
 		w.WriteHeader(status)
-		_, err = w.Write([]byte(id))
+		_, err = w.Write([]byte(id)) //nolint:gosec // no browser reads a simulated response
 		return err
 	}
 }

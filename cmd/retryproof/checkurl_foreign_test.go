@@ -68,7 +68,7 @@ func foreign(t *testing.T, name, down string) string {
 	go func() { ended <- server.Wait() }()
 	t.Cleanup(func() {
 		_ = server.Process.Kill()
-		<-ended //nolint:errcheck // always "signal: killed"
+		<-ended
 	})
 
 	for {

@@ -102,7 +102,7 @@ func Error(err error) error {
 	}
 
 	status := rpc.Status(err)
-	code := connect.Code(status.GetCode()) //nolint:gosec // 1 to 16
+	code := connect.Code(status.GetCode())
 	converted := connect.NewError(code, errors.New(status.GetMessage()))
 	for _, packed := range status.GetDetails() {
 		if detail, err := connect.NewErrorDetail(packed); err == nil { // cannot fail for an Any

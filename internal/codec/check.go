@@ -51,7 +51,7 @@ type shape struct {
 	untyped bool // it contains the type any
 }
 
-var shapes sync.Map // reflect.Type to shape
+var shapes sync.Map //nolint:forbidigo // reflect.Type to shape; never iterated
 
 func shapeOf(t reflect.Type) shape {
 	if known, ok := shapes.Load(t); ok {

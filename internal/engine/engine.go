@@ -100,7 +100,7 @@ func (e *Engine) decide(ctx context.Context, a *attempt, snapshot Snapshot) (Dec
 		case d.Action == Busy && now.Before(waitUntil):
 			pause := min(max(d.RetryAfter/8, minPollInterval), waitUntil.Sub(now))
 			if e.config.Clock.Sleep(ctx, pause) != nil || e.read(ctx, a, &snapshot) != nil {
-				return e.respond(ctx, a, d), nil // "in progress" is still the latest information
+				return e.respond(ctx, a, d), nil //nolint:nilerr // "in progress" is still the latest information
 			}
 		case d.Action == Broken && snapshot.Key == nil: // both records were deleted meanwhile
 			step++

@@ -85,7 +85,7 @@ func (d Decision) Err() error {
 //
 // The order of the checks matters. A reused key is rejected before "in progress" is reported, and
 // the guard takes precedence over the claim.
-func Next(snapshot Snapshot, owner string, fingerprint core.Fingerprint, now time.Time, p Policy) Decision { //nolint:gocyclo // one decision table
+func Next(snapshot Snapshot, owner string, fingerprint core.Fingerprint, now time.Time, p Policy) Decision {
 	d := Decision{Guard: snapshot.Guard, Key: snapshot.Key}
 	c, g := snapshot.Key, snapshot.Guard
 

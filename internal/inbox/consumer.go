@@ -247,7 +247,7 @@ func (c *Consumer) applyWithTimeout(ctx context.Context, b *Batch) error {
 			"message", d.ID, "timeout", c.config.Timeout)
 		digest := c.records.contentDigest(d.Message)
 		c.hung.Store(digest, nil)
-		context.AfterFunc(running, func() { c.hung.Delete(digest) }) //nolint:contextcheck,forbidigo // only under worker.Run
+		context.AfterFunc(running, func() { c.hung.Delete(digest) }) //nolint:forbidigo // only under worker.Run
 	}
 	if err != nil && context.Cause(timed) != nil && context.Cause(ctx) == nil {
 		message := fmt.Sprintf("the handler exceeded its timeout of %v", c.config.Timeout)

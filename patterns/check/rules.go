@@ -193,6 +193,13 @@ func (b *builder) call() term {
 	return term{"psp.timeout", p.Timeout}
 }
 
+func (b *builder) cutOff(code string, lease term) {
+	b.report.Passed = append(b.report.Passed, Result{
+		code, "psp.cut_off = lease",
+		"calls are cancelled after " + lease.field + ", " + deadline.FormatDuration(lease.value),
+	})
+}
+
 func (b *builder) psp() {
 	p, s, r := b.c.PSP, b.c.Server, b.c.Resolver
 	if p == nil {
@@ -202,14 +209,8 @@ func (b *builder) psp() {
 	timeout, window := term{"psp.timeout", p.Timeout}, term{"psp.key_window", p.KeyWindow}
 	windowMargin := term{"psp.window_margin", p.WindowMargin}
 	margin := term{"server.margin", s.Margin}
-	cutOff := func(code string, lease term) {
-		b.report.Passed = append(b.report.Passed, Result{
-			code, "psp.cut_off = lease",
-			"calls are cancelled after " + lease.field + ", " + deadline.FormatDuration(lease.value),
-		})
-	}
 	if lease := (term{"server.lease", s.Lease}); p.CutOff == "lease" {
-		cutOff(CodePSPTimeout, lease)
+		b.cutOff(CodePSPTimeout, lease)
 	} else {
 		b.evaluate(formula{
 			code:     CodePSPTimeout,
@@ -254,7 +255,7 @@ func (b *builder) psp() {
 	})
 
 	if p.CutOff == "lease" {
-		cutOff(CodeResolverLease, resolverLease)
+		b.cutOff(CodeResolverLease, resolverLease)
 	} else {
 		b.evaluate(formula{
 			code:     CodeResolverLease,
@@ -265,8 +266,11 @@ func (b *builder) psp() {
 			impact:   "a second resolver can query the same operation while the first is still waiting",
 		})
 	}
+	b.resolverRate()
+}
 
-	if p.Rate > 0 {
+func (b *builder) resolverRate() {
+	if p, r := b.c.PSP, b.c.Resolver; p.Rate > 0 {
 		expression, half := "resolver.rate ≤ psp.rate / 2", p.Rate/2
 		if r.Rate > half {
 			b.find(Warn, CodeResolverRate, expression,
@@ -281,13 +285,8 @@ func (b *builder) psp() {
 	}
 }
 
-func (b *builder) queue() {
-	relay, q, inbox := b.c.Relay, b.c.Queue, b.c.Inbox
-	duplicates := Error // severity of duplicates, which an inbox makes harmless
-	if inbox != nil {
-		duplicates = Warn
-	}
-	if relay != nil {
+func (b *builder) relayLease() {
+	if relay := b.c.Relay; relay != nil {
 		b.evaluate(formula{
 			code:     CodeRelayLease,
 			severity: Error,
@@ -298,7 +297,16 @@ func (b *builder) queue() {
 		})
 		b.requireFinite(CodeRelayLease, term{"relay.lease", relay.Lease})
 	}
+}
 
+func (b *builder) queue() {
+	relay, q, inbox := b.c.Relay, b.c.Queue, b.c.Inbox
+	duplicates := Error // severity of duplicates, which an inbox makes harmless
+	if inbox != nil {
+		duplicates = Warn
+	}
+
+	b.relayLease()
 	if q == nil {
 		return
 	}
@@ -308,7 +316,7 @@ func (b *builder) queue() {
 	if q.RedriveWithin > 0 {
 		retention = append(retention, term{"queue.redrive_within", q.RedriveWithin})
 	}
-	if relay != nil && q.DedupWindow > 0 { // duplicates a window, only the inbox rule below applies
+	if relay != nil && q.DedupWindow > 0 { // without a window, only the inbox rule below applies
 		b.evaluate(formula{
 			code:     CodeRelayWindow,
 			severity: duplicates,

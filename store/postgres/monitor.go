@@ -58,7 +58,7 @@ func (t trigger) serve(ctx context.Context, pause time.Duration, f func()) {
 
 // startMonitor runs the monitor until Close. sweepApp sweeps the application's pool.
 func (d *database) startMonitor(ctx context.Context, sweepApp func(context.Context)) {
-	ctx, d.monitor.stop = context.WithCancel(context.WithoutCancel(ctx)) //nolint:gosec // called by Close
+	ctx, d.monitor.stop = context.WithCancel(context.WithoutCancel(ctx))
 
 	go d.monitor.probe.serve(ctx, probeInterval, func() {
 		ctx, cancel := d.bound(ctx, d.config.Timeout)

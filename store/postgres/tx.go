@@ -82,7 +82,7 @@ func (t *managedTx) Query(ctx context.Context, sql string, args ...any) (pgx.Row
 }
 
 func (t *managedTx) QueryRow(ctx context.Context, sql string, args ...any) pgx.Row {
-	rows, _ := t.Query(ctx, sql, args...) //nolint:sqlclosecheck // Scan closes rows and reports the error
+	rows, _ := t.Query(ctx, sql, args...)
 	return firstRow{rows}
 }
 

@@ -26,14 +26,13 @@ func Interop(t *testing.T, q queue.Queue, requirement, broker, url, topic string
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
 	defer cancel()
 
-	//nolint:gosec // the arguments are test constants
 	install := exec.CommandContext(ctx, python, "-m", "pip", "install", "--quiet", "--no-compile", "--target", packages, requirement)
 	if out, err := install.CombinedOutput(); err != nil {
 		t.Fatalf("pip install %s: %v\n%s", requirement, err, out)
 	}
 
 	Check(t, q.Subscribe(ctx, Subscription))
-	peer := exec.CommandContext(ctx, python, "-u", "-c", interopScript, broker, url, topic) //nolint:gosec // as above
+	peer := exec.CommandContext(ctx, python, "-u", "-c", interopScript, broker, url, topic)
 	peer.Env, peer.Stderr = append(os.Environ(), "PYTHONPATH="+packages), t.Output()
 	stdout, err := peer.StdoutPipe()
 	Check(t, err)

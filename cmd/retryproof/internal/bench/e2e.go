@@ -119,7 +119,7 @@ func (c *Command) startServe(ctx context.Context, dir string, load *traffic, log
 		c.Queue = cmp.Or(c.Queue, "memory")
 	}
 
-	server := exec.CommandContext(ctx, self, "serve",
+	server := exec.CommandContext(ctx, self, "serve", //nolint:gosec // this executable
 		"--listen", "127.0.0.1:0", "--data", dir, "--tokens", tokensFile,
 		"--psp", load.providers.URL, "--push", load.providers.URL, "--log-level", "error")
 

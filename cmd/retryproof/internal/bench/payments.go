@@ -6,7 +6,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
-	"net/http/httptest"
+	"net/http/httptest" //nolint:depguard // the benchmark plays the provider and the client
 	"time"
 
 	"github.com/retryproof/retryproof/clock"

@@ -9,7 +9,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"net/http/httptest"
+	"net/http/httptest" //nolint:depguard // the benchmark plays the provider and the client
 	"strings"
 	"sync"
 	"sync/atomic"

@@ -72,7 +72,7 @@ const maxLookupBody = 1 << 20
 func (f *forwarder) lookUp(first *http.Request, q *lookup, key string) ([]byte, error) {
 	address := strings.TrimSuffix(f.upstream.String(), "/") + strings.ReplaceAll(q.target,
 		"{key}", url.QueryEscape(key))
-	r, err := http.NewRequestWithContext(first.Context(), http.MethodGet, address, nil)
+	r, err := http.NewRequestWithContext(first.Context(), http.MethodGet, address, nil) //nolint:gosec // the configured upstream, with an escaped key
 	if err != nil {
 		return nil, err
 	}
