@@ -154,22 +154,26 @@ var mounts = map[string]func(*shop, *idempotency.Middleware) http.Handler{
 	},
 	"gin/route": func(s *shop, keys *idempotency.Middleware) http.Handler {
 		r := gin.New()
+		r.ContextWithFallback = true
 		s.ginRoutes(r, retrygin.Middleware(keys))
 		return r
 	},
 	"gin/group": func(s *shop, keys *idempotency.Middleware) http.Handler {
 		r := gin.New()
+		r.ContextWithFallback = true
 		s.ginRoutes(r.Group("/", retrygin.Middleware(keys)))
 		return r
 	},
 	"gin/router": func(s *shop, keys *idempotency.Middleware) http.Handler {
 		r := gin.New()
+		r.ContextWithFallback = true
 		r.Use(retrygin.Middleware(keys))
 		s.ginRoutes(r)
 		return r
 	},
 	"gin/around": func(s *shop, keys *idempotency.Middleware) http.Handler {
 		r := gin.New()
+		r.ContextWithFallback = true
 		s.ginRoutes(r)
 		return keys.Handler(r)
 	},
@@ -289,6 +293,7 @@ func TestMiddleware_BypassedWriterIsNotReplayedAsEmpty(t *testing.T) {
 		}
 	}
 	r := gin.New()
+	r.ContextWithFallback = true
 	s.ginRoutes(r, careless)
 	server := httptest.NewServer(r)
 	defer server.Close()
@@ -313,6 +318,7 @@ func TestMiddleware_PanicLeavesOutcomeUnknown(t *testing.T) {
 	t.Parallel()
 	keys := newKeys(t)
 	r := gin.New()
+	r.ContextWithFallback = true
 	r.Use(gin.CustomRecoveryWithWriter(io.Discard, func(c *gin.Context, _ any) { c.AbortWithStatus(http.StatusInternalServerError) }), retrygin.Middleware(keys))
 	r.POST("/panic", func(*gin.Context) { panic(errors.New("after the charge")) })
 	server := httptest.NewServer(r)
