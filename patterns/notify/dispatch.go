@@ -172,7 +172,7 @@ func (d *dispatcher) claim(ctx context.Context) (int, error) {
 		return 0, nil
 	}
 
-	due, until, err := d.n.claim(ctx, ownedFor, loadBatch)
+	due, until, err := d.n.claim(ctx, ownedFor, ownedFor, loadBatch)
 	if len(due) == 0 {
 		return 0, err
 	}
@@ -181,7 +181,7 @@ func (d *dispatcher) claim(ctx context.Context) (int, error) {
 	defer d.mu.Unlock()
 	for _, rec := range due {
 		if d.hold(rec.Key) {
-			d.enqueue(job{Record: rec, ctx: d.ctx, startBy: until.Add(-sendTimeout - storeTimeout)})
+			d.enqueue(job{Record: rec, ctx: d.ctx, startBy: until.Add(startWithin - ownedFor)})
 		}
 	}
 

@@ -17,7 +17,7 @@
 // Crash points:
 //   - Before the result is stored: PENDING; RunOnce or the redelivered event sends it, possibly again.
 //   - After a failure is stored: PENDING with NextAt; RunOnce retries it.
-//   - After RunOnce claims it: retried when the one-minute lease expires.
+//   - After RunOnce claims it: retried when the lease expires (1 min, or 20 s after Start).
 //   - After success is stored: SENT.
 package notify
 
@@ -179,7 +179,7 @@ func (n *Notifier) RunOnce(ctx context.Context) (int, error) {
 		return d.claim(ctx)
 	}
 
-	due, until, err := n.claim(ctx, n.config.Overdue, batch)
+	due, until, err := n.claim(ctx, n.config.Overdue, lease, batch)
 	if err != nil {
 		return 0, err
 	}
@@ -202,7 +202,7 @@ func (n *Notifier) RunOnce(ctx context.Context) (int, error) {
 }
 
 // claim leases up to limit due notifications and returns them with the end of the lease.
-func (n *Notifier) claim(ctx context.Context, overdue time.Duration, limit int) ([]Record, time.Time, error) {
+func (n *Notifier) claim(ctx context.Context, overdue, lease time.Duration, limit int) ([]Record, time.Time, error) {
 	now := n.config.Clock.Now()
 	until := now.Add(lease)
 

@@ -168,7 +168,7 @@ func (a *recipient) request(t *testing.T, s *server, method, path, body string, 
 }
 
 // The server is killed five times, each time after a provider accepts the notification and before
-// it responds. The test uses RabbitMQ because it redelivers immediately when a consumer dies.
+// it responds. Each restart waits about 20 s for the previous lease on the notification to expire.
 func TestNotifications_KillAfterSendShowsOnePerDevice(t *testing.T) {
 	t.Parallel()
 	queue := testservice.RabbitMQ(t)
@@ -185,7 +185,7 @@ func TestNotifications_KillAfterSendShowsOnePerDevice(t *testing.T) {
 	a.request(t, s, http.MethodPost, "/payments",
 		`{"order_id":"42","amount":3000,"currency":"USD","payment_method":"pm_1","merchant_id":"m1"}`, &paid)
 
-	ctx, cancel := context.WithTimeout(t.Context(), 4*time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), 6*time.Minute)
 	defer cancel()
 	var killed []string
 	for range 5 {
