@@ -121,8 +121,13 @@ func (b *batchCall[Tx]) commit(ctx context.Context) error {
 		}
 		return b.handleNew(ctx, tx, first)
 	})
-	if err == nil {
+
+	switch {
+	case err == nil:
 		b.batch.First = first
+	case CodeOf(err) == CodeUnknown && b.batch.Current.Load() == nil && !errors.Is(err, store.ErrEnded):
+		// No handler failed, so this is an outage and must not dead-letter the message.
+		return &Error{Code: CodeUnavailable, Message: "the database did not confirm the transaction", Err: err}
 	}
 	return err
 }
