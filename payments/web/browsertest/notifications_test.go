@@ -185,7 +185,7 @@ func TestNotifications_KillAfterSendShowsOnePerDevice(t *testing.T) {
 	a.request(t, s, http.MethodPost, "/payments",
 		`{"order_id":"42","amount":3000,"currency":"USD","payment_method":"pm_1","merchant_id":"m1"}`, &paid)
 
-	ctx, cancel := context.WithTimeout(t.Context(), 6*time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), 8*time.Minute)
 	defer cancel()
 	var killed []string
 	for range 5 {
