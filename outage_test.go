@@ -42,3 +42,44 @@ func TestSubscribe_UnacknowledgedCommitIsNotDeadLettered(t *testing.T) {
 	a.wantStep("consume:billing", 1)
 	a.wantBalance("ann", 2)
 }
+
+// unreadableInbox fails the library's own statements inside an otherwise healthy transaction.
+type unreadableInbox struct{ *faultyDB }
+
+func (u unreadableInbox) Within(store.DB) store.DB {
+	down := &faultyDB{Store: u.Store}
+	down.fail()
+	return down
+}
+
+func TestSubscribe_MessageThatCannotBeDeduplicatedIsNotHandled(t *testing.T) {
+	t.Parallel()
+	for _, test := range []struct {
+		id    string
+		idErr error
+		code  retryproof.Code
+	}{
+		{"1", nil, retryproof.CodeUnavailable},
+		{"1", errBoom, retryproof.CodePermanent},
+		{"", nil, retryproof.CodePermanent},
+	} {
+		a := newApp(t)
+		q, err := queuememory.New(a.clock, queuememory.Config{})
+		a.must(err)
+
+		config := a.Config()
+		config.Queue = q
+		a.Client, err = retryproof.New(unreadableInbox{a.db}, config)
+		a.must(err)
+
+		extract := func(retryproof.Message) (string, error) { return test.id, test.idErr }
+		a.must(q.Subscribe(t.Context(), "shop/billing"))
+		a.must(a.Subscribe("billing", func(context.Context, store.DB, retryproof.Message) error {
+			t.Error("the handler ran")
+			return nil
+		}, retryproof.WithMessageID(extract)))
+
+		a.must(q.Send(t.Context(), queue.Message{ID: "1", Group: "g"}))
+		a.wantError(errOf(a.step("consume:billing")), retryproof.NotDone, test.code)
+	}
+}

@@ -68,3 +68,38 @@ func TestRecovery_SavedFailureStaysAFailure(t *testing.T) {
 	u.wantError(u.do(), retryproof.NotDone, retryproof.CodeFailed)
 	u.wantBalance("ann", 0)
 }
+
+func TestOperationRetention_DeletesInputButKeepsKey(t *testing.T) {
+	t.Parallel()
+	for _, keep := range []bool{false, true} {
+		u := newTopUp(newApp(t), func(op *topUpOperation) { op.KeepForever = keep })
+		u.must(u.do())
+
+		for _, wantInput := range []bool{true, keep} {
+			u.clock.Advance(3 * month)
+			u.must(errOf(u.step("prune")))
+
+			record, err := u.op.Get(t.Context(), u.id)
+			u.must(err)
+			equal(t, "input is stored", record.Input == 10, wantInput)
+		}
+		equal(t, "outcome of a retry", retryproof.OutcomeOf(u.do()), retryproof.Done)
+		equal(t, "calls", len(u.keys), 1)
+	}
+}
+
+func TestOperationRetention_MustCoverRetention(t *testing.T) {
+	t.Parallel()
+	for retention, valid := range map[time.Duration]bool{month: true, month - 1: false} {
+		_, err := retryproof.New(memory.New(), retryproof.Config{Service: "shop", OperationRetention: retention})
+		equal(t, "accepted", err == nil, valid)
+	}
+}
+
+func TestDo_EmptyCustomIDIsRejected(t *testing.T) {
+	t.Parallel()
+	u := newTopUp(newApp(t), func(op *topUpOperation) {
+		op.ID = func(retryproof.Scope) retryproof.ID { return "" }
+	})
+	u.wantError(u.do(), retryproof.NotDone, retryproof.CodeInvalid)
+}

@@ -112,3 +112,15 @@ func TestNesting_InnerRedirectIsFinal(t *testing.T) {
 	w.send(req{key: "K1"})
 	w.wantState(retryproof.StateSucceeded)
 }
+
+func TestNesting_InnerFailureIsFinalForOuterKey(t *testing.T) {
+	t.Parallel()
+	w := modeMiddleware.fixture(t, idempotency.Config{}, func(rw http.ResponseWriter, r *http.Request) {
+		idempotency.AttemptFrom(r.Context()).Report(&retryproof.Failure{Code: "declined"})
+		rw.WriteHeader(http.StatusBadRequest)
+	})
+	w.next = modeMiddleware.wrap(w, "outer", w.next)
+
+	wantStored(t, w.send(req{key: "K1"}), 400, false)
+	w.wantState(retryproof.StateFailed)
+}
