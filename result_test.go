@@ -3,6 +3,7 @@ package retryproof_test
 import (
 	"context"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/retryproof/retryproof"
@@ -102,4 +103,25 @@ func TestDo_EmptyCustomIDIsRejected(t *testing.T) {
 		op.ID = func(retryproof.Scope) retryproof.ID { return "" }
 	})
 	u.wantError(u.do(), retryproof.NotDone, retryproof.CodeInvalid)
+}
+
+func TestDo_InlineRetryWaitsForRecoveryLease(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		a := newApp(t, func(c *retryproof.Config) { c.Clock = nil })
+		u := newTopUp(a, func(op *topUpOperation) {
+			op.Recovery.RetryInline = true
+			op.Lookup = func(context.Context, string, int) (string, error) {
+				time.Sleep(220 * time.Millisecond)
+				return "", errBoom
+			}
+		})
+		u.wantUnknown(u.doWith(errBoom))
+
+		go func() { _, _ = u.step("recover:top-up") }()
+		synctest.Wait()
+
+		u.must(u.do())
+		u.wantSucceeded(2)
+	})
 }

@@ -75,12 +75,13 @@ const (
 
 // decide performs the actions that Next returns until the request may run or has its response.
 func (e *Engine) decide(ctx context.Context, a *attempt, snapshot Snapshot) (Decision, error) {
-	waitUntil := e.config.Clock.Now().Add(a.request.Wait)
+	began := e.config.Clock.Now()
 	start := ObservedFirst
 
 	for step := 0; step < maxSteps; {
 		now := e.config.Clock.Now()
 		d := Next(snapshot, a.owner, a.request.Fingerprint, now, e.policy)
+		waitUntil := began.Add(e.maxWait(a, d))
 		wouldRun := d.Action == Run || d.Action == Takeover || d.Guard == nil && d.Key == nil
 
 		var err error
@@ -97,7 +98,7 @@ func (e *Engine) decide(ctx context.Context, a *attempt, snapshot Snapshot) (Dec
 		case d.Action == Abandon:
 			step++
 			err = e.abandon(ctx, a, d, &snapshot)
-		case d.Action == Busy && now.Before(waitUntil):
+		case waitUntil.After(began) && now.Before(waitUntil):
 			pause := min(max(d.RetryAfter/8, minPollInterval), waitUntil.Sub(now))
 			if e.config.Clock.Sleep(ctx, pause) != nil || e.read(ctx, a, &snapshot) != nil {
 				return e.respond(ctx, a, d), nil //nolint:nilerr // "in progress" is still the latest information
@@ -115,6 +116,21 @@ func (e *Engine) decide(ctx context.Context, a *attempt, snapshot Snapshot) (Dec
 		}
 	}
 	return Decision{}, e.giveUp(ctx, a, errors.New("the operation's records kept changing"))
+}
+
+// recoveryWait is how long a retry that may repeat the call waits for a recovery attempt to end.
+// Such an attempt is usually brief, and the client should not fail merely for coinciding with it.
+const recoveryWait = 2 * time.Second
+
+// maxWait returns how long a request waits for another owner to release its lease.
+func (e *Engine) maxWait(a *attempt, d Decision) time.Duration {
+	switch {
+	case d.Action == Busy:
+		return a.request.Wait
+	case d.Action == NotFinal && e.policy.Rerun == RerunAlways && d.Guard.Owner != d.Guard.RanBy:
+		return max(a.request.Wait, recoveryWait)
+	}
+	return 0
 }
 
 // expire ends a request that would run but has passed its deadline. A newer retry may run instead.
