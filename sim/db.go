@@ -209,7 +209,7 @@ const (
 	lateLocked lateMode = iota
 	// lateConditional is a conditional write in transit, as in DynamoDB. It holds no locks and
 	// fails if a row that it read has changed.
-	lateConditional
+	lateConditional //nolint:unused // drawn by number; it is the mode without special handling
 	// lateQueued is an update waiting for group commit. Its function runs after the caller has
 	// given up, and sees the rows as they are then.
 	lateQueued
@@ -253,7 +253,7 @@ func (d *DB) commitLate(op store.Op, f callFaults) {
 		for _, lock := range locks {
 			d.w.locks = remove(d.w.locks, lock)
 		}
-		if f.lateMode == lateLocked || f.lateMode == lateConditional || d.p.dead {
+		if f.lateMode != lateQueued || d.p.dead {
 			op.Decide = applyIfUnchanged(rows)
 		}
 		d.w.record(d.p.Name, op.Name, "late "+outcomeOf(d.commit(op)), subjectOf(op.Reads))
