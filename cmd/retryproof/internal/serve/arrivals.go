@@ -3,11 +3,11 @@ package serve
 import (
 	"context"
 	"net/http"
-	"net/netip"
 	"strings"
 	"time"
 
 	"github.com/retryproof/retryproof/cmd/retryproof/internal/cli"
+	"github.com/retryproof/retryproof/cmd/retryproof/internal/server"
 	"github.com/retryproof/retryproof/patterns/deadline"
 )
 
@@ -30,14 +30,9 @@ func (s *service) openArrivals(context.Context) error {
 
 	c := deadline.Config{ClockSkew: f.Margin, Observe: s.countArrival}
 	for _, text := range f.TrustedProxies {
-		prefix, err := netip.ParsePrefix(text)
+		prefix, err := server.ParseNetwork(text)
 		if err != nil {
-			addr, addrErr := netip.ParseAddr(text)
-			if addrErr != nil {
-				return cli.Misusef("--trusted-proxies %q: expected an IP address or a CIDR range such as 10.0.0.0/8",
-					text)
-			}
-			prefix = netip.PrefixFrom(addr, addr.BitLen())
+			return cli.Misusef("--trusted-proxies %w", err)
 		}
 		c.TrustedProxies = append(c.TrustedProxies, prefix)
 	}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/cmd/retryproof/internal/cli"
+	"github.com/retryproof/retryproof/cmd/retryproof/internal/server"
 	"github.com/retryproof/retryproof/idempotency"
 	pushemulator "github.com/retryproof/retryproof/patterns/push/emulator"
 	"github.com/retryproof/retryproof/patterns/region"
@@ -75,12 +76,12 @@ func isCrossSite(r *http.Request) bool {
 // ownScreen restricts buyers to their own emulated phone, selected by the "to" query parameter.
 func (t *tokens) ownScreen(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		who, known := t.bearer(r)
+		who, known := t.Bearer(r)
 		switch to := r.URL.Query().Get("to"); {
-		case !known || who.role != buyer:
+		case !known || who.Role != server.Buyer:
 			w.Header().Set("WWW-Authenticate", "Bearer")
 			cli.Reject(w, retryproof.CodeUnauthorized, "a valid bearer token is required")
-		case to != who.name && to != "": // next reports a missing parameter
+		case to != who.Name && to != "": // next reports a missing parameter
 			cli.Reject(w, retryproof.CodeForbidden, "this phone belongs to another buyer")
 		default:
 			next.ServeHTTP(w, r)

@@ -7,8 +7,5 @@ import "log/slog"
 // warnReadable is a no-op on systems without Unix file modes.
 func warnReadable(*slog.Logger, ...string) {}
 
-// connectionLimit returns its argument on systems without RLIMIT_NOFILE.
-func connectionLimit(maxConns int, _ *slog.Logger) int { return maxConns }
-
 // lockDir is a no-op on systems without flock. Run only one process per data directory.
 func lockDir(string) (func() error, error) { return func() error { return nil }, nil }

@@ -29,23 +29,6 @@ func private(mode os.FileMode, own bool) bool {
 	return mode&0o077 == 0 || !own && mode&0o027 == 0
 }
 
-// reservedFiles is the number of file descriptors reserved for uses other than client connections.
-const reservedFiles = 100
-
-// connectionLimit lowers the connection limit to fit RLIMIT_NOFILE. Running out of descriptors would block
-// authenticated clients too.
-func connectionLimit(maxConns int, log *slog.Logger) int {
-	var limit syscall.Rlimit
-	if err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &limit); err != nil ||
-		uint64(limit.Cur) >= uint64(maxConns)+reservedFiles { //nolint:unconvert // positive, and signed on some systems
-		return maxConns
-	}
-	room := max(int(limit.Cur)-reservedFiles, 2*anonymousShare)
-	log.Warn("open file limit is too low for --max-connections; raise it with ulimit -n",
-		"limit", limit.Cur, "connections", room)
-	return room
-}
-
 // lockDir locks the data directory until the returned function is called or the process exits.
 // The emulator journals allow one writer: two would not see each other's charges.
 func lockDir(dir string) (func() error, error) {

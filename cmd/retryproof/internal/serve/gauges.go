@@ -5,13 +5,9 @@ import (
 	"math"
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus"
-	"go.opentelemetry.io/otel/propagation"
-	"go.opentelemetry.io/otel/trace/noop"
-
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/cmd/retryproof/internal/open"
-	retryotel "github.com/retryproof/retryproof/contrib/otel"
+	"github.com/retryproof/retryproof/cmd/retryproof/internal/server"
 	"github.com/retryproof/retryproof/patterns/stream"
 	"github.com/retryproof/retryproof/payments"
 	"github.com/retryproof/retryproof/payments/ledger"
@@ -20,7 +16,7 @@ import (
 
 // gauge registers a gauge that is read on every scrape.
 func gauge[T any](m *promMetrics, name string, read func(context.Context) (T, error), value func(T) float64) {
-	m.registry.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: metricHelp[name]}, func() float64 {
+	m.Gauge(name, func() float64 {
 		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 		defer cancel()
 		got, err := read(ctx)
@@ -28,7 +24,7 @@ func gauge[T any](m *promMetrics, name string, read func(context.Context) (T, er
 			return math.NaN() // 0 would look healthy
 		}
 		return value(got)
-	}))
+	})
 }
 
 // watchStore registers the library's metrics and the gauges of the totals job.
@@ -45,12 +41,7 @@ func watchStore(m *promMetrics, client *retryproof.Client[*store.Tx], db store.D
 	gauge(m, "retryproof_totals_checkpoint_age_seconds", checkpoint,
 		func(c stream.Checkpoint) float64 { return age(c.SavedAt) })
 
-	// The payment service has its own spans, which also cover recovery and notifications.
-	return retryotel.Instrument(client, retryotel.Config{
-		MeterProvider:  m.meters,
-		TracerProvider: noop.NewTracerProvider(),
-		Propagator:     propagation.NewCompositeTextMapPropagator(),
-	})
+	return server.Instrument(m, client)
 }
 
 // watchQueue registers queue size gauges if the driver supports them.

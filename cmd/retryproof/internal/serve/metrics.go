@@ -1,29 +1,12 @@
 package serve
 
-import (
-	"net/http"
-	"sync"
+import "github.com/retryproof/retryproof/cmd/retryproof/internal/server"
 
-	"github.com/prometheus/client_golang/prometheus"
-	"github.com/prometheus/client_golang/prometheus/collectors"
-	"github.com/prometheus/client_golang/prometheus/promhttp"
-	"go.opentelemetry.io/otel/sdk/metric"
-)
-
-// promMetrics implements payments.Metrics with Prometheus. Counters are registered on first use.
-// Names and labels never come from user input.
-type promMetrics struct {
-	registry *prometheus.Registry
-	meters   *metric.MeterProvider
-	mu       sync.Mutex
-	counters map[string]*prometheus.CounterVec
-}
+// promMetrics implements payments.Metrics.
+type promMetrics = server.Metrics
 
 func newPromMetrics() *promMetrics {
-	m := &promMetrics{registry: prometheus.NewRegistry(), counters: map[string]*prometheus.CounterVec{}}
-	m.meters = newMeterProvider(m)
-	m.registry.MustRegister(collectors.NewGoCollector(),
-		collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
+	m := server.NewMetrics(metricHelp)
 	for _, name := range fromZero { // increase() misses a series that first appears at 1
 		m.Add(name, 0)
 	}
@@ -35,31 +18,6 @@ var fromZero = []string{
 	"retryproof_unknown_alerts_total", "retryproof_psp_conflicts_total",
 	"retryproof_duplicate_orders_total", "retryproof_unauthorized_total",
 	"retryproof_overload_checks_total",
-}
-
-// Add increments a counter by n. Labels are alternating names and values.
-func (m *promMetrics) Add(name string, n float64, labels ...string) {
-	names, values := make([]string, 0, len(labels)/2), make([]string, 0, len(labels)/2)
-	for i := 0; i+1 < len(labels); i += 2 {
-		names, values = append(names, labels[i]), append(values, labels[i+1])
-	}
-	m.counter(name, names).WithLabelValues(values...).Add(n)
-}
-
-func (m *promMetrics) counter(name string, labels []string) *prometheus.CounterVec {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	c, ok := m.counters[name]
-	if !ok {
-		c = prometheus.NewCounterVec(prometheus.CounterOpts{Name: name, Help: metricHelp[name]}, labels)
-		m.registry.MustRegister(c)
-		m.counters[name] = c
-	}
-	return c
-}
-
-func (m *promMetrics) handler() http.Handler {
-	return promhttp.HandlerFor(m.registry, promhttp.HandlerOpts{Registry: m.registry})
 }
 
 // metricHelp holds each metric's help text. A test keeps it in sync with the metrics in use.

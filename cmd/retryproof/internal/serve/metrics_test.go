@@ -14,7 +14,7 @@ import (
 	"testing"
 
 	"github.com/retryproof/retryproof"
-	retryotel "github.com/retryproof/retryproof/contrib/otel"
+	"github.com/retryproof/retryproof/cmd/retryproof/internal/server"
 	"github.com/retryproof/retryproof/internal/testservice"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/memory"
@@ -24,7 +24,7 @@ func TestMetrics_AllHaveHelp(t *testing.T) {
 	t.Parallel()
 	named := regexp.MustCompile(`"(retryproof_[a-z_]+)"`)
 	used := map[string]bool{}
-	for _, pattern := range []string{"*.go", "../../../../payments/*.go"} {
+	for _, pattern := range []string{"*.go", "../server/console.go", "../../../../payments/*.go"} {
 		files, err := filepath.Glob(pattern)
 		if err != nil || len(files) == 0 {
 			t.Fatalf("%s: got %d files, %v", pattern, len(files), err)
@@ -98,7 +98,7 @@ func libraryMetrics(t *testing.T) []string {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := retryotel.Instrument(client, retryotel.Config{MeterProvider: m.meters}); err != nil {
+	if err := server.Instrument(m, client); err != nil {
 		t.Fatal(err)
 	}
 
@@ -108,6 +108,6 @@ func libraryMetrics(t *testing.T) []string {
 	}
 
 	page := httptest.NewRecorder()
-	m.handler().ServeHTTP(page, httptest.NewRequest(http.MethodGet, "/metrics", nil))
+	m.Handler().ServeHTTP(page, httptest.NewRequest(http.MethodGet, "/metrics", nil))
 	return regexp.MustCompile(`retryproof_[a-z_]+`).FindAllString(page.Body.String(), -1)
 }

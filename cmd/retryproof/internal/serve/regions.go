@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof/cmd/retryproof/internal/cli"
+	"github.com/retryproof/retryproof/cmd/retryproof/internal/server"
 	"github.com/retryproof/retryproof/patterns/region"
 )
 
@@ -38,11 +39,11 @@ func (f regionFlags) router(arrived func(*http.Request) time.Time, tokens *token
 		Routing: how[f.Routing],
 		Arrived: arrived,
 		Caller: func(r *http.Request) (string, error) {
-			who, known := tokens.bearer(r)
-			if !known || who.role == operator || who.role == merchant && f.Home == "" { // with --home, merchants are routed too
+			who, known := tokens.Bearer(r)
+			if !known || who.Role == server.Operator || who.Role == server.Merchant && f.Home == "" { // with --home, merchants are routed too
 				return "", errors.New("caller has no home region")
 			}
-			return who.name, nil
+			return who.Name, nil
 		},
 	})
 	if err != nil {

@@ -4,10 +4,11 @@ import (
 	"net/http"
 	"path"
 	"strings"
-	"time"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/admin"
 	"github.com/retryproof/retryproof/cmd/retryproof/internal/cli"
+	"github.com/retryproof/retryproof/cmd/retryproof/internal/server"
 	"github.com/retryproof/retryproof/idempotency"
 	"github.com/retryproof/retryproof/patterns/region"
 	"github.com/retryproof/retryproof/payments/web"
@@ -20,8 +21,8 @@ func (s *service) routes() (http.Handler, error) {
 		return nil, err
 	}
 
-	api := measured(s.metrics, s.traces, s.system.Handler())
-	if s.console, err = s.newConsole(); err != nil {
+	api := traced(s.traces, s.metrics.Measure(s.system.Handler()))
+	if s.console, err = server.Console(admin.New(s.system.Client()), s.tokens.Tokens, s.metrics); err != nil {
 		return nil, err
 	}
 	if s.flags.AdminListen != "" {
@@ -29,13 +30,7 @@ func (s *service) routes() (http.Handler, error) {
 		if err != nil {
 			return nil, err
 		}
-		s.serveUntilClosed(listener, &http.Server{
-			Handler:           s.guarded(s.admin(api)),
-			ReadHeaderTimeout: 5 * time.Second,
-			ReadTimeout:       30 * time.Second,
-			IdleTimeout:       2 * time.Minute,
-			MaxHeaderBytes:    32 << 10,
-		})
+		s.closers = append(s.closers, s.server.ServePrivate(listener, s.guarded(s.admin(api))))
 	}
 
 	return s.shed(s.guarded(s.public(api, regions)))
@@ -56,7 +51,7 @@ func (s *service) admin(api http.Handler) http.Handler {
 		mux.Handle(pattern, api)
 	}
 	mux.Handle("/admin/", s.console)
-	mux.Handle("GET /metrics", s.metrics.handler())
+	mux.Handle("GET /metrics", s.metrics.Handler())
 	mux.Handle("/", withProblemErrors(web.Handler(web.Config{ConsoleOnly: true})))
 	return mux
 }
@@ -77,7 +72,7 @@ func (s *service) public(api http.Handler, regions *region.Router) http.Handler 
 	case s.flags.AdminListen == "":
 		mux.Handle("/operator/", api)
 		mux.Handle("/admin/", s.console)
-		rest.Handle("GET /metrics", s.metrics.handler())
+		rest.Handle("GET /metrics", s.metrics.Handler())
 	case s.tokens.demo:
 		mux.Handle("/ops", withProblemErrors(http.NotFoundHandler()))
 	default:

@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
+	"net/http"
 	"net/url"
 	"os"
 	"os/signal"
@@ -20,6 +21,7 @@ import (
 
 	"github.com/retryproof/retryproof/cmd/retryproof/internal/cli"
 	"github.com/retryproof/retryproof/cmd/retryproof/internal/open"
+	"github.com/retryproof/retryproof/cmd/retryproof/internal/server"
 	"github.com/retryproof/retryproof/payments"
 )
 
@@ -34,6 +36,8 @@ type Command struct {
 	Keys         string        `type:"address" env:"RETRYPROOF_KEYS" help:"Separate store for idempotency keys and responses. With valkey://… or redis://…, --store stays authoritative; etcd://HOST:PORT,… is authoritative across regions. Accepts file:PATH. Default: --store." placeholder:"URL"`
 	PSP          string        `name:"psp" help:"Payment provider: https://api.stripe.com, a compatible URL, or emulator (charges no cards; the demo default). Credentials are read from STRIPE_API_KEY and STRIPE_WEBHOOK_SECRET." placeholder:"URL"`
 	Push         []string      `help:"Notification providers: apns, fcm, webpush, smtp, gateway, emulator (the demo default), or another server's /outside/push URL. Credentials are read from the environment." placeholder:"NAME,…"`
+	TLSCert      string        `name:"tls-cert" help:"PEM certificate chain. With it, --listen serves HTTPS, and so does --admin-listen unless it is on loopback. Reloaded on change." placeholder:"FILE"`
+	TLSKey       string        `name:"tls-key" help:"PEM private key for --tls-cert." placeholder:"FILE"`
 	AdminListen  string        `name:"admin-listen" help:"Private address for /metrics, the operator API and console, and health checks. Default: served on --listen." placeholder:"HOST:PORT"`
 	Tokens       string        `help:"JSON file that maps bearer tokens to buyer names; reloaded on change. Without it, serve runs the loopback-only demo with two buyers." placeholder:"FILE"`
 	Merchants    string        `help:"JSON file that maps bearer tokens to merchant IDs; reloaded on change. Demo tokens: demo-m1, demo-m2." placeholder:"FILE"`
@@ -50,6 +54,7 @@ type Command struct {
 	MaxBacklog     int           `name:"max-backlog" help:"Reject new payments with 503 while this many events wait in the outbox and the queue." default:"100000"`
 	MaxLag         time.Duration `name:"max-lag" help:"Reject new payments with 429 or 503 while messages wait longer than this in the queue." default:"30s"`
 	MaxConnections int           `name:"max-connections" help:"Maximum open connections. Unauthenticated clients may use 25% of them." default:"2000"`
+	AccessLog      bool          `name:"access-log" help:"Log every request on --listen, without its query, headers or body."`
 	LogLevel       string        `name:"log-level" help:"Log level: debug, info, warn or error." enum:"debug,info,warn,error" default:"info"`
 }
 
@@ -61,9 +66,9 @@ const maxLoops = 1000
 // every payment would be rejected.
 const minDuration = 100 * time.Millisecond
 
-// Run serves until ctx is cancelled, then drains for at most shutdownTimeout.
+// Run serves until ctx is cancelled, then drains for at most 25 seconds.
 func (c *Command) Run(ctx context.Context, out cli.Output) error {
-	return limitShutdown(ctx, func() error { return c.serve(ctx, out) })
+	return server.LimitShutdown(ctx, func() error { return c.serve(ctx, out) })
 }
 
 func (c *Command) serve(ctx context.Context, out cli.Output) error {
@@ -101,7 +106,34 @@ func (c *Command) serve(ctx context.Context, out cli.Output) error {
 
 	s := &service{flags: c, log: log, tokens: tokens, metrics: newPromMetrics()}
 	defer s.close()
-	if err := s.compose(ctx, "http://"+listener.Addr().String()); err != nil {
+	return s.serve(ctx, listener, out)
+}
+
+// serve builds the service and runs it on listener.
+func (s *service) serve(ctx context.Context, listener net.Listener, out cli.Output) (err error) {
+	c := s.flags
+	s.server, err = server.New(server.Config{
+		CertFile:       c.TLSCert,
+		KeyFile:        c.TLSKey,
+		MaxConnections: c.MaxConnections,
+		AccessLog:      c.AccessLog,
+		Tokens:         s.tokens.Tokens,
+		BuyerTimeout:   c.Deadline + time.Minute,
+		Log:            s.log,
+	})
+	if err != nil {
+		return cli.Misusef("--tls-cert and --tls-key: %w", err)
+	}
+
+	// The emulator would not trust the certificate, so with TLS it gets a loopback listener.
+	webhooks := listener
+	if c.TLSCert != "" && cmp.Or(c.PSP, emulated) == emulated {
+		if webhooks, err = cli.Listen("psp", "127.0.0.1:0"); err != nil {
+			return err
+		}
+		defer func() { _ = webhooks.Close() }()
+	}
+	if err := s.compose(ctx, "http://"+webhooks.Addr().String()); err != nil {
 		return err
 	}
 
@@ -110,8 +142,14 @@ func (c *Command) serve(ctx context.Context, out cli.Output) error {
 		return err
 	}
 
-	fmt.Fprintf(out.Stdout, "retryproof is ready: http://%s  (data in %s; Ctrl-C stops it)\n",
-		listener.Addr(), c.Data)
+	if webhooks != listener {
+		mux := http.NewServeMux()
+		mux.Handle("/webhooks/psp", handler)
+		s.closers = append(s.closers, s.server.ServePrivate(webhooks, mux))
+	}
+
+	fmt.Fprintf(out.Stdout, "retryproof is ready: %s  (data in %s; Ctrl-C stops it)\n",
+		s.server.URL(listener), c.Data)
 	return s.run(ctx, listener, handler)
 }
 
@@ -149,9 +187,9 @@ func (c *Command) check() error {
 		}
 	}
 
-	if c.MaxConnections < 2*anonymousShare {
+	if c.MaxConnections < server.MinConnections {
 		errs = append(errs,
-			fmt.Errorf("--max-connections %d must be %d or more", c.MaxConnections, 2*anonymousShare))
+			fmt.Errorf("--max-connections %d must be %d or more", c.MaxConnections, server.MinConnections))
 	}
 	if c.Totals == "decoding" && !open.IsPostgres(c.Store) {
 		errs = append(errs, errors.New("--totals decoding requires --store postgres://…"))
@@ -216,7 +254,9 @@ func (c *Command) warnOpen(log *slog.Logger) {
 		if host, _, err := net.SplitHostPort(address); err != nil || cli.Loopback(host) {
 			continue
 		}
-		log.Warn("tokens and payments cross the network in plain text: put a proxy with TLS in front of --"+flag, "address", address)
+		if c.TLSCert == "" {
+			log.Warn("tokens and payments cross the network in plain text: set --tls-cert, or put a proxy with TLS in front of --"+flag, "address", address)
+		}
 		if flag == "listen" && c.AdminListen == "" {
 			log.Warn("/metrics and the operator console are exposed on --listen: set --admin-listen", "address", address)
 		}

@@ -20,6 +20,7 @@ import (
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/cmd/retryproof/internal/cli"
 	"github.com/retryproof/retryproof/cmd/retryproof/internal/open"
+	"github.com/retryproof/retryproof/cmd/retryproof/internal/server"
 	"github.com/retryproof/retryproof/patterns/deadline"
 	"github.com/retryproof/retryproof/payments"
 	"github.com/retryproof/retryproof/payments/psp"
@@ -34,6 +35,7 @@ type service struct {
 	log     *slog.Logger
 	tokens  *tokens
 	metrics *promMetrics
+	server  *server.Server
 	// traces and arrivals are nil unless enabled.
 	traces    *traces
 	arrivals  *deadline.Arrivals
@@ -54,9 +56,9 @@ func (s *service) compose(ctx context.Context, address string) (err error) {
 	c := s.flags
 	s.emulators.webhooks = address + "/webhooks/psp"
 	s.deps = payments.Deps{
-		Authenticate: s.tokens.as(buyer),
-		Merchant:     s.tokens.as(merchant),
-		Operator:     s.tokens.as(operator),
+		Authenticate: s.tokens.As(server.Buyer),
+		Merchant:     s.tokens.As(server.Merchant),
+		Operator:     s.tokens.As(server.Operator),
 		Logger:       s.log,
 		Metrics:      s.metrics,
 		Currencies:   psp.StripeCurrencies(), // every --psp is Stripe-compatible
@@ -101,8 +103,7 @@ func (s *service) compose(ctx context.Context, address string) (err error) {
 		return err
 	}
 
-	reload := retryproof.Task{Name: "tokens", RunOnce: s.tokens.reloader(s.log), Interval: 2 * time.Second}
-	for _, task := range append(s.tasks, reload) {
+	for _, task := range append(s.tasks, s.tokens.ReloadTask(s.log)) {
 		if err := s.system.Client().AddTask(task); err != nil {
 			return err
 		}
@@ -213,21 +214,8 @@ func (s *service) run(ctx context.Context, listener net.Listener, handler http.H
 	stopTasks := cli.Background(ctx, s.system.Run)
 	stopEmulators := cli.Background(ctx, s.deliverWebhooks)
 
-	limiter := newConnLimiter(connectionLimit(s.flags.MaxConnections, s.log))
-	server := &http.Server{
-		Handler:           limiter.authenticate(s.tokens, s.flags.Deadline+time.Minute, 10*time.Minute, handler),
-		ConnContext:       limiter.accept,
-		ConnState:         limiter.changed,
-		ReadHeaderTimeout: 5 * time.Second,
-		ReadTimeout:       anonymousReadTimeout,
-		WriteTimeout:      anonymousWriteTimeout,
-		IdleTimeout:       2 * time.Minute,
-		MaxHeaderBytes:    32 << 10,
-		ErrorLog:          slog.NewLogLogger(s.log.Handler(), slog.LevelWarn),
-	}
-
 	failed := make(chan error, 2)
-	go func() { failed <- server.Serve(listener) }()
+	go func() { failed <- s.server.Serve(listener, handler) }()
 	go func() {
 		if err := s.emulators.wait(ctx); err != nil {
 			failed <- err
@@ -244,14 +232,14 @@ func (s *service) run(ctx context.Context, listener net.Listener, handler http.H
 	drain, cancel := context.WithTimeout(context.WithoutCancel(ctx), 15*time.Second)
 	defer cancel()
 
-	return errors.Join(err, server.Shutdown(drain), stopTasks())
+	return errors.Join(err, s.server.Shutdown(drain), stopTasks())
 }
 
-// serveUntilClosed runs server until close is called, so it stays up while the public server
+// serveUntilClosed runs srv until close is called, so it stays up while the public server
 // drains.
-func (s *service) serveUntilClosed(listener net.Listener, server *http.Server) {
-	go func() { _ = server.Serve(listener) }()
-	s.closers = append(s.closers, server.Close)
+func (s *service) serveUntilClosed(listener net.Listener, srv *http.Server) {
+	go func() { _ = srv.Serve(listener) }()
+	s.closers = append(s.closers, srv.Close)
 }
 
 // close releases resources in reverse order of opening.

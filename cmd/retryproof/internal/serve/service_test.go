@@ -99,7 +99,7 @@ func TestGauges_ReportQueueSizeAndOldestEvent(t *testing.T) {
 		t.Fatal(err)
 	}
 	page := httptest.NewRecorder()
-	m.handler().ServeHTTP(page, httptest.NewRequest("GET", "/metrics", nil))
+	m.Handler().ServeHTTP(page, httptest.NewRequest("GET", "/metrics", nil))
 	for _, want := range []string{
 		"\nretryproof_queue_messages 1\n", "\nretryproof_queue_bytes 1",
 		"\nretryproof_outbox_oldest_event_age_seconds 90\n", "\nretryproof_outbox_waiting 1\n",

@@ -10,12 +10,9 @@ import (
 
 	"go.opentelemetry.io/contrib/instrumentation/net/http/otelhttp"
 	"go.opentelemetry.io/otel"
-	"go.opentelemetry.io/otel/attribute"
 	"go.opentelemetry.io/otel/codes"
 	"go.opentelemetry.io/otel/exporters/otlp/otlptrace/otlptracehttp"
-	otelprometheus "go.opentelemetry.io/otel/exporters/prometheus"
 	"go.opentelemetry.io/otel/propagation"
-	"go.opentelemetry.io/otel/sdk/metric"
 	sdk "go.opentelemetry.io/otel/sdk/trace"
 	"go.opentelemetry.io/otel/trace"
 
@@ -88,32 +85,16 @@ func (t *traces) Parent(ctx context.Context) string {
 	return carrier["traceparent"]
 }
 
-// measured adds server spans and request duration metrics, by route and status, to next.
-func measured(m *promMetrics, t *traces, next http.Handler) http.Handler {
-	options := []otelhttp.Option{
-		otelhttp.WithMeterProvider(m.meters),
+// traced adds server spans to next, if tracing is enabled.
+func traced(t *traces, next http.Handler) http.Handler {
+	if t == nil {
+		return next
+	}
+
+	name := func(operation string, r *http.Request) string { return cmp.Or(r.Pattern, operation) }
+	return otelhttp.NewHandler(next, "request",
+		otelhttp.WithTracerProvider(t.provider),
 		otelhttp.WithPropagators(propagation.TraceContext{}),
-		otelhttp.WithSpanNameFormatter(func(operation string, r *http.Request) string { return cmp.Or(r.Pattern, operation) }),
-	}
-	if t != nil {
-		options = append(options, otelhttp.WithTracerProvider(t.provider))
-	}
-
-	return otelhttp.NewHandler(next, "request", options...)
-}
-
-// newMeterProvider exports OpenTelemetry metrics through a new registry.
-func newMeterProvider(m *promMetrics) *metric.MeterProvider {
-	exporter, err := otelprometheus.New(otelprometheus.WithRegisterer(m.registry),
-		otelprometheus.WithoutScopeInfo(), otelprometheus.WithoutTargetInfo())
-	if err != nil {
-		panic(err) // only a duplicate registration fails
-	}
-
-	// Other attributes, such as the host, are client-controlled and have unbounded cardinality.
-	kept := attribute.NewAllowKeysFilter("http.request.method", "http.route", "http.response.status_code")
-	return metric.NewMeterProvider(metric.WithReader(exporter),
-		metric.WithView(metric.NewView(metric.Instrument{Name: "http.server.request.duration"}, metric.Stream{AttributeFilter: kept})),
-		metric.WithView(metric.NewView(metric.Instrument{Name: "http.server.*.body.size"},
-			metric.Stream{Aggregation: metric.AggregationDrop{}})))
+		otelhttp.WithSpanNameFormatter(name),
+	)
 }

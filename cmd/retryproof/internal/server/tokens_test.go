@@ -1,4 +1,4 @@
-package serve
+package server
 
 import (
 	"crypto/sha256"
@@ -35,18 +35,18 @@ func TestParseTokens_RejectsInvalidFiles(t *testing.T) {
 		"a list":                {`["` + token + `"]`, "not a JSON object"},
 		"two objects":           {`{"` + token + `":"u1"} {}`, "not a JSON object"},
 	} {
-		_, err := parseTokens([]byte(c.text), buyer, "caller")
+		_, err := parseTokens([]byte(c.text), Buyer, "caller")
 		if err == nil || !strings.Contains(err.Error(), c.hint) ||
 			strings.Contains(err.Error(), "0123") || strings.Contains(err.Error(), "hunter2") {
 			t.Errorf("%s: got %v, want %q and no token", what, err, c.hint)
 		}
 	}
 
-	list, err := parseTokens([]byte(`{"`+token+`":"`+strings.Repeat("ü", 64)+`","`+token+`2":"u 2"}`), buyer, "caller")
+	list, err := parseTokens([]byte(`{"`+token+`":"`+strings.Repeat("ü", 64)+`","`+token+`2":"u 2"}`), Buyer, "caller")
 	if err != nil {
 		t.Fatal(err)
 	}
-	if got := list[sha256.Sum256([]byte(token+"2"))]; got != (identity{buyer, "u 2"}) {
+	if got := list[sha256.Sum256([]byte(token+"2"))]; got != (Identity{Buyer, "u 2"}) {
 		t.Errorf("got %+v, want u 2", got)
 	}
 }
@@ -56,13 +56,13 @@ func FuzzParseTokens(f *testing.F) {
 	f.Add([]byte(`{"0123456789abcdef":"a\u0000"}`))
 	f.Add([]byte("{\"0123456789abcdef \":\"\xff\"}"))
 	f.Fuzz(func(t *testing.T, text []byte) {
-		list, err := parseTokens(text, buyer, "caller")
+		list, err := parseTokens(text, Buyer, "caller")
 		if err != nil {
 			return
 		}
 		for _, who := range list {
-			if who.name == "" || len(who.name) > 128 || !utf8.ValidString(who.name) ||
-				strings.Contains(who.name, "\x00") {
+			if who.Name == "" || len(who.Name) > 128 || !utf8.ValidString(who.Name) ||
+				strings.Contains(who.Name, "\x00") {
 				t.Errorf("got %+v", who)
 			}
 		}
@@ -77,34 +77,34 @@ func TestTokens_ReloadOnChange(t *testing.T) {
 	operators := filepath.Join(folder, "operators.json")
 	clitest.WriteFile(t, buyers, `{"token-of-ann-0001":"ann"}`)
 	clitest.WriteFile(t, operators, `{"token-of-olga-001":"olga"}`)
-	known, err := openTokens(buyers, "", operators)
+	known, err := loadBoth(buyers, operators)
 	if err != nil {
 		t.Fatal(err)
 	}
 
 	log := &strings.Builder{}
 	again := known.reloader(slog.New(slog.NewTextHandler(log, nil)))
-	is := func(role role, token, want string) {
+	is := func(role Role, token, want string) {
 		t.Helper()
 		if _, err := again(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		if name, ok := known.as(role)(token); name != want && ok || ok != (want != "") {
+		if name, ok := known.As(role)(token); name != want && ok || ok != (want != "") {
 			t.Errorf("%s: got %q, %v, want %q", token, name, ok, want)
 		}
 	}
 
-	is(buyer, "token-of-ann-0001", "ann")
-	is(operator, "token-of-ann-0001", "")
-	is(operator, "token-of-olga-001", "olga")
+	is(Buyer, "token-of-ann-0001", "ann")
+	is(Operator, "token-of-ann-0001", "")
+	is(Operator, "token-of-olga-001", "olga")
 	clitest.WriteFile(t, buyers, `{"token-of-ben-00002":"ben"}`)
-	is(buyer, "token-of-ann-0001", "")
-	is(buyer, "token-of-ben-00002", "ben")
+	is(Buyer, "token-of-ann-0001", "")
+	is(Buyer, "token-of-ben-00002", "ben")
 	clitest.WriteFile(t, buyers, `{"token-of-ben-00002":`)
-	is(buyer, "token-of-ben-00002", "")
-	is(operator, "token-of-olga-001", "olga")
+	is(Buyer, "token-of-ben-00002", "")
+	is(Operator, "token-of-olga-001", "olga")
 	clitest.WriteFile(t, operators, `{"token-of-ben-00002":"ben", "x":"y"}`)
-	is(operator, "token-of-ben-00002", "")
+	is(Operator, "token-of-ben-00002", "")
 	if got := log.String(); strings.Count(got, "cannot be read") != 2 || strings.Contains(got, "token-of") {
 		t.Errorf("got %s, want two log entries without a token", got)
 	}
@@ -116,7 +116,7 @@ func TestTokens_FailedLoadIsRetried(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "buyers.json")
 	at := time.Date(2026, 3, 4, 5, 6, 7, 0, time.UTC)
 	clitest.WriteFile(t, path, `{"token-of-ann-0001":"ann"}`)
-	known, err := openTokens(path, "", "")
+	known, err := loadBoth(path, "")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -135,7 +135,7 @@ func TestTokens_FailedLoadIsRetried(t *testing.T) {
 		}
 	}
 
-	if _, ok := known.as(buyer)("token-of-ann-0001"); ok {
+	if _, ok := known.As(Buyer)("token-of-ann-0001"); ok {
 		t.Error("revoked token is still accepted")
 	}
 	if got := strings.Count(log.String(), "cannot be read"); got != 1 {
@@ -150,13 +150,9 @@ func TestTokens_RejectsTokenWithTwoRoles(t *testing.T) {
 	one, two := filepath.Join(folder, "one.json"), filepath.Join(folder, "two.json")
 	clitest.WriteFile(t, one, `{"0123456789abcdef":"ann"}`)
 	clitest.WriteFile(t, two, `{"0123456789abcdef":"olga"}`)
-	if _, err := openTokens(one, "", two); err == nil ||
+	if _, err := loadBoth(one, two); err == nil ||
 		!strings.Contains(err.Error(), `the token of "olga" is also assigned to "ann"`) {
 		t.Errorf("got %v, want an error", err)
-	}
-
-	if _, err := openTokens("", "", two); err == nil || !strings.Contains(err.Error(), "--tokens") {
-		t.Errorf("operators without buyers: got %v, want an error", err)
 	}
 }
 
@@ -168,7 +164,7 @@ func TestTokens_RevocationFailsClosed(t *testing.T) {
 		operators := filepath.Join(dir, "operators.json")
 		clitest.WriteFile(t, buyers, `{"token-of-ann-0001":"ann"}`)
 		clitest.WriteFile(t, operators, `{"token-of-olga-001":"olga"}`)
-		known, err := openTokens(buyers, "", operators)
+		known, err := loadBoth(buyers, operators)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -177,11 +173,18 @@ func TestTokens_RevocationFailsClosed(t *testing.T) {
 		clitest.WriteFile(t, operators, `{"token-of-otto-00002":"otto"}`)
 		_, _ = known.reloader(slog.New(slog.DiscardHandler))(t.Context())
 
-		_, ann := known.as(buyer)("token-of-ann-0001")
-		_, olga := known.as(operator)("token-of-olga-001")
-		_, otto := known.as(operator)("token-of-otto-00002")
+		_, ann := known.As(Buyer)("token-of-ann-0001")
+		_, olga := known.As(Operator)("token-of-olga-001")
+		_, otto := known.As(Operator)("token-of-otto-00002")
 		if ann || olga || !otto {
 			t.Errorf("buyers file %q: ann=%t olga=%t otto=%t, want only otto", content, ann, olga, otto)
 		}
 	}
+}
+
+func loadBoth(buyers, operators string) (*Tokens, error) {
+	return LoadTokens(
+		TokenFile{Setting: "--tokens", Path: buyers, Role: Buyer, Names: "caller"},
+		TokenFile{Setting: "--operators", Path: operators, Role: Operator, Names: "name"},
+	)
 }

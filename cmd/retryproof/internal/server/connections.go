@@ -1,7 +1,8 @@
-package serve
+package server
 
 import (
 	"context"
+	"crypto/tls"
 	"net"
 	"net/http"
 	"sync"
@@ -20,9 +21,10 @@ const (
 // the address that has the most, so one address cannot lock out others. Authenticated connections
 // are never evicted.
 type connLimiter struct {
-	maxConns int
-	mu       sync.Mutex
-	open     map[net.Conn]*connInfo
+	maxConns, maxAnonymous int
+
+	mu   sync.Mutex
+	open map[net.Conn]*connInfo
 	// anonymousCount counts open unauthenticated connections; seen counts all accepted ones.
 	anonymousCount, seen int
 }
@@ -32,12 +34,14 @@ type connInfo struct {
 	order int
 	// anonymous is true while the connection is open and unauthenticated.
 	anonymous bool
+	// held counts the requests that protect the connection from eviction.
+	held int
 }
 
 type connKey struct{}
 
 func newConnLimiter(maxConns int) *connLimiter {
-	return &connLimiter{maxConns: maxConns, open: map[net.Conn]*connInfo{}}
+	return &connLimiter{maxConns: maxConns, maxAnonymous: maxConns / anonymousShare, open: map[net.Conn]*connInfo{}}
 }
 
 // accept tracks a new connection. It is an http.Server.ConnContext hook.
@@ -49,7 +53,7 @@ func (l *connLimiter) accept(ctx context.Context, c net.Conn) context.Context {
 	l.anonymousCount++
 	info := &connInfo{host: host, order: l.seen, anonymous: true}
 	l.open[c] = info
-	if l.anonymousCount > l.maxConns/anonymousShare || len(l.open) > l.maxConns {
+	if l.anonymousCount > l.maxAnonymous || len(l.open) > l.maxConns {
 		l.evict()
 	}
 	return context.WithValue(ctx, connKey{}, info)
@@ -67,13 +71,16 @@ func (l *connLimiter) evict() {
 	var out net.Conn
 	var worst *connInfo
 	for c, info := range l.open {
-		if info.anonymous && (out == nil || from[info.host] > from[worst.host] ||
+		if info.anonymous && info.held == 0 && (out == nil || from[info.host] > from[worst.host] ||
 			from[info.host] == from[worst.host] && info.order < worst.order) {
 			out, worst = c, info
 		}
 	}
 
 	l.remove(out)
+	if secure, ok := out.(*tls.Conn); ok {
+		out = secure.NetConn() // closing TLS writes an alert, which can block
+	}
 	_ = out.Close()
 }
 
@@ -104,12 +111,21 @@ func (l *connLimiter) markAuthenticated(info *connInfo) {
 	}
 }
 
+// hold adds n to the number of requests that protect the connection of r.
+func (l *connLimiter) hold(r *http.Request, n int) {
+	if info, ok := r.Context().Value(connKey{}).(*connInfo); ok {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		info.held += n
+	}
+}
+
 // authenticate marks connections with a valid token as authenticated and extends their deadlines.
-func (l *connLimiter) authenticate(tokens *tokens, buyers, others time.Duration, next http.Handler) http.Handler {
+func (l *connLimiter) authenticate(tokens *Tokens, buyers, others time.Duration, next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		who, known := tokens.bearer(r)
+		who, known := tokens.Bearer(r)
 		timeout := others
-		if who.role == buyer {
+		if who.Role == Buyer {
 			timeout = buyers
 		}
 		if info, ok := r.Context().Value(connKey{}).(*connInfo); ok && known {

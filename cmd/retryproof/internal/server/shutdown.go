@@ -1,4 +1,4 @@
-package serve
+package server
 
 import (
 	"context"
@@ -12,9 +12,9 @@ const shutdownTimeout = 25 * time.Second
 var errShutdownTimeout = fmt.Errorf("shutdown did not finish within %v; unfinished work is recovered as after a crash",
 	shutdownTimeout)
 
-// limitShutdown returns the result of run, but waits at most shutdownTimeout after ctx is canceled.
+// LimitShutdown returns the result of run, but waits at most shutdownTimeout after ctx is canceled.
 // The steps of a shutdown have their own timeouts, which add up if several dependencies are silent.
-func limitShutdown(ctx context.Context, run func() error) error {
+func LimitShutdown(ctx context.Context, run func() error) error {
 	done := make(chan error, 1)
 	go func() { done <- run() }()
 

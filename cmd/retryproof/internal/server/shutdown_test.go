@@ -1,4 +1,4 @@
-package serve
+package server
 
 import (
 	"context"
@@ -14,7 +14,7 @@ func TestShutdown_EndsWithin30Seconds(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 		defer cancel()
 
-		err := limitShutdown(ctx, func() error {
+		err := LimitShutdown(ctx, func() error {
 			<-t.Context().Done()
 			return nil
 		})

@@ -1,0 +1,75 @@
+package server
+
+import (
+	"bufio"
+	"cmp"
+	"log/slog"
+	"net"
+	"net/http"
+	"time"
+
+	"github.com/retryproof/retryproof/idempotency"
+)
+
+// logRequests writes one line per request. It omits the query, which may contain credentials.
+func logRequests(log *slog.Logger, next http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		began, response := time.Now(), &statusWriter{ResponseWriter: w}
+
+		defer func() { // an aborted response ends in a panic
+			log.LogAttrs(r.Context(), slog.LevelInfo, "request",
+				slog.String("method", r.Method),
+				slog.String("path", shorten(r.URL.Path)),
+				slog.Int("status", response.code()),
+				slog.Int64("bytes", response.bytes),
+				slog.Duration("duration", time.Since(began)),
+				slog.String("remote", r.RemoteAddr),
+				slog.String("key", shorten(r.Header.Get(idempotency.HeaderKey))),
+				slog.Bool("replayed", w.Header().Get(idempotency.HeaderReplayed) != ""),
+			)
+		}()
+		next.ServeHTTP(response, r)
+	})
+}
+
+func shorten(text string) string { return text[:min(len(text), 256)] }
+
+// statusWriter records the status and size of a response.
+type statusWriter struct {
+	http.ResponseWriter
+	status int
+	bytes  int64
+}
+
+func (w *statusWriter) code() int { return cmp.Or(w.status, http.StatusOK) }
+
+// WriteHeader implements http.ResponseWriter.
+func (w *statusWriter) WriteHeader(status int) {
+	if w.status == 0 && status >= http.StatusOK {
+		w.status = status
+	}
+	w.ResponseWriter.WriteHeader(status)
+}
+
+// Write implements http.ResponseWriter.
+func (w *statusWriter) Write(p []byte) (int, error) {
+	n, err := w.ResponseWriter.Write(p)
+	w.status = w.code()
+	w.bytes += int64(n)
+	return n, err
+}
+
+// Flush implements http.Flusher.
+func (w *statusWriter) Flush() { _ = http.NewResponseController(w.ResponseWriter).Flush() }
+
+// Hijack implements http.Hijacker.
+func (w *statusWriter) Hijack() (net.Conn, *bufio.ReadWriter, error) {
+	conn, buffered, err := http.NewResponseController(w.ResponseWriter).Hijack()
+	if err == nil {
+		w.status = http.StatusSwitchingProtocols
+	}
+	return conn, buffered, err
+}
+
+// Unwrap supports http.ResponseController.
+func (w *statusWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }

@@ -1,0 +1,53 @@
+package server
+
+import (
+	"crypto/tls"
+	"errors"
+	"log/slog"
+	"sync"
+)
+
+// certificate is a TLS certificate that follows its files, so that a renewal needs no restart.
+type certificate struct {
+	certFile, keyFile string
+	log               *slog.Logger
+
+	mu      sync.Mutex
+	state   string // of the files, when they were last read
+	current *tls.Certificate
+}
+
+func loadCertificate(certFile, keyFile string, log *slog.Logger) (*certificate, error) {
+	if certFile == "" || keyFile == "" {
+		return nil, errors.New("TLS requires both a certificate and a key")
+	}
+
+	c := &certificate{certFile: certFile, keyFile: keyFile, log: log}
+	return c, c.reload()
+}
+
+func (c *certificate) reload() error {
+	state := fileState(c.certFile) + fileState(c.keyFile)
+	if state == c.state && c.current != nil {
+		return nil
+	}
+	c.state = state
+
+	pair, err := tls.LoadX509KeyPair(c.certFile, c.keyFile)
+	if err == nil {
+		c.current = &pair
+	}
+	return err
+}
+
+// get implements tls.Config.GetCertificate. The two files are not replaced atomically, so a pair
+// that does not load leaves the previous one in use.
+func (c *certificate) get(*tls.ClientHelloInfo) (*tls.Certificate, error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	if err := c.reload(); err != nil {
+		c.log.Warn("TLS certificate cannot be reloaded; the previous one stays in use", "error", err)
+	}
+	return c.current, nil
+}

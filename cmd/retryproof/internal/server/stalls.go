@@ -1,0 +1,124 @@
+package server
+
+import (
+	"errors"
+	"io"
+	"net/http"
+	"sync"
+	"time"
+)
+
+// limitStalls ends a request whose client stops sending or receiving for longer than timeout.
+//
+// Once a request has arrived in full, its connection cannot be evicted until the response is
+// complete. A flood of idle connections or unfinished bodies thus displaces only its own kind.
+func limitStalls(limiter *connLimiter, timeout time.Duration, next http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		g := &stallGuard{
+			ResponseWriter: w,
+			controller:     *http.NewResponseController(w),
+			request:        r,
+			limiter:        limiter,
+			timeout:        timeout,
+		}
+		defer g.finish()
+
+		if r.ContentLength == 0 {
+			g.afterRead(io.EOF)
+		} else {
+			g.beforeRead() // also covers the body that net/http discards if next does not read it
+
+			// net/http inspects the type of the original request's body, so it must not change.
+			r = r.WithContext(r.Context())
+			r.Body = guardedBody{ReadCloser: r.Body, guard: g}
+		}
+		next.ServeHTTP(g, r)
+	})
+}
+
+// stallGuard is a ResponseWriter that moves the deadlines of its request. Setting a deadline fails
+// only on a closed connection, which the next read or write reports.
+type stallGuard struct {
+	http.ResponseWriter
+	controller http.ResponseController
+	request    *http.Request
+	limiter    *connLimiter
+	timeout    time.Duration
+
+	// An http.Transport may read the body from another goroutine, even after the handler returns.
+	mu                 sync.Mutex
+	received, finished bool
+}
+
+func (g *stallGuard) beforeRead() {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+
+	// After the body, a read deadline would look like a disconnect and cancel the request.
+	if !g.received && !g.finished {
+		_ = g.controller.SetReadDeadline(time.Now().Add(g.timeout))
+	}
+}
+
+func (g *stallGuard) afterRead(err error) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+
+	switch {
+	case g.received || g.finished:
+	case errors.Is(err, io.EOF):
+		g.received = true
+		g.limiter.hold(g.request, 1)
+	case g.request.ProtoMajor > 1: // an HTTP/2 deadline also expires between reads
+		_ = g.controller.SetReadDeadline(time.Time{})
+	}
+}
+
+func (g *stallGuard) finish() {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+
+	g.finished = true
+	if g.received {
+		g.limiter.hold(g.request, -1)
+	}
+	g.beforeWrite() // for the output that is still buffered
+}
+
+func (g *stallGuard) beforeWrite() { _ = g.controller.SetWriteDeadline(time.Now().Add(g.timeout)) }
+
+func (g *stallGuard) afterWrite() {
+	if g.request.ProtoMajor > 1 { // an HTTP/2 deadline also expires between writes
+		_ = g.controller.SetWriteDeadline(time.Time{})
+	}
+}
+
+// Write implements http.ResponseWriter.
+func (g *stallGuard) Write(p []byte) (int, error) {
+	g.beforeWrite()
+	defer g.afterWrite()
+	return g.ResponseWriter.Write(p)
+}
+
+// FlushError supports http.ResponseController.
+func (g *stallGuard) FlushError() error {
+	g.beforeWrite()
+	defer g.afterWrite()
+	return g.controller.Flush()
+}
+
+// Unwrap supports http.ResponseController.
+func (g *stallGuard) Unwrap() http.ResponseWriter { return g.ResponseWriter }
+
+type guardedBody struct {
+	io.ReadCloser
+	guard *stallGuard
+}
+
+// Read implements io.Reader.
+func (b guardedBody) Read(p []byte) (int, error) {
+	b.guard.beforeRead()
+	n, err := b.ReadCloser.Read(p)
+	b.guard.afterRead(err)
+	return n, err
+}

@@ -1,0 +1,219 @@
+package server
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"fmt"
+	"log/slog"
+	"net/http"
+	"os"
+	"strings"
+	"sync/atomic"
+	"time"
+	"unicode"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/cmd/retryproof/internal/cli"
+	"github.com/retryproof/retryproof/idempotency"
+	pushemulator "github.com/retryproof/retryproof/patterns/push/emulator"
+)
+
+// Role is the access level that a token grants.
+type Role int
+
+// The roles. The proxy has only operators.
+const (
+	Buyer Role = iota
+	Merchant
+	Operator
+)
+
+// Identity is the identity that a token authenticates.
+type Identity struct {
+	Role Role
+	Name string
+}
+
+// tokenList maps token hashes to identities. Hashing keeps tokens out of memory dumps and logs, and
+// prevents timing attacks on the lookup.
+type tokenList map[[sha256.Size]byte]Identity
+
+// TokenFile is the token file for one role.
+type TokenFile struct {
+	Setting string // the flag or configuration key that names the file
+	Path    string // empty if the role has no tokens
+	Role    Role
+	Names   string // the noun for the file's values in error messages
+}
+
+// Tokens holds the currently valid tokens, reloaded when their files change.
+type Tokens struct {
+	files []TokenFile
+	now   atomic.Pointer[tokenList]
+	// read is the file state at the last successful load; failed identifies the last logged
+	// failure.
+	read, failed string
+}
+
+// FixedTokens returns tokens that never change.
+func FixedTokens(identities map[string]Identity) *Tokens {
+	t, list := &Tokens{}, tokenList{}
+	for token, who := range identities {
+		list[sha256.Sum256([]byte(token))] = who
+	}
+
+	t.now.Store(&list)
+	return t
+}
+
+// LoadTokens reads the token files. Add [Tokens.ReloadTask] to a client to follow their changes.
+func LoadTokens(files ...TokenFile) (*Tokens, error) {
+	t := &Tokens{}
+	for _, f := range files {
+		if f.Path != "" {
+			t.files = append(t.files, f)
+		}
+	}
+
+	t.read = t.state()
+	return t, t.load()
+}
+
+// ReloadTask returns the background task that reloads changed files.
+func (t *Tokens) ReloadTask(log *slog.Logger) retryproof.Task {
+	return retryproof.Task{Name: "tokens", RunOnce: t.reloader(log), Interval: 2 * time.Second}
+}
+
+// state returns a string that changes when any file's size or modification time does.
+func (t *Tokens) state() string {
+	var out strings.Builder
+	for _, f := range t.files {
+		out.WriteString(fileState(f.Path))
+	}
+	return out.String()
+}
+
+func fileState(path string) string {
+	info, err := os.Stat(path)
+	if err != nil {
+		return ""
+	}
+	return fmt.Sprintln(path, info.Size(), info.ModTime().UnixNano())
+}
+
+// load replaces the current tokens with the contents of the files. It fails closed: a file that
+// is missing or invalid grants nothing, and neither does a token listed in two files. The other
+// files still take effect.
+func (t *Tokens) load() error {
+	var errs []error
+	all, seen := tokenList{}, tokenList{}
+	for _, f := range t.files {
+		list, err := f.read()
+		errs = append(errs, err)
+
+		for digest, who := range list {
+			if other, twice := seen[digest]; twice {
+				delete(all, digest)
+				errs = append(errs,
+					cli.Misusef("%s %s: the token of %q is also assigned to %q in another file: a token may have only one role",
+						f.Setting, f.Path, who.Name, other.Name))
+				continue
+			}
+			all[digest], seen[digest] = who, who
+		}
+	}
+
+	t.now.Store(&all)
+	return cmp.Or(errs...)
+}
+
+func (f TokenFile) read() (tokenList, error) {
+	text, err := os.ReadFile(f.Path)
+	if err != nil {
+		return nil, cli.Misusef("%s: %w", f.Setting, err)
+	}
+	list, err := parseTokens(text, f.Role, f.Names)
+	if err != nil {
+		return nil, cli.Misusef("%s %s: %w", f.Setting, f.Path, err)
+	}
+	return list, nil
+}
+
+// reloader returns a step that reloads changed files. A failed load is retried on every step,
+// because fixing a file's owner or mode changes neither its size nor its modification time.
+func (t *Tokens) reloader(log *slog.Logger) func(context.Context) (int, error) {
+	return func(context.Context) (int, error) {
+		now := t.state()
+		if now == t.read && t.failed == "" {
+			return 0, nil
+		}
+		if err := t.load(); err != nil {
+			if t.failed != err.Error()+now {
+				log.Error("token file cannot be read; its tokens are rejected until it is fixed", "error", err)
+			}
+			t.failed = err.Error() + now
+			return 0, nil
+		}
+
+		t.read, t.failed = now, ""
+		log.Info("reloaded token files", "tokens", len(*t.now.Load()))
+		return 0, nil
+	}
+}
+
+// Length limits in bytes. Buyer names are also push addresses, so they share that limit.
+const (
+	minToken = 16
+	maxName  = pushemulator.MaxToBytes
+)
+
+// parseTokens parses {"token": "name", …}. It rejects duplicate tokens, tokens that are invalid in
+// an Authorization header, and names that cannot be stored. Errors never include a token.
+func parseTokens(text []byte, role Role, name string) (tokenList, error) {
+	if len(bytes.TrimSpace(text)) == 0 {
+		return tokenList{}, nil // emptying a file revokes all of its tokens
+	}
+
+	members, err := idempotency.ObjectMembers(text)
+	if err != nil {
+		return nil, fmt.Errorf(`not a JSON object of "token": "%s" pairs with unique tokens`, name)
+	}
+
+	list := tokenList{}
+	for i, m := range members {
+		caller, ok := m.Text()
+		switch {
+		case !ok:
+			return nil, fmt.Errorf(`not a JSON object of "token": "%s" pairs: value %d is not a string`,
+				name, i+1)
+		case len(m.Name) < minToken:
+			return nil, fmt.Errorf("token %d is shorter than %d bytes", i+1, minToken)
+		case strings.ContainsFunc(m.Name, func(r rune) bool { return r <= ' ' || r >= 0x7f }):
+			return nil, fmt.Errorf("token %d must contain only visible ASCII characters, without spaces", i+1)
+		case caller == "" || len(caller) > maxName || strings.ContainsFunc(caller, unicode.IsControl):
+			return nil, fmt.Errorf("token %d requires a %s of 1 to %d bytes without control characters",
+				i+1, name, maxName)
+		}
+
+		list[sha256.Sum256([]byte(m.Name))] = Identity{role, caller}
+	}
+
+	return list, nil
+}
+
+// As returns an authenticator that accepts only tokens with role r.
+func (t *Tokens) As(r Role) func(token string) (string, bool) {
+	return func(token string) (string, bool) {
+		who, known := (*t.now.Load())[sha256.Sum256([]byte(token))]
+		return who.Name, known && who.Role == r
+	}
+}
+
+// Bearer authenticates the request's bearer token.
+func (t *Tokens) Bearer(r *http.Request) (Identity, bool) {
+	scheme, token, _ := strings.Cut(r.Header.Get("Authorization"), " ")
+	who, known := (*t.now.Load())[sha256.Sum256([]byte(strings.TrimSpace(token)))]
+	return who, known && strings.EqualFold(scheme, "Bearer")
+}
