@@ -16,7 +16,7 @@ import (
 // checkCommand groups the configuration checker and the API checker.
 type checkCommand struct {
 	Config checkConfigCommand `cmd:"" help:"Check that a system's timeouts, leases and retention periods are safe in combination. Exits 1 on an unsafe setting."`
-	URL    checkurl.Command   `cmd:"" name:"url" help:"Test a running API with duplicate, concurrent, interrupted and modified requests. Exits 1 if it is not idempotent."`
+	URL    checkurl.Command   `cmd:"" name:"url" help:"Test a running API with duplicate, concurrent, interrupted and modified requests. Exits 1 if it is not idempotent, and 3 if the result is inconclusive."`
 }
 
 // checkConfigCommand checks a configuration file.

@@ -15,7 +15,7 @@
 //
 // Small commands are files in this directory; larger ones are packages under internal.
 //
-// Exit codes: 0 success, 1 failure, 2 usage error.
+// Exit codes: 0 success, 1 failure, 2 usage error, 3 inconclusive check.
 package main
 
 import (
@@ -46,9 +46,10 @@ import (
 
 // Exit codes.
 const (
-	exitOK      = 0
-	exitFailure = 1
-	exitMisuse  = 2
+	exitOK           = 0
+	exitFailure      = 1
+	exitMisuse       = 2
+	exitInconclusive = 3
 )
 
 // commandLine declares the subcommands and global flags.
@@ -124,6 +125,9 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) (code int
 	fmt.Fprintln(stderr, "retryproof:", oneLine(err))
 	if errors.As(err, new(cli.MisuseError)) {
 		return exitMisuse
+	}
+	if errors.As(err, new(cli.InconclusiveError)) {
+		return exitInconclusive
 	}
 
 	return exitFailure

@@ -1,201 +1,212 @@
 package checkurl
 
 import (
-	"bytes"
 	"cmp"
-	"embed"
-	"encoding/base64"
 	"errors"
 	"fmt"
 	"net/http"
 	"net/url"
-	"os"
-	"slices"
+	"regexp"
 	"strings"
+	"time"
 
-	"go.yaml.in/yaml/v3"
+	"github.com/theory/jsonpath"
 )
 
-//go:embed recipes/*.yaml
-var recipes embed.FS
+// Placeholders in the request.
+const (
+	uniqueMark = "{unique}"
+	keyMark    = "{key}"
+)
 
-// recipe describes the request, how to count its side effects, and how to inject faults.
+// recipe describes the request, how to interpret responses, how to count side effects and how to
+// inject faults. docs/reference/recipes.md documents each field.
 type recipe struct {
-	URL         string            `yaml:"url"`
-	Method      string            `yaml:"method"`
-	Headers     map[string]string `yaml:"headers"`
-	Body        string            `yaml:"body"`
-	OtherBody   string            `yaml:"other_body"`
-	OtherCaller map[string]string `yaml:"other_caller"`
-	KeyHeader   string            `yaml:"key_header"`
-	Count       string            `yaml:"count"`
-	Select      string            `yaml:"select"`
-	CountBy     string            `yaml:"count_command"`
-	ID          string            `yaml:"id"`
-	Outage      string            `yaml:"outage"`
-	Repair      string            `yaml:"repair"`
-	Restart     string            `yaml:"restart"`
+	URL, Method, Body string
+	Headers           map[string]string
+	Form              []string
+	// KeyHeader is empty after validation if the key is not only in a header.
+	KeyHeader string
+
+	Count, Select, CountBy string
+
+	ID                            string
+	Success, InProgress, Rejected []string
+	IgnoreFields                  []string
+	Wait                          time.Duration
+
+	OtherBody, OtherURL     string
+	OtherCaller, SameCaller map[string]string
+	Outage, Repair, Restart string
+	Lifetime                time.Duration
+	Only, Skip              []string
+
+	sources map[string]source // by field name in a recipe file
+
+	// Set by validate.
+	target                        *url.URL
+	idPath                        *jsonpath.Path
+	success, inProgress, rejected rules
 }
 
-// curlFlags accepts options common in pasted curl commands. Output options are ignored.
-type curlFlags struct {
-	Target    string   `name:"url" hidden:""`
-	Encoded   []string `name:"data-urlencode" sep:"none" hidden:""`
-	User      string   `short:"u" hidden:""`
-	Cookie    string   `short:"b" hidden:""`
-	Agent     string   `name:"user-agent" short:"A" hidden:""`
-	Referer   string   `short:"e" hidden:""`
-	Insecure  bool     `short:"k" hidden:""`
-	Include   bool     `short:"i" hidden:""`
-	Silent    bool     `short:"s" hidden:""`
-	ShowError bool     `short:"S" hidden:""`
-	Verbose   bool     `short:"v" hidden:""`
-	Fail      bool     `short:"f" hidden:""`
-	Location  bool     `short:"L" hidden:""`
-	Output    string   `short:"o" hidden:""`
-	WriteOut  string   `short:"w" hidden:""`
-	MaxTime   string   `short:"m" hidden:""`
-
-	Compressed bool `hidden:""`
+// source records where a setting was given, for error messages.
+type source struct {
+	label string   // a flag, or FILE:LINE:COLUMN and the field
+	items []string // the labels of a list's items
+	dir   string   // the base of relative file names
 }
 
-// WithoutCurl removes the word "curl" from a command pasted after "check url".
-func WithoutCurl(args []string) []string {
-	if len(args) > 2 && args[0] == "check" && args[1] == "url" && args[2] == "curl" {
-		return slices.Concat(args[:2], args[3:])
+func (r *recipe) errorf(field, format string, args ...any) error {
+	return fmt.Errorf("%s: %w", r.sources[field].label, fmt.Errorf(format, args...))
+}
+
+// itemError reports a problem with item i of a list.
+func (r *recipe) itemError(field string, i int, err error) error {
+	if items := r.sources[field].items; i < len(items) {
+		return fmt.Errorf("%s: %w", items[i], err)
 	}
-	return args
+	return r.errorf(field, "%w", err)
 }
 
-// headers returns the headers that curl derives from these flags.
-func (f curlFlags) headers() []string {
-	var out []string
-	for name, value := range map[string]string{
-		"Cookie":     f.Cookie,
-		"User-Agent": f.Agent,
-		"Referer":    f.Referer,
-	} { // order: independent
-		if value != "" {
-			out = append(out, name+": "+value)
-		}
-	}
-
-	if f.User != "" {
-		out = append(out, "Authorization: Basic "+base64.StdEncoding.EncodeToString([]byte(f.User)))
-	}
-
-	return out
-}
-
-// read loads the recipe and applies flag overrides and defaults.
-func (c *Command) read() (r recipe, err error) {
+// read loads the recipe, applies the flags and validates the result.
+func (c *Command) read() (*recipe, error) {
+	r := &recipe{sources: map[string]source{}}
 	if c.Recipe != "" {
-		if r, err = readRecipe(c.Recipe); err != nil {
-			return r, err
+		if err := r.load(c.Recipe); err != nil {
+			return nil, err
 		}
 	}
-	if r.URL = cmp.Or(c.URL, c.Target, r.URL); r.URL == "" {
-		return r, errors.New("a URL or a curl command is required")
+
+	if err := c.override(r); err != nil {
+		return nil, err
+	}
+	if r.URL == "" && c.Recipe != "" {
+		return nil, fmt.Errorf("%s:1:1: url is required, here or as an argument", c.Recipe)
+	}
+	if r.URL == "" {
+		return nil, errors.New("a URL or a curl command is required")
 	}
 
-	if !strings.Contains(r.URL, "://") { // as curl does
-		r.URL = "http://" + r.URL
-	}
+	return r, r.validate(c.FormString)
+}
 
+// override replaces the recipe's settings with those given as flags. Headers are merged.
+func (c *Command) override(r *recipe) error {
 	body, err := c.body()
 	if err != nil {
-		return r, err
-	}
-	if r.OtherBody, err = fileOr(cmp.Or(c.OtherBody, r.OtherBody)); err != nil {
-		return r, err
-	}
-	if r.Body, err = fileOr(r.Body); err != nil {
-		return r, err
+		return err
 	}
 
-	r.Body, r.Method = cmp.Or(body, r.Body), cmp.Or(c.Method, r.Method, "POST")
-	r.Count = cmp.Or(c.Count, r.Count)
-	r.Select = cmp.Or(c.Select, r.Select, "$")
-	r.ID = cmp.Or(c.ID, r.ID, "$.id")
-	r.CountBy = cmp.Or(c.CountBy, r.CountBy)
-	r.KeyHeader = cmp.Or(c.KeyHeader, r.KeyHeader, "Idempotency-Key")
-	r.Outage = cmp.Or(c.Outage, r.Outage)
-	r.Repair = cmp.Or(c.Repair, r.Repair)
-	r.Restart = cmp.Or(c.Restart, r.Restart)
-	if (r.Outage == "") != (r.Repair == "") {
-		return r, errors.New("--outage and --repair must be used together")
+	// A flag also replaces the recipe's alternative to it.
+	if body != "" || len(c.Form)+len(c.FormString) > 0 {
+		r.Body, r.Form = "", nil
 	}
-	if r.Headers, err = withHeaders(r.Headers, append(c.headers(), c.Headers...)); err == nil {
-		r.OtherCaller, err = withHeaders(r.OtherCaller, c.OtherCaller)
+	if c.CountBy != "" {
+		r.Count, r.Select = "", ""
+	}
+	if c.Count != "" {
+		r.CountBy = ""
 	}
 
-	return r, err
-}
-
-func readRecipe(name string) (r recipe, err error) {
-	text, err := recipes.ReadFile("recipes/" + name + ".yaml")
-	if err != nil {
-		if text, err = os.ReadFile(name); err != nil {
-			return r, fmt.Errorf("--recipe: %w (built-in recipes: retryproof, stripe, plain)", err)
-		}
-	}
-
-	d := yaml.NewDecoder(bytes.NewReader(text))
-	d.KnownFields(true)
-	if err := d.Decode(&r); err != nil {
-		return r, fmt.Errorf("--recipe %s: %w", name, err)
-	}
-
-	return r, nil
-}
-
-// body joins the parts of a body as curl does.
-func (c *Command) body() (string, error) {
-	var parts []string
-	for _, part := range c.Body {
-		text, err := fileOr(part)
+	settings := r.settings()
+	for _, f := range []struct {
+		field, flag string
+		value       any
+	}{
+		{"url", "URL", cmp.Or(c.URL, c.Target)},
+		{"method", "--request", c.Method},
+		{"headers", "--header", append(c.headers(), c.Headers...)},
+		{"body", "--data", body},
+		{"form", "--form", c.Form},
+		{"key_header", "--key-header", c.KeyHeader},
+		{"count", "--count", c.Count},
+		{"select", "--select", c.Select},
+		{"count_command", "--count-command", c.CountBy},
+		{"id", "--id", c.ID},
+		{"success", "--success", c.Success},
+		{"in_progress", "--in-progress", c.InProgress},
+		{"rejected", "--rejected", c.Rejected},
+		{"ignore_fields", "--ignore-field", c.IgnoreFields},
+		{"wait", "--wait", c.Wait},
+		{"other_body", "--other-body", c.OtherBody},
+		{"other_url", "--other-url", c.OtherURL},
+		{"other_caller", "--other-caller", c.OtherCaller},
+		{"same_caller", "--same-caller", c.SameCaller},
+		{"outage", "--outage", c.Outage},
+		{"repair", "--repair", c.Repair},
+		{"restart", "--restart", c.Restart},
+		{"lifetime", "--lifetime", c.Lifetime},
+		{"only", "--only", c.Only},
+		{"skip", "--skip", c.Skip},
+	} {
+		given, err := assign(settings[f.field], f.value)
 		if err != nil {
-			return "", err
+			return fmt.Errorf("%s: %w", f.flag, err)
 		}
-		parts = append(parts, text)
+		if given || r.sources[f.field].label == "" {
+			r.sources[f.field] = source{label: f.flag}
+		}
 	}
 
-	for _, part := range c.Encoded {
-		name, value, named := strings.Cut(part, "=")
-		if !named {
-			name, value = "", part
-		}
-		encoded := strings.ReplaceAll(url.QueryEscape(value), url.QueryEscape("{unique}"), "{unique}")
-		parts = append(parts, strings.TrimPrefix(name+"="+encoded, "="))
-	}
-
-	return strings.Join(parts, "&"), nil
+	return nil
 }
 
-// fileOr returns the contents of the file if text is @FILE, and text otherwise.
-func fileOr(text string) (string, error) {
-	path, ok := strings.CutPrefix(text, "@")
-	if !ok {
-		return text, nil
+// assign stores a flag's value in target, and reports whether the flag was given.
+func assign(target, value any) (given bool, err error) {
+	switch target := target.(type) {
+	case *string:
+		given, *target = value != "", cmp.Or(value.(string), *target)
+	case *time.Duration:
+		given, *target = value != time.Duration(0), cmp.Or(value.(time.Duration), *target)
+	case *[]string:
+		if given = len(value.([]string)) > 0; given {
+			*target = value.([]string)
+		}
+
+	case *map[string]string:
+		if *target == nil {
+			*target = map[string]string{}
+		}
+		for _, line := range value.([]string) {
+			name, text, ok := strings.Cut(line, ":")
+			if !ok {
+				return false, errors.New("expected 'Name: value'")
+			}
+
+			name, text = strings.TrimSpace(name), strings.TrimSpace(text)
+			if err := checkHeader(name, text); err != nil {
+				return false, err
+			}
+			given, (*target)[http.CanonicalHeaderKey(name)] = true, text
+		}
 	}
-	file, err := os.ReadFile(path)
-	return string(file), err
+
+	return given, nil
 }
 
-// withHeaders merges "Name: value" lines into given and canonicalizes the names.
-func withHeaders(given map[string]string, lines []string) (map[string]string, error) {
-	all := map[string]string{}
-	for name, value := range given { // order: independent
-		all[http.CanonicalHeaderKey(name)] = value
-	}
+// httpToken matches a method or a header name (RFC 9110, section 5.6.2).
+var httpToken = regexp.MustCompile("^[!#$%&'*+.^_`|~0-9A-Za-z-]+$")
 
-	for _, line := range lines {
-		name, value, ok := strings.Cut(line, ":")
-		if !ok {
-			return nil, fmt.Errorf("invalid header %q: expected 'Name: value'", line)
+func checkHeader(name, value string) error {
+	if !httpToken.MatchString(name) {
+		return fmt.Errorf("%q is not a valid header name", name)
+	}
+	if strings.ContainsAny(value, "\r\n\x00") {
+		return fmt.Errorf("the value of %s contains a line break", name)
+	}
+	return checkPlaceholders(value)
+}
+
+var placeholder = regexp.MustCompile(`\{+[A-Za-z]{3,8}\}`)
+
+// checkPlaceholders rejects misspelled placeholders. Other text in braces is sent as it is.
+func checkPlaceholders(text string) error {
+	for _, found := range placeholder.FindAllString(text, -1) {
+		lower := strings.ToLower(found)
+		similar := editDistance(lower, uniqueMark) <= 2 || editDistance(lower, keyMark) <= 1
+		if similar && found != uniqueMark && found != keyMark {
+			return fmt.Errorf("unknown placeholder %s (use %s or %s)", found, uniqueMark, keyMark)
 		}
-		all[http.CanonicalHeaderKey(strings.TrimSpace(name))] = strings.TrimSpace(value)
 	}
-
-	return all, nil
+	return nil
 }

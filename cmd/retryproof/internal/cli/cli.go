@@ -59,6 +59,14 @@ func Misuse(err error) error { return MisuseError{err} }
 // Misusef formats a MisuseError.
 func Misusef(format string, args ...any) error { return Misuse(fmt.Errorf(format, args...)) }
 
+// InconclusiveError reports a check that neither passed nor failed. It results in exit code 3.
+type InconclusiveError struct{ error }
+
+// Inconclusivef formats an InconclusiveError.
+func Inconclusivef(format string, args ...any) error {
+	return InconclusiveError{fmt.Errorf(format, args...)}
+}
+
 // flagOf maps configuration fields to the flags that set them.
 var flagOf = map[string]string{
 	"ResponseTTL":    "--response-ttl",

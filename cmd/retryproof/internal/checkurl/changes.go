@@ -1,0 +1,446 @@
+package checkurl
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+
+	"github.com/google/uuid"
+)
+
+// This file has the experiments that send different requests with one key, or one request with
+// different keys. Each first sends the changed request as a control, because a rejection says
+// nothing about keys if that request is invalid anyway.
+
+// maxVariants bounds the number of fields that are changed.
+const maxVariants = 40
+
+// variant is a change to one part of the request.
+type variant struct {
+	name   string
+	apply  func(request) request
+	field  field
+	query  bool // the field is in the URL
+	unique bool // the change is a new {unique} value
+}
+
+// variants returns a change for each field of the body and the query, except for the key.
+func (r *recipe) variants() []variant {
+	var all []variant
+	if r.OtherBody != "" {
+		all = append(all, variant{name: "--other-body", apply: func(req request) request {
+			req.body = r.OtherBody
+			return req
+		}})
+	}
+
+	body := bodyFields(r.Body, r.Headers["Content-Type"])
+	path, _, _ := strings.Cut(r.URL, "?")
+	for i, f := range slices.Concat(body, queryFields(r.URL)) {
+		v := variant{name: f.path, field: f, query: i >= len(body), unique: strings.Contains(f.value, uniqueMark)}
+		if r.ignores(f) || f.literal && f.value == "null" || strings.Contains(f.value, keyMark) ||
+			v.unique && strings.Contains(path, uniqueMark) {
+			continue
+		}
+
+		v.apply = func(req request) request {
+			switch {
+			case v.unique:
+				req.unique = uuid.NewString()
+			case v.query:
+				req.url = f.set(req.url, f.changed())
+			default:
+				req.body = f.set(req.body, f.changed())
+			}
+			return req
+		}
+		all = append(all, v)
+	}
+
+	return all
+}
+
+// valid reports whether the server accepts a variant with a new key. The caller must reset t.
+func (t *trial) valid(ctx context.Context, v variant) (bool, error) {
+	if v.unique {
+		return true, nil
+	}
+
+	got, err := t.attempt(ctx, v.apply(t.request()), "a request with a changed "+v.name)
+	return got.accepted(), err
+}
+
+func otherBody(ctx context.Context, t *trial) error {
+	variants := t.variants()
+	if len(variants) > maxVariants {
+		what := fmt.Sprintf("only %d of %d fields were changed", maxVariants, len(variants))
+		t.gaps = append(t.gaps, gap{What: what, Flag: "--other-body"})
+		variants = variants[:maxVariants]
+	}
+
+	valid := make([]bool, len(variants))
+	for i, v := range variants {
+		var err error
+		if valid[i], err = t.valid(ctx, v); err != nil {
+			return err
+		}
+	}
+	if err := t.reset(ctx); err != nil {
+		return err
+	}
+
+	var ignored, invalid []string
+	var detected []variant
+	var example response
+	for i, v := range variants {
+		got, unnoticed, err := reuseKey(ctx, t, v)
+		switch {
+		case err != nil:
+			return err
+		case unnoticed:
+			ignored, example = append(ignored, v.name), got
+		case !got.accepted() && valid[i]:
+			detected = append(detected, v)
+		case !got.accepted():
+			invalid = append(invalid, v.name)
+		}
+	}
+
+	if len(invalid) > 0 {
+		what := "no valid alternative was found for " + strings.Join(invalid, ", ")
+		t.gaps = append(t.gaps, gap{What: what, Flag: "--other-body"})
+	}
+	if len(ignored) > 0 {
+		return violation(notExecuted, "a used key with a changed %s returned the first request's success: %s "+
+			"(if a field has no effect, use --ignore-field)", strings.Join(ignored, " or "), example)
+	}
+	if len(detected) == 0 {
+		return nil
+	}
+
+	return reuseKeyConcurrently(ctx, t, detected[0])
+}
+
+// reuseKey sends a request, a variant with the same key, and the original again. It reports
+// whether the server accepted a significant change without executing it.
+func reuseKey(ctx context.Context, t *trial, v variant) (got response, unnoticed bool, err error) {
+	when := "a used key with a changed " + v.name
+	r := t.request()
+	first, err := t.create(ctx, r)
+	if err == nil {
+		err = t.verify(ctx, "an ordinary request")
+	}
+	if err == nil {
+		got, err = t.attempt(ctx, v.apply(r), when)
+	}
+	if err != nil {
+		return got, false, err
+	}
+
+	if !got.accepted() {
+		if got.outcome == failed {
+			t.warn("the client retries a request that can never succeed", "%s returned %s", when, got)
+		}
+
+		// The rejection must leave the original's key and result intact.
+		if err := t.replay(ctx, r, first, "a retry of the original after "+when); err != nil {
+			return got, false, err
+		}
+		return got, false, t.verify(ctx, when)
+	}
+
+	executed, err := t.executed(ctx, first, got)
+	switch {
+	case err != nil:
+		return got, false, err
+	case !executed:
+		return got, t.significant(v, first, got), nil
+	case v.query:
+		t.note("keys are scoped to the query parameter %s", v.name)
+	case v.unique && ignoresKey(ctx, t, r, first):
+		t.warn(paidTwice, "%s was executed (if that field is the key, write {key} in it)", when)
+	default:
+		return got, false, violation(paidTwice, "%s was executed as a second request: %s", when, got)
+	}
+
+	return got, false, t.reset(ctx)
+}
+
+// ignoresKey reports whether a new key makes no difference to a finished request, so that its
+// {unique} value may be what identifies it.
+func ignoresKey(ctx context.Context, t *trial, r request, first response) bool {
+	got, err := t.attempt(ctx, r.withKey(uuid.NewString()), "the same body with a new key")
+	same, known := t.sameRecord(ctx, first, got)
+	return err == nil && got.ok() && (same || !known)
+}
+
+// significant reports whether a change that returned the first record was wrongly ignored.
+func (t *trial) significant(v variant, first, got response) bool {
+	echoed := slices.ContainsFunc(first.fields, func(f field) bool { return f.name == v.field.name })
+	switch {
+	case v.field.perAttempt() && !v.unique:
+		t.note("%s is not fingerprinted; its name suggests that it describes the attempt", v.name)
+	case t.Method == http.MethodPut && !slices.Equal(first.body, got.body):
+		t.note("a PUT with a used key updates the record")
+	case v.query && !echoed && t.Body != "":
+		t.warn(notExecuted, "a used key with a changed query parameter %s returned the first request's success "+
+			"(if it has no effect, use --ignore-field)", v.name)
+	default:
+		return true
+	}
+	return false
+}
+
+// reuseKeyConcurrently catches a server that compares fingerprints only with finished requests.
+func reuseKeyConcurrently(ctx context.Context, t *trial, v variant) error {
+	r := t.request()
+	both, err := t.together(ctx, []request{r, v.apply(r)})
+	if err != nil {
+		return err
+	}
+
+	a, b := both[0], both[1]
+	if a.accepted() && b.accepted() {
+		return violation(notExecuted, "two simultaneous requests with one key and a different %s both succeeded: "+
+			"%s and %s", v.name, a, b)
+	}
+
+	return t.reset(ctx)
+}
+
+func newKey(ctx context.Context, t *trial) error {
+	const when = "the same body with a new key"
+
+	r := t.request()
+	first, err := t.create(ctx, r)
+	if err != nil {
+		return err
+	}
+
+	got, err := t.attempt(ctx, r.withKey(uuid.NewString()), when)
+	if err != nil {
+		return err
+	}
+	if same, _ := t.sameRecord(ctx, first, got); got.accepted() && !same {
+		t.expect(r)
+		return t.verify(ctx, when)
+	}
+
+	business, err := hasBusinessKey(ctx, t, r)
+	switch {
+	case err != nil:
+		return err
+	case business && got.accepted():
+		t.warn("", "%s returned the first record; the {unique} field appears to act as the key", when)
+	case business:
+		t.note("%s is rejected, because the {unique} field must be unique", when)
+	case got.accepted():
+		return violation("", "%s returned the first record: %s (if that is intended, use --skip new-key)", when, got)
+	default:
+		t.warn("the customer cannot place the same order twice", "%s returned %s", when, got)
+	}
+
+	return t.reset(ctx)
+}
+
+// hasBusinessKey reports whether the server rejects a different order with the {unique} value of
+// r. That value then identifies the order, like an invoice number.
+func hasBusinessKey(ctx context.Context, t *trial, r request) (bool, error) {
+	for _, v := range t.variants() {
+		if v.unique || v.field.perAttempt() || !t.contains(uniqueMark) {
+			continue
+		}
+
+		valid, err := t.valid(ctx, v)
+		if err != nil {
+			return false, err
+		}
+		if valid {
+			got, err := t.attempt(ctx, v.apply(r).withKey(uuid.NewString()), "a different order")
+			return !got.accepted(), errors.Join(err, t.reset(ctx))
+		}
+	}
+
+	return false, t.reset(ctx)
+}
+
+// control sends a changed request with a new key, which must succeed. It reports whether the
+// counter includes such requests, since a list may show only one caller's records.
+func (t *trial) control(ctx context.Context, change func(request) request, flag string) (counted bool, err error) {
+	got, err := t.attempt(ctx, change(t.request()), "a request with "+flag)
+	if err != nil {
+		return false, err
+	}
+	if !got.accepted() {
+		return false, fmt.Errorf("an ordinary request with %s returned %s: correct that flag", flag, got)
+	}
+
+	if _, counted, err = t.excess(ctx); err != nil {
+		return false, err
+	}
+
+	return counted, t.reset(ctx)
+}
+
+// separateScope verifies that a request with a used key from another scope does not receive the
+// first one's result. It may be executed or rejected.
+func separateScope(ctx context.Context, t *trial, change func(request) request, flag, when string) error {
+	counted, err := t.control(ctx, change, flag)
+	if err != nil {
+		return err
+	}
+
+	r := t.request()
+	first, err := t.create(ctx, r)
+	if err != nil {
+		return err
+	}
+
+	got, err := t.attempt(ctx, change(r), when)
+	if err != nil {
+		return err
+	}
+
+	switch same, known := t.sameRecord(ctx, first, got); {
+	case !got.accepted():
+		t.note("%s is rejected with %d", when, got.status)
+	case same:
+		return violation("", "%s returned the first request's record: %s", when, got)
+	case counted:
+		t.expect(r)
+	case !known:
+		return fmt.Errorf("neither the counter nor the response shows whether %s was executed: "+
+			"set --id, or use a counter that includes it", when)
+	}
+
+	// The second scope must not have replaced the first one's stored result.
+	if err := t.replay(ctx, r, first, "a retry of the original after "+when); err != nil {
+		return err
+	}
+	if !counted {
+		return t.reset(ctx)
+	}
+
+	return t.verify(ctx, when)
+}
+
+func otherCaller(ctx context.Context, t *trial) error {
+	return separateScope(ctx, t, func(r request) request { return r.withHeaders(t.OtherCaller) },
+		"--other-caller", "a used key from another caller")
+}
+
+func otherURL(ctx context.Context, t *trial) error {
+	return separateScope(ctx, t, func(r request) request {
+		r.url = t.OtherURL
+		return r
+	}, "--other-url", "a used key on another URL")
+}
+
+// credentials returns the names of the headers that authenticate the request, with empty values.
+func (r *recipe) credentials() map[string]string {
+	found := map[string]string{}
+	for name, value := range r.Headers { // order: independent
+		if isCredential(name, value) {
+			found[name] = ""
+		}
+	}
+	return found
+}
+
+func anonymous(ctx context.Context, t *trial) error {
+	const when = "a retry without credentials"
+
+	got, err := t.attempt(ctx, t.request().withHeaders(t.credentials()), "a request without credentials")
+	if err != nil {
+		return err
+	}
+	if got.accepted() {
+		t.note("the endpoint does not require credentials")
+		return t.reset(ctx)
+	}
+
+	r := t.request()
+	if _, err := t.create(ctx, r); err != nil {
+		return err
+	}
+	if got, err = t.attempt(ctx, r.withHeaders(t.credentials()), when); err != nil {
+		return err
+	}
+	if got.accepted() {
+		return violation("", "%s returned %s", when, got)
+	}
+
+	return t.verify(ctx, when)
+}
+
+// invalidBodies returns one body that a parser rejects, and one that only validation rejects.
+func (p *prober) invalidBodies() []string {
+	var bodies []string
+	if !strings.Contains(p.Body, keyMark) {
+		bodies = append(bodies, p.Body[:len(p.Body)/2])
+	}
+
+	for _, f := range bodyFields(p.Body, p.Headers["Content-Type"]) {
+		if decimal.MatchString(f.value) && !f.perAttempt() {
+			return append(bodies, f.set(p.Body, "-1"))
+		}
+	}
+
+	return bodies
+}
+
+func corrected(ctx context.Context, t *trial) error {
+	const when = "the corrected request"
+
+	tested := false
+	for _, body := range t.invalidBodies() {
+		r := t.request()
+		invalid := r
+		invalid.body = body
+
+		first, err := t.attempt(ctx, invalid, "an invalid request")
+		if err != nil {
+			return err
+		}
+		if first.outcome != rejected {
+			if err := t.reset(ctx); err != nil {
+				return err
+			}
+			continue
+		}
+		tested = true
+
+		got, err := t.attempt(ctx, invalid, "an invalid request")
+		if err != nil {
+			return err
+		}
+		if got.accepted() {
+			return violation(notExecuted, "the retry of an invalid request returned %s, after %s", got, first)
+		}
+
+		if got, err = t.attempt(ctx, r, when); err != nil {
+			return err
+		}
+		if !got.accepted() {
+			t.warn("", "%s returned %s", when, got)
+			if err := t.reset(ctx); err != nil { // the server may record rejected requests
+				return err
+			}
+			continue
+		}
+
+		t.expect(r)
+		if err := t.verify(ctx, "an invalid request and its correction"); err != nil {
+			return err
+		}
+	}
+
+	if !tested {
+		t.gaps = append(t.gaps, gap{What: "the server rejected none of the invalid bodies"})
+	}
+
+	return nil
+}

@@ -1,0 +1,235 @@
+package checkurl
+
+import (
+	"bytes"
+	"context"
+	"mime"
+	"net/http"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+)
+
+var word = regexp.MustCompile(`[\w-]+`)
+
+// locates reports whether the Location header of got refers to the record of first.
+func locates(got, first response) bool {
+	at := got.location()
+	if at == "" {
+		return false
+	}
+	if at == first.location() {
+		return true
+	}
+
+	if i := strings.Index(at, "://"); i >= 0 { // a host or port is not an ID
+		_, at, _ = strings.Cut(at[i+len("://"):], "/")
+	}
+
+	return first.id != "" && (slices.Contains(word.FindAllString(at, -1), first.id) ||
+		strings.HasSuffix("/"+at, "/"+strings.TrimPrefix(first.id, "/")))
+}
+
+// sameRecord reports whether two successes describe one record. If known is false, the responses
+// do not show it.
+func (p *prober) sameRecord(ctx context.Context, first, got response) (same, known bool) {
+	switch {
+	case first.id == "":
+		return false, false
+	case got.id == first.id:
+		return true, true
+	case (first.status == http.StatusAccepted) != (got.status == http.StatusAccepted) && !got.duplicate:
+		return false, false // a job and its result may have different IDs
+	case got.id != "":
+		return false, true
+	case locates(got, first):
+		return true, true
+	case got.location() == "":
+		return false, false
+	}
+
+	at, err := p.target.Parse(got.location())
+	if err != nil || origin(at) != origin(p.target) {
+		return false, false
+	}
+
+	target := p.get(ctx, at)
+	p.interpret(&target)
+	if target.status == http.StatusOK && target.id != "" {
+		return target.id == first.id, true
+	}
+
+	return false, false
+}
+
+// compare verifies that a replay reports the same result as the first response. It need not be a
+// copy: servers may use another status, redirect to the record, or return its current state.
+func (t *trial) compare(ctx context.Context, first, got response, when string) error {
+	same, known := t.sameRecord(ctx, first, got)
+	if known && !same {
+		return violation(wrongResult, "%s returned a different record: %s, after %s", when, got, first)
+	}
+	if got.status != first.status && !got.duplicate {
+		t.note("a retry returns %d where the first response was %d", got.status, first.status)
+	}
+
+	switch {
+	case (first.status == http.StatusAccepted) != (got.status == http.StatusAccepted):
+		return nil
+	case got.redirect() && first.id != "" && !known:
+		t.warn(wrongResult, "%s returned %s, which does not identify record %s", when, got, first.id)
+		return nil
+	case got.status >= 300 || first.status >= 300 || got.duplicate:
+		return nil
+
+	case first.id != "" && !known:
+		if slices.ContainsFunc(got.fields, func(f field) bool { return f.identifier() && f.value == first.id }) {
+			t.warn(wrongResult, "%s returned the record in another format: %s, after %s", when, got, first)
+			return nil
+		}
+		return violation(wrongResult, "%s returned a success without the record's ID: %s, after %s "+
+			"(if it means something else, describe it with --in-progress or --rejected)", when, got, first)
+	case same && got.id == "" && len(got.body) == 0: // only a Location
+		return nil
+	}
+
+	if err := t.compareHeaders(first, got, when); err != nil {
+		return err
+	}
+	if first.fields == nil || got.fields == nil {
+		return t.compareText(first, got, when)
+	}
+
+	return t.compareFields(first, got, when)
+}
+
+func (t *trial) compareHeaders(first, got response, when string) error {
+	before, _, _ := strings.Cut(first.location(), "?")
+	after, _, _ := strings.Cut(got.location(), "?")
+	switch {
+	case before == "" || before == after:
+	case after == "":
+		t.warn(wrongResult, "%s returned no Location header, after %s", when, before)
+	case !locates(got, first):
+		return violation(wrongResult, "%s returned Location %s, after %s", when, after, before)
+	}
+
+	before, _, _ = mime.ParseMediaType(first.header.Get("Content-Type"))
+	after, _, _ = mime.ParseMediaType(got.header.Get("Content-Type"))
+	if before != after && len(got.body) > 0 && len(first.body) > 0 {
+		t.warn(wrongResult, "%s returned Content-Type %q, after %q", when, after, before)
+	}
+
+	return nil
+}
+
+// compareText compares bodies that are not both JSON. Pages often embed a time or a CSRF token, so
+// only the loss of every number is an error.
+func (t *trial) compareText(first, got response, when string) error {
+	if len(first.body) == 0 || bytes.Equal(bytes.TrimSpace(first.body), bytes.TrimSpace(got.body)) {
+		return nil
+	}
+
+	numbers := slices.DeleteFunc(word.FindAllString(string(first.body), -1), func(w string) bool {
+		_, isUnique := t.seen[w]
+		return !hasDigit(w) || isUnique
+	})
+	words := word.FindAllString(string(got.body), -1)
+	kept := slices.ContainsFunc(numbers, func(n string) bool { return slices.Contains(words, n) })
+
+	switch {
+	case first.fields != nil && len(got.body) > 0, len(numbers) > 0 && !kept && got.id == "":
+		return violation(wrongResult, "%s returned %s, after %s", when, got, first)
+	case len(numbers) > 0:
+		t.warn(wrongResult, "%s returned a different body: %s, after %s", when, got, first)
+	}
+
+	return nil
+}
+
+var (
+	// progressField matches fields that change as a record is processed.
+	progressField = regexp.MustCompile(`(^|_)(status|state|stage|progress|message|msg|detail|result|version|etag)$`)
+	// unfinished matches states that a completed record should not return to.
+	unfinished = regexp.MustCompile(`(?i)^(pending|processing|in.progress|started|failed|error)$`)
+	// essentialField matches fields that a client stores or shows to the customer.
+	essentialField = regexp.MustCompile(`(^|_)(amount|total|price|cents|currency|fee|tax|code|token|secret)$`)
+)
+
+func (t *trial) compareFields(first, got response, when string) error {
+	sent := bodyFields(t.Body, t.Headers["Content-Type"])
+	for _, f := range first.fields {
+		again, present := fieldAt(got.fields, f.path)
+		if present && equalValues(f, again) || t.ignores(f) || f.perAttempt() || f.value == "null" {
+			continue
+		}
+
+		path := snakeCase(f.path)
+		mutable := progressField.MatchString(path) || f.value == "true" || f.value == "false" ||
+			strings.HasSuffix(path, "status_code")
+		echoed := slices.ContainsFunc(sent, func(s field) bool { return s.name == f.name })
+		essential := echoed || !mutable && (f.identifier() || essentialField.MatchString(path))
+
+		switch {
+		case mutable && !essential && (!unfinished.MatchString(again.value) || unfinished.MatchString(f.value)):
+			t.note("%s differs in a retry", f.path)
+		case !present && first.id == "" && essential:
+			return violation(wrongResult, "%s returned %s, after %s", when, got, first)
+		case !present:
+			t.warn(wrongResult, "%s returned no %s: %s, after %s", when, f.path, got, first)
+
+		case essential && !mutable:
+			return violation(wrongResult, "%s returned %s %.100q, after %.100q (if it may change, use --ignore-field)",
+				when, f.path, again.value, f.value)
+		default:
+			t.warn(wrongResult, "%s returned %s %.100q, after %.100q (if it may change, use --ignore-field)",
+				when, f.path, again.value, f.value)
+		}
+	}
+
+	return nil
+}
+
+// equalValues ignores the differences that a round trip through a database introduces: trailing
+// zeros in decimals, and the precision and zone of times.
+func equalValues(a, b field) bool {
+	if a.value == b.value {
+		return true
+	}
+
+	if decimal.MatchString(a.value) && decimal.MatchString(b.value) {
+		return trimZeros(a.value) == trimZeros(b.value)
+	}
+
+	s, errA := time.Parse(time.RFC3339Nano, a.value)
+	u, errB := time.Parse(time.RFC3339Nano, b.value)
+	if errA != nil || errB != nil {
+		return false
+	}
+
+	return slices.ContainsFunc([]time.Duration{1, time.Microsecond, time.Millisecond, time.Second},
+		func(unit time.Duration) bool {
+			return s.Truncate(unit).Equal(u) || s.Round(unit).Equal(u) || u.Truncate(unit).Equal(s)
+		})
+}
+
+var decimal = regexp.MustCompile(`^-?\d+(\.\d+)?$`)
+
+func trimZeros(number string) string {
+	if !strings.Contains(number, ".") {
+		return number
+	}
+	return strings.TrimSuffix(strings.TrimRight(number, "0"), ".")
+}
+
+// executed reports whether an accepted request ran, instead of receiving the first one's result.
+// All earlier side effects must have been verified.
+func (t *trial) executed(ctx context.Context, first, got response) (bool, error) {
+	if same, known := t.sameRecord(ctx, first, got); known {
+		return !same, nil
+	}
+
+	_, more, err := t.excess(ctx)
+	return more, err
+}

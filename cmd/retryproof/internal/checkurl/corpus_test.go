@@ -1,0 +1,225 @@
+package checkurl
+
+import (
+	"cmp"
+	"context"
+	"flag"
+	"net"
+	"net/http"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/alecthomas/kong"
+
+	"github.com/retryproof/retryproof/cmd/retryproof/internal/cli"
+)
+
+var (
+	everything = flag.Bool("corpus.all", false, "run every experiment with every counter on every server")
+	overTCP    = flag.Bool("corpus.tcp", false, "run the corpus on loopback in real time")
+)
+
+// server is one entry of the corpus.
+type server struct {
+	name string
+	// finding is the experiment that must report it: as an error, or as a warning for a server
+	// that is safe but inconvenient. For correct servers it lists the allowed warnings.
+	finding string
+	change  func(*shop)
+	args    []string // in addition to allFlags
+	path    string   // default: /orders
+	body    string
+	counter []string // replaces counters
+}
+
+const orderBody = `{"item":"{unique}","quantity":2,"gift":false,"ship":{"city":"Oslo","lines":["a1","b2"]}}`
+
+var allFlags = []string{
+	"-H", "Authorization: Bearer ann",
+	"--other-caller", "Authorization: Bearer bob",
+	"--same-caller", "Authorization: Bearer ann-refreshed",
+	"--other-url", "/gifts",
+	"--outage", "outage", "--repair", "repair", "--restart", "restart",
+}
+
+// counters has one counter of each kind.
+var counters = [][]string{
+	{"--count", "/total"},
+	{"--count", "/orders?item={unique}"},
+	{"--count", "/orders", "--select", "$.orders[*]"},
+}
+
+func parse(t *testing.T, args ...string) *Command {
+	t.Helper()
+	c := &Command{}
+	if _, err := kong.Must(c).Parse(args); err != nil {
+		t.Fatal(err)
+	}
+	return c
+}
+
+// check runs the checker against the server. By default it uses an in-memory network and a fake
+// clock, so that the result does not depend on the machine's load.
+func (s server) check(t *testing.T, args ...string) (r *report) {
+	t.Helper()
+	address := "127.0.0.1:1"
+	var listener net.Listener
+	if *overTCP {
+		var err error
+		if listener, err = net.Listen("tcp", "127.0.0.1:0"); err != nil {
+			t.Fatal(err)
+		}
+		address = listener.Addr().String()
+	}
+
+	target := []string{"http://" + address + cmp.Or(s.path, "/orders"), "-d", cmp.Or(s.body, orderBody)}
+	if slices.Contains(s.args, "-F") {
+		target = target[:1]
+	}
+
+	p, err := parse(t, slices.Concat(target, allFlags, s.args, args)...).
+		prober(discard)
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	run := func(t *testing.T) {
+		shop := newShop()
+		if s.change != nil {
+			s.change(shop)
+		}
+		if !*overTCP {
+			pipes := &pipeListener{conns: make(chan net.Conn), closed: make(chan struct{})}
+			listener, p.transport.dial = pipes, pipes.dial
+		}
+
+		web := &http.Server{Handler: shop}
+		go func() { _ = web.Serve(listener) }()
+
+		p.shell = shop.shell
+		r = p.run(t.Context())
+
+		shop.locked(func() { shop.kill() })
+		_ = web.Close()
+		if !*overTCP {
+			_ = sleep(t.Context(), time.Minute) // lets background work end
+		}
+	}
+
+	if *overTCP {
+		run(t)
+	} else {
+		synctest.Test(t, run)
+	}
+
+	return r
+}
+
+// each runs test for each server in parallel. The servers take turns among the counters, unless
+// -corpus.all is set.
+func each(t *testing.T, servers []server, test func(t *testing.T, s server, counter []string)) {
+	for i, s := range servers {
+		use := counters[i%len(counters):][:1]
+		if s.counter != nil {
+			use = [][]string{s.counter}
+		} else if *everything {
+			use = counters
+		}
+
+		for _, counter := range use {
+			t.Run(s.name, func(t *testing.T) {
+				t.Parallel()
+				test(t, s, counter)
+			})
+		}
+	}
+}
+
+// detects asserts that the server's experiment has an outcome, and the whole run another.
+func detects(experiment, run string) func(*testing.T, server, []string) {
+	return func(t *testing.T, s server, args []string) {
+		if !*everything {
+			args = slices.Concat(args, []string{"--only", s.finding})
+		}
+
+		r := s.check(t, args...)
+		if !slices.Contains(r.codes(experiment), s.finding) || r.Outcome != run {
+			t.Errorf("%q: got %s, want %s with %s %s\n%s", args, r.Outcome, run, experiment, s.finding, text(r))
+		}
+		for _, res := range r.Results {
+			if res.Code == s.finding {
+				t.Log(res.Observed)
+			}
+		}
+	}
+}
+
+func TestCorpus_BuggyServersFail(t *testing.T) {
+	t.Parallel()
+	each(t, slices.Concat(retryBugs, replayBugs, identityBugs), detects(outcomeFail, outcomeFail))
+}
+
+func TestCorpus_InconvenientServersWarn(t *testing.T) {
+	t.Parallel()
+	each(t, inconvenientServers, detects(outcomeWarn, outcomePass))
+}
+
+func TestCorpus_CorrectServersPass(t *testing.T) {
+	t.Parallel()
+	each(t, correctServers, func(t *testing.T, s server, counter []string) {
+		r := s.check(t, counter...)
+		if r.Outcome != outcomePass || !slices.Equal(r.codes(outcomeWarn), strings.Fields(s.finding)) {
+			t.Errorf("%q: got %s, want a pass with warnings %q\n%s", counter, r.Outcome, s.finding, text(r))
+		}
+		t.Logf("%d requests", r.Requests)
+	})
+}
+
+// The finding of these servers is a part of the reason.
+func TestCorpus_UnreliableEvidenceIsInconclusive(t *testing.T) {
+	t.Parallel()
+	each(t, undecidableServers, func(t *testing.T, s server, counter []string) {
+		r := s.check(t, counter...)
+		if r.Outcome != outcomeInconclusive || !strings.Contains(text(r), s.finding) {
+			t.Errorf("%q: got %s, want inconclusive with %q\n%s", counter, r.Outcome, s.finding, text(r))
+		}
+	})
+}
+
+func text(r *report) string {
+	var b strings.Builder
+	r.printed = 0
+	_ = r.print(cli.Output{Stdout: &b}, "text")
+	return b.String() + r.Reason
+}
+
+// pipeListener is an in-memory network with one address.
+type pipeListener struct {
+	conns  chan net.Conn
+	closed chan struct{}
+}
+
+func (l *pipeListener) dial(context.Context, string, string) (net.Conn, error) {
+	client, server := net.Pipe()
+	l.conns <- server
+	return client, nil
+}
+
+func (l *pipeListener) Accept() (net.Conn, error) {
+	select {
+	case conn := <-l.conns:
+		return conn, nil
+	case <-l.closed:
+		return nil, net.ErrClosed
+	}
+}
+
+func (l *pipeListener) Close() error {
+	close(l.closed)
+	return nil
+}
+
+func (l *pipeListener) Addr() net.Addr { return &net.TCPAddr{} }

@@ -1,0 +1,294 @@
+package checkurl
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"net/http"
+	"net/url"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/theory/jsonpath"
+
+	"github.com/retryproof/retryproof/cmd/retryproof/internal/cli"
+)
+
+// counterKind is how side effects are attributed to requests.
+type counterKind int
+
+const (
+	noCounter counterKind = iota
+	// byTotal compares a total before and after, so other traffic disturbs it.
+	byTotal
+	// byRecord counts the listed records that contain a request's {unique} value.
+	byRecord
+	// byFilter reads a count that the user has restricted to a request's {unique} value.
+	byFilter
+)
+
+// counter is what the baseline learns about the user's side effect counter.
+type counter struct {
+	kind counterKind
+	step float64       // the change that one request causes, such as 2 for double-entry rows
+	lag  time.Duration // the longest delay seen between a response and its side effect
+}
+
+// reading is one value of the counter.
+type reading struct {
+	total   float64
+	records []string // as JSON, if the counter is a list
+}
+
+func (r reading) containing(unique string) (n float64) {
+	for _, record := range r.records {
+		if strings.Contains(record, unique) {
+			n++
+		}
+	}
+	return n
+}
+
+func (p *prober) countedBy() string {
+	switch {
+	case p.CountBy != "":
+		return "a command"
+	case p.Count != "":
+		return cli.Redacted(p.Count)
+	}
+	return "response IDs"
+}
+
+// counterHint is the next step for a counter that does not reflect the requests.
+const counterHint = "if the list is paginated, cached or shared, select a total (--select '$.total'), " +
+	"filter it (--count '/orders?item={unique}') or use --count-command"
+
+// errUnavailable marks a failure to read the counter that may be temporary.
+var errUnavailable = errors.New("the counter is unavailable")
+
+// read returns the counter's value. It waits for a server that is restarting or rate limiting.
+func (p *prober) read(ctx context.Context, unique string) (reading, error) {
+	patience := p.wait()
+	if p.counter.step == 0 { // it has never worked
+		patience = min(patience, startupWait)
+	}
+
+	began := now()
+	for pause := 50 * time.Millisecond; ; pause = min(2*pause, time.Second) {
+		r, err := p.readOnce(ctx, unique)
+		if err == nil {
+			return r, nil
+		}
+		if !errors.Is(err, errUnavailable) || since(began) >= patience || sleep(ctx, pause) != nil {
+			return r, fatalError{err}
+		}
+	}
+}
+
+func (p *prober) readOnce(ctx context.Context, unique string) (reading, error) {
+	fill := strings.NewReplacer(uniqueMark, unique).Replace
+	if p.CountBy == "" {
+		return p.readPages(ctx, fill(p.Count), fill(p.Select))
+	}
+
+	var stdout bytes.Buffer
+	if err := p.shell(ctx, fill(p.CountBy), &stdout); err != nil {
+		// grep -c prints 0 and exits with 1 when nothing matches.
+		if strings.TrimSpace(stdout.String()) != "0" {
+			return reading{}, fmt.Errorf("%w: --count-command: %w", errUnavailable, err)
+		}
+	}
+
+	total, err := strconv.ParseFloat(strings.TrimSpace(stdout.String()), 64)
+	if err != nil {
+		return reading{}, fmt.Errorf("--count-command printed %.100q; expected only a number", &stdout)
+	}
+
+	return reading{total: total}, nil
+}
+
+// maxPages bounds the pages that one reading follows.
+const maxPages = 100
+
+func (p *prober) readPages(ctx context.Context, rawURL, selector string) (reading, error) {
+	at, err := p.target.Parse(rawURL)
+	if err != nil {
+		return reading{}, fmt.Errorf("--count: %w", err)
+	}
+
+	var all reading
+	visited, listed := map[string]bool{}, map[string]bool{}
+	for at != nil && len(visited) < maxPages && !visited[at.String()] {
+		visited[at.String()] = true
+		got := p.get(ctx, at)
+		if got.status == 0 || got.status >= 500 || got.status == http.StatusTooManyRequests {
+			return all, fmt.Errorf("%w: --count returned %s", errUnavailable, got)
+		}
+		if got.status == http.StatusNotFound && strings.Contains(p.Count, uniqueMark) {
+			return all, nil
+		}
+
+		var body any
+		if got.status != http.StatusOK || json.Unmarshal(got.body, &body) != nil {
+			return all, fmt.Errorf("--count returned %s; expected 200 with a JSON body", got)
+		}
+
+		page, err := selectRecords(body, selector)
+		if err != nil || page.records == nil && len(visited) == 1 {
+			return page, err
+		}
+
+		// A record moves to the next page when another is inserted between two reads.
+		for _, record := range page.records {
+			if !listed[record] || !strings.Contains(record, `"id":`) {
+				all.records = append(all.records, record)
+			}
+		}
+		for _, record := range page.records {
+			listed[record] = true
+		}
+
+		all.total = float64(len(all.records))
+		at = nextPage(at, got)
+	}
+
+	return all, nil
+}
+
+// selectRecords applies --select. A single number is a total, and a single array holds the records.
+func selectRecords(body any, selector string) (reading, error) {
+	if object, ok := body.(map[string]any); ok && selector == "" {
+		if body, ok = countable(object); !ok {
+			return reading{}, fmt.Errorf("--count returned an object with the members %s: choose one with --select",
+				strings.Join(slices.Sorted(maps.Keys(object)), ", "))
+		}
+	}
+
+	path, err := jsonpath.Parse(cmp.Or(selector, "$"))
+	if err != nil {
+		return reading{}, fmt.Errorf("--select: %w", err)
+	}
+
+	nodes := []any(path.Select(body))
+	if len(nodes) == 1 && path.Query().Singular() != nil {
+		switch v := nodes[0].(type) {
+		case nil:
+			nodes = nil
+		case []any:
+			nodes = v
+		case float64:
+			return reading{total: v}, nil
+		case string:
+			if total, err := strconv.ParseFloat(v, 64); err == nil {
+				return reading{total: total}, nil
+			}
+		}
+	}
+
+	r := reading{total: float64(len(nodes)), records: make([]string, len(nodes))}
+	for i, node := range nodes {
+		text, _ := json.Marshal(node) // it was decoded from JSON
+		r.records[i] = string(text)
+	}
+
+	return r, nil
+}
+
+// countable returns an object's total, or else its only array or only member.
+func countable(object map[string]any) (any, bool) {
+	for _, name := range []string{"total", "total_count", "totalCount", "count"} {
+		if total, ok := object[name].(float64); ok {
+			return total, true
+		}
+	}
+
+	var candidates []any
+	for _, value := range object { // order: independent
+		if _, isArray := value.([]any); isArray || len(object) == 1 {
+			candidates = append(candidates, value)
+		}
+	}
+	if len(candidates) != 1 {
+		return nil, false
+	}
+
+	return candidates[0], true
+}
+
+var (
+	nextLink  = regexp.MustCompile(`<([^>]*)>[^,<]*\brel="?next\b`)
+	nextField = regexp.MustCompile(`(^|_)next(_page)?(_url|_uri|_link|_href)?$`)
+	linkValue = regexp.MustCompile(`^(https?://|/|\?)`)
+)
+
+// nextPage returns the next page's URL from a Link header (RFC 8288) or the body, or nil.
+func nextPage(at *url.URL, got response) *url.URL {
+	var link string
+	if m := nextLink.FindStringSubmatch(strings.Join(got.header.Values("Link"), ",")); m != nil {
+		link = m[1]
+	} else if got.mentions("next") || got.mentions("Next") {
+		for _, f := range jsonFields(string(got.body)) {
+			inRecord := strings.Contains(f.path, "[")
+			if !inRecord && linkValue.MatchString(f.value) && nextField.MatchString(snakeCase(f.path)) {
+				link = f.value
+			}
+		}
+	}
+
+	next, err := at.Parse(link)
+	if link == "" || err != nil {
+		return nil
+	}
+
+	// A server behind a proxy may not know its public origin.
+	next.Scheme, next.Host, next.User = at.Scheme, at.Host, at.User
+	return next
+}
+
+// settled returns a reading once the total has stopped changing.
+func (p *prober) settled(ctx context.Context, unique string) (reading, error) {
+	began := now()
+	last, err := p.read(ctx, unique)
+	for changes := 0; err == nil; changes++ {
+		if changes > 3 && since(began) > p.wait() {
+			return last, fatalf("the counter keeps changing while the checker is idle: %s", counterHint)
+		}
+		if err := sleep(ctx, p.quiet()); err != nil {
+			return last, err
+		}
+
+		previous := last.total
+		if last, err = p.read(ctx, unique); last.total == previous {
+			break
+		}
+	}
+
+	return last, err
+}
+
+// await polls until done returns true or patience has passed, and records the counter's lag.
+func (p *prober) await(ctx context.Context, patience time.Duration, done func() (bool, error)) error {
+	began := now()
+	for polls, pause := 0, 10*time.Millisecond; ; polls, pause = polls+1, min(pause*3/2, time.Second) {
+		// A slow read is not evidence of lag, so only a read that starts late can be the last.
+		elapsed := since(began)
+		ok, err := done()
+		if ok && polls > 0 {
+			p.counter.lag = max(p.counter.lag, elapsed)
+		}
+		if ok || err != nil || elapsed >= patience {
+			return err
+		}
+
+		if err := sleep(ctx, pause); err != nil {
+			return err
+		}
+	}
+}

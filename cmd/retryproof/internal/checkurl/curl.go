@@ -1,0 +1,212 @@
+package checkurl
+
+import (
+	"cmp"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/base64"
+	"errors"
+	"fmt"
+	"mime"
+	"net/url"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+)
+
+// curlFlags accepts options common in pasted curl commands.
+type curlFlags struct {
+	CACert     string   `name:"cacert" placeholder:"FILE" help:"PEM file with the certificate authorities to trust."`
+	Cert       string   `short:"E" placeholder:"FILE" help:"PEM file with a client certificate."`
+	CertKey    string   `name:"key" placeholder:"FILE" help:"PEM file with the private key of --cert."`
+	Insecure   bool     `short:"k" help:"Do not verify the server's certificate."`
+	Target     string   `name:"url" hidden:""`
+	User       string   `short:"u" hidden:""`
+	Bearer     string   `name:"oauth2-bearer" hidden:""`
+	Cookie     string   `short:"b" hidden:""`
+	Agent      string   `name:"user-agent" short:"A" hidden:""`
+	Referer    string   `short:"e" hidden:""`
+	Encoded    []string `name:"data-urlencode" sep:"none" hidden:""`
+	FormString []string `sep:"none" hidden:""`
+
+	// These affect only curl's output or transport, and are ignored.
+	Include    bool   `short:"i" hidden:""`
+	Silent     bool   `short:"s" aliases:"no-progress-meter" hidden:""`
+	ShowError  bool   `short:"S" hidden:""`
+	Verbose    bool   `short:"v" hidden:""`
+	Fail       bool   `short:"f" aliases:"fail-with-body" hidden:""`
+	Location   bool   `short:"L" hidden:""`
+	Globoff    bool   `short:"g" hidden:""`
+	Compressed bool   `hidden:""`
+	Protocol   bool   `name:"http1.1" aliases:"http2" hidden:""`
+	Output     string `short:"o" hidden:""`
+	DumpHeader string `short:"D" hidden:""`
+	WriteOut   string `short:"w" hidden:""`
+	MaxTime    string `short:"m" aliases:"connect-timeout" hidden:""`
+	Retry      string `hidden:""`
+}
+
+// WithoutCurl removes the word "curl" from a command pasted after "check url".
+func WithoutCurl(args []string) []string {
+	if len(args) > 2 && args[0] == "check" && args[1] == "url" && args[2] == "curl" {
+		return slices.Concat(args[:2], args[3:])
+	}
+	return args
+}
+
+// headers returns the headers that curl derives from these flags.
+func (f curlFlags) headers() []string {
+	var out []string
+	add := func(prefix, value string) {
+		if value != "" {
+			out = append(out, prefix+value)
+		}
+	}
+
+	add("Cookie: ", f.Cookie)
+	add("User-Agent: ", f.Agent)
+	add("Referer: ", f.Referer)
+	add("Authorization: Bearer ", f.Bearer)
+	add("Authorization: Basic ", base64.StdEncoding.EncodeToString([]byte(f.User)))
+	return out
+}
+
+func (f curlFlags) tlsConfig() (*tls.Config, error) {
+	config := &tls.Config{InsecureSkipVerify: f.Insecure} //nolint:gosec // curl's -k
+	if f.CACert != "" {
+		pem, err := os.ReadFile(f.CACert)
+		if err != nil {
+			return nil, fmt.Errorf("--cacert: %w", err)
+		}
+
+		config.RootCAs = x509.NewCertPool()
+		if !config.RootCAs.AppendCertsFromPEM(pem) {
+			return nil, fmt.Errorf("--cacert: %s contains no PEM certificate", f.CACert)
+		}
+	}
+
+	if f.Cert != "" {
+		pair, err := tls.LoadX509KeyPair(f.Cert, cmp.Or(f.CertKey, f.Cert))
+		if err != nil {
+			return nil, fmt.Errorf("--cert: %w", err)
+		}
+		config.Certificates = []tls.Certificate{pair}
+	} else if f.CertKey != "" {
+		return nil, errors.New("--key is the private key of --cert; " +
+			"for the idempotency key, use --key-header or put {key} in the request")
+	}
+
+	return config, nil
+}
+
+// body joins the parts of a body as curl does.
+func (c *Command) body() (string, error) {
+	var parts []string
+	for _, part := range c.Body {
+		text, err := fileOr(part, "")
+		if err != nil {
+			return "", fmt.Errorf("--data: %w", err)
+		}
+		parts = append(parts, text)
+	}
+
+	for _, part := range c.Encoded {
+		name, value, named := strings.Cut(part, "=")
+		if !named {
+			name, value = "", part
+		}
+		parts = append(parts, strings.TrimPrefix(name+"="+escapeForm(value), "="))
+	}
+
+	return strings.Join(parts, "&"), nil
+}
+
+// escapeForm percent-encodes a value, except for its placeholders.
+func escapeForm(value string) string {
+	restore := strings.NewReplacer(
+		url.QueryEscape(uniqueMark), uniqueMark,
+		url.QueryEscape(keyMark), keyMark,
+	)
+	return restore.Replace(url.QueryEscape(value))
+}
+
+// fileOr returns the contents of the file if text is @FILE, and text otherwise. A relative path
+// starts at dir.
+func fileOr(text, dir string) (string, error) {
+	path, ok := strings.CutPrefix(text, "@")
+	if !ok {
+		return text, nil
+	}
+	if !filepath.IsAbs(path) {
+		path = filepath.Join(dir, path)
+	}
+
+	file, err := os.ReadFile(path)
+	return string(file), err
+}
+
+// boundary is constant so that a retry has the same bytes as the first attempt.
+const boundary = "retryproof-7d1c0b5e9a3f4862"
+
+// multipartBody encodes fields in the syntax of curl's -F, followed by literal name=value fields.
+func multipartBody(fields, literals []string, dir string) (string, error) {
+	var b strings.Builder
+	for i, field := range slices.Concat(fields, literals) {
+		name, value, ok := strings.Cut(field, "=")
+		if !ok || name == "" {
+			return "", fmt.Errorf("%q is not name=value or name=@FILE", field)
+		}
+
+		var filename, contentType string
+		if i < len(fields) {
+			var err error
+			if value, filename, contentType, err = formValue(value, dir); err != nil {
+				return "", err
+			}
+		}
+
+		fmt.Fprintf(&b, "--%s\r\nContent-Disposition: form-data; name=%q", boundary, name)
+		if filename != "" {
+			fmt.Fprintf(&b, "; filename=%q", filename)
+		}
+		if contentType != "" {
+			fmt.Fprintf(&b, "\r\nContent-Type: %s", contentType)
+		}
+		fmt.Fprintf(&b, "\r\n\r\n%s\r\n", value)
+	}
+
+	return b.String() + "--" + boundary + "--\r\n", nil
+}
+
+// formValue parses TEXT, @FILE or <FILE, with optional ;type= and ;filename= parameters.
+func formValue(spec, dir string) (value, filename, contentType string, err error) {
+	var kept []string
+	for _, part := range strings.Split(spec, ";") {
+		if v, ok := strings.CutPrefix(part, "type="); ok && kept != nil {
+			contentType = v
+		} else if v, ok := strings.CutPrefix(part, "filename="); ok && kept != nil {
+			filename = strings.Trim(v, `"`)
+		} else {
+			kept = append(kept, part)
+		}
+	}
+
+	value = strings.Join(kept, ";")
+	if !strings.HasPrefix(value, "@") && !strings.HasPrefix(value, "<") {
+		if len(value) >= 2 && value[0] == '"' && value[len(value)-1] == '"' { // as Postman exports it
+			value = strings.ReplaceAll(value[1:len(value)-1], `\"`, `"`)
+		}
+		return value, filename, contentType, nil
+	}
+
+	path := strings.Trim(value[1:], `"`)
+	if value[0] == '@' {
+		byExtension := mime.TypeByExtension(filepath.Ext(path))
+		filename = cmp.Or(filename, filepath.Base(path))
+		contentType = cmp.Or(contentType, byExtension, "application/octet-stream")
+	}
+
+	value, err = fileOr("@"+path, dir)
+	return value, filename, contentType, err
+}

@@ -1,0 +1,154 @@
+package checkurl
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+)
+
+// This file has the experiments that break the server with the user's commands.
+
+func (p *prober) command(ctx context.Context, flag, command string) error {
+	if err := p.shell(ctx, command, nil); err != nil {
+		return fatalf("%s: %w", flag, err)
+	}
+	return nil
+}
+
+// duringOutage sends each request once between --outage and --repair.
+func duringOutage(ctx context.Context, t *trial, requests ...request) (responses []response, err error) {
+	defer func() { // also after Ctrl-C, or an --outage that failed halfway
+		err = errors.Join(err, t.command(context.WithoutCancel(ctx), "--repair", t.Repair))
+	}()
+	if err := t.command(ctx, "--outage", t.Outage); err != nil {
+		return nil, err
+	}
+
+	for _, r := range requests {
+		// A paused database makes requests hang instead of fail.
+		bounded, cancel := context.WithTimeout(ctx, t.shortWait())
+		got, err := t.send(bounded, r, delivery{})
+		cancel()
+		if err != nil && !errors.Is(err, context.DeadlineExceeded) {
+			return nil, err
+		}
+		responses = append(responses, got)
+	}
+
+	return responses, nil
+}
+
+func serverError(ctx context.Context, t *trial) error {
+	const when = "an outage"
+
+	// Retries during the outage catch a server that skips deduplication when its key store is down.
+	earlier, r := t.request(), t.request()
+	first, err := t.create(ctx, earlier)
+	if err != nil {
+		return err
+	}
+	if err := t.verify(ctx, "an ordinary request"); err != nil {
+		return err
+	}
+
+	during, err := duringOutage(ctx, t, r, r, earlier)
+	if err != nil {
+		return err
+	}
+	if _, err := t.create(ctx, t.request()); err != nil { // waits for the server to recover
+		return err
+	}
+	if err := t.agree(ctx, earlier, []response{first, during[2]}, when, t.wait()); err != nil && !isExcess(err) {
+		return err
+	}
+
+	// Simultaneous retries catch a race in taking over the failed attempt's key.
+	t.expect(r)
+	after, err := t.together(ctx, slices.Repeat([]request{r}, 5))
+	if err != nil {
+		return err
+	}
+
+	last, err := t.retry(ctx, r, t.wait())
+	if err != nil {
+		return err
+	}
+	if last.outcome == failed && last.status != 0 {
+		// Some APIs store failures by design. That is safe unless the request was also repeated.
+		if made, more, err := t.excess(ctx); err != nil || more {
+			return cmp.Or(err, error(&miscount{when: when, made: made, want: t.want}))
+		}
+		t.warn("", "the retry still returned %s %v after --repair", last, t.wait())
+		return t.reset(ctx)
+	}
+
+	patience := time.Duration(0) // the key has already had its time
+	if !last.ok() && t.Wait == 0 {
+		patience = defaultCrashWait - defaultWait // the outage may have prevented its release
+	}
+	if err := t.agree(ctx, r, slices.Concat(during[:2], after), when, max(patience, t.quiet())); err != nil {
+		return err
+	}
+
+	if !slices.ContainsFunc(during, func(got response) bool { return !got.ok() }) {
+		return errors.New("every request succeeded during the outage: check that --outage breaks the server")
+	}
+
+	return nil
+}
+
+// isExcess reports whether err is a miscount with too many side effects. While another request's
+// outcome is unknown, that is not yet evidence.
+func isExcess(err error) bool {
+	var m *miscount
+	return errors.As(err, &m) && m.excess()
+}
+
+func serverKilled(ctx context.Context, t *trial) error {
+	patience := cmp.Or(t.Wait, defaultCrashWait)
+	for _, m := range t.moments(0.2, 0.5, 0.8) {
+		when := "a restart " + m.name
+		r := t.request()
+		t.expect(r)
+
+		var inFlight sync.WaitGroup
+		var first response
+		var sendErr error
+		waiting, responded := context.WithCancel(ctx)
+		inFlight.Go(func() {
+			defer responded()
+			first, sendErr = t.send(ctx, r, delivery{})
+		})
+
+		m.reached(waiting)
+		err := t.command(ctx, "--restart", t.Restart)
+		inFlight.Wait()
+		if err := cmp.Or(err, sendErr); err != nil {
+			return err
+		}
+
+		got, err := t.retry(ctx, r, patience)
+		if err != nil {
+			return err
+		}
+		if got.outcome == failed && !first.ok() {
+			return fmt.Errorf("%v after %s, the retry still returned %s: "+
+				"if the server needs longer, raise --wait; if it needs an operator, use --skip server-killed",
+				patience, when, got)
+		}
+		if !got.ok() {
+			return violation(neverLearns, "%v after %s, the retry returned %s (if a lease lasts longer, raise --wait)",
+				patience, when, got)
+		}
+
+		if err := t.agree(ctx, r, []response{first, got}, when, t.wait()); err != nil {
+			return err
+		}
+	}
+
+	return nil
+}

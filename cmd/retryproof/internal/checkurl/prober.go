@@ -1,0 +1,218 @@
+package checkurl
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/url"
+	"regexp"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/retryproof/retryproof/cmd/retryproof/internal/cli"
+	retryclient "github.com/retryproof/retryproof/idempotency/client"
+)
+
+// Defaults of --wait. After a crash, a correct server may have to wait for a lease to expire.
+const (
+	defaultWait      = 30 * time.Second
+	defaultCrashWait = 2 * time.Minute
+)
+
+// prober sends requests to the target and counts their side effects.
+type prober struct {
+	*recipe
+	out         cli.Output
+	transport   transport
+	shell       func(ctx context.Context, command string, stdout io.Writer) error
+	maxRequests int64
+	strict      bool // warnings fail the run
+	progress    bool // print each result as soon as it is known
+
+	sent atomic.Int64
+	conventions
+	counter counter
+}
+
+// fatalError ends the run, because no further experiment could be conclusive.
+type fatalError struct{ error }
+
+func fatalf(format string, args ...any) error { return fatalError{fmt.Errorf(format, args...)} }
+
+// request is a logical request. Its URL, headers and body still contain the placeholders.
+type request struct {
+	url, body   string
+	header      http.Header
+	unique, key string
+}
+
+// request returns a new request with a new key.
+func (p *prober) request() request {
+	r := request{
+		url:    p.URL,
+		body:   p.Body,
+		header: http.Header{},
+		unique: uuid.NewString(),
+		key:    uuid.NewString(), // some servers require UUID keys
+	}
+	return r.withHeaders(p.Headers)
+}
+
+// withHeaders returns a copy of r with the headers set, or removed if their value is empty.
+func (r request) withHeaders(headers map[string]string) request {
+	r.header = r.header.Clone()
+	for name, value := range headers { // order: independent
+		r.header.Set(name, value)
+		if value == "" {
+			r.header.Del(name)
+		}
+	}
+	return r
+}
+
+func (r request) withKey(key string) request {
+	r.key = key
+	return r
+}
+
+func (r request) build(ctx context.Context, method string) (*http.Request, error) {
+	fill := strings.NewReplacer(uniqueMark, r.unique, keyMark, r.key).Replace
+	built, err := http.NewRequestWithContext(ctx, method, fill(r.url), strings.NewReader(fill(r.body)))
+	if err != nil {
+		return nil, err
+	}
+
+	built.Header.Set("User-Agent", "retryproof-check")
+	built.Header.Set("Accept", "*/*")
+	if user := built.URL.User; user != nil {
+		password, _ := user.Password()
+		built.SetBasicAuth(user.Username(), password)
+	}
+
+	for name, values := range r.header { // order: independent
+		built.Header.Del(name)
+		for _, value := range values {
+			built.Header.Add(name, fill(value))
+		}
+	}
+
+	built.Host = cmp.Or(built.Header.Get("Host"), built.Host)
+	return built, nil
+}
+
+var credentialName = regexp.MustCompile(`(?i)^(authorization|cookie)$|api-?key|(auth|access)-token`)
+
+func isCredential(name, value string) bool {
+	return credentialName.MatchString(name) && !strings.Contains(value, keyMark)
+}
+
+// send makes one attempt. A lost response has status 0; an error ends the run.
+func (p *prober) send(ctx context.Context, r request, how delivery) (response, error) {
+	if p.sent.Add(1) > p.maxRequests {
+		p.sent.Add(-1)
+		return response{}, fatalf("reached --max-requests %d", p.maxRequests)
+	}
+
+	built, err := r.build(ctx, p.Method)
+	if err != nil {
+		return response{}, fatalError{err}
+	}
+
+	got := p.transport.exchange(ctx, built, how)
+	p.interpret(&got)
+	return got, ctx.Err()
+}
+
+// retry sends a request until its response is final or patience has passed, and returns the last
+// response. Rate limiting does not use up the patience.
+func (p *prober) retry(ctx context.Context, r request, patience time.Duration) (response, error) {
+	return p.retryWhile(ctx, r, patience, func(got response) bool {
+		return got.outcome == inProgress || got.outcome == failed
+	})
+}
+
+func (p *prober) retryWhile(
+	ctx context.Context, r request, patience time.Duration, again func(response) bool,
+) (response, error) {
+	began, pause := now(), max(p.latency/2, 20*time.Millisecond)
+	for attempt := 1; ; attempt++ {
+		got, err := p.send(ctx, r, delivery{})
+		if got.attempts = attempt; attempt > 1 {
+			got.latency = since(began)
+		}
+
+		limit := patience
+		if got.status == http.StatusTooManyRequests {
+			limit = max(patience, p.wait())
+		}
+
+		left := limit - since(began)
+		if err != nil || !again(got) || left <= 0 && attempt > 1 {
+			return got, err
+		}
+
+		// Other statuses are polled faster than Retry-After asks, as an impatient client would.
+		delay := pause
+		if got.status == http.StatusTooManyRequests {
+			delay = max(pause, got.retryAfter())
+		}
+		if err := sleep(ctx, min(delay, max(left, pause))); err != nil {
+			return got, err
+		}
+		pause = min(2*pause, 2*time.Second)
+	}
+}
+
+func (r response) retryAfter() time.Duration {
+	d, _ := retryclient.ParseRetryAfter(r.header.Get("Retry-After"), now())
+	return d
+}
+
+// wait is how long a request with an unknown outcome is retried.
+func (p *prober) wait() time.Duration { return cmp.Or(p.Wait, defaultWait) }
+
+// shortWait is how long a server gets to finish what it has already reported as done.
+func (p *prober) shortWait() time.Duration {
+	return cmp.Or(p.Wait, min(defaultWait, 5*time.Second+10*(p.latency+p.counter.lag)))
+}
+
+// quiet is how long the side effects of a request can take to appear after it was sent.
+func (p *prober) quiet() time.Duration {
+	return 50*time.Millisecond + 2*(p.latency+p.counter.lag)
+}
+
+// get fetches a URL and follows redirects. Only the target's origin receives the headers.
+func (p *prober) get(ctx context.Context, at *url.URL) response {
+	var got response
+	for range 5 {
+		r := request{url: at.String(), header: http.Header{}}
+		if origin(at) == origin(p.target) {
+			for name, value := range p.Headers { // order: independent
+				perRequest := strings.Contains(value, keyMark) || strings.Contains(value, uniqueMark)
+				if !perRequest && name != "Content-Type" {
+					r.header.Set(name, value)
+				}
+			}
+		}
+		r.header.Set("Cache-Control", "no-cache")
+
+		built, err := r.build(ctx, http.MethodGet)
+		if err != nil {
+			return response{cause: err}
+		}
+		if got = p.transport.exchange(ctx, built, delivery{}); got.status/100 != 3 || got.location() == "" {
+			return got
+		}
+		if at, err = at.Parse(got.location()); err != nil {
+			return response{cause: errors.New("invalid redirect")}
+		}
+	}
+
+	return got
+}

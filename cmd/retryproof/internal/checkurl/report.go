@@ -1,0 +1,280 @@
+package checkurl
+
+import (
+	"cmp"
+	"encoding/xml"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+
+	"github.com/retryproof/retryproof/cmd/retryproof/internal/cli"
+	"github.com/retryproof/retryproof/internal/clip"
+	"github.com/retryproof/retryproof/patterns/check"
+)
+
+// Outcomes of a run. An experiment can also have the outcomes warn and skipped.
+const (
+	outcomePass         = "pass"
+	outcomeFail         = "fail"
+	outcomeInconclusive = "inconclusive"
+	outcomeWarn         = "warn"
+	outcomeSkipped      = "skipped"
+)
+
+// errNotRun is the result of the experiments after the run has stopped.
+var errNotRun = errors.New("not run")
+
+// gap is something that was not tested.
+type gap struct {
+	Code string `json:"code,omitempty"`
+	What string `json:"reason"`
+	// Flag would test it. It is empty if the experiment does not apply to this API.
+	Flag string `json:"flag,omitempty"`
+}
+
+func (g gap) String() string {
+	if g.Flag == "" {
+		return g.What
+	}
+	return g.What + "; use " + g.Flag
+}
+
+// result is the outcome of one experiment.
+type result struct {
+	experiment
+	Outcome string `json:"outcome"`
+	// Page is the URL of the finding's documentation.
+	Page string `json:"page"`
+	// Severity is empty unless there is a finding.
+	Severity check.Severity `json:"severity,omitempty"`
+	// Observed describes the incorrect behaviour that was seen.
+	Observed string `json:"came,omitempty"`
+	// Skipped is the reason the experiment did not run.
+	Skipped string `json:"skipped,omitempty"`
+	// Inconclusive is the reason the experiment neither passed nor failed.
+	Inconclusive string `json:"inconclusive,omitempty"`
+	// Notes describe behaviour that is unusual but correct.
+	Notes []string `json:"notes,omitempty"`
+
+	gaps []gap
+}
+
+func newResult(e experiment, t *trial, err error) result {
+	r := result{experiment: e, Outcome: outcomePass, Page: check.Page(e.Code), Notes: t.notes, gaps: t.gaps}
+
+	var f *finding
+	switch {
+	case errors.As(err, &f):
+		r.Outcome = outcomeFail
+	case err != nil:
+		r.Outcome, r.Inconclusive = outcomeInconclusive, err.Error()
+	case len(t.warnings) > 0:
+		r.Outcome, f = outcomeWarn, t.warnings[0]
+	}
+
+	if f != nil {
+		r.Severity, r.Observed, r.Impact = f.severity, f.observed, cmp.Or(f.impact, e.Impact)
+	}
+
+	return r
+}
+
+// report is the outcome of a run.
+type report struct {
+	URL     string `json:"url"`
+	Outcome string `json:"outcome"`
+	// Reason explains an inconclusive outcome, or why a failed run stopped early.
+	Reason    string   `json:"reason,omitempty"`
+	Baseline  string   `json:"baseline,omitempty"`
+	Requests  int64    `json:"requests"`
+	CountedBy string   `json:"counted_by"`
+	Results   []result `json:"results"`
+	NotTested []gap    `json:"not_tested"`
+
+	failed  []string // the experiments that fail the run
+	printed int      // the number of results that printNew has handled
+}
+
+func (r *report) add(res result) {
+	r.Results = append(r.Results, res)
+	for _, g := range res.gaps {
+		g.Code = res.Code
+		r.NotTested = append(r.NotTested, g)
+	}
+}
+
+// skip records an experiment that did not run. Only selected experiments have a result.
+func (r *report) skip(e experiment, why gap, selected bool) {
+	why.Code = e.Code
+	r.NotTested = append(r.NotTested, why)
+	if selected {
+		r.add(result{experiment: e, Outcome: outcomeSkipped, Page: check.Page(e.Code), Skipped: why.String()})
+	}
+}
+
+// codes returns the experiments with an outcome.
+func (r *report) codes(outcome string) (codes []string) {
+	for _, res := range r.Results {
+		if res.Outcome == outcome {
+			codes = append(codes, res.Code)
+		}
+	}
+	return codes
+}
+
+// finish decides the outcome. stopped is the error that ended the run early, if any.
+func (r *report) finish(p *prober, stopped error) {
+	r.Requests = p.sent.Load()
+	if p.sample.status != 0 {
+		r.Baseline = p.summary()
+	}
+	if p.counter.kind == noCounter {
+		r.NotTested = append(r.NotTested, gap{
+			What: "side effects that no response reveals",
+			Flag: "--count or --count-command",
+		})
+	}
+
+	switch undecided := r.codes(outcomeInconclusive); {
+	case stopped != nil:
+		r.Reason = stopped.Error()
+	case len(undecided) > 0:
+		r.Reason = "no result for " + strings.Join(undecided, ", ")
+	case len(r.codes(outcomeSkipped)) == len(r.Results):
+		r.Reason = "none of the selected experiments could run"
+	}
+
+	r.failed = r.codes(outcomeFail)
+	if p.strict {
+		r.failed = append(r.failed, r.codes(outcomeWarn)...)
+	}
+
+	switch {
+	case len(r.failed) > 0:
+		r.Outcome = outcomeFail
+	case r.Reason != "":
+		r.Outcome = outcomeInconclusive
+	default:
+		r.Outcome = outcomePass
+	}
+}
+
+// err returns the error that sets the exit code.
+func (r *report) err() error {
+	switch r.Outcome {
+	case outcomeFail:
+		return fmt.Errorf("check url: %s: %s", r.URL, strings.Join(r.failed, ", "))
+	case outcomeInconclusive:
+		return cli.Inconclusivef("check url: inconclusive: %s (%d requests were sent)", r.Reason, r.Requests)
+	}
+	return nil
+}
+
+func (r *report) print(out cli.Output, format string) error {
+	switch format {
+	case "json":
+		return out.JSON(r)
+	case "junit":
+		return r.printJUnit(out.Stdout)
+	}
+
+	w := out.Stdout
+	r.printNew(w)
+	if r.Baseline == "" { // no experiment ran, and the error explains why
+		return nil
+	}
+
+	fmt.Fprintln(w, "\nnot tested:")
+	for _, g := range r.NotTested {
+		fmt.Fprintf(w, "  %-16s %s\n", cmp.Or(g.Code, "all"), clip.Line(g.String()))
+	}
+	if len(r.NotTested) == 0 {
+		fmt.Fprintln(w, "  nothing")
+	}
+
+	fmt.Fprintf(w, "\n%s: %d requests; side effects counted by %s\n", r.URL, r.Requests, r.CountedBy)
+	fmt.Fprintf(w, "baseline: %s\n", clip.Line(r.Baseline))
+	fmt.Fprintf(w, "findings: %d errors, %d warnings\n", len(r.codes(outcomeFail)), len(r.codes(outcomeWarn)))
+	fmt.Fprintf(w, "result: %s\n", r.Outcome)
+	return nil
+}
+
+// printNew prints the results that were added since the last call.
+func (r *report) printNew(w io.Writer) {
+	for _, res := range r.Results[r.printed:] {
+		if res.Outcome == outcomeSkipped || res.Inconclusive == errNotRun.Error() {
+			continue
+		}
+
+		fmt.Fprintf(w, "%-8s %s\n", cmp.Or(string(res.Severity), res.Outcome), res.Code)
+		detail := func(label, text string) { fmt.Fprintf(w, "         %-9s %s\n", label, clip.Line(text)) }
+		if res.Severity != "" {
+			detail("sent:", res.Sent)
+			detail("observed:", res.Observed)
+			detail("impact:", res.Impact)
+			detail("fix:", res.Fix)
+			detail("details:", res.Page)
+			detail("source:", res.Source)
+		}
+		if res.Inconclusive != "" {
+			detail("reason:", res.Inconclusive)
+		}
+		for _, note := range res.Notes {
+			detail("note:", note)
+		}
+	}
+
+	r.printed = len(r.Results)
+}
+
+// printJUnit writes a JUnit XML test suite, in which an inconclusive experiment is an error.
+func (r *report) printJUnit(w io.Writer) error {
+	type message struct {
+		Text string `xml:"message,attr"`
+	}
+
+	type testcase struct {
+		Name    string   `xml:"name,attr"`
+		Failure *message `xml:"failure,omitempty"`
+		Error   *message `xml:"error,omitempty"`
+		Skipped *message `xml:"skipped,omitempty"`
+		Out     string   `xml:"system-out,omitempty"`
+	}
+
+	suite := struct {
+		XMLName  xml.Name   `xml:"testsuite"`
+		Name     string     `xml:"name,attr"`
+		Tests    int        `xml:"tests,attr"`
+		Failures int        `xml:"failures,attr"`
+		Errors   int        `xml:"errors,attr"`
+		Skipped  int        `xml:"skipped,attr"`
+		Cases    []testcase `xml:"testcase"`
+	}{Name: "retryproof check url", Tests: len(r.Results)}
+
+	for _, res := range r.Results {
+		t, summary := testcase{Name: res.Code}, res.Observed+": "+res.Impact+"; "+res.Page
+		switch res.Outcome {
+		case outcomeSkipped:
+			suite.Skipped++
+			t.Skipped = &message{res.Skipped}
+		case outcomeFail:
+			suite.Failures++
+			t.Failure = &message{summary}
+		case outcomeInconclusive:
+			suite.Errors++
+			t.Error = &message{res.Inconclusive}
+			if res.Inconclusive == errNotRun.Error() {
+				t.Error.Text += ": " + r.Reason
+			}
+		case outcomeWarn: // JUnit has no warnings
+			t.Out = summary
+		}
+
+		suite.Cases = append(suite.Cases, t)
+	}
+
+	e := xml.NewEncoder(w)
+	e.Indent("", "  ")
+	return errors.Join(e.Encode(suite), e.Close())
+}

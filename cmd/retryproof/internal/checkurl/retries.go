@@ -1,0 +1,446 @@
+package checkurl
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/google/uuid"
+	"golang.org/x/sync/errgroup"
+
+	"github.com/retryproof/retryproof/idempotency"
+)
+
+// This file has the experiments that retry a request.
+
+func sameKey(ctx context.Context, t *trial) error {
+	r := t.request()
+	first, err := t.create(ctx, r)
+	if err != nil {
+		return err
+	}
+
+	// The first retry is immediate, to catch a key that is stored after the response is sent.
+	// Each uses a new connection, and so reaches every instance behind a small round-robin balancer.
+	for i := range 4 {
+		if err := t.replay(ctx, r, first, fmt.Sprintf("retry %d", i+1)); err != nil {
+			return err
+		}
+	}
+
+	if t.duplicateStatus >= 400 {
+		t.warn("a stock client reports a failure for an order that exists",
+			"a retry returns %d with the original record's ID (if clients expect that, describe it with --success)",
+			t.duplicateStatus)
+	}
+
+	return t.verify(ctx, "one request and four retries")
+}
+
+// together sends the requests so that they complete at the same instant: each connection holds
+// back its last byte until all are ready.
+func (t *trial) together(ctx context.Context, requests []request) ([]response, error) {
+	// A server that handles one connection at a time may never let all of them become ready.
+	gate, open := context.WithTimeout(ctx, time.Second)
+	defer open()
+
+	var ready sync.WaitGroup
+	var all errgroup.Group
+	responses := make([]response, len(requests))
+	ready.Add(len(requests))
+	for i, r := range requests {
+		all.Go(func() (err error) {
+			arrived := sync.OnceFunc(ready.Done)
+			defer arrived()
+
+			responses[i], err = t.send(ctx, r, delivery{beforeLastByte: func() {
+				arrived()
+				<-gate.Done()
+			}})
+			return err
+		})
+	}
+
+	ready.Wait()
+	_ = sleep(gate, 10*time.Millisecond) // lets the server accept them; ends early with the gate
+	open()
+
+	return responses, all.Wait()
+}
+
+// staggered sends a request, and copies of it at even intervals between two fractions of the
+// response time.
+func (t *trial) staggered(ctx context.Context, r request, from, to float64) ([]response, error) {
+	const copies = 12
+
+	var all errgroup.Group
+	responses := make([]response, 1+copies)
+	for i := range responses {
+		all.Go(func() (err error) {
+			if i > 0 {
+				if err := sleep(ctx, t.fraction(from+(to-from)*float64(i)/copies)); err != nil {
+					return err
+				}
+			}
+			responses[i], err = t.send(ctx, r, delivery{})
+			return err
+		})
+	}
+
+	return responses, all.Wait()
+}
+
+// fraction returns a part of the measured response time.
+func (p *prober) fraction(f float64) time.Duration { return time.Duration(f * float64(p.latency)) }
+
+// agree retries a request that has been sent several times, and verifies that every success
+// reported the same result and that it had one side effect.
+func (t *trial) agree(ctx context.Context, r request, earlier []response, when string, patience time.Duration) error {
+	last, err := t.resolve(ctx, r, "the retry after "+when, patience)
+	if err != nil {
+		return err
+	}
+
+	successes := slices.DeleteFunc(append(slices.Clone(earlier), last), func(got response) bool {
+		return !got.ok()
+	})
+
+	// The original is the response that looks most like an ordinary one.
+	original := slices.MaxFunc(successes, func(a, b response) int { return t.likeness(a) - t.likeness(b) })
+	for _, got := range successes {
+		if err := t.compare(ctx, original, got, "one of the attempts after "+when); err != nil {
+			return err
+		}
+	}
+
+	if t.identifiable() && original.id == "" && original.status < 300 &&
+		original.status != http.StatusAccepted && original.location() == "" {
+		return violation(wrongResult, "the retry after %s returned a success without a record ID: %s",
+			when, original)
+	}
+
+	return t.verify(ctx, when)
+}
+
+// likeness scores how much a response resembles the response to an ordinary request.
+func (p *prober) likeness(got response) (score int) {
+	for _, f := range p.sample.fields {
+		if same, ok := fieldAt(got.fields, f.path); ok {
+			score++
+			if same.value == f.value {
+				score++
+			}
+		}
+	}
+
+	if got.status == p.sample.status {
+		score++
+	}
+	if len(got.body) > 0 {
+		score++
+	}
+	if got.id != "" {
+		score += 1000
+	}
+
+	return score
+}
+
+func concurrent(ctx context.Context, t *trial) error {
+	const bursts, copies = 5, 10
+
+	for round := range bursts + 2 {
+		r := t.request()
+		t.expect(r)
+
+		var responses []response
+		var when string
+		var err error
+		switch round {
+		case bursts: // a lock that expires, or that a rejected duplicate releases
+			when = "copies sent while the request was running"
+			responses, err = t.staggered(ctx, r, 0, 1)
+		case bursts + 1: // a gap between releasing the lock and storing the result
+			when = "copies sent as the request finished"
+			responses, err = t.staggered(ctx, r, 0.75, 1.15)
+		default:
+			when = fmt.Sprintf("%d simultaneous copies", copies)
+			responses, err = t.together(ctx, slices.Repeat([]request{r}, copies))
+		}
+		if err != nil {
+			return err
+		}
+
+		if err := t.agree(ctx, r, responses, when, t.wait()); err != nil {
+			return err
+		}
+
+		for _, got := range responses {
+			if got.outcome == rejected {
+				t.warnTemporary(got, "a concurrent copy")
+			} else if got.status == http.StatusInternalServerError && got.outcome == failed {
+				t.note("a concurrent copy can return 500; retrying it was safe")
+			}
+		}
+	}
+
+	return concurrentKeys(ctx, t)
+}
+
+// concurrentKeys sends different requests together, which exposes state shared between them.
+func concurrentKeys(ctx context.Context, t *trial) error {
+	const when = "one of four different simultaneous requests"
+
+	requests := []request{t.request(), t.request(), t.request(), t.request()}
+	for _, r := range requests {
+		t.expect(r)
+	}
+
+	responses, err := t.together(ctx, requests)
+	if err != nil {
+		return err
+	}
+
+	for i, r := range requests {
+		got := responses[i]
+		if !got.ok() {
+			if got, err = t.resolve(ctx, r, when, t.wait()); err != nil {
+				return err
+			}
+		}
+
+		if err := t.checkNew(r, got, when); err != nil {
+			return err
+		}
+		if err := t.replay(ctx, r, got, "the retry of "+when); err != nil {
+			return err
+		}
+	}
+
+	return t.verify(ctx, "four different simultaneous requests")
+}
+
+// moment is a point in the life of a request at which a fault is injected.
+type moment struct {
+	name string
+	// reached returns at that point, or when its context ends because the response has arrived.
+	reached func(context.Context)
+}
+
+// moments returns points at fractions of the response time, then the point when the side effect
+// becomes visible, and finally the arrival of the response.
+func (t *trial) moments(fractions ...float64) []moment {
+	var all []moment
+	for _, f := range fractions {
+		all = append(all, moment{
+			name:    fmt.Sprintf("%v into a %v request", round(t.fraction(f)), round(t.latency)),
+			reached: func(ctx context.Context) { _ = sleep(ctx, t.fraction(f)) },
+		})
+	}
+
+	if t.counter.kind != noCounter {
+		all = append(all, moment{"once the side effect was visible", func(ctx context.Context) {
+			for sleep(ctx, max(t.latency/20, time.Millisecond)) == nil {
+				if made, err := t.made(ctx); err != nil || made > float64(t.want)-tolerance {
+					return
+				}
+			}
+		}})
+	}
+
+	return append(all, moment{"as the response arrived", func(ctx context.Context) { <-ctx.Done() }})
+}
+
+func lostResponse(ctx context.Context, t *trial) error {
+	if t.counter.kind == noCounter {
+		t.gaps = append(t.gaps, gap{What: "duplicates after a disconnect are invisible", Flag: "--count"})
+	}
+
+	if t.Body != "" {
+		if err := interrupt(ctx, t, delivery{truncate: true}, "a disconnect in the middle of the body", true); err != nil {
+			return err
+		}
+	}
+
+	for i, m := range t.moments(0, 0.1, 0.25, 0.4, 0.55, 0.7, 0.85, 0.95) {
+		// An immediate retry overlaps the abandoned handler, and a later one sees what it left behind.
+		for j, later := range []bool{false, true} {
+			how := delivery{disconnect: m.reached, reset: (i+j)%2 == 1}
+			if err := interrupt(ctx, t, how, "a disconnect "+m.name, later); err != nil {
+				return err
+			}
+		}
+	}
+
+	return nil
+}
+
+// interrupt sends a request without reading its response, and then retries it twice.
+func interrupt(ctx context.Context, t *trial, how delivery, when string, later bool) error {
+	r := t.request()
+	t.expect(r)
+	began := now()
+	if _, err := t.send(ctx, r, how); err != nil {
+		return err
+	}
+
+	if later {
+		if err := sleep(ctx, max(t.fraction(1.25)-since(began), 0)+20*time.Millisecond); err != nil {
+			return err
+		}
+	}
+
+	got, err := t.resolve(ctx, r, "the retry after "+when, t.wait())
+	if err != nil {
+		return err
+	}
+
+	return t.agree(ctx, r, []response{got}, when, t.wait())
+}
+
+// equivalent retries a request in a form that differs in nothing the customer chose. If the server
+// rejects that, the client at least learns that something is wrong, so severe is optional.
+func equivalent(ctx context.Context, t *trial, change func(request) request, when string, severe bool) error {
+	r := t.request()
+	first, err := t.create(ctx, r)
+	if err != nil {
+		return err
+	}
+
+	got, err := t.attempt(ctx, change(r), when)
+	switch {
+	case err != nil:
+		return err
+	case got.ok():
+		if same, known := t.sameRecord(ctx, first, got); known && !same {
+			return violation(wrongResult, "%s returned a different record: %s, after %s", when, got, first)
+		}
+	case severe:
+		return violation(neverLearns, "%s returned %s although the request had succeeded", when, got)
+	default:
+		t.warn("", "%s returned %s", when, got)
+	}
+
+	return t.verify(ctx, when)
+}
+
+func reordered(ctx context.Context, t *trial) error {
+	return equivalent(ctx, t, func(r request) request {
+		if strings.Contains(r.body, boundary) { // browsers choose a new one for each attempt
+			const other = "retryproof-0a9b8c7d6e5f4321"
+			r.body = strings.ReplaceAll(r.body, boundary, other)
+			return r.withHeaders(map[string]string{"Content-Type": "multipart/form-data; boundary=" + other})
+		}
+
+		r.body = reverseMembers(r.body)
+		return r
+	}, "a retry with the same fields in another encoding", false)
+}
+
+// reverseMembers reverses the members of a JSON object and of the objects nested in it.
+func reverseMembers(text string) string {
+	members, err := idempotency.ObjectMembers([]byte(text))
+	if err != nil {
+		return text
+	}
+
+	var reversed []string
+	for _, m := range slices.Backward(members) {
+		reversed = append(reversed, quoteJSON(m.Name)+": "+reverseMembers(string(m.Value)))
+	}
+
+	return "{ " + strings.Join(reversed, ", ") + " }"
+}
+
+func otherHeaders(ctx context.Context, t *trial) error {
+	id := strings.ReplaceAll(uuid.NewString(), "-", "")
+	headers := map[string]string{
+		"User-Agent":   "retryproof-check/retry",
+		"Traceparent":  "00-" + id + "-" + id[:16] + "-01",
+		"X-Request-Id": uuid.NewString(),
+		"Date":         now().UTC().Format(http.TimeFormat),
+	}
+	for name := range t.Headers { // order: independent
+		delete(headers, name) // it may be signed, or bound to the session
+	}
+
+	return equivalent(ctx, t, func(r request) request { return r.withHeaders(headers) },
+		"a retry with new tracing and User-Agent headers", true)
+}
+
+func sameCaller(ctx context.Context, t *trial) error {
+	refreshed := func(r request) request { return r.withHeaders(t.SameCaller) }
+	if _, err := t.control(ctx, refreshed, "--same-caller"); err != nil {
+		return err
+	}
+	return equivalent(ctx, t, refreshed, "a retry with the caller's other credential", true)
+}
+
+// lateRetry retries the first request of the baseline, after all the traffic since then.
+func lateRetry(ctx context.Context, t *trial) error {
+	age := since(t.sample.at)
+	if t.Lifetime > 0 && age > t.Lifetime/2 {
+		t.gaps = append(t.gaps, gap{What: "the run took longer than keys are stored", Flag: "--lifetime"})
+		return nil
+	}
+
+	// Its original side effect may still be listed, and must not count as a new one.
+	r := t.sample.request
+	if t.counter.kind == byRecord || t.counter.kind == byFilter {
+		t.watch(r)
+		made, err := t.made(ctx)
+		if err != nil {
+			return err
+		}
+		t.want = int(made + tolerance)
+	}
+
+	when := fmt.Sprintf("a retry after %v and %d other requests", age.Round(time.Second), t.sent.Load()-1)
+	return t.retryLater(ctx, r, t.sample.response, when)
+}
+
+// retryLater retries a request whose record may have changed, or whose response may have expired.
+func (t *trial) retryLater(ctx context.Context, r request, first response, when string) error {
+	got, err := t.attempt(ctx, r, when)
+	if err != nil {
+		return err
+	}
+
+	switch same, known := t.sameRecord(ctx, first, got); {
+	case got.unauthenticated():
+		return fatalf("%s returned %s: %s", when, got, t.hint(got))
+	case !got.ok():
+		t.warn(neverLearns, "%s returned %s", when, got)
+	case known && !same:
+		return violation(wrongResult, "%s returned a different record: %s, after %s", when, got, first)
+	}
+
+	return t.verify(ctx, when)
+}
+
+func afterLifetime(ctx context.Context, t *trial) error {
+	r := t.request()
+	first, err := t.create(ctx, r)
+	if err != nil {
+		return err
+	}
+	if err := t.verify(ctx, "an ordinary request"); err != nil {
+		return err
+	}
+
+	fmt.Fprintf(t.out.Stderr, "retry-horizon: waiting %v\n", t.Lifetime)
+	if err := sleep(ctx, t.Lifetime+time.Second); err != nil {
+		return err
+	}
+	if t.counter.kind == byTotal { // other traffic is likely during a long wait
+		if err := t.reset(ctx); err != nil {
+			return err
+		}
+	}
+
+	return t.retryLater(ctx, r, first, fmt.Sprintf("a retry after %v", t.Lifetime))
+}

@@ -1,0 +1,78 @@
+package checkurl
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/theory/jsonpath"
+)
+
+// A rule matches responses. Its text is a list of statuses, a condition on the body, or both:
+//
+//	200,201
+//	4xx $.error.code == 'locked'
+//	200 contains Thank you
+type rule struct {
+	statuses []string       // such as 201 or 2xx; empty matches any
+	filter   *jsonpath.Path // selects something if the condition holds
+	text     string         // must occur in the body
+}
+
+type rules []rule
+
+var statusList = regexp.MustCompile(`^[1-5](\d\d|xx)(\s*,\s*[1-5](\d\d|xx))*(\s+|$)`)
+
+func parseRule(text string) (rule, error) {
+	text = strings.TrimSpace(text)
+	statuses := statusList.FindString(text)
+	condition := text[len(statuses):]
+
+	r := rule{statuses: strings.Fields(strings.ReplaceAll(statuses, ",", " "))}
+	if literal, ok := strings.CutPrefix(condition, "contains "); ok {
+		r.text = strings.Trim(literal, ` '"`)
+		return r, nil
+	}
+	if condition == "" && statuses != "" {
+		return r, nil
+	}
+
+	// Within a filter, $ is still the whole body, so the condition holds for every member or none.
+	var err error
+	if r.filter, err = jsonpath.Parse("$[?" + condition + "]"); err != nil || !strings.Contains(condition, "$") {
+		return r, fmt.Errorf(
+			"invalid rule %q: expected statuses and an optional condition, such as 409 $.code == 'locked'",
+			text)
+	}
+
+	return r, nil
+}
+
+func (r rule) matches(got response) bool {
+	status := strconv.Itoa(got.status)
+	listed := slices.Contains(r.statuses, status) || slices.Contains(r.statuses, status[:1]+"xx")
+	if len(r.statuses) > 0 && !listed || !bytes.Contains(got.body, []byte(r.text)) {
+		return false
+	}
+	if r.filter == nil {
+		return true
+	}
+
+	var body any
+	return json.Unmarshal(got.body, &body) == nil && len(r.filter.Select(body)) > 0
+}
+
+// cover2xx reports whether any rule can match a 2xx response.
+func (rs rules) cover2xx() bool {
+	return slices.ContainsFunc(rs, func(r rule) bool {
+		return len(r.statuses) == 0 || slices.ContainsFunc(r.statuses, func(s string) bool { return s[0] == '2' })
+	})
+}
+
+func (rs rules) match(got response) bool {
+	return slices.ContainsFunc(rs, func(r rule) bool { return r.matches(got) })
+}

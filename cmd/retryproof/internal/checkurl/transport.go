@@ -1,0 +1,177 @@
+package checkurl
+
+import (
+	"bufio"
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"os"
+	"os/exec"
+	"strings"
+	"time"
+
+	"github.com/retryproof/retryproof/clock"
+)
+
+// maxResponse is the number of response bytes read.
+const maxResponse = 32 << 20
+
+// transport sends each request over a new HTTP/1.1 connection. Unlike http.Transport, it never
+// retries, and it controls when each byte is written and how the connection ends.
+type transport struct {
+	dial    func(ctx context.Context, network, address string) (net.Conn, error)
+	tls     *tls.Config
+	timeout time.Duration // for one exchange
+}
+
+func newTransport(config *tls.Config, timeout time.Duration) transport {
+	return transport{dial: new(net.Dialer).DialContext, tls: config, timeout: timeout}
+}
+
+// delivery modifies how a request is sent. The zero value sends it normally.
+type delivery struct {
+	// beforeLastByte is called when all but the last byte has been written.
+	beforeLastByte func()
+	// truncate disconnects in the middle of the request body.
+	truncate bool
+	// disconnect is called after the request is written, and the connection is closed when it
+	// returns. Its context ends when the response starts to arrive.
+	disconnect func(context.Context)
+	// reset closes the connection with a TCP RST instead of a FIN.
+	reset bool
+}
+
+var errDisconnected = errors.New("disconnected on purpose")
+
+// exchange sends a request and reads its response. Failures are reported as status 0.
+func (t transport) exchange(ctx context.Context, r *http.Request, how delivery) response {
+	ctx, cancel := context.WithTimeout(ctx, t.timeout)
+	defer cancel()
+
+	got, err := t.roundTrip(ctx, r, how)
+	if err != nil && errors.Is(ctx.Err(), context.DeadlineExceeded) {
+		err = errors.New("timed out")
+	}
+	if err != nil {
+		return response{cause: err}
+	}
+
+	return got
+}
+
+func (t transport) roundTrip(ctx context.Context, r *http.Request, how delivery) (response, error) {
+	var wire bytes.Buffer
+	if err := r.Write(&wire); err != nil {
+		return response{}, err
+	}
+
+	port := cmp.Or(r.URL.Port(), r.URL.Scheme)
+	raw, err := t.dial(ctx, "tcp", net.JoinHostPort(r.URL.Hostname(), port))
+	if err != nil {
+		return response{}, err
+	}
+	defer func() { _ = raw.Close() }()
+	defer context.AfterFunc(ctx, func() { _ = raw.Close() })()
+
+	if tcp, ok := raw.(*net.TCPConn); ok && how.reset {
+		_ = tcp.SetLinger(0) // on failure the connection ends with a FIN
+	}
+
+	conn := raw
+	if r.URL.Scheme == "https" {
+		config := t.tls.Clone()
+		config.ServerName = r.URL.Hostname()
+		secure := tls.Client(raw, config)
+		if err := secure.HandshakeContext(ctx); err != nil {
+			return response{}, err
+		}
+		conn = secure
+	}
+
+	// Write errors are ignored, because a server may respond without reading the whole request.
+	switch {
+	case how.truncate:
+		_, _ = conn.Write(wire.Next(wire.Len() - int(r.ContentLength/2) - 1))
+		return response{}, errDisconnected
+	case how.beforeLastByte != nil:
+		_, _ = conn.Write(wire.Next(wire.Len() - 1))
+		how.beforeLastByte()
+	}
+
+	began := now()
+	_, _ = conn.Write(wire.Bytes())
+	if how.disconnect != nil {
+		waiting, responded := context.WithCancel(ctx)
+		go func() {
+			defer responded()
+			_, _ = conn.Read(make([]byte, 1)) // ends when the connection is closed
+		}()
+
+		how.disconnect(waiting)
+		return response{}, errDisconnected
+	}
+
+	got, err := readResponse(bufio.NewReader(conn), r)
+	got.latency = since(began)
+	return got, err
+}
+
+func readResponse(from *bufio.Reader, r *http.Request) (response, error) {
+	for {
+		resp, err := http.ReadResponse(from, r) //nolint:bodyclose // the caller closes the connection
+		if err != nil {
+			return response{}, err
+		}
+		if resp.StatusCode < http.StatusOK { // informational
+			continue
+		}
+
+		body, err := io.ReadAll(io.LimitReader(resp.Body, maxResponse))
+		return response{status: resp.StatusCode, header: resp.Header, body: body}, err
+	}
+}
+
+// shellTimeout bounds a user's command.
+const shellTimeout = 5 * time.Minute
+
+// runShell runs a user's command. It captures standard output only if stdout is not nil.
+func runShell(ctx context.Context, command string, stdout io.Writer) error {
+	ctx, cancel := context.WithTimeout(ctx, shellTimeout)
+	defer cancel()
+
+	// Use files, not pipes: a server started by the command inherits them, and Run would wait for a
+	// pipe to close.
+	c := exec.CommandContext(ctx, "sh", "-c", command) //nolint:gosec // the user's own command
+	c.Stdout, c.Stderr, c.WaitDelay = os.Stderr, os.Stderr, 10*time.Second
+	if stdout != nil {
+		c.Stdout = stdout
+	}
+
+	return c.Run()
+}
+
+// checkShell checks a command's syntax without running it.
+func checkShell(command string) error {
+	if command == "" {
+		return nil
+	}
+
+	text, err := exec.Command("sh", "-n", "-c", command).CombinedOutput() //nolint:gosec // only parsed
+	if err != nil {
+		return fmt.Errorf("invalid shell command: %s", cmp.Or(strings.TrimSpace(string(text)), err.Error()))
+	}
+
+	return nil
+}
+
+func now() time.Time { return clock.System().Now() }
+
+func since(t time.Time) time.Duration { return now().Sub(t) }
+
+func sleep(ctx context.Context, d time.Duration) error { return clock.System().Sleep(ctx, d) }

@@ -1,0 +1,462 @@
+package checkurl
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"time"
+
+	"github.com/retryproof/retryproof/patterns/check"
+)
+
+// Impacts that several experiments share.
+const (
+	paidTwice   = "the customer pays twice"
+	notExecuted = "the customer sees success for a request that was not executed"
+	neverLearns = "the customer never sees the success and retries with a new key"
+	wrongResult = "a client that lost the first response acts on a wrong or incomplete result"
+)
+
+// finding is incorrect behaviour of the server. An experiment ends by returning nil, a *finding,
+// a *miscount, or any other error if it is inconclusive.
+type finding struct {
+	severity check.Severity
+	observed string
+	impact   string // empty for the experiment's own
+}
+
+func (f *finding) Error() string { return f.observed }
+
+func violation(impact, format string, args ...any) error {
+	return &finding{severity: check.Error, observed: fmt.Sprintf(format, args...), impact: impact}
+}
+
+// miscount is a wrong number of side effects. It is not a finding until the counter is verified.
+type miscount struct {
+	when string
+	made float64
+	want int
+}
+
+func (m *miscount) Error() string {
+	return fmt.Sprintf("%s: side effects: %.4g, expected %d", m.when, m.made, m.want)
+}
+
+func (m *miscount) excess() bool { return m.made > float64(m.want) }
+
+// tolerance absorbs rounding in counters that are sums of money.
+const tolerance = 1e-3
+
+// trial is one run of an experiment. It tracks the side effects that its requests should have.
+type trial struct {
+	*prober
+	patient bool // a first run missed a side effect, so this one waits longer
+
+	base    float64            // the total at the start, for byTotal
+	seen    map[string]float64 // side effects by {unique} value, for byRecord and byFilter
+	unread  []string           // {unique} values used since the last verification
+	want    int
+	records map[string]bool // the IDs returned for new requests
+
+	warnings []*finding
+	notes    []string
+	gaps     []gap
+}
+
+func (t *trial) warn(impact, format string, args ...any) {
+	f := &finding{severity: check.Warn, observed: fmt.Sprintf(format, args...), impact: impact}
+	t.warnings = append(t.warnings, f)
+}
+
+// note records behaviour that is unusual but correct.
+func (t *trial) note(format string, args ...any) {
+	if text := fmt.Sprintf(format, args...); !slices.Contains(t.notes, text) {
+		t.notes = append(t.notes, text)
+	}
+}
+
+// reset stops tracking the requests so far. Call it after requests with uncertain side effects.
+func (t *trial) reset(ctx context.Context) error {
+	t.seen, t.unread, t.want, t.records = map[string]float64{}, nil, 0, map[string]bool{}
+	if t.counter.kind != byTotal {
+		return nil
+	}
+
+	r, err := t.settled(ctx, "")
+	t.base = r.total
+	return err
+}
+
+// watch attributes side effects with the request's {unique} value to this trial.
+func (t *trial) watch(r request) {
+	t.seen[r.unique] += 0
+	if !slices.Contains(t.unread, r.unique) {
+		t.unread = append(t.unread, r.unique)
+	}
+}
+
+// expect records that a request should have one side effect.
+func (t *trial) expect(r request) {
+	t.watch(r)
+	t.want++
+}
+
+// made returns the number of side effects since the last reset, in requests.
+func (t *trial) made(ctx context.Context) (float64, error) {
+	switch t.counter.kind {
+	case noCounter:
+		return float64(t.want), nil
+	case byTotal:
+		r, err := t.read(ctx, "")
+		return (r.total - t.base) / t.counter.step, err
+
+	case byRecord:
+		r, err := t.read(ctx, "")
+		if err != nil {
+			return 0, err
+		}
+		for unique, n := range t.seen { // order: independent
+			t.seen[unique] = max(n, r.containing(unique)) // older records may leave the page
+		}
+
+	case byFilter:
+		for _, unique := range t.unread {
+			r, err := t.read(ctx, unique)
+			if err != nil {
+				return 0, err
+			}
+			t.seen[unique] = r.total
+		}
+	}
+
+	var sum float64
+	for _, n := range t.seen { // order: independent
+		sum += n
+	}
+
+	return sum / t.counter.step, nil
+}
+
+// verify waits for the expected side effects, and returns a *miscount if their number differs.
+func (t *trial) verify(ctx context.Context, when string) error {
+	patience := t.shortWait()
+	if t.patient {
+		patience = t.wait()
+	}
+
+	var made float64
+	want := float64(t.want)
+	err := t.await(ctx, patience, func() (done bool, err error) {
+		made, err = t.made(ctx)
+		return made > want-tolerance, err
+	})
+	if err != nil {
+		return err
+	}
+	if made < want-tolerance || made > want+tolerance {
+		return &miscount{when: when, made: made, want: t.want}
+	}
+
+	t.unread = nil
+	return nil
+}
+
+// excess waits for late side effects, and reports whether there are more than expected.
+func (t *trial) excess(ctx context.Context) (made float64, more bool, err error) {
+	if t.counter.kind == noCounter {
+		return 0, false, nil
+	}
+	if err := sleep(ctx, t.quiet()); err != nil {
+		return 0, false, err
+	}
+
+	for unique := range t.seen { // order: independent
+		t.watch(request{unique: unique})
+	}
+
+	made, err = t.made(ctx)
+	return made, made > float64(t.want)+tolerance, err
+}
+
+// create sends a new request, which must succeed and have one side effect.
+func (t *trial) create(ctx context.Context, r request) (response, error) {
+	got, err := t.retry(ctx, r, t.wait())
+	if err != nil {
+		return got, err
+	}
+	if !got.ok() {
+		return got, fatalf("an ordinary request returned %s: %s", got, t.hint(got))
+	}
+
+	t.expect(r)
+	return got, t.checkNew(r, got, "a request with a new key")
+}
+
+// checkNew verifies that the response to a new request is not that of an earlier one.
+func (t *trial) checkNew(r request, got response, when string) error {
+	if got.id != "" && t.records[got.id] {
+		return violation(notExecuted, "%s returned the record of another request: %s", when, got)
+	}
+	t.records[got.id] = true
+
+	return t.checkOwner(r, got, when)
+}
+
+// checkOwner verifies that a response does not describe another request of this trial.
+func (t *trial) checkOwner(r request, got response, when string) error {
+	if !t.sample.mentions(t.sample.unique) || got.mentions(r.unique) {
+		return nil
+	}
+
+	for unique := range t.seen { // order: independent
+		if got.mentions(unique) {
+			return violation(wrongResult, "%s returned the record of another request: %s", when, got)
+		}
+	}
+
+	return nil
+}
+
+// replay retries a request that has succeeded, and compares the response with the first.
+func (t *trial) replay(ctx context.Context, r request, first response, when string) error {
+	t.watch(r)
+	got, err := t.retry(ctx, r, t.shortWait())
+	if err != nil {
+		return err
+	}
+	if !got.ok() {
+		return violation(neverLearns, "%s returned %s although the request had succeeded%s",
+			when, got, conventionHint(got))
+	}
+
+	return t.compare(ctx, first, got, when)
+}
+
+func conventionHint(got response) string {
+	if got.status == 0 || got.status >= 500 {
+		return ""
+	}
+	return " (if clients treat this as success, describe it with --success)"
+}
+
+// resolve retries a request with an unknown outcome until it succeeds.
+func (t *trial) resolve(ctx context.Context, r request, when string, patience time.Duration) (response, error) {
+	t.watch(r)
+	got, err := t.retry(ctx, r, patience)
+	if err == nil && got.outcome == rejected {
+		// It may be the server's own way to report a request that is in progress.
+		temporary := got
+		got, err = t.retryWhile(ctx, r, t.shortWait(), func(got response) bool { return !got.ok() })
+		if got.ok() {
+			t.warnTemporary(temporary, when)
+		}
+	}
+
+	switch {
+	case err != nil:
+		return got, err
+	case got.ok():
+		return got, t.checkOwner(r, got, when)
+	case got.retryAfter() > 5*time.Second && t.Wait == 0:
+		return got, fmt.Errorf("%s still returned %s with Retry-After %v: raise --wait", when, got, got.retryAfter())
+	case got.outcome == rejected:
+		return got, violation(neverLearns, "%s returned %s%s", when, got, conventionHint(got))
+	}
+
+	return got, violation(neverLearns, "%s still returned %s after %v (if a lease lasts longer, raise --wait)",
+		when, got, patience)
+}
+
+func (t *trial) warnTemporary(got response, when string) {
+	t.warn("a client stops retrying a request that then succeeds",
+		"%s returned %s, which looks final, while the request was running "+
+			"(if clients retry it, describe it with --in-progress)", when, got)
+}
+
+// finish ends a trial with an ordinary request. That shows that the counter still works, and
+// flushes duplicates that are waiting in a queue.
+func (t *trial) finish(ctx context.Context) error {
+	if t.counter.kind == noCounter {
+		return nil
+	}
+	if _, err := t.create(ctx, t.request()); err != nil {
+		return err
+	}
+
+	const when = "after the last request"
+	if err := t.verify(ctx, when); err != nil {
+		return err
+	}
+
+	made, more, err := t.excess(ctx)
+	if err == nil && more {
+		return &miscount{when: when, made: made, want: t.want}
+	}
+
+	return err
+}
+
+// maxRuns is how often an experiment runs to reproduce a miscount.
+const maxRuns = 4
+
+// try runs an experiment. Before it blames the server for a miscount, it verifies the counter,
+// and reproduces the miscount if other traffic or a delay could explain it.
+func (p *prober) try(ctx context.Context, e experiment) (*trial, error) {
+	var suspect *miscount
+	for run := 1; ; run++ {
+		t := &trial{prober: p, patient: suspect != nil}
+		began := now()
+		err := t.run(ctx, e)
+
+		var m *miscount
+		if !errors.As(err, &m) {
+			if err != nil || suspect == nil {
+				return t, t.confirm(ctx, err)
+			}
+		} else {
+			took := since(began)
+			if err := p.checkCounter(ctx, m, took); err != nil {
+				return t, err
+			}
+
+			attributed := m.excess() && p.counter.kind != byTotal
+			reproduced := suspect != nil && suspect.excess() == m.excess()
+			if attributed || reproduced {
+				return t, m.finding()
+			}
+			suspect = m
+		}
+
+		if run == maxRuns || since(began) > 10*time.Minute {
+			return t, fmt.Errorf("%s, but this was not reproduced: %s", suspect.Error(), counterHint)
+		}
+	}
+}
+
+func (m *miscount) finding() error {
+	if m.excess() {
+		return violation(paidTwice, "%v", m)
+	}
+	return violation(notExecuted, "%v", m)
+}
+
+func (t *trial) run(ctx context.Context, e experiment) error {
+	if err := t.reset(ctx); err != nil {
+		return err
+	}
+	if err := e.run(ctx, t); err != nil {
+		return err
+	}
+	return t.finish(ctx)
+}
+
+// confirm checks a finding that is based on responses. A failed retry proves nothing if ordinary
+// requests fail too, for example because a token has expired.
+func (t *trial) confirm(ctx context.Context, err error) error {
+	var f *finding
+	if !errors.As(err, &f) {
+		return err
+	}
+
+	if made, more, err := t.excess(ctx); err == nil && more {
+		f.observed += fmt.Sprintf("; side effects: %.4g, expected %d", made, t.want)
+		if f.impact != "" {
+			f.impact = paidTwice
+		}
+	}
+	if f.impact != neverLearns {
+		return f
+	}
+
+	got, err := t.retry(ctx, t.request(), t.shortWait())
+	if err != nil {
+		return err
+	}
+	if !got.ok() {
+		return fatalf("an ordinary request returned %s: %s", got, t.hint(got))
+	}
+
+	return f
+}
+
+// checkCounter verifies that the counter is idle without requests, and counts an ordinary one.
+func (p *prober) checkCounter(ctx context.Context, m *miscount, took time.Duration) error {
+	unreliable := func(problem string) error {
+		return fatalf("%s, but the counter %s: %s", m.Error(), problem, counterHint)
+	}
+
+	t := &trial{prober: p}
+	if err := t.reset(ctx); err != nil {
+		return err
+	}
+	if p.counter.kind == byTotal {
+		if err := sleep(ctx, min(max(2*took, time.Second), 10*time.Second)); err != nil {
+			return err
+		}
+		if err := t.verify(ctx, ""); errors.As(err, new(*miscount)) {
+			return unreliable("also changes while the checker is idle")
+		}
+	}
+
+	before, err := p.read(ctx, p.sample.unique)
+	if err != nil {
+		return err
+	}
+	if err := t.finish(ctx); errors.As(err, new(*miscount)) {
+		return unreliable("is also wrong for an ordinary request")
+	} else if err != nil {
+		return err
+	}
+
+	if p.counter.kind != byRecord || m.excess() {
+		return nil
+	}
+
+	// A record that is missing from a full page may be on another, unless this one has the newest.
+	after, err := p.read(ctx, "")
+	if err == nil && after.total <= before.total && !t.listsNewest(after.records) {
+		return unreliable("has stopped growing")
+	}
+
+	return err
+}
+
+// listsNewest reports whether this trial's record is at either end of a page that is long enough
+// for an experiment's recent records.
+func (t *trial) listsNewest(records []string) bool {
+	const minPage = 10
+	if len(records) < minPage {
+		return false
+	}
+
+	ends := reading{records: []string{records[0], records[len(records)-1]}}
+	for unique := range t.seen { // order: independent
+		if ends.containing(unique) > 0 {
+			return true
+		}
+	}
+
+	return false
+}
+
+// attempt sends a request that the server may reject. It retries only responses that are
+// evidently temporary.
+func (t *trial) attempt(ctx context.Context, r request, what string) (response, error) {
+	t.watch(r)
+	began := now()
+	got, err := t.retryWhile(ctx, r, t.shortWait(), func(got response) bool {
+		switch got.status {
+		case http.StatusConflict, http.StatusInternalServerError: // these are often final
+			return !got.ok() && got.outcome != rejected && since(began) < t.quiet()
+		}
+		return got.outcome == inProgress || got.outcome == failed
+	})
+
+	if err == nil && got.status == http.StatusTooManyRequests {
+		return got, fatalf("%s returned %s: %s", what, got, t.hint(got))
+	}
+
+	return got, err
+}

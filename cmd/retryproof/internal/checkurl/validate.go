@@ -1,0 +1,325 @@
+package checkurl
+
+import (
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"net/http"
+	"net/url"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/theory/jsonpath"
+
+	"github.com/retryproof/retryproof/cmd/retryproof/internal/cli"
+)
+
+// validate checks every setting and applies the defaults.
+func (r *recipe) validate(literalFields []string) error {
+	if err := r.validateRequest(); err != nil {
+		return err
+	}
+	if err := r.validateBody(literalFields); err != nil {
+		return err
+	}
+
+	for _, step := range []func() error{
+		r.placeKey,
+		r.validateCounter,
+		r.validateResponses,
+		r.validateExperiments,
+	} {
+		if err := step(); err != nil {
+			return err
+		}
+	}
+
+	return nil
+}
+
+func (r *recipe) validateRequest() error {
+	if !strings.Contains(r.URL, "://") { // as curl does
+		r.URL = "http://" + r.URL
+	}
+
+	u, err := url.Parse(r.URL)
+	if err != nil || u.Hostname() == "" || u.Scheme != "http" && u.Scheme != "https" ||
+		strings.Contains(r.URL, " ") {
+		return r.errorf("url", "%q is not an http or https URL", cli.Redacted(r.URL))
+	}
+	if err := checkPlaceholders(r.URL); err != nil {
+		return r.errorf("url", "%w", err)
+	}
+	r.target = u
+
+	r.Method = strings.ToUpper(cmp.Or(r.Method, http.MethodPost))
+	if !httpToken.MatchString(r.Method) {
+		return r.errorf("method", "%q is not an HTTP method", r.Method)
+	}
+
+	// Pasted values of these would be wrong for the requests that the checker builds.
+	for _, name := range []string{"Content-Length", "Accept-Encoding", "Connection", "Expect"} {
+		delete(r.Headers, name)
+	}
+
+	return nil
+}
+
+func (r *recipe) validateBody(literalFields []string) (err error) {
+	if len(r.Form)+len(literalFields) > 0 {
+		if r.Body != "" {
+			return r.errorf("form", "cannot be combined with a body")
+		}
+		if r.Body, err = multipartBody(r.Form, literalFields, r.sources["form"].dir); err != nil {
+			return r.errorf("form", "%w", err)
+		}
+		r.Headers["Content-Type"] = "multipart/form-data; boundary=" + boundary
+	}
+
+	for _, b := range []struct {
+		field string
+		text  *string
+	}{{"body", &r.Body}, {"other_body", &r.OtherBody}} {
+		if *b.text, err = fileOr(*b.text, r.sources[b.field].dir); err != nil {
+			return r.errorf(b.field, "%w", err)
+		}
+		if err := checkBody(*b.text, r.Headers["Content-Type"]); err != nil {
+			return r.errorf(b.field, "%w", err)
+		}
+	}
+
+	if r.OtherBody != "" && r.OtherBody == r.Body {
+		return r.errorf("other_body", "must differ from the body")
+	}
+
+	switch {
+	case r.Headers["Content-Type"] != "" || r.Body == "":
+	case json.Valid([]byte(r.Body)):
+		r.Headers["Content-Type"] = "application/json"
+	default:
+		r.Headers["Content-Type"] = "application/x-www-form-urlencoded" // as curl does
+	}
+
+	return nil
+}
+
+// checkBody rejects misspelled placeholders, and malformed JSON where JSON is evidently intended.
+func checkBody(body, contentType string) error {
+	if err := checkPlaceholders(body); err != nil {
+		return err
+	}
+
+	declared := strings.Contains(contentType, "/json") || strings.Contains(contentType, "+json")
+	implied := contentType == "" && strings.HasPrefix(body, "{") && !strings.HasPrefix(body, uniqueMark)
+	var syntax *json.SyntaxError
+	if body != "" && (declared || implied) && errors.As(json.Unmarshal([]byte(body), new(any)), &syntax) {
+		return fmt.Errorf("invalid JSON at byte %d: %w", syntax.Offset, syntax)
+	}
+
+	return nil
+}
+
+// keyName matches the names that are reserved for idempotency keys in practice.
+var keyName = regexp.MustCompile(`(?i)^(x-)?idempoten(cy|ce|t)[-_]?(key|token|id)$`)
+
+// placeKey ensures that the request contains {key}. A pasted command has a constant key, which
+// is replaced.
+func (r *recipe) placeKey() error {
+	if r.KeyHeader != "" {
+		if !httpToken.MatchString(r.KeyHeader) {
+			return r.errorf("key_header", "%q is not a valid header name", r.KeyHeader)
+		}
+		if name := http.CanonicalHeaderKey(r.KeyHeader); !strings.Contains(r.Headers[name], keyMark) {
+			r.Headers[name] = keyMark
+		}
+	}
+
+	if !r.contains(keyMark) {
+		r.replaceConstantKeys()
+	}
+	if !r.contains(keyMark) {
+		r.Headers["Idempotency-Key"] = keyMark
+	}
+
+	if r.OtherBody != "" && strings.Contains(r.Body, keyMark) && !strings.Contains(r.OtherBody, keyMark) {
+		return r.errorf("other_body", "must contain %s, because the body has the key", keyMark)
+	}
+
+	r.KeyHeader = ""
+	if !strings.Contains(r.URL+r.Body, keyMark) {
+		for _, name := range slices.Sorted(maps.Keys(r.Headers)) {
+			if strings.Contains(r.Headers[name], keyMark) {
+				r.KeyHeader = name
+			}
+		}
+	}
+
+	return nil
+}
+
+func (r *recipe) replaceConstantKeys() {
+	for name := range r.Headers { // order: independent
+		if keyName.MatchString(name) {
+			r.Headers[name] = keyMark
+		}
+	}
+
+	for _, text := range []*string{&r.Body, &r.OtherBody} {
+		for _, f := range slices.Backward(bodyFields(*text, r.Headers["Content-Type"])) {
+			if keyName.MatchString(f.name) && !f.literal {
+				*text = f.set(*text, keyMark)
+			}
+		}
+	}
+
+	for _, f := range slices.Backward(queryFields(r.URL)) {
+		if keyName.MatchString(f.name) {
+			r.URL = f.set(r.URL, keyMark)
+		}
+	}
+}
+
+// contains reports whether the URL, the body or a header contains a placeholder.
+func (r *recipe) contains(mark string) bool {
+	parts := slices.AppendSeq([]string{r.URL, r.Body}, maps.Values(r.Headers))
+	return strings.Contains(strings.Join(parts, " "), mark)
+}
+
+func (r *recipe) validateCounter() error {
+	r.Count = strings.TrimPrefix(r.Count, "GET ")
+	if list, ok := strings.CutSuffix(r.Select, ".length()"); ok { // common, but not in RFC 9535
+		r.Select = list + "[*]"
+	}
+
+	if r.Count != "" && r.CountBy != "" {
+		return r.errorf("count_command", "cannot be combined with count")
+	}
+	if r.Select != "" && r.Count == "" {
+		return r.errorf("select", "requires count, the URL to select from")
+	}
+	if _, err := jsonpath.Parse(cmp.Or(r.Select, "$")); err != nil {
+		return r.errorf("select", "%w (expected a JSONPath such as $.orders[*])", err)
+	}
+
+	u, err := r.target.Parse(r.Count)
+	if err != nil || u.Scheme != "http" && u.Scheme != "https" || strings.Contains(r.Count, " ") {
+		return r.errorf("count", "%q is not a path or an http or https URL", cli.Redacted(r.Count))
+	}
+
+	for _, f := range [][2]string{{"count", r.Count}, {"select", r.Select}, {"count_command", r.CountBy}} {
+		if err := checkPlaceholders(f[1]); err != nil {
+			return r.errorf(f[0], "%w", err)
+		}
+		if strings.Contains(f[1], keyMark) {
+			return r.errorf(f[0], "a count by %s can hide duplicates; filter by %s", keyMark, uniqueMark)
+		}
+		if strings.Contains(f[1], uniqueMark) && !r.contains(uniqueMark) {
+			return r.errorf(f[0], "uses %s, but the request does not", uniqueMark)
+		}
+	}
+
+	return nil
+}
+
+func (r *recipe) validateResponses() (err error) {
+	if r.ID != "" {
+		if r.idPath, err = jsonpath.Parse(r.ID); err != nil {
+			return r.errorf("id", "%w (expected a JSONPath such as $.order.id)", err)
+		}
+	}
+
+	definedIn := map[string]string{}
+	for _, list := range []struct {
+		field  string
+		texts  []string
+		parsed *rules
+	}{
+		{"success", r.Success, &r.success},
+		{"in_progress", r.InProgress, &r.inProgress},
+		{"rejected", r.Rejected, &r.rejected},
+	} {
+		for i, text := range list.texts {
+			parsed, err := parseRule(text)
+			if other := definedIn[text]; other != "" && other != list.field {
+				err = fmt.Errorf("%q is also listed under %s; add a condition on the body", text, other)
+			}
+			if err != nil {
+				return r.itemError(list.field, i, err)
+			}
+
+			definedIn[text] = list.field
+			*list.parsed = append(*list.parsed, parsed)
+		}
+	}
+
+	return nil
+}
+
+func (r *recipe) validateExperiments() error {
+	switch {
+	case r.Outage != "" && r.Repair == "":
+		return r.errorf("outage", "--outage and --repair must be used together")
+	case r.Outage == "" && r.Repair != "":
+		return r.errorf("repair", "--outage and --repair must be used together")
+	case r.Wait < 0:
+		return r.errorf("wait", "must not be negative")
+	case r.Lifetime < 0:
+		return r.errorf("lifetime", "must not be negative")
+	case r.repeatsHeaders(r.OtherCaller):
+		return r.errorf("other_caller", "must differ from the request's headers")
+	case r.repeatsHeaders(r.SameCaller):
+		return r.errorf("same_caller", "must differ from the request's headers")
+	}
+
+	if r.OtherURL != "" {
+		if strings.HasPrefix(r.OtherURL, "/") {
+			r.OtherURL = origin(r.target) + r.OtherURL
+		}
+		if u, err := url.Parse(r.OtherURL); err != nil || origin(u) != origin(r.target) || r.OtherURL == r.URL {
+			return r.errorf("other_url", "expected a different path on %s", origin(r.target))
+		}
+	}
+
+	for _, f := range [][2]string{
+		{"count_command", r.CountBy},
+		{"outage", r.Outage},
+		{"repair", r.Repair},
+		{"restart", r.Restart},
+	} {
+		if err := checkShell(f[1]); err != nil {
+			return r.errorf(f[0], "%w", err)
+		}
+	}
+
+	return errors.Join(r.checkCodes("only", r.Only), r.checkCodes("skip", r.Skip))
+}
+
+// repeatsHeaders reports whether headers is not empty and changes nothing in the request.
+func (r *recipe) repeatsHeaders(headers map[string]string) bool {
+	merged := maps.Clone(r.Headers)
+	maps.Copy(merged, headers)
+	return len(headers) > 0 && maps.Equal(merged, r.Headers)
+}
+
+func (r *recipe) checkCodes(field string, codes []string) error {
+	for i, code := range codes {
+		if !slices.ContainsFunc(experiments, func(e experiment) bool { return e.Code == code }) {
+			return r.itemError(field, i, fmt.Errorf("unknown experiment %q (see --list)", code))
+		}
+	}
+	return nil
+}
+
+// displayURL returns the URL without its user information.
+func (r *recipe) displayURL() string {
+	if r.target.User == nil {
+		return r.URL
+	}
+
+	u := *r.target
+	u.User = nil
+	return u.String()
+}
