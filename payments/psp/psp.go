@@ -38,14 +38,18 @@ type ChargeRequest struct {
 	Currency string
 	// Method is the payment method, for example "pm_1".
 	Method string
+	// Backup is opaque ASCII text that the PSP stores with the charge and returns with it, so that
+	// the payment can be rebuilt if the database loses it. Optional; see [AddBackup].
+	Backup string
 }
 
 // Charge is the PSP's record of a charge.
 type Charge struct {
 	// ID is assigned by the PSP. It is empty for a [RejectedCharge].
 	ID string
-	// Reference is copied from the ChargeRequest.
+	// Reference and Backup are copied from the ChargeRequest.
 	Reference string
+	Backup    string
 	Amount    int64
 	Currency  string
 	State     State

@@ -34,6 +34,8 @@ type RefundRequest struct {
 	// Currency is the charge's upper-case ISO 4217 code. It is not sent to Stripe, which infers
 	// it from the charge, so compare it with the currency in the response.
 	Currency string
+	// Backup is as in [ChargeRequest].
+	Backup string
 }
 
 // Validate returns an error (NotDone, [retryproof.CodeInvalid]) listing any invalid fields.
@@ -70,6 +72,8 @@ type Refund struct {
 	// Reference and Payment are copied from the RefundRequest. They are empty for a refund that
 	// was created manually.
 	Reference, Payment string
+	// Backup is copied from the RefundRequest.
+	Backup string
 	// ChargeID is the ID of the refunded charge.
 	ChargeID string
 	// Amount is in minor units of Currency.

@@ -46,7 +46,7 @@ func (d Direct) Charge(ctx context.Context, r psp.ChargeRequest) (psp.Charge, er
 		Method: http.MethodPost,
 		Path:   "/v1/payment_intents",
 		Key:    r.Key,
-		Form:   form,
+		Form:   withBackup(form, r.Backup),
 	})
 	switch {
 	case err != nil:
@@ -59,6 +59,15 @@ func (d Direct) Charge(ctx context.Context, r psp.ChargeRequest) (psp.Charge, er
 		return psp.RejectedCharge(r, a.replayedRejection()), nil
 	}
 	return psp.Charge{}, a.writeError()
+}
+
+func withBackup(form url.Values, backup string) url.Values {
+	metadata := map[string]string{}
+	psp.AddBackup(metadata, backup)
+	for key, value := range metadata { // order: the form is a map too
+		form.Set("metadata["+key+"]", value)
+	}
+	return form
 }
 
 // Find returns the PaymentIntents with the given reference, newest first. Search is eventually
@@ -154,12 +163,12 @@ func (d Direct) Refund(ctx context.Context, r psp.RefundRequest) (psp.Refund, er
 		Method: http.MethodPost,
 		Path:   "/v1/refunds",
 		Key:    r.Key,
-		Form: url.Values{
+		Form: withBackup(url.Values{
 			"payment_intent":                 {r.ChargeID},
 			"amount":                         {strconv.FormatInt(r.Amount, 10)},
 			"metadata[" + refundKey + "]":    {r.Reference},
 			"metadata[" + referenceKey + "]": {r.Payment},
-		},
+		}, r.Backup),
 	})
 	switch {
 	case err != nil:

@@ -131,6 +131,7 @@ func (o apiObject) charge(replayed bool) psp.Charge {
 	c := psp.Charge{
 		ID:        o.ID,
 		Reference: o.Metadata[referenceKey],
+		Backup:    psp.BackupOf(o.Metadata),
 		Amount:    o.Amount,
 		Currency:  strings.ToUpper(o.Currency),
 		State:     psp.Processing,
@@ -153,6 +154,7 @@ func (o apiObject) refund(replayed bool) psp.Refund {
 		ID:        o.ID,
 		Reference: o.Metadata[refundKey],
 		Payment:   o.Metadata[referenceKey],
+		Backup:    psp.BackupOf(o.Metadata),
 		ChargeID:  o.PaymentIntent,
 		Amount:    o.Amount,
 		Currency:  strings.ToUpper(o.Currency),

@@ -215,6 +215,7 @@ func (c *Client) Charge(ctx context.Context, r psp.ChargeRequest) (psp.Charge, e
 		PaymentMethodTypes: []*string{new("card")},
 	}
 
+	psp.AddBackup(p.Metadata, r.Backup)
 	p.SetIdempotencyKey(r.Key)
 	intent, err := c.api.V1PaymentIntents.Create(ctx, p)
 	if err == nil {
@@ -308,6 +309,7 @@ func chargeOf(i *stripesdk.PaymentIntent, wasReplayed bool) psp.Charge {
 	c := psp.Charge{
 		ID:        i.ID,
 		Reference: i.Metadata[referenceKey],
+		Backup:    psp.BackupOf(i.Metadata),
 		Amount:    i.Amount,
 		Currency:  strings.ToUpper(string(i.Currency)),
 		State:     psp.Processing,

@@ -3,6 +3,7 @@ package stripe_test
 import (
 	"context"
 	"net/http"
+	"strings"
 	"testing"
 	"time"
 
@@ -74,6 +75,26 @@ func TestParity_Charges(t *testing.T) {
 	if got, want := emulator.CodeNoResponse, stripe.CodeNoResponse; got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}
+}
+
+func TestParity_Backup(t *testing.T) {
+	t.Parallel()
+	backup := strings.Repeat("0123456789", 120) // needs three metadata values
+
+	assertParity(t, func(pick func(*world) caller) []any {
+		c, r := pick(newWorld(t)), request("k")
+		r.Backup = backup
+		charge, chargeErr := c.Charge(t.Context(), r)
+
+		refunding := refundRequest(charge.ID, "r")
+		refunding.Backup = backup
+		refund, refundErr := c.Refund(t.Context(), refunding)
+
+		if charge.Backup != backup || refund.Backup != backup {
+			t.Errorf("got %+v (%v) and %+v (%v), want both with the backup", charge, chargeErr, refund, refundErr)
+		}
+		return []any{charge, refund}
+	})
 }
 
 // assertParity runs the same calls through emulator.Direct and stripe.Client and compares the results.

@@ -54,6 +54,7 @@ func (c *Client) Refund(ctx context.Context, r psp.RefundRequest) (psp.Refund, e
 		Metadata:      map[string]string{refundKey: r.Reference, referenceKey: r.Payment},
 	}
 
+	psp.AddBackup(p.Metadata, r.Backup)
 	p.SetIdempotencyKey(r.Key)
 	refund, err := c.api.V1Refunds.Create(ctx, p)
 	if err == nil {
@@ -137,6 +138,7 @@ func refundOf(r *stripesdk.Refund, wasReplayed bool) psp.Refund {
 		ID:        r.ID,
 		Reference: r.Metadata[refundKey],
 		Payment:   r.Metadata[referenceKey],
+		Backup:    psp.BackupOf(r.Metadata),
 		Amount:    r.Amount,
 		Currency:  strings.ToUpper(string(r.Currency)),
 		State:     psp.Processing,

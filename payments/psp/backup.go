@@ -1,0 +1,35 @@
+package psp
+
+import (
+	"strconv"
+	"strings"
+)
+
+// Stripe stores up to 50 metadata values of 500 characters each (docs.stripe.com/metadata).
+const (
+	maxBackupPart  = 500
+	maxBackupParts = 40
+)
+
+func backupKey(part int) string { return "backup_" + strconv.Itoa(part) }
+
+// AddBackup stores a request's Backup in metadata, under backup_0, backup_1 and so on. A backup of
+// more than 20,000 bytes is left out, so that it cannot make the request fail.
+func AddBackup(metadata map[string]string, backup string) {
+	if len(backup) > maxBackupPart*maxBackupParts {
+		return
+	}
+	for part := 0; backup != ""; part++ {
+		n := min(len(backup), maxBackupPart)
+		metadata[backupKey(part)], backup = backup[:n], backup[n:]
+	}
+}
+
+// BackupOf returns what [AddBackup] stored in metadata, or "".
+func BackupOf(metadata map[string]string) string {
+	var backup strings.Builder
+	for part := 0; metadata[backupKey(part)] != ""; part++ {
+		backup.WriteString(metadata[backupKey(part)])
+	}
+	return backup.String()
+}
