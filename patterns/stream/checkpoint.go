@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/internal/entropy"
 	"github.com/retryproof/retryproof/store"
 )
@@ -190,7 +191,7 @@ func (j *Job[R, E]) lease(ctx context.Context, to, now time.Time) error {
 		Name:   "stream.lease",
 		Now:    now,
 		Reads:  []store.Key{checkpoints.At(store.S(next.job))},
-		Decide: next.put,
+		Decide: func(tx *store.Tx) error { return next.put(tx, next.tag) },
 	})
 	if err == nil {
 		j.last = next
@@ -198,11 +199,17 @@ func (j *Job[R, E]) lease(ctx context.Context, to, now time.Time) error {
 	return err
 }
 
-// put writes the header row if this run still owns the job.
-func (p checkpoint) put(tx *store.Tx) error {
-	if current := checkpoints.Get(tx, store.S(p.job)); current == nil ||
-		current.generation != p.generation {
+var errRewound = retryproof.Reject(retryproof.CodeStateChanged,
+	"stream: the database has lost a checkpoint; the job continues from the one it has", nil)
+
+// put writes the header row if this run still owns the job and the database has its previous
+// checkpoint. After a restore or a failover it may not, and the state in memory is then ahead of it.
+func (p checkpoint) put(tx *store.Tx, previous Tag) error {
+	switch current := checkpoints.Get(tx, store.S(p.job)); {
+	case current == nil || current.generation != p.generation:
 		return errReplaced
+	case current.tag != previous:
+		return errRewound
 	}
 	checkpoints.Put(tx, &p)
 	return nil
@@ -347,6 +354,11 @@ func (j *Job[R, E]) save(ctx context.Context, now time.Time) error {
 		}
 		return j.confirm(ctx)
 	}
+
+	// Publish every changed result again, in case a failover has lost an earlier write.
+	for _, c := range j.unsaved {
+		j.changed(c)
+	}
 	if err := j.write(ctx, now); err != nil {
 		return err
 	}
@@ -395,7 +407,7 @@ func (j *Job[R, E]) newChunks(next *checkpoint) (out []*chunk) {
 
 // commit writes the checkpoint atomically.
 func (j *Job[R, E]) commit(ctx context.Context, next checkpoint, added []*chunk, now time.Time) error {
-	t := j.program.Tables
+	t, previous := j.program.Tables, j.last.tag
 	reads := []store.Key{checkpoints.At(store.S(j.config.Job))}
 	for _, c := range j.unsaved {
 		reads = append(reads, t.state.At(t.key(c.job, c.row)...))
@@ -410,7 +422,7 @@ func (j *Job[R, E]) commit(ctx context.Context, next checkpoint, added []*chunk,
 		Now:   now,
 		Reads: reads,
 		Decide: func(tx *store.Tx) error {
-			if err := next.put(tx); err != nil {
+			if err := next.put(tx, previous); err != nil {
 				return err
 			}
 

@@ -67,6 +67,16 @@ func NewResults[R comparable](db store.DB, tables *Tables[R], job string) *Resul
 	return &Results[R]{db: db, tables: tables, job: job}
 }
 
+// LastBarrier returns the latest barrier that a job's writer has recorded, or 0. It changes with every
+// checkpoint, also if the writer is another program.
+func LastBarrier(ctx context.Context, db store.DB, job string) (Tag, error) {
+	j, err := jobs.Find(ctx, db, store.S(job))
+	if j == nil {
+		return 0, err
+	}
+	return j.barrier, nil
+}
+
 // Replaced reports whether err means that a newer run has taken over. Nothing was written.
 func Replaced(err error) bool { return retryproof.CodeOf(err) == retryproof.CodeStateChanged }
 
