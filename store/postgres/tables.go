@@ -28,8 +28,9 @@ func (s *Store) Tables(ctx context.Context) (out []Step, err error) {
 	return out, err
 }
 
-// Migrate creates missing tables, columns and indexes in one transaction. Several processes may
-// call it concurrently.
+// Migrate creates missing tables and columns in one transaction. It then builds the missing indexes
+// of existing tables without blocking writes, except through a pooler. Several processes may call it
+// concurrently.
 //
 // If another transaction uses a table, Migrate backs off and retries instead of blocking traffic
 // behind it. It fails when ctx expires, or after 15 minutes if ctx has no deadline.
@@ -41,7 +42,9 @@ func (s *Store) Migrate(ctx context.Context) error {
 	if steps, err := s.Tables(ctx); err != nil || sqltable.Script(steps) == "" {
 		return err
 	}
-	return s.db.inTx(ctx, func(tx pgx.Tx) error {
+
+	var indexes []Step
+	err := s.db.inTx(ctx, func(tx pgx.Tx) error {
 		if _, err := tx.Exec(ctx, "SELECT pg_advisory_xact_lock($1)", migrationLock); err != nil {
 			return err
 		}
@@ -51,10 +54,15 @@ func (s *Store) Migrate(ctx context.Context) error {
 
 		steps, err := s.db.steps(ctx, tx)
 		if err == nil {
+			steps, indexes = s.db.splitIndexes(steps)
 			_, err = tx.Exec(ctx, sqltable.Script(steps))
 		}
 		return err
 	})
+	if err != nil || len(indexes) == 0 {
+		return err
+	}
+	return withServerMessage(notDone(s.db.buildIndexes(ctx)))
 }
 
 // Drop deletes the store's tables and all their data.
@@ -146,6 +154,7 @@ func (d *database) steps(ctx context.Context, tx pgx.Tx) ([]Step, error) {
 		SELECT coalesce(c.relkind::text, ''), coalesce(c.relname::text, ''), coalesce(a.attname::text, '')
 		FROM pg_namespace n
 		LEFT JOIN pg_class c ON c.relnamespace = n.oid AND c.relkind IN ('r', 'i')
+			AND NOT EXISTS (SELECT FROM pg_index i WHERE i.indexrelid = c.oid AND NOT i.indisvalid)
 		LEFT JOIN pg_attribute a ON a.attrelid = c.oid AND a.attnum > 0 AND NOT a.attisdropped AND c.relkind = 'r'
 		WHERE n.nspname = $1 ORDER BY c.relname, a.attnum`, d.config.Schema)
 	if err != nil {

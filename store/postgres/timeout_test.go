@@ -3,6 +3,7 @@ package postgres_test
 import (
 	"context"
 	"errors"
+	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -235,4 +236,52 @@ func TestMigrate_DoesNotBlockTrafficBehindReader(t *testing.T) {
 
 	reader.do("COMMIT")
 	must(t, <-migrated)
+}
+
+// An open write keeps the index build waiting, as a large table would.
+func TestMigrate_BuildsIndexWhileOldVersionWrites(t *testing.T) {
+	t.Parallel()
+	address, schema := testservice.Postgres(t), newSchema(t)
+	running := open(t, postgres.Config{URL: address, Schema: schema})
+
+	type indexed struct{ key, owner string }
+	next := store.NewTable("test_claims", func(r *indexed, c *store.Columns) {
+		store.Text(c, "key", &r.key)
+		c.Key()
+		store.Text(c, "owner", &r.owner)
+	}, store.Index{Name: "upgrade", By: []string{"owner"}})
+	config := postgres.Config{URL: address, Schema: schema, Tables: []*store.Schema{next.Schema}, SkipSchemaCheck: true}
+	upgraded, err := postgres.Open(t.Context(), config)
+	must(t, err)
+	defer func() { _ = upgraded.Close() }()
+
+	writer, observer, table := connectAdmin(t, address), connectAdmin(t, address), schema+".test_claims"
+	writer.do("BEGIN", "LOCK "+table+" IN ROW EXCLUSIVE MODE")
+
+	// The first build is interrupted, and leaves an invalid index.
+	ctx, interrupt := context.WithCancel(t.Context())
+	migrated := make(chan error, 2)
+	go func() { migrated <- upgraded.Migrate(ctx) }()
+
+	invalid := "EXISTS (SELECT FROM pg_index WHERE indrelid = '" + table + "'::regclass AND NOT indisvalid)"
+	observer.until(invalid)
+	mustClaim(t, running, "k", "a")
+	observer.do("SELECT pg_terminate_backend(pid) FROM pg_stat_progress_create_index WHERE relid = '" + table + "'::regclass")
+	interrupt()
+	if err := <-migrated; err == nil {
+		t.Fatal("the interrupted migration succeeded")
+	}
+
+	writer.do("COMMIT")
+	for range 2 {
+		go func() { migrated <- upgraded.Migrate(t.Context()) }()
+	}
+	must(t, <-migrated)
+	must(t, <-migrated)
+	observer.until("NOT " + invalid)
+
+	steps, err := upgraded.Tables(t.Context())
+	if err != nil || slices.ContainsFunc(steps, func(s postgres.Step) bool { return !s.Applied }) {
+		t.Errorf("got %+v, %v, want every step applied", steps, err)
+	}
 }

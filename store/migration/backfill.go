@@ -1,0 +1,130 @@
+package migration
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/retryproof/retryproof/clock"
+	"github.com/retryproof/retryproof/store"
+)
+
+// Backfill is a numbered migration of data, such as filling a new column or table.
+type Backfill struct {
+	// Version orders the backfills of a service and must never change. Required.
+	Version int
+
+	// Name describes the backfill in listings.
+	Name string
+
+	// Step migrates one bounded batch after cursor, which is empty at first, and returns the next
+	// cursor, or "" at the end. It must be idempotent: batches are repeated after a crash, and
+	// replicas may run the same one concurrently. Required.
+	Step func(ctx context.Context, cursor string) (next string, err error)
+}
+
+// Backfills applies backfills in the background while the service runs, and resumes them after a
+// restart. Each makes two passes, because the previous release may write unmigrated rows until it has
+// been replaced. A release ignores the versions that it does not know, so it can be rolled back.
+type Backfills struct {
+	// DB stores the progress, and must have [Tables]. Required.
+	DB store.DB
+
+	// Service separates the versions of services that share DB.
+	Service string
+
+	// List holds the backfills in increasing order of version.
+	List []Backfill
+
+	// Rollout is the pause between the two passes. It must exceed the time for which two releases
+	// run side by side. Defaults to 1 hour.
+	Rollout time.Duration
+
+	// Clock defaults to clock.System().
+	Clock clock.Clock
+}
+
+// Progress is the state of one backfill.
+type Progress struct {
+	Version int
+	Name    string
+
+	// Passes counts the completed passes, and PassedAt is when the last one ended. After 1, all
+	// earlier data is migrated. After 2, the backfill is finished.
+	Passes   int
+	PassedAt time.Time
+
+	service, cursor string
+}
+
+var progress = store.NewTable("backfills", func(p *Progress, c *store.Columns) {
+	store.Text(c, "service", &p.service)
+	store.Int(c, "version", &p.Version)
+	c.Key()
+	c.Changes()
+	store.Text(c, "name", &p.Name)
+	store.Int(c, "passes", &p.Passes)
+	c.Time("passed_at", &p.PassedAt)
+	store.Raw(c, "next_batch", &p.cursor)
+})
+
+// Tables returns the table that [Backfills] needs.
+func Tables() []*store.Schema { return []*store.Schema{progress.Schema} }
+
+// Status returns the progress of each backfill in the list.
+func (b Backfills) Status(ctx context.Context) ([]Progress, error) {
+	var list []Progress
+	for i, backfill := range b.List {
+		if backfill.Step == nil || i > 0 && backfill.Version <= b.List[i-1].Version {
+			return nil, store.Invalid(fmt.Sprintf(
+				"migration: backfill %d needs a Step and a higher version than the one before it", backfill.Version))
+		}
+
+		stored, err := progress.Find(ctx, b.DB, store.S(b.Service), store.N(backfill.Version))
+		if err != nil {
+			return nil, err
+		}
+		list = append(list, *cmp.Or(stored, &Progress{service: b.Service, Version: backfill.Version, Name: backfill.Name}))
+	}
+	return list, nil
+}
+
+// RunOnce runs one batch of the first backfill that is due, and returns 1 if there was one. Use it as
+// the RunOnce of a retryproof.Task. A backfill starts once those before it have made their first pass.
+func (b Backfills) RunOnce(ctx context.Context) (int, error) {
+	list, err := b.Status(ctx)
+	if err != nil {
+		return 0, err
+	}
+
+	now := cmp.Or(b.Clock, clock.System()).Now()
+	for i, p := range list {
+		if p.Passes == 0 || p.Passes == 1 && now.Sub(p.PassedAt) >= cmp.Or(b.Rollout, time.Hour) {
+			if err := b.runBatch(ctx, b.List[i], p, now); err != nil {
+				return 0, fmt.Errorf("migration: backfill %d (%s): %w", p.Version, p.Name, err)
+			}
+			return 1, nil
+		}
+	}
+	return 0, nil
+}
+
+func (b Backfills) runBatch(ctx context.Context, backfill Backfill, before Progress, now time.Time) (err error) {
+	after := before
+	if after.cursor, err = backfill.Step(ctx, before.cursor); err != nil {
+		return err
+	}
+	if after.cursor == "" {
+		after.Passes, after.PassedAt = before.Passes+1, now
+	}
+
+	return b.DB.Update(ctx, store.Op{Name: "migration.backfill", Now: now, Decide: func(tx *store.Tx) error {
+		// If another replica or a restore has moved the progress, continue from there.
+		current := cmp.Or(progress.Get(tx, store.S(b.Service), store.N(before.Version)), &Progress{})
+		if current.Passes == before.Passes && current.cursor == before.cursor {
+			progress.Put(tx, &after)
+		}
+		return nil
+	}})
+}
