@@ -1,0 +1,54 @@
+package retryproof
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/retryproof/retryproof/internal/engine"
+	"github.com/retryproof/retryproof/internal/entropy"
+)
+
+// Restore recreates a request that reached the provider but is missing from the database, as after
+// a restore from backup or an asynchronous failover. Until then, [Runner.Void] would void its key,
+// and [Runner.Do] would treat a retry as new.
+//
+// Restore stores the input and runs Prepare, but does not call the provider. Finish the operation
+// with [Runner.Report], or leave it to recovery. createdAt is when the provider first received the
+// request. Operation.RetryFor counts from that time, so an expired key is never sent again.
+//
+// It reports false, and changes nothing, if the request has a record. It is safe to repeat.
+func (r *Runner[Tx, In, Reply, Out]) Restore(ctx context.Context, scope Scope, in In, createdAt time.Time) (bool, error) {
+	request, err := r.newRequest(ctx, scope)
+	if err != nil {
+		return false, err
+	}
+	if createdAt.IsZero() {
+		return false, invalid("Restore requires the time at which the provider received the request")
+	}
+
+	begin := engine.BeginParams{
+		Scope:   request.Scope,
+		GuardID: request.GuardID,
+		Prepare: r.prepareHook(nil),
+		Owner:   entropy.Token(r.client.config.Rand),
+		Now:     createdAt,
+		Until:   r.client.config.Clock.Now(),
+	}
+	if begin.Fingerprint, err = fingerprintOf(in); err != nil {
+		return false, err
+	}
+	if begin.Input, err = encode("input", in); err != nil {
+		return false, err
+	}
+
+	ctx, cancel := r.client.bound(ctx)
+	defer cancel()
+
+	// The key store is bypassed, because it may still hold the lost request's claim.
+	guard, err := r.records.RecordGuard(ctx, begin)
+	if hook, ok := errors.AsType[*engine.HookError](err); ok {
+		return false, hook.Err
+	}
+	return err == nil && guard.Owner == begin.Owner, err
+}
