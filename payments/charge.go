@@ -16,6 +16,7 @@ const endpointPayments = "payments"
 func (s *System) defineCharge() error {
 	s.charges = operation{
 		direction:    charging{s},
+		table:        PaymentsTable.Schema,
 		kind:         "payment",
 		from:         accountPSP,
 		to:           accountTransit,
@@ -99,6 +100,11 @@ func (s charging) save(tx *store.Tx, a retryproof.Attempt, t transfer, o outcome
 }
 
 func (s charging) send(ctx context.Context, key string, t transfer) (record, error) {
+	backup, err := s.backupOf(ctx, t)
+	if err != nil {
+		return record{}, err
+	}
+
 	s.countHop(t.PaymentID, hopPSP, "calls")
 	charge, err := s.deps.PSP.Charge(ctx, psp.ChargeRequest{
 		Key:       key,
@@ -106,6 +112,7 @@ func (s charging) send(ctx context.Context, key string, t transfer) (record, err
 		Amount:    t.Amount,
 		Currency:  t.Currency,
 		Method:    t.Method,
+		Backup:    backup,
 	})
 	return chargeRecord(charge), err
 }

@@ -85,7 +85,7 @@ type Config struct {
 	// TotalsEvery is the polling interval of the totals job. Defaults to 1 second.
 	TotalsEvery time.Duration
 	// ExternalTotals indicates that another program, such as the Flink job, writes the totals
-	// table. The service then only compares the totals with the journal.
+	// table. The service compares them with the journal, and serves its own sum where they differ.
 	ExternalTotals bool
 	// Alone indicates that no other process can open the database, so the totals job need not wait
 	// for a crashed process's lease.

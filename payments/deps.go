@@ -87,7 +87,8 @@ type Deps struct {
 	// deadline.Arrivals. Defaults to the time at which the handler starts.
 	Arrived func(*http.Request) time.Time
 
-	// Lister lists the processor's records. Without it, [System.Reconcile] returns an error.
+	// Lister lists the processor's records. Set it in production: without it, payments that a
+	// restore or failover has lost are not rebuilt, and [System.Reconcile] returns an error.
 	Lister Lister
 	// Currencies defines the currencies that the processor accepts and their minor units. Amounts
 	// are passed to the processor unchanged. Defaults to psp.CommonCurrencies().

@@ -31,6 +31,9 @@ type operation struct {
 	// runner's reply is the processor's ID, and its result is the response body.
 	runner *retryproof.Runner[*store.Tx, transfer, string, []byte]
 
+	table   *store.Schema // of the rows, keyed by ID
+	compare compareState
+
 	kind         string // "payment" or "refund"
 	from, to     string // the accounts that a success is posted to
 	eventType    string
@@ -87,7 +90,7 @@ func (s *System) define(name string, o *operation) (err error) {
 }
 
 func (o *operation) prepare(ctx context.Context, tx *store.Tx, t transfer) error {
-	if t.RefundID == "" {
+	if t.RefundID == "" && !t.rebuilt() {
 		if err := o.s.admit(t.MerchantID); err != nil {
 			return err
 		}
@@ -108,6 +111,7 @@ func (o *operation) call(ctx context.Context, key string, t transfer) (string, e
 	spanCtx, endSpan := o.s.deps.Tracer.Start(ctx, "processor "+o.kind, t.Trace)
 	r, err := o.send(spanCtx, key, t)
 	endSpan(err)
+	o.afterCall(ctx, attempt, r)
 	if err == nil && attempt.Repeat && !r.state.Final() {
 		// The processor replays its first response, "processing", whatever has happened since.
 		r, err = o.refresh(ctx, t, r)

@@ -23,7 +23,8 @@ type Reconciliation struct {
 }
 
 // Reconcile compares the processor's charges and refunds created in [from, to) with the database.
-// Outcomes that it resolves have actor in their audit trail. It requires Deps.Lister.
+// With c.Settle, it rebuilds the payments and refunds that the database has lost, and resolves
+// unknown outcomes with actor in their audit trail. It requires Deps.Lister.
 func (s *System) Reconcile(
 	ctx context.Context,
 	actor string,
@@ -35,7 +36,12 @@ func (s *System) Reconcile(
 	}
 
 	compare := func(op *operation) (reconcile.Report, error) {
-		return reconcile.Run(ctx, localBook{op, actor}, remoteBook{op, &out.OtherInstallations}, from, to, c)
+		remote := remoteBook{op, &out.OtherInstallations, map[string]record{}}
+		report, err := reconcile.Run(ctx, localBook{op, actor}, remote, from, to, c)
+		if err == nil && c.Settle {
+			remote.rebuildMissing(ctx, &report)
+		}
+		return report, err
 	}
 	if out.Payments, err = compare(&s.charges); err != nil {
 		return out, err
@@ -63,6 +69,27 @@ func (o *operation) entryOf(r record) reconcile.Entry {
 type remoteBook struct {
 	*operation
 	skipped *int
+	ours    map[string]record // this installation's records so far, by the processor's ID
+}
+
+// rebuildMissing books the listed records that have no local one, and adds the results to report.
+func (b remoteBook) rebuildMissing(ctx context.Context, report *reconcile.Report) {
+	for i := range report.Differences {
+		d := &report.Differences[i]
+		if d.Kind != reconcile.MissingLocal || d.Remote.Reference == "" {
+			continue
+		}
+
+		rebuilt, err := b.rebuild(ctx, b.ours[d.Remote.Ref], "reconciliation")
+		switch {
+		case err != nil:
+			d.Error = err.Error()
+			report.Failed++
+		case rebuilt:
+			d.Settled = true
+			report.Settled++
+		}
+	}
 }
 
 // List implements reconcile.Remote.
@@ -75,6 +102,9 @@ func (b remoteBook) List(ctx context.Context, from, to time.Time, after string) 
 		if ok && installation != b.s.deps.DB.ID() {
 			*b.skipped++
 			continue
+		}
+		if ok {
+			b.ours[r.ref] = r
 		}
 		r.reference = id // empty for a record created outside the service, such as in the dashboard
 		entries = append(entries, b.entryOf(r))
@@ -162,7 +192,7 @@ const maxPeriod = 31 * 24 * time.Hour
 type periodBody struct {
 	From time.Time `json:"from"`
 	To   time.Time `json:"to"`
-	// Settle resolves unknown outcomes that are final at the processor.
+	// Settle resolves unknown outcomes that are final at the processor, and rebuilds lost records.
 	Settle bool `json:"settle"`
 }
 

@@ -58,13 +58,17 @@ func (s *System) recountKey() string {
 	return TotalsJob
 }
 
-// recountDue recounts the next finished day and any days with late postings, at most once a minute.
+// recountDue recounts stale days, the next finished day and any days with late postings, at most
+// once a minute.
 func (s *System) recountDue(ctx context.Context) error {
 	now := s.deps.Clock.Now()
 	if now.Sub(s.recountedAt) < time.Minute || !s.totals.Running() && !s.config.ExternalTotals {
 		return nil
 	}
 	s.recountedAt = now
+	if err := s.recountStale(ctx); err != nil {
+		return err
+	}
 
 	ended := now.Add(-dayEnds).Format(time.DateOnly)
 	last, err := recounts.Find(ctx, s.deps.DB, store.S(s.recountKey()))
@@ -125,7 +129,7 @@ var zones = store.NewTable("totals_zones", func(z *merchantZone, c *store.Column
 
 // syncZones records each merchant's time zone before a recount and reports whether any changed.
 func (s *System) syncZones(ctx context.Context) (changed bool, err error) {
-	if s.config.ExternalTotals { // nothing would be corrected
+	if s.config.ExternalTotals { // the job has its own time zones
 		return false, nil
 	}
 
@@ -177,57 +181,84 @@ func (s *System) saveZone(ctx context.Context, z merchantZone, changed bool) err
 }
 
 // RecountTotals compares the totals of a day, such as "2026-12-22", with the journal. It returns
-// the number of totals compared and those that differ, and corrects them if this process runs the
-// totals job. Totals with unprocessed postings are skipped. It must not run concurrently with
-// [System.TotalsOnce].
+// the number of totals compared and those that differ. It corrects them if this process runs the
+// totals job, skipping those with unprocessed postings, or if the job is external. It must not run
+// concurrently with [System.TotalsOnce].
 func (s *System) RecountTotals(ctx context.Context, day string) (compared int, wrong []WrongTotal, err error) {
+	result, err := s.recount(ctx, day)
+	if err == nil && len(result.wrong) > 0 && !dayHasEnded(day, s.deps.Clock.Now()) {
+		now := s.deps.Clock.Now()
+		err = s.markStaleIfExternal(ctx, now, now) // keeps the corrections up to date
+	}
+	return result.compared, result.wrong, err
+}
+
+type recountResult struct {
+	compared, skipped int
+	wrong             []WrongTotal
+}
+
+func (s *System) recount(ctx context.Context, day string) (result recountResult, err error) {
 	if err := s.totals.Save(ctx); err != nil {
-		return 0, nil, err
+		return result, err
 	}
 	sums, err := s.sumOfDay(ctx, day)
 	if err != nil {
-		return 0, nil, err
+		return result, err
 	}
 
 	// Read the feed after the sums: each summed posting is then in the totals or still in the feed.
 	changing, err := s.changing(ctx)
 	if err != nil {
-		return 0, nil, err
+		return result, err
 	}
 	keys := slices.SortedFunc(maps.Keys(sums), func(a, b Total) int {
 		return cmp.Or(strings.Compare(a.MerchantID, b.MerchantID), strings.Compare(a.Currency, b.Currency))
 	})
 	keys = slices.DeleteFunc(keys, func(key Total) bool { return changing[key] })
+	result.compared, result.skipped = len(keys), len(sums)-len(keys)
 
-	for part := range slices.Chunk(keys, pageOfRecords) {
-		shown, err := totals.Get(ctx, s.deps.DB, TotalsJob, part)
+	for batch := range slices.Chunk(keys, correctionsPerCheckpoint) {
+		shown, err := totals.Get(ctx, s.deps.DB, TotalsJob, batch)
 		if err != nil {
-			return 0, nil, err
+			return result, err
 		}
-		ours := make([]Total, len(part))
-		for i, key := range part {
-			if ours[i] = sums[key]; ours[i] != shown[i] {
-				wrong = append(wrong, WrongTotal{shown[i], ours[i].Total, ours[i].Count})
+
+		journal := each(batch, func(key Total) Total { return sums[key] })
+		for i, t := range journal {
+			if t != shown[i] {
+				result.wrong = append(result.wrong, WrongTotal{shown[i], t.Total, t.Count})
 			}
 		}
-		for batch := range slices.Chunk(ours, correctionsPerCheckpoint) {
-			err := s.totals.Correct(ctx, batch)
-			if err == nil { // checkpoint now, or a crash could undo the correction of a finished day
-				err = s.totals.Save(ctx)
-			}
-			if err != nil {
-				return 0, nil, err
-			}
+		if err := s.correct(ctx, journal, shown); err != nil {
+			return result, err
 		}
 	}
 
+	// On an open day, an external job is often merely a few seconds behind.
+	if !s.config.ExternalTotals || dayHasEnded(day, s.deps.Clock.Now()) {
+		s.reportWrong(result.wrong)
+	}
+	return result, nil
+}
+
+func (s *System) correct(ctx context.Context, journal, shown []Total) error {
+	if s.config.ExternalTotals {
+		return s.correctExternal(ctx, journal, shown)
+	}
+	if err := s.totals.Correct(ctx, journal); err != nil {
+		return err
+	}
+	return s.totals.Save(ctx) // or a crash could undo the correction of a finished day
+}
+
+func (s *System) reportWrong(wrong []WrongTotal) {
 	for _, w := range wrong {
 		s.deps.Metrics.Add("retryproof_totals_differences_total", 1)
 		s.deps.Logger.Warn("daily total differed from the journal",
 			"merchant", w.MerchantID, "day", w.Day, "currency", w.Currency,
 			"total", w.Total.Total, "ledger", w.Ledger)
 	}
-	return len(keys), wrong, nil
 }
 
 // sumOfDay sums each merchant's postings for a day. Merchants without postings get a zero total.
@@ -274,8 +305,12 @@ func (s *System) sumOfDay(ctx context.Context, day string) (map[Total]Total, err
 	return sums, errors.Join(err, leaseErr)
 }
 
-// changing returns the totals that have unprocessed postings in the feed.
+// changing returns the totals to which the built-in job has yet to add postings.
 func (s *System) changing(ctx context.Context) (map[Total]bool, error) {
+	if s.config.ExternalTotals {
+		return map[Total]bool{}, nil
+	}
+
 	out, row := map[Total]bool{}, TotalsProgram(s.config.TimeZone).Row
 	for waiting := (ledgerSource{ledger.NewFeed(s.deps.DB)}); ; {
 		page, _, err := waiting.Read(ctx, pageOfRecords)

@@ -22,6 +22,7 @@ const keyOfCancel = "cancel"
 func (s *System) defineRefund() error {
 	s.refunds = operation{
 		direction:    refunding{s},
+		table:        RefundsTable.Schema,
 		kind:         "refund",
 		from:         accountRefunds,
 		to:           accountPSP,
@@ -172,6 +173,11 @@ var errExceeds = &retryproof.Error{
 }
 
 func (s refunding) send(ctx context.Context, key string, t transfer) (record, error) {
+	backup, err := s.backupOf(ctx, t)
+	if err != nil {
+		return record{}, err
+	}
+
 	s.countHop(t.PaymentID, hopPSP, "refund calls")
 	refund, err := s.deps.PSP.Refund(ctx, psp.RefundRequest{
 		Key:       key,
@@ -180,6 +186,7 @@ func (s refunding) send(ctx context.Context, key string, t transfer) (record, er
 		Payment:   s.reference(t.PaymentID),
 		Amount:    t.Amount,
 		Currency:  t.Currency,
+		Backup:    backup,
 	})
 	return refundRecord(refund), err
 }

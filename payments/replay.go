@@ -116,6 +116,9 @@ func (s *System) applyLostEvent(ctx context.Context, op *operation, id retryproo
 	if err := s.flagDuplicateOrder(ctx, event); err != nil {
 		return err
 	}
+	if err := s.markStaleIfExternal(ctx, event.At, event.At); err != nil {
+		return err
+	}
 	return s.deps.DB.Update(ctx, store.Op{
 		Name:   "payments.replay",
 		Now:    s.deps.Clock.Now(),

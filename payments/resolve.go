@@ -18,7 +18,12 @@ func (o *operation) resolveKey(r *http.Request, endpoint, caller string) (retryp
 		return retryproof.Info{}, err
 	}
 
-	_, info, err := o.runner.Void(r.Context(), retryproof.Scope{Endpoint: endpoint, Caller: caller, Key: key})
+	scope := retryproof.Scope{Endpoint: endpoint, Caller: caller, Key: key}
+	if err := o.checkBeforeVoid(r.Context(), o.id(scope)); err != nil {
+		return retryproof.Info{}, notChecked(err)
+	}
+
+	_, info, err := o.runner.Void(r.Context(), scope)
 	if info.State != "" && retryproof.CodeOf(err) != retryproof.CodeInProgress {
 		err = nil // the error only describes the state, such as a decline
 	}

@@ -25,7 +25,7 @@ func (o *operation) serve(
 	})
 
 	return idempotency.Serve(keys, o.runner, idempotency.Route[transfer, []byte]{
-		Decode: decode,
+		Decode: o.afterLookup(decode),
 		Render: func(t transfer, body []byte) idempotency.Response {
 			return t.response(http.StatusCreated, body)
 		},

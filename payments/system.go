@@ -37,6 +37,8 @@ type System struct {
 	readiness      readiness
 	pressure       pressure
 	hopBuffer      hopBuffer
+	external       externalJob
+	cachedKey      atomic.Pointer[backupKey]
 	lastDelivery   atomic.Pointer[deliveryTimes]
 	recountedAt    time.Time    // when TotalsOnce last checked for days to recount
 	unauthorizedAt atomic.Int64 // when an authentication failure was last logged, in Unix nanoseconds
@@ -113,7 +115,9 @@ func (s *System) addTasks() error {
 		{Name: "hops", RunOnce: s.flushHops, Interval: 500 * time.Millisecond},
 		{Name: "replay", RunOnce: s.ReplayOnce, Interval: time.Minute},
 		{Name: "prune:payments", RunOnce: s.prune, Interval: time.Minute},
-		{Name: "compare", RunOnce: s.CompareOnce, Interval: 10 * time.Minute},
+		{Name: "backfill", RunOnce: s.backfills().RunOnce, Interval: time.Minute},
+		{Name: "compare", RunOnce: s.pacedCompare, Interval: 5 * time.Second},
+		{Name: "reconcile", RunOnce: s.ReconcileOnce, Interval: 10 * time.Minute, Timeout: dailyTimeout},
 	}
 	return errors.Join(each(tasks, s.client.AddTask)...)
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/retryproof/retryproof/patterns/sequence"
 	"github.com/retryproof/retryproof/payments/ledger"
 	"github.com/retryproof/retryproof/store"
+	"github.com/retryproof/retryproof/store/migration"
 )
 
 // Payment is a row of the payments table.
@@ -143,10 +144,13 @@ func serviceTables() []*store.Schema {
 	return slices.Concat(
 		[]*store.Schema{PaymentsTable.Schema, RefundsTable.Schema, hopCounts.Schema, recounts.Schema, zones.Schema},
 		[]*store.Schema{paidOrders.Schema},
+		[]*store.Schema{comparisons.Schema, missingRecords.Schema, dailyRuns.Schema},
 		ledger.Tables(),
 		notify.Tables(),
 		delivery.Tables(),
 		sequence.Tables(),
 		totals.Schemas(),
+		[]*store.Schema{staleDays.Schema, corrections.Schema},
+		migration.Tables(),
 	)
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"hash/fnv"
 	"net/http"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -28,7 +29,9 @@ type Total struct {
 	Count int64 `json:"count"`
 }
 
-var totals = stream.NewTables("totals", func(t *Total, c *store.Columns) {
+var totals = stream.NewTables("totals", totalColumns)
+
+func totalColumns(t *Total, c *store.Columns) {
 	store.Text(c, "merchant", &t.MerchantID)
 	store.Text(c, "day", &t.Day)
 	store.Text(c, "currency", &t.Currency)
@@ -36,7 +39,7 @@ var totals = stream.NewTables("totals", func(t *Total, c *store.Columns) {
 	c.Changes()
 	store.Int(c, "total", &t.Total)
 	store.Int(c, "count", &t.Count)
-})
+}
 
 // TotalsJob is the job name under which totals are stored, whichever program computes them.
 const TotalsJob = "totals"
@@ -168,23 +171,13 @@ func (s *System) initTotals() (err error) {
 func (s *System) TotalsOnce(ctx context.Context) (int, error) {
 	run := s.totals.RunOnce
 	if s.config.ExternalTotals {
-		run = s.discardFeed
+		run = s.followExternal
 	}
 	n, err := run(ctx)
 	if err == nil {
 		err = s.recountDue(ctx)
 	}
 	return n, err
-}
-
-// discardFeed drains the journal's feed, which has no reader if the totals are computed externally.
-func (s *System) discardFeed(ctx context.Context) (int, error) {
-	waiting := ledger.NewFeed(s.deps.DB)
-	list, err := waiting.Read(ctx, pageOfRecords)
-	if err != nil {
-		return 0, err
-	}
-	return len(list), waiting.Confirm(ctx)
 }
 
 // maxDays limits the date range of one totals request.
@@ -205,17 +198,21 @@ func (s *System) showTotals(r *http.Request) (any, error) {
 	}
 
 	list := []Total{}
-	before := from.AddDate(0, 0, -1).Format(time.DateOnly)
+	before, last := from.AddDate(0, 0, -1).Format(time.DateOnly), to.Format(time.DateOnly)
 	prefix := []store.Value{store.S(merchant)}
 	err = totals.Each(r.Context(), s.deps.DB, TotalsJob, prefix, append(prefix, store.S(before)), func(t Total) bool {
-		if t.Day > to.Format(time.DateOnly) {
+		if t.Day > last {
 			return false
 		}
-		if t.Count > 0 { // a change of the time zone can leave a day empty
-			list = append(list, t)
-		}
+		list = append(list, t)
 		return true
 	})
+	if err == nil && s.config.ExternalTotals {
+		list, err = s.applyCorrections(r.Context(), list, merchant, before, last)
+	}
+
+	// A change of the time zone can leave a day empty.
+	list = slices.DeleteFunc(list, func(t Total) bool { return t.Count == 0 })
 
 	return map[string]any{
 		"merchant_id": merchant,

@@ -23,10 +23,16 @@ type transfer struct {
 	Method     string        `json:"payment_method,omitempty"` // charges only
 	ChargeID   string        `json:"charge_id,omitempty"`      // refunds only
 	Trace      string        `json:"trace,omitempty"`
+
+	// RebuiltFrom is the creation time of the processor's record, if the request was rebuilt from it.
+	RebuiltFrom time.Time `json:"rebuilt_from,omitzero"`
 }
 
 // id returns the ID of the payment or refund, which is also the ID of its operation.
 func (t transfer) id() retryproof.ID { return cmp.Or(t.RefundID, t.PaymentID) }
+
+// rebuilt reports whether the processor already has the request, so that it must not be rejected.
+func (t transfer) rebuilt() bool { return !t.RebuiltFrom.IsZero() }
 
 // Fingerprint implements retryproof.Fingerprinter. It leaves out the trace, which differs on retries.
 func (t transfer) Fingerprint() retryproof.Fingerprint {
@@ -60,22 +66,59 @@ type record struct {
 	amount    int64
 	currency  string
 	createdAt time.Time
+
+	backup   string // the encrypted request; at the processor only
+	replayed bool   // the processor returned the response to an earlier call
+}
+
+// localID returns the payment or refund ID in a processor's reference.
+func (r record) localID() retryproof.ID {
+	_, id, _ := retryproof.CutInstallation(r.reference)
+	return retryproof.ID(id)
 }
 
 func chargeRecord(c psp.Charge) record {
-	return record{outcome{stateOf(c.State), c.ID, c.DeclineCode}, c.Reference, c.Amount, c.Currency, c.Created}
+	return record{
+		outcome:   outcome{state: stateOf(c.State), ref: c.ID, code: c.DeclineCode},
+		reference: c.Reference,
+		amount:    c.Amount,
+		currency:  c.Currency,
+		createdAt: c.Created,
+		backup:    c.Backup,
+		replayed:  c.Replayed,
+	}
 }
 
 func refundRecord(r psp.Refund) record {
-	return record{outcome{stateOf(r.State), r.ID, r.FailureCode}, r.Reference, r.Amount, r.Currency, r.Created}
+	return record{
+		outcome:   outcome{state: stateOf(r.State), ref: r.ID, code: r.FailureCode},
+		reference: r.Reference,
+		amount:    r.Amount,
+		currency:  r.Currency,
+		createdAt: r.Created,
+		backup:    r.Backup,
+		replayed:  r.Replayed,
+	}
 }
 
 func (p Payment) record() record {
-	return record{outcome{p.State, p.ChargeID, p.DeclineCode}, string(p.ID), p.Amount, p.Currency, p.CreatedAt}
+	return record{
+		outcome:   outcome{state: p.State, ref: p.ChargeID, code: p.DeclineCode},
+		reference: string(p.ID),
+		amount:    p.Amount,
+		currency:  p.Currency,
+		createdAt: p.CreatedAt,
+	}
 }
 
 func (r Refund) record() record {
-	return record{outcome{r.State, r.RefundID, r.FailureCode}, string(r.ID), r.Amount, r.Currency, r.CreatedAt}
+	return record{
+		outcome:   outcome{state: r.State, ref: r.RefundID, code: r.FailureCode},
+		reference: string(r.ID),
+		amount:    r.Amount,
+		currency:  r.Currency,
+		createdAt: r.CreatedAt,
+	}
 }
 
 func stateOf(s psp.State) retryproof.State {
@@ -136,6 +179,9 @@ type succeededEvent struct {
 func (e succeededEvent) id() string { return cmp.Or(e.RefundID, e.PaymentID).Sub("SUCCEEDED") }
 
 func (t transfer) succeededAt(at time.Time) succeededEvent {
+	if t.rebuilt() {
+		at = t.RebuiltFrom
+	}
 	return succeededEvent{
 		RefundID:   t.RefundID,
 		PaymentID:  t.PaymentID,

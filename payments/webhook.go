@@ -81,7 +81,11 @@ func (s *System) routeWebhook(ctx context.Context, event psp.WebhookEvent) (stri
 	result, err := op.applyWebhook(ctx, retryproof.ID(id), event.ID, reported)
 	if isNotFound(err) {
 		// The event ID is not recorded, so a redelivery still applies if the payment appears later.
-		result, err = webhookUnknownPayment, s.recordMissing(ctx, retryproof.ID(id), reported, "webhook")
+		var rebuilt bool
+		result = webhookUnknownPayment
+		if rebuilt, err = op.rebuild(ctx, reported, "webhook"); rebuilt {
+			result = string(retryproof.ReportApplied)
+		}
 	}
 	if err == nil {
 		s.countHop(retryproof.ID(id), hopWebhook, result)
@@ -96,19 +100,7 @@ func (o *operation) applyWebhook(
 	eventID string,
 	reported record,
 ) (string, error) {
-	stored, err := o.runner.Get(ctx, id)
-	if err != nil {
-		return "", err
-	}
-
-	report := retryproof.Report[string]{Source: "webhook", EventID: eventID}
-	if stored.State == retryproof.StateVoid { // it may have no input, and any success is a conflict
-		report.Reply, report.Err = reported.reply()
-	} else {
-		report.Reply, report.Err = o.verify(stored.Input, reported)
-	}
-
-	result, err := o.runner.Report(ctx, id, report)
+	result, err := o.report(ctx, id, retryproof.Report[string]{Source: "webhook", EventID: eventID}, reported)
 	switch {
 	case result != retryproof.ReportIgnored:
 		return string(result), err
@@ -116,6 +108,26 @@ func (o *operation) applyWebhook(
 		return webhookLate, nil
 	}
 	return webhookPending, nil
+}
+
+// report completes a report with the processor's record and applies it, or returns CodeNotFound.
+func (o *operation) report(
+	ctx context.Context,
+	id retryproof.ID,
+	report retryproof.Report[string],
+	reported record,
+) (retryproof.ReportResult, error) {
+	stored, err := o.runner.Get(ctx, id)
+	if err != nil {
+		return "", err
+	}
+
+	if stored.State == retryproof.StateVoid { // it may have no input, and any success is a conflict
+		report.Reply, report.Err = reported.reply()
+	} else {
+		report.Reply, report.Err = o.verify(stored.Input, reported)
+	}
+	return o.runner.Report(ctx, id, report)
 }
 
 // HeaderVerifier is implemented by a [PSP] that can reject a webhook from its headers alone, so that

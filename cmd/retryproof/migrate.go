@@ -5,11 +5,14 @@ import (
 	"errors"
 	"fmt"
 	"reflect"
+	"slices"
 	"strings"
+	"time"
 
 	"github.com/retryproof/retryproof/cmd/retryproof/internal/cli"
 	"github.com/retryproof/retryproof/cmd/retryproof/internal/open"
 	"github.com/retryproof/retryproof/payments"
+	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/sqlite"
 )
 
@@ -23,6 +26,7 @@ type migrateCommand struct {
 
 // migratable is a store that manages its schema.
 type migratable interface {
+	store.DB
 	Tables(ctx context.Context) ([]sqlite.Step, error)
 	Migrate(ctx context.Context) error
 	Drop(ctx context.Context) error
@@ -49,7 +53,9 @@ func (c *migrateCommand) Run(ctx context.Context, out cli.Output) (err error) {
 
 	switch c.Action {
 	case "up":
-		err = s.Migrate(ctx)
+		if err = s.Migrate(ctx); err == nil {
+			err = payments.Initialize(ctx, s, time.Now())
+		}
 	case "down":
 		err = s.Drop(ctx)
 	}
@@ -71,6 +77,23 @@ func (c *migrateCommand) Run(ctx context.Context, out cli.Output) (err error) {
 		}
 	}
 
+	complete := !slices.ContainsFunc(steps, func(step sqlite.Step) bool { return !step.Applied })
+	if err != nil || c.Action != "status" || !complete {
+		return err
+	}
+	return printBackfills(ctx, s, out)
+}
+
+// printBackfills lists the data migrations, which serve applies in the background.
+func printBackfills(ctx context.Context, db store.DB, out cli.Output) error {
+	backfills, err := payments.NewReader(db).Backfills(ctx)
+	for _, b := range backfills {
+		status := "applied"
+		if b.Passes == 0 {
+			status = "pending"
+		}
+		fmt.Fprintf(out.Stdout, "%s  backfill %d (%s)\n", status, b.Version, b.Name)
+	}
 	return err
 }
 

@@ -96,6 +96,29 @@ groups:
           summary: "{{ $labels.instance }} is rejecting new payments because of its backlog"
           runbook_url: docs/runbooks/RetryproofOverloaded.md
 
+      - alert: RetryproofDataLost
+        expr: sum by (job) (increase(retryproof_rebuilt_total[1h])) > 0
+        labels: {severity: page}
+        annotations:
+          summary: "The database has lost payments or refunds, which were rebuilt from the provider"
+          runbook_url: docs/runbooks/RetryproofDataLost.md
+
+      - alert: RetryproofReconciliationStalled
+        expr: max by (job) (retryproof_comparison_age_seconds > 3600 or retryproof_reconciliation_age_seconds > 32 * 3600)
+        for: 15m
+        labels: {severity: ticket}
+        annotations:
+          summary: "The database is not being checked against the provider"
+          runbook_url: docs/runbooks/RetryproofReconciliationStalled.md
+
+      - alert: RetryproofTotalsStalled
+        expr: max by (job) (retryproof_totals_lag_seconds) > 300
+        for: 5m
+        labels: {severity: ticket}
+        annotations:
+          summary: "Daily totals are {{ $value | humanizeDuration }} behind the ledger"
+          runbook_url: docs/runbooks/RetryproofTotalsStalled.md
+
       - alert: RetryproofMetricsMissing
         expr: | # ">= 0" filters out NaN, the value of a gauge whose query failed
           (absent(up{job="retryproof"}) and on () absent(retryproof_status_up))

@@ -107,6 +107,26 @@ tests:
           - {labels: '{alertname="RetryproofMetricsMissing",instance="c"}', value: 1}
           - {labels: '{alertname="RetryproofMetricsMissing",instance="d"}', value: 1}
 
+  - name: lost data and stalled jobs
+    interval: 1m
+    input_series:
+      - {series: 'retryproof_rebuilt_total{job="restored"}', values: '0x5 150x15'}
+      - {series: 'retryproof_comparison_age_seconds{job="unlisted"}', values: '3600+60x20'}
+      - {series: 'retryproof_reconciliation_age_seconds{job="unreconciled"}', values: '120000+60x20'}
+      - {series: 'retryproof_totals_lag_seconds{job="stalled"}', values: '0+60x20'}
+      - {series: 'retryproof_rebuilt_total{job="healthy"}', values: '0x20'}
+      - {series: 'retryproof_comparison_age_seconds{job="healthy"}', values: '600x20'}
+      - {series: 'retryproof_reconciliation_age_seconds{job="healthy"}', values: '90000+60x20'}
+      - {series: 'retryproof_totals_lag_seconds{job="healthy"}', values: '0+60x7 2x12'}
+    promql_expr_test:
+      - expr: count by (alertname, job) (ALERTS{alertstate="firing", job!="retryproof"})
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{alertname="RetryproofDataLost",job="restored"}', value: 1}
+          - {labels: '{alertname="RetryproofReconciliationStalled",job="unlisted"}', value: 1}
+          - {labels: '{alertname="RetryproofReconciliationStalled",job="unreconciled"}', value: 1}
+          - {labels: '{alertname="RetryproofTotalsStalled",job="stalled"}', value: 1}
+
   - name: the job is not scraped
     interval: 1m
     input_series:

@@ -95,3 +95,14 @@ func MerchantsBetween(ctx context.Context, db store.DB, from, to time.Time, f fu
 		return true
 	})
 }
+
+// FirstMerchantPosting returns the earliest date of a merchant posting that is not before from, or
+// the zero time if there is none.
+func FirstMerchantPosting(ctx context.Context, db store.DB, from time.Time) (time.Time, error) {
+	list := store.List{Index: "merchants", After: []store.Value{store.N(from.UnixMicro() - 1)}, Limit: 1}
+	lines, err := postings.Rows(ctx, db, list)
+	if len(lines) == 0 {
+		return time.Time{}, err
+	}
+	return lines[0].merchantAt, nil
+}

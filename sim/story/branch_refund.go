@@ -9,6 +9,7 @@ import (
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/patterns/reconcile"
 	"github.com/retryproof/retryproof/payments"
+	"github.com/retryproof/retryproof/payments/psp/emulator"
 	"github.com/retryproof/retryproof/sim"
 )
 
@@ -70,7 +71,17 @@ func (st *stage) refundState(id retryproof.ID) string {
 func (st *stage) reconcile(ctx context.Context, n *sim.Node) (int, error) {
 	st.addLine(n.Name, st.tags[n.Name], "reconcile",
 		"compares the ledger with the PSP's list of charges and refunds")
-	got, err := n.System.Reconcile(ctx, "reconciliation", sim.Epoch, sim.Epoch.Add(st.w.Now()),
+
+	// Only this step has a Lister. With one, requests would also prepare for a restore, and those
+	// database calls are not part of the story's timing.
+	deps := *st.deps[n.Name]
+	deps.Lister = emulator.Direct{Core: st.w.Processor()}
+	system, err := payments.New(deps, payments.Config{})
+	if err != nil {
+		return 0, err
+	}
+
+	got, err := system.Reconcile(ctx, "reconciliation", sim.Epoch, sim.Epoch.Add(st.w.Now()),
 		reconcile.Config{Settle: true})
 	st.setFinal("unknown refunds that the reconciliation settled", fmt.Sprint(got.Refunds.Settled))
 	st.setFinal("unknown payments that the reconciliation settled", fmt.Sprint(got.Payments.Settled))

@@ -7,7 +7,6 @@ import (
 
 	"github.com/retryproof/retryproof/patterns/notify"
 	"github.com/retryproof/retryproof/patterns/push"
-	"github.com/retryproof/retryproof/payments/psp/emulator"
 	"github.com/retryproof/retryproof/queue"
 	"github.com/retryproof/retryproof/sim"
 )
@@ -19,7 +18,7 @@ func (st *stage) instrument(l *sim.Incarnation) {
 	p := l.Process()
 	l.Queue = recordedQueue{l.Queue, st, p}
 	l.Push = recordedPush{l.Push, st, p}
-	l.Lister = emulator.Direct{Core: st.w.Processor()}
+	st.deps[p.Name] = l.Deps
 
 	if st.keyStore != nil {
 		l.KeyStore = st.w.Connect(p, st.keyStore)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/patterns/sequence"
+	"github.com/retryproof/retryproof/payments"
 	"github.com/retryproof/retryproof/payments/psp/emulator"
 	"github.com/retryproof/retryproof/sim"
 	"github.com/retryproof/retryproof/store"
@@ -54,6 +55,8 @@ type stage struct {
 	claimKey store.Key
 	names    *names
 	lines    []Line
+	// deps maps a process name to its current dependencies.
+	deps map[string]*payments.Deps
 	// tags maps a process name to its current step.
 	tags        map[string]string
 	tasks       map[any]string    // task → step
@@ -94,6 +97,7 @@ func (s scenario) run(p Params) (Result, error) {
 		s:            s,
 		store:        memory.NewFrom(sim.FixedRand{}),
 		names:        &names{},
+		deps:         map[string]*payments.Deps{},
 		tags:         map[string]string{},
 		tasks:        map[any]string{},
 		owners:       map[string]string{},

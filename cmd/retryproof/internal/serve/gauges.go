@@ -27,7 +27,7 @@ func gauge[T any](m *promMetrics, name string, read func(context.Context) (T, er
 	})
 }
 
-// watchStore registers the library's metrics and the gauges of the totals job.
+// watchStore registers the library's metrics and the gauges of the background jobs.
 func watchStore(m *promMetrics, client *retryproof.Client[*store.Tx], db store.DB) error {
 	age := func(at time.Time) float64 {
 		if at.IsZero() {
@@ -40,6 +40,11 @@ func watchStore(m *promMetrics, client *retryproof.Client[*store.Tx], db store.D
 	checkpoint := func(ctx context.Context) (stream.Checkpoint, error) { return stream.Last(ctx, db, payments.TotalsJob) }
 	gauge(m, "retryproof_totals_checkpoint_age_seconds", checkpoint,
 		func(c stream.Checkpoint) float64 { return age(c.SavedAt) })
+
+	checked := payments.NewReader(db).Checked
+	gauge(m, "retryproof_comparison_age_seconds", checked, func(c payments.Checked) float64 { return age(c.Compared) })
+	gauge(m, "retryproof_reconciliation_age_seconds", checked,
+		func(c payments.Checked) float64 { return age(c.Reconciled) })
 
 	return server.Instrument(m, client)
 }

@@ -17,12 +17,14 @@ func newPromMetrics() *promMetrics {
 var fromZero = []string{
 	"retryproof_unknown_alerts_total", "retryproof_psp_conflicts_total",
 	"retryproof_duplicate_orders_total", "retryproof_unauthorized_total",
-	"retryproof_overload_checks_total",
+	"retryproof_overload_checks_total", "retryproof_rebuilt_total",
 }
 
 // metricHelp holds each metric's help text. A test keeps it in sync with the metrics in use.
 var metricHelp = map[string]string{
 	"retryproof_arrivals_total":                "Arrival timestamps, by whether they were used or why they were ignored.",
+	"retryproof_comparison_age_seconds":        "Age of the last complete check for payments and refunds that only the provider has.",
+	"retryproof_reconciliation_age_seconds":    "Age of the first day that has not been reconciled. It normally peaks at 25 hours.",
 	"retryproof_consumer_lag_seconds":          "Longest time that a message received in the last 30 seconds waited in the queue.",
 	"retryproof_overload_checks_total":         "Backlog checks, about one per second, at which new payments were being rejected.",
 	"retryproof_duplicate_orders_total":        "Orders paid twice with different idempotency keys. Each needs operator review.",
@@ -34,13 +36,14 @@ var metricHelp = map[string]string{
 	"retryproof_psp_conflicts_total":           "Provider charges that do not match their payment. Each needs operator review.",
 	"retryproof_queue_bytes":                   "Bytes stored in the queue.",
 	"retryproof_queue_messages":                "Messages stored in the queue: unacknowledged, or acknowledged but within the deduplication window.",
+	"retryproof_rebuilt_total":                 "Payments and refunds that the database had lost and that were rebuilt from the provider's records.",
 	"retryproof_redrives_total":                "Dead letters redriven by operators.",
 	"retryproof_replayed_events_total":         "Events lost by the queue and later applied from the payment records.",
 	"retryproof_refund_recovery_total":         "Recovery steps for refunds with an unknown outcome, by result.",
 	"retryproof_refunds_total":                 "Refund operation events by result, such as first attempt, replay, takeover or unknown outcome.",
 	"retryproof_payment_recovery_total":        "Recovery steps for payments with an unknown outcome, by result.",
 	"retryproof_totals_checkpoint_age_seconds": "Age of the last daily totals checkpoint. It also grows when there are no payments.",
-	"retryproof_totals_differences_total":      "Daily totals that differed from the ledger. They are corrected unless --totals is external.",
+	"retryproof_totals_differences_total":      "Daily totals that differed from the ledger. They are corrected.",
 	"retryproof_totals_events_total":           "Postings that the daily totals dropped as duplicates or deferred to the recount, by reason.",
 	"retryproof_totals_lag_seconds":            "Age of the oldest posting not yet in a daily totals checkpoint; 0 if there is none.",
 	"retryproof_totals_slot_bytes":             "Bytes of WAL that PostgreSQL retains for --totals decoding.",

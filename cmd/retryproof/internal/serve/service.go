@@ -130,6 +130,9 @@ func (s *service) openStore(ctx context.Context) (err error) {
 		s.config.TotalsEvery = 2 * time.Second // each poll is billed
 	}
 
+	if err := payments.Initialize(ctx, s.store.DB, time.Now()); err != nil {
+		return fmt.Errorf("--store: %w", err)
+	}
 	if s.store.Kind == "sqlite" {
 		return os.WriteFile(filepath.Join(s.flags.Data, startedMarker), nil, 0o600)
 	}

@@ -1,0 +1,45 @@
+package payments
+
+import (
+	"context"
+	"time"
+
+	"github.com/retryproof/retryproof/payments/ledger"
+	"github.com/retryproof/retryproof/store/migration"
+)
+
+// backfills returns the service's data migrations. Append to the list, and never renumber it.
+func (s *System) backfills() migration.Backfills {
+	return migration.Backfills{
+		DB:      s.deps.DB,
+		Service: serviceName,
+		Clock:   s.deps.Clock,
+		List: []migration.Backfill{
+			{Version: 1, Name: "totals of earlier postings", Step: s.backfillTotals},
+		},
+	}
+}
+
+// Backfills returns the progress of the service's data migrations, which [System.Run] applies.
+func (r Reader) Backfills(ctx context.Context) ([]migration.Progress, error) {
+	idle := &System{deps: Deps{DB: r.db}} // reading the progress runs no step
+	return idle.backfills().Status(ctx)
+}
+
+// backfillTotals schedules a recount of each day that has postings. The totals job alone counts only
+// those in the journal's feed. The cursor is the next UTC day.
+func (s *System) backfillTotals(ctx context.Context, cursor string) (string, error) {
+	from := time.Unix(0, 0)
+	if day, err := time.Parse(time.DateOnly, cursor); err == nil {
+		from = day
+	}
+
+	first, err := ledger.FirstMerchantPosting(ctx, s.deps.DB, from)
+	if err != nil || first.IsZero() {
+		return "", err
+	}
+
+	day := first.Truncate(dayLength)
+	next := day.Add(dayLength)
+	return next.Format(time.DateOnly), s.markStale(ctx, day, next)
+}

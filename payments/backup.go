@@ -1,0 +1,107 @@
+package payments
+
+import (
+	"context"
+	"crypto/aes"
+	"crypto/cipher"
+	"crypto/hmac"
+	"crypto/sha256"
+	"encoding/base64"
+	"encoding/json"
+	"errors"
+	"time"
+
+	"github.com/retryproof/retryproof"
+)
+
+// backup is a request as it is stored at the processor, with its charge or refund. It is encrypted,
+// because it names the buyer. Later releases must be able to decode it.
+type backup struct {
+	Endpoint string         `json:"endpoint"`
+	Caller   string         `json:"caller"`
+	Key      retryproof.Key `json:"key"`
+	Transfer transfer       `json:"transfer"`
+}
+
+func (b backup) scope() retryproof.Scope {
+	return retryproof.Scope{Endpoint: b.Endpoint, Caller: b.Caller, Key: b.Key}
+}
+
+// backupOf returns the encrypted backup of the current attempt, or "" without Deps.Lister.
+func (s *System) backupOf(ctx context.Context, t transfer) (string, error) {
+	if s.deps.Lister == nil {
+		return "", nil
+	}
+	key, err := s.backupKey(ctx)
+	if err != nil {
+		return "", retryproof.Reject(retryproof.CodeUnavailable, "the backup key cannot be read", err)
+	}
+
+	// The processor rejects a retry with other parameters, so leave out what differs between them.
+	t.Trace, t.RebuiltFrom = "", time.Time{}
+	attempt, _ := retryproof.AttemptFromContext(ctx)
+	scope := attempt.Scope
+	return key.seal(jsonOf(backup{scope.Endpoint, scope.Caller, scope.Key, t}), s.reference(t.id())), nil
+}
+
+// backupKey returns the installation's key, which it reads once.
+func (s *System) backupKey(ctx context.Context) (*backupKey, error) {
+	if key := s.cachedKey.Load(); key != nil {
+		return key, nil
+	}
+
+	secret, err := backupSecret(ctx, s.deps.DB)
+	if err != nil {
+		return nil, err
+	}
+	key, err := newBackupKey(secret)
+	s.cachedKey.Store(key)
+	return key, err
+}
+
+// backupKey encrypts with AES-256-GCM. The nonce is an HMAC of the input, as in RFC 5297, so equal
+// requests have equal backups and different ones never share a nonce.
+type backupKey struct {
+	aead     cipher.AEAD
+	nonceKey []byte
+}
+
+func newBackupKey(secret string) (*backupKey, error) {
+	block, err := aes.NewCipher(mac([]byte(secret), []byte("encryption")))
+	if err != nil {
+		return nil, err
+	}
+	aead, err := cipher.NewGCM(block)
+	if err != nil {
+		return nil, err
+	}
+	return &backupKey{aead, mac([]byte(secret), []byte("nonce"))}, nil
+}
+
+func mac(key, message []byte) []byte {
+	h := hmac.New(sha256.New, key)
+	_, _ = h.Write(message)
+	return h.Sum(nil)
+}
+
+// seal encrypts text and binds it to a reference, so that it is invalid on any other record.
+func (k *backupKey) seal(text []byte, reference string) string {
+	n := k.aead.NonceSize()
+	nonce := mac(mac(k.nonceKey, []byte(reference)), text)[:n:n]
+	return base64.RawURLEncoding.EncodeToString(k.aead.Seal(nonce, nonce, text, []byte(reference)))
+}
+
+// open decodes the backup of a processor's record.
+func (k *backupKey) open(r record) (b backup, err error) {
+	sealed, err := base64.RawURLEncoding.DecodeString(r.backup)
+	n := k.aead.NonceSize()
+	if err != nil || len(sealed) < n {
+		return b, errors.New("it has no backup")
+	}
+
+	text, err := k.aead.Open(nil, sealed[:n], sealed[n:], []byte(r.reference))
+	if err != nil || json.Unmarshal(text, &b) != nil {
+		return b, errors.New("its backup is damaged or was encrypted with another key")
+	}
+	return b, nil
+}

@@ -1,0 +1,132 @@
+package payments
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/patterns/reconcile"
+	"github.com/retryproof/retryproof/store"
+)
+
+// dailyRun is the progress of the daily reconciliation. A restore rewinds it, so the lost days are
+// reconciled again.
+type dailyRun struct {
+	name        string
+	next        time.Time // the start of the first UTC day that has not been reconciled
+	leasedUntil time.Time
+}
+
+var dailyRuns = store.NewTable("reconciliations", func(r *dailyRun, c *store.Columns) {
+	store.Text(c, "name", &r.name)
+	c.Key()
+	c.Changes()
+	c.Time("next_day", &r.next)
+	c.Time("leased_until", &r.leasedUntil)
+})
+
+const (
+	dailyName  = "daily"
+	dailyActor = "daily reconciliation"
+	dayLength  = 24 * time.Hour
+
+	// dailyDelay lets the requests of a day finish. It equals the default of reconcile.Config.Slack.
+	dailyDelay = time.Hour
+	// dailyLease keeps other processes from repeating the work, and paces retries after an error.
+	dailyLease = time.Hour
+	// dailyTimeout allows for listing several million records.
+	dailyTimeout = 6 * time.Hour
+)
+
+// ReconcileOnce reconciles the next UTC day that ended over an hour ago, and returns 1 if there was
+// one. It books what it can, and opens a conflict for each other difference. It starts with the day
+// of its first call, and does nothing without Deps.Lister.
+func (s *System) ReconcileOnce(ctx context.Context) (int, error) {
+	if s.deps.Lister == nil {
+		return 0, nil
+	}
+	from, err := s.leaseDay(ctx)
+	if err != nil || from.IsZero() {
+		return 0, err
+	}
+
+	to := from.Add(dayLength)
+	result, err := s.Reconcile(ctx, dailyActor, from, to, reconcile.Config{Settle: true})
+	if err != nil {
+		return 0, err
+	}
+
+	differences := slices.Concat(result.Payments.Differences, result.Refunds.Differences)
+	for _, d := range differences {
+		if err := s.flagDifference(ctx, d); err != nil {
+			return 0, err
+		}
+	}
+	s.deps.Logger.Info("day reconciled", "day", from.Format(time.DateOnly),
+		"differences", len(differences), "settled", result.Payments.Settled+result.Refunds.Settled)
+
+	return 1, s.deps.DB.Update(ctx, store.Op{Name: "payments.reconcile", Decide: func(tx *store.Tx) error {
+		if run := dailyRuns.Get(tx, store.S(dailyName)); run != nil && run.next.Equal(from) {
+			dailyRuns.Put(tx, &dailyRun{name: dailyName, next: to})
+		}
+		return nil
+	}})
+}
+
+// leaseDay returns the start of the day to reconcile, or zero if none is due.
+func (s *System) leaseDay(ctx context.Context) (time.Time, error) {
+	now, db := s.deps.Clock.Now(), store.Named(s.deps.DB, "payments.reconcile")
+	return store.UpdateResult(ctx, db, now, func(tx *store.Tx) (time.Time, error) {
+		switch run := dailyRuns.Get(tx, store.S(dailyName)); {
+		case run == nil:
+			dailyRuns.Put(tx, &dailyRun{name: dailyName, next: now.UTC().Truncate(dayLength)})
+		case !now.Before(run.next.Add(dayLength+dailyDelay)) && !now.Before(run.leasedUntil):
+			run.leasedUntil = now.Add(dailyLease)
+			dailyRuns.Put(tx, run)
+			return run.next, nil
+		}
+		return time.Time{}, nil
+	})
+}
+
+// flagDifference opens a conflict if a difference needs an operator. Unknown outcomes have their own
+// alert, and rebuild has flagged the records that it could not book. A record without a reference
+// may belong to another application on the account.
+func (s *System) flagDifference(ctx context.Context, d reconcile.Difference) error {
+	harmless := []reconcile.Kind{reconcile.SettledLate, reconcile.Resolvable, reconcile.Unresolved}
+	if d.Settled || d.Local == nil || slices.Contains(harmless, d.Kind) {
+		return nil
+	}
+
+	id := retryproof.ID(d.Local.Reference)
+	return s.recordConflict(ctx, id, dailyActor, string(d.Kind)+": "+printable(d.Detail))
+}
+
+// Checked is how far the database has been checked against the processor. A time is zero until its
+// task has first run.
+type Checked struct {
+	// Compared is the time up to which no payment or refund is missing; see [System.CompareOnce].
+	Compared time.Time
+	// Reconciled is the start of the next day to reconcile; see [System.ReconcileOnce].
+	Reconciled time.Time
+}
+
+// Checked returns the progress of the comparison and of the daily reconciliation.
+func (r Reader) Checked(ctx context.Context) (checked Checked, err error) {
+	err = comparisons.Each(ctx, r.db, store.List{}, func(c *comparison) bool {
+		if checked.Compared.IsZero() || c.checkedAt.Before(checked.Compared) {
+			checked.Compared = c.checkedAt
+		}
+		return true
+	})
+	if err != nil {
+		return checked, err
+	}
+
+	run, err := dailyRuns.Find(ctx, r.db, store.S(dailyName))
+	if run != nil {
+		checked.Reconciled = run.next
+	}
+	return checked, err
+}

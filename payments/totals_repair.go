@@ -1,0 +1,185 @@
+package payments
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/retryproof/retryproof/patterns/stream"
+	"github.com/retryproof/retryproof/payments/ledger"
+	"github.com/retryproof/retryproof/store"
+)
+
+// The daily recount checks each day once, after it has ended. This file repairs totals sooner, or
+// again, after a replay, a restore or an upgrade, and covers those that an external job computes.
+
+// staleDay is a day whose totals may differ from the journal.
+type staleDay struct {
+	day   string
+	dueAt time.Time // of the next recount
+}
+
+var staleDays = store.NewTable("totals_stale_days", func(d *staleDay, c *store.Columns) {
+	store.Text(c, "day", &d.day)
+	c.Key()
+	c.Changes()
+	c.Time("due_at", &d.dueAt)
+})
+
+// markStale schedules a recount of the days that overlap [from, to] in any time zone.
+func (s *System) markStale(ctx context.Context, from, to time.Time) error {
+	now := s.deps.Clock.Now()
+	for day := from.Add(-dayFirst).UTC().Truncate(dayLength); !day.After(to.Add(dayFirst)); day = day.Add(dayLength) {
+		stale := staleDay{day.Format(time.DateOnly), now}
+		err := s.deps.DB.Update(ctx, store.Op{Name: "totals.stale", Now: now, Decide: func(tx *store.Tx) error {
+			staleDays.Put(tx, &stale)
+			return nil
+		}})
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// markStaleIfExternal is for postings that an external job may have missed, because it reads the
+// queue. The built-in job reads the journal.
+func (s *System) markStaleIfExternal(ctx context.Context, from, to time.Time) error {
+	if !s.config.ExternalTotals {
+		return nil
+	}
+	return s.markStale(ctx, from, to)
+}
+
+// recountStale recounts up to ten stale days that are due.
+func (s *System) recountStale(ctx context.Context) error {
+	var due []*staleDay
+	err := staleDays.Each(ctx, s.deps.DB, store.List{}, func(d *staleDay) bool {
+		if !d.dueAt.After(s.deps.Clock.Now()) {
+			due = append(due, d)
+		}
+		return len(due) < 10
+	})
+
+	for i := 0; i < len(due) && err == nil; i++ {
+		err = s.recountStaleDay(ctx, due[i])
+	}
+	return err
+}
+
+// recountStaleDay recounts a day. It stays stale if some totals were skipped, or if it is still open
+// and has corrections, which do not follow new postings.
+func (s *System) recountStaleDay(ctx context.Context, stale *staleDay) error {
+	began := s.deps.Clock.Now()
+	result, err := s.recount(ctx, stale.day)
+	if err != nil {
+		return err
+	}
+
+	now := s.deps.Clock.Now()
+	again := result.skipped > 0 || s.config.ExternalTotals && len(result.wrong) > 0 && !dayHasEnded(stale.day, began)
+	next := staleDay{stale.day, now.Add(10 * now.Sub(began))} // use at most a tenth of the time
+
+	return s.deps.DB.Update(ctx, store.Op{Name: "totals.stale", Now: now, Decide: func(tx *store.Tx) error {
+		switch current := staleDays.Get(tx, store.S(stale.day)); {
+		case current == nil || !current.dueAt.Equal(stale.dueAt): // it was marked again meanwhile
+		case again:
+			staleDays.Put(tx, &next)
+		default:
+			staleDays.Delete(tx, store.S(stale.day))
+		}
+		return nil
+	}})
+}
+
+func dayHasEnded(day string, now time.Time) bool {
+	return day <= now.Add(-dayEnds).Format(time.DateOnly)
+}
+
+// corrections replace the totals of an external job that differ from the journal. The job's own
+// table cannot be corrected, because the job would overwrite it from its state.
+var corrections = store.NewTable("totals_corrections", totalColumns)
+
+// correctExternal stores the journal's totals where they differ from those shown, and deletes the
+// corrections that are no longer needed.
+func (s *System) correctExternal(ctx context.Context, journal, shown []Total) error {
+	keys := each(journal, func(t Total) store.Key { return corrections.Of(corrections.Encode(&t)) })
+	return s.deps.DB.Update(ctx, store.Op{Name: "totals.correct", Reads: keys, Decide: func(tx *store.Tx) error {
+		for i, t := range journal {
+			key := []store.Value{store.S(t.MerchantID), store.S(t.Day), store.S(t.Currency)}
+			switch current := corrections.Get(tx, key...); {
+			case t != shown[i] && (current == nil || *current != t):
+				corrections.Put(tx, &t)
+			case t == shown[i] && current != nil:
+				corrections.Delete(tx, key...)
+			}
+		}
+		return nil
+	}})
+}
+
+// applyCorrections merges a merchant's corrections for the days in (after, last] into its totals.
+func (s *System) applyCorrections(ctx context.Context, list []Total, merchant, after, last string) ([]Total, error) {
+	prefix := []store.Value{store.S(merchant)}
+	scan := store.List{Prefix: prefix, After: append(prefix, store.S(after))}
+	err := corrections.Each(ctx, s.deps.DB, scan, func(t *Total) bool {
+		if t.Day > last {
+			return false
+		}
+
+		i, found := slices.BinarySearchFunc(list, *t, func(a, b Total) int {
+			return cmp.Or(strings.Compare(a.Day, b.Day), strings.Compare(a.Currency, b.Currency))
+		})
+		if found {
+			list[i] = *t
+		} else {
+			list = slices.Insert(list, i, *t)
+		}
+		return true
+	})
+	return list, err
+}
+
+// externalJob is what a process has seen of the external job's checkpoints.
+type externalJob struct {
+	barrier    stream.Tag
+	advancedAt time.Time
+}
+
+// followExternal drains the journal's feed, which has no other reader, while the external job is
+// making checkpoints. The age of the feed therefore shows a stalled job, whichever program it is.
+func (s *System) followExternal(ctx context.Context) (int, error) {
+	const aliveFor = time.Minute
+
+	now, job := s.deps.Clock.Now(), &s.external
+	barrier, err := stream.LastBarrier(ctx, s.deps.DB, TotalsJob)
+	if err != nil {
+		return 0, err
+	}
+	if job.barrier != 0 && barrier != job.barrier {
+		job.advancedAt = now
+	}
+	if job.barrier = barrier; now.Sub(job.advancedAt) > aliveFor {
+		return 0, nil
+	}
+
+	feed := ledger.NewFeed(s.deps.DB)
+	list, err := feed.Read(ctx, pageOfRecords)
+	if err != nil {
+		return 0, err
+	}
+
+	// The job drops events that are far behind the others, and their day may have had its recount.
+	marked := map[time.Time]bool{}
+	for _, change := range list {
+		if day := change.At.Truncate(dayLength); now.Sub(change.At) > time.Hour && !marked[day] {
+			marked[day] = true
+			if err := s.markStale(ctx, day, day.Add(dayLength)); err != nil {
+				return 0, err
+			}
+		}
+	}
+	return len(list), feed.Confirm(ctx)
+}
