@@ -100,6 +100,9 @@ func (d *deployment) route(prefix, url string) (routed string, links []*link) {
 		silence(false)
 		return nil
 	}
+	if canDropPackets() {
+		d.faults[prefix+"-drop"] = func() func() { return dropPackets(d.t, links) }
+	}
 	d.faults[prefix+"-partition"] = func() func() {
 		silence(true)
 		pause(d.t.Context(), outage)

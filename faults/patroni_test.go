@@ -9,12 +9,15 @@ import (
 	"os"
 	"os/user"
 	"path/filepath"
+	"regexp"
 	"strconv"
 	"strings"
 	"sync"
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/jackc/pgx/v5"
 
 	"github.com/retryproof/retryproof/internal/testservice"
 )
@@ -42,7 +45,11 @@ postgresql:
 // member is a Patroni process and the data directory of its PostgreSQL server.
 type member struct {
 	*process
-	data string
+	data, host string
+}
+
+func (m member) database() string {
+	return "postgres://postgres@" + m.host + "/postgres?sslmode=disable"
 }
 
 // crash stops Patroni and PostgreSQL without a checkpoint or a handover.
@@ -57,20 +64,25 @@ func (m member) crash() {
 }
 
 type patroni struct {
-	t       *testing.T
-	members []member
-	repair  func() // restores the member that has failed, if any
+	t           *testing.T
+	synchronous bool
+	members     []member
+	repair      func() // restores the member that has failed, if any
 }
 
 // startPatroni starts etcd and three members, adds their faults and returns the cluster's URL.
-func startPatroni(d *deployment) string {
+func startPatroni(d *deployment, synchronous bool) string {
 	t := d.t
 	binDir, etcd := testservice.Patroni(t), startEtcd(t)
 	dir, owner := serverDirectory(t)
 	recommended, err := os.ReadFile("../deploy/patroni.yml")
 	must(t, err)
 
-	c := &patroni{t: t}
+	if !synchronous {
+		recommended = regexp.MustCompile(`(synchronous_mode\w*): true`).ReplaceAll(recommended, []byte("$1: false"))
+	}
+
+	c := &patroni{t: t, synchronous: synchronous}
 	var hosts []string
 	for _, name := range []string{"a", "b", "c"} {
 		api, host, data := freeAddress(t), freeAddress(t), filepath.Join(dir, name)
@@ -78,13 +90,18 @@ func startPatroni(d *deployment) string {
 		must(t, os.WriteFile(data+".yml", []byte(config), 0o644))
 
 		p := &process{address: api, args: []string{"patroni", data + ".yml"}, env: []string{"HOME=" + dir}, user: owner}
-		m := member{launch(t, p), data}
+		m := member{launch(t, p), data, host}
 		t.Cleanup(m.crash)
 		c.members, hosts = append(c.members, m), append(hosts, host)
 	}
 	c.awaitHealthy()
 
+	d.addPostgresRestore(func() string { return c.await("primary", 1, member{}).database() })
+
 	d.faults["failover"] = func() func() { return c.depose(member.crash, member.start) }
+	if !synchronous {
+		d.faults["lossy-failover"] = func() func() { return c.deposeLagging(d) }
+	}
 
 	// Without its Patroni, the leader's PostgreSQL keeps running as a second primary.
 	d.faults["split-brain"] = func() func() { return c.depose(member.freeze, member.thaw) }
@@ -102,7 +119,9 @@ func (c *patroni) depose(fail, restore func(member)) (repair func()) {
 	fail(leader)
 	failed := time.Now()
 	c.await("primary", 1, leader)
-	c.await("synchronous", 1, leader)
+	if c.synchronous {
+		c.await("synchronous", 1, leader)
+	}
 	c.t.Logf("Patroni replaced the leader in %.0fs", time.Since(failed).Seconds())
 
 	c.repair = sync.OnceFunc(func() {
@@ -112,9 +131,39 @@ func (c *patroni) depose(fail, restore func(member)) (repair func()) {
 	return c.repair
 }
 
+// deposeLagging stops replication, lets the leader acknowledge more orders, and then crashes it.
+func (c *patroni) deposeLagging(d *deployment) (repair func()) {
+	if c.repair != nil {
+		c.repair()
+	}
+
+	leader := connect(c.t, c.await("primary", 1, member{}).database())
+	rows, _ := leader.Query(c.t.Context(), "SELECT pid FROM pg_stat_replication") // CollectRows reports the error.
+	senders, err := pgx.CollectRows(rows, pgx.RowTo[int])
+	must(c.t, err)
+	leader.Close()
+
+	signal := func(s syscall.Signal) {
+		for _, pid := range senders {
+			_ = syscall.Kill(pid, s)
+		}
+	}
+	signal(syscall.SIGSTOP)
+
+	d.loseOrders(func() {
+		repair = c.depose(func(m member) {
+			m.crash()
+			signal(syscall.SIGKILL)
+		}, member.start)
+	})
+	return repair
+}
+
 func (c *patroni) awaitHealthy() {
 	c.await("replica?lag=1MB", 2, member{})
-	c.await("synchronous", 1, member{})
+	if c.synchronous {
+		c.await("synchronous", 1, member{})
+	}
 }
 
 // await waits until n members other than except pass a health check, and returns one of them.

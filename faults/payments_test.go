@@ -33,6 +33,7 @@ var (
 )
 
 func (o order) merchant() string { return merchants[o.number/2%2] }
+func (o order) buyer() string    { return fmt.Sprint("Bearer demo-u", 1+o.number%2) }
 
 func serve(t *testing.T, data string, flags ...string) *process {
 	binary, address := serveBinary(t), freeAddress(t)
@@ -47,6 +48,8 @@ func serve(t *testing.T, data string, flags ...string) *process {
 func startSingle(d *deployment, data, store string, flags ...string) {
 	if store != "" {
 		flags = append(flags, "--store", store)
+	} else {
+		d.addSQLiteRestore(data)
 	}
 
 	d.replicas = []*process{serve(d.t, data, flags...)}
@@ -74,7 +77,7 @@ func (paymentService) submit(ctx context.Context, url string, o order) (response
 	const body = `{"order_id":%q,"amount":%d,"currency":"USD","payment_method":"pm_1","merchant_id":%q}`
 	return request{
 		url:           url + "/payments",
-		authorization: fmt.Sprint("Bearer demo-u", 1+o.number%2),
+		authorization: o.buyer(),
 		key:           o.key(),
 		body:          fmt.Sprintf(body, o.key(), o.amount(), o.merchant()),
 	}.send(ctx)

@@ -127,13 +127,25 @@ func (p *process) spawn() {
 	p.cmd, p.exited = cmd, exited
 }
 
-// stop sends a signal and requires the process to exit within the time allowed for recovery.
+// gracePeriod is how long Kubernetes waits after SIGTERM.
+const gracePeriod = 30 * time.Second
+
+// stop sends a signal and waits for the process to exit. After SIGTERM it must do so within
+// gracePeriod, whatever state its dependencies are in.
 func (p *process) stop(signal syscall.Signal) {
+	limit := patience
+	if signal == syscall.SIGTERM {
+		limit = gracePeriod
+		defer func(sent time.Time) {
+			p.t.Logf("%s exited %.0fs after SIGTERM", p.address, time.Since(sent).Seconds())
+		}(time.Now())
+	}
+
 	_ = p.cmd.Process.Signal(signal)
 	select {
 	case <-p.exited:
-	case <-time.After(*recovery):
-		p.t.Fatalf("%s is still running %v after signal %d", p.args[0], *recovery, signal)
+	case <-time.After(limit):
+		p.t.Fatalf("%s is still running %v after signal %d", p.args[0], limit, signal)
 	}
 }
 

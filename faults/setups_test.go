@@ -24,22 +24,20 @@ type setup struct {
 var setups = map[string]setup{
 	"orders": {"db-latency+standby,kill+freeze", startOrders},
 
-	"embedded": {"kill", func(d *deployment) { startSingle(d, d.t.TempDir(), "") }},
+	"embedded": {"kill,restore", func(d *deployment) { startSingle(d, d.t.TempDir(), "") }},
 
 	"small-disk": {"", func(d *deployment) { startSingle(d, d.smallDisk(), "") }},
 
 	"postgres": {"kill+db-black-hole", func(d *deployment) {
 		store := newDatabase(d.t)
 		d.addFreeze(connect(d.t, store))
+		d.addPostgresRestore(func() string { return store })
 		startReplicated(d, store, d.routePostgres(store))
 	}},
 
-	"patroni": {"", func(d *deployment) {
-		store := startPatroni(d)
-		d.addFreeze(connect(d.t, store+"&target_session_attrs=primary"))
-		routed, _ := d.route("db", store)
-		startReplicated(d, store, routed)
-	}},
+	"patroni": {"", func(d *deployment) { startOnPatroni(d, true) }},
+
+	"patroni-async": {"", func(d *deployment) { startOnPatroni(d, false) }},
 
 	// In the second round, the process has outlived its predecessor's lease on the totals job.
 	"decoding": {"kill,kill", func(d *deployment) {
@@ -69,6 +67,13 @@ var setups = map[string]setup{
 		store := "dynamodb://" + name + testservice.DynamoDB(d.t) + "&partitions=1"
 		startSingle(d, d.t.TempDir(), store, "--queue", "sqs://"+name+testservice.SQS(d.t))
 	}},
+}
+
+func startOnPatroni(d *deployment, synchronous bool) {
+	store := startPatroni(d, synchronous)
+	d.addFreeze(connect(d.t, store+"&target_session_attrs=primary"))
+	routed, _ := d.route("db", store)
+	startReplicated(d, store, routed)
 }
 
 func uniqueName() string { return "faults_" + strings.ToLower(rand.Text()) }

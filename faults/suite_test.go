@@ -25,16 +25,17 @@ var (
 	seed       = flag.Uint64("seed", 1, "seed for the choice of faults, victims and timing")
 	clients    = flag.Int("clients", 6, "number of concurrent clients")
 	binaries   = flag.String("bin", "", "directory with prebuilt retryproof and server binaries (default: build them)")
-	recovery   = flag.Duration("recovery", patience, "time allowed until all replicas serve again; use 30s on an idle machine")
+	recovery   = flag.Duration("recovery", 5*time.Minute, "time allowed until all replicas serve again; use 30s on an idle machine")
 )
 
 // patience limits every wait. It is generous, so that the short run does not depend on the speed
 // of the machine. The faults that need a timeout never end by themselves.
-const patience = 5 * time.Minute
+var patience = 5 * time.Minute
 
 var buildDir string
 
 func TestMain(m *testing.M) {
+	flag.DurationVar(&patience, "patience", patience, "time after which any wait fails")
 	_ = flag.Set("test.parallel", "6") // The tests mostly wait for timeouts and leases.
 
 	var err error

@@ -101,7 +101,7 @@ func serve(ctx context.Context, client *retryproof.Client[pgx.Tx], handler http.
 	})
 	group.Go(func() error {
 		<-ctx.Done()
-		drain, cancel := context.WithTimeout(context.WithoutCancel(ctx), 30*time.Second)
+		drain, cancel := context.WithTimeout(context.WithoutCancel(ctx), 15*time.Second)
 		defer cancel()
 		return server.Shutdown(drain)
 	})
