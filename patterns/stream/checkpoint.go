@@ -314,7 +314,7 @@ func (j *Job[R, E]) write(ctx context.Context, now time.Time) error {
 	}
 
 	for _, c := range j.unwritten {
-		c.unwritten = false
+		c.unwritten, c.published = false, true
 	}
 
 	j.unwritten, j.writtenAt = j.unwritten[:0], now
@@ -357,7 +357,9 @@ func (j *Job[R, E]) save(ctx context.Context, now time.Time) error {
 
 	// Publish every changed result again, in case a failover has lost an earlier write.
 	for _, c := range j.unsaved {
-		j.changed(c)
+		if c.published {
+			j.changed(c)
+		}
 	}
 	if err := j.write(ctx, now); err != nil {
 		return err

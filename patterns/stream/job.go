@@ -185,7 +185,7 @@ type Job[R comparable, E any] struct {
 // cell is a result in memory.
 type cell[R any] struct {
 	saved[R]
-	unwritten, unsaved bool
+	unwritten, unsaved, published bool
 }
 
 // New returns a Job. db must contain program.Tables.Schemas().
